@@ -3,6 +3,8 @@
 SHELL       := bash
 .SHELLFLAGS := -euo pipefail -c
 export CGO_ENABLED := 0
+# With equal flags, programs, tests and tools share their compiled packages.
+export GOFLAGS := $(shell PATH=$$PATH:/usr/local/go/bin go env GOFLAGS) -trimpath
 export PATH := $(PATH):/usr/sbin:/sbin:/usr/local/go/bin
 
 # Versions without a tag sort before 0.1.0, and after each other.
