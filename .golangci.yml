@@ -1,7 +1,7 @@
 version: "2"
 run:
   timeout: 20m
-  build-tags: [callers]
+  build-tags: [callers, compat]
   tests: true
 linters:
   default: none

@@ -25,7 +25,7 @@ TESTS     := ./tests/crash ./tests/e2e ./tests/pods ./tests/conformance ./mknetd
 CHURN ?=
 SEED  ?=
 
-.PHONY: help attack build build-demo build-crash build-tests reference setup bpf-tools generate demo test fresh race lint fuzz crash callers conformance twokernel bench bench-pump bench-pods bench-policy bench-node install uninstall deb dist try-deb image containerd2 kubernetes clean
+.PHONY: help attack build build-demo build-crash build-tests reference setup bpf-tools generate demo test fresh race lint fuzz crash callers compat conformance twokernel bench bench-pump bench-pods bench-policy bench-node install uninstall deb dist try-deb image containerd2 kubernetes clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -97,7 +97,7 @@ bin/tools/golangci-lint: scripts/tools/go.mod
 lint: setup bin/tools/golangci-lint ## check formatting, vet, staticcheck and imports
 	bin/tools/golangci-lint fmt --diff
 	bin/tools/golangci-lint run
-	bash -n scripts/*.sh deploy/*install.sh deploy/kubectl-mknet deploy/debian/p* tests/kubernetes/*.sh .ci/run
+	bash -n scripts/*.sh deploy/*install.sh deploy/kubectl-mknet deploy/debian/p* tests/{compat,kubernetes}/*.sh .ci/run
 
 fuzz: setup ## run every fuzz target for FUZZTIME
 	@scripts/fuzz.sh $(FUZZTIME)
@@ -108,6 +108,11 @@ ifeq ($(CHURN),)
 else
 	MKNET_CHURN=$(CHURN) MKNET_CHURN_SEED=$(SEED) go test -v -count 1 -timeout 12h -run 'TestChurn$$' ./tests/crash
 endif
+
+compat: setup build build-crash ## upgrade a live node from each release, go back, and compare flags, routes and Go API
+	@tests/compat/build.sh
+	@go build -o bin/tools/ ./tests/summary
+	@MKNET_REQUIRE=all go test -tags compat -count 1 -json $(TESTFLAGS) ./tests/compat | bin/tools/summary
 
 containerd2:
 	go build -C tests/callers/containerd2 -tags 'no_btrfs no_devmapper no_zfs' -o $(CURDIR)/bin/containerd2/ tool
