@@ -7,8 +7,10 @@ cd "$(dirname "$0")/.."
 to=${DESTDIR:-}
 prefix=${PREFIX:-/usr/local}
 
+deploy/debian/preinst check "$prefix" "$to"
 install -D -m 755 -t "$to$prefix/sbin" bin/mknetd bin/mk-shim bin/mk-agent
 install -D -m 755 -t "$to/usr/lib/cni" bin/mk-cni
+[ -e "$to/usr/lib/cni/multikernel" ] || ln -sf mk-cni "$to/usr/lib/cni/multikernel"
 install -D -m 644 -t "$to$prefix/share/doc/mknet" deploy/alerts.yaml
 install -D -m 644 LICENSE "$to$prefix/share/doc/mknet/copyright"
 install -d "$to$prefix/lib/systemd/system" "$to$prefix/share/bash-completion/completions"

@@ -11,13 +11,29 @@ esac
 cd "$(dirname "$0")"
 prefix=${PREFIX:-/usr/local}
 
+foreign=$(debian/preinst list "$prefix")
+if echo "$foreign" | grep -E '/(sbin/mknetd|mknetd\.service)$' >&2; then
+	echo "Nothing was removed: this mknetd belongs to another project." >&2
+	exit 1
+fi
+remove() {
+	for file; do
+		if echo "$foreign" | grep -qxF "$file"; then
+			echo "$file stays: it belongs to another project"
+		else
+			rm -f "$file"
+		fi
+	done
+}
+
 service() { [ ! -d /run/systemd/system ] || systemctl "$@" mknetd; }
 service stop
 "$prefix/sbin/mknetd" purge "$@" || { service start; exit 1; }
 service disable
 debian/postrm remove
 for program in mknetd mk-shim mk-agent; do
-	rm -f "$prefix/sbin/$program" "$prefix/share/bash-completion/completions/$program"
+	remove "$prefix/sbin/$program" "$prefix/share/bash-completion/completions/$program"
 done
-rm -rf /usr/lib/cni/mk-cni /etc/cni/net.d/10-mknet.conflist "$prefix/share/doc/mknet" "$prefix/lib/systemd/system/mknetd.service" \
-	/etc/mknetd /var/lib/mknet /var/lib/cni/multikernel
+remove /usr/lib/cni/mk-cni /usr/lib/cni/multikernel /etc/cni/net.d/10-mknet.conflist "$prefix/lib/systemd/system/mknetd.service"
+rm -rf "$prefix/share/doc/mknet"
+debian/postrm remove-data
