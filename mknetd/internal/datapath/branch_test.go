@@ -264,7 +264,8 @@ func TestFromContainer(t *testing.T) {
 		{name: "802.1Q", frame: b.other(b.fromA(ipv4{}), unix.ETH_P_8021Q, append([]byte{0, 5, 8, 0}, b.fromA(ipv4{}).ip.bytes()...)...), ret: retDrop, outcome: DropVLAN},
 		{name: "802.1ad", frame: b.other(b.fromA(ipv4{}), unix.ETH_P_8021AD, append([]byte{0, 5, 8, 0}, b.fromA(ipv4{}).ip.bytes()...)...), ret: retDrop, outcome: DropVLAN},
 		{name: "ARP for the gateway", frame: b.other(b.fromA(ipv4{}), unix.ETH_P_ARP, arpPacket(1, mac, b.a.Address, [6]byte{}, b.gateway)...), ret: retRedirect, outcome: ARP},
-		{name: "ARP for another", frame: b.other(b.fromA(ipv4{}), unix.ETH_P_ARP, arpPacket(1, mac, b.a.Address, [6]byte{}, b.b.Address)...), ret: retNext, outcome: Stack},
+		{name: "ARP for another", frame: b.other(b.fromA(ipv4{}), unix.ETH_P_ARP, arpPacket(1, mac, b.a.Address, [6]byte{}, b.b.Address)...), ret: retRedirect, outcome: ARP},
+		{name: "ARP announcement", frame: b.other(b.fromA(ipv4{}), unix.ETH_P_ARP, arpPacket(1, mac, b.a.Address, [6]byte{}, b.a.Address)...), ret: retNext, outcome: Stack},
 		{name: "ARP answer", frame: b.other(b.fromA(ipv4{}), unix.ETH_P_ARP, arpPacket(2, mac, b.a.Address, b.a.Generation.HostMAC(), b.gateway)...), ret: retNext, outcome: Stack},
 		{name: "ARP probe", frame: b.other(b.fromA(ipv4{}), unix.ETH_P_ARP, arpPacket(1, mac, netip.IPv4Unspecified(), [6]byte{}, b.a.Address)...), ret: retNext, outcome: Stack},
 		{name: "ARP in another's name", frame: b.other(b.fromA(ipv4{}), unix.ETH_P_ARP, arpPacket(2, mac, b.b.Address, b.a.Generation.HostMAC(), b.gateway)...), ret: retDrop, outcome: DropAddress},
@@ -298,7 +299,8 @@ func TestFromContainer(t *testing.T) {
 					t.Errorf("mark is %#x, want none", mark)
 				}
 			case ARP:
-				want := b.other(frame{src: b.a.Generation.HostMAC(), dst: mac}, unix.ETH_P_ARP, arpPacket(2, b.a.Generation.HostMAC(), b.gateway, mac, b.a.Address)...)
+				asked := netip.AddrFrom4([4]byte(data[38:]))
+				want := b.other(frame{src: b.a.Generation.HostMAC(), dst: mac}, unix.ETH_P_ARP, arpPacket(2, b.a.Generation.HostMAC(), asked, mac, b.a.Address)...)
 				if !bytes.Equal(out, want.bytes()) {
 					t.Errorf("answered\n%x, want\n%x", out, want.bytes())
 				}

@@ -212,10 +212,43 @@ func TestErrorsByQuotedFlow(t *testing.T) {
 		{"a quoted fragment", icmp(3, 4, 1400, quote(ipv4{src: self, dst: peer, proto: protoUDP, frag: 7, payload: udp(1000, 53)})...), false},
 		{"redirect", icmp(5, 0, 0, quote(known)...), false},
 	} {
-		if got := l.pass(policy.Ingress, 0, ipv4{src: router, dst: self, proto: protoICMP, payload: c.err}); got != c.want {
+		if got := l.run(policy.Ingress, 0, frame{ip: &ipv4{src: router, dst: self, proto: protoICMP, payload: c.err}}, skb{Ingress: l.index[1]}) != retDrop; got != c.want {
 			t.Errorf("%s: passes %t, want %t", c.name, got, c.want)
 		}
 	}
+}
+
+// The node's own errors need no known flow, but one that the rules allow. Errors of
+// routers about a known flow pass after a change of rules too, until a rule forbids it.
+func TestErrorsFollowTheRules(t *testing.T) {
+	l := clientLab(t)
+	self, peer := l.eps[0].Address, netip.MustParseAddr(peerAddr)
+	allow := func(ports string) {
+		l.apply(documents(t, "sg g {egress: [{protocol: tcp, ports: ["+ports+"]}]}\nat g {securityGroupRefs: [{name: g}], endpoints: [{name: ep0}]}"))
+	}
+	node, router := skb{}, skb{Ingress: l.index[1]}
+	check := func(what string, from skb, port uint16, want bool) {
+		t.Helper()
+		quoted := ipv4{src: self, dst: peer, proto: protoTCP, payload: tcp(1000, port, synFlag)}
+		for _, p := range []ipv4{
+			{src: gatewayAddr, dst: self, proto: protoICMP, payload: icmp(3, 4, 1300, quoted.bytes()...)},
+			{src: peer, dst: self, proto: protoTCP, payload: tcp(port, 1000, rstFlag)},
+		} {
+			if got := l.run(policy.Ingress, 0, frame{ip: &p}, from) != retDrop; got != want {
+				t.Errorf("%s, protocol %d: passes %t, want %t", what, p.proto, got, want)
+			}
+		}
+	}
+	allow("{port: 80}")
+	check("node, allowed first packet", node, 80, true)
+	check("node, denied first packet", node, 81, false)
+	check("router, unknown flow", router, 80, false)
+	l.out(peerAddr, protoTCP, tcp(1000, 80, synFlag))
+	allow("{port: 80}, {port: 82}")
+	check("router, flow from before a change", router, 80, true)
+	allow("{port: 82}")
+	check("router, flow without its rule", router, 80, false)
+	check("node, flow without its rule", node, 80, false)
 }
 
 // A flow with only a SYN expires early, but an established one stays.

@@ -20,7 +20,7 @@ const (
 	Redirect                    // redirected to a pod of this node by bpf_redirect; counted for the sender
 	Stack                       // from the endpoint to the host stack
 	Delivered                   // from the host stack to the endpoint
-	ARP                         // request for the gateway's MAC address, answered
+	ARP                         // ARP request, answered with the host's MAC address
 	Other                       // neither IPv4 nor ARP, or with a VLAN tag; passed
 	DropAddress                 // source address is not the endpoint's
 	DropMAC                     // source MAC address is not the endpoint's

@@ -176,17 +176,26 @@ static __inline_always void ct_pays(const struct ct_key *k, bool own, struct pay
 		*p = (struct payer){.addr = k->daddr, .way = INGRESS};
 }
 
+/* Why a new flow is allowed. */
+struct admission {
+	__u32 epoch, class;
+	__u16 own;   /* the node itself began the flow */
+	__u16 probe; /* and no rule allows it */
+};
+
 /*
  * ct_admit writes both entries. It returns 0, CT_LIMIT if the payer has too many
  * entries, or CT_FULL if the map is full.
  */
-static __inline_always int ct_admit(const struct ct_key *k, const struct segment *s, __u64 time, __u32 attach, __u32 class, bool probe, bool own)
+__noinline int ct_admit(const struct ct_key *k, const struct segment *s, const struct admission *a)
 {
-	struct ct c = {.seen = time, .attach_epoch = attach, .peer_class = class};
+	if (!k || !s || !a)
+		return CT_FULL;
+	struct ct c = {.seen = ktime_get_coarse_ns(), .attach_epoch = a->epoch, .peer_class = a->class};
 	__s64 *used = NULL;
 	struct ct_key r;
 
-	ct_pays(k, own, &c.payer);
+	ct_pays(k, a->own, &c.payer);
 	if (c.payer.way && !map_lookup(&policy_conntrack, k)) {
 		used = map_lookup(&policy_shares, &c.payer);
 		if (!used) {
@@ -202,7 +211,7 @@ static __inline_always int ct_admit(const struct ct_key *k, const struct segment
 		if (s->flags & TCP_FIN)
 			c.state = CT_FIN_WAIT;
 	}
-	c.flags = CT_REPLY | (probe ? CT_PROBE : 0);
+	c.flags = CT_REPLY | (a->probe ? CT_PROBE : 0);
 	if (map_update(&policy_conntrack, &r, &c, BPF_ANY))
 		return CT_FULL;
 	c.flags &= CT_PROBE;

@@ -170,8 +170,9 @@ static __inline_always __be32 arp_addr(const __be16 *a)
 }
 
 /*
- * arp answers requests for the gateway. Other ARP packets with the pod's own address
- * (answers to the host, duplicate detection) go to the host stack. ARP packets with
+ * arp answers requests for every other address with the host's MAC address. The host is
+ * the only neighbour on the link, but a guest with a route for its whole prefix asks for
+ * each peer. Replies, announcements and probes go to the host stack. ARP packets with
  * another sender address are dropped.
  */
 static __attribute__((noinline)) int arp(struct __sk_buff *skb)
@@ -193,10 +194,10 @@ static __attribute__((noinline)) int arp(struct __sk_buff *skb)
 	__be32 sender = arp_addr(f.a.sender);
 	if (sender && sender != addr)
 		return drop(skb, addr, DROP_ADDRESS);
-	if (f.a.op != htons(ARP_REQUEST) || arp_addr(f.a.target) != ep->gateway || !sender)
+	if (f.a.op != htons(ARP_REQUEST) || arp_addr(f.a.target) == addr || !sender)
 		return pass(skb, addr, STACK);
 
-	__be16 gateway[2] = {f.a.target[0], f.a.target[1]};
+	__be16 asked[2] = {f.a.target[0], f.a.target[1]};
 	f.a.op = htons(ARP_REPLY);
 	copy_mac(f.dst, ep->pod_mac);
 	copy_mac(f.src, ep->host_mac);
@@ -204,8 +205,8 @@ static __attribute__((noinline)) int arp(struct __sk_buff *skb)
 	f.a.target[0] = f.a.sender[0];
 	f.a.target[1] = f.a.sender[1];
 	copy_mac(f.a.sender_mac, ep->host_mac);
-	f.a.sender[0] = gateway[0];
-	f.a.sender[1] = gateway[1];
+	f.a.sender[0] = asked[0];
+	f.a.sender[1] = asked[1];
 	if (skb_store_bytes(skb, 0, &f, sizeof(f), 0))
 		return drop(skb, addr, DROP_HEADER);
 	count(addr, ARP, skb->len);

@@ -61,7 +61,7 @@ enum outcome {
 	REDIRECT,	/* redirected to a pod of this node by bpf_redirect */
 	STACK,		/* from the endpoint to the host stack */
 	DELIVERED,	/* from the host stack to the endpoint */
-	ARP,		/* request for the gateway's MAC address, answered */
+	ARP,		/* ARP request, answered with the host's MAC address */
 	OTHER,		/* neither IPv4 nor ARP, or with a VLAN tag; passed */
 	DROP_ADDRESS,	/* source address is not the endpoint's */
 	DROP_MAC,	/* source MAC address is not the endpoint's */

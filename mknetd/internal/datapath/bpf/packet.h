@@ -176,6 +176,7 @@ struct segment {
 	__u8 scale;   /* window scale option of a SYN, or NO_SCALE */
 	bool request; /* ICMP query, not a reply */
 	bool error;   /* ICMP error: belongs to the flow inside it */
+	__u16 at;     /* offset of the transport header */
 };
 
 #define NO_SCALE 0xff
@@ -221,7 +222,7 @@ static __inline_always __u32 transport_bytes(__u8 proto)
  * read_packet fills k (without the hook) and s. It returns 0, or a reason if the packet
  * is unreadable. Lengths come from the IP header, because a frame may have padding.
  */
-static __inline_always int read_packet(struct __sk_buff *skb, __u32 dir, struct ct_key *k, struct segment *s, __u32 *transport_at)
+__noinline int read_packet(struct __sk_buff *skb, __u32 dir, struct ct_key *k, struct segment *s)
 {
 	struct iphdr ip;
 	union {
@@ -230,7 +231,7 @@ static __inline_always int read_packet(struct __sk_buff *skb, __u32 dir, struct 
 		__be32 w[4];
 	} t;
 
-	if (skb_load_bytes(skb, ip_at(dir), &ip, sizeof(ip)) || ip.version != 4 || ip.ihl < 5)
+	if (!k || !s || skb_load_bytes(skb, ip_at(dir), &ip, sizeof(ip)) || ip.version != 4 || ip.ihl < 5)
 		return PARSE_DROP;
 	__u16 frag = ntohs(ip.frag_off);
 	__u32 header = ip.ihl * 4, total = ntohs(ip.tot_len), need = transport_bytes(ip.proto);
@@ -240,7 +241,7 @@ static __inline_always int read_packet(struct __sk_buff *skb, __u32 dir, struct 
 	k->daddr = ip.daddr;
 	k->proto = ip.proto;
 	s->scale = NO_SCALE;
-	*transport_at = ip_at(dir) + header;
+	s->at = ip_at(dir) + header;
 	if (!need)
 		return 0;
 	struct frag_key fk;
@@ -253,7 +254,7 @@ static __inline_always int read_packet(struct __sk_buff *skb, __u32 dir, struct 
 		k->dport = f->dport;
 		return 0;
 	}
-	if (total < header + need || skb_load_bytes(skb, *transport_at, &t, need == 8 || need == 12 ? 8 : 16))
+	if (total < header + need || skb_load_bytes(skb, s->at, &t, need == 8 || need == 12 ? 8 : 16))
 		return PARSE_DROP;
 	if (ip.proto == IPPROTO_ICMP) {
 		if (is_query(t.b[0])) {
@@ -275,7 +276,7 @@ static __inline_always int read_packet(struct __sk_buff *skb, __u32 dir, struct 
 		s->window = ntohs(t.h[7]);
 		s->end = s->seq + (total - header - bytes) + (s->flags & TCP_FIN);
 		if (unlikely(s->flags & TCP_SYN))
-			s->scale = window_scale(skb, *transport_at + 20, *transport_at + bytes);
+			s->scale = window_scale(skb, s->at + 20, s->at + bytes);
 	}
 	if (unlikely(frag & IP_MF)) {
 		__u32 datagram = frag_place(&ip, &fk);

@@ -5,6 +5,9 @@
 /*
  * Judges a packet for one endpoint in one direction. The verdict depends only on the
  * endpoint's address, the direction and the packet, so all programs give the same one.
+ *
+ * All functions of a call chain share 512 bytes of stack. So the steps of judge are
+ * functions of their own, and their variables do not add up.
  */
 
 #ifndef MKNET_POLICY_H
@@ -137,41 +140,60 @@ static __inline_always __u32 rules_key(const struct ct_key *k, bool reply)
 	return (__u32)k->proto << 16 | (judged_by_port(k->proto) ? ntohs(port) : 0);
 }
 
+/* from_node returns true if the node itself sends the packet to the endpoint. */
+static __inline_always bool from_node(struct __sk_buff *skb, __u32 dir)
+{
+	return way(dir) == INGRESS && !skb->ingress_ifindex;
+}
+
 /*
- * related returns true if the ICMP error at offset belongs to an admitted flow and the
- * rules have not changed since. The endpoint saw the packet inside the error at its
- * other hook.
+ * quoted_key fills k from the packet inside the ICMP error at offset. The endpoint saw
+ * that packet at its other hook. It returns false if the packet is unreadable, or not
+ * the endpoint's.
  */
-static __inline_always bool related(struct __sk_buff *skb, __u32 offset, __be32 self, __u32 dir, const struct attached *a)
+__noinline int quoted_key(struct __sk_buff *skb, __u32 offset, __be32 self, __u32 dir, struct ct_key *k)
 {
 	struct iphdr in;
 	__be16 h[4];
-	struct ct_key k = {.hook = EGRESS + INGRESS - way(dir)};
 
-	if (skb_load_bytes(skb, offset + 8, &in, sizeof(in)) || in.version != 4 || in.ihl < 5 ||
+	if (!k || skb_load_bytes(skb, offset + 8, &in, sizeof(in)) || in.version != 4 || in.ihl < 5 ||
 	    ntohs(in.frag_off) & IP_OFFSET)
 		return false;
 	if ((way(dir) == INGRESS ? in.saddr : in.daddr) != self)
 		return false;
-	k.saddr = in.saddr;
-	k.daddr = in.daddr;
-	k.proto = in.proto;
+	*k = (struct ct_key){.saddr = in.saddr, .daddr = in.daddr, .proto = in.proto, .hook = EGRESS + INGRESS - way(dir)};
 	if (transport_bytes(in.proto)) {
 		if (skb_load_bytes(skb, offset + 8 + in.ihl * 4, h, sizeof(h)))
 			return false;
 		if (in.proto != IPPROTO_ICMP) {
-			k.sport = h[0];
-			k.dport = h[1];
+			k->sport = h[0];
+			k->dport = h[1];
 		} else if (is_query(*(__u8 *)h)) {
-			k.sport = k.dport = h[2];
+			k->sport = k->dport = h[2];
 		}
 	}
-	struct ct *c = ct_find(&k, ktime_get_coarse_ns());
-	if (!c)
+	return true;
+}
+
+/*
+ * related returns true if the ICMP error at offset is about a flow that the rules allow.
+ * The flow must be a known one, unless the node sends the error: the host stack checks
+ * route, TTL, MTU and firewall before policy sees a first packet.
+ */
+static __inline_always bool related(struct __sk_buff *skb, __u32 offset, __be32 self, __u32 dir, const struct attached *a)
+{
+	struct ct_key k = {};
+
+	if (!quoted_key(skb, offset, self, dir, &k))
 		return false;
-	bool out = (k.hook == EGRESS) != !!(c->flags & CT_REPLY);
-	return c->attach_epoch == attach_epoch(a, out ? EGRESS : INGRESS) &&
-	       c->peer_class == class_of(way(dir) == INGRESS ? in.daddr : in.saddr);
+	struct ct *c = ct_find(&k, ktime_get_coarse_ns());
+	if (!c && !from_node(skb, dir))
+		return false;
+	if (c && c->flags & CT_PROBE && a->flags & POINT_PROBES)
+		return true;
+	bool reply = c && c->flags & CT_REPLY;
+	__be32 peer = way(dir) == INGRESS ? k.daddr : k.saddr;
+	return layers(self, reply ? way(dir) : k.hook, peer, rules_key(&k, reply), class_of(peer)) > 0;
 }
 
 /* judge_known judges a packet of the known flow c. */
@@ -220,13 +242,12 @@ static __inline_always int judge_packet(struct __sk_buff *skb, __be32 self, __u3
 {
 	struct ct_key k = {};
 	struct segment s = {};
-	__u32 transport_at;
-	int unreadable = read_packet(skb, dir, &k, &s, &transport_at);
+	int unreadable = read_packet(skb, dir, &k, &s);
 
 	if (unlikely(unreadable))
 		return a->flags & way(dir) ? -unreadable : NOT_ENFORCED;
 	k.hook = way(dir);
-	if (unlikely(s.error) && related(skb, transport_at, self, dir, a))
+	if (unlikely(s.error) && related(skb, s.at, self, dir, a))
 		return RELATED;
 	__be32 peer = way(dir) == EGRESS ? k.daddr : k.saddr;
 	/*
@@ -245,20 +266,21 @@ static __inline_always int judge_packet(struct __sk_buff *skb, __be32 self, __u3
 	 * Read epoch and class before the tables: if the rules change now, the entry is too
 	 * old and the next packet is judged again.
 	 */
-	__u32 attach = attach_epoch(a, dir), class = class_of(peer);
+	struct admission how = {.epoch = attach_epoch(a, dir), .class = class_of(peer), .own = from_node(skb, dir)};
 	tell(CT_MISS, self, dir);
-	int verdict = layers(self, dir, peer, rules_key(&k, false), class);
-	/* Packets from the node itself have no ingress link. */
-	bool probe = false, own = way(dir) == INGRESS && !skb->ingress_ifindex;
+	/* The host's firewall rejects a first packet with a RST; see related. */
+	if (unlikely(how.own && s.flags & TCP_RST) && layers(self, EGRESS, peer, rules_key(&k, true), how.class) > 0)
+		return RELATED;
+	int verdict = layers(self, dir, peer, rules_key(&k, false), how.class);
 	if (verdict < 0) {
-		probe = own && a->flags & POINT_PROBES;
-		if (!probe)
+		how.probe = how.own && a->flags & POINT_PROBES;
+		if (!how.probe)
 			return verdict;
 		verdict = PROBE;
 	}
 	if (s.flags & TCP_RST)
 		return verdict;
-	int no_room = ct_admit(&k, &s, time, attach, class, probe, own);
+	int no_room = ct_admit(&k, &s, &how);
 	if (unlikely(no_room)) { /* the replies need a rule of their own */
 		reason(no_room);
 		tell(no_room, self, dir);

@@ -142,7 +142,7 @@ __noinline int wants(__u32 session)
 /* trace_match returns true if a session wants the packet, and makes it the current one. */
 __noinline int trace_match(struct __sk_buff *skb, __u32 hook)
 {
-	__u32 zero = 0, i, at;
+	__u32 zero = 0, i;
 	struct segment s = {};
 	/* In the map, because the verifier would follow every possible value of a variable. */
 	struct trace_packet *p = map_lookup(&trace_packets, &zero);
@@ -150,7 +150,7 @@ __noinline int trace_match(struct __sk_buff *skb, __u32 hook)
 	if (!p)
 		return false;
 	p->key = (struct ct_key){};
-	if (read_packet(skb, hook >= HOST_EGRESS ? IN_HOST : 0, &p->key, &s, &at))
+	if (read_packet(skb, hook >= HOST_EGRESS ? IN_HOST : 0, &p->key, &s))
 		return false;
 	p->began = ktime_get_ns();
 	p->hook = hook;
