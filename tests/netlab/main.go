@@ -115,6 +115,9 @@ func setUpHost() error {
 			return fmt.Errorf("mount a tmpfs on %s: %w", dir, err)
 		}
 	}
+	if err := ownResolvConf(); err != nil {
+		return err
+	}
 	for _, dir := range []string{namespaceDir, "/run/lock"} {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return fmt.Errorf("make %s: %w", dir, err)

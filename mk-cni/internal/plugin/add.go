@@ -76,6 +76,9 @@ func (c *call) add() (err error) {
 		return err
 	}
 	made = true
+	if ep.Mode == endpoint.Multikernel && len(ep.DNS.Nameservers) == 0 {
+		c.log.Warn("the child gets no DNS server: see mknetd doctor")
+	}
 	c.log.Info("endpoint made", "generation", ep.Generation, "netns", c.netnsPath, "link", ep.HostLink, "address", ep.Address)
 	return nil
 }

@@ -32,8 +32,11 @@ type plugin struct {
 	} `json:"ipam"`
 }
 
+// ourPlugin reports whether mk-cni is installed under this name.
+func ourPlugin(name string) bool { return name == "mk-cni" || name == "multikernel" }
+
 func (w network) ours() bool {
-	return w.Type == "mk-cni" || slices.ContainsFunc(w.Plugins, func(p plugin) bool { return p.Type == "mk-cni" })
+	return ourPlugin(w.Type) || slices.ContainsFunc(w.Plugins, func(p plugin) bool { return ourPlugin(p.Type) })
 }
 
 // checkCNI checks the network lists as runtimes use them: they take the first file by
@@ -71,10 +74,10 @@ func (n *Node) plugins(ctx context.Context, w network) (found []Finding) {
 		version = max(version, v) // a text comparison works, because all numbers have one digit
 	}
 	for i, p := range w.Plugins {
-		if p.Type == "mk-cni" && i > 0 {
+		if ourPlugin(p.Type) && i > 0 {
 			found = append(found, Finding{What: "mk-cni must be the first plugin of " + w.file, Do: "move it before " + w.Plugins[0].Type})
 		}
-		if p.Type == "mk-cni" && p.Socket != "" && p.Socket != n.Config.Socket {
+		if ourPlugin(p.Type) && p.Socket != "" && p.Socket != n.Config.Socket {
 			found = append(found, Finding{What: fmt.Sprintf("mk-cni of %s asks %s, and mknetd listens on %s", w.file, p.Socket, n.Config.Socket), Do: "set the same \"socket\" in both"})
 		}
 		for _, name := range []string{p.Type, p.IPAM.Type} {

@@ -60,6 +60,7 @@ var checks = []struct {
 	{"deferred-dels", checkDeferred},
 	{"objects", checkObjects},
 	{"children", checkChildren},
+	{"dns", checkDNS},
 	{"cni", checkCNI},
 }
 

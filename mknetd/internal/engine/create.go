@@ -7,12 +7,11 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"net/netip"
 	"os"
-	"slices"
 	"strings"
 
 	"mknet/mknetd/internal/firewall"
+	"mknet/mknetd/internal/hostdns"
 	"mknet/mknetd/internal/ipam"
 	"mknet/mknetd/internal/links"
 	"mknet/mknetd/internal/netns"
@@ -93,6 +92,9 @@ func (e *Engine) createIn(ctx context.Context, req api.CreateRequest, ns *netns.
 	if !leavesBy(ready, e.readEgress()) {
 		e.queue.Add(ready.Generation) // the egress has changed during the ADD
 	}
+	if ready.Mode == endpoint.Multikernel && len(ready.DNS.Nameservers) == 0 {
+		e.log.Warn("the child gets no DNS server, because the host names none that it can reach: set resolver.nameservers", "endpoint", ready.Attachment.String())
+	}
 	e.event("created", ready, peer, slog.String("netns", ready.Namespace.Path), slog.String("address", ready.Address.String()))
 	return ready, nil
 }
@@ -108,17 +110,8 @@ func (e *Engine) setDefaults(req *api.CreateRequest) {
 	req.HostAccess = cmp.Or(req.HostAccess, hostAccess, endpoint.Deny)
 	req.PodAccess = cmp.Or(req.PodAccess, e.cfg.PodAccess, endpoint.Deny)
 	if req.Mode == endpoint.Multikernel {
-		// The runtime may pass the host's own nameservers, such as 127.0.0.53.
-		reached := slices.DeleteFunc(slices.Clone(req.DNS.Nameservers), func(s string) bool {
-			a, err := netip.ParseAddr(s)
-			return err == nil && (a.IsLoopback() || a.Is6())
-		})
-		if len(reached) == 0 && len(req.DNS.Nameservers) > 0 {
-			reached = e.cfg.Resolver.Nameservers
-		}
-		req.DNS.Nameservers = reached
-	}
-	if req.DNS.IsZero() {
+		req.DNS = hostdns.ForChild(req.DNS, e.cfg.Resolver, os.DirFS("/"))
+	} else if req.DNS.IsZero() {
 		req.DNS = e.cfg.Resolver
 	}
 }
