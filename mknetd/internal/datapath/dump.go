@@ -1,22 +1,19 @@
 package datapath
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
-	"net"
-	"net/netip"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/cilium/ebpf"
-	"github.com/cilium/ebpf/btf"
 
 	"mknet/mknetd/internal/datapath/bpf"
-	"mknet/spec/policy"
 )
 
 // MapNames lists the maps that DumpMap can show.
@@ -31,13 +28,9 @@ func MapNames() []string {
 	return slices.Sorted(maps.Keys(spec.Maps))
 }
 
-// DumpMap calls f with each entry of a map, for example "key=10.0.0.2 ifindex=7". dir is
-// Config.Dir. It formats entries by the programs' C types.
-func DumpMap(dir, name string, f func(entry string) error) error {
-	if !slices.Contains(MapNames(), name) {
-		return fmt.Errorf("map %q: must be one of %s", name, strings.Join(MapNames(), ", "))
-	}
-	spec, err := bpf.LoadProgram()
+// DumpMap calls f with each row of a map. dir is Config.Dir.
+func DumpMap(dir, name string, f func(Row) error) error {
+	of, err := mapSpec(name)
 	if err != nil {
 		return err
 	}
@@ -49,7 +42,6 @@ func DumpMap(dir, name string, f func(entry string) error) error {
 		return fmt.Errorf("map %s: %w", name, err)
 	}
 	defer m.Close()
-	of := spec.Maps[name]
 	if m.KeySize() != of.KeySize || m.Type() != ebpf.HashOfMaps && m.ValueSize() != of.ValueSize {
 		return fmt.Errorf("map %s: another build of mknetd made it: use that one", name)
 	}
@@ -59,13 +51,12 @@ func DumpMap(dir, name string, f func(entry string) error) error {
 				return nil // arrays have all their entries from the start
 			}
 		}
-		var out []string
-		read(&out, "key", of.Key, key)
-		if name == "policy_reasons" {
-			out = []string{"reason=" + (firstReason + policy.Reason(binary.NativeEndian.Uint32(key))).String()}
+		for _, row := range rowsOf(name, of, key, value) {
+			if err := f(row); err != nil {
+				return err
+			}
 		}
-		read(&out, "value", of.Value, value)
-		return f(strings.Join(out, " "))
+		return nil
 	}
 	var key []byte
 	entries := m.Iterate()
@@ -103,70 +94,24 @@ func sum(each [][]byte) []byte {
 	return total
 }
 
-// unsaid are fields without meaning for a reader.
-var unsaid = []string{"pad", "zero", "spare", "reserved", "scope"}
+// MapFields returns the fields that the rows of a map can have, with sample values.
+func MapFields(name string) (Row, error) {
+	of, err := mapSpec(name)
+	if err != nil {
+		return nil, err
+	}
+	// Rows leave out the zero elements of arrays, so set every byte.
+	ones := func(n uint32) []byte { return bytes.Repeat([]byte{1}, int(n)) }
+	return rowsOf(name, of, ones(of.KeySize), ones(of.ValueSize))[0], nil
+}
 
-// read appends the fields of a value, formatted by its C type.
-func read(out *[]string, name string, t btf.Type, b []byte) {
-	say := func(v any) { *out = append(*out, fmt.Sprintf("%s=%v", name, v)) }
-	big := "" // the typedef, if the number is in network byte order
-	for d, is := t.(*btf.Typedef); is; d, is = t.(*btf.Typedef) {
-		if strings.HasPrefix(d.Name, "__be") {
-			big = d.Name
-		}
-		t = d.Type
+func mapSpec(name string) (*ebpf.MapSpec, error) {
+	if !slices.Contains(MapNames(), name) {
+		return nil, fmt.Errorf("map %q: must be one of %s", name, strings.Join(MapNames(), ", "))
 	}
-	if slices.Contains(unsaid, name) {
-		return
+	spec, err := bpf.LoadProgram()
+	if err != nil {
+		return nil, err
 	}
-	switch t := t.(type) {
-	case *btf.Struct:
-		for _, m := range t.Members {
-			size, err := btf.Sizeof(m.Type)
-			if at := int(m.Offset.Bytes()); err == nil && at+size <= len(b) {
-				read(out, m.Name, m.Type, b[at:at+size])
-			}
-		}
-	case *btf.Array:
-		size, err := btf.Sizeof(t.Type)
-		if err != nil || size == 0 {
-			return
-		}
-		switch {
-		case size == 1 && t.Nelems == 6:
-			say(net.HardwareAddr(b))
-			return
-		case size == 1:
-			text, _, _ := strings.Cut(string(b), "\x00")
-			say(text)
-			return
-		}
-		for i := range int(t.Nelems) {
-			if part := b[i*size : (i+1)*size]; strings.Trim(string(part), "\x00") != "" {
-				each := fmt.Sprintf("%s%d", name, i)
-				if name == "outcome" {
-					each = Outcome(i).String()
-				}
-				var fields []string
-				read(&fields, each, t.Type, part)
-				if _, is := btf.UnderlyingType(t.Type).(*btf.Struct); is {
-					fields = []string{each + "=" + strings.Join(fields, ",")}
-				}
-				*out = append(*out, fields...)
-			}
-		}
-	default:
-		switch {
-		case big == "__be32":
-			say(netip.AddrFrom4([4]byte(b)))
-		case big == "__be16":
-			say(binary.BigEndian.Uint16(b))
-		case len(b) == 8 && name == "id":
-			say(fmt.Sprintf("%016x", binary.NativeEndian.Uint64(b))) // the start of the generation
-		default:
-			n := make([]byte, 8)
-			copy(n, b) // the programs are built for little-endian
-			say(binary.LittleEndian.Uint64(n))
-		}
-	}
+	return spec.Maps[name], nil
 }
