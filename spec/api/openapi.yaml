@@ -752,6 +752,7 @@ components:
         firewall: {type: string, description: "'nft' or 'legacy'"}
         resolver: {$ref: "#/components/schemas/DNS"}
         pools: {type: array, items: {$ref: "#/components/schemas/Pool"}, description: "of ordinary pods"}
+        features: {type: array, items: {type: string}, description: "the names that this mknetd knows in an endpoint's needs"}
         stateDir: {type: string}
         deferredDelDir: {type: string}
     Pool:
@@ -842,6 +843,7 @@ components:
         ifName: {type: string}
         mode: {$ref: "#/components/schemas/Mode"}
         state: {$ref: "#/components/schemas/State"}
+        needs: {type: array, items: {type: string}, description: "A mknetd that lacks one of these features blocks the endpoint and accepts only its DEL."}
         requestID: {type: string, description: "It comes from the ADD. A second request with the same ID returns this endpoint."}
         degraded: {type: array, items: {type: string}, description: "The faults of a READY endpoint."}
         deleteRequested: {type: string, format: date-time, description: "The time of a DEL that was refused because of a live shim."}

@@ -210,6 +210,7 @@ type DaemonConfig struct {
 	Pools          []Pool       `json:"pools"` // of ordinary pods
 	StateDir       string       `json:"stateDir"`
 	DeferredDelDir string       `json:"deferredDelDir"`
+	Features       []string     `json:"features,omitempty"` // see endpoint.Features
 }
 
 // Health is the answer to GET /v1/daemon/health. The status is always 200; Ready says

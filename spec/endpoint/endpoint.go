@@ -77,6 +77,8 @@ type Endpoint struct {
 	Attachment
 	Mode  Mode  `json:"mode"`
 	State State `json:"state"`
+	// Needs names the Features without which a mknetd must not look after the endpoint.
+	Needs []string `json:"needs,omitempty"`
 	// RequestID comes from the ADD. A second request with the same ID returns this
 	// endpoint.
 	RequestID string `json:"requestID,omitempty"`

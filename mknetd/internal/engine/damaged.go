@@ -5,7 +5,9 @@ import (
 	"errors"
 	"slices"
 
+	"mknet/mknetd/internal/datapath"
 	"mknet/mknetd/internal/links"
+	"mknet/mknetd/internal/records"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -19,7 +21,11 @@ func (e *Engine) damaged(ctx context.Context) (list []endpoint.Endpoint, err err
 	}
 	objects, err := e.orphans(ctx, e.store.List())
 	for gen, why := range faults {
-		ep := endpoint.Endpoint{Generation: gen, State: endpoint.Ready, Degraded: []string{"its record cannot be read: " + why.Error()}}
+		ep := endpoint.Endpoint{Generation: gen}
+		if later, ok := errors.AsType[*records.UnsupportedError](why); ok {
+			ep = later.Endpoint
+		}
+		ep.State, ep.Degraded = endpoint.Ready, []string{"its record cannot be read: " + why.Error()}
 		if i := slices.IndexFunc(objects, func(o orphan) bool { return o.generation == gen && o.kind == links.KindVeth }); i >= 0 {
 			ep.HostLink = objects[i].name
 		}
@@ -28,12 +34,46 @@ func (e *Engine) damaged(ctx context.Context) (list []endpoint.Endpoint, err err
 	return list, err
 }
 
-// deleteDamaged deletes an endpoint with an unreadable record. It finds a pod by the
-// name of its host link, but a child only by its generation.
+// blockUnknown blocks the links without a usable record, because the new policy maps will
+// have no rules for them. It spares and returns those that can inherit their rules.
+func (e *Engine) blockUnknown(dp *datapath.Datapath) (kept []uint64, err error) {
+	owned, err := e.host.Owned()
+	if err != nil {
+		return nil, err
+	}
+	damaged := e.store.Damaged()
+	for _, o := range owned {
+		if _, err := e.store.Get(o.Generation); err == nil || o.Kind != links.KindVeth {
+			continue
+		}
+		why := damaged[o.Generation]
+		if why != nil && dp.Inherits() && !errors.As(why, new(*records.UnsupportedError)) {
+			kept = append(kept, datapath.Identity(o.Generation))
+			continue
+		}
+		if err := dp.Block(o.Name); err != nil {
+			return nil, err
+		}
+		e.log.Warn("blocked an endpoint without a usable record", "generation", o.Generation.String(), "link", o.Name, "err", why)
+	}
+	return kept, nil
+}
+
+// named returns true if the record of a damaged endpoint still tells its attachment.
+func named(ep endpoint.Endpoint) bool { return ep.Attachment != endpoint.Attachment{} }
+
+// deleteDamaged deletes an endpoint with an unreadable record. If its attachment is
+// unknown, it finds a pod by the name of its host link, but a child only by its generation.
 func (e *Engine) deleteDamaged(ctx context.Context, sel api.Selector) (reply api.DeleteReply, err error) {
 	all, err := e.damaged(ctx)
 	i := slices.IndexFunc(all, func(ep endpoint.Endpoint) bool {
-		return ep.Generation == sel.Generation || sel.Generation.IsZero() && ep.HostLink == endpoint.PodHostLink(sel.ContainerID, sel.IfName)
+		switch {
+		case !sel.Generation.IsZero():
+			return ep.Generation == sel.Generation
+		case named(ep):
+			return ep.Attachment == sel.Attachment
+		}
+		return ep.HostLink == endpoint.PodHostLink(sel.ContainerID, sel.IfName)
 	})
 	if err != nil || i < 0 {
 		return reply, err
@@ -48,7 +88,11 @@ func (e *Engine) deleteDamaged(ctx context.Context, sel api.Selector) (reply api
 	if err != nil {
 		return reply, err
 	}
-	return api.DeleteReply{Deleted: gen}, e.store.Forget(gen)
+	forget := func() error { return e.store.Forget(gen) }
+	if addr := all[i].Address; addr.Is4() {
+		return api.DeleteReply{Deleted: gen}, e.addresses.Release(addr, forget)
+	}
+	return api.DeleteReply{Deleted: gen}, forget()
 }
 
 // forgetDamaged removes unreadable records without a host link, for example after a
@@ -56,7 +100,7 @@ func (e *Engine) deleteDamaged(ctx context.Context, sel api.Selector) (reply api
 func (e *Engine) forgetDamaged(ctx context.Context) (left []endpoint.Endpoint, err error) {
 	all, err := e.damaged(ctx)
 	for _, ep := range all {
-		if ep.HostLink != "" {
+		if ep.HostLink != "" || named(ep) { // an unknown mode may need no host link
 			left = append(left, ep)
 		} else if err == nil {
 			err = e.store.Forget(ep.Generation)

@@ -20,9 +20,9 @@ func (e *Engine) openPolicy(dp *datapath.Datapath) error {
 	for _, ep := range all {
 		endpoints = append(endpoints, e.enforcedEndpoint(ep))
 	}
-	var kept []uint64
-	for gen := range e.store.Damaged() {
-		kept = append(kept, datapath.Identity(gen))
+	kept, err := e.blockUnknown(dp)
+	if err != nil {
+		return err
 	}
 	if err := e.policy.Open(dp.Policy(), kept...); err != nil {
 		return err

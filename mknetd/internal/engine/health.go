@@ -99,7 +99,7 @@ func (e *Engine) Config(context.Context) api.DaemonConfig {
 	c := api.DaemonConfig{
 		Version: version.Version, ChildPool: e.cfg.ChildPool, TransitPool: e.cfg.TransitPool,
 		MTUBytes: e.cfg.MTU, Firewall: e.firewall.Flavour(), Resolver: e.cfg.Resolver,
-		StateDir: e.cfg.StateDir, DeferredDelDir: e.cfg.DeferredDir,
+		StateDir: e.cfg.StateDir, DeferredDelDir: e.cfg.DeferredDir, Features: endpoint.Features(),
 	}
 	c.Pools = []api.Pool{}
 	for _, p := range e.cfg.PodPools {

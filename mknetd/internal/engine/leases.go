@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"net/netip"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -34,7 +35,8 @@ func (e *Engine) openAddresses() error {
 	for _, p := range e.cfg.PodPools {
 		pools[p.Name] = p
 	}
-	e.addresses, err = ipam.Open(ipam.Options{Dir: dir, Pools: pools, Quarantine: e.cfg.Quarantine, Now: e.now, Endpoints: e.store.List()})
+	later := slices.DeleteFunc(e.store.Unsupported(), func(ep endpoint.Endpoint) bool { return !ep.Address.Is4() })
+	e.addresses, err = ipam.Open(ipam.Options{Dir: dir, Pools: pools, Quarantine: e.cfg.Quarantine, Now: e.now, Endpoints: append(e.store.List(), later...)})
 	return err
 }
 

@@ -33,8 +33,10 @@ func (e *Engine) Purge(ctx context.Context, say func(what string)) error {
 	if err := errors.Join(errs...); err != nil {
 		return err // remaining endpoints need the shared chains
 	}
-	if _, err := e.forgetDamaged(ctx); err != nil {
-		return err
+	for gen := range e.store.Damaged() {
+		if err := e.store.Forget(gen); err != nil {
+			return err
+		}
 	}
 	if err := errors.Join(e.host.RoutePools(nil, nil), links.StopForwarding()); err != nil {
 		return err

@@ -13,7 +13,6 @@ package records
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -55,6 +54,7 @@ type Store struct {
 type record struct {
 	writing sync.Mutex
 	ep      *endpoint.Endpoint // nil: not written yet, or removed; Store.mu protects it
+	foreign []byte             // the file, if it may have fields that this build does not know
 }
 
 // Open locks the folder and reads all records; it makes a missing folder. It removes
@@ -102,18 +102,18 @@ func (s *Store) load(dir, bootID string) (earlier int, err error) {
 		if !isRecord || err != nil {
 			continue // not a record
 		}
-		ep, err := s.read(gen)
+		r, err := s.read(gen)
+		later, whole := errors.AsType[*UnsupportedError](err)
 		switch {
-		case err != nil:
-			s.damaged[gen] = err
-		case ep.Namespace.BootID != bootID:
+		case err == nil && r.ep.Namespace.BootID != bootID, whole && later.Endpoint.Namespace.BootID != bootID:
 			if err := s.files.Remove(name); err != nil {
 				return 0, err
 			}
 			earlier++
+		case err != nil:
+			s.damaged[gen] = err
 		default:
-			r := &record{ep: ep}
-			s.records[gen], s.attachments[ep.Attachment] = r, r
+			s.records[gen], s.attachments[r.ep.Attachment] = r, r
 		}
 	}
 	return earlier, nil
@@ -160,19 +160,16 @@ func unwritable(err error) error {
 	return api.Errorf(api.Unavailable, "records cannot be written: %v", err)
 }
 
-func (s *Store) read(gen endpoint.Generation) (*endpoint.Endpoint, error) {
+func (s *Store) read(gen endpoint.Generation) (*record, error) {
 	text, err := s.files.Read(gen.String()+suffix, maxBytes)
 	if err != nil {
 		return nil, err
 	}
-	ep := new(endpoint.Endpoint)
-	if err := json.Unmarshal(text, ep); err != nil {
+	r, err := decode(gen, text)
+	if err != nil {
 		return nil, fmt.Errorf("%s/%s%s: %w", s.files.Path(), gen, suffix, err)
 	}
-	if ep.Generation != gen || !ep.State.Valid() || !ep.Address.IsValid() || ep.Attachment.Validate() != nil {
-		return nil, fmt.Errorf("%s/%s%s: is not the record of this endpoint", s.files.Path(), gen, suffix)
-	}
-	return ep, nil
+	return r, nil
 }
 
 // Damaged returns the generations with unreadable files, and the errors. Remove their
@@ -196,6 +193,11 @@ func (s *Store) Forget(gen endpoint.Generation) error {
 
 // Begin writes the record of a new endpoint, in state ALLOCATING.
 func (s *Store) Begin(ep endpoint.Endpoint) (endpoint.Endpoint, error) {
+	for _, other := range s.Unsupported() {
+		if other.Attachment == ep.Attachment {
+			return ep, api.Errorf(api.AlreadyExists, "attachment %s: has the endpoint %s of a later mknetd (DEL comes first)", ep.Attachment, other.Generation)
+		}
+	}
 	ep.State = endpoint.Allocating
 	ep.CreatedAt = stamp()
 	r := &record{}
@@ -283,12 +285,15 @@ func (s *Store) hold(gen endpoint.Generation) (r *record, unlock func(), err err
 // write stores the record on disk, then in memory.
 func (s *Store) write(r *record, ep endpoint.Endpoint) (endpoint.Endpoint, error) {
 	ep.UpdatedAt = stamp()
-	text, err := json.MarshalIndent(ep, "", "  ")
+	text, err := r.encode(ep)
 	if err != nil {
 		return ep, err
 	}
-	if err := s.files.Publish(ep.Generation.String()+suffix, append(text, '\n'), privdir.Synced); err != nil {
+	if err := s.files.Publish(ep.Generation.String()+suffix, text, privdir.Synced); err != nil {
 		return ep, err
+	}
+	if r.foreign != nil {
+		r.foreign = text
 	}
 	return s.set(r, ep), nil
 }

@@ -1,0 +1,85 @@
+package records
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"mknet/spec/api"
+	"mknet/spec/endpoint"
+)
+
+// edited makes a record and replaces texts in its file.
+func edited(t *testing.T, oldNew ...string) (dir string, ep endpoint.Endpoint) {
+	t.Helper()
+	dir = filepath.Join(t.TempDir(), "state")
+	s := open(t, dir)
+	ep = begin(t, s, 0)
+	s.Close()
+	if err := os.WriteFile(file(dir, ep), []byte(strings.NewReplacer(oldNew...).Replace(content(t, dir, ep))), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return dir, ep
+}
+
+func content(t *testing.T, dir string, ep endpoint.Endpoint) string {
+	t.Helper()
+	text, err := os.ReadFile(file(dir, ep))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+func TestUnknownFieldsStay(t *testing.T) {
+	dir, ep := edited(t, `"mode":`, `"needs": ["veth"], "later": {"big": 18446744073709551615}, "degraded": ["old fault"], "mode":`, `"bootID":`, `"inner": "kept", "bootID":`)
+	for _, path := range []string{"/first", "/second"} {
+		s := open(t, dir)
+		for _, change := range []func(*endpoint.Endpoint){
+			func(ep *endpoint.Endpoint) { ep.Namespace.Path = path },
+			func(ep *endpoint.Endpoint) { ep.Degraded = nil },
+		} {
+			if _, err := s.Update(ep.Generation, change); err != nil {
+				t.Fatal(err)
+			}
+		}
+		s.Close()
+		got := content(t, dir, ep)
+		for text, want := range map[string]bool{`"big": 18446744073709551615`: true, `"inner": "kept"`: true, `"veth"`: true, path: true, "old fault": false} {
+			if strings.Contains(got, text) != want {
+				t.Errorf("has %s: want %t in\n%s", text, want, got)
+			}
+		}
+	}
+}
+
+func TestUnsupportedRecords(t *testing.T) {
+	for want, edit := range map[string][]string{
+		`mode "tap"`:      {`"multikernel"`, `"tap"`},
+		`state "PAUSED"`:  {`"ALLOCATING"`, `"PAUSED"`},
+		`access "dns"`:    {`"hostAccess": ""`, `"hostAccess": "dns"`},
+		`feature "later"`: {`"mtu": 1400`, `"mtu": {"v4": 1400}, "needs": ["later"]`},
+	} {
+		t.Run(want, func(t *testing.T) {
+			dir, ep := edited(t, edit...)
+			before := content(t, dir, ep)
+			s := open(t, dir)
+			if err := s.Damaged()[ep.Generation]; err == nil || !strings.Contains(err.Error(), want) || len(s.List()) != 0 {
+				t.Errorf("got %v and the records %v", err, s.List())
+			}
+			if _, err := s.Begin(sample(0)); api.CodeOf(err) != api.AlreadyExists {
+				t.Errorf("a second endpoint of its attachment: %v", err)
+			}
+			if _, err := s.MarkReady(ep.Generation); err == nil || content(t, dir, ep) != before {
+				t.Errorf("the record was rewritten: %v", err)
+			}
+			s.Close()
+			s, earlier, err := Open(dir, "another")
+			if err != nil || earlier != 1 {
+				t.Fatalf("after a reboot: released %d, %v", earlier, err)
+			}
+			s.Close()
+		})
+	}
+}
