@@ -15,6 +15,9 @@ import (
 	"mknet/spec/pump"
 )
 
+// maxTokenFileBytes leaves room for a wide encoding and blank lines.
+const maxTokenFileBytes = 4096
+
 // TokenFileError says why a token file is unusable. It never contains the token.
 type TokenFileError struct {
 	Path   string
@@ -43,9 +46,12 @@ func LoadToken(path string) (pump.Token, error) {
 	if err := checkTokenFile(path, info); err != nil {
 		return pump.Token{}, err
 	}
-	b, err := io.ReadAll(io.LimitReader(f, 2*pump.TokenBytes+2))
+	b, err := io.ReadAll(io.LimitReader(f, maxTokenFileBytes+1))
 	if err != nil {
 		return pump.Token{}, fmt.Errorf("token file: %w", err)
+	}
+	if len(b) > maxTokenFileBytes {
+		return pump.Token{}, &TokenFileError{path, fmt.Sprintf("has more than %d bytes", maxTokenFileBytes)}
 	}
 	t, err := pump.ParseToken(b)
 	if err != nil {

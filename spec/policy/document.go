@@ -2,47 +2,40 @@ package policy
 
 import (
 	"cmp"
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
 )
 
-// readDocument reads one document, or all of a List. Ignore the result if it adds a fault.
-func readDocument(faults *Error, name string, tree any) []Object {
-	r := &reader{Error: faults, document: name}
+// version checks the apiVersion of a document or a List.
+func (r *reader) version(m map[string]any) { r.oneOf("", m, "apiVersion", true, APIVersion) }
+
+// readDocument reads one document. Ignore the result if it adds a fault.
+func (r *reader) readDocument(tree any) []Object {
 	m, ok := tree.(map[string]any)
 	if !ok {
 		r.fault("", "is %s, want an object with apiVersion, kind, metadata and spec", describe(tree))
 		return nil
 	}
-	r.oneOf("", m, "apiVersion", true, APIVersion)
+	r.version(m)
 	kind := Kind(r.oneOf("", m, "kind", true, string(KindNetworkACL), string(KindSecurityGroup), string(KindAttachment), string(KindList)))
-	if kind == KindList {
-		r.object("", m, "apiVersion", "kind", "items")
-		var out []Object
-		for i, item := range r.list("", m, "items", MaxDocuments) {
-			if inner, ok := item.(map[string]any); ok && inner["kind"] == string(KindList) {
-				r.fault(index("items", i), "is a List inside of a List")
-				continue
-			}
-			out = append(out, readDocument(faults, fmt.Sprintf("%s items[%d]", name, i), item)...)
-		}
-		return out
-	}
+	delete(m, "status") // tools of Kubernetes add it
 	r.object("", m, "apiVersion", "kind", "metadata", "spec")
 	if _, ok := m["metadata"]; !ok {
 		r.fault("metadata", "is missing")
 		return nil
 	}
-	h := Header{APIVersion: APIVersion, Kind: kind}
-	h.Metadata.Name = r.name("metadata", r.object("metadata", m["metadata"], "name"), "name")
+	h := Header{APIVersion: APIVersion, Kind: kind, Metadata: r.metadata(m["metadata"])}
 	if _, ok := m["spec"]; !ok {
 		r.fault("spec", "is missing")
 		return nil
 	}
-	if validName(h.Metadata.Name) {
+	if _, known := ParseKind(string(kind)); known && validName(h.Metadata.Name) {
 		r.document = h.Key().String()
+		if r.seen[h.Key()] {
+			r.fault("", "occurs twice")
+		}
+		r.seen[h.Key()] = true
 	}
 	switch kind {
 	case KindNetworkACL:

@@ -3,6 +3,8 @@ package policy
 import (
 	"fmt"
 	"strings"
+
+	"mknet/spec/textfile"
 )
 
 // MaxFaults is how many faults an Error lists. It only counts the others.
@@ -10,16 +12,21 @@ const MaxFaults = 64
 
 // Fault is one fault in a document.
 type Fault struct {
-	Document string `json:"document"` // "SecurityGroup/web"; "document 2 (line 17)" if it has no name
+	Document string `json:"document"` // "SecurityGroup/web"; "document 2" if it has no name
 	Path     string `json:"path"`     // "spec.ingress[0].ports[1].port"; empty: the document as a whole
 	Problem  string `json:"problem"`
+	Line     int    `json:"line,omitempty"` // in the text, from 1; 0 if the fault has no single line
 }
 
 func (f Fault) String() string {
-	if f.Path == "" {
-		return f.Document + ": " + f.Problem
+	s := f.Document + ": "
+	if f.Line > 0 {
+		s = fmt.Sprintf("line %d: %s", f.Line, s)
 	}
-	return f.Document + ": " + f.Path + ": " + f.Problem
+	if f.Path != "" {
+		s += textfile.Visible(f.Path) + ": "
+	}
+	return s + f.Problem
 }
 
 // Error is returned for documents with faults. Then none of them is accepted.
@@ -51,7 +58,7 @@ func (e *Error) add(document, path, format string, args ...any) {
 		e.More++
 		return
 	}
-	e.Faults = append(e.Faults, Fault{document, path, fmt.Sprintf(format, args...)})
+	e.Faults = append(e.Faults, Fault{Document: document, Path: path, Problem: fmt.Sprintf(format, args...)})
 }
 
 // err returns nil if there is no fault, because a nil *Error in an error is not nil.

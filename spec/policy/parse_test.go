@@ -45,15 +45,13 @@ func TestParseRefuses(t *testing.T) {
 		want       []string // the faults, in order
 	}{
 		{"empty", "# nothing\n---\n", []string{"text: holds no document"}},
-		{"not UTF-8", "a: \xff", []string{"text: is not valid UTF-8"}},
-		{"not an object", "- 1", []string{"document 1 (line 1): is a list, want an object with apiVersion, kind, metadata and spec"}},
-		{"nothing in it", "{}", []string{"document 1 (line 1): apiVersion: is missing", "document 1 (line 1): kind: is missing", "document 1 (line 1): metadata: is missing"}},
-		{"version", "apiVersion: v1\nkind: NetworkACL\nmetadata: {name: a}\nspec: {}", []string{`document 1 (line 1): apiVersion: is "v1", want mknet.internal/v1`}},
-		{"kind", "apiVersion: mknet.internal/v1\nkind: Pod\nmetadata: {name: a}\nspec: {}", []string{`document 1 (line 1): kind: is "Pod", want NetworkACL or SecurityGroup or Attachment or List`}},
-		{"name", "apiVersion: mknet.internal/v1\nkind: NetworkACL\nmetadata: {name: A_b}\nspec: {}", []string{`document 1 (line 1): metadata.name: is "A_b", must be 1 to 63 of a-z, 0-9, '-' and '.', with a letter or digit at both ends`}},
-		{"duplicate key", acl + "  ingress: []\n  ingress: []\n", []string{`document 1 (line 1): line 6: key "ingress" already set in map (lines count from its beginning)`}},
-		{"second document", acl + "  {}\n---\nkind: 7\n", []string{"document 2 (line 6): apiVersion: is missing", "document 2 (line 6): kind: is 7, want a string in quotes", "document 2 (line 6): metadata: is missing"}},
-		{"end marker", acl + "  {}\n...\nkind: 7\n", []string{`document 1 (line 1): has a line "...": separate documents by "---"`}},
+		{"not an object", "1", []string{"document 1: is 1, want an object with apiVersion, kind, metadata and spec"}},
+		{"nothing in it", "{}", []string{"document 1: apiVersion: is missing", "document 1: kind: is missing", "document 1: metadata: is missing"}},
+		{"version", "apiVersion: v1\nkind: NetworkACL\nmetadata: {name: a}\nspec: {}", []string{`document 1: apiVersion: is "v1", want mknet.internal/v1`}},
+		{"kind", "apiVersion: mknet.internal/v1\nkind: Pod\nmetadata: {name: a}\nspec: {}", []string{`document 1: kind: is "Pod", want NetworkACL or SecurityGroup or Attachment or List`}},
+		{"name", "apiVersion: mknet.internal/v1\nkind: NetworkACL\nmetadata: {name: A_b}\nspec: {}", []string{`document 1: metadata.name: is "A_b", must be 1 to 63 of a-z, 0-9, '-' and '.', with a letter or digit at both ends`}},
+		{"duplicate key", acl + "  ingress: []\n  ingress: []\n", []string{`text: line 6: the key "ingress" is already set: remove one, or begin a new document with "---"`}},
+		{"second document", acl + "  {}\n---\nkind: 7\n", []string{"document 2: apiVersion: is missing", "document 2: kind: is 7, want a string in quotes", "document 2: metadata: is missing"}},
 		{"unknown field", acl + "  inngress: []\n", []string{"NetworkACL/a: spec.inngress: is not a field here (known: ingress, egress)"}},
 		{"field in another case", acl + "  Ingress: []\n", []string{"NetworkACL/a: spec.Ingress: is not a field here (known: ingress, egress)"}},
 		{"null", acl + "  ingress:\n", []string{"NetworkACL/a: spec.ingress: is null: leave it out or give it a value"}},
@@ -81,14 +79,14 @@ func TestParseRefuses(t *testing.T) {
 			"NetworkACL/a: spec.ingress[2].protocol: is true, want all, icmp, tcp, udp, sctp, gre, esp, ah or a number from 0 to 255",
 		}},
 		{"ports of no protocol", rule + "{priority: 1, action: deny, ports: [{port: 80}]}\n", []string{"NetworkACL/a: spec.ingress[0].ports: need protocol tcp, udp or sctp, and this is all"}},
-		{"ports", rule + "{priority: 1, action: deny, protocol: tcp, ports: [{}, {port: 0}, {port: 1, portRange: {from: 1, to: 2}}, {portRange: {from: 9, to: 8}}, {portRange: {from: 9}}, 80, {port: \"80\"}]}\n", []string{
+		{"ports", rule + "{priority: 1, action: deny, protocol: tcp, ports: [{}, {port: 0}, {port: 1, portRange: {from: 1, to: 2}}, {portRange: {from: 9, to: 8}}, {portRange: {from: 9}}, 80, {port: http}]}\n", []string{
 			"NetworkACL/a: spec.ingress[0].ports[0]: needs exactly one of port and portRange",
 			"NetworkACL/a: spec.ingress[0].ports[1].port: is 0, want a whole number from 1 to 65535",
 			"NetworkACL/a: spec.ingress[0].ports[2]: needs exactly one of port and portRange",
 			"NetworkACL/a: spec.ingress[0].ports[3].portRange: goes from 9 down to 8",
 			"NetworkACL/a: spec.ingress[0].ports[4].portRange.to: is missing, want a number from 1 to 65535",
 			"NetworkACL/a: spec.ingress[0].ports[5]: is 80, want an object with port, portRange",
-			`NetworkACL/a: spec.ingress[0].ports[6].port: is "80", want a whole number from 1 to 65535`,
+			`NetworkACL/a: spec.ingress[0].ports[6].port: is "http", want a whole number from 1 to 65535`,
 		}},
 		{"peers", group + "  egressDefault: drop\n  ingress:\n  - to: []\n  egress:\n  - to: [{}, {cidr: 10.0.0.0/8, securityGroupRef: {name: g}}, {securityGroupRef: g}, {securityGroupRef: {}}]\n", []string{
 			`SecurityGroup/g: spec.egressDefault: is "drop", want allow or deny`,
@@ -118,7 +116,7 @@ func TestParseRefuses(t *testing.T) {
 		{"257 ports", group + "  ingress:\n  - protocol: tcp\n    ports:\n" + repeat(257, "    - {port: %d}\n"), []string{"SecurityGroup/g: spec.ingress[0].ports: has 257 items, at most 256 fit"}},
 		{"2048 ports", group + "  ingress:\n" + repeat(1024, "  - {protocol: tcp, ports: [{port: %d}, {portRange: {from: %[1]d, to: 9999}}]}\n"), []string{"SecurityGroup/g: spec.ingress: has 2048 different ports, at most 2047 fit"}},
 		{"twice", acl + "  {}\n---\n" + acl + "  {}\n", []string{"NetworkACL/a: occurs twice"}},
-		{"list in a list", `{"apiVersion":"mknet.internal/v1","kind":"List","items":[{"kind":"List"}]}`, []string{"document 1 (line 1): items[0]: is a List inside of a List"}},
+		{"list in a list", `{"apiVersion":"mknet.internal/v1","kind":"List","items":[{"kind":"List"}]}`, []string{"document 1: items[0]: is a List inside of a List"}},
 		{"1025 rules", acl + "  ingress:\n" + repeat(1025, "  - {priority: %d, action: deny}\n"), []string{"NetworkACL/a: spec.ingress: has 1025 items, at most 1024 fit"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -126,6 +124,9 @@ func TestParseRefuses(t *testing.T) {
 			var refused *policy.Error
 			if !errors.As(err, &refused) {
 				t.Fatalf("got %v, want faults %q", err, c.want)
+			}
+			for i := range refused.Faults {
+				refused.Faults[i].Line = 0 // see TestFaultsNameTheirLine
 			}
 			if got := refused.Lines(); !slices.Equal(got, c.want) {
 				t.Errorf("faults:\n%s\nwant:\n%s", strings.Join(got, "\n"), strings.Join(c.want, "\n"))

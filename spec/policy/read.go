@@ -2,12 +2,15 @@ package policy
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
+
+	"mknet/spec/textfile"
 )
 
 // reader reads one document and collects all faults, so that an operator can repair them
@@ -15,9 +18,23 @@ import (
 type reader struct {
 	*Error
 	document string
+	source   textfile.Document
+	at       string       // path of an item of a List in source
+	seen     map[Key]bool // of the whole text
 }
 
-func (r *reader) fault(path, format string, args ...any) { r.add(r.document, path, format, args...) }
+func (r *reader) fault(path, format string, args ...any) {
+	if r.add(r.document, path, format, args...); r.More == 0 {
+		r.Faults[len(r.Faults)-1].Line = r.source.LineOf(join(r.at, path))
+	}
+}
+
+// nest resolves dotted keys such as metadata.name.
+func (r *reader) nest(path string, m map[string]any) {
+	for _, key := range textfile.Nest(m) {
+		r.fault(join(path, key), "is given twice")
+	}
+}
 
 // object returns the fields of v. It reports unknown fields. It also reports null, because
 // an empty value in a template must not mean "every peer".
@@ -27,6 +44,7 @@ func (r *reader) object(path string, v any, known ...string) map[string]any {
 		r.fault(path, "is %s, want an object with %s", describe(v), strings.Join(known, ", "))
 		return nil
 	}
+	r.nest(path, m)
 	for _, name := range slices.Sorted(maps.Keys(m)) {
 		switch at := join(path, name); {
 		case !slices.Contains(known, name):
@@ -81,12 +99,14 @@ func (r *reader) number(path string, m map[string]any, name string, lo, hi int) 
 		}
 		return lo
 	}
-	if n, ok := v.(json.Number); ok {
-		if i, err := strconv.Atoi(n.String()); err == nil && i >= lo && i <= hi {
-			return i
-		}
+	switch n, err := textfile.Int(v); {
+	case errors.Is(err, textfile.ErrAmbiguous):
+		r.fault(join(path, name), "%v", err)
+	case err != nil || n < lo || n > hi:
+		r.fault(join(path, name), "is %s, want a whole number from %d to %d", describe(v), lo, hi)
+	default:
+		return n
 	}
-	r.fault(join(path, name), "is %s, want a whole number from %d to %d", describe(v), lo, hi)
 	return lo
 }
 
@@ -173,7 +193,14 @@ func (r *reader) protocol(path string, m map[string]any) Protocol {
 	case string:
 		s = v
 	case json.Number:
-		s = v.String()
+		n, err := textfile.Int(v)
+		if errors.Is(err, textfile.ErrAmbiguous) {
+			r.fault(join(path, "protocol"), "%v", err)
+			return TCP
+		}
+		if s = v.String(); err == nil {
+			s = strconv.Itoa(n)
+		}
 	default:
 		r.fault(join(path, "protocol"), "is %s, %s", describe(v), want)
 		return TCP // so that its ports cause no second fault

@@ -5,6 +5,8 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+
+	"mknet/spec/textfile"
 )
 
 // TokenBytes is the length of a sandbox token.
@@ -33,11 +35,11 @@ func (t *Token) UnmarshalText(b []byte) error {
 }
 
 // ParseToken reads the content of a token file: 32 raw bytes, or 64 hexadecimal digits with
-// an optional newline. Every other length is refused. An empty token would mean "no token"
+// any white space around them. Every other length is refused. An empty token would mean "no token"
 // to the Noise library.
 func ParseToken(b []byte) (Token, error) {
 	var t Token
-	digits := bytes.TrimSuffix(b, []byte("\n"))
+	digits := bytes.TrimSpace([]byte(textfile.Decode(b)))
 	switch {
 	case len(b) == TokenBytes:
 		copy(t[:], b)

@@ -32,9 +32,7 @@ func TestPolicyEntryIsRestored(t *testing.T) {
 	netlab.Run(t, n.Daemon, "policy", "apply", "--config", n.Config, "-f", n.Dir+"/policy.yaml")
 	one, two := netlab.New(t), netlab.New(t)
 	pods := []endpoint.Endpoint{n.AddPod(t, "p1", one), n.AddPod(t, "p2", two)}
-	if _, err := one.Try("ping", "-c1", "-W1", pods[1].Address.String()); err == nil {
-		t.Fatal("the policy is not in force")
-	}
+	netlab.MustNotPing(t, one, pods[1].Address.String())
 	pinned, err := filepath.Glob("/sys/fs/bpf/mknet-*/maps/policy_points")
 	if err != nil || len(pinned) != 1 {
 		t.Fatalf("%v, %v", pinned, err)
@@ -56,9 +54,7 @@ func TestPolicyEntryIsRestored(t *testing.T) {
 		}
 		return nil
 	})
-	if _, err := one.Try("ping", "-c1", "-W1", pods[1].Address.String()); err == nil {
-		t.Error("the policy is not in force again")
-	}
+	netlab.MustNotPing(t, one, pods[1].Address.String())
 	for _, p := range pods {
 		if err := n.Check(t, p); err != nil {
 			t.Errorf("CHECK: %v", err)

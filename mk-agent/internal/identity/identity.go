@@ -4,30 +4,25 @@
 package identity
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
+	"slices"
+	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 
 	"mknet/shim/session"
-	"mknet/spec/endpoint"
+	"mknet/spec/textfile"
 )
 
 // maxFileBytes limits an identity file and a kernel command line
 // (COMMAND_LINE_SIZE is at most 4096, asm-generic/setup.h and x86).
 const maxFileBytes = 4096
-
-// file is the identity file: one JSON object. It holds no secret.
-type file struct {
-	SandboxID         string              `json:"sandboxID"`
-	SandboxGeneration string              `json:"sandboxGeneration"`
-	Endpoint          endpoint.Generation `json:"endpointGeneration,omitzero"`
-}
 
 // FromFiles returns a function that reads the identity from one file and the token from
 // another.
@@ -77,15 +72,49 @@ func parseFile(b []byte) (session.Identity, error) {
 	if len(b) > maxFileBytes {
 		return session.Identity{}, fmt.Errorf("is longer than %d bytes", maxFileBytes)
 	}
-	var v file
-	d := json.NewDecoder(bytes.NewReader(b))
-	d.DisallowUnknownFields()
-	if err := d.Decode(&v); err != nil {
+	doc, err := textfile.ReadOne(b)
+	if err != nil {
 		return session.Identity{}, err
 	}
-	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return session.Identity{}, errors.New("has more text after the JSON object")
+	fields, ok := doc.Value.(map[string]any)
+	if !ok {
+		return session.Identity{}, errors.New("must be an object with sandboxID and sandboxGeneration")
 	}
-	id := session.Identity{Sandbox: endpoint.Sandbox{ID: v.SandboxID, Generation: v.SandboxGeneration}, Endpoint: v.Endpoint}
+	var id session.Identity
+	seen := map[string]bool{}
+	for _, key := range slices.Sorted(maps.Keys(fields)) {
+		lower := strings.ToLower(key)
+		if err = setField(&id, lower, fields[key]); seen[lower] {
+			err = errors.New("is given twice")
+		}
+		if err != nil {
+			return session.Identity{}, fmt.Errorf("line %d: %s: %w", doc.LineOf(key), textfile.Visible(key), err)
+		}
+		seen[lower] = true
+	}
 	return id, id.Sandbox.Validate()
+}
+
+func setField(id *session.Identity, key string, value any) error {
+	text := ""
+	switch value.(type) {
+	case nil:
+	case string, json.Number: // a generation is often a counter
+		text = fmt.Sprint(value)
+	default:
+		return errors.New("must be a string in quotes")
+	}
+	switch key {
+	case "sandboxid":
+		id.Sandbox.ID = text
+	case "sandboxgeneration":
+		id.Sandbox.Generation = text
+	case "endpointgeneration":
+		if value != nil {
+			return id.Endpoint.UnmarshalText([]byte(text))
+		}
+	default:
+		return errors.New("is not a key (known: sandboxID, sandboxGeneration, endpointGeneration)")
+	}
+	return nil
 }

@@ -143,13 +143,22 @@ func (p *Program) configCommand() *cobra.Command {
 	group := &cobra.Command{Use: "config", Short: "look at the configuration", RunE: needCommand}
 	var files configFlags
 	check := &cobra.Command{
-		Use: "check", Short: "check the configuration, and name every fault", Args: cobra.NoArgs,
-		Long: "Check reads the configuration as serve would, flags included, and changes nothing.\n" + exitHelp,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			if _, err := files.load(cmd); err != nil {
-				return err
+		Use: "check [FILE]", Short: "check the configuration, and name every fault", Args: cobra.MaximumNArgs(1),
+		Long: "Check reads the configuration as serve would, flags included, and changes nothing. It also\nchecks the groups, files and addresses of this host that the configuration names.\n" + exitHelp,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 1 {
+				if cmd.Flags().Changed("config") {
+					return errors.New("give FILE or --config, not both")
+				}
+				_ = cmd.Flags().Set("config", args[0]) // a string flag takes any text
 			}
-			_, err := fmt.Fprintln(p.Stdout, "the configuration is valid")
+			cfg, err := files.load(cmd)
+			if err == nil {
+				err = cfg.CheckHost()
+			}
+			if err == nil {
+				_, err = fmt.Fprintln(p.Stdout, "the configuration is valid")
+			}
 			return err
 		},
 	}

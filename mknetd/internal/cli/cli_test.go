@@ -216,7 +216,7 @@ func TestStatusOfFailures(t *testing.T) {
 		{"missing configuration", []string{"serve", "--config", none}, ExitUsage, "no such file"},
 		{"bad flag value", []string{"config", "check", "--config", cfg, "--child-pool", "8.8.8.0/24"}, ExitUsage, "private"},
 		{"unknown group", []string{"serve", "--config", cfg, "--socket-group", "no-such-group-here"}, ExitDiffers, "socketGroup"},
-		{"no certificate", []string{"serve", "--config", cfg, "--tcp-address", "h:1", "--tcp-certificate", "/no", "--tcp-key", "/no", "--tcp-client-ca", "/no"}, ExitDiffers, "tcp certificate"},
+		{"no certificate", []string{"serve", "--config", cfg, "--tcp-address", "h:1", "--tcp-certificate", "/no", "--tcp-key", "/no", "--tcp-client-ca", "/no"}, ExitDiffers, "tcp.certificate"},
 		{"engine that does not start", []string{"serve", "--config", cfg, "--socket", none}, ExitDiffers, "pool overlaps"},
 		{"purge that fails", []string{"purge", "--config", cfg, "--yes"}, ExitDiffers, "busy"},
 	} {
@@ -247,7 +247,7 @@ func TestGoodCommands(t *testing.T) {
 		want string
 	}{
 		{[]string{"--version"}, "mknetd version v1\n"},
-		{[]string{"config", "check", "--config", write(t, "mtu: 1400"), "--log-level", "debug"}, "is valid"},
+		{[]string{"config", "check", "--config", write(t, "mtu: 1400"), "--state-dir", t.TempDir() + "/state", "--log-level", "debug"}, "is valid"},
 		{[]string{"purge", "--yes", "--config", write(t, "")}, "removed endpoint x"},
 		{[]string{"--help"}, "Exit status:"},
 		{[]string{"doctor", "--help"}, "Exit status:"},

@@ -34,6 +34,8 @@ func (p *Program) doctorCommand() *cobra.Command {
 			if n.Config, n.ConfigErr = files.load(cmd); n.ConfigErr != nil {
 				n.Config, _ = config.Load("", false, nil) // the defaults are valid
 				n.Config.Socket, _ = files.socket(cmd)
+			} else {
+				n.ConfigErr = n.Config.CheckHost()
 			}
 			done := p.working()
 			found, err := n.Run(cmd.Context(), only...)

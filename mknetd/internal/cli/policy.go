@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -31,41 +30,16 @@ func (p *Program) policyApply() *cobra.Command {
 		if len(paths) == 0 {
 			return errors.New("name the file with the documents: mknetd policy apply -f FILE")
 		}
-		text, err := readManifests(cmd.InOrStdin(), paths)
+		files, err := readManifests(cmd.InOrStdin(), paths)
 		if err != nil {
 			return err
 		}
-		out, err := c.ApplyPolicy(cmd.Context(), specapi.PolicyApplyRequest{Manifest: text, DryRun: dry})
-		return p.changed(strings.Join(paths, ", "), out, err)
+		out, err := c.ApplyPolicy(cmd.Context(), specapi.PolicyApplyRequest{Manifest: files.joined(), DryRun: dry})
+		return p.changed(strings.Join(paths, ", "), out, files.locate(err))
 	})
 	cmd.Flags().StringArrayVarP(&paths, "filename", "f", nil, "file with documents, - for standard input; may be given again")
 	cmd.Flags().BoolVar(&dry, "dry-run", false, "check against the documents in force and change nothing")
 	return cmd
-}
-
-// maxManifest still fits into an API call of 1 MiB after JSON escaping.
-const maxManifest = 900 << 10
-
-// readManifests joins files into one YAML stream.
-func readManifests(stdin io.Reader, paths []string) (string, error) {
-	var text strings.Builder
-	for _, path := range paths {
-		var data []byte
-		var err error
-		if path == "-" {
-			data, err = io.ReadAll(io.LimitReader(stdin, maxManifest+1))
-		} else {
-			data, err = os.ReadFile(path)
-		}
-		if err != nil {
-			return "", err
-		}
-		if len(data) > maxManifest {
-			return "", fmt.Errorf("%s: has more than %d bytes", path, maxManifest)
-		}
-		fmt.Fprintf(&text, "---\n%s\n", data)
-	}
-	return text.String(), nil
 }
 
 // changed prints the result of a policy change: one line for each document, or for each

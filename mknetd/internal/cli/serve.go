@@ -2,20 +2,15 @@ package cli
 
 import (
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"fmt"
 	"io"
 	"log/slog"
 	"os"
 	"os/signal"
-	"os/user"
-	"strconv"
 	"syscall"
 
 	"github.com/spf13/cobra"
 
-	"mknet/mknetd/internal/api"
 	"mknet/mknetd/internal/config"
 )
 
@@ -48,41 +43,6 @@ func newLogger(w io.Writer, l config.Log) *slog.Logger {
 		return slog.New(slog.NewJSONHandler(w, opts))
 	}
 	return slog.New(slog.NewTextHandler(w, opts))
-}
-
-// groupID returns the ID of a group's name or number, or -1 for an empty one.
-func groupID(group string) (int, error) {
-	if group == "" {
-		return -1, nil
-	}
-	if n, err := strconv.ParseUint(group, 10, 31); err == nil {
-		return int(n), nil
-	}
-	g, err := user.LookupGroup(group)
-	if err != nil {
-		return -1, fmt.Errorf("socketGroup: %w", err)
-	}
-	return strconv.Atoi(g.Gid)
-}
-
-// loadTLS reads the certificates of the TCP listener, if it is configured.
-func loadTLS(cfg config.TCP) (*api.TCP, error) {
-	if cfg == (config.TCP{}) {
-		return nil, nil
-	}
-	cert, err := tls.LoadX509KeyPair(cfg.Certificate, cfg.Key)
-	if err != nil {
-		return nil, fmt.Errorf("tcp certificate %s: %w", cfg.Certificate, err)
-	}
-	pem, err := os.ReadFile(cfg.ClientCA)
-	if err != nil {
-		return nil, fmt.Errorf("tcp clientCA: %w", err)
-	}
-	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM(pem) {
-		return nil, fmt.Errorf("tcp clientCA %s: holds no certificate", cfg.ClientCA)
-	}
-	return &api.TCP{Address: cfg.Address, TLS: &tls.Config{Certificates: []tls.Certificate{cert}, ClientCAs: pool}}, nil
 }
 
 func (p *Program) purgeCommand() *cobra.Command {

@@ -19,13 +19,15 @@ const endLimit = 2500 * time.Millisecond
 
 // serve runs the daemon until ctx ends.
 func (p *Program) serve(ctx context.Context, cfg config.Config, log *slog.Logger) error {
-	gid, err := groupID(cfg.SocketGroup)
+	gid, err := cfg.SocketGID()
 	if err != nil {
 		return err
 	}
-	tcp, err := loadTLS(cfg.TCP)
-	if err != nil {
+	var tcp *api.TCP
+	if certificates, err := cfg.TCP.LoadTLS(); err != nil {
 		return err
+	} else if certificates != nil {
+		tcp = &api.TCP{Address: cfg.TCP.Address, TLS: certificates}
 	}
 	if cfg.Kubernetes.Enabled() {
 		// kubelet must start before Kubernetes can assign a pod range, but systemd

@@ -150,10 +150,11 @@ func Load(path string, explicit bool, flags map[string]string) (Config, error) {
 func parse(path string, data []byte, flags map[string]string) (Config, error) {
 	c := defaults()
 	var faults faults
-	faults.fill(&c, data)
+	doc := faults.fill(&c, data)
 	faults.override(&c, flags)
 	c.check(&faults)
 	if len(faults) > 0 {
+		faults.addLines(doc, flags)
 		return Config{}, &Error{File: path, Faults: faults}
 	}
 	return c, nil

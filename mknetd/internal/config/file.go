@@ -1,9 +1,10 @@
 package config
 
 import (
-	"bytes"
+	"cmp"
 	"encoding"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -15,9 +16,9 @@ import (
 	"unicode"
 
 	"github.com/agnivade/levenshtein"
-	"sigs.k8s.io/yaml"
 
 	"mknet/spec/endpoint"
+	"mknet/spec/textfile"
 )
 
 // Key is a key with a flag.
@@ -82,42 +83,44 @@ func isGroup(v reflect.Value) bool {
 // faults are messages that begin with a key.
 type faults []string
 
+// maxFaults keeps the message readable if the file is no configuration at all.
+const maxFaults = 64
+
 func (f *faults) add(key, format string, args ...any) {
-	*f = append(*f, key+": "+fmt.Sprintf(format, args...))
+	if len(*f) < maxFaults {
+		*f = append(*f, textfile.Visible(key)+": "+fmt.Sprintf(format, args...))
+	}
 }
 
-// fill reads a YAML document into the defaults.
-func (f *faults) fill(c *Config, text []byte) {
-	doc, err := yaml.YAMLToJSONStrict(text)
+// fill reads the file into the defaults. It returns the document, for the lines of faults.
+func (f *faults) fill(c *Config, text []byte) textfile.Document {
+	doc, err := textfile.ReadOne(text)
 	if err != nil {
-		*f = append(*f, "is not YAML: "+strings.Join(strings.Fields(err.Error()), " "))
-		return
+		*f = append(*f, err.Error())
 	}
-	var value any
-	decoder := json.NewDecoder(bytes.NewReader(doc))
-	decoder.UseNumber()
-	_ = decoder.Decode(&value) // cannot fail: it is valid JSON
-	f.set("file", reflect.ValueOf(c).Elem(), value)
+	f.set("file", reflect.ValueOf(c).Elem(), doc.Value)
+	return doc
+}
+
+// addLines adds its line to each fault of a key that comes from the file.
+func (f faults) addLines(doc textfile.Document, flags map[string]string) {
+	for i, fault := range f {
+		key, _, _ := strings.Cut(fault, ": ")
+		if _, isFlag := flags[key]; !isFlag && doc.Value != nil && !strings.Contains(key, " ") {
+			f[i] = fmt.Sprintf("line %d: %s", doc.LineOf(key), fault)
+		}
+	}
 }
 
 // set writes a value of the document into the configuration.
 func (f *faults) set(key string, v reflect.Value, value any) {
+	if len(*f) >= maxFaults {
+		return
+	}
 	switch value := value.(type) {
 	case nil: // keeps the default
 	case map[string]any:
-		if !isGroup(v) {
-			f.add(key, "must not have keys below it")
-			return
-		}
-		prefix := strings.TrimPrefix(key+".", "file.")
-		for _, name := range slices.Sorted(maps.Keys(value)) {
-			at := slices.IndexFunc(reflect.VisibleFields(v.Type()), func(f reflect.StructField) bool { return keyOf(f) == name })
-			if at < 0 {
-				f.add(prefix+name, "is not a key of mknetd's configuration%s", suggest(prefix+name))
-			} else {
-				f.set(prefix+name, v.Field(at), value[name])
-			}
-		}
+		f.setGroup(key, v, value)
 	case []any:
 		if v.Kind() != reflect.Slice {
 			f.add(key, "must not be a list")
@@ -125,12 +128,58 @@ func (f *faults) set(key string, v reflect.Value, value any) {
 		}
 		v.Set(reflect.MakeSlice(v.Type(), len(value), len(value)))
 		for i, e := range value {
-			f.set(fmt.Sprintf("%s[%d]", key, i), v.Index(i), e)
+			f.set(fmt.Sprintf("%s[%d]", key, i), v.Index(i), cmp.Or[any](e, "")) // an item has no default
+		}
+	case json.Number:
+		n, err := textfile.Int(value)
+		switch {
+		case errors.Is(err, textfile.ErrAmbiguous):
+			f.add(key, "%v, or put it in quotes", err)
+		case err == nil && v.Kind() != reflect.String:
+			f.setText(key, v, strconv.Itoa(n))
+		default:
+			f.setText(key, v, value.String())
 		}
 	case bool:
-		f.add(key, "%t must be a text or a number (quote it)", value)
-	default:
-		f.setText(key, v, fmt.Sprint(value))
+		if v.Type() == reflect.TypeFor[string]() {
+			f.add(key, "%t must be a text or a number (quote it)", value)
+		} else {
+			f.setText(key, v, strconv.FormatBool(value))
+		}
+	case string:
+		if strings.ContainsRune(value, unicode.ReplacementChar) {
+			f.add(key, "has bytes of an unknown encoding: save the file as UTF-8")
+		} else {
+			f.setText(key, v, value)
+		}
+	}
+}
+
+func (f *faults) setGroup(key string, v reflect.Value, values map[string]any) {
+	if !isGroup(v) {
+		f.add(key, "must not have keys below it")
+		return
+	}
+	prefix := strings.TrimPrefix(key+".", "file.")
+	for _, name := range textfile.Nest(values) {
+		f.add(prefix+name, "is given twice")
+	}
+	var known []string
+	for field := range v.Type().Fields() {
+		known = append(known, keyOf(field))
+	}
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		if at := slices.Index(known, name); at >= 0 {
+			f.set(prefix+name, v.Field(at), values[name])
+		} else if len(*f) < maxFaults {
+			hint := suggest(textfile.Visible(prefix + name))
+			if slices.Contains(known, "prefix") && slices.Contains([]string{"cidr", "subnet", "range"}, name) {
+				hint = ": write prefix"
+			} else if hint == "" && prefix != "" {
+				hint = " (known here: " + strings.Join(known, ", ") + ")"
+			}
+			f.add(prefix+name, "is not a key of mknetd's configuration%s", hint)
+		}
 	}
 }
 
@@ -183,7 +232,7 @@ func (f *faults) setText(key string, v reflect.Value, text string) {
 	}
 	if err != nil {
 		v.Set(was)
-		f.add(key, "%q must be %s", text, want)
+		f.add(key, "%.200q must be %s", text, want)
 	}
 }
 

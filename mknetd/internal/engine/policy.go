@@ -170,7 +170,8 @@ func (e *Engine) readPolicyDir() error {
 		e.policyChanged(results, e.cfg.PolicyDir, endpoint.Process{})
 	}
 	e.policyMu.Unlock()
-	var faults []string
+	unread := policydir.Unread(e.cfg.PolicyDir)
+	faults := unread
 	if err != nil {
 		for line := range strings.Lines(err.Error()) {
 			faults = append(faults, "policy folder: "+strings.TrimSpace(line)+" (its earlier documents stay in force)")
@@ -180,6 +181,9 @@ func (e *Engine) readPolicyDir() error {
 	known := slices.Equal(faults, e.policyFaults)
 	e.policyFaults = faults
 	e.mu.Unlock()
+	if len(unread) > 0 && !known {
+		e.log.Warn("the policy directory has entries that are not read", "entries", unread)
+	}
 	if err != nil && !known {
 		e.log.Error("the policy folder has errors, its earlier documents stay active", "err", err)
 	}

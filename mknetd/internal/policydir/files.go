@@ -13,9 +13,11 @@ import (
 	"golang.org/x/sys/unix"
 	"sigs.k8s.io/yaml"
 
+	"mknet/spec/api"
 	"mknet/spec/crash"
 	"mknet/spec/policy"
 	"mknet/spec/privdir"
+	"mknet/spec/textfile"
 )
 
 var appliedWritten = crash.New("policydir.applied-written")
@@ -83,6 +85,9 @@ func writeApplied(dir string, all []Entry) error {
 		}
 		text = append(append(text, "---\n"...), doc...)
 	}
+	if _, err := textfile.Read(text); err != nil {
+		return api.Errorf(api.ResourceExhausted, "%s would be too large to read again: it %v", Applied, err)
+	}
 	if mine == len(all) {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return err
@@ -113,14 +118,6 @@ func writeSynced(path string, text []byte) error {
 	}
 	_, err = f.Write(text)
 	return errors.Join(err, f.Sync(), f.Close())
-}
-
-func wanted(name string) bool {
-	switch filepath.Ext(name) {
-	case ".yaml", ".yml", ".json":
-		return !strings.HasPrefix(name, ".")
-	}
-	return false
 }
 
 // retryEvery is how often Watch tries again after an error. The problem may end without
@@ -157,6 +154,7 @@ func stamp(dir string) string {
 	var b strings.Builder
 	for _, e := range entries {
 		if !wanted(e.Name()) {
+			fmt.Fprintln(&b, e.Name()) // for Unread
 			continue
 		}
 		var st unix.Stat_t

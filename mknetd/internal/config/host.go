@@ -1,0 +1,132 @@
+package config
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"os/user"
+	"path/filepath"
+	"strconv"
+
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/clientcmd"
+
+	"mknet/spec/privdir"
+	"mknet/spec/textfile"
+)
+
+// CheckHost returns an *Error if serve cannot use a group, file or address that the
+// configuration names. It changes nothing. Load does not call it, because purge and the
+// clients must work without these.
+func (c Config) CheckHost() error {
+	var f faults
+	note := func(key string, err error) {
+		if err != nil {
+			f.add(key, "%v", err)
+		}
+	}
+	if _, err := c.SocketGID(); err != nil {
+		f = append(f, err.Error())
+	}
+	if _, err := c.TCP.LoadTLS(); err != nil {
+		f = append(f, err.Error())
+	}
+	note("socket", checkSocket(c.Socket))
+	note("stateDir", checkStateDir(c.StateDir))
+	if c.TCP.Address != "" {
+		note("tcp.address", checkListener(c.TCP.Address, c.Socket))
+	}
+	if c.Kubernetes.Kubeconfig != "" {
+		note("kubernetes.kubeconfig", checkKubeconfig(c.Kubernetes.Kubeconfig))
+	}
+	if len(f) > 0 {
+		return &Error{Faults: f}
+	}
+	return nil
+}
+
+// SocketGID returns the ID of socketGroup, or -1 if the key is empty.
+func (c Config) SocketGID() (int, error) {
+	if c.SocketGroup == "" {
+		return -1, nil
+	}
+	if n, err := strconv.ParseUint(c.SocketGroup, 10, 31); err == nil {
+		return int(n), nil
+	}
+	g, err := user.LookupGroup(c.SocketGroup)
+	if err != nil {
+		return -1, fmt.Errorf("socketGroup: %w", err)
+	}
+	return strconv.Atoi(g.Gid)
+}
+
+// LoadTLS reads the certificates. It returns nil if the listener is not configured.
+func (t TCP) LoadTLS() (*tls.Config, error) {
+	if t == (TCP{}) {
+		return nil, nil
+	}
+	var pem [3][]byte
+	for i, file := range [][2]string{{"certificate", t.Certificate}, {"key", t.Key}, {"clientCA", t.ClientCA}} {
+		data, err := os.ReadFile(file[1])
+		if err != nil {
+			return nil, fmt.Errorf("tcp.%s: %w", file[0], err)
+		}
+		pem[i] = []byte(textfile.Decode(data))
+	}
+	cert, err := tls.X509KeyPair(pem[0], pem[1])
+	if err != nil {
+		return nil, fmt.Errorf("tcp.certificate: %s: %w", t.Certificate, err)
+	}
+	pool := x509.NewCertPool()
+	if !pool.AppendCertsFromPEM(pem[2]) {
+		return nil, fmt.Errorf("tcp.clientCA: %s holds no certificate", t.ClientCA)
+	}
+	return &tls.Config{Certificates: []tls.Certificate{cert}, ClientCAs: pool}, nil
+}
+
+func checkSocket(path string) error {
+	if info, err := os.Lstat(path); err == nil && info.Mode().Type() != fs.ModeSocket {
+		return fmt.Errorf("%s is not a socket", path)
+	}
+	err := privdir.CheckParents(path)
+	if errors.Is(err, fs.ErrNotExist) { // serve makes the last directory
+		_, err = os.Stat(filepath.Dir(filepath.Dir(path)))
+	}
+	return err
+}
+
+func checkStateDir(path string) error {
+	dir, err := privdir.Open(path, false)
+	if err == nil {
+		return errors.Join(dir.CheckWritable(), dir.Close())
+	}
+	if errors.Is(err, fs.ErrNotExist) || os.Geteuid() != 0 { // serve makes it, and only root can look inside
+		return nil
+	}
+	return err
+}
+
+// checkListener leaves the port alone if mknetd runs, because mknetd may have it.
+func checkListener(address, socket string) error {
+	if _, err := os.Lstat(socket); err == nil || os.Geteuid() != 0 {
+		host, _, _ := net.SplitHostPort(address) // Load has checked it
+		address = net.JoinHostPort(host, "0")
+	}
+	l, err := net.Listen("tcp", address)
+	if err != nil {
+		return err
+	}
+	return l.Close()
+}
+
+func checkKubeconfig(path string) error {
+	cfg, err := clientcmd.BuildConfigFromFlags("", path)
+	if err == nil {
+		_, err = rest.TLSConfigFor(cfg)
+	}
+	return err
+}

@@ -1,0 +1,74 @@
+package operate
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"mknet/tests/netlab"
+	"mknet/tests/node"
+)
+
+func saveFile(t *testing.T, path, text string) string {
+	t.Helper()
+	netlab.Run(t, "mkdir", "-p", filepath.Dir(path))
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func TestPolicyFilesAreReadWhole(t *testing.T) {
+	n := node.New(t, "pools: [{name: pods, prefix: 10.90.0.0/24}]", "log.level: debug", `mtu: "1400"`)
+	pod := n.AddPod(t, "p1", netlab.New(t)).Address.String()
+	policy := func(args ...string) (string, error) {
+		return netlab.Try(n.Daemon, append([]string{"policy", "--config", n.Config}, args...)...)
+	}
+	wide := "\xff\xfe" + strings.Join(strings.Split(strings.ReplaceAll(denied, "\n", "\r"), ""), "\x00") + "\x00"
+	good := saveFile(t, n.Dir+"/good.yaml", wide)
+	bomb := saveFile(t, n.Dir+"/bomb.yaml", "a: &a "+strings.Repeat("x", 60000)+"\nb: ["+strings.Repeat("*a,", 20000)+"]")
+	if _, err := policy("apply", "-f", good, "-f", bomb); err == nil || !strings.Contains(err.Error(), "bomb.yaml: text: line 2: aliases") {
+		t.Errorf("a good and a bad file: got %v", err)
+	}
+	netlab.MustPing(t, nil, pod)
+	if _, err := policy("apply", "-f", good); err != nil {
+		t.Fatal(err)
+	}
+	netlab.MustNotPing(t, nil, pod)
+	if _, err := policy("delete", "acl/shut", "attachment/shut"); err != nil {
+		t.Fatal(err)
+	}
+
+	saveFile(t, n.Dir+"/policy.d/shut", wide)
+	n.DoctorNames(t, "policy.d/shut is not read")
+	netlab.MustPing(t, nil, pod)
+	netlab.Run(t, "mv", n.Dir+"/policy.d/shut", n.Dir+"/policy.d/shut.YAML")
+	n.DoctorSilent(t)
+	netlab.MustNotPing(t, nil, pod)
+}
+
+func TestConfigCheckRefusesWhatServeRefuses(t *testing.T) {
+	n := node.Prepare(t)
+	plain := saveFile(t, n.Dir+"/plain", "text")
+	for _, c := range []struct{ flags, want string }{
+		{"--socket-group nosuch", "nosuch"},
+		{"--tcp-address 127.0.0.1:9465 --tcp-certificate /no/a --tcp-key /no/b --tcp-client-ca /no/c", "/no/a"},
+		{"--socket " + plain, "is not a socket"},
+		{"--socket /run/no/such/mknetd.sock", "/run/no"},
+		{"--state-dir " + plain, plain},
+		{"--state-dir /run/lock", "must be private"},
+		{"--kubernetes-kubeconfig /no/kube", "/no/kube"},
+	} {
+		for _, command := range []string{"config check ", "serve --config "} {
+			_, err := netlab.Try(n.Daemon, strings.Fields(command+n.Config+" "+c.flags)...)
+			if err == nil {
+				t.Errorf("%s accepts %s", command, c.flags)
+			} else if _, said, _ := strings.Cut(err.Error(), "exit status"); !strings.Contains(said, c.want) {
+				t.Errorf("got %v, want %q", err, c.want)
+			}
+		}
+	}
+	n.Start(t)
+	netlab.Run(t, n.Daemon, "config", "check", n.Config)
+}
