@@ -52,6 +52,10 @@ type Rules struct {
 	Direction Direction
 	Default   Action
 	List      []Rule
+
+	// For programs of release c50ccfd. They have no effect on packets.
+	Policy    Key  `json:"-"` // the document with the Default
+	Restricts bool `json:"-"` // Default is Deny
 }
 
 // Rule matches a packet if the protocol, one of the ports and one of the peers match.
@@ -63,6 +67,10 @@ type Rule struct {
 	Groups   []string       // the peer must be in one of these
 	Policy   Key            // the document of the rule
 	Path     string         // place in that document, "spec.ingress[3]"
+
+	// For programs of release c50ccfd. They have no effect on packets.
+	Allow    bool   `json:"-"` // Action is not Deny
+	Priority uint16 `json:"-"` // in a NetworkACL
 }
 
 // anyPeer matches every address. Do not change it.
@@ -74,7 +82,7 @@ func (a *NetworkACL) Rules(d Direction) Rules {
 	if d == Egress {
 		list = a.Spec.Egress
 	}
-	out := Rules{Tier: TierACL, Direction: d, Default: Pass}
+	out := Rules{Tier: TierACL, Direction: d, Default: Pass, Policy: a.Key(), Restricts: len(list) > 0}
 	if len(list) > 0 {
 		out.Default = Deny
 	}
@@ -86,6 +94,7 @@ func (a *NetworkACL) Rules(d Direction) Rules {
 	for _, i := range order {
 		r := list[i]
 		rule := Rule{Action: Pass, Protocol: r.Protocol, Ports: r.Ports, CIDRs: anyPeer, Policy: a.Key(), Path: index("spec."+d.String(), i)}
+		rule.Allow, rule.Priority = r.Action != Deny, r.Priority
 		if r.Action == Deny {
 			rule.Action = Deny
 		}
@@ -100,9 +109,9 @@ func (a *NetworkACL) Rules(d Direction) Rules {
 // Rules returns the rules of one direction. Their order does not matter, because all of
 // them allow.
 func (g *SecurityGroup) Rules(d Direction) Rules {
-	out := Rules{Tier: TierGroups, Direction: d, Default: Deny}
+	out := Rules{Tier: TierGroups, Direction: d, Default: Deny, Policy: g.Key(), Restricts: true}
 	add := func(i int, peers []Peer, p Protocol, ports []PortRange) {
-		rule := Rule{Action: Pass, Protocol: p, Ports: ports, Policy: g.Key(), Path: index("spec."+d.String(), i)}
+		rule := Rule{Action: Pass, Allow: true, Protocol: p, Ports: ports, Policy: g.Key(), Path: index("spec."+d.String(), i)}
 		if len(peers) == 0 {
 			rule.CIDRs = anyPeer
 		}
@@ -125,7 +134,7 @@ func (g *SecurityGroup) Rules(d Direction) Rules {
 		add(i, r.To, r.Protocol, r.Ports)
 	}
 	if len(g.Spec.Egress) == 0 && g.Spec.EgressDefault != Deny {
-		out.Default = Pass
+		out.Default, out.Restricts = Pass, false
 	}
 	return out
 }

@@ -152,6 +152,9 @@ func (s Selector) Match(e Endpoint) bool {
 type Policies struct {
 	ACL    *NetworkACL      // nil: none
 	Groups []*SecurityGroup // sorted by name
+
+	// Deprecated: TooMany is always false, because the number of groups has no limit.
+	TooMany bool
 }
 
 // Rules returns the rules in tiers. All groups form one tier, which denies by default if
@@ -170,8 +173,8 @@ func (p Policies) Rules() (out []Rules) {
 		for _, g := range p.Groups {
 			r := g.Rules(d)
 			all.List = append(all.List, r.List...)
-			if r.Default == Deny {
-				all.Default = Deny
+			if r.Default == Deny && all.Default != Deny {
+				all.Default, all.Policy, all.Restricts = Deny, r.Policy, true
 			}
 		}
 		out = append(out, all)

@@ -1,15 +1,13 @@
 package plugin
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"regexp"
 
-	"golang.org/x/sys/unix"
+	"mknet/spec/privdir"
 )
 
 const (
@@ -23,7 +21,7 @@ func (c *call) openLog() {
 	if c.conf.LogFile == "" {
 		return
 	}
-	f, err := appendTo(c.conf.LogFile, maxLogBytes)
+	f, err := privdir.AppendFile(c.conf.LogFile, maxLogBytes)
 	if err != nil {
 		_, _ = fmt.Fprintln(os.Stderr, "mk-cni: log-file:", err)
 		return
@@ -37,37 +35,6 @@ func (c *call) openLog() {
 		With("verb", c.verb, "endpoint", c.att.String(), "pid", os.Getpid())
 	if c.trace != "" {
 		c.log = c.log.With("trace", c.trace)
-	}
-}
-
-// appendTo opens or makes the log. A full one is renamed to path.old first.
-func appendTo(path string, maxBytes int64) (*os.File, error) {
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return nil, err
-	}
-	for {
-		f, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND|os.O_CREATE|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0o600)
-		if err != nil {
-			return nil, err
-		}
-		var full, now unix.Stat_t
-		err = unix.Fstat(int(f.Fd()), &full)
-		switch {
-		case err != nil:
-		case full.Mode&unix.S_IFMT != unix.S_IFREG || full.Uid != uint32(os.Geteuid()) || full.Nlink > 1:
-			err = fmt.Errorf("%s: must be a regular file of this user, with one name", path)
-		case full.Size < maxBytes:
-			return f, nil
-		default:
-			// If several mk-cni find the log full, only one renames it.
-			err = unix.Flock(int(f.Fd()), unix.LOCK_EX)
-			if err == nil && unix.Lstat(path, &now) == nil && now.Ino == full.Ino {
-				err = os.Rename(path, path+".old")
-			}
-		}
-		if err := errors.Join(err, f.Close()); err != nil {
-			return nil, err
-		}
 	}
 }
 

@@ -1,11 +1,9 @@
 package api
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	stdjson "encoding/json"
-	"errors"
+	"encoding/json"
 	"fmt"
 	"io"
 	"log/slog"
@@ -18,9 +16,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode/utf8"
-
-	"sigs.k8s.io/json"
 
 	"mknet/spec/api"
 	"mknet/spec/crash"
@@ -225,18 +220,9 @@ func (c *call) readBody(w http.ResponseWriter) error {
 	return rc.SetReadDeadline(time.Time{})
 }
 
-// decode reads the body as a JSON object and checks it. It refuses JSON that two
-// parsers may read differently: unknown or repeated fields, wrong case, invalid UTF-8.
+// decode reads the body as a JSON object and checks it.
 func (c *call) decode(v any) error {
-	var err error
-	if !utf8.Valid(c.body) {
-		err = errors.New("is not valid UTF-8")
-	} else if !bytes.HasPrefix(bytes.TrimLeft(c.body, " \t\r\n"), []byte("{")) {
-		err = errors.New("is not a JSON object")
-	} else if strict, wrong := json.UnmarshalStrict(c.body, v); wrong != nil || len(strict) > 0 {
-		err = cmp.Or(wrong, errors.Join(strict...))
-	}
-	if err != nil {
+	if err := api.Decode(c.body, v); err != nil {
 		return api.Errorf(api.InvalidArgument, "%s: body: %s", c.route.pattern, err)
 	}
 	if v, ok := v.(interface{ Validate() error }); ok {
@@ -255,11 +241,11 @@ func (s *Server) write(w http.ResponseWriter, status int, value any) {
 		w.WriteHeader(status)
 		return
 	}
-	body, err := stdjson.Marshal(withLists(value))
+	body, err := json.Marshal(withLists(value))
 	if err != nil {
 		s.log.Error("a reply cannot be written as JSON", "err", err)
 		status = http.StatusInternalServerError
-		body, _ = stdjson.Marshal(api.Errorf(api.Internal, "a defect in mknetd: the reply cannot be written as JSON"))
+		body, _ = json.Marshal(api.Errorf(api.Internal, "a defect in mknetd: the reply cannot be written as JSON"))
 	}
 	h.Set("Content-Type", "application/json")
 	h.Set("Content-Length", fmt.Sprint(len(body)))

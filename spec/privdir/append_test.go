@@ -1,4 +1,4 @@
-package plugin
+package privdir
 
 import (
 	"fmt"
@@ -17,7 +17,7 @@ func TestLogIsPrivateAndBounded(t *testing.T) {
 	for range 4 {
 		wg.Go(func() {
 			for range 50 {
-				f, err := appendTo(path, limit)
+				f, err := AppendFile(path, limit)
 				if err != nil {
 					t.Error(err)
 					return
@@ -49,7 +49,7 @@ func TestLogFollowsNoLink(t *testing.T) {
 	if err := os.Symlink(dir+"/victim", dir+"/log"); err != nil {
 		t.Fatal(err)
 	}
-	if f, err := appendTo(dir+"/log", 1); err == nil {
+	if f, err := AppendFile(dir+"/log", 1); err == nil {
 		t.Errorf("opened %s", f.Name())
 	}
 }
