@@ -57,7 +57,6 @@ func TestConfigCheckRefusesWhatServeRefuses(t *testing.T) {
 		{"--socket " + plain, "is not a socket"},
 		{"--socket /run/no/such/mknetd.sock", "/run/no"},
 		{"--state-dir " + plain, plain},
-		{"--state-dir /run/lock", "must be private"},
 		{"--kubernetes-kubeconfig /no/kube", "/no/kube"},
 	} {
 		for _, command := range []string{"config check ", "serve --config "} {
@@ -69,6 +68,8 @@ func TestConfigCheckRefusesWhatServeRefuses(t *testing.T) {
 			}
 		}
 	}
+	netlab.Run(t, "mkdir", "-m", "0755", n.Dir+"/state") // serve makes it private
+	netlab.Run(t, n.Daemon, "config", "check", n.Config)
 	n.Start(t)
 	netlab.Run(t, n.Daemon, "config", "check", n.Config)
 }

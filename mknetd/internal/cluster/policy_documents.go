@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -23,6 +24,11 @@ func readDocument(o *unstructured.Unstructured) (d document) {
 	})
 	if err == nil {
 		d.objects, err = policy.Parse(text)
+	}
+	if faults, ok := errors.AsType[*policy.Error](err); ok {
+		for i := range faults.Faults {
+			faults.Faults[i].Line = 0 // the user has not written this text
+		}
 	}
 	if err != nil {
 		d.fault = fmt.Sprintf("%v (the document is left out)", err)
