@@ -87,3 +87,11 @@ func (n *node) Create(ctx context.Context, req api.CreateRequest, ns *os.File, p
 	req.Mode = cmp.Or(req.Mode, mode)
 	return n.daemon.Create(ctx, req, ns, peer)
 }
+
+// Provision waits until the pod's policies are active. It always makes a child's endpoint.
+func (n *node) Provision(ctx context.Context, req api.ProvisionRequest, peer endpoint.Process) (api.BindReply, error) {
+	if _, err := n.cluster.Admit(ctx, req.Pod); err != nil {
+		return api.BindReply{}, err
+	}
+	return n.daemon.Provision(ctx, req, peer)
+}
