@@ -7,9 +7,6 @@ import (
 	"strings"
 )
 
-// version checks the apiVersion of a document or a List.
-func (r *reader) version(m map[string]any) { r.oneOf("", m, "apiVersion", true, APIVersion) }
-
 // readDocument reads one document. Ignore the result if it adds a fault.
 func (r *reader) readDocument(tree any) []Object {
 	m, ok := tree.(map[string]any)
@@ -50,6 +47,7 @@ func (r *reader) readDocument(tree any) []Object {
 
 func (r *reader) networkACL(h Header, v any) *NetworkACL {
 	a := &NetworkACL{Header: h}
+	defer r.keepVersion(&a.Header)
 	spec := r.object("spec", v, "ingress", "egress")
 	a.Spec.Ingress = r.aclRules("spec.ingress", r.list("spec", spec, "ingress", MaxRules))
 	a.Spec.Egress = r.aclRules("spec.egress", r.list("spec", spec, "egress", MaxRules))
@@ -86,6 +84,7 @@ func (r *reader) aclRules(path string, items []any) []ACLRule {
 
 func (r *reader) securityGroup(h Header, v any) *SecurityGroup {
 	g := &SecurityGroup{Header: h}
+	defer r.keepVersion(&g.Header)
 	spec := r.object("spec", v, "ingress", "egress", "egressDefault")
 	g.Spec.EgressDefault = Action(r.oneOf("spec", spec, "egressDefault", false, string(Allow), string(Deny)))
 	for i, item := range r.list("spec", spec, "ingress", MaxRules) {
@@ -141,6 +140,7 @@ func (r *reader) capacity(rules Rules) {
 
 func (r *reader) attachment(h Header, v any) *Attachment {
 	a := &Attachment{Header: h}
+	defer r.keepVersion(&a.Header)
 	m := r.object("spec", v, "networkACLRef", "subnets", "pools", "securityGroupRefs", "endpoints")
 	if m == nil {
 		return a
@@ -229,7 +229,7 @@ func (r *reader) selector(path string, v any) Selector {
 		return s
 	}
 	s := Selector{Network: word("network"), Namespace: word("namespace"), Name: word("name")}
-	if strings.ContainsAny(s.Name, `?[\/`) {
+	if strings.ContainsAny(s.Name, `?[\/`) && !r.excused() {
 		r.fault(join(path, "name"), "has a character that is not allowed; use '*' for any text")
 	}
 	if s == (Selector{}) {

@@ -21,6 +21,8 @@ type reader struct {
 	source   textfile.Document
 	at       string       // path of an item of a List in source
 	seen     map[Key]bool // of the whole text
+
+	old, onlyOld bool // the document has OldAPIVersion, and needs it
 }
 
 func (r *reader) fault(path, format string, args ...any) {
@@ -67,7 +69,7 @@ func (r *reader) list(path string, m map[string]any, name string, most int) []an
 	if !ok {
 		r.fault(join(path, name), "is %s, want a list", describe(v))
 	}
-	if len(l) > most {
+	if len(l) > most && !r.excused() {
 		r.fault(join(path, name), "has %d items, at most %d fit", len(l), most)
 		return nil
 	}

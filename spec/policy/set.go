@@ -3,7 +3,6 @@ package policy
 import (
 	"maps"
 	"net/netip"
-	"path"
 	"slices"
 	"strings"
 )
@@ -144,8 +143,22 @@ func (s Selector) Match(e Endpoint) bool {
 	if s.Network != "" && s.Network != e.Network || s.Namespace != "" && s.Namespace != e.Namespace {
 		return false
 	}
-	named, _ := path.Match(s.Name, e.Name) // Selector accepts only valid patterns
-	return s.Name == "" || named
+	return s.Name == "" || matches(s.Name, e.Name)
+}
+
+// matches compares a name with a pattern in which '*' is any text. path.Match would stop at
+// a '/', and leave such an endpoint without its policy.
+func matches(pattern, name string) bool {
+	first, pattern, more := strings.Cut(pattern, "*")
+	name, ok := strings.CutPrefix(name, first)
+	for ok && more {
+		var part string
+		if part, pattern, more = strings.Cut(pattern, "*"); !more {
+			return strings.HasSuffix(name, part)
+		}
+		_, name, ok = strings.Cut(name, part)
+	}
+	return ok && name == ""
 }
 
 // Policies has the policies of one endpoint.
