@@ -78,6 +78,9 @@ type Item struct {
 	Unusable bool // Err is set
 }
 
+// oldTakenSuffix is takenSuffix of release c50ccfd.
+const oldTakenSuffix = ".claimed"
+
 // List reads the whole queue and changes nothing.
 func (q *Queue) List() ([]Item, error) {
 	names, err := q.dir.Names()
@@ -101,8 +104,8 @@ func (q *Queue) read(name string) (Entry, error) {
 	if err != nil {
 		return Entry{}, err
 	}
-	e, err := parse(data)
-	if err == nil && e.Name() != strings.TrimSuffix(name, takenSuffix) {
+	e, err := parse(upgrade(data))
+	if err == nil && e.Name() != strings.TrimSuffix(strings.TrimSuffix(name, takenSuffix), oldTakenSuffix) {
 		err = fmt.Errorf("content belongs to file %s", e.Name())
 	}
 	if err != nil {

@@ -56,6 +56,14 @@ type Entry struct {
 	Adding     string              `json:"adding,omitempty"`             // nonce of an unfinished ADD
 }
 
+// upgrade returns a file of release c50ccfd in today's form, and other files as they are.
+func upgrade(data []byte) []byte {
+	if rest, old := bytes.CutPrefix(data, []byte(`{"v":1,`)); old {
+		return append([]byte("{"), rest...)
+	}
+	return data
+}
+
 // parse accepts only the exact bytes that mk-cni writes.
 func parse(data []byte) (e Entry, err error) {
 	if err := json.Unmarshal(data, &e); err != nil {
@@ -127,7 +135,7 @@ func (c *Cache) read(name string) (Entry, error) {
 	case err != nil:
 		return Entry{}, err
 	}
-	e, err := parse(data)
+	e, err := parse(upgrade(data))
 	if err != nil {
 		return Entry{}, &CorruptError{Path: c.dir.Path() + "/" + name, Reason: err.Error()}
 	}

@@ -183,14 +183,18 @@ func (a *Addresses) drop(addr netip.Addr) {
 	_ = a.Dir.Remove(addr.String() + suffix)
 }
 
-// keep stores a hold. It does not sync, because holds end with a reboot.
 func (a *Addresses) keep(h Hold) error {
+	a.holds[h.Address] = h
+	return h.Write(a.Dir)
+}
+
+// Write stores the hold for the next Open. It does not sync, because holds end with a reboot.
+func (h Hold) Write(dir *privdir.Dir) error {
 	text, err := json.Marshal(h)
 	if err != nil {
 		return err
 	}
-	a.holds[h.Address] = h
-	return a.Dir.Publish(h.Address.String()+suffix, append(text, '\n'), privdir.Unsynced)
+	return dir.Publish(h.Address.String()+suffix, append(text, '\n'), privdir.Unsynced)
 }
 
 // TakeForeign registers an address that another IPAM plugin assigned.
