@@ -416,7 +416,7 @@ components:
       type: string
       enum: [multikernel, veth]
     Access:
-      description: empty means deny in a request
+      description: "Empty in a request: the key hostAccess or podAccess of mknetd, which is deny by default. But hostAccess of a pod is allow."
       type: string
       enum: [deny, allow, ""]
     Address:
@@ -457,11 +457,11 @@ components:
         dns: {allOf: [{$ref: "#/components/schemas/DNS"}], description: "empty: the daemon's resolver"}
         hostAccess: {$ref: "#/components/schemas/Access"}
         podAccess: {$ref: "#/components/schemas/Access"}
-        publishes: {type: boolean}
+        publishes: {type: boolean, description: "DNAT rules of the host reach the workload. Absent means false; mk-cni sends true by default"}
         bandwidth: {$ref: "#/components/schemas/Bandwidth"}
         pod: {$ref: "#/components/schemas/Pod"}
         mac: {allOf: [{$ref: "#/components/schemas/MAC"}], description: "mode veth: of the pod's interface; empty: random"}
-        ipMasq: {type: boolean, description: "mode veth: packets to other hosts get the node's address"}
+        ipMasq: {type: boolean, description: "mode veth: packets to other hosts get the node's address. Absent means false; mk-cni sends true by default"}
         pool: {type: string, description: "mode veth: name of a pool; empty: chosen by the pod's namespace"}
         lease: {type: string, description: "mode veth: ID of a Lease, to use its address"}
         ipam: {allOf: [{$ref: "#/components/schemas/IPAMResult"}], description: "mode veth: set if a delegated plugin has chosen the address"}
@@ -475,6 +475,18 @@ components:
         address: {allOf: [{$ref: "#/components/schemas/Prefix"}], description: "with the prefix length of its subnet"}
         gateway: {allOf: [{$ref: "#/components/schemas/Address"}], description: "empty: the first address of the subnet"}
         routes: {type: array, items: {$ref: "#/components/schemas/Prefix"}, description: "through the gateway; none: only the default route"}
+        tunedRoutes: {type: array, items: {$ref: "#/components/schemas/Route"}, description: "routes from IPAM that have attributes"}
+    Route:
+      description: "A route through a pod's gateway. An absent attribute has the kernel's default."
+      type: object
+      additionalProperties: false
+      required: [dst]
+      properties:
+        dst: {$ref: "#/components/schemas/Prefix"}
+        priority: {type: integer, description: "the metric"}
+        table: {type: integer}
+        mtu: {type: integer}
+        advmss: {type: integer}
     LeaseRequest:
       description: "Reserves an address of a pod pool before the endpoint is made: POST /v1/ipam/allocate -> 201 Lease. The reservation ends if no endpoint uses it in time (CreateRequest.lease)."
       type: object
@@ -620,7 +632,7 @@ components:
         counters: {$ref: "#/components/schemas/Counters"}
         path: {type: array, items: {$ref: "#/components/schemas/PathCount"}, description: "for an ordinary pod"}
     PathCount:
-      description: "Frames that the eBPF programs sent one way for an ordinary pod. The total includes the time without mknetd. docs/how-it-works.md names the outcomes. A frame that is cut later (GSO) counts as one. Bytes include the Ethernet header."
+      description: "Frames that the eBPF programs sent one way for an ordinary pod. The total includes the time without mknetd. docs/troubleshooting.md names the outcomes. A frame that is cut later (GSO) counts as one. Bytes include the Ethernet header."
       type: object
       required: [bytes, outcome, packets]
       properties:
@@ -858,13 +870,14 @@ components:
         transitPeer: {allOf: [{$ref: "#/components/schemas/Address"}], description: "on the veth peer, /30"}
         pool: {type: string, description: "for a pod: mknetd's pool; empty if ipam is set"}
         ipam: {type: string, description: "for a pod: the delegated plugin that gave the address"}
-        mac: {allOf: [{$ref: "#/components/schemas/MAC"}], description: "requested MAC address of the pod's interface"}
+        mac: {allOf: [{$ref: "#/components/schemas/MAC"}], description: "of the pod's interface, if it was requested or changed"}
         routes: {type: array, items: {$ref: "#/components/schemas/Prefix"}, description: "for a pod: routes from IPAM through the gateway, besides the default route"}
+        tunedRoutes: {type: array, items: {$ref: "#/components/schemas/Route"}, description: "routes from IPAM that have attributes"}
         ipMasq: {type: boolean, description: "for a pod: packets to other hosts get the node's address"}
         hostLink: {type: string, description: "host veth, primary root namespace"}
         peerLink: {type: string, description: "veth peer in the namespace"}
         chain: {type: string, description: "iptables chain"}
-        routeTable: {type: integer, description: "table T of `iif <TUN> lookup T`, in the namespace"}
+        routeTable: {type: integer, description: "table T of `iif <TUN> lookup T` in the namespace, for a pod of `from <address> lookup T`; 0: none"}
         mainDefault: {type: boolean, description: "Set if the namespace's default route uses peerLink."}
         mtu: {type: integer}
         egress: {type: string, description: "interface to other hosts"}
@@ -888,6 +901,7 @@ components:
         where: {type: string, description: "'host' or 'namespace'"}
         problem: {type: string, description: "'missing', 'mtu is 1500, want 1400', ..."}
         inspect: {type: string, description: "a command that shows it"}
+        route: {allOf: [{$ref: "#/components/schemas/Prefix"}], description: "the destination, if the object is a route of a pod's CNI result"}
     GCAttachment:
       description: "One attachment that is still in use."
       type: object

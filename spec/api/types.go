@@ -52,6 +52,8 @@ type IPAMResult struct {
 	Address netip.Prefix   `json:"address"`          // with the prefix length of its subnet
 	Gateway netip.Addr     `json:"gateway,omitzero"` // zero: the first address of the subnet
 	Routes  []netip.Prefix `json:"routes,omitempty"` // through the gateway; none: only the default route
+	// TunedRoutes are further routes through the gateway, which have attributes.
+	TunedRoutes []endpoint.Route `json:"tunedRoutes,omitempty"`
 }
 
 // Selector names one endpoint: by generation, by attachment (all three parts), or by

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"net/netip"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"mknet/spec/endpoint"
@@ -69,6 +70,10 @@ func (r *IPAMResult) validate() error {
 	bad := func(format string, args ...any) error {
 		return Errorf(InvalidArgument, "ipam %s: "+format, append([]any{r.Type}, args...)...)
 	}
+	routes := slices.Clone(r.Routes)
+	for _, tuned := range r.TunedRoutes {
+		routes = append(routes, tuned.Dst)
+	}
 	switch {
 	case !r.Address.IsValid() || !r.Address.Addr().Is4():
 		return bad("address %q: must be IPv4 with a prefix length", r.Address)
@@ -76,8 +81,8 @@ func (r *IPAMResult) validate() error {
 		return bad("address %s: a host cannot have it", r.Address)
 	case r.Address.Bits() < 8:
 		return bad("address %s: is in a subnet larger than a /8", r.Address)
-	case len(r.Routes) > maxRoutes:
-		return bad("has %d routes, at most %d are allowed", len(r.Routes), maxRoutes)
+	case len(routes) > maxRoutes:
+		return bad("has %d routes, at most %d are allowed", len(routes), maxRoutes)
 	case !r.Gateway.IsValid() && r.Address.Bits() > endpoint.MaxPoolBits:
 		return bad("gives no gateway, and none follows from address %s", r.Address)
 	}
@@ -88,7 +93,7 @@ func (r *IPAMResult) validate() error {
 	if gateway == r.Address.Addr() {
 		return bad("address %s is also the gateway", gateway)
 	}
-	for _, route := range r.Routes {
+	for _, route := range routes {
 		if !route.IsValid() || !route.Addr().Is4() {
 			return bad("route %q: must be IPv4", route)
 		}

@@ -105,14 +105,16 @@ type Endpoint struct {
 	// Only for ordinary pods.
 	Pool   string         `json:"pool,omitempty"`   // mknetd's pool; empty if IPAM is set
 	IPAM   string         `json:"ipam,omitempty"`   // the delegated plugin that gave the address
-	MAC    MAC            `json:"mac,omitzero"`     // requested MAC address of the pod's interface; see PodMAC
+	MAC    MAC            `json:"mac,omitzero"`     // of the pod's interface, if it was requested or changed; see PodMAC
 	Routes []netip.Prefix `json:"routes,omitempty"` // routes from IPAM through the gateway, besides the default route
 	IPMasq bool           `json:"ipMasq,omitempty"` // packets to other hosts get the node's address
+	// TunedRoutes are the routes from IPAM that have a priority or another attribute.
+	TunedRoutes []Route `json:"tunedRoutes,omitempty"`
 
 	HostLink   string `json:"hostLink"`   // host veth, primary root namespace
 	PeerLink   string `json:"peerLink"`   // veth peer in the namespace; a pod's: IfName
 	Chain      string `json:"chain"`      // iptables chain
-	RouteTable uint32 `json:"routeTable"` // table T of `iif <TUN> lookup T`, in the namespace
+	RouteTable uint32 `json:"routeTable"` // table T of `iif <TUN> lookup T` in the namespace, for a pod of `from <Address> lookup T`; 0: none
 	// MainDefault is set if the namespace's default route uses PeerLink.
 	MainDefault bool `json:"mainDefault,omitempty"`
 
@@ -148,6 +150,8 @@ type Fault struct {
 	Where   string `json:"where"`             // InHost or InNamespace
 	Problem string `json:"problem"`           // "missing", "is 1500, want 1400", ...
 	Inspect string `json:"inspect,omitempty"` // a command that shows it
+	// Route is the destination, if the object is a route of a pod's CNI result.
+	Route netip.Prefix `json:"route,omitzero"`
 }
 
 func (f Fault) String() string {

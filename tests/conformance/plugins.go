@@ -91,7 +91,7 @@ func ours(mode, bin string) *plugin {
 	m := &mknetd{program: filepath.Join(bin, "mknetd"), dir: "/run/mknet-conformance"}
 	usual, small := "childPool: 172.30.0.0/20", "childPool: 172.29.0.0/30"
 	pl := &plugin{
-		name: mode, path: filepath.Join(bin, "mk-cni"), settle: 30 * time.Second, egress: true, daemon: m.set,
+		name: mode, path: filepath.Join(bin, "mk-cni"), settle: 30 * time.Second, egress: mode != "veth", daemon: m.set,
 		conf: conf{"type": "mk-cni", "mode": "multikernel", "socket": filepath.Join(m.dir, "mknetd.sock"), "cacheDir": filepath.Join(m.dir, "cache")},
 		stop: func() error { return errors.Join(m.set(false), os.RemoveAll(m.dir)) },
 		// The record contains the address.

@@ -170,22 +170,6 @@ func TestBesideTailscale(t *testing.T) {
 	n.CheckRecords(t)
 }
 
-// A pod can have addresses of two pools, but not two of the same pool.
-func TestPodWithTwoNetworks(t *testing.T) {
-	n := node.New(t, "pools: [{name: pods, prefix: 10.91.0.0/24}, {name: more, prefix: 10.92.0.0/24, namespaces: [more]}]")
-	pod, other := netlab.New(t), netlab.New(t)
-	n.AddPod(t, "c1", pod)
-	n.AddPod(t, "c2", other)
-	second := node.Call{Verb: "ADD", ContainerID: "c1", Netns: pod.Path(), IfName: "net1", Config: map[string]any{"mode": "veth", "name": "second"}}
-	if _, err := n.CNI(t, second); err == nil || !strings.Contains(err.Error(), "use another pool") {
-		t.Errorf("a second address of one pool: %v", err)
-	}
-	second.Args = "K8S_POD_NAMESPACE=more;K8S_POD_NAME=web"
-	ep := n.AddCall(t, second)
-	netlab.MustPing(t, pod, netlab.InternetAddr)
-	netlab.MustPing(t, pod, ep.Gateway.String())
-}
-
 // hostAccess also holds if the host link of a child is renamed.
 func TestRenamedLink(t *testing.T) {
 	n := node.New(t)

@@ -33,10 +33,8 @@ func TestParse(t *testing.T) {
 		{"null route", `{` + one + `,"routes":[null]}`, "", "null"},
 		{"IPv6 route", `{` + one + `,"routes":[{"dst":"::/0"}]}`, "", "IPv4 routes only"},
 		{"another gateway", `{` + one + `,"routes":[{"dst":"10.9.0.0/16","gw":"10.1.2.9"}]}`, "", "gw 10.1.2.9"},
-		{"mtu", `{` + one + `,"routes":[{"dst":"10.9.0.0/16","mtu":1300}]}`, "", "mtu 1300"},
-		{"advmss", `{` + one + `,"routes":[{"dst":"10.9.0.0/16","advmss":1200}]}`, "", "advmss 1200"},
-		{"priority", `{` + one + `,"routes":[{"dst":"10.9.0.0/16","priority":5}]}`, "", "priority 5"},
-		{"table", `{` + one + `,"routes":[{"dst":"10.9.0.0/16","table":7}]}`, "", "table 7"},
+		{"attributes", `{` + one + `,"routes":[{"dst":"10.9.0.0/16","priority":5,"table":7,"mtu":1300,"advmss":1200}]}`, "10.1.2.3/24 10.1.2.1 [] [{10.9.0.0/16 5 7 1300 1200}]", ""},
+		{"negative priority", `{` + one + `,"routes":[{"dst":"10.9.0.0/16","priority":-5}]}`, "", "priority"},
 		{"scope", `{` + one + `,"routes":[{"dst":"10.9.0.0/16","scope":253}]}`, "", "scope 253"},
 		{"dns", `{` + one + `,"dns":{"nameservers":["no address"]}}`, "", "its dns"},
 	} {
@@ -49,7 +47,7 @@ func TestParse(t *testing.T) {
 		case err != nil:
 			t.Errorf("%s: %v", tc.name, err)
 		default:
-			if got := fmt.Sprintf("%s %s %v", g.Address, g.Gateway, g.Routes); got != tc.want {
+			if got := strings.TrimSuffix(fmt.Sprint(g.Address, g.Gateway, g.Routes, g.Tuned), " []"); got != tc.want {
 				t.Errorf("%s: %s, want %s", tc.name, got, tc.want)
 			}
 		}

@@ -11,9 +11,10 @@ import (
 
 // Grant is the one IPv4 address that an IPAM plugin gave.
 type Grant struct {
-	Address netip.Prefix   // with the length of its subnet
-	Gateway netip.Addr     // zero: the plugin named none
-	Routes  []netip.Prefix // destinations behind the gateway
+	Address netip.Prefix     // with the length of its subnet
+	Gateway netip.Addr       // zero: the plugin named none
+	Routes  []netip.Prefix   // destinations behind the gateway
+	Tuned   []endpoint.Route // those with attributes
 	DNS     endpoint.DNS
 }
 
@@ -22,11 +23,11 @@ type Grant struct {
 type route struct {
 	Dst      string `json:"dst"`
 	GW       string `json:"gw"`
-	MTU      int    `json:"mtu"`
-	AdvMSS   int    `json:"advmss"`
-	Priority int    `json:"priority"`
-	Table    *int   `json:"table"`
-	Scope    *int   `json:"scope"`
+	MTU      uint16 `json:"mtu"`
+	AdvMSS   uint16 `json:"advmss"`
+	Priority uint32 `json:"priority"`
+	Table    uint32 `json:"table"`
+	Scope    int    `json:"scope"`
 }
 
 // mainTable is the default routing table (linux/rtnetlink.h: RT_TABLE_MAIN).
@@ -67,11 +68,19 @@ func parse(doc []byte) (Grant, error) {
 		}
 	}
 	for _, r := range in.Routes {
-		dst, err := r.plain(g.Gateway)
+		dst, err := r.destination(g.Gateway)
 		if err != nil {
 			return Grant{}, err
 		}
-		g.Routes = append(g.Routes, dst)
+		if r.Table == mainTable {
+			r.Table = 0
+		}
+		tuned := endpoint.Route{Dst: dst, Priority: r.Priority, Table: r.Table, MTUBytes: r.MTU, MSSBytes: r.AdvMSS}
+		if tuned == (endpoint.Route{Dst: dst}) {
+			g.Routes = append(g.Routes, dst)
+		} else {
+			g.Tuned = append(g.Tuned, tuned)
+		}
 	}
 	if err := g.DNS.Validate(); err != nil {
 		return Grant{}, fmt.Errorf("its dns: %w", err)
@@ -79,9 +88,9 @@ func parse(doc []byte) (Grant, error) {
 	return g, nil
 }
 
-// plain returns the destination if an endpoint can have the route: through the gateway, in
-// the main table, without further attributes.
-func (r *route) plain(gateway netip.Addr) (netip.Prefix, error) {
+// destination returns an error unless the route leads through the gateway, which is the
+// pod's only neighbour.
+func (r *route) destination(gateway netip.Addr) (netip.Prefix, error) {
 	if r == nil {
 		return netip.Prefix{}, errors.New("its result has a route that is null")
 	}
@@ -95,16 +104,8 @@ func (r *route) plain(gateway netip.Addr) (netip.Prefix, error) {
 	switch {
 	case r.GW != "" && r.GW != gateway.String():
 		return bad("gw", r.GW)
-	case r.MTU != 0:
-		return bad("mtu", r.MTU)
-	case r.AdvMSS != 0:
-		return bad("advmss", r.AdvMSS)
-	case r.Priority != 0:
-		return bad("priority", r.Priority)
-	case r.Table != nil && *r.Table != 0 && *r.Table != mainTable:
-		return bad("table", *r.Table)
-	case r.Scope != nil && *r.Scope != 0:
-		return bad("scope", *r.Scope)
+	case r.Scope != 0:
+		return bad("scope", r.Scope)
 	}
 	return dst.Masked(), nil
 }

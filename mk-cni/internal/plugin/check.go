@@ -45,6 +45,9 @@ func (c *call) check() error {
 	}
 	faults := c.compare(prev, ns, reply.Endpoint)
 	for _, f := range reply.Faults {
+		if f.Route.IsValid() && !prev.hasRoute(f.Route, reply.Endpoint.Gateway) {
+			continue // a later plugin has removed or replaced it
+		}
 		line := f.String()
 		if f.Inspect != "" {
 			line += " (see: " + f.Inspect + ")"
@@ -99,18 +102,19 @@ func (c *call) compare(prev prevResult, ns *netns, ep endpoint.Endpoint) []strin
 	return m
 }
 
-// comparePod compares the parts of a pod's result that mk-cni made: the host link, the MAC
-// address and the routes. Later plugins may have added others.
+// comparePod compares the parts of a pod's result that mk-cni made: the host link and the
+// MAC addresses.
 func comparePod(m *mismatch, prev prevResult, ep endpoint.Endpoint) {
 	host, listed := prev.others[ep.HostLink]
 	m.want(listed, "prevResult does not list host link %s", ep.HostLink)
 	mac := endpoint.MAC(ep.Generation.HostMAC())
 	m.want(!listed || host == "" || host == mac.String(), "prevResult has %s for the MAC address of %s, must be %s", host, ep.HostLink, mac)
 	m.want(prev.mac == "" || prev.mac == ep.PodMAC().String(), "prevResult has %s for the MAC address of %s, must be %s", prev.mac, ep.IfName, ep.PodMAC())
-	m.want(slices.Contains(prev.routes, prevRoute{netip.PrefixFrom(ep.Gateway, 32), netip.Addr{}}), "prevResult does not have the route to gateway %s", ep.Gateway)
-	for _, dst := range ep.PodRoutes() {
-		m.want(slices.Contains(prev.routes, prevRoute{dst, ep.Gateway}), "prevResult does not have the route to %s by %s", dst, ep.Gateway)
-	}
+}
+
+// hasRoute reports whether the result lists a route to dst that uses no other gateway.
+func (p prevResult) hasRoute(dst netip.Prefix, gateway netip.Addr) bool {
+	return slices.Contains(p.routes, prevRoute{dst, gateway}) || slices.Contains(p.routes, prevRoute{dst: dst})
 }
 
 func sameFile(path string, ns *netns) bool {

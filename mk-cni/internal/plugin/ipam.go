@@ -58,7 +58,7 @@ func (c *call) obtainAddress(req *api.CreateRequest) error {
 	if err != nil {
 		return err
 	}
-	req.IPAM = &api.IPAMResult{Type: c.ipam.plugin.Type, Address: g.Address, Gateway: g.Gateway, Routes: g.Routes}
+	req.IPAM = &api.IPAMResult{Type: c.ipam.plugin.Type, Address: g.Address, Gateway: g.Gateway, Routes: g.Routes, TunedRoutes: g.Tuned}
 	if req.DNS.IsZero() { // DNS settings of the configuration and the runtime win
 		req.DNS = g.DNS
 	}

@@ -30,12 +30,19 @@ func result(cniVersion string, ep endpoint.Endpoint, sandbox string) ([]byte, er
 		for _, dst := range ep.PodRoutes() {
 			routes = append(routes, &types.Route{Dst: ipNet(dst.Addr(), dst.Bits()), GW: gateway, MTU: ep.MTUBytes})
 		}
+		for _, r := range ep.TunedRoutes {
+			route := &types.Route{Dst: ipNet(r.Dst.Addr(), r.Dst.Bits()), GW: gateway, Priority: int(r.Priority), MTU: int(r.MTUBytes), AdvMSS: int(r.MSSBytes)}
+			if r.Table != 0 {
+				route.Table = new(int(r.Table))
+			}
+			routes = append(routes, route)
+		}
 	}
 	if cniVersion == "1.1.0" {
 		inside.Mtu, outside.Mtu = ep.MTUBytes, ep.MTUBytes
-	} else { // older versions have no fields for the MTU
+	} else { // older versions have no fields for the MTU and other attributes
 		for _, r := range routes {
-			r.MTU = 0
+			*r = types.Route{Dst: r.Dst, GW: r.GW}
 		}
 	}
 	return document(cniVersion, &types100.Result{

@@ -136,12 +136,12 @@ func checkPools(_ context.Context, n *Node) (found []Finding) {
 	if n.daemonErr == nil {
 		return nil
 	}
-	lines, err := links.New().Overlaps(links.Ranges(n.Config.Pools(), n.Config.PodPools))
+	overlaps, err := links.New().Overlaps(links.Ranges(n.Config.Pools(), n.Config.PodPools))
 	if err != nil {
 		return one("routes cannot be read: "+err.Error(), "run mknetd doctor as root")
 	}
-	for _, line := range lines {
-		found = append(found, Finding{What: line, Do: remedies["pool-overlap"]})
+	for _, o := range overlaps {
+		found = append(found, Finding{What: o.String(), Do: remedies["pool-overlap"]})
 	}
 	return found
 }

@@ -36,9 +36,20 @@ func (e *Engine) Check(ctx context.Context, gen endpoint.Generation, sel api.Sel
 	if ep.State != endpoint.Ready {
 		return api.CheckReply{}, api.Errorf(api.FailedPrecondition, "endpoint %s: is %s", gen, ep.State)
 	}
+	ep, wired, err := e.followPodLocked(ctx, ep)
+	if err != nil {
+		return api.CheckReply{}, err
+	}
 	faults, err := e.faults(ctx, ep, true)
 	if err != nil {
 		return api.CheckReply{}, err
+	}
+	if wired {
+		inside, err := e.brokenPromises(ctx, ep)
+		if err != nil {
+			return api.CheckReply{}, err
+		}
+		faults = append(faults, inside...)
 	}
 	shared, err := e.firewall.CheckShared(ctx)
 	if err != nil {
@@ -49,22 +60,26 @@ func (e *Engine) Check(ctx context.Context, gen endpoint.Generation, sel api.Sel
 	return api.CheckReply{Endpoint: ep, Faults: faults}, nil
 }
 
-// faults checks all objects of an endpoint. rules: also its firewall rules.
-func (e *Engine) faults(ctx context.Context, ep endpoint.Endpoint, rules bool) ([]endpoint.Fault, error) {
-	ns, err := e.reopen(ctx, ep)
-	if err != nil {
-		return nil, err
-	}
+// faults checks the kept objects of an endpoint. rules: also its firewall rules.
+func (e *Engine) faults(ctx context.Context, ep endpoint.Endpoint, rules bool) (_ []endpoint.Fault, err error) {
 	faults := []endpoint.Fault{}
-	if ns == nil {
-		faults = append(faults, namespaceMissing(ep))
-	} else {
-		defer ns.Close()
-	}
-	for _, o := range e.objects(ep, ns) {
-		if o.kind == kindRules && !rules {
-			continue
+	var ns *netns.Namespace
+	if ep.Mode != endpoint.Veth || e.host.LinkGone(ep) {
+		if ns, err = e.reopen(ctx, ep); err != nil {
+			return nil, err
 		}
+		if ns == nil {
+			faults = append(faults, namespaceMissing(ep))
+		} else {
+			defer ns.Close()
+		}
+	}
+	found, err := checkAll(ctx, slices.DeleteFunc(e.keptObjects(ep, ns), func(o object) bool { return o.kind == kindRules && !rules }))
+	return append(faults, found...), err
+}
+
+func checkAll(ctx context.Context, all []object) (faults []endpoint.Fault, _ error) {
+	for _, o := range all {
 		found, err := o.check(ctx)
 		if err != nil {
 			return faults, fmt.Errorf("check %s: %w", o, err)
@@ -105,7 +120,7 @@ func (e *Engine) degrade(ep endpoint.Endpoint, faults []endpoint.Fault) error {
 // rules: also check the firewall rules.
 func (e *Engine) repair(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace, rules bool) (left []endpoint.Fault, err error) {
 	var errs []error
-	for i, o := range e.objects(ep, ns) {
+	for i, o := range e.keptObjects(ep, ns) {
 		if o.kind == kindRules && !rules {
 			continue
 		}

@@ -172,12 +172,14 @@ func stillDeleted(old endpoint.Endpoint, err error) error {
 
 // newRecord decides everything about a new endpoint except its addresses.
 func (e *Engine) newRecord(ctx context.Context, req api.CreateRequest, ns *netns.Namespace, gen endpoint.Generation) (endpoint.Endpoint, error) {
-	egress, mtu, err := e.currentEgress()
-	if err == nil && req.Mode == endpoint.Multikernel {
-		err = e.usable(e.cfg.ChildPool, e.cfg.TransitPool)
-	}
-	if err != nil {
+	if err := e.confirmEgress(); err != nil {
 		return endpoint.Endpoint{}, err
+	}
+	egress, mtu, offline := e.currentEgress()
+	if req.Mode == endpoint.Multikernel {
+		if err := cmp.Or(offline, e.usable(e.cfg.ChildPool, e.cfg.TransitPool)); err != nil {
+			return endpoint.Endpoint{}, err
+		}
 	}
 	if req.MTUBytes != 0 {
 		mtu = req.MTUBytes

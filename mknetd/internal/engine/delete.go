@@ -144,15 +144,23 @@ func (e *Engine) reassignDefaultRoute(ctx context.Context, gone endpoint.Endpoin
 		return nil
 	}
 	for _, ep := range e.store.ByNamespace(gone.Namespace) {
-		if ep.Generation == gone.Generation || ep.State != endpoint.Ready {
+		if ep.Generation == gone.Generation || ep.State != endpoint.Ready || !ep.TakesDefaultRoute() {
 			continue
+		}
+		if taken, err := e.host.HasDefaultRoute(ns); err != nil || taken { // by the pod's owner
+			return err
 		}
 		heir, err := e.store.Update(ep.Generation, func(ep *endpoint.Endpoint) { ep.MainDefault = true })
 		if err != nil {
 			return err
 		}
 		heirRecorded.Here()
-		return e.ensureAll(ctx, heir, ofLinks([]*links.Object{e.host.MainDefault(heir, ns)}))
+		err = e.ensureAll(ctx, heir, ofLinks([]*links.Object{e.host.MainDefault(heir, ns)}))
+		if err != nil && heir.Mode == endpoint.Veth { // its owner may have renamed the interface, or set it down
+			e.log.Warn("the pod has no default route now", "generation", heir.Generation.String(), "err", err)
+			return nil
+		}
+		return err
 	}
 	return nil
 }

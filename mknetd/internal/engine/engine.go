@@ -53,14 +53,15 @@ type Engine struct {
 	bootID   string
 
 	addresses *ipam.Addresses
+	subnets   *subnets
 
 	attachments keyedLocks[endpoint.Attachment] // held during each change of an endpoint
 	namespaces  keyedLocks[uint64]              // by cookie; lock the attachment first
 
 	mu           sync.Mutex
 	egress       links.Egress
-	noEgress     error    // the error, if there is no egress now
-	overlaps     []string // foreign routes and addresses that overlap our pools, one line each
+	noEgress     error // the error, if there is no egress now
+	overlaps     []links.Overlap
 	policyFaults []string // errors of documents that are not active, one line each
 
 	wrongRules sync.Map         // generations of endpoints that need their firewall rules repaired
@@ -88,7 +89,7 @@ func New(cfg Config, log *slog.Logger, host *links.Host, fw *firewall.Firewall, 
 	}
 	e := &Engine{
 		cfg: cfg, log: log, host: host, firewall: fw, store: st, bootID: bootID, policy: enforcer.New(policyPools(cfg)),
-		counts: metrics.NewCounts(), queue: newQueue(), cleared: make(chan struct{}),
+		counts: metrics.NewCounts(), queue: newQueue(), cleared: make(chan struct{}), subnets: newSubnets(st.List()),
 	}
 	if err := e.openAddresses(); err != nil {
 		return nil, err
@@ -110,17 +111,17 @@ func (e *Engine) Start(ctx context.Context) error {
 	if err := e.refreshEgress(); err != nil {
 		return err
 	}
-	for _, line := range e.overlaps {
-		e.log.Warn("no new endpoint gets an address from this pool", "pool", line)
+	for _, o := range e.overlaps {
+		e.log.Warn("no new endpoint gets an address from this pool", "pool", o.String())
 	}
 	all := e.store.List()
 	e.openDatapath()
 	if _, err := e.ensureSharedRules(ctx, all); err != nil {
 		return err
 	}
-	e.work.Go(func() {
-		e.host.Watch(e.ctx, e.auditSoon, e.linkChanged, func(err error) { e.log.Warn("subscribe again", "err", err) })
-	})
+	broken := func(err error) { e.log.Warn("subscribe again", "err", err) }
+	e.work.Go(func() { e.host.Watch(e.ctx, e.auditSoon, e.linkChanged, broken) })
+	e.work.Go(func() { e.host.WatchMACs(e.ctx, e.macSeen, broken) })
 	if e.cfg.AuditInterval > 0 {
 		e.work.Go(func() { datapath.FollowRules(e.ctx, e.log, func() { e.queue.Add(node) }) })
 		e.work.Go(e.auditLoop)

@@ -34,7 +34,7 @@ func (e *Engine) Health(context.Context) api.Health {
 	const all, children, pods = endpoint.Mode(""), endpoint.Multikernel, endpoint.Veth
 	some := h.Endpoints[string(endpoint.Ready)] > 0
 	if _, _, err := e.currentEgress(); err != nil {
-		cause("egress-missing", all, true, some, message(err))
+		cause("egress-missing", children, true, some, message(err))
 	} else if err := e.usable(e.cfg.ChildPool, e.cfg.TransitPool); err != nil {
 		cause("pool-overlap", children, true, some, message(err))
 	}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"mknet/mknetd/internal/conntrack"
@@ -47,7 +46,7 @@ func (e *Engine) reconcileNode(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := e.host.RoutePools(e.ranges(), remote); err != nil {
+	if err := e.routePools(remote); err != nil {
 		return err
 	}
 	before := e.readEgress()
@@ -87,7 +86,7 @@ func (e *Engine) reconcileNode(ctx context.Context) (err error) {
 		if rulesWrong {
 			e.wrongRules.Store(ep.Generation, true)
 		}
-		if starting || rulesWrong || ep.State == endpoint.Ready && egress.Name != "" && !leavesBy(ep, egress) {
+		if starting || rulesWrong || ep.State == endpoint.Ready && !leavesBy(ep, egress) {
 			e.queue.Add(ep.Generation)
 		}
 	}
@@ -244,11 +243,9 @@ func (e *Engine) ranges() []links.Range { return links.Ranges(e.cfg.Pools(), e.c
 func (e *Engine) usable(pools ...netip.Prefix) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	for _, line := range e.overlaps {
-		for _, p := range pools {
-			if strings.Contains(line, " "+p.String()+" overlaps ") {
-				return api.Errorf(api.FailedPrecondition, "%s: remove it or configure another pool", line)
-			}
+	for _, o := range e.overlaps {
+		if slices.Contains(pools, o.Prefix) {
+			return api.Errorf(api.FailedPrecondition, "%s: remove it or configure another pool", o)
 		}
 	}
 	return nil
@@ -264,16 +261,31 @@ func leavesBy(ep endpoint.Endpoint, egress links.Egress) bool {
 	return ep.Egress == egress.Name && ep.EgressAddr == egress.Addr
 }
 
-// currentEgress returns egress and MTU for a new endpoint.
+// confirmEgress reads the egress again if its address is gone. The kernel's report may
+// still be on its way, and a route with this source would fail.
+func (e *Engine) confirmEgress() error {
+	addr := e.readEgress().Addr
+	if !addr.IsValid() {
+		return nil
+	}
+	if there, err := e.host.HasAddress(addr); err != nil || there {
+		return err
+	}
+	return e.refreshEgress()
+}
+
+// currentEgress returns egress and MTU for a new endpoint. The error says that the host is
+// offline; a pod can use the values all the same.
 func (e *Engine) currentEgress() (links.Egress, int, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.noEgress != nil {
-		return e.egress, 0, api.Errorf(api.Unavailable, "%v", e.noEgress)
-	}
 	mtu := cmp.Or(e.cfg.MTU, e.egress.MTUBytes-e.cfg.HeaderBytes)
 	if mtu < endpoint.MinMTU {
 		mtu = endpoint.DefaultMTU
 	}
-	return e.egress, min(mtu, endpoint.MaxMTU), nil
+	mtu = min(mtu, endpoint.MaxMTU)
+	if e.noEgress != nil {
+		return e.egress, mtu, api.Errorf(api.Unavailable, "%v", e.noEgress)
+	}
+	return e.egress, mtu, nil
 }

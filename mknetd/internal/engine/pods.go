@@ -2,7 +2,6 @@ package engine
 
 import (
 	"errors"
-	"net/netip"
 	"slices"
 
 	"mknet/mknetd/internal/links"
@@ -13,12 +12,13 @@ import (
 // newPodRecord sets the fields of a pod, except its address.
 func (e *Engine) newPodRecord(ep endpoint.Endpoint, req api.CreateRequest, free links.FreeNames) (endpoint.Endpoint, error) {
 	ep.HostLink, ep.PeerLink = endpoint.PodHostLink(ep.ContainerID, ep.IfName), ep.IfName
-	ep.RouteTable = 0
+	if free.MainDefault { // no other interface would get its replies
+		ep.RouteTable = 0
+	}
 	ep.MAC, ep.IPMasq = req.MAC, req.IPMasq
 	if r := req.IPAM; r != nil {
-		// If an IPAM plugin returns routes without a default route, the pod gets none.
-		ep.MainDefault = free.MainDefault && (len(r.Routes) == 0 || slices.ContainsFunc(r.Routes, func(p netip.Prefix) bool { return p.Bits() == 0 }))
-		ep.Routes = r.Routes
+		ep.Routes, ep.TunedRoutes = r.Routes, r.TunedRoutes
+		ep.MainDefault = free.MainDefault && ep.TakesDefaultRoute()
 	}
 	err := e.host.LinkTaken(ep)
 	if errors.Is(err, links.ErrForeign) {
@@ -58,12 +58,6 @@ func (e *Engine) podAddress(ep endpoint.Endpoint, req api.CreateRequest) (_ endp
 		}
 	}
 	ep.Pool, ep.Subnet, ep.Gateway = p.Name, p.Prefix, p.Gateway
-	for _, other := range e.store.ByNamespace(ep.Namespace) {
-		if other.Pool == ep.Pool { // the routes of both would be the same
-			e.addresses.Cancel(ep.Address)
-			return ep, api.Errorf(api.FailedPrecondition, "interface %s: %s of this pod has an address of pool %s already (use another pool, or an ipam plugin)", ep.IfName, other.IfName, ep.Pool)
-		}
-	}
 	return ep, nil
 }
 

@@ -9,6 +9,7 @@ import (
 	"k8s.io/client-go/util/workqueue"
 
 	"mknet/mknetd/internal/conntrack"
+	"mknet/mknetd/internal/netns"
 	"mknet/spec/endpoint"
 )
 
@@ -100,6 +101,13 @@ func (e *Engine) finishRequestedDelete(ctx context.Context, ep endpoint.Endpoint
 // gone, it deletes the endpoint, because a runtime that has lost it never sends a DEL.
 // The shim ends by itself, because the TUN is gone too.
 func (e *Engine) repairLocked(ctx context.Context, ep endpoint.Endpoint) error {
+	ep, wired, err := e.followPodLocked(ctx, ep)
+	if err != nil {
+		return err
+	}
+	if wired {
+		return e.repairObjectsLocked(ctx, ep, nil)
+	}
 	ep, ns, unlockNS, err := e.lockNamespace(ctx, ep)
 	if err != nil {
 		return err
@@ -111,20 +119,22 @@ func (e *Engine) repairLocked(ctx context.Context, ep endpoint.Endpoint) error {
 		}
 		return e.removeLocked(ctx, ep, endpoint.Process{}, "its namespace is gone")
 	}
+	return e.repairObjectsLocked(ctx, ep, ns)
+}
+
+// repairObjectsLocked repairs the kept objects, for the egress of now, and records the
+// faults that remain.
+func (e *Engine) repairObjectsLocked(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace) error {
 	egress, was := e.readEgress(), ep.Egress
-	moved := egress.Name != "" && !leavesBy(ep, egress)
-	if moved {
+	moved := !leavesBy(ep, egress)
+	if moved { // MASQUERADE itself ends the connections by the old egress, and local ones must stay
 		ep.Egress, ep.EgressAddr = egress.Name, egress.Addr
 	}
 	// reconcileNode checks the firewall rules of all endpoints together, and marks
 	// wrong ones.
 	_, wrongRules := e.wrongRules.LoadAndDelete(ep.Generation)
 	left, err := e.repair(ctx, ep, ns, wrongRules)
-	switch {
-	case err != nil:
-	case moved: // open connections keep their old NAT addresses
-		err = conntrack.Flush(ctx, ep.Address)
-	case wrongRules: // meanwhile, forbidden connections may have begun
+	if err == nil && wrongRules { // meanwhile, forbidden connections may have begun
 		err = conntrack.FlushUntranslated(ctx, ep.Address)
 	}
 	if err != nil && wrongRules {

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/batch"
 	"mknet/mknetd/internal/netns"
@@ -66,6 +68,18 @@ func (s nsHandle) do(f func() error) error {
 		return f()
 	}
 	return s.ns.Do(f)
+}
+
+// get sends a request for one object. The reply is nil if the object does not exist.
+func (s nsHandle) get(req *nl.NetlinkRequest, replyType uint16) (reply []byte, err error) {
+	err = s.do(func() error {
+		replies, err := req.Execute(unix.NETLINK_ROUTE, replyType)
+		if len(replies) > 0 {
+			reply = replies[0]
+		}
+		return unless(unix.ENOENT, unless(unix.ENODEV, err))
+	})
+	return reply, err
 }
 
 // HostLink returns the endpoint's host veth, or nil if it does not exist. Another endpoint's

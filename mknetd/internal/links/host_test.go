@@ -200,8 +200,10 @@ func TestOverlaps(t *testing.T) {
 	pools := []Range{{"child pool", endpoint.DefaultPools.Child}, {"transit pool", endpoint.DefaultPools.Transit}}
 	check := func(name string, want ...string) {
 		t.Helper()
-		got, err := b.Overlaps(pools)
-		for i, line := range got {
+		overlaps, err := b.Overlaps(pools)
+		got := make([]string, len(overlaps))
+		for i, o := range overlaps {
+			line := o.String()
 			rest, found := strings.CutSuffix(line, " (10.64.0.0/16 is free)")
 			if got[i] = rest; !found {
 				t.Errorf("%s: %q names no free range", name, line)

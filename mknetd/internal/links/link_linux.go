@@ -106,6 +106,7 @@ func checkDevice(o *Object, s nsHandle, _ netlink.Link) ([]string, error) {
 	if g, ok := markOf(l); !ok || g != o.ep.Generation {
 		return []string{fmt.Sprintf("alias is %q, want %q", l.Attrs().Alias, o.ep.Generation.Alias())}, nil
 	}
+	o.found[[2]string{o.Where, o.Link}] = l
 	return nil, nil
 }
 

@@ -5,8 +5,8 @@ import (
 	"net"
 
 	"github.com/vishvananda/netlink"
-
-	"mknet/mknetd/internal/netns"
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
 )
 
 func (o *Object) neigh(l netlink.Link) *netlink.Neigh {
@@ -27,18 +27,20 @@ func checkNeigh(o *Object, s nsHandle, l netlink.Link) ([]string, error) {
 	if l.Attrs().Flags&net.FlagUp == 0 { // the kernel drops the neighbours of a device that is down
 		return nil, nil
 	}
-	list, err := netns.Dump(func() ([]netlink.Neigh, error) { return s.route.NeighList(l.Attrs().Index, netlink.FAMILY_V4) })
+	// Ask for one entry: a list walks the entries of all namespaces.
+	req := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, 0)
+	req.AddData(&netlink.Ndmsg{Family: unix.AF_INET, Index: uint32(l.Attrs().Index)})
+	req.AddData(nl.NewRtAttr(unix.NDA_DST, o.Via.AsSlice()))
+	reply, err := s.get(req, unix.RTM_NEWNEIGH)
 	if err != nil {
-		return nil, fmt.Errorf("list neighbours: %w", err)
+		return nil, err
 	}
-	for _, n := range list {
-		if addrOf(n.IP) != o.Via {
-			continue
-		}
-		if n.State&netlink.NUD_PERMANENT == 0 || [6]byte(padded(n.HardwareAddr)) != o.MAC {
-			return []string{fmt.Sprintf("is %s in state %#x, want %s, permanent", n.HardwareAddr, n.State, o.MAC)}, nil
-		}
-		return nil, nil
+	if reply == nil {
+		return []string{"missing"}, nil
 	}
-	return []string{"missing"}, nil
+	n, err := netlink.NeighDeserialize(reply)
+	if err != nil || n.State&netlink.NUD_PERMANENT != 0 && [6]byte(padded(n.HardwareAddr)) == o.MAC {
+		return nil, err
+	}
+	return []string{fmt.Sprintf("is %s in state %#x, want %s, permanent", n.HardwareAddr, n.State, o.MAC)}, nil
 }

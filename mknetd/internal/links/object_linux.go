@@ -45,14 +45,16 @@ type Object struct {
 	ep   endpoint.Endpoint
 	// found caches devices by namespace and name. All objects of a list share it.
 	found map[[2]string]netlink.Link
+	// settings caches their sysctls in the same way, until the next Ensure.
+	settings map[[2]string][]byte
 }
 
 func (h *Host) objects(ep endpoint.Endpoint, ns *netns.Namespace, steps []Step) []*Object {
 	var list []*Object
-	found := map[[2]string]netlink.Link{}
+	found, settings := map[[2]string]netlink.Link{}, map[[2]string][]byte{}
 	for _, s := range steps {
 		if s.Where == endpoint.InHost || ns != nil {
-			list = append(list, &Object{Step: s, host: h, ns: ns, ep: ep, found: found})
+			list = append(list, &Object{Step: s, host: h, ns: ns, ep: ep, found: found, settings: settings})
 		}
 	}
 	return list
@@ -74,6 +76,7 @@ func (h *Host) Live(ep endpoint.Endpoint, ns *netns.Namespace) []*Object {
 // Ensure makes or repairs the object. If another program has an object with this name,
 // it returns ErrForeign or ErrExists.
 func (o *Object) Ensure(ctx context.Context) error {
+	clear(o.settings)
 	return o.run(ctx, func(s nsHandle) error {
 		var l netlink.Link
 		if o.isOnDevice() {
@@ -108,9 +111,11 @@ func (o *Object) Check(ctx context.Context) ([]endpoint.Fault, error) {
 		}
 		problems, err := kinds[o.Kind].check(o, s, l)
 		for _, p := range problems {
-			faults = append(faults, endpoint.Fault{
-				Kind: o.Kind, Object: o.Name(), Where: o.Where, Problem: p, Inspect: s.inspect(o.Look()),
-			})
+			f := endpoint.Fault{Kind: o.Kind, Object: o.Name(), Where: o.Where, Problem: p, Inspect: s.inspect(o.Look())}
+			if o.InResult {
+				f.Route = o.Prefix
+			}
+			faults = append(faults, f)
 		}
 		return err
 	})

@@ -29,11 +29,21 @@ func Ranges(children endpoint.Pools, pods []endpoint.Pool) []Range {
 	return all
 }
 
-// Overlaps lists foreign addresses and routes that overlap a range, one line each, and
-// suggests a free range. A route wider than the range does not count, because the
+// Overlap is an address or a route of another program in one of our ranges.
+type Overlap struct {
+	Range
+	With string       // as `ip` shows it
+	Free netip.Prefix // an unused range of the same size
+}
+
+func (o Overlap) String() string {
+	return fmt.Sprintf("%s %s overlaps %s (%s is free)", o.Name, o.Prefix, o.With, o.Free)
+}
+
+// Overlaps lists the overlaps. A route wider than the range does not count, because the
 // endpoints' own routes are more specific. Overlaps reads all tables. So call it at the
 // start and after Watch reports a change; for each ADD call Conflict.
-func (h *Host) Overlaps(ranges []Range) ([]string, error) {
+func (h *Host) Overlaps(ranges []Range) ([]Overlap, error) {
 	s := nsHandle{route: h.route}
 	addrs, err := netns.Dump(func() ([]netlink.Addr, error) { return h.route.AddrList(nil, netlink.FAMILY_V4) })
 	if err != nil {
@@ -54,7 +64,7 @@ func (h *Host) Overlaps(ranges []Range) ([]string, error) {
 		_, ours := markOf(links[index])
 		return !ours
 	}
-	var found []string
+	var found []Overlap
 	var taken []netip.Prefix
 	for _, r := range ranges {
 		taken = append(taken, r.Prefix)
@@ -65,7 +75,7 @@ func (h *Host) Overlaps(ranges []Range) ([]string, error) {
 			// Endpoints never get the first address of a range, so the node may have
 			// it.
 			if p.IsValid() && p != single(r.Prefix.Addr()) && p.Bits() >= r.Prefix.Bits() && p.Overlaps(r.Prefix) {
-				found = append(found, fmt.Sprintf("%s %s overlaps %s", r.Name, r.Prefix, what))
+				found = append(found, Overlap{Range: r, With: what})
 			}
 		}
 	}
@@ -83,14 +93,10 @@ func (h *Host) Overlaps(ranges []Range) ([]string, error) {
 			note(prefixOf(r.Dst), "route "+s.describe(r))
 		}
 	}
-	for i, line := range found {
-		for _, r := range ranges {
-			if strings.HasPrefix(line, r.Name+" ") {
-				found[i] += fmt.Sprintf(" (%s is free)", free(r.Prefix.Bits(), taken))
-			}
-		}
+	for i, o := range found {
+		found[i].Free = free(o.Prefix.Bits(), taken)
 	}
-	slices.Sort(found)
+	slices.SortFunc(found, func(a, b Overlap) int { return strings.Compare(a.String(), b.String()) })
 	return slices.Compact(found), nil
 }
 

@@ -3,6 +3,7 @@ package links
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"mknet/spec/endpoint"
@@ -34,7 +35,7 @@ const (
 	KindMTU     = "mtu"     // of a device
 	KindSysctl  = "sysctl"  // a value below /proc/sys
 	KindAddress = "address" // an address of a device
-	KindRule    = "rule"    // `iif <TUN> lookup T`
+	KindRule    = "rule"    // `iif <TUN> lookup T`, or `from <pod> lookup T`
 	KindRoute   = "route"
 	KindQdisc   = "qdisc" // a token bucket that limits the bandwidth
 	KindUp      = "link"  // brings a device up
@@ -54,7 +55,7 @@ type Step struct {
 	Peer      string       // veth: name of the other end
 	MTUBytes  int          // devices and mtu; route: its own MTU, 0: none
 	Prefix    netip.Prefix // address: the address with its prefix length; route: destination
-	Via, Src  netip.Addr   // route: gateway and source; neighbour: Via is its address
+	Via, Src  netip.Addr   // route: gateway and source; rule: source; neighbour: Via is its address
 	Table     uint32       // route and rule; 0: main
 	Priority  uint32       // route: metric; rule: priority
 	Blackhole bool         // route: unreachable, without a device
@@ -68,6 +69,8 @@ type Step struct {
 	MAC           endpoint.MAC // mac, neighbour
 	Group         uint32       // group
 	OnLink        bool         // route: scope link
+	InResult      bool         // route: the CNI result of a pod lists it
+	MSSBytes      int          // route: advmss, 0: none
 	NoPrefixRoute bool         // address: tell the kernel not to add a route for its prefix
 }
 
@@ -185,11 +188,39 @@ func (p *Plan) pod(ep endpoint.Endpoint) {
 		// Without a route for the prefix: all packets must go through the gateway.
 		Step{Kind: KindAddress, Where: inNS, Link: ep.IfName, Prefix: netip.PrefixFrom(ep.Address, ep.Subnet.Bits()), NoPrefixRoute: true},
 	)
-	p.live(Step{Kind: KindRoute, Where: inNS, Link: ep.IfName, Prefix: single(ep.Gateway), OnLink: true})
-	for _, r := range ep.PodRoutes() {
-		p.live(Step{Kind: KindRoute, Where: inNS, Link: ep.IfName, Prefix: r, Via: ep.Gateway, MTUBytes: ep.MTUBytes})
+	p.podRoutes(ep)
+	toPod := Step{Kind: KindRoute, Where: inHost, Link: ep.HostLink, Prefix: single(ep.Address), OnLink: true}
+	if ep.TakesDefaultRoute() { // else the pod can only reply to its gateway
+		toPod.Src = ep.EgressAddr
 	}
-	p.live(Step{Kind: KindRoute, Where: inHost, Link: ep.HostLink, Prefix: single(ep.Address), Src: ep.EgressAddr, OnLink: true})
+	p.live(toPod)
+}
+
+// podRoutes adds the routes inside a pod. They have no MTU of their own, so that they follow
+// the interface if the pod's owner lowers its MTU.
+func (p *Plan) podRoutes(ep endpoint.Endpoint) {
+	viaGateway := func(s Step) {
+		s.Kind, s.Where, s.Link, s.Via = KindRoute, inNS, ep.IfName, ep.Gateway
+		p.live(s)
+	}
+	p.live(Step{Kind: KindRoute, Where: inNS, Link: ep.IfName, Prefix: single(ep.Gateway), OnLink: true, InResult: true})
+	routes := ep.PodRoutes()
+	for _, r := range routes {
+		viaGateway(Step{Prefix: r, InResult: true})
+	}
+	for _, r := range ep.TunedRoutes {
+		viaGateway(Step{Prefix: r.Dst.Masked(), Priority: r.Priority, Table: r.Table, MTUBytes: int(r.MTUBytes), MSSBytes: int(r.MSSBytes), InResult: true})
+	}
+	// The other pods stay reachable if a VPN in this one takes the default route.
+	if subnet := ep.Subnet.Masked(); !subnet.IsSingleIP() && !slices.Contains(routes, subnet) {
+		viaGateway(Step{Prefix: subnet})
+	}
+	// Replies must leave by the interface that has their source address, because the host
+	// drops them as forged on any other.
+	if ep.RouteTable != 0 {
+		viaGateway(Step{Prefix: anywhere, Table: ep.RouteTable})
+		p.live(Step{Kind: KindRule, Where: inNS, Src: ep.Address, Table: ep.RouteTable, Priority: ep.RouteTable})
+	}
 }
 
 var anywhere = netip.PrefixFrom(netip.IPv4Unspecified(), 0)
@@ -219,6 +250,9 @@ func (s Step) Name() string {
 	case KindAddress:
 		return s.Prefix.String() + " dev " + s.Link
 	case KindRule:
+		if s.Src.IsValid() {
+			return fmt.Sprintf("from %s lookup %d", s.Src, s.Table)
+		}
 		return fmt.Sprintf("iif %s lookup %d", s.Link, s.Table)
 	case KindRoute:
 		return s.route()

@@ -25,7 +25,7 @@ func TestPod(t *testing.T) {
 	netlab.MustPing(t, nil, ep.Address.String())
 	netlab.MustPing(t, b.lab, ep.Gateway.String())
 	netlab.MustPing(t, b.lab, netlab.HostAddr)
-	if out := b.lab.Run(t, "ip", "route"); !strings.Contains(out, "default via 10.91.0.1 dev eth0 proto 109 mtu 1400") || strings.Contains(out, "10.91.0.0/24") {
+	if out := b.lab.Run(t, "ip", "route"); !strings.Contains(out, "default via 10.91.0.1 dev eth0 proto 109") || !strings.Contains(out, "10.91.0.0/24 via 10.91.0.1") {
 		t.Errorf("routes in the pod:\n%s", out)
 	}
 	if err := b.Conflict(ep, nil); err != nil {
@@ -60,9 +60,7 @@ func TestPodFaults(t *testing.T) {
 		{"neighbour of the host", "neighbour 10.91.0.7 dev " + host + " (host): missing", func() { netlab.Run(t, "ip", "neigh", "del", "10.91.0.7", "dev", host) }},
 		{"neighbour of the pod", "neighbour 10.91.0.1 dev eth0 (namespace): missing", func() { b.lab.Run(t, "ip", "neigh", "del", "10.91.0.1", "dev", "eth0") }},
 		{"route to the pod", "route 10.91.0.7/32 dev " + host + " (host): missing", func() { netlab.Run(t, "ip", "route", "del", "10.91.0.7/32") }},
-		{"route's MTU", "route default via 10.91.0.1 dev eth0 (namespace): is default via 10.91.0.1 dev eth0 mtu 1000, want default via 10.91.0.1 dev eth0 mtu 1400", func() {
-			b.lab.Run(t, "ip", "route", "replace", "default", "via", "10.91.0.1", "dev", "eth0", "mtu", "1000")
-		}},
+		{"default route", "route default via 10.91.0.1 dev eth0 (namespace): missing", func() { b.lab.Run(t, "ip", "route", "del", "default") }},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			tt.damage()
@@ -80,6 +78,7 @@ func TestPodFaults(t *testing.T) {
 	t.Run("routes moved to a table", func(t *testing.T) { // as sbr does
 		b.lab.Run(t, "ip", "route", "add", "10.91.0.1", "dev", "eth0", "scope", "link", "table", "100")
 		b.lab.Run(t, "ip", "route", "add", "default", "via", "10.91.0.1", "dev", "eth0", "mtu", "1400", "table", "100")
+		b.lab.Run(t, "ip", "route", "add", "10.91.0.0/24", "via", "10.91.0.1", "dev", "eth0", "table", "100")
 		b.lab.Run(t, "ip", "route", "flush", "table", "main", "dev", "eth0")
 		b.healthy(t, ep)
 	})

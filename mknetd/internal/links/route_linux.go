@@ -38,7 +38,7 @@ func (o *Object) message(link netlink.Link) *netlink.Route {
 	if o.OnLink {
 		r.Scope = netlink.SCOPE_LINK
 	}
-	r.MTU = o.MTUBytes
+	r.MTU, r.AdvMSS = o.MTUBytes, o.MSSBytes
 	if link != nil {
 		r.LinkIndex = link.Attrs().Index
 	}
@@ -54,6 +54,9 @@ func (o *Object) table() int {
 
 func ensureRoute(o *Object, s nsHandle, link netlink.Link) error {
 	want := o.message(link)
+	if o.inPod() { // another interface may have the same destination, and stays first
+		return o.explainRoute(unless(unix.EEXIST, s.route.RouteAppend(want)), link)
+	}
 	// Add, not replace: another program may own an existing route.
 	err := s.route.RouteAdd(want)
 	if !errors.Is(err, unix.EEXIST) {
@@ -93,26 +96,27 @@ func (o *Object) current(s nsHandle) (*netlink.Route, error) {
 	if s.ns == nil {
 		return s.lookup(o.Prefix.Addr())
 	}
-	table := o.table()
-	if o.ep.Mode == endpoint.Veth {
-		table = unix.RT_TABLE_UNSPEC // all tables, see below
-	}
-	routes, err := s.table(table)
-	if err != nil {
-		return nil, err
-	}
-	var moved *netlink.Route
+	routes, err := s.table(o.table())
 	for _, r := range routes {
-		if prefixOf(r.Dst) != o.Prefix || r.Priority != int(o.Priority) || r.Tos != 0 || r.Table == unix.RT_TABLE_LOCAL {
-			continue
-		}
-		if r.Table == o.table() {
+		if prefixOf(r.Dst) == o.Prefix && r.Priority == int(o.Priority) && r.Tos == 0 {
 			return &r, nil
 		}
-		moved = &r
 	}
-	// A later CNI plugin may have moved the pod's routes to another table (sbr).
-	return moved, nil
+	return nil, err
+}
+
+// unless returns err, unless it is the harmless one.
+func unless(harmless, err error) error {
+	if errors.Is(err, harmless) {
+		return nil
+	}
+	return err
+}
+
+// HasAddress reports whether addr is an address of the host now.
+func (h *Host) HasAddress(addr netip.Addr) (bool, error) {
+	r, err := nsHandle{route: h.route}.lookup(addr)
+	return r != nil && r.Type == unix.RTN_LOCAL, err
 }
 
 // lookup returns the route that the kernel would use for addr, or nil (ip route get
@@ -160,6 +164,9 @@ func (o *Object) ourRoute(have netlink.Route, link netlink.Link) bool {
 }
 
 func checkRoute(o *Object, s nsHandle, link netlink.Link) ([]string, error) {
+	if o.inPod() {
+		return checkPodRoute(o, s, link)
+	}
 	have, err := o.current(s)
 	if err != nil {
 		return nil, err
@@ -220,6 +227,9 @@ func (o *Object) rule() *netlink.Rule {
 	r := netlink.NewRule()
 	r.Family = netlink.FAMILY_V4
 	r.IifName = o.Link
+	if o.Src.IsValid() {
+		r.Src = ipNet(single(o.Src))
+	}
 	r.Table = int(o.Table)
 	r.Priority = int(o.Priority)
 	r.Protocol = Protocol
@@ -285,7 +295,7 @@ func (h *Host) RoutePools(pools []Range, remote []netip.Prefix) error {
 	}
 	missing := map[netip.Prefix]int{} // range -> suppress_prefixlength: the rule ignores such routes and wider ones
 	for _, r := range pools {
-		missing[r.Prefix] = 31
+		missing[r.Prefix] = singleAddresses
 	}
 	for _, r := range remote {
 		missing[r] = r.Bits() - 1
@@ -303,10 +313,7 @@ func (h *Host) RoutePools(pools []Range, remote []netip.Prefix) error {
 		}
 	}
 	for to, longest := range missing {
-		r := netlink.NewRule()
-		r.Family, r.Dst, r.Table, r.Priority, r.Protocol = netlink.FAMILY_V4, ipNet(to), unix.RT_TABLE_MAIN, poolPriority, Protocol
-		r.SuppressPrefixlen = longest
-		if err := s.route.RuleAdd(r); err != nil && !errors.Is(err, unix.EEXIST) {
+		if err := s.route.RuleAdd(poolRule(to, longest)); err != nil && !errors.Is(err, unix.EEXIST) {
 			return fmt.Errorf("add the rule for %s: %w", to, err)
 		}
 	}
@@ -316,4 +323,24 @@ func (h *Host) RoutePools(pools []Range, remote []netip.Prefix) error {
 		}
 	}
 	return nil
+}
+
+// singleAddresses is the suppress_prefixlength of a rule that finds only /32 routes.
+const singleAddresses = 31
+
+func poolRule(to netip.Prefix, suppress int) *netlink.Rule {
+	r := netlink.NewRule()
+	r.Family, r.Dst, r.Table, r.Priority, r.Protocol = netlink.FAMILY_V4, ipNet(to), unix.RT_TABLE_MAIN, poolPriority, Protocol
+	r.SuppressPrefixlen = suppress
+	return r
+}
+
+// EnsurePoolRule makes the rule of RoutePools for one more pool.
+func (h *Host) EnsurePoolRule(pool netip.Prefix) error {
+	return unless(unix.EEXIST, h.route.RuleAdd(poolRule(pool, singleAddresses)))
+}
+
+// RemovePoolRule removes the rule of one pool.
+func (h *Host) RemovePoolRule(pool netip.Prefix) error {
+	return unless(unix.ENOENT, h.route.RuleDel(poolRule(pool, singleAddresses)))
 }

@@ -79,33 +79,32 @@ func (o *Object) right(value string) bool {
 	return value == o.Value || o.Shared && value != "0"
 }
 
-func ensureSysctl(o *Object, s nsHandle, _ netlink.Link) error {
-	return s.do(func() error {
-		have, err := readSysctl(o.Path)
-		switch {
-		case errors.Is(err, fs.ErrNotExist) && o.Optional:
-			return nil
-		case err != nil || o.right(have):
+func ensureSysctl(o *Object, s nsHandle, l netlink.Link) error {
+	if o.Shared {
+		if problems, err := checkSysctl(o, s, l); err != nil || len(problems) == 0 {
 			return err
 		}
-		return writeSysctl(o.Path, o.Value)
-	})
+		clear(o.settings)
+	}
+	err := s.do(func() error { return writeSysctl(o.Path, o.Value) })
+	if o.Optional {
+		return unless(fs.ErrNotExist, err)
+	}
+	return err
 }
 
-func checkSysctl(o *Object, s nsHandle, _ netlink.Link) (problems []string, err error) {
-	err = s.do(func() error {
-		have, err := readSysctl(o.Path)
-		switch {
-		case errors.Is(err, fs.ErrNotExist) && o.Optional:
-			return nil
-		case errors.Is(err, fs.ErrNotExist):
-			problems = []string{"missing"}
-			return nil
+func checkSysctl(o *Object, s nsHandle, l netlink.Link) ([]string, error) {
+	switch have, err := o.sysctlValue(s, l); {
+	case err != nil, have == "" && o.Optional:
+		return nil, err
+	case have == "":
+		return []string{"missing"}, nil
+	case !o.right(have):
+		read := func() error { _, err := readSysctl(o.Path); return err }
+		if o.Optional && errors.Is(s.do(read), fs.ErrNotExist) { // ensureSysctl cannot set it
+			return nil, nil
 		}
-		if err == nil && !o.right(have) {
-			problems = []string{fmt.Sprintf("is %s, want %s", have, o.Value)}
-		}
-		return err
-	})
-	return problems, err
+		return []string{fmt.Sprintf("is %s, want %s", have, o.Value)}, nil
+	}
+	return nil, nil
 }

@@ -31,8 +31,13 @@ const (
 // own as soon as an endpoint's host link goes down, or loses an address or route. If it
 // loses messages, it calls broken, subscribes again, and calls changed.
 func (h *Host) Watch(ctx context.Context, changed func(), own func(endpoint.Generation), broken func(error)) {
+	keepWatching(ctx, broken, func() error { return h.watch(ctx, changed, own) })
+}
+
+// keepWatching calls watch again after each error, until ctx ends.
+func keepWatching(ctx context.Context, broken func(error), watch func() error) {
 	for {
-		err := h.watch(ctx, changed, own)
+		err := watch()
 		if ctx.Err() != nil {
 			return
 		}

@@ -1,0 +1,57 @@
+package engine
+
+import (
+	"context"
+	"log/slog"
+
+	"mknet/mknetd/internal/netns"
+	"mknet/spec/endpoint"
+)
+
+// keptObjects lists the objects that mknetd keeps in order after ADD. The inside of a pod's
+// namespace belongs to its owner. A child's namespace is a part of the host's side.
+func (e *Engine) keptObjects(ep endpoint.Endpoint, ns *netns.Namespace) []object {
+	if ep.Mode == endpoint.Veth {
+		ns = nil
+	}
+	return e.objects(ep, ns)
+}
+
+// followPodLocked adapts the host's side if the owner of a pod has changed its MAC address.
+// wired is true for a pod with a veth pair: its namespace exists, so nobody needs to open it.
+func (e *Engine) followPodLocked(ctx context.Context, ep endpoint.Endpoint) (now endpoint.Endpoint, wired bool, err error) {
+	if ep.Mode != endpoint.Veth {
+		return ep, false, nil
+	}
+	mac, err := e.host.PodMAC(ep)
+	if err != nil || mac.IsZero() || mac == ep.PodMAC() {
+		return ep, !mac.IsZero(), err
+	}
+	if now, err = e.store.Update(ep.Generation, func(ep *endpoint.Endpoint) { ep.MAC = mac }); err != nil {
+		return ep, true, err
+	}
+	e.event("mac-changed", now, endpoint.Process{}, slog.String("mac", mac.String()))
+	_, err = e.repair(ctx, now, nil, false)
+	return now, true, err
+}
+
+// macSeen reconciles a pod that reports a new MAC address. The delay lets a runtime finish
+// its wiring, and limits how often a pod can make mknetd write its record.
+func (e *Engine) macSeen(gen endpoint.Generation, mac endpoint.MAC) {
+	if ep, err := e.store.Get(gen); err == nil && ep.Mode == endpoint.Veth && mac != ep.PodMAC() {
+		e.queue.AddAfter(gen, firstRetry)
+	}
+}
+
+// brokenPromises checks the inside of a pod for CHECK.
+func (e *Engine) brokenPromises(ctx context.Context, ep endpoint.Endpoint) ([]endpoint.Fault, error) {
+	ns, err := e.reopen(ctx, ep)
+	if err != nil {
+		return nil, err
+	}
+	if ns == nil {
+		return []endpoint.Fault{namespaceMissing(ep)}, nil
+	}
+	defer ns.Close()
+	return checkAll(ctx, ofLinks(e.host.Promised(ep, ns)))
+}
