@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"net"
 	"net/netip"
 	"strings"
@@ -20,6 +21,9 @@ type Args struct {
 	Gateway          string           // for an IPAM plugin (static), which reads it itself
 }
 
+// maxNameBytes is the length of the longest DNS name (RFC 1123).
+const maxNameBytes = 253
+
 // ParseArgs reads CNI_ARGS. Unknown keys are problems, unless IgnoreUnknown is true
 // anywhere in the list.
 func ParseArgs(s string) (Args, []Problem) {
@@ -34,6 +38,7 @@ func ParseArgs(s string) (Args, []Problem) {
 		"K8S_POD_INFRA_CONTAINER_ID": &a.InfraContainerID, "GATEWAY": &a.Gateway,
 		"NERDCTL_CNI_DHCP_HOSTNAME": &a.Pod.Name, // the only name that nerdctl gives
 	}
+	var job endpoint.Pod
 	var unknown []string
 	ignoreUnknown := false
 	for pair := range strings.SplitSeq(s, ";") {
@@ -46,11 +51,17 @@ func ParseArgs(s string) (Args, []Problem) {
 		case !ok:
 			fault("", pair, "must be KEY=VALUE pairs with semicolons between")
 		case words[key] != nil:
-			if len(value) > 253 || strings.ContainsFunc(value, func(r rune) bool { return r <= ' ' || r > '~' }) {
+			if len(value) > maxNameBytes || strings.ContainsFunc(value, func(r rune) bool { return r <= ' ' || r > '~' }) {
 				fault(key, value, "must be at most 253 printable characters")
 				continue
 			}
 			*words[key] = value
+		case key == "NOMAD_NAMESPACE":
+			job.Namespace = nomadName(value)
+		case key == "NOMAD_JOB_ID":
+			job.Name = nomadName(value)
+		case strings.HasPrefix(key, "NOMAD_"):
+		case strings.HasPrefix(key, "TC_REDIRECT_TAP_"): // for the plugin tc-redirect-tap behind mk-cni
 		case key == "MAC":
 			a.MAC, err = parseMAC(value)
 		case key == "IP":
@@ -71,6 +82,7 @@ func ParseArgs(s string) (Args, []Problem) {
 			fault(key, value, err.Error())
 		}
 	}
+	a.Pod.Namespace, a.Pod.Name = cmp.Or(a.Pod.Namespace, job.Namespace), cmp.Or(a.Pod.Name, job.Name)
 	if ignoreUnknown {
 		a.Gateway, unknown = "", nil
 	}

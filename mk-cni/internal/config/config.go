@@ -38,6 +38,7 @@ type Config struct {
 	PodAccess    endpoint.Access
 	PublishPorts bool
 	DNS          endpoint.DNS
+	Pool         string          // empty: mknetd decides
 	IPAM         json.RawMessage // for the IPAM plugin, which reads it itself
 	IPAMType     string          // empty: addresses come from mknetd
 	Masquerade   bool            // ipMasq
@@ -91,6 +92,7 @@ func (e *Error) Details() string {
 type parser struct {
 	Config
 	problems []Problem
+	argsIPs  json.RawMessage
 }
 
 func (p *parser) add(code uint, key string, raw any, format string, args ...any) {
@@ -161,7 +163,7 @@ func (p *parser) member(name string, raw json.RawMessage) {
 }
 
 // fromRuntimes are keys of CNI and of Multus that mk-cni does not need.
-const fromRuntimes = " args capabilities disableCheck disableGC cniVersions loadOnlyInlinedPlugins deviceID pciBusID "
+const fromRuntimes = " capabilities disableCheck disableGC cniVersions loadOnlyInlinedPlugins deviceID pciBusID "
 
 // nearest returns the known key that a mistyped one probably means.
 func nearest(name string) string {
@@ -191,6 +193,7 @@ func (p *parser) finish(seen map[string]bool) {
 	case d.Network == "unix" && files > 0:
 		p.add(types.ErrInvalidNetworkConfig, "daemon-endpoint", d.String(), "is a Unix socket: tls-ca-file, tls-cert-file and tls-key-file belong to tcp://")
 	}
+	p.finishPool()
 	r := &p.Runtime
 	if r.IPRanges != nil && !p.Delegates() {
 		p.add(types.ErrUnsupportedField, "runtimeConfig.ipRanges", r.IPRanges, "is for an IPAM plugin and none is configured; remove it from \"capabilities\"")
@@ -219,6 +222,21 @@ func (p *parser) finish(seen map[string]bool) {
 		p.add(types.ErrUnsupportedField, "ipam.type", p.IPAMType, "addresses of multikernel endpoints come from mknetd's pool; remove \"ipam\"")
 	case !p.Masquerade && p.Mode == endpoint.Multikernel:
 		p.add(types.ErrUnsupportedField, "ipMasq", false, "multikernel endpoints are always masqueraded; remove the key or use \"mode\": \"veth\"")
+	}
+}
+
+// finishPool checks the keys for an address of mknetd's pools.
+func (p *parser) finishPool() {
+	switch {
+	case p.Pool != "" && p.Mode == endpoint.Multikernel:
+		p.add(types.ErrUnsupportedField, "pool", p.Pool, "is for ordinary pods; remove the key or use \"mode\": \"veth\"")
+	case p.Pool != "" && p.IPAMType != "":
+		p.add(types.ErrInvalidNetworkConfig, "pool", p.Pool, "is given beside \"ipam\"; give one of them")
+	}
+	if p.argsIPs != nil && p.Runtime.IPs == nil && p.Mode == endpoint.Veth && !p.Delegates() { // an IPAM plugin reads them itself
+		if err := p.readIPs(p.argsIPs); err != nil {
+			p.add(types.ErrInvalidNetworkConfig, "args.cni.ips", p.argsIPs, "%v", err)
+		}
 	}
 }
 

@@ -355,7 +355,7 @@ func TestKeysAreDocumented(t *testing.T) {
 	examples := `{"name": "mknet", "type": "mk-cni"`
 	for _, k := range Keys() {
 		table += fmt.Sprintf("| `%s` | %s | `%s` | %s |\n", k.Name, k.Default, k.Example, k.Doc)
-		if k.Name != "socket" { // daemon-endpoint replaces it
+		if k.Name != "socket" && k.Name != "pool" { // daemon-endpoint and ipam replace them
 			examples += fmt.Sprintf(", %q: %s", k.Name, k.Example)
 		}
 	}

@@ -49,11 +49,13 @@ var keys = []Key{
 	{"publishPorts", "true", `false`, "whether DNAT rules of this host, such as portmap's, reach the workload", value(func(p *parser) *bool { return &p.PublishPorts }, trueOrFalse)},
 	{"ipMasq", "true", `false`, "whether packets that leave the node get the node's address; always true for child kernels", value(func(p *parser) *bool { return &p.Masquerade }, trueOrFalse)},
 	{"dns", "", `{"nameservers": ["192.0.2.53"]}`, "`nameservers`, `domain`, `search` and `options`; default: the `resolver` of mknetd", value(func(p *parser) *endpoint.DNS { return &p.DNS }, "must be an object with nameservers, domain, search and options", endpoint.DNS.Validate)},
+	{"pool", "", `"pods"`, "the pool of mknetd that gives the address, in veth mode; default: chosen by the pod's namespace", value(func(p *parser) *string { return &p.Pool }, text, poolName)},
 	{"ipam", "", `{"type": "host-local", "subnet": "10.92.0.0/16"}`, "an IPAM plugin that gives the address, in veth mode", readIPAM},
 	{"cacheDir", DefaultCacheDir, `"/srv/mk-cni"`, "folder with the generation of each attachment", value(func(p *parser) *string { return &p.CacheDir }, text, absolute)},
 	{"log-file", "", `"/var/log/mk-cni.log"`, "log to this file too", value(func(p *parser) *string { return &p.LogFile }, text, absolute)},
 	{"enable-debug", "false", `true`, "log more", value(func(p *parser) *bool { return &p.Debug }, trueOrFalse)},
 	{"runtimeConfig", "", "", "", readRuntime},
+	{"args", "", "", "", readArgs},
 	{"prevResult", "", "", "", func(p *parser, raw json.RawMessage) error { p.PrevResult = raw; return nil }},
 	{"cni.dev/valid-attachments", "", "", "", readAttachments},
 	{"cni.dev/attachments", "", "", "", readAttachments}, // older libcni
@@ -112,6 +114,22 @@ func socketPath(path string) error {
 func mtu(n int) error {
 	if n != 0 && endpoint.ValidateMTU(n) != nil {
 		return fmt.Errorf("must be from %d to %d bytes", endpoint.MinMTU, endpoint.MaxMTU)
+	}
+	return nil
+}
+
+func poolName(name string) error {
+	if bad, ok := errors.AsType[*endpoint.IdentifierError](endpoint.ValidateIdentifier("pool", name)); ok {
+		return errors.New(bad.Reason)
+	}
+	return nil
+}
+
+// readArgs notes args.cni.ips (CNI CONVENTIONS). A plugin must ignore all else in args.
+func readArgs(p *parser, raw json.RawMessage) error {
+	var args struct{ CNI struct{ IPs json.RawMessage } }
+	if json.Unmarshal(raw, &args) == nil {
+		p.argsIPs = args.CNI.IPs
 	}
 	return nil
 }

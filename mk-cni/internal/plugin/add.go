@@ -46,6 +46,11 @@ func (c *call) add() (err error) {
 	if c.store, err = cache.Open(c.conf.CacheDir, true); err != nil {
 		return err
 	}
+	if c.ipam.plugin == nil { // else GC needs the old entries, to release their addresses
+		if err := c.store.ForgetEarlierBoots(c.att.Network, c.bootID); err != nil {
+			c.log.Warn("cache entries of an earlier boot stay", "err", err)
+		}
+	}
 	if err := c.store.Lock(c.att); err != nil {
 		return err
 	}
@@ -118,7 +123,7 @@ func (c *call) createRequest() (api.CreateRequest, error) {
 		Pod:        c.args.Pod,
 	}
 	if c.conf.Mode != endpoint.Multikernel {
-		req.IPMasq = c.conf.Masquerade
+		req.IPMasq, req.Pool = c.conf.Masquerade, c.conf.Pool
 		mac := c.args.MAC
 		if c.conf.Runtime.MAC != nil { // the capability is the newer way, and libcni fills in both
 			mac = c.conf.Runtime.MAC
