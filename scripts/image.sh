@@ -6,7 +6,7 @@ root=$(mktemp -d)
 trap 'rm -rf "$root"' EXIT
 mkdir -p "$root"/{tmp,run,proc,sys,dev,etc,usr/local/sbin,plugins}
 cp bin/mknetd "$root/usr/local/sbin/"
-cp bin/mk-cni bin/portmap "$root/plugins/"
+cp bin/mk-cni bin/portmap bin/loopback "$root/plugins/"
 programs=$(echo /usr/sbin/xtables-{nft,legacy}-multi)
 links=$(echo /usr/sbin/iptables-{nft,legacy}{,-restore,-save})
 extensions=$(echo /usr/lib/*/xtables/lib{xt,ipt}_*.so)

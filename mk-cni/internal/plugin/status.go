@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"strings"
 
 	"github.com/containernetworking/cni/pkg/types"
@@ -18,6 +19,11 @@ import (
 // status reports whether an ADD would succeed now. The code is 50 if not, and 51 if
 // existing endpoints may have problems too. The details name every cause.
 func (c *call) status() error {
+	// Kubernetes answers a failed STATUS by evicting the node's pods, although their network
+	// works with a full pool and without mknetd. There only ADD fails.
+	if _, err := os.Stat(c.conf.Daemon.Address + api.NodeSuffix); err == nil && c.conf.Daemon.Network == "unix" {
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(c.ctx, StatusBudget)
 	defer cancel()
 	health, err := c.daemon.Health(ctx)
@@ -27,7 +33,7 @@ func (c *call) status() error {
 		if errors.As(err, &refused) {
 			return types.NewError(types.ErrPluginNotAvailable, "mknetd cannot tell its health: "+refused.Message, string(refused.Code))
 		}
-		return types.NewError(types.ErrPluginNotAvailable, "mknetd at "+c.conf.Daemon.String()+" does not answer; start it: systemctl start mknetd", err.Error())
+		return types.NewError(types.ErrPluginNotAvailable, "mknetd at "+c.conf.Daemon.String()+" does not answer; start it: systemctl start mknetd, or in Kubernetes ask: kubectl mknet doctor", err.Error())
 	}
 	causes := make([]string, 0, len(health.Causes))
 	for _, cause := range health.Causes {

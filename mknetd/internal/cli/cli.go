@@ -84,7 +84,7 @@ func (p *Program) Run(ctx context.Context, args []string) int {
 	root.SetArgs(args)
 	root.SetOut(p.Stdout)
 	root.SetErr(p.Stderr)
-	root.AddCommand(p.serveCommand(), p.endpointsCommand(), p.policyCommand(), p.traceCommand(), p.doctorCommand(),
+	root.AddCommand(p.serveCommand(), p.endpointsCommand(), p.policyCommand(), p.traceCommand(), p.doctorCommand(), p.readyCommand(),
 		p.bpfCommand(), p.verifierCommand(), p.configCommand(), p.purgeCommand())
 	usage.Set(root)
 	err := root.ExecuteContext(ctx)

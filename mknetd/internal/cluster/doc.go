@@ -7,8 +7,9 @@
 //	pods.go      an ADD waits for its pod's policies
 //	policy*.go   turns policies into rules, and stores them for a restart
 //	peers.go     describes the other nodes
-//	routes.go    routes to the other nodes, with VXLAN or directly
-//	install.go   installs mk-cni and the CNI list
+//	reach.go     keeps the routes to them: routes*.go, or tunnel*.go with guard*.go
+//	install.go   installs mk-cni and, with list.go, the CNI list
+//	probe.go     tries the routes with packets, for doctor
 //
 // If the API server does not answer, packets still flow and mknetd can restart. Only
 // new pods of Kubernetes wait.

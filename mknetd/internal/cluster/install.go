@@ -1,8 +1,8 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
-	_ "embed"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -14,6 +14,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"mknet/spec/api"
 )
 
 // Folders on the node. In mknetd's image, pluginSource has the plugins to install.
@@ -25,34 +27,28 @@ const (
 	networkName  = "mknet" // in the list
 )
 
-// list is the node's CNI list. It does not set a mode, because mknetd chooses it for
-// each pod.
-//
-//go:embed cni.json
-var list []byte
-
 // announce installs the plugins and the CNI list. Then the node becomes Ready.
 func (n *Node) announce(ctx context.Context) error {
-	plugins, err := os.ReadDir(pluginSource)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
+	if err := n.installPlugins(pluginSource, pluginDir); err != nil {
+		return fmt.Errorf("install: %w", err)
 	}
-	for _, p := range plugins {
-		program, err := os.ReadFile(filepath.Join(pluginSource, p.Name()))
-		if err != nil {
+	if err := n.installList(); err != nil {
+		return fmt.Errorf("CNI list: %w", err)
+	}
+	if n.cfg.Socket != "" {
+		if err := replace(n.cfg.Socket+api.NodeSuffix, []byte(n.cfg.Node+"\n"), 0o644); err != nil {
 			return err
 		}
-		if err := replace(filepath.Join(pluginDir, p.Name()), program, 0o755); err != nil {
-			return fmt.Errorf("install: %w", err)
-		}
 	}
-	if err := replace(filepath.Join(listDir, listFile), list, 0o644); err != nil {
-		return fmt.Errorf("CNI list: %w", err)
+	message := "mknetd serves pods of this node"
+	if self, _ := n.machines(); self.dualStack {
+		message += ", with IPv4 only: its IPv6 pod range is not used"
+		n.log.Warn("this node is dual-stack, but its pods get IPv4 only", "node", n.cfg.Node)
 	}
 	now := metav1.Now()
 	patch, err := json.Marshal(map[string]any{"status": map[string]any{"conditions": []corev1.NodeCondition{{
 		Type: corev1.NodeNetworkUnavailable, Status: corev1.ConditionFalse, Reason: "MknetServes",
-		Message: "mknetd serves pods of this node", LastHeartbeatTime: now, LastTransitionTime: now,
+		Message: message, LastHeartbeatTime: now, LastTransitionTime: now,
 	}}}})
 	if err != nil {
 		return err
@@ -64,6 +60,38 @@ func (n *Node) announce(ctx context.Context) error {
 		return fmt.Errorf("condition NetworkUnavailable of node %s: %w", n.cfg.Node, err)
 	}
 	n.log.Info("the node is part of the cluster", "node", n.cfg.Node, "range", n.memory.Range.String())
+	return nil
+}
+
+// installPlugins copies the plugins of mknetd's image to the node. Under systemd there are none.
+func (n *Node) installPlugins(from, to string) error {
+	plugins, err := os.ReadDir(from)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	for _, p := range plugins {
+		program, err := os.ReadFile(filepath.Join(from, p.Name()))
+		if err != nil {
+			return err
+		}
+		path := filepath.Join(to, p.Name())
+		if old, err := os.ReadFile(path); err == nil && p.Name() != "mk-cni" && !bytes.Equal(old, program) {
+			n.log.Warn("replacing another build of a CNI plugin, which may not speak CNI 1.1.0", "path", path)
+		}
+		if err := replace(path, program, 0o755); err != nil {
+			return err
+		}
+	}
+	alias := filepath.Join(to, "multikernel")
+	if err := os.Symlink("mk-cni", alias); !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	if target, _ := os.Readlink(alias); filepath.Base(target) != "mk-cni" {
+		n.log.Warn("another plugin has mk-cni's second name, and stays", "path", alias)
+	}
 	return nil
 }
 

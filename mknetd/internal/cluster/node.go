@@ -8,8 +8,8 @@ import (
 	"io/fs"
 	"log/slog"
 	"net/netip"
-	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -39,6 +39,8 @@ type Config struct {
 	Kubeconfig   string   // empty: the service account of mknetd's pod
 	Node         string   // this node's name in Kubernetes
 	Direct       bool     // the network between the nodes can route pod addresses
+	Port         int      // UDP port of the tunnel; 0: the usual one
+	Socket       string   // of mknetd
 	ChildClasses []string // RuntimeClasses for pods that are child kernels
 	// Restart ends mknetd. The next one uses the new pod range.
 	Restart func()
@@ -66,14 +68,19 @@ type Node struct {
 	memory  memory // after Start only keep uses it
 	pods    pods
 
+	published  topology     // after Open only keep uses it
+	mtuBytes   atomic.Int64 // of packets to pods of other nodes; 0: not known yet
+	podsListed atomic.Bool
+
 	policyMu  sync.Mutex    // protects policies
 	policies  *Policies     // nil without Enforce
 	documents chan struct{} // wakes enforceDocuments
 
 	mu      sync.Mutex // protects the fields below
-	self    peer
-	peers   map[types.UID]peer // all nodes, with this one
-	changed chan struct{}      // wakes keep
+	trouble error      // why keep has not connected the node
+	self    machine
+	peers   map[types.UID]machine // all nodes, with this one
+	changed chan struct{}         // wakes keep
 
 	work   sync.WaitGroup
 	cancel context.CancelFunc
@@ -82,8 +89,8 @@ type Node struct {
 // Open reads the stored memory. It does not call the API server.
 func Open(cfg Config, dir *privdir.Dir, log *slog.Logger) (*Node, error) {
 	n := &Node{
-		cfg: cfg, dir: dir, log: log, peers: map[types.UID]peer{}, changed: make(chan struct{}, 1), documents: make(chan struct{}, 1),
-		pods: pods{known: map[types.UID]knownPod{}, changed: make(chan struct{})},
+		cfg: cfg, dir: dir, log: log, peers: map[types.UID]machine{}, changed: make(chan struct{}, 1), documents: make(chan struct{}, 1),
+		trouble: errNotListed, pods: pods{known: map[types.UID]knownPod{}, changed: make(chan struct{})},
 	}
 	text, err := dir.Read(memoryFile, maxMemory)
 	if err == nil {
@@ -94,6 +101,9 @@ func Open(cfg Config, dir *privdir.Dir, log *slog.Logger) (*Node, error) {
 	}
 	if n.memory.Node != cfg.Node {
 		n.memory = memory{Node: cfg.Node}
+	}
+	if text, err := dir.Read(topologyFile, maxMemory); err == nil && json.Unmarshal(text, &n.published) == nil {
+		n.mtuBytes.Store(int64(n.published.MTUBytes)) // for an ADD that comes before keep
 	}
 	n.clients, err = connect(cfg.Kubeconfig)
 	return n, err
@@ -173,7 +183,8 @@ func (n *Node) Start() {
 		if n.policies != nil {
 			first = append(first, pods("spec.nodeName!=,spec.nodeName!="+n.cfg.Node, first))
 		}
-		if wait(ctx, pods("spec.nodeName="+n.cfg.Node, first)) && n.policies != nil {
+		n.podsListed.Store(wait(ctx, pods("spec.nodeName="+n.cfg.Node, first)))
+		if n.podsListed.Load() && n.policies != nil {
 			n.rememberPolicies(ctx)
 		}
 	})
@@ -229,7 +240,7 @@ func (n *Node) removePod(uid types.UID) {
 
 func (n *Node) setNode(o metav1.Object) {
 	n.police(o)
-	p := peerOf(o.(*corev1.Node))
+	p := machineOf(o.(*corev1.Node))
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if o.GetName() == n.cfg.Node {
@@ -242,17 +253,17 @@ func (n *Node) removeNode(uid types.UID) {
 	n.unpolice(uid)
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.setPeer(uid, peer{})
+	n.setPeer(uid, machine{})
 }
 
 // setPeer wakes keep if a node's address or range has changed. Most updates of a Node
 // are only heartbeats.
-func (n *Node) setPeer(uid types.UID, p peer) {
+func (n *Node) setPeer(uid types.UID, p machine) {
 	if n.peers[uid] == p {
 		return
 	}
 	n.peers[uid] = p
-	if p == (peer{}) {
+	if p == (machine{}) {
 		delete(n.peers, uid)
 	}
 	n.look()
@@ -267,75 +278,4 @@ func wake(c chan struct{}) {
 	case c <- struct{}{}:
 	default:
 	}
-}
-
-// keep updates the routes to the other nodes, and then makes the node Ready.
-func (n *Node) keep(ctx context.Context, listed <-chan struct{}) {
-	select {
-	case <-listed:
-	case <-ctx.Done():
-		return
-	}
-	ready, last := false, ""
-	for ctx.Err() == nil {
-		err := n.reach(ctx)
-		if err == nil && !ready {
-			err = n.announce(ctx)
-			ready = err == nil
-		}
-		pause := checkEvery
-		switch {
-		case err == nil:
-			last = ""
-		case ctx.Err() != nil:
-			return
-		default:
-			pause = firstRetry
-			if err.Error() != last {
-				n.log.Error("cannot connect this node to the others, trying again", "err", err)
-				last = err.Error()
-			}
-		}
-		select {
-		case <-n.changed:
-		case <-time.After(pause):
-		case <-ctx.Done():
-		}
-	}
-}
-
-// reach updates firewall and routes for the current nodes.
-func (n *Node) reach(ctx context.Context) error {
-	n.mu.Lock()
-	self := n.self
-	var peers []peer
-	var ranges []netip.Prefix
-	for _, p := range n.peers {
-		if p != self && p.Addr.IsValid() && p.Range.IsValid() {
-			peers, ranges = append(peers, p), append(ranges, p.Range)
-		}
-	}
-	n.mu.Unlock()
-	if !self.Addr.IsValid() || !self.Range.IsValid() {
-		return fmt.Errorf("node %s has no InternalIP or no podCIDR (IPv4)", n.cfg.Node)
-	}
-	if self.Range != n.memory.Range {
-		n.log.Warn("this node has another pod range now: mknetd restarts", "range", self.Range.String(), "was", n.memory.Range.String())
-		n.memory.Range = self.Range
-		defer n.cfg.Restart()
-		return n.remember()
-	}
-	if ranges = merge(ranges); !slices.Equal(ranges, n.memory.Others) {
-		if err := n.cfg.Reach(ctx, ranges); err != nil {
-			return err
-		}
-		n.memory.Others = ranges
-		if err := n.remember(); err != nil {
-			return err
-		}
-	}
-	if n.cfg.Direct {
-		return routeDirectly(peers)
-	}
-	return tunnel(self, peers)
 }

@@ -11,16 +11,30 @@ import (
 
 // peer is a node of the cluster.
 type peer struct {
-	Addr  netip.Addr   // the node's InternalIP
+	Addr  netip.Addr   // the node's InternalIP, or else its ExternalIP
 	Range netip.Prefix // the node's pod range
+}
+
+// machine is a peer with the rest that mknetd needs of its Node.
+type machine struct {
+	peer
+	Name      string
+	dualStack bool
+}
+
+func machineOf(node *corev1.Node) machine {
+	// Kubernetes allows one range of each family.
+	return machine{peer: peerOf(node), Name: node.Name, dualStack: len(node.Spec.PodCIDRs) > 1}
 }
 
 // peerOf returns the first IPv4 address and pod range of a Node. They are invalid if
 // the Node has none yet.
 func peerOf(node *corev1.Node) (p peer) {
-	for _, a := range node.Status.Addresses {
-		if addr, err := netip.ParseAddr(a.Address); err == nil && addr.Is4() && a.Type == corev1.NodeInternalIP && !p.Addr.IsValid() {
-			p.Addr = addr
+	for _, kind := range []corev1.NodeAddressType{corev1.NodeInternalIP, corev1.NodeExternalIP} {
+		for _, a := range node.Status.Addresses {
+			if addr, err := netip.ParseAddr(a.Address); err == nil && addr.Is4() && !addr.IsUnspecified() && !addr.IsLoopback() && a.Type == kind && !p.Addr.IsValid() {
+				p.Addr = addr
+			}
 		}
 	}
 	for _, s := range append([]string{node.Spec.PodCIDR}, node.Spec.PodCIDRs...) {

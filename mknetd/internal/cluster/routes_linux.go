@@ -1,12 +1,10 @@
 package cluster
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 
 	"github.com/vishvananda/netlink"
@@ -14,56 +12,19 @@ import (
 
 	"mknet/mknetd/internal/links"
 	"mknet/mknetd/internal/netns"
-	"mknet/mknetd/internal/nft"
 )
-
-const (
-	// Device is the VXLAN device for packets to pods of other nodes.
-	Device = "mknet-vxlan"
-	// HeaderBytes is the size of the headers that VXLAN adds: IPv4, UDP, VXLAN and
-	// Ethernet.
-	HeaderBytes = 20 + 8 + 8 + 14
-	vxlanPort   = 4789 // assigned by IANA
-	// vxlanID differs from 4096, which Docker uses for its first network.
-	vxlanID = 109
-	// guardTable is the table of nf_tables that protects the tunnel.
-	guardTable = "mknet-nodes"
-)
-
-// tunnel makes the VXLAN device, with a route, a neighbour and a forwarding entry for
-// each peer. It does not touch correct ones, so no packets are lost.
-func tunnel(self peer, peers []peer) error {
-	var device netlink.Link
-	err := guard(peers) // before there is a device
-	if err == nil {
-		device, err = ensureDevice(self)
-	}
-	if err != nil {
-		return fmt.Errorf("%s: %w", Device, err)
-	}
-	index := device.Attrs().Index
-	var neighbours, forwarding []netlink.Neigh
-	routes := map[netip.Prefix]netlink.Route{}
-	for _, p := range peers {
-		mac, gateway := p.mac(), net.IP(p.tunnelAddr().AsSlice())
-		neighbours = append(neighbours, netlink.Neigh{LinkIndex: index, Family: unix.AF_INET, State: unix.NUD_PERMANENT, IP: gateway, HardwareAddr: mac[:]})
-		forwarding = append(forwarding, netlink.Neigh{LinkIndex: index, Family: unix.AF_BRIDGE, State: unix.NUD_PERMANENT, Flags: unix.NTF_SELF, IP: p.Addr.AsSlice(), HardwareAddr: mac[:]})
-		routes[p.Range] = netlink.Route{LinkIndex: index, Gw: gateway, Flags: int(netlink.FLAG_ONLINK)}
-	}
-	stale, missing, err := compareRoutes(routes)
-	return errors.Join(err, deleteRoutes(stale), setNeighbours(index, unix.AF_INET, neighbours), setNeighbours(index, unix.AF_BRIDGE, forwarding), setRoutes(missing))
-}
 
 // routeDirectly makes routes to peers on the same network. The network's routers must
-// know the others.
+// know the others. A peer without a route is left out: doctor names it, and a new route
+// of the host wakes keep.
 func routeDirectly(peers []peer) error {
 	routes := map[netip.Prefix]netlink.Route{}
 	for _, p := range peers {
 		way, err := netlink.RouteGet(p.Addr.AsSlice())
-		if err != nil {
+		if err != nil && !noRoute(err) {
 			return fmt.Errorf("node %s: %w", p.Addr, err)
 		}
-		if len(way) > 0 && way[0].Gw == nil {
+		if len(way) > 0 && way[0].Gw == nil && way[0].Type == unix.RTN_UNICAST {
 			routes[p.Range] = netlink.Route{LinkIndex: way[0].LinkIndex, Gw: p.Addr.AsSlice()}
 		}
 	}
@@ -71,103 +32,104 @@ func routeDirectly(peers []peer) error {
 	return errors.Join(err, setRoutes(missing), deleteRoutes(stale), removeDevice())
 }
 
-func ensureDevice(self peer) (netlink.Link, error) {
-	mtu, err := underlayMTU(self.Addr)
-	if err != nil {
-		return nil, err
-	}
-	mac := self.mac()
-	want := &netlink.Vxlan{LinkAttrs: netlink.NewLinkAttrs(), VxlanId: vxlanID, Port: vxlanPort, SrcAddr: self.Addr.AsSlice()}
-	want.Name, want.MTU, want.HardwareAddr = Device, mtu-HeaderBytes, mac[:]
-	link, err := netlink.LinkByName(Device)
-	if have, ok := link.(*netlink.Vxlan); err == nil && (!ok || have.VxlanId != vxlanID || have.Port != vxlanPort || !have.SrcAddr.Equal(want.SrcAddr)) {
-		if err := netlink.LinkDel(link); err != nil {
-			return nil, err
-		}
-		err = netlink.LinkNotFoundError{}
-	}
-	if errors.As(err, new(netlink.LinkNotFoundError)) {
-		if err := netlink.LinkAdd(want); err != nil {
-			return nil, fmt.Errorf("add: %w", err)
-		}
-		link, err = netlink.LinkByName(Device)
-	}
-	if err != nil {
-		return nil, err
-	}
-	if link.Attrs().MTU != want.MTU {
-		if err := netlink.LinkSetMTU(link, want.MTU); err != nil {
-			return nil, fmt.Errorf("MTU %d: %w", want.MTU, err)
-		}
-	}
-	if err := os.WriteFile("/proc/sys/net/ipv4/conf/"+Device+"/forwarding", []byte("1"), 0); err != nil {
-		return nil, err
-	}
-	addr := &netlink.Addr{IPNet: ipNet(netip.PrefixFrom(self.tunnelAddr(), 32))}
-	// AddrReplace would report a change each time, and wake keep again.
-	if err := netlink.AddrAdd(link, addr); err != nil && !errors.Is(err, unix.EEXIST) {
-		return nil, fmt.Errorf("address %s: %w", addr, err)
-	}
-	return link, netlink.LinkSetUp(link)
+// noRoute recognises the kernel's errors for a missing route, and for routes of the types
+// unreachable, prohibit and blackhole.
+func noRoute(err error) bool {
+	return errors.Is(err, unix.ENETUNREACH) || errors.Is(err, unix.EHOSTUNREACH) || errors.Is(err, unix.EACCES) || errors.Is(err, unix.EINVAL)
 }
 
-// guard lets only the kernels of nodes put packets into the tunnel. Otherwise pods, users of
-// this host and other machines could send packets to pods with any source address, because
-// VXLAN does not check the sender.
-func guard(peers []peer) error {
-	t := nft.Table{Name: guardTable, Set: make([]netip.Addr, 0, len(peers))}
-	for _, p := range peers {
-		t.Set = append(t.Set, p.Addr)
+// ownMetric tells the routes of routeOwnRange from those of other programs.
+const ownMetric = 110110
+
+// routeOwnRange refuses packets to unused addresses of the node's range, which would follow
+// the default route. It also makes the range's first address local, so that it replies to
+// Probe without a tunnel too. An invalid range removes both routes.
+func routeOwnRange(own netip.Prefix) error {
+	var missing, stale []netlink.Route
+	if own.IsValid() {
+		const loopback = 1
+		// With another protocol, an older mknetd would see an overlap and refuse to start.
+		missing = []netlink.Route{
+			{Dst: ipNet(own), Type: unix.RTN_UNREACHABLE, Protocol: unix.RTPROT_KERNEL, Priority: ownMetric},
+			{
+				Dst: ipNet(netip.PrefixFrom(own.Addr(), 32)), Type: unix.RTN_LOCAL, Protocol: unix.RTPROT_KERNEL, Priority: ownMetric,
+				Table: unix.RT_TABLE_LOCAL, Scope: netlink.SCOPE_HOST, LinkIndex: loopback,
+			},
+		}
 	}
-	vxlan := append(nft.Protocol(unix.IPPROTO_UDP), nft.Header(unix.NFT_PAYLOAD_TRANSPORT_HEADER, 2, binary.BigEndian.AppendUint16(nil, vxlanPort))...)
-	t.Chains = []nft.Chain{
-		{Name: "input", Hook: nft.Input, Rules: [][]nft.Expression{slices.Concat(vxlan, nft.NotInSet(nft.Source), []nft.Expression{nft.Drop})}},
-		// Packets of pods get the node's address later.
-		{Name: "forward", Hook: nft.Forward, Rules: [][]nft.Expression{slices.Concat(vxlan, nft.InSet(nft.Destination), []nft.Expression{nft.Drop})}},
-		{Name: "output", Hook: nft.Output, Rules: [][]nft.Expression{slices.Concat(vxlan, nft.FromUser, []nft.Expression{nft.Drop})}},
-	}
-	c, err := t.Make()
+	have, err := netns.Dump(func() ([]netlink.Route, error) {
+		return netlink.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{Protocol: unix.RTPROT_KERNEL}, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
+	})
 	if err != nil {
-		return err
+		return fmt.Errorf("list routes: %w", err)
 	}
-	return c.Close()
+	for _, r := range have {
+		if r.Priority != ownMetric || r.Type == unix.RTN_UNICAST {
+			continue
+		}
+		if i := slices.IndexFunc(missing, func(w netlink.Route) bool { return destination(w) == destination(r) }); i >= 0 {
+			missing = slices.Delete(missing, i, i+1)
+		} else {
+			stale = append(stale, r)
+		}
+	}
+	return errors.Join(deleteRoutes(stale), setRoutes(missing))
 }
 
-// removeDevice removes the VXLAN device and its guard, if they exist.
-func removeDevice() error {
-	link, err := netlink.LinkByName(Device)
-	if err == nil {
-		err = netlink.LinkDel(link)
+// ClearRange removes routes and addresses from the time when the node had another range.
+// If its new range was that of another node, they would keep the engine from starting.
+func ClearRange(own netip.Prefix) error {
+	all, _, err := compareRoutes(nil)
+	inside := slices.DeleteFunc(all, func(r netlink.Route) bool { return !destination(r).Overlaps(own) })
+	err = errors.Join(err, deleteRoutes(inside))
+	if device, absent := netlink.LinkByName(Device); absent == nil {
+		err = errors.Join(err, removeOtherAddresses(device, own.Addr()))
 	}
-	if err != nil && !errors.As(err, new(netlink.LinkNotFoundError)) {
-		return err
-	}
-	_, err = nft.Table{Name: guardTable}.Remove()
 	return err
 }
 
 // Purge removes the routes to other nodes and the VXLAN device.
 func Purge() error {
 	stale, _, err := compareRoutes(nil)
-	return errors.Join(err, deleteRoutes(stale), removeDevice())
+	return errors.Join(err, deleteRoutes(stale), routeOwnRange(netip.Prefix{}), removeDevice())
 }
 
-// underlayMTU returns the MTU of the interface with the node's address.
-func underlayMTU(own netip.Addr) (int, error) {
+// underlay is this node's end of the network between the nodes.
+type underlay struct {
+	local    netip.Addr // invalid if a NAT has the node's address, as for public ones in clouds
+	mtuBytes int
+}
+
+// findUnderlay looks at the interface with the node's address. Behind a NAT it takes the
+// egress.
+func findUnderlay(own netip.Addr) (underlay, error) {
 	addrs, err := netns.Dump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_V4) })
 	if err != nil {
-		return 0, err
+		return underlay{}, err
 	}
-	for _, a := range addrs {
-		if a.IP.Equal(own.AsSlice()) {
-			link, err := netlink.LinkByIndex(a.LinkIndex)
-			if err != nil {
-				return 0, err
-			}
-			return link.Attrs().MTU, nil
+	var local netip.Addr
+	if i := slices.IndexFunc(addrs, func(a netlink.Addr) bool { return a.IP.Equal(own.AsSlice()) }); i >= 0 {
+		link, err := netlink.LinkByIndex(addrs[i].LinkIndex)
+		if err != nil {
+			return underlay{}, err
+		}
+		local = own
+		// Hosts that speak BGP have their address on a link that carries no packets.
+		if link.Attrs().Flags&net.FlagLoopback == 0 && link.Type() != "dummy" {
+			return underlay{local, link.Attrs().MTU}, nil
 		}
 	}
-	return 0, fmt.Errorf("no interface has the node's InternalIP %s", own)
+	egress, err := links.New().Egress("")
+	if err != nil {
+		return underlay{}, fmt.Errorf("no NIC has the node's address %s: %w", own, err)
+	}
+	return underlay{local, egress.MTUBytes}, nil
+}
+
+func destination(r netlink.Route) netip.Prefix {
+	ones, _ := r.Dst.Mask.Size()
+	to, _ := netip.AddrFromSlice(r.Dst.IP.To4())
+	return netip.PrefixFrom(to, ones)
 }
 
 // compareRoutes returns our superfluous routes, and the missing or wrong ones.
@@ -180,9 +142,7 @@ func compareRoutes(want map[netip.Prefix]netlink.Route) (stale, missing []netlin
 	}
 	right := map[netip.Prefix]bool{}
 	for _, r := range have {
-		ones, _ := r.Dst.Mask.Size()
-		to, _ := netip.AddrFromSlice(r.Dst.IP.To4())
-		prefix := netip.PrefixFrom(to, ones)
+		prefix := destination(r)
 		w, wanted := want[prefix]
 		if !wanted {
 			stale = append(stale, r)
@@ -198,45 +158,20 @@ func compareRoutes(want map[netip.Prefix]netlink.Route) (stale, missing []netlin
 	return stale, missing, nil
 }
 
-func setRoutes(routes []netlink.Route) error {
+// setRoutes tries all routes, so that one bad node does not cut off the others.
+func setRoutes(routes []netlink.Route) (first error) {
 	for _, r := range routes {
-		if err := netlink.RouteReplace(&r); err != nil {
-			return fmt.Errorf("route to %s: %w", r.Dst, err)
+		if err := netlink.RouteReplace(&r); err != nil && first == nil {
+			first = fmt.Errorf("route to %s: %w", r.Dst, err)
 		}
 	}
-	return nil
+	return first
 }
 
 func deleteRoutes(routes []netlink.Route) error {
 	for _, r := range routes {
 		if err := netlink.RouteDel(&r); err != nil && !errors.Is(err, unix.ESRCH) {
 			return fmt.Errorf("delete the route to %s: %w", r.Dst, err)
-		}
-	}
-	return nil
-}
-
-// setNeighbours replaces the device's entries of one family.
-func setNeighbours(index, family int, want []netlink.Neigh) error {
-	have, err := netns.Dump(func() ([]netlink.Neigh, error) { return netlink.NeighList(index, family) })
-	if err != nil {
-		return fmt.Errorf("list neighbours: %w", err)
-	}
-	key := func(n netlink.Neigh) string { return n.IP.String() + " " + n.HardwareAddr.String() }
-	missing := map[string]netlink.Neigh{}
-	for _, n := range want {
-		missing[key(n)] = n
-	}
-	for _, n := range have {
-		if _, wanted := missing[key(n)]; wanted && n.State&unix.NUD_PERMANENT != 0 {
-			delete(missing, key(n))
-		} else if err := netlink.NeighDel(&n); err != nil && !errors.Is(err, unix.ENOENT) {
-			return fmt.Errorf("delete neighbour %s: %w", key(n), err)
-		}
-	}
-	for k, n := range missing {
-		if err := netlink.NeighSet(&n); err != nil {
-			return fmt.Errorf("neighbour %s: %w", k, err)
 		}
 	}
 	return nil

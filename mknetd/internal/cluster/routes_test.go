@@ -36,6 +36,15 @@ func otherNode(t *testing.T) *netlab.Namespace {
 	return other
 }
 
+// tunnel connects the current namespace to the peers, on the usual port.
+func tunnel(self peer, peers []peer) error {
+	under, err := findUnderlay(self.Addr)
+	if err != nil {
+		return err
+	}
+	return routeByTunnel(self, under, vxlanPort, peers)
+}
+
 func join(t *testing.T, other *netlab.Namespace) {
 	t.Helper()
 	err := tunnel(here, []peer{there})

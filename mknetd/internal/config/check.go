@@ -75,16 +75,29 @@ func (c *Config) check(f *faults) {
 	if c.ShimGrace == 0 {
 		f.add("shimGrace", "must not be 0: mknetd would kill a shim that is just ending")
 	}
-	if c.MetricsAddress != "" {
-		if _, err := metrics.ParseAddress(c.MetricsAddress); err != nil {
-			f.add("metricsAddress", "%s", err)
-		}
-	}
+	c.checkMetrics(f)
 	if c.Kubernetes.Enabled() {
 		c.checkKubernetes(f)
 	}
 	if c.Log.Format != "text" && c.Log.Format != "json" {
 		f.add("log.format", "%q must be text or json", c.Log.Format)
+	}
+}
+
+func (c *Config) checkMetrics(f *faults) {
+	// Only kubelet knows the node's address when it starts mknetd's pod.
+	if port := os.Getenv("METRICS_PORT"); port != "" && c.Kubernetes.Enabled() {
+		c.MetricsAddress = cmp.Or(c.MetricsAddress, net.JoinHostPort(os.Getenv("METRICS_IP"), port))
+	}
+	if c.MetricsAddress == "" {
+		return
+	}
+	a, err := metrics.ParseAddress(c.MetricsAddress)
+	switch {
+	case err != nil:
+		f.add("metricsAddress", "%s", err)
+	case !a.Addr().IsLoopback() && !c.Kubernetes.Enabled():
+		f.add("metricsAddress", "%q is not a loopback address, and metrics have no encryption (use a proxy with TLS, or scrape the TCP listener of the API)", c.MetricsAddress)
 	}
 }
 
@@ -95,6 +108,9 @@ func (c *Config) checkKubernetes(f *faults) {
 	}
 	if k.Routes != "vxlan" && k.Routes != "direct" {
 		f.add("kubernetes.routes", "%q must be vxlan or direct", k.Routes)
+	}
+	if k.VXLANPort < 1 || k.VXLANPort > 65535 {
+		f.add("kubernetes.vxlanPort", "%d must be from 1 to 65535", k.VXLANPort)
 	}
 	host, _ := os.Hostname()
 	k.Node = cmp.Or(k.Node, os.Getenv("NODE_NAME"), strings.ToLower(host))

@@ -51,16 +51,17 @@ type Config struct {
 	Quarantine        time.Duration   `json:"quarantine" example:"2m" doc:"how long no endpoint gets an address after a DEL freed it (0: no time)"`
 	ShimGrace         time.Duration   `json:"shimGrace" example:"10s" doc:"how long a DEL waits for a running mk-shim before mknetd kills it"`
 	AuditInterval     time.Duration   `json:"auditInterval" example:"1m" doc:"how often mknetd compares the kernel with its records and repairs it (0: never)"`
-	MetricsAddress    string          `json:"metricsAddress" example:"127.0.0.1:9464" doc:"loopback address and port that serve /metrics, /healthz and /readyz (default: none)"`
+	MetricsAddress    string          `json:"metricsAddress" example:"127.0.0.1:9464" doc:"address and port that serve /metrics, /healthz and /readyz. Outside Kubernetes it must be a loopback address (default: none; in Kubernetes $METRICS_IP and $METRICS_PORT)"`
 	Log               Log             `json:"log"`
 	Kubernetes        Kubernetes      `json:"kubernetes"`
 }
 
 // Kubernetes configures this host as a node of a cluster.
 type Kubernetes struct {
-	Kubeconfig   string   `json:"kubeconfig" example:"/etc/kubernetes/kubelet.conf" doc:"address and credentials of the cluster that this host is a node of (default: the service account, if mknetd runs as a pod)"`
+	Kubeconfig   string   `json:"kubeconfig" example:"/etc/mknetd/kubeconfig" doc:"address and credentials of the cluster that this host is a node of, with the rights of the ClusterRole mknet (default: the service account, if mknetd runs as a pod)"`
 	Node         string   `json:"node" example:"worker-1" doc:"name of this node (default: $NODE_NAME, else the host name)"`
 	Routes       string   `json:"routes" example:"direct" doc:"how packets reach pods of other nodes: vxlan, or direct if the network carries addresses of pods"`
+	VXLANPort    int      `json:"vxlanPort" example:"8472" doc:"UDP port of the tunnel, the same on all nodes"`
 	ChildClasses []string `json:"childClasses" example:"[multikernel, firecracker]" doc:"RuntimeClasses for pods that are child kernels"`
 }
 
@@ -120,7 +121,7 @@ func defaults() Config {
 		ShimGrace:       30 * time.Second,
 		AuditInterval:   30 * time.Second,
 		Log:             Log{Format: "text"},
-		Kubernetes:      Kubernetes{Routes: "vxlan", ChildClasses: []string{"multikernel"}},
+		Kubernetes:      Kubernetes{Routes: "vxlan", VXLANPort: 4789, ChildClasses: []string{"multikernel"}},
 	}
 }
 

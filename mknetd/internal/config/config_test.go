@@ -122,6 +122,7 @@ func TestFaults(t *testing.T) {
 		{"endless quarantine", "quarantine: 30000h", []string{"at most 24h"}},
 		{"long socket", "socket: /" + strings.Repeat("s", 107), []string{"socket: has 108 bytes, Linux allows 107"}},
 		{"metrics for the world", "metricsAddress: '0.0.0.0:9464'", []string{"metricsAddress: \"0.0.0.0:9464\" is not a loopback address"}},
+		{"no port for the tunnel", "kubernetes: {kubeconfig: /k, vxlanPort: 65536}", []string{"kubernetes.vxlanPort: 65536 must be from 1 to 65535"}},
 		{"metrics at a name", "metricsAddress: 'localhost:9464'", []string{"metricsAddress: \"localhost:9464\" must be an IP address"}},
 		{"long interface", "egress: abcdefghijklmnop", []string{"egress:"}},
 	} {
@@ -157,7 +158,7 @@ func TestFileThatOthersMayWrite(t *testing.T) {
 func TestEveryKeyCanBeOverridden(t *testing.T) {
 	values := map[string]string{
 		"mtu": "1400", "connectionLimit": "5", "childPool": "10.0.0.0/16", "transitPool": "100.64.0.0/10", "hostAccess": "allow", "podAccess": "allow", "nodeProbes": "allow",
-		"metricsAddress": "[::1]:9464", "quarantine": "1s", "shimGrace": "1s", "auditInterval": "1s", "log.level": "warn", "log.format": "json", "tcp.address": "h:1", "kubernetes.routes": "direct",
+		"metricsAddress": "[::1]:9464", "quarantine": "1s", "shimGrace": "1s", "auditInterval": "1s", "log.level": "warn", "log.format": "json", "tcp.address": "h:1", "kubernetes.routes": "direct", "kubernetes.vxlanPort": "8472",
 	}
 	all := map[string]string{}
 	for _, k := range Keys() {

@@ -62,6 +62,8 @@ var checks = []struct {
 	{"children", checkChildren},
 	{"dns", checkDNS},
 	{"cni", checkCNI},
+	{"loopback", checkLoopback},
+	{"cluster", checkCluster},
 }
 
 func Names() (names []string) {

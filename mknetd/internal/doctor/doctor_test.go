@@ -98,7 +98,7 @@ func (l *lab) child(shim *endpoint.Process) endpoint.Endpoint {
 	long := time.Now().Add(-2 * patience)
 	return endpoint.Endpoint{
 		Generation: endpoint.NewGeneration(), Attachment: endpoint.Attachment{Network: "kernels", ContainerID: "c1", IfName: "eth0"},
-		DNS: endpoint.DNS{Nameservers: []string{netlab.InternetAddr}},
+		DNS:  endpoint.DNS{Nameservers: []string{netlab.InternetAddr}},
 		Mode: endpoint.Multikernel, State: endpoint.Ready, CreatedAt: long, Binding: &endpoint.Binding{BoundAt: long, Shim: shim},
 	}
 }

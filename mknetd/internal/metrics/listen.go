@@ -13,20 +13,17 @@ import (
 	"golang.org/x/net/netutil"
 )
 
-// ParseAddress reads the listener's address: a loopback IP address and a port. It
+// ParseAddress reads the listener's address: an IP address and a port. It
 // refuses names, because their addresses may change.
 func ParseAddress(s string) (netip.AddrPort, error) {
 	a, err := netip.ParseAddrPort(s)
-	switch {
-	case err != nil:
+	if err != nil {
 		return a, fmt.Errorf("%q must be an IP address and a port, such as 127.0.0.1:9464", s)
-	case !a.Addr().IsLoopback():
-		return a, fmt.Errorf("%q is not a loopback address, and metrics have no encryption (use a proxy with TLS, or scrape the TCP listener of the API)", s)
 	}
 	return a, nil
 }
 
-// Listener serves /metrics, /healthz and /readyz on the loopback interface.
+// Listener serves /metrics, /healthz and /readyz.
 type Listener struct {
 	net.Addr
 	server *http.Server
@@ -40,7 +37,7 @@ const (
 	closeWait = time.Second
 )
 
-// Listen serves on a loopback address until Close.
+// Listen serves on an address until Close.
 func (s *Set) Listen(ctx context.Context, address string, log *slog.Logger) (*Listener, error) {
 	if _, err := ParseAddress(address); err != nil {
 		return nil, fmt.Errorf("metrics listener: %w", err)
@@ -81,8 +78,13 @@ func (s *Set) mux() http.Handler {
 		if !h.Ready {
 			lines, status = []string{"not ready"}, http.StatusServiceUnavailable
 		}
+		caller, _ := netip.ParseAddrPort(r.RemoteAddr)
 		for _, c := range h.Causes {
-			lines = append(lines, c.Code+": "+c.Message)
+			line := c.Code
+			if caller.Addr().IsLoopback() { // a message may name the pods of a tenant
+				line += ": " + c.Message
+			}
+			lines = append(lines, line)
 		}
 		answer(w, status, lines...)
 	})

@@ -186,7 +186,7 @@ func TestTableIsDocumented(t *testing.T) {
 func TestListener(t *testing.T) {
 	src := full()
 	log := slog.New(slog.DiscardHandler)
-	for _, address := range []string{"0.0.0.0:0", "192.0.2.1:9464", "[::]:0", "localhost:0", ":0", "127.0.0.1"} {
+	for _, address := range []string{"localhost:0", ":0", "127.0.0.1"} {
 		if l, err := New(src).Listen(context.Background(), address, log); err == nil {
 			l.Close()
 			t.Errorf("%s: was accepted", address)

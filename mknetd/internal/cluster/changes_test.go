@@ -1,0 +1,120 @@
+package cluster
+
+import (
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+	corev1 "k8s.io/api/core/v1"
+
+	"mknet/tests/netlab"
+)
+
+// userConnects opens a TCP connection without root.
+func userConnects(t *testing.T, addr string) {
+	t.Helper()
+	netlab.Run(t, "setpriv", "--reuid=101", "--clear-groups", "timeout", "30", "bash", "-c", "exec 3<>/dev/tcp/"+strings.Replace(addr, ":", "/", 1))
+}
+
+func TestUserReachesPodOfAnotherNode(t *testing.T) {
+	other := otherNode(t)
+	join(t, other)
+	userConnects(t, netlab.ServeTCP(t, other, podThere+":80"))
+}
+
+func TestForeignVXLANOnTheSamePort(t *testing.T) {
+	other := otherNode(t)
+	other.Run(t, "sh", "-ec", "ip link add vx up type vxlan id 42 dstport 4789 remote 192.0.2.1; ip address add 172.16.0.2/24 dev vx")
+	netlab.Run(t, "sh", "-ec", "ip link add vx up type vxlan id 42 dstport 4789 remote 192.0.2.2; ip address add 172.16.0.1/24 dev vx")
+	server := netlab.ServeTCP(t, other, "172.16.0.2:80")
+	if err := tunnel(here, nil); err != nil { // the other machine is no node
+		t.Fatal(err)
+	}
+	userConnects(t, server)
+	join(t, other)
+	userConnects(t, server)
+	netlab.Run(t, "sh", "-ec", "ip address flush vx; ip link add br0 up type bridge; ip link set vx master br0; ip address add 172.16.0.1/24 dev br0")
+	userConnects(t, server)
+}
+
+func TestForgedPacketBehindAForeignID(t *testing.T) {
+	other := otherNode(t)
+	join(t, other)
+	other.Run(t, "ip", "address", "add", "192.0.2.77/24", "dev", "eth0")
+	pod, _ := sockets(t, other)
+	for _, sender := range [][2]string{{"192.0.2.77", "10.244.2.77"}, {"192.0.2.2", podThere}} {
+		ours := inTunnel(here, sender[1], pod.LocalAddr().(*net.UDPAddr))
+		foreign := slices.Clone(ours)
+		foreign[6] = 42
+		other.Do(t, func() {
+			c := open(t, sender[0])
+			raw, _ := c.SyscallConn()
+			_ = raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_UDP, unix.UDP_SEGMENT, len(ours)) })
+			if _, err := c.WriteToUDPAddrPort(append(foreign, ours...), netip.AddrPortFrom(here.Addr, vxlanPort)); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	_ = pod.SetReadDeadline(time.Now().Add(30 * time.Second))
+	if _, from, err := pod.ReadFromUDP(make([]byte, 10)); err != nil || from.IP.String() != podThere {
+		t.Errorf("the first packet is from %v (%v), want the node's", from, err)
+	}
+}
+
+func TestTakenPort(t *testing.T) {
+	other := otherNode(t)
+	netlab.Run(t, "ip", "link", "add", "vx", "up", "type", "vxlan", "external", "dstport", "4789")
+	if err := tunnel(here, []peer{there}); err == nil || !strings.Contains(err.Error(), "kubernetes.vxlanPort") {
+		t.Errorf("got %v, want advice to take another port", err)
+	}
+	connect := func(self, to peer) {
+		if err := routeByTunnel(self, underlay{self.Addr, 1500}, 8472, []peer{to}); err != nil {
+			t.Error(err)
+		}
+	}
+	connect(here, there)
+	other.Do(t, func() { connect(there, here) })
+	userConnects(t, netlab.ServeTCP(t, other, podThere+":80"))
+}
+
+func TestNodeBehindNAT(t *testing.T) {
+	other := otherNode(t)
+	object := nodeObject("here", here)
+	object.Status.Addresses = []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "fd00::1"}, {Type: corev1.NodeExternalIP, Address: "203.0.113.1"}}
+	public := peerOf(object)
+	netlab.Run(t, "ip", "route", "add", "default", "via", "192.0.2.2")
+	other.Run(t, "sh", "-ec", `ip route add 203.0.113.1 via 192.0.2.1
+		nft 'table ip cloud {
+			chain in { type filter hook prerouting priority raw; ip saddr 192.0.2.1 ip saddr set 203.0.113.1; }
+			chain out { type filter hook postrouting priority 300; ip daddr 203.0.113.1 ip daddr set 192.0.2.1; }
+		}'`)
+	other.Do(t, func() {
+		if err := tunnel(there, []peer{public}); err != nil {
+			t.Error(err)
+		}
+	})
+	var indexes []string
+	for range 2 {
+		if err := tunnel(public, []peer{there}); err != nil {
+			t.Fatal(err)
+		}
+		indexes = append(indexes, strings.Fields(netlab.Run(t, "ip", "link", "show", Device))[0])
+	}
+	if indexes[0] != indexes[1] {
+		t.Error("a check has replaced the device")
+	}
+	netlab.MustPing(t, nil, podThere)
+}
+
+func TestPeerWithoutRouteSparesTheOthers(t *testing.T) {
+	otherNode(t)
+	lost := peer{netip.MustParseAddr("203.0.113.9"), netip.MustParsePrefix("10.244.9.0/24")}
+	if err := routeDirectly([]peer{lost, there}); err != nil {
+		t.Fatal(err)
+	}
+	netlab.MustPing(t, nil, podThere)
+}

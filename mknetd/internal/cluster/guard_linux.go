@@ -1,0 +1,75 @@
+package cluster
+
+import (
+	"encoding/binary"
+	"net/netip"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/nft"
+)
+
+const (
+	// guardTable is the table of nf_tables that protects the tunnel.
+	guardTable = "mknet-nodes"
+	// guardMark is a bit of the packet mark, which a packet keeps when the kernel adds or
+	// removes the VXLAN header. On the way in it means "not from a node", on the way out
+	// "wrapped by the kernel". Users cannot set marks.
+	guardMark = 0x200
+	// Priorities of chains (linux/netfilter_ipv4.h).
+	beforeDefrag, afterNAT = -450, 200
+)
+
+// guard lets only the kernels of nodes put packets into the tunnel. Otherwise pods, users of
+// this host and other machines could send packets to pods with any source address, because
+// VXLAN does not check the sender.
+//
+// Other VXLAN networks may use the same port. Their ID alone does not make a packet
+// harmless: with UDP_SEGMENT one packet holds many datagrams, and rules see only the first.
+func guard(port int, local netip.Addr, peers []peer) error {
+	t := nft.Table{Name: guardTable, Set: make([]netip.Addr, 0, len(peers))}
+	for _, p := range peers {
+		t.Set = append(t.Set, p.Addr)
+	}
+	var (
+		rule     = slices.Concat[[]nft.Expression]
+		drop     = []nft.Expression{nft.Drop}
+		vxlan    = rule(nft.Protocol(unix.IPPROTO_UDP), nft.Header(unix.NFT_PAYLOAD_TRANSPORT_HEADER, 2, binary.BigEndian.AppendUint16(nil, uint16(port))))
+		ourID    = nft.Header(unix.NFT_PAYLOAD_TRANSPORT_HEADER, 12, []byte{0, 0, vxlanID})
+		marked   = nft.MarkHas(guardMark, guardMark)
+		unmarked = nft.MarkHas(guardMark, 0)
+		fromNode = nft.InSet(nft.Source)
+		toNode   = nft.InSet(nft.Destination)
+	)
+	if local.IsValid() { // the guards of other nodes know only this address of ours
+		fromNode = rule(fromNode, nft.Header(unix.NFT_PAYLOAD_NETWORK_HEADER, nft.Destination, local.AsSlice()))
+	}
+	t.Chains = []nft.Chain{
+		{Name: "input", Hook: nft.Input, Rules: [][]nft.Expression{
+			rule(vxlan, nft.AddMark(guardMark)),
+			rule(vxlan, fromNode, nft.ClearMark(guardMark)),
+			rule(vxlan, ourID, marked, drop),
+		}},
+		{Name: "unwrapped", Hook: nft.Prerouting, Priority: beforeDefrag, Rules: [][]nft.Expression{
+			rule(marked, nft.FromDevice(Device), drop),
+		}},
+		// Packets of pods get the node's address later.
+		{Name: "forward", Hook: nft.Forward, Rules: [][]nft.Expression{rule(vxlan, toNode, drop)}},
+		// A wrapped packet still belongs to the socket of its user.
+		{Name: "wrapping", Hook: unix.NF_INET_POST_ROUTING, Priority: afterNAT, Rules: [][]nft.Expression{
+			rule(nft.FromUser, nft.ToKind("vxlan"), nft.AddMark(guardMark)),
+			rule(nft.FromUser, nft.ToKind("bridge"), nft.Mark(0), nft.AddMark(guardMark)), // it may have a VXLAN port
+		}},
+		{Name: "output", Hook: nft.Output, Rules: [][]nft.Expression{
+			rule(vxlan, nft.FromUser, unmarked, toNode, drop),
+			rule(vxlan, nft.FromUser, unmarked, ourID, drop),
+			rule(vxlan, nft.ClearMark(guardMark)),
+		}},
+	}
+	c, err := t.Make()
+	if err != nil {
+		return err
+	}
+	return c.Close()
+}

@@ -1,0 +1,9 @@
+package api
+
+// NodeSuffix, added to the path of mknetd's socket, names a file. It exists if the host has
+// served as a node of Kubernetes since it booted. Then mk-cni's STATUS succeeds.
+const NodeSuffix = ".node"
+
+// CauseNotJoined is the code of a HealthCause: the node does not have its routes to the other
+// nodes, or the policies of the cluster.
+const CauseNotJoined = "cluster-not-joined"
