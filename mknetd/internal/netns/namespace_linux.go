@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
 	"mknet/spec/endpoint"
@@ -184,7 +185,7 @@ func apart(change, f func() error) error {
 // fails, it leaves the goroutine locked, so that Go ends the thread.
 func changed(change, f func() error) (err error) {
 	runtime.LockOSThread()
-	host, err := os.Open("/proc/thread-self/ns/net")
+	host, err := netns.GetFromPath("/proc/thread-self/ns/net")
 	if err != nil {
 		runtime.UnlockOSThread()
 		return fmt.Errorf("open the host's namespace: %w", err)
@@ -195,7 +196,7 @@ func changed(change, f func() error) (err error) {
 		return err
 	}
 	defer func() {
-		if back := setns(host); back != nil {
+		if back := netns.Set(host); back != nil {
 			err = errors.Join(err, fmt.Errorf("return to the host's namespace: %w", back))
 			return
 		}
@@ -205,7 +206,7 @@ func changed(change, f func() error) (err error) {
 }
 
 func setns(f *os.File) error {
-	return fdpass.Control(f, func(fd int) error { return unix.Setns(fd, unix.CLONE_NEWNET) })
+	return fdpass.Control(f, func(fd int) error { return netns.Set(netns.NsHandle(fd)) })
 }
 
 // Control calls f with the namespace's descriptor. Do not use it after f returns.

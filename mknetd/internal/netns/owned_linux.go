@@ -8,7 +8,9 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/prometheus/procfs"
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
 	"mknet/spec/endpoint"
@@ -41,20 +43,54 @@ func makeAt(path string) (*Namespace, error) {
 	if err := prepareDir(); err != nil {
 		return nil, err
 	}
-	if err := os.WriteFile(path, nil, 0o400); err != nil { // the mount needs a file
-		return nil, err
-	}
-	err := apart(func() error { return unix.Unshare(unix.CLONE_NEWNET) }, func() error {
+	// NewNamed may fail after it has moved the thread, and only after f does apart move it back.
+	err := apart(func() error { return nil }, func() error {
+		handle, err := netns.NewNamed(filepath.Base(path))
+		if err != nil {
+			return err
+		}
+		defer handle.Close()
 		lo := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "lo"}}
 		if err := netlink.LinkSetUp(lo); err != nil {
 			return fmt.Errorf("set lo up: %w", err)
 		}
-		return os.NewSyscallError("mount", unix.Mount("/proc/thread-self/ns/net", path, "", unix.MS_BIND, ""))
+		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
 	return Open(path)
+}
+
+// ShortPath is the name that the line protocol requires for a namespace from Make. The
+// runtime's own daemon uses such names too, so only the long name shows that one is ours.
+func ShortPath(g endpoint.Generation) string { return filepath.Join(Dir, ownedPrefix+g.Short()) }
+
+// EnsureShortPath mounts the namespace from Make at ShortPath, too.
+func EnsureShortPath(g endpoint.Generation) error {
+	path := ShortPath(g)
+	if f, err := open(path); err == nil {
+		return f.Close()
+	}
+	if err := os.WriteFile(path, nil, 0o444); err != nil { // the mount needs a file
+		return err
+	}
+	if err := unix.Mount(ownedPath(g), path, "", unix.MS_BIND, ""); err != nil {
+		return fmt.Errorf("mount %s: %w", path, err)
+	}
+	return nil
+}
+
+// Hidden reports whether Dir is a slave mount, as in a systemd unit with ProtectHome. The host
+// then does not see the namespaces from Make, and they end with mknetd.
+func Hidden() (hidden bool) {
+	mounts, _ := procfs.GetMounts() // only a warning depends on it
+	for _, m := range mounts {
+		if m.MountPoint == Dir {
+			_, hidden = m.OptionalFields["master"]
+		}
+	}
+	return hidden
 }
 
 // prepareDir makes Dir a shared mount point, like `ip netns add`. So Remove also
@@ -78,7 +114,14 @@ func prepareDir() error {
 // Remove unmounts the namespace from Make and deletes its file, if they exist. The
 // kernel deletes the namespace after its last user.
 func Remove(g endpoint.Generation) error {
-	path := ownedPath(g)
+	// The long name goes last, because Owned finds only that after a crash.
+	if err := unmount(ShortPath(g)); err != nil {
+		return err
+	}
+	return unmount(ownedPath(g))
+}
+
+func unmount(path string) error {
 	// EINVAL: not mounted, ENOENT: not there.
 	if err := unix.Unmount(path, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil &&
 		!errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT) {
