@@ -931,6 +931,17 @@ components:
         shim: {allOf: [{$ref: "#/components/schemas/Process"}], description: "process that called ATTACH last"}
         nonceHash: {type: string, description: "SHA-256 of the nonce that the last BIND gave out."}
         nonceUsed: {type: boolean, description: "An ATTACH has used the nonce: it is for the shim alone."}
+        runtime: {$ref: "#/components/schemas/Runtime"}
+    Runtime:
+      description: "A runtime that carries the child's packets itself (line-protocol.md), with its names for the endpoint."
+      type: object
+      required: [containerID, ifName, network, state]
+      properties:
+        network: {type: string}
+        containerID: {type: string}
+        ifName: {type: string}
+        process: {allOf: [{$ref: "#/components/schemas/Process"}], description: "process that called ATTACH last; mknetd never kills it"}
+        state: {type: string, enum: [READY, DEGRADED, DISCONNECTED], description: "from the last REPORT"}
     Process:
       description: "Identifies a process. A PID alone may be reused."
       type: object

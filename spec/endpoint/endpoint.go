@@ -69,6 +69,8 @@ type Binding struct {
 	// may use the nonce.
 	NonceHash string `json:"nonceHash,omitempty"`
 	NonceUsed bool   `json:"nonceUsed,omitempty"`
+	// Runtime is set instead of Shim if the runtime carries the packets itself.
+	Runtime *Runtime `json:"runtime,omitempty"`
 }
 
 // Endpoint is the record of one endpoint, on disk and in the API. It has no secrets.

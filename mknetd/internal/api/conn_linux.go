@@ -31,6 +31,8 @@ type passConn struct {
 	peer    endpoint.Process
 	refused error // error for all requests
 
+	serveLine func(begin []byte) // see Read; nil after the first byte
+
 	mu       sync.Mutex
 	file     *os.File
 	err      error // wrong descriptors
@@ -38,7 +40,8 @@ type passConn struct {
 	requests int
 }
 
-func (c *passConn) Read(p []byte) (int, error) {
+// receive is a read that keeps descriptors.
+func (c *passConn) receive(p []byte) (int, error) {
 	oob := make([]byte, fdpass.Room(maxPassed))
 	// ReadMsgUnix sets MSG_CMSG_CLOEXEC, so child processes do not inherit the
 	// descriptor.

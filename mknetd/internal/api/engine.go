@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 
+	"mknet/mknetd/internal/lineapi"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
@@ -24,6 +25,8 @@ import (
 // peer is the calling process. Over TCP and from another PID namespace its PID is 0.
 // Over TCP, Comm is "tls:<common name>".
 type Engine interface {
+	lineapi.Engine
+
 	Create(ctx context.Context, req api.CreateRequest, ns *os.File, peer endpoint.Process) (endpoint.Endpoint, error)
 	Get(ctx context.Context, gen endpoint.Generation) (endpoint.Endpoint, error)
 	List(ctx context.Context, filter api.Filter) ([]endpoint.Endpoint, error)

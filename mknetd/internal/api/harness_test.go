@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/api"
+	"mknet/mknetd/internal/lineapi"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
@@ -40,6 +41,8 @@ func TestMain(m *testing.M) {
 
 // fake is an engine with answers from the test. A nil function returns an empty answer.
 type fake struct {
+	lineapi.Engine // nil: tests/line tests the methods for runtimes with the real engine
+
 	create    func(context.Context, specapi.CreateRequest, *os.File, endpoint.Process) (endpoint.Endpoint, error)
 	get       func(context.Context, endpoint.Generation) (endpoint.Endpoint, error)
 	list      func(context.Context, specapi.Filter) ([]endpoint.Endpoint, error)

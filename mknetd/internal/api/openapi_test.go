@@ -247,6 +247,7 @@ var bodies = []any{
 	api.PolicyDocument{},
 	endpoint.Endpoint{},
 	endpoint.Binding{},
+	endpoint.Runtime{},
 	endpoint.Process{},
 	endpoint.Namespace{},
 	endpoint.Moment{},

@@ -2,7 +2,8 @@
 // with mutual TLS. It checks access, limits and requests, and formats replies; an
 // [Engine] does the work.
 //
-// It implements spec/api.md and spec/api/openapi.yaml.
+// It implements spec/api.md and spec/api/openapi.yaml. The Unix socket also serves the line
+// protocol of package lineapi.
 package api
 
 import (
@@ -151,7 +152,7 @@ func (s *Server) Serve(ctx context.Context) error {
 		MaxHeaderBytes:    maxHeaderBytes,
 		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 		BaseContext:       func(net.Listener) context.Context { return base },
-		ConnContext:       func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
+		ConnContext:       s.connContext,
 		ConnState:         s.count,
 		Protocols:         new(http.Protocols),
 	}
@@ -237,6 +238,14 @@ func (s *Server) count(c net.Conn, state http.ConnState) {
 }
 
 type connKey struct{}
+
+// connContext prepares a new connection for both protocols.
+func (s *Server) connContext(ctx context.Context, c net.Conn) context.Context {
+	if conn, ok := c.(*passConn); ok {
+		conn.serveLine = func(begin []byte) { s.serveLine(ctx, conn, begin) }
+	}
+	return context.WithValue(ctx, connKey{}, c)
+}
 
 // callerOf returns the request's connection (nil over TCP) and the calling process.
 func callerOf(r *http.Request) (*passConn, endpoint.Process) {

@@ -208,7 +208,8 @@ func TestStaleSocket(t *testing.T) {
 	}
 }
 
-// callAs makes this test binary ask for mknetd's health and print the answer.
+// callAs makes this test binary ask for mknetd's health, or send its last argument, and
+// print the answer.
 const callAs = "call-as"
 
 func callAsMain(socket string) {
@@ -217,7 +218,11 @@ func callAsMain(socket string) {
 		_, _ = io.WriteString(os.Stdout, err.Error())
 		return
 	}
-	_, _ = io.WriteString(conn, "GET /v1/daemon/health HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
+	request := "GET /v1/daemon/health HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
+	if len(os.Args) > 3 {
+		request = os.Args[3]
+	}
+	_, _ = io.WriteString(conn, request)
 	_, _ = io.Copy(os.Stdout, conn)
 }
 

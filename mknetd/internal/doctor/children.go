@@ -22,10 +22,12 @@ func (n *Node) Shim(ep endpoint.Endpoint) (state string, since time.Time) {
 		return "-", since
 	case ep.Binding == nil:
 		return "unbound", ep.CreatedAt
-	case ep.Binding.Shim == nil:
+	case ep.Binding.Carrier() == nil:
 		return "joining", ep.Binding.BoundAt
-	case !n.lives(*ep.Binding.Shim):
+	case !n.lives(*ep.Binding.Carrier()):
 		return "dead", since
+	case ep.Binding.Runtime != nil:
+		return runtimeStates[ep.Binding.Runtime.State], ep.UpdatedAt
 	}
 	var status struct {
 		State string
@@ -42,6 +44,9 @@ func (n *Node) Shim(ep endpoint.Endpoint) (state string, since time.Time) {
 	}
 	return status.State, status.Since
 }
+
+// runtimeStates has mk-shim's words for the states of a runtime that carries packets itself.
+var runtimeStates = map[string]string{endpoint.RuntimeReady: "connected", endpoint.RuntimeDisconnected: "connecting", endpoint.RuntimeDegraded: "hangs"}
 
 // lives returns true if the process still runs. Its PID may belong to another process
 // now, so it compares the start time too.
@@ -67,7 +72,10 @@ func checkChildren(_ context.Context, n *Node) []Finding {
 		if ep.State != endpoint.Ready {
 			continue
 		}
-		if state, since := n.Shim(ep); state == "dead" || state == "hangs" || time.Since(since) > patience {
+		state, since := n.Shim(ep)
+		if ep.Binding != nil && ep.Binding.Runtime != nil {
+			broken["runtime "+state] = append(broken["runtime "+state], ep)
+		} else if state == "dead" || state == "hangs" || time.Since(since) > patience {
 			broken[state] = append(broken[state], ep)
 		}
 	}
@@ -81,6 +89,9 @@ func checkChildren(_ context.Context, n *Node) []Finding {
 	add("hangs", "mk-shim does not answer", "kill it, and have the runtime start it again (network %s)")
 	add("connecting", "a child kernel does not answer mk-shim", "see whether the child and mk-agent in it run; mk-shim stats has the last error (network %s)")
 	add("joining", "mk-shim has not attached to its endpoint", "see mk-shim's log (network %s)")
+	add("runtime dead", "a runtime has ended without RELEASE, so a child kernel has no network", "delete the container (network %s)")
+	add("runtime hangs", "a runtime has stopped carrying the packets of a child kernel", "see the runtime's log, and start the container again (network %s)")
+	add("runtime connecting", "a child kernel does not answer its runtime", "see whether the child runs (network %s)")
 	add("unbound", "a container got a network for child kernels, and no child uses it", "for ordinary containers set \"mode\": \"veth\" in network %s")
 	return found
 }

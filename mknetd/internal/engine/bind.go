@@ -37,13 +37,8 @@ func (e *Engine) Bind(ctx context.Context, req api.BindRequest, nsFile *os.File,
 	}
 	defer unlock()
 	gen, sandbox := ep.Generation, req.Sandbox
-	switch {
-	case ep.Mode == endpoint.Veth:
-		return api.BindReply{}, noTun(ep, "bind")
-	case ep.State != endpoint.Ready:
-		return api.BindReply{}, api.Errorf(api.FailedPrecondition, "endpoint %s: is %s, only a READY one can be bound", gen, ep.State)
-	case ep.DeleteRequested != nil:
-		return api.BindReply{}, api.Errorf(api.FailedPrecondition, "endpoint %s: is to be deleted, its DEL came at %s", gen, ep.DeleteRequested.Format(time.RFC3339))
+	if err := bindable(ep); err != nil {
+		return api.BindReply{}, err
 	}
 	another := ep.Binding == nil || ep.Binding.Sandbox != sandbox
 	if another {
@@ -73,6 +68,19 @@ func (e *Engine) Bind(ctx context.Context, req api.BindRequest, nsFile *os.File,
 	return api.BindReply{Endpoint: bound, Nonce: nonce}, nil
 }
 
+// bindable returns an error if no sandbox can have the endpoint now.
+func bindable(ep endpoint.Endpoint) error {
+	switch {
+	case ep.Mode == endpoint.Veth:
+		return noTun(ep, "bind")
+	case ep.State != endpoint.Ready:
+		return api.Errorf(api.FailedPrecondition, "endpoint %s: is %s, only a READY one can be bound", ep.Generation, ep.State)
+	case ep.DeleteRequested != nil:
+		return api.Errorf(api.FailedPrecondition, "endpoint %s: is to be deleted, its DEL came at %s", ep.Generation, ep.DeleteRequested.Format(time.RFC3339))
+	}
+	return nil
+}
+
 // mayRebind returns an error if the bound sandbox may still be in use.
 func (e *Engine) mayRebind(ep endpoint.Endpoint) error {
 	b := ep.Binding
@@ -93,6 +101,12 @@ func (e *Engine) mayRebind(ep endpoint.Endpoint) error {
 // Unbind ends a binding. It kills the shim, unless the shim is the caller, and replaces
 // the TUN, because the shim may still have it open. Then it runs a postponed DEL.
 func (e *Engine) Unbind(ctx context.Context, gen endpoint.Generation, req api.UnbindRequest, peer endpoint.Process) error {
+	return e.unbind(ctx, gen, req, peer, false)
+}
+
+// unbind is Unbind. With release it marks the record DELETING in the same write, because after
+// a crash nobody would delete an endpoint that is only unbound.
+func (e *Engine) unbind(ctx context.Context, gen endpoint.Generation, req api.UnbindRequest, peer endpoint.Process, release bool) error {
 	// Finish even if the caller disconnects, so that the TUN is never half replaced.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), deleteBudget)
 	defer cancel()
@@ -109,6 +123,9 @@ func (e *Engine) Unbind(ctx context.Context, gen endpoint.Generation, req api.Un
 	}
 	if shim := liveShim(ep); shim != nil && !same(*shim, peer) {
 		e.killShimLocked(ep)
+	}
+	if release {
+		return e.beginDelete(ep, peer, "RELEASE")
 	}
 	if ep.DeleteRequested != nil {
 		return e.removeLocked(ctx, ep, peer, "deleteRequested")
@@ -169,6 +186,8 @@ func (e *Engine) Attach(ctx context.Context, gen endpoint.Generation, req api.At
 		return none, nil, api.Errorf(api.FailedPrecondition, "endpoint %s: is not bound", gen)
 	case ep.Binding.Sandbox != req.Sandbox:
 		return none, nil, api.Errorf(api.StaleGeneration, "endpoint %s: is bound to sandbox %s, not to %s", gen, ep.Binding.Sandbox, req.Sandbox)
+	case ep.Binding.Shim == nil && liveShim(ep) != nil:
+		return none, nil, api.Errorf(api.FailedPrecondition, "endpoint %s: %s carries its packets: UNBIND first", gen, processName(*ep.Binding.Carrier()))
 	case !mayAttach(*ep.Binding, req.Nonce, peer):
 		return none, nil, api.Errorf(api.StaleGeneration, "endpoint %s: the nonce is not the one of the last BIND, or another process has used it (BIND again)", gen)
 	case ep.DeleteRequested != nil:
@@ -195,7 +214,7 @@ func (e *Engine) Attach(ctx context.Context, gen endpoint.Generation, req api.At
 	// one must assume that the shim has them.
 	ep, err = e.store.Update(gen, func(ep *endpoint.Endpoint) {
 		binding := *ep.Binding
-		binding.Shim, binding.NonceUsed = &peer, true
+		binding.Shim, binding.NonceUsed, binding.Runtime = &peer, true, nil
 		ep.TunUsed, ep.Binding = true, &binding
 	})
 	if err != nil {

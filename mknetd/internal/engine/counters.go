@@ -77,12 +77,16 @@ func (e *Engine) ReportCounters(_ context.Context, gen endpoint.Generation, req 
 	case ep.Binding.Shim == nil || !same(*ep.Binding.Shim, peer):
 		return api.Errorf(api.StaleGeneration, "endpoint %s: %s is not the shim that attached last", gen, processName(peer))
 	}
-	if below := req.Counters.Below(e.shimCounters.of[gen].Counters); below != "" {
+	return e.shimCounters.setLocked(gen, req.Counters)
+}
+
+func (f *shimCounters) setLocked(gen endpoint.Generation, totals api.Counters) error {
+	if below := totals.Below(f.of[gen].Counters); below != "" {
 		return api.Errorf(api.FailedPrecondition, "endpoint %s: %s: counters never go down (read them first and add to them)", gen, below)
 	}
-	if e.shimCounters.of == nil {
-		e.shimCounters.of = map[endpoint.Generation]api.CountersReply{}
+	if f.of == nil {
+		f.of = map[endpoint.Generation]api.CountersReply{}
 	}
-	e.shimCounters.of[gen] = api.CountersReply{Generation: gen, ReportedAt: time.Now(), Counters: req.Counters}
+	f.of[gen] = api.CountersReply{Generation: gen, ReportedAt: time.Now(), Counters: totals}
 	return nil
 }

@@ -77,8 +77,8 @@ func (e *Engine) postponeLocked(ep endpoint.Endpoint, shim, peer endpoint.Proces
 	}
 	e.queue.Add(ep.Generation)
 	return api.Retryablef(api.FailedPrecondition,
-		"endpoint %s: is bound to sandbox %s and mk-shim (pid %d) is alive: it is deleted on UNBIND, when the shim ends, or after %s",
-		ep.Generation, ep.Binding.Sandbox, shim.PID, e.cfg.ShimGrace)
+		"endpoint %s: is bound to sandbox %s and %s is alive: it is deleted on UNBIND, when the shim ends, or after %s",
+		ep.Generation, ep.Binding.Sandbox, processName(shim), e.cfg.ShimGrace)
 }
 
 // removeLocked marks the record as DELETING, and removes the kernel objects and the

@@ -12,7 +12,7 @@ import (
 var namespaceMade = crash.New("engine.namespace-made")
 
 // Provision does ADD and BIND for a runtime without own namespaces: mknetd makes one.
-// If BIND fails, it removes everything again.
+// If BIND fails, it removes only the objects that this call has made.
 func (e *Engine) Provision(ctx context.Context, req api.ProvisionRequest, peer endpoint.Process) (api.BindReply, error) {
 	if err := e.waitCleared(ctx); err != nil {
 		return api.BindReply{}, err
@@ -24,6 +24,9 @@ func (e *Engine) Provision(ctx context.Context, req api.ProvisionRequest, peer e
 	}
 	defer ns.Close()
 	namespaceMade.Here()
+	if netns.Hidden() {
+		e.log.Warn("mknetd has its own mount namespace, so the host cannot see this namespace and a restart deletes it: remove ProtectHome, PrivateTmp and the like from the unit", "netns", ns.String())
+	}
 	ep, err := e.createIn(ctx, req.CreateRequest, ns, gen, peer)
 	if err != nil {
 		// If a record is left, mknetd removes the namespace with it later.
@@ -36,19 +39,35 @@ func (e *Engine) Provision(ctx context.Context, req api.ProvisionRequest, peer e
 		if err := netns.Remove(gen); err != nil {
 			return api.BindReply{}, err
 		}
-		gen = ep.Generation
 	}
-	reply, err := e.Bind(ctx, api.BindRequest{Selector: api.Selector{Generation: gen}, Sandbox: req.Sandbox}, nil, peer)
+	reply, err := e.Bind(ctx, api.BindRequest{Selector: api.Selector{Generation: ep.Generation}, Sandbox: req.Sandbox}, nil, peer)
 	if err != nil {
-		_, undo := e.Delete(ctx, api.DeleteRequest{Selector: api.Selector{Generation: gen}}, nil, peer)
-		return api.BindReply{}, withUndo(err, undo)
+		return api.BindReply{}, withUndo(err, e.undoProvision(ctx, gen, peer))
 	}
 	return reply, nil
 }
 
+// undoProvision removes the endpoint gen if it exists, unless a concurrent call has bound it.
+func (e *Engine) undoProvision(ctx context.Context, gen endpoint.Generation, peer endpoint.Process) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackBudget)
+	defer cancel()
+	ep, unlock, err := e.lockEndpoint(ctx, gen)
+	if err != nil {
+		return unlessNotFound(err)
+	}
+	defer unlock()
+	if ep.Binding != nil {
+		return nil
+	}
+	if err = e.removeLocked(ctx, ep, peer, "its PROVISION failed"); err != nil {
+		e.queue.AddAfter(gen, firstRetry)
+	}
+	return err
+}
+
 // Release does UNBIND and DEL, if the endpoint exists. It refuses another sandbox.
 func (e *Engine) Release(ctx context.Context, req api.ReleaseRequest, peer endpoint.Process) (api.DeleteReply, error) {
-	err := e.Unbind(ctx, req.Generation, api.UnbindRequest{Sandbox: req.Sandbox}, peer)
+	err := e.unbind(ctx, req.Generation, api.UnbindRequest{Sandbox: req.Sandbox}, peer, true)
 	if err != nil && api.CodeOf(err) != api.NotFound {
 		return api.DeleteReply{}, err
 	}

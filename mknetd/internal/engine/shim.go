@@ -19,23 +19,24 @@ var shimKilled = crash.New("engine.shim-killed")
 // replaces the TUN.
 const killWait = 2 * time.Second
 
-// liveShim returns the shim that attached last, or nil if it has certainly ended.
+// liveShim returns the shim or runtime that attached last, or nil if it has certainly ended.
 func liveShim(ep endpoint.Endpoint) *endpoint.Process {
-	if ep.Binding == nil || ep.Binding.Shim == nil {
+	carrier := ep.Binding.Carrier()
+	if carrier == nil {
 		return nil
 	}
-	pidfd, err := openProcess(*ep.Binding.Shim)
+	pidfd, err := openProcess(*carrier)
 	if errors.Is(err, errGone) {
 		return nil
 	}
 	if err == nil {
 		_ = unix.Close(pidfd)
 	}
-	return ep.Binding.Shim
+	return carrier
 }
 
 // killShimLocked kills the shim that attached last, and returns true if it has
-// certainly ended. Lock the attachment first.
+// certainly ended. It never kills a runtime. Lock the attachment first.
 func (e *Engine) killShimLocked(ep endpoint.Endpoint) bool {
 	if ep.Binding == nil || ep.Binding.Shim == nil {
 		return true

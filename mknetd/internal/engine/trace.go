@@ -91,12 +91,12 @@ func shimStation(ep endpoint.Endpoint, sends bool) api.TraceStation {
 	switch {
 	case ep.Binding == nil:
 		s.Why = "no child is bound to the endpoint"
-	case ep.Binding.Shim == nil:
+	case ep.Binding.Carrier() == nil:
 		s.Why = "no mk-shim has attached for sandbox " + ep.Binding.Sandbox.String()
 	case liveShim(ep) == nil:
-		s.Why = processName(*ep.Binding.Shim) + " has ended: the runtime must start another one"
+		s.Why = processName(*ep.Binding.Carrier()) + " has ended: the runtime must start another one"
 	default:
-		s.Outcome, s.Why = api.Passes, processName(*ep.Binding.Shim)+" carries the packets of the child"
+		s.Outcome, s.Why = api.Passes, processName(*ep.Binding.Carrier())+" carries the packets of the child"
 	}
 	return s
 }

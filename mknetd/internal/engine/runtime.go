@@ -1,0 +1,139 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"time"
+
+	"mknet/mknetd/internal/links"
+	"mknet/mknetd/internal/netns"
+	"mknet/spec/api"
+	"mknet/spec/endpoint"
+)
+
+// This file serves runtimes that carry a child's packets themselves. Their process is never
+// in Binding.Shim, so no mknetd kills it, not even an older release.
+
+// Find returns the endpoint of a selector.
+func (e *Engine) Find(sel api.Selector) (endpoint.Endpoint, error) { return e.find(sel, nil) }
+
+// BindRuntime binds an endpoint to a sandbox of such a runtime. The same sandbox can call
+// again. names are the runtime's names for the endpoint; zero: those of its ADD.
+func (e *Engine) BindRuntime(ctx context.Context, gen endpoint.Generation, sandbox endpoint.Sandbox, names endpoint.Attachment, peer endpoint.Process) (endpoint.Endpoint, error) {
+	ep, unlock, err := e.lockEndpoint(ctx, gen)
+	if err != nil {
+		return ep, err
+	}
+	defer unlock()
+	if err := bindable(ep); err != nil {
+		return ep, err
+	}
+	switch b := ep.Binding; {
+	case b == nil:
+	case b.Sandbox != sandbox:
+		return ep, api.Errorf(api.AlreadyExists, "endpoint %s: is bound to sandbox %s: RELEASE that one first", gen, b.Sandbox)
+	case b.Runtime != nil && cmp.Or(names, b.Runtime.Attachment) != b.Runtime.Attachment:
+		return ep, api.Errorf(api.AlreadyExists, "endpoint %s: is bound as %s", gen, b.Runtime.Attachment)
+	case b.Runtime != nil:
+		return ep, nil
+	case liveShim(ep) != nil:
+		return ep, api.Errorf(api.FailedPrecondition, "endpoint %s: %s carries its packets: stop it first", gen, processName(*b.Shim))
+	}
+	if err := e.freshTun(ctx, ep); err != nil { // mk-shim leaves offloads on
+		return ep, err
+	}
+	if ep.Namespace.Owned {
+		if err := netns.EnsureShortPath(gen); err != nil {
+			return ep, err
+		}
+	}
+	e.shimCounters.drop(gen) // the runtime counts from zero
+	ep, err = e.store.Update(gen, func(ep *endpoint.Endpoint) {
+		ep.Binding = &endpoint.Binding{
+			Sandbox: sandbox, BoundAt: time.Now(), By: peer,
+			Runtime: &endpoint.Runtime{Attachment: cmp.Or(names, ep.Attachment), State: endpoint.RuntimeReady},
+		}
+	})
+	if err == nil {
+		e.event("bound-to-runtime", ep, peer, slog.String("sandbox", sandbox.String()))
+	}
+	return ep, err
+}
+
+// AttachRuntime opens the only queue of the TUN, for bare IP packets. It refuses while an
+// earlier queue is open, because the runtime does not survive a replaced TUN.
+func (e *Engine) AttachRuntime(ctx context.Context, gen endpoint.Generation, sandbox endpoint.Sandbox, peer endpoint.Process) (*os.File, error) {
+	ep, unlock, err := e.lockEndpoint(ctx, gen)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	if err := checkRuntime(ep, sandbox); err != nil {
+		return nil, err
+	}
+	ep, ns, unlockNS, err := e.lockNamespace(ctx, ep)
+	if err != nil {
+		return nil, err
+	}
+	defer unlockNS()
+	if ns == nil {
+		return nil, api.Errorf(api.FailedPrecondition, "endpoint %s: its namespace %s is gone (RELEASE it)", gen, ep.Namespace.Path)
+	}
+	if found, err := e.host.HasTun(ctx, ep, ns); err == nil && !found {
+		if err := e.replaceTun(ctx, ep, ns); err != nil {
+			return nil, err
+		}
+	}
+	queue, err := e.host.OpenPlainQueue(ctx, ep, ns)
+	if errors.Is(err, links.ErrQueueOpen) {
+		err = api.Retryablef(api.FailedPrecondition, "endpoint %s: close the descriptor of the last ATTACH first", gen)
+	}
+	if err != nil {
+		return nil, err
+	}
+	ep, err = e.store.Update(gen, func(ep *endpoint.Endpoint) {
+		ep.TunUsed, copyRuntime(ep).Process = true, &peer
+	})
+	if err != nil {
+		return nil, errors.Join(err, queue.Close())
+	}
+	e.event("attached", ep, peer, slog.String("sandbox", sandbox.String()))
+	return queue, nil
+}
+
+// ReportRuntime stores the runtime's totals and state. It writes to disk only if the state
+// has changed. A total that went down is FAILED_PRECONDITION.
+func (e *Engine) ReportRuntime(gen endpoint.Generation, report api.CountersReport, state string) error {
+	e.shimCounters.mu.Lock() // see ReportCounters
+	ep, err := e.store.Get(gen)
+	if err = cmp.Or(err, checkRuntime(ep, report.Sandbox)); err == nil {
+		err = e.shimCounters.setLocked(gen, report.Counters)
+	}
+	e.shimCounters.mu.Unlock()
+	if err != nil || ep.Binding.Runtime.State == state {
+		return err
+	}
+	_, err = e.store.Update(gen, func(ep *endpoint.Endpoint) {
+		if checkRuntime(*ep, report.Sandbox) == nil { // the endpoint is not locked
+			copyRuntime(ep).State = state
+		}
+	})
+	return err
+}
+
+func checkRuntime(ep endpoint.Endpoint, sandbox endpoint.Sandbox) error {
+	if b := ep.Binding; b == nil || b.Sandbox != sandbox || b.Runtime == nil {
+		return api.Errorf(api.StaleGeneration, "endpoint %s: is not bound to sandbox %s", ep.Generation, sandbox)
+	}
+	return nil
+}
+
+// copyRuntime gives ep a Runtime that you may change. Readers of the record share the old one.
+func copyRuntime(ep *endpoint.Endpoint) *endpoint.Runtime {
+	ep.Binding = new(*ep.Binding)
+	ep.Binding.Runtime = new(*ep.Binding.Runtime)
+	return ep.Binding.Runtime
+}
