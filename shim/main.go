@@ -83,6 +83,7 @@ func main() {
 	}
 	root.SetOut(os.Stdout)
 	root.AddCommand(runCommand(), statsCommand(), tokenCommand())
+	usage.AddVersion(root, version.Version)
 	usage.Set(root)
 	err := root.Execute()
 	if err == nil {

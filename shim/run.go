@@ -42,7 +42,7 @@ type options struct {
 	sandbox                                               endpoint.Sandbox
 	agent, token, nonceFile, childLink                    string
 	sealed                                                bool
-	lanes, runtimePID                                     int
+	lanes, runtimePID, parentPID                          int
 	keepalive, connectTimeout, reconnectTimeout           time.Duration
 	statsDir, logLevel                                    string
 }
@@ -77,6 +77,7 @@ func runCommand() *cobra.Command {
 	for _, name := range []string{"sandbox-id", "sandbox-generation", "agent", "token"} {
 		_ = cmd.MarkFlagRequired(name) // fails for an unknown name only
 	}
+	addDeprecated(cmd, &o)
 	return cmd
 }
 
@@ -87,8 +88,11 @@ func run(o options) error {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), unix.SIGTERM, unix.SIGINT)
 	defer stop()
-	if o.runtimePID != 0 {
-		next, release, err := process.Until(ctx, o.runtimePID)
+	for _, pid := range []int{o.runtimePID, o.parentPID} {
+		if pid == 0 {
+			continue
+		}
+		next, release, err := process.Until(ctx, pid)
 		if err != nil {
 			return err
 		}

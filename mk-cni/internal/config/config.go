@@ -41,6 +41,7 @@ type Config struct {
 	Pool         string          // empty: mknetd decides
 	IPAM         json.RawMessage // for the IPAM plugin, which reads it itself
 	IPAMType     string          // empty: addresses come from mknetd
+	IPAMLink     string          // see delegate.Plugin.OnLink
 	Masquerade   bool            // ipMasq
 
 	Runtime Runtime

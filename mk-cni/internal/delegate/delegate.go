@@ -39,6 +39,7 @@ type Plugin struct {
 	path  string
 	env   []string
 	stdin []byte
+	link  string // see OnLink
 }
 
 // NotFoundError is returned by Find if no folder of CNI_PATH has the plugin.
@@ -123,7 +124,7 @@ func (p *Plugin) Add(ctx context.Context) (Grant, error) {
 
 func (p *Plugin) run(ctx context.Context, verb string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, p.path)
-	cmd.Env = with(p.env, "CNI_COMMAND="+verb)
+	cmd.Env = with(p.environment(), "CNI_COMMAND="+verb)
 	cmd.Stdin = bytes.NewReader(p.stdin)
 	stdout := &bounded{max: maxOutputBytes}
 	said := &bounded{max: maxTailBytes}

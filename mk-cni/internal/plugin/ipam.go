@@ -23,7 +23,11 @@ func (c *call) findIPAM() (*delegate.Plugin, error) {
 	if !c.conf.Delegates() {
 		return nil, nil
 	}
-	return delegate.Find(c.conf.IPAMType, c.path, c.environ, c.stdin)
+	p, err := delegate.Find(c.conf.IPAMType, c.path, c.environ, c.stdin)
+	if err == nil {
+		p.OnLink(c.conf.IPAMLink)
+	}
+	return p, err
 }
 
 // refuseDuplicate fails if the attachment has an endpoint already. It runs before the IPAM
@@ -91,6 +95,9 @@ func (c *call) release(ctx context.Context, p *delegate.Plugin) error {
 
 // askIPAM runs CHECK, STATUS or GC of the IPAM plugin, if there is one.
 func (c *call) askIPAM(verb string) error {
+	if verb == "GC" && c.conf.IPAMLink != "" {
+		return nil // the plugin knows the attachments by other names, and would release all
+	}
 	p, err := c.findIPAM()
 	if p == nil || err != nil {
 		return err
