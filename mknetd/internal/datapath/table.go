@@ -3,12 +3,13 @@ package datapath
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
 
 	"github.com/cilium/ebpf"
+	"github.com/google/nftables/expr"
+	"github.com/google/nftables/xt"
 	"github.com/mdlayher/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
@@ -50,14 +51,10 @@ func (d *Datapath) table() nft.Table {
 // "bpf" of iptables, revision 1 (linux/netfilter/xt_bpf.h).
 func judgedBy(p *ebpf.Program) []nft.Expression {
 	const byDescriptor = 2
-	info := make([]byte, 528)
+	info := make(xt.Unknown, 528)
 	binary.NativeEndian.PutUint16(info, byDescriptor)
 	binary.NativeEndian.PutUint32(info[4:], uint32(p.FD()))
-	return []nft.Expression{{Name: "match", Data: func(e *netlink.AttributeEncoder) {
-		e.String(1, "bpf")
-		e.Uint32(2, 1)
-		e.Bytes(3, info)
-	}}, nft.Drop}
+	return []nft.Expression{&expr.Match{Name: "bpf", Rev: 1, Info: &info}, nft.Drop}
 }
 
 // EnsureTable makes the table again if a rule is missing, and reports whether it did.
@@ -71,7 +68,7 @@ func (d *Datapath) EnsureTable() (mended bool, err error) {
 	t := d.table()
 	for _, chain := range t.Chains {
 		rules, err := nft.Handles(c, t.Name, chain.Name)
-		if err != nil && !errors.Is(err, unix.ENOENT) {
+		if err != nil {
 			return false, fmt.Errorf("read table %s: %w", t.Name, err)
 		}
 		whole = whole && len(rules) == len(chain.Rules)
@@ -90,28 +87,28 @@ func (d *Datapath) makeTable() error {
 	return c.Close()
 }
 
-// FollowRules calls removed at once, and when a rule of our table or of a built-in
-// iptables chain is removed, until ctx ends. It does not see changes by legacy
-// iptables.
-func FollowRules(ctx context.Context, log *slog.Logger, removed func()) {
-	w := watch{unix.NETLINK_NETFILTER, unix.NFNLGRP_NFTABLES, removesRule}
-	w.follow(ctx, log, func() error { removed(); return nil })
+// FollowRules calls changed at once, and until ctx ends if a rule of our table or of a
+// built-in iptables chain is removed, or if one is added that may have to come before ours.
+// It does not see changes by legacy iptables.
+func FollowRules(ctx context.Context, log *slog.Logger, changed func()) {
+	FollowChains(ctx, log, changed, func(added bool, table, chain string) bool {
+		if added {
+			return table == "filter" && (chain == "FORWARD" || chain == "INPUT")
+		}
+		return table == TableName || slices.Contains([]string{"PREROUTING", "INPUT", "FORWARD", "OUTPUT", "POSTROUTING"}, chain)
+	})
 }
 
-// removesRule returns true for messages that FollowRules waits for. The kernel sends
-// one for each removed rule, also if a whole table is removed.
-func removesRule(kind uint16, data []byte) bool {
-	if kind != unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_DELRULE || len(data) < nl.SizeofNfgenmsg {
-		return false
-	}
-	attrs, err := nl.ParseRouteAttr(data[nl.SizeofNfgenmsg:])
-	if err != nil || len(attrs) < 2 {
-		return false
-	}
-	switch table, chain := unix.ByteSliceToString(attrs[0].Value), unix.ByteSliceToString(attrs[1].Value); chain {
-	case "PREROUTING", "INPUT", "FORWARD", "OUTPUT", "POSTROUTING":
-		return true
-	default:
-		return table == TableName
-	}
+// FollowChains calls changed at once, and until ctx ends if a wanted rule is added or
+// removed. The kernel reports each rule, also if a whole table is removed.
+func FollowChains(ctx context.Context, log *slog.Logger, changed func(), wanted func(added bool, table, chain string) bool) {
+	const added, removed = unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_NEWRULE, unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_DELRULE
+	w := watch{unix.NETLINK_NETFILTER, unix.NFNLGRP_NFTABLES, func(kind uint16, data []byte) bool {
+		if kind != added && kind != removed || len(data) < nl.SizeofNfgenmsg {
+			return false
+		}
+		attrs, err := nl.ParseRouteAttr(data[nl.SizeofNfgenmsg:])
+		return err == nil && len(attrs) >= 2 && wanted(kind == added, unix.ByteSliceToString(attrs[0].Value), unix.ByteSliceToString(attrs[1].Value))
+	}}
+	w.follow(ctx, log, func() error { changed(); return nil })
 }

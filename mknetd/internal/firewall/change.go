@@ -48,7 +48,7 @@ func (f *Firewall) applyLocked(ctx context.Context, changes ...change) error {
 		}
 	}
 	if f.learnResolvers(added...) {
-		if _, err := f.ensureShared(ctx); err != nil {
+		if err := f.update(ctx); err != nil {
 			for _, ep := range added {
 				f.forgetResolvers(ep.Generation)
 			}

@@ -150,7 +150,7 @@ func (f *Firewall) walk(ctx context.Context, chains bool, only []string) (view, 
 	all := view{}
 	next := []place{{"filter", filterRoot}, {"nat", natRoot}}
 	for len(next) > 0 {
-		v, _, err := f.read(ctx, next)
+		v, err := f.read(ctx, next)
 		if err != nil {
 			return nil, err
 		}

@@ -52,14 +52,28 @@ func hostProgram(ctx context.Context) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		if strings.Contains(rules, "\n-A ") {
-			found = "legacy"
-		}
+		others, _ := execute(ctx, "", "iptables-nft-save") // fails if the kernel has no nf_tables
+		found = flavourOf(rules, others)
 	}
 	if err := os.Symlink(found, flavour); err != nil {
 		return "iptables-" + found, nil // not in the image
 	}
 	return "iptables", nil
+}
+
+// flavourOf chooses by the saved rules of both flavours. mknet's own rules decide first,
+// because running endpoints depend on them. Next come the chains that kubelet makes for
+// this purpose, and last the number of rules.
+func flavourOf(legacy, nft string) string {
+	for _, sign := range []string{"\n:MKNET-PRE ", "\n:KUBE-IPTABLES-HINT ", "\n:KUBE-KUBELET-CANARY ", "\n-A "} {
+		switch more := strings.Count(legacy, sign) - strings.Count(nft, sign); {
+		case more > 0:
+			return "legacy"
+		case more < 0:
+			return "nft"
+		}
+	}
+	return "nft"
 }
 
 // findTools finds the programs that belong to "iptables" or one of its flavours.
@@ -91,10 +105,12 @@ func (c script) add(table string, lines ...string) {
 	}
 }
 
-// text puts filter last: it accepts packets, so masquerading must work first.
+// tables has filter last: it accepts packets, so masquerading must work first.
+var tables = []string{"raw", "mangle", "security", "nat", "filter"}
+
 func (c script) text() string {
 	var b strings.Builder
-	for _, table := range []string{"raw", "mangle", "security", "nat", "filter"} {
+	for _, table := range tables {
 		if lines := c[table]; len(lines) > 0 {
 			fmt.Fprintf(&b, "*%s\n%s\nCOMMIT\n", table, strings.Join(lines, "\n"))
 		}
@@ -140,6 +156,13 @@ func (e *exitError) Error() string {
 func refused(err error) bool {
 	var e *exitError
 	return errors.As(err, &e) && !errors.Is(err, ErrBusy)
+}
+
+// unreadable returns true if lib has failed because a chain is missing (OTHER_PROBLEM of
+// xtables.h), or has a native nft rule (that, or VERSION_PROBLEM).
+func (t tools) unreadable(err error) bool {
+	e, ok := errors.AsType[*iptables.Error](err)
+	return ok && (e.ExitStatus() == 1 || e.ExitStatus() == 3 && !t.legacy)
 }
 
 // execute runs a program and kills it if mknetd dies. Otherwise it could still wait for

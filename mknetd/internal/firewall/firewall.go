@@ -2,11 +2,12 @@
 // use the device group of a link, and a few rules for each child (endpoint.go). Pods
 // need no own rules. docs/firewall.md explains the rules to operators.
 //
-// The package reads only its own chains, because iptables cannot print some rules of
-// other programs.
+// The package never lets iptables print a whole table, because it cannot print some rules
+// of other programs.
 package firewall
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,12 +15,27 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/vishvananda/netlink"
+
 	"mknet/mknetd/internal/batch"
 	"mknet/spec/endpoint"
 )
 
 // ErrBusy means that another program holds the xtables lock.
 var ErrBusy = errors.New("another program holds the iptables lock, try again")
+
+// TableError means that iptables refuses our rules in some tables. The others are repaired.
+type TableError struct {
+	Tables []string
+	Guards bool // one of the tables forbids connections
+	Err    error
+}
+
+func (e *TableError) Error() string {
+	return fmt.Sprintf("iptables cannot write table %s: %v", strings.Join(e.Tables, ", "), e.Err)
+}
+
+func (e *TableError) Unwrap() error { return e.Err }
 
 // Config has the settings of the shared rules.
 type Config struct {
@@ -40,7 +56,10 @@ type Firewall struct {
 	// Holding turn protects the fields below, and the rules.
 	turn      chan struct{}
 	up        Uplinks
-	resolvers []netip.Addr // addresses in dnsUsers, sorted
+	bridges   map[string]bool // of up.NotRouting
+	inCluster bool            // the node has or had Config.Remote
+	ensured   bool            // EnsureShared has run
+	resolvers []netip.Addr    // addresses in dnsUsers, sorted
 	dnsUsers  map[netip.Addr]map[endpoint.Generation]bool
 	trees     *trees // nil: read them again
 	// printed says how iptables prints a shared rule, if it differs from ours.
@@ -114,14 +133,19 @@ func (f *Firewall) EnsureShared(ctx context.Context, up Uplinks, eps ...endpoint
 	defer f.unlock()
 	earlier := f.up
 	if len(up.Egress) > 0 {
-		f.up = up
+		f.up, f.bridges = up, map[string]bool{}
+		for _, name := range up.NotRouting {
+			l, err := netlink.LinkByName(name)
+			f.bridges[name] = err == nil && l.Type() == "bridge"
+		}
 	}
 	f.learnResolvers(eps...)
 	faults, err := f.ensureShared(ctx)
-	if len(earlier.Egress) > 0 && !(slices.Equal(earlier.Egress, f.up.Egress) && slices.Equal(earlier.NotRouting, f.up.NotRouting)) {
-		// The rules were right for the earlier uplinks.
+	if !f.ensured || !(slices.Equal(earlier.Egress, f.up.Egress) && slices.Equal(earlier.NotRouting, f.up.NotRouting)) {
+		// The rules were right for an earlier mknetd, or for the earlier uplinks.
 		faults = slices.DeleteFunc(faults, func(f endpoint.Fault) bool { return f.Problem == otherRules })
 	}
+	f.ensured = true
 	return faults, err
 }
 
@@ -132,7 +156,16 @@ func (f *Firewall) SetRemote(ctx context.Context, remote []netip.Prefix) error {
 	}
 	defer f.unlock()
 	f.cfg.Remote = remote
+	return f.update(ctx)
+}
+
+// update writes the shared rules after their settings have changed. A refused table is
+// no error here: the next EnsureShared reports it.
+func (f *Firewall) update(ctx context.Context) error {
 	_, err := f.ensureShared(ctx)
+	if e, ok := errors.AsType[*TableError](err); ok && !e.Guards {
+		return nil
+	}
 	return err
 }
 
@@ -161,13 +194,22 @@ func (f *Firewall) Guards(fault endpoint.Fault) bool {
 }
 
 func (f *Firewall) ensureShared(ctx context.Context) ([]endpoint.Fault, error) {
-	faults, lines, err := f.compareShared(ctx)
-	if err != nil || len(lines) == 0 {
+	faults, steps, err := f.compareShared(ctx)
+	if err != nil || len(steps) == 0 {
 		return nil, err
 	}
 	f.trees = nil // another program may have flushed the endpoints' rules too
-	if err := f.write(ctx, lines); err != nil {
-		return faults, err
+	var failed TableError
+	for _, s := range steps {
+		if err := f.take(ctx, s); refused(err) {
+			failed.Tables, failed.Err = slices.Compact(append(failed.Tables, s.table)), cmp.Or(failed.Err, err)
+			failed.Guards = failed.Guards || s.table == "raw" || s.table == f.guard
+		} else if err != nil {
+			return faults, err
+		}
+	}
+	if failed.Err != nil {
+		return faults, &failed
 	}
 	return faults, f.learnForm(ctx)
 }
@@ -176,7 +218,7 @@ func (f *Firewall) ensureShared(ctx context.Context) ([]endpoint.Fault, error) {
 // difference where there is none.
 func (f *Firewall) learnForm(ctx context.Context) error {
 	want := f.shared()
-	have, _, err := f.read(ctx, want.places())
+	have, err := f.read(ctx, want.places())
 	if err != nil {
 		return err
 	}
@@ -193,10 +235,15 @@ func (f *Firewall) learnForm(ctx context.Context) error {
 
 const otherRules = "rules are missing or not ours"
 
-// compareShared returns the faults of the shared rules, and the lines that repair them.
-func (f *Firewall) compareShared(ctx context.Context) ([]endpoint.Fault, script, error) {
+// compareShared returns the faults of the shared rules, and their repair.
+func (f *Firewall) compareShared(ctx context.Context) ([]endpoint.Fault, []step, error) {
+	entries, err := f.readBuiltins(ctx, f.shared().builtins)
+	if err != nil {
+		return nil, nil, err
+	}
+	f.inCluster = len(f.cfg.Remote) > 0 || slices.ContainsFunc(entries[place{"filter", "FORWARD"}], func(e entry) bool { return e.Target == nodesChain })
 	want := f.shared()
-	have, missing, err := f.read(ctx, want.places(), want.jumps...)
+	have, err := f.read(ctx, want.places())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -209,16 +256,26 @@ func (f *Firewall) compareShared(ctx context.Context) ([]endpoint.Fault, script,
 			lines.add(c.table, ":"+c.chain+" - [0:0]")
 		}
 		changes := f.differences(c, rules)
-		if exists && len(changes) > 0 {
+		switch {
+		case !exists || len(changes) == 0:
+		case len(rules) == 0 && c.chain != "MKNET-ROUTE": // empty on a router
+			faults = append(faults, c.fault("all rules are missing"))
+		default:
 			faults = append(faults, c.fault(otherRules))
 		}
 		lines.add(c.table, changes...)
 	}
-	for _, j := range slices.Backward(missing) { // insert at the top, the last jump first
-		faults = append(faults, place{j.table, j.base}.fault("the jump is missing: "+j.rule))
-		lines.add(j.table, "-I "+j.base+" 1 "+j.rule)
+	var steps []step
+	for table, changes := range lines {
+		steps = append(steps, step{place: place{table: table}, lines: changes})
 	}
-	return faults, lines, nil
+	for _, b := range want.builtins {
+		if s, missing := b.placeJumps(entries[b.place]); len(s.lines) > 0 {
+			steps, faults = append(steps, s), append(faults, missing...)
+		}
+	}
+	slices.SortStableFunc(steps, func(a, b step) int { return slices.Index(tables, a.table) - slices.Index(tables, b.table) })
+	return faults, steps, nil
 }
 
 // differences returns the lines that repair a shared chain. It leaves correct rules
@@ -263,13 +320,10 @@ func (p place) fault(problem string) endpoint.Fault {
 // Our chain names are unique across tables. Missing chains have no entry.
 type view map[string][]string
 
-// read reads chains of ours, and returns the missing jumps. If nothing is missing, it
-// needs one iptables call.
-func (f *Firewall) read(ctx context.Context, chains []place, jumps ...jump) (view, []jump, error) {
+// read reads chains. If none is missing, it needs one iptables call. A chain with a native
+// nft rule counts as missing, so that a repair writes it anew.
+func (f *Firewall) read(ctx context.Context, chains []place) (view, error) {
 	lines := script{}
-	for _, j := range jumps {
-		lines.add(j.table, "-C "+j.base+" "+j.rule)
-	}
 	for _, c := range chains {
 		lines.add(c.table, "-S "+c.chain)
 	}
@@ -277,37 +331,16 @@ func (f *Firewall) read(ctx context.Context, chains []place, jumps ...jump) (vie
 	out, err := f.run(ctx, lines)
 	if !refused(err) {
 		v.parse(strings.Split(out, "\n"))
-		return v, nil, err
+		return v, err
 	}
 	for _, c := range chains {
-		there, err := f.lib.ChainExists(c.table, c.chain)
-		if err != nil {
-			return nil, nil, fmt.Errorf("look for chain %s: %w", c.chain, err)
-		}
-		if !there {
-			continue
-		}
 		rules, err := f.lib.List(c.table, c.chain)
-		if err != nil {
-			return nil, nil, fmt.Errorf("read chain %s: %w", c.chain, err)
+		if err != nil && !f.unreadable(err) {
+			return nil, fmt.Errorf("read chain %s: %w", c.chain, err)
 		}
 		v.parse(rules)
 	}
-	var missing []jump
-	for _, j := range jumps {
-		words := strings.Fields(j.rule)
-		target := words[len(words)-1]
-		there := target == "ACCEPT" || v[target] != nil // iptables cannot check a jump to a missing chain
-		if there {
-			if there, err = f.lib.Exists(j.table, j.base, words...); err != nil {
-				return nil, nil, fmt.Errorf("look for a rule: %w", err)
-			}
-		}
-		if !there {
-			missing = append(missing, j)
-		}
-	}
-	return v, missing, nil
+	return v, nil
 }
 
 func (v view) parse(lines []string) {

@@ -13,7 +13,7 @@ import (
 	"mknet/spec/endpoint"
 )
 
-var ourChain = regexp.MustCompile(`^(MKNET-.*|` + endpoint.ChainPrefix + `[0-9a-f]{12})$`)
+var ourChain = regexp.MustCompile(`^(MKNET-.*|` + nodesChain + `|` + endpoint.ChainPrefix + `[0-9a-f]{12})$`)
 
 // Purge removes mknet from iptables, in both flavours, because an administrator may
 // have switched. It returns the flavours that had rules of mknet.
@@ -51,17 +51,18 @@ func (f *Firewall) removeAll(ctx context.Context) (found bool, err error) {
 	}
 	defer f.unlock()
 	f.trees = nil
+	f.inCluster = true
 	want := f.shared()
-	_, missing, err := f.read(ctx, want.places(), want.jumps...)
+	entries, err := f.readBuiltins(ctx, want.builtins)
 	if err != nil {
 		return false, err
 	}
-	lines := script{}
-	for _, j := range want.jumps {
-		if !slices.Contains(missing, j) {
-			lines.add(j.table, "-D "+j.base+" "+j.rule)
+	for _, b := range want.builtins {
+		if err := f.take(ctx, b.removeJumps(entries[b.place])); err != nil {
+			return false, err
 		}
 	}
+	lines := script{}
 	reached, err := f.walk(ctx, true, nil)
 	if err != nil {
 		return false, err
@@ -97,7 +98,7 @@ func (f *Firewall) ours(ctx context.Context, table string, chains []string) ([]s
 	for _, name := range chains {
 		places = append(places, place{table, name})
 	}
-	v, _, err := f.read(ctx, places)
+	v, err := f.read(ctx, places)
 	return slices.DeleteFunc(chains, func(name string) bool {
 		marked := func(rule string) bool { _, ok := markOf(rule); return ok }
 		return strings.HasPrefix(name, endpoint.ChainPrefix) && len(v[name]) > 0 && !slices.ContainsFunc(v[name], marked)

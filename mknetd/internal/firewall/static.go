@@ -2,19 +2,17 @@ package firewall
 
 import (
 	"fmt"
-	"maps"
-	"net/netip"
 	"slices"
-	"strconv"
-	"strings"
 
 	"mknet/spec/endpoint"
 )
 
 // Marks for packets. kube-proxy uses 0x4000 and 0x8000, portmap 0x2000.
 const (
-	masqMark = "0x1000/0x1000" // from a pod: masquerade it when it leaves the node
-	metaMark = "0x800/0x800"   // sent to the metadata service, before DNAT
+	// From a pod: masquerade it when it leaves the node. Table nat cannot see the incoming
+	// link, so one bit alone would also match the marks of other programs' packets.
+	masqMark = "0x6d001000/0xff001000"
+	metaMark = "0x800/0x800" // sent to the metadata service, before DNAT
 )
 
 // servicePorts are the source ports for masqueraded flows. The host's own connections
@@ -27,13 +25,13 @@ type chain struct {
 	rules []string
 }
 
-// jump is our rule in a built-in chain. It does not depend on the configuration, so
-// that a later mknetd recognises it.
-type jump struct{ table, base, rule string }
+// nodesChain accepts packets for pods of other nodes. Releases that do not know its jump
+// could not delete it, so its name is not one that they purge.
+const nodesChain = "MKNET_NODES"
 
 type shared struct {
-	chains []chain
-	jumps  []jump
+	chains   []chain
+	builtins []builtin
 }
 
 func (s shared) places() []place {
@@ -44,189 +42,205 @@ func (s shared) places() []place {
 	return all
 }
 
-// from and to match the device group of the incoming or outgoing link.
-func from(value, mask uint32) string {
-	return fmt.Sprintf("-m devgroup --src-group %#x/%#x ", value, mask)
+// from and to match the device group of the incoming or outgoing link: its kind, and bits
+// that are set.
+func from(kind, bits uint32) string { return "--src-group " + group(kind, bits, 0) }
+func to(kind, bits uint32) string   { return "--dst-group " + group(kind, bits, 0) }
+
+func group(kind, set, unset uint32) string {
+	mask := uint32(endpoint.KindMask)
+	if kind == endpoint.AnyGroup {
+		mask = endpoint.AnyGroupMask
+	}
+	return fmt.Sprintf("%#x/%#x ", kind|set, mask|set|unset)
 }
 
-func to(value, mask uint32) string {
-	return fmt.Sprintf("--dst-group %#x/%#x ", value, mask)
+const devgroup = "-m devgroup "
+
+// Matches for links. One for the outgoing link follows devgroup, or one for the incoming link.
+var (
+	fromAny      = devgroup + from(endpoint.AnyGroup, 0)
+	fromOthers   = devgroup + "! " + from(endpoint.AnyGroup, 0)
+	fromPod      = devgroup + from(endpoint.PodGroup, 0)
+	fromChild    = devgroup + from(endpoint.ChildGroup, 0)
+	noMetadata   = devgroup + from(endpoint.AnyGroup, endpoint.GroupNoMetadata)
+	hasPodAccess = devgroup + from(endpoint.AnyGroup, endpoint.GroupPodAccess)
+	mayUseHost   = devgroup + "--src-group " + group(endpoint.AnyGroup, 0, endpoint.GroupHostDeny)
+	masqueraded  = devgroup + "--src-group " + group(endpoint.PodGroup, 0, endpoint.GroupNoMasq)
+
+	toAny       = to(endpoint.AnyGroup, 0)
+	toPod       = to(endpoint.PodGroup, 0)
+	toChild     = to(endpoint.ChildGroup, 0)
+	toOpenChild = to(endpoint.ChildGroup, endpoint.GroupPodAccess)
+	toPublisher = to(endpoint.ChildGroup, endpoint.GroupPublishes)
+)
+
+// Bits of a packet's mark which prove that our chains have checked the rights of its sender
+// or receiver. The data path drops a child's new flow without them, so a flush opens nothing.
+const (
+	SenderChecked   = 0x400
+	ReceiverChecked = 0x100
+)
+
+func prove(bit uint32) string { return fmt.Sprintf("-j MARK --set-xmark %#x/%#x", bit, bit) }
+
+// each returns one rule for each value.
+func each[T any](values []T, format string) (rules []string) {
+	for _, v := range values {
+		rules = append(rules, fmt.Sprintf(format, v))
+	}
+	return rules
 }
 
 // shared returns the rules for all endpoints. Table raw checks source addresses, the
 // guard table drops, nat masquerades, and filter only accepts. So an ACCEPT of another
 // program in filter cannot bypass our drops.
 func (f *Firewall) shared() shared {
-	var (
-		fromAny   = from(endpoint.AnyGroup, endpoint.AnyGroupMask)
-		fromPod   = from(endpoint.PodGroup, endpoint.KindMask)
-		fromChild = from(endpoint.ChildGroup, endpoint.KindMask)
-		toAny     = to(endpoint.AnyGroup, endpoint.AnyGroupMask)
-		toPod     = to(endpoint.PodGroup, endpoint.KindMask)
-		toChild   = to(endpoint.ChildGroup, endpoint.KindMask)
-		notAny    = strings.Replace(fromAny, "--src", "! --src", 1)
+	chains := []chain{
+		{place{"raw", "MKNET-PRE"}, f.sourceRules()},
+		{place{f.guard, "MKNET-NEW"}, f.newFlowRules()},
+		{place{f.guard, "MKNET-TO"}, f.toChildRules()},
+		{place{f.guard, "MKNET-FROM"}, f.fromEndpointRules()},
+		{place{f.guard, "MKNET-IN"}, f.toHostRules()},
+		{place{f.guard, "MKNET-ROUTE"}, f.routerRules()},
+		{place{"nat", "MKNET-MASQUERADE"}, f.masqueradeRules()},
+		{place{"nat", natRoot}, f.leavingRules()},
+		{place{"filter", "MKNET-PASS"}, f.passRules()},
+		{place{"filter", filterRoot}, []string{"-m conntrack --ctstate ESTABLISHED -j ACCEPT"}},
+	}
+	accepts := []string{
+		fromChild + "-j " + filterRoot,
+		fromPod + "-j MKNET-PASS",
+		devgroup + toAny + "-m comment --comment " + ownComment + " -j ACCEPT",
+	}
+	if f.inCluster {
+		chains = append(chains, chain{place{"filter", nodesChain}, f.otherNodeRules()})
+		accepts = append(accepts, "-j "+nodesChain)
+	}
+	return shared{chains, []builtin{
+		{place{"raw", "PREROUTING"}, []string{"-j MKNET-PRE"}},
+		{place{f.guard, "FORWARD"}, []string{
+			devgroup + toChild + "-m conntrack ! --ctstate RELATED,ESTABLISHED -j MKNET-TO",
+			fromAny + "-m conntrack ! --ctstate ESTABLISHED -j MKNET-FROM",
+			fromOthers + "! " + toAny + "-m conntrack --ctstate NEW -j MKNET-ROUTE",
+		}},
+		{place{f.guard, "INPUT"}, []string{fromAny + "-m conntrack ! --ctstate RELATED,ESTABLISHED -j MKNET-IN"}},
+		{place{"nat", "POSTROUTING"}, []string{"-j " + natRoot}},
+		{place{"filter", "FORWARD"}, accepts},
+		{place{"filter", "INPUT"}, []string{fromChild + "-j MKNET-PASS"}},
+	}}
+}
 
-		closed       = from(endpoint.AnyGroup|endpoint.GroupNoMetadata, endpoint.AnyGroupMask|endpoint.GroupNoMetadata)
-		mayHost      = from(endpoint.AnyGroup, endpoint.AnyGroupMask|endpoint.GroupHostDeny)
-		translated   = from(endpoint.PodGroup, endpoint.KindMask|endpoint.GroupNoMasq)
-		reaches      = from(endpoint.AnyGroup|endpoint.GroupPodAccess, endpoint.AnyGroupMask|endpoint.GroupPodAccess)
-		podReaches   = from(endpoint.PodGroup|endpoint.GroupPodAccess, endpoint.KindMask|endpoint.GroupPodAccess)
-		childReaches = from(endpoint.ChildGroup|endpoint.GroupPodAccess, endpoint.KindMask|endpoint.GroupPodAccess)
-		childReached = to(endpoint.ChildGroup|endpoint.GroupPodAccess, endpoint.KindMask|endpoint.GroupPodAccess)
-		publishes    = to(endpoint.ChildGroup|endpoint.GroupPublishes, endpoint.KindMask|endpoint.GroupPublishes)
-	)
-	pre := []string{
-		"-s " + f.cfg.ChildPool.String() + " " + notAny + "-j DROP",
-		notAny + "-j RETURN",
-		"-m rpfilter --invert -j DROP", // drops packets from the wrong link
+func (f *Firewall) sourceRules() []string {
+	const wrongLink = "-m rpfilter --invert "
+	rules := []string{
+		// Not the whole pool: the LAN, a VPN or Docker may use the same range.
+		"-s " + f.cfg.ChildPool.String() + " " + fromOthers + wrongLink + "-j DROP",
+		fromOthers + "-j RETURN",
+		wrongLink + "-j DROP",
 		"-s " + f.cfg.TransitPool.String() + " -j DROP",
-		"-p icmp -m bpf --bytecode " + strconv.Quote(forgedError) + ` -m comment --comment "ICMP errors about flows of others" -j DROP`,
+		"-p icmp " + forgedError + "-j DROP",
 	}
-	begin := []string{ // for packets that open a flow, or belong to none
-		fromChild + "-m conntrack --ctstate INVALID -j DROP",
-	}
-	if f.cfg.ConnLimit > 0 {
-		begin = append(begin, fmt.Sprintf("-m conntrack --ctstate NEW -m connlimit --connlimit-above %d --connlimit-mask 32 --connlimit-saddr -j DROP", f.cfg.ConnLimit))
-	}
-	in := []string{"-j MKNET-NEW"}
-	for _, r := range f.resolvers {
-		dns := "-m conntrack --ctorigdst " + r.String() + " --ctorigdstport 53 -j RETURN"
-		in = append(in, dns)
-		if slices.Contains(f.cfg.Metadata, r) {
-			begin = append(begin, dns)
-		}
-	}
-	pass := []string{"-j ACCEPT"}
 	if len(f.cfg.Metadata) > 0 {
-		service := "-m bpf --bytecode " + strconv.Quote(sentTo(f.cfg.Metadata)) + " -m comment --comment " + strconv.Quote("metadata service: "+join(f.cfg.Metadata)) + " "
-		pre = append(pre, service+"-j MARK --set-xmark "+metaMark)
-		begin = append(begin, closed+"-m mark --mark "+metaMark+" -j DROP", closed+service+"-j DROP")
-		// Reject, so that programs that look for a cloud need not wait for a timeout.
-		pass = slices.Insert(pass, 0, closed+"-m mark --mark "+metaMark+" -m conntrack ! --ctorigdstport 53 -j REJECT --reject-with icmp-port-unreachable")
+		rules = append(rules, toMetadata(f.cfg.Metadata)+"-j MARK --set-xmark "+metaMark)
 	}
-	in = append(in,
-		mayHost+"-j RETURN",
-		"-p icmp -m icmp --icmp-type 8 -j RETURN",
-		"-j DROP")
-	out := []string{
-		fromPod + "! " + toPod + "-m conntrack --ctstate INVALID -j DROP", // not between pods: eBPF redirects some packets of a flow, so conntrack misses them
-		"-j MKNET-NEW",
-		translated + "! " + toAny + "-j MARK --set-xmark " + masqMark,
-		fromPod + "-j RETURN",
-		childReaches + toPod + "-j RETURN",
+	return rules
+}
+
+const allowDNS = "-m conntrack --ctorigdst %s --ctorigdstport 53 -j RETURN"
+
+// newFlowRules are for packets that open a flow, or belong to none.
+func (f *Firewall) newFlowRules() []string {
+	rules := []string{fromChild + "-m conntrack --ctstate INVALID -j DROP"}
+	if f.cfg.ConnLimit > 0 {
+		rules = append(rules, fmt.Sprintf("-m conntrack --ctstate NEW -m connlimit --connlimit-above %d --connlimit-mask 32 --connlimit-saddr -j DROP", f.cfg.ConnLimit))
 	}
-	for _, link := range f.up.Egress {
-		out = append(out, "-o "+link+" -j RETURN")
+	for _, r := range f.resolvers {
+		if slices.Contains(f.cfg.Metadata, r) {
+			rules = append(rules, fmt.Sprintf(allowDNS, r))
+		}
 	}
-	post := []string{
-		"! -d 224.0.0.0/4 -m mark --mark " + masqMark + " -m addrtype ! --src-type LOCAL -j MKNET-MASQUERADE",
-		strings.Replace(toAny, "--dst", "-m devgroup --dst", 1) + "-j RETURN",
+	if len(f.cfg.Metadata) > 0 {
+		rules = append(rules, noMetadata+"-m mark --mark "+metaMark+" -j DROP", noMetadata+toMetadata(f.cfg.Metadata)+"-j DROP")
 	}
-	out = append(out, "-j DROP")
-	var route []string
+	return rules
+}
+
+func (f *Firewall) toChildRules() []string {
+	return slices.Concat(
+		[]string{
+			prove(ReceiverChecked),
+			fromOthers + toPublisher + "-m conntrack --ctstate DNAT -j RETURN",
+			hasPodAccess + toOpenChild + "-j RETURN",
+		},
+		each(f.cfg.Remote, "-s %s "+devgroup+toOpenChild+"-j RETURN"),
+		[]string{"-j DROP"})
+}
+
+func (f *Firewall) fromEndpointRules() []string {
+	return slices.Concat(
+		[]string{
+			fromChild + prove(SenderChecked),
+			// Not between pods: eBPF redirects some packets of a flow, so conntrack misses them.
+			fromPod + "! " + toPod + "-m conntrack --ctstate INVALID -j DROP",
+			"-j MKNET-NEW",
+		},
+		each(f.cfg.Remote, "-d %s "+hasPodAccess+"-j RETURN"),
+		[]string{
+			masqueraded + "! " + toAny + "-j MARK --set-xmark " + masqMark,
+			fromPod + "-j RETURN",
+			hasPodAccess + toAny + "-j RETURN", // MKNET-TO checks a receiving child
+		},
+		each(f.up.Egress, "-o %s -j RETURN"),
+		[]string{"-j DROP"})
+}
+
+func (f *Firewall) toHostRules() []string {
+	return slices.Concat(
+		[]string{"-j MKNET-NEW", mayUseHost + "-j RETURN", prove(SenderChecked)},
+		each(f.resolvers, allowDNS),
+		[]string{"-p icmp -m icmp --icmp-type 8 -j RETURN", "-j DROP"})
+}
+
+// routerRules drop foreign packets that the host forwards only because of mknet.
+func (f *Firewall) routerRules() []string {
+	rules := each(f.cfg.Remote, "-d %s -j RETURN")
 	for _, link := range f.up.NotRouting {
-		route = append(route, "-i "+link+" -j DROP")
-	}
-	into := []string{
-		notAny + publishes + "-m conntrack --ctstate DNAT -j RETURN",
-		podReaches + childReached + "-j RETURN",
-	}
-	for _, r := range f.cfg.Remote {
-		into = append(into, "-s "+r.String()+" -m devgroup "+childReached+"-j RETURN")
-		out = slices.Insert(out, 2, "-d "+r.String()+" "+reaches+"-j RETURN") // before the mark for masquerading
-		post = slices.Insert(post, 0, "-d "+r.String()+" -j RETURN")
-		route = slices.Insert(route, 0, "-d "+r.String()+" -j RETURN")
-	}
-	return shared{
-		chains: []chain{
-			{place{"raw", "MKNET-PRE"}, pre},
-			{place{f.guard, "MKNET-NEW"}, begin},
-			{place{f.guard, "MKNET-TO"}, append(into, "-j DROP")},
-			{place{f.guard, "MKNET-FROM"}, out},
-			{place{f.guard, "MKNET-IN"}, in},
-			{place{f.guard, "MKNET-ROUTE"}, route},
-			{place{"nat", "MKNET-MASQUERADE"}, []string{
-				"-p tcp -j MASQUERADE --to-ports " + servicePorts,
-				"-p udp -j MASQUERADE --to-ports " + servicePorts,
-				"-j MASQUERADE",
-			}},
-			{place{"nat", natRoot}, post},
-			{place{"filter", "MKNET-PASS"}, pass},
-			{place{"filter", filterRoot}, []string{"-m conntrack --ctstate ESTABLISHED -j ACCEPT"}},
-		},
-		jumps: []jump{
-			{"raw", "PREROUTING", "-j MKNET-PRE"},
-			{f.guard, "FORWARD", strings.Replace(toChild, "--dst", "-m devgroup --dst", 1) + "-m conntrack ! --ctstate RELATED,ESTABLISHED -j MKNET-TO"},
-			{f.guard, "FORWARD", fromAny + "-m conntrack ! --ctstate ESTABLISHED -j MKNET-FROM"},
-			{f.guard, "FORWARD", notAny + "! " + toAny + "-m conntrack --ctstate NEW -j MKNET-ROUTE"},
-			{f.guard, "INPUT", fromAny + "-m conntrack ! --ctstate RELATED,ESTABLISHED -j MKNET-IN"},
-			{"nat", "POSTROUTING", "-j " + natRoot},
-			{"filter", "FORWARD", fromChild + "-j " + filterRoot},
-			{"filter", "FORWARD", fromPod + "-j MKNET-PASS"},
-			{"filter", "FORWARD", strings.Replace(toAny, "--dst", "-m devgroup --dst", 1) + "-m comment --comment mknet -j ACCEPT"},
-			{"filter", "INPUT", fromChild + "-j MKNET-PASS"},
-		},
-	}
-}
-
-// learnResolvers remembers the children's DNS resolvers and returns true if one is new.
-func (f *Firewall) learnResolvers(eps ...endpoint.Endpoint) bool {
-	for _, ep := range eps {
-		for _, s := range ep.DNS.Nameservers {
-			a, err := netip.ParseAddr(s)
-			if err != nil || ep.Mode == endpoint.Veth || !a.Is4() || a.IsLoopback() {
-				continue
-			}
-			if f.dnsUsers[a] == nil {
-				f.dnsUsers[a] = map[endpoint.Generation]bool{}
-			}
-			f.dnsUsers[a][ep.Generation] = true
+		match := "-i " + link
+		// With br_netfilter, frames between the ports of a bridge pass FORWARD too. The
+		// match physdev would find them, but it loads that module.
+		if f.bridges[link] {
+			match += " ! -o " + link
 		}
+		rules = append(rules, match+" -j DROP")
 	}
-	return f.listResolvers()
+	return rules
 }
 
-// forgetResolvers returns true if a resolver has no children left.
-func (f *Firewall) forgetResolvers(gens ...endpoint.Generation) bool {
-	for a, users := range f.dnsUsers {
-		for _, g := range gens {
-			delete(users, g)
-		}
-		if len(users) == 0 {
-			delete(f.dnsUsers, a)
-		}
+func (f *Firewall) masqueradeRules() []string {
+	return []string{
+		"-p tcp -j MASQUERADE --to-ports " + servicePorts,
+		"-p udp -j MASQUERADE --to-ports " + servicePorts,
+		"-j MASQUERADE",
 	}
-	return f.listResolvers()
 }
 
-func (f *Firewall) listResolvers() (changed bool) {
-	now := slices.SortedFunc(maps.Keys(f.dnsUsers), netip.Addr.Compare)
-	changed = !slices.Equal(now, f.resolvers)
-	f.resolvers = now
-	return changed
+func (f *Firewall) leavingRules() []string {
+	return append(each(f.cfg.Remote, "-d %s -j RETURN"),
+		"! -d 224.0.0.0/4 -m mark --mark "+masqMark+" -m addrtype ! --src-type LOCAL -j MKNET-MASQUERADE",
+		devgroup+toAny+"-j RETURN")
 }
 
-// forgedError matches ICMP errors (type 3, 4, 5, 11 or 12) about a packet that was not
-// sent to the error's source. Conntrack would accept them as related to the flow. This
-// is classic BPF, as from nfbpf_compile(8).
-const forgedError = "13,177 0 0 0,80 0 0 0,21 4 0 3,21 3 0 4,21 2 0 5,21 1 0 11,21 0 5 12,64 0 0 24,7 0 0 0,32 0 0 12,29 1 0 0,6 0 0 1,6 0 0 0"
-
-// sentTo returns classic BPF that matches packets to any of the addresses. iptables
-// takes 64 instructions: one for each address, and three more.
-func sentTo(addrs []netip.Addr) string {
-	var b strings.Builder
-	fmt.Fprintf(&b, "%d,32 0 0 16", len(addrs)+3) // load the destination address
-	for i, a := range addrs {
-		n := a.As4()
-		fmt.Fprintf(&b, ",21 %d 0 %d", len(addrs)-i, uint32(n[0])<<24|uint32(n[1])<<16|uint32(n[2])<<8|uint32(n[3]))
+func (f *Firewall) passRules() (rules []string) {
+	if len(f.cfg.Metadata) > 0 {
+		// Reject, so that programs that look for a cloud need not wait for a timeout.
+		rules = append(rules, noMetadata+"-m mark --mark "+metaMark+" -m conntrack ! --ctorigdstport 53 -j REJECT --reject-with icmp-port-unreachable")
 	}
-	return b.String() + ",6 0 0 0,6 0 0 1"
+	return append(rules, "-j ACCEPT")
 }
 
-func join(addrs []netip.Addr) string {
-	words := make([]string, len(addrs))
-	for i, a := range addrs {
-		words[i] = a.String()
-	}
-	return strings.Join(words, " ")
+// otherNodeRules let a NodePort of this node lead to a pod of another one, also if the
+// policy of FORWARD is DROP.
+func (f *Firewall) otherNodeRules() []string {
+	return append(each(f.cfg.Remote, "-d %s -j ACCEPT"), each(f.cfg.Remote, "-s %s -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT")...)
 }

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/google/nftables/expr"
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
@@ -24,12 +25,8 @@ const (
 const translated = "translated"
 
 // original compares a field of the flow's first packet. Conntrack stores it.
-func original(key uint32, b []byte) []nft.Expression {
-	return []nft.Expression{{Name: "ct", Data: func(e *netlink.AttributeEncoder) {
-		e.Uint32(1, unix.NFT_REG_1)
-		e.Uint32(2, key)
-		e.Uint8(3, 0) // IP_CT_DIR_ORIGINAL
-	}}, nft.Equal(b)}
+func original(key expr.CtKey, b []byte) []nft.Expression {
+	return []nft.Expression{&expr.Ct{Key: key, Register: nft.Register}, nft.Equal(b)}
 }
 
 // match returns rules that match the flow's packets in this chain.
@@ -55,22 +52,8 @@ func (f Flow) match(chain string) [][]nft.Expression {
 }
 
 // mark turns on the kernel's trace for a packet, within the limits.
-var mark = []nft.Expression{
-	{Name: "limit", Data: func(e *netlink.AttributeEncoder) {
-		e.Uint64(1, markRate)
-		e.Uint64(2, 1) // second
-		e.Uint32(3, markBurst)
-		e.Uint32(4, unix.NFT_LIMIT_PKTS)
-	}},
-	{Name: "immediate", Data: func(e *netlink.AttributeEncoder) {
-		e.Uint32(1, unix.NFT_REG_1)
-		nft.Value(e, 2, []byte{1})
-	}},
-	{Name: "meta", Data: func(e *netlink.AttributeEncoder) {
-		e.Uint32(2, unix.NFT_META_NFTRACE)
-		e.Uint32(3, unix.NFT_REG_1)
-	}},
-}
+var mark = append([]nft.Expression{&expr.Limit{Type: expr.LimitTypePkts, Rate: markRate, Unit: expr.LimitTimeSecond, Burst: markBurst}},
+	nft.SetMeta(expr.MetaKeyNFTRACE, []byte{1})...)
 
 // markFlow makes a table that only marks the flow's packets for the trace. The kernel
 // removes the table when the socket closes, also if mknetd is killed.
