@@ -25,7 +25,7 @@ TESTS     := ./tests/crash ./tests/e2e ./tests/pods ./tests/conformance ./mknetd
 CHURN ?=
 SEED  ?=
 
-.PHONY: help attack build build-demo build-crash build-tests reference setup bpf-tools generate demo test fresh race lint fuzz crash callers compat conformance twokernel bench bench-pump bench-pods bench-policy bench-node install uninstall deb dist try-deb image containerd2 kubernetes clean
+.PHONY: help attack build build-demo build-crash build-tests reference setup bpf-tools generate demo test fresh race lint fuzz crash callers compat conformance twokernel bench bench-pump bench-pods bench-policy bench-node install uninstall deb dist try-deb image manifest containerd2 kubernetes clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -120,13 +120,13 @@ containerd2:
 callers: setup build reference containerd2 ## test mk-cni with real CNI callers, and mknetd beside Docker, podman, firewalld and kube-proxy
 	@scripts/setup.sh tests/callers/packages.txt
 	go build -C tests/callers/programs -o $(CURDIR)/bin/callers/ . tool
-	go build -C tests/kubernetes/kube -trimpath -ldflags '-s -w' -o $(CURDIR)/bin/callers/ k8s.io/kubernetes/cmd/kube-proxy
+	dir=$$(scripts/conda.sh kubernetes-server=1.34); ln -sf "$$dir/kube-proxy" bin/callers/
 	go run ./tests/callers
 	go test -tags callers -v -timeout 30m ./tests/callers
 
-kubernetes: setup containerd2 ## test mknet in a real Kubernetes cluster; ONLY=smoke runs one part, see its README
+kubernetes: setup reference containerd2 ## test mknet in a real Kubernetes cluster; ONLY=smoke runs one part, see its README
 	@scripts/setup.sh tests/kubernetes/packages.txt
-	tests/kubernetes/build.sh
+	tests/kubernetes/build.sh $(ONLY)
 	@tests/kubernetes/test.sh $(ONLY)
 
 conformance: setup build reference ## check mk-cni, ptp and bridge against CNI 1.1.0; writes docs/conformance.md
@@ -188,6 +188,9 @@ try-deb: deb ## install, upgrade, remove and purge the package on a minimal Debi
 image: build reference ## build mknetd's image for Kubernetes, bin/mknet.tar (OCI)
 	@scripts/setup.sh
 	scripts/image.sh bin/mknet.tar
+
+manifest: ## generate deploy/mknet.yaml from the Helm chart
+	text=$$(scripts/manifest.sh); echo "$$text" > deploy/mknet.yaml
 
 clean: ## remove all built files
 	rm -rf bin

@@ -1,9 +1,21 @@
-# mknet as the network of a Kubernetes cluster: kubectl apply -f mknet.yaml
+# mknet as the network of a Kubernetes cluster (1.30 or newer): kubectl apply -f mknet.yaml
 # Each node needs a pod range (kubeadm init --pod-network-cidr), and UDP port 4789 open
 # between the nodes. Remove another network plugin first.
+# `make manifest` generates this file from deploy/chart.
+---
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: mknet, namespace: kube-system}
+---
+# Keys are in docs/configuration.md. Restart the DaemonSet after a change.
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: mknet, namespace: kube-system}
+data:
+  config.yaml: |
+    kubernetes:
+      routes: vxlan
+    stateDir: /var/lib/mknet/state
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -14,6 +26,7 @@ rules:
 - {apiGroups: [policy.networking.k8s.io], resources: [clusternetworkpolicies], verbs: [list, watch]}
 - {apiGroups: [mknet.internal], resources: [networkacls, securitygroups, attachments], verbs: [list, watch]}
 - {apiGroups: [""], resources: [nodes/status], verbs: [patch]} # the condition NetworkUnavailable
+- {apiGroups: [""], resources: [events], verbs: [create, patch]} # why a policy is not enforced
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -21,37 +34,50 @@ metadata: {name: mknet}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: mknet}
 subjects: [{kind: ServiceAccount, name: mknet, namespace: kube-system}]
 ---
-# Keys are in docs/configuration.md. Restart the DaemonSet after a change.
+# For a ServiceMonitor. The pods declare no port: it would count as a hostPort, and a node on
+# which another pod has it could not run both.
 apiVersion: v1
-kind: ConfigMap
-metadata: {name: mknet, namespace: kube-system}
-data:
-  config.yaml: |
-    kubernetes: {routes: vxlan}
-    stateDir: /var/lib/mknet/state # because kubelet lets others read the parent
+kind: Service
+metadata: {name: mknet-metrics, namespace: kube-system, labels: {app: mknet}}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app: mknet}
+  ports: [{name: metrics, port: 9464}]
 ---
 apiVersion: apps/v1
 kind: DaemonSet
 metadata: {name: mknet, namespace: kube-system}
 spec:
   selector: {matchLabels: {app: mknet}}
+  minReadySeconds: 10 # a rollout stops at the first node whose mknetd does not stay ready
   template:
-    metadata: {labels: {app: mknet}}
+    metadata:
+      labels: {app: mknet}
+      annotations:
+        checksum/config: "ce96fc64918a292d" # Helm restarts the pods after a change
+        prometheus.io/scrape: "true"
+        prometheus.io/port: "9464"
     spec:
       serviceAccountName: mknet
       priorityClassName: system-node-critical
       hostNetwork: true
       hostPID: true # a child's shim is known by its PID
+      nodeSelector: {kubernetes.io/os: linux}
       tolerations: [{operator: Exists}]
       terminationGracePeriodSeconds: 10
       containers:
       - name: mknetd
-        image: localhost/mknet:latest # `make image` writes bin/mknet.tar: name the registry that you push it to
+        image: "localhost/mknet:latest" # `make image` writes bin/mknet.tar: name the registry that you push it to
         imagePullPolicy: IfNotPresent
         env:
         - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+        - {name: METRICS_IP, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}
+        - {name: METRICS_PORT, value: "9464"}
+        readinessProbe: {exec: {command: [mknetd, ready]}, periodSeconds: 5, timeoutSeconds: 10}
+        terminationMessagePolicy: FallbackToLogsOnError
         securityContext: {privileged: true} # it writes /proc/sys
-        resources: {requests: {cpu: 50m, memory: 50Mi}}
+        resources: {"requests":{"cpu":"50m","memory":"50Mi"}}
         volumeMounts:
         - {name: config, mountPath: /etc/mknetd}
         - {name: run, mountPath: /run, mountPropagation: Bidirectional} # network namespaces, socket, lock of iptables
@@ -64,8 +90,8 @@ spec:
       - {name: run, hostPath: {path: /run}}
       - {name: bpf, hostPath: {path: /sys/fs/bpf}}
       - {name: state, hostPath: {path: /var/lib/mknet, type: DirectoryOrCreate}}
-      - {name: plugins, hostPath: {path: /opt/cni/bin, type: DirectoryOrCreate}}
-      - {name: networks, hostPath: {path: /etc/cni/net.d, type: DirectoryOrCreate}}
+      - {name: plugins, hostPath: {path: "/opt/cni/bin", type: DirectoryOrCreate}}
+      - {name: networks, hostPath: {path: "/etc/cni/net.d", type: DirectoryOrCreate}}
 ---
 # The kinds of docs/policy.md
 apiVersion: v1
@@ -102,7 +128,9 @@ items:
                     type: object
                     required: [priority, action]
                     x-kubernetes-validations: &packets
-                    - rule: "!has(self.ports) || size(self.ports) == 0 || has(self.protocol) && string(self.protocol).matches('^(?i:tcp|udp|sctp|6|17|132)$')"
+                    - rule: >-
+                        !has(self.ports) || size(self.ports) == 0 || has(self.protocol) && (self.protocol in [6, 17, 132] ||
+                        self.protocol in ['tcp', 'udp', 'sctp', 'TCP', 'UDP', 'SCTP', 'Tcp', 'Udp', 'Sctp', '6', '17', '132'])
                       message: ports need protocol tcp, udp or sctp
                     properties:
                       priority: {type: integer, minimum: 1, maximum: 65535}
@@ -110,15 +138,14 @@ items:
                       cidr: &cidr
                         type: string
                         maxLength: 18
-                        x-kubernetes-validations:
-                        - rule: isCIDR(self) && self.contains('.') && cidr(self).masked() == cidr(self)
-                          message: want an IPv4 prefix without host bits, such as 10.0.0.0/8
+                        pattern: '^(?<an_IPv4_prefix>((25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)\.){3}(25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)/\d+)$'
+                        allOf: [{pattern: '(?<a_prefix_without_host_bits>/32|(^|\.)((0)(\.0\.0\.0/0|\.0\.0/8|\.0/16|/24)|(0|128)(\.0\.0\.0/1|\.0\.0/9|\.0/17|/25)|(0|64|128|192)(\.0\.0\.0/2|\.0\.0/10|\.0/18|/26)|(0|32|64|96|128|160|192|224)(\.0\.0\.0/3|\.0\.0/11|\.0/19|/27)|(0|16|32|48|64|80|96|112|128|144|160|176|192|208|224|240)(\.0\.0\.0/4|\.0\.0/12|\.0/20|/28)|(0|8|16|24|32|40|48|56|64|72|80|88|96|104|112|120|128|136|144|152|160|168|176|184|192|200|208|216|224|232|240|248)(\.0\.0\.0/5|\.0\.0/13|\.0/21|/29)|(0|4|8|12|16|20|24|28|32|36|40|44|48|52|56|60|64|68|72|76|80|84|88|92|96|100|104|108|112|116|120|124|128|132|136|140|144|148|152|156|160|164|168|172|176|180|184|188|192|196|200|204|208|212|216|220|224|228|232|236|240|244|248|252)(\.0\.0\.0/6|\.0\.0/14|\.0/22|/30)|(\d*[02468])(\.0\.0\.0/7|\.0\.0/15|\.0/23|/31)))$'}]
                       protocol: &protocol
                         x-kubernetes-int-or-string: true
-                        maxLength: 4
-                        x-kubernetes-validations:
-                        - rule: string(self).matches('^(?i:all|icmp|tcp|udp|sctp|gre|esp|ah|[0-9]|[1-9][0-9]|1[0-9][0-9]|2[0-4][0-9]|25[0-5])$')
-                          message: want all, icmp, tcp, udp, sctp, gre, esp, ah or a number from 0 to 255
+                        # Before Kubernetes 1.34, a CEL rule for this field counts as too costly.
+                        pattern: '^(?i:all|icmp|tcp|udp|sctp|gre|esp|ah|[0-9]|[1-9][0-9]|1[0-9][0-9]|2[0-4][0-9]|25[0-5])$'
+                        minimum: 0
+                        maximum: 255
                       ports: &ports
                         description: Destination ports. Without them, the rule matches every packet of the protocol.
                         type: array
@@ -224,11 +251,9 @@ items:
                 endpoints:
                   type: array
                   maxItems: 1024
-                  x-kubernetes-list-type: set
                   items:
                     type: object
-                    x-kubernetes-map-type: atomic
-                    x-kubernetes-validations: [{rule: has(self.network) || has(self.namespace) || has(self.name), message: "selects every pod, give network, namespace or name"}]
+                    x-kubernetes-validations: [{rule: has(self.network) || has(self.__namespace__) || has(self.name), message: "selects every pod, give network, namespace or name"}]
                     properties:
                       network: &word
                         type: string

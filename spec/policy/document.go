@@ -1,7 +1,6 @@
 package policy
 
 import (
-	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
@@ -196,13 +195,6 @@ func (r *reader) halves(a *Attachment) {
 	if twice, ok := repeated(a.Spec.Pools, strings.Compare); ok {
 		r.fault("spec.pools", "has %q twice", twice)
 	}
-	if _, ok := repeated(a.Spec.Endpoints, Selector.compare); ok {
-		r.fault("spec.endpoints", "has the same selector twice")
-	}
-}
-
-func (s Selector) compare(o Selector) int {
-	return cmp.Or(strings.Compare(s.Network, o.Network), strings.Compare(s.Namespace, o.Namespace), strings.Compare(s.Name, o.Name))
 }
 
 // repeated returns a value that occurs twice.

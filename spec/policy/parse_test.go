@@ -111,7 +111,6 @@ func TestParseRefuses(t *testing.T) {
 			"Attachment/t: spec.endpoints[3].network: must be 1 to 253 printable ASCII characters without white space",
 			"Attachment/t: spec.endpoints[4].pod: is not a field here (known: network, namespace, name)",
 			"Attachment/t: spec.endpoints[4]: selects every endpoint: give network, namespace or name",
-			"Attachment/t: spec.endpoints: has the same selector twice",
 		}},
 		{"257 ports", group + "  ingress:\n  - protocol: tcp\n    ports:\n" + repeat(257, "    - {port: %d}\n"), []string{"SecurityGroup/g: spec.ingress[0].ports: has 257 items, at most 256 fit"}},
 		{"2048 ports", group + "  ingress:\n" + repeat(1024, "  - {protocol: tcp, ports: [{port: %d}, {portRange: {from: %[1]d, to: 9999}}]}\n"), []string{"SecurityGroup/g: spec.ingress: has 2048 different ports, at most 2047 fit"}},

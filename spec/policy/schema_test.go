@@ -1,9 +1,11 @@
 package policy_test
 
 import (
+	"fmt"
 	"net/netip"
 	"os"
 	"reflect"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -86,6 +88,25 @@ func TestSchemasHaveAllFields(t *testing.T) {
 	}
 	if a, b := asYAML(t, got), asYAML(t, want); a != b {
 		t.Errorf("the schemas have\n%s\nwant\n%s", a, b)
+	}
+}
+
+// The schemas check prefixes with two regular expressions.
+func TestSchemasTakeExactlyMaskedPrefixes(t *testing.T) {
+	text, err := os.ReadFile("../../deploy/mknet.yaml")
+	found := regexp.MustCompile(`pattern: '(.*_prefix.*)'`).FindAllStringSubmatch(string(text), -1)
+	if err != nil || len(found) != 2 {
+		t.Fatalf("%d patterns: %v", len(found), err)
+	}
+	form, masked := regexp.MustCompile(found[0][1]), regexp.MustCompile(found[1][1])
+	for _, format := range []string{"%d.0.0.0/%d", "10.%d.0.0/%d", "10.0.%d.0/%d", "0.0.0.%d/%d", "10.0%d.0.0/%d", "10.%d.0/%d", "%d.0.0.0/0%d"} {
+		for i := range 258 * 34 {
+			s := fmt.Sprintf(format, i/34, i%34)
+			p, err := netip.ParsePrefix(s)
+			if got, want := form.MatchString(s) && masked.MatchString(s), err == nil && p == p.Masked(); got != want {
+				t.Fatalf("%s: accepted is %v, want %v", s, got, want)
+			}
+		}
 	}
 }
 

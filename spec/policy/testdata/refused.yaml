@@ -55,8 +55,6 @@
 {apiVersion: mknet.internal/v1, kind: Attachment, metadata: {name: a}, spec: {networkACLRef: {name: a}, pools: [x, x]}}
 --- # a group twice
 {apiVersion: mknet.internal/v1, kind: Attachment, metadata: {name: a}, spec: {securityGroupRefs: [{name: a}, {name: a}], endpoints: [{name: x}]}}
---- # a selector twice
-{apiVersion: mknet.internal/v1, kind: Attachment, metadata: {name: a}, spec: {securityGroupRefs: [{name: a}], endpoints: [{name: x}, {name: x}]}}
 --- # an empty selector
 {apiVersion: mknet.internal/v1, kind: Attachment, metadata: {name: a}, spec: {securityGroupRefs: [{name: a}], endpoints: [{}]}}
 --- # a pattern with ?

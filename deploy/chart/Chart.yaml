@@ -1,0 +1,5 @@
+apiVersion: v2
+name: mknet
+description: The network of pods and child kernels
+version: 0.1.0
+kubeVersion: ">= 1.30.0-0"

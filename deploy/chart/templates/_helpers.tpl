@@ -1,0 +1,20 @@
+{{/* mknetd's configuration. stateDir is a subdirectory, because kubelet lets others read the volume. */}}
+{{- define "mknet.config" -}}
+{{- $own := dict "stateDir" "/var/lib/mknet/state" "kubernetes" (dict "routes" .Values.routes) -}}
+{{- mergeOverwrite $own (.Values.config | default dict) | toYaml -}}
+{{- end -}}
+
+{{/*
+A regular expression for IPv4 prefixes without host bits, because Kubernetes 1.30 has no CEL
+functions for addresses. If a prefix ends with N bits of an octet, that octet is a multiple of
+2^(8-N), and the later ones are 0. The group's name explains the API server's error.
+*/}}
+{{- define "mknet.noHostBits" -}}
+(?<a_prefix_without_host_bits>/32|(^|\.)(
+{{- range $bits, $step := list 256 128 64 32 16 8 4 2 -}}
+{{- if $bits }}|{{ end -}}
+({{ if eq $step 2 }}\d*[02468]{{ else }}{{ untilStep 0 256 $step | join "|" }}{{ end -}}
+)(\.0\.0\.0/{{ $bits }}|\.0\.0/{{ add $bits 8 }}|\.0/{{ add $bits 16 }}|/{{ add $bits 24 }})
+{{- end -}}
+))$
+{{- end -}}

@@ -1,0 +1,22 @@
+# `make image` writes bin/mknet.tar. If you push it to a registry, name it here.
+image: localhost/mknet:latest
+imagePullSecrets: []
+
+# The directories of the node in which the container runtime looks for CNI plugins and lists.
+cni:
+  binDir: /opt/cni/bin
+  confDir: /etc/cni/net.d
+
+# vxlan, or direct if the network between the nodes carries the addresses of pods.
+routes: vxlan
+
+# Metrics on the node's address, without TLS and without a password.
+metrics:
+  enabled: true
+  port: 9464
+
+resources:
+  requests: {cpu: 50m, memory: 50Mi}
+
+# More keys of docs/configuration.md, such as {log: {level: debug}}.
+config: {}
