@@ -15,6 +15,7 @@ import (
 	"mknet/mknetd/internal/engine"
 	"mknet/mknetd/internal/firewall"
 	"mknet/mknetd/internal/links"
+	"mknet/mknetd/internal/migrate"
 	"mknet/mknetd/internal/netns"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/delqueue"
@@ -24,6 +25,8 @@ import (
 type daemon struct {
 	*engine.Engine
 	store *records.Store
+	cfg   config.Config
+	log   *slog.Logger
 }
 
 // remote describes the pods of other nodes in a cluster.
@@ -35,7 +38,8 @@ type remote struct {
 // open opens the firewall and makes the engine, but does not start it. The records are
 // open already: a second mknetd fails there, before it changes anything.
 func open(ctx context.Context, cfg config.Config, others remote, st *records.Store, log *slog.Logger) (*daemon, error) {
-	d := &daemon{store: st}
+	cfg.TransitPool = migrate.TransitPool(cfg.Pools(), st.List())
+	d := &daemon{store: st, cfg: cfg, log: log}
 	fw, err := firewall.Open(ctx, firewall.Config{
 		ChildPool: cfg.ChildPool, TransitPool: cfg.TransitPool, Metadata: cfg.MetadataAddresses, ConnLimit: cfg.ConnectionLimit, Remote: others.ranges,
 	})
@@ -72,6 +76,9 @@ func (d *daemon) Close() error {
 
 func openDaemon(ctx context.Context, cfg config.Config, log *slog.Logger) (cli.Daemon, error) {
 	st, err := openRecords(cfg, log)
+	if err == nil {
+		err = convertFiles(cfg, st, log)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -86,7 +93,12 @@ func purge(ctx context.Context, cfg config.Config, log *slog.Logger, yes bool, s
 	if err != nil {
 		return err
 	}
-	if users, damaged := st.List(), st.Damaged(); len(users)+len(damaged) > 0 && !yes {
+	users, err := allEndpoints(cfg, st)
+	if err != nil {
+		st.Close()
+		return err
+	}
+	if damaged := st.Damaged(); len(users)+len(damaged) > 0 && !yes {
 		defer st.Close()
 		var names []string
 		for _, ep := range users[:min(len(users), 5)] {
@@ -96,6 +108,9 @@ func purge(ctx context.Context, cfg config.Config, log *slog.Logger, yes bool, s
 			names = append(names, "...")
 		}
 		return fmt.Errorf("containers still use mknet: %s. Delete them first, or add --yes to cut them off", strings.Join(names, ", "))
+	}
+	if err := convertFiles(cfg, st, log); err != nil {
+		return err
 	}
 	cfg.PolicyDir = "" // purge needs no policies, so a damaged file must not stop it
 	d, err := open(ctx, cfg, remote{}, st, log)

@@ -6,7 +6,7 @@ cd "$(dirname "$0")/../.."
 
 while read -r commit; do
 	dir=bin/releases/$commit
-	[ ! -e "$dir/built" ] || continue
+	[ tests/compat/testdata/client/main.go -nt "$dir/built" ] || continue
 	if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
 		echo "release $commit is not in this clone: run git fetch --unshallow" >&2
 		exit 1
@@ -15,7 +15,8 @@ while read -r commit; do
 	rm -rf "$dir"
 	mkdir -p "$dir/src"
 	git archive "$commit" | tar -x -C "$dir/src"
-	go build -C "$dir/src" -trimpath -buildvcs=false -ldflags "-s -w -X mknet/spec/version.Version=$commit" -o .. ./mk-cni ./mknetd ./mk-agent ./shim
+	cp -r tests/compat/testdata/client "$dir/src/tests"
+	go build -C "$dir/src" -trimpath -buildvcs=false -ldflags "-s -w -X mknet/spec/version.Version=$commit" -o .. ./mk-cni ./mknetd ./mk-agent ./shim ./tests/client
 	mv "$dir/shim" "$dir/mk-shim"
 	touch "$dir/built"
 done < tests/compat/releases.txt

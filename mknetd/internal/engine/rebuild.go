@@ -1,0 +1,52 @@
+package engine
+
+import (
+	"context"
+
+	"golang.org/x/sync/errgroup"
+
+	"mknet/spec/endpoint"
+)
+
+// Rebuild makes the rules and programs of all endpoints before Start, and returns when they
+// are in force. The caller drops the endpoints' packets meanwhile. So no forbidden flow can
+// begin, and open connections keep their conntrack entries, unlike in a repair.
+func (e *Engine) Rebuild(ctx context.Context) error {
+	if err := e.refreshEgress(); err != nil {
+		return err
+	}
+	e.openDatapath()
+	if err := e.canEnforce(); err != nil && len(e.rules.Entries()) > 0 {
+		return err
+	}
+	all := e.store.List()
+	if _, err := e.ensureSharedRules(ctx, all); err != nil {
+		return err
+	}
+	e.gaps = nil
+	var g errgroup.Group
+	g.SetLimit(reconcileParallel)
+	for _, ep := range all {
+		g.Go(func() error {
+			// The shared rules and the policy guard it already, so it must not hold up the others.
+			if err := e.rebuildOne(ctx, ep); err != nil {
+				e.log.Warn("cannot repair the endpoint yet, trying again", "generation", ep.Generation.String(), "err", err)
+			}
+			return ctx.Err()
+		})
+	}
+	return g.Wait()
+}
+
+func (e *Engine) rebuildOne(ctx context.Context, ep endpoint.Endpoint) error {
+	if ep.State != endpoint.Ready {
+		return nil
+	}
+	ep, ns, unlock, err := e.lockNamespace(ctx, ep)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	_, err = e.repair(ctx, ep, ns, true)
+	return err
+}
