@@ -61,7 +61,7 @@ bin/other/mknetd: $(shell git ls-files mknetd spec shim/tun go.mod)
 	go build -C bin/other/src -trimpath -o .. ./mknetd
 	@rm -r bin/other/src
 
-build-tests: setup bpf-tools build build-crash reference bin/other/mknetd ## install and build all that a test uses
+build-tests: setup bpf-tools build-demo build-crash reference bin/other/mknetd ## install and build all that a test uses
 	@go tool -n bpf2go >/dev/null
 
 build-demo: build
@@ -134,10 +134,11 @@ conformance: setup build reference ## check mk-cni, ptp and bridge against CNI 1
 	go run ./tests/conformance -compare veth,ptp,bridge > bin/conformance.md
 	@mv bin/conformance.md docs/
 
-twokernel: setup build-demo ## run the demo on two real kernels in QEMU, over AF_VSOCK
+twokernel: setup build-demo ## run the demo and its tests on two real kernels in QEMU, over AF_VSOCK
 	@scripts/setup.sh tests/twokernel/packages.txt
 	@tests/twokernel/image.sh bin bin/twokernel
-	@bin/tools/demo -brief kernels hvsock
+	@for stage in kernels hvsock; do go test $(TESTFLAGS) -count 1 -run TestChecks ./tests/demo -stage $$stage; done
+	@bin/tools/demo kernels
 
 bench: bench-pump bench-pods bench-policy bench-node ## every benchmark
 

@@ -1,11 +1,10 @@
-// Command demo shows mknet step by step, with the commands of an operator: two child
-// kernels and two ordinary pods get a network, use it, and give it back. It checks the
-// output of each step.
+// Command demo gives a child kernel its network, with the commands of an operator, and checks
+// the output of each step. Its tests run many more checks on the same stages.
 //
 // It runs in a private host with separate network and mounts, so it does not change this
 // machine.
 //
-// usage: demo [-bin DIR] [-brief] [STAGE...]
+// usage: demo [-bin DIR] [STAGE]
 //
 //	namespaces  the children are namespaces of this machine's kernel (the default)
 //	kernels     the host and one child are virtual machines, joined by vsock
@@ -15,6 +14,7 @@
 package main
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"os"
@@ -25,25 +25,17 @@ import (
 
 func main() {
 	bin := flag.String("bin", "bin", "folder with mknet's programs, and with what `make twokernel` adds")
-	brief := flag.Bool("brief", false, "print one line for each step that holds")
 	flag.Parse()
-	stages := flag.Args()
-	if len(stages) == 0 {
-		stages = []string{"namespaces"}
-	}
 	netlab.Private(func() int {
+		s := &show{out: os.Stdout}
 		path, err := filepath.Abs(*bin)
+		if err == nil {
+			err = play(s, path, cmp.Or(flag.Arg(0), "namespaces"), (*demo).story)
+		}
 		if err != nil {
 			fmt.Fprintln(os.Stderr, "demo:", err)
 			return 1
 		}
-		s := &show{out: os.Stdout, brief: *brief}
-		for _, name := range stages {
-			if err := play(s, path, name); err != nil {
-				s.verdict("the rest of the story", "", err.Error())
-			}
-		}
-		fmt.Fprintf(s.out, "\n%d passed, %d failed\n", s.passed, s.failed)
 		return min(s.failed, 1)
 	})
 }

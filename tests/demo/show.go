@@ -27,14 +27,14 @@ func (m *machine) run(line string) (output string, status int, err error) {
 	return m.Run(line, stepLimit)
 }
 
-// show prints the steps and counts them.
+// show prints the steps and counts those that fail.
 type show struct {
-	out            io.Writer
-	brief          bool
-	passed, failed int
+	out    io.Writer
+	brief  bool // print only the title of a good step, instead of its command and output
+	failed int
 }
 
-func (s *show) chapter(title string) { fmt.Fprintf(s.out, "\n== %s\n", title) }
+func (s *show) chapter(title string) { fmt.Fprintf(s.out, "\n%s\n", title) }
 
 // expect describes the correct result of a command.
 type expect struct {
@@ -89,25 +89,23 @@ func (e expect) fault(out string, status int) string {
 	return strings.Join(faults, "; ")
 }
 
-// verdict prints a step and counts it. If fault is empty, the step succeeded.
+// verdict prints a step. If fault is empty, the step succeeded.
 func (s *show) verdict(title, text, fault string) {
-	if fault == "" {
-		s.passed++
-		if s.brief {
-			fmt.Fprintln(s.out, "ok", title)
-			return
-		}
+	if fault == "" && s.brief {
+		text = "ok " + title
 	}
-	fmt.Fprintf(s.out, "\n-- %s\n", title)
-	if text != "" {
-		fmt.Fprintln(s.out, "   "+strings.ReplaceAll(text, "\n", "\n   "))
+	fmt.Fprintln(s.out, "   "+strings.ReplaceAll(text, "\n", "\n   "))
+	if fault != "" {
+		s.failed++
+		fmt.Fprintf(s.out, "FAILED: %s: %s\n", title, fault)
 	}
-	if fault == "" {
-		fmt.Fprintln(s.out, "   ok")
-		return
+}
+
+// await repeats a command until it succeeds, without showing it.
+func (s *show) await(m *machine, line string) {
+	if !process.Until(stepLimit, func() bool { _, status, err := m.run(line); return err != nil || status == 0 }) {
+		s.do(m, line) // for its error
 	}
-	s.failed++
-	fmt.Fprintln(s.out, "   FAILED:", fault)
 }
 
 // do runs a command without showing it. If it fails, the demo ends.
@@ -119,12 +117,15 @@ func (s *show) do(m *machine, line string) string {
 	return out
 }
 
-// start runs a program in the background of m's shell. The shell variable name gets its
-// process ID. The program ends with the shell.
+// start is like background, and shows the command.
 func (s *show) start(m *machine, name, line string) {
-	if !s.brief {
-		fmt.Fprintf(s.out, "\n   %s# %s &\n", m.name, line)
-	}
+	s.verdict("start "+name, m.name+"# "+line+" &", "")
+	s.background(m, name, line)
+}
+
+// background runs a program in the background of m's shell. The shell variable name gets its
+// process ID. The program ends with the shell.
+func (s *show) background(m *machine, name, line string) {
 	_, _, err := m.Run(fmt.Sprintf("mkdir -p /run/log; setpriv --pdeathsig KILL %s %s >>/run/log/%s 2>&1 & %s=$!", m.enter, line, name, name), stepLimit)
 	if err != nil {
 		panic(fmt.Errorf("%s: %s: %w", m.name, line, err))

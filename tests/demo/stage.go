@@ -26,8 +26,8 @@ type demo struct {
 	vsock    []*vsock.Guest
 }
 
-// play runs the story on a stage.
-func play(s *show, bin, stage string) (err error) {
+// play runs a story on a stage.
+func play(s *show, bin, stage string, story func(*demo)) (err error) {
 	dir, err := os.MkdirTemp("/run", "demo-")
 	if err != nil {
 		return err
@@ -72,14 +72,14 @@ func play(s *show, bin, stage string) (err error) {
 	if err != nil {
 		return err
 	}
-	d.story()
+	story(d)
 	return nil
 }
 
 // private starts the private host on this machine's kernel.
 func (d *demo) private() (*machine, error) {
 	cmd := exec.Command("bash", "-o", "pipefail")
-	cmd.Env = append(os.Environ(), "PATH="+d.bin+":"+d.bin+"/tools:"+os.Getenv("PATH"), "CNI_PATH="+d.bin)
+	cmd.Env = append(os.Environ(), "PATH="+d.bin+":"+d.bin+"/tools:"+os.Getenv("PATH"), "no_proxy=*")
 	cmd.Dir = "/"
 	shell, err := process.StartShell(d.dir+"/host.log", cmd)
 	return &machine{Shell: shell, name: "host"}, err
@@ -91,7 +91,7 @@ func (d *demo) kernel(name string) (*machine, error) {
 	if err != nil {
 		return nil, err
 	}
-	d.verdict(name+" boots "+kernel, "", "")
+	fmt.Fprintf(d.out, "   (%s boots %s)\n", name, kernel)
 	return &machine{Shell: shell, name: name}, nil
 }
 

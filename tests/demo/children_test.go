@@ -3,28 +3,17 @@ package main
 import (
 	"fmt"
 	"strings"
-
-	"mknet/spec/endpoint"
 )
 
-// Exit codes of mk-shim in the demo (shim/main.go).
+// Exit codes of mk-shim (shim/main.go).
 const (
 	shimRefused       = 3
 	shimOldGeneration = 11
 )
 
-// child is a child kernel, and its CNI namespace on the host.
-type child struct {
-	name, netns string
-	endpoint.Endpoint
-	boots        int // number of boots so far
-	*machine         // for commands in the child
-	listen, dial string
-	allow        int // the vsock CID of its host, if not 2
-	boot         func(*child) error
+func (c *child) in(verb string) string {
+	return "cnitool " + verb + " multikernel /run/netns/" + c.netns
 }
-
-func (c *child) in(verb string) string { return "cnitool " + verb + " mknet /run/netns/" + c.netns }
 
 // shim is the shell variable with the process ID of the current mk-shim.
 func (c *child) shim() string { return fmt.Sprintf("shim_%s_%d", c.name, c.boots) }
@@ -39,25 +28,6 @@ func (d *demo) add() {
 	}
 	d.step("mknetd has both", d.primary, "mknetd endpoints", expect{has: []string{d.children[0].Address.String(), d.children[1].Address.String(), "READY"}})
 	d.step("a second ADD of the same interface is an error", d.primary, d.children[0].in("add")+" | head -1", expect{fails: true})
-}
-
-// bootKernel makes the child a virtual machine.
-func (d *demo) bootKernel(c *child) (err error) {
-	c.machine, err = d.kernel(c.name)
-	return err
-}
-
-// bootNamespace plays the child by a process on the host, with separate network, mounts and
-// host name.
-func (d *demo) bootNamespace(c *child) error {
-	d.start(d.primary, c.name, "unshare --net --mount --uts bash -c '"+strings.Join([]string{
-		"mount -t tmpfs tmpfs /mnt && mkdir /mnt/up /mnt/work",
-		"mount -t overlay overlay -o lowerdir=/etc,upperdir=/mnt/up,workdir=/mnt/work /etc", // a separate /etc
-		"ip link set lo up && hostname " + c.name + " && exec sleep infinity",
-	}, " && ")+"'")
-	c.machine = &machine{Shell: d.primary.Shell, name: c.name, enter: "nsenter -t $" + c.name + " --net --mount --uts"}
-	d.step(c.name+" runs", c.machine, "hostname", expect{has: []string{c.name}, await: true})
-	return nil
 }
 
 // connect boots a child and gives it its endpoint.

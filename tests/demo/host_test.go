@@ -8,13 +8,8 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// The demo's addresses (RFC 5737).
-const (
-	internetAddr = "198.51.100.1"
-	hostAddr     = "198.51.100.10"
-	metadataAddr = "169.254.169.254"
-	site         = "www.demo.test"
-)
+// metadataAddr is played by the namespace "internet".
+const metadataAddr = "169.254.169.254"
 
 // fetch gets a page, even on a slow machine. try gives up soon.
 const (
@@ -24,9 +19,12 @@ const (
 
 const answered = " 0% packet loss"
 
-// story is the same on all stages.
-func (d *demo) story() {
+// checks are the same on all stages.
+func (d *demo) checks() {
 	d.surroundings()
+	d.do(d.primary, "ip -n internet addr add "+metadataAddr+"/32 dev lo && ip -n internet route add 172.30.0.0/16 via "+hostAddr)
+	d.do(d.primary, "head -c 10M /dev/urandom >/run/internet/10MB")
+	d.page(d.primary, "web_host", hostAddr+":8080")
 	d.daemon()
 	d.add()
 	for _, c := range d.children {
@@ -44,21 +42,6 @@ func (d *demo) story() {
 	d.nothingLeft()
 }
 
-func (d *demo) surroundings() {
-	d.chapter("A host with one network card, and the internet behind it")
-	d.step("the internet: a namespace with "+internetAddr+", and the metadata address of a cloud", d.primary, `ip netns add internet && ip -n internet link set lo up
-ip link add up0 mtu 1400 type veth peer name inet0 mtu 1400 netns internet
-ip -n internet addr add `+internetAddr+`/24 dev inet0 && ip -n internet addr add `+metadataAddr+`/32 dev lo
-ip -n internet link set inet0 up && ip -n internet route add 172.30.0.0/16 via `+hostAddr, expect{})
-	d.step("the host's card up0 and its default route", d.primary, "ip addr add "+hostAddr+"/24 dev up0 && ip link set up0 up && ip route add default via "+internetAddr, expect{})
-	d.do(d.primary, `mkdir -p /run/internet/cgi-bin && head -c 10M /dev/urandom >/run/internet/10MB
-printf '#!/bin/sh\nprintf "Content-Type: text/plain\\n\\nhello, $REMOTE_ADDR\\n"\n' >/run/internet/cgi-bin/hello && chmod +x /run/internet/cgi-bin/hello`)
-	d.start(d.primary, "web", "ip netns exec internet busybox httpd -f -p 0.0.0.0:80 -h /run/internet")
-	d.start(d.primary, "dns", "ip netns exec internet dnsmasq --keep-in-foreground --conf-file=/dev/null --user=root --no-resolv --no-hosts --address=/"+site+"/"+internetAddr)
-	d.page(d.primary, "web_host", hostAddr+":8080")
-	d.step("the host reaches the internet", d.primary, fetch+internetAddr+"/cgi-bin/hello", expect{has: []string{"hello, " + hostAddr}, await: true})
-}
-
 // page serves one line, "NAME here", on an address of a machine.
 func (d *demo) page(m *machine, name, addr string) {
 	d.do(m, fmt.Sprintf("mkdir -p /run/%s && echo '%s here' >/run/%s/index.html", name, m.name, name))
@@ -68,8 +51,7 @@ func (d *demo) page(m *machine, name, addr string) {
 func (d *demo) daemon() {
 	d.chapter("mknetd")
 	d.step("its configuration", d.primary, "mkdir -p /etc/mknetd\ncat >/etc/mknetd/config.yaml <<END\nresolver: {nameservers: ["+metadataAddr+"]}\npools: [{name: pods, prefix: 10.88.0.0/16}]\nEND", expect{})
-	d.step("two CNI networks: one for children, one for pods", d.primary, `mkdir -p /etc/cni/net.d && cd /etc/cni/net.d
-echo '{"cniVersion":"1.0.0","name":"mknet","plugins":[{"type":"mk-cni"}]}' >10-mknet.conflist
+	d.step("a second CNI network, for pods", d.primary, `mkdir -p /etc/cni/net.d && cd /etc/cni/net.d
 echo '{"cniVersion":"1.0.0","name":"mkpods","plugins":[{"type":"mk-cni","mode":"veth"}]}' >20-mkpods.conflist`, expect{})
 	d.serve()
 	d.step("the kernel takes the eBPF programs", d.primary, "mknetd verifier-check", expect{has: []string{"from_container", "to_child"}})

@@ -74,11 +74,9 @@ func (d *demo) redirected(p *pod) (total int) {
 func (d *demo) restart(a, b *pod) {
 	d.chapter("mknetd is killed and starts again, while a pod sends packets")
 	d.start(a.machine, "ping", "ping -q -c100 -i0.05 -W20 "+b.Address.String())
-	for running := true; running; {
+	for range 2 {
 		d.step("kill", d.primary, "kill -KILL $mknetd; wait $mknetd", expect{status: 128 + 9})
 		d.serve()
-		_, status, err := d.primary.run("kill -0 $ping")
-		running = err == nil && status == 0
 	}
 	d.step("no packet was lost", d.primary, "wait $ping; cat /run/log/ping", expect{has: []string{"100 packets transmitted, 100 received, 0% packet loss"}})
 }

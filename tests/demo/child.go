@@ -1,0 +1,38 @@
+package main
+
+import (
+	"strings"
+
+	"mknet/spec/endpoint"
+)
+
+// child is a child kernel, and its CNI namespace on the host.
+type child struct {
+	name, netns string
+	endpoint.Endpoint
+	boots        int // number of boots so far
+	*machine         // for commands in the child
+	listen, dial string
+	allow        int // the vsock CID of its host, if not 2
+	boot         func(*child) error
+}
+
+// bootKernel makes the child a virtual machine.
+func (d *demo) bootKernel(c *child) (err error) {
+	c.machine, err = d.kernel(c.name)
+	return err
+}
+
+// bootNamespace plays the child by a process on the host, with separate network, mounts and
+// host name.
+func (d *demo) bootNamespace(c *child) error {
+	d.background(d.primary, c.name, "unshare --net --mount --uts bash -c '"+strings.Join([]string{
+		"mount -t tmpfs tmpfs /mnt && mkdir /mnt/up /mnt/work",
+		"mount -t overlay overlay -o lowerdir=/etc,upperdir=/mnt/up,workdir=/mnt/work /etc", // a separate /etc
+		"rm -f /etc/resolv.conf",
+		"ip link set lo up && hostname " + c.name + " && exec sleep infinity",
+	}, " && ")+"'")
+	c.machine = &machine{Shell: d.primary.Shell, name: c.name, enter: "nsenter -t $" + c.name + " --net --mount --uts"}
+	d.await(c.machine, "hostname | grep -x "+c.name)
+	return nil
+}
