@@ -42,7 +42,7 @@ type Config struct {
 	PodPools          []endpoint.Pool `json:"pools" example:"[{name: pods, prefix: 10.66.0.0/16}]" doc:"address ranges of ordinary pods. Each has a name and a prefix; gateway and namespaces (of Kubernetes) are optional"`
 	Egress            string          `json:"egress" example:"eth1" doc:"the only interface that child kernels leave by (default: all that lead to other hosts)"`
 	MTU               int             `json:"mtu" example:"1400" doc:"MTU of new endpoints in bytes (0: that of the egress)"`
-	Resolver          endpoint.DNS    `json:"resolver" example:"{nameservers: [192.0.2.53], search: [example.org]}" doc:"DNS for endpoints that ask for none: nameservers, domain, search and options"`
+	Resolver          endpoint.DNS    `json:"resolver" example:"{nameservers: [192.0.2.53], search: [example.org]}" doc:"DNS for endpoints that ask for none: nameservers, domain, search and options. Without it a child gets the host's servers"`
 	MetadataAddresses []netip.Addr    `json:"metadataAddresses" example:"[169.254.169.254]" doc:"metadata services of clouds. Child kernels reach them for DNS only"`
 	HostAccess        endpoint.Access `json:"hostAccess" example:"allow" doc:"whether child kernels may connect to this host: deny or allow"`
 	PodAccess         endpoint.Access `json:"podAccess" example:"allow" doc:"whether child kernels may connect to each other and to pods: deny or allow"`
