@@ -31,8 +31,8 @@ type daemon struct {
 
 // remote describes the pods of other nodes in a cluster.
 type remote struct {
-	ranges      []netip.Prefix
-	headerBytes int // VXLAN adds them to packets for these pods
+	ranges []netip.Prefix
+	podMTU func(egressBytes int) int
 }
 
 // open opens the firewall and makes the engine, but does not start it. The records are
@@ -45,7 +45,7 @@ func open(ctx context.Context, cfg config.Config, others remote, st *records.Sto
 	})
 	if err == nil {
 		d.Engine, err = engine.New(engine.Config{
-			Config: cfg, HeaderBytes: others.headerBytes, DeferredDir: delqueue.DefaultDir, Pins: cfg.PinDir(),
+			Config: cfg, ClusterMTU: others.podMTU, DeferredDir: delqueue.DefaultDir, Pins: cfg.PinDir(),
 		}, log, links.New(), fw, st)
 	}
 	if err != nil {

@@ -27,10 +27,11 @@ type node struct {
 func openNode(ctx context.Context, cfg config.Config, st *records.Store, log *slog.Logger) (*node, error) {
 	n := &node{}
 	k := cfg.Kubernetes
-	dir, err := st.Dir("kubernetes")
+	dir, err := st.Dir(cluster.StateDir)
 	if err == nil {
 		n.cluster, err = cluster.Open(cluster.Config{
 			Kubeconfig: k.Kubeconfig, Node: k.Node, Direct: k.Routes == "direct", ChildClasses: k.ChildClasses,
+			Port: k.VXLANPort, Socket: cfg.Socket,
 			Reach:     func(ctx context.Context, others []netip.Prefix) error { return n.Reach(ctx, others) },
 			Documents: func(d []policy.Object, faults []string) { n.SetDocuments(d, faults) },
 			Restart:   func() { _ = syscall.Kill(os.Getpid(), syscall.SIGTERM) }, // systemd or kubelet starts it again
@@ -46,10 +47,10 @@ func openNode(ctx context.Context, cfg config.Config, st *records.Store, log *sl
 	own, others := n.cluster.Remembered()
 	cfg.ChildPool, cfg.PolicyDir = own, ""
 	cfg.PodPools = []endpoint.Pool{{Name: "pods", Prefix: own, Gateway: endpoint.FirstAddress(own)}}
-	r := remote{ranges: others}
-	if k.Routes == "vxlan" {
-		r.headerBytes = cluster.HeaderBytes
+	if err := cluster.ClearRange(own); err != nil {
+		log.Error("remove the routes of an earlier pod range", "err", err)
 	}
+	r := remote{ranges: others, podMTU: n.cluster.PodMTU}
 	if n.daemon, err = open(ctx, cfg, r, st, log); err != nil {
 		return nil, err
 	}

@@ -34,9 +34,9 @@ const (
 type Config struct {
 	config.Config
 
-	DeferredDir string // deferred DELs, see spec/delqueue
-	Pins        string // eBPF programs and maps, see datapath.Config.Dir
-	HeaderBytes int    // VXLAN adds them to packets for other nodes
+	DeferredDir string                    // deferred DELs, see spec/delqueue
+	Pins        string                    // eBPF programs and maps, see datapath.Config.Dir
+	ClusterMTU  func(egressBytes int) int // lowers the MTU for the way to other nodes; nil outside a cluster
 }
 
 // Engine is mknetd's core. Call New, and then Start once.

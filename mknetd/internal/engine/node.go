@@ -279,7 +279,11 @@ func (e *Engine) confirmEgress() error {
 func (e *Engine) currentEgress() (links.Egress, int, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	mtu := cmp.Or(e.cfg.MTU, e.egress.MTUBytes-e.cfg.HeaderBytes)
+	mtu := cmp.Or(e.egress.MTUBytes, endpoint.DefaultMTU)
+	if e.cfg.ClusterMTU != nil {
+		mtu = e.cfg.ClusterMTU(mtu)
+	}
+	mtu = cmp.Or(e.cfg.MTU, mtu)
 	if mtu < endpoint.MinMTU {
 		mtu = endpoint.DefaultMTU
 	}
