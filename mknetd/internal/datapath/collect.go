@@ -4,23 +4,19 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
+	"mknet/mknetd/internal/conntrack"
 	"mknet/mknetd/internal/datapath/bpf"
 	"mknet/spec/policy"
 )
 
-// DefaultFlows is the default size of map policy_conntrack. A flow takes two entries at
-// each endpoint that has rules.
+// DefaultFlows is the default size of the maps policy_conntrack and policy_overflow. A
+// flow takes two entries at each endpoint that has rules.
 const DefaultFlows = 262144
-
-// flowShare is how many entries one endpoint may use by default. A flow to another
-// endpoint of the node costs its sender four entries.
-const flowShare = DefaultFlows / 8
 
 // flowMargin is how long an expired entry stays. Programs do not refresh expired
 // entries, so Collect never removes one that is in use.
@@ -40,10 +36,20 @@ func owner(k *bpf.ProgramCtKey) uint32 {
 // States of an entry, as in bpf/policy_maps.h.
 const ctEstablished, ctFINWait uint8 = 2, 3
 
+// Flags of an entry, as in bpf/policy_maps.h.
+const ctReply, ctOverflow, ctOneSided uint8 = 1 << 0, 1 << 4, 1 << 5
+
+// tcpIdle returns how long the host's conntrack keeps an idle TCP connection.
+func tcpIdle() time.Duration {
+	return time.Duration(conntrack.Setting("tcp_timeout_established", 432000)) * time.Second
+}
+
 // flowTTL returns how long an entry lives without a packet, like ttl in
 // bpf/conntrack.h.
-func flowTTL(k bpf.ProgramCtKey, v bpf.ProgramCt) time.Duration {
+func flowTTL(k bpf.ProgramCtKey, v bpf.ProgramCt, tcpIdle time.Duration) time.Duration {
 	switch {
+	case k.Proto == unix.IPPROTO_TCP && v.State == ctEstablished && v.Flags&ctOneSided == 0:
+		return tcpIdle
 	case k.Proto == unix.IPPROTO_TCP && v.State == ctEstablished:
 		return time.Hour
 	case k.Proto == unix.IPPROTO_TCP && v.State == ctFINWait, k.Proto == unix.IPPROTO_UDP && v.State == ctEstablished:
@@ -54,13 +60,14 @@ func flowTTL(k bpf.ProgramCtKey, v bpf.ProgramCt) time.Duration {
 	return 2 * time.Minute
 }
 
-// Collected describes one run of Collect. The first four fields count entries.
+// Collected describes one run of Collect. The first five fields count entries.
 type Collected struct {
 	Entries  int          // in the map, before the run
 	Expired  int          // removed, because they had expired
 	Orphaned int          // removed, because their endpoint has no rules or is gone
 	Kept     int          // not removed, because a program renewed them during the run
-	Limited  []netip.Addr // endpoints at their limit: their new flows are not remembered
+	Overflow int          // in policy_overflow, and not expired
+	Limited  []netip.Addr // endpoints at their hard limit, or at their share for TCP
 	Largest  float64      // largest share in use: 1 means at the limit
 	Took     time.Duration
 }
@@ -74,7 +81,8 @@ func monotonic() (uint64, error) {
 	return uint64(ts.Nano()), nil
 }
 
-// Collect removes expired entries, and those of endpoints without rules.
+// Collect removes expired entries, and those of endpoints without rules. It makes room if
+// the table is nearly full.
 func (p *PolicyMaps) Collect() (Collected, error) {
 	now, err := monotonic()
 	if err != nil {
@@ -94,7 +102,14 @@ func (p *PolicyMaps) collectAt(now uint64) (Collected, error) {
 	for a := range points {
 		live[bpf.Address(a)] = true
 	}
-	used := map[bpf.ProgramPayer]int64{}
+	idle := tcpIdle()
+	if err := p.d.objects.TcpIdle.Set(uint64(idle)); err != nil {
+		return out, fmt.Errorf("set the lifetime of TCP connections: %w", err)
+	}
+	alive := func(k bpf.ProgramCtKey, v bpf.ProgramCt) bool {
+		return int64(now-v.Seen) <= int64(flowTTL(k, v, idle)+flowMargin)
+	}
+	used := map[bpf.ProgramPayer]int{}
 	err = p.eachFlow(func(k bpf.ProgramCtKey, v bpf.ProgramCt) error {
 		out.Entries++
 		used[v.Payer]++
@@ -102,7 +117,7 @@ func (p *PolicyMaps) collectAt(now uint64) (Collected, error) {
 		switch {
 		case !live[owner(&k)]:
 			count = &out.Orphaned
-		case int64(now-v.Seen) <= int64(flowTTL(k, v)+flowMargin):
+		case alive(k, v):
 			return nil
 		}
 		taken, err := p.take(k, v)
@@ -117,44 +132,33 @@ func (p *PolicyMaps) collectAt(now uint64) (Collected, error) {
 	if err != nil {
 		return out, fmt.Errorf("collect ended flows: %w", err)
 	}
-	err = p.settle(used, &out)
+	err = eachEntry(p.d.objects.PolicyOverflow, func(k bpf.ProgramCtKey, v bpf.ProgramCt) error {
+		switch {
+		case !alive(k, v): // the kernel reuses it
+		case live[owner(&k)]:
+			out.Overflow++
+		default:
+			return remove(p.d.objects.PolicyOverflow, k)
+		}
+		return nil
+	})
+	if err != nil {
+		return out, fmt.Errorf("collect flows beyond the shares: %w", err)
+	}
+	p.rate(used, &out)
+	err = errors.Join(p.makeRoom(used), p.settle(used))
 	out.Took = time.Since(begin)
 	return out, err
-}
-
-// settle writes how many entries each endpoint has, and notes endpoints at their limit.
-// It may overwrite counts that programs change meanwhile; the next run corrects them.
-func (p *PolicyMaps) settle(used map[bpf.ProgramPayer]int64, out *Collected) error {
-	m := p.d.objects.PolicyShares
-	delete(used, bpf.ProgramPayer{})
-	var payer bpf.ProgramPayer
-	var n int64
-	it := m.Iterate()
-	for it.Next(&payer, &n) {
-		if a := bpf.AddrOf(payer.Addr); n >= int64(p.d.cfg.Share) && !slices.Contains(out.Limited, a) {
-			out.Limited = append(out.Limited, a)
-		}
-		out.Largest = max(out.Largest, float64(n)/float64(p.d.cfg.Share))
-		used[payer] += 0
-	}
-	err := it.Err()
-	for payer, n := range used {
-		if n == 0 {
-			err = errors.Join(err, remove(m, payer))
-		} else {
-			err = errors.Join(err, m.Put(payer, n))
-		}
-	}
-	if err != nil {
-		return fmt.Errorf("count the flows of endpoints: %w", err)
-	}
-	return nil
 }
 
 // take removes an entry, unless a program has renewed it since v was read.
 func (p *PolicyMaps) take(k bpf.ProgramCtKey, v bpf.ProgramCt) (bool, error) {
 	m := p.d.objects.PolicyConntrack
 	var now bpf.ProgramCt
+	// Look first: a reply is lost if it comes between removing and putting back.
+	if found, err := lookup(m, &k, &now); err != nil || found && now.Seen != v.Seen {
+		return false, err
+	}
 	switch err := m.LookupAndDelete(&k, &now); {
 	case errors.Is(err, ebpf.ErrKeyNotExist):
 		return true, nil
@@ -172,7 +176,10 @@ func (p *PolicyMaps) take(k bpf.ProgramCtKey, v bpf.ProgramCt) (bool, error) {
 
 // eachFlow calls f with each entry. It may miss entries that change during the run.
 func (p *PolicyMaps) eachFlow(f func(bpf.ProgramCtKey, bpf.ProgramCt) error) error {
-	m := p.d.objects.PolicyConntrack
+	return eachEntry(p.d.objects.PolicyConntrack, f)
+}
+
+func eachEntry(m *ebpf.Map, f func(bpf.ProgramCtKey, bpf.ProgramCt) error) error {
 	keys, values := make([]bpf.ProgramCtKey, collectBatch), make([]bpf.ProgramCt, collectBatch)
 	var cursor ebpf.MapBatchCursor
 	for {

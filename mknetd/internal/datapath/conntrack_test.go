@@ -407,9 +407,10 @@ func TestAddressUsedAgain(t *testing.T) {
 	}
 }
 
-// One endpoint opens more flows than the table can store. Its neighbour still works.
+// One endpoint opens more flows than its hard limit. Its neighbour still works.
 func TestFloodOfOneEndpoint(t *testing.T) {
-	l := newPolicyLab(t, Config{Flows: 2 * flowShare}, endpoint.Multikernel, "10.9.0.10", "10.9.0.20")
+	const flowShare = 4096
+	l := newPolicyLab(t, Config{Flows: 2 * flowShare, Limit: flowShare}, endpoint.Multikernel, "10.9.0.10", "10.9.0.20")
 	l.apply(documents(t, "sg g {}\nat g {securityGroupRefs: [{name: g}], endpoints: [{name: ep*}]}"))
 	const flows = flowShare + 1000
 	for i := range uint16(flows) {
@@ -439,45 +440,11 @@ func TestFloodOfOneEndpoint(t *testing.T) {
 		t.Errorf("at their limit: %v, %v", c.Limited, err)
 	}
 	l.age(int64(time.Hour))
-	for range 2 { // the first pass still reports the limit
-		if c, err = l.d.Policy().Collect(); err != nil {
-			t.Fatal(err)
-		}
+	if c, err = l.d.Policy().Collect(); err != nil {
+		t.Fatal(err)
 	}
 	if len(c.Limited) != 0 || !l.out(peerAddr, protoUDP, udp(1, 53)) || !l.in(peerAddr, protoUDP, udp(53, 1)) {
 		t.Errorf("its flows have ended, and a new one gets no answer; at their limit: %v", c.Limited)
-	}
-}
-
-// With a full table, allowed packets pass without an entry, existing flows continue,
-// and denied packets are dropped.
-func TestFullTable(t *testing.T) {
-	l := newPolicyLab(t, Config{Flows: 64}, endpoint.Multikernel, "10.9.0.10", "10.9.0.20")
-	l.apply(documents(t, clientOnly))
-	if !l.out(peerAddr, protoUDP, udp(1, 53)) {
-		t.Fatal("the first flow is dropped")
-	}
-	before := l.reasons(nil)
-	for i := range uint16(500) {
-		if !l.out(peerAddr, protoUDP, udp(2+i, 53)) {
-			t.Fatalf("an allowed packet is dropped by a full table")
-		}
-	}
-	if got := l.reasons(before); got[policy.ConntrackFull] < 400 {
-		t.Errorf("counted %v, want most as full", got)
-	}
-	list, err := l.d.Policy().Flows()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if len(list)%2 != 0 {
-		t.Errorf("%d entries: half an admission is left", len(list))
-	}
-	if !l.in(peerAddr, protoUDP, udp(53, 1)) {
-		t.Error("the reply of a live flow is dropped")
-	}
-	if l.in(peerAddr, protoUDP, udp(53, 501)) {
-		t.Error("a reply that nothing remembers passes the rules")
 	}
 }
 

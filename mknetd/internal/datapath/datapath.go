@@ -1,7 +1,6 @@
 package datapath
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -40,8 +39,8 @@ type Config struct {
 	Log       *slog.Logger // nil: no log
 	NoPeer    bool         // use bpf_redirect, even if the kernel has bpf_redirect_peer
 	PassOther bool         // let frames of pods pass that are neither IPv4 nor ARP, or have a VLAN tag
-	Flows     uint32       // size of a new map policy_conntrack; 0: DefaultFlows
-	Share     int          // most entries of it for one endpoint; 0: flowShare
+	Flows     uint32       // size of new maps policy_conntrack and policy_overflow; 0: DefaultFlows
+	Limit     int          // hard limit for the entries of one endpoint; 0: none
 }
 
 // Datapath is the loaded data path. You may call its methods concurrently, but do not
@@ -73,7 +72,6 @@ func Open(cfg Config) (*Datapath, error) {
 	if cfg.Dir == "" {
 		cfg.Dir = DefaultDir
 	}
-	cfg.Share = cmp.Or(cfg.Share, flowShare)
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
@@ -123,7 +121,7 @@ func (d *Datapath) open() error {
 
 // shared are the maps that all builds use together. Links and netfilter run stubs that
 // jump into the first two; the others hold counters and flows. See bpf/maps.h.
-var shared = map[string]bool{"programs": true, "host_programs": true, "counts": true, "flows": true, "delivered": true, "policy_conntrack": true, "policy_fragments": true}
+var shared = map[string]bool{"programs": true, "host_programs": true, "counts": true, "flows": true, "delivered": true, "policy_conntrack": true, "policy_overflow": true, "policy_fragments": true}
 
 // policies are the maps that each process fills anew. So a packet is judged either by
 // all old policies or by all new ones.
@@ -205,9 +203,6 @@ func (d *Datapath) load() error {
 	if err := spec.Variables["use_peer"].Set(!d.cfg.NoPeer); err != nil {
 		return fmt.Errorf("constant use_peer: %w", err)
 	}
-	if err := spec.Variables["flow_share"].Set(int64(d.cfg.Share)); err != nil {
-		return fmt.Errorf("constant flow_share: %w", err)
-	}
 	memory, err := d.ensureFragmentMemory()
 	if err != nil {
 		return err
@@ -222,13 +217,19 @@ func (d *Datapath) load() error {
 		if s.Type == ebpf.Array && name[0] == '.' {
 			continue // constants belong to one load
 		}
-		if name == "policy_conntrack" && d.cfg.Flows != 0 {
+		if (name == "policy_conntrack" || name == "policy_overflow") && d.cfg.Flows != 0 {
 			s.MaxEntries = d.cfg.Flows
 		}
 		if d.maps[name], err = d.takeMap(s); err != nil {
 			return err
 		}
 		s.MaxEntries = d.maps[name].MaxEntries()
+	}
+	entries := int64(d.maps["policy_conntrack"].MaxEntries())
+	for name, value := range map[string]int64{"flow_entries": entries, "flow_limit": int64(d.cfg.Limit), "tcp_idle": int64(tcpIdle())} {
+		if err := spec.Variables[name].Set(value); err != nil {
+			return fmt.Errorf("variable %s: %w", name, err)
+		}
 	}
 	if err := spec.LoadAndAssign(&d.objects, &ebpf.CollectionOptions{MapReplacements: d.maps}); err != nil {
 		return fmt.Errorf("load the programs: %w", err)

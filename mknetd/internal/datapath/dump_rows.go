@@ -37,10 +37,10 @@ var directionNames = numberNames{1: "EGRESS", 2: "INGRESS"}
 // belongs to a field, because the fields are plain integers.
 var fieldNames = map[string]numberNames{
 	"proto":          {1: "ICMP", 6: "TCP", 17: "UDP", 33: "DCCP", 47: "GRE", 50: "ESP", 51: "AH", 132: "SCTP", 136: "UDPLITE"},
-	"way":            directionNames,
+	"way":            {0: "ALL", 1: "EGRESS", 2: "INGRESS", 5: "EGRESS_DATAGRAMS", 6: "INGRESS_DATAGRAMS"},
 	"ct_key.hook":    directionNames,
 	"ct.state":       {1: "NEW", 2: "ESTABLISHED", 3: "FIN_WAIT"},
-	"ct.flags":       {0: "NONE", 1: "REPLY", 2: "FIN", 4: "ACK", 8: "PROBE"},
+	"ct.flags":       {0: "NONE", 1: "REPLY", 2: "FIN", 4: "ACK", 8: "PROBE", 16: "OVERFLOW", 32: "ONE_SIDED"},
 	"endpoint.flags": {0: "NONE", 1: "STACK_ONLY", 2: "PASS_OTHER"},
 	"point.flags":    {0: "NONE", 1: "EGRESS", 2: "INGRESS", 4: "PROBES"},
 }

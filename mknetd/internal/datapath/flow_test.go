@@ -1,6 +1,7 @@
 package datapath
 
 import (
+	"errors"
 	"net/netip"
 
 	"mknet/mknetd/internal/datapath/bpf"
@@ -24,8 +25,9 @@ func (p *PolicyMaps) Flows() ([]Flow, error) {
 		return nil, err
 	}
 	var out []Flow
-	err = p.eachFlow(func(k bpf.ProgramCtKey, v bpf.ProgramCt) error {
-		if int64(now-v.Seen) <= int64(flowTTL(k, v)) { // also if the host has started within the hour
+	idle := tcpIdle()
+	add := func(k bpf.ProgramCtKey, v bpf.ProgramCt) error {
+		if int64(now-v.Seen) <= int64(flowTTL(k, v, idle)) { // also if the host has started within the hour
 			out = append(out, Flow{
 				Hook: policy.Direction(k.Hook), Reply: v.Flags&1 != 0, Source: bpf.AddrOf(k.Saddr), Destination: bpf.AddrOf(k.Daddr),
 				SourcePort: bpf.Port(k.Sport), DestinationPort: bpf.Port(k.Dport),
@@ -33,6 +35,7 @@ func (p *PolicyMaps) Flows() ([]Flow, error) {
 			})
 		}
 		return nil
-	})
+	}
+	err = errors.Join(p.eachFlow(add), eachEntry(p.d.objects.PolicyOverflow, add))
 	return out, err
 }

@@ -211,7 +211,7 @@ func TestTCPOverASmallerHop(t *testing.T) {
 		// An ICMP error about an unknown flow does not affect the pod.
 		before := l.reasons(nil)
 		quoted := ipv4{src: a.Address, dst: server.Address, proto: protoTCP, payload: segment(9, 9, ackFlag, 1, 1, 9, 0)}
-		if l.pass(policy.Ingress, 0, ipv4{src: netip.MustParseAddr(near), dst: a.Address, proto: protoICMP, payload: icmp(3, 4, 600, quoted.bytes()...)}) {
+		if l.run(policy.Ingress, 0, frame{ip: &ipv4{src: netip.MustParseAddr(near), dst: a.Address, proto: protoICMP, payload: icmp(3, 4, 600, quoted.bytes()...)}}, skb{Ingress: 1}) != retDrop { // not from the node itself
 			t.Error("an error that quotes an unknown flow passes")
 		}
 		if got := l.reasons(before)[policy.GroupDrop]; got != 1 {

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,7 +31,7 @@ func (e *Engine) openDatapath() {
 		return
 	}
 	before := e.datapathTrouble()
-	dp, err := datapath.Open(datapath.Config{Dir: e.cfg.Pins, Log: e.log, Share: cmp.Or(8*e.cfg.ConnectionLimit, datapath.DefaultFlows)})
+	dp, err := datapath.Open(datapath.Config{Dir: e.cfg.Pins, Log: e.log, Limit: 8 * e.cfg.ConnectionLimit})
 	if err == nil {
 		if err = e.openPolicy(dp); err == nil {
 			e.work.Go(func() { e.followShaping(dp) })

@@ -14,15 +14,20 @@
 #include "maps.h"
 #include "packet.h"
 #include "policy_maps.h"
+#include "shares.h"
 
-/* Most entries for one payer. The daemon sets it when it loads the programs. */
-volatile const __s64 flow_share = 1;
+/* Lifetime of an idle TCP connection, in ns. The daemon copies it from the host's conntrack. */
+volatile __u64 tcp_idle = 432000 * SECOND;
 
-static __inline_always __u64 ttl(__u8 proto, __u8 state)
+static __inline_always __u64 ttl(__u8 proto, const struct ct *c)
 {
+	__u8 state = c->state;
+
 	switch (proto) {
 	case IPPROTO_TCP:
-		return state == CT_NEW ? 30 * SECOND : state == CT_ESTABLISHED ? 3600 * SECOND : 60 * SECOND;
+		if (likely(state == CT_ESTABLISHED)) /* a stray ACK must not hold entries for days */
+			return c->flags & CT_ONE_SIDED ? 3600 * SECOND : tcp_idle;
+		return state == CT_NEW ? 30 * SECOND : 60 * SECOND;
 	case IPPROTO_UDP:
 		return state == CT_ESTABLISHED ? 60 * SECOND : 30 * SECOND;
 	case IPPROTO_ICMP:
@@ -31,15 +36,10 @@ static __inline_always __u64 ttl(__u8 proto, __u8 state)
 	return 120 * SECOND;
 }
 
-/* ct_find returns the entry of k, or NULL if there is none or it has expired. */
-static __inline_always struct ct *ct_find(const struct ct_key *k, __u64 time)
+static __inline_always bool ct_alive(const struct ct_key *k, const struct ct *c, __u64 time)
 {
-	struct ct *c = map_lookup(&policy_conntrack, k);
-
 	/* Signed, because the clocks of two CPUs may differ by a tick. */
-	if (!c || (long long)(time - c->seen) > (long long)ttl(k->proto, c->state))
-		return NULL;
-	return c;
+	return c && (__s64)(time - c->seen) <= (__s64)ttl(k->proto, c);
 }
 
 static __inline_always void ct_reverse(const struct ct_key *k, struct ct_key *r)
@@ -55,14 +55,53 @@ static __inline_always void ct_reverse(const struct ct_key *k, struct ct_key *r)
 	};
 }
 
+/* ct_find returns the entry of k, or NULL if there is none or it has expired. */
+static __inline_always struct ct *ct_find(const struct ct_key *k, __u64 time)
+{
+	struct ct *c = map_lookup(&policy_conntrack, k);
+	struct ct_key r;
+
+	if (likely(ct_alive(k, c, time)))
+		return c;
+	c = map_lookup(&policy_overflow, k);
+	if (!ct_alive(k, c, time))
+		return NULL;
+	/* The kernel pushes out single entries. Half a flow would pass requests, but no replies. */
+	ct_reverse(k, &r);
+	return map_lookup(&policy_overflow, &r) ? c : NULL;
+}
+
+/* ct_other returns the entry of r, the other direction of c. */
+static __inline_always struct ct *ct_other(const struct ct *c, const struct ct_key *r)
+{
+	if (unlikely(c->flags & CT_OVERFLOW))
+		return map_lookup(&policy_overflow, r);
+	return map_lookup(&policy_conntrack, r);
+}
+
 /* ct_delete deletes the entries of both directions; c is the entry of k. */
 static __inline_always void ct_delete(const struct ct_key *k, const struct ct *c, const struct ct_key *r)
 {
-	__s64 *used = map_lookup(&policy_shares, &c->payer);
+	struct payer payer = c->payer, all = {};
 
-	if (!map_delete(&policy_conntrack, k) && used)
-		__sync_fetch_and_add(used, -2);
+	if (unlikely(c->flags & CT_OVERFLOW)) {
+		map_delete(&policy_overflow, k);
+		map_delete(&policy_overflow, r);
+		return;
+	}
+	if (!map_delete(&policy_conntrack, k)) {
+		refund(&payer);
+		refund(&all);
+	}
 	map_delete(&policy_conntrack, r);
+}
+
+/* ct_answered notes the first reply. */
+static __inline_always void ct_answered(struct ct *c)
+{
+	c->flags &= ~CT_ONE_SIDED;
+	if (!c->state)
+		c->state = CT_ESTABLISHED;
 }
 
 /*
@@ -114,7 +153,7 @@ static __inline_always void ct_tcp(const struct ct_key *k, struct ct *c, const s
 	if (likely(!(s->flags & changes) && !opens && !closes))
 		return;
 	ct_reverse(k, &r);
-	o = map_lookup(&policy_conntrack, &r);
+	o = ct_other(c, &r);
 	if (!o)
 		return;
 	if (s->flags & TCP_RST) {
@@ -151,29 +190,20 @@ static __inline_always void ct_refresh(const struct ct_key *k, struct ct *c, __u
 {
 	struct ct_key r;
 
-	bool answers = c->flags & CT_REPLY && !c->state;
+	bool answers = c->flags & CT_REPLY && (!c->state || c->flags & CT_ONE_SIDED);
 
 	if (likely(!answers && (long long)(time - c->seen) < (long long)SECOND))
 		return;
 	if (answers)
-		c->state = CT_ESTABLISHED;
+		ct_answered(c);
 	c->seen = time;
 	ct_reverse(k, &r);
-	struct ct *o = map_lookup(&policy_conntrack, &r);
+	struct ct *o = ct_other(c, &r);
 	if (o) {
 		o->seen = time;
 		if (answers)
-			o->state = CT_ESTABLISHED;
+			ct_answered(o);
 	}
-}
-
-/* ct_pays sets p to the payer of the new flow k; own: the node itself began the flow. */
-static __inline_always void ct_pays(const struct ct_key *k, bool own, struct payer *p)
-{
-	if (k->hook == EGRESS || map_lookup(&endpoints, &k->saddr))
-		*p = (struct payer){.addr = k->saddr, .way = EGRESS};
-	else if (!own)
-		*p = (struct payer){.addr = k->daddr, .way = INGRESS};
 }
 
 /* Why a new flow is allowed. */
@@ -183,60 +213,82 @@ struct admission {
 	__u16 probe; /* and no rule allows it */
 };
 
+/* ct_first_segment notes the first packet of a TCP connection in both new entries. */
+static __inline_always void ct_first_segment(struct ct *c, struct ct *reply, const struct segment *s)
+{
+	bool opens = (s->flags & (TCP_SYN | TCP_ACK)) == TCP_SYN;
+
+	c->state = reply->state = s->flags & TCP_FIN ? CT_FIN_WAIT : opens ? CT_NEW : CT_ESTABLISHED;
+	if (!opens) {
+		c->flags |= CT_ONE_SIDED;
+		reply->flags |= CT_ONE_SIDED;
+	}
+	if (s->flags & TCP_ACK) {
+		c->ack = s->ack;
+		c->window = s->window;
+		c->flags |= CT_ACK;
+	} else if (s->flags & TCP_SYN) {
+		c->ack = s->seq + 1;
+	}
+	if (s->flags & TCP_FIN) {
+		c->fin = s->end;
+		c->flags |= CT_FIN;
+	}
+	if (s->flags & TCP_SYN && s->scale != NO_SCALE)
+		c->scale = s->scale;
+}
+
+/* ct_write writes both entries, or none. */
+static __inline_always bool ct_write(void *map, const struct ct_key *k, const struct ct *c, const struct ct_key *r, const struct ct *reply)
+{
+	if (map_update(map, r, reply, BPF_ANY))
+		return false;
+	if (!map_update(map, k, c, BPF_ANY))
+		return true;
+	map_delete(map, r);
+	return false;
+}
+
 /*
- * ct_admit writes both entries. It returns 0, CT_LIMIT if the payer has too many
- * entries, or CT_FULL if the map is full.
+ * ct_admit remembers a flow. It returns 0, CT_LIMIT if the payer is at its hard limit, or
+ * CT_FULL if the kernel has no entry left.
  */
 __noinline int ct_admit(const struct ct_key *k, const struct segment *s, const struct admission *a)
 {
 	if (!k || !s || !a)
 		return CT_FULL;
-	struct ct c = {.seen = ktime_get_coarse_ns(), .attach_epoch = a->epoch, .peer_class = a->class};
-	__s64 *used = NULL;
+	struct ct c = {.seen = ktime_get_coarse_ns(), .attach_epoch = a->epoch, .peer_class = a->class, .flags = a->probe ? CT_PROBE : 0};
+	__s64 *all = account_of(&c.payer);
 	struct ct_key r;
 
-	ct_pays(k, a->own, &c.payer);
-	if (c.payer.way && !map_lookup(&policy_conntrack, k)) {
-		used = map_lookup(&policy_shares, &c.payer);
-		if (!used) {
-			map_update(&policy_shares, &c.payer, &c.spare, BPF_NOEXIST);
-			used = map_lookup(&policy_shares, &c.payer);
-		}
-		if (used && *used >= flow_share)
-			return CT_LIMIT;
-	}
+	payer_of(k, a->own, &c.payer);
+	struct ct reply = c;
+	reply.flags |= CT_REPLY;
+	if (k->proto == IPPROTO_TCP)
+		ct_first_segment(&c, &reply, s);
 	ct_reverse(k, &r);
-	if (k->proto == IPPROTO_TCP) {
-		c.state = (s->flags & (TCP_SYN | TCP_ACK)) == TCP_SYN ? CT_NEW : CT_ESTABLISHED;
-		if (s->flags & TCP_FIN)
-			c.state = CT_FIN_WAIT;
-	}
-	c.flags = CT_REPLY | (a->probe ? CT_PROBE : 0);
-	if (map_update(&policy_conntrack, &r, &c, BPF_ANY))
-		return CT_FULL;
-	c.flags &= CT_PROBE;
-	if (k->proto == IPPROTO_TCP) {
-		if (s->flags & TCP_ACK) {
-			c.ack = s->ack;
-			c.window = s->window;
-			c.flags |= CT_ACK;
-		} else if (s->flags & TCP_SYN) {
-			c.ack = s->seq + 1;
-		}
-		if (s->flags & TCP_FIN) {
-			c.fin = s->end;
-			c.flags |= CT_FIN;
-		}
-		if (s->flags & TCP_SYN && s->scale != NO_SCALE)
-			c.scale = s->scale;
-	}
-	if (map_update(&policy_conntrack, k, &c, BPF_ANY)) {
-		map_delete(&policy_conntrack, &r);
-		return CT_FULL;
-	}
-	if (used)
+
+	/* The entries of an earlier flow with these ports are paid for. */
+	if (map_lookup(&policy_conntrack, k) && ct_write(&policy_conntrack, k, &c, &r, &reply))
+		return 0;
+	__s64 *used = account_of(&c.payer);
+	if (used && flow_limit && c.payer.addr && *used >= flow_limit)
+		return CT_LIMIT;
+	if (used && all && within_share(&c.payer, *used, *all) && ct_write(&policy_conntrack, k, &c, &r, &reply)) {
 		__sync_fetch_and_add(used, 2);
-	return 0;
+		__sync_fetch_and_add(all, 2);
+		return 0;
+	}
+	c.flags |= CT_OVERFLOW;
+	reply.flags |= CT_OVERFLOW;
+	/*
+	 * Only a lookup marks an entry as used (kernel/bpf/bpf_lru_list.c). Without one, a
+	 * request that waits for its reply would be pushed out before finished exchanges.
+	 */
+	for (int i = 0; i < 2; i++)
+		if (ct_write(&policy_overflow, k, &c, &r, &reply) && map_lookup(&policy_overflow, &r) && map_lookup(&policy_overflow, k))
+			return 0;
+	return CT_FULL;
 }
 
 #endif

@@ -222,7 +222,7 @@ static __inline_always int judge_known(const struct ct_key *k, struct ct *c, con
 			return verdict;
 		}
 		ct_reverse(k, &r);
-		struct ct *o = map_lookup(&policy_conntrack, &r);
+		struct ct *o = ct_other(c, &r);
 		if (o) {
 			o->attach_epoch = attach;
 			o->peer_class = class;

@@ -143,17 +143,22 @@ enum {
 	CT_FIN = 1 << 1,   /* this direction has sent a FIN; fin is valid */
 	CT_ACK = 1 << 2,   /* this direction has sent an ACK; ack and window are valid */
 	CT_PROBE = 1 << 3, /* admitted because the node began it, not by rules */
+	CT_OVERFLOW = 1 << 4, /* the entries are in policy_overflow */
+	CT_ONE_SIDED = 1 << 5, /* TCP: admitted without a SYN, and no reply came yet */
 };
 
 /*
  * The endpoint that an entry is counted for: the one that began the flow. Flows from
- * outside count for the receiver, in a second account. Flows that the node began are
- * not counted: all fields are 0.
+ * outside count for the receiver, in a second account. Flows that the node began have
+ * the address 0. The payer with all fields 0 has the sum of all.
  */
 struct payer {
 	__be32 addr;
 	__u32 way; /* EGRESS: the endpoint began it */
 };
+
+/* Flag in a payer's way: the account for all protocols but TCP. */
+#define DATAGRAMS 4
 
 struct ct {
 	__u64 seen;	    /* CLOCK_MONOTONIC, ns */
@@ -176,6 +181,17 @@ struct {
 	__type(key, struct ct_key);
 	__type(value, struct ct);
 } policy_conntrack SEC(".maps");
+
+/*
+ * Flows beyond their payer's share. A new one pushes out the one that was idle longest.
+ * Builds share this map like policy_conntrack.
+ */
+struct {
+	__uint(type, BPF_MAP_TYPE_LRU_HASH);
+	__uint(max_entries, 262144);
+	__type(key, struct ct_key);
+	__type(value, struct ct);
+} policy_overflow SEC(".maps");
 
 /*
  * Payer -> number of its entries. The daemon corrects the numbers when it removes old

@@ -192,6 +192,7 @@ const (
 	ProgramMapPolicyIdentity    = "policy_identity"
 	ProgramMapPolicyLarge       = "policy_large"
 	ProgramMapPolicyMedium      = "policy_medium"
+	ProgramMapPolicyOverflow    = "policy_overflow"
 	ProgramMapPolicyPoints      = "policy_points"
 	ProgramMapPolicyReasons     = "policy_reasons"
 	ProgramMapPolicyShares      = "policy_shares"
@@ -215,8 +216,10 @@ const (
 	ProgramProgToChildStub      = "to_child_stub"
 	ProgramProgToContainer      = "to_container"
 	ProgramProgToPodStub        = "to_pod_stub"
-	ProgramVarFlowShare         = "flow_share"
+	ProgramVarFlowEntries       = "flow_entries"
+	ProgramVarFlowLimit         = "flow_limit"
 	ProgramVarFragmentMemory    = "fragment_memory"
+	ProgramVarTcpIdle           = "tcp_idle"
 	ProgramVarUsePeer           = "use_peer"
 )
 
@@ -295,6 +298,7 @@ type ProgramMapSpecs struct {
 	PolicyIdentity    *ebpf.MapSpec `ebpf:"policy_identity"`
 	PolicyLarge       *ebpf.MapSpec `ebpf:"policy_large"`
 	PolicyMedium      *ebpf.MapSpec `ebpf:"policy_medium"`
+	PolicyOverflow    *ebpf.MapSpec `ebpf:"policy_overflow"`
 	PolicyPoints      *ebpf.MapSpec `ebpf:"policy_points"`
 	PolicyReasons     *ebpf.MapSpec `ebpf:"policy_reasons"`
 	PolicyShares      *ebpf.MapSpec `ebpf:"policy_shares"`
@@ -310,8 +314,10 @@ type ProgramMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type ProgramVariableSpecs struct {
-	FlowShare      *ebpf.VariableSpec `ebpf:"flow_share"`
+	FlowEntries    *ebpf.VariableSpec `ebpf:"flow_entries"`
+	FlowLimit      *ebpf.VariableSpec `ebpf:"flow_limit"`
 	FragmentMemory *ebpf.VariableSpec `ebpf:"fragment_memory"`
+	TcpIdle        *ebpf.VariableSpec `ebpf:"tcp_idle"`
 	UsePeer        *ebpf.VariableSpec `ebpf:"use_peer"`
 }
 
@@ -348,6 +354,7 @@ type ProgramMaps struct {
 	PolicyIdentity    *ebpf.Map `ebpf:"policy_identity"`
 	PolicyLarge       *ebpf.Map `ebpf:"policy_large"`
 	PolicyMedium      *ebpf.Map `ebpf:"policy_medium"`
+	PolicyOverflow    *ebpf.Map `ebpf:"policy_overflow"`
 	PolicyPoints      *ebpf.Map `ebpf:"policy_points"`
 	PolicyReasons     *ebpf.Map `ebpf:"policy_reasons"`
 	PolicyShares      *ebpf.Map `ebpf:"policy_shares"`
@@ -374,6 +381,7 @@ func (m *ProgramMaps) Close() error {
 		m.PolicyIdentity,
 		m.PolicyLarge,
 		m.PolicyMedium,
+		m.PolicyOverflow,
 		m.PolicyPoints,
 		m.PolicyReasons,
 		m.PolicyShares,
@@ -390,8 +398,10 @@ func (m *ProgramMaps) Close() error {
 //
 // It can be passed to LoadProgramObjects or ebpf.CollectionSpec.LoadAndAssign.
 type ProgramVariables struct {
-	FlowShare      *ebpf.Variable `ebpf:"flow_share"`
+	FlowEntries    *ebpf.Variable `ebpf:"flow_entries"`
+	FlowLimit      *ebpf.Variable `ebpf:"flow_limit"`
 	FragmentMemory *ebpf.Variable `ebpf:"fragment_memory"`
+	TcpIdle        *ebpf.Variable `ebpf:"tcp_idle"`
 	UsePeer        *ebpf.Variable `ebpf:"use_peer"`
 }
 
