@@ -46,6 +46,7 @@ type Store struct {
 	mu          sync.RWMutex
 	records     map[endpoint.Generation]*record
 	attachments map[endpoint.Attachment]*record
+	namespaces  map[uint64][]*record // by cookie
 	damaged     map[endpoint.Generation]error
 }
 
@@ -64,6 +65,7 @@ func Open(dir, bootID string) (s *Store, earlier int, err error) {
 	s = &Store{
 		records:     map[endpoint.Generation]*record{},
 		attachments: map[endpoint.Attachment]*record{},
+		namespaces:  map[uint64][]*record{},
 		damaged:     map[endpoint.Generation]error{},
 	}
 	if earlier, err = s.load(dir, bootID); err != nil {
@@ -113,7 +115,7 @@ func (s *Store) load(dir, bootID string) (earlier int, err error) {
 		case err != nil:
 			s.damaged[gen] = err
 		default:
-			s.records[gen], s.attachments[r.ep.Attachment] = r, r
+			s.indexLocked(r, r.ep)
 		}
 	}
 	return earlier, nil
@@ -208,7 +210,7 @@ func (s *Store) Begin(ep endpoint.Endpoint) (endpoint.Endpoint, error) {
 		s.mu.Unlock()
 		return ep, api.Errorf(api.AlreadyExists, "attachment %s: has an endpoint already", ep.Attachment)
 	}
-	s.records[ep.Generation], s.attachments[ep.Attachment] = r, r
+	s.indexLocked(r, &ep)
 	s.mu.Unlock()
 	written, err := s.write(r, ep)
 	if err != nil {
@@ -237,8 +239,8 @@ func (s *Store) BeginDelete(gen endpoint.Generation) (endpoint.Endpoint, error) 
 	})
 }
 
-// Update changes a record in any state. f must not change generation, attachment or
-// state.
+// Update changes a record in any state. f must not change generation, attachment,
+// namespace or state.
 func (s *Store) Update(gen endpoint.Generation, f func(*endpoint.Endpoint)) (endpoint.Endpoint, error) {
 	return s.change(gen, "", f)
 }
@@ -323,11 +325,21 @@ func (s *Store) Finish(gen endpoint.Generation) error {
 	return nil
 }
 
+func (s *Store) indexLocked(r *record, ep *endpoint.Endpoint) {
+	s.records[ep.Generation], s.attachments[ep.Attachment] = r, r
+	s.namespaces[ep.Namespace.Cookie] = append(s.namespaces[ep.Namespace.Cookie], r)
+}
+
 func (s *Store) drop(r *record, ep *endpoint.Endpoint) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.records, ep.Generation)
 	delete(s.attachments, ep.Attachment)
+	cookie := ep.Namespace.Cookie
+	s.namespaces[cookie] = slices.DeleteFunc(s.namespaces[cookie], func(other *record) bool { return other == r })
+	if len(s.namespaces[cookie]) == 0 {
+		delete(s.namespaces, cookie)
+	}
 	r.ep = nil
 }
 
@@ -354,23 +366,26 @@ func notFound(kind string, name fmt.Stringer) error {
 	return api.Errorf(api.NotFound, "%s %s: no such endpoint (see `mknetd endpoints`)", kind, name)
 }
 
-// List returns all records, sorted by generation.
-func (s *Store) List() []endpoint.Endpoint {
-	return s.list(func(*endpoint.Endpoint) bool { return true })
-}
-
 // ByNamespace returns the records of a namespace, oldest first.
 func (s *Store) ByNamespace(ns endpoint.Namespace) []endpoint.Endpoint {
-	out := s.list(func(ep *endpoint.Endpoint) bool { return ep.Namespace.Same(ns) })
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	var out []endpoint.Endpoint
+	for _, r := range s.namespaces[ns.Cookie] {
+		if r.ep != nil && r.ep.Namespace.Same(ns) {
+			out = append(out, *r.ep)
+		}
+	}
 	slices.SortStableFunc(out, func(a, b endpoint.Endpoint) int { return cmp.Compare(a.CreatedSinceBoot, b.CreatedSinceBoot) })
 	return out
 }
 
-func (s *Store) list(want func(*endpoint.Endpoint) bool) []endpoint.Endpoint {
+// List returns all records, sorted by generation.
+func (s *Store) List() []endpoint.Endpoint {
 	s.mu.RLock()
 	all := make([]*endpoint.Endpoint, 0, len(s.records))
 	for _, r := range s.records {
-		if r.ep != nil && want(r.ep) {
+		if r.ep != nil {
 			all = append(all, r.ep)
 		}
 	}
