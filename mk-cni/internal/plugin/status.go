@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/containernetworking/cni/pkg/types"
@@ -92,6 +93,13 @@ func (c *call) podsBlocked(ctx context.Context, h api.Health) (string, error) {
 	}
 	if len(conf.Pools) == 0 {
 		return "it has no pool for them; add one under `pools` in its configuration and restart it, or configure \"ipam\"", nil
+	}
+	switch i := slices.IndexFunc(conf.Pools, func(p api.Pool) bool { return p.Name == c.conf.Pool }); {
+	case c.conf.Pool == "":
+	case i < 0:
+		return fmt.Sprintf("it has no pool %q", c.conf.Pool), nil
+	case conf.Pools[i].Free == 0:
+		return fmt.Sprintf("all addresses of pool %s are in use", c.conf.Pool), nil
 	}
 	return "", nil
 }
