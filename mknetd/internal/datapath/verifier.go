@@ -15,6 +15,9 @@ import (
 // refuses a program (include/linux/bpf.h: BPF_COMPLEXITY_LIMIT_INSNS).
 const VerifierLimit = 1_000_000
 
+// ErrNoCosts comes from MeasureVerifier after the kernel has accepted the programs.
+var ErrNoCosts = errors.New("the kernel does not report the cost of a program (needs Linux 5.16)")
+
 // VerifierCost is the work that the verifier had with one program.
 type VerifierCost struct {
 	Program      string  `json:"program"`
@@ -47,7 +50,7 @@ func MeasureVerifier() (list []VerifierCost, err error) {
 		}
 		n, ok := info.VerifiedInstructions()
 		if !ok {
-			return nil, errors.New("the kernel does not report the cost of a program (needs Linux 5.16)")
+			return nil, ErrNoCosts
 		}
 		list = append(list, VerifierCost{name, n, VerifierLimit, float64(n) * 100 / VerifierLimit})
 	}

@@ -13,27 +13,10 @@ import (
 	"strconv"
 	"strings"
 
-	"golang.org/x/sys/unix"
-
 	"mknet/mknetd/internal/conntrack"
 	"mknet/mknetd/internal/datapath"
 	"mknet/mknetd/internal/links"
 )
-
-func checkKernel(_ context.Context, n *Node) (found []Finding) {
-	var u unix.Utsname
-	major, minor := 0, 0
-	if unix.Uname(&u) == nil {
-		release := unix.ByteSliceToString(u.Release[:])
-		if k, _ := fmt.Sscanf(release, "%d.%d", &major, &minor); k == 2 && (major < 5 || major == 5 && minor < 15) {
-			found = one("the kernel is too old: "+release, "boot Linux 5.15 or newer")
-		}
-	}
-	if _, err := os.Stat(filepath.Join(n.Dev, "net/tun")); err != nil {
-		found = append(found, Finding{What: "child kernels get no network: " + err.Error(), Do: "modprobe tun"})
-	}
-	return found
-}
 
 // sysctl returns a number below /proc/sys/net; 0 if the file does not exist.
 func (n *Node) sysctl(name string) int {
