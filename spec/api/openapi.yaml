@@ -748,6 +748,7 @@ components:
         where: {type: string, description: "'host' or 'namespace'"}
         problem: {type: string}
         inspect: {type: string, description: a command that shows it}
+        route: {$ref: "#/components/schemas/Prefix"}
         generation: {allOf: [{$ref: "#/components/schemas/Generation"}], description: "absent if it belongs to no endpoint"}
         orphan: {type: boolean, description: "it has mknet's mark, but no record"}
     DaemonConfig:
@@ -996,6 +997,7 @@ components:
       required: [documents]
       properties:
         documents: {type: array, items: {$ref: "#/components/schemas/PolicyDocument"}}
+        endpoints: {type: object, additionalProperties: {type: array, items: {type: string}}, description: "by the address of an endpoint: its NetworkACL and SecurityGroups, as KIND/NAME"}
     PolicyDocument:
       description: "An applied document."
       type: object

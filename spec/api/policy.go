@@ -1,5 +1,7 @@
 package api
 
+import "net/netip"
+
 // PolicyApplyRequest applies policy documents: POST /v1/policy/apply -> 200 PolicyChange.
 // If one has a fault, none is applied, and the error has all faults in its details.
 type PolicyApplyRequest struct {
@@ -23,7 +25,7 @@ type PolicyDeleteRequest struct {
 // PolicyChange is the result of a change.
 type PolicyChange struct {
 	Results  []PolicyResult `json:"results"`
-	Warnings []string       `json:"warnings,omitempty"` // stored, but not enforced, or not yet
+	Warnings []string       `json:"warnings,omitempty"` // stored, but not enforced, or probably not what was meant
 }
 
 // PolicyResult is the result for one document.
@@ -36,6 +38,8 @@ type PolicyResult struct {
 // PolicyList is the answer to GET /v1/policy.
 type PolicyList struct {
 	Documents []PolicyDocument `json:"documents"`
+	// Endpoints has the NetworkACL and the SecurityGroups of each endpoint, as KIND/NAME.
+	Endpoints map[netip.Addr][]string `json:"endpoints,omitempty"`
 }
 
 // PolicyDocument is an applied document.

@@ -24,8 +24,8 @@ func applyPolicy(t *testing.T, n *node.Node, text string) (answer string) {
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	out := netlab.Run(t, n.Daemon, "policy", "apply", "-f", path, "--config", n.Config)
-	if strings.Contains(out, "warning") {
+	out := netlab.Run(t, "sh", "-c", `"$@" 2>&1`, "sh", n.Daemon, "policy", "apply", "-f", path, "--config", n.Config)
+	if strings.Count(out, "warning") > strings.Count(out, "has no ingress rule") {
 		t.Fatalf("policy apply: %s", out)
 	}
 	return out

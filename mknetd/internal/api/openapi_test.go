@@ -228,6 +228,7 @@ var bodies = []any{
 	api.DaemonConfig{},
 	api.Pool{},
 	api.IPAMResult{},
+	endpoint.Route{},
 	api.LeaseRequest{},
 	api.Lease{},
 	api.Health{},

@@ -35,7 +35,7 @@ const (
 )
 
 const exitHelp = `
-Exit status: 0 success; 1 something is wrong: see the command;
+Exit status: 0 success; 1 doctor found a fault, trace a drop, or serve or purge failed;
 2 wrong arguments or configuration; 3 no mknetd answers; 4 mknetd refused.`
 
 // Daemon is an engine with its metrics. Call Start first, and Close once at the end.

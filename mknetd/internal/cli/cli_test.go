@@ -161,7 +161,7 @@ func TestEndpoints(t *testing.T) {
 		{"json", []string{"-o", "json"}, ExitOK, []string{`"endpoints": [`}, ""},
 		{"json of none", []string{"-o", "json", "--network", "other"}, ExitOK, []string{`"endpoints": []`}, ""},
 		{"yaml", []string{"-o", "yaml"}, ExitOK, []string{"- address: 172.30.0.30"}, ""},
-		{"one", []string{"bb112233445566778899aabbccddeeff"}, ExitOK, []string{"hostLink: mkvbb112233445", "chain: MK-bb1122334455"}, "GENERATION"},
+		{"one", []string{"bb112233445566778899aabbccddeeff"}, ExitOK, []string{"hostLink: mkvbb112233445"}, "chain"},
 		{"a pod with its counters", []string{"bb112233445566778899aabbccddeeff"}, ExitOK, []string{"- bytes: 490\n  outcome: peer\n  packets: 5"}, "rxPackets"},
 		{"one with counters", []string{"aa112233445566778899aabbccddeeff"}, ExitOK, []string{"rxPackets: 7001", "reason: source_address"}, ""},
 		{"its counters as JSON", []string{"aa112233445566778899aabbccddeeff", "-o", "json"}, ExitOK, []string{`"rxPackets": 7001`, `"generation": "aa112233445566778899aabbccddeeff"`}, ""},

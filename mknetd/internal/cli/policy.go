@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -35,6 +36,11 @@ func (p *Program) policyApply() *cobra.Command {
 			return err
 		}
 		out, err := c.ApplyPolicy(cmd.Context(), specapi.PolicyApplyRequest{Manifest: files.joined(), DryRun: dry})
+		if dry {
+			for i := range out.Results {
+				out.Results[i].Action += " (dry run)"
+			}
+		}
 		return p.changed(strings.Join(paths, ", "), out, files.locate(err))
 	})
 	cmd.Flags().StringArrayVarP(&paths, "filename", "f", nil, "file with documents, - for standard input; may be given again")
@@ -116,23 +122,54 @@ func (p *Program) policyGet() *cobra.Command {
 }
 
 func (p *Program) policyDelete() *cobra.Command {
+	var paths []string
 	cmd := asking(&cobra.Command{
-		Use: "delete KIND/NAME...", Short: "delete policy documents", Args: cobra.MinimumNArgs(1),
+		Use: "delete KIND/NAME... | -f FILE", Short: "delete policy documents",
 		Long: "Delete removes all of them or none. A document that does not exist is no error.\n" + exitHelp,
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
-		var req specapi.PolicyDeleteRequest
-		for _, a := range args {
-			kind, name, err := kindAndName([]string{a})
-			if err != nil {
-				return err
-			}
-			if name == "" {
-				return fmt.Errorf("%s: give KIND/NAME", a)
-			}
-			req.Objects = append(req.Objects, specapi.PolicyName{Kind: string(kind), Name: name})
+		names, err := namedDocuments(cmd.InOrStdin(), args, paths)
+		if err != nil {
+			return err
 		}
-		out, err := c.DeletePolicy(cmd.Context(), req)
-		return p.changed(strings.Join(args, " "), out, err)
+		out, err := c.DeletePolicy(cmd.Context(), specapi.PolicyDeleteRequest{Objects: names})
+		for _, name := range names {
+			if err == nil && !slices.ContainsFunc(out.Results, func(r specapi.PolicyResult) bool { return r.PolicyName == name }) {
+				out.Warnings = append(out.Warnings, fmt.Sprintf("%s/%s does not exist (see `mknetd policy get`)", strings.ToLower(name.Kind), name.Name))
+			}
+		}
+		return p.changed(strings.Join(slices.Concat(args, paths), " "), out, err)
 	})
+	cmd.Flags().StringArrayVarP(&paths, "filename", "f", nil, "delete the documents of this file, - for standard input; may be given again")
 	return cmd
+}
+
+// namedDocuments returns the documents that arguments and files name.
+func namedDocuments(stdin io.Reader, args, paths []string) (names []specapi.PolicyName, err error) {
+	for _, a := range args {
+		kind, name, err := kindAndName([]string{a})
+		if err != nil {
+			return nil, err
+		}
+		if name == "" {
+			return nil, fmt.Errorf("%s: give KIND/NAME", a)
+		}
+		names = append(names, specapi.PolicyName{Kind: string(kind), Name: name})
+	}
+	files, err := readManifests(stdin, paths)
+	if err != nil {
+		return nil, err
+	}
+	for i, text := range files.texts {
+		objects, err := policy.Parse([]byte(text))
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", paths[i], err)
+		}
+		for _, o := range objects {
+			names = append(names, specapi.PolicyName{Kind: string(o.Key().Kind), Name: o.Key().Name})
+		}
+	}
+	if len(names) == 0 {
+		return nil, errors.New("name a document: give KIND/NAME, or -f FILE")
+	}
+	return names, nil
 }

@@ -60,12 +60,22 @@ func (p *Program) print(o output, v any, table func(w io.Writer)) error {
 	return err
 }
 
+const shimHelp = `SHIM says whether mk-shim carries the packets of a child kernel:
+  connected   packets pass
+  connecting  the child does not answer
+  joining     a child is bound, and mk-shim has not attached yet
+  alive       mk-shim runs, but its status socket is out of reach
+  hangs       mk-shim does not answer
+  dead        mk-shim has ended
+  unbound     no child uses the endpoint
+`
+
 func (p *Program) endpointsCommand() *cobra.Command {
 	form := output("table")
 	var filter specapi.Filter
 	cmd := asking(&cobra.Command{
 		Use: "endpoints [NAME]", Short: "list the endpoints, or show one", Args: cobra.MaximumNArgs(1),
-		Long: "Endpoints lists pods and child kernels. With a NAME you see all\nthat mknetd knows about one, with its counters. NAME is a pod, a container ID or the\nbeginning of a generation.\n\nSHIM says whether mk-shim carries the packets of a child kernel: connected; connecting\n(the child does not answer); dead; unbound (no child uses it).\n" + exitHelp,
+		Long: "Endpoints lists pods and child kernels. With a NAME you see one, with its policies and\ncounters; -o yaml shows its whole record. NAME is a pod, a container ID or the beginning\nof a generation.\n\n" + shimHelp + exitHelp,
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
 		if len(args) == 1 {
 			ep, err := find(cmd.Context(), c, args[0])
@@ -90,8 +100,11 @@ func (p *Program) endpointsCommand() *cobra.Command {
 			default:
 				one.Counters, one.ReportedAt = &rep.Counters, &rep.ReportedAt
 			}
+			if one.Policies, err = c.PoliciesOf(cmd.Context(), ep.Address); err != nil {
+				return err
+			}
 			if form == "table" {
-				form = "yaml"
+				return one.writeSummary(p.Stdout)
 			}
 			return p.print(form, one, nil)
 		}
@@ -112,6 +125,7 @@ func (p *Program) endpointsCommand() *cobra.Command {
 type shown struct {
 	endpoint.Endpoint
 	Shim        string              `json:"shim"`
+	Policies    []string            `json:"policies,omitempty"`
 	Connections int                 `json:"connections"`        // opened through the host, see connectionLimit
 	Counters    *specapi.Counters   `json:"counters,omitempty"` // from mk-shim
 	Path        []specapi.PathCount `json:"path,omitempty"`     // from a pod's eBPF programs

@@ -28,7 +28,7 @@ func (e *Engine) Trace(ctx context.Context, req api.TraceRequest) (api.TraceRepl
 	if err != nil {
 		return none, err
 	}
-	c := trace.Config{Flow: trace.Flow{From: from.addr, To: to.addr, Port: to.port, Protocol: policy.ICMP}, Watch: time.Duration(req.WatchSeconds) * time.Second, Sender: from.ep, Rule: e.policy.Rule}
+	c := trace.Config{Flow: trace.Flow{From: from.addr, To: to.addr, Port: to.port, Protocol: policy.ICMP}, Watch: time.Duration(req.WatchSeconds) * time.Second, Sender: from.ep, Rule: e.policy.Rule, Documents: e.policy.Documents}
 	if c.Port != 0 {
 		c.Protocol = policy.TCP
 	}

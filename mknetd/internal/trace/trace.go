@@ -37,6 +37,8 @@ type Config struct {
 	Programs  *datapath.Trace // nil: no eBPF program sees the flow
 	// Rule returns the rule with the number that the programs report.
 	Rule func(a netip.Addr, d policy.Direction, tier policy.Tier, place int) (policy.Rule, bool)
+	// Documents returns the documents of a tier, if they are known.
+	Documents func(a netip.Addr, tier policy.Tier) []policy.Key
 	// Shims are the last stations of packets to children. Packets do not show them.
 	Shims []api.TraceStation
 }
@@ -216,7 +218,7 @@ func (w *way) program(ev datapath.TraceEvent) {
 				said += " by " + rule.Policy.String() + " " + rule.Path
 				p.look += " " + rule.Policy.String()
 			} else {
-				said += " (no rule matches)"
+				said += " (no rule matches" + within(w.Documents(ev.Endpoint, tier)) + ")"
 			}
 		}
 		p.steps = append(p.steps, said)
@@ -319,4 +321,13 @@ func (w *way) judge() (api.Outcome, string) {
 		return api.Dropped, "the kernel has no route to " + w.To.String() + " for packets from " + w.From.String()
 	}
 	return api.Passes, "this node lets the packet pass, but no answer came"
+}
+
+// within returns " in A, B", or nothing without documents.
+func within(documents []policy.Key) (text string) {
+	separator := " in "
+	for _, key := range documents {
+		text, separator = text+separator+key.String(), ", "
+	}
+	return text
 }

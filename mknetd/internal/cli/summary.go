@@ -1,0 +1,47 @@
+package cli
+
+import (
+	"encoding/json"
+	"io"
+	"strings"
+
+	"sigs.k8s.io/yaml"
+
+	"mknet/spec/endpoint"
+)
+
+// summaryKeys are the fields of an endpoint that an operator needs, the most wanted first.
+const summaryKeys = `pod containerID network ifName mode state degraded needs deleteRequested shim
+	address subnet gateway pool ipam routes tunedRoutes mac mtu dns
+	policies hostAccess podAccess ipMasq publishes bandwidth
+	hostLink chain egress namespace binding generation createdAt connections path counters`
+
+// writeSummary writes those that have a value, as YAML with the keys of the whole record.
+func (s shown) writeSummary(w io.Writer) error {
+	if s.Mode == endpoint.Veth {
+		s.Chain, s.Shim = "", "" // a pod has neither
+	}
+	text, err := json.Marshal(s)
+	if err != nil {
+		return err
+	}
+	var fields map[string]json.RawMessage
+	if err := json.Unmarshal(text, &fields); err != nil {
+		return err
+	}
+	if fields["namespace"], err = json.Marshal(map[string]string{"path": s.Namespace.Path}); err != nil {
+		return err
+	}
+	for key := range strings.FieldsSeq(summaryKeys) {
+		if fields[key] == nil || string(fields[key]) == `""` {
+			continue
+		}
+		if text, err = yaml.Marshal(map[string]json.RawMessage{key: fields[key]}); err != nil {
+			return err
+		}
+		if _, err := w.Write(text); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,27 @@
+package enforcer
+
+import (
+	"net/netip"
+
+	"mknet/spec/policy"
+)
+
+// Documents returns the NetworkACL or the SecurityGroups of an endpoint, also those without
+// a rule. It returns nothing for the tiers of Kubernetes.
+func (e *Enforcer) Documents(a netip.Addr, tier policy.Tier) (keys []policy.Key) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	ep := e.endpoints[a]
+	if ep == nil {
+		return nil
+	}
+	switch own := e.set.For(ep.Endpoint.Endpoint, e.pools); {
+	case tier == policy.TierACL && own.ACL != nil:
+		keys = append(keys, own.ACL.Key())
+	case tier == policy.TierGroups:
+		for _, g := range own.Groups {
+			keys = append(keys, g.Key())
+		}
+	}
+	return keys
+}
