@@ -30,5 +30,5 @@ groups:
     expr: increase(mknet_datapath_packets_total{outcome=~"drop-(address|mac)"}[10m]) > 0
     annotations: {summary: "A pod sends under an address that is not its own."}
   - alert: MknetPolicyFlowsFull
-    expr: increase(mknet_policy_packets_total{reason=~"conntrack full|endpoint at its limit of flows"}[10m]) > 0
-    annotations: {summary: "New connections are refused. mknetd doctor names the endpoint."}
+    expr: increase(mknet_policy_packets_total{reason=~"conntrack full|endpoint at its limit of flows"}[10m]) > 0 or mknet_policy_flow_largest_share_ratio >= 1
+    annotations: {summary: "Policies forget connections, so replies may be dropped. mknetd doctor names the endpoint."}

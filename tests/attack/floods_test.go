@@ -209,13 +209,10 @@ func (l *lab) feel(t *testing.T, bytes *atomic.Int64, window time.Duration) (f f
 	return f
 }
 
-// maxEntries limits the conntrack entries that one flood adds to the host: the attacker's
-// share, and as many for the connections of the neighbours.
-const maxEntries = 2 * 4096
-
-func conntrackEntries(t *testing.T) int {
+// conntrackEntries returns the "count" or the "max" of the host's table.
+func conntrackEntries(t *testing.T, name string) int {
 	t.Helper()
-	text, err := os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_count")
+	text, err := os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_" + name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -259,7 +256,6 @@ func TestFloods(t *testing.T) {
 					during(flood, 500*time.Millisecond)
 					return
 				}
-				before := conntrackEntries(t)
 				during(flood, 2*time.Second)
 				var share, slower []float64
 				connects := 0
@@ -269,12 +265,29 @@ func TestFloods(t *testing.T) {
 					share = append(share, loud.perSecond/quiet.perSecond)
 					slower = append(slower, float64(median(loud.connects))/float64(median(quiet.connects)))
 				}
-				entries := conntrackEntries(t) - before
-				if entries > maxEntries || median(share) < 0.8 {
-					t.Errorf("%d new entries of connection tracking, throughput x%.2f", entries, median(share))
+				entries := conntrackEntries(t, "count")
+				if entries > conntrackEntries(t, "max")*9/10 || median(share) < 0.8 {
+					t.Errorf("%d entries of connection tracking, throughput x%.2f", entries, median(share))
 				}
 				row(t, f.name, from.kind, fmt.Sprintf("%d of %d connections, throughput x%.2f, connect time x%.1f", connects, connects, median(share), median(slower)))
 			})
+		}
+	}
+}
+
+// Without a hard limit a flood takes the ports towards the resolver, until mknetd takes
+// them back.
+func TestFloodOfPortsIsNamed(t *testing.T) {
+	l := newLab(t)
+	from := l.attackers[0]
+	frame := packet{src: from.Address, dst: netip.MustParseAddr(netlab.InternetAddr), proto: udp, port: 53}
+	flood := from.start(t, fmt.Sprintf("%s 34 %x", from.link, from.ethernet(unix.ETH_P_IP, frame.bytes())))
+	flood.Signal(syscall.SIGCONT)
+	l.named(t, from, "health")
+	l.resolver(t)
+	for range 100 {
+		for _, ns := range []*netlab.Namespace{l.neighbours[0].Namespace, l.neighbours[1].Namespace, nil} {
+			resolve(t, ns)
 		}
 	}
 }

@@ -47,7 +47,7 @@ type Config struct {
 	HostAccess        endpoint.Access `json:"hostAccess" example:"allow" doc:"whether child kernels may connect to this host: deny or allow"`
 	PodAccess         endpoint.Access `json:"podAccess" example:"allow" doc:"whether child kernels may connect to each other and to pods: deny or allow"`
 	NodeProbes        endpoint.Access `json:"nodeProbes" example:"allow" doc:"whether this host reaches endpoints in spite of their policy, for health checks: deny or allow"`
-	ConnectionLimit   int             `json:"connectionLimit" example:"20000" doc:"connections that one endpoint may have through the host at a time (0: no limit). Policy allows it four times as many in all"`
+	ConnectionLimit   int             `json:"connectionLimit" example:"20000" doc:"hard limit for the conntrack entries of one endpoint, finished flows included (default 0: none, an endpoint may use what others leave free)"`
 	Quarantine        time.Duration   `json:"quarantine" example:"2m" doc:"how long no endpoint gets an address after a DEL freed it (0: no time)"`
 	ShimGrace         time.Duration   `json:"shimGrace" example:"10s" doc:"how long a DEL waits for a running mk-shim before mknetd kills it"`
 	AuditInterval     time.Duration   `json:"auditInterval" example:"1m" doc:"how often mknetd compares the kernel with its records and repairs it (0: never)"`
@@ -113,15 +113,14 @@ func defaults() Config {
 			netip.MustParseAddr("100.100.100.200"), // Alibaba
 			netip.MustParseAddr("192.0.0.192"),     // Oracle
 		},
-		HostAccess:      endpoint.Deny,
-		PodAccess:       endpoint.Deny,
-		NodeProbes:      endpoint.Deny,
-		ConnectionLimit: 4096,
-		Quarantine:      30 * time.Second,
-		ShimGrace:       30 * time.Second,
-		AuditInterval:   30 * time.Second,
-		Log:             Log{Format: "text"},
-		Kubernetes:      Kubernetes{Routes: "vxlan", VXLANPort: 4789, ChildClasses: []string{"multikernel"}},
+		HostAccess:    endpoint.Deny,
+		PodAccess:     endpoint.Deny,
+		NodeProbes:    endpoint.Deny,
+		Quarantine:    30 * time.Second,
+		ShimGrace:     30 * time.Second,
+		AuditInterval: 30 * time.Second,
+		Log:           Log{Format: "text"},
+		Kubernetes:    Kubernetes{Routes: "vxlan", VXLANPort: 4789, ChildClasses: []string{"multikernel"}},
 	}
 }
 

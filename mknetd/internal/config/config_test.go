@@ -30,7 +30,7 @@ func TestMissingFile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got.Pools() != endpoint.DefaultPools || got.Quarantine != 30*time.Second || got.ConnectionLimit != 4096 || got.HostAccess != endpoint.Deny || got.Socket != "/run/mknetd.sock" {
+	if got.Pools() != endpoint.DefaultPools || got.Quarantine != 30*time.Second || got.ConnectionLimit != 0 || got.HostAccess != endpoint.Deny || got.Socket != "/run/mknetd.sock" {
 		t.Errorf("defaults: %+v", got)
 	}
 	if _, err := Load(path, true, nil); !errors.Is(err, os.ErrNotExist) {

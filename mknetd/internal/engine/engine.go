@@ -19,6 +19,7 @@ import (
 	"mknet/mknetd/internal/netns"
 	"mknet/mknetd/internal/policydir"
 	"mknet/mknetd/internal/records"
+	"mknet/mknetd/internal/shares"
 	"mknet/spec/delqueue"
 	"mknet/spec/endpoint"
 )
@@ -70,7 +71,7 @@ type Engine struct {
 	shimCounters shimCounters
 	counts       *metrics.Counts
 	waiting      atomic.Int64 // deferred DELs in progress
-	connections  atomic.Int64 // the most that one endpoint has
+	shares       shares.Keeper
 
 	queue     workqueue.TypedRateLimitingInterface[endpoint.Generation] // see reconcile
 	unchecked sync.Map                                                  // generations that reconcile has not seen since the start
@@ -135,7 +136,7 @@ func (e *Engine) Start(ctx context.Context) error {
 		e.work.Go(func() { policydir.Watch(e.ctx, e.cfg.PolicyDir, policyDirEvery, e.readPolicyDir) })
 	}
 	e.every(collectEvery, e.collectFlows)
-	e.every(collectEvery, e.countConnections)
+	e.work.Go(e.keepShares)
 	e.every(deferredEvery, func() {
 		err := e.doDeferred(e.ctx, func(delqueue.Entry) bool { return true })
 		if err != nil && e.ctx.Err() == nil {

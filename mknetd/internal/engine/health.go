@@ -75,10 +75,11 @@ func (e *Engine) Health(context.Context) api.Health {
 	if c := e.ebpf.collected.Load(); c != nil && len(c.Limited) > 0 {
 		for _, ep := range e.store.List() {
 			if slices.Contains(c.Limited, ep.Address) {
-				cause("flow-limit", ep.Mode, false, true, fmt.Sprintf("%s (%s) has too many connections for its policy. Answers to new ones may be dropped", policyEndpoint(ep).Name, ep.Address))
+				cause("flow-limit", ep.Mode, false, true, fmt.Sprintf("%s (%s) has too many connections for its policy. Replies to new or idle ones may be dropped", policyEndpoint(ep).Name, ep.Address))
 			}
 		}
 	}
+	h.Causes = append(h.Causes, e.shareCauses()...)
 	h.Ready = true
 	for _, c := range h.Causes {
 		h.Ready = h.Ready && !c.Blocks

@@ -1,9 +1,6 @@
 package engine
 
 import (
-	"os"
-	"strconv"
-	"strings"
 	"time"
 
 	"mknet/mknetd/internal/conntrack"
@@ -43,36 +40,14 @@ func (e *Engine) Collect(to metrics.Scrape) {
 	waiting, oldest := e.queuedDels()
 	to.Send("mknet_deferred_dels", float64(waiting))
 	to.Send("mknet_deferred_del_oldest_age_seconds", oldest.Seconds())
-	if e.cfg.ConnectionLimit > 0 {
-		to.Send("mknet_connections_largest_share_ratio", float64(e.connections.Load())/float64(e.cfg.ConnectionLimit))
-	}
-	if limit := conntrackSize("max"); limit > 0 {
-		to.Send("mknet_conntrack_entries", conntrackSize("count"))
-		to.Send("mknet_conntrack_limit_entries", limit)
+	e.collectShares(to)
+	if limit := conntrack.Setting("max", 0); limit > 0 {
+		to.Send("mknet_conntrack_entries", float64(conntrack.Setting("count", 0)))
+		to.Send("mknet_conntrack_limit_entries", float64(limit))
 	}
 	if dp := e.ebpf.opened.Load(); dp != nil {
 		e.collectDatapath(dp, to)
 	}
-}
-
-// countConnections finds the endpoint with the most connections. The kernel counts them
-// for connectionLimit, but does not show the numbers.
-func (e *Engine) countConnections() {
-	all := e.store.List()
-	if len(all) == 0 || e.cfg.ConnectionLimit == 0 {
-		e.connections.Store(0)
-		return
-	}
-	count, err := conntrack.Count()
-	if err != nil {
-		e.log.Error("count connections", "err", err)
-		return
-	}
-	largest := 0
-	for _, ep := range all {
-		largest = max(largest, count[ep.Address])
-	}
-	e.connections.Store(int64(largest))
 }
 
 // collectDatapath exports the counters of the eBPF programs.
@@ -99,6 +74,7 @@ func (e *Engine) collectDatapath(dp *datapath.Datapath, to metrics.Scrape) {
 		c = *last
 	}
 	to.Send("mknet_policy_flow_entries", float64(c.Entries-c.Expired-c.Orphaned))
+	to.Send("mknet_policy_flow_overflow_entries", float64(c.Overflow))
 	to.Send("mknet_policy_flow_largest_share_ratio", c.Largest)
 }
 
@@ -117,12 +93,4 @@ func (e *Engine) queuedDels() (n int, oldest time.Duration) {
 		}
 	}
 	return n, oldest
-}
-
-// conntrackSize reads the size or limit of the conntrack table; 0 if the module is not
-// loaded.
-func conntrackSize(name string) float64 {
-	text, _ := os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_" + name)
-	n, _ := strconv.ParseFloat(strings.TrimSpace(string(text)), 64)
-	return n
 }

@@ -1,0 +1,67 @@
+package engine
+
+import (
+	"fmt"
+	"net/netip"
+	"time"
+
+	"mknet/mknetd/internal/metrics"
+	"mknet/mknetd/internal/shares"
+	"mknet/spec/api"
+)
+
+// keepShares divides conntrack and the NAT ports among the endpoints, until Close.
+func (e *Engine) keepShares() {
+	e.shares.Run(e.ctx, shares.Config{Ports: 20_000, Log: e.log, Endpoints: func() (all []netip.Addr) {
+		for _, ep := range e.store.List() {
+			all = append(all, ep.Address)
+		}
+		return all
+	}})
+}
+
+// shareCauses names the endpoints that are beyond a share, or were a short while ago.
+func (e *Engine) shareCauses() (causes []api.HealthCause) {
+	status := e.shares.Status()
+	if status.Err != nil {
+		causes = append(causes, api.HealthCause{Code: "no-shares", Message: "one endpoint can use up the host's connections: " + status.Err.Error()})
+	}
+	if len(status.Restrictions) == 0 {
+		return causes
+	}
+	for _, ep := range e.store.List() {
+		for _, r := range status.Restrictions {
+			if r.Endpoint == ep.Address {
+				text := fmt.Sprintf("%s (%s) %s", policyEndpoint(ep).Name, ep.Address, describeRestriction(r))
+				causes = append(causes, api.HealthCause{Code: "connection-share", Mode: ep.Mode, Message: text})
+			}
+		}
+	}
+	return causes
+}
+
+func describeRestriction(r shares.Restriction) string {
+	ago := time.Since(r.At).Round(time.Second)
+	switch {
+	case r.Flood:
+		return fmt.Sprintf("flooded %s %s ago, so mknetd limits the rate of its new connections", r.Resource, ago)
+	case r.Active:
+		return fmt.Sprintf("has used up its share of %s, so its new connections fail", r.Resource)
+	}
+	return fmt.Sprintf("had used up its share of %s until %s ago, so its new connections failed", r.Resource, ago)
+}
+
+func (e *Engine) collectShares(to metrics.Scrape) {
+	status := e.shares.Status()
+	if limit := e.cfg.ConnectionLimit; limit > 0 {
+		status.Largest = max(status.Largest, float64(status.Most)/float64(limit))
+	}
+	for _, r := range status.Restrictions {
+		if r.Active {
+			status.Largest = max(status.Largest, 1)
+		}
+	}
+	to.Send("mknet_connections_largest_share_ratio", status.Largest)
+	to.Send("mknet_conntrack_evicted_entries_total", float64(status.Retired), "idle")
+	to.Send("mknet_conntrack_evicted_entries_total", float64(status.Cut), "excess")
+}
