@@ -9,6 +9,7 @@ import (
 	"os"
 	"syscall"
 
+	"mknet/mknetd/internal/cli"
 	"mknet/mknetd/internal/cluster"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/records"
@@ -38,6 +39,9 @@ func openNode(ctx context.Context, cfg config.Config, st *records.Store, log *sl
 		}, dir, log)
 	}
 	if err == nil {
+		if own, _ := n.cluster.Remembered(); !own.IsValid() {
+			cli.ReadyWithoutRange(log)
+		}
 		err = n.cluster.WaitForRange(ctx)
 	}
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"time"
 
+	"mknet/mknetd/internal/compat"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
@@ -100,7 +101,10 @@ var routes = []route{
 	{pattern: "GET /v1/policy", kind: read, status: http.StatusOK, remote: true, query: []string{"kind", "name"}, do: policies},
 	{pattern: "POST /v1/policy/apply", kind: survey, status: http.StatusOK, body: wantsBody, do: engineCall(Engine.ApplyPolicy)},
 	{pattern: "POST /v1/policy/delete", kind: survey, status: http.StatusOK, body: wantsBody, do: with(deletePolicy)},
-	{pattern: "POST /v1/trace", kind: trace, status: http.StatusOK, body: wantsBody, do: with(func(ctx context.Context, e Engine, _ *call, req api.TraceRequest) (any, error) {
+	{pattern: "POST /v1/trace", kind: trace, status: http.StatusOK, body: wantsBody, do: with(func(ctx context.Context, e Engine, c *call, req api.TraceRequest) (any, error) {
+		if compat.WantsLines(req) {
+			return traceInLines(ctx, c, req)
+		}
 		return e.Trace(ctx, req)
 	})},
 }
@@ -176,7 +180,9 @@ func policies(ctx context.Context, e Engine, c *call) (any, error) {
 	if name != "" && !ok {
 		return nil, api.Errorf(api.InvalidArgument, "kind %.64q is not known", name)
 	}
-	return e.Policies(ctx, kind, c.query.Get("name"))
+	list, err := e.Policies(ctx, kind, c.query.Get("name"))
+	compat.AddSources(list.Documents)
+	return list, err
 }
 
 // metrics replies in the Prometheus text format.

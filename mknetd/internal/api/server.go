@@ -15,11 +15,13 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"mknet/mknetd/internal/compat"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -40,6 +42,9 @@ type Config struct {
 	Observe func(route, code string, took time.Duration)
 	// Metrics replies to GET /metrics; nil: no metrics.
 	Metrics http.Handler
+	// Compat and Events answer the deprecated routes.
+	Compat compat.Engine
+	Events *compat.Events
 }
 
 // TCP configures the listener for CNI requests and reads from other hosts.
@@ -70,8 +75,8 @@ type Server struct {
 func New(cfg Config) (*Server, error) {
 	s := &Server{cfg: cfg, log: cfg.Log, limits: cfg.Limits.withDefaults(), mux: http.NewServeMux()}
 	s.limiters = s.limits.limiters()
-	for i := range routes {
-		s.mux.Handle(routes[i].pattern, bound{s, &routes[i]})
+	for _, r := range slices.Concat(routes, deprecatedRoutes) {
+		s.mux.Handle(r.pattern, bound{s, &r})
 	}
 	if t := cfg.TCP; t != nil {
 		if t.TLS == nil || t.TLS.ClientCAs == nil || len(t.TLS.Certificates) == 0 && t.TLS.GetCertificate == nil {

@@ -17,6 +17,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"mknet/mknetd/internal/api"
+	"mknet/mknetd/internal/compat"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/datapath"
 	"mknet/mknetd/internal/metrics"
@@ -41,6 +42,7 @@ Exit status: 0 success; 1 doctor found a fault, trace a drop, or serve or purge 
 // Daemon is an engine with its metrics. Call Start first, and Close once at the end.
 type Daemon interface {
 	api.Engine
+	compat.Reader
 	metrics.Source
 	Start(ctx context.Context) error
 	Close() error
@@ -86,6 +88,7 @@ func (p *Program) Run(ctx context.Context, args []string) int {
 	root.SetErr(p.Stderr)
 	root.AddCommand(p.serveCommand(), p.endpointsCommand(), p.policyCommand(), p.traceCommand(), p.doctorCommand(), p.readyCommand(),
 		p.bpfCommand(), p.verifierCommand(), p.configCommand(), p.purgeCommand())
+	p.addDeprecated(root)
 	usage.Set(root)
 	err := root.ExecuteContext(ctx)
 	if err == nil {
@@ -93,7 +96,7 @@ func (p *Program) Run(ctx context.Context, args []string) int {
 	}
 	var exit *exitError
 	if !errors.As(err, &exit) || exit.err != nil {
-		fmt.Fprintln(p.Stderr, "mknetd:", message(err))
+		fmt.Fprintln(withPriority(p.Stderr, slog.LevelError), "mknetd:", message(err))
 	}
 	return status(err)
 }
@@ -170,11 +173,14 @@ func (p *Program) configCommand() *cobra.Command {
 // configFlags are the flag --config and the flags that override keys of the file.
 type configFlags struct{ path string }
 
+func flagKeys() []config.Key { return config.Keys() }
+
 func (f *configFlags) register(cmd *cobra.Command, everyKey bool) {
 	cmd.Flags().StringVar(&f.path, "config", config.DefaultFile, "configuration file; the default one may be missing")
-	for _, k := range config.Keys() {
+	for _, k := range flagKeys() {
 		if everyKey || k.Name == "socket" {
 			cmd.Flags().String(k.Flag, "", k.Doc+" (key "+k.Name+")")
+			cmd.Flag(k.Flag).Hidden = k.Doc == ""
 		}
 	}
 }
@@ -182,7 +188,7 @@ func (f *configFlags) register(cmd *cobra.Command, everyKey bool) {
 // load reads the file and applies the flags.
 func (f *configFlags) load(cmd *cobra.Command) (config.Config, error) {
 	given := map[string]string{}
-	for _, k := range config.Keys() {
+	for _, k := range flagKeys() {
 		if cmd.Flags().Changed(k.Flag) {
 			given[k.Name] = cmd.Flag(k.Flag).Value.String()
 		}
@@ -194,8 +200,14 @@ func (f *configFlags) load(cmd *cobra.Command) (config.Config, error) {
 func asking(cmd *cobra.Command, ask func(cmd *cobra.Command, c *client.Client, args []string) error) *cobra.Command {
 	var files configFlags
 	files.register(cmd, false)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		socket, err := files.socket(cmd)
+	cmd.RunE = files.connected(ask)
+	return cmd
+}
+
+// connected gives ask a client of the configured mknetd.
+func (f *configFlags) connected(ask func(*cobra.Command, *client.Client, []string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		socket, err := f.socket(cmd)
 		if err != nil {
 			return err
 		}
@@ -206,7 +218,6 @@ func asking(cmd *cobra.Command, ask func(cmd *cobra.Command, c *client.Client, a
 		defer c.Close()
 		return ask(cmd, c, args)
 	}
-	return cmd
 }
 
 // socket reads only the key "socket", so that commands work even if another key in the

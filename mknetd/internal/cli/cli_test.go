@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/api"
+	"mknet/mknetd/internal/compat"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/metrics"
 	specapi "mknet/spec/api"
@@ -26,6 +27,7 @@ const patience = 60 * time.Second
 // daemon is an engine with only the methods that the commands need.
 type daemon struct {
 	api.Engine
+	compat.Reader
 	endpoints []endpoint.Endpoint
 	counters  *specapi.CountersReply // of the first endpoint
 

@@ -3,19 +3,19 @@ package cli
 import (
 	"context"
 	"fmt"
-	"io"
-	"log/slog"
 	"os"
 	"os/signal"
 	"syscall"
 
 	"github.com/spf13/cobra"
 
-	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/compat"
+	"mknet/spec/usage"
 )
 
 func (p *Program) serveCommand() *cobra.Command {
 	var files configFlags
+	var takeover bool
 	cmd := &cobra.Command{
 		Use: "serve", Short: "run the daemon", Args: cobra.NoArgs,
 		Long: "Serve answers on its socket until SIGTERM or SIGINT, and keeps kernel and records in\nagreement. It ends within 3 s. To upgrade mknetd, restart it: packets pass without\nit, and mk-cni and mk-shim wait for it. It tells systemd when it is ready\n(NOTIFY_SOCKET). It needs CAP_NET_ADMIN, CAP_SYS_ADMIN and CAP_NET_RAW.\n" + exitHelp,
@@ -23,6 +23,14 @@ func (p *Program) serveCommand() *cobra.Command {
 			cfg, err := files.load(cmd)
 			if err != nil {
 				return err
+			}
+			if takeover {
+				if err := cfg.CheckHost(); err != nil { // keep the running mknetd
+					return err
+				}
+				if err := compat.StopDaemon(cmd.Context(), cfg.Socket); err != nil {
+					return &exitError{status: ExitDiffers, err: err}
+				}
 			}
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGTERM, os.Interrupt)
 			defer stop()
@@ -34,15 +42,9 @@ func (p *Program) serveCommand() *cobra.Command {
 		},
 	}
 	files.register(cmd, true)
+	cmd.Flags().BoolVar(&takeover, "takeover", false, "stop the running mknetd first")
+	usage.Hide(cmd, "takeover")
 	return cmd
-}
-
-func newLogger(w io.Writer, l config.Log) *slog.Logger {
-	opts := &slog.HandlerOptions{Level: l.Level}
-	if l.Format == "json" {
-		return slog.New(slog.NewJSONHandler(w, opts))
-	}
-	return slog.New(slog.NewTextHandler(w, opts))
 }
 
 func (p *Program) purgeCommand() *cobra.Command {

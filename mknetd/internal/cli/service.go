@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/api"
+	"mknet/mknetd/internal/compat"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/metrics"
 )
@@ -29,19 +30,16 @@ func (p *Program) serve(ctx context.Context, cfg config.Config, log *slog.Logger
 	} else if certificates != nil {
 		tcp = &api.TCP{Address: cfg.TCP.Address, TLS: certificates}
 	}
-	if cfg.Kubernetes.Enabled() {
-		// kubelet must start before Kubernetes can assign a pod range, but systemd
-		// starts kubelet only after we are ready.
-		tellSystemd(log, "READY=1\nSTATUS=waiting for the pod range")
-	}
+	events := compat.NewEvents()
 	// Open the records first: a second mknetd fails here, before it touches the socket.
-	daemon, err := p.Open(ctx, cfg, log)
+	daemon, err := p.Open(ctx, cfg, slog.New(slog.NewMultiHandler(log.Handler(), events)))
 	if err != nil {
 		return err
 	}
 	set := metrics.New(daemon)
 	srv, err := api.New(api.Config{
 		Engine: daemon, Log: log, Socket: cfg.Socket, SocketGID: gid, TCP: tcp, Observe: set.Call, Metrics: set.Handler(),
+		Compat: daemon, Events: events,
 	})
 	if err != nil {
 		return errors.Join(err, daemon.Close())
@@ -118,4 +116,10 @@ func tellSystemd(log *slog.Logger, state string) {
 	if err := notify(state); err != nil {
 		log.Warn("tell systemd", "err", err)
 	}
+}
+
+// ReadyWithoutRange ends systemd's wait on the first start of a cluster's node. Kubernetes
+// assigns the pod range only after kubelet has started, and kubelet starts after mknetd.
+func ReadyWithoutRange(log *slog.Logger) {
+	tellSystemd(log, "READY=1\nSTATUS=waiting for the pod range")
 }

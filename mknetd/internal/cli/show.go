@@ -19,6 +19,7 @@ import (
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
+	"mknet/spec/usage"
 )
 
 // output is the value of flag -o.
@@ -118,6 +119,9 @@ func (p *Program) endpointsCommand() *cobra.Command {
 	cmd.Flags().StringVar(&filter.Network, "network", "", "only those of this network")
 	cmd.Flags().StringVar(&filter.SandboxID, "sandbox", "", "only those bound to this sandbox ID")
 	cmd.Flags().StringVar((*string)(&filter.State), "state", "", "only those in this state")
+	cmd.Flags().StringVar(&filter.ContainerID, "container-id", "", "only those of this container")
+	cmd.Flags().StringVar(&filter.IfName, "if-name", "", "only those with this interface name")
+	usage.Hide(cmd, "container-id", "if-name")
 	return cmd
 }
 

@@ -193,7 +193,7 @@ func (e *Engine) newRecord(ctx context.Context, req api.CreateRequest, ns *netns
 	}
 	ep := endpoint.Endpoint{
 		Generation: gen, Attachment: req.Attachment, RequestID: req.RequestID, Mode: req.Mode, State: endpoint.Allocating,
-		Namespace: ns.ID(), HostLink: gen.HostLink(), Chain: gen.Chain(),
+		Namespace: ns.ID(), HostLink: gen.HostLink(), Chain: gen.Chain(), Firewall: e.firewall.Flavour(),
 		PeerLink: free.PeerLink, RouteTable: free.RouteTable, MainDefault: free.MainDefault,
 		MTUBytes: mtu, Egress: egress.Name, EgressAddr: egress.Addr,
 		DNS: req.DNS, HostAccess: req.HostAccess, PodAccess: req.PodAccess,
@@ -244,6 +244,7 @@ func (e *Engine) childAddress(ep endpoint.Endpoint, req api.CreateRequest) (endp
 	}
 	slot, err := e.cfg.Pools().SlotOf(addr)
 	a := e.cfg.Pools().At(slot)
+	ep.Slot = slot
 	ep.Subnet, ep.Gateway, ep.Address, ep.TransitHost, ep.TransitPeer = a.Subnet, a.Gateway, a.Child, a.TransitHost, a.TransitPeer
 	return ep, err
 }

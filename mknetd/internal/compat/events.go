@@ -1,0 +1,134 @@
+package compat
+
+import (
+	"context"
+	"log/slog"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"mknet/spec/api"
+	"mknet/spec/endpoint"
+)
+
+// keptEvents is the number that release c50ccfd documents.
+const keptEvents = 8192
+
+// Events is a slog.Handler that keeps the last records with the attribute "event". A slow
+// reader loses events and never delays the log.
+type Events struct {
+	instance string
+
+	mu    sync.Mutex
+	ring  []api.Event // event n is at (n-1) % keptEvents
+	last  uint64
+	added chan struct{} // closed by the next event
+}
+
+// NewEvents begins with the event "started".
+func NewEvents() *Events {
+	e := &Events{instance: endpoint.NewGeneration().Short(), added: make(chan struct{})}
+	e.add(api.Event{At: time.Now(), Kind: api.EventDaemon, What: "started"})
+	return e
+}
+
+// Enabled is true for all levels, because the engine logs kernel objects at level debug.
+func (e *Events) Enabled(context.Context, slog.Level) bool { return true }
+
+// WithAttrs ignores the attributes: the record of an event is complete.
+func (e *Events) WithAttrs([]slog.Attr) slog.Handler { return e }
+
+// WithGroup ignores the group.
+func (e *Events) WithGroup(string) slog.Handler { return e }
+
+// Handle keeps the record if it is an event.
+func (e *Events) Handle(_ context.Context, r slog.Record) error {
+	for a := range r.Attrs {
+		if a.Key == "event" {
+			e.add(eventOf(r))
+		}
+	}
+	return nil
+}
+
+func eventOf(r slog.Record) api.Event {
+	attrs := map[string]string{}
+	for a := range r.Attrs {
+		attrs[a.Key] = a.Value.String()
+	}
+	take := func(key string) string {
+		defer delete(attrs, key)
+		return attrs[key]
+	}
+	ev := api.Event{At: r.Time, Kind: api.EventDaemon, What: take("event"), Endpoint: take("endpoint"), State: endpoint.State(take("state"))}
+	ev.Generation, _ = endpoint.ParseGeneration(take("generation")) // zero if it has none
+	switch r.Message {
+	case "endpoint":
+		ev.Kind = api.EventEndpoint
+	case "object":
+		kind, name, _ := strings.Cut(take("object"), " ")
+		ev.Kind, ev.Object = api.EventObject, &api.ChangedObject{Kind: kind, Name: name, Where: take("where")}
+	}
+	if pid, err := strconv.Atoi(take("peerPid")); err == nil {
+		uid, _ := strconv.ParseUint(take("peerUid"), 10, 32)
+		ev.Peer = &endpoint.Process{PID: pid, UID: uint32(uid), Comm: take("peerComm")}
+	}
+	if len(attrs) > 0 {
+		ev.Details = attrs
+	}
+	return ev
+}
+
+func (e *Events) add(ev api.Event) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	ev.Instance, ev.Seq = e.instance, e.last+1
+	if len(e.ring) < keptEvents {
+		e.ring = append(e.ring, ev)
+	} else {
+		e.ring[e.last%keptEvents] = ev
+	}
+	e.last++
+	close(e.added)
+	e.added = make(chan struct{})
+}
+
+// List returns the events after the given one, and a channel that the next event closes.
+func (e *Events) List(after api.EventsAfter) (api.EventList, <-chan struct{}) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if after.Instance != e.instance {
+		after.Seq = 0
+	}
+	first := max(after.Seq, e.last-uint64(len(e.ring)))
+	list := api.EventList{Instance: e.instance, Lost: first - after.Seq}
+	for n := first; n < e.last; n++ {
+		list.Events = append(list.Events, e.ring[n%keptEvents])
+	}
+	return list, e.added
+}
+
+// Follow sends past and new events until ctx ends or send fails.
+func (e *Events) Follow(ctx context.Context, after api.EventsAfter, send func(any) error) error {
+	for {
+		list, added := e.List(after)
+		if list.Lost > 0 {
+			lost := map[string]string{"events": strconv.FormatUint(list.Lost, 10)}
+			if err := send(api.Event{Instance: e.instance, At: time.Now(), Kind: api.EventLost, What: "lost", Details: lost}); err != nil {
+				return err
+			}
+		}
+		for _, ev := range list.Events {
+			if err := send(ev); err != nil {
+				return err
+			}
+			after = api.EventsAfter{Instance: ev.Instance, Seq: ev.Seq}
+		}
+		select {
+		case <-added:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}

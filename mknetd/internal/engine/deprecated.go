@@ -1,0 +1,52 @@
+package engine
+
+// This file has the reads that only package compat needs.
+
+import (
+	"context"
+	"net/netip"
+
+	"mknet/spec/api"
+	"mknet/spec/endpoint"
+	"mknet/spec/policy"
+)
+
+// Objects lists the kernel objects that the records ask for.
+func (e *Engine) Objects(ctx context.Context) (items []api.InventoryItem, err error) {
+	for _, ep := range e.store.List() {
+		ns, err := e.reopen(ctx, ep)
+		if err != nil {
+			return nil, err
+		}
+		for _, o := range e.objects(ep, ns) {
+			items = append(items, api.InventoryItem{Kind: o.kind, Object: o.name, Where: o.where, Generation: ep.Generation, Status: api.Recorded})
+		}
+		if ns != nil {
+			ns.Close()
+		}
+	}
+	return items, nil
+}
+
+// Resolve reads NAME[:PORT] as Trace does. The generation is zero for other hosts.
+func (e *Engine) Resolve(name string) (_ netip.AddrPort, gen endpoint.Generation, err error) {
+	found, err := endOf(name, e.store.List())
+	if found.ep != nil {
+		gen = found.ep.Generation
+	}
+	return netip.AddrPortFrom(found.addr, found.port), gen, err
+}
+
+// World returns the endpoints with their policy documents.
+func (e *Engine) World() (*policy.World, error) {
+	if e.cfg.Kubernetes.Enabled() {
+		return nil, api.Errorf(api.Unsupported, "explain does not know the policies of Kubernetes: use mknetd trace")
+	}
+	var endpoints []policy.Endpoint
+	for _, ep := range e.store.List() {
+		endpoints = append(endpoints, policyEndpoint(ep))
+	}
+	world := policy.NewWorld(e.rules.Set(), policyPools(e.cfg), endpoints...)
+	world.NodeProbes = e.cfg.NodeProbes == endpoint.Allow
+	return world, nil
+}
