@@ -76,6 +76,7 @@ func main() {
 // options are the flags of run.
 type options struct {
 	listen, identity, token, cmdline, stateDir, resolvConf string
+	bootWait                                               time.Duration
 	allowCIDs                                              []uint
 	logLevel                                               string
 }
@@ -88,8 +89,9 @@ func command() *cobra.Command {
 		RunE: func(*cobra.Command, []string) error { return run(o) },
 	}
 	f := run.Flags()
-	f.StringVar(&o.listen, "listen", "", fmt.Sprintf("address to listen on: vsock://any:PORT or unix:///PATH (default from the kernel command line, else vsock://any:%d)", transport.DefaultPort))
+	f.StringVar(&o.listen, "listen", "", fmt.Sprintf("address to listen on: vsock://any:PORT, vsock://any[:PORT]?transport=multikernel or unix:///PATH (default from the kernel command line, else vsock://any:%d)", transport.DefaultPort))
 	f.UintSliceVar(&o.allowCIDs, "allow-cid", nil, "vsock peers that may be the shim: 2 host, 0 multikernel, 1 this kernel itself (default 2; with transport=multikernel 0)")
+	f.DurationVar(&o.bootWait, "boot-wait", transport.DefaultBootWait, "with transport=multikernel, on a kernel that the shim of its last boot can crash: listen only after this uptime; 0 if the runtime ends that shim first")
 	f.StringVar(&o.identity, "identity", "", "identity file, JSON with sandboxID, sandboxGeneration and optionally endpointGeneration; read again for every peer (default: the kernel command line)")
 	f.StringVar(&o.token, "token", "/etc/mknet/token", "token file, beside an identity file: mode 0400 or 0600, owned by root, 32 bytes or 64 hexadecimal digits")
 	f.StringVar(&o.cmdline, "cmdline", "/proc/cmdline", "kernel command line, read without an identity file: mknet.sandbox, mknet.generation, mknet.token, optionally mknet.endpoint and mknet.listen")
@@ -98,6 +100,7 @@ func command() *cobra.Command {
 	f.StringVar(&o.logLevel, "log-level", "info", "debug, info, warn or error")
 	root.AddCommand(run)
 	root.SetOut(os.Stdout)
+	usage.AddVersion(root, version.Version)
 	usage.Set(root)
 	return root
 }
@@ -106,6 +109,9 @@ func run(o options) error {
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(o.logLevel)); err != nil {
 		return &coded{exitUsage, fmt.Errorf("--log-level %q: must be debug, info, warn or error", o.logLevel)}
+	}
+	if o.bootWait < 0 {
+		return &coded{exitUsage, fmt.Errorf("--boot-wait %s: must not be negative", o.bootWait)}
 	}
 	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level}))
 
@@ -171,6 +177,7 @@ const bootPatience = 30 * time.Second
 // ctx ends first.
 func listenWhenPossible(ctx context.Context, a transport.Address, o options, log *slog.Logger) (net.Listener, error) {
 	opts := transport.Options{Rejected: func(peer net.Addr, reason string) { log.Warn("peer rejected", "peer", peer.String(), "err", reason) }}
+	opts.BootWait = o.bootWait
 	for _, cid := range o.allowCIDs {
 		opts.AllowedCIDs = append(opts.AllowedCIDs, uint32(cid))
 	}

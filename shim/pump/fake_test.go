@@ -3,7 +3,6 @@ package pump
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"net"
 	"os"
 	"sync"
@@ -206,101 +205,6 @@ func (p *peer) expectClose(t testing.TB, want wire.Reason) {
 	if r, text := wire.CloseText(f.Body); r != want {
 		t.Errorf("the pump says %s (%s), want %s", r, text, want)
 	}
-}
-
-// ring is one direction of a message transport with few slots and no flow control: a write
-// to a full ring fails at once.
-type ring struct {
-	mu       sync.Mutex
-	slots    int
-	messages [][]byte
-	full     int // writes refused
-	longest  int
-	most     int
-	closed   bool
-	arrived  chan struct{}
-}
-
-func (r *ring) write(b []byte) (int, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	switch {
-	case r.closed:
-		return 0, syscall.EPIPE
-	case len(r.messages) == r.slots:
-		r.full++
-		return 0, &net.OpError{Op: "write", Err: os.NewSyscallError("sendto", syscall.ENOBUFS)}
-	}
-	r.longest = max(r.longest, len(b))
-	r.messages = append(r.messages, append([]byte(nil), b...))
-	r.most = max(r.most, len(r.messages))
-	signal(r.arrived)
-	return len(b), nil
-}
-
-// ringConn is one end of two rings.
-type ringConn struct {
-	in, out *ring
-	pace    time.Duration // before each read
-	expired chan struct{} // closed by a read deadline that has passed
-	once    sync.Once
-}
-
-func newRingConns(slots int) (a, b *ringConn) {
-	x := &ring{slots: slots, arrived: make(chan struct{}, 1)}
-	y := &ring{slots: slots, arrived: make(chan struct{}, 1)}
-	return &ringConn{in: x, out: y, expired: make(chan struct{})}, &ringConn{in: y, out: x, expired: make(chan struct{})}
-}
-
-func (c *ringConn) Read(b []byte) (int, error) {
-	for {
-		if c.pace > 0 {
-			time.Sleep(c.pace) // plays a slow kernel
-		}
-		c.in.mu.Lock()
-		if len(c.in.messages) > 0 {
-			n := copy(b, c.in.messages[0])
-			if n == len(c.in.messages[0]) {
-				c.in.messages = c.in.messages[1:]
-			} else {
-				c.in.messages[0] = c.in.messages[0][n:]
-			}
-			c.in.mu.Unlock()
-			return n, nil
-		}
-		closed := c.in.closed
-		c.in.mu.Unlock()
-		if closed {
-			return 0, errors.New("end of stream")
-		}
-		select {
-		case <-c.in.arrived:
-		case <-c.expired:
-			return 0, os.ErrDeadlineExceeded
-		}
-	}
-}
-
-func (c *ringConn) Write(b []byte) (int, error) { return c.out.write(b) }
-func (c *ringConn) Close() error {
-	for _, r := range []*ring{c.in, c.out} {
-		r.mu.Lock()
-		r.closed = true
-		r.mu.Unlock()
-		signal(r.arrived)
-	}
-	c.once.Do(func() { close(c.expired) })
-	return nil
-}
-func (c *ringConn) LocalAddr() net.Addr               { return nil }
-func (c *ringConn) RemoteAddr() net.Addr              { return nil }
-func (c *ringConn) SetWriteDeadline(time.Time) error  { return nil } // a write never waits
-func (c *ringConn) SetReadDeadline(d time.Time) error { return c.SetDeadline(d) }
-func (c *ringConn) SetDeadline(d time.Time) error {
-	if !d.IsZero() {
-		time.AfterFunc(time.Until(d), func() { c.once.Do(func() { close(c.expired) }) })
-	}
-	return nil
 }
 
 // discard is a connection that is never used.

@@ -13,6 +13,7 @@ type lane struct {
 	s      *session
 	index  uint8
 	conn   net.Conn
+	socket *socket // of conn
 	writer writer
 	credit credit
 	rtt    roundTrip
@@ -24,8 +25,9 @@ type lane struct {
 }
 
 func newLane(s *session, index uint8, l Lane) *lane {
-	n := &lane{s: s, index: index, conn: l.Conn, granted: wire.NewReceiver(index, s.cfg.Grant[index]), opener: newSealer(l.Receive)}
-	n.writer.init(s, l)
+	n := &lane{s: s, index: index, conn: l.Conn, granted: wire.NewReceiver(index, s.cfg.Grant[index]), opener: laneSealer(l.Open, l.Receive)}
+	n.socket = newSocket(l.Conn)
+	n.writer.init(s, n.socket, laneSealer(l.Seal, l.Send))
 	n.credit.init(s.cfg.Granted[index])
 	return n
 }

@@ -3,111 +3,55 @@ package pump
 import (
 	"bytes"
 	"errors"
+	"net"
 	"testing"
 	"time"
 
 	wire "mknet/spec/pump"
-	"mknet/tests/netlab"
 )
 
-// TestMessageTransport uses a fake of the multikernel transport: messages of 4 KiB, 64
-// slots, no flow control, and a slow receiver. With the right window the ring is never
-// full. With a larger one the pump has to wait, but loses nothing.
-func TestMessageTransport(t *testing.T) {
-	const messageBytes, slots, packets = 4096, 64, 2000
-	for _, tt := range []struct {
-		name   string
-		window wire.Window
-		full   bool // whether the ring may be found full
-	}{
-		{"window for the ring", wire.RingWindow(slots, messageBytes), false},
-		{"default window", wire.BulkWindow, true},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			a, b := newRingConns(slots)
-			b.pace = 200 * time.Microsecond
-			cfgs := [2]Config{config(), config()}
-			for i := range cfgs {
-				cfgs[i].MaxMessageBytes = messageBytes
-				cfgs[i].MTUBytes = 65000
-				cfgs[i].Grant, cfgs[i].Granted = []wire.Window{tt.window}, []wire.Window{tt.window}
-			}
-			q0, k0 := newTun(t, false)
-			q1, k1 := newTun(t, false)
-			r0 := start(t, cfgs[0], []device{q0}, []Lane{{Conn: a}})
-			r1 := start(t, cfgs[1], []device{q1}, []Lane{{Conn: b}})
-			size := func(i uint32) int {
-				if i%50 == 49 {
-					return 30000
-				}
-				return 24 + int(i*97)%1400
-			}
-			sent := make(chan error, 1)
-			go func() {
-				for i := range uint32(packets) {
-					if _, err := k0.Write(packet(size(i), 2, i)); err != nil {
-						sent <- err
-						return
-					}
-				}
-				sent <- nil
-			}()
-			for i := range uint32(packets) {
-				if got, want := get(t, k1, false), packet(size(i), 2, i); !bytes.Equal(got, want) {
-					t.Fatalf("packet %d of %d bytes: got %d bytes, differs", i, len(want), len(got))
-				}
-			}
-			if err := <-sent; err != nil {
-				t.Fatal(err)
-			}
-			r0.stop(nil)
-			_ = r0.wait(t) // canceled
-			var closed *PeerClosedError
-			if err := r1.wait(t); !errors.As(err, &closed) || closed.Reason != wire.Shutdown {
-				t.Errorf("other side: got %v, want a shutdown", err)
-			}
-			for i, r := range []*ring{a.in, a.out} {
-				if r.longest > messageBytes {
-					t.Errorf("ring %d: message of %d bytes, want at most %d", i, r.longest, messageBytes)
-				}
-				if r.full > 0 && !tt.full {
-					t.Errorf("ring %d: found full %d times, want never (most %d of %d)", i, r.full, r.most, slots)
-				}
-			}
-			s := cfgs[0].Counters.Snapshot()
-			if tt.full && (a.out.full == 0 || s.TransportRetries != uint64(a.out.full)) {
-				t.Errorf("ring found full %d times, %d retries are counted", a.out.full, s.TransportRetries)
-			}
-			// The pump waits between attempts, so there are far fewer than in a busy loop.
-			if a.out.full > packets {
-				t.Errorf("%d attempts on a full ring for %d packets", a.out.full, packets)
-			}
-			t.Logf("most slots used %d and %d, found full %d times", a.out.most, a.in.most, a.out.full)
-		})
+// These tests give the pump connections without a descriptor. tests/multikernel runs it on
+// a model of the real message transport.
+
+// shortWrites refuses a write that is longer than a message.
+type shortWrites struct {
+	net.Conn
+	messageBytes int
+}
+
+func (c shortWrites) Write(b []byte) (int, error) {
+	if len(b) > c.messageBytes {
+		return 0, errors.New("message too long")
+	}
+	return c.Conn.Write(b)
+}
+
+func TestWritesFitMessages(t *testing.T) {
+	a, b := net.Pipe()
+	cfg := config()
+	cfg.MaxMessageBytes, cfg.MTUBytes = 4028, wire.MaxPacketBytes
+	q0, k0 := newTun(t, false)
+	q1, k1 := newTun(t, false)
+	start(t, cfg, []device{q0}, []Lane{{Conn: shortWrites{a, cfg.MaxMessageBytes}}})
+	start(t, cfg, []device{q1}, []Lane{{Conn: shortWrites{b, cfg.MaxMessageBytes}}})
+	for i, size := range []int{24, 4028 - wire.HeaderBytes, 4029 - wire.HeaderBytes, wire.MaxPacketBytes} {
+		want := packet(size, 2, uint32(i))
+		put(t, k0, false, want)
+		if got := get(t, k1, false); !bytes.Equal(got, want) {
+			t.Errorf("packet of %d bytes: got %d other bytes", size, len(got))
+		}
 	}
 }
 
-// TestMessageTransportStuck checks that the session ends if the ring stays full.
-func TestMessageTransportStuck(t *testing.T) {
-	a, _ := newRingConns(2)
+func TestSessionEndsIfMessagesNeverHaveRoom(t *testing.T) {
+	a, _ := net.Pipe()
 	cfg := config()
-	cfg.MaxMessageBytes, cfg.DeadAfter = 4096, 300*time.Millisecond
-	q, kernel := newTun(t, false)
-	r := start(t, cfg, []device{q}, []Lane{{Conn: a}})
-	for i := range uint32(20) {
-		put(t, kernel, false, packet(1000, 2, i))
+	cfg.MaxMessageBytes, cfg.DeadAfter = 4028, 300*time.Millisecond
+	q, _ := newTun(t, false)
+	if err := start(t, cfg, []device{q}, []Lane{{Conn: a}}).wait(t); !errors.As(err, new(*DeadPeerError)) {
+		t.Errorf("got %v, want a DeadPeerError", err)
 	}
-	var lost *LaneError
-	var dead *DeadPeerError
-	if err := r.wait(t); !errors.As(err, &lost) && !errors.As(err, &dead) {
-		t.Errorf("got %v, want a LaneError or DeadPeerError", err)
+	if cfg.Counters.Snapshot().TransportRetries == 0 {
+		t.Error("no retry is counted")
 	}
-	netlab.Eventually(t, limit, func() error {
-		a.out.mu.Lock()
-		defer a.out.mu.Unlock()
-		if !a.out.closed {
-			return errors.New("the connection is open")
-		}
-		return nil
-	})
 }

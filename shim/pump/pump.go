@@ -13,6 +13,7 @@ package pump
 
 import (
 	"context"
+	"crypto/cipher"
 	"net"
 	"net/netip"
 	"time"
@@ -35,6 +36,13 @@ type Lane struct {
 	// Send and Receive encrypt the frames of this lane. Both are nil in a session that is
 	// not sealed. Use a key for one Run only, because nonces count from 0.
 	Send, Receive *Key
+	// Number is the index of the lane in its session. Run ignores it.
+	Number int
+
+	// Seal and Open replace Send and Receive. Their nonce has 12 bytes, their tag 16.
+	//
+	// Deprecated: use Send and Receive.
+	Seal, Open cipher.AEAD
 }
 
 // Config configures a session. Both ends must agree on sealing and on the number of lanes.
@@ -52,8 +60,9 @@ type Config struct {
 	DeadAfter     time.Duration // a peer that is silent for this time is dead
 	AllowedSource netip.Addr    // the only source address the peer may use; the zero Addr allows any
 
-	// MaxMessageBytes limits a single write to a message transport. If that has no room
-	// (EAGAIN, ENOBUFS), the pump waits and tries again. 0 means a stream.
+	// MaxMessageBytes limits a single write to a message transport, unless the connection has
+	// a method CutsWrites(). If the transport has no room (EAGAIN, ENOBUFS, ENOSPC), the pump
+	// waits and tries again. 0 means a stream.
 	MaxMessageBytes int
 
 	Counters *Counters // they outlive the session

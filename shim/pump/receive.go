@@ -26,6 +26,8 @@ type receiver struct {
 	check   wire.Check
 	largest int // frame
 
+	writeFunc func(fd uintptr) bool // write, bound once because that allocates
+
 	buf       []byte
 	next, end int // buf[next:end] was read, but not handled yet
 	// plainEnd and sealedEnd are set while the frames inside a sealed frame are handled:
@@ -48,6 +50,7 @@ func newReceiver(s *session, l *lane, q device) *receiver {
 	}
 	r.buf = make([]byte, headroom+wire.BatchBytes+r.largest)
 	r.next, r.end = headroom, headroom
+	r.writeFunc = r.write
 	return r
 }
 
@@ -56,7 +59,7 @@ func newReceiver(s *session, l *lane, q device) *receiver {
 func (s *session) receive(l *lane, q device) {
 	r := newReceiver(s, l, q)
 	for {
-		n, err := l.conn.Read(r.buf[r.end:])
+		n, err := l.socket.read(r.buf[r.end:])
 		switch {
 		case s.ended():
 			// Read on until the peer has closed its end, see session.run.
@@ -66,7 +69,11 @@ func (s *session) receive(l *lane, q device) {
 			r.next, r.end = headroom, headroom
 			continue
 		case n > 0:
-			l.alive.Store(true)
+			// On a message transport only a whole frame is a sign of life: after a lost
+			// message, the peer's pings would fill the gap for minutes.
+			if s.cfg.MaxMessageBytes == 0 {
+				l.alive.Store(true)
+			}
 			r.end += n
 			s.fail(r.handleAll())
 		}
@@ -79,7 +86,11 @@ func (s *session) receive(l *lane, q device) {
 
 // handleAll handles all whole frames of the buffer.
 func (r *receiver) handleAll() error {
-	err := r.raw.Write(r.write)
+	first := r.next
+	err := r.raw.Write(r.writeFunc)
+	if r.next != first {
+		r.l.alive.Store(true)
+	}
 	r.account()
 	switch {
 	case r.err != nil:
@@ -118,7 +129,7 @@ func (r *receiver) account() {
 func (r *receiver) write(fd uintptr) bool {
 	for {
 		if r.packet != nil {
-			_, err := unix.Write(int(fd), r.packet)
+			_, err := rawWrite(int(fd), r.packet)
 			switch {
 			case err == nil:
 				r.packets++

@@ -20,8 +20,17 @@ func (Key) GoString() string { return "key(secret)" }
 // sealer encrypts or decrypts the batches of one lane and direction, in order. A plain
 // session has a nil sealer.
 type sealer struct {
-	aead  cipher.AEAD
-	nonce [12]byte // the number of the next batch, big endian
+	aead    cipher.AEAD
+	batches uint64
+	nonce   [12]byte // the number of a batch, big endian; a local variable would be allocated
+}
+
+// laneSealer prefers the caller's cipher to a key.
+func laneSealer(aead cipher.AEAD, k *Key) *sealer {
+	if aead != nil {
+		return &sealer{aead: aead}
+	}
+	return newSealer(k)
 }
 
 func newSealer(k *Key) *sealer {
@@ -41,9 +50,9 @@ func newSealer(k *Key) *sealer {
 
 // next returns the nonce of the next batch.
 func (s *sealer) next() []byte {
-	nonce := s.nonce
-	binary.BigEndian.PutUint64(s.nonce[4:], binary.BigEndian.Uint64(s.nonce[4:])+1)
-	return nonce[:]
+	binary.BigEndian.PutUint64(s.nonce[4:], s.batches)
+	s.batches++
+	return s.nonce[:]
 }
 
 // seal encrypts a batch, which begins with room for a header, and returns the bytes to

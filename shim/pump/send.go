@@ -112,7 +112,7 @@ func (b *sender) read(fd, room, messages int) bool {
 			break
 		}
 		at := b.end + wire.HeaderBytes
-		n, err := unix.Read(fd, b.buf[at:b.end+wire.MaxFrameBytes])
+		n, err := rawRead(fd, b.buf[at:b.end+wire.MaxFrameBytes])
 		switch {
 		case err == nil && n > b.header:
 			b.add(at, n)

@@ -1,22 +1,18 @@
 package pump
 
 import (
-	"errors"
-	"net"
-	"os"
+	"math"
 	"sync"
-	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	wire "mknet/spec/pump"
 )
 
-// Limits of the wait for room in a message transport.
+// Limits of the wait for room in a message transport. The longest wait is short, because
+// the senders that try more often get the free slots of a shared ring.
 const (
 	minBackoff = 100 * time.Microsecond
-	maxBackoff = 20 * time.Millisecond
+	maxBackoff = 4 * time.Millisecond
 )
 
 // writer sends batches of packets, and control frames between them.
@@ -25,8 +21,9 @@ const (
 // So it queues its control frames and writes them only if that is possible at once. If not,
 // the lane's goroutine for control frames does it.
 type writer struct {
-	s    *session
-	conn net.Conn
+	s      *session
+	socket *socket
+	limit  int // bytes of one write
 
 	mu     sync.Mutex // one batch at a time, in the order of its nonce
 	sealer *sealer
@@ -38,11 +35,7 @@ type writer struct {
 		frames controlFrames
 		queued chan struct{} // there are control frames to write; capacity 1
 	}
-	buf  []byte          // for control frames
-	raw  syscall.RawConn // nil if the connection cannot write without waiting
-	try  func(fd uintptr) bool
-	n    int // result of try
-	errs error
+	buf []byte // for control frames
 }
 
 // controlFrames are the frames that wait to be sent. A newer frame replaces one of the same
@@ -55,14 +48,12 @@ type controlFrames struct {
 	hasPong    bool
 }
 
-func (w *writer) init(s *session, l Lane) {
-	w.s, w.conn, w.sealer = s, l.Conn, newSealer(l.Send)
+func (w *writer) init(s *session, socket *socket, sealer *sealer) {
+	w.s, w.socket, w.sealer, w.limit = s, socket, sealer, s.cfg.MaxMessageBytes
 	w.buf = make([]byte, wire.HeaderBytes, 1024) // more than all control frames and a tag
 	w.control.queued = make(chan struct{}, 1)
-	if c, ok := l.Conn.(syscall.Conn); ok && s.cfg.MaxMessageBytes == 0 {
-		if raw, err := c.SyscallConn(); err == nil {
-			w.raw, w.try = raw, w.tryUnsent
-		}
+	if _, cuts := socket.conn.(interface{ CutsWrites() }); cuts || w.limit == 0 {
+		w.limit = math.MaxInt
 	}
 }
 
@@ -85,44 +76,31 @@ func (w *writer) flushLocked(b []byte) error {
 	return w.broken
 }
 
-// transmit writes b to a stream or a message transport.
+// transmit writes all of b. It waits for room as long as the session lasts: if the peer gets
+// nothing, its keepalive or ours ends the session.
 func (w *writer) transmit(b []byte) error {
-	limit := w.s.cfg.MaxMessageBytes
-	if limit == 0 {
-		_, err := w.conn.Write(b)
-		return err
+	write := w.socket.write
+	if w.s.cfg.MaxMessageBytes > 0 {
+		write = w.socket.tryWrite // without flow control, no event says that there is room again
 	}
-	var waited time.Duration // since the last successful write
-	backoff := minBackoff
+	backoff, grace := minBackoff, min(CloseGrace, w.s.cfg.DeadAfter)
 	for len(b) > 0 {
-		// A transport without flow control may never become writable, so limit each wait.
-		if err := w.conn.SetWriteDeadline(time.Now().Add(backoff)); err != nil {
-			return err
-		}
-		n, err := w.conn.Write(b[:min(limit, len(b))])
-		b = b[n:]
+		n, err := write(b[:min(w.limit, len(b))])
 		if n > 0 {
-			waited, backoff = 0, minBackoff
+			b, backoff = b[n:], minBackoff
 		}
-		switch {
-		case err == nil:
+		if err == nil {
 			continue
-		case errors.Is(err, os.ErrDeadlineExceeded): // the deadline was the wait
-		case errors.Is(err, syscall.EAGAIN), errors.Is(err, syscall.ENOBUFS):
-			time.Sleep(backoff)
-		default:
+		}
+		if !noRoom(err) || grace <= 0 {
 			return err
 		}
 		w.s.cfg.Counters.transportRetries.Add(1)
-		waited += backoff
-		backoff = min(2*backoff, maxBackoff)
-		patience := w.s.cfg.DeadAfter
+		time.Sleep(backoff)
 		if w.s.ended() {
-			patience = min(CloseGrace, patience)
+			grace -= backoff
 		}
-		if waited >= patience {
-			return err
-		}
+		backoff = min(2*backoff, maxBackoff)
 	}
 	return nil
 }
@@ -173,7 +151,7 @@ func (w *writer) takeControl() []byte {
 // writeNow writes the control frames if it need not wait. This saves a switch of goroutines
 // for every report of credit.
 func (w *writer) writeNow() {
-	if w.raw == nil || !w.mu.TryLock() {
+	if w.socket.raw == nil || !w.mu.TryLock() {
 		signal(w.control.queued)
 		return
 	}
@@ -184,25 +162,15 @@ func (w *writer) writeNow() {
 			return // another goroutine has written them
 		}
 		w.unsent = append(w.unsent, w.sealer.seal(b)...)
-		w.n, w.errs = 0, nil
-		err := errors.Join(w.raw.Write(w.try), w.errs)
-		switch {
-		case err == nil, errors.Is(err, unix.EAGAIN), errors.Is(err, unix.EINTR):
-		default:
+		n, err := w.socket.tryWrite(w.unsent[:min(w.limit, len(w.unsent))])
+		if !noRoom(err) {
 			w.broken = err
 		}
-		w.unsent = w.unsent[:copy(w.unsent, w.unsent[w.n:])]
+		w.unsent = w.unsent[:copy(w.unsent, w.unsent[n:])]
 	}
 	if w.broken != nil || len(w.unsent) > 0 {
 		signal(w.control.queued)
 	}
-}
-
-// tryUnsent writes as much as is possible at once.
-func (w *writer) tryUnsent(fd uintptr) bool {
-	n, err := unix.Write(int(fd), w.unsent)
-	w.n, w.errs = max(n, 0), err
-	return true
 }
 
 // writeControl writes the control frames that writeNow could not write. At the end of the

@@ -25,6 +25,7 @@ type Identity struct {
 // no deadline.
 type Session struct {
 	Endpoint endpoint.Generation // as the shim sent it
+	Version  uint16              // of the protocol: the highest that both ends have
 	Config   pump.LinkConfig     // NextToken is cleared
 	Ack      pump.Ack
 	Lanes    []data.Lane // the bulk lane first

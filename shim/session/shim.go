@@ -144,7 +144,8 @@ func (c *Client) addLatencyLane(ctx context.Context, s *Session, token pump.Toke
 
 // add removes the handshake's deadline and makes l a lane of the session.
 func (s *Session) add(ctx context.Context, l *link) error {
-	lane := data.Lane{Conn: l.conn}
+	s.Version = min(l.ours.MaxVersion, l.theirs.MaxVersion)
+	lane := data.Lane{Conn: l.conn, Number: len(s.Lanes)}
 	if s.Config.Sealed {
 		var err error
 		if lane.Send, lane.Receive, err = l.ch.dataKeys(); err != nil {

@@ -9,9 +9,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// DefaultPort is the agent's port. It is below 1024, so that only a privileged process of
-// the child can listen there.
-const DefaultPort = 1023
+// Default ports of the agent. They are below 1024, so that only a privileged process of the
+// child can listen there.
+const (
+	DefaultPort = 1023
+	// DefaultMultikernelPort is for transport=multikernel, where kerf's init listens on 1023.
+	DefaultMultikernelPort = 1022
+)
 
 // Schemes of an address.
 const (
@@ -67,7 +71,9 @@ func Parse(raw string) (Address, error) {
 		if a.cid, err = parseCID(u.Hostname()); err != nil {
 			return bad("CID %q: must be a number or \"any\"", u.Hostname())
 		}
-		if a.port, err = parsePort(u.Port()); err != nil {
+		if a.multikernel && u.Host == u.Hostname() {
+			a.port = DefaultMultikernelPort
+		} else if a.port, err = parsePort(u.Port()); err != nil {
 			return bad("%v", err)
 		}
 	case schemeHybrid:
@@ -133,6 +139,9 @@ func (a Address) String() string {
 
 // Capabilities returns the capabilities that Dial needs.
 func (a Address) Capabilities() []int {
+	if a.multikernel {
+		return nil
+	}
 	if a.scheme == schemeVsock {
 		return []int{unix.CAP_NET_BIND_SERVICE} // a port that the agent trusts more
 	}
@@ -141,6 +150,6 @@ func (a Address) Capabilities() []int {
 	return []int{unix.CAP_DAC_OVERRIDE, unix.CAP_NET_ADMIN}
 }
 
-// Multikernel reports whether the connection uses the multikernel transport: small messages
-// and no flow control.
+// Multikernel reports whether the connection uses the multikernel transport: small messages,
+// no flow control, and no notice of a lost message. Seal every session on it.
 func (a Address) Multikernel() bool { return a.multikernel }

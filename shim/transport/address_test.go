@@ -24,7 +24,7 @@ func TestParse(t *testing.T) {
 		}
 	}
 	for _, in := range []string{
-		"", "3:1021", "tcp://1.2.3.4:5", "vsock://3", "vsock://:1021", "vsock://x:1021", "vsock://3:0", "vsock://3:4294967295", "vsock://4294967296:1",
+		"", "3:1021", "tcp://1.2.3.4:5", "vsock://3", "vsock://3:?transport=multikernel", "vsock://?transport=multikernel", "vsock://:1021", "vsock://x:1021", "vsock://3:0", "vsock://3:4294967295", "vsock://4294967296:1",
 		"vsock://-1:1", "vsock://3:1/path", "vsock://u@3:1", "vsock://3:1#f", "vsock://3:1?transport=virtio", "vsock://3:1?x=y",
 		"vsock://3:1?transport=multikernel&transport=multikernel", "hvsock:///run/fc.sock", "hvsock://host/run/fc.sock:1", "hvsock:///run/x:1?transport=multikernel",
 		"unix://run/x", "unix:run/x", "unix:///", "unix:///" + strings.Repeat("x", 108), "unix:///a%00b", "vsock:3:1",

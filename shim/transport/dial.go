@@ -32,7 +32,11 @@ func Dial(ctx context.Context, a Address) (net.Conn, error) {
 		if a.cid == anyCID {
 			return nil, &AddressError{URL: a.String(), Reason: "needs a CID to dial"}
 		}
-		conn, err = dialVsock(ctx, a)
+		if a.multikernel {
+			conn, err = dialMultikernel(ctx, a)
+		} else {
+			conn, err = dialVsock(ctx, a)
+		}
 	case schemeHybrid:
 		conn, err = dialHybrid(ctx, a)
 	case schemeUnix:

@@ -2,7 +2,8 @@
 // Firecracker and Cloud Hypervisor, and plain Unix sockets for development, all
 // behind net.Conn. It implements the first part of spec/pump.md.
 //
-//	vsock://CID:PORT[?transport=multikernel]   dial and listen; CID may be "any" to listen
+//	vsock://CID:PORT                           dial and listen; CID may be "any" to listen
+//	vsock://CID[:PORT]?transport=multikernel   the same on Multikernel Linux
 //	hvsock:///path:PORT                        dial only
 //	unix:///path                               dial and listen
 //

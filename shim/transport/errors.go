@@ -55,6 +55,14 @@ func (e *DialError) hint() string {
 	switch {
 	case e.Kind == Unsupported && e.Address.multikernel:
 		return " (this kernel has no multikernel vsock transport: use vsock:// without the option, or a multikernel kernel)"
+	case e.Address.lacksModule(e.Err):
+		return moduleHint
+	case e.Kind == NoDevice && e.Address.multikernel:
+		return fmt.Sprintf(" (no instance has ID %d: see kerf show)", e.Address.cid)
+	case e.Kind == TimedOut && errors.Is(e.Err, unix.ENOSPC):
+		return " (the child does not empty its message ring: it has stopped, or hangs)"
+	case e.Kind == TimedOut && e.Address.multikernel:
+		return " (do the child and its mk-agent run?)" // some versions do not refuse a dial
 	case e.Kind == NoDevice && errors.Is(e.Err, unix.EAFNOSUPPORT):
 		return " (modprobe vsock and the transport's module: vhost_vsock, vmw_vsock_virtio_transport or vsock_loopback)"
 	case e.Kind == NoDevice && e.Address.scheme == schemeVsock:
@@ -67,6 +75,13 @@ func (e *DialError) hint() string {
 		return " (needs root)"
 	}
 	return ""
+}
+
+const moduleHint = " (modprobe mk_transport; the kernel needs CONFIG_MULTIKERNEL_VSOCKETS)"
+
+// lacksModule reports whether err means that the multikernel transport is not loaded.
+func (a Address) lacksModule(err error) bool {
+	return a.multikernel && (errors.Is(err, unix.ENODEV) || errors.Is(err, unix.EAFNOSUPPORT))
 }
 
 // dialError finds the kind for a cause. The errnos come from net/vmw_vsock/af_vsock.c,
@@ -83,6 +98,10 @@ func dialError(ctx context.Context, a Address, err error) error {
 	case errors.Is(err, unix.EAFNOSUPPORT), errors.Is(err, unix.ENODEV), errors.Is(err, unix.ENETUNREACH), errors.Is(err, unix.EHOSTUNREACH),
 		errors.Is(err, unix.EADDRNOTAVAIL), errors.Is(err, unix.ENXIO), errors.Is(err, unix.ESOCKTNOSUPPORT):
 		e.Kind = NoDevice
+	case a.multikernel && errors.Is(err, unix.EINVAL): // no such instance
+		e.Kind = NoDevice
+	case a.multikernel && (errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EHOSTDOWN)):
+		e.Kind = TimedOut
 	case errors.Is(err, fs.ErrNotExist):
 		// The socket file is missing: the VMM or the development agent does not run.
 		e.Kind = Refused

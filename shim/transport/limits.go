@@ -2,15 +2,15 @@ package transport
 
 import "mknet/spec/pump"
 
-// Limits of the multikernel transport. One message has at most about 4 KiB. All connections
-// of two kernels share a ring of 64 messages without flow control, so the windows must fit
-// the ring.
+// Limits of the multikernel transport. Each kernel receives through one ring without flow
+// control. The window of one session fits that ring. All children share the host's ring, so
+// several of them can fill it, and then they wait.
 const (
-	multikernelMessageBytes = 4000
-	multikernelSlots        = 64
+	multikernelMessageBytes = 4028 // a slot of 4 KiB without the kernel's headers
+	multikernelSlots        = 63
 )
 
-// MessageBytes limits one write to a connection; 0 for a stream.
+// MessageBytes is the size of the largest message of a connection; 0 for a stream.
 func MessageBytes(multikernel bool) int {
 	if multikernel {
 		return multikernelMessageBytes

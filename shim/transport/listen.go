@@ -29,6 +29,10 @@ type Options struct {
 	// Rejected is called for a refused peer, at most once a second, because a peer may try
 	// as often as it likes. It may be nil.
 	Rejected func(peer net.Addr, reason string)
+	// BootWait delays Listen until the kernel has run for this time, if that is a multikernel
+	// child whose listener cannot be protected: bytes from the shim of its last boot would
+	// crash it. See DefaultBootWait.
+	BootWait time.Duration
 }
 
 // Listen makes the agent's listener. It closes a vsock peer with another CID before it reads
@@ -38,9 +42,12 @@ func Listen(ctx context.Context, a Address, o Options) (net.Listener, error) {
 	var err error
 	switch a.scheme {
 	case schemeVsock:
-		if l, err = listenVsock(a); err != nil {
-			err = listenHint(a, err)
+		if a.multikernel {
+			l, err = listenMultikernel(ctx, a, o.BootWait)
+		} else {
+			l, err = listenVsock(a)
 		}
+		err = listenHint(a, err)
 	case schemeUnix:
 		l, err = privdir.Listen(ctx, a.path)
 	default:
@@ -59,10 +66,16 @@ func Listen(ctx context.Context, a Address, o Options) (net.Listener, error) {
 	return &gate{Listener: l, allowed: allowed, rejected: o.Rejected}, nil
 }
 
+const multikernelHint = "in a multikernel child, listen on vsock://any?transport=multikernel"
+
 func listenHint(a Address, err error) error {
 	switch {
 	case errors.Is(err, errUnsupported):
 		return err
+	case a.lacksModule(err):
+		return fmt.Errorf("%w%s", err, moduleHint)
+	case errors.Is(err, unix.EADDRINUSE) && a.port == DefaultPort:
+		return fmt.Errorf("%w (another mk-agent has the port, or kerf's init: %s)", err, multikernelHint)
 	case errors.Is(err, unix.EAFNOSUPPORT):
 		return fmt.Errorf("%w (modprobe vmw_vsock_virtio_transport)", err)
 	case errors.Is(err, unix.EADDRNOTAVAIL), errors.Is(err, unix.ENODEV):
@@ -105,8 +118,13 @@ func (g *gate) Accept() (net.Conn, error) {
 // refusal returns the reason to refuse conn, or nothing. The mode of a Unix socket has
 // refused others already.
 func (g *gate) refusal(conn net.Conn) string {
-	if peer, ok := conn.RemoteAddr().(*vsock.Addr); ok && !slices.Contains(g.allowed, peer.ContextID) {
-		return fmt.Sprintf("CID %d is not allowed, only %v", peer.ContextID, g.allowed)
+	peer, ok := conn.RemoteAddr().(*vsock.Addr)
+	if !ok || slices.Contains(g.allowed, peer.ContextID) {
+		return ""
 	}
-	return ""
+	reason := fmt.Sprintf("CID %d is not allowed, only %v", peer.ContextID, g.allowed)
+	if peer.ContextID == CIDMultikernel {
+		reason += " (" + multikernelHint + ")"
+	}
+	return reason
 }

@@ -297,14 +297,6 @@ func TestVsockOptions(t *testing.T) {
 	}
 }
 
-// A kernel may or may not have AF_VSOCK. Both answers are fine.
-func TestVsockMultikernelOnThisKernel(t *testing.T) {
-	_, err := Dial(t.Context(), parse(t, "vsock://4294967294:1021?transport=multikernel"))
-	if !errors.Is(err, &DialError{Kind: Unsupported}) && !errors.Is(err, &DialError{Kind: NoDevice}) {
-		t.Errorf("got %v, want unsupported or no device", err)
-	}
-}
-
 // fromCID is a connection from a CID.
 type fromCID struct {
 	net.Conn

@@ -81,6 +81,15 @@ func dialVsock(ctx context.Context, a Address) (net.Conn, error) {
 	if _, err := c.Connect(ctx, &unix.SockaddrVM{CID: a.cid, Port: a.port}); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
+	conn, err := dialled(c, a)
+	if err != nil {
+		return nil, err
+	}
+	return conn, nil
+}
+
+// dialled wraps a socket that is connected to a. It closes c after an error.
+func dialled(c *socket.Conn, a Address) (*vsockConn, error) {
 	local, err := c.Getsockname()
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
@@ -118,11 +127,16 @@ type vsockListener struct {
 	addr *vsock.Addr
 }
 
-func listenVsock(a Address) (net.Listener, error) {
+func listenVsock(a Address) (*vsockListener, error) {
 	c, err := vsockSocket(a)
 	if err != nil {
 		return nil, err
 	}
+	return listenOn(c, a)
+}
+
+// listenOn binds c to a and listens. It closes c after an error.
+func listenOn(c *socket.Conn, a Address) (*vsockListener, error) {
 	if err := c.Bind(&unix.SockaddrVM{CID: a.cid, Port: a.port}); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
@@ -134,6 +148,14 @@ func listenVsock(a Address) (net.Listener, error) {
 
 // Accept is part of net.Listener.
 func (l *vsockListener) Accept() (net.Conn, error) {
+	conn, err := l.accept()
+	if err != nil {
+		return nil, err
+	}
+	return conn, nil
+}
+
+func (l *vsockListener) accept() (*vsockConn, error) {
 	c, sa, err := l.c.Accept(context.Background(), 0)
 	if err != nil {
 		return nil, err

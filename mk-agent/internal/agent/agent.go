@@ -48,6 +48,9 @@ func New(resolvConf string, multikernel bool, log *slog.Logger) *Agent {
 
 // Configure is part of session.Handler.
 func (a *Agent) Configure(_ context.Context, cfg pump.LinkConfig) (pump.Ack, error) {
+	if a.multikernel && !cfg.Sealed {
+		return pump.Ack{}, errors.New("the multikernel transport can lose messages, so the session must be sealed: run mk-shim with --sealed")
+	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	at := a.links[cfg.Link]

@@ -92,6 +92,8 @@ type Status struct {
 
 // New returns a Carrier that has done nothing yet.
 func New(cfg Config) *Carrier {
+	// That transport can lose messages and mix connections. Only a seal notices it.
+	cfg.Sealed = cfg.Sealed || cfg.Agent.Multikernel()
 	c := &Carrier{cfg: cfg, reportNow: make(chan struct{}, 1)}
 	c.status = Status{Sandbox: cfg.Request.Sandbox, Agent: cfg.Agent.String(), State: "joining", Since: time.Now(), Sealed: cfg.Sealed}
 	return c
@@ -202,7 +204,8 @@ func (c *Carrier) set(state string, err error) {
 
 // carry runs one session after the other. It replaces b if the shim has to attach again.
 func (c *Carrier) carry(ctx context.Context, b **binding.Binding) error {
-	var wait backoff
+	wait := backoff{leaky: c.cfg.Agent.Multikernel()}
+	wrongPeers := 0 // handshakes since the last session
 	lost, ever, checked := time.Now(), false, time.Time{}
 	for {
 		c.set("connecting", nil)
@@ -211,14 +214,17 @@ func (c *Carrier) carry(ctx context.Context, b **binding.Binding) error {
 			return nil
 		}
 		if connected > 0 {
-			lost, ever = time.Now(), true
+			lost, ever, wrongPeers = time.Now(), true, 0
 			if connected > time.Second {
 				wait.reset() // a session that ended at once does not reset the delay
 			}
 		}
 		c.set("connecting", err)
 		c.report(err, connected > 0, wait.next == 0)
-		if fatal(err) {
+		if wrongPeer(err) {
+			wrongPeers++
+		}
+		if fatal(err) || wrongPeers == c.wrongPeerLimit() {
 			return err
 		}
 		limit := c.cfg.ConnectTimeout
@@ -357,12 +363,25 @@ func (c *Carrier) dial(ctx context.Context) (net.Conn, error) {
 	return c.cfg.Dial(ctx, c.cfg.Agent)
 }
 
+// wrongPeer reports whether a handshake has found another token or identity.
+func wrongPeer(err error) bool {
+	return errors.Is(err, session.ErrAuthentication) || errors.As(err, new(*pump.MismatchError))
+}
+
+// wrongPeerLimit is how many such handshakes end the shim. On the multikernel transport one
+// proves nothing, because it may have read a message of another connection.
+func (c *Carrier) wrongPeerLimit() int {
+	if c.cfg.Agent.Multikernel() {
+		return 3
+	}
+	return 1
+}
+
 // fatal reports whether a retry is useless.
 func fatal(err error) bool {
 	var closed *data.PeerClosedError
 	switch {
-	case errors.Is(err, session.ErrAuthentication), errors.As(err, new(*pump.MismatchError)), errors.Is(err, session.ErrNextToken),
-		errors.Is(err, pump.ErrMalformedConfig),
+	case errors.Is(err, session.ErrNextToken), errors.Is(err, pump.ErrMalformedConfig),
 		errors.Is(err, &transport.DialError{Kind: transport.Unsupported}), errors.Is(err, &transport.DialError{Kind: transport.Denied}):
 		return true
 	case errors.As(err, &closed):

@@ -329,3 +329,17 @@ func TestBackoff(t *testing.T) {
 		t.Errorf("delay after reset %s, want at most 50ms", d)
 	}
 }
+
+func TestLeakyDialsBackOff(t *testing.T) {
+	b, dials := backoff{leaky: true}, 0
+	for outage := time.Duration(0); outage < time.Hour; dials++ {
+		d := b.delay()
+		if d > firstLeakyDelay+outage/2 || d > maxLeakyDelay {
+			t.Fatalf("delay of %s after an outage of %s", d, outage)
+		}
+		outage += d
+	}
+	if dials > 600 {
+		t.Errorf("%d dials in an hour, want at most 600", dials)
+	}
+}

@@ -1,0 +1,103 @@
+package pump
+
+import (
+	"errors"
+	"io"
+	"net"
+	"os"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// socket reads and writes the connection of a lane. It uses the descriptor if the connection
+// has one. One goroutine may read while another one writes.
+type socket struct {
+	conn    net.Conn
+	raw     syscall.RawConn // nil: no descriptor
+	in, out call
+}
+
+// call is a read or write of the descriptor. It is reused, so that no packet allocates.
+type call struct {
+	do   func(fd uintptr) bool // for syscall.RawConn
+	buf  []byte
+	wait bool // for the poller, instead of failing with EAGAIN
+	n    int
+	err  error
+}
+
+func (c *call) init(transfer func(fd int, b []byte) (int, error)) {
+	c.do = func(fd uintptr) bool {
+		for {
+			c.n, c.err = transfer(int(fd), c.buf)
+			if !errors.Is(c.err, unix.EINTR) {
+				return !c.wait || !errors.Is(c.err, unix.EAGAIN)
+			}
+		}
+	}
+}
+
+// run makes the call through the Read or Write of a syscall.RawConn.
+func (c *call) run(through func(func(uintptr) bool) error, b []byte, wait bool) (int, error) {
+	c.buf, c.wait = b, wait
+	if err := through(c.do); err != nil {
+		return 0, err
+	}
+	return c.n, c.err
+}
+
+func newSocket(conn net.Conn) *socket {
+	s := &socket{conn: conn}
+	if c, ok := conn.(syscall.Conn); ok {
+		if raw, err := c.SyscallConn(); err == nil {
+			s.raw = raw
+			s.in.init(rawRead)
+			s.out.init(rawWrite)
+		}
+	}
+	return s
+}
+
+// read waits for at least one byte.
+func (s *socket) read(b []byte) (int, error) {
+	if s.raw == nil {
+		return s.conn.Read(b)
+	}
+	n, err := s.in.run(s.raw.Read, b, true)
+	if n == 0 && err == nil {
+		return 0, io.EOF
+	}
+	return n, err
+}
+
+// write waits until the connection is writable, and writes a part of b.
+func (s *socket) write(b []byte) (int, error) {
+	if s.raw == nil {
+		return s.conn.Write(b)
+	}
+	return s.out.run(s.raw.Write, b, true)
+}
+
+// tryWrite writes the part of b that has room now, see noRoom. Without a descriptor it may
+// take maxBackoff.
+func (s *socket) tryWrite(b []byte) (int, error) {
+	if s.raw != nil {
+		return s.out.run(s.raw.Write, b, false)
+	}
+	if err := s.conn.SetWriteDeadline(time.Now().Add(maxBackoff)); err != nil {
+		return 0, err
+	}
+	n, err := s.conn.Write(b)
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		return n, unix.EAGAIN
+	}
+	return n, err
+}
+
+// noRoom reports whether a write can succeed later. ENOSPC is the full ring of the
+// multikernel transport.
+func noRoom(err error) bool {
+	return errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.ENOBUFS) || errors.Is(err, unix.ENOSPC)
+}
