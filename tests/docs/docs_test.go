@@ -23,7 +23,7 @@ func TestMain(m *testing.M) { netlab.Main(m) }
 // with an installed mknet.
 func TestPages(t *testing.T) {
 	pages, _ := filepath.Glob("../../docs/*.md") // the pattern is valid
-	for _, page := range pages {
+	for _, page := range append(pages, "../../spec/api.md") {
 		commands := Blocks(t, page, "", "sh")
 		if commands == "" || filepath.Base(page) == "kubernetes.md" { // `make kubernetes` runs them in a cluster
 			continue
