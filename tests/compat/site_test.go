@@ -8,6 +8,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"mknet/spec/endpoint"
 	"mknet/tests/netlab"
@@ -29,11 +30,11 @@ type site struct {
 	made           map[string]endpoint.Endpoint // by container ID
 	results        map[string]json.RawMessage   // of ADD
 	appliedFile    string
-	activePolicies int
 }
 
 // The policies, with the apiVersion to fill in: one file for `policy apply`, one for policy.d.
 const (
+	policyCount = 6
 	appliedPolicies = `{apiVersion: %[1]s, kind: SecurityGroup, metadata: {name: web}, spec: {ingress: [
   {from: [{securityGroupRef: {name: client}}], protocol: tcp, ports: [{port: 80}]},
   {from: [{securityGroupRef: {name: client}}], protocol: 17, ports: [{portRange: {from: 80, to: 81}}]}]}}
@@ -55,7 +56,7 @@ func newSite(t *testing.T, release string, config ...string) *site {
 	t.Helper()
 	n := node.Prepare(t, append(config, "pools: [{name: pods, prefix: 10.91.0.0/24}]", "resolver: {nameservers: ["+netlab.InternetAddr+"]}")...)
 	s := &site{
-		Node: n, release: release, today: n.Programs, appliedFile: n.Dir + "/shop.yaml", activePolicies: 6,
+		Node: n, release: release, today: n.Programs, appliedFile: n.Dir + "/shop.yaml",
 		made: map[string]endpoint.Endpoint{}, results: map[string]json.RawMessage{},
 	}
 	version := "mknet.internal/v1"
@@ -104,8 +105,8 @@ func (s *site) mknetd(t *testing.T, args ...string) string {
 
 func (s *site) hasPolicies(t *testing.T) error {
 	t.Helper()
-	if text := s.mknetd(t, "policy", "get", "-o", "yaml"); strings.Count(text, "metadata:") != s.activePolicies {
-		return fmt.Errorf("want %d policies, got:\n%s", s.activePolicies, text)
+	if text := s.mknetd(t, "policy", "get", "-o", "yaml"); strings.Count(text, "metadata:") != policyCount {
+		return fmt.Errorf("want %d policies, got:\n%s", policyCount, text)
 	}
 	return nil
 }
@@ -133,6 +134,7 @@ func (s *site) restart(t *testing.T, daemon string) {
 	t.Helper()
 	s.Stop(t)
 	s.Daemon = daemon
+	t.Log(time.Now().Format("15:04:05.000"), "start", daemon)
 	s.Start(t)
 }
 

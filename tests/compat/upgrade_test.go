@@ -65,7 +65,7 @@ func (s *site) checkOldClient(t *testing.T) {
 	t.Helper()
 	got := netlab.Run(t, netlab.Program(t, "releases/"+s.release+"/client"), s.Socket)
 	for id, ep := range s.made {
-		if want := fmt.Sprintln(id, ep.Address); !strings.Contains(got, want) {
+		if want := fmt.Sprintln(id, ep.Address); !strings.Contains(got+"\n", want) {
 			t.Errorf("the old client does not print %q:\n%s", want, got)
 		}
 	}
@@ -76,6 +76,9 @@ func (s *site) goBackTo(t *testing.T, release string) {
 	t.Helper()
 	child := s.checkNew(t, "new")
 	s.Programs = programs(t, release)
+	if s.release == firstRelease { // the second release's mk-cni cannot read its cache
+		s.Programs.CNI = s.today.CNI
+	}
 	s.restart(t, s.Daemon)
 	s.checkKept(t)
 	netlab.MustPing(t, child.Namespace, netlab.InternetAddr)
