@@ -4,8 +4,9 @@
 set -eu
 . "$(dirname "$0")/env.sh"
 sctp="TestConformance/(SCTP|Gress|PortRange|InlineCIDRPeers)\$|TestConformance/NodePeers\$/deny-egress"
-on cp kubectl apply --server-side -f "$bin/policy.networking.k8s.io_clusternetworkpolicies.yaml" > /dev/null
-on cp env IMAGE=mknet.test/agnhost:1 cnp.test -test.v -test.timeout 2h -test.skip "$sctp" 2>&1 | tee "$state/log/cnp" |
+for node in $nodes; do import_image "$node" "$bin/agnhost.tar"; done
+k apply --server-side -f "$bin/cnp-v1beta1.yaml" > /dev/null
+on admin env IMAGE=mknet.test/agnhost:1 cnp.test -test.v -test.timeout 2h -test.skip "$sctp" 2>&1 | tee "$state/log/cnp" |
 	awk '/^        --- (PASS|FAIL):/ { print ($2 == "PASS:" ? "passed" : "FAILED") "  " $3 }
 		/^(PASS|FAIL)$/ { ended = 1 }
 		END { if (!ended) print "FAILED  the tests did not end" }'

@@ -43,7 +43,7 @@ spec:
       terminationGracePeriodSeconds: 0
       containers:
       - name: coredns
-        image: mknet.test/agnhost:1
+        image: mknet.test/tools:1
         command: [/coredns, -conf, /etc/coredns/Corefile]
         readinessProbe: {httpGet: {path: /ready, port: 8181}, periodSeconds: 1}
         volumeMounts: [{name: config, mountPath: /etc/coredns}]

@@ -45,16 +45,19 @@ while IFS=: read -r _ controllers _; do
 done < /proc/self/cgroup
 
 mount -t tmpfs -o mode=755 tmpfs /run
-mkdir /run/state
-mount --rbind "$state" /run/state # the lines below may cover its folder
+mkdir /run/state /run/repo
+mount --rbind "$state" /run/state # the lines below may cover these directories
+mount --rbind "$repo" /run/repo
+install "$bin/busy" /run/ # users may have no access to the repository
 disk=/run/state/$name
 # Writes to /etc, /var and /opt go to the disk, and do not reach the machine.
 for dir in etc var opt; do
 	mkdir -p "$disk/$dir".{new,work}
 	mount -t overlay -o "lowerdir=/$dir,upperdir=$disk/$dir.new,workdir=$disk/$dir.work" overlay /$dir
 done
+mount --rbind /run/repo "$repo"
 # These are empty at first: containerd cannot use an overlay, and the machine may have a CNI network.
-for dir in /var/lib/{containerd,kubelet,etcd,cni,mknet} /var/log/pods /etc/{cni,mknetd} /opt/cni; do
+for dir in /var/lib/{containerd,kubelet,etcd,cni,mknet} /var/log/pods /etc/{cni,kubernetes,mknetd} /opt/cni; do
 	mkdir -p "$dir" "$disk$dir"
 	mount --bind "$disk$dir" "$dir"
 done
@@ -76,7 +79,7 @@ done <<- END
 END
 
 rm -f /etc/resolv.conf
-echo "nameserver ${address[cp]}" > /etc/resolv.conf # it has none, so that nothing asks outside
+echo "nameserver ${address[admin]}" > /etc/resolv.conf # it has none, so that nothing asks outside
 ip link set lo up
 sysctl -qw net.ipv4.ip_forward=1
 echo "$pid" > "/run/state/$name.pid"

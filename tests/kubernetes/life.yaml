@@ -39,7 +39,7 @@ spec:
       volumes: [{name: life, hostPath: {path: /run/state/life}}]
       containers:
       - name: traffic
-        image: mknet.test/agnhost:1
+        image: mknet.test/tools:1
         env: [{name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}]
         volumeMounts: [{name: life, mountPath: /life}]
         command: [bash, -c]

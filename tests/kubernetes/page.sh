@@ -5,6 +5,7 @@ set -eu
 . "$(dirname "$0")/env.sh"
 cd "$repo"
 # The user's machine reaches the API server and the nodes. This one cannot.
-kubectl() { on cp env -C "$repo" kubectl "$@"; }
+kubectl() { on admin env -C "$repo" kubectl "$@"; }
+helm() { on admin env -C "$repo" HOME=/run helm "$@"; }
 ssh() { on "${1#root@}" "${@:2}"; }
 eval "$(awk -v title="## $1" '/^## / { here = $0 == title } /^```/ { block = /sh$/; next } here && block' docs/kubernetes.md | sed "${2:-}")"

@@ -17,7 +17,7 @@ spec:
       volumes: [{name: life, hostPath: {path: /run/state/life}}]
       containers:
       - name: start
-        image: mknet.test/agnhost:1
+        image: mknet.test/tools:1
         env: [{name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}]
         volumeMounts: [{name: life, mountPath: /life}]
         command: [bash, -c]

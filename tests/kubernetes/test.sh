@@ -1,8 +1,11 @@
 #!/bin/bash
 # test.sh [PART...]: starts the cluster, tests mknet in it, and ends it. The parts are those of
-# README.md; default: smoke life upstream.
+# README.md; default: all.
 set -euo pipefail
 . "$(dirname "$0")/env.sh"
+for part; do
+	[[ " $all_parts sample " == *" $part "* ]] || { echo "there is no part $part; use: $all_parts sample" >&2; exit 2; }
+done
 if [ $$ != 1 ]; then
 	"$here/down.sh" # inside, a cluster of up.sh has no process IDs
 	# In a process namespace of their own, the tests and the cluster end with this script.
@@ -20,24 +23,29 @@ sample="$sample|from updated pod|after they are deleted"
 
 results=$bin/results
 : > "$results"
-for part in ${*:-smoke life upstream}; do
-	echo "== $part"
-	[ "$part" = smoke ] || [ -e "$state/cp.pid" ] || "$here/up.sh"
-	case $part in
-	smoke)
-		for mode in iptables nftables; do
-			"$here/up.sh" $mode
-			"$here/smoke.sh"
-		done
+run_part() {
+	case $1 in
+	manifest | upgrade) # these start clusters of their own
+		"$here/$1.sh" && "$here/down.sh"
 		;;
+	smoke)
+		for mode in iptables nftables; do "$here/up.sh" $mode && "$here/smoke.sh" || return; done
+		;;
+	*)
+		[ -e "$state/admin.pid" ] || "$here/up.sh" || return
+		;;&
 	sample) "$here/upstream.sh" "$sample" ;;
-	life) "$here/life.sh" ;;
 	upstream)
 		"$here/cnp.sh" &
-		"$here/upstream.sh"
-		wait
+		"$here/upstream.sh" && wait $!
 		;;
-	esac | tee -a "$results"
+	nodes | load) "$here/$1.sh" && "$here/down.sh" ;; # these leave a changed cluster
+	*) "$here/$1.sh" ;;
+	esac
+}
+for part in ${*:-$all_parts}; do
+	echo "== $part"
+	run_part "$part" | tee -a "$results" || { echo "FAILED  the part $part did not end" | tee -a "$results"; break; }
 done
 failed=$(grep -c ^FAILED "$results" || true)
 echo "$(grep -c ^passed "$results") passed, $failed failed"

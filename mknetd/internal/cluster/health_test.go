@@ -1,0 +1,108 @@
+package cluster
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"mknet/spec/api"
+	"mknet/tests/netlab"
+	"mknet/tests/node"
+)
+
+// awaitReadiness waits until the readiness probe prints this.
+func awaitReadiness(t *testing.T, n *node.Node, want string) {
+	t.Helper()
+	netlab.Eventually(t, node.Patience, func() error {
+		out, err := netlab.Try(n.Daemon, "ready", "--config", n.Config)
+		if (err == nil) != (want == "ready") || !strings.Contains(fmt.Sprint(out, err), want) {
+			return fmt.Errorf("mknetd ready: want %q, got %s", want, fmt.Sprint(out, err))
+		}
+		return nil
+	})
+}
+
+func TestDoctorSendsPacketsToOtherNodes(t *testing.T) {
+	s, n, _ := startNode(t)
+	awaitReadiness(t, n, "ready")
+	n.DoctorSilent(t)
+	n.Internet.Run(t, "iptables", "-A", "INPUT", "-p", "udp", "-j", "DROP")
+	n.DoctorNames(t, "between here and there", "UDP port 4789 is probably closed")
+	n.Internet.Run(t, "iptables", "-R", "INPUT", "1", "-m", "length", "--length", "1400", "-j", "DROP")
+	n.DoctorNames(t, "between here and there", "1350 bytes are lost")
+	n.Internet.Run(t, "iptables", "-F", "INPUT")
+	s.tell("ADDED", "nodes", nodeObject("off", peer{netip.MustParseAddr("198.51.100.99"), netip.MustParsePrefix("10.244.9.0/24")}))
+	n.DoctorNames(t, "between here and off (198.51.100.99), no packet")
+	awaitReadiness(t, n, "ready") // a dead peer must not stop a rollout
+
+	s.tell("MODIFIED", "nodes", nodeObject("here", peer{Range: here.Range}))
+	awaitReadiness(t, n, "needs an InternalIP or ExternalIP")
+}
+
+// The node gets a small part of a peer's earlier range, and its pods fill it.
+func TestNewRangeFillsUpWithoutEviction(t *testing.T) {
+	s, n, add := startNode(t)
+	add("of-the-old-range", "")
+	n.Stop(t)
+	self := peer{netip.MustParseAddr(netlab.HostAddr), netip.MustParsePrefix("10.244.2.8/29")}
+	other := peer{netip.MustParseAddr(netlab.InternetAddr), here.Range}
+	s.tell("MODIFIED", "nodes", nodeObject("there", other))
+	object := nodeObject("here", self)
+	object.Spec.PodCIDRs = []string{self.Range.String(), "fd00::/64"}
+	s.tell("MODIFIED", "nodes", object)
+	_ = n.TryStart(t) // it ends when it sees the new range
+	n.WaitDead(t)
+	n.Start(t)
+	awaitReadiness(t, n, "ready")
+	if patch := <-s.patches; !strings.Contains(patch, "IPv4 only") {
+		t.Errorf("the condition has no warning: %s", patch)
+	}
+	if way := netlab.Run(t, "ip", "route", "get", "10.244.1.77"); !strings.Contains(way, Device+" src 10.244.2.8 ") {
+		t.Errorf("the way to the other node: %s", way)
+	}
+	if way, err := netlab.Try("ip", "route", "get", "10.244.2.12"); err == nil {
+		t.Errorf("an unused address has a route: %s", way)
+	}
+
+	for i := range 5 {
+		add(fmt.Sprint("pod", i), "")
+	}
+	if _, err := n.CNI(t, node.Call{Verb: "ADD", ContainerID: "more", Netns: netlab.New(t).Path(), IfName: "eth0"}); err == nil {
+		t.Fatal("the range is not full")
+	}
+	awaitReadiness(t, n, "ready")
+	status := func() error { _, err := n.CNI(t, node.Call{Verb: "STATUS"}); return err }
+	if err := status(); err != nil {
+		t.Errorf("STATUS with a full range: %v", err)
+	}
+	n.Kill(t)
+	if err := status(); err != nil {
+		t.Errorf("STATUS without mknetd: %v", err)
+	}
+	if err := os.Remove(n.Socket + api.NodeSuffix); err != nil || status() == nil {
+		t.Errorf("STATUS must fail after a reboot without mknetd (%v)", err)
+	}
+}
+
+func TestPodsFollowTheTunnelsMTU(t *testing.T) {
+	s, n, add := startNode(t)
+	netlab.Veth(t, netlab.End{Link: "nodes0", Addr: "192.0.2.1/24", MTUBytes: 1300}, netlab.End{NS: n.Internet, Link: "nodes0", Addr: "192.0.2.2/24"})
+	object := nodeObject("here", here)
+	object.Status.Addresses[1].Type = corev1.NodeExternalIP
+	s.tell("MODIFIED", "nodes", object)
+	for _, nicBytes := range []int{1300, 1200, 9000} {
+		netlab.Run(t, "ip", "link", "set", "nodes0", "mtu", fmt.Sprint(nicBytes))
+		eventually(t, "the tunnel follows its NIC", func() bool {
+			link, _ := netlab.Try("ip", "link", "show", Device)
+			return strings.Contains(link, fmt.Sprint("mtu ", nicBytes-HeaderBytes))
+		})
+		pod, _ := add(fmt.Sprint("pod", nicBytes), "")
+		if want := min(nicBytes-HeaderBytes, node.MTUBytes); pod.MTUBytes != want {
+			t.Errorf("a NIC with %d gives a pod %d, want %d", nicBytes, pod.MTUBytes, want)
+		}
+	}
+}

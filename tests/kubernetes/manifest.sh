@@ -1,0 +1,24 @@
+#!/bin/bash
+# manifest.sh [API_SERVER...]: applies the manifest on API servers of several versions, without nodes.
+set -eu
+. "$(dirname "$0")/checks.sh"
+generated() { "$repo/scripts/manifest.sh" | diff - "$repo/deploy/mknet.yaml" && echo equal; }
+check "deploy/mknet.yaml is the output of make manifest" '^equal$' generated
+check "the chart refuses a mistyped value" "rutes" helm template "$repo/deploy/chart" --set rutes=direct
+
+applies() { k apply --warnings-as-errors -f "$repo/deploy/mknet.yaml" && k wait --for condition=Established crd --all && echo applied; }
+accepted() { k apply --dry-run=server -f "$repo/spec/policy/testdata/$1.yaml" 2> "$state/log/$1" | wc -l; }
+if [ $# = 0 ]; then
+	for version in 1.30 1.33; do
+		dir=$("$repo/scripts/conda.sh" kubernetes-server=$version)
+		set -- "$@" "$dir/kube-apiserver"
+	done
+	set -- "$@" kube-apiserver
+fi
+for server; do
+	"$here/control.sh" "$server" > /dev/null
+	version=$(k get --raw /version | jq -r .gitVersion)
+	check "$version takes the manifest without a warning" '^applied$' applies
+	soon "$version takes correct documents" '^5$' accepted example
+	check "$version refuses faulty documents" '^0$' accepted refused
+done

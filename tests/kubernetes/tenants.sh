@@ -1,0 +1,73 @@
+#!/bin/bash
+# tenants.sh: tests in the cluster that is up that policies hold, whatever another tenant writes.
+set -eu
+. "$(dirname "$0")/checks.sh"
+namespace shop
+namespace tenant
+k label namespace tenant pod-security.kubernetes.io/enforce=baseline > /dev/null
+k -n tenant create rolebinding edit --clusterrole edit --user tenant > /dev/null
+pod shop/a node1
+pod shop/b node2 '.spec.containers[0].ports = [{name: "metrics", containerPort: 8080}]'
+a=$(ip_of shop/a) b=$(ip_of shop/b)
+open() { soon "$1" "^from $a$" call shop/a "$b"; }
+closed() { soon "$1" timeout call shop/a "$b"; }
+open "without a policy, a reaches b"
+
+policy shop/b '{podSelector: {matchLabels: {name: b}}}'
+closed "a policy closes b"
+uid=$(k -n shop get pod b -o 'jsonpath={.metadata.uid}')
+pod_json tenant/copy node2 ".metadata.annotations.\"kubernetes.io/config.mirror\" = \"$uid\"" | apply --as tenant
+check "b stays closed beside a tenant's pod that claims its UID" timeout call shop/a "$b"
+k -n tenant delete pod copy --ignore-not-found > /dev/null
+check "b stays closed after that pod is gone" timeout call shop/a "$b"
+
+range=$(k get node node1 -o 'jsonpath={.spec.podCIDR}')
+policy shop/b "{podSelector: {matchLabels: {name: b}}, ingress: [{from: [{ipBlock: {cidr: ${range%/*}/32}}]}]}"
+soon "a policy admits another node by the first address of its range" "^from ${range%/*}$" host_call node1 "$b"
+k -n shop delete networkpolicy b > /dev/null
+open "b opens when its policy is deleted"
+
+egress() { policy shop/a "{podSelector: {matchLabels: {name: a}}, policyTypes: [Egress], egress: [$1]}"; }
+holes=$(for i in {1..1000}; do printf '%s, ' "$((11 + i % 100)).$((i * 7 % 256)).$((i / 4)).$((i % 251))/32"; done)
+egress "{to: [{ipBlock: {cidr: 0.0.0.0/0, except: [$holes $b/32]}}]}"
+closed "one of 1,001 exceptions closes b"
+egress "{to: [{ipBlock: {cidr: 0.0.0.0/0, except: [$holes]}}]}"
+open "the other 1,000 leave it open"
+
+egress ""
+closed "an empty egress policy closes a"
+# No kubelet starts this pod: its node does not exist.
+pod_json tenant/ports nowhere '.spec.containers = [range(1025) | {name: "c\(.)", image: "none", ports: [{name: "metrics", containerPort: (10000 + 2 * .)}]}]' |
+	k create --as tenant -f - &> "$state/log/ports"
+k -n tenant patch pod ports --subresource status -p '{"status": {"podIP": "10.244.200.2", "podIPs": [{"ip": "10.244.200.2"}]}}' &>> "$state/log/ports"
+egress "{to: [{namespaceSelector: {}}], ports: [{port: metrics}]}"
+open "a named port works beside a tenant's pod with 1,025 numbers for it"
+check "that pod was there meanwhile" deleted k -n tenant delete pod ports --force
+k -n shop delete networkpolicy a > /dev/null
+
+# PodSecurity refuses the mirror of this pod, so the API server never has it.
+pod_json tenant/static node2 '.spec.volumes = [{name: "host", hostPath: {path: "/run"}}]' | on node2 tee /etc/kubernetes/static/pod.json > /dev/null
+soon "a static pod starts without its mirror" "tenant/static-node2" on admin "$repo/deploy/kubectl-mknet" endpoints node2
+on node2 rm /etc/kubernetes/static/pod.json
+
+k create -f "$bin/cnp-v1alpha2.yaml" > /dev/null
+k wait --for condition=Established -f "$bin/cnp-v1alpha2.yaml" > /dev/null
+restart_daemons # or they would find the new kind after a minute
+open "a reaches b before the ClusterNetworkPolicy"
+apply << END
+apiVersion: policy.networking.k8s.io/v1alpha2
+kind: ClusterNetworkPolicy
+metadata: {name: shop}
+spec:
+  tier: Admin
+  priority: 1
+  subject: {namespaces: {matchLabels: {kubernetes.io/metadata.name: shop}}}
+  egress:
+  - {action: Accept, to: [{domainNames: [example.org]}]}
+  - {action: Deny, to: [{networks: [0.0.0.0/0]}]}
+END
+closed "a ClusterNetworkPolicy of v1alpha2 is enforced"
+soon "an Event names its rule that mknet cannot enforce" domainNames k get events -A --field-selector involvedObject.kind=ClusterNetworkPolicy
+k delete -f "$bin/cnp-v1alpha2.yaml" > /dev/null
+open "the policy ends with its kind"
+k delete namespace shop tenant --wait=false > /dev/null

@@ -1,0 +1,35 @@
+#!/bin/bash
+# upgrade.sh: starts a cluster with the last release, and counts lost packets while it is updated,
+# goes back, and is taken over by Helm.
+set -eu
+. "$(dirname "$0")/checks.sh"
+"$here/up.sh" nftables bare
+roll() { "$here/page.sh" "Upgrade and configure" > /dev/null; }
+load_image() { for node in $nodes; do import_image "$node" "$1"; done; }
+install_release() {
+	load_image "$release/mknet.tar"
+	k apply -f "$release/src/deploy/mknet.yaml" > /dev/null
+	k -n kube-system rollout status daemonset/mknet --timeout 10m > /dev/null
+}
+update() {
+	"$here/page.sh" Install &> "$state/log/install"
+	roll
+}
+use_helm() {
+	load_image "$repo/bin/mknet.tar"
+	"$here/page.sh" "Install with Helm" 's/^helm .*/& --take-ownership --force-conflicts/' > "$state/log/helm"
+}
+old_daemons() { # how many nodes run the release
+	for node in $nodes; do on "$node" curl -sS --unix-socket /run/mknetd.sock http://mknetd/v1/daemon/health; done |
+		jq -rs --arg release "${release##*/}" '"\(map(select(.version == $release)) | length) of \(length)"'
+}
+
+for node in $nodes; do on "$node" cp "$repo/bin/loopback" /opt/cni/bin/; done # as users of the release had to
+install_release
+. "$here/traffic.sh"
+during "update from ${release##*/}" none 4 2 update
+check "both nodes have the new mknetd" '^0 of 2$' old_daemons
+during "back to ${release##*/}" none 4 2 install_release
+check "both nodes have the old mknetd" '^2 of 2$' old_daemons
+during "update with Helm" none 4 2 use_helm
+check "Helm has updated both nodes" '^0 of 2$' old_daemons
