@@ -172,10 +172,11 @@ func stillDeleted(old endpoint.Endpoint, err error) error {
 
 // newRecord decides everything about a new endpoint except its addresses.
 func (e *Engine) newRecord(ctx context.Context, req api.CreateRequest, ns *netns.Namespace, gen endpoint.Generation) (endpoint.Endpoint, error) {
-	if err := e.confirmEgress(); err != nil {
+	egress, err := e.confirmedEgress()
+	if err != nil {
 		return endpoint.Endpoint{}, err
 	}
-	egress, mtu, offline := e.currentEgress()
+	_, mtu, offline := e.currentEgress()
 	if req.Mode == endpoint.Multikernel {
 		if err := cmp.Or(offline, e.usable(e.cfg.ChildPool, e.cfg.TransitPool)); err != nil {
 			return endpoint.Endpoint{}, err

@@ -261,17 +261,16 @@ func leavesBy(ep endpoint.Endpoint, egress links.Egress) bool {
 	return ep.Egress == egress.Name && ep.EgressAddr == egress.Addr
 }
 
-// confirmEgress reads the egress again if its address is gone. The kernel's report may
-// still be on its way, and a route with this source would fail.
-func (e *Engine) confirmEgress() error {
-	addr := e.readEgress().Addr
-	if !addr.IsValid() {
-		return nil
+// confirmedEgress returns the egress, or none if its address is gone. reconcileNode learns
+// that a little later, and a route with this source would fail meanwhile.
+func (e *Engine) confirmedEgress() (links.Egress, error) {
+	egress := e.readEgress()
+	if egress.Addr.IsValid() {
+		if there, err := e.host.HasAddress(egress.Addr); !there {
+			return links.Egress{}, err
+		}
 	}
-	if there, err := e.host.HasAddress(addr); err != nil || there {
-		return err
-	}
-	return e.refreshEgress()
+	return egress, nil
 }
 
 // currentEgress returns egress and MTU for a new endpoint. The error says that the host is

@@ -125,8 +125,11 @@ func (e *Engine) repairLocked(ctx context.Context, ep endpoint.Endpoint) error {
 // repairObjectsLocked repairs the kept objects, for the egress of now, and records the
 // faults that remain.
 func (e *Engine) repairObjectsLocked(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace) error {
-	egress, was := e.readEgress(), ep.Egress
-	moved := !leavesBy(ep, egress)
+	egress, err := e.confirmedEgress()
+	if err != nil {
+		return err
+	}
+	was, moved := ep.Egress, !leavesBy(ep, egress)
 	if moved { // MASQUERADE itself ends the connections by the old egress, and local ones must stay
 		ep.Egress, ep.EgressAddr = egress.Name, egress.Addr
 	}
