@@ -253,10 +253,13 @@ static __inline_always bool ct_write(void *map, const struct ct_key *k, const st
  * ct_admit remembers a flow. It returns 0, CT_LIMIT if the payer is at its hard limit, or
  * CT_FULL if the kernel has no entry left.
  */
-__noinline int ct_admit(const struct ct_key *k, const struct segment *s, const struct admission *a)
+__noinline int ct_admit(const struct ct_key *flow, const struct segment *s, const struct admission *a)
 {
-	if (!k || !s || !a)
+	if (!flow || !s || !a)
 		return CT_FULL;
+	/* Linux 6.1 does not accept an argument of a global function as the key of a map. */
+	struct ct_key key = *flow, *k = &key;
+	opaque(k);
 	struct ct c = {.seen = ktime_get_coarse_ns(), .attach_epoch = a->epoch, .peer_class = a->class, .flags = a->probe ? CT_PROBE : 0};
 	__s64 *all = account_of(&c.payer);
 	struct ct_key r;
