@@ -133,12 +133,14 @@ func (s *state) writePolicies(policyDir string, st *records.Store, dir *privdir.
 	if wentBack || slices.ContainsFunc(s.endpoints, alive) || !policydir.HasOthers(stored, s.policies) {
 		return policydir.Import(policyDir, stored, s.policies)
 	}
-	if len(s.policies) == 0 {
-		return nil
-	}
 	var items []policy.Object
 	for _, e := range s.policies {
-		items = append(items, e.Object)
+		if e.File == policydir.Applied { // the others have their files
+			items = append(items, e.Object)
+		}
+	}
+	if len(items) == 0 {
+		return nil
 	}
 	text, err := json.MarshalIndent(map[string]any{"apiVersion": policy.APIVersion, "kind": policy.KindList, "items": items}, "", "  ")
 	if err != nil {
