@@ -41,6 +41,7 @@ func open(ctx context.Context, cfg config.Config, others remote, st *records.Sto
 	cfg.TransitPool = migrate.TransitPool(cfg.Pools(), st.List())
 	d := &daemon{store: st, cfg: cfg, log: log}
 	fw, err := firewall.Open(ctx, firewall.Config{
+		Program:   cfg.IPTables(),
 		ChildPool: cfg.ChildPool, TransitPool: cfg.TransitPool, Metadata: cfg.MetadataAddresses, ConnLimit: cfg.ConnectionLimit, Remote: others.ranges,
 	})
 	if err == nil {

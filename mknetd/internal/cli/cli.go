@@ -173,7 +173,7 @@ func (p *Program) configCommand() *cobra.Command {
 // configFlags are the flag --config and the flags that override keys of the file.
 type configFlags struct{ path string }
 
-func flagKeys() []config.Key { return config.Keys() }
+func flagKeys() []config.Key { return append(config.Keys(), config.DeprecatedKeys()...) }
 
 func (f *configFlags) register(cmd *cobra.Command, everyKey bool) {
 	cmd.Flags().StringVar(&f.path, "config", config.DefaultFile, "configuration file; the default one may be missing")

@@ -54,6 +54,10 @@ type Config struct {
 	MetricsAddress    string          `json:"metricsAddress" example:"127.0.0.1:9464" doc:"address and port that serve /metrics, /healthz and /readyz. Outside Kubernetes it must be a loopback address (default: none; in Kubernetes $METRICS_IP and $METRICS_PORT)"`
 	Log               Log             `json:"log"`
 	Kubernetes        Kubernetes      `json:"kubernetes"`
+
+	// See DeprecatedKeys.
+	Firewall       string `json:"firewall"`
+	DeferredDelDir string `json:"deferredDelDir"`
 }
 
 // Kubernetes configures this host as a node of a cluster.
@@ -152,6 +156,7 @@ func parse(path string, data []byte, flags map[string]string) (Config, error) {
 	var faults faults
 	doc := faults.fill(&c, data)
 	faults.override(&c, flags)
+	c.applyDeprecated(&faults, doc.Value, flags)
 	c.check(&faults)
 	if len(faults) > 0 {
 		faults.addLines(doc, flags)

@@ -98,6 +98,7 @@ func (f *faults) fill(c *Config, text []byte) textfile.Document {
 	if err != nil {
 		*f = append(*f, err.Error())
 	}
+	dropEmptyGateways(doc.Value)
 	f.set("file", reflect.ValueOf(c).Elem(), doc.Value)
 	return doc
 }

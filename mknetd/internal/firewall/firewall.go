@@ -39,6 +39,7 @@ func (e *TableError) Unwrap() error { return e.Err }
 
 // Config has the settings of the shared rules.
 type Config struct {
+	Program                string // iptables-nft or iptables-legacy; empty: the host's iptables
 	ChildPool, TransitPool netip.Prefix
 	Metadata               []netip.Addr // at most 61; blocked for children, and for pods with hostAccess "deny"
 	ConnLimit              int          // connections that one endpoint may open; 0: no limit
@@ -68,6 +69,9 @@ type Firewall struct {
 
 // Open finds the host's iptables programs. It changes no rule.
 func Open(ctx context.Context, cfg Config) (*Firewall, error) {
+	if cfg.Program != "" {
+		return open(ctx, cfg, cfg.Program)
+	}
 	program, err := hostProgram(ctx)
 	if err != nil {
 		return nil, err

@@ -1,0 +1,50 @@
+package config
+
+import (
+	"net/netip"
+	"slices"
+
+	"mknet/spec/endpoint"
+)
+
+// DeprecatedKeys returns the keys that only release c50ccfd documents. They have no Doc.
+//
+// deferredDelDir has no effect: mk-cni has always used the default directory.
+func DeprecatedKeys() []Key {
+	return []Key{{Name: "deferredDelDir", Flag: "deferred-del-dir"}, {Name: "firewall", Flag: "firewall"}}
+}
+
+// IPTables returns the program that the key firewall asks for, or "" for the host's default.
+func (c Config) IPTables() string {
+	if c.Firewall == "nft" || c.Firewall == "legacy" {
+		return "iptables-" + c.Firewall
+	}
+	return ""
+}
+
+// dropEmptyGateways removes `gateway: ""` from the pools, where it means the default.
+func dropEmptyGateways(file any) {
+	keys, _ := file.(map[string]any)
+	pools, _ := keys["pools"].([]any)
+	for _, p := range pools {
+		if pool, _ := p.(map[string]any); pool["gateway"] == "" {
+			delete(pool, "gateway")
+		}
+	}
+}
+
+// applyDeprecated checks the old keys. It also takes the default transitPool of release
+// c50ccfd if today's is too small for childPool, or overlaps a pool.
+func (c *Config) applyDeprecated(f *faults, file any, flags map[string]string) {
+	if c.IPTables() == "" && c.Firewall != "" && c.Firewall != "auto" {
+		f.add("firewall", "%q must be auto, nft or legacy", c.Firewall)
+	}
+	if keys, _ := file.(map[string]any); keys["transitPool"] != nil || flags["transitPool"] != "" {
+		return
+	}
+	overlaps := func(p endpoint.Pool) bool { return p.Prefix.Overlaps(c.TransitPool) }
+	old := endpoint.Pools{Child: c.ChildPool, Transit: netip.PrefixFrom(netip.MustParseAddr("100.64.0.0"), c.ChildPool.Bits())}
+	if (c.Pools().Validate() != nil || slices.ContainsFunc(c.PodPools, overlaps)) && old.Validate() == nil {
+		c.TransitPool = old.Transit
+	}
+}
