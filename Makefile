@@ -7,8 +7,7 @@ export CGO_ENABLED := 0
 export GOFLAGS := $(shell PATH=$$PATH:/usr/local/go/bin go env GOFLAGS) -trimpath
 export PATH := $(PATH):/usr/sbin:/sbin:/usr/local/go/bin
 
-# Versions without a tag sort before 0.1.0, and after each other.
-VERSION ?= $(shell git describe --tags --dirty 2>/dev/null || echo 0.0.$$(git rev-list --count HEAD)-$$(git describe --always --dirty))
+VERSION ?= $(shell scripts/version.sh)
 export VERSION := $(VERSION)
 LDFLAGS := -s -w -X mknet/spec/version.Version=$(VERSION)
 GOBUILD := go build -trimpath -ldflags '$(LDFLAGS)'
@@ -25,7 +24,7 @@ TESTS     := ./tests/crash ./tests/e2e ./tests/pods ./tests/conformance ./mknetd
 CHURN ?=
 SEED  ?=
 
-.PHONY: help attack build build-demo build-crash build-tests reference setup bpf-tools generate demo test fresh race lint fuzz crash callers compat conformance twokernel bench bench-pump bench-pods bench-policy bench-node install uninstall deb dist try-deb image manifest containerd2 kubernetes clean
+.PHONY: help attack build build-demo build-crash build-tests reference setup bpf-tools generate demo test fresh race lint fuzz crash callers compat conformance twokernel bench bench-pump bench-pods bench-policy bench-node install uninstall deb dist try-deb systemd image manifest containerd2 kubernetes clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -53,7 +52,7 @@ build-crash: ## build the programs with crash points into bin/crashpoints/
 	$(GOBUILD) -tags crashpoints -o bin/crashpoints/mk-shim ./shim
 
 # A build with another layout of the policy maps, for the test that changes between builds.
-bin/other/mknetd: $(shell git ls-files mknetd spec shim/tun go.mod)
+bin/other/mknetd: $(shell find mknetd spec shim/tun go.mod -type f)
 	@rm -rf bin/other && mkdir -p bin/other/src
 	@cp -r go.mod go.sum spec mknetd shim bin/other/src
 	@sed -i 's/^\t__u32 reserved;/\t__u32 reserved[3];/' bin/other/src/mknetd/internal/datapath/bpf/policy_maps.h
@@ -111,6 +110,7 @@ endif
 
 compat: setup build build-crash ## upgrade a live node from each release, go back, and compare flags, routes and Go API
 	@tests/compat/build.sh
+	@go build -C tests/compat/apidiff -o $(CURDIR)/bin/tools/ tool
 	@go build -o bin/tools/ ./tests/summary
 	@MKNET_REQUIRE=all go test -tags compat -count 1 -json $(TESTFLAGS) ./tests/compat | bin/tools/summary
 
@@ -174,17 +174,22 @@ dist: dist-amd64 dist-arm64 ## archives and Debian packages for amd64 and arm64,
 dist-%: release = mknet-$(VERSION:v%=%)-linux-$*
 dist-%:
 	@mkdir -p bin/dist
-	@rm -rf bin/mknet-*-$* bin/deb-$* bin/dist/*-$*.*
+	@rm -rf bin/mknet-*-$* bin/dist/*-$*.*
 	$(MAKE) build GOARCH=$* BIN=bin/$(release)/bin
 	cp -r deploy docs *.md LICENSE bin/$(release)
+	cp --parents spec/*.md spec/api/openapi.yaml bin/$(release)
 	tar -C bin --owner=0 --group=0 -czf bin/dist/$(release).tar.gz $(release)
-	DESTDIR=$(CURDIR)/bin/deb-$* PREFIX=/usr bin/$(release)/deploy/install.sh
-	cp -r deploy/debian bin/deb-$*/DEBIAN
-	sed -i 's/@VERSION@/$(subst -,+,$(VERSION:v%=%))/; s/@ARCH@/$*/' bin/deb-$*/DEBIAN/control
-	dpkg-deb --root-owner-group -Zgzip --build bin/deb-$* bin/dist/$(release).deb
+	scripts/deb.sh bin/$(release) $(VERSION) $* bin/dist/$(release).deb
 
 try-deb: deb ## install, upgrade, remove and purge the package on a minimal Debian while a pod runs
 	scripts/fresh.sh scripts/try-deb.sh
+
+SUITE ?= trixie
+
+systemd: setup dist-amd64 ## try the package in a QEMU guest with systemd; SUITE=bookworm takes Debian 12
+	@scripts/setup.sh tests/systemd/packages.txt
+	@tests/systemd/image.sh $(SUITE) bin/systemd/$(SUITE)
+	@tests/systemd/run.sh bin/systemd/$(SUITE) bin/dist/*-amd64.deb
 
 image: build reference ## build mknetd's image for Kubernetes, bin/mknet.tar (OCI)
 	@scripts/setup.sh

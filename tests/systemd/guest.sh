@@ -1,0 +1,205 @@
+#!/usr/bin/env bash
+# The steps of `make systemd`. run.sh calls them in the guest, one after the other.
+#
+# usage: guest.sh STEP
+set -euxo pipefail
+export DEBIAN_FRONTEND=noninteractive
+config=/etc/mknetd/config.yaml docs=/usr/share/doc/mknet
+
+not() { if "$@"; then return 1; fi; } # set -e ignores "!"
+eventually() {
+	local limit=$((SECONDS + 180))
+	until "$@"; do [ $SECONDS -lt $limit ] && sleep 1 || return; done
+}
+property() { systemctl show --value -p "$1" mknetd; }
+unit_is() { [ "$(property UnitFileState) $(property ActiveState)" = "$*" ]; }
+logged() { journalctl -u mknetd -o cat "${@:2}" | grep -E "$1"; }
+add_pod() {
+	ip netns add "$1"
+	CNI_COMMAND=ADD CNI_CONTAINERID=$1 CNI_NETNS=/run/netns/$1 CNI_IFNAME=eth0 CNI_PATH=/opt/cni/bin \
+		/opt/cni/bin/mk-cni <<<'{"cniVersion": "1.0.0", "name": "mknet", "type": "mk-cni", "mode": "veth"}'
+}
+# The router has no route to pods, so a reply also proves the masquerade.
+reaches_outside() { ip netns exec "$1" curl -fsS -m 15 http://198.51.100.1; }
+no_files_left() { [ -z "$(find /etc /opt /usr /var/lib -xdev -iname '*mknet*' -o -name mk-cni)" ]; }
+nothing_left() {
+	no_files_left
+	local kernel
+	kernel=$(iptables-save; nft list tables; ip link; ls /sys/fs/bpf)
+	not grep -iE 'mknet|lxc|mkv' <<<"$kernel"
+}
+
+step_install() {
+	# Cloud images have such a file.
+	printf '[Match]\nType=ether\n[Network]\nDHCP=yes\n' >/etc/systemd/network/20-all.network
+	networkctl reload
+	apt-get install -y ./mknet.deb
+	mknetd endpoints # without a wait
+	unit_is enabled active
+	mknetd doctor
+	[ "$(dpkg-query -W -f '${Installed-Size}' mknet)" -gt 10000 ]
+	[ -z "$(dpkg --verify mknet)" ]
+	ls $docs/docs/policy.md $docs/spec/api.md
+	[ -z "$(systemd-analyze verify mknetd.service 2>&1)" ]
+}
+
+step_kernel() {
+	uname -r
+	mknetd verifier-check
+}
+
+# The README's quick start prints the lines that the README shows.
+step_containers() {
+	blocks() { sed -n '/^## Quick start/,/^## /p' $docs/README.md | sed -n '/^```'"$1"'$/,/^```$/{/^```/!p}'; }
+	generation() { sed -E 's/[0-9a-f]{12}$/GENERATION/'; }
+	bash -ec "$(blocks sh)" 2>&1 | tee /dev/stderr | generation >printed
+	grep -x hello printed
+	blocks text | generation | diff - printed
+}
+
+step_networkd() {
+	add_pod a
+	unmanaged() { networkctl list 'lxc*' | grep unmanaged; }
+	eventually unmanaged
+	systemctl restart systemd-networkd
+	eventually reaches_outside a
+	not logged event=repaired
+}
+
+step_provision() {
+	curl -sS --fail-with-body --unix-socket /run/mknetd.sock http://mknetd/v1/provision --json \
+		'{"network": "vms", "containerID": "vm", "ifName": "eth0", "sandboxID": "vm", "sandboxGeneration": "1"}'
+	systemctl restart mknetd
+	nsenter --net="$(echo /run/netns/mk-*)" ip link show eth0
+	mknetd doctor --check objects
+	mknetd endpoints | grep '^vm .* READY '
+	networkctl list 'mkv*' | grep unmanaged
+}
+
+step_restart() {
+	rm -f restarted
+	(until [ -e restarted ]; do ip netns exec a ping -c 5 -i 0.2 -W 30 198.51.100.1; done >pings) &
+	systemctl restart mknetd
+	touch restarted
+	wait $!
+	# ping may miss its last reply on a slow machine, but the kernel counts it.
+	no_loss() { ip netns exec a nstat -asz | awk '/^IcmpOutEchos / { sent = $2 } /^IcmpInEchoReps / { got = $2 } END { print got, "of", sent; exit !(sent > 0 && got == sent) }'; }
+	eventually no_loss
+}
+
+# Go ends after SIGQUIT as it does after a panic.
+step_crash() {
+	kill -QUIT "$(property MainPID)"
+	restarted() { [ "$(property NRestarts)" = 1 ] && unit_is enabled active; }
+	eventually restarted
+}
+
+step_nftables() {
+	systemctl restart nftables # flushes all rules
+	eventually reaches_outside a
+	eventually mknetd doctor --check objects
+}
+
+step_journal() {
+	echo 'kind: [' >/etc/mknetd/policy.d/wrong.yaml
+	eventually logged wrong.yaml -p warning
+	rm /etc/mknetd/policy.d/wrong.yaml
+	logged '^level=INFO msg=serving' -p info
+	not logged level=INFO -p warning
+	not logged '^time=|err=<nil>'
+}
+
+times_out() {
+	local status=0
+	reaches_outside "$1" || status=$?
+	[ $status = 28 ]
+}
+
+step_ufw() {
+	ufw allow 22/tcp
+	ufw --force enable
+	eventually reaches_outside a
+	ufw route deny from 10.66.0.0/16
+	eventually times_out a
+}
+
+step_after_reboot() {
+	unit_is enabled active
+	[ "$(mknetd endpoints | wc -l)" = 1 ]
+	mknetd policy get sg web
+	add_pod a
+	times_out a
+	ufw route delete deny from 10.66.0.0/16
+	eventually reaches_outside a
+	mknetd doctor
+}
+
+step_wrong_configuration() {
+	cp $config good.yaml
+	echo 'mtuu: 1400' >>$config
+	not systemctl restart mknetd
+	eventually unit_is enabled failed
+	[ "$(property NRestarts)" = 0 ]
+	eventually logged mtuu -p err
+
+	# mknetd can read /root, and is not ready before it has.
+	echo 'not a kubeconfig' >/root/kubeconfig
+	echo 'kubernetes: {kubeconfig: /root/kubeconfig}' >$config
+	not systemctl restart mknetd
+	eventually logged /root/kubeconfig -p err
+	not logged 'kubeconfig.*no such file'
+
+	cp good.yaml $config
+	systemctl stop mknetd
+	systemctl reset-failed mknetd
+	systemctl start mknetd
+}
+
+step_upgrade() {
+	before=$(property MainPID)
+	dpkg -i mknet.deb
+	unit_is enabled active
+	[ "$(property MainPID)" != "$before" ]
+	systemctl disable --now mknetd
+	dpkg -i mknet.deb
+	unit_is disabled inactive
+	systemctl enable mknetd
+	dpkg -i mknet.deb
+	unit_is enabled inactive
+	systemctl start mknetd
+}
+
+step_remove() {
+	apt-get remove -y mknet
+	not pgrep -x mknetd
+	reaches_outside a
+	dpkg -i mknet.deb
+	unit_is enabled active
+	mknetd endpoints a
+}
+
+step_purge() {
+	echo 'mtuu: [' >>$config
+	dpkg --purge mknet
+	nothing_left
+
+	dpkg -i mknet.deb
+	unit_is enabled active
+	add_pod b
+	rm $config
+	dpkg --remove mknet
+	rm -r /var/lib/mknet
+	dpkg --purge mknet
+	nothing_left
+
+	# Builders of images forbid the start of daemons in this way.
+	printf '#!/bin/sh\nexit 101\n' | install /dev/stdin /usr/sbin/policy-rc.d
+	dpkg -i mknet.deb
+	unit_is enabled inactive
+	dpkg --remove mknet
+	rm -r /var/lib/mknet-purge
+	dpkg --purge mknet
+	no_files_left
+}
+
+"step_$1"

@@ -1,0 +1,65 @@
+#!/usr/bin/env bash
+# Boots a guest of image.sh in QEMU, and runs the steps of guest.sh in it. The guest's only
+# network is a TAP in a private namespace, and its disk forgets all changes.
+#
+# usage: run.sh IMAGE PACKAGE [STEP...]
+set -euo pipefail
+[ $$ = 1 ] || exec unshare --net --pid --fork --kill-child --mount-proc "$0" "$@"
+trap 'exit 130' INT TERM
+here=$(dirname "$0") image=$1 package=$2
+shift 2
+[ $# -gt 0 ] || set -- install kernel containers networkd provision restart crash nftables journal ufw \
+	reboot after_reboot wrong_configuration upgrade remove purge
+
+ip -batch - <<'IP'
+link set lo up
+tuntap add tap0 mode tap
+address add 198.51.100.1/24 dev tap0
+link set tap0 up
+IP
+mkdir -p "$image/www"
+echo outside >"$image/www/index.html"
+busybox httpd -h "$image/www"
+qemu-system-x86_64 -accel tcg -smp 1 -m 2G -nodefaults -display none -serial "file:$image/console" \
+	-kernel "$image/vmlinuz" -initrd "$image/initrd" -append 'root=/dev/vda rw console=ttyS0 mitigations=off' \
+	-drive "file=$image/disk,format=raw,if=virtio,snapshot=on" -device virtio-rng-pci \
+	-nic tap,ifname=tap0,script=no,downscript=no,model=virtio-net-pci &
+qemu=$!
+
+guest() {
+	timeout 30m ssh -F none -i "$image/key" -o UserKnownHostsFile="$image/hosts" -o StrictHostKeyChecking=accept-new \
+		-o BatchMode=yes -o ConnectTimeout=60 -o ServerAliveInterval=60 root@198.51.100.10 "$@"
+}
+wait_for_boot() {
+	local limit=$((SECONDS + 1200))
+	until guest 'test ! -e /run/old-boot' 2>/dev/null; do
+		kill -0 $qemu && [ $SECONDS -lt $limit ] || { tail "$image/console"; return 1; }
+		sleep 3
+	done
+	guest 'systemctl is-system-running --wait; touch /run/old-boot'
+}
+step() {
+	if [ "$1" = reboot ]; then
+		guest systemctl reboot || true # the connection may end first
+		wait_for_boot
+	else
+		guest bash guest.sh "$1"
+	fi
+}
+
+wait_for_boot </dev/null
+guest 'cat >mknet.deb' <"$package"
+guest 'cat >guest.sh' <"$here/guest.sh"
+status=0
+for name; do
+	start=$SECONDS log=$image/$name.log
+	if step "$name" </dev/null >"$log" 2>&1; then
+		echo "ok    $name ($((SECONDS - start)) s)"
+	else
+		echo "FAIL  $name: see $log"
+		tail -n 20 "$log"
+		guest journalctl -u mknetd -n 50 </dev/null >>"$log"
+		status=1
+	fi
+done
+exit $status
