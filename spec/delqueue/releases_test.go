@@ -43,7 +43,7 @@ func TestClaimOfFirstRelease(t *testing.T) {
 	dir := sample.Copy(t, "c50ccfd") + "/deferred-del"
 	want := Entry{Attachment: takeOnly(t, dir).Attachment}
 	const text = `{"v":1,"network":"mknet","containerID":"stranger","ifName":"eth0","generation":"unknown",` +
-		`"bootID":"00000000-0000-4000-8000-000000000000","cookie":7,"daemon":"unix:///run/mknetd.sock","queuedAt":"2026-11-30T06:00:00Z"}`
+		`"bootID":"00000000-0000-4000-8000-000000000000","netnsCookie":"7","daemon":"unix:///run/mknetd.sock","queuedAt":"2026-11-30T06:00:00Z"}`
 	if err := os.WriteFile(dir+"/"+want.Name()+".claimed", []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
