@@ -1,7 +1,9 @@
 package e2e
 
 import (
+	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"mknet/spec/api"
@@ -30,5 +32,32 @@ func TestFailedProvisionKeepsTheEarlierEndpoint(t *testing.T) {
 		if paths, _ := filepath.Glob("/run/netns/mk-*"); len(paths) != 1 || paths[0] != made.Endpoint.Namespace.Path {
 			t.Errorf("after request %s the namespaces are %v", req.RequestID, paths)
 		}
+	}
+}
+
+// systemd starts mknetd like this if a drop-in has an option such as ProtectHome.
+func TestProvisionWarnsOfAMountNamespace(t *testing.T) {
+	n := node.New(t)
+	warns := func(id string) bool {
+		req := api.ProvisionRequest{Sandbox: endpoint.Sandbox{ID: id, Generation: "boot-1"}}
+		req.Attachment = endpoint.Attachment{Network: node.Network, ContainerID: id, IfName: "eth0"}
+		if _, err := n.Client(t).Provision(t.Context(), req); err != nil {
+			t.Fatal(err)
+		}
+		log, err := os.ReadFile(n.Dir + "/mknetd.log")
+		return err == nil && strings.Contains(string(log), "its own mount namespace")
+	}
+	if warns("visible") {
+		t.Error("mknetd warns in the host's mount namespace")
+	}
+	n.Stop(t)
+	script := "#!/bin/sh\nexec unshare --mount --propagation slave '" + n.Daemon + `' "$@"`
+	n.Daemon = n.Dir + "/confined"
+	if err := os.WriteFile(n.Daemon, []byte(script), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	n.Start(t)
+	if !warns("hidden") {
+		t.Error("mknetd does not warn in a slave mount namespace")
 	}
 }
