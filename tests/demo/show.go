@@ -61,7 +61,7 @@ func (s *show) step(title string, m *machine, line string, want expect) string {
 			text += "\n  " + strings.ReplaceAll(out, "\n", "\n  ")
 		}
 		s.verdict(title, text, fault)
-		if fault != "" && want.await {
+		if fault != "" && (want.await || !s.brief) { // each step of the story needs those before it
 			panic(fmt.Errorf("without it, the demo cannot go on: %s", title))
 		}
 		return out

@@ -14,7 +14,8 @@ func (d *demo) story() {
 
 	d.chapter("1. The host runs mknetd, and has one CNI file.")
 	d.start(host, "mknetd", "mknetd serve")
-	d.await(host, "mknetd endpoints")
+	// A runtime repeats an ADD that comes during a slow start. cnitool does not.
+	d.await(host, `curl -sS --unix-socket /run/mknetd.sock http://mknetd/v1/daemon/health | grep '"pending":0'`)
 	d.step("the CNI file", host, "cat "+networkFile, expect{})
 
 	d.chapter("2. ADD: the runtime asks for a network. cnitool calls the plugin through libcni, as containerd does.")
