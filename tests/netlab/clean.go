@@ -50,10 +50,10 @@ func Take() Snapshot {
 			}
 		}
 	}
-	for kind, dir := range map[string]string{"netns": namespaceDir, "file": "/run"} {
+	for kind, dir := range map[string]string{"netns": namespaceDir, "file": "/run", "socket of a shim": "/run/mk-shim"} {
 		entries, _ := os.ReadDir(dir)
 		for _, e := range entries {
-			if e.Name() != "xtables.lock" {
+			if e.Name() != "xtables.lock" && e.Name() != "mk-shim" { // their users share them
 				seen[kind+": "+e.Name()] = true
 			}
 		}

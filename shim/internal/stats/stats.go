@@ -42,11 +42,11 @@ func dial(ctx context.Context, dir string, gen endpoint.Generation) (net.Conn, e
 }
 
 // Serve sends status to every connection on the endpoint's socket. The returned function
-// ends that and removes the socket, and the folder if it is empty. Serve also removes the
-// sockets of shims that were killed.
+// ends that and removes the socket. The folder stays, because a confined shim may remove none.
+// Serve also removes the sockets of shims that were killed.
 func Serve(ctx context.Context, dir string, gen endpoint.Generation, status func() any) (stop func(), err error) {
 	var l net.Listener
-	for range 3 { // another shim that ends may remove the folder meanwhile
+	for range 3 { // a shim of an older release may remove the folder meanwhile
 		if err = os.MkdirAll(dir, 0o700); err != nil {
 			break
 		}
@@ -75,7 +75,6 @@ func Serve(ctx context.Context, dir string, gen endpoint.Generation, status func
 	return func() {
 		_ = l.Close() // removes the file
 		wg.Wait()
-		_ = os.Remove(dir) // fails if other shims use it
 	}, nil
 }
 

@@ -73,8 +73,8 @@ func TestServe(t *testing.T) {
 		t.Errorf("after a second one has ended: %v", err)
 	}
 	stop()
-	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("the folder is left: %v", err)
+	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
+		t.Errorf("left in the folder: %v, %v", left, err)
 	}
 }
 
