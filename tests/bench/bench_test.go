@@ -20,7 +20,7 @@ func TestMain(m *testing.M) {
 // A very short round measures everything, with plausible values.
 func TestPumpRoundMeasuresEverything(t *testing.T) {
 	netlab.Clean(t)
-	o := options{rounds: 1, window: 150 * time.Millisecond, only: []string{"full", "urgent", "single"}}
+	o := options{rounds: 1, window: 150 * time.Millisecond, only: []string{side.Full, side.Sealed, side.Messages}}
 	figures, err := benchPump(o)
 	if err != nil {
 		t.Fatal(err)
@@ -37,12 +37,9 @@ func TestPumpRoundMeasuresEverything(t *testing.T) {
 			}
 		}
 	}
-	for name := range pumpGoals {
-		_, other, ratio := strings.Cut(name, "/")
-		f, ok := figures.Find(name)
-		if measured := strings.HasPrefix(name, "full.") || strings.HasPrefix(name, "urgent."); ok != (measured && (!ratio || other == side.Single)) || ok && f.Met == nil {
-			t.Errorf("goal %s: measured %t, %+v", name, ok, f)
-		}
+	tables := pumpTables(o, figures)
+	if !strings.Contains(tables, "| TCP, with the unsealed pump as 1 |") || strings.Contains(tables, " - |") || strings.Contains(tables, "socat") {
+		t.Errorf("want whole rows and the goal of the measured links only:\n%s", tables)
 	}
 }
 

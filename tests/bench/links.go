@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -18,23 +17,22 @@ import (
 // link is a program that carries packets between two namespaces.
 type link struct {
 	name  string
-	peer  bool // a program of another project
+	title string // in the table
+	peer  bool   // a program of another project
 	start func(l *lab) error
 }
 
-// baseline is the link for comparisons: socat uses one read and one write for each packet.
-const baseline = "socat"
-
 var links = []link{
-	{name: "veth", start: func(l *lab) error { return l.veth(side.MTUBytes, nearIP, farIP) }},
-	{name: side.Single, start: ours(side.Single)},
-	{name: side.Full, start: ours(side.Full)},
-	{name: "urgent", start: ours(side.Full, "nice", "-n", "-15")},
-	{name: side.Sealed, start: ours(side.Sealed)},
-	{name: "wireguard-go", peer: true, start: wireguard},
-	{name: "gvisor-tap-vsock", peer: true, start: gvisor},
-	{name: "slirp4netns", peer: true, start: slirp},
-	{name: baseline, peer: true, start: socat},
+	{name: side.Sealed, title: "mknet, sealed", start: ours(side.Sealed)},
+	{name: side.Messages, title: "mknet, sealed, messages of 4,028 bytes", start: ours(side.Messages)},
+	{name: "wireguard-go", title: "wireguard-go (encrypts)", peer: true, start: wireguard},
+	{name: side.Full, title: "mknet, unsealed", start: ours(side.Full)},
+	{name: "pasta", title: "pasta", peer: true, start: pasta(mtu)},
+	{name: "pasta-65520", title: "pasta, its default MTU of 65,520", peer: true, start: pasta("65520")},
+	{name: "slirp4netns", title: "slirp4netns", peer: true, start: slirp},
+	{name: "gvisor-tap-vsock", title: "gvisor-tap-vsock", peer: true, start: gvisor},
+	{name: "socat", title: "socat", peer: true, start: socat},
+	{name: "veth", title: "a veth, without a program", start: func(l *lab) error { return l.veth(side.MTUBytes, nearIP, farIP) }},
 }
 
 const nearIP, farIP = "10.9.0.1", "10.9.0.2"
@@ -60,13 +58,13 @@ func (l *lab) veth(mtuBytes int, nearAddr, farAddr string) error {
 	return errors.Join(l.configure(near, "v0", nearAddr, mtuBytes), l.configure(far, "v0", farAddr, mtuBytes))
 }
 
-// ours starts both ends of our pump. If by is set, it is the command that starts them.
-func ours(mode string, by ...string) func(l *lab) error {
+// ours starts both ends of our pump.
+func ours(mode string) func(l *lab) error {
 	return func(l *lab) error {
 		for _, ns := range []string{far, near} {
-			args := append(slices.Clone(by), self, side.Command, "pump", "-mode", mode, "-tun", "mkn0",
+			err := l.start(ns, self, side.Command, "pump", "-mode", mode, "-tun", "mkn0",
 				"-socket", l.dir+"/pump.sock", fmt.Sprintf("-listen=%t", ns == far))
-			if err := l.start(ns, args[0], args[1:]...); err != nil {
+			if err != nil {
 				return err
 			}
 		}
@@ -86,6 +84,20 @@ func socat(l *lab) error {
 func slirp(l *lab) error {
 	l.to = "10.0.2.2" // the far namespace's loopback, slirp4netns(1)
 	return l.start(far, "slirp4netns", "--configure", "--mtu="+mtu, "--netns-type=path", "/run/netns/"+near, "tap0")
+}
+
+// pasta maps the address of its gateway to the far namespace's loopback, pasta(1). It needs
+// a default route there, and the right to open ping sockets.
+func pasta(mtu string) func(l *lab) error {
+	return func(l *lab) error {
+		return errors.Join(
+			l.in(far, "ip", "link", "add", "v0", "up", "type", "veth", "peer", "name", "v1"),
+			l.configure(far, "v1", nearIP, side.MTUBytes),
+			l.in(far, "ip", "route", "add", "default", "via", farIP),
+			l.in(far, "sysctl", "-qw", "net.ipv4.ping_group_range=0 0"),
+			l.start(far, "pasta", "--foreground", "--ipv4-only", "--config-net", "--mtu", mtu, "--runas", "0", "--netns", "/run/netns/"+near,
+				"-t", "none", "-u", "none", "-T", "none", "-U", "none"))
+	}
 }
 
 func gvisor(l *lab) error {

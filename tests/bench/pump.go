@@ -21,36 +21,23 @@ import (
 
 // pumpMeasures are the measurements of a link. Some links lack a few.
 var pumpMeasures = []report.Column{
-	{Measure: "tcp-out", Head: "out", Format: "%.2f", Unit: "Gbit/s"},                   // 1 flow, near to far
-	{Measure: "tcp-in", Head: "in", Format: "%.2f", Unit: "Gbit/s"},                     // 1 flow, far to near
-	{Measure: "tcp-out-4", Head: "out 4", Format: "%.2f", Unit: "Gbit/s"},               // 4 flows
-	{Measure: "tcp-in-4", Head: "in 4", Format: "%.2f", Unit: "Gbit/s"},                 // 4 flows
-	{Measure: "tcp", Head: "tcp Gbit/s", Format: "%.2f", Unit: "Gbit/s", Compare: true}, // mean of the four
-	{Measure: "cpu", Head: "cpu s/Gbit", Format: "%.3f", Unit: "s/Gbit", Compare: true}, // of the processes that carry packets, over all four
-	{Measure: "udp", Head: "udp pps", Format: "%.0f", Unit: "packets/s", Compare: true}, // 64 bytes payload, received
-	{Measure: "rtt", Head: "rtt us", Format: "%.0f", Unit: "us", Compare: true},         // idle, median
-	{Measure: "load-rtt", Head: "loaded", Format: "%.0f", Unit: "us"},                   // beside 4 flows, median
-	{Measure: "load-rtt-p99", Head: "p99", Format: "%.0f", Unit: "us"},
-	{Measure: "load-loss", Head: "loss %", Format: "%.2f", Unit: "%"}, // pings without an answer, mean
-	{Measure: "load-tcp-4", Head: "beside", Format: "%.2f", Unit: "Gbit/s"},
-	{Measure: "memory", Head: "MiB", Format: "%.1f", Unit: "MiB"}, // largest resident set of one carrying process
+	{Measure: "tcp", Head: "TCP", Format: "%.2f", Unit: "Gbit/s"},          // mean of 1 and 4 flows in each direction
+	{Measure: "cpu", Head: "CPU", Format: "%.2f", Unit: "s/Gbit"},          // of the processes that carry these flows
+	{Measure: "udp", Head: "UDP", Format: "%.0f", Unit: "packets/s"},       // 64 bytes payload, received
+	{Measure: "rtt", Head: "idle ping", Format: "%.0f", Unit: "us"},        // median
+	{Measure: "load-rtt", Head: "loaded ping", Format: "%.0f", Unit: "us"}, // beside 4 flows, median
+	{Measure: "load-rtt-p99", Head: "its p99", Format: "%.0f", Unit: "us"},
+	{Measure: "load-loss", Head: "its loss", Format: "%.1f", Unit: "%"}, // mean
+	{Measure: "memory", Head: "memory", Format: "%.0f", Unit: "MiB"},    // largest resident set of one carrying process
 }
 
-var pumpGoals = map[string]report.Goal{
-	"full.cpu/socat":            {AtMost: true, Bound: 0.05},
-	"full.udp/socat":            {Bound: 4.5},
-	"full.rtt/socat":            {AtMost: true, Bound: 1.1},
-	"full.load-rtt/single":      {AtMost: true, Bound: 0.03},
-	"full.load-rtt-p99":         {AtMost: true, Bound: 5000},
-	"full.load-loss":            {AtMost: true},
-	"urgent.load-rtt/single":    {AtMost: true, Bound: 0.03},
-	"urgent.load-rtt-p99":       {AtMost: true, Bound: 5000},
-	"urgent.load-loss":          {AtMost: true},
-	"sealed.tcp/full":           {Bound: 0.75},
-	"full.tcp/wireguard-go":     {Bound: 7},
-	"full.tcp/gvisor-tap-vsock": {Bound: 13},
-	"full.tcp/slirp4netns":      {Bound: 11},
-	"full.tcp/socat":            {Bound: 20},
+var pumpGoals = []struct {
+	name, title string
+	report.Goal
+}{
+	{"sealed.tcp/full", "TCP, with the unsealed pump as 1", report.Goal{Bound: 0.75}},
+	{"sealed.tcp/wireguard-go", "TCP, with wireguard-go as 1", report.Goal{Bound: 3}},
+	{"sealed.rtt/socat", "idle ping, with socat as 1", report.Goal{AtMost: true, Bound: 1}},
 }
 
 // benchPump skips a link that it cannot measure. For one of ours it returns an error.
@@ -79,14 +66,16 @@ func benchPump(o options) (figures report.Figures, err error) {
 	})
 	for _, name := range names {
 		spread(rounds, name, "load-loss")
-	}
-	figures.Compare(rounds, fmt.Sprintf("MTU %d", side.MTUBytes), baseline, names, pumpMeasures)
-	for _, name := range slices.Sorted(maps.Keys(pumpGoals)) {
-		if strings.Contains(name, "/") {
-			figures.Add(rounds, name, "x")
+		for _, c := range pumpMeasures {
+			figures.Add(rounds, name+"."+c.Measure, c.Unit)
 		}
 	}
-	figures.Judge(pumpGoals)
+	for _, g := range pumpGoals {
+		if ratio, ok := rounds.Value(g.name); ok {
+			figures = append(figures, report.Figure{Name: g.name, Value: ratio, Unit: "x"}.Judge(g.Goal))
+		}
+	}
+	fmt.Print("\n", pumpTables(o, figures))
 	if info, e := os.Stat(filepath.Join(o.bin, "mk-agent")); e == nil {
 		figures = append(figures, report.Figure{Name: "mk-agent.size", Value: float64(info.Size()) / (1 << 20), Unit: "MiB"})
 	}
@@ -199,15 +188,13 @@ func (l *lab) streams(s report.Sample) error {
 	before, _, err := l.usage()
 	bits := 0.0
 	for _, m := range []struct {
-		name    string
 		flows   int
 		reverse bool
-	}{{"tcp-out", 1, false}, {"tcp-in", 1, true}, {"tcp-out-4", 4, false}, {"tcp-in-4", 4, true}} {
+	}{{1, false}, {1, true}, {4, false}, {4, true}} {
 		r, e := l.stream(m.flows, m.reverse, l.window)
 		if err = errors.Join(err, e); err != nil {
 			return err
 		}
-		s[m.name] = r.BitsPerSecond / 1e9
 		s["tcp"] += r.BitsPerSecond / 4e9
 		bits += r.Bits
 	}
@@ -241,19 +228,18 @@ func (l *lab) loaded(s report.Sample) error {
 	if l.noPing {
 		return nil
 	}
-	const begin = 500 * time.Millisecond // to fill the queues
+	const begin = 300 * time.Millisecond // to fill the queues
 	done := make(chan error, 1)
 	go func() {
-		r, err := l.stream(4, false, begin+3*l.window)
-		s["load-tcp-4"] = r.BitsPerSecond / 1e9
+		_, err := l.stream(4, false, begin+3*l.window/2)
 		done <- err
 	}()
 	time.Sleep(begin)
-	rtts, loss, err := l.ping(2*l.window, 5*time.Millisecond)
+	rtts, loss, err := l.ping(l.window, 5*time.Millisecond)
 	if err = errors.Join(err, <-done); err != nil {
 		return err
 	}
-	maps.Copy(s, report.Sample{"load-rtt": rtts[len(rtts)/2], "load-rtt-p99": rtts[len(rtts)*99/100], "load-loss": 100 * loss})
+	maps.Copy(s, report.Sample{"load-rtt": rtts[len(rtts)/2], "load-rtt-p99": rtts[(len(rtts)-1)*99/100], "load-loss": 100 * loss})
 	return nil
 }
 

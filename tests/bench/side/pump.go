@@ -12,14 +12,17 @@ import (
 	"mknet/shim/pump"
 	"mknet/shim/transport"
 	"mknet/shim/tun"
+	"mknet/spec/fdpass"
 	wire "mknet/spec/pump"
 )
 
 // Modes of the pump process. It is the real pump, without a session's handshake.
 const (
-	Single = "single" // virtio-net header, one lane
 	Full   = "full"   // virtio-net header, two lanes
 	Sealed = "sealed" // the same, sealed as shim/session does: AES-256-GCM
+	// Messages is sealed, with the lane, window and message size of the multikernel
+	// transport. A SOCK_SEQPACKET socket carries the messages.
+	Messages = "messages"
 )
 
 // MTUBytes is the MTU of every link in the benchmark.
@@ -48,10 +51,7 @@ func carry(o options) (r Result, err error) {
 
 // open opens one queue for each lane of the mode.
 func open(o options) ([]*tun.Queue, error) {
-	lanes := wire.MaxLanes
-	if o.mode == Single {
-		lanes = 1
-	}
+	lanes := transport.Lanes(wire.MaxLanes, o.mode == Messages)
 	queues, err := tun.Open(o.tun, lanes, true)
 	if err == nil {
 		queues, err = tun.Steer(queues)
@@ -71,8 +71,13 @@ func connect(ctx context.Context, o options, lanes int) (conns []net.Conn, err e
 		return nil, err
 	}
 	next := func() (net.Conn, error) { return transport.Dial(ctx, address) }
+	listen := func() (net.Listener, error) { return transport.Listen(ctx, address, transport.Options{}) }
+	if o.mode == Messages {
+		next = func() (net.Conn, error) { return net.Dial("unixpacket", o.socket) }
+		listen = func() (net.Listener, error) { return net.Listen("unixpacket", o.socket) }
+	}
 	if o.listen {
-		l, err := transport.Listen(ctx, address, transport.Options{})
+		l, err := listen()
 		if err != nil {
 			return nil, err
 		}
@@ -96,7 +101,17 @@ func run(ctx context.Context, mode string, queues []*tun.Queue, conns []net.Conn
 	lanes := make([]pump.Lane, len(conns))
 	for i, conn := range conns {
 		lanes[i].Conn = conn
-		if mode == Sealed {
+		if mode == Messages {
+			// The default buffer holds fewer messages than the ring. The kernel charges
+			// 8 KiB for each, and doubles this value.
+			err := fdpass.Control(conn.(*net.UnixConn), func(fd int) error {
+				return syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_SNDBUFFORCE, 63*4096)
+			})
+			if err != nil {
+				return err
+			}
+		}
+		if mode != Full {
 			// A known key is enough to measure encryption.
 			lanes[i].Send, lanes[i].Receive = new(pump.Key), new(pump.Key)
 		}
@@ -105,9 +120,9 @@ func run(ctx context.Context, mode string, queues []*tun.Queue, conns []net.Conn
 	if err != nil {
 		return err
 	}
-	windows := transport.Windows(len(lanes), false)
+	windows := transport.Windows(len(lanes), mode == Messages)
 	return pump.Run(ctx, pump.Config{
-		MTUBytes: MTUBytes, LocalOffloads: offloads, PeerOffloads: offloads,
+		MTUBytes: MTUBytes, LocalOffloads: offloads, PeerOffloads: offloads, MaxMessageBytes: transport.MessageBytes(mode == Messages),
 		Grant: windows, Granted: windows, DeadAfter: pump.DefaultDeadAfter, Counters: new(pump.Counters),
 	}, queues, lanes)
 }
