@@ -39,6 +39,8 @@ func TestRefusedStart(t *testing.T) {
 		t.Errorf("ADD beside an overlapping route: %v", err)
 	}
 	n.Kill(t)
+	n.DoctorNames(t, "mknetd does not run")
+	n.DoctorNames(t, "overlaps route "+foreign)
 	netlab.Run(t, "ip", "route", "del", foreign)
 	if err := os.RemoveAll(n.Socket); err != nil {
 		t.Fatal(err)
@@ -47,6 +49,7 @@ func TestRefusedStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	refused(n.Socket)
+	n.DoctorNames(t, n.Socket+" is not a socket")
 	if err := os.Remove(n.Socket); err != nil {
 		t.Fatal(err)
 	}
@@ -59,6 +62,7 @@ func TestRefusedStart(t *testing.T) {
 	}
 	refused(state)
 	refused("read-only file system")
+	n.DoctorNames(t, state, "read-only")
 	if err := unix.Unmount(state, 0); err != nil {
 		t.Fatal(err)
 	}
@@ -73,4 +77,5 @@ func TestRefusedStart(t *testing.T) {
 	if err := n.Del(t, ep); err != nil {
 		t.Error(err)
 	}
+	n.DoctorSilent(t)
 }

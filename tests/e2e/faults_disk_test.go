@@ -110,12 +110,14 @@ func nothingOf(t *testing.T, n *node.Node, pod *netlab.Namespace, rules string) 
 // Full, read-only or damaged disks do not harm the endpoints.
 func TestDiskFaults(t *testing.T) {
 	n := node.New(t)
+	n.InstallNetwork(t, nil)
 	n.Run(t, "full cache", func(t *testing.T) { fullCache(t, n) })
 	n.Run(t, "full queue", func(t *testing.T) { fullQueue(t, n) })
 	n.Run(t, "read-only cache and queue", func(t *testing.T) { readOnlyCacheAndQueue(t, n) })
 	n.Run(t, "full records", func(t *testing.T) { fullRecords(t, n) })
 	n.Run(t, "records that cannot be written", func(t *testing.T) { unwritableRecords(t, n) })
 	n.Run(t, "record that cannot be read", func(t *testing.T) { unreadableRecord(t, n) })
+	n.DoctorSilent(t)
 }
 
 // The disk of mk-cni's cache is full before an ADD, or gets full during it.
@@ -144,6 +146,7 @@ func fullCache(t *testing.T, n *node.Node) {
 	}
 	ep := n.Add(t, "c1", pod, "eth0")
 	room := cache.fill(t, 0)
+	n.DoctorNames(t, cache.dir, "no space left on device")
 	if err := n.Check(t, ep); err != nil {
 		t.Errorf("CHECK: %v", err)
 	}
@@ -161,6 +164,7 @@ func fullQueue(t *testing.T, n *node.Node) {
 	n.Stop(t)
 	queue := newDisk(t, n.DeferredDir, "64k")
 	room := queue.fill(t, 0)
+	n.DoctorNames(t, queue.dir, "no space left on device")
 	err := n.Del(t, ep)
 	node.WantCode(t, err, 5, "cannot be queued")
 	if !strings.Contains(fmt.Sprint(err), "no space left on device") {
@@ -184,6 +188,7 @@ func readOnlyCacheAndQueue(t *testing.T, n *node.Node) {
 	kept := n.Add(t, "kept", pod, "eth0")
 	before := ruleset(t)
 	cache.remount(t, unix.MS_RDONLY)
+	n.DoctorNames(t, cache.dir, "read-only")
 	_, err := n.CNI(t, node.Call{Verb: "ADD", ContainerID: "c1", Netns: other.Path(), IfName: "eth0"})
 	node.WantCode(t, err, 5, "read-only file system")
 	if left := n.List(t); len(left) != 1 || ruleset(t) != before {
@@ -194,6 +199,7 @@ func readOnlyCacheAndQueue(t *testing.T, n *node.Node) {
 	}
 	n.Stop(t)
 	queue.remount(t, unix.MS_RDONLY)
+	n.DoctorNames(t, queue.dir, "read-only")
 	err = n.Del(t, kept)
 	node.WantCode(t, err, 5, "cannot be queued")
 	if !strings.Contains(fmt.Sprint(err), "read-only file system") {
@@ -220,6 +226,7 @@ func fullRecords(t *testing.T, n *node.Node) {
 	kept, gone := n.Add(t, "kept", pod, "eth0"), n.Add(t, "gone", pod, "eth1")
 	child := n.Boot(t, kept, "g1")
 	room := disk.fill(t, 0)
+	n.DoctorNames(t, "records cannot be written", "no space left on device")
 	_, err := n.CNI(t, node.Call{Verb: "ADD", ContainerID: "c1", Netns: pod.Path(), IfName: "n1"})
 	node.WantCode(t, err, 11, "no space left on device")
 	if err := n.Check(t, kept); err != nil {
@@ -254,6 +261,7 @@ func unwritableRecords(t *testing.T, n *node.Node) {
 	kept := n.Add(t, "kept", pod, "eth0")
 	child := n.Boot(t, kept, "g1")
 	netlab.Run(t, "prlimit", "--pid", fmt.Sprint(n.DaemonPID()), "--fsize=0:unlimited")
+	n.DoctorNames(t, "records cannot be written")
 	_, err := n.CNI(t, node.Call{Verb: "ADD", ContainerID: "c1", Netns: pod.Path(), IfName: "n1"})
 	node.WantCode(t, err, 11, "records cannot be written")
 	_, err = n.CNI(t, node.Call{Verb: "STATUS"})
@@ -293,6 +301,7 @@ func unreadableRecord(t *testing.T, n *node.Node) {
 	if bad := n.Endpoint(t, ep.Generation); bad == nil || len(bad.Degraded) != 1 || !strings.Contains(bad.Degraded[0], file) {
 		t.Errorf("the endpoint is shown as %+v, want it degraded with the file's name", bad)
 	}
+	n.DoctorNames(t, ep.Generation.Short())
 	other := n.Add(t, "c2", netlab.New(t), "eth0")
 	if other.Address == ep.Address {
 		t.Errorf("another endpoint got the address %s", ep.Address)

@@ -96,6 +96,9 @@ func TestManualChangesAreRepaired(t *testing.T) {
 		if said, _ := logSince(t, n, from); (err == nil || !strings.Contains(err.Error(), c.named)) && !repaired(said, c.logged) {
 			t.Errorf("%s: CHECK says %v, want %q", c.fault, err, c.named)
 		}
+		if len(n.Doctor(t, "objects")) == 0 && n.Check(t, ep) != nil {
+			t.Errorf("%s: doctor finds nothing", c.fault)
+		}
 		askForAudit(t, n)
 		// Read the log and do not call CHECK, because CHECK lists all rules and would slow
 		// the audit down.
@@ -112,6 +115,7 @@ func TestManualChangesAreRepaired(t *testing.T) {
 	if got := n.Endpoint(t, ep.Generation); got == nil || len(got.Degraded) > 0 {
 		t.Errorf("after all repairs the record is %v", got)
 	}
+	n.DoctorSilent(t)
 	if after := ruleset(t); after != rules {
 		t.Errorf("rules after all repairs:\n%s\nbefore:\n%s", after, rules)
 	}
@@ -170,6 +174,7 @@ func TestConnectionsOutliveAFlush(t *testing.T) {
 	if err := arrives(client, server, node.Patience); err != nil {
 		t.Errorf("after the repair: %v", err)
 	}
+	n.DoctorSilent(t)
 }
 
 // Without the rules that forbid it, a child reaches the host. The repair ends this
@@ -200,6 +205,7 @@ func TestTunDeletedBeforeAttach(t *testing.T) {
 	child := n.BootAlone(t, ep, "g1")
 	for range 2 {
 		pod.Run(t, "ip", "link", "del", "eth0")
+		n.DoctorNames(t, "an interface of c1", "eth0: missing")
 		if err := n.Check(t, ep); err == nil || !strings.Contains(err.Error(), "eth0") {
 			t.Errorf("CHECK without the TUN: %v", err)
 		}
@@ -255,6 +261,7 @@ func TestEgressChanges(t *testing.T) {
 	if err := n.Del(t, ep); err != nil {
 		t.Error(err)
 	}
+	n.DoctorSilent(t)
 }
 
 // The egress changes while mknetd is stopped, or without a message from the kernel.
@@ -329,6 +336,7 @@ func TestForeignObjectsStay(t *testing.T) {
 	n.Kill(t)
 	n.Start(t)
 	stand("after a restart")
+	n.DoctorSilent(t)
 	askForAudit(t, n)
 	if err := n.Check(t, ep); err != nil {
 		t.Errorf("CHECK: %v", err)

@@ -65,11 +65,13 @@ func TestSecondDelRemovesLeftovers(t *testing.T) {
 	if got := n.Endpoint(t, ep.Generation); got == nil || got.State != endpoint.Deleting {
 		t.Errorf("after the failed DEL the record is %v, want DELETING", got)
 	}
+	n.DoctorNames(t, "stays DELETING: c1")
 	tell("")
 	if _, err := n.CNI(t, node.Call{Verb: "DEL", ContainerID: ep.ContainerID, IfName: ep.IfName}); err != nil {
 		t.Errorf("second DEL, without namespace: %v", err)
 	}
 	waitGone(t, n, ep)
+	n.DoctorSilent(t)
 }
 
 // A failed ADD leaves nothing.
@@ -103,6 +105,7 @@ func TestFailedAddLeavesNothing(t *testing.T) {
 	if err := n.Del(t, ep); err != nil {
 		t.Error(err)
 	}
+	n.DoctorSilent(t)
 }
 
 // useLegacy makes iptables the legacy version until the test ends.

@@ -27,6 +27,8 @@ func TestForeignRouteIntoAPool(t *testing.T) {
 	}
 	refused(node.Call{ContainerID: "c1"}, "172.30.7.0/24", "10.64.0.0/16")
 	refused(node.Call{ContainerID: "c2", Config: map[string]any{"mode": "veth"}}, "10.91.0.0/25", "10.64.0.0/24")
+	n.DoctorNames(t, "child pool", "172.30.7.0/24")
+	n.DoctorNames(t, "pool pods", "10.91.0.0/25")
 	pod := netlab.New(t)
 	n.AddCall(t, node.Call{ContainerID: "c3", Netns: pod.Path(), IfName: "eth0", Config: map[string]any{"mode": "veth"}, Args: "K8S_POD_NAMESPACE=more;K8S_POD_NAME=web"})
 	netlab.MustPing(t, pod, netlab.InternetAddr)
@@ -59,6 +61,7 @@ func TestTwoUplinks(t *testing.T) {
 		netlab.MustPing(t, pod, addr)
 		netlab.MustPing(t, child.Namespace, addr)
 	}
+	n.DoctorSilent(t)
 }
 
 // mknetd has separate mounts, like in a container. It does not see the names of namespaces
@@ -79,6 +82,7 @@ func TestPrivateMounts(t *testing.T) {
 	if err := n.Check(t, ep); err != nil {
 		t.Errorf("CHECK: %v", err)
 	}
+	n.DoctorSilent(t)
 }
 
 // card makes an interface of the host that is connected to eth0 of the namespace. It is a
@@ -124,6 +128,7 @@ func TestSecondNetwork(t *testing.T) {
 	netlab.Run(t, "sysctl", "net.ipv4.ip_forward=1")
 	netlab.MustPing(t, n.Internet, "192.0.2.1") // now the administrator wants that
 	netlab.MustNotPing(t, child.Namespace, "172.17.0.2")
+	n.DoctorSilent(t)
 }
 
 // Tailscale with an exit node has a table with a default route, which comes before the main
@@ -168,6 +173,7 @@ func TestBesideTailscale(t *testing.T) {
 	}
 	netlab.MustPing(t, nil, "10.91.0.200") // in a pool, but not an endpoint's
 	n.CheckRecords(t)
+	n.DoctorSilent(t)
 }
 
 // hostAccess also holds if the host link of a child is renamed.
@@ -177,6 +183,7 @@ func TestRenamedLink(t *testing.T) {
 	child := n.Boot(t, ep, "boot-1")
 	server := netlab.ServeTCP(t, nil, netlab.HostAddr+":8080")
 	netlab.Run(t, "ip", "link", "set", ep.HostLink, "name", "x0")
+	n.DoctorNames(t, "an interface of c1")
 	netlab.MustPing(t, child.Namespace, netlab.InternetAddr)
 	netlab.MustNotConnect(t, child.Namespace, server)
 }
@@ -189,4 +196,5 @@ func TestUnreachableNameserver(t *testing.T) {
 	if got := ep.DNS; len(got.Nameservers) != 1 || got.Nameservers[0] != netlab.InternetAddr || len(got.Search) != 1 {
 		t.Errorf("DNS of the child: %+v", got)
 	}
+	n.DoctorSilent(t)
 }

@@ -4,10 +4,14 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"mknet/tests/netlab"
 )
@@ -16,7 +20,7 @@ import (
 // for each finding: "check: what -> what to do".
 func (n *Node) Doctor(t testing.TB, checks ...string) []string {
 	t.Helper()
-	cmd := exec.Command(n.Daemon, "doctor", "--config", n.Config, "--cni-conf-dir", n.Dir+"/net.d", "-o", "json", "--check", strings.Join(checks, ","))
+	cmd := exec.Command(n.Daemon, "doctor", "--config", n.Config, "--cni-conf-dir", n.Dir+"/net.d", "--cni-bin-dir", filepath.Dir(n.Programs.CNI), "-o", "json", "--check", strings.Join(checks, ","))
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
@@ -42,6 +46,7 @@ func (n *Node) DoctorNames(t testing.TB, words ...string) {
 				return nil
 			}
 		}
+		time.Sleep(time.Second) // each run starts several programs
 		return fmt.Errorf("doctor does not name %q, it finds %q", words, found)
 	})
 }
@@ -56,4 +61,21 @@ func (n *Node) DoctorSilent(t testing.TB) {
 		}
 		return nil
 	})
+}
+
+// InstallNetwork writes the node's CNI network, with more keys, to where Doctor looks.
+func (n *Node) InstallNetwork(t testing.TB, more map[string]any) {
+	t.Helper()
+	conf := map[string]any{"cniVersion": "1.1.0", "name": Network, "type": "mk-cni", "socket": n.Socket, "cacheDir": n.Dir + "/cache"}
+	maps.Copy(conf, more)
+	text, err := json.Marshal(conf)
+	if err == nil {
+		err = os.MkdirAll(n.Dir+"/net.d", 0o755)
+	}
+	if err == nil {
+		err = os.WriteFile(n.Dir+"/net.d/10-mknet.conf", text, 0o644)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
 }

@@ -60,4 +60,5 @@ func TestPolicyEntryIsRestored(t *testing.T) {
 			t.Errorf("CHECK: %v", err)
 		}
 	}
+	n.DoctorSilent(t)
 }

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"mknet/spec/api"
 )
 
 // network is a file in the CNI folder.
@@ -25,9 +27,14 @@ type network struct {
 }
 
 type plugin struct {
-	Type   string `json:"type"`
-	Socket string `json:"socket"`
-	IPAM   struct {
+	Type     string `json:"type"`
+	Socket   string `json:"socket"`
+	Pool     string `json:"pool"`
+	CacheDir string `json:"cacheDir"`
+	// Of the plugin bandwidth.
+	EgressRate   uint64          `json:"egressRate"`
+	Capabilities map[string]bool `json:"capabilities"`
+	IPAM         struct {
 		Type string `json:"type"`
 	} `json:"ipam"`
 }
@@ -42,13 +49,20 @@ func (w network) ours() bool {
 // checkCNI checks the network lists as runtimes use them: they take the first file by
 // name (libcni, conf.go), and call each plugin with the list's newest version.
 func checkCNI(ctx context.Context, n *Node) (found []Finding) {
-	files, _ := filepath.Glob(filepath.Join(n.CNIConfDir, "*.conf*")) // the pattern is valid
+	files, _ := filepath.Glob(filepath.Join(n.CNIConfDir, "*")) // the pattern is valid
 	var first *network
 	for _, file := range files {
+		if !slices.Contains([]string{".conflist", ".conf", ".json"}, filepath.Ext(file)) {
+			continue // a backup, which no runtime reads
+		}
 		w := network{file: file}
 		text, err := os.ReadFile(file)
 		if err == nil {
 			err = json.Unmarshal(text, &w)
+		}
+		if err == nil && ourPlugin(w.Type) { // the file is the plugin's configuration
+			w.Plugins = make([]plugin, 1)
+			err = json.Unmarshal(text, &w.Plugins[0])
 		}
 		if err != nil {
 			found = append(found, Finding{What: fmt.Sprintf("runtimes cannot use %s: %v", file, err), Do: "correct or remove it"})
@@ -80,6 +94,7 @@ func (n *Node) plugins(ctx context.Context, w network) (found []Finding) {
 		if ourPlugin(p.Type) && p.Socket != "" && p.Socket != n.Config.Socket {
 			found = append(found, Finding{What: fmt.Sprintf("mk-cni of %s asks %s, and mknetd listens on %s", w.file, p.Socket, n.Config.Socket), Do: "set the same \"socket\" in both"})
 		}
+		found = append(found, n.settings(ctx, w, p)...)
 		for _, name := range []string{p.Type, p.IPAM.Type} {
 			if name == "" {
 				continue
@@ -99,6 +114,25 @@ func (n *Node) plugins(ctx context.Context, w network) (found []Finding) {
 				})
 			}
 		}
+	}
+	return found
+}
+
+// settings finds keys of a plugin with which an ADD fails.
+func (n *Node) settings(ctx context.Context, w network, p plugin) []Finding {
+	if p.Type == "bandwidth" && (p.EgressRate > 0 || p.Capabilities["bandwidth"]) {
+		return one("a container with an egress limit does not start: the plugin bandwidth of "+w.file+" needs the place of mknet's eBPF programs",
+			`remove that plugin, and give mk-cni "capabilities": {"bandwidth": true}`)
+	}
+	if !ourPlugin(p.Type) {
+		return nil
+	}
+	found := unwritable(cmp.Or(p.CacheDir, defaultCacheDir), "no container of network "+w.Name+" can start")
+	if p.Pool == "" || n.daemonErr != nil {
+		return found
+	}
+	if conf, err := n.client.Config(ctx); err == nil && !slices.ContainsFunc(conf.Pools, func(have api.Pool) bool { return have.Name == p.Pool }) {
+		found = append(found, Finding{What: fmt.Sprintf("mknetd has no pool %q, which %s asks for", p.Pool, w.file), Do: "correct the name, or add the pool to " + n.ConfigAt + " and restart mknetd"})
 	}
 	return found
 }

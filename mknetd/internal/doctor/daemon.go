@@ -92,13 +92,15 @@ func checkObjects(ctx context.Context, n *Node) []Finding {
 	if n.daemonErr != nil {
 		return nil
 	}
-	all, err := n.client.Differences(ctx)
+	all, err := n.settledDifferences(ctx)
 	if err != nil {
 		return one("kernel and records cannot be compared: "+err.Error(), "journalctl -u mknetd says why")
 	}
-	gone := map[endpoint.Generation]bool{}
+	root := map[endpoint.Generation]string{} // the kind of a fault that causes all others; it comes first
 	for _, d := range all.Differences {
-		gone[d.Generation] = gone[d.Generation] || d.Kind == "netns"
+		if root[d.Generation] == "" && !d.Orphan && (d.Kind == "netns" || d.Kind == "veth") {
+			root[d.Generation] = d.Kind
+		}
 	}
 	type cause struct {
 		kind   string
@@ -107,7 +109,7 @@ func checkObjects(ctx context.Context, n *Node) []Finding {
 	var order []cause
 	groups := map[cause][]api.Difference{}
 	for _, d := range all.Differences {
-		if gone[d.Generation] && d.Kind != "netns" && !d.Orphan {
+		if kind := root[d.Generation]; kind != "" && d.Kind != kind && !d.Orphan {
 			continue
 		}
 		c := cause{d.Kind, d.Orphan}
@@ -126,6 +128,9 @@ func checkObjects(ctx context.Context, n *Node) []Finding {
 		case c.kind == "netns":
 			f.What = "the namespace of a container is gone: " + more(n.name(first.Generation), count)
 			f.Do = "nothing if it ended: mknetd releases its address within 30 s. If it runs, make it again"
+		case c.kind == "veth", c.kind == "peer", c.kind == "tun":
+			f.What = fmt.Sprintf("an interface of %s was deleted or changed: %s: %s", more(n.name(first.Generation), count), first.Object, first.Problem)
+			f.Do = "start the container again: mknetd does not repair a device"
 		case c.kind == "iptables":
 			f.What = "rules of mknet are missing or changed, another program may have flushed iptables: " + more(first.Object, count)
 		default:

@@ -58,6 +58,8 @@ var checks = []struct {
 	{"iptables", checkIPTables},
 	{"pools", checkPools},
 	{"deferred-dels", checkDeferred},
+	{"disks", checkDisks},
+	{"unfinished", checkUnfinished},
 	{"objects", checkObjects},
 	{"children", checkChildren},
 	{"dns", checkDNS},

@@ -156,6 +156,17 @@ func TestFindings(t *testing.T) {
 			l.write(t, "net.d/10-mknet.conflist", strings.Replace(fmt.Sprintf(ourNetwork, l.Config.Socket), `"name"`, `"cniVersions":["1.0.0","1.1.0"],"name"`, 1))
 		}},
 		{"another network first", "containers get network other", func(t *testing.T, l *lab) { l.write(t, "net.d/05-other.conf", `{"name":"other","type":"bridge"}`) }},
+		{"backups of a network", "", func(t *testing.T, l *lab) {
+			l.write(t, "net.d/05-other.conflist.disabled", `{"name":"other","type":"bridge"}`)
+			l.write(t, "net.d/.10-mknet.conflist.swp", "binary")
+		}},
+		{"a single plugin with another socket", "asks /run/other.sock", func(t *testing.T, l *lab) {
+			l.write(t, "net.d/20-single.json", `{"name":"single","type":"mk-cni","socket":"/run/other.sock"}`)
+		}},
+		{"an egress limit by the plugin bandwidth", "with an egress limit does not start", func(t *testing.T, l *lab) {
+			l.write(t, "bin/bandwidth", "#!/bin/sh\n")
+			l.write(t, "net.d/20-slow.conflist", `{"name":"slow","plugins":[{"type":"mk-cni"},{"type":"bandwidth","egressRate":8000}]}`)
+		}},
 		{"a missing plugin", "plugin portmap of ", func(t *testing.T, l *lab) {
 			if err := os.Remove(l.dir + "/bin/portmap"); err != nil {
 				t.Fatal(err)
