@@ -23,7 +23,7 @@ const answered = " 0% packet loss"
 func (d *demo) checks() {
 	d.surroundings()
 	d.do(d.primary, "ip -n internet addr add "+metadataAddr+"/32 dev lo && ip -n internet route add 172.30.0.0/16 via "+hostAddr)
-	d.do(d.primary, "head -c 10M /dev/urandom >/run/internet/10MB")
+	d.do(d.primary, "head -c 10485760 /dev/urandom >/run/internet/10MB")
 	d.page(d.primary, "web_host", hostAddr+":8080")
 	d.daemon()
 	d.add()
