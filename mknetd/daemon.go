@@ -86,6 +86,9 @@ func openDaemon(ctx context.Context, cfg config.Config, log *slog.Logger) (cli.D
 	if cfg.Kubernetes.Enabled() {
 		return openNode(ctx, cfg, st, log)
 	}
+	if err := cluster.Leave(cfg.Socket); err != nil {
+		log.Warn("STATUS may succeed although an ADD would fail", "err", err)
+	}
 	return open(ctx, cfg, remote{}, st, log)
 }
 
@@ -118,5 +121,5 @@ func purge(ctx context.Context, cfg config.Config, log *slog.Logger, yes bool, s
 	if err != nil {
 		return err
 	}
-	return errors.Join(d.Purge(ctx, say), cluster.Purge(), d.Close())
+	return errors.Join(d.Purge(ctx, say), cluster.Purge(), cluster.Leave(cfg.Socket), d.Close())
 }

@@ -3,13 +3,11 @@ package cluster
 import (
 	"fmt"
 	"net/netip"
-	"os"
 	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
 
-	"mknet/spec/api"
 	"mknet/tests/netlab"
 	"mknet/tests/node"
 )
@@ -83,8 +81,9 @@ func TestNewRangeFillsUpWithoutEviction(t *testing.T) {
 	if err := status(); err != nil {
 		t.Errorf("STATUS without mknetd: %v", err)
 	}
-	if err := os.Remove(n.Socket + api.NodeSuffix); err != nil || status() == nil {
-		t.Errorf("STATUS must fail after a reboot without mknetd (%v)", err)
+	netlab.Run(t, n.Daemon, "purge", "--config", n.Config, "--yes")
+	if status() == nil {
+		t.Error("STATUS succeeds without mknetd on a host that is no node")
 	}
 }
 

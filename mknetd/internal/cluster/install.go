@@ -63,6 +63,14 @@ func (n *Node) announce(ctx context.Context) error {
 	return nil
 }
 
+// Leave tells mk-cni that this host is not a node, so that STATUS asks mknetd again.
+func Leave(socket string) error {
+	if err := os.Remove(socket + api.NodeSuffix); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
 // installPlugins copies the plugins of mknetd's image to the node. Under systemd there are none.
 func (n *Node) installPlugins(from, to string) error {
 	plugins, err := os.ReadDir(from)
