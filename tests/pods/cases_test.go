@@ -92,6 +92,7 @@ func TestPodsTalkWhileDaemonIsKilled(t *testing.T) {
 	}
 	enforced(t, client, b)
 	n.CheckRecords(t)
+	n.DoctorSilent(t)
 }
 
 // byOutcome returns the packets of a pod by outcome.
@@ -128,6 +129,7 @@ func TestDetachedProgramsAreRestored(t *testing.T) {
 			}
 		}
 		node.WantCode(t, n.Check(t, b), 106, "not attached")
+		n.DoctorNames(t, b.HostLink, "not attached")
 		n.Kill(t)
 		n.Start(t)
 		if err := n.Check(t, b); err != nil {

@@ -162,6 +162,7 @@ func TestPodsByTranslatedAddresses(t *testing.T) {
 	}
 	node.PurgeReference(t)
 	n.CheckRecords(t)
+	n.DoctorSilent(t)
 }
 
 // The rate of the bandwidth plugin, and the number of bytes that pass without delay.
@@ -197,6 +198,7 @@ func TestPodChainShapes(t *testing.T) {
 	c := n.AddPod(t, "c3", netlab.New(t))
 	netlab.MustPing(t, two, c.Address.String())
 	node.PurgeReference(t)
+	n.DoctorSilent(t)
 }
 
 // passedBy returns the number of bytes that have passed the root queue of a link.

@@ -128,6 +128,7 @@ func TestDataPathIsOpenedLater(t *testing.T) {
 	if got := trouble(); !strings.Contains(got, wrong) {
 		t.Errorf("health says %q, want it to name %s", got, wrong)
 	}
+	n.DoctorNames(t, "no eBPF data path", wrong)
 	if _, err := n.CNI(t, node.Call{Verb: "STATUS", Config: map[string]any{"mode": "veth"}}); err != nil {
 		t.Errorf("STATUS: %v", err)
 	}
@@ -141,4 +142,5 @@ func TestDataPathIsOpenedLater(t *testing.T) {
 		return errors.Join(n.Check(t, a), n.Check(t, b), n.Check(t, child)) // they have their programs
 	})
 	netlab.MustPing(t, one, b.Address.String())
+	n.DoctorSilent(t)
 }

@@ -173,6 +173,7 @@ func TestHostLocalGivesPodsAddresses(t *testing.T) {
 		t.Errorf("%d records are left", len(left))
 	}
 	d.n.CheckRecords(t)
+	d.n.DoctorSilent(t)
 }
 
 // static gives one address, with routes and dns of the configuration. A second pod with the
@@ -208,4 +209,5 @@ func TestStaticAddress(t *testing.T) {
 	d.conf["ipam"] = map[string]any{"type": "static", "addresses": []any{map[string]any{"address": netlab.HostAddr + "/24"}}}
 	_, err = d.call("ADD", "c3", netlab.New(t).Path())
 	node.WantCode(t, err, 103, "address "+netlab.HostAddr)
+	d.n.DoctorSilent(t)
 }

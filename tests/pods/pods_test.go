@@ -62,6 +62,7 @@ func TestPod(t *testing.T) {
 	netlab.MustPing(t, two, a.Address.String())
 	netlab.MustPing(t, one, a.Gateway.String())
 	netlab.MustPing(t, one, netlab.HostAddr)
+	n.DoctorSilent(t)
 	n.CheckRecords(t)
 
 	// A second ADD of the same attachment is refused, and also an ADD for an existing
@@ -144,6 +145,7 @@ func TestPodAddresses(t *testing.T) {
 	}
 	_, err := add("full", blue, veth)
 	node.WantCode(t, err, 11, "pool blue (10.92.0.0/29) is exhausted: all 5 addresses")
+	n.DoctorNames(t, "all 5 addresses of pool blue")
 	for _, i := range []int{3, 1} { // released in this order, reused in this order
 		if err := n.Del(t, all[i]); err != nil {
 			t.Fatal(err)
@@ -237,6 +239,7 @@ func TestPodLeases(t *testing.T) {
 	if f := free(); f != 4 {
 		t.Errorf("%d addresses are free, want 4", f)
 	}
+	n.DoctorSilent(t)
 }
 
 // Some pods are deleted or lose their namespace while mknetd is stopped. After its start
@@ -260,4 +263,5 @@ func TestPodsGoWhileTheDaemonIsDown(t *testing.T) {
 		return nil
 	})
 	n.CheckRecords(t)
+	n.DoctorSilent(t)
 }

@@ -106,6 +106,7 @@ func TestPolicyOfPodsAndChildren(t *testing.T) {
 	}
 	netlab.Run(t, n.Daemon, "policy", "delete", "attachment/db", "attachment/clients", "--config", n.Config)
 	netlab.MustConnect(t, ends[0].ns, ends[1].ep.Address.String()+":80")
+	n.DoctorSilent(t)
 }
 
 // A node without pods can have policies too. They also control an existing child.
@@ -130,6 +131,7 @@ func TestPolicyOfAnExistingChild(t *testing.T) {
 	c.Halt(t)
 	netlab.Eventually(t, node.Patience, func() error { return n.Del(t, ep) })
 	n.CheckRecords(t)
+	n.DoctorSilent(t)
 }
 
 // If a rule is removed, its connections end within a second, and others continue. A
@@ -298,11 +300,13 @@ func TestPolicyFolder(t *testing.T) {
 	})
 	put("kind: nonsense")
 	health("policy-not-applied")
+	n.DoctorNames(t, "all.yaml")
 	netlab.MustNotConnect(t, one, addr) // a fault in the folder does not open the pod
 	if err := os.Remove(filepath.Join(folder, "all.yaml")); err != nil {
 		t.Fatal(err)
 	}
 	netlab.MustConnect(t, one, addr)
+	n.DoctorSilent(t)
 }
 
 // After a flush of all host rules, mknetd restores the policy's rules without an audit.
