@@ -232,3 +232,10 @@ func TestConfigureIsRefused(t *testing.T) {
 		t.Errorf("got %v, want the agent's reason", err)
 	}
 }
+
+func TestMultikernelSessionMustBeSealed(t *testing.T) {
+	_, err := New("", true, slog.New(slog.DiscardHandler)).Configure(t.Context(), pump.LinkConfig{Link: "mkn0"})
+	if err == nil || !strings.Contains(err.Error(), "--sealed") {
+		t.Errorf("got %v, want a refusal that names the flag", err)
+	}
+}

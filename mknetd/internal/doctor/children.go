@@ -85,7 +85,7 @@ func checkChildren(_ context.Context, n *Node) []Finding {
 			found = append(found, Finding{What: what + ": " + more(Name(list[0]), len(list)), Do: fmt.Sprintf(do, list[0].Network)})
 		}
 	}
-	add("dead", "mk-shim has ended, so a child kernel has no network", "have the runtime start mk-shim again (network %s)")
+	add("dead", "mk-shim has ended, so a child kernel has no network", "have the runtime start mk-shim again (network %s); if it ends with code 14, this kernel lacks the multikernel vsock transport")
 	add("hangs", "mk-shim does not answer", "kill it, and have the runtime start it again (network %s)")
 	add("connecting", "a child kernel does not answer mk-shim", "see whether the child and mk-agent in it run; mk-shim stats has the last error (network %s)")
 	add("joining", "mk-shim has not attached to its endpoint", "see mk-shim's log (network %s)")

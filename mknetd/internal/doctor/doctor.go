@@ -61,6 +61,7 @@ var checks = []struct {
 	{"disks", checkDisks},
 	{"unfinished", checkUnfinished},
 	{"objects", checkObjects},
+	{"multikernel", checkMultikernel},
 	{"children", checkChildren},
 	{"dns", checkDNS},
 	{"cni", checkCNI},

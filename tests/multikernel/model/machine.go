@@ -35,6 +35,9 @@ var (
 	Fork     = Version{Name: "fork", Resets: true, FreesPorts: true} // nickolaev/linux 4cdb139
 )
 
+// Mainline is an ordinary Linux, which does not know the transport.
+var Mainline = Version{Name: "mainline"}
+
 // Op is the type of a message.
 type Op int
 

@@ -62,6 +62,9 @@ func (s *socket) send(op Op, b []byte) error {
 func (s *socket) setOption(level, name, value int) error {
 	switch [2]int{level, name} {
 	case [2]int{unix.AF_VSOCK, optionTransport}:
+		if s.k.m.version == Mainline {
+			return unix.ENOPROTOOPT
+		}
 		s.multikernel = value == 1
 	case [2]int{unix.SOL_SOCKET, unix.SO_ZEROCOPY}:
 		s.zeroCopy = value == 1
