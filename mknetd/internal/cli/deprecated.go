@@ -43,15 +43,21 @@ func (p *Program) addDeprecated(root *cobra.Command) {
 	p.oldTraceFlags(find("trace"))
 	p.oldDoctorFlags(find("doctor"))
 	oldDumpFlags(find("bpf", "dump"))
+	hiddenKeyFlags(find("purge"))
 }
 
-func oldDumpFlags(cmd *cobra.Command) {
+// hiddenKeyFlags adds a flag for each key of the configuration.
+func hiddenKeyFlags(cmd *cobra.Command) {
 	for _, k := range flagKeys() {
 		if cmd.Flag(k.Flag) == nil {
 			cmd.Flags().String(k.Flag, "", k.Doc)
 			usage.Hide(cmd, k.Flag)
 		}
 	}
+}
+
+func oldDumpFlags(cmd *cobra.Command) {
+	hiddenKeyFlags(cmd)
 	cmd.Flags().Func("inner", "", func(string) error {
 		return errors.New("the maps hold no list of rules any more: use mknetd policy get -o yaml")
 	})
