@@ -2,6 +2,8 @@ package doctor
 
 import (
 	"context"
+	"os"
+	"strings"
 
 	"mknet/mknetd/internal/cluster"
 )
@@ -19,6 +21,15 @@ func checkCluster(ctx context.Context, n *Node) (found []Finding) {
 		found = append(found, Finding{What: o.What, Do: o.Do})
 	}
 	return found
+}
+
+// adviceForPod replaces the commands of systemd, if mknetd runs as a pod.
+func adviceForPod(do string) string {
+	if os.Getenv("KUBERNETES_SERVICE_HOST") == "" {
+		return do
+	}
+	const logs = "kubectl -n kube-system logs -l app=mknet --prefix"
+	return strings.NewReplacer("journalctl -u mknetd", logs, "systemctl status mknetd, or run: mknetd serve", logs).Replace(do)
 }
 
 // checkLoopback looks for a plugin that containerd calls although no CNI list names it.

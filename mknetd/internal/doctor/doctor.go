@@ -92,7 +92,7 @@ func (n *Node) Run(ctx context.Context, only ...string) ([]Finding, error) {
 		}
 		checking, cancel := context.WithTimeout(ctx, time.Minute)
 		for _, f := range c.run(checking, n) {
-			f.Check = c.name
+			f.Check, f.Do = c.name, adviceForPod(f.Do)
 			found = append(found, f)
 		}
 		cancel()
