@@ -64,6 +64,7 @@ type Rule struct {
 	Protocol Protocol
 	Ports    []PortRange    // empty: every packet, also without a port
 	CIDRs    []netip.Prefix // IPv4, canonical
+	Ranges   []AddressRange // more addresses; each counts as one CIDR
 	Groups   []string       // the peer must be in one of these
 	Policy   Key            // the document of the rule
 	Path     string         // place in that document, "spec.ingress[3]"
@@ -150,9 +151,12 @@ const (
 
 // Over returns one line for every exceeded limit.
 func (rs Rules) Over() (out []string) {
-	cidrs, ports := map[netip.Prefix]bool{}, map[[3]uint16]bool{}
+	cidrs, ports := map[any]bool{}, map[[3]uint16]bool{}
 	for _, r := range rs.List {
 		for _, p := range r.CIDRs {
+			cidrs[p] = true
+		}
+		for _, p := range r.Ranges {
 			cidrs[p] = true
 		}
 		for _, p := range r.Ports {

@@ -129,6 +129,16 @@ func (s *Set) Check(pools Pools) error {
 // Pools are the address pools of a daemon by name, see ChildPool.
 type Pools map[string]netip.Prefix
 
+// forPods reports whether a pool of pods has the address.
+func (pools Pools) forPods(a netip.Addr) bool {
+	for name, p := range pools {
+		if name != ChildPool && p.Contains(a) {
+			return true
+		}
+	}
+	return false
+}
+
 // Endpoint has the properties of an endpoint that policies use.
 type Endpoint struct {
 	Address   netip.Addr `json:"address"`
@@ -136,6 +146,8 @@ type Endpoint struct {
 	Namespace string     `json:"namespace,omitempty"` // of the pod, empty without one
 	// Name is the name of the pod. Without a pod it is the container ID.
 	Name string `json:"name,omitempty"`
+	// Child is true for a child kernel. It matters if pods have addresses of the same range.
+	Child bool `json:"child,omitempty"`
 }
 
 // Match reports whether the selector selects the endpoint.
@@ -197,21 +209,26 @@ func (p Policies) Rules() (out []Rules) {
 
 // For returns the policies of one endpoint. If several subnets and pools contain its
 // address, the longest prefix decides on the NetworkACL. If two are equal, the subnet wins.
+// In a cluster ChildPool has the range of the pods: then it holds only the children, and wins for them.
 func (s *Set) For(e Endpoint, pools Pools) Policies {
 	out := Policies{Groups: s.Groups(e)}
 	best := -1
 	take := func(p netip.Prefix, bonus int, acl string) {
-		if p.IsValid() && p.Contains(e.Address) && 2*p.Bits()+bonus > best {
-			best, out.ACL = 2*p.Bits()+bonus, s.acls[acl]
+		if p.IsValid() && p.Contains(e.Address) && 3*p.Bits()+bonus > best {
+			best, out.ACL = 3*p.Bits()+bonus, s.acls[acl]
 		}
 	}
 	for _, a := range s.attachments {
 		if a.Spec.NetworkACL != nil {
 			for _, p := range a.Spec.Subnets {
-				take(p, 1, a.Spec.NetworkACL.Name)
+				take(p, 2, a.Spec.NetworkACL.Name)
 			}
 			for _, name := range a.Spec.Pools {
-				take(pools[name], 0, a.Spec.NetworkACL.Name)
+				if name != ChildPool {
+					take(pools[name], 0, a.Spec.NetworkACL.Name)
+				} else if e.Child || !pools.forPods(e.Address) {
+					take(pools[name], 1, a.Spec.NetworkACL.Name)
+				}
 			}
 		}
 	}

@@ -133,6 +133,7 @@ func Match(rules policy.Rules, peer netip.Addr, proto uint8, port uint16, groups
 		return (r.Protocol == policy.AnyProtocol || r.Protocol == policy.Protocol(proto)) &&
 			(len(r.Ports) == 0 || slices.ContainsFunc(r.Ports, func(p policy.PortRange) bool { return p.From <= port && port <= p.To })) &&
 			(slices.ContainsFunc(r.CIDRs, func(p netip.Prefix) bool { return p.Contains(peer) }) ||
+				slices.ContainsFunc(r.Ranges, func(p policy.AddressRange) bool { return p.Contains(peer) }) ||
 				slices.ContainsFunc(r.Groups, func(g string) bool { return slices.Contains(groups, g) }))
 	})
 }

@@ -11,19 +11,21 @@ import (
 // (mknetd/internal/datapath/bpf/classifier.h). class is the class of the peer, 0: none. The
 // rule is -1 if none matches.
 func Lookup(table []byte, peer uint32, proto uint8, port uint16, class uint32) (rule int, action policy.Action) {
-	words, intervals := 1, 256 // for a small table
-	for 16*words+8+24*intervals+8*words*intervals != len(table) {
-		words, intervals = 4*words, 4*intervals
+	var words, intervals, classes int
+	for _, size := range [][3]int{{1, 256, 256}, {4, 1024, 1024}, {16, 4096, 65536}} {
+		if w, i, c := size[0], size[1], size[2]; 16*w+8+16*i+8*c+8*w*i == len(table) {
+			words, intervals, classes = w, i, c
+		}
 	}
 	u32 := func(at int) uint32 { return binary.LittleEndian.Uint32(table[at:]) }
 	u64 := func(at int) uint64 { return binary.LittleEndian.Uint64(table[at:]) }
 	starts := 16*words + 8
-	sets := starts + 12*intervals
-	rows := sets + 12*intervals
+	sets := starts + 8*intervals + 4*classes
+	rows := sets + 8*intervals + 4*classes
 	// row returns the bitmap of the last interval that begins at or below the key.
 	row := func(kind int, key uint32) (at int, occupied uint32, start uint32) {
 		i := 0
-		for i+1 < intervals && u32(starts+4*(kind*intervals+i+1)) <= key {
+		for i+1 < []int{intervals, intervals, classes}[kind] && u32(starts+4*(kind*intervals+i+1)) <= key {
 			i++
 		}
 		set := u32(sets + 4*(kind*intervals+i))

@@ -39,10 +39,13 @@ func (s Size) Number(unique uint32) uint32 { return unique<<2 | uint32(s) }
 // SizeOf returns the size of the table with this number.
 func SizeOf(number uint32) Size { return Size(number & 3) }
 
-// dimensions are the limits of a size: words of 64 rules, intervals of each kind, rows.
-type dimensions struct{ words, intervals, rows int }
+// dimensions are the limits of a size: words of 64 rules, intervals of addresses and of
+// ports, classes, rows.
+type dimensions struct{ words, intervals, classes, rows int }
 
-var sizes = [...]dimensions{Small: {1, 256, 256}, Medium: {4, 1024, 1024}, Large: {16, 4096, 4096}}
+// A large table has room for a class for each pod of a cluster, because the policies of any
+// tenant can tell all pods apart.
+var sizes = [...]dimensions{Small: {1, 256, 256, 256}, Medium: {4, 1024, 1024, 1024}, Large: {16, 4096, 65536, 4096}}
 
 // The kinds of intervals, as in datapath/bpf/policy_maps.h.
 const (
@@ -60,8 +63,8 @@ func (d dimensions) offsets() (o offsets) {
 	o.pass = 8 * d.words
 	o.otherwise = o.pass + 8*d.words
 	o.start = o.otherwise + 8
-	o.set = o.start + 4*kinds*d.intervals
-	o.bits = o.set + 4*kinds*d.intervals
+	o.set = o.start + 4*(2*d.intervals+d.classes)
+	o.bits = o.set + 4*(2*d.intervals+d.classes)
 	o.end = o.bits + 8*d.words*d.rows
 	return o
 }
@@ -99,8 +102,11 @@ func Compile(rules policy.Rules, classes map[uint32][]string) (size Size, table 
 		size++
 	}
 	d := sizes[size]
-	if longest > d.intervals {
-		over = append(over, fmt.Sprintf("names the groups of %d classes, at most %d fit", longest, d.intervals))
+	places := [kinds]int{d.intervals, d.intervals, d.classes}
+	for k, what := range [kinds]string{"has %d intervals of addresses", "has %d intervals of ports", "names the groups of %d classes"} {
+		if len(all[k].starts) > places[k] {
+			over = append(over, fmt.Sprintf(what+", at most %d fit", len(all[k].starts), places[k]))
+		}
 	}
 	if len(rows) > d.rows {
 		over = append(over, fmt.Sprintf("has %d different sets of rules for a packet, at most %d fit", len(rows), d.rows))
@@ -117,7 +123,7 @@ func Compile(rules policy.Rules, classes map[uint32][]string) (size Size, table 
 	binary.LittleEndian.PutUint64(table[at.otherwise:], actions[rules.Default])
 	for k, kind := range all {
 		set := uint32(0)
-		for i := range d.intervals {
+		for i := range places[k] {
 			start := unused
 			if i < len(kind.starts) {
 				start = kind.starts[i]
@@ -200,11 +206,16 @@ type span struct {
 }
 
 func addresses(rules policy.Rules) (out []span) {
+	add := func(rule int, r policy.AddressRange) {
+		first, last := r.First.As4(), r.Last.As4()
+		out = append(out, span{rule, binary.BigEndian.Uint32(first[:]), binary.BigEndian.Uint32(last[:])})
+	}
 	for i, r := range rules.List {
 		for _, p := range r.CIDRs {
-			b := p.Addr().As4()
-			first := binary.BigEndian.Uint32(b[:])
-			out = append(out, span{i, first, first | uint32(uint64(1)<<(32-p.Bits())-1)})
+			add(i, policy.RangeOf(p))
+		}
+		for _, between := range r.Ranges {
+			add(i, between)
 		}
 	}
 	return out

@@ -129,21 +129,21 @@ func TestDifferential(t *testing.T) {
 	}
 }
 
-// 1,024 rules with different peers and ports fit, and 4,096 classes. One more does not.
+// 1,024 rules with different peers and ports fit, and 65,536 classes. One more does not.
 func TestLimits(t *testing.T) {
 	rules, many := policy.Rules{Default: policy.Deny}, map[uint32][]string{}
 	for i := range policy.MaxRules {
 		p, _ := address(0x0a000000 + uint32(4*i)).Prefix(32)
 		rules.List = append(rules.List, policy.Rule{Action: policy.Pass, Protocol: policy.TCP, CIDRs: []netip.Prefix{p}, Groups: []string{"a"}, Ports: []policy.PortRange{{From: uint16(2*i + 1), To: uint16(2*i + 1)}}})
 	}
-	for i := range uint32(4096) {
+	for i := range uint32(65536) {
 		many[i+1] = []string{"a"}
 	}
 	if size, _, over := classifier.Compile(rules, many); size != classifier.Large || over != nil {
 		t.Errorf("size %d, %q", size, over)
 	}
-	many[4097] = []string{"a"}
-	if size, table, over := classifier.Compile(rules, many); size != classifier.Closed || table != nil || !slices.Equal(over, []string{"names the groups of 4097 classes, at most 4096 fit"}) {
+	many[65537] = []string{"a"}
+	if size, table, over := classifier.Compile(rules, many); size != classifier.Closed || table != nil || !slices.Equal(over, []string{"names the groups of 65537 classes, at most 65536 fit"}) {
 		t.Errorf("one class more: size %d, %q", size, over)
 	}
 	rules.List = append(rules.List, rules.List[0])

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"sync"
 	"time"
 
@@ -46,6 +47,7 @@ func connect(kubeconfig string) (c clients, err error) {
 	if err != nil {
 		return c, fmt.Errorf("kubernetes: %w", err)
 	}
+	cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { return eitherVersion{next} })
 	scheme := runtime.NewScheme()
 	client := func(path string, version schema.GroupVersion, add func(*runtime.Scheme) error) (rest.Interface, error) {
 		if err := add(scheme); err != nil {
@@ -63,7 +65,7 @@ func connect(kubeconfig string) (c clients, err error) {
 		c.networking, err = client("/apis", networkingv1.SchemeGroupVersion, networkingv1.AddToScheme)
 	}
 	if err == nil {
-		c.policy, err = client("/apis", schema.GroupVersion(v1beta1.GroupVersion), v1beta1.Install)
+		c.policy, err = client("/apis", schema.GroupVersion(v1beta1.GroupVersion), addClusterPolicies)
 	}
 	if err == nil {
 		// Package policy reads these itself, from JSON.

@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"mknet/mknetd/internal/enforcer"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -22,7 +23,7 @@ const podWait = 10 * time.Second
 // pods are this node's pods with active policies.
 type pods struct {
 	mu      sync.Mutex
-	known   map[types.UID]knownPod // by the UID that mk-cni gets from kubelet
+	known   map[types.UID]knownPod // by podKey
 	changed chan struct{}          // closed at the next change
 }
 
@@ -31,13 +32,13 @@ type knownPod struct {
 	class  string // runtimeClassName
 }
 
-// podUID returns the UID that mk-cni gets from kubelet. A static pod has another UID in
-// the API server.
-func podUID(pod metav1.Object) types.UID {
+// podKey returns the key by which an ADD finds the pod. A static pod has one UID in kubelet
+// and another in the API server.
+func podKey(pod metav1.Object) string {
 	if uid := pod.GetAnnotations()[corev1.MirrorPodAnnotationKey]; uid != "" {
-		return types.UID(uid)
+		return enforcer.StaticPod(pod.GetNamespace(), pod.GetName(), uid)
 	}
-	return pod.GetUID()
+	return string(pod.GetUID())
 }
 
 func (p *pods) set(pod *corev1.Pod) {
@@ -47,7 +48,7 @@ func (p *pods) set(pod *corev1.Pod) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.known[podUID(pod)] = k
+	p.known[types.UID(podKey(pod))] = k
 	close(p.changed)
 	p.changed = make(chan struct{})
 }
@@ -69,6 +70,9 @@ func (n *Node) Admit(ctx context.Context, pod endpoint.Pod) (endpoint.Mode, erro
 	for {
 		n.pods.mu.Lock()
 		k, known := n.pods.known[types.UID(pod.UID)]
+		if !known {
+			k, known = n.pods.known[types.UID(enforcer.StaticPod(pod.Namespace, pod.Name, pod.UID))]
+		}
 		changed := n.pods.changed
 		n.pods.mu.Unlock()
 		if known {
@@ -80,7 +84,7 @@ func (n *Node) Admit(ctx context.Context, pod endpoint.Pod) (endpoint.Mode, erro
 		select {
 		case <-changed:
 		case <-late.C:
-			return "", api.Retryablef(api.Unavailable, "pod %s/%s with UID %s: the API server has not told mknetd about it within %s, so its policies are not known", pod.Namespace, pod.Name, pod.UID, podWait)
+			return "", api.Retryablef(api.Unavailable, "pod %s/%s with UID %s: the API server has not told mknetd about it within %s, so its policies are not known. If it is a static pod, kubelet's log says why its mirror pod is refused, for example by PodSecurity", pod.Namespace, pod.Name, pod.UID, podWait)
 		case <-ctx.Done():
 			return "", context.Cause(ctx)
 		}

@@ -1,12 +1,9 @@
 package cluster
 
 import (
-	"cmp"
 	"log/slog"
 	"net/netip"
-	"reflect"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -29,6 +26,8 @@ type Enforcer interface {
 	SetGroups(netip.Addr, []string) error
 	// Together brings all that do sets to the kernel at once.
 	Together(do func()) error
+	// Over returns the limits that close a tier of a pod.
+	Over(uid string, d policy.Direction, tier policy.Tier) []string
 }
 
 // Policies converts the cluster's objects into rules for this node's pods, and groups
@@ -41,6 +40,7 @@ type Policies struct {
 	log  *slog.Logger
 
 	sources    map[types.UID]*source
+	tenants    map[string]*tenant // by namespace
 	groups     map[string]*group
 	namespaces map[string]*namespace // the empty name is for the nodes
 	documents  map[types.UID]document
@@ -51,6 +51,7 @@ type Policies struct {
 	addresses  map[netip.Addr]*address
 	restored   map[string]bool // UIDs of pods that still have the rules from before a restart; nil after refresh
 
+	renumbered                 bool // a named port has gained or lost a number, see together
 	changedPods, changedOthers bool // since the last save
 }
 
@@ -58,8 +59,8 @@ type Policies struct {
 type group struct {
 	selector
 	name    string
-	users   int          // number of policies that use it
-	numbers map[port]int // for a named port: number of members for each port number
+	users   int             // number of policies that use it
+	numbers map[portUse]int // for a named port: number of members for each port number
 }
 
 type namespace struct {
@@ -72,7 +73,7 @@ type namespace struct {
 // member is a pod or node. It may be in groups.
 type member struct {
 	name      string
-	local     string // UID for the pod's ADD, if the pod is on this node
+	local     string // podKey, if the pod is on this node
 	namespace *namespace
 	labels    labels.Set
 	addresses []netip.Addr
@@ -82,12 +83,7 @@ type member struct {
 	groups    []string
 	seats     []seat
 	rules     []policy.Rules // nil: not known yet
-}
-
-// seat counts a member's named port in a group.
-type seat struct {
-	*group
-	port
+	trimmed   []*source      // policies that have lost numbers of named ports in rules
 }
 
 // address may have several members for a while, because the API server may still show a
@@ -102,14 +98,27 @@ func NewPolicies(node string, to Enforcer, log *slog.Logger) *Policies {
 	return &Policies{
 		node: node, to: to, log: log,
 		sources: map[types.UID]*source{}, groups: map[string]*group{}, namespaces: map[string]*namespace{}, names: map[types.UID]string{},
-		documents: map[types.UID]document{}, attached: &policy.Set{},
+		documents: map[types.UID]document{}, attached: &policy.Set{}, tenants: map[string]*tenant{},
 		members: map[types.UID]*member{}, local: map[*member]bool{}, addresses: map[netip.Addr]*address{}, restored: map[string]bool{},
 	}
 }
 
 // Set adds or updates an object. It stores labels, but not the whole object.
 func (p *Policies) Set(object metav1.Object) {
-	p.report(p.to.Together(func() { p.set(object) }))
+	p.together(func() { p.set(object) })
+}
+
+// together brings one change to the kernel. A new group can bring thousands of port numbers,
+// so the rules follow them once, at the end.
+func (p *Policies) together(change func()) {
+	p.report(p.to.Together(func() {
+		if change(); p.renumbered {
+			p.renumbered = false
+			for m := range p.local {
+				p.judge(m)
+			}
+		}
+	}))
 }
 
 func (p *Policies) set(object metav1.Object) {
@@ -118,7 +127,7 @@ func (p *Policies) set(object metav1.Object) {
 		p.names[o.UID] = o.Name
 		p.setNamespace(p.namespace(o.Name), o.Labels)
 	case *networkingv1.NetworkPolicy:
-		p.setSource(o.UID, networkPolicy(o))
+		p.setTenantPolicy(o.Namespace, o.UID, networkPolicy(o))
 	case *v1beta1.ClusterNetworkPolicy:
 		p.setSource(o.UID, clusterPolicy(o))
 	case *unstructured.Unstructured:
@@ -140,7 +149,7 @@ func (p *Policies) set(object metav1.Object) {
 		}
 		m := member{name: o.Name, namespace: p.namespace(o.Namespace), labels: o.Labels, created: o.CreationTimestamp, ending: o.DeletionTimestamp != nil, ports: portsOf(o)}
 		if o.Spec.NodeName == p.node {
-			m.local = string(podUID(o))
+			m.local = podKey(o)
 		}
 		for _, ip := range o.Status.PodIPs {
 			m.addresses = appendIPv4(m.addresses, ip.IP)
@@ -151,7 +160,7 @@ func (p *Policies) set(object metav1.Object) {
 
 // Remove removes an object by its UID.
 func (p *Policies) Remove(uid types.UID) {
-	p.report(p.to.Together(func() { p.remove(uid) }))
+	p.together(func() { p.remove(uid) })
 }
 
 func (p *Policies) remove(uid types.UID) {
@@ -166,7 +175,9 @@ func (p *Policies) remove(uid types.UID) {
 		m.local, m.addresses, m.namespace = "", nil, &namespace{}
 		p.place(m) // removes it from all groups
 	}
-	if p.sources[uid] != nil {
+	if s := p.sources[uid]; s != nil && s.tier == policy.TierNetwork {
+		p.setTenantPolicy(s.object.Namespace, uid, nil)
+	} else if s != nil {
 		p.setSource(uid, nil)
 	}
 	delete(p.documents, uid)
@@ -221,8 +232,8 @@ func (p *Policies) setSource(uid types.UID, now *source) {
 		now = &source{}
 	} else {
 		p.sources[uid] = now
-		for _, err := range now.errs {
-			p.log.Warn("mknet cannot enforce a rule as it is written", "policy", now.key.String(), "err", err)
+		if len(now.errs) > 0 {
+			p.log.Warn("mknet cannot enforce a rule as it is written", "policy", now.key.String(), "err", now.errs[0], "faults", len(now.errs))
 		}
 	}
 	if before == nil {
@@ -232,7 +243,7 @@ func (p *Policies) setSource(uid types.UID, now *source) {
 	for name, s := range now.groups {
 		g := p.groups[name]
 		if g == nil {
-			g = &group{selector: s, name: name, numbers: map[port]int{}}
+			g = &group{selector: s, name: name, numbers: map[portUse]int{}}
 			p.groups[name] = g
 			p.eachNamespace(g, changed, func(ns *namespace) { ns.groups = append(ns.groups, g) })
 		}
@@ -341,10 +352,11 @@ func (p *Policies) place(m *member) {
 		}
 		if g.port == "" {
 			groups = append(groups, g.name)
+			continue
 		}
 		for _, o := range m.ports {
-			if g.port != "" && o.name == g.port {
-				groups, seats = append(groups, o.numbered(g.name)), append(seats, seat{g, o})
+			if o.name == g.port {
+				groups, seats = append(groups, o.numbered(g.name)), append(seats, seat{g, portUse{o, m.namespace.name}})
 			}
 		}
 	}
@@ -356,12 +368,12 @@ func (p *Policies) place(m *member) {
 	groups = sorted(groups)
 	numbers := false // a port number is new or gone, so rules must change
 	for _, s := range seats {
-		s.numbers[s.port]++
-		numbers = numbers || s.numbers[s.port] == 1
+		s.numbers[s.portUse]++
+		numbers = numbers || s.numbers[s.portUse] == 1
 	}
 	for _, s := range m.seats {
-		if s.numbers[s.port]--; s.numbers[s.port] == 0 {
-			delete(s.numbers, s.port)
+		if s.numbers[s.portUse]--; s.numbers[s.portUse] == 0 {
+			delete(s.numbers, s.portUse)
 			numbers = true
 		}
 	}
@@ -377,52 +389,7 @@ func (p *Policies) place(m *member) {
 			p.settle(a)
 		}
 	}
-	if numbers {
-		for o := range p.local {
-			if o.rules != nil {
-				p.judge(o)
-			}
-		}
-	}
-}
-
-// judge finds the rules of a pod on this node.
-func (p *Policies) judge(m *member) {
-	if m.local == "" || p.restored[m.local] {
-		return
-	}
-	var selecting []*source
-	for _, s := range p.sources {
-		if s.subject.selects(m) {
-			selecting = append(selecting, s)
-		}
-	}
-	slices.SortFunc(selecting, func(a, b *source) int {
-		return cmp.Or(cmp.Compare(a.tier, b.tier), cmp.Compare(a.priority, b.priority), strings.Compare(a.key.Name, b.key.Name))
-	})
-	rules := []policy.Rules{}
-	for _, d := range policy.Directions {
-		for _, s := range selecting {
-			list, says := s.rules[d]
-			if !says {
-				continue
-			}
-			if last := len(rules) - 1; last < 0 || rules[last].Tier != s.tier || rules[last].Direction != d {
-				rules = append(rules, policy.Rules{Tier: s.tier, Direction: d, Default: policy.Pass})
-			}
-			to := &rules[len(rules)-1]
-			if s.tier == policy.TierNetwork {
-				to.Default = policy.Deny
-			}
-			for _, r := range list {
-				to.List = append(to.List, r.expand(m.ports, func(group string) map[port]int { return p.groups[group].numbers })...)
-			}
-		}
-	}
-	if !reflect.DeepEqual(rules, m.rules) {
-		m.rules = rules
-		p.push(m)
-	}
+	p.renumbered = p.renumbered || numbers
 }
 
 func (p *Policies) push(m *member) {
@@ -439,29 +406,9 @@ func (s selector) reaches(ns *namespace) bool {
 }
 
 func (s selector) selects(m *member) bool {
-	return s.reaches(m.namespace) && s.objects.Matches(m.labels) && (s.within == nil || slices.ContainsFunc(s.within, func(p netip.Prefix) bool {
+	return s.reaches(m.namespace) && s.objects.Matches(m.labels) && (s.within == nil || slices.ContainsFunc(s.within, func(p policy.AddressRange) bool {
 		return slices.ContainsFunc(m.addresses, p.Contains)
 	}))
-}
-
-// portsOf returns the ports of all containers that run during the pod's whole life.
-func portsOf(pod *corev1.Pod) (out []port) {
-	containers := slices.Clone(pod.Spec.Containers)
-	for _, c := range pod.Spec.InitContainers {
-		if c.RestartPolicy != nil && *c.RestartPolicy == corev1.ContainerRestartPolicyAlways {
-			containers = append(containers, c)
-		}
-	}
-	for _, c := range containers {
-		for _, o := range c.Ports {
-			if o.Name != "" {
-				protocol, _ := policy.ParseProtocol(cmp.Or(string(o.Protocol), "TCP"))
-				number := uint16(o.ContainerPort)
-				out = append(out, port{o.Name, protocol, policy.PortRange{From: number, To: number}})
-			}
-		}
-	}
-	return out
 }
 
 func appendIPv4(to []netip.Addr, text string) []netip.Addr {

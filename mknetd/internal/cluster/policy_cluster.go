@@ -23,7 +23,7 @@ var clusterActions = map[v1beta1.ClusterNetworkPolicyRuleAction]policy.Action{
 // clusterPolicy converts a ClusterNetworkPolicy. Its first matching rule decides.
 func clusterPolicy(cnp *v1beta1.ClusterNetworkPolicy) *source {
 	s := &source{
-		key:  policy.Key{Kind: "ClusterNetworkPolicy", Name: cnp.Name},
+		key: policy.Key{Kind: "ClusterNetworkPolicy", Name: cnp.Name}, object: reference(v1beta1.GroupVersion.String(), "ClusterNetworkPolicy", cnp),
 		tier: policy.TierAdmin, priority: cnp.Spec.Priority, rules: map[policy.Direction][]rule{}, groups: map[string]selector{},
 	}
 	if cnp.Spec.Tier == v1beta1.BaselineTier {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"mknet/spec/policy"
@@ -16,9 +17,11 @@ import (
 type document struct {
 	objects []policy.Object // one, or none if there is a fault
 	fault   string
+	object  corev1.ObjectReference // for Events
 }
 
 func readDocument(o *unstructured.Unstructured) (d document) {
+	d.object = reference(o.GetAPIVersion(), o.GetKind(), o)
 	text, err := json.Marshal(map[string]any{
 		"apiVersion": o.GetAPIVersion(), "kind": o.GetKind(), "metadata": map[string]string{"name": o.GetName()}, "spec": o.Object["spec"],
 	})

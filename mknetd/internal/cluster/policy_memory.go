@@ -136,7 +136,8 @@ func (n *Node) savePodsLocked() {
 func (n *Node) rememberPolicies(ctx context.Context) {
 	n.policyMu.Lock()
 	defer n.policyMu.Unlock()
-	n.policies.refresh()
+	n.policies.together(n.policies.refresh)
+	n.work.Go(func() { n.sendEvents(ctx) })
 	n.savePodsLocked()
 	debug.FreeOSMemory() // the first lists took more than mknetd needs from now on
 	for {

@@ -17,7 +17,8 @@ import (
 // rules denies everything.
 func networkPolicy(np *networkingv1.NetworkPolicy) *source {
 	s := &source{
-		key:  policy.Key{Kind: "NetworkPolicy", Name: np.Namespace + "/" + np.Name},
+		key:    policy.Key{Kind: "NetworkPolicy", Name: np.Namespace + "/" + np.Name},
+		object: reference(networkingv1.SchemeGroupVersion.String(), "NetworkPolicy", np), created: np.CreationTimestamp.Time,
 		tier: policy.TierNetwork, rules: map[policy.Direction][]rule{}, groups: map[string]selector{},
 	}
 	home := labels.SelectorFromSet(labels.Set{corev1.LabelMetadataName: np.Namespace})
@@ -67,8 +68,10 @@ func networkPeers(home labels.Selector, list []networkingv1.NetworkPolicyPeer) (
 			whole, bad := ipv4([]string{block.CIDR})
 			holes, worse := ipv4(block.Except)
 			err = errors.Join(err, bad, worse)
-			for _, p := range whole {
-				one.cidrs = without(p, holes)
+			if len(whole) > 0 && len(holes) > 0 {
+				one.ranges = policy.RangeOf(whole[0]).Without(holes)
+			} else {
+				one.cidrs = whole
 			}
 		} else {
 			var bad error
@@ -111,5 +114,8 @@ func selectorOf(home labels.Selector, namespaces, pods *metav1.LabelSelector) (s
 	if pods != nil && err == nil {
 		s.objects, err = metav1.LabelSelectorAsSelector(pods)
 	}
-	return s, err
+	if err != nil {
+		return selector{}, err // selects nothing
+	}
+	return s, nil
 }

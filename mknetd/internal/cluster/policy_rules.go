@@ -1,14 +1,15 @@
 package cluster
 
 import (
-	"cmp"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
-	"strings"
+	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
 	"mknet/spec/policy"
@@ -17,19 +18,22 @@ import (
 // source is a NetworkPolicy or ClusterNetworkPolicy, converted to a common form.
 type source struct {
 	key      policy.Key
+	object   corev1.ObjectReference // for Events
+	created  time.Time
 	tier     policy.Tier
 	priority int32 // the lowest number comes first
 	subject  selector
 	rules    map[policy.Direction][]rule // without an entry, the policy does not affect this direction
 	groups   map[string]selector         // groups in the rules
+	pairs    int                         // of a peer and a named port; each is a group
 	errs     []error                     // errors of rules that mknet cannot enforce as written
 }
 
 // selector selects pods or, without namespaces, nodes.
 type selector struct {
 	namespaces, objects labels.Selector
-	within              []netip.Prefix // if not nil: only pods with an address in one of these
-	port                string         // if not empty: only pods with a port of this name
+	within              []policy.AddressRange // if not nil: only pods with an address in one of these
+	port                string                // if not empty: only pods with a port of this name
 }
 
 // String returns a unique text, which is the name of the selector's group.
@@ -43,6 +47,9 @@ func (s selector) String() string {
 	}
 	if s.port != "" {
 		text += ":" + s.port
+	}
+	if len(text) > 256 { // each member carries the name, and a tenant chooses its length
+		text = fmt.Sprintf("%.128s...%x", text, sha256.Sum256([]byte(text)))
 	}
 	return text
 }
@@ -71,6 +78,15 @@ var allPorts = policy.PortRange{To: 65535}
 type peers struct {
 	selector selector
 	cidrs    []netip.Prefix
+	ranges   []policy.AddressRange // of an ipBlock with holes
+}
+
+func (p peers) addresses() []policy.AddressRange {
+	all := slices.Clip(p.ranges)
+	for _, cidr := range p.cidrs {
+		all = append(all, policy.RangeOf(cidr))
+	}
+	return all
 }
 
 var anyPeer = peers{cidrs: []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0)}}
@@ -90,20 +106,26 @@ func (s *source) add(d policy.Direction, action policy.Action, to []peers, ports
 		r.targets = map[string][]string{}
 	}
 	named := func(p port) bool { return r.targets != nil && p.name != "" }
-	plain := len(ports) == 0 || slices.ContainsFunc(ports, func(p port) bool { return !named(p) })
+	names := slices.DeleteFunc(slices.Clone(ports), func(p port) bool { return !named(p) })
+	plain := len(ports) == 0 || len(names) < len(ports)
+	if pairs := len(to) * len(names); s.pairs+pairs > maxSelectors {
+		s.refuse(d, action, fmt.Errorf("the policy has more than %d pairs of a peer and a named port", maxSelectors))
+		return
+	}
+	s.pairs += len(to) * len(names)
 	for _, peer := range to {
 		if peer.selector.objects == nil {
-			r.CIDRs = append(r.CIDRs, peer.cidrs...)
+			r.CIDRs, r.Ranges = append(r.CIDRs, peer.cidrs...), append(r.Ranges, peer.ranges...)
 		} else if plain {
 			r.Groups = append(r.Groups, s.group(peer.selector))
 		}
-		for _, p := range ports {
-			if !named(p) || peer.selector.objects == nil && peer.cidrs == nil {
+		for _, p := range names {
+			if peer.selector.objects == nil && len(peer.cidrs)+len(peer.ranges) == 0 {
 				continue
 			}
 			target := peer.selector
 			if target.objects == nil {
-				target = selector{namespaces: labels.Everything(), objects: labels.Everything(), within: peer.cidrs}
+				target = selector{namespaces: labels.Everything(), objects: labels.Everything(), within: peer.addresses()}
 			}
 			target.port = p.name
 			r.targets[p.name] = append(r.targets[p.name], s.group(target))
@@ -116,7 +138,7 @@ func (s *source) add(d policy.Direction, action policy.Action, to []peers, ports
 // refuse adds a safe rule instead of one that mknet cannot enforce: an "allow" allows
 // nothing, and a "deny" denies everything.
 func (s *source) refuse(d policy.Direction, action policy.Action, err error) {
-	s.errs = append(s.errs, fmt.Errorf("spec.%s[%d]: %w", d, len(s.rules[d]), err))
+	s.errs = append(s.errs, fmt.Errorf("spec.%s[%d] allows nothing: %w", d, len(s.rules[d]), err))
 	if action == policy.Allow {
 		s.add(d, action, nil, nil)
 	} else {
@@ -131,19 +153,20 @@ func (s *source) group(sel selector) string {
 }
 
 // expand converts the rule for a pod with these ports. numbers returns the port numbers
-// in a group.
-func (r *rule) expand(own []port, numbers func(group string) map[port]int) (out []policy.Rule) {
-	add := func(protocol policy.Protocol, ports []policy.PortRange, cidrs []netip.Prefix, groups []string) {
-		if one := r.Rule; len(cidrs)+len(groups) > 0 {
-			one.Protocol, one.Ports, one.CIDRs, one.Groups = protocol, ports, cidrs, groups
+// in a group, see share.
+func (r *rule) expand(own []port, numbers func(group string) (kept, rest []port)) (out []policy.Rule) {
+	add := func(protocol policy.Protocol, ports []policy.PortRange, to policy.Rule) {
+		if one := r.Rule; len(to.CIDRs)+len(to.Ranges)+len(to.Groups) > 0 {
+			one.Protocol, one.Ports, one.CIDRs, one.Ranges, one.Groups = protocol, ports, to.CIDRs, to.Ranges, to.Groups
 			out = append(out, one)
 		}
 	}
 	if len(r.ports) == 0 {
-		add(policy.AnyProtocol, nil, r.CIDRs, r.Groups)
+		add(policy.AnyProtocol, nil, r.Rule)
 		return out
 	}
 	ranges, members := map[policy.Protocol][]policy.PortRange{}, map[port][]string{}
+	var unlisted []string
 	for _, p := range r.ports {
 		if p.name == "" {
 			ranges[p.protocol] = append(ranges[p.protocol], p.PortRange)
@@ -155,7 +178,13 @@ func (r *rule) expand(own []port, numbers func(group string) map[port]int) (out 
 			}
 		}
 		for _, g := range r.targets[p.name] {
-			for n := range numbers(g) {
+			kept, rest := numbers(g)
+			for _, n := range rest {
+				if p.fits(n) {
+					unlisted = append(unlisted, n.numbered(g))
+				}
+			}
+			for _, n := range kept {
 				if p.fits(n) {
 					members[n] = append(members[n], n.numbered(g))
 				}
@@ -167,12 +196,14 @@ func (r *rule) expand(own []port, numbers func(group string) map[port]int) (out 
 		if slices.Contains(ports, allPorts) {
 			ports = nil
 		}
-		add(protocol, ports, r.CIDRs, r.Groups)
+		add(protocol, ports, r.Rule)
 	}
-	for _, n := range slices.SortedFunc(maps.Keys(members), func(a, b port) int {
-		return cmp.Or(cmp.Compare(a.protocol, b.protocol), cmp.Compare(a.From, b.From), strings.Compare(a.name, b.name))
-	}) {
-		add(n.protocol, []policy.PortRange{n.PortRange}, nil, sorted(members[n]))
+	for _, n := range slices.SortedFunc(maps.Keys(members), port.compare) {
+		add(n.protocol, []policy.PortRange{n.PortRange}, policy.Rule{Groups: sorted(members[n])})
+	}
+	if len(unlisted) > 0 && r.Action != policy.Allow { // these peers must not escape the rule
+		add(policy.AnyProtocol, nil, policy.Rule{Groups: sorted(unlisted)})
+		out[len(out)-1].Action = policy.Deny
 	}
 	return out
 }
@@ -188,22 +219,6 @@ func ipv4[S ~string](texts []S) (out []netip.Prefix, err error) {
 		}
 	}
 	return out, err
-}
-
-// without returns the parts of the prefix outside all holes.
-func without(p netip.Prefix, holes []netip.Prefix) []netip.Prefix {
-	holes = slices.DeleteFunc(slices.Clone(holes), func(h netip.Prefix) bool { return !h.Overlaps(p) })
-	if len(holes) == 0 {
-		return []netip.Prefix{p}
-	}
-	if slices.ContainsFunc(holes, func(h netip.Prefix) bool { return h.Bits() <= p.Bits() }) {
-		return nil
-	}
-	low := netip.PrefixFrom(p.Addr(), p.Bits()+1)
-	upper := p.Addr().As4()
-	upper[p.Bits()/8] |= 0x80 >> (p.Bits() % 8)
-	high := netip.PrefixFrom(netip.AddrFrom4(upper), p.Bits()+1)
-	return append(without(low, holes), without(high, holes)...)
 }
 
 func sorted(names []string) []string {

@@ -48,6 +48,15 @@ func (k *kernel) SetPod(uid string, rules []policy.Rules, groups []string) error
 
 func (k *kernel) Together(do func()) error { do(); return nil }
 
+func (k *kernel) Over(uid string, d policy.Direction, tier policy.Tier) []string {
+	for _, rules := range k.pods[uid].rules {
+		if rules.Direction == d && rules.Tier == tier {
+			return rules.Over()
+		}
+	}
+	return nil
+}
+
 func (k *kernel) SetGroups(a netip.Addr, groups []string) error {
 	k.calls++
 	k.groups[a] = groups
@@ -89,11 +98,15 @@ func (k *kernel) judge(d policy.Direction, pod, peer *corev1.Pod, p packet) bool
 		if rules.Direction != d {
 			continue
 		}
+		if rules.Over() != nil {
+			return false
+		}
 		action := rules.Default
 		for _, r := range rules.List {
 			if (r.Protocol == policy.AnyProtocol || r.Protocol == p.protocol) &&
 				(len(r.Ports) == 0 || slices.ContainsFunc(r.Ports, func(o policy.PortRange) bool { return o.From <= p.port && p.port <= o.To })) &&
 				(slices.ContainsFunc(r.CIDRs, func(c netip.Prefix) bool { return c.Contains(at) }) ||
+					slices.ContainsFunc(r.Ranges, func(c policy.AddressRange) bool { return c.Contains(at) }) ||
 					slices.ContainsFunc(r.Groups, func(g string) bool { return slices.Contains(groups, g) })) {
 				action = r.Action
 				break
@@ -396,6 +409,7 @@ func BenchmarkPod(b *testing.B) {
 // discard is an Enforcer that does nothing.
 type discard struct{ calls int }
 
-func (d *discard) SetPod(string, []policy.Rules, []string) error { d.calls++; return nil }
-func (d *discard) Together(do func()) error                      { do(); return nil }
-func (d *discard) SetGroups(netip.Addr, []string) error          { d.calls++; return nil }
+func (d *discard) SetPod(string, []policy.Rules, []string) error       { d.calls++; return nil }
+func (d *discard) Over(string, policy.Direction, policy.Tier) []string { return nil }
+func (d *discard) Together(do func()) error                            { do(); return nil }
+func (d *discard) SetGroups(netip.Addr, []string) error                { d.calls++; return nil }

@@ -26,12 +26,14 @@ type server struct {
 	objects  map[string]map[string]metav1.Object // by resource and name
 	watchers map[chan event]string               // with their resource
 	patches  chan string
+	events   []string // bodies of the created Events
 }
 
 var kinds = map[string]metav1.TypeMeta{
 	"nodes": {APIVersion: "v1", Kind: "Node"}, "pods": {APIVersion: "v1", Kind: "Pod"}, "namespaces": {APIVersion: "v1", Kind: "Namespace"},
-	"networkpolicies": {APIVersion: "networking.k8s.io/v1", Kind: "NetworkPolicy"},
-	"securitygroups":  {APIVersion: policy.APIVersion, Kind: "SecurityGroup"}, "attachments": {APIVersion: policy.APIVersion, Kind: "Attachment"},
+	"networkpolicies":        {APIVersion: "networking.k8s.io/v1", Kind: "NetworkPolicy"},
+	"clusternetworkpolicies": {APIVersion: "policy.networking.k8s.io/v1alpha2", Kind: "ClusterNetworkPolicy"},
+	"securitygroups":         {APIVersion: policy.APIVersion, Kind: "SecurityGroup"}, "attachments": {APIVersion: policy.APIVersion, Kind: "Attachment"},
 }
 
 type event struct {
@@ -50,12 +52,15 @@ func serve(t testing.TB) *server {
 }
 
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	_, rest, _ := strings.Cut(r.URL.Path, "/v1/")
+	_, rest, _ := strings.Cut(strings.Replace(r.URL.Path, "/v1alpha2/", "/v1/", 1), "/v1/")
 	path := strings.Split(rest, "/")
 	w.Header().Set("Content-Type", "application/json")
 	s.mu.Lock()
 	objects := s.objects[path[0]]
 	switch {
+	case r.Method == http.MethodPost && strings.HasSuffix(rest, "/events"):
+		body, _ := io.ReadAll(r.Body)
+		s.events = append(s.events, string(body))
 	case objects == nil:
 		w.WriteHeader(http.StatusNotFound)
 	case r.Method == http.MethodPatch:

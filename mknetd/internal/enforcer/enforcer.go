@@ -51,6 +51,7 @@ type Enforcer struct {
 	documents map[string]*layers           // rules from documents, by the documents' names
 	tables    map[[sha256.Size]byte]*table // by a hash of the rules, so that endpoints share tables
 	classes   map[uint32][]string          // groups of each class
+	swept     int                          // number of classes after the last sweep
 
 	// The content of the maps.
 	points     map[netip.Addr]point
@@ -222,36 +223,6 @@ func (e *Enforcer) Together(do func()) error {
 	return e.writeLocked()
 }
 
-// SetPod sets the rules and groups that Kubernetes has for a pod of this node, before
-// or after its endpoint is made. Without both it forgets the pod, but a remaining
-// endpoint keeps its rules.
-func (e *Enforcer) SetPod(uid string, rules []policy.Rules, groups []string) error {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if rules == nil && groups == nil {
-		delete(e.pods, uid)
-		return nil
-	}
-	e.pods[uid] = e.layersLocked(rules, groups)
-	for a, ep := range e.endpoints {
-		if ep.Pod == uid {
-			ep.pod, e.changed[a] = e.pods[uid], true
-		}
-	}
-	e.stale = true
-	if e.together.Load() {
-		return nil
-	}
-	return e.writeLocked()
-}
-
-// HasRules returns true if Kubernetes has rules for the pod.
-func (e *Enforcer) HasRules(uid string) bool {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.pods[uid] != nil && len(e.pods[uid].rules) > 0
-}
-
 // SetGroups sets the groups that Kubernetes has for an address that is no pod of this
 // node.
 func (e *Enforcer) SetGroups(a netip.Addr, groups []string) error {
@@ -288,7 +259,7 @@ func (e *Enforcer) setLocked(ep Endpoint) {
 	if e.documents[names] == nil {
 		e.documents[names] = e.layersLocked(own.Rules(), groups)
 	}
-	pod := e.pods[ep.Pod]
+	pod := e.podLocked(ep)
 	if before := e.endpoints[ep.Address]; pod == nil && before != nil && before.ID == ep.ID {
 		pod = before.pod
 	}
@@ -303,12 +274,12 @@ func (e *Enforcer) layersLocked(rules []policy.Rules, groups []string) *layers {
 		content := sha256.New()
 		fmt.Fprintln(content, r.Default)
 		for _, rule := range r.List {
-			fmt.Fprintf(content, "%s %d %v %v %q\n", rule.Action, rule.Protocol, rule.Ports, rule.CIDRs, rule.Groups)
+			fmt.Fprintf(content, "%s %d %v %v %v %q\n", rule.Action, rule.Protocol, rule.Ports, rule.CIDRs, rule.Ranges, rule.Groups)
 		}
 		key := [sha256.Size]byte(content.Sum(nil))
 		t := e.tables[key]
 		if t == nil {
-			t = &table{rules: r, groups: map[string]bool{}}
+			t = &table{rules: r, groups: map[string]bool{}, over: r.Over()}
 			for _, rule := range r.List {
 				for _, g := range rule.Groups {
 					t.groups[g] = true
@@ -528,6 +499,9 @@ func (e *Enforcer) forgetLocked() {
 	maps.DeleteFunc(e.tables, func(_ [sha256.Size]byte, t *table) bool { return !wanted[t] })
 }
 
+// spareClasses limits the empty classes that changing labels leave if no table changes.
+const spareClasses = 1024
+
 // sweepLocked deletes unused tables and classes. It first waits until no program can
 // still read them.
 func (e *Enforcer) sweepLocked() error {
@@ -550,8 +524,10 @@ func (e *Enforcer) sweepLocked() error {
 		}
 		delete(e.inserted, number)
 	}
-	if waited && len(e.changed) == 0 {
+	if (waited || len(e.classes) > e.swept+spareClasses) && len(e.changed) == 0 {
+		maps.DeleteFunc(e.members, func(_ uint32, addresses int) bool { return addresses == 0 })
 		maps.DeleteFunc(e.classes, func(n uint32, _ []string) bool { return e.members[n] == 0 })
+		e.swept = len(e.classes)
 	}
 	return nil
 }

@@ -102,7 +102,7 @@ const kindPolicy = "policy"
 func (e *Engine) programs(ep endpoint.Endpoint) []object {
 	dp, name, entry := e.ebpf.opened.Load(), ep.Address.String(), e.enforcedEndpoint(ep)
 	if dp == nil {
-		if len(e.rules.Entries()) == 0 && !e.policy.HasRules(entry.Pod) {
+		if len(e.rules.Entries()) == 0 && !e.policy.HasRules(entry) {
 			return nil
 		}
 		return []object{{

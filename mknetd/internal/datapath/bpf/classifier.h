@@ -57,7 +57,7 @@ static __inline_always __u32 lowest(__u64 m)
  * LOOKUP defines the lookup for one table size. peer is in network byte order, key is
  * protocol << 16 | port.
  */
-#define LOOKUP(name, map, type, W, A, S)                                                           \
+#define LOOKUP(name, map, type, W, A, C, S)                                                        \
 	__noinline int name(__u32 table, __be32 peer, __u32 key, __u32 class)                      \
 	{                                                                                          \
 		__u32 zero = 0, a = 0, p = 0, c = 0, addr = __builtin_bswap32(peer);               \
@@ -69,17 +69,17 @@ static __inline_always __u32 lowest(__u64 m)
 		if (!t)                                                                            \
 			return TABLE_MISSING;                                                      \
 		if (class) {                                                                       \
-			SEARCH(c, t->start[BY_CLASS], A, class)                                    \
-			c &= A - 1;                                                                \
+			SEARCH(c, (t->start + BY_CLASS * A), C, class)                             \
+			c &= C - 1;                                                                \
 			/* Row 0 is empty: it is that of a class which no rule names. */           \
-			__u64 same = ((__u64)(t->start[BY_CLASS][c] ^ class) - 1) >> 63;           \
+			__u64 same = ((__u64)(t->start[BY_CLASS * A + c] ^ class) - 1) >> 63;      \
 			opaque(same);                                                              \
-			c = t->set[BY_CLASS][c] * same;                                            \
+			c = t->set[BY_CLASS * A + c] * same;                                       \
 		}                                                                                  \
-		SEARCH(a, t->start[BY_ADDRESS], A, addr)                                           \
-		SEARCH(p, t->start[BY_PORT], A, key)                                               \
-		a = t->set[BY_ADDRESS][a & (A - 1)];                                               \
-		p = t->set[BY_PORT][p & (A - 1)];                                                  \
+		SEARCH(a, (t->start + BY_ADDRESS * A), A, addr)                                    \
+		SEARCH(p, (t->start + BY_PORT * A), A, key)                                        \
+		a = t->set[BY_ADDRESS * A + (a & (A - 1))];                                        \
+		p = t->set[BY_PORT * A + (p & (A - 1))];                                           \
 		__u32 left = (a | c) >> 16 & p >> 16;                                              \
 		a &= S - 1;                                                                        \
 		p &= S - 1;                                                                        \
@@ -98,9 +98,9 @@ static __inline_always __u32 lowest(__u64 m)
 		return NO_RULE << 2 | t->otherwise;                                                \
 	}
 
-LOOKUP(look_small, policy_small, small_table, 1, 256, 256)
-LOOKUP(look_medium, policy_medium, medium_table, 4, 1024, 1024)
-LOOKUP(look_large, policy_large, large_table, 16, 4096, 4096)
+LOOKUP(look_small, policy_small, small_table, 1, 256, 256, 256)
+LOOKUP(look_medium, policy_medium, medium_table, 4, 1024, 1024, 1024)
+LOOKUP(look_large, policy_large, large_table, 16, 4096, 65536, 4096)
 
 /* look searches a table of any size. */
 static __inline_always int look(__u32 table, __be32 peer, __u32 key, __u32 class)

@@ -91,13 +91,13 @@ enum {
 };
 
 /* The rules of one tier for one direction, see mknetd/internal/classifier. */
-#define TABLE(name, W, A, S)                                                                       \
+#define TABLE(name, W, A, C, S)                                                                    \
 	struct name {                                                                              \
 		__u64 allow[W];                                                                    \
 		__u64 pass[W];                                                                     \
 		__u64 otherwise; /* verdict if no rule matches */                                  \
-		__u32 start[3][A];                                                                 \
-		__u32 set[3][A]; /* row of bits; from bit 16 on: which words of it are not 0 */    \
+		__u32 start[2 * A + C]; /* A addresses, A ports, C classes */                      \
+		__u32 set[2 * A + C];   /* row of bits; from bit 16 on: its nonzero words */       \
 		__u64 bits[S][W];                                                                  \
 	};
 
@@ -115,9 +115,9 @@ enum {
 		});                                                                                \
 	} map SEC(".maps");
 
-TABLE(small_table, 1, 256, 256)
-TABLE(medium_table, 4, 1024, 1024)
-TABLE(large_table, 16, 4096, 4096)
+TABLE(small_table, 1, 256, 256, 256)
+TABLE(medium_table, 4, 1024, 1024, 1024)
+TABLE(large_table, 16, 4096, 65536, 4096)
 TABLES(policy_small, small_table, 16384)
 TABLES(policy_medium, medium_table, 4096)
 TABLES(policy_large, large_table, 4096)

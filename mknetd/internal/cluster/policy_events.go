@@ -1,0 +1,107 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+const (
+	eventsEvery = 2 * time.Second
+	// eventRenewal is half of the API server's default --event-ttl.
+	eventRenewal = 30 * time.Minute
+	// eventsAtOnce keeps the calls below the client's rate limit, which the watches share.
+	eventsAtOnce = 4
+)
+
+// fault says why an object is not enforced as it is written.
+type fault struct {
+	object  corev1.ObjectReference
+	message string
+}
+
+func reference(apiVersion, kind string, o metav1.Object) corev1.ObjectReference {
+	return corev1.ObjectReference{APIVersion: apiVersion, Kind: kind, Namespace: o.GetNamespace(), Name: o.GetName(), UID: o.GetUID()}
+}
+
+// faults returns the present faults. Their messages name neither node nor pod, so that all
+// nodes together make one Event.
+func (p *Policies) faults() map[fault]bool {
+	all := map[fault]bool{}
+	for _, s := range p.sources {
+		if len(s.errs) > 0 {
+			all[fault{s.object, s.errs[0].Error()}] = true
+		}
+	}
+	for _, d := range p.documents {
+		if d.fault != "" {
+			all[fault{d.object, d.fault}] = true
+		}
+	}
+	for m := range p.local {
+		for _, s := range m.trimmed {
+			all[fault{s.object, "the peers use too many different numbers for a named port: some pods of the namespaces with the most numbers cannot be reached"}] = true
+		}
+		for _, rules := range m.rules {
+			for _, over := range p.to.Over(m.local, rules.Direction, rules.Tier) {
+				for _, s := range inTier(p.selecting(m), rules.Direction, rules.Tier) {
+					all[fault{s.object, fmt.Sprintf("%s of a selected pod is closed: with all its policies together it %s", rules.Direction, over)}] = true
+				}
+			}
+		}
+	}
+	return all
+}
+
+// sendEvents gives each fault an Event until ctx ends. Tenants can read neither mknetd's
+// log nor doctor's findings.
+func (n *Node) sendEvents(ctx context.Context) {
+	due := map[fault]time.Time{}
+	for tick := time.Tick(eventsEvery); ; {
+		n.policyMu.Lock()
+		faults := n.policies.faults()
+		n.policyMu.Unlock()
+		for f := range due {
+			if !faults[f] {
+				delete(due, f)
+			}
+		}
+		served := map[string]bool{} // one for each namespace, so that none can delay the others
+		for f := range faults {
+			if len(served) == eventsAtOnce || served[f.object.Namespace] || time.Now().Before(due[f]) {
+				continue
+			}
+			served[f.object.Namespace], due[f] = true, time.Now().Add(eventRenewal)
+			if err := n.sendEvent(ctx, f); err != nil && ctx.Err() == nil {
+				n.log.Warn("cannot create the Event of a policy", "namespace", f.object.Namespace, "name", f.object.Name, "fault", f.message, "err", err)
+				due[f] = time.Now().Add(time.Minute)
+			}
+		}
+		select {
+		case <-tick:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (n *Node) sendEvent(ctx context.Context, f fault) error {
+	now := metav1.Now()
+	name := sha256.Sum256(fmt.Append(nil, f.object.UID, f.message, now.Truncate(eventRenewal).Unix()))
+	event := &corev1.Event{
+		ObjectMeta:     metav1.ObjectMeta{Name: fmt.Sprintf("mknet.%x", name[:12]), Namespace: cmp.Or(f.object.Namespace, metav1.NamespaceDefault)},
+		InvolvedObject: f.object, Type: corev1.EventTypeWarning, Reason: "NotEnforced", Message: fmt.Sprintf("%.1000s", f.message),
+		Source: corev1.EventSource{Component: "mknetd", Host: n.cfg.Node}, FirstTimestamp: now, LastTimestamp: now, Count: 1,
+	}
+	err := n.clients.core.Post().Namespace(event.Namespace).Resource("events").Body(event).Timeout(time.Minute).Do(ctx).Error()
+	if apierrors.IsAlreadyExists(err) { // another node was first
+		return nil
+	}
+	return err
+}

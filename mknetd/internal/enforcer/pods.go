@@ -1,0 +1,56 @@
+package enforcer
+
+import (
+	"cmp"
+	"strings"
+
+	"mknet/spec/policy"
+)
+
+// StaticPod returns the key of a static pod for SetPod. Its UID comes from an annotation
+// that any tenant can write, so it counts only together with namespace and name.
+func StaticPod(namespace, name, uid string) string { return namespace + "/" + name + "/" + uid }
+
+// SetPod sets the rules and groups that Kubernetes has for a pod of this node, before
+// or after its endpoint is made. Without both it forgets the pod, but a remaining
+// endpoint keeps its rules. The key is the pod's UID, or from StaticPod.
+func (e *Enforcer) SetPod(key string, rules []policy.Rules, groups []string) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if rules == nil && groups == nil {
+		delete(e.pods, key)
+		return nil
+	}
+	e.pods[key] = e.layersLocked(rules, groups)
+	for a, ep := range e.endpoints {
+		if ep.Pod == key || strings.HasSuffix(key, ep.Pod) && StaticPod(ep.Namespace, ep.Name, ep.Pod) == key {
+			ep.pod, e.changed[a] = e.pods[key], true
+		}
+	}
+	e.stale = true
+	if e.together.Load() {
+		return nil
+	}
+	return e.writeLocked()
+}
+
+func (e *Enforcer) podLocked(ep Endpoint) *layers {
+	return cmp.Or(e.pods[StaticPod(ep.Namespace, ep.Name, ep.Pod)], e.pods[ep.Pod])
+}
+
+// HasRules returns true if Kubernetes has rules for the endpoint's pod.
+func (e *Enforcer) HasRules(ep Endpoint) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return len(cmp.Or(e.podLocked(ep), none).rules) > 0
+}
+
+// Over returns the limits that a tier of a pod exceeds. If there are any, the tier is closed.
+func (e *Enforcer) Over(key string, d policy.Direction, tier policy.Tier) []string {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if t := cmp.Or(e.pods[key], none).tables[d-policy.Egress][tier]; t != nil {
+		return t.over
+	}
+	return nil
+}
