@@ -106,7 +106,7 @@ func TestNodeJoinsTheCluster(t *testing.T) {
 		if mode := <-admitted; mode != endpoint.Multikernel {
 			t.Errorf("mode %q", mode)
 		}
-		if rules := k.pods["uid-of-kubelet"].rules; len(rules) != 1 || rules[0].Default != policy.Deny {
+		if rules := k.pods["shop/web/uid-of-kubelet"].rules; len(rules) != 1 || rules[0].Default != policy.Deny {
 			t.Errorf("rules %v", rules)
 		}
 		s.tell("DELETED", "pods", pod)
