@@ -65,6 +65,7 @@ type Engine struct {
 	overlaps     []links.Overlap
 	policyFaults []string // errors of documents that are not active, one line each
 
+	hostKnown  atomic.Bool      // egress and overlaps are up to date
 	wrongRules sync.Map         // generations of endpoints that need their firewall rules repaired
 	gaps       []endpoint.Fault // of repaired shared rules, for judgeAgain; only the start and reconcileNode use it
 
@@ -121,11 +122,12 @@ func (e *Engine) Start(ctx context.Context) error {
 		return err
 	}
 	broken := func(err error) { e.log.Warn("subscribe again", "err", err) }
-	e.work.Go(func() { e.host.Watch(e.ctx, e.auditSoon, e.linkChanged, broken) })
+	e.work.Go(func() { e.host.Watch(e.ctx, e.hostChanged, e.linkChanged, broken) })
 	e.work.Go(func() { e.host.WatchMACs(e.ctx, e.macSeen, broken) })
 	if e.cfg.AuditInterval > 0 {
 		e.work.Go(func() { datapath.FollowRules(e.ctx, e.log, func() { e.queue.Add(node) }) })
 		e.work.Go(e.auditLoop)
+		e.every(max(e.cfg.AuditInterval, auditPause), func() { e.queue.Add(node) })
 	}
 	e.unchecked.Store(node, true)
 	e.queue.Add(node)

@@ -50,8 +50,11 @@ func (e *Engine) reconcileNode(ctx context.Context) (err error) {
 		return err
 	}
 	before := e.readEgress()
-	if err := e.refreshEgress(); err != nil {
-		return err
+	if !e.hostKnown.Swap(true) { // the lists of links and routes grow with every endpoint
+		if err := e.refreshEgress(); err != nil {
+			e.hostKnown.Store(false)
+			return err
+		}
 	}
 	egress := e.readEgress()
 	if egress.Name != before.Name || egress.Addr != before.Addr {

@@ -20,9 +20,11 @@ const (
 	// error, up to maxRetry.
 	firstRetry = 250 * time.Millisecond
 	maxRetry   = 15 * time.Second
-	// auditPause is the pause between two routine checks, to save CPU time on a node
-	// with thousands of endpoints.
-	auditPause = 50 * time.Millisecond
+	// auditPause is the shortest pause between the routine checks of two endpoints. It
+	// keeps an idle mknetd near 1 % of a CPU on a node of any size.
+	auditPause = 200 * time.Millisecond
+	// urgentPause is that pause after a change of the host.
+	urgentPause = 50 * time.Millisecond
 )
 
 // newQueue returns a queue of generations. Each is in it only once, and only one worker
@@ -153,21 +155,32 @@ func (e *Engine) repairObjectsLocked(ctx context.Context, ep endpoint.Endpoint, 
 	return errors.Join(err, e.degrade(ep, left))
 }
 
-// auditLoop reconciles all endpoints once in each auditInterval, because the kernel
-// does not report changes of sysctls or in other namespaces.
+// auditLoop reconciles one endpoint after the other, and reads the host's links and routes
+// once in each round. The kernel reports most changes at once, but not those in eBPF maps
+// or in a child's namespace.
 func (e *Engine) auditLoop() {
-	for e.ctx.Err() == nil {
+	for {
 		all := e.store.List()
 		pause := max(e.cfg.AuditInterval/time.Duration(len(all)+1), auditPause)
-		for _, ep := range append(all, endpoint.Endpoint{Generation: node}) {
+		for i := range len(all) + 1 {
 			select {
 			case <-e.ctx.Done():
 				return
 			case <-time.After(pause):
-				e.queue.Add(ep.Generation)
+			}
+			if i < len(all) {
+				e.queue.Add(all[i].Generation)
 			}
 		}
+		e.hostKnown.Store(false)
 	}
+}
+
+// hostChanged reconciles everything: with an address the kernel may delete our routes, and
+// not report that.
+func (e *Engine) hostChanged() {
+	e.hostKnown.Store(false)
+	e.auditSoon()
 }
 
 func (e *Engine) auditSoon() {
@@ -176,7 +189,7 @@ func (e *Engine) auditSoon() {
 		return
 	}
 	for i, ep := range e.store.List() {
-		e.queue.AddAfter(ep.Generation, time.Duration(i)*auditPause)
+		e.queue.AddAfter(ep.Generation, time.Duration(i)*urgentPause)
 	}
 }
 

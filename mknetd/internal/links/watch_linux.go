@@ -1,7 +1,6 @@
 package links
 
 import (
-	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -28,7 +27,8 @@ const (
 
 // Watch reports changes until ctx ends. It calls changed after links, addresses or
 // routes of other programs have changed; then call Egress and Overlaps again. It calls
-// own as soon as an endpoint's host link goes down, or loses an address or route. If it
+// own as soon as an endpoint's host link goes down, gets another MTU, group or IPv4
+// sysctl, or loses an address, a route, a neighbour, a qdisc or a filter. If it
 // loses messages, it calls broken, subscribes again, and calls changed.
 func (h *Host) Watch(ctx context.Context, changed func(), own func(endpoint.Generation), broken func(error)) {
 	keepWatching(ctx, broken, func() error { return h.watch(ctx, changed, own) })
@@ -51,7 +51,8 @@ func keepWatching(ctx context.Context, broken func(error), watch func() error) {
 
 // watch reads one subscription until an error.
 func (h *Host) watch(ctx context.Context, changed func(), own func(endpoint.Generation)) error {
-	socket, err := nl.Subscribe(unix.NETLINK_ROUTE, unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV4_RULE, unix.RTNLGRP_IPV4_NETCONF)
+	socket, err := nl.Subscribe(unix.NETLINK_ROUTE, unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV4_RULE,
+		unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_NEIGH, unix.RTNLGRP_TC)
 	if err != nil {
 		return err
 	}
@@ -68,10 +69,10 @@ func (h *Host) watch(ctx context.Context, changed func(), own func(endpoint.Gene
 	if err != nil {
 		return err
 	}
-	endpoints := map[int]endpoint.Generation{}
+	endpoints := map[int]watched{}
 	for index, l := range links {
 		if gen, ours := markOf(l); ours {
-			endpoints[index] = gen
+			endpoints[index] = watched{gen, l.Attrs().MTU, l.Attrs().Group}
 		}
 	}
 	var reporting atomic.Bool
@@ -101,10 +102,17 @@ func (h *Host) watch(ctx context.Context, changed func(), own func(endpoint.Gene
 	}
 }
 
+// watched is an endpoint's host link, as the kernel last reported it.
+type watched struct {
+	gen      endpoint.Generation
+	mtuBytes int
+	group    uint32
+}
+
 // judge returns foreign if a message is not about an endpoint. loser is the endpoint
 // that has lost something, if any. endpoints has the endpoints by the index of their
 // host link; judge updates it.
-func judge(kind uint16, data []byte, endpoints map[int]endpoint.Generation) (foreign bool, loser endpoint.Generation) {
+func judge(kind uint16, data []byte, endpoints map[int]watched) (foreign bool, loser endpoint.Generation) {
 	var index int
 	switch kind {
 	case unix.RTM_NEWLINK, unix.RTM_DELLINK:
@@ -117,10 +125,11 @@ func judge(kind uint16, data []byte, endpoints map[int]endpoint.Generation) (for
 		if !ours && a.Group&endpoint.AnyGroupMask != endpoint.AnyGroup { // a new link of ours gets its group before its alias
 			return true, loser
 		}
-		endpoints[a.Index] = gen
+		before, now := endpoints[a.Index], watched{gen, a.MTU, a.Group}
+		endpoints[a.Index] = now
 		if kind == unix.RTM_DELLINK {
 			delete(endpoints, a.Index)
-		} else if a.RawFlags&unix.IFF_UP != 0 {
+		} else if a.RawFlags&unix.IFF_UP != 0 && now == before {
 			return false, loser
 		}
 		return false, gen
@@ -130,21 +139,31 @@ func judge(kind uint16, data []byte, endpoints map[int]endpoint.Generation) (for
 		index = routeIndex(data)
 	case unix.RTM_DELRULE: // systemd-networkd deletes ours when it starts
 		return true, loser
-	case unix.RTM_NEWNETCONF: // ip_forward was changed; ignore settings of one link
-		return bytes.Contains(data, allLinks), loser
+	case unix.RTM_NEWNETCONF:
+		index := netconfIndex(data)
+		return index == allLinks, endpoints[index].gen
+	case unix.RTM_DELNEIGH, unix.RTM_DELQDISC, unix.RTM_DELTFILTER: // ndmsg and tcmsg have the index at the same place
+		return false, endpoints[int(binary.NativeEndian.Uint32(data[4:]))].gen
 	default:
 		return false, loser
 	}
-	gen, known := endpoints[index]
+	link, known := endpoints[index]
 	if kind == unix.RTM_DELADDR || kind == unix.RTM_DELROUTE {
-		loser = gen
+		loser = link.gen
 	}
 	return !known, loser
 }
 
-// allLinks is the attribute NETCONFA_IFINDEX with the value NETCONFA_IFINDEX_ALL
-// (linux/netconf.h).
-var allLinks = binary.NativeEndian.AppendUint32([]byte{8, 0, 1, 0}, 1<<32-1)
+// allLinks is the index for a change of ip_forward (linux/netconf.h: NETCONFA_IFINDEX_ALL).
+const allLinks = -1
+
+func netconfIndex(data []byte) int {
+	const header, ifindex = 4, 1 // struct netconfmsg, aligned; NETCONFA_IFINDEX
+	if value := attribute(data[header:], ifindex); len(value) == 4 {
+		return int(int32(binary.NativeEndian.Uint32(value)))
+	}
+	return 0
+}
 
 func routeIndex(data []byte) int {
 	attrs, _ := nl.ParseRouteAttr(data[unix.SizeofRtMsg:])
