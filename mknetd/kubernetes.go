@@ -59,7 +59,8 @@ func openNode(ctx context.Context, cfg config.Config, st *records.Store, log *sl
 		return nil, err
 	}
 	if err := n.cluster.Enforce(n.Policy()); err != nil {
-		log.Error("pods are open until the API server answers", "err", err)
+		log.Error("pods keep their rules, and no new one starts until the API server answers", "err", err)
+		n.AwaitPolicies(err, n.cluster.PoliciesListed)
 	}
 	return n, nil
 }

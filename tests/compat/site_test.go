@@ -21,20 +21,20 @@ const firstRelease = "c50ccfd"
 // site is a node that a release has set up, with pods, a child, policies and traffic.
 type site struct {
 	*node.Node
-	release        string
-	today          node.Programs
-	web, client    *netlab.Namespace
-	stranger       *netlab.Namespace
-	child          *node.Child
-	flows          *netlab.Flows
-	made           map[string]endpoint.Endpoint // by container ID
-	results        map[string]json.RawMessage   // of ADD
-	appliedFile    string
+	release     string
+	today       node.Programs
+	web, client *netlab.Namespace
+	stranger    *netlab.Namespace
+	child       *node.Child
+	flows       *netlab.Flows
+	made        map[string]endpoint.Endpoint // by container ID
+	results     map[string]json.RawMessage   // of ADD
+	appliedFile string
 }
 
 // The policies, with the apiVersion to fill in: one file for `policy apply`, one for policy.d.
 const (
-	policyCount = 6
+	policyCount     = 6
 	appliedPolicies = `{apiVersion: %[1]s, kind: SecurityGroup, metadata: {name: web}, spec: {ingress: [
   {from: [{securityGroupRef: {name: client}}], protocol: tcp, ports: [{port: 80}]},
   {from: [{securityGroupRef: {name: client}}], protocol: 17, ports: [{portRange: {from: 80, to: 81}}]}]}}

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -142,7 +143,8 @@ func (f *Flows) Forbid(name string, from, to *Namespace, addr string) {
 	target := net.UDPAddrFromAddrPort(netip.MustParseAddrPort(addr))
 	f.repeat(name, time.Millisecond, func() (bool, error) {
 		_, err := client.WriteTo([]byte("!"), target)
-		return err == nil, nil // Wait notices if it never works
+		// EPERM is a drop in the sender's own firewall. After other errors, Wait fails.
+		return err == nil || errors.Is(err, syscall.EPERM), nil
 	})
 }
 

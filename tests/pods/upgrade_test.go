@@ -1,139 +1,114 @@
 package pods
 
 import (
-	"errors"
-	"io"
-	"net"
+	"os"
 	"strings"
-	"sync"
 	"testing"
-	"time"
 
+	"mknet/spec/endpoint"
 	"mknet/tests/netlab"
 	"mknet/tests/node"
 )
 
-// Two builds with different layouts of the policy maps replace each other. A client sends
-// pings, downloads, and gets answers over UDP, and its policy denies all connections to it.
-// No packet is lost, and the policy always works.
+// Two builds with different layouts of the policy maps replace each other. No allowed packet
+// is lost, and no forbidden one passes at any moment. Both builds are from this commit:
+// TestSharedMaps and `make compat` compare with the releases.
 func TestBuildsReplaceEachOther(t *testing.T) {
 	n := node.New(t, podPools, "auditInterval: 0s")
-	client, server, other := netlab.New(t), netlab.New(t), netlab.New(t)
-	a, b, c := n.AddPod(t, "client", client), n.AddPod(t, "server", server), n.AddPod(t, "other", other)
-	netlab.ServeTCP(t, other, c.Address.String()+":80")
+	client, server := netlab.New(t), netlab.New(t)
+	a, b := n.AddPod(t, "client", client), n.AddPod(t, "server", server)
+	netlab.MustPing(t, server, a.Address.String())
 	applyPolicy(t, n, document("SecurityGroup", "closed", "{}")+
-		document("Attachment", "closed", "{securityGroupRefs: [{name: closed}], endpoints: [{name: client}, {name: other}]}"))
-	var traffic sync.WaitGroup
-	stop := make(chan struct{})
-	end := sync.OnceFunc(func() { close(stop); traffic.Wait() })
-	for where, ns := range map[string]*netlab.Namespace{b.Address.String(): server, netlab.InternetAddr: n.Internet} {
-		download(t, &traffic, stop, ns, client, where+":81")
-		answers(t, &traffic, stop, ns, client, where+":82")
-	}
-	pings := netlab.StartPings(t, client)
-	pings.FirstAnswer(t, node.Patience)
-	defer end()
-	for range 3 {
-		for _, build := range []string{"other/mknetd", "mknetd"} {
-			n.Stop(t)
-			n.Daemon = netlab.Program(t, build)
-			n.Start(t)
-			netlab.MustNotConnect(t, server, c.Address.String()+":80")
-			if err := n.Check(t, a); err != nil {
-				t.Errorf("%s: CHECK: %v", build, err)
-			}
+		document("Attachment", "closed", "{securityGroupRefs: [{name: closed}], endpoints: [{name: client}]}"))
+	flows := netlab.NewFlows(t)
+	flows.Allow("pod to pod", client, server, b.Address.String()+":80")
+	flows.Allow("pod to internet", client, n.Internet, netlab.InternetAddr+":80")
+	flows.Forbid("pod to closed pod", server, client, a.Address.String()+":81")
+	flows.Forbid("host to closed pod", nil, client, a.Address.String()+":82")
+	active := map[string]bool{}
+	for _, build := range []string{"other/mknetd", "mknetd", "mknetd"} {
+		flows.Wait()
+		n.Stop(t)
+		n.Daemon = netlab.Program(t, build)
+		n.Start(t)
+		active[netlab.Run(t, "find", "/sys/fs/bpf", "-name", "build-*")] = true
+		if err := n.Check(t, a); err != nil {
+			t.Errorf("%s: CHECK: %v", build, err)
 		}
 	}
-	end()
-	if answered, lost := pings.Stop(); lost > 0 || answered == 0 {
-		t.Errorf("%d of %d pings were lost", lost, answered+lost)
-	}
-	for outcome, packets := range byOutcome(t, n, a) {
-		if strings.HasPrefix(outcome, "drop-") && packets > 0 {
-			t.Errorf("%d packets of the client: %s", packets, outcome)
-		}
+	flows.Stop()
+	if len(active) != 2 {
+		t.Errorf("the programs of %v were active, want two builds", active)
 	}
 }
 
-// in runs f inside a namespace and returns the result.
-func in[T any](t *testing.T, ns *netlab.Namespace, f func() (T, error)) T {
-	t.Helper()
-	var v T
-	var err error
-	ns.Do(t, func() { v, err = f() })
-	if err != nil {
+// A child and a pod that policy has closed stay closed, whatever happens to their records.
+func TestUnknownRecordsStayClosed(t *testing.T) {
+	n := node.New(t, podPools, "auditInterval: 0s")
+	pod := netlab.New(t)
+	eps := []endpoint.Endpoint{n.Add(t, "closed-child", netlab.New(t), "eth0"), n.AddPod(t, "closed-pod", pod)}
+	child := n.Boot(t, eps[0], "boot-1")
+	applyPolicy(t, n, document("SecurityGroup", "closed", "{egress: [{protocol: icmp}]}")+
+		document("Attachment", "closed", `{securityGroupRefs: [{name: closed}], endpoints: [{name: "closed-*"}]}`))
+	flows := netlab.NewFlows(t)
+	flows.Forbid("child to internet", child.Namespace, n.Internet, netlab.InternetAddr+":81")
+	flows.Forbid("pod to internet", pod, n.Internet, netlab.InternetAddr+":82")
+	flows.Forbid("host to child", nil, child.Namespace, eps[0].Address.String()+":83")
+	restart := func(build, edit string) {
+		t.Helper()
+		n.Stop(t)
+		for _, ep := range eps {
+			netlab.Run(t, "sed", "-i", edit, n.Dir+"/state/endpoints/"+ep.Generation.String()+".json")
+		}
+		n.Daemon = netlab.Program(t, build)
+		n.Start(t)
+		flows.Wait()
+	}
+
+	restart("other/mknetd", "1s/^/garbage/")
+	restart("other/mknetd", "1s/garbage//")
+	netlab.MustPing(t, child.Namespace, netlab.InternetAddr)
+	netlab.MustPing(t, pod, netlab.InternetAddr)
+
+	restart("other/mknetd", `s/"mode": "multikernel"/"mode": "tap"/; s/"mode": "veth"/&, "needs": ["later"]/`)
+	netlab.MustNotPing(t, pod, netlab.InternetAddr)
+	netlab.Run(t, "curl", "-fsS", "--unix-socket", n.Socket, "http://localhost/metrics")
+	n.DoctorNames(t, "made this endpoint")
+	flows.Stop()
+	child.Halt(t)
+	netlab.Run(t, "rm", "-r", n.Dir+"/cache") // so DEL knows only the attachment
+	for _, ep := range eps {
+		if err := n.Del(t, ep); err != nil {
+			t.Error(err)
+		}
+		node.Gone(t, ep)
+	}
+}
+
+// If mknetd cannot know the policies, running pods keep their rules and no new pod starts.
+func TestUnknownPoliciesOpenNothing(t *testing.T) {
+	n := node.New(t, podPools, "auditInterval: 0s")
+	pod, next := netlab.New(t), netlab.New(t)
+	n.AddPod(t, "closed-1", pod)
+	netlab.MustPing(t, pod, netlab.InternetAddr)
+	applyPolicy(t, n, document("SecurityGroup", "closed", "{egressDefault: deny}")+
+		document("Attachment", "closed", `{securityGroupRefs: [{name: closed}], endpoints: [{name: "closed-*"}]}`))
+	flows := netlab.NewFlows(t)
+	flows.Forbid("pod to internet", pod, n.Internet, netlab.InternetAddr+":81")
+	n.Stop(t)
+	faulty := n.Dir + "/policy.d/faulty.yaml"
+	if err := os.WriteFile(faulty, []byte("kind: ["), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return v
-}
-
-// download makes the client read from a server without an end. TCP repeats lost packets, so
-// look at the client's counters.
-func download(t *testing.T, running *sync.WaitGroup, stop chan struct{}, from, to *netlab.Namespace, addr string) {
-	t.Helper()
-	l := in(t, from, func() (net.Listener, error) { return net.Listen("tcp4", addr) })
-	running.Go(func() {
-		c, err := l.Accept()
-		if err != nil {
-			return
-		}
-		defer c.Close()
-		for err == nil {
-			_, err = c.Write(make([]byte, 1000))
-			time.Sleep(time.Millisecond)
-		}
-	})
-	c := in(t, to, func() (net.Conn, error) { return net.Dial("tcp4", addr) })
-	running.Go(func() {
-		defer l.Close()
-		defer c.Close()
-		for buf := make([]byte, 1000); ; {
-			select {
-			case <-stop:
-				return
-			default:
-			}
-			_ = c.SetReadDeadline(time.Now().Add(node.Patience))
-			if _, err := io.ReadFull(c, buf); err != nil {
-				t.Errorf("download from %s: %v", addr, err)
-				return
-			}
-		}
-	})
-}
-
-// answers makes the client ask over UDP, one question at a time.
-func answers(t *testing.T, running *sync.WaitGroup, stop chan struct{}, from, to *netlab.Namespace, addr string) {
-	t.Helper()
-	l := in(t, from, func() (net.PacketConn, error) { return net.ListenPacket("udp4", addr) })
-	running.Go(func() {
-		for buf := make([]byte, 100); ; {
-			n, who, err := l.ReadFrom(buf)
-			if errors.Is(err, net.ErrClosed) {
-				return
-			}
-			_, _ = l.WriteTo(buf[:n], who)
-		}
-	})
-	c := in(t, to, func() (net.Conn, error) { return net.Dial("udp4", addr) })
-	running.Go(func() {
-		defer l.Close()
-		defer c.Close()
-		for buf := make([]byte, 100); ; {
-			select {
-			case <-stop:
-				return
-			case <-time.After(time.Millisecond):
-			}
-			_, err := c.Write([]byte("?"))
-			if err == nil {
-				_ = c.SetReadDeadline(time.Now().Add(node.Patience / 6))
-				_, err = c.Read(buf)
-			}
-			if err != nil {
-				t.Errorf("answer from %s: %v", addr, err)
-				return
-			}
-		}
-	})
+	netlab.Run(t, "rm", n.Dir+"/state/policies/accepted.json")
+	n.Start(t)
+	add := node.Call{Verb: "ADD", ContainerID: "closed-2", Netns: next.Path(), IfName: "eth0", Config: map[string]any{"mode": "veth"}}
+	if _, err := n.CNI(t, add); err == nil || !strings.Contains(err.Error(), faulty) {
+		t.Fatalf("ADD: got %v, want an error that names %s", err, faulty)
+	}
+	n.DoctorNames(t, "faulty.yaml")
+	netlab.Run(t, "rm", faulty)
+	netlab.Eventually(t, node.Patience, func() error { _, err := n.CNI(t, add); return err })
+	netlab.MustNotPing(t, next, netlab.InternetAddr)
+	flows.Stop()
 }

@@ -98,6 +98,13 @@ func (n *Node) Enforce(to Enforcer) error {
 	return err
 }
 
+// PoliciesListed returns true once the API server's policies have replaced the stored ones.
+func (n *Node) PoliciesListed() bool {
+	n.policyMu.Lock()
+	defer n.policyMu.Unlock()
+	return n.policies.restored == nil
+}
+
 func (n *Node) read(file string, into any) error {
 	text, err := n.dir.Read(file, maxPolicies)
 	if errors.Is(err, fs.ErrNotExist) {

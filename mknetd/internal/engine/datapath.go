@@ -17,6 +17,7 @@ import (
 // pods, endpoints have no share of the memory for fragments, and there is no policy.
 type ebpf struct {
 	err       atomic.Pointer[error] // error of the last attempt to open it
+	awaited   atomic.Pointer[error] // see AwaitPolicies
 	opened    atomic.Pointer[datapath.Datapath]
 	status    atomic.Pointer[enforcer.Status]    // last known status of policy
 	collected atomic.Pointer[datapath.Collected] // result of the last flow collection
@@ -28,6 +29,10 @@ func (e *Engine) openDatapath() {
 	e.policyMu.Lock() // so that no change of the rules is missed
 	defer e.policyMu.Unlock()
 	if e.ebpf.opened.Load() != nil {
+		return
+	}
+	if err := e.policiesUnknown(); err != nil {
+		e.ebpf.err.Store(&err)
 		return
 	}
 	before := e.datapathTrouble()
@@ -102,12 +107,16 @@ const kindPolicy = "policy"
 func (e *Engine) programs(ep endpoint.Endpoint) []object {
 	dp, name, entry := e.ebpf.opened.Load(), ep.Address.String(), e.enforcedEndpoint(ep)
 	if dp == nil {
-		if len(e.rules.Entries()) == 0 && !e.policy.HasRules(entry) {
+		unknown := e.policiesUnknown()
+		if unknown == nil && len(e.rules.Entries()) == 0 && !e.policy.HasRules(entry) {
 			return nil
 		}
 		return []object{{
 			kind: kindPolicy, name: name, where: endpoint.InHost,
 			ensure: func(context.Context) error {
+				if unknown != nil {
+					return api.Retryablef(api.Unavailable, "%v", unknown)
+				}
 				return fmt.Errorf("policy of %s: cannot be enforced without the eBPF data path (see mknetd's log, or delete the policy)", name)
 			},
 			check: noFaults, remove: func(context.Context) error { return nil },

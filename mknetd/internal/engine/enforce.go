@@ -62,6 +62,9 @@ func (e *Engine) canEnforce() error {
 	if e.ebpf.opened.Load() != nil {
 		return nil
 	}
+	if err := e.policiesUnknown(); err != nil {
+		return api.Errorf(api.FailedPrecondition, "%v", err)
+	}
 	return api.Errorf(api.FailedPrecondition, "policy cannot be enforced here: no eBPF data path: %v", e.datapathTrouble())
 }
 

@@ -57,7 +57,9 @@ func (e *Engine) Health(context.Context) api.Health {
 	if len(e.cfg.PodPools) > 0 && usable == 0 {
 		cause(api.CausePodPools, pods, false, false, "no pool has an address for an ordinary pod")
 	}
-	if err := e.datapathTrouble(); err != nil {
+	if err := e.policiesUnknown(); err != nil {
+		cause("policy-not-applied", all, true, false, "no endpoint can start, and running ones keep their rules: "+err.Error())
+	} else if err := e.datapathTrouble(); err != nil {
 		cause("no-data-path", all, false, false, "there is no eBPF data path (tried again by every audit). Policies are not enforced, and one endpoint can use up the memory for fragments: "+err.Error())
 	}
 	if err := e.store.Writable(); err != nil {

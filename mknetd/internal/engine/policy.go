@@ -166,6 +166,9 @@ const policyDirEvery = time.Second
 func (e *Engine) readPolicyDir() error {
 	e.policyMu.Lock()
 	results, err := e.rules.Reload()
+	if err == nil && e.ebpf.opened.Load() == nil {
+		e.auditSoon() // the data path may have waited for the policies
+	}
 	if slices.ContainsFunc(results, func(r api.PolicyResult) bool { return r.Action != policydir.Unchanged }) {
 		e.policyChanged(results, e.cfg.PolicyDir, endpoint.Process{})
 	}

@@ -75,6 +75,7 @@ type Dir struct {
 type set struct {
 	entries map[policy.Key]Entry
 	policy  *policy.Set
+	unknown error // see Dir.Unknown
 }
 
 // storedDocument is a document in the file accepted.
@@ -97,13 +98,15 @@ func Open(path string, state *privdir.Dir, pools policy.Pools, log *slog.Logger)
 	first := errors.Is(unread, fs.ErrNotExist)
 	if path == "" {
 		if !first {
-			log.Error("endpoints are open until the API server sends the policy documents", "err", unread)
+			log.Error("no endpoint starts until the API server sends the policy documents", "err", unread)
+			d.now.unknown = unread
 		}
 		return d, nil
 	}
 	_, err := d.Reload()
 	if first {
-		return d, nil // Watch reports errors in the folder
+		d.now.unknown = err
+		return d, nil
 	}
 	if err == nil {
 		_, err = os.Stat(path)
@@ -156,6 +159,15 @@ func (d *Dir) current() set {
 	return d.now
 }
 
+// Unknown returns an error if there is no stored set, and no correct one has come since. The
+// active set is empty then, but enforcing it would open all endpoints.
+func (d *Dir) Unknown() error {
+	if err := d.current().unknown; err != nil {
+		return fmt.Errorf("the policies cannot be read: %w", err)
+	}
+	return nil
+}
+
 // Set returns the active documents.
 func (d *Dir) Set() *policy.Set { return d.current().policy }
 
@@ -179,7 +191,8 @@ func (d *Dir) Reload() ([]api.PolicyResult, error) {
 	d.changing.Lock()
 	defer d.changing.Unlock()
 	files, err := read(d.path)
-	if errors.Is(err, fs.ErrNotExist) && len(d.current().entries) == 0 {
+	if _, missing := os.Stat(d.path); errors.Is(missing, fs.ErrNotExist) && len(d.current().entries) == 0 {
+		d.activate(d.current())
 		return nil, nil
 	}
 	if err != nil {
@@ -326,5 +339,5 @@ func (d *Dir) write(next set) error {
 func (d *Dir) activate(next set) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.now = next
+	d.now, d.now.unknown = next, nil
 }

@@ -1,0 +1,55 @@
+package cluster
+
+import (
+	"strings"
+	"testing"
+
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"mknet/tests/netlab"
+)
+
+// Damaged copies of the policies open no pod, with or without the API server.
+func TestUnreadableStoredPolicies(t *testing.T) {
+	s, n, add := startNode(t)
+	pod, ns := add("web", "")
+	server := netlab.ServeTCP(t, ns, pod.Address.String()+":80")
+	netlab.MustConnect(t, n.Internet, server)
+	s.tell("ADDED", "networkpolicies", &networkingv1.NetworkPolicy{
+		TypeMeta:   metav1.TypeMeta{APIVersion: "networking.k8s.io/v1", Kind: "NetworkPolicy"},
+		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "closed", UID: "policy", ResourceVersion: "5"},
+		Spec:       networkingv1.NetworkPolicySpec{PolicyTypes: []networkingv1.PolicyType{networkingv1.PolicyTypeIngress}},
+	})
+	eventually(t, "the pod is closed", func() bool { return netlab.Closed(n.Internet, server) })
+	flows := netlab.NewFlows(t)
+	flows.Forbid("other node to pod", n.Internet, ns, server)
+	waits := func() bool {
+		h, err := n.Client(t).Health(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, c := range h.Causes {
+			if strings.Contains(c.Message, "no endpoint can start") || c.Code == "no-data-path" {
+				return true
+			}
+		}
+		return false
+	}
+
+	n.Stop(t)
+	netlab.Run(t, "truncate", "-s1", n.Dir+"/state/kubernetes/"+podsFile, n.Dir+"/state/policies/accepted.json")
+	netlab.Run(t, "chmod", "600", n.Dir+"/state/policies/accepted.json")
+	n.Start(t)
+	eventually(t, "the API server's policies are active", func() bool { return !waits() })
+	flows.Wait()
+
+	n.Kill(t)
+	s.Close()
+	netlab.Run(t, "truncate", "-s1", n.Dir+"/state/kubernetes/"+podsFile)
+	n.Start(t)
+	if !waits() {
+		t.Error("health does not say that mknetd waits for the policies")
+	}
+	flows.Stop()
+}
