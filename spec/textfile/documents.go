@@ -170,11 +170,20 @@ func syntaxFault(text string, err error) error {
 		line = fault.ContextMark.Line
 	}
 	line = min(max(line, 1), len(lines))
-	switch source := lines[line-1]; {
-	case strings.HasPrefix(strings.TrimLeft(source, " "), "\t"):
+	if strings.HasPrefix(strings.TrimLeft(lines[line-1], " "), "\t") {
 		return faultAt(line, "is indented with a tab: use spaces")
-	case strings.Contains(source, "\u00a0"):
-		return faultAt(line, "has a no-break space (U+00A0): use ordinary spaces")
+	}
+	// The parser takes these for the beginning of a text, and fails in a later line.
+	for i, source := range lines[:line] {
+		source, _, _ = strings.Cut(strings.TrimLeft(source, " \t"), "#")
+		switch {
+		case strings.Contains(source, ":\u00a0"), strings.HasPrefix(strings.TrimPrefix(source, "-"), "\u00a0"):
+			return faultAt(i+1, "has a no-break space (U+00A0): use ordinary spaces")
+		case strings.HasPrefix(source, "//"), strings.HasPrefix(source, "/*"):
+			return faultAt(i+1, "a comment must begin with #")
+		case strings.HasPrefix(source, "```"):
+			return faultAt(i+1, "is the fence of a Markdown block: remove it")
+		}
 	}
 	return faultAt(line, "is not YAML: %.200s", strings.TrimSpace(fault.Message+" "+fault.ContextMsg))
 }
