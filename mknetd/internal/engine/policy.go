@@ -71,6 +71,7 @@ func (e *Engine) ApplyPolicy(_ context.Context, req api.PolicyApplyRequest, by e
 		change = e.policyChanged(results, "call", by)
 	}
 	e.countSelected(objects, change.Results)
+	change.Warnings = append(change.Warnings, e.closedIngress(objects)...)
 	return change, nil
 }
 
@@ -210,7 +211,7 @@ func policyError(err error) error {
 
 // Policies lists active documents.
 func (e *Engine) Policies(_ context.Context, kind policy.Kind, name string) (api.PolicyList, error) {
-	var out api.PolicyList
+	out := api.PolicyList{Endpoints: e.documentsByEndpoint()}
 	for _, entry := range e.rules.Find(kind, name) {
 		text, err := json.Marshal(entry.Object)
 		if err != nil {
