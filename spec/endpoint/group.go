@@ -9,11 +9,12 @@ const (
 	ChildGroup   = AnyGroup | 0x200
 	KindMask     = 0xffffff00 // separates pods from children
 
-	GroupPodAccess  = 1 << 0 // podAccess is allow
-	GroupHostDeny   = 1 << 1 // hostAccess is deny
-	GroupNoMasq     = 1 << 2 // for pods: ipMasq is off
-	GroupPublishes  = 1 << 3 // for children: the network publishes ports
-	GroupNoMetadata = 1 << 4 // the cloud's metadata service is blocked
+	GroupPodAccess   = 1 << 0 // podAccess is allow
+	GroupHostDeny    = 1 << 1 // hostAccess is deny
+	GroupNoMasq      = 1 << 2 // for pods: ipMasq is off
+	GroupPublishes   = 1 << 3 // for children: the network publishes ports
+	GroupNoMetadata  = 1 << 4 // the cloud's metadata service is blocked
+	GroupUnpublished = 1 << 5 // for masqueraded pods: the network publishes no ports
 
 	// GoingGroup is for links that mknetd is about to delete together. It has the fewest
 	// permissions of a child.
@@ -30,6 +31,8 @@ func (e Endpoint) LinkGroup() uint32 {
 		}
 		if !e.IPMasq {
 			g |= GroupNoMasq
+		} else if !e.Publishes {
+			g |= GroupUnpublished
 		}
 	} else if e.Publishes {
 		g |= GroupPublishes

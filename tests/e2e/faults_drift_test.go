@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"net"
@@ -177,10 +178,12 @@ func TestConnectionsOutliveAFlush(t *testing.T) {
 	n.DoctorSilent(t)
 }
 
-// Without the rules that forbid it, a child reaches the host. The repair ends this
-// connection.
+// Without data path and rules, a child reaches the host. The repair ends this connection.
 func TestForbiddenConnectionEndsWithTheRepair(t *testing.T) {
-	n := node.New(t)
+	n := node.Prepare(t)
+	sum := sha256.Sum256([]byte(n.Dir + "/state"))
+	netlab.Run(t, "mkdir", "-p", fmt.Sprintf("/sys/fs/bpf/mknet-%x/maps/endpoints", sum[:4])) // in the place of a map's pin
+	n.Start(t)
 	child := n.Boot(t, n.Add(t, "c1", netlab.New(t), "eth0"), "g1")
 	n.Kill(t)
 	netlab.Run(t, "iptables", "-t", "security", "-F")

@@ -63,10 +63,9 @@ func TestIsolation(t *testing.T) {
 			return nil
 		})
 		pod.Run(t, "ip", "addr", "add", other+"/32", "dev", "lo")
-		before := droppedInRaw(t)
 		netlab.MustNotPing(t, pod, netlab.InternetAddr, "-I", other)
-		if after := droppedInRaw(t); after <= before {
-			t.Errorf("the table raw counted %d drops before and %d after", before, after)
+		if counts := netlab.Run(t, n.Daemon, "bpf", "dump", "counts", "--config", n.Config); !strings.Contains(counts, "drop-address") {
+			t.Errorf("the host counted no drop by source:\n%s", counts)
 		}
 	})
 	t.Run("hostAccess opens the services of the host", func(t *testing.T) {
@@ -85,18 +84,6 @@ func TestIsolation(t *testing.T) {
 		netlab.MustConnect(t, one.Namespace, netlab.ServeTCP(t, n.Internet, netlab.InternetAddr+":80"))
 	})
 	t.Run("all devices have the MTU of the egress", func(t *testing.T) { sameMTU(t, n, pod, one) })
-}
-
-// droppedInRaw returns the number of packets that the table raw has dropped.
-func droppedInRaw(t *testing.T) (all int) {
-	t.Helper()
-	for line := range strings.Lines(netlab.Run(t, "iptables-save", "-c", "-t", "raw")) {
-		var packets, bytes int
-		if _, err := fmt.Sscanf(line, "[%d:%d]", &packets, &bytes); err == nil && strings.Contains(line, "-j DROP") {
-			all += packets
-		}
-	}
-	return all
 }
 
 // sameMTU checks all four devices, and sends packets up to the MTU and above.

@@ -18,6 +18,7 @@ import (
 const (
 	maxSocketBytes = 107 // size of sun_path without the final NUL (unix(7))
 	maxPodPools    = 64
+	maxRouted      = 64
 	maxMetadata    = 16
 	maxConnections = 1 << 24
 )
@@ -56,6 +57,16 @@ func (c *Config) check(f *faults) {
 	}
 	if err := c.Resolver.Validate(); err != nil {
 		f.add("resolver", "%s", err)
+	}
+	if len(c.RoutedFrom) > maxRouted {
+		f.add("routedFrom", "has %d networks, at most %d are allowed", len(c.RoutedFrom), maxRouted)
+	}
+	for i, p := range c.RoutedFrom {
+		if key := fmt.Sprintf("routedFrom[%d]", i); !p.Addr().Is4() {
+			f.add(key, "must be an IPv4 prefix like 192.0.2.0/24")
+		} else if p != p.Masked() {
+			f.add(key, "%s has host bits: write %s or %s/32", p, p.Masked(), p.Addr())
+		}
 	}
 	if len(c.MetadataAddresses) > maxMetadata {
 		f.add("metadataAddresses", "has %d addresses, at most %d are allowed", len(c.MetadataAddresses), maxMetadata)

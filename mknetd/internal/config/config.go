@@ -45,7 +45,8 @@ type Config struct {
 	Resolver          endpoint.DNS    `json:"resolver" example:"{nameservers: [192.0.2.53], search: [example.org]}" doc:"DNS for endpoints that ask for none: nameservers, domain, search and options. Without it a child gets the host's servers"`
 	MetadataAddresses []netip.Addr    `json:"metadataAddresses" example:"[169.254.169.254]" doc:"metadata services of clouds. Child kernels reach them for DNS only"`
 	HostAccess        endpoint.Access `json:"hostAccess" example:"allow" doc:"whether child kernels may connect to this host: deny or allow"`
-	PodAccess         endpoint.Access `json:"podAccess" example:"allow" doc:"whether child kernels may connect to each other and to pods: deny or allow"`
+	PodAccess         endpoint.Access `json:"podAccess" example:"allow" doc:"whether child kernels may connect to each other and to pods, unless their network says it: deny or allow"`
+	RoutedFrom        []netip.Prefix  `json:"routedFrom" example:"[192.0.2.0/24]" doc:"networks that may connect to the addresses of masqueraded pods. All others reach only published ports. In a cluster, all may"`
 	NodeProbes        endpoint.Access `json:"nodeProbes" example:"allow" doc:"whether this host reaches endpoints in spite of their policy, for health checks: deny or allow"`
 	ConnectionLimit   int             `json:"connectionLimit" example:"20000" doc:"hard limit for the conntrack entries of one endpoint, finished flows included (default 0: none, an endpoint may use what others leave free)"`
 	Quarantine        time.Duration   `json:"quarantine" example:"2m" doc:"how long no endpoint gets an address after a DEL freed it (0: no time)"`

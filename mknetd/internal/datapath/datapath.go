@@ -37,6 +37,7 @@ var (
 type Config struct {
 	Dir       string       // folder of the pins in a bpffs; empty: DefaultDir
 	Log       *slog.Logger // nil: no log
+	Guard     *Guard       // nil: a flush of netfilter opens the endpoints
 	NoPeer    bool         // use bpf_redirect, even if the kernel has bpf_redirect_peer
 	PassOther bool         // let frames of pods pass that are neither IPv4 nor ARP, or have a VLAN tag
 	Flows     uint32       // size of new maps policy_conntrack and policy_overflow; 0: DefaultFlows

@@ -30,6 +30,7 @@ func (e *entry) want(l netlink.Link) (key uint32, v bpf.ProgramEndpoint, at bpf.
 		PodMac:  e.ep.PodMAC(),
 		HostMac: e.ep.Generation.HostMAC(),
 		Gateway: bpf.Address(e.ep.Gateway),
+		Flags:   e.d.cfg.Guard.flags(e.ep),
 		Id:      Identity(e.ep.Generation),
 	}
 	if e.ep.Mode != endpoint.Veth || e.ep.Bandwidth != nil || e.d.isShaped(l.Attrs().Index) {
@@ -50,6 +51,9 @@ func (e *entry) ensure(l netlink.Link) error {
 		err = e.d.forget(key, have) // the address belonged to an earlier endpoint
 	}
 	if err != nil {
+		return err
+	}
+	if err := e.d.cfg.Guard.ensureLink(e.ep.HostLink); err != nil {
 		return err
 	}
 	zero := make([]bpf.ProgramCounters, ebpf.MustPossibleCPU())
@@ -86,7 +90,7 @@ func (e *entry) check(l netlink.Link) (string, error) {
 	case haveAt != at:
 		return fmt.Sprintf("link %d is that of %s in map attachments", v.Ifindex, bpf.AddrOf(haveAt.Addr)), nil
 	}
-	return "", nil
+	return e.d.cfg.Guard.checkLink(e.ep.HostLink), nil
 }
 
 // remove removes the endpoint, unless a new endpoint has the address already.

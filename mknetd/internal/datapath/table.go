@@ -38,13 +38,13 @@ const fragmentMark = 0x6d6b0066
 func (d *Datapath) table() nft.Table {
 	egress, ingress := judgedBy(d.objects.HostEgressStub), judgedBy(d.objects.HostIngressStub)
 	reassembled := slices.Concat(nft.Mark(fragmentMark), judgedBy(d.objects.ReassembledStub)[:1], nft.SetMark(0))
-	return nft.Table{Name: TableName, Chains: []nft.Chain{
+	return d.cfg.Guard.addTo(nft.Table{Name: TableName, Chains: []nft.Chain{
 		{Name: "reassembled", Hook: nft.Prerouting, Priority: defragPriority, Rules: [][]nft.Expression{reassembled}},
 		{Name: "input", Hook: nft.Input, Priority: judgePriority, Rules: [][]nft.Expression{egress}},
 		{Name: "forward", Hook: nft.Forward, Priority: judgePriority, Rules: [][]nft.Expression{egress, ingress}},
 		// IPVS sends packets from pods through this chain.
 		{Name: "output", Hook: nft.Output, Priority: judgePriority, Rules: [][]nft.Expression{egress, ingress}},
-	}}
+	}})
 }
 
 // judgedBy returns a rule that drops a packet if the program returns 1. It is the match
@@ -76,11 +76,20 @@ func (d *Datapath) EnsureTable() (mended bool, err error) {
 	if whole {
 		return false, nil
 	}
+	if d.cfg.Guard != nil {
+		// A packet that has passed FORWARD before the rules are back must not be cleared.
+		t.Chains = t.Chains[:len(t.Chains)-1]
+		if err := writeTable(t); err != nil {
+			return true, err
+		}
+	}
 	return true, d.makeTable()
 }
 
-func (d *Datapath) makeTable() error {
-	c, err := d.table().Make()
+func (d *Datapath) makeTable() error { return writeTable(d.table()) }
+
+func writeTable(t nft.Table) error {
+	c, err := t.Make()
 	if err != nil {
 		return fmt.Errorf("judge in the host stack: %w", err)
 	}

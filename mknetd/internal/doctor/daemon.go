@@ -37,6 +37,8 @@ var remedies = map[string]string{
 	"connection-share":   "look where they go: conntrack -L -s ADDRESS; if it needs them, use more server addresses or raise net.netfilter.nf_conntrack_max",
 	"flow-limit":         "look where they go: mknetd bpf dump policy_conntrack",
 	api.CauseNotJoined:   "see mknetd's log: kubectl -n kube-system logs -l app=mknet --prefix",
+	"ports-lost":         portsLostRemedy,
+	"table-refused":      tableRefusedRemedy,
 	"store-unwritable":   "make room, or mount the file system of /var/lib/mknet writable",
 }
 

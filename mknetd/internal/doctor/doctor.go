@@ -56,6 +56,7 @@ var checks = []struct {
 	{"fragments", checkFragments},
 	{"neighbours", checkNeighbours},
 	{"iptables", checkIPTables},
+	{"denials", checkDenials},
 	{"pools", checkPools},
 	{"deferred-dels", checkDeferred},
 	{"disks", checkDisks},

@@ -73,6 +73,7 @@ var extensions = []struct{ name, module, rule string }{
 	{"devgroup", "xt_devgroup", "-m devgroup --src-group 1"},
 	{"mark", "xt_mark", "-m mark --mark 1"},
 	{"rpfilter", "ipt_rpfilter", "-t raw -A PREROUTING -m rpfilter"},
+	{"statistic", "xt_statistic", "-m statistic --mode random --probability 1"},
 	{"MARK", "xt_mark", "-j MARK --set-mark 1"},
 	{"MASQUERADE", "xt_MASQUERADE", "-t nat -A POSTROUTING -j MASQUERADE"},
 	{"REJECT", "ipt_REJECT", "-j REJECT"},

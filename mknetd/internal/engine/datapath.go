@@ -36,9 +36,12 @@ func (e *Engine) openDatapath() {
 		return
 	}
 	before := e.datapathTrouble()
-	dp, err := datapath.Open(datapath.Config{Dir: e.cfg.Pins, Log: e.log, Limit: 8 * e.cfg.ConnectionLimit})
+	dp, err := datapath.Open(datapath.Config{Dir: e.cfg.Pins, Log: e.log, Guard: e.guard(), Limit: 8 * e.cfg.ConnectionLimit})
 	if err == nil {
-		if err = e.openPolicy(dp); err == nil {
+		if err = dp.DescribeHost(e.readEgress().Addr); err == nil {
+			err = e.openPolicy(dp)
+		}
+		if err == nil {
 			e.work.Go(func() { e.followShaping(dp) })
 			e.ebpf.opened.Store(dp)
 			e.ebpf.err.Store(nil)

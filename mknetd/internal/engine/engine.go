@@ -65,7 +65,10 @@ type Engine struct {
 	overlaps     []links.Overlap
 	policyFaults []string // errors of documents that are not active, one line each
 
-	hostKnown  atomic.Bool      // egress and overlaps are up to date
+	hostKnown     atomic.Bool // egress and overlaps are up to date
+	ports         ports
+	refusedTables atomic.Pointer[firewall.TableError] // by the last repair of the shared rules
+
 	wrongRules sync.Map         // generations of endpoints that need their firewall rules repaired
 	gaps       []endpoint.Fault // of repaired shared rules, for judgeAgain; only the start and reconcileNode use it
 
@@ -117,10 +120,15 @@ func (e *Engine) Start(ctx context.Context) error {
 		e.log.Warn("no new endpoint gets an address from this pool", "pool", o.String())
 	}
 	all := e.store.List()
-	e.openDatapath()
-	if _, err := e.ensureSharedRules(ctx, all); err != nil {
+	if err := e.openPorts(ctx); err != nil {
 		return err
 	}
+	_, err := e.ensureSharedRules(ctx, all) // first: the data path demands the marks that they set
+	e.openDatapath()
+	if err := e.tolerate(err); err != nil {
+		return err
+	}
+	e.work.Go(e.followPorts)
 	broken := func(err error) { e.log.Warn("subscribe again", "err", err) }
 	e.work.Go(func() { e.host.Watch(e.ctx, e.hostChanged, e.linkChanged, broken) })
 	e.work.Go(func() { e.host.WatchMACs(e.ctx, e.macSeen, broken) })

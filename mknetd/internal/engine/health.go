@@ -62,6 +62,12 @@ func (e *Engine) Health(context.Context) api.Health {
 	} else if err := e.datapathTrouble(); err != nil {
 		cause("no-data-path", all, false, false, "there is no eBPF data path (tried again by every audit). Policies are not enforced, and one endpoint can use up the memory for fragments: "+err.Error())
 	}
+	if err := e.refusedTables.Load(); err != nil {
+		cause("table-refused", all, false, true, err.Error())
+	}
+	for _, line := range e.lostPorts() {
+		cause("ports-lost", all, false, false, line)
+	}
 	if err := e.store.Writable(); err != nil {
 		cause("store-unwritable", all, true, false, message(err))
 	}

@@ -60,6 +60,11 @@ func (e *Engine) reconcileNode(ctx context.Context) (err error) {
 	if egress.Name != before.Name || egress.Addr != before.Addr {
 		e.log.Info("node", "event", "egress-changed", "link", egress.Name, "address", egress.Addr.String(), "was", before.Name)
 	}
+	if dp := e.ebpf.opened.Load(); dp != nil {
+		if err := dp.DescribeHost(egress.Addr); err != nil {
+			return err
+		}
+	}
 	all := e.store.List()
 	faults, err := e.ensureSharedRules(ctx, all)
 	if len(faults) > 0 {
@@ -67,9 +72,10 @@ func (e *Engine) reconcileNode(ctx context.Context) (err error) {
 		e.counts.Repaired(faults[0].Kind, err)
 		e.log.Warn("repaired", "object", "shared firewall rules", "was", faults[0].String(), "faults", len(faults), "err", err)
 	}
-	if err != nil {
+	if err := e.tolerate(err); err != nil {
 		return err
 	}
+	unrepaired := err
 	starting := false
 	select {
 	case <-e.cleared:
@@ -106,7 +112,7 @@ func (e *Engine) reconcileNode(ctx context.Context) (err error) {
 		}
 	}
 	reconciled.Here()
-	return nil
+	return unrepaired
 }
 
 // Reach tells the node the pod ranges of the other nodes in its cluster.
@@ -194,9 +200,13 @@ func (e *Engine) ensureSharedRules(ctx context.Context, all []endpoint.Endpoint)
 	faults, err := e.firewall.EnsureShared(ctx, up, all...)
 	e.gaps = append(e.gaps, faults...)
 	if err != nil {
-		return faults, fmt.Errorf("shared firewall rules: %w", err)
+		err = fmt.Errorf("shared firewall rules: %w", err)
+		// Without MKNET-ROUTE, forwarding would make the host a router.
+		if refused, ok := errors.AsType[*firewall.TableError](err); !ok || refused.Guards {
+			return faults, err
+		}
 	}
-	return faults, links.Forward(up.NotRouting...)
+	return faults, cmp.Or(links.Forward(up.NotRouting...), err)
 }
 
 // judgeAgain deletes the conntrack entries of flows that began while shared rules were
@@ -205,7 +215,8 @@ func (e *Engine) judgeAgain(ctx context.Context, all []endpoint.Endpoint) error 
 	if len(e.gaps) == 0 {
 		return nil
 	}
-	open := slices.ContainsFunc(e.gaps, func(f endpoint.Fault) bool { return e.firewall.Guards(f) })
+	// With the data path, no forbidden flow can begin.
+	open := e.ebpf.opened.Load() == nil && slices.ContainsFunc(e.gaps, func(f endpoint.Fault) bool { return e.firewall.Guards(f) })
 	addresses := map[netip.Addr]bool{}
 	for _, ep := range all {
 		addresses[ep.Address] = true

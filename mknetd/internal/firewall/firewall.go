@@ -57,6 +57,7 @@ type Firewall struct {
 	// Holding turn protects the fields below, and the rules.
 	turn      chan struct{}
 	up        Uplinks
+	ports     Ports
 	bridges   map[string]bool // of up.NotRouting
 	inCluster bool            // the node has or had Config.Remote
 	ensured   bool            // EnsureShared has run
@@ -215,13 +216,13 @@ func (f *Firewall) ensureShared(ctx context.Context) ([]endpoint.Fault, error) {
 	if failed.Err != nil {
 		return faults, &failed
 	}
-	return faults, f.learnForm(ctx)
+	return faults, f.learnForm(ctx, f.shared().chains)
 }
 
 // learnForm remembers how this iptables prints our rules, so that we do not see a
 // difference where there is none.
-func (f *Firewall) learnForm(ctx context.Context) error {
-	want := f.shared()
+func (f *Firewall) learnForm(ctx context.Context, chains []chain) error {
+	want := shared{chains: chains}
 	have, err := f.read(ctx, want.places())
 	if err != nil {
 		return err

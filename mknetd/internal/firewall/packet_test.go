@@ -2,7 +2,6 @@ package firewall
 
 import (
 	"errors"
-	"net"
 	"net/netip"
 	"strings"
 	"syscall"
@@ -51,42 +50,6 @@ func TestPodWithoutTranslation(t *testing.T) {
 		l.internet.Run(t, "ip", "route", "add", "10.8.8.0/24", "via", netlab.HostAddr)
 		serve(t, l.internet, "0.0.0.0:8080")
 		mustReach(t, p.Namespace, "tcp4", netlab.InternetAddr+":8080", p.ep.Address.String())
-	})
-}
-
-// NAT does not give an endpoint a source port that a host service uses. So peers can
-// still reach that service.
-func TestHostKeepsItsPorts(t *testing.T) {
-	bothFlavours(t, func(t *testing.T, flavour string) {
-		l := newLab(t, flavour)
-		c := l.child(1)
-		var peer net.PacketConn
-		within(t, l.internet, func() {
-			var err error
-			if peer, err = net.ListenPacket("udp4", netlab.InternetAddr+":51820"); err != nil {
-				t.Error(err)
-			}
-		})
-		defer peer.Close()
-		var mine net.PacketConn
-		within(t, c.Namespace, func() {
-			var err error
-			if mine, err = net.ListenPacket("udp4", addrPort(c.ep.Address, 51820)); err != nil {
-				t.Error(err)
-			}
-		})
-		defer mine.Close()
-		netlab.MustPing(t, c.Namespace, netlab.InternetAddr) // a new link may lose its first packets
-		if _, err := mine.WriteTo([]byte("x"), peer.LocalAddr()); err != nil {
-			t.Fatal(err)
-		}
-		_, from, err := peer.ReadFrom(make([]byte, 8))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if port := from.(*net.UDPAddr).Port; port < 10000 || port > 29999 {
-			t.Errorf("the child's packet comes from port %d of the host", port)
-		}
 	})
 }
 

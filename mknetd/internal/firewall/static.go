@@ -15,10 +15,6 @@ const (
 	metaMark = "0x800/0x800" // sent to the metadata service, before DNAT
 )
 
-// servicePorts are the source ports for masqueraded flows. The host's own connections
-// use others (sysctl net.ipv4.ip_local_port_range).
-const servicePorts = "10000-29999"
-
 // chain is a shared chain with its rules.
 type chain struct {
 	place
@@ -96,18 +92,17 @@ func each[T any](values []T, format string) (rules []string) {
 // guard table drops, nat masquerades, and filter only accepts. So an ACCEPT of another
 // program in filter cannot bypass our drops.
 func (f *Firewall) shared() shared {
-	chains := []chain{
+	chains := append(f.portChains(), []chain{
 		{place{"raw", "MKNET-PRE"}, f.sourceRules()},
 		{place{f.guard, "MKNET-NEW"}, f.newFlowRules()},
 		{place{f.guard, "MKNET-TO"}, f.toChildRules()},
 		{place{f.guard, "MKNET-FROM"}, f.fromEndpointRules()},
 		{place{f.guard, "MKNET-IN"}, f.toHostRules()},
 		{place{f.guard, "MKNET-ROUTE"}, f.routerRules()},
-		{place{"nat", "MKNET-MASQUERADE"}, f.masqueradeRules()},
 		{place{"nat", natRoot}, f.leavingRules()},
 		{place{"filter", "MKNET-PASS"}, f.passRules()},
 		{place{"filter", filterRoot}, []string{"-m conntrack --ctstate ESTABLISHED -j ACCEPT"}},
-	}
+	}...)
 	accepts := []string{
 		fromChild + "-j " + filterRoot,
 		fromPod + "-j MKNET-PASS",
@@ -215,14 +210,6 @@ func (f *Firewall) routerRules() []string {
 		rules = append(rules, match+" -j DROP")
 	}
 	return rules
-}
-
-func (f *Firewall) masqueradeRules() []string {
-	return []string{
-		"-p tcp -j MASQUERADE --to-ports " + servicePorts,
-		"-p udp -j MASQUERADE --to-ports " + servicePorts,
-		"-j MASQUERADE",
-	}
 }
 
 func (f *Firewall) leavingRules() []string {

@@ -227,8 +227,8 @@ func (w *way) program(ev datapath.TraceEvent) {
 
 // refusals say why the last rule of a chain drops a packet.
 var refusals = map[string]string{
-	"MKNET-TO":   "a child kernel accepts connections to its published ports, and from pods if both have podAccess: allow",
-	"MKNET-FROM": "a child kernel reaches other hosts, and pods only if both have podAccess: allow",
+	"MKNET-TO":   "a child kernel accepts connections to its published ports, and from pods and children if both have podAccess: allow",
+	"MKNET-FROM": "a child kernel reaches other hosts, and pods and children only with podAccess: allow",
 	"MKNET-IN":   "its network has hostAccess: deny",
 }
 
@@ -236,6 +236,10 @@ var refusals = map[string]string{
 func (w *way) rule(ctx context.Context, v verdict) {
 	if !v.answer {
 		w.reached[v.chain] = true
+	}
+	guard := v.table == datapath.TableName
+	if guard && v.verdict != "drop" {
+		return // the programs report themselves
 	}
 	text, look := "policy", "iptables -t "+v.table+" -S "+v.chain
 	if v.handle != 0 {
@@ -251,6 +255,8 @@ func (w *way) rule(ctx context.Context, v verdict) {
 		s.Outcome = api.Dropped
 		if why := refusals[v.chain]; why != "" && strings.HasSuffix(text, ": -j DROP") {
 			s.Why = why + " (" + text + ")"
+		} else if why := datapath.Refusals[v.chain]; guard && why != "" {
+			s.Why = why
 		}
 	}
 	w.add(s)

@@ -7,8 +7,8 @@
  *
  *   from_container  TC ingress of a pod's host link: the pod sends
  *   to_container    TC egress of a pod's host link: the host stack sends to the pod
- *   from_child      TC ingress of a child kernel's host link: counts
- *   to_child        TC egress of a child kernel's host link: counts
+ *   from_child      TC ingress of a child kernel's host link: the child sends
+ *   to_child        TC egress of a child kernel's host link: the host stack sends to the child
  *   host_egress     netfilter: judges packets from endpoints in the host stack
  *   host_ingress    netfilter: judges packets to endpoints in the host stack
  *   reassembled     netfilter: sees datagrams that the host stack has put together
@@ -23,9 +23,11 @@
 
 #include "flow.h"
 #include "fragments.h"
+#include "guard.h"
 #include "maps.h"
 #include "packet.h"
 #include "policy.h"
+#include "ports.h"
 #include "trace.h"
 
 /* The kernel allows these helpers only with a GPL-compatible licence. */
@@ -275,6 +277,31 @@ static __inline_always int to_pod(struct __sk_buff *skb, __be32 saddr, const str
 	return redirect(dst->ifindex, 0);
 }
 
+/* to_stack gives a packet of an endpoint to the host stack. */
+__noinline int to_stack(struct __sk_buff *skb, __u32 flags, __be32 saddr, __be32 daddr)
+{
+	if (likely(flags & EP_GUARDED)) {
+		if (unlikely(!hold(skb, flags, saddr, daddr))) {
+			ends(DROPPED, saddr, DROP_POLICY);
+			return drop(skb, saddr, DROP_POLICY);
+		}
+		mark_taken_port(skb);
+	}
+	ends(TO_STACK, saddr, STACK);
+	return pass(skb, saddr, STACK);
+}
+
+/* from_stack gives a packet of the host stack to an endpoint. */
+static __inline_always int from_stack(struct __sk_buff *skb, __u32 flags, __be32 addr)
+{
+	if (unlikely(flags & EP_GUARDED && !cleared(skb, flags, addr))) {
+		ends(DROPPED, addr, DROP_POLICY);
+		return drop(skb, addr, DROP_POLICY);
+	}
+	ends(TO_ENDPOINT, addr, DELIVERED);
+	return pass(skb, addr, DELIVERED);
+}
+
 SEC("tc")
 int from_container(struct __sk_buff *skb)
 {
@@ -318,10 +345,12 @@ int from_container(struct __sk_buff *skb)
 	struct endpoint *dst = map_lookup(&endpoints, &daddr);
 	if (!dst || daddr == saddr || (dst->flags | src->flags) & EP_STACK_ONLY ||
 	    !same_mac(eth->dst, src->host_mac) || ip->ihl != 5 || ip->ttl <= 1)
-		goto stack;
+		return to_stack(skb, src->flags, saddr, daddr);
 	parse(skb, ip, &t);
-	if (t.fragment || !t.ports || too_long(skb, &t, dst->mtu) || !flow_redirects(skb, &t))
-		goto stack;
+	if (t.fragment || !t.ports || too_long(skb, &t, dst->mtu) || !flow_redirects(skb, &t)) {
+		src = map_lookup(&endpoints, &saddr); /* again: the stack has no room to keep it */
+		return src ? to_stack(skb, src->flags, saddr, daddr) : DROP;
+	}
 	int verdict = judge(skb, saddr, EGRESS | (unlikely(tracing()) ? TOLD : 0));
 	if (unlikely(verdict < 0))
 		return denied(saddr, verdict, skb->len);
@@ -329,9 +358,6 @@ int from_container(struct __sk_buff *skb)
 	if (unlikely(verdict < 0))
 		return denied(daddr, verdict, skb->len);
 	return to_pod(skb, saddr, dst);
-stack:
-	ends(TO_STACK, saddr, STACK);
-	return pass(skb, saddr, STACK);
 }
 
 SEC("tc")
@@ -375,19 +401,16 @@ int to_container(struct __sk_buff *skb)
 		parse(skb, ip, &t);
 		flow_delivered(&t);
 	}
-	ends(TO_ENDPOINT, addr, DELIVERED);
-	return pass(skb, addr, DELIVERED);
+	return from_stack(skb, dst->flags, addr);
 }
 
-/*
- * child counts the packets of a child kernel. The endpoint's firewall chain checks the
- * addresses, but only after the host stack has collected the fragments of a datagram.
- */
+/* child counts and guards the packets of a child kernel. */
 static __inline_always int child(struct __sk_buff *skb, __u32 dir, __u32 outcome)
 {
 	__be32 addr = 0, daddr = 0;
+	struct endpoint *ep = owner(skb, &addr);
 
-	if (!owner(skb, &addr))
+	if (!ep)
 		return NEXT;
 	if (unlikely(skb->vlan_present || skb->protocol != htons(ETH_P_IP))) {
 		if (!skb->vlan_present && skb->protocol == htons(ETH_P_ARP))
@@ -403,16 +426,19 @@ static __inline_always int child(struct __sk_buff *skb, __u32 dir, __u32 outcome
 		if (verdict < 0)
 			return denied(addr, verdict, skb->len);
 	}
-	struct iphdr *ip = dir == EGRESS ? ipv4(skb) : NULL;
-	if (unlikely(ip && fragment(ip))) {
-		__u32 why = ip->saddr != addr ? DROP_ADDRESS : fragment_fits(skb) ? 0 : DROP_FRAGMENT;
-		if (why) {
-			ends(DROPPED, addr, why);
-			return drop(skb, addr, why);
-		}
+	if (dir == INGRESS)
+		return from_stack(skb, ep->flags, addr);
+	struct iphdr *ip = ipv4(skb);
+	if (unlikely(!ip))
+		return malformed(skb);
+	if (unlikely(ip->saddr != addr))
+		return not_own(skb);
+	daddr = ip->daddr;
+	if (unlikely(fragment(ip)) && !fragment_fits(skb)) {
+		ends(DROPPED, addr, DROP_FRAGMENT);
+		return drop(skb, addr, DROP_FRAGMENT);
 	}
-	ends(dir == EGRESS ? TO_STACK : TO_ENDPOINT, addr, outcome);
-	return pass(skb, addr, outcome);
+	return to_stack(skb, ep->flags, addr, daddr);
 }
 
 SEC("tc")

@@ -20,6 +20,11 @@
 enum {
 	EP_STACK_ONLY = 1 << 0,	 /* all packets of the endpoint go through the host stack */
 	EP_PASS_OTHER = 1 << 1,	 /* let frames other than IPv4 and ARP pass */
+	/* For guard.h. */
+	EP_GUARDED = 1 << 8,	 /* the table has the guard's chains */
+	EP_CHILD = 1 << 9,	 /* a child kernel */
+	EP_NO_HOST = 1 << 10,	 /* hostAccess is deny */
+	EP_ROUTED = 1 << 11,	 /* all machines may send to its address */
 };
 
 struct endpoint {

@@ -75,6 +75,14 @@ type ProgramEndpoint struct {
 	Id      uint64
 }
 
+type ProgramEnds struct {
+	_     structs.HostLayout
+	Saddr uint32
+	Daddr uint32
+	Sport uint16
+	Dport uint16
+}
+
 type ProgramFlow struct {
 	_     structs.HostLayout
 	Seen  uint32
@@ -109,6 +117,13 @@ type ProgramFragmentShare struct {
 	_      structs.HostLayout
 	Window uint64
 	Memory [8]int64
+}
+
+type ProgramHost struct {
+	_           structs.HostLayout
+	Egress      uint32
+	Transit     uint32
+	TransitMask uint32
 }
 
 type ProgramIdentity struct {
@@ -180,12 +195,15 @@ type ProgramTraceSession struct {
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
 	ProgramMapAttachments       = "attachments"
+	ProgramMapClearedFlows      = "cleared_flows"
 	ProgramMapCounts            = "counts"
 	ProgramMapDelivered         = "delivered"
 	ProgramMapEndpoints         = "endpoints"
 	ProgramMapFlows             = "flows"
 	ProgramMapFragmentDatagrams = "fragment_datagrams"
 	ProgramMapFragmentShares    = "fragment_shares"
+	ProgramMapHost              = "host"
+	ProgramMapHostBroadcasts    = "host_broadcasts"
 	ProgramMapHostPrograms      = "host_programs"
 	ProgramMapPolicyConntrack   = "policy_conntrack"
 	ProgramMapPolicyFragments   = "policy_fragments"
@@ -286,12 +304,15 @@ type ProgramProgramSpecs struct {
 // It can be passed ebpf.CollectionSpec.Assign.
 type ProgramMapSpecs struct {
 	Attachments       *ebpf.MapSpec `ebpf:"attachments"`
+	ClearedFlows      *ebpf.MapSpec `ebpf:"cleared_flows"`
 	Counts            *ebpf.MapSpec `ebpf:"counts"`
 	Delivered         *ebpf.MapSpec `ebpf:"delivered"`
 	Endpoints         *ebpf.MapSpec `ebpf:"endpoints"`
 	Flows             *ebpf.MapSpec `ebpf:"flows"`
 	FragmentDatagrams *ebpf.MapSpec `ebpf:"fragment_datagrams"`
 	FragmentShares    *ebpf.MapSpec `ebpf:"fragment_shares"`
+	Host              *ebpf.MapSpec `ebpf:"host"`
+	HostBroadcasts    *ebpf.MapSpec `ebpf:"host_broadcasts"`
 	HostPrograms      *ebpf.MapSpec `ebpf:"host_programs"`
 	PolicyConntrack   *ebpf.MapSpec `ebpf:"policy_conntrack"`
 	PolicyFragments   *ebpf.MapSpec `ebpf:"policy_fragments"`
@@ -342,12 +363,15 @@ func (o *ProgramObjects) Close() error {
 // It can be passed to LoadProgramObjects or ebpf.CollectionSpec.LoadAndAssign.
 type ProgramMaps struct {
 	Attachments       *ebpf.Map `ebpf:"attachments"`
+	ClearedFlows      *ebpf.Map `ebpf:"cleared_flows"`
 	Counts            *ebpf.Map `ebpf:"counts"`
 	Delivered         *ebpf.Map `ebpf:"delivered"`
 	Endpoints         *ebpf.Map `ebpf:"endpoints"`
 	Flows             *ebpf.Map `ebpf:"flows"`
 	FragmentDatagrams *ebpf.Map `ebpf:"fragment_datagrams"`
 	FragmentShares    *ebpf.Map `ebpf:"fragment_shares"`
+	Host              *ebpf.Map `ebpf:"host"`
+	HostBroadcasts    *ebpf.Map `ebpf:"host_broadcasts"`
 	HostPrograms      *ebpf.Map `ebpf:"host_programs"`
 	PolicyConntrack   *ebpf.Map `ebpf:"policy_conntrack"`
 	PolicyFragments   *ebpf.Map `ebpf:"policy_fragments"`
@@ -369,12 +393,15 @@ type ProgramMaps struct {
 func (m *ProgramMaps) Close() error {
 	return _ProgramClose(
 		m.Attachments,
+		m.ClearedFlows,
 		m.Counts,
 		m.Delivered,
 		m.Endpoints,
 		m.Flows,
 		m.FragmentDatagrams,
 		m.FragmentShares,
+		m.Host,
+		m.HostBroadcasts,
 		m.HostPrograms,
 		m.PolicyConntrack,
 		m.PolicyFragments,

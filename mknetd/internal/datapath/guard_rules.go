@@ -1,0 +1,126 @@
+package datapath
+
+import (
+	"math"
+	"net/netip"
+	"slices"
+
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/nft"
+	"mknet/spec/endpoint"
+)
+
+// Priorities of the guard's chains (linux/netfilter_ipv4.h).
+const (
+	beforeDNAT    = -140
+	afterDNAT     = -99
+	beforePolicy  = judgePriority - 1 // a refused packet must not become an allowed flow
+	afterSecurity = 160               // iptables-nft has that table at 150
+	lastOfAll     = math.MaxInt32 - 1 // only conntrack follows
+)
+
+// clearedMark is MARK_CLEARED in bpf/guard.h.
+const clearedMark = 0x6d6b0063
+
+// Refusals say why a chain of the guard drops a packet.
+var Refusals = map[string]string{
+	"metadata":        "the metadata service is closed to child kernels, and to pods with hostAccess: deny",
+	"release":         "its network has hostAccess: deny",
+	"unpublished":     "other machines and networks reach a pod only by published ports (see the keys routedFrom and publishPorts)",
+	"checked-input":   "mknet's rules in iptables are missing",
+	"checked-forward": "mknet's rules in iptables are missing",
+}
+
+type rule = []nft.Expression
+
+func fromGroup(value, mask uint32) rule { return nft.Bits(nft.Meta(expr.MetaKeyIIFGROUP), value, mask) }
+func toGroup(value, mask uint32) rule   { return nft.Bits(nft.Meta(expr.MetaKeyOIFGROUP), value, mask) }
+func fromWith(bit uint32) rule          { return fromGroup(endpoint.AnyGroup|bit, endpoint.AnyGroupMask|bit) }
+
+// Parts of rules, and join, which makes a rule of them.
+var (
+	join = slices.Concat[rule]
+
+	accept, refuse = rule{nft.Accept}, rule{&expr.Counter{}, nft.Drop}
+
+	newFlow = nft.Bits(&expr.Ct{Key: expr.CtKeySTATE, Register: nft.Register}, 0, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED)
+	dnat    = nft.Bits(&expr.Ct{Key: expr.CtKeySTATUS, Register: nft.Register}, 1<<5, 1<<5) // IPS_DST_NAT
+	port53  = nft.Header(unix.NFT_PAYLOAD_TRANSPORT_HEADER, 2, []byte{0, 53})
+	// Only iptables knows the resolvers.
+	leaveDNS = []rule{join(nft.Protocol(unix.IPPROTO_UDP), port53, accept), join(nft.Protocol(unix.IPPROTO_TCP), port53, accept)}
+
+	// release undoes hold in bpf/guard.h.
+	release = nft.SetMeta(expr.MetaKeyPKTTYPE, []byte{unix.PACKET_HOST})
+)
+
+// addTo adds the guard's chains to our table. The chain that clears packets is the last.
+func (g *Guard) addTo(t nft.Table) nft.Table {
+	if g == nil {
+		return t
+	}
+	unchecked := func(bit uint32) rule { return join(newFlow, nft.MarkHas(bit, 0), refuse) }
+	t.Set = append([]netip.Addr{}, g.Metadata...)
+	t.Chains = append(t.Chains, []nft.Chain{
+		{Name: "metadata", Hook: nft.Prerouting, Priority: beforeDNAT, Rules: metadataRules()},
+		{Name: "release", Hook: nft.Prerouting, Priority: afterDNAT, Rules: releaseRules()},
+		{Name: "unpublished", Hook: nft.Forward, Priority: beforePolicy, Rules: g.unpublishedRules()},
+		{Name: "checked-input", Hook: nft.Input, Priority: afterSecurity, Rules: []rule{
+			join(fromWith(endpoint.GroupHostDeny), unchecked(g.SenderChecked)),
+		}},
+		{Name: "checked-forward", Hook: nft.Forward, Priority: afterSecurity, Rules: []rule{
+			join(fromGroup(endpoint.ChildGroup, endpoint.KindMask), unchecked(g.SenderChecked)),
+			join(toGroup(endpoint.ChildGroup, endpoint.KindMask), unchecked(g.ReceiverChecked)),
+		}},
+		{Name: "clear", Hook: nft.Postrouting, Priority: lastOfAll, Rules: []rule{
+			join(toGroup(endpoint.AnyGroup, endpoint.AnyGroupMask), nft.SetMark(clearedMark)),
+		}},
+	}...)
+	return t
+}
+
+// metadataRules reject, so that programs that look for a cloud need not wait for a timeout.
+// The kernel sends no error about a held packet.
+func metadataRules() []rule {
+	const portUnreachable = 3
+	reject := rule{&expr.Counter{}, &expr.Reject{Type: unix.NFT_REJECT_ICMP_UNREACH, Code: portUnreachable}}
+	return slices.Concat(
+		[]rule{join(nft.Not(fromWith(endpoint.GroupNoMetadata)), accept), join(nft.Not(newFlow), accept)},
+		leaveDNS,
+		[]rule{join(nft.InSet(nft.Destination), release, reject)})
+}
+
+// releaseRules release held packets, and close the host in the same chain. The kernel runs
+// a chain as a whole, but a flush may come between this one and INPUT.
+func releaseRules() []rule {
+	const echoRequest = 8
+	held := join(rule{nft.Meta(expr.MetaKeyPKTTYPE), nft.Equal([]byte{unix.PACKET_MULTICAST})},
+		nft.Not(nft.InPrefix(nft.Destination, netip.MustParsePrefix("224.0.0.0/3"))))
+	toHost := rule{&expr.Fib{Register: nft.Register, FlagDADDR: true, ResultADDRTYPE: true}, nft.Equal(nft.Number(unix.RTN_LOCAL))}
+	return slices.Concat(
+		[]rule{
+			join(nft.Not(fromWith(0)), accept),
+			join(held, release),
+			join(nft.Not(newFlow), accept),
+			join(dnat, accept), // perhaps from port 53
+			join(nft.Protocol(unix.IPPROTO_ICMP), nft.Header(unix.NFT_PAYLOAD_TRANSPORT_HEADER, 0, []byte{echoRequest}), accept),
+		},
+		leaveDNS,
+		[]rule{join(fromWith(endpoint.GroupHostDeny), toHost, refuse)})
+}
+
+// unpublishedRules close masqueraded pods to all but the host and its endpoints.
+func (g *Guard) unpublishedRules() []rule {
+	rules := []rule{
+		join(nft.Not(newFlow), accept),
+		join(nft.Not(toGroup(endpoint.PodGroup, endpoint.KindMask|endpoint.GroupNoMasq)), accept),
+		join(fromWith(0), accept),
+		join(dnat, toGroup(0, endpoint.GroupUnpublished), accept),
+		join(dnat, refuse),
+	}
+	for _, p := range g.RoutedFrom {
+		rules = append(rules, join(nft.InPrefix(nft.Source, p), accept))
+	}
+	return append(rules, refuse)
+}

@@ -1,0 +1,197 @@
+package engine
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"mknet/mknetd/internal/conntrack"
+	"mknet/mknetd/internal/datapath"
+	"mknet/mknetd/internal/firewall"
+	"mknet/spec/endpoint"
+	"mknet/spec/privdir"
+)
+
+const (
+	// socketsEvery is how often mknetd lists the host's sockets. The kernel reports no new ones.
+	socketsEvery = 2 * time.Second
+	// publishedPause joins the changes of many ADDs into one reading of portmap's rules.
+	publishedPause = 250 * time.Millisecond
+	// Legacy iptables reports no changes. There mknetd reads portmap's rules at each turn
+	// while an endpoint is younger than this, and else once in this time.
+	publishedEvery = 15 * time.Second
+
+	publishedFile     = "published.json"
+	maxPublishedBytes = 16 << 20
+)
+
+type portsByEndpoint = map[endpoint.Generation][]firewall.Port
+
+// ports follows the ports of the host: those with a socket, and those that portmap publishes.
+// After the start, only followPorts uses the fields, except lost.
+type ports struct {
+	dir       *privdir.Dir
+	known     portsByEndpoint // as last seen; in a file, because a flush may come while mknetd is down
+	published []firewall.Mapping
+	readAt    time.Time                 // of published
+	sockets   map[firewall.Port]bool    // true: seen twice, so it is not the socket of one query
+	own       map[firewall.Mapping]bool // in the rules
+	lost      atomic.Pointer[portsByEndpoint]
+}
+
+// openPorts gives the firewall the ports before it writes its first rules.
+func (e *Engine) openPorts(ctx context.Context) (err error) {
+	if e.ports.dir, err = e.store.Dir("ports"); err != nil {
+		return err
+	}
+	text, err := e.ports.dir.Read(publishedFile, maxPublishedBytes)
+	if err == nil {
+		err = json.Unmarshal(text, &e.ports.known)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		e.log.Warn("doctor will not name published ports that are lost by now", "file", publishedFile, "err", err)
+	}
+	_ = e.updatePorts(ctx, true) // followPorts tries again, and logs the error
+	return nil
+}
+
+func (e *Engine) followPorts() {
+	changed := make(chan struct{}, 1)
+	e.work.Go(func() {
+		datapath.FollowChains(e.ctx, e.log, func() {
+			select {
+			case changed <- struct{}{}:
+			default:
+			}
+		}, func(_ bool, table, chain string) bool { return firewall.Publishes(table, chain) })
+	})
+	young := func(ep endpoint.Endpoint) bool { return time.Since(ep.CreatedAt) < publishedEvery }
+	var last error
+	for {
+		read := true
+		select {
+		case <-e.ctx.Done():
+			return
+		case <-changed:
+			time.Sleep(publishedPause - time.Since(e.ports.readAt))
+		case <-time.After(socketsEvery):
+			read = e.ports.readAt.IsZero() ||
+				e.firewall.Flavour() == "legacy" && (time.Since(e.ports.readAt) > publishedEvery || slices.ContainsFunc(e.store.List(), young))
+		}
+		err := e.updatePorts(e.ctx, read)
+		if err != nil && last == nil && e.ctx.Err() == nil {
+			e.log.Warn("cannot follow the host's ports, trying again", "err", err)
+		}
+		last = err
+	}
+}
+
+// updatePorts tells the firewall which ports are taken. read: portmap's rules may have changed.
+func (e *Engine) updatePorts(ctx context.Context, read bool) error {
+	p := &e.ports
+	var errs []error
+	if read {
+		published, err := e.firewall.Published(ctx)
+		if p.readAt = (time.Time{}); err == nil {
+			p.published, p.readAt = published, time.Now()
+		}
+		errs = append(errs, err)
+	}
+	listening, err := firewall.Listening()
+	errs = append(errs, err)
+
+	var now firewall.Ports
+	var wrong conntrack.Ports // UDP flows keep their port for as long as they send
+	starting, sockets, own := p.sockets == nil, map[firewall.Port]bool{}, map[firewall.Mapping]bool{}
+	for _, port := range listening {
+		taken, seen := p.sockets[port]
+		if sockets[port] = seen || starting; sockets[port] {
+			now.Taken = append(now.Taken, port)
+		}
+		if seen && !taken && port.Protocol == "udp" {
+			wrong.Taken = append(wrong.Taken, port.Number)
+		}
+	}
+	owners, published, egress := map[netip.Addr]endpoint.Generation{}, portsByEndpoint{}, e.readEgress().Addr
+	if len(p.published)+len(p.known)+len(wrong.Taken) > 0 {
+		for _, ep := range e.store.List() {
+			owners[ep.Address] = ep.Generation
+		}
+	}
+	wrong.Own = map[netip.AddrPort][]uint16{}
+	for _, m := range p.published {
+		now.Taken = append(now.Taken, m.Port)
+		gen, ours := owners[m.To.Addr()]
+		if ours {
+			published[gen] = append(published[gen], m.Port)
+		}
+		if !ours || m.Host.IsValid() && m.Host != egress {
+			continue
+		}
+		now.Own, own[m] = append(now.Own, m), true
+		if m.Protocol == "udp" {
+			wrong.Own[m.To] = append(wrong.Own[m.To], m.Number)
+			if !starting && !p.own[m] {
+				wrong.Taken = append(wrong.Taken, m.Number)
+			}
+		}
+	}
+	if !p.readAt.IsZero() {
+		errs = append(errs, p.remember(published, owners))
+	}
+	if err = e.firewall.SetPorts(ctx, now); err == nil {
+		p.sockets, p.own = sockets, own
+		err = wrong.Flush(func(a netip.Addr) bool { return !owners[a].IsZero() })
+	}
+	return errors.Join(append(errs, err)...)
+}
+
+// remember notes the published ports. An endpoint that had some and has none has lost them.
+func (p *ports) remember(published portsByEndpoint, endpoints map[netip.Addr]endpoint.Generation) error {
+	lost := portsByEndpoint{}
+	for _, gen := range endpoints {
+		if had := p.known[gen]; had != nil && published[gen] == nil {
+			lost[gen] = had
+		}
+	}
+	p.lost.Store(&lost)
+	maps.Copy(published, lost)
+	if maps.EqualFunc(published, p.known, slices.Equal) {
+		return nil
+	}
+	p.known = published
+	if len(published) == 0 {
+		return p.dir.Remove(publishedFile)
+	}
+	text, err := json.Marshal(published)
+	if err != nil {
+		return err
+	}
+	return p.dir.Publish(publishedFile, text, privdir.Unsynced) // no endpoint outlives a boot
+}
+
+// lostPorts returns a line for each endpoint whose published ports are gone.
+func (e *Engine) lostPorts() (lines []string) {
+	lost := e.ports.lost.Load()
+	if lost == nil {
+		return nil
+	}
+	for gen, list := range *lost {
+		if ep, err := e.store.Get(gen); err == nil && ep.State == endpoint.Ready && ep.DeleteRequested == nil {
+			named := list[0].String()
+			if len(list) > 1 {
+				named += fmt.Sprintf(" and %d more", len(list)-1)
+			}
+			lines = append(lines, fmt.Sprintf("%s has lost its published ports (%s): another program has removed portmap's rules", policyEndpoint(ep).Name, named))
+		}
+	}
+	slices.Sort(lines)
+	return lines
+}
