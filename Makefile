@@ -108,7 +108,7 @@ else
 	MKNET_CHURN=$(CHURN) MKNET_CHURN_SEED=$(SEED) go test -v -count 1 -timeout 12h -run 'TestChurn$$' ./tests/crash
 endif
 
-compat: setup build build-crash ## upgrade a live node from each release, go back, and compare flags, routes and Go API
+compat: setup build build-crash reference ## upgrade a live node from each release, go back, and compare flags, routes and Go API
 	@tests/compat/build.sh
 	@go build -C tests/compat/apidiff -o $(CURDIR)/bin/tools/ tool
 	@go build -o bin/tools/ ./tests/summary

@@ -27,6 +27,7 @@ type site struct {
 	stranger    *netlab.Namespace
 	child       *node.Child
 	flows       *netlab.Flows
+	childFlows  *netlab.Flows                // the allowed ones
 	made        map[string]endpoint.Endpoint // by container ID
 	results     map[string]json.RawMessage   // of ADD
 	appliedFile string
@@ -117,8 +118,6 @@ func (s *site) startFlows(t *testing.T) {
 	f, child := netlab.NewFlows(t), s.child.Namespace
 	f.Allow("pod to pod", s.client, s.web, s.at("web-1", "80"))
 	f.Allow("pod to internet", s.client, s.Internet, netlab.InternetAddr+":80")
-	f.Allow("child to internet", child, s.Internet, netlab.InternetAddr+":81")
-	f.Allow("host to child", nil, child, s.at("kid", "80"))
 	f.Forbid("pod without the group", s.stranger, s.web, s.at("web-1", "81"))
 	f.Forbid("internet to closed pod", s.Internet, s.client, s.at("client", "99"))
 	f.Forbid("child against its ACL", child, s.Internet, netlab.InternetAddr+":99")
@@ -127,6 +126,23 @@ func (s *site) startFlows(t *testing.T) {
 	f.Forbid("internet to child", s.Internet, child, s.at("kid", "98"))
 	f.Wait()
 	s.flows = f
+	s.startChildFlows(t)
+}
+
+func (s *site) startChildFlows(t *testing.T) {
+	t.Helper()
+	s.childFlows = netlab.NewFlows(t)
+	s.childFlows.Allow("child to internet", s.child.Namespace, s.Internet, netlab.InternetAddr+":81")
+	s.childFlows.Allow("host to child", nil, s.child.Namespace, s.at("kid", "80"))
+	s.childFlows.Wait()
+}
+
+// pause lets allowed packets get lost while do runs.
+func (s *site) pause(do func()) { s.flows.Pause(func() { s.childFlows.Pause(do) }) }
+
+func (s *site) stopFlows() {
+	s.childFlows.Stop()
+	s.flows.Stop()
 }
 
 // restart replaces mknetd. The other programs stay.

@@ -14,7 +14,7 @@ import (
 	"mknet/tests/node"
 )
 
-// No packet is lost on the way from a release to this build, back, and forward again.
+// No packet is lost on the way from a release to this build. Nothing opens on the way back.
 func TestUpgradeAndBack(t *testing.T) {
 	for _, release := range releases[1:] {
 		t.Run(release, func(t *testing.T) {
@@ -31,8 +31,9 @@ func TestUpgradeAndBack(t *testing.T) {
 func TestUpgradeFromFirstRelease(t *testing.T) {
 	s := newSite(t, firstRelease)
 	s.startFlows(t)
-	s.flows.Pause(func() { s.restart(t, s.today.Daemon) })
+	s.pause(func() { s.restart(t, s.today.Daemon) })
 	s.checkMigrated(t)
+	s.DoctorSilent(t)
 	t.Log(netlab.Run(t, "grep", "-o", "pause=.*", s.Dir+"/mknetd.log"))
 	s.checkMixedPrograms(t)
 	s.goBackTo(t, releases[1])
@@ -79,17 +80,20 @@ func (s *site) goBackTo(t *testing.T, release string) {
 	if s.release == firstRelease { // the second release's mk-cni cannot read its cache
 		s.Programs.CNI = s.today.CNI
 	}
-	s.restart(t, s.Daemon)
+	// 7b88051 takes today's rules for damage, and resets the connections of children.
+	s.childFlows.Stop()
+	s.flows.Pause(func() { s.restart(t, s.Daemon) })
 	s.checkKept(t)
 	netlab.MustPing(t, child.Namespace, netlab.InternetAddr)
 	child.Halt(t)
 	s.del(t, "web-new", "kid-new")
 	s.checkNew(t, "back")
+	s.startChildFlows(t)
 	s.flows.Wait()
 	s.Programs = s.today
 	s.restart(t, s.Daemon)
 	s.checkKept(t)
-	s.flows.Stop()
+	s.stopFlows()
 	if s.child.Shim.Ended() || s.child.Agent.Ended() {
 		t.Error("the release's shim or agent has ended")
 	}
@@ -114,10 +118,10 @@ func (s *site) checkMigrated(t *testing.T) {
 func TestMigrationFromLegacyIptables(t *testing.T) {
 	s := newSite(t, firstRelease, "firewall: legacy")
 	s.startFlows(t)
-	s.flows.Pause(func() { s.restart(t, s.today.Daemon) })
+	s.pause(func() { s.restart(t, s.today.Daemon) })
 	s.checkMigrated(t)
 	s.checkKept(t)
-	s.flows.Stop()
+	s.stopFlows()
 }
 
 // mknetd is killed after each step of the migration, on a new node each time.
@@ -129,7 +133,7 @@ func TestMigrationIsKilled(t *testing.T) {
 		t.Run(fmt.Sprint("step ", step), func(t *testing.T) {
 			s := newSite(t, firstRelease)
 			s.startFlows(t)
-			s.flows.Pause(func() {
+			s.pause(func() {
 				s.Kill(t)
 				s.Daemon = netlab.Program(t, "crashpoints/mknetd")
 				killed = s.TryStart(t, fmt.Sprint("MKNET_CRASH=migrate.step-done#", step)) != nil
@@ -139,7 +143,7 @@ func TestMigrationIsKilled(t *testing.T) {
 			})
 			s.checkMigrated(t)
 			s.checkKept(t)
-			s.flows.Stop()
+			s.stopFlows()
 		})
 	}
 	if step < 15 && !t.Failed() {
@@ -165,7 +169,7 @@ func TestMigrationRefuses(t *testing.T) {
 	refuses("serve", "wrong checksum")
 	netlab.Run(t, "mv", file+".good", file)
 	s.Start(t)
-	s.flows.Stop()
+	s.stopFlows()
 	s.child.Halt(t)
 	s.Stop(t)
 	s.Programs = s.today

@@ -165,7 +165,8 @@ func (f *Flows) Wait() {
 	for _, fl := range f.all {
 		before = append(before, fl.steps.Load())
 	}
-	Eventually(f.t, 2*passes, func() (err error) {
+	// After a long pause, TCP may wait two minutes before it tries again.
+	Eventually(f.t, 4*passes, func() (err error) {
 		for i, fl := range f.all {
 			if fl.steps.Load() < before[i]+5 && !f.t.Failed() {
 				err = errors.Join(err, errors.New(fl.name+": has stalled"))

@@ -1,14 +1,44 @@
 package cluster
 
 import (
+	"net/netip"
 	"strings"
 	"testing"
 
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"mknet/spec/policy"
+	"mknet/spec/privdir"
+	"mknet/tests/compat/sample"
 	"mknet/tests/netlab"
 )
+
+// The files are from the release's TestPodAndChildReachAnotherNode. They are in gob, which
+// silently skips a field that was renamed.
+func TestFilesOfTheRelease(t *testing.T) {
+	dir, err := privdir.Open(sample.Copy(t, "7b88051")+"/kubernetes", false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer dir.Close()
+	n, err := Open(Config{Kubeconfig: serve(t).kubeconfig(t), Node: "here"}, dir, logger(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if own, others := n.Remembered(); own != here.Range || len(others) != 1 || others[0] != there.Range {
+		t.Errorf("ranges %s and %s", own, others)
+	}
+	k := newKernel()
+	if err := n.Enforce(k); err != nil {
+		t.Fatal(err)
+	}
+	client := strings.Join(n.policies.addresses[netip.MustParseAddr(podThere)].groups, " ")
+	rules := k.pods["web"].rules
+	if len(rules) != 1 || rules[0].Direction != policy.Ingress || rules[0].Default != policy.Deny || len(rules[0].List) != 1 || !strings.Contains(client, rules[0].List[0].Groups[0]) {
+		t.Errorf("got %+v, want ingress from the groups %s only", k.pods, client)
+	}
+}
 
 // Damaged copies of the policies open no pod, with or without the API server.
 func TestUnreadableStoredPolicies(t *testing.T) {
