@@ -13,9 +13,8 @@ import (
 // yields is how often the sender lets other threads run and reads an empty queue again
 // before it writes a batch. This makes 64-byte UDP 19 % faster (measured).
 //
-// A lone packet of the latency lane is written at once, because on a busy machine each
-// yield costs a whole time slice. Measured with ping beside four bulk flows: 1.5 instead of
-// 3.7 ms, at the same packets per second.
+// On a busy machine each yield costs a whole time slice. So only a burst of datagrams waits:
+// a lone packet is urgent, and TCP comes in large packets already.
 const yields = 2
 
 // sender carries packets from a queue to a lane. It collects them as frames in one buffer.
@@ -120,8 +119,8 @@ func (b *sender) read(fd, room, messages int) bool {
 			b.err = io.ErrUnexpectedEOF
 			return true
 		case errors.Is(err, unix.EAGAIN):
-			lone := b.packets == 1 && b.lane.index > 0
-			if b.frames == 0 || lone || tries == yields {
+			burst := b.packets > 1 && (b.lane.index > 0 || b.udp.open)
+			if !burst || tries == yields {
 				return b.frames > 0
 			}
 			tries++

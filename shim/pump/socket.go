@@ -53,7 +53,7 @@ func newSocket(conn net.Conn) *socket {
 	if c, ok := conn.(syscall.Conn); ok {
 		if raw, err := c.SyscallConn(); err == nil {
 			s.raw = raw
-			s.in.init(rawRead)
+			s.in.init(new(fairReader).read)
 			s.out.init(rawWrite)
 		}
 	}
