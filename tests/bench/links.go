@@ -86,11 +86,13 @@ func slirp(l *lab) error {
 	return l.start(far, "slirp4netns", "--configure", "--mtu="+mtu, "--netns-type=path", "/run/netns/"+near, "tap0")
 }
 
-// pasta maps the address of its gateway to the far namespace's loopback, pasta(1). It needs
-// a default route there, and the right to open ping sockets.
+// pasta needs a default route in the far namespace, which it copies, and the right to open
+// ping sockets.
 func pasta(mtu string) func(l *lab) error {
 	return func(l *lab) error {
+		l.to = "10.9.1.1"
 		return errors.Join(
+			l.in(far, "ip", "addr", "add", l.to, "dev", "lo"),
 			l.in(far, "ip", "link", "add", "v0", "up", "type", "veth", "peer", "name", "v1"),
 			l.configure(far, "v1", nearIP, side.MTUBytes),
 			l.in(far, "ip", "route", "add", "default", "via", farIP),

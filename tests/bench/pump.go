@@ -56,7 +56,7 @@ func benchPump(o options) (figures report.Figures, err error) {
 		}
 		s, e := k.measure(o)
 		if e != nil {
-			failed[name] = true
+			failed[name] = len(s) == 0 // it did not start
 			fmt.Fprintf(os.Stderr, "%s is not measured in full: %v\n", name, e)
 			if !k.peer {
 				err = errors.Join(err, fmt.Errorf("%s: %w", name, e))

@@ -67,7 +67,8 @@ func dial(address string) (conn net.Conn, err error) {
 }
 
 // sink reads until the end. It measures the rate from the first byte on, so that full
-// buffers of a slow link do not count.
+// buffers of a slow link do not count. A flow that stalls has a low rate and is no error,
+// because pasta sometimes loses the end of one.
 func sink(conn *net.TCPConn, window time.Duration) (r Result, err error) {
 	b := make([]byte, 256<<10)
 	var start time.Time
@@ -77,11 +78,18 @@ func sink(conn *net.TCPConn, window time.Duration) (r Result, err error) {
 		if errors.Is(err, io.EOF) {
 			return r, nil
 		}
+		if errors.Is(err, os.ErrDeadlineExceeded) && r.Bits > 0 {
+			if past < window {
+				r.BitsPerSecond = r.Bits / window.Seconds()
+			}
+			return r, nil
+		}
 		if err != nil {
 			return r, err
 		}
 		if start.IsZero() {
 			start = time.Now()
+			_ = conn.SetReadDeadline(start.Add(window + 3*time.Second)) // else the next read fails
 		}
 		r.Bits += 8 * float64(n)
 		if past < window {
@@ -93,8 +101,14 @@ func sink(conn *net.TCPConn, window time.Duration) (r Result, err error) {
 
 func source(conn *net.TCPConn, window time.Duration) (r Result, err error) {
 	b := make([]byte, 128<<10)
-	for end := time.Now().Add(window); time.Now().Before(end) && err == nil; {
+	if _, err = conn.Write(b[:1]); err == nil { // a busy machine may need longer than the window for this
+		err = conn.SetWriteDeadline(time.Now().Add(window))
+	}
+	for err == nil {
 		_, err = conn.Write(b)
+	}
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		return r, nil
 	}
 	return r, err
 }

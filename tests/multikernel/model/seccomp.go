@@ -75,8 +75,12 @@ func installFilter() (int, error) {
 	notify, allow := bpf.RetConstant{Val: unix.SECCOMP_RET_USER_NOTIF}, bpf.RetConstant{Val: unix.SECCOMP_RET_ALLOW}
 	filter := []bpf.Instruction{
 		loadCall,
-		bpf.JumpIf{Val: unix.SYS_SYSINFO, SkipFalse: 1}, notify,
-		bpf.JumpIf{Val: unix.SYS_SOCKET, SkipFalse: 4}, loadFirstArg, bpf.JumpIf{Val: unix.AF_VSOCK, SkipFalse: 1}, notify, allow,
+		bpf.JumpIf{Val: unix.SYS_SYSINFO, SkipFalse: 1},
+		notify,
+		bpf.JumpIf{Val: unix.SYS_SOCKET, SkipFalse: 4},
+		loadFirstArg,
+		bpf.JumpIf{Val: unix.AF_VSOCK, SkipFalse: 1},
+		notify, allow,
 	}
 	for _, call := range socketCalls {
 		filter = append(filter, bpf.JumpIf{Val: call, SkipFalse: 4},
