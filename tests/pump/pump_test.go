@@ -132,7 +132,8 @@ func TestNextSessionReconfigures(t *testing.T) {
 	if after := linkIndex(t, child.Namespace); after != index {
 		t.Errorf("mkn0 was made again: index %s, was %s", after, index)
 	}
-	// The child has lost its former address.
+	// The former address does not pass, even if the child takes it again.
+	child.Run(t, "ip", "addr", "add", first.Address.String()+"/32", "dev", "mkn0")
 	netlab.MustNotPing(t, child.Namespace, netlab.InternetAddr, "-I", first.Address.String())
 }
 
