@@ -6,9 +6,9 @@ set -eu
 node=$1
 [ "$node" != node2 ] || on "$node" iptables -P FORWARD DROP # as Docker leaves it
 
-# Containers see the boot ID of their host, as host.sh made it.
+# Containers see the boot ID of their host, as host.sh made it. Unlike ctr, CRI sets no limit of 1,024 files.
 hook='{"path": "/bin/mount", "args": ["mount", "--bind", "/run/sysctl/boot_id", "proc/sys/kernel/random/boot_id"]}'
-ctr oci spec | sed "1s|{|{\"hooks\": {\"createContainer\": [$hook]},|" | on "$node" tee /run/spec.json > /dev/null
+ctr oci spec | jq ".hooks.createContainer = [$hook] | del(.process.rlimits)" | on "$node" tee /run/spec.json > /dev/null
 run "$node" containerd -c "$here/containerd.toml"
 wait_for 60 "containerd of $node" on "$node" ctr version
 for image in busybox tools; do import_image "$node" "$bin/$image.tar"; done

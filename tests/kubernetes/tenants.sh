@@ -47,7 +47,7 @@ k -n shop delete networkpolicy a > /dev/null
 
 # PodSecurity refuses the mirror of this pod, so the API server never has it.
 pod_json tenant/static node2 '.spec.volumes = [{name: "host", hostPath: {path: "/run"}}]' | on node2 tee /etc/kubernetes/static/pod.json > /dev/null
-soon "a static pod starts without its mirror" "tenant/static-node2" on admin "$repo/deploy/kubectl-mknet" endpoints node2
+soon "a static pod without its mirror is told why it waits" "mirror.*PodSecurity" k -n tenant get events --field-selector reason=FailedCreatePodSandBox
 on node2 rm /etc/kubernetes/static/pod.json
 
 k create -f "$bin/cnp-v1alpha2.yaml" > /dev/null
@@ -67,7 +67,7 @@ spec:
   - {action: Deny, to: [{networks: [0.0.0.0/0]}]}
 END
 closed "a ClusterNetworkPolicy of v1alpha2 is enforced"
-soon "an Event names its rule that mknet cannot enforce" domainNames k get events -A --field-selector involvedObject.kind=ClusterNetworkPolicy
+soon "an Event names its rule that mknet cannot enforce" "NotEnforced.*does not support" k get events -A --field-selector involvedObject.kind=ClusterNetworkPolicy
 k delete -f "$bin/cnp-v1alpha2.yaml" > /dev/null
 open "the policy ends with its kind"
 k delete namespace shop tenant --wait=false > /dev/null
