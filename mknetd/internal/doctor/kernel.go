@@ -71,6 +71,7 @@ var extensions = []struct{ name, module, rule string }{
 	{"connlimit", "xt_connlimit", "-m connlimit --connlimit-above 1"},
 	{"conntrack", "xt_conntrack", "-m conntrack --ctstate NEW"},
 	{"devgroup", "xt_devgroup", "-m devgroup --src-group 1"},
+	{"hashlimit", "xt_hashlimit", "-m hashlimit --hashlimit-above 1/sec --hashlimit-name probe"},
 	{"mark", "xt_mark", "-m mark --mark 1"},
 	{"rpfilter", "ipt_rpfilter", "-t raw -A PREROUTING -m rpfilter"},
 	{"statistic", "xt_statistic", "-m statistic --mode random --probability 1"},

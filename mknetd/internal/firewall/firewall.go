@@ -14,6 +14,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/vishvananda/netlink"
 
@@ -52,6 +53,8 @@ type Firewall struct {
 	tools
 	cfg   Config
 	guard string // table for the rules that drop: security, or mangle if the kernel has no security
+
+	withheld atomic.Int64 // see NATPorts
 
 	changes *batch.Queue[change]
 	// Holding turn protects the fields below, and the rules.

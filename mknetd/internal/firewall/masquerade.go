@@ -13,9 +13,6 @@ const (
 	lastLowPort  = 1023
 	firstNATPort = 10000
 	lastPort     = 65535
-
-	// NATPorts is how many flows all endpoints together can have to one server.
-	NATPorts = lastPort - firstNATPort + 1
 )
 
 // portTaken marks a packet if the host has a socket on its source port. The data path sets it.
@@ -101,6 +98,7 @@ func (f *Firewall) SetPorts(ctx context.Context, p Ports) error {
 // portChains translate a flow. MASQUERADE takes one range, so there is a rule for each range
 // between the host's ports.
 func (f *Firewall) portChains() []chain {
+	f.countWithheld()
 	var low, high, random []string
 	for _, protocol := range protocols {
 		taken := f.taken(protocol)
@@ -115,7 +113,7 @@ func (f *Firewall) portChains() []chain {
 		high = append(high, "-p "+protocol+" "+free[0].masquerade())
 		random = append(random, randomRules(protocol, free)...)
 	}
-	keep := slices.Concat(ownPortRules(f.ports.Own), []string{"-m mark --mark " + portTaken + " -j " + randomChain}, low, high, []string{"-j MASQUERADE"})
+	keep := slices.Concat(ownPortRules(f.ports.Own), []string{"-m mark --mark " + portTaken + " -j " + randomChain}, low, crowdedRules(), high, []string{"-j MASQUERADE"})
 	return []chain{{place{"nat", randomChain}, random}, {place{"nat", "MKNET-MASQUERADE"}, keep}}
 }
 

@@ -58,7 +58,7 @@ type Keeper struct {
 
 // Config describes the host.
 type Config struct {
-	Ports     int                 // that NAT can use towards one server
+	Ports     func() int          // that NAT can use towards one server
 	Endpoints func() []netip.Addr // addresses of the current endpoints
 	Log       *slog.Logger
 }
@@ -80,7 +80,7 @@ func (k *Keeper) Run(ctx context.Context, cfg Config) {
 		before := count
 		count = conntrack.Setting("count", 0)
 		headroom -= max(count-before, 0) // entries that left may belong to another resource
-		busy, pause := count > min(size, cfg.Ports)*pressureAt/100, quietPause
+		busy, pause := count > min(size, cfg.Ports())*pressureAt/100, quietPause
 		if busy {
 			pause = busyPause
 		}
@@ -112,7 +112,7 @@ func (k *Keeper) sweep(ctx context.Context, cfg Config, size int) (headroom int)
 	if len(endpoints) > 0 {
 		entries, err = conntrack.Entries()
 	}
-	p, was := decide(entries, endpoints, readLifetimes(), size, cfg.Ports), k.Status()
+	p, was := decide(entries, endpoints, readLifetimes(), size, cfg.Ports()), k.Status()
 	now := Status{
 		Restrictions: restrict(was.Restrictions, p, endpoints, time.Now()), Largest: p.largest, Most: p.most,
 		Retired: was.Retired + uint64(len(p.retire)), Cut: was.Cut + uint64(len(p.cut)),

@@ -1,0 +1,32 @@
+package firewall
+
+// crowdedRules give random source ports to flows towards a busy server port. Kept ports
+// would fill a solid block, 32768 to 60999 from one pod, and the kernel's search for a free
+// port often fails in such a block. TCP has the lower rate, because its connections add up
+// for days.
+//
+// hashlimit drops packets if its table is full. So the key is only the port, and all fit.
+func crowdedRules() []string {
+	rule := func(protocol, rate string) string {
+		return "-p " + protocol + " -m hashlimit --hashlimit-above " + rate + " --hashlimit-burst 1000 --hashlimit-mode dstport --hashlimit-name mknet-" + protocol +
+			" --hashlimit-htable-size 16384 --hashlimit-htable-max 131072 --hashlimit-htable-gcinterval 30000 --hashlimit-htable-expire 600000 -j " + randomChain
+	}
+	return []string{rule("tcp", "1/min"), rule("udp", "20/sec")}
+}
+
+// NATPorts returns how many flows all endpoints together can have to one server. It does
+// not wait for a change of rules.
+func (f *Firewall) NATPorts() int { return lastPort - firstNATPort + 1 - int(f.withheld.Load()) }
+
+// countWithheld notes how many ports of the range NAT cannot use, in the protocol with most.
+func (f *Firewall) countWithheld() {
+	most := 0
+	for _, protocol := range protocols {
+		n := lastPort - firstNATPort + 1
+		for _, s := range natSpans(f.taken(protocol)) {
+			n -= s.size()
+		}
+		most = max(most, n)
+	}
+	f.withheld.Store(int64(most))
+}
