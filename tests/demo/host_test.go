@@ -50,7 +50,7 @@ func (d *demo) page(m *machine, name, addr string) {
 
 func (d *demo) daemon() {
 	d.chapter("mknetd")
-	d.step("its configuration", d.primary, "mkdir -p /etc/mknetd\ncat >/etc/mknetd/config.yaml <<END\nresolver: {nameservers: ["+metadataAddr+"]}\npools: [{name: pods, prefix: 10.88.0.0/16}]\nEND", expect{})
+	d.step("its configuration", d.primary, "mkdir -p /etc/mknetd\ncat >/etc/mknetd/config.yaml <<END\nresolver: {nameservers: ["+metadataAddr+"]}\nshimGrace: 5m\npools: [{name: pods, prefix: 10.88.0.0/16}]\nEND", expect{})
 	d.step("a second CNI network, for pods", d.primary, `mkdir -p /etc/cni/net.d && cd /etc/cni/net.d
 echo '{"cniVersion":"1.0.0","name":"mkpods","plugins":[{"type":"mk-cni","mode":"veth"}]}' >20-mkpods.conflist`, expect{})
 	d.serve()

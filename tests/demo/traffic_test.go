@@ -31,7 +31,11 @@ func (d *demo) isolation() {
 	forged := two.Address.String()
 	d.step("send with the address of another child", one.machine, fmt.Sprintf("ip addr add %s/32 dev lo; ping -c2 -i0.2 -W1 -I %s %s; ip addr del %s/32 dev lo", forged, forged, internetAddr, forged), expect{has: []string{"100% packet loss"}})
 	d.step("mk-shim dropped those packets and counted them", d.primary, "mk-shim stats --endpoint "+one.Generation.String(), expect{has: []string{"source"}})
-	d.step("the host's firewall would drop them, too", d.primary, fmt.Sprintf("ip -n %s addr add %s/32 dev eth0; ip netns exec %s ping -c2 -i0.2 -W1 -I %s %s; ip -n %s addr del %s/32 dev eth0\niptables-save -c -t raw | grep '^\\[[1-9].*DROP'",
-		one.netns, forged, one.netns, forged, internetAddr, one.netns, forged), expect{has: []string{"100% packet loss"}})
+	// A missing reply proves nothing here, because it would go to the other child.
+	const received = "ip netns exec internet grep '^Icmp: [0-9]' /proc/net/snmp"
+	before := d.do(d.primary, received)
+	d.step("send them from behind mk-shim", d.primary, fmt.Sprintf("ip -n %[1]s addr add %[2]s/32 dev eth0; ip netns exec %[1]s ping -c2 -i0.2 -W1 -I %[2]s %[3]s; ip -n %[1]s addr del %[2]s/32 dev eth0",
+		one.netns, forged, internetAddr), expect{has: []string{"2 packets transmitted"}})
+	d.step("the host drops them, too", d.primary, received, expect{has: []string{before}})
 	d.step("take a connection from outside", d.primary, "ip netns exec internet "+try+one.Address.String(), expect{fails: true, lacks: []string{"here"}})
 }
