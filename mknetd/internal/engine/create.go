@@ -54,6 +54,9 @@ func (e *Engine) createIn(ctx context.Context, req api.CreateRequest, ns *netns.
 	if err := e.finishDeletions(ctx, req.Attachment, ns.ID()); err != nil {
 		return none, err
 	}
+	if err := e.finishDeletionOfAddress(ctx, req); err != nil {
+		return none, err
+	}
 	unlock, err := e.attachments.lock(ctx, req.Attachment)
 	if err != nil {
 		return none, busy("attachment "+req.Attachment.String(), err)

@@ -86,3 +86,28 @@ func (e *Engine) tooManyDeferred() error {
 func (e *Engine) meantForUs(entry delqueue.Entry) bool {
 	return entry.MeantFor("unix://" + e.cfg.Socket)
 }
+
+// finishDeletionOfAddress completes the DEL of the endpoint that has the requested address.
+// mk-cni reports a slow DEL as done, so the runtime may already start the successor.
+func (e *Engine) finishDeletionOfAddress(ctx context.Context, req api.CreateRequest) error {
+	wanted := req.Address
+	if req.IPAM != nil {
+		wanted = req.IPAM.Address.Addr()
+	}
+	holder, err := e.store.Get(e.addresses.Holder(wanted))
+	if err != nil {
+		return unlessNotFound(err)
+	}
+	if err := e.doDeferred(ctx, func(entry delqueue.Entry) bool { return entry.Attachment == holder.Attachment }); err != nil {
+		return stillDeleted(holder, err)
+	}
+	holder, unlock, err := e.lockEndpoint(ctx, holder.Generation) // waits for a running DEL
+	if err != nil {
+		return unlessNotFound(err)
+	}
+	defer unlock()
+	if holder.State == endpoint.Ready {
+		return nil // allocate refuses the address
+	}
+	return e.replaceable(ctx, holder)
+}

@@ -208,6 +208,13 @@ func (a *Addresses) TakeForeign(addr netip.Addr, gen endpoint.Generation) error 
 	return nil
 }
 
+// Holder returns the endpoint that has the address, or zero.
+func (a *Addresses) Holder(addr netip.Addr) endpoint.Generation {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.used[addr].Generation
+}
+
 // TakeLease assigns the address of a lease.
 func (a *Addresses) TakeLease(id, owner string, gen endpoint.Generation) (netip.Addr, error) {
 	a.mu.Lock()
