@@ -1,0 +1,121 @@
+// Package daily plays everyday situations on the reference plugin ptp and on mknet. All
+// networks must pass the same checks. Where they differ on purpose, the situation says so.
+package daily
+
+import (
+	"os"
+	"testing"
+
+	"mknet/tests/netlab"
+	"mknet/tests/node"
+)
+
+func TestMain(m *testing.M) { netlab.Main(m) }
+
+var situations = []struct {
+	name string
+	play func(*testing.T, *host)
+}{
+	{"pod, host and internet", neighbours},
+	{"published port", publishedPort},
+	{"fixed address, started again", fixedAddress},
+	{"large datagrams", largeDatagrams},
+	{"many queries from new sockets", manyQueries},
+	{"low source port", lowSourcePort},
+	{"published source port", publishedSourcePort},
+	{"traceroute and path MTU", icmpErrors},
+	{"bandwidth limits", bandwidthLimits},
+
+	{"sandbox with its own stack", ownStack},
+	{"guest with a route for the whole prefix", wholePrefix},
+	{"VM behind a bridge", bridgedVM},
+	{"VPN in the pod", vpnInPod},
+	{"renamed interface", renamedInterface},
+	{"tuning sets the MAC address", tunedMAC},
+	{"tuning lowers the MTU", tunedMTU},
+	{"a plugin removes the default route", overriddenRoute},
+	{"source-based routing", sourceBasedRouting},
+
+	{"second network", secondNetwork},
+	{"IPAM withholds the default route", withheldDefault},
+	{"IPAM gives metrics and tables", tunedRoutes},
+
+	{"offline host", offlineHost},
+	{"VPN on the host", vpnOnHost},
+	{"strict reverse path filter", strictReversePath},
+	{"the administrator denies a port", administratorDenies},
+
+	{"protection: foreign source address", foreignSource},
+	{"protection: unpublished port", unpublishedPort},
+}
+
+// comparison skips a test in `make test`, which plays only the network with policy.
+func comparison(t *testing.T) {
+	if os.Getenv("MKNET_DAILY") == "" {
+		t.Skip("make daily runs it")
+	}
+}
+
+func TestPtp(t *testing.T) {
+	comparison(t)
+	play(t, &host{internet: netlab.Uplink(t, node.MTUBytes), plugin: func(n network) conf {
+		return conf{"type": "ptp", "ipMasq": true, "mtu": node.MTUBytes, "ipam": n.hostLocal()}
+	}})
+}
+
+func TestPool(t *testing.T) {
+	comparison(t)
+	play(t, withPools(t))
+}
+
+func TestDelegatedIPAM(t *testing.T) {
+	comparison(t)
+	d := node.Beside(t)
+	d.Start(t)
+	play(t, &host{mknet: d, internet: d.Internet, plugin: func(n network) conf {
+		return conf{"type": "mk-cni", "mode": "veth", "socket": d.Socket, "ipam": n.hostLocal()}
+	}})
+}
+
+// The policy has no rule for replies or ICMP errors.
+const policy = `apiVersion: mknet.internal/v1
+kind: SecurityGroup
+metadata: {name: daily}
+spec:
+  ingress: [{protocol: tcp, ports: [{port: 80}]}, {protocol: udp, ports: [{port: 53}]}]
+  egress: [{protocol: tcp, ports: [{port: 80}]}, {protocol: udp, ports: [{port: 53}]}, {protocol: icmp}]
+---
+apiVersion: mknet.internal/v1
+kind: Attachment
+metadata: {name: daily}
+spec: {securityGroupRefs: [{name: daily}], endpoints: [{name: "*"}]}
+`
+
+func TestPolicy(t *testing.T) {
+	h := withPools(t)
+	file := t.TempDir() + "/policy.yaml"
+	must(t, os.WriteFile(file, []byte(policy), 0o600))
+	netlab.Run(t, h.mknet.Daemon, "policy", "apply", "-f", file, "--config", h.mknet.Config)
+	play(t, h)
+	netlab.MustNotConnect(t, nil, netlab.ServeTCP(t, h.peer.Namespace, h.peer.addr+":81"))
+}
+
+func withPools(t *testing.T) *host {
+	d := node.Beside(t, "pools: [{name: "+first.name+", prefix: "+first.subnet+"}, {name: "+second.name+", prefix: "+second.subnet+"}]")
+	d.Start(t)
+	return &host{mknet: d, internet: d.Internet, plugin: func(n network) conf {
+		return conf{"type": "mk-cni", "mode": "veth", "socket": d.Socket, "pool": n.name}
+	}}
+}
+
+func play(t *testing.T, h *host) {
+	h.start(t)
+	for _, s := range situations {
+		t.Run(s.name, func(t *testing.T) {
+			s.play(t, h)
+			if h.mknet != nil {
+				h.mknet.DoctorSilent(t)
+			}
+		})
+	}
+}
