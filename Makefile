@@ -24,7 +24,7 @@ TESTS     := ./tests/crash ./tests/e2e ./tests/pods ./tests/conformance ./mknetd
 CHURN ?=
 SEED  ?=
 
-.PHONY: help attack build build-demo build-crash build-tests reference setup bpf-tools generate demo test fresh race lint fuzz crash callers compat conformance twokernel bench bench-pump bench-pods bench-policy bench-node install uninstall deb dist try-deb systemd image manifest containerd2 kubernetes clean
+.PHONY: help load attack build build-demo build-crash build-tests reference setup bpf-tools generate demo test fresh race lint fuzz crash callers compat conformance twokernel bench bench-pump bench-pods bench-policy bench-node install uninstall deb dist try-deb systemd image manifest containerd2 kubernetes clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -82,6 +82,10 @@ ATTACKS  := AtItsLimit|Forged|Flood|AtOnce|Spoofed|Siblings|HostAccess|HostKeeps
 attack: build-tests ## attack a node from a pod, a child and a caller, and print the effect on others
 	@go build -o bin/tools/ ./tests/summary
 	@MKNET_ATTACK=1 MKNET_REQUIRE=all go test -json $(TESTFLAGS) -p 1 -parallel 1 -run '$(ATTACKS)' $(ATTACKED) | bin/tools/summary
+
+load: setup build ## play heavy users: 50,000 connections, 5,000 queries a second, the cost of a new flow (25 minutes)
+	MKNET_LOAD=1 MKNET_REQUIRE=all go test -v -count 1 -parallel 1 -timeout 2h ./tests/load
+	go test -run '^$$' -bench NewFlow -benchtime 1x ./tests/load
 
 fresh: ## run the README's first commands on a Debian with only Go, make and git
 	@scripts/fresh.sh
