@@ -79,6 +79,9 @@ test: build-tests ## every test that needs no virtual machine
 ATTACKED := ./tests/attack ./mknetd/internal/firewall ./mknetd/internal/datapath ./mknetd/internal/cluster ./mknetd/internal/api ./mknetd/internal/metrics ./mk-cni/internal/plugin ./shim/... ./spec/pump
 ATTACKS  := AtItsLimit|Forged|Flood|AtOnce|Spoofed|Siblings|HostAccess|HostKeeps|Metadata|ConnectionLimit|Hostile|Huge|Many|Odd|Slow|PlacesOfRoot|FewConnections|Strangers|CannotFill|Confine|CheckVnet|UnusualChecksum
 
+daily: build-tests ## play everyday situations on the plugin ptp and on each kind of mknet network
+	MKNET_DAILY=1 MKNET_REQUIRE=all go test $(TESTFLAGS) ./tests/daily
+
 attack: build-tests ## attack a node from a pod, a child and a caller, and print the effect on others
 	@go build -o bin/tools/ ./tests/summary
 	@MKNET_ATTACK=1 MKNET_REQUIRE=all go test -json $(TESTFLAGS) -p 1 -parallel 1 -run '$(ATTACKS)' $(ATTACKED) | bin/tools/summary
