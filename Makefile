@@ -24,7 +24,7 @@ TESTS     := ./tests/crash ./tests/e2e ./tests/pods ./tests/conformance ./mknetd
 CHURN ?=
 SEED  ?=
 
-.PHONY: help daily load attack build build-demo build-crash build-tests reference setup bpf-tools generate demo test fresh race lint fuzz crash callers compat conformance twokernel bench bench-pump bench-pods bench-policy bench-node install uninstall deb dist try-deb systemd image manifest containerd2 kubernetes clean
+.PHONY: help daily load attack build build-demo build-crash build-tests reference setup bpf-tools generate demo test fresh race lint fuzz crash callers compat conformance multikernel twokernel bench bench-pump bench-pods bench-policy bench-node install uninstall deb dist try-deb systemd image manifest containerd2 kubernetes clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -140,6 +140,9 @@ conformance: setup build reference ## check mk-cni, ptp and bridge against CNI 1
 	@mkdir -p docs
 	go run ./tests/conformance -compare veth,ptp,bridge > bin/conformance.md
 	@mv bin/conformance.md docs/
+
+multikernel: setup build ## run mk-shim and mk-agent on a model of Multikernel Linux's vsock, with eight busy children
+	MKNET_LOAD_MIB=16 MKNET_REQUIRE=all go test -v -count 1 $(TESTFLAGS) ./tests/multikernel/...
 
 twokernel: setup build-demo ## run the demo and its tests on two real kernels in QEMU, over AF_VSOCK
 	@scripts/setup.sh tests/twokernel/packages.txt

@@ -1,12 +1,15 @@
 package multikernel
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"hash/maphash"
 	"io"
 	"math/rand/v2"
 	"net"
+	"os"
+	"strconv"
 	"testing"
 	"time"
 
@@ -17,9 +20,12 @@ import (
 	"mknet/tests/node"
 )
 
-// Each child moves 16 MiB each way over one TCP connection, a quarter during each kind of
-// trouble.
+// Each child moves MKNET_LOAD_MIB each way over one TCP connection, a quarter during each
+// kind of trouble. `make multikernel` sets it to 16.
 func TestEightChildrenShareOneRing(t *testing.T) {
+	mib, err := strconv.ParseUint(cmp.Or(os.Getenv("MKNET_LOAD_MIB"), "1"), 10, 16)
+	must(t, err)
+	quarterBytes := int64(mib) << 20 / 4
 	onBothVersions(t, node.New(t), func(t *testing.T, l *lab) {
 		const keepalive = "--keepalive=2s"
 		var children []*child
@@ -28,7 +34,7 @@ func TestEightChildrenShareOneRing(t *testing.T) {
 			c := l.boot(t, cid+1, keepalive)
 			children, streams = append(children, c), append(streams, c.connect())
 		}
-		quarter := func() (finish func()) { return exchange(t, 4<<20, streams...) }
+		quarter := func() (finish func()) { return exchange(t, quarterBytes, streams...) }
 		// The full ring keeps the transfers from ending before the trouble.
 		withFullRing := func(trouble func(*child)) {
 			before := l.host.Counts().RingFull
@@ -46,26 +52,34 @@ func TestEightChildrenShareOneRing(t *testing.T) {
 
 		withFullRing(func(*child) {})
 
-		var losses []func() bool
+		l.host.Tamper(loseByte(quarterBytes / 3))
 		for _, c := range children {
-			losses = append(losses, once(c.Kernel, ofLargeFrame, lose))
+			c.Tamper(loseByte(quarterBytes * 2 / 3))
 		}
-		seen := map[uint32]int{}
-		l.host.Tamper(func(m model.Message) []model.Message {
-			if seen[m.From.CID]++; seen[m.From.CID] == 500 { // a quarter takes more than 1,000
-				return nil
-			}
-			return []model.Message{m}
-		})
 		quarter()()
-		for _, lost := range losses {
-			wait(t, "each child has lost a message", lost)
+		for _, c := range children {
+			if c.counters().Sessions < 2 {
+				t.Errorf("child %d has no new session after a lost message", c.cid)
+			}
 		}
 
 		withFullRing(func(c *child) { c.shim.Kill(); c.startShim(keepalive) })
 		withFullRing(func(c *child) { c.agent.Kill(); c.startAgent() })
 		t.Logf("host: %+v", l.host.Counts())
 	})
+}
+
+// loseByte loses one message of each sender: that with the byte at this offset.
+func loseByte(offset int64) func(model.Message) []model.Message {
+	seen := map[uint32]int64{}
+	return func(m model.Message) []model.Message {
+		before := seen[m.From.CID]
+		seen[m.From.CID] += int64(len(m.Bytes))
+		if before <= offset && offset < seen[m.From.CID] {
+			return nil
+		}
+		return []model.Message{m}
+	}
 }
 
 // stream is both ends of a TCP connection.
