@@ -1,6 +1,6 @@
 package api
 
-// NodeSuffix, added to the path of mknetd's socket, names a file. It exists if the host has
+// NodeSuffix names a file when added to the path of mknetd's socket. It exists if the host has
 // served as a node of Kubernetes since it booted. Then mk-cni's STATUS succeeds.
 const NodeSuffix = ".node"
 

@@ -12,8 +12,6 @@ import (
 )
 
 // A program of release c50ccfd joins two namespaces, and leaves no device behind.
-//
-//nolint:staticcheck // it tests the deprecated functions
 func TestDeprecatedFunctionsCarryPackets(t *testing.T) {
 	spaces, queues := []*netlab.Namespace{netlab.New(t), netlab.New(t)}, []*tun.Queue(nil)
 	var plain *tun.Queue

@@ -44,7 +44,7 @@ func sharedLayout(spec *ebpf.CollectionSpec) (lines []string) {
 	for _, number := range slices.Sorted(maps.Keys(traceHooks)) {
 		lines = append(lines, fmt.Sprintf("stubs find %s at %d", traceHooks[number], number))
 	}
-	for o := range Outcome(outcomes) {
+	for o := range outcomes {
 		lines = append(lines, fmt.Sprintf("counts has %s at %d", o, o))
 	}
 	return lines
