@@ -15,7 +15,7 @@ func (n *node) Health(ctx context.Context) api.Health {
 	h := n.daemon.Health(ctx)
 	if i := slices.IndexFunc(h.Causes, func(c api.HealthCause) bool { return c.Code == "pool-exhausted" }); i >= 0 {
 		h.Causes[i].Blocks, h.Causes[i].Message = false, "the node's pod range has no free /30 for another child kernel"
-		if !slices.ContainsFunc(n.store.List(), func(ep endpoint.Endpoint) bool { return ep.Mode == endpoint.Multikernel }) {
+		if !slices.ContainsFunc(n.store.List(), func(ep endpoint.Endpoint) bool { return ep.Mode.IsChild() }) {
 			h.Causes = slices.Delete(h.Causes, i, i+1)
 		}
 		h.Ready = !slices.ContainsFunc(h.Causes, func(c api.HealthCause) bool { return c.Blocks })

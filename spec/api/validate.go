@@ -35,15 +35,14 @@ func (r CreateRequest) Validate() error {
 	if r.Address.IsValid() && (!r.Address.Is4() || r.Address.IsUnspecified()) {
 		return Errorf(InvalidArgument, "address %s: must be an IPv4 address", r.Address)
 	}
-	switch r.Mode {
-	case endpoint.Multikernel:
+	if err := r.Mode.Validate(); err != nil && r.Mode != "" {
+		return Errorf(InvalidArgument, "mode %.64q: %v", r.Mode, err)
+	}
+	if r.Mode.IsChild() {
 		if !r.MAC.IsZero() || r.IPMasq || r.Pool != "" || r.Lease != "" || r.IPAM != nil {
-			return Errorf(InvalidArgument, "mac, ipMasq, pool, lease and ipam are for mode %q", endpoint.Veth)
+			return Errorf(InvalidArgument, "mac, ipMasq, pool, lease and ipam are for mode \"veth\"")
 		}
 		return nil
-	case "", endpoint.Veth:
-	default:
-		return Errorf(InvalidArgument, "mode %.64q: must be %q or %q", r.Mode, endpoint.Multikernel, endpoint.Veth)
 	}
 	switch {
 	case r.Pool != "" && r.Lease != "", r.IPAM != nil && (r.Pool != "" || r.Lease != ""):
@@ -170,14 +169,14 @@ func (r AttachRequest) Validate() error {
 	return nil
 }
 
-// Validate refuses a namespace and mode veth.
+// Validate refuses a namespace and modes without a shim.
 func (r ProvisionRequest) Validate() error {
 	switch err := cmp.Or(r.CreateRequest.Validate(), r.Sandbox.Validate()); {
 	case err != nil:
 		return err
 	case r.NetnsPath != "":
 		return Errorf(InvalidArgument, "netnsPath: mknetd makes the namespace itself, leave it out")
-	case r.Mode == endpoint.Veth:
+	case r.Mode != "" && !r.Mode.HasShim():
 		return Errorf(InvalidArgument, "mode %q: only a multikernel endpoint can be provisioned", r.Mode)
 	}
 	return nil

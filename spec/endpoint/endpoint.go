@@ -5,15 +5,6 @@ import (
 	"time"
 )
 
-// Mode selects the topology of an endpoint.
-type Mode string
-
-// Values of mk-cni's key "mode".
-const (
-	Multikernel Mode = "multikernel" // veth + TUN, carried into a child kernel by mk-shim
-	Veth        Mode = "veth"        // an ordinary pod of the same kernel
-)
-
 // Access says whether a workload may reach a part of the node.
 type Access string
 

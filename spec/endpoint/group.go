@@ -24,7 +24,7 @@ const (
 // LinkGroup is the device group of the endpoint's host link.
 func (e Endpoint) LinkGroup() uint32 {
 	g := uint32(ChildGroup | GroupNoMetadata)
-	if e.Mode == Veth {
+	if e.Mode.IsPod() {
 		g = PodGroup
 		if e.HostAccess == Deny {
 			g |= GroupNoMetadata

@@ -8,7 +8,12 @@ import (
 // Features lists the names that this build knows in Endpoint.Needs. Add one for a new
 // field if a build that ignores the field would open or damage the endpoint. Each mode is
 // a feature too.
-func Features() []string { return []string{string(Multikernel), string(Veth)} }
+func Features() (names []string) {
+	for _, m := range Modes() {
+		names = append(names, string(m))
+	}
+	return names
+}
 
 // Supported returns an error if only another build of mknetd can look after the endpoint.
 func (e Endpoint) Supported() error {
@@ -17,7 +22,7 @@ func (e Endpoint) Supported() error {
 			return fmt.Errorf("needs the feature %.64q", name)
 		}
 	}
-	if e.Mode != Multikernel && e.Mode != Veth {
+	if e.Mode.Validate() != nil {
 		return fmt.Errorf("has the unknown mode %.64q", e.Mode)
 	}
 	if !e.State.Valid() {

@@ -212,7 +212,7 @@ func (p *parser) finish(seen map[string]bool) {
 		p.checkMAC("runtimeConfig.mac", types.ErrInvalidNetworkConfig, p.Mode, r.MAC)
 	}
 	switch {
-	case p.Mode == endpoint.Veth:
+	case p.Mode.IsPod():
 		if seen["ipam"] && p.IPAM != nil && p.IPAMType == "" {
 			p.add(types.ErrInvalidNetworkConfig, "ipam", p.IPAM, "has no type; leave \"ipam\" out for an address of mknetd's pools")
 		}
@@ -221,7 +221,7 @@ func (p *parser) finish(seen map[string]bool) {
 		}
 	case p.IPAMType != "":
 		p.add(types.ErrUnsupportedField, "ipam.type", p.IPAMType, "addresses of multikernel endpoints come from mknetd's pool; remove \"ipam\"")
-	case !p.Masquerade && p.Mode == endpoint.Multikernel:
+	case !p.Masquerade && p.Mode.IsChild():
 		p.add(types.ErrUnsupportedField, "ipMasq", false, "multikernel endpoints are always masqueraded; remove the key or use \"mode\": \"veth\"")
 	}
 }
@@ -229,12 +229,12 @@ func (p *parser) finish(seen map[string]bool) {
 // finishPool checks the keys for an address of mknetd's pools.
 func (p *parser) finishPool() {
 	switch {
-	case p.Pool != "" && p.Mode == endpoint.Multikernel:
+	case p.Pool != "" && p.Mode.IsChild():
 		p.add(types.ErrUnsupportedField, "pool", p.Pool, "is for ordinary pods; remove the key or use \"mode\": \"veth\"")
 	case p.Pool != "" && p.IPAMType != "":
 		p.add(types.ErrInvalidNetworkConfig, "pool", p.Pool, "is given beside \"ipam\"; give one of them")
 	}
-	if p.argsIPs != nil && p.Runtime.IPs == nil && p.Mode == endpoint.Veth && !p.Delegates() { // an IPAM plugin reads them itself
+	if p.argsIPs != nil && p.Runtime.IPs == nil && p.Mode.IsPod() && !p.Delegates() { // an IPAM plugin reads them itself
 		if err := p.readIPs(p.argsIPs); err != nil {
 			p.add(types.ErrInvalidNetworkConfig, "args.cni.ips", p.argsIPs, "%v", err)
 		}
@@ -242,7 +242,7 @@ func (p *parser) finishPool() {
 }
 
 // Delegates reports whether an IPAM plugin gives the address.
-func (c Config) Delegates() bool { return c.Mode == endpoint.Veth && c.IPAMType != "" }
+func (c Config) Delegates() bool { return c.Mode.IsPod() && c.IPAMType != "" }
 
 // EffectiveDNS returns the runtime's DNS settings, else those of the configuration; zero
 // means the resolver of mknetd.

@@ -37,7 +37,7 @@ var keys = []Key{
 	{"cniVersion", "", "", "", value(func(p *parser) *string { return &p.CNIVersion }, text)},
 	{"name", "", "", "", value(func(p *parser) *string { return &p.Name }, text)},
 	{"type", "", "", "", value(func(p *parser) *string { return &p.Type }, text)},
-	{"mode", "", `"veth"`, "`veth` for ordinary pods, `multikernel` for child kernels. Without it, a pod of a cluster gets the mode of its RuntimeClass, and everything else `multikernel`", value(func(p *parser) *endpoint.Mode { return &p.Mode }, "must be \"multikernel\" or \"veth\"", oneOf(endpoint.Multikernel, endpoint.Veth))},
+	{"mode", "", `"veth"`, "`veth` for ordinary pods, `multikernel` for child kernels. Without it, a pod of a cluster gets the mode of its RuntimeClass, and everything else `multikernel`", value(func(p *parser) *endpoint.Mode { return &p.Mode }, endpoint.Mode("").Validate().Error(), endpoint.Mode.Validate)},
 	{"socket", "/run/mknetd.sock", `"/run/mknetd.sock"`, "Unix socket of mknetd", value(func(p *parser) *string { return &p.Daemon.Address }, text, absolute, socketPath)},
 	{"daemon-endpoint", "", `"tcp://192.0.2.7:9465"`, "instead of `socket`: `unix:///PATH`, or `tcp://HOST:PORT` with mutual TLS", readDaemon},
 	{"tls-ca-file", "", `"/etc/mknetd/ca.crt"`, "PEM file with the CA of mknetd, for `tcp://`", value(func(p *parser) *string { return &p.Daemon.CAFile }, text, absolute)},

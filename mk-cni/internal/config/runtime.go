@@ -126,7 +126,7 @@ func parseMAC(s string) (net.HardwareAddr, error) {
 // checkMAC refuses an address that the endpoint cannot have.
 func (p *parser) checkMAC(key string, code uint, mode endpoint.Mode, mac net.HardwareAddr) {
 	switch {
-	case mode == endpoint.Multikernel:
+	case mode.Wiring() == endpoint.ByTUN:
 		p.add(types.ErrUnsupportedField, key, mac.String(), "a multikernel endpoint is a TUN, which has no MAC address")
 	case mac[0]&1 != 0:
 		p.add(code, key, mac.String(), "is a group address; an interface needs an address of one device")

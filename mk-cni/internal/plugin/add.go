@@ -81,7 +81,7 @@ func (c *call) add() (err error) {
 		return err
 	}
 	made = true
-	if ep.Mode == endpoint.Multikernel && len(ep.DNS.Nameservers) == 0 {
+	if ep.Mode.IsChild() && len(ep.DNS.Nameservers) == 0 {
 		c.log.Warn("the child gets no DNS server: see mknetd doctor")
 	}
 	c.log.Info("endpoint made", "generation", ep.Generation, "netns", c.netnsPath, "link", ep.HostLink, "address", ep.Address)
@@ -122,7 +122,7 @@ func (c *call) createRequest() (api.CreateRequest, error) {
 		Bandwidth:  c.conf.Runtime.Bandwidth,
 		Pod:        c.args.Pod,
 	}
-	if c.conf.Mode != endpoint.Multikernel {
+	if !c.conf.Mode.IsChild() {
 		req.IPMasq, req.Pool = c.conf.Masquerade, c.conf.Pool
 		mac := c.args.MAC
 		if c.conf.Runtime.MAC != nil { // the capability is the newer way, and libcni fills in both

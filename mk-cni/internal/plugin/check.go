@@ -88,7 +88,7 @@ func (c *call) compare(prev prevResult, ns *netns, ep endpoint.Endpoint) []strin
 	m.want(ep.Namespace.Device == ns.dev && ep.Namespace.Inode == ns.ino && ep.Namespace.BootID == c.bootID,
 		"CNI_NETNS %s is not the namespace that the endpoint was made in", c.netnsPath)
 	m.want(prev.sandbox == c.netnsPath || sameFile(prev.sandbox, ns), "prevResult has %s in sandbox %s, CNI_NETNS is %s", c.att.IfName, prev.sandbox, c.netnsPath)
-	if ep.Mode == endpoint.Veth {
+	if ep.Mode.IsPod() {
 		comparePod(&m, prev, ep)
 	}
 	found := false

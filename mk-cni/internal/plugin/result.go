@@ -23,7 +23,7 @@ func result(cniVersion string, ep endpoint.Endpoint, sandbox string) ([]byte, er
 	interfaces, own := []*types100.Interface{inside, outside}, 0
 	gateway := ep.Gateway.AsSlice()
 	routes := []*types.Route{{Dst: ipNet(netip.IPv4Unspecified(), 0), GW: gateway}}
-	if ep.Mode == endpoint.Veth {
+	if ep.Mode.IsPod() {
 		inside.Mac = ep.PodMAC().String()
 		interfaces, own = []*types100.Interface{outside, inside}, 1
 		routes = []*types.Route{{Dst: ipNet(ep.Gateway, 32)}}

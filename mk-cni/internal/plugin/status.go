@@ -13,7 +13,6 @@ import (
 
 	"mknet/spec/api"
 	"mknet/spec/delqueue"
-	"mknet/spec/endpoint"
 	"mknet/spec/privdir"
 )
 
@@ -43,7 +42,7 @@ func (c *call) status() error {
 	own := c.ownCauses()
 	text := strings.Join(append(causes, own...), "; ")
 	var blocked string
-	if c.conf.Mode == endpoint.Veth && !c.conf.Delegates() {
+	if c.conf.Mode.IsPod() && !c.conf.Delegates() {
 		if blocked, err = c.podsBlocked(ctx, health); err != nil {
 			return err
 		}
@@ -63,13 +62,13 @@ func (c *call) status() error {
 	return types.NewError(types.ErrPluginNotAvailable, "mknetd accepts no ADD now", text)
 }
 
-// othersAlone reports whether all causes concern only endpoints of the other mode.
+// othersAlone reports whether all causes concern only endpoints of the other role.
 func (c *call) othersAlone(h api.Health) bool {
 	others := false
 	for _, cause := range h.Causes {
 		switch {
 		case !cause.Blocks:
-		case cause.Mode == "" || c.conf.Mode == "" || cause.Mode == c.conf.Mode:
+		case cause.Mode == "" || c.conf.Mode == "" || cause.Mode.Role() == c.conf.Mode.Role():
 			return false
 		default:
 			others = true

@@ -6,8 +6,6 @@ import (
 	"strings"
 
 	"sigs.k8s.io/yaml"
-
-	"mknet/spec/endpoint"
 )
 
 // summaryKeys are the fields of an endpoint that an operator needs, the most wanted first.
@@ -18,7 +16,7 @@ const summaryKeys = `pod containerID network ifName mode state degraded needs de
 
 // writeSummary writes those that have a value, as YAML with the keys of the whole record.
 func (s shown) writeSummary(w io.Writer) error {
-	if s.Mode == endpoint.Veth {
+	if s.Mode.IsPod() {
 		s.Chain, s.Shim = "", "" // a pod has neither
 	}
 	text, err := json.Marshal(s)

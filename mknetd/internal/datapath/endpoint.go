@@ -89,7 +89,7 @@ func (a *attachment) name() string { return a.link + "-" + string(a.hook) }
 
 func (d *Datapath) attachments(ep endpoint.Endpoint) []*attachment {
 	to, from := "to_child", "from_child"
-	if ep.Mode == endpoint.Veth {
+	if ep.Mode.IsPod() {
 		to, from = "to_container", "from_container"
 	}
 	return []*attachment{{d, ep.HostLink, egress, to}, {d, ep.HostLink, ingress, from}}

@@ -43,7 +43,7 @@ func (g *Guard) flags(ep endpoint.Endpoint) uint16 {
 	if ep.HostAccess == endpoint.Deny {
 		flags |= flagNoHost
 	}
-	if ep.Mode != endpoint.Veth {
+	if !ep.Mode.IsPod() {
 		flags |= flagChild
 	} else if !ep.IPMasq || slices.ContainsFunc(g.RoutedFrom, func(p netip.Prefix) bool { return p.Bits() == 0 }) {
 		flags |= flagRouted

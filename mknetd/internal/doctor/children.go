@@ -18,7 +18,7 @@ import (
 // or "connecting" if the child does not answer.
 func (n *Node) Shim(ep endpoint.Endpoint) (state string, since time.Time) {
 	switch {
-	case ep.Mode == endpoint.Veth:
+	case !ep.Mode.HasShim():
 		return "-", since
 	case ep.Binding == nil:
 		return "unbound", ep.CreatedAt

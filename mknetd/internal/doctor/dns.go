@@ -13,7 +13,7 @@ import (
 func checkDNS(_ context.Context, n *Node) []Finding {
 	var without []endpoint.Endpoint
 	for _, ep := range n.endpoints {
-		if ep.Mode == endpoint.Multikernel && len(hostdns.Usable(ep.DNS.Nameservers)) == 0 {
+		if ep.Mode.IsChild() && len(hostdns.Usable(ep.DNS.Nameservers)) == 0 {
 			without = append(without, ep)
 		}
 	}

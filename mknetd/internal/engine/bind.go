@@ -71,7 +71,7 @@ func (e *Engine) Bind(ctx context.Context, req api.BindRequest, nsFile *os.File,
 // bindable returns an error if no sandbox can have the endpoint now.
 func bindable(ep endpoint.Endpoint) error {
 	switch {
-	case ep.Mode == endpoint.Veth:
+	case !ep.Mode.HasShim():
 		return noTun(ep, "bind")
 	case ep.State != endpoint.Ready:
 		return api.Errorf(api.FailedPrecondition, "endpoint %s: is %s, only a READY one can be bound", ep.Generation, ep.State)
@@ -180,7 +180,7 @@ func (e *Engine) Attach(ctx context.Context, gen endpoint.Generation, req api.At
 	}
 	defer unlock()
 	switch {
-	case ep.Mode == endpoint.Veth:
+	case !ep.Mode.HasShim():
 		return none, nil, noTun(ep, "attach to")
 	case ep.State != endpoint.Ready || ep.Binding == nil:
 		return none, nil, api.Errorf(api.FailedPrecondition, "endpoint %s: is not bound", gen)

@@ -64,7 +64,7 @@ func (e *Engine) Check(ctx context.Context, gen endpoint.Generation, sel api.Sel
 func (e *Engine) faults(ctx context.Context, ep endpoint.Endpoint, rules bool) (_ []endpoint.Fault, err error) {
 	faults := []endpoint.Fault{}
 	var ns *netns.Namespace
-	if ep.Mode != endpoint.Veth || e.host.LinkGone(ep) {
+	if !ep.Mode.IsPod() || e.host.LinkGone(ep) {
 		if ns, err = e.reopen(ctx, ep); err != nil {
 			return nil, err
 		}

@@ -49,7 +49,7 @@ func (e *Engine) Counters(_ context.Context, gen endpoint.Generation) (api.Count
 	if err != nil {
 		return api.CountersReply{}, err
 	}
-	if ep.Mode == endpoint.Veth {
+	if !ep.Mode.HasShim() {
 		return e.pathCounters(ep)
 	}
 	e.shimCounters.mu.Lock()

@@ -95,7 +95,7 @@ func (e *Engine) createIn(ctx context.Context, req api.CreateRequest, ns *netns.
 	if !leavesBy(ready, e.readEgress()) {
 		e.queue.Add(ready.Generation) // the egress has changed during the ADD
 	}
-	if ready.Mode == endpoint.Multikernel && len(ready.DNS.Nameservers) == 0 {
+	if ready.Mode.IsChild() && len(ready.DNS.Nameservers) == 0 {
 		e.log.Warn("the child gets no DNS server, because the host names none that it can reach: set resolver.nameservers", "endpoint", ready.Attachment.String())
 	}
 	e.event("created", ready, peer, slog.String("netns", ready.Namespace.Path), slog.String("address", ready.Address.String()))
@@ -105,14 +105,14 @@ func (e *Engine) createIn(ctx context.Context, req api.CreateRequest, ns *netns.
 // setDefaults sets missing settings of a request.
 func (e *Engine) setDefaults(req *api.CreateRequest) {
 	req.Mode = cmp.Or(req.Mode, endpoint.Multikernel)
-	req.IPMasq = req.IPMasq && req.Mode == endpoint.Veth // children always have NAT
+	req.IPMasq = req.IPMasq && req.Mode.IsPod() // children always have NAT
 	hostAccess := e.cfg.HostAccess
-	if req.Mode == endpoint.Veth { // the configured default is for children
+	if req.Mode.IsPod() { // the configured default is for children
 		hostAccess = endpoint.Allow
 	}
 	req.HostAccess = cmp.Or(req.HostAccess, hostAccess, endpoint.Deny)
 	req.PodAccess = cmp.Or(req.PodAccess, e.cfg.PodAccess, endpoint.Deny)
-	if req.Mode == endpoint.Multikernel {
+	if req.Mode.IsChild() {
 		req.DNS = hostdns.ForChild(req.DNS, e.cfg.Resolver, os.DirFS("/"))
 	} else if req.DNS.IsZero() {
 		req.DNS = e.cfg.Resolver
@@ -180,7 +180,7 @@ func (e *Engine) newRecord(ctx context.Context, req api.CreateRequest, ns *netns
 		return endpoint.Endpoint{}, err
 	}
 	_, mtu, offline := e.currentEgress()
-	if req.Mode == endpoint.Multikernel {
+	if req.Mode.IsChild() {
 		if err := cmp.Or(offline, e.usable(e.cfg.ChildPool, e.cfg.TransitPool)); err != nil {
 			return endpoint.Endpoint{}, err
 		}
@@ -203,7 +203,7 @@ func (e *Engine) newRecord(ctx context.Context, req api.CreateRequest, ns *netns
 		DNS: req.DNS, HostAccess: req.HostAccess, PodAccess: req.PodAccess,
 		Publishes: req.Publishes, Bandwidth: req.Bandwidth, Pod: req.Pod,
 	}
-	if req.Mode == endpoint.Veth {
+	if req.Mode.IsPod() {
 		return e.newPodRecord(ep, req, free)
 	}
 	return ep, nil
@@ -216,7 +216,7 @@ const addressTries = 64
 // that the host already has a route for, because something else uses them.
 func (e *Engine) allocate(ep endpoint.Endpoint, req api.CreateRequest) (endpoint.Endpoint, error) {
 	address := e.childAddress
-	if ep.Mode == endpoint.Veth {
+	if ep.Mode.IsPod() {
 		address = e.podAddress
 	}
 	fixed := req.Address.IsValid() || req.Lease != "" || req.IPAM != nil

@@ -156,7 +156,7 @@ func (e *Engine) reassignDefaultRoute(ctx context.Context, gone endpoint.Endpoin
 		}
 		heirRecorded.Here()
 		err = e.ensureAll(ctx, heir, ofLinks([]*links.Object{e.host.MainDefault(heir, ns)}))
-		if err != nil && heir.Mode == endpoint.Veth { // its owner may have renamed the interface, or set it down
+		if err != nil && heir.Mode.IsPod() { // its owner may have renamed the interface, or set it down
 			e.log.Warn("the pod has no default route now", "generation", heir.Generation.String(), "err", err)
 			return nil
 		}

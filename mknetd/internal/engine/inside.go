@@ -11,7 +11,7 @@ import (
 // keptObjects lists the objects that mknetd keeps in order after ADD. The inside of a pod's
 // namespace belongs to its owner. A child's namespace is a part of the host's side.
 func (e *Engine) keptObjects(ep endpoint.Endpoint, ns *netns.Namespace) []object {
-	if ep.Mode == endpoint.Veth {
+	if ep.Mode.IsPod() {
 		ns = nil
 	}
 	return e.objects(ep, ns)
@@ -20,7 +20,7 @@ func (e *Engine) keptObjects(ep endpoint.Endpoint, ns *netns.Namespace) []object
 // followPodLocked adapts the host's side if the owner of a pod has changed its MAC address.
 // wired is true for a pod with a veth pair: its namespace exists, so nobody needs to open it.
 func (e *Engine) followPodLocked(ctx context.Context, ep endpoint.Endpoint) (now endpoint.Endpoint, wired bool, err error) {
-	if ep.Mode != endpoint.Veth {
+	if !ep.Mode.IsPod() {
 		return ep, false, nil
 	}
 	mac, err := e.host.PodMAC(ep)
@@ -38,7 +38,7 @@ func (e *Engine) followPodLocked(ctx context.Context, ep endpoint.Endpoint) (now
 // macSeen reconciles a pod that reports a new MAC address. The delay lets a runtime finish
 // its wiring, and limits how often a pod can make mknetd write its record.
 func (e *Engine) macSeen(gen endpoint.Generation, mac endpoint.MAC) {
-	if ep, err := e.store.Get(gen); err == nil && ep.Mode == endpoint.Veth && mac != ep.PodMAC() {
+	if ep, err := e.store.Get(gen); err == nil && ep.Mode.IsPod() && mac != ep.PodMAC() {
 		e.queue.AddAfter(gen, firstRetry)
 	}
 }

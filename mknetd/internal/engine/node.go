@@ -220,7 +220,7 @@ func (e *Engine) judgeAgain(ctx context.Context, all []endpoint.Endpoint) error 
 	addresses := map[netip.Addr]bool{}
 	for _, ep := range all {
 		addresses[ep.Address] = true
-		if open && ep.Mode != endpoint.Veth {
+		if open && !ep.Mode.IsPod() {
 			if err := conntrack.Flush(ctx, ep.Address); err != nil {
 				return err
 			}

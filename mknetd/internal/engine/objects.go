@@ -46,7 +46,7 @@ func ofLinks(list []*links.Object) (all []object) {
 // ns is nil if the namespace is gone, together with its objects.
 func (e *Engine) objects(ep endpoint.Endpoint, ns *netns.Namespace) []object {
 	all := append(ofLinks(e.host.Devices(ep, ns)), e.programs(ep)...)
-	if ep.Mode != endpoint.Veth { // pods need only the shared rules
+	if !ep.Mode.IsPod() { // pods need only the shared rules
 		all = append(all, object{
 			kind: kindRules, name: ep.Generation.Chain(), where: endpoint.InHost,
 			ensure: func(ctx context.Context) error { return e.firewall.Add(ctx, ep) },

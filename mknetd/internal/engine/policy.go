@@ -29,7 +29,7 @@ func policyPools(cfg Config) policy.Pools {
 
 // policyEndpoint describes an endpoint for package policy.
 func policyEndpoint(ep endpoint.Endpoint) policy.Endpoint {
-	return policy.Endpoint{Address: ep.Address, Network: ep.Network, Namespace: ep.Pod.Namespace, Name: ep.PodName(), Child: ep.Mode != endpoint.Veth}
+	return policy.Endpoint{Address: ep.Address, Network: ep.Network, Namespace: ep.Pod.Namespace, Name: ep.PodName(), Child: !ep.Mode.IsPod()}
 }
 
 // SetDocuments activates the documents of the cluster, also those that do not fit together.

@@ -14,7 +14,10 @@ import (
 func (e *Engine) Collect(to metrics.Scrape) {
 	e.counts.Collect(to)
 	to.Pump(e.shimCounters.total())
-	states, degraded, bound := map[endpoint.Mode]map[endpoint.State]int{endpoint.Multikernel: {}, endpoint.Veth: {}}, map[endpoint.Mode]int{}, 0
+	states, degraded, bound := map[endpoint.Mode]map[endpoint.State]int{}, map[endpoint.Mode]int{}, 0
+	for _, mode := range endpoint.Modes() {
+		states[mode] = map[endpoint.State]int{}
+	}
 	for _, ep := range e.store.List() {
 		states[ep.Mode][ep.State]++
 		if ep.State == endpoint.Ready && len(ep.Degraded) > 0 {

@@ -64,7 +64,7 @@ func (e *Engine) Trace(ctx context.Context, req api.TraceRequest) (api.TraceRepl
 		if ep != nil && ep.State != endpoint.Ready {
 			return none, api.Errorf(api.FailedPrecondition, "endpoint %s with %s: is %s, not READY (see `mknetd endpoints %s`)", ep.Generation, ep.Address, ep.State, ep.Generation.Short())
 		}
-		if ep != nil && ep.Mode != endpoint.Veth {
+		if ep != nil && ep.Mode.HasShim() {
 			c.Shims = append(c.Shims, shimStation(*ep, i == 0))
 		}
 	}

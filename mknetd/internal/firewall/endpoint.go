@@ -212,7 +212,7 @@ func (f *Firewall) load(ctx context.Context) (*trees, error) {
 
 // Check compares the endpoints' rules with their records and returns the faults.
 func (f *Firewall) Check(ctx context.Context, eps ...endpoint.Endpoint) (map[endpoint.Generation][]endpoint.Fault, error) {
-	eps = slices.DeleteFunc(slices.Clone(eps), func(ep endpoint.Endpoint) bool { return ep.Mode == endpoint.Veth })
+	eps = slices.DeleteFunc(slices.Clone(eps), func(ep endpoint.Endpoint) bool { return ep.Mode.IsPod() })
 	if len(eps) == 0 {
 		return nil, nil
 	}

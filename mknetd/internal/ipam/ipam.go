@@ -79,7 +79,7 @@ type user struct {
 func Open(o Options) (*Addresses, error) {
 	a := &Addresses{Options: o, next: map[string]uint32{}, used: map[netip.Addr]user{}, holds: map[netip.Addr]Hold{}}
 	for _, ep := range o.Endpoints {
-		a.used[ep.Address] = user{ep.Generation, ep.Mode == endpoint.Multikernel}
+		a.used[ep.Address] = user{ep.Generation, ep.Mode.IsChild()}
 	}
 	names, err := o.Dir.Names()
 	if err != nil {

@@ -137,7 +137,7 @@ func (c *Call) release(ctx context.Context) error {
 func (c *Call) add(ctx context.Context) error {
 	ep, err := c.engine.Create(ctx, c.createRequest(), nil, c.peer)
 	if api.CodeOf(err) == api.AlreadyExists {
-		if old, other := c.byAttachment(); other == nil && old.Mode == endpoint.Multikernel && !old.Namespace.Owned {
+		if old, other := c.byAttachment(); other == nil && old.Mode.HasShim() && !old.Namespace.Owned {
 			ep, err = old, nil
 		}
 	}

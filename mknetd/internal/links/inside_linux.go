@@ -27,7 +27,7 @@ func (h *Host) Promised(ep endpoint.Endpoint, ns *netns.Namespace) []*Object {
 	}))
 }
 
-func (o *Object) inPod() bool { return o.ep.Mode == endpoint.Veth && o.Where == inNS }
+func (o *Object) inPod() bool { return o.ep.Mode.IsPod() && o.Where == inNS }
 
 // checkPodRoute accepts every table, metric and MTU, because later plugins such as sbr
 // change them.

@@ -82,7 +82,7 @@ func (o *Object) makeVeth(s nsHandle) error {
 		return errors.Join(err, foreignLink(l))
 	}
 	err = fmt.Errorf("its other end %s: %w", o.Peer, ErrForeign)
-	if o.ep.Mode == endpoint.Veth {
+	if o.ep.Mode.IsPod() {
 		err = fmt.Errorf("%w: %w", ErrExists, err)
 	}
 	return err

@@ -88,7 +88,7 @@ func PlanFor(ep endpoint.Endpoint) Plan {
 	var p Plan
 	peer := peerName(ep)
 	hostAddr, peerAddr := ep.TransitHost, ep.TransitPeer
-	if ep.Mode == endpoint.Veth {
+	if ep.Mode.IsPod() {
 		hostAddr, peerAddr = ep.Gateway, ep.Address
 	}
 	p.dev(
@@ -122,7 +122,7 @@ func PlanFor(ep endpoint.Endpoint) Plan {
 		Step{Kind: KindNeigh, Where: inNS, Link: peer, Via: hostAddr, MAC: ep.Generation.HostMAC()},
 		Step{Kind: KindNeigh, Where: inHost, Link: ep.HostLink, Via: peerAddr, MAC: ep.PodMAC()},
 	)
-	if ep.Mode == endpoint.Veth {
+	if ep.Mode.IsPod() {
 		p.pod(ep)
 	} else {
 		p.child(ep)
@@ -229,7 +229,7 @@ func single(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) 
 
 // peerName returns the name of the veth's other end.
 func peerName(ep endpoint.Endpoint) string {
-	if ep.Mode == endpoint.Veth {
+	if ep.Mode.IsPod() {
 		return ep.IfName
 	}
 	return ep.PeerLink

@@ -105,7 +105,7 @@ func setGroups(st *records.Store) error {
 // source addresses against the routes, so only the child's own address may have one.
 func removeSubnetRoutes(st *records.Store) error {
 	for _, ep := range st.List() {
-		if ep.Mode != endpoint.Multikernel {
+		if ep.Mode.Wiring() != endpoint.ByTUN {
 			continue
 		}
 		subnet := &net.IPNet{IP: ep.Subnet.Addr().AsSlice(), Mask: net.CIDRMask(ep.Subnet.Bits(), 32)}
@@ -119,7 +119,7 @@ func removeSubnetRoutes(st *records.Store) error {
 // trimAlias removes the note that c50ccfd added to the alias of a child's veth peer. With it
 // the link would count as foreign.
 func trimAlias(ctx context.Context, ep endpoint.Endpoint) error {
-	if ep.Mode != endpoint.Multikernel {
+	if ep.Mode.Wiring() != endpoint.ByTUN {
 		return nil
 	}
 	ns, err := netns.Find(ctx, ep.Namespace)

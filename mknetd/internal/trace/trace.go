@@ -118,7 +118,7 @@ func (w *way) follow(ctx context.Context) error {
 		limit = time.Minute // the probe ends earlier
 		go func() {
 			var r result
-			if w.Sender != nil && w.Sender.Mode != endpoint.Veth {
+			if w.Sender != nil && !w.Sender.Mode.IsPod() {
 				if r.err = probeOfChild(w.Namespace, *w.Sender, w.Flow); r.err == nil {
 					time.Sleep(probeWait)
 				}
