@@ -111,7 +111,7 @@ func (f *Firewall) portChains() []chain {
 			high = append(high, s.match(protocol)+s.masquerade())
 		}
 		high = append(high, "-p "+protocol+" "+free[0].masquerade())
-		random = append(random, randomRules(protocol, free)...)
+		random = append(random, randomRules(protocol, evenSpans(free))...)
 	}
 	keep := slices.Concat(ownPortRules(f.ports.Own), []string{"-m mark --mark " + portTaken + " -j " + randomChain}, low, crowdedRules(), high, []string{"-j MASQUERADE"})
 	return []chain{{place{"nat", randomChain}, random}, {place{"nat", "MKNET-MASQUERADE"}, keep}}

@@ -11,10 +11,11 @@ import (
 
 // Marks of a resource, in percent of its size.
 const (
-	// Above pressureAt the kernel's search for a free NAT port begins to fail, because
-	// it tries only 248 (net/netfilter/nf_nat_core.c).
-	pressureAt = 75
-	relievedAt = 50 // eviction stops here
+	// The kernel tries only 248 NAT ports (net/netfilter/nf_nat_core.c), so it begins to
+	// miss the free ones at about 75 %. Eviction takes seconds and must begin earlier.
+	pressureAt = 60
+	relievedAt = 35 // eviction stops here
+	floodAt    = 75
 	refuseAt   = 92 // of open connections; 50,000 are 90 % of the ports
 	cutAt      = 95
 )
@@ -121,7 +122,9 @@ func (p *plan) relieve(u *usage) {
 		slices.SortFunc(u.flows, func(a, b *flow) int {
 			return cmp.Or(cmp.Compare(a.stage, b.stage), cmp.Compare(b.idleSeconds, a.idleSeconds))
 		})
-		p.stopFloods(u)
+		if used > u.mark(floodAt) {
+			p.stopFloods(u)
+		}
 		each, _ := u.count(finished, open)
 		p.retire = append(p.retire, u.evict(finished, silent, each, fair.Share(each, u.mark(relievedAt)))...)
 		each, _ = u.count(open, open)

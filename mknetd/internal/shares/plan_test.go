@@ -43,11 +43,11 @@ func TestDecide(t *testing.T) {
 		groups            []group
 		refused, flooding bool // heavy
 	}{
-		{name: "no pressure", groups: []group{{heavy, 700, unanswered, 1, 0}, {light, 40, answered, 20, 0}}},
+		{name: "no pressure", groups: []group{{heavy, 550, unanswered, 1, 0}, {light, 40, answered, 20, 0}}},
 		{name: "connections use what is free", groups: []group{{heavy, 900, connection, 9000, 0}}},
-		{name: "old exchanges go first", groups: []group{{heavy, 400, answered, 3, 0}, {heavy, 400, answered, 9, 400}, {heavy, 50, stream, 60, 0}, {light, 50, answered, 20, 0}}},
-		{name: "closed connections do not count", groups: []group{{heavy, 590, closed, 5, 490}, {heavy, 400, connection, 9000, 0}}},
-		{name: "a slow reply is awaited", groups: []group{{heavy, 100, unanswered, 5, 0}, {heavy, 700, stream, 3, 300}}},
+		{name: "old exchanges go first", groups: []group{{heavy, 250, answered, 3, 0}, {heavy, 400, answered, 9, 400}, {heavy, 50, stream, 60, 0}, {light, 50, answered, 20, 0}}},
+		{name: "closed connections do not count", groups: []group{{heavy, 590, closed, 5, 590}, {heavy, 400, connection, 9000, 0}}},
+		{name: "a slow reply is awaited", groups: []group{{heavy, 100, unanswered, 5, 0}, {heavy, 700, stream, 3, 450}}},
 		{name: "flood", groups: []group{{heavy, 990, unanswered, 1, 740}, {light, 10, unanswered, 1, 0}}, flooding: true},
 		{name: "too many connections", groups: []group{{heavy, 830, connection, 9, 0}, {light, 100, connection, 9000, 0}}, refused: true},
 		{name: "idle connections give way", groups: []group{{heavy, 400, sending, 1, 0}, {heavy, 400, connection, 900, 50}, {light, 200, connection, 9000, 0}}, refused: true},

@@ -9,7 +9,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"maps"
 	"math"
 	"net/netip"
 	"slices"
@@ -23,9 +22,11 @@ const (
 	pollEvery = 100 * time.Millisecond // reads only the number of entries
 
 	// Pauses between readings of a table that does not grow.
-	quietPause   = 30 * time.Second // too small for any pressure
-	busyPause    = 10 * time.Second
-	refusedPause = 3 * time.Second // an endpoint waits for the end of a refusal
+	quietPause = 30 * time.Second // too small for any pressure
+	busyPause  = 10 * time.Second
+	// After an eviction, new entries replace expired ones and their number hides the growth.
+	// After a refusal, an endpoint waits for its end.
+	actedPause = 2 * time.Second
 
 	// A flood is slowed down. Afterwards it stays slow enough that the Keeper sees the
 	// next one before a resource is full.
@@ -70,7 +71,7 @@ func (k *Keeper) Status() Status { return *cmp.Or(k.status.Load(), &Status{}) }
 func (k *Keeper) Run(ctx context.Context, cfg Config) {
 	defer k.brakes.release()
 	var last, rested time.Time
-	count, headroom, size := 0, 0, tableSize()
+	count, headroom, size, acted := 0, 0, tableSize(), false
 	for tick := time.Tick(pollEvery); ; {
 		select {
 		case <-ctx.Done():
@@ -84,14 +85,14 @@ func (k *Keeper) Run(ctx context.Context, cfg Config) {
 		if busy {
 			pause = busyPause
 		}
-		if slices.Contains(slices.Collect(maps.Values(k.brakes.perSecond)), 0) {
-			pause = refusedPause
+		if acted {
+			pause = actedPause
 		}
 		if due := time.Since(last) >= pause || busy && headroom <= 0; !due || time.Now().Before(rested) {
 			continue
 		}
 		last, size = time.Now(), tableSize()
-		headroom = k.sweep(ctx, cfg, size)
+		headroom, acted = k.sweep(ctx, cfg, size)
 		rested = time.Now().Add(min(3*time.Since(last), time.Second)) // a flood must not get a whole CPU this way
 	}
 }
@@ -100,7 +101,7 @@ func (k *Keeper) Run(ctx context.Context, cfg Config) {
 func tableSize() int { return cmp.Or(conntrack.Setting("max", 0), math.MaxInt32) }
 
 // sweep reads the table and acts. It returns how much the table may grow until the next sweep.
-func (k *Keeper) sweep(ctx context.Context, cfg Config, size int) (headroom int) {
+func (k *Keeper) sweep(ctx context.Context, cfg Config, size int) (headroom int, acted bool) {
 	endpoints := map[[4]byte]bool{}
 	for _, a := range cfg.Endpoints() {
 		if a.Is4() {
@@ -128,7 +129,7 @@ func (k *Keeper) sweep(ctx context.Context, cfg Config, size int) (headroom int)
 			cfg.Log.Warn("an endpoint is beyond its share", "address", r.Endpoint, "of", r.Resource.String(), "flood", r.Flood)
 		}
 	}
-	return p.headroom
+	return p.headroom, len(p.retire)+len(p.refused) > 0
 }
 
 // restrict returns the plan's restrictions, and the earlier ones that still matter.
