@@ -123,7 +123,8 @@ __noinline int cleared(struct __sk_buff *skb, __u32 flags, __be32 addr)
 			map_update(&cleared_flows, &e, &yes, BPF_ANY);
 		return true;
 	}
-	bool open = !map_lookup(&policy_points, &addr);
+	__u32 open = !map_lookup(&policy_points, &addr);
+	opaque(open); /* else clang may OR two pointers to test both, which Linux 6.1 refuses */
 	if (!from)
 		return open;
 	if (map_lookup(&attachments, &from))
