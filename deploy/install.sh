@@ -8,10 +8,15 @@ to=${DESTDIR:-}
 prefix=${PREFIX:-/usr/local}
 
 deploy/debian/preinst check "$prefix" "$to"
+old=$(ls "$to$prefix/sbin/mknetd" 2>/dev/null || true)
 install -D -m 755 -t "$to$prefix/sbin" bin/mknetd bin/mk-shim bin/mk-agent
 install -D -m 755 -t "$to/usr/lib/cni" bin/mk-cni
 [ -e "$to/usr/lib/cni/multikernel" ] || ln -sf mk-cni "$to/usr/lib/cni/multikernel"
 install -D -m 644 -t "$to$prefix/share/doc/mknet" deploy/alerts.yaml
+for page in *.md docs/*.md spec/*.md spec/api/openapi.yaml deploy/*.yaml; do # with their paths, so that links work
+	install -D -m 644 "$page" "$to$prefix/share/doc/mknet/$page"
+done
+install -D -m 644 -t "$to$prefix/lib/systemd/network" deploy/05-mknet.network
 install -D -m 644 LICENSE "$to$prefix/share/doc/mknet/copyright"
 install -d "$to$prefix/lib/systemd/system" "$to$prefix/share/bash-completion/completions"
 sed "s|/usr/local|$prefix|" deploy/mknetd.service >"$to$prefix/lib/systemd/system/mknetd.service"
@@ -21,4 +26,4 @@ done
 [ -e "$to/etc/cni/net.d/10-mknet.conflist" ] || install -D -m 644 -t "$to/etc/cni/net.d" deploy/10-mknet.conflist
 [ -e "$to/etc/mknetd/config.yaml" ] || install -D -m 600 -t "$to/etc/mknetd" deploy/config.yaml
 
-[ -n "$to" ] || deploy/debian/postinst
+[ -n "$to" ] || deploy/debian/postinst local "$old"

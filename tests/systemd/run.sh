@@ -20,15 +20,18 @@ IP
 mkdir -p "$image/www"
 echo outside >"$image/www/index.html"
 busybox httpd -h "$image/www"
+# Software emulation on a busy machine is slow, so the boot gets time and skips needless work.
+options='root=/dev/vda rw console=ttyS0 quiet mitigations=off lsm=landlock systemd.default_timeout_start_sec=900'
+options+=' systemd.condition_needs_update=no systemd.getty_auto=no systemd.mask=e2scrub_reap.service'
 qemu-system-x86_64 -accel tcg -smp 1 -m 2G -nodefaults -display none -serial "file:$image/console" \
-	-kernel "$image/vmlinuz" -initrd "$image/initrd" -append 'root=/dev/vda rw console=ttyS0 mitigations=off' \
+	-kernel "$image/vmlinuz" -initrd "$image/initrd" -append "$options" \
 	-drive "file=$image/disk,format=raw,if=virtio,snapshot=on" -device virtio-rng-pci \
 	-nic tap,ifname=tap0,script=no,downscript=no,model=virtio-net-pci &
 qemu=$!
 
 guest() {
 	timeout 30m ssh -F none -i "$image/key" -o UserKnownHostsFile="$image/hosts" -o StrictHostKeyChecking=accept-new \
-		-o BatchMode=yes -o ConnectTimeout=60 -o ServerAliveInterval=60 root@198.51.100.10 "$@"
+		-o BatchMode=yes -o ConnectTimeout=300 -o ServerAliveInterval=60 root@198.51.100.10 "$@"
 }
 wait_for_boot() {
 	local limit=$((SECONDS + 1200))
@@ -36,7 +39,7 @@ wait_for_boot() {
 		kill -0 $qemu && [ $SECONDS -lt $limit ] || { tail "$image/console"; return 1; }
 		sleep 3
 	done
-	guest 'systemctl is-system-running --wait; touch /run/old-boot'
+	guest 'systemctl is-system-running --wait >/dev/null; touch /run/old-boot'
 }
 step() {
 	if [ "$1" = reboot ]; then
@@ -58,7 +61,7 @@ for name; do
 	else
 		echo "FAIL  $name: see $log"
 		tail -n 20 "$log"
-		guest journalctl -u mknetd -n 50 </dev/null >>"$log"
+		guest journalctl -u mknetd -n 50 </dev/null >>"$log" || true
 		status=1
 	fi
 done
