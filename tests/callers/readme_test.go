@@ -38,12 +38,12 @@ func TestReadme(t *testing.T) {
 	out, err := exec.Command("bash", "-euxo", "pipefail", "-c", `
 apt-get() { :; }
 nerdctl() { command nerdctl --data-root "$PWD/nerdctl" "$@"; }
-make() { command make -C "$0" "$@"; mknetd serve & until mknetd endpoints; do sleep 0.1; done; }
-trap 'nerdctl rm -f web-1; mknetd doctor; kill %1; wait' EXIT
+make() { [ "$1" = install ] || return 0; command make -C "$0" "$@"; mknetd serve & until mknetd endpoints; do sleep 0.1; done; }
+trap 'nerdctl rm -f web-2; mknetd doctor; kill %1; wait' EXIT
 cd "$1"
-`+docs.Blocks(t, "../../README.md", "## Install", "sh")+`
+`+strings.ReplaceAll(docs.Blocks(t, "../../README.md", "## Install", "sh"), "/var/tmp/", s.dir+"/")+`
 trap - EXIT
-nerdctl rm -f web-1
+nerdctl rm -f web-2
 mknetd doctor
 kill %1
 wait
