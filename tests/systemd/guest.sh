@@ -107,6 +107,7 @@ step_journal() {
 	logged '^level=INFO msg=serving' -p info
 	not logged level=INFO -p warning
 	not logged '^time=|err=<nil>'
+	not logged 'not permitted' # the unit lacks a capability
 }
 
 times_out() {
