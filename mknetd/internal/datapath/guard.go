@@ -25,6 +25,8 @@ type Guard struct {
 	RoutedFrom  []netip.Prefix // sources that reach masqueraded pods without DNAT
 	// Bits of the mark with which iptables proves that it has checked a new flow.
 	SenderChecked, ReceiverChecked uint32
+	// The mark by which table nat knows a pod's packet.
+	MasqValue, MasqMask uint32
 }
 
 // Flags of an endpoint for the guard, as in bpf/maps.h.

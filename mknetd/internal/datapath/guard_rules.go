@@ -17,6 +17,7 @@ const (
 	beforeDNAT    = -140
 	afterDNAT     = -99
 	beforePolicy  = judgePriority - 1 // a refused packet must not become an allowed flow
+	beforeSNAT    = 99
 	afterSecurity = 160               // iptables-nft has that table at 150
 	lastOfAll     = math.MaxInt32 - 1 // only conntrack follows
 )
@@ -36,14 +37,18 @@ var Refusals = map[string]string{
 type rule = []nft.Expression
 
 func fromGroup(value, mask uint32) rule { return nft.Bits(nft.Meta(expr.MetaKeyIIFGROUP), value, mask) }
-func toGroup(value, mask uint32) rule   { return nft.Bits(nft.Meta(expr.MetaKeyOIFGROUP), value, mask) }
-func fromWith(bit uint32) rule          { return fromGroup(endpoint.AnyGroup|bit, endpoint.AnyGroupMask|bit) }
+
+func toGroup(value, mask uint32) rule { return nft.Bits(nft.Meta(expr.MetaKeyOIFGROUP), value, mask) }
+
+func fromWith(bit uint32) rule { return fromGroup(endpoint.AnyGroup|bit, endpoint.AnyGroupMask|bit) }
 
 // Parts of rules, and join, which makes a rule of them.
 var (
 	join = slices.Concat[rule]
 
 	accept, refuse = rule{nft.Accept}, rule{&expr.Counter{}, nft.Drop}
+
+	unestablished = nft.Bits(&expr.Ct{Key: expr.CtKeySTATE, Register: nft.Register}, 0, expr.CtStateBitESTABLISHED)
 
 	newFlow = nft.Bits(&expr.Ct{Key: expr.CtKeySTATE, Register: nft.Register}, 0, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED)
 	dnat    = nft.Bits(&expr.Ct{Key: expr.CtKeySTATUS, Register: nft.Register}, 1<<5, 1<<5) // IPS_DST_NAT
@@ -61,6 +66,10 @@ func (g *Guard) addTo(t nft.Table) nft.Table {
 		return t
 	}
 	unchecked := func(bit uint32) rule { return join(newFlow, nft.MarkHas(bit, 0), refuse) }
+	// An administrator's rules in mangle POSTROUTING compare and replace the whole mark. So
+	// our bits leave it after FORWARD, and those for NAT return for table nat only.
+	masqueraded := fromGroup(endpoint.PodGroup, endpoint.KindMask|endpoint.GroupNoMasq)
+	unmark := join(nft.MarkHas(g.MasqMask, g.MasqValue), masqueraded, nft.ClearMark(g.MasqMask))
 	t.Set = append([]netip.Addr{}, g.Metadata...)
 	t.Chains = append(t.Chains, []nft.Chain{
 		{Name: "metadata", Hook: nft.Prerouting, Priority: beforeDNAT, Rules: metadataRules()},
@@ -72,9 +81,15 @@ func (g *Guard) addTo(t nft.Table) nft.Table {
 		{Name: "checked-forward", Hook: nft.Forward, Priority: afterSecurity, Rules: []rule{
 			join(fromGroup(endpoint.ChildGroup, endpoint.KindMask), unchecked(g.SenderChecked)),
 			join(toGroup(endpoint.ChildGroup, endpoint.KindMask), unchecked(g.ReceiverChecked)),
+			join(unestablished, fromGroup(endpoint.ChildGroup, endpoint.KindMask), nft.ClearMark(g.SenderChecked)),
+			unmark,
+		}},
+		{Name: "before-nat", Hook: nft.Postrouting, Priority: beforeSNAT, Rules: []rule{
+			join(unestablished, masqueraded, nft.Not(toGroup(endpoint.AnyGroup, endpoint.AnyGroupMask)), nft.ChangeMark(g.MasqMask, g.MasqValue)),
 		}},
 		{Name: "clear", Hook: nft.Postrouting, Priority: lastOfAll, Rules: []rule{
 			join(toGroup(endpoint.AnyGroup, endpoint.AnyGroupMask), nft.SetMark(clearedMark)),
+			unmark,
 		}},
 	}...)
 	return t

@@ -11,9 +11,12 @@ import (
 const (
 	// From a pod: masquerade it when it leaves the node. Table nat cannot see the incoming
 	// link, so one bit alone would also match the marks of other programs' packets.
-	masqMark = "0x6d001000/0xff001000"
+	MasqValue, MasqMask = 0x6d001000, 0xff001000
+
 	metaMark = "0x800/0x800" // sent to the metadata service, before DNAT
 )
+
+var masqMark = fmt.Sprintf("%#x/%#x", uint32(MasqValue), uint32(MasqMask))
 
 // chain is a shared chain with its rules.
 type chain struct {

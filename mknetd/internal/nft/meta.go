@@ -20,10 +20,11 @@ func MarkHas(mask, value uint32) []Expression {
 }
 
 // AddMark sets bits of the packet's mark, and ClearMark clears them. The other bits stay.
-func AddMark(bits uint32) []Expression   { return changeMark(bits, bits) }
-func ClearMark(bits uint32) []Expression { return changeMark(bits, 0) }
+func AddMark(bits uint32) []Expression   { return ChangeMark(bits, bits) }
+func ClearMark(bits uint32) []Expression { return ChangeMark(bits, 0) }
 
-func changeMark(mask, value uint32) []Expression {
+// ChangeMark gives the bits of mask in the packet's mark this value.
+func ChangeMark(mask, value uint32) []Expression {
 	return []Expression{
 		Meta(expr.MetaKeyMARK),
 		&expr.Bitwise{SourceRegister: Register, DestRegister: Register, Len: 4, Mask: Number(^mask), Xor: Number(value)},
