@@ -25,7 +25,7 @@ const (
 	quietPause = 30 * time.Second // too small for any pressure
 	busyPause  = 10 * time.Second
 	// After an eviction, new entries replace expired ones and their number hides the growth.
-	// After a refusal, an endpoint waits for its end.
+	// After a refusal, an endpoint waits for its end. After an error, nothing keeps the shares.
 	actedPause = 2 * time.Second
 
 	// A flood is slowed down. Afterwards it stays slow enough that the Keeper sees the
@@ -85,7 +85,7 @@ func (k *Keeper) Run(ctx context.Context, cfg Config) {
 		if busy {
 			pause = busyPause
 		}
-		if acted {
+		if acted || k.Status().Err != nil {
 			pause = actedPause
 		}
 		if due := time.Since(last) >= pause || busy && headroom <= 0; !due || time.Now().Before(rested) {
