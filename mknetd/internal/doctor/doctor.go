@@ -57,6 +57,7 @@ var checks = []struct {
 	{"neighbours", checkNeighbours},
 	{"iptables", checkIPTables},
 	{"denials", checkDenials},
+	{"nftables", checkNFTables},
 	{"pools", checkPools},
 	{"deferred-dels", checkDeferred},
 	{"disks", checkDisks},
