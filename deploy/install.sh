@@ -11,7 +11,7 @@ deploy/debian/preinst check "$prefix" "$to"
 old=$(ls "$to$prefix/sbin/mknetd" 2>/dev/null || true)
 install -D -m 755 -t "$to$prefix/sbin" bin/mknetd bin/mk-shim bin/mk-agent
 install -D -m 755 -t "$to/usr/lib/cni" bin/mk-cni
-[ -e "$to/usr/lib/cni/multikernel" ] || ln -sf mk-cni "$to/usr/lib/cni/multikernel"
+ln -sfn mk-cni "$to/usr/lib/cni/multikernel"
 install -D -m 644 -t "$to$prefix/share/doc/mknet" deploy/alerts.yaml
 for page in *.md docs/*.md spec/*.md spec/api/openapi.yaml deploy/*.yaml; do # with their paths, so that links work
 	install -D -m 644 "$page" "$to$prefix/share/doc/mknet/$page"

@@ -8,6 +8,10 @@ case $* in
 "" | --yes) ;;
 *) echo "usage: deploy/uninstall.sh [--yes]" >&2; exit 2 ;;
 esac
+if [ -n "${DESTDIR:-}" ]; then
+	echo "Nothing was removed: DESTDIR is set, but this script removes mknet from the running machine. Delete the files in $DESTDIR yourself." >&2
+	exit 2
+fi
 cd "$(dirname "$0")"
 prefix=${PREFIX:-/usr/local}
 

@@ -85,12 +85,26 @@ func run(t *testing.T, script string, succeeds bool, paths ...string) {
 func TestPluginHasBothNames(t *testing.T) {
 	emptyHost(t)
 	run(t, "install.sh", true)
-	run(t, "install.sh", true) // an upgrade
+	// Some tools copy a link as a file. An upgrade must not leave that old plugin.
+	const link = "/usr/lib/cni/multikernel"
+	must(t, errors.Join(os.Remove(link), os.WriteFile(link, []byte("mknet/spec/ of an old build"), 0o755)))
+	run(t, "install.sh", true)
 	for _, plugin := range []string{"/opt/cni/bin/mk-cni", "/opt/cni/bin/multikernel", "/usr/lib/cni/multikernel"} {
 		netlab.Run(t, "cmp", plugin, "../../bin/mk-cni")
 	}
 	run(t, "uninstall.sh", true)
 	wantMissing(t, "/opt/cni", "/usr/lib/cni/multikernel", prefix+"/sbin/mknetd", "/etc/mknetd", "/var/lib/mknet")
+}
+
+func TestRemovalWithDestdirKeepsTheMachine(t *testing.T) {
+	emptyHost(t)
+	run(t, "install.sh", true)
+	put(t, "/etc/mknetd/notes")
+	t.Setenv("DESTDIR", "/run/stage")
+	run(t, "uninstall.sh", false, "/run/stage")
+	wantUntouched(t, "/etc/mknetd/notes")
+	t.Setenv("DESTDIR", "")
+	run(t, "uninstall.sh", true)
 }
 
 func TestForeignFileStopsInstallation(t *testing.T) {
@@ -124,9 +138,20 @@ func TestForeignFilesSurviveRemoval(t *testing.T) {
 
 // With these options of systemd.exec(5), the namespaces of PROVISION would end with mknetd.
 func TestUnitHasNoMountNamespace(t *testing.T) {
+	wantNoOption(t, `Mount\w+|Private\w+|Protect(Home|System|Kernel\w+|ControlGroups|Proc)|ProcSubset|\w+Paths|Root\w+|TemporaryFileSystem|DynamicUser|LogNamespace`)
+}
+
+// One allowed device blocks all others, and ProtectClock implies one in older systemd:
+// https://github.com/systemd/systemd/pull/25075
+func TestUnitMayOpenTun(t *testing.T) {
+	wantNoOption(t, `ProtectClock|DeviceAllow|DevicePolicy`)
+}
+
+func wantNoOption(t *testing.T, names string) {
+	t.Helper()
 	unit, err := os.ReadFile("../../deploy/mknetd.service")
 	must(t, err)
-	options := regexp.MustCompile(`(?m)^(Mount\w+|Private\w+|Protect(Home|System|Kernel\w+|ControlGroups|Proc)|ProcSubset|\w+Paths|Root\w+|TemporaryFileSystem|DynamicUser|LogNamespace)=.*`)
+	options := regexp.MustCompile(`(?m)^(` + names + `)=.*`)
 	if found := options.FindAll(unit, -1); found != nil {
 		t.Errorf("the unit has %q", found)
 	}
