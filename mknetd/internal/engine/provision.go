@@ -42,13 +42,14 @@ func (e *Engine) Provision(ctx context.Context, req api.ProvisionRequest, peer e
 	}
 	reply, err := e.Bind(ctx, api.BindRequest{Selector: api.Selector{Generation: ep.Generation}, Sandbox: req.Sandbox}, nil, peer)
 	if err != nil {
-		return api.BindReply{}, withUndo(err, e.undoProvision(ctx, gen, peer))
+		return api.BindReply{}, withUndo(err, e.UndoProvision(ctx, gen, "", peer))
 	}
 	return reply, nil
 }
 
-// undoProvision removes the endpoint gen if it exists, unless a concurrent call has bound it.
-func (e *Engine) undoProvision(ctx context.Context, gen endpoint.Generation, peer endpoint.Process) error {
+// UndoProvision removes the endpoint gen if it exists, unless a concurrent call has bound it.
+// nonce is from the reply of Provision, or empty if that has failed.
+func (e *Engine) UndoProvision(ctx context.Context, gen endpoint.Generation, nonce string, peer endpoint.Process) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackBudget)
 	defer cancel()
 	ep, unlock, err := e.lockEndpoint(ctx, gen)
@@ -56,7 +57,7 @@ func (e *Engine) undoProvision(ctx context.Context, gen endpoint.Generation, pee
 		return unlessNotFound(err)
 	}
 	defer unlock()
-	if ep.Binding != nil {
+	if ep.Binding != nil && ep.Binding.NonceHash != hashOf(nonce) {
 		return nil
 	}
 	if err = e.removeLocked(ctx, ep, peer, "its PROVISION failed"); err != nil {

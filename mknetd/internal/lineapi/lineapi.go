@@ -29,6 +29,7 @@ type Engine interface {
 	Counters(ctx context.Context, gen endpoint.Generation) (api.CountersReply, error)
 
 	Find(sel api.Selector) (endpoint.Endpoint, error)
+	UndoProvision(ctx context.Context, gen endpoint.Generation, nonce string, peer endpoint.Process) error
 	BindRuntime(ctx context.Context, gen endpoint.Generation, sandbox endpoint.Sandbox, names endpoint.Attachment, peer endpoint.Process) (endpoint.Endpoint, error)
 	AttachRuntime(ctx context.Context, gen endpoint.Generation, sandbox endpoint.Sandbox, peer endpoint.Process) (*os.File, error)
 	ReportRuntime(gen endpoint.Generation, report api.CountersReport, state string) error

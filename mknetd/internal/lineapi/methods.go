@@ -71,9 +71,11 @@ func (c *Call) provisionNew(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := c.bindAs(ctx, made.Endpoint, c.in.attachment()); err != nil {
-		_, undo := c.engine.Release(ctx, api.ReleaseRequest{Generation: made.Endpoint.Generation, Sandbox: c.in.sandbox()}, c.peer)
-		return errors.Join(err, undo)
+	if err = ctx.Err(); err == nil { // the runtime sends no RELEASE after a timeout
+		err = c.bindAs(ctx, made.Endpoint, c.in.attachment())
+	}
+	if err != nil {
+		return errors.Join(err, c.engine.UndoProvision(ctx, made.Endpoint.Generation, made.Nonce, c.peer))
 	}
 	return nil
 }
