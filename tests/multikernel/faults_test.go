@@ -17,10 +17,10 @@ type scenario struct {
 }
 
 // play runs scenarios on one node, because its start costs more than a scenario.
-func play(t *testing.T, scenarios []scenario) {
+func play(t *testing.T, scenarios []scenario, more ...model.Version) {
 	n := node.New(t)
 	for _, s := range scenarios {
-		t.Run(s.name, func(t *testing.T) { onBothVersions(t, n, s.run) })
+		t.Run(s.name, func(t *testing.T) { onVersions(t, n, s.run, more...) })
 	}
 }
 
@@ -32,13 +32,14 @@ func TestDialAndListen(t *testing.T) {
 		{"late bytes after a reboot", lateBytesAfterReboot},
 		{"dials", dials},
 		{"errors", errorsNameTheirCause},
-	})
+	}, model.LaterUpstream)
 }
 
 func TestMessages(t *testing.T) {
 	play(t, []scenario{
 		{"full ring", fullRing},
 		{"lost, repeated and foreign", damagedMessages},
+		{"lost reply to a dial", lostDialReply},
 		{"gap in a frame", gapInFrame},
 		{"damaged handshake", damagedHandshake},
 	})
@@ -105,7 +106,7 @@ func lateBytesAfterReboot(t *testing.T, l *lab) {
 func dials(t *testing.T, l *lab) {
 	c := l.add(t, 1)
 	c.startShim("--connect-timeout=1s")
-	c.shimEnds(map[model.Version]int{model.Upstream: 7, model.Fork: 6}[l.version], "mk-agent run")
+	c.shimEnds(map[bool]int{false: 7, true: 6}[l.version.Resets], "mk-agent run")
 	// A busy machine only makes them fewer.
 	if counts := l.host.Counts(); counts.PrivilegedDials > 0 || counts.Dials > 10 {
 		t.Errorf("got %+v, want at most 10 dials, none from a privileged port", counts)
@@ -176,6 +177,16 @@ func fullRing(t *testing.T, l *lab) {
 	}
 	if got, more := c.counters(), l.host.Counts().Dials-dials; got.TransportRetries == 0 || more > 0 {
 		t.Errorf("%d retries and %d more dials; want retries in the first session", got.TransportRetries, more)
+	}
+}
+
+// The child's kernel does not repeat its reply if the host's ring is full. The agent then has
+// a connection that the shim has given up.
+func lostDialReply(t *testing.T, l *lab) {
+	lost := once(l.host, func(m model.Message) bool { return m.Op == model.Response }, lose)
+	l.boot(t, 1)
+	if !lost() {
+		t.Error("no reply was lost")
 	}
 }
 

@@ -35,9 +35,9 @@ type lab struct {
 	host    *model.Kernel
 }
 
-// onBothVersions runs f once for each version of the kernel.
-func onBothVersions(t *testing.T, n *node.Node, f func(*testing.T, *lab)) {
-	for _, v := range []model.Version{model.Upstream, model.Fork} {
+// onVersions runs f once for each observed version of the kernel, and for more.
+func onVersions(t *testing.T, n *node.Node, f func(*testing.T, *lab), more ...model.Version) {
+	for _, v := range append([]model.Version{model.Upstream, model.Fork}, more...) {
 		n.Run(t, v.Name, func(t *testing.T) {
 			m := model.New(t, v)
 			f(t, &lab{n, v, m, m.Boot(0)})

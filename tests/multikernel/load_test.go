@@ -26,7 +26,7 @@ func TestEightChildrenShareOneRing(t *testing.T) {
 	mib, err := strconv.ParseUint(cmp.Or(os.Getenv("MKNET_LOAD_MIB"), "1"), 10, 16)
 	must(t, err)
 	quarterBytes := int64(mib) << 20 / 4
-	onBothVersions(t, node.New(t), func(t *testing.T, l *lab) {
+	onVersions(t, node.New(t), func(t *testing.T, l *lab) {
 		const keepalive = "--keepalive=2s"
 		var children []*child
 		var streams []stream

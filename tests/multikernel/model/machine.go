@@ -35,6 +35,9 @@ var (
 	Fork     = Version{Name: "fork", Resets: true, FreesPorts: true} // nickolaev/linux 4cdb139
 )
 
+// LaterUpstream is multikernel/linux 1459723. It follows the source, and was not observed.
+var LaterUpstream = Version{Name: "later upstream", Resets: true}
+
 // Mainline is an ordinary Linux, which does not know the transport.
 var Mainline = Version{Name: "mainline"}
 
