@@ -92,7 +92,13 @@ type table struct {
 	rules  policy.Rules
 	groups map[string]bool // named in the rules
 	number uint32          // in the kernel; 0: not inserted
-	over   []string        // exceeded limits; if there are any, the tier denies everything
+	over   []string        // exceeded limits; they close the tier, for all peers or for some
+	gone   map[uint32]bool // deleted classes that still have rules in the kernel's table
+}
+
+// names returns true if a rule names one of the groups.
+func (t *table) names(groups []string) bool {
+	return slices.ContainsFunc(groups, func(g string) bool { return t.groups[g] })
 }
 
 // inserted is a table in the kernel.
@@ -279,7 +285,7 @@ func (e *Enforcer) layersLocked(rules []policy.Rules, groups []string) *layers {
 		key := [sha256.Size]byte(content.Sum(nil))
 		t := e.tables[key]
 		if t == nil {
-			t = &table{rules: r, groups: map[string]bool{}, over: r.Over()}
+			t = &table{rules: r, groups: map[string]bool{}, over: r.Over(), gone: map[uint32]bool{}}
 			for _, rule := range r.List {
 				for _, g := range rule.Groups {
 					t.groups[g] = true
@@ -365,7 +371,8 @@ func (e *Enforcer) classLocked(a netip.Addr) uint32 {
 	if e.classes[number] == nil {
 		e.classes[number] = groups
 		for _, t := range e.tables {
-			if slices.ContainsFunc(groups, func(g string) bool { return t.groups[g] }) {
+			// A tenant can choose groups that have the number of a deleted class.
+			if t.names(groups) || t.gone[number] {
 				t.number, e.stale = 0, true
 			}
 		}
@@ -385,6 +392,7 @@ func (e *Enforcer) numberLocked(t *table) (uint32, error) {
 		}
 		return t.number, nil
 	}
+	clear(t.gone)
 	var size classifier.Size
 	var compiled []byte
 	if size, compiled, t.over = classifier.Compile(t.rules, e.classes); size == classifier.Closed {
@@ -526,10 +534,23 @@ func (e *Enforcer) sweepLocked() error {
 	}
 	if (waited || len(e.classes) > e.swept+spareClasses) && len(e.changed) == 0 {
 		maps.DeleteFunc(e.members, func(_ uint32, addresses int) bool { return addresses == 0 })
-		maps.DeleteFunc(e.classes, func(n uint32, _ []string) bool { return e.members[n] == 0 })
+		for number := range e.classes {
+			if e.members[number] == 0 {
+				e.deleteClassLocked(number)
+			}
+		}
 		e.swept = len(e.classes)
 	}
 	return nil
+}
+
+func (e *Enforcer) deleteClassLocked(number uint32) {
+	for _, t := range e.tables {
+		if t.number != 0 && t.names(e.classes[number]) {
+			t.gone[number] = true
+		}
+	}
+	delete(e.classes, number)
 }
 
 // numbers returns the tables that a point uses.

@@ -45,7 +45,7 @@ func (e *Enforcer) HasRules(ep Endpoint) bool {
 	return len(cmp.Or(e.podLocked(ep), none).rules) > 0
 }
 
-// Over returns the limits that a tier of a pod exceeds. If there are any, the tier is closed.
+// Over returns the limits that a tier of a pod exceeds. They close it, for all peers or for some.
 func (e *Enforcer) Over(key string, d policy.Direction, tier policy.Tier) []string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
