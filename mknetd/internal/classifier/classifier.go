@@ -79,24 +79,22 @@ const unused = ^uint32(0)
 
 // Compile makes a table. classes has the groups of each class, by numbers from 1 to
 // 0xFFFFFFFE. If the rules exceed limits, the size is Closed and over has one line for
-// each limit.
+// each limit. With another size, over says that some peers are denied, see shed.
 func Compile(rules policy.Rules, classes map[uint32][]string) (size Size, table []byte, over []string) {
 	if over := rules.Over(); over != nil {
 		return Closed, nil, over
 	}
 	n := len(rules.List)
 	all := [kinds]intervals{cut(addresses(rules), n), cut(ports(rules), n), classIntervals(rules, classes)}
-	rows, numbers, longest := []ruleSet{make(ruleSet, words(n))}, map[string]uint32{}, 0
-	numbers[rows[0].key()] = 0
-	for _, kind := range all {
-		longest = max(longest, len(kind.starts))
-		for _, set := range kind.sets {
-			if _, known := numbers[set.key()]; !known {
-				numbers[set.key()] = uint32(len(rows))
-				rows = append(rows, set)
-			}
+	rows, numbers := distinct(all[:], n)
+	var partly []string
+	if limit := sizes[Large].rows; len(rows) > limit {
+		if own, _ := distinct(all[:byClass], n); shed(rules, all[byClass], limit-len(own)) {
+			rows, numbers = distinct(all[:], n)
+			partly = []string{fmt.Sprintf("has more than %d different sets of rules for a packet. This affects only the peers that match the most rules", limit)}
 		}
 	}
+	longest := max(len(all[byAddress].starts), len(all[byPort].starts), len(all[byClass].starts))
 	size = Small
 	for size < Large && (words(n) > sizes[size].words || longest > sizes[size].intervals || len(rows) > sizes[size].rows) {
 		size++
@@ -141,7 +139,22 @@ func Compile(rules policy.Rules, classes map[uint32][]string) (size Size, table 
 			binary.LittleEndian.PutUint64(table[at.bits+8*(i*d.words+w):], word)
 		}
 	}
-	return size, table, nil
+	return size, table, partly
+}
+
+// distinct returns the different bitmaps as rows, and the rows' numbers by key.
+func distinct(all []intervals, rules int) (rows []ruleSet, numbers map[string]uint32) {
+	rows = []ruleSet{make(ruleSet, words(rules))}
+	numbers = map[string]uint32{rows[0].key(): 0}
+	for _, kind := range all {
+		for _, set := range kind.sets {
+			if _, known := numbers[set.key()]; !known {
+				numbers[set.key()] = uint32(len(rows))
+				rows = append(rows, set)
+			}
+		}
+	}
+	return rows, numbers
 }
 
 // ruleSet is a bitmap of rules: rule i is bit i%64 of word i/64.
