@@ -43,7 +43,11 @@ func (s selector) String() string {
 		text = fmt.Sprintf("{%s}{%s}", s.namespaces, s.objects)
 	}
 	if s.within != nil {
-		text += fmt.Sprint(s.within)
+		names := make([]string, len(s.within))
+		for i, r := range s.within {
+			names[i] = rangeName(r)
+		}
+		text += fmt.Sprint(names)
 	}
 	if s.port != "" {
 		text += ":" + s.port
@@ -52,6 +56,16 @@ func (s selector) String() string {
 		text = fmt.Sprintf("%.128s...%x", text, sha256.Sum256([]byte(text)))
 	}
 	return text
+}
+
+// rangeName writes a range as a prefix if it is one, as in the rules that 7b88051 has stored.
+func rangeName(r policy.AddressRange) string {
+	for bits := range 33 {
+		if p := netip.PrefixFrom(r.First, bits); policy.RangeOf(p) == r {
+			return p.String()
+		}
+	}
+	return r.First.String() + "-" + r.Last.String()
 }
 
 // port is a container's port, or the ports that a rule allows.

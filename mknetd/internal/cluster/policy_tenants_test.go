@@ -227,3 +227,17 @@ func TestChildPrefersTheACLOfItsOwnPool(t *testing.T) {
 		}
 	}
 }
+
+// Stored rules name groups, so another name would drop packets during an upgrade.
+func TestGroupOfANamedPortKeepsItsName(t *testing.T) {
+	for to, want := range map[string]string{
+		"[]":                               "{}{}[0.0.0.0/0]:dns",
+		"[{ipBlock: {cidr: 10.0.0.0/16}}]": "{}{}[10.0.0.0/16]:dns",
+		"[{ipBlock: {cidr: 10.0.0.7/32}}]": "{}{}[10.0.0.7/32]:dns",
+	} {
+		s := networkPolicy(tenantPolicy("shop", "dns", "{egress: [{to: "+to+", ports: [{port: dns}]}]}"))
+		if _, there := s.groups[want]; !there {
+			t.Errorf("to %s: got %v, want %s", to, s.groups, want)
+		}
+	}
+}
