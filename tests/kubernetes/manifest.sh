@@ -22,3 +22,4 @@ for server; do
 	soon "$version takes correct documents" '^5$' accepted example
 	check "$version refuses faulty documents" '^0$' accepted refused
 done
+check "doctor fails if it has no node to ask" "no Linux node" doctor

@@ -41,7 +41,7 @@ during() {
 		$4 == "forbidden" { forbidden += $0 in got }
 		END { print packets + 0, lost + 0, forbidden + 0 }' received sent.before)
 	result "$1: $(wc -l < starts) of $3 pods start, and reach the other node after $(sed -n 's/^yes //p' starts | figures); $lost of $packets packets are lost, $forbidden forbidden ones pass" \
-		[ "$(wc -l < starts) $lost $forbidden" = "$3 0 0" ]
+		[ "$(wc -l < starts) $((packets > 0)) $lost $forbidden" = "$3 1 0 0" ]
 
 	: > changes
 	for ((i = 1; i <= $4; i++)); do change $((i % 2)) >> changes || break; done
