@@ -80,9 +80,11 @@ if [[ $parts =~ " "(upstream|sample)" " ]]; then
 	go test -C "$here/cnp" -c -vet off -trimpath -ldflags "-s -w" -o "$bin/cnp.test" .
 	upstream=$(module_dir "$here/kube" k8s.io/kubernetes)/test
 	rm "$root/coredns"
+	build kube -o "$root/" k8s.io/kubernetes/test/images/regression-issue-74839 # it sends invalid TCP segments
+	image regression /regression-issue-74839
 	cp "$bin/agnhost" "$upstream"/images/agnhost/porter/localhost.{crt,key} "$root/"
 	image agnhost /agnhost pause
 	# The names under which the tests ask for images.
-	sed -nE 's/.*configs\[(Agnhost|Pause|BusyBox|GlibcDnsTesting|Nginx)\] = .*, "(.*)", "(.*)"\}.*/mknet.test\/\2:\3/p' \
+	sed -nE 's/.*configs\[(Agnhost|Pause|BusyBox|GlibcDnsTesting|Nginx|RegressionIssue74839)\] = .*, "(.*)", "(.*)"\}.*/mknet.test\/\2:\3/p' \
 		"$upstream/utils/image/manifest.go" > "$bin/images"
 fi

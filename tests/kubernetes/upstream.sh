@@ -5,9 +5,9 @@
 set -eu
 . "$(dirname "$0")/env.sh"
 for node in $nodes; do
-	import_image "$node" "$bin/agnhost.tar"
+	for image in agnhost regression; do import_image "$node" "$bin/$image.tar"; done
 	while read -r name; do
-		case $name in */pause:* | */busybox:*) image=busybox ;; *) image=agnhost ;; esac
+		case $name in */pause:* | */busybox:*) image=busybox ;; */regression-*) image=regression ;; *) image=agnhost ;; esac
 		on "$node" ctr -n k8s.io images tag --force "mknet.test/$image:1" "$name" < /dev/null > /dev/null
 	done < "$bin/images"
 done
