@@ -80,7 +80,7 @@ ATTACKED := ./tests/attack ./mknetd/internal/firewall ./mknetd/internal/datapath
 ATTACKS  := AtItsLimit|Forged|Flood|AtOnce|Spoofed|Siblings|HostAccess|HostKeeps|Metadata|ConnectionLimit|Hostile|Huge|Many|Odd|Slow|PlacesOfRoot|FewConnections|Strangers|CannotFill|Confine|CheckVnet|UnusualChecksum
 
 daily: build-tests ## play everyday situations on the plugin ptp and on each kind of mknet network
-	MKNET_DAILY=1 MKNET_REQUIRE=all go test $(TESTFLAGS) ./tests/daily
+	MKNET_REQUIRE=all go test -tags daily $(TESTFLAGS) ./tests/daily
 
 attack: build-tests ## attack a node from a pod, a child and a caller, and print the effect on others
 	@go build -o bin/tools/ ./tests/summary

@@ -44,37 +44,11 @@ var situations = []struct {
 	{"VPN on the host", vpnOnHost},
 	{"strict reverse path filter", strictReversePath},
 	{"the administrator denies a port", administratorDenies},
+	{"the administrator marks packets", administratorMarks},
+	{"native nftables firewall", nativeFirewall},
 
 	{"protection: foreign source address", foreignSource},
 	{"protection: unpublished port", unpublishedPort},
-}
-
-// comparison skips a test in `make test`, which plays only the network with policy.
-func comparison(t *testing.T) {
-	if os.Getenv("MKNET_DAILY") == "" {
-		t.Skip("make daily runs it")
-	}
-}
-
-func TestPtp(t *testing.T) {
-	comparison(t)
-	play(t, &host{internet: netlab.Uplink(t, node.MTUBytes), plugin: func(n network) conf {
-		return conf{"type": "ptp", "ipMasq": true, "mtu": node.MTUBytes, "ipam": n.hostLocal()}
-	}})
-}
-
-func TestPool(t *testing.T) {
-	comparison(t)
-	play(t, withPools(t))
-}
-
-func TestDelegatedIPAM(t *testing.T) {
-	comparison(t)
-	d := node.Beside(t)
-	d.Start(t)
-	play(t, &host{mknet: d, internet: d.Internet, plugin: func(n network) conf {
-		return conf{"type": "mk-cni", "mode": "veth", "socket": d.Socket, "ipam": n.hostLocal()}
-	}})
 }
 
 // The policy has no rule for replies or ICMP errors.
