@@ -15,7 +15,7 @@ FUZZTIME ?= 30s
 BIN      ?= bin
 
 # -p packages are tested at the same time, each in -parallel private hosts.
-TESTFLAGS ?= -vet=off -ldflags='-s -w' -p 3 -parallel 4 -timeout 40m
+TESTFLAGS ?= -count 1 -vet=off -ldflags='-s -w' -p 3 -parallel 4 -timeout 40m
 # Long tests first, so that they do not run alone at the end.
 TESTS     := ./tests/crash ./tests/e2e ./tests/pods ./tests/conformance ./mknetd/internal/datapath ./mk-cni/internal/plugin ./tests/pump ./tests/operate ./...
 
@@ -24,7 +24,7 @@ TESTS     := ./tests/crash ./tests/e2e ./tests/pods ./tests/conformance ./mknetd
 CHURN ?=
 SEED  ?=
 
-.PHONY: help daily load attack build build-demo build-crash build-tests reference setup bpf-tools generate demo test fresh race lint fuzz crash callers compat conformance multikernel twokernel bench bench-pump bench-pods bench-policy bench-node install uninstall deb dist try-deb systemd image manifest containerd2 kubernetes clean
+.PHONY: help daily load attack build build-demo build-crash build-tests reference setup bpf-tools generate demo test fresh race race-unit lint fuzz crash callers compat conformance multikernel twokernel bench bench-pump bench-pods bench-policy bench-node install uninstall deb dist try-deb systemd image manifest containerd2 kubernetes clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -95,6 +95,10 @@ fresh: ## run the README's first commands on a Debian with only Go, make and git
 
 race: build-tests ## every test with the race detector
 	CGO_ENABLED=1 MKNET_REQUIRE=all go test -race $(TESTFLAGS) $(TESTS)
+
+race-unit: build-tests ## the tests beside the programs' packages, with the race detector
+	@scripts/setup.sh <(printf '%s\n' 'gcc gcc' libc6-dev)
+	CGO_ENABLED=1 MKNET_REQUIRE=all go test -race $(TESTFLAGS) ./mk-cni/... ./mknetd/... ./mk-agent/... ./shim/... ./spec/...
 
 bin/tools/golangci-lint: scripts/tools/go.mod
 	@mkdir -p bin/tools
