@@ -29,6 +29,9 @@ func (c *converter) convert(n *yaml.Node, depth int) (any, error) {
 			return nil, faultAt(c.aliasLine, "aliases expand to more than %d bytes", MaxAliasBytes)
 		}
 	}
+	if n.Kind != yaml.ScalarNode && tagged(n) && n.Tag != "!!map" && n.Tag != "!!seq" {
+		return nil, unknownTag(n)
+	}
 	switch n.Kind {
 	case yaml.AliasNode:
 		if c.aliasLine == 0 {
@@ -98,9 +101,16 @@ func resolve(n *yaml.Node) *yaml.Node {
 	return n
 }
 
+func tagged(n *yaml.Node) bool { return n.Tag == "!" || n.Style&yaml.TaggedStyle != 0 }
+
+// unknownTag is a fault, because "! 10.0.0.0/8" must not lose its "not".
+func unknownTag(n *yaml.Node) error {
+	return faultAt(n.Line, "%.64q is a YAML tag, which has no meaning here", n.Tag)
+}
+
 // scalar knows the words of YAML 1.1, as kubectl does.
 func scalar(n *yaml.Node) (any, error) {
-	if n.Tag == "!" || n.Style&yaml.TaggedStyle != 0 {
+	if tagged(n) {
 		switch n.Tag {
 		case "!!str", "!!timestamp":
 			return n.Value, nil
@@ -111,8 +121,8 @@ func scalar(n *yaml.Node) (any, error) {
 			}
 			return string(text), nil
 		case "!!int", "!!float", "!!bool", "!!null", "!!merge":
-		default: // "! 10.0.0.0/8" must not lose its "not"
-			return nil, faultAt(n.Line, "%.64q is a YAML tag, which has no meaning here", n.Tag)
+		default:
+			return nil, unknownTag(n)
 		}
 	} else if n.Style != 0 {
 		return n.Value, nil
