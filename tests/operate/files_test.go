@@ -2,6 +2,7 @@ package operate
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -48,15 +49,30 @@ func TestPolicyFilesAreReadWhole(t *testing.T) {
 	netlab.MustNotPing(t, nil, pod)
 }
 
+func TestConfigCheckWarns(t *testing.T) {
+	n := node.Prepare(t, "resolver.nameservers: [192.0.2.53, 127.0.0.53]")
+	said, err := exec.Command(n.Daemon, "config", "check", n.Config, "--policy-dir", n.Config).CombinedOutput()
+	for _, want := range []string{"127.0.0.53 is a loopback address", "is not a directory", "is valid"} {
+		if err != nil || !strings.Contains(string(said), want) || strings.Contains(string(said), "192.0.2.53") {
+			t.Errorf("got %v, %s; want %q", err, said, want)
+		}
+	}
+}
+
 func TestConfigCheckRefusesWhatServeRefuses(t *testing.T) {
 	n := node.Prepare(t)
 	plain := saveFile(t, n.Dir+"/plain", "text")
+	readOnly := t.TempDir()
+	netlab.Run(t, "mount", "-t", "tmpfs", "-o", "ro,mode=755", "none", readOnly)
+	defer netlab.Run(t, "umount", readOnly)
 	for _, c := range []struct{ flags, want string }{
 		{"--socket-group nosuch", "nosuch"},
 		{"--tcp-address 127.0.0.1:9465 --tcp-certificate /no/a --tcp-key /no/b --tcp-client-ca /no/c", "/no/a"},
 		{"--socket " + plain, "is not a socket"},
 		{"--socket /run/no/such/mknetd.sock", "/run/no"},
 		{"--state-dir " + plain, plain},
+		{"--state-dir " + readOnly + "/lib/state", "read-only"},
+		{"--socket " + readOnly + "/s", "read-only"},
 		{"--kubernetes-kubeconfig /no/kube", "/no/kube"},
 	} {
 		for _, command := range []string{"config check ", "serve --config "} {

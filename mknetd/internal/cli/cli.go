@@ -160,6 +160,9 @@ func (p *Program) configCommand() *cobra.Command {
 				err = cfg.CheckHost()
 			}
 			if err == nil {
+				for _, line := range cfg.Warnings() {
+					fmt.Fprintln(p.Stderr, "mknetd: warning:", line)
+				}
 				_, err = fmt.Fprintln(p.Stdout, "the configuration is valid")
 			}
 			return err

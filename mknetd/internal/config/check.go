@@ -145,7 +145,9 @@ func (c *Config) checkPools(f *faults) {
 			p.Gateway = endpoint.FirstAddress(p.Prefix)
 		}
 	}
-	if err := endpoint.CheckPools(c.PodPools, c.Pools()); err != nil {
+	if i := slices.IndexFunc(c.PodPools, func(p endpoint.Pool) bool { return !p.Prefix.IsValid() }); i >= 0 {
+		f.add(fmt.Sprintf("pools[%d]", i), "needs a prefix, such as 10.66.0.0/16")
+	} else if err := endpoint.CheckPools(c.PodPools, c.Pools()); err != nil {
 		f.add("pools", "%s", err)
 	}
 }

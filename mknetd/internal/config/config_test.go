@@ -97,7 +97,7 @@ func TestFaults(t *testing.T) {
 		{"a second object", `{"mtu": 1400}{}`, []string{"a second document"}},
 		{"octal", "\nmtu: 01400", []string{"line 2: mtu: 01400 is ambiguous", "1400 or 768"}},
 		{"dotted and nested", "log: {level: info}\nlog.level: debug", []string{"line 2: log.level: is given twice"}},
-		{"cidr", "pools:\n- name: a\n  cidr: 10.0.0.0/16", []string{"line 3: pools[0].cidr: is not a key", "write prefix"}},
+		{"cidr", "pools:\n- name: a\n  cidr: 10.0.0.0/16", []string{"line 3: pools[0].cidr: is not a key", "write prefix", "line 2: pools[0]: needs a prefix"}},
 		{"truth for access", "hostAccess: true", []string{"must be deny or allow"}},
 		{"an empty item", "metadataAddresses:\n-\n", []string{"metadataAddresses[0]"}},
 		{"Latin-1", "stateDir: /b\xfcro", []string{"save the file as UTF-8"}},

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -36,8 +37,8 @@ func (c Config) CheckHost() error {
 	if _, err := c.TCP.LoadTLS(); err != nil {
 		f = append(f, err.Error())
 	}
-	note("socket", checkSocket(c.Socket))
-	note("stateDir", checkStateDir(c.StateDir))
+	note("socket", cmp.Or(checkSocket(c.Socket), checkMount(filepath.Dir(c.Socket))))
+	note("stateDir", cmp.Or(checkStateDir(c.StateDir), checkMount(c.StateDir)))
 	if c.TCP.Address != "" {
 		note("tcp.address", checkListener(c.TCP.Address, c.Socket))
 	}
@@ -48,6 +49,19 @@ func (c Config) CheckHost() error {
 		return &Error{Faults: f}
 	}
 	return nil
+}
+
+// Warnings names values that serve accepts, but that will not do what their writer expects.
+func (c Config) Warnings() (lines []string) {
+	for _, server := range c.Resolver.Nameservers {
+		if ip := net.ParseIP(server); ip.IsLoopback() {
+			lines = append(lines, fmt.Sprintf("resolver.nameservers: %s is a loopback address: a pod would ask itself, and a child does not get it", ip))
+		}
+	}
+	if info, err := os.Stat(c.PolicyDir); err == nil && !info.IsDir() {
+		lines = append(lines, fmt.Sprintf("policyDir: %q is not a directory, so mknetd cannot read policies", c.PolicyDir))
+	}
+	return lines
 }
 
 // SocketGID returns the ID of socketGroup, or -1 if the key is empty.
@@ -87,6 +101,17 @@ func (t TCP) LoadTLS() (*tls.Config, error) {
 		return nil, fmt.Errorf("tcp.clientCA: %s holds no certificate", t.ClientCA)
 	}
 	return &tls.Config{Certificates: []tls.Certificate{cert}, ClientCAs: pool}, nil
+}
+
+// checkMount refuses a directory on a read-only file system, also one that serve would make.
+func checkMount(dir string) error {
+	switch err := unix.Access(dir, unix.W_OK); {
+	case errors.Is(err, unix.ENOENT) && dir != filepath.Dir(dir):
+		return checkMount(filepath.Dir(dir))
+	case errors.Is(err, unix.EROFS):
+		return fmt.Errorf("%s: %w", dir, err)
+	}
+	return nil
 }
 
 func checkSocket(path string) error {
