@@ -457,7 +457,8 @@ components:
         dns: {allOf: [{$ref: "#/components/schemas/DNS"}], description: "empty: the daemon's resolver"}
         hostAccess: {$ref: "#/components/schemas/Access"}
         podAccess: {$ref: "#/components/schemas/Access"}
-        publishes: {type: boolean, description: "DNAT rules of the host reach the workload. Absent means false; mk-cni sends true by default"}
+        publishes: {type: boolean, description: "DNAT rules of the host reach a child. Absent means false; mk-cni sends true by default"}
+        noDNAT: {type: boolean, description: "closes a pod with ipMasq to DNAT from outside"}
         bandwidth: {$ref: "#/components/schemas/Bandwidth"}
         pod: {$ref: "#/components/schemas/Pod"}
         mac: {allOf: [{$ref: "#/components/schemas/MAC"}], description: "mode veth: of the pod's interface; empty: random"}
@@ -657,6 +658,7 @@ components:
         hostAccess: {$ref: "#/components/schemas/Access"}
         podAccess: {$ref: "#/components/schemas/Access"}
         publishes: {type: boolean}
+        noDNAT: {type: boolean, description: "closes a pod with ipMasq to DNAT from outside"}
         bandwidth: {$ref: "#/components/schemas/Bandwidth"}
         pod: {$ref: "#/components/schemas/Pod"}
         mac: {allOf: [{$ref: "#/components/schemas/MAC"}], description: "not for PROVISION"}
@@ -891,7 +893,8 @@ components:
         dns: {$ref: "#/components/schemas/DNS"}
         hostAccess: {$ref: "#/components/schemas/Access"}
         podAccess: {$ref: "#/components/schemas/Access"}
-        publishes: {type: boolean, description: "the network publishes ports: DNAT from outside works"}
+        publishes: {type: boolean, description: "opens a child to DNAT from outside"}
+        noDNAT: {type: boolean, description: "closes a pod with ipMasq to DNAT from outside"}
         bandwidth: {$ref: "#/components/schemas/Bandwidth"}
         pod: {$ref: "#/components/schemas/Pod"}
         createdAt: {type: string, format: date-time}

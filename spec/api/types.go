@@ -35,6 +35,7 @@ type CreateRequest struct {
 	HostAccess endpoint.Access     `json:"hostAccess,omitempty"`
 	PodAccess  endpoint.Access     `json:"podAccess,omitempty"`
 	Publishes  bool                `json:"publishes,omitempty"`
+	NoDNAT     bool                `json:"noDNAT,omitempty"`
 	Bandwidth  *endpoint.Bandwidth `json:"bandwidth,omitempty"`
 	Pod        endpoint.Pod        `json:"pod,omitzero"`
 

@@ -118,7 +118,8 @@ type Endpoint struct {
 	DNS        DNS        `json:"dns,omitzero"`
 	HostAccess Access     `json:"hostAccess"`
 	PodAccess  Access     `json:"podAccess"`
-	Publishes  bool       `json:"publishes,omitempty"` // the network publishes ports: DNAT from outside works
+	Publishes  bool       `json:"publishes,omitempty"` // opens a child to DNAT from outside
+	NoDNAT     bool       `json:"noDNAT,omitempty"`    // closes a masqueraded pod to DNAT from outside, whatever Publishes says
 	Bandwidth  *Bandwidth `json:"bandwidth,omitempty"`
 	Pod        Pod        `json:"pod,omitzero"`
 

@@ -31,7 +31,7 @@ func (e Endpoint) LinkGroup() uint32 {
 		}
 		if !e.IPMasq {
 			g |= GroupNoMasq
-		} else if !e.Publishes {
+		} else if e.NoDNAT {
 			g |= GroupUnpublished
 		}
 	} else if e.Publishes {

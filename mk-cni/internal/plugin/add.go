@@ -124,6 +124,7 @@ func (c *call) createRequest() (api.CreateRequest, error) {
 	}
 	if !c.conf.Mode.IsChild() {
 		req.IPMasq, req.Pool = c.conf.Masquerade, c.conf.Pool
+		req.NoDNAT = req.IPMasq && !c.conf.PublishPorts
 		mac := c.args.MAC
 		if c.conf.Runtime.MAC != nil { // the capability is the newer way, and libcni fills in both
 			mac = c.conf.Runtime.MAC

@@ -201,7 +201,7 @@ func (e *Engine) newRecord(ctx context.Context, req api.CreateRequest, ns *netns
 		PeerLink: free.PeerLink, RouteTable: free.RouteTable, MainDefault: free.MainDefault,
 		MTUBytes: mtu, Egress: egress.Name, EgressAddr: egress.Addr,
 		DNS: req.DNS, HostAccess: req.HostAccess, PodAccess: req.PodAccess,
-		Publishes: req.Publishes, Bandwidth: req.Bandwidth, Pod: req.Pod,
+		Publishes: req.Publishes, NoDNAT: req.NoDNAT, Bandwidth: req.Bandwidth, Pod: req.Pod,
 	}
 	if req.Mode.IsPod() {
 		return e.newPodRecord(ep, req, free)
