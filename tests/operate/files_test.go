@@ -63,8 +63,8 @@ func TestConfigCheckRefusesWhatServeRefuses(t *testing.T) {
 	n := node.Prepare(t)
 	plain := saveFile(t, n.Dir+"/plain", "text")
 	readOnly := t.TempDir()
-	netlab.Run(t, "mount", "-t", "tmpfs", "-o", "ro,mode=755", "none", readOnly)
-	defer netlab.Run(t, "umount", readOnly)
+	netlab.Run(t, "mount", "-n", "-t", "tmpfs", "-o", "ro,mode=755", "none", readOnly)
+	defer netlab.Run(t, "umount", "-n", readOnly)
 	for _, c := range []struct{ flags, want string }{
 		{"--socket-group nosuch", "nosuch"},
 		{"--tcp-address 127.0.0.1:9465 --tcp-certificate /no/a --tcp-key /no/b --tcp-client-ca /no/c", "/no/a"},
@@ -84,7 +84,7 @@ func TestConfigCheckRefusesWhatServeRefuses(t *testing.T) {
 			}
 		}
 	}
-	netlab.Run(t, "mkdir", "-m", "0755", n.Dir+"/state") // serve makes it private
+	netlab.Run(t, "install", "-d", "-m", "0755", n.Dir+"/state") // serve makes it private
 	netlab.Run(t, n.Daemon, "config", "check", n.Config)
 	n.Start(t)
 	netlab.Run(t, n.Daemon, "config", "check", n.Config)
