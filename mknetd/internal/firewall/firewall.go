@@ -130,7 +130,8 @@ type Uplinks struct {
 func Unmatched(link string) bool { return strings.ContainsAny(link, " \t\n\"'\\!+") }
 
 // EnsureShared repairs the shared rules and returns their faults. Without an egress, the
-// earlier uplinks stay. The endpoints may use their DNS resolvers, also on the host.
+// earlier uplinks stay. The endpoints of the first call may use their DNS resolvers, also on
+// the host; Add does that for later ones.
 func (f *Firewall) EnsureShared(ctx context.Context, up Uplinks, eps ...endpoint.Endpoint) ([]endpoint.Fault, error) {
 	if slices.ContainsFunc(up.Egress, Unmatched) {
 		return nil, fmt.Errorf("egress %q: iptables cannot match this name", up.Egress)
@@ -147,7 +148,9 @@ func (f *Firewall) EnsureShared(ctx context.Context, up Uplinks, eps ...endpoint
 			f.bridges[name] = err == nil && l.Type() == "bridge"
 		}
 	}
-	f.learnResolvers(eps...)
+	if !f.ensured { // a later list may have an endpoint that Remove has just forgotten
+		f.learnResolvers(eps...)
+	}
 	faults, err := f.ensureShared(ctx)
 	if !f.ensured || !(slices.Equal(earlier.Egress, f.up.Egress) && slices.Equal(earlier.NotRouting, f.up.NotRouting)) {
 		// The rules were right for an earlier mknetd, or for the earlier uplinks.

@@ -327,6 +327,10 @@ func TestResolverIsClosedWithItsLastChild(t *testing.T) {
 			if err := l.fw.Remove(ctx(t), w.ep.Generation); err != nil {
 				t.Fatal(err)
 			}
+			// A repair has listed the endpoints before the DEL.
+			if _, err := l.fw.EnsureShared(ctx(t), l.fw.up, w.ep); err != nil {
+				t.Fatal(err)
+			}
 		}
 		if out := l.ipt("-t", "security", "-S"); strings.Contains(out, resolver) {
 			t.Errorf("no child uses the resolver and it is open:\n%s", out)
