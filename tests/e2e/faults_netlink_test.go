@@ -89,6 +89,7 @@ func busyNetlink(t *testing.T, n *node.Node, s *supervisor, mode endpoint.Mode) 
 	if err := remove(ep); err != nil {
 		t.Error(err)
 	}
+	n.DoctorSilent(t)
 	t.Logf("%d requests refused", refused)
 }
 
@@ -104,7 +105,9 @@ func TestBusyNetlinkAtStart(t *testing.T) {
 		_, ended := superviseWith(t, n, func(s *supervisor) { stop = s.failNth(i, unix.EBUSY) })
 		failed := stop()
 		if ended != nil {
-			refused++
+			if refused++; refused == 1 {
+				n.DoctorNames(t, "No container can start")
+			}
 			if said, _ := logSince(t, n, from); !strings.Contains(said, "device or resource busy") {
 				t.Errorf("request %d (%v): mknetd does not say why it ended:\n%s", i, failed, said)
 			}
@@ -120,6 +123,7 @@ func TestBusyNetlinkAtStart(t *testing.T) {
 	if refused == 0 || served < 2 {
 		t.Errorf("mknetd ended %d times and served %d times", refused, served)
 	}
+	n.DoctorSilent(t)
 }
 
 // Links change in the namespace while mknetd lists them. The kernel then marks the list as
@@ -156,4 +160,5 @@ func TestInterruptedDumps(t *testing.T) {
 		}
 		nothingOf(t, n, pod, rules)
 	}
+	n.DoctorSilent(t)
 }

@@ -59,6 +59,9 @@ func TestNoDescriptorsLeft(t *testing.T) {
 	if refused == 0 {
 		t.Error("no ADD met the limit")
 	}
+	limit(openFiles(t, n) + 2) // enough to answer doctor, but not to run iptables
+	n.DoctorNames(t, "too many open files")
+	limit(usual)
 	netlab.Eventually(t, node.Patience, func() error {
 		if now := openFiles(t, n); now > open {
 			return fmt.Errorf("mknetd holds %d descriptors, %d before", now, open)
@@ -69,6 +72,7 @@ func TestNoDescriptorsLeft(t *testing.T) {
 	if err := n.Check(t, ep); err != nil {
 		t.Error(err)
 	}
+	n.DoctorSilent(t)
 }
 
 // addAtWork begins an ADD and returns when mknetd works on it. done gets its result.
@@ -104,6 +108,7 @@ func TestNamespaceRemovedDuringAdd(t *testing.T) {
 	if after := ruleset(t); after != rules {
 		t.Errorf("rules are left:\n%s", after)
 	}
+	n.DoctorSilent(t)
 }
 
 // GC comes during an ADD. No list can contain the new endpoint yet.
@@ -131,6 +136,7 @@ func TestGCSparesAnAddAtWork(t *testing.T) {
 	if err := n.Check(t, list[0]); err != nil {
 		t.Errorf("CHECK: %v", err)
 	}
+	n.DoctorSilent(t)
 }
 
 // All changes and some CHECKs hang in iptables. An operator can still list the endpoints.
@@ -173,6 +179,7 @@ func TestListingWorksWhileIptablesHangs(t *testing.T) {
 		t.Errorf("mknetd endpoints: %v\n%s", err, out)
 	}
 	t.Logf("STATUS and `mknetd endpoints` took %s", time.Since(began))
+	n.DoctorNames(t, "cannot be compared")
 	wg.Wait()
 	tell("")
 	netlab.Eventually(t, 2*node.Patience, func() error {
@@ -190,4 +197,5 @@ func TestListingWorksWhileIptablesHangs(t *testing.T) {
 	if after := ruleset(t); after != rules {
 		t.Errorf("rules are left:\n%s", after)
 	}
+	n.DoctorSilent(t)
 }
