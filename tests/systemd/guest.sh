@@ -101,6 +101,7 @@ step_nftables() {
 }
 
 step_journal() {
+	mkdir -p /etc/mknetd/policy.d
 	echo 'kind: [' >/etc/mknetd/policy.d/wrong.yaml
 	eventually logged wrong.yaml -p warning
 	rm /etc/mknetd/policy.d/wrong.yaml

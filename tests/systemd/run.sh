@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Boots a guest of image.sh in QEMU, and runs the steps of guest.sh in it. The guest's only
-# network is a TAP in a private namespace, and its disk forgets all changes.
+# network is a TAP in a private namespace, and its disk forgets all changes. It needs a free
+# CPU core: with a fifth of one, an ADD in the guest exceeds its time limit.
 #
 # usage: run.sh IMAGE PACKAGE [STEP...]
 set -euo pipefail
