@@ -1,7 +1,7 @@
 version: "2"
 run:
   timeout: 20m
-  build-tags: [callers, compat]
+  build-tags: [callers, compat, twokernel]
   tests: true
 linters:
   default: none
@@ -40,6 +40,8 @@ linters:
         - pattern: ^netns\.(Set|New|NewNamed)$
           pkg: ^github\.com/vishvananda/netns$
           msg: only mknetd/internal/netns and tests/netlab switch namespaces
+        - pattern: ^endpoint\.(Veth|Multikernel|Tap|Netdev)$
+          msg: do not compare modes, ask for a property in spec/endpoint/mode.go
         - pattern: ^fmt\.Print(f|ln)?$
           msg: write to an io.Writer that the caller gives
     depguard:
@@ -70,7 +72,7 @@ linters:
             - {pkg: mknet/shim/session, desc: mknetd carries no packets}
             - {pkg: mknet/shim/transport, desc: mknetd carries no packets}
         mknetd-leaves:
-          files: ["**/mknetd/internal/records/**", "**/mknetd/internal/ipam/**", "**/mknetd/internal/links/**", "**/mknetd/internal/firewall/**", "**/mknetd/internal/conntrack/**", "**/mknetd/internal/netns/**", "**/mknetd/internal/datapath/**", "**/mknetd/internal/enforcer/**", "**/mknetd/internal/classifier/**", "**/mknetd/internal/policydir/**", "**/mknetd/internal/trace/**", "!$test"]
+          files: ["**/mknetd/internal/records/**", "**/mknetd/internal/ipam/**", "**/mknetd/internal/dhcp/**", "**/mknetd/internal/links/**", "**/mknetd/internal/firewall/**", "**/mknetd/internal/conntrack/**", "**/mknetd/internal/netns/**", "**/mknetd/internal/datapath/**", "**/mknetd/internal/enforcer/**", "**/mknetd/internal/classifier/**", "**/mknetd/internal/policydir/**", "**/mknetd/internal/trace/**", "!$test"]
           deny:
             - {pkg: mknet/mknetd/internal/engine, desc: leaves do not import the engine}
             - {pkg: mknet/mknetd/internal/api, desc: leaves do not import the API}
@@ -95,6 +97,13 @@ linters:
       - path: _test\.go|tests/
         linters: [forbidigo]
         text: LockOSThread|fmt\.Print
+      - path: _test\.go|tests/|spec/endpoint/mode\.go
+        linters: [forbidigo]
+        text: do not compare modes
+      # These choose a mode.
+      - source: '(return|Mode:|cmp\.Or\(req\.Mode,|const .* =) endpoint\.'
+        linters: [forbidigo]
+        text: do not compare modes
       # Closing a file that was only read cannot lose anything.
       - source: '(defer .*\.?(Close|CloseAll|RemoveAll|Remove)\()|(\bns\.Close\(\))'
         linters: [errcheck]

@@ -148,10 +148,12 @@ conformance: setup build reference ## check mk-cni, ptp and bridge against CNI 1
 multikernel: setup build ## run mk-shim and mk-agent on a model of Multikernel Linux's vsock, with eight busy children
 	MKNET_LOAD_MIB=16 MKNET_REQUIRE=all go test -v -count 1 $(TESTFLAGS) ./tests/multikernel/...
 
-twokernel: setup build-demo ## run the demo and its tests on two real kernels in QEMU, over AF_VSOCK
+twokernel: setup build-demo ## run the demo and its tests on two real kernels in QEMU, over AF_VSOCK; boot and clone a guest on a TAP
 	@scripts/setup.sh tests/twokernel/packages.txt
 	@tests/twokernel/image.sh bin bin/twokernel
 	@for stage in kernels hvsock; do go test $(TESTFLAGS) -count 1 -run TestChecks ./tests/demo -stage $$stage; done
+	@tests/twokernel/guest-image.sh bin/twokernel
+	GUEST=$(CURDIR)/bin/twokernel MKNET_REQUIRE=all go test -tags twokernel $(TESTFLAGS) -count 1 -run 'TestQEMU|TestPages' ./tests/guests ./tests/docs
 	@bin/tools/demo kernels
 
 bench: bench-pump bench-pods bench-policy bench-node ## every benchmark

@@ -14,16 +14,19 @@
 //
 // capabilities: CAP_NET_ADMIN (links, routes, rules, TUN), CAP_SYS_ADMIN (enter
 // namespaces), CAP_NET_RAW (iptables), CAP_KILL (stop a shim), CAP_SYS_PTRACE (open
-// /proc/PID/ns/net of a runtime's processes).
+// /proc/PID/ns/net of a runtime's processes), CAP_SETUID and CAP_SETGID (the DHCP worker
+// gives up root).
 package main
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"runtime"
 
 	"mknet/mknetd/internal/cli"
 	"mknet/mknetd/internal/datapath"
+	"mknet/mknetd/internal/dhcp"
 	"mknet/spec/version"
 )
 
@@ -32,6 +35,13 @@ import (
 func init() { runtime.LockOSThread() }
 
 func main() {
+	if os.Args[0] == dhcp.WorkerName {
+		if err := dhcp.Work(os.Stdin, os.Stdout); err != nil {
+			fmt.Fprintln(os.Stderr, dhcp.WorkerName+":", err)
+			os.Exit(1)
+		}
+		return
+	}
 	p := &cli.Program{Version: version.Version, Open: openDaemon, Purge: purge, Verifier: datapath.MeasureVerifier, Stdout: os.Stdout, Stderr: os.Stderr}
 	os.Exit(p.Run(context.Background(), os.Args[1:]))
 }

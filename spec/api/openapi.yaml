@@ -414,7 +414,7 @@ components:
       pattern: "^([0-9a-f]{2}(:[0-9a-f]{2}){5})?$"
     Mode:
       type: string
-      enum: [multikernel, veth]
+      enum: [multikernel, netdev, tap, veth]
     Access:
       description: "Empty in a request: the key hostAccess or podAccess of mknetd, which is deny by default. But hostAccess of a pod is allow."
       type: string
@@ -462,6 +462,10 @@ components:
         bandwidth: {$ref: "#/components/schemas/Bandwidth"}
         pod: {$ref: "#/components/schemas/Pod"}
         mac: {allOf: [{$ref: "#/components/schemas/MAC"}], description: "mode veth: of the pod's interface; empty: random"}
+        tap: {$ref: "#/components/schemas/TAP"}
+        device: {type: string, description: "mode netdev: the NIC to borrow from the host"}
+        guest: {$ref: "#/components/schemas/Guest"}
+        noDHCP: {type: boolean, description: "modes tap and netdev: mknetd does not reply to DHCP requests"}
         ipMasq: {type: boolean, description: "mode veth: packets to other hosts get the node's address. Absent means false; mk-cni sends true by default"}
         pool: {type: string, description: "mode veth: name of a pool; empty: chosen by the pod's namespace"}
         lease: {type: string, description: "mode veth: ID of a Lease, to use its address"}
@@ -662,6 +666,10 @@ components:
         bandwidth: {$ref: "#/components/schemas/Bandwidth"}
         pod: {$ref: "#/components/schemas/Pod"}
         mac: {allOf: [{$ref: "#/components/schemas/MAC"}], description: "not for PROVISION"}
+        tap: {$ref: "#/components/schemas/TAP"}
+        device: {type: string, description: "mode netdev: the NIC to borrow from the host"}
+        guest: {$ref: "#/components/schemas/Guest"}
+        noDHCP: {type: boolean, description: "modes tap and netdev: mknetd does not reply to DHCP requests"}
         ipMasq: {type: boolean, description: "not for PROVISION"}
         pool: {type: string, description: "not for PROVISION"}
         lease: {type: string, description: "not for PROVISION"}
@@ -813,6 +821,33 @@ components:
         domain: {type: string}
         search: {type: array, items: {type: string}}
         options: {type: array, items: {type: string}}
+    TAP:
+      description: the device that a VMM opens, in mode tap
+      type: object
+      additionalProperties: false
+      properties:
+        name: {type: string}
+        owner: {type: integer}
+        group: {type: integer}
+        queues: {type: integer}
+    Device:
+      description: a NIC that is borrowed from the host
+      type: object
+      additionalProperties: false
+      required: [name, index, mtu]
+      properties:
+        name: {type: string}
+        index: {type: integer}
+        mtu: {type: integer}
+    Guest:
+      description: The network as a guest sees it. A request for a clone has all four; other guests have only MAC addresses.
+      type: object
+      additionalProperties: false
+      properties:
+        address: {$ref: "#/components/schemas/Prefix"}
+        gateway: {$ref: "#/components/schemas/Address"}
+        mac: {$ref: "#/components/schemas/MAC"}
+        gatewayMAC: {$ref: "#/components/schemas/MAC"}
     Bandwidth:
       description: "CNI's bandwidth capability: bits per second and bits. 'Ingress' is towards the workload. Zero means not limited."
       type: object
@@ -879,6 +914,10 @@ components:
         mac: {allOf: [{$ref: "#/components/schemas/MAC"}], description: "of the pod's interface, if it was requested or changed"}
         routes: {type: array, items: {$ref: "#/components/schemas/Prefix"}, description: "for a pod: routes from IPAM through the gateway, besides the default route"}
         tunedRoutes: {type: array, items: {$ref: "#/components/schemas/Route"}, description: "routes from IPAM that have attributes"}
+        tap: {$ref: "#/components/schemas/TAP"}
+        device: {$ref: "#/components/schemas/Device"}
+        guest: {$ref: "#/components/schemas/Guest"}
+        noDHCP: {type: boolean, description: "modes tap and netdev: mknetd does not reply to DHCP requests"}
         ipMasq: {type: boolean, description: "for a pod: packets to other hosts get the node's address"}
         hostLink: {type: string, description: "host veth, primary root namespace"}
         peerLink: {type: string, description: "veth peer in the namespace"}

@@ -39,7 +39,13 @@ type CreateRequest struct {
 	Bandwidth  *endpoint.Bandwidth `json:"bandwidth,omitempty"`
 	Pod        endpoint.Pod        `json:"pod,omitzero"`
 
-	// The rest is only for mode veth.
+	// Only for guests with a NIC.
+	TAP    endpoint.TAP   `json:"tap,omitzero"`
+	Device string         `json:"device,omitempty"` // the host's NIC to borrow
+	Guest  endpoint.Guest `json:"guest,omitzero"`   // for a clone
+	NoDHCP bool           `json:"noDHCP,omitempty"`
+
+	// The rest is only for mode veth; MAC also for a guest's NIC.
 	MAC    endpoint.MAC `json:"mac,omitzero"`     // of the pod's interface; zero: random
 	IPMasq bool         `json:"ipMasq,omitempty"` // packets to other hosts get the node's address
 	Pool   string       `json:"pool,omitempty"`   // name of a pool; empty: chosen by the pod's namespace

@@ -38,8 +38,11 @@ func (r CreateRequest) Validate() error {
 	if err := r.Mode.Validate(); err != nil && r.Mode != "" {
 		return Errorf(InvalidArgument, "mode %.64q: %v", r.Mode, err)
 	}
+	if err := r.validateGuest(); err != nil {
+		return err
+	}
 	if r.Mode.IsChild() {
-		if !r.MAC.IsZero() || r.IPMasq || r.Pool != "" || r.Lease != "" || r.IPAM != nil {
+		if !r.MAC.IsZero() && !r.Mode.HasNIC() || r.IPMasq || r.Pool != "" || r.Lease != "" || r.IPAM != nil {
 			return Errorf(InvalidArgument, "mac, ipMasq, pool, lease and ipam are for mode \"veth\"")
 		}
 		return nil

@@ -104,6 +104,12 @@ type Endpoint struct {
 	// TunedRoutes are the routes from IPAM that have a priority or another attribute.
 	TunedRoutes []Route `json:"tunedRoutes,omitempty"`
 
+	// Only for guests with a NIC.
+	TAP    TAP    `json:"tap,omitzero"`
+	Device Device `json:"device,omitzero"`
+	Guest  Guest  `json:"guest,omitzero"`
+	NoDHCP bool   `json:"noDHCP,omitempty"`
+
 	HostLink   string `json:"hostLink"`   // host veth, primary root namespace
 	PeerLink   string `json:"peerLink"`   // veth peer in the namespace; a pod's: IfName
 	Chain      string `json:"chain"`      // iptables chain

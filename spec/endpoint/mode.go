@@ -16,6 +16,8 @@ type Mode string
 const (
 	Multikernel Mode = "multikernel" // veth + TUN, carried into a child kernel by mk-shim
 	Veth        Mode = "veth"        // an ordinary pod of the same kernel
+	Tap         Mode = "tap"         // a micro-VM whose VMM opens a TAP
+	Netdev      Mode = "netdev"      // a child behind a NIC that the host already has
 )
 
 // Role decides an endpoint's rights, address pool, NAT and eBPF programs.
@@ -34,6 +36,8 @@ type Wiring int
 const (
 	ByVeth Wiring = iota + 1
 	ByTUN
+	ByTAP
+	ByDevice
 )
 
 var modes = map[Mode]struct {
@@ -43,6 +47,8 @@ var modes = map[Mode]struct {
 }{
 	Veth:        {RolePod, ByVeth, false},
 	Multikernel: {RoleChild, ByTUN, true},
+	Tap:         {RoleChild, ByTAP, false},
+	Netdev:      {RoleChild, ByDevice, false},
 }
 
 // Modes lists all modes in alphabetical order.
@@ -55,6 +61,9 @@ func (m Mode) IsChild() bool  { return m.Role() == RoleChild }
 
 // HasShim reports whether a process must bind the endpoint and carry its packets.
 func (m Mode) HasShim() bool { return modes[m].shim }
+
+// HasNIC reports whether the workload is a guest that configures its own Ethernet device.
+func (m Mode) HasNIC() bool { return m.IsChild() && !m.HasShim() }
 
 // Validate refuses an empty or unknown mode.
 func (m Mode) Validate() error {

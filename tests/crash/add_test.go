@@ -1,11 +1,11 @@
 package crash
 
 import (
-	"errors"
 	"fmt"
 	"net/netip"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,18 +18,36 @@ import (
 	"mknet/tests/node"
 )
 
-// mknetd dies at each step of an ordinary pod's ADD and starts again. The ADD still gets an
+// mknetd dies at each step of an ADD and starts again. The ADD still gets an
 // answer, there is one endpoint, and after its DEL nothing is left. With
 // MKNET_CRASH_WALK=all mknetd dies at every visit of a point, else at one visit of each
 // point.
-func TestKilledDuringADD(t *testing.T) {
+func TestKilledDuringADD(t *testing.T) { killDuringADD(t, map[string]any{"mode": "veth"}, oneOfEach) }
+
+func TestKilledDuringADDOfAClone(t *testing.T) {
+	guest := map[string]any{"address": "192.168.241.2/30", "gateway": "192.168.241.1", "mac": "06:00:00:00:00:02", "gatewayMAC": "06:00:00:00:00:01"}
+	killDuringADD(t, map[string]any{"mode": "tap", "guest": guest}, ofGuests)
+}
+
+func TestKilledDuringADDOfADevice(t *testing.T) {
+	netlab.Run(t, "ip", "link", "add", "mk-web-0", "type", "veth")
+	t.Cleanup(func() { netlab.Run(t, "ip", "link", "del", "mk-web-0") })
+	killDuringADD(t, map[string]any{"mode": "netdev", "device": "mk-web-0"}, ofGuests)
+}
+
+// ofGuests keeps the visits at objects that only guests with a NIC have.
+func ofGuests(visits []string) []string {
+	own := regexp.MustCompile(`-(tap|device|mac|filter|dhcp)-`)
+	return slices.DeleteFunc(visits, func(v string) bool { return !own.MatchString(v) })
+}
+
+func killDuringADD(t *testing.T, config map[string]any, few func(visits []string) []string) {
 	t.Setenv("MKNET_PROGRAMS", netlab.Program(t, "crashpoints"))
 	const pool = "10.91.0.0/29"
 	n := node.Prepare(t, "pools: [{name: pods, prefix: "+pool+"}]", "quarantine: 0s", "auditInterval: 0s")
 	ns := netlab.New(t)
-	veth := map[string]any{"mode": "veth"}
 	call := func(verb string) error {
-		_, err := n.CNI(t, node.Call{Verb: verb, ContainerID: "c1", Netns: ns.Path(), IfName: "eth0", Config: veth})
+		_, err := n.CNI(t, node.Call{Verb: verb, ContainerID: "c1", Netns: ns.Path(), IfName: "eth0", Config: config})
 		return err
 	}
 	n.Start(t) // a start after a DEL visits other points than the first start
@@ -58,7 +76,7 @@ func TestKilledDuringADD(t *testing.T) {
 	}
 	n.Kill(t)
 	if os.Getenv("MKNET_CRASH_WALK") != "all" {
-		visits = oneOfEach(visits)
+		visits = few(visits)
 	}
 	if len(visits) < 5 {
 		t.Fatalf("the ADD visits only %v", visits)
@@ -95,8 +113,8 @@ func TestKilledDuringADD(t *testing.T) {
 				if got := freeAddresses(t, n); got != free {
 					return fmt.Errorf("%d addresses are free, %d before", got, free)
 				}
-				if _, err := ns.Try("ip", "link", "show", "eth0"); err == nil {
-					return errors.New("the pod still has its interface")
+				if links := ns.Run(t, "ip", "-o", "link"); strings.Contains(links, endpoint.AliasPrefix) || strings.Contains(links, "eth0") {
+					return fmt.Errorf("the namespace still has links:\n%s", links)
 				}
 				return nil
 			})

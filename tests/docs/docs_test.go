@@ -28,6 +28,9 @@ func TestPages(t *testing.T) {
 		if commands == "" || filepath.Base(page) == "kubernetes.md" { // `make kubernetes` runs them in a cluster
 			continue
 		}
+		if filepath.Base(page) == "micro-vms.md" && os.Getenv("GUEST") == "" { // `make twokernel` builds the guest
+			continue
+		}
 		t.Run(filepath.Base(page), func(t *testing.T) {
 			netlab.Clean(t)
 			netlab.Uplink(t, 1500)

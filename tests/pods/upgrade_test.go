@@ -70,7 +70,7 @@ func TestUnknownRecordsStayClosed(t *testing.T) {
 	netlab.MustPing(t, child.Namespace, netlab.InternetAddr)
 	netlab.MustPing(t, pod, netlab.InternetAddr)
 
-	restart("other/mknetd", `s/"mode": "multikernel"/"mode": "tap"/; s/"mode": "veth"/&, "needs": ["later"]/`)
+	restart("other/mknetd", `s/"mode": "multikernel"/"mode": "vfio"/; s/"mode": "veth"/&, "needs": ["later"]/`)
 	netlab.MustNotPing(t, pod, netlab.InternetAddr)
 	netlab.Run(t, "curl", "-fsS", "--unix-socket", n.Socket, "http://localhost/metrics")
 	n.DoctorNames(t, "made this endpoint")

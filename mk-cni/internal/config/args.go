@@ -19,6 +19,7 @@ type Args struct {
 	MAC              net.HardwareAddr // nil: any
 	IP               netip.Addr       // zero: any
 	Gateway          string           // for an IPAM plugin (static), which reads it itself
+	tap              tapArgs
 }
 
 // maxNameBytes is the length of the longest DNS name (RFC 1123).
@@ -36,6 +37,7 @@ func ParseArgs(s string) (Args, []Problem) {
 	words := map[string]*string{
 		"K8S_POD_NAMESPACE": &a.Pod.Namespace, "K8S_POD_NAME": &a.Pod.Name, "K8S_POD_UID": &a.Pod.UID,
 		"K8S_POD_INFRA_CONTAINER_ID": &a.InfraContainerID, "GATEWAY": &a.Gateway,
+		"TC_REDIRECT_TAP_NAME": &a.tap.name, "TC_REDIRECT_TAP_UID": &a.tap.uid, "TC_REDIRECT_TAP_GID": &a.tap.gid,
 		"NERDCTL_CNI_DHCP_HOSTNAME": &a.Pod.Name, // the only name that nerdctl gives
 	}
 	var job endpoint.Pod

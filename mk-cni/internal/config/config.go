@@ -7,6 +7,7 @@
 package config
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/netip"
@@ -43,6 +44,11 @@ type Config struct {
 	IPAMType     string          // empty: addresses come from mknetd
 	IPAMLink     string          // see delegate.Plugin.OnLink
 	Masquerade   bool            // ipMasq
+
+	TAP    endpoint.TAP
+	Device string
+	Guest  endpoint.Guest
+	DHCP   *bool // nil: true
 
 	Runtime Runtime
 
@@ -220,9 +226,9 @@ func (p *parser) finish(seen map[string]bool) {
 			p.add(types.ErrInvalidNetworkConfig, "ipam.type", p.IPAMType, "must be the name of a plugin, not a path")
 		}
 	case p.IPAMType != "":
-		p.add(types.ErrUnsupportedField, "ipam.type", p.IPAMType, "addresses of multikernel endpoints come from mknetd's pool; remove \"ipam\"")
+		p.add(types.ErrUnsupportedField, "ipam.type", p.IPAMType, "addresses of %s endpoints come from mknetd's pool; remove \"ipam\"", cmp.Or(p.Mode, "multikernel"))
 	case !p.Masquerade && p.Mode.IsChild():
-		p.add(types.ErrUnsupportedField, "ipMasq", false, "multikernel endpoints are always masqueraded; remove the key or use \"mode\": \"veth\"")
+		p.add(types.ErrUnsupportedField, "ipMasq", false, "%s endpoints are always masqueraded; remove the key or use \"mode\": \"veth\"", p.Mode)
 	}
 }
 

@@ -105,7 +105,8 @@ func (c *call) checkIdentity() error {
 
 func (c *call) createRequest() (api.CreateRequest, error) {
 	address, problems := config.Address(c.conf, c.args)
-	if len(problems) > 0 {
+	tap, more := config.TAP(c.conf, c.args)
+	if problems = append(problems, more...); len(problems) > 0 {
 		return api.CreateRequest{}, &config.Error{Problems: problems}
 	}
 	req := api.CreateRequest{
@@ -121,10 +122,16 @@ func (c *call) createRequest() (api.CreateRequest, error) {
 		Publishes:  c.conf.PublishPorts,
 		Bandwidth:  c.conf.Runtime.Bandwidth,
 		Pod:        c.args.Pod,
+		TAP:        tap,
+		Device:     c.conf.Device,
+		Guest:      c.conf.Guest,
+		NoDHCP:     c.conf.DHCP != nil && !*c.conf.DHCP,
 	}
 	if !c.conf.Mode.IsChild() {
 		req.IPMasq, req.Pool = c.conf.Masquerade, c.conf.Pool
 		req.NoDNAT = req.IPMasq && !c.conf.PublishPorts
+	}
+	if c.conf.Mode.Wiring() != endpoint.ByTUN {
 		mac := c.args.MAC
 		if c.conf.Runtime.MAC != nil { // the capability is the newer way, and libcni fills in both
 			mac = c.conf.Runtime.MAC

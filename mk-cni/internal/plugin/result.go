@@ -38,8 +38,23 @@ func result(cniVersion string, ep endpoint.Endpoint, sandbox string) ([]byte, er
 			routes = append(routes, route)
 		}
 	}
+	ips := []*types100.IPConfig{{Interface: types100.Int(own), Address: ipNet(ep.Address, ep.Subnet.Bits()), Gateway: gateway}}
+	if ep.Mode.HasNIC() {
+		// firecracker-go-sdk finds the guest's NIC by the container ID in its sandbox, and the
+		// TAP by the same name. Other callers take the first address, which reaches the guest.
+		g := ep.GuestView()
+		device := &types100.Interface{Name: ep.TAP.Name, Mac: g.GatewayMAC.String(), Sandbox: sandbox}
+		if ep.Mode.Wiring() == endpoint.ByDevice {
+			device.Name, device.Sandbox = ep.Device.Name, ""
+		}
+		inside.Mac, routes[0].GW = ep.PodMAC().String(), g.Gateway.AsSlice()
+		interfaces = append(interfaces, device, &types100.Interface{Name: device.Name, Mac: g.MAC.String(), Sandbox: ep.ContainerID})
+		ips = append(ips, &types100.IPConfig{Interface: types100.Int(len(interfaces) - 1), Address: ipNet(g.Address.Addr(), g.Address.Bits()), Gateway: g.Gateway.AsSlice()})
+	}
 	if cniVersion == "1.1.0" {
-		inside.Mtu, outside.Mtu = ep.MTUBytes, ep.MTUBytes
+		for _, i := range interfaces {
+			i.Mtu = ep.MTUBytes
+		}
 	} else { // older versions have no fields for the MTU and other attributes
 		for _, r := range routes {
 			*r = types.Route{Dst: r.Dst, GW: r.GW}
@@ -48,7 +63,7 @@ func result(cniVersion string, ep endpoint.Endpoint, sandbox string) ([]byte, er
 	return document(cniVersion, &types100.Result{
 		CNIVersion: types100.ImplementedSpecVersion,
 		Interfaces: interfaces,
-		IPs:        []*types100.IPConfig{{Interface: types100.Int(own), Address: ipNet(ep.Address, ep.Subnet.Bits()), Gateway: gateway}},
+		IPs:        ips,
 		Routes:     routes,
 		DNS:        types.DNS{Nameservers: ep.DNS.Nameservers, Domain: ep.DNS.Domain, Search: ep.DNS.Search, Options: ep.DNS.Options},
 	})

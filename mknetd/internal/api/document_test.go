@@ -97,7 +97,7 @@ func TestDocumentHasTheCodes(t *testing.T) {
 		want   []string
 	}{
 		{"State", []string{string(endpoint.Allocating), string(endpoint.Ready), string(endpoint.Deleting)}},
-		{"Mode", []string{string(endpoint.Multikernel), string(endpoint.Veth)}},
+		{"Mode", []string{string(endpoint.Multikernel), string(endpoint.Netdev), string(endpoint.Tap), string(endpoint.Veth)}},
 		{"Access", []string{string(endpoint.Deny), string(endpoint.Allow), ""}},
 		{"Outcome", []string{string(specapi.Passes), string(specapi.Dropped), string(specapi.Unknown)}},
 	} {

@@ -255,6 +255,9 @@ var bodies = []any{
 	endpoint.DNS{},
 	endpoint.Pod{},
 	endpoint.Bandwidth{},
+	endpoint.TAP{},
+	endpoint.Device{},
+	endpoint.Guest{},
 	endpoint.Fault{},
 }
 

@@ -83,7 +83,7 @@ func (p *Program) endpointsCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			one := shown{Endpoint: ep}
+			one := shown{Endpoint: ep, KernelArgument: ep.KernelArgument()}
 			one.Shim, _ = doctor.New().Shim(ep)
 			count, err := conntrack.Count()
 			if err != nil {
@@ -134,6 +134,8 @@ type shown struct {
 	Counters    *specapi.Counters   `json:"counters,omitempty"` // from mk-shim
 	Path        []specapi.PathCount `json:"path,omitempty"`     // from a pod's eBPF programs
 	ReportedAt  *time.Time          `json:"countersReportedAt,omitempty"`
+
+	KernelArgument string `json:"kernelArgument,omitempty"`
 }
 
 // find returns the endpoint with this name.

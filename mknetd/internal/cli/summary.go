@@ -12,12 +12,16 @@ import (
 const summaryKeys = `pod containerID network ifName mode state degraded needs deleteRequested shim
 	address subnet gateway pool ipam routes tunedRoutes mac mtu dns
 	policies hostAccess podAccess ipMasq publishes noDNAT bandwidth
+	tap device guest noDHCP kernelArgument
 	hostLink chain egress namespace binding generation createdAt connections path counters`
 
 // writeSummary writes those that have a value, as YAML with the keys of the whole record.
 func (s shown) writeSummary(w io.Writer) error {
 	if s.Mode.IsPod() {
-		s.Chain, s.Shim = "", "" // a pod has neither
+		s.Chain = ""
+	}
+	if !s.Mode.HasShim() {
+		s.Shim = ""
 	}
 	text, err := json.Marshal(s)
 	if err != nil {

@@ -17,23 +17,28 @@ func TestObjectIsCurrent(t *testing.T) {
 			netlab.Missing(t, err, "scripts/setup.sh scripts/bpf-packages.txt")
 		}
 	}
-	want, err := os.ReadFile("bpf/program_bpfel.o")
+	objectIsCurrent(t, "datapath.c", "Program", "program_bpfel.o")
+	objectIsCurrent(t, "clone.c", "Clone", "clone_bpfel.o")
+}
+
+func objectIsCurrent(t *testing.T, source, name, object string) {
+	want, err := os.ReadFile("bpf/" + object)
 	if err != nil {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
 	cmd := exec.Command("go", "tool", "bpf2go", "-cc", "clang-14", "-strip", "llvm-strip-14",
-		"-go-package", "bpf", "-target", "bpfel", "-output-dir", dir, "Program",
-		"datapath.c", "--", "-O2", "-g")
+		"-go-package", "bpf", "-target", "bpfel", "-output-dir", dir, name,
+		source, "--", "-O2", "-g")
 	cmd.Dir = "bpf"
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	got, err := os.ReadFile(filepath.Join(dir, "program_bpfel.o"))
+	got, err := os.ReadFile(filepath.Join(dir, object))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(got, want) {
-		t.Error("bpf/ changed and bpf/program_bpfel.o did not: run `make generate` and commit it")
+		t.Errorf("bpf/ changed and bpf/%s did not: run `make generate` and commit it", object)
 	}
 }

@@ -206,6 +206,9 @@ func (e *Engine) newRecord(ctx context.Context, req api.CreateRequest, ns *netns
 	if req.Mode.IsPod() {
 		return e.newPodRecord(ep, req, free)
 	}
+	if req.Mode.HasNIC() {
+		return e.newGuestRecord(ep, req)
+	}
 	return ep, nil
 }
 
@@ -259,6 +262,9 @@ func (e *Engine) record(ep endpoint.Endpoint) (endpoint.Endpoint, error) {
 		return ep, err
 	}
 	ep.CreatedSinceBoot = e.now().SinceBoot
+	if ep.Mode.Wiring() == endpoint.ByDevice {
+		return e.beginBorrower(ep)
+	}
 	return e.store.Begin(ep)
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/datapath"
+	"mknet/mknetd/internal/dhcp"
 	"mknet/mknetd/internal/enforcer"
 	"mknet/mknetd/internal/firewall"
 	"mknet/mknetd/internal/ipam"
@@ -55,6 +56,8 @@ type Engine struct {
 
 	addresses *ipam.Addresses
 	subnets   *subnets
+	dhcp      *dhcp.Server
+	borrowMu  sync.Mutex // see beginBorrower
 
 	attachments keyedLocks[endpoint.Attachment] // held during each change of an endpoint
 	namespaces  keyedLocks[uint64]              // by cookie; lock the attachment first
@@ -94,7 +97,7 @@ func New(cfg Config, log *slog.Logger, host *links.Host, fw *firewall.Firewall, 
 	}
 	e := &Engine{
 		cfg: cfg, log: log, host: host, firewall: fw, store: st, bootID: bootID, policy: enforcer.New(policyPools(cfg)),
-		counts: metrics.NewCounts(), queue: newQueue(), cleared: make(chan struct{}), subnets: newSubnets(st.List()),
+		counts: metrics.NewCounts(), queue: newQueue(), cleared: make(chan struct{}), subnets: newSubnets(st.List()), dhcp: dhcp.New(log),
 	}
 	if err := e.openAddresses(); err != nil {
 		return nil, err
@@ -176,5 +179,6 @@ func (e *Engine) Close() {
 	e.cancel()
 	e.queue.ShutDown()
 	e.work.Wait()
+	e.dhcp.Close()
 	e.closeDatapath()
 }

@@ -63,5 +63,9 @@ func (e *Engine) podAddress(ep endpoint.Endpoint, req api.CreateRequest) (_ endp
 
 // noTun is the error for calls that work only with child kernels.
 func noTun(ep endpoint.Endpoint, verb string) error {
-	return api.Errorf(api.Unsupported, "endpoint %s: is an ordinary pod (mode %s), it has no TUN to %s", ep.Generation, ep.Mode, verb)
+	what := "an ordinary pod"
+	if ep.Mode.HasNIC() {
+		what = "a guest with a NIC"
+	}
+	return api.Errorf(api.Unsupported, "endpoint %s: is %s (mode %s), it has no TUN to %s", ep.Generation, what, ep.Mode, verb)
 }

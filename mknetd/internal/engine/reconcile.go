@@ -116,6 +116,9 @@ func (e *Engine) repairLocked(ctx context.Context, ep endpoint.Endpoint) error {
 	}
 	defer unlockNS()
 	if ns == nil {
+		if e.dhcp.Remove(ep.Generation) { // only now can the kernel delete the namespace
+			e.queue.AddAfter(ep.Generation, time.Second)
+		}
 		if !e.host.LinkGone(ep) {
 			return e.degrade(ep, []endpoint.Fault{namespaceMissing(ep)})
 		}

@@ -66,6 +66,12 @@ func (e *Engine) Trace(ctx context.Context, req api.TraceRequest) (api.TraceRepl
 		}
 		if ep != nil && ep.Mode.HasShim() {
 			c.Shims = append(c.Shims, shimStation(*ep, i == 0))
+		} else if ep != nil && ep.Mode.HasNIC() {
+			nic, err := e.nicStation(ctx, *ep, i == 0)
+			if err != nil {
+				return none, err
+			}
+			c.Shims = append(c.Shims, nic)
 		}
 	}
 	if dp := e.ebpf.opened.Load(); dp != nil {

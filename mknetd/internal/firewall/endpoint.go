@@ -61,17 +61,23 @@ func markOf(rule string) (endpoint.Generation, bool) {
 // leafRules are the endpoint's rules at the ends of both trees.
 func leafRules(ep endpoint.Endpoint) []placed {
 	hops := pathTo(ep)
-	return []placed{
+	rules := []placed{
 		{place{"filter", hops[1].next}, "-i " + ep.Generation.HostLink() + " " + mark(ep.Generation) + "-g " + ep.Generation.Chain()},
-		{place{"nat", hops[2].next}, "-s " + ep.Address.String() + "/32 " + mark(ep.Generation) + "-g MKNET-MASQUERADE"},
 	}
+	nat, from := place{"nat", hops[2].next}, "-s "+ep.Address.String()+"/32 "+mark(ep.Generation)
+	if ep.Guest.IsClone() { // with its parent's port, a server would take it for the parent
+		rules = append(rules, placed{nat, from + "-j " + randomChain})
+	}
+	return append(rules, placed{nat, from + "-g MKNET-MASQUERADE"})
 }
 
 func chainRules(ep endpoint.Endpoint) []string {
-	return []string{
-		"! -s " + ep.Address.String() + "/32 " + mark(ep.Generation) + "-j DROP",
-		mark(ep.Generation) + "-g MKNET-PASS",
+	rules := []string{"! -s " + ep.Address.String() + "/32 " + mark(ep.Generation) + "-j DROP"}
+	if ep.Guest.IsClone() {
+		// A clone wakes up with its parent's connections. The reset ends them at once.
+		rules = append(rules, "-p tcp -m tcp ! --tcp-flags SYN,ACK SYN -m conntrack --ctstate NEW "+mark(ep.Generation)+"-j REJECT --reject-with tcp-reset")
 	}
+	return append(rules, mark(ep.Generation)+"-g MKNET-PASS")
 }
 
 // trees are the rules in both trees, as they were read or written last.

@@ -82,7 +82,7 @@ func (o *Object) makeVeth(s nsHandle) error {
 		return errors.Join(err, foreignLink(l))
 	}
 	err = fmt.Errorf("its other end %s: %w", o.Peer, ErrForeign)
-	if o.ep.Mode.IsPod() {
+	if o.Peer == o.ep.IfName {
 		err = fmt.Errorf("%w: %w", ErrExists, err)
 	}
 	return err
@@ -91,7 +91,7 @@ func (o *Object) makeVeth(s nsHandle) error {
 // checkDevice compares type and alias. MTU and other properties have their own objects.
 func checkDevice(o *Object, s nsHandle, _ netlink.Link) ([]string, error) {
 	kind := "veth"
-	if o.Kind == KindTun {
+	if o.Kind == KindTun || o.Kind == KindTAP {
 		kind = "tuntap"
 	}
 	l, err := s.link(o.Link)
@@ -128,6 +128,9 @@ func ensurePeer(o *Object, s nsHandle, _ netlink.Link) error {
 // removeDevice deletes a device with everything on it. Do this before you remove
 // firewall rules. With a host veth the kernel also deletes its peer.
 func removeDevice(ctx context.Context, o *Object, s nsHandle) error {
+	if o.onBorrowed() {
+		return o.giveBack(s)
+	}
 	if s.ns != nil && o.Link == peerName(o.ep) {
 		return nil
 	}

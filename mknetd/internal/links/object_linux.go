@@ -34,6 +34,10 @@ var kinds = map[string]operations{
 	KindRule:    {ensureRule, checkRule, removeRule},
 	KindRoute:   {ensureRoute, checkRoute, removeRoute},
 	KindQdisc:   {ensureQdisc, checkQdisc, nil},
+
+	KindTAP:      {ensureTun, checkDevice, nil},
+	KindBorrowed: {ensureBorrowed, checkBorrowed, nil},
+	KindFilter:   {ensureFilter, checkFilter, nil},
 }
 
 // Object is a kernel object of an endpoint. You may call its methods in any order and
@@ -157,7 +161,12 @@ func (o *Object) required(s nsHandle) (netlink.Link, error) {
 	return l, err
 }
 
-func (o *Object) ours(l netlink.Link) bool { return belongs(l, o.ep) }
+func (o *Object) ours(l netlink.Link) bool {
+	if o.onBorrowed() {
+		return l.Attrs().Index == o.ep.Device.Index
+	}
+	return belongs(l, o.ep)
+}
 
 // belongs returns true if the link is one of the endpoint's, by its alias. If mknetd died
 // before it set the alias, type, name and MAC address decide.
@@ -170,6 +179,9 @@ func belongs(l netlink.Link, ep endpoint.Endpoint) bool {
 		return false
 	}
 	mac := endpoint.MAC(padded(a.HardwareAddr))
+	if ep.Mode.Wiring() == endpoint.ByDevice && a.Name == ep.ChildLink() {
+		return mac == ep.Generation.HostMAC() || mac == ep.PodMAC()
+	}
 	if a.Name == ep.HostLink {
 		return mac == ep.Generation.HostMAC()
 	}

@@ -122,10 +122,15 @@ func PlanFor(ep endpoint.Endpoint) Plan {
 		Step{Kind: KindNeigh, Where: inNS, Link: peer, Via: hostAddr, MAC: ep.Generation.HostMAC()},
 		Step{Kind: KindNeigh, Where: inHost, Link: ep.HostLink, Via: peerAddr, MAC: ep.PodMAC()},
 	)
-	if ep.Mode.IsPod() {
+	switch ep.Mode.Wiring() {
+	case endpoint.ByVeth:
 		p.pod(ep)
-	} else {
-		p.child(ep)
+	case endpoint.ByTAP:
+		p.tap(ep)
+	case endpoint.ByDevice:
+		p.borrowed(ep)
+	default:
+		p.tun(ep)
 	}
 	return p
 }
@@ -142,13 +147,19 @@ func (p *Plan) settings(where, link string, mtuBytes int) {
 	p.dev(Step{Kind: KindMTU, Where: where, Link: link, MTUBytes: mtuBytes}, ipv6)
 }
 
-// child adds the TUN of a child kernel, and routes between the TUN and the veth.
-func (p *Plan) child(ep endpoint.Endpoint) {
+// tun adds the TUN of a child kernel with a shim.
+func (p *Plan) tun(ep endpoint.Endpoint) {
 	p.dev(Step{Kind: KindTun, Where: inNS, Link: ep.IfName, MTUBytes: ep.MTUBytes})
 	p.settings(inNS, ep.IfName, ep.MTUBytes)
+	p.child(ep)
+}
+
+// child adds the routes between the child's device, for example its TUN, and the veth.
+func (p *Plan) child(ep endpoint.Endpoint) {
+	link := ep.ChildLink()
 	p.dev(
 		sysctl(inNS, ep.PeerLink, "ipv4", "forwarding", "1"),
-		sysctl(inNS, ep.IfName, "ipv4", "forwarding", "1"),
+		sysctl(inNS, link, "ipv4", "forwarding", "1"),
 		// 2 is "loose". With several attachments, packets may arrive on an interface
 		// without a default route, and "strict" would drop them. The kernel uses the
 		// larger value of conf.all and conf.<device>
@@ -156,17 +167,17 @@ func (p *Plan) child(ep endpoint.Endpoint) {
 		sysctl(inNS, ep.PeerLink, "ipv4", "rp_filter", "2"),
 		Step{Kind: KindAddress, Where: inHost, Link: ep.HostLink, Prefix: netip.PrefixFrom(ep.TransitHost, endpoint.SlotBits)},
 		Step{Kind: KindAddress, Where: inNS, Link: ep.PeerLink, Prefix: netip.PrefixFrom(ep.TransitPeer, endpoint.SlotBits)},
-		Step{Kind: KindAddress, Where: inNS, Link: ep.IfName, Prefix: netip.PrefixFrom(ep.Gateway, endpoint.SlotBits)},
+		Step{Kind: KindAddress, Where: inNS, Link: link, Prefix: netip.PrefixFrom(ep.Gateway, endpoint.SlotBits)},
 		// Make the rule before the TUN is up: packets from the TUN must never use the
 		// main table.
 		Step{Kind: KindRoute, Where: inNS, Prefix: anywhere, Table: ep.RouteTable, Priority: FallbackMetric, Blackhole: true},
-		Step{Kind: KindRule, Where: inNS, Link: ep.IfName, Table: ep.RouteTable, Priority: ep.RouteTable},
+		Step{Kind: KindRule, Where: inNS, Link: link, Table: ep.RouteTable, Priority: ep.RouteTable},
 	)
 	p.live(
-		Step{Kind: KindUp, Where: inNS, Link: ep.IfName},
+		Step{Kind: KindUp, Where: inNS, Link: link},
 		// The kernel makes this route with the address, but a later CNI plugin may
 		// remove it: sbr moves a link's routes to another table.
-		Step{Kind: KindRoute, Where: inNS, Link: ep.IfName, Prefix: ep.Subnet, Src: ep.Gateway},
+		Step{Kind: KindRoute, Where: inNS, Link: link, Prefix: ep.Subnet, Src: ep.Gateway},
 		Step{Kind: KindRoute, Where: inNS, Link: ep.PeerLink, Prefix: anywhere, Table: ep.RouteTable, Via: ep.TransitHost},
 	)
 	if ep.MainDefault {
@@ -256,6 +267,8 @@ func (s Step) Name() string {
 		return fmt.Sprintf("iif %s lookup %d", s.Link, s.Table)
 	case KindRoute:
 		return s.route()
+	case KindFilter:
+		return s.Link + " " + s.hook()
 	}
 	return s.Link
 }
@@ -285,7 +298,7 @@ func (s Step) route() string {
 
 // IsDevice returns true for devices. Do not make them again while a shim uses the TUN.
 func (s Step) IsDevice() bool {
-	return s.Kind == KindVeth || s.Kind == KindPeer || s.Kind == KindTun
+	return s.Kind == KindVeth || s.Kind == KindPeer || s.Kind == KindTun || s.Kind == KindTAP || s.Kind == KindBorrowed
 }
 
 // Look returns a command that shows the object. Run it in the right namespace.
@@ -307,6 +320,8 @@ func (s Step) Look() string {
 			return "ip route show"
 		}
 		return "ip route show " + s.Prefix.String()
+	case KindFilter:
+		return "tc filter show dev " + s.Link + " " + s.hook()
 	case KindQdisc:
 		return "tc qdisc show dev " + s.Link
 	}

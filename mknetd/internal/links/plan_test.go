@@ -55,6 +55,18 @@ func podRecord(t testing.TB, g endpoint.Generation, containerID, ifName string) 
 	}
 }
 
+// guestRecord returns the record of a clone, or of a child behind a borrowed device.
+func guestRecord(t testing.TB, g endpoint.Generation, mode endpoint.Mode) endpoint.Endpoint {
+	ep := record(t, g, 0, "eth0")
+	ep.Mode, ep.PeerLink, ep.Guest = mode, "eth0", endpoint.Guest{MAC: g.PeerMAC(), GatewayMAC: g.HostMAC()}
+	if mode == endpoint.Tap {
+		ep.TAP.Name, ep.Guest.Address = "tap0", netip.MustParsePrefix("192.168.241.2/30")
+	} else {
+		ep.Device = endpoint.Device{Name: "mk-web-0", Index: 7, MTUBytes: 1500}
+	}
+	return ep
+}
+
 func generation(t testing.TB, digits string) endpoint.Generation {
 	t.Helper()
 	g, err := endpoint.ParseGeneration(digits)
@@ -88,6 +100,8 @@ func TestPlanFor(t *testing.T) {
 			ep.HostAccess, ep.PodAccess, ep.IPMasq = endpoint.Deny, endpoint.Allow, false
 			ep.Bandwidth = &endpoint.Bandwidth{IngressRate: 8_000_000, EgressRate: 1000}
 		}},
+		{"clone", func(ep *endpoint.Endpoint) { *ep = guestRecord(t, g, endpoint.Tap) }},
+		{"netdev", func(ep *endpoint.Endpoint) { *ep = guestRecord(t, g, endpoint.Netdev) }},
 		{"dotted", func(ep *endpoint.Endpoint) { ep.Egress, ep.IfName = "eth0.100", "a.b" }},
 	}
 	for _, tt := range tests {
@@ -130,7 +144,7 @@ func golden(t *testing.T, name, got string) {
 func TestEveryKindOfAPlanHasOperations(t *testing.T) {
 	g := generation(t, "0123456789abcdef0123456789abcdef")
 	seen := map[string]bool{}
-	for _, ep := range []endpoint.Endpoint{record(t, g, 0, "eth0"), podRecord(t, g, "c1", "eth0")} {
+	for _, ep := range []endpoint.Endpoint{record(t, g, 0, "eth0"), podRecord(t, g, "c1", "eth0"), guestRecord(t, g, endpoint.Tap), guestRecord(t, g, endpoint.Netdev)} {
 		ep.Bandwidth = &endpoint.Bandwidth{IngressRate: 1, EgressRate: 1}
 		plan := PlanFor(ep)
 		for _, s := range append(plan.Devices, plan.Live...) {

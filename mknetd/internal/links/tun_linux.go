@@ -14,7 +14,7 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// ensureTun creates the TUN with its alias.
+// ensureTun creates the TUN or TAP with its alias.
 func ensureTun(o *Object, s nsHandle, _ netlink.Link) error {
 	l, err := s.find(o.Link) // also by alternative names
 	switch {
@@ -27,7 +27,11 @@ func ensureTun(o *Object, s nsHandle, _ netlink.Link) error {
 	}
 	var unmarked error
 	err = s.do(func() error {
-		return tun.Create(o.Link, func() error { unmarked = o.markTun(s); return unmarked })
+		mark := func() error { unmarked = o.markTun(s); return unmarked }
+		if o.Kind == KindTAP {
+			return createTAP(o.ep.TAP, mark)
+		}
+		return tun.Create(o.Link, mark)
 	})
 	if unmarked == nil && (errors.Is(err, unix.EBUSY) || errors.Is(err, unix.EEXIST)) {
 		return fmt.Errorf("%w: %w: %w", ErrExists, ErrForeign, err)

@@ -56,7 +56,7 @@ func TestUnknownFieldsStay(t *testing.T) {
 
 func TestUnsupportedRecords(t *testing.T) {
 	for want, edit := range map[string][]string{
-		`mode "tap"`:      {`"multikernel"`, `"tap"`},
+		`mode "vfio"`:     {`"multikernel"`, `"vfio"`},
 		`state "PAUSED"`:  {`"ALLOCATING"`, `"PAUSED"`},
 		`access "dns"`:    {`"hostAccess": ""`, `"hostAccess": "dns"`},
 		`feature "later"`: {`"mtu": 1400`, `"mtu": {"v4": 1400}, "needs": ["later"]`},

@@ -46,6 +46,9 @@ type Config struct {
 // Shim is the object name of the stations in Config.Shims.
 const Shim = "mk-shim"
 
+// NIC begins that name for a guest without a shim.
+const NIC = "NIC "
+
 // settle is how long to wait for more stations after the last one.
 const settle = 300 * time.Millisecond
 
@@ -292,7 +295,7 @@ func place(s api.TraceStation) int {
 		n = 1
 	case strings.HasPrefix(s.Object, "eBPF to"), strings.HasPrefix(s.Object, "nft ip "+datapath.TableName+" "):
 		n = 3 // a rule of the table only repeats a program's verdict
-	case s.Object == Shim:
+	case s.Object == Shim, strings.HasPrefix(s.Object, NIC):
 		n = 4
 	}
 	if s.Answer {

@@ -16,6 +16,7 @@ import (
 )
 
 //go:generate go tool bpf2go -cc clang-14 -strip llvm-strip-14 -go-package bpf -target bpfel Program datapath.c -- -O2 -g -Wall -Wextra -Werror -Wno-unused-function -Wno-missing-field-initializers
+//go:generate go tool bpf2go -cc clang-14 -strip llvm-strip-14 -go-package bpf -target bpfel Clone clone.c -- -O2 -g -Wall -Wextra -Werror -Wno-unused-variable -Wno-missing-field-initializers
 
 // Address converts an IPv4 address for the maps.
 func Address(a netip.Addr) uint32 {

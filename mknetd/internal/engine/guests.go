@@ -1,0 +1,89 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"mknet/mknetd/internal/links"
+	"mknet/mknetd/internal/netns"
+	"mknet/mknetd/internal/trace"
+	"mknet/spec/api"
+	"mknet/spec/endpoint"
+)
+
+// newGuestRecord sets the fields of a child with a NIC.
+func (e *Engine) newGuestRecord(ep endpoint.Endpoint, req api.CreateRequest) (endpoint.Endpoint, error) {
+	ep.PeerLink, ep.TAP, ep.Guest, ep.NoDHCP = ep.IfName, req.TAP, req.Guest, req.NoDHCP
+	if ep.Mode.Wiring() == endpoint.ByDevice {
+		device, mac, err := e.host.Borrowable(req.Device)
+		if err != nil {
+			return ep, api.Errorf(api.FailedPrecondition, "device %s: %v", req.Device, err)
+		}
+		ep.Device, ep.MTUBytes = device, min(ep.MTUBytes, device.MTUBytes)
+		ep.Guest = endpoint.Guest{MAC: cmp.Or(req.MAC, mac), GatewayMAC: mac} // both ends of mk_vnet have one address
+		return ep, nil
+	}
+	if ep.TAP.Name == "" {
+		ep.TAP.Name = fmt.Sprintf("tap%d", ep.RouteTable-links.RouteTableBase)
+		if ep.TAP.Name == ep.IfName {
+			ep.TAP.Name = "vm" + ep.TAP.Name
+		}
+	}
+	ep.Guest.MAC = cmp.Or(ep.Guest.MAC, req.MAC, ep.Generation.PeerMAC())
+	ep.Guest.GatewayMAC = cmp.Or(ep.Guest.GatewayMAC, ep.Generation.HostMAC())
+	return ep, nil
+}
+
+// beginBorrower writes the first record of an endpoint, unless another one has its device.
+func (e *Engine) beginBorrower(ep endpoint.Endpoint) (endpoint.Endpoint, error) {
+	e.borrowMu.Lock()
+	defer e.borrowMu.Unlock()
+	for _, other := range e.store.List() {
+		if other.Device.Index == ep.Device.Index {
+			return ep, api.Errorf(api.AlreadyExists, "device %s: %s has borrowed it (DEL comes first)", ep.Device.Name, other.Attachment)
+		}
+	}
+	return e.store.Begin(ep)
+}
+
+// dhcpSocket returns the object that replies to the guest's DHCP requests.
+func (e *Engine) dhcpSocket(ep endpoint.Endpoint, ns *netns.Namespace) []object {
+	if !ep.Mode.HasNIC() || ep.NoDHCP {
+		return nil
+	}
+	o := object{kind: "dhcp", name: ep.ChildLink(), where: endpoint.InNamespace}
+	o.remove = func(context.Context) error { e.dhcp.Remove(ep.Generation); return nil }
+	o.ensure = func(ctx context.Context) error {
+		if ns == nil {
+			return nil
+		}
+		return e.dhcp.Ensure(ctx, ep, ns)
+	}
+	// No socket outlives mknetd. So a missing one is a fault only if it cannot be opened.
+	o.check = func(ctx context.Context) ([]endpoint.Fault, error) {
+		if err := o.ensure(ctx); err != nil {
+			return []endpoint.Fault{{Kind: o.kind, Object: o.name, Where: o.where, Problem: err.Error()}}, nil
+		}
+		return nil, nil
+	}
+	return []object{o}
+}
+
+// nicStation is shimStation for a guest with a NIC.
+func (e *Engine) nicStation(ctx context.Context, ep endpoint.Endpoint, sends bool) (api.TraceStation, error) {
+	s := api.TraceStation{
+		Answer: sends, Outcome: api.Dropped, Object: trace.NIC + cmp.Or(ep.Device.Name, ep.TAP.Name),
+		Why: "no carrier: no guest uses the device", Inspect: "mknetd endpoints " + ep.Generation.Short(),
+	}
+	ns, err := e.reopen(ctx, ep)
+	if err != nil || ns == nil {
+		return s, err
+	}
+	defer ns.Close()
+	up, err := e.host.HasCarrier(ep, ns)
+	if up {
+		s.Outcome, s.Why = api.Passes, fmt.Sprintf("a guest uses the device; it must have %s and the MAC address %s", ep.GuestView().Address, ep.Guest.MAC)
+	}
+	return s, err
+}

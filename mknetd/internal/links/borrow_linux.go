@@ -1,0 +1,125 @@
+package links
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+
+	"mknet/mknetd/internal/netns"
+	"mknet/spec/endpoint"
+)
+
+// Borrowable describes a NIC of the host, or says why no endpoint may have it. A mistyped
+// name must not cut the host off.
+func (h *Host) Borrowable(name string) (endpoint.Device, endpoint.MAC, error) {
+	l, err := nsHandle{route: h.route}.find(name)
+	if err == nil {
+		err = h.unused(l)
+	}
+	if err != nil {
+		return endpoint.Device{}, endpoint.MAC{}, err
+	}
+	a := l.Attrs()
+	return endpoint.Device{Name: a.Name, Index: a.Index, MTUBytes: a.MTU}, macOf(l), nil
+}
+
+func (h *Host) unused(l netlink.Link) error {
+	if l == nil {
+		return errors.New("the host has no such device")
+	}
+	a := l.Attrs()
+	switch _, ours := markOf(l); {
+	case ours:
+		return errors.New("belongs to another endpoint")
+	case a.EncapType != "ether":
+		return errors.New("is not an Ethernet device")
+	case a.MasterIndex != 0:
+		return errors.New("is a port of a bridge, a bond or a VRF")
+	case a.MTU < endpoint.MinMTU:
+		return fmt.Errorf("has an MTU below %d", endpoint.MinMTU)
+	case hasXDP(l):
+		return errXDP
+	}
+	addrs, err := netns.Dump(func() ([]netlink.Addr, error) { return h.route.AddrList(l, netlink.FAMILY_ALL) })
+	if err != nil {
+		return err
+	}
+	if i := slices.IndexFunc(addrs, func(a netlink.Addr) bool { return a.IP.To4() != nil || !a.IP.IsLinkLocalUnicast() }); i >= 0 {
+		return fmt.Errorf("the host uses it, with the address %s", addrs[i].IP)
+	}
+	all, err := h.links()
+	for _, other := range all {
+		if o := other.Attrs(); o.MasterIndex == a.Index || o.ParentIndex == a.Index && o.NetNsID < 0 && other.Type() != "veth" {
+			return fmt.Errorf("the host uses it, for %s", o.Name)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	qdiscs, err := netns.Dump(func() ([]netlink.Qdisc, error) { return h.route.QdiscList(l) })
+	if slices.ContainsFunc(qdiscs, func(q netlink.Qdisc) bool { return q.Type() == "ingress" }) {
+		return errors.New("has an ingress qdisc of another program")
+	}
+	if err != nil {
+		return err
+	}
+	f, err := nsHandle{route: h.route}.firstFilter(l, netlink.HANDLE_MIN_INGRESS)
+	if f != nil && f.Attrs().Handle != filterHandle {
+		return errors.New("has a tc filter of another program")
+	}
+	return err
+}
+
+var errXDP = errors.New("has an XDP program, which would bypass all rules of mknet (with kerf, use plain --virtio=net)")
+
+func hasXDP(l netlink.Link) bool { return l.Attrs().Xdp != nil && l.Attrs().Xdp.Attached }
+
+// borrowed finds a borrowed device; nil if it is gone.
+func (h *Host) borrowed(d endpoint.Device) (netlink.Link, error) {
+	l, err := nsHandle{route: h.route}.link(d.Name)
+	if l == nil || l.Attrs().Index != d.Index {
+		return nil, err
+	}
+	return l, nil
+}
+
+func (o *Object) onBorrowed() bool { return o.Where == inHost && o.Link == o.ep.Device.Name }
+
+// ensureBorrowed closes the device until the relay replaces this filter.
+func ensureBorrowed(o *Object, s nsHandle, _ netlink.Link) error {
+	l, err := o.required(s)
+	if err != nil {
+		return err
+	}
+	return o.closeBorrowed(s, l)
+}
+
+func checkBorrowed(o *Object, s nsHandle, _ netlink.Link) ([]string, error) {
+	switch l, err := o.device(s); {
+	case err != nil:
+		return nil, err
+	case l == nil:
+		return []string{"missing"}, nil
+	case hasXDP(l):
+		return []string{errXDP.Error()}, nil
+	}
+	return nil, nil
+}
+
+func (o *Object) closeBorrowed(s nsHandle, l netlink.Link) error {
+	filter := *o
+	filter.Value = closed
+	return ensureFilter(&filter, s, l)
+}
+
+// giveBack leaves the device down and closed. The child may still run, and mk_vnet receives
+// its frames even while the device is down.
+func (o *Object) giveBack(s nsHandle) error {
+	l, err := o.device(s)
+	if err != nil || l == nil {
+		return err
+	}
+	return errors.Join(o.closeBorrowed(s, l), s.route.LinkSetDown(l))
+}

@@ -1,0 +1,107 @@
+package links
+
+import (
+	"fmt"
+
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/asm"
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/datapath/bpf"
+	"mknet/mknetd/internal/netns"
+)
+
+// Each filter has a program of its own, with the endpoint's values as constants. So it
+// needs no pins, works while mknetd is stopped, and goes with its device.
+
+const filterHandle = 0x6d6b // "mk"
+
+var hooks = map[string]uint32{"ingress": netlink.HANDLE_MIN_INGRESS, "egress": netlink.HANDLE_MIN_EGRESS}
+
+func (o *Object) filterName() string { return "mknet-" + o.Value + "-" + o.ep.Generation.Short() }
+
+func ensureFilter(o *Object, s nsHandle, l netlink.Link) error {
+	program, err := o.loadProgram(s)
+	if err != nil {
+		return fmt.Errorf("load the eBPF program: %w", err)
+	}
+	defer program.Close()
+	index := l.Attrs().Index
+	clsact := netlink.QdiscAttrs{LinkIndex: index, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT}
+	if err := s.route.QdiscReplace(&netlink.Clsact{QdiscAttrs: clsact}); err != nil {
+		return fmt.Errorf("add a clsact qdisc: %w", err)
+	}
+	return s.route.FilterReplace(&netlink.BpfFilter{
+		FilterAttrs: netlink.FilterAttrs{LinkIndex: index, Parent: hooks[o.hook()], Handle: filterHandle, Priority: 1, Protocol: unix.ETH_P_ALL},
+		Fd:          program.FD(), Name: o.filterName(), DirectAction: true,
+	})
+}
+
+func checkFilter(o *Object, s nsHandle, l netlink.Link) ([]string, error) {
+	first, err := s.firstFilter(l, hooks[o.hook()])
+	if err != nil {
+		return nil, err
+	}
+	if first == nil {
+		return []string{"missing"}, nil
+	}
+	if f, ok := first.(*netlink.BpfFilter); !ok || f.Name != o.filterName() {
+		return []string{"another filter runs first"}, nil
+	}
+	return nil, nil
+}
+
+func (s nsHandle) firstFilter(l netlink.Link, hook uint32) (netlink.Filter, error) {
+	list, err := netns.Dump(func() ([]netlink.Filter, error) { return s.route.FilterList(l, hook) })
+	if err != nil || len(list) == 0 {
+		return nil, err
+	}
+	return list[0], nil
+}
+
+func (o *Object) loadProgram(s nsHandle) (*ebpf.Program, error) {
+	var body asm.Instructions
+	switch o.Value {
+	case closed:
+		body = asm.Instructions{asm.Mov.Imm(asm.R0, int32(netlink.TC_ACT_SHOT))}
+	case relay:
+		peer := *o
+		peer.Link = o.Peer
+		to, err := peer.device(s)
+		if err != nil {
+			return nil, err
+		}
+		index := 0 // no device has it, so the kernel drops the frames
+		if to != nil {
+			index = to.Attrs().Index
+		}
+		body = asm.Instructions{asm.Mov.Imm(asm.R1, int32(index)), asm.Mov.Imm(asm.R2, 0), asm.FnRedirect.Call()}
+	default:
+		return o.loadTranslator()
+	}
+	return ebpf.NewProgram(&ebpf.ProgramSpec{Name: "mknet_" + o.Value, Type: ebpf.SchedCLS, License: "Dual BSD/GPL", Instructions: append(body, asm.Return())})
+}
+
+func (o *Object) loadTranslator() (*ebpf.Program, error) {
+	spec, err := bpf.LoadClone()
+	if err != nil {
+		return nil, err
+	}
+	g := o.ep.Guest
+	for name, value := range map[string]any{
+		"inner": g.Address.Addr().As4(), "inner_gateway": g.Gateway.As4(), "gateway_mac": [6]byte(g.GatewayMAC),
+		"outer": o.ep.Address.As4(), "outer_gateway": o.ep.Gateway.As4(),
+	} {
+		if err := spec.Variables[name].Set(value); err != nil {
+			return nil, err
+		}
+	}
+	spec.Programs = map[string]*ebpf.ProgramSpec{o.Value: spec.Programs[o.Value]}
+	loaded, err := ebpf.NewCollection(spec)
+	if err != nil {
+		return nil, err
+	}
+	defer loaded.Close()
+	return loaded.DetachProgram(o.Value), nil
+}

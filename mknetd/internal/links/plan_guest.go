@@ -1,0 +1,63 @@
+package links
+
+import "mknet/spec/endpoint"
+
+// Kinds of objects for guests with a NIC.
+const (
+	KindTAP      = "tap"
+	KindBorrowed = "device" // a NIC of the host
+	KindFilter   = "filter" // an eBPF program on a device; Step.Value names it
+)
+
+// Programs of filters.
+const (
+	fromClone = "from_clone" // see datapath/bpf/clone.c
+	toClone   = "to_clone"
+	relay     = "relay" // sends all frames out of the device Step.Peer
+	closed    = "closed"
+)
+
+// tap adds the TAP of a micro-VM. The namespace routes for it as for a TUN, so the host
+// treats the guest like any other child, and the kernel answers ARP and oversized packets.
+func (p *Plan) tap(ep endpoint.Endpoint) {
+	link := ep.ChildLink()
+	p.dev(
+		Step{Kind: KindTAP, Where: inNS, Link: link, MTUBytes: ep.MTUBytes},
+		Step{Kind: KindMAC, Where: inNS, Link: link, MAC: ep.Guest.GatewayMAC},
+	)
+	p.settings(inNS, link, ep.MTUBytes)
+	if ep.Guest.IsClone() {
+		p.dev(Step{Kind: KindFilter, Where: inNS, Link: link, Value: fromClone}, Step{Kind: KindFilter, Where: inNS, Link: link, Value: toClone})
+	}
+	p.child(ep)
+	p.live(Step{Kind: KindNeigh, Where: inNS, Link: link, Via: ep.Address, MAC: ep.Guest.MAC})
+}
+
+// borrowed joins a NIC of the host to the namespace, by a second veth. The NIC itself stays
+// on the host: from a deleted namespace it would return without any filter. If the veth
+// goes, the NIC's filter drops everything.
+func (p *Plan) borrowed(ep endpoint.Endpoint) {
+	// The veth has the NIC's MTU, because it would drop larger frames without ICMP.
+	link, nic, mtu := ep.ChildLink(), ep.Device.Name, ep.Device.MTUBytes
+	p.dev(
+		Step{Kind: KindBorrowed, Where: inHost, Link: nic},
+		Step{Kind: KindVeth, Where: inHost, Link: link, Peer: link, MTUBytes: mtu},
+		Step{Kind: KindPeer, Where: inNS, Link: link},
+		Step{Kind: KindMAC, Where: inNS, Link: link, MAC: ep.Guest.GatewayMAC},
+		Step{Kind: KindFilter, Where: inHost, Link: nic, Value: relay, Peer: link},
+		Step{Kind: KindFilter, Where: inHost, Link: link, Value: relay, Peer: nic},
+	)
+	p.settings(inHost, nic, mtu)
+	p.settings(inHost, link, mtu)
+	p.settings(inNS, link, mtu)
+	p.child(ep)
+	p.live(Step{Kind: KindUp, Where: inHost, Link: link}, Step{Kind: KindUp, Where: inHost, Link: nic})
+}
+
+// hook returns where a filter runs, in the words of tc.
+func (s Step) hook() string {
+	if s.Value == toClone {
+		return "egress"
+	}
+	return "ingress"
+}
