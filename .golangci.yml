@@ -1,7 +1,7 @@
 version: "2"
 run:
   timeout: 20m
-  build-tags: [callers, compat, twokernel]
+  build-tags: [callers, compat, daily, twokernel]
   tests: true
 linters:
   default: none
