@@ -27,13 +27,18 @@ func (d *Datapath) Ensure(ep endpoint.Endpoint) error {
 	if l == nil {
 		return fmt.Errorf("no link %s", ep.HostLink)
 	}
+	// The entry comes first: the programs may replace the filter of Block, and policy
+	// ignores a link without an entry.
+	if err := (&entry{d, ep}).ensure(l); err != nil {
+		return err
+	}
 	for _, a := range d.attachments(ep) {
 		if failed := a.ensure(l); failed != nil {
 			err = errors.Join(err, fmt.Errorf("program on %s: %w", a.name(), failed))
 		}
 		programAttached.At(string(a.hook))
 	}
-	return errors.Join(err, (&entry{d, ep}).ensure(l))
+	return err
 }
 
 // Check compares programs and maps with the endpoint.

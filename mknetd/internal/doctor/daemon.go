@@ -39,6 +39,7 @@ var remedies = map[string]string{
 	api.CauseNotJoined:   "see mknetd's log: kubectl -n kube-system logs -l app=mknet --prefix",
 	"ports-lost":         portsLostRemedy,
 	"table-refused":      tableRefusedRemedy,
+	"record-unusable":    "restore the file and restart mknetd, or delete the container",
 	"store-unwritable":   "make room, or mount the file system of /var/lib/mknet writable",
 }
 

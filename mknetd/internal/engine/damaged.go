@@ -81,7 +81,8 @@ func (e *Engine) deleteDamaged(ctx context.Context, sel api.Selector) (reply api
 	gen := all[i].Generation
 	objects, err := e.orphans(ctx, e.store.List())
 	for _, o := range objects {
-		if o.generation == gen {
+		// If the link has gone with its namespace, only the address identifies the entry.
+		if o.generation == gen || o.generation.IsZero() && o.name == all[i].Address.String() {
 			err = errors.Join(err, o.remove(ctx))
 		}
 	}

@@ -40,7 +40,11 @@ func (e *Engine) Differences(ctx context.Context) (api.Differences, error) {
 	if err != nil {
 		return out, err
 	}
+	damaged := e.store.Damaged()
 	for _, o := range orphans {
+		if damaged[o.generation] != nil {
+			continue // it stays until its DEL, and Health names the record
+		}
 		if _, err := e.store.Get(o.generation); err == nil {
 			continue // a new ADD has made it meanwhile
 		}

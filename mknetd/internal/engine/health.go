@@ -74,6 +74,9 @@ func (e *Engine) Health(context.Context) api.Health {
 	if err := e.tooManyDeferred(); err != nil {
 		cause("deferred-dels", all, true, false, message(err))
 	}
+	for _, why := range e.store.Damaged() {
+		cause("record-unusable", all, false, true, "the record of an endpoint cannot be used: "+why.Error())
+	}
 	if degraded > 0 {
 		cause("degraded", all, false, true, fmt.Sprintf("%d endpoints are degraded (see `mknetd endpoints`)", degraded))
 	}
