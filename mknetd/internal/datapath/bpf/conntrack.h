@@ -286,10 +286,13 @@ __noinline int ct_admit(const struct ct_key *flow, const struct segment *s, cons
 	reply.flags |= CT_OVERFLOW;
 	/*
 	 * Only a lookup marks an entry as used (kernel/bpf/bpf_lru_list.c). Without one, a
-	 * request that waits for its reply would be pushed out before finished exchanges.
+	 * request that waits for its reply would be pushed out before finished exchanges, and the
+	 * second entry of a flow could push out the first. ct_find ignores half a flow.
 	 */
 	for (int i = 0; i < 2; i++)
-		if (ct_write(&policy_overflow, k, &c, &r, &reply) && map_lookup(&policy_overflow, &r) && map_lookup(&policy_overflow, k))
+		if (!map_update(&policy_overflow, &r, &reply, BPF_ANY) && map_lookup(&policy_overflow, &r) &&
+		    !map_update(&policy_overflow, k, &c, BPF_ANY) && map_lookup(&policy_overflow, k) &&
+		    map_lookup(&policy_overflow, &r))
 			return 0;
 	return CT_FULL;
 }
