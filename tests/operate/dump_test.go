@@ -130,6 +130,7 @@ func TestKubectlDump(t *testing.T) {
 	const kubectl = `#!/bin/sh
 case $1/$2 in
 get/nodes) echo a b ;;
+get/-n) echo running ;;
 get/pods) echo "$*" | sed 's/.*nodeName=\([a-z]*\).*/on-\1/' ;;
 *) printf '%s' "$4"; shift 8; printf '|%s' "$@"; echo ;;
 esac`

@@ -173,7 +173,7 @@ func TestWrongPeerMovesNoPacket(t *testing.T) {
 			if links := child.Run(t, "ip", "-br", "link"); strings.Contains(links, "mkn0") {
 				t.Errorf("the child was configured:\n%s", links)
 			}
-			netlab.MustNotPing(t, child.Namespace, ep.Gateway.String())
+			netlab.MustNotPing(t, nil, ep.Address.String())
 			unbind(t, n, ep)
 		})
 	}
@@ -190,7 +190,7 @@ func TestWrongPeerMovesNoPacket(t *testing.T) {
 		if code, out := runShim(t, n, child.ShimArgs()...); code != 12 || !strings.Contains(out, "endpoint generation") {
 			t.Errorf("exit code %d, want 12:\n%s", code, out)
 		}
-		netlab.MustNotPing(t, child.Namespace, ep.Gateway.String())
+		netlab.MustNotPing(t, nil, ep.Address.String())
 		unbind(t, n, ep)
 		child.SetIdentity(t, ep.Generation)
 	})
