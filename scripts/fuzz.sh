@@ -6,15 +6,21 @@
 set -euo pipefail
 time=${1:-30s}
 passed=0 failed=0
+log=$(mktemp)
+trap 'rm -f "$log"' EXIT
+fuzz() {
+	go test -vet=off -ldflags='-s -w' "./$dir" -run '^$' -fuzz "^$name\$" -fuzztime "$time" -fuzzminimizetime 1s -timeout 0 | tee "$log"
+}
 while IFS=: read -r file name; do
 	dir=$(dirname "$file")
 	echo "fuzz ./$dir $name ($time)"
-	if go test "./$dir" -run '^$' -fuzz "^$name\$" -fuzztime "$time" -fuzzminimizetime 1s -timeout 0; then
+	# Go can report the end of -fuzztime as a failure without an input. A second run decides then.
+	if fuzz || { grep -qx ' *context deadline exceeded' "$log" && fuzz; }; then
 		passed=$((passed + 1))
 	else
 		failed=$((failed + 1))
 	fi
 done < <(
-	grep -rHoE --include='*_test.go' '^func (Fuzz[A-Za-z0-9_]+)' . | sed -E 's#^\./##; s/:func /:/' | sort)
+	grep -rHoE --exclude-dir=bin --include='*_test.go' '^func (Fuzz[A-Za-z0-9_]+)' . | sed -E 's#^\./##; s/:func /:/' | sort)
 echo "$passed passed, $failed failed"
 [ "$failed" -eq 0 ]

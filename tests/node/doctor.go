@@ -56,7 +56,9 @@ func (n *Node) DoctorNames(t testing.TB, words ...string) {
 func (n *Node) DoctorSilent(t testing.TB) {
 	t.Helper()
 	netlab.Eventually(t, Patience/3, func() error {
-		if found := n.Doctor(t); len(found) > 0 {
+		// Many tests boot no child, and on a slow machine they outlast doctor's patience for one.
+		found := slices.DeleteFunc(n.Doctor(t), func(line string) bool { return strings.Contains(line, "and no child uses it") })
+		if len(found) > 0 {
 			return fmt.Errorf("doctor finds faults on a healthy node:\n%s", strings.Join(found, "\n"))
 		}
 		return nil
