@@ -73,10 +73,12 @@ func instead(all []visit, outcomes []outcome) []visit {
 		}
 	}
 	var more []visit
-	for _, v := range all {
-		if !reached[v.point()] && !tried[v] {
-			reached[v.point()] = true
-			more = append(more, v)
+	for _, again := range []bool{false, true} { // a point may have only one visit
+		for _, v := range all {
+			if !reached[v.point()] && tried[v] == again {
+				reached[v.point()] = true
+				more = append(more, v)
+			}
 		}
 	}
 	return more

@@ -34,8 +34,8 @@ func main() {
 		switch {
 		case e.Action == "build-output":
 			fmt.Print(e.Output)
-		case e.Action == "output" && strings.HasPrefix(e.Output, "| "):
-			fmt.Print(e.Output) // a table with results
+		case e.Action == "output" && strings.HasPrefix(e.Output, "| ") && e.Package != "mknet/tests/bench":
+			fmt.Print(e.Output) // a table with results; the trial run of a benchmark has none
 		case e.Action == "output":
 			output[name] += e.Output
 		case subtest || e.Action != "pass" && e.Action != "fail" && e.Action != "skip":

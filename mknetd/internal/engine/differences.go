@@ -32,6 +32,9 @@ func (e *Engine) Differences(ctx context.Context) (api.Differences, error) {
 	for _, ep := range all {
 		faults, err := e.faults(ctx, ep, false)
 		if err != nil {
+			if now, gone := e.store.Get(ep.Generation); gone != nil || now.State != endpoint.Ready || ep.State != endpoint.Ready {
+				continue // an ADD or a DEL has changed the objects during the check
+			}
 			return out, err
 		}
 		add(ep.Generation, append(faults, view[ep.Generation]...))
