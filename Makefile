@@ -107,7 +107,7 @@ bin/tools/golangci-lint: scripts/tools/go.mod
 lint: setup bin/tools/golangci-lint ## check formatting, vet, staticcheck and imports
 	bin/tools/golangci-lint fmt --diff
 	bin/tools/golangci-lint run
-	bash -n scripts/*.sh deploy/*install.sh deploy/kubectl-mknet deploy/debian/p* tests/{compat,kubernetes}/*.sh .ci/run
+	for script in scripts/*.sh deploy/*.sh deploy/kubectl-mknet deploy/debian/p* tests/*/*.sh .ci/run; do bash -n $$script; done
 
 fuzz: setup ## run every fuzz target for FUZZTIME
 	@scripts/fuzz.sh $(FUZZTIME)
