@@ -118,7 +118,10 @@ func (l *lab) run(in invocation) outcome {
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	started := time.Now()
+	// The race detector sees no order through another process, only through the fake's lock.
+	l.daemon.count()
 	err := cmd.Run()
+	l.daemon.count()
 	out := outcome{stdout: stdout.String(), stderr: stderr.String(), took: time.Since(started)}
 	var exit *exec.ExitError
 	switch {
