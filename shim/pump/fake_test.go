@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -27,13 +28,13 @@ type fakeTun struct {
 	*os.File
 	raw      syscall.RawConn
 	vnet     bool
-	offloads wire.Offloads
+	offloads atomic.Value // wire.Offloads
 }
 
 func (f *fakeTun) Name() string                      { return "fake" }
 func (f *fakeTun) VnetHeader() bool                  { return f.vnet }
 func (f *fakeTun) SyscallConn() syscall.RawConn      { return f.raw }
-func (f *fakeTun) SetOffloads(o wire.Offloads) error { f.offloads = o; return nil }
+func (f *fakeTun) SetOffloads(o wire.Offloads) error { f.offloads.Store(o); return nil }
 
 // socketpair returns two connected sockets that a deadline can wake.
 func socketpair(t testing.TB, kind int) [2]*os.File {

@@ -76,7 +76,7 @@ func bothWays(t *testing.T, lanes int, sealed bool, vnet [2]bool) {
 		if !vnet[side] {
 			want = 0
 		}
-		if got := q[0].(*fakeTun).offloads; got != want {
+		if got := q[0].(*fakeTun).offloads.Load(); got != want {
 			t.Errorf("side %d: offloads %s, want %s", side, got, want)
 		}
 	}
