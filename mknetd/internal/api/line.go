@@ -122,7 +122,7 @@ func (s *Server) replyLine(conn *passConn, call *lineapi.Call, refused *api.Erro
 }
 
 // untilHangUp ends ctx when the caller has closed its socket, so that the engine undoes an
-// endpoint that nobody would release. The end of the input does not show that: the client
+// endpoint that no caller would release. The end of the input does not show that: the client
 // always shuts its writing side.
 func untilHangUp(ctx context.Context, conn *passConn) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancel(ctx)

@@ -37,7 +37,7 @@ func (n *Node) Joined() error {
 	return n.trouble
 }
 
-// PodMTU returns the MTU of a new pod, whose packets must fit both the egress and the way to
+// PodMTU returns the MTU of a new pod. Its packets must fit both the egress and the way to
 // other nodes. That way may be another NIC.
 func (n *Node) PodMTU(egressBytes int) int {
 	between := int(n.mtuBytes.Load())

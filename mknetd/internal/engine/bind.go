@@ -105,7 +105,7 @@ func (e *Engine) Unbind(ctx context.Context, gen endpoint.Generation, req api.Un
 }
 
 // unbind is Unbind. With release it marks the record DELETING in the same write, because after
-// a crash nobody would delete an endpoint that is only unbound.
+// a crash no caller would delete an endpoint that is only unbound.
 func (e *Engine) unbind(ctx context.Context, gen endpoint.Generation, req api.UnbindRequest, peer endpoint.Process, release bool) error {
 	// Finish even if the caller disconnects, so that the TUN is never half replaced.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), deleteBudget)

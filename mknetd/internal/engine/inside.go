@@ -18,7 +18,7 @@ func (e *Engine) keptObjects(ep endpoint.Endpoint, ns *netns.Namespace) []object
 }
 
 // followPodLocked adapts the host's side if the owner of a pod has changed its MAC address.
-// wired is true for a pod with a veth pair: its namespace exists, so nobody needs to open it.
+// wired is true for a pod with a veth pair: its namespace exists, so mknetd need not open it.
 func (e *Engine) followPodLocked(ctx context.Context, ep endpoint.Endpoint) (now endpoint.Endpoint, wired bool, err error) {
 	if !ep.Mode.IsPod() {
 		return ep, false, nil
