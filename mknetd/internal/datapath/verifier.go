@@ -3,6 +3,7 @@ package datapath
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -43,7 +44,14 @@ func MeasureVerifier() (list []VerifierCost, err error) {
 		return nil, fmt.Errorf("load the programs: %w", err)
 	}
 	defer func() { err = errors.Join(err, p.Close()) }()
-	for name, program := range byName(&p) {
+	clone, err := loadSampleClone()
+	if err != nil {
+		return nil, fmt.Errorf("load the programs for clones: %w", err)
+	}
+	defer clone.Close()
+	programs := byName(&p)
+	maps.Copy(programs, clone.Programs)
+	for name, program := range programs {
 		info, err := program.Info()
 		if err != nil {
 			return nil, fmt.Errorf("program %s: %w", name, err)
@@ -56,4 +64,19 @@ func MeasureVerifier() (list []VerifierCost, err error) {
 	}
 	slices.SortFunc(list, func(a, b VerifierCost) int { return strings.Compare(a.Program, b.Program) })
 	return list, nil
+}
+
+// loadSampleClone sets different addresses, because the verifier skips the branches that
+// constants rule out.
+func loadSampleClone() (*ebpf.Collection, error) {
+	spec, err := bpf.LoadClone()
+	if err != nil {
+		return nil, err
+	}
+	for i, name := range []string{"inner", "inner_gateway", "outer", "outer_gateway"} {
+		if err := spec.Variables[name].Set([4]byte{192, 0, 2, byte(i + 1)}); err != nil {
+			return nil, err
+		}
+	}
+	return ebpf.NewCollection(spec)
 }
