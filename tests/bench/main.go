@@ -1,14 +1,14 @@
 // Command bench measures mknet and other programs for the same work on this machine.
 //
 //	usage: go run ./tests/bench pump|pods|policy|node [-rounds N] [-seconds S] [-only NAME,...]
-//	                            [-others N,...] [-bin FOLDER]
+//	                            [-others N,...] [-bin FOLDER] [-parts calls,gbit,full] [-size N] [-idle 30s]
 //
 // pump measures the packet pump between two network namespaces, beside a veth and other
 // programs that carry packets in user space. pods measures the traffic between two ordinary
 // pods of a node, beside plain kernel routing and the reference plugins, with few and with
 // many other pods. policy measures the same traffic with 16 to 1,024 rules for each
 // direction, beside iptables and nft. node measures ADD and DEL of pods and children,
-// beside ptp with ipMasq, with few and with many other pods.
+// beside ptp with ipMasq (calls), TCP through a TAP (gbit), and nodes with 4,096 endpoints (full).
 //
 // It needs root and the programs that `make bench` builds into bin. With BENCH_OUT=FOLDER
 // it also writes pump.json, pods.json, policy.json or node.json there.
@@ -40,6 +40,12 @@ type options struct {
 	only   []string      // variants; empty: all
 	others []int         // numbers of other pods
 	bin    string
+
+	// Only for node.
+	parts  []string
+	size   int
+	idle   time.Duration
+	policy bool
 }
 
 func main() {
@@ -50,15 +56,19 @@ func main() {
 	seconds := fs.Float64("seconds", 0.5, "length of each measure")
 	only := fs.String("only", "", "only these variants, comma-separated")
 	name := strings.Join(os.Args[1:min(2, len(os.Args))], "")
-	others := fs.String("others", map[bool]string{true: "1,500", false: "1,100,1000"}[name == "node"], "pods, node: how many other pods there are, comma-separated")
+	others := fs.String("others", map[bool]string{true: "1", false: "1,100,1000"}[name == "node"], "pods, node: how many other pods there are, comma-separated")
+	parts := fs.String("parts", "calls,gbit,full", "node: only these parts, comma-separated")
+	fs.IntVar(&o.size, "size", 4096, "node: endpoints of a full node")
+	fs.DurationVar(&o.idle, "idle", 30*time.Second, "node: how long to watch the idle mknetd, whose work repeats every 30 s")
 	bin := fs.String("bin", "bin", "folder with the programs and plugins")
-	run := map[string]func(options) (report.Figures, error){"pump": benchPump, "pods": podTraffic.run, "policy": benchPolicy, "node": podCalls.run}[name]
+	run := map[string]func(options) (report.Figures, error){"pump": benchPump, "pods": podTraffic.run, "policy": benchPolicy, "node": benchNode}[name]
 	if run == nil {
 		fmt.Fprintln(os.Stderr, "usage: bench pump|pods|policy|node [FLAGS]")
 		os.Exit(1)
 	}
 	_ = fs.Parse(os.Args[2:])
 	o.window = time.Duration(*seconds * float64(time.Second))
+	o.parts = strings.Split(*parts, ",")
 	o.bin, _ = filepath.Abs(*bin)
 	o.only = strings.FieldsFunc(*only, func(r rune) bool { return r == ',' })
 	for s := range strings.SplitSeq(*others, ",") {
@@ -98,7 +108,9 @@ func (o options) wants(name string) bool { return len(o.only) == 0 || slices.Con
 // round.
 func (o options) measure(variants []string, sample func(variant string) (report.Sample, error)) (rounds report.Rounds, err error) {
 	for r := range o.rounds {
-		fmt.Fprintf(os.Stderr, "round %d of %d\n", r+1, o.rounds)
+		if r%max(o.rounds/5, 1) == 0 {
+			fmt.Fprintf(os.Stderr, "round %d of %d\n", r+1, o.rounds)
+		}
 		round := map[string]report.Sample{}
 		for _, i := range rand.Perm(len(variants)) {
 			if round[variants[i]], err = sample(variants[i]); err != nil {

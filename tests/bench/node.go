@@ -1,10 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -35,6 +37,9 @@ type kind struct {
 const (
 	kernel = "kernel" // veths and routes, no firewall at all
 	mknet  = "mknet"
+	child  = "child"
+	tap    = "tap"
+	ptp    = "ptp"
 )
 
 const subnet = "10.88.0.0/16" // of all pods
@@ -43,8 +48,9 @@ var podKinds = []kind{
 	{name: "direct", after: join}, // one veth from pod to pod: the lowest possible cost
 	{name: kernel},
 	{name: mknet, list: []map[string]any{{"type": "mk-cni", "mode": "veth", "ipMasq": true}}},
-	{name: "child", list: []map[string]any{{"type": "mk-cni"}}},
-	{name: "ptp", list: reference("ptp", "iptables")[:1]},
+	{name: child, list: []map[string]any{{"type": "mk-cni"}}},
+	{name: tap, list: []map[string]any{{"type": "mk-cni", "mode": "tap", "runtimeConfig": map[string]any{"mac": guestMAC}}}},
+	{name: ptp, list: reference("ptp", "iptables")[:1]},
 	{name: "ptp-iptables", list: reference("ptp", "iptables")},
 	{name: "ptp-nftables", list: reference("ptp", "nftables")},
 	{name: "bridge-iptables", list: reference("bridge", "iptables")},
@@ -78,23 +84,32 @@ type node struct {
 	daemon *process.Process // nil without mk-cni
 	pods   []string         // addresses
 	round  int
+
+	sockets  []io.Closer // see useNode
+	workload string      // its namespace, see boot
+	vmm      *process.Process
 }
 
 // nodeRequest asks for measurements. The first request starts the node.
 type nodeRequest struct {
 	Window   time.Duration
 	Measures []string
+	Policy   bool // in the first request: call useNode
+	FillTo   int  // add pods up to this number
 }
 
 func serveNode(args []string) int {
 	all := append(policyKinds(), podKinds...)
 	n := &node{kind: all[slices.IndexFunc(all, func(k kind) bool { return k.name == args[0] })], bin: args[2]}
-	others, _ := strconv.Atoi(args[1])
+	pods, _ := strconv.Atoi(args[1])
 	netlab.Work(func(r nodeRequest) (report.Sample, error) {
 		if n.pods == nil {
-			return report.Sample{}, n.begin(others + 2)
+			return report.Sample{}, n.begin(pods, r.Policy)
 		}
 		s := report.Sample{}
+		if r.FillTo > 0 {
+			return s, n.fill(r.FillTo, s)
+		}
 		n.round++
 		for _, name := range r.Measures {
 			if err := n.measure(name, r.Window, s); err != nil {
@@ -106,8 +121,10 @@ func serveNode(args []string) int {
 	return 0
 }
 
-func (n *node) begin(pods int) error {
-	if err := errors.Join(os.MkdirAll(nodeDir, 0o700), netlab.AddUplink(), os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644)); err != nil {
+var internet = &netlab.Namespace{Name: "internet"}
+
+func (n *node) begin(pods int, policy bool) error {
+	if err := errors.Join(os.MkdirAll(nodeDir, 0o700), netlab.AddUplink(), internet.Settle(), os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644)); err != nil {
 		return err
 	}
 	if n.list != nil && n.list[0]["type"] == "mk-cni" {
@@ -116,8 +133,28 @@ func (n *node) begin(pods int) error {
 			return err
 		}
 	}
-	n.pods = make([]string, pods)
-	if _, err := each(pods, 2, func(i int) (err error) {
+	if policy && n.daemon != nil {
+		if err := n.useNode(); err != nil {
+			return err
+		}
+	}
+	n.pods = []string{}
+	if err := n.fill(pods, report.Sample{}); err != nil || n.after == nil {
+		return err
+	}
+	return n.after(n)
+}
+
+// fill adds pods until the node has so many.
+func (n *node) fill(pods int, s report.Sample) error {
+	first, before := len(n.pods), n.spent()
+	n.pods = append(n.pods, make([]string, pods-first)...)
+	atOnce := 4
+	if n.daemon == nil {
+		atOnce = 2
+	}
+	_, err := each(pods-first, atOnce, func(i int) (err error) {
+		i += first
 		name := fmt.Sprintf("p%d", i)
 		if err = netlab.MakeNamespace(name); err != nil {
 			return err
@@ -128,10 +165,9 @@ func (n *node) begin(pods int) error {
 			n.pods[i], err = n.add(name)
 		}
 		return err
-	}); err != nil || n.after == nil {
-		return err
-	}
-	return n.after(n)
+	})
+	s["add-cpu"] = (n.spent() - before) / float64(pods-first)
+	return err
 }
 
 // each calls f for each number below count, atOnce of them in parallel. It returns the
@@ -150,7 +186,7 @@ func each(count, atOnce int, f func(i int) error) ([]float64, error) {
 		})
 	}
 	calls.Wait()
-	return took, errors.Join(errs...)
+	return took, cmp.Or(errs...)
 }
 
 // network is the CNI network of the node, and the parameters of a pod.
@@ -198,32 +234,39 @@ func (n *node) spent() (ms float64) {
 	return ms + float64(plugins.Utime.Nano()+plugins.Stime.Nano())/1e6
 }
 
-// calls measures ADDs and DELs one after the other, then 16 ADDs at a time.
-func (n *node) calls(s report.Sample) error {
+func (n *node) singleCalls(_ time.Duration, s report.Sample) error { return n.calls(20, 1, s) }
+
+// manyCalls measures ADDs and DELs one after the other, then 16 ADDs at a time.
+func (n *node) manyCalls(window time.Duration, s report.Sample) error {
 	together := 64
-	if n.name == "ptp" && len(n.pods) > fewOthers {
+	if n.name == ptp && len(n.pods) > fewOthers {
 		together = 16 // beside 500 pods, ptp makes about one ADD a second
 	}
-	for _, part := range []struct{ pods, atOnce int }{{10, 1}, {together, 16}} {
-		for _, step := range []struct {
-			verb string // empty: not measured
-			call func(pod string) error
-		}{
-			{"", netlab.MakeNamespace},
-			{"add", func(pod string) error { _, err := n.add(pod); return err }},
-			{"del", n.del},
-			{"", netlab.RemoveNamespace},
-		} {
-			before, begin := n.spent(), time.Now()
-			took, err := each(part.pods, part.atOnce, func(i int) error { return step.call(fmt.Sprintf("n%d", i)) })
-			switch {
-			case err != nil:
-				return err
-			case part.atOnce == 1 && step.verb != "":
-				s[step.verb], s[step.verb+"-max"], s[step.verb+"-cpu"] = report.Median(took), slices.Max(took), (n.spent()-before)/float64(part.pods)
-			case step.verb == "add":
-				s["at-once"] = float64(part.pods) / time.Since(begin).Seconds()
-			}
+	return errors.Join(n.singleCalls(window, s), n.calls(together, 16, s))
+}
+
+func (n *node) calls(pods, atOnce int, s report.Sample) error {
+	if err := internet.Settle(); err != nil {
+		return err
+	}
+	for _, step := range []struct {
+		verb string // empty: not measured
+		call func(pod string) error
+	}{
+		{"", netlab.MakeNamespace},
+		{"add", func(pod string) error { _, err := n.add(pod); return err }},
+		{"del", n.del},
+		{"", netlab.RemoveNamespace},
+	} {
+		before, begin := n.spent(), time.Now()
+		took, err := each(pods, atOnce, func(i int) error { return step.call(fmt.Sprintf("n%d", i)) })
+		switch {
+		case err != nil:
+			return err
+		case atOnce == 1 && step.verb != "":
+			s[step.verb], s[step.verb+"-max"], s[step.verb+"-cpu"] = report.Median(took), slices.Max(took), (n.spent()-before)/float64(pods)
+		case step.verb == "add":
+			s["at-once"] = float64(pods) / time.Since(begin).Seconds()
 		}
 	}
 	return nil
@@ -266,8 +309,8 @@ const newFlows = 4_000
 
 // measure measures the traffic between the first two pods, or ADD and DEL.
 func (n *node) measure(name string, window time.Duration, s report.Sample) error {
-	if name == "calls" {
-		return n.calls(s)
+	if measure := nodeMeasures[name]; measure != nil {
+		return measure(n, window, s)
 	}
 	port := 20_000 + n.round // a new port for each round, so that every flow is new
 	lines := map[string][2]string{
@@ -296,8 +339,4 @@ func (n *node) measure(name string, window time.Duration, s report.Sample) error
 	return nil
 }
 
-// inPod runs a side process in a pod. All of them use the first processor, because waking
-// another one would cost time.
-func inPod(pod int, line string) *exec.Cmd {
-	return inside(fmt.Sprintf("p%d", pod), "taskset", append([]string{"-c", "0", self, side.Command}, strings.Fields(line)...)...)
-}
+func inPod(pod int, line string) *exec.Cmd { return pinned(fmt.Sprintf("p%d", pod), line) }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -39,7 +40,7 @@ var podTraffic = podBenchmark{
 }
 
 var podCalls = podBenchmark{
-	kinds: []string{mknet, "child", "ptp"}, measures: []string{"calls"}, base: "ptp",
+	kinds: []string{mknet, tap, child, ptp}, measures: []string{"calls"}, base: ptp,
 	columns: []report.Column{
 		{Measure: "add", Head: "ADD ms", Format: "%.1f", Unit: "ms", Compare: true},
 		{Measure: "add-max", Head: "slowest", Format: "%.1f", Unit: "ms"},
@@ -49,7 +50,7 @@ var podCalls = podBenchmark{
 		{Measure: "del-cpu", Head: "cpu ms", Format: "%.1f", Unit: "ms", Compare: true},
 		{Measure: "at-once", Head: "ADDs/s of 16 at once", Format: "%.0f", Unit: "ADDs/s", Compare: true},
 	},
-	goals: map[string]report.Goal{"mknet.add/ptp": {AtMost: true, Bound: 0.5}, "child.add/ptp": {AtMost: true, Bound: 0.9}, "mknet.at-once": {Bound: 100}},
+	goals: map[string]report.Goal{"mknet.add/ptp": atMost(0.3), "child.add/ptp": atMost(0.9), "child.del/ptp": atMost(0.5), "mknet.at-once": {Bound: 100}},
 }
 
 // fewOthers is the largest number of other pods for the reference plugins with portmap,
@@ -100,16 +101,24 @@ func (o options) measureNodes(kinds []string, others int, measures ...string) (r
 	}()
 	for _, kind := range kinds {
 		fmt.Fprintf(os.Stderr, "%s: %d other pods\n", kind, others)
-		n, err := netlab.StartWorker(nodeCommand, kind, fmt.Sprint(others), o.bin)
+		n, err := o.startNode(kind, others+2)
 		if err != nil {
 			return nil, err
 		}
 		nodes[kind] = n
-		if err := n.Ask(nodeRequest{}, &report.Sample{}); err != nil {
-			return nil, fmt.Errorf("%s: %w", kind, err)
-		}
 	}
 	return o.measure(kinds, func(kind string) (s report.Sample, err error) {
-		return s, nodes[kind].Ask(nodeRequest{o.window, measures}, &s)
+		return s, nodes[kind].Ask(nodeRequest{Window: o.window, Measures: measures}, &s)
 	})
+}
+
+func (o options) startNode(kind string, pods int) (*netlab.Worker, error) {
+	n, err := netlab.StartWorker(nodeCommand, kind, fmt.Sprint(pods), o.bin)
+	if err != nil {
+		return nil, err
+	}
+	if err := n.Ask(nodeRequest{Policy: o.policy}, &report.Sample{}); err != nil {
+		return nil, errors.Join(fmt.Errorf("%s: %w", kind, err), n.Close())
+	}
+	return n, nil
 }

@@ -60,7 +60,6 @@ func benchPolicy(o options) (report.Figures, error) {
 // rules, and its largest cost with its smallest. New flows are not compared with plain
 // routing, because that remembers no flows.
 func policyFigures(names []string, rounds report.Rounds) (figures report.Figures) {
-	atMost := func(bound float64) report.Goal { return report.Goal{AtMost: true, Bound: bound} }
 	goals := map[string]report.Goal{}
 	measures := podMeasures[:3]
 	figures.Compare(rounds, "processor time", kernel, names, measures)
@@ -108,7 +107,7 @@ func applyACL(n *node, rules int) error {
 		}
 		fmt.Fprintf(&b, "  - {priority: %d, action: allow}\n", rules)
 	}
-	b.WriteString("---\napiVersion: mknet.internal/v1\nkind: Attachment\nmetadata: {name: bench}\nspec: {networkACLRef: {name: bench}, pools: [pods]}\n")
+	b.WriteString("---\napiVersion: mknet.internal/v1\nkind: Attachment\nmetadata: {name: bench}\nspec: {networkACLRef: {name: bench}, pools: [pods, children]}\n")
 	return load(b.String(), filepath.Join(n.bin, "mknetd"), "policy", "apply", "--config", nodeDir+"/config.yaml", "-f")
 }
 

@@ -68,7 +68,7 @@ func Main(args []string) int {
 	fs.BoolVar(&o.listen, "listen", false, "")
 	_ = fs.Parse(args[1:])
 	run := map[string]func(options) (Result, error){
-		"pump": carry, "tcp": tcp, "receive": receive, "send": send, "flows": flows,
+		"pump": carry, "tcp": tcp, "receive": receive, "send": send, "flows": flows, "vmm": vmm,
 	}[args[0]]
 	r, err := run(o)
 	if err == nil {

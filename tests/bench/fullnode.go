@@ -1,0 +1,143 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"mknet/tests/bench/report"
+	"mknet/tests/netlab"
+)
+
+func atMost(bound float64) report.Goal { return report.Goal{AtMost: true, Bound: bound} }
+
+// benchNode runs the parts of `make bench-node`. It goes on after an error, because the
+// other parts take minutes.
+func benchNode(o options) (all report.Figures, err error) {
+	parts := map[string]func(options) (report.Figures, error){"calls": podCalls.run, "gbit": benchTAP, "full": benchFull}
+	if slices.ContainsFunc(o.parts, func(name string) bool { return parts[name] == nil }) || o.size < fillSteps {
+		return nil, fmt.Errorf("-parts takes calls, gbit and full, and -size at least %d", fillSteps)
+	}
+	for _, name := range []string{"GOGC", "GOMEMLIMIT"} { // mknetd and the plugins would inherit them
+		_ = os.Unsetenv(name)
+	}
+	o.policy = true
+	for _, name := range o.parts {
+		figures, failed := parts[name](o)
+		all = append(all, figures...)
+		err = errors.Join(err, failed, report.Write("node", all))
+	}
+	return all, err
+}
+
+// finer returns options for a goal within a few percent: more rounds, and shorter ones.
+func (o options) finer() options {
+	o.rounds, o.window = 5*o.rounds, o.window/2
+	return o
+}
+
+func benchTAP(o options) (figures report.Figures, err error) {
+	kinds := []string{tap, ptp}
+	rounds, err := o.finer().measureNodes(kinds, 0, "streams")
+	figures.Compare(rounds, "TCP through a TAP", ptp, kinds, []report.Column{
+		{Measure: "stream-cpu", Head: "cpu s/Gbit", Format: "%.4f", Unit: "s/Gbit", Compare: true},
+		{Measure: "stream", Head: "Gbit/s", Format: "%.1f", Unit: "Gbit/s"},
+	})
+	figures.Judge(map[string]report.Goal{"tap.stream-cpu/ptp": atMost(1)})
+	return figures, err
+}
+
+// fillSteps makes steps of 512 endpoints for a node of 4,096.
+const fillSteps = 8
+
+// benchFull fills one node after the other, because all namespaces share some of the
+// kernel's tables.
+func benchFull(o options) (all report.Figures, err error) {
+	for _, kind := range []string{mknet, tap, child} {
+		if !o.wants(kind) {
+			continue
+		}
+		fmt.Printf("\n%s: %d endpoints\n", kind, o.size)
+		f := fullNode{options: o, kind: kind}
+		if failed := f.run(); failed != nil {
+			fmt.Println("failed:", failed)
+			err = errors.Join(err, fmt.Errorf("%s: %w", kind, failed))
+		}
+		all = append(all, f.figures...)
+	}
+	return all, err
+}
+
+type fullNode struct {
+	options
+	kind    string
+	worker  *netlab.Worker
+	figures report.Figures
+}
+
+var fullGoals = map[string]report.Goal{
+	"add-cpu.last/first": atMost(1.5), "doctor": atMost(5), "idle-cpu": atMost(2), "idle-memory": atMost(100), "packet.full/empty": atMost(1.05),
+}
+
+func (f *fullNode) note(name string, value float64, unit string) {
+	figure := report.Figure{Name: fmt.Sprintf("%d.%s.%s", f.size, f.kind, name), Value: value, Unit: unit}
+	if goal, has := fullGoals[name]; has {
+		figure = figure.Judge(goal)
+	}
+	f.figures = append(f.figures, figure)
+	fmt.Printf("%s  %-22s %7.2f %s %s\n", time.Now().Format(time.TimeOnly), name, value, unit, figure.Goal)
+}
+
+func (f *fullNode) run() (err error) {
+	if f.worker, err = f.startNode(f.kind, 0); err != nil {
+		return err
+	}
+	defer f.worker.Close()
+	var costs []float64
+	s := report.Sample{}
+	for step := range fillSteps {
+		size := (step + 1) * f.size / fillSteps
+		if err := f.worker.Ask(nodeRequest{FillTo: size}, &s); err != nil {
+			return err
+		}
+		costs = append(costs, s["add-cpu"])
+		f.note(fmt.Sprint("add-cpu.to-", size), s["add-cpu"], "ms")
+	}
+	f.note("add-cpu.last/first", costs[fillSteps-1]/costs[0], "x")
+	for _, m := range []struct{ name, unit string }{{"doctor", "s"}, {"idle-cpu", "%"}, {"idle-memory", "MiB"}} {
+		if failed := f.worker.Ask(nodeRequest{Window: f.idle, Measures: []string{m.name}}, &s); failed != nil {
+			err = errors.Join(err, failed)
+		} else {
+			f.note(m.name, s[m.name], m.unit)
+		}
+	}
+	if err := errors.Join(err, f.packets(), f.worker.Ask(nodeRequest{Measures: []string{"single-calls"}}, &s)); err != nil {
+		return err
+	}
+	f.note("add", s["add"], "ms")
+	f.note("del", s["del"], "ms")
+	return nil
+}
+
+// packets compares the node with one that has a single endpoint.
+func (f *fullNode) packets() error {
+	empty, err := f.startNode(f.kind, 1)
+	if err != nil {
+		return err
+	}
+	defer empty.Close()
+	o, nodes := f.finer(), map[string]*netlab.Worker{"full": f.worker, "empty": empty}
+	rounds, err := o.measure([]string{"full", "empty"}, func(name string) (s report.Sample, err error) {
+		return s, nodes[name].Ask(nodeRequest{Window: o.window, Measures: []string{"requests"}}, &s)
+	})
+	if err != nil {
+		return err
+	}
+	cost, _ := rounds.Value("full.packet")
+	ratio, _ := rounds.Value("full.packet/empty")
+	f.note("packet", cost, "us")
+	f.note("packet.full/empty", ratio, "x")
+	return nil
+}
