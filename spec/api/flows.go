@@ -1,0 +1,81 @@
+package api
+
+import (
+	"net/netip"
+	"time"
+
+	"mknet/spec/endpoint"
+)
+
+// Verdicts of a Flow.
+const (
+	FlowAllowed = "allow"
+	FlowDenied  = "deny"
+	FlowsLost   = "lost" // the record stands for Count missing ones
+)
+
+// Notes of a Flow.
+const (
+	FlowRevoked   = "revoked"   // a change of the rules has stopped an open connection
+	FlowMidstream = "midstream" // the first TCP packet that mknet saw was no SYN
+	FlowsOverrun  = "overrun"   // the endpoint had used up its share of the kernel's buffer
+	FlowsExpired  = "expired"   // newer records have replaced them in mknetd's history
+)
+
+// FlowDNS is the Protocol of a denied DNS query.
+const FlowDNS = "dns"
+
+// Flow records the verdict on one flow or DNS query of one endpoint, or a loss of records.
+type Flow struct {
+	Seq     uint64    `json:"seq"` // grows with each record of the node
+	Time    time.Time `json:"time"`
+	Verdict string    `json:"verdict"`
+
+	Endpoint   string              `json:"endpoint,omitempty"` // namespace/pod, or the container ID
+	Generation endpoint.Generation `json:"generation,omitzero"`
+	Address    netip.Addr          `json:"address,omitzero"` // of the endpoint
+
+	Direction  string     `json:"direction,omitempty"` // egress if the endpoint began the flow, else ingress
+	Protocol   string     `json:"protocol,omitempty"`  // as in a policy, or FlowDNS
+	Peer       netip.Addr `json:"peer,omitzero"`
+	Port       uint16     `json:"port,omitempty"` // destination port of the first packet
+	SourcePort uint16     `json:"sourcePort,omitempty"`
+
+	// Name is the domain name of the peer or the query. It has only printable ASCII; other
+	// bytes are \DDD, as in zone files.
+	Name string `json:"name,omitempty"`
+	// OtherNames have given the endpoint the same address, so it may have meant one of them.
+	OtherNames []string `json:"otherNames,omitempty"`
+	QueryType  string   `json:"queryType,omitempty"` // "A", "TXT"
+
+	Rule  string `json:"rule,omitempty"` // "endpoint egress[0]", "NetworkACL/office default"
+	Note  string `json:"note,omitempty"`
+	Count uint64 `json:"count,omitempty"` // of lost records
+}
+
+// FlowRequest asks for a page of flow records: POST /v1/flows -> 200 FlowPage. Each
+// filter narrows the page, but none hides a loss.
+type FlowRequest struct {
+	// Endpoint is a name as in TraceRequest, also of a deleted endpoint. Empty: all.
+	Endpoint string `json:"endpoint,omitempty"`
+	// After is Next of the previous page. It stays valid if mknetd restarts.
+	After string `json:"after,omitempty"`
+	// Wait makes mknetd wait up to 10 s for a record, if it has none.
+	Wait bool `json:"wait,omitempty"`
+
+	Since     time.Time    `json:"since,omitzero"`
+	Verdict   string       `json:"verdict,omitempty"`
+	Direction string       `json:"direction,omitempty"`
+	Protocol  string       `json:"protocol,omitempty"`
+	Peer      netip.Prefix `json:"peer,omitzero"`
+	Port      uint16       `json:"port,omitempty"`
+	Name      string       `json:"name,omitempty"` // "example.org", "*.example.org" or "*"
+}
+
+// FlowPage has records, the oldest first.
+type FlowPage struct {
+	Flows []Flow `json:"flows"`
+	Next  string `json:"next"`
+	More  bool   `json:"more,omitempty"`  // the next page is ready, even if this one is empty
+	Ended bool   `json:"ended,omitempty"` // the endpoint is deleted or no longer recorded
+}
