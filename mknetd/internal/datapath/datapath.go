@@ -62,6 +62,8 @@ type Datapath struct {
 
 	traces tracer
 
+	resolving resolving
+
 	shapedMu   sync.Mutex
 	shaped     map[int]bool                    // indexes of links with a shaping qdisc, see shaping.go
 	listQdiscs func() ([]netlink.Qdisc, error) // qdiscs of all links; a field for tests
@@ -122,7 +124,7 @@ func (d *Datapath) open() error {
 
 // shared are the maps that all builds use together. Links and netfilter run stubs that
 // jump into the first two; the others hold counters and flows. See bpf/maps.h.
-var shared = map[string]bool{"programs": true, "host_programs": true, "counts": true, "flows": true, "delivered": true, "policy_conntrack": true, "policy_overflow": true, "policy_fragments": true}
+var shared = map[string]bool{"programs": true, "host_programs": true, "counts": true, "flows": true, "delivered": true, "policy_conntrack": true, "policy_overflow": true, "policy_fragments": true, "learned_holder": true, "names_holder": true}
 
 // policies are the maps that each process fills anew. So a packet is judged either by
 // all old policies or by all new ones.
@@ -293,6 +295,7 @@ func (d *Datapath) Close() error {
 	for _, m := range slices.Concat(slices.Collect(maps.Values(d.maps)), slices.Collect(maps.Values(d.before))) {
 		m.Close()
 	}
+	d.resolving.close()
 	if d.links != nil {
 		d.links.Close()
 	}

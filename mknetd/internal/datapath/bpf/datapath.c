@@ -25,6 +25,7 @@
 #include "fragments.h"
 #include "guard.h"
 #include "maps.h"
+#include "names_maps.h"
 #include "packet.h"
 #include "policy.h"
 #include "ports.h"

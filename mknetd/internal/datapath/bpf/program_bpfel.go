@@ -205,6 +205,8 @@ const (
 	ProgramMapHost              = "host"
 	ProgramMapHostBroadcasts    = "host_broadcasts"
 	ProgramMapHostPrograms      = "host_programs"
+	ProgramMapLearnedHolder     = "learned_holder"
+	ProgramMapNamesHolder       = "names_holder"
 	ProgramMapPolicyConntrack   = "policy_conntrack"
 	ProgramMapPolicyFragments   = "policy_fragments"
 	ProgramMapPolicyIdentity    = "policy_identity"
@@ -314,6 +316,8 @@ type ProgramMapSpecs struct {
 	Host              *ebpf.MapSpec `ebpf:"host"`
 	HostBroadcasts    *ebpf.MapSpec `ebpf:"host_broadcasts"`
 	HostPrograms      *ebpf.MapSpec `ebpf:"host_programs"`
+	LearnedHolder     *ebpf.MapSpec `ebpf:"learned_holder"`
+	NamesHolder       *ebpf.MapSpec `ebpf:"names_holder"`
 	PolicyConntrack   *ebpf.MapSpec `ebpf:"policy_conntrack"`
 	PolicyFragments   *ebpf.MapSpec `ebpf:"policy_fragments"`
 	PolicyIdentity    *ebpf.MapSpec `ebpf:"policy_identity"`
@@ -373,6 +377,8 @@ type ProgramMaps struct {
 	Host              *ebpf.Map `ebpf:"host"`
 	HostBroadcasts    *ebpf.Map `ebpf:"host_broadcasts"`
 	HostPrograms      *ebpf.Map `ebpf:"host_programs"`
+	LearnedHolder     *ebpf.Map `ebpf:"learned_holder"`
+	NamesHolder       *ebpf.Map `ebpf:"names_holder"`
 	PolicyConntrack   *ebpf.Map `ebpf:"policy_conntrack"`
 	PolicyFragments   *ebpf.Map `ebpf:"policy_fragments"`
 	PolicyIdentity    *ebpf.Map `ebpf:"policy_identity"`
@@ -403,6 +409,8 @@ func (m *ProgramMaps) Close() error {
 		m.Host,
 		m.HostBroadcasts,
 		m.HostPrograms,
+		m.LearnedHolder,
+		m.NamesHolder,
 		m.PolicyConntrack,
 		m.PolicyFragments,
 		m.PolicyIdentity,

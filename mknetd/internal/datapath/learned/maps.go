@@ -1,0 +1,103 @@
+package learned
+
+import (
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+
+	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
+)
+
+// Sizes of the maps. Each takes about 128 MiB if it is full.
+const nodeAddresses, nodeNames = 1 << 19, 1 << 18
+
+// Maps are the pinned maps.
+type Maps struct {
+	Learned, Names *ebpf.Map
+	Secret         Secret
+}
+
+// Ensure opens the maps that are pinned in dir, and creates missing ones.
+func Ensure(dir string) (*Maps, error) { return open(dir, true) }
+
+// Open opens the maps. The error is os.ErrNotExist if no rule has had a name yet.
+func Open(dir string) (*Maps, error) { return open(dir, false) }
+
+func open(dir string, create bool) (*Maps, error) {
+	take := func(spec *ebpf.MapSpec) (*ebpf.Map, error) {
+		path := filepath.Join(dir, spec.Name)
+		m, err := ebpf.LoadPinnedMap(path, nil)
+		if create && errors.Is(err, os.ErrNotExist) {
+			if m, err = ebpf.NewMap(spec); err == nil {
+				err = m.Pin(path)
+			}
+		}
+		if err != nil {
+			m.Close()
+			return nil, fmt.Errorf("map %s: %w", path, err)
+		}
+		return m, nil
+	}
+	m := &Maps{}
+	_, _ = rand.Read(m.Secret[:]) // never fails
+	secret, err := take(&ebpf.MapSpec{
+		Name: "names_secret", Type: ebpf.Array, KeySize: 4, ValueSize: uint32(len(m.Secret)), MaxEntries: 1,
+		Contents: []ebpf.MapKV{{Key: uint32(0), Value: m.Secret}},
+	})
+	if err != nil {
+		return nil, err
+	}
+	defer secret.Close()
+	if err = secret.Lookup(uint32(0), &m.Secret); err == nil {
+		m.Names, err = take(hashSpec("names", NameKey{}, Name{}, nodeNames))
+	}
+	if err == nil {
+		m.Learned, err = take(hashSpec("learned", Key{}, Entry{}, nodeAddresses))
+	}
+	if err != nil {
+		m.Close()
+		return nil, err
+	}
+	return m, nil
+}
+
+func hashSpec(name string, key, value any, entries uint32) *ebpf.MapSpec {
+	return &ebpf.MapSpec{
+		Name: name, Type: ebpf.Hash, Flags: unix.BPF_F_NO_PREALLOC, MaxEntries: entries,
+		KeySize: uint32(binary.Size(key)), ValueSize: uint32(binary.Size(value)),
+	}
+}
+
+// Close closes the maps. Their pins stay.
+func (m *Maps) Close() {
+	m.Learned.Close()
+	m.Names.Close()
+}
+
+// Put replaces the names of an address, without the limits of a Writer.
+func (m *Maps) Put(endpoint uint64, address netip.Addr, flags uint32, expires Tick, names ...Name) error {
+	if len(names) > Slots {
+		return fmt.Errorf("address %s: %d names, at most %d fit", address, len(names), Slots)
+	}
+	e := Entry{Key: Key{endpoint, address.As16()}, Flags: flags}
+	for i, n := range names {
+		if err := m.putName(endpoint, &n); err != nil {
+			return err
+		}
+		e.Names[i] = Slot{ID: n.ID(), Expires: expires}
+	}
+	return m.Learned.Put(&e.Key, &e)
+}
+
+// putName never replaces a value, because a program may be reading it.
+func (m *Maps) putName(endpoint uint64, n *Name) error {
+	if err := m.Names.Update(&NameKey{endpoint, n.ID()}, n, ebpf.UpdateNoExist); err != nil && !errors.Is(err, ebpf.ErrKeyExist) {
+		return fmt.Errorf("map names: %w", err)
+	}
+	return nil
+}
