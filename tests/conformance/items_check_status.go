@@ -1,6 +1,7 @@
 package main
 
 import (
+	"slices"
 	"strings"
 
 	"mknet/tests/netlab"
@@ -64,14 +65,19 @@ var checkItems = []item{
 	}},
 	{"CHECK fails on missing rules, shaping, reservation or daemon", "0.4.0", func(p *probe) {
 		a, _ := p.fresh()
-		rules := p.newRules()
+		rules, saved := p.newRules(), p.host("iptables-save")+"\n"
 		for i := range min(len(rules), 4) { // a few rules from the whole list
 			r := rules[i*(len(rules)-1)/max(1, min(len(rules), 4)-1)]
-			saved := p.host("iptables-save")
-			p.restore("*"+r.table+"\n-D"+r.line[2:]+"\nCOMMIT\n", "--noflush")
-			p.refused("CHECK", a, "without the rule "+r.line)
-			p.restore(saved + "\n")
+			p.restore(strings.Replace(saved, r.line+"\n", "", 1))
+			// A daemon may put the rule back at any time.
+			if reply := p.do("CHECK", a); reply.exit == 0 && !slices.Contains(p.newRules(), r) {
+				p.errorf("CHECK without the rule %s: want an error, got %s", r.line, reply)
+			}
 		}
+		process.Until(p.plugin.settle, func() bool { // its repair may cross ours
+			p.restore(saved)
+			return p.do("CHECK", a).exit == 0
+		})
 		p.ok("CHECK", a, "with all rules")
 		if p.plugin.forget != nil {
 			p.must(p.plugin.forget(p.network, a.id))

@@ -125,6 +125,32 @@ func TestManualChangesAreRepaired(t *testing.T) {
 	}
 }
 
+// On a full node the next audit of an endpoint is minutes away, so CHECK must not wait for it.
+func TestCheckPassesAfterAManualFix(t *testing.T) {
+	n := node.New(t, "auditInterval: 10h")
+	ep := n.Add(t, "c1", netlab.New(t), "eth0")
+	degraded := func(want bool) {
+		t.Helper()
+		netlab.Eventually(t, node.Patience, func() error {
+			if got := n.Endpoint(t, ep.Generation).Degraded; len(got) > 0 != want {
+				return fmt.Errorf("the record has the faults %q", got)
+			}
+			return nil
+		})
+	}
+	netlab.Run(t, "mount", "--bind", "/dev/null", ep.Namespace.Path)
+	askForAudit(t, n)
+	degraded(true)
+	n.DoctorNames(t, "namespace of a container is gone")
+	netlab.Run(t, "umount", "--lazy", ep.Namespace.Path)
+	if err := n.Check(t, ep); err != nil {
+		t.Errorf("CHECK after the fix: %v", err)
+	}
+	degraded(false)
+	n.Boot(t, ep, "g1")
+	n.DoctorSilent(t)
+}
+
 // connect opens a connection from a namespace to a new server.
 func connect(t *testing.T, from, to *netlab.Namespace, address string) (client, server net.Conn) {
 	t.Helper()

@@ -51,6 +51,10 @@ func (e *Engine) Check(ctx context.Context, gen endpoint.Generation, sel api.Sel
 		}
 		faults = append(faults, inside...)
 	}
+	if len(faults) == 0 && len(ep.Degraded) > 0 { // fixed since the last audit
+		ep.Degraded = nil
+		e.queue.Add(gen)
+	}
 	shared, err := e.firewall.CheckShared(ctx)
 	if err != nil {
 		return api.CheckReply{}, err
