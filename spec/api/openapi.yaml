@@ -63,6 +63,7 @@ paths:
         - {name: containerID, in: query, schema: {type: string}}
         - {name: ifName, in: query, schema: {type: string}}
         - {name: state, in: query, schema: {$ref: "#/components/schemas/State"}}
+        - {name: name, in: query, schema: {type: string}, description: "as on the command line: an address, a pod, a container ID or the beginning of a generation"}
         - {name: sandboxID, in: query, schema: {type: string}}
       responses:
         "200":
@@ -349,6 +350,44 @@ paths:
             application/json:
               schema: {$ref: "#/components/schemas/PolicyList"}
         default: {$ref: "#/components/responses/Error"}
+  /v1/endpoints/{generation}/policy:
+    parameters: [{$ref: "#/components/parameters/generation"}]
+    get:
+      operationId: endpointPolicy
+      summary: the endpoint's own policy; NOT_FOUND if it has none
+      x-remote: true
+      responses:
+        "200":
+          description: the policy
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Policy"}
+        default: {$ref: "#/components/responses/Error"}
+    put:
+      operationId: setEndpointPolicy
+      summary: replace the endpoint's own policy
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/Policy"}
+      responses:
+        "200":
+          description: stored and enforced
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/PolicyChange"}
+        default: {$ref: "#/components/responses/Error"}
+    delete:
+      operationId: removeEndpointPolicy
+      summary: remove the endpoint's own policy, if it has one
+      responses:
+        "200":
+          description: removed
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/PolicyChange"}
+        default: {$ref: "#/components/responses/Error"}
   /v1/policy/apply:
     post:
       operationId: applyPolicy
@@ -465,6 +504,7 @@ components:
         tap: {$ref: "#/components/schemas/TAP"}
         device: {type: string, description: "mode netdev: the NIC to borrow from the host"}
         guest: {$ref: "#/components/schemas/Guest"}
+        policy: {$ref: "#/components/schemas/Policy"}
         noDHCP: {type: boolean, description: "modes tap and netdev: mknetd does not reply to DHCP requests"}
         ipMasq: {type: boolean, description: "mode veth: packets to other hosts get the node's address. Absent means false; mk-cni sends true by default"}
         pool: {type: string, description: "mode veth: name of a pool; empty: chosen by the pod's namespace"}
@@ -669,6 +709,7 @@ components:
         tap: {$ref: "#/components/schemas/TAP"}
         device: {type: string, description: "mode netdev: the NIC to borrow from the host"}
         guest: {$ref: "#/components/schemas/Guest"}
+        policy: {$ref: "#/components/schemas/Policy"}
         noDHCP: {type: boolean, description: "modes tap and netdev: mknetd does not reply to DHCP requests"}
         ipMasq: {type: boolean, description: "not for PROVISION"}
         pool: {type: string, description: "not for PROVISION"}
@@ -917,6 +958,7 @@ components:
         tap: {$ref: "#/components/schemas/TAP"}
         device: {$ref: "#/components/schemas/Device"}
         guest: {$ref: "#/components/schemas/Guest"}
+        policy: {$ref: "#/components/schemas/Policy"}
         noDHCP: {type: boolean, description: "modes tap and netdev: mknetd does not reply to DHCP requests"}
         ipMasq: {type: boolean, description: "for a pod: packets to other hosts get the node's address"}
         hostLink: {type: string, description: "host veth, primary root namespace"}
@@ -999,6 +1041,14 @@ components:
         startTime: {type: string, pattern: "^[0-9]+$", description: "field 22 of /proc/PID/stat, clock ticks since boot"}
         uid: {type: integer}
         comm: {type: string}
+    Policy:
+      description: "An endpoint's own policy: the spec of a SecurityGroup, see docs/policy.md. At most 128 KiB."
+      type: object
+      additionalProperties: false
+      properties:
+        egressDefault: {type: string, enum: [allow, deny, reject]}
+        egress: {type: array, items: {type: object, description: "to, protocol and ports"}}
+        ingress: {type: array, items: {type: object, description: "from, protocol and ports"}}
     PolicyApplyRequest:
       description: "Applies policy documents, all or none."
       type: object

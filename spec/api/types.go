@@ -38,6 +38,7 @@ type CreateRequest struct {
 	NoDNAT     bool                `json:"noDNAT,omitempty"`
 	Bandwidth  *endpoint.Bandwidth `json:"bandwidth,omitempty"`
 	Pod        endpoint.Pod        `json:"pod,omitzero"`
+	Policy     endpoint.Policy     `json:"policy,omitempty"` // applies from the first packet
 
 	// Only for guests with a NIC.
 	TAP    endpoint.TAP   `json:"tap,omitzero"`

@@ -128,6 +128,7 @@ type Endpoint struct {
 	NoDNAT     bool       `json:"noDNAT,omitempty"`    // closes a masqueraded pod to DNAT from outside, whatever Publishes says
 	Bandwidth  *Bandwidth `json:"bandwidth,omitempty"`
 	Pod        Pod        `json:"pod,omitzero"`
+	Policy     Policy     `json:"policy,omitempty"` // see SetPolicy
 
 	CreatedAt time.Time `json:"createdAt"`
 	// CreatedSinceBoot is CreatedAt on CLOCK_BOOTTIME, in the boot of Namespace; 0:

@@ -50,8 +50,8 @@ func (r *reader) networkACL(h Header, v any) *NetworkACL {
 	spec := r.object("spec", v, "ingress", "egress")
 	a.Spec.Ingress = r.aclRules("spec.ingress", r.list("spec", spec, "ingress", MaxRules))
 	a.Spec.Egress = r.aclRules("spec.egress", r.list("spec", spec, "egress", MaxRules))
-	r.capacity(a.Rules(Ingress))
-	r.capacity(a.Rules(Egress))
+	r.capacity("spec", a.Rules(Ingress))
+	r.capacity("spec", a.Rules(Egress))
 	return a
 }
 
@@ -84,42 +84,55 @@ func (r *reader) aclRules(path string, items []any) []ACLRule {
 func (r *reader) securityGroup(h Header, v any) *SecurityGroup {
 	g := &SecurityGroup{Header: h}
 	defer r.keepVersion(&g.Header)
-	spec := r.object("spec", v, "ingress", "egress", "egressDefault")
-	g.Spec.EgressDefault = Action(r.oneOf("spec", spec, "egressDefault", false, string(Allow), string(Deny)))
-	for i, item := range r.list("spec", spec, "ingress", MaxRules) {
-		p := index("spec.ingress", i)
+	g.Spec = r.groupSpec("spec", v)
+	return g
+}
+
+func (r *reader) groupSpec(path string, v any) SecurityGroupSpec {
+	var g SecurityGroup
+	spec := r.object(path, v, "ingress", "egress", "egressDefault")
+	g.Spec.EgressDefault = Action(r.oneOf(path, spec, "egressDefault", false, string(Allow), string(Deny), string(Reject)))
+	for i, item := range r.list(path, spec, "ingress", MaxRules) {
+		p := index(join(path, "ingress"), i)
 		if m := r.object(p, item, "from", "protocol", "ports"); m != nil {
 			rule := GroupIngress{From: r.peers(p, m, "from"), Protocol: r.protocol(p, m)}
 			rule.Ports = r.ports(p, m, rule.Protocol)
 			g.Spec.Ingress = append(g.Spec.Ingress, rule)
 		}
 	}
-	for i, item := range r.list("spec", spec, "egress", MaxRules) {
-		p := index("spec.egress", i)
+	for i, item := range r.list(path, spec, "egress", MaxRules) {
+		p := index(join(path, "egress"), i)
 		if m := r.object(p, item, "to", "protocol", "ports"); m != nil {
 			rule := GroupEgress{To: r.peers(p, m, "to"), Protocol: r.protocol(p, m)}
 			rule.Ports = r.ports(p, m, rule.Protocol)
 			g.Spec.Egress = append(g.Spec.Egress, rule)
 		}
 	}
-	r.capacity(g.Rules(Ingress))
-	r.capacity(g.Rules(Egress))
-	return g
+	r.capacity(path, g.Rules(Ingress))
+	r.capacity(path, g.Rules(Egress))
+	return g.Spec
 }
 
 func (r *reader) peers(path string, m map[string]any, name string) []Peer {
 	var out []Peer
 	for i, item := range r.list(path, m, name, MaxItems) {
 		p := index(join(path, name), i)
-		f := r.object(p, item, "cidr", "securityGroupRef")
+		f := r.object(p, item, "cidr", "securityGroupRef", "domain", "private")
 		if f == nil {
 			continue
 		}
 		ref, group := f["securityGroupRef"]
 		_, cidr := f["cidr"]
+		_, domain := f["domain"]
 		switch {
-		case group == cidr:
-			r.fault(p, "needs exactly one of cidr and securityGroupRef")
+		case domain && name == "from":
+			r.fault(join(p, "domain"), "works only in egress rules")
+		case domain && !group && !cidr:
+			out = append(out, r.domain(p, f))
+		case domain || group == cidr:
+			r.fault(p, "needs exactly one of cidr and securityGroupRef, or for egress a domain instead")
+		case f["private"] != nil:
+			r.fault(join(p, "private"), "works only with domain")
 		case group:
 			to := r.ref(join(p, "securityGroupRef"), ref)
 			out = append(out, Peer{Group: &to})
@@ -131,9 +144,9 @@ func (r *reader) peers(path string, m map[string]any, name string) []Peer {
 }
 
 // capacity adds a fault for every exceeded limit of a direction.
-func (r *reader) capacity(rules Rules) {
+func (r *reader) capacity(path string, rules Rules) {
 	for _, over := range rules.Over() {
-		r.fault("spec."+rules.Direction.String(), "%s", over)
+		r.fault(join(path, rules.Direction.String()), "%s", over)
 	}
 }
 

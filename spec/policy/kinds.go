@@ -41,7 +41,12 @@ type Key struct {
 	Name string `json:"name"`
 }
 
-func (k Key) String() string { return string(k.Kind) + "/" + k.Name }
+func (k Key) String() string {
+	if k == OwnKey {
+		return string(k.Kind)
+	}
+	return string(k.Kind) + "/" + k.Name
+}
 
 // Compare orders keys by kind, then name.
 func (k Key) Compare(o Key) int {
@@ -100,6 +105,8 @@ const (
 	Allow Action = "allow"
 	Deny  Action = "deny"
 	Pass  Action = "pass"
+	// Reject is only for EgressDefault. It is Deny, and the sender gets an error at once.
+	Reject Action = "reject"
 )
 
 // SecurityGroup has rules that allow packets of the endpoints in the group.
@@ -113,7 +120,7 @@ type SecurityGroupSpec struct {
 	Ingress []GroupIngress `json:"ingress,omitempty"`
 	Egress  []GroupEgress  `json:"egress,omitempty"`
 	// EgressDefault is for packets that leave an endpoint if none of its groups has an
-	// egress rule. Empty means Allow.
+	// egress rule. Empty means Allow. Reject also applies to packets that match no rule.
 	EgressDefault Action `json:"egressDefault,omitempty"`
 }
 
@@ -131,10 +138,12 @@ type GroupEgress struct {
 	Ports    []PortRange `json:"ports,omitempty"` // destination ports; empty: every packet
 }
 
-// Peer is a range of addresses, or the endpoints in a group.
+// Peer is a range of addresses, the endpoints in a group or, for egress, a Domain.
 type Peer struct {
-	CIDR  netip.Prefix `json:"cidr,omitzero"`
-	Group *Ref         `json:"securityGroupRef,omitempty"`
+	CIDR    netip.Prefix `json:"cidr,omitzero"`
+	Group   *Ref         `json:"securityGroupRef,omitempty"`
+	Domain  string       `json:"domain,omitempty"`
+	Private bool         `json:"private,omitempty"`
 }
 
 // Ref names another document.

@@ -89,10 +89,10 @@ func TestParseRefuses(t *testing.T) {
 			`NetworkACL/a: spec.ingress[0].ports[6].port: is "http", want a whole number from 1 to 65535`,
 		}},
 		{"peers", group + "  egressDefault: drop\n  ingress:\n  - to: []\n  egress:\n  - to: [{}, {cidr: 10.0.0.0/8, securityGroupRef: {name: g}}, {securityGroupRef: g}, {securityGroupRef: {}}]\n", []string{
-			`SecurityGroup/g: spec.egressDefault: is "drop", want allow or deny`,
+			`SecurityGroup/g: spec.egressDefault: is "drop", want allow or deny or reject`,
 			"SecurityGroup/g: spec.ingress[0].to: is not a field here (known: from, protocol, ports)",
-			"SecurityGroup/g: spec.egress[0].to[0]: needs exactly one of cidr and securityGroupRef",
-			"SecurityGroup/g: spec.egress[0].to[1]: needs exactly one of cidr and securityGroupRef",
+			"SecurityGroup/g: spec.egress[0].to[0]: needs exactly one of cidr and securityGroupRef, or for egress a domain instead",
+			"SecurityGroup/g: spec.egress[0].to[1]: needs exactly one of cidr and securityGroupRef, or for egress a domain instead",
 			`SecurityGroup/g: spec.egress[0].to[2].securityGroupRef: is "g", want an object with name`,
 			"SecurityGroup/g: spec.egress[0].to[3].securityGroupRef.name: is missing",
 		}},

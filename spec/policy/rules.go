@@ -52,6 +52,7 @@ type Rules struct {
 	Direction Direction
 	Default   Action
 	List      []Rule
+	Reject    bool `json:",omitempty"` // the sender of a denied packet gets an error
 
 	// For programs of release c50ccfd. They have no effect on packets.
 	Policy    Key  `json:"-"` // the document with the Default
@@ -66,6 +67,7 @@ type Rule struct {
 	CIDRs    []netip.Prefix // IPv4, canonical
 	Ranges   []AddressRange // more addresses; each counts as one CIDR
 	Groups   []string       // the peer must be in one of these
+	Domains  []Domain       `json:",omitempty"` // only for egress
 	Policy   Key            // the document of the rule
 	Path     string         // place in that document, "spec.ingress[3]"
 
@@ -112,13 +114,15 @@ func (a *NetworkACL) Rules(d Direction) Rules {
 func (g *SecurityGroup) Rules(d Direction) Rules {
 	out := Rules{Tier: TierGroups, Direction: d, Default: Deny, Policy: g.Key(), Restricts: true}
 	add := func(i int, peers []Peer, p Protocol, ports []PortRange) {
-		rule := Rule{Action: Pass, Allow: true, Protocol: p, Ports: ports, Policy: g.Key(), Path: index("spec."+d.String(), i)}
+		rule := Rule{Action: Pass, Allow: true, Protocol: p, Ports: ports, Policy: g.Key(), Path: index(g.path(d), i)}
 		if len(peers) == 0 {
 			rule.CIDRs = anyPeer
 		}
 		for _, peer := range peers {
 			if peer.Group != nil {
 				rule.Groups = append(rule.Groups, peer.Group.Name)
+			} else if peer.Domain != "" {
+				rule.Domains = append(rule.Domains, Domain{peer.Domain, peer.Private})
 			} else {
 				rule.CIDRs = append(rule.CIDRs, peer.CIDR)
 			}
@@ -134,7 +138,8 @@ func (g *SecurityGroup) Rules(d Direction) Rules {
 	for i, r := range g.Spec.Egress {
 		add(i, r.To, r.Protocol, r.Ports)
 	}
-	if len(g.Spec.Egress) == 0 && g.Spec.EgressDefault != Deny {
+	out.Reject = g.Spec.EgressDefault == Reject
+	if len(g.Spec.Egress) == 0 && g.Spec.EgressDefault != Deny && !out.Reject {
 		out.Default, out.Restricts = Pass, false
 	}
 	return out
@@ -143,16 +148,20 @@ func (g *SecurityGroup) Rules(d Direction) Rules {
 // Limits of one direction: for a document, and for all SecurityGroups of an endpoint
 // together.
 const (
-	MaxItems = 256 // ports or peers of one rule; with more, Kubernetes refuses the schema as too slow
-	MaxRules = 1024
-	MaxCIDRs = 2047 // different ranges
-	MaxPorts = 2047 // different pairs of protocol and port range
+	MaxItems   = 256 // ports or peers of one rule; with more, Kubernetes refuses the schema as too slow
+	MaxRules   = 1024
+	MaxCIDRs   = 2047 // different ranges
+	MaxPorts   = 2047 // different pairs of protocol and port range
+	MaxDomains = 2047 // different patterns
 )
 
 // Over returns one line for every exceeded limit.
 func (rs Rules) Over() (out []string) {
-	cidrs, ports := map[any]bool{}, map[[3]uint16]bool{}
+	cidrs, ports, domains := map[any]bool{}, map[[3]uint16]bool{}, map[string]bool{}
 	for _, r := range rs.List {
+		for _, d := range r.Domains {
+			domains[d.Pattern] = true
+		}
 		for _, p := range r.CIDRs {
 			cidrs[p] = true
 		}
@@ -166,7 +175,7 @@ func (rs Rules) Over() (out []string) {
 	for _, c := range []struct {
 		what     string
 		n, limit int
-	}{{"rules", len(rs.List), MaxRules}, {"different CIDRs", len(cidrs), MaxCIDRs}, {"different ports", len(ports), MaxPorts}} {
+	}{{"rules", len(rs.List), MaxRules}, {"different CIDRs", len(cidrs), MaxCIDRs}, {"different ports", len(ports), MaxPorts}, {"different domains", len(domains), MaxDomains}} {
 		if c.n > c.limit {
 			out = append(out, fmt.Sprintf("has %d %s, at most %d fit", c.n, c.what, c.limit))
 		}

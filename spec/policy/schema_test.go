@@ -47,6 +47,8 @@ func fields(t reflect.Type) schema {
 			out.Properties[name] = fields(t.Field(i).Type)
 		}
 		return out
+	case reflect.Bool:
+		return schema{Type: "boolean"}
 	case reflect.Uint16:
 		return integer
 	}
@@ -86,6 +88,9 @@ func TestSchemasHaveAllFields(t *testing.T) {
 		policy.APIVersion + " SecurityGroup": fields(reflect.TypeFor[policy.SecurityGroupSpec]()),
 		policy.APIVersion + " Attachment":    fields(reflect.TypeFor[policy.AttachmentSpec]()),
 	}
+	from := want[policy.APIVersion+" SecurityGroup"].Properties["ingress"].Items.Properties["from"].Items
+	delete(from.Properties, "domain") // only for egress
+	delete(from.Properties, "private")
 	if a, b := asYAML(t, got), asYAML(t, want); a != b {
 		t.Errorf("the schemas have\n%s\nwant\n%s", a, b)
 	}

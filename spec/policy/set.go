@@ -49,20 +49,23 @@ func NewSet(objects ...Object) (*Set, error) {
 
 func (s *Set) checkRules(faults *Error) {
 	for _, name := range slices.Sorted(maps.Keys(s.groups)) {
-		g := s.groups[name]
-		check := func(path string, peers []Peer) {
-			for i, p := range peers {
-				if p.Group != nil && s.groups[p.Group.Name] == nil {
-					faults.add(g.Key().String(), index(path, i)+".securityGroupRef.name", "SecurityGroup %q does not exist", p.Group.Name)
-				}
+		s.checkGroup(s.groups[name], s.groups[name].Key().String(), faults)
+	}
+}
+
+func (s *Set) checkGroup(g *SecurityGroup, document string, faults *Error) {
+	check := func(path string, peers []Peer) {
+		for i, p := range peers {
+			if p.Group != nil && s.groups[p.Group.Name] == nil {
+				faults.add(document, index(path, i)+".securityGroupRef.name", "SecurityGroup %q does not exist", p.Group.Name)
 			}
 		}
-		for i, r := range g.Spec.Ingress {
-			check(index("spec.ingress", i)+".from", r.From)
-		}
-		for i, r := range g.Spec.Egress {
-			check(index("spec.egress", i)+".to", r.To)
-		}
+	}
+	for i, r := range g.Spec.Ingress {
+		check(index(g.path(Ingress), i)+".from", r.From)
+	}
+	for i, r := range g.Spec.Egress {
+		check(index(g.path(Egress), i)+".to", r.To)
 	}
 }
 
@@ -198,6 +201,7 @@ func (p Policies) Rules() (out []Rules) {
 		for _, g := range p.Groups {
 			r := g.Rules(d)
 			all.List = append(all.List, r.List...)
+			all.Reject = all.Reject || r.Reject
 			if r.Default == Deny && all.Default != Deny {
 				all.Default, all.Policy, all.Restricts = Deny, r.Policy, true
 			}

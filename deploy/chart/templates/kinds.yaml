@@ -39,7 +39,7 @@ items:
                       message: ports need protocol tcp, udp or sctp
                     properties:
                       priority: {type: integer, minimum: 1, maximum: 65535}
-                      action: &action {type: string, enum: [allow, deny]}
+                      action: {type: string, enum: [allow, deny]}
                       cidr: &cidr
                         type: string
                         maxLength: 18
@@ -87,7 +87,7 @@ items:
             spec:
               type: object
               properties:
-                egressDefault: *action
+                egressDefault: {type: string, enum: [allow, deny, reject]}
                 ingress:
                   type: array
                   maxItems: 1024
@@ -97,7 +97,7 @@ items:
                     properties:
                       protocol: *protocol
                       ports: *ports
-                      from: &peers
+                      from:
                         description: Without peers, the rule matches packets of every peer.
                         type: array
                         maxItems: 256
@@ -120,7 +120,26 @@ items:
                     properties:
                       protocol: *protocol
                       ports: *ports
-                      to: *peers
+                      to:
+                        description: Without peers, the rule matches packets to every peer.
+                        type: array
+                        maxItems: 256
+                        items:
+                          type: object
+                          x-kubernetes-validations:
+                          - rule: "has(self.domain) ? !has(self.cidr) && !has(self.securityGroupRef) : has(self.cidr) != has(self.securityGroupRef)"
+                            message: needs exactly one of cidr, securityGroupRef and domain
+                          - {rule: has(self.domain) || !has(self.private), message: private works only with domain}
+                          properties:
+                            cidr: *cidr
+                            securityGroupRef: *ref
+                            domain:
+                              description: A name, '*.' and a name for all names below it, or '*'.
+                              type: string
+                              maxLength: 253
+                              pattern: '^(\*|(\*\.([\w-]{1,63}\.){0,13}|([\w-]{1,63}\.)*)[\w-]{1,63}\.?)$'
+                              not: {pattern: '(^|\.)\d+\.?$'}
+                            private: {type: boolean, description: The domain also opens private addresses and those of the node.}
 - apiVersion: apiextensions.k8s.io/v1
   kind: CustomResourceDefinition
   metadata: {name: attachments.mknet.internal}

@@ -24,6 +24,7 @@ type Runtime struct {
 	PortMappings json.RawMessage // nil: none
 	IPRanges     json.RawMessage // nil: none; for the IPAM plugin
 	Bandwidth    *endpoint.Bandwidth
+	Policy       endpoint.Policy
 }
 
 func readRuntime(p *parser, raw json.RawMessage) error {
@@ -33,11 +34,15 @@ func readRuntime(p *parser, raw json.RawMessage) error {
 	}
 	seen := map[string]bool{}
 	for _, m := range members {
-		switch strings.Join(strings.Fields(string(m.raw)), "") {
-		case "null", `""`, "[]", "{}":
-			continue // asks for nothing
-		}
 		name := strings.ToLower(m.key)
+		switch strings.Join(strings.Fields(string(m.raw)), "") {
+		case "null":
+			continue
+		case `""`, "[]", "{}":
+			if name != "policy" { // an empty value in a template must not open the endpoint
+				continue // asks for nothing
+			}
+		}
 		key := "runtimeConfig." + m.key[:min(len(m.key), 64)]
 		if seen[name] {
 			p.add(types.ErrInvalidNetworkConfig, key, m.raw, "is given twice")
@@ -61,6 +66,8 @@ func readRuntime(p *parser, raw json.RawMessage) error {
 			p.Runtime.PortMappings = m.raw
 		case "ipranges":
 			p.Runtime.IPRanges = m.raw
+		case "policy":
+			err = json.Unmarshal(m.raw, &p.Runtime.Policy)
 		case "bandwidth":
 			var b endpoint.Bandwidth
 			if json.Unmarshal(m.raw, &b) != nil {

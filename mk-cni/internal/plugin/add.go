@@ -122,6 +122,7 @@ func (c *call) createRequest() (api.CreateRequest, error) {
 		Publishes:  c.conf.PublishPorts,
 		Bandwidth:  c.conf.Runtime.Bandwidth,
 		Pod:        c.args.Pod,
+		Policy:     c.conf.Runtime.Policy,
 		TAP:        tap,
 		Device:     c.conf.Device,
 		Guest:      c.conf.Guest,

@@ -192,7 +192,7 @@ func (c *call) prepare(w http.ResponseWriter) error {
 // noRoute returns an error with the methods that the path supports, if any.
 func (c *call) noRoute(w http.ResponseWriter) error {
 	var allow []string
-	for _, m := range []string{http.MethodGet, http.MethodPost, http.MethodDelete} {
+	for _, m := range []string{http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete} {
 		if _, ok := c.s.find(c.r, m); ok {
 			allow = append(allow, m)
 		}

@@ -118,6 +118,7 @@ func full() endpoint.Endpoint {
 	ep.DNS = endpoint.DNS{Nameservers: []string{"1.1.1.1"}, Domain: "d", Search: []string{"s"}, Options: []string{"o"}}
 	ep.Bandwidth = &endpoint.Bandwidth{IngressRate: 1, IngressBurst: 2, EgressRate: 3, EgressBurst: 4}
 	ep.Pod = endpoint.Pod{Namespace: "ns", Name: "p", UID: "u"}
+	ep.SetPolicy(`{"egressDefault":"reject"}`)
 	ep.EgressAddr = ep.Gateway
 	ep.TunUsed, ep.Publishes, ep.MainDefault = true, true, true
 	ep.Namespace.Owned = true
@@ -141,6 +142,7 @@ func TestRepliesMatchTheDocument(t *testing.T) {
 		"applyPolicy": `{"manifest":"{}"}`, "deletePolicy": `{"objects":[{"kind":"sg","name":"web"}]}`,
 	}
 	requests["check"] = `{` + at + `}`
+	requests["setEndpointPolicy"] = `{"egressDefault":"reject"}`
 	requests["trace"] = `{"from":"a","to":"b","protocol":"tcp","watchSeconds":3}`
 	fullEngine := &fake{
 		get: func(context.Context, endpoint.Generation) (endpoint.Endpoint, error) { return full(), nil },
@@ -158,7 +160,7 @@ func TestRepliesMatchTheDocument(t *testing.T) {
 		},
 	}
 	bare := &fake{get: func(context.Context, endpoint.Generation) (endpoint.Endpoint, error) {
-		return endpoint.Endpoint{Generation: gen, Attachment: att, Mode: endpoint.Veth, State: endpoint.Allocating}, nil
+		return endpoint.Endpoint{Generation: gen, Attachment: att, Mode: endpoint.Veth, State: endpoint.Allocating, Policy: "{}"}, nil
 	}}
 	failing := specapi.Error{Code: specapi.StaleGeneration, Message: "m", Details: []string{"d"}}
 	for name, engine := range map[string]*fake{"full": fullEngine, "bare": bare} {

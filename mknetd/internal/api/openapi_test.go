@@ -267,7 +267,7 @@ var attachmentOptional = []string{"Selector", "BindRequest", "DeleteRequest"}
 // CompareTypes lists every difference between the schemas and the Go types.
 func (d *Document) CompareTypes() []string {
 	var faults []string
-	seen := map[string]bool{"Generation": true, "MAC": true, "State": true, "Mode": true, "Access": true, "Outcome": true, "Address": true, "Prefix": true, "Code": true}
+	seen := map[string]bool{"Generation": true, "MAC": true, "State": true, "Mode": true, "Access": true, "Outcome": true, "Address": true, "Prefix": true, "Code": true, "Policy": true}
 	for _, b := range bodies {
 		t := reflect.TypeOf(b)
 		seen[t.Name()] = true
@@ -339,6 +339,8 @@ func (d *Document) compareType(s Schema, t reflect.Type, opts, at string) []stri
 		want, wantName = "string", "Address"
 	case reflect.TypeFor[netip.Prefix]():
 		want, wantName = "string", "Prefix"
+	case reflect.TypeFor[endpoint.Policy]():
+		want, wantName = "object", "Policy"
 	case reflect.TypeFor[time.Time]():
 		want = "string"
 	case reflect.TypeFor[time.Duration](): // in nanoseconds

@@ -17,6 +17,10 @@ func (f *fake) ApplyPolicy(_ context.Context, req specapi.PolicyApplyRequest, _ 
 	return specapi.PolicyChange{Results: []specapi.PolicyResult{{PolicyName: specapi.PolicyName{Kind: "SecurityGroup", Name: "web"}, Action: "created"}}, Warnings: []string{"w"}}, nil
 }
 
+func (f *fake) SetOwnPolicy(context.Context, endpoint.Generation, endpoint.Policy, endpoint.Process) (specapi.PolicyChange, error) {
+	return specapi.PolicyChange{Results: []specapi.PolicyResult{{PolicyName: specapi.PolicyName{Kind: "endpoint", Name: "web"}, Action: "changed"}}}, nil
+}
+
 func (f *fake) DeletePolicy(_ context.Context, req specapi.PolicyDeleteRequest, _ endpoint.Process) (specapi.PolicyChange, error) {
 	var out specapi.PolicyChange
 	for _, o := range req.Objects {

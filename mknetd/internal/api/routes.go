@@ -60,7 +60,7 @@ var routes = []route{
 	{pattern: "GET /metrics", status: http.StatusOK, remote: true, do: metrics},
 
 	{pattern: "POST /v1/endpoints", kind: change, status: http.StatusCreated, body: wantsBody, ns: true, remote: true, do: with(create)},
-	{pattern: "GET /v1/endpoints", kind: read, status: http.StatusOK, remote: true, query: []string{"network", "containerID", "ifName", "state", "sandboxID"}, do: list},
+	{pattern: "GET /v1/endpoints", kind: read, status: http.StatusOK, remote: true, query: []string{"network", "containerID", "ifName", "state", "sandboxID", "name"}, do: list},
 	{pattern: "GET /v1/endpoints/{generation}", kind: read, status: http.StatusOK, remote: true, do: func(ctx context.Context, e Engine, c *call) (any, error) { return e.Get(ctx, c.id) }},
 	{pattern: "DELETE /v1/endpoints/{generation}", kind: change, status: http.StatusOK, remote: true, do: func(ctx context.Context, e Engine, c *call) (any, error) {
 		return e.Delete(ctx, api.DeleteRequest{Selector: api.Selector{Generation: c.id}}, nil, c.peer)
@@ -101,6 +101,9 @@ var routes = []route{
 	{pattern: "GET /v1/policy", kind: read, status: http.StatusOK, remote: true, query: []string{"kind", "name"}, do: policies},
 	{pattern: "POST /v1/policy/apply", kind: survey, status: http.StatusOK, body: wantsBody, do: engineCall(Engine.ApplyPolicy)},
 	{pattern: "POST /v1/policy/delete", kind: survey, status: http.StatusOK, body: wantsBody, do: with(deletePolicy)},
+	{pattern: "GET /v1/endpoints/{generation}/policy", kind: read, status: http.StatusOK, remote: true, do: ownPolicy},
+	{pattern: "PUT /v1/endpoints/{generation}/policy", kind: change, status: http.StatusOK, body: wantsBody, do: with(setOwnPolicy)},
+	{pattern: "DELETE /v1/endpoints/{generation}/policy", kind: change, status: http.StatusOK, do: removeOwnPolicy},
 	{pattern: "POST /v1/trace", kind: trace, status: http.StatusOK, body: wantsBody, do: with(func(ctx context.Context, e Engine, c *call, req api.TraceRequest) (any, error) {
 		if compat.WantsLines(req) {
 			return traceInLines(ctx, c, req)
@@ -124,6 +127,9 @@ func list(ctx context.Context, e Engine, c *call) (any, error) {
 		return nil, api.Errorf(api.InvalidArgument, "state %.64q is not known", f.State)
 	}
 	eps, err := e.List(ctx, f)
+	if c.query.Has("name") {
+		eps = endpoint.Find(eps, c.query.Get("name"))
+	}
 	return api.EndpointList{Endpoints: eps}, err
 }
 

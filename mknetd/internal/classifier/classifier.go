@@ -16,6 +16,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"maps"
+	"math/bits"
 	"slices"
 
 	"mknet/spec/policy"
@@ -142,6 +143,15 @@ func Compile(rules policy.Rules, classes map[uint32][]string) (size Size, table 
 	return size, table, partly
 }
 
+// Over returns the limits that the rules exceed, whichever classes there are.
+func Over(rules policy.Rules) []string {
+	if len(rules.List) < bits.Len(uint(sizes[Large].rows)) { // n rules make at most 2^n rows
+		return rules.Over()
+	}
+	_, _, over := Compile(rules, nil)
+	return over
+}
+
 // distinct returns the different bitmaps as rows, and the rows' numbers by key.
 func distinct(all []intervals, rules int) (rows []ruleSet, numbers map[string]uint32) {
 	rows = []ruleSet{make(ruleSet, words(rules))}
@@ -194,6 +204,9 @@ func classIntervals(rules policy.Rules, classes map[uint32][]string) (out interv
 		for _, g := range r.Groups {
 			named[g] = append(named[g], i)
 		}
+	}
+	if len(named) == 0 {
+		return out
 	}
 	for _, number := range slices.Sorted(maps.Keys(classes)) {
 		var set ruleSet

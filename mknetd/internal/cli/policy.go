@@ -17,7 +17,7 @@ import (
 
 func (p *Program) policyCommand() *cobra.Command {
 	group := &cobra.Command{Use: "policy", Short: "allow and forbid connections", RunE: needCommand}
-	group.AddCommand(p.policyApply(), p.policyGet(), p.policyDelete())
+	group.AddCommand(p.policyApply(), p.policyGet(), p.policyDelete(), p.policySet(), p.policyShow(), p.policyRemove())
 	return group
 }
 

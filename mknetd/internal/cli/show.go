@@ -144,6 +144,10 @@ func find(ctx context.Context, c *client.Client, name string) (endpoint.Endpoint
 	if err != nil {
 		return endpoint.Endpoint{}, err
 	}
+	return findIn(list, name)
+}
+
+func findIn(list []endpoint.Endpoint, name string) (endpoint.Endpoint, error) {
 	found := endpoint.Find(list, name)
 	switch len(found) {
 	case 0:

@@ -27,7 +27,11 @@ func (e *Enforcer) Status() (Status, bool) {
 	for _, p := range e.points {
 		p.tables.note(wanted)
 	}
-	delete(wanted, nil)
+	for _, ep := range e.endpoints {
+		if ep.unreadable != nil {
+			s.Closed = append(s.Closed, fmt.Sprintf("the own policy of %s allows nothing: %v", ep.Address, ep.unreadable))
+		}
+	}
 	for t := range wanted {
 		var documents []string
 		for _, r := range t.rules.List {

@@ -22,6 +22,9 @@ func (e *Enforcer) Documents(a netip.Addr, tier policy.Tier) (keys []policy.Key)
 		for _, g := range own.Groups {
 			keys = append(keys, g.Key())
 		}
+		if ep.own != nil {
+			keys = append(keys, policy.OwnKey)
+		}
 	}
 	return keys
 }

@@ -11,7 +11,6 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"hash/crc32"
-	"maps"
 	"math/rand/v2"
 	"net/netip"
 	"slices"
@@ -30,6 +29,7 @@ type Endpoint struct {
 	ID     uint64 // first 8 bytes of its generation
 	Pod    string // UID of its pod in Kubernetes, if any
 	Probes bool   // probes from the node pass
+	Own    string // its own policy as JSON, if any
 }
 
 // Enforcer knows the wanted policies and the content of the maps. You may use it from
@@ -37,7 +37,8 @@ type Endpoint struct {
 type Enforcer struct {
 	pools policy.Pools
 
-	together atomic.Bool // see Together
+	together atomic.Bool   // see Together
+	toSweep  chan struct{} // see Retired
 
 	mu     sync.Mutex
 	kernel Kernel // nil before Open: calls write nothing yet
@@ -58,6 +59,8 @@ type Enforcer struct {
 	identities map[netip.Addr]uint32 // classes
 	members    map[uint32]int        // number of addresses in each class
 	inserted   map[uint32]*inserted  // tables by number
+	unused     map[uint32]bool       // those of them without a point
+	retired    []uint32              // tables that wait for Sweep
 	kept       map[netip.Addr]bool   // endpoints without a readable record, see Open
 
 	changed map[netip.Addr]bool // addresses with a point or identity to write
@@ -69,7 +72,10 @@ type Enforcer struct {
 // endpoint is an endpoint with its rules.
 type endpoint struct {
 	Endpoint
-	documents, pod *layers
+	documents, pod *layers // the first includes own
+
+	own        *policy.SecurityGroup
+	unreadable error // of Own
 }
 
 // layers are the rules and groups from one source for an endpoint.
@@ -83,8 +89,12 @@ type layers struct {
 type tables [2][policy.Tiers]*table
 
 func (ts tables) note(in map[*table]bool) {
-	for _, t := range slices.Concat(ts[0][:], ts[1][:]) {
-		in[t] = true
+	for i := range ts {
+		for _, t := range ts[i] {
+			if t != nil {
+				in[t] = true
+			}
+		}
 	}
 }
 
@@ -94,6 +104,7 @@ type table struct {
 	number uint32          // in the kernel; 0: not inserted
 	over   []string        // exceeded limits; they close the tier, for all peers or for some
 	gone   map[uint32]bool // deleted classes that still have rules in the kernel's table
+	own    bool            // has rules of an own policy, so Sweep deletes it
 }
 
 // names returns true if a rule names one of the groups.
@@ -123,6 +134,7 @@ func New(pools policy.Pools) *Enforcer {
 	return &Enforcer{
 		pools: pools, set: &policy.Set{}, endpoints: map[netip.Addr]*endpoint{}, pods: map[string]*layers{}, groups: map[netip.Addr][]string{},
 		documents: map[string]*layers{}, tables: map[[sha256.Size]byte]*table{}, changed: map[netip.Addr]bool{},
+		toSweep: make(chan struct{}, 1),
 	}
 }
 
@@ -135,6 +147,7 @@ func (e *Enforcer) Open(k Kernel, kept ...uint64) error {
 	e.kernel = k
 	e.points, e.identities, e.kept = map[netip.Addr]point{}, map[netip.Addr]uint32{}, map[netip.Addr]bool{}
 	e.classes, e.members, e.inserted = map[uint32][]string{}, map[uint32]int{}, map[uint32]*inserted{}
+	e.unused, e.retired = map[uint32]bool{}, nil
 	e.last = rand.Uint32() // a random start, because open connections remember old epochs
 	for _, t := range e.tables {
 		t.number = 0
@@ -253,23 +266,28 @@ func (e *Enforcer) Retry() error {
 
 // setLocked finds the rules for an endpoint.
 func (e *Enforcer) setLocked(ep Endpoint) {
-	own := e.set.For(ep.Endpoint, e.pools)
+	attached := e.set.For(ep.Endpoint, e.pools)
 	var groups []string
-	for _, g := range own.Groups {
+	for _, g := range attached.Groups {
 		groups = append(groups, g.Metadata.Name)
 	}
 	names := strings.Join(groups, " ")
-	if own.ACL != nil {
-		names += "/" + own.ACL.Metadata.Name
+	if attached.ACL != nil {
+		names += "/" + attached.ACL.Metadata.Name
 	}
-	if e.documents[names] == nil {
-		e.documents[names] = e.layersLocked(own.Rules(), groups)
+	documents := e.documents[names]
+	own, unreadable := e.ownLocked(ep)
+	if own != nil {
+		documents = e.withOwnLocked(attached, own, groups)
+	} else if documents == nil {
+		documents = e.layersLocked(attached.Rules(), groups)
+		e.documents[names] = documents
 	}
 	pod := e.podLocked(ep)
 	if before := e.endpoints[ep.Address]; pod == nil && before != nil && before.ID == ep.ID {
 		pod = before.pod
 	}
-	e.endpoints[ep.Address] = &endpoint{ep, e.documents[names], cmp.Or(pod, none)}
+	e.endpoints[ep.Address] = &endpoint{ep, documents, cmp.Or(pod, none), own, unreadable}
 	e.changed[ep.Address] = true
 	delete(e.kept, ep.Address)
 }
@@ -278,9 +296,9 @@ func (e *Enforcer) layersLocked(rules []policy.Rules, groups []string) *layers {
 	out := &layers{rules: rules, groups: groups}
 	for _, r := range rules {
 		content := sha256.New()
-		fmt.Fprintln(content, r.Default)
+		fmt.Fprintln(content, r.Default, r.Reject)
 		for _, rule := range r.List {
-			fmt.Fprintf(content, "%s %d %v %v %v %q\n", rule.Action, rule.Protocol, rule.Ports, rule.CIDRs, rule.Ranges, rule.Groups)
+			fmt.Fprintf(content, "%s %d %v %v %v %q %v\n", rule.Action, rule.Protocol, rule.Ports, rule.CIDRs, rule.Ranges, rule.Groups, rule.Domains)
 		}
 		key := [sha256.Size]byte(content.Sum(nil))
 		t := e.tables[key]
@@ -400,7 +418,7 @@ func (e *Enforcer) numberLocked(t *table) (uint32, error) {
 		return t.number, nil
 	}
 	number := size.Number(e.nextLocked())
-	e.inserted[number] = &inserted{table: t}
+	e.inserted[number], e.unused[number] = &inserted{table: t}, true
 	if err := e.kernel.InsertTable(number, compiled); err != nil {
 		return 0, fmt.Errorf("insert a table of %d rules: %w", len(t.rules.List), err)
 	}
@@ -483,74 +501,6 @@ func (e *Enforcer) identityLocked(a netip.Addr, class uint32) error {
 	}
 	e.members[before]--
 	return nil
-}
-
-// countLocked changes the number of points that use p's tables.
-func (e *Enforcer) countLocked(p Point, n int) {
-	for _, number := range numbers(p) {
-		e.inserted[number].points += n
-	}
-}
-
-// forgetLocked forgets rules that no endpoint uses.
-func (e *Enforcer) forgetLocked() {
-	wanted := map[*table]bool{}
-	for _, l := range e.documents {
-		l.tables.note(wanted)
-	}
-	for _, l := range e.pods {
-		l.tables.note(wanted)
-	}
-	for _, ep := range e.endpoints {
-		ep.pod.tables.note(wanted)
-	}
-	maps.DeleteFunc(e.tables, func(_ [sha256.Size]byte, t *table) bool { return !wanted[t] })
-}
-
-// spareClasses limits the empty classes that changing labels leave if no table changes.
-const spareClasses = 1024
-
-// sweepLocked deletes unused tables and classes. It first waits until no program can
-// still read them.
-func (e *Enforcer) sweepLocked() error {
-	waited := false
-	for number, in := range e.inserted {
-		if in.points > 0 {
-			continue
-		}
-		if !waited {
-			if err := e.kernel.Barrier(); err != nil {
-				return fmt.Errorf("wait for running eBPF programs: %w", err)
-			}
-			waited = true
-		}
-		if in.table != nil && in.number == number {
-			in.number = 0
-		}
-		if err := e.kernel.DeleteTable(number); err != nil {
-			return fmt.Errorf("delete policy table %d: %w", number, err)
-		}
-		delete(e.inserted, number)
-	}
-	if (waited || len(e.classes) > e.swept+spareClasses) && len(e.changed) == 0 {
-		maps.DeleteFunc(e.members, func(_ uint32, addresses int) bool { return addresses == 0 })
-		for number := range e.classes {
-			if e.members[number] == 0 {
-				e.deleteClassLocked(number)
-			}
-		}
-		e.swept = len(e.classes)
-	}
-	return nil
-}
-
-func (e *Enforcer) deleteClassLocked(number uint32) {
-	for _, t := range e.tables {
-		if t.number != 0 && t.names(e.classes[number]) {
-			t.gone[number] = true
-		}
-	}
-	delete(e.classes, number)
 }
 
 // numbers returns the tables that a point uses.

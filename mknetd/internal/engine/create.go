@@ -203,6 +203,11 @@ func (e *Engine) newRecord(ctx context.Context, req api.CreateRequest, ns *netns
 		DNS: req.DNS, HostAccess: req.HostAccess, PodAccess: req.PodAccess,
 		Publishes: req.Publishes, NoDNAT: req.NoDNAT, Bandwidth: req.Bandwidth, Pod: req.Pod,
 	}
+	own, err := e.checkedPolicy(ep, req.Policy)
+	if err != nil {
+		return ep, err
+	}
+	ep.SetPolicy(own)
 	if req.Mode.IsPod() {
 		return e.newPodRecord(ep, req, free)
 	}

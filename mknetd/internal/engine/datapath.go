@@ -111,7 +111,7 @@ func (e *Engine) programs(ep endpoint.Endpoint) []object {
 	dp, name, entry := e.ebpf.opened.Load(), ep.Address.String(), e.enforcedEndpoint(ep)
 	if dp == nil {
 		unknown := e.policiesUnknown()
-		if unknown == nil && len(e.rules.Entries()) == 0 && !e.policy.HasRules(entry) {
+		if unknown == nil && ep.Policy == "" && len(e.rules.Entries()) == 0 && !e.policy.HasRules(entry) {
 			return nil
 		}
 		return []object{{

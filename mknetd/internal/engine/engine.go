@@ -150,6 +150,7 @@ func (e *Engine) Start(ctx context.Context) error {
 	}
 	e.every(collectEvery, e.collectFlows)
 	e.work.Go(e.keepShares)
+	e.work.Go(e.sweepTables)
 	e.every(deferredEvery, func() {
 		err := e.doDeferred(e.ctx, func(delqueue.Entry) bool { return true })
 		if err != nil && e.ctx.Err() == nil {

@@ -1,0 +1,24 @@
+package api
+
+import (
+	"context"
+
+	"mknet/spec/api"
+	"mknet/spec/endpoint"
+)
+
+func ownPolicy(ctx context.Context, e Engine, c *call) (any, error) {
+	ep, err := e.Get(ctx, c.id)
+	if err == nil && ep.Policy == "" {
+		err = api.Errorf(api.NotFound, "endpoint %s: has no policy of its own", ep.Attachment)
+	}
+	return ep.Policy, err
+}
+
+func setOwnPolicy(ctx context.Context, e Engine, c *call, p endpoint.Policy) (any, error) {
+	return e.SetOwnPolicy(ctx, c.id, p, c.peer)
+}
+
+func removeOwnPolicy(ctx context.Context, e Engine, c *call) (any, error) {
+	return e.SetOwnPolicy(ctx, c.id, "", c.peer)
+}

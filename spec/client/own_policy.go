@@ -1,0 +1,31 @@
+package client
+
+import (
+	"context"
+	"net/url"
+
+	"mknet/spec/api"
+	"mknet/spec/endpoint"
+)
+
+// SetEndpointPolicy replaces an endpoint's own policy. Without an error it is stored and
+// enforced. To make p, encode a policy.SecurityGroupSpec as JSON.
+func (c *Client) SetEndpointPolicy(ctx context.Context, gen endpoint.Generation, p endpoint.Policy) (api.PolicyChange, error) {
+	return ask[api.PolicyChange](ctx, c, request{route: endpointRoute("PUT", gen, "/policy"), body: p}, nil)
+}
+
+// EndpointPolicy returns an endpoint's own policy. Without one the error is NOT_FOUND.
+func (c *Client) EndpointPolicy(ctx context.Context, gen endpoint.Generation) (endpoint.Policy, error) {
+	return ask[endpoint.Policy](ctx, c, request{route: endpointRoute("GET", gen, "/policy")}, nil)
+}
+
+// RemoveEndpointPolicy removes an endpoint's own policy. It is no error if there is none.
+func (c *Client) RemoveEndpointPolicy(ctx context.Context, gen endpoint.Generation) (api.PolicyChange, error) {
+	return ask[api.PolicyChange](ctx, c, request{route: endpointRoute("DELETE", gen, "/policy")}, nil)
+}
+
+// FindEndpoints runs endpoint.Find in mknetd, so that the reply has only the matches.
+func (c *Client) FindEndpoints(ctx context.Context, name string) ([]endpoint.Endpoint, error) {
+	out, err := ask[api.EndpointList](ctx, c, request{route: "GET /v1/endpoints", query: url.Values{"name": {name}}, limit: maxSurveyBytes}, nil)
+	return out.Endpoints, err
+}

@@ -1,0 +1,98 @@
+package policy
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// Domain is a peer by name. It matches the addresses that the endpoint itself has resolved.
+type Domain struct {
+	Pattern string // see ParseDomain
+	Private bool   // private addresses and the node's own match too
+}
+
+const (
+	// MaxPatterns is the most patterns that match one name. It limits the labels of a wildcard.
+	MaxPatterns = 16
+
+	maxDomainBytes = 253 // RFC 1035 section 2.3.4, as text without the last dot
+)
+
+// ParseDomain checks a pattern, and returns it in lower case without a final dot. A pattern is
+// a name, "*." and a name for all names below it, or "*" for every name.
+func ParseDomain(s string) (string, error) {
+	switch {
+	case s == "*":
+		return s, nil
+	case strings.ContainsFunc(s, func(c rune) bool { return c > '~' }):
+		return "", errors.New("write an international name in its ASCII form (xn--)")
+	case strings.ContainsAny(s, "/:"):
+		return "", errors.New("want only a name such as example.org, without scheme, port or path")
+	}
+	s = strings.TrimSuffix(strings.ToLower(s), ".")
+	name, wildcard := strings.CutPrefix(s, "*.")
+	labels := strings.Split(name, ".")
+	switch {
+	case len(s) > maxDomainBytes:
+		return "", fmt.Errorf("a name has at most %d characters", maxDomainBytes)
+	case strings.Contains(name, "*"):
+		return "", errors.New(`'*' must be the whole first label, as in "*.example.org"`)
+	case wildcard && len(labels) > MaxPatterns-2:
+		return "", fmt.Errorf("at most %d labels may follow '*'", MaxPatterns-2)
+	case slices.ContainsFunc(labels, badLabel):
+		return "", fmt.Errorf("each label must be 1 to %d of a-z, 0-9, '-' and '_'", maxNameBytes)
+	case strings.Trim(labels[len(labels)-1], "0123456789") == "":
+		return "", errors.New("use cidr for an address")
+	}
+	return s, nil
+}
+
+func badLabel(s string) bool {
+	return s == "" || len(s) > maxNameBytes || strings.Trim(s, "abcdefghijklmnopqrstuvwxyz0123456789-_") != ""
+}
+
+// Patterns returns all patterns that match a name: for a.example.org the name itself, "*",
+// "*.org" and "*.example.org". The name is written as in a zone file, where `\.` is a dot
+// inside a label.
+func Patterns(name string) []string {
+	text := []byte(name)
+	var dots []int
+	escaped := false
+	for i, c := range text {
+		switch {
+		case 'A' <= c && c <= 'Z': // strings.ToLower would turn the Kelvin sign into k
+			text[i] += 'a' - 'A'
+		case c == '.' && !escaped && i == len(name)-1:
+			text = text[:i]
+		case c == '.' && !escaped:
+			dots = append(dots, i)
+		}
+		escaped = c == '\\' && !escaped
+	}
+	all := append(make([]string, 0, 2+len(dots)), string(text), "*")
+	for _, i := range slices.Backward(dots[max(0, len(dots)-(MaxPatterns-2)):]) {
+		all = append(all, "*"+all[0][i:])
+	}
+	return all
+}
+
+// MatchDomain reports whether a pattern from ParseDomain matches the name.
+func MatchDomain(pattern, name string) bool { return slices.Contains(Patterns(name), pattern) }
+
+// domain reads a peer that has the field domain.
+func (r *reader) domain(path string, m map[string]any) (p Peer) {
+	if s, ok := r.text(path, m, "domain", true); ok {
+		var err error
+		if p.Domain, err = ParseDomain(s); err != nil {
+			r.fault(join(path, "domain"), "is %.64q: %v", s, err)
+		}
+	}
+	if v, ok := m["private"]; ok {
+		if p.Private, ok = v.(bool); !ok {
+			r.fault(join(path, "private"), "is %s, want true or false", describe(v))
+		}
+	}
+	return p
+}

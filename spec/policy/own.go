@@ -1,0 +1,59 @@
+package policy
+
+import "mknet/spec/textfile"
+
+// OwnKey is the key of every endpoint's own policy. No document can have it.
+var OwnKey = Key{Kind: "endpoint"}
+
+// Own returns the group that has only one endpoint, and these rules.
+func Own(spec SecurityGroupSpec) *SecurityGroup {
+	return &SecurityGroup{Header{APIVersion: APIVersion, Kind: OwnKey.Kind}, spec}
+}
+
+// ParseOwn reads an endpoint's own policy in YAML or JSON: the spec of a SecurityGroup, or a
+// whole SecurityGroup, whose name has no effect. If there is a fault, it returns an *Error.
+func ParseOwn(text []byte) (*SecurityGroup, error) {
+	r := &reader{Error: &Error{}, document: "policy", seen: map[Key]bool{}}
+	var spec SecurityGroupSpec
+	switch documents, err := textfile.Read(text); {
+	case err != nil:
+		r.add(r.document, "", "%v", err)
+	case len(documents) != 1:
+		r.add(r.document, "", "has %d documents, want one", len(documents))
+	default:
+		r.source = documents[0]
+		spec = r.own(r.source.Value)
+	}
+	if err := r.err(); err != nil {
+		return nil, err
+	}
+	return Own(spec), nil
+}
+
+func (r *reader) own(tree any) (spec SecurityGroupSpec) {
+	m, _ := tree.(map[string]any)
+	if m["kind"] == nil {
+		return r.groupSpec("", tree)
+	}
+	if r.oneOf("", m, "kind", true, string(KindSecurityGroup)) == string(KindSecurityGroup) {
+		for _, o := range r.readDocument(tree) {
+			spec = o.(*SecurityGroup).Spec
+		}
+	}
+	return spec
+}
+
+// CheckOwn returns an *Error if an endpoint's own policy refers to a missing group.
+func (s *Set) CheckOwn(own *SecurityGroup) error {
+	faults := &Error{}
+	s.checkGroup(own, "policy", faults)
+	return faults.err()
+}
+
+// path returns the place of a direction's rules in the text of the group.
+func (g *SecurityGroup) path(d Direction) string {
+	if g.Key() == OwnKey {
+		return d.String()
+	}
+	return "spec." + d.String()
+}
