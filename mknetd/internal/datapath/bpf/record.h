@@ -1,0 +1,235 @@
+//go:build ignore
+
+/* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
+
+/*
+ * Records the verdicts on new flows and denied queries, for `mknetd flows`. All builds
+ * share these maps, so never change a layout in this file. Package flowring mirrors it.
+ */
+
+#ifndef MKNET_RECORD_H
+#define MKNET_RECORD_H
+
+#include "maps.h"
+#include "names_maps.h"
+#include "packet.h"
+#include "policy_maps.h"
+
+static __u64 (*ktime_get_boot_ns)(void) = (void *)125; /* Linux 5.8 */
+static __u64 (*ringbuf_query)(void *map, __u64 what) = (void *)134;
+
+enum { RB_AVAIL_DATA, RB_RING_SIZE, RB_CONS_POS };
+#define RB_NO_WAKEUP 1
+
+/* A flow of one endpoint. Packets of both directions have the same key. */
+struct record_key {
+	__u64 endpoint; /* the id in struct endpoint */
+	__be32 peer[4]; /* IPv4 is ::ffff:a.b.c.d */
+	__be16 own_port, peer_port;
+	__u32 proto; /* of a query: its type */
+};
+
+/* Flags of a record. They share 16 bits with the enum reason. */
+enum {
+	RECORD_DENIED = 1 << 10,
+	RECORD_INGRESS = 1 << 11, /* the peer began the flow */
+	RECORD_REVOKED = 1 << 12,
+	RECORD_MIDSTREAM = 1 << 13,
+	RECORD_QUERY = 1 << 14,
+};
+
+struct record {
+	struct record_key key;
+	__u64 time;   /* CLOCK_BOOTTIME, ns */
+	__u32 what;   /* reason | flags | rule << 16 */
+	__u32 legend; /* of the point: tells the daemon the names of the rules */
+	__u32 length; /* of text */
+	__u32 spare;
+	__u64 text[]; /* the name; room for 0, SHORT_TEXT or LONG_TEXT bytes */
+};
+
+#define SHORT_TEXT 40
+#define LONG_TEXT 256
+
+/* The last record of a flow. */
+struct record_seen {
+	__u32 time;    /* of the last judged packet, see name_clock */
+	__u32 seq;     /* of the SYN */
+	__u32 verdict; /* RECORD_DENIED, RECORD_INGRESS */
+	__u32 spare;
+};
+
+/* The daemon adds a share for each recorded endpoint, and one with id 0 for the sum of losses. */
+struct record_share {
+	__u64 read; /* the daemon's position in the ring when used began to count */
+	__u64 used; /* bytes */
+	__u64 lost; /* records */
+};
+
+/* The inner maps exist only after the node's first recorded endpoint. */
+#define RECORD_HOLDER(map, ...)                                                                    \
+	struct {                                                                                   \
+		__uint(type, 12); /* BPF_MAP_TYPE_ARRAY_OF_MAPS */                                 \
+		__uint(max_entries, 1);                                                            \
+		__uint(key_size, sizeof(__u32));                                                   \
+		__uint(value_size, sizeof(__u32));                                                 \
+		__array(values, struct {__VA_ARGS__});                                             \
+	} map SEC(".maps");
+
+RECORD_HOLDER(ring_holder, __uint(type, BPF_MAP_TYPE_RINGBUF); __uint(max_entries, 65536);)
+RECORD_HOLDER(seen_holder, __uint(type, BPF_MAP_TYPE_LRU_HASH); __uint(max_entries, 1);
+	      __uint(key_size, sizeof(struct record_key)); __uint(value_size, sizeof(struct record_seen));)
+RECORD_HOLDER(share_holder, __uint(type, BPF_MAP_TYPE_HASH); __uint(max_entries, 1); __uint(map_flags, BPF_F_NO_PREALLOC);
+	      __uint(key_size, sizeof(__u64)); __uint(value_size, sizeof(struct record_share));)
+
+/* Bytes of the ring that an endpoint gets beside any flood. The last quarter is kept for this. */
+#define SMALL_SHARE 2048
+
+/*
+ * record_reserve returns room for a record, or counts a loss. An endpoint may use twice as
+ * much of the ring as stays free. size must be a constant.
+ */
+static __inline_always struct record *record_reserve(__u64 endpoint, __u32 size)
+{
+	__u32 only = 0;
+	struct record_share *share = held_lookup(&share_holder, &endpoint);
+
+	if (!share)
+		return NULL;
+	void *ring = map_lookup(&ring_holder, &only);
+	if (!ring)
+		return NULL;
+	__u64 read = ringbuf_query(ring, RB_CONS_POS);
+	if (share->read != read) { /* the daemon always empties the ring */
+		share->read = read;
+		share->used = 0;
+	}
+	if (share->used < SMALL_SHARE || share->used / 2 + ringbuf_query(ring, RB_AVAIL_DATA) < ringbuf_query(ring, RB_RING_SIZE) / 4 * 3) {
+		struct record *r = ringbuf_reserve(ring, size, 0);
+		if (r) {
+			__sync_fetch_and_add(&share->used, size + 8); /* with the ring's header */
+			r->time = ktime_get_boot_ns();
+			r->length = r->spare = 0;
+			return r;
+		}
+	}
+	__sync_fetch_and_add(&share->lost, 1);
+	endpoint = 0;
+	share = held_lookup(&share_holder, &endpoint);
+	if (share)
+		__sync_fetch_and_add(&share->lost, 1);
+	return NULL;
+}
+
+/* After this many silent ticks of name_clock, a datagram begins a new flow, as in conntrack.h. */
+#define DATAGRAM_TICKS 27
+
+/*
+ * record_repeats returns true if the flow has its record already. Conntrack cannot tell: it
+ * has no entry for a denied flow, or for the late packets of a closed connection.
+ */
+static __inline_always bool record_repeats(const struct record_key *k, __u32 seq, __u32 what)
+{
+	struct record_seen now = {name_clock(), seq, what & (RECORD_DENIED | RECORD_INGRESS)};
+	__u32 only = 0;
+	void *map = map_lookup(&seen_holder, &only);
+
+	if (!map)
+		return false;
+	struct record_seen *last = map_lookup(map, k);
+	if (!last) {
+		map_update(map, k, &now, BPF_ANY);
+		return false;
+	}
+	if (what & RECORD_MIDSTREAM)
+		return true;
+	bool same = last->verdict == now.verdict;
+	if (!(what & RECORD_REVOKED))
+		same = same && (k->proto == IPPROTO_TCP ? last->seq == seq : now.time - last->time < DATAGRAM_TICKS);
+	*last = now;
+	return same;
+}
+
+static __inline_always void record_write(const struct record_key *k, __u32 what, __u32 legend, const struct name *n, __u32 room)
+{
+	struct record *r = record_reserve(k->endpoint, sizeof(*r) + room);
+
+	if (!r)
+		return;
+	r->key = *k;
+	r->what = what;
+	r->legend = legend;
+	if (room) {
+		r->length = n->length;
+		__builtin_memcpy(r->text, __builtin_assume_aligned(n->text, 8), room);
+	}
+	ringbuf_submit(r, RB_NO_WAKEUP); /* the daemon reads in batches */
+}
+
+/* record_new records a flow, unless it has its record. It is global, so that the verifier checks it once. */
+__noinline int record_new(const struct ct_key *flow, __u32 seq, __u32 what, __u64 name, __u32 legend)
+{
+	if (!flow)
+		return 0;
+	struct record_key k = {.peer = {0, 0, 0xffff0000, flow->daddr}, .own_port = flow->sport, .peer_port = flow->dport, .proto = flow->proto};
+	__be32 self = flow->saddr;
+
+	if (flow->hook == INGRESS) {
+		self = flow->daddr;
+		k.peer[3] = flow->saddr;
+		k.own_port = flow->dport;
+		k.peer_port = flow->sport;
+	}
+	struct endpoint *ep = map_lookup(&endpoints, &self);
+	if (!ep)
+		return 0;
+	k.endpoint = ep->id;
+	if (record_repeats(&k, seq, what))
+		return 0;
+	/* Copy the text, because the name may be evicted before the daemon reads the record. */
+	struct name *n = name ? name_find(k.endpoint, name & ~1ULL) : NULL;
+	if (!n)
+		record_write(&k, what, legend, NULL, 0);
+	else if (n->length <= SHORT_TEXT)
+		record_write(&k, what, legend, n, SHORT_TEXT);
+	else
+		record_write(&k, what, legend, n, LONG_TEXT);
+	return 0;
+}
+
+/*
+ * record_flow records the verdict on a packet that the rules have judged. dir is the
+ * direction in which the flow began; revoked: conntrack knew the flow.
+ */
+static __inline_always void record_flow(const struct ct_key *k, const struct segment *s, __u32 dir, bool revoked, int verdict, __u32 rule, __u64 name, __u32 legend)
+{
+	if (likely(!legend))
+		return;
+	__u32 what = (verdict < 0 ? -verdict | RECORD_DENIED : verdict) | rule << 16 | (dir & INGRESS) * (RECORD_INGRESS / INGRESS);
+
+	if (revoked)
+		what |= RECORD_REVOKED;
+	else if (s->flags & TCP_RST)
+		return;
+	else if (k->proto == IPPROTO_TCP && (s->flags & (TCP_SYN | TCP_ACK)) != TCP_SYN)
+		what |= RECORD_MIDSTREAM;
+	record_new(k, s->seq, what, name, legend);
+}
+
+/* record_query records a query that the SecurityGroups do not list. Its struct name is at offset. */
+__noinline int record_query(struct __sk_buff *skb, __u32 offset, __u64 endpoint, __u32 type, __u32 legend)
+{
+	struct record *r = legend ? record_reserve(endpoint, sizeof(*r) + LONG_TEXT) : NULL;
+
+	if (!r)
+		return 0;
+	r->key = (struct record_key){.endpoint = endpoint, .proto = type};
+	r->what = GROUP_DROP | RECORD_DENIED | RECORD_QUERY | (__u32)NO_RULE << 16;
+	r->legend = legend;
+	/* length, spare and text follow each other in both structs. After an error they are zero. */
+	skb_load_bytes(skb, offset + __builtin_offsetof(struct name, length), &r->length, 8 + LONG_TEXT);
+	ringbuf_submit(r, RB_NO_WAKEUP);
+	return 0;
+}
+
+#endif
