@@ -6,6 +6,7 @@ package policymodel
 import (
 	"net/netip"
 	"slices"
+	"strings"
 
 	"mknet/spec/policy"
 )
@@ -59,6 +60,9 @@ type Packet struct {
 	DestinationPort     uint16 // has an effect only if the protocol has ports
 	FromNode            bool   // the node itself sends it
 	Unreadable          bool   // the header is cut off, or the first fragment was not seen
+
+	Names   []string // the sender has resolved these to Destination
+	Private bool     // and Destination is a private address
 }
 
 // Verdict is the result at the sender or at the receiver.
@@ -105,7 +109,7 @@ func (w *World) tiers(d policy.Direction, self netip.Addr, p Packet) Verdict {
 			v = Verdict{Allowed: true, Reason: policy.ACLPass + 2*policy.Reason(tier)}
 			if len(r.Over()) > 0 {
 				action = policy.Deny // over a limit: deny everything
-			} else if i := Match(r, peer, p.Protocol, port, w.groups[peer]); i >= 0 {
+			} else if i := Match(resolved(r, p), peer, p.Protocol, port, w.groups[peer]); i >= 0 {
 				action, v.Rule = r.List[i].Action, r.List[i].Path
 			}
 			switch action {
@@ -119,6 +123,28 @@ func (w *World) tiers(d policy.Direction, self netip.Addr, p Packet) Verdict {
 		}
 	}
 	return v
+}
+
+// resolved adds the packet's destination to each rule that lists one of its names.
+func resolved(rules policy.Rules, p Packet) policy.Rules {
+	if len(p.Names) == 0 {
+		return rules
+	}
+	rules.List = slices.Clone(rules.List)
+	for i, r := range rules.List {
+		if slices.ContainsFunc(p.Names, func(name string) bool { return Lists(r, name, p.Private) }) {
+			rules.List[i].CIDRs = append(slices.Clip(r.CIDRs), netip.PrefixFrom(p.Destination, 32))
+		}
+	}
+	return rules
+}
+
+// Lists reports whether a rule has a domain for the name, with a public or a private address.
+func Lists(r policy.Rule, name string, private bool) bool {
+	return slices.ContainsFunc(r.Domains, func(d policy.Domain) bool {
+		suffix, wildcard := strings.CutPrefix(d.Pattern, "*")
+		return (d.Private || !private) && (name == d.Pattern || wildcard && strings.HasSuffix(name, suffix))
+	})
 }
 
 // Passes reports whether both the sender's and the receiver's rules allow the packet.

@@ -13,7 +13,7 @@ import (
 func Lookup(table []byte, peer uint32, proto uint8, port uint16, class uint32) (rule int, action policy.Action) {
 	var words, intervals, classes int
 	for _, size := range [][3]int{{1, 256, 256}, {4, 1024, 1024}, {16, 4096, 65536}} {
-		if w, i, c := size[0], size[1], size[2]; 16*w+8+16*i+8*c+8*w*i == len(table) {
+		if w, i, c := size[0], size[1], size[2]; 16*w+8+32*i+8*c+8*w*i == len(table) {
 			words, intervals, classes = w, i, c
 		}
 	}

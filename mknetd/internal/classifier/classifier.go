@@ -15,6 +15,7 @@ package classifier
 import (
 	"encoding/binary"
 	"fmt"
+	"hash/maphash"
 	"maps"
 	"math/bits"
 	"slices"
@@ -58,7 +59,7 @@ const (
 
 // offsets are the positions of a table's parts in bytes, as in TABLE of
 // datapath/bpf/policy_maps.h.
-type offsets struct{ allow, pass, otherwise, start, set, bits, end int }
+type offsets struct{ allow, pass, otherwise, start, set, bits, patterns, end int }
 
 func (d dimensions) offsets() (o offsets) {
 	o.pass = 8 * d.words
@@ -66,7 +67,8 @@ func (d dimensions) offsets() (o offsets) {
 	o.start = o.otherwise + 8
 	o.set = o.start + 4*(2*d.intervals+d.classes)
 	o.bits = o.set + 4*(2*d.intervals+d.classes)
-	o.end = o.bits + 8*d.words*d.rows
+	o.patterns = o.bits + 8*d.words*d.rows
+	o.end = o.patterns + 16*d.intervals
 	return o
 }
 
@@ -80,22 +82,24 @@ const unused = ^uint32(0)
 
 // Compile makes a table. classes has the groups of each class, by numbers from 1 to
 // 0xFFFFFFFE. If the rules exceed limits, the size is Closed and over has one line for
-// each limit. With another size, over says that some peers are denied, see shed.
-func Compile(rules policy.Rules, classes map[uint32][]string) (size Size, table []byte, over []string) {
+// each limit. With another size, over says that some peers are denied, see shed. hash may
+// be nil if no rule has a domain.
+func Compile(rules policy.Rules, classes map[uint32][]string, hash Hash) (size Size, table []byte, over []string) {
 	if over := rules.Over(); over != nil {
 		return Closed, nil, over
 	}
 	n := len(rules.List)
 	all := [kinds]intervals{cut(addresses(rules), n), cut(ports(rules), n), classIntervals(rules, classes)}
-	rows, numbers := distinct(all[:], n)
+	names := patternsOf(rules, hash)
+	rows, numbers := distinct(all[:], names, n)
 	var partly []string
 	if limit := sizes[Large].rows; len(rows) > limit {
-		if own, _ := distinct(all[:byClass], n); shed(rules, all[byClass], limit-len(own)) {
-			rows, numbers = distinct(all[:], n)
+		if own, _ := distinct(all[:byClass], names, n); shed(rules, all[byClass], limit-len(own)) {
+			rows, numbers = distinct(all[:], names, n)
 			partly = []string{fmt.Sprintf("has more than %d different sets of rules for a packet. This affects only the peers that match the most rules", limit)}
 		}
 	}
-	longest := max(len(all[byAddress].starts), len(all[byPort].starts), len(all[byClass].starts))
+	longest := max(len(all[byAddress].starts), len(all[byPort].starts), len(all[byClass].starts), len(names.keys))
 	size = Small
 	for size < Large && (words(n) > sizes[size].words || longest > sizes[size].intervals || len(rows) > sizes[size].rows) {
 		size++
@@ -120,14 +124,15 @@ func Compile(rules policy.Rules, classes map[uint32][]string) (size Size, table 
 		table[at.pass+i/8] |= byte(actions[r.Action]>>1) << (i % 8)
 	}
 	binary.LittleEndian.PutUint64(table[at.otherwise:], actions[rules.Default])
+	encode := func(set ruleSet) uint32 { return numbers[set.key()] | set.occupied()<<16 }
+	names.write(table[at.patterns:], d.intervals, encode)
 	for k, kind := range all {
 		set := uint32(0)
 		for i := range places[k] {
 			start := unused
 			if i < len(kind.starts) {
 				start = kind.starts[i]
-				set = numbers[kind.sets[i].key()]
-				set |= rows[set].occupied() << 16
+				set = encode(kind.sets[i])
 			}
 			// Unused places repeat the last bitmap, because a search for
 			// 255.255.255.255 ends there.
@@ -148,15 +153,16 @@ func Over(rules policy.Rules) []string {
 	if len(rules.List) < bits.Len(uint(sizes[Large].rows)) { // n rules make at most 2^n rows
 		return rules.Over()
 	}
-	_, _, over := Compile(rules, nil)
+	seed := maphash.MakeSeed()
+	_, _, over := Compile(rules, nil, func(pattern string) uint64 { return maphash.String(seed, pattern) })
 	return over
 }
 
 // distinct returns the different bitmaps as rows, and the rows' numbers by key.
-func distinct(all []intervals, rules int) (rows []ruleSet, numbers map[string]uint32) {
+func distinct(all []intervals, names patterns, rules int) (rows []ruleSet, numbers map[string]uint32) {
 	rows = []ruleSet{make(ruleSet, words(rules))}
 	numbers = map[string]uint32{rows[0].key(): 0}
-	for _, kind := range all {
+	for _, kind := range append(slices.Clip(all), intervals{sets: names.sets}) {
 		for _, set := range kind.sets {
 			if _, known := numbers[set.key()]; !known {
 				numbers[set.key()] = uint32(len(rows))

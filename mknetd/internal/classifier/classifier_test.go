@@ -119,7 +119,7 @@ func TestDifferential(t *testing.T) {
 		size  classifier.Size
 	}{{0, classifier.Small}, {1, classifier.Small}, {16, classifier.Small}, {65, classifier.Medium}, {200, classifier.Medium}, {257, classifier.Large}, {1024, classifier.Large}} {
 		rules := randomRules(r, c.rules)
-		size, table, over := classifier.Compile(rules, classes)
+		size, table, over := classifier.Compile(rules, classes, nil)
 		if over != nil || size != c.size || len(table) != size.Bytes() {
 			t.Fatalf("%d rules: size %d, %d bytes, %q", c.rules, size, len(table), over)
 		}
@@ -139,15 +139,15 @@ func TestLimits(t *testing.T) {
 	for i := range uint32(65536) {
 		many[i+1] = []string{"a"}
 	}
-	if size, _, over := classifier.Compile(rules, many); size != classifier.Large || over != nil {
+	if size, _, over := classifier.Compile(rules, many, nil); size != classifier.Large || over != nil {
 		t.Errorf("size %d, %q", size, over)
 	}
 	many[65537] = []string{"a"}
-	if size, table, over := classifier.Compile(rules, many); size != classifier.Closed || table != nil || !slices.Equal(over, []string{"names the groups of 65537 classes, at most 65536 fit"}) {
+	if size, table, over := classifier.Compile(rules, many, nil); size != classifier.Closed || table != nil || !slices.Equal(over, []string{"names the groups of 65537 classes, at most 65536 fit"}) {
 		t.Errorf("one class more: size %d, %q", size, over)
 	}
 	rules.List = append(rules.List, rules.List[0])
-	if size, table, over := classifier.Compile(rules, nil); size != classifier.Closed || table != nil || !slices.Equal(over, []string{"has 1025 rules, at most 1024 fit"}) {
+	if size, table, over := classifier.Compile(rules, nil, nil); size != classifier.Closed || table != nil || !slices.Equal(over, []string{"has 1025 rules, at most 1024 fit"}) {
 		t.Errorf("one rule more: size %d, %q", size, over)
 	}
 }
@@ -172,7 +172,7 @@ func FuzzTable(f *testing.F) {
 	f.Fuzz(func(t *testing.T, n uint16, data []byte) {
 		s := &bytesSource{data}
 		rules := randomRules(s, int(n%300))
-		_, table, _ := classifier.Compile(rules, classes)
+		_, table, _ := classifier.Compile(rules, classes, nil)
 		for range 20 {
 			compare(t, s, rules, table)
 		}

@@ -29,7 +29,7 @@ func TestTooManyKindsOfPeers(t *testing.T) {
 			rules.List = append(rules.List, policy.Rule{Action: actions[i%len(actions)], Protocol: policy.TCP, Ports: []policy.PortRange{{From: port, To: port}}, Groups: []string{fmt.Sprint(i)}})
 		}
 		rules.List = append(rules.List, policy.Rule{Action: policy.Allow, Protocol: policy.AnyProtocol, CIDRs: []netip.Prefix{netip.PrefixFrom(address(1), 32)}})
-		size, table, over := classifier.Compile(rules, peers)
+		size, table, over := classifier.Compile(rules, peers, nil)
 		if unsafe := actions[0] == policy.Pass; len(over) != 1 || (size == classifier.Closed) != unsafe {
 			t.Fatalf("%s: size %d, %q", actions, size, over)
 		}

@@ -133,7 +133,7 @@ func BenchmarkPolicy(b *testing.B) {
 			l.apply(all[4*i : 4*i+2])
 			took = append(took, float64(time.Since(begin).Microseconds())/1000)
 		}
-		_, table, _ := classifier.Compile(all[4*i].(*policy.NetworkACL).Rules(policy.Egress), nil)
+		_, table, _ := classifier.Compile(all[4*i].(*policy.NetworkACL).Rules(policy.Egress), nil, nil)
 		say(fmt.Sprintf("change.%d-rules", n), report.Median(took), "ms")
 		say(fmt.Sprintf("memory.%d-rules", n), float64(len(table))/1024, "KiB")
 	}

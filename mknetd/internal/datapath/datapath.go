@@ -317,5 +317,7 @@ func byName(p *bpf.ProgramPrograms) map[string]*ebpf.Program {
 		"host_egress":    p.HostEgress,
 		"host_ingress":   p.HostIngress,
 		"reassembled":    p.Reassembled,
+		"listed":         p.Listed,
+		"rejects":        p.Rejects,
 	}
 }

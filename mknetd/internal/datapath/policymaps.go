@@ -1,6 +1,7 @@
 package datapath
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -98,6 +99,20 @@ func (p *PolicyMaps) Inherit(id uint64) (a netip.Addr, point bpf.ProgramPoint, i
 		err = p.Identities().Put(a, identity)
 	}
 	return a, point, identity, errors.Join(err, p.Points().Put(a, point))
+}
+
+// Hash returns the hash function for domain patterns. It makes the maps of names.
+func (p *PolicyMaps) Hash() (classifier.Hash, error) {
+	m, err := p.d.Learned()
+	if err != nil {
+		return nil, err
+	}
+	return m.Secret.Pattern, nil
+}
+
+// SetDNSPod sets dns_pod in bpf/policy.h. The zero address means none.
+func (p *PolicyMaps) SetDNSPod(a netip.Addr) error {
+	return p.d.objects.DnsPod.Set(bpf.Address(cmp.Or(a, netip.IPv4Unspecified())))
 }
 
 // Points are the endpoints' rules.

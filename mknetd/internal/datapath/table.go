@@ -37,14 +37,30 @@ const fragmentMark = 0x6d6b0066
 // because on the endpoint's link their source may already be a service address.
 func (d *Datapath) table() nft.Table {
 	egress, ingress := judgedBy(d.objects.HostEgressStub), judgedBy(d.objects.HostIngressStub)
+	egress[len(egress)-1] = &expr.Verdict{Kind: expr.VerdictGoto, Chain: deniedChain}
 	reassembled := slices.Concat(nft.Mark(fragmentMark), judgedBy(d.objects.ReassembledStub)[:1], nft.SetMark(0))
 	return d.cfg.Guard.addTo(nft.Table{Name: TableName, Chains: []nft.Chain{
+		d.denied(), // before the rules that name it
 		{Name: "reassembled", Hook: nft.Prerouting, Priority: defragPriority, Rules: [][]nft.Expression{reassembled}},
 		{Name: "input", Hook: nft.Input, Priority: judgePriority, Rules: [][]nft.Expression{egress}},
 		{Name: "forward", Hook: nft.Forward, Priority: judgePriority, Rules: [][]nft.Expression{egress, ingress}},
 		// IPVS sends packets from pods through this chain.
 		{Name: "output", Hook: nft.Output, Priority: judgePriority, Rules: [][]nft.Expression{egress, ingress}},
 	}})
+}
+
+const deniedChain = "denied"
+
+// denied returns the chain for packets that egress rules deny. The kernel replies to no RST
+// and no ICMP error, so rejections cannot loop.
+func (d *Datapath) denied() nft.Chain {
+	const portUnreachable = 3
+	rejects := judgedBy(d.objects.RejectsStub)[:1]
+	return nft.Chain{Name: deniedChain, Regular: true, Rules: []rule{
+		join(nft.Protocol(unix.IPPROTO_TCP), rejects, rule{&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}}),
+		join(rejects, rule{&expr.Reject{Type: unix.NFT_REJECT_ICMP_UNREACH, Code: portUnreachable}}),
+		{nft.Drop},
+	}}
 }
 
 // judgedBy returns a rule that drops a packet if the program returns 1. It is the match

@@ -48,6 +48,7 @@ type Enforcer struct {
 	endpoints map[netip.Addr]*endpoint
 	pods      map[string]*layers      // from Kubernetes, by the pod's UID
 	groups    map[netip.Addr][]string // from Kubernetes, for addresses without a pod of this node
+	dnsPod    netip.Addr
 
 	documents map[string]*layers           // rules from documents, by the documents' names
 	tables    map[[sha256.Size]byte]*table // by a hash of the rules, so that endpoints share tables
@@ -76,40 +77,6 @@ type endpoint struct {
 
 	own        *policy.SecurityGroup
 	unreadable error // of Own
-}
-
-// layers are the rules and groups from one source for an endpoint.
-type layers struct {
-	rules  []policy.Rules
-	tables tables
-	groups []string
-}
-
-// tables by direction (as in policy.Directions) and tier.
-type tables [2][policy.Tiers]*table
-
-func (ts tables) note(in map[*table]bool) {
-	for i := range ts {
-		for _, t := range ts[i] {
-			if t != nil {
-				in[t] = true
-			}
-		}
-	}
-}
-
-type table struct {
-	rules  policy.Rules
-	groups map[string]bool // named in the rules
-	number uint32          // in the kernel; 0: not inserted
-	over   []string        // exceeded limits; they close the tier, for all peers or for some
-	gone   map[uint32]bool // deleted classes that still have rules in the kernel's table
-	own    bool            // has rules of an own policy, so Sweep deletes it
-}
-
-// names returns true if a rule names one of the groups.
-func (t *table) names(groups []string) bool {
-	return slices.ContainsFunc(groups, func(g string) bool { return t.groups[g] })
 }
 
 // inserted is a table in the kernel.
@@ -169,8 +136,11 @@ func (e *Enforcer) Open(k Kernel, kept ...uint64) error {
 			e.inserted[number] = &inserted{}
 		}
 		e.countLocked(p, 1)
+		if _, err := e.hashLocked(p.Flags&pointAnyNames != 0); err != nil {
+			return err
+		}
 	}
-	return nil
+	return k.SetDNSPod(e.dnsPod)
 }
 
 // Apply sets the documents and endpoints and writes the maps. After an error each
@@ -292,30 +262,6 @@ func (e *Enforcer) setLocked(ep Endpoint) {
 	delete(e.kept, ep.Address)
 }
 
-func (e *Enforcer) layersLocked(rules []policy.Rules, groups []string) *layers {
-	out := &layers{rules: rules, groups: groups}
-	for _, r := range rules {
-		content := sha256.New()
-		fmt.Fprintln(content, r.Default, r.Reject)
-		for _, rule := range r.List {
-			fmt.Fprintf(content, "%s %d %v %v %v %q %v\n", rule.Action, rule.Protocol, rule.Ports, rule.CIDRs, rule.Ranges, rule.Groups, rule.Domains)
-		}
-		key := [sha256.Size]byte(content.Sum(nil))
-		t := e.tables[key]
-		if t == nil {
-			t = &table{rules: r, groups: map[string]bool{}, over: r.Over(), gone: map[uint32]bool{}}
-			for _, rule := range r.List {
-				for _, g := range rule.Groups {
-					t.groups[g] = true
-				}
-			}
-			e.tables[key] = t
-		}
-		out.tables[r.Direction-policy.Egress][r.Tier] = t
-	}
-	return out
-}
-
 func (e *Enforcer) reconcileLocked() error {
 	e.stale = true
 	return e.writeLocked()
@@ -410,10 +356,14 @@ func (e *Enforcer) numberLocked(t *table) (uint32, error) {
 		}
 		return t.number, nil
 	}
+	hash, err := e.hashLocked(t.domains)
+	if err != nil {
+		return 0, err
+	}
 	clear(t.gone)
 	var size classifier.Size
 	var compiled []byte
-	if size, compiled, t.over = classifier.Compile(t.rules, e.classes); size == classifier.Closed {
+	if size, compiled, t.over = classifier.Compile(t.rules, e.classes, hash); size == classifier.Closed {
 		t.number = closed
 		return t.number, nil
 	}
@@ -445,7 +395,7 @@ func (e *Enforcer) pointLocked(a netip.Addr) error {
 			if now.Table[i][tier], err = e.numberLocked(t); err != nil {
 				return fmt.Errorf("policy of %s, %s: %w", a, d, err)
 			}
-			now.Flags |= uint32(d)
+			now.Flags |= uint32(d) | t.flags(tier)
 			now.tables[i][tier] = t
 		}
 	}

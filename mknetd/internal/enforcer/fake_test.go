@@ -11,6 +11,7 @@ import (
 
 	"mknet/mknetd/internal/classifier"
 	"mknet/mknetd/internal/datapath/bpf"
+	"mknet/mknetd/internal/datapath/learned"
 	"mknet/spec/policy"
 	"mknet/tests/policymodel"
 )
@@ -59,6 +60,10 @@ func (f *fake) InsertTable(n uint32, table []byte) error {
 func (f *fake) HasTable(n uint32) (bool, error) { return f.tables[n] != nil, nil }
 
 func (f *fake) DeleteTable(n uint32) error { return f.do("delete", func() { delete(f.tables, n) }) }
+
+func (f *fake) Hash() (classifier.Hash, error) { return learned.Secret{}.Pattern, nil }
+
+func (f *fake) SetDNSPod(netip.Addr) error { return nil }
 
 func (f *fake) Barrier() error { return f.do("barrier", func() {}) }
 

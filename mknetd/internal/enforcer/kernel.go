@@ -3,6 +3,7 @@ package enforcer
 import (
 	"net/netip"
 
+	"mknet/mknetd/internal/classifier"
 	"mknet/mknetd/internal/datapath/bpf"
 )
 
@@ -21,6 +22,10 @@ type Kernel interface {
 	// process's maps. The address is invalid if there was no point.
 	Inherit(id uint64) (netip.Addr, Point, Identity, error)
 
+	// Hash prepares the kernel for rules with domain names, and returns their hash function.
+	Hash() (classifier.Hash, error)
+	SetDNSPod(netip.Addr) error
+
 	// Barrier waits until all running programs have ended.
 	Barrier() error
 }
@@ -31,5 +36,10 @@ type (
 	Identity = bpf.ProgramIdentity
 )
 
-// pointProbes is a flag of a point: probes from the node pass. See bpf/policy_maps.h.
-const pointProbes = 1 << 2
+// Flags of a point, see bpf/policy_maps.h.
+const (
+	pointProbes   = 1 << 2
+	pointReject   = 1 << 3
+	pointNames    = 1 << 8 // shifted by the tier
+	pointAnyNames = 0x1f * pointNames
+)

@@ -2,6 +2,7 @@ package enforcer
 
 import (
 	"cmp"
+	"net/netip"
 	"strings"
 
 	"mknet/spec/policy"
@@ -32,6 +33,17 @@ func (e *Enforcer) SetPod(key string, rules []policy.Rules, groups []string) err
 		return nil
 	}
 	return e.writeLocked()
+}
+
+// SetDNSPod names a pod behind the cluster's DNS Service, or none. An endpoint with domain
+// names reaches the resolver if its rules allow port 53 of this pod.
+func (e *Enforcer) SetDNSPod(a netip.Addr) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.dnsPod = a; e.kernel == nil {
+		return nil
+	}
+	return e.kernel.SetDNSPod(a)
 }
 
 func (e *Enforcer) podLocked(ep Endpoint) *layers {

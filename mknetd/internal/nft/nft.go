@@ -49,6 +49,7 @@ type Chain struct {
 	Hook     uint32
 	Priority int32
 	Rules    [][]Expression
+	Regular  bool // no base chain: it has no hook, and rules of later chains go to it
 }
 
 func ip(table string) *nftables.Table {
@@ -97,6 +98,9 @@ func (t Table) empty(c *nftables.Conn) error {
 	c.FlushTable(table)
 	for _, have := range chains {
 		same := func(want Chain) bool {
+			if want.Regular {
+				return want.Name == have.Name && have.Hooknum == nil
+			}
 			return want.Name == have.Name && have.Hooknum != nil && have.Priority != nil &&
 				want.Hook == uint32(*have.Hooknum) && want.Priority == int32(*have.Priority)
 		}
@@ -127,10 +131,14 @@ func (t Table) fill(c *nftables.Conn) error {
 		}
 	}
 	for _, want := range t.Chains {
-		chain := c.AddChain(&nftables.Chain{
+		chain := &nftables.Chain{
 			Table: table, Name: want.Name, Type: nftables.ChainTypeFilter, Policy: new(nftables.ChainPolicyAccept),
 			Hooknum: new(nftables.ChainHook(want.Hook)), Priority: new(nftables.ChainPriority(want.Priority)),
-		})
+		}
+		if want.Regular {
+			chain = &nftables.Chain{Table: table, Name: want.Name}
+		}
+		c.AddChain(chain)
 		for _, rule := range want.Rules {
 			c.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: rule})
 		}

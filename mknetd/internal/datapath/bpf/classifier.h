@@ -22,10 +22,10 @@
 /* A lookup returns rule << 2 | action, or this if the table does not exist. */
 #define TABLE_MISSING -1
 
-/* lower returns 1 if entry <= key, else 0. */
-static __inline_always __u64 lower(__u32 entry, __u32 key)
+/* lower returns 1 if entry <= key, else 0. Both have at most 63 bits. */
+static __inline_always __u64 lower(__u64 entry, __u64 key)
 {
-	__u64 below = ((__u64)entry - key - 1) >> 63;
+	__u64 below = (entry - key - 1) >> 63;
 
 	opaque(below); /* keeps the compiler from making a branch */
 	return below;
@@ -38,7 +38,7 @@ static __inline_always __u64 lower(__u32 entry, __u32 key)
 #define SEARCH(at, entries, n, key)                                                                \
 	_Pragma("unroll") for (int step = (n) / 4; step > 0; step /= 4)                            \
 	{                                                                                          \
-		const __u32 *from = &entries[at & ((n)-4 * step)];                                 \
+		__auto_type from = &entries[at & ((n)-4 * step)];                                  \
 		at += (__u32)(lower(from[step], key) + lower(from[2 * step], key) +                \
 			      lower(from[3 * step], key)) *                                        \
 			step;                                                                      \
@@ -52,6 +52,24 @@ static __inline_always __u32 lowest(__u64 m)
 	m = (m + (m >> 4)) & 0x0f0f0f0f0f0f0f0f;
 	return m * 0x0101010101010101 >> 56;
 }
+
+/* RETURN_FIRST returns the first rule in the sets (a or c) and p, if there is one. */
+#define RETURN_FIRST(t, a, c, p, W, S)                                                             \
+	__u32 left = (a | c) >> 16 & p >> 16;                                                      \
+	a &= S - 1;                                                                                \
+	p &= S - 1;                                                                                \
+	c &= S - 1;                                                                                \
+	for (int i = 0; i < W && left; i++) {                                                      \
+		__u32 w = lowest(left) & (W - 1);                                                  \
+		left &= left - 1;                                                                  \
+		__u64 x = (t->bits[a][w] | t->bits[c][w]) & t->bits[p][w];                         \
+		if (x) {                                                                           \
+			__u32 rule = w << 6 | lowest(x);                                           \
+			x &= -x;                                                                   \
+			return rule << 2 | ((t->allow[w] & x) != 0) * ALLOW |                      \
+			       ((t->pass[w] & x) != 0) * PASS;                                     \
+		}                                                                                  \
+	}
 
 /*
  * LOOKUP defines the lookup for one table size. peer is in network byte order, key is
@@ -80,21 +98,7 @@ static __inline_always __u32 lowest(__u64 m)
 		SEARCH(p, (t->start + BY_PORT * A), A, key)                                        \
 		a = t->set[BY_ADDRESS * A + (a & (A - 1))];                                        \
 		p = t->set[BY_PORT * A + (p & (A - 1))];                                           \
-		__u32 left = (a | c) >> 16 & p >> 16;                                              \
-		a &= S - 1;                                                                        \
-		p &= S - 1;                                                                        \
-		c &= S - 1;                                                                        \
-		for (int i = 0; i < W && left; i++) {                                              \
-			__u32 w = lowest(left) & (W - 1);                                          \
-			left &= left - 1;                                                          \
-			__u64 x = (t->bits[a][w] | t->bits[c][w]) & t->bits[p][w];                 \
-			if (x) {                                                                   \
-				__u32 rule = w << 6 | lowest(x);                                   \
-				x &= -x;                                                           \
-				return rule << 2 | ((t->allow[w] & x) != 0) * ALLOW |              \
-				       ((t->pass[w] & x) != 0) * PASS;                             \
-			}                                                                          \
-		}                                                                                  \
+		RETURN_FIRST(t, a, c, p, W, S)                                                     \
 		return NO_RULE << 2 | t->otherwise;                                                \
 	}
 

@@ -208,7 +208,7 @@ static __inline_always void ct_refresh(const struct ct_key *k, struct ct *c, __u
 
 /* Why a new flow is allowed. */
 struct admission {
-	__u32 epoch, class;
+	__u32 epoch;
 	__u16 own;   /* the node itself began the flow */
 	__u16 probe; /* and no rule allows it */
 };
@@ -253,14 +253,17 @@ static __inline_always bool ct_write(void *map, const struct ct_key *k, const st
  * ct_admit remembers a flow. It returns 0, CT_LIMIT if the payer is at its hard limit, or
  * CT_FULL if the kernel has no entry left.
  */
-__noinline int ct_admit(const struct ct_key *flow, const struct segment *s, const struct admission *a)
+__noinline int ct_admit(const struct ct_key *flow, const struct segment *s, const struct admission *a, const struct question *q)
 {
 	if (!flow || !s || !a)
+		return CT_FULL;
+	opaque(q);
+	if (!q)
 		return CT_FULL;
 	/* Linux 6.1 does not accept an argument of a global function as the key of a map. */
 	struct ct_key key = *flow, *k = &key;
 	opaque(k);
-	struct ct c = {.seen = ktime_get_coarse_ns(), .attach_epoch = a->epoch, .peer_class = a->class, .flags = a->probe ? CT_PROBE : 0};
+	struct ct c = {.seen = ktime_get_coarse_ns(), .attach_epoch = a->epoch, .peer_class = q->class, .spare = q->name, .flags = a->probe ? CT_PROBE : 0};
 	__s64 *all = account_of(&c.payer);
 	struct ct_key r;
 

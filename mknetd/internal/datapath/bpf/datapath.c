@@ -12,6 +12,8 @@
  *   host_egress     netfilter: judges packets from endpoints in the host stack
  *   host_ingress    netfilter: judges packets to endpoints in the host stack
  *   reassembled     netfilter: sees datagrams that the host stack has put together
+ *   rejects         netfilter: says if a packet that host_egress has denied gets an error
+ *   listed          for the resolver, see listed.h
  *
  * Netfilter runs host_egress and host_ingress after DNAT and before SNAT (see table.go),
  * where a packet has its real source and destination.
@@ -24,6 +26,7 @@
 #include "flow.h"
 #include "fragments.h"
 #include "guard.h"
+#include "listed.h"
 #include "maps.h"
 #include "names_maps.h"
 #include "packet.h"
@@ -303,11 +306,18 @@ static __inline_always int from_stack(struct __sk_buff *skb, __u32 flags, __be32
 	return pass(skb, addr, DELIVERED);
 }
 
-SEC("tc")
-int from_container(struct __sk_buff *skb)
+/* may_bypass returns true if the packet needs no host stack. If inlined, it would take stack from judge. */
+static __noinline bool may_bypass(struct __sk_buff *skb, struct iphdr *ip, __u32 mtu)
 {
 	struct tuple t;
 
+	parse(skb, ip, &t);
+	return !t.fragment && t.ports && !too_long(skb, &t, mtu) && flow_redirects(skb, &t);
+}
+
+SEC("tc")
+int from_container(struct __sk_buff *skb)
+{
 	if (unlikely(skb->vlan_present || skb->protocol != htons(ETH_P_IP))) {
 		if (!skb->vlan_present && skb->protocol == htons(ETH_P_ARP))
 			return arp(skb);
@@ -347,12 +357,13 @@ int from_container(struct __sk_buff *skb)
 	if (!dst || daddr == saddr || (dst->flags | src->flags) & EP_STACK_ONLY ||
 	    !same_mac(eth->dst, src->host_mac) || ip->ihl != 5 || ip->ttl <= 1)
 		return to_stack(skb, src->flags, saddr, daddr);
-	parse(skb, ip, &t);
-	if (t.fragment || !t.ports || too_long(skb, &t, dst->mtu) || !flow_redirects(skb, &t)) {
+	int verdict = BY_STACK;
+	if (may_bypass(skb, ip, dst->mtu))
+		verdict = judge(skb, saddr, EGRESS | DIRECT | (unlikely(tracing()) ? TOLD : 0));
+	if (verdict == BY_STACK) {
 		src = map_lookup(&endpoints, &saddr); /* again: the stack has no room to keep it */
 		return src ? to_stack(skb, src->flags, saddr, daddr) : DROP;
 	}
-	int verdict = judge(skb, saddr, EGRESS | (unlikely(tracing()) ? TOLD : 0));
 	if (unlikely(verdict < 0))
 		return denied(saddr, verdict, skb->len);
 	verdict = judge(skb, daddr, INGRESS | (unlikely(tracing()) ? TOLD : 0));
@@ -491,6 +502,14 @@ int host_ingress(struct __sk_buff *skb)
 }
 
 SEC("socket")
+int rejects(__attribute__((unused)) struct __sk_buff *skb)
+{
+	__u32 *note = rejecting();
+
+	return note && *note;
+}
+
+SEC("socket")
 int reassembled(struct __sk_buff *skb)
 {
 	fragments_done(skb);
@@ -540,3 +559,4 @@ struct {
 HOST_STUB(host_egress_stub, HOST_EGRESS)
 HOST_STUB(host_ingress_stub, HOST_INGRESS)
 HOST_STUB(reassembled_stub, REASSEMBLED)
+HOST_STUB(rejects_stub, REJECTS)

@@ -15,6 +15,7 @@
 
 #include "classifier.h"
 #include "conntrack.h"
+#include "patterns.h"
 #include "trace.h"
 
 /* The part of a point that every packet needs. */
@@ -81,19 +82,31 @@ static __inline_always void tell(__u32 why, __be32 self, __u32 dir)
  * ask asks the tiers of one point. The caller checks the point's version afterwards. It is a
  * function of its own, so that the verifier checks it only once.
  */
-__noinline int ask(struct point *p, __u32 dir, __be32 peer, __u32 key, __u32 class)
+__noinline int ask(struct point *p, __u32 dir, struct question *q)
 {
 	int why = NOT_ENFORCED;
 
 	if (!p)
 		return NOT_ENFORCED;
+	opaque(q); /* else clang may OR two pointers to test both, which Linux 6.1 refuses */
+	if (!q)
+		return -NO_TABLE;
+	q->name = q->kept;
+	q->legend = once(p->legend);
+	q->rule = NO_RULE;
 	for (int tier = 0; tier < TIERS; tier++) {
 		__u32 table = once(p->table[way(dir) == INGRESS][tier]);
 		if (!table)
 			continue;
-		int r = look(table, peer, key, class);
-		if (r == TABLE_MISSING)
-			return -NO_TABLE;
+		int r = look(table, q->peer, q->key, q->class);
+		if (unlikely(once(p->flags) & NAMES_IN(tier)) && way(dir) == EGRESS) {
+			if (tier == TIER_GROUPS && dir & RESOLVING)
+				continue;
+			r = look_names(q, table, r);
+		}
+		if (r < 0)
+			return r == REUSED ? REUSED : -NO_TABLE;
+		q->rule = r >> 2;
 		why = ACL_PASS + 2 * tier;
 		bool denies = (r & 3) == DENY;
 		if (unlikely(dir & TOLD))
@@ -106,25 +119,55 @@ __noinline int ask(struct point *p, __u32 dir, __be32 peer, __u32 key, __u32 cla
 	return why;
 }
 
-/*
- * layers asks all tiers of the endpoint self. class is the peer's, key is protocol <<
- * 16 | port. It returns a reason, negative if the packet is denied.
- */
-__noinline int layers(__be32 self, __u32 dir, __be32 peer, __u32 key, __u32 class)
+/* layers asks all tiers of an endpoint. It returns a reason, negative if the packet is denied. */
+__noinline int layers(struct question *q, __u32 dir)
 {
-	for (int i = 0; i < 4 && class != UNKNOWN_CLASS; i++) {
+	if (!q)
+		return -NO_TABLE;
+	__be32 self = q->self;
+	for (int i = 0; i < 4 && q->class != UNKNOWN_CLASS; i++) {
 		struct point *p = map_lookup(&policy_points, &self);
 		if (!p)
 			return NOT_ENFORCED;
 		__u32 back = once(p->back);
-		int verdict = ask(p, dir, peer, key, class);
+		int verdict = ask(p, dir, q);
 		/* In Kubernetes a pod always reaches itself through a Service. */
-		if (unlikely(peer == self && verdict < -GROUP_DROP && verdict > -PARSE_DROP))
+		if (unlikely(q->peer == self && verdict < -GROUP_DROP && verdict > -PARSE_DROP))
 			verdict = NOT_ENFORCED;
-		if (likely(once(p->address) == self && once(p->front) == back))
+		if (likely(once(p->address) == self && once(p->front) == back && verdict != REUSED))
 			return verdict;
 	}
 	return -NO_TABLE;
+}
+
+/* about makes q a question about this peer and port. */
+static __noinline struct question *about(struct question *q, __be32 peer, __u32 key, __u64 kept)
+{
+	*q = (struct question){.self = q->self, .peer = peer, .key = key, .class = class_of(peer), .kept = kept};
+	return q;
+}
+
+#define DNS_PORT 53
+
+/* A pod behind the cluster's DNS Service; 0: none. */
+volatile __be32 dns_pod = 0;
+
+/*
+ * may_resolve returns an endpoint's flags for names, if its query to server may go to the
+ * resolver. NetworkACLs and cluster policies must allow the query. They know a Service only
+ * by its pods, but the redirect comes before the Service's DNAT.
+ */
+__noinline int may_resolve(__be32 self, __be32 server, __u32 proto)
+{
+	struct question q = {.self = self};
+	struct attached a;
+
+	if (!point_read(self, &a) || !(a.flags & (POINT_NAMES | POINT_CLUSTER_NAMES)))
+		return 0;
+	if (layers(about(&q, server, proto << 16 | DNS_PORT, 0), EGRESS | RESOLVING) < 0 &&
+	    (!dns_pod || layers(about(&q, dns_pod, q.key, 0), EGRESS | RESOLVING) < 0))
+		return 0;
+	return a.flags & (POINT_NAMES | POINT_CLUSTER_NAMES);
 }
 
 /* Rules know ports only for these protocols. */
@@ -180,12 +223,14 @@ __noinline int quoted_key(struct __sk_buff *skb, __u32 offset, __be32 self, __u3
  * The flow must be a known one, unless the node sends the error: the host stack checks
  * route, TTL, MTU and firewall before policy sees a first packet.
  */
-static __inline_always bool related(struct __sk_buff *skb, __u32 offset, __be32 self, __u32 dir, const struct attached *a)
+static __inline_always bool related(struct __sk_buff *skb, __u32 offset, struct question *q, __u32 dir, const struct attached *a)
 {
 	struct ct_key k = {};
 
-	if (!quoted_key(skb, offset, self, dir, &k))
+	if (!quoted_key(skb, offset, q->self, dir, &k))
 		return false;
+	if (a->flags & POINT_REJECT && from_node(skb, dir))
+		return true;
 	struct ct *c = ct_find(&k, ktime_get_coarse_ns());
 	if (!c && !from_node(skb, dir))
 		return false;
@@ -193,11 +238,17 @@ static __inline_always bool related(struct __sk_buff *skb, __u32 offset, __be32 
 		return true;
 	bool reply = c && c->flags & CT_REPLY;
 	__be32 peer = way(dir) == INGRESS ? k.daddr : k.saddr;
-	return layers(self, reply ? way(dir) : k.hook, peer, rules_key(&k, reply), class_of(peer)) > 0;
+	return layers(about(q, peer, rules_key(&k, reply), c ? c->spare : 0), reply ? way(dir) : k.hook) > 0;
+}
+
+/* is_current returns true if the incoming packet k has a flow c that today's rules have admitted. */
+static __noinline bool is_current(const struct ct *c, const struct ct_key *k, const struct attached *a)
+{
+	return c && c->attach_epoch == attach_epoch(a, c->flags & CT_REPLY ? EGRESS : INGRESS) && c->peer_class == class_of(k->saddr);
 }
 
 /* judge_known judges a packet of the known flow c. */
-static __inline_always int judge_known(const struct ct_key *k, struct ct *c, const struct segment *s, __u64 time, __be32 self, __u32 told, __be32 peer, const struct attached *a)
+static __inline_always int judge_known(const struct ct_key *k, struct ct *c, const struct segment *s, __u64 time, struct question *q, __u32 told, __be32 peer, const struct attached *a)
 {
 	bool reply = c->flags & CT_REPLY;
 	__u32 dir = reply ? EGRESS + INGRESS - k->hook : k->hook;
@@ -206,8 +257,8 @@ static __inline_always int judge_known(const struct ct_key *k, struct ct *c, con
 
 	if (unlikely(c->attach_epoch != attach || c->peer_class != class)) {
 		struct ct_key r;
-		tell(CT_OLD, self, k->hook | told);
-		int verdict = layers(self, dir | told, peer, rules_key(k, reply), class);
+		tell(CT_OLD, q->self, k->hook | told);
+		int verdict = layers(about(q, peer, rules_key(k, reply), c->spare), dir | told);
 
 		if (c->flags & CT_PROBE && a->flags & POINT_PROBES)
 			verdict = PROBE;
@@ -225,10 +276,12 @@ static __inline_always int judge_known(const struct ct_key *k, struct ct *c, con
 		struct ct *o = ct_other(c, &r);
 		if (o) {
 			o->attach_epoch = attach;
-			o->peer_class = class;
+			o->peer_class = q->class;
+			o->spare = q->name;
 		}
 		c->attach_epoch = attach;
-		c->peer_class = class;
+		c->peer_class = q->class;
+		c->spare = q->name;
 		how = CT_OLD;
 	}
 	if (!(s->flags & TCP_RST))
@@ -238,7 +291,10 @@ static __inline_always int judge_known(const struct ct_key *k, struct ct *c, con
 	return how;
 }
 
-static __inline_always int judge_packet(struct __sk_buff *skb, __be32 self, __u32 dir, const struct attached *a)
+/* A verdict only for DIRECT: give the packet to the host stack, which judges it again. */
+#define BY_STACK 0
+
+static __inline_always int judge_packet(struct __sk_buff *skb, struct question *q, __u32 dir, const struct attached *a)
 {
 	struct ct_key k = {};
 	struct segment s = {};
@@ -247,31 +303,36 @@ static __inline_always int judge_packet(struct __sk_buff *skb, __be32 self, __u3
 	if (unlikely(unreadable))
 		return a->flags & way(dir) ? -unreadable : NOT_ENFORCED;
 	k.hook = way(dir);
-	if (unlikely(s.error) && related(skb, s.at, self, dir, a))
+	if (unlikely(a->flags & (POINT_NAMES | POINT_CLUSTER_NAMES)) && dir & DIRECT && k.dport == htons(DNS_PORT))
+		return BY_STACK; /* for the redirect to the resolver */
+	if (unlikely(s.error) && related(skb, s.at, q, dir, a))
 		return RELATED;
 	__be32 peer = way(dir) == EGRESS ? k.daddr : k.saddr;
 	/*
 	 * An ICMP error has no entry of its own, and neither has traffic of other addresses
 	 * behind the link.
 	 */
-	if (unlikely(s.error || (way(dir) == EGRESS ? k.saddr : k.daddr) != self))
-		return layers(self, dir, peer, rules_key(&k, false), class_of(peer));
+	if (unlikely(s.error || (way(dir) == EGRESS ? k.saddr : k.daddr) != q->self))
+		return layers(about(q, peer, rules_key(&k, false), 0), dir);
 
 	__u64 time = ktime_get_coarse_ns();
 	struct ct *c = ct_find(&k, time);
+	/* Our own rejection: its flow was never admitted, or is revoked. */
+	if (unlikely(s.flags & TCP_RST) && a->flags & POINT_REJECT && from_node(skb, dir) && !is_current(c, &k, a))
+		return RELATED;
 	if (likely(c && !ct_begins(c, &s)))
-		return judge_known(&k, c, &s, time, self, dir & TOLD, peer, a);
+		return judge_known(&k, c, &s, time, q, dir & TOLD, peer, a);
 
 	/*
 	 * Read epoch and class before the tables: if the rules change now, the entry is too
 	 * old and the next packet is judged again.
 	 */
-	struct admission how = {.epoch = attach_epoch(a, dir), .class = class_of(peer), .own = from_node(skb, dir)};
-	tell(CT_MISS, self, dir);
+	struct admission how = {.epoch = attach_epoch(a, dir), .own = from_node(skb, dir)};
+	tell(CT_MISS, q->self, dir);
 	/* The host's firewall rejects a first packet with a RST; see related. */
-	if (unlikely(how.own && s.flags & TCP_RST) && layers(self, EGRESS, peer, rules_key(&k, true), how.class) > 0)
+	if (unlikely(how.own && s.flags & TCP_RST) && layers(about(q, peer, rules_key(&k, true), 0), EGRESS) > 0)
 		return RELATED;
-	int verdict = layers(self, dir, peer, rules_key(&k, false), how.class);
+	int verdict = layers(about(q, peer, rules_key(&k, false), 0), dir);
 	if (verdict < 0) {
 		how.probe = how.own && a->flags & POINT_PROBES;
 		if (!how.probe)
@@ -280,17 +341,35 @@ static __inline_always int judge_packet(struct __sk_buff *skb, __be32 self, __u3
 	}
 	if (s.flags & TCP_RST)
 		return verdict;
-	int no_room = ct_admit(&k, &s, &how);
+	int no_room = ct_admit(&k, &s, &how, q);
 	if (unlikely(no_room)) { /* the replies need a rule of their own */
 		reason(no_room);
-		tell(no_room, self, dir);
+		tell(no_room, q->self, dir);
 	}
 	return verdict;
 }
 
 /*
+ * Whether the packet that host_egress has just denied gets an error. A match of netfilter can
+ * only say yes or no, so the next rule reads this with the program "rejects".
+ */
+struct {
+	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
+	__uint(max_entries, 1);
+	__type(key, __u32);
+	__type(value, __u32);
+} policy_rejecting SEC(".maps");
+
+static __inline_always __u32 *rejecting(void)
+{
+	__u32 only = 0;
+
+	return map_lookup(&policy_rejecting, &only);
+}
+
+/*
  * judge returns the reason why an IPv4 packet passes, or the negative reason why it is
- * dropped. dir is EGRESS or INGRESS, with the flags TOLD and IN_HOST.
+ * dropped. dir is EGRESS or INGRESS, with the flags TOLD, IN_HOST and DIRECT.
  */
 __noinline int judge(struct __sk_buff *skb, __be32 self, __u32 dir)
 {
@@ -300,12 +379,22 @@ __noinline int judge(struct __sk_buff *skb, __be32 self, __u32 dir)
 		tell(NOT_ENFORCED, self, dir);
 		return NOT_ENFORCED;
 	}
-	int verdict = judge_packet(skb, self, dir, &a);
+	struct question q = {.self = self};
+	int verdict = judge_packet(skb, &q, dir, &a);
+	if (unlikely(verdict <= 0) && way(dir) == EGRESS) {
+		/* Cluster policies deny silently, because a new pod depends on repeated SYNs. */
+		bool rejected = a.flags & POINT_REJECT && (verdict == -ACL_DROP || verdict == -GROUP_DROP);
+		if (verdict == BY_STACK || (rejected && dir & DIRECT))
+			return BY_STACK;
+		__u32 *note = rejecting();
+		if (note)
+			*note = rejected;
+	}
 	__u32 why = verdict < 0 ? -verdict : verdict;
 	reason(why);
 	/* ask has already told the verdicts of tiers, and judge_known CT_OLD. */
 	if ((why < ACL_PASS || why >= PARSE_DROP) && why != CT_OLD)
-		tell(why, self, dir);
+		tell(why, q.self, dir);
 	return verdict;
 }
 

@@ -19,6 +19,8 @@ enum {
 	/* Flags that functions get together with a direction: */
 	IN_HOST = 1 << 5, /* netfilter runs the program: the packet begins with its IP header */
 	TOLD = 1 << 6,	  /* a trace wants this packet, see trace.h */
+	DIRECT = 1 << 7,  /* the packet is about to bypass the host stack */
+	RESOLVING = 1 << 8, /* a DNS query: SecurityGroups with names need no rule for it */
 };
 
 /* The direction without flags. */
@@ -28,10 +30,17 @@ enum {
 #define ip_at(dir) ((dir) & IN_HOST ? 0 : ETH_HLEN)
 
 #define TIERS 5
+#define TIER_GROUPS 1
+
+/* Flag of a point: the egress rules of this tier have domain names. */
+#define NAMES_IN(tier) (1 << 8 << (tier))
 
 /* Flags of a point. EGRESS, INGRESS: the endpoint has rules for this direction. */
 enum {
 	POINT_PROBES = 1 << 2, /* packets from the node itself pass */
+	POINT_REJECT = 1 << 3, /* egressDefault is reject */
+	POINT_NAMES = NAMES_IN(TIER_GROUPS),
+	POINT_CLUSTER_NAMES = NAMES_IN(2) | NAMES_IN(3) | NAMES_IN(4),
 };
 
 /* The rules of an endpoint. If front and back differ, the daemon is writing. */
@@ -41,7 +50,7 @@ struct point {
 	__u32 epoch[2];		/* egress, ingress */
 	__u32 table[2][TIERS];	/* table number, with an enum size in the lowest two bits; 0: no rules */
 	__be32 address;		/* same as the key, to notice a reused element */
-	__u32 reserved;
+	__u32 legend;		/* for flow records: identifies the rules that numbers refer to */
 	__u32 back;
 };
 
@@ -99,12 +108,16 @@ enum {
 		__u32 start[2 * A + C]; /* A addresses, A ports, C classes */                      \
 		__u32 set[2 * A + C];   /* row of bits; from bit 16 on: its nonzero words */       \
 		__u64 bits[S][W];                                                                  \
+		__u64 pattern[A];       /* sorted, see pattern_key */                              \
+		__u32 pattern_set[A];                                                              \
+		__u32 pattern_sum[A];   /* equal for patterns that allow the same */               \
 	};
 
 #define TABLES(map, type_name, entries)                                                            \
 	struct {                                                                                   \
 		__uint(type, BPF_MAP_TYPE_HASH_OF_MAPS);                                           \
 		__uint(max_entries, entries);                                                      \
+		__uint(map_flags, BPF_F_NO_PREALLOC);                                              \
 		__uint(key_size, sizeof(__u32));                                                   \
 		__uint(value_size, sizeof(__u32));                                                 \
 		__array(values, struct {                                                           \
@@ -118,9 +131,24 @@ enum {
 TABLE(small_table, 1, 256, 256, 256)
 TABLE(medium_table, 4, 1024, 1024, 1024)
 TABLE(large_table, 16, 4096, 65536, 4096)
-TABLES(policy_small, small_table, 16384)
-TABLES(policy_medium, medium_table, 4096)
-TABLES(policy_large, large_table, 4096)
+TABLES(policy_small, small_table, 32768)
+TABLES(policy_medium, medium_table, 16384)
+TABLES(policy_large, large_table, 16384)
+
+/* In the lowest bit of a name's id: the address is private. */
+#define PRIVATE 1
+
+/* A question to the rules of one endpoint. */
+struct question {
+	__be32 self, peer;
+	__u32 key;   /* protocol << 16 | port */
+	__u32 class; /* of the peer */
+	__u64 kept;  /* the name that a known flow was admitted with */
+	/* The reply: */
+	__u64 name; /* id of the peer's name that matched, else of another one; 0: none */
+	__u32 legend;
+	__u32 rule; /* in the last tier that was asked, or NO_RULE */
+};
 
 /* A flow, as the packets of one direction show it at one hook. */
 struct ct_key {
@@ -172,7 +200,7 @@ struct ct {
 	__u8 scale; /* TCP: window scale */
 	__u8 zero;
 	struct payer payer;
-	__u64 spare;
+	__u64 spare; /* the name in struct question, so that the flow outlives the DNS reply */
 };
 
 struct {

@@ -146,14 +146,14 @@ type ProgramPayer struct {
 }
 
 type ProgramPoint struct {
-	_        structs.HostLayout
-	Front    uint32
-	Flags    uint32
-	Epoch    [2]uint32
-	Table    [2][5]uint32
-	Address  uint32
-	Reserved uint32
-	Back     uint32
+	_       structs.HostLayout
+	Front   uint32
+	Flags   uint32
+	Epoch   [2]uint32
+	Table   [2][5]uint32
+	Address uint32
+	Legend  uint32
+	Back    uint32
 }
 
 type ProgramTraceEvent struct {
@@ -215,6 +215,7 @@ const (
 	ProgramMapPolicyOverflow    = "policy_overflow"
 	ProgramMapPolicyPoints      = "policy_points"
 	ProgramMapPolicyReasons     = "policy_reasons"
+	ProgramMapPolicyRejecting   = "policy_rejecting"
 	ProgramMapPolicyShares      = "policy_shares"
 	ProgramMapPolicySmall       = "policy_small"
 	ProgramMapPrograms          = "programs"
@@ -230,12 +231,16 @@ const (
 	ProgramProgHostEgressStub   = "host_egress_stub"
 	ProgramProgHostIngress      = "host_ingress"
 	ProgramProgHostIngressStub  = "host_ingress_stub"
+	ProgramProgListed           = "listed"
 	ProgramProgReassembled      = "reassembled"
 	ProgramProgReassembledStub  = "reassembled_stub"
+	ProgramProgRejects          = "rejects"
+	ProgramProgRejectsStub      = "rejects_stub"
 	ProgramProgToChild          = "to_child"
 	ProgramProgToChildStub      = "to_child_stub"
 	ProgramProgToContainer      = "to_container"
 	ProgramProgToPodStub        = "to_pod_stub"
+	ProgramVarDnsPod            = "dns_pod"
 	ProgramVarFlowEntries       = "flow_entries"
 	ProgramVarFlowLimit         = "flow_limit"
 	ProgramVarFragmentMemory    = "fragment_memory"
@@ -293,8 +298,11 @@ type ProgramProgramSpecs struct {
 	HostEgressStub  *ebpf.ProgramSpec `ebpf:"host_egress_stub"`
 	HostIngress     *ebpf.ProgramSpec `ebpf:"host_ingress"`
 	HostIngressStub *ebpf.ProgramSpec `ebpf:"host_ingress_stub"`
+	Listed          *ebpf.ProgramSpec `ebpf:"listed"`
 	Reassembled     *ebpf.ProgramSpec `ebpf:"reassembled"`
 	ReassembledStub *ebpf.ProgramSpec `ebpf:"reassembled_stub"`
+	Rejects         *ebpf.ProgramSpec `ebpf:"rejects"`
+	RejectsStub     *ebpf.ProgramSpec `ebpf:"rejects_stub"`
 	ToChild         *ebpf.ProgramSpec `ebpf:"to_child"`
 	ToChildStub     *ebpf.ProgramSpec `ebpf:"to_child_stub"`
 	ToContainer     *ebpf.ProgramSpec `ebpf:"to_container"`
@@ -326,6 +334,7 @@ type ProgramMapSpecs struct {
 	PolicyOverflow    *ebpf.MapSpec `ebpf:"policy_overflow"`
 	PolicyPoints      *ebpf.MapSpec `ebpf:"policy_points"`
 	PolicyReasons     *ebpf.MapSpec `ebpf:"policy_reasons"`
+	PolicyRejecting   *ebpf.MapSpec `ebpf:"policy_rejecting"`
 	PolicyShares      *ebpf.MapSpec `ebpf:"policy_shares"`
 	PolicySmall       *ebpf.MapSpec `ebpf:"policy_small"`
 	Programs          *ebpf.MapSpec `ebpf:"programs"`
@@ -339,6 +348,7 @@ type ProgramMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type ProgramVariableSpecs struct {
+	DnsPod         *ebpf.VariableSpec `ebpf:"dns_pod"`
 	FlowEntries    *ebpf.VariableSpec `ebpf:"flow_entries"`
 	FlowLimit      *ebpf.VariableSpec `ebpf:"flow_limit"`
 	FragmentMemory *ebpf.VariableSpec `ebpf:"fragment_memory"`
@@ -387,6 +397,7 @@ type ProgramMaps struct {
 	PolicyOverflow    *ebpf.Map `ebpf:"policy_overflow"`
 	PolicyPoints      *ebpf.Map `ebpf:"policy_points"`
 	PolicyReasons     *ebpf.Map `ebpf:"policy_reasons"`
+	PolicyRejecting   *ebpf.Map `ebpf:"policy_rejecting"`
 	PolicyShares      *ebpf.Map `ebpf:"policy_shares"`
 	PolicySmall       *ebpf.Map `ebpf:"policy_small"`
 	Programs          *ebpf.Map `ebpf:"programs"`
@@ -419,6 +430,7 @@ func (m *ProgramMaps) Close() error {
 		m.PolicyOverflow,
 		m.PolicyPoints,
 		m.PolicyReasons,
+		m.PolicyRejecting,
 		m.PolicyShares,
 		m.PolicySmall,
 		m.Programs,
@@ -433,6 +445,7 @@ func (m *ProgramMaps) Close() error {
 //
 // It can be passed to LoadProgramObjects or ebpf.CollectionSpec.LoadAndAssign.
 type ProgramVariables struct {
+	DnsPod         *ebpf.Variable `ebpf:"dns_pod"`
 	FlowEntries    *ebpf.Variable `ebpf:"flow_entries"`
 	FlowLimit      *ebpf.Variable `ebpf:"flow_limit"`
 	FragmentMemory *ebpf.Variable `ebpf:"fragment_memory"`
@@ -452,8 +465,11 @@ type ProgramPrograms struct {
 	HostEgressStub  *ebpf.Program `ebpf:"host_egress_stub"`
 	HostIngress     *ebpf.Program `ebpf:"host_ingress"`
 	HostIngressStub *ebpf.Program `ebpf:"host_ingress_stub"`
+	Listed          *ebpf.Program `ebpf:"listed"`
 	Reassembled     *ebpf.Program `ebpf:"reassembled"`
 	ReassembledStub *ebpf.Program `ebpf:"reassembled_stub"`
+	Rejects         *ebpf.Program `ebpf:"rejects"`
+	RejectsStub     *ebpf.Program `ebpf:"rejects_stub"`
 	ToChild         *ebpf.Program `ebpf:"to_child"`
 	ToChildStub     *ebpf.Program `ebpf:"to_child_stub"`
 	ToContainer     *ebpf.Program `ebpf:"to_container"`
@@ -470,8 +486,11 @@ func (p *ProgramPrograms) Close() error {
 		p.HostEgressStub,
 		p.HostIngress,
 		p.HostIngressStub,
+		p.Listed,
 		p.Reassembled,
 		p.ReassembledStub,
+		p.Rejects,
+		p.RejectsStub,
 		p.ToChild,
 		p.ToChildStub,
 		p.ToContainer,

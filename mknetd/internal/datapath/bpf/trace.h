@@ -26,7 +26,9 @@ enum {
 	TO_CHILD = 4,
 	HOST_EGRESS = 5,
 	HOST_INGRESS = 6,
-	REASSEMBLED = 7, /* reports nothing */
+	REASSEMBLED = 7, /* reports nothing, like the next ones */
+	LISTED = 8,
+	REJECTS = 9,
 };
 
 /* End of the last session, CLOCK_MONOTONIC in ns; 0: no session. */

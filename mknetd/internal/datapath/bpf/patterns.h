@@ -1,0 +1,138 @@
+//go:build ignore
+
+/* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
+
+/*
+ * Finds the first rule that matches a domain name. A table has the hashes of its rules'
+ * patterns, and a name those of all patterns that match it. So a DNS reply changes no table.
+ */
+
+#ifndef MKNET_PATTERNS_H
+#define MKNET_PATTERNS_H
+
+#include "classifier.h"
+#include "maps.h"
+#include "names_maps.h"
+
+/* Higher than every other result of a lookup, so the lowest result is the first rule. */
+#define NO_MATCH (NO_RULE << 2 | 3)
+
+/* Instead of protocol and port: find the first rule for any port, or the pattern_sum. */
+#define ANY_PORT 0xffffffff
+#define SUM_OF_RULES 0xfffffffe
+
+/* A pattern has a second entry in its table if it opens private addresses. */
+static __inline_always __u64 pattern_key(__u64 hash, __u64 private)
+{
+	return hash >> 2 << 1 | (private & PRIVATE);
+}
+
+#define PATTERN(name, map, type, W, A, S)                                                          \
+	__noinline int name(__u32 table, __u64 pattern, __u32 key)                                 \
+	{                                                                                          \
+		__u32 zero = 0, n = 0, p = 0;                                                      \
+		void *inner = map_lookup(&map, &table);                                            \
+                                                                                                   \
+		if (!inner)                                                                        \
+			return TABLE_MISSING;                                                      \
+		struct type *t = map_lookup(inner, &zero);                                         \
+		if (!t)                                                                            \
+			return TABLE_MISSING;                                                      \
+		SEARCH(n, t->pattern, A, pattern)                                                  \
+		n &= A - 1;                                                                        \
+		if (t->pattern[n] != pattern)                                                      \
+			return NO_MATCH;                                                           \
+		if (key == SUM_OF_RULES)                                                           \
+			return t->pattern_sum[n];                                                  \
+		n = t->pattern_set[n];                                                             \
+		SEARCH(p, (t->start + BY_PORT * A), A, key)                                        \
+		p = key == ANY_PORT ? n : t->set[BY_PORT * A + (p & (A - 1))];                     \
+		RETURN_FIRST(t, n, n, p, W, S)                                                     \
+		return NO_MATCH;                                                                   \
+	}
+
+PATTERN(pattern_small, policy_small, small_table, 1, 256, 256)
+PATTERN(pattern_medium, policy_medium, medium_table, 4, 1024, 1024)
+PATTERN(pattern_large, policy_large, large_table, 16, 4096, 4096)
+
+static __inline_always int look_pattern(__u32 table, __u64 pattern, __u32 key)
+{
+	switch (table & 3) {
+	case SMALL:
+		return pattern_small(table, pattern, key);
+	case MEDIUM:
+		return pattern_medium(table, pattern, key);
+	case LARGE:
+		return pattern_large(table, pattern, key);
+	}
+	return NO_MATCH;
+}
+
+/* These three are not inlined, so that their keys take no stack in the longest call chain. */
+
+static __noinline __u64 id_of(__be32 self)
+{
+	struct endpoint *ep = map_lookup(&endpoints, &self);
+
+	return ep ? ep->id : 0;
+}
+
+static __noinline struct name *name_of(__u64 endpoint, __u64 id)
+{
+	return name_find(endpoint, id);
+}
+
+static __noinline struct learned *names_of(__u64 endpoint, __be32 address)
+{
+	return learned_find(endpoint, address);
+}
+
+/* look_name returns the first rule for a name of the endpoint. id may have the bit PRIVATE. */
+__noinline int look_name(__u32 table, __u64 endpoint, __u64 id, __u32 key)
+{
+	struct name *n = name_of(endpoint, id & ~PRIVATE);
+	int first = NO_MATCH;
+
+	if (!n)
+		return NO_MATCH;
+	for (int i = 0; i < NAME_HASHES && n->hash[i]; i++) {
+		int r = look_pattern(table, pattern_key(n->hash[i], id), key);
+		if (r < first)
+			first = r;
+	}
+	return (once(n->hash[0]) ^ id) <= PRIVATE ? first : NO_MATCH;
+}
+
+#define REUSED -2
+
+/*
+ * look_names tries the flow's own name and all names of the peer. It returns an earlier rule
+ * than first if there is one, and then sets q->name. After REUSED, call it again.
+ */
+__noinline int look_names(struct question *q, __u32 table, int first)
+{
+	if (!q)
+		return first;
+	__u64 endpoint = id_of(q->self);
+	if (q->kept) {
+		int r = look_name(table, endpoint, q->kept, q->key);
+		if (r < first)
+			first = r;
+	}
+	struct learned *l = names_of(endpoint, q->peer);
+	if (!l)
+		return first;
+	for (int i = 0; i < NAME_SLOTS && l->name[i].id; i++) {
+		if (name_clock() > l->name[i].expires)
+			continue;
+		__u64 id = l->name[i].id | (l->flags & LEARNED_PRIVATE);
+		int r = look_name(table, endpoint, id, q->key);
+		if (r < first || !q->name)
+			q->name = id;
+		if (r < first)
+			first = r;
+	}
+	return learned_intact(l, endpoint, q->peer) ? first : REUSED;
+}
+
+#endif
