@@ -24,6 +24,9 @@ type Enforcer interface {
 	SetPod(uid string, rules []policy.Rules, groups []string) error
 	// SetGroups sets the groups of any other address.
 	SetGroups(netip.Addr, []string) error
+	// SetDNSPod names the pod that stands for the DNS Service in the rules of pods with
+	// domain names, because the resolver takes their queries before kube-proxy picks a pod.
+	SetDNSPod(netip.Addr) error
 	// Together brings all that do sets to the kernel at once.
 	Together(do func()) error
 	// Over returns the limits that close a tier of a pod.
@@ -50,6 +53,8 @@ type Policies struct {
 	local      map[*member]bool // pods of this node
 	addresses  map[netip.Addr]*address
 	restored   map[string]bool // UIDs of pods that still have the rules from before a restart; nil after refresh
+	dnsPods    map[*member]bool
+	dnsPod     netip.Addr // as the enforcer knows it
 
 	renumbered                 bool // a named port has gained or lost a number, see together
 	changedPods, changedOthers bool // since the last save
@@ -98,7 +103,7 @@ func NewPolicies(node string, to Enforcer, log *slog.Logger) *Policies {
 	return &Policies{
 		node: node, to: to, log: log,
 		sources: map[types.UID]*source{}, groups: map[string]*group{}, namespaces: map[string]*namespace{}, names: map[types.UID]string{},
-		documents: map[types.UID]document{}, attached: &policy.Set{}, tenants: map[string]*tenant{},
+		documents: map[types.UID]document{}, attached: &policy.Set{}, tenants: map[string]*tenant{}, dnsPods: map[*member]bool{},
 		members: map[types.UID]*member{}, local: map[*member]bool{}, addresses: map[netip.Addr]*address{}, restored: map[string]bool{},
 	}
 }
@@ -174,6 +179,7 @@ func (p *Policies) remove(uid types.UID) {
 		}
 		m.local, m.addresses, m.namespace = "", nil, &namespace{}
 		p.place(m) // removes it from all groups
+		p.noteDNSPod(m)
 	}
 	if s := p.sources[uid]; s != nil && s.tier == policy.TierNetwork {
 		p.setTenantPolicy(s.object.Namespace, uid, nil)
@@ -311,6 +317,7 @@ func (p *Policies) setMember(uid types.UID, now member) {
 	}
 	p.place(m)
 	p.judge(m)
+	p.noteDNSPod(m)
 }
 
 // leave removes addresses from a member.

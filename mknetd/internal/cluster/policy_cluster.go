@@ -35,7 +35,7 @@ func clusterPolicy(cnp *v1beta1.ClusterNetworkPolicy) *source {
 		return s
 	}
 	add := func(d policy.Direction, action v1beta1.ClusterNetworkPolicyRuleAction, from []v1beta1.ClusterNetworkPolicyEgressPeer, protocols []v1beta1.ClusterNetworkPolicyProtocol) {
-		to, err := clusterPeers(from)
+		to, err := clusterPeers(from, clusterActions[action])
 		ports, bad := clusterPorts(protocols)
 		if err = errors.Join(err, bad); err != nil {
 			s.refuse(d, clusterActions[action], err)
@@ -56,13 +56,15 @@ func clusterPolicy(cnp *v1beta1.ClusterNetworkPolicy) *source {
 	return s
 }
 
-func clusterPeers(list []v1beta1.ClusterNetworkPolicyEgressPeer) (out []peers, err error) {
+func clusterPeers(list []v1beta1.ClusterNetworkPolicyEgressPeer, action policy.Action) (out []peers, err error) {
 	for _, peer := range list {
 		var one peers
 		var bad error
 		switch {
 		case peer.Networks != nil:
 			one.cidrs, bad = ipv4(peer.Networks)
+		case peer.DomainNames != nil:
+			one.domains, bad = clusterDomains(peer.DomainNames, action)
 		case peer.Nodes != nil:
 			one.selector.objects, bad = metav1.LabelSelectorAsSelector(peer.Nodes)
 		default:
@@ -71,6 +73,22 @@ func clusterPeers(list []v1beta1.ClusterNetworkPolicyEgressPeer) (out []peers, e
 		out, err = append(out, one), errors.Join(err, bad)
 	}
 	return out, err
+}
+
+// clusterDomains converts domainNames. The API knows no difference between public and private
+// addresses.
+func clusterDomains(names []v1beta1.DomainName, action policy.Action) (out []policy.Domain, err error) {
+	if action != policy.Allow { // a pod that knows the address needs no lookup
+		return nil, errors.New("domainNames work only with the action Accept")
+	}
+	for _, name := range names {
+		pattern, err := policy.ParseDomain(string(name))
+		if err != nil {
+			return nil, fmt.Errorf("domain name %.64q: %w", name, err)
+		}
+		out = append(out, policy.Domain{Pattern: pattern, Private: true})
+	}
+	return out, nil
 }
 
 func clusterSelector(namespaces *metav1.LabelSelector, pods *v1beta1.NamespacedPod) (selector, error) {

@@ -32,6 +32,7 @@ const (
 type savedPods struct {
 	Rules  map[string][]policy.Rules
 	Groups map[string][]string
+	DNSPod netip.Addr
 }
 
 // savedAddresses has groups as keys, one per line, because many addresses have the same
@@ -39,7 +40,7 @@ type savedPods struct {
 type savedAddresses map[string][]netip.Addr
 
 func (p *Policies) pods() savedPods {
-	s := savedPods{map[string][]policy.Rules{}, map[string][]string{}}
+	s := savedPods{map[string][]policy.Rules{}, map[string][]string{}, p.dnsPod}
 	for m := range p.local {
 		s.Rules[m.local], s.Groups[m.local] = m.rules, m.groups
 	}
@@ -57,6 +58,7 @@ func (p *Policies) others() savedAddresses {
 }
 
 func (p *Policies) restore(pods savedPods, others savedAddresses) {
+	p.setDNSPod(pods.DNSPod)
 	for uid, rules := range pods.Rules {
 		p.restored[uid] = true
 		p.report(p.to.SetPod(uid, append([]policy.Rules{}, rules...), pods.Groups[uid]))
@@ -78,6 +80,7 @@ func (p *Policies) refresh() {
 	}
 	gone := p.restored
 	p.restored = nil
+	p.findDNSPod()
 	for m := range p.local {
 		delete(gone, m.local)
 		p.judge(m)

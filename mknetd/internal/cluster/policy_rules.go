@@ -88,11 +88,12 @@ func (p port) fits(container port) bool {
 // allPorts is the range for a protocol without ports.
 var allPorts = policy.PortRange{To: 65535}
 
-// peers is an element of a rule's peer list: a selector or prefixes.
+// peers is an element of a rule's peer list: a selector, prefixes or domain names.
 type peers struct {
 	selector selector
 	cidrs    []netip.Prefix
 	ranges   []policy.AddressRange // of an ipBlock with holes
+	domains  []policy.Domain
 }
 
 func (p peers) addresses() []policy.AddressRange {
@@ -130,6 +131,7 @@ func (s *source) add(d policy.Direction, action policy.Action, to []peers, ports
 	for _, peer := range to {
 		if peer.selector.objects == nil {
 			r.CIDRs, r.Ranges = append(r.CIDRs, peer.cidrs...), append(r.Ranges, peer.ranges...)
+			r.Domains = append(r.Domains, peer.domains...)
 		} else if plain {
 			r.Groups = append(r.Groups, s.group(peer.selector))
 		}
@@ -170,8 +172,8 @@ func (s *source) group(sel selector) string {
 // in a group, see share.
 func (r *rule) expand(own []port, numbers func(group string) (kept, rest []port)) (out []policy.Rule) {
 	add := func(protocol policy.Protocol, ports []policy.PortRange, to policy.Rule) {
-		if one := r.Rule; len(to.CIDRs)+len(to.Ranges)+len(to.Groups) > 0 {
-			one.Protocol, one.Ports, one.CIDRs, one.Ranges, one.Groups = protocol, ports, to.CIDRs, to.Ranges, to.Groups
+		if one := r.Rule; len(to.CIDRs)+len(to.Ranges)+len(to.Groups)+len(to.Domains) > 0 {
+			one.Protocol, one.Ports, one.CIDRs, one.Ranges, one.Groups, one.Domains = protocol, ports, to.CIDRs, to.Ranges, to.Groups, to.Domains
 			out = append(out, one)
 		}
 	}

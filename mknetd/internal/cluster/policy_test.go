@@ -25,6 +25,7 @@ import (
 type kernel struct {
 	pods   map[string]inKernel
 	groups map[netip.Addr][]string
+	dnsPod netip.Addr
 	calls  int
 }
 
@@ -45,6 +46,8 @@ func (k *kernel) SetPod(uid string, rules []policy.Rules, groups []string) error
 	}
 	return nil
 }
+
+func (k *kernel) SetDNSPod(a netip.Addr) error { k.dnsPod = a; return nil }
 
 func (k *kernel) Together(do func()) error { do(); return nil }
 
@@ -212,7 +215,7 @@ spec: {tier: Baseline, priority: 0, subject: {pods: {podSelector: {matchLabels: 
 		},
 		{
 			name:    "an unknown peer never lets pass",
-			cluster: "spec: {tier: Admin, priority: 0, subject: {namespaces: {}}, egress: [{action: Accept, to: [{domainNames: [example.com]}]}, {action: Pass, to: [{}], protocols: [{tcp: {}}]}, {action: Accept, to: [{namespaces: {}}]}]}",
+			cluster: "spec: {tier: Admin, priority: 0, subject: {namespaces: {}}, egress: [{action: Accept, to: [{}]}, {action: Pass, to: [{}], protocols: [{tcp: {}}]}, {action: Accept, to: [{namespaces: {}}]}]}",
 			drop:    "web>db:tcp/80 web>9.9.9.9:udp/1",
 		},
 	} {
@@ -412,4 +415,5 @@ type discard struct{ calls int }
 func (d *discard) SetPod(string, []policy.Rules, []string) error       { d.calls++; return nil }
 func (d *discard) Over(string, policy.Direction, policy.Tier) []string { return nil }
 func (d *discard) Together(do func()) error                            { do(); return nil }
+func (d *discard) SetDNSPod(netip.Addr) error                          { return nil }
 func (d *discard) SetGroups(netip.Addr, []string) error                { d.calls++; return nil }
