@@ -1,0 +1,59 @@
+package policy_test
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"mknet/spec/policy"
+)
+
+func TestParseOwn(t *testing.T) {
+	const spec = `{egressDefault: reject, egress: [{to: [{domain: "*.Example.ORG.", private: true}]}]}`
+	const want = `{"egress":[{"to":[{"domain":"*.example.org","private":true}],"protocol":"all"}],"egressDefault":"reject"}`
+	for _, text := range []string{spec, want, "{apiVersion: mknet.internal/v1, kind: SecurityGroup, metadata: {name: a}, spec: " + spec + "}"} {
+		own, err := policy.ParseOwn([]byte(text))
+		if err != nil {
+			t.Fatalf("%s: %v", text, err)
+		}
+		if got, _ := json.Marshal(own.Spec); string(got) != want || own.Key() != policy.OwnKey {
+			t.Errorf("%s: is %s %s, want %s", text, own.Key(), got, want)
+		}
+	}
+	to := func(peer string) string { return "egress:\n- to: [{" + peer + "}]" }
+	for text, fault := range map[string]string{
+		"":                                     "has 0 documents",
+		spec + "\n---\n" + spec:                "has 2 documents",
+		"kind: NetworkACL":                     "want SecurityGroup",
+		"egres: []":                            "is not a field",
+		"ingress: [{from: [{domain: a.org}]}]": "only in egress",
+		to(`domain: ""`):                       "line 2: policy: egress[0].to[0].domain",
+		to("domain: null"):                     "is null",
+		to("domain: a..org"):                   "each label",
+		to(`domain: "a b.org"`):                "each label",
+		to(`domain: "*."`):                     "whole first label",
+		to(`domain: "*a.org"`):                 "whole first label",
+		to(`domain: "https://a.org"`):          "without scheme",
+		to("domain: 192.0.2.1"):                "use cidr",
+		to("domain: bücher.example"):           "xn--",
+		to(`domain: "*` + strings.Repeat(".a", 15) + `"`): "at most 14 labels",
+		to("domain: a.org, private: maybe"):               "true or false",
+		to("domain: a.org, cidr: 10.0.0.0/8"):             "exactly one",
+		to("private: true, cidr: 10.0.0.0/8"):             "only with domain",
+	} {
+		if _, err := policy.ParseOwn([]byte(text)); err == nil || !strings.Contains(err.Error(), fault) {
+			t.Errorf("%q: %v, want %q", text, err, fault)
+		}
+	}
+}
+
+func TestMatchDomain(t *testing.T) {
+	for name, want := range map[string]bool{
+		"a.example.org": true, "A.b.Example.ORG.": true, strings.Repeat("a.", 100) + "example.org": true,
+		"example.org": false, "badexample.org": false, "a.example.org.test": false, `a\.example.org`: false, "": false,
+	} {
+		if got := policy.MatchDomain("*.example.org", name); got != want {
+			t.Errorf("*.example.org matches %q: %t, want %t", name, got, want)
+		}
+	}
+}
