@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/netip"
 	"sync"
 	"syscall"
 
@@ -33,21 +34,41 @@ type Server struct {
 	worker  worker
 	readers sync.WaitGroup
 
-	mu      sync.Mutex
-	sockets map[endpoint.Generation]net.PacketConn
+	mu     sync.Mutex
+	bell   *bell // nil before the first guest
+	ids    map[endpoint.Generation]int32
+	guests map[int32]*guest
+	lastID int32
+}
+
+type guest struct {
+	gen      endpoint.Generation
+	address  netip.Addr
+	settings request // without a message
+	socket   *net.UDPConn
+	limit    *rate.Limiter
+	warn     rate.Sometimes
 }
 
 // New returns a server. Its worker starts at the first request.
 func New(log *slog.Logger) *Server {
-	return &Server{log: log, sockets: map[endpoint.Generation]net.PacketConn{}}
+	return &Server{log: log, ids: map[endpoint.Generation]int32{}, guests: map[int32]*guest{}}
 }
 
 // Ensure listens on the endpoint's link. The socket keeps the namespace alive until Remove.
 func (s *Server) Ensure(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.sockets[ep.Generation] != nil {
+	if _, listens := s.ids[ep.Generation]; listens {
 		return nil
+	}
+	if s.bell == nil {
+		b, err := newBell()
+		if err != nil {
+			return err
+		}
+		s.bell = b
+		s.readers.Go(s.dispatch)
 	}
 	config := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
 		var set error
@@ -65,55 +86,80 @@ func (s *Server) Ensure(ctx context.Context, ep endpoint.Endpoint, ns *netns.Nam
 	if err != nil {
 		return err
 	}
-	s.sockets[ep.Generation] = socket
-	s.readers.Go(func() { s.serve(socket, &ep) })
+	g := &guest{
+		gen: ep.Generation, address: ep.Address, settings: request{nil, ep.GuestView(), ep.MTUBytes, ep.DNS},
+		socket: socket.(*net.UDPConn), limit: rate.NewLimiter(requestsPerSecond, requestBurst), warn: rate.Sometimes{Every: 1000},
+	}
+	s.lastID++
+	if err := s.bell.arm(unix.EPOLL_CTL_ADD, g.socket, s.lastID); err != nil {
+		return errors.Join(err, socket.Close())
+	}
+	s.ids[ep.Generation], s.guests[s.lastID] = s.lastID, g
 	return nil
 }
 
-func (s *Server) serve(socket net.PacketConn, ep *endpoint.Endpoint) {
-	limit, warn := rate.NewLimiter(requestsPerSecond, requestBurst), rate.Sometimes{Every: 1000}
-	buf := make([]byte, maxRequestBytes)
-	for limit.Wait(context.Background()) == nil {
-		n, _, err := socket.ReadFrom(buf)
-		if errors.Is(err, net.ErrClosed) {
-			return
+// dispatch serves one request of a guest at a time, until Close.
+func (s *Server) dispatch() {
+	for id, err := s.bell.wait(); err == nil; id, err = s.bell.wait() {
+		s.mu.Lock()
+		g := s.guests[id]
+		s.mu.Unlock()
+		if g == nil {
+			continue
 		}
-		var r reply
-		if err == nil {
-			r, err = s.worker.ask(request{buf[:n], ep.GuestView(), ep.MTUBytes, ep.DNS})
-		}
-		if err == nil && r.Message != nil {
-			to := &net.UDPAddr{IP: net.IPv4bcast, Port: dhcpv4.ClientPort}
-			if r.Unicast {
-				to.IP = ep.Address.AsSlice()
+		s.readers.Go(func() {
+			if err := errors.Join(s.serve(g), s.bell.arm(unix.EPOLL_CTL_MOD, g.socket, id)); err != nil && !errors.Is(err, net.ErrClosed) {
+				g.warn.Do(func() { s.log.Warn("cannot reply to a DHCP request", "generation", g.gen.String(), "err", err) })
 			}
-			_, err = socket.WriteTo(r.Message, to)
-		}
-		if err != nil {
-			warn.Do(func() { s.log.Warn("cannot reply to a DHCP request", "generation", ep.Generation.String(), "err", err) })
-		}
+		})
 	}
+}
+
+func (s *Server) serve(g *guest) error {
+	if err := g.limit.Wait(context.Background()); err != nil {
+		return err
+	}
+	req, buf := g.settings, make([]byte, maxRequestBytes)
+	n, err := g.socket.Read(buf)
+	if err != nil {
+		return err
+	}
+	req.Message = buf[:n]
+	r, err := s.worker.ask(req)
+	if err != nil || r.Message == nil {
+		return err
+	}
+	to := &net.UDPAddr{IP: net.IPv4bcast, Port: dhcpv4.ClientPort}
+	if r.Unicast {
+		to.IP = g.address.AsSlice()
+	}
+	_, err = g.socket.WriteTo(r.Message, to)
+	return err
 }
 
 // Remove closes the endpoint's socket, and reports whether it had one.
 func (s *Server) Remove(gen endpoint.Generation) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	socket := s.sockets[gen]
-	if socket != nil {
-		_ = socket.Close() // UDP has nothing to flush
-		delete(s.sockets, gen)
+	id, listens := s.ids[gen]
+	if listens {
+		_ = s.guests[id].socket.Close() // UDP has nothing to flush
+		delete(s.guests, id)
+		delete(s.ids, gen)
 	}
-	return socket != nil
+	return listens
 }
 
 // Close closes all sockets and ends the worker.
 func (s *Server) Close() {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, socket := range s.sockets {
-		_ = socket.Close() // as in Remove
+	for _, g := range s.guests {
+		_ = g.socket.Close() // as in Remove
 	}
+	if s.bell != nil {
+		s.bell.file.Close()
+	}
+	s.mu.Unlock()
 	s.readers.Wait()
 	s.worker.stop()
 }
