@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"mknet/mknetd/internal/nft"
 	"mknet/spec/endpoint"
 )
 
@@ -216,10 +217,37 @@ func (f *Firewall) load(ctx context.Context) (*trees, error) {
 	return s, nil
 }
 
+// soundRules are the endpoints whose rules were right in a generation of nf_tables. Reading
+// the rules of a full node takes about a second of CPU.
+type soundRules struct {
+	generation uint32 // 0: unknown, as always with legacy iptables
+	of         map[endpoint.Generation]bool
+}
+
+// unverifiedLocked returns the children whose rules may have changed since their last check.
+func (f *Firewall) unverifiedLocked(all []endpoint.Endpoint) (eps []endpoint.Endpoint) {
+	var now uint32
+	if !f.legacy {
+		now, _ = nft.Generation() // after an error, read all rules
+	}
+	if now == 0 || now != f.sound.generation {
+		f.sound = soundRules{now, map[endpoint.Generation]bool{}}
+	}
+	for _, ep := range all {
+		if !ep.Mode.IsPod() && !f.sound.of[ep.Generation] {
+			eps = append(eps, ep)
+		}
+	}
+	return eps
+}
+
 // Check compares the endpoints' rules with their records and returns the faults.
 func (f *Firewall) Check(ctx context.Context, eps ...endpoint.Endpoint) (map[endpoint.Generation][]endpoint.Fault, error) {
-	eps = slices.DeleteFunc(slices.Clone(eps), func(ep endpoint.Endpoint) bool { return ep.Mode.IsPod() })
-	if len(eps) == 0 {
+	if err := f.lock(ctx); err != nil {
+		return nil, err
+	}
+	defer f.unlock()
+	if eps = f.unverifiedLocked(eps); len(eps) == 0 {
 		return nil, nil
 	}
 	var only []string
@@ -229,10 +257,6 @@ func (f *Firewall) Check(ctx context.Context, eps ...endpoint.Endpoint) (map[end
 			only = append(only, h.next)
 		}
 	}
-	if err := f.lock(ctx); err != nil {
-		return nil, err
-	}
-	defer f.unlock()
 	v, err := f.walk(ctx, true, only)
 	if err != nil {
 		return nil, err
@@ -249,6 +273,7 @@ func (f *Firewall) Check(ctx context.Context, eps ...endpoint.Endpoint) (map[end
 		if have, want := v[own.chain], chainRules(ep); !slices.Equal(have, want) {
 			found = append(found, own.fault(fmt.Sprintf("has the rules %q, want %q", have, want)))
 		}
+		f.sound.of[ep.Generation] = found == nil
 		if found != nil {
 			faults[ep.Generation] = found
 		}

@@ -67,6 +67,7 @@ type Firewall struct {
 	resolvers []netip.Addr    // addresses in dnsUsers, sorted
 	dnsUsers  map[netip.Addr]map[endpoint.Generation]bool
 	trees     *trees // nil: read them again
+	sound     soundRules
 	// printed says how iptables prints a shared rule, if it differs from ours.
 	printed map[string]string
 }
