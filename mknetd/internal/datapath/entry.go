@@ -53,7 +53,7 @@ func (e *entry) ensure(l netlink.Link) error {
 	if err != nil {
 		return err
 	}
-	if err := e.d.cfg.Guard.ensureLink(e.ep.HostLink); err != nil {
+	if err := e.d.cfg.Guard.ensureLink(l); err != nil {
 		return err
 	}
 	zero := make([]bpf.ProgramCounters, ebpf.MustPossibleCPU())
@@ -90,7 +90,7 @@ func (e *entry) check(l netlink.Link) (string, error) {
 	case haveAt != at:
 		return fmt.Sprintf("link %d is that of %s in map attachments", v.Ifindex, bpf.AddrOf(haveAt.Addr)), nil
 	}
-	return e.d.cfg.Guard.checkLink(e.ep.HostLink), nil
+	return e.d.cfg.Guard.checkLink(l)
 }
 
 // remove removes the endpoint, unless a new endpoint has the address already.

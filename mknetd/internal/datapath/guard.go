@@ -1,18 +1,17 @@
 package datapath
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/datapath/bpf"
+	"mknet/mknetd/internal/links"
 	"mknet/mknetd/internal/netns"
 	"mknet/spec/endpoint"
 )
@@ -54,29 +53,23 @@ func (g *Guard) flags(ep endpoint.Endpoint) uint16 {
 }
 
 // holdSysctl makes the host stack drop held packets from a link.
-func holdSysctl(link string) string {
-	return "/proc/sys/net/ipv4/conf/" + link + "/drop_unicast_in_l2_multicast"
-}
+const holdSysctl = "drop_unicast_in_l2_multicast"
 
-func (g *Guard) ensureLink(link string) error {
+func (g *Guard) ensureLink(l netlink.Link) error {
 	if g == nil {
 		return nil
 	}
-	err := os.WriteFile(holdSysctl(link), []byte("1"), 0)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil // the link went with its namespace
-	}
-	return err
+	return links.SetSysctl(l, holdSysctl, "1")
 }
 
-func (g *Guard) checkLink(link string) (problem string) {
+func (g *Guard) checkLink(l netlink.Link) (problem string, err error) {
 	if g == nil {
-		return ""
+		return "", nil
 	}
-	if value, _ := os.ReadFile(holdSysctl(link)); !bytes.HasPrefix(value, []byte("1")) {
-		return holdSysctl(link) + " is not 1"
+	if value, err := links.Sysctl(l, holdSysctl); err != nil || value == "1" {
+		return "", err
 	}
-	return ""
+	return "/proc/sys/net/ipv4/conf/" + l.Attrs().Name + "/" + holdSysctl + " is not 1", nil
 }
 
 // DescribeHost tells the guard the host's address for NAT, if it has one, and its broadcast

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/datapath/bpf"
+	"mknet/mknetd/internal/links"
 	"mknet/mknetd/internal/netns"
 )
 
@@ -87,8 +88,12 @@ func (d *Datapath) FollowShaping(ctx context.Context, changed func(link string))
 	})
 }
 
-// isAboutRoot returns true for messages about a root qdisc. Each ADD makes a clsact;
-// reading the long list each time would be slow.
+// isAboutRoot returns true for messages about a root qdisc. Reading the long list at each
+// ADD would be slow, so it ignores a clsact, and the limit that an endpoint's record has.
 func isAboutRoot(kind uint16, data []byte) bool {
-	return (kind == unix.RTM_NEWQDISC || kind == unix.RTM_DELQDISC) && nl.DeserializeTcMsg(data).Parent == netlink.HANDLE_ROOT
+	if kind != unix.RTM_NEWQDISC && kind != unix.RTM_DELQDISC {
+		return false
+	}
+	q := nl.DeserializeTcMsg(data)
+	return q.Parent == netlink.HANDLE_ROOT && (kind == unix.RTM_DELQDISC || q.Handle != netlink.MakeHandle(links.QdiscMajor, 0))
 }

@@ -131,7 +131,7 @@ func checkObjects(ctx context.Context, n *Node) []Finding {
 		case c.kind == "netns":
 			f.What = "the namespace of a container is gone: " + more(n.name(first.Generation), count)
 			f.Do = "nothing if it ended: mknetd releases its address within 30 s. If it runs, make it again"
-		case c.kind == "veth", c.kind == "peer", c.kind == "tun":
+		case c.kind == "veth", c.kind == "peer", c.kind == "tun", c.kind == "tap", c.kind == "device":
 			f.What = fmt.Sprintf("an interface of %s was deleted or changed: %s: %s", more(n.name(first.Generation), count), first.Object, first.Problem)
 			f.Do = "start the container again: mknetd does not repair a device"
 		case c.kind == "iptables":

@@ -29,7 +29,7 @@ var (
 func (e *Engine) Delete(ctx context.Context, req api.DeleteRequest, nsFile *os.File, peer endpoint.Process) (api.DeleteReply, error) {
 	ep, err := e.find(req.Selector, nsFile)
 	if api.CodeOf(err) == api.NotFound {
-		e.auditSoon() // the namespace may belong to an endpoint with another name
+		// Start no audit here: firecracker-go-sdk sends such a DEL before each ADD.
 		return e.deleteDamaged(ctx, req.Selector)
 	}
 	// The caller's namespace differs from the recorded one. Delete only if the recorded

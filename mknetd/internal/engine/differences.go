@@ -3,6 +3,9 @@ package engine
 import (
 	"context"
 	"fmt"
+	"runtime"
+
+	"golang.org/x/sync/errgroup"
 
 	"mknet/mknetd/internal/metrics"
 	"mknet/spec/api"
@@ -18,9 +21,28 @@ func (e *Engine) Differences(ctx context.Context) (api.Differences, error) {
 	if err != nil {
 		return out, fmt.Errorf("read the shared firewall rules: %w", err)
 	}
-	view, err := e.firewall.Check(ctx, all...)
-	if err != nil {
-		return out, fmt.Errorf("read the endpoints' firewall rules: %w", err)
+	var view map[endpoint.Generation][]endpoint.Fault
+	var orphans []orphan
+	var checks errgroup.Group
+	checks.Go(func() (err error) {
+		if view, err = e.firewall.Check(ctx, all...); err != nil {
+			return fmt.Errorf("read the endpoints' firewall rules: %w", err)
+		}
+		orphans, err = e.orphans(ctx, all)
+		return err
+	})
+	faults := make([][]endpoint.Fault, len(all))
+	workers := min(runtime.GOMAXPROCS(0), reconcileParallel)
+	for first := range workers {
+		checks.Go(func() (err error) {
+			for i := first; i < len(all) && err == nil; i += workers {
+				faults[i], err = e.faultsUnlocked(ctx, all[i].Generation)
+			}
+			return err
+		})
+	}
+	if err := checks.Wait(); err != nil {
+		return out, err
 	}
 	add := func(gen endpoint.Generation, faults []endpoint.Fault) {
 		e.counts.Found(metrics.ByDoctor, faults)
@@ -29,19 +51,8 @@ func (e *Engine) Differences(ctx context.Context) (api.Differences, error) {
 		}
 	}
 	add(endpoint.Generation{}, shared)
-	for _, ep := range all {
-		faults, err := e.faults(ctx, ep, false)
-		if err != nil {
-			if now, gone := e.store.Get(ep.Generation); gone != nil || now.State != endpoint.Ready || ep.State != endpoint.Ready {
-				continue // an ADD or a DEL has changed the objects during the check
-			}
-			return out, err
-		}
-		add(ep.Generation, append(faults, view[ep.Generation]...))
-	}
-	orphans, err := e.orphans(ctx, all)
-	if err != nil {
-		return out, err
+	for i, ep := range all {
+		add(ep.Generation, append(faults[i], view[ep.Generation]...))
 	}
 	damaged := e.store.Damaged()
 	for _, o := range orphans {
@@ -57,4 +68,19 @@ func (e *Engine) Differences(ctx context.Context) (api.Differences, error) {
 		})
 	}
 	return out, nil
+}
+
+// faultsUnlocked reads the record again, because the list of a full node is seconds old.
+func (e *Engine) faultsUnlocked(ctx context.Context, gen endpoint.Generation) ([]endpoint.Fault, error) {
+	ep, err := e.store.Get(gen)
+	if err != nil {
+		return nil, unlessNotFound(err)
+	}
+	faults, err := e.faults(ctx, ep, false)
+	if err != nil {
+		if now, gone := e.store.Get(gen); gone != nil || now.State != endpoint.Ready || ep.State != endpoint.Ready {
+			return nil, nil // an ADD or a DEL has changed the objects during the check
+		}
+	}
+	return faults, err
 }

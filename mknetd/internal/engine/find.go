@@ -97,7 +97,8 @@ func (e *Engine) List(ctx context.Context, filter api.Filter) ([]endpoint.Endpoi
 		}
 	}
 	damaged, err := e.damaged(ctx)
-	return slices.DeleteFunc(append(e.store.List(), damaged...), func(ep endpoint.Endpoint) bool { return !filter.Match(ep) }), err
+	found := e.store.Select(func(ep *endpoint.Endpoint) bool { return filter.Match(*ep) })
+	return slices.DeleteFunc(append(found, damaged...), func(ep endpoint.Endpoint) bool { return !filter.Match(ep) }), err
 }
 
 func unlessNotFound(err error) error {

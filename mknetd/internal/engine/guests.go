@@ -70,6 +70,12 @@ func (e *Engine) dhcpSocket(ep endpoint.Endpoint, ns *netns.Namespace) []object 
 	return []object{o}
 }
 
+// mayChangeSilently reports whether an endpoint cannot wait for its turn in the audit: the
+// kernel does not report every XDP program that a borrowed device gets.
+func (e *Engine) mayChangeSilently(ep endpoint.Endpoint) bool {
+	return ep.Mode.Wiring() == endpoint.ByDevice && e.cfg.AuditInterval > 0
+}
+
 // nicStation is shimStation for a guest with a NIC.
 func (e *Engine) nicStation(ctx context.Context, ep endpoint.Endpoint, sends bool) (api.TraceStation, error) {
 	s := api.TraceStation{

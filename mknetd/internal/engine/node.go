@@ -51,7 +51,7 @@ func (e *Engine) reconcileNode(ctx context.Context) (err error) {
 	}
 	before := e.readEgress()
 	if !e.hostKnown.Swap(true) { // the lists of links and routes grow with every endpoint
-		if err := e.refreshEgress(); err != nil {
+		if err := e.readHost(); err != nil {
 			e.hostKnown.Store(false)
 			return err
 		}
@@ -59,11 +59,6 @@ func (e *Engine) reconcileNode(ctx context.Context) (err error) {
 	egress := e.readEgress()
 	if egress.Name != before.Name || egress.Addr != before.Addr {
 		e.log.Info("node", "event", "egress-changed", "link", egress.Name, "address", egress.Addr.String(), "was", before.Name)
-	}
-	if dp := e.ebpf.opened.Load(); dp != nil {
-		if err := dp.DescribeHost(egress.Addr); err != nil {
-			return err
-		}
 	}
 	all := e.store.List()
 	faults, err := e.ensureSharedRules(ctx, all)
@@ -95,7 +90,7 @@ func (e *Engine) reconcileNode(ctx context.Context) (err error) {
 		if rulesWrong {
 			e.wrongRules.Store(ep.Generation, true)
 		}
-		if starting || rulesWrong || ep.State == endpoint.Ready && !leavesBy(ep, egress) {
+		if starting || rulesWrong || ep.State == endpoint.Ready && (!leavesBy(ep, egress) || e.mayChangeSilently(ep)) {
 			e.queue.Add(ep.Generation)
 		}
 	}
@@ -231,6 +226,15 @@ func (e *Engine) judgeAgain(ctx context.Context, all []endpoint.Endpoint) error 
 	}
 	e.gaps = nil
 	return nil
+}
+
+// readHost reads the host's links, addresses and routes.
+func (e *Engine) readHost() error {
+	err := e.refreshEgress()
+	if dp := e.ebpf.opened.Load(); dp != nil && err == nil {
+		return dp.DescribeHost(e.readEgress().Addr)
+	}
+	return err
 }
 
 // refreshEgress reads the egress, and addresses and routes that overlap our pools. A

@@ -11,17 +11,25 @@ import (
 )
 
 // deviceAddress returns addr if the device has it, else the device's first address, or
-// the zero prefix. It looks in the calling thread's namespace. An ioctl, because
-// netlink would list the addresses of all devices.
-func deviceAddress(link string, addr netip.Addr) (netip.Prefix, error) {
-	fail := func(err error) (netip.Prefix, error) {
-		return netip.Prefix{}, fmt.Errorf("read the address of %s: %w", link, err)
+// the zero prefix. An ioctl, because netlink would list the addresses of all devices.
+func (s nsHandle) deviceAddress(link string, addr netip.Addr) (have netip.Prefix, err error) {
+	read := func(fd int) (err error) { have, err = addressByIoctl(fd, link, addr); return err }
+	if s.ns != nil {
+		err = s.ns.InetSocket(read)
+		return have, err
 	}
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
-		return fail(err)
+		return have, fmt.Errorf("open a socket: %w", err)
 	}
 	defer unix.Close(fd)
+	return addressByIoctl(fd, link, addr)
+}
+
+func addressByIoctl(fd int, link string, addr netip.Addr) (netip.Prefix, error) {
+	fail := func(err error) (netip.Prefix, error) {
+		return netip.Prefix{}, fmt.Errorf("read the address of %s: %w", link, err)
+	}
 	req, err := unix.NewIfreq(link)
 	if err != nil {
 		return fail(err)
@@ -59,13 +67,10 @@ func ensureAddress(o *Object, s nsHandle, l netlink.Link) error {
 }
 
 func checkAddress(o *Object, s nsHandle, _ netlink.Link) (problems []string, err error) {
-	err = s.do(func() error {
-		have, err := deviceAddress(o.Link, o.Prefix.Addr())
-		if have != o.Prefix {
-			problems = []string{"missing"}
-		}
-		return err
-	})
+	have, err := s.deviceAddress(o.Link, o.Prefix.Addr())
+	if have != o.Prefix {
+		problems = []string{"missing"}
+	}
 	return problems, err
 }
 

@@ -72,10 +72,6 @@ func (h *Host) unused(l netlink.Link) error {
 	return err
 }
 
-var errXDP = errors.New("has an XDP program, which would bypass all rules of mknet (with kerf, use plain --virtio=net)")
-
-func hasXDP(l netlink.Link) bool { return l.Attrs().Xdp != nil && l.Attrs().Xdp.Attached }
-
 // borrowed finds a borrowed device; nil if it is gone.
 func (h *Host) borrowed(d endpoint.Device) (netlink.Link, error) {
 	l, err := nsHandle{route: h.route}.link(d.Name)
@@ -102,8 +98,6 @@ func checkBorrowed(o *Object, s nsHandle, _ netlink.Link) ([]string, error) {
 		return nil, err
 	case l == nil:
 		return []string{"missing"}, nil
-	case hasXDP(l):
-		return []string{errXDP.Error()}, nil
 	}
 	return nil, nil
 }
@@ -121,5 +115,5 @@ func (o *Object) giveBack(s nsHandle) error {
 	if err != nil || l == nil {
 		return err
 	}
-	return errors.Join(o.closeBorrowed(s, l), s.route.LinkSetDown(l))
+	return errors.Join(o.closeBorrowed(s, l), ensureNoXDP(o, s, l), s.route.LinkSetDown(l))
 }

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Checks read a device's sysctls from its netlink message. A path below /proc/sys/net has
+// mknetd reads and sets a device's sysctls by netlink if it can. A path below /proc/sys/net has
 // a directory entry for each namespace, all in one hash chain (fs/proc/proc_sysctl.c,
 // proc_sys_compare), so opening a file there gets slower with every pod.
 
@@ -23,48 +23,91 @@ var devconf = map[string]struct {
 	"forwarding":   {unix.AF_INET, unix.IFLA_INET_CONF, 0},    // linux/ip.h: IPV4_DEVCONF_FORWARDING - 1
 	"rp_filter":    {unix.AF_INET, unix.IFLA_INET_CONF, 7},    // IPV4_DEVCONF_RP_FILTER - 1
 	"disable_ipv6": {unix.AF_INET6, unix.IFLA_INET6_CONF, 26}, // linux/ipv6.h: DEVCONF_DISABLE_IPV6
+
+	"drop_unicast_in_l2_multicast": {unix.AF_INET, unix.IFLA_INET_CONF, 29},
 }
 
 // sysctlValue returns the object's sysctl, or an empty text if the device does not have it.
-func (o *Object) sysctlValue(s nsHandle, l netlink.Link) (string, error) {
-	at, known := devconf[path.Base(o.Path)]
-	if !known {
-		return "", fmt.Errorf("sysctl %s is not in the table devconf", o.Path)
-	}
+func (o *Object) sysctlValue(s nsHandle, l netlink.Link) (value string, err error) {
 	key := [2]string{o.Where, o.Link}
 	if o.settings[key] == nil {
-		reply, err := s.get(linkRequest(l.Attrs().Index), unix.RTM_NEWLINK)
-		if err != nil || reply == nil {
+		if _, o.settings[key], err = s.describeLink(linkRequest(l.Attrs().Index)); err != nil {
 			return "", err
 		}
-		o.settings[key] = attribute(reply[unix.SizeofIfInfomsg:], unix.IFLA_AF_SPEC)
 	}
-	values := attribute(attribute(o.settings[key], at.family), at.array)
+	return sysctlIn(o.settings[key], path.Base(o.Path))
+}
+
+func sysctlIn(linkAttributes []byte, name string) (string, error) {
+	at, known := devconf[name]
+	if !known {
+		return "", fmt.Errorf("sysctl %s is not in the table devconf", name)
+	}
+	values := attribute(attribute(attribute(linkAttributes, unix.IFLA_AF_SPEC), at.family), at.array)
 	if len(values) < 4*(at.index+1) {
 		return "", nil
 	}
 	return strconv.Itoa(int(int32(binary.NativeEndian.Uint32(values[4*at.index:])))), nil
 }
 
+// setIPv4Sysctl only stores the value. A file would also turn off LRO for forwarding, which
+// matters only for a real NIC.
+func (s nsHandle) setIPv4Sysctl(l netlink.Link, name, value string) error {
+	number, err := strconv.ParseUint(value, 10, 32)
+	if err != nil || devconf[name].family != unix.AF_INET {
+		return fmt.Errorf("netlink cannot set the sysctl %s to %q", name, value)
+	}
+	spec := nl.NewRtAttr(unix.IFLA_AF_SPEC|unix.NLA_F_NESTED, nil)
+	spec.AddRtAttr(unix.AF_INET|unix.NLA_F_NESTED, nil).AddRtAttr(unix.IFLA_INET_CONF|unix.NLA_F_NESTED, nil).AddRtAttr(devconf[name].index+1, nl.Uint32Attr(uint32(number)))
+	req := linkMessage(unix.RTM_SETLINK, unix.NLM_F_ACK, l.Attrs().Index)
+	req.AddData(spec)
+	_, err = s.execute(req, 0)
+	return err
+}
+
+// Sysctl reads a sysctl of the table devconf from a host link. It is empty if the link is gone.
+func Sysctl(l netlink.Link, name string) (string, error) {
+	_, attributes, err := nsHandle{}.describeLink(linkRequest(l.Attrs().Index))
+	if err != nil {
+		return "", err
+	}
+	return sysctlIn(attributes, name)
+}
+
+// SetSysctl sets one for IPv4, unless the link is gone.
+func SetSysctl(l netlink.Link, name, value string) error {
+	return unless(unix.ENODEV, nsHandle{}.setIPv4Sysctl(l, name, value))
+}
+
 // skipStats is RTEXT_FILTER_SKIP_STATS (linux/rtnetlink.h).
 const skipStats = 1 << 3
 
-func linkRequest(index int) *nl.NetlinkRequest {
+func linkMessage(kind, flags, index int) *nl.NetlinkRequest {
 	link := nl.NewIfInfomsg(unix.AF_UNSPEC)
 	link.Index = int32(index)
-	req := nl.NewNetlinkRequest(unix.RTM_GETLINK, 0)
+	req := nl.NewNetlinkRequest(kind, flags)
 	req.AddData(link)
+	return req
+}
+
+func linkRequest(index int) *nl.NetlinkRequest {
+	req := linkMessage(unix.RTM_GETLINK, 0, index)
 	req.AddData(nl.NewRtAttr(unix.IFLA_EXT_MASK, nl.Uint32Attr(skipStats)))
 	return req
 }
 
-// attribute returns the value of a netlink attribute, or nil.
+// attribute returns the value of a netlink attribute, or nil. Unlike the library's parser, it
+// allocates nothing.
 func attribute(attributes []byte, kind uint16) []byte {
-	list, _ := nl.ParseRouteAttr(attributes) // the kernel wrote them
-	for _, a := range list {
-		if a.Attr.Type&nl.NLA_TYPE_MASK == kind {
-			return a.Value
+	for rest := attributes; len(rest) >= unix.SizeofRtAttr; {
+		size := int(binary.NativeEndian.Uint16(rest))
+		if size < unix.SizeofRtAttr || size > len(rest) {
+			break
 		}
+		if binary.NativeEndian.Uint16(rest[2:])&nl.NLA_TYPE_MASK == kind {
+			return rest[unix.SizeofRtAttr:size]
+		}
+		rest = rest[min((size+3)&^3, len(rest)):]
 	}
 	return nil
 }

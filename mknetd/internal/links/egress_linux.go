@@ -41,7 +41,7 @@ func (h *Host) Egress(name string) (Egress, error) {
 	}
 	a := ways[0].Attrs()
 	if !src.IsValid() {
-		first, err := deviceAddress(a.Name, netip.IPv4Unspecified())
+		first, err := nsHandle{route: h.route}.deviceAddress(a.Name, netip.IPv4Unspecified())
 		if err != nil {
 			return Egress{}, fmt.Errorf("egress: %w", err)
 		}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
@@ -18,6 +19,7 @@ import (
 type Host struct {
 	route     *netlink.Handle // opens a socket for each request
 	deletions *batch.Queue[netlink.Link]
+	indexes   sync.Map // of ownLink, as far as they are known
 }
 
 // New returns the namespace of mknetd itself.
@@ -52,15 +54,36 @@ func (s nsHandle) link(name string) (netlink.Link, error) {
 
 // find also finds a device by its alternative names.
 func (s nsHandle) find(name string) (netlink.Link, error) {
-	l, err := s.route.LinkByName(name)
-	var absent netlink.LinkNotFoundError
-	switch {
-	case errors.As(err, &absent):
-		return nil, nil
-	case err != nil:
-		return nil, fmt.Errorf("find link %s: %w", name, err)
+	l, _, err := s.describeName(name)
+	return l, err
+}
+
+func (s nsHandle) describeName(name string) (netlink.Link, []byte, error) {
+	req := linkRequest(0)
+	req.AddData(nl.NewRtAttr(unix.IFLA_ALT_IFNAME, nl.ZeroTerminated(name))) // matches the main name too
+	l, attributes, err := s.describeLink(req)
+	if err != nil {
+		return nil, nil, fmt.Errorf("find link %s: %w", name, err)
 	}
-	return l, nil
+	return l, attributes, nil
+}
+
+// describeLink returns the device of a linkRequest, or nil. The library drops some of the
+// attributes, so it returns them too.
+func (s nsHandle) describeLink(req *nl.NetlinkRequest) (l netlink.Link, attributes []byte, err error) {
+	reply, err := s.get(req, unix.RTM_NEWLINK)
+	if reply == nil {
+		return nil, nil, err
+	}
+	l, err = netlink.LinkDeserialize(nil, reply)
+	return l, reply[unix.SizeofIfInfomsg:], err
+}
+
+func (s nsHandle) execute(req *nl.NetlinkRequest, replyType uint16) ([][]byte, error) {
+	if s.ns == nil {
+		return req.Execute(unix.NETLINK_ROUTE, replyType)
+	}
+	return s.ns.Execute(req, replyType)
 }
 
 func (s nsHandle) do(f func() error) error {
@@ -72,22 +95,22 @@ func (s nsHandle) do(f func() error) error {
 
 // get sends a request for one object. The reply is nil if the object does not exist.
 func (s nsHandle) get(req *nl.NetlinkRequest, replyType uint16) (reply []byte, err error) {
-	err = s.do(func() error {
-		replies, err := req.Execute(unix.NETLINK_ROUTE, replyType)
-		if len(replies) > 0 {
-			reply = replies[0]
-		}
-		return unless(unix.ENOENT, unless(unix.ENODEV, err))
-	})
-	return reply, err
+	replies, err := s.execute(req, replyType)
+	if len(replies) > 0 {
+		reply = replies[0]
+	}
+	return reply, unless(unix.ENOENT, unless(unix.ENODEV, err))
 }
 
 // HostLink returns the endpoint's host veth, or nil if it does not exist. Another endpoint's
 // link may have the name.
 func HostLink(host *netlink.Handle, ep endpoint.Endpoint) (netlink.Link, error) {
-	l, err := nsHandle{route: host}.link(ep.HostLink)
-	if err != nil || l == nil || !belongs(l, ep) {
-		return nil, err
+	l, err := host.LinkByName(ep.HostLink)
+	if err != nil && !errors.As(err, new(netlink.LinkNotFoundError)) {
+		return nil, fmt.Errorf("find link %s: %w", ep.HostLink, err)
+	}
+	if err != nil || l.Attrs().Name != ep.HostLink || !belongs(l, ep) {
+		return nil, nil
 	}
 	return l, nil
 }

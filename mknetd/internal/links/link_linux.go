@@ -1,14 +1,12 @@
 package links
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net"
 	"strings"
 
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"mknet/spec/endpoint"
@@ -52,6 +50,7 @@ func ensureVeth(o *Object, s nsHandle, _ netlink.Link) error {
 	if err != nil {
 		return err
 	}
+	o.host.indexes.Store(ownLink{o.ep.Generation, o.Link}, l.Attrs().Index)
 	return o.setMark(s, l)
 }
 
@@ -62,6 +61,8 @@ func (o *Object) makeVeth(s nsHandle) error {
 	attrs := netlink.NewLinkAttrs() // with TxQLen -1, which means the driver's default
 	attrs.Name, attrs.MTU = o.Link, o.MTUBytes
 	host, peer := o.ep.Generation.HostMAC(), o.ep.PodMAC()
+	// By default the kernel makes queues for each CPU, removes all but one, and waits for RCU.
+	attrs.NumTxQueues, attrs.NumRxQueues = 1, 1
 	attrs.Group = o.ep.LinkGroup()
 	// With a given MAC address, udev does not set another (MACAddressPolicy).
 	attrs.HardwareAddr = net.HardwareAddr(host[:])
@@ -94,7 +95,7 @@ func checkDevice(o *Object, s nsHandle, _ netlink.Link) ([]string, error) {
 	if o.Kind == KindTun || o.Kind == KindTAP {
 		kind = "tuntap"
 	}
-	l, err := s.link(o.Link)
+	l, err := o.read(s)
 	switch {
 	case err != nil:
 		return nil, err
@@ -123,61 +124,4 @@ func ensurePeer(o *Object, s nsHandle, _ netlink.Link) error {
 		return errors.Join(err, fmt.Errorf("is not in the namespace although %s exists (did another program rename or move it?)", o.ep.HostLink))
 	}
 	return o.setMark(s, l)
-}
-
-// removeDevice deletes a device with everything on it. Do this before you remove
-// firewall rules. With a host veth the kernel also deletes its peer.
-func removeDevice(ctx context.Context, o *Object, s nsHandle) error {
-	if o.onBorrowed() {
-		return o.giveBack(s)
-	}
-	if s.ns != nil && o.Link == peerName(o.ep) {
-		return nil
-	}
-	l, err := o.device(s)
-	if err == nil && l == nil && s.ns == nil {
-		l, err = o.host.renamed(o.ep)
-	}
-	if err != nil || l == nil {
-		return err
-	}
-	clear(o.found)
-	if s.ns == nil {
-		err = o.host.deletions.Do(ctx, l)
-	} else {
-		err = s.route.LinkDel(l)
-	}
-	if err != nil && !errors.Is(err, unix.ENODEV) {
-		return fmt.Errorf("delete: %w", err)
-	}
-	return nil
-}
-
-// renamed finds the endpoint's host veth by its alias; nil if there is none.
-func (h *Host) renamed(ep endpoint.Endpoint) (netlink.Link, error) {
-	all, err := h.links()
-	for _, l := range all {
-		if g, ours := markOf(l); ours && g == ep.Generation {
-			return l, nil
-		}
-	}
-	return nil, err
-}
-
-// deleteLinks deletes host links together, as one device group: the kernel needs about
-// 20 ms for one link, and hardly more for a group.
-func (h *Host) deleteLinks(_ context.Context, links ...netlink.Link) error {
-	for _, l := range links {
-		if err := h.route.LinkSetGroup(l, endpoint.GoingGroup); err != nil && !errors.Is(err, unix.ENODEV) {
-			return err
-		}
-	}
-	req := nl.NewNetlinkRequest(unix.RTM_DELLINK, unix.NLM_F_ACK)
-	req.AddData(nl.NewIfInfomsg(unix.AF_UNSPEC))
-	req.AddData(nl.NewRtAttr(unix.IFLA_GROUP, nl.Uint32Attr(endpoint.GoingGroup)))
-	_, err := req.Execute(unix.NETLINK_ROUTE, 0)
-	if errors.Is(err, unix.ENODEV) { // all are deleted already
-		return nil
-	}
-	return err
 }

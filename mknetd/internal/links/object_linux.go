@@ -37,6 +37,7 @@ var kinds = map[string]operations{
 
 	KindTAP:      {ensureTun, checkDevice, nil},
 	KindBorrowed: {ensureBorrowed, checkBorrowed, nil},
+	KindNoXDP:    {ensureNoXDP, checkNoXDP, nil},
 	KindFilter:   {ensureFilter, checkFilter, nil},
 }
 
@@ -144,11 +145,21 @@ func (o *Object) device(s nsHandle) (netlink.Link, error) {
 	if l := o.found[key]; l != nil {
 		return l, nil
 	}
-	l, err := s.link(o.Link)
+	l, err := o.read(s)
 	if err != nil || l == nil || !o.Shared && !o.ours(l) {
 		return nil, err
 	}
 	o.found[key] = l
+	return l, nil
+}
+
+// read returns the device with the object's name, whoever owns it, and caches its sysctls.
+func (o *Object) read(s nsHandle) (netlink.Link, error) {
+	l, attributes, err := s.describeName(o.Link)
+	if l == nil || l.Attrs().Name != o.Link {
+		return nil, err
+	}
+	o.settings[[2]string{o.Where, o.Link}] = attributes
 	return l, nil
 }
 

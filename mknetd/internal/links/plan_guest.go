@@ -6,6 +6,7 @@ import "mknet/spec/endpoint"
 const (
 	KindTAP      = "tap"
 	KindBorrowed = "device" // a NIC of the host
+	KindNoXDP    = "xdp"    // a borrowed device has no XDP program
 	KindFilter   = "filter" // an eBPF program on a device; Step.Value names it
 )
 
@@ -41,6 +42,7 @@ func (p *Plan) borrowed(ep endpoint.Endpoint) {
 	link, nic, mtu := ep.ChildLink(), ep.Device.Name, ep.Device.MTUBytes
 	p.dev(
 		Step{Kind: KindBorrowed, Where: inHost, Link: nic},
+		Step{Kind: KindNoXDP, Where: inHost, Link: nic},
 		Step{Kind: KindVeth, Where: inHost, Link: link, Peer: link, MTUBytes: mtu},
 		Step{Kind: KindPeer, Where: inNS, Link: link},
 		Step{Kind: KindMAC, Where: inNS, Link: link, MAC: ep.Guest.GatewayMAC},

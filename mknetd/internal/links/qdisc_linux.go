@@ -1,12 +1,13 @@
 package links
 
 import (
+	"encoding/binary"
 	"fmt"
 	"math"
 
 	"github.com/vishvananda/netlink"
-
-	"mknet/mknetd/internal/netns"
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
 )
 
 // Settings of the token bucket filter (tc-tbf(8)).
@@ -42,17 +43,33 @@ func (o *Object) tbf(l netlink.Link) *netlink.Tbf {
 }
 
 // rootQdisc returns the root qdisc, or nil for the kernel's default one (handle 0).
+// The library could only list the qdiscs of all links.
 func rootQdisc(s nsHandle, l netlink.Link) (netlink.Qdisc, error) {
-	list, err := netns.Dump(func() ([]netlink.Qdisc, error) { return s.route.QdiscList(l) })
+	_, link, err := s.describeLink(linkRequest(l.Attrs().Index))
+	if kind := unix.ByteSliceToString(attribute(link, unix.IFLA_QDISC)); kind == "" || kind == "noop" {
+		return nil, err // the kernel does not describe the qdisc of a link that was never up
+	}
+	req := nl.NewNetlinkRequest(unix.RTM_GETQDISC, unix.NLM_F_ECHO|unix.NLM_F_ACK)
+	req.AddData(&nl.TcMsg{Ifindex: int32(l.Attrs().Index), Parent: netlink.HANDLE_ROOT})
+	reply, err := s.get(req, unix.RTM_NEWQDISC)
 	if err != nil {
-		return nil, fmt.Errorf("list queueing disciplines: %w", err)
+		return nil, fmt.Errorf("read the queueing discipline: %w", err)
 	}
-	for _, q := range list {
-		if a := q.Attrs(); a.Parent == netlink.HANDLE_ROOT && a.Handle != 0 {
-			return q, nil
-		}
+	if reply == nil || nl.DeserializeTcMsg(reply).Handle == 0 {
+		return nil, nil
 	}
-	return nil, nil
+	attrs, body := netlink.QdiscAttrs{Handle: nl.DeserializeTcMsg(reply).Handle}, reply[nl.SizeofTcMsg:]
+	kind, options := unix.ByteSliceToString(attribute(body, nl.TCA_KIND)), attribute(body, nl.TCA_OPTIONS)
+	parameters := attribute(options, nl.TCA_TBF_PARMS)
+	if kind != "tbf" || len(parameters) < nl.SizeofTcTbfQopt {
+		return &netlink.GenericQdisc{QdiscAttrs: attrs, QdiscType: kind}, nil
+	}
+	p := nl.DeserializeTcTbfQopt(parameters)
+	tbf := &netlink.Tbf{QdiscAttrs: attrs, Rate: uint64(p.Rate.Rate), Limit: p.Limit, Buffer: p.Buffer}
+	if rate := attribute(options, nl.TCA_TBF_RATE64); len(rate) == 8 {
+		tbf.Rate = binary.NativeEndian.Uint64(rate)
+	}
+	return tbf, nil
 }
 
 func ensureQdisc(o *Object, s nsHandle, l netlink.Link) error {

@@ -84,7 +84,10 @@ func ensureSysctl(o *Object, s nsHandle, l netlink.Link) error {
 		if problems, err := checkSysctl(o, s, l); err != nil || len(problems) == 0 {
 			return err
 		}
-		clear(o.settings)
+	}
+	clear(o.settings)
+	if !o.Shared && strings.HasPrefix(o.Path, "net/ipv4/") {
+		return s.setIPv4Sysctl(l, filepath.Base(o.Path), o.Value)
 	}
 	err := s.do(func() error { return writeSysctl(o.Path, o.Value) })
 	if o.Optional {

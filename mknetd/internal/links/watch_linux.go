@@ -73,6 +73,7 @@ func (h *Host) watch(ctx context.Context, changed func(), own func(endpoint.Gene
 	for index, l := range links {
 		if gen, ours := markOf(l); ours {
 			endpoints[index] = watched{gen, l.Attrs().MTU, l.Attrs().Group}
+			h.indexes.Store(ownLink{gen, l.Attrs().Name}, index)
 		}
 	}
 	var reporting atomic.Bool

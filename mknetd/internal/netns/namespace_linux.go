@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
@@ -22,6 +23,8 @@ import (
 type Namespace struct {
 	file  *os.File
 	route *netlink.Handle
+	raw   *nl.SocketHandle // for requests that route cannot make
+	inet  *os.File         // a socket for ioctls
 	id    endpoint.Namespace
 }
 
@@ -112,12 +115,10 @@ func identify(f *os.File, path string) (*Namespace, error) {
 	if n.id.BootID, err = BootID(); err != nil {
 		return nil, err
 	}
-	return n, n.Do(func() (err error) {
-		if n.id.Cookie, err = cookie(); err == nil {
-			n.route, err = NewHandle() // the socket stays in this namespace
-		}
-		return err
-	})
+	if err = n.Do(n.openSockets); err != nil {
+		n.closeSockets()
+	}
+	return n, err
 }
 
 // cookie returns SO_NETNS_COOKIE of the calling thread's namespace. The kernel never
@@ -128,6 +129,10 @@ func cookie() (uint64, error) {
 		return 0, fmt.Errorf("open a socket: %w", err)
 	}
 	defer unix.Close(fd)
+	return cookieOf(fd)
+}
+
+func cookieOf(fd int) (uint64, error) {
 	c, err := unix.GetsockoptUint64(fd, unix.SOL_SOCKET, unix.SO_NETNS_COOKIE)
 	if err != nil {
 		return 0, fmt.Errorf("getsockopt SO_NETNS_COOKIE (Linux 5.14 or later): %w", err)
@@ -225,10 +230,7 @@ func (n *Namespace) String() string {
 
 // Close closes the namespace. You may call it twice.
 func (n *Namespace) Close() error {
-	if n.route != nil {
-		n.route.Close()
-		n.route = nil // a closed handle would use the host's namespace
-	}
+	n.closeSockets()
 	if err := n.file.Close(); err != nil && !errors.Is(err, os.ErrClosed) {
 		return err
 	}

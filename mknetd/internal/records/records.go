@@ -382,10 +382,16 @@ func (s *Store) ByNamespace(ns endpoint.Namespace) []endpoint.Endpoint {
 
 // List returns all records, sorted by generation.
 func (s *Store) List() []endpoint.Endpoint {
+	return s.Select(func(*endpoint.Endpoint) bool { return true })
+}
+
+// Select is List for some records, and copies only those. wanted must not change a record
+// or call the store.
+func (s *Store) Select(wanted func(*endpoint.Endpoint) bool) []endpoint.Endpoint {
 	s.mu.RLock()
 	all := make([]*endpoint.Endpoint, 0, len(s.records))
 	for _, r := range s.records {
-		if r.ep != nil {
+		if r.ep != nil && wanted(r.ep) {
 			all = append(all, r.ep)
 		}
 	}

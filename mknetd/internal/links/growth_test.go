@@ -1,0 +1,59 @@
+package links
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/vishvananda/netlink"
+
+	"mknet/spec/endpoint"
+	"mknet/tests/netlab"
+)
+
+// A list of the host's links or qdiscs would allocate for each of them.
+func TestLifeOfAnEndpointListsNoOtherLink(t *testing.T) {
+	b := newBench(t)
+	life := func() {
+		ep := record(t, endpoint.NewGeneration(), 0, "eth0")
+		ep.Bandwidth = &endpoint.Bandwidth{IngressRate: 50e9, EgressRate: 1e6}
+		b.build(t, ep)
+		b.healthy(t, ep)
+		netlab.Run(t, "ip", "link", "del", ep.HostLink) // as the end of its namespace would
+		b.tearDown(t, ep)
+	}
+	alone := testing.AllocsPerRun(1, life)
+	const others = 100
+	defer netlab.Run(t, "ip", "link", "del", "group", "7")
+	for i := range others {
+		attrs := netlink.LinkAttrs{Name: fmt.Sprint("other", i), Group: 7, NumTxQueues: 1, NumRxQueues: 1}
+		l := &netlink.Veth{LinkAttrs: attrs, PeerName: fmt.Sprint("peer", i)}
+		if err := netlink.LinkAdd(l); err != nil {
+			t.Fatal(err)
+		}
+		if err := netlink.LinkSetUp(l); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if more := testing.AllocsPerRun(1, life) - alone; more > 2*others {
+		t.Errorf("%d other links cost %.0f allocations more", others, more)
+	}
+}
+
+func TestSysctlsByNetlinkAreThoseOfTheFiles(t *testing.T) {
+	newBench(t)
+	l, err := netlink.LinkByName(netlab.UplinkName)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"forwarding", "rp_filter", "drop_unicast_in_l2_multicast"} {
+		for _, want := range []string{"1", "0"} {
+			if err := SetSysctl(l, name, want); err != nil {
+				t.Fatal(err)
+			}
+			file, _ := readSysctl("net/ipv4/conf/" + netlab.UplinkName + "/" + name)
+			if got, err := Sysctl(l, name); got != want || file != want {
+				t.Errorf("%s: netlink has %q (%v) and the file %q, want %s", name, got, err, file, want)
+			}
+		}
+	}
+}
