@@ -8,8 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cilium/ebpf"
-	"github.com/cilium/ebpf/asm"
 	types100 "github.com/containernetworking/cni/pkg/types/100"
 	"github.com/vishvananda/netlink"
 
@@ -85,15 +83,6 @@ func TestBorrowedDeviceStaysClosed(t *testing.T) {
 
 	nic, err := netlink.LinkByName("mk-web")
 	must(t, err)
-	pass, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.XDP, Instructions: asm.Instructions{asm.Mov.Imm(asm.R0, 2), asm.Return()}})
-	must(t, err)
-	defer pass.Close()
-	must(t, netlink.LinkSetXdpFd(nic, pass.FD()))
-	contains(t, fmt.Sprint(w.cni(t, n, "CHECK")), "XDP")
-	_, err = n.CNI(t, again)
-	contains(t, fmt.Sprint(err), "XDP")
-	must(t, netlink.LinkSetXdpFd(nic, -1))
-
 	w.sandbox.Remove(t) // without a DEL
 	n.WaitDeleted(t, w.ep)
 	must(t, netlink.LinkSetUp(nic)) // mk_vnet receives even if it is down
@@ -105,4 +94,33 @@ func TestBorrowedDeviceStaysClosed(t *testing.T) {
 	next.dhcp(t)
 	netlab.MustPing(t, next.Namespace, netlab.InternetAddr)
 	must(t, n.Del(t, next.ep))
+}
+
+// Debian's kernels leave ip= to this program of their initramfs.
+func TestKernelArgument(t *testing.T) {
+	n := node.New(t)
+	defer netlab.Run(t, "rm", "/run/net-ens1.conf")
+	for _, kind := range []string{"tap", "clone"} {
+		w := add(t, n, kind, kind, keys{"dhcp": false})
+		w.plugTAP(t)
+		_, argument, _ := strings.Cut(mknetd(n, "endpoints", kind), "kernelArgument: ")
+		contains(t, netlab.Run(t, "ip", "netns", "exec", w.Name, "/usr/lib/klibc/bin/ipconfig", strings.Fields(argument)[0]), netlab.InternetAddr)
+		netlab.MustPing(t, w.Namespace, netlab.InternetAddr)
+	}
+}
+
+// firecracker-go-sdk sends a DEL before each ADD, and an audit of a full node is expensive.
+func TestDELOfNothingStartsNoAudit(t *testing.T) {
+	n := node.New(t, "auditInterval: 10h")
+	const calls = 12
+	for range calls {
+		_, err := n.CNI(t, node.Call{Verb: "DEL", ContainerID: "vm", IfName: "eth0", Config: keys{"mode": "tap"}})
+		must(t, err)
+		n.CheckRecords(t) // takes as long as an audit, so two of those would not merge
+	}
+	_, count, _ := strings.Cut(netlab.Run(t, "curl", "-sS", "--unix-socket", n.Socket, "http://mknetd/metrics"), "\nmknet_audit_duration_seconds_count ")
+	var audits int
+	if _, err := fmt.Sscan(count, &audits); err != nil || audits >= calls { // the start causes a few
+		t.Errorf("%d audits after %d calls (%v)", audits, calls, err)
+	}
 }

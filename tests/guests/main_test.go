@@ -80,12 +80,17 @@ func boot(t *testing.T, n *node.Node, kind, name string, more keys) (w *workload
 		w.Namespace = guest
 	default:
 		w = add(t, n, kind, name, more)
-		w.Namespace = netlab.New(t)
-		w.Run(t, "sh", "-ec", "ip tuntap add ens1 mode tap; ip link set ens1 up address "+w.ep.Guest.MAC.String())
-		w.runVMM(t)
+		w.plugTAP(t)
 	}
 	w.dhcp(t)
 	return w
+}
+
+// plugTAP makes a guest with a NIC, but without an address.
+func (w *workload) plugTAP(t *testing.T) {
+	w.Namespace = netlab.New(t)
+	w.Run(t, "sh", "-ec", "ip tuntap add ens1 mode tap; ip link set ens1 up address "+w.ep.Guest.MAC.String())
+	w.runVMM(t)
 }
 
 // vnet makes a device like mk_vnet, whose ends have one MAC address, and returns the child.
@@ -112,15 +117,9 @@ func (w *workload) runVMM(t *testing.T) {
 
 // openTAP uses the flags of Firecracker.
 func openTAP(t *testing.T, ns *netlab.Namespace, name string) *os.File {
-	req, err := unix.NewIfreq(name)
+	queue, err := ns.OpenQueue(name, unix.IFF_TAP)
 	must(t, err)
-	req.SetUint16(unix.IFF_TAP | unix.IFF_NO_PI | unix.IFF_VNET_HDR)
-	var fd int
-	ns.Do(t, func() { fd, err = unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC|unix.O_NONBLOCK, 0) })
-	must(t, err)
-	must(t, unix.IoctlIfreq(fd, unix.TUNSETIFF, req))
-	must(t, unix.IoctlSetInt(fd, unix.TUNSETOFFLOAD, unix.TUN_F_CSUM|unix.TUN_F_TSO4))
-	return os.NewFile(uintptr(fd), name)
+	return queue
 }
 
 // dhcp configures the guest, but leaves its MTU at 1500, as ip= would.
