@@ -2,7 +2,7 @@
 // routes and rules on the host, assigns addresses, and stores a record of each
 // endpoint.
 //
-// usage: mknetd serve | endpoints | policy | trace | doctor | bpf | verifier-check |
+// usage: mknetd serve | names | endpoints | policy | trace | doctor | bpf | verifier-check |
 // config | purge
 //
 // exit:  0 success; 1 a problem: a traced packet is dropped, doctor found a fault, a
@@ -14,8 +14,8 @@
 //
 // capabilities: CAP_NET_ADMIN (links, routes, rules, TUN), CAP_SYS_ADMIN (enter
 // namespaces), CAP_NET_RAW (iptables), CAP_KILL (stop a shim), CAP_SYS_PTRACE (open
-// /proc/PID/ns/net of a runtime's processes), CAP_SETUID and CAP_SETGID (the DHCP worker
-// gives up root).
+// /proc/PID/ns/net of a runtime's processes), CAP_SETUID and CAP_SETGID (the workers for
+// DHCP and DNS give up root).
 package main
 
 import (
@@ -27,6 +27,7 @@ import (
 	"mknet/mknetd/internal/cli"
 	"mknet/mknetd/internal/datapath"
 	"mknet/mknetd/internal/dhcp"
+	"mknet/mknetd/internal/resolver"
 	"mknet/spec/version"
 )
 
@@ -35,9 +36,13 @@ import (
 func init() { runtime.LockOSThread() }
 
 func main() {
-	if os.Args[0] == dhcp.WorkerName {
-		if err := dhcp.Work(os.Stdin, os.Stdout); err != nil {
-			fmt.Fprintln(os.Stderr, dhcp.WorkerName+":", err)
+	workers := map[string]func() error{
+		dhcp.WorkerName:     func() error { return dhcp.Work(os.Stdin, os.Stdout) },
+		resolver.WorkerName: resolver.Work,
+	}
+	if work := workers[os.Args[0]]; work != nil {
+		if err := work(); err != nil {
+			fmt.Fprintln(os.Stderr, os.Args[0]+":", err)
 			os.Exit(1)
 		}
 		return

@@ -87,6 +87,7 @@ func (c *Config) check(f *faults) {
 		f.add("shimGrace", "must not be 0: mknetd would kill a shim that is just ending")
 	}
 	c.checkMetrics(f)
+	c.Names.check(f)
 	if c.Kubernetes.Enabled() {
 		c.checkKubernetes(f)
 	}

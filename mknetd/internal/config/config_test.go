@@ -59,6 +59,7 @@ nodeProbes: allow
 connectionLimit: 0
 quarantine: 0s
 shimGrace: 1s
+names: {servers: [127.0.0.53, "[::1]:5353"], keep: 0s, rate: 9}
 log:
   level: debug
   format: json
@@ -76,6 +77,7 @@ log:
 		MetadataAddresses: []netip.Addr{netip.MustParseAddr("169.254.169.254"), netip.MustParseAddr("169.254.0.1")},
 		HostAccess:        endpoint.Allow, PodAccess: endpoint.Allow, NodeProbes: endpoint.Allow, ConnectionLimit: 7, ShimGrace: time.Second, AuditInterval: 30 * time.Second,
 		Log: Log{Level: 8, Format: "json"}, Kubernetes: defaults().Kubernetes,
+		Names: Names{Servers: []string{"127.0.0.53", "[::1]:5353"}, Rate: 9},
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %+v\nwant %+v", got, want)
@@ -115,6 +117,7 @@ func TestFaults(t *testing.T) {
 		{"public pool", "childPool: 8.8.8.0/24", []string{"must be private"}},
 		{"overlap", "childPool: 10.0.0.0/16\ntransitPool: 10.0.0.0/8", []string{"overlap"}},
 		{"bad pool", "childPool: x", []string{"childPool: \"x\" must be an IPv4 prefix"}},
+		{"bad names", "names: {servers: [ns, '192.0.2.1:0'], rate: -1}", []string{"names.servers[0]", "names.servers[1]", "names.rate: -1"}},
 		{"bad resolver", "resolver: {nameservers: [ns]}", []string{"resolver: dns nameserver"}},
 		{"metadata in a pool", "metadataAddresses: [172.30.0.2]", []string{"metadataAddresses[0]: 172.30.0.2 lies in"}},
 		{"metadata twice", "metadataAddresses: [1.2.3.4, 1.2.3.4]", []string{"[1]: 1.2.3.4 occurs twice"}},
@@ -159,6 +162,7 @@ func TestEveryKeyCanBeOverridden(t *testing.T) {
 	values := map[string]string{
 		"mtu": "1400", "connectionLimit": "5", "childPool": "10.0.0.0/16", "transitPool": "100.64.0.0/10", "hostAccess": "allow", "podAccess": "allow", "nodeProbes": "allow",
 		"metricsAddress": "[::1]:9464", "quarantine": "1s", "shimGrace": "1s", "auditInterval": "1s", "log.level": "warn", "log.format": "json", "tcp.address": "h:1", "kubernetes.routes": "direct", "kubernetes.vxlanPort": "8472",
+		"names.keep": "1m", "names.rate": "9",
 	}
 	all := map[string]string{}
 	for _, k := range Keys() {

@@ -42,6 +42,7 @@ type Config struct {
 	PassOther bool         // let frames of pods pass that are neither IPv4 nor ARP, or have a VLAN tag
 	Flows     uint32       // size of new maps policy_conntrack and policy_overflow; 0: DefaultFlows
 	Limit     int          // hard limit for the entries of one endpoint; 0: none
+	QueryRate int          // redirected DNS queries of one endpoint per second; 0: no limit
 }
 
 // Datapath is the loaded data path. You may call its methods concurrently, but do not
@@ -124,7 +125,7 @@ func (d *Datapath) open() error {
 
 // shared are the maps that all builds use together. Links and netfilter run stubs that
 // jump into the first two; the others hold counters and flows. See bpf/maps.h.
-var shared = map[string]bool{"programs": true, "host_programs": true, "counts": true, "flows": true, "delivered": true, "policy_conntrack": true, "policy_overflow": true, "policy_fragments": true, "learned_holder": true, "names_holder": true}
+var shared = map[string]bool{"programs": true, "host_programs": true, "counts": true, "flows": true, "delivered": true, "policy_conntrack": true, "policy_overflow": true, "policy_fragments": true, "learned_holder": true, "names_holder": true, "names_servers": true}
 
 // policies are the maps that each process fills anew. So a packet is judged either by
 // all old policies or by all new ones.
@@ -229,7 +230,7 @@ func (d *Datapath) load() error {
 		s.MaxEntries = d.maps[name].MaxEntries()
 	}
 	entries := int64(d.maps["policy_conntrack"].MaxEntries())
-	for name, value := range map[string]int64{"flow_entries": entries, "flow_limit": int64(d.cfg.Limit), "tcp_idle": int64(tcpIdle())} {
+	for name, value := range map[string]int64{"flow_entries": entries, "flow_limit": int64(d.cfg.Limit), "tcp_idle": int64(tcpIdle()), "query_interval": d.queryInterval()} {
 		if err := spec.Variables[name].Set(value); err != nil {
 			return fmt.Errorf("variable %s: %w", name, err)
 		}
@@ -319,5 +320,7 @@ func byName(p *bpf.ProgramPrograms) map[string]*ebpf.Program {
 		"reassembled":    p.Reassembled,
 		"listed":         p.Listed,
 		"rejects":        p.Rejects,
+		"for_resolver":   p.ForResolver,
+		"query_too_soon": p.QueryTooSoon,
 	}
 }

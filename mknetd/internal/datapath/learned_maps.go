@@ -11,12 +11,14 @@ import (
 
 // resolving is the state for domain names. It is empty until a rule has one.
 type resolving struct {
-	mu   sync.Mutex
-	maps *learned.Maps
+	mu         sync.Mutex // also held while our table is read or written
+	maps       *learned.Maps
+	active     bool // the table has the rules of this process
+	noTimeouts bool // the kernel refuses a lifetime for conntrack entries
 }
 
-// Learned returns the maps of resolved names. The first call creates them, so call it only
-// if a rule has a name. Do not close them.
+// Learned returns the maps of resolved names. The first call creates them and the redirect,
+// so call it only if a rule has a name. Do not close them.
 func (d *Datapath) Learned() (*learned.Maps, error) {
 	r := &d.resolving
 	r.mu.Lock()
@@ -33,6 +35,13 @@ func (d *Datapath) Learned() (*learned.Maps, error) {
 		return nil, fmt.Errorf("give the maps of names to the programs: %w", err)
 	}
 	r.maps = m
+	if r.active {
+		if err := d.makeTableLocked(); err != nil {
+			r.maps = nil
+			m.Close()
+			return nil, fmt.Errorf("redirect DNS queries (the kernel needs CONFIG_NFT_REDIR and CONFIG_NF_CONNTRACK_ZONES): %w", err)
+		}
+	}
 	return m, nil
 }
 

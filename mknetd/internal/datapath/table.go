@@ -39,14 +39,14 @@ func (d *Datapath) table() nft.Table {
 	egress, ingress := judgedBy(d.objects.HostEgressStub), judgedBy(d.objects.HostIngressStub)
 	egress[len(egress)-1] = &expr.Verdict{Kind: expr.VerdictGoto, Chain: deniedChain}
 	reassembled := slices.Concat(nft.Mark(fragmentMark), judgedBy(d.objects.ReassembledStub)[:1], nft.SetMark(0))
-	return d.cfg.Guard.addTo(nft.Table{Name: TableName, Chains: []nft.Chain{
+	return d.withRedirect(d.cfg.Guard.addTo(nft.Table{Name: TableName, Chains: []nft.Chain{
 		d.denied(), // before the rules that name it
 		{Name: "reassembled", Hook: nft.Prerouting, Priority: defragPriority, Rules: [][]nft.Expression{reassembled}},
 		{Name: "input", Hook: nft.Input, Priority: judgePriority, Rules: [][]nft.Expression{egress}},
 		{Name: "forward", Hook: nft.Forward, Priority: judgePriority, Rules: [][]nft.Expression{egress, ingress}},
 		// IPVS sends packets from pods through this chain.
 		{Name: "output", Hook: nft.Output, Priority: judgePriority, Rules: [][]nft.Expression{egress, ingress}},
-	}})
+	}}))
 }
 
 const deniedChain = "denied"
@@ -75,6 +75,8 @@ func judgedBy(p *ebpf.Program) []nft.Expression {
 
 // EnsureTable makes the table again if a rule is missing, and reports whether it did.
 func (d *Datapath) EnsureTable() (mended bool, err error) {
+	d.resolving.mu.Lock()
+	defer d.resolving.mu.Unlock()
 	c, err := netlink.Dial(unix.NETLINK_NETFILTER, nil)
 	if err != nil {
 		return false, fmt.Errorf("judge in the host stack: %w", err)
@@ -99,10 +101,26 @@ func (d *Datapath) EnsureTable() (mended bool, err error) {
 			return true, err
 		}
 	}
-	return true, d.makeTable()
+	return true, d.makeTableLocked()
 }
 
-func (d *Datapath) makeTable() error { return writeTable(d.table()) }
+func (d *Datapath) makeTable() error {
+	d.resolving.mu.Lock()
+	defer d.resolving.mu.Unlock()
+	d.resolving.active = true
+	return d.makeTableLocked()
+}
+
+func (d *Datapath) makeTableLocked() error {
+	t := d.table()
+	err := writeTable(t)
+	if err != nil && t.UDPSeconds != 0 { // the kernel may lack CONFIG_NF_CONNTRACK_TIMEOUT
+		d.resolving.noTimeouts = true
+		err = writeTable(d.table())
+		d.resolving.noTimeouts = err == nil
+	}
+	return err
+}
 
 func writeTable(t nft.Table) error {
 	c, err := t.Make()

@@ -66,6 +66,7 @@ var checks = []struct {
 	{"multikernel", checkMultikernel},
 	{"children", checkChildren},
 	{"dns", checkDNS},
+	{"names", checkNames},
 	{"cni", checkCNI},
 	{"loopback", checkLoopback},
 	{"cluster", checkCluster},

@@ -15,8 +15,8 @@ import (
 )
 
 // builtin is a built-in chain, which we share with other programs. Our rules in it are
-// the jumps. Each has another target, and none depends on the configuration, so that
-// every release of mknetd recognises them.
+// the jumps. None depends on the configuration, and every release of mknetd recognises
+// them by their targets.
 type builtin struct {
 	place
 	jumps []string
@@ -100,8 +100,11 @@ func (b builtin) removeJumps(have []entry) step {
 // placeJumps puts our jumps into a chain, and returns a fault for each missing one. A
 // jump that only has to make way for a new foreign rule is no fault.
 func (b builtin) placeJumps(have []entry) (s step, faults []endpoint.Fault) {
+	rest := slices.Clone(have) // two jumps can have the same target
 	for _, jump := range b.jumps {
-		if !slices.ContainsFunc(have, func(e entry) bool { return e.is(jump) }) {
+		if i := slices.IndexFunc(rest, func(e entry) bool { return e.is(jump) }); i >= 0 {
+			rest = slices.Delete(rest, i, i+1)
+		} else {
 			faults = append(faults, b.fault("the jump is missing: "+jump))
 		}
 	}

@@ -125,7 +125,7 @@ func (f *Firewall) shared() shared {
 		{place{f.guard, "INPUT"}, []string{fromAny + "-m conntrack ! --ctstate RELATED,ESTABLISHED -j MKNET-IN"}},
 		{place{"nat", "POSTROUTING"}, []string{"-j " + natRoot}},
 		{place{"filter", "FORWARD"}, accepts},
-		{place{"filter", "INPUT"}, []string{fromChild + "-j MKNET-PASS"}},
+		{place{"filter", "INPUT"}, []string{fromChild + "-j MKNET-PASS", fromPod + toResolver + "-j MKNET-PASS"}},
 	}}
 }
 
@@ -146,6 +146,10 @@ func (f *Firewall) sourceRules() []string {
 }
 
 const allowDNS = "-m conntrack --ctorigdst %s --ctorigdstport 53 -j RETURN"
+
+// toResolver matches DNS queries that the data path has redirected to datapath.ResolverPort.
+// They have a limit of their own, and do not count against connectionLimit.
+const toResolver = "-m conntrack --ctorigdstport 53 --ctreplsrcport 553 "
 
 // newFlowRules are for packets that open a flow, or belong to none.
 func (f *Firewall) newFlowRules() []string {
@@ -195,7 +199,7 @@ func (f *Firewall) fromEndpointRules() []string {
 
 func (f *Firewall) toHostRules() []string {
 	return slices.Concat(
-		[]string{"-j MKNET-NEW", mayUseHost + "-j RETURN", prove(SenderChecked)},
+		[]string{toResolver + "-j RETURN", "-j MKNET-NEW", mayUseHost + "-j RETURN", prove(SenderChecked)},
 		each(f.resolvers, allowDNS),
 		[]string{"-p icmp -m icmp --icmp-type 8 -j RETURN", "-j DROP"})
 }

@@ -57,9 +57,8 @@ func Usable(servers []string) (usable []string) {
 	return usable
 }
 
-// parse reads resolv.conf(5). Like the C library it skips bad values, so that the host's
-// file never makes an ADD fail.
-func parse(text string) (d endpoint.DNS) {
+// scan returns all values of a resolv.conf.
+func scan(text string) (d endpoint.DNS) {
 	for line := range strings.Lines(strings.TrimPrefix(text, "\ufeff")) {
 		if comment := strings.IndexAny(line, "#;"); comment >= 0 {
 			line = line[:comment]
@@ -77,6 +76,13 @@ func parse(text string) (d endpoint.DNS) {
 			d.Options = append(d.Options, words[1:]...)
 		}
 	}
+	return d
+}
+
+// parse reads resolv.conf(5). Like the C library it skips bad values, so that the host's
+// file never makes an ADD fail.
+func parse(text string) endpoint.DNS {
+	d := scan(text)
 	return endpoint.DNS{
 		Nameservers: validWords(Usable(d.Nameservers), endpoint.MaxNameservers),
 		Search:      validWords(d.Search, endpoint.MaxSearchDomains),

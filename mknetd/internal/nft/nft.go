@@ -41,14 +41,17 @@ type Table struct {
 	Flags  uint32
 	Set    []netip.Addr // for InSet and NotInSet; nil: no set
 	Chains []Chain
+
+	UDPSeconds uint32 // for SetUDPTimeout; 0: no rule uses it
 }
 
-// Chain is a base chain of type filter.
+// Chain is a base chain of type filter, unless a field says otherwise.
 type Chain struct {
 	Name     string
 	Hook     uint32
 	Priority int32
 	Rules    [][]Expression
+	NAT      bool // of type nat
 	Regular  bool // no base chain: it has no hook, and rules of later chains go to it
 }
 
@@ -130,10 +133,16 @@ func (t Table) fill(c *nftables.Conn) error {
 			}
 		}
 	}
+	if t.UDPSeconds != 0 {
+		c.AddObj(udpTimeout(table, t.UDPSeconds))
+	}
 	for _, want := range t.Chains {
 		chain := &nftables.Chain{
 			Table: table, Name: want.Name, Type: nftables.ChainTypeFilter, Policy: new(nftables.ChainPolicyAccept),
 			Hooknum: new(nftables.ChainHook(want.Hook)), Priority: new(nftables.ChainPriority(want.Priority)),
+		}
+		if want.NAT {
+			chain.Type = nftables.ChainTypeNAT
 		}
 		if want.Regular {
 			chain = &nftables.Chain{Table: table, Name: want.Name}

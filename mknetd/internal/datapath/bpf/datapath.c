@@ -32,6 +32,7 @@
 #include "packet.h"
 #include "policy.h"
 #include "ports.h"
+#include "queries.h"
 #include "trace.h"
 
 /* The kernel allows these helpers only with a GPL-compatible licence. */

@@ -156,6 +156,17 @@ type ProgramPoint struct {
 	Back    uint32
 }
 
+type ProgramQueryPace struct {
+	_         structs.HostLayout
+	PaidUntil uint64
+	LastDrop  uint64
+}
+
+type ProgramServer struct {
+	_       structs.HostLayout
+	Address [4]uint32
+}
+
 type ProgramTraceEvent struct {
 	_        structs.HostLayout
 	Began    uint64
@@ -207,6 +218,7 @@ const (
 	ProgramMapHostPrograms      = "host_programs"
 	ProgramMapLearnedHolder     = "learned_holder"
 	ProgramMapNamesHolder       = "names_holder"
+	ProgramMapNamesServers      = "names_servers"
 	ProgramMapPolicyConntrack   = "policy_conntrack"
 	ProgramMapPolicyFragments   = "policy_fragments"
 	ProgramMapPolicyIdentity    = "policy_identity"
@@ -219,10 +231,12 @@ const (
 	ProgramMapPolicyShares      = "policy_shares"
 	ProgramMapPolicySmall       = "policy_small"
 	ProgramMapPrograms          = "programs"
+	ProgramMapQueryPaces        = "query_paces"
 	ProgramMapTraceEvents       = "trace_events"
 	ProgramMapTracePackets      = "trace_packets"
 	ProgramMapTraceSessions     = "trace_sessions"
 	ProgramMapTraceUntil        = "trace_until"
+	ProgramProgForResolver      = "for_resolver"
 	ProgramProgFromChild        = "from_child"
 	ProgramProgFromChildStub    = "from_child_stub"
 	ProgramProgFromContainer    = "from_container"
@@ -232,6 +246,7 @@ const (
 	ProgramProgHostIngress      = "host_ingress"
 	ProgramProgHostIngressStub  = "host_ingress_stub"
 	ProgramProgListed           = "listed"
+	ProgramProgQueryTooSoon     = "query_too_soon"
 	ProgramProgReassembled      = "reassembled"
 	ProgramProgReassembledStub  = "reassembled_stub"
 	ProgramProgRejects          = "rejects"
@@ -244,6 +259,7 @@ const (
 	ProgramVarFlowEntries       = "flow_entries"
 	ProgramVarFlowLimit         = "flow_limit"
 	ProgramVarFragmentMemory    = "fragment_memory"
+	ProgramVarQueryInterval     = "query_interval"
 	ProgramVarTcpIdle           = "tcp_idle"
 	ProgramVarUsePeer           = "use_peer"
 )
@@ -290,6 +306,7 @@ type ProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type ProgramProgramSpecs struct {
+	ForResolver     *ebpf.ProgramSpec `ebpf:"for_resolver"`
 	FromChild       *ebpf.ProgramSpec `ebpf:"from_child"`
 	FromChildStub   *ebpf.ProgramSpec `ebpf:"from_child_stub"`
 	FromContainer   *ebpf.ProgramSpec `ebpf:"from_container"`
@@ -299,6 +316,7 @@ type ProgramProgramSpecs struct {
 	HostIngress     *ebpf.ProgramSpec `ebpf:"host_ingress"`
 	HostIngressStub *ebpf.ProgramSpec `ebpf:"host_ingress_stub"`
 	Listed          *ebpf.ProgramSpec `ebpf:"listed"`
+	QueryTooSoon    *ebpf.ProgramSpec `ebpf:"query_too_soon"`
 	Reassembled     *ebpf.ProgramSpec `ebpf:"reassembled"`
 	ReassembledStub *ebpf.ProgramSpec `ebpf:"reassembled_stub"`
 	Rejects         *ebpf.ProgramSpec `ebpf:"rejects"`
@@ -326,6 +344,7 @@ type ProgramMapSpecs struct {
 	HostPrograms      *ebpf.MapSpec `ebpf:"host_programs"`
 	LearnedHolder     *ebpf.MapSpec `ebpf:"learned_holder"`
 	NamesHolder       *ebpf.MapSpec `ebpf:"names_holder"`
+	NamesServers      *ebpf.MapSpec `ebpf:"names_servers"`
 	PolicyConntrack   *ebpf.MapSpec `ebpf:"policy_conntrack"`
 	PolicyFragments   *ebpf.MapSpec `ebpf:"policy_fragments"`
 	PolicyIdentity    *ebpf.MapSpec `ebpf:"policy_identity"`
@@ -338,6 +357,7 @@ type ProgramMapSpecs struct {
 	PolicyShares      *ebpf.MapSpec `ebpf:"policy_shares"`
 	PolicySmall       *ebpf.MapSpec `ebpf:"policy_small"`
 	Programs          *ebpf.MapSpec `ebpf:"programs"`
+	QueryPaces        *ebpf.MapSpec `ebpf:"query_paces"`
 	TraceEvents       *ebpf.MapSpec `ebpf:"trace_events"`
 	TracePackets      *ebpf.MapSpec `ebpf:"trace_packets"`
 	TraceSessions     *ebpf.MapSpec `ebpf:"trace_sessions"`
@@ -352,6 +372,7 @@ type ProgramVariableSpecs struct {
 	FlowEntries    *ebpf.VariableSpec `ebpf:"flow_entries"`
 	FlowLimit      *ebpf.VariableSpec `ebpf:"flow_limit"`
 	FragmentMemory *ebpf.VariableSpec `ebpf:"fragment_memory"`
+	QueryInterval  *ebpf.VariableSpec `ebpf:"query_interval"`
 	TcpIdle        *ebpf.VariableSpec `ebpf:"tcp_idle"`
 	UsePeer        *ebpf.VariableSpec `ebpf:"use_peer"`
 }
@@ -389,6 +410,7 @@ type ProgramMaps struct {
 	HostPrograms      *ebpf.Map `ebpf:"host_programs"`
 	LearnedHolder     *ebpf.Map `ebpf:"learned_holder"`
 	NamesHolder       *ebpf.Map `ebpf:"names_holder"`
+	NamesServers      *ebpf.Map `ebpf:"names_servers"`
 	PolicyConntrack   *ebpf.Map `ebpf:"policy_conntrack"`
 	PolicyFragments   *ebpf.Map `ebpf:"policy_fragments"`
 	PolicyIdentity    *ebpf.Map `ebpf:"policy_identity"`
@@ -401,6 +423,7 @@ type ProgramMaps struct {
 	PolicyShares      *ebpf.Map `ebpf:"policy_shares"`
 	PolicySmall       *ebpf.Map `ebpf:"policy_small"`
 	Programs          *ebpf.Map `ebpf:"programs"`
+	QueryPaces        *ebpf.Map `ebpf:"query_paces"`
 	TraceEvents       *ebpf.Map `ebpf:"trace_events"`
 	TracePackets      *ebpf.Map `ebpf:"trace_packets"`
 	TraceSessions     *ebpf.Map `ebpf:"trace_sessions"`
@@ -422,6 +445,7 @@ func (m *ProgramMaps) Close() error {
 		m.HostPrograms,
 		m.LearnedHolder,
 		m.NamesHolder,
+		m.NamesServers,
 		m.PolicyConntrack,
 		m.PolicyFragments,
 		m.PolicyIdentity,
@@ -434,6 +458,7 @@ func (m *ProgramMaps) Close() error {
 		m.PolicyShares,
 		m.PolicySmall,
 		m.Programs,
+		m.QueryPaces,
 		m.TraceEvents,
 		m.TracePackets,
 		m.TraceSessions,
@@ -449,6 +474,7 @@ type ProgramVariables struct {
 	FlowEntries    *ebpf.Variable `ebpf:"flow_entries"`
 	FlowLimit      *ebpf.Variable `ebpf:"flow_limit"`
 	FragmentMemory *ebpf.Variable `ebpf:"fragment_memory"`
+	QueryInterval  *ebpf.Variable `ebpf:"query_interval"`
 	TcpIdle        *ebpf.Variable `ebpf:"tcp_idle"`
 	UsePeer        *ebpf.Variable `ebpf:"use_peer"`
 }
@@ -457,6 +483,7 @@ type ProgramVariables struct {
 //
 // It can be passed to LoadProgramObjects or ebpf.CollectionSpec.LoadAndAssign.
 type ProgramPrograms struct {
+	ForResolver     *ebpf.Program `ebpf:"for_resolver"`
 	FromChild       *ebpf.Program `ebpf:"from_child"`
 	FromChildStub   *ebpf.Program `ebpf:"from_child_stub"`
 	FromContainer   *ebpf.Program `ebpf:"from_container"`
@@ -466,6 +493,7 @@ type ProgramPrograms struct {
 	HostIngress     *ebpf.Program `ebpf:"host_ingress"`
 	HostIngressStub *ebpf.Program `ebpf:"host_ingress_stub"`
 	Listed          *ebpf.Program `ebpf:"listed"`
+	QueryTooSoon    *ebpf.Program `ebpf:"query_too_soon"`
 	Reassembled     *ebpf.Program `ebpf:"reassembled"`
 	ReassembledStub *ebpf.Program `ebpf:"reassembled_stub"`
 	Rejects         *ebpf.Program `ebpf:"rejects"`
@@ -478,6 +506,7 @@ type ProgramPrograms struct {
 
 func (p *ProgramPrograms) Close() error {
 	return _ProgramClose(
+		p.ForResolver,
 		p.FromChild,
 		p.FromChildStub,
 		p.FromContainer,
@@ -487,6 +516,7 @@ func (p *ProgramPrograms) Close() error {
 		p.HostIngress,
 		p.HostIngressStub,
 		p.Listed,
+		p.QueryTooSoon,
 		p.Reassembled,
 		p.ReassembledStub,
 		p.Rejects,

@@ -1,0 +1,71 @@
+package cli
+
+import (
+	"bytes"
+	"fmt"
+	"net/netip"
+	"os"
+	"os/exec"
+	"os/signal"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/resolver"
+)
+
+const namesHelp = `Names answers the DNS queries of endpoints whose policy has domain names, and opens
+the addresses in the answers. Without it no name opens. It runs beside serve, with
+the same configuration, and works while serve restarts.
+
+SIGHUP loads the program and the configuration again. A second resolver takes over
+from a running one. Neither loses a query.
+`
+
+func (p *Program) namesCommand() *cobra.Command {
+	var files configFlags
+	var check bool
+	cmd := &cobra.Command{
+		Use: "names", Short: "run the resolver for rules with domain names", Args: cobra.NoArgs, Long: namesHelp + exitHelp,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			cfg, err := files.load(cmd)
+			if err != nil || check {
+				return err
+			}
+			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGTERM, os.Interrupt)
+			defer stop()
+			log := newLogger(p.Stderr, cfg.Log)
+			err = resolver.Run(ctx, resolver.Config{
+				Settings: resolverSettings(cfg), Pins: cfg.PinDir(), Control: resolver.ControlSocket(cfg.Socket),
+				Log: log, Ready: func() { tellSystemd(log, "READY=1") }, MayReload: wouldResolve,
+			})
+			if err != nil {
+				return &exitError{status: ExitDiffers, err: err}
+			}
+			return nil
+		},
+	}
+	files.register(cmd, true)
+	cmd.Flags().BoolVar(&check, "check", false, "only check flags and configuration")
+	return cmd
+}
+
+// wouldResolve asks the new program, which may know other keys than this one.
+func wouldResolve(program string) error {
+	if out, err := exec.Command(program, append(os.Args[1:], "--check")...).CombinedOutput(); err != nil {
+		return fmt.Errorf("%w: %s", err, bytes.TrimSpace(out))
+	}
+	return nil
+}
+
+func resolverSettings(cfg config.Config) resolver.Settings {
+	s := resolver.Settings{
+		Servers: cfg.NameServers(), Keep: cfg.Names.Keep, Rate: cfg.Names.Rate, Cluster: cfg.Kubernetes.Enabled(),
+		Metadata: cfg.MetadataAddresses, Pools: []netip.Prefix{cfg.ChildPool, cfg.TransitPool},
+	}
+	for _, pool := range cfg.PodPools {
+		s.Pools = append(s.Pools, pool.Prefix)
+	}
+	return s
+}

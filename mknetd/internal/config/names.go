@@ -1,0 +1,41 @@
+package config
+
+import (
+	"fmt"
+	"net/netip"
+	"time"
+
+	"mknet/mknetd/internal/hostdns"
+)
+
+const maxQueryRate = 1_000_000
+
+// Names configures the resolver for rules with domain names.
+type Names struct {
+	Servers []string      `json:"servers" example:"[192.0.2.53, '127.0.0.1:5353']" doc:"DNS servers for endpoints whose policy has domain names (default: resolver.nameservers, else those of /etc/resolv.conf; in Kubernetes the cluster's)"`
+	Keep    time.Duration `json:"keep" example:"10m" doc:"how long a resolved address stays open for new connections, if its TTL is shorter"`
+	Rate    int           `json:"rate" example:"2000" doc:"DNS queries per second of one endpoint whose policy has domain names (0: no limit)"`
+}
+
+func (n Names) check(f *faults) {
+	if len(n.Servers) > hostdns.MaxServers {
+		f.add("names.servers", "has %d servers, at most %d are allowed", len(n.Servers), hostdns.MaxServers)
+	}
+	for i, text := range n.Servers {
+		if _, ok := hostdns.ParseServer(text); !ok {
+			f.add(fmt.Sprintf("names.servers[%d]", i), "%.200q must be an address like 192.0.2.53 or 192.0.2.53:5353", text)
+		}
+	}
+	if n.Rate < 0 || n.Rate > maxQueryRate {
+		f.add("names.rate", "%d must be from 0 (no limit) to %d", n.Rate, maxQueryRate)
+	}
+}
+
+// NameServers returns the configured servers of the resolver. Without any it follows
+// /etc/resolv.conf, in which kubelet gives its pod the cluster's servers.
+func (c Config) NameServers() []netip.AddrPort {
+	if len(c.Names.Servers) > 0 || c.Kubernetes.Enabled() {
+		return hostdns.Servers(c.Names.Servers)
+	}
+	return hostdns.Servers(c.Resolver.Nameservers)
+}

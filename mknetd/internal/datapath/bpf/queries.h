@@ -1,0 +1,92 @@
+//go:build ignore
+
+/* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
+
+/* Chooses and limits the DNS queries that go to the resolver. redirect.go has the rules. */
+
+#ifndef MKNET_QUERIES_H
+#define MKNET_QUERIES_H
+
+#include "maps.h"
+#include "policy.h"
+
+struct server {
+	__be32 address[4];
+};
+
+/* The servers that the resolver asks. It writes this map, which all builds share. */
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, 64);
+	__type(key, struct server);
+	__type(value, __u8);
+} names_servers SEC(".maps");
+
+/* for_resolver returns 1 if a packet from an endpoint to port 53 goes to the resolver. */
+SEC("socket")
+int for_resolver(struct __sk_buff *skb)
+{
+	struct server to = {{0, 0, 0xffff0000}};
+	__u32 ifindex = skb->ingress_ifindex;
+	struct attachment *a = map_lookup(&attachments, &ifindex);
+	__u8 proto;
+
+	if (!a || skb_load_bytes(skb, 9, &proto, 1) || skb_load_bytes(skb, 16, &to.address[3], 4))
+		return 0;
+	int names = may_resolve(a->addr, to.address[3], proto);
+	if (!names)
+		return 0;
+	/* A cluster policy may select the DNS pods too, and their own queries must not loop. */
+	return names & POINT_NAMES || map_lookup(&names_servers, &to);
+}
+
+/* Time between two queries of an endpoint, ns. The daemon sets it when it loads the programs. */
+volatile const __u64 query_interval = 0;
+
+/* An endpoint may send the queries of this time at once, ns. */
+#define QUERY_BURST 2000000000ULL
+
+/* Both are CLOCK_MONOTONIC, ns. */
+struct query_pace {
+	__u64 paid_until;
+	__u64 last_drop;
+};
+
+/* Address of an endpoint -> its pace. A quiet endpoint loses nothing with its entry. */
+struct {
+	__uint(type, BPF_MAP_TYPE_LRU_HASH);
+	__uint(max_entries, 4096);
+	__type(key, __be32);
+	__type(value, struct query_pace);
+} query_paces SEC(".maps");
+
+/* query_too_soon returns 1 if the packet exceeds its sender's rate. */
+SEC("socket")
+int query_too_soon(struct __sk_buff *skb)
+{
+	__u64 time = ktime_get_coarse_ns();
+	struct query_pace first = {.paid_until = time};
+	__be32 saddr;
+
+	if (!query_interval || skb_load_bytes(skb, 12, &saddr, 4))
+		return 0;
+	struct query_pace *p = map_lookup(&query_paces, &saddr);
+	if (!p) {
+		map_update(&query_paces, &saddr, &first, BPF_NOEXIST);
+		return 0;
+	}
+	if (p->paid_until > time + QUERY_BURST) {
+		p->last_drop = time;
+		return 1;
+	}
+	if (p->paid_until < time)
+		p->paid_until = time;
+	/* All endpoints share the socket's buffer, and GSO makes many datagrams of one packet. */
+	__u32 each = skb->gso_size;
+	if (!each || each > 512)
+		each = 512;
+	__sync_fetch_and_add(&p->paid_until, query_interval * (1 + skb->len / each));
+	return 0;
+}
+
+#endif

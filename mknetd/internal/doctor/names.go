@@ -1,0 +1,73 @@
+package doctor
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/datapath"
+	"mknet/mknetd/internal/resolver"
+)
+
+// checkNames says nothing on a node whose policies have no domain names.
+func checkNames(_ context.Context, n *Node) (found []Finding) {
+	users, _ := datapath.WithNames(n.Config.PinDir()) // other checks report a missing data path
+	if len(users) == 0 {
+		return nil
+	}
+	start, log := "systemctl start mknetd-names, or run: mknetd names", "read its log: journalctl --unit mknetd-names"
+	if os.Getenv("KUBERNETES_SERVICE_HOST") != "" {
+		start = "kubectl -n kube-system describe daemonset mknet-names"
+		log = "kubectl -n kube-system logs -l app=mknet-names --prefix"
+	} else if n.Config.Kubernetes.Enabled() && len(n.Config.Names.Servers) == 0 {
+		found = one("the resolver does not know the cluster's DNS Service", "set names.servers in "+n.ConfigAt+" to kubelet's clusterDNS, and reload mknetd-names")
+	}
+	problems, err := resolver.Problems(resolver.ControlSocket(n.Config.Socket))
+	if err != nil {
+		return one(fmt.Sprintf("the resolver does not run, so no domain name opens for %s (%v)", n.nameAll(users), err), start)
+	}
+	for _, p := range problems {
+		f := Finding{What: "the resolver: " + p.Text, Do: log}
+		if p.Endpoint.IsValid() {
+			if !slices.Contains(users, p.Endpoint) {
+				continue
+			}
+			f.What = n.nameAll([]netip.Addr{p.Endpoint}) + ": " + p.Text
+		}
+		switch {
+		case p.Kind == resolver.Silent:
+			f.Do = "check that this host reaches them, or set names.servers in " + n.ConfigAt
+		case p.Kind == resolver.Overflow:
+			f.Do = "give these names the same ports, or allow the address by a cidr"
+		case p.Kind == resolver.Full:
+			f.Do = "look at its flows, and narrow its wildcards"
+		case strings.Contains(p.Text, unix.EPERM.Error()):
+			f.Do = "boot Linux 5.19 or newer: an older one keeps eBPF maps from a process without privileges"
+		}
+		found = append(found, f)
+	}
+	limited, _ := datapath.QueriesDropped(n.Config.PinDir(), resolver.RecentTime)
+	if limited = slices.DeleteFunc(limited, func(a netip.Addr) bool { return !slices.Contains(users, a) }); len(limited) > 0 {
+		found = append(found, Finding{
+			What: fmt.Sprintf("DNS queries beyond %d a second were dropped: %s", n.Config.Names.Rate, n.nameAll(limited)),
+			Do:   "if it needs so many, raise names.rate in " + n.ConfigAt + ", restart mknetd and reload mknetd-names",
+		})
+	}
+	return found
+}
+
+// nameAll names the endpoint with the lowest of the addresses, and counts the others.
+func (n *Node) nameAll(addresses []netip.Addr) string {
+	first := slices.MinFunc(addresses, netip.Addr.Compare)
+	for _, ep := range n.endpoints {
+		if ep.Address == first {
+			return more(Name(ep), len(addresses))
+		}
+	}
+	return more(first.String(), len(addresses))
+}

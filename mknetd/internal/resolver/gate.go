@@ -1,0 +1,110 @@
+package resolver
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/cilium/ebpf"
+
+	"mknet/mknetd/internal/datapath/learned"
+	"mknet/mknetd/internal/forwarder"
+	"mknet/mknetd/internal/listed"
+)
+
+// clusterGrace is the time after its TTL for which a ClusterNetworkPolicy allows an address.
+const clusterGrace = 30 * time.Second
+
+// leastKeep lets a client connect although both TTL and names.keep are 0.
+const leastKeep = time.Second
+
+var errNoNames = errors.New("the endpoint is gone, or has no rules with names any more")
+
+// gate decides about queries by the policy in the kernel, and opens the answers' addresses.
+type gate struct {
+	Settings
+	stub   *ebpf.Program
+	writer *learned.Writer
+	report func(Problem)
+}
+
+// grant is a listed name under which an answer's addresses open.
+type grant struct {
+	name *learned.Name
+	listed.Reply
+}
+
+func listing(r listed.Reply) learned.Listing {
+	return learned.Listing{Endpoint: r.ID, Listed: r.InGroups || r.InCluster, Rules: r.Sum}
+}
+
+func (g *gate) list(name *learned.Name) (learned.Listing, error) {
+	r, err := listed.Ask(g.stub, name, 0)
+	return listing(r), err
+}
+
+func (g *gate) admit(client netip.Addr, text string, kind uint16) (pass forwarder.Pass, err error) {
+	name := g.writer.Secret.Name(client, text)
+	own, grants, err := g.grants(&name)
+	switch {
+	case err != nil:
+		g.report(Problem{Kind: Broken, Text: err.Error()})
+		return pass, err
+	case own.ID == 0, !own.Filtered && !g.Cluster && len(grants) == 0:
+		return pass, errNoNames
+	case own.Filtered && !slices.ContainsFunc(grants, func(o grant) bool { return o.InGroups }):
+		_, _ = listed.Ask(g.stub, &name, max(kind, 1)) // only for the flow record
+		return pass, forwarder.ErrDenied
+	}
+	return forwarder.Pass{HideIPv6: own.Filtered, Open: func(a forwarder.Answer) error { return g.open(client, grants, a) }}, nil
+}
+
+// grants asks for the name, and for those whose CNAMEs have led the endpoint to it: a client
+// with a cache asks for the target alone when its addresses expire.
+func (g *gate) grants(name *learned.Name) (own listed.Reply, grants []grant, err error) {
+	if own, err = listed.Ask(g.stub, name, 0); err != nil {
+		return own, nil, err
+	}
+	grants = []grant{{name, own}}
+	origins, err := g.writer.Origins(own.ID, name)
+	for _, origin := range origins {
+		r, failed := listed.Ask(g.stub, origin, 0)
+		grants, err = append(grants, grant{origin, r}), errors.Join(err, failed)
+	}
+	return own, slices.DeleteFunc(grants, func(o grant) bool { return o.ID != own.ID || !listing(o.Reply).Listed }), err
+}
+
+func (g *gate) open(client netip.Addr, grants []grant, a forwarder.Answer) error {
+	addresses := slices.DeleteFunc(a.Addresses, g.neverOpens)
+	for _, alias := range a.Aliases {
+		addresses = append(addresses, learned.Alias(new(g.writer.Secret.Name(client, alias))))
+	}
+	for _, o := range grants {
+		life := a.TTL + clusterGrace
+		if o.InGroups {
+			life = max(a.TTL, g.Keep, leastKeep)
+		}
+		if err := g.writer.Learn(o.name, listing(o.Reply), addresses, learned.After(life)); err != nil {
+			kind := Broken
+			if errors.Is(err, learned.ErrTooManyNames) {
+				kind = Full
+			}
+			g.report(Problem{Kind: kind, Endpoint: client, Text: err.Error()})
+			return err
+		}
+	}
+	return nil
+}
+
+func (g *gate) overflow(lost *learned.Name, address netip.Addr) {
+	where := "a CNAME's target"
+	if address.Is4() {
+		where = address.String()
+	}
+	g.report(Problem{
+		Kind: Overflow, Endpoint: netip.AddrFrom16(lost.Owner).Unmap(),
+		Text: fmt.Sprintf("more than %d names with different rules share %s, so %+q is closed until its next lookup", learned.Slots, where, lost),
+	})
+}
