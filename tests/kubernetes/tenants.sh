@@ -53,6 +53,8 @@ on node2 rm /etc/kubernetes/static/pod.json
 k create -f "$bin/cnp-v1alpha2.yaml" > /dev/null
 k wait --for condition=Established -f "$bin/cnp-v1alpha2.yaml" > /dev/null
 restart_daemons # or they would find the new kind after a minute
+k -n shop expose pod b --cluster-ip None --port 8080 > /dev/null
+k -n shop expose pod b --cluster-ip None --port 8080 --name unlisted > /dev/null
 open "a reaches b before the ClusterNetworkPolicy"
 apply << END
 apiVersion: policy.networking.k8s.io/v1alpha2
@@ -63,11 +65,17 @@ spec:
   priority: 1
   subject: {namespaces: {matchLabels: {kubernetes.io/metadata.name: shop}}}
   egress:
-  - {action: Accept, to: [{domainNames: [example.org]}]}
+  - {action: Accept, to: [{domainNames: [b.shop.svc.cluster.local]}]}
+  - action: Accept
+    to: [{pods: {namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: kube-system}}, podSelector: {matchLabels: {k8s-app: kube-dns}}}}]
+    protocols: [{udp: {destinationPort: {number: 53}}}]
   - {action: Deny, to: [{networks: [0.0.0.0/0]}]}
 END
 closed "a ClusterNetworkPolicy of v1alpha2 is enforced"
-soon "an Event names its rule that mknet cannot enforce" "NotEnforced.*does not support" k get events -A --field-selector involvedObject.kind=ClusterNetworkPolicy
+soon "a name outside of domainNames resolves, but opens nothing" "$b:8080.*timeout" call shop/a unlisted.shop.svc.cluster.local.
+soon "a name in domainNames opens its address" "^from $a$" call shop/a b.shop.svc.cluster.local.
+k patch clusternetworkpolicy shop --type json -p '[{"op": "remove", "path": "/spec/egress/0"}]' > /dev/null
+closed "the address closes with its name"
 k delete -f "$bin/cnp-v1alpha2.yaml" > /dev/null
 open "the policy ends with its kind"
 k delete namespace shop tenant --wait=false > /dev/null
