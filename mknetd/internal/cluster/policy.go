@@ -43,7 +43,8 @@ type Policies struct {
 	log  *slog.Logger
 
 	sources    map[types.UID]*source
-	tenants    map[string]*tenant // by namespace
+	global     map[types.UID]*source // the sources without a namespace
+	tenants    map[string]*tenant    // by namespace
 	groups     map[string]*group
 	namespaces map[string]*namespace // the empty name is for the nodes
 	documents  map[types.UID]document
@@ -103,7 +104,7 @@ func NewPolicies(node string, to Enforcer, log *slog.Logger) *Policies {
 	return &Policies{
 		node: node, to: to, log: log,
 		sources: map[types.UID]*source{}, groups: map[string]*group{}, namespaces: map[string]*namespace{}, names: map[types.UID]string{},
-		documents: map[types.UID]document{}, attached: &policy.Set{}, tenants: map[string]*tenant{}, dnsPods: map[*member]bool{},
+		documents: map[types.UID]document{}, attached: &policy.Set{}, tenants: map[string]*tenant{}, global: map[types.UID]*source{}, dnsPods: map[*member]bool{},
 		members: map[types.UID]*member{}, local: map[*member]bool{}, addresses: map[netip.Addr]*address{}, restored: map[string]bool{},
 	}
 }
@@ -235,9 +236,12 @@ func (p *Policies) setSource(uid types.UID, now *source) {
 	before := p.sources[uid]
 	if now == nil {
 		delete(p.sources, uid)
+		delete(p.global, uid)
 		now = &source{}
 	} else {
-		p.sources[uid] = now
+		if p.sources[uid] = now; now.tier != policy.TierNetwork {
+			p.global[uid] = now
+		}
 		if len(now.errs) > 0 {
 			p.log.Warn("mknet cannot enforce a rule as it is written", "policy", now.key.String(), "err", now.errs[0], "faults", len(now.errs))
 		}

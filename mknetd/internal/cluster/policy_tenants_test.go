@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/network-policy-api/apis/v1beta1"
 
@@ -122,6 +123,35 @@ func TestSelectorsOfANamespaceAreLimited(t *testing.T) {
 	p.Remove(wide.UID)
 	if wantFaults(t, p); !k.passes(parse("lab>web:tcp/80")) {
 		t.Error("the policy does not come back when it fits")
+	}
+}
+
+// countingSelector counts its matches.
+type countingSelector struct {
+	labels.Selector
+	calls *int
+}
+
+func (s countingSelector) Matches(l labels.Labels) bool {
+	*s.calls++
+	return s.Selector.Matches(l)
+}
+
+func TestPoliciesOfATenantCostOtherPodsNothing(t *testing.T) {
+	p, k := tableCluster(t)
+	for i := range 10000 {
+		p.Set(tenantPolicy("shop", fmt.Sprint(i), fmt.Sprintf("{podSelector: {matchLabels: {app: a%d}}}", i)))
+	}
+	p.Set(tenantPolicy("shop", "last", "{podSelector: {matchLabels: {app: web}}}"))
+	if wantFaults(t, p); k.passes(parse("lab>web:tcp/80")) || !k.passes(parse("web>lab:tcp/80")) {
+		t.Error("the last policy must close web, and only web")
+	}
+	calls := 0
+	for _, s := range p.sources {
+		s.subject.namespaces = countingSelector{s.subject.namespaces, &calls}
+	}
+	if p.Set(tablePods["lab"]); calls > 0 {
+		t.Errorf("a pod of lab was compared with %d policies of shop", calls)
 	}
 }
 

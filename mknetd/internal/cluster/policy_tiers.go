@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"k8s.io/apimachinery/pkg/types"
+
 	"mknet/spec/policy"
 )
 
@@ -31,9 +33,15 @@ func (p *Policies) judge(m *member) {
 
 // selecting returns the policies of a pod, in the order of their evaluation.
 func (p *Policies) selecting(m *member) (sources []*source) {
-	for _, s := range p.sources {
-		if s.subject.selects(m) {
-			sources = append(sources, s)
+	scopes := []map[types.UID]*source{p.global}
+	if t := p.tenants[m.namespace.name]; t != nil { // the policies of other tenants must not slow the pod's start
+		scopes = append(scopes, t.policies)
+	}
+	for _, scope := range scopes {
+		for uid := range scope {
+			if s := p.sources[uid]; s != nil && s.subject.selects(m) {
+				sources = append(sources, s)
+			}
 		}
 	}
 	slices.SortFunc(sources, func(a, b *source) int {
