@@ -46,6 +46,7 @@ type Flow struct {
 	Name string `json:"name,omitempty"`
 	// OtherNames have given the endpoint the same address, so it may have meant one of them.
 	OtherNames []string `json:"otherNames,omitempty"`
+	Private    bool     `json:"private,omitempty"`   // a rule for the name needs "private: true"
 	QueryType  string   `json:"queryType,omitempty"` // "A", "TXT"
 
 	Rule  string `json:"rule,omitempty"` // "endpoint egress[0]", "NetworkACL/office default"

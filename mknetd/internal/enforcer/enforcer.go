@@ -26,10 +26,11 @@ import (
 // Endpoint is an endpoint of this node.
 type Endpoint struct {
 	policy.Endpoint
-	ID     uint64 // first 8 bytes of its generation
-	Pod    string // UID of its pod in Kubernetes, if any
-	Probes bool   // probes from the node pass
-	Own    string // its own policy as JSON, if any
+	ID         uint64   // first 8 bytes of its generation
+	Generation [16]byte // for the Recorder
+	Pod        string   // UID of its pod in Kubernetes, if any
+	Probes     bool     // probes from the node pass
+	Own        string   // its own policy as JSON, if any
 }
 
 // Enforcer knows the wanted policies and the content of the maps. You may use it from
@@ -42,6 +43,8 @@ type Enforcer struct {
 
 	mu     sync.Mutex
 	kernel Kernel // nil before Open: calls write nothing yet
+
+	recorder Recorder
 
 	// The wanted state.
 	set       *policy.Set
@@ -77,6 +80,7 @@ type endpoint struct {
 
 	own        *policy.SecurityGroup
 	unreadable error // of Own
+	legend     legend
 }
 
 // inserted is a table in the kernel.
@@ -257,7 +261,7 @@ func (e *Enforcer) setLocked(ep Endpoint) {
 	if before := e.endpoints[ep.Address]; pod == nil && before != nil && before.ID == ep.ID {
 		pod = before.pod
 	}
-	e.endpoints[ep.Address] = &endpoint{ep, documents, cmp.Or(pod, none), own, unreadable}
+	e.endpoints[ep.Address] = &endpoint{ep, documents, cmp.Or(pod, none), own, unreadable, legend{}}
 	e.changed[ep.Address] = true
 	delete(e.kept, ep.Address)
 }
@@ -377,7 +381,7 @@ func (e *Enforcer) numberLocked(t *table) (uint32, error) {
 }
 
 // pointLocked writes an endpoint's point and its tables. An endpoint without rules has
-// no point.
+// no point, unless it is recorded.
 func (e *Enforcer) pointLocked(a netip.Addr) error {
 	before, there := e.points[a]
 	now := point{Point: Point{Address: bpf.Address(a)}}
@@ -399,7 +403,7 @@ func (e *Enforcer) pointLocked(a netip.Addr) error {
 			now.tables[i][tier] = t
 		}
 	}
-	if now.Flags == 0 {
+	if now.Legend = e.legendLocked(ep); now.Flags == 0 && now.Legend == 0 {
 		if there {
 			if err := e.kernel.Points().Delete(a); err != nil {
 				return fmt.Errorf("delete the policy point of %s: %w", a, err)

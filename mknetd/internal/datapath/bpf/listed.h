@@ -12,6 +12,7 @@
 #define MKNET_LISTED_H
 
 #include "patterns.h"
+#include "record.h"
 
 /* The program's result. 0: ask again. */
 enum {
@@ -81,7 +82,12 @@ int listed(struct __sk_buff *skb)
 
 	if (skb_load_bytes(skb, __builtin_offsetof(struct name, owner[3]), &self, sizeof(self)))
 		return 0;
-	return listed_for(skb, self);
+	int result = listed_for(skb, self);
+	__u16 type;
+
+	if ((result & (LISTED_FILTERED | LISTED_IN_GROUPS)) == LISTED_FILTERED && !skb_load_bytes(skb, sizeof(struct name), &type, sizeof(type)) && type)
+		record_query(skb, (__u64)once(skb->cb[CB_ID_HIGH]) << 32 | once(skb->cb[CB_ID_LOW]), type, skb->cb[CB_LEGEND]);
+	return result;
 }
 
 #endif

@@ -16,6 +16,7 @@
 #include "classifier.h"
 #include "conntrack.h"
 #include "patterns.h"
+#include "record.h"
 #include "trace.h"
 
 /* The part of a point that every packet needs. */
@@ -270,6 +271,7 @@ static __inline_always int judge_known(const struct ct_key *k, struct ct *c, con
 			 * pass as its replies.
 			 */
 			reason(CT_OLD);
+			record_flow(k, s, q, dir | RECORD_REVOKED, verdict);
 			return verdict;
 		}
 		ct_reverse(k, &r);
@@ -333,13 +335,13 @@ static __inline_always int judge_packet(struct __sk_buff *skb, struct question *
 	if (unlikely(how.own && s.flags & TCP_RST) && layers(about(q, peer, rules_key(&k, true), 0), EGRESS) > 0)
 		return RELATED;
 	int verdict = layers(about(q, peer, rules_key(&k, false), 0), dir);
-	if (verdict < 0) {
-		how.probe = how.own && a->flags & POINT_PROBES;
-		if (!how.probe)
-			return verdict;
+	how.probe = verdict < 0 && how.own && a->flags & POINT_PROBES;
+	if (how.probe)
 		verdict = PROBE;
-	}
 	if (s.flags & TCP_RST)
+		return verdict;
+	record_flow(&k, &s, q, dir, verdict);
+	if (verdict < 0)
 		return verdict;
 	int no_room = ct_admit(&k, &s, &how, q);
 	if (unlikely(no_room)) { /* the replies need a rule of their own */

@@ -232,6 +232,9 @@ const (
 	ProgramMapPolicySmall       = "policy_small"
 	ProgramMapPrograms          = "programs"
 	ProgramMapQueryPaces        = "query_paces"
+	ProgramMapRingHolder        = "ring_holder"
+	ProgramMapSeenHolder        = "seen_holder"
+	ProgramMapShareHolder       = "share_holder"
 	ProgramMapTraceEvents       = "trace_events"
 	ProgramMapTracePackets      = "trace_packets"
 	ProgramMapTraceSessions     = "trace_sessions"
@@ -358,6 +361,9 @@ type ProgramMapSpecs struct {
 	PolicySmall       *ebpf.MapSpec `ebpf:"policy_small"`
 	Programs          *ebpf.MapSpec `ebpf:"programs"`
 	QueryPaces        *ebpf.MapSpec `ebpf:"query_paces"`
+	RingHolder        *ebpf.MapSpec `ebpf:"ring_holder"`
+	SeenHolder        *ebpf.MapSpec `ebpf:"seen_holder"`
+	ShareHolder       *ebpf.MapSpec `ebpf:"share_holder"`
 	TraceEvents       *ebpf.MapSpec `ebpf:"trace_events"`
 	TracePackets      *ebpf.MapSpec `ebpf:"trace_packets"`
 	TraceSessions     *ebpf.MapSpec `ebpf:"trace_sessions"`
@@ -424,6 +430,9 @@ type ProgramMaps struct {
 	PolicySmall       *ebpf.Map `ebpf:"policy_small"`
 	Programs          *ebpf.Map `ebpf:"programs"`
 	QueryPaces        *ebpf.Map `ebpf:"query_paces"`
+	RingHolder        *ebpf.Map `ebpf:"ring_holder"`
+	SeenHolder        *ebpf.Map `ebpf:"seen_holder"`
+	ShareHolder       *ebpf.Map `ebpf:"share_holder"`
 	TraceEvents       *ebpf.Map `ebpf:"trace_events"`
 	TracePackets      *ebpf.Map `ebpf:"trace_packets"`
 	TraceSessions     *ebpf.Map `ebpf:"trace_sessions"`
@@ -459,6 +468,9 @@ func (m *ProgramMaps) Close() error {
 		m.PolicySmall,
 		m.Programs,
 		m.QueryPaces,
+		m.RingHolder,
+		m.SeenHolder,
+		m.ShareHolder,
 		m.TraceEvents,
 		m.TracePackets,
 		m.TraceSessions,

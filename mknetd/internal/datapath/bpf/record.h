@@ -13,7 +13,7 @@
 #include "maps.h"
 #include "names_maps.h"
 #include "packet.h"
-#include "policy_maps.h"
+#include "patterns.h"
 
 static __u64 (*ktime_get_boot_ns)(void) = (void *)125; /* Linux 5.8 */
 static __u64 (*ringbuf_query)(void *map, __u64 what) = (void *)134;
@@ -36,6 +36,7 @@ enum {
 	RECORD_REVOKED = 1 << 12,
 	RECORD_MIDSTREAM = 1 << 13,
 	RECORD_QUERY = 1 << 14,
+	RECORD_PRIVATE = 1 << 15, /* a rule for the name needs "private: true" */
 };
 
 struct record {
@@ -166,11 +167,28 @@ static __inline_always void record_write(const struct record_key *k, __u32 what,
 	ringbuf_submit(r, RB_NO_WAKEUP); /* the daemon reads in batches */
 }
 
+static __inline_always __u32 record_what(const struct ct_key *k, const struct segment *s, const struct question *q, __u32 dir, int verdict)
+{
+	__u32 what = (verdict < 0 ? -verdict | RECORD_DENIED : verdict) | (__u32)q->rule << 16;
+
+	what |= (dir & INGRESS) * (RECORD_INGRESS / INGRESS) | (q->name & LEARNED_PRIVATE) * RECORD_PRIVATE;
+	if (dir & RECORD_REVOKED)
+		return what | RECORD_REVOKED;
+	return k->proto == IPPROTO_TCP && (s->flags & (TCP_SYN | TCP_ACK)) != TCP_SYN ? what | RECORD_MIDSTREAM : what;
+}
+
 /* record_new records a flow, unless it has its record. It is global, so that the verifier checks it once. */
-__noinline int record_new(const struct ct_key *flow, __u32 seq, __u32 what, __u64 name, __u32 legend)
+__noinline int record_new(const struct ct_key *flow, const struct segment *s, const struct question *q, __u32 dir, int verdict)
 {
 	if (!flow)
 		return 0;
+	opaque(s); /* else clang may OR two pointers to test both, which Linux 6.1 refuses */
+	if (!s)
+		return 0;
+	opaque(q);
+	if (!q)
+		return 0;
+	__u32 what = record_what(flow, s, q, dir, verdict);
 	struct record_key k = {.peer = {0, 0, 0xffff0000, flow->daddr}, .own_port = flow->sport, .peer_port = flow->dport, .proto = flow->proto};
 	__be32 self = flow->saddr;
 
@@ -184,40 +202,31 @@ __noinline int record_new(const struct ct_key *flow, __u32 seq, __u32 what, __u6
 	if (!ep)
 		return 0;
 	k.endpoint = ep->id;
-	if (record_repeats(&k, seq, what))
+	if (record_repeats(&k, s->seq, what))
 		return 0;
 	/* Copy the text, because the name may be evicted before the daemon reads the record. */
-	struct name *n = name ? name_find(k.endpoint, name & ~1ULL) : NULL;
+	struct name *n = q->name ? name_find(k.endpoint, q->name & ~1ULL) : NULL;
 	if (!n)
-		record_write(&k, what, legend, NULL, 0);
+		record_write(&k, what, q->legend, NULL, 0);
 	else if (n->length <= SHORT_TEXT)
-		record_write(&k, what, legend, n, SHORT_TEXT);
+		record_write(&k, what, q->legend, n, SHORT_TEXT);
 	else
-		record_write(&k, what, legend, n, LONG_TEXT);
+		record_write(&k, what, q->legend, n, LONG_TEXT);
 	return 0;
 }
 
 /*
- * record_flow records the verdict on a packet that the rules have judged. dir is the
- * direction in which the flow began; revoked: conntrack knew the flow.
+ * record_flow records the verdict on q. dir is the direction in which the flow began, with
+ * RECORD_REVOKED if conntrack knows the flow.
  */
-static __inline_always void record_flow(const struct ct_key *k, const struct segment *s, __u32 dir, bool revoked, int verdict, __u32 rule, __u64 name, __u32 legend)
+static __inline_always void record_flow(const struct ct_key *k, const struct segment *s, const struct question *q, __u32 dir, int verdict)
 {
-	if (likely(!legend))
-		return;
-	__u32 what = (verdict < 0 ? -verdict | RECORD_DENIED : verdict) | rule << 16 | (dir & INGRESS) * (RECORD_INGRESS / INGRESS);
-
-	if (revoked)
-		what |= RECORD_REVOKED;
-	else if (s->flags & TCP_RST)
-		return;
-	else if (k->proto == IPPROTO_TCP && (s->flags & (TCP_SYN | TCP_ACK)) != TCP_SYN)
-		what |= RECORD_MIDSTREAM;
-	record_new(k, s->seq, what, name, legend);
+	if (unlikely(q->legend))
+		record_new(k, s, q, dir, verdict);
 }
 
-/* record_query records a query that the SecurityGroups do not list. Its struct name is at offset. */
-__noinline int record_query(struct __sk_buff *skb, __u32 offset, __u64 endpoint, __u32 type, __u32 legend)
+/* record_query records a query that the SecurityGroups do not list. The packet is its struct name. */
+__noinline int record_query(struct __sk_buff *skb, __u64 endpoint, __u32 type, __u32 legend)
 {
 	struct record *r = legend ? record_reserve(endpoint, sizeof(*r) + LONG_TEXT) : NULL;
 
@@ -227,7 +236,7 @@ __noinline int record_query(struct __sk_buff *skb, __u32 offset, __u64 endpoint,
 	r->what = GROUP_DROP | RECORD_DENIED | RECORD_QUERY | (__u32)NO_RULE << 16;
 	r->legend = legend;
 	/* length, spare and text follow each other in both structs. After an error they are zero. */
-	skb_load_bytes(skb, offset + __builtin_offsetof(struct name, length), &r->length, 8 + LONG_TEXT);
+	skb_load_bytes(skb, __builtin_offsetof(struct name, length), &r->length, 8 + LONG_TEXT);
 	ringbuf_submit(r, RB_NO_WAKEUP);
 	return 0;
 }

@@ -1,0 +1,50 @@
+package flowring
+
+import (
+	"encoding/binary"
+	"net/netip"
+	"time"
+
+	"mknet/spec/policy"
+)
+
+// Flags of a Record, as in bpf/record.h.
+const (
+	Denied uint16 = 1 << (10 + iota)
+	Ingress
+	Revoked
+	Midstream
+	Query
+	Private
+)
+
+// NoRule is the Rule of a tier's default.
+const NoRule = 0xffff
+
+// Record is a verdict of the programs: struct record in bpf/record.h.
+type Record struct {
+	Endpoint          uint64 // first 8 bytes of its generation
+	Peer              netip.Addr
+	OwnPort, PeerPort uint16
+	Protocol          uint16 // of a query: its type
+	UnixNano          int64
+	Flags             uint16
+	Reason            policy.Reason
+	Rule              uint16 // in the tier of Reason
+	Legend            uint32
+	Name              []byte // from the guest: any bytes
+}
+
+const recordBytes = 56
+
+func (r *Record) decode(b []byte, boot time.Time) {
+	host := binary.NativeEndian
+	what, text := host.Uint32(b[40:]), b[recordBytes:]
+	*r = Record{
+		Endpoint: host.Uint64(b), Peer: netip.AddrFrom16([16]byte(b[8:])).Unmap(),
+		OwnPort: binary.BigEndian.Uint16(b[24:]), PeerPort: binary.BigEndian.Uint16(b[26:]), Protocol: uint16(host.Uint32(b[28:])),
+		UnixNano: boot.UnixNano() + int64(host.Uint64(b[32:])),
+		Flags:    uint16(what) &^ (Denied - 1), Reason: policy.Reason(uint16(what) & (Denied - 1)), Rule: uint16(what >> 16),
+		Legend: host.Uint32(b[44:]), Name: text[:min(host.Uint32(b[48:]), uint32(len(text)))],
+	}
+}

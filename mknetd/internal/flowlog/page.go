@@ -1,0 +1,151 @@
+package flowlog
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"mknet/spec/api"
+	"mknet/spec/endpoint"
+	"mknet/spec/policy"
+)
+
+const (
+	longestWait  = 10 * time.Second
+	cursorFormat = "%x-%d" // the endpoint's ID or 0, and the position
+	howToRecord  = "give it a policy with `mknetd policy set`, or configure `flows.record: all` and restart mknetd"
+)
+
+// Page answers a request. existing lists the node's endpoints.
+func (l *Log) Page(ctx context.Context, req api.FlowRequest, existing func() []endpoint.Endpoint) (page api.FlowPage, err error) {
+	wanted, err := filterOf(req)
+	if err != nil {
+		return page, err
+	}
+	id, at, err := l.start(req, existing)
+	if err != nil {
+		return page, err
+	}
+	timeout := time.After(longestWait)
+	for {
+		v, flows, err := l.next(id, at, wanted)
+		if err != nil {
+			return page, err
+		}
+		at = v.at
+		page = api.FlowPage{Flows: flows, Next: fmt.Sprintf(cursorFormat, id, at), More: at < v.end, Ended: v.finished}
+		if len(flows) > 0 || page.More || page.Ended || !req.Wait || req.After == "" {
+			return page, nil
+		}
+		// The pause keeps waiting readers from waking each other for every record.
+		select {
+		case <-v.added:
+			time.Sleep(drainEvery / 2)
+		case <-timeout:
+			return page, nil
+		case <-ctx.Done():
+			return page, nil
+		}
+	}
+}
+
+func (l *Log) next(id, at uint64, wanted func(*api.Flow) bool) (*view, []api.Flow, error) {
+	l.readers <- struct{}{}
+	defer func() { <-l.readers }()
+	v, err := l.viewOf(id, at)
+	if err != nil {
+		return nil, nil, err
+	}
+	flows, err := l.read(v, wanted)
+	return v, flows, err
+}
+
+// start returns the endpoint and the position at which a request begins.
+func (l *Log) start(req api.FlowRequest, existing func() []endpoint.Endpoint) (id, at uint64, err error) {
+	if req.After != "" {
+		if _, err := fmt.Sscanf(req.After, cursorFormat, &id, &at); err != nil || fmt.Sprintf(cursorFormat, id, at) != req.After || (id == 0) != (req.Endpoint == "") {
+			return 0, 0, api.Errorf(api.InvalidArgument, "after %.64q: must be `next` of a page for the same endpoint", req.After)
+		}
+		return id, at, nil
+	}
+	var live []endpoint.Endpoint
+	if req.Endpoint != "" {
+		live = endpoint.Find(existing(), req.Endpoint)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	var logs map[uint64]*endpointLog
+	if l.history != nil || l.cfg.Resume {
+		if err := l.drainLocked(); err != nil {
+			return 0, 0, err
+		}
+		logs = l.history.logs
+	}
+	if req.Endpoint != "" {
+		id, err = find(req.Endpoint, live, logs)
+	} else if len(logs) == 0 && !req.Wait {
+		err = api.Errorf(api.FailedPrecondition, "no endpoint is recorded. To record one, %s", howToRecord)
+	}
+	return id, 0, err
+}
+
+// find prefers an existing endpoint. Among deleted ones it takes the one with the newest record.
+func find(name string, live []endpoint.Endpoint, logs map[uint64]*endpointLog) (uint64, error) {
+	if len(live) > 1 {
+		return 0, api.Errorf(api.InvalidArgument, "%.200q: means %d endpoints, among them %s and %s: give the address or network/container/interface", name, len(live), live[0].Attachment, live[1].Attachment)
+	}
+	idOf := func(ep endpoint.Endpoint) uint64 { return (&owner{generation: ep.Generation}).id() }
+	if len(live) == 1 {
+		if log := logs[idOf(live[0])]; log == nil || log.legend == 0 && log.records == 0 {
+			return 0, api.Errorf(api.FailedPrecondition, "%.200q: is not recorded: %s", name, howToRecord)
+		}
+		return idOf(live[0]), nil
+	}
+	var deleted []endpoint.Endpoint
+	for _, log := range logs {
+		deleted = append(deleted, endpoint.Find([]endpoint.Endpoint{{Generation: log.generation, Address: log.address, Attachment: log.attachment, Pod: log.pod}}, name)...)
+	}
+	if deleted = endpoint.Find(deleted, name); len(deleted) == 0 {
+		return 0, api.Errorf(api.NotFound, "%.200q: is no endpoint, and no deleted one with flow records (see `mknetd endpoints`)", name)
+	}
+	return idOf(slices.MaxFunc(deleted, func(a, b endpoint.Endpoint) int {
+		return cmp.Compare(logs[idOf(a)].lastSeq(), logs[idOf(b)].lastSeq())
+	})), nil
+}
+
+// filterOf checks the filters of a request.
+func filterOf(req api.FlowRequest) (_ func(*api.Flow) bool, err error) {
+	if !slices.Contains([]string{"", api.FlowAllowed, api.FlowDenied}, req.Verdict) {
+		return nil, api.Errorf(api.InvalidArgument, "verdict %.64q: must be allow or deny", req.Verdict)
+	}
+	if !slices.Contains([]string{"", policy.Egress.String(), policy.Ingress.String()}, req.Direction) {
+		return nil, api.Errorf(api.InvalidArgument, "direction %.64q: must be egress or ingress", req.Direction)
+	}
+	protocol := strings.ToLower(req.Protocol)
+	if p, ok := policy.ParseProtocol(protocol); ok && p != policy.AnyProtocol {
+		protocol = p.String()
+	} else if protocol != "" && protocol != api.FlowDNS {
+		return nil, api.Errorf(api.InvalidArgument, "protocol %.64q: must be tcp, udp, icmp, dns or a number up to 255", req.Protocol)
+	}
+	var pattern string
+	if req.Name != "" {
+		if pattern, err = policy.ParseDomain(req.Name); err != nil {
+			return nil, api.Errorf(api.InvalidArgument, "name %.64q: %v", req.Name, err)
+		}
+	}
+	named := func(name string) bool { return name != "" && policy.MatchDomain(pattern, name) }
+	return func(f *api.Flow) bool {
+		if f.Time.Before(req.Since) {
+			return false
+		}
+		return f.Verdict == api.FlowsLost ||
+			fits(req.Verdict, f.Verdict) && fits(req.Direction, f.Direction) && fits(protocol, f.Protocol) && fits(req.Port, f.Port) &&
+				(!req.Peer.IsValid() || req.Peer.Contains(f.Peer)) && (pattern == "" || named(f.Name) || slices.ContainsFunc(f.OtherNames, named))
+	}, nil
+}
+
+// fits returns true if the filter is not set, or has this value.
+func fits[T comparable](filter, value T) bool { return cmp.Or(filter, value) == value }
