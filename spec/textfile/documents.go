@@ -185,5 +185,8 @@ func syntaxFault(text string, err error) error {
 			return faultAt(i+1, "is the fence of a Markdown block: remove it")
 		}
 	}
+	if strings.Contains(fault.Message, "unknown anchor") || strings.Contains(fault.ContextMsg, "alias") {
+		return faultAt(line, "is not YAML: %.200s (put a text that begins with * in quotes)", fault.Message)
+	}
 	return faultAt(line, "is not YAML: %.200s", strings.TrimSpace(fault.Message+" "+fault.ContextMsg))
 }

@@ -95,6 +95,7 @@ func TestRefusals(t *testing.T) {
 		"a: 1\nb\n\nc: 2":          "line 2: is not YAML",
 		"a: 1\nb: \"x\nc: 2\n":     "line 2: is not YAML",
 		"a: 1\nb: \x1b[0m":         "line 2: has the control character U+001B",
+		"a: *.example.org":         "line 1: is not YAML: unknown anchor '.example.org' referenced (put a text that begins with * in quotes)",
 		"a: {{ name }}":            "line 1: a key must be a word",
 		"a:\u00a01\nb: 2":          "line 1: has a no-break space",
 		"// note\n{\n\"a\": 1}":    "line 1: a comment must",
