@@ -757,7 +757,7 @@ components:
       required: [from, to]
       properties:
         from: {type: string, description: "an IPv4 address or an endpoint: pod, container ID, beginning of a generation, network/container/interface"}
-        to: {type: string, description: "likewise, with :PORT for tcp and udp"}
+        to: {type: string, description: "likewise or a domain name, with :PORT for tcp and udp"}
         protocol: {type: string, description: "tcp, udp or icmp; absent: tcp with a port, else icmp"}
         watchSeconds: {type: integer, description: "how long to wait for a packet of a program, at most 600; 0: mknetd sends one from 'from'"}
         port: {type: integer, description: "deprecated: makes the reply one JSON object a line, see docs/upgrade.md"}

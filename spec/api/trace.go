@@ -7,7 +7,7 @@ import "net/netip"
 type TraceRequest struct {
 	// From and To are IPv4 addresses or endpoints: pod, container ID, beginning of a
 	// generation, network/container/interface. To may end in :PORT. One of them must be
-	// an endpoint of this node.
+	// an endpoint of this node. If From is one, To may be a domain name.
 	From string `json:"from"`
 	To   string `json:"to"`
 	// Protocol is tcp, udp or icmp. If it is empty: tcp with a port, else icmp.

@@ -19,10 +19,12 @@ command that shows the rule, in the last line is the verdict.
 
 FROM and TO are IPv4 addresses or endpoints of this node: a pod (web, or shop/web), a
 container ID, or the beginning of a generation. With a port the packet is a TCP SYN (or
-a datagram, --proto udp), without one an ICMP echo request.
+a datagram, --proto udp), without one an ICMP echo request. TO may be a domain name: if
+the rules of FROM list it, mknetd first sends a DNS query from FROM.
 
   mknetd trace web 10.66.0.3:5432
   mknetd trace shop/web 198.51.100.1
+  mknetd trace vm1 example.org:443
   mknetd trace --watch=1m 192.0.2.7 web:80    # waits for a packet from outside
 
 Legacy iptables does not show single packets: there, you see the rules of mknet that
@@ -64,11 +66,15 @@ func (p *Program) traceCommand() *cobra.Command {
 var marks = map[specapi.Outcome]string{specapi.Passes: "ok", specapi.Dropped: "DROP"}
 
 func showTrace(w io.Writer, x specapi.TraceReply) {
+	to := "(no address)" // of a domain name
+	if x.To.IsValid() {
+		to = x.To.String()
+	}
 	port := ""
 	if x.Port != 0 {
 		port = fmt.Sprintf(" port %d", x.Port)
 	}
-	fmt.Fprintf(w, "%s -> %s %s%s\n", x.From, x.To, x.Protocol, port)
+	fmt.Fprintf(w, "%s -> %s %s%s\n", x.From, to, x.Protocol, port)
 	answer := false
 	for _, s := range x.Stations {
 		if s.Answer && !answer {

@@ -24,7 +24,7 @@ func (e *Engine) Trace(ctx context.Context, req api.TraceRequest) (api.TraceRepl
 	if err != nil {
 		return none, err
 	}
-	to, err := endOf(req.To, all)
+	to, domain, err := destinationOf(req.To, from, all)
 	if err != nil {
 		return none, err
 	}
@@ -74,6 +74,16 @@ func (e *Engine) Trace(ctx context.Context, req api.TraceRequest) (api.TraceRepl
 			c.Shims = append(c.Shims, nic)
 		}
 	}
+	var lookup []api.TraceStation
+	if domain != "" {
+		var s api.TraceStation
+		if c.To, s, err = e.traceName(ctx, c, domain); err != nil {
+			return none, err
+		}
+		if lookup = append(lookup, s); s.Outcome == api.Dropped {
+			return api.TraceReply{From: c.From, Protocol: c.Protocol.String(), Port: c.Port, Stations: lookup, Verdict: s.Outcome, Because: s.Object + ": " + s.Why}, nil
+		}
+	}
 	if dp := e.ebpf.opened.Load(); dp != nil {
 		c.Programs, err = dp.Trace(datapath.TraceFilter{From: c.From, To: c.To, Protocol: c.Protocol, Port: c.Port}, maxWatch+time.Minute)
 		if errors.Is(err, datapath.ErrTraces) {
@@ -88,7 +98,9 @@ func (e *Engine) Trace(ctx context.Context, req api.TraceRequest) (api.TraceRepl
 			}
 		}()
 	}
-	return trace.Run(ctx, c)
+	reply, err := trace.Run(ctx, c)
+	reply.Stations = append(lookup, reply.Stations...)
+	return reply, err
 }
 
 // shimStation describes the shim as a station: are packets forwarded to the child?

@@ -1,6 +1,7 @@
 package trace
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -45,7 +46,7 @@ func probe(ctx context.Context, ns *netns.Namespace, f Flow) (answer string, err
 		}
 		switch f.Protocol {
 		case policy.UDP:
-			return unix.Send(fd, []byte("mknet probe"), 0)
+			return unix.Send(fd, []byte(cmp.Or(f.payload, "mknet probe")), 0)
 		case policy.ICMP:
 			return unix.Send(fd, segment(f), 0)
 		}
@@ -144,15 +145,19 @@ func segment(f Flow) []byte {
 	if f.Protocol == policy.TCP {
 		b[12], b[13], b[14] = 5<<4, 2, 0xff // header of 20 bytes, SYN, window
 	} else {
-		binary.BigEndian.PutUint16(b[4:], 8)
+		b = append(b, f.payload...)
+		binary.BigEndian.PutUint16(b[4:], uint16(len(b)))
 	}
-	pseudo := append(append(f.From.AsSlice(), f.To.AsSlice()...), 0, uint8(f.Protocol), 0, uint8(len(b)))
+	pseudo := append(append(f.From.AsSlice(), f.To.AsSlice()...), 0, uint8(f.Protocol), uint8(len(b)>>8), uint8(len(b)))
 	binary.BigEndian.PutUint16(b[at:], checksum(append(pseudo, b...)))
 	return b
 }
 
-// checksum is the one of RFC 1071, for an even number of bytes.
+// checksum is the one of RFC 1071.
 func checksum(b []byte) uint16 {
+	if len(b)%2 == 1 {
+		b = append(b[:len(b):len(b)], 0)
+	}
 	sum := uint32(0)
 	for i := 0; i < len(b); i += 2 {
 		sum += uint32(binary.BigEndian.Uint16(b[i:]))

@@ -24,6 +24,8 @@ type Flow struct {
 	From, To netip.Addr // IPv4
 	Protocol policy.Protocol
 	Port     uint16 // destination port; 0: none, or any
+
+	payload string // of a datagram that we send
 }
 
 type Config struct {
@@ -121,13 +123,7 @@ func (w *way) follow(ctx context.Context) error {
 		limit = time.Minute // the probe ends earlier
 		go func() {
 			var r result
-			if w.Sender != nil && !w.Sender.Mode.IsPod() {
-				if r.err = probeOfChild(w.Namespace, *w.Sender, w.Flow); r.err == nil {
-					time.Sleep(probeWait)
-				}
-			} else {
-				r.answer, r.err = probe(ctx, w.Namespace, w.Flow)
-			}
+			r.answer, r.err = send(ctx, w.Namespace, w.Sender, w.Flow)
 			sent <- r
 		}()
 	}
@@ -217,11 +213,17 @@ func (w *way) program(ev datapath.TraceEvent) {
 	case ev.Reason != policy.Entered && ev.Reason != policy.ConntrackMiss:
 		if tier, is := ev.Reason.Tier(); is {
 			p.look = "mknetd policy get"
+			documents := w.Documents(ev.Endpoint, tier)
+			own := slices.Contains(documents, policy.OwnKey)
 			if rule, ok := w.Rule(ev.Endpoint, ev.Point, tier, ev.Rule); ok {
 				said += " by " + rule.Policy.String() + " " + rule.Path
 				p.look += " " + rule.Policy.String()
+				own = rule.Policy == policy.OwnKey
 			} else {
-				said += " (no rule matches" + within(w.Documents(ev.Endpoint, tier)) + ")"
+				said += " (no rule matches" + within(documents) + ")"
+			}
+			if own {
+				p.look = "mknetd policy show " + ev.Endpoint.String()
 			}
 		}
 		p.steps = append(p.steps, said)
