@@ -1,8 +1,10 @@
 package daily
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/netip"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -115,22 +117,34 @@ func unpublishedPort(t *testing.T, h *host) {
 	}
 }
 
-// mknet has the capability itself: the plugin's egress limit needs the qdisc of our programs.
+// The plugin bandwidth sets the limits. mk-cni also has that capability itself.
 func bandwidthLimits(t *testing.T, h *host) {
 	const rate, burst, bytes = 4_000_000, 1_000_000, 300_000 // bit/s, bit
-	for _, way := range []string{"ingress", "egress"} {
-		plugins := []conf{h.plugin(first)}
-		if h.mknet == nil {
-			plugins = append(plugins, conf{"type": "bandwidth"})
-		}
-		plugins[len(plugins)-1]["runtimeConfig"] = conf{"bandwidth": conf{way + "Rate": rate, way + "Burst": burst}}
-		p := attach(t, container(t), "eth0", first, plugins...)
-		began := time.Now()
-		for range bytes / 1000 {
-			query(t, p.Namespace, 0, h.peer.addr, strings.Repeat("x", 1000))
-		}
-		if took, least := time.Since(began), (8*bytes-burst)*time.Second/rate; took < least {
-			t.Errorf("%s: %d bytes took %s, the limit wants %s", way, bytes, took, least)
+	limit := func(plugins ...conf) {
+		for _, way := range []string{"ingress", "egress"} {
+			plugins[len(plugins)-1]["runtimeConfig"] = conf{"bandwidth": conf{way + "Rate": rate, way + "Burst": burst}}
+			p := attach(t, container(t), "eth0", first, plugins...)
+			// mknetd closes the direct path while the container starts.
+			netlab.Eventually(t, node.Patience, func() error {
+				began := time.Now()
+				for range bytes / 1000 {
+					query(t, p.Namespace, 0, h.peer.addr, strings.Repeat("x", 1000))
+				}
+				if took, least := time.Since(began), (8*bytes-burst)*time.Second/rate; took < least {
+					return fmt.Errorf("%v: %d bytes took %s, the limit wants %s", plugins, bytes, took, least)
+				}
+				return nil
+			})
 		}
 	}
+	if h.mknet != nil {
+		limit(h.plugin(first))
+	}
+	plugins := []conf{h.plugin(first), {"type": "bandwidth", "capabilities": conf{"bandwidth": true}}}
+	list, err := json.Marshal(conf{"cniVersion": "1.1.0", "name": first.name, "plugins": plugins})
+	must(t, err)
+	must(t, os.MkdirAll("/etc/cni/net.d", 0o755))
+	defer os.RemoveAll("/etc/cni/net.d")
+	must(t, os.WriteFile("/etc/cni/net.d/10-first.conflist", list, 0o600))
+	limit(plugins...)
 }

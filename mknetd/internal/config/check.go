@@ -83,6 +83,12 @@ func (c *Config) check(f *faults) {
 	if c.ConnectionLimit < 0 || c.ConnectionLimit > maxConnections {
 		f.add("connectionLimit", "%d must be from 0 (no limit) to %d", c.ConnectionLimit, maxConnections)
 	}
+	if c.PodPath != "direct" && c.PodPath != "host" {
+		f.add("podPath", "%q must be direct or host", c.PodPath)
+	}
+	if !slices.Contains([]string{"auto", "always", "never"}, c.TCX) {
+		f.add("tcx", "%q must be auto, always or never", c.TCX)
+	}
 	if c.ShimGrace == 0 {
 		f.add("shimGrace", "must not be 0: mknetd would kill a shim that is just ending")
 	}

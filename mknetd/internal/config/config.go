@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"mknet/mknetd/internal/cnilist"
 	"mknet/mknetd/internal/datapath"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -47,6 +48,8 @@ type Config struct {
 	HostAccess        endpoint.Access `json:"hostAccess" example:"allow" doc:"whether child kernels may connect to this host: deny or allow"`
 	PodAccess         endpoint.Access `json:"podAccess" example:"allow" doc:"whether child kernels may connect to each other and to pods, unless their network says it: deny or allow"`
 	RoutedFrom        []netip.Prefix  `json:"routedFrom" example:"[192.0.2.0/24]" doc:"networks that may connect to the addresses of masqueraded pods. All others reach only published ports. In a cluster, all may"`
+	PodPath           string          `json:"podPath" example:"host" doc:"path of packets between two pods of this host: direct, or host, which is slower but passes your iptables and nftables rules"`
+	TCX               string          `json:"tcx" example:"always" doc:"which new pods get their eBPF programs by tcx, as an egress limit of the plugin bandwidth needs: auto (if their network's list has that plugin), always or never"`
 	NodeProbes        endpoint.Access `json:"nodeProbes" example:"allow" doc:"whether this host reaches endpoints in spite of their policy, for health checks: deny or allow"`
 	ConnectionLimit   int             `json:"connectionLimit" example:"20000" doc:"hard limit for the conntrack entries of one endpoint, finished flows included (default 0: none, an endpoint may use what others leave free)"`
 	Quarantine        time.Duration   `json:"quarantine" example:"2m" doc:"how long no endpoint gets an address after a DEL freed it (0: no time)"`
@@ -95,6 +98,11 @@ func (c Config) Pools() endpoint.Pools {
 	return endpoint.Pools{Child: c.ChildPool, Transit: c.TransitPool}
 }
 
+// UsesTCX returns true if new pods of a network must leave room for an ingress qdisc.
+func (c Config) UsesTCX(network string) bool {
+	return c.TCX == "always" || c.TCX == "auto" && cnilist.LimitsEgress(network)
+}
+
 // PinDir returns the folder for eBPF programs and maps. Each state folder has its own, so
 // that several daemons can run on one node.
 func (c Config) PinDir() string {
@@ -121,6 +129,8 @@ func defaults() Config {
 		},
 		HostAccess:    endpoint.Deny,
 		PodAccess:     endpoint.Deny,
+		PodPath:       "direct",
+		TCX:           "auto",
 		NodeProbes:    endpoint.Deny,
 		Quarantine:    30 * time.Second,
 		ShimGrace:     30 * time.Second,

@@ -33,18 +33,34 @@ func (d *Datapath) Block(link string) error {
 
 func (d *Datapath) dropAll(l netlink.Link) error {
 	drop, err := ebpf.NewProgram(&ebpf.ProgramSpec{
-		Type: ebpf.SchedCLS, Instructions: asm.Instructions{asm.Mov.Imm(asm.R0, int32(netlink.TC_ACT_SHOT)), asm.Return()},
+		Name: blockedName, Type: ebpf.SchedCLS, Instructions: asm.Instructions{asm.Mov.Imm(asm.R0, int32(netlink.TC_ACT_SHOT)), asm.Return()},
 	})
 	if err != nil {
 		return err
 	}
 	defer drop.Close()
 	for _, h := range hooks {
-		f := (&attachment{d: d, hook: h}).filter(l)
-		f.Name, f.Fd = "mknet-blocked", drop.FD()
-		if err := d.links.FilterReplace(f); err != nil {
+		if err := (&attachment{d: d, hook: h}).block(l, drop); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// block puts drop in the place of the stub.
+func (a *attachment) block(l netlink.Link, drop *ebpf.Program) error {
+	if err := a.leaveTCX(l); err != nil {
+		return err
+	}
+	old, _, err := a.atTCX(l)
+	if err != nil {
+		return err
+	}
+	if old != nil {
+		defer old.Close()
+		return a.setTCX(l, drop, old)
+	}
+	f := a.filter(l)
+	f.Name, f.Fd = "mknet-blocked", drop.FD()
+	return a.d.links.FilterReplace(f)
 }

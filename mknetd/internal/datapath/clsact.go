@@ -61,6 +61,11 @@ func (a *attachment) check(l netlink.Link) (problem string, err error) {
 	}
 	mine, before := own(list)
 	if mine == nil {
+		p, current, err := a.atTCX(l)
+		defer p.Close()
+		if current || err != nil {
+			return "", err
+		}
 		return "not attached", nil
 	}
 	if !a.isOurs(mine) {
@@ -83,10 +88,24 @@ func (a *attachment) ensure(l netlink.Link) error {
 	if mine != nil && a.isOurs(mine) {
 		return shadowed(before)
 	}
+	mayUseTCX := mine == nil && a.wantsTCX != nil && HasTCX()
+	if mayUseTCX {
+		old, current, err := a.atTCX(l)
+		defer old.Close()
+		if current || err != nil {
+			return err
+		}
+		if old != nil || a.wantsTCX() {
+			return a.setTCX(l, a.d.stubs[a.program], old)
+		}
+	}
 	// QdiscReplace keeps an existing clsact. It fails if the link has an ingress qdisc.
 	err = a.d.links.QdiscReplace(&netlink.Clsact{
 		QdiscAttrs: netlink.QdiscAttrs{LinkIndex: l.Attrs().Index, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT},
 	})
+	if mayUseTCX && errors.Is(err, unix.EINVAL) {
+		return a.setTCX(l, a.d.stubs[a.program], nil)
+	}
 	if err != nil {
 		return fmt.Errorf("add a clsact qdisc: %w", err)
 	}

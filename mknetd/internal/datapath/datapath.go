@@ -42,7 +42,10 @@ type Config struct {
 	PassOther bool         // let frames of pods pass that are neither IPv4 nor ARP, or have a VLAN tag
 	Flows     uint32       // size of new maps policy_conntrack and policy_overflow; 0: DefaultFlows
 	Limit     int          // hard limit for the entries of one endpoint; 0: none
-	QueryRate int          // redirected DNS queries of one endpoint per second; 0: no limit
+	StackOnly bool         // no packet between pods bypasses the host stack
+
+	TCX       func(network string) bool // whether new pods of a network use tcx, see tcx.go; nil: no
+	QueryRate int                       // redirected DNS queries of one endpoint per second; 0: no limit
 }
 
 // Datapath is the loaded data path. You may call its methods concurrently, but do not
@@ -139,6 +142,9 @@ func (d *Datapath) Activate(endpoints []endpoint.Endpoint) error {
 			l, err := links.HostLink(d.links, ep)
 			if err == nil && l != nil {
 				err = (&entry{d: d, ep: ep}).ensure(l)
+				for _, a := range d.attachments(ep) {
+					err = errors.Join(err, a.leaveTCX(l))
+				}
 			}
 			if err != nil {
 				return fmt.Errorf("activate the data path: %w", err)

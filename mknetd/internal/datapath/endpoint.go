@@ -3,6 +3,7 @@ package datapath
 import (
 	"errors"
 	"fmt"
+	"sync"
 
 	"mknet/mknetd/internal/links"
 	"mknet/spec/crash"
@@ -88,14 +89,18 @@ type attachment struct {
 	link    string
 	hook    hook
 	program string // name in bpf/datapath.c
+
+	wantsTCX func() bool // nil: the endpoint is no pod
 }
 
 func (a *attachment) name() string { return a.link + "-" + string(a.hook) }
 
 func (d *Datapath) attachments(ep endpoint.Endpoint) []*attachment {
 	to, from := "to_child", "from_child"
+	var tcx func() bool
 	if ep.Mode.IsPod() {
 		to, from = "to_container", "from_container"
+		tcx = sync.OnceValue(func() bool { return d.cfg.TCX != nil && d.cfg.TCX(ep.Network) })
 	}
-	return []*attachment{{d, ep.HostLink, egress, to}, {d, ep.HostLink, ingress, from}}
+	return []*attachment{{d, ep.HostLink, egress, to, tcx}, {d, ep.HostLink, ingress, from, tcx}}
 }

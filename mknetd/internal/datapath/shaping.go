@@ -19,9 +19,9 @@ import (
 // shaped link go through the host stack. See docs/how-it-works.md.
 
 // isShaper returns true if the qdisc may delay packets: a root qdisc, except the
-// kernel's default, which has handle 0.
+// kernel's default, which has handle 0. An ingress qdisc may send them to such a queue.
 func isShaper(q netlink.Qdisc) bool {
-	return q.Attrs().Parent == netlink.HANDLE_ROOT && q.Attrs().Handle != 0
+	return q.Attrs().Parent == netlink.HANDLE_ROOT && q.Attrs().Handle != 0 || q.Type() == "ingress"
 }
 
 // readShaped lists the shaped links by index.
@@ -74,7 +74,7 @@ func (d *Datapath) refreshShaped() ([]int, error) {
 // longer, it calls changed with its name; then call Ensure for its entry. It may miss a
 // link that is just being made; Check finds that.
 func (d *Datapath) FollowShaping(ctx context.Context, changed func(link string)) {
-	w := watch{unix.NETLINK_ROUTE, unix.RTNLGRP_TC, isAboutRoot}
+	w := watch{unix.NETLINK_ROUTE, unix.RTNLGRP_TC, isAboutShaper}
 	w.follow(ctx, d.cfg.Log, func() error {
 		links, err := d.refreshShaped()
 		for _, i := range links {
@@ -88,12 +88,16 @@ func (d *Datapath) FollowShaping(ctx context.Context, changed func(link string))
 	})
 }
 
-// isAboutRoot returns true for messages about a root qdisc. Reading the long list at each
+// isAboutShaper returns true for messages about a shaper. Reading the long list at each
 // ADD would be slow, so it ignores a clsact, and the limit that an endpoint's record has.
-func isAboutRoot(kind uint16, data []byte) bool {
+func isAboutShaper(kind uint16, data []byte) bool {
 	if kind != unix.RTM_NEWQDISC && kind != unix.RTM_DELQDISC {
 		return false
 	}
 	q := nl.DeserializeTcMsg(data)
+	if q.Parent == netlink.HANDLE_INGRESS {
+		attrs, err := nl.ParseRouteAttrAsMap(data[nl.SizeofTcMsg:])
+		return err != nil || unix.ByteSliceToString(attrs[nl.TCA_KIND].Value) == "ingress"
+	}
 	return q.Parent == netlink.HANDLE_ROOT && (kind == unix.RTM_DELQDISC || q.Handle != netlink.MakeHandle(links.QdiscMajor, 0))
 }

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"time"
 
+	"mknet/mknetd/internal/cnilist"
+	"mknet/mknetd/internal/datapath"
 	"mknet/spec/api"
 )
 
@@ -27,14 +29,11 @@ type network struct {
 }
 
 type plugin struct {
-	Type     string `json:"type"`
+	cnilist.Plugin
 	Socket   string `json:"socket"`
 	Pool     string `json:"pool"`
 	CacheDir string `json:"cacheDir"`
-	// Of the plugin bandwidth.
-	EgressRate   uint64          `json:"egressRate"`
-	Capabilities map[string]bool `json:"capabilities"`
-	IPAM         struct {
+	IPAM     struct {
 		Type string `json:"type"`
 	} `json:"ipam"`
 }
@@ -120,9 +119,15 @@ func (n *Node) plugins(ctx context.Context, w network) (found []Finding) {
 
 // settings finds keys of a plugin with which an ADD fails.
 func (n *Node) settings(ctx context.Context, w network, p plugin) []Finding {
-	if p.Type == "bandwidth" && (p.EgressRate > 0 || p.Capabilities["bandwidth"]) {
-		return one("a container with an egress limit does not start: the plugin bandwidth of "+w.file+" needs the place of mknet's eBPF programs",
-			`remove that plugin, and give mk-cni "capabilities": {"bandwidth": true}`)
+	if p.LimitsEgress() {
+		what := "a container with an egress limit does not start: the plugin bandwidth of " + w.file + " needs the place of mknet's eBPF programs"
+		const replace = `remove that plugin, and give mk-cni "capabilities": {"bandwidth": true}`
+		if !datapath.HasTCX() {
+			return one(what+", and this kernel has no tcx", replace)
+		}
+		if !n.Config.UsesTCX(w.Name) {
+			return one(what, "set tcx: always in "+n.ConfigAt+" and restart mknetd. Or "+replace)
+		}
 	}
 	if !ourPlugin(p.Type) {
 		return nil

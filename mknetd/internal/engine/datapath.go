@@ -36,7 +36,7 @@ func (e *Engine) openDatapath() {
 		return
 	}
 	before := e.datapathTrouble()
-	dp, err := datapath.Open(datapath.Config{Dir: e.cfg.Pins, Log: e.log, Guard: e.guard(), Limit: 8 * e.cfg.ConnectionLimit, QueryRate: e.cfg.Names.Rate})
+	dp, err := datapath.Open(datapath.Config{Dir: e.cfg.Pins, Log: e.log, Guard: e.guard(), TCX: e.cfg.UsesTCX, StackOnly: e.cfg.PodPath == "host", Limit: 8 * e.cfg.ConnectionLimit, QueryRate: e.cfg.Names.Rate})
 	if err == nil {
 		if err = dp.DescribeHost(e.readEgress().Addr); err == nil {
 			err = e.openPolicy(dp)
