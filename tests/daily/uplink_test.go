@@ -2,7 +2,9 @@ package daily
 
 import (
 	"errors"
+	"net"
 	"testing"
+	"time"
 
 	"mknet/tests/netlab"
 	"mknet/tests/node"
@@ -12,7 +14,25 @@ func offlineHost(t *testing.T, h *host) {
 	web := h.pod(t, portmap("tcp", 8081, 80))
 	const connect = "ip link set up0 up; ip addr replace " + netlab.HostAddr + "/24 dev up0; ip route replace default via " + netlab.InternetAddr
 	defer sh(t, nil, connect)
+	db := attach(t, netlab.New(t), "eth0", first, h.plugin(first))
+	var server net.Listener
+	var err error
+	db.Do(t, func() { server, err = net.Listen("tcp4", ":80") })
+	must(t, err)
+	defer server.Close()
+	out, err := net.DialTimeout("tcp4", db.addr+":80", node.Patience)
+	must(t, err)
+	defer out.Close()
+	in, err := server.Accept()
+	must(t, err)
+	defer in.Close()
 	sh(t, nil, "ip link set up0 down; ip addr flush dev up0")
+	for from, to := range map[net.Conn]net.Conn{out: in, in: out} {
+		_, err = from.Write([]byte("?"))
+		must(t, errors.Join(err, to.SetDeadline(time.Now().Add(node.Patience))))
+		_, err = to.Read(make([]byte, 1))
+		must(t, err)
+	}
 	late := h.pod(t)
 	for _, p := range []*pod{web, late} {
 		eventually(t, nil, "ip route get "+p.addr, p.hostLink)

@@ -21,6 +21,7 @@ type ebpf struct {
 	opened    atomic.Pointer[datapath.Datapath]
 	status    atomic.Pointer[enforcer.Status]    // last known status of policy
 	collected atomic.Pointer[datapath.Collected] // result of the last flow collection
+	sources   atomic.Pointer[hostSources]        // for the enforced policies; nil in a cluster
 }
 
 // openDatapath opens the data path, unless it is open. The next repair of each endpoint

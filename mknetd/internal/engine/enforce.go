@@ -7,6 +7,7 @@ import (
 	"mknet/mknetd/internal/enforcer"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
+	"mknet/spec/policy"
 )
 
 // Policy returns the enforcer. Package cluster sends it the rules from Kubernetes.
@@ -27,7 +28,7 @@ func (e *Engine) openPolicy(dp *datapath.Datapath) error {
 	if err := e.policy.Open(dp.Policy(), kept...); err != nil {
 		return err
 	}
-	if err := e.policy.Apply(e.rules.Set(), endpoints); err != nil {
+	if err := e.withSourcesLocked(func(set *policy.Set) error { return e.policy.Apply(set, endpoints) }); err != nil {
 		return err
 	}
 	return dp.Activate(all)
@@ -76,7 +77,7 @@ func (e *Engine) enforceLocked() error {
 	if err := e.canEnforce(); err != nil {
 		return err
 	}
-	return e.policy.SetPolicies(e.rules.Set())
+	return e.withSourcesLocked(e.policy.SetPolicies)
 }
 
 // collectEvery is how often mknetd removes entries of ended flows

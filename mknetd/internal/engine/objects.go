@@ -59,7 +59,7 @@ func (e *Engine) objects(ep endpoint.Endpoint, ns *netns.Namespace) []object {
 	}
 	flush := func(ctx context.Context) error { return conntrack.Flush(ctx, ep.Address) }
 	all = append(all, object{kind: "conntrack", name: ep.Address.String(), where: endpoint.InHost, ensure: flush, check: noFaults, remove: flush})
-	return slices.Concat(all, e.subnetRule(ep), e.dhcpSocket(ep, ns), ofLinks(e.host.Live(ep, ns)))
+	return slices.Concat(all, e.subnetRule(ep), e.dhcpSocket(ep, ns), ofLinks(e.host.Live(e.ebpf.sources.Load().routed(ep), ns)))
 }
 
 const kindRules = "iptables"

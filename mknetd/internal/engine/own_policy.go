@@ -35,7 +35,7 @@ func (e *Engine) SetOwnPolicy(ctx context.Context, gen endpoint.Generation, p en
 	if err != nil {
 		return none, err
 	}
-	if err := e.policy.SetEndpoint(e.enforcedEndpoint(changed)); err != nil {
+	if err := e.setOwnRules(ep, changed); err != nil {
 		_, undo := e.storePolicy(changed, ep.Policy)
 		if undo == nil {
 			undo = e.policy.SetEndpoint(e.enforcedEndpoint(ep))

@@ -1,0 +1,120 @@
+package engine
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+
+	"mknet/mknetd/internal/links"
+	"mknet/spec/endpoint"
+	"mknet/spec/policy"
+)
+
+// The host connects to a pod from the pod's gateway, which outlives the uplink's address. But
+// policies know the host by its address on the egress. So it uses that one if a rule of the
+// pod tells the two apart, and in a cluster.
+
+// hostSources chooses between the two addresses for one set of policies.
+type hostSources struct {
+	set   *policy.Set
+	pools policy.Pools
+	known sync.Map // results of tellsApart, because many pods share a long document
+}
+
+// needsEgress returns true if the choice may change a verdict, or if s is nil.
+func (s *hostSources) needsEgress(ep endpoint.Endpoint) bool {
+	if s == nil || !ep.Mode.IsPod() {
+		return true
+	}
+	if strings.Contains(string(ep.Policy), `"from"`) { // most have only egress rules, and parsing is slow
+		g, err := policy.ParseOwn([]byte(ep.Policy))
+		if err != nil || tellsApart([]policy.Rules{g.Rules(policy.Ingress)}, ep.Gateway, ep.EgressAddr) {
+			return true
+		}
+	}
+	ask := func(document policy.Key, alone policy.Policies) bool {
+		key := [...]any{document, ep.Gateway, ep.EgressAddr}
+		apart, ok := s.known.Load(key)
+		if !ok {
+			apart, _ = s.known.LoadOrStore(key, tellsApart(alone.Rules(), ep.Gateway, ep.EgressAddr))
+		}
+		return apart == true
+	}
+	attached := s.set.For(policyEndpoint(ep), s.pools)
+	for i, g := range attached.Groups {
+		if ask(g.Key(), policy.Policies{Groups: attached.Groups[i : i+1]}) {
+			return true
+		}
+	}
+	return attached.ACL != nil && ask(attached.ACL.Key(), policy.Policies{ACL: attached.ACL})
+}
+
+// tellsApart returns true if an ingress rule matches only one of two sources.
+func tellsApart(tiers []policy.Rules, a, b netip.Addr) bool {
+	return slices.ContainsFunc(tiers, func(tier policy.Rules) bool {
+		return tier.Direction == policy.Ingress && slices.ContainsFunc(tier.List, func(r policy.Rule) bool {
+			has := func(addr netip.Addr) bool {
+				return slices.ContainsFunc(r.CIDRs, func(p netip.Prefix) bool { return p.Contains(addr) })
+			}
+			return len(r.Ranges) > 0 || has(a) != has(b)
+		})
+	})
+}
+
+// routed returns the record from which package links plans the endpoint's routes.
+func (s *hostSources) routed(ep endpoint.Endpoint) endpoint.Endpoint {
+	if !s.needsEgress(ep) {
+		ep.EgressAddr = netip.Addr{}
+	}
+	return ep
+}
+
+// withSourcesLocked calls enforce with the active policies, and changes routes so that neither
+// the old rules nor the new ones see a wrong source. Hold policyMu.
+func (e *Engine) withSourcesLocked(enforce func(*policy.Set) error) error {
+	next := &hostSources{set: e.rules.Set(), pools: policyPools(e.cfg)}
+	if e.cfg.Kubernetes.Enabled() {
+		return enforce(next.set)
+	}
+	before := e.ebpf.sources.Swap(next)
+	move := func(toEgress bool) {
+		for _, ep := range e.store.List() {
+			// At the start, the repair of all endpoints follows.
+			if before != nil && next.needsEgress(ep) == toEgress && before.needsEgress(ep) != toEgress {
+				e.reroute(next, ep)
+			}
+		}
+	}
+	move(true)
+	err := enforce(next.set)
+	if err == nil {
+		move(false)
+	}
+	return err
+}
+
+// setOwnRules enforces the own policy that an endpoint has now, in the order of withSourcesLocked.
+func (e *Engine) setOwnRules(was, now endpoint.Endpoint) error {
+	s := e.ebpf.sources.Load()
+	before, after := s.needsEgress(was), s.needsEgress(now)
+	if after && !before {
+		e.reroute(s, now)
+	}
+	err := e.policy.SetEndpoint(e.enforcedEndpoint(now))
+	if err == nil && before && !after {
+		e.reroute(s, now)
+	}
+	return err
+}
+
+// reroute writes the host's route to a pod at once. The repair that follows reports errors,
+// and corrects an ADD or a repair that has used the earlier policies.
+func (e *Engine) reroute(s *hostSources, ep endpoint.Endpoint) {
+	for _, o := range e.host.Live(s.routed(ep), nil) {
+		if o.Kind == links.KindRoute && ep.State == endpoint.Ready {
+			_ = o.Ensure(e.ctx)
+		}
+	}
+	e.queue.Add(ep.Generation)
+}
