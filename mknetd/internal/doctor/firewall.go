@@ -3,6 +3,7 @@ package doctor
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"mknet/mknetd/internal/firewall"
@@ -24,13 +25,35 @@ func checkDenials(ctx context.Context, n *Node) (found []Finding) {
 		return nil
 	}
 	egress, _ := links.New().Egress(n.Config.Egress) // checkHealth reports a missing egress
-	for _, d := range firewall.Denials(ctx, egress.Names(), n.endpoints) {
+	for _, d := range firewall.Denials(ctx, egress.Names(), n.endpoints, asksHost) {
 		found = append(found, Finding{
 			What: fmt.Sprintf("a rule of the host's firewall applies to %s, and has refused %s packets: -A %s %s", more(Name(d.Endpoints[0]), len(d.Endpoints)), d.Packets, d.Chain, d.Rule),
 			Do:   "nothing if you want that. Otherwise change the rule, which wins over mknet's: iptables -vnL " + d.Chain,
 		})
 	}
+	if n.Config.PodPath == "host" {
+		return found
+	}
+	direct := slices.DeleteFunc(slices.Clone(n.endpoints), func(ep endpoint.Endpoint) bool { return !ep.Mode.IsPod() || ep.Bandwidth != nil })
+	for _, d := range firewall.Bypassed(ctx, direct) {
+		found = append(found, Finding{
+			What: fmt.Sprintf("packets between pods, such as from %s to %s, bypass a rule of the host's firewall: -A %s %s", Name(d.Endpoints[0]), Name(d.Endpoints[1]), d.Chain, d.Rule),
+			Do:   "set podPath: host in " + n.ConfigAt + " and restart mknetd. If the rule is only about other machines, add their interface to it",
+		})
+	}
 	return found
+}
+
+// asksHost returns true if a DNS server of the endpoint is an address of the host.
+func asksHost(ep endpoint.Endpoint) bool {
+	return slices.ContainsFunc(ep.DNS.Nameservers, func(server string) bool {
+		addr, err := netip.ParseAddr(server)
+		if err != nil || addr.IsLoopback() {
+			return false
+		}
+		local, _ := links.New().HasAddress(addr) // false after an error
+		return local
+	})
 }
 
 // checkNFTables names native chains that cut endpoints off. Our accept ends only the chain

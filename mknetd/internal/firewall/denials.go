@@ -10,7 +10,7 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// Denial is a rule of the administrator that has refused packets, and applies to endpoints.
+// Denial is a rule of the administrator that refuses packets, and applies to endpoints.
 type Denial struct {
 	Chain, Rule string // in table filter
 	Packets     string // its counter
@@ -23,18 +23,58 @@ var (
 	counter = regexp.MustCompile(` ?-c (\d+) \d+`)
 )
 
-// Denials returns the denials that forwarded packets meet before we accept them. It leaves
-// out rules about other addresses, rules with matches other than addresses, links and ports,
-// and chains that iptables cannot print. It needs no Firewall and changes nothing.
-func Denials(ctx context.Context, egress []string, eps []endpoint.Endpoint) []Denial {
-	var ways []way
-	for _, ep := range eps {
-		ways = append(ways, way{&ep, egress, "-s", "-i", false, false}, way{&ep, egress, "-d", "-o", false, false})
-	}
-	return denials(ctx, "FORWARD", ways)
+// Denials returns the denials that have refused packets, and that packets of endpoints meet
+// in FORWARD or INPUT before we accept them. It leaves out rules about other addresses, rules
+// with matches other than addresses, links and ports, and chains that iptables cannot print.
+// It needs no Firewall and changes nothing. asksHost tells if the host is an endpoint's DNS server.
+func Denials(ctx context.Context, egress []string, eps []endpoint.Endpoint, asksHost func(endpoint.Endpoint) bool) []Denial {
+	out, in := sending, receiving
+	out.peerLinks = append([]string{}, egress...)
+	in.peerLinks = out.peerLinks
+	return slices.Concat(
+		denials(ctx, "FORWARD", waysOf(eps, out, in), func(w way, _ rule) bool { return !w.peerNamed }),
+		// Most general rules in INPUT refuse strangers all day.
+		denials(ctx, "INPUT", waysOf(eps, sending), func(w way, r rule) bool {
+			return r.matches["--dport"] == "53" && !w.peerNamed && asksHost(*w.ep)
+		}))
 }
 
-func denials(ctx context.Context, chain string, ways []way) (found []Denial) {
+// denials walks a chain. hurts decides about rules that do not name the endpoint.
+func denials(ctx context.Context, chain string, ways []way, hurts func(way, rule) bool) (found []Denial) {
+	for _, r := range foreignRules(ctx, chain) {
+		if r.lets() {
+			ways = slices.DeleteFunc(ways, func(w way) bool { return r.matchesOnly(w.address, w.link) && w.meet(r.rule) })
+			continue
+		}
+		if r.packets == "0" {
+			continue
+		}
+		matching := meeting(ways, r.rule)
+		d := Denial{Chain: chain, Rule: r.text, Packets: r.packets}
+		for _, w := range matching {
+			if w.named || hurts(w, r.rule) {
+				d.Endpoints = append(d.Endpoints, *w.ep)
+			}
+		}
+		d.Endpoints = slices.CompactFunc(d.Endpoints, func(a, b endpoint.Endpoint) bool { return a.Generation == b.Generation })
+		if r.refuses() && d.Endpoints != nil {
+			found = append(found, d)
+		} else if !r.refuses() && matching != nil {
+			found = append(found, denials(ctx, r.target, matching, hurts)...) // the kernel allows no loops
+		}
+	}
+	return found
+}
+
+// foreignRule is a rule of the administrator with its counter.
+type foreignRule struct {
+	rule
+	text, packets string
+}
+
+// foreignRules returns the rules of a chain in table filter that may decide about a packet
+// before we do.
+func foreignRules(ctx context.Context, chain string) (list []foreignRule) {
 	out, _ := execute(ctx, "", "iptables", "-w", waitSeconds, "-v", "-S", chain)
 	v := view{}
 	v.parse(strings.Split(out, "\n"))
@@ -45,36 +85,60 @@ func denials(ctx context.Context, chain string, ways []way) (found []Denial) {
 		if r.target == filterRoot {
 			break
 		}
-		if packets == nil || packets[1] == "0" || r.target == "" || r.target == "RETURN" || harmless.MatchString(r.target) || managed.MatchString(r.target) {
-			continue
-		}
-		var matching []way
-		d := Denial{Chain: chain, Rule: text, Packets: packets[1]}
-		for _, w := range ways {
-			if w.meet(r) {
-				matching = append(matching, w)
-				if w.named || !w.peerNamed {
-					d.Endpoints = append(d.Endpoints, *w.ep)
-				}
-			}
-		}
-		d.Endpoints = slices.CompactFunc(d.Endpoints, func(a, b endpoint.Endpoint) bool { return a.Generation == b.Generation })
-		if refuses := r.target == "DROP" || r.target == "REJECT"; refuses && d.Endpoints != nil {
-			found = append(found, d)
-		} else if !refuses && matching != nil {
-			found = append(found, denials(ctx, r.target, matching)...) // the kernel allows no loops
+		if packets != nil && r.target != "" && (r.lets() || !harmless.MatchString(r.target)) && !managed.MatchString(r.target) {
+			list = append(list, foreignRule{r, text, packets[1]})
 		}
 	}
-	return found
+	return list
 }
 
-// way is one direction between an endpoint and other machines.
+func (r rule) refuses() bool { return r.target == "DROP" || r.target == "REJECT" }
+
+// lets is true if matching packets skip the rest of the chain.
+func (r rule) lets() bool { return r.target == "ACCEPT" || r.target == "RETURN" }
+
+func (r rule) matchesOnly(options ...string) bool {
+	for key := range r.matches {
+		if !slices.Contains(options, strings.TrimPrefix(key, "! ")) {
+			return false
+		}
+	}
+	return true
+}
+
+// way is one direction between an endpoint and its peers.
 type way struct {
 	ep            *endpoint.Endpoint
-	egress        []string
-	address, link string // the options of iptables for the endpoint's side
+	peerLinks     []string // nil: any
+	address, link string   // the options of iptables for the endpoint's side
 	// A rule on the way has named the endpoint, or an address on the other side.
 	named, peerNamed bool
+}
+
+var sending, receiving = way{address: "-s", link: "-i"}, way{address: "-d", link: "-o"}
+
+func waysOf(eps []endpoint.Endpoint, directions ...way) (ways []way) {
+	for i := range eps {
+		for _, w := range directions {
+			w.ep = &eps[i]
+			ways = append(ways, w)
+		}
+	}
+	return ways
+}
+
+// meeting returns the ways that meet the rule, and without returns the others.
+func meeting(ways []way, r rule) (matching []way) {
+	for _, w := range ways {
+		if w.meet(r) {
+			matching = append(matching, w)
+		}
+	}
+	return matching
+}
+
+func without(ways []way, r rule) []way {
+	return slices.DeleteFunc(ways, func(w way) bool { return w.meet(r) })
 }
 
 // meet returns true if packets on this way can match the rule.
@@ -95,7 +159,7 @@ func (w *way) meet(r rule) bool {
 		case "-s", "-d":
 			w.peerNamed = w.peerNamed || !inverted
 		case "-i", "-o":
-			can = slices.ContainsFunc(w.egress, isLink)
+			can = w.peerLinks == nil || slices.ContainsFunc(w.peerLinks, isLink)
 		case "--ctstate", "--state":
 			can = strings.Contains(value, "NEW") != inverted
 		case "-p", "--dport", "--dports", "--ctorigdstport":

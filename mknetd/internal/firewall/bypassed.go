@@ -1,0 +1,44 @@
+package firewall
+
+import (
+	"context"
+	"slices"
+
+	"mknet/spec/endpoint"
+)
+
+// Bypassed returns the denials below FORWARD that name a pod, and would match packets between
+// two of these pods. The direct path does not show them such packets, so counters tell nothing.
+func Bypassed(ctx context.Context, pods []endpoint.Endpoint) []Denial {
+	if len(pods) < 2 {
+		return nil
+	}
+	return bypassed(ctx, "FORWARD", waysOf(pods, sending), waysOf(pods, receiving))
+}
+
+func bypassed(ctx context.Context, chain string, senders, receivers []way) (found []Denial) {
+	for _, r := range foreignRules(ctx, chain) {
+		from, to := meeting(senders, r.rule), meeting(receivers, r.rule)
+		switch {
+		case from == nil, to == nil, len(from) == 1 && len(to) == 1 && from[0].ep == to[0].ep:
+		case r.lets():
+			if !r.matchesOnly("-s", "-d", "-i", "-o") {
+				continue
+			}
+			if len(to) == len(receivers) {
+				senders = without(senders, r.rule)
+			} else if len(from) == len(senders) {
+				receivers = without(receivers, r.rule)
+			}
+		case !r.refuses():
+			found = append(found, bypassed(ctx, r.target, from, to)...)
+		case from[0].named || to[0].named:
+			i := slices.IndexFunc(to, func(w way) bool { return w.ep != from[0].ep })
+			if i < 0 {
+				from, i = from[1:], 0
+			}
+			found = append(found, Denial{Chain: chain, Rule: r.text, Endpoints: []endpoint.Endpoint{*from[0].ep, *to[i].ep}})
+		}
+	}
+	return found
+}
