@@ -31,7 +31,7 @@ func BenchmarkOwnPolicy(b *testing.B) {
 				set(b, i)
 			}
 			for b.Loop() {
-				if set(b, 0); version%1024 == 0 {
+				if set(b, 0); version%64 == 0 {
 					b.StopTimer()
 					if err := l.enforce.Sweep(); err != nil {
 						b.Fatal(err)

@@ -65,6 +65,7 @@ type Enforcer struct {
 	inserted   map[uint32]*inserted  // tables by number
 	unused     map[uint32]bool       // those of them without a point
 	retired    []uint32              // tables that wait for Sweep
+	spares     []uint32              // see minSpares
 	kept       map[netip.Addr]bool   // endpoints without a readable record, see Open
 
 	changed map[netip.Addr]bool // addresses with a point or identity to write
@@ -118,7 +119,7 @@ func (e *Enforcer) Open(k Kernel, kept ...uint64) error {
 	e.kernel = k
 	e.points, e.identities, e.kept = map[netip.Addr]point{}, map[netip.Addr]uint32{}, map[netip.Addr]bool{}
 	e.classes, e.members, e.inserted = map[uint32][]string{}, map[uint32]int{}, map[uint32]*inserted{}
-	e.unused, e.retired = map[uint32]bool{}, nil
+	e.unused, e.retired, e.spares = map[uint32]bool{}, nil, nil
 	e.last = rand.Uint32() // a random start, because open connections remember old epochs
 	for _, t := range e.tables {
 		t.number = 0
@@ -267,6 +268,7 @@ func (e *Enforcer) setLocked(ep Endpoint) {
 }
 
 func (e *Enforcer) reconcileLocked() error {
+	e.reserveLocked()
 	e.stale = true
 	return e.writeLocked()
 }
@@ -370,6 +372,12 @@ func (e *Enforcer) numberLocked(t *table) (uint32, error) {
 	if size, compiled, t.over = classifier.Compile(t.rules, e.classes, hash); size == classifier.Closed {
 		t.number = closed
 		return t.number, nil
+	}
+	if t.own && size == classifier.Small {
+		if t.number = e.fillSpareLocked(compiled); t.number != 0 {
+			e.inserted[t.number], e.unused[t.number] = &inserted{table: t}, true
+			return t.number, nil
+		}
 	}
 	number := size.Number(e.nextLocked())
 	e.inserted[number], e.unused[number] = &inserted{table: t}, true

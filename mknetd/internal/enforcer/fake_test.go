@@ -57,6 +57,17 @@ func (f *fake) InsertTable(n uint32, table []byte) error {
 	return f.do("insert", func() { f.tables[n] = slices.Clone(table) })
 }
 
+func (f *fake) InsertSpares(numbers []uint32) []uint32 {
+	for _, n := range numbers {
+		f.tables[n] = make([]byte, classifier.Small.Bytes())
+	}
+	return numbers
+}
+
+func (f *fake) FillTable(n uint32, table []byte) error {
+	return f.do("fill", func() { copy(f.tables[n], table) })
+}
+
 func (f *fake) HasTable(n uint32) (bool, error) { return f.tables[n] != nil, nil }
 
 func (f *fake) DeleteTable(n uint32) error { return f.do("delete", func() { delete(f.tables, n) }) }

@@ -1,6 +1,7 @@
 package enforcer
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -39,7 +40,7 @@ func TestOwnPolicyWritesOnlyItsTableAndPoint(t *testing.T) {
 		}
 		k.ops = nil
 	}
-	for _, k.stuck = range []string{"delete", ""} {
+	for _, k.stuck = range []string{"barrier", ""} {
 		if len(e.Retired()) == 0 {
 			t.Fatal("nothing asks for a sweep")
 		}
@@ -49,8 +50,28 @@ func TestOwnPolicyWritesOnlyItsTableAndPoint(t *testing.T) {
 		}
 	}
 	problems, err := e.CheckEndpoint(withOwn(1, 1).Address)
-	if k.ops[0] != "barrier" || len(k.tables) != 100 || len(e.tables) != 101 || problems != nil || err != nil {
+	if k.ops[0] != "barrier" || len(k.tables) != 100+minSpares || len(e.tables) != 101 || problems != nil || err != nil {
 		t.Errorf("after %q: %d tables in the kernel, %d in memory; %q, %v", k.ops, len(k.tables), len(e.tables), problems, err)
+	}
+}
+
+func TestSpareTables(t *testing.T) {
+	e, k := openWithOwn(t, 0)
+	var all []Endpoint
+	for i := range 2 * maxSpares {
+		all = append(all, withOwn(i, 1+i))
+	}
+	if err := e.Apply(&policy.Set{}, all); err != nil || slices.Contains(k.ops, "insert") {
+		t.Errorf("a start inserts tables one by one: %v", err)
+	}
+	if err := errors.Join(e.Apply(&policy.Set{}, nil), e.Sweep()); err != nil || len(k.tables) != maxSpares {
+		t.Errorf("%d tables without endpoints, want %d: %v", len(k.tables), maxSpares, err)
+	}
+	for stuck, want := range map[string]string{"": "fill point", "fill": "fill delete insert point"} {
+		k.ops, k.stuck = nil, stuck
+		if err := e.SetEndpoint(withOwn(1, len(want))); err != nil || strings.Join(k.ops, " ") != want {
+			t.Errorf("writes %q, want %s: %v", k.ops, want, err)
+		}
 	}
 }
 

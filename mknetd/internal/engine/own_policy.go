@@ -109,9 +109,9 @@ func (e *Engine) checkedPolicy(ep endpoint.Endpoint, p endpoint.Policy) (endpoin
 }
 
 // sweepPause lets one wait for the kernel serve many changes.
-const sweepPause = 500 * time.Millisecond
+const sweepPause = 200 * time.Millisecond
 
-// sweepTables deletes the tables of replaced own policies until Close.
+// sweepTables frees the tables of replaced own policies until Close.
 func (e *Engine) sweepTables() {
 	for {
 		select {
