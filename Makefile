@@ -86,8 +86,8 @@ attack: build-tests ## attack a node from a pod, a child and a caller, and print
 	@go build -o bin/tools/ ./tests/summary
 	@MKNET_ATTACK=1 MKNET_REQUIRE=all go test -json $(TESTFLAGS) -p 1 -parallel 1 -run '$(ATTACKS)' $(ATTACKED) | bin/tools/summary
 
-load: setup build ## play heavy users: 50,000 connections, 5,000 queries a second, the cost of a new flow (25 minutes)
-	MKNET_LOAD=1 MKNET_REQUIRE=all go test -v -count 1 -parallel 1 -timeout 2h ./tests/load
+load: setup build ## play heavy users: 50,000 connections, 5,000 queries a second, the cost of a new flow (about 6 minutes)
+	MKNET_LOAD=1 MKNET_REQUIRE=all go test -v -count 1 -parallel $(or $(LOAD_HOSTS),2) -timeout 2h ./tests/load
 	go test -run '^$$' -bench NewFlow -benchtime 1x ./tests/load
 
 fresh: ## run the README's first commands on a Debian with only Go, make and git

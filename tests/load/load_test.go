@@ -11,25 +11,44 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestPodAsClient(t *testing.T)   { heavyUser(t, lab.podToInternet, 2000, false, true) }
-func TestPodAsServer(t *testing.T)   { heavyUser(t, lab.internetToPod, 20_000, true, false) }
-func TestPodToPod(t *testing.T)      { heavyUser(t, lab.podToPod, 5000, true, false) }
-func TestChildAsClient(t *testing.T) { heavyUser(t, lab.childToInternet, 2000, true, false) }
+// Each test has a host of its own. `make load` runs two at a time, in this order.
+
+func TestPodAsClient(t *testing.T) { heavyUser(t, lab.podToInternet, false, amount(2000, twoMinutes)) }
+
+func TestPodAsServer(t *testing.T) { heavyUser(t, lab.internetToPod, false, amount(500, twoMinutes)) }
+
+func TestPodAsClientWithPolicy(t *testing.T) {
+	heavyUser(t, lab.podToInternet, true, amount(500, twoMinutes))
+}
+
+func TestPodAsServerWithPolicy(t *testing.T) {
+	heavyUser(t, lab.internetToPod, true, amount(20_000, twoMinutes))
+}
+
+func TestPodToPod(t *testing.T)      { heavyUser(t, lab.podToPod, true, amount(5000, allPorts)) }
+func TestChildAsClient(t *testing.T) { heavyUser(t, lab.childToInternet, true, amount(2000, allPorts)) }
+
+// Numbers of queries.
+const (
+	perSecond  = 5000
+	twoMinutes = 120 * perSecond
+	allPorts   = 80_000 // more than NAT has ports, and than an endpoint's share of UDP flows
+)
 
 // heavyUser keeps 50,000 connections to one server open and idle, while it sends 5,000
-// queries a second for two minutes. The short version plays only the first of policies.
-func heavyUser(t *testing.T, way func(lab, testing.TB) path, shortQueries int, policies ...bool) {
-	for _, withPolicy := range policies[:amount(1, 2)] {
-		t.Run(fmt.Sprint("policy=", withPolicy), func(t *testing.T) {
-			l := newLab(t, withPolicy)
-			p := way(l, t)
-			p.answer(t)
-			check := p.connect(t, amount(5000, 50_000))
-			p.ask(t, amount(shortQueries, 600_000), 5000)
-			l.DoctorSilent(t)
-			check()
-		})
+// queries a second.
+func heavyUser(t *testing.T, way func(lab, testing.TB) path, withPolicy bool, queries int) {
+	l := newLab(t, withPolicy)
+	p := way(l, t)
+	p.answer(t)
+	check := p.connect(t, amount(min(5000, 3*queries), 50_000))
+	began := time.Now()
+	p.ask(t, queries, perSecond)
+	if took := time.Since(began); queries == twoMinutes && took > 126*time.Second {
+		t.Errorf("the queries of two minutes took %s, so the load was too low: use an idle machine, or LOAD_HOSTS=1", took)
 	}
+	l.DoctorSilent(t)
+	check()
 }
 
 // Together the pods use more source ports than the host has, so finished exchanges must go.
@@ -42,7 +61,7 @@ func TestPodsShareAResolver(t *testing.T) {
 	paths[0].answer(t)
 	var all sync.WaitGroup
 	for _, p := range paths {
-		all.Go(func() { p.ask(t, amount(1000, 150_000), 1250) })
+		all.Go(func() { p.ask(t, amount(1000, allPorts/3), perSecond/4) })
 	}
 	all.Wait()
 	l.DoctorSilent(t)
