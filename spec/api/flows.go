@@ -61,7 +61,7 @@ type FlowRequest struct {
 	Endpoint string `json:"endpoint,omitempty"`
 	// After is Next of the previous page. It stays valid if mknetd restarts.
 	After string `json:"after,omitempty"`
-	// Wait makes mknetd wait up to 10 s for a record, if it has none.
+	// Wait makes mknetd wait up to 10 s for a record, if it has none after After.
 	Wait bool `json:"wait,omitempty"`
 
 	Since     time.Time    `json:"since,omitzero"`

@@ -323,6 +323,23 @@ paths:
             application/json:
               schema: {$ref: "#/components/schemas/TraceReply"}
         default: {$ref: "#/components/responses/Error"}
+  /v1/flows:
+    post:
+      operationId: flows
+      summary: a page of allowed and denied flows, see docs/flows.md
+      x-remote: true
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/FlowRequest"}
+      responses:
+        "200":
+          description: the matching ones among the next 4,096 records
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/FlowPage"}
+        default: {$ref: "#/components/responses/Error"}
   /metrics:
     get:
       operationId: metrics
@@ -750,6 +767,53 @@ components:
     Outcome:
       type: string
       enum: [passes, dropped, unknown]
+    FlowRequest:
+      description: "Asks for flow records: POST /v1/flows. Each filter narrows the page, but none hides a loss."
+      type: object
+      additionalProperties: false
+      properties:
+        endpoint: {type: string, description: "a name as in TraceRequest, also of a deleted endpoint; absent: all"}
+        after: {type: string, description: "'next' of the previous page; it stays valid if mknetd restarts"}
+        wait: {type: boolean, description: "with 'after': wait up to 10 s for a record"}
+        since: {type: string, format: date-time}
+        verdict: {type: string, enum: [allow, deny]}
+        direction: {type: string, enum: [egress, ingress]}
+        protocol: {type: string, description: "as in a policy, or dns"}
+        peer: {$ref: "#/components/schemas/Prefix"}
+        port: {type: integer}
+        name: {type: string, description: "a domain name or a wildcard, as in a policy"}
+    FlowPage:
+      description: "Flow records, the oldest first."
+      type: object
+      required: [flows, next]
+      properties:
+        flows: {type: array, items: {$ref: "#/components/schemas/Flow"}}
+        next: {type: string}
+        more: {type: boolean, description: "the next page is ready, even if this one is empty"}
+        ended: {type: boolean, description: the endpoint is deleted or no longer recorded}
+    Flow:
+      description: "The verdict on one flow or DNS query of one endpoint, or a loss of records."
+      type: object
+      required: [seq, time, verdict]
+      properties:
+        seq: {type: integer, format: int64, description: grows with each record of the node}
+        time: {type: string, format: date-time}
+        verdict: {type: string, enum: [allow, deny, lost]}
+        endpoint: {type: string, description: "namespace/pod, or the container ID"}
+        generation: {$ref: "#/components/schemas/Generation"}
+        address: {$ref: "#/components/schemas/Address"}
+        direction: {type: string, enum: [egress, ingress], description: egress if the endpoint began the flow}
+        protocol: {type: string, description: "as in a policy, or dns for a denied query"}
+        peer: {$ref: "#/components/schemas/Address"}
+        port: {type: integer, description: destination port of the first packet}
+        sourcePort: {type: integer}
+        name: {type: string, description: "of the peer or the query; unusual bytes are escaped as in zone files"}
+        otherNames: {type: array, items: {type: string}, description: they have given the endpoint the same address}
+        private: {type: boolean, description: "a rule for the name needs 'private: true'"}
+        queryType: {type: string}
+        rule: {type: string}
+        note: {type: string, description: "revoked or midstream; of a loss: overrun or expired"}
+        count: {type: integer, format: int64, description: of lost records}
     TraceRequest:
       description: "Asks for the path of one packet and its answer through this node: POST /v1/trace."
       type: object

@@ -54,6 +54,7 @@ type Engine interface {
 	Health(ctx context.Context) api.Health
 	Config(ctx context.Context) api.DaemonConfig
 
+	Flows(ctx context.Context, req api.FlowRequest) (api.FlowPage, error)
 	Trace(ctx context.Context, req api.TraceRequest) (api.TraceReply, error)
 	ApplyPolicy(ctx context.Context, req api.PolicyApplyRequest, peer endpoint.Process) (api.PolicyChange, error)
 	DeletePolicy(ctx context.Context, req api.PolicyDeleteRequest, peer endpoint.Process) (api.PolicyChange, error)

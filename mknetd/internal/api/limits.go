@@ -58,11 +58,13 @@ const (
 	check
 	survey
 	trace
+	flows
 )
 
 const (
-	maxTraces = 16
-	traceTime = 11 * time.Minute // longer than the longest trace
+	maxReaders = 256 // of flow records; most of them only wait
+	maxTraces  = 16
+	traceTime  = 11 * time.Minute // longer than the longest trace
 )
 
 func (l Limits) limiters() map[kind]*limiter {
@@ -71,6 +73,7 @@ func (l Limits) limiters() map[kind]*limiter {
 		read:   {name: "reads", deadline: l.Read, places: make(chan struct{}, l.Reads)},
 		check:  {name: "checks", deadline: l.Read, places: make(chan struct{}, l.Reads)},
 		survey: {name: "surveys", deadline: l.Survey, places: make(chan struct{}, l.Surveys)},
+		flows:  {name: "readers of flows", deadline: l.Read, places: make(chan struct{}, maxReaders)},
 		trace:  {name: "traces", deadline: traceTime, places: make(chan struct{}, maxTraces)},
 	}
 }

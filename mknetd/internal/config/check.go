@@ -49,6 +49,7 @@ func (c *Config) check(f *faults) {
 		path("tcp.clientCA", c.TCP.ClientCA)
 	}
 	c.checkPools(f)
+	c.Flows.check(f)
 	if c.Egress != "" && !validLink(c.Egress) {
 		f.add("egress", "%q is not the name of an interface", c.Egress)
 	}

@@ -57,6 +57,7 @@ type Config struct {
 	AuditInterval     time.Duration   `json:"auditInterval" example:"1m" doc:"how often mknetd compares the kernel with its records and repairs it (0: never)"`
 	MetricsAddress    string          `json:"metricsAddress" example:"127.0.0.1:9464" doc:"address and port that serve /metrics, /healthz and /readyz. Outside Kubernetes it must be a loopback address (default: none; in Kubernetes $METRICS_IP and $METRICS_PORT)"`
 	Names             Names           `json:"names"`
+	Flows             Flows           `json:"flows"`
 	Log               Log             `json:"log"`
 	Kubernetes        Kubernetes      `json:"kubernetes"`
 
@@ -136,6 +137,7 @@ func defaults() Config {
 		ShimGrace:     30 * time.Second,
 		AuditInterval: 30 * time.Second,
 		Names:         Names{Keep: time.Hour, Rate: 500},
+		Flows:         Flows{Record: RecordSandboxes, FileMiB: 100},
 		Log:           Log{Format: "text"},
 		Kubernetes:    Kubernetes{Routes: "vxlan", VXLANPort: 4789, ChildClasses: []string{"multikernel"}},
 	}

@@ -59,6 +59,7 @@ nodeProbes: allow
 connectionLimit: 0
 quarantine: 0s
 shimGrace: 1s
+flows: {record: all, file: /f, fileMegabytes: 5}
 names: {servers: [127.0.0.53, "[::1]:5353"], keep: 0s, rate: 9}
 log:
   level: debug
@@ -77,7 +78,7 @@ log:
 		MetadataAddresses: []netip.Addr{netip.MustParseAddr("169.254.169.254"), netip.MustParseAddr("169.254.0.1")},
 		HostAccess:        endpoint.Allow, PodAccess: endpoint.Allow, NodeProbes: endpoint.Allow, ConnectionLimit: 7, ShimGrace: time.Second, AuditInterval: 30 * time.Second,
 		Log: Log{Level: 8, Format: "json"}, Kubernetes: defaults().Kubernetes,
-		Names: Names{Servers: []string{"127.0.0.53", "[::1]:5353"}, Rate: 9},
+		Flows: Flows{RecordAll, "/f", 5}, Names: Names{Servers: []string{"127.0.0.53", "[::1]:5353"}, Rate: 9},
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %+v\nwant %+v", got, want)
@@ -163,7 +164,7 @@ func TestEveryKeyCanBeOverridden(t *testing.T) {
 	values := map[string]string{
 		"mtu": "1400", "connectionLimit": "5", "childPool": "10.0.0.0/16", "transitPool": "100.64.0.0/10", "hostAccess": "allow", "podAccess": "allow", "nodeProbes": "allow", "podPath": "host", "tcx": "never",
 		"metricsAddress": "[::1]:9464", "quarantine": "1s", "shimGrace": "1s", "auditInterval": "1s", "log.level": "warn", "log.format": "json", "tcp.address": "h:1", "kubernetes.routes": "direct", "kubernetes.vxlanPort": "8472",
-		"names.keep": "1m", "names.rate": "9",
+		"flows.record": "none", "flows.fileMegabytes": "5", "names.keep": "1m", "names.rate": "9",
 	}
 	all := map[string]string{}
 	for _, k := range Keys() {

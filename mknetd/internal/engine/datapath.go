@@ -9,6 +9,7 @@ import (
 
 	"mknet/mknetd/internal/datapath"
 	"mknet/mknetd/internal/enforcer"
+	"mknet/mknetd/internal/flowlog"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -19,6 +20,7 @@ type ebpf struct {
 	err       atomic.Pointer[error] // error of the last attempt to open it
 	awaited   atomic.Pointer[error] // see AwaitPolicies
 	opened    atomic.Pointer[datapath.Datapath]
+	flows     atomic.Pointer[flowlog.Log]        // set before opened
 	status    atomic.Pointer[enforcer.Status]    // last known status of policy
 	collected atomic.Pointer[datapath.Collected] // result of the last flow collection
 	sources   atomic.Pointer[hostSources]        // for the enforced policies; nil in a cluster
@@ -39,15 +41,19 @@ func (e *Engine) openDatapath() {
 	before := e.datapathTrouble()
 	dp, err := datapath.Open(datapath.Config{Dir: e.cfg.Pins, Log: e.log, Guard: e.guard(), TCX: e.cfg.UsesTCX, StackOnly: e.cfg.PodPath == "host", Limit: 8 * e.cfg.ConnectionLimit, QueryRate: e.cfg.Names.Rate})
 	if err == nil {
+		flows := e.newFlowLog(dp)
 		if err = dp.DescribeHost(e.readEgress().Addr); err == nil {
 			err = e.openPolicy(dp)
 		}
 		if err == nil {
 			e.work.Go(func() { e.followShaping(dp) })
+			e.work.Go(func() { flows.Run(e.ctx) })
+			e.ebpf.flows.Store(flows)
 			e.ebpf.opened.Store(dp)
 			e.ebpf.err.Store(nil)
 			return
 		}
+		flows.Close()
 		_ = dp.Close() // return the first error
 	}
 	e.ebpf.err.Store(&err)
@@ -58,6 +64,7 @@ func (e *Engine) openDatapath() {
 
 func (e *Engine) closeDatapath() {
 	if dp := e.ebpf.opened.Swap(nil); dp != nil {
+		e.ebpf.flows.Load().Close()
 		if err := dp.Close(); err != nil {
 			e.log.Error("close the data path", "err", err)
 		}
@@ -129,7 +136,10 @@ func (e *Engine) programs(ep endpoint.Endpoint) []object {
 	return []object{{
 		kind: kindPolicy, name: name, where: endpoint.InHost,
 		ensure: func(context.Context) error { return e.policy.SetEndpoint(entry) },
-		remove: func(context.Context) error { return e.policy.RemoveEndpoint(entry) },
+		remove: func(context.Context) error {
+			defer e.ebpf.flows.Load().Unwatch(entry.ID, true)
+			return e.policy.RemoveEndpoint(entry)
+		},
 		check: func(context.Context) (faults []endpoint.Fault, err error) {
 			problems, err := e.policy.CheckEndpoint(ep.Address)
 			for _, problem := range problems {

@@ -36,7 +36,7 @@ func (e *Engine) openPolicy(dp *datapath.Datapath) error {
 
 // enforcedEndpoint describes an endpoint for package enforcer.
 func (e *Engine) enforcedEndpoint(ep endpoint.Endpoint) enforcer.Endpoint {
-	out := enforcer.Endpoint{Endpoint: policyEndpoint(ep), ID: datapath.Identity(ep.Generation), Probes: e.cfg.NodeProbes == endpoint.Allow, Own: string(ep.Policy)}
+	out := enforcer.Endpoint{Endpoint: policyEndpoint(ep), ID: datapath.Identity(ep.Generation), Generation: ep.Generation, Probes: e.cfg.NodeProbes == endpoint.Allow, Own: string(ep.Policy)}
 	if ep.IfName == "eth0" { // Kubernetes policies apply to a pod's first network
 		out.Pod = ep.Pod.UID
 	}

@@ -91,6 +91,7 @@ func (e *Engine) Health(context.Context) api.Health {
 		}
 	}
 	h.Causes = append(h.Causes, e.shareCauses()...)
+	h.Causes = append(h.Causes, e.flowCauses()...)
 	h.Ready = true
 	for _, c := range h.Causes {
 		h.Ready = h.Ready && !c.Blocks

@@ -72,6 +72,7 @@ func (e *Engine) collectDatapath(dp *datapath.Datapath, to metrics.Scrape) {
 	for reason, n := range reasons {
 		to.Send("mknet_policy_packets_total", float64(n), reason.String())
 	}
+	to.Send("mknet_flow_records_lost_total", float64(e.ebpf.flows.Load().Lost()))
 	var c datapath.Collected
 	if last := e.ebpf.collected.Load(); last != nil {
 		c = *last

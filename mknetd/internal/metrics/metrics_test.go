@@ -47,7 +47,7 @@ func (s *source) Collect(to Scrape) {
 	to.Pump(s.pump)
 	for _, name := range []string{
 		"mknet_endpoints", "mknet_degraded_endpoints", "mknet_bound_endpoints", "mknet_pool_addresses", "mknet_deferred_dels", "mknet_deferred_del_oldest_age_seconds",
-		"mknet_conntrack_entries", "mknet_conntrack_limit_entries", "mknet_connections_largest_share_ratio", "mknet_policy_packets_total", "mknet_policy_flow_entries", "mknet_policy_flow_largest_share_ratio", "mknet_datapath_packets_total", "mknet_datapath_bytes_total",
+		"mknet_conntrack_entries", "mknet_conntrack_limit_entries", "mknet_connections_largest_share_ratio", "mknet_policy_packets_total", "mknet_flow_records_lost_total", "mknet_policy_flow_entries", "mknet_policy_flow_largest_share_ratio", "mknet_datapath_packets_total", "mknet_datapath_bytes_total",
 		"mknet_conntrack_evicted_entries_total", "mknet_policy_flow_overflow_entries",
 	} {
 		to.Send(name, 3, called(name).Labels...)

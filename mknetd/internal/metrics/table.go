@@ -48,6 +48,7 @@ var Table = []Metric{
 	{"mknet_egress_info", Gauge, []string{"link", "address"}, "Always 1; the labels have the egress interface. Absent if there is none.", ""},
 	{"mknet_endpoints", Gauge, []string{"mode", "state"}, "Endpoints by mode and state.", "6"},
 	{"mknet_faults_found_total", Counter, []string{"kind", "by"}, "Differences between kernel objects and their records, by kind of object and by finder: check, audit or doctor. Each check counts them again.", "kind: about 25, by: 3"},
+	{"mknet_flow_records_lost_total", Counter, nil, "Flow records that found no room in the kernel's buffer.", ""},
 	{"mknet_health_causes", Gauge, []string{"code", "blocks"}, "Reasons why mknetd is not ready or only partly works, as GET /v1/daemon/health has them.", "code: about 10"},
 	{"mknet_policy_flow_entries", Gauge, nil, "Entries of admitted flows, as last collected (every 30 s); 262,144 fit, two for each flow.", ""},
 	{"mknet_policy_flow_largest_share_ratio", Gauge, nil, "Largest part of its share of these entries that an endpoint uses for TCP, or of its hard limit. At 1, replies to its new or idle connections may be dropped.", ""},

@@ -1,0 +1,167 @@
+package cli
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/netip"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	specapi "mknet/spec/api"
+	"mknet/spec/client"
+	"mknet/spec/policy"
+	"mknet/spec/textfile"
+)
+
+const flowsHelp = `Flows shows each allowed and denied flow, and each denied DNS query, with the domain
+name and the rule. ENDPOINT is a pod, a container ID, an address or the beginning of a
+generation. It may be deleted already. Without it, flows shows all endpoints.
+
+mknetd records an endpoint if it has a policy of its own, a rule with a name, or
+egressDefault: reject. With "flows.record: all" in its configuration it records all.
+A line "lost" counts missing records.
+
+  mknetd flows vm1 --follow
+  mknetd flows --verdict deny --since 10m -o json
+  mknetd flows vm1 --suggest > vm1.yaml
+` + exitHelp
+
+// flowFlags are the flags of `mknetd flows`.
+type flowFlags struct {
+	req               specapi.FlowRequest
+	since, peer, form string
+	suggest, denied   bool
+}
+
+func (p *Program) flowsCommand() *cobra.Command {
+	var f flowFlags
+	cmd := asking(&cobra.Command{
+		Use: "flows [ENDPOINT]", Short: "show allowed and denied flows, or suggest a policy", Args: cobra.MaximumNArgs(1), Long: flowsHelp,
+	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
+		if err := f.parse(args); err != nil {
+			return err
+		}
+		if f.suggest {
+			return p.suggestPolicy(cmd.Context(), c, f.req, f.denied)
+		}
+		return p.showFlows(cmd.Context(), c, f.req, f.form == "json")
+	})
+	flags := cmd.Flags()
+	flags.BoolVarP(&f.req.Wait, "follow", "f", false, "wait for new flows, until the endpoint is deleted")
+	flags.StringVar(&f.since, "since", "", "only flows since then: 10m, or 2026-01-31T12:00:00Z")
+	flags.StringVar(&f.req.Verdict, "verdict", "", "only allow or deny")
+	flags.StringVar(&f.req.Direction, "direction", "", "only egress or ingress")
+	flags.StringVar(&f.req.Protocol, "proto", "", "only tcp, udp, icmp, dns or a number")
+	flags.StringVar(&f.peer, "peer", "", "only this address or CIDR")
+	flags.Uint16Var(&f.req.Port, "port", 0, "only this destination port")
+	flags.StringVar(&f.req.Name, "name", "", "only this domain name, or '*.example.org'")
+	flags.StringVarP(&f.form, "output", "o", "table", "table, or json for one object a line")
+	flags.BoolVar(&f.suggest, "suggest", false, "print the smallest policy for the allowed flows")
+	flags.BoolVar(&f.denied, "with-denied", false, "with --suggest: allow the denied flows too")
+	return cmd
+}
+
+func (f *flowFlags) parse(args []string) (err error) {
+	f.req.Endpoint = strings.Join(args, "")
+	switch {
+	case f.req.Endpoint == "" && (f.suggest || len(args) > 0):
+		return errors.New("the name of an endpoint is needed (see mknetd endpoints)")
+	case f.form != "table" && f.form != "json":
+		return fmt.Errorf("--output %q: must be table or json", f.form)
+	case f.suggest && (f.req.Wait || f.form == "json" || f.req.Verdict != ""):
+		return errors.New("--suggest does not go with --follow, --output or --verdict")
+	case f.denied && !f.suggest:
+		return errors.New("--with-denied needs --suggest")
+	}
+	if ago, bad := time.ParseDuration(f.since); bad == nil && ago >= 0 {
+		f.req.Since = time.Now().Add(-ago)
+	} else if f.req.Since, err = time.Parse(time.RFC3339, f.since); err != nil && f.since != "" {
+		return fmt.Errorf("--since %q: must be like 10m or 2026-01-31T12:00:00Z", f.since)
+	}
+	if a, bad := netip.ParseAddr(f.peer); bad == nil {
+		f.req.Peer = netip.PrefixFrom(a, a.BitLen())
+	} else if f.req.Peer, err = netip.ParsePrefix(f.peer); err != nil && f.peer != "" {
+		return fmt.Errorf("--peer %q: must be an address or a CIDR; for a domain name use --name", f.peer)
+	}
+	return nil
+}
+
+func (p *Program) showFlows(ctx context.Context, c *client.Client, req specapi.FlowRequest, asJSON bool) error {
+	out, away, shown := bufio.NewWriter(p.Stdout), false, 0
+	for {
+		err := c.Flows(ctx, req, func(page specapi.FlowPage) error {
+			for _, f := range page.Flows {
+				if !asJSON {
+					fmt.Fprintln(out, flowLine(f, req.Endpoint == ""))
+				} else if err := json.NewEncoder(out).Encode(f); err != nil {
+					return err
+				}
+			}
+			req.After, away, shown = page.Next, false, shown+len(page.Flows)
+			err := out.Flush()
+			if page.Ended && !page.More {
+				fmt.Fprintf(p.Stderr, "mknetd: %q is deleted, or no longer recorded (see mknetd flows --help)\n", req.Endpoint)
+			}
+			return err
+		})
+		if err == nil && shown == 0 && !asJSON {
+			fmt.Fprintln(p.Stderr, "mknetd: no flow matches")
+		}
+		restarts := errors.Is(err, client.ErrUnreachable) || specapi.CodeOf(err) == specapi.Unavailable
+		if !restarts || !req.Wait || req.After == "" || ctx.Err() != nil {
+			return err
+		}
+		if !away {
+			fmt.Fprintln(p.Stderr, "mknetd: waiting for the daemon; the kernel goes on recording")
+		}
+		away = true
+		time.Sleep(200 * time.Millisecond)
+	}
+}
+
+// flowLine has fixed columns, because a table that follows cannot know its later lines.
+func flowLine(f specapi.Flow, withEndpoint bool) string {
+	line := f.Time.Local().Format(time.Stamp) + " "
+	if withEndpoint {
+		name := f.Endpoint
+		if len(name) == 64 && !strings.Contains(name, "/") { // a runtime's container ID
+			name = name[:12]
+		}
+		line += fmt.Sprintf("%-16s ", cmp.Or(textfile.Visible(name), "-"))
+	}
+	if f.Verdict == specapi.FlowsLost {
+		why := "the endpoint had used up its share of the kernel's buffer"
+		if f.Note == specapi.FlowsExpired {
+			why = "newer ones have replaced them"
+		}
+		return line + fmt.Sprintf("lost  %d records: %s", f.Count, why)
+	}
+	line += fmt.Sprintf("%-5s %-4s %-21s %-20s %s", f.Verdict, f.Protocol, flowPeer(f), cmp.Or(f.Name, "-"), textfile.Visible(f.Rule))
+	if f.Note != "" {
+		line += " (" + f.Note + ")"
+	}
+	if len(f.OtherNames) > 0 {
+		line += " (same address: " + strings.Join(f.OtherNames, " ") + ")"
+	}
+	return line
+}
+
+func flowPeer(f specapi.Flow) string {
+	switch ingress := f.Direction == policy.Ingress.String(); {
+	case f.Protocol == specapi.FlowDNS:
+		return f.QueryType
+	case ingress && f.Port != 0:
+		return fmt.Sprintf(":%d<-%s", f.Port, f.Peer)
+	case ingress:
+		return "<-" + f.Peer.String()
+	case f.Port != 0:
+		return netip.AddrPortFrom(f.Peer, f.Port).String()
+	}
+	return f.Peer.String()
+}

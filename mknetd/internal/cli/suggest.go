@@ -1,0 +1,75 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"mknet/mknetd/internal/suggest"
+	specapi "mknet/spec/api"
+	"mknet/spec/client"
+	"mknet/spec/endpoint"
+	"mknet/spec/policy"
+)
+
+// maxLeftOut limits the comments about flows that a suggestion does not allow.
+const maxLeftOut = 50
+
+func (p *Program) suggestPolicy(ctx context.Context, c *client.Client, req specapi.FlowRequest, withDenied bool) error {
+	var rules suggest.Policy
+	var lost uint64
+	leftOut := map[string]bool{}
+	err := c.Flows(ctx, req, func(page specapi.FlowPage) error {
+		for _, f := range page.Flows {
+			if f.Verdict == specapi.FlowsLost {
+				lost += f.Count
+				continue
+			}
+			// A probe needs no rule. In the middle of a connection, nobody knows who began it.
+			wanted := (withDenied || f.Verdict == specapi.FlowAllowed) && f.Note != specapi.FlowMidstream
+			if f.Rule != policy.ProbeAllowed.String() && !(wanted && rules.Allow(f)) {
+				leftOut[strings.Join(strings.Fields(fmt.Sprintln(f.Verdict, f.Protocol, flowPeer(f), f.Name, f.Note)), " ")] = true
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	text := rules.YAML()
+	if lost > 0 {
+		warning := fmt.Sprintf("warning: %d records were lost, so this policy may allow too little\n", lost)
+		fmt.Fprint(p.Stderr, "mknetd: ", warning)
+		text = "# " + warning + text
+	}
+	for i, line := range slices.Sorted(maps.Keys(leftOut)) {
+		if i == maxLeftOut {
+			text += fmt.Sprintf("# left out: %d more\n", len(leftOut)-i)
+			break
+		}
+		text += "# left out: " + line + "\n"
+	}
+	if _, err := io.WriteString(p.Stdout, text); err != nil {
+		return err
+	}
+	if err := checkSuggestion(text); err != nil {
+		return &exitError{status: ExitDiffers, err: fmt.Errorf("the policy is too large; shorten it with wildcards or wider CIDRs: %w", err)}
+	}
+	return nil
+}
+
+func checkSuggestion(text string) error {
+	own, err := policy.ParseOwn([]byte(text))
+	if err != nil {
+		return err
+	}
+	compact, err := json.Marshal(own.Spec)
+	if len(compact) > endpoint.MaxPolicyBytes {
+		return fmt.Errorf("it has %d bytes, at most %d fit", len(compact), endpoint.MaxPolicyBytes)
+	}
+	return err
+}

@@ -1,0 +1,29 @@
+package config
+
+import "path/filepath"
+
+// Values of flows.record.
+const (
+	RecordSandboxes = "sandboxes"
+	RecordAll       = "all"
+	RecordNone      = "none"
+)
+
+// Flows configures the record of flows.
+type Flows struct {
+	Record  string `json:"record" example:"all" doc:"endpoints for mknetd flows: all, none, or sandboxes (those with a policy of their own, a domain name or egressDefault reject)"`
+	File    string `json:"file" example:"/var/log/mknet/flows.jsonl" doc:"file that gets all flow records as JSON lines"`
+	FileMiB int    `json:"fileMegabytes" example:"500" doc:"size in MiB at which mknetd renames that file to FILE.old"`
+}
+
+func (c Flows) check(f *faults) {
+	if c.Record != RecordSandboxes && c.Record != RecordAll && c.Record != RecordNone {
+		f.add("flows.record", "%q must be sandboxes, all or none", c.Record)
+	}
+	if c.File != "" && (!filepath.IsAbs(c.File) || filepath.Clean(c.File) != c.File) {
+		f.add("flows.file", "%q must be a clean absolute path", c.File)
+	}
+	if c.FileMiB < 1 || c.FileMiB > 1<<20 {
+		f.add("flows.fileMegabytes", "%d must be from 1 to %d", c.FileMiB, 1<<20)
+	}
+}

@@ -1,0 +1,75 @@
+package guests
+
+import (
+	"net"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/net/dns/dnsmessage"
+
+	"mknet/tests/netlab"
+	"mknet/tests/node"
+)
+
+// A second guest gets the policy that was suggested for the first.
+func TestFlowsSuggestAPolicy(t *testing.T) {
+	n := node.New(t, pools)
+	long := strings.Repeat("long-label.", 20) + "example"
+	zone := map[string][]string{"a.example": {"203.0.113.1"}, "b.example": {"203.0.113.1"}, long: {"10.200.0.1"}, "unused.example": {"203.0.113.3"}}
+	n.Internet.Run(t, "sh", "-ec", "for a in 203.0.113.1 203.0.113.2 203.0.113.3 10.200.0.1; do ip addr add $a dev lo; done")
+	netlab.ServeDNS(t, n.Internet, netlab.InternetAddr+":53", netlab.DNSZone(0, func(name string) []string { return zone[name] }))
+	netlab.ServeTCP(t, n.Internet, ":80")
+	netlab.ServeTCP(t, n.Internet, ":81")
+	resolve := func(w *workload, want dnsmessage.RCode, names ...string) {
+		var c net.Conn
+		var err error
+		w.Do(t, func() { c, err = net.Dial("udp4", netlab.InternetAddr+":53") })
+		must(t, err)
+		defer c.Close()
+		for _, name := range names {
+			if replies, err := netlab.AskDNS(c, netlab.DNSQuery(name, dnsmessage.TypeA)); err != nil || replies[0].RCode != want {
+				t.Fatalf("%q: %v, %v, want %s", name, replies, err, want)
+			}
+		}
+	}
+	work := func(w *workload) {
+		resolve(w, dnsmessage.RCodeSuccess, "a.example", "b.example", long)
+		for _, to := range []string{"203.0.113.1:80", "10.200.0.1:80", "203.0.113.2:81"} {
+			netlab.MustConnect(t, w.Namespace, to)
+		}
+	}
+	first, second := boot(t, n, "veth", "first", nil), boot(t, n, "tap", "second", nil)
+	confine(t, n, "first", `egress: [{to: [{domain: "*", private: true}, {cidr: 0.0.0.0/0}]}]`)
+	n.StartNames(t)
+	work(first)
+	must(t, first.cni(t, n, "DEL"))
+	suggested := netlab.Run(t, n.Daemon, "flows", "first", "--suggest", "--config", n.Config)
+	contains(t, suggested, `{domain: "a.example"}`, `{domain: "`+long+`", private: true}`, "{cidr: 203.0.113.2/32}")
+	confine(t, n, "second", suggested)
+	work(second)
+	if again := netlab.Run(t, n.Daemon, "flows", "second", "--suggest", "--config", n.Config); again != suggested {
+		t.Errorf("the same work suggests\n%s\nand\n%s", suggested, again)
+	}
+
+	shared := flowsOf(t, n, "second")[0]
+	if names := append(shared.OtherNames, shared.Name); !slices.Equal(slices.Sorted(slices.Values(names)), []string{"a.example", "b.example"}) {
+		t.Errorf("the shared address has the names %q", names)
+	}
+	resolve(second, dnsmessage.RCodeNameError, "unused.example", "\x1b[2J\n\xff.example")
+	netlab.MustNotConnect(t, second.Namespace, "10.200.0.1:81")
+	netlab.MustNotConnect(t, second.Namespace, "203.0.113.3:80")
+	const escaped = `\027\0912j\010\255.example`
+	wantFlows(t, n, "second", map[string]int{
+		"allow egress tcp 203.0.113.1:80 " + shared.Name + " endpoint egress[0]": 1,
+		"allow egress tcp 10.200.0.1:80 " + long + " endpoint egress[0]":         1,
+		"allow egress tcp 203.0.113.2:81 endpoint egress[1]":                     1,
+		"deny egress dns A unused.example endpoint default":                      1,
+		"deny egress dns A " + escaped + " endpoint default":                     1,
+		"deny egress tcp 10.200.0.1:81 " + long + " endpoint default":            1,
+		"deny egress tcp 203.0.113.3:80 endpoint default":                        1,
+	})
+	contains(t, mknetd(n, "flows", "second"), escaped)
+	contains(t, mknetd(n, "flows", "second", "--suggest"), suggested, "# left out: deny dns A "+escaped, "# left out: deny tcp 203.0.113.3:80")
+	contains(t, mknetd(n, "flows", "second", "--suggest", "--with-denied"), "{cidr: 203.0.113.3/32}", "{from: 80, to: 81}")
+}
