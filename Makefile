@@ -24,7 +24,7 @@ TESTS     := ./tests/crash ./tests/e2e ./tests/pods ./tests/conformance ./mknetd
 CHURN ?=
 SEED  ?=
 
-.PHONY: help daily load attack build build-demo build-crash build-tests reference setup bpf-tools generate demo test fresh race race-unit lint fuzz crash callers compat conformance multikernel twokernel bench bench-pump bench-pods bench-policy bench-node install uninstall deb dist try-deb systemd image manifest containerd2 kubernetes clean
+.PHONY: help daily load attack build build-demo build-crash build-tests reference setup bpf-tools generate demo test fresh race race-unit lint fuzz crash callers compat conformance multikernel twokernel bench bench-pump bench-pods bench-policy bench-node bench-sandbox install uninstall deb dist try-deb systemd image manifest containerd2 kubernetes clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -156,7 +156,7 @@ twokernel: setup build-demo ## run the demo and its tests on two real kernels in
 	GUEST=$(CURDIR)/bin/twokernel MKNET_REQUIRE=all go test -tags twokernel $(TESTFLAGS) -count 1 -run 'TestQEMU|TestPages' ./tests/guests ./tests/docs
 	@bin/tools/demo kernels
 
-bench: bench-pump bench-pods bench-policy bench-node ## every benchmark
+bench: bench-pump bench-pods bench-policy bench-node bench-sandbox ## every benchmark
 
 bench-pump: setup build ## measure the packet pump and other programs; BENCH_OUT=DIR writes pump.json
 	@scripts/setup.sh tests/bench/packages.txt
@@ -174,6 +174,9 @@ bench-policy: setup build ## measure the cost of policies, iptables and nft; BEN
 
 bench-node: setup build reference ## measure ADD and DEL of pods and children, and of ptp; BENCH_OUT=DIR writes node.json
 	go run ./tests/bench node
+
+bench-sandbox: setup build ## measure rules by name, policy set and flow records; BENCH_OUT=DIR writes sandbox.json
+	go run ./tests/bench/sandbox
 
 install: build ## install and start mknet; you can set DESTDIR and PREFIX
 	deploy/install.sh

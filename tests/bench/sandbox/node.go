@@ -1,0 +1,123 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"os"
+	"os/exec"
+	"time"
+
+	"github.com/prometheus/procfs"
+	"golang.org/x/sys/unix"
+
+	"mknet/spec/api"
+	"mknet/spec/client"
+	"mknet/spec/endpoint"
+	"mknet/tests/bench/report"
+	"mknet/tests/netlab"
+	"mknet/tests/process"
+)
+
+// nodeCommand is the argument of a private host.
+const nodeCommand = "node"
+
+const configFile = "/run/config.yaml"
+
+// The pods that send traffic.
+const (
+	byName     = "by-name"
+	byCIDR     = "by-cidr"
+	unconfined = "unconfined"
+)
+
+var policies = map[string]endpoint.Policy{
+	byName: allowing(`{"domain":"*.bench.example","private":true}`),
+	byCIDR: allowing(`{"cidr":"` + servers + `"}`),
+}
+
+func allowing(peers string) endpoint.Policy {
+	return endpoint.Policy(`{"egressDefault":"reject","egress":[{"protocol":"tcp","ports":[{"port":80}],"to":[` + peers + `]}]}`)
+}
+
+type request struct {
+	Do, Pod         string
+	Count           int
+	Program, Config string // for start
+}
+
+// node is a private host with mknetd, the resolver and an internet.
+type node struct {
+	program          string
+	daemon, resolver *process.Process
+	client           *client.Client
+	listener         int // of all servers
+	pods             map[string]*pod
+	filled           []endpoint.Generation
+	unique           int // last number of a new name
+}
+
+func (n *node) answer(r request) (report.Sample, error) {
+	s := report.Sample{}
+	switch r.Do {
+	case "start":
+		return s, n.start(r)
+	case "fill":
+		return s, n.fill(r.Count, s)
+	case "set":
+		return s, n.set(r.Count, s)
+	case "set-many":
+		return s, n.setMany(r.Count, s)
+	}
+	p, err := n.pod(r.Pod)
+	if err != nil {
+		return nil, err
+	}
+	measure := map[string]func(*pod, int, report.Sample) error{"first": n.first, "query": n.query, "connect": n.connect, "reject": n.reject}[r.Do]
+	return s, measure(p, r.Count, s)
+}
+
+func (n *node) start(r request) (err error) {
+	n.program, n.pods, n.unique = r.Program, map[string]*pod{}, knownNames
+	config := r.Config + "pools: [{name: pods, prefix: 10.88.0.0/16}]\nnames: {rate: 0, servers: [" + netlab.InternetAddr + "]}\n"
+	if err := errors.Join(netlab.AddUplink(), n.serveInternet(), os.WriteFile(configFile, []byte(config), 0o600), n.startDaemon()); err != nil {
+		return err
+	}
+	if n.client, err = client.New(api.DefaultSocket); err != nil {
+		return err
+	}
+	n.resolver, err = process.Start("/run/names.log", exec.Command(n.program, "names", "--config", configFile))
+	return err
+}
+
+func (n *node) startDaemon() (err error) {
+	n.daemon, err = process.StartReady("/run/mknetd.log", exec.Command(n.program, "serve", "--config", configFile), process.Answers(api.DefaultSocket))
+	return err
+}
+
+func (n *node) add(name string, policy endpoint.Policy) (endpoint.Generation, error) {
+	if err := netlab.MakeNamespace(name); err != nil {
+		return endpoint.Generation{}, err
+	}
+	ep, err := n.client.CreateEndpoint(context.Background(), api.CreateRequest{
+		Attachment: endpoint.Attachment{Network: "bench", ContainerID: name, IfName: "eth0"},
+		Mode:       endpoint.Veth, NetnsPath: "/run/netns/" + name, IPMasq: true, Policy: policy,
+	}, nil)
+	return ep.Generation, err
+}
+
+// spent returns the CPU time of a program and its running children.
+func spent(p *process.Process) (sum time.Duration) {
+	all, _ := procfs.AllProcs()
+	for _, each := range all {
+		if stat, err := each.Stat(); err == nil && (each.PID == p.Process.Pid || stat.PPID == p.Process.Pid) {
+			sum += clock(int32(^each.PID<<3 | 2)) // as clock_getcpuclockid(3); /proc counts only ticks
+		}
+	}
+	return sum
+}
+
+func clock(id int32) time.Duration {
+	var t unix.Timespec
+	_ = unix.ClockGettime(id, &t) // 0 for a process that has ended
+	return time.Duration(t.Nano())
+}
