@@ -141,10 +141,16 @@ __noinline int layers(struct question *q, __u32 dir)
 	return -NO_TABLE;
 }
 
-/* about makes q a question about this peer and port. */
-static __noinline struct question *about(struct question *q, __be32 peer, __u32 key, __u64 kept)
+/* Not inlined, to save stack. Linux 6.1 lets no function return a pointer to the stack. */
+static __noinline void set_question(struct question *q, __be32 peer, __u32 key, __u64 kept)
 {
 	*q = (struct question){.self = q->self, .peer = peer, .key = key, .class = class_of(peer), .kept = kept};
+}
+
+/* about makes q a question about this peer and port. */
+static __inline_always struct question *about(struct question *q, __be32 peer, __u32 key, __u64 kept)
+{
+	set_question(q, peer, key, kept);
 	return q;
 }
 
