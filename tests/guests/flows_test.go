@@ -79,9 +79,10 @@ func wantLines(t *testing.T, path string, flows []api.Flow) {
 }
 
 func TestFlowsOfEveryMode(t *testing.T) {
+	const metadata = "203.0.113.80"
 	dir := t.TempDir()
-	n := node.New(t, pools, "flows.file: "+dir+"/file")
-	open := keys{"podAccess": "allow"}
+	n := node.New(t, pools, "flows.file: "+dir+"/file", "metadataAddresses: ["+metadata+"]")
+	open := keys{"podAccess": "allow", "hostAccess": "deny"}
 	pod := boot(t, n, "veth", "pod", open)
 	contains(t, mknetd(n, "flows", "pod"), "is not recorded", "mknetd policy set", "flows.record: all", "exit status 4")
 	if pins, _ := filepath.Glob("/sys/fs/bpf/*/maps/record_*"); len(pins) > 0 {
@@ -99,6 +100,10 @@ func TestFlowsOfEveryMode(t *testing.T) {
 			want[strings.Replace(line, "PEER", peer, 1)] = 2
 		}
 	}
+	closed := []string{netlab.HostAddr + ":7", metadata + ":7"}
+	for _, to := range closed {
+		want["deny egress udp "+to+" firewall"] = 2
+	}
 	var all []*workload
 	for _, kind := range append(endpoint.Modes(), "clone") {
 		all = append(all, boot(t, n, string(kind), "w-"+string(kind), open))
@@ -107,6 +112,9 @@ func TestFlowsOfEveryMode(t *testing.T) {
 	traffic := func() {
 		for _, w := range all {
 			sendTo(t, listenUDP(t, pod.Namespace, 0), w.addr()+":9", 3)
+			for _, to := range closed {
+				sendTo(t, listenUDP(t, w.Namespace, 0), to, 3)
+			}
 			for peer := range peers {
 				c := listenUDP(t, w.Namespace, 0)
 				sendTo(t, c, peer+":7", 3)

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"mknet/mknetd/internal/flowlog"
 	"mknet/mknetd/internal/suggest"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
@@ -30,7 +31,7 @@ func (p *Program) suggestPolicy(ctx context.Context, c *client.Client, req speca
 				continue
 			}
 			// A probe needs no rule. In the middle of a connection, nobody knows who began it.
-			wanted := (withDenied || f.Verdict == specapi.FlowAllowed) && f.Note != specapi.FlowMidstream
+			wanted := (withDenied || f.Verdict == specapi.FlowAllowed) && f.Note != specapi.FlowMidstream && f.Rule != flowlog.FirewallRule
 			if f.Rule != policy.ProbeAllowed.String() && !(wanted && rules.Allow(f)) {
 				leftOut[strings.Join(strings.Fields(fmt.Sprintln(f.Verdict, f.Protocol, flowPeer(f), f.Name, f.Note)), " ")] = true
 			}

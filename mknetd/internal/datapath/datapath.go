@@ -325,6 +325,7 @@ func byName(p *bpf.ProgramPrograms) map[string]*ebpf.Program {
 		"host_ingress":   p.HostIngress,
 		"reassembled":    p.Reassembled,
 		"listed":         p.Listed,
+		"refused":        p.Refused,
 		"rejects":        p.Rejects,
 		"for_resolver":   p.ForResolver,
 		"query_too_soon": p.QueryTooSoon,

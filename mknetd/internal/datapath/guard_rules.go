@@ -61,7 +61,8 @@ var (
 )
 
 // addTo adds the guard's chains to our table. The chain that clears packets is the last.
-func (g *Guard) addTo(t nft.Table) nft.Table {
+// record writes the flow record of a refused packet.
+func (g *Guard) addTo(record rule, t nft.Table) nft.Table {
 	if g == nil {
 		return t
 	}
@@ -72,8 +73,8 @@ func (g *Guard) addTo(t nft.Table) nft.Table {
 	unmark := join(nft.MarkHas(g.MasqMask, g.MasqValue), masqueraded, nft.ClearMark(g.MasqMask))
 	t.Set = append([]netip.Addr{}, g.Metadata...)
 	t.Chains = append(t.Chains, []nft.Chain{
-		{Name: "metadata", Hook: nft.Prerouting, Priority: beforeDNAT, Rules: metadataRules()},
-		{Name: "release", Hook: nft.Prerouting, Priority: afterDNAT, Rules: releaseRules()},
+		{Name: "metadata", Hook: nft.Prerouting, Priority: beforeDNAT, Rules: metadataRules(record)},
+		{Name: "release", Hook: nft.Prerouting, Priority: afterDNAT, Rules: releaseRules(record)},
 		{Name: "unpublished", Hook: nft.Forward, Priority: beforePolicy, Rules: g.unpublishedRules()},
 		{Name: "checked-input", Hook: nft.Input, Priority: afterSecurity, Rules: []rule{
 			join(fromWith(endpoint.GroupHostDeny), unchecked(g.SenderChecked)),
@@ -97,18 +98,18 @@ func (g *Guard) addTo(t nft.Table) nft.Table {
 
 // metadataRules reject, so that programs that look for a cloud need not wait for a timeout.
 // The kernel sends no error about a held packet.
-func metadataRules() []rule {
+func metadataRules(record rule) []rule {
 	const portUnreachable = 3
 	reject := rule{&expr.Counter{}, &expr.Reject{Type: unix.NFT_REJECT_ICMP_UNREACH, Code: portUnreachable}}
 	return slices.Concat(
 		[]rule{join(nft.Not(fromWith(endpoint.GroupNoMetadata)), accept), join(nft.Not(newFlow), accept)},
 		leaveDNS,
-		[]rule{join(nft.InSet(nft.Destination), release, reject)})
+		[]rule{join(nft.InSet(nft.Destination), record, release, reject)})
 }
 
 // releaseRules release held packets, and close the host in the same chain. The kernel runs
 // a chain as a whole, but a flush may come between this one and INPUT.
-func releaseRules() []rule {
+func releaseRules(record rule) []rule {
 	const echoRequest = 8
 	held := join(rule{nft.Meta(expr.MetaKeyPKTTYPE), nft.Equal([]byte{unix.PACKET_MULTICAST})},
 		nft.Not(nft.InPrefix(nft.Destination, netip.MustParsePrefix("224.0.0.0/3"))))
@@ -122,7 +123,7 @@ func releaseRules() []rule {
 			join(nft.Protocol(unix.IPPROTO_ICMP), nft.Header(unix.NFT_PAYLOAD_TRANSPORT_HEADER, 0, []byte{echoRequest}), accept),
 		},
 		leaveDNS,
-		[]rule{join(fromWith(endpoint.GroupHostDeny), toHost, refuse)})
+		[]rule{join(fromWith(endpoint.GroupHostDeny), toHost, record, refuse)})
 }
 
 // unpublishedRules close masqueraded pods to all but the host and its endpoints.

@@ -10,8 +10,8 @@ func TestVerifierCost(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(costs) != 13 {
-		t.Errorf("costs of %d programs, want 13", len(costs))
+	if len(costs) != 14 {
+		t.Errorf("costs of %d programs, want 14", len(costs))
 	}
 	for _, c := range costs {
 		t.Log(c)

@@ -35,6 +35,7 @@ var remedies = map[string]string{
 	"pod-pool-overlap":   "remove that route or address, or configure another pool",
 	"policy-not-applied": "correct the documents in /etc/mknetd/policy.d, or in a cluster with kubectl",
 	"connection-share":   "look where they go: conntrack -L -s ADDRESS; if it needs them, use more server addresses or raise net.netfilter.nf_conntrack_max",
+	"flow-records":       "make room, or correct flows.file; mknetd then writes the records that its history still has",
 	"flow-limit":         "look where they go: mknetd bpf dump policy_conntrack",
 	api.CauseNotJoined:   "see mknetd's log: kubectl -n kube-system logs -l app=mknet --prefix",
 	"ports-lost":         portsLostRemedy,

@@ -104,7 +104,7 @@ func (l *lab) send(from, flows int) *flowring.Record {
 		l.sent++
 		l.kernel.ring = append(l.kernel.ring, flowring.Record{
 			Endpoint: l.id(from), Peer: netip.MustParseAddr("192.0.2.1"), OwnPort: l.sent, PeerPort: 443, Protocol: 6,
-			UnixNano: time.Now().UnixNano(), Reason: policy.GroupPass, Legend: l.legend, Name: []byte("example.org"),
+			UnixNano: time.Now().UnixNano(), Reason: policy.GroupPass, Legend: l.legend, Name: []byte("example.org"), SharedAddress: true,
 		})
 	}
 	return &l.kernel.ring[len(l.kernel.ring)-1]

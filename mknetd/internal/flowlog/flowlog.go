@@ -169,7 +169,7 @@ func (l *Log) drainLocked() error {
 	shared := map[destination][]string{}
 	h.ring = h.kernel.Peek(func(r *flowring.Record) {
 		var others []string
-		if len(r.Name) > 0 && r.Flags&flowring.Query == 0 {
+		if r.SharedAddress {
 			to := destination{r.Endpoint, r.Peer}
 			names, known := shared[to]
 			if !known {

@@ -20,6 +20,9 @@ type legend struct {
 // legends are by a hash of their text, so that the next mknetd finds the same numbers.
 type legends map[uint32]*legend
 
+// FirewallRule is the rule of a flow to the host or the metadata service that no policy can allow.
+const FirewallRule = "firewall"
+
 var tierNames = [policy.Tiers]string{"NetworkACL", "SecurityGroup", "ClusterNetworkPolicy(Admin)", "NetworkPolicy", "ClusterNetworkPolicy(Baseline)"}
 
 func (all legends) add(tiers []policy.Rules) uint32 {
@@ -47,6 +50,9 @@ func (all legends) add(tiers []policy.Rules) uint32 {
 
 // rule names the rule that decided.
 func (all legends) rule(r *flowring.Record) string {
+	if r.Reason == flowring.Firewall {
+		return FirewallRule
+	}
 	tier, ok := r.Reason.Tier()
 	if !ok {
 		return r.Reason.String()

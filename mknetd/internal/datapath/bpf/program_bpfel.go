@@ -252,6 +252,7 @@ const (
 	ProgramProgQueryTooSoon     = "query_too_soon"
 	ProgramProgReassembled      = "reassembled"
 	ProgramProgReassembledStub  = "reassembled_stub"
+	ProgramProgRefused          = "refused"
 	ProgramProgRejects          = "rejects"
 	ProgramProgRejectsStub      = "rejects_stub"
 	ProgramProgToChild          = "to_child"
@@ -322,6 +323,7 @@ type ProgramProgramSpecs struct {
 	QueryTooSoon    *ebpf.ProgramSpec `ebpf:"query_too_soon"`
 	Reassembled     *ebpf.ProgramSpec `ebpf:"reassembled"`
 	ReassembledStub *ebpf.ProgramSpec `ebpf:"reassembled_stub"`
+	Refused         *ebpf.ProgramSpec `ebpf:"refused"`
 	Rejects         *ebpf.ProgramSpec `ebpf:"rejects"`
 	RejectsStub     *ebpf.ProgramSpec `ebpf:"rejects_stub"`
 	ToChild         *ebpf.ProgramSpec `ebpf:"to_child"`
@@ -508,6 +510,7 @@ type ProgramPrograms struct {
 	QueryTooSoon    *ebpf.Program `ebpf:"query_too_soon"`
 	Reassembled     *ebpf.Program `ebpf:"reassembled"`
 	ReassembledStub *ebpf.Program `ebpf:"reassembled_stub"`
+	Refused         *ebpf.Program `ebpf:"refused"`
 	Rejects         *ebpf.Program `ebpf:"rejects"`
 	RejectsStub     *ebpf.Program `ebpf:"rejects_stub"`
 	ToChild         *ebpf.Program `ebpf:"to_child"`
@@ -531,6 +534,7 @@ func (p *ProgramPrograms) Close() error {
 		p.QueryTooSoon,
 		p.Reassembled,
 		p.ReassembledStub,
+		p.Refused,
 		p.Rejects,
 		p.RejectsStub,
 		p.ToChild,

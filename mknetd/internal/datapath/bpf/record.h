@@ -45,7 +45,7 @@ struct record {
 	__u32 what;   /* reason | flags | rule << 16 */
 	__u32 legend; /* of the point: tells the daemon the names of the rules */
 	__u32 length; /* of text */
-	__u32 spare;
+	__u32 shared; /* not 0: the peer has more names, and the daemon looks them up */
 	__u64 text[]; /* the name; room for 0, SHORT_TEXT or LONG_TEXT bytes */
 };
 
@@ -110,7 +110,7 @@ static __inline_always struct record *record_reserve(__u64 endpoint, __u32 size)
 		if (r) {
 			__sync_fetch_and_add(&share->used, size + 8); /* with the ring's header */
 			r->time = ktime_get_boot_ns();
-			r->length = r->spare = 0;
+			r->length = r->shared = 0;
 			return r;
 		}
 	}
@@ -163,6 +163,9 @@ static __inline_always void record_write(const struct record_key *k, __u32 what,
 	if (room) {
 		r->length = n->length;
 		__builtin_memcpy(r->text, __builtin_assume_aligned(n->text, 8), room);
+		struct learned *l = learned_find(k->endpoint, k->peer[3]);
+		if (l)
+			r->shared = l->name[1].id != 0;
 	}
 	ringbuf_submit(r, RB_NO_WAKEUP); /* the daemon reads in batches */
 }
@@ -235,10 +238,35 @@ __noinline int record_query(struct __sk_buff *skb, __u64 endpoint, __u32 type, _
 	r->key = (struct record_key){.endpoint = endpoint, .proto = type};
 	r->what = GROUP_DROP | RECORD_DENIED | RECORD_QUERY | (__u32)NO_RULE << 16;
 	r->legend = legend;
-	/* length, spare and text follow each other in both structs. After an error they are zero. */
+	/* Both structs have the text 8 bytes after its length. After an error all is zero. */
 	skb_load_bytes(skb, __builtin_offsetof(struct name, length), &r->length, 8 + LONG_TEXT);
+	r->shared = 0;
 	ringbuf_submit(r, RB_NO_WAKEUP);
 	return 0;
+}
+
+#define RECORD_FIREWALL 401
+
+/* refused records a packet that the guard drops before policy sees it. As a match it is always true. */
+SEC("socket")
+int refused(struct __sk_buff *skb)
+{
+	__u32 ifindex = skb->ingress_ifindex;
+	struct attachment *a = map_lookup(&attachments, &ifindex);
+	struct ct_key k = {};
+	struct segment s = {};
+
+	if (!a)
+		return true;
+	struct point *p = map_lookup(&policy_points, &a->addr);
+	if (!p)
+		return true;
+	struct question q = {.legend = p->legend};
+	if (!q.legend || read_packet(skb, EGRESS | IN_HOST, &k, &s) || k.saddr != a->addr || s.error || s.flags & TCP_RST)
+		return true;
+	k.hook = EGRESS;
+	record_flow(&k, &s, &q, EGRESS, -RECORD_FIREWALL);
+	return true;
 }
 
 #endif

@@ -21,6 +21,9 @@ const (
 // NoRule is the Rule of a tier's default.
 const NoRule = 0xffff
 
+// Firewall is RECORD_FIREWALL, the Reason of a packet that the guard has refused.
+const Firewall policy.Reason = 401
+
 // Record is a verdict of the programs: struct record in bpf/record.h.
 type Record struct {
 	Endpoint          uint64 // first 8 bytes of its generation
@@ -33,6 +36,7 @@ type Record struct {
 	Rule              uint16 // in the tier of Reason
 	Legend            uint32
 	Name              []byte // from the guest: any bytes
+	SharedAddress     bool   // the peer has more names
 }
 
 const recordBytes = 56
@@ -46,5 +50,6 @@ func (r *Record) decode(b []byte, boot time.Time) {
 		UnixNano: boot.UnixNano() + int64(host.Uint64(b[32:])),
 		Flags:    uint16(what) &^ (Denied - 1), Reason: policy.Reason(uint16(what) & (Denied - 1)), Rule: uint16(what >> 16),
 		Legend: host.Uint32(b[44:]), Name: text[:min(host.Uint32(b[48:]), uint32(len(text)))],
+		SharedAddress: host.Uint32(b[52:]) != 0,
 	}
 }
