@@ -19,7 +19,9 @@ done
 install -D -m 644 -t "$to$prefix/lib/systemd/network" deploy/05-mknet.network
 install -D -m 644 LICENSE "$to$prefix/share/doc/mknet/copyright"
 install -d "$to$prefix/lib/systemd/system" "$to$prefix/share/bash-completion/completions"
-sed "s|/usr/local|$prefix|" deploy/mknetd.service >"$to$prefix/lib/systemd/system/mknetd.service"
+for unit in mknetd.service mknetd-names.service; do
+	sed "s|/usr/local|$prefix|" deploy/$unit >"$to$prefix/lib/systemd/system/$unit"
+done
 for program in mknetd mk-shim mk-agent; do
 	echo ". <($program completion bash)" >"$to$prefix/share/bash-completion/completions/$program"
 done

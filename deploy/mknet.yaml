@@ -93,6 +93,46 @@ spec:
       - {name: plugins, hostPath: {path: "/opt/cni/bin", type: DirectoryOrCreate}}
       - {name: networks, hostPath: {path: "/etc/cni/net.d", type: DirectoryOrCreate}}
 ---
+# The resolver for policies with domain names. It has pods of its own, so that lookups go on
+# while mknetd restarts.
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: mknet-names, namespace: kube-system}
+spec:
+  selector: {matchLabels: {app: mknet-names}}
+  minReadySeconds: 10
+  updateStrategy: {rollingUpdate: {maxSurge: 1, maxUnavailable: 0}} # the new pod takes the old one's sockets
+  template:
+    metadata:
+      labels: {app: mknet-names}
+      annotations:
+        checksum/config: "ce96fc64918a292d"
+    spec:
+      serviceAccountName: mknet
+      automountServiceAccountToken: false
+      priorityClassName: system-node-critical
+      hostNetwork: true
+      dnsPolicy: ClusterFirstWithHostNet # it asks the servers of its resolv.conf
+      nodeSelector: {kubernetes.io/os: linux}
+      tolerations: [{operator: Exists}]
+      terminationGracePeriodSeconds: 15
+      containers:
+      - name: names
+        image: "localhost/mknet:latest" # the same as mknetd's
+        imagePullPolicy: IfNotPresent
+        args: [names]
+        terminationMessagePolicy: FallbackToLogsOnError
+        securityContext: {privileged: true} # for mknetd's eBPF maps; the worker that reads queries has no privileges
+        resources: {requests: {cpu: 10m, memory: 20Mi}}
+        volumeMounts:
+        - {name: config, mountPath: /etc/mknetd}
+        - {name: run, mountPath: /run, mountPropagation: HostToContainer}
+        - {name: bpf, mountPath: /sys/fs/bpf, mountPropagation: HostToContainer}
+      volumes:
+      - {name: config, configMap: {name: mknet}}
+      - {name: run, hostPath: {path: /run}}
+      - {name: bpf, hostPath: {path: /sys/fs/bpf}}
+---
 # The kinds of docs/policy.md
 apiVersion: v1
 kind: List

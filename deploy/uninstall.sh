@@ -34,10 +34,11 @@ service() { [ ! -d /run/systemd/system ] || systemctl "$@" mknetd; }
 service stop
 "$prefix/sbin/mknetd" purge "$@" || { service start; exit 1; }
 service disable
+[ ! -d /run/systemd/system ] || systemctl stop mknetd-names || true # older releases have none
 for program in mknetd mk-shim mk-agent; do
 	remove "$prefix/sbin/$program" "$prefix/share/bash-completion/completions/$program"
 done
 remove /usr/lib/cni/mk-cni /usr/lib/cni/multikernel /etc/cni/net.d/10-mknet.conflist "$prefix/lib/systemd/system/mknetd.service"
-rm -rf "$prefix/share/doc/mknet" "$prefix/lib/systemd/network/05-mknet.network"
+rm -rf "$prefix/share/doc/mknet" "$prefix/lib/systemd/network/05-mknet.network" "$prefix/lib/systemd/system/mknetd-names.service"
 debian/postrm remove
 debian/postrm remove-data

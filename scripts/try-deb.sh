@@ -6,7 +6,7 @@ package=$(ls "$PWD"/bin/dist/*-"$(dpkg --print-architecture)".deb)
 
 if [ "${1:-}" != alone ]; then
 	apt-get update -qq
-	apt-get install -y -qq --no-install-recommends "$package" iproute2 iputils-ping >/dev/null
+	apt-get install -y -qq --no-install-recommends "$package" iproute2 iputils-ping busybox >/dev/null
 	exec unshare --net --mount "$0" alone
 fi
 mount -t sysfs sysfs /sys
@@ -31,15 +31,25 @@ export CNI_CONTAINERID=web CNI_NETNS=/run/netns/web CNI_IFNAME=eth0 CNI_PATH=/op
 CNI_COMMAND=ADD /opt/cni/bin/mk-cni <<<'{"cniVersion": "1.0.0", "name": "mknet", "type": "mk-cni", "mode": "veth"}'
 reached
 
+echo 'names: {servers: [127.0.0.1]}' >/root/names.yaml
+mknetd names --config /root/names.yaml &
+resolver=$!
+echo '{ingress: [{protocol: icmp}], egress: [{to: [{domain: allowed.test}]}]}' | mknetd policy set web -f -
+filtered() { [[ $(ip netns exec web busybox nslookup -timeout=60 -retry=30 other.test 192.0.2.1 2>&1) == *NXDOMAIN* ]]; }
+filtered
+
 dpkg-deb --raw-extract "$package" /tmp/new
 sed -i 's/^Version: .*/&+new/' /tmp/new/DEBIAN/control
 dpkg-deb -Zgzip -z1 --build /tmp/new /tmp/new.deb
 dpkg --install /tmp/new.deb
+kill -HUP $resolver
 kill $daemon && wait $daemon
+filtered
 reached
 start
 
 kill $daemon && wait $daemon
+kill $resolver && wait $resolver
 dpkg --remove mknet
 reached
 

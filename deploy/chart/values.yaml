@@ -15,6 +15,10 @@ metrics:
   enabled: true
   port: 9464
 
+# The resolver. Without it, no rule with a domain name opens anything.
+names:
+  enabled: true
+
 resources:
   requests: {cpu: 50m, memory: 50Mi}
 

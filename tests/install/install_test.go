@@ -92,8 +92,10 @@ func TestPluginHasBothNames(t *testing.T) {
 	for _, plugin := range []string{"/opt/cni/bin/mk-cni", "/opt/cni/bin/multikernel", "/usr/lib/cni/multikernel"} {
 		netlab.Run(t, "cmp", plugin, "../../bin/mk-cni")
 	}
+	const resolver = prefix + "/lib/systemd/system/mknetd-names.service"
+	netlab.Run(t, "grep", "-x", "ExecStart="+prefix+"/sbin/mknetd names", resolver)
 	run(t, "uninstall.sh", true)
-	wantMissing(t, "/opt/cni", "/usr/lib/cni/multikernel", prefix+"/sbin/mknetd", "/etc/mknetd", "/var/lib/mknet")
+	wantMissing(t, resolver, "/opt/cni", "/usr/lib/cni/multikernel", prefix+"/sbin/mknetd", "/etc/mknetd", "/var/lib/mknet")
 }
 
 func TestRemovalWithDestdirKeepsTheMachine(t *testing.T) {

@@ -38,4 +38,21 @@ soon "a SecurityGroup keeps others out" "timed out" k exec "$b" -- nc -w 2 "$ip_
 soon "a SecurityGroup lets in a pod of the other node" "^$c $ip_a$" get "$a" "$ip_c:8080"
 check "kubectl mknet finds the drop on the other node" "^DROPPED: eBPF .* sg drop" on admin "$repo/deploy/kubectl-mknet" trace "$b" "$c:8080"
 k delete attachments,securitygroups --all > /dev/null
+
+name_of() { echo "${1//./-}.default.pod.cluster.local"; }
+apply <<- END
+	apiVersion: mknet.internal/v1
+	kind: SecurityGroup
+	metadata: {name: by-name}
+	spec: {egressDefault: reject, egress: [{to: [{domain: $(name_of "$ip_c"), private: true}]}]}
+	---
+	apiVersion: mknet.internal/v1
+	kind: Attachment
+	metadata: {name: by-name}
+	spec: {securityGroupRefs: [{name: by-name}], endpoints: [{namespace: default, name: $a}]}
+END
+check "the resolvers run" "successfully rolled out" k -n kube-system rollout status daemonset/mknet-names --timeout 180s
+soon "a name that no rule lists does not resolve" "bad address" get "$a" "$(name_of "$ip_b"):8080"
+soon "a listed name opens its address" "^$c $ip_a$" get "$a" "$(name_of "$ip_c"):8080"
+k delete attachments,securitygroups --all > /dev/null
 k delete -f "$here/smoke.yaml" > /dev/null

@@ -40,7 +40,7 @@ step_install() {
 	[ "$(dpkg-query -W -f '${Installed-Size}' mknet)" -gt 10000 ]
 	[ -z "$(dpkg --verify mknet)" ]
 	ls $docs/docs/policy.md $docs/spec/api.md
-	[ -z "$(systemd-analyze verify mknetd.service 2>&1)" ]
+	[ -z "$(systemd-analyze verify mknetd.service mknetd-names.service 2>&1)" ]
 }
 
 step_kernel() {
@@ -74,6 +74,28 @@ step_provision() {
 	mknetd doctor --check objects
 	mknetd endpoints | grep '^vm .* READY '
 	networkctl list 'mkv*' | grep unmanaged
+}
+
+step_names() {
+	eventually systemctl is-active mknetd-names
+	add_pod named
+	echo '{egressDefault: reject, egress: [{to: [{domain: allowed.test}]}]}' | mknetd policy set named -f -
+	by_name() { ip netns exec named curl -4fsS -m 60 "http://$1.test"; }
+	not reaches_outside named
+	eventually by_name allowed
+	not by_name other
+	worker() { pgrep -u nobody -fx mknetd-names; }
+	old=$(worker)
+	systemctl reload mknetd-names
+	replaced() { worker && [ ! -d "/proc/$old" ]; }
+	eventually replaced
+	by_name allowed
+	[ "$(systemctl show --value -p NRestarts mknetd-names)" = 0 ]
+	systemctl stop mknetd-names
+	not mknetd doctor --check names
+	systemctl start mknetd-names
+	mknetd doctor --check names
+	mknetd policy remove named
 }
 
 step_restart() {
@@ -129,6 +151,7 @@ step_after_reboot() {
 	unit_is enabled active
 	[ "$(mknetd endpoints | wc -l)" = 1 ]
 	mknetd policy get sg web
+	systemctl is-active mknetd-names
 	add_pod a
 	times_out a
 	ufw route delete deny from 10.66.0.0/16

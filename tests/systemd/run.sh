@@ -9,7 +9,7 @@ set -euo pipefail
 trap 'exit 130' INT TERM
 here=$(dirname "$0") image=$1 package=$2
 shift 2
-[ $# -gt 0 ] || set -- install kernel containers networkd provision restart crash nftables journal ufw \
+[ $# -gt 0 ] || set -- install kernel containers networkd provision names restart crash nftables journal ufw \
 	reboot after_reboot wrong_configuration upgrade remove purge
 
 ip -batch - <<'IP'
@@ -21,6 +21,7 @@ IP
 mkdir -p "$image/www"
 echo outside >"$image/www/index.html"
 busybox httpd -h "$image/www"
+dnsmasq --conf-file=/dev/null --pid-file= --no-resolv --no-hosts --local=/test/ --address=/test/198.51.100.1
 # Software emulation on a busy machine is slow, so the boot gets time and skips needless work.
 options='root=/dev/vda rw console=ttyS0 quiet mitigations=off lsm=landlock systemd.default_timeout_start_sec=900'
 options+=' systemd.condition_needs_update=no systemd.getty_auto=no systemd.mask=e2scrub_reap.service'

@@ -1,0 +1,44 @@
+{{- if (.Values.names | default dict | dig "enabled" true) -}}
+# The resolver for policies with domain names. It has pods of its own, so that lookups go on
+# while mknetd restarts.
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: mknet-names, namespace: kube-system}
+spec:
+  selector: {matchLabels: {app: mknet-names}}
+  minReadySeconds: 10
+  updateStrategy: {rollingUpdate: {maxSurge: 1, maxUnavailable: 0}} # the new pod takes the old one's sockets
+  template:
+    metadata:
+      labels: {app: mknet-names}
+      annotations:
+        checksum/config: {{ include "mknet.config" . | sha256sum | trunc 16 | quote }}
+    spec:
+      serviceAccountName: mknet
+      automountServiceAccountToken: false
+      priorityClassName: system-node-critical
+      hostNetwork: true
+      dnsPolicy: ClusterFirstWithHostNet # it asks the servers of its resolv.conf
+      {{- with .Values.imagePullSecrets }}
+      imagePullSecrets: {{ toJson . }}
+      {{- end }}
+      nodeSelector: {kubernetes.io/os: linux}
+      tolerations: [{operator: Exists}]
+      terminationGracePeriodSeconds: 15
+      containers:
+      - name: names
+        image: {{ .Values.image | quote }} # the same as mknetd's
+        imagePullPolicy: IfNotPresent
+        args: [names]
+        terminationMessagePolicy: FallbackToLogsOnError
+        securityContext: {privileged: true} # for mknetd's eBPF maps; the worker that reads queries has no privileges
+        resources: {requests: {cpu: 10m, memory: 20Mi}}
+        volumeMounts:
+        - {name: config, mountPath: /etc/mknetd}
+        - {name: run, mountPath: /run, mountPropagation: HostToContainer}
+        - {name: bpf, mountPath: /sys/fs/bpf, mountPropagation: HostToContainer}
+      volumes:
+      - {name: config, configMap: {name: mknet}}
+      - {name: run, hostPath: {path: /run}}
+      - {name: bpf, hostPath: {path: /sys/fs/bpf}}
+{{- end }}
