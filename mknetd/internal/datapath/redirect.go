@@ -45,7 +45,7 @@ func (d *Datapath) withRedirect(t nft.Table) nft.Table {
 	udp, tcp := nft.Protocol(unix.IPPROTO_UDP), nft.Protocol(unix.IPPROTO_TCP)
 	at := func(offset uint32, b ...byte) rule { return nft.Header(unix.NFT_PAYLOAD_TRANSPORT_HEADER, offset, b) }
 	query := join(port53, fromWith(0), judgedBy(d.objects.ForResolver)[:1], setZone)
-	reply := join(at(0, resolverPort...), toGroup(endpoint.AnyGroup, endpoint.AnyGroupMask), setZone)
+	reply := join(at(0, resolverPort...), toGroup(endpoint.AnyGroup, endpoint.AnyGroupMask))
 	tooSoon := join(judgedBy(d.objects.QueryTooSoon)[:1], refuse)
 	redirect := rule{&expr.Immediate{Register: nft.Register, Data: resolverPort}, &expr.Redir{RegisterProtoMin: nft.Register}}
 
@@ -68,12 +68,12 @@ func (d *Datapath) withRedirect(t nft.Table) nft.Table {
 		{Name: "dns-redirect", NAT: true, Hook: nft.Prerouting, Priority: beforeServices, Rules: []rule{join(inZone, udp, redirect), join(inZone, tcp, redirect)}},
 		{Name: "dns-admit", Hook: nft.Input, Priority: afterSecurity + 1, Rules: admit},
 		{Name: "dns-reply", Hook: nft.Output, Priority: beforeRaw, Rules: []rule{
-			join(udp, reply),
-			join(tcp, reply),
+			join(udp, reply, setZone),
+			join(tcp, reply, setZone),
 			// A client gives up at once if the port is closed. Without these errors it asks again,
 			// and finds the next resolver.
 			join(inZone, nft.Protocol(unix.IPPROTO_ICMP), refuse),
-			join(inZone, tcp, at(flagsAt, resetAndAck), at(sequenceAt, 0, 0, 0, 0), refuse),
+			join(tcp, reply, at(flagsAt, resetAndAck), at(sequenceAt, 0, 0, 0, 0), refuse),
 		}},
 	}, t.Chains)
 	return t
