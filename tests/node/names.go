@@ -11,12 +11,12 @@ import (
 )
 
 // StartNames starts the resolver, and stops it when the test ends. Unless the configuration
-// says otherwise, it asks netlab.InternetAddr.
-func (n *Node) StartNames(t testing.TB) *process.Process {
+// says otherwise, it asks netlab.InternetAddr. wrapper is a command that execs its arguments.
+func (n *Node) StartNames(t testing.TB, wrapper ...string) *process.Process {
 	t.Helper()
 	starts := func() int { return strings.Count(n.NamesLog(), "resolving") }
-	before := starts()
-	p, err := process.StartReady(n.Dir+"/names.log", exec.Command(n.Daemon, "names", "--config", n.Config), func() error {
+	before, line := starts(), append(wrapper, n.Daemon, "names", "--config", n.Config)
+	p, err := process.StartReady(n.Dir+"/names.log", exec.Command(line[0], line[1:]...), func() error {
 		if starts() == before {
 			return errors.New("the resolver has not logged its start")
 		}
