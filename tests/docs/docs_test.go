@@ -33,8 +33,12 @@ func TestPages(t *testing.T) {
 		}
 		t.Run(filepath.Base(page), func(t *testing.T) {
 			netlab.Clean(t)
-			netlab.Uplink(t, 1500)
+			internet := netlab.Uplink(t, 1500)
 			install(t)
+			sandboxes := filepath.Base(page) == "sandboxes.md"
+			if sandboxes {
+				serveExamples(t, internet)
+			}
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute) // a command may wait for ever
 			defer cancel()
 			cmd := exec.CommandContext(ctx, "bash", "-euxo", "pipefail", "-c", commands)
@@ -42,6 +46,9 @@ func TestPages(t *testing.T) {
 			out, err := cmd.CombinedOutput()
 			if err != nil {
 				t.Fatalf("%v\n%s", err, out)
+			}
+			if sandboxes {
+				wantOutput(t, page, string(out))
 			}
 		})
 	}
