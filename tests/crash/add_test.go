@@ -119,6 +119,7 @@ func killDuringADD(t *testing.T, config map[string]any, few func(visits []string
 				return nil
 			})
 			n.CheckRecords(t)
+			n.DoctorSilent(t)
 			n.Kill(t)
 		})
 	}

@@ -85,6 +85,7 @@ func TestChurn(t *testing.T) {
 		t.Error(err)
 	}
 	n.CheckRecords(t)
+	n.DoctorSilent(t)
 }
 
 // limit ends a run after a time or a number of operations.

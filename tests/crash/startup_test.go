@@ -20,6 +20,9 @@ import (
 // repair.
 var startUp = story{name: "mknetd-start-up", play: func(t *testing.T, n *node.Node, v *victim, o *outcome) {
 	w := newWreck(t, n)
+	if v.at == nil {
+		n.DoctorNames(t, "daemon: ", "No container can start")
+	}
 	err := n.TryStart(t, v.env("serve")...)
 	if err == nil {
 		// mknetd does the rest of the repair after it has begun to serve.

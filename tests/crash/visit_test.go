@@ -176,6 +176,7 @@ func judge(t *testing.T, n *node.Node, o *outcome, alive []endpoint.Generation, 
 	for _, ep := range n.List(t) {
 		o.fault(clean, "endpoint %s (%s) is left, %s", ep.Generation, ep.Attachment, ep.State)
 	}
+	n.DoctorSilent(t)
 	n.Stop(t)
 	reset(t, n)
 }
