@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"sync"
 
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
@@ -18,10 +19,15 @@ import (
 
 // PolicyMaps are the maps of policy, for package enforcer. They are pinned, so the
 // programs enforce policy without mknetd too.
-type PolicyMaps struct{ d *Datapath }
+type PolicyMaps struct {
+	d *Datapath
+	// tableIDs has the ebpf.MapID of each table from InsertTable, by number. On Linux 6.1 even
+	// a lookup in a map of tables waits for an RCU grace period.
+	tableIDs sync.Map
+}
 
 // Policy returns the maps of policy. Do not use them after Close.
-func (d *Datapath) Policy() *PolicyMaps { return &PolicyMaps{d} }
+func (d *Datapath) Policy() *PolicyMaps { return &PolicyMaps{d: d} }
 
 var policyWritten = crash.New("datapath.policy-written")
 
@@ -48,16 +54,30 @@ func (p *PolicyMaps) InsertTable(number uint32, table []byte) error {
 	if err := inner.Put(uint32(0), table); err != nil {
 		return fmt.Errorf("write an inner map: %w", err)
 	}
-	return written("table-inserted", outer(p.d.maps, number).Update(number, inner, ebpf.UpdateNoExist))
+	info, err := inner.Info()
+	if err != nil {
+		return fmt.Errorf("read an inner map: %w", err)
+	}
+	if err = outer(p.d.maps, number).Update(number, inner, ebpf.UpdateNoExist); err == nil {
+		id, _ := info.ID()
+		p.tableIDs.Store(number, id)
+	}
+	return written("table-inserted", err)
 }
 
 func (p *PolicyMaps) HasTable(number uint32) (bool, error) {
+	if id, ok := p.tableIDs.Load(number); ok { // only the outer map keeps the inner one alive
+		if next, err := ebpf.MapGetNextID(id.(ebpf.MapID) - 1); err == nil && next == id {
+			return true, nil
+		}
+	}
 	var id uint32
 	return lookup(outer(p.d.maps, number), number, &id)
 }
 
 // DeleteTable removes a table, if it exists.
 func (p *PolicyMaps) DeleteTable(number uint32) error {
+	p.tableIDs.Delete(number)
 	return written("table-deleted", remove(outer(p.d.maps, number), number))
 }
 

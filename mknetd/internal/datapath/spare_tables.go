@@ -30,8 +30,12 @@ func (p *PolicyMaps) InsertSpares(numbers []uint32) []uint32 {
 
 // FillTable overwrites a table. No program may be reading it.
 func (p *PolicyMaps) FillTable(number uint32, table []byte) error {
-	var inner *ebpf.Map
-	if err := outer(p.d.maps, number).Lookup(number, &inner); err != nil {
+	id, ok := p.tableIDs.Load(number)
+	if !ok {
+		return ebpf.ErrKeyNotExist
+	}
+	inner, err := ebpf.NewMapFromID(id.(ebpf.MapID))
+	if err != nil {
 		return err
 	}
 	defer inner.Close()
