@@ -136,7 +136,7 @@ func TestFlowsOfEveryMode(t *testing.T) {
 	must(t, follower.Start())
 	traffic()
 	wantLines(t, followed.Name(), flowsOf(t, n, "w-veth"))
-	n.Kill(t)
+	n.Stop(t)
 	traffic()
 	n.Start(t)
 	n.DoctorSilent(t)

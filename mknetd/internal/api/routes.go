@@ -104,9 +104,7 @@ var routes = []route{
 	{pattern: "GET /v1/endpoints/{generation}/policy", kind: read, status: http.StatusOK, remote: true, do: ownPolicy},
 	{pattern: "PUT /v1/endpoints/{generation}/policy", kind: change, status: http.StatusOK, body: wantsBody, do: with(setOwnPolicy)},
 	{pattern: "DELETE /v1/endpoints/{generation}/policy", kind: change, status: http.StatusOK, do: removeOwnPolicy},
-	{pattern: "POST /v1/flows", kind: flows, status: http.StatusOK, body: wantsBody, remote: true, quiet: true, do: with(func(ctx context.Context, e Engine, _ *call, req api.FlowRequest) (any, error) {
-		return e.Flows(ctx, req)
-	})},
+	{pattern: "POST /v1/flows", kind: flows, status: http.StatusOK, body: wantsBody, remote: true, quiet: true, do: with(flowPage)},
 	{pattern: "POST /v1/trace", kind: trace, status: http.StatusOK, body: wantsBody, do: with(func(ctx context.Context, e Engine, c *call, req api.TraceRequest) (any, error) {
 		if compat.WantsLines(req) {
 			return traceInLines(ctx, c, req)

@@ -69,6 +69,7 @@ type Server struct {
 	ofRoot, ofOthers atomic.Int32 // open connections
 	calls            atomic.Int32 // running calls
 	closing          sync.Once
+	stopping         <-chan struct{} // closed when Serve is to end
 }
 
 // New checks the configuration and opens nothing.
@@ -163,6 +164,7 @@ func (s *Server) Serve(ctx context.Context) error {
 	}
 	srv.Protocols.SetHTTP1(true)
 
+	s.stopping = ctx.Done()
 	ended := make(chan error, 2)
 	var serving sync.WaitGroup
 	serving.Go(func() { ended <- srv.Serve(&unixListener{s.unix, s}) })

@@ -1,0 +1,24 @@
+package api
+
+import (
+	"context"
+	"sync"
+
+	"mknet/spec/api"
+)
+
+// flowPage ends a wait if mknetd stops. Otherwise a follower would delay each restart.
+func flowPage(ctx context.Context, e Engine, c *call, req api.FlowRequest) (any, error) {
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	watcher.Go(func() {
+		select {
+		case <-c.s.stopping:
+			cancel()
+		case <-ctx.Done():
+		}
+	})
+	return e.Flows(ctx, req)
+}
