@@ -273,6 +273,10 @@ func TestFloods(t *testing.T) {
 			})
 		}
 	}
+	// Whether a flood has reached a limit depends on the machine's speed. None may break the node.
+	if found := l.Doctor(t, "daemon", "iptables", "denials", "nftables", "objects"); len(found) > 0 {
+		t.Errorf("after the floods doctor finds %q", found)
+	}
 }
 
 // Without a hard limit a flood takes the ports towards the resolver, until mknetd takes

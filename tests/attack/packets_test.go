@@ -250,4 +250,5 @@ func TestForgedPackets(t *testing.T) {
 			})
 		}
 	}
+	l.DoctorSilent(t) // dropped packets are no fault of the node
 }
