@@ -81,13 +81,14 @@ func TestMigrationOfChildrenOnly(t *testing.T) {
 	flows.Stop()
 }
 
-// The plugin bandwidth has taken the place of today's programs on a pod's link.
+// The plugin bandwidth has taken the place of a clsact on a pod's link, so mknetd uses tcx.
 func TestMigrationOfLinkWithIngressQdisc(t *testing.T) {
 	s := newSite(t, firstRelease)
 	netlab.Run(t, "tc", "qdisc", "replace", "dev", s.made["web-1"].HostLink, "ingress")
 	s.startFlows(t)
 	s.pause(func() { s.restart(t, s.today.Daemon) })
 	s.stopFlows()
+	s.DoctorSilent(t)
 }
 
 // If the new rules cannot be written, the fence stays until a start succeeds.
