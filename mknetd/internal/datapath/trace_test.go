@@ -368,7 +368,7 @@ func TestStackFitsOlderKernels(t *testing.T) {
 		return (max(frames[f], 1)+31)/32*32 + below
 	}
 	for name := range spec.Programs {
-		if got := deepest(name); !strings.HasSuffix(name, "_stub") && (got > 512 || got < 64) {
+		if got := deepest(name); got > 512 || strings.HasSuffix(name, "_container") && got < 64 { // else the test has missed their calls
 			t.Errorf("%s: needs %d bytes of stack in the deepest chain of calls, of 512", name, got)
 		}
 	}
