@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"runtime"
 	"slices"
+	"syscall"
 	"time"
 
 	dns "golang.org/x/net/dns/dnsmessage"
@@ -18,6 +20,10 @@ const (
 	nodePending = 4096
 	nodeWaiting = 32768
 	tickTime    = 50 * time.Millisecond
+
+	// Go's monitor thread interrupts a goroutine that has not yielded for 10 ms, and then wakes
+	// every 20 µs for a while (runtime/proc.go, retake). That would cost a quarter of our CPU.
+	yieldTime = 5 * time.Millisecond
 )
 
 // exchange is a query on its way.
@@ -34,7 +40,7 @@ type exchange struct {
 
 // sender says where a reply goes, and from which of the host's addresses.
 type sender struct {
-	from  *unix.SockaddrInet4
+	from  unix.SockaddrInet4
 	local [4]byte
 }
 
@@ -72,7 +78,7 @@ func (f *Forwarder) ServeUDP(ctx context.Context, listener int) error {
 		Forwarder: f, sockets: s, listener: listener, clients: map[[4]byte]*udpClient{}, pending: map[*exchange]bool{},
 		buffer: make([]byte, maxQueryBytes), control: make([]byte, unix.CmsgSpace(unix.SizeofInet4Pktinfo)),
 	}
-	var nextTick time.Time
+	var nextTick, nextYield time.Time
 	for listening := true; listening || len(l.pending) > 0; {
 		events, err := s.wait()
 		if err != nil {
@@ -90,6 +96,10 @@ func (f *Forwarder) ServeUDP(ctx context.Context, listener int) error {
 			l.tick()
 			nextTick = l.now.Add(tickTime)
 		}
+		if l.now.After(nextYield) {
+			runtime.Gosched()
+			nextYield = l.now.Add(yieldTime)
+		}
 		if listening && ctx.Err() != nil {
 			listening = false
 			s.unwatch(listener)
@@ -99,13 +109,14 @@ func (f *Forwarder) ServeUDP(ctx context.Context, listener int) error {
 }
 
 func (l *udpLoop) readQuery() {
-	n, _, _, from, err := unix.Recvmsg(l.listener, l.buffer, l.control, unix.MSG_DONTWAIT)
-	from4, ok := from.(*unix.SockaddrInet4)
+	// unix.Recvmsg would need a second system call, for the protocol.
+	n, _, _, from, err := syscall.Recvmsg(l.listener, l.buffer, l.control, unix.MSG_DONTWAIT)
+	from4, ok := from.(*syscall.SockaddrInet4)
 	if err != nil || !ok {
 		return // another process was faster
 	}
 	const destinationAt = 8 // ipi_addr in struct in_pktinfo
-	to := sender{from4, [4]byte(l.control[unix.CmsgLen(destinationAt):])}
+	to := sender{unix.SockaddrInet4{Addr: from4.Addr, Port: from4.Port}, [4]byte(l.control[unix.CmsgLen(destinationAt):])}
 	q, reply := l.begin(netip.AddrFrom4(from4.Addr), l.buffer[:n])
 	if q == nil {
 		l.send(to, reply)
@@ -126,7 +137,7 @@ func (l *udpLoop) readQuery() {
 // send drops a reply that cannot leave at once. The client asks again.
 func (l *udpLoop) send(to sender, reply []byte) {
 	if reply != nil {
-		_ = unix.Sendmsg(l.listener, reply, unix.PktInfo4(&unix.Inet4Pktinfo{Spec_dst: to.local}), to.from, unix.MSG_DONTWAIT)
+		_ = unix.Sendmsg(l.listener, reply, unix.PktInfo4(&unix.Inet4Pktinfo{Spec_dst: to.local}), &to.from, unix.MSG_DONTWAIT)
 	}
 }
 

@@ -68,6 +68,9 @@ func (g *gate) grants(name *learned.Name) (own listed.Reply, grants []grant, err
 		return own, nil, err
 	}
 	grants = []grant{{name, own}}
+	if own.InGroups && !g.writer.IsAlias(own.ID, name) {
+		return own, grants, nil
+	}
 	origins, err := g.writer.Origins(own.ID, name)
 	for _, origin := range origins {
 		r, failed := listed.Ask(g.stub, origin, 0)

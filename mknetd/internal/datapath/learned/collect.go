@@ -144,7 +144,7 @@ func (w *Writer) adopt(all []dated, names map[uint64]int) {
 	for _, d := range all {
 		// Learn may have evicted it since the survey.
 		if a := w.accountLocked(d.key.Endpoint); a.place[d.key] == nil && w.Learned.Lookup(new(d.key), new(Entry)) == nil {
-			a.place[d.key] = a.order.PushFront(d.key)
+			a.place[d.key] = a.order.PushFront(&held{key: d.key})
 			w.addresses++
 		}
 	}

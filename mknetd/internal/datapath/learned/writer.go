@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"slices"
 	"sync"
 
 	"github.com/cilium/ebpf"
@@ -48,9 +47,18 @@ type Writer struct {
 
 // account is one endpoint's part of the maps.
 type account struct {
-	order list.List // of Key, oldest first
+	order list.List // of *held, oldest first
 	place map[Key]*list.Element
 	names int
+}
+
+// held is an address in an account. It remembers its last write, to save system calls until
+// the next tick.
+type held struct {
+	key     Key
+	written Tick
+	last    Slot
+	private bool
 }
 
 // Start takes over the entries of earlier writers.
@@ -93,10 +101,19 @@ func (m *Maps) Origins(endpoint uint64, target *Name) (origins []*Name, err erro
 	return origins, err
 }
 
+// IsAlias is a cheap guess whether Origins finds any. It does not know the latest aliases of
+// another writer.
+func (w *Writer) IsAlias(endpoint uint64, target *Name) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	a := w.accounts[endpoint]
+	return a != nil && a.place[Key{endpoint, Alias(target).As16()}] != nil
+}
+
 // entry returns an empty entry if the map has none.
-func (m *Maps) entry(k Key) (*Entry, error) {
-	e := &Entry{Key: k}
-	if err := m.Learned.Lookup(&k, e); err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
+func (m *Maps) entry(k Key) (Entry, error) {
+	e := Entry{Key: k}
+	if err := element(unix.BPF_MAP_LOOKUP_ELEM, m.Learned, &k, &e, 0); err != nil && !errors.Is(err, unix.ENOENT) {
 		return e, fmt.Errorf("map learned: %w", err)
 	}
 	return e, nil
@@ -109,26 +126,24 @@ func (w *Writer) Learn(n *Name, l Listing, addresses []netip.Addr, expires Tick)
 	if w.touched != nil {
 		w.touched[NameKey{l.Endpoint, n.ID()}] = true
 	}
+	own, s, now := w.accountLocked(l.Endpoint), Slot{n.ID(), expires, l.Rules}, After(0)
+	addresses = addresses[:min(len(addresses), MaxAddresses)]
+	for len(addresses) > 0 && own.renew(Key{l.Endpoint, addresses[0].As16()}, s, now) {
+		addresses = addresses[1:]
+	}
+	if len(addresses) == 0 {
+		return nil
+	}
 	return w.Lock.while(func() error {
-		named := false
-		for _, a := range addresses[:min(len(addresses), MaxAddresses)] {
-			e, err := w.entry(Key{l.Endpoint, a.As16()})
-			if err == nil {
-				err = w.chargeLocked(e.Key)
-			}
-			if err != nil {
+		if err := w.nameLocked(l.Endpoint, n); err != nil {
+			return err
+		}
+		for _, a := range addresses {
+			k := Key{l.Endpoint, a.As16()}
+			if err := w.chargeLocked(k); err != nil {
 				return err
 			}
-			if slices.ContainsFunc(e.Names[:], func(s Slot) bool { return s.ID == n.ID() && s.Expires >= expires }) {
-				continue
-			}
-			if !named {
-				if err := w.nameLocked(l.Endpoint, n); err != nil {
-					return err
-				}
-				named = true
-			}
-			if err := w.write(e, a, Slot{n.ID(), expires, l.Rules}); err != nil {
+			if err := w.write(own.order.Back().Value.(*held), s, now); err != nil {
 				return err
 			}
 		}
@@ -136,19 +151,33 @@ func (w *Writer) Learn(n *Name, l Listing, addresses []netip.Addr, expires Tick)
 	})
 }
 
-func (w *Writer) write(e *Entry, a netip.Addr, s Slot) error {
-	e.Flags &^= Private
-	if !aliases.Contains(a) {
-		if private, err := w.IsPrivate(a); err != nil {
-			return err
-		} else if private {
-			e.Flags |= Private
-		}
+// renew makes k the newest address and returns true, if s was just written to it.
+func (a *account) renew(k Key, s Slot, now Tick) bool {
+	at := a.place[k]
+	if at == nil {
+		return false
 	}
-	w.place(e, s)
-	if err := w.Learned.Put(&e.Key, e); err != nil {
+	a.order.MoveToBack(at)
+	h := at.Value.(*held)
+	return h.written == now && h.last == s
+}
+
+func (w *Writer) write(h *held, s Slot, now Tick) error {
+	e, err := w.entry(h.key)
+	if a := netip.AddrFrom16(h.key.Address).Unmap(); err == nil && h.written != now && !aliases.Contains(a) {
+		h.private, err = w.IsPrivate(a)
+	}
+	if err != nil {
+		return err
+	}
+	if e.Flags &^= Private; h.private {
+		e.Flags |= Private
+	}
+	w.place(&e, s, now)
+	if err := element(unix.BPF_MAP_UPDATE_ELEM, w.Learned, &e.Key, &e, unix.BPF_ANY); err != nil {
 		return fmt.Errorf("map learned: %w", err)
 	}
+	h.written, h.last = now, s
 	return nil
 }
 
@@ -160,7 +189,7 @@ func (w *Writer) chargeLocked(k Key) error {
 		own.order.MoveToBack(at)
 		return nil
 	}
-	own.place[k] = own.order.PushBack(k)
+	own.place[k] = own.order.PushBack(&held{key: k})
 	w.addresses++
 	payer := own
 	if len(own.place) <= MaxAddresses {
@@ -173,7 +202,7 @@ func (w *Writer) chargeLocked(k Key) error {
 			}
 		}
 	}
-	return w.forgetLocked(payer.order.Front().Value.(Key))
+	return w.forgetLocked(payer.order.Front().Value.(*held).key)
 }
 
 func (w *Writer) forgetLocked(k Key) error {
@@ -192,11 +221,11 @@ func (w *Writer) forgetLocked(k Key) error {
 // last quarter of the map is for endpoints that have few names.
 func (w *Writer) nameLocked(endpoint uint64, n *Name) error {
 	own, size, key := w.accountLocked(endpoint), int(w.Names.MaxEntries()), &NameKey{endpoint, n.ID()}
-	if free := size - w.names; free < size/4 && own.names >= free/32 && w.Names.Lookup(key, new(Name)) != nil {
+	if free := size - w.names; free < size/4 && own.names >= free/32 && element(unix.BPF_MAP_LOOKUP_ELEM, w.Names, key, new(Name), 0) != nil {
 		return ErrTooManyNames
 	}
-	switch err := w.Names.Update(key, n, ebpf.UpdateNoExist); {
-	case errors.Is(err, ebpf.ErrKeyExist):
+	switch err := element(unix.BPF_MAP_UPDATE_ELEM, w.Names, key, n, unix.BPF_NOEXIST); {
+	case errors.Is(err, unix.EEXIST):
 		return nil
 	case err != nil:
 		return fmt.Errorf("map names: %w", err)
@@ -210,66 +239,4 @@ func (w *Writer) nameLocked(endpoint uint64, n *Name) error {
 		}
 	}
 	return nil
-}
-
-// place puts a name into the slot whose loss closes least.
-func (w *Writer) place(e *Entry, s Slot) {
-	now := After(0)
-	take := func(fits func(Slot) bool) bool {
-		at := oldest(e, fits)
-		if at >= 0 {
-			s.Expires = max(s.Expires, e.Names[at].Expires) // s stands in for a name with equal rules
-			// The newest name comes last, so that equal times still have an order.
-			names := slices.DeleteFunc(slices.Delete(e.Names[:], at, at+1), func(o Slot) bool { return o.ID == 0 })
-			e.Names[len(names)] = s
-		}
-		return at >= 0
-	}
-	unused := func(o Slot) bool { return o.ID == 0 || o.Expires < now }
-	equal := func(o Slot) bool { return o.Rules == s.Rules }
-	if take(func(o Slot) bool { return o.ID == s.ID }) || take(unused) || take(equal) {
-		return
-	}
-	names := w.review(e)
-	if take(unused) || take(equal) {
-		return
-	}
-	count := map[uint32]int{}
-	for _, o := range e.Names {
-		count[o.Rules]++
-	}
-	at := oldest(e, func(o Slot) bool { return count[o.Rules] > 1 })
-	if at < 0 {
-		at = oldest(e, func(Slot) bool { return true })
-		w.Overflow(&names[at], netip.AddrFrom16(e.Key.Address).Unmap())
-	}
-	e.Names[at] = Slot{}
-	take(unused)
-}
-
-// review brings the slots up to date with the policy, and returns their names.
-func (w *Writer) review(e *Entry) []Name {
-	names := make([]Name, Slots)
-	for i := range e.Names {
-		s := &e.Names[i]
-		if w.Names.Lookup(&NameKey{e.Key.Endpoint, s.ID}, &names[i]) != nil {
-			*s = Slot{}
-		} else if l, err := w.List(&names[i]); err == nil && !l.Listed {
-			*s = Slot{}
-		} else if err == nil {
-			s.Rules = l.Rules
-		}
-	}
-	return names
-}
-
-// oldest returns the fitting slot that expires first, or -1.
-func oldest(e *Entry, fits func(Slot) bool) int {
-	at := -1
-	for i, s := range e.Names {
-		if fits(s) && (at < 0 || s.Expires < e.Names[at].Expires) {
-			at = i
-		}
-	}
-	return at
 }
