@@ -92,6 +92,15 @@ func TestRedirect(t *testing.T) {
 			}
 		}
 	})
+	l.Run(t, "the maps can be shown", func(t *testing.T) {
+		b := l.box(t, to("site.test", 80))
+		b.resolves("site.test")
+		for name, want := range map[string]string{"query_paces": b.ep.Address.String(), "names_servers": netlab.InternetAddr, "learned_holder": "0", "names_holder": "0"} {
+			if got := netlab.Run(t, l.Daemon, "bpf", "dump", name, "--config", l.Config); !strings.Contains(got, want) {
+				t.Errorf("map %s lacks %s:\n%s", name, want, got)
+			}
+		}
+	})
 	l.Run(t, "the port takes only redirected packets", func(t *testing.T) {
 		for _, b := range []*box{l.box(t), l.box(t, to("site.test", 80), "{to: [{cidr: 0.0.0.0/0}]}"), {Namespace: l.Internet, t: t}} {
 			staysSilent(t, b.dial("udp", netlab.HostAddr+":553"), "site.test")

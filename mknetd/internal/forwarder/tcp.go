@@ -122,7 +122,7 @@ func (s *tcpServer) serve(ctx context.Context, c *tcpClient, conn *net.TCPConn) 
 				reply = s.forward(q)
 			}
 			if reply == nil || conn.SetWriteDeadline(time.Now().Add(idleTime)) != nil || writeMessage(conn, reply) != nil {
-				conn.Close()
+				_ = conn.Close() // ends the loop above
 			}
 		})
 	}
