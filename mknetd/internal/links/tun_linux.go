@@ -53,6 +53,15 @@ func (o *Object) markTun(s nsHandle) error {
 	if err := s.route.LinkSetMTU(l, o.MTUBytes); err != nil {
 		return fmt.Errorf("set mtu %d: %w", o.MTUBytes, err)
 	}
+	if o.Kind == KindTAP && o.ep.TAP.Queues <= 1 {
+		return nil
+	}
+	// The kernel would make a qdisc for each of 256 possible queues, 3 MiB in all. They
+	// would stay empty, because the device drops packets if its own ring is full.
+	root := netlink.QdiscAttrs{LinkIndex: l.Attrs().Index, Parent: netlink.HANDLE_ROOT}
+	if err := s.route.QdiscReplace(&netlink.GenericQdisc{QdiscAttrs: root, QdiscType: "noqueue"}); err != nil {
+		return fmt.Errorf("set the qdisc noqueue: %w", err)
+	}
 	return nil
 }
 
