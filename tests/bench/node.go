@@ -149,7 +149,7 @@ func (n *node) begin(pods int, policy bool) error {
 func (n *node) fill(pods int, s report.Sample) error {
 	first, before := len(n.pods), n.spent()
 	n.pods = append(n.pods, make([]string, pods-first)...)
-	atOnce := 4
+	atOnce := 16
 	if n.daemon == nil {
 		atOnce = 2
 	}

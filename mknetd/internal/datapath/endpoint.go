@@ -1,6 +1,7 @@
 package datapath
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"sync"
@@ -49,7 +50,7 @@ func (d *Datapath) Check(ep endpoint.Endpoint) (faults []endpoint.Fault, err err
 			faults = append(faults, endpoint.Fault{Kind: kind, Object: object, Where: endpoint.InHost, Problem: problem, Inspect: inspect})
 		}
 	}
-	l, err := links.HostLink(d.links, ep)
+	l, holds, err := links.HostLinkWithSysctl(ep, holdSysctl)
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +66,7 @@ func (d *Datapath) Check(ep endpoint.Endpoint) (faults []endpoint.Fault, err err
 		add(KindProgram, a.name(), problem, "tc filter show dev "+a.link+" "+string(a.hook))
 	}
 	problem, err := (&entry{d, ep}).check(l)
-	add(KindEntry, ep.Address.String(), problem, d.Inspect("endpoints"))
+	add(KindEntry, ep.Address.String(), cmp.Or(problem, d.cfg.Guard.checkLink(ep.HostLink, holds)), d.Inspect("endpoints"))
 	return faults, err
 }
 

@@ -90,7 +90,7 @@ func (e *entry) check(l netlink.Link) (string, error) {
 	case haveAt != at:
 		return fmt.Sprintf("link %d is that of %s in map attachments", v.Ifindex, bpf.AddrOf(haveAt.Addr)), nil
 	}
-	return e.d.cfg.Guard.checkLink(l)
+	return "", nil
 }
 
 // remove removes the endpoint, unless a new endpoint has the address already.

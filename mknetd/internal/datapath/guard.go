@@ -62,14 +62,11 @@ func (g *Guard) ensureLink(l netlink.Link) error {
 	return links.SetSysctl(l, holdSysctl, "1")
 }
 
-func (g *Guard) checkLink(l netlink.Link) (problem string, err error) {
-	if g == nil {
-		return "", nil
+func (g *Guard) checkLink(link, holds string) (problem string) {
+	if g == nil || holds == "1" {
+		return ""
 	}
-	if value, err := links.Sysctl(l, holdSysctl); err != nil || value == "1" {
-		return "", err
-	}
-	return "/proc/sys/net/ipv4/conf/" + l.Attrs().Name + "/" + holdSysctl + " is not 1", nil
+	return "/proc/sys/net/ipv4/conf/" + link + "/" + holdSysctl + " is not 1"
 }
 
 // DescribeHost tells the guard the host's address for NAT, if it has one, and its broadcast

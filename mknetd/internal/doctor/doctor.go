@@ -6,9 +6,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/links"
 	"mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
@@ -35,6 +37,7 @@ type Node struct {
 	daemonErr error // why mknetd does not answer
 	health    api.Health
 	endpoints []endpoint.Endpoint
+	egress    func() (links.Egress, error) // lists all links and routes, so only once
 }
 
 // New returns a node with the usual folders.
@@ -86,6 +89,7 @@ func (n *Node) Run(ctx context.Context, only ...string) ([]Finding, error) {
 			return nil, fmt.Errorf("check %q does not exist, use one of %v", name, Names())
 		}
 	}
+	n.egress = sync.OnceValues(func() (links.Egress, error) { return links.New().Egress(n.Config.Egress) })
 	n.ask(ctx)
 	defer n.client.Close()
 	found := []Finding{}

@@ -24,7 +24,7 @@ func checkDenials(ctx context.Context, n *Node) (found []Finding) {
 	if len(n.endpoints) == 0 {
 		return nil
 	}
-	egress, _ := links.New().Egress(n.Config.Egress) // checkHealth reports a missing egress
+	egress, _ := n.egress() // checkHealth reports a missing egress
 	for _, d := range firewall.Denials(ctx, egress.Names(), n.endpoints, asksHost) {
 		found = append(found, Finding{
 			What: fmt.Sprintf("a rule of the host's firewall applies to %s, and has refused %s packets: -A %s %s", more(Name(d.Endpoints[0]), len(d.Endpoints)), d.Packets, d.Chain, d.Rule),

@@ -73,7 +73,7 @@ func checkFragments(_ context.Context, n *Node) (found []Finding) {
 // one of the node's networks.
 func checkNeighbours(_ context.Context, n *Node) []Finding {
 	places := n.sysctl("ipv4/neigh/default/gc_thresh3")
-	egress, err := links.New().Egress(n.Config.Egress)
+	egress, err := n.egress()
 	if err != nil {
 		return nil // checkHealth reports a missing egress
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"sync"
 
 	"mknet/mknetd/internal/conntrack"
 	"mknet/mknetd/internal/links"
@@ -30,7 +31,8 @@ type object struct {
 
 func (o object) String() string { return o.kind + " " + o.name + " (" + o.where + ")" }
 
-func ofLinks(list []*links.Object) (all []object) {
+func ofLinks(list []*links.Object) []object {
+	all := make([]object, 0, len(list))
 	for _, o := range list {
 		all = append(all, object{o.Kind, o.Name(), o.Where, o.IsDevice(), o.Ensure, o.Check, o.Remove})
 	}
@@ -45,7 +47,8 @@ func ofLinks(list []*links.Object) (all []object) {
 //
 // ns is nil if the namespace is gone, together with its objects.
 func (e *Engine) objects(ep endpoint.Endpoint, ns *netns.Namespace) []object {
-	all := append(ofLinks(e.host.Devices(ep, ns)), e.programs(ep)...)
+	devices, live := e.host.Objects(e.ebpf.sources.Load().routed(ep), ns)
+	all := append(ofLinks(devices), e.programs(ep)...)
 	if !ep.Mode.IsPod() { // pods need only the shared rules
 		all = append(all, object{
 			kind: kindRules, name: ep.Generation.Chain(), where: endpoint.InHost,
@@ -58,11 +61,23 @@ func (e *Engine) objects(ep endpoint.Endpoint, ns *netns.Namespace) []object {
 		})
 	}
 	flush := func(ctx context.Context) error { return conntrack.Flush(ctx, ep.Address) }
-	all = append(all, object{kind: "conntrack", name: ep.Address.String(), where: endpoint.InHost, ensure: flush, check: noFaults, remove: flush})
-	return slices.Concat(all, e.subnetRule(ep), e.dhcpSocket(ep, ns), ofLinks(e.host.Live(e.ebpf.sources.Load().routed(ep), ns)))
+	all = append(all, object{kind: kindConntrack, name: ep.Address.String(), where: endpoint.InHost, ensure: flush, check: noFaults, remove: flush})
+	return slices.Concat(all, e.subnetRule(ep), e.dhcpSocket(ep, ns), ofLinks(live))
 }
 
-const kindRules = "iptables"
+const kindRules, kindConntrack = "iptables", "conntrack"
+
+// flushEarly lets the kernel search its conntrack table while the devices are made. The
+// object keeps its place in the list, and waits there for the result.
+func flushEarly(ctx context.Context, all []object) *sync.WaitGroup {
+	o := &all[slices.IndexFunc(all, func(o object) bool { return o.kind == kindConntrack })]
+	var flushing sync.WaitGroup
+	var err error
+	flush := o.ensure
+	flushing.Go(func() { err = flush(ctx) })
+	o.ensure = func(context.Context) error { flushing.Wait(); return err }
+	return &flushing
+}
 
 func noFaults(context.Context) ([]endpoint.Fault, error) { return nil, nil }
 

@@ -18,7 +18,7 @@ func removeDevice(ctx context.Context, o *Object, s nsHandle) error {
 	if o.onBorrowed() {
 		return o.giveBack(s)
 	}
-	if s.ns != nil && o.Link == peerName(o.ep) {
+	if s.ns != nil && o.Link == peerName(*o.ep) {
 		return nil
 	}
 	own := ownLink{o.ep.Generation, o.Link}

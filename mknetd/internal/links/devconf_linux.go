@@ -9,6 +9,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"mknet/spec/endpoint"
 )
 
 // mknetd reads and sets a device's sysctls by netlink if it can. A path below /proc/sys/net has
@@ -65,13 +67,15 @@ func (s nsHandle) setIPv4Sysctl(l netlink.Link, name, value string) error {
 	return err
 }
 
-// Sysctl reads a sysctl of the table devconf from a host link. It is empty if the link is gone.
-func Sysctl(l netlink.Link, name string) (string, error) {
-	_, attributes, err := nsHandle{}.describeLink(linkRequest(l.Attrs().Index))
-	if err != nil {
-		return "", err
+// HostLinkWithSysctl is HostLink, and also returns a sysctl of the table devconf. It saves
+// a request: for each one about a veth, the kernel searches the IDs of all namespaces.
+func HostLinkWithSysctl(ep endpoint.Endpoint, name string) (netlink.Link, string, error) {
+	l, attributes, err := nsHandle{}.describeName(ep.HostLink)
+	if l == nil || l.Attrs().Name != ep.HostLink || !belongs(l, ep) {
+		return nil, "", err
 	}
-	return sysctlIn(attributes, name)
+	value, err := sysctlIn(attributes, name)
+	return l, value, err
 }
 
 // SetSysctl sets one for IPv4, unless the link is gone.

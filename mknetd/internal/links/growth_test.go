@@ -2,6 +2,7 @@ package links
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/vishvananda/netlink"
@@ -40,8 +41,10 @@ func TestLifeOfAnEndpointListsNoOtherLink(t *testing.T) {
 }
 
 func TestSysctlsByNetlinkAreThoseOfTheFiles(t *testing.T) {
-	newBench(t)
-	l, err := netlink.LinkByName(netlab.UplinkName)
+	b, ep := newBench(t), record(t, endpoint.NewGeneration(), 0, "eth0")
+	b.build(t, ep)
+	defer b.tearDown(t, ep)
+	l, err := netlink.LinkByName(ep.HostLink)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -50,10 +53,19 @@ func TestSysctlsByNetlinkAreThoseOfTheFiles(t *testing.T) {
 			if err := SetSysctl(l, name, want); err != nil {
 				t.Fatal(err)
 			}
-			file, _ := readSysctl("net/ipv4/conf/" + netlab.UplinkName + "/" + name)
-			if got, err := Sysctl(l, name); got != want || file != want {
+			file, _ := readSysctl("net/ipv4/conf/" + ep.HostLink + "/" + name)
+			if _, got, err := HostLinkWithSysctl(ep, name); got != want || file != want {
 				t.Errorf("%s: netlink has %q (%v) and the file %q, want %s", name, got, err, file, want)
 			}
 		}
+	}
+}
+
+func TestTUNHasNoQdiscForEachQueue(t *testing.T) {
+	b, ep := newBench(t), record(t, endpoint.NewGeneration(), 0, "eth0")
+	b.build(t, ep)
+	defer b.tearDown(t, ep)
+	if qdiscs := b.lab.Run(t, "tc", "qdisc", "show", "dev", "eth0"); !strings.HasPrefix(qdiscs, "qdisc noqueue") {
+		t.Error(qdiscs)
 	}
 }

@@ -47,22 +47,43 @@ type Object struct {
 	Step
 	host *Host
 	ns   *netns.Namespace // the endpoint's namespace; nil if it is gone
-	ep   endpoint.Endpoint
-	// found caches devices by namespace and name. All objects of a list share it.
-	found map[[2]string]netlink.Link
-	// settings caches their sysctls in the same way, until the next Ensure.
-	settings map[[2]string][]byte
+	ep   *endpoint.Endpoint
+	*readings
+}
+
+// readings caches what the objects of a list have read from the kernel.
+type readings struct {
+	found map[[2]string]netlink.Link // by namespace and name
+
+	// Ensure and Remove drop these.
+	settings map[[2]string][]byte // the devices' attributes, for their sysctls
+	routes   []netlink.Route      // of the namespace
+}
+
+func (r *readings) outdate() {
+	clear(r.settings)
+	r.routes = nil
 }
 
 func (h *Host) objects(ep endpoint.Endpoint, ns *netns.Namespace, steps []Step) []*Object {
-	var list []*Object
-	found, settings := map[[2]string]netlink.Link{}, map[[2]string][]byte{}
+	list := make([]*Object, 0, len(steps))
+	shared := &readings{found: map[[2]string]netlink.Link{}, settings: map[[2]string][]byte{}}
 	for _, s := range steps {
 		if s.Where == endpoint.InHost || ns != nil {
-			list = append(list, &Object{Step: s, host: h, ns: ns, ep: ep, found: found, settings: settings})
+			list = append(list, &Object{s, h, ns, &ep, shared})
 		}
 	}
 	return list
+}
+
+// Objects returns Devices and Live, which then read each device only once.
+func (h *Host) Objects(ep endpoint.Endpoint, ns *netns.Namespace) (devices, live []*Object) {
+	p := PlanFor(ep)
+	devices, live = h.objects(ep, ns, p.Devices), h.objects(ep, ns, p.Live)
+	for _, o := range live {
+		o.readings = devices[0].readings
+	}
+	return devices, live
 }
 
 // Devices returns the objects to make before the firewall rules. If the namespace is
@@ -81,7 +102,8 @@ func (h *Host) Live(ep endpoint.Endpoint, ns *netns.Namespace) []*Object {
 // Ensure makes or repairs the object. If another program has an object with this name,
 // it returns ErrForeign or ErrExists.
 func (o *Object) Ensure(ctx context.Context) error {
-	clear(o.settings)
+	o.outdate()
+	defer o.outdate()
 	return o.run(ctx, func(s nsHandle) error {
 		var l netlink.Link
 		if o.isOnDevice() {
@@ -100,6 +122,7 @@ func (o *Object) Remove(ctx context.Context) error {
 	if remove == nil {
 		return nil
 	}
+	o.outdate()
 	return o.run(ctx, func(s nsHandle) error { return remove(ctx, o, s) })
 }
 
@@ -176,7 +199,7 @@ func (o *Object) ours(l netlink.Link) bool {
 	if o.onBorrowed() {
 		return l.Attrs().Index == o.ep.Device.Index
 	}
-	return belongs(l, o.ep)
+	return belongs(l, *o.ep)
 }
 
 // belongs returns true if the link is one of the endpoint's, by its alias. If mknetd died

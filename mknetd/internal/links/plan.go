@@ -85,7 +85,7 @@ const inHost, inNS = endpoint.InHost, endpoint.InNamespace
 
 // PlanFor makes the plan from a record. It does not read the kernel's state.
 func PlanFor(ep endpoint.Endpoint) Plan {
-	var p Plan
+	p := Plan{make([]Step, 0, 24), make([]Step, 0, 12)} // steps are large
 	peer := peerName(ep)
 	hostAddr, peerAddr := ep.TransitHost, ep.TransitPeer
 	if ep.Mode.IsPod() {

@@ -96,10 +96,13 @@ func (o *Object) current(s nsHandle) (*netlink.Route, error) {
 	if s.ns == nil {
 		return s.lookup(o.Prefix.Addr())
 	}
-	routes, err := s.table(o.table())
-	for _, r := range routes {
-		if prefixOf(r.Dst) == o.Prefix && r.Priority == int(o.Priority) && r.Tos == 0 {
-			return &r, nil
+	var err error
+	if o.routes == nil {
+		o.routes, err = s.table(unix.RT_TABLE_UNSPEC)
+	}
+	for i := range o.routes {
+		if r := &o.routes[i]; r.Table == o.table() && prefixOf(r.Dst) == o.Prefix && r.Priority == int(o.Priority) && r.Tos == 0 {
+			return r, nil
 		}
 	}
 	return nil, err

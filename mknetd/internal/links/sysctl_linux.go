@@ -85,11 +85,14 @@ func ensureSysctl(o *Object, s nsHandle, l netlink.Link) error {
 			return err
 		}
 	}
-	clear(o.settings)
 	if !o.Shared && strings.HasPrefix(o.Path, "net/ipv4/") {
 		return s.setIPv4Sysctl(l, filepath.Base(o.Path), o.Value)
 	}
-	err := s.do(func() error { return writeSysctl(o.Path, o.Value) })
+	write := writeSysctl
+	if s.ns != nil {
+		write = s.ns.WriteSysctl
+	}
+	err := write(o.Path, o.Value)
 	if o.Optional {
 		return unless(fs.ErrNotExist, err)
 	}

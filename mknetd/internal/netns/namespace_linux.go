@@ -8,6 +8,7 @@ import (
 	"os"
 	"runtime"
 	"strings"
+	"sync/atomic"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
@@ -140,13 +141,20 @@ func cookieOf(fd int) (uint64, error) {
 	return c, nil
 }
 
+var bootID atomic.Pointer[string]
+
 // BootID returns an ID that changes with each reboot.
 func BootID() (string, error) {
+	if id := bootID.Load(); id != nil {
+		return *id, nil
+	}
 	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {
 		return "", fmt.Errorf("boot ID: %w", err)
 	}
-	return strings.TrimSpace(string(b)), nil
+	id := strings.TrimSpace(string(b))
+	bootID.Store(&id)
+	return id, nil
 }
 
 // ID returns the namespace for a record. Owned is true if Make made it.
