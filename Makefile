@@ -172,8 +172,8 @@ bench-policy: setup build ## measure the cost of policies, iptables and nft; BEN
 	@go test -run '^$$' -bench '^BenchmarkPacket$$' -benchtime 1x ./mknetd/internal/firewall | grep -v ' ns/op'
 	go run ./tests/bench policy
 
-bench-node: setup build reference ## measure ADD and DEL of pods and children, and of ptp; BENCH_OUT=DIR writes node.json
-	go run ./tests/bench node
+bench-node: setup build reference ## measure ADD, DEL and a TAP beside ptp, and nodes with 4,096 endpoints; BENCH_OUT=DIR writes node.json
+	go run ./tests/bench node $(BENCH_FLAGS)
 
 bench-sandbox: setup build ## measure rules by name, policy set and flow records; BENCH_OUT=DIR writes sandbox.json
 	go run ./tests/bench/sandbox
