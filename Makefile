@@ -55,7 +55,7 @@ build-crash: ## build the programs with crash points into bin/crashpoints/
 bin/other/mknetd: $(shell find mknetd spec shim/tun go.mod -type f)
 	@rm -rf bin/other && mkdir -p bin/other/src
 	@cp -r go.mod go.sum spec mknetd shim bin/other/src
-	@sed -i 's/^\t__u32 reserved;/\t__u32 reserved[3];/' bin/other/src/mknetd/internal/datapath/bpf/policy_maps.h
+	@sed -i 's/^\t__u32 back;/\t__u32 other[2];\n&/' bin/other/src/mknetd/internal/datapath/bpf/policy_maps.h
 	@go generate -C bin/other/src ./mknetd/internal/datapath/bpf
 	go build -C bin/other/src -trimpath -o .. ./mknetd
 	@rm -r bin/other/src
@@ -175,7 +175,7 @@ bench-policy: setup build ## measure the cost of policies, iptables and nft; BEN
 bench-node: setup build reference ## measure ADD, DEL and a TAP beside ptp, and nodes with 4,096 endpoints; BENCH_OUT=DIR writes node.json
 	go run ./tests/bench node $(BENCH_FLAGS)
 
-bench-sandbox: setup build ## measure rules by name, policy set and flow records; BENCH_OUT=DIR writes sandbox.json
+bench-sandbox: setup bpf-tools build bin/other/mknetd ## measure rules by name, policy set and flow records; BENCH_OUT=DIR writes sandbox.json
 	go run ./tests/bench/sandbox
 
 install: build ## install and start mknet; you can set DESTDIR and PREFIX

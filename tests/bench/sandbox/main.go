@@ -4,7 +4,8 @@
 //	usage: go run ./tests/bench/sandbox [-parts first,query,connect,set] [-connections N]
 //	                                    [-size N] [-rounds N] [-batch N] [-bin DIR] [-state DIR]
 //
-// It needs root and dnsmasq. With BENCH_OUT=DIR it also writes sandbox.json there.
+// It needs root, dnsmasq and the programs that `make bench-sandbox` builds.
+// With BENCH_OUT=DIR it also writes sandbox.json there.
 //
 // exit: 0 measured, even if a goal is not met; 1 mknet could not be measured
 package main
@@ -40,7 +41,7 @@ func main() {
 	flag.IntVar(&o.size, "size", 4096, "set: endpoints of the full node")
 	flag.IntVar(&o.rounds, "rounds", 20, "interleaved rounds; connect takes three times as many")
 	flag.IntVar(&o.batch, "batch", 2000, "connections in one sample; query takes a quarter, set a fortieth")
-	flag.StringVar(&o.bin, "bin", "bin", "directory with mknetd")
+	flag.StringVar(&o.bin, "bin", "bin", "directory with mknetd and other/mknetd")
 	flag.StringVar(&o.state, "state", "/var/tmp", "directory for mknetd's records; set waits for its disk")
 	flag.Parse()
 	if err := run(o, strings.Split(*names, ",")); err != nil {

@@ -61,20 +61,21 @@ func (n *node) first(p *pod, count int, s report.Sample) error {
 	return err
 }
 
-// replaceDaemon kills mknetd. Without the mark of its build, the next one takes the path of
-// an upgrade: it makes new maps, except those that builds share.
+// replaceDaemon kills mknetd, and starts the same build or the other one.
 func (n *node) replaceDaemon(upgrade bool) error {
+	const marks = "/sys/fs/bpf/mknet*/build-*"
+	before, _ := filepath.Glob(marks) // the pattern is valid
 	n.daemon.Kill()
 	if upgrade {
-		marks, _ := filepath.Glob("/sys/fs/bpf/mknet*/build-*") // the pattern is valid
-		if len(marks) != 1 {
-			return fmt.Errorf("want one mark of a build, found %q", marks)
-		}
-		if err := os.Remove(marks[0]); err != nil {
-			return err
-		}
+		n.program, n.other = n.other, n.program
 	}
-	return n.startDaemon()
+	if err := n.startDaemon(); err != nil {
+		return err
+	}
+	if after, _ := filepath.Glob(marks); upgrade && slices.Equal(before, after) {
+		return fmt.Errorf("%s did not replace the eBPF programs of %s", n.program, n.other)
+	}
+	return nil
 }
 
 func (n *node) query(p *pod, count int, s report.Sample) error {

@@ -40,14 +40,14 @@ func allowing(peers string) endpoint.Policy {
 }
 
 type request struct {
-	Do, Pod         string
-	Count           int
-	Program, Config string // for start
+	Do, Pod     string
+	Count       int
+	Bin, Config string // for start
 }
 
 // node is a private host with mknetd, the resolver and an internet.
 type node struct {
-	program          string
+	program, other   string
 	daemon, resolver *process.Process
 	client           *client.Client
 	listener         int // of all servers
@@ -77,7 +77,8 @@ func (n *node) answer(r request) (report.Sample, error) {
 }
 
 func (n *node) start(r request) (err error) {
-	n.program, n.pods, n.unique = r.Program, map[string]*pod{}, knownNames
+	n.program, n.other = r.Bin+"/mknetd", r.Bin+"/other/mknetd"
+	n.pods, n.unique = map[string]*pod{}, knownNames
 	config := r.Config + "pools: [{name: pods, prefix: 10.88.0.0/16}]\nnames: {rate: 0, servers: [" + netlab.InternetAddr + "]}\n"
 	if err := errors.Join(netlab.AddUplink(), n.serveInternet(), os.WriteFile(configFile, []byte(config), 0o600), n.startDaemon()); err != nil {
 		return err

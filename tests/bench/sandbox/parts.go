@@ -44,7 +44,7 @@ func (b *bench) start(config string) (*netlab.Worker, error) {
 		return nil, err
 	}
 	b.nodes = append(b.nodes, w)
-	return w, w.Ask(request{Do: "start", Program: b.bin + "/mknetd", Config: fmt.Sprintf("stateDir: %q\n%s\n", state, config)}, &report.Sample{})
+	return w, w.Ask(request{Do: "start", Bin: b.bin, Config: fmt.Sprintf("stateDir: %q\n%s\n", state, config)}, &report.Sample{})
 }
 
 func (b *bench) closeNodes() {
