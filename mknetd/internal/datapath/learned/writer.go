@@ -64,7 +64,7 @@ type held struct {
 // Start takes over the entries of earlier writers.
 func (w *Writer) Start() error {
 	w.accounts, w.due = map[uint64]*account{}, make(chan struct{}, 1)
-	if err := w.Lock.set(present, unix.F_RDLCK); err != nil {
+	if err := w.Lock.join(); err != nil {
 		return fmt.Errorf("lock the maps of names: %w", err)
 	}
 	_, err := w.survey()
@@ -162,20 +162,27 @@ func (a *account) renew(k Key, s Slot, now Tick) bool {
 	return h.written == now && h.last == s
 }
 
-func (w *Writer) write(h *held, s Slot, now Tick) error {
-	e, err := w.entry(h.key)
-	if a := netip.AddrFrom16(h.key.Address).Unmap(); err == nil && h.written != now && !aliases.Contains(a) {
-		h.private, err = w.IsPrivate(a)
+func (w *Writer) write(h *held, s Slot, now Tick) (err error) {
+	if a := netip.AddrFrom16(h.key.Address).Unmap(); h.written != now && !aliases.Contains(a) {
+		if h.private, err = w.IsPrivate(a); err != nil {
+			return err
+		}
 	}
-	if err != nil {
-		return err
+	e := Entry{Key: h.key, Names: [Slots]Slot{s}}
+	put := func(flags uint64) error {
+		if e.Flags &^= Private; h.private {
+			e.Flags |= Private
+		}
+		return element(unix.BPF_MAP_UPDATE_ELEM, w.Learned, &e.Key, &e, flags)
 	}
-	if e.Flags &^= Private; h.private {
-		e.Flags |= Private
-	}
-	w.place(&e, s, now)
-	if err := element(unix.BPF_MAP_UPDATE_ELEM, w.Learned, &e.Key, &e, unix.BPF_ANY); err != nil {
-		return fmt.Errorf("map learned: %w", err)
+	if h.written != 0 || put(unix.BPF_NOEXIST) != nil { // a new address needs no lookup
+		if e, err = w.entry(h.key); err != nil {
+			return err
+		}
+		w.place(&e, s, now)
+		if err := put(unix.BPF_ANY); err != nil {
+			return fmt.Errorf("map learned: %w", err)
+		}
 	}
 	h.written, h.last = now, s
 	return nil

@@ -39,7 +39,7 @@ func writers(t *testing.T, count int) (list []*Writer) {
 		must(t, err)
 		t.Cleanup(func() { file.Close() })
 		w := &Writer{
-			Maps: m, Lock: Lock{file}, IsPrivate: func(netip.Addr) (bool, error) { return false, nil },
+			Maps: m, Lock: Lock{File: file}, IsPrivate: func(netip.Addr) (bool, error) { return false, nil },
 			List: func(n *Name) (Listing, error) { return Listing{Endpoint: uint64(n.Owner[15]), Listed: true}, nil },
 		}
 		must(t, w.Start())
@@ -113,5 +113,13 @@ func TestCollectSparesARevivedName(t *testing.T) {
 				t.Fatalf("%d writers: name %d is lost", count, i)
 			}
 		}
+	}
+}
+
+func TestKilledWriterLeavesNoLock(t *testing.T) {
+	w := writers(t, 1)[0]
+	w.Lock.taken.Store(1)
+	if must(t, w.learn(1, "a.test", 0)); !w.knows(1, "a.test", 0) || w.Lock.taken.Load() != 0 {
+		t.Error("the next writer has not taken over")
 	}
 }
