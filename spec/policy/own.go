@@ -33,14 +33,34 @@ func ParseOwn(text []byte) (*SecurityGroup, error) {
 func (r *reader) own(tree any) (spec SecurityGroupSpec) {
 	m, _ := tree.(map[string]any)
 	if m["kind"] == nil {
-		return r.groupSpec("", tree)
+		spec = r.groupSpec("", tree)
+		r.emptyAllowLists("", tree, spec)
+		return spec
 	}
 	if r.oneOf("", m, "kind", true, string(KindSecurityGroup)) == string(KindSecurityGroup) {
 		for _, o := range r.readDocument(tree) {
 			spec = o.(*SecurityGroup).Spec
+			r.emptyAllowLists("spec", m["spec"], spec)
 		}
 	}
 	return spec
+}
+
+// emptyAllowLists refuses empty lists that would open egress. A template writes them for a
+// sandbox that may reach nothing. Documents keep their meaning from the releases.
+func (r *reader) emptyAllowLists(path string, tree any, spec SecurityGroupSpec) {
+	m, _ := tree.(map[string]any)
+	path = join(path, "egress")
+	rules, given := m["egress"].([]any)
+	if given && len(rules) == 0 && spec.EgressDefault == "" {
+		r.fault(path, "is empty, which would allow everything: add egressDefault with reject, deny or allow")
+	}
+	for i, item := range rules {
+		rule, _ := item.(map[string]any)
+		if peers, given := rule["to"].([]any); given && len(peers) == 0 {
+			r.fault(join(index(path, i), "to"), "is empty, which would allow every address: remove the rule, or write cidr: 0.0.0.0/0")
+		}
+	}
 }
 
 // CheckOwn returns an *Error if an endpoint's own policy refers to a missing group.

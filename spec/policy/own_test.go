@@ -47,6 +47,19 @@ func TestParseOwn(t *testing.T) {
 	}
 }
 
+func TestEmptyListOpensNoEgress(t *testing.T) {
+	for spec, refused := range map[string]bool{
+		"{egress: []}": true, "{egressDefault: reject, egress: [{to: [], protocol: tcp}]}": true,
+		"{egressDefault: reject, egress: []}": false, "{egress: [{protocol: tcp}]}": false, "{ingress: []}": false,
+	} {
+		for _, text := range []string{spec, "{apiVersion: mknet.internal/v1, kind: SecurityGroup, metadata: {name: a}, spec: " + spec + "}"} {
+			if _, err := policy.ParseOwn([]byte(text)); (err != nil) != refused || refused && !strings.Contains(err.Error(), "would allow every") {
+				t.Errorf("%s: %v, want refused: %t", text, err, refused)
+			}
+		}
+	}
+}
+
 func TestMatchDomain(t *testing.T) {
 	for name, want := range map[string]bool{
 		"a.example.org": true, "A.b.Example.ORG.": true, strings.Repeat("a.", 100) + "example.org": true,

@@ -174,9 +174,12 @@ func TestOwnPolicyCommands(t *testing.T) {
 		_, err := other.connect(t, "tcp", w.addr()+port)
 		must(t, err)
 	}
+	if change, err := c.SetEndpointPolicy(t.Context(), w.ep.Generation, "{}"); err != nil || len(change.Warnings) != 1 {
+		t.Errorf("a policy that leaves egress open: %v, %v; want a warning", change, err)
+	}
 	contains(t, mknetd(n, "policy", "remove", "w-1"), "w-1 deleted")
 
-	for text, words := range map[string]string{`""`: "must be an object", `{"egres":[]}`: "egres"} {
+	for text, words := range map[string]string{`""`: "must be an object", `{"egres":[]}`: "egres", "{}": "is empty", `{"egress":[{"to":[]}]}`: "refused"} {
 		_, err := n.CNI(t, node.Call{Verb: "ADD", ContainerID: "bad", Netns: netlab.New(t).Path(), IfName: "eth0", Config: withPolicy(text)})
 		node.WantCode(t, err, 7, words)
 	}

@@ -67,7 +67,9 @@ func readRuntime(p *parser, raw json.RawMessage) error {
 		case "ipranges":
 			p.Runtime.IPRanges = m.raw
 		case "policy":
-			err = json.Unmarshal(m.raw, &p.Runtime.Policy)
+			if err = json.Unmarshal(m.raw, &p.Runtime.Policy); p.Runtime.Policy == "{}" {
+				err = errors.New("is empty, which would allow all egress: add egressDefault with reject, deny or allow")
+			}
 		case "bandwidth":
 			var b endpoint.Bandwidth
 			if json.Unmarshal(m.raw, &b) != nil {

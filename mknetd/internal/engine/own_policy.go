@@ -48,7 +48,20 @@ func (e *Engine) SetOwnPolicy(ctx context.Context, gen endpoint.Generation, p en
 		e.event("policy-"+action, changed, by)
 	}
 	name := api.PolicyName{Kind: string(policy.OwnKey.Kind), Name: ep.PodName()}
-	return api.PolicyChange{Results: []api.PolicyResult{{PolicyName: name, Action: action}}}, nil
+	return api.PolicyChange{Results: []api.PolicyResult{{PolicyName: name, Action: action}}, Warnings: openEgress(p)}, nil
+}
+
+// openEgress warns about a policy that confines nothing. Go's JSON omits an empty list of rules,
+// so the parser cannot refuse every such policy.
+func openEgress(p endpoint.Policy) []string {
+	var spec struct {
+		Egress        json.RawMessage `json:"egress"`
+		EgressDefault string          `json:"egressDefault"`
+	}
+	if json.Unmarshal([]byte(p), &spec) != nil || spec.Egress != nil || spec.EgressDefault != "" {
+		return nil
+	}
+	return []string{"this policy does not limit egress. To close it, add `egressDefault: reject`"}
 }
 
 // ensureJudged returns an error if rules would have no effect on the endpoint. Its link may
