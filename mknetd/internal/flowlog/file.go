@@ -25,33 +25,39 @@ func (l *Log) startFile(ctx context.Context) (wait func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		for pause := time.Duration(0); ; {
-			select {
-			case <-ctx.Done():
-				return
-			case <-time.After(pause):
-			}
-			slow := time.AfterFunc(slowDisk, func() { l.fileFailed(errors.New("the disk does not answer")) })
-			v, err := l.writePage()
-			slow.Stop()
-			switch l.fileFailed(err); {
-			case err != nil:
-				pause = retryFile
-			case v.at < v.end:
-				pause = 0
-			default:
-				pause = drainEvery
-				select {
-				case <-ctx.Done():
-				case <-v.added:
-				}
-			}
-		}
+		l.copyToFile(ctx)
 	}()
 	return func() {
 		select {
 		case <-done:
 		case <-time.After(time.Second / 2):
+		}
+	}
+}
+
+// copyToFile also writes the records that wait when ctx ends, because a reboot may follow.
+func (l *Log) copyToFile(ctx context.Context) {
+	for {
+		stopping := ctx.Err() != nil
+		slow := time.AfterFunc(slowDisk, func() { l.fileFailed(errors.New("the disk does not answer")) })
+		v, err := l.writePage()
+		slow.Stop()
+		pause := retryFile
+		switch l.fileFailed(err); {
+		case err == nil && v.at < v.end:
+			continue
+		case stopping:
+			return
+		case err == nil:
+			pause = drainEvery
+			select {
+			case <-ctx.Done():
+			case <-v.added:
+			}
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(pause):
 		}
 	}
 }

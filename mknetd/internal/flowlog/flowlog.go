@@ -132,6 +132,7 @@ func (l *Log) Unwatch(id uint64, deleted bool) {
 	l.history.logs[id].legend, l.history.logs[id].exists = 0, !deleted
 	if deleted {
 		_ = l.drainLocked() // Run tries again, and reports an error
+		l.history.logs[id].endSeq = l.history.next
 	}
 	l.wakeLocked()
 }

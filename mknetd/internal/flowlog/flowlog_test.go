@@ -2,6 +2,7 @@ package flowlog
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"net/netip"
 	"os"
@@ -185,5 +186,36 @@ func TestFileHasEachRecordOnce(t *testing.T) {
 			}
 		}
 		l.wantEachOnce(flows)
+	}
+}
+
+func TestStopCompletesTheFile(t *testing.T) {
+	l := newLab(t, 1)
+	l.cfg.File = t.TempDir() + "/flows"
+	l.send(0, pageRecords+1)
+	stopped, stop := context.WithCancel(t.Context())
+	stop()
+	l.copyToFile(stopped)
+	text, err := os.ReadFile(l.cfg.File)
+	if lines := bytes.Count(text, []byte("\n")); lines != int(l.sent) {
+		t.Errorf("the file has %d records (%v), want %d", lines, err, l.sent)
+	}
+	l.cfg.File += "/no-directory"
+	if l.copyToFile(stopped); l.Trouble() == nil {
+		t.Error("the stop hides the error")
+	}
+}
+
+func TestNameMeansTheLatestEndpoint(t *testing.T) {
+	l := newLab(t, 4)
+	for i, records := range []int{2, 0, 1, 0} {
+		l.endpoints[i].ContainerID = "job"
+		l.Watch(&l.endpoints[i], ownRules)
+		l.send(i, records)
+		l.Unwatch(l.id(i), true)
+		page, err := l.Page(t.Context(), api.FlowRequest{Endpoint: "job"}, func() []endpoint.Endpoint { return nil })
+		if err != nil || len(page.Flows) != records {
+			t.Errorf("job %d has %d records (%v), want %d", i, len(page.Flows), err, records)
+		}
 	}
 }

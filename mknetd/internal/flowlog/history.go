@@ -13,7 +13,7 @@ import (
 
 const (
 	historyBlocks = 16384 // 64 MiB
-	keptDeleted   = 4096  // deleted endpoints with records
+	keptDeleted   = 4096  // deleted endpoints
 )
 
 // A block of records has the seq of its first record as its number. These numbers are lower.
@@ -47,6 +47,7 @@ type endpointLog struct {
 	used   int    // bytes of the last block
 	legend uint32 // 0: not recorded now
 	exists bool
+	endSeq uint64 // next of the history at its DEL; 0 after a restart
 }
 
 type block struct {
@@ -54,11 +55,13 @@ type block struct {
 	before      uint64 // earlier records of the endpoint
 }
 
-func (l *endpointLog) lastSeq() uint64 {
+// recency orders deleted endpoints by their last record. One without records lies between
+// the records before and after its DEL, so that its name does not mean an earlier endpoint.
+func (l *endpointLog) recency() uint64 {
 	if len(l.blocks) == 0 {
-		return 0
+		return 2 * l.endSeq
 	}
-	return l.blocks[len(l.blocks)-1].last
+	return 2*l.blocks[len(l.blocks)-1].last + 1
 }
 
 func loadHistory(k Kernel) (*history, error) {
@@ -201,10 +204,10 @@ func (h *history) shorten(l *endpointLog, blocks int) error {
 	return nil
 }
 
-// forgetDeleted keeps only the deleted endpoints with the newest records.
+// forgetDeleted keeps only the latest deleted endpoints.
 func (h *history) forgetDeleted() error {
 	deleted := slices.DeleteFunc(slices.Collect(maps.Values(h.logs)), func(l *endpointLog) bool { return l.exists })
-	slices.SortFunc(deleted, func(a, b *endpointLog) int { return cmp.Compare(b.lastSeq(), a.lastSeq()) })
+	slices.SortFunc(deleted, func(a, b *endpointLog) int { return cmp.Compare(b.recency(), a.recency()) })
 	for _, l := range deleted[min(len(deleted), keptDeleted):] {
 		if err := h.shorten(l, 0); err != nil {
 			return err

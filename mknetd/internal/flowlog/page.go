@@ -92,7 +92,7 @@ func (l *Log) start(req api.FlowRequest, existing func() []endpoint.Endpoint) (i
 	return id, 0, err
 }
 
-// find prefers an existing endpoint. Among deleted ones it takes the one with the newest record.
+// find prefers an existing endpoint. Among deleted ones it takes the latest.
 func find(name string, live []endpoint.Endpoint, logs map[uint64]*endpointLog) (uint64, error) {
 	if len(live) > 1 {
 		return 0, api.Errorf(api.InvalidArgument, "%.200q: means %d endpoints, among them %s and %s: give the address or network/container/interface", name, len(live), live[0].Attachment, live[1].Attachment)
@@ -112,7 +112,7 @@ func find(name string, live []endpoint.Endpoint, logs map[uint64]*endpointLog) (
 		return 0, api.Errorf(api.NotFound, "%.200q: is no endpoint, and no deleted one with flow records (see `mknetd endpoints`)", name)
 	}
 	return idOf(slices.MaxFunc(deleted, func(a, b endpoint.Endpoint) int {
-		return cmp.Compare(logs[idOf(a)].lastSeq(), logs[idOf(b)].lastSeq())
+		return cmp.Compare(logs[idOf(a)].recency(), logs[idOf(b)].recency())
 	})), nil
 }
 
