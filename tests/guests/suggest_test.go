@@ -73,3 +73,17 @@ func TestFlowsSuggestAPolicy(t *testing.T) {
 	contains(t, mknetd(n, "flows", "second", "--suggest"), suggested, "# left out: deny dns A "+escaped, "# left out: deny tcp 203.0.113.3:80")
 	contains(t, mknetd(n, "flows", "second", "--suggest", "--with-denied"), "{cidr: 203.0.113.3/32}", "{from: 80, to: 81}")
 }
+
+// The host's source address towards a pod depends on the pod's rules.
+func TestSuggestionAdmitsTheHost(t *testing.T) {
+	n := node.New(t, pools)
+	policy := `ingress: [{from: [{cidr: 0.0.0.0/0}]}]`
+	for _, name := range []string{"first", "second"} {
+		w := boot(t, n, "veth", name, nil)
+		confine(t, n, name, policy)
+		netlab.MustConnect(t, nil, netlab.ServeTCP(t, w.Namespace, w.addr()+":80"))
+		must(t, w.cni(t, n, "DEL"))
+		n.WaitDeleted(t, w.ep)
+		policy = netlab.Run(t, n.Daemon, "flows", name, "--suggest", "--config", n.Config)
+	}
+}

@@ -45,6 +45,7 @@ func TestFlowsRefusesWrongFlags(t *testing.T) {
 		"vm --with-denied":   "needs --suggest",
 		"--since yesterday":  "must be like 10m",
 		"--peer example.org": "use --name",
+		"--port 0":           "from 1 to 65535",
 		"-o yaml":            "table or json",
 	} {
 		cmd := exec.Command(netlab.Program(t, "mknetd"), strings.Fields("flows "+args)...)

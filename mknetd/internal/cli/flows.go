@@ -44,6 +44,9 @@ func (p *Program) flowsCommand() *cobra.Command {
 	cmd := asking(&cobra.Command{
 		Use: "flows [ENDPOINT]", Short: "show allowed and denied flows, or suggest a policy", Args: cobra.MaximumNArgs(1), Long: flowsHelp,
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
+		if cmd.Flags().Changed("port") && f.req.Port == 0 { // in a request, 0 means every port
+			return errors.New("--port 0: must be from 1 to 65535")
+		}
 		if err := f.parse(args); err != nil {
 			return err
 		}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -24,7 +25,18 @@ func (p *Program) suggestPolicy(ctx context.Context, c *client.Client, req speca
 	var rules suggest.Policy
 	var lost uint64
 	leftOut := map[string]bool{}
-	err := c.Flows(ctx, req, func(page specapi.FlowPage) error {
+	host, err := hostByGateway(ctx, c)
+	if err != nil {
+		return err
+	}
+	allow := func(f specapi.Flow) bool {
+		if other := f; f.Direction == policy.Ingress.String() && host[f.Peer].IsValid() {
+			other.Peer = host[f.Peer]
+			rules.Allow(other)
+		}
+		return rules.Allow(f)
+	}
+	err = c.Flows(ctx, req, func(page specapi.FlowPage) error {
 		for _, f := range page.Flows {
 			if f.Verdict == specapi.FlowsLost {
 				lost += f.Count
@@ -32,7 +44,7 @@ func (p *Program) suggestPolicy(ctx context.Context, c *client.Client, req speca
 			}
 			// A probe needs no rule. In the middle of a connection, nobody knows who began it.
 			wanted := (withDenied || f.Verdict == specapi.FlowAllowed) && f.Note != specapi.FlowMidstream && f.Rule != flowlog.FirewallRule
-			if f.Rule != policy.ProbeAllowed.String() && !(wanted && rules.Allow(f)) {
+			if f.Rule != policy.ProbeAllowed.String() && !(wanted && allow(f)) {
 				leftOut[strings.Join(strings.Fields(fmt.Sprintln(f.Verdict, f.Protocol, flowPeer(f), f.Name, f.Note)), " ")] = true
 			}
 		}
@@ -61,6 +73,26 @@ func (p *Program) suggestPolicy(ctx context.Context, c *client.Client, req speca
 		return &exitError{status: ExitDiffers, err: fmt.Errorf("the policy is too large; shorten it with wildcards or wider CIDRs: %w", err)}
 	}
 	return nil
+}
+
+// hostByGateway leads from the gateways of pods to the host's address on the egress. If a
+// rule admits only the gateway, the host connects from that address, so a rule needs both.
+func hostByGateway(ctx context.Context, c *client.Client) (map[netip.Addr]netip.Addr, error) {
+	cfg, err := c.Config(ctx)
+	if err != nil {
+		return nil, err
+	}
+	host := map[netip.Addr]netip.Addr{}
+	for _, pool := range cfg.Pools {
+		host[pool.Gateway] = cfg.EgressAddr
+	}
+	all, err := c.Endpoints(ctx, specapi.Filter{})
+	for _, ep := range all { // an IPAM plugin gives other gateways
+		if ep.Mode.IsPod() {
+			host[ep.Gateway] = cfg.EgressAddr
+		}
+	}
+	return host, err
 }
 
 func checkSuggestion(text string) error {
