@@ -88,6 +88,7 @@ func TestMigrationOfLinkWithIngressQdisc(t *testing.T) {
 	s.startFlows(t)
 	s.pause(func() { s.restart(t, s.today.Daemon) })
 	s.stopFlows()
+	node.RequireTCX(t)
 	s.DoctorSilent(t)
 }
 

@@ -6,11 +6,13 @@ import (
 	"testing"
 
 	"mknet/tests/netlab"
+	"mknet/tests/node"
 )
 
 // 7b88051 does not know tcx. It adds its filters to such a pod, unless the plugin bandwidth
 // has taken their place.
 func TestPodsAtTCXGoBack(t *testing.T) {
+	node.RequireTCX(t)
 	s := newSite(t, releases[1])
 	old := s.Daemon
 	netlab.Run(t, "sed", "-i", "$a tcx: always", s.Config)

@@ -139,6 +139,7 @@ func bandwidthLimits(t *testing.T, h *host) {
 	}
 	if h.mknet != nil {
 		limit(h.plugin(first))
+		node.RequireTCX(t)
 	}
 	plugins := []conf{h.plugin(first), {"type": "bandwidth", "capabilities": conf{"bandwidth": true}}}
 	list, err := json.Marshal(conf{"cniVersion": "1.1.0", "name": first.name, "plugins": plugins})

@@ -18,6 +18,7 @@ import (
 // The plugin bandwidth sends a pod's packets through an ifb device. Its limit holds, and
 // that way leads past none of our checks.
 func TestPodChainLimitsEgress(t *testing.T) {
+	node.RequireTCX(t)
 	n := node.New(t, podPools, "tcx: always")
 	one, two := netlab.New(t), netlab.New(t)
 	a := addChain(t, n, "slow", one, chainLink{"bandwidth", map[string]any{"egressRate": shapedBits, "egressBurst": shapedBucket * 8}})
