@@ -12,8 +12,10 @@ package ipam
 
 import (
 	"encoding/json"
+	"errors"
 	"net/netip"
 	"sync"
+	"syscall"
 	"time"
 
 	"mknet/spec/api"
@@ -94,7 +96,7 @@ func Open(o Options) (*Addresses, error) {
 		_, used := a.used[h.Address]
 		if err == nil && !used && h.BootID == o.Now().BootID && name == h.Address.String()+suffix {
 			a.holds[h.Address] = h
-		} else if err := o.Dir.Remove(name); err != nil {
+		} else if err := o.Dir.Remove(name); err != nil && !errors.Is(err, syscall.EISDIR) { // see records/fence.go
 			return nil, err
 		}
 	}

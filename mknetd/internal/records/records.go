@@ -42,6 +42,7 @@ type Store struct {
 	root   *privdir.Dir
 	files  *privdir.Dir
 	opened []*privdir.Dir // all folders, for Close
+	fence  fence
 
 	mu          sync.RWMutex
 	records     map[endpoint.Generation]*record
@@ -118,6 +119,7 @@ func (s *Store) load(dir, bootID string) (earlier int, err error) {
 			s.indexLocked(r, r.ep)
 		}
 	}
+	s.fence.open(dir, s.records)
 	return earlier, nil
 }
 
@@ -288,11 +290,17 @@ func (s *Store) hold(gen endpoint.Generation) (r *record, unlock func(), err err
 func (s *Store) write(r *record, ep endpoint.Endpoint) (endpoint.Endpoint, error) {
 	ep.UpdatedAt = stamp()
 	text, err := r.encode(ep)
+	if err == nil {
+		err = s.fence.raise(&ep)
+	}
 	if err != nil {
 		return ep, err
 	}
 	if err := s.files.Publish(ep.Generation.String()+suffix, text, privdir.Synced); err != nil {
 		return ep, err
+	}
+	if ep.Policy == "" {
+		s.fence.lower(ep.Generation)
 	}
 	if r.foreign != nil {
 		r.foreign = text
@@ -331,6 +339,7 @@ func (s *Store) indexLocked(r *record, ep *endpoint.Endpoint) {
 }
 
 func (s *Store) drop(r *record, ep *endpoint.Endpoint) {
+	s.fence.lower(ep.Generation)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.records, ep.Generation)
