@@ -5,13 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net"
 	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
+
+	"github.com/vishvananda/netlink"
 
 	"mknet/mknetd/internal/conntrack"
 	"mknet/mknetd/internal/datapath"
@@ -78,13 +79,13 @@ func checkNeighbours(_ context.Context, n *Node) []Finding {
 		return nil // checkHealth reports a missing egress
 	}
 	for _, name := range egress.Names() {
-		link, err := net.InterfaceByName(name)
+		link, err := netlink.LinkByName(name) // package net would list all links
 		if err != nil {
 			continue // it is gone now
 		}
-		addrs, _ := link.Addrs() // an error means the same
+		addrs, _ := netlink.AddrList(link, netlink.FAMILY_V4) // an error means the same
 		for _, a := range addrs {
-			if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().Is4() && places > 0 && 1<<(32-p.Bits()) > places {
+			if p, err := netip.ParsePrefix(a.IPNet.String()); err == nil && places > 0 && 1<<(32-p.Bits()) > places {
 				return one(fmt.Sprintf("a container that scans %s can fill the table of neighbours, which has %d places", p.Masked(), places),
 					fmt.Sprintf("sysctl -w net.ipv4.neigh.default.gc_thresh3=%d", 2<<(32-p.Bits())))
 			}

@@ -165,11 +165,14 @@ func (e *Engine) auditLoop() {
 	for {
 		all := e.store.List()
 		pause := max(e.cfg.AuditInterval/time.Duration(len(all)+1), auditPause)
+		together := min(1+len(all)/100, 10) // waking up costs about as much as a check
 		for i := range len(all) + 1 {
-			select {
-			case <-e.ctx.Done():
-				return
-			case <-time.After(pause):
+			if i%together == 0 {
+				select {
+				case <-e.ctx.Done():
+					return
+				case <-time.After(time.Duration(together) * pause):
+				}
 			}
 			if i < len(all) {
 				e.queue.Add(all[i].Generation)

@@ -59,7 +59,7 @@ func (h *Host) Egress(name string) (Egress, error) {
 // gateway, the widest route first. Then come network cards and tunnels without such a
 // route.
 func (h *Host) outward() (ways []netlink.Link, src netip.Addr, err error) {
-	links, err := h.links()
+	links, err := h.foreignLinks()
 	if err != nil {
 		return nil, src, err
 	}

@@ -1,9 +1,12 @@
 package links
 
 import (
+	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/vishvananda/netlink"
 
@@ -68,4 +71,29 @@ func TestTUNHasNoQdiscForEachQueue(t *testing.T) {
 	if qdiscs := b.lab.Run(t, "tc", "qdisc", "show", "dev", "eth0"); !strings.HasPrefix(qdiscs, "qdisc noqueue") {
 		t.Error(qdiscs)
 	}
+}
+
+func TestWatchedHostReadsOnlyForeignLinks(t *testing.T) {
+	b, ep := newBench(t), record(t, endpoint.NewGeneration(), 0, "eth0")
+	b.build(t, ep)
+	defer b.tearDown(t, ep)
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	watching.Go(func() { b.Watch(ctx, func() {}, func(endpoint.Generation) {}, func(error) {}) })
+	allButOurs := func() {
+		t.Helper()
+		netlab.Eventually(t, time.Minute, func() error {
+			all, _ := b.links()
+			if found, err := b.foreignLinks(); err != nil || len(found) != len(all)-1 {
+				return fmt.Errorf("%d of %d links are foreign: %w", len(found), len(all), err)
+			}
+			return nil
+		})
+	}
+	allButOurs()
+	netlab.Run(t, "sh", "-ec", "ip link add br0 type bridge; ip link set up0 master br0; ip link set up0 nomaster; ip link add br1 type bridge")
+	defer netlab.Run(t, "sh", "-ec", "ip link del br0; ip link del br1")
+	allButOurs()
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
@@ -19,7 +20,8 @@ import (
 type Host struct {
 	route     *netlink.Handle // opens a socket for each request
 	deletions *batch.Queue[netlink.Link]
-	indexes   sync.Map // of ownLink, as far as they are known
+	indexes   sync.Map                 // of ownLink, as far as they are known
+	foreign   atomic.Pointer[sync.Map] // indexes of all other links; nil without Watch
 }
 
 // New returns the namespace of mknetd itself.

@@ -46,14 +46,15 @@ func (o Overlap) String() string {
 func (h *Host) Overlaps(ranges []Range) ([]Overlap, error) {
 	s := nsHandle{route: h.route}
 	addrs, err := netns.Dump(func() ([]netlink.Addr, error) { return h.route.AddrList(nil, netlink.FAMILY_V4) })
-	if err != nil {
+	// On a full and busy node, ADDs interrupt every try. Conflict finds an address that the list misses.
+	if unless(netlink.ErrDumpInterrupted, err) != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
 	routes, err := s.table(unix.RT_TABLE_UNSPEC) // all tables
 	if err != nil {
 		return nil, err
 	}
-	links, err := h.links() // last, so that links of a running ADD or DEL are recognised as ours
+	links, err := h.foreignLinks() // last, so that links of a running ADD or DEL are recognised as ours
 	if err != nil {
 		return nil, err
 	}

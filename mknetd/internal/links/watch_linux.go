@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -69,13 +70,17 @@ func (h *Host) watch(ctx context.Context, changed func(), own func(endpoint.Gene
 	if err != nil {
 		return err
 	}
-	endpoints := map[int]watched{}
+	endpoints, others := map[int]watched{}, &sync.Map{}
 	for index, l := range links {
 		if gen, ours := markOf(l); ours {
 			endpoints[index] = watched{gen, l.Attrs().MTU, l.Attrs().Group}
 			h.indexes.Store(ownLink{gen, l.Attrs().Name}, index)
+		} else {
+			others.Store(index, true)
 		}
 	}
+	h.foreign.Store(others)
+	defer h.foreign.Store(nil)
 	var reporting atomic.Bool
 	report := func() {
 		if reporting.CompareAndSwap(false, true) {
@@ -94,6 +99,7 @@ func (h *Host) watch(ctx context.Context, changed func(), own func(endpoint.Gene
 		for _, m := range messages {
 			foreign, loser := judge(m.Header.Type, m.Data, endpoints)
 			if foreign {
+				noteForeign(others, m.Header.Type, m.Data)
 				report()
 			}
 			if !loser.IsZero() {
