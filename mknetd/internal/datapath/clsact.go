@@ -62,8 +62,7 @@ func (a *attachment) check(l netlink.Link) (problem string, err error) {
 	mine, before := own(list)
 	if mine == nil {
 		p, current, err := a.atTCX(l)
-		defer p.Close()
-		if current || err != nil {
+		if err = errors.Join(err, p.Close()); current || err != nil {
 			return "", err
 		}
 		return "not attached", nil
@@ -91,9 +90,12 @@ func (a *attachment) ensure(l netlink.Link) error {
 	mayUseTCX := mine == nil && a.wantsTCX != nil && HasTCX()
 	if mayUseTCX {
 		old, current, err := a.atTCX(l)
-		defer old.Close()
-		if current || err != nil {
+		if err != nil {
 			return err
+		}
+		defer old.Close()
+		if current {
+			return nil
 		}
 		if old != nil || a.wantsTCX() {
 			return a.setTCX(l, a.d.stubs[a.program], old)
