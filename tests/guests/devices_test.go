@@ -110,8 +110,11 @@ func TestKernelArgument(t *testing.T) {
 }
 
 // firecracker-go-sdk sends a DEL before each ADD, and an audit of a full node is expensive.
-func TestDELOfNothingStartsNoAudit(t *testing.T) {
+func TestDELOfNothingStartsNoAuditOfManyEndpoints(t *testing.T) {
 	n := node.New(t, "auditInterval: 10h")
+	for i := range 17 {
+		n.Add(t, fmt.Sprint("c", i), netlab.New(t), "eth0")
+	}
 	const calls = 12
 	for range calls {
 		_, err := n.CNI(t, node.Call{Verb: "DEL", ContainerID: "vm", IfName: "eth0", Config: keys{"mode": "tap"}})

@@ -24,12 +24,18 @@ var (
 	heirRecorded     = crash.New("engine.heir-recorded") // another endpoint gets the default route
 )
 
+// fewEndpoints limits the nodes on which a DEL of nothing starts an audit.
+// firecracker-go-sdk sends such a DEL before each ADD.
+const fewEndpoints = 16
+
 // Delete removes an endpoint, if it exists (CNI DEL). While its shim runs, Delete
 // returns a retryable error, and mknetd deletes the endpoint later.
 func (e *Engine) Delete(ctx context.Context, req api.DeleteRequest, nsFile *os.File, peer endpoint.Process) (api.DeleteReply, error) {
 	ep, err := e.find(req.Selector, nsFile)
 	if api.CodeOf(err) == api.NotFound {
-		// Start no audit here: firecracker-go-sdk sends such a DEL before each ADD.
+		if e.store.Count() <= fewEndpoints {
+			e.auditSoon() // the namespace may belong to an endpoint with another name
+		}
 		return e.deleteDamaged(ctx, req.Selector)
 	}
 	// The caller's namespace differs from the recorded one. Delete only if the recorded
