@@ -138,11 +138,11 @@ func TestCheckPassesAfterAManualFix(t *testing.T) {
 			return nil
 		})
 	}
-	netlab.Run(t, "mount", "--bind", "/dev/null", ep.Namespace.Path)
+	netlab.Run(t, "mount", "--no-mtab", "--bind", "/dev/null", ep.Namespace.Path)
 	askForAudit(t, n)
 	degraded(true)
 	n.DoctorNames(t, "namespace of a container is gone")
-	netlab.Run(t, "umount", "--lazy", ep.Namespace.Path)
+	netlab.Run(t, "umount", "--no-mtab", "--lazy", ep.Namespace.Path)
 	if err := n.Check(t, ep); err != nil {
 		t.Errorf("CHECK after the fix: %v", err)
 	}
