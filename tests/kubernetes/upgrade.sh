@@ -29,7 +29,8 @@ install_release
 . "$here/traffic.sh"
 during "update from ${release##*/}" none 4 2 update
 check "both nodes have the new mknetd" '^0 of 2$' old_daemons
-during "back to ${release##*/}" none 4 2 install_release
+# Packets may pause while the release replaces the newer firewall: docs/upgrade.md.
+may_lose=1 during "back to ${release##*/}" none 4 2 install_release
 check "both nodes have the old mknetd" '^2 of 2$' old_daemons
 during "update with Helm" none 4 2 use_helm
 check "Helm has updated both nodes" '^0 of 2$' old_daemons
