@@ -21,8 +21,10 @@ const (
 	firstRetry = 250 * time.Millisecond
 	maxRetry   = 15 * time.Second
 	// auditPause is the shortest pause between the routine checks of two endpoints. It
-	// keeps an idle mknetd near 1 % of a CPU on a node of any size.
+	// keeps an idle mknetd below 2 % of a CPU.
 	auditPause = 200 * time.Millisecond
+	// pausePerEndpoint adds to it, because each check costs the kernel more on a full node.
+	pausePerEndpoint = 25 * time.Microsecond
 	// urgentPause is that pause after a change of the host.
 	urgentPause = 50 * time.Millisecond
 )
@@ -164,7 +166,7 @@ func (e *Engine) repairObjectsLocked(ctx context.Context, ep endpoint.Endpoint, 
 func (e *Engine) auditLoop() {
 	for {
 		all := e.store.List()
-		pause := max(e.cfg.AuditInterval/time.Duration(len(all)+1), auditPause)
+		pause := max(e.cfg.AuditInterval/time.Duration(len(all)+1), auditPause+time.Duration(len(all))*pausePerEndpoint)
 		together := min(1+len(all)/100, 10) // waking up costs about as much as a check
 		for i := range len(all) + 1 {
 			if i%together == 0 {
