@@ -24,6 +24,7 @@ var devconf = map[string]struct {
 }{
 	"forwarding":   {unix.AF_INET, unix.IFLA_INET_CONF, 0},    // linux/ip.h: IPV4_DEVCONF_FORWARDING - 1
 	"rp_filter":    {unix.AF_INET, unix.IFLA_INET_CONF, 7},    // IPV4_DEVCONF_RP_FILTER - 1
+	"arp_ignore":   {unix.AF_INET, unix.IFLA_INET_CONF, 18},   // IPV4_DEVCONF_ARP_IGNORE - 1
 	"disable_ipv6": {unix.AF_INET6, unix.IFLA_INET6_CONF, 26}, // linux/ipv6.h: DEVCONF_DISABLE_IPV6
 
 	"drop_unicast_in_l2_multicast": {unix.AF_INET, unix.IFLA_INET_CONF, 29},

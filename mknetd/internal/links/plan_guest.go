@@ -30,7 +30,7 @@ func (p *Plan) tap(ep endpoint.Endpoint) {
 	if ep.Guest.IsClone() {
 		p.dev(Step{Kind: KindFilter, Where: inNS, Link: link, Value: fromClone}, Step{Kind: KindFilter, Where: inNS, Link: link, Value: toClone})
 	}
-	p.child(ep)
+	p.guest(ep)
 	p.live(Step{Kind: KindNeigh, Where: inNS, Link: link, Via: ep.Address, MAC: ep.Guest.MAC})
 }
 
@@ -52,8 +52,15 @@ func (p *Plan) borrowed(ep endpoint.Endpoint) {
 	p.settings(inHost, nic, mtu)
 	p.settings(inHost, link, mtu)
 	p.settings(inNS, link, mtu)
-	p.child(ep)
+	p.guest(ep)
 	p.live(Step{Kind: KindUp, Where: inHost, Link: link}, Step{Kind: KindUp, Where: inHost, Link: nic})
+}
+
+// guest is child for a device with ARP. The kernel remembers each sender that it answers, in a
+// table of 1024 entries that all namespaces share. So it must answer only the guest's subnet.
+func (p *Plan) guest(ep endpoint.Endpoint) {
+	p.dev(sysctl(inNS, ep.ChildLink(), "ipv4", "arp_ignore", "2"))
+	p.child(ep)
 }
 
 // hook returns where a filter runs, in the words of tc.
