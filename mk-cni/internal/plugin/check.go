@@ -24,7 +24,7 @@ func (c *call) check() error {
 	if err := c.checkIdentity(); err != nil {
 		return err
 	}
-	prev, err := parsePrevResult(c.conf.PrevResult, c.att.IfName)
+	prev, err := parsePrevResult(c.conf.PrevResult, c.att)
 	if err != nil {
 		return err
 	}
@@ -148,7 +148,8 @@ type prevIP struct {
 
 // parsePrevResult reads a prevResult of version 0.3.0 or later. Every malformed part is an
 // error of code 7. The library's conversion panics on a null in a list, so it is not used.
-func parsePrevResult(raw json.RawMessage, ifName string) (prevResult, error) {
+func parsePrevResult(raw json.RawMessage, att endpoint.Attachment) (prevResult, error) {
+	ifName := att.IfName
 	bad := func(format string, args ...any) (prevResult, error) {
 		return prevResult{}, types.NewError(types.ErrInvalidNetworkConfig, "prevResult: "+fmt.Sprintf(format, args...), "")
 	}
@@ -183,6 +184,7 @@ func parsePrevResult(raw json.RawMessage, ifName string) (prevResult, error) {
 		case inf.Name == "":
 			return bad("interfaces[%d] has no name", i)
 		case inf.Name != ifName || inf.Sandbox == "" && ours >= 0:
+		case inf.Sandbox == att.ContainerID && ours >= 0: // the guest's NIC has the name of a borrowed device
 		case ours >= 0 && out.sandbox != "":
 			return bad("lists interface %s twice", ifName)
 		default:

@@ -250,7 +250,7 @@ func FuzzPrevResult(f *testing.F) {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, raw []byte) {
-		prev, err := parsePrevResult(raw, "eth0")
+		prev, err := parsePrevResult(raw, endpoint.Attachment{ContainerID: "c1", IfName: "eth0"})
 		if err != nil {
 			if e := cniError(err); e.Code != 7 {
 				t.Errorf("code %d for %q", e.Code, raw)
