@@ -44,6 +44,7 @@ type Server struct {
 type guest struct {
 	gen      endpoint.Generation
 	address  netip.Addr
+	place    endpoint.Namespace // where mknetd last found the namespace; Server.mu protects it
 	settings request // without a message
 	socket   *net.UDPConn
 	limit    *rate.Limiter
@@ -59,7 +60,8 @@ func New(log *slog.Logger) *Server {
 func (s *Server) Ensure(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, listens := s.ids[ep.Generation]; listens {
+	if id, listens := s.ids[ep.Generation]; listens {
+		s.guests[id].place = ns.ID()
 		return nil
 	}
 	if s.bell == nil {
@@ -87,7 +89,7 @@ func (s *Server) Ensure(ctx context.Context, ep endpoint.Endpoint, ns *netns.Nam
 		return err
 	}
 	g := &guest{
-		gen: ep.Generation, address: ep.Address, settings: request{nil, ep.GuestView(), ep.MTUBytes, ep.DNS},
+		gen: ep.Generation, address: ep.Address, place: ns.ID(), settings: request{nil, ep.GuestView(), ep.MTUBytes, ep.DNS},
 		socket: socket.(*net.UDPConn), limit: rate.NewLimiter(requestsPerSecond, requestBurst), warn: rate.Sometimes{Every: 1000},
 	}
 	s.lastID++
@@ -135,6 +137,20 @@ func (s *Server) serve(g *guest) error {
 	}
 	_, err = g.socket.WriteTo(r.Message, to)
 	return err
+}
+
+// Displaced returns the guests whose namespace is no longer at its path. Perhaps only their
+// socket keeps it, and then the kernel reports nothing.
+func (s *Server) Displaced() (gens []endpoint.Generation) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, g := range s.guests {
+		var st unix.Stat_t
+		if unix.Stat(g.place.Path, &st) != nil || st.Dev != g.place.Device || st.Ino != g.place.Inode {
+			gens = append(gens, g.gen)
+		}
+	}
+	return gens
 }
 
 // Remove closes the endpoint's socket, and reports whether it had one.

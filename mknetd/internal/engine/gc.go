@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"slices"
+	"time"
 
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -34,6 +35,9 @@ func (e *Engine) GC(ctx context.Context, req api.GCRequest, peer endpoint.Proces
 	return reply, nil
 }
 
+// teardownWait is how long the kernel may take to delete a namespace that mknetd has released.
+const teardownWait = 3 * time.Second
+
 // namespaceGone returns true if the endpoint's namespace is certainly gone: no path or
 // process has it, and the kernel has deleted its veth. The veth still exists if a
 // process holds the namespace only by a descriptor.
@@ -45,6 +49,11 @@ func (e *Engine) namespaceGone(ctx context.Context, ep endpoint.Endpoint) bool {
 	if ns != nil {
 		ns.Close()
 		return false
+	}
+	if e.releaseNamespace(ep.Namespace) {
+		for end := time.Now().Add(teardownWait); !e.host.LinkGone(ep) && ctx.Err() == nil && time.Now().Before(end); {
+			time.Sleep(10 * time.Millisecond)
+		}
 	}
 	return e.host.LinkGone(ep)
 }

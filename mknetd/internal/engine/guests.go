@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"time"
 
 	"mknet/mknetd/internal/links"
 	"mknet/mknetd/internal/netns"
@@ -70,10 +71,33 @@ func (e *Engine) dhcpSocket(ep endpoint.Endpoint, ns *netns.Namespace) []object 
 	return []object{o}
 }
 
-// mayChangeSilently reports whether an endpoint cannot wait for its turn in the audit: the
-// kernel does not report every XDP program that a borrowed device gets.
-func (e *Engine) mayChangeSilently(ep endpoint.Endpoint) bool {
-	return ep.Mode.Wiring() == endpoint.ByDevice && e.cfg.AuditInterval > 0
+// releaseNamespace closes the DHCP sockets in a namespace that mknetd cannot find any more, so
+// that the kernel can delete it. It reports whether there were any.
+func (e *Engine) releaseNamespace(ns endpoint.Namespace) (released bool) {
+	for _, ep := range e.store.ByNamespace(ns) {
+		if e.dhcp.Remove(ep.Generation) {
+			released = true
+			e.queue.AddAfter(ep.Generation, time.Second)
+		}
+	}
+	return released
+}
+
+// auditGuests queues the guests that cannot wait for their turn in the audit. The kernel
+// reports neither every XDP program of a borrowed device, nor the removal of a namespace that
+// has a DHCP socket.
+func (e *Engine) auditGuests(all []endpoint.Endpoint) {
+	if e.cfg.AuditInterval == 0 {
+		return
+	}
+	for _, gen := range e.dhcp.Displaced() {
+		e.queue.Add(gen)
+	}
+	for _, ep := range all {
+		if ep.State == endpoint.Ready && ep.Mode.Wiring() == endpoint.ByDevice {
+			e.queue.Add(ep.Generation)
+		}
+	}
 }
 
 // nicStation is shimStation for a guest with a NIC.

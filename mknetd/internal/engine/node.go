@@ -90,10 +90,11 @@ func (e *Engine) reconcileNode(ctx context.Context) (err error) {
 		if rulesWrong {
 			e.wrongRules.Store(ep.Generation, true)
 		}
-		if starting || rulesWrong || ep.State == endpoint.Ready && (!leavesBy(ep, egress) || e.mayChangeSilently(ep)) {
+		if starting || rulesWrong || ep.State == endpoint.Ready && !leavesBy(ep, egress) {
 			e.queue.Add(ep.Generation)
 		}
 	}
+	e.auditGuests(all)
 	e.unchecked.Delete(node)
 	if unread != nil { // only now, because the next try queues no endpoint for the start
 		return fmt.Errorf("read the endpoints' rules: %w", unread)

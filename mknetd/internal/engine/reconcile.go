@@ -118,9 +118,7 @@ func (e *Engine) repairLocked(ctx context.Context, ep endpoint.Endpoint) error {
 	}
 	defer unlockNS()
 	if ns == nil {
-		if e.dhcp.Remove(ep.Generation) { // only now can the kernel delete the namespace
-			e.queue.AddAfter(ep.Generation, time.Second)
-		}
+		e.releaseNamespace(ep.Namespace)
 		if !e.host.LinkGone(ep) {
 			return e.degrade(ep, []endpoint.Fault{namespaceMissing(ep)})
 		}
