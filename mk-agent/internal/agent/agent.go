@@ -64,8 +64,8 @@ func (a *Agent) Configure(_ context.Context, cfg pump.LinkConfig) (pump.Ack, err
 	}
 	if a.resolvConf != "" && cfg.Link == primaryLink {
 		changed, err := link.EnsureResolvConf(a.resolvConf, cfg.DNS)
-		if err != nil {
-			return pump.Ack{}, err
+		if err != nil { // the child gets DNS servers unasked, so a read-only /etc must not cost it the network
+			a.log.Warn("the DNS servers were not written: give --resolv-conf a writable path, or none", "servers", cfg.DNS.Nameservers, "err", err)
 		}
 		if changed {
 			changes = append(changes, "resolver in "+a.resolvConf)

@@ -186,6 +186,28 @@ func TestSessionsFollowEachOther(t *testing.T) {
 	}
 }
 
+func TestReadOnlyEtc(t *testing.T) {
+	netlab.Clean(t)
+	removeDevice(t)
+	etc, target := t.TempDir(), filepath.Join(t.TempDir(), "resolv.conf")
+	netlab.Run(t, "mount", "-n", "-t", "tmpfs", "tmpfs", etc)
+	t.Cleanup(func() { netlab.Run(t, "umount", "-n", etc) })
+	netlab.Run(t, "sh", "-ec", `touch "$0/file"; ln -s "$1" "$0/link"; mount -n -o remount,ro "$0"`, etc, target)
+	for _, name := range []string{"missing", "file", "link"} {
+		t.Run(name, func(t *testing.T) {
+			address, _, _ := serve(t, filepath.Join(etc, name))
+			p := newPrimary(t, address)
+			offer := p.offer()
+			offer.DNS.Nameservers = []string{"192.0.2.53"}
+			p.carry(t, offer)
+			p.ping(t, "172.30.0.2")
+		})
+	}
+	if b, err := os.ReadFile(target); !strings.Contains(string(b), "nameserver 192.0.2.53") {
+		t.Errorf("the link's target is %q, %v", b, err)
+	}
+}
+
 func TestDeviceStaysAcrossARestart(t *testing.T) {
 	netlab.Clean(t)
 	removeDevice(t)

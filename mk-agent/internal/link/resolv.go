@@ -35,7 +35,8 @@ func ResolvConf(d endpoint.DNS) []byte {
 
 // EnsureResolvConf writes d to the file at path and reports whether that changed it. An
 // empty d changes nothing. Readers see the old text or the new one, never half of it. Only
-// a mounted file must be written in place. A symbolic link is replaced by the file.
+// a mounted file must be written in place. A symbolic link is replaced by the file; in a
+// read-only folder, its target is written.
 func EnsureResolvConf(path string, d endpoint.DNS) (changed bool, err error) {
 	if d.IsZero() {
 		return false, nil
@@ -85,9 +86,10 @@ func replaceFile(path string, text []byte) error {
 	return nil
 }
 
-// writeInPlace truncates after writing, so that the file is never empty.
+// writeInPlace truncates after writing, so that the file is never empty. It creates the target
+// of a link: read-only images often have one to /run or /tmp.
 func writeInPlace(path string, text []byte) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|unix.O_CLOEXEC, 0)
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|unix.O_CLOEXEC, 0o644)
 	if err != nil {
 		return err
 	}
