@@ -119,6 +119,9 @@ func errorsNameTheirCause(t *testing.T, l *lab) {
 	c.startShim(oneDial, "--agent", "vsock://9:1022?transport=multikernel")
 	c.shimEnds(5, "no instance has ID 9")
 
+	c.startShim("--connect-timeout=0", "--agent", "vsock://any?transport=multikernel") // the agent's own address
+	c.shimEnds(2, "needs a CID")
+
 	l.host.SetModule(false)
 	c.startShim(oneDial)
 	c.shimEnds(5, "modprobe mk_transport")

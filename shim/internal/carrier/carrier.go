@@ -381,7 +381,7 @@ func (c *Carrier) wrongPeerLimit() int {
 func fatal(err error) bool {
 	var closed *data.PeerClosedError
 	switch {
-	case errors.Is(err, session.ErrNextToken), errors.Is(err, pump.ErrMalformedConfig),
+	case errors.Is(err, session.ErrNextToken), errors.Is(err, pump.ErrMalformedConfig), errors.As(err, new(*transport.AddressError)),
 		errors.Is(err, &transport.DialError{Kind: transport.Unsupported}), errors.Is(err, &transport.DialError{Kind: transport.Denied}):
 		return true
 	case errors.As(err, &closed):
