@@ -35,11 +35,17 @@ func ForChild(requested, configured endpoint.DNS, root fs.FS) endpoint.DNS {
 	if complete(requested) || complete(configured) {
 		return chosen
 	}
+	var search []string
 	for _, name := range files {
-		text, err := fs.ReadFile(root, name)
-		// Take nothing from a file without servers: mk-agent would replace the child's own
+		text, _ := fs.ReadFile(root, name) // a missing file names nothing
+		host := parse(string(text))
+		if len(search) == 0 { // dnsmasq's file has only servers, so the host's own file comes first
+			search = host.Search
+		}
+		host.Search = search
+		// Take nothing if no file has servers: mk-agent would replace the child's own
 		// resolv.conf by a useless one.
-		if host := parse(string(text)); err == nil && len(host.Nameservers) > 0 && complete(host) {
+		if len(host.Nameservers) > 0 && complete(host) {
 			break
 		}
 	}

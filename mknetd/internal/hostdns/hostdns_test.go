@@ -16,10 +16,12 @@ func TestForChild(t *testing.T) {
 		name                   string
 		requested, configured  endpoint.DNS
 		etc, resolved, manager string
-		want                   string
+		dnsmasq, want          string
 	}{
 		{name: "plain file", etc: server + "search a b\noptions ndots:2", want: "[192.0.2.1] [a b] [ndots:2]"},
-		{name: "systemd-resolved", etc: stub, resolved: server + "search .\n", want: "[192.0.2.1] [] []"},
+		{name: "systemd-resolved", etc: "nameserver 127.0.0.53\nsearch .\n", resolved: server + "search .\n", want: "[192.0.2.1] [] []"},
+		{name: "the cache's file has the search list", etc: "nameserver 127.0.0.53", resolved: server + "search lan", want: "[192.0.2.1] [lan] []"},
+		{name: "dnsmasq's file has only servers", etc: stub, dnsmasq: server, want: "[192.0.2.1] [lan] []"},
 		{name: "NetworkManager with dnsmasq", etc: "nameserver 127.0.1.1", manager: server, want: "[192.0.2.1] [] []"},
 		{name: "the host bypasses systemd-resolved", etc: server, resolved: "nameserver 192.0.2.9", want: "[192.0.2.1] [] []"},
 		{name: "only a stub", etc: stub, want: "[] [] []"},
@@ -29,13 +31,14 @@ func TestForChild(t *testing.T) {
 		{name: "BOM, CRLF and comments", etc: "\ufeffnameserver\t192.0.2.1 # office\r\n;nameserver 192.0.2.9\r\nsearch a\r\ndomain b\r\n", want: "[192.0.2.1] [b] []"},
 		{name: "request first", requested: servers("192.0.2.3"), configured: servers("192.0.2.2"), etc: server + "search a", want: "[192.0.2.3] [] []"},
 		{name: "then the configuration", requested: servers("::1"), configured: servers("192.0.2.2"), etc: server, want: "[192.0.2.2] [] []"},
-		{name: "configured stub", configured: servers("127.0.0.53"), etc: stub, resolved: server, want: "[192.0.2.1] [] []"},
+		{name: "configured stub", configured: servers("127.0.0.53"), etc: stub, resolved: server, want: "[192.0.2.1] [lan] []"},
 		{name: "request without servers", requested: endpoint.DNS{Search: []string{"mine"}}, etc: server + "search a", want: "[192.0.2.1] [mine] []"},
 	} {
 		d := ForChild(c.requested, c.configured, fstest.MapFS{
 			"etc/resolv.conf":                        {Data: []byte(c.etc)},
 			"run/systemd/resolve/resolv.conf":        {Data: []byte(c.resolved)},
 			"run/NetworkManager/no-stub-resolv.conf": {Data: []byte(c.manager)},
+			"run/dnsmasq/resolv.conf":                {Data: []byte(c.dnsmasq)},
 		})
 		if got := fmt.Sprint(d.Nameservers, d.Search, d.Options); got != c.want {
 			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
