@@ -41,4 +41,18 @@ func TestDefaultDNS(t *testing.T) {
 		netlab.MustNotConnect(t, child.Namespace, netlab.ServeTCP(t, nil, netlab.HostAddr+":80"))
 		n.DoctorSilent(t)
 	})
+	n.Run(t, "in a container of another program", func(t *testing.T) {
+		const server = "172.17.0.2"
+		box := netlab.New(t)
+		netlab.Run(t, "ip", "link", "add", "docker0", "up", "type", "veth", "peer", "name", "eth0", "netns", box.Path())
+		t.Cleanup(func() { netlab.Run(t, "ip", "link", "del", "docker0") })
+		netlab.Run(t, "ip", "address", "add", "172.17.0.1/24", "dev", "docker0")
+		box.Run(t, "sh", "-ec", "ip link set eth0 up; ip address add "+server+"/24 dev eth0; ip route add default via 172.17.0.1")
+		if err := os.WriteFile("/etc/resolv.conf", []byte("nameserver "+server+"\n"), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		child := n.Boot(t, n.Add(t, "c2", netlab.New(t), "eth0"), "boot-1")
+		netlab.MustNotConnect(t, child.Namespace, netlab.ServeTCP(t, box, server+":53"))
+		n.DoctorNames(t, "cannot reach its DNS server: c2", "behind docker0")
+	})
 }

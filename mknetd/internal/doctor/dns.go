@@ -2,15 +2,73 @@ package doctor
 
 import (
 	"context"
+	"fmt"
+	"net"
 	"os"
+	"slices"
 	"strings"
 
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/datapath"
 	"mknet/mknetd/internal/hostdns"
 	"mknet/spec/endpoint"
 )
 
 // checkDNS says nothing on a host without children: a pod's runtime writes its resolv.conf.
 func checkDNS(_ context.Context, n *Node) []Finding {
+	return append(missingServers(n), closedServers(n)...)
+}
+
+// closedServers names children whose servers are all behind a link that the firewall closes to
+// them, such as a DNS container on Docker's bridge.
+func closedServers(n *Node) []Finding {
+	var cut []endpoint.Endpoint
+	closed := map[string]string{} // the link of each server; empty if it is open
+	for _, ep := range n.endpoints {
+		servers := hostdns.Usable(ep.DNS.Nameservers)
+		// With podAccess, the server may be a pod or a Service.
+		if !ep.Mode.IsChild() || ep.PodAccess == endpoint.Allow || len(servers) == 0 {
+			continue
+		}
+		if !slices.ContainsFunc(servers, func(server string) bool {
+			if _, known := closed[server]; !known {
+				closed[server] = n.closedLink(server)
+			}
+			return closed[server] == ""
+		}) {
+			cut = append(cut, ep)
+		}
+	}
+	if len(cut) == 0 {
+		return nil
+	}
+	redirected, _ := datapath.WithNames(n.Config.PinDir()) // mknet's resolver answers these
+	if cut = slices.DeleteFunc(cut, func(ep endpoint.Endpoint) bool { return slices.Contains(redirected, ep.Address) }); len(cut) == 0 {
+		return nil
+	}
+	server := hostdns.Usable(cut[0].DNS.Nameservers)[0]
+	return one(fmt.Sprintf("a child kernel cannot reach its DNS server: %s. %s is behind %s, which is no egress", more(Name(cut[0]), len(cut)), server, closed[server]),
+		"set resolver.nameservers in "+n.ConfigAt+" to an address of this host or of another machine, restart mknetd, and make the container again")
+}
+
+// closedLink returns the link that leads to a server, unless that is this host or an egress.
+// Other checks report a missing route or egress.
+func (n *Node) closedLink(server string) string {
+	egress, err := n.egress()
+	routes, _ := netlink.RouteGet(net.ParseIP(server))
+	if err != nil || len(routes) == 0 || routes[0].Type == unix.RTN_LOCAL {
+		return ""
+	}
+	link, err := netlink.LinkByIndex(routes[0].LinkIndex)
+	if err != nil || slices.Contains(egress.Names(), link.Attrs().Name) {
+		return ""
+	}
+	return link.Attrs().Name
+}
+
+func missingServers(n *Node) []Finding {
 	var without []endpoint.Endpoint
 	for _, ep := range n.endpoints {
 		if ep.Mode.IsChild() && len(hostdns.Usable(ep.DNS.Nameservers)) == 0 {
