@@ -25,7 +25,8 @@ done
 for program in mknetd mk-shim mk-agent; do
 	echo ". <($program completion bash)" >"$to$prefix/share/bash-completion/completions/$program"
 done
-[ -e "$to/etc/cni/net.d/10-mknet.conflist" ] || install -D -m 644 -t "$to/etc/cni/net.d" deploy/10-mknet.conflist
+# An upgrade does not bring back a list that you have renamed: runtimes take the first one.
+[ -n "$old" ] || [ -e "$to/etc/cni/net.d/10-mknet.conflist" ] || install -D -m 644 -t "$to/etc/cni/net.d" deploy/10-mknet.conflist
 [ -e "$to/etc/mknetd/config.yaml" ] || install -D -m 600 -t "$to/etc/mknetd" deploy/config.yaml
 
 [ -n "$to" ] || deploy/debian/postinst local "$old"

@@ -123,6 +123,32 @@ func TestForeignFileStopsInstallation(t *testing.T) {
 	}
 }
 
+// The package has its programs in /usr, but the shell and systemd look in /usr/local first.
+func TestForeignDaemonStopsThePackage(t *testing.T) {
+	for _, path := range []string{"/usr/local/sbin/mknetd", "/usr/local/lib/systemd/system/mknetd.service"} {
+		root := t.TempDir()
+		put(t, root+path)
+		must(t, os.Mkdir(root+"/run", 0o755))
+		t.Setenv("DPKG_ROOT", root)
+		if out, err := exec.Command("../../deploy/debian/preinst", "install").CombinedOutput(); err == nil || !strings.Contains(string(out), path) {
+			t.Errorf("preinst beside %s: %v\n%s", path, err, out)
+		}
+	}
+}
+
+// containerd takes the first CNI file, and mknet's sorts before that of multikernel-linux-expt.
+func TestNetworkOfTheRuntimeCanStayFirst(t *testing.T) {
+	emptyHost(t)
+	const ours, runtimes = "/etc/cni/net.d/10-mknet.conflist", "/etc/cni/net.d/10-multikernel.conf"
+	netlab.Run(t, "install", "-D", "../demo/multikernel.conf", runtimes)
+	run(t, "install.sh", true, runtimes, "rm "+ours)
+	must(t, os.Remove(ours))
+	run(t, "install.sh", true)
+	wantMissing(t, ours)
+	run(t, "uninstall.sh", true)
+	netlab.Run(t, "cmp", "../demo/multikernel.conf", runtimes)
+}
+
 func TestForeignFilesSurviveRemoval(t *testing.T) {
 	emptyHost(t)
 	const plugin, agent, cache = "/opt/cni/bin/multikernel", prefix + "/sbin/mk-agent", "/var/lib/cni/multikernel"
