@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 
@@ -51,6 +52,7 @@ func TestLifeOfATask(t *testing.T) {
 	h.refuses(t, "FAILED_PRECONDITION", "ATTACH", ep)
 	h.download(t, child)
 	detach()
+	must(t, netlab.RemoveNamespace(filepath.Base(ep.Netns))) // by mistake, with those of the old daemon
 	again := h.call(t, "PROVISION", asked)
 	if again.UpdatedAt = ep.UpdatedAt; fmt.Sprint(again) != fmt.Sprint(ep) {
 		t.Errorf("PROVISION again:\n%+v, want\n%+v", again, ep)
@@ -105,7 +107,7 @@ func TestEndpointFromCNI(t *testing.T) {
 }
 
 func TestRefusals(t *testing.T) {
-	h := newHost(t, "auditInterval: 0s")
+	h := newHost(t, "auditInterval: 0s", "pools: [{name: pods, prefix: 10.66.0.0/24}]")
 	empty := netlab.New(t).Path()
 	var (
 		rebooted  = func(e *Endpoint) { e.SandboxGeneration = generation() }
@@ -146,6 +148,13 @@ func TestRefusals(t *testing.T) {
 		h.call(t, "UNBIND", ep.sandbox())
 		child, _ := h.attach(t, ep.with(rebooted))
 		h.download(t, child)
+	})
+	h.Run(t, "a pod's network", func(t *testing.T) {
+		ns := netlab.New(t)
+		h.AddPod(t, "default-web", ns)
+		if _, err := Call(h.Socket, "PROVISION", task("web", ns.Path())); !strings.Contains(fmt.Sprint(err), "first in /etc/cni/net.d") {
+			t.Errorf("PROVISION does not name the cause: %v", err)
+		}
 	})
 	h.Run(t, "its plugin", func(t *testing.T) {
 		ns := netlab.New(t)

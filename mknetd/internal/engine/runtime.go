@@ -38,17 +38,15 @@ func (e *Engine) BindRuntime(ctx context.Context, gen endpoint.Generation, sandb
 	case b.Runtime != nil && cmp.Or(names, b.Runtime.Attachment) != b.Runtime.Attachment:
 		return ep, api.Errorf(api.AlreadyExists, "endpoint %s: is bound as %s", gen, b.Runtime.Attachment)
 	case b.Runtime != nil:
-		return ep, nil
+		return ep, ensureShortPath(ep)
 	case liveShim(ep) != nil:
 		return ep, api.Errorf(api.FailedPrecondition, "endpoint %s: %s carries its packets: stop it first", gen, processName(*b.Shim))
 	}
 	if err := e.freshTun(ctx, ep); err != nil { // mk-shim leaves offloads on
 		return ep, err
 	}
-	if ep.Namespace.Owned {
-		if err := netns.EnsureShortPath(gen); err != nil {
-			return ep, err
-		}
+	if err := ensureShortPath(ep); err != nil {
+		return ep, err
 	}
 	e.shimCounters.drop(gen) // the runtime counts from zero
 	ep, err = e.store.Update(gen, func(ep *endpoint.Endpoint) {
@@ -61,6 +59,14 @@ func (e *Engine) BindRuntime(ctx context.Context, gen endpoint.Generation, sandb
 		e.event("bound-to-runtime", ep, peer, slog.String("sandbox", sandbox.String()))
 	}
 	return ep, err
+}
+
+// ensureShortPath makes the path that the runtime gets for a namespace from PROVISION.
+func ensureShortPath(ep endpoint.Endpoint) error {
+	if !ep.Namespace.Owned {
+		return nil
+	}
+	return netns.EnsureShortPath(ep.Generation)
 }
 
 // AttachRuntime opens the only queue of the TUN, for bare IP packets. It refuses while an

@@ -89,6 +89,10 @@ func (c *Call) bind(ctx context.Context) error {
 }
 
 func (c *Call) bindAs(ctx context.Context, ep endpoint.Endpoint, names endpoint.Attachment) error {
+	if !ep.Mode.HasShim() {
+		return api.Errorf(api.FailedPrecondition, "namespace %s: got network %s (mode %s), which is not for child kernels: make the runtime's CNI file the first in /etc/cni/net.d",
+			ep.Namespace.Path, ep.Network, ep.Mode)
+	}
 	ep, err := c.engine.BindRuntime(ctx, ep.Generation, c.in.sandbox(), names, c.peer)
 	if err == nil {
 		c.answer(ctx, ep)
