@@ -1,10 +1,10 @@
 package pump
 
 import (
-	"crypto/aes"
 	"crypto/cipher"
 	"encoding/binary"
 
+	"mknet/shim/internal/gcm"
 	wire "mknet/spec/pump"
 )
 
@@ -37,15 +37,7 @@ func newSealer(k *Key) *sealer {
 	if k == nil {
 		return nil
 	}
-	block, err := aes.NewCipher(k[:])
-	if err != nil {
-		panic(err) // only for a key of another length
-	}
-	aead, err := cipher.NewGCM(block)
-	if err != nil {
-		panic(err) // only for a cipher other than AES
-	}
-	return &sealer{aead: aead}
+	return &sealer{aead: gcm.New((*[32]byte)(k))}
 }
 
 // next returns the nonce of the next batch.
