@@ -7,10 +7,16 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// fencePath is a directory that exists while an endpoint has its own policy. Release 7b88051
-// ignores Needs and would open that endpoint. But it exits before it changes the kernel if it
-// cannot unlink an entry of "addresses", and its error shows the name. Package ipam skips it.
-const fencePath = "/addresses/this-release-would-open-endpoints-that-have-their-own-policy"
+// fencePath is a directory that exists while release 7b88051 must not start, see harmed. That
+// release exits before it changes the kernel if it cannot unlink an entry of "addresses", and
+// its error shows the name. Package ipam skips it.
+const fencePath = "/addresses/this-release-would-harm-endpoints-of-mode-tap-or-netdev-or-with-their-own-policy"
+
+// harmed reports whether release 7b88051 would open the endpoint, because it ignores Needs, or
+// would take a guest for a child with a shim and drop its devices from the record.
+func harmed(ep *endpoint.Endpoint) bool {
+	return ep.Policy != "" || ep.Mode.HasNIC()
+}
 
 // fence keeps fencePath. It needs no sync, because a reboot ends all endpoints.
 type fence struct {
@@ -20,10 +26,15 @@ type fence struct {
 	confined map[endpoint.Generation]bool
 }
 
-func (f *fence) open(stateDir string, records map[endpoint.Generation]*record) {
+func (f *fence) open(stateDir string, records map[endpoint.Generation]*record, damaged map[endpoint.Generation]error) {
 	f.path, f.confined = stateDir+fencePath, map[endpoint.Generation]bool{}
-	for _, r := range records {
-		_ = f.raise(r.ep) // mknetd must start on a full disk too
+	for gen, r := range records {
+		if harmed(r.ep) {
+			_ = f.raise(gen) // mknetd must start on a full disk too
+		}
+	}
+	for gen := range damaged { // that release would not keep them closed
+		_ = f.raise(gen)
 	}
 	if len(f.confined) == 0 {
 		_ = os.Remove(f.path) // of an earlier boot, if it exists
@@ -31,10 +42,7 @@ func (f *fence) open(stateDir string, records map[endpoint.Generation]*record) {
 }
 
 // raise comes before the write of a record.
-func (f *fence) raise(ep *endpoint.Endpoint) error {
-	if ep.Policy == "" {
-		return nil
-	}
+func (f *fence) raise(gen endpoint.Generation) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if len(f.confined) == 0 {
@@ -42,11 +50,11 @@ func (f *fence) raise(ep *endpoint.Endpoint) error {
 			return err
 		}
 	}
-	f.confined[ep.Generation] = true
+	f.confined[gen] = true
 	return nil
 }
 
-// lower comes after the endpoint's policy has left the disk.
+// lower comes after the reason for raise has left the disk.
 func (f *fence) lower(gen endpoint.Generation) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

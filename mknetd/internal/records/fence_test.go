@@ -35,3 +35,22 @@ func TestFenceStandsWhileAnEndpointHasAPolicy(t *testing.T) {
 	want(false, "a reboot", err)
 	s.Close()
 }
+
+func TestFenceStandsForGuestsAndUnusableRecords(t *testing.T) {
+	for _, edit := range []string{`"mode": "tap"`, `"mode": "netdev"`, `"mode": "later"`, `"needs": ["later"], "mode": "veth"`, "garbage"} {
+		dir, ep := edited(t, `"mode": "multikernel"`, edit)
+		s := open(t, dir)
+		if _, err := os.Stat(dir + fencePath); err != nil {
+			t.Errorf("%s: %v", edit, err)
+		}
+		_, err := s.BeginDelete(ep.Generation)
+		if err == nil {
+			err = s.Finish(ep.Generation)
+		} else {
+			err = s.Forget(ep.Generation)
+		}
+		if _, missing := os.Stat(dir + fencePath); err != nil || missing == nil {
+			t.Errorf("%s: the fence stays after the DEL (%v)", edit, err)
+		}
+	}
+}

@@ -119,7 +119,7 @@ func (s *Store) load(dir, bootID string) (earlier int, err error) {
 			s.indexLocked(r, r.ep)
 		}
 	}
-	s.fence.open(dir, s.records)
+	s.fence.open(dir, s.records, s.damaged)
 	return earlier, nil
 }
 
@@ -189,6 +189,7 @@ func (s *Store) Forget(gen endpoint.Generation) error {
 	if err := s.files.Remove(gen.String() + suffix); err != nil {
 		return unwritable(err)
 	}
+	s.fence.lower(gen)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.damaged, gen)
@@ -290,8 +291,8 @@ func (s *Store) hold(gen endpoint.Generation) (r *record, unlock func(), err err
 func (s *Store) write(r *record, ep endpoint.Endpoint) (endpoint.Endpoint, error) {
 	ep.UpdatedAt = stamp()
 	text, err := r.encode(ep)
-	if err == nil {
-		err = s.fence.raise(&ep)
+	if err == nil && harmed(&ep) {
+		err = s.fence.raise(ep.Generation)
 	}
 	if err != nil {
 		return ep, err
@@ -299,7 +300,7 @@ func (s *Store) write(r *record, ep endpoint.Endpoint) (endpoint.Endpoint, error
 	if err := s.files.Publish(ep.Generation.String()+suffix, text, privdir.Synced); err != nil {
 		return ep, err
 	}
-	if ep.Policy == "" {
+	if !harmed(&ep) {
 		s.fence.lower(ep.Generation)
 	}
 	if r.foreign != nil {
