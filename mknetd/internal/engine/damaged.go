@@ -26,7 +26,9 @@ func (e *Engine) damaged(ctx context.Context) (list []endpoint.Endpoint, err err
 			ep = later.Endpoint
 		}
 		ep.State, ep.Degraded = endpoint.Ready, []string{"its record cannot be read: " + why.Error()}
-		if i := slices.IndexFunc(objects, func(o orphan) bool { return o.generation == gen && o.kind == links.KindVeth }); i >= 0 {
+		if i := slices.IndexFunc(objects, func(o orphan) bool {
+			return o.generation == gen && links.Owned{Kind: o.kind, Name: o.name, Generation: gen}.IsHostLink()
+		}); i >= 0 {
 			ep.HostLink = objects[i].name
 		}
 		list = append(list, ep)
@@ -43,7 +45,7 @@ func (e *Engine) blockUnknown(dp *datapath.Datapath) (kept []uint64, err error) 
 	}
 	damaged := e.store.Damaged()
 	for _, o := range owned {
-		if _, err := e.store.Get(o.Generation); err == nil || o.Kind != links.KindVeth {
+		if _, err := e.store.Get(o.Generation); err == nil || !o.IsHostLink() {
 			continue
 		}
 		why := damaged[o.Generation]

@@ -45,6 +45,13 @@ func (e *Engine) beginBorrower(ep endpoint.Endpoint) (endpoint.Endpoint, error) 
 			return ep, api.Errorf(api.AlreadyExists, "device %s: %s has borrowed it (DEL comes first)", ep.Device.Name, other.Attachment)
 		}
 	}
+	for gen := range e.store.Damaged() {
+		if lent, err := e.host.Lent(gen); err != nil {
+			return ep, err
+		} else if lent.Index == ep.Device.Index {
+			return ep, api.Errorf(api.AlreadyExists, "device %s: endpoint %s, whose record is unusable, has borrowed it (DEL comes first)", ep.Device.Name, gen)
+		}
+	}
 	return e.store.Begin(ep)
 }
 

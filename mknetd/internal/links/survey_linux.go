@@ -125,6 +125,11 @@ func (h *Host) RemoveOwned(ctx context.Context, o Owned) error {
 	if g, ours := markOf(l); !ours || g != o.Generation {
 		return nil
 	}
+	if !o.IsHostLink() {
+		if err := h.giveBackLent(o.Generation); err != nil {
+			return err
+		}
+	}
 	if err := h.route.LinkDel(l); err != nil && !errors.Is(err, unix.ENODEV) {
 		return fmt.Errorf("delete %s %s: %w", o.Kind, o.Name, err)
 	}
