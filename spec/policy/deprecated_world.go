@@ -82,6 +82,13 @@ func NewWorld(set *Set, pools Pools, endpoints ...Endpoint) *World {
 	return w
 }
 
+// AddOwn gives an endpoint its own policy.
+func (w *World) AddOwn(address netip.Addr, own *SecurityGroup) {
+	policies := w.endpoints[address]
+	policies.Groups = append(slices.Clip(policies.Groups), own)
+	w.endpoints[address] = policies
+}
+
 // Explain judges a packet at both ends.
 func (w *World) Explain(p Packet) Verdict {
 	v := Verdict{Allowed: true}
@@ -144,6 +151,8 @@ func (w *World) step(rules Rules, p Packet) (s Step, allowed bool) {
 	} else if i := rules.Match(peer, p.Protocol, p.DestinationPort, w.endpoints[peer].GroupNames()); i >= 0 {
 		r := rules.List[i]
 		action, s.Policy, s.Rule, s.Priority, s.Why = r.Action, r.Policy.Name, r.Path, r.Priority, "the rule matches"
+	} else if slices.ContainsFunc(rules.List, func(r Rule) bool { return len(r.Domains) > 0 }) {
+		s.Why += ", unless one with a domain does: ask mknetd trace"
 	}
 	if action == Deny {
 		s.Reason++ // each tier's drop follows its pass

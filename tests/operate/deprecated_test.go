@@ -69,6 +69,10 @@ func TestOldCommands(t *testing.T) {
 	wantMatch(t, netlab.Run(t, "curl", "-sS", "--unix-socket", n.Socket, "-H", "Content-Type: application/json",
 		"-d", `{"from": "p1", "to": "p2", "port": 80, "probe": true}`, "http://mknetd/v1/trace"), `(?s)^{"begin".*\n{"end".*"passes"`)
 
+	command(t, n, 0, "policy set p1 -f "+saveFile(t, n.Dir+"/own.yaml", "{egressDefault: reject, egress: [{to: [{domain: example.org}]}]}"))
+	wantMatch(t, command(t, n, 0, "policy explain --from p1 --to p2:80"), `sg drop .* domain .*\n.*: denied`)
+	wantMatch(t, command(t, n, 1, "explain --from 198.51.100.1 --to p1:80"), `DROPPED: the policy`)
+
 	sandbox.Run(t, "ip", "link", "del", "eth0")
 	wantMatch(t, command(t, n, 1, "inventory"), `missing +tun`)
 	if err := n.Del(t, child); err != nil {

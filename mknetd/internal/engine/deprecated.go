@@ -37,16 +37,27 @@ func (e *Engine) Resolve(name string) (_ netip.AddrPort, gen endpoint.Generation
 	return netip.AddrPortFrom(found.addr, found.port), gen, err
 }
 
-// World returns the endpoints with their policy documents.
+// World returns the endpoints with their policies.
 func (e *Engine) World() (*policy.World, error) {
 	if e.cfg.Kubernetes.Enabled() {
 		return nil, api.Errorf(api.Unsupported, "explain does not know the policies of Kubernetes: use mknetd trace")
 	}
 	var endpoints []policy.Endpoint
-	for _, ep := range e.store.List() {
+	all := e.store.List()
+	for _, ep := range all {
 		endpoints = append(endpoints, policyEndpoint(ep))
 	}
 	world := policy.NewWorld(e.rules.Set(), policyPools(e.cfg), endpoints...)
 	world.NodeProbes = e.cfg.NodeProbes == endpoint.Allow
+	for _, ep := range all {
+		if ep.Policy == "" {
+			continue
+		}
+		own, err := policy.ParseOwn([]byte(ep.Policy))
+		if err != nil { // as in package enforcer
+			own = policy.Own(policy.SecurityGroupSpec{EgressDefault: policy.Deny})
+		}
+		world.AddOwn(ep.Address, own)
+	}
 	return world, nil
 }
