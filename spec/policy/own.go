@@ -46,21 +46,31 @@ func (r *reader) own(tree any) (spec SecurityGroupSpec) {
 	return spec
 }
 
-// emptyAllowLists refuses empty lists that would open egress. A template writes them for a
+// emptyAllowLists refuses empty lists that would open the endpoint. A template writes them for a
 // sandbox that may reach nothing. Documents keep their meaning from the releases.
 func (r *reader) emptyAllowLists(path string, tree any, spec SecurityGroupSpec) {
 	m, _ := tree.(map[string]any)
-	path = join(path, "egress")
-	rules, given := m["egress"].([]any)
-	if given && len(rules) == 0 && spec.EgressDefault == "" {
-		r.fault(path, "is empty, which would allow everything: add egressDefault with reject, deny or allow")
+	if isEmptyList(m["egress"]) && spec.EgressDefault == "" {
+		r.fault(join(path, "egress"), "is empty, which would allow everything: add egressDefault with reject, deny or allow")
 	}
-	for i, item := range rules {
-		rule, _ := item.(map[string]any)
-		if peers, given := rule["to"].([]any); given && len(peers) == 0 {
-			r.fault(join(index(path, i), "to"), "is empty, which would allow every address: remove the rule, or write cidr: 0.0.0.0/0")
+	for _, d := range [][2]string{{"egress", "to"}, {"ingress", "from"}} {
+		rules, _ := m[d[0]].([]any)
+		for i, item := range rules {
+			rule, _ := item.(map[string]any)
+			at := index(join(path, d[0]), i)
+			if isEmptyList(rule[d[1]]) {
+				r.fault(join(at, d[1]), "is empty, which would allow every address: remove the rule, or write cidr: 0.0.0.0/0")
+			}
+			if isEmptyList(rule["ports"]) {
+				r.fault(join(at, "ports"), "is empty, which would allow every port: remove the rule, or leave ports out")
+			}
 		}
 	}
+}
+
+func isEmptyList(v any) bool {
+	list, ok := v.([]any)
+	return ok && len(list) == 0
 }
 
 // CheckOwn returns an *Error if an endpoint's own policy refers to a missing group.

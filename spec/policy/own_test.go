@@ -51,6 +51,7 @@ func TestEmptyListOpensNoEgress(t *testing.T) {
 	for spec, refused := range map[string]bool{
 		"{egress: []}": true, "{egressDefault: reject, egress: [{to: [], protocol: tcp}]}": true,
 		"{egressDefault: reject, egress: []}": false, "{egress: [{protocol: tcp}]}": false, "{ingress: []}": false,
+		"{egress: [{protocol: tcp, ports: []}]}": true, "{ingress: [{protocol: tcp, ports: []}]}": true, "{ingress: [{from: []}]}": true,
 	} {
 		for _, text := range []string{spec, "{apiVersion: mknet.internal/v1, kind: SecurityGroup, metadata: {name: a}, spec: " + spec + "}"} {
 			if _, err := policy.ParseOwn([]byte(text)); (err != nil) != refused || refused && !strings.Contains(err.Error(), "would allow every") {
