@@ -152,6 +152,9 @@ func stamp(dir string) string {
 		return err.Error()
 	}
 	var b strings.Builder
+	if info, err := os.Stat(dir); err == nil { // Apply's file may have come and gone between two calls
+		fmt.Fprintln(&b, info.ModTime())
+	}
 	for _, e := range entries {
 		if !wanted(e.Name()) {
 			fmt.Fprintln(&b, e.Name()) // for Unread

@@ -307,6 +307,19 @@ func TestWatch(t *testing.T) {
 	<-done
 }
 
+// Otherwise the documents of Apply would stay active without their file.
+func TestStampNoticesAFileThatHasGoneAgain(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.Chtimes(dir, time.Time{}, time.Now().Add(-time.Second)); err != nil {
+		t.Fatal(err)
+	}
+	before := stamp(dir)
+	write(t, dir, Applied, group("a"), 0o644)
+	if err := os.Remove(filepath.Join(dir, Applied)); err != nil || stamp(dir) == before {
+		t.Errorf("the stamp is still %q (%v)", before, err)
+	}
+}
+
 // After an error Watch tries again, even without a change. A new change does not wait
 // for that.
 func TestWatchTriesAgain(t *testing.T) {
