@@ -50,9 +50,9 @@ func TestPolicyFilesAreReadWhole(t *testing.T) {
 }
 
 func TestConfigCheckWarns(t *testing.T) {
-	n := node.Prepare(t, "resolver.nameservers: [192.0.2.53, 127.0.0.53]")
-	said, err := exec.Command(n.Daemon, "config", "check", n.Config, "--policy-dir", n.Config).CombinedOutput()
-	for _, want := range []string{"127.0.0.53 is a loopback address", "is not a directory", "is valid"} {
+	n := node.Prepare(t, "resolver.nameservers: [192.0.2.53, 127.0.0.53]", "flows.file: /run", "egress: typo0")
+	said, err := exec.Command(n.Daemon, "config", "check", n.Config, "--policy-dir", n.Config, "--socket", "/run/"+strings.Repeat("s", 100)).CombinedOutput()
+	for _, want := range []string{"127.0.0.53 is a loopback address", "is not a directory", "not a regular file", "typo0", "too long for the resolver", "is valid"} {
 		if err != nil || !strings.Contains(string(said), want) || strings.Contains(string(said), "192.0.2.53") {
 			t.Errorf("got %v, %s; want %q", err, said, want)
 		}
@@ -71,6 +71,7 @@ func TestConfigCheckRefusesWhatServeRefuses(t *testing.T) {
 		{"--socket " + plain, "is not a socket"},
 		{"--socket /run/no/such/mknetd.sock", "/run/no"},
 		{"--state-dir " + plain, plain},
+		{"--socket /run/same --state-dir /run/same/state", "cannot be a socket"},
 		{"--state-dir " + readOnly + "/lib/state", "read-only"},
 		{"--socket " + readOnly + "/s", "read-only"},
 		{"--kubernetes-kubeconfig /no/kube", "/no/kube"},
@@ -84,8 +85,25 @@ func TestConfigCheckRefusesWhatServeRefuses(t *testing.T) {
 			}
 		}
 	}
+	if _, err := netlab.Try("env", "PATH=/nowhere", n.Daemon, "config", "check", n.Config, "--firewall", "legacy"); err == nil || !strings.Contains(err.Error(), "iptables-legacy") {
+		t.Errorf("got %v, want the missing program", err)
+	}
 	netlab.Run(t, "install", "-d", "-m", "0755", n.Dir+"/state") // serve makes it private
 	netlab.Run(t, n.Daemon, "config", "check", n.Config)
 	n.Start(t)
 	netlab.Run(t, n.Daemon, "config", "check", n.Config)
+}
+
+// A command that misread the key socket would ask the default one, so perhaps another mknetd.
+func TestCommandsReadTheSocketAsServeDoes(t *testing.T) {
+	n := node.New(t)
+	key := "socket: " + n.Socket + "\n"
+	for _, text := range []string{
+		"# B\xfcro\n" + key, "---\n---\n" + key, strings.Join(strings.Split(key, ""), "\x00") + "\x00",
+		key + "mtu: 1\nmtu: 2\n", key + "pools: [\n",
+	} {
+		if _, err := netlab.Try(n.Daemon, "endpoints", "--config", saveFile(t, n.Dir+"/other.yaml", text)); err != nil {
+			t.Errorf("%q: %v", text, err)
+		}
+	}
 }

@@ -14,7 +14,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"sigs.k8s.io/yaml"
 
 	"mknet/mknetd/internal/api"
 	"mknet/mknetd/internal/compat"
@@ -223,8 +222,7 @@ func (f *configFlags) connected(ask func(*cobra.Command, *client.Client, []strin
 	}
 }
 
-// socket reads only the key "socket", so that commands work even if another key in the
-// file is wrong.
+// socket returns the socket from the flag, or else from the file.
 func (f *configFlags) socket(cmd *cobra.Command) (string, error) {
 	if given := cmd.Flag("socket").Value.String(); given != "" {
 		return given, nil
@@ -233,9 +231,5 @@ func (f *configFlags) socket(cmd *cobra.Command) (string, error) {
 	if err != nil && cmd.Flags().Changed("config") {
 		return "", err
 	}
-	file := struct {
-		Socket string `json:"socket"`
-	}{specapi.DefaultSocket}
-	_ = yaml.Unmarshal(text, &file) // if this fails, use the default socket
-	return file.Socket, nil
+	return config.SocketOf(text), nil
 }

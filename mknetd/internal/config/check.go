@@ -33,6 +33,9 @@ func (c *Config) check(f *faults) {
 	path("socket", c.Socket)
 	path("stateDir", c.StateDir)
 	path("policyDir", c.PolicyDir)
+	if strings.HasPrefix(c.StateDir+"/", c.Socket+"/") {
+		f.add("socket", "%q cannot be a socket, because stateDir makes it a directory", c.Socket)
+	}
 	if len(c.Socket) > maxSocketBytes {
 		f.add("socket", "has %d bytes, Linux allows %d", len(c.Socket), maxSocketBytes)
 	}

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net/netip"
 	"reflect"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/agnivade/levenshtein"
 
+	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/textfile"
 )
@@ -101,6 +103,20 @@ func (f *faults) fill(c *Config, text []byte) textfile.Document {
 	dropEmptyGateways(doc.Value)
 	f.set("file", reflect.ValueOf(c).Elem(), doc.Value)
 	return doc
+}
+
+var socketLine = regexp.MustCompile(`(?m)^socket *:.*`)
+
+// SocketOf reads only the key socket, so that commands reach mknetd even if the rest of the
+// file is wrong.
+func SocketOf(text []byte) string {
+	doc, err := textfile.ReadOne(text)
+	if err != nil {
+		doc, _ = textfile.ReadOne([]byte(socketLine.FindString(textfile.Decode(text))))
+	}
+	keys, _ := doc.Value.(map[string]any)
+	socket, _ := keys["socket"].(string)
+	return cmp.Or(socket, api.DefaultSocket)
 }
 
 // addLines adds its line to each fault of a key that comes from the file.
@@ -229,7 +245,9 @@ func (f *faults) setText(key string, v reflect.Value, text string) {
 		want = "debug, info, warn or error"
 		err = target.UnmarshalText([]byte(text))
 	default:
-		want, err = "a list, or keys and values", strconv.ErrSyntax
+		if want, err = "keys and values", strconv.ErrSyntax; v.Kind() == reflect.Slice {
+			want = "a list: put it in [ ]"
+		}
 	}
 	if err != nil {
 		v.Set(was)

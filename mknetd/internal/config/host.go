@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"net"
 	"os"
+	"os/exec"
 	"os/user"
 	"path/filepath"
 	"strconv"
@@ -39,6 +40,10 @@ func (c Config) CheckHost() error {
 	}
 	note("socket", cmp.Or(checkSocket(c.Socket), checkMount(filepath.Dir(c.Socket))))
 	note("stateDir", cmp.Or(checkStateDir(c.StateDir), checkMount(c.StateDir)))
+	if program := c.IPTables(); program != "" && os.Geteuid() == 0 { // others lack /usr/sbin in their PATH
+		_, err := exec.LookPath(program)
+		note("firewall", err)
+	}
 	if c.TCP.Address != "" {
 		note("tcp.address", checkListener(c.TCP.Address, c.Socket))
 	}
@@ -61,7 +66,31 @@ func (c Config) Warnings() (lines []string) {
 	if info, err := os.Stat(c.PolicyDir); err == nil && !info.IsDir() {
 		lines = append(lines, fmt.Sprintf("policyDir: %q is not a directory, so mknetd cannot read policies", c.PolicyDir))
 	}
+	if err := checkLogFile(c.Flows.File); err != nil {
+		lines = append(lines, fmt.Sprintf("flows.file: mknetd cannot write it: %v", err))
+	}
+	if c.Egress != "" {
+		if _, err := net.InterfaceByName(c.Egress); err != nil {
+			lines = append(lines, fmt.Sprintf("egress: this host has no interface %q, so child kernels cannot start", c.Egress))
+		}
+	}
+	if len(c.Socket+".names") > maxSocketBytes { // see resolver.ControlSocket
+		lines = append(lines, "socket: is too long for the resolver, which adds .names to it")
+	}
 	return lines
+}
+
+// checkLogFile says why privdir.AppendFile would fail.
+func checkLogFile(path string) error {
+	switch info, err := os.Lstat(path); {
+	case path == "", errors.Is(err, fs.ErrPermission): // only root can tell
+		return nil
+	case err == nil && !info.Mode().IsRegular():
+		return fmt.Errorf("%q is not a regular file", path)
+	case err != nil && !errors.Is(err, fs.ErrNotExist):
+		return err
+	}
+	return checkMount(filepath.Dir(path))
 }
 
 // SocketGID returns the ID of socketGroup, or -1 if the key is empty.
