@@ -116,6 +116,9 @@ func TestFlags(t *testing.T) {
 func TestFlagsAreDocumented(t *testing.T) {
 	table := "| flag | default | meaning |\n|---|---|---|\n"
 	runCommand().Flags().VisitAll(func(f *pflag.Flag) {
+		if f.Hidden {
+			return
+		}
 		value := f.DefValue
 		if value == "false" || value == "0" || value == "[]" {
 			value = ""
