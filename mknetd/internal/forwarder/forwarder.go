@@ -6,7 +6,6 @@ package forwarder
 import (
 	"errors"
 	"net/netip"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -27,7 +26,7 @@ var ErrDenied = errors.New("the name is not allowed")
 // Pass is the permission for one query.
 type Pass struct {
 	HideIPv6 bool
-	// Open, if not nil, runs before the client gets the answer. An error becomes SERVFAIL.
+	// Open, if not nil, runs before the client gets a reply with answers. An error becomes SERVFAIL.
 	Open func(Answer) error
 }
 
@@ -42,19 +41,8 @@ type Forwarder struct {
 	// Rate limits one client's queries over TCP, per second; 0: no limit. The kernel limits UDP.
 	Rate int
 
-	servers atomic.Pointer[[]netip.AddrPort] // the one that answered last comes first
+	order   atomic.Pointer[order]
 	replies atomic.Uint64
-}
-
-// SetServers replaces the servers, of which there must be one. A zone is a link's index.
-func (f *Forwarder) SetServers(servers []netip.AddrPort) { f.servers.Store(&servers) }
-
-// prefer spares later queries the wait for a dead server.
-func (f *Forwarder) prefer(server netip.AddrPort) {
-	old := f.servers.Load()
-	if at := slices.Index(*old, server); at > 0 {
-		f.servers.CompareAndSwap(old, new(slices.Concat((*old)[at:], (*old)[:at])))
-	}
 }
 
 // begin returns a query for the servers, or a reply for the client, or neither.

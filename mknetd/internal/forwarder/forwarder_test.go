@@ -80,6 +80,41 @@ func TestFailover(t *testing.T) {
 	}
 }
 
+// The second server is a public one, which does not know the site's own names.
+func TestFirstServerStaysFirst(t *testing.T) {
+	for _, network := range []string{"udp", "tcp"} {
+		t.Run(network, func(t *testing.T) {
+			first := func(q, r *dns.Message) bool {
+				if netlab.DNSName(q) == "broken.test" {
+					r.RCode = dns.RCodeServerFailure
+					return true
+				}
+				return everyName(q, r)
+			}
+			conn := connect(t, network, first, netlab.DNSZone(0, func(string) []string { return nil }))
+			if got, err := netlab.AskDNS(conn, netlab.DNSQuery("broken.test", dns.TypeA)); err != nil || got[0].RCode != dns.RCodeNameError {
+				t.Fatalf("got %v, %v; want the second server's reply", got, err)
+			}
+			if got, err := netlab.AskDNS(conn, netlab.DNSQuery("own.test", dns.TypeA)); err != nil || len(got[0].Answers) != 1 {
+				t.Errorf("after one SERVFAIL of the first server: %v, %v", got, err)
+			}
+		})
+	}
+}
+
+func TestSilentServerReturnsToItsPlace(t *testing.T) {
+	a, b, now := netip.MustParseAddrPort("192.0.2.1:53"), netip.MustParseAddrPort("192.0.2.2:53"), time.Now()
+	f := &Forwarder{}
+	f.SetServers([]netip.AddrPort{a, b})
+	for after, want := range []netip.AddrPort{a, b, b, a} {
+		at := now.Add(time.Duration(after) * restTime / 3)
+		q := &query{servers: f.order.Load().at(at)}
+		if f.reorder(b, q, at); q.servers[0] != want {
+			t.Errorf("after %s the first server is %s, want %s", at.Sub(now), q.servers[0], want)
+		}
+	}
+}
+
 func TestLostQueryIsRepeated(t *testing.T) {
 	var count atomic.Int32
 	conn := connect(t, "udp", func(q, r *dns.Message) bool { return count.Add(1) > 1 && everyName(q, r) })

@@ -1,6 +1,7 @@
 package forwarder
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"math"
@@ -95,6 +96,34 @@ func TestOnlyTheRightReplyCounts(t *testing.T) {
 	if got := codeOf(q.finish(reply, plainBytes)); got != dns.RCodeServerFailure {
 		t.Errorf("an address that did not open: %v, want SERVFAIL", got)
 	}
+}
+
+func TestServerWithoutEDNS(t *testing.T) {
+	q, _ := (&Forwarder{Admit: admitAll}).begin(netip.Addr{}, message(t, func(m *dns.Message) { addOPT(m, 0) }))
+	var got dns.Message
+	must(t, got.Unpack(q.finish(message(t, func(m *dns.Message) { m.Response, m.RCode, m.Questions = true, dns.RCodeFormatError, nil }), plainBytes)))
+	if got.RCode != dns.RCodeFormatError || len(got.Additionals) > 0 {
+		t.Errorf("got %v, want FORMERR without OPT, so that the client asks again without EDNS", got)
+	}
+}
+
+// A TCP stream is cut into messages without losing or adding a byte.
+func FuzzStream(f *testing.F) {
+	var stream bytes.Buffer
+	must(f, errors.Join(writeMessage(&stream, message(f, unchanged)), writeMessage(&stream, replyWith(f))))
+	f.Add(stream.Bytes())
+	f.Fuzz(func(t *testing.T, stream []byte) {
+		var again bytes.Buffer
+		for r := bytes.NewReader(stream); ; {
+			message, err := readMessage(r, maxQueryBytes)
+			if err != nil {
+				return
+			}
+			if must(t, writeMessage(&again, message)); len(message) < headerBytes || !bytes.Equal(again.Bytes(), stream[:len(stream)-r.Len()]) {
+				t.Fatalf("read %q", again.Bytes())
+			}
+		}
+	})
 }
 
 // Whatever a client sends, a server sees only the name that Admit has seen.

@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"encoding/binary"
 	"errors"
+	"net/netip"
 	"strings"
 
 	dns "golang.org/x/net/dns/dnsmessage"
@@ -29,6 +30,9 @@ type query struct {
 	udpBytes int
 	pass     Pass
 	upstream []byte // the query that we send
+
+	servers  []netip.AddrPort // in the order in which they get it
+	failedAt []netip.AddrPort // those that have replied SERVFAIL or REFUSED
 }
 
 // parseQuery returns nil for a message that deserves no reply, and a code if it is invalid.

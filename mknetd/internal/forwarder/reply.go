@@ -27,6 +27,8 @@ func codeOf(reply []byte) dns.RCode { return dns.RCode(reply[3] & 0xf) }
 
 func hasQuestion(reply []byte) bool { return binary.BigEndian.Uint16(reply[4:]) != 0 }
 
+func hasAnswers(reply []byte) bool { return binary.BigEndian.Uint16(reply[6:]) != 0 }
+
 // failed returns true if another server may know better.
 func failed(reply []byte) bool {
 	return codeOf(reply) == dns.RCodeServerFailure || codeOf(reply) == dns.RCodeRefused
@@ -54,12 +56,14 @@ func (q *query) answeredBy(reply []byte) bool {
 func (q *query) finish(reply []byte, maxBytes int) []byte {
 	switch {
 	case !hasQuestion(reply):
+		// By a FORMERR without OPT a client learns that the server knows no EDNS (RFC 6891, 7).
+		q.edns = q.edns && binary.BigEndian.Uint16(reply[10:]) != 0
 		return q.empty(codeOf(reply))
 	case len(reply) > maxBytes:
 		return q.emptyWith(dns.Header{Truncated: true})
 	}
 	answer := readAnswer(reply, q.name)
-	if q.pass.Open != nil && len(answer.Addresses)+len(answer.Aliases) > 0 && q.pass.Open(answer) != nil {
+	if q.pass.Open != nil && hasAnswers(reply) && q.pass.Open(answer) != nil {
 		return q.empty(dns.RCodeServerFailure)
 	}
 	if q.pass.HideIPv6 && answer.hasIPv6 && q.question.Type == dns.TypeAAAA {

@@ -39,7 +39,8 @@ func (s *tcpServer) forward(q *query) []byte {
 	defer tries.Wait()
 	ctx, cancel := context.WithTimeout(context.Background(), QueryTime)
 	defer cancel()
-	servers := *s.servers.Load()
+	q.servers = s.order.Load().at(time.Now())
+	servers := q.servers
 	results := make(chan result, len(servers))
 	var failure []byte
 	for open := 0; open+len(servers) > 0; {
@@ -55,10 +56,11 @@ func (s *tcpServer) forward(q *query) []byte {
 				continue
 			}
 			s.replies.Add(1)
-			if failure = r.reply; !failed(r.reply) {
-				s.prefer(r.server)
+			if !failed(r.reply) {
+				s.reorder(r.server, q, time.Now())
 				return q.finish(r.reply, math.MaxUint16)
 			}
+			failure, q.failedAt = r.reply, append(q.failedAt, r.server)
 		}
 	}
 	if failure != nil {

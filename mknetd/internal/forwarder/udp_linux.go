@@ -30,7 +30,6 @@ const (
 type exchange struct {
 	*query
 	sender
-	servers           []netip.AddrPort
 	tries             int
 	sockets           []*socket // of the tries that still wait
 	failure           []byte    // the last SERVFAIL or REFUSED
@@ -148,7 +147,7 @@ func (l *udpLoop) advance(c *udpClient) {
 		c.waiting[0], c.waiting = nil, c.waiting[1:]
 		l.waiting--
 		c.pending++
-		l.pending[x], x.servers = true, *l.servers.Load()
+		l.pending[x], x.servers = true, l.order.Load().at(l.now)
 		l.try(x)
 	}
 }
@@ -189,11 +188,11 @@ func (l *udpLoop) readReply(s *socket) {
 	l.replies.Add(1)
 	l.give(s)
 	if failed(reply) {
-		x.failure = slices.Clone(reply)
+		x.failure, x.failedAt = slices.Clone(reply), append(x.failedAt, s.server)
 		l.try(x)
 		return
 	}
-	l.prefer(s.server)
+	l.reorder(s.server, x.query, l.now)
 	l.end(x, x.finish(reply, x.udpBytes))
 }
 
