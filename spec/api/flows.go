@@ -22,7 +22,7 @@ const (
 	FlowsExpired  = "expired"   // newer records have replaced them in mknetd's history
 )
 
-// FlowDNS is the Protocol of a denied DNS query.
+// FlowDNS is the Protocol of a DNS query: a denied one, or a lookup of other records than addresses.
 const FlowDNS = "dns"
 
 // Flow records the verdict on one flow or DNS query of one endpoint, or a loss of records.

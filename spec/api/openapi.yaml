@@ -803,7 +803,7 @@ components:
         generation: {$ref: "#/components/schemas/Generation"}
         address: {$ref: "#/components/schemas/Address"}
         direction: {type: string, enum: [egress, ingress], description: egress if the endpoint began the flow}
-        protocol: {type: string, description: "as in a policy, or dns for a denied query"}
+        protocol: {type: string, description: "as in a policy, or dns for a query"}
         peer: {$ref: "#/components/schemas/Address"}
         port: {type: integer, description: destination port of the first packet}
         sourcePort: {type: integer}

@@ -18,7 +18,15 @@ func TestFlowsSuggestAPolicy(t *testing.T) {
 	long := strings.Repeat("long-label.", 20) + "example"
 	zone := map[string][]string{"a.example": {"203.0.113.1"}, "b.example": {"203.0.113.1"}, long: {"10.200.0.1"}, "unused.example": {"203.0.113.3"}}
 	n.Internet.Run(t, "sh", "-ec", "for a in 203.0.113.1 203.0.113.2 203.0.113.3 10.200.0.1; do ip addr add $a dev lo; done")
-	netlab.ServeDNS(t, n.Internet, netlab.InternetAddr+":53", netlab.DNSZone(0, func(name string) []string { return zone[name] }))
+	const service = "_db._tcp.example"
+	netlab.ServeDNS(t, n.Internet, netlab.InternetAddr+":53", func(q, r *dnsmessage.Message) bool {
+		if netlab.DNSName(q) != service {
+			return netlab.DNSZone(0, func(name string) []string { return zone[name] })(q, r)
+		}
+		r.Answers = []dnsmessage.Resource{netlab.DNSRecord(service, 0, "b.example")}
+		r.Answers[0].Body = &dnsmessage.SRVResource{Port: 80, Target: dnsmessage.MustNewName("b.example.")}
+		return true
+	})
 	netlab.ServeTCP(t, n.Internet, ":80")
 	netlab.ServeTCP(t, n.Internet, ":81")
 	resolve := func(w *workload, want dnsmessage.RCode, names ...string) {
@@ -28,7 +36,11 @@ func TestFlowsSuggestAPolicy(t *testing.T) {
 		must(t, err)
 		defer c.Close()
 		for _, name := range names {
-			if replies, err := netlab.AskDNS(c, netlab.DNSQuery(name, dnsmessage.TypeA)); err != nil || replies[0].RCode != want {
+			kind := dnsmessage.TypeA
+			if name[0] == '_' {
+				kind = dnsmessage.TypeSRV
+			}
+			if replies, err := netlab.AskDNS(c, netlab.DNSQuery(name, kind)); err != nil || replies[0].RCode != want {
 				t.Fatalf("%q: %v, %v, want %s", name, replies, err, want)
 			}
 		}
@@ -38,11 +50,13 @@ func TestFlowsSuggestAPolicy(t *testing.T) {
 		for _, to := range []string{"203.0.113.1:80", "10.200.0.1:80", "203.0.113.2:81"} {
 			netlab.MustConnect(t, w.Namespace, to)
 		}
+		resolve(w, dnsmessage.RCodeSuccess, service)
 	}
 	first, second := boot(t, n, "veth", "first", nil), boot(t, n, "tap", "second", nil)
 	confine(t, n, "first", `egress: [{to: [{domain: "*", private: true}, {cidr: 0.0.0.0/0}]}]`)
 	n.StartNames(t)
 	work(first)
+	resolve(first, dnsmessage.RCodeNameError, service+".search.example") // needs no rule
 	must(t, first.cni(t, n, "DEL"))
 	suggested := netlab.Run(t, n.Daemon, "flows", "first", "--suggest", "--config", n.Config)
 	contains(t, suggested, `{domain: "a.example"}`, `{domain: "`+long+`", private: true}`, "{cidr: 203.0.113.2/32}")
@@ -53,8 +67,8 @@ func TestFlowsSuggestAPolicy(t *testing.T) {
 	}
 
 	shared := flowsOf(t, n, "second")[0]
-	if names := append(shared.OtherNames, shared.Name); !slices.Equal(slices.Sorted(slices.Values(names)), []string{"a.example", "b.example"}) {
-		t.Errorf("the shared address has the names %q", names)
+	if names := append(shared.OtherNames, shared.Name); !slices.Equal(names, []string{"a.example", "b.example"}) {
+		t.Errorf("the shared address has the names %q, want the newest as Name", names)
 	}
 	resolve(second, dnsmessage.RCodeNameError, "unused.example", "\x1b[2J\n\xff.example")
 	netlab.MustNotConnect(t, second.Namespace, "10.200.0.1:81")
@@ -64,6 +78,7 @@ func TestFlowsSuggestAPolicy(t *testing.T) {
 		"allow egress tcp 203.0.113.1:80 " + shared.Name + " endpoint egress[0]": 1,
 		"allow egress tcp 10.200.0.1:80 " + long + " endpoint egress[0]":         1,
 		"allow egress tcp 203.0.113.2:81 endpoint egress[1]":                     1,
+		"allow egress dns SRV " + service + " endpoint egress[2]":                1,
 		"deny egress dns A unused.example endpoint default":                      1,
 		"deny egress dns A " + escaped + " endpoint default":                     1,
 		"deny egress tcp 10.200.0.1:81 " + long + " endpoint default":            1,
@@ -71,7 +86,7 @@ func TestFlowsSuggestAPolicy(t *testing.T) {
 	})
 	contains(t, mknetd(n, "flows", "second"), escaped)
 	contains(t, mknetd(n, "flows", "second", "--suggest"), suggested, "# left out: deny dns A "+escaped, "# left out: deny tcp 203.0.113.3:80")
-	contains(t, mknetd(n, "flows", "second", "--suggest", "--with-denied"), "{cidr: 203.0.113.3/32}", "{from: 80, to: 81}")
+	contains(t, mknetd(n, "flows", "second", "--suggest", "--with-denied"), "{cidr: 203.0.113.3/32}", `{domain: "unused.example"}`, "{from: 80, to: 81}")
 }
 
 // The host's source address towards a pod depends on the pod's rules.

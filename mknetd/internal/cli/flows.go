@@ -20,8 +20,9 @@ import (
 )
 
 const flowsHelp = `Flows shows each allowed and denied flow, and each denied DNS query, with the domain
-name and the rule. ENDPOINT is a pod, a container ID, an address or the beginning of a
-generation. It may be deleted already. Without it, flows shows all endpoints.
+name and the rule. It also shows allowed lookups of SRV, TXT and other such records.
+ENDPOINT is a pod, a container ID, an address or the beginning of a generation.
+It may be deleted already. Without it, flows shows all endpoints.
 
 mknetd records an endpoint if it has a policy of its own, a rule with a name, or
 egressDefault: reject. With "flows.record: all" in its configuration it records all.

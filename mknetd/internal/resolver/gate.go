@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cilium/ebpf"
+	dns "golang.org/x/net/dns/dnsmessage"
 
 	"mknet/mknetd/internal/datapath/learned"
 	"mknet/mknetd/internal/forwarder"
@@ -54,11 +55,24 @@ func (g *gate) admit(client netip.Addr, text string, kind uint16) (pass forwarde
 		return pass, err
 	case own.ID == 0, !own.Filtered && !g.Cluster && len(grants) == 0:
 		return pass, errNoNames
-	case own.Filtered && !slices.ContainsFunc(grants, func(o grant) bool { return o.InGroups }):
+	case own.Filtered && !slices.ContainsFunc(grants, inGroups):
 		_, _ = listed.Ask(g.stub, &name, max(kind, 1)) // only for the flow record
 		return pass, forwarder.ErrDenied
 	}
-	return forwarder.Pass{HideIPv6: own.Filtered, Open: func(a forwarder.Answer) error { return g.open(client, grants, a) }}, nil
+	return forwarder.Pass{HideIPv6: own.Filtered, Open: func(a forwarder.Answer) error {
+		if at := slices.IndexFunc(grants, inGroups); at >= 0 && !precedesConnection(kind) {
+			_, _ = listed.Ask(g.stub, grants[at].name, kind) // only for the flow record
+		}
+		return g.open(client, grants, a)
+	}}, nil
+}
+
+func inGroups(o grant) bool { return o.InGroups }
+
+// precedesConnection returns true for the queries of a program that wants to connect. The
+// connection's record has the name. Of other lookups, `flows --suggest` would know nothing.
+func precedesConnection(kind uint16) bool {
+	return slices.Contains([]dns.Type{dns.TypeA, dns.TypeAAAA, dns.TypeHTTPS}, dns.Type(kind))
 }
 
 // grants asks for the name, and for those whose CNAMEs have led the endpoint to it: a client

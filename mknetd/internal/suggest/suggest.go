@@ -16,8 +16,12 @@ import (
 
 // Policy collects flows. Its zero value allows nothing.
 type Policy struct {
-	ports map[target]map[uint16]bool
+	ports   map[target]map[uint16]bool
+	lookups map[string]bool
 }
+
+// lookupRule lets names resolve. It opens nothing, because the resolver gets all of port 53.
+const lookupRule = "  protocol: udp\n  ports: [{port: 53}] # only to look these names up\n"
 
 // target is a peer with a direction and a protocol.
 type target struct {
@@ -25,14 +29,18 @@ type target struct {
 	peer                policy.Peer
 }
 
-// Allow adds a flow. It returns false if no rule can express it, as for a DNS query.
+// Allow adds a flow. It returns false if no rule can express it, as for a query with an odd name.
 func (p *Policy) Allow(f api.Flow) bool {
+	if p.ports == nil {
+		p.ports, p.lookups = map[target]map[uint16]bool{}, map[string]bool{}
+	}
+	if f.Protocol == api.FlowDNS && isPlain(f.Name) {
+		p.lookups[f.Name] = true
+		return true
+	}
 	protocol, ok := policy.ParseProtocol(f.Protocol)
 	if !ok || !f.Peer.Is4() || protocol.HasPorts() && f.Port == 0 {
 		return false
-	}
-	if p.ports == nil {
-		p.ports = map[target]map[uint16]bool{}
 	}
 	for _, peer := range peersOf(f) {
 		t := target{f.Direction, protocol.String(), peer}
@@ -46,11 +54,17 @@ func (p *Policy) Allow(f api.Flow) bool {
 	return true
 }
 
-// peersOf returns the flow's names, or else its address. The guest chooses the names, so one
-// that looks like a wildcard does not count.
+// isPlain returns true if a rule can have the name. The guest chooses the names, so one that
+// looks like a wildcard does not count.
+func isPlain(name string) bool {
+	parsed, err := policy.ParseDomain(name)
+	return err == nil && parsed == name && name[0] != '*'
+}
+
+// peersOf returns the flow's names, or else its address.
 func peersOf(f api.Flow) (peers []policy.Peer) {
 	for _, name := range append([]string{f.Name}, f.OtherNames...) {
-		if _, err := policy.ParseDomain(name); err == nil && name[0] != '*' && f.Direction == policy.Egress.String() {
+		if isPlain(name) && f.Direction == policy.Egress.String() {
 			peers = append(peers, policy.Peer{Domain: name, Private: f.Private})
 		}
 	}
@@ -64,11 +78,17 @@ func peersOf(f api.Flow) (peers []policy.Peer) {
 func (p *Policy) YAML() string {
 	type rule struct{ direction, text string }
 	rules := map[rule][]policy.Peer{}
+	lookups := maps.Clone(p.lookups)
 	for t, ports := range p.ports {
+		delete(lookups, t.peer.Domain)
 		for _, line := range portLines(ports) {
 			r := rule{t.direction, "  protocol: " + t.protocol + "\n" + line}
 			rules[r] = append(rules[r], t.peer)
 		}
+	}
+	for name := range lookups {
+		r := rule{policy.Egress.String(), lookupRule}
+		rules[r] = append(rules[r], policy.Peer{Domain: name})
 	}
 	var b strings.Builder
 	b.WriteString("egressDefault: reject\n")

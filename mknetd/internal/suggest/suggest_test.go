@@ -26,8 +26,10 @@ func TestYAML(t *testing.T) {
 	for i := range byte(5) {
 		p.Allow(api.Flow{Direction: "ingress", Protocol: "icmp", Peer: netip.AddrFrom4([4]byte{192, 0, 2, 3 + i})})
 	}
-	if p.Allow(api.Flow{Direction: "egress", Protocol: api.FlowDNS, Name: "c.example"}) {
-		t.Error("a query has no port, but became a rule")
+	for name, want := range map[string]bool{"_sip._tcp.example": true, "a.example": true, "*": false, "": false} {
+		if got := p.Allow(api.Flow{Direction: "egress", Protocol: api.FlowDNS, Name: name}); got != want {
+			t.Errorf("a rule for the lookup of %q: %t, want %t", name, got, want)
+		}
 	}
 	const want = `egressDefault: reject
 egress:
@@ -39,6 +41,10 @@ egress:
   - {cidr: 192.0.2.1/32}
   protocol: tcp
   ports: [{port: 443}]
+- to:
+  - {domain: "_sip._tcp.example"}
+  protocol: udp
+  ports: [{port: 53}] # only to look these names up
 ingress:
 - from:
   - {cidr: 192.0.2.3/32}
@@ -75,4 +81,28 @@ func TestAllowsExactlyTheFlows(t *testing.T) {
 			}
 		}
 	}
+}
+
+// Whatever name a guest has asked for, `policy set` takes the suggestion, and that has no other name.
+func FuzzSuggestion(f *testing.F) {
+	for _, name := range []string{"a.example", "*.example", "A.example.", "1e3", "a\"}\n- {}", "\u212a.example"} {
+		f.Add(name, uint8(6), uint16(443))
+	}
+	f.Fuzz(func(t *testing.T, name string, protocol uint8, port uint16) {
+		var p Policy
+		peer := netip.MustParseAddr("192.0.2.1")
+		p.Allow(api.Flow{Direction: "egress", Protocol: api.FlowDNS, Name: name})
+		p.Allow(api.Flow{Direction: "egress", Protocol: policy.Protocol(protocol).String(), Name: name, Peer: peer, Port: port})
+		own, err := policy.ParseOwn([]byte(p.YAML()))
+		if err != nil {
+			t.Fatalf("%v\n%s", err, p.YAML())
+		}
+		for _, r := range own.Rules(policy.Egress).List {
+			named := len(r.CIDRs) == 0 && slices.Equal(r.Domains, []policy.Domain{{Pattern: name}}) && name[0] != '*'
+			addressed := len(r.Domains) == 0 && slices.Equal(r.CIDRs, []netip.Prefix{netip.PrefixFrom(peer, 32)})
+			if !named && !addressed || r.Protocol == policy.AnyProtocol {
+				t.Fatalf("too wide:\n%s", p.YAML())
+			}
+		}
+	})
 }

@@ -4,8 +4,9 @@
 
 /*
  * Tells the resolver whether an endpoint's rules list a name. It runs the program "listed"
- * with a struct name and the query's type (16 bits) as the packet. The resolver may be of
- * another build, so never change a number here. Package listed mirrors them.
+ * with a struct name and the query's type (16 bits) as the packet; with type 0 the query
+ * gets no record. The resolver may be of another build, so never change a number here.
+ * Package listed mirrors them.
  */
 
 #ifndef MKNET_LISTED_H
@@ -85,8 +86,12 @@ int listed(struct __sk_buff *skb)
 	int result = listed_for(skb, self);
 	__u16 type;
 
-	if ((result & (LISTED_FILTERED | LISTED_IN_GROUPS)) == LISTED_FILTERED && !skb_load_bytes(skb, sizeof(struct name), &type, sizeof(type)) && type)
-		record_query(skb, (__u64)once(skb->cb[CB_ID_HIGH]) << 32 | once(skb->cb[CB_ID_LOW]), type, skb->cb[CB_LEGEND]);
+	if (!(result & LISTED_FILTERED) || skb_load_bytes(skb, sizeof(struct name), &type, sizeof(type)) || !type)
+		return result;
+	__u32 what = GROUP_DROP | RECORD_DENIED | (__u32)NO_RULE << 16;
+	if (result & LISTED_IN_GROUPS)
+		what = GROUP_PASS | once(skb->cb[CB_RULE]) << 16;
+	record_query(skb, (__u64)once(skb->cb[CB_ID_HIGH]) << 32 | once(skb->cb[CB_ID_LOW]), type, skb->cb[CB_LEGEND], what);
 	return result;
 }
 

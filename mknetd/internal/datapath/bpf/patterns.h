@@ -122,13 +122,17 @@ __noinline int look_names(struct question *q, __u32 table, int first)
 	struct learned *l = names_of(endpoint, q->peer);
 	if (!l)
 		return first;
+	/* Of names with the same rule, the last one is the newest: a program has probably meant it. */
+	int enough = q->name ? first - 1 : NO_MATCH;
 	for (int i = 0; i < NAME_SLOTS && l->name[i].id; i++) {
 		if (name_clock() > l->name[i].expires)
 			continue;
 		__u64 id = l->name[i].id | (l->flags & LEARNED_PRIVATE);
 		int r = look_name(table, endpoint, id, q->key);
-		if (r < first || !q->name)
+		if (r <= enough) {
 			q->name = id;
+			enough = r;
+		}
 		if (r < first)
 			first = r;
 	}

@@ -279,6 +279,7 @@ enum reason {
 	/* Each tier has two reasons: one for PASS and ALLOW, one for DENY. */
 	ACL_PASS = 300,
 	ACL_DROP = 301,
+	GROUP_PASS = 302,
 	GROUP_DROP = 303,
 	PARSE_DROP = 310,
 	FRAME_DROP = 311,

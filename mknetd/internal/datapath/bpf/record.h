@@ -3,7 +3,7 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 
 /*
- * Records the verdicts on new flows and denied queries, for `mknetd flows`. All builds
+ * Records the verdicts on new flows and on queries, for `mknetd flows`. All builds
  * share these maps, so never change a layout in this file. Package flowring mirrors it.
  */
 
@@ -228,15 +228,15 @@ static __inline_always void record_flow(const struct ct_key *k, const struct seg
 		record_new(k, s, q, dir, verdict);
 }
 
-/* record_query records a query that the SecurityGroups do not list. The packet is its struct name. */
-__noinline int record_query(struct __sk_buff *skb, __u64 endpoint, __u32 type, __u32 legend)
+/* record_query records the verdict of the SecurityGroups on a query. The packet is its struct name. */
+__noinline int record_query(struct __sk_buff *skb, __u64 endpoint, __u32 type, __u32 legend, __u32 what)
 {
 	struct record *r = legend ? record_reserve(endpoint, sizeof(*r) + LONG_TEXT) : NULL;
 
 	if (!r)
 		return 0;
 	r->key = (struct record_key){.endpoint = endpoint, .proto = type};
-	r->what = GROUP_DROP | RECORD_DENIED | RECORD_QUERY | (__u32)NO_RULE << 16;
+	r->what = what | RECORD_QUERY;
 	r->legend = legend;
 	/* Both structs have the text 8 bytes after its length. After an error all is zero. */
 	skb_load_bytes(skb, __builtin_offsetof(struct name, length), &r->length, 8 + LONG_TEXT);
