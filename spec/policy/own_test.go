@@ -2,6 +2,7 @@ package policy_test
 
 import (
 	"encoding/json"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -70,4 +71,52 @@ func TestMatchDomain(t *testing.T) {
 			t.Errorf("*.example.org matches %q: %t, want %t", name, got, want)
 		}
 	}
+}
+
+// mknetd stores an accepted policy as JSON, and reads it again at each start.
+func FuzzParseOwn(f *testing.F) {
+	f.Add(`{egressDefault: reject, egress: [{to: [{domain: "*.Example.ORG.", private: true}, {cidr: 10.0.0.0/8}], protocol: tcp, ports: [{port: 1}]}]}`)
+	f.Add(`{apiVersion: mknet.internal/v1, kind: SecurityGroup, metadata: {name: a}, spec: {egress: [{}], ingress: [{from: []}]}}`)
+	f.Fuzz(func(t *testing.T, text string) {
+		own, err := policy.ParseOwn([]byte(text))
+		if err != nil {
+			return
+		}
+		stored, err := json.Marshal(own.Spec)
+		if err != nil {
+			t.Fatal(err)
+		}
+		again, err := policy.ParseOwn(stored)
+		if err != nil {
+			t.Fatalf("%s is refused: %v", stored, err)
+		}
+		for _, d := range policy.Directions {
+			if before, after := fmt.Sprint(own.Rules(d)), fmt.Sprint(again.Rules(d)); before != after {
+				t.Fatalf("%s: %s became %s", d, before, after)
+			}
+		}
+	})
+}
+
+// A pattern keeps its form, and matches the names that the manual says.
+func FuzzDomain(f *testing.F) {
+	f.Add("*.Example.org.", "a.b.EXAMPLE.org")
+	f.Add("example.org", "badexample.org")
+	f.Add("*.example.org", `a\.example.org`)
+	f.Fuzz(func(t *testing.T, text, name string) {
+		pattern, err := policy.ParseDomain(text)
+		if err != nil {
+			return
+		}
+		if again, err := policy.ParseDomain(pattern); again != pattern {
+			t.Fatalf("%q became %q, then %q (%v)", text, pattern, again, err)
+		}
+		got := policy.MatchDomain(pattern, name)
+		if name, err = policy.ParseDomain(name); err != nil || name[0] == '*' {
+			return
+		}
+		if suffix, wildcard := strings.CutPrefix(pattern, "*"); got != (name == pattern || wildcard && strings.HasSuffix(name, suffix)) {
+			t.Fatalf("%q matches %q: %t", pattern, name, got)
+		}
+	})
 }

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -218,4 +219,24 @@ func TestNameMeansTheLatestEndpoint(t *testing.T) {
 			t.Errorf("job %d has %d records (%v), want %d", i, len(page.Flows), err, records)
 		}
 	}
+}
+
+// Another build has written the blocks, and a client has made up the cursor.
+func FuzzBlocksAndCursors(f *testing.F) {
+	const base = 1000
+	record := func(seq uint64, r *flowring.Record) []byte {
+		return frame(nil, func(b []byte) []byte { return encodeRecord(b, seq, r, "rule", []string{"other.example"}) })
+	}
+	f.Add(slices.Concat(frame(nil, new(head).encode), record(base, &flowring.Record{Name: []byte("a.example")}), record(base+1, lossRecord(3))), "0-1001")
+	f.Fuzz(func(t *testing.T, data []byte, after string) {
+		l := newLab(t, 0)
+		l.kernel.blocks[commitBlock] = order.AppendUint64(order.AppendUint64(order.AppendUint64(nil, base), base+10), 0)
+		l.kernel.blocks[base] = data[:min(len(data), flowring.BlockBytes)]
+		for _, req := range []api.FlowRequest{{After: "0-0"}, {After: after}, {After: after, Endpoint: "vm0"}} {
+			page, err := l.page(req)
+			if code := api.CodeOf(err); err != nil && code != api.InvalidArgument && code != api.NotFound && code != api.FailedPrecondition || page.More {
+				t.Fatalf("%+v: %+v, %v", req, page, err)
+			}
+		}
+	})
 }
