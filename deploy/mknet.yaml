@@ -74,7 +74,8 @@ spec:
         - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
         - {name: METRICS_IP, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}
         - {name: METRICS_PORT, value: "9464"}
-        readinessProbe: {exec: {command: [mknetd, ready]}, periodSeconds: 5, timeoutSeconds: 10}
+        # The probe uses mk-cni's socket. If it followed the ConfigMap, one edit could fail it on all nodes at once.
+        readinessProbe: {exec: {command: [mknetd, ready, --socket=/run/mknetd.sock]}, periodSeconds: 5, timeoutSeconds: 10}
         terminationMessagePolicy: FallbackToLogsOnError
         securityContext: {privileged: true} # it writes /proc/sys
         resources: {"requests":{"cpu":"50m","memory":"50Mi"}}

@@ -32,7 +32,7 @@ func openNode(ctx context.Context, cfg config.Config, st *records.Store, log *sl
 	if err == nil {
 		n.cluster, err = cluster.Open(cluster.Config{
 			Kubeconfig: k.Kubeconfig, Node: k.Node, Direct: k.Routes == "direct", ChildClasses: k.ChildClasses,
-			Port: k.VXLANPort, Socket: cfg.Socket,
+			Port: k.VXLANPort, Socket: cfg.Socket, StateDir: cfg.StateDir,
 			Reach:     func(ctx context.Context, others []netip.Prefix) error { return n.Reach(ctx, others) },
 			Documents: func(d []policy.Object, faults []string) { n.SetDocuments(d, faults) },
 			Restart:   func() { _ = syscall.Kill(os.Getpid(), syscall.SIGTERM) }, // systemd or kubelet starts it again

@@ -33,6 +33,11 @@ soon "doctor shows why mknetd does not start" "mknetd does not run.*conectionLim
 check "the rollout stops at the first node" '^false true$' daemons
 check "running pods keep their network" "^from $a$" call rollout/a "$b"
 
+k -n kube-system patch configmap mknet -p '{"data": {"config.yaml": "mtu: 0"}}' > /dev/null
+k -n kube-system rollout restart daemonset/mknet > /dev/null
+soon "mknetd does not start if the line stateDir is lost" "mknetd does not run.*would lose their network" doctor
+check "running pods keep their network then, too" "^from $a$" call rollout/a "$b"
+
 configure "metricsAddress: 0.0.0.0:9464"
 check "a corrected rollout succeeds" "successfully rolled out" "$here/page.sh" "Upgrade and configure"
 check "both nodes were Ready all the time, so no pod is evicted" "^$before$" ready_since

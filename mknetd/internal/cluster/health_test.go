@@ -87,6 +87,24 @@ func TestNewRangeFillsUpWithoutEviction(t *testing.T) {
 	}
 }
 
+// Both values are valid, so each mknetd of a rollout would get ready.
+func TestAnotherStateDirOrNameSparesThePods(t *testing.T) {
+	_, n, add := startNode(t)
+	_, pod := add("web", "")
+	server := netlab.ServeTCP(t, n.Internet, podThere+":80")
+	n.Stop(t)
+	for _, flag := range []string{"--state-dir=" + n.Dir + "/typo", "--kubernetes-node=there"} {
+		out, err := netlab.Try("timeout", "30", n.Daemon, "serve", "--config", n.Config, flag)
+		if !strings.Contains(fmt.Sprint(out, err), "would lose their network") {
+			t.Errorf("mknetd serve %s: %s", flag, fmt.Sprint(out, err))
+		}
+		netlab.MustConnect(t, pod, server)
+	}
+	n.Start(t)
+	awaitReadiness(t, n, "ready")
+	netlab.MustConnect(t, pod, server)
+}
+
 func TestPodsFollowTheTunnelsMTU(t *testing.T) {
 	s, n, add := startNode(t)
 	netlab.Veth(t, netlab.End{Link: "nodes0", Addr: "192.0.2.1/24", MTUBytes: 1300}, netlab.End{NS: n.Internet, Link: "nodes0", Addr: "192.0.2.2/24"})

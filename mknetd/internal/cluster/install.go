@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -36,7 +37,7 @@ func (n *Node) announce(ctx context.Context) error {
 		return fmt.Errorf("CNI list: %w", err)
 	}
 	if n.cfg.Socket != "" {
-		if err := replace(n.cfg.Socket+api.NodeSuffix, []byte(n.cfg.Node+"\n"), 0o644); err != nil {
+		if err := replace(n.cfg.Socket+api.NodeSuffix, []byte(n.cfg.identity()), 0o644); err != nil {
 			return err
 		}
 	}
@@ -61,6 +62,26 @@ func (n *Node) announce(ctx context.Context) error {
 	}
 	n.log.Info("the node is part of the cluster", "node", n.cfg.Node, "range", n.memory.Range.String())
 	return nil
+}
+
+// identity is the text of the file that marks this host as a node until its next boot.
+func (c Config) identity() string {
+	return fmt.Sprintf("kubernetes.node %q and stateDir %q\n", c.Node, c.StateDir)
+}
+
+// checkIdentity stops a rollout that would cut off running pods, although each mknetd gets
+// ready: without its records mknetd removes their links, and with another name it takes another range.
+func (c Config) checkIdentity() error {
+	path := c.Socket + api.NodeSuffix
+	before, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err == nil && string(before) != c.identity() {
+		return fmt.Errorf("the pods of this node were started with %s, and would lose their network with %s. Correct the configuration, or drain the node and delete %s",
+			bytes.TrimSpace(before), strings.TrimSpace(c.identity()), path)
+	}
+	return err
 }
 
 // Leave tells mk-cni that this host is not a node, so that STATUS asks mknetd again.

@@ -41,6 +41,7 @@ type Config struct {
 	Direct       bool     // the network between the nodes can route pod addresses
 	Port         int      // UDP port of the tunnel; 0: the usual one
 	Socket       string   // of mknetd
+	StateDir     string   // of mknetd
 	ChildClasses []string // RuntimeClasses for pods that are child kernels
 	// Restart ends mknetd. The next one uses the new pod range.
 	Restart func()
@@ -88,6 +89,9 @@ type Node struct {
 
 // Open reads the stored memory. It does not call the API server.
 func Open(cfg Config, dir *privdir.Dir, log *slog.Logger) (*Node, error) {
+	if err := cfg.checkIdentity(); err != nil {
+		return nil, err
+	}
 	n := &Node{
 		cfg: cfg, dir: dir, log: log, peers: map[types.UID]machine{}, changed: make(chan struct{}, 1), documents: make(chan struct{}, 1),
 		trouble: errNotListed, pods: pods{known: map[types.UID]knownPod{}, changed: make(chan struct{})},
