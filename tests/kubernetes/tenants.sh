@@ -33,6 +33,11 @@ egress "{to: [{ipBlock: {cidr: 0.0.0.0/0, except: [$holes $b/32]}}]}"
 closed "one of 1,001 exceptions closes b"
 egress "{to: [{ipBlock: {cidr: 0.0.0.0/0, except: [$holes]}}]}"
 open "the other 1,000 leave it open"
+egress "{to: [{ipBlock: {cidr: 0.0.0.0/0, except: [$(for i in {0..2999}; do printf '11.%d.%d.1/32, ' $((i / 250)) $((i % 250)); done)]}}]}"
+soon "3,000 exceptions get an Event" "NotEnforced.*egress of a selected pod is closed" k -n shop get events --field-selector involvedObject.kind=NetworkPolicy
+apply <<< $'---\n{apiVersion: mknet.internal/v1, kind: Attachment, metadata: {name: typo}, spec: {securityGroupRefs: [{name: wbe}], endpoints: [{namespace: none}]}}'
+soon "so does a reference to a missing document" 'NotEnforced.*"wbe" does not exist' k describe attachment typo
+k delete attachment typo > /dev/null
 
 egress ""
 closed "an empty egress policy closes a"

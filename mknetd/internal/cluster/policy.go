@@ -49,6 +49,7 @@ type Policies struct {
 	namespaces map[string]*namespace // the empty name is for the nodes
 	documents  map[types.UID]document
 	attached   *policy.Set          // of the documents
+	misfits    map[string]string    // by document: how it does not fit the others
 	names      map[types.UID]string // names of namespaces
 	members    map[types.UID]*member
 	local      map[*member]bool // pods of this node
@@ -365,10 +366,8 @@ func (p *Policies) place(m *member) {
 			groups = append(groups, g.name)
 			continue
 		}
-		for _, o := range m.ports {
-			if o.name == g.port {
-				groups, seats = append(groups, o.numbered(g.name)), append(seats, seat{g, portUse{o, m.namespace.name}})
-			}
+		for _, o := range withName(m.ports, g.port) {
+			groups, seats = append(groups, o.numbered(g.name)), append(seats, seat{g, portUse{o, m.namespace.name}})
 		}
 	}
 	if m.local == "" && m.namespace.name != "" { // the engine finds those of local pods

@@ -50,7 +50,14 @@ func (p *Policies) SetDocuments(enforce func(documents []policy.Object, faults [
 		}
 	}
 	slices.Sort(faults)
-	p.attached, _ = policy.NewSet(all...) // enforce reports the error
+	var err error
+	p.attached, err = policy.NewSet(all...) // enforce reports the error to doctor
+	p.misfits = map[string]string{}
+	if together, ok := errors.AsType[*policy.Error](err); ok {
+		for _, f := range slices.Backward(together.Faults) { // the first one stays
+			p.misfits[f.Document] = f.String()
+		}
+	}
 	p.report(p.to.Together(func() {
 		for _, m := range p.members {
 			if m.local == "" {

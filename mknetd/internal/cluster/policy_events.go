@@ -10,6 +10,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"mknet/spec/policy"
 )
 
 const (
@@ -40,8 +42,8 @@ func (p *Policies) faults() map[fault]bool {
 		}
 	}
 	for _, d := range p.documents {
-		if d.fault != "" {
-			all[fault{d.object, d.fault}] = true
+		if text := cmp.Or(d.fault, p.misfits[policy.Key{Kind: policy.Kind(d.object.Kind), Name: d.object.Name}.String()]); text != "" {
+			all[fault{d.object, text}] = true
 		}
 	}
 	for m := range p.local {

@@ -49,7 +49,7 @@ func (p port) compare(o port) int {
 	return cmp.Or(cmp.Compare(p.protocol, o.protocol), cmp.Compare(p.From, o.From), strings.Compare(p.name, o.name))
 }
 
-// portsOf returns the ports of all containers that run during the pod's whole life.
+// portsOf returns the ports of all containers that run during the pod's whole life, by name.
 func portsOf(pod *corev1.Pod) (out []port) {
 	containers := slices.Clone(pod.Spec.Containers)
 	for _, c := range pod.Spec.InitContainers {
@@ -67,5 +67,16 @@ func portsOf(pod *corev1.Pod) (out []port) {
 			}
 		}
 	}
+	slices.SortStableFunc(out, func(a, b port) int { return strings.Compare(a.name, b.name) })
 	return out
+}
+
+// withName searches a result of portsOf, because a pod and a rule can each have thousands of names.
+func withName(ports []port, name string) []port {
+	first, _ := slices.BinarySearchFunc(ports, name, func(p port, name string) int { return strings.Compare(p.name, name) })
+	end := first
+	for end < len(ports) && ports[end].name == name {
+		end++
+	}
+	return ports[first:end]
 }

@@ -104,6 +104,14 @@ func (p peers) addresses() []policy.AddressRange {
 	return all
 }
 
+// pods returns the selector for the peers that can have a named port.
+func (p peers) pods() selector {
+	if p.selector.objects != nil {
+		return p.selector
+	}
+	return selector{namespaces: labels.Everything(), objects: labels.Everything(), within: p.addresses()}
+}
+
 var anyPeer = peers{cidrs: []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0)}}
 
 // rule is a policy's rule. Pods provide the numbers of named ports.
@@ -123,11 +131,15 @@ func (s *source) add(d policy.Direction, action policy.Action, to []peers, ports
 	named := func(p port) bool { return r.targets != nil && p.name != "" }
 	names := slices.DeleteFunc(slices.Clone(ports), func(p port) bool { return !named(p) })
 	plain := len(ports) == 0 || len(names) < len(ports)
-	if pairs := len(to) * len(names); s.pairs+pairs > maxSelectors {
+	pairs := 0
+	for _, peer := range to {
+		pairs += len(names) * peer.pods().weight()
+	}
+	if s.pairs+pairs > maxSelectors {
 		s.refuse(d, action, fmt.Errorf("the policy has more than %d pairs of a peer and a named port", maxSelectors))
 		return
 	}
-	s.pairs += len(to) * len(names)
+	s.pairs += pairs
 	for _, peer := range to {
 		if peer.selector.objects == nil {
 			r.CIDRs, r.Ranges = append(r.CIDRs, peer.cidrs...), append(r.Ranges, peer.ranges...)
@@ -139,10 +151,7 @@ func (s *source) add(d policy.Direction, action policy.Action, to []peers, ports
 			if peer.selector.objects == nil && len(peer.cidrs)+len(peer.ranges) == 0 {
 				continue
 			}
-			target := peer.selector
-			if target.objects == nil {
-				target = selector{namespaces: labels.Everything(), objects: labels.Everything(), within: peer.addresses()}
-			}
+			target := peer.pods()
 			target.port = p.name
 			r.targets[p.name] = append(r.targets[p.name], s.group(target))
 		}
@@ -154,12 +163,14 @@ func (s *source) add(d policy.Direction, action policy.Action, to []peers, ports
 // refuse adds a safe rule instead of one that mknet cannot enforce: an "allow" allows
 // nothing, and a "deny" denies everything.
 func (s *source) refuse(d policy.Direction, action policy.Action, err error) {
-	s.errs = append(s.errs, fmt.Errorf("spec.%s[%d] allows nothing: %w", d, len(s.rules[d]), err))
+	place, effect := len(s.rules[d]), "allows nothing"
 	if action == policy.Allow {
 		s.add(d, action, nil, nil)
 	} else {
+		effect = "denies everything"
 		s.add(d, policy.Deny, []peers{anyPeer}, nil)
 	}
+	s.errs = append(s.errs, fmt.Errorf("spec.%s[%d] %s: %w", d, place, effect, err))
 }
 
 func (s *source) group(sel selector) string {
@@ -188,7 +199,7 @@ func (r *rule) expand(own []port, numbers func(group string) (kept, rest []port)
 			ranges[p.protocol] = append(ranges[p.protocol], p.PortRange)
 			continue
 		}
-		for _, o := range own {
+		for _, o := range withName(own, p.name) {
 			if r.targets == nil && p.fits(o) {
 				ranges[o.protocol] = append(ranges[o.protocol], o.PortRange)
 			}

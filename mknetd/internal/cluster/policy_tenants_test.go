@@ -126,6 +126,55 @@ func TestSelectorsOfANamespaceAreLimited(t *testing.T) {
 	}
 }
 
+// Valid policies of one tenant must not take the memory of all nodes, or hold up the start of their pods.
+func TestLongPoliciesOfATenantAreLimited(t *testing.T) {
+	in := func(values int) string {
+		return "{matchExpressions: [{key: app, operator: NotIn, values: " + items(values, "a%d") + "}]}"
+	}
+	for name, c := range map[string]struct{ spec, fault string }{
+		"1,000 values fit": {"{podSelector: " + in(1000) + ", ingress: [{from: [{namespaceSelector: " + in(1000) + "}]}]}", ""},
+		"values of a peer": {"{ingress: [{from: [{namespaceSelector: " + in(maxWideSelectors*valuesOfSelector) + "}]}]}", "256 of them"},
+		"values for each named port": {
+			"{egress: [{to: [{podSelector: " + in(1000) + "}], ports: " + items(300, "{port: p%d}") + "}]}", "pairs of a peer and a named port",
+		},
+		"many other namespaces fit": {"{ingress: [{}, {from: " + items(1000, "{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: n%d}}}") + "}]}", ""},
+		"groups for the pods of one other namespace": {
+			"{ingress: [{from: " + items(maxWideSelectors+1, "{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: lab}}, podSelector: {matchLabels: {app: a%d}}}") + "}]}", "each other namespace",
+		},
+		"values of the subject": {"{podSelector: " + in(maxParts) + ", ingress: [{}]}", "isolates all pods"},
+	} {
+		p, k := tableCluster(t)
+		p.Set(tenantPolicy("shop", "long", c.spec))
+		if faults := p.faults(); len(faults) > 0 != (c.fault != "") || !strings.Contains(fmt.Sprint(faults), c.fault) {
+			t.Errorf("%s: got the faults %v, want %q", name, faults, c.fault)
+		}
+		if k.passes(parse("lab>web:tcp/80")) != (c.fault == "") || !k.passes(parse("old>lab:tcp/80")) {
+			t.Errorf("%s: a limit must close shop, and only shop", name)
+		}
+	}
+}
+
+func TestRefusedDenySaysWhatItDoes(t *testing.T) {
+	p, k := tableCluster(t)
+	p.Set(adminPolicy("a", "subject: {namespaces: {}}, egress: [{action: Deny, to: [{domainNames: [example.org]}]}]"))
+	if faults := fmt.Sprint(p.faults()); k.passes(parse("web>lab:tcp/80")) || !strings.Contains(faults, "spec.egress[0] denies everything") {
+		t.Errorf("the rule must deny everything and say so: %s", faults)
+	}
+}
+
+// A typo in a reference closes pods.
+func TestMissingDocumentGetsAnEvent(t *testing.T) {
+	p, _ := tableCluster(t)
+	set := func(kind policy.Kind, name, spec string) {
+		p.Set(documentOf(kind, name, spec))
+		p.SetDocuments(func([]policy.Object, []string) {})
+	}
+	set(policy.KindAttachment, "pods", "{securityGroupRefs: [{name: web}], endpoints: [{namespace: shop}]}")
+	wantFaults(t, p, "pods")
+	set(policy.KindSecurityGroup, "web", "{ingress: [{protocol: all}]}")
+	wantFaults(t, p)
+}
+
 // countingSelector counts its matches.
 type countingSelector struct {
 	labels.Selector
