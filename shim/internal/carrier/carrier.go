@@ -68,6 +68,8 @@ type Carrier struct {
 	reportNow chan struct{} // asks for an early report; capacity 1
 	sessions  session.LogLimit
 
+	withoutDNS bool // the agent has refused it; only Run uses this
+
 	mu     sync.Mutex
 	status Status
 	before api.Counters // of earlier shims of the endpoint
@@ -308,6 +310,7 @@ func (c *Carrier) attachAgain(ctx context.Context, b **binding.Binding) error {
 func (c *Carrier) session(ctx context.Context, b *binding.Binding) (time.Duration, error) {
 	s, err := c.open(ctx, b)
 	if err != nil {
+		c.noteRefusedDNS(err)
 		return 0, err
 	}
 	c.mu.Lock()
@@ -329,7 +332,7 @@ func (c *Carrier) open(ctx context.Context, b *binding.Binding) (*session.Sessio
 	ep := b.Endpoint
 	lanes := transport.Lanes(len(b.Queues), c.cfg.Agent.Multikernel())
 	offer := pump.LinkConfig{
-		Link: c.cfg.ChildLink, Address: b.Address(), Gateway: ep.Gateway, MTUBytes: ep.MTUBytes, DNS: ep.DNS,
+		Link: c.cfg.ChildLink, Address: b.Address(), Gateway: ep.Gateway, MTUBytes: ep.MTUBytes, DNS: c.dnsFor(ep),
 		VnetHdr: b.Queues[0].VnetHeader(), Offloads: b.Offloads, Lanes: lanes, Windows: transport.Windows(lanes, c.cfg.Agent.Multikernel()),
 		Keepalive: pump.Milliseconds(c.cfg.Keepalive), Sealed: c.cfg.Sealed,
 	}
