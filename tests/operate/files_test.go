@@ -32,6 +32,9 @@ func TestPolicyFilesAreReadWhole(t *testing.T) {
 	if _, err := policy("apply", "-f", good, "-f", bomb); err == nil || !strings.Contains(err.Error(), "bomb.yaml: text: line 2: aliases") {
 		t.Errorf("a good and a bad file: got %v", err)
 	}
+	if _, err := policy("apply", "-f", good, "-f", saveFile(t, n.Dir+"/empty.yaml", "# nothing\n")); err == nil || !strings.Contains(err.Error(), "empty.yaml: holds no") {
+		t.Errorf("a good and an empty file: got %v", err)
+	}
 	netlab.MustPing(t, nil, pod)
 	if _, err := policy("apply", "-f", good); err != nil {
 		t.Fatal(err)
@@ -47,6 +50,18 @@ func TestPolicyFilesAreReadWhole(t *testing.T) {
 	netlab.Run(t, "mv", n.Dir+"/policy.d/shut", n.Dir+"/policy.d/shut.YAML")
 	n.DoctorSilent(t)
 	netlab.MustNotPing(t, nil, pod)
+}
+
+func TestRouteReadsAnOwnPolicyAsTheCommandDoes(t *testing.T) {
+	n := node.New(t, podPool)
+	url := "http://mknetd/v1/endpoints/" + n.AddPod(t, "p1", netlab.New(t)).Generation.String() + "/policy"
+	for text, want := range map[string]string{
+		"\ufeff{\"egressDefault\": \"reject\"}\r\n":   `"created"`,
+		"{\n\"egress\": [\n{\"protocol\": \"tpc\"}]}": "line 3",
+		"null": "INVALID_ARGUMENT",
+	} {
+		wantMatch(t, netlab.Run(t, "curl", "-sS", "--unix-socket", n.Socket, "-T", saveFile(t, n.Dir+"/own.json", text), url), want)
+	}
 }
 
 func TestConfigCheckWarns(t *testing.T) {

@@ -15,8 +15,10 @@ func ownPolicy(ctx context.Context, e Engine, c *call) (any, error) {
 	return ep.Policy, err
 }
 
-func setOwnPolicy(ctx context.Context, e Engine, c *call, p endpoint.Policy) (any, error) {
-	return e.SetOwnPolicy(ctx, c.id, p, c.peer)
+// setOwnPolicy passes the body on as it is. It may be a file that a person wrote, and faults
+// must name its lines.
+func setOwnPolicy(ctx context.Context, e Engine, c *call) (any, error) {
+	return e.SetOwnPolicy(ctx, c.id, endpoint.Policy(c.body), c.peer)
 }
 
 func removeOwnPolicy(ctx context.Context, e Engine, c *call) (any, error) {

@@ -102,7 +102,7 @@ var routes = []route{
 	{pattern: "POST /v1/policy/apply", kind: survey, status: http.StatusOK, body: wantsBody, do: engineCall(Engine.ApplyPolicy)},
 	{pattern: "POST /v1/policy/delete", kind: survey, status: http.StatusOK, body: wantsBody, do: with(deletePolicy)},
 	{pattern: "GET /v1/endpoints/{generation}/policy", kind: read, status: http.StatusOK, remote: true, do: ownPolicy},
-	{pattern: "PUT /v1/endpoints/{generation}/policy", kind: change, status: http.StatusOK, body: wantsBody, do: with(setOwnPolicy)},
+	{pattern: "PUT /v1/endpoints/{generation}/policy", kind: change, status: http.StatusOK, body: wantsBody, do: setOwnPolicy},
 	{pattern: "DELETE /v1/endpoints/{generation}/policy", kind: change, status: http.StatusOK, do: removeOwnPolicy},
 	{pattern: "POST /v1/flows", kind: flows, status: http.StatusOK, body: wantsBody, remote: true, quiet: true, do: with(flowPage)},
 	{pattern: "POST /v1/trace", kind: trace, status: http.StatusOK, body: wantsBody, do: with(func(ctx context.Context, e Engine, c *call, req api.TraceRequest) (any, error) {

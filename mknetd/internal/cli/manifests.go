@@ -30,6 +30,10 @@ func readManifests(stdin io.Reader, paths []string) (manifests, error) {
 		if sent, _ := json.Marshal(m.joined()); len(sent) > maxManifest || len(data) > textfile.MaxBytes {
 			return m, fmt.Errorf("%s: one call takes 1 MiB of documents: apply them in parts, or put the files into policy.d", path)
 		}
+		// In the joined text, mknetd would not notice a file that a failed export has left empty.
+		if documents, err := textfile.Read(data); err == nil && len(documents) == 0 && len(paths) > 1 {
+			return m, fmt.Errorf("%s: holds no document", path)
+		}
 	}
 	return m, nil
 }
