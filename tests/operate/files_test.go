@@ -86,6 +86,7 @@ func TestConfigCheckRefusesWhatServeRefuses(t *testing.T) {
 		{"--socket " + plain, "is not a socket"},
 		{"--socket /run/no/such/mknetd.sock", "/run/no"},
 		{"--state-dir " + plain, plain},
+		{"--state-dir " + filepath.Dir(saveFile(t, n.Dir+"/shared/other", "")), "has other files"},
 		{"--socket /run/same --state-dir /run/same/state", "cannot be a socket"},
 		{"--state-dir " + readOnly + "/lib/state", "read-only"},
 		{"--socket " + readOnly + "/s", "read-only"},

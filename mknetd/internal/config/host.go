@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"mknet/mknetd/internal/records"
 	"mknet/spec/privdir"
 	"mknet/spec/textfile"
 )
@@ -155,16 +156,7 @@ func checkSocket(path string) error {
 }
 
 func checkStateDir(path string) error {
-	dir, err := privdir.Open(path, false)
-	if err == nil {
-		return errors.Join(dir.CheckWritable(), dir.Close())
-	}
-	if unsafe, ok := errors.AsType[*privdir.UnsafeError](err); ok && unsafe.Path == path {
-		var st unix.Stat_t
-		if unix.Lstat(path, &st) == nil && st.Mode&unix.S_IFMT == unix.S_IFDIR && st.Uid == 0 && path != "/" {
-			return nil // serve corrects the mode
-		}
-	}
+	_, err := records.CheckDir(path)
 	if errors.Is(err, fs.ErrNotExist) || os.Geteuid() != 0 { // serve makes it, and only root can look inside
 		return nil
 	}

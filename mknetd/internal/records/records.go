@@ -77,11 +77,12 @@ func Open(dir, bootID string) (s *Store, earlier int, err error) {
 }
 
 func (s *Store) load(dir, bootID string) (earlier int, err error) {
-	// If mk-cni made the folder, other users can read it.
-	if fi, err := os.Lstat(dir); err == nil && fi.IsDir() && fi.Mode().Perm()&0o077 != 0 {
-		if err := os.Chmod(dir, 0o700); err != nil {
-			return 0, err
-		}
+	loose, err := CheckDir(dir)
+	if loose {
+		err = os.Chmod(dir, 0o700)
+	}
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return 0, err
 	}
 	if s.root, err = s.open(dir); err != nil {
 		return 0, err

@@ -260,6 +260,28 @@ func TestFolderIsClosedToOthers(t *testing.T) {
 	}
 }
 
+// A stateDir such as /var/lib must not lock all other users out.
+func TestDirectoryOfOthersKeepsItsMode(t *testing.T) {
+	for name, prepare := range map[string]func(dir string) error{
+		"has other files": func(dir string) error { return os.Mkdir(dir+"/postgresql", 0o755) },
+		"belongs to user": func(dir string) error { return os.Chown(dir, 1000, 1000) },
+	} {
+		dir := filepath.Join(t.TempDir(), "lib")
+		if err := errors.Join(os.Mkdir(dir, 0o755), os.Chmod(dir, 0o755), prepare(dir)); err != nil {
+			t.Fatal(err)
+		}
+		if _, _, err := Open(dir, boot); err == nil || !strings.Contains(err.Error(), name) {
+			t.Errorf("got %v, want %q", err, name)
+		}
+		if fi, err := os.Stat(dir); err != nil || fi.Mode().Perm() != 0o755 {
+			t.Errorf("%s: the directory is %v, %v", name, fi.Mode(), err)
+		}
+	}
+	if loose, err := CheckDir("/"); loose || err == nil {
+		t.Errorf("the root directory: got %t, %v", loose, err)
+	}
+}
+
 func TestOneOwner(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "state")
 	s := open(t, dir)
