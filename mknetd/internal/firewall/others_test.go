@@ -87,6 +87,24 @@ func TestPacketsOfOthers(t *testing.T) {
 	})
 }
 
+// VPNs exempt traffic by marks such as 51820. No bit of one may count as a reason to drop.
+func TestMarksOfTheAdministrator(t *testing.T) {
+	bothFlavours(t, func(t *testing.T, flavour string) {
+		l := newLab(t, flavour)
+		serve(t, l.internet, "0.0.0.0:80")
+		defer l.rules("-t mangle -F PREROUTING", "-t nat -F PREROUTING")
+		strict := []*workload{l.child(1), l.pod(2, func(e *endpoint.Endpoint) { e.HostAccess = endpoint.Deny })}
+		l.rules("-t nat -A PREROUTING -d " + metadata + " -j DNAT --to-destination " + netlab.InternetAddr)
+		for _, mark := range []string{"0xffffffff", "0"} {
+			l.rules("-t mangle -A PREROUTING -j MARK --set-mark " + mark)
+			for _, w := range strict {
+				mustReach(t, w.Namespace, "tcp4", netlab.InternetAddr+":80", netlab.HostAddr)
+				_ = mustNotReach(t, w.Namespace, "tcp4", metadata+":80")
+			}
+		}
+	})
+}
+
 // Machines on a bridge that is an uplink reach each other, but the host routes nothing for them.
 func TestBridgedFrames(t *testing.T) {
 	bothFlavours(t, func(t *testing.T, flavour string) {

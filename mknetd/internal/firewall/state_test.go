@@ -39,8 +39,8 @@ func TestNumberOfRules(t *testing.T) {
 			}
 		})
 		empty := l.lines()
-		if len(empty) > 90 {
-			t.Errorf("%d lines without endpoints, want at most 90:\n%s", len(empty), strings.Join(empty, "\n"))
+		if len(empty) > 100 {
+			t.Errorf("%d lines without endpoints, want at most 100:\n%s", len(empty), strings.Join(empty, "\n"))
 		}
 		t.Logf("%d lines without endpoints", len(empty))
 		ep := testEndpoint(endpoint.NewGeneration(), 1)

@@ -12,8 +12,6 @@ const (
 	// From a pod: masquerade it when it leaves the node. Table nat cannot see the incoming
 	// link, so one bit alone would also match the marks of other programs' packets.
 	MasqValue, MasqMask = 0x6d001000, 0xff001000
-
-	metaMark = "0x800/0x800" // sent to the metadata service, before DNAT
 )
 
 var masqMark = fmt.Sprintf("%#x/%#x", uint32(MasqValue), uint32(MasqMask))
@@ -62,7 +60,7 @@ var (
 	fromOthers   = devgroup + "! " + from(endpoint.AnyGroup, 0)
 	fromPod      = devgroup + from(endpoint.PodGroup, 0)
 	fromChild    = devgroup + from(endpoint.ChildGroup, 0)
-	noMetadata   = devgroup + from(endpoint.AnyGroup, endpoint.GroupNoMetadata)
+	hasMetadata  = devgroup + "! " + from(endpoint.AnyGroup, endpoint.GroupNoMetadata)
 	hasPodAccess = devgroup + from(endpoint.AnyGroup, endpoint.GroupPodAccess)
 	mayUseHost   = devgroup + "--src-group " + group(endpoint.AnyGroup, 0, endpoint.GroupHostDeny)
 	masqueraded  = devgroup + "--src-group " + group(endpoint.PodGroup, 0, endpoint.GroupNoMasq)
@@ -131,7 +129,7 @@ func (f *Firewall) shared() shared {
 
 func (f *Firewall) sourceRules() []string {
 	const wrongLink = "-m rpfilter --invert "
-	rules := []string{
+	return []string{
 		// Not the whole pool: the LAN, a VPN or Docker may use the same range.
 		"-s " + f.cfg.ChildPool.String() + " " + fromOthers + wrongLink + "-j DROP",
 		fromOthers + "-j RETURN",
@@ -139,10 +137,6 @@ func (f *Firewall) sourceRules() []string {
 		"-s " + f.cfg.TransitPool.String() + " -j DROP",
 		"-p icmp " + forgedError + "-j DROP",
 	}
-	if len(f.cfg.Metadata) > 0 {
-		rules = append(rules, toMetadata(f.cfg.Metadata)+"-j MARK --set-xmark "+metaMark)
-	}
-	return rules
 }
 
 const allowDNS = "-m conntrack --ctorigdst %s --ctorigdstport 53 -j RETURN"
@@ -157,15 +151,17 @@ func (f *Firewall) newFlowRules() []string {
 	if f.cfg.ConnLimit > 0 {
 		rules = append(rules, fmt.Sprintf("-m conntrack --ctstate NEW -m connlimit --connlimit-above %d --connlimit-mask 32 --connlimit-saddr -j DROP", f.cfg.ConnLimit))
 	}
+	if len(f.cfg.Metadata) == 0 {
+		return rules
+	}
+	rules = append(rules, hasMetadata+"-j RETURN")
 	for _, r := range f.resolvers {
 		if slices.Contains(f.cfg.Metadata, r) {
 			rules = append(rules, fmt.Sprintf(allowDNS, r))
 		}
 	}
-	if len(f.cfg.Metadata) > 0 {
-		rules = append(rules, noMetadata+"-m mark --mark "+metaMark+" -j DROP", noMetadata+toMetadata(f.cfg.Metadata)+"-j DROP")
-	}
-	return rules
+	// Before and after DNAT. A mark could not carry the first: the administrator may set any.
+	return slices.Concat(rules, each(f.cfg.Metadata, "-m conntrack --ctorigdst %s -j DROP"), []string{toMetadata(f.cfg.Metadata) + "-j DROP"})
 }
 
 func (f *Firewall) toChildRules() []string {
@@ -228,7 +224,8 @@ func (f *Firewall) leavingRules() []string {
 func (f *Firewall) passRules() (rules []string) {
 	if len(f.cfg.Metadata) > 0 {
 		// Reject, so that programs that look for a cloud need not wait for a timeout.
-		rules = append(rules, noMetadata+"-m mark --mark "+metaMark+" -m conntrack ! --ctorigdstport 53 -j REJECT --reject-with icmp-port-unreachable")
+		rules = append([]string{hasMetadata + "-j ACCEPT"},
+			each(f.cfg.Metadata, "-m conntrack --ctorigdst %s ! --ctorigdstport 53 -j REJECT --reject-with icmp-port-unreachable")...)
 	}
 	return append(rules, "-j ACCEPT")
 }
