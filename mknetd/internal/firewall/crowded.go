@@ -32,19 +32,21 @@ func evenSpans(spans []span) (parts []span) {
 	return parts
 }
 
-// NATPorts returns how many flows all endpoints together can have to one server. It does
-// not wait for a change of rules.
-func (f *Firewall) NATPorts() int { return lastPort - firstNATPort + 1 - int(f.withheld.Load()) }
-
-// countWithheld notes how many ports of the range NAT cannot use, in the protocol with most.
-func (f *Firewall) countWithheld() {
-	most := 0
-	for _, protocol := range protocols {
-		n := lastPort - firstNATPort + 1
-		for _, s := range natSpans(f.taken(protocol)) {
-			n -= s.size()
-		}
-		most = max(most, n)
+// NATPorts returns how many flows of an IP protocol all endpoints together can have to one
+// server. It does not wait for a change of rules.
+func (f *Firewall) NATPorts(protocol uint8) int {
+	if counts := f.natPorts.Load(); counts != nil && protocolNames[protocol] != "" {
+		return (*counts)[protocolNames[protocol]]
 	}
-	f.withheld.Store(int64(most))
+	return span{firstNATPort, lastPort}.size()
+}
+
+func (f *Firewall) countNATPorts() {
+	counts := map[string]int{}
+	for _, protocol := range protocols {
+		for _, s := range natSpans(f.taken(protocol)) {
+			counts[protocol] += s.size()
+		}
+	}
+	f.natPorts.Store(&counts)
 }

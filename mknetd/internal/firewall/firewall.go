@@ -54,7 +54,7 @@ type Firewall struct {
 	cfg   Config
 	guard string // table for the rules that drop: security, or mangle if the kernel has no security
 
-	withheld atomic.Int64 // see NATPorts
+	natPorts atomic.Pointer[map[string]int] // by protocol
 
 	changes *batch.Queue[change]
 	// Holding turn protects the fields below, and the rules.

@@ -98,7 +98,7 @@ func (f *Firewall) SetPorts(ctx context.Context, p Ports) error {
 // portChains translate a flow. MASQUERADE takes one range, so there is a rule for each range
 // between the host's ports.
 func (f *Firewall) portChains() []chain {
-	f.countWithheld()
+	f.countNATPorts()
 	var low, high, random []string
 	for _, protocol := range protocols {
 		taken := f.taken(protocol)

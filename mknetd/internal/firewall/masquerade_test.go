@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"mknet/tests/netlab"
 )
 
@@ -44,6 +46,9 @@ func TestManyPortsOfTheHost(t *testing.T) {
 		}
 		if rules := l.ipt("-t", "nat", "-S"); strings.Count(rules, "\n") > 40 || !strings.Contains(rules, "--to-ports 51821-65535") {
 			t.Errorf("the rules:\n%s", rules)
+		}
+		if tcp, udp := l.fw.NATPorts(unix.IPPROTO_TCP), l.fw.NATPorts(unix.IPPROTO_UDP); tcp != 55535 || udp > 50000 {
+			t.Errorf("NAT has %d TCP ports and %d UDP ports, but the host has one TCP port and 6,001 UDP ports", tcp, udp)
 		}
 		if got := l.faults(); got != nil {
 			t.Errorf("faults: %q", got)

@@ -74,9 +74,9 @@ func (u *usage) evict(from, to stage, each map[[4]byte]int, share int) (taken []
 	return taken
 }
 
-// decide makes the plan for a table with room for tableSize entries, and this many NAT ports.
-func decide(entries []conntrack.Entry, endpoints map[[4]byte]bool, l lifetimes, tableSize, ports int) plan {
-	p := plan{headroom: ports * pressureAt / 100}
+// decide makes the plan for a table with room for tableSize entries.
+func decide(entries []conntrack.Entry, endpoints map[[4]byte]bool, l lifetimes, tableSize int, ports portCounts) plan {
+	p := plan{headroom: ports.fewest() * pressureAt / 100}
 	all := usage{size: tableSize}
 	flows := make([]flow, 0, len(entries))
 	servers, begun := map[Resource][]*flow{}, map[[4]byte]int{}
@@ -94,12 +94,14 @@ func decide(entries []conntrack.Entry, endpoints map[[4]byte]bool, l lifetimes, 
 		if r, ok := portsOf(e); ok {
 			servers[r] = append(servers[r], f)
 		}
-		begun[e.Original.From]++
-		p.most = max(p.most, begun[e.Original.From])
+		if e.Zone == 0 { // as connectionLimit counts
+			begun[e.Original.From]++
+			p.most = max(p.most, begun[e.Original.From])
+		}
 	}
 	for r, flows := range servers {
-		if len(flows) > ports/100 { // a scan has many servers with one flow each
-			p.relieve(&usage{Resource: r, size: ports, flows: flows})
+		if size := ports(r.Protocol); len(flows) > size/100 { // a scan has many servers with one flow each
+			p.relieve(&usage{Resource: r, size: size, flows: flows})
 		}
 	}
 	p.relieve(&all)

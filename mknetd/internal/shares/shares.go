@@ -15,6 +15,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"mknet/mknetd/internal/conntrack"
 )
 
@@ -59,10 +61,15 @@ type Keeper struct {
 
 // Config describes the host.
 type Config struct {
-	Ports     func() int          // that NAT can use towards one server
+	Ports     portCounts
 	Endpoints func() []netip.Addr // addresses of the current endpoints
 	Log       *slog.Logger
 }
+
+// portCounts returns how many ports of an IP protocol NAT can use towards one server.
+type portCounts func(protocol uint8) int
+
+func (c portCounts) fewest() int { return min(c(unix.IPPROTO_TCP), c(unix.IPPROTO_UDP)) }
 
 // Status returns the result of the last reading.
 func (k *Keeper) Status() Status { return *cmp.Or(k.status.Load(), &Status{}) }
@@ -81,7 +88,7 @@ func (k *Keeper) Run(ctx context.Context, cfg Config) {
 		before := count
 		count = conntrack.Setting("count", 0)
 		headroom -= max(count-before, 0) // entries that left may belong to another resource
-		busy, pause := count > min(size, cfg.Ports())*pressureAt/100, quietPause
+		busy, pause := count > min(size, cfg.Ports.fewest())*pressureAt/100, quietPause
 		if busy {
 			pause = busyPause
 		}
@@ -113,7 +120,7 @@ func (k *Keeper) sweep(ctx context.Context, cfg Config, size int) (headroom int,
 	if len(endpoints) > 0 {
 		entries, err = conntrack.Entries()
 	}
-	p, was := decide(entries, endpoints, readLifetimes(), size, cfg.Ports()), k.Status()
+	p, was := decide(entries, endpoints, readLifetimes(), size, cfg.Ports), k.Status()
 	now := Status{
 		Restrictions: restrict(was.Restrictions, p, endpoints, time.Now()), Largest: p.largest, Most: p.most,
 		Retired: was.Retired + uint64(len(p.retire)), Cut: was.Cut + uint64(len(p.cut)),
