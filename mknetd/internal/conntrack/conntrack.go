@@ -145,11 +145,16 @@ func FlushUnanswered(addresses map[netip.Addr]bool) error {
 	return nil
 }
 
-// Count returns the number of connections that each address has opened.
+// Count returns the number of connections that each address has opened. Like connectionLimit,
+// it leaves out other zones, such as that of the resolver's queries.
 func Count() (map[netip.Addr]int, error) {
 	count, err := netns.Dump(func() (map[netip.Addr]int, error) {
 		count := map[netip.Addr]int{}
-		return count, each(func(source netip.Addr, _ []byte) { count[source]++ })
+		return count, each(func(source netip.Addr, entry []byte) {
+			if number(attribute(entry, nl.CTA_ZONE)) == 0 {
+				count[source]++
+			}
+		})
 	})
 	if err != nil {
 		return nil, fmt.Errorf("read connection tracking: %w", err)

@@ -32,15 +32,19 @@ func entry(t *testing.T, orig, reply conntrack.Tuple) {
 
 func create(t *testing.T, orig, reply conntrack.Tuple, status conntrack.Status) {
 	t.Helper()
+	add(t, conntrack.Flow{TupleOrig: orig, TupleReply: reply, Status: status})
+}
+
+func add(t *testing.T, f conntrack.Flow) {
+	t.Helper()
 	c, err := conntrack.Dial(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	f := conntrack.Flow{TupleOrig: orig, TupleReply: reply, Timeout: 600}
-	f.Status = conntrack.StatusConfirmed | status
+	f.Timeout, f.Status = 600, f.Status|conntrack.StatusConfirmed
 	if err := c.Create(f); err != nil {
-		t.Fatalf("create %s: %v", orig, err)
+		t.Fatalf("create %s: %v", f.TupleOrig, err)
 	}
 }
 
@@ -144,6 +148,7 @@ func TestFlushUnansweredSparesOthers(t *testing.T) {
 func TestCountHasOpenersOnly(t *testing.T) {
 	netlab.Clean(t)
 	fill(t)
+	add(t, conntrack.Flow{TupleOrig: tuple(child, 9, server, 53), TupleReply: tuple(primary, 553, child, 9), Zone: 28011})
 	got, err := Count()
 	if want := (map[netip.Addr]int{child: 2, sibling: 1, third: 1, server: 1, primary: 1}); err != nil || !maps.Equal(got, want) {
 		t.Errorf("got %v, %v; want %v", got, err, want)
