@@ -79,6 +79,20 @@ func renamedInterface(t *testing.T, h *host) {
 	h.online(t, p.Namespace, p.addr)
 }
 
+// WireGuard's guide hides the interface like this, so that the pod has only its tunnel.
+func movedInterface(t *testing.T, h *host) {
+	inner := container(t)
+	p := h.pod(t)
+	sh(t, p.Namespace, "ip link set eth0 netns "+inner.Name)
+	sh(t, inner, "ip link set eth0 up; ip addr add "+p.addr+" dev eth0; ip route add default dev eth0 onlink via "+p.gateway)
+	h.leftAlone(t, p)
+	h.online(t, inner, p.addr)
+	if h.mknet != nil {
+		h.mknet.DoctorSilent(t)
+	}
+	sh(t, inner, "ip link set eth0 netns "+p.Name) // ptp's DEL looks only there
+}
+
 func tunedMAC(t *testing.T, h *host) {
 	p := h.pod(t, conf{"type": "tuning", "mac": "02:00:5e:00:00:07"})
 	must(t, p.check())

@@ -31,6 +31,7 @@ var situations = []struct {
 	{"VM behind a bridge", bridgedVM},
 	{"VPN in the pod", vpnInPod},
 	{"renamed interface", renamedInterface},
+	{"interface moved to an inner namespace", movedInterface},
 	{"tuning sets the MAC address", tunedMAC},
 	{"tuning lowers the MTU", tunedMTU},
 	{"a plugin removes the default route", overriddenRoute},
@@ -45,9 +46,12 @@ var situations = []struct {
 	{"strict reverse path filter", strictReversePath},
 	{"the administrator denies a port", administratorDenies},
 	{"the administrator marks packets", administratorMarks},
+	{"the administrator translates addresses", administratorTranslates},
 	{"native nftables firewall", nativeFirewall},
+	{"native deny in a chain of iptables", nativeDeny},
 
 	{"protection: foreign source address", foreignSource},
+	{"protection: internal network of the host", internalNetwork},
 	{"protection: unpublished port", unpublishedPort},
 }
 

@@ -84,3 +84,14 @@ func administratorDenies(t *testing.T, h *host) {
 	})
 	query(t, h.peer.Namespace, 0, netlab.InternetAddr, "?")
 }
+
+// ptp makes the whole host a router. mknet forwards only for links that lead to other machines.
+func internalNetwork(t *testing.T, h *host) {
+	vm := container(t)
+	netlab.Veth(t, netlab.End{Link: "internal0", Addr: "192.0.2.1/24"}, netlab.End{NS: vm, Link: "eth0", Addr: "192.0.2.2/24"})
+	if h.mknet != nil {
+		netlab.MustNotConnect(t, h.peer.Namespace, "192.0.2.2:80")
+		sh(t, nil, "sysctl net.ipv4.conf.internal0.forwarding=1")
+	}
+	netlab.MustConnect(t, h.peer.Namespace, "192.0.2.2:80")
+}

@@ -1,6 +1,7 @@
 package pods
 
 import (
+	"errors"
 	"strings"
 	"testing"
 
@@ -72,6 +73,39 @@ func TestDoctorNamesADenyInINPUT(t *testing.T) {
 	if found := denialsWith(t, n, "INPUT", "-p udp --dport 53"+dropped); !strings.Contains(found, "applies to asker,") {
 		t.Errorf("the host is the DNS server of asker, and doctor finds %q", found)
 	}
+}
+
+// Servers often drop all input but SSH, in a table where our accept does not count.
+func TestDoctorNamesANativeInputChain(t *testing.T) {
+	n := node.New(t, podPools, "resolver: {nameservers: ["+netlab.InternetAddr+"]}")
+	netlab.ServeDNS(t, n.Internet, netlab.InternetAddr+":53", netlab.DNSZone(0, func(string) []string { return nil }))
+	n.StartNames(t)
+	n.AddPod(t, "plain", netlab.New(t))
+	netlab.Run(t, "nft", `table inet own { chain input { type filter hook input priority 0; policy drop
+		ct state vmap { established: accept, related: accept, invalid: drop }; iif lo accept; ip protocol icmp accept
+		tcp dport { 22, 443 } accept; udp dport { 67, 546-547 } accept; udp dport 60000-61000 accept; }; }`)
+	defer netlab.Run(t, "nft", "delete table inet own")
+	n.DoctorSilent(t)
+
+	box := netlab.New(t)
+	n.AddPod(t, "box", box)
+	netlab.Run(t, "sh", "-ec", "echo 'egress: [{to: [{domain: allowed.test}]}]' | "+n.Daemon+" policy set box -f - --config "+n.Config)
+	lookup := func() error {
+		if out, _ := box.Try("sh", "-c", "busybox nslookup -type=a -timeout=1 other.test "+netlab.InternetAddr+" 2>&1; true"); !strings.Contains(out, "NXDOMAIN") {
+			return errors.New(out)
+		}
+		return nil
+	}
+	if lookup() == nil {
+		t.Error("the chain lets a query pass")
+	}
+	n.DoctorNames(t, "DNS queries of box", "port 553", "nft list chain inet own input")
+	netlab.Run(t, "nft", "add rule inet own input meta l4proto { tcp, udp } th dport 553 accept")
+	netlab.Eventually(t, node.Patience, lookup)
+	n.DoctorSilent(t)
+
+	n.AddPod(t, "asker", netlab.New(t), map[string]any{"dns": map[string]any{"nameservers": []string{netlab.HostAddr}}})
+	n.DoctorNames(t, "DNS queries of asker", "port 53 ")
 }
 
 // The host connects from the gateway, but rules name it by its address on the egress.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/firewall"
 	"mknet/mknetd/internal/links"
 	"mknet/spec/api"
 	"mknet/spec/client"
@@ -38,6 +39,7 @@ type Node struct {
 	health    api.Health
 	endpoints []endpoint.Endpoint
 	egress    func() (links.Egress, error) // lists all links and routes, so only once
+	denials   func() []firewall.Denial
 }
 
 // New returns a node with the usual folders.
@@ -90,6 +92,10 @@ func (n *Node) Run(ctx context.Context, only ...string) ([]Finding, error) {
 		}
 	}
 	n.egress = sync.OnceValues(func() (links.Egress, error) { return links.New().Egress(n.Config.Egress) })
+	n.denials = sync.OnceValue(func() []firewall.Denial {
+		egress, _ := n.egress() // checkHealth reports a missing egress
+		return firewall.Denials(ctx, egress.Names(), n.endpoints, asksHost)
+	})
 	n.ask(ctx)
 	defer n.client.Close()
 	found := []Finding{}

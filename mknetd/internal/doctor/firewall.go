@@ -8,7 +8,6 @@ import (
 
 	"mknet/mknetd/internal/firewall"
 	"mknet/mknetd/internal/links"
-	"mknet/mknetd/internal/nft"
 	"mknet/spec/endpoint"
 )
 
@@ -24,8 +23,7 @@ func checkDenials(ctx context.Context, n *Node) (found []Finding) {
 	if len(n.endpoints) == 0 {
 		return nil
 	}
-	egress, _ := n.egress() // checkHealth reports a missing egress
-	for _, d := range firewall.Denials(ctx, egress.Names(), n.endpoints, asksHost) {
+	for _, d := range n.denials() {
 		found = append(found, Finding{
 			What: fmt.Sprintf("a rule of the host's firewall applies to %s, and has refused %s packets: -A %s %s", more(Name(d.Endpoints[0]), len(d.Endpoints)), d.Packets, d.Chain, d.Rule),
 			Do:   "nothing if you want that. Otherwise change the rule, which wins over mknet's: iptables -vnL " + d.Chain,
@@ -54,23 +52,4 @@ func asksHost(ep endpoint.Endpoint) bool {
 		local, _ := links.New().HasAddress(addr) // false after an error
 		return local
 	})
-}
-
-// checkNFTables names native chains that cut endpoints off. Our accept ends only the chain
-// that it is in.
-func checkNFTables(_ context.Context, n *Node) (found []Finding) {
-	// checkKernel reports a missing nf_tables, and checkDenials reads the chain of iptables.
-	chains, _ := nft.Forwarders(func(table, chain string) bool { return table != "ip filter" || chain != "FORWARD" })
-	for _, c := range chains {
-		cut := slices.DeleteFunc(slices.Clone(n.endpoints), func(ep endpoint.Endpoint) bool {
-			return !c.RefusesAll(nft.Sender{Link: ep.HostLink, Address: ep.Address})
-		})
-		if len(cut) > 0 {
-			found = append(found, Finding{
-				What: fmt.Sprintf("chain %s of the nftables table %s refuses all connections of %s to other machines", c.Name, c.Table, more(Name(cut[0]), len(cut))),
-				Do:   fmt.Sprintf("nothing if you want that. Otherwise accept packets from and to the pool of %s there: nft list chain %s %s %s", cut[0].Address, c.Family, c.Table, c.Name),
-			})
-		}
-	}
-	return found
 }

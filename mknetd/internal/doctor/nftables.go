@@ -1,0 +1,81 @@
+package doctor
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/datapath"
+	"mknet/mknetd/internal/firewall"
+	"mknet/mknetd/internal/nft"
+	"mknet/spec/endpoint"
+)
+
+// need is traffic without which some endpoints have no useful network.
+type need struct {
+	hook       uint32
+	packet     nft.Packet
+	has        func(endpoint.Endpoint) bool
+	what, cure string // what has a %s for the endpoints
+}
+
+// checkNFTables names native chains that cut endpoints off. Our accept ends only the chain
+// that it is in.
+func checkNFTables(_ context.Context, n *Node) (found []Finding) {
+	named, _ := datapath.WithNames(n.Config.PinDir()) // other checks report a missing data path
+	for _, need := range []need{
+		{
+			nft.Forward, nft.Packet{Protocol: unix.IPPROTO_TCP}, func(endpoint.Endpoint) bool { return true },
+			"all connections of %s to other machines", "accept packets from and to its pool",
+		},
+		{
+			nft.Input, nft.Packet{Protocol: unix.IPPROTO_UDP, Port: datapath.ResolverPort, DNAT: true},
+			func(ep endpoint.Endpoint) bool { return slices.Contains(named, ep.Address) },
+			"the DNS queries of %s to mknet's resolver", fmt.Sprintf("accept UDP and TCP port %d", datapath.ResolverPort),
+		},
+		{
+			nft.Input, nft.Packet{Protocol: unix.IPPROTO_UDP, Port: 53},
+			func(ep endpoint.Endpoint) bool { return !slices.Contains(named, ep.Address) && asksHost(ep) },
+			"the DNS queries of %s to this host", "accept UDP and TCP port 53 from its pool",
+		},
+	} {
+		found = append(found, n.refusals(need)...)
+	}
+	return found
+}
+
+func (n *Node) refusals(need need) (found []Finding) {
+	var senders []endpoint.Endpoint
+	var packets []nft.Packet
+	for _, ep := range n.endpoints {
+		if !need.has(ep) {
+			continue
+		}
+		if link, err := netlink.LinkByName(ep.HostLink); err == nil { // checkObjects reports a missing one
+			p := need.packet
+			p.Link, p.LinkIndex, p.Source = ep.HostLink, link.Attrs().Index, ep.Address
+			senders, packets = append(senders, ep), append(packets, p)
+		}
+	}
+	refusals, _ := nft.Refusals(need.hook, packets) // checkKernel reports a missing nf_tables
+	for _, r := range refusals {
+		first := senders[r.Packets[0]]
+		if r.Family+" "+r.Table == "ip filter" && n.denied(first) {
+			continue // checkDenials names the rule
+		}
+		found = append(found, Finding{
+			What: fmt.Sprintf("chain %s of the nftables table %s refuses ", r.Chain, r.Table) + fmt.Sprintf(need.what, more(Name(first)+" ("+first.Address.String()+")", len(r.Packets))),
+			Do:   fmt.Sprintf("nothing if you want that. Otherwise %s there: nft list chain %s %s %s", need.cure, r.Family, r.Table, r.Chain),
+		})
+	}
+	return found
+}
+
+func (n *Node) denied(ep endpoint.Endpoint) bool {
+	return slices.ContainsFunc(n.denials(), func(d firewall.Denial) bool {
+		return slices.ContainsFunc(d.Endpoints, func(other endpoint.Endpoint) bool { return other.Generation == ep.Generation })
+	})
+}
