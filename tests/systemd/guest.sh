@@ -14,10 +14,11 @@ eventually() {
 property() { systemctl show --value -p "$1" mknetd; }
 unit_is() { [ "$(property UnitFileState) $(property ActiveState)" = "$*" ]; }
 logged() { journalctl -u mknetd -o cat "${@:2}" | grep -E "$1"; }
-add_pod() {
+add_pod() { # NAME [KEYS]
+	local keys=${2:-'"mode": "veth"'}
 	ip netns add "$1"
 	CNI_COMMAND=ADD CNI_CONTAINERID=$1 CNI_NETNS=/run/netns/$1 CNI_IFNAME=eth0 CNI_PATH=/opt/cni/bin \
-		/opt/cni/bin/mk-cni <<<'{"cniVersion": "1.0.0", "name": "mknet", "type": "mk-cni", "mode": "veth"}'
+		/opt/cni/bin/mk-cni <<<'{"cniVersion": "1.0.0", "name": "mknet", "type": "mk-cni", '"$keys}"
 }
 # The router has no route to pods, so a reply also proves the masquerade.
 reaches_outside() { ip netns exec "$1" curl -fsS -m 15 http://198.51.100.1; }
@@ -26,7 +27,7 @@ nothing_left() {
 	no_files_left
 	local kernel
 	kernel=$(iptables-save; nft list tables; ip link; ls /sys/fs/bpf)
-	not grep -iE 'mknet|lxc|mkv' <<<"$kernel"
+	not grep -iE 'mknet|lxc|mkv|mkd' <<<"$kernel"
 }
 
 step_install() {
@@ -74,6 +75,24 @@ step_provision() {
 	mknetd doctor --check objects
 	mknetd endpoints | grep '^vm .* READY '
 	networkctl list 'mkv*' | grep unmanaged
+}
+
+# A veth plays the NIC of a child kernel. networkd must leave it alone, as the docs say.
+step_guests() {
+	add_pod tap '"mode": "tap", "tap": {"owner": 1000}'
+	printf '[Match]\nName=mk-web-0\n[Link]\nUnmanaged=yes\n' >/etc/systemd/network/05-web.network
+	networkctl reload
+	ip netns add child
+	ip link add mk-web-0 address 06:00:00:00:00:07 type veth peer name ens1 address 06:00:00:00:00:07 netns child
+	add_pod nic '"mode": "netdev", "device": "mk-web-0"'
+	unmanaged() { networkctl list 'mkd*' | grep unmanaged; }
+	eventually unmanaged
+	systemctl restart mknetd
+	printf '#!/bin/sh\n[ $1 != bound ] || { ip addr add $ip/$mask dev ens1; ip route add default via $router; }\n' | install /dev/stdin lease
+	ip -n child link set ens1 up
+	ip netns exec child busybox udhcpc -fqn -t 60 -i ens1 -s "$PWD/lease"
+	eventually reaches_outside child
+	mknetd doctor --check objects,health
 }
 
 step_names() {
