@@ -1,6 +1,7 @@
 package pods
 
 import (
+	"fmt"
 	"net"
 	"net/netip"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"mknet/spec/endpoint"
 	"mknet/tests/netlab"
 	"mknet/tests/node"
 )
@@ -30,6 +32,20 @@ func udpSocket(t *testing.T, ns *netlab.Namespace, addr string) (c *net.UDPConn)
 	return c
 }
 
+// guestWithNIC starts a guest in mode netdev. The host sees one on a TAP in the same way.
+func guestWithNIC(t *testing.T, n *node.Node) (guest *netlab.Namespace, addr string) {
+	t.Helper()
+	guest = netlab.New(t)
+	netlab.Run(t, "ip", "link", "add", "mk-guest", "type", "veth", "peer", "name", "ens1", "netns", guest.Name)
+	t.Cleanup(func() { netlab.Run(t, "ip", "link", "del", "mk-guest") })
+	n.AddResult(t, node.Call{ContainerID: "guest", Netns: netlab.New(t).Path(), IfName: "eth0", Config: map[string]any{
+		"mode": "netdev", "device": "mk-guest", "dns": map[string]any{"nameservers": []string{netlab.InternetAddr}},
+	}})
+	ep := endpoint.Find(n.List(t), "guest")[0]
+	guest.Run(t, "sh", "-ec", fmt.Sprintf("ip link set ens1 up; ip addr add %s/30 dev ens1; ip route add default via %s", ep.Address, ep.Gateway))
+	return guest, ep.Address.String()
+}
+
 // Not one forbidden datagram arrives, whatever is flushed, and whether mknetd runs or not.
 func TestClosedStaysClosed(t *testing.T) {
 	const metadata = "203.0.113.80"
@@ -37,6 +53,7 @@ func TestClosedStaysClosed(t *testing.T) {
 	n.Internet.Run(t, "ip", "addr", "add", metadata, "dev", "lo")
 	n.Internet.Run(t, "ip", "route", "add", "10.91.0.0/24", "via", netlab.HostAddr)
 	child, sibling := n.Boot(t, n.Add(t, "child", netlab.New(t), "eth0"), "1"), n.Boot(t, n.Add(t, "sibling", netlab.New(t), "eth0"), "1")
+	guest, toGuest := guestWithNIC(t, n)
 	plain, strict, policed := netlab.New(t), netlab.New(t), netlab.New(t)
 	toPlain, toPoliced := n.AddPod(t, "plain", plain).Address.String(), n.AddPod(t, "policed", policed).Address.String()
 	n.AddPod(t, "strict", strict, map[string]any{"hostAccess": "deny"})
@@ -44,7 +61,7 @@ func TestClosedStaysClosed(t *testing.T) {
 	toSibling, transit := sibling.Endpoint.Address.String(), child.Endpoint.TransitHost
 	ofHost := []string{netlab.HostAddr, transit.String(), transit.Next().Next().String(), "198.51.100.255", "255.255.255.255", "224.0.0.1", metadata}
 
-	var receivers []*net.UDPConn
+	receivers := []*net.UDPConn{udpSocket(t, guest, toGuest+":7000")} // not for its own broadcasts
 	for _, ns := range []*netlab.Namespace{nil, n.Internet, sibling.Namespace, plain, policed} {
 		receivers = append(receivers, udpSocket(t, ns, "0.0.0.0:7000"))
 	}
@@ -58,11 +75,12 @@ func TestClosedStaysClosed(t *testing.T) {
 		ns   *netlab.Namespace
 		to   []string
 	}{
-		{"child", child.Namespace, append([]string{toSibling, toPlain}, ofHost...)},
+		{"child", child.Namespace, append([]string{toSibling, toGuest, toPlain}, ofHost...)},
+		{"guest", guest, append([]string{toSibling, toPlain}, ofHost...)},
 		{"pod with hostAccess deny", strict, ofHost},
 		{"pod with policy", policed, []string{netlab.InternetAddr, toPlain}},
-		{"plain pod", plain, []string{toSibling, toPoliced}},
-		{"another machine", n.Internet, []string{toSibling, toPlain, toPoliced}},
+		{"plain pod", plain, []string{toSibling, toGuest, toPoliced}},
+		{"another machine", n.Internet, []string{toSibling, toGuest, toPlain, toPoliced}},
 		{"host", nil, []string{toPoliced}},
 	} {
 		c := udpSocket(t, from.ns, "0.0.0.0:0")
@@ -96,6 +114,7 @@ func TestClosedStaysClosed(t *testing.T) {
 		t.Helper()
 		n.DoctorSilent(t)
 		netlab.MustPing(t, child.Namespace, netlab.InternetAddr)
+		netlab.MustPing(t, guest, netlab.InternetAddr)
 		netlab.MustPing(t, strict, netlab.InternetAddr)
 		noneArrived(when + ", repaired")
 	}

@@ -51,13 +51,15 @@ func TestPodFirewall(t *testing.T) {
 	if list := n.Differences(t); !strings.Contains(strings.Join(list, "\n"), "MKNET-MASQUERADE") {
 		t.Errorf("differences after a flush: %v", list)
 	}
+	n.DoctorNames(t, "rules of mknet are missing", "MKNET-MASQUERADE")
 	n.Kill(t)
+	n.DoctorNames(t, "No container can start")
 	n.Internet.Run(t, "ip", "route", "del", "10.91.0.0/24")
 	pings := netlab.StartPings(t, one) // They begin without NAT, and must not stay so.
 	n.Start(t)
 	pings.FirstAnswer(t, node.Patience)
 	pings.Stop()
-	n.CheckRecords(t)
+	n.DoctorSilent(t)
 	for _, ep := range []endpoint.Endpoint{a, b, c} {
 		if err := n.Check(t, ep); err != nil {
 			t.Errorf("CHECK: %v", err)

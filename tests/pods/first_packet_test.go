@@ -17,6 +17,7 @@ func TestRouteForTheWholePrefix(t *testing.T) {
 	guest.Run(t, "ip", "route", "replace", a.Subnet.String(), "dev", "eth0")
 	netlab.MustConnect(t, guest, netlab.ServeTCP(t, other, b.Address.String()+":80"))
 	netlab.MustConnect(t, other, netlab.ServeTCP(t, guest, a.Address.String()+":80"))
+	n.DoctorSilent(t)
 }
 
 // The host refuses these first packets before policy has seen them.

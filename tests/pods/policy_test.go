@@ -329,6 +329,7 @@ func TestPolicyAfterAFlushOfAllRules(t *testing.T) {
 	})
 	t.Logf("mended after %s", time.Since(began).Round(time.Millisecond))
 	netlab.MustNotConnect(t, ns, host)
+	n.DoctorSilent(t)
 	n.Stop(t)
 	if out, err := netlab.Try(n.Daemon, "purge", "--config", n.Config); err == nil || !strings.Contains(out+err.Error(), "still use mknet: p. ") {
 		t.Errorf("purge with a pod: %v\n%s", err, out)
