@@ -23,7 +23,7 @@ echo outside >"$image/www/index.html"
 busybox httpd -h "$image/www"
 dnsmasq --conf-file=/dev/null --pid-file= --no-resolv --no-hosts --local=/test/ --address=/test/198.51.100.1
 # Software emulation on a busy machine is slow, so the boot gets time and skips needless work.
-options='root=/dev/vda rw console=ttyS0 quiet mitigations=off lsm=landlock systemd.default_timeout_start_sec=900'
+options='root=/dev/vda rw console=ttyS0 quiet no_timer_check mitigations=off lsm=landlock systemd.default_timeout_start_sec=900'
 options+=' systemd.condition_needs_update=no systemd.getty_auto=no systemd.mask=e2scrub_reap.service'
 qemu-system-x86_64 -accel tcg -smp 1 -m 2G -nodefaults -display none -serial "file:$image/console" \
 	-kernel "$image/vmlinuz" -initrd "$image/initrd" -append "$options" \
