@@ -144,13 +144,22 @@ func TestWatch(t *testing.T) {
 		}
 		b.tearDown(t, ep)
 	}
+	ep := record(t, endpoint.NewGeneration(), 0, "eth0")
+	for _, o := range b.all(ep) {
+		if err := o.Ensure(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
 	select {
 	case <-changed:
 		t.Error("an endpoint was reported as a change of the host")
 	case <-time.After(watchSettle + time.Second):
 	}
-	ep := record(t, endpoint.NewGeneration(), 0, "eth0")
-	b.build(t, ep)
+	for len(losers) > 0 {
+		if <-losers == ep.Generation {
+			t.Error("a step of an ADD was reported as a loss")
+		}
+	}
 	for _, command := range [][]string{
 		{"ip", "route", "flush", "dev", ep.HostLink}, {"ip", "addr", "flush", "dev", ep.HostLink}, {"ip", "link", "set", ep.HostLink, "down"},
 	} {

@@ -73,7 +73,7 @@ func (h *Host) watch(ctx context.Context, changed func(), own func(endpoint.Gene
 	endpoints, others := map[int]watched{}, &sync.Map{}
 	for index, l := range links {
 		if gen, ours := markOf(l); ours {
-			endpoints[index] = watched{gen, l.Attrs().MTU, l.Attrs().Group}
+			endpoints[index] = watched{gen, l.Attrs().MTU, l.Attrs().Group, true}
 			h.indexes.Store(ownLink{gen, l.Attrs().Name}, index)
 		} else {
 			others.Store(index, true)
@@ -114,6 +114,7 @@ type watched struct {
 	gen      endpoint.Generation
 	mtuBytes int
 	group    uint32
+	made     bool // it has been up; before that, each change is a step of its ADD
 }
 
 // judge returns foreign if a message is not about an endpoint. loser is the endpoint
@@ -132,11 +133,12 @@ func judge(kind uint16, data []byte, endpoints map[int]watched) (foreign bool, l
 		if !ours && a.Group&endpoint.AnyGroupMask != endpoint.AnyGroup { // a new link of ours gets its group before its alias
 			return true, loser
 		}
-		before, now := endpoints[a.Index], watched{gen, a.MTU, a.Group}
+		before, up := endpoints[a.Index], a.RawFlags&unix.IFF_UP != 0
+		now := watched{gen, a.MTU, a.Group, before.made || up}
 		endpoints[a.Index] = now
 		if kind == unix.RTM_DELLINK {
 			delete(endpoints, a.Index)
-		} else if a.RawFlags&unix.IFF_UP != 0 && now == before {
+		} else if !before.made || up && now == before {
 			return false, loser
 		}
 		return false, gen
