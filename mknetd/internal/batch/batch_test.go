@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
+	"time"
 )
 
 // The jobs that come during a run share the next one, and only the bad one fails.
@@ -63,5 +64,37 @@ func TestCallersLeave(t *testing.T) {
 		if err := q.Do(t.Context(), 2); err != nil {
 			t.Error(err)
 		}
+	})
+}
+
+func TestRunWaitsForExpectedJobs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const runTime = 10 * time.Millisecond
+		jobs := 0 // of the last run
+		q := New(func(_ context.Context, items ...int) error {
+			time.Sleep(runTime)
+			jobs = len(items)
+			return nil
+		})
+		step := func(name string, wantWait time.Duration, wantJobs int, other func(context.Context, func())) {
+			if other != nil {
+				ctx, over := q.Expect(t.Context())
+				defer over()
+				time.AfterFunc(2*runTime, func() { other(ctx, over) })
+			}
+			ctx, over := q.Expect(t.Context())
+			defer over()
+			began := time.Now()
+			err := q.Do(ctx, 0)
+			if waited := time.Since(began) - runTime; err != nil || waited != wantWait || jobs != wantJobs {
+				t.Errorf("%s: waited %s for a run of %d (%v), want %s and %d", name, waited, jobs, err, wantWait, wantJobs)
+			}
+			synctest.Wait()
+		}
+		step("the first", 0, 1, nil)
+		step("alone", 0, 1, nil)
+		step("another comes", 2*runTime, 2, func(ctx context.Context, _ func()) { _ = q.Do(ctx, 1) })
+		step("another fails before", 2*runTime, 1, func(_ context.Context, over func()) { over() })
+		step("another hangs", waitRuns*runTime, 1, func(context.Context, func()) {})
 	})
 }

@@ -79,6 +79,11 @@ func (e *Engine) createIn(ctx context.Context, req api.CreateRequest, ns *netns.
 	}
 	defer unlockNS()
 
+	if req.Mode.IsChild() {
+		var over func()
+		ctx, over = e.firewall.Expect(ctx)
+		defer over()
+	}
 	ep, err := e.newRecord(ctx, req, ns, gen)
 	if err != nil {
 		return none, err

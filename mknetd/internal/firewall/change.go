@@ -20,6 +20,12 @@ func (f *Firewall) Add(ctx context.Context, ep endpoint.Endpoint) error {
 	return f.changes.Do(ctx, change{ep, false})
 }
 
+// Expect announces an Add, so that it can share a call of iptables with others. After each
+// call, nf_tables follows the rules of all children. See batch.Queue.Expect.
+func (f *Firewall) Expect(ctx context.Context) (_ context.Context, over func()) {
+	return f.changes.Expect(ctx)
+}
+
 // Remove deletes the rules of an endpoint, if it has any.
 func (f *Firewall) Remove(ctx context.Context, gen endpoint.Generation) error {
 	return f.changes.Do(ctx, change{endpoint.Endpoint{Generation: gen}, true})
