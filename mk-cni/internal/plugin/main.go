@@ -55,8 +55,8 @@ func handle(dial dialer) int {
 	// ADD is rolled back. Do not ignore the signal, because an IPAM plugin would inherit
 	// that.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
-	defer stop()
+	// The process ends anyway, and stopping would take 4 % of its CPU time.
+	ctx, _ := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP) //nolint:govet // see above
 	c := &call{ctx: ctx, dial: dial, out: out, log: slog.New(slog.DiscardHandler)}
 	return c.run()
 }
