@@ -35,6 +35,9 @@ func TestTAPAndResult(t *testing.T) {
 
 	netlab.Run(t, "ip", "tuntap", "add", "vpn0", "mode", "tun")
 	defer netlab.Run(t, "ip", "link", "del", "vpn0")
+	netlab.Run(t, "sh", "-ec", `ip link add bare4 up type veth peer name bare6; ip link set bare6 up
+		ip route add 192.0.2.0/24 dev bare4 table 7; ip route add 2001:db8::/32 dev bare6`)
+	defer netlab.Run(t, "ip", "link", "del", "bare4")
 	astray := maps.Clone(snapshot)
 	astray["gateway"] = "10.0.0.1"
 	for words, config := range map[string]keys{
@@ -48,6 +51,8 @@ func TestTAPAndResult(t *testing.T) {
 		"need each other":       {"mode": "netdev"},
 		"no such device":        {"mode": "netdev", "device": "mk-none"},
 		"the host uses it":      {"mode": "netdev", "device": netlab.UplinkName},
+		"route to 192.0.2.0/24": {"mode": "netdev", "device": "bare4"},
+		"route to 2001:db8::":   {"mode": "netdev", "device": "bare6"},
 		"not an Ethernet":       {"mode": "netdev", "device": "vpn0"},
 		"its own links":         {"mode": "netdev", "device": r.Interfaces[1].Name},
 	} {

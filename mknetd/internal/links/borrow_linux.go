@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/netns"
 	"mknet/spec/endpoint"
@@ -49,6 +50,9 @@ func (h *Host) unused(l netlink.Link) error {
 	if i := slices.IndexFunc(addrs, func(a netlink.Addr) bool { return a.IP.To4() != nil || !a.IP.IsLinkLocalUnicast() }); i >= 0 {
 		return fmt.Errorf("the host uses it, with the address %s", addrs[i].IP)
 	}
+	if err := h.unrouted(a.Index); err != nil {
+		return err
+	}
 	all, err := h.links()
 	for _, other := range all {
 		if o := other.Attrs(); o.MasterIndex == a.Index || o.ParentIndex == a.Index && o.NetNsID < 0 && other.Type() != "veth" {
@@ -68,6 +72,21 @@ func (h *Host) unused(l netlink.Link) error {
 	f, err := nsHandle{route: h.route}.firstFilter(l, netlink.HANDLE_MIN_INGRESS)
 	if f != nil && f.Attrs().Handle != filterHandle {
 		return errors.New("has a tc filter of another program")
+	}
+	return err
+}
+
+// unrouted returns an error if a route leads through the device. An uplink needs no address of
+// its own.
+func (h *Host) unrouted(index int) error {
+	routes, err := netns.Dump(func() ([]netlink.Route, error) {
+		return h.route.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
+	})
+	for _, r := range routes {
+		through := r.LinkIndex == index || slices.ContainsFunc(r.MultiPath, func(hop *netlink.NexthopInfo) bool { return hop.LinkIndex == index })
+		if through && r.Protocol != unix.RTPROT_KERNEL { // the kernel's own are for link-local addresses
+			return fmt.Errorf("the host uses it, for the route to %s", r.Dst)
+		}
 	}
 	return err
 }
