@@ -45,7 +45,7 @@ type guest struct {
 	gen      endpoint.Generation
 	address  netip.Addr
 	place    endpoint.Namespace // where mknetd last found the namespace; Server.mu protects it
-	settings request // without a message
+	settings request            // without a message
 	socket   *net.UDPConn
 	limit    *rate.Limiter
 	warn     rate.Sometimes
