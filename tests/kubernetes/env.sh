@@ -4,6 +4,7 @@ repo=$(cd "$here/../.." && pwd)
 bin=$repo/bin/kubernetes # the built programs
 state=$bin/state         # all that a run writes
 export PATH=$bin:$repo/bin/containerd2:$PATH KUBECONFIG=$state/kubeconfig
+export CONTAINERD_SUPPRESS_DEPRECATION_WARNINGS=true # each ctr would warn of cgroup v1
 
 declare -A address=([admin]=192.168.77.10 [node1]=192.168.77.11 [node2]=192.168.77.12)
 nodes="node1 node2"
