@@ -56,7 +56,7 @@ func handle(dial dialer) int {
 	// that.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	// The process ends anyway, and stopping would take 4 % of its CPU time.
-	ctx, _ := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP) //nolint:govet // see above
+	ctx, _ := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
 	c := &call{ctx: ctx, dial: dial, out: out, log: slog.New(slog.DiscardHandler)}
 	return c.run()
 }
