@@ -28,16 +28,20 @@ func checkNFTables(_ context.Context, n *Node) (found []Finding) {
 	named, _ := datapath.WithNames(n.Config.PinDir()) // other checks report a missing data path
 	for _, need := range []need{
 		{
-			nft.Forward, nft.Packet{Protocol: unix.IPPROTO_TCP}, func(endpoint.Endpoint) bool { return true },
+			nft.Forward,
+			nft.Packet{Protocol: unix.IPPROTO_TCP},
+			func(endpoint.Endpoint) bool { return true },
 			"all connections of %s to other machines", "accept packets from and to its pool",
 		},
 		{
-			nft.Input, nft.Packet{Protocol: unix.IPPROTO_UDP, Port: datapath.ResolverPort, DNAT: true},
+			nft.Input,
+			nft.Packet{Protocol: unix.IPPROTO_UDP, Port: datapath.ResolverPort, DNAT: true},
 			func(ep endpoint.Endpoint) bool { return slices.Contains(named, ep.Address) },
 			"the DNS queries of %s to mknet's resolver", fmt.Sprintf("accept UDP and TCP port %d", datapath.ResolverPort),
 		},
 		{
-			nft.Input, nft.Packet{Protocol: unix.IPPROTO_UDP, Port: 53},
+			nft.Input,
+			nft.Packet{Protocol: unix.IPPROTO_UDP, Port: 53},
 			func(ep endpoint.Endpoint) bool { return !slices.Contains(named, ep.Address) && asksHost(ep) },
 			"the DNS queries of %s to this host", "accept UDP and TCP port 53 from its pool",
 		},

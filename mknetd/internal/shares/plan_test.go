@@ -93,7 +93,9 @@ func TestEachProtocolHasItsPorts(t *testing.T) {
 			Replied: true, Assured: true, TCPState: nl.TCP_CONNTRACK_ESTABLISHED, SecondsLeft: lifetime,
 		}}, 95)...)
 	}
-	p := decide(entries, both, l, 10_000, func(protocol uint8) int { return map[uint8]int{unix.IPPROTO_TCP: 1000, unix.IPPROTO_UDP: 100}[protocol] })
+	p := decide(entries, both, l, 10_000, func(protocol uint8) int {
+		return map[uint8]int{unix.IPPROTO_TCP: 1000, unix.IPPROTO_UDP: 100}[protocol]
+	})
 	if len(p.refused) != 1 || p.refused[0].Resource.Protocol != unix.IPPROTO_UDP {
 		t.Errorf("refused: %v, want only UDP", p.refused)
 	}
