@@ -60,6 +60,7 @@ func TestTwoAttachmentsInOneNamespace(t *testing.T) {
 			}
 		})
 	}
+	n.DoctorSilent(t)
 }
 
 // received returns the number of packets that a link has received.

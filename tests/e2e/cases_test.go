@@ -31,6 +31,7 @@ func TestKnownFailures(t *testing.T) {
 	n.Run(t, "address with a new owner", func(t *testing.T) { newOwner(t, n) })
 	n.Run(t, "pump killed", func(t *testing.T) { pumpKilled(t, n) })
 	n.Run(t, "many calls at once", func(t *testing.T) { manyCalls(t, n) })
+	n.DoctorSilent(t)
 }
 
 // ruleset returns all iptables rules, without counters.

@@ -40,6 +40,7 @@ func TestChainedPlugins(t *testing.T) {
 	portmapAndFirewall(t, n)
 	n.Run(t, "tuning and sbr", func(t *testing.T) { tuningAndSBR(t, n) })
 	n.Run(t, "bandwidth", func(t *testing.T) { bandwidth(t, n) })
+	n.DoctorSilent(t)
 }
 
 // The firewall plugin puts an ACCEPT for the child first in FORWARD, but children still do

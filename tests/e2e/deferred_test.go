@@ -53,6 +53,7 @@ func TestDeferredDels(t *testing.T) {
 	n.Run(t, "before the endpoint's time", func(t *testing.T) { spareYounger(t, n) })
 	n.Run(t, "over a jump of the clock", func(t *testing.T) { clockJump(t, n) })
 	n.Run(t, "of a killed ADD in another namespace", func(t *testing.T) { killedAddElsewhere(t, n) })
+	n.DoctorSilent(t)
 }
 
 // Hundreds of DELs are in the queue, and some endpoints must stay.

@@ -326,6 +326,7 @@ func TestEgressChangesUnseen(t *testing.T) {
 	if err := n.Del(t, ep); err != nil {
 		t.Error(err)
 	}
+	n.DoctorSilent(t)
 }
 
 // Objects of other programs have names like ours. mknet never deletes them.

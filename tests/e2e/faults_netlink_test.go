@@ -22,6 +22,7 @@ func TestBusyNetlink(t *testing.T) {
 	for _, mode := range []endpoint.Mode{endpoint.Multikernel, endpoint.Veth} {
 		t.Run(string(mode), func(t *testing.T) { busyNetlink(t, n, s, mode) })
 	}
+	n.DoctorSilent(t)
 }
 
 func busyNetlink(t *testing.T, n *node.Node, s *supervisor, mode endpoint.Mode) {

@@ -180,4 +180,5 @@ func TestHeldXtablesLock(t *testing.T) {
 			}
 		}
 	}
+	n.DoctorSilent(t)
 }

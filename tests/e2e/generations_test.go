@@ -22,6 +22,7 @@ func TestOlderGenerations(t *testing.T) {
 	n.Run(t, "shim", func(t *testing.T) { staleShim(t, n) })
 	n.Run(t, "descriptor of the TUN", func(t *testing.T) { staleDescriptor(t, n) })
 	n.Run(t, "rebooted child", func(t *testing.T) { rebootedChild(t, n) })
+	n.DoctorSilent(t)
 }
 
 // An old cache entry must not delete the newer endpoint of the same attachment.
@@ -199,6 +200,7 @@ func TestDelWaitsForTheShim(t *testing.T) {
 		}
 		node.Gone(t, ep)
 	})
+	n.DoctorSilent(t)
 }
 
 // If the shim does not end within the grace period, mknetd kills it.
@@ -209,6 +211,7 @@ func TestDelKillsTheShimAfterTheGracePeriod(t *testing.T) {
 	node.WantCode(t, n.Del(t, ep), 11, "")
 	_ = child.Shim.Wait() // a killed program returns an error
 	waitGone(t, n, ep)
+	n.DoctorSilent(t)
 }
 
 // A rebooted child is a new sandbox generation. After the old shim has ended, the new one

@@ -84,6 +84,7 @@ func TestIsolation(t *testing.T) {
 		netlab.MustConnect(t, one.Namespace, netlab.ServeTCP(t, n.Internet, netlab.InternetAddr+":80"))
 	})
 	t.Run("all devices have the MTU of the egress", func(t *testing.T) { sameMTU(t, n, pod, one) })
+	n.DoctorSilent(t)
 }
 
 // sameMTU checks all four devices, and sends packets up to the MTU and above.

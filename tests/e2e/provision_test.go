@@ -33,6 +33,7 @@ func TestFailedProvisionKeepsTheEarlierEndpoint(t *testing.T) {
 			t.Errorf("after request %s the namespaces are %v", req.RequestID, paths)
 		}
 	}
+	n.DoctorSilent(t)
 }
 
 // systemd starts mknetd like this if a drop-in has an option such as ProtectHome.

@@ -89,6 +89,7 @@ func TestRestartsUnderLoad(t *testing.T) {
 	if lost > 0 || answered < 10 {
 		t.Errorf("%d echo requests were answered and %d lost", answered, lost)
 	}
+	n.DoctorSilent(t)
 }
 
 // lifeOfAPod calls every verb for one container and returns the number of calls.

@@ -76,6 +76,7 @@ func TestDHCPWorker(t *testing.T) {
 		must(t, err)
 	}
 	w.dhcp(t)
+	n.DoctorSilent(t)
 }
 
 func TestBorrowedDeviceStaysClosed(t *testing.T) {
@@ -99,6 +100,7 @@ func TestBorrowedDeviceStaysClosed(t *testing.T) {
 	next.dhcp(t)
 	netlab.MustPing(t, next.Namespace, netlab.InternetAddr)
 	must(t, n.Del(t, next.ep))
+	n.DoctorSilent(t)
 }
 
 // Debian's kernels leave ip= to this program of their initramfs.
@@ -112,6 +114,7 @@ func TestKernelArgument(t *testing.T) {
 		contains(t, netlab.Run(t, "ip", "netns", "exec", w.Name, "/usr/lib/klibc/bin/ipconfig", strings.Fields(argument)[0]), netlab.InternetAddr)
 		netlab.MustPing(t, w.Namespace, netlab.InternetAddr)
 	}
+	n.DoctorSilent(t)
 }
 
 // firecracker-go-sdk sends a DEL before each ADD, and an audit of a full node is expensive.

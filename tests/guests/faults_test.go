@@ -46,6 +46,7 @@ func TestGCFindsGuestsWithoutNamespace(t *testing.T) {
 		}
 		return nil
 	})
+	n.DoctorSilent(t)
 }
 
 // The audit of a full node needs many minutes to reach each endpoint. Its check of the
@@ -67,6 +68,7 @@ func TestDeviceWithTheNameOfTheInterface(t *testing.T) {
 	w := add(t, n, "netdev", "web", keys{"device": "eth0"})
 	must(t, w.cni(t, n, "CHECK"))
 	must(t, n.Del(t, w.ep))
+	n.DoctorSilent(t)
 }
 
 // All namespaces share one small table of neighbours, and the host needs it too.
@@ -83,4 +85,5 @@ func TestGuestsAddNoNeighbours(t *testing.T) {
 			t.Errorf("%s: the namespace has learned a foreign address:\n%s", kind, list)
 		}
 	}
+	n.DoctorSilent(t)
 }

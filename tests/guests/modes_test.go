@@ -109,6 +109,7 @@ func TestGuestsHaveTheRightsOfAChild(t *testing.T) {
 	netlab.Run(t, "nft", "flush", "ruleset")
 	t.Run("after a flush", closed)
 	n.Start(t)
+	n.DoctorSilent(t)
 }
 
 func noDatagramArrives(t *testing.T, in *netlab.Namespace, addr string, from ...*workload) {

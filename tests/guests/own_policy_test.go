@@ -183,4 +183,5 @@ func TestOwnPolicyCommands(t *testing.T) {
 		_, err := n.CNI(t, node.Call{Verb: "ADD", ContainerID: "bad", Netns: netlab.New(t).Path(), IfName: "eth0", Config: withPolicy(text)})
 		node.WantCode(t, err, 7, words)
 	}
+	n.DoctorSilent(t)
 }

@@ -87,6 +87,7 @@ func TestLargePacketsAndICMPErrors(t *testing.T) {
 			}
 		})
 	}
+	n.DoctorSilent(t)
 }
 
 // The guest moves to a new endpoint with its sockets open, as a restored snapshot does.
@@ -117,4 +118,5 @@ func TestCloneInheritsNoFlow(t *testing.T) {
 	if sources() == before {
 		t.Errorf("the server takes the clone for its parent: %v", before)
 	}
+	n.DoctorSilent(t)
 }

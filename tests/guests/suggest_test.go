@@ -87,6 +87,7 @@ func TestFlowsSuggestAPolicy(t *testing.T) {
 	contains(t, mknetd(n, "flows", "second"), escaped)
 	contains(t, mknetd(n, "flows", "second", "--suggest"), suggested, "# left out: deny dns A "+escaped, "# left out: deny tcp 203.0.113.3:80")
 	contains(t, mknetd(n, "flows", "second", "--suggest", "--with-denied"), "{cidr: 203.0.113.3/32}", `{domain: "unused.example"}`, "{from: 80, to: 81}")
+	n.DoctorSilent(t)
 }
 
 // The host's source address towards a pod depends on the pod's rules.

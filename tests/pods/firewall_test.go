@@ -97,6 +97,7 @@ func TestPodAccessMatrix(t *testing.T) {
 			}
 		}
 	}
+	n.DoctorSilent(t)
 }
 
 // If mknetd cannot open the data path, its health says so, but endpoints still work. After the

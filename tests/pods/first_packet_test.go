@@ -42,4 +42,5 @@ func TestErrorsOfTheHostUnderPolicy(t *testing.T) {
 			return nil
 		})
 	}
+	n.DoctorSilent(t)
 }

@@ -166,6 +166,7 @@ func TestRulesChangeUnderFlows(t *testing.T) {
 	if err := first.answer(node.Patience); err != nil { // TCP sends the data again
 		t.Errorf("the rule is back: %v", err)
 	}
+	n.DoctorSilent(t)
 }
 
 // If the configuration allows probes, the node reaches a pod that denies everything, and

@@ -40,6 +40,7 @@ func TestBuildsReplaceEachOther(t *testing.T) {
 	if len(active) != 2 {
 		t.Errorf("the programs of %v were active, want two builds", active)
 	}
+	n.DoctorSilent(t)
 }
 
 // A child and a pod that policy has closed stay closed, whatever happens to their records.

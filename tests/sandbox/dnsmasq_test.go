@@ -96,4 +96,5 @@ func TestRepliesEqualThoseOfDnsmasq(t *testing.T) {
 		}
 		theirs.Close()
 	}
+	l.DoctorSilent(t)
 }

@@ -210,4 +210,5 @@ func TestConnectionLastsAsLongAsItsRule(t *testing.T) {
 	if err := echoes(connections[1]); !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("the connection of a removed name: %v, want a reset", err)
 	}
+	l.DoctorSilent(t)
 }
