@@ -136,9 +136,10 @@ func loadNft(_ *node, rules int) error {
 		}
 		return b.String() + "}\n}\n"
 	}
+	// For "meta l4proto" in an interval, nft 1.0.6 makes a rule that newer kernels refuse.
 	return load("table ip bench {\n"+verdicts("sent", "return")+verdicts("got", "accept")+`
-chain egress { ip daddr . meta l4proto . th dport vmap @sent; return; }
-chain ingress { ip saddr . meta l4proto . th dport vmap @got; accept; }
+chain egress { ip daddr . ip protocol . th dport vmap @sent; return; }
+chain ingress { ip saddr . ip protocol . th dport vmap @got; accept; }
 chain forward { type filter hook forward priority filter; policy drop; ct state established,related accept; jump egress; jump ingress; }
 }
 `, "nft", "-f")
