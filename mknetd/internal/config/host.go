@@ -133,8 +133,13 @@ func (t TCP) LoadTLS() (*tls.Config, error) {
 	return &tls.Config{Certificates: []tls.Certificate{cert}, ClientCAs: pool}, nil
 }
 
-// checkMount refuses a directory on a read-only file system, also one that serve would make.
+// checkMount refuses a directory on a file system that takes no files, also one that serve
+// would make.
 func checkMount(dir string) error {
+	var mount unix.Statfs_t
+	if unix.Statfs(dir, &mount) == nil && (mount.Type == unix.PROC_SUPER_MAGIC || mount.Type == unix.SYSFS_MAGIC) {
+		return fmt.Errorf("%s: only the kernel makes files there", dir)
+	}
 	switch err := unix.Access(dir, unix.W_OK); {
 	case errors.Is(err, unix.ENOENT) && dir != filepath.Dir(dir):
 		return checkMount(filepath.Dir(dir))
@@ -156,11 +161,25 @@ func checkSocket(path string) error {
 }
 
 func checkStateDir(path string) error {
-	_, err := records.CheckDir(path)
+	loose, err := records.CheckDir(path)
 	if errors.Is(err, fs.ErrNotExist) || os.Geteuid() != 0 { // serve makes it, and only root can look inside
 		return nil
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	for _, name := range []string{"endpoints", "addresses", "policies", "ports"} {
+		d, err := privdir.Open(filepath.Join(path, name), false)
+		unsafe, _ := errors.AsType[*privdir.UnsafeError](err)
+		switch {
+		case err == nil:
+			_ = d.Close() // nothing was written
+		case errors.Is(err, fs.ErrNotExist), loose && unsafe != nil && unsafe.Path == path: // serve sees to both
+		default:
+			return err
+		}
+	}
+	return nil
 }
 
 // checkListener leaves the port alone if mknetd runs, because mknetd may have it.
