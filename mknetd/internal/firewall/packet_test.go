@@ -232,6 +232,13 @@ func TestMetadata(t *testing.T) {
 			_ = mustNotReach(t, resolves.Namespace, network, metadata+":80")
 		}
 		mustReach(t, l.pod(3).Namespace, "tcp4", metadata+":80", netlab.HostAddr) // hostAccess allow
+
+		// An endpoint that may not ask the service can still be its proxy.
+		proxy := denied[0].ep.Address.String()
+		serve(t, denied[0].Namespace, proxy+":80")
+		l.ipt("-t", "nat", "-A", "OUTPUT", "-d", metadata, "-j", "DNAT", "--to-destination", proxy)
+		mustReach(t, nil, "tcp4", metadata+":80", netlab.HostAddr)
+		l.ipt("-t", "nat", "-F", "OUTPUT")
 	})
 }
 

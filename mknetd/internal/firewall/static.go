@@ -161,7 +161,7 @@ func (f *Firewall) newFlowRules() []string {
 		}
 	}
 	// Before and after DNAT. A mark could not carry the first: the administrator may set any.
-	return slices.Concat(rules, each(f.cfg.Metadata, "-m conntrack --ctorigdst %s -j DROP"), []string{toMetadata(f.cfg.Metadata) + "-j DROP"})
+	return slices.Concat(rules, each(f.cfg.Metadata, "-m conntrack --ctorigdst %s --ctdir ORIGINAL -j DROP"), []string{toMetadata(f.cfg.Metadata) + "-j DROP"})
 }
 
 func (f *Firewall) toChildRules() []string {
@@ -225,7 +225,7 @@ func (f *Firewall) passRules() (rules []string) {
 	if len(f.cfg.Metadata) > 0 {
 		// Reject, so that programs that look for a cloud need not wait for a timeout.
 		rules = append([]string{hasMetadata + "-j ACCEPT"},
-			each(f.cfg.Metadata, "-m conntrack --ctorigdst %s ! --ctorigdstport 53 -j REJECT --reject-with icmp-port-unreachable")...)
+			each(f.cfg.Metadata, "-m conntrack --ctorigdst %s ! --ctorigdstport 53 --ctdir ORIGINAL -j REJECT --reject-with icmp-port-unreachable")...)
 	}
 	return append(rules, "-j ACCEPT")
 }
