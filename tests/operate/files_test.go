@@ -32,8 +32,10 @@ func TestPolicyFilesAreReadWhole(t *testing.T) {
 	if _, err := policy("apply", "-f", good, "-f", bomb); err == nil || !strings.Contains(err.Error(), "bomb.yaml: text: line 2: aliases") {
 		t.Errorf("a good and a bad file: got %v", err)
 	}
-	if _, err := policy("apply", "-f", good, "-f", saveFile(t, n.Dir+"/empty.yaml", "# nothing\n")); err == nil || !strings.Contains(err.Error(), "empty.yaml: holds no") {
-		t.Errorf("a good and an empty file: got %v", err)
+	empty := saveFile(t, n.Dir+"/empty.yaml", "# nothing\n")
+	said, err := exec.Command(n.Daemon, "policy", "--config", n.Config, "apply", "--dry-run", "-f", good, "-f", empty).CombinedOutput()
+	if err != nil || !strings.Contains(string(said), "empty.yaml holds no") {
+		t.Errorf("a good and an empty file: got %v: %s", err, said)
 	}
 	netlab.MustPing(t, nil, pod)
 	if _, err := policy("apply", "-f", good); err != nil {

@@ -17,7 +17,10 @@ import (
 const maxManifest = 1<<20 - 64
 
 // manifests are the files of one command, decoded.
-type manifests struct{ paths, texts []string }
+type manifests struct {
+	paths, texts []string
+	empty        []string // paths without a document; in the joined text, mknetd would not notice them
+}
 
 func readManifests(stdin io.Reader, paths []string) (manifests, error) {
 	m := manifests{paths: paths}
@@ -30,9 +33,8 @@ func readManifests(stdin io.Reader, paths []string) (manifests, error) {
 		if sent, _ := json.Marshal(m.joined()); len(sent) > maxManifest || len(data) > textfile.MaxBytes {
 			return m, fmt.Errorf("%s: one call takes 1 MiB of documents: apply them in parts, or put the files into policy.d", path)
 		}
-		// In the joined text, mknetd would not notice a file that a failed export has left empty.
 		if documents, err := textfile.Read(data); err == nil && len(documents) == 0 && len(paths) > 1 {
-			return m, fmt.Errorf("%s: holds no document", path)
+			m.empty = append(m.empty, path)
 		}
 	}
 	return m, nil

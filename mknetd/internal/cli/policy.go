@@ -35,6 +35,9 @@ func (p *Program) policyApply() *cobra.Command {
 		if err != nil {
 			return err
 		}
+		for _, path := range files.empty { // no error, because the releases accept such a file
+			fmt.Fprintf(p.Stderr, "mknetd: warning: %s holds no document\n", path)
+		}
 		out, err := c.ApplyPolicy(cmd.Context(), specapi.PolicyApplyRequest{Manifest: files.joined(), DryRun: dry})
 		if dry {
 			for i := range out.Results {
