@@ -13,11 +13,13 @@ func TestCheckHostRefusesAStateDirThatServeCannotUse(t *testing.T) {
 		prepare func(dir string) error
 		want    string
 	}{
-		"in use":         {func(dir string) error { return os.Mkdir(dir+"/endpoints", 0o700) }, ""},
-		"open to all":    {func(dir string) error { return os.Chmod(dir, 0o777) }, ""},
-		"a file in it":   {func(dir string) error { return os.WriteFile(dir+"/endpoints", nil, 0o600) }, "endpoints"},
-		"a link in it":   {func(dir string) error { return os.Symlink(dir, dir+"/policies") }, "policies"},
-		"a shared child": {func(dir string) error { return errors.Join(os.Mkdir(dir+"/addresses", 0o700), os.Chmod(dir+"/addresses", 0o755)) }, "addresses"},
+		"in use":       {func(dir string) error { return os.Mkdir(dir+"/endpoints", 0o700) }, ""},
+		"open to all":  {func(dir string) error { return os.Chmod(dir, 0o777) }, ""},
+		"a file in it": {func(dir string) error { return os.WriteFile(dir+"/endpoints", nil, 0o600) }, "endpoints"},
+		"a link in it": {func(dir string) error { return os.Symlink(dir, dir+"/policies") }, "policies"},
+		"a shared child": {func(dir string) error {
+			return errors.Join(os.Mkdir(dir+"/addresses", 0o700), os.Chmod(dir+"/addresses", 0o755))
+		}, "addresses"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "state")
