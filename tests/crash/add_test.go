@@ -67,6 +67,13 @@ func killDuringADD(t *testing.T, config map[string]any, few func(visits []string
 	if err := call("ADD"); err != nil {
 		t.Fatal(err)
 	}
+	// mknetd visits the last point after its reply, so the ADD may return before that.
+	netlab.Eventually(t, node.Patience, func() error {
+		if visits := visitsIn(t, trace)[started:]; !slices.Contains(visits, "api.reply-sent/POST/v1/endpoints#1") {
+			return fmt.Errorf("the ADD has visited only %v", visits)
+		}
+		return nil
+	})
 	visits := slices.DeleteFunc(visitsIn(t, trace)[started:], func(v string) bool {
 		// These come at any time: the reconciliation of the node, and files of health checks.
 		return strings.HasPrefix(v, "engine.node-reconciled") || strings.HasPrefix(v, "privdir.")

@@ -1,6 +1,6 @@
 // Summary reads the output of `go test -json`. It prints a line for each package, tables,
-// the whole output of failed tests, the ten slowest tests and the number of passed tests.
-// It exits with 1 if a test or a build failed.
+// the whole output of failed tests, the ten slowest tests, the messages of failed tests once
+// more and the number of passed tests. It exits with 1 if a test or a build failed.
 package main
 
 import (
@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -23,6 +24,7 @@ func main() {
 	output := map[string]string{} // output of running tests, and of packages outside their tests
 	count := map[string]int{}
 	var slowest []event
+	var reasons strings.Builder
 	for in := json.NewDecoder(os.Stdin); in.More(); {
 		var e event
 		if err := in.Decode(&e); err != nil {
@@ -45,6 +47,7 @@ func main() {
 			if e.Action == "fail" {
 				fmt.Print(output[name])
 				count[e.Package]++
+				fmt.Fprintf(&reasons, "\n%s failed:\n%s", name, messages(output[name]))
 			}
 			delete(output, name)
 		case e.Action == "fail":
@@ -68,6 +71,7 @@ func main() {
 	for _, e := range slowest[:min(10, len(slowest))] {
 		fmt.Printf("      %6.1f s  %s %s\n", e.Elapsed, e.Package, e.Test)
 	}
+	fmt.Print(reasons.String())
 	skipped := ""
 	if count["skip"] > 0 {
 		skipped = fmt.Sprintf(", %d skipped", count["skip"])
@@ -76,4 +80,13 @@ func main() {
 	if count["fail"] > 0 {
 		os.Exit(1)
 	}
+}
+
+var message = regexp.MustCompile(`(?m)^ +\w+\.go:\d+: .{0,400}`)
+
+// messages returns the first lines of a test's last messages. The whole output often ends
+// with long logs, and the end of a CI log would not show the reason.
+func messages(output string) string {
+	found := message.FindAllString(output, -1)
+	return strings.Join(found[max(0, len(found)-12):], "\n") + "\n"
 }
