@@ -235,21 +235,11 @@ func (c *Client) try(ctx context.Context, r request, out any) error {
 		sent := &httptrace.ClientTrace{WroteRequest: func(httptrace.WroteRequestInfo) { requestSent.At(req.Method) }}
 		req = req.WithContext(httptrace.WithClientTrace(ctx, sent))
 	}
-	transport := c.transport
-	if r.ns != nil {
-		if c.socket == "" {
-			return api.Errorf(api.Unsupported, "%s: a descriptor cannot be passed over TCP, name the namespace by its path", r.route)
-		}
-		transport = c.passing(r.ns)
-		defer transport.CloseIdleConnections()
+	if r.ns != nil && c.socket == "" {
+		return api.Errorf(api.Unsupported, "%s: a descriptor cannot be passed over TCP, name the namespace by its path", r.route)
 	}
-	resp, err := transport.RoundTrip(req)
-	if err != nil {
-		return transportError(ctx, c.addr, r.route, err)
-	}
-	defer resp.Body.Close()
 	limit := max(r.limit, maxReplyBytes)
-	body, err := io.ReadAll(io.LimitReader(resp.Body, limit+1))
+	resp, body, err := c.exchange(req, r.ns, limit)
 	if err != nil {
 		return transportError(ctx, c.addr, r.route, err)
 	}
@@ -258,6 +248,25 @@ func (c *Client) try(ctx context.Context, r request, out any) error {
 		return c.bad(r, "has more than %d bytes", limit)
 	}
 	return c.decode(r, resp, body, out)
+}
+
+// exchange sends the request, with the descriptor if there is one, and reads the answer.
+func (c *Client) exchange(req *http.Request, file *os.File, limit int64) (*http.Response, []byte, error) {
+	if file != nil {
+		return c.pass(req, file, limit)
+	}
+	resp, err := c.transport.RoundTrip(req)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer resp.Body.Close()
+	body, err := readBody(resp, limit)
+	return resp, body, err
+}
+
+// readBody reads one byte more than the limit, so that the caller notices a longer answer.
+func readBody(resp *http.Response, limit int64) ([]byte, error) {
+	return io.ReadAll(io.LimitReader(resp.Body, limit+1))
 }
 
 // bounded adds the default timeout to a context without a deadline.

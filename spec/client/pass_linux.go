@@ -18,20 +18,43 @@ import (
 	"mknet/spec/fdpass"
 )
 
-// passing returns a transport that sends one request with a descriptor, on a new
-// connection.
-func (c *Client) passing(ns *os.File) *http.Transport {
-	return &http.Transport{
-		DisableKeepAlives: true, DisableCompression: true,
-		MaxResponseHeaderBytes: c.transport.MaxResponseHeaderBytes,
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			conn, err := c.dialUnix(ctx)
-			if err != nil {
-				return nil, err
-			}
-			return &passingConn{UnixConn: conn, file: ns}, nil
-		},
+// connect opens a connection for one call with descriptors. Its reads and writes fail once
+// ctx has ended. http.Transport is no help here, and its goroutines would slow mk-cni down.
+func (c *Client) connect(ctx context.Context) (conn *net.UnixConn, hangUp func(), err error) {
+	if conn, err = c.dialUnix(ctx); err != nil {
+		return nil, nil, err
 	}
+	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
+	return conn, func() { stop(); _ = conn.Close() }, nil
+}
+
+// cutShort adds the reason to an error of such a connection, if ctx has caused it.
+func cutShort(ctx context.Context, err error) error {
+	if err != nil && ctx.Err() != nil {
+		return errors.Join(ctx.Err(), err)
+	}
+	return err
+}
+
+// pass is exchange for a request that carries a descriptor.
+func (c *Client) pass(req *http.Request, file *os.File, limit int64) (resp *http.Response, body []byte, err error) {
+	conn, hangUp, err := c.connect(req.Context())
+	if err != nil {
+		return nil, nil, err
+	}
+	defer hangUp()
+	defer func() { err = cutShort(req.Context(), err) }()
+	req.Close = true
+	// mknetd may refuse the call and hang up before it has read all. Its answer says why.
+	unsent := req.Write(&passingConn{UnixConn: conn, file: file})
+	if unsent != nil {
+		_ = conn.CloseWrite()
+	}
+	if resp, err = http.ReadResponse(bufio.NewReader(io.LimitReader(conn, 2*limit)), req); err != nil {
+		return nil, nil, errors.Join(unsent, err)
+	}
+	body, err = readBody(resp, limit)
+	return resp, body, err
 }
 
 // passingConn sends a descriptor with the first write. One goroutine writes.
@@ -78,15 +101,13 @@ func (c *Client) Attach(ctx context.Context, gen endpoint.Generation, req api.At
 }
 
 func (c *Client) tryAttach(ctx context.Context, gen endpoint.Generation, r request, queues int) (api.AttachReply, []*os.File, error) {
-	conn, err := c.dialUnix(ctx)
+	conn, hangUp, err := c.connect(ctx)
 	if err != nil {
 		return api.AttachReply{}, nil, transportError(ctx, c.addr, r.route, err)
 	}
+	defer hangUp()
 	in := &receiver{UnixConn: conn}
 	defer in.Close()
-	// End the reads below if ctx ends.
-	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
-	defer stop()
 	reply, err := c.attach(ctx, r, in)
 	if err == nil {
 		if why := checkGeneration(reply.Endpoint, gen); why != "" {
@@ -105,10 +126,7 @@ func (c *Client) tryAttach(ctx context.Context, gen endpoint.Generation, r reque
 func (c *Client) attach(ctx context.Context, r request, in *receiver) (api.AttachReply, error) {
 	var reply api.AttachReply
 	fail := func(err error) (api.AttachReply, error) {
-		if ctx.Err() != nil {
-			err = errors.Join(context.Cause(ctx), err)
-		}
-		return reply, transportError(ctx, c.addr, r.route, err)
+		return reply, transportError(ctx, c.addr, r.route, cutShort(ctx, err))
 	}
 	req, err := c.encode(ctx, r)
 	if err != nil {

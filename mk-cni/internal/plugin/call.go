@@ -17,7 +17,7 @@ import (
 
 // call is one call of the plugin, other than VERSION.
 type call struct {
-	ctx           context.Context // ends with the process
+	ctx           func() context.Context // see catchSignals
 	dial          dialer
 	out           *os.File // standard output
 	netnsOverride bool
