@@ -24,6 +24,7 @@ import (
 // daemon is the engine with its records.
 type daemon struct {
 	*engine.Engine
+	host  *links.Host
 	store *records.Store
 	cfg   config.Config
 	log   *slog.Logger
@@ -39,7 +40,12 @@ type remote struct {
 // open already: a second mknetd fails there, before it changes anything.
 func open(ctx context.Context, cfg config.Config, others remote, st *records.Store, log *slog.Logger) (*daemon, error) {
 	cfg.TransitPool = migrate.TransitPool(cfg.Pools(), st.List())
-	d := &daemon{store: st, cfg: cfg, log: log}
+	host, err := links.Open()
+	if err != nil {
+		st.Close()
+		return nil, err
+	}
+	d := &daemon{host: host, store: st, cfg: cfg, log: log}
 	fw, err := firewall.Open(ctx, firewall.Config{
 		Program:   cfg.IPTables(),
 		ChildPool: cfg.ChildPool, TransitPool: cfg.TransitPool, Metadata: cfg.MetadataAddresses, ConnLimit: cfg.ConnectionLimit, Remote: others.ranges,
@@ -47,9 +53,10 @@ func open(ctx context.Context, cfg config.Config, others remote, st *records.Sto
 	if err == nil {
 		d.Engine, err = engine.New(engine.Config{
 			Config: cfg, ClusterMTU: others.podMTU, DeferredDir: delqueue.DefaultDir, Pins: cfg.PinDir(),
-		}, log, links.New(), fw, st)
+		}, log, host, fw, st)
 	}
 	if err != nil {
+		host.Close()
 		st.Close()
 		return nil, err
 	}
@@ -71,6 +78,7 @@ func openRecords(cfg config.Config, log *slog.Logger) (*records.Store, error) {
 // Close stops the engine and closes the records. The kernel objects stay.
 func (d *daemon) Close() error {
 	d.Engine.Close()
+	d.host.Close()
 	d.store.Close()
 	return nil
 }

@@ -21,7 +21,7 @@ type Events struct {
 	instance string
 
 	mu    sync.Mutex
-	ring  []api.Event // event n is at (n-1) % keptEvents
+	ring  []slog.Record // event n is at (n-1) % keptEvents; List converts it, so that an ADD need not
 	last  uint64
 	added chan struct{} // closed by the next event
 }
@@ -29,7 +29,9 @@ type Events struct {
 // NewEvents begins with the event "started".
 func NewEvents() *Events {
 	e := &Events{instance: endpoint.NewGeneration().Short(), added: make(chan struct{})}
-	e.add(api.Event{At: time.Now(), Kind: api.EventDaemon, What: "started"})
+	started := slog.NewRecord(time.Now(), slog.LevelInfo, "", 0)
+	started.AddAttrs(slog.String("event", "started"))
+	e.add(started)
 	return e
 }
 
@@ -46,7 +48,7 @@ func (e *Events) WithGroup(string) slog.Handler { return e }
 func (e *Events) Handle(_ context.Context, r slog.Record) error {
 	for a := range r.Attrs {
 		if a.Key == "event" {
-			e.add(eventOf(r))
+			e.add(r.Clone())
 		}
 	}
 	return nil
@@ -80,14 +82,13 @@ func eventOf(r slog.Record) api.Event {
 	return ev
 }
 
-func (e *Events) add(ev api.Event) {
+func (e *Events) add(r slog.Record) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	ev.Instance, ev.Seq = e.instance, e.last+1
 	if len(e.ring) < keptEvents {
-		e.ring = append(e.ring, ev)
+		e.ring = append(e.ring, r)
 	} else {
-		e.ring[e.last%keptEvents] = ev
+		e.ring[e.last%keptEvents] = r
 	}
 	e.last++
 	close(e.added)
@@ -104,7 +105,9 @@ func (e *Events) List(after api.EventsAfter) (api.EventList, <-chan struct{}) {
 	first := max(after.Seq, e.last-uint64(len(e.ring)))
 	list := api.EventList{Instance: e.instance, Lost: first - after.Seq}
 	for n := first; n < e.last; n++ {
-		list.Events = append(list.Events, e.ring[n%keptEvents])
+		ev := eventOf(e.ring[n%keptEvents])
+		ev.Instance, ev.Seq = e.instance, n+1
+		list.Events = append(list.Events, ev)
 	}
 	return list, e.added
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"mknet/mknetd/internal/netns"
 	"mknet/spec/endpoint"
 )
 
@@ -64,14 +65,14 @@ func (s nsHandle) setIPv4Sysctl(l netlink.Link, name, value string) error {
 	spec.AddRtAttr(unix.AF_INET|unix.NLA_F_NESTED, nil).AddRtAttr(unix.IFLA_INET_CONF|unix.NLA_F_NESTED, nil).AddRtAttr(devconf[name].index+1, nl.Uint32Attr(uint32(number)))
 	req := linkMessage(unix.RTM_SETLINK, unix.NLM_F_ACK, l.Attrs().Index)
 	req.AddData(spec)
-	_, err = s.execute(req, 0)
+	_, err = s.route.Execute(req, 0)
 	return err
 }
 
 // HostLinkWithSysctl is HostLink, and also returns a sysctl of the table devconf. It saves
 // a request: for each one about a veth, the kernel searches the IDs of all namespaces.
 func HostLinkWithSysctl(ep endpoint.Endpoint, name string) (netlink.Link, string, error) {
-	l, attributes, err := nsHandle{}.describeName(ep.HostLink)
+	l, attributes, err := nsHandle{route: netns.SocketPerRequest()}.describeName(ep.HostLink)
 	if l == nil || l.Attrs().Name != ep.HostLink || !belongs(l, ep) {
 		return nil, "", err
 	}
@@ -81,7 +82,7 @@ func HostLinkWithSysctl(ep endpoint.Endpoint, name string) (netlink.Link, string
 
 // SetSysctl sets one for IPv4, unless the link is gone.
 func SetSysctl(l netlink.Link, name, value string) error {
-	return unless(unix.ENODEV, nsHandle{}.setIPv4Sysctl(l, name, value))
+	return unless(unix.ENODEV, nsHandle{route: netns.SocketPerRequest()}.setIPv4Sysctl(l, name, value))
 }
 
 // skipStats is RTEXT_FILTER_SKIP_STATS (linux/rtnetlink.h).

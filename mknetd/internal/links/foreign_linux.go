@@ -18,7 +18,7 @@ func (h *Host) foreignLinks() (map[int]netlink.Link, error) {
 	}
 	found := map[int]netlink.Link{}
 	for index := range indexes.Range {
-		l, _, err := nsHandle{}.describeLink(linkRequest(index.(int)))
+		l, _, err := nsHandle{route: h.route}.describeLink(linkRequest(index.(int)))
 		if err != nil {
 			return nil, err
 		}

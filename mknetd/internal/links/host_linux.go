@@ -1,6 +1,7 @@
 package links
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -18,7 +19,8 @@ import (
 
 // Host is the host's network namespace. You may use it concurrently.
 type Host struct {
-	route     *netlink.Handle // opens a socket for each request
+	route     *netns.Route // for long lists and deletions, which must not delay an ADD
+	kept      *netns.Route // for other requests; nil without Open
 	deletions *batch.Queue[netlink.Link]
 	indexes   sync.Map                 // of ownLink, as far as they are known
 	foreign   atomic.Pointer[sync.Map] // indexes of all other links; nil without Watch
@@ -26,24 +28,41 @@ type Host struct {
 
 // New returns the namespace of mknetd itself.
 func New() *Host {
-	h := &Host{route: &netlink.Handle{}}
+	h := &Host{route: netns.SocketPerRequest()}
 	h.deletions = batch.New(h.deleteLinks)
 	return h
+}
+
+// Open is New for a process that makes many endpoints: it keeps sockets open until Close.
+func Open() (h *Host, err error) {
+	h = New()
+	h.kept, err = netns.OpenRoute()
+	return h, err
+}
+
+// Close closes the sockets of Open.
+func (h *Host) Close() {
+	if h.kept != nil {
+		h.kept.Close()
+	}
 }
 
 // nsHandle gives access to the namespace of the host or of an endpoint.
 type nsHandle struct {
 	ns    *netns.Namespace // nil for the host
-	route *netlink.Handle
+	route *netns.Route
 }
 
 // at returns the namespace of a step.
 func (h *Host) at(where string, ns *netns.Namespace) nsHandle {
 	if where == endpoint.InHost {
-		return nsHandle{route: h.route}
+		return h.brief()
 	}
 	return nsHandle{ns, ns.Netlink()}
 }
+
+// brief returns the host's namespace for short requests.
+func (h *Host) brief() nsHandle { return nsHandle{route: cmp.Or(h.kept, h.route)} }
 
 // link finds a device by its name; nil if there is none.
 func (s nsHandle) link(name string) (netlink.Link, error) {
@@ -81,13 +100,6 @@ func (s nsHandle) describeLink(req *nl.NetlinkRequest) (l netlink.Link, attribut
 	return l, reply[unix.SizeofIfInfomsg:], err
 }
 
-func (s nsHandle) execute(req *nl.NetlinkRequest, replyType uint16) ([][]byte, error) {
-	if s.ns == nil {
-		return req.Execute(unix.NETLINK_ROUTE, replyType)
-	}
-	return s.ns.Execute(req, replyType)
-}
-
 func (s nsHandle) do(f func() error) error {
 	if s.ns == nil {
 		return f()
@@ -97,7 +109,7 @@ func (s nsHandle) do(f func() error) error {
 
 // get sends a request for one object. The reply is nil if the object does not exist.
 func (s nsHandle) get(req *nl.NetlinkRequest, replyType uint16) (reply []byte, err error) {
-	replies, err := s.execute(req, replyType)
+	replies, err := s.route.Execute(req, replyType)
 	if len(replies) > 0 {
 		reply = replies[0]
 	}

@@ -50,7 +50,7 @@ func (h *Host) HasDefaultRoute(ns *netns.Namespace) (bool, error) {
 // PodMAC returns the MAC address at which the pod receives now. It is zero if the veth
 // pair is gone. It needs no open namespace.
 func (h *Host) PodMAC(ep endpoint.Endpoint) (endpoint.MAC, error) {
-	outer, err := HostLink(h.route, ep)
+	outer, err := HostLink(h.route.Handle, ep)
 	if err != nil || outer == nil {
 		return endpoint.MAC{}, err
 	}
@@ -124,7 +124,7 @@ func (h *Host) WatchMACs(ctx context.Context, seen func(endpoint.Generation, end
 				if m.Header.Type != unix.RTM_NEWLINK {
 					continue
 				}
-				if l, err := netlink.LinkDeserialize(nil, m.Data); err == nil {
+				if l := parseReport(m.Data); l != nil {
 					if gen, ours := markOf(l); ours && macOf(l) != gen.HostMAC() {
 						seen(gen, macOf(l))
 					}

@@ -283,7 +283,7 @@ func ensureProperty(o *Object, s nsHandle, l netlink.Link) error {
 	if p.have(l.Attrs()) == want {
 		return nil
 	}
-	if err := p.set(s.route, l, o.Step); err != nil {
+	if err := p.set(s.route.Handle, l, o.Step); err != nil {
 		return fmt.Errorf("set to %s: %w", want, err)
 	}
 	return nil

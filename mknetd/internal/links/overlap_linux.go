@@ -117,7 +117,7 @@ func free(bits int, taken []netip.Prefix) netip.Prefix {
 // call it before you make the endpoint's objects.
 func (h *Host) Conflict(ep endpoint.Endpoint, ranges []Range) error {
 	ranges = append(slices.Clone(ranges), Range{Prefix: ep.Subnet}) // the subnet of an IPAM plugin
-	s := nsHandle{route: h.route}
+	s := h.brief()
 	for _, addr := range []netip.Addr{ep.Address, ep.TransitPeer} {
 		if !addr.IsValid() { // pods have no transit address
 			continue

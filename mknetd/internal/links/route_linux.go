@@ -118,7 +118,7 @@ func unless(harmless, err error) error {
 
 // HasAddress reports whether addr is an address of the host now.
 func (h *Host) HasAddress(addr netip.Addr) (bool, error) {
-	r, err := nsHandle{route: h.route}.lookup(addr)
+	r, err := h.brief().lookup(addr)
 	return r != nil && r.Type == unix.RTN_LOCAL, err
 }
 

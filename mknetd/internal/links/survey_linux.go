@@ -151,7 +151,7 @@ func (h *Host) LinkGone(ep endpoint.Endpoint) bool {
 // LinkTaken returns ErrForeign if another link has the name of the endpoint's host
 // veth. Call it before you make the endpoint's objects.
 func (h *Host) LinkTaken(ep endpoint.Endpoint) error {
-	l, err := nsHandle{route: h.route}.find(ep.HostLink)
+	l, err := h.brief().find(ep.HostLink)
 	if err != nil || l == nil {
 		return err
 	}

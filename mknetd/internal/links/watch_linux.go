@@ -124,8 +124,8 @@ func judge(kind uint16, data []byte, endpoints map[int]watched) (foreign bool, l
 	var index int
 	switch kind {
 	case unix.RTM_NEWLINK, unix.RTM_DELLINK:
-		l, err := netlink.LinkDeserialize(nil, data)
-		if err != nil {
+		l := parseReport(data)
+		if l == nil {
 			return true, loser
 		}
 		a := l.Attrs()

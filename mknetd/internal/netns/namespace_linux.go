@@ -10,8 +10,6 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netlink/nl"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
@@ -23,9 +21,8 @@ import (
 // all other methods concurrently.
 type Namespace struct {
 	file  *os.File
-	route *netlink.Handle
-	raw   *nl.SocketHandle // for requests that route cannot make
-	inet  *os.File         // a socket for ioctls
+	route *Route
+	inet  *os.File // a socket for ioctls
 	id    endpoint.Namespace
 }
 
@@ -225,8 +222,8 @@ func setns(f *os.File) error {
 // Control calls f with the namespace's descriptor. Do not use it after f returns.
 func (n *Namespace) Control(f func(fd int) error) error { return fdpass.Control(n.file, f) }
 
-// Netlink returns a netlink handle inside the namespace. Close closes it.
-func (n *Namespace) Netlink() *netlink.Handle { return n.route }
+// Netlink returns netlink sockets inside the namespace. Close closes them.
+func (n *Namespace) Netlink() *Route { return n.route }
 
 // String returns the path or, without one, the inode.
 func (n *Namespace) String() string {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 )
 
@@ -26,6 +27,45 @@ func NewHandle() (*netlink.Handle, error) {
 		return nil, fmt.Errorf("netlink socket: set a time-out: %w", err)
 	}
 	return h, nil
+}
+
+// Route talks rtnetlink in one namespace. Its requests wait for each other.
+type Route struct {
+	*netlink.Handle
+	raw map[int]*nl.SocketHandle // for requests that the handle cannot make
+}
+
+// SocketPerRequest returns a Route whose requests do not wait for each other. Each of them
+// opens a socket in the calling thread's namespace, which costs more than most requests.
+func SocketPerRequest() *Route { return &Route{Handle: &netlink.Handle{}} }
+
+// OpenRoute opens sockets in the calling thread's namespace. Close them.
+func OpenRoute() (*Route, error) {
+	h, err := NewHandle()
+	if err != nil {
+		return nil, err
+	}
+	raw, err := nl.Subscribe(unix.NETLINK_ROUTE)
+	if err != nil {
+		h.Close()
+		return nil, fmt.Errorf("open a netlink socket: %w", err)
+	}
+	_ = raw.SetReceiveTimeout(&nl.SocketTimeoutTv) // it only stores the value
+	return &Route{h, map[int]*nl.SocketHandle{unix.NETLINK_ROUTE: {Socket: raw}}}, nil
+}
+
+// Execute sends a request and returns the replies.
+func (r *Route) Execute(req *nl.NetlinkRequest, replyType uint16) ([][]byte, error) {
+	req.Sockets = r.raw
+	return req.Execute(unix.NETLINK_ROUTE, replyType)
+}
+
+// Close closes the sockets.
+func (r *Route) Close() {
+	r.Handle.Close()
+	for _, s := range r.raw {
+		s.Close()
+	}
 }
 
 // dumpAttempts is how often Dump tries. The kernel interrupts a dump if links change

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"mknet/spec/fdpass"
@@ -21,32 +20,16 @@ func (n *Namespace) openSockets() error {
 	if n.id.Cookie, err = cookieOf(fd); err != nil {
 		return err
 	}
-	if n.route, err = NewHandle(); err != nil {
-		return err
-	}
-	raw, err := nl.Subscribe(unix.NETLINK_ROUTE)
-	if err != nil {
-		return fmt.Errorf("open a netlink socket: %w", err)
-	}
-	n.raw = &nl.SocketHandle{Socket: raw}
-	return raw.SetReceiveTimeout(&nl.SocketTimeoutTv)
+	n.route, err = OpenRoute()
+	return err
 }
 
 func (n *Namespace) closeSockets() {
 	if n.route != nil {
 		n.route.Close()
-		n.route = nil // a closed handle would use the host's namespace
-	}
-	if n.raw != nil {
-		n.raw.Close()
+		n.route = nil // closed sockets would use the host's namespace
 	}
 	n.inet.Close()
-}
-
-// Execute sends a request of rtnetlink inside the namespace.
-func (n *Namespace) Execute(req *nl.NetlinkRequest, replyType uint16) ([][]byte, error) {
-	req.Sockets = map[int]*nl.SocketHandle{unix.NETLINK_ROUTE: n.raw}
-	return req.Execute(unix.NETLINK_ROUTE, replyType)
 }
 
 // InetSocket calls f with an IPv4 socket of the namespace, for the ioctls of netdevice(7).
