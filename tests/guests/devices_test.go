@@ -135,3 +135,35 @@ func TestDELOfNothingStartsNoAuditOfManyEndpoints(t *testing.T) {
 		t.Errorf("%d audits after %d calls (%v)", audits, calls, err)
 	}
 }
+
+// udev may rename a device after the ADD.
+func TestRenamedDeviceIsStillGuarded(t *testing.T) {
+	n := node.New(t, "auditInterval: 1s")
+	w := boot(t, n, "netdev", "web", nil)
+	rename := func(from, to string) {
+		netlab.Eventually(t, node.Patience, func() error { // older kernels want it down, and mknetd sets it up again
+			_, err := netlab.Try("sh", "-ec", `ip link set $0 down; ip link set $0 name $1; ip link set $1 up`, from, to)
+			return err
+		})
+	}
+	rename("mk-web", "enx7")
+	t.Cleanup(func() { rename("enx7", "mk-web") })
+	netlab.Run(t, "ip", "link", "add", "mk-web", "up", "type", "veth")
+	defer netlab.Run(t, "ip", "link", "del", "mk-web")
+	netlab.MustPing(t, w.Namespace, netlab.InternetAddr)
+
+	nic, pass := xdpPass(t, "enx7")
+	must(t, netlink.LinkSetXdpFd(nic, pass.FD()))
+	netlab.Eventually(t, node.Patience, func() error { return withoutXDP(t, "enx7") })
+	netlab.Run(t, "sysctl", "net.ipv6.conf.enx7.disable_ipv6=0", "net.ipv6.conf.mk-web.disable_ipv6=0")
+	netlab.Eventually(t, node.Patience, func() error { return w.cni(t, n, "CHECK") })
+	contains(t, netlab.Run(t, "sysctl", "net.ipv6.conf.enx7.disable_ipv6", "net.ipv6.conf.mk-web.disable_ipv6"), "enx7.disable_ipv6 = 1", "mk-web.disable_ipv6 = 0")
+
+	must(t, n.Del(t, w.ep))
+	n.WaitDeleted(t, w.ep)
+	contains(t, netlab.Run(t, "tc", "filter", "show", "dev", "enx7", "ingress"), "mknet-closed")
+	if up := netlab.Run(t, "ip", "link", "show", "up"); strings.Contains(up, "enx7") || !strings.Contains(up, " mk-web@") {
+		t.Errorf("want the borrowed device down, and the one with its old name up:\n%s", up)
+	}
+	n.DoctorSilent(t)
+}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -91,13 +92,18 @@ func (h *Host) unrouted(index int) error {
 	return err
 }
 
-// borrowed finds a borrowed device; nil if it is gone.
-func (h *Host) borrowed(d endpoint.Device) (netlink.Link, error) {
-	l, err := nsHandle{route: h.route}.link(d.Name)
-	if l == nil || l.Attrs().Index != d.Index {
-		return nil, err
+// describeBorrowed finds the endpoint's device; nil if it is gone. A device from another
+// namespace may bring the same index, so a renamed one must have a filter of the endpoint.
+func (s nsHandle) describeBorrowed(ep endpoint.Endpoint) (netlink.Link, []byte, error) {
+	l, attributes, err := s.describeLink(linkRequest(ep.Device.Index))
+	if l == nil || l.Attrs().Name == ep.Device.Name {
+		return l, attributes, err
 	}
-	return l, nil
+	first, err := s.firstFilter(l, netlink.HANDLE_MIN_INGRESS)
+	if f, ok := first.(*netlink.BpfFilter); !ok || !strings.HasSuffix(f.Name, "-"+ep.Generation.Short()) {
+		return nil, nil, err
+	}
+	return l, attributes, nil
 }
 
 func (o *Object) onBorrowed() bool { return o.Where == inHost && o.Link == o.ep.Device.Name }

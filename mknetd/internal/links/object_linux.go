@@ -176,10 +176,16 @@ func (o *Object) device(s nsHandle) (netlink.Link, error) {
 	return l, nil
 }
 
-// read returns the device with the object's name, whoever owns it, and caches its sysctls.
-func (o *Object) read(s nsHandle) (netlink.Link, error) {
-	l, attributes, err := s.describeName(o.Link)
-	if l == nil || l.Attrs().Name != o.Link {
+// read returns the borrowed device, or the one with the object's name, whoever owns it. It
+// caches the device's sysctls.
+func (o *Object) read(s nsHandle) (l netlink.Link, err error) {
+	var attributes []byte
+	if o.onBorrowed() {
+		l, attributes, err = s.describeBorrowed(*o.ep)
+	} else if l, attributes, err = s.describeName(o.Link); l != nil && l.Attrs().Name != o.Link {
+		l = nil
+	}
+	if l == nil {
 		return nil, err
 	}
 	o.settings[[2]string{o.Where, o.Link}] = attributes
@@ -195,12 +201,7 @@ func (o *Object) required(s nsHandle) (netlink.Link, error) {
 	return l, err
 }
 
-func (o *Object) ours(l netlink.Link) bool {
-	if o.onBorrowed() {
-		return l.Attrs().Index == o.ep.Device.Index
-	}
-	return belongs(l, *o.ep)
-}
+func (o *Object) ours(l netlink.Link) bool { return o.onBorrowed() || belongs(l, *o.ep) }
 
 // belongs returns true if the link is one of the endpoint's, by its alias. If mknetd died
 // before it set the alias, type, name and MAC address decide.

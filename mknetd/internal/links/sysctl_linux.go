@@ -79,6 +79,11 @@ func (o *Object) right(value string) bool {
 	return value == o.Value || o.Shared && value != "0"
 }
 
+// pathOn is Path with the device's current name, because a borrowed one may get another.
+func (o *Object) pathOn(l netlink.Link) string {
+	return filepath.Join(o.Path, "../..", l.Attrs().Name, filepath.Base(o.Path))
+}
+
 func ensureSysctl(o *Object, s nsHandle, l netlink.Link) error {
 	if o.Shared {
 		if problems, err := checkSysctl(o, s, l); err != nil || len(problems) == 0 {
@@ -92,7 +97,7 @@ func ensureSysctl(o *Object, s nsHandle, l netlink.Link) error {
 	if s.ns != nil {
 		write = s.ns.WriteSysctl
 	}
-	err := write(o.Path, o.Value)
+	err := write(o.pathOn(l), o.Value)
 	if o.Optional {
 		return unless(fs.ErrNotExist, err)
 	}
@@ -106,7 +111,7 @@ func checkSysctl(o *Object, s nsHandle, l netlink.Link) ([]string, error) {
 	case have == "":
 		return []string{"missing"}, nil
 	case !o.right(have):
-		read := func() error { _, err := readSysctl(o.Path); return err }
+		read := func() error { _, err := readSysctl(o.pathOn(l)); return err }
 		if o.Optional && errors.Is(s.do(read), fs.ErrNotExist) { // ensureSysctl cannot set it
 			return nil, nil
 		}

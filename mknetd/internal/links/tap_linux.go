@@ -50,7 +50,7 @@ func createTAP(tap endpoint.TAP, mark func() error) error {
 func (h *Host) HasCarrier(ep endpoint.Endpoint, ns *netns.Namespace) (up bool, err error) {
 	var l netlink.Link
 	if ep.Mode.Wiring() == endpoint.ByDevice {
-		l, err = h.borrowed(ep.Device)
+		l, _, err = h.brief().describeBorrowed(ep)
 	} else {
 		l, err = h.at(inNS, ns).link(ep.ChildLink())
 	}
