@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -16,7 +17,7 @@ func atMost(bound float64) report.Goal { return report.Goal{AtMost: true, Bound:
 // benchNode runs the parts of `make bench-node`. It goes on after an error, because the
 // other parts take minutes.
 func benchNode(o options) (all report.Figures, err error) {
-	parts := map[string]func(options) (report.Figures, error){"calls": podCalls.run, "gbit": benchTAP, "full": benchFull}
+	parts := map[string]func(options) (report.Figures, error){"calls": benchCalls, "gbit": benchTAP, "full": benchFull}
 	if slices.ContainsFunc(o.parts, func(name string) bool { return parts[name] == nil }) || o.size < fillSteps {
 		return nil, fmt.Errorf("-parts takes calls, gbit and full, and -size at least %d", fillSteps)
 	}
@@ -24,6 +25,10 @@ func benchNode(o options) (all report.Figures, err error) {
 		_ = os.Unsetenv(name)
 	}
 	o.policy = true
+	if o.bin, err = install(o.bin, "mk-cni", "mknetd", "ptp", "host-local"); err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(o.bin)
 	for _, name := range o.parts {
 		figures, failed := parts[name](o)
 		all = append(all, figures...)
@@ -32,15 +37,36 @@ func benchNode(o options) (all report.Figures, err error) {
 	return all, err
 }
 
+// install copies programs into a new folder. A program starts several percent faster or
+// slower, depending on how its pages came into the page cache: from the linker, the disk or a copy.
+func install(from string, programs ...string) (string, error) {
+	to, err := os.MkdirTemp(from, "installed-")
+	if err != nil {
+		return "", err
+	}
+	for _, name := range programs {
+		if _, err := netlab.Try("install", filepath.Join(from, name), to); err != nil {
+			return "", errors.Join(err, os.RemoveAll(to))
+		}
+	}
+	return to, nil
+}
+
 // finer returns options for a goal within a few percent: more rounds, and shorter ones.
 func (o options) finer() options {
 	o.rounds, o.window = 5*o.rounds, o.window/2
 	return o
 }
 
+// benchCalls takes more rounds, because the machine's speed changes between two of them.
+func benchCalls(o options) (report.Figures, error) {
+	o.rounds *= 3
+	return podCalls.run(o)
+}
+
 func benchTAP(o options) (figures report.Figures, err error) {
-	kinds := []string{tap, ptp}
-	rounds, err := o.finer().measureNodes(kinds, 0, "streams")
+	kinds := []string{tap, unchecked, ptp}
+	rounds, err := o.finer().finer().measureNodes(kinds, 0, "streams")
 	figures.Compare(rounds, "TCP through a TAP", ptp, kinds, []report.Column{
 		{Measure: "stream-cpu", Head: "cpu s/Gbit", Format: "%.4f", Unit: "s/Gbit", Compare: true},
 		{Measure: "stream", Head: "Gbit/s", Format: "%.1f", Unit: "Gbit/s"},

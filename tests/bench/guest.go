@@ -19,6 +19,19 @@ import (
 
 const guestMAC = "06:00:00:00:00:02"
 
+var tapList = []map[string]any{{"type": "mk-cni", "mode": "tap", "runtimeConfig": map[string]any{"mac": guestMAC}}}
+
+// removeChecks stops mknetd, and removes its programs and all its rules except NAT.
+func removeChecks(n *node) error {
+	if err := n.daemon.Stop(); err != nil {
+		return err
+	}
+	_, err := netlab.Try("sh", "-ec", `
+		for table in mknet raw filter security; do nft delete table ip $table; done
+		for link in /sys/class/net/mkv*; do tc qdisc del dev "${link##*/}" clsact; done`)
+	return err
+}
+
 // boot gives the newest endpoint a workload, because its rules are the last of their chains.
 // A namespace plays a guest's kernel, and a process its VMM or its shim.
 func (n *node) boot() error {

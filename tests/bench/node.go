@@ -40,6 +40,8 @@ const (
 	child  = "child"
 	tap    = "tap"
 	ptp    = "ptp"
+
+	unchecked = "tap-unchecked" // without firewall and policy: what the wiring alone costs
 )
 
 const subnet = "10.88.0.0/16" // of all pods
@@ -49,7 +51,8 @@ var podKinds = []kind{
 	{name: kernel},
 	{name: mknet, list: []map[string]any{{"type": "mk-cni", "mode": "veth", "ipMasq": true}}},
 	{name: child, list: []map[string]any{{"type": "mk-cni"}}},
-	{name: tap, list: []map[string]any{{"type": "mk-cni", "mode": "tap", "runtimeConfig": map[string]any{"mac": guestMAC}}}},
+	{name: tap, list: tapList},
+	{name: unchecked, list: tapList, after: removeChecks},
 	{name: ptp, list: reference("ptp", "iptables")[:1]},
 	{name: "ptp-iptables", list: reference("ptp", "iptables")},
 	{name: "ptp-nftables", list: reference("ptp", "nftables")},
