@@ -92,11 +92,11 @@ func checkDeferred(_ context.Context, n *Node) []Finding {
 
 // checkObjects groups differences by cause. For example, flushed rules are one finding,
 // and so is a missing namespace with all its objects.
-func checkObjects(ctx context.Context, n *Node) []Finding {
+func checkObjects(_ context.Context, n *Node) []Finding {
 	if n.daemonErr != nil {
 		return nil
 	}
-	all, err := n.settledDifferences(ctx)
+	all, err := n.differences()
 	if err != nil {
 		return one("kernel and records cannot be compared: "+err.Error(), "journalctl -u mknetd says why")
 	}

@@ -5,6 +5,7 @@ package doctor
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -40,6 +41,9 @@ type Node struct {
 	endpoints []endpoint.Endpoint
 	egress    func() (links.Egress, error) // lists all links and routes, so only once
 	denials   func() []firewall.Denial
+
+	differences func() (api.Differences, error)
+	ofHost      map[netip.Addr]bool // see asksHost
 }
 
 // New returns a node with the usual folders.
@@ -84,6 +88,8 @@ func Names() (names []string) {
 	return names
 }
 
+const checkLimit = time.Minute
+
 // Run runs all checks, or only the named ones.
 func (n *Node) Run(ctx context.Context, only ...string) ([]Finding, error) {
 	for _, name := range only {
@@ -94,16 +100,25 @@ func (n *Node) Run(ctx context.Context, only ...string) ([]Finding, error) {
 	n.egress = sync.OnceValues(func() (links.Egress, error) { return links.New().Egress(n.Config.Egress) })
 	n.denials = sync.OnceValue(func() []firewall.Denial {
 		egress, _ := n.egress() // checkHealth reports a missing egress
-		return firewall.Denials(ctx, egress.Names(), n.endpoints, asksHost)
+		return firewall.Denials(ctx, egress.Names(), n.endpoints, n.asksHost)
 	})
 	n.ask(ctx)
 	defer n.client.Close()
+	n.ofHost = map[netip.Addr]bool{}
+	n.differences = sync.OnceValues(func() (api.Differences, error) {
+		ctx, cancel := context.WithTimeout(ctx, checkLimit)
+		defer cancel()
+		return n.settledDifferences(ctx)
+	})
+	if len(only) == 0 && n.daemonErr == nil { // on a full node mknetd needs seconds, which the other checks can use
+		go func() { _, _ = n.differences() }()
+	}
 	found := []Finding{}
 	for _, c := range checks {
 		if len(only) > 0 && !slices.Contains(only, c.name) {
 			continue
 		}
-		checking, cancel := context.WithTimeout(ctx, time.Minute)
+		checking, cancel := context.WithTimeout(ctx, checkLimit)
 		for _, f := range c.run(checking, n) {
 			f.Check, f.Do = c.name, adviceForPod(f.Do)
 			found = append(found, f)

@@ -43,13 +43,15 @@ func checkDenials(ctx context.Context, n *Node) (found []Finding) {
 }
 
 // asksHost returns true if a DNS server of the endpoint is an address of the host.
-func asksHost(ep endpoint.Endpoint) bool {
+func (n *Node) asksHost(ep endpoint.Endpoint) bool {
 	return slices.ContainsFunc(ep.DNS.Nameservers, func(server string) bool {
 		addr, err := netip.ParseAddr(server)
 		if err != nil || addr.IsLoopback() {
 			return false
 		}
-		local, _ := links.New().HasAddress(addr) // false after an error
-		return local
+		if _, known := n.ofHost[addr]; !known {
+			n.ofHost[addr], _ = links.New().HasAddress(addr) // false after an error
+		}
+		return n.ofHost[addr]
 	})
 }

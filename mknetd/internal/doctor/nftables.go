@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/datapath"
@@ -42,7 +41,7 @@ func checkNFTables(_ context.Context, n *Node) (found []Finding) {
 		{
 			nft.Input,
 			nft.Packet{Protocol: unix.IPPROTO_UDP, Port: 53},
-			func(ep endpoint.Endpoint) bool { return !slices.Contains(named, ep.Address) && asksHost(ep) },
+			func(ep endpoint.Endpoint) bool { return !slices.Contains(named, ep.Address) && n.asksHost(ep) },
 			"the DNS queries of %s to this host", "accept UDP and TCP port 53 from its pool",
 		},
 	} {
@@ -52,15 +51,21 @@ func checkNFTables(_ context.Context, n *Node) (found []Finding) {
 }
 
 func (n *Node) refusals(need need) (found []Finding) {
+	socket, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return one("the nftables chains cannot be checked: "+err.Error(), "run doctor again")
+	}
+	defer unix.Close(socket)
 	var senders []endpoint.Endpoint
 	var packets []nft.Packet
 	for _, ep := range n.endpoints {
 		if !need.has(ep) {
 			continue
 		}
-		if link, err := netlink.LinkByName(ep.HostLink); err == nil { // checkObjects reports a missing one
+		// By netlink the kernel would search the IDs of all namespaces for each veth.
+		if req, err := unix.NewIfreq(ep.HostLink); err == nil && unix.IoctlIfreq(socket, unix.SIOCGIFINDEX, req) == nil { // checkObjects reports a missing link
 			p := need.packet
-			p.Link, p.LinkIndex, p.Source = ep.HostLink, link.Attrs().Index, ep.Address
+			p.Link, p.LinkIndex, p.Source = ep.HostLink, int(req.Uint32()), ep.Address
 			senders, packets = append(senders, ep), append(packets, p)
 		}
 	}
