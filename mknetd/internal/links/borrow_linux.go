@@ -93,10 +93,12 @@ func (h *Host) unrouted(index int) error {
 }
 
 // describeBorrowed finds the endpoint's device; nil if it is gone. A device from another
-// namespace may bring the same index, so a renamed one must have a filter of the endpoint.
+// namespace may bring the same index, so a renamed one must have its MAC address of the ADD,
+// which the gateway has too, or a filter of the endpoint. The filter alone would not do: a
+// device that has lost it is open, and must be found.
 func (s nsHandle) describeBorrowed(ep endpoint.Endpoint) (netlink.Link, []byte, error) {
 	l, attributes, err := s.describeLink(linkRequest(ep.Device.Index))
-	if l == nil || l.Attrs().Name == ep.Device.Name {
+	if l == nil || l.Attrs().Name == ep.Device.Name || macOf(l) == ep.Guest.GatewayMAC {
 		return l, attributes, err
 	}
 	first, err := s.firstFilter(l, netlink.HANDLE_MIN_INGRESS)
