@@ -97,19 +97,29 @@ func (e *Events) add(r slog.Record) {
 
 // List returns the events after the given one, and a channel that the next event closes.
 func (e *Events) List(after api.EventsAfter) (api.EventList, <-chan struct{}) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
 	if after.Instance != e.instance {
 		after.Seq = 0
 	}
-	first := max(after.Seq, e.last-uint64(len(e.ring)))
-	list := api.EventList{Instance: e.instance, Lost: first - after.Seq}
-	for n := first; n < e.last; n++ {
-		ev := eventOf(e.ring[n%keptEvents])
-		ev.Instance, ev.Seq = e.instance, n+1
+	skipped, records, added := e.since(after.Seq)
+	list := api.EventList{Instance: e.instance, Lost: skipped - after.Seq}
+	for i, r := range records { // without the lock, which every ADD needs
+		ev := eventOf(r)
+		ev.Instance, ev.Seq = e.instance, skipped+uint64(i)+1
 		list.Events = append(list.Events, ev)
 	}
-	return list, e.added
+	return list, added
+}
+
+// since copies the kept records after event seq. skipped is the number of events before them.
+func (e *Events) since(seq uint64) (skipped uint64, records []slog.Record, added <-chan struct{}) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	skipped = max(seq, e.last-uint64(len(e.ring)))
+	records = make([]slog.Record, 0, e.last-min(skipped, e.last))
+	for n := skipped; n < e.last; n++ {
+		records = append(records, e.ring[n%keptEvents])
+	}
+	return skipped, records, e.added
 }
 
 // Follow sends past and new events until ctx ends or send fails.
