@@ -1,6 +1,7 @@
 package forwarder
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -68,9 +69,18 @@ func TestFailover(t *testing.T) {
 			t.Run(network+"/"+want.String(), func(t *testing.T) {
 				conn := connect(t, network, servers...)
 				for range 20 {
-					if got, err := netlab.AskDNS(conn, netlab.DNSQuery("a.test", dns.TypeA)); err != nil || got[0].RCode != want {
-						t.Fatalf("got %v, %v", got, err)
-					}
+					netlab.Eventually(t, time.Minute, func() error {
+						begin := time.Now()
+						got, err := netlab.AskDNS(conn, netlab.DNSQuery("a.test", dns.TypeA))
+						if err == nil && got[0].RCode == want {
+							return nil
+						}
+						// Only after this time may a refusal win over a server that is late.
+						if time.Since(begin) < QueryTime/4 {
+							t.Fatalf("got %v, %v", got, err)
+						}
+						return errors.Join(fmt.Errorf("got %v", got), err)
+					})
 				}
 			})
 		}
@@ -82,24 +92,39 @@ func TestFailover(t *testing.T) {
 
 // The second server is a public one, which does not know the site's own names.
 func TestFirstServerStaysFirst(t *testing.T) {
+	first := func(q, r *dns.Message) bool {
+		if netlab.DNSName(q) == "broken.test" {
+			r.RCode = dns.RCodeServerFailure
+			return true
+		}
+		return everyName(q, r)
+	}
 	for _, network := range []string{"udp", "tcp"} {
-		t.Run(network, func(t *testing.T) {
-			first := func(q, r *dns.Message) bool {
-				if netlab.DNSName(q) == "broken.test" {
-					r.RCode = dns.RCodeServerFailure
-					return true
+		// A first server that needs retryTime rightly loses its place, so a slow round proves nothing.
+		netlab.Eventually(t, time.Minute, func() (slow error) {
+			t.Run(network, func(t *testing.T) {
+				conn := connect(t, network, first, netlab.DNSZone(0, func(string) []string { return nil }))
+				begin := time.Now()
+				if got, err := netlab.AskDNS(conn, netlab.DNSQuery("broken.test", dns.TypeA)); err != nil || got[0].RCode != dns.RCodeNameError {
+					if slow = slowerThanRetry(begin); slow == nil {
+						t.Errorf("got %v, %v; want the second server's reply", got, err)
+					}
+				} else if got, err := netlab.AskDNS(conn, netlab.DNSQuery("own.test", dns.TypeA)); err != nil || len(got[0].Answers) != 1 {
+					if slow = slowerThanRetry(begin); slow == nil {
+						t.Errorf("after one SERVFAIL of the first server: %v, %v", got, err)
+					}
 				}
-				return everyName(q, r)
-			}
-			conn := connect(t, network, first, netlab.DNSZone(0, func(string) []string { return nil }))
-			if got, err := netlab.AskDNS(conn, netlab.DNSQuery("broken.test", dns.TypeA)); err != nil || got[0].RCode != dns.RCodeNameError {
-				t.Fatalf("got %v, %v; want the second server's reply", got, err)
-			}
-			if got, err := netlab.AskDNS(conn, netlab.DNSQuery("own.test", dns.TypeA)); err != nil || len(got[0].Answers) != 1 {
-				t.Errorf("after one SERVFAIL of the first server: %v, %v", got, err)
-			}
+			})
+			return slow
 		})
 	}
+}
+
+func slowerThanRetry(begin time.Time) error {
+	if took := time.Since(begin); took >= retryTime {
+		return fmt.Errorf("a wrong reply after %s", took)
+	}
+	return nil
 }
 
 func TestSilentServerReturnsToItsPlace(t *testing.T) {
