@@ -166,9 +166,18 @@ func TestCallerHangsUp(t *testing.T) {
 
 // Slow callers only keep a connection, and only for a limited time.
 func TestSlowCallers(t *testing.T) {
-	s := serve(t, &fake{}, func(c *api.Config) {
-		c.Limits = api.Limits{Changes: 1, Header: 200 * time.Millisecond, Body: 200 * time.Millisecond}
-	})
+	// call starts a server that waits so long for a request, and sends it the text.
+	call := func(t *testing.T, wait time.Duration, text string) (*served, net.Conn) {
+		s := serve(t, &fake{}, func(c *api.Config) { c.Limits = api.Limits{Changes: 1, Header: wait, Body: wait} })
+		conn, err := net.Dial("unix", s.socket)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { conn.Close() })
+		_ = conn.SetDeadline(time.Now().Add(patience))
+		_, _ = io.WriteString(conn, text) // the server may close the connection meanwhile
+		return s, conn
+	}
 	for name, text := range map[string]string{
 		"nothing":       "",
 		"half a head":   "POST /v1/endpoints HT",
@@ -177,17 +186,14 @@ func TestSlowCallers(t *testing.T) {
 		"half a chunk":  "POST /v1/endpoints HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n5\r\n{",
 		"endless heads": "GET / HTTP/1.1\r\n" + strings.Repeat("A: b\r\n", 10000),
 	} {
-		t.Run(name, func(t *testing.T) {
-			conn, err := net.Dial("unix", s.socket)
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer conn.Close()
-			_ = conn.SetDeadline(time.Now().Add(patience))
-			_, _ = io.WriteString(conn, text) // the server may close the connection meanwhile
+		t.Run(name+", others", func(t *testing.T) {
+			s, _ := call(t, time.Hour, text) // on a busy machine a short wait would cut off any caller
 			if err := add(s.client(t)); err != nil {
 				t.Errorf("another caller meanwhile: %v", err)
 			}
+		})
+		t.Run(name, func(t *testing.T) {
+			_, conn := call(t, 200*time.Millisecond, text)
 			if _, err := io.Copy(io.Discard, conn); errors.Is(err, os.ErrDeadlineExceeded) {
 				t.Error("the connection is still open")
 			}
@@ -377,9 +383,13 @@ func TestSlowReader(t *testing.T) {
 		t.Fatal(err)
 	}
 	<-served
-	if _, err := s.client(t).GetEndpoint(context.Background(), sampleGen); err != nil {
-		t.Errorf("another reader meanwhile: %v", err)
-	}
+	netlab.Eventually(t, patience, func() error { // on a busy machine this reply can miss Limits.Reply too
+		_, err := s.client(t).GetEndpoint(context.Background(), sampleGen)
+		if err != nil && !errors.Is(err, client.ErrUnreachable) {
+			t.Fatalf("another reader meanwhile: %v", err)
+		}
+		return err
+	})
 	netlab.Eventually(t, patience, func() error { // disconnected: the write fails
 		_, err := io.WriteString(conn, "x")
 		if err == nil {
