@@ -299,8 +299,9 @@ func TestHeldLock(t *testing.T) {
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
 		t.Fatal(err)
 	}
-	var wg sync.WaitGroup
+	var wg, adds sync.WaitGroup
 	for i := range 6 {
+		adds.Add(1)
 		wg.Go(func() {
 			ep := testEndpoint(endpoint.NewGeneration(), uint32(i))
 			short, cancel := context.WithTimeout(ctx(t), time.Duration(i+1)*time.Second)
@@ -308,12 +309,14 @@ func TestHeldLock(t *testing.T) {
 			if err := l.fw.Add(short, ep); err == nil {
 				t.Error("an ADD worked under the lock")
 			}
+			adds.Done()
 			if err := l.fw.Remove(ctx(t), ep.Generation); err != nil && !errors.Is(err, ErrBusy) {
 				t.Error(err)
 			}
 		})
 	}
 	time.Sleep(7 * time.Second)
+	adds.Wait() // one that has begun late still has time left
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_UN); err != nil {
 		t.Fatal(err)
 	}
