@@ -2,6 +2,7 @@ package datapath
 
 import (
 	"encoding/binary"
+	"fmt"
 	"net/netip"
 	"slices"
 	"testing"
@@ -12,6 +13,7 @@ import (
 	"mknet/mknetd/internal/datapath/bpf"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
+	"mknet/tests/netlab"
 )
 
 const (
@@ -289,24 +291,31 @@ func TestTimeouts(t *testing.T) {
 		{"TCP closing", protoTCP, segment(5, 80, ackFlag|finFlag, 1, 1, 9, 0), segment(80, 5, ackFlag, 1, 1, 9, 0), time.Minute},
 	} {
 		for _, late := range []bool{false, true} {
-			l.forget()
-			if !l.out(peerAddr, c.proto, c.there) {
-				t.Fatalf("%s: dropped", c.name)
-			}
-			age := c.ttl - 2*time.Second
+			const margin = 2 * time.Second
+			age := c.ttl - margin
 			if late {
 				age = c.ttl + time.Second
 			}
-			l.age(int64(age))
-			if got := l.in(peerAddr, c.proto, c.back); got == late {
-				t.Errorf("%s after %s: passes %t", c.name, age, got)
-			}
-			if !late { // both directions were renewed
-				l.age(int64(age))
-				if !l.out(peerAddr, c.proto, c.there) || !l.in(peerAddr, c.proto, c.back) {
-					t.Errorf("%s: was not refreshed", c.name)
+			netlab.Eventually(t, patience, func() (err error) {
+				l.forget()
+				begin := time.Now()
+				if !l.out(peerAddr, c.proto, c.there) {
+					t.Fatalf("%s: dropped", c.name)
 				}
-			}
+				l.age(int64(age))
+				if got := l.in(peerAddr, c.proto, c.back); got == late {
+					err = fmt.Errorf("%s after %s: passes %t", c.name, age, got)
+				} else if !late { // both directions were renewed
+					l.age(int64(age))
+					if !l.out(peerAddr, c.proto, c.there) || !l.in(peerAddr, c.proto, c.back) {
+						err = fmt.Errorf("%s: was not refreshed", c.name)
+					}
+				}
+				if err != nil && time.Since(begin) < margin/2 { // else real time may have used up the margin
+					t.Fatal(err)
+				}
+				return err
+			})
 		}
 	}
 }
