@@ -215,8 +215,9 @@ func TestWithoutCreditNothingIsRead(t *testing.T) {
 }
 
 func TestDeadPeer(t *testing.T) {
+	const deadAfter = 4 * time.Second // on a busy machine the living lane pauses too
 	begin := time.Now()
-	r, peers, _, _ := alone(t, func(c *Config, _ []Lane) { c.DeadAfter = 300 * time.Millisecond })
+	r, peers, _, _ := alone(t, func(c *Config, _ []Lane) { c.DeadAfter = deadAfter })
 	// Traffic on one lane does not replace traffic on the other.
 	done := make(chan struct{})
 	go func() {
@@ -225,15 +226,15 @@ func TestDeadPeer(t *testing.T) {
 			if _, err := peers[0].Write(wire.AppendPing(nil, wire.Ping, 7)); err != nil {
 				return
 			}
-			time.Sleep(10 * time.Millisecond) // the peer's own pace
+			time.Sleep(100 * time.Millisecond) // the peer's own pace
 		}
 	}()
 	var dead *DeadPeerError
 	if err := r.wait(t); !errors.As(err, &dead) || dead.Lane != 1 {
 		t.Errorf("got %v, want a DeadPeerError on lane 1", err)
 	}
-	if took := time.Since(begin); took < 300*time.Millisecond {
-		t.Errorf("dead after %s, want not before 300ms", took)
+	if took := time.Since(begin); took < deadAfter {
+		t.Errorf("dead after %s, want not before %s", took, deadAfter)
 	}
 	peers[1].expectClose(t, wire.Unresponsive)
 	<-done

@@ -90,7 +90,7 @@ func TestReplayAchievesNothing(t *testing.T) {
 // No byte of the handshake can be changed, in either direction.
 func TestChangedByteEndsTheHandshake(t *testing.T) {
 	l, dial := unixListener(t)
-	a := startAgent(t, l, func(s *Server, _ *recorder) { s.Timeout = 2 * time.Second })
+	a := startAgent(t, l, nil)
 	live, sent := record(t, dial)
 	wait(t, "session", a.running)
 	_ = live.Close()

@@ -289,12 +289,16 @@ func TestSteering(t *testing.T) {
 	receive(t, q[pump.LaneBulk], "10.9.0.2", 22)
 
 	// A TCP SYN is bulk.
-	ns.Do(t, func() {
-		d := net.Dialer{Timeout: time.Second} // Go sends no SYN if the time has passed before
-		if c, err := d.Dial("tcp4", "10.9.0.2:80"); err == nil {
-			c.Close()
+	if err := within(t, ns, func() error { // a Dial sends no SYN if its time has passed before
+		fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
+		if err != nil {
+			return err
 		}
-	})
+		defer unix.Close(fd)
+		return unix.Connect(fd, &unix.SockaddrInet4{Addr: [4]byte{10, 9, 0, 2}, Port: 80})
+	}); !errors.Is(err, unix.EINPROGRESS) {
+		t.Fatalf("connect: %v", err)
+	}
 	if err := q[0].SetDeadline(time.Now().Add(20 * time.Second)); err != nil {
 		t.Fatal(err)
 	}
