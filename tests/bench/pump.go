@@ -248,8 +248,8 @@ var pingTime = regexp.MustCompile(`time=([\d.]+) ms`)
 // ping returns the sorted round trips in microseconds, and the share of lost pings.
 func (l *lab) ping(window, every time.Duration) (rtts []float64, loss float64, err error) {
 	count := max(int(window/every), 10)
-	// Status 1 means lost pings, which is a result and no error.
-	out, err := netlab.TryIn("/run/netns/"+near, "ping", "-n", "-W", "1", "-c", strconv.Itoa(count), "-i", fmt.Sprint(every.Seconds()), l.to)
+	// Status 1 means lost pings, which is a result and no error. -W counts only until the first reply.
+	out, err := netlab.TryIn("/run/netns/"+near, "ping", "-n", "-W", fmt.Sprint(side.Patience.Seconds()), "-c", strconv.Itoa(count), "-i", fmt.Sprint(every.Seconds()), l.to)
 	for _, m := range pingTime.FindAllStringSubmatch(out, -1) {
 		ms, _ := strconv.ParseFloat(m[1], 64)
 		rtts = append(rtts, 1000*ms)

@@ -53,8 +53,9 @@ func TestAgentAndShimRestart(t *testing.T) {
 	if err := child.Shim.Stop(); err != nil { // reports the last counters
 		t.Errorf("mk-shim's orderly end: %v", err)
 	}
+	seen := book.stop(t) // first, because mknetd may take the last report after the shim's end
 	end := counters(t, n, ep)
-	if below := end.Below(book.stop(t)); below != "" || end.Sessions < 4 || end.RxPackets == 0 {
+	if below := end.Below(seen); below != "" || end.Sessions < 4 || end.RxPackets == 0 {
 		t.Errorf("mknetd has %+v at the end, want the sum of all shims (%s)", end, below)
 	}
 }
