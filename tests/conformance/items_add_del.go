@@ -43,6 +43,7 @@ var parameterItems = []item{
 		for _, a.id = range []string{"A", "0.b_c-d", strings.Repeat("0123456789abcdef", 4)} {
 			p.ok("ADD", a, "with container ID "+a.id)
 			p.ok("DEL", a, "with container ID "+a.id)
+			p.unchanged(a, links, "DEL with container ID "+a.id) // a slow one ends later, and the next ADD needs the name
 		}
 	}},
 	{"an unusable CNI_IFNAME is an error", "", func(p *probe) {

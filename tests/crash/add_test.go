@@ -56,6 +56,7 @@ func killDuringADD(t *testing.T, config map[string]any, few func(visits []string
 			t.Fatal(err)
 		}
 	}
+	waitForDELs(t, n)
 	n.Kill(t)
 	trace := filepath.Join(n.Dir, "trace")
 	n.Start(t, "MKNET_CRASH_TRACE="+trace)
@@ -81,6 +82,7 @@ func killDuringADD(t *testing.T, config map[string]any, few func(visits []string
 	if err := call("DEL"); err != nil {
 		t.Fatal(err)
 	}
+	waitForDELs(t, n)
 	n.Kill(t)
 	if os.Getenv("MKNET_CRASH_WALK") != "all" {
 		visits = few(visits)

@@ -187,6 +187,7 @@ func (r *runtime) judge(t *testing.T, o *outcome) {
 				o.fault(clean, "DEL of %s: %v", container, err)
 			}
 		}
+		r.settle(t)
 		r.filesGone(t, o)
 	})
 }
@@ -196,13 +197,20 @@ func (r *runtime) settle(t *testing.T) {
 	t.Helper()
 	r.reach(t)
 	defer r.unreach(t)
+	waitForDELs(t, r.n)
+}
+
+// waitForDELs waits until no DEL is at work or queued. mk-cni queues one that takes long, and
+// reports it as done.
+func waitForDELs(t *testing.T, n *node.Node) {
+	t.Helper()
 	netlab.Eventually(t, node.Patience, func() error {
-		for _, ep := range r.n.List(t) {
+		for _, ep := range n.List(t) {
 			if ep.State != endpoint.Ready {
 				return fmt.Errorf("endpoint %s is %s", ep.Attachment, ep.State)
 			}
 		}
-		q, err := delqueue.Open(r.n.DeferredDir, false)
+		q, err := delqueue.Open(n.DeferredDir, false)
 		if errors.Is(err, os.ErrNotExist) {
 			return nil
 		}

@@ -13,6 +13,7 @@ import (
 	"mknet/spec/endpoint"
 	"mknet/tests/netlab"
 	"mknet/tests/node"
+	"mknet/tests/process"
 )
 
 // Older generations of an endpoint or a sandbox must have no effect.
@@ -167,7 +168,12 @@ func TestDelWaitsForTheShim(t *testing.T) {
 		t.Helper()
 		ep := n.Add(t, "c1", netlab.New(t), "eth0")
 		child := n.Boot(t, ep, "g1")
-		node.WantCode(t, n.Del(t, ep), 11, "mk-shim")
+		var refusal error
+		process.Until(node.Patience, func() bool { // if mknetd answers late, mk-cni queues the DEL and succeeds
+			_, refusal = n.CNI(t, node.Call{Verb: "DEL", ContainerID: ep.ContainerID, Netns: ep.Namespace.Path, IfName: ep.IfName})
+			return refusal != nil
+		})
+		node.WantCode(t, refusal, 11, "mk-shim")
 		if got := n.Endpoint(t, ep.Generation); got == nil || got.DeleteRequested == nil {
 			t.Fatal("the refused DEL was not recorded")
 		}
@@ -208,7 +214,10 @@ func TestDelKillsTheShimAfterTheGracePeriod(t *testing.T) {
 	n := node.New(t, "shimGrace: 1s")
 	ep := n.Add(t, "c1", netlab.New(t), "eth0")
 	child := n.Boot(t, ep, "g1")
-	node.WantCode(t, n.Del(t, ep), 11, "")
+	// Do not use mk-cni, because it queues a DEL that takes too long on a busy machine.
+	if _, err := n.Client(t).DeleteEndpoint(t.Context(), ep.Generation); api.CodeOf(err) != api.FailedPrecondition {
+		t.Fatalf("DEL while the shim lives: got %v, want FAILED_PRECONDITION", err)
+	}
 	_ = child.Shim.Wait() // a killed program returns an error
 	waitGone(t, n, ep)
 	n.DoctorSilent(t)

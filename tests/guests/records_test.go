@@ -41,6 +41,7 @@ func TestUnusableRecordsOfGuests(t *testing.T) {
 	for _, w := range all {
 		w.stop()
 		must(t, w.cni(t, n, "DEL"))
+		n.WaitDeleted(t, w.ep)
 		node.Gone(t, w.ep)
 	}
 	contains(t, netlab.Run(t, "tc", "filter", "show", "dev", "mk-netdev", "ingress"), "mknet-closed")
