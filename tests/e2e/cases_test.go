@@ -133,9 +133,18 @@ func reboot(t *testing.T) {
 func flush(t *testing.T) {
 	t.Helper()
 	for _, table := range []string{"raw", "security", "nat", "filter"} {
-		netlab.Run(t, "iptables", "-t", table, "-F")
-		netlab.Run(t, "iptables", "-t", table, "-X")
+		changeTable(t, table, "-F", "-X")
 	}
+}
+
+// changeTable runs iptables commands in one step. Between two steps mknetd could repair a chain,
+// and the kernel deletes only an empty one.
+func changeTable(t *testing.T, table string, commands ...string) {
+	t.Helper()
+	netlab.Eventually(t, node.Patience, func() error { // iptables gives up if a repair crosses it
+		_, err := netlab.Try("sh", "-c", `printf '%s\n' "$@" COMMIT | iptables-restore --wait --noflush`, "sh", "*"+table, strings.Join(commands, "\n"))
+		return err
+	})
 }
 
 // anotherBoot gives the host another boot ID until the test ends.
@@ -162,6 +171,7 @@ func daemonAway(t *testing.T, n *node.Node) {
 	for i := range 3 {
 		eps = append(eps, n.Add(t, fmt.Sprintf("c%d", i), netlab.New(t), "eth0"))
 	}
+	allReplayed(t, n, node.Patience) // slow DELs of earlier parts
 	n.Stop(t)
 	del := func(i int, socket string) {
 		t.Helper()
@@ -219,31 +229,29 @@ func manyCalls(t *testing.T, n *node.Node) {
 		})
 	}
 	wg.Wait()
-	tasks, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/ns/net", n.DaemonPID()))
-	if err != nil || len(tasks) == 0 {
-		t.Fatalf("no threads: %v", err)
-	}
+	noRecords(t, n) // a DEL may be in the queue
 	host, err := os.Readlink("/proc/self/ns/net")
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, task := range tasks {
-		if ns, err := os.Readlink(task); err == nil && ns != host {
-			t.Errorf("%s is in %s, the host is %s", task, ns, host)
+	netlab.Eventually(t, node.Patience, func() error { // a thread may enter a namespace, but must not stay
+		tasks, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/ns/net", n.DaemonPID()))
+		if err != nil || len(tasks) == 0 {
+			t.Fatalf("no threads: %v", err)
 		}
-	}
+		for _, task := range tasks {
+			if ns, err := os.Readlink(task); err == nil && ns != host {
+				return fmt.Errorf("%s is in %s, the host is %s", task, ns, host)
+			}
+		}
+		return nil
+	})
 	if out := netlab.Run(t, "ip", "-br", "link"); strings.Contains(out, "eth0") {
 		t.Errorf("a stray interface on the host:\n%s", out)
 	}
 	if made.Load() == 0 {
 		t.Error("no ADD worked")
 	}
-	netlab.Eventually(t, node.Patience, func() error { // a DEL may be in the queue
-		if left := n.List(t); len(left) != 0 {
-			return fmt.Errorf("%d endpoints are left", len(left))
-		}
-		return nil
-	})
 }
 
 // DEL failed after a reload of the firewall had removed the rules.

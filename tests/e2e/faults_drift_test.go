@@ -15,6 +15,7 @@ import (
 	"mknet/spec/endpoint"
 	"mknet/tests/netlab"
 	"mknet/tests/node"
+	"mknet/tests/process"
 )
 
 // logSince returns mknetd's log after the offset, and the offset of its end.
@@ -40,15 +41,14 @@ func repaired(said, what string) bool {
 // loseChain deletes a chain and all rules that jump to it.
 func loseChain(t *testing.T, table, chain string) {
 	t.Helper()
+	var commands []string
 	for line := range strings.Lines(netlab.Run(t, "iptables-save", "-t", table)) {
 		f := strings.Fields(line)
 		if len(f) > 2 && f[0] == "-A" && (strings.HasSuffix(strings.TrimSpace(line), "-g "+chain) || strings.HasSuffix(strings.TrimSpace(line), "-j "+chain)) {
-			// iptables-save quotes words for a shell.
-			netlab.Run(t, "sh", "-c", "iptables -t "+table+" -D "+strings.TrimPrefix(strings.TrimSpace(line), "-A "))
+			commands = append(commands, "-D "+strings.TrimPrefix(strings.TrimSpace(line), "-A "))
 		}
 	}
-	netlab.Run(t, "iptables", "-t", table, "-F", chain)
-	netlab.Run(t, "iptables", "-t", table, "-X", chain)
+	changeTable(t, table, append(commands, "-F "+chain, "-X "+chain)...)
 }
 
 // If you change something by hand, CHECK names it, and the audit repairs and logs it. The
@@ -93,8 +93,9 @@ func TestManualChangesAreRepaired(t *testing.T) {
 		_, from := logSince(t, n, 0)
 		c.change()
 		err := n.Check(t, ep)
-		// mknetd may repair a change before CHECK, because the kernel reports it.
-		if said, _ := logSince(t, n, from); (err == nil || !strings.Contains(err.Error(), c.named)) && !repaired(said, c.logged) {
+		// mknetd may repair a change before CHECK, because the kernel reports it. It logs that later.
+		logged := func() bool { said, _ := logSince(t, n, from); return repaired(said, c.logged) }
+		if (err == nil || !strings.Contains(err.Error(), c.named)) && !process.Until(node.Patience, logged) {
 			t.Errorf("%s: CHECK says %v, want %q", c.fault, err, c.named)
 		}
 		if len(n.Doctor(t, "objects")) == 0 && n.Check(t, ep) != nil {

@@ -3,6 +3,7 @@ package e2e
 import (
 	"context"
 	"fmt"
+	"math"
 	"strings"
 	"testing"
 
@@ -137,8 +138,9 @@ func TestInterruptedDumps(t *testing.T) {
 		pod.Run(t, "ip", "link", "add", fmt.Sprintf("many%d", i), "type", "veth", "peer", "name", fmt.Sprintf("more%d", i))
 	}
 	rules := ruleset(t)
-	lists := 0
-	for _, most := range []int{0, 3, 1000} {
+	// Audits list links too, above all after the start. So the lowest of several counts is that of an ADD.
+	lists := math.MaxInt
+	for _, most := range []int{0, 0, 0, 3, 1000} {
 		stop := s.interruptDumps(t, pod, most)
 		call := node.Call{Verb: "ADD", ContainerID: "c1", Netns: pod.Path(), IfName: "eth0"}
 		_, err := n.CNI(t, call)
@@ -146,7 +148,7 @@ func TestInterruptedDumps(t *testing.T) {
 		t.Logf("%d lists of links, %d interrupted: %v", got, min(most, got), err)
 		switch most {
 		case 0:
-			lists = got
+			lists = min(lists, got)
 			fallthrough
 		case 3:
 			if err != nil || got < lists+most {

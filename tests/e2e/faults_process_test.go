@@ -59,8 +59,14 @@ func TestNoDescriptorsLeft(t *testing.T) {
 	if refused == 0 {
 		t.Error("no ADD met the limit")
 	}
-	limit(openFiles(t, n) + 2) // enough to answer doctor, but not to run iptables
-	n.DoctorNames(t, "too many open files")
+	// Count for each try, because a running audit has more descriptors for a moment.
+	netlab.Eventually(t, node.Patience, func() error {
+		limit(openFiles(t, n) + 2) // enough to answer doctor, but not to run iptables
+		if found := strings.Join(n.Doctor(t), "\n"); !strings.Contains(found, "too many open files") {
+			return fmt.Errorf("doctor does not name the limit, it finds %q", found)
+		}
+		return nil
+	})
 	limit(usual)
 	netlab.Eventually(t, node.Patience, func() error {
 		if now := openFiles(t, n); now > open {
