@@ -20,7 +20,7 @@ func TestFaultsOfEveryMode(t *testing.T) {
 	var all []*workload
 	for _, kind := range append(endpoint.Modes(), "clone") {
 		w := boot(t, n, string(kind), "w-"+string(kind), open)
-		contains(t, mknetd(n, "trace", "pod", w.ep.ContainerID+":81"), "DROPPED", "web")
+		wantTrace(t, n, "pod", w.ep.ContainerID+":81", "DROPPED", "web")
 		netlab.Run(t, "tc", "filter", "del", "dev", w.ep.HostLink, "egress")
 		contains(t, fmt.Sprint(w.cni(t, n, "CHECK")), w.ep.HostLink+"-egress")
 		all = append(all, w)

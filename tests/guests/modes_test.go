@@ -47,7 +47,7 @@ func TestEveryMode(t *testing.T) {
 			}
 		}
 		must(t, w.cni(t, n, "CHECK"))
-		contains(t, mknetd(n, "trace", w.ep.ContainerID, inPod), "PASSES")
+		wantTrace(t, n, w.ep.ContainerID, inPod, "PASSES")
 		if !w.ep.Mode.HasShim() { // a shim reports only every few seconds
 			contains(t, mknetd(n, "endpoints", w.ep.ContainerID), "outcome: delivered", w.ep.KernelArgument())
 		}
@@ -76,7 +76,7 @@ func TestEveryMode(t *testing.T) {
 	for _, w := range all {
 		w.stop()
 	}
-	contains(t, mknetd(n, "trace", "pod", "w-tap:80"), "no guest uses the device")
+	wantTrace(t, n, "pod", "w-tap:80", "no guest uses the device")
 	_, err := n.CNI(t, node.Call{Verb: "GC", Config: keys{"cni.dev/valid-attachments": []any{}}})
 	must(t, err)
 	each("GC", func(t *testing.T, w *workload) {

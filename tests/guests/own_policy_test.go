@@ -153,7 +153,7 @@ func TestOwnPolicyCommands(t *testing.T) {
 	contains(t, set("nobody", "{}"), "no endpoint has the name")
 	contains(t, set("w-1", "egress:\n- to: [{domain: 192.0.2.1}]"), "line 2", "use cidr")
 	contains(t, set("w-1", "egress: [{to: [{securityGroupRef: {name: web}}]}]"), `"web" does not exist`)
-	contains(t, mknetd(n, "trace", "w-1", "other:81"), "DROPPED", "no rule matches in endpoint")
+	wantTrace(t, n, "w-1", "other:81", "DROPPED", "no rule matches in endpoint")
 	if !netlab.Closed(other.Namespace, w.addr()+":80") {
 		t.Error("ingress is open without a rule")
 	}

@@ -16,12 +16,12 @@ func TestTraceByName(t *testing.T) {
 	listenSilently(t, n.Internet)
 	for _, kind := range []string{"veth", "tap"} {
 		boot(t, n, kind, kind, withPolicy(rules))
-		contains(t, mknetd(n, "trace", kind, "other.test:80"), "-> (no address) tcp", "DROPPED", "no rule lists the name")
-		contains(t, mknetd(n, "trace", kind, "WWW.site.test:80"), "listed by endpoint egress[0]: "+netlab.InternetAddr, "sg pass by endpoint egress[0]", "PASSES")
+		wantTrace(t, n, kind, "other.test:80", "-> (no address) tcp", "DROPPED", "no rule lists the name")
+		wantTrace(t, n, kind, "WWW.site.test:80", "listed by endpoint egress[0]: "+netlab.InternetAddr, "sg pass by endpoint egress[0]", "PASSES")
 	}
-	contains(t, mknetd(n, "trace", "veth", "www.site.test:81"), "DROPPED", "sg drop")
+	wantTrace(t, n, "veth", "www.site.test:81", "DROPPED", "sg drop")
 
 	noDNS := strings.Replace(closePort82, "tcp, ports: [{port: 82}]", "udp, ports: [{port: 53}]", 1)
 	netlab.Run(t, n.Daemon, "policy", "apply", "-f", write(t, noDNS), "--config", n.Config)
-	contains(t, mknetd(n, "trace", "veth", "new.site.test:80"), "DROPPED", "has opened no address")
+	wantTrace(t, n, "veth", "new.site.test:80", "DROPPED", "has opened no address")
 }

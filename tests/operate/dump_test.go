@@ -2,6 +2,8 @@ package operate
 
 import (
 	"encoding/json"
+	"errors"
+	"fmt"
 	"io"
 	"net"
 	"os"
@@ -70,12 +72,20 @@ spec: {securityGroupRefs: [{name: web}], endpoints: [{name: p2}]}
 // command runs mknetd with the node's configuration, and returns both outputs.
 func command(t *testing.T, n *node.Node, status int, line string) string {
 	t.Helper()
+	out, err := tryCommand(t, n, status, line)
+	if err != nil {
+		t.Error(err)
+	}
+	return out
+}
+
+func tryCommand(t *testing.T, n *node.Node, status int, line string) (string, error) {
 	cmd := exec.CommandContext(within(t), n.Daemon, append(strings.Fields(line), "--config", n.Config)...)
 	out, err := cmd.CombinedOutput()
 	if cmd.ProcessState.ExitCode() != status {
-		t.Errorf("mknetd %s: %v, want status %d\n%s", line, err, status, out)
+		return string(out), errors.Join(err, fmt.Errorf("mknetd %s: want status %d\n%s", line, status, out))
 	}
-	return string(out)
+	return string(out), nil
 }
 
 func TestDumpFilters(t *testing.T) {

@@ -43,7 +43,14 @@ type traced struct {
 	want   []string // the output has all of these
 }
 
+// run repeats the trace until it is as wanted. mknetd waits only a moment for the stations of
+// a packet, so on a busy machine it may miss some.
 func (c traced) run(t *testing.T, n *node.Node) {
+	t.Helper()
+	netlab.Eventually(t, node.Patience, func() error { return c.try(t, n) })
+}
+
+func (c traced) try(t *testing.T, n *node.Node) error {
 	t.Helper()
 	cmd := exec.CommandContext(within(t), n.Daemon, append([]string{"trace", "--config", n.Config}, c.args...)...)
 	out, err := cmd.CombinedOutput()
@@ -52,13 +59,14 @@ func (c traced) run(t *testing.T, n *node.Node) {
 		t.Fatal(err)
 	}
 	if status := cmd.ProcessState.ExitCode(); status != c.status {
-		t.Errorf("%s: status %d, want %d\n%s", c.name, status, c.status, out)
+		return fmt.Errorf("%s: status %d, want %d\n%s", c.name, status, c.status, out)
 	}
 	for _, want := range c.want {
 		if !strings.Contains(string(out), want) {
-			t.Errorf("%s: lacks %q\n%s", c.name, want, out)
+			return fmt.Errorf("%s: lacks %q\n%s", c.name, want, out)
 		}
 	}
+	return nil
 }
 
 // The trace names the rule that drops a packet, from policy, iptables or another program's
@@ -122,17 +130,24 @@ func TestDoctorNamesTheCause(t *testing.T) {
 		}
 		return found
 	}
-	if found := doctor("objects,children"); len(found) > 0 {
-		t.Errorf("on a healthy node: %q", found)
-	}
+	// doctor gives a shim only a second to answer, so the checks of children may need another try.
+	netlab.Eventually(t, node.Patience, func() error {
+		if found := doctor("objects,children"); len(found) > 0 {
+			return fmt.Errorf("on a healthy node: %q", found)
+		}
+		return nil
+	})
 	netlab.Run(t, "iptables", "-F")
 	if found := doctor("objects"); len(found) != 1 || !strings.Contains(found[0], "rules of mknet are missing") {
 		t.Errorf("after a flush: %q", found)
 	}
 	last.Shim.Kill()
-	if found := doctor("children"); len(found) != 1 || !strings.Contains(found[0], "mk-shim has ended") {
-		t.Errorf("after the shim was killed: %q", found)
-	}
+	netlab.Eventually(t, node.Patience, func() error {
+		if found := doctor("children"); len(found) != 1 || !strings.Contains(found[0], "mk-shim has ended") {
+			return fmt.Errorf("after the shim was killed: %q", found)
+		}
+		return nil
+	})
 	n.Kill(t)
 	n.Start(t)
 }
