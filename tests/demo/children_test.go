@@ -126,7 +126,7 @@ func (d *demo) nothingLeft() {
 	for _, c := range d.children {
 		host := &machine{Shell: c.Shell, name: c.name}
 		d.step("mk-agent ends", host, fmt.Sprintf("kill $agent_%s; wait $agent_%s", c.name, c.name), expect{})
-		d.step("mkn0 stays for the next mk-agent, without a carrier", c.machine, "ip -o link show mkn0", expect{has: []string{"NO-CARRIER"}})
+		d.step("mkn0 stays for the next mk-agent, without a carrier", c.machine, "ip -o link show mkn0", expect{has: []string{"NO-CARRIER"}, await: true})
 		d.step("there is nothing else in "+c.name, c.machine, "ip link del mkn0; ip -o link; ip route", expect{lacks: []string{"mkn", "172.30."}})
 	}
 	d.step("mknetd ends", d.primary, "kill $mknetd; wait $mknetd", expect{})

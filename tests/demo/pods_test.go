@@ -118,7 +118,8 @@ func (d *demo) policy(a, b *pod) {
 	d.step("ping does not", a.machine, "ping -c2 -i0.2 -W1 "+b.Address.String(), expect{fails: true, has: []string{"100% packet loss"}})
 	d.step("the host does not reach the pod", d.primary, try+b.Address.String(), expect{fails: true, lacks: []string{"here"}})
 	d.step("the child does not reach the server", one.machine, try+internetAddr+"/cgi-bin/hello", expect{fails: true, lacks: []string{"hello"}})
-	d.step("its ping passes", one.machine, "ping -c2 -i0.2 -W20 "+internetAddr, expect{has: []string{answered}})
+	// One request, because -W counts only until the first reply. Then ping waits just one interval.
+	d.step("its ping passes", one.machine, "ping -c1 -W20 "+internetAddr, expect{has: []string{answered}})
 	d.step("delete both policies", d.primary, "mknetd policy delete attachment/web securitygroup/web attachment/children networkacl/children", expect{has: []string{"deleted"}})
 	d.step("the child reaches the server", one.machine, fetch+internetAddr+"/cgi-bin/hello", expect{has: []string{"hello"}})
 	d.step("the host reaches the pod", d.primary, fetch+b.Address.String(), expect{has: []string{"pod2 here"}})

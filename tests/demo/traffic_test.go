@@ -30,7 +30,7 @@ func (d *demo) isolation() {
 	d.step("reach the cloud's metadata; only DNS may pass", one.machine, try+metadataAddr+"/cgi-bin/hello", expect{fails: true, lacks: []string{"hello"}})
 	forged := two.Address.String()
 	d.step("send with the address of another child", one.machine, fmt.Sprintf("ip addr add %s/32 dev lo; ping -c2 -i0.2 -W1 -I %s %s; ip addr del %s/32 dev lo", forged, forged, internetAddr, forged), expect{has: []string{"100% packet loss"}})
-	d.step("mk-shim dropped those packets and counted them", d.primary, "mk-shim stats --endpoint "+one.Generation.String(), expect{has: []string{"source"}})
+	d.step("mk-shim dropped those packets and counted them", d.primary, "mk-shim stats --endpoint "+one.Generation.String(), expect{has: []string{"source"}, await: true})
 	// A missing reply proves nothing here, because it would go to the other child.
 	const received = "ip netns exec internet grep '^Icmp: [0-9]' /proc/net/snmp"
 	before := d.do(d.primary, received)

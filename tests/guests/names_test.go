@@ -107,7 +107,8 @@ func TestNamesInEveryMode(t *testing.T) {
 	each("without a resolver", func(t *testing.T, w *workload) {
 		c := w.open(t, "udp", dnsServer)
 		must(t, c.SetDeadline(time.Now().Add(100*time.Millisecond)))
-		if got, err := netlab.AskDNS(c, netlab.DNSQuery("go.site.test", dns.TypeA)); !errors.Is(err, os.ErrDeadlineExceeded) {
+		// A slow shim or VMM may deliver this query to the resolver, so it must open no address.
+		if got, err := netlab.AskDNS(c, netlab.DNSQuery("early.site.test", dns.TypeA)); !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("%v, %v; want a timeout", got, err)
 		}
 	})

@@ -24,26 +24,31 @@ func TestSharesOfEveryMode(t *testing.T) {
 	for _, kind := range append(endpoint.Modes(), "clone") {
 		heavy = append(heavy, boot(t, n, string(kind), "w-"+string(kind), nil))
 	}
-	var causes string
+	var found string
 	netlab.Eventually(t, 3*node.Patience, func() (missing error) {
 		health, err := n.Client(t).Health(t.Context())
 		must(t, err)
-		causes = fmt.Sprint(health.Causes)
+		causes := fmt.Sprint(health.Causes)
 		for i, w := range heavy {
 			if !strings.Contains(causes, "("+w.addr()+") flooded") {
 				missing = fmt.Errorf("%s is not restricted: %s", w.ep.ContainerID, causes)
 				w.beginFlows(t, 1000, netip.AddrPortFrom(netip.MustParseAddr(netlab.InternetAddr), uint16(7000+i)))
 			}
 		}
-		time.Sleep(300 * time.Millisecond)
-		return missing
+		if missing != nil {
+			time.Sleep(300 * time.Millisecond)
+			return missing
+		}
+		// The oldest restriction may end at any moment. Then its flood must begin again.
+		_, brakes, _ := strings.Cut(netlab.Run(t, "nft", "list", "ruleset"), "mknet-shares")
+		found = strings.Join(n.Doctor(t, "health"), "\n")
+		for _, w := range heavy {
+			if !strings.Contains(brakes, w.addr()+" ") || !strings.Contains(found, w.ep.ContainerID) {
+				return fmt.Errorf("%s (%s) is missing in the rules or for doctor:\n%s\n%s", w.ep.ContainerID, w.addr(), brakes, found)
+			}
+		}
+		return nil
 	})
-	brakes, found := netlab.Run(t, "nft", "list", "ruleset"), strings.Join(n.Doctor(t, "health"), "\n")
-	_, brakes, _ = strings.Cut(brakes, "mknet-shares")
-	for _, w := range heavy {
-		contains(t, brakes, w.addr()+" ")
-		contains(t, found, w.ep.ContainerID)
-	}
 	if strings.Contains(found, "modest") {
 		t.Errorf("a guest without flows is restricted: %s", found)
 	}

@@ -2,7 +2,6 @@ package pods
 
 import (
 	"errors"
-	"fmt"
 	"net"
 	"net/netip"
 	"strings"
@@ -24,13 +23,7 @@ func TestPodChainLimitsEgress(t *testing.T) {
 	a := addChain(t, n, "slow", one, chainLink{"bandwidth", map[string]any{"egressRate": shapedBits, "egressBurst": shapedBucket * 8}})
 	b := n.AddPod(t, "peer", two)
 	ifb := strings.Fields(netlab.Run(t, "sh", "-c", "ip -br link show type ifb | grep bwp"))[0]
-	netlab.Eventually(t, node.Patience, func() error { // mknetd closes the direct path when it sees the qdisc
-		netlab.MustPing(t, one, b.Address.String(), "-s", "1000")
-		if passed := passedBy(t, ifb); passed < 1000 {
-			return fmt.Errorf("only %d bytes have passed the limit", passed)
-		}
-		return nil
-	})
+	waitForLimit(t, one, b.Address, ifb)
 	const amount = 256 << 10
 	for ns, addr := range map[*netlab.Namespace]netip.Addr{two: b.Address, n.Internet: netip.MustParseAddr(netlab.InternetAddr)} {
 		before := passedBy(t, ifb)

@@ -181,6 +181,7 @@ func TestPodChainShapes(t *testing.T) {
 	}}
 	a := addChain(t, n, "c1", one, limits, tuning, firewall, sbr)
 	b := n.AddPod(t, "c2", two)
+	waitForLimit(t, two, a.Address, a.HostLink)
 	a.check(t)
 	n.CheckRecords(t)
 	const amount = 1 << 20
@@ -199,6 +200,19 @@ func TestPodChainShapes(t *testing.T) {
 	netlab.MustPing(t, two, c.Address.String())
 	node.PurgeReference(t)
 	n.DoctorSilent(t)
+}
+
+// waitForLimit waits until packets pass the root queue of a link. mknetd closes the direct path
+// only when it has seen that queue.
+func waitForLimit(t *testing.T, from *netlab.Namespace, to netip.Addr, link string) {
+	t.Helper()
+	netlab.Eventually(t, node.Patience, func() error {
+		netlab.MustPing(t, from, to.String(), "-s", "1000")
+		if passed := passedBy(t, link); passed < 1000 {
+			return fmt.Errorf("only %d bytes have passed the limit", passed)
+		}
+		return nil
+	})
 }
 
 // passedBy returns the number of bytes that have passed the root queue of a link.

@@ -275,7 +275,8 @@ func TestPolicyFolder(t *testing.T) {
 	}
 	put := func(text string) {
 		t.Helper()
-		if err := os.WriteFile(filepath.Join(folder, "all.yaml"), []byte(text), 0o600); err != nil {
+		next := filepath.Join(n.Dir, "next.yaml") // if mknetd saw an empty file, it would open the pod
+		if err := errors.Join(os.WriteFile(next, []byte(text), 0o600), os.Rename(next, filepath.Join(folder, "all.yaml"))); err != nil {
 			t.Fatal(err)
 		}
 	}
