@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -163,6 +164,7 @@ func (r *runtime) endpoint(t *testing.T, container string) endpoint.Endpoint {
 // once, and for the others at the end.
 func (r *runtime) judge(t *testing.T, o *outcome) {
 	t.Helper()
+	r.waitForCalls(t)
 	r.settle(t)
 	var alive []endpoint.Generation
 	for container := range r.added {
@@ -189,6 +191,20 @@ func (r *runtime) judge(t *testing.T, o *outcome) {
 		}
 		r.settle(t)
 		r.filesGone(t, o)
+	})
+}
+
+// waitForCalls waits until mknetd has closed all connections. It may begin the request of a
+// killed mk-cni only after it has answered later ones.
+func (r *runtime) waitForCalls(t *testing.T) {
+	t.Helper()
+	netlab.Eventually(t, node.Patience, func() error {
+		r.n.Client(t).Close()
+		sockets, err := os.ReadFile("/proc/thread-self/net/unix")
+		if count := strings.Count(string(sockets), " "+r.n.Socket+"\n"); err == nil && count != 1 {
+			err = fmt.Errorf("mknetd has %d sockets, want only the listener:\n%s", count, sockets)
+		}
+		return err
 	})
 }
 
