@@ -2,10 +2,12 @@ package firewall
 
 import (
 	"errors"
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"mknet/mknetd/internal/nft"
 	"mknet/spec/endpoint"
@@ -128,6 +130,46 @@ func TestBridgedFrames(t *testing.T) {
 		}
 		mustReach(t, vm, "tcp4", "10.9.9.3:80", "10.9.9.2")
 		_ = mustNotReach(t, vm, "tcp4", netlab.InternetAddr+":80")
+	})
+}
+
+// The host routes no foreign packet that belongs to no connection, such as a scanner's.
+func TestStrayPacketsAreNotRouted(t *testing.T) {
+	bothFlavours(t, func(t *testing.T, flavour string) {
+		l := newLab(t, flavour)
+		inner := l.network("inner", "10.9.9")
+		serve(t, inner, "0.0.0.0:80")
+		l.rules("-t raw -A PREROUTING -p tcp -j CT --notrack")
+		defer l.ipt("-t", "raw", "-D", "PREROUTING", "-p", "tcp", "-j", "CT", "--notrack")
+		var from, to net.PacketConn
+		var errFrom, errTo error
+		within(t, l.internet, func() { from, errFrom = net.ListenPacket("ip4:icmp", "0.0.0.0") })
+		within(t, inner, func() { to, errTo = net.ListenPacket("ip4:icmp", "0.0.0.0") })
+		if err := errors.Join(errFrom, errTo); err != nil {
+			t.Fatal(err)
+		}
+		defer from.Close()
+		defer to.Close()
+		replyArrives := func(wait time.Duration) bool { // nobody has asked, so it is INVALID for conntrack
+			if _, err := from.WriteTo([]byte{0, 0, 0xff, 0xff, 0, 0, 0, 0}, &net.IPAddr{IP: net.ParseIP("10.9.9.2")}); err != nil {
+				t.Fatal(err)
+			}
+			_ = to.SetDeadline(time.Now().Add(wait))
+			_, _, err := to.ReadFrom(make([]byte, 64))
+			return err == nil
+		}
+		mustReach(t, l.internet, "tcp4", "10.9.9.2:80", netlab.InternetAddr)
+		if !replyArrives(time.Minute) {
+			t.Fatal("a router does not forward the reply")
+		}
+		uplink := []string{netlab.UplinkName}
+		if _, err := l.fw.EnsureShared(ctx(t), Uplinks{Egress: uplink, NotRouting: uplink}); err != nil {
+			t.Fatal(err)
+		}
+		if replyArrives(300 * time.Millisecond) {
+			t.Error("the host routes a reply without a request")
+		}
+		_ = mustNotReach(t, l.internet, "tcp4", "10.9.9.2:80")
 	})
 }
 

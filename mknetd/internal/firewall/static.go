@@ -118,7 +118,7 @@ func (f *Firewall) shared() shared {
 		{place{f.guard, "FORWARD"}, []string{
 			devgroup + toChild + "-m conntrack ! --ctstate RELATED,ESTABLISHED -j MKNET-TO",
 			fromAny + "-m conntrack ! --ctstate ESTABLISHED -j MKNET-FROM",
-			fromOthers + "! " + toAny + "-m conntrack --ctstate NEW -j MKNET-ROUTE",
+			fromOthers + "! " + toAny + "-m conntrack ! --ctstate RELATED,ESTABLISHED -j MKNET-ROUTE",
 		}},
 		{place{f.guard, "INPUT"}, []string{fromAny + "-m conntrack ! --ctstate RELATED,ESTABLISHED -j MKNET-IN"}},
 		{place{"nat", "POSTROUTING"}, []string{"-j " + natRoot}},
