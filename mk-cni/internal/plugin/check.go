@@ -58,7 +58,11 @@ func (c *call) check() error {
 		faults = append(faults, err.Error())
 	}
 	if len(faults) > 0 {
-		return types.NewError(CodeCheckFailed, fmt.Sprintf("endpoint %s of %s: %d faults: %s", entry.Generation.Short(), c.att, len(faults), faults[0]), strings.Join(faults, "; "))
+		count := "1 fault"
+		if len(faults) > 1 {
+			count = fmt.Sprint(len(faults), " faults")
+		}
+		return types.NewError(CodeCheckFailed, fmt.Sprintf("endpoint %s of %s: %s: %s", entry.Generation.Short(), c.att, count, faults[0]), strings.Join(faults, "; "))
 	}
 	return nil
 }
