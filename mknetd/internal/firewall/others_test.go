@@ -150,7 +150,7 @@ func TestStrayPacketsAreNotRouted(t *testing.T) {
 		}
 		defer from.Close()
 		defer to.Close()
-		replyArrives := func(wait time.Duration) bool { // nobody has asked, so it is INVALID for conntrack
+		replyArrives := func(wait time.Duration) bool { // a reply without a request is INVALID for conntrack
 			if _, err := from.WriteTo([]byte{0, 0, 0xff, 0xff, 0, 0, 0, 0}, &net.IPAddr{IP: net.ParseIP("10.9.9.2")}); err != nil {
 				t.Fatal(err)
 			}

@@ -176,8 +176,8 @@ func (o *Object) device(s nsHandle) (netlink.Link, error) {
 	return l, nil
 }
 
-// read returns the borrowed device, or the one with the object's name, whoever owns it. It
-// caches the device's sysctls.
+// read returns the object's device and caches its sysctls. It finds a borrowed device by index,
+// and others by name. Those may belong to another program.
 func (o *Object) read(s nsHandle) (l netlink.Link, err error) {
 	var attributes []byte
 	if o.onBorrowed() {

@@ -35,8 +35,8 @@ type Route struct {
 	raw map[int]*nl.SocketHandle // for requests that the handle cannot make
 }
 
-// SocketPerRequest returns a Route whose requests do not wait for each other. Each of them
-// opens a socket in the calling thread's namespace, which costs more than most requests.
+// SocketPerRequest returns a Route that opens a socket for each request, in the calling thread's
+// namespace. That is slower, but requests do not wait for each other.
 func SocketPerRequest() *Route { return &Route{Handle: &netlink.Handle{}} }
 
 // OpenRoute opens sockets in the calling thread's namespace. Close them.
