@@ -56,7 +56,7 @@ func (b boundedWriter) Write(record []byte) (int, error) {
 // traceParent returns a W3C trace context (https://www.w3.org/TR/trace-context/ section 3.2),
 // or nothing if it is malformed.
 func traceParent(s string) string {
-	if s == "" { // most calls need not wait for the compiler
+	if s == "" { // most calls have none, and compiling the pattern takes time
 		return ""
 	}
 	return regexp.MustCompile("^[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$").FindString(s)

@@ -110,7 +110,7 @@ func (n *Node) Run(ctx context.Context, only ...string) ([]Finding, error) {
 		defer cancel()
 		return n.settledDifferences(ctx)
 	})
-	if len(only) == 0 && n.daemonErr == nil { // on a full node mknetd needs seconds, which the other checks can use
+	if len(only) == 0 && n.daemonErr == nil { // this takes seconds on a full node, so it runs beside the other checks
 		go func() { _, _ = n.differences() }()
 	}
 	found := []Finding{}
