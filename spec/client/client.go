@@ -227,6 +227,19 @@ func (c *Client) repeat(ctx context.Context, try func() error) error {
 }
 
 func (c *Client) try(ctx context.Context, r request, out any) error {
+	exchange := c.exchange
+	if r.ns != nil {
+		if c.socket == "" {
+			return api.Errorf(api.Unsupported, "%s: a descriptor cannot be passed over TCP, name the namespace by its path", r.route)
+		}
+		// Connect first: mknetd identifies its caller while we encode the request.
+		conn, hangUp, err := c.connect(ctx)
+		if err != nil {
+			return transportError(ctx, c.addr, r.route, err)
+		}
+		defer hangUp()
+		exchange = (&passingConn{UnixConn: conn, file: r.ns}).exchange
+	}
 	req, err := c.encode(ctx, r)
 	if err != nil {
 		return err
@@ -235,11 +248,8 @@ func (c *Client) try(ctx context.Context, r request, out any) error {
 		sent := &httptrace.ClientTrace{WroteRequest: func(httptrace.WroteRequestInfo) { requestSent.At(req.Method) }}
 		req = req.WithContext(httptrace.WithClientTrace(ctx, sent))
 	}
-	if r.ns != nil && c.socket == "" {
-		return api.Errorf(api.Unsupported, "%s: a descriptor cannot be passed over TCP, name the namespace by its path", r.route)
-	}
 	limit := max(r.limit, maxReplyBytes)
-	resp, body, err := c.exchange(req, r.ns, limit)
+	resp, body, err := exchange(req, limit)
 	if err != nil {
 		return transportError(ctx, c.addr, r.route, err)
 	}
@@ -250,11 +260,8 @@ func (c *Client) try(ctx context.Context, r request, out any) error {
 	return c.decode(r, resp, body, out)
 }
 
-// exchange sends the request, with the descriptor if there is one, and reads the answer.
-func (c *Client) exchange(req *http.Request, file *os.File, limit int64) (*http.Response, []byte, error) {
-	if file != nil {
-		return c.pass(req, file, limit)
-	}
+// exchange sends the request and reads the answer.
+func (c *Client) exchange(req *http.Request, limit int64) (*http.Response, []byte, error) {
 	resp, err := c.transport.RoundTrip(req)
 	if err != nil {
 		return nil, nil, err

@@ -36,21 +36,16 @@ func cutShort(ctx context.Context, err error) error {
 	return err
 }
 
-// pass is exchange for a request that carries a descriptor.
-func (c *Client) pass(req *http.Request, file *os.File, limit int64) (resp *http.Response, body []byte, err error) {
-	conn, hangUp, err := c.connect(req.Context())
-	if err != nil {
-		return nil, nil, err
-	}
-	defer hangUp()
+// exchange is Client.exchange for a request that carries a descriptor.
+func (p *passingConn) exchange(req *http.Request, limit int64) (resp *http.Response, body []byte, err error) {
 	defer func() { err = cutShort(req.Context(), err) }()
 	req.Close = true
 	// mknetd may refuse the call and hang up before it has read all. Its answer says why.
-	unsent := req.Write(&passingConn{UnixConn: conn, file: file})
+	unsent := req.Write(p)
 	if unsent != nil {
-		_ = conn.CloseWrite()
+		_ = p.CloseWrite()
 	}
-	if resp, err = http.ReadResponse(bufio.NewReader(io.LimitReader(conn, 2*limit)), req); err != nil {
+	if resp, err = http.ReadResponse(bufio.NewReader(io.LimitReader(p, 2*limit)), req); err != nil {
 		return nil, nil, errors.Join(unsent, err)
 	}
 	body, err = readBody(resp, limit)

@@ -23,12 +23,12 @@ type Events struct {
 	mu    sync.Mutex
 	ring  []slog.Record // event n is at (n-1) % keptEvents; List converts it, so that an ADD need not
 	last  uint64
-	added chan struct{} // closed by the next event
+	added chan struct{} // closed by the next event; nil if nobody waits
 }
 
 // NewEvents begins with the event "started".
 func NewEvents() *Events {
-	e := &Events{instance: endpoint.NewGeneration().Short(), added: make(chan struct{})}
+	e := &Events{instance: endpoint.NewGeneration().Short()}
 	started := slog.NewRecord(time.Now(), slog.LevelInfo, "", 0)
 	started.AddAttrs(slog.String("event", "started"))
 	e.add(started)
@@ -91,8 +91,10 @@ func (e *Events) add(r slog.Record) {
 		e.ring[e.last%keptEvents] = r
 	}
 	e.last++
-	close(e.added)
-	e.added = make(chan struct{})
+	if e.added != nil {
+		close(e.added)
+		e.added = nil
+	}
 }
 
 // List returns the events after the given one, and a channel that the next event closes.
@@ -118,6 +120,9 @@ func (e *Events) since(seq uint64) (skipped uint64, records []slog.Record, added
 	records = make([]slog.Record, 0, e.last-min(skipped, e.last))
 	for n := skipped; n < e.last; n++ {
 		records = append(records, e.ring[n%keptEvents])
+	}
+	if e.added == nil {
+		e.added = make(chan struct{})
 	}
 	return skipped, records, e.added
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/mknetd/internal/links"
 	"mknet/mknetd/internal/netns"
 )
 
@@ -102,9 +103,7 @@ func (a *attachment) ensure(l netlink.Link) error {
 		}
 	}
 	// QdiscReplace keeps an existing clsact. It fails if the link has an ingress qdisc.
-	err = a.d.links.QdiscReplace(&netlink.Clsact{
-		QdiscAttrs: netlink.QdiscAttrs{LinkIndex: l.Attrs().Index, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT},
-	})
+	err = a.d.links.QdiscReplace(links.Clsact(l))
 	if mayUseTCX && errors.Is(err, unix.EINVAL) {
 		return a.setTCX(l, a.d.stubs[a.program], nil)
 	}

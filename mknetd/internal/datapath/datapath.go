@@ -59,7 +59,7 @@ type Datapath struct {
 	maps    map[string]*ebpf.Map
 	fresh   bool                 // this process has made the maps, see Activate
 	before  map[string]*ebpf.Map // policy maps of the last process, if it was the same build
-	links   *netlink.Handle
+	links   *netns.Route
 
 	countsMu sync.Mutex // held while counts are read or removed
 	gone     Counters   // counts of endpoints that this process has removed
@@ -98,7 +98,7 @@ func (d *Datapath) open() error {
 		return fmt.Errorf("ask for bpf_redirect_peer: %w", err)
 	}
 	d.cfg.NoPeer = d.cfg.NoPeer || err != nil
-	if d.links, err = netns.NewHandle(); err != nil {
+	if d.links, err = netns.OpenRoute(); err != nil {
 		return err
 	}
 	d.listQdiscs = func() ([]netlink.Qdisc, error) { return d.links.QdiscList(nil) }
@@ -139,7 +139,7 @@ var policies = map[string]bool{"policy_points": true, "policy_identity": true, "
 func (d *Datapath) Activate(endpoints []endpoint.Endpoint) error {
 	if d.fresh {
 		for _, ep := range endpoints {
-			l, err := links.HostLink(d.links, ep)
+			l, err := links.HostLink(d.links.Handle, ep)
 			if err == nil && l != nil {
 				err = (&entry{d: d, ep: ep}).ensure(l)
 				for _, a := range d.attachments(ep) {

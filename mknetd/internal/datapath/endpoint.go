@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/vishvananda/netlink"
+
 	"mknet/mknetd/internal/links"
 	"mknet/spec/crash"
 	"mknet/spec/endpoint"
@@ -22,7 +24,7 @@ const (
 // Ensure attaches the programs to the endpoint's host link and writes the endpoint into
 // the maps, or repairs both. Package links makes the link before and brings it up after.
 func (d *Datapath) Ensure(ep endpoint.Endpoint) error {
-	l, err := links.HostLink(d.links, ep)
+	l, err := links.HostLink(d.links.Handle, ep)
 	if err != nil {
 		return err
 	}
@@ -41,6 +43,25 @@ func (d *Datapath) Ensure(ep endpoint.Endpoint) error {
 		programAttached.At(string(a.hook))
 	}
 	return err
+}
+
+// Attach is Ensure for a host link that was just made, and has this index. A link that takes
+// a new clsact has no filters, so Attach need not list them.
+func (d *Datapath) Attach(ep endpoint.Endpoint, index int) error {
+	l, all := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: index}}, d.attachments(ep)
+	if all[0].wantsTCX != nil && all[0].wantsTCX() || d.links.QdiscAdd(links.Clsact(l)) != nil {
+		return d.Ensure(ep)
+	}
+	if err := (&entry{d, ep}).ensure(l); err != nil {
+		return err
+	}
+	for _, a := range all {
+		if err := a.replaceFilter(l); err != nil {
+			return fmt.Errorf("program on %s: %w", a.name(), err)
+		}
+		programAttached.At(string(a.hook))
+	}
+	return nil
 }
 
 // Check compares programs and maps with the endpoint.

@@ -53,7 +53,7 @@ func (e *entry) ensure(l netlink.Link) error {
 	if err != nil {
 		return err
 	}
-	if err := e.d.cfg.Guard.ensureLink(l); err != nil {
+	if err := e.d.cfg.Guard.ensureLink(e.d.links, l); err != nil {
 		return err
 	}
 	zero := make([]bpf.ProgramCounters, ebpf.MustPossibleCPU())

@@ -55,11 +55,11 @@ func (g *Guard) flags(ep endpoint.Endpoint) uint16 {
 // holdSysctl makes the host stack drop held packets from a link.
 const holdSysctl = "drop_unicast_in_l2_multicast"
 
-func (g *Guard) ensureLink(l netlink.Link) error {
+func (g *Guard) ensureLink(host *netns.Route, l netlink.Link) error {
 	if g == nil {
 		return nil
 	}
-	return links.SetSysctl(l, holdSysctl, "1")
+	return links.SetSysctl(host, l, holdSysctl, "1")
 }
 
 func (g *Guard) checkLink(link, holds string) (problem string) {

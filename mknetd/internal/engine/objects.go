@@ -27,6 +27,8 @@ type object struct {
 	ensure            func(context.Context) error
 	check             func(context.Context) ([]endpoint.Fault, error)
 	remove            func(context.Context) error
+
+	create func(context.Context) error // a faster ensure for an ADD; may be nil
 }
 
 func (o object) String() string { return o.kind + " " + o.name + " (" + o.where + ")" }
@@ -34,7 +36,7 @@ func (o object) String() string { return o.kind + " " + o.name + " (" + o.where 
 func ofLinks(list []*links.Object) []object {
 	all := make([]object, 0, len(list))
 	for _, o := range list {
-		all = append(all, object{o.Kind, o.Name(), o.Where, o.IsDevice(), o.Ensure, o.Check, o.Remove})
+		all = append(all, object{o.Kind, o.Name(), o.Where, o.IsDevice(), o.Ensure, o.Check, o.Remove, nil})
 	}
 	return all
 }
@@ -81,11 +83,14 @@ func flushEarly(ctx context.Context, all []object) *sync.WaitGroup {
 
 func noFaults(context.Context) ([]endpoint.Fault, error) { return nil, nil }
 
-// ensureAll makes all objects in order and stops at the first error.
+// ensureAll makes new objects in order, and stops at the first error.
 func (e *Engine) ensureAll(ctx context.Context, ep endpoint.Endpoint, all []object) error {
 	for i, o := range all {
 		if err := context.Cause(ctx); err != nil {
 			return fmt.Errorf("before %s: %w", o, err)
+		}
+		if o.create != nil {
+			o.ensure = o.create
 		}
 		if err := o.ensure(ctx); err != nil {
 			return fmt.Errorf("make %s: %w", o, err)
@@ -97,7 +102,12 @@ func (e *Engine) ensureAll(ctx context.Context, ep endpoint.Endpoint, all []obje
 }
 
 // place names an object's position in the list, for crash tests.
-func place(i int, o object) string { return fmt.Sprintf("%02d-%s-%s", i, o.kind, o.where) }
+func place(i int, o object) string {
+	if !crash.Enabled {
+		return ""
+	}
+	return fmt.Sprintf("%02d-%s-%s", i, o.kind, o.where)
+}
 
 // removeAll removes all objects in reverse order. It does not stop at errors.
 func (e *Engine) removeAll(ctx context.Context, ep endpoint.Endpoint, all []object) error {

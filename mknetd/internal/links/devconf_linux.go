@@ -81,8 +81,8 @@ func HostLinkWithSysctl(ep endpoint.Endpoint, name string) (netlink.Link, string
 }
 
 // SetSysctl sets one for IPv4, unless the link is gone.
-func SetSysctl(l netlink.Link, name, value string) error {
-	return unless(unix.ENODEV, nsHandle{route: netns.SocketPerRequest()}.setIPv4Sysctl(l, name, value))
+func SetSysctl(host *netns.Route, l netlink.Link, name, value string) error {
+	return unless(unix.ENODEV, nsHandle{route: host}.setIPv4Sysctl(l, name, value))
 }
 
 // skipStats is RTEXT_FILTER_SKIP_STATS (linux/rtnetlink.h).

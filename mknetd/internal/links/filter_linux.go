@@ -21,19 +21,22 @@ var hooks = map[string]uint32{"ingress": netlink.HANDLE_MIN_INGRESS, "egress": n
 
 func (o *Object) filterName() string { return "mknet-" + o.Value + "-" + o.ep.Generation.Short() }
 
+// Clsact returns the qdisc that holds the filters of a link.
+func Clsact(l netlink.Link) *netlink.Clsact {
+	return &netlink.Clsact{QdiscAttrs: netlink.QdiscAttrs{LinkIndex: l.Attrs().Index, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT}}
+}
+
 func ensureFilter(o *Object, s nsHandle, l netlink.Link) error {
 	program, err := o.loadProgram(s)
 	if err != nil {
 		return fmt.Errorf("load the eBPF program: %w", err)
 	}
 	defer program.Close()
-	index := l.Attrs().Index
-	clsact := netlink.QdiscAttrs{LinkIndex: index, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT}
-	if err := s.route.QdiscReplace(&netlink.Clsact{QdiscAttrs: clsact}); err != nil {
+	if err := s.route.QdiscReplace(Clsact(l)); err != nil {
 		return fmt.Errorf("add a clsact qdisc: %w", err)
 	}
 	return s.route.FilterReplace(&netlink.BpfFilter{
-		FilterAttrs: netlink.FilterAttrs{LinkIndex: index, Parent: hooks[o.hook()], Handle: filterHandle, Priority: 1, Protocol: unix.ETH_P_ALL},
+		FilterAttrs: netlink.FilterAttrs{LinkIndex: l.Attrs().Index, Parent: hooks[o.hook()], Handle: filterHandle, Priority: 1, Protocol: unix.ETH_P_ALL},
 		Fd:          program.FD(), Name: o.filterName(), DirectAction: true,
 	})
 }

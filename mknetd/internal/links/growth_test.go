@@ -10,6 +10,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"mknet/mknetd/internal/netns"
 	"mknet/spec/endpoint"
 	"mknet/tests/netlab"
 )
@@ -53,7 +54,7 @@ func TestSysctlsByNetlinkAreThoseOfTheFiles(t *testing.T) {
 	}
 	for _, name := range []string{"forwarding", "rp_filter", "drop_unicast_in_l2_multicast"} {
 		for _, want := range []string{"1", "0"} {
-			if err := SetSysctl(l, name, want); err != nil {
+			if err := SetSysctl(netns.SocketPerRequest(), l, name, want); err != nil {
 				t.Fatal(err)
 			}
 			file, _ := readSysctl("net/ipv4/conf/" + ep.HostLink + "/" + name)

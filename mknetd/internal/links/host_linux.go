@@ -129,6 +129,13 @@ func HostLink(host *netlink.Handle, ep endpoint.Endpoint) (netlink.Link, error) 
 	return l, nil
 }
 
+// IndexOf returns the index of a host veth that this process has made or seen; else 0.
+func (h *Host) IndexOf(ep endpoint.Endpoint) int {
+	known, _ := h.indexes.Load(ownLink{ep.Generation, ep.HostLink})
+	index, _ := known.(int)
+	return index
+}
+
 // inspect extends a command, so that it runs in the namespace.
 func (s nsHandle) inspect(command string) string {
 	if s.ns == nil {

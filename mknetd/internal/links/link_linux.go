@@ -73,6 +73,9 @@ func (o *Object) makeVeth(s nsHandle) error {
 		veth.PeerNamespace = netlink.NsFd(fd)
 		return s.route.LinkAdd(veth)
 	})
+	if err == nil && veth.Index != 0 { // the library has asked for it
+		o.found[[2]string{o.Where, o.Link}] = veth
+	}
 	if !errors.Is(err, unix.EEXIST) {
 		return err
 	}
