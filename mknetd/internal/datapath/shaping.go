@@ -74,7 +74,7 @@ func (d *Datapath) refreshShaped() ([]int, error) {
 // longer, it calls changed with its name; then call Ensure for its entry. It may miss a
 // link that is just being made; Check finds that.
 func (d *Datapath) FollowShaping(ctx context.Context, changed func(link string)) {
-	w := watch{unix.NETLINK_ROUTE, unix.RTNLGRP_TC, isAboutShaper}
+	w := watch{unix.NETLINK_ROUTE, unix.RTNLGRP_TC, isAboutShaper, []uint16{unix.RTM_NEWQDISC, unix.RTM_DELQDISC}}
 	w.follow(ctx, d.cfg.Log, func() error {
 		links, err := d.refreshShaped()
 		for _, i := range links {

@@ -152,6 +152,6 @@ func FollowChains(ctx context.Context, log *slog.Logger, changed func(), wanted 
 		}
 		attrs, err := nl.ParseRouteAttr(data[nl.SizeofNfgenmsg:])
 		return err == nil && len(attrs) >= 2 && wanted(kind == added, unix.ByteSliceToString(attrs[0].Value), unix.ByteSliceToString(attrs[1].Value))
-	}}
+	}, nil}
 	w.follow(ctx, log, func() error { changed(); return nil })
 }

@@ -11,6 +11,8 @@ import (
 
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/netns"
 )
 
 // watch is a subscription to netlink messages.
@@ -18,6 +20,7 @@ type watch struct {
 	protocol int
 	group    uint
 	wanted   func(kind uint16, data []byte) bool
+	types    []uint16 // of the wanted messages; nil if a datagram can begin with another
 }
 
 // follow calls look at once and after each change, until ctx ends. After an error it
@@ -54,6 +57,11 @@ func (w watch) once(ctx context.Context, look func() error) error {
 	}
 	defer socket.Close()
 	defer context.AfterFunc(ctx, socket.Close)() // wakes the reader
+	if w.types != nil {
+		if err := netns.KeepOnly(socket, w.types...); err != nil {
+			return err
+		}
+	}
 	if err := look(); err != nil {
 		return err
 	}

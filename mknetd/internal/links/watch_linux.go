@@ -66,6 +66,9 @@ func (h *Host) watch(ctx context.Context, changed func(), own func(endpoint.Gene
 	if err := socket.SetReceiveBufferSize(watchBufferBytes, true); err != nil {
 		return fmt.Errorf("enlarge the buffer: %w", err)
 	}
+	if err := netns.KeepOnly(socket, judged...); err != nil {
+		return err
+	}
 	links, err := h.links() // after subscribing, so that no link is missed
 	if err != nil {
 		return err
@@ -115,6 +118,12 @@ type watched struct {
 	mtuBytes int
 	group    uint32
 	made     bool // it has been up; before that, each change is a step of its ADD
+}
+
+// judged are the types of messages that judge reads.
+var judged = []uint16{
+	unix.RTM_NEWLINK, unix.RTM_DELLINK, unix.RTM_NEWADDR, unix.RTM_DELADDR, unix.RTM_NEWROUTE, unix.RTM_DELROUTE,
+	unix.RTM_DELRULE, unix.RTM_NEWNETCONF, unix.RTM_DELNEIGH, unix.RTM_DELQDISC, unix.RTM_DELTFILTER,
 }
 
 // judge returns foreign if a message is not about an endpoint. loser is the endpoint
