@@ -12,6 +12,10 @@
 //
 // Capabilities: none beyond reading CNI_NETNS and writing these files as root. It
 // changes no link, route or rule.
+//
+// The process ends too soon to follow a change of its CPU limit, so it saves that goroutine.
+//
+//go:debug updatemaxprocs=0
 package main
 
 import (

@@ -2,12 +2,13 @@ package privdir
 
 import (
 	"bytes"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -105,7 +106,7 @@ func (d *Dir) Publish(name string, data []byte, durable Durability) error {
 	if err := checkName(name); err != nil {
 		return err
 	}
-	temp := tempPrefix + rand.Text()
+	temp := tempPrefix + strconv.FormatUint(rand.Uint64(), 36) // no secret, and crypto/rand is slow to start
 	dir := d.fd
 	fail := func(step string, err error) error {
 		_ = unix.Unlinkat(dir, temp, 0)

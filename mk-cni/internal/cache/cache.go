@@ -9,13 +9,14 @@ package cache
 
 import (
 	"bytes"
-	"crypto/rand"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
+	"math/rand/v2"
 	"os"
+	"strconv"
 	"time"
 
 	"mknet/spec/endpoint"
@@ -173,7 +174,7 @@ type Pending struct {
 // Begin records that an ADD begins. Call Lock before. The file may get lost if the machine
 // crashes, because the endpoint is gone then, too.
 func (c *Cache) Begin(a endpoint.Attachment, bootID string) (*Pending, error) {
-	p := &Pending{c: c, entry: Entry{Attachment: a, BootID: bootID, Adding: rand.Text()}}
+	p := &Pending{c: c, entry: Entry{Attachment: a, BootID: bootID, Adding: strconv.FormatUint(rand.Uint64(), 36)}}
 	before, err := c.Get(a)
 	var corrupt *CorruptError
 	switch {

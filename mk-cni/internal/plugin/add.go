@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"time"
 
 	"github.com/containernetworking/cni/pkg/types"
@@ -111,7 +112,7 @@ func (c *call) createRequest() (api.CreateRequest, error) {
 	}
 	req := api.CreateRequest{
 		Attachment: c.att,
-		RequestID:  endpoint.NewGeneration().String(), // any random text
+		RequestID:  fmt.Sprintf("%016x%016x", rand.Uint64(), rand.Uint64()), // unique, but no secret
 		Mode:       c.conf.Mode,
 		NetnsPath:  c.netnsPath,
 		MTUBytes:   c.conf.MTUBytes,
