@@ -33,6 +33,24 @@ func TestRenamedDeviceGetsItsFilterBack(t *testing.T) {
 	n.DoctorSilent(t)
 }
 
+func TestDeviceWithoutItsNameAddressAndFilterIsFound(t *testing.T) {
+	n := node.New(t, "auditInterval: 0s")
+	netlab.Run(t, "ip", "link", "add", "mk-web", "type", "veth")
+	netlab.Run(t, "sh", "-ec", "ip link set mk-web alias rack7; ip link property add dev mk-web altname slot7")
+	w := add(t, n, "netdev", "web", keys{"device": "mk-web"})
+	rename(t, "mk-web", "enx7")
+	defer netlab.Run(t, "ip", "link", "del", "enx7")
+	netlab.Run(t, "sh", "-ec", "ip link set enx7 address 06:00:00:00:00:77; tc qdisc del dev enx7 clsact")
+
+	must(t, n.Del(t, w.ep))
+	n.WaitDeleted(t, w.ep)
+	contains(t, netlab.Run(t, "tc", "filter", "show", "dev", "enx7", "ingress"), "mknet-closed")
+	have := netlab.Run(t, "ip", "link", "show", "enx7")
+	if !strings.Contains(have, "alias rack7") || !strings.Contains(have, "altname slot7") || strings.Contains(have, "mknet") || strings.Contains(have, ",UP") {
+		t.Errorf("want the device down, with the administrator's names and without ours:\n%s", have)
+	}
+}
+
 func TestStrangerWithTheIndexOfABorrowedDeviceIsLeftAlone(t *testing.T) {
 	n := node.New(t)
 	netlab.Run(t, "ip", "link", "add", "mk-web", "index", "7007", "type", "veth")

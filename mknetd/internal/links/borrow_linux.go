@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -93,16 +92,10 @@ func (h *Host) unrouted(index int) error {
 }
 
 // describeBorrowed finds the endpoint's device; nil if it is gone. A device from another
-// namespace may bring the same index, so a renamed one must have its MAC address of the ADD,
-// which the gateway has too, or a filter of the endpoint. The filter alone would not do: a
-// device that has lost it is open, and must be found.
+// namespace may bring the same index, so a renamed one must have our alternative name.
 func (s nsHandle) describeBorrowed(ep endpoint.Endpoint) (netlink.Link, []byte, error) {
 	l, attributes, err := s.describeLink(linkRequest(ep.Device.Index))
-	if l == nil || l.Attrs().Name == ep.Device.Name || macOf(l) == ep.Guest.GatewayMAC {
-		return l, attributes, err
-	}
-	first, err := s.firstFilter(l, netlink.HANDLE_MIN_INGRESS)
-	if f, ok := first.(*netlink.BpfFilter); !ok || !strings.HasSuffix(f.Name, "-"+ep.Generation.Short()) {
+	if l == nil || l.Attrs().Name != ep.Device.Name && !slices.Contains(l.Attrs().AltNames, lentName(ep.Generation)) {
 		return nil, nil, err
 	}
 	return l, attributes, nil
@@ -137,10 +130,6 @@ func (o *Object) closeBorrowed(s nsHandle, l netlink.Link) error {
 
 // giveBack leaves the device down and closed. The child may still run, and mk_vnet receives
 // its frames even while the device is down.
-func (o *Object) giveBack(s nsHandle) error {
-	l, err := o.device(s)
-	if err != nil || l == nil {
-		return err
-	}
+func (o *Object) giveBack(s nsHandle, l netlink.Link) error {
 	return errors.Join(o.closeBorrowed(s, l), ensureNoXDP(o, s, l), s.route.LinkSetDown(l))
 }

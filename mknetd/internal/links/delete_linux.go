@@ -16,7 +16,11 @@ import (
 // firewall rules. With a host veth the kernel also deletes its peer.
 func removeDevice(ctx context.Context, o *Object, s nsHandle) error {
 	if o.onBorrowed() {
-		return o.giveBack(s)
+		l, err := o.device(s)
+		if l == nil {
+			return err
+		}
+		return o.giveBack(s, l)
 	}
 	if s.ns != nil && o.Link == peerName(*o.ep) {
 		return nil

@@ -1,12 +1,47 @@
 package links
 
 import (
+	"context"
+	"slices"
+
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"mknet/spec/endpoint"
 )
 
-// This file finds the devices of mode netdev without the endpoint's record.
+// A borrowed device has an alternative name with its endpoint's generation. That name finds it
+// after a rename, and without the endpoint's record. The alias would not do: it may be the
+// administrator's, and mknetd deletes links that have its own.
+
+func lentName(gen endpoint.Generation) string { return "mknet-" + gen.String() }
+
+func ensureAltName(o *Object, s nsHandle, l netlink.Link) error {
+	if slices.Contains(l.Attrs().AltNames, o.Value) {
+		return nil
+	}
+	clear(o.found)
+	return s.route.LinkAddAltName(l, o.Value)
+}
+
+func checkAltName(o *Object, _ nsHandle, l netlink.Link) ([]string, error) {
+	if slices.Contains(l.Attrs().AltNames, o.Value) {
+		return nil, nil
+	}
+	return []string{"lacks the alternative name " + o.Value}, nil
+}
+
+// removeAltName closes the device first, because without the name a second try may not find it.
+func removeAltName(_ context.Context, o *Object, s nsHandle) error {
+	l, err := s.find(o.Value)
+	if l == nil {
+		return err
+	}
+	if err := o.giveBack(s, l); err != nil {
+		return err
+	}
+	return unless(unix.ENODEV, s.route.LinkDelAltName(l, o.Value))
+}
 
 func borrower(gen endpoint.Generation) endpoint.Endpoint {
 	return endpoint.Endpoint{Generation: gen, Mode: endpoint.Netdev}
@@ -17,33 +52,16 @@ func (o Owned) IsHostLink() bool {
 	return o.Kind == KindVeth && o.Name != borrower(o.Generation).ChildLink()
 }
 
-// Lent returns the device whose filter relays frames to this endpoint, or the zero Device.
+// Lent returns the device that this endpoint has borrowed, or the zero Device.
 func (h *Host) Lent(gen endpoint.Generation) (endpoint.Device, error) {
-	all, err := h.links()
-	if err != nil {
+	l, err := h.brief().find(lentName(gen))
+	if l == nil {
 		return endpoint.Device{}, err
 	}
-	filter := Object{Step: Step{Value: relay}, ep: new(borrower(gen))}
-	for _, l := range all {
-		if _, ours := markOf(l); ours {
-			continue
-		}
-		first, err := nsHandle{route: h.route}.firstFilter(l, netlink.HANDLE_MIN_INGRESS)
-		if err != nil {
-			return endpoint.Device{}, err
-		}
-		if f, ok := first.(*netlink.BpfFilter); ok && f.Name == filter.filterName() {
-			return endpoint.Device{Name: l.Attrs().Name, Index: l.Attrs().Index}, nil
-		}
-	}
-	return endpoint.Device{}, nil
+	return endpoint.Device{Name: l.Attrs().Name, Index: l.Attrs().Index}, nil
 }
 
 // giveBackLent does for an endpoint's device what its DEL would do.
-func (h *Host) giveBackLent(gen endpoint.Generation) (err error) {
-	ep := borrower(gen)
-	if ep.Device, err = h.Lent(gen); ep.Device.Name == "" {
-		return err
-	}
-	return h.objects(ep, nil, []Step{{Kind: KindBorrowed, Where: inHost, Link: ep.Device.Name}})[0].giveBack(nsHandle{route: h.route})
+func (h *Host) giveBackLent(ctx context.Context, gen endpoint.Generation) error {
+	return h.objects(borrower(gen), nil, []Step{{Kind: KindAltName, Where: inHost, Value: lentName(gen)}})[0].Remove(ctx)
 }

@@ -37,6 +37,7 @@ var kinds = map[string]operations{
 
 	KindTAP:      {ensureTun, checkDevice, nil},
 	KindBorrowed: {ensureBorrowed, checkBorrowed, nil},
+	KindAltName:  {ensureAltName, checkAltName, removeAltName},
 	KindNoXDP:    {ensureNoXDP, checkNoXDP, nil},
 	KindFilter:   {ensureFilter, checkFilter, nil},
 }

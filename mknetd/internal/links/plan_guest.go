@@ -5,9 +5,10 @@ import "mknet/spec/endpoint"
 // Kinds of objects for guests with a NIC.
 const (
 	KindTAP      = "tap"
-	KindBorrowed = "device" // a NIC of the host
-	KindNoXDP    = "xdp"    // a borrowed device has no XDP program
-	KindFilter   = "filter" // an eBPF program on a device; Step.Value names it
+	KindBorrowed = "device"  // a NIC of the host
+	KindAltName  = "altname" // marks a borrowed device; Step.Value has the name
+	KindNoXDP    = "xdp"     // a borrowed device has no XDP program
+	KindFilter   = "filter"  // an eBPF program on a device; Step.Value names it
 )
 
 // Programs of filters.
@@ -42,6 +43,7 @@ func (p *Plan) borrowed(ep endpoint.Endpoint) {
 	link, nic, mtu := ep.ChildLink(), ep.Device.Name, ep.Device.MTUBytes
 	p.dev(
 		Step{Kind: KindBorrowed, Where: inHost, Link: nic},
+		Step{Kind: KindAltName, Where: inHost, Link: nic, Value: lentName(ep.Generation)},
 		Step{Kind: KindNoXDP, Where: inHost, Link: nic},
 		Step{Kind: KindVeth, Where: inHost, Link: link, Peer: link, MTUBytes: mtu},
 		Step{Kind: KindPeer, Where: inNS, Link: link},

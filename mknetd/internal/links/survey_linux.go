@@ -126,7 +126,7 @@ func (h *Host) RemoveOwned(ctx context.Context, o Owned) error {
 		return nil
 	}
 	if !o.IsHostLink() {
-		if err := h.giveBackLent(o.Generation); err != nil {
+		if err := h.giveBackLent(ctx, o.Generation); err != nil {
 			return err
 		}
 	}
