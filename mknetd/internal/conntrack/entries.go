@@ -15,10 +15,12 @@ import (
 	"mknet/mknetd/internal/netns"
 )
 
+const settings = "/proc/sys/net/netfilter/nf_conntrack_"
+
 // Setting returns the sysctl net.netfilter.nf_conntrack_<name>, or otherwise if the module
 // is not loaded.
 func Setting(name string, otherwise int) int {
-	text, _ := os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_" + name)
+	text, _ := os.ReadFile(settings + name)
 	if n, err := strconv.Atoi(strings.TrimSpace(string(text))); err == nil {
 		return n
 	}

@@ -9,6 +9,7 @@ import (
 
 	"k8s.io/client-go/util/workqueue"
 
+	"mknet/mknetd/internal/beat"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/datapath"
 	"mknet/mknetd/internal/dhcp"
@@ -69,6 +70,7 @@ type Engine struct {
 	policyFaults []string // errors of documents that are not active, one line each
 
 	hostKnown     atomic.Bool // egress and overlaps are up to date
+	hostReadAt    time.Time   // only reconcileNode uses it
 	ports         ports
 	refusedTables atomic.Pointer[firewall.TableError] // by the last repair of the shared rules
 
@@ -163,12 +165,11 @@ func (e *Engine) Start(ctx context.Context) error {
 // every calls f regularly until Close.
 func (e *Engine) every(pause time.Duration, f func()) {
 	e.work.Go(func() {
-		tick := time.Tick(pause)
 		for {
 			select {
 			case <-e.ctx.Done():
 				return
-			case <-tick:
+			case <-beat.Next(pause):
 				f()
 			}
 		}

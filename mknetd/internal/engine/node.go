@@ -50,11 +50,8 @@ func (e *Engine) reconcileNode(ctx context.Context) (err error) {
 		return err
 	}
 	before := e.readEgress()
-	if !e.hostKnown.Swap(true) { // the lists of links and routes grow with every endpoint
-		if err := e.readHost(); err != nil {
-			e.hostKnown.Store(false)
-			return err
-		}
+	if err := e.readHostIfDue(); err != nil {
+		return err
 	}
 	egress := e.readEgress()
 	if egress.Name != before.Name || egress.Addr != before.Addr {
@@ -227,6 +224,21 @@ func (e *Engine) judgeAgain(ctx context.Context, all []endpoint.Endpoint) error 
 	}
 	e.gaps = nil
 	return nil
+}
+
+// readHostIfDue reads the host after a change, and else at most twice in a round of the audit: its
+// lists of addresses and routes grow with every endpoint.
+func (e *Engine) readHostIfDue() error {
+	_, round := e.auditPace(e.store.Count())
+	if e.hostKnown.Swap(true) && time.Since(e.hostReadAt) < round/2 {
+		return nil
+	}
+	e.hostReadAt = time.Now()
+	err := e.readHost()
+	if err != nil {
+		e.hostKnown.Store(false)
+	}
+	return err
 }
 
 // readHost reads the host's links, addresses and routes.

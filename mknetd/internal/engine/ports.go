@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"mknet/mknetd/internal/beat"
 	"mknet/mknetd/internal/conntrack"
 	"mknet/mknetd/internal/datapath"
 	"mknet/mknetd/internal/firewall"
@@ -81,7 +82,7 @@ func (e *Engine) followPorts() {
 			return
 		case <-changed:
 			time.Sleep(publishedPause - time.Since(e.ports.readAt))
-		case <-time.After(socketsEvery):
+		case <-beat.Next(socketsEvery):
 			read = e.ports.readAt.IsZero() ||
 				e.firewall.Flavour() == "legacy" && (time.Since(e.ports.readAt) > publishedEvery || slices.ContainsFunc(e.store.List(), young))
 		}

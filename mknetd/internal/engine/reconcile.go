@@ -158,13 +158,19 @@ func (e *Engine) repairObjectsLocked(ctx context.Context, ep endpoint.Endpoint, 
 	return errors.Join(err, e.degrade(ep, left))
 }
 
-// auditLoop reconciles one endpoint after the other, and reads the host's links and routes
-// once in each round. The kernel reports most changes at once, but not those in eBPF maps
-// or in a child's namespace.
+// auditPace returns the pause after each check of an audit, and the length of a whole round.
+func (e *Engine) auditPace(endpoints int) (pause, round time.Duration) {
+	steps := time.Duration(endpoints + 1)
+	pause = max(e.cfg.AuditInterval/steps, auditPause+time.Duration(endpoints)*pausePerEndpoint)
+	return pause, pause * steps
+}
+
+// auditLoop reconciles one endpoint after the other. The kernel reports most changes at once,
+// but not those in eBPF maps or in a child's namespace.
 func (e *Engine) auditLoop() {
 	for {
 		all := e.store.List()
-		pause := max(e.cfg.AuditInterval/time.Duration(len(all)+1), auditPause+time.Duration(len(all))*pausePerEndpoint)
+		pause, _ := e.auditPace(len(all))
 		together := min(1+len(all)/100, 10) // waking up costs about as much as a check
 		for i := range len(all) + 1 {
 			if i%together == 0 {
@@ -178,7 +184,6 @@ func (e *Engine) auditLoop() {
 				e.queue.Add(all[i].Generation)
 			}
 		}
-		e.hostKnown.Store(false)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"mknet/mknetd/internal/beat"
 	"mknet/mknetd/internal/datapath/flowring"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -239,10 +240,10 @@ func (l *Log) Run(ctx context.Context) {
 	if l.cfg.File != "" {
 		defer l.startFile(ctx)()
 	}
-	tick, swept := time.Tick(drainEvery), time.Now()
+	swept := time.Now()
 	for {
 		select {
-		case <-tick:
+		case <-beat.Next(drainEvery):
 		case <-ctx.Done():
 			return
 		}

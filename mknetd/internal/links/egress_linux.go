@@ -63,7 +63,10 @@ func (h *Host) outward() (ways []netlink.Link, src netip.Addr, err error) {
 	if err != nil {
 		return nil, src, err
 	}
-	routes, err := nsHandle{route: h.route}.table(unix.RT_TABLE_MAIN)
+	bits := func(r netlink.Route) int { return prefixOf(r.Dst).Bits() }
+	routes, err := nsHandle{route: h.route}.routesWith(unix.RT_TABLE_MAIN, func(r netlink.Route) bool {
+		return r.Type == unix.RTN_UNICAST && r.Protocol != Protocol && r.Protocol != ClusterProtocol && (bits(r) <= 0 || r.Gw != nil || len(r.MultiPath) > 0)
+	})
 	if err != nil {
 		return nil, src, err
 	}
@@ -76,14 +79,10 @@ func (h *Host) outward() (ways []netlink.Link, src netip.Addr, err error) {
 			ways = append(ways, l)
 		}
 	}
-	bits := func(r netlink.Route) int { return prefixOf(r.Dst).Bits() }
 	slices.SortStableFunc(routes, func(a, b netlink.Route) int {
 		return cmp.Or(bits(a)-bits(b), a.Priority-b.Priority)
 	})
 	for _, r := range routes {
-		if r.Type != unix.RTN_UNICAST || r.Protocol == Protocol || r.Protocol == ClusterProtocol || bits(r) > 0 && r.Gw == nil && len(r.MultiPath) == 0 {
-			continue
-		}
 		none := len(ways) == 0
 		add(r.LinkIndex)
 		for _, hop := range r.MultiPath {

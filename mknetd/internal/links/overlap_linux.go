@@ -50,7 +50,8 @@ func (h *Host) Overlaps(ranges []Range) ([]Overlap, error) {
 	if unless(netlink.ErrDumpInterrupted, err) != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
-	routes, err := s.table(unix.RT_TABLE_UNSPEC) // all tables
+	// The kernel's own routes come from addresses.
+	routes, err := s.routesWith(unix.RT_TABLE_UNSPEC, func(r netlink.Route) bool { return r.Protocol != unix.RTPROT_KERNEL })
 	if err != nil {
 		return nil, err
 	}
@@ -88,9 +89,7 @@ func (h *Host) Overlaps(ranges []Range) ([]Overlap, error) {
 		}
 	}
 	for _, r := range routes {
-		// A blackhole has no link. Skip the kernel's own routes, because they come from
-		// addresses.
-		if (r.LinkIndex == 0 || foreign(r.LinkIndex)) && r.Protocol != unix.RTPROT_KERNEL {
+		if r.LinkIndex == 0 || foreign(r.LinkIndex) { // a blackhole has no link
 			note(prefixOf(r.Dst), "route "+s.describe(r))
 		}
 	}

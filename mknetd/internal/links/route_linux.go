@@ -139,8 +139,19 @@ func (s nsHandle) lookup(addr netip.Addr) (*netlink.Route, error) {
 
 // table returns the IPv4 routes of a table.
 func (s nsHandle) table(table int) ([]netlink.Route, error) {
-	routes, err := netns.Dump(func() ([]netlink.Route, error) {
-		return s.route.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{Table: table}, netlink.RT_FILTER_TABLE)
+	return s.routesWith(table, func(netlink.Route) bool { return true })
+}
+
+// routesWith keeps only the wanted routes of a table. The host has four for each child.
+func (s nsHandle) routesWith(table int, wanted func(netlink.Route) bool) ([]netlink.Route, error) {
+	routes, err := netns.Dump(func() (kept []netlink.Route, err error) {
+		err = s.route.RouteListFilteredIter(netlink.FAMILY_V4, &netlink.Route{Table: table}, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
+			if wanted(r) {
+				kept = append(kept, r)
+			}
+			return true
+		})
+		return kept, err
 	})
 	if err != nil {
 		return nil, fmt.Errorf("list routes: %w", err)

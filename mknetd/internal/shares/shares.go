@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/mknetd/internal/beat"
 	"mknet/mknetd/internal/conntrack"
 )
 
@@ -77,16 +78,18 @@ func (k *Keeper) Status() Status { return *cmp.Or(k.status.Load(), &Status{}) }
 // Run keeps the shares until ctx ends, and then lifts all restrictions.
 func (k *Keeper) Run(ctx context.Context, cfg Config) {
 	defer k.brakes.release()
+	var entries conntrack.Gauge
+	defer entries.Close()
 	var last, rested time.Time
 	count, headroom, size, acted := 0, 0, tableSize(), false
-	for tick := time.Tick(pollEvery); ; {
+	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick:
+		case <-beat.Next(pollEvery):
 		}
 		before := count
-		count = conntrack.Setting("count", 0)
+		count = entries.Read()
 		headroom -= max(count-before, 0) // entries that left may belong to another resource
 		busy, pause := count > min(size, cfg.Ports.fewest())*pressureAt/100, quietPause
 		if busy {
