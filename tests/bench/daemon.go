@@ -17,7 +17,7 @@ import (
 
 // nodeMeasures are the measures of `make bench-node`.
 var nodeMeasures = map[string]func(*node, time.Duration, report.Sample) error{
-	"calls": (*node).manyCalls, "single-calls": (*node).singleCalls, "requests": (*node).requests, "streams": (*node).streams,
+	"parallel-calls": (*node).parallelCalls, "single-calls": (*node).singleCalls, "requests": (*node).requests, "streams": (*node).streams,
 	"doctor": (*node).doctor, "idle-cpu": (*node).idleCPU, "idle-memory": (*node).memory,
 }
 

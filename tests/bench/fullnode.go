@@ -58,10 +58,17 @@ func (o options) finer() options {
 	return o
 }
 
-// benchCalls takes more rounds, because the machine's speed changes between two of them.
+// benchCalls times single calls in many short rounds, because the machine's speed changes
+// within seconds.
 func benchCalls(o options) (report.Figures, error) {
-	o.rounds *= 3
-	return podCalls.run(o)
+	short := o
+	short.rounds *= 10
+	single, err := podCalls.run(short)
+	if err != nil {
+		return single, err
+	}
+	parallel, err := parallelCalls.run(o)
+	return append(single, parallel...), err
 }
 
 func benchTAP(o options) (figures report.Figures, err error) {

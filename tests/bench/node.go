@@ -237,15 +237,15 @@ func (n *node) spent() (ms float64) {
 	return ms + float64(plugins.Utime.Nano()+plugins.Stime.Nano())/1e6
 }
 
-func (n *node) singleCalls(_ time.Duration, s report.Sample) error { return n.calls(20, 1, s) }
+func (n *node) singleCalls(_ time.Duration, s report.Sample) error { return n.calls(7, 1, s) }
 
-// manyCalls measures ADDs and DELs one after the other, then 16 ADDs at a time.
-func (n *node) manyCalls(window time.Duration, s report.Sample) error {
+// parallelCalls measures 16 ADDs at a time.
+func (n *node) parallelCalls(_ time.Duration, s report.Sample) error {
 	together := 64
 	if n.name == ptp && len(n.pods) > fewOthers {
 		together = 16 // beside 500 pods, ptp makes about one ADD a second
 	}
-	return errors.Join(n.singleCalls(window, s), n.calls(together, 16, s))
+	return n.calls(together, 16, s)
 }
 
 func (n *node) calls(pods, atOnce int, s report.Sample) error {

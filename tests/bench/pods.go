@@ -40,7 +40,7 @@ var podTraffic = podBenchmark{
 }
 
 var podCalls = podBenchmark{
-	kinds: []string{mknet, tap, child, ptp}, measures: []string{"calls"}, base: ptp,
+	kinds: []string{mknet, tap, child, ptp}, measures: []string{"single-calls"}, base: ptp,
 	columns: []report.Column{
 		{Measure: "add", Head: "ADD ms", Format: "%.1f", Unit: "ms", Compare: true},
 		{Measure: "add-max", Head: "slowest", Format: "%.1f", Unit: "ms"},
@@ -48,9 +48,14 @@ var podCalls = podBenchmark{
 		{Measure: "del", Head: "DEL ms", Format: "%.1f", Unit: "ms", Compare: true},
 		{Measure: "del-max", Head: "slowest", Format: "%.1f", Unit: "ms"},
 		{Measure: "del-cpu", Head: "cpu ms", Format: "%.1f", Unit: "ms", Compare: true},
-		{Measure: "at-once", Head: "ADDs/s of 16 at once", Format: "%.0f", Unit: "ADDs/s", Compare: true},
 	},
-	goals: map[string]report.Goal{"mknet.add/ptp": atMost(0.3), "child.add/ptp": atMost(0.9), "child.del/ptp": atMost(0.5), "mknet.at-once": {Bound: 100}},
+	goals: map[string]report.Goal{"mknet.add/ptp": atMost(0.3), "child.add/ptp": atMost(0.9), "child.del/ptp": atMost(0.5)},
+}
+
+var parallelCalls = podBenchmark{
+	kinds: podCalls.kinds, measures: []string{"parallel-calls"}, base: ptp,
+	columns: []report.Column{{Measure: "at-once", Head: "ADDs/s of 16 at once", Format: "%.0f", Unit: "ADDs/s", Compare: true}},
+	goals:   map[string]report.Goal{"mknet.at-once": {Bound: 100}},
 }
 
 // fewOthers is the largest number of other pods for the reference plugins with portmap,
