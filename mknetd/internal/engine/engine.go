@@ -69,6 +69,10 @@ type Engine struct {
 	overlaps     []links.Overlap
 	policyFaults []string // errors of documents that are not active, one line each
 
+	// On a full node, the kernel holds its RTNL lock for milliseconds to add a clsact qdisc, and
+	// other requests spin meanwhile. So ADDs wait here instead, and leave their CPUs to others.
+	rtnl sync.RWMutex
+
 	hostKnown     atomic.Bool // egress and overlaps are up to date
 	hostReadAt    time.Time   // only reconcileNode uses it
 	ports         ports

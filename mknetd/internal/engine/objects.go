@@ -29,14 +29,27 @@ type object struct {
 	remove            func(context.Context) error
 
 	create func(context.Context) error // a faster ensure for an ADD; may be nil
+	rtnl   sync.Locker                 // an ADD holds it meanwhile, see Engine.rtnl; may be nil
 }
 
 func (o object) String() string { return o.kind + " " + o.name + " (" + o.where + ")" }
 
-func ofLinks(list []*links.Object) []object {
+// make makes the object for the first time.
+func (o object) make(ctx context.Context) error {
+	if o.rtnl != nil {
+		o.rtnl.Lock()
+		defer o.rtnl.Unlock()
+	}
+	if o.create != nil {
+		return o.create(ctx)
+	}
+	return o.ensure(ctx)
+}
+
+func (e *Engine) ofLinks(list []*links.Object) []object {
 	all := make([]object, 0, len(list))
 	for _, o := range list {
-		all = append(all, object{o.Kind, o.Name(), o.Where, o.IsDevice(), o.Ensure, o.Check, o.Remove, nil})
+		all = append(all, object{o.Kind, o.Name(), o.Where, o.IsDevice(), o.Ensure, o.Check, o.Remove, nil, e.rtnl.RLocker()})
 	}
 	return all
 }
@@ -50,7 +63,7 @@ func ofLinks(list []*links.Object) []object {
 // ns is nil if the namespace is gone, together with its objects.
 func (e *Engine) objects(ep endpoint.Endpoint, ns *netns.Namespace) []object {
 	devices, live := e.host.Objects(e.ebpf.sources.Load().routed(ep), ns)
-	all := append(ofLinks(devices), e.programs(ep)...)
+	all := append(e.ofLinks(devices), e.programs(ep)...)
 	if !ep.Mode.IsPod() { // pods need only the shared rules
 		all = append(all, object{
 			kind: kindRules, name: ep.Generation.Chain(), where: endpoint.InHost,
@@ -64,7 +77,7 @@ func (e *Engine) objects(ep endpoint.Endpoint, ns *netns.Namespace) []object {
 	}
 	flush := func(ctx context.Context) error { return conntrack.Flush(ctx, ep.Address) }
 	all = append(all, object{kind: kindConntrack, name: ep.Address.String(), where: endpoint.InHost, ensure: flush, check: noFaults, remove: flush})
-	return slices.Concat(all, e.subnetRule(ep), e.dhcpSocket(ep, ns), ofLinks(live))
+	return slices.Concat(all, e.subnetRule(ep), e.dhcpSocket(ep, ns), e.ofLinks(live))
 }
 
 const kindRules, kindConntrack = "iptables", "conntrack"
@@ -89,10 +102,7 @@ func (e *Engine) ensureAll(ctx context.Context, ep endpoint.Endpoint, all []obje
 		if err := context.Cause(ctx); err != nil {
 			return fmt.Errorf("before %s: %w", o, err)
 		}
-		if o.create != nil {
-			o.ensure = o.create
-		}
-		if err := o.ensure(ctx); err != nil {
+		if err := o.make(ctx); err != nil {
 			return fmt.Errorf("make %s: %w", o, err)
 		}
 		e.objectEvent(slog.LevelDebug, "made", ep, o)
