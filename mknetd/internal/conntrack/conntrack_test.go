@@ -270,3 +270,18 @@ func TestEndedContext(t *testing.T) {
 		t.Errorf("Flush: got %v", err)
 	}
 }
+
+func TestGaugeFollowsTheTable(t *testing.T) {
+	netlab.Clean(t)
+	var g Gauge
+	defer g.Close()
+	for port := range uint16(12) { // also from one digit to two
+		entry(t, tuple(third, 100+port, server, 53), tuple(server, 53, third, 100+port))
+		if got := g.Read(); got <= int(port) {
+			t.Fatalf("read %d after %d entries", got, port+1)
+		}
+	}
+	if err := Flush(t.Context(), third); err != nil {
+		t.Fatal(err)
+	}
+}
