@@ -21,7 +21,7 @@ func TestKeepOnlyDropsOtherReports(t *testing.T) {
 	if err := netns.KeepOnly(socket, unix.RTM_DELLINK, unix.RTM_NEWADDR); err != nil {
 		t.Fatal(err)
 	}
-	netlab.Run(t, "sh", "-ec", "ip link add a type veth peer name b; ip addr add 192.0.2.1/32 dev a; ip link del a")
+	netlab.Run(t, "sh", "-ec", "ip link add v0 type veth peer name v1; ip addr add 192.0.2.1/32 dev v0; ip link del v0")
 	for _, want := range []uint16{unix.RTM_NEWADDR, unix.RTM_DELLINK} {
 		if messages, _, err := socket.Receive(); err != nil || messages[0].Header.Type != want {
 			t.Fatalf("got %v, %v; want type %d", messages, err, want)
