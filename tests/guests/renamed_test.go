@@ -44,11 +44,9 @@ func TestDeviceWithoutItsNameAddressAndFilterIsFound(t *testing.T) {
 
 	must(t, n.Del(t, w.ep))
 	n.WaitDeleted(t, w.ep)
-	contains(t, netlab.Run(t, "tc", "filter", "show", "dev", "enx7", "ingress"), "mknet-closed")
-	have := netlab.Run(t, "ip", "link", "show", "enx7")
-	if !strings.Contains(have, "alias rack7") || !strings.Contains(have, "altname slot7") || strings.Contains(have, "mknet") || strings.Contains(have, ",UP") {
-		t.Errorf("want the device down, with the administrator's names and without ours:\n%s", have)
-	}
+	givenBack(t, "enx7")
+	contains(t, netlab.Run(t, "ip", "link", "show", "enx7"), "alias rack7")
+	contains(t, netlab.Run(t, "ip", "link", "show", "enx7"), "altname slot7")
 }
 
 func TestStrangerWithTheIndexOfABorrowedDeviceIsLeftAlone(t *testing.T) {

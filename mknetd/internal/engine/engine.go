@@ -69,8 +69,9 @@ type Engine struct {
 	overlaps     []links.Overlap
 	policyFaults []string // errors of documents that are not active, one line each
 
-	// On a full node, the kernel holds its RTNL lock for milliseconds to add a clsact qdisc, and
-	// other requests spin meanwhile. So ADDs wait here instead, and leave their CPUs to others.
+	// An ADD holds this alone while it attaches the programs of its host link, and shared while it
+	// makes links. On a full node the kernel keeps its RTNL lock for milliseconds to add the clsact
+	// qdisc, and the requests of other ADDs would spin meanwhile.
 	rtnl sync.RWMutex
 
 	hostKnown     atomic.Bool // egress and overlaps are up to date

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"mknet/mknetd/internal/links"
@@ -40,15 +41,17 @@ func (e *Engine) newGuestRecord(ep endpoint.Endpoint, req api.CreateRequest) (en
 func (e *Engine) beginBorrower(ep endpoint.Endpoint) (endpoint.Endpoint, error) {
 	e.borrowMu.Lock()
 	defer e.borrowMu.Unlock()
+	marks, err := e.host.Borrowers(ep.Device)
+	if err != nil {
+		return ep, err
+	}
 	for _, other := range e.store.List() {
-		if other.Device.Index == ep.Device.Index {
+		if other.Device.Index == ep.Device.Index || slices.Contains(marks, other.Generation) {
 			return ep, api.Errorf(api.AlreadyExists, "device %s: %s has borrowed it (DEL comes first)", ep.Device.Name, other.Attachment)
 		}
 	}
 	for gen := range e.store.Damaged() {
-		if lent, err := e.host.Lent(gen); err != nil {
-			return ep, err
-		} else if lent.Index == ep.Device.Index {
+		if slices.Contains(marks, gen) {
 			return ep, api.Errorf(api.AlreadyExists, "device %s: endpoint %s, whose record is unusable, has borrowed it (DEL comes first)", ep.Device.Name, gen)
 		}
 	}

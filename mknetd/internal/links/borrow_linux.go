@@ -12,6 +12,8 @@ import (
 	"mknet/spec/endpoint"
 )
 
+var errInUse = errors.New("the host uses it")
+
 // Borrowable describes a NIC of the host, or says why no endpoint may have it. A mistyped
 // name must not cut the host off.
 func (h *Host) Borrowable(name string) (endpoint.Device, endpoint.MAC, error) {
@@ -48,7 +50,7 @@ func (h *Host) unused(l netlink.Link) error {
 		return err
 	}
 	if i := slices.IndexFunc(addrs, func(a netlink.Addr) bool { return a.IP.To4() != nil || !a.IP.IsLinkLocalUnicast() }); i >= 0 {
-		return fmt.Errorf("the host uses it, with the address %s", addrs[i].IP)
+		return fmt.Errorf("%w, with the address %s", errInUse, addrs[i].IP)
 	}
 	if err := h.unrouted(a.Index); err != nil {
 		return err
@@ -56,7 +58,7 @@ func (h *Host) unused(l netlink.Link) error {
 	all, err := h.links()
 	for _, other := range all {
 		if o := other.Attrs(); o.MasterIndex == a.Index || o.ParentIndex == a.Index && o.NetNsID < 0 && other.Type() != "veth" {
-			return fmt.Errorf("the host uses it, for %s", o.Name)
+			return fmt.Errorf("%w, for %s", errInUse, o.Name)
 		}
 	}
 	if err != nil {
@@ -85,17 +87,22 @@ func (h *Host) unrouted(index int) error {
 	for _, r := range routes {
 		through := r.LinkIndex == index || slices.ContainsFunc(r.MultiPath, func(hop *netlink.NexthopInfo) bool { return hop.LinkIndex == index })
 		if through && r.Protocol != unix.RTPROT_KERNEL { // the kernel's own are for link-local addresses
-			return fmt.Errorf("the host uses it, for the route to %s", r.Dst)
+			return fmt.Errorf("%w, for the route to %s", errInUse, r.Dst)
 		}
 	}
 	return err
 }
 
-// describeBorrowed finds the endpoint's device; nil if it is gone. A device from another
-// namespace may bring the same index, so a renamed one must have our alternative name.
+// describeBorrowed finds the endpoint's device; nil if it is gone. Without our alternative name,
+// its index is not enough, because a device from another namespace may bring the same. It must
+// also have its name or its MAC address of the ADD.
 func (s nsHandle) describeBorrowed(ep endpoint.Endpoint) (netlink.Link, []byte, error) {
-	l, attributes, err := s.describeLink(linkRequest(ep.Device.Index))
-	if l == nil || l.Attrs().Name != ep.Device.Name && !slices.Contains(l.Attrs().AltNames, lentName(ep.Generation)) {
+	l, attributes, err := s.describeName(lentName(ep.Generation))
+	if l != nil || err != nil {
+		return l, attributes, err
+	}
+	l, attributes, err = s.describeLink(linkRequest(ep.Device.Index))
+	if l == nil || l.Attrs().Name != ep.Device.Name && macOf(l) != ep.Guest.GatewayMAC {
 		return nil, nil, err
 	}
 	return l, attributes, nil

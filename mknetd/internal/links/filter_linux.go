@@ -19,7 +19,29 @@ const filterHandle = 0x6d6b // "mk"
 
 var hooks = map[string]uint32{"ingress": netlink.HANDLE_MIN_INGRESS, "egress": netlink.HANDLE_MIN_EGRESS}
 
-func (o *Object) filterName() string { return "mknet-" + o.Value + "-" + o.ep.Generation.Short() }
+// target returns the index to which a relay sends. Without a device it is 0, and the kernel
+// drops the frames.
+func (o *Object) target(s nsHandle) (int, error) {
+	if o.Value != relay {
+		return 0, nil
+	}
+	peer := *o
+	peer.Link = o.Peer
+	to, err := peer.device(s)
+	if to == nil {
+		return 0, err
+	}
+	return to.Attrs().Index, nil
+}
+
+// filterName has a relay's target, because a device can come back with another index.
+func (o *Object) filterName(target int) string {
+	name := "mknet-" + o.Value + "-" + o.ep.Generation.Short()
+	if o.Value == relay {
+		return fmt.Sprintf("%s-to-%d", name, target)
+	}
+	return name
+}
 
 // Clsact returns the qdisc that holds the filters of a link.
 func Clsact(l netlink.Link) *netlink.Clsact {
@@ -27,7 +49,11 @@ func Clsact(l netlink.Link) *netlink.Clsact {
 }
 
 func ensureFilter(o *Object, s nsHandle, l netlink.Link) error {
-	program, err := o.loadProgram(s)
+	target, err := o.target(s)
+	if err != nil {
+		return err
+	}
+	program, err := o.loadProgram(target)
 	if err != nil {
 		return fmt.Errorf("load the eBPF program: %w", err)
 	}
@@ -37,7 +63,7 @@ func ensureFilter(o *Object, s nsHandle, l netlink.Link) error {
 	}
 	return s.route.FilterReplace(&netlink.BpfFilter{
 		FilterAttrs: netlink.FilterAttrs{LinkIndex: l.Attrs().Index, Parent: hooks[o.hook()], Handle: filterHandle, Priority: 1, Protocol: unix.ETH_P_ALL},
-		Fd:          program.FD(), Name: o.filterName(), DirectAction: true,
+		Fd:          program.FD(), Name: o.filterName(target), DirectAction: true,
 	})
 }
 
@@ -49,7 +75,11 @@ func checkFilter(o *Object, s nsHandle, l netlink.Link) ([]string, error) {
 	if first == nil {
 		return []string{"missing"}, nil
 	}
-	if f, ok := first.(*netlink.BpfFilter); !ok || f.Name != o.filterName() {
+	target, err := o.target(s)
+	if err != nil {
+		return nil, err
+	}
+	if f, ok := first.(*netlink.BpfFilter); !ok || f.Name != o.filterName(target) {
 		return []string{"another filter runs first"}, nil
 	}
 	return nil, nil
@@ -63,23 +93,13 @@ func (s nsHandle) firstFilter(l netlink.Link, hook uint32) (netlink.Filter, erro
 	return list[0], nil
 }
 
-func (o *Object) loadProgram(s nsHandle) (*ebpf.Program, error) {
+func (o *Object) loadProgram(target int) (*ebpf.Program, error) {
 	var body asm.Instructions
 	switch o.Value {
 	case closed:
 		body = asm.Instructions{asm.Mov.Imm(asm.R0, int32(netlink.TC_ACT_SHOT))}
 	case relay:
-		peer := *o
-		peer.Link = o.Peer
-		to, err := peer.device(s)
-		if err != nil {
-			return nil, err
-		}
-		index := 0 // no device has it, so the kernel drops the frames
-		if to != nil {
-			index = to.Attrs().Index
-		}
-		body = asm.Instructions{asm.Mov.Imm(asm.R1, int32(index)), asm.Mov.Imm(asm.R2, 0), asm.FnRedirect.Call()}
+		body = asm.Instructions{asm.Mov.Imm(asm.R1, int32(target)), asm.Mov.Imm(asm.R2, 0), asm.FnRedirect.Call()}
 	default:
 		return o.loadTranslator()
 	}

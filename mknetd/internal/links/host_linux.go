@@ -23,6 +23,7 @@ type Host struct {
 	kept      *netns.Route // for other requests; nil without Open
 	deletions *batch.Queue[netlink.Link]
 	indexes   sync.Map                 // of ownLink, as far as they are known
+	lent      sync.Map                 // index of the borrowed device, by generation
 	foreign   atomic.Pointer[sync.Map] // indexes of all other links; nil without Watch
 }
 

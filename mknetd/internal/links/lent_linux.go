@@ -2,7 +2,10 @@ package links
 
 import (
 	"context"
+	"encoding/binary"
+	"errors"
 	"slices"
+	"strings"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -14,17 +17,33 @@ import (
 // after a rename, and without the endpoint's record. The alias would not do: it may be the
 // administrator's, and mknetd deletes links that have its own.
 
-func lentName(gen endpoint.Generation) string { return "mknet-" + gen.String() }
+const lentPrefix = "mknet-"
 
-func ensureAltName(o *Object, s nsHandle, l netlink.Link) error {
-	if slices.Contains(l.Attrs().AltNames, o.Value) {
-		return nil
+func lentName(gen endpoint.Generation) string { return lentPrefix + gen.String() }
+
+// borrowers returns the generations in a link's alternative names.
+func borrowers(l netlink.Link) (all []endpoint.Generation) {
+	for _, name := range l.Attrs().AltNames {
+		digits, ours := strings.CutPrefix(name, lentPrefix)
+		if gen, err := endpoint.ParseGeneration(digits); ours && err == nil {
+			all = append(all, gen)
+		}
 	}
+	return all
+}
+
+// ensureAltName also removes the names of earlier endpoints, whose DEL did not find the device.
+func ensureAltName(o *Object, s nsHandle, l netlink.Link) (err error) {
+	o.host.lent.Store(o.ep.Generation, l.Attrs().Index)
 	clear(o.found)
-	return s.route.LinkAddAltName(l, o.Value)
+	for _, gen := range borrowers(l) {
+		err = errors.Join(err, s.route.LinkDelAltName(l, lentName(gen)))
+	}
+	return errors.Join(err, s.route.LinkAddAltName(l, o.Value))
 }
 
 func checkAltName(o *Object, _ nsHandle, l netlink.Link) ([]string, error) {
+	o.host.lent.Store(o.ep.Generation, l.Attrs().Index)
 	if slices.Contains(l.Attrs().AltNames, o.Value) {
 		return nil, nil
 	}
@@ -33,6 +52,7 @@ func checkAltName(o *Object, _ nsHandle, l netlink.Link) ([]string, error) {
 
 // removeAltName closes the device first, because without the name a second try may not find it.
 func removeAltName(_ context.Context, o *Object, s nsHandle) error {
+	o.host.lent.Delete(o.ep.Generation)
 	l, err := s.find(o.Value)
 	if l == nil {
 		return err
@@ -43,25 +63,45 @@ func removeAltName(_ context.Context, o *Object, s nsHandle) error {
 	return unless(unix.ENODEV, s.route.LinkDelAltName(l, o.Value))
 }
 
+// opened returns the endpoint whose borrowed device has lost a filter, if a report says so.
+func (h *Host) opened(kind uint16, data []byte) endpoint.Generation {
+	if kind == unix.RTM_DELQDISC || kind == unix.RTM_DELTFILTER {
+		for gen, index := range h.lent.Range {
+			if index == int(binary.NativeEndian.Uint32(data[4:])) { // struct tcmsg
+				return gen.(endpoint.Generation)
+			}
+		}
+	}
+	return endpoint.Generation{}
+}
+
 func borrower(gen endpoint.Generation) endpoint.Endpoint {
 	return endpoint.Endpoint{Generation: gen, Mode: endpoint.Netdev}
 }
 
-// IsHostLink is false for a namespace, and for the veth that stands in for a borrowed device.
+// IsHostLink is false for a namespace, a borrowed device, and the veth that stands in for one.
 func (o Owned) IsHostLink() bool {
 	return o.Kind == KindVeth && o.Name != borrower(o.Generation).ChildLink()
 }
 
-// Lent returns the device that this endpoint has borrowed, or the zero Device.
-func (h *Host) Lent(gen endpoint.Generation) (endpoint.Device, error) {
-	l, err := h.brief().find(lentName(gen))
+// Borrowers returns the generations with which a device is marked. Their endpoints may be gone.
+func (h *Host) Borrowers(d endpoint.Device) ([]endpoint.Generation, error) {
+	l, _, err := h.brief().describeLink(linkRequest(d.Index))
 	if l == nil {
-		return endpoint.Device{}, err
+		return nil, err
 	}
-	return endpoint.Device{Name: l.Attrs().Name, Index: l.Attrs().Index}, nil
+	return borrowers(l), nil
 }
 
-// giveBackLent does for an endpoint's device what its DEL would do.
+// giveBackLent does for an endpoint's device what its DEL would do. The name may be old, so
+// a device that the host has begun to use only loses that.
 func (h *Host) giveBackLent(ctx context.Context, gen endpoint.Generation) error {
+	l, err := h.brief().find(lentName(gen))
+	if l == nil {
+		return err
+	}
+	if l.Attrs().MasterIndex != 0 || errors.Is(h.unused(l), errInUse) {
+		return unless(unix.ENODEV, h.route.LinkDelAltName(l, lentName(gen)))
+	}
 	return h.objects(borrower(gen), nil, []Step{{Kind: KindAltName, Where: inHost, Value: lentName(gen)}})[0].Remove(ctx)
 }

@@ -82,8 +82,8 @@ func (h *Host) MainDefault(ep endpoint.Endpoint, ns *netns.Namespace) *Object {
 	return h.objects(ep, ns, live[i:i+1])[0]
 }
 
-// Owned lists all host links and namespaces that mknet made, so that the caller finds
-// those without a record.
+// Owned lists all host links and namespaces that mknet made, and its marks on borrowed
+// devices, so that the caller finds those without a record.
 func (h *Host) Owned() ([]Owned, error) {
 	links, err := h.links()
 	if err != nil {
@@ -93,6 +93,9 @@ func (h *Host) Owned() ([]Owned, error) {
 	for _, l := range links {
 		if g, ours := markOf(l); ours {
 			found = append(found, Owned{Kind: KindVeth, Name: l.Attrs().Name, Generation: g})
+		}
+		for _, g := range borrowers(l) {
+			found = append(found, Owned{Kind: KindAltName, Name: lentName(g), Generation: g})
 		}
 	}
 	made, err := netns.Owned()
@@ -108,14 +111,17 @@ func (h *Host) Owned() ([]Owned, error) {
 // KindNetns is the kind of a namespace in Owned.
 const KindNetns = "netns"
 
-// RemoveOwned deletes a link or namespace from Owned, if it exists and still has the
+// RemoveOwned deletes an object from Owned, if it exists and still has the
 // same owner.
 func (h *Host) RemoveOwned(ctx context.Context, o Owned) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if o.Kind == KindNetns {
+	switch o.Kind {
+	case KindNetns:
 		return netns.Remove(o.Generation)
+	case KindAltName:
+		return h.giveBackLent(ctx, o.Generation)
 	}
 	s := nsHandle{route: h.route}
 	l, err := s.link(o.Name)
@@ -124,11 +130,6 @@ func (h *Host) RemoveOwned(ctx context.Context, o Owned) error {
 	}
 	if g, ours := markOf(l); !ours || g != o.Generation {
 		return nil
-	}
-	if !o.IsHostLink() {
-		if err := h.giveBackLent(ctx, o.Generation); err != nil {
-			return err
-		}
 	}
 	if err := h.route.LinkDel(l); err != nil && !errors.Is(err, unix.ENODEV) {
 		return fmt.Errorf("delete %s %s: %w", o.Kind, o.Name, err)

@@ -1,6 +1,7 @@
 package links
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -29,8 +30,9 @@ const (
 // Watch reports changes until ctx ends. It calls changed after links, addresses or
 // routes of other programs have changed; then call Egress and Overlaps again. It calls
 // own as soon as an endpoint's host link goes down, gets another MTU, group or IPv4
-// sysctl, or loses an address, a route, a neighbour, a qdisc or a filter. If it
-// loses messages, it calls broken, subscribes again, and calls changed.
+// sysctl, or loses an address, a route, a neighbour, a qdisc or a filter, and if its
+// borrowed device loses a filter. If it loses messages, it calls broken, subscribes
+// again, and calls changed.
 func (h *Host) Watch(ctx context.Context, changed func(), own func(endpoint.Generation), broken func(error)) {
 	keepWatching(ctx, broken, func() error { return h.watch(ctx, changed, own) })
 }
@@ -105,7 +107,7 @@ func (h *Host) watch(ctx context.Context, changed func(), own func(endpoint.Gene
 				noteForeign(others, m.Header.Type, m.Data)
 				report()
 			}
-			if !loser.IsZero() {
+			if loser = cmp.Or(loser, h.opened(m.Header.Type, m.Data)); !loser.IsZero() {
 				own(loser)
 			}
 		}

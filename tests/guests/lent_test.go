@@ -1,0 +1,91 @@
+package guests
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netlink"
+
+	"mknet/tests/netlab"
+	"mknet/tests/node"
+)
+
+func shell(t *testing.T, script string, args ...string) string {
+	t.Helper()
+	return netlab.Run(t, "sh", append([]string{"-ec", script}, args...)...)
+}
+
+func givenBack(t *testing.T, device string) {
+	t.Helper()
+	contains(t, netlab.Run(t, "tc", "filter", "show", "dev", device, "ingress"), "mknet-closed")
+	if link := netlab.Run(t, "ip", "link", "show", device); strings.Contains(link, "mknet-") || strings.Contains(link, ",UP") {
+		t.Errorf("want the device down and without our name:\n%s", link)
+	}
+}
+
+func TestLostFilterComesBackWithoutAnAudit(t *testing.T) {
+	n := node.New(t, "auditInterval: 1h")
+	w := boot(t, n, "netdev", "web", nil)
+	time.Sleep(2 * time.Second) // the repairs that follow a new device would hide a failure
+	shell(t, "tc qdisc del dev mk-web clsact")
+	netlab.Eventually(t, node.Patience, func() error { // not by CHECK, which would start a repair
+		_, err := netlab.Try("sh", "-c", "tc filter show dev mk-web ingress | grep mknet-relay")
+		return err
+	})
+	netlab.MustPing(t, w.Namespace, netlab.InternetAddr)
+}
+
+func TestDeviceThatReturnsWithAnotherIndexIsGuarded(t *testing.T) {
+	n := node.New(t)
+	w := boot(t, n, "netdev", "web", nil)
+	nic, err := netlink.LinkByName("mk-web")
+	must(t, err)
+	shell(t, "ip link set mk-web netns $0; ip link add stranger index $1 type veth; ip -n $0 link set mk-web netns $$", netlab.New(t).Name, fmt.Sprint(nic.Attrs().Index))
+	defer shell(t, "ip link del stranger")
+
+	netlab.Eventually(t, node.Patience, func() error { return w.cni(t, n, "CHECK") })
+	netlab.MustPing(t, w.Namespace, netlab.InternetAddr)
+	_, err = n.CNI(t, node.Call{Verb: "ADD", ContainerID: "again", Netns: netlab.New(t).Path(), IfName: "eth0", Config: keys{"mode": "netdev", "device": "mk-web"}})
+	contains(t, fmt.Sprint(err), "has borrowed it")
+	must(t, n.Del(t, w.ep))
+	n.WaitDeleted(t, w.ep)
+	givenBack(t, "mk-web")
+}
+
+func TestRenamedDeviceWithoutOurNameIsFoundByItsAddress(t *testing.T) {
+	n := node.New(t, "auditInterval: 0s")
+	shell(t, "ip link add mk-web type veth")
+	w := add(t, n, "netdev", "web", keys{"device": "mk-web"})
+	n.Stop(t)
+	shell(t, "ip link property del dev mk-web altname mknet-$0; tc qdisc del dev mk-web clsact", w.ep.Generation.String())
+	rename(t, "mk-web", "enx7")
+	defer shell(t, "ip link del enx7")
+	n.Start(t)
+	must(t, n.Del(t, w.ep))
+	n.WaitDeleted(t, w.ep)
+	givenBack(t, "enx7")
+}
+
+func TestNameWithoutARecordIsRemoved(t *testing.T) {
+	n := node.New(t)
+	n.Stop(t)
+	shell(t, `for i in 1 2; do
+		ip link add nic$i up type veth
+		ip link property add dev nic$i altname mknet-$0$i
+	done
+	ip addr add 192.0.2.1/24 dev nic2`, strings.Repeat("a", 31))
+	defer shell(t, "ip link del nic1; ip link del nic2")
+	n.Start(t)
+	netlab.Eventually(t, node.Patience, func() error {
+		if links := shell(t, "ip link"); strings.Contains(links, "altname mknet-") {
+			return fmt.Errorf("a name is left:\n%s", links)
+		}
+		return nil
+	})
+	givenBack(t, "nic1")
+	if have := shell(t, "ip link show nic2 up; tc qdisc show dev nic2"); !strings.Contains(have, "nic2") || strings.Contains(have, "clsact") {
+		t.Errorf("the host uses the device, so want it up and without a filter:\n%s", have)
+	}
+}
