@@ -87,7 +87,7 @@ func TestManualChangesAreRepaired(t *testing.T) {
 		{inside("ip", "link", "set", "eth0", "down"), "eth0", "eth0", "the TUN set down"},
 		{host("ip", "link", "set", link, "mtu", "1300"), "mtu", "mtu " + link, "MTU of the host's link changed"},
 		{inside("ip", "link", "set", "eth0", "mtu", "1300"), "mtu", "mtu eth0", "MTU of the TUN changed"},
-		{host("ip", "addr", "flush", "dev", link), ep.TransitHost.String(), ep.TransitHost.String(), "the host's transit address removed"},
+		{host("ip", "addr", "del", ep.TransitHost.String()+"/30", "dev", link), ep.TransitHost.String(), ep.TransitHost.String(), "the host's transit address removed"},
 		{inside("ip", "addr", "flush", "dev", "eth0"), ep.Gateway.String(), ep.Gateway.String(), "the gateway's address removed"},
 	} {
 		_, from := logSince(t, n, 0)

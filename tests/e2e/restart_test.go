@@ -222,7 +222,8 @@ func TestFlushedLinksComeBack(t *testing.T) {
 	}
 	var batch strings.Builder
 	for _, ep := range all {
-		fmt.Fprintf(&batch, "addr flush dev %s\nroute flush dev %s\n", ep.HostLink, ep.HostLink)
+		// The routes go with the address. A flush would fail if mknetd repairs faster than it deletes.
+		fmt.Fprintf(&batch, "addr del %s/%d dev %s\n", ep.TransitHost, endpoint.SlotBits, ep.HostLink)
 	}
 	if err := os.WriteFile(n.Dir+"/flush", []byte(batch.String()), 0o600); err != nil {
 		t.Fatal(err)

@@ -1,6 +1,7 @@
 package pods
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -14,7 +15,7 @@ func TestHostSideIsRepairedWithoutAnAudit(t *testing.T) {
 	for _, damage := range []string{
 		"ip link set LINK mtu 1300",
 		"ip link set LINK group 0",
-		"ip neigh flush dev LINK nud permanent",
+		"ip neigh del POD dev LINK",
 		"sysctl net.ipv4.conf.LINK.forwarding=0",
 		"sysctl net.ipv4.conf.LINK.rp_filter=1",
 		"tc filter del dev LINK ingress",
@@ -22,8 +23,13 @@ func TestHostSideIsRepairedWithoutAnAudit(t *testing.T) {
 	} {
 		n.Run(t, damage, func(t *testing.T) {
 			ep := n.AddPod(t, "c1", netlab.New(t)) // a new one, because mknetd looks again after a repair
-			netlab.Run(t, "sh", "-c", strings.Replace(damage, "LINK", ep.HostLink, 1))
-			netlab.Eventually(t, node.Patience, func() error { return n.Check(t, ep) })
+			netlab.Run(t, "sh", "-c", strings.NewReplacer("LINK", ep.HostLink, "POD", ep.Address.String()).Replace(damage))
+			netlab.Eventually(t, node.Patience, func() error { // not by CHECK, which would start a repair
+				if left := n.Differences(t); len(left) > 0 {
+					return fmt.Errorf("still wrong: %q", left)
+				}
+				return nil
+			})
 		})
 	}
 	n.DoctorSilent(t)

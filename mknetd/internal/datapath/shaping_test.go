@@ -3,6 +3,7 @@ package datapath
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"fmt"
 	"log/slog"
 	"os"
@@ -166,7 +167,8 @@ func breakSubscription(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer unix.Close(s)
-		if err := unix.Sendto(s, []byte{0}, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Pid: port}); err != nil {
+		cutShort := binary.NativeEndian.AppendUint16(make([]byte, 4), unix.RTM_NEWQDISC) // this type passes the socket's filter
+		if err := unix.Sendto(s, cutShort, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Pid: port}); err != nil {
 			t.Fatal(err)
 		}
 		netlab.Eventually(t, patience, func() error {
