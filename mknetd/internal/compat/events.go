@@ -23,7 +23,7 @@ type Events struct {
 	mu    sync.Mutex
 	ring  []slog.Record // event n is at (n-1) % keptEvents; List converts it, so that an ADD need not
 	last  uint64
-	added chan struct{} // closed by the next event; nil if nobody waits
+	added chan struct{} // the next event closes it; nil without a reader
 }
 
 // NewEvents begins with the event "started".

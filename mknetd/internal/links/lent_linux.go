@@ -32,7 +32,7 @@ func borrowers(l netlink.Link) (all []endpoint.Generation) {
 	return all
 }
 
-// ensureAltName also removes the names of earlier endpoints, whose DEL did not find the device.
+// ensureAltName also removes old names. A DEL leaves one if the device is in another namespace.
 func ensureAltName(o *Object, s nsHandle, l netlink.Link) (err error) {
 	o.host.lent.Store(o.ep.Generation, l.Attrs().Index)
 	clear(o.found)
@@ -63,7 +63,7 @@ func removeAltName(_ context.Context, o *Object, s nsHandle) error {
 	return unless(unix.ENODEV, s.route.LinkDelAltName(l, o.Value))
 }
 
-// opened returns the endpoint whose borrowed device has lost a filter, if a report says so.
+// opened checks if a report is about a lost filter of a borrowed device, and returns its endpoint.
 func (h *Host) opened(kind uint16, data []byte) endpoint.Generation {
 	if kind == unix.RTM_DELQDISC || kind == unix.RTM_DELTFILTER {
 		for gen, index := range h.lent.Range {

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// KeepOnly lets the kernel drop the reports of other types, so that they wake nobody. The filter
+// KeepOnly makes the kernel drop reports of other types, so they do not wake mknetd. The filter
 // sees only the first message of a datagram.
 func KeepOnly(socket *nl.NetlinkSocket, types ...uint16) error {
 	const typeAt = 4 // in struct nlmsghdr
