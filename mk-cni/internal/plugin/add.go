@@ -148,7 +148,6 @@ func (c *call) createRequest() (api.CreateRequest, error) {
 func (c *call) create(req api.CreateRequest, ns *netns, pending *cache.Pending) (endpoint.Endpoint, error) {
 	ctx, cancel := context.WithTimeout(c.ctx(), createBudget)
 	defer cancel()
-	go rehearse(c.conf.CNIVersion)
 	ep, err := c.daemon.CreateEndpoint(ctx, req, c.passed(ns))
 	var strange *client.ReplyError
 	switch {
@@ -178,7 +177,7 @@ func (c *call) accept(ns *netns, ep endpoint.Endpoint, pending *cache.Pending) (
 		return fmt.Errorf("keep the generation of %s: %w", c.att, err)
 	}
 	cachePublished.Here()
-	c.output, err = result(c.conf.CNIVersion, ep, c.netnsPath)
+	c.output, err = document(c.conf.CNIVersion, result(c.conf.CNIVersion, ep, c.netnsPath))
 	return err
 }
 

@@ -1,8 +1,6 @@
 package plugin
 
 import (
-	"bytes"
-	"fmt"
 	"net"
 	"net/netip"
 
@@ -16,8 +14,8 @@ import (
 // interface that has none.
 const noMACAddress = "00:00:00:00:00:00"
 
-// result is the output of ADD, in the caller's CNI version. spec/cni.md describes it.
-func result(cniVersion string, ep endpoint.Endpoint, sandbox string) ([]byte, error) {
+// result is the output of ADD, with the fields that the CNI version has. spec/cni.md describes it.
+func result(cniVersion string, ep endpoint.Endpoint, sandbox string) *types100.Result {
 	outside := &types100.Interface{Name: ep.HostLink, Mac: endpoint.MAC(ep.Generation.HostMAC()).String()}
 	inside := &types100.Interface{Name: ep.IfName, Mac: noMACAddress, Sandbox: sandbox}
 	interfaces, own := []*types100.Interface{inside, outside}, 0
@@ -60,29 +58,16 @@ func result(cniVersion string, ep endpoint.Endpoint, sandbox string) ([]byte, er
 			*r = types.Route{Dst: r.Dst, GW: r.GW}
 		}
 	}
-	return document(cniVersion, &types100.Result{
+	return &types100.Result{
 		CNIVersion: types100.ImplementedSpecVersion,
 		Interfaces: interfaces,
 		IPs:        ips,
 		Routes:     routes,
 		DNS:        types.DNS{Nameservers: ep.DNS.Nameservers, Domain: ep.DNS.Domain, Search: ep.DNS.Search, Options: ep.DNS.Options},
-	})
+	}
 }
 
 // ipNet is an address with its prefix length in the library's form.
 func ipNet(a netip.Addr, bits int) net.IPNet {
 	return net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(bits, a.BitLen())}
-}
-
-// document writes a result in the form of a version.
-func document(cniVersion string, r *types100.Result) ([]byte, error) {
-	in, err := r.GetAsVersion(cniVersion)
-	if err != nil {
-		return nil, fmt.Errorf("result in the form of version %s: %w", cniVersion, err)
-	}
-	var buf bytes.Buffer
-	if err := in.PrintTo(&buf); err != nil {
-		return nil, fmt.Errorf("result in the form of version %s: %w", cniVersion, err)
-	}
-	return append(buf.Bytes(), '\n'), nil
 }
