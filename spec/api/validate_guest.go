@@ -23,7 +23,7 @@ func (r CreateRequest) validateGuest() error {
 	if err := r.Guest.Validate(); clone && err != nil {
 		return Errorf(InvalidArgument, "guest: %v", err)
 	}
-	if err := endpoint.ValidateIfName(r.Device); r.Device != "" && err != nil {
+	if err := endpoint.ValidateDeviceName(r.Device); r.Device != "" && err != nil {
 		return Errorf(InvalidArgument, "device: %v", err)
 	}
 	return nil

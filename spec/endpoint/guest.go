@@ -34,7 +34,7 @@ func (t TAP) Validate() error {
 	if t.Name == "" {
 		return nil
 	}
-	return ValidateIfName(t.Name)
+	return ValidateDeviceName(t.Name)
 }
 
 // Device is a NIC that an endpoint has borrowed from the host.

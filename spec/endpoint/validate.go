@@ -47,8 +47,13 @@ func ValidateIdentifier(kind, s string) error {
 
 // ValidateIfName checks the name of a new interface. Linux must accept it, and it must have
 // no special meaning for the kernel or mknet.
-func ValidateIfName(s string) error {
-	bad := func(reason string) error { return &IdentifierError{Kind: "ifName", Value: s, Reason: reason} }
+func ValidateIfName(s string) error { return validateLinkName("ifName", s) }
+
+// ValidateDeviceName is ValidateIfName for other devices than that of CNI_IFNAME.
+func ValidateDeviceName(s string) error { return validateLinkName("name", s) }
+
+func validateLinkName(kind, s string) error {
+	bad := func(reason string) error { return &IdentifierError{Kind: kind, Value: s, Reason: reason} }
 	switch {
 	case s == "":
 		return bad("must not be empty")

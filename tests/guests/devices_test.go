@@ -54,6 +54,8 @@ func TestTAPAndResult(t *testing.T) {
 		"route to 192.0.2.0/24": {"mode": "netdev", "device": "bare4"},
 		"route to 2001:db8::":   {"mode": "netdev", "device": "bare6"},
 		"not an Ethernet":       {"mode": "netdev", "device": "vpn0"},
+		`: name "lo"`:           {"mode": "netdev", "device": "lo"},
+		`: name "all"`:          {"mode": "tap", "tap": keys{"name": "all"}},
 		"its own links":         {"mode": "netdev", "device": r.Interfaces[1].Name},
 	} {
 		_, err := n.CNI(t, node.Call{Verb: "ADD", ContainerID: "bad", Netns: ns.Path(), IfName: "eth9", Config: config})

@@ -42,8 +42,11 @@ func TestDeviceThatReturnsWithAnotherIndexIsGuarded(t *testing.T) {
 	w := boot(t, n, "netdev", "web", nil)
 	nic, err := netlink.LinkByName("mk-web")
 	must(t, err)
-	shell(t, "ip link set mk-web netns $0; ip link add stranger index $1 type veth; ip -n $0 link set mk-web netns $$", netlab.New(t).Name, fmt.Sprint(nic.Attrs().Index))
+	away := netlab.New(t).Name
+	shell(t, "ip link set mk-web netns $0; ip link add stranger index $1 type veth", away, fmt.Sprint(nic.Attrs().Index))
 	defer shell(t, "ip link del stranger")
+	n.DoctorNames(t, "mk-web", "move it back")
+	shell(t, "ip -n $0 link set mk-web netns $$", away)
 
 	netlab.Eventually(t, node.Patience, func() error { return w.cni(t, n, "CHECK") })
 	netlab.MustPing(t, w.Namespace, netlab.InternetAddr)

@@ -53,12 +53,12 @@ var keys = []Key{
 	{"ipam", "", `{"type": "host-local", "subnet": "10.92.0.0/16"}`, "an IPAM plugin that gives the address, in veth mode", readIPAM},
 	{"tap", "", `{"name": "tap0", "owner": 123, "group": 123, "queues": 2}`, "the TAP, in tap mode; default: `tap0` with one queue, for root", closedObject(func(p *parser) *endpoint.TAP { return &p.TAP }, "a name and the numbers owner, group and queues")},
 	{"guest", "", `{"address": "192.168.241.2/30", "gateway": "192.168.241.1", "mac": "06:00:00:00:00:02", "gatewayMAC": "06:00:00:00:00:01"}`, "what all [clones](micro-vms.md#clones) of a snapshot remember, in tap mode", closedObject(func(p *parser) *endpoint.Guest { return &p.Guest }, "address (with prefix length), gateway, mac and gatewayMAC")},
-	{"device", "", `"mk-web-0"`, "the NIC to borrow from the host, in netdev mode", value(func(p *parser) *string { return &p.Device }, text, endpoint.ValidateIfName)},
+	{"device", "", `"mk-web-0"`, "the NIC to borrow from the host, in netdev mode", value(func(p *parser) *string { return &p.Device }, text, endpoint.ValidateDeviceName)},
 	{"dhcp", "true", `false`, "whether mknetd replies to the guest's DHCP requests, in tap and netdev mode", value(func(p *parser) **bool { return &p.DHCP }, trueOrFalse)},
 	{"cacheDir", DefaultCacheDir, `"/srv/mk-cni"`, "folder with the generation of each attachment", value(func(p *parser) *string { return &p.CacheDir }, text, absolute)},
 	{"log-file", "", `"/var/log/mk-cni.log"`, "log to this file too", value(func(p *parser) *string { return &p.LogFile }, text, absolute)},
 	{"enable-debug", "false", `true`, "log more", value(func(p *parser) *bool { return &p.Debug }, trueOrFalse)},
-	{"ipamLink", "", "", "", value(func(p *parser) *string { return &p.IPAMLink }, text, endpoint.ValidateIfName)}, // release c50ccfd
+	{"ipamLink", "", "", "", value(func(p *parser) *string { return &p.IPAMLink }, text, endpoint.ValidateDeviceName)}, // release c50ccfd
 	{"runtimeConfig", "", "", "", readRuntime},
 	{"args", "", "", "", readArgs},
 	{"prevResult", "", "", "", func(p *parser, raw json.RawMessage) error { p.PrevResult = raw; return nil }},

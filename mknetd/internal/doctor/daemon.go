@@ -132,7 +132,10 @@ func checkObjects(_ context.Context, n *Node) []Finding {
 		case c.kind == "netns":
 			f.What = "the namespace of a container is gone: " + more(n.name(first.Generation), count)
 			f.Do = "nothing if it ended: mknetd releases its address within 30 s. If it runs, make it again"
-		case c.kind == "veth", c.kind == "peer", c.kind == "tun", c.kind == "tap", c.kind == "device":
+		case c.kind == "device":
+			f.What = fmt.Sprintf("the borrowed device of %s is not on the host: %s", more(n.name(first.Generation), count), first.Object)
+			f.Do = "if it is in another namespace, move it back: mknetd takes it again. If it was deleted, start the guest again"
+		case c.kind == "veth", c.kind == "peer", c.kind == "tun", c.kind == "tap":
 			f.What = fmt.Sprintf("an interface of %s was deleted or changed: %s: %s", more(n.name(first.Generation), count), first.Object, first.Problem)
 			f.Do = "start the container again: mknetd does not repair a device"
 		case c.kind == "iptables":
