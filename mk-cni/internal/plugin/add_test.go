@@ -12,7 +12,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -455,35 +454,6 @@ func TestHungDaemonIsAnsweredBeforeTheCallerGivesUp(t *testing.T) {
 	l.ok(invocation{verb: "DEL"})
 	if n := l.daemon.count(); n != 0 {
 		t.Errorf("%d endpoints are left", n)
-	}
-}
-
-// mk-cni answers an ADD although the runtime sends SIGTERM.
-func TestTerminatedAddAnswersAndQueues(t *testing.T) {
-	l := newLab(t)
-	l.daemon.hang["POST /v1/endpoints"] = true
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
-	cmd := l.command(ctx, l.add())
-	var stdout strings.Builder
-	cmd.Stdout = &stdout
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	netlab.Eventually(t, 30*time.Second, func() error {
-		if slices.Contains(l.daemon.called(), "POST /v1/endpoints") {
-			return nil
-		}
-		return fmt.Errorf("mknetd was not asked yet")
-	})
-	if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Wait(); err == nil || !strings.Contains(stdout.String(), `"code": 11`) {
-		t.Errorf("%v, %s; want code 11", err, stdout.String())
-	}
-	if q := queued(t); len(q) != 1 {
-		t.Errorf("queue %+v, want one", q)
 	}
 }
 

@@ -1,7 +1,6 @@
 package plugin
 
 import (
-	"context"
 	"log/slog"
 	"os"
 	"time"
@@ -17,7 +16,7 @@ import (
 
 // call is one call of the plugin, other than VERSION.
 type call struct {
-	ctx           func() context.Context // see catchSignals
+	signals
 	dial          dialer
 	out           *os.File // standard output
 	netnsOverride bool

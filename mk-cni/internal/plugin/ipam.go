@@ -23,6 +23,7 @@ func (c *call) findIPAM() (*delegate.Plugin, error) {
 	if !c.conf.Delegates() {
 		return nil, nil
 	}
+	c.catchAll()
 	p, err := delegate.Find(c.conf.IPAMType, c.path, c.environ, c.stdin)
 	if err == nil {
 		p.OnLink(c.conf.IPAMLink)

@@ -48,7 +48,7 @@ func handle(dial dialer) int {
 		_, _ = fmt.Fprintln(os.Stderr, "mk-cni:", err)
 		return 1
 	}
-	c := &call{ctx: catchSignals(), dial: dial, out: out, log: slog.New(slog.DiscardHandler)}
+	c := &call{signals: catchSignals(), dial: dial, out: out, log: slog.New(slog.DiscardHandler)}
 	return c.run()
 }
 

@@ -6,22 +6,44 @@ import (
 	"os/signal"
 	"sync"
 	"syscall"
+	"time"
 )
 
-// catchSignals begins to catch signals. Go starts three threads for that, so it happens beside
-// other work. The returned function waits for it, and returns a context that a signal ends.
-// An earlier signal kills the process, which has not asked mknetd or an IPAM plugin by then.
-func catchSignals() func() context.Context {
-	caught := sync.OnceValue(func() context.Context {
+// slowCall is the age at which a call catches all signals. Most calls end sooner, and each
+// caught signal costs 1 % of an ADD, because Go passes it between threads.
+const slowCall = 20 * time.Millisecond
+
+// signals turns signals into the end of a context. A signal that is not caught yet kills the
+// process, and the runtime's DEL then cleans up as after SIGKILL.
+type signals struct {
+	// ctx returns the context as soon as it catches SIGTERM, which is how a program ends a call.
+	ctx func() context.Context
+	// catchAll adds the signals of a terminal. Call it before you start another program.
+	catchAll func()
+}
+
+// catchSignals returns at once. Go starts threads to catch a signal, so that happens beside
+// other work.
+func catchSignals() signals {
+	ctx, cancel := context.WithCancel(context.Background())
+	ending := make(chan os.Signal, 1)
+	terminable := sync.OnceValue(func() context.Context {
 		// If the caller has gone away, SIGPIPE must not end mk-cni: the write fails, and the
-		// ADD is rolled back. Do not ignore the signal, because an IPAM plugin would inherit
-		// that.
-		signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
-		// The process ends anyway, and stopping would take 4 % of its CPU time.
-		ctx, _ := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
+		// ADD is rolled back.
+		signal.Ignore(syscall.SIGPIPE)
+		signal.Notify(ending, syscall.SIGTERM)
 		return ctx
 	})
-
-	go caught()
-	return caught
+	all := sync.OnceFunc(func() {
+		terminable()
+		signal.Notify(ending, syscall.SIGINT, syscall.SIGHUP)
+		signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // another program would inherit that it is ignored
+	})
+	time.AfterFunc(slowCall, all)
+	go func() {
+		terminable()
+		<-ending
+		cancel()
+	}()
+	return signals{terminable, all}
 }
