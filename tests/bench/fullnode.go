@@ -161,7 +161,7 @@ func (f *fullNode) packets() error {
 		return err
 	}
 	defer empty.Close()
-	o, nodes := f.finer(), map[string]*netlab.Worker{"full": f.worker, "empty": empty}
+	o, nodes := f.finer().finer(), map[string]*netlab.Worker{"full": f.worker, "empty": empty}
 	rounds, err := o.measure([]string{"full", "empty"}, func(name string) (s report.Sample, err error) {
 		return s, nodes[name].Ask(nodeRequest{Window: o.window, Measures: []string{"requests"}}, &s)
 	})
