@@ -15,7 +15,8 @@ import (
 // samples are values of types that do not take every content.
 var samples = []any{
 	netip.MustParseAddr("10.1.0.2"), netip.MustParsePrefix("10.1.0.0/24"), time.Unix(1, 2).UTC(),
-	endpoint.Policy(`{"egressDefault":"reject"}`), endpoint.MAC{2, 5: 1},
+	endpoint.Policy(`{"egressDefault":"reject"}`),
+	endpoint.MAC{2, 5: 1},
 }
 
 // fill sets all fields, also those that a later version adds.
