@@ -14,7 +14,7 @@ import (
 const slowCall = 20 * time.Millisecond
 
 // signals turns signals into the end of a context. A signal that is not caught yet kills the
-// process, and the runtime's DEL then cleans up as after SIGKILL.
+// process, as SIGKILL does.
 type signals struct {
 	// ctx returns the context as soon as it catches SIGTERM, which is how a program ends a call.
 	ctx func() context.Context
