@@ -52,6 +52,7 @@ func TestDeviceThatReturnsWithAnotherIndexIsGuarded(t *testing.T) {
 	netlab.MustPing(t, w.Namespace, netlab.InternetAddr)
 	_, err = n.CNI(t, node.Call{Verb: "ADD", ContainerID: "again", Netns: netlab.New(t).Path(), IfName: "eth0", Config: keys{"mode": "netdev", "device": "mk-web"}})
 	contains(t, fmt.Sprint(err), "has borrowed it")
+	add(t, n, "netdev", "other", keys{"device": "stranger"})
 	must(t, n.Del(t, w.ep))
 	n.WaitDeleted(t, w.ep)
 	givenBack(t, "mk-web")
@@ -71,24 +72,54 @@ func TestRenamedDeviceWithoutOurNameIsFoundByItsAddress(t *testing.T) {
 	givenBack(t, "enx7")
 }
 
-func TestNameWithoutARecordIsRemoved(t *testing.T) {
-	n := node.New(t)
-	n.Stop(t)
-	shell(t, `for i in 1 2; do
-		ip link add nic$i up type veth
-		ip link property add dev nic$i altname mknet-$0$i
-	done
-	ip addr add 192.0.2.1/24 dev nic2`, strings.Repeat("a", 31))
-	defer shell(t, "ip link del nic1; ip link del nic2")
-	n.Start(t)
+func eventuallyUnmarked(t *testing.T) {
+	t.Helper()
 	netlab.Eventually(t, node.Patience, func() error {
 		if links := shell(t, "ip link"); strings.Contains(links, "altname mknet-") {
 			return fmt.Errorf("a name is left:\n%s", links)
 		}
 		return nil
 	})
+}
+
+func TestDeviceThatReturnsAfterItsDELIsClosed(t *testing.T) {
+	n, away := node.New(t, "auditInterval: 1h"), netlab.New(t).Name
+	shell(t, "ip link add mk-web type veth")
+	defer shell(t, "ip link del mk-web")
+	w := add(t, n, "netdev", "web", keys{"device": "mk-web"})
+	shell(t, "ip link set mk-web netns $0", away)
+	must(t, n.Del(t, w.ep))
+	n.WaitDeleted(t, w.ep)
+	shell(t, "ip -n $0 link set mk-web netns $$", away)
+	eventuallyUnmarked(t)
+	givenBack(t, "mk-web")
+	n.DoctorSilent(t)
+}
+
+func TestNameWithoutARecordIsRemoved(t *testing.T) {
+	n := node.New(t)
+	n.Stop(t)
+	shell(t, `for i in 1 2 3 4 5; do
+		ip link add nic$i up type veth
+		ip link property add dev nic$i altname mknet-$0$i
+	done
+	ip addr add 192.0.2.1/24 dev nic2
+	ip addr add 192.0.2.2/24 dev nic3; ip link set nic3 mtu 500
+	ip addr add 192.0.2.3/24 dev nic4
+	tc qdisc add dev nic5 ingress`, strings.Repeat("a", 31))
+	defer shell(t, "for i in 1 2 3 4 5; do ip link del nic$i; done")
+	nic, pass := xdpPass(t, "nic4")
+	must(t, netlink.LinkSetXdpFd(nic, pass.FD()))
+	n.Start(t)
+	eventuallyUnmarked(t)
 	givenBack(t, "nic1")
-	if have := shell(t, "ip link show nic2 up; tc qdisc show dev nic2"); !strings.Contains(have, "nic2") || strings.Contains(have, "clsact") {
-		t.Errorf("the host uses the device, so want it up and without a filter:\n%s", have)
+	for _, used := range []string{"nic2", "nic3", "nic4", "nic5"} {
+		if have := shell(t, "ip link show $0 up; tc qdisc show dev $0", used); !strings.Contains(have, used) || strings.Contains(have, "clsact") {
+			t.Errorf("the host uses %s, so want it up and without a filter:\n%s", used, have)
+		}
 	}
+	if withoutXDP(t, "nic4") == nil {
+		t.Error("nic4 has lost the host's XDP program")
+	}
+	add(t, n, "tap", "vm", nil)
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"mknet/mknetd/internal/links"
@@ -35,27 +34,6 @@ func (e *Engine) newGuestRecord(ep endpoint.Endpoint, req api.CreateRequest) (en
 	ep.Guest.MAC = cmp.Or(ep.Guest.MAC, req.MAC, ep.Generation.PeerMAC())
 	ep.Guest.GatewayMAC = cmp.Or(ep.Guest.GatewayMAC, ep.Generation.HostMAC())
 	return ep, nil
-}
-
-// beginBorrower writes the first record of an endpoint, unless another one has its device.
-func (e *Engine) beginBorrower(ep endpoint.Endpoint) (endpoint.Endpoint, error) {
-	e.borrowMu.Lock()
-	defer e.borrowMu.Unlock()
-	marks, err := e.host.Borrowers(ep.Device)
-	if err != nil {
-		return ep, err
-	}
-	for _, other := range e.store.List() {
-		if other.Device.Index == ep.Device.Index || slices.Contains(marks, other.Generation) {
-			return ep, api.Errorf(api.AlreadyExists, "device %s: %s has borrowed it (DEL comes first)", ep.Device.Name, other.Attachment)
-		}
-	}
-	for gen := range e.store.Damaged() {
-		if slices.Contains(marks, gen) {
-			return ep, api.Errorf(api.AlreadyExists, "device %s: endpoint %s, whose record is unusable, has borrowed it (DEL comes first)", ep.Device.Name, gen)
-		}
-	}
-	return e.store.Begin(ep)
 }
 
 // dhcpSocket returns the object that replies to the guest's DHCP requests.

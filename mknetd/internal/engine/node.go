@@ -49,7 +49,7 @@ func (e *Engine) reconcileNode(ctx context.Context) (err error) {
 	if err := e.routePools(remote); err != nil {
 		return err
 	}
-	before := e.readEgress()
+	before, lastRead := e.readEgress(), e.hostReadAt
 	if err := e.readHostIfDue(); err != nil {
 		return err
 	}
@@ -77,6 +77,9 @@ func (e *Engine) reconcileNode(ctx context.Context) (err error) {
 			return err
 		}
 		close(e.cleared)
+	}
+	if starting || !e.hostReadAt.Equal(lastRead) {
+		e.giveBackStrays(ctx)
 	}
 	wrong, unread := e.firewall.Check(ctx, all...)
 	for _, ep := range all {
@@ -121,17 +124,17 @@ func (e *Engine) clearOrphans(ctx context.Context, all []endpoint.Endpoint) erro
 	if err != nil {
 		return err
 	}
-	return e.removeOrphans(ctx, slices.Concat(all, damaged), func(what string) {
+	orphans, err := e.orphans(ctx, slices.Concat(all, damaged))
+	if err != nil {
+		return err
+	}
+	orphans = slices.DeleteFunc(orphans, func(o orphan) bool { return o.kind == links.KindAltName }) // see giveBackStrays
+	return removeOrphans(ctx, orphans, func(what string) {
 		e.log.Warn("node", "event", "orphan-removed", "object", what)
 	})
 }
 
-// removeOrphans removes all objects with our mark but without a record.
-func (e *Engine) removeOrphans(ctx context.Context, records []endpoint.Endpoint, say func(what string)) error {
-	orphans, err := e.orphans(ctx, records)
-	if err != nil {
-		return err
-	}
+func removeOrphans(ctx context.Context, orphans []orphan, say func(what string)) error {
 	for _, o := range orphans {
 		if err := o.remove(ctx); err != nil {
 			return fmt.Errorf("remove orphan %s %s: %w", o.kind, o.name, err)

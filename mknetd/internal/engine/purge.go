@@ -29,7 +29,8 @@ func (e *Engine) Purge(ctx context.Context, say func(what string)) error {
 		endpointPurged.Here()
 		say(fmt.Sprintf("endpoint %s (%s, %s)", ep.Generation, ep.Attachment, ep.Address))
 	}
-	errs = append(errs, e.removeOrphans(ctx, e.store.List(), say))
+	orphans, unread := e.orphans(ctx, e.store.List())
+	errs = append(errs, unread, removeOrphans(ctx, orphans, say))
 	if err := errors.Join(errs...); err != nil {
 		return err // remaining endpoints need the shared chains
 	}

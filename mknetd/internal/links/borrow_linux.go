@@ -12,7 +12,14 @@ import (
 	"mknet/spec/endpoint"
 )
 
-var errInUse = errors.New("the host uses it")
+// refusal says why a device is not free. Other errors mean that mknetd could not find out.
+type refusal string
+
+func (r refusal) Error() string { return string(r) }
+
+func inUse(format string, what any) refusal {
+	return refusal("the host uses it, " + fmt.Sprintf(format, what))
+}
 
 // Borrowable describes a NIC of the host, or says why no endpoint may have it. A mistyped
 // name must not cut the host off.
@@ -20,6 +27,9 @@ func (h *Host) Borrowable(name string) (endpoint.Device, endpoint.MAC, error) {
 	l, err := nsHandle{route: h.route}.find(name)
 	if err == nil {
 		err = h.unused(l)
+	}
+	if err == nil && hasXDP(l) {
+		err = errXDP
 	}
 	if err != nil {
 		return endpoint.Device{}, endpoint.MAC{}, err
@@ -30,27 +40,25 @@ func (h *Host) Borrowable(name string) (endpoint.Device, endpoint.MAC, error) {
 
 func (h *Host) unused(l netlink.Link) error {
 	if l == nil {
-		return errors.New("the host has no such device")
+		return refusal("the host has no such device")
 	}
 	a := l.Attrs()
 	switch _, ours := markOf(l); {
 	case ours:
-		return errors.New("belongs to another endpoint")
+		return refusal("belongs to another endpoint")
 	case a.EncapType != "ether":
-		return errors.New("is not an Ethernet device")
+		return refusal("is not an Ethernet device")
 	case a.MasterIndex != 0:
-		return errors.New("is a port of a bridge, a bond or a VRF")
+		return refusal("is a port of a bridge, a bond or a VRF")
 	case a.MTU < endpoint.MinMTU:
-		return fmt.Errorf("has an MTU below %d", endpoint.MinMTU)
-	case hasXDP(l):
-		return errXDP
+		return refusal(fmt.Sprint("has an MTU below ", endpoint.MinMTU))
 	}
 	addrs, err := netns.Dump(func() ([]netlink.Addr, error) { return h.route.AddrList(l, netlink.FAMILY_ALL) })
 	if err != nil {
 		return err
 	}
 	if i := slices.IndexFunc(addrs, func(a netlink.Addr) bool { return a.IP.To4() != nil || !a.IP.IsLinkLocalUnicast() }); i >= 0 {
-		return fmt.Errorf("%w, with the address %s", errInUse, addrs[i].IP)
+		return inUse("with the address %s", addrs[i].IP)
 	}
 	if err := h.unrouted(a.Index); err != nil {
 		return err
@@ -58,7 +66,7 @@ func (h *Host) unused(l netlink.Link) error {
 	all, err := h.links()
 	for _, other := range all {
 		if o := other.Attrs(); o.MasterIndex == a.Index || o.ParentIndex == a.Index && o.NetNsID < 0 && other.Type() != "veth" {
-			return fmt.Errorf("%w, for %s", errInUse, o.Name)
+			return inUse("for %s", o.Name)
 		}
 	}
 	if err != nil {
@@ -66,14 +74,14 @@ func (h *Host) unused(l netlink.Link) error {
 	}
 	qdiscs, err := netns.Dump(func() ([]netlink.Qdisc, error) { return h.route.QdiscList(l) })
 	if slices.ContainsFunc(qdiscs, func(q netlink.Qdisc) bool { return q.Type() == "ingress" }) {
-		return errors.New("has an ingress qdisc of another program")
+		return refusal("has an ingress qdisc of another program")
 	}
 	if err != nil {
 		return err
 	}
 	f, err := nsHandle{route: h.route}.firstFilter(l, netlink.HANDLE_MIN_INGRESS)
 	if f != nil && f.Attrs().Handle != filterHandle {
-		return errors.New("has a tc filter of another program")
+		return refusal("has a tc filter of another program")
 	}
 	return err
 }
@@ -87,7 +95,7 @@ func (h *Host) unrouted(index int) error {
 	for _, r := range routes {
 		through := r.LinkIndex == index || slices.ContainsFunc(r.MultiPath, func(hop *netlink.NexthopInfo) bool { return hop.LinkIndex == index })
 		if through && r.Protocol != unix.RTPROT_KERNEL { // the kernel's own are for link-local addresses
-			return fmt.Errorf("%w, for the route to %s", errInUse, r.Dst)
+			return inUse("for the route to %s", r.Dst)
 		}
 	}
 	return err

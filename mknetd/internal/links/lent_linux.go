@@ -93,15 +93,37 @@ func (h *Host) Borrowers(d endpoint.Device) ([]endpoint.Generation, error) {
 	return borrowers(l), nil
 }
 
-// giveBackLent does for an endpoint's device what its DEL would do. The name may be old, so
-// a device that the host has begun to use only loses that.
-func (h *Host) giveBackLent(ctx context.Context, gen endpoint.Generation) error {
+// Holds reports whether the endpoint's device has this index now. It may have got another since
+// the ADD.
+func (h *Host) Holds(ep endpoint.Endpoint, index int) (bool, error) {
+	l, _, err := h.brief().describeBorrowed(ep)
+	return l != nil && l.Attrs().Index == index, err
+}
+
+// Lent returns the devices that have our alternative names, by those names' generations.
+func (h *Host) Lent() (map[endpoint.Generation]endpoint.Device, error) {
+	all, err := h.foreignLinks()
+	devices := map[endpoint.Generation]endpoint.Device{}
+	for index, l := range all {
+		for _, gen := range borrowers(l) {
+			devices[gen] = endpoint.Device{Name: l.Attrs().Name, Index: index}
+		}
+	}
+	return devices, err
+}
+
+// GiveBack does for an endpoint's device what its DEL would do. The name may be old, so a device
+// that the host has begun to use only loses that.
+func (h *Host) GiveBack(ctx context.Context, gen endpoint.Generation) error {
 	l, err := h.brief().find(lentName(gen))
 	if l == nil {
 		return err
 	}
-	if l.Attrs().MasterIndex != 0 || errors.Is(h.unused(l), errInUse) {
+	switch err := h.unused(l); {
+	case errors.As(err, new(refusal)):
 		return unless(unix.ENODEV, h.route.LinkDelAltName(l, lentName(gen)))
+	case err != nil:
+		return err
 	}
 	return h.objects(borrower(gen), nil, []Step{{Kind: KindAltName, Where: inHost, Value: lentName(gen)}})[0].Remove(ctx)
 }

@@ -121,7 +121,7 @@ func (h *Host) RemoveOwned(ctx context.Context, o Owned) error {
 	case KindNetns:
 		return netns.Remove(o.Generation)
 	case KindAltName:
-		return h.giveBackLent(ctx, o.Generation)
+		return h.GiveBack(ctx, o.Generation)
 	}
 	s := nsHandle{route: h.route}
 	l, err := s.link(o.Name)

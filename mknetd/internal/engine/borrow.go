@@ -1,0 +1,77 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"mknet/spec/api"
+	"mknet/spec/endpoint"
+)
+
+// beginBorrower writes the first record of an endpoint, unless another one has its device.
+func (e *Engine) beginBorrower(ep endpoint.Endpoint) (endpoint.Endpoint, error) {
+	e.borrowMu.Lock()
+	defer e.borrowMu.Unlock()
+	holder, err := e.holderOf(ep.Device)
+	if err != nil {
+		return ep, err
+	}
+	if holder != "" {
+		return ep, api.Errorf(api.AlreadyExists, "device %s: %s has borrowed it (DEL comes first)", ep.Device.Name, holder)
+	}
+	return e.store.Begin(ep)
+}
+
+// holderOf names the endpoint that has borrowed a device, if any. Hold borrowMu.
+func (e *Engine) holderOf(d endpoint.Device) (string, error) {
+	marks, err := e.host.Borrowers(d)
+	if err != nil {
+		return "", err
+	}
+	for _, other := range e.store.List() {
+		holds := slices.Contains(marks, other.Generation)
+		if !holds && other.Device.Index == d.Index { // its ADD may not have marked the device yet
+			if holds, err = e.host.Holds(other, d.Index); err != nil {
+				return "", err
+			}
+		}
+		if holds {
+			return other.Attachment.String(), nil
+		}
+	}
+	for gen := range e.store.Damaged() {
+		if slices.Contains(marks, gen) {
+			return fmt.Sprintf("endpoint %s, whose record is unusable,", gen), nil
+		}
+	}
+	return "", nil
+}
+
+// giveBackStrays closes the borrowed devices whose endpoints are gone, such as one that was in
+// another namespace during its DEL. A failure concerns no other endpoint, so it stops nothing.
+func (e *Engine) giveBackStrays(ctx context.Context) {
+	devices, err := e.host.Lent()
+	for gen, d := range devices {
+		if _, unknown := e.store.Get(gen); unknown != nil {
+			err = errors.Join(err, e.giveBack(ctx, gen, d))
+		}
+	}
+	if err != nil {
+		e.log.Error("give back devices without an endpoint", "err", err)
+	}
+}
+
+func (e *Engine) giveBack(ctx context.Context, gen endpoint.Generation, d endpoint.Device) error {
+	e.borrowMu.Lock()
+	defer e.borrowMu.Unlock()
+	if holder, err := e.holderOf(d); holder != "" || err != nil { // a new ADD removes old marks itself
+		return err
+	}
+	if err := e.host.GiveBack(ctx, gen); err != nil {
+		return fmt.Errorf("device %s: %w", d.Name, err)
+	}
+	e.log.Warn("node", "event", "orphan-removed", "object", "the mark of device "+d.Name)
+	return nil
+}
