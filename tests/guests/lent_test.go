@@ -58,6 +58,22 @@ func TestDeviceThatReturnsWithAnotherIndexIsGuarded(t *testing.T) {
 	givenBack(t, "mk-web")
 }
 
+func TestHostsDeviceWithTheOldNameAndIndexIsLeftAlone(t *testing.T) {
+	n := node.New(t)
+	shell(t, "ip link add mk-web type veth peer name far")
+	defer shell(t, "ip link del far; ip link del mk-web")
+	w := add(t, n, "netdev", "web", keys{"device": "mk-web"})
+	nic, err := netlink.LinkByName("mk-web")
+	must(t, err)
+	shell(t, "ip link set mk-web netns $0; ip link add mk-web index $1 up type veth", netlab.New(t).Name, fmt.Sprint(nic.Attrs().Index))
+	n.DoctorNames(t, "mk-web", "is not on the host")
+	must(t, n.Del(t, w.ep))
+	n.WaitDeleted(t, w.ep)
+	if have := shell(t, "ip link show mk-web up; tc qdisc show dev mk-web"); !strings.Contains(have, "mk-web") || strings.Contains(have, "clsact") {
+		t.Errorf("want the new device up and without a filter:\n%s", have)
+	}
+}
+
 func TestRenamedDeviceWithoutOurNameIsFoundByItsAddress(t *testing.T) {
 	n := node.New(t, "auditInterval: 0s")
 	shell(t, "ip link add mk-web type veth")
@@ -105,7 +121,6 @@ func TestNameWithoutARecordIsRemoved(t *testing.T) {
 	done
 	ip addr add 192.0.2.1/24 dev nic2
 	ip addr add 192.0.2.2/24 dev nic3; ip link set nic3 mtu 500
-	ip addr add 192.0.2.3/24 dev nic4
 	tc qdisc add dev nic5 ingress`, strings.Repeat("a", 31))
 	defer shell(t, "for i in 1 2 3 4 5; do ip link del nic$i; done")
 	nic, pass := xdpPass(t, "nic4")

@@ -69,9 +69,12 @@ func (e *Engine) giveBack(ctx context.Context, gen endpoint.Generation, d endpoi
 	if holder, err := e.holderOf(d); holder != "" || err != nil { // a new ADD removes old marks itself
 		return err
 	}
-	if err := e.host.GiveBack(ctx, gen); err != nil {
+	outcome, err := e.host.GiveBack(ctx, gen)
+	if err != nil {
 		return fmt.Errorf("device %s: %w", d.Name, err)
 	}
-	e.log.Warn("node", "event", "orphan-removed", "object", "the mark of device "+d.Name)
+	if outcome != "" {
+		e.log.Warn("node", "event", "orphan-removed", "object", "the mark of device "+d.Name, "device", outcome)
+	}
 	return nil
 }

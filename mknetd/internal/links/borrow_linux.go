@@ -28,9 +28,6 @@ func (h *Host) Borrowable(name string) (endpoint.Device, endpoint.MAC, error) {
 	if err == nil {
 		err = h.unused(l)
 	}
-	if err == nil && hasXDP(l) {
-		err = errXDP
-	}
 	if err != nil {
 		return endpoint.Device{}, endpoint.MAC{}, err
 	}
@@ -52,6 +49,8 @@ func (h *Host) unused(l netlink.Link) error {
 		return refusal("is a port of a bridge, a bond or a VRF")
 	case a.MTU < endpoint.MinMTU:
 		return refusal(fmt.Sprint("has an MTU below ", endpoint.MinMTU))
+	case hasXDP(l):
+		return errXDP
 	}
 	addrs, err := netns.Dump(func() ([]netlink.Addr, error) { return h.route.AddrList(l, netlink.FAMILY_ALL) })
 	if err != nil {
@@ -103,14 +102,15 @@ func (h *Host) unrouted(index int) error {
 
 // describeBorrowed finds the endpoint's device; nil if it is gone. Without our alternative name,
 // its index is not enough, because a device from another namespace may bring the same. It must
-// also have its name or its MAC address of the ADD.
+// also have its MAC address of the ADD. A name proves less, so it counts only during the ADD, when
+// udev may still change the address.
 func (s nsHandle) describeBorrowed(ep endpoint.Endpoint) (netlink.Link, []byte, error) {
 	l, attributes, err := s.describeName(lentName(ep.Generation))
 	if l != nil || err != nil {
 		return l, attributes, err
 	}
 	l, attributes, err = s.describeLink(linkRequest(ep.Device.Index))
-	if l == nil || l.Attrs().Name != ep.Device.Name && macOf(l) != ep.Guest.GatewayMAC {
+	if l == nil || macOf(l) != ep.Guest.GatewayMAC && (ep.State != endpoint.Allocating || l.Attrs().Name != ep.Device.Name) {
 		return nil, nil, err
 	}
 	return l, attributes, nil

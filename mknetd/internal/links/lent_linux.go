@@ -64,15 +64,16 @@ func removeAltName(_ context.Context, o *Object, s nsHandle) error {
 }
 
 // opened checks if a report is about a lost filter of a borrowed device, and returns its endpoint.
-func (h *Host) opened(kind uint16, data []byte) endpoint.Generation {
+// There may be more: one whose device has left the host keeps the old index.
+func (h *Host) opened(kind uint16, data []byte) (all []endpoint.Generation) {
 	if kind == unix.RTM_DELQDISC || kind == unix.RTM_DELTFILTER {
 		for gen, index := range h.lent.Range {
 			if index == int(binary.NativeEndian.Uint32(data[4:])) { // struct tcmsg
-				return gen.(endpoint.Generation)
+				all = append(all, gen.(endpoint.Generation))
 			}
 		}
 	}
-	return endpoint.Generation{}
+	return all
 }
 
 func borrower(gen endpoint.Generation) endpoint.Endpoint {
@@ -113,17 +114,17 @@ func (h *Host) Lent() (map[endpoint.Generation]endpoint.Device, error) {
 }
 
 // GiveBack does for an endpoint's device what its DEL would do. The name may be old, so a device
-// that the host has begun to use only loses that.
-func (h *Host) GiveBack(ctx context.Context, gen endpoint.Generation) error {
+// that ADD would refuse only loses that. outcome says which; it is empty without a device.
+func (h *Host) GiveBack(ctx context.Context, gen endpoint.Generation) (outcome string, err error) {
 	l, err := h.brief().find(lentName(gen))
 	if l == nil {
-		return err
+		return "", err
 	}
 	switch err := h.unused(l); {
 	case errors.As(err, new(refusal)):
-		return unless(unix.ENODEV, h.route.LinkDelAltName(l, lentName(gen)))
+		return "left open: " + err.Error(), unless(unix.ENODEV, h.route.LinkDelAltName(l, lentName(gen)))
 	case err != nil:
-		return err
+		return "", err
 	}
-	return h.objects(borrower(gen), nil, []Step{{Kind: KindAltName, Where: inHost, Value: lentName(gen)}})[0].Remove(ctx)
+	return "closed", h.objects(borrower(gen), nil, []Step{{Kind: KindAltName, Where: inHost, Value: lentName(gen)}})[0].Remove(ctx)
 }

@@ -121,7 +121,8 @@ func (h *Host) RemoveOwned(ctx context.Context, o Owned) error {
 	case KindNetns:
 		return netns.Remove(o.Generation)
 	case KindAltName:
-		return h.GiveBack(ctx, o.Generation)
+		_, err := h.GiveBack(ctx, o.Generation)
+		return err
 	}
 	s := nsHandle{route: h.route}
 	l, err := s.link(o.Name)

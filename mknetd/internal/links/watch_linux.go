@@ -1,7 +1,6 @@
 package links
 
 import (
-	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -107,8 +106,11 @@ func (h *Host) watch(ctx context.Context, changed func(), own func(endpoint.Gene
 				noteForeign(others, m.Header.Type, m.Data)
 				report()
 			}
-			if loser = cmp.Or(loser, h.opened(m.Header.Type, m.Data)); !loser.IsZero() {
+			if !loser.IsZero() {
 				own(loser)
+			}
+			for _, gen := range h.opened(m.Header.Type, m.Data) {
+				own(gen)
 			}
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-var errXDP = errors.New("has an XDP program, which would bypass all rules of mknet (with kerf, use plain --virtio=net)")
+const errXDP = refusal("has an XDP program, which would bypass all rules of mknet (with kerf, use plain --virtio=net)")
 
 func hasXDP(l netlink.Link) bool { return l.Attrs().Xdp != nil && l.Attrs().Xdp.Attached }
 
