@@ -43,14 +43,14 @@ func (e *Engine) holderOf(d endpoint.Device) (string, error) {
 	}
 	for gen := range e.store.Damaged() {
 		if slices.Contains(marks, gen) {
-			return fmt.Sprintf("endpoint %s, whose record is unusable,", gen), nil
+			return fmt.Sprintf("endpoint %s (its record is unusable)", gen), nil
 		}
 	}
 	return "", nil
 }
 
-// giveBackStrays closes the borrowed devices whose endpoints are gone, such as one that was in
-// another namespace during its DEL. A failure concerns no other endpoint, so it stops nothing.
+// giveBackStrays closes marked devices that have no endpoint. A DEL leaves the mark if the device
+// is in another namespace. Errors are only logged, because they concern no other endpoint.
 func (e *Engine) giveBackStrays(ctx context.Context) {
 	devices, err := e.host.Lent()
 	for gen, d := range devices {

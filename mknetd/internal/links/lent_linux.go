@@ -63,8 +63,8 @@ func removeAltName(_ context.Context, o *Object, s nsHandle) error {
 	return unless(unix.ENODEV, s.route.LinkDelAltName(l, o.Value))
 }
 
-// opened checks if a report is about a lost filter of a borrowed device, and returns its endpoint.
-// There may be more: one whose device has left the host keeps the old index.
+// opened checks if a report is about a lost filter of a borrowed device, and returns the endpoints
+// with that index. An endpoint keeps its index if its device leaves the host, so two can match.
 func (h *Host) opened(kind uint16, data []byte) (all []endpoint.Generation) {
 	if kind == unix.RTM_DELQDISC || kind == unix.RTM_DELTFILTER {
 		for gen, index := range h.lent.Range {
