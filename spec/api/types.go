@@ -31,6 +31,7 @@ type CreateRequest struct {
 	NetnsPath  string              `json:"netnsPath,omitempty"`
 	MTUBytes   int                 `json:"mtu,omitempty"` // 0: follow the egress
 	Address    netip.Addr          `json:"address,omitzero"`
+	Address6   netip.Addr          `json:"address6,omitzero"`
 	DNS        endpoint.DNS        `json:"dns,omitzero"` // empty: the daemon's resolver
 	HostAccess endpoint.Access     `json:"hostAccess,omitempty"`
 	PodAccess  endpoint.Access     `json:"podAccess,omitempty"`
@@ -52,6 +53,7 @@ type CreateRequest struct {
 	Pool   string       `json:"pool,omitempty"`   // name of a pool; empty: chosen by the pod's namespace
 	Lease  string       `json:"lease,omitempty"`  // ID of a Lease, to use its address
 	IPAM   *IPAMResult  `json:"ipam,omitempty"`   // set if a delegated plugin has chosen the address
+	IPAM6  *IPAMResult  `json:"ipam6,omitempty"`  // its IPv6 address; only together with IPAM
 }
 
 // IPAMResult is the result of a delegated IPAM plugin.

@@ -1,7 +1,6 @@
 package endpoint
 
 import (
-	"encoding/binary"
 	"fmt"
 	"net/netip"
 )
@@ -96,12 +95,4 @@ func SlotAddresses(addr netip.Addr) (all [4]netip.Addr) {
 		all[i] = offset(netip.PrefixFrom(addr, SlotBits).Masked().Addr(), uint32(i))
 	}
 	return all
-}
-
-func toUint(a netip.Addr) uint32 { b := a.As4(); return binary.BigEndian.Uint32(b[:]) }
-
-func offset(a netip.Addr, n uint32) netip.Addr {
-	var b [4]byte
-	binary.BigEndian.PutUint32(b[:], toUint(a)+n)
-	return netip.AddrFrom4(b)
 }

@@ -95,6 +95,9 @@ type Endpoint struct {
 	TransitHost netip.Addr   `json:"transitHost"` // on the host veth, /30; not for pods
 	TransitPeer netip.Addr   `json:"transitPeer"` // on the veth peer, /30; not for pods
 
+	// IPv6 is set if the endpoint is dual stack. The fields above are those of IPv4.
+	IPv6 IP `json:"ipv6,omitzero"`
+
 	// Only for ordinary pods.
 	Pool   string         `json:"pool,omitempty"`   // mknetd's pool; empty if IPAM is set
 	IPAM   string         `json:"ipam,omitempty"`   // the delegated plugin that gave the address

@@ -49,6 +49,7 @@ type Device struct {
 type Guest struct {
 	Address    netip.Prefix `json:"address,omitzero"`
 	Gateway    netip.Addr   `json:"gateway,omitzero"`
+	Address6   netip.Prefix `json:"address6,omitzero"` // its gateway is ChildGateway6
 	MAC        MAC          `json:"mac,omitzero"`
 	GatewayMAC MAC          `json:"gatewayMAC,omitzero"`
 }

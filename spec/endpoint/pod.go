@@ -101,6 +101,7 @@ func (e Endpoint) PodRoutes() []netip.Prefix {
 type Pool struct {
 	Name       string
 	Prefix     netip.Prefix // IPv4, canonical, /14 to /30
+	Prefix6    netip.Prefix `json:",omitzero"` // for dual stack, see Twin
 	Gateway    netip.Addr   // of the pods; no pod gets this address
 	Namespaces []string     // Kubernetes namespaces of its pods; empty: all that no other pool lists
 }

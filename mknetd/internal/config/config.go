@@ -38,8 +38,10 @@ type Config struct {
 	StateDir          string          `json:"stateDir" example:"/srv/mknet" doc:"folder of the endpoint records"`
 	PolicyDir         string          `json:"policyDir" example:"/srv/mknet-policy" doc:"folder of the policy documents"`
 	ChildPool         netip.Prefix    `json:"childPool" example:"172.28.0.0/16" doc:"addresses of child kernels: a private IPv4 range from /12 to /30. Each child takes a /30"`
+	ChildPool6        netip.Prefix    `json:"childPool6" example:"fd6d:6b00:0:30::/64" doc:"IPv6 addresses of child kernels, with at least as many addresses as childPool (default: children have no IPv6)"`
 	TransitPool       netip.Prefix    `json:"transitPool" example:"198.18.0.0/16" doc:"addresses between the host and the namespaces of child kernels, as large as childPool"`
 	PodPools          []endpoint.Pool `json:"pools" example:"[{name: pods, prefix: 10.66.0.0/16}]" doc:"address ranges of ordinary pods. Each has a name and a prefix; gateway and namespaces (of Kubernetes) are optional"`
+	Masquerade6       bool            `json:"masquerade6" example:"false" doc:"whether IPv6 packets of endpoints leave with this host's address. Set it to false if your network routes the prefixes to this host"`
 	Egress            string          `json:"egress" example:"eth1" doc:"the only interface that child kernels leave by (default: all that lead to other hosts)"`
 	MTU               int             `json:"mtu" example:"1400" doc:"MTU of new endpoints in bytes (0: that of the egress)"`
 	Resolver          endpoint.DNS    `json:"resolver" example:"{nameservers: [192.0.2.53], search: [example.org]}" doc:"DNS for endpoints that ask for none: nameservers, domain, search and options. Without it a child gets the host's servers"`
@@ -127,6 +129,7 @@ func defaults() Config {
 			netip.MustParseAddr("100.100.100.200"), // Alibaba
 			netip.MustParseAddr("192.0.0.192"),     // Oracle
 		},
+		Masquerade6:   true,
 		HostAccess:    endpoint.Deny,
 		PodAccess:     endpoint.Deny,
 		PodPath:       "direct",

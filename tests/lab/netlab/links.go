@@ -77,6 +77,9 @@ func (e End) raise() error {
 		if err != nil {
 			return err
 		}
+		if addr.IP.To4() == nil {
+			addr.Flags = unix.IFA_F_NODAD // else the address is unusable for a second
+		}
 		if err := netlink.AddrAdd(link, addr); err != nil {
 			return fmt.Errorf("add address %s: %w", e.Addr, err)
 		}

@@ -1,0 +1,32 @@
+package node
+
+import (
+	"testing"
+
+	"mknet/tests/lab/netlab"
+)
+
+// Lines of mknetd's configuration that make endpoints dual stack.
+const (
+	ChildPool6  = "childPool6: fd00:30::/64"
+	DualPodPool = `pools: [{name: pods, prefix: 10.91.0.0/24, prefix6: "fd00:91::/64"}]`
+)
+
+// NewDual is like New, for a host with an IPv6 uplink. Its pods and children are dual stack.
+func NewDual(t testing.TB, config ...string) *Node {
+	t.Helper()
+	n := Prepare(t, append([]string{ChildPool6, DualPodPool}, config...)...)
+	n.AddUplink6(t)
+	n.Start(t)
+	return n
+}
+
+// AddUplink6 connects the host to the internet by IPv6 too. The internet has a route to the
+// children, as in IPv4.
+func (n *Node) AddUplink6(t testing.TB) {
+	t.Helper()
+	if err := netlab.AddUplink6(n.Internet); err != nil {
+		t.Fatalf("add the IPv6 uplink: %v", err)
+	}
+	n.Internet.AddRoute(t, netlab.Route{To: "fd00:30::/64", Via: netlab.HostAddr6, Link: "inet0"})
+}
