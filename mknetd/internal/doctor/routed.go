@@ -7,6 +7,7 @@ import (
 
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/nft"
+	"mknet/spec/endpoint"
 )
 
 // namedClients limits the addresses in the finding.
@@ -18,7 +19,7 @@ func checkRouted(_ context.Context, n *Node) []Finding {
 	if n.Config.RoutedFrom != nil && len(n.Config.RoutedFrom) == 0 { // the administrator has decided
 		return nil
 	}
-	clients, _ := nft.Sources(datapath.TableName) // checkObjects reports a missing table
+	clients, _ := nft.Sources(endpoint.IPv4, datapath.TableName) // checkObjects reports a missing table
 	if len(clients) == 0 {
 		return nil
 	}

@@ -194,7 +194,7 @@ func (r *rules) text(ctx context.Context, v verdict) (text, look string) {
 	at := v.table + " " + v.chain
 	if r.texts[at][v.handle] == "" {
 		r.texts[at] = map[uint64]string{}
-		list, err := nft.Handles(nlio.Netfilter, v.table, v.chain)
+		list, err := nft.Handles(nlio.Netfilter, endpoint.IPv4, v.table, v.chain)
 		lines, err2 := run(ctx, strings.Fields(look)...)
 		var found []string
 		for _, l := range lines {

@@ -142,5 +142,5 @@ func (g *Guard) unpublishedRules() []rule {
 		rules = append(rules, join(nft.InPrefix(nft.Source, p), accept))
 	}
 	first := nft.Not(nft.Bits(&expr.Ct{Key: expr.CtKeySTATE, Register: nft.Register}, 0, expr.CtStateBitNEW))
-	return append(rules, join(first, nft.NoteSource), refuse) // doctor names the sources
+	return append(rules, join(first, nft.NoteSource(endpoint.IPv4)), refuse) // doctor names the sources
 }

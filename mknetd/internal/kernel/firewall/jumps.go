@@ -73,7 +73,7 @@ func (f *Firewall) take(ctx context.Context, s step) error {
 	if err := f.write(ctx, lines); err != nil || len(s.stale) == 0 {
 		return err
 	}
-	if err := nft.DeleteRules(s.table, s.chain, s.stale); err != nil {
+	if err := nft.DeleteRules(endpoint.IPv4, s.table, s.chain, s.stale); err != nil {
 		return fmt.Errorf("delete our rules in %s %s: %w", s.table, s.chain, err)
 	}
 	return nil
@@ -138,7 +138,7 @@ func (f *Firewall) readBuiltins(ctx context.Context, chains []builtin) (map[plac
 	defer c.Close()
 	all := map[place][]entry{}
 	for _, b := range chains {
-		rules, err := nft.Outlines(c, b.table, b.chain)
+		rules, err := nft.Outlines(c, endpoint.IPv4, b.table, b.chain)
 		if err != nil {
 			return nil, err
 		}

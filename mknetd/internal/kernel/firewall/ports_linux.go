@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/nft"
+	"mknet/spec/endpoint"
 )
 
 // Port is a port of the host.
@@ -45,7 +46,7 @@ func Publishes(table, chain string) bool {
 func (f *Firewall) Published(ctx context.Context) ([]Mapping, error) {
 	all, err := f.publishedInIPTables(ctx)
 	for _, chain := range []string{"hostports", "hostip_hostports"} {
-		rules, failed := nft.Rules(portmapTable, chain)
+		rules, failed := nft.Rules(endpoint.IPv4, portmapTable, chain)
 		if failed != nil && !f.legacy { // a legacy host may have no nf_tables
 			err = failed
 		}

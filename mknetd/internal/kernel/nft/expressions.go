@@ -16,9 +16,6 @@ type Expression = expr.Any
 // Register is the one register that our expressions load into and read from.
 const Register = unix.NFT_REG_1
 
-// Offsets of the addresses in an IPv4 header.
-const Source, Destination uint32 = 12, 16
-
 // Verdicts. Accept ends only its own chain.
 var (
 	Drop   Expression = &expr.Verdict{Kind: expr.VerdictDrop}
@@ -58,7 +55,7 @@ func Bits(load Expression, value, mask uint32) []Expression {
 }
 
 func masked(load Expression, value, mask []byte) []Expression {
-	return []Expression{load, &expr.Bitwise{SourceRegister: Register, DestRegister: Register, Len: 4, Mask: mask, Xor: Number(0)}, Equal(value)}
+	return []Expression{load, &expr.Bitwise{SourceRegister: Register, DestRegister: Register, Len: uint32(len(mask)), Mask: mask, Xor: make([]byte, len(mask))}, Equal(value)}
 }
 
 // Protocol matches packets of a protocol of IP.
@@ -73,12 +70,16 @@ func Header(base, offset uint32, b []byte) []Expression {
 }
 
 func address(offset uint32) Expression {
-	return &expr.Payload{DestRegister: Register, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: 4}
+	size := uint32(net.IPv4len)
+	if offset == source6 || offset == destination6 {
+		size = net.IPv6len
+	}
+	return &expr.Payload{DestRegister: Register, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: size}
 }
 
 // InPrefix matches if the address at this offset is in the prefix.
 func InPrefix(offset uint32, p netip.Prefix) []Expression {
-	return masked(address(offset), p.Masked().Addr().AsSlice(), net.CIDRMask(p.Bits(), 32))
+	return masked(address(offset), p.Masked().Addr().AsSlice(), net.CIDRMask(p.Bits(), p.Addr().BitLen()))
 }
 
 // InSet matches if the address at this offset is in the table's set.

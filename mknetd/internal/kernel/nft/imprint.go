@@ -48,7 +48,7 @@ func (t Table) Imprint() (i Imprint, whole bool, err error) {
 func (t Table) read(c *nlio.Conn) (i Imprint, whole bool, err error) {
 	// In all these requests, attribute 1 names the table.
 	ask := func(kind, flags int, f func(nlio.Attrs), more ...*nl.RtAttr) {
-		failed := c.Each(nlio.NetfilterRequest(unix.NFNL_SUBSYS_NFTABLES, kind, flags, append(more, nlio.Text(unix.NFTA_TABLE_NAME, t.Name))...), f)
+		failed := c.Each(request(t.Family, kind, flags, append(more, nlio.Text(unix.NFTA_TABLE_NAME, t.Name))...), f)
 		if !errors.Is(failed, unix.ENOENT) {
 			err = errors.Join(err, failed)
 		}

@@ -1,4 +1,4 @@
-// Package nft makes and reads nf_tables tables of family ip, without the nft program.
+// Package nft makes and reads nf_tables tables of the families ip and ip6, without the nft program.
 package nft
 
 import (
@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/nlio"
+	"mknet/spec/endpoint"
 )
 
 // AnswerTime limits the wait for the kernel, which may be busy with another change.
@@ -37,8 +38,9 @@ const (
 // Owned is a flag: the kernel removes the table when you close the socket of Make.
 const Owned uint32 = 2
 
-// Table is a table of family ip.
+// Table is a table of family ip or ip6.
 type Table struct {
+	Family endpoint.Family // zero: IPv4
 	Name   string
 	Flags  uint32
 	Set    []netip.Addr // for InSet and NotInSet; nil: no set
@@ -55,10 +57,6 @@ type Chain struct {
 	Rules    [][]Expression
 	NAT      bool // of type nat
 	Regular  bool // no base chain: it has no hook, and rules of later chains go to it
-}
-
-func ip(table string) *nftables.Table {
-	return &nftables.Table{Name: table, Family: nftables.TableFamilyIPv4}
 }
 
 // dial returns a connection and its socket. Close the socket.
@@ -95,11 +93,11 @@ func (t Table) Make() (*netlink.Conn, error) {
 // empty begins a transaction with a table that has no rules. Chains stay if they can: a
 // packet may miss both a new chain and the one that it replaces.
 func (t Table) empty(c *nftables.Conn) error {
-	chains, err := c.ListChainsOfTableFamily(nftables.TableFamilyIPv4)
+	chains, err := c.ListChainsOfTableFamily(t.table().Family)
 	if err != nil {
 		return err
 	}
-	table := c.AddTable(ip(t.Name))
+	table := c.AddTable(t.table())
 	c.FlushTable(table)
 	for _, have := range chains {
 		same := func(want Chain) bool {
@@ -118,9 +116,9 @@ func (t Table) empty(c *nftables.Conn) error {
 
 // fill adds set, chains and rules, and commits the transaction.
 func (t Table) fill(c *nftables.Conn) error {
-	table := ip(t.Name)
+	table := t.table()
 	if t.Set != nil {
-		set := &nftables.Set{Table: table, Name: setName, ID: 1, KeyType: nftables.TypeIPAddr}
+		set := &nftables.Set{Table: table, Name: setName, ID: 1, KeyType: t.addressType()}
 		if err := c.AddSet(set, nil); err != nil {
 			return err
 		}
@@ -162,7 +160,7 @@ func (t Table) fill(c *nftables.Conn) error {
 
 // own makes the empty table for the socket. google/nftables v0.3.0 sends no flags of tables.
 func (t Table) own(socket *netlink.Conn) error {
-	req := nlio.NetfilterRequest(unix.NFNL_SUBSYS_NFTABLES, unix.NFT_MSG_NEWTABLE, unix.NLM_F_CREATE|unix.NLM_F_EXCL|unix.NLM_F_ACK,
+	req := request(t.Family, unix.NFT_MSG_NEWTABLE, unix.NLM_F_CREATE|unix.NLM_F_EXCL|unix.NLM_F_ACK,
 		nlio.Text(unix.NFTA_TABLE_NAME, t.Name), nl.NewRtAttr(unix.NFTA_TABLE_FLAGS, nl.BEUint32Attr(t.Flags)))
 	var create netlink.Message
 	err := create.UnmarshalBinary(req.Serialize())
@@ -186,7 +184,7 @@ func (t Table) Remove() (found bool, err error) {
 	c, socket, err := dial()
 	if err == nil {
 		defer socket.Close()
-		c.DelTable(ip(t.Name))
+		c.DelTable(t.table())
 		err = c.Flush()
 	}
 	if err != nil && !errors.Is(err, unix.ENOENT) {

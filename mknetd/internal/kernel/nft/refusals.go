@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/nlio"
+	"mknet/spec/endpoint"
 )
 
 // Packet is what all first packets of some flows have in common.
@@ -29,7 +30,7 @@ type Refusal struct {
 	Packets              []int // indexes
 }
 
-// Refusals follows IPv4 packets through all chains of a hook, whichever program wrote them.
+// Refusals follows packets through all chains of a hook, whichever program wrote them.
 // If it does not understand a rule that may accept a packet, that packet passes.
 func Refusals(hook uint32, packets []Packet) (list []Refusal, err error) {
 	if len(packets) == 0 {
@@ -45,7 +46,7 @@ func Refusals(hook uint32, packets []Packet) (list []Refusal, err error) {
 		return nil, err
 	}
 	chains, err := c.ListChains()
-	families := map[nftables.TableFamily]string{nftables.TableFamilyIPv4: "ip", nftables.TableFamilyINet: "inet"}
+	families := map[nftables.TableFamily]string{nftables.TableFamilyIPv4: "ip", nftables.TableFamilyIPv6: "ip6", nftables.TableFamilyINet: "inet"}
 	for _, chain := range chains {
 		r := Refusal{Family: families[chain.Table.Family], Table: chain.Table.Name, Chain: chain.Name}
 		dormant := func(t *nftables.Table) bool {
@@ -65,6 +66,9 @@ func Refusals(hook uint32, packets []Packet) (list []Refusal, err error) {
 			}),
 		}
 		for i, p := range packets {
+			if r.Family != "inet" && r.Family != FamilyName(endpoint.FamilyOf(p.Source)) {
+				continue
+			}
 			if mayAccept, mayReturn := t.walk(chain.Name, p); !mayAccept && (policyDrops || !mayReturn) {
 				r.Packets = append(r.Packets, i)
 			}
@@ -220,7 +224,9 @@ func mappedVerdict(attributes nlio.Attrs) expr.Verdict {
 
 // load returns the value that the expression loads, or nil if it depends on the flow.
 func (p Packet) load(e Expression) []byte {
-	const protocolAt, portAt = 9, 2
+	family := endpoint.FamilyOf(p.Source)
+	protocolAt := pick[uint32](family, 9, 6)
+	const portAt = 2
 	const translated = 1 << 5 // IPS_DST_NAT
 	switch e := e.(type) {
 	case *expr.Ct:
@@ -234,7 +240,7 @@ func (p Packet) load(e Expression) []byte {
 		}
 	case *expr.Payload:
 		switch {
-		case e.Base == expr.PayloadBaseNetworkHeader && e.Offset == Source && e.Len <= 4:
+		case e.Base == expr.PayloadBaseNetworkHeader && e.Offset == SourceIn(family) && int(e.Len) <= len(p.Source.AsSlice()):
 			return p.Source.AsSlice()[:e.Len]
 		case e.Base == expr.PayloadBaseNetworkHeader && e.Offset == protocolAt && e.Len == 1:
 			return []byte{p.Protocol}
@@ -245,7 +251,7 @@ func (p Packet) load(e Expression) []byte {
 		return map[expr.MetaKey][]byte{
 			expr.MetaKeyIIF:     Number(uint32(p.LinkIndex)),
 			expr.MetaKeyIIFNAME: append([]byte(p.Link), make([]byte, unix.IFNAMSIZ)...)[:unix.IFNAMSIZ],
-			expr.MetaKeyNFPROTO: {unix.NFPROTO_IPV4},
+			expr.MetaKeyNFPROTO: {pick[byte](family, unix.NFPROTO_IPV4, unix.NFPROTO_IPV6)},
 			expr.MetaKeyL4PROTO: {p.Protocol},
 		}[e.Key]
 	}

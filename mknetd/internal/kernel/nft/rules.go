@@ -11,6 +11,7 @@ import (
 
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/kernel/nlio"
+	"mknet/spec/endpoint"
 )
 
 // Outline is what we can say about any rule, whichever program wrote it.
@@ -23,8 +24,8 @@ type Outline struct {
 
 // Outlines describes the rules of a chain, in order. A missing chain has none. Unlike
 // iptables and google/nftables, it does not fail at an expression that it does not know.
-func Outlines(c *nlio.Conn, table, chain string) ([]Outline, error) {
-	req := nlio.NetfilterRequest(unix.NFNL_SUBSYS_NFTABLES, unix.NFT_MSG_GETRULE, unix.NLM_F_DUMP, nlio.Text(unix.NFTA_RULE_TABLE, table), nlio.Text(unix.NFTA_RULE_CHAIN, chain))
+func Outlines(c *nlio.Conn, f endpoint.Family, table, chain string) ([]Outline, error) {
+	req := request(f, unix.NFT_MSG_GETRULE, unix.NLM_F_DUMP, nlio.Text(unix.NFTA_RULE_TABLE, table), nlio.Text(unix.NFTA_RULE_CHAIN, chain))
 	list, err := netns.Dump(func() (list []Outline, err error) {
 		err = c.Each(req, func(rule nlio.Attrs) {
 			o := Outline{Handle: rule.Get(unix.NFTA_RULE_HANDLE).BigEndian()}
@@ -65,8 +66,8 @@ func (o *Outline) add(kind string, data nlio.Attrs) {
 }
 
 // Handles returns the handles of a chain's rules, in order.
-func Handles(c *nlio.Conn, table, chain string) (list []uint64, err error) {
-	rules, err := Outlines(c, table, chain)
+func Handles(c *nlio.Conn, f endpoint.Family, table, chain string) (list []uint64, err error) {
+	rules, err := Outlines(c, f, table, chain)
 	for _, r := range rules {
 		list = append(list, r.Handle)
 	}
@@ -74,7 +75,7 @@ func Handles(c *nlio.Conn, table, chain string) (list []uint64, err error) {
 }
 
 // Rules returns the rules of a chain with their expressions. A missing chain has none.
-func Rules(table, chain string) ([]*nftables.Rule, error) {
+func Rules(f endpoint.Family, table, chain string) ([]*nftables.Rule, error) {
 	c, socket, err := dial()
 	if err != nil {
 		return nil, err
@@ -82,12 +83,12 @@ func Rules(table, chain string) ([]*nftables.Rule, error) {
 	defer socket.Close()
 	rules, err := netns.Dump(func() ([]*nftables.Rule, error) {
 		before, _ := Generation()
-		rules, err := c.GetRules(ip(table), &nftables.Chain{Name: chain})
+		rules, err := c.GetRules(tableIn(f, table), &nftables.Chain{Name: chain})
 		if after, _ := Generation(); err != nil || after == before && after != 0 {
 			return rules, err
 		}
 		// google/nftables v0.3.0 ignores NLM_F_DUMP_INTR, so a change can make it skip rules.
-		handles, err := Handles(nlio.Netfilter, table, chain)
+		handles, err := Handles(nlio.Netfilter, f, table, chain)
 		if err == nil && !slices.EqualFunc(rules, handles, func(r *nftables.Rule, h uint64) bool { return r.Handle == h }) {
 			err = nl.ErrDumpInterrupted
 		}
@@ -100,14 +101,14 @@ func Rules(table, chain string) ([]*nftables.Rule, error) {
 }
 
 // DeleteRules deletes rules of a chain in one transaction.
-func DeleteRules(table, chain string, handles []uint64) error {
+func DeleteRules(f endpoint.Family, table, chain string, handles []uint64) error {
 	c, socket, err := dial()
 	if err != nil {
 		return err
 	}
 	defer socket.Close()
 	for _, h := range handles {
-		if err := c.DelRule(&nftables.Rule{Table: ip(table), Chain: &nftables.Chain{Name: chain}, Handle: h}); err != nil {
+		if err := c.DelRule(&nftables.Rule{Table: tableIn(f, table), Chain: &nftables.Chain{Name: chain}, Handle: h}); err != nil {
 			return err
 		}
 	}

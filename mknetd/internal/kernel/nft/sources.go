@@ -9,6 +9,8 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"mknet/spec/endpoint"
 )
 
 // A table's set of noted sources. The kernel fills it, and Make empties it.
@@ -23,7 +25,9 @@ var noteSource = &expr.Dynset{SrcRegKey: Register, SetName: sourcesSet, Operatio
 
 // NoteSource adds a packet's source to those of Sources. It does not match if the set is full,
 // so put no verdict behind it.
-var NoteSource = []Expression{address(Source), noteSource}
+func NoteSource(f endpoint.Family) []Expression {
+	return []Expression{address(SourceIn(f)), noteSource}
+}
 
 // addSources adds the set, if a rule has NoteSource.
 func (t Table) addSources(c *nftables.Conn) error {
@@ -32,7 +36,7 @@ func (t Table) addSources(c *nftables.Conn) error {
 		return nil
 	}
 	set := &nftables.Set{
-		Table: ip(t.Name), Name: sourcesSet, ID: 2, KeyType: nftables.TypeIPAddr,
+		Table: t.table(), Name: sourcesSet, ID: 2, KeyType: t.addressType(),
 		Dynamic: true, HasTimeout: true, Timeout: SourceTime, Size: maxSources,
 	}
 	if err := c.AddSet(set, nil); err != nil {
@@ -43,12 +47,12 @@ func (t Table) addSources(c *nftables.Conn) error {
 }
 
 // Sources returns the noted sources of a table, sorted.
-func Sources(table string) (list []netip.Addr, err error) {
+func Sources(f endpoint.Family, table string) (list []netip.Addr, err error) {
 	c, socket, err := dial()
 	if err != nil {
 		return nil, err
 	}
-	elements, err := c.GetSetElements(&nftables.Set{Table: ip(table), Name: sourcesSet})
+	elements, err := c.GetSetElements(&nftables.Set{Table: tableIn(f, table), Name: sourcesSet})
 	for _, e := range elements {
 		if a, ok := netip.AddrFromSlice(e.Key); ok {
 			list = append(list, a)

@@ -13,7 +13,7 @@ var SetUDPTimeout Expression = &expr.Objref{Type: int(nftables.ObjTypeCtTimeout)
 
 func udpTimeout(table *nftables.Table, seconds uint32) nftables.Obj {
 	return &nftables.NamedObj{Table: table, Name: timeoutName, Type: nftables.ObjTypeCtTimeout, Obj: &expr.CtTimeout{
-		L3Proto: unix.NFPROTO_IPV4, L4Proto: unix.IPPROTO_UDP,
+		L3Proto: uint16(table.Family), L4Proto: unix.IPPROTO_UDP,
 		Policy: expr.CtStatePolicyTimeout{expr.CtStateUDPUNREPLIED: seconds, expr.CtStateUDPREPLIED: seconds},
 	}}
 }

@@ -58,9 +58,14 @@ func (c *Conn) Each(req *nl.NetlinkRequest, f func(Attrs)) error {
 
 // NetfilterRequest returns a message about IPv4 for a subsystem of netfilter.
 func NetfilterRequest(subsystem, kind, flags int, attributes ...*nl.RtAttr) *nl.NetlinkRequest {
+	return NetfilterRequestIn(unix.AF_INET, subsystem, kind, flags, attributes...)
+}
+
+// NetfilterRequestIn is like NetfilterRequest, for any address family.
+func NetfilterRequestIn(family uint8, subsystem, kind, flags int, attributes ...*nl.RtAttr) *nl.NetlinkRequest {
 	req := nl.NewNetlinkRequest(subsystem<<8|kind, flags)
 	// With version 0, a flush of conntrack ignores the family (kernel commit e7600865db32).
-	req.AddData(&nl.Nfgenmsg{NfgenFamily: unix.AF_INET, Version: 1})
+	req.AddData(&nl.Nfgenmsg{NfgenFamily: family, Version: 1})
 	for _, a := range attributes {
 		req.AddData(a)
 	}
