@@ -159,7 +159,7 @@ items:
             spec:
               type: object
               properties:
-                ingress: &rules
+                ingress:
                   description: The rule with the lowest priority number that matches decides. If none matches, the packet is dropped.
                   type: array
                   maxItems: 1024
@@ -169,18 +169,23 @@ items:
                     type: object
                     required: [priority, action]
                     x-kubernetes-validations: &packets
-                    - rule: >-
+                    - &portsFit
+                      rule: >-
                         !has(self.ports) || size(self.ports) == 0 || has(self.protocol) && (self.protocol in [6, 17, 132] ||
-                        self.protocol in ['tcp', 'udp', 'sctp', 'TCP', 'UDP', 'SCTP', 'Tcp', 'Udp', 'Sctp', '6', '17', '132'])
+                        self.protocol in ['tcp', 'udp', 'sctp', 'TCP', 'UDP', 'SCTP', 'Tcp', 'Udp', 'Sctp', 'tls', '6', '17', '132'])
                       message: ports need protocol tcp, udp or sctp
                     properties:
-                      priority: {type: integer, minimum: 1, maximum: 65535}
-                      action: {type: string, enum: [allow, deny]}
+                      priority: &priority {type: integer, minimum: 1, maximum: 65535}
+                      action: &action {type: string, enum: [allow, deny]}
                       cidr: &cidr
                         type: string
-                        maxLength: 18
-                        pattern: '^(?<an_IPv4_prefix>((25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)\.){3}(25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)/\d+)$'
-                        allOf: [{pattern: '(?<a_prefix_without_host_bits>/32|(^|\.)((0)(\.0\.0\.0/0|\.0\.0/8|\.0/16|/24)|(0|128)(\.0\.0\.0/1|\.0\.0/9|\.0/17|/25)|(0|64|128|192)(\.0\.0\.0/2|\.0\.0/10|\.0/18|/26)|(0|32|64|96|128|160|192|224)(\.0\.0\.0/3|\.0\.0/11|\.0/19|/27)|(0|16|32|48|64|80|96|112|128|144|160|176|192|208|224|240)(\.0\.0\.0/4|\.0\.0/12|\.0/20|/28)|(0|8|16|24|32|40|48|56|64|72|80|88|96|104|112|120|128|136|144|152|160|168|176|184|192|200|208|216|224|232|240|248)(\.0\.0\.0/5|\.0\.0/13|\.0/21|/29)|(0|4|8|12|16|20|24|28|32|36|40|44|48|52|56|60|64|68|72|76|80|84|88|92|96|100|104|108|112|116|120|124|128|132|136|140|144|148|152|156|160|164|168|172|176|180|184|188|192|196|200|204|208|212|216|220|224|228|232|236|240|244|248|252)(\.0\.0\.0/6|\.0\.0/14|\.0/22|/30)|(\d*[02468])(\.0\.0\.0/7|\.0\.0/15|\.0/23|/31)))$'}]
+                        maxLength: 49
+                        format: cidr
+                        anyOf:
+                        - &ipv4
+                          pattern: '^(?<an_IPv4_prefix>((25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)\.){3}(25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)/\d+)$'
+                          allOf: [{pattern: '(?<a_prefix_without_host_bits>/32|(^|\.)((0)(\.0\.0\.0/0|\.0\.0/8|\.0/16|/24)|(0|128)(\.0\.0\.0/1|\.0\.0/9|\.0/17|/25)|(0|64|128|192)(\.0\.0\.0/2|\.0\.0/10|\.0/18|/26)|(0|32|64|96|128|160|192|224)(\.0\.0\.0/3|\.0\.0/11|\.0/19|/27)|(0|16|32|48|64|80|96|112|128|144|160|176|192|208|224|240)(\.0\.0\.0/4|\.0\.0/12|\.0/20|/28)|(0|8|16|24|32|40|48|56|64|72|80|88|96|104|112|120|128|136|144|152|160|168|176|184|192|200|208|216|224|232|240|248)(\.0\.0\.0/5|\.0\.0/13|\.0/21|/29)|(0|4|8|12|16|20|24|28|32|36|40|44|48|52|56|60|64|68|72|76|80|84|88|92|96|100|104|108|112|116|120|124|128|132|136|140|144|148|152|156|160|164|168|172|176|180|184|188|192|196|200|204|208|212|216|220|224|228|232|236|240|244|248|252)(\.0\.0\.0/6|\.0\.0/14|\.0/22|/30)|(\d*[02468])(\.0\.0\.0/7|\.0\.0/15|\.0/23|/31)))$'}]
+                        - pattern: ':' # mknetd checks the host bits of IPv6
                       protocol: &protocol
                         x-kubernetes-int-or-string: true
                         # Before Kubernetes 1.34, a CEL rule for this field counts as too costly.
@@ -201,7 +206,34 @@ items:
                               required: [from, to]
                               x-kubernetes-validations: [{rule: self.from <= self.to, message: from is higher than to}]
                               properties: {from: *port, to: *port}
-                egress: *rules
+                egress:
+                  description: The rule with the lowest priority number that matches decides. If none matches, the packet is dropped.
+                  type: array
+                  maxItems: 1024
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys: [priority]
+                  items:
+                    type: object
+                    required: [priority, action]
+                    x-kubernetes-validations:
+                    - *portsFit
+                    - {rule: "!has(self.domain) || !has(self.cidr)", message: has both cidr and domain}
+                    - &privateFits {rule: has(self.domain) || !has(self.private), message: private works only with domain}
+                    - rule: "!has(self.domain) || self.action == 'allow' || !has(self.protocol) || self.protocol in ['all']"
+                      message: a denied name does not resolve, so remove protocol and ports
+                    properties:
+                      priority: *priority
+                      action: *action
+                      cidr: *cidr
+                      protocol: *protocol
+                      ports: *ports
+                      domain: &domain
+                        description: A name, '*.' and a name for all names below it, or '*'.
+                        type: string
+                        maxLength: 253
+                        pattern: '^(\*|(\*\.([\w-]{1,63}\.){0,13}|([\w-]{1,63}\.)*)[\w-]{1,63}\.?)$'
+                        not: {pattern: '(^|\.)\d+\.?$'}
+                      private: &private {type: boolean, description: The domain also opens private addresses and those of the node.}
 - apiVersion: apiextensions.k8s.io/v1
   kind: CustomResourceDefinition
   metadata: {name: securitygroups.mknet.internal}
@@ -223,7 +255,7 @@ items:
             spec:
               type: object
               properties:
-                egressDefault: {type: string, enum: [allow, deny, reject]}
+                egressDefault: {type: string, enum: [allow, deny, reject, audit]}
                 ingress:
                   type: array
                   maxItems: 1024
@@ -253,8 +285,15 @@ items:
                   items:
                     type: object
                     x-kubernetes-validations: *packets
+                    anyOf: # tls needs peers that are all domains
+                    - properties: {protocol: {not: {enum: [tls]}}}
+                    - {required: [to], properties: {to: {minItems: 1, items: {required: [domain]}}}}
                     properties:
-                      protocol: *protocol
+                      protocol:
+                        x-kubernetes-int-or-string: true
+                        pattern: '^(tls|(?i:all|icmp|tcp|udp|sctp|gre|esp|ah|[0-9]|[1-9][0-9]|1[0-9][0-9]|2[0-4][0-9]|25[0-5]))$'
+                        minimum: 0
+                        maximum: 255
                       ports: *ports
                       to:
                         description: Without peers, the rule matches packets to every peer.
@@ -265,17 +304,14 @@ items:
                           x-kubernetes-validations:
                           - rule: "has(self.domain) ? !has(self.cidr) && !has(self.securityGroupRef) : has(self.cidr) != has(self.securityGroupRef)"
                             message: needs exactly one of cidr, securityGroupRef and domain
-                          - {rule: has(self.domain) || !has(self.private), message: private works only with domain}
+                          - *privateFits
+                          - {rule: has(self.domain) || !has(self.address), message: address works only with domain}
                           properties:
                             cidr: *cidr
                             securityGroupRef: *ref
-                            domain:
-                              description: A name, '*.' and a name for all names below it, or '*'.
-                              type: string
-                              maxLength: 253
-                              pattern: '^(\*|(\*\.([\w-]{1,63}\.){0,13}|([\w-]{1,63}\.)*)[\w-]{1,63}\.?)$'
-                              not: {pattern: '(^|\.)\d+\.?$'}
-                            private: {type: boolean, description: The domain also opens private addresses and those of the node.}
+                            domain: *domain
+                            private: *private
+                            address: {type: string, maxLength: 45, anyOf: [{format: ipv4}, {format: ipv6}], description: The resolver answers with this address.}
 - apiVersion: apiextensions.k8s.io/v1
   kind: CustomResourceDefinition
   metadata: {name: attachments.mknet.internal}
@@ -305,7 +341,8 @@ items:
                 message: attaches nothing, give networkACLRef or securityGroupRefs
               properties:
                 networkACLRef: *ref
-                subnets: {type: array, maxItems: 1024, x-kubernetes-list-type: set, items: *cidr}
+                # Only IPv4: an older node would drop the whole Attachment, and so open its pods.
+                subnets: {type: array, maxItems: 1024, x-kubernetes-list-type: set, items: {type: string, maxLength: 18, allOf: [*ipv4]}}
                 pools: {type: array, maxItems: 1024, x-kubernetes-list-type: set, items: *refName}
                 securityGroupRefs: {type: array, maxItems: 1024, x-kubernetes-list-type: map, x-kubernetes-list-map-keys: [name], items: *ref}
                 endpoints:

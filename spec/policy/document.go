@@ -48,8 +48,8 @@ func (r *reader) networkACL(h Header, v any) *NetworkACL {
 	a := &NetworkACL{Header: h}
 	defer r.keepVersion(&a.Header)
 	spec := r.object("spec", v, "ingress", "egress")
-	a.Spec.Ingress = r.aclRules("spec.ingress", r.list("spec", spec, "ingress", MaxRules))
-	a.Spec.Egress = r.aclRules("spec.egress", r.list("spec", spec, "egress", MaxRules))
+	a.Spec.Ingress = r.aclRules(Ingress, r.list("spec", spec, "ingress", MaxRules))
+	a.Spec.Egress = r.aclRules(Egress, r.list("spec", spec, "egress", MaxRules))
 	r.capacity("spec", a.Rules(Ingress))
 	r.capacity("spec", a.Rules(Egress))
 	r.reviewACL("spec.ingress", a.Spec.Ingress)
@@ -57,22 +57,24 @@ func (r *reader) networkACL(h Header, v any) *NetworkACL {
 	return a
 }
 
-func (r *reader) aclRules(path string, items []any) []ACLRule {
+func (r *reader) aclRules(d Direction, items []any) []ACLRule {
+	path := "spec." + d.String()
 	var out []ACLRule
 	at := map[uint16]int{}
 	for i, item := range items {
 		p := index(path, i)
-		m := r.object(p, item, "priority", "action", "protocol", "cidr", "ports")
+		m := r.object(p, item, "priority", "action", "protocol", "cidr", "ports", "domain", "private")
 		if m == nil {
 			continue
 		}
 		rule := ACLRule{
 			Priority: uint16(r.number(p, m, "priority", 1, 65535)),
 			Action:   Action(r.oneOf(p, m, "action", true, string(Allow), string(Deny))),
-			Protocol: r.protocol(p, m),
+			Protocol: r.protocol(p, m, false),
 			CIDR:     r.optionalPrefix(p, m, "cidr"),
 		}
 		rule.Ports = r.ports(p, m, rule.Protocol)
+		r.aclDomain(p, m, d, &rule)
 		if first, ok := at[rule.Priority]; ok && m["priority"] != nil {
 			r.fault(join(p, "priority"), "%d is already used by %s", rule.Priority, index(path, first))
 		} else {
@@ -97,11 +99,11 @@ func (r *reader) securityGroup(h Header, v any) *SecurityGroup {
 func (r *reader) groupSpec(path string, v any) SecurityGroupSpec {
 	var g SecurityGroup
 	spec := r.object(path, v, "ingress", "egress", "egressDefault")
-	g.Spec.EgressDefault = Action(r.oneOf(path, spec, "egressDefault", false, string(Allow), string(Deny), string(Reject)))
+	g.Spec.EgressDefault = Action(r.oneOf(path, spec, "egressDefault", false, string(Allow), string(Deny), string(Reject), string(Audit)))
 	for i, item := range r.list(path, spec, "ingress", MaxRules) {
 		p := index(join(path, "ingress"), i)
 		if m := r.object(p, item, "from", "protocol", "ports"); m != nil {
-			rule := GroupIngress{From: r.peers(p, m, "from"), Protocol: r.protocol(p, m)}
+			rule := GroupIngress{From: r.peers(p, m, "from"), Protocol: r.protocol(p, m, false)}
 			rule.Ports = r.ports(p, m, rule.Protocol)
 			g.Spec.Ingress = append(g.Spec.Ingress, rule)
 		}
@@ -109,7 +111,8 @@ func (r *reader) groupSpec(path string, v any) SecurityGroupSpec {
 	for i, item := range r.list(path, spec, "egress", MaxRules) {
 		p := index(join(path, "egress"), i)
 		if m := r.object(p, item, "to", "protocol", "ports"); m != nil {
-			rule := GroupEgress{To: r.peers(p, m, "to"), Protocol: r.protocol(p, m)}
+			rule := GroupEgress{To: r.peers(p, m, "to")}
+			rule.Protocol = r.protocol(p, m, len(rule.To) > 0 && !slices.ContainsFunc(rule.To, Peer.isAddresses))
 			rule.Ports = r.ports(p, m, rule.Protocol)
 			g.Spec.Egress = append(g.Spec.Egress, rule)
 		}
@@ -123,7 +126,7 @@ func (r *reader) peers(path string, m map[string]any, name string) []Peer {
 	var out []Peer
 	for i, item := range r.list(path, m, name, MaxItems) {
 		p := index(join(path, name), i)
-		f := r.object(p, item, "cidr", "securityGroupRef", "domain", "private")
+		f := r.object(p, item, "cidr", "securityGroupRef", "domain", "private", "address")
 		if f == nil {
 			continue
 		}
@@ -139,6 +142,8 @@ func (r *reader) peers(path string, m map[string]any, name string) []Peer {
 			r.fault(p, "needs exactly one of cidr and securityGroupRef, or for egress a domain instead")
 		case f["private"] != nil:
 			r.fault(join(p, "private"), "works only with domain")
+		case f["address"] != nil:
+			r.fault(join(p, "address"), "works only with domain")
 		case group:
 			to := r.ref(join(p, "securityGroupRef"), ref)
 			out = append(out, Peer{Group: &to})
@@ -148,6 +153,8 @@ func (r *reader) peers(path string, m map[string]any, name string) []Peer {
 	}
 	return out
 }
+
+func (p Peer) isAddresses() bool { return p.CIDR.IsValid() || p.Group != nil }
 
 // capacity adds a fault for every exceeded limit of a direction.
 func (r *reader) capacity(path string, rules Rules) {

@@ -3,6 +3,7 @@ package policy
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 )
@@ -11,6 +12,8 @@ import (
 type Domain struct {
 	Pattern string // see ParseDomain
 	Private bool   // private addresses and the node's own match too
+	// Address is the resolver's own answer for the name, which then matches no other address.
+	Address netip.Addr `json:",omitzero"`
 }
 
 const (
@@ -96,5 +99,37 @@ func (r *reader) domain(path string, m map[string]any) (p Peer) {
 			r.fault(join(path, "private"), "is %s, want true or false", describe(v))
 		}
 	}
+	if s, ok := r.text(path, m, "address", false); ok {
+		var err error
+		switch p.Address, err = netip.ParseAddr(s); {
+		case err != nil, p.Address.Zone() != "":
+			r.fault(join(path, "address"), "is %.64q, want one address without port or prefix length, such as 10.66.0.9", s)
+		case p.Address.Is4In6():
+			r.fault(join(path, "address"), "is %s: write %s", p.Address, p.Address.Unmap())
+		case !p.Address.IsGlobalUnicast():
+			r.fault(join(path, "address"), "is %s, which a name never opens: write the address of a pod or a machine", p.Address)
+		case p.Address.IsPrivate() && !p.Private:
+			r.fault(join(path, "address"), "is the private address %s, which would stay closed: add `private: true`", p.Address)
+		}
+	}
 	return p
+}
+
+// aclDomain reads the fields domain and private of a rule whose other fields are read.
+func (r *reader) aclDomain(path string, m map[string]any, d Direction, rule *ACLRule) {
+	switch {
+	case m["domain"] == nil:
+		if m["private"] != nil {
+			r.fault(join(path, "private"), "works only with domain")
+		}
+	case d == Ingress:
+		r.fault(join(path, "domain"), "works only in egress rules")
+	case m["cidr"] != nil:
+		r.fault(path, "has both cidr and domain: write a rule for each")
+	case rule.Action == Deny && rule.Protocol != AnyProtocol:
+		r.fault(path, "denies a name, which then does not resolve: remove protocol and ports. To keep some ports open, allow them in an earlier rule")
+	default:
+		p := r.domain(path, m)
+		rule.Domain, rule.Private = p.Domain, p.Private
+	}
 }

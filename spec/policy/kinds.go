@@ -95,6 +95,9 @@ type ACLRule struct {
 	Protocol Protocol     `json:"protocol"`
 	CIDR     netip.Prefix `json:"cidr,omitzero"`   // address of the peer; zero: every peer
 	Ports    []PortRange  `json:"ports,omitempty"` // destination ports; empty: every packet
+	// Domain is instead of CIDR, and only for egress. A rule that denies it has no protocol.
+	Domain  string `json:"domain,omitempty"`
+	Private bool   `json:"private,omitempty"`
 }
 
 // Action is the result of a rule.
@@ -107,6 +110,8 @@ const (
 	Pass  Action = "pass"
 	// Reject is only for EgressDefault. It is Deny, and the sender gets an error at once.
 	Reject Action = "reject"
+	// Audit is only for EgressDefault. Packets that Deny would drop pass, and get a record.
+	Audit Action = "audit"
 )
 
 // SecurityGroup has rules that allow packets of the endpoints in the group.
@@ -120,7 +125,7 @@ type SecurityGroupSpec struct {
 	Ingress []GroupIngress `json:"ingress,omitempty"`
 	Egress  []GroupEgress  `json:"egress,omitempty"`
 	// EgressDefault is for packets that leave an endpoint if none of its groups has an
-	// egress rule. Empty means Allow. Reject also applies to packets that match no rule.
+	// egress rule. Empty means Allow. Reject and Audit also apply to packets that match no rule.
 	EgressDefault Action `json:"egressDefault,omitempty"`
 }
 
@@ -144,6 +149,7 @@ type Peer struct {
 	Group   *Ref         `json:"securityGroupRef,omitempty"`
 	Domain  string       `json:"domain,omitempty"`
 	Private bool         `json:"private,omitempty"`
+	Address netip.Addr   `json:"address,omitzero"` // see Domain
 }
 
 // Ref names another document.

@@ -67,11 +67,11 @@ func TestParseRefuses(t *testing.T) {
 			"NetworkACL/a: spec.ingress[2].priority: 1 is already used by spec.ingress[0]",
 		}},
 		{"same priority", rule + "{priority: 7, action: allow}\n  - {priority: 7, action: deny}\n", []string{"NetworkACL/a: spec.ingress[1].priority: 7 is already used by spec.ingress[0]"}},
-		{"cidr", rule + "{priority: 1, action: deny, cidr: 10.0.0.1/8}\n  - {priority: 2, action: deny, cidr: 10.0.0.1}\n  - {priority: 3, action: deny, cidr: \"::/0\"}\n  - {priority: 4, action: deny, cidr: x}\n", []string{
+		{"cidr", rule + "{priority: 1, action: deny, cidr: 10.0.0.1/8}\n  - {priority: 2, action: deny, cidr: 10.0.0.1}\n  - {priority: 3, action: deny, cidr: \"::1/64\"}\n  - {priority: 4, action: deny, cidr: x}\n", []string{
 			"NetworkACL/a: spec.ingress[0].cidr: is 10.0.0.1/8, which has host bits set: did you mean 10.0.0.0/8",
 			`NetworkACL/a: spec.ingress[1].cidr: is an address, want a prefix: "10.0.0.1/32"`,
-			"NetworkACL/a: spec.ingress[2].cidr: is ::/0: only IPv4 is supported",
-			`NetworkACL/a: spec.ingress[3].cidr: is "x", want an IPv4 prefix such as "10.0.0.0/8"`,
+			"NetworkACL/a: spec.ingress[2].cidr: is ::1/64, which has host bits set: did you mean ::/64",
+			`NetworkACL/a: spec.ingress[3].cidr: is "x", want a prefix such as "10.0.0.0/8" or "2001:db8::/32"`,
 		}},
 		{"protocol", rule + "{priority: 1, action: deny, protocol: 256}\n  - {priority: 2, action: deny, protocol: igmp}\n  - {priority: 3, action: deny, protocol: true}\n", []string{
 			`NetworkACL/a: spec.ingress[0].protocol: is "256", want all, icmp, tcp, udp, sctp, gre, esp, ah or a number from 0 to 255`,
@@ -89,7 +89,7 @@ func TestParseRefuses(t *testing.T) {
 			`NetworkACL/a: spec.ingress[0].ports[6].port: is "http", want a whole number from 1 to 65535`,
 		}},
 		{"peers", group + "  egressDefault: drop\n  ingress:\n  - to: []\n  egress:\n  - to: [{}, {cidr: 10.0.0.0/8, securityGroupRef: {name: g}}, {securityGroupRef: g}, {securityGroupRef: {}}]\n", []string{
-			`SecurityGroup/g: spec.egressDefault: is "drop", want allow or deny or reject`,
+			`SecurityGroup/g: spec.egressDefault: is "drop", want allow or deny or reject or audit`,
 			"SecurityGroup/g: spec.ingress[0].to: is not a field here (known: from, protocol, ports)",
 			"SecurityGroup/g: spec.egress[0].to[0]: needs exactly one of cidr and securityGroupRef, or for egress a domain instead",
 			"SecurityGroup/g: spec.egress[0].to[1]: needs exactly one of cidr and securityGroupRef, or for egress a domain instead",

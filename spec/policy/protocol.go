@@ -13,6 +13,13 @@ type Protocol uint16
 // options).
 const AnyProtocol Protocol = 0xFFFF
 
+// TLS is TCP that begins with a ClientHello for an allowed name. Only a GroupEgress has it; its
+// Rule has the protocol TCP and the field TLS.
+const TLS Protocol = 0xFFFE
+
+// ICMPv6 matches ICMP of IPv6 only. ICMP matches both families.
+const ICMPv6 Protocol = 58
+
 // The protocols that have a name in documents (IANA protocol numbers).
 const (
 	ICMP Protocol = 1
@@ -46,9 +53,12 @@ func ParseProtocol(s string) (Protocol, bool) {
 }
 
 // HasPorts reports whether packets have the destination port in the third and fourth byte.
-func (p Protocol) HasPorts() bool { return p == TCP || p == UDP || p == SCTP }
+func (p Protocol) HasPorts() bool { return p == TCP || p == UDP || p == SCTP || p == TLS }
 
 func (p Protocol) String() string {
+	if p == TLS {
+		return "tls"
+	}
 	if name, ok := protocolNames[p]; ok {
 		return name
 	}
@@ -57,8 +67,8 @@ func (p Protocol) String() string {
 
 // MarshalJSON writes the name, or the number if there is no name.
 func (p Protocol) MarshalJSON() ([]byte, error) {
-	if name, ok := protocolNames[p]; ok {
-		return json.Marshal(name)
+	if _, ok := protocolNames[p]; ok || p == TLS {
+		return json.Marshal(p.String())
 	}
 	return json.Marshal(uint16(p))
 }

@@ -1,19 +1,22 @@
 package policy
 
 import (
-	"encoding/binary"
 	"net/netip"
 	"slices"
 )
 
-// AddressRange is a range of IPv4 addresses, First and Last included.
+// AddressRange is a range of addresses of one family, First and Last included.
 type AddressRange struct{ First, Last netip.Addr }
 
-// RangeOf returns the addresses of an IPv4 prefix.
+// RangeOf returns the addresses of a prefix.
 func RangeOf(p netip.Prefix) AddressRange {
-	last := p.Addr().As4()
-	binary.BigEndian.PutUint32(last[:], binary.BigEndian.Uint32(last[:])|^uint32(0)>>p.Bits())
-	return AddressRange{p.Masked().Addr(), netip.AddrFrom4(last)}
+	bytes := p.Addr().As16()
+	own := bytes[16-p.Addr().BitLen()/8:]
+	for i := range own {
+		own[i] |= 0xff >> max(0, p.Bits()-8*i)
+	}
+	last, _ := netip.AddrFromSlice(own)
+	return AddressRange{p.Masked().Addr(), last}
 }
 
 // Contains reports whether the address is in the range.

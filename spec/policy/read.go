@@ -157,25 +157,25 @@ func (r *reader) ref(path string, v any) Ref {
 	return Ref{Name: r.name(path, r.object(path, v, "name"), "name")}
 }
 
-// prefix reads a canonical IPv4 prefix.
+// prefix reads a prefix of either family, without host bits.
 func (r *reader) prefix(path string, v any) netip.Prefix {
 	s, ok := v.(string)
 	if !ok {
-		r.fault(path, "is %s, want an IPv4 prefix such as \"10.0.0.0/8\"", describe(v))
+		r.fault(path, "is %s, want a prefix such as \"10.0.0.0/8\" or \"2001:db8::/32\"", describe(v))
 		return netip.Prefix{}
 	}
 	p, err := netip.ParsePrefix(s)
 	switch {
 	case err != nil:
-		if s == "0.0.0.0" {
-			r.fault(path, "is an address, want a prefix: for every address, write \"0.0.0.0/0\"")
-		} else if a, err := netip.ParseAddr(s); err == nil && a.Is4() {
-			r.fault(path, "is an address, want a prefix: %q", s+"/32")
+		if a, err := netip.ParseAddr(s); err != nil {
+			r.fault(path, "is %.64q, want a prefix such as \"10.0.0.0/8\" or \"2001:db8::/32\"", s)
+		} else if a.IsUnspecified() {
+			r.fault(path, "is an address, want a prefix: for every address, write %q", netip.PrefixFrom(a, 0))
 		} else {
-			r.fault(path, "is %.64q, want an IPv4 prefix such as \"10.0.0.0/8\"", s)
+			r.fault(path, "is an address, want a prefix: %q", netip.PrefixFrom(a.Unmap(), a.Unmap().BitLen()))
 		}
-	case !p.Addr().Is4():
-		r.fault(path, "is %s: only IPv4 is supported", p)
+	case p.Addr().Is4In6():
+		r.fault(path, "is %s, which no packet has: write an IPv4 prefix", p)
 	case p != p.Masked():
 		r.fault(path, "is %s, which has host bits set: did you mean %s", p, p.Masked())
 	}
@@ -190,8 +190,11 @@ func (r *reader) optionalPrefix(path string, m map[string]any, name string) neti
 }
 
 // protocol reads a name or a number. The default is AnyProtocol.
-func (r *reader) protocol(path string, m map[string]any) Protocol {
-	const want = "want all, icmp, tcp, udp, sctp, gre, esp, ah or a number from 0 to 255"
+func (r *reader) protocol(path string, m map[string]any, mayBeTLS bool) Protocol {
+	want := "want all, icmp, tcp, udp, sctp, gre, esp, ah or a number from 0 to 255"
+	if mayBeTLS {
+		want = strings.Replace(want, "tcp", "tcp, tls", 1)
+	}
 	v, ok := m["protocol"]
 	if !ok {
 		return AnyProtocol
@@ -214,11 +217,19 @@ func (r *reader) protocol(path string, m map[string]any) Protocol {
 		return TCP // so that its ports cause no second fault
 	}
 	p, ok := ParseProtocol(s)
-	if !ok {
+	switch tls := strings.EqualFold(s, TLS.String()); {
+	case ok:
+		return p
+	case tls && mayBeTLS:
+		return TLS
+	case tls:
+		r.fault(join(path, "protocol"), "tls works only in egress rules of a SecurityGroup or an own policy, and every peer in `to` must be a domain. Write tcp for other peers")
+	case strings.EqualFold(s, "icmpv6"):
+		r.fault(join(path, "protocol"), "is %q: write icmp for both families, or 58 for IPv6 alone", s)
+	default:
 		r.fault(join(path, "protocol"), "is %.64q, %s", s, want)
-		return TCP
 	}
-	return p
+	return TCP
 }
 
 // ports reads a list of port and portRange. Only some protocols allow it.

@@ -34,6 +34,7 @@ const (
 	FrameDrop    Reason = 311 // not IPv4 or ARP, or with a VLAN tag
 	NotEnforced  Reason = 312 // no policy applies in this direction
 	ProbeAllowed Reason = 313 // the node sends it, and probes are allowed
+	Audited      Reason = 314 // the groups would deny it, but their egressDefault is audit
 
 	Redirected  Reason = 500 // to the local endpoint's host link
 	RedirectedP Reason = 501 // into the local endpoint (bpf_redirect_peer)
@@ -52,6 +53,7 @@ var reasonNames = map[Reason]string{
 	AdminPass: "admin pass", AdminDrop: "admin drop", NetworkPass: "networkpolicy pass", NetworkDrop: "networkpolicy drop",
 	BaselinePass: "baseline pass", BaselineDrop: "baseline drop",
 	ParseDrop: "policy drop (header unreadable)", FrameDrop: "policy drop (not IPv4)", NotEnforced: "no policy", ProbeAllowed: "probe from the node",
+	Audited:    "sg audit",
 	NoEndpoint: "no endpoint", NoSlot: "policy slot missing", NoIdentity: "peer is no endpoint",
 	FilterPass: "iptables pass", FilterDrop: "iptables drop", FilterMatch: "iptables match",
 	Redirected: "redirected", RedirectedP: "redirected to peer", ToHostStack: "to the host stack", Dropped: "dropped", ToEndpoint: "to the endpoint",

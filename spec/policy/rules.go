@@ -53,6 +53,7 @@ type Rules struct {
 	Default   Action
 	List      []Rule
 	Reject    bool `json:",omitempty"` // the sender of a denied packet gets an error
+	Audit     bool `json:",omitempty"` // Default is Deny, but its packets pass this tier and get a record
 
 	// For programs of release c50ccfd. They have no effect on packets.
 	Policy    Key  `json:"-"` // the document with the Default
@@ -66,6 +67,9 @@ type Rule struct {
 	Ports    []PortRange    // empty: every packet, also without a port
 	CIDRs    []netip.Prefix // IPv4, canonical
 	Ranges   []AddressRange // more addresses; each counts as one CIDR
+	CIDRs6   []netip.Prefix `json:",omitempty"` // IPv6 is apart, because older builds read stored rules as IPv4
+	Ranges6  []AddressRange `json:",omitempty"`
+	TLS      bool           `json:",omitempty"` // the server name must be one of Domains; Protocol is TCP
 	Groups   []string       // the peer must be in one of these
 	Domains  []Domain       `json:",omitempty"` // only for egress
 	Policy   Key            // the document of the rule
@@ -76,8 +80,30 @@ type Rule struct {
 	Priority uint16 `json:"-"` // in a NetworkACL
 }
 
-// anyPeer matches every address. Do not change it.
-var anyPeer = []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0)}
+// These match every address. Do not change them.
+var (
+	anyPeer  = []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0)}
+	anyPeer6 = []netip.Prefix{netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
+)
+
+// AddCIDR adds a peer to CIDRs or CIDRs6.
+func (r *Rule) AddCIDR(p netip.Prefix) {
+	if p.Addr().Is6() {
+		r.CIDRs6 = append(r.CIDRs6, p)
+	} else {
+		r.CIDRs = append(r.CIDRs, p)
+	}
+}
+
+// HasAddress reports whether a CIDR or a range of the rule contains the address.
+func (r Rule) HasAddress(a netip.Addr) bool {
+	cidrs, ranges := r.CIDRs, r.Ranges
+	if a.Is6() {
+		cidrs, ranges = r.CIDRs6, r.Ranges6
+	}
+	return slices.ContainsFunc(cidrs, func(p netip.Prefix) bool { return p.Contains(a) }) ||
+		slices.ContainsFunc(ranges, func(p AddressRange) bool { return p.Contains(a) })
+}
 
 // Rules returns the rules of one direction, sorted by priority.
 func (a *NetworkACL) Rules(d Direction) Rules {
@@ -96,13 +122,18 @@ func (a *NetworkACL) Rules(d Direction) Rules {
 	slices.SortFunc(order, func(x, y int) int { return cmp.Compare(list[x].Priority, list[y].Priority) })
 	for _, i := range order {
 		r := list[i]
-		rule := Rule{Action: Pass, Protocol: r.Protocol, Ports: r.Ports, CIDRs: anyPeer, Policy: a.Key(), Path: index("spec."+d.String(), i)}
+		rule := Rule{Action: Pass, Protocol: r.Protocol, Ports: r.Ports, Policy: a.Key(), Path: index("spec."+d.String(), i)}
 		rule.Allow, rule.Priority = r.Action != Deny, r.Priority
 		if r.Action == Deny {
 			rule.Action = Deny
 		}
-		if r.CIDR.IsValid() {
-			rule.CIDRs = []netip.Prefix{r.CIDR}
+		switch {
+		case r.Domain != "":
+			rule.Domains = []Domain{{Pattern: r.Domain, Private: r.Private || r.Action == Deny}}
+		case r.CIDR.IsValid():
+			rule.AddCIDR(r.CIDR)
+		default:
+			rule.CIDRs, rule.CIDRs6 = anyPeer, anyPeer6
 		}
 		out.List = append(out.List, rule)
 	}
@@ -116,15 +147,18 @@ func (g *SecurityGroup) Rules(d Direction) Rules {
 	add := func(i int, peers []Peer, p Protocol, ports []PortRange) {
 		rule := Rule{Action: Pass, Allow: true, Protocol: p, Ports: ports, Policy: g.Key(), Path: index(g.path(d), i)}
 		if len(peers) == 0 {
-			rule.CIDRs = anyPeer
+			rule.CIDRs, rule.CIDRs6 = anyPeer, anyPeer6
+		}
+		if p == TLS {
+			rule.Protocol, rule.TLS = TCP, true
 		}
 		for _, peer := range peers {
 			if peer.Group != nil {
 				rule.Groups = append(rule.Groups, peer.Group.Name)
 			} else if peer.Domain != "" {
-				rule.Domains = append(rule.Domains, Domain{peer.Domain, peer.Private})
+				rule.Domains = append(rule.Domains, Domain{peer.Domain, peer.Private, peer.Address})
 			} else {
-				rule.CIDRs = append(rule.CIDRs, peer.CIDR)
+				rule.AddCIDR(peer.CIDR)
 			}
 		}
 		out.List = append(out.List, rule)
@@ -138,8 +172,8 @@ func (g *SecurityGroup) Rules(d Direction) Rules {
 	for i, r := range g.Spec.Egress {
 		add(i, r.To, r.Protocol, r.Ports)
 	}
-	out.Reject = g.Spec.EgressDefault == Reject
-	if len(g.Spec.Egress) == 0 && g.Spec.EgressDefault != Deny && !out.Reject {
+	out.Reject, out.Audit = g.Spec.EgressDefault == Reject, g.Spec.EgressDefault == Audit
+	if len(g.Spec.Egress) == 0 && g.Spec.EgressDefault != Deny && !out.Reject && !out.Audit {
 		out.Default, out.Restricts = Pass, false
 	}
 	return out
@@ -150,7 +184,7 @@ func (g *SecurityGroup) Rules(d Direction) Rules {
 const (
 	MaxItems   = 256 // ports or peers of one rule; with more, Kubernetes refuses the schema as too slow
 	MaxRules   = 1024
-	MaxCIDRs   = 2047 // different ranges
+	MaxCIDRs   = 2047 // different ranges of each family
 	MaxPorts   = 2047 // different pairs of protocol and port range
 	MaxDomains = 2047 // different patterns
 )
@@ -158,7 +192,14 @@ const (
 // Over returns one line for every exceeded limit.
 func (rs Rules) Over() (out []string) {
 	cidrs, ports, domains := map[any]bool{}, map[[3]uint16]bool{}, map[string]bool{}
+	cidrs6 := map[any]bool{}
 	for _, r := range rs.List {
+		for _, p := range r.CIDRs6 {
+			cidrs6[p] = true
+		}
+		for _, p := range r.Ranges6 {
+			cidrs6[p] = true
+		}
 		for _, d := range r.Domains {
 			domains[d.Pattern] = true
 		}
@@ -175,7 +216,13 @@ func (rs Rules) Over() (out []string) {
 	for _, c := range []struct {
 		what     string
 		n, limit int
-	}{{"rules", len(rs.List), MaxRules}, {"different CIDRs", len(cidrs), MaxCIDRs}, {"different ports", len(ports), MaxPorts}, {"different domains", len(domains), MaxDomains}} {
+	}{
+		{"rules", len(rs.List), MaxRules},
+		{"different CIDRs", len(cidrs), MaxCIDRs},
+		{"different IPv6 CIDRs", len(cidrs6), MaxCIDRs},
+		{"different ports", len(ports), MaxPorts},
+		{"different domains", len(domains), MaxDomains},
+	} {
 		if c.n > c.limit {
 			out = append(out, fmt.Sprintf("has %d %s, at most %d fit", c.n, c.what, c.limit))
 		}

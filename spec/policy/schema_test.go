@@ -26,7 +26,7 @@ type schema struct {
 func fields(t reflect.Type) schema {
 	integer := schema{Type: "integer"}
 	switch t {
-	case reflect.TypeFor[netip.Prefix]():
+	case reflect.TypeFor[netip.Prefix](), reflect.TypeFor[netip.Addr]():
 		return schema{Type: "string"}
 	case reflect.TypeFor[policy.Protocol]():
 		return schema{IntOrString: true}
@@ -89,8 +89,10 @@ func TestSchemasHaveAllFields(t *testing.T) {
 		policy.APIVersion + " Attachment":    fields(reflect.TypeFor[policy.AttachmentSpec]()),
 	}
 	from := want[policy.APIVersion+" SecurityGroup"].Properties["ingress"].Items.Properties["from"].Items
-	delete(from.Properties, "domain") // only for egress
-	delete(from.Properties, "private")
+	for _, field := range []string{"domain", "private", "address"} { // only for egress
+		delete(from.Properties, field)
+		delete(want[policy.APIVersion+" NetworkACL"].Properties["ingress"].Items.Properties, field)
+	}
 	if a, b := asYAML(t, got), asYAML(t, want); a != b {
 		t.Errorf("the schemas have\n%s\nwant\n%s", a, b)
 	}

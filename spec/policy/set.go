@@ -145,6 +145,7 @@ func (pools Pools) forPods(a netip.Addr) bool {
 // Endpoint has the properties of an endpoint that policies use.
 type Endpoint struct {
 	Address   netip.Addr `json:"address"`
+	Address6  netip.Addr `json:"address6,omitzero"`
 	Network   string     `json:"network,omitempty"`
 	Namespace string     `json:"namespace,omitempty"` // of the pod, empty without one
 	// Name is the name of the pod. Without a pod it is the container ID.
@@ -188,7 +189,7 @@ type Policies struct {
 }
 
 // Rules returns the rules in tiers. All groups form one tier, which denies by default if
-// one of the groups does.
+// one of the groups does. It audits only if all such groups do.
 func (p Policies) Rules() (out []Rules) {
 	for _, d := range Directions {
 		if p.ACL != nil {
@@ -204,17 +205,20 @@ func (p Policies) Rules() (out []Rules) {
 			r := g.Rules(d)
 			all.List = append(all.List, r.List...)
 			all.Reject = all.Reject || r.Reject
-			if r.Default == Deny && all.Default != Deny {
-				all.Default, all.Policy, all.Restricts = Deny, r.Policy, true
+			if r.Default == Deny && (all.Default != Deny || all.Audit && !r.Audit) {
+				all.Default, all.Policy, all.Restricts, all.Audit = Deny, r.Policy, true, r.Audit
 			}
 		}
+		// Rules add up, so one without a check of the server name comes first.
+		checked := slices.DeleteFunc(slices.Clone(all.List), func(r Rule) bool { return !r.TLS })
+		all.List = append(slices.DeleteFunc(all.List, func(r Rule) bool { return r.TLS }), checked...)
 		out = append(out, all)
 	}
 	return out
 }
 
-// For returns the policies of one endpoint. If several subnets and pools contain its
-// address, the longest prefix decides on the NetworkACL. If two are equal, the subnet wins.
+// For returns the policies of one endpoint. If several subnets and pools contain one of
+// its addresses, the smallest decides on the NetworkACL. If two are equal, the subnet wins.
 // In a cluster ChildPool has the range of the pods: then it holds only the children, and wins for them.
 // If a pod's own Pool has a NetworkACL, no other pool counts for it.
 func (s *Set) For(e Endpoint, pools Pools) Policies {
@@ -224,8 +228,9 @@ func (s *Set) For(e Endpoint, pools Pools) Policies {
 		return a.Spec.NetworkACL != nil && slices.Contains(a.Spec.Pools, e.Pool)
 	})
 	take := func(p netip.Prefix, bonus int, acl string) {
-		if p.IsValid() && p.Contains(e.Address) && 3*p.Bits()+bonus > best {
-			best, out.ACL = 3*p.Bits()+bonus, s.acls[acl]
+		rank := 3*(128-p.Addr().BitLen()+p.Bits()) + bonus
+		if (p.Contains(e.Address) || p.Contains(e.Address6)) && rank > best {
+			best, out.ACL = rank, s.acls[acl]
 		}
 	}
 	for _, a := range s.attachments {

@@ -1,7 +1,6 @@
 package policy
 
 import (
-	"cmp"
 	"fmt"
 	"net/netip"
 	"regexp"
@@ -108,7 +107,7 @@ func (p Peer) doubt() string {
 func prefixDoubt(p netip.Prefix, action Action) string {
 	switch {
 	case p.Addr().IsUnspecified() && p.Bits() > 8:
-		return p.String() + " matches no host: for every address, write 0.0.0.0/0"
+		return fmt.Sprintf("%s matches no host: for every address, write %s", p, netip.PrefixFrom(p.Addr(), 0))
 	case p.Addr().IsLoopback() && action == Allow: // lists of bogons deny it
 		return p.String() + " never leaves an endpoint: for this host, write one of its other addresses"
 	}
@@ -119,8 +118,8 @@ func (r *reader) reviewACL(path string, rules []ACLRule) {
 	if !r.reviewing() || len(rules) == 0 {
 		return
 	}
-	everything := ACLRule{Protocol: AnyProtocol}
-	if !slices.ContainsFunc(rules, func(a ACLRule) bool { return a.Action == Allow || a.covers(everything) }) {
+	everything, everything4 := ACLRule{Protocol: AnyProtocol}, ACLRule{Protocol: AnyProtocol, CIDR: anyPeer[0]}
+	if !slices.ContainsFunc(rules, func(a ACLRule) bool { return a.Action == Allow || a.covers(everything) || a.covers(everything4) }) {
 		r.warn(path, "only denies, and packets that match no rule are dropped too. To let them pass, add `{priority: 65535, action: allow}`")
 	}
 	for i, rule := range rules {
@@ -128,7 +127,7 @@ func (r *reader) reviewACL(path string, rules []ACLRule) {
 			r.warn(join(index(path, i), "cidr"), "%s", problem)
 		}
 		first := slices.IndexFunc(rules, func(a ACLRule) bool { return a.Priority < rule.Priority && a.Action != rule.Action && a.covers(rule) })
-		if first >= 0 && !rule.covers(everything) { // a last rule for all packets is a habit
+		if first >= 0 && !rule.covers(everything4) { // a last rule for all packets is a habit
 			r.warn(index(path, i), "never decides, because %s matches all its packets first: give it a priority below %d", index(path, first), rules[first].Priority)
 		}
 	}
@@ -136,14 +135,23 @@ func (r *reader) reviewACL(path string, rules []ACLRule) {
 
 // covers reports whether a rule matches every packet that the other matches.
 func (a ACLRule) covers(other ACLRule) bool {
-	mine, its := cmp.Or(a.CIDR, anyPeer[0]), cmp.Or(other.CIDR, anyPeer[0])
-	if mine.Bits() > its.Bits() || !mine.Contains(its.Addr()) || a.Protocol != AnyProtocol && a.Protocol != other.Protocol {
+	if !a.coversPeers(other) || a.Protocol != AnyProtocol && a.Protocol != other.Protocol {
 		return false
 	}
 	outside := func(p PortRange) bool {
 		return !slices.ContainsFunc(a.Ports, func(q PortRange) bool { return q.From <= p.From && p.To <= q.To })
 	}
 	return len(a.Ports) == 0 || len(other.Ports) > 0 && !slices.ContainsFunc(other.Ports, outside)
+}
+
+func (a ACLRule) coversPeers(other ACLRule) bool {
+	switch {
+	case a.Domain != "":
+		return other.Domain != "" && MatchDomain(a.Domain, other.Domain) && (a.Action == Deny || a.Private || other.Action == Allow && !other.Private)
+	case a.CIDR.IsValid():
+		return a.CIDR.Bits() <= other.CIDR.Bits() && a.CIDR.Contains(other.CIDR.Addr())
+	}
+	return true
 }
 
 var (

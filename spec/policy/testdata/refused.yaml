@@ -15,8 +15,26 @@
 {apiVersion: mknet.internal/v1, kind: NetworkACL, metadata: {name: a}, spec: {ingress: [{priority: 1, action: deny, cidr: 10.0.0.1/8}]}}
 --- # an address
 {apiVersion: mknet.internal/v1, kind: SecurityGroup, metadata: {name: a}, spec: {ingress: [{from: [{cidr: 10.0.0.1}]}]}}
---- # IPv6
-{apiVersion: mknet.internal/v1, kind: SecurityGroup, metadata: {name: a}, spec: {ingress: [{from: [{cidr: "::/0"}]}]}}
+--- # an IPv6 address
+{apiVersion: mknet.internal/v1, kind: SecurityGroup, metadata: {name: a}, spec: {ingress: [{from: [{cidr: "fd00::1"}]}]}}
+--- # tls for ingress
+{apiVersion: mknet.internal/v1, kind: SecurityGroup, metadata: {name: a}, spec: {ingress: [{protocol: tls}]}}
+--- # tls without peers
+{apiVersion: mknet.internal/v1, kind: SecurityGroup, metadata: {name: a}, spec: {egress: [{protocol: tls}]}}
+--- # tls for a prefix
+{apiVersion: mknet.internal/v1, kind: SecurityGroup, metadata: {name: a}, spec: {egress: [{protocol: tls, to: [{domain: a.org}, {cidr: 10.0.0.0/8}]}]}}
+--- # tls in a NetworkACL
+{apiVersion: mknet.internal/v1, kind: NetworkACL, metadata: {name: a}, spec: {egress: [{priority: 1, action: allow, protocol: tls, domain: a.org}]}}
+--- # an address without a domain
+{apiVersion: mknet.internal/v1, kind: SecurityGroup, metadata: {name: a}, spec: {egress: [{to: [{cidr: 10.0.0.0/8, address: 192.0.2.1}]}]}}
+--- # a name as address
+{apiVersion: mknet.internal/v1, kind: SecurityGroup, metadata: {name: a}, spec: {egress: [{to: [{domain: a.org, address: proxy.org}]}]}}
+--- # a domain for ingress
+{apiVersion: mknet.internal/v1, kind: NetworkACL, metadata: {name: a}, spec: {ingress: [{priority: 1, action: allow, domain: a.org}]}}
+--- # domain and cidr
+{apiVersion: mknet.internal/v1, kind: NetworkACL, metadata: {name: a}, spec: {egress: [{priority: 1, action: allow, domain: a.org, cidr: 10.0.0.0/8}]}}
+--- # one protocol of a denied name
+{apiVersion: mknet.internal/v1, kind: NetworkACL, metadata: {name: a}, spec: {egress: [{priority: 1, action: deny, domain: a.org, protocol: tcp}]}}
 --- # the number of a protocol
 {apiVersion: mknet.internal/v1, kind: SecurityGroup, metadata: {name: a}, spec: {ingress: [{protocol: 256}]}}
 --- # the name of a protocol

@@ -21,7 +21,7 @@ func Pools(pods []endpoint.Pool, children netip.Prefix) policy.Pools {
 
 // Subject describes an endpoint for package policy.
 func Subject(ep endpoint.Endpoint) policy.Endpoint {
-	out := policy.Endpoint{Address: ep.Address, Network: ep.Network, Namespace: ep.Pod.Namespace, Name: ep.PodName(), Child: !ep.Mode.IsPod()}
+	out := policy.Endpoint{Address: ep.Address, Address6: ep.IPv6.Address, Network: ep.Network, Namespace: ep.Pod.Namespace, Name: ep.PodName(), Child: !ep.Mode.IsPod()}
 	if ep.Pool != "" {
 		out.Pool, out.PoolPrefix = ep.Pool, ep.Subnet
 	}

@@ -35,6 +35,9 @@ func patternsOf(rules policy.Rules, hash Hash) patterns {
 			run++
 		}
 		for _, d := range r.Domains {
+			if d.Address.IsValid() {
+				continue // closed, because the resolver would open other addresses
+			}
 			key := hash(d.Pattern) >> 2 << 1
 			if add(key, i); d.Private {
 				add(key|1, i)

@@ -47,7 +47,7 @@ func strictest(rules policy.Rules) (set ruleSet, safe bool) {
 			set[i/64] |= 1 << (i % 64)
 		case r.Action == policy.Pass && len(r.Groups) > 0:
 			passes = true
-		case r.Action == policy.Allow && passes && len(r.CIDRs)+len(r.Ranges)+len(r.Domains) > 0:
+		case r.Action == policy.Allow && passes && len(r.CIDRs)+len(r.Ranges)+len(r.CIDRs6)+len(r.Ranges6)+len(r.Domains) > 0:
 			return nil, false
 		}
 	}
