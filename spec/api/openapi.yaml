@@ -421,9 +421,24 @@ paths:
             application/json:
               schema: {$ref: "#/components/schemas/PolicyChange"}
         default: {$ref: "#/components/responses/Error"}
+    post:
+      operationId: widenEndpointPolicy
+      summary: add egress rules to the endpoint's own policy; without one it gets egressDefault reject
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/Policy"}
+      responses:
+        "200":
+          description: stored and enforced
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/PolicyChange"}
+        default: {$ref: "#/components/responses/Error"}
     delete:
       operationId: removeEndpointPolicy
-      summary: remove the endpoint's own policy, if it has one
+      summary: return to the endpoint's basePolicy, or else remove its own policy
       responses:
         "200":
           description: removed
@@ -548,6 +563,7 @@ components:
         device: {type: string, description: "mode netdev: the NIC to borrow from the host"}
         guest: {$ref: "#/components/schemas/Guest"}
         policy: {$ref: "#/components/schemas/Policy"}
+        basePolicy: {$ref: "#/components/schemas/Policy"}
         noDHCP: {type: boolean, description: "modes tap and netdev: mknetd does not reply to DHCP requests"}
         ipMasq: {type: boolean, description: "mode veth: packets to other hosts get the node's address. Absent means false; mk-cni sends true by default"}
         pool: {type: string, description: "mode veth: name of a pool; empty: chosen by the pod's namespace"}
@@ -810,6 +826,7 @@ components:
         device: {type: string, description: "mode netdev: the NIC to borrow from the host"}
         guest: {$ref: "#/components/schemas/Guest"}
         policy: {$ref: "#/components/schemas/Policy"}
+        basePolicy: {$ref: "#/components/schemas/Policy"}
         noDHCP: {type: boolean, description: "modes tap and netdev: mknetd does not reply to DHCP requests"}
         ipMasq: {type: boolean, description: "not for PROVISION"}
         pool: {type: string, description: "not for PROVISION"}
@@ -1108,6 +1125,7 @@ components:
         device: {$ref: "#/components/schemas/Device"}
         guest: {$ref: "#/components/schemas/Guest"}
         policy: {$ref: "#/components/schemas/Policy"}
+        basePolicy: {$ref: "#/components/schemas/Policy"}
         noDHCP: {type: boolean, description: "modes tap and netdev: mknetd does not reply to DHCP requests"}
         ipMasq: {type: boolean, description: "for a pod: packets to other hosts get the node's address"}
         hostLink: {type: string, description: "host veth, primary root namespace"}

@@ -40,6 +40,8 @@ type CreateRequest struct {
 	Bandwidth  *endpoint.Bandwidth `json:"bandwidth,omitempty"`
 	Pod        endpoint.Pod        `json:"pod,omitzero"`
 	Policy     endpoint.Policy     `json:"policy,omitempty"` // applies from the first packet
+	// BasePolicy applies whenever the endpoint has no other policy of its own.
+	BasePolicy endpoint.Policy `json:"basePolicy,omitempty"`
 
 	// Only for guests with a NIC.
 	TAP    endpoint.TAP   `json:"tap,omitzero"`

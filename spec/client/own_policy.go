@@ -19,7 +19,12 @@ func (c *Client) EndpointPolicy(ctx context.Context, gen endpoint.Generation) (e
 	return ask[endpoint.Policy](ctx, c, request{route: endpointRoute("GET", gen, "/policy")}, nil)
 }
 
-// RemoveEndpointPolicy removes an endpoint's own policy. It is no error if there is none.
+// WidenEndpointPolicy adds the egress rules of p to an endpoint's own policy. Several calls at once lose nothing.
+func (c *Client) WidenEndpointPolicy(ctx context.Context, gen endpoint.Generation, p endpoint.Policy) (api.PolicyChange, error) {
+	return ask[api.PolicyChange](ctx, c, request{route: endpointRoute("POST", gen, "/policy"), body: p}, nil)
+}
+
+// RemoveEndpointPolicy returns to an endpoint's BasePolicy, or else removes its own policy. It is no error if there is none.
 func (c *Client) RemoveEndpointPolicy(ctx context.Context, gen endpoint.Generation) (api.PolicyChange, error) {
 	return ask[api.PolicyChange](ctx, c, request{route: endpointRoute("DELETE", gen, "/policy")}, nil)
 }

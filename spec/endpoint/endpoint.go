@@ -132,6 +132,8 @@ type Endpoint struct {
 	Bandwidth  *Bandwidth `json:"bandwidth,omitempty"`
 	Pod        Pod        `json:"pod,omitzero"`
 	Policy     Policy     `json:"policy,omitempty"` // see SetPolicy
+	// BasePolicy is the network's policy, which becomes Policy again if that is removed.
+	BasePolicy Policy `json:"basePolicy,omitempty"`
 
 	CreatedAt time.Time `json:"createdAt"`
 	// CreatedSinceBoot is CreatedAt on CLOCK_BOOTTIME, in the boot of Namespace; 0:

@@ -47,6 +47,7 @@ type Config struct {
 	TAP    endpoint.TAP
 	Device string
 	Guest  endpoint.Guest
+	Policy endpoint.Policy
 	DHCP   *bool // nil: true
 
 	Runtime Runtime

@@ -68,9 +68,7 @@ func readRuntime(p *parser, raw json.RawMessage) error {
 		case "ipranges":
 			p.Runtime.IPRanges = m.raw
 		case "policy":
-			if err = json.Unmarshal(m.raw, &p.Runtime.Policy); p.Runtime.Policy == "{}" {
-				err = errors.New("is empty, which would allow all egress: add egressDefault with reject, deny or allow")
-			}
+			err = readPolicy(m.raw, &p.Runtime.Policy)
 		case "bandwidth":
 			var b endpoint.Bandwidth
 			if json.Unmarshal(m.raw, &b) != nil {
@@ -85,6 +83,17 @@ func readRuntime(p *parser, raw json.RawMessage) error {
 		if err != nil {
 			p.add(types.ErrInvalidNetworkConfig, key, m.raw, "%v", err)
 		}
+	}
+	return nil
+}
+
+// readPolicy takes any object but an empty one. mknetd checks the rules.
+func readPolicy(raw json.RawMessage, into *endpoint.Policy) error {
+	if err := json.Unmarshal(raw, into); err != nil {
+		return err
+	}
+	if *into == "{}" {
+		return errors.New("is empty, which would allow all egress: add egressDefault with reject, deny or allow")
 	}
 	return nil
 }

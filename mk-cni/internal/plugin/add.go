@@ -124,6 +124,7 @@ func (c *call) createRequest() (api.CreateRequest, error) {
 		Bandwidth:  c.conf.Runtime.Bandwidth,
 		Pod:        c.args.Pod,
 		Policy:     c.conf.Runtime.Policy,
+		BasePolicy: c.conf.Policy,
 		TAP:        tap,
 		Device:     c.conf.Device,
 		Guest:      c.conf.Guest,

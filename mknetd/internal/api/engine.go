@@ -60,8 +60,8 @@ type Engine interface {
 	Trace(ctx context.Context, req api.TraceRequest) (api.TraceReply, error)
 	ApplyPolicy(ctx context.Context, req api.PolicyApplyRequest, peer endpoint.Process) (api.PolicyChange, error)
 	DeletePolicy(ctx context.Context, req api.PolicyDeleteRequest, peer endpoint.Process) (api.PolicyChange, error)
-	// SetOwnPolicy checks p itself. An empty p removes the policy.
-	SetOwnPolicy(ctx context.Context, gen endpoint.Generation, p endpoint.Policy, peer endpoint.Process) (api.PolicyChange, error)
+	// ChangeOwnPolicy calls edit while the endpoint is locked, and checks its result. An empty one removes the policy.
+	ChangeOwnPolicy(ctx context.Context, gen endpoint.Generation, edit func(endpoint.Endpoint) (endpoint.Policy, error), peer endpoint.Process) (api.PolicyChange, error)
 	// Policies: kind is valid or empty.
 	Policies(ctx context.Context, kind policy.Kind, name string) (api.PolicyList, error)
 }

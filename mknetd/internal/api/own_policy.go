@@ -2,9 +2,12 @@ package api
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
+	"mknet/spec/policy"
 )
 
 func ownPolicy(ctx context.Context, e Engine, c *call) (any, error) {
@@ -18,9 +21,48 @@ func ownPolicy(ctx context.Context, e Engine, c *call) (any, error) {
 // setOwnPolicy passes the body on as it is. It may be a file that a person wrote, and faults
 // must name its lines.
 func setOwnPolicy(ctx context.Context, e Engine, c *call) (any, error) {
-	return e.SetOwnPolicy(ctx, c.id, endpoint.Policy(c.body), c.peer)
+	return e.ChangeOwnPolicy(ctx, c.id, func(endpoint.Endpoint) (endpoint.Policy, error) { return endpoint.Policy(c.body), nil }, c.peer)
 }
 
 func removeOwnPolicy(ctx context.Context, e Engine, c *call) (any, error) {
-	return e.SetOwnPolicy(ctx, c.id, "", c.peer)
+	return e.ChangeOwnPolicy(ctx, c.id, func(ep endpoint.Endpoint) (endpoint.Policy, error) { return ep.BasePolicy, nil }, c.peer)
+}
+
+// widenOwnPolicy adds egress rules. It edits the policy while the endpoint is locked, so that
+// two calls at once lose nothing.
+func widenOwnPolicy(ctx context.Context, e Engine, c *call) (any, error) {
+	more, err := readOwn(endpoint.Policy(c.body))
+	if err != nil {
+		return nil, err
+	}
+	if len(more.Egress) == 0 || len(more.Ingress) > 0 || more.EgressDefault != "" {
+		return nil, api.Errorf(api.InvalidArgument, "the rules to add must be a policy with only egress")
+	}
+	var wasOpen bool
+	change, err := e.ChangeOwnPolicy(ctx, c.id, func(ep endpoint.Endpoint) (endpoint.Policy, error) {
+		spec, err := readOwn(ep.Policy)
+		if err != nil {
+			return "", err
+		}
+		if wasOpen = len(spec.Egress) == 0 && (spec.EgressDefault == "" || spec.EgressDefault == policy.Allow); wasOpen {
+			spec.EgressDefault = policy.Reject
+		}
+		text, err := json.Marshal(spec.Allowing(more.Egress...))
+		return endpoint.Policy(text), err
+	}, c.peer)
+	if err == nil && wasOpen {
+		change.Warnings = append(change.Warnings, "no policy of its own had limited the endpoint's egress: now it reaches only what you add, and what its SecurityGroups allow")
+	}
+	return change, err
+}
+
+func readOwn(p endpoint.Policy) (policy.SecurityGroupSpec, error) {
+	if p == "" {
+		return policy.SecurityGroupSpec{}, nil
+	}
+	own, err := policy.ParseOwn([]byte(p))
+	if faults, ok := errors.AsType[*policy.Error](err); ok {
+		return policy.SecurityGroupSpec{}, &api.Error{Code: api.InvalidArgument, Message: "the policy is refused", Details: faults.Lines()}
+	}
+	return own.Spec, err
 }

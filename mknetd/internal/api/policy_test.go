@@ -17,7 +17,7 @@ func (f *fake) ApplyPolicy(_ context.Context, req specapi.PolicyApplyRequest, _ 
 	return specapi.PolicyChange{Results: []specapi.PolicyResult{{PolicyName: specapi.PolicyName{Kind: "SecurityGroup", Name: "web"}, Action: "created"}}, Warnings: []string{"w"}}, nil
 }
 
-func (f *fake) SetOwnPolicy(context.Context, endpoint.Generation, endpoint.Policy, endpoint.Process) (specapi.PolicyChange, error) {
+func (f *fake) ChangeOwnPolicy(context.Context, endpoint.Generation, func(endpoint.Endpoint) (endpoint.Policy, error), endpoint.Process) (specapi.PolicyChange, error) {
 	return specapi.PolicyChange{Results: []specapi.PolicyResult{{PolicyName: specapi.PolicyName{Kind: "endpoint", Name: "web"}, Action: "changed"}}}, nil
 }
 

@@ -103,6 +103,7 @@ var routes = []route{
 	{pattern: "POST /v1/policy/delete", kind: survey, status: http.StatusOK, body: wantsBody, do: with(deletePolicy)},
 	{pattern: "GET /v1/endpoints/{generation}/policy", kind: read, status: http.StatusOK, remote: true, do: ownPolicy},
 	{pattern: "PUT /v1/endpoints/{generation}/policy", kind: change, status: http.StatusOK, body: wantsBody, do: setOwnPolicy},
+	{pattern: "POST /v1/endpoints/{generation}/policy", kind: change, status: http.StatusOK, body: wantsBody, do: widenOwnPolicy},
 	{pattern: "DELETE /v1/endpoints/{generation}/policy", kind: change, status: http.StatusOK, do: removeOwnPolicy},
 	{pattern: "GET /v1/activity", kind: read, status: http.StatusOK, remote: true, quiet: true, do: activity},
 	{pattern: "GET /v1/addresses", kind: read, status: http.StatusOK, remote: true, query: []string{"name"}, do: opened},

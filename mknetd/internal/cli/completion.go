@@ -36,7 +36,7 @@ func addCompletion(root *cobra.Command) {
 	}, func(a specapi.Activity) []string { return []string{a.Address.String(), a.ContainerID} })
 	arguments := map[string][]cobra.CompletionFunc{
 		"endpoints": {names}, "flows": {names}, "addresses": {names}, "trace": {names, names},
-		"policy set": {names}, "policy show": {names}, "policy remove": {names},
+		"policy set": {names}, "policy allow": {names}, "policy show": {names}, "policy remove": {names},
 		"policy get":    {words("networkacl", "securitygroup", "attachment"), documents(false)},
 		"policy delete": slices.Repeat([]cobra.CompletionFunc{documents(true)}, 100),
 		"config check":  {anyFile},

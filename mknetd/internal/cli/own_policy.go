@@ -20,7 +20,7 @@ enforced, also for open connections. The file has the spec of a SecurityGroup:
 
   egressDefault: reject
   egress:
-  - {to: [{domain: example.org}], protocol: tcp, ports: [{port: 443}]}
+  - {to: [{domain: example.org}], protocol: tls, ports: [{port: 443}]}
 
 The rules add to the endpoint's SecurityGroups. Without an ingress rule in any of them,
 the endpoint accepts no connection. NetworkACLs and cluster policies still apply.
@@ -43,7 +43,10 @@ func (p *Program) policySet() *cobra.Command {
 			return err
 		}
 		out, err := c.SetEndpointPolicy(cmd.Context(), ep.Generation, own)
-		return p.changed(paths[0], out, err)
+		if err = p.changed(paths[0], out, err); err == nil {
+			p.noteEnd(ep)
+		}
+		return err
 	})
 	cmd.Flags().StringArrayVarP(&paths, "filename", "f", nil, "file with the policy, - for standard input")
 	return cmd
@@ -91,14 +94,17 @@ func (p *Program) policyShow() *cobra.Command {
 func (p *Program) policyRemove() *cobra.Command {
 	return asking(&cobra.Command{
 		Use: "remove NAME", Short: "remove an endpoint's own policy", Args: cobra.ExactArgs(1),
-		Long: "Remove leaves only the documents that apply to the endpoint. Without any, it is open.\n" + exitHelp,
+		Long: "Remove returns to the key \"policy\" of the network's CNI configuration, as it was at the\nendpoint's start. Without that key it leaves only the documents that apply to the\nendpoint. Without any, it is open.\n" + exitHelp,
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
 		ep, err := find(cmd.Context(), c, args[0])
 		if err != nil {
 			return err
 		}
 		out, err := c.RemoveEndpointPolicy(cmd.Context(), ep.Generation)
-		return p.changed(args[0], out, err)
+		if err = p.changed(args[0], out, err); err == nil && ep.BasePolicy != "" {
+			fmt.Fprintf(p.Stderr, "mknetd: note: the endpoint has the policy of its network %s again\n", ep.Network)
+		}
+		return err
 	})
 }
 

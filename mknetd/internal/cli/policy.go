@@ -21,7 +21,7 @@ import (
 
 func (p *Program) policyCommand() *cobra.Command {
 	group := &cobra.Command{Use: "policy", Short: "allow and forbid connections", RunE: needCommand}
-	group.AddCommand(p.policyApply(), p.policyGet(), p.policyDelete(), p.policySet(), p.policyShow(), p.policyRemove())
+	group.AddCommand(p.policyApply(), p.policyGet(), p.policyDelete(), p.policySet(), p.policyAllow(), p.policyShow(), p.policyRemove())
 	return group
 }
 

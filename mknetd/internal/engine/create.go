@@ -211,11 +211,14 @@ func (e *Engine) newRecord(ctx context.Context, req api.CreateRequest, ns *netns
 		DNS: req.DNS, HostAccess: req.HostAccess, PodAccess: req.PodAccess,
 		Publishes: req.Publishes, NoDNAT: req.NoDNAT, Bandwidth: req.Bandwidth, Pod: req.Pod,
 	}
+	if ep.BasePolicy, err = e.policy.CheckOwn(ep, req.BasePolicy); err != nil {
+		return ep, err
+	}
 	own, err := e.policy.CheckOwn(ep, req.Policy)
 	if err != nil {
 		return ep, err
 	}
-	ep.SetPolicy(own)
+	ep.SetPolicy(cmp.Or(own, ep.BasePolicy))
 	if req.Mode.IsPod() {
 		return e.newPodRecord(ep, req, free)
 	}

@@ -7,8 +7,8 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// SetOwnPolicy replaces an endpoint's own policy; an empty one removes it.
-func (e *Engine) SetOwnPolicy(ctx context.Context, gen endpoint.Generation, p endpoint.Policy, by endpoint.Process) (api.PolicyChange, error) {
+// ChangeOwnPolicy replaces an endpoint's own policy by the result of edit; an empty one removes it.
+func (e *Engine) ChangeOwnPolicy(ctx context.Context, gen endpoint.Generation, edit func(endpoint.Endpoint) (endpoint.Policy, error), by endpoint.Process) (api.PolicyChange, error) {
 	ep, unlock, err := e.lockEndpoint(ctx, gen)
 	if err != nil {
 		return api.PolicyChange{}, err
@@ -16,6 +16,10 @@ func (e *Engine) SetOwnPolicy(ctx context.Context, gen endpoint.Generation, p en
 	defer unlock()
 	if ep.State != endpoint.Ready {
 		return api.PolicyChange{}, api.Errorf(api.FailedPrecondition, "endpoint %s: is %s, only a READY one takes a policy", gen, ep.State)
+	}
+	p, err := edit(ep)
+	if err != nil {
+		return api.PolicyChange{}, err
 	}
 	// The link may lack the programs right after a start, or because of a fault.
 	_, starting := e.unchecked.Load(node)

@@ -1,0 +1,89 @@
+package policy
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+const httpsPort = 443
+
+// ParseTarget reads NAME[:PORT][/PROTOCOL], the short form of an egress rule. The default port
+// is 443. The default protocol is tls on that port, and tcp on others.
+func ParseTarget(s string) (GroupEgress, error) {
+	fail := func(format string, args ...any) (GroupEgress, error) {
+		return GroupEgress{}, fmt.Errorf("%.80q: %s", s, fmt.Sprintf(format, args...))
+	}
+	if strings.Contains(s, "://") {
+		return fail("is a URL; want a name such as example.org or example.org:80")
+	}
+	rest, protocol, hasProtocol := strings.Cut(s, "/")
+	if _, err := netip.ParseAddr(rest); err == nil || strings.HasPrefix(rest, "[") {
+		return fail("is an address, which needs a rule with cidr in a policy file")
+	}
+	name, portText, hasPort := strings.Cut(rest, ":")
+	port, err := strconv.ParseUint(cmp.Or(portText, "0"), 10, 16)
+	switch {
+	case !hasPort:
+		port = httpsPort
+	case err != nil || port == 0:
+		return fail("the port must be from 1 to 65535")
+	}
+	switch {
+	case !hasProtocol && port == httpsPort:
+		protocol = "tls"
+	case !hasProtocol:
+		protocol = "tcp"
+	case !slices.Contains([]string{"tls", "tcp", "udp"}, protocol):
+		return fail("only tls, tcp or udp may follow '/'; a rule cannot name a path")
+	}
+	domain, err := ParseDomain(name)
+	if err != nil {
+		return fail("%v", err)
+	}
+	number, _ := ParseProtocol(protocol) // checked above
+	return GroupEgress{To: []Peer{{Domain: domain}}, Protocol: number, Ports: []PortRange{{uint16(port), uint16(port)}}}, nil
+}
+
+// Allowing returns the spec with more egress rules. A peer joins a rule with the same protocol
+// and ports, so that names that come one by one do not use up MaxRules.
+func (s SecurityGroupSpec) Allowing(rules ...GroupEgress) SecurityGroupSpec {
+	s.Egress = slices.Clone(s.Egress)
+	for _, rule := range rules {
+		if len(rule.To) == 0 && !slices.ContainsFunc(s.Egress, func(r GroupEgress) bool { return r.samePorts(rule) && len(r.To) == 0 }) {
+			s.Egress = append(s.Egress, rule)
+		}
+		for _, peer := range rule.To {
+			s.addPeer(rule, peer)
+		}
+	}
+	return s
+}
+
+func (s *SecurityGroupSpec) addPeer(like GroupEgress, peer Peer) {
+	room := -1
+	for i, r := range s.Egress {
+		if !r.samePorts(like) || len(r.To) == 0 { // a peer would narrow a rule for all peers
+			continue
+		}
+		if slices.ContainsFunc(r.To, func(p Peer) bool { return reflect.DeepEqual(p, peer) }) {
+			return
+		}
+		if len(r.To) < MaxItems {
+			room = i
+		}
+	}
+	if room < 0 {
+		like.To = nil
+		room, s.Egress = len(s.Egress), append(s.Egress, like)
+	}
+	s.Egress[room].To = append(slices.Clip(s.Egress[room].To), peer)
+}
+
+func (r GroupEgress) samePorts(o GroupEgress) bool {
+	return r.Protocol == o.Protocol && slices.Equal(r.Ports, o.Ports)
+}
