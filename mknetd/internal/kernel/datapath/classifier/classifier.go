@@ -260,7 +260,8 @@ func portKey(proto uint8, port uint16) uint32 { return uint32(proto)<<16 | uint3
 func ports(rules policy.Rules) (out []span) {
 	for i, r := range rules.List {
 		switch {
-		case r.TLS: // closed, because the programs do not check the server name
+		case r.TLS:
+			out = append(out, tlsSpans(i, r.Ports)...)
 		case r.Protocol == policy.AnyProtocol: // matches protocols without ports too
 			out = append(out, span{i, 0, portKey(255, 65535)})
 		case len(r.Ports) == 0:

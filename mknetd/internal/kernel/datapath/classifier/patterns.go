@@ -34,6 +34,9 @@ func patternsOf(rules policy.Rules, hash Hash) patterns {
 		if i > 0 && r.Action != rules.List[i-1].Action {
 			run++
 		}
+		if r.TLS {
+			add(tlsPattern, i)
+		}
 		for _, d := range r.Domains {
 			if d.Address.IsValid() {
 				continue // closed, because the resolver would open other addresses
@@ -42,7 +45,7 @@ func patternsOf(rules policy.Rules, hash Hash) patterns {
 			if add(key, i); d.Private {
 				add(key|1, i)
 			}
-			out.sums[key] += crc32.ChecksumIEEE(fmt.Appendln(nil, run, r.Action, r.Protocol, r.Ports, d.Private))
+			out.sums[key] += crc32.ChecksumIEEE(fmt.Appendln(nil, run, r.Action, r.Protocol, r.TLS, r.Ports, d.Private))
 		}
 	}
 	out.keys = slices.Sorted(maps.Keys(sets))

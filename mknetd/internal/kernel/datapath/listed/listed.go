@@ -22,6 +22,7 @@ type Reply struct {
 	InGroups  bool   // its SecurityGroups or its own policy list the name
 	InCluster bool   // a ClusterNetworkPolicy lists it
 	Private   bool   // a rule for the name opens private addresses
+	TLS       bool   // a rule for the name has the protocol tls
 	Tier      policy.Tier
 	Rule      int // the first one that lists the name; -1: none
 	Legend    uint32
@@ -35,6 +36,7 @@ const (
 	inGroups  = uint32(bpf.ProgramListedFlagLISTED_IN_GROUPS)
 	inCluster = uint32(bpf.ProgramListedFlagLISTED_IN_CLUSTER)
 	private   = uint32(bpf.ProgramListedFlagLISTED_PRIVATE)
+	checked   = 1 << 7
 )
 
 // Stub loads a program for Ask. It jumps into the map host_programs, so it follows restarts
@@ -93,6 +95,7 @@ func replyOf(result uint32, skb []uint32) Reply {
 	r := Reply{
 		ID: uint64(skb[idHigh])<<32 | uint64(skb[idLow]), Tier: policy.TierGroups, Rule: -1, Legend: skb[legend], Sum: skb[sum],
 		Filtered: result&filtered != 0, InGroups: result&inGroups != 0, InCluster: result&inCluster != 0, Private: result&private != 0,
+		TLS: result&checked != 0,
 	}
 	if r.InGroups || r.InCluster && !r.Filtered {
 		r.Tier, r.Rule = policy.Tier(skb[rule]>>16), int(uint16(skb[rule]))

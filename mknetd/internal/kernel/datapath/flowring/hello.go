@@ -1,0 +1,22 @@
+package flowring
+
+// Hello is the result of the check of a TLS server name: enum hello_result in bpf/tls_reader.h.
+// It is 0 in all other records.
+type Hello uint8
+
+// The results.
+const (
+	HelloPasses Hello = iota + 1 // with another name than the record of the SYN has
+	HelloNotListed
+	HelloUnpaired // the endpoint has not resolved this name to this address
+	HelloNoName
+	HelloNotTLS
+	HelloAltered
+)
+
+// Note says why a hello is denied. For HelloUnpaired it assumes that a rule lists the name.
+func (h Hello) Note() string {
+	return map[Hello]string{
+		HelloNotListed: "not-listed", HelloUnpaired: "other-address", HelloNoName: "no-name", HelloNotTLS: "not-tls", HelloAltered: "altered",
+	}[h]
+}
