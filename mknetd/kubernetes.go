@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"os"
+	"slices"
 	"syscall"
 
 	"mknet/mknetd/internal/cli"
@@ -32,6 +33,7 @@ func openNode(ctx context.Context, cfg config.Config, st *records.Store, log *sl
 	if err == nil {
 		n.cluster, err = cluster.Open(cluster.Config{
 			Kubeconfig: k.Kubeconfig, Node: k.Node, Direct: k.Routes == "direct", ChildClasses: k.ChildClasses,
+			IPv6: k.IPv6, HasIPv6: slices.ContainsFunc(st.List(), endpoint.Endpoint.DualStack),
 			Port: k.VXLANPort, Socket: cfg.Socket, StateDir: cfg.StateDir,
 			Reach:     func(ctx context.Context, others []netip.Prefix) error { return n.Reach(ctx, others) },
 			Documents: func(d []policy.Object, faults []string) { n.SetDocuments(d, faults) },
@@ -49,9 +51,9 @@ func openNode(ctx context.Context, cfg config.Config, st *records.Store, log *sl
 		return nil, err
 	}
 	own, others := n.cluster.Remembered()
-	cfg.ChildPool, cfg.PolicyDir = own, ""
-	cfg.PodPools = []endpoint.Pool{{Name: "pods", Prefix: own, Gateway: endpoint.FirstAddress(own)}}
-	if err := cluster.ClearRange(own); err != nil {
+	cfg.ChildPool, cfg.ChildPool6, cfg.PolicyDir = own, n.cluster.Range6(), ""
+	cfg.PodPools = []endpoint.Pool{{Name: "pods", Prefix: own, Prefix6: cfg.ChildPool6, Gateway: endpoint.FirstAddress(own)}}
+	if err := n.cluster.ClearRange(); err != nil {
 		log.Error("remove the routes of an earlier pod range", "err", err)
 	}
 	r := remote{ranges: others, podMTU: n.cluster.PodMTU}

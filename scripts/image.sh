@@ -8,15 +8,15 @@ mkdir -p "$root"/{tmp,run,proc,sys,dev,etc,usr/local/sbin,plugins}
 cp bin/mknetd "$root/usr/local/sbin/"
 cp bin/mk-cni bin/portmap bin/loopback "$root/plugins/"
 programs=$(echo /usr/sbin/xtables-{nft,legacy}-multi)
-links=$(echo /usr/sbin/iptables-{nft,legacy}{,-restore,-save})
-extensions=$(echo /usr/lib/*/xtables/lib{xt,ipt}_*.so)
+links=$(echo /usr/sbin/ip{,6}tables-{nft,legacy}{,-restore,-save})
+extensions=$(echo /usr/lib/*/xtables/lib{xt,ipt,ip6t}_*.so)
 libraries=$(ldd $programs $extensions | grep -o '/lib[^ ]* ' | sort -u)
 cp -P --parents $programs $links $extensions "$root"
 cp -L --parents $libraries "$root"
-for name in iptables{,-save,-restore}; do # mknetd makes the link "flavour"
+for name in ip{,6}tables{,-save,-restore}; do # mknetd makes the link "flavour"
 	for flavour in nft legacy; do
 		mkdir -p "$root/iptables/$flavour"
-		ln -s "/usr/sbin/iptables-$flavour${name#iptables}" "$root/iptables/$flavour/$name"
+		ln -s "/usr/sbin/${name/tables/tables-$flavour}" "$root/iptables/$flavour/$name"
 	done
 	ln -s "/iptables/flavour/$name" "$root/usr/local/sbin/"
 done

@@ -10,6 +10,9 @@ cni:
 # vxlan, or direct if the network between the nodes carries the addresses of pods.
 routes: vxlan
 
+# New pods also get an IPv6 address. The nodes need a pod range of each family.
+ipv6: false
+
 # Metrics on the node's address, without TLS and without a password.
 metrics:
   enabled: true

@@ -1,6 +1,7 @@
 {{/* mknetd's configuration. stateDir is a subdirectory, because kubelet lets others read the volume. */}}
 {{- define "mknet.config" -}}
 {{- $own := dict "stateDir" "/var/lib/mknet/state" "kubernetes" (dict "routes" .Values.routes) -}}
+{{- if .Values.ipv6 }}{{ $_ := set $own.kubernetes "ipv6" true }}{{ end -}}
 {{- mergeOverwrite $own (.Values.config | default dict) | toYaml -}}
 {{- end -}}
 

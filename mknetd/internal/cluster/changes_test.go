@@ -17,13 +17,16 @@ import (
 // userConnects opens a TCP connection without root.
 func userConnects(t *testing.T, addr string) {
 	t.Helper()
-	netlab.Run(t, "setpriv", "--reuid=101", "--clear-groups", "timeout", "30", "bash", "-c", "exec 3<>/dev/tcp/"+strings.Replace(addr, ":", "/", 1))
+	host, port, _ := net.SplitHostPort(addr)
+	netlab.Run(t, "setpriv", "--reuid=101", "--clear-groups", "timeout", "30", "bash", "-c", "exec 3<>/dev/tcp/"+host+"/"+port)
 }
 
 func TestUserReachesPodOfAnotherNode(t *testing.T) {
 	other := otherNode(t)
 	join(t, other)
-	userConnects(t, netlab.ServeTCP(t, other, podThere+":80"))
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
+		userConnects(t, netlab.ServeTCP(t, other, netlab.At(f.Pick(podThere, podThere6), 80)))
+	})
 }
 
 func TestForeignVXLANOnTheSamePort(t *testing.T) {
@@ -45,8 +48,13 @@ func TestForgedPacketBehindAForeignID(t *testing.T) {
 	other := otherNode(t)
 	join(t, other)
 	other.Run(t, "ip", "address", "add", "192.0.2.77/24", "dev", "eth0")
-	pod, _ := sockets(t, other)
-	for _, sender := range [][2]string{{"192.0.2.77", "10.244.2.77"}, {"192.0.2.2", podThere}} {
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) { forgedPacketBehindAForeignID(t, other, f) })
+}
+
+func forgedPacketBehindAForeignID(t *testing.T, other *netlab.Namespace, f netlab.Family) {
+	honest := f.Pick(podThere, podThere6)
+	pod, _ := sockets(t, other, f)
+	for _, sender := range [][2]string{{"192.0.2.77", f.Pick("10.244.2.77", "fd00:244:2::77")}, {"192.0.2.2", honest}} {
 		ours := inTunnel(here, sender[1], pod.LocalAddr().(*net.UDPAddr))
 		foreign := slices.Clone(ours)
 		foreign[6] = 42
@@ -60,7 +68,7 @@ func TestForgedPacketBehindAForeignID(t *testing.T) {
 		})
 	}
 	_ = pod.SetReadDeadline(time.Now().Add(30 * time.Second))
-	if _, from, err := pod.ReadFromUDP(make([]byte, 10)); err != nil || from.IP.String() != podThere {
+	if _, from, err := pod.ReadFromUDP(make([]byte, 10)); err != nil || from.IP.String() != honest {
 		t.Errorf("the first packet is from %v (%v), want the node's", from, err)
 	}
 }
@@ -68,11 +76,11 @@ func TestForgedPacketBehindAForeignID(t *testing.T) {
 func TestTakenPort(t *testing.T) {
 	other := otherNode(t)
 	netlab.Run(t, "ip", "link", "add", "vx", "up", "type", "vxlan", "external", "dstport", "4789")
-	if err := tunnel(here, []peer{there}); err == nil || !strings.Contains(err.Error(), "kubernetes.vxlanPort") {
+	if err := tunnel(here, []machine{there}); err == nil || !strings.Contains(err.Error(), "kubernetes.vxlanPort") {
 		t.Errorf("got %v, want advice to take another port", err)
 	}
-	connect := func(self, to peer) {
-		if err := routeByTunnel(self, underlay{self.Addr, 1500}, 8472, []peer{to}); err != nil {
+	connect := func(self, to machine) {
+		if err := routeByTunnel(self, underlay{self.Addr, 1500}, 8472, []machine{to}); err != nil {
 			t.Error(err)
 		}
 	}
@@ -85,7 +93,7 @@ func TestNodeBehindNAT(t *testing.T) {
 	other := otherNode(t)
 	object := nodeObject("here", here)
 	object.Status.Addresses = []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "fd00::1"}, {Type: corev1.NodeExternalIP, Address: "203.0.113.1"}}
-	public := peerOf(object)
+	public := machineOf(object)
 	netlab.Run(t, "ip", "route", "add", "default", "via", "192.0.2.2")
 	other.Run(t, "sh", "-ec", `ip route add 203.0.113.1 via 192.0.2.1
 		nft 'table ip cloud {
@@ -93,13 +101,13 @@ func TestNodeBehindNAT(t *testing.T) {
 			chain out { type filter hook postrouting priority 300; ip daddr 203.0.113.1 ip daddr set 192.0.2.1; }
 		}'`)
 	other.Do(t, func() {
-		if err := tunnel(there, []peer{public}); err != nil {
+		if err := tunnel(there, []machine{public}); err != nil {
 			t.Error(err)
 		}
 	})
 	var indexes []string
 	for range 2 {
-		if err := tunnel(public, []peer{there}); err != nil {
+		if err := tunnel(public, []machine{there}); err != nil {
 			t.Fatal(err)
 		}
 		indexes = append(indexes, strings.Fields(netlab.Run(t, "ip", "link", "show", Device))[0])
@@ -108,12 +116,13 @@ func TestNodeBehindNAT(t *testing.T) {
 		t.Error("a check has replaced the device")
 	}
 	netlab.MustPing(t, nil, podThere)
+	netlab.MustPing(t, nil, podThere6)
 }
 
 func TestPeerWithoutRouteSparesTheOthers(t *testing.T) {
 	otherNode(t)
-	lost := peer{netip.MustParseAddr("203.0.113.9"), netip.MustParsePrefix("10.244.9.0/24")}
-	if err := routeDirectly([]peer{lost, there}); err != nil {
+	lost := machineWith("203.0.113.9", "10.244.9.0/24", "2001:db8:9::9", "fd00:244:9::/64")
+	if err := routeDirectly([]machine{lost, there}); err != nil {
 		t.Fatal(err)
 	}
 	netlab.MustPing(t, nil, podThere)

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -32,14 +33,14 @@ type addFunc func(name, class string) (endpoint.Endpoint, *netlab.Namespace)
 func startNode(t *testing.T) (*server, *node.Node, addFunc) {
 	t.Helper()
 	s := serve(t)
-	here := peer{netip.MustParseAddr(netlab.HostAddr), here.Range}
-	there := peer{netip.MustParseAddr(netlab.InternetAddr), there.Range}
+	here := here.at(netlab.HostAddr)
+	there := there.at(netlab.InternetAddr)
 	s.tell("ADDED", "nodes", nodeObject("here", here))
 	s.tell("ADDED", "nodes", nodeObject("there", there))
 	n := node.New(t, `kubernetes: {node: here, kubeconfig: "`+s.kubeconfig(t)+`"}`)
 	<-s.patches
 	var err error
-	n.Internet.Do(t, func() { err = tunnel(there, []peer{here}) })
+	n.Internet.Do(t, func() { err = tunnel(there, []machine{here}) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -156,7 +157,7 @@ func TestForgedTunnelPackets(t *testing.T) {
 		t.FailNow()
 	}
 	const passes, drops = time.Minute, 400 * time.Millisecond // how long to wait for a packet
-	forge := func(from *netlab.Namespace, source string, to peer, arrives *net.UDPConn, wait time.Duration) error {
+	forge := func(from *netlab.Namespace, source string, to machine, arrives *net.UDPConn, wait time.Duration) error {
 		var err error
 		from.Do(t, func() {
 			var c *net.UDPConn
@@ -172,7 +173,7 @@ func TestForgedTunnelPackets(t *testing.T) {
 		_, _, err = arrives.ReadFrom(make([]byte, 100))
 		return err
 	}
-	here, there := peer{Addr: netip.MustParseAddr(netlab.HostAddr)}, peer{Addr: netip.MustParseAddr(netlab.InternetAddr)}
+	here, there := machineWith(netlab.HostAddr), machineWith(netlab.InternetAddr)
 	if err := forge(n.Internet, netlab.InternetAddr, here, atVictim, passes); err != nil {
 		t.Errorf("a packet from a node: %v", err)
 	}
@@ -196,16 +197,25 @@ func TestForgedTunnelPackets(t *testing.T) {
 }
 
 // inTunnel returns the payload of a VXLAN packet (RFC 7348) with a datagram inside.
-func inTunnel(node peer, source string, to *net.UDPAddr) []byte {
+func inTunnel(node machine, source string, to *net.UDPAddr) []byte {
 	mac := node.mac()
 	frame := append([]byte{8, 0, 0, 0, 0, 0, vxlanID, 0}, mac[:]...)
-	frame = append(frame, 2, 0, 0, 0, 0, 1, 8, 0)
-	ip := append([]byte{0x45, 0, 0, 29, 0, 0, 0, 0, 64, 17, 0, 0}, net.ParseIP(source).To4()...)
-	ip = append(ip, to.IP.To4()...)
-	var sum uint32
-	for i := 0; i < len(ip); i += 2 {
-		sum += uint32(ip[i])<<8 | uint32(ip[i+1])
+	frame = append(frame, 2, 0, 0, 0, 0, 1)
+	from, udp := net.ParseIP(source), []byte{1, 1, byte(to.Port >> 8), byte(to.Port), 0, 10, 0, 0, 'x', 'y'}
+	if from.To4() == nil {
+		binary.BigEndian.PutUint16(udp[6:], checksum(slices.Concat(from, to.IP, []byte{0, 10, 0, 17}, udp)))
+		return slices.Concat(frame, []byte{0x86, 0xdd, 0x60, 0, 0, 0, 0, 10, 17, 64}, from, to.IP, udp)
 	}
-	binary.BigEndian.PutUint16(ip[10:], ^uint16(sum+sum>>16))
-	return append(append(frame, ip...), 1, 1, byte(to.Port>>8), byte(to.Port), 0, 9, 0, 0, 'x')
+	ip := slices.Concat([]byte{0x45, 0, 0, 30, 0, 0, 0, 0, 64, 17, 0, 0}, from.To4(), to.IP.To4())
+	binary.BigEndian.PutUint16(ip[10:], checksum(ip))
+	return slices.Concat(frame, []byte{8, 0}, ip, udp)
+}
+
+func checksum(b []byte) uint16 {
+	var sum uint32
+	for word := range slices.Chunk(b, 2) {
+		sum += uint32(binary.BigEndian.Uint16(word))
+	}
+	sum = sum&0xffff + sum>>16
+	return ^uint16(sum + sum>>16)
 }

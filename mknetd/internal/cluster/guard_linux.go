@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"encoding/binary"
+	"errors"
 	"net/netip"
 	"slices"
 
@@ -9,6 +10,7 @@ import (
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/nft"
+	"mknet/spec/endpoint"
 )
 
 const (
@@ -28,7 +30,7 @@ const (
 //
 // Other VXLAN networks may use the same port. Their ID alone does not make a packet
 // harmless: with UDP_SEGMENT one packet holds many datagrams, and rules see only the first.
-func guard(port int, local netip.Addr, peers []peer) error {
+func guard(port int, local netip.Addr, peers []machine, ipv6 bool) error {
 	t := nft.Table{Name: guardTable, Set: make([]netip.Addr, 0, len(peers))}
 	for _, p := range peers {
 		t.Set = append(t.Set, p.Addr)
@@ -46,31 +48,50 @@ func guard(port int, local netip.Addr, peers []peer) error {
 	if local.IsValid() { // the guards of other nodes know only this address of ours
 		fromNode = rule(fromNode, nft.Header(unix.NFT_PAYLOAD_NETWORK_HEADER, nft.Destination, local.AsSlice()))
 	}
+	// These two see the packets inside the tunnel, so each family needs them.
+	unwrapped := nft.Chain{Name: "unwrapped", Hook: nft.Prerouting, Priority: beforeDefrag, Rules: [][]nft.Expression{
+		rule(marked, nft.FromDevice(Device), drop),
+	}}
+	// A wrapped packet still belongs to the socket of its user.
+	wrapping := nft.Chain{Name: "wrapping", Hook: unix.NF_INET_POST_ROUTING, Priority: afterNAT, Rules: [][]nft.Expression{
+		rule(nft.FromUser, nft.ToKind("vxlan"), nft.AddMark(guardMark)),
+		rule(nft.FromUser, nft.ToKind("bridge"), nft.Mark(0), nft.AddMark(guardMark)), // it may have a VXLAN port
+	}}
 	t.Chains = []nft.Chain{
 		{Name: "input", Hook: nft.Input, Rules: [][]nft.Expression{
 			rule(vxlan, nft.AddMark(guardMark)),
 			rule(vxlan, fromNode, nft.ClearMark(guardMark)),
 			rule(vxlan, ourID, marked, drop),
 		}},
-		{Name: "unwrapped", Hook: nft.Prerouting, Priority: beforeDefrag, Rules: [][]nft.Expression{
-			rule(marked, nft.FromDevice(Device), drop),
-		}},
+		unwrapped,
 		// Packets of pods get the node's address later.
 		{Name: "forward", Hook: nft.Forward, Rules: [][]nft.Expression{rule(vxlan, toNode, drop)}},
-		// A wrapped packet still belongs to the socket of its user.
-		{Name: "wrapping", Hook: unix.NF_INET_POST_ROUTING, Priority: afterNAT, Rules: [][]nft.Expression{
-			rule(nft.FromUser, nft.ToKind("vxlan"), nft.AddMark(guardMark)),
-			rule(nft.FromUser, nft.ToKind("bridge"), nft.Mark(0), nft.AddMark(guardMark)), // it may have a VXLAN port
-		}},
+		wrapping,
 		{Name: "output", Hook: nft.Output, Rules: [][]nft.Expression{
 			rule(vxlan, nft.FromUser, unmarked, toNode, drop),
 			rule(vxlan, nft.FromUser, unmarked, ourID, drop),
 			rule(vxlan, nft.ClearMark(guardMark)),
 		}},
 	}
-	c, err := t.Make()
-	if err != nil {
-		return err
+	tables := []nft.Table{t}
+	if ipv6 {
+		tables = append(tables, nft.Table{Family: endpoint.IPv6, Name: guardTable, Chains: []nft.Chain{unwrapped, wrapping}})
 	}
-	return c.Close()
+	for _, t := range tables {
+		c, err := t.Make()
+		if err == nil {
+			err = c.Close()
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// removeGuard removes the tables of guard, if they exist.
+func removeGuard() error {
+	_, err := nft.Table{Name: guardTable}.Remove()
+	_, err6 := nft.Table{Family: endpoint.IPv6, Name: guardTable}.Remove()
+	return errors.Join(err, err6)
 }

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"fmt"
-	"net/netip"
 	"strings"
 	"testing"
 
@@ -33,11 +32,11 @@ func TestDoctorSendsPacketsToOtherNodes(t *testing.T) {
 	n.Internet.Run(t, "iptables", "-R", "INPUT", "1", "-m", "length", "--length", "1400", "-j", "DROP")
 	n.DoctorNames(t, "between here and there", "1350 bytes are lost")
 	n.Internet.Run(t, "iptables", "-F", "INPUT")
-	s.tell("ADDED", "nodes", nodeObject("off", peer{netip.MustParseAddr("198.51.100.99"), netip.MustParsePrefix("10.244.9.0/24")}))
+	s.tell("ADDED", "nodes", nodeObject("off", machineWith("198.51.100.99", "10.244.9.0/24")))
 	n.DoctorNames(t, "between here and off (198.51.100.99), no packet")
 	awaitReadiness(t, n, "ready") // a dead peer must not stop a rollout
 
-	s.tell("MODIFIED", "nodes", nodeObject("here", peer{Range: here.Range}))
+	s.tell("MODIFIED", "nodes", nodeObject("here", here.at()))
 	awaitReadiness(t, n, "needs an InternalIP or ExternalIP")
 }
 
@@ -46,12 +45,10 @@ func TestNewRangeFillsUpWithoutEviction(t *testing.T) {
 	s, n, add := startNode(t)
 	add("of-the-old-range", "")
 	n.Stop(t)
-	self := peer{netip.MustParseAddr(netlab.HostAddr), netip.MustParsePrefix("10.244.2.8/29")}
-	other := peer{netip.MustParseAddr(netlab.InternetAddr), here.Range}
+	self := machineWith(netlab.HostAddr, "10.244.2.8/29", "fd00::/64")
+	other := here.at(netlab.InternetAddr)
 	s.tell("MODIFIED", "nodes", nodeObject("there", other))
-	object := nodeObject("here", self)
-	object.Spec.PodCIDRs = []string{self.Range.String(), "fd00::/64"}
-	s.tell("MODIFIED", "nodes", object)
+	s.tell("MODIFIED", "nodes", nodeObject("here", self))
 	_ = n.TryStart(t) // it ends when it sees the new range
 	n.WaitDead(t)
 	n.Start(t)
@@ -109,7 +106,7 @@ func TestPodsFollowTheTunnelsMTU(t *testing.T) {
 	s, n, add := startNode(t)
 	netlab.Veth(t, netlab.End{Link: "nodes0", Addr: "192.0.2.1/24", MTUBytes: 1300}, netlab.End{NS: n.Internet, Link: "nodes0", Addr: "192.0.2.2/24"})
 	object := nodeObject("here", here)
-	object.Status.Addresses[1].Type = corev1.NodeExternalIP
+	object.Status.Addresses[2].Type = corev1.NodeExternalIP
 	s.tell("MODIFIED", "nodes", object)
 	for _, nicBytes := range []int{1300, 1200, 9000} {
 		netlab.Run(t, "ip", "link", "set", "nodes0", "mtu", fmt.Sprint(nicBytes))

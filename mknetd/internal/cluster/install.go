@@ -42,9 +42,13 @@ func (n *Node) announce(ctx context.Context) error {
 		}
 	}
 	message := "mknetd serves pods of this node"
-	if self, _ := n.machines(); self.dualStack {
-		message += ", with IPv4 only: its IPv6 pod range is not used"
-		n.log.Warn("this node is dual-stack, but its pods get IPv4 only", "node", n.cfg.Node)
+	if self, _ := n.machines(); self.IPv6.Range.IsValid() != n.cfg.IPv6 {
+		why := "set kubernetes.ipv6 (Helm: ipv6) to use its IPv6 pod range"
+		if n.cfg.IPv6 {
+			why = "kubernetes.ipv6 is set, but the node has no IPv6 pod range"
+		}
+		message += ", with IPv4 only: " + why
+		n.log.Warn("pods of this node get IPv4 only: "+why, "node", n.cfg.Node)
 	}
 	now := metav1.Now()
 	patch, err := json.Marshal(map[string]any{"status": map[string]any{"conditions": []corev1.NodeCondition{{

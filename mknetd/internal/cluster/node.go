@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -33,12 +34,16 @@ const (
 	// checkEvery is how often mknetd checks its routes to other nodes.
 	checkEvery = 30 * time.Second
 	firstRetry = time.Second
+	// askWait limits a call that mknetd can do without.
+	askWait = 5 * time.Second
 )
 
 type Config struct {
 	Kubeconfig   string   // empty: the service account of mknetd's pod
 	Node         string   // this node's name in Kubernetes
 	Direct       bool     // the network between the nodes can route pod addresses
+	IPv6         bool     // new pods get an IPv6 address too
+	HasIPv6      bool     // running pods have one, so their routes must stay without IPv6
 	Port         int      // UDP port of the tunnel; 0: the usual one
 	Socket       string   // of mknetd
 	StateDir     string   // of mknetd
@@ -58,7 +63,13 @@ type memory struct {
 	Node   string         `json:"node"`
 	Range  netip.Prefix   `json:"range,omitzero"`
 	Others []netip.Prefix `json:"others"` // pod ranges of the other nodes, merged
+	// Releases without IPv6 skip these.
+	Range6  netip.Prefix   `json:"range6,omitzero"`
+	Others6 []netip.Prefix `json:"others6,omitempty"`
 }
+
+// routesIPv6 returns true if the node routes the IPv6 pod ranges.
+func (c Config) routesIPv6() bool { return c.IPv6 || c.HasIPv6 }
 
 // Node is this host in the cluster.
 type Node struct {
@@ -123,13 +134,22 @@ func (n *Node) remember() error {
 
 // WaitForRange returns when this node has a pod range.
 func (n *Node) WaitForRange(ctx context.Context) error {
-	for last := ""; !n.memory.Range.IsValid(); {
-		var node corev1.Node
-		err := n.clients.core.Get().Resource("nodes").Name(n.cfg.Node).Do(ctx).Into(&node)
-		if n.memory.Range = peerOf(&node).Range; n.memory.Range.IsValid() {
-			return n.remember()
+	if n.memory.Range.IsValid() && n.cfg.IPv6 && !n.memory.Range6.IsValid() {
+		// An earlier release has not stored it. If the API server is away, keep restarts mknetd later.
+		asking, cancel := context.WithTimeout(ctx, askWait)
+		defer cancel()
+		if self, err := n.ask(asking); err == nil && self.Range == n.memory.Range {
+			return n.take(self)
 		}
-		if err == nil {
+	}
+	for last := ""; !n.memory.Range.IsValid(); {
+		self, err := n.ask(ctx)
+		switch {
+		case self.Range.IsValid():
+			return n.take(self)
+		case self.IPv6.Range.IsValid(): // Kubernetes never adds a range to a Node
+			return self.check(n.cfg)
+		case err == nil:
 			err = errors.New("it has no IPv4 podCIDR yet (kube-controller-manager gives it, with --allocate-node-cidrs)")
 		}
 		if err.Error() != last {
@@ -145,9 +165,38 @@ func (n *Node) WaitForRange(ctx context.Context) error {
 	return nil
 }
 
-// Remembered returns the stored pod ranges of this node and of the others.
+// ask reads this node from the API server.
+func (n *Node) ask(ctx context.Context) (machine, error) {
+	var node corev1.Node
+	err := n.clients.core.Get().Resource("nodes").Name(n.cfg.Node).Do(ctx).Into(&node)
+	return machineOf(&node), err
+}
+
+// take stores the pod ranges of this node.
+func (n *Node) take(self machine) error {
+	n.memory.Range, n.memory.Range6 = self.Range, self.IPv6.Range
+	return n.remember()
+}
+
+// Remembered returns the stored pod range of this node, and those of the others in both families.
 func (n *Node) Remembered() (own netip.Prefix, others []netip.Prefix) {
-	return n.memory.Range, n.memory.Others
+	if !n.cfg.routesIPv6() {
+		return n.memory.Range, n.memory.Others
+	}
+	return n.memory.Range, slices.Concat(n.memory.Others, n.memory.Others6)
+}
+
+// Range6 returns the IPv6 range for new pods. It is invalid if they get IPv4 only.
+func (n *Node) Range6() netip.Prefix {
+	if !n.cfg.IPv6 || !holds(n.memory.Range6, n.memory.Range) {
+		return netip.Prefix{}
+	}
+	return n.memory.Range6
+}
+
+// holds returns true if range6 has a twin for each address of range4.
+func holds(range6, range4 netip.Prefix) bool {
+	return range6.IsValid() && 128-range6.Bits() >= 32-range4.Bits()
 }
 
 // Start watches the cluster. The node becomes Ready when it has routes to the others.

@@ -1,7 +1,9 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"net/netip"
 	"os"
 	"slices"
@@ -22,10 +24,18 @@ import (
 	"mknet/tests/lab/netlab"
 )
 
-func nodeObject(name string, p peer) *corev1.Node {
+func nodeObject(name string, p machine) *corev1.Node {
 	n := &corev1.Node{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Node"}, ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(name), ResourceVersion: "2"}}
-	n.Spec.PodCIDR = p.Range.String()
-	n.Status.Addresses = []corev1.NodeAddress{{Type: corev1.NodeHostName, Address: name}, {Type: corev1.NodeInternalIP, Address: p.Addr.String()}}
+	n.Status.Addresses = []corev1.NodeAddress{{Type: corev1.NodeHostName, Address: name}}
+	for _, family := range []peer{p.IPv6, p.peer} { // a cluster may have IPv6 first
+		if family.Range.IsValid() {
+			n.Spec.PodCIDRs = append(n.Spec.PodCIDRs, family.Range.String())
+			n.Spec.PodCIDR = n.Spec.PodCIDRs[0]
+		}
+		if family.Addr.IsValid() {
+			n.Status.Addresses = append(n.Status.Addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: family.Addr.String()})
+		}
+	}
 	return n
 }
 
@@ -76,7 +86,7 @@ func TestNodeJoinsTheCluster(t *testing.T) {
 	}
 	n.Start()
 	t.Cleanup(n.Close)
-	if patch := <-s.patches; !strings.Contains(patch, `"type":"NetworkUnavailable","status":"False"`) {
+	if patch := <-s.patches; !strings.Contains(patch, `"type":"NetworkUnavailable","status":"False"`) || !strings.Contains(patch, "IPv4 only: set kubernetes.ipv6") {
 		t.Errorf("condition: %s", patch)
 	}
 	if got := <-ranges; !slices.Equal(got, []netip.Prefix{there.Range}) {
@@ -124,7 +134,7 @@ func TestNodeJoinsTheCluster(t *testing.T) {
 	eventually(t, "the route to a node goes with it", func() bool { return netlab.Run(t, "ip", "route", "show", "proto", "110") == "" })
 
 	// A node's range changes only if its Node is deleted and made again.
-	moved := peer{here.Addr, netip.MustParsePrefix("10.244.7.0/24")}
+	moved := machineWith(here.Addr.String(), "10.244.7.0/24")
 	s.tell("MODIFIED", "nodes", nodeObject("here", moved))
 	<-restart
 	n.Close()
@@ -146,4 +156,46 @@ func TestUnknownPodIsRefusedForNow(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 	})
+}
+
+func TestNodesThatCannotWork(t *testing.T) {
+	for _, c := range []struct {
+		self     machine
+		direct   bool
+		mtuBytes int
+		want     string
+	}{
+		{machineWith("2001:db8::1", "fd00::/64"), false, 1450, "only the IPv6 pod range fd00::/64, and mknet does not support IPv6 alone"},
+		{here.at("2001:db8::1"), false, 1450, "add an IPv4 address to --node-ip"},
+		{here.at("192.0.2.1"), true, 1450, "no IPv6 address, which direct routes need"},
+		{machineWith("192.0.2.1", "10.244.1.0/24", "fd00::/121"), false, 1450, "--node-cidr-mask-size-ipv6"},
+		{here, false, 1279, "IPv6 needs 1280"},
+		{machineWith("192.0.2.1", "10.244.1.0/24", "fd00::/120"), false, 1280, "<nil>"},
+	} {
+		cfg := Config{Node: "here", Direct: c.direct}
+		netlab.Contains(t, fmt.Sprint(cmp.Or(c.self.check(cfg), c.self.checkIPv6(cfg, c.mtuBytes))), c.want)
+	}
+}
+
+func TestRangesAtTheStart(t *testing.T) {
+	s := serve(t)
+	dir, err := privdir.Open(t.TempDir()+"/kubernetes", true)
+	netlab.Must(t, err)
+	defer dir.Close()
+	start := func(ipv6 bool) (*Node, error) {
+		n, err := Open(Config{Kubeconfig: s.kubeconfig(t), Node: "here", IPv6: ipv6}, dir, logger(t))
+		netlab.Must(t, err)
+		return n, n.WaitForRange(t.Context())
+	}
+	s.tell("ADDED", "nodes", nodeObject("here", machine{IPv6: here.IPv6}))
+	_, err = start(true)
+	netlab.Contains(t, fmt.Sprint(err), "does not support IPv6 alone")
+
+	s.tell("MODIFIED", "nodes", nodeObject("here", here))
+	netlab.Must(t, dir.Publish(memoryFile, []byte(`{"node":"here","range":"10.244.1.0/24","others":null}`), privdir.Synced)) // of a release
+	for _, ipv6 := range []bool{false, true, false} {
+		if n, err := start(ipv6); err != nil || n.Range6().IsValid() != ipv6 {
+			t.Errorf("with ipv6: %v, new pods get %s: %v", ipv6, n.Range6(), err)
+		}
+	}
 }

@@ -9,40 +9,64 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// peer is a node of the cluster.
+// peer is a node of the cluster in one family.
 type peer struct {
 	Addr  netip.Addr   // the node's InternalIP, or else its ExternalIP
 	Range netip.Prefix // the node's pod range
 }
 
-// machine is a peer with the rest that mknetd needs of its Node.
+// machine is a node with all that mknetd needs of its Node.
 type machine struct {
-	peer
-	Name      string
-	dualStack bool
+	peer      // in IPv4
+	IPv6 peer `json:",omitzero"`
+	Name string
 }
 
 func machineOf(node *corev1.Node) machine {
-	// Kubernetes allows one range of each family.
-	return machine{peer: peerOf(node), Name: node.Name, dualStack: len(node.Spec.PodCIDRs) > 1}
+	return machine{peer: peerOf(node, endpoint.IPv4), IPv6: peerOf(node, endpoint.IPv6), Name: node.Name}
 }
 
-// peerOf returns the first IPv4 address and pod range of a Node. They are invalid if
-// the Node has none yet.
-func peerOf(node *corev1.Node) (p peer) {
+// peerOf returns the first address and pod range of a Node in a family. They are invalid if
+// the Node has none.
+func peerOf(node *corev1.Node, f endpoint.Family) (p peer) {
 	for _, kind := range []corev1.NodeAddressType{corev1.NodeInternalIP, corev1.NodeExternalIP} {
 		for _, a := range node.Status.Addresses {
-			if addr, err := netip.ParseAddr(a.Address); err == nil && addr.Is4() && !addr.IsUnspecified() && !addr.IsLoopback() && a.Type == kind && !p.Addr.IsValid() {
+			if addr, ok := parseAddr(a.Address); ok && endpoint.FamilyOf(addr) == f && reachable(addr) && a.Type == kind && !p.Addr.IsValid() {
 				p.Addr = addr
 			}
 		}
 	}
 	for _, s := range append([]string{node.Spec.PodCIDR}, node.Spec.PodCIDRs...) {
-		if r, err := netip.ParsePrefix(s); err == nil && r.Addr().Is4() && !p.Range.IsValid() {
+		if r, err := netip.ParsePrefix(s); err == nil && endpoint.FamilyOf(r.Addr()) == f && !r.Addr().Is4In6() && !p.Range.IsValid() {
 			p.Range = r.Masked()
 		}
 	}
 	return p
+}
+
+// parseAddr reads an address of the API server. No packet has a zone or a mapped address.
+func parseAddr(text string) (netip.Addr, bool) {
+	a, err := netip.ParseAddr(text)
+	return a, err == nil && a.Zone() == "" && !a.Is4In6()
+}
+
+func reachable(a netip.Addr) bool {
+	return !a.IsUnspecified() && !a.IsLoopback() && (a.Is4() || a.IsGlobalUnicast())
+}
+
+// ranges returns the node's pod ranges, IPv4 first.
+func (m machine) ranges() []netip.Prefix {
+	return slices.DeleteFunc([]netip.Prefix{m.Range, m.IPv6.Range}, func(r netip.Prefix) bool { return !r.IsValid() })
+}
+
+// gateway returns the next hop for a pod range of the node on the VXLAN device. In IPv6 it is
+// link-local, because the kernel refuses another one if a route of the host covers it.
+func (p peer) gateway(to netip.Prefix) netip.Addr {
+	if to.Addr().Is4() {
+		return to.Addr()
+	}
+	a := p.Addr.As4()
+	return netip.AddrFrom16([16]byte{0xfe, 0x80, 12: a[0], a[1], a[2], a[3]})
 }
 
 // tunnelAddr is the node's own address in its pod range. No pod gets it. The node uses

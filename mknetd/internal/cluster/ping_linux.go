@@ -15,17 +15,32 @@ import (
 	"time"
 
 	"golang.org/x/net/icmp"
-	xipv4 "golang.org/x/net/ipv4"
+	"golang.org/x/net/ipv4"
+	"golang.org/x/net/ipv6"
 	"golang.org/x/sys/unix"
+
+	"mknet/spec/endpoint"
 )
 
 const (
-	pingTries       = 6
-	pingWait        = 500 * time.Millisecond
-	pingHeaderBytes = 20 + 8 // IPv4 and ICMP
+	pingTries = 6
+	pingWait  = 500 * time.Millisecond
+	echoBytes = 8 // the header of an echo request
 	// pingBufferBytes holds a packet for each of some thousand hosts.
 	pingBufferBytes = 32 << 20
 )
+
+// pings has what differs between the families.
+var pings = map[endpoint.Family]struct {
+	network        string
+	headerBytes    int
+	request        icmp.Type
+	reply          byte
+	level, mtuMode int
+}{
+	endpoint.IPv4: {"ip4:1", ipv4.HeaderLen, ipv4.ICMPTypeEcho, byte(ipv4.ICMPTypeEchoReply), unix.IPPROTO_IP, unix.IP_MTU_DISCOVER},
+	endpoint.IPv6: {"ip6:58", ipv6.HeaderLen, ipv6.ICMPTypeEchoRequest, byte(ipv6.ICMPTypeEchoReply), unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER},
+}
 
 // silentHosts returns the hosts that reply to none of several requests. A request is an IP
 // packet of sizeBytes that must not be fragmented.
@@ -33,26 +48,28 @@ func silentHosts(ctx context.Context, from netip.Addr, hosts []netip.Addr, sizeB
 	if len(hosts) == 0 {
 		return nil, nil
 	}
-	c, err := (&net.ListenConfig{Control: setPingOptions}).ListenPacket(ctx, "ip4:1", from.String())
+	ping := pings[endpoint.FamilyOf(from)]
+	options := func(_, _ string, c syscall.RawConn) error { return setPingOptions(c, ping.level, ping.mtuMode) }
+	c, err := (&net.ListenConfig{Control: options}).ListenPacket(ctx, ping.network, from.String())
 	if err != nil {
 		return nil, fmt.Errorf("ping: %w", err)
 	}
 	defer c.Close()
-	data := make([]byte, max(sizeBytes-pingHeaderBytes, 0))
+	data := make([]byte, max(sizeBytes-ping.headerBytes-echoBytes, 0))
 	_, _ = rand.Read(data) // never fails. The socket also gets replies to other programs
 	silent := map[netip.Addr]bool{}
 	for _, h := range hosts {
 		silent[h] = true
 	}
 	for try := 0; try < pingTries && len(silent) > 0 && ctx.Err() == nil; try++ {
-		request, err := (&icmp.Message{Type: xipv4.ICMPTypeEcho, Body: &icmp.Echo{ID: os.Getpid(), Seq: try, Data: data}}).Marshal(nil)
+		request, err := (&icmp.Message{Type: ping.request, Body: &icmp.Echo{ID: os.Getpid(), Seq: try, Data: data}}).Marshal(nil)
 		if err != nil {
 			return nil, err
 		}
 		for h := range silent {
 			_, _ = c.WriteTo(request, &net.IPAddr{IP: h.AsSlice()}) // a host without a route stays silent
 		}
-		if err := collectReplies(c, data, silent); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
+		if err := collectReplies(c, ping.reply, data, silent); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 			return nil, fmt.Errorf("ping: %w", err)
 		}
 	}
@@ -60,7 +77,7 @@ func silentHosts(ctx context.Context, from netip.Addr, hosts []netip.Addr, sizeB
 }
 
 // collectReplies deletes the hosts from silent that send the data back.
-func collectReplies(c net.PacketConn, data []byte, silent map[netip.Addr]bool) error {
+func collectReplies(c net.PacketConn, reply byte, data []byte, silent map[netip.Addr]bool) error {
 	if err := c.SetReadDeadline(time.Now().Add(pingWait)); err != nil {
 		return err
 	}
@@ -69,18 +86,21 @@ func collectReplies(c net.PacketConn, data []byte, silent map[netip.Addr]bool) e
 		if err != nil {
 			return err
 		}
-		if n >= 8 && xipv4.ICMPType(buffer[0]) == xipv4.ICMPTypeEchoReply && bytes.Equal(buffer[8:n], data) {
-			host, _ := netip.AddrFromSlice(sender.(*net.IPAddr).IP.To4())
-			delete(silent, host)
+		if n >= echoBytes && buffer[0] == reply && bytes.Equal(buffer[echoBytes:n], data) {
+			host, _ := netip.AddrFromSlice(sender.(*net.IPAddr).IP)
+			delete(silent, host.Unmap())
 		}
 	}
 	return nil
 }
 
-func setPingOptions(_, _ string, c syscall.RawConn) (err error) {
+func setPingOptions(c syscall.RawConn, level, mtuMode int) (err error) {
 	closed := c.Control(func(fd uintptr) {
-		err = errors.Join(
-			unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE),
+		if level == unix.IPPROTO_IPV6 { // without a tunnel only a route makes our address local, and bind ignores that
+			err = unix.SetsockoptInt(int(fd), level, unix.IPV6_FREEBIND, 1)
+		}
+		err = errors.Join(err,
+			unix.SetsockoptInt(int(fd), level, mtuMode, unix.IP_PMTUDISC_PROBE), // the same number in IPv6
 			unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, pingBufferBytes),
 			unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, pingBufferBytes))
 	})

@@ -83,11 +83,12 @@ type member struct {
 	local     string // podKey, if the pod is on this node
 	namespace *namespace
 	labels    labels.Set
-	addresses []netip.Addr
+	addresses []netip.Addr // of a pod: IPv4 first
 	ports     []port
 	created   metav1.Time
 	ending    bool
 	groups    []string
+	only      map[string]netip.Addr // those of the groups that are for one of its addresses
 	seats     []seat
 	rules     []policy.Rules // nil: not known yet
 	trimmed   []*source      // policies that have lost numbers of named ports in rules
@@ -142,10 +143,10 @@ func (p *Policies) set(object metav1.Object) {
 	case *corev1.Node:
 		m := member{namespace: p.namespace(""), labels: o.Labels, created: o.CreationTimestamp}
 		for _, a := range o.Status.Addresses {
-			m.addresses = appendIPv4(m.addresses, a.Address)
+			m.addresses = appendAddr(m.addresses, a.Address)
 		}
-		if own := peerOf(o); own.Range.IsValid() {
-			m.addresses = append(m.addresses, own.tunnelAddr())
+		for _, r := range machineOf(o).ranges() {
+			m.addresses = append(m.addresses, peer{Range: r}.tunnelAddr())
 		}
 		p.setMember(o.UID, m)
 	case *corev1.Pod:
@@ -159,8 +160,9 @@ func (p *Policies) set(object metav1.Object) {
 			m.local = podKey(o)
 		}
 		for _, ip := range o.Status.PodIPs {
-			m.addresses = appendIPv4(m.addresses, ip.IP)
+			m.addresses = appendAddr(m.addresses, ip.IP)
 		}
+		slices.SortFunc(m.addresses, netip.Addr.Compare)
 		p.setMember(o.UID, m)
 	}
 }
@@ -347,7 +349,7 @@ func (p *Policies) settle(a netip.Addr) {
 				return map[bool]int{true: -1, false: 1}[m.ending]
 			}
 			return m.created.Compare(o.created.Time)
-		}).groups
+		}).groupsAt(a)
 	}
 	if !slices.Equal(groups, at.groups) {
 		at.groups, p.changedOthers = groups, true
@@ -355,9 +357,18 @@ func (p *Policies) settle(a netip.Addr) {
 	}
 }
 
+// groupsAt returns the groups of one address of a member.
+func (m *member) groupsAt(a netip.Addr) []string {
+	if len(m.only) == 0 {
+		return m.groups
+	}
+	return slices.DeleteFunc(slices.Clone(m.groups), func(g string) bool { return m.only[g].IsValid() && m.only[g] != a })
+}
+
 // place finds the groups of a member.
 func (p *Policies) place(m *member) {
 	groups, seats := []string{}, []seat(nil)
+	m.only = nil
 	for _, g := range m.namespace.groups {
 		if !g.selects(m) {
 			continue
@@ -366,7 +377,16 @@ func (p *Policies) place(m *member) {
 			groups = append(groups, g.name)
 			continue
 		}
+		only := g.onlyAddress(m)
 		for _, o := range withName(m.ports, g.port) {
+			if m.local != "" {
+				o.only = only
+			} else if only.IsValid() {
+				if m.only == nil {
+					m.only = map[string]netip.Addr{}
+				}
+				m.only[o.numbered(g.name)] = only
+			}
 			groups, seats = append(groups, o.numbered(g.name)), append(seats, seat{g, portUse{o, m.namespace.name}})
 		}
 	}
@@ -416,13 +436,24 @@ func (s selector) reaches(ns *namespace) bool {
 }
 
 func (s selector) selects(m *member) bool {
-	return s.reaches(m.namespace) && s.objects.Matches(m.labels) && (s.within == nil || slices.ContainsFunc(s.within, func(p policy.AddressRange) bool {
-		return slices.ContainsFunc(m.addresses, p.Contains)
-	}))
+	return s.reaches(m.namespace) && s.objects.Matches(m.labels) && (s.within == nil || slices.ContainsFunc(m.addresses, s.covers))
 }
 
-func appendIPv4(to []netip.Addr, text string) []netip.Addr {
-	if a, err := netip.ParseAddr(text); err == nil && a.Is4() {
+func (s selector) covers(a netip.Addr) bool {
+	return slices.ContainsFunc(s.within, func(r policy.AddressRange) bool { return r.Contains(a) })
+}
+
+// onlyAddress returns the address by which the selector selects a pod, unless it selects both.
+// A block of one family must not open the pod's other address.
+func (s selector) onlyAddress(m *member) netip.Addr {
+	if len(m.addresses) < 2 || s.within == nil || s.covers(m.addresses[0]) == s.covers(m.addresses[1]) {
+		return netip.Addr{}
+	}
+	return m.addresses[slices.IndexFunc(m.addresses, s.covers)]
+}
+
+func appendAddr(to []netip.Addr, text string) []netip.Addr {
+	if a, ok := parseAddr(text); ok {
 		to = append(to, a)
 	}
 	return to

@@ -62,7 +62,7 @@ func clusterPeers(list []v1beta1.ClusterNetworkPolicyEgressPeer, action policy.A
 		var bad error
 		switch {
 		case peer.Networks != nil:
-			one.cidrs, bad = ipv4(peer.Networks)
+			one.cidrs, bad = parsePrefixes(peer.Networks)
 		case peer.DomainNames != nil:
 			one.domains, bad = clusterDomains(peer.DomainNames, action)
 		case peer.Nodes != nil:

@@ -5,7 +5,7 @@ import "net/netip"
 // The pods behind the DNS Service have this namespace and label, also those of CoreDNS.
 const dnsNamespace, dnsLabel, dnsApp = "kube-system", "k8s-app", "kube-dns"
 
-// findDNSPod tells the enforcer one DNS pod, see Enforcer.SetDNSPod.
+// findDNSPod tells the enforcer one DNS pod by its IPv4 address, see Enforcer.SetDNSPod.
 func (p *Policies) findDNSPod() {
 	if p.restored != nil && p.dnsPod.IsValid() {
 		return // not all pods are known yet
@@ -29,7 +29,7 @@ func (p *Policies) setDNSPod(a netip.Addr) {
 // noteDNSPod follows a member that has changed or is gone.
 func (p *Policies) noteDNSPod(m *member) {
 	switch {
-	case m.namespace.name == dnsNamespace && m.labels[dnsLabel] == dnsApp && len(m.addresses) > 0 && !m.ending:
+	case m.namespace.name == dnsNamespace && m.labels[dnsLabel] == dnsApp && len(m.addresses) > 0 && m.addresses[0].Is4() && !m.ending:
 		p.dnsPods[m] = true
 	case p.dnsPods[m]:
 		delete(p.dnsPods, m)

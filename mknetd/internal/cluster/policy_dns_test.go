@@ -35,12 +35,12 @@ func TestDNSPod(t *testing.T) {
 	p.refresh()
 	for _, at := range [][2]string{{"tenant", "10.0.0.1"}, {"kube-system", "10.0.0.2"}, {"kube-system", "10.0.0.3"}} {
 		pod := &corev1.Pod{}
-		read("{metadata: {namespace: "+at[0]+", uid: "+at[1]+", labels: {k8s-app: kube-dns}}, status: {podIPs: [{ip: "+at[1]+"}]}}", pod)
+		read("{metadata: {namespace: "+at[0]+", uid: "+at[1]+", labels: {k8s-app: kube-dns}}, status: {podIPs: [{ip: 'fd00::1'}, {ip: "+at[1]+"}]}}", pod)
 		p.Set(pod)
 	}
 	p.Remove("10.0.0.2")
 	restarted := newKernel()
-	NewPolicies("here", restarted, logger(t)).restore(p.pods(), p.others())
+	NewPolicies("here", restarted, logger(t)).restore(p.pods(), p.others()...)
 	if want := netip.MustParseAddr("10.0.0.3"); k.dnsPod != want || restarted.dnsPod != want {
 		t.Errorf("the DNS pod is %s, and %s after a restart; want %s", k.dnsPod, restarted.dnsPod, want)
 	}

@@ -47,27 +47,38 @@ func (p *Policies) pods() savedPods {
 	return s
 }
 
-func (p *Policies) others() savedAddresses {
-	s := savedAddresses{}
+// others returns the values for addressesFile. IPv6 is a second one, because a release without
+// IPv6 would panic at such an address. It reads only the first.
+func (p *Policies) others() []savedAddresses {
+	four, six := savedAddresses{}, savedAddresses{}
 	for a, at := range p.addresses {
+		s := four
+		if a.Is6() {
+			s = six
+		}
 		if groups := strings.Join(at.groups, "\n"); groups != "" {
 			s[groups] = append(s[groups], a)
 		}
 	}
-	return s
+	if len(six) == 0 {
+		return []savedAddresses{four}
+	}
+	return []savedAddresses{four, six}
 }
 
-func (p *Policies) restore(pods savedPods, others savedAddresses) {
+func (p *Policies) restore(pods savedPods, others ...savedAddresses) {
 	p.setDNSPod(pods.DNSPod)
 	for uid, rules := range pods.Rules {
 		p.restored[uid] = true
 		p.report(p.to.SetPod(uid, append([]policy.Rules{}, rules...), pods.Groups[uid]))
 	}
-	for text, addresses := range others {
-		groups := strings.Split(text, "\n")
-		for _, a := range addresses {
-			p.addresses[a] = &address{groups: groups}
-			p.report(p.to.SetGroups(a, groups))
+	for _, family := range others {
+		for text, addresses := range family {
+			groups := strings.Split(text, "\n")
+			for _, a := range addresses {
+				p.addresses[a] = &address{groups: groups}
+				p.report(p.to.SetGroups(a, groups))
+			}
 		}
 	}
 }
@@ -94,10 +105,10 @@ func (p *Policies) refresh() {
 // before Start, and before pods can send packets.
 func (n *Node) Enforce(to Enforcer) error {
 	var pods savedPods
-	var others savedAddresses
-	err := errors.Join(n.read(podsFile, &pods), n.read(addressesFile, &others))
+	var four, six savedAddresses
+	err := errors.Join(n.read(podsFile, &pods), n.read(addressesFile, &four, &six))
 	n.policies = NewPolicies(n.cfg.Node, to, n.log)
-	n.policies.restore(pods, others)
+	n.policies.restore(pods, four, six)
 	return err
 }
 
@@ -108,13 +119,15 @@ func (n *Node) PoliciesListed() bool {
 	return n.policies.restored == nil
 }
 
-func (n *Node) read(file string, into any) error {
+// read reads the values of a file. All but the first may be missing.
+func (n *Node) read(file string, into ...any) error {
 	text, err := n.dir.Read(file, maxPolicies)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if err == nil {
-		err = gob.NewDecoder(bytes.NewReader(text)).Decode(into)
+	rest := bytes.NewReader(text)
+	for i, values := 0, gob.NewDecoder(rest); err == nil && i < len(into) && (i == 0 || rest.Len() > 0); i++ {
+		err = values.Decode(into[i])
 	}
 	if err != nil {
 		return fmt.Errorf("remembered policies: %s: %w", file, err)
@@ -122,9 +135,13 @@ func (n *Node) read(file string, into any) error {
 	return nil
 }
 
-func (n *Node) save(file string, state any) {
+func save[T any](n *Node, file string, state ...T) {
 	var text bytes.Buffer
-	err := gob.NewEncoder(&text).Encode(state)
+	var err error
+	values := gob.NewEncoder(&text)
+	for _, value := range state {
+		err = errors.Join(err, values.Encode(value))
+	}
 	if err == nil {
 		err = n.dir.Publish(file, text.Bytes(), privdir.Synced)
 	}
@@ -138,7 +155,7 @@ func (n *Node) save(file string, state any) {
 func (n *Node) savePodsLocked() {
 	if n.policies.changedPods && n.policies.restored == nil {
 		n.policies.changedPods = false
-		n.save(podsFile, n.policies.pods())
+		save(n, podsFile, n.policies.pods())
 	}
 }
 
@@ -153,7 +170,7 @@ func (n *Node) rememberPolicies(ctx context.Context) {
 	for {
 		if n.policies.changedOthers {
 			n.policies.changedOthers = false
-			n.save(addressesFile, n.policies.others())
+			save(n, addressesFile, n.policies.others()...)
 		}
 		if ctx.Err() != nil {
 			return

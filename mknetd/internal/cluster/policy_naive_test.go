@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -96,7 +97,7 @@ func listens(pod *corev1.Pod, name string, protocol policy.Protocol, number uint
 func (n *naive) networkRule(np *networkingv1.NetworkPolicy, from []networkingv1.NetworkPolicyPeer, ports []networkingv1.NetworkPolicyPort, listener, peer *corev1.Pod, p packet) bool {
 	return (len(from) == 0 || slices.ContainsFunc(from, func(f networkingv1.NetworkPolicyPeer) bool {
 		if b := f.IPBlock; b != nil {
-			in := func(c string) bool { return netip.MustParsePrefix(c).Contains(addressOf(peer, p.outside)) }
+			in := func(c string) bool { return netip.MustParsePrefix(c).Contains(addressOf(peer, p)) }
 			return in(b.CIDR) && !slices.ContainsFunc(b.Except, in)
 		}
 		if peer == nil || f.PodSelector != nil && !has(*f.PodSelector, peer.Labels) {
@@ -157,7 +158,7 @@ func (n *naive) tier(tier v1beta1.Tier, d policy.Direction, pod, peer *corev1.Po
 			for _, r := range c.Spec.Egress {
 				if try(r.Action, slices.ContainsFunc(r.To, func(f v1beta1.ClusterNetworkPolicyEgressPeer) bool {
 					return selects(f.Namespaces, f.Pods, peer) || slices.ContainsFunc(f.Networks, func(c v1beta1.CIDR) bool {
-						return netip.MustParsePrefix(string(c)).Contains(addressOf(peer, p.outside))
+						return netip.MustParsePrefix(string(c)).Contains(addressOf(peer, p))
 					})
 				}), r.Protocols, peer) {
 					return decided, pass
@@ -207,6 +208,9 @@ func (d dice) networkPeer() (p networkingv1.NetworkPolicyPeer) {
 	switch d.IntN(4) {
 	case 0:
 		p.IPBlock = &networkingv1.IPBlock{CIDR: pick(d, "10.0.0.0/29", "0.0.0.0/0"), Except: some(d, 2, func() string { return pick(d, "10.0.0.1/32", "10.0.0.2/31", "10.0.0.4/30") })}
+		if d.IntN(2) == 0 {
+			p.IPBlock.CIDR, p.IPBlock.Except = inIPv6(p.IPBlock.CIDR), strings.Fields(inIPv6(strings.Join(p.IPBlock.Except, " ")))
+		}
 	case 1:
 		p.NamespaceSelector = d.selector()
 	case 2:
@@ -268,7 +272,7 @@ func (d dice) clusterPolicy(o metav1.ObjectMeta, priority int32) *v1beta1.Cluste
 	c.Spec.Egress = some(d, 2, func() (r v1beta1.ClusterNetworkPolicyEgressRule) {
 		r.Action, r.To, r.Protocols = action(), make([]v1beta1.ClusterNetworkPolicyEgressPeer, 2), some(d, 2, port)
 		r.To[0].Namespaces, r.To[0].Pods = pods()
-		r.To[1].Networks = []v1beta1.CIDR{pick[v1beta1.CIDR](d, "10.0.0.2/31", "9.0.0.0/8")}
+		r.To[1].Networks = []v1beta1.CIDR{pick[v1beta1.CIDR](d, "10.0.0.2/31", "9.0.0.0/8", "fd00::10.0.0.2/127", "::/0")}
 		return r
 	})
 	return c
@@ -277,7 +281,7 @@ func (d dice) clusterPolicy(o metav1.ObjectMeta, priority int32) *v1beta1.Cluste
 func (d dice) pod(o metav1.ObjectMeta, number int) *corev1.Pod {
 	pod := &corev1.Pod{ObjectMeta: o}
 	pod.Spec.NodeName, pod.Status.PodIP = pick(d, "here", "there"), fmt.Sprintf("10.0.0.%d", number)
-	pod.Status.PodIPs = []corev1.PodIP{{IP: pod.Status.PodIP}}
+	pod.Status.PodIPs = []corev1.PodIP{{IP: pod.Status.PodIP}, {IP: inIPv6(pod.Status.PodIP)}}
 	pod.Spec.Containers = []corev1.Container{{Ports: some(d, 2, func() corev1.ContainerPort {
 		return corev1.ContainerPort{Name: pick(d, "x", "y"), ContainerPort: pick[int32](d, 1, 2, 3), Protocol: pick(d, corev1.ProtocolTCP, corev1.ProtocolUDP)}
 	})}}
@@ -365,7 +369,7 @@ func TestNaive(t *testing.T) {
 func restart(t *testing.T, seed uint64, step int, before *Policies, n *naive) (*kernel, *Policies) {
 	k := newKernel()
 	p := NewPolicies("here", k, logger(t))
-	p.restore(before.pods(), before.others())
+	p.restore(before.pods(), before.others()...)
 	set := func(o metav1.Object) {
 		p.Set(o)
 		compare(t, seed, step, k, n)
@@ -398,8 +402,8 @@ func present[T any](list []*T) []*T {
 func compare(t *testing.T, seed uint64, step int, k *kernel, n *naive) {
 	for _, pod := range n.pods {
 		for _, peer := range n.pods {
-			for port := range uint16(8) {
-				p := packet{from: pod, to: peer, outside: netip.MustParseAddr("9.9.9.9"), protocol: policy.TCP, port: port / 2}
+			for port := range uint16(16) {
+				p := packet{from: pod, to: peer, outside: netip.MustParseAddr("9.9.9.9"), protocol: policy.TCP, port: port / 4, ipv6: port&2 != 0}
 				if port%2 == 1 {
 					p.protocol = policy.UDP
 				}
@@ -408,7 +412,7 @@ func compare(t *testing.T, seed uint64, step int, k *kernel, n *naive) {
 						continue
 					}
 					if got, want := k.judge(d, pod, peer, p), n.judge(d, pod, peer, p); got != want {
-						t.Fatalf("seed %d, step %d: %s of %s, peer %v, %s port %d: passes %v, want %v\nrules: %+v", seed, step, d, pod.Name, peer, p.protocol, p.port, got, want, k.pods[string(pod.UID)].rules)
+						t.Fatalf("seed %d, step %d: %s of %s, peer %v, %s port %d, IPv6 %v: passes %v, want %v\nrules: %+v", seed, step, d, pod.Name, peer, p.protocol, p.port, p.ipv6, got, want, k.pods[string(pod.UID)].rules)
 					}
 				}
 			}

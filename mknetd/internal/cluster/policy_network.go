@@ -65,8 +65,8 @@ func networkPeers(home labels.Selector, list []networkingv1.NetworkPolicyPeer) (
 	for _, peer := range list {
 		var one peers
 		if block := peer.IPBlock; block != nil {
-			whole, bad := ipv4([]string{block.CIDR})
-			holes, worse := ipv4(block.Except)
+			whole, bad := parsePrefixes([]string{block.CIDR})
+			holes, worse := parsePrefixes(block.Except)
 			err = errors.Join(err, bad, worse)
 			if len(whole) > 0 && len(holes) > 0 {
 				one.ranges = policy.RangeOf(whole[0]).Without(holes)

@@ -46,7 +46,7 @@ func (g *group) share(quota int) (kept, rest []port) {
 }
 
 func (p port) compare(o port) int {
-	return cmp.Or(cmp.Compare(p.protocol, o.protocol), cmp.Compare(p.From, o.From), strings.Compare(p.name, o.name))
+	return cmp.Or(cmp.Compare(p.protocol, o.protocol), cmp.Compare(p.From, o.From), strings.Compare(p.name, o.name), p.only.Compare(o.only))
 }
 
 // portsOf returns the ports of all containers that run during the pod's whole life, by name.
@@ -63,7 +63,7 @@ func portsOf(pod *corev1.Pod) (out []port) {
 			if ofName[o.Name]++; o.Name != "" && ofName[o.Name] <= maxPortsOfName {
 				protocol, _ := policy.ParseProtocol(cmp.Or(string(o.Protocol), "TCP"))
 				number := uint16(o.ContainerPort)
-				out = append(out, port{o.Name, protocol, policy.PortRange{From: number, To: number}})
+				out = append(out, port{name: o.Name, protocol: protocol, PortRange: policy.PortRange{From: number, To: number}})
 			}
 		}
 	}

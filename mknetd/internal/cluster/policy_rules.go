@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 )
 
@@ -47,7 +48,14 @@ func (s selector) String() string {
 		for i, r := range s.within {
 			names[i] = rangeName(r)
 		}
-		text += fmt.Sprint(names)
+		switch list := fmt.Sprint(names); list {
+		case "[0.0.0.0/0 ::/0]": // as in the rules that releases without IPv6 have stored
+			text += "[0.0.0.0/0]"
+		case "[0.0.0.0/0]":
+			text += "[IPv4]"
+		default:
+			text += list
+		}
 	}
 	if s.port != "" {
 		text += ":" + s.port
@@ -60,7 +68,7 @@ func (s selector) String() string {
 
 // rangeName writes a range as a prefix if it is one, as in the rules that 7b88051 has stored.
 func rangeName(r policy.AddressRange) string {
-	for bits := range 33 {
+	for bits := range r.First.BitLen() + 1 {
 		if p := netip.PrefixFrom(r.First, bits); policy.RangeOf(p) == r {
 			return p.String()
 		}
@@ -73,10 +81,16 @@ type port struct {
 	name     string
 	protocol policy.Protocol
 	policy.PortRange
+	// only is set if just this address of a pod on this node is a peer. Both addresses of such a
+	// pod have the same groups, so the rule names the address.
+	only netip.Addr
 }
 
 // numbered returns the group of the peers that use this number for the named port.
 func (p port) numbered(group string) string {
+	if p.only.IsValid() {
+		group += "@" + p.only.String()
+	}
 	return fmt.Sprintf("%s=%s/%d", group, p.protocol, p.From)
 }
 
@@ -104,6 +118,22 @@ func (p peers) addresses() []policy.AddressRange {
 	return all
 }
 
+// addTo adds the addresses and names to a rule. Each family has its own lists, because releases
+// without IPv6 read the stored rules.
+func (p peers) addTo(r *policy.Rule) {
+	for _, cidr := range p.cidrs {
+		r.AddCIDR(cidr)
+	}
+	for _, one := range p.ranges {
+		if one.First.Is4() {
+			r.Ranges = append(r.Ranges, one)
+		} else {
+			r.Ranges6 = append(r.Ranges6, one)
+		}
+	}
+	r.Domains = append(r.Domains, p.domains...)
+}
+
 // pods returns the selector for the peers that can have a named port.
 func (p peers) pods() selector {
 	if p.selector.objects != nil {
@@ -112,7 +142,7 @@ func (p peers) pods() selector {
 	return selector{namespaces: labels.Everything(), objects: labels.Everything(), within: p.addresses()}
 }
 
-var anyPeer = peers{cidrs: []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0)}}
+var anyPeer = peers{cidrs: []netip.Prefix{endpoint.IPv4.Anywhere(), endpoint.IPv6.Anywhere()}}
 
 // rule is a policy's rule. Pods provide the numbers of named ports.
 type rule struct {
@@ -142,8 +172,7 @@ func (s *source) add(d policy.Direction, action policy.Action, to []peers, ports
 	s.pairs += pairs
 	for _, peer := range to {
 		if peer.selector.objects == nil {
-			r.CIDRs, r.Ranges = append(r.CIDRs, peer.cidrs...), append(r.Ranges, peer.ranges...)
-			r.Domains = append(r.Domains, peer.domains...)
+			peer.addTo(&r.Rule)
 		} else if plain {
 			r.Groups = append(r.Groups, s.group(peer.selector))
 		}
@@ -183,8 +212,9 @@ func (s *source) group(sel selector) string {
 // in a group, see share.
 func (r *rule) expand(own []port, numbers func(group string) (kept, rest []port)) (out []policy.Rule) {
 	add := func(protocol policy.Protocol, ports []policy.PortRange, to policy.Rule) {
-		if one := r.Rule; len(to.CIDRs)+len(to.Ranges)+len(to.Groups)+len(to.Domains) > 0 {
-			one.Protocol, one.Ports, one.CIDRs, one.Ranges, one.Groups, one.Domains = protocol, ports, to.CIDRs, to.Ranges, to.Groups, to.Domains
+		if one := r.Rule; len(to.CIDRs)+len(to.Ranges)+len(to.CIDRs6)+len(to.Ranges6)+len(to.Groups)+len(to.Domains) > 0 {
+			one.Protocol, one.Ports, one.Groups, one.Domains = protocol, ports, to.Groups, to.Domains
+			one.CIDRs, one.Ranges, one.CIDRs6, one.Ranges6 = to.CIDRs, to.Ranges, to.CIDRs6, to.Ranges6
 			out = append(out, one)
 		}
 	}
@@ -192,7 +222,7 @@ func (r *rule) expand(own []port, numbers func(group string) (kept, rest []port)
 		add(policy.AnyProtocol, nil, r.Rule)
 		return out
 	}
-	ranges, members := map[policy.Protocol][]policy.PortRange{}, map[port][]string{}
+	ranges, members := map[policy.Protocol][]policy.PortRange{}, map[port]policy.Rule{}
 	var unlisted []string
 	for _, p := range r.ports {
 		if p.name == "" {
@@ -211,10 +241,18 @@ func (r *rule) expand(own []port, numbers func(group string) (kept, rest []port)
 					unlisted = append(unlisted, n.numbered(g))
 				}
 			}
-			for _, n := range kept {
-				if p.fits(n) {
-					members[n] = append(members[n], n.numbered(g))
+			for _, n := range slices.SortedFunc(slices.Values(kept), port.compare) {
+				if !p.fits(n) {
+					continue
 				}
+				number := port{name: n.name, protocol: n.protocol, PortRange: n.PortRange}
+				to := members[number]
+				if n.only.IsValid() {
+					to.AddCIDR(single(n.only))
+				} else {
+					to.Groups = append(to.Groups, n.numbered(g))
+				}
+				members[number] = to
 			}
 		}
 	}
@@ -226,7 +264,9 @@ func (r *rule) expand(own []port, numbers func(group string) (kept, rest []port)
 		add(protocol, ports, r.Rule)
 	}
 	for _, n := range slices.SortedFunc(maps.Keys(members), port.compare) {
-		add(n.protocol, []policy.PortRange{n.PortRange}, policy.Rule{Groups: sorted(members[n])})
+		to := members[n]
+		to.Groups = sorted(to.Groups)
+		add(n.protocol, []policy.PortRange{n.PortRange}, to)
 	}
 	if len(unlisted) > 0 && r.Action != policy.Allow { // these peers must not escape the rule
 		add(policy.AnyProtocol, nil, policy.Rule{Groups: sorted(unlisted)})
@@ -235,13 +275,13 @@ func (r *rule) expand(own []port, numbers func(group string) (kept, rest []port)
 	return out
 }
 
-// ipv4 parses prefixes and leaves out IPv6.
-func ipv4[S ~string](texts []S) (out []netip.Prefix, err error) {
+// parsePrefixes leaves out mapped addresses, which no packet has.
+func parsePrefixes[S ~string](texts []S) (out []netip.Prefix, err error) {
 	for _, text := range texts {
 		p, bad := netip.ParsePrefix(string(text))
 		if bad != nil {
 			err = errors.Join(err, bad)
-		} else if p.Addr().Is4() {
+		} else if !p.Addr().Is4In6() {
 			out = append(out, p.Masked())
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -19,6 +20,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"mknet/spec/policy"
+	"mknet/tests/lab/netlab"
 )
 
 // kernel is an Enforcer in memory. It judges packets like the data path.
@@ -75,13 +77,37 @@ type packet struct {
 	outside  netip.Addr
 	protocol policy.Protocol
 	port     uint16
+	ipv6     bool
 }
 
-func addressOf(pod *corev1.Pod, otherwise netip.Addr) netip.Addr {
-	if pod != nil {
-		return netip.MustParseAddr(pod.Status.PodIP)
+// addressOf returns the address that a side has in the packet.
+func addressOf(pod *corev1.Pod, p packet) netip.Addr {
+	if pod == nil {
+		return p.in(p.outside)
 	}
-	return otherwise
+	return p.in(netip.MustParseAddr(pod.Status.PodIP))
+}
+
+func (p packet) in(a netip.Addr) netip.Addr {
+	if p.ipv6 {
+		return netip.MustParseAddr(inIPv6(a.String()))
+	}
+	return a
+}
+
+var ipv4Text = regexp.MustCompile(`(\d+\.\d+\.\d+\.\d+)(/\d+)?`)
+
+// inIPv6 replaces each IPv4 address and prefix of a text with a twin in IPv6.
+func inIPv6(text string) string {
+	return ipv4Text.ReplaceAllStringFunc(text, func(old string) string {
+		if old == "0.0.0.0/0" {
+			return "0::/0"
+		}
+		if p, err := netip.ParsePrefix(old); err == nil {
+			return fmt.Sprintf("fd00::%s/%d", p.Addr(), p.Bits()+96)
+		}
+		return "fd00::" + old
+	})
 }
 
 func (k *kernel) passes(p packet) bool {
@@ -92,7 +118,7 @@ func (k *kernel) judge(d policy.Direction, pod, peer *corev1.Pod, p packet) bool
 	if pod == nil {
 		return true
 	}
-	at := addressOf(peer, p.outside)
+	at := addressOf(peer, p)
 	groups := k.groups[at]
 	if peer != nil && peer.Spec.NodeName == "here" {
 		groups = k.pods[string(peer.UID)].groups
@@ -108,9 +134,7 @@ func (k *kernel) judge(d policy.Direction, pod, peer *corev1.Pod, p packet) bool
 		for _, r := range rules.List {
 			if (r.Protocol == policy.AnyProtocol || r.Protocol == p.protocol) &&
 				(len(r.Ports) == 0 || slices.ContainsFunc(r.Ports, func(o policy.PortRange) bool { return o.From <= p.port && p.port <= o.To })) &&
-				(slices.ContainsFunc(r.CIDRs, func(c netip.Prefix) bool { return c.Contains(at) }) ||
-					slices.ContainsFunc(r.Ranges, func(c policy.AddressRange) bool { return c.Contains(at) }) ||
-					slices.ContainsFunc(r.Groups, func(g string) bool { return slices.Contains(groups, g) })) {
+				(r.HasAddress(at) || slices.ContainsFunc(r.Groups, func(g string) bool { return slices.Contains(groups, g) })) {
 				action = r.Action
 				break
 			}
@@ -136,7 +160,7 @@ func init() {
 		read(text, &pod.ObjectMeta)
 		pod.UID, pod.Spec.NodeName = types.UID(pod.Name), "here"
 		pod.Status.PodIP = fmt.Sprintf("10.0.0.%d", i+1)
-		pod.Status.PodIPs = []corev1.PodIP{{IP: "fd00::1"}, {IP: pod.Status.PodIP}}
+		pod.Status.PodIPs = []corev1.PodIP{{IP: inIPv6(pod.Status.PodIP)}, {IP: pod.Status.PodIP}}
 		pod.Spec.Containers = []corev1.Container{{Ports: []corev1.ContainerPort{{Name: "http", ContainerPort: 8080 + int32(i)}}}}
 		always := corev1.ContainerRestartPolicyAlways
 		pod.Spec.InitContainers = []corev1.Container{
@@ -174,7 +198,12 @@ func namespaceOf(name, team string) *corev1.Namespace {
 	return &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID("namespace " + name), Labels: map[string]string{corev1.LabelMetadataName: name, "team": team}}}
 }
 
-func TestPolicies(t *testing.T) {
+func TestPolicies(t *testing.T) { netlab.EachFamily(t, testPolicies) }
+
+func testPolicies(t *testing.T, f netlab.Family) {
+	in := func(text string) string {
+		return strings.ReplaceAll(f.Pick(text, inIPv6(text)), "OTHER", f.Pick("0::/0", "0.0.0.0/0"))
+	}
 	const ingress, egress = "spec: {podSelector: {matchLabels: {app: db}}, ingress: ", "spec: {podSelector: {}, policyTypes: [Egress], egress: "
 	for _, test := range []struct {
 		name, network string // NetworkPolicies of namespace shop
@@ -190,7 +219,8 @@ func TestPolicies(t *testing.T) {
 		{name: "pods of other namespaces", network: ingress + "[{from: [{namespaceSelector: {matchLabels: {team: b}}, podSelector: {matchExpressions: [{key: app, operator: NotIn, values: [old]}]}}]}]}", pass: "lab>db:tcp/80", drop: "web>db:tcp/80 old>db:tcp/80"},
 		{name: "all pods of a namespace", network: ingress + "[{from: [{namespaceSelector: {matchLabels: {team: b}}}]}]}", pass: "lab>db:tcp/80 old>db:tcp/80", drop: "web>db:tcp/80 9.9.9.9>db:tcp/80"},
 		{name: "an ipBlock with holes", network: ingress + "[{from: [{ipBlock: {cidr: 9.0.0.0/8, except: [9.9.0.0/16, 9.1.2.3/32]}}]}]}", pass: "9.8.9.9>db:tcp/80 9.1.2.2>db:tcp/80", drop: "9.9.9.9>db:tcp/80 9.1.2.3>db:tcp/80 web>db:tcp/80"},
-		{name: "a block of IPv6 is none of IPv4", network: ingress + "[{from: [{ipBlock: {cidr: '::/0'}}]}]}", drop: "9.9.9.9>db:tcp/80 web>db:tcp/80"},
+		{name: "a block of the other family opens nothing", network: ingress + "[{from: [{ipBlock: {cidr: OTHER}}]}]}", drop: "9.9.9.9>db:tcp/80 web>db:tcp/80"},
+		{name: "nor does it with a named port", network: egress + "[{to: [{ipBlock: {cidr: OTHER}}], ports: [{port: http}]}]}", drop: "web>db:tcp/8081"},
 		{name: "ports", network: ingress + "[{ports: [{port: 80}, {port: 90, endPort: 95}, {protocol: SCTP}]}]}", pass: "web>db:tcp/80 web>db:tcp/90 web>db:tcp/95 web>db:sctp/7", drop: "web>db:tcp/81 web>db:tcp/96 web>db:udp/80 web>db:icmp/0"},
 		{name: "a named port is that of the pod itself", network: ingress + "[{ports: [{port: http}, {port: proxy, protocol: UDP}, {port: ended}]}]}", pass: "web>db:tcp/8081 web>db:udp/9090", drop: "web>db:tcp/8080 web>db:tcp/9090 web>db:tcp/1"},
 		{name: "a named port is that of each peer", network: egress + "[{to: [{podSelector: {}}, {ipBlock: {cidr: 10.0.0.4/32}}], ports: [{port: http}]}]}", pass: "web>db:tcp/8081 db>web:tcp/8080 web>old:tcp/8083", drop: "web>db:tcp/8080 web>lab:tcp/8082 web>old:tcp/8082"},
@@ -205,7 +235,7 @@ spec: {tier: Baseline, priority: 0, subject: {pods: {podSelector: {matchLabels: 
 		},
 		{
 			name:    "the first of two priorities decides",
-			cluster: "spec: {tier: Admin, priority: 2, subject: {namespaces: {}}, egress: [{action: Deny, to: [{networks: [0.0.0.0/0]}]}]}\n---\nspec: {tier: Admin, priority: 1, subject: {namespaces: {}}, egress: [{action: Accept, to: [{networks: [9.9.0.0/16, '::/0']}, {nodes: {matchLabels: {disk: fast}}}]}]}",
+			cluster: "spec: {tier: Admin, priority: 2, subject: {namespaces: {}}, egress: [{action: Deny, to: [{networks: [0.0.0.0/0]}]}]}\n---\nspec: {tier: Admin, priority: 1, subject: {namespaces: {}}, egress: [{action: Accept, to: [{networks: [9.9.0.0/16, OTHER]}, {nodes: {matchLabels: {disk: fast}}}]}]}",
 			pass:    "web>9.9.9.9:tcp/1 web>192.168.0.1:tcp/1", drop: "web>9.8.9.9:tcp/1 web>192.168.0.2:tcp/1",
 		},
 		{
@@ -222,14 +252,14 @@ spec: {tier: Baseline, priority: 0, subject: {pods: {podSelector: {matchLabels: 
 		t.Run(test.name, func(t *testing.T) {
 			k := newKernel()
 			p := NewPolicies("here", k, logger(t))
-			for i, text := range strings.Split(test.network, "\n---\n") {
+			for i, text := range strings.Split(in(test.network), "\n---\n") {
 				if np := (&networkingv1.NetworkPolicy{}); text != "" {
 					read(text, np)
 					np.Namespace, np.Name, np.UID = "shop", fmt.Sprint(i), types.UID(fmt.Sprint("network", i))
 					p.Set(np)
 				}
 			}
-			for i, text := range strings.Split(test.cluster, "\n---\n") {
+			for i, text := range strings.Split(in(test.cluster), "\n---\n") {
 				if cnp := (&v1beta1.ClusterNetworkPolicy{}); text != "" {
 					read(text, cnp)
 					cnp.Name, cnp.UID = fmt.Sprint(i), types.UID(fmt.Sprint("cluster", i))
@@ -239,7 +269,7 @@ spec: {tier: Baseline, priority: 0, subject: {pods: {podSelector: {matchLabels: 
 			for i, disk := range []string{"fast", "slow"} {
 				p.Set(&corev1.Node{
 					ObjectMeta: metav1.ObjectMeta{Name: disk, UID: types.UID(disk), Labels: map[string]string{"disk": disk}},
-					Status:     corev1.NodeStatus{Addresses: []corev1.NodeAddress{{Address: disk}, {Address: fmt.Sprintf("192.168.0.%d", i+1)}}},
+					Status:     corev1.NodeStatus{Addresses: []corev1.NodeAddress{{Address: disk}, {Address: in(fmt.Sprintf("192.168.0.%d", i+1))}}},
 				})
 			}
 			for _, pod := range tablePods {
@@ -249,7 +279,8 @@ spec: {tier: Baseline, priority: 0, subject: {pods: {podSelector: {matchLabels: 
 			p.Set(namespaceOf("lab", "b"))
 			for want, list := range map[bool]string{true: test.pass, false: test.drop} {
 				for _, text := range strings.Fields(list) {
-					if k.passes(parse(text)) != want {
+					first := parse(text)
+					if first.ipv6 = f == netlab.IPv6; k.passes(first) != want {
 						t.Errorf("%s: passes %v, want %v\n%+v", text, !want, want, k.pods)
 					}
 				}
@@ -295,7 +326,7 @@ func TestDocuments(t *testing.T) {
 		if text := strings.Join(got, " "); text != c.want {
 			t.Errorf("%s: got %q, want %q", c.name, text, c.want)
 		}
-		if groups := k.groups[addressOf(pod, netip.Addr{})]; !slices.Equal(groups, c.groups) {
+		if groups := k.groups[addressOf(pod, packet{ipv6: true})]; !slices.Equal(groups, c.groups) {
 			t.Errorf("%s: the pod is in %q, want %q", c.name, groups, c.groups)
 		}
 	}

@@ -55,15 +55,18 @@ func Probe(ctx context.Context, stateDir string) ([]Outage, error) {
 		return replied, silent
 	}
 	reached, cutOff := try(t.Others, t.Self.tunnelAddr(), machine.tunnelAddr, smallPacketBytes)
-	_, narrow := try(reached, t.Self.tunnelAddr(), machine.tunnelAddr, t.MTUBytes)
+	whole, narrow := try(reached, t.Self.tunnelAddr(), machine.tunnelAddr, t.MTUBytes)
 	filtered, down := try(cutOff, netip.IPv4Unspecified(), func(m machine) netip.Addr { return m.Addr }, smallPacketBytes)
+	// IPv6 takes the same cables, so it is tried only where IPv4 works.
+	dual := slices.DeleteFunc(whole, func(m machine) bool { return !m.IPv6.Range.IsValid() })
+	_, without6 := try(dual, t.Self.IPv6.tunnelAddr(), func(m machine) netip.Addr { return m.IPv6.tunnelAddr() }, t.MTUBytes)
 	if err != nil {
 		return nil, err
 	}
-	return t.explain(down, filtered, narrow), nil
+	return t.explain(down, filtered, narrow, without6), nil
 }
 
-func (t topology) explain(down, filtered, narrow []machine) (found []Outage) {
+func (t topology) explain(down, filtered, narrow, without6 []machine) (found []Outage) {
 	add := func(nodes []machine, what, do string) {
 		var names []string
 		for _, m := range nodes[:min(len(nodes), maxNamedNodes)] {
@@ -87,5 +90,10 @@ func (t topology) explain(down, filtered, narrow []machine) (found []Outage) {
 		fix+". Also see if mknetd runs there, with the same configuration")
 	add(narrow, fmt.Sprintf("small packets pass and those of %d bytes are lost: the network's MTU is less than %d", t.MTUBytes, wireBytes),
 		"give the NICs of all nodes an MTU that the network carries: ip link set NIC mtu BYTES")
+	fix = "set kubernetes.ipv6 there too, and look for rules that drop ICMPv6: ip6tables -vnL INPUT"
+	if t.Port == 0 {
+		fix += ". Direct routes also need an IPv6 address on each node, and a network that routes the IPv6 pod ranges"
+	}
+	add(without6, "IPv6 packets of pods are lost although IPv4 works", fix)
 	return found
 }

@@ -9,8 +9,10 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
+	"strings"
 	"time"
 
+	"mknet/spec/endpoint"
 	"mknet/spec/privdir"
 )
 
@@ -96,6 +98,9 @@ func (n *Node) machines() (self machine, others []machine) {
 	defer n.mu.Unlock()
 	for _, m := range n.peers {
 		if m.Addr.IsValid() && m.Range.IsValid() && m.Addr != n.self.Addr && !m.Range.Overlaps(n.self.Range) {
+			if !n.cfg.routesIPv6() || !n.self.IPv6.Range.IsValid() || m.IPv6.Range.Overlaps(n.self.IPv6.Range) {
+				m.IPv6 = peer{}
+			}
 			others = append(others, m)
 		}
 	}
@@ -103,30 +108,67 @@ func (n *Node) machines() (self machine, others []machine) {
 	return n.self, others
 }
 
+// check returns an error if this node cannot be a part of the cluster.
+func (m machine) check(cfg Config) error {
+	const alone = "mknet does not support IPv6 alone"
+	switch {
+	case !m.Range.IsValid() && m.IPv6.Range.IsValid():
+		return fmt.Errorf("node %s has only the IPv6 pod range %s, and %s: add an IPv4 range to --cluster-cidr of kube-controller-manager, and let the node join again", cfg.Node, m.IPv6.Range, alone)
+	case !m.Addr.IsValid() && m.IPv6.Addr.IsValid():
+		return fmt.Errorf("node %s has only the IPv6 address %s, and %s: add an IPv4 address to --node-ip of kubelet", cfg.Node, m.IPv6.Addr, alone)
+	case !m.Addr.IsValid() || !m.Range.IsValid():
+		return fmt.Errorf("node %s needs an InternalIP or ExternalIP, and a podCIDR (IPv4)", cfg.Node)
+	}
+	return nil
+}
+
+// checkIPv6 returns an error if IPv6 cannot work on a node that has a range for it.
+func (m machine) checkIPv6(cfg Config, mtuBytes int) error {
+	switch {
+	case !m.IPv6.Range.IsValid():
+	case !holds(m.IPv6.Range, m.Range):
+		return fmt.Errorf("node %s: its pod range %s has fewer addresses than %s: lower --node-cidr-mask-size-ipv6 of kube-controller-manager, and let the node join again", cfg.Node, m.IPv6.Range, m.Range)
+	case cfg.Direct && !m.IPv6.Addr.IsValid():
+		return fmt.Errorf("node %s has no IPv6 address, which direct routes need: add one to --node-ip of kubelet, or set kubernetes.routes: vxlan", cfg.Node)
+	case mtuBytes < endpoint.MinMTU6:
+		return fmt.Errorf("packets between pods can have %d bytes, and IPv6 needs %d: raise the MTU of the NIC with %s", mtuBytes, endpoint.MinMTU6, m.Addr)
+	}
+	return nil
+}
+
+// reachRanges gives the pod ranges of the other nodes to the engine, and stores them.
+func (n *Node) reachRanges(ctx context.Context, others []machine) error {
+	var ranges, ranges6 []netip.Prefix
+	for _, m := range others {
+		ranges, ranges6 = append(ranges, m.Range), append(ranges6, m.ranges()[1:]...)
+	}
+	ranges, ranges6 = merge(ranges), merge(ranges6)
+	if slices.Equal(ranges, n.memory.Others) && slices.Equal(ranges6, n.memory.Others6) {
+		return nil
+	}
+	if err := n.cfg.Reach(ctx, slices.Concat(ranges, ranges6)); err != nil {
+		return err
+	}
+	n.memory.Others, n.memory.Others6 = ranges, ranges6
+	return n.remember()
+}
+
 // reach updates firewall and routes for the current nodes.
 func (n *Node) reach(ctx context.Context, self machine, others []machine) error {
-	if !self.Addr.IsValid() || !self.Range.IsValid() {
-		return fmt.Errorf("node %s needs an InternalIP or ExternalIP, and a podCIDR (IPv4)", n.cfg.Node)
+	if err := self.check(n.cfg); err != nil {
+		return err
 	}
-	if self.Range != n.memory.Range {
-		n.log.Warn("this node has another pod range now: mknetd restarts", "range", self.Range.String(), "was", n.memory.Range.String())
-		n.memory.Range = self.Range
+	if self.Range != n.memory.Range || n.cfg.IPv6 && self.IPv6.Range != n.memory.Range6 {
+		was := machine{peer: peer{Range: n.memory.Range}, IPv6: peer{Range: n.memory.Range6}}
+		n.log.Warn("this node has another pod range now: mknetd restarts", "range", joined(self.ranges()), "was", joined(was.ranges()))
 		defer n.cfg.Restart()
-		return n.remember()
+		return n.take(self)
 	}
-	var peers []peer
-	var ranges []netip.Prefix
-	for _, m := range others {
-		peers, ranges = append(peers, m.peer), append(ranges, m.Range)
+	if !n.cfg.routesIPv6() {
+		self.IPv6 = peer{}
 	}
-	if ranges = merge(ranges); !slices.Equal(ranges, n.memory.Others) {
-		if err := n.cfg.Reach(ctx, ranges); err != nil {
-			return err
-		}
-		n.memory.Others = ranges
-		if err := n.remember(); err != nil {
-			return err
-		}
+	if err := n.reachRanges(ctx, others); err != nil {
+		return err
 	}
 	under, err := findUnderlay(self.Addr)
 	if err != nil {
@@ -137,12 +179,21 @@ func (n *Node) reach(ctx context.Context, self machine, others []machine) error 
 		now.Port, now.MTUBytes = cmp.Or(n.cfg.Port, vxlanPort), under.mtuBytes-HeaderBytes
 	}
 	n.mtuBytes.Store(int64(now.MTUBytes))
-	err = routeOwnRange(self.Range) // first: our earlier range may be that of a peer now
-	if n.cfg.Direct {
-		return errors.Join(err, routeDirectly(peers), n.publish(now))
+	unfit := self.checkIPv6(n.cfg, now.MTUBytes)
+	if unfit != nil { // running pods keep IPv4
+		now.Self.IPv6 = peer{}
+		for i := range now.Others {
+			now.Others[i].IPv6 = peer{}
+		}
 	}
-	return errors.Join(err, routeByTunnel(self.peer, under, now.Port, peers), n.publish(now))
+	err = routeOwnRanges(now.Self.ranges()) // first: our earlier range may be that of a peer now
+	if n.cfg.Direct {
+		return errors.Join(unfit, err, routeDirectly(now.Others), n.publish(now))
+	}
+	return errors.Join(unfit, err, routeByTunnel(now.Self, under, now.Port, now.Others), n.publish(now))
 }
+
+func joined(ranges []netip.Prefix) string { return strings.Trim(fmt.Sprint(ranges), "[]") }
 
 func (n *Node) publish(now topology) error {
 	if reflect.DeepEqual(now, n.published) {

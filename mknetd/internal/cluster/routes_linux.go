@@ -17,7 +17,13 @@ import (
 // routeDirectly makes routes to peers on the same network. The network's routers must
 // know the others. A peer without a route is left out: doctor names it, and a new route
 // of the host wakes keep.
-func routeDirectly(peers []peer) error {
+func routeDirectly(others []machine) error {
+	var peers []peer
+	for _, m := range others {
+		if peers = append(peers, m.peer); m.IPv6.Addr.IsValid() && m.IPv6.Range.IsValid() {
+			peers = append(peers, m.IPv6)
+		}
+	}
 	routes := map[netip.Prefix]netlink.Route{}
 	for _, p := range peers {
 		way, err := netlink.RouteGet(p.Addr.AsSlice())
@@ -38,27 +44,26 @@ func noRoute(err error) bool {
 	return errors.Is(err, unix.ENETUNREACH) || errors.Is(err, unix.EHOSTUNREACH) || errors.Is(err, unix.EACCES) || errors.Is(err, unix.EINVAL)
 }
 
-// ownMetric tells the routes of routeOwnRange from those of other programs.
+// ownMetric tells the routes of routeOwnRanges from those of other programs.
 const ownMetric = 110110
 
-// routeOwnRange refuses packets to unused addresses of the node's range, which would follow
-// the default route. It also makes the range's first address local, so that it replies to
-// Probe without a tunnel too. An invalid range removes both routes.
-func routeOwnRange(own netip.Prefix) error {
+// routeOwnRanges refuses packets to unused addresses of the node's ranges, which would follow
+// the default route. It also makes each range's first address local, so that it replies to
+// Probe without a tunnel too. It removes these routes of other ranges.
+func routeOwnRanges(ranges []netip.Prefix) error {
 	var missing, stale []netlink.Route
-	if own.IsValid() {
+	for _, own := range ranges {
 		const loopback = 1
 		// With another protocol, an older mknetd would see an overlap and refuse to start.
-		missing = []netlink.Route{
-			{Dst: ipNet(own), Type: unix.RTN_UNREACHABLE, Protocol: unix.RTPROT_KERNEL, Priority: ownMetric},
-			{
-				Dst: ipNet(netip.PrefixFrom(own.Addr(), 32)), Type: unix.RTN_LOCAL, Protocol: unix.RTPROT_KERNEL, Priority: ownMetric,
+		missing = append(missing,
+			netlink.Route{Dst: ipNet(own), Type: unix.RTN_UNREACHABLE, Protocol: unix.RTPROT_KERNEL, Priority: ownMetric},
+			netlink.Route{
+				Dst: ipNet(single(own.Addr())), Type: unix.RTN_LOCAL, Protocol: unix.RTPROT_KERNEL, Priority: ownMetric,
 				Table: unix.RT_TABLE_LOCAL, Scope: netlink.SCOPE_HOST, LinkIndex: loopback,
-			},
-		}
+			})
 	}
 	have, err := netns.Dump(func() ([]netlink.Route, error) {
-		return netlink.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{Protocol: unix.RTPROT_KERNEL}, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
+		return netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Protocol: unix.RTPROT_KERNEL}, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
 	})
 	if err != nil {
 		return fmt.Errorf("list routes: %w", err)
@@ -78,12 +83,13 @@ func routeOwnRange(own netip.Prefix) error {
 
 // ClearRange removes routes and addresses from the time when the node had another range.
 // If its new range was that of another node, they would keep the engine from starting.
-func ClearRange(own netip.Prefix) error {
+func (n *Node) ClearRange() error {
+	own := machine{peer: peer{Range: n.memory.Range}, IPv6: peer{Range: n.memory.Range6}}.ranges()
 	all, _, err := compareRoutes(nil)
-	inside := slices.DeleteFunc(all, func(r netlink.Route) bool { return !destination(r).Overlaps(own) })
+	inside := slices.DeleteFunc(all, func(r netlink.Route) bool { return !slices.ContainsFunc(own, destination(r).Overlaps) })
 	err = errors.Join(err, deleteRoutes(inside))
 	if device, absent := netlink.LinkByName(Device); absent == nil {
-		err = errors.Join(err, removeOtherAddresses(device, own.Addr()))
+		err = errors.Join(err, removeOtherAddresses(device, own))
 	}
 	return err
 }
@@ -91,7 +97,7 @@ func ClearRange(own netip.Prefix) error {
 // Purge removes the routes to other nodes and the VXLAN device.
 func Purge() error {
 	stale, _, err := compareRoutes(nil)
-	return errors.Join(err, deleteRoutes(stale), routeOwnRange(netip.Prefix{}), removeDevice())
+	return errors.Join(err, deleteRoutes(stale), routeOwnRanges(nil), removeDevice())
 }
 
 // underlay is this node's end of the network between the nodes.
@@ -128,14 +134,14 @@ func findUnderlay(own netip.Addr) (underlay, error) {
 
 func destination(r netlink.Route) netip.Prefix {
 	ones, _ := r.Dst.Mask.Size()
-	to, _ := netip.AddrFromSlice(r.Dst.IP.To4())
-	return netip.PrefixFrom(to, ones)
+	to, _ := netip.AddrFromSlice(r.Dst.IP)
+	return netip.PrefixFrom(to.Unmap(), ones)
 }
 
 // compareRoutes returns our superfluous routes, and the missing or wrong ones.
 func compareRoutes(want map[netip.Prefix]netlink.Route) (stale, missing []netlink.Route, err error) {
 	have, err := netns.Dump(func() ([]netlink.Route, error) {
-		return netlink.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{Protocol: links.ClusterProtocol}, netlink.RT_FILTER_PROTOCOL)
+		return netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Protocol: links.ClusterProtocol}, netlink.RT_FILTER_PROTOCOL)
 	})
 	if err != nil {
 		return nil, nil, fmt.Errorf("list routes to nodes: %w", err)
@@ -178,5 +184,7 @@ func deleteRoutes(routes []netlink.Route) error {
 }
 
 func ipNet(p netip.Prefix) *net.IPNet {
-	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), 32)}
+	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }
+
+func single(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/vishvananda/netlink"
+	corev1 "k8s.io/api/core/v1"
 
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/tests/lab/netlab"
@@ -19,25 +20,46 @@ import (
 func TestMain(m *testing.M) { netlab.Main(m) }
 
 var (
-	here  = peer{netip.MustParseAddr("192.0.2.1"), netip.MustParsePrefix("10.244.1.0/24")}
-	there = peer{netip.MustParseAddr("192.0.2.2"), netip.MustParsePrefix("10.244.2.0/24")}
+	here  = machineWith("192.0.2.1", "10.244.1.0/24", "2001:db8:2::1", "fd00:244:1::/64")
+	there = machineWith("192.0.2.2", "10.244.2.0/24", "2001:db8:2::2", "fd00:244:2::/64")
 )
 
-// A pod's address on each node.
-const podHere, podThere = "10.244.1.5", "10.244.2.5"
+// machineWith returns a node with these addresses and pod ranges.
+func machineWith(texts ...string) machine {
+	var object corev1.Node
+	for _, text := range texts {
+		object.Spec.PodCIDRs = append(object.Spec.PodCIDRs, text)
+		object.Status.Addresses = append(object.Status.Addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: text})
+	}
+	return machineOf(&object)
+}
 
-// otherNode makes a second host on the same network. Each host has a pod's address.
+// at returns the node with other addresses.
+func (m machine) at(addresses ...string) machine {
+	to := machineWith(addresses...)
+	m.Addr, m.IPv6.Addr = to.Addr, to.IPv6.Addr
+	return m
+}
+
+// A pod's addresses on each node.
+const (
+	podHere, podThere   = "10.244.1.5", "10.244.2.5"
+	podHere6, podThere6 = "fd00:244:1::5", "fd00:244:2::5"
+)
+
+// otherNode makes a second host on the same network. Each host has a pod's addresses.
 func otherNode(t *testing.T) *netlab.Namespace {
 	t.Helper()
 	other := netlab.New(t)
 	netlab.Veth(t, netlab.End{Link: "eth0", Addr: "192.0.2.1/24"}, netlab.End{NS: other, Link: "eth0", Addr: "192.0.2.2/24"})
-	netlab.Run(t, "ip", "address", "add", podHere, "dev", "lo")
-	other.Run(t, "ip", "address", "add", podThere, "dev", "lo")
+	const add = "ip address add $0/64 dev eth0 nodad; ip address add $1 dev lo; ip address add $2 dev lo nodad"
+	netlab.Run(t, "sh", "-ec", add, here.IPv6.Addr.String(), podHere, podHere6)
+	other.Run(t, "sh", "-ec", add, there.IPv6.Addr.String(), podThere, podThere6)
 	return other
 }
 
 // tunnel connects the current namespace to the peers, on the usual port.
-func tunnel(self peer, peers []peer) error {
+func tunnel(self machine, peers []machine) error {
 	under, err := findUnderlay(self.Addr)
 	if err != nil {
 		return err
@@ -47,8 +69,8 @@ func tunnel(self peer, peers []peer) error {
 
 func join(t *testing.T, other *netlab.Namespace) {
 	t.Helper()
-	err := tunnel(here, []peer{there})
-	other.Do(t, func() { err = errors.Join(err, tunnel(there, []peer{here})) })
+	err := tunnel(here, []machine{there})
+	other.Do(t, func() { err = errors.Join(err, tunnel(there, []machine{here})) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,7 +79,7 @@ func join(t *testing.T, other *netlab.Namespace) {
 // open opens a UDP socket in the current namespace.
 func open(t *testing.T, addr string) *net.UDPConn {
 	t.Helper()
-	c, err := net.ListenUDP("udp4", net.UDPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr(addr), 7000)))
+	c, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr(addr), 7000)))
 	if err != nil {
 		t.Error(err)
 		return nil
@@ -67,10 +89,10 @@ func open(t *testing.T, addr string) *net.UDPConn {
 }
 
 // sockets opens a socket with a pod's address on each node.
-func sockets(t *testing.T, other *netlab.Namespace) (from, to *net.UDPConn) {
+func sockets(t *testing.T, other *netlab.Namespace, f netlab.Family) (from, to *net.UDPConn) {
 	t.Helper()
-	other.Do(t, func() { to = open(t, podThere) })
-	if from = open(t, podHere); t.Failed() {
+	other.Do(t, func() { to = open(t, f.Pick(podThere, podThere6)) })
+	if from = open(t, f.Pick(podHere, podHere6)); t.Failed() {
 		t.FailNow()
 	}
 	return from, to
@@ -84,12 +106,12 @@ func TestCheckChangesNoAddress(t *testing.T) {
 	if err := netlink.AddrSubscribe(changes, done); err != nil {
 		t.Fatal(err)
 	}
-	if err := tunnel(here, []peer{there}); err != nil {
+	if err := tunnel(here, []machine{there}); err != nil {
 		t.Fatal(err)
 	}
 	netlab.Run(t, "ip", "address", "add", "10.244.1.6", "dev", "lo")
 	first := <-changes
-	for first.LinkAddress.IP.To4() == nil { // the kernel adds IPv6 addresses later
+	for first.LinkAddress.IP.IsLinkLocalUnicast() { // the kernel adds that of eth0 later
 		first = <-changes
 	}
 	if first.LinkAddress.IP.String() != "10.244.1.6" {
@@ -105,7 +127,7 @@ func TestNoTunnelWithoutGuard(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	if err := tunnel(here, []peer{there}); err == nil {
+	if err := tunnel(here, []machine{there}); err == nil {
 		t.Error("there is no error")
 	}
 	if _, err := net.InterfaceByName(Device); err == nil {
@@ -116,7 +138,11 @@ func TestNoTunnelWithoutGuard(t *testing.T) {
 func TestEverySizeOfPacketArrives(t *testing.T) {
 	other := otherNode(t)
 	join(t, other)
-	from, to := sockets(t, other)
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) { everySizeOfPacketArrives(t, other, f) })
+}
+
+func everySizeOfPacketArrives(t *testing.T, other *netlab.Namespace, f netlab.Family) {
+	from, to := sockets(t, other, f)
 	buffer := make([]byte, 4096)
 	for size := range 3100 {
 		packet := bytes.Repeat([]byte{byte(size)}, size)
@@ -135,17 +161,21 @@ func TestEverySizeOfPacketArrives(t *testing.T) {
 func TestRepetitionLosesNoPacket(t *testing.T) {
 	other := otherNode(t)
 	join(t, other)
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) { repetitionLosesNoPacket(t, other, f) })
+}
+
+func repetitionLosesNoPacket(t *testing.T, other *netlab.Namespace, f netlab.Family) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	made := make(chan error, 1)
 	go func() {
 		var err error
 		for ctx.Err() == nil && err == nil {
-			err = tunnel(here, []peer{there})
+			err = tunnel(here, []machine{there})
 		}
 		made <- err
 	}()
-	from, to := sockets(t, other)
+	from, to := sockets(t, other, f)
 	for i := range 2000 {
 		if _, err := from.WriteTo([]byte{1}, to.LocalAddr()); err != nil {
 			t.Fatal(err)
@@ -165,16 +195,16 @@ func TestNodeThatGoesLeavesNothing(t *testing.T) {
 	other := otherNode(t)
 	join(t, other)
 	show := func() string {
-		return netlab.Run(t, "sh", "-c", "ip route show proto 110; ip neigh show dev "+Device+"; bridge fdb show dev "+Device)
+		return netlab.Run(t, "sh", "-c", "ip route show proto 110; ip -6 route show proto 110; ip neigh show dev "+Device+"; bridge fdb show dev "+Device)
 	}
-	if got := show(); strings.Count(got, "\n") != 2 {
-		t.Fatalf("want a route, a neighbour and a forwarding entry, got:\n%s", got)
+	if got := show(); strings.Count(got, "\n") != 4 {
+		t.Fatalf("want a route and a neighbour for each family, and a forwarding entry, got:\n%s", got)
 	}
-	moved := peer{netip.MustParseAddr("192.0.2.3"), there.Range}
-	if err := tunnel(here, []peer{moved}); err != nil {
+	moved := there.at("192.0.2.3")
+	if err := tunnel(here, []machine{moved}); err != nil {
 		t.Fatal(err)
 	}
-	if got := show(); strings.Count(got, "\n") != 2 || strings.Contains(got, "192.0.2.2") {
+	if got := show(); strings.Count(got, "\n") != 4 || strings.Contains(got, "192.0.2.2") || strings.Contains(got, "fe80::c000:202") {
 		t.Fatalf("after another address of the node:\n%s", got)
 	}
 	if err := tunnel(here, nil); err != nil {
@@ -188,10 +218,11 @@ func TestNodeThatGoesLeavesNothing(t *testing.T) {
 func TestDirectRoutesReplaceTheTunnel(t *testing.T) {
 	other := otherNode(t)
 	join(t, other)
-	far := peer{netip.MustParseAddr("198.51.100.9"), netip.MustParsePrefix("10.244.9.0/24")}
+	far := machineWith("198.51.100.9", "10.244.9.0/24", "2001:db8:9::9", "fd00:244:9::/64")
+	netlab.Run(t, "ip", "route", "add", "2001:db8:9::/64", "via", there.IPv6.Addr.String())
 	netlab.Run(t, "ip", "route", "add", "198.51.100.0/24", "via", "192.0.2.2")
 	for range 2 {
-		if err := routeDirectly([]peer{there, far}); err != nil {
+		if err := routeDirectly([]machine{there, far}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -199,7 +230,55 @@ func TestDirectRoutesReplaceTheTunnel(t *testing.T) {
 	if got != "10.244.2.0/24 via 192.0.2.2 dev eth0" {
 		t.Errorf("routes to nodes:\n%s", got)
 	}
+	got = netlab.Run(t, "ip", "-6", "route", "show", "proto", "110")
+	if !strings.HasPrefix(got, "fd00:244:2::/64 via 2001:db8:2::2 dev eth0") || strings.Contains(got, "\n") {
+		t.Errorf("IPv6 routes to nodes:\n%s", got)
+	}
 	if _, err := net.InterfaceByName(Device); err == nil {
 		t.Errorf("%s is still there", Device)
 	}
+	if tables := netlab.Run(t, "nft", "list", "tables"); strings.Contains(tables, guardTable) {
+		t.Errorf("the guard is still there: %s", tables)
+	}
+	join(t, other) // and back
+	netlab.MustPing(t, nil, podThere6)
+}
+
+// Doctor's packets go from and to the first address of a range, which no link has without a tunnel.
+func TestFirstAddressesReplyWithoutTunnel(t *testing.T) {
+	other := otherNode(t)
+	connect := func(self, to machine) {
+		for range 2 {
+			netlab.Must(t, errors.Join(routeOwnRanges(self.ranges()), routeDirectly([]machine{to})))
+		}
+	}
+	connect(here, there)
+	other.Do(t, func() { connect(there, here) })
+	for i, own := range here.ranges() {
+		if silent, err := silentHosts(t.Context(), own.Addr(), []netip.Addr{there.ranges()[i].Addr()}, 1500); err != nil || len(silent) > 0 {
+			t.Errorf("no reply from %v: %v", silent, err)
+		}
+		if way, err := netlab.Try("ip", "route", "get", own.Addr().Next().String()); err == nil {
+			t.Errorf("an unused address has a route: %s", way)
+		}
+	}
+	netlab.Must(t, Purge())
+	if left := netlab.Run(t, "ip", "route", "show", "table", "all"); strings.Contains(left, "244:1::/") || strings.Contains(left, "110110") || strings.Contains(left, "proto 110") {
+		t.Errorf("left:\n%s", left)
+	}
+}
+
+// A tunnel without IPv6 has no guard for it, so it must take no such packet.
+func TestTunnelFollowsIPv6(t *testing.T) {
+	other := otherNode(t)
+	join(t, other)
+	netlab.Must(t, tunnel(machine{peer: here.peer}, []machine{{peer: there.peer}}))
+	if left := netlab.Run(t, "sh", "-c", "ip -6 route show proto 110; ip -6 address show dev "+Device); left != "" {
+		t.Errorf("left:\n%s", left)
+	}
+	netlab.MustPing(t, nil, podThere)
+	netlab.Contains(t, netlab.Run(t, "sysctl", "net.ipv6.conf."+Device+".disable_ipv6"), "= 1")
+	join(t, other)
+	netlab.MustPing(t, nil, podThere6)
+	netlab.Contains(t, netlab.Run(t, "sysctl", "net.ipv6.conf."+Device+".accept_ra"), "= 0")
 }

@@ -31,11 +31,11 @@ func measureCluster(b *testing.B, nodes int) {
 	const own, namespaces, policies = 30, 300, 1000
 	s := serve(b)
 	put := func(resource string, o metav1.Object) { s.objects[resource][o.GetName()] = o }
-	here := peer{netip.MustParseAddr(netlab.HostAddr), netip.MustParsePrefix("10.0.0.0/24")}
+	here := machineWith(netlab.HostAddr, "10.0.0.0/24")
 	put("nodes", nodeObject("here", here))
 	for i := 1; i < nodes; i++ {
 		at := [4]byte{10, byte(i >> 8), byte(i), 0}
-		put("nodes", nodeObject(fmt.Sprint("node-", i), peer{netip.AddrFrom4([4]byte{172, 20, at[1], at[2]}), netip.PrefixFrom(netip.AddrFrom4(at), 24)}))
+		put("nodes", nodeObject(fmt.Sprint("node-", i), machine{peer: peer{netip.AddrFrom4([4]byte{172, 20, at[1], at[2]}), netip.PrefixFrom(netip.AddrFrom4(at), 24)}}))
 	}
 	for i := range namespaces {
 		ns := namespaceOf(fmt.Sprint("team-", i), fmt.Sprint(i%10))

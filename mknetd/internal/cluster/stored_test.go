@@ -1,7 +1,11 @@
 package cluster
 
 import (
+	"errors"
+	"fmt"
+	"maps"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
@@ -82,4 +86,41 @@ func TestUnreadableStoredPolicies(t *testing.T) {
 		t.Error("health does not say that mknetd waits for the policies")
 	}
 	flows.Stop()
+}
+
+// A release without IPv6 reads these files after a rollback. It panics at an IPv6 address.
+func TestStoredPoliciesKeepIPv6Apart(t *testing.T) {
+	dir, err := privdir.Open(t.TempDir()+"/kubernetes", true)
+	netlab.Must(t, err)
+	defer dir.Close()
+	n := &Node{cfg: Config{Node: "here"}, dir: dir, log: logger(t)}
+	netlab.Must(t, n.Enforce(newKernel()))
+	np := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "a", UID: "a"}}
+	read("{ingress: [{}, {from: [{podSelector: {}}, {ipBlock: {cidr: 'fd00::/8', except: ['fd00::/64']}}]}]}", &np.Spec)
+	remote := tablePods["db"].DeepCopy()
+	remote.Spec.NodeName = "there"
+	for _, o := range []metav1.Object{np, remote, tablePods["web"]} {
+		n.policies.Set(o)
+	}
+	save(n, podsFile, n.policies.pods())
+	save(n, addressesFile, n.policies.others()...)
+
+	var old struct {
+		Rules map[string][]struct {
+			List []struct {
+				CIDRs  []netip.Prefix
+				Ranges []policy.AddressRange
+			}
+		}
+	}
+	var addresses savedAddresses
+	netlab.Must(t, errors.Join(n.read(podsFile, &old), n.read(addressesFile, &addresses)))
+	if got := fmt.Sprint(old.Rules["web"], slices.Collect(maps.Values(addresses))); got != "[{[{[0.0.0.0/0] []} {[] []}]}] [[10.0.0.2]]" {
+		t.Errorf("such a release reads %s", got)
+	}
+	k := newKernel()
+	netlab.Must(t, n.Enforce(k))
+	if six := addressOf(remote, packet{ipv6: true}); len(k.groups[six]) != 1 || len(k.pods["web"].rules[0].List[1].Ranges6) != 1 {
+		t.Errorf("IPv6 is lost after a restart: %+v", k)
+	}
 }

@@ -3,15 +3,16 @@ package cluster
 import (
 	"errors"
 	"fmt"
-	"net"
+	"io/fs"
 	"net/netip"
 	"os"
+	"slices"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/netns"
-	"mknet/mknetd/internal/kernel/nft"
 )
 
 const (
@@ -25,11 +26,12 @@ const (
 	vxlanID = 109
 )
 
-// routeByTunnel makes the VXLAN device, with a route, a neighbour and a forwarding entry for
-// each peer. It does not touch correct ones, so no packets are lost.
-func routeByTunnel(self peer, under underlay, port int, peers []peer) error {
+// routeByTunnel makes the VXLAN device, with a forwarding entry for each peer, and a route and a
+// neighbour for each pod range. The tunnel is IPv4, and carries both families. It does not touch
+// correct objects, so no packets are lost.
+func routeByTunnel(self machine, under underlay, port int, peers []machine) error {
 	var device netlink.Link
-	err := guard(port, under.local, peers) // before there is a device
+	err := guard(port, under.local, peers, self.IPv6.Range.IsValid()) // before there is a device
 	if err == nil {
 		device, err = ensureDevice(self, under, port)
 	}
@@ -40,19 +42,33 @@ func routeByTunnel(self peer, under underlay, port int, peers []peer) error {
 		return fmt.Errorf("%s: %w", Device, err)
 	}
 	index := device.Attrs().Index
-	var neighbours, forwarding []netlink.Neigh
+	entries := map[int][]netlink.Neigh{} // by family
 	routes := map[netip.Prefix]netlink.Route{}
 	for _, p := range peers {
-		mac, gateway := p.mac(), net.IP(p.tunnelAddr().AsSlice())
-		neighbours = append(neighbours, netlink.Neigh{LinkIndex: index, Family: unix.AF_INET, State: unix.NUD_PERMANENT, IP: gateway, HardwareAddr: mac[:]})
-		forwarding = append(forwarding, netlink.Neigh{LinkIndex: index, Family: unix.AF_BRIDGE, State: unix.NUD_PERMANENT, Flags: unix.NTF_SELF, IP: p.Addr.AsSlice(), HardwareAddr: mac[:]})
-		routes[p.Range] = netlink.Route{LinkIndex: index, Gw: gateway, Flags: int(netlink.FLAG_ONLINK)}
+		mac := p.mac()
+		add := func(family, flags int, a netip.Addr) {
+			entries[family] = append(entries[family], netlink.Neigh{LinkIndex: index, Family: family, State: unix.NUD_PERMANENT, Flags: flags, IP: a.AsSlice(), HardwareAddr: mac[:]})
+		}
+		add(unix.AF_BRIDGE, unix.NTF_SELF, p.Addr)
+		for _, r := range p.ranges() {
+			gateway := p.gateway(r)
+			add(nl.GetIPFamily(gateway.AsSlice()), 0, gateway)
+			routes[r] = netlink.Route{LinkIndex: index, Gw: gateway.AsSlice(), Flags: int(netlink.FLAG_ONLINK)}
+		}
 	}
 	stale, missing, err := compareRoutes(routes)
-	return errors.Join(err, deleteRoutes(stale), setNeighbours(index, unix.AF_INET, neighbours), setNeighbours(index, unix.AF_BRIDGE, forwarding), setRoutes(missing))
+	err = errors.Join(err, deleteRoutes(stale))
+	families := []int{unix.AF_INET, unix.AF_BRIDGE}
+	if self.IPv6.Range.IsValid() { // otherwise the device has no IPv6
+		families = append(families, unix.AF_INET6)
+	}
+	for _, family := range families {
+		err = errors.Join(err, setNeighbours(index, family, entries[family]))
+	}
+	return errors.Join(err, setRoutes(missing))
 }
 
-func ensureDevice(self peer, under underlay, port int) (netlink.Link, error) {
+func ensureDevice(self machine, under underlay, port int) (netlink.Link, error) {
 	mac := self.mac()
 	want := &netlink.Vxlan{LinkAttrs: netlink.NewLinkAttrs(), VxlanId: vxlanID, Port: port, SrcAddr: under.local.AsSlice()}
 	want.Name, want.MTU, want.HardwareAddr = Device, under.mtuBytes-HeaderBytes, mac[:]
@@ -77,23 +93,51 @@ func ensureDevice(self peer, under underlay, port int) (netlink.Link, error) {
 			return nil, fmt.Errorf("MTU %d: %w", want.MTU, err)
 		}
 	}
-	if err := os.WriteFile("/proc/sys/net/ipv4/conf/"+Device+"/forwarding", []byte("1"), 0); err != nil {
+	if err := tuneDevice(self.IPv6.Range.IsValid()); err != nil {
 		return nil, err
 	}
-	addr := &netlink.Addr{IPNet: ipNet(netip.PrefixFrom(self.tunnelAddr(), 32))}
-	// AddrReplace would report a change each time, and wake keep again.
-	if err := netlink.AddrAdd(link, addr); err != nil && !errors.Is(err, unix.EEXIST) {
-		return nil, fmt.Errorf("address %s: %w", addr, err)
+	for _, r := range self.ranges() {
+		addr := &netlink.Addr{IPNet: ipNet(single(r.Addr()))}
+		if r.Addr().Is6() {
+			addr.Flags = unix.IFA_F_NODAD
+		}
+		// AddrReplace would report a change each time, and wake keep again.
+		if err := netlink.AddrAdd(link, addr); err != nil && !errors.Is(err, unix.EEXIST) {
+			return nil, fmt.Errorf("address %s: %w", addr, err)
+		}
 	}
-	return link, errors.Join(removeOtherAddresses(link, self.tunnelAddr()), netlink.LinkSetUp(link))
+	return link, errors.Join(removeOtherAddresses(link, self.ranges()), netlink.LinkSetUp(link))
+}
+
+// tuneDevice sets the device's sysctls. It takes IPv6 only if the guard covers that.
+func tuneDevice(ipv6 bool) error {
+	settings := [][3]string{{"ipv4", "forwarding", "1"}, {"ipv6", "disable_ipv6", "1"}}
+	if ipv6 {
+		// IPv6's "forwarding" would delete the host's advertised routes. Kernels without
+		// force_forwarding forward on all links, which the engine turns on.
+		settings = append(settings[:1], [][3]string{
+			{"ipv6", "accept_ra", "0"}, {"ipv6", "addr_gen_mode", "1"}, {"ipv6", "force_forwarding", "1"}, {"ipv6", "disable_ipv6", "0"},
+		}...)
+	}
+	for _, s := range settings {
+		path := "/proc/sys/net/" + s[0] + "/conf/" + Device + "/" + s[1]
+		have, err := os.ReadFile(path)
+		if err == nil && string(have) != s[2]+"\n" {
+			err = os.WriteFile(path, []byte(s[2]), 0)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
 }
 
 // removeOtherAddresses removes the addresses of earlier pod ranges. The kernel would send
 // from the oldest one, and replies would not come back.
-func removeOtherAddresses(device netlink.Link, keep netip.Addr) error {
-	addrs, err := netns.Dump(func() ([]netlink.Addr, error) { return netlink.AddrList(device, netlink.FAMILY_V4) })
+func removeOtherAddresses(device netlink.Link, keep []netip.Prefix) error {
+	addrs, err := netns.Dump(func() ([]netlink.Addr, error) { return netlink.AddrList(device, netlink.FAMILY_ALL) })
 	for _, a := range addrs {
-		if !a.IP.Equal(keep.AsSlice()) {
+		if !slices.ContainsFunc(keep, func(r netip.Prefix) bool { return a.IP.Equal(r.Addr().AsSlice()) }) {
 			err = errors.Join(err, netlink.AddrDel(device, &a))
 		}
 	}
@@ -109,8 +153,7 @@ func removeDevice() error {
 	if err != nil && !errors.As(err, new(netlink.LinkNotFoundError)) {
 		return err
 	}
-	_, err = nft.Table{Name: guardTable}.Remove()
-	return err
+	return removeGuard()
 }
 
 // setNeighbours replaces the device's entries of one family.
@@ -127,6 +170,8 @@ func setNeighbours(index, family int, want []netlink.Neigh) error {
 	for _, n := range have {
 		if _, wanted := missing[key(n)]; wanted && n.State&unix.NUD_PERMANENT != 0 {
 			delete(missing, key(n))
+		} else if n.IP.IsMulticast() && family == unix.AF_INET6 {
+			continue // the kernel's own
 		} else if err := netlink.NeighDel(&n); err != nil && !errors.Is(err, unix.ENOENT) {
 			return fmt.Errorf("delete neighbour %s: %w", key(n), err)
 		}

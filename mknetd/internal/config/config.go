@@ -73,6 +73,7 @@ type Kubernetes struct {
 	Node         string   `json:"node" example:"worker-1" doc:"name of this node (default: $NODE_NAME, else the host name)"`
 	Routes       string   `json:"routes" example:"direct" doc:"how packets reach pods of other nodes: vxlan, or direct if the network carries addresses of pods"`
 	VXLANPort    int      `json:"vxlanPort" example:"8472" doc:"UDP port of the tunnel, the same on all nodes"`
+	IPv6         bool     `json:"ipv6" example:"true" doc:"whether new pods also get an address of the node's IPv6 pod range"`
 	ChildClasses []string `json:"childClasses" example:"[multikernel, firecracker]" doc:"RuntimeClasses for pods that are child kernels"`
 }
 

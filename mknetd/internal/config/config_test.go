@@ -163,7 +163,7 @@ func TestFileThatOthersMayWrite(t *testing.T) {
 func TestEveryKeyCanBeOverridden(t *testing.T) {
 	values := map[string]string{
 		"mtu": "1400", "connectionLimit": "5", "childPool": "10.0.0.0/16", "transitPool": "100.64.0.0/10", "hostAccess": "allow", "podAccess": "allow", "nodeProbes": "allow", "podPath": "host", "tcx": "never",
-		"metricsAddress": "[::1]:9464", "quarantine": "1s", "shimGrace": "1s", "auditInterval": "1s", "log.level": "warn", "log.format": "json", "tcp.address": "h:1", "kubernetes.routes": "direct", "kubernetes.vxlanPort": "8472",
+		"metricsAddress": "[::1]:9464", "quarantine": "1s", "shimGrace": "1s", "auditInterval": "1s", "log.level": "warn", "log.format": "json", "tcp.address": "h:1", "kubernetes.routes": "direct", "kubernetes.vxlanPort": "8472", "kubernetes.ipv6": "true",
 		"flows.record": "none", "flows.fileMegabytes": "5", "names.keep": "1m", "names.rate": "9",
 	}
 	all := map[string]string{}
