@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/asm"
@@ -42,6 +43,7 @@ type Config struct {
 	PassOther bool         // let frames of pods pass that are neither IPv4 nor ARP, or have a VLAN tag
 	Flows     uint32       // size of new maps policy_conntrack and policy_overflow; 0: DefaultFlows
 	Limit     int          // hard limit for the entries of one endpoint; 0: none
+	IPv6      bool         // call EnableIPv6 in Open; HasIPv6 has the present state
 	StackOnly bool         // no packet between pods bypasses the host stack
 
 	TCX       func(network string) bool // whether new pods of a network use tcx, see tcx.go; nil: no
@@ -60,6 +62,12 @@ type Datapath struct {
 	fresh   bool                 // this process has made the maps, see Activate
 	before  map[string]*ebpf.Map // policy maps of the last process, if it was the same build
 	links   *netns.Route
+
+	variables map[string]*ebpf.Map // the sections of variables, which both families share
+	swapMu    sync.Mutex           // held while programs are swapped
+	active    bool                 // links run this process's programs
+	six       atomic.Pointer[load6]
+	sixReady  atomic.Bool // EnableIPv6 has succeeded
 
 	countsMu sync.Mutex // held while counts are read or removed
 	gone     Counters   // counts of endpoints that this process has removed
@@ -123,20 +131,28 @@ func (d *Datapath) open() error {
 	if err := d.objects.Counts.Update(uint32(0), make([]bpf.ProgramCounters, ebpf.MustPossibleCPU()), ebpf.UpdateNoExist); err != nil && !errors.Is(err, ebpf.ErrKeyExist) {
 		return fmt.Errorf("map counts: %w", err)
 	}
+	if d.cfg.IPv6 {
+		return d.EnableIPv6()
+	}
 	return nil
 }
 
 // shared are the maps that all builds use together. Links and netfilter run stubs that
 // jump into the first two; the others hold counters and flows. See bpf/maps.h.
-var shared = map[string]bool{"programs": true, "host_programs": true, "counts": true, "flows": true, "delivered": true, "policy_conntrack": true, "policy_overflow": true, "policy_fragments": true, "learned_holder": true, "names_holder": true, "names_servers": true}
+var shared = map[string]bool{"programs": true, "family_programs": true, "host_programs": true, "counts": true, "flows": true, "delivered": true, "policy_conntrack": true, "policy_overflow": true, "policy_fragments": true, "learned_holder": true, "names_holder": true, "names_servers": true}
 
 // policies are the maps that each process fills anew. So a packet is judged either by
 // all old policies or by all new ones.
-var policies = map[string]bool{"policy_points": true, "policy_identity": true, "policy_small": true, "policy_medium": true, "policy_large": true}
+var policies = map[string]bool{"policy_points": true, "policy_identity": true, "policy_identity6": true, "policy_small": true, "policy_medium": true, "policy_large": true}
 
 // Activate makes all links run this process's programs. If the maps are new, it first
 // writes the endpoints into them. Write the policies before you call it.
 func (d *Datapath) Activate(endpoints []endpoint.Endpoint) error {
+	if slices.ContainsFunc(endpoints, endpoint.Endpoint.DualStack) {
+		if err := d.EnableIPv6(); err != nil {
+			return err
+		}
+	}
 	if d.fresh {
 		for _, ep := range endpoints {
 			l, err := links.HostLink(d.links.Handle, ep)
@@ -186,14 +202,33 @@ func (d *Datapath) activate() error {
 			return fmt.Errorf("pin %s: %w", path, err)
 		}
 	}
-	// Host stack first: for a moment two programs may judge a packet, but one always
-	// does.
+	d.swapMu.Lock()
+	defer d.swapMu.Unlock()
+	if err := d.swap(); err != nil {
+		return err
+	}
+	d.active = true
+	return os.Mkdir(filepath.Join(d.cfg.Dir, buildMark+bpf.Build()), 0o700)
+}
+
+// swap makes the stubs jump to this process's programs. The host stack comes first: for a
+// moment two programs may judge a packet, but one always does.
+func (d *Datapath) swap() error {
+	six := d.six.Load()
 	for _, number := range slices.Backward(slices.Sorted(maps.Keys(traceHooks))) {
 		name, into := traceHooks[number], d.objects.Programs
-		if d.names[name].Type() == ebpf.SocketFilter {
+		program := d.names[name]
+		if program.Type() == ebpf.SocketFilter {
 			into = d.objects.HostPrograms
 		}
-		if err := into.Put(uint32(number), d.names[name]); err != nil {
+		var err error
+		if six != nil {
+			program, err = six.place(number, program, d.objects.FamilyPrograms)
+		}
+		if err == nil {
+			err = into.Put(uint32(number), program)
+		}
+		if err != nil {
 			return fmt.Errorf("swap program %s: %w", name, err)
 		}
 		if name == "host_egress" {
@@ -202,23 +237,13 @@ func (d *Datapath) activate() error {
 			}
 		}
 	}
-	return os.Mkdir(filepath.Join(d.cfg.Dir, buildMark+bpf.Build()), 0o700)
+	return nil
 }
 
 func (d *Datapath) load() error {
 	spec, err := bpf.LoadProgram()
 	if err != nil {
 		return fmt.Errorf("read the objects: %w", err)
-	}
-	if err := spec.Variables["use_peer"].Set(!d.cfg.NoPeer); err != nil {
-		return fmt.Errorf("constant use_peer: %w", err)
-	}
-	memory, err := d.ensureFragmentMemory()
-	if err != nil {
-		return err
-	}
-	if err := spec.Variables["fragment_memory"].Set(memory); err != nil {
-		return fmt.Errorf("constant fragment_memory: %w", err)
 	}
 	_, err = os.Stat(filepath.Join(d.cfg.Dir, buildMark+bpf.Build()))
 	d.fresh = err != nil
@@ -235,13 +260,40 @@ func (d *Datapath) load() error {
 		}
 		s.MaxEntries = d.maps[name].MaxEntries()
 	}
-	entries := int64(d.maps["policy_conntrack"].MaxEntries())
-	for name, value := range map[string]int64{"flow_entries": entries, "flow_limit": int64(d.cfg.Limit), "tcp_idle": int64(tcpIdle()), "query_interval": d.queryInterval()} {
+	if err := d.setVariables(spec, endpoint.IPv4); err != nil {
+		return err
+	}
+	var loaded struct {
+		*bpf.ProgramObjects
+		Data *ebpf.Map `ebpf:".data"`
+		BSS  *ebpf.Map `ebpf:".bss"`
+	}
+	loaded.ProgramObjects = &d.objects
+	if err := loadPrograms(spec, &loaded, &ebpf.CollectionOptions{MapReplacements: d.maps}); err != nil {
+		return err
+	}
+	d.variables = map[string]*ebpf.Map{".data": loaded.Data, ".bss": loaded.BSS}
+	return nil
+}
+
+func (d *Datapath) setVariables(spec *ebpf.CollectionSpec, f endpoint.Family) error {
+	memory, err := d.ensureFragmentMemory(f)
+	if err != nil {
+		return err
+	}
+	for name, value := range map[string]any{
+		"use_peer":        !d.cfg.NoPeer,
+		"fragment_memory": memory,
+		"flow_entries":    int64(d.maps["policy_conntrack"].MaxEntries()),
+		"flow_limit":      int64(d.cfg.Limit),
+		"tcp_idle":        int64(tcpIdle()),
+		"query_interval":  d.queryInterval(),
+	} {
 		if err := spec.Variables[name].Set(value); err != nil {
 			return fmt.Errorf("variable %s: %w", name, err)
 		}
 	}
-	return loadPrograms(spec, &d.objects, &ebpf.CollectionOptions{MapReplacements: d.maps})
+	return nil
 }
 
 // Serve lets the filters in children's namespaces jump to this data path. Call it after Activate.
@@ -254,9 +306,15 @@ const fragmentMemory = 32 << 20
 
 // ensureFragmentMemory raises the host's memory for incomplete datagrams to
 // fragmentMemory, and returns how much there is.
-func (d *Datapath) ensureFragmentMemory() (int64, error) {
-	const path = "/proc/sys/net/ipv4/ipfrag_high_thresh"
+func (d *Datapath) ensureFragmentMemory(f endpoint.Family) (int64, error) {
+	path := "/proc/sys/net/ipv4/ipfrag_high_thresh"
+	if f == endpoint.IPv6 {
+		path = "/proc/sys/net/netfilter/nf_conntrack_frag6_high_thresh"
+	}
 	text, err := os.ReadFile(path)
+	if f == endpoint.IPv6 && errors.Is(err, os.ErrNotExist) {
+		return 4 << 20, nil // the default of nf_defrag_ipv6, which our table will load
+	}
 	if err != nil {
 		return 0, fmt.Errorf("memory for fragments: %w", err)
 	}
@@ -272,7 +330,9 @@ func (d *Datapath) ensureFragmentMemory() (int64, error) {
 }
 
 // stays returns true if this process uses the earlier process's pinned map.
-func (d *Datapath) stays(name string) bool { return shared[name] || !d.fresh && !policies[name] }
+func (d *Datapath) stays(name string) bool {
+	return shared[name] || isTwin(name) || !d.fresh && !policies[name]
+}
 
 // takeMap opens the pinned map or makes a new one. An existing map keeps its size.
 func (d *Datapath) takeMap(s *ebpf.MapSpec) (*ebpf.Map, error) {
@@ -301,6 +361,12 @@ func (d *Datapath) takeMap(s *ebpf.MapSpec) (*ebpf.Map, error) {
 func (d *Datapath) Close() error {
 	for _, m := range slices.Concat(slices.Collect(maps.Values(d.maps)), slices.Collect(maps.Values(d.before))) {
 		m.Close()
+	}
+	for _, m := range d.variables {
+		m.Close()
+	}
+	if six := d.six.Load(); six != nil {
+		six.close()
 	}
 	d.resolving.close()
 	if d.links != nil {

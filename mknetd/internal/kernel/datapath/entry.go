@@ -13,7 +13,7 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// entry is an endpoint in the maps counts, attachments and endpoints.
+// entry is an endpoint in the maps counts, attachments, endpoints and endpoints6.
 type entry struct {
 	d  *Datapath
 	ep endpoint.Endpoint
@@ -40,10 +40,19 @@ func (e *entry) want(l netlink.Link) (key uint32, v bpf.ProgramEndpoint, at bpf.
 	if !e.ep.Mode.IsPod() || e.d.cfg.PassOther {
 		v.Flags |= flagPassOther
 	}
+	if e.ep.DualStack() {
+		v.Flags |= flagIPv6
+		at.Addr6 = bpf.WholeAddress(e.ep.IPv6.Address)
+	}
 	return key, v, at
 }
 
 func (e *entry) ensure(l netlink.Link) error {
+	if e.ep.DualStack() {
+		if err := e.d.EnableIPv6(); err != nil {
+			return err
+		}
+	}
 	key, v, at := e.want(l)
 	var have bpf.ProgramEndpoint
 	found, err := lookup(e.d.objects.Endpoints, key, &have)
@@ -65,6 +74,11 @@ func (e *entry) ensure(l netlink.Link) error {
 	}
 	if err := e.d.objects.Endpoints.Put(key, v); err != nil {
 		return fmt.Errorf("map endpoints: %w", err)
+	}
+	if e.ep.DualStack() { // last, because forget finds it by the entry in attachments
+		if err := e.d.objects.Endpoints6.Put(at.Addr6, key); err != nil {
+			return fmt.Errorf("map endpoints6: %w", err)
+		}
 	}
 	return nil
 }
@@ -89,8 +103,14 @@ func (e *entry) check(l netlink.Link) (string, error) {
 		return fmt.Sprintf("link %s (%d) is not in map attachments", e.ep.HostLink, v.Ifindex), nil
 	case haveAt != at:
 		return fmt.Sprintf("link %d is that of %s in map attachments", v.Ifindex, bpf.AddrOf(haveAt.Addr)), nil
+	case !e.ep.DualStack():
+		return "", nil
 	}
-	return "", nil
+	var key6 uint32
+	if _, err := lookup(e.d.objects.Endpoints6, at.Addr6, &key6); err != nil || key6 == key {
+		return "", err
+	}
+	return fmt.Sprintf("%s is not its address in map endpoints6", e.ep.IPv6.Address), nil
 }
 
 // remove removes the endpoint, unless a new endpoint has the address already.
@@ -130,6 +150,9 @@ func (d *Datapath) forget(key uint32, v bpf.ProgramEndpoint) error {
 	var at bpf.ProgramAttachment
 	found, err := lookup(d.objects.Attachments, v.Ifindex, &at)
 	if err == nil && found && at.Addr == key {
+		if err := d.forget6(key, at.Addr6); err != nil {
+			return fmt.Errorf("map endpoints6: %w", err)
+		}
 		err = remove(d.objects.Attachments, v.Ifindex)
 	}
 	if err != nil {
@@ -142,6 +165,18 @@ func (d *Datapath) forget(key uint32, v bpf.ProgramEndpoint) error {
 		return fmt.Errorf("map endpoints: %w", err)
 	}
 	return nil
+}
+
+// forget6 removes an IPv6 address, unless another endpoint has it already.
+func (d *Datapath) forget6(key uint32, a bpf.ProgramAddress) error {
+	if a == (bpf.ProgramAddress{}) {
+		return nil
+	}
+	var owner uint32
+	if _, err := lookup(d.objects.Endpoints6, a, &owner); err != nil || owner != key {
+		return err
+	}
+	return remove(d.objects.Endpoints6, a)
 }
 
 // lookup reads a value and returns false if the key does not exist.
@@ -165,6 +200,7 @@ func remove(m *ebpf.Map, key any) error {
 const (
 	flagStackOnly = uint16(bpf.ProgramEndpointFlagEP_STACK_ONLY)
 	flagPassOther = uint16(bpf.ProgramEndpointFlagEP_PASS_OTHER)
+	flagIPv6      = uint16(bpf.ProgramEndpointFlagEP_IPV6)
 	flagGuarded   = uint16(bpf.ProgramEndpointFlagEP_GUARDED)
 	flagChild     = uint16(bpf.ProgramEndpointFlagEP_CHILD)
 	flagNoHost    = uint16(bpf.ProgramEndpointFlagEP_NO_HOST)

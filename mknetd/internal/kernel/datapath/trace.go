@@ -27,7 +27,7 @@ const traceQueue = 4096
 
 // TraceFilter selects a flow in both directions.
 type TraceFilter struct {
-	From, To netip.Addr // the zero value: any
+	From, To netip.Addr // of one family; the zero value: any
 	Protocol policy.Protocol
 	Port     uint16 // port of To; 0: any
 }
@@ -122,13 +122,7 @@ func (d *Datapath) Trace(f TraceFilter, ttl time.Duration) (*Trace, error) {
 	if t.lostBefore, err = d.lostEvents(); err != nil {
 		return nil, err
 	}
-	want := bpf.ProgramTraceSession{Until: t.until, Port: bpf.Port(f.Port), Proto: uint16(f.Protocol)}
-	if f.From.IsValid() {
-		want.From = bpf.Address(f.From)
-	}
-	if f.To.IsValid() {
-		want.To = bpf.Address(f.To)
-	}
+	want := bpf.ProgramTraceSession{Until: t.until, From: bpf.WholeAddress(f.From), To: bpf.WholeAddress(f.To), Port: bpf.Port(f.Port), Proto: uint16(f.Protocol)}
 	d.traces.mu.Lock()
 	defer d.traces.mu.Unlock()
 	if t.slot = slices.Index(d.traces.sessions[:], nil); t.slot < 0 {

@@ -11,6 +11,7 @@ import (
 	"github.com/cilium/ebpf"
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
+	"mknet/spec/endpoint"
 )
 
 // VerifierLimit is how many instructions the kernel's verifier follows before it
@@ -42,29 +43,24 @@ func loadPrograms(spec *ebpf.CollectionSpec, to any, options *ebpf.CollectionOpt
 }
 
 // MeasureVerifier loads the programs with small maps, to measure them. The list is
-// sorted by name.
+// sorted by name. The names of programs for IPv6 end with 6.
 func MeasureVerifier() (list []VerifierCost, err error) {
-	spec, err := bpf.LoadProgram()
-	if err != nil {
-		return nil, fmt.Errorf("read the objects: %w", err)
-	}
-	for _, m := range spec.Maps {
-		if m.Type != ebpf.RingBuf { // its size must be a number of pages
-			m.MaxEntries = min(m.MaxEntries, 1024)
-		}
-	}
-	var p bpf.ProgramPrograms
-	if err := loadPrograms(spec, &p, nil); err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, p.Close()) }()
 	clone, err := loadSampleClone()
 	if err != nil {
 		return nil, fmt.Errorf("load the programs for clones: %w", err)
 	}
 	defer clone.Close()
-	programs := byName(&p)
-	maps.Copy(programs, clone.Programs)
+	programs := maps.Clone(clone.Programs)
+	for f, suffix := range map[endpoint.Family]string{endpoint.IPv4: "", endpoint.IPv6: "6"} {
+		p, err := loadSample(f)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", f, err)
+		}
+		defer p.Close()
+		for name, program := range byName(p) {
+			programs[name+suffix] = program
+		}
+	}
 	for name, program := range programs {
 		info, err := program.Info()
 		if err != nil {
@@ -78,6 +74,20 @@ func MeasureVerifier() (list []VerifierCost, err error) {
 	}
 	slices.SortFunc(list, func(a, b VerifierCost) int { return strings.Compare(a.Program, b.Program) })
 	return list, nil
+}
+
+func loadSample(f endpoint.Family) (*bpf.ProgramPrograms, error) {
+	spec, err := specOf(f)
+	if err != nil {
+		return nil, err
+	}
+	for _, m := range spec.Maps {
+		if m.Type != ebpf.RingBuf { // its size must be a number of pages
+			m.MaxEntries = min(m.MaxEntries, 1024)
+		}
+	}
+	var p bpf.ProgramPrograms
+	return &p, loadPrograms(spec, &p, nil)
 }
 
 // loadSampleClone sets different addresses, because the verifier skips the branches that

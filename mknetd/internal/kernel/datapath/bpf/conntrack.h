@@ -36,15 +36,15 @@ static __inline_always __u64 ttl(__u8 proto, const struct ct *c)
 	return 120 * SECOND;
 }
 
-static __inline_always bool ct_alive(const struct ct_key *k, const struct ct *c, __u64 time)
+static __inline_always bool ct_alive(const struct flow_id *k, const struct ct *c, __u64 time)
 {
 	/* Signed, because the clocks of two CPUs may differ by a tick. */
 	return c && (__s64)(time - c->seen) <= (__s64)ttl(k->proto, c);
 }
 
-static __inline_always void ct_reverse(const struct ct_key *k, struct ct_key *r)
+static __inline_always void ct_reverse(const struct flow_id *k, struct flow_id *r)
 {
-	*r = (struct ct_key){
+	*r = (struct flow_id){
 		.saddr = k->daddr,
 		.daddr = k->saddr,
 		.sport = k->dport,
@@ -52,18 +52,17 @@ static __inline_always void ct_reverse(const struct ct_key *k, struct ct_key *r)
 		.proto = k->proto,
 		.hook = EGRESS + INGRESS - k->hook,
 		.scope = k->scope,
+		.peer = k->peer,
 	};
 }
 
-/* ct_find returns the entry of k, or NULL if there is none or it has expired. */
-static __inline_always struct ct *ct_find(const struct ct_key *k, __u64 time)
-{
-	struct ct *c = map_lookup(&policy_conntrack, k);
-	struct ct_key r;
+/* The functions that need the reverse key are not inlined, so that it takes no stack from judge. */
 
-	if (likely(ct_alive(k, c, time)))
-		return c;
-	c = map_lookup(&policy_overflow, k);
+static __noinline struct ct *ct_find_overflow(const struct flow_id *k, __u64 time)
+{
+	struct ct *c = map_lookup(&policy_overflow, k);
+	struct flow_id r;
+
 	if (!ct_alive(k, c, time))
 		return NULL;
 	/* The kernel pushes out single entries. Half a flow would pass requests, but no replies. */
@@ -71,19 +70,38 @@ static __inline_always struct ct *ct_find(const struct ct_key *k, __u64 time)
 	return map_lookup(&policy_overflow, &r) ? c : NULL;
 }
 
+/* ct_find returns the entry of k, or NULL if there is none or it has expired. */
+static __inline_always struct ct *ct_find(const struct flow_id *k, __u64 time)
+{
+	struct ct *c = map_lookup(&policy_conntrack, k);
+
+	return likely(ct_alive(k, c, time)) ? c : ct_find_overflow(k, time);
+}
+
 /* ct_other returns the entry of r, the other direction of c. */
-static __inline_always struct ct *ct_other(const struct ct *c, const struct ct_key *r)
+static __inline_always struct ct *ct_other(const struct ct *c, const struct flow_id *r)
 {
 	if (unlikely(c->flags & CT_OVERFLOW))
 		return map_lookup(&policy_overflow, r);
 	return map_lookup(&policy_conntrack, r);
 }
 
+/* ct_opposite is like ct_other, but takes the key of c. */
+static __noinline struct ct *ct_opposite(const struct ct *c, const struct flow_id *k)
+{
+	struct flow_id r;
+
+	ct_reverse(k, &r);
+	return ct_other(c, &r);
+}
+
 /* ct_delete deletes the entries of both directions; c is the entry of k. */
-static __inline_always void ct_delete(const struct ct_key *k, const struct ct *c, const struct ct_key *r)
+static __noinline void ct_delete(const struct flow_id *k, const struct ct *c)
 {
 	struct payer payer = c->payer, all = {};
+	struct flow_id reverse, *r = &reverse;
 
+	ct_reverse(k, r);
 	if (unlikely(c->flags & CT_OVERFLOW)) {
 		map_delete(&policy_overflow, k);
 		map_delete(&policy_overflow, r);
@@ -140,11 +158,9 @@ static __inline_always void ct_acknowledge(struct ct *c, const struct segment *s
 }
 
 /* ct_tcp updates the connection's state; c is the entry of the packet's direction. */
-static __inline_always void ct_tcp(const struct ct_key *k, struct ct *c, const struct segment *s)
+static __inline_always void ct_tcp(const struct flow_id *k, struct ct *c, const struct segment *s)
 {
 	const __u8 changes = TCP_SYN | TCP_RST | TCP_FIN;
-	struct ct_key r;
-	struct ct *o;
 
 	if (s->flags & TCP_ACK && !(s->flags & TCP_RST))
 		ct_acknowledge(c, s);
@@ -152,13 +168,12 @@ static __inline_always void ct_tcp(const struct ct_key *k, struct ct *c, const s
 	bool closes = c->flags & CT_FIN;
 	if (likely(!(s->flags & changes) && !opens && !closes))
 		return;
-	ct_reverse(k, &r);
-	o = ct_other(c, &r);
+	struct ct *o = ct_opposite(c, k);
 	if (!o)
 		return;
 	if (s->flags & TCP_RST) {
 		if (ct_reset(o, s))
-			ct_delete(k, c, &r);
+			ct_delete(k, c);
 		return;
 	}
 	if (s->flags & TCP_SYN) {
@@ -179,17 +194,15 @@ static __inline_always void ct_tcp(const struct ct_key *k, struct ct *c, const s
 	/* The connection is over when each side has acknowledged the other's FIN. */
 	if (closes && o->flags & CT_FIN && s->flags & TCP_ACK && (__s32)(s->ack - o->fin) >= 0 &&
 	    o->flags & CT_ACK && (__s32)(o->ack - c->fin) >= 0)
-		ct_delete(k, c, &r);
+		ct_delete(k, c);
 }
 
 /*
  * ct_refresh keeps both directions alive. It writes at most once a second, and always
  * for the first answer, because an answered flow lives longer.
  */
-static __inline_always void ct_refresh(const struct ct_key *k, struct ct *c, __u64 time)
+static __inline_always void ct_refresh(const struct flow_id *k, struct ct *c, __u64 time)
 {
-	struct ct_key r;
-
 	bool answers = c->flags & CT_REPLY && (!c->state || c->flags & CT_ONE_SIDED);
 
 	if (likely(!answers && (long long)(time - c->seen) < (long long)SECOND))
@@ -197,8 +210,7 @@ static __inline_always void ct_refresh(const struct ct_key *k, struct ct *c, __u
 	if (answers)
 		ct_answered(c);
 	c->seen = time;
-	ct_reverse(k, &r);
-	struct ct *o = ct_other(c, &r);
+	struct ct *o = ct_opposite(c, k);
 	if (o) {
 		o->seen = time;
 		if (answers)
@@ -239,7 +251,7 @@ static __inline_always void ct_first_segment(struct ct *c, struct ct *reply, con
 }
 
 /* ct_write writes both entries, or none. */
-static __inline_always bool ct_write(void *map, const struct ct_key *k, const struct ct *c, const struct ct_key *r, const struct ct *reply)
+static __inline_always bool ct_write(void *map, const struct flow_id *k, const struct ct *c, const struct flow_id *r, const struct ct *reply)
 {
 	if (map_update(map, r, reply, BPF_ANY))
 		return false;
@@ -253,7 +265,7 @@ static __inline_always bool ct_write(void *map, const struct ct_key *k, const st
  * ct_admit remembers a flow. It returns 0, CT_LIMIT if the payer is at its hard limit, or
  * CT_FULL if the kernel has no entry left.
  */
-__noinline int ct_admit(const struct ct_key *flow, const struct segment *s, const struct admission *a, const struct question *q)
+__noinline int ct_admit(const struct flow_id *flow, const struct segment *s, const struct admission *a, const struct question *q)
 {
 	if (!flow || !s || !a)
 		return CT_FULL;
@@ -261,11 +273,11 @@ __noinline int ct_admit(const struct ct_key *flow, const struct segment *s, cons
 	if (!q)
 		return CT_FULL;
 	/* Linux 6.1 does not accept an argument of a global function as the key of a map. */
-	struct ct_key key = *flow, *k = &key;
+	struct flow_id key = *flow, *k = &key;
 	opaque(k);
 	struct ct c = {.seen = ktime_get_coarse_ns(), .attach_epoch = a->epoch, .peer_class = q->class, .spare = q->name, .flags = a->probe ? CT_PROBE : 0};
 	__s64 *all = account_of(&c.payer);
-	struct ct_key r;
+	struct flow_id r;
 
 	payer_of(k, a->own, &c.payer);
 	struct ct reply = c;

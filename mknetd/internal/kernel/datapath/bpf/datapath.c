@@ -33,6 +33,7 @@
 #include "maps.h"
 #include "marks.h"
 #include "names_maps.h"
+#include "neighbours.h"
 #include "packet.h"
 #include "policy.h"
 #include "ports.h"
@@ -77,6 +78,13 @@ static __inline_always void ends(__u32 why, __be32 addr, __u32 outcome)
 		trace(why | outcome << 16, addr, 0);
 }
 
+/* refuse is drop for a packet that a trace may follow. */
+static __noinline int refuse(struct __sk_buff *skb, __be32 addr, __u32 outcome)
+{
+	ends(DROPPED, addr, outcome);
+	return drop(skb, addr, outcome);
+}
+
 /* owner finds the endpoint of the link, without using the packet's addresses. */
 static __inline_always struct endpoint *owner(struct __sk_buff *skb, __be32 *addr)
 {
@@ -114,13 +122,18 @@ static __inline_always bool tagged(struct __sk_buff *skb)
 	       skb->protocol == htons(ETH_P_8021AD);
 }
 
-/* fragment returns true for every fragment, the first included. */
-static __inline_always bool fragment(const struct iphdr *ip)
+static __inline_always bool is_ip(struct __sk_buff *skb)
 {
-	return ip->frag_off & htons(IP_MF | IP_OFFSET);
+	return !skb->vlan_present && skb->protocol == ETHER_TYPE;
 }
 
-/* other handles frames that are neither IPv4 nor ARP, and tagged frames. */
+/* has_family is false for IPv6 on the link of an endpoint without it. Such frames count as others. */
+static __inline_always bool has_family(const struct endpoint *ep)
+{
+	return !ipv6 || ep->flags & EP_IPV6;
+}
+
+/* other handles frames that are neither IP nor ARP, and tagged frames. */
 static __attribute__((noinline)) int other(struct __sk_buff *skb, __u32 dir)
 {
 	__be32 addr = 0;
@@ -149,11 +162,10 @@ static __attribute__((noinline)) int not_own(struct __sk_buff *skb)
 	__be32 addr = 0;
 	__u32 outcome = owner(skb, &addr) ? DROP_ADDRESS : DROP_UNKNOWN;
 
-	ends(DROPPED, addr, outcome);
-	return drop(skb, addr, outcome);
+	return refuse(skb, addr, outcome);
 }
 
-/* malformed drops a packet without a readable IPv4 header, or one that settle refuses. */
+/* malformed drops a packet without a readable IP header, or one that settle refuses. */
 static __attribute__((noinline)) int malformed(struct __sk_buff *skb)
 {
 	__be32 addr = 0;
@@ -223,6 +235,86 @@ static __attribute__((noinline)) int arp(struct __sk_buff *skb)
 }
 
 /*
+ * unrouted handles the IPv6 packets of an endpoint that must not reach the host. It answers
+ * neighbour solicitations as arp does, and drops the rest.
+ */
+__noinline int unrouted(struct __sk_buff *skb)
+{
+	__be32 addr = 0;
+	struct endpoint *ep = owner(skb, &addr);
+	struct neighbour f = {};
+	struct header h;
+
+	if (!ep || !has_family(ep))
+		return other(skb, EGRESS);
+	if (!frame_header(skb, &h) || skb_load_bytes(skb, 0, &f.eth, ETH_HLEN + sizeof(f.ip)))
+		return drop(skb, addr, DROP_HEADER);
+	__u8 type = icmp6_type(skb, ETH_HLEN, &h);
+	/* Every link sends these when it comes up, so they are no drops to worry about. */
+	if (type == ICMP6_LISTENER_REPORT || (type == ICMP6_SOLICITATION && !f.ip.saddr.w[0]))
+		return DROP;
+	if (type != ICMP6_SOLICITATION) {
+		__u32 outcome = is_discovery(type) || !routable(&f.ip.daddr) ? DROP_OTHER : DROP_ADDRESS;
+		return refuse(skb, addr, outcome);
+	}
+	if (!same_mac(f.eth.src, ep->pod_mac))
+		return drop(skb, addr, DROP_MAC);
+	if (routable(&f.ip.saddr) && key_of(&f.ip.saddr) != addr)
+		return drop(skb, addr, DROP_ADDRESS);
+	if (has_options(&h) || skb_load_bytes(skb, 0, &f.eth, NEIGHBOUR_BYTES - OPTION_BYTES) || key_of(&f.target) == addr || !advertise(skb, &f, ep))
+		return drop(skb, addr, DROP_OTHER);
+	count(addr, ARP, skb->len);
+	skb->mark = MARK_REDIRECTED;
+	return redirect(skb->ifindex, 0);
+}
+
+/* What admit6 has found out. */
+struct admitted {
+	__be32 saddr;
+	__be32 daddr; /* 0: the packet needs the host stack */
+};
+
+/* admit6 checks an IPv6 packet from an endpoint. If a->saddr stays 0, the result is the verdict. */
+__noinline int admit6(struct __sk_buff *skb, struct admitted *a)
+{
+	struct ipv6hdr *ip = linear(skb, sizeof(*ip));
+
+	if (!a)
+		return DROP;
+	if (unlikely(!ip))
+		return unrouted(skb);
+	__be32 saddr = key_of(&ip->saddr), daddr = 0;
+	struct endpoint *src = map_lookup(&endpoints, &saddr);
+	if (unlikely(!src || src->ifindex != skb->ifindex || !routable(&ip->daddr)))
+		return unrouted(skb);
+	struct ethhdr *eth = (void *)ip - ETH_HLEN;
+	/* Our table takes a multicast frame for a held packet. */
+	bool wrong_mac = eth->dst[0] & 1 || !same_mac(eth->src, src->pod_mac);
+	__u8 next = ip->start.next;
+	if (!is_extension(next) && ip->start.hops > 1 && same_mac(eth->dst, src->host_mac))
+		daddr = key_of(&ip->daddr);
+	if (unlikely(!settle(skb)))
+		return malformed(skb);
+	struct header h;
+	if (unlikely(next != IPPROTO_TCP && next != IPPROTO_UDP) && (!frame_header(skb, &h) || is_discovery(icmp6_type(skb, ETH_HLEN, &h))))
+		return unrouted(skb);
+	if (unlikely(wrong_mac || (next == FRAGMENT && !fragment_fits(skb)))) {
+		__u32 outcome = wrong_mac ? DROP_MAC : DROP_FRAGMENT;
+		return refuse(skb, saddr, outcome);
+	}
+	*a = (struct admitted){saddr, daddr};
+	return NEXT;
+}
+
+/* link_scope is true for IPv6 that the host sends only to the link, such as listener reports. */
+static __inline_always bool link_scope(struct __sk_buff *skb)
+{
+	struct ipv6hdr *ip = ipv6 ? linear(skb, sizeof(*ip)) : NULL;
+
+	return ip && !routable(&ip->daddr);
+}
+
+/*
  * too_long returns true if the packet, or a segment that GSO will cut from it, exceeds
  * the MTU.
  */
@@ -245,22 +337,26 @@ struct rewrite {
 	__u16 check;
 };
 
-/* to_pod sends the packet to a pod of this node. */
-static __inline_always int to_pod(struct __sk_buff *skb, __be32 saddr, const struct endpoint *dst)
+/* hand_over changes the frame as a router would. */
+static __noinline bool hand_over(struct __sk_buff *skb, const struct endpoint *dst)
 {
-	struct iphdr *ip = ipv4(skb);
+	struct iphdr *ip = linear(skb, sizeof(*ip));
 	struct rewrite w;
 
 	if (!ip)
-		return drop(skb, saddr, DROP_HEADER);
+		return false;
 	const __be16 *h = (void *)ip;
 	copy_mac(w.dst, dst->pod_mac);
 	copy_mac(w.src, dst->host_mac);
-	w.type = htons(ETH_P_IP);
+	w.type = ETHER_TYPE;
 	w.ip[0] = h[0];
 	w.ip[1] = h[1];
 	w.ip[2] = h[2];
 	w.ip[3] = h[3];
+	if (ipv6) {
+		w.ip[3] -= htons(1); /* the hop limit */
+		return !skb_store_bytes(skb, 0, w.dst, ETH_HLEN + sizeof(w.ip), 0);
+	}
 	w.ttl = ip->ttl - 1;
 	w.proto = ip->proto;
 	/* RFC 1141: the TTL is one lower, so the checksum is 0x0100 higher. */
@@ -270,7 +366,13 @@ static __inline_always int to_pod(struct __sk_buff *skb, __be32 saddr, const str
 	 * The IP header still adds up to the same sum, so the transport checksum stays
 	 * valid.
 	 */
-	if (skb_store_bytes(skb, 0, w.dst, sizeof(w) - 2, 0))
+	return !skb_store_bytes(skb, 0, w.dst, sizeof(w) - 2, 0);
+}
+
+/* to_pod sends the packet to a pod of this node. */
+static __inline_always int to_pod(struct __sk_buff *skb, __be32 saddr, const struct endpoint *dst)
+{
+	if (!hand_over(skb, dst))
 		return drop(skb, saddr, DROP_HEADER);
 	if (use_peer) {
 		ends(REDIRECTED_PEER, saddr, PEER);
@@ -287,11 +389,9 @@ static __inline_always int to_pod(struct __sk_buff *skb, __be32 saddr, const str
 __noinline int to_stack(struct __sk_buff *skb, __u32 flags, __be32 saddr, __be32 daddr)
 {
 	if (likely(flags & EP_GUARDED)) {
-		if (unlikely(!hold(skb, flags, saddr, daddr))) {
-			ends(DROPPED, saddr, DROP_POLICY);
-			return drop(skb, saddr, DROP_POLICY);
-		}
-		note_served_port(skb);
+		note_served_port(skb); /* first, because hold hides the protocol */
+		if (unlikely(!hold(skb, flags, saddr, daddr)))
+			return refuse(skb, saddr, DROP_POLICY);
 	}
 	ends(TO_STACK, saddr, STACK);
 	return pass(skb, saddr, STACK);
@@ -300,54 +400,76 @@ __noinline int to_stack(struct __sk_buff *skb, __u32 flags, __be32 saddr, __be32
 /* from_stack gives a packet of the host stack to an endpoint. */
 static __inline_always int from_stack(struct __sk_buff *skb, __u32 flags, __be32 addr)
 {
-	if (unlikely(flags & EP_GUARDED && !cleared(skb, flags, addr))) {
-		ends(DROPPED, addr, DROP_POLICY);
-		return drop(skb, addr, DROP_POLICY);
-	}
+	if (unlikely(flags & EP_GUARDED && !cleared(skb, flags, addr)))
+		return refuse(skb, addr, DROP_POLICY);
 	ends(TO_ENDPOINT, addr, DELIVERED);
 	return pass(skb, addr, DELIVERED);
 }
 
 /* may_bypass returns true if the packet needs no host stack. If inlined, it would take stack from judge. */
-static __noinline bool may_bypass(struct __sk_buff *skb, struct iphdr *ip, __u32 mtu)
+static __noinline bool may_bypass(struct __sk_buff *skb, __be32 saddr, __be32 daddr, __u32 mtu)
 {
 	struct tuple t;
 
-	parse(skb, ip, &t);
+	parse(skb, saddr, daddr, &t);
 	return !t.fragment && t.ports && !too_long(skb, &t, mtu) && flow_redirects(skb, &t);
+}
+
+/* between_pods judges a packet for both pods, and redirects it if its flow may bypass the host stack. */
+static __inline_always int between_pods(struct __sk_buff *skb, const struct admitted *a, const struct endpoint *dst)
+{
+	int verdict = BY_STACK;
+
+	if (may_bypass(skb, a->saddr, a->daddr, dst->mtu))
+		verdict = judge(skb, a->saddr, EGRESS | DIRECT | (unlikely(tracing()) ? TOLD : 0));
+	if (verdict == BY_STACK) {
+		struct endpoint *src = map_lookup(&endpoints, &a->saddr); /* again: the stack has no room to keep it */
+		return src ? to_stack(skb, src->flags, a->saddr, a->daddr) : DROP;
+	}
+	if (unlikely(verdict < 0))
+		return denied(a->saddr, verdict, skb->len);
+	verdict = judge(skb, a->daddr, INGRESS | (unlikely(tracing()) ? TOLD : 0));
+	if (unlikely(verdict < 0))
+		return denied(a->daddr, verdict, skb->len);
+	return to_pod(skb, a->saddr, dst);
 }
 
 SEC("tc")
 int from_container(struct __sk_buff *skb)
 {
-	if (unlikely(skb->vlan_present || skb->protocol != htons(ETH_P_IP))) {
+	struct admitted a = {};
+	struct endpoint *src;
+	bool plain = true;
+
+	if (unlikely(!is_ip(skb))) {
 		if (!skb->vlan_present && skb->protocol == htons(ETH_P_ARP))
 			return arp(skb);
 		return other(skb, EGRESS);
 	}
-	struct iphdr *ip = settle(skb) ? ipv4(skb) : NULL;
-	if (unlikely(!ip))
-		return malformed(skb);
-
-	__be32 saddr = ip->saddr, daddr = ip->daddr;
-	begins(skb, FROM_CONTAINER);
-	struct endpoint *src = map_lookup(&endpoints, &saddr);
-	if (unlikely(!src || src->ifindex != skb->ifindex))
-		return not_own(skb);
-	struct ethhdr *eth = (void *)ip - ETH_HLEN;
-	if (unlikely(!same_mac(eth->src, src->pod_mac))) {
-		ends(DROPPED, saddr, DROP_MAC);
-		return drop(skb, saddr, DROP_MAC);
-	}
-	/* With the sysctl route_localnet the host would accept it as its own. */
-	if (unlikely((__u8)daddr == 127)) {
-		ends(DROPPED, saddr, DROP_HEADER);
-		return drop(skb, saddr, DROP_HEADER);
-	}
-
-	if (unlikely(fragment(ip)) && !fragment_fits(skb)) {
-		ends(DROPPED, saddr, DROP_FRAGMENT);
-		return drop(skb, saddr, DROP_FRAGMENT);
+	if (ipv6) {
+		begins(skb, FROM_CONTAINER);
+		int verdict = admit6(skb, &a);
+		src = map_lookup(&endpoints, &a.saddr);
+		if (unlikely(!src))
+			return a.saddr ? DROP : verdict;
+	} else {
+		struct iphdr *ip = settle(skb) ? ipv4(skb) : NULL;
+		if (unlikely(!ip))
+			return malformed(skb);
+		a = (struct admitted){ip->saddr, ip->daddr};
+		begins(skb, FROM_CONTAINER);
+		src = map_lookup(&endpoints, &a.saddr);
+		if (unlikely(!src || src->ifindex != skb->ifindex))
+			return not_own(skb);
+		struct ethhdr *eth = (void *)ip - ETH_HLEN;
+		if (unlikely(!same_mac(eth->src, src->pod_mac)))
+			return refuse(skb, a.saddr, DROP_MAC);
+		/* With the sysctl route_localnet the host would accept it as its own. */
+		if (unlikely((__u8)a.daddr == 127))
+			return refuse(skb, a.saddr, DROP_HEADER);
+		if (unlikely(fragment(ip)) && !fragment_fits(skb))
+			return refuse(skb, a.saddr, DROP_FRAGMENT);
+		plain = same_mac(eth->dst, src->host_mac) && ip->ihl == 5 && ip->ttl > 1;
 	}
 
 	/*
@@ -355,55 +477,59 @@ int from_container(struct __sk_buff *skb)
 	 * MAC address. It also gets packets that need a router: IP options, fragments, an
 	 * expiring TTL, or too long.
 	 */
-	struct endpoint *dst = map_lookup(&endpoints, &daddr);
-	if (!dst || daddr == saddr || (dst->flags | src->flags) & EP_STACK_ONLY ||
-	    !same_mac(eth->dst, src->host_mac) || ip->ihl != 5 || ip->ttl <= 1)
-		return to_stack(skb, src->flags, saddr, daddr);
-	int verdict = BY_STACK;
-	if (may_bypass(skb, ip, dst->mtu))
-		verdict = judge(skb, saddr, EGRESS | DIRECT | (unlikely(tracing()) ? TOLD : 0));
-	if (verdict == BY_STACK) {
-		src = map_lookup(&endpoints, &saddr); /* again: the stack has no room to keep it */
-		return src ? to_stack(skb, src->flags, saddr, daddr) : DROP;
-	}
-	if (unlikely(verdict < 0))
-		return denied(saddr, verdict, skb->len);
-	verdict = judge(skb, daddr, INGRESS | (unlikely(tracing()) ? TOLD : 0));
-	if (unlikely(verdict < 0))
-		return denied(daddr, verdict, skb->len);
-	return to_pod(skb, saddr, dst);
+	struct endpoint *dst = plain ? map_lookup(&endpoints, &a.daddr) : NULL;
+	if (!dst || a.daddr == a.saddr || (dst->flags | src->flags) & EP_STACK_ONLY)
+		return to_stack(skb, src->flags, a.saddr, a.daddr);
+	return between_pods(skb, &a, dst);
+}
+
+/* note_delivery is not inlined, because it would take stack from judge. */
+static __noinline void note_delivery(struct __sk_buff *skb, __be32 saddr, __be32 daddr)
+{
+	struct tuple t;
+
+	parse(skb, saddr, daddr, &t);
+	flow_delivered(&t);
 }
 
 SEC("tc")
 int to_container(struct __sk_buff *skb)
 {
-	struct tuple t;
-
 	if (skb->mark == MARK_REDIRECTED) {
 		skb->mark = 0;
 		return NEXT;
 	}
 	if (unlikely(skb->mark == MARK_PROBE))
 		return probe_checksum(skb);
-	if (unlikely(skb->vlan_present || skb->protocol != htons(ETH_P_IP))) {
+	if (unlikely(!is_ip(skb))) {
 		if (!skb->vlan_present && skb->protocol == htons(ETH_P_ARP))
 			return NEXT;
 		return other(skb, INGRESS);
 	}
-	struct iphdr *ip = ipv4(skb);
-	if (unlikely(!ip))
-		return malformed(skb);
+	__be32 saddr, daddr;
+	if (ipv6) {
+		saddr = key_at(skb, ETH_HLEN + SOURCE_AT);
+		daddr = key_at(skb, ETH_HLEN + DESTINATION_AT);
+	} else {
+		struct iphdr *ip = ipv4(skb);
+		if (unlikely(!ip))
+			return malformed(skb);
+		saddr = ip->saddr;
+		daddr = ip->daddr;
+	}
 
 	/* The host may route more addresses to the link than the endpoint's own. */
-	__be32 saddr = ip->saddr, addr = ip->daddr;
+	__be32 addr = daddr;
 	__u32 told = begins(skb, TO_CONTAINER);
 	struct endpoint *dst = map_lookup(&endpoints, &addr);
 	if (unlikely(!dst || dst->ifindex != skb->ifindex)) {
 		dst = owner(skb, &addr);
-		if (!dst) {
-			ends(DROPPED, 0, DROP_UNKNOWN);
-			return drop(skb, 0, DROP_UNKNOWN);
-		}
+		if (!dst)
+			return refuse(skb, 0, DROP_UNKNOWN);
+		if (!has_family(dst))
+			return other(skb, INGRESS);
+		if (link_scope(skb))
+			return DROP;
 		/*
 		 * host_ingress has not judged this packet: it knows only the endpoints' own
 		 * addresses.
@@ -413,22 +539,20 @@ int to_container(struct __sk_buff *skb)
 			return denied(addr, verdict, skb->len);
 	}
 	/* Only flows between endpoints of this node can be redirected. */
-	if (map_lookup(&endpoints, &saddr)) {
-		parse(skb, ip, &t);
-		flow_delivered(&t);
-	}
+	if (map_lookup(&endpoints, &saddr))
+		note_delivery(skb, saddr, daddr);
 	return from_stack(skb, dst->flags, addr);
 }
 
 /* child counts and guards the packets of a child kernel. */
 static __inline_always int child(struct __sk_buff *skb, __u32 dir, __u32 outcome)
 {
-	__be32 addr = 0, daddr = 0;
+	__be32 addr = 0;
 	struct endpoint *ep = owner(skb, &addr);
 
 	if (!ep)
 		return NEXT;
-	if (unlikely(skb->vlan_present || skb->protocol != htons(ETH_P_IP))) {
+	if (unlikely(!is_ip(skb) || !has_family(ep))) {
 		if (!skb->vlan_present && skb->protocol == htons(ETH_P_ARP))
 			return pass(skb, addr, outcome);
 		if (judge_frame(addr, dir) < 0)
@@ -436,7 +560,9 @@ static __inline_always int child(struct __sk_buff *skb, __u32 dir, __u32 outcome
 		return pass(skb, addr, outcome);
 	}
 	__u32 told = begins(skb, dir == EGRESS ? FROM_CHILD : TO_CHILD);
-	if (dir == INGRESS && (skb_load_bytes(skb, ETH_HLEN + 16, &daddr, 4) || unlikely(daddr != addr))) {
+	if (dir == INGRESS && unlikely(key_at(skb, ETH_HLEN + DESTINATION_AT) != addr)) {
+		if (link_scope(skb))
+			return DROP;
 		/* As in to_container: host_ingress has not judged it. */
 		int verdict = judge(skb, addr, dir | told);
 		if (verdict < 0)
@@ -444,16 +570,19 @@ static __inline_always int child(struct __sk_buff *skb, __u32 dir, __u32 outcome
 	}
 	if (dir == INGRESS)
 		return from_stack(skb, ep->flags, addr);
+	if (ipv6) {
+		struct admitted a = {};
+		int verdict = admit6(skb, &a);
+		return a.saddr ? to_stack(skb, ep->flags, addr, 0) : verdict;
+	}
 	struct iphdr *ip = settle(skb) ? ipv4(skb) : NULL;
 	if (unlikely(!ip))
 		return malformed(skb);
 	if (unlikely(ip->saddr != addr))
 		return not_own(skb);
-	daddr = ip->daddr;
-	if (unlikely(fragment(ip)) && !fragment_fits(skb)) {
-		ends(DROPPED, addr, DROP_FRAGMENT);
-		return drop(skb, addr, DROP_FRAGMENT);
-	}
+	__be32 daddr = ip->daddr;
+	if (unlikely(fragment(ip)) && !fragment_fits(skb))
+		return refuse(skb, addr, DROP_FRAGMENT);
 	return to_stack(skb, ep->flags, addr, daddr);
 }
 
@@ -466,6 +595,10 @@ int from_child(struct __sk_buff *skb)
 SEC("tc")
 int to_child(struct __sk_buff *skb)
 {
+	if (ipv6 && skb->mark == MARK_REDIRECTED) { /* from unrouted */
+		skb->mark = 0;
+		return NEXT;
+	}
 	if (skb->mark == MARK_PROBE)
 		return probe_checksum(skb);
 	return child(skb, INGRESS, DELIVERED);
@@ -481,11 +614,12 @@ int first_hop(struct __sk_buff *skb)
 		return NEXT;
 	if (!map_lookup(&policy_points, &addr)) {
 		/* Without an entry the endpoint's record is unusable, so its policy is unknown. */
-		if (map_lookup(&endpoints, &addr) || (skb->protocol == htons(ETH_P_IP) && hop_kind(skb) == HOP_FREE))
+		if (map_lookup(&endpoints, &addr) || (skb->protocol == ETHER_TYPE && hop_kind(skb) == HOP_FREE))
 			return NEXT;
 		return DROP;
 	}
-	if (skb->protocol != htons(ETH_P_IP))
+	struct endpoint *ep = ipv6 ? map_lookup(&endpoints, &addr) : NULL;
+	if (skb->protocol != ETHER_TYPE || (ipv6 && !(ep && has_family(ep))))
 		return judge_frame(addr, way(dir)) < 0 ? drop(skb, addr, DROP_OTHER) : NEXT;
 	switch (hop_kind(skb)) {
 	case HOP_FREE:
@@ -528,9 +662,9 @@ int host_egress(struct __sk_buff *skb)
 SEC("socket")
 int host_ingress(struct __sk_buff *skb)
 {
-	__be32 daddr;
+	__be32 daddr = key_at(skb, DESTINATION_AT);
 
-	if (skb_load_bytes(skb, 16, &daddr, 4) || !map_lookup(&endpoints, &daddr))
+	if (!map_lookup(&endpoints, &daddr))
 		return 0;
 	return in_host(skb, daddr, INGRESS);
 }
@@ -574,7 +708,37 @@ STUB(to_pod_stub, TO_CONTAINER)
 STUB(from_child_stub, FROM_CHILD)
 STUB(to_child_stub, TO_CHILD)
 
-/* The same for netfilter's programs: a map cannot hold both program types. */
+/*
+ * If IPv6 is on, map programs has these dispatchers, and the real programs are here: those of IPv4
+ * at twice their number, and those of IPv6 behind them.
+ */
+struct {
+	__uint(type, BPF_MAP_TYPE_PROG_ARRAY);
+	__uint(max_entries, 32);
+	__uint(key_size, sizeof(__u32));
+	__uint(value_size, sizeof(__u32));
+} family_programs SEC(".maps");
+
+#define DISPATCHER(name, number)                                                                   \
+	SEC("tc")                                                                                  \
+	int name(struct __sk_buff *skb)                                                            \
+	{                                                                                          \
+		if (skb->protocol != htons(ETH_P_IPV6)) {                                          \
+			tail_call(skb, &family_programs, 2 * number);                              \
+			asm volatile(""); /* two calls with constant numbers become direct jumps */ \
+			return DROP;                                                               \
+		}                                                                                  \
+		tail_call(skb, &family_programs, 2 * number + 1);                                  \
+		return DROP;                                                                       \
+	}
+
+DISPATCHER(from_pod_by_family, FROM_CONTAINER)
+DISPATCHER(to_pod_by_family, TO_CONTAINER)
+DISPATCHER(from_child_by_family, FROM_CHILD)
+DISPATCHER(to_child_by_family, TO_CHILD)
+DISPATCHER(hop_by_family, FIRST_HOP)
+
+/* The same as map programs, for netfilter's programs: a map cannot hold both program types. */
 struct {
 	__uint(type, BPF_MAP_TYPE_PROG_ARRAY);
 	__uint(max_entries, 16);

@@ -15,7 +15,7 @@ import (
 	"net/netip"
 )
 
-//go:generate go tool bpf2go -cc clang-14 -strip llvm-strip-14 -go-package bpf -target bpfel -type mark -type outcome -type reason -type slot -type endpoint_flag -type point_flag -type size -type list -type rules -type ct_state -type ct_flag -type payer_flag -type record_flag -type listed_flag -type names -type traces -type fragments -type hop Program datapath.c -- -O2 -g -Wall -Wextra -Werror -Wno-unused-function -Wno-missing-field-initializers
+//go:generate go tool bpf2go -cc clang-14 -strip llvm-strip-14 -go-package bpf -target bpfel -type mark -type outcome -type reason -type slot -type endpoint_flag -type point_flag -type size -type list -type rules -type ct_state -type ct_flag -type payer_flag -type record_flag -type listed_flag -type names -type traces -type fragments -type hop -type held -type flow_id Program datapath.c -- -O2 -g -Wall -Wextra -Werror -Wno-unused-function -Wno-missing-field-initializers
 //go:generate go tool bpf2go -cc clang-14 -strip llvm-strip-14 -go-package bpf -target bpfel Clone clone.c -- -O2 -g -Wall -Wextra -Werror -Wno-unused-variable -Wno-missing-field-initializers
 
 // Address converts an IPv4 address for the maps.
@@ -29,6 +29,15 @@ func AddrOf(wire uint32) netip.Addr {
 	var b [4]byte
 	binary.NativeEndian.PutUint32(b[:], wire)
 	return netip.AddrFrom4(b)
+}
+
+// WholeAddress converts an address of either family. The zero address becomes all zero.
+func WholeAddress(a netip.Addr) (whole ProgramAddress) {
+	wire := a.As16()
+	for i := range whole.W {
+		whole.W[i] = binary.NativeEndian.Uint32(wire[4*i:])
+	}
+	return whole
 }
 
 // Port converts a port for the maps, and back.

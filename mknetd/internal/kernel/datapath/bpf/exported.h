@@ -29,6 +29,8 @@ const struct {
 	enum traces traces;
 	enum fragments fragments;
 	enum hop hop;
+	enum held held;
+	struct ends6 ends6;
 } *exported_enums;
 
 #endif

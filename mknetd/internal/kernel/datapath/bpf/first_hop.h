@@ -12,6 +12,7 @@
 #define MKNET_FIRST_HOP_H
 
 #include "maps.h"
+#include "neighbours.h"
 #include "packet.h"
 
 /*
@@ -25,7 +26,7 @@ enum hop {
 	HOP_ETHERNET = 3, /* length of the Ethernet header; 0 on a TUN */
 };
 
-/* The kernel's struct bpf_fib_lookup, for IPv4. */
+/* The kernel's struct bpf_fib_lookup. */
 struct route_query {
 	__u8 family, proto;
 	__be16 sport, dport;
@@ -39,26 +40,48 @@ static long (*fib_lookup)(void *ctx, struct route_query *q, int size, __u32 flag
 static long (*skb_change_head)(struct __sk_buff *skb, __u32 len, __u64 flags) = (void *)43;
 
 /* forwarded returns true if the namespace will not take the packet itself. */
-static __inline_always bool forwarded(struct __sk_buff *skb, const struct iphdr *ip)
+static __inline_always bool forwarded(struct __sk_buff *skb, __u32 at, const struct iphdr *ip)
 {
-	enum { INET = 2, FOUND = 0, NO_NEIGHBOUR = 7, TOO_LONG = 8 }; /* AF_INET, BPF_FIB_LKUP_RET_* */
+	enum { INET = 2, INET6 = 10, FOUND = 0, NO_NEIGHBOUR = 7, TOO_LONG = 8 }; /* AF_*, BPF_FIB_LKUP_RET_* */
 	struct route_query q = {.family = INET, .ifindex = skb->ifindex, .saddr = {ip->saddr}, .daddr = {ip->daddr}};
 	__u8 first = ip->daddr;
 
-	if (!first || first >= 224) /* the kernel takes these without asking for a route */
+	if (ipv6) {
+		q.family = INET6;
+		if (skb_load_bytes(skb, at + SOURCE_AT, q.saddr, sizeof(q.saddr)) || skb_load_bytes(skb, at + DESTINATION_AT, q.daddr, sizeof(q.daddr)))
+			return false;
+	} else if (!first || first >= 224) { /* the kernel takes these without asking for a route */
 		return false;
+	}
 	long way = fib_lookup(skb, &q, sizeof(q), 0);
 	return way == FOUND || way == NO_NEIGHBOUR || way == TOO_LONG;
 }
 
 enum { HOP_FREE, HOP_JUDGED, HOP_FORGED };
 
-#define DHCP_SERVER 67
-#define DHCP_CLIENT 68
+#define DHCP_SERVER (ipv6 ? 547 : 67)
+#define DHCP_CLIENT (ipv6 ? 546 : 68)
+
+/* to_gateway is true if the packet goes to the gateway of the endpoint with this key. */
+static __inline_always bool to_gateway(struct __sk_buff *skb, __u32 at, __be32 addr)
+{
+	struct endpoint *ep = map_lookup(&endpoints, &addr);
+	struct address to, gateway = {{__builtin_bswap32(0xfe800000), 0, 0, __builtin_bswap32(1)}};
+
+	if (!ep || !address_at(skb, at + DESTINATION_AT, &to))
+		return false;
+	return ipv6 ? same_address(&to, &gateway) : to.w[3] == ep->gateway;
+}
+
+/* finds_gateway is true for the ICMPv6 types that do the work of ARP. */
+static __inline_always bool finds_gateway(__u8 type)
+{
+	return type == ICMP6_ROUTER_SOLICITATION || type == ICMP6_SOLICITATION || type == ICMP6_ADVERTISEMENT || type == ICMP6_LISTENER_REPORT;
+}
 
 /*
- * hop_kind sorts an IPv4 packet. Free are those that the host judges, DHCP, a ping of the gateway,
- * and the namespace's ICMP replies and errors.
+ * hop_kind sorts a packet. Free are those that the host judges, DHCP, neighbour discovery, a ping
+ * of the gateway, and the namespace's ICMP replies and errors.
  */
 __noinline int hop_kind(struct __sk_buff *skb)
 {
@@ -66,27 +89,29 @@ __noinline int hop_kind(struct __sk_buff *skb)
 	__u32 at = skb->cb[HOP_ETHERNET];
 	bool to_child = skb->cb[HOP_TO_CHILD];
 	__be16 ports[2] = {};
-	struct iphdr ip;
+	struct header h;
 
 	if (to_child && skb->ingress_ifindex == skb->cb[HOP_UPLINK])
 		return HOP_FREE;
-	if (skb_load_bytes(skb, at, &ip, sizeof(ip)))
+	if (!header_at(skb, at, &h))
 		return HOP_FORGED;
-	if (!to_child && forwarded(skb, &ip))
+	if (!to_child && forwarded(skb, at, &h.ip))
 		return HOP_FREE;
 	/* Further fragments are of no use without the first. */
-	bool further = ip.frag_off & htons(IP_OFFSET);
+	bool further = h.ip.frag_off & htons(IP_OFFSET), icmp = h.ip.proto == IPPROTO_ICMP;
 	if (!further)
-		skb_load_bytes(skb, at + ip.ihl * 4, ports, sizeof(ports)); /* zero after an error */
-	bool echo = (__u8)ports[0] == ICMP_ECHO;
-	if (at && ip.proto == IPPROTO_UDP && ports[1] == htons(to_child ? DHCP_CLIENT : DHCP_SERVER))
+		skb_load_bytes(skb, at + h.length, ports, sizeof(ports)); /* zero after an error */
+	bool echo = icmp_type(ports[0]) == ICMP_ECHO;
+	if (at && h.ip.proto == IPPROTO_UDP && ports[1] == htons(to_child ? DHCP_CLIENT : DHCP_SERVER))
 		return HOP_FREE;
 	if (to_child)
-		return ip.proto == IPPROTO_ICMP && !echo ? HOP_FREE : HOP_JUDGED;
-	if (ip.saddr != addr)
+		return icmp && !echo ? HOP_FREE : HOP_JUDGED;
+	bool ping = icmp && (echo || further) && to_gateway(skb, at, addr);
+	if (ipv6 && (ping || (at && icmp && finds_gateway(ports[0])))) /* their source is link-local */
+		return HOP_FREE;
+	if (key_at(skb, at + SOURCE_AT) != addr)
 		return HOP_FORGED;
-	struct endpoint *ep = map_lookup(&endpoints, &addr);
-	return ep && ip.daddr == ep->gateway && ip.proto == IPPROTO_ICMP && (echo || further) ? HOP_FREE : HOP_JUDGED;
+	return ping ? HOP_FREE : HOP_JUDGED;
 }
 
 /* hop_to_host sends a child's packet to the host, although the namespace has its destination. */
@@ -94,7 +119,7 @@ __noinline int hop_to_host(struct __sk_buff *skb)
 {
 	__be32 addr = skb->cb[HOP_ADDRESS];
 	struct endpoint *ep = map_lookup(&endpoints, &addr);
-	struct ethhdr eth = {.proto = htons(ETH_P_IP)};
+	struct ethhdr eth = {.proto = ETHER_TYPE};
 
 	if (!ep)
 		return DROP;

@@ -38,6 +38,7 @@ static __inline_always void flow_key(const struct tuple *t, struct flow_key *k)
 		.addr = {swap ? t->daddr : t->saddr, swap ? t->saddr : t->daddr},
 		.port = {swap ? t->dport : t->sport, swap ? t->sport : t->dport},
 		.proto = t->proto,
+		.ipv6 = ipv6,
 	};
 }
 
@@ -79,7 +80,7 @@ static __inline_always bool flow_redirects(struct __sk_buff *skb, const struct t
 		 * If the host translated the flow, it must translate the packet inside the
 		 * error too. The host's firewall drops a forged error.
 		 */
-		if (!honest(skb, ETH_HLEN + t->header + 8) || !quoted(skb, t, &q))
+		if (!quoted(skb, t, &q))
 			return false;
 		flow_key(&q, &k);
 		return flow_find(&flows, &k);

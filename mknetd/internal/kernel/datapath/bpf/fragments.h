@@ -20,13 +20,13 @@
 #include "marks.h"
 #include "packet.h"
 
-/* The host's ipfrag_high_thresh. The daemon sets it when it loads the programs. */
+/* The host's ipfrag_high_thresh, or nf_conntrack_frag6_high_thresh. The daemon sets it when it loads the programs. */
 volatile const __s64 fragment_memory = 32 << 20;
 
 /* More than the fragments of a datagram of 64 KiB use, at an MTU of 1400. */
 enum fragments { LARGEST_DATAGRAM = 128 << 10 };
 
-/* The host stack's key for a datagram. */
+/* The host stack's key for a datagram. In IPv6 several may share one, and then get no refund. */
 struct datagram {
 	__be32 saddr, daddr;
 	__be16 id;
@@ -35,9 +35,9 @@ struct datagram {
 
 /*
  * Charges are counted in windows of 2^32 ns (4.3 s). The host frees the memory after 30 s
- * (ipfrag_time), so a charge ends 7 windows after its own.
+ * (ipfrag_time), so a charge ends 7 windows after its own. In IPv6 both times are twice as long.
  */
-#define WINDOW_BITS 32
+#define WINDOW_BITS (32 + ipv6)
 #define WINDOWS 8
 
 struct incomplete {
@@ -112,9 +112,23 @@ static __inline_always __u32 memory_of(__u32 bytes)
 	return buffer + 512;
 }
 
-static __inline_always __u16 payload_bytes(const struct iphdr *ip)
+/*
+ * datagram_of fills k from the header at an offset. It returns the bytes behind the part that each
+ * fragment repeats, or -1.
+ */
+static __inline_always int datagram_of(struct __sk_buff *skb, __u32 at, struct datagram *k)
 {
-	return ntohs(ip->tot_len) - ip->ihl * 4;
+	struct header h;
+	struct ipv6_start ip;
+
+	if (!keyed_header(skb, at, &h))
+		return -1;
+	*k = (struct datagram){.saddr = h.ip.saddr, .daddr = h.ip.daddr, .id = h.ip.id, .proto = ipv6 ? 0 : h.ip.proto};
+	if (!ipv6)
+		return (__u16)(ntohs(h.ip.tot_len) - h.length);
+	if (skb_load_bytes(skb, at, &ip, sizeof(ip)))
+		return -1;
+	return (__u16)(ntohs(ip.payload) - (ip.next == FRAGMENT ? 8 : 0));
 }
 
 /*
@@ -124,13 +138,13 @@ static __inline_always __u16 payload_bytes(const struct iphdr *ip)
  */
 __noinline int fragment_fits(struct __sk_buff *skb)
 {
-	struct iphdr ip;
+	struct datagram k;
+	int bytes = datagram_of(skb, ETH_HLEN, &k);
 
-	if (skb_load_bytes(skb, ETH_HLEN, &ip, sizeof(ip)))
+	if (bytes < 0)
 		return false;
-	struct datagram k = {.saddr = ip.saddr, .daddr = ip.daddr, .id = ip.id, .proto = ip.proto};
 	__u64 window = ktime_get_coarse_ns() >> WINDOW_BITS;
-	struct fragment_share *own = share_of(ip.saddr, window), *all = share_of(0, window);
+	struct fragment_share *own = share_of(k.saddr, window), *all = share_of(0, window);
 	struct incomplete *d = map_lookup(&fragment_datagrams, &k);
 	__u32 memory = memory_of(skb->len);
 
@@ -147,11 +161,11 @@ __noinline int fragment_fits(struct __sk_buff *skb)
 		if (!d)
 			return false;
 	}
-	__sync_fetch_and_add(&d->bytes, payload_bytes(&ip));
+	__sync_fetch_and_add(&d->bytes, bytes);
 	__sync_fetch_and_add(&d->memory[window != d->window], memory);
 	charge(own, window, memory);
 	charge(all, window, memory);
-	skb->mark = MARK_FRAGMENT;
+	skb->mark = ipv6 ? MARK_FRAGMENT6 | k.id : MARK_FRAGMENT;
 	return true;
 }
 
@@ -162,18 +176,20 @@ __noinline int fragment_fits(struct __sk_buff *skb)
  */
 static __inline_always void fragments_done(struct __sk_buff *skb)
 {
-	struct iphdr ip;
+	struct datagram k;
+	int bytes = datagram_of(skb, 0, &k);
 
-	if (skb_load_bytes(skb, 0, &ip, sizeof(ip)))
+	if (bytes < 0)
 		return;
-	struct datagram k = {.saddr = ip.saddr, .daddr = ip.daddr, .id = ip.id, .proto = ip.proto};
+	if (ipv6)
+		k.id = skb->mark;
 	struct incomplete *d = map_lookup(&fragment_datagrams, &k);
 	if (!d)
 		return;
 	struct incomplete was = *d;
-	if (map_delete(&fragment_datagrams, &k) || was.bytes > payload_bytes(&ip))
+	if (map_delete(&fragment_datagrams, &k) || was.bytes > (__u64)bytes)
 		return;
-	struct fragment_share *own = share_of(ip.saddr, was.window), *all = share_of(0, was.window);
+	struct fragment_share *own = share_of(k.saddr, was.window), *all = share_of(0, was.window);
 	if (!own || !all)
 		return;
 	for (int i = 0; i < 2; i++) {

@@ -53,7 +53,25 @@ struct ends {
 	__be16 sport, dport;
 };
 
-/* UDP flows from other machines that the table has cleared. */
+struct ends6 {
+	struct address saddr, daddr;
+	__be16 sport, dport;
+};
+
+union any_ends {
+	struct ends four;
+	struct ends6 six;
+};
+
+/* The host's IPv6 address for NAT. */
+struct {
+	__uint(type, BPF_MAP_TYPE_ARRAY);
+	__uint(max_entries, 1);
+	__type(key, __u32);
+	__type(value, struct address);
+} host6 SEC(".maps");
+
+/* UDP flows from other machines that the table has cleared. In IPv6 the key is struct ends6. */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
 	__uint(max_entries, 16384);
@@ -69,19 +87,45 @@ static __inline_always struct host *this_host(void)
 }
 
 /* ends_of reads addresses and ports of a TCP or UDP packet. */
-static __inline_always bool ends_of(struct __sk_buff *skb, const struct iphdr *ip, struct ends *e)
+static __inline_always bool ends_of(struct __sk_buff *skb, const struct header *h, union any_ends *e)
 {
-	e->saddr = ip->saddr;
-	e->daddr = ip->daddr;
-	return !(ip->frag_off & htons(IP_OFFSET)) && !skb_load_bytes(skb, ETH_HLEN + ip->ihl * 4, &e->sport, 4);
+	if (h->ip.frag_off & htons(IP_OFFSET))
+		return false;
+	if (ipv6)
+		return !skb_load_bytes(skb, ETH_HLEN + SOURCE_AT, &e->six, 2 * sizeof(struct address)) &&
+		       !skb_load_bytes(skb, ETH_HLEN + h->length, &e->six.sport, 4);
+	struct iphdr *ip = linear(skb, sizeof(*ip));
+	if (!ip)
+		return false;
+	e->four.saddr = ip->saddr;
+	e->four.daddr = ip->daddr;
+	return !skb_load_bytes(skb, ETH_HLEN + h->length, &e->four.sport, 4);
 }
 
 /* may_open is false for a TCP packet that has an ACK or no SYN. */
-static __inline_always bool may_open(struct __sk_buff *skb, const struct iphdr *ip)
+static __inline_always bool may_open(struct __sk_buff *skb, const struct header *h)
 {
 	__u8 flags;
 
-	return skb_load_bytes(skb, ETH_HLEN + ip->ihl * 4 + 13, &flags, 1) || (flags & 0x12) == 0x02;
+	return skb_load_bytes(skb, ETH_HLEN + h->length + 13, &flags, 1) || (flags & 0x12) == 0x02;
+}
+
+enum held { HELD_NEXT = 0xc0 };
+
+/*
+ * hide_protocol holds an IPv6 packet, together with the packet type. That alone stops forwarding
+ * and TCP, but not UDP to the host, and IPv6 applies the sysctl before PREROUTING. So the packet
+ * also gets a next header that no protocol has. This works for those below 64, and for SCTP.
+ */
+static __inline_always bool hide_protocol(struct __sk_buff *skb)
+{
+	const __u32 at = ETH_HLEN + __builtin_offsetof(struct ipv6_start, next);
+	__u8 next;
+
+	if (skb_load_bytes(skb, at, &next, 1) || (next >= 64 && next != IPPROTO_SCTP))
+		return false;
+	next ^= HELD_NEXT;
+	return !skb_store_bytes(skb, at, &next, 1, 0);
 }
 
 /*
@@ -93,29 +137,32 @@ static __inline_always bool may_open(struct __sk_buff *skb, const struct iphdr *
  */
 __noinline int hold(struct __sk_buff *skb, __u32 flags, __be32 saddr, __be32 daddr)
 {
-	bool to_all = (__u8)daddr >= 224 || !daddr;
+	bool to_all = !ipv6 && ((__u8)daddr >= 224 || !daddr);
 
-	if (flags & EP_NO_HOST) {
+	if (!ipv6 && flags & EP_NO_HOST) {
 		struct host *h = this_host();
 		if (to_all || !h || (daddr & h->transit_mask) == h->transit || map_lookup(&host_broadcasts, &daddr))
 			return false;
 	}
-	if (!to_all && skb->pkt_type == PACKET_HOST && (flags & (EP_CHILD | EP_NO_HOST) || map_lookup(&policy_points, &saddr)))
+	if (!to_all && skb->pkt_type == PACKET_HOST && (flags & (EP_CHILD | EP_NO_HOST) || map_lookup(&policy_points, &saddr))) {
+		if (ipv6 && !hide_protocol(skb))
+			return false;
 		skb_change_type(skb, PACKET_MULTICAST);
+	}
 	return true;
 }
 
 /* cleared returns true if the endpoint may get the packet. */
 __noinline int cleared(struct __sk_buff *skb, __u32 flags, __be32 addr)
 {
-	struct iphdr *ip = ipv4(skb);
+	struct header h;
 	__u32 from = skb->ingress_ifindex; /* 0: the host has sent it */
-	struct ends e;
+	union any_ends e;
 	__u8 yes = 1;
 
-	if (!ip)
+	if (!frame_header(skb, &h))
 		return false;
-	bool udp = from && ip->proto == IPPROTO_UDP && ends_of(skb, ip, &e);
+	bool udp = from && h.ip.proto == IPPROTO_UDP && ends_of(skb, &h, &e);
 	if (likely(skb->mark == MARK_CLEARED)) {
 		skb->mark = 0;
 		if (udp && !map_lookup(&cleared_flows, &e))
@@ -133,7 +180,7 @@ __noinline int cleared(struct __sk_buff *skb, __u32 flags, __be32 addr)
 	/* With a flowtable, only the first packets of a flow pass netfilter's hooks. */
 	if (udp)
 		return map_lookup(&cleared_flows, &e) != NULL;
-	return ip->proto == IPPROTO_TCP && !(ip->frag_off & htons(IP_MF | IP_OFFSET)) && !may_open(skb, ip);
+	return h.ip.proto == IPPROTO_TCP && !fragment(&h.ip) && !may_open(skb, &h);
 }
 
 #endif

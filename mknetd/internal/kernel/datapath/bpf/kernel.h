@@ -120,6 +120,7 @@ static __u64 (*ktime_get_coarse_ns)(void) = (void *)160;		/* Linux 5.11 */
 #define ETH_HLEN 14
 #define ETH_P_IP 0x0800
 #define ETH_P_ARP 0x0806
+#define ETH_P_IPV6 0x86dd
 #define ETH_P_8021Q 0x8100
 #define ETH_P_8021AD 0x88a8
 
@@ -146,11 +147,28 @@ struct iphdr {
 	__be32 daddr;
 };
 
+/* An address of either family. IPv4 is ::ffff:a.b.c.d. */
+struct address {
+	__be32 w[4];
+};
+
+struct ipv6_start {
+	__u8 version, flow[3]; /* the version is in the high 4 bits */
+	__be16 payload;
+	__u8 next, hops;
+};
+
+struct ipv6hdr {
+	struct ipv6_start start;
+	struct address saddr, daddr;
+};
+
 enum {
 	IPPROTO_ICMP = 1,
 	IPPROTO_TCP = 6,
 	IPPROTO_UDP = 17,
 	IPPROTO_DCCP = 33,
+	IPPROTO_ICMPV6 = 58,
 	IPPROTO_SCTP = 132,
 	IPPROTO_UDPLITE = 136,
 };

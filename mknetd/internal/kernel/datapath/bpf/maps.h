@@ -20,6 +20,7 @@
 enum endpoint_flag {
 	EP_STACK_ONLY = 1 << 0,	 /* all packets of the endpoint go through the host stack */
 	EP_PASS_OTHER = 1 << 1,	 /* let frames other than IPv4 and ARP pass */
+	EP_IPV6 = 1 << 2,	 /* it has an address in endpoints6 */
 	/* For guard.h. */
 	EP_GUARDED = 1 << 8,	 /* the table has the guard's chains */
 	EP_CHILD = 1 << 9,	 /* a child kernel */
@@ -49,6 +50,7 @@ struct {
 struct attachment {
 	__be32 addr;
 	__u8 name[16]; /* of the link; for the daemon */
+	struct address addr6; /* for the daemon; 0: none */
 };
 
 /* Index of a host link -> its endpoint. For packets without the endpoint's address. */
@@ -66,12 +68,12 @@ enum outcome {
 	REDIRECT,	/* redirected to a pod of this node by bpf_redirect */
 	STACK,		/* from the endpoint to the host stack */
 	DELIVERED,	/* from the host stack to the endpoint */
-	ARP,		/* ARP request, answered with the host's MAC address */
+	ARP,		/* ARP request or neighbour solicitation, answered with the host's MAC address */
 	OTHER,		/* neither IPv4 nor ARP, or with a VLAN tag; passed */
 	DROP_ADDRESS,	/* source address is not the endpoint's */
 	DROP_MAC,	/* source MAC address is not the endpoint's */
-	DROP_HEADER,	/* IPv4 header missing or malformed, to 127.0.0.0/8, or refused by settle.h */
-	DROP_OTHER,	/* neither IPv4 nor ARP */
+	DROP_HEADER,	/* IP header missing or malformed, to 127.0.0.0/8, or refused by settle.h */
+	DROP_OTHER,	/* neither ARP nor IP of the endpoint; IPv6 that no router forwards */
 	DROP_VLAN,	/* VLAN tag (802.1Q, 802.1ad) */
 	DROP_UNKNOWN,	/* the link has no endpoint; counted under 0.0.0.0 */
 	DROP_ACL,	/* the endpoint's NetworkACL denies it */
@@ -107,7 +109,8 @@ struct flow_key {
 	__be32 addr[2];
 	__be16 port[2]; /* ICMP: the query's identifier, twice; 0 without ports */
 	__u8 proto;
-	__u8 pad[3];
+	__u8 ipv6;
+	__u8 pad[2];
 };
 
 struct flow {

@@ -3,6 +3,8 @@ package bpf
 // Values and bits of a packet's mark, for rules. marks.h defines and explains them.
 const (
 	MarkFragment        = uint32(ProgramMarkMARK_FRAGMENT)
+	MarkFragment6       = uint32(ProgramMarkMARK_FRAGMENT6)
+	MarkFragment6Mask   = uint32(ProgramMarkMARK_FRAGMENT6MASK)
 	MarkCleared         = uint32(ProgramMarkMARK_CLEARED)
 	MarkResolver        = uint32(ProgramMarkMARK_RESOLVER)
 	MarkPortServed      = uint32(ProgramMarkMARK_PORT_SERVED)
@@ -12,3 +14,6 @@ const (
 	MarkMasquerade      = uint32(ProgramMarkMARK_MASQUERADE)
 	MarkMasqueradeMask  = uint32(ProgramMarkMARK_MASQUERADE_MASK)
 )
+
+// HeldNext are the bits of the next header that are inverted in a held IPv6 packet, see guard.h.
+const HeldNext = byte(ProgramHeldHELD_NEXT)

@@ -23,6 +23,9 @@ enum mark {
 	MARK_FRAGMENT = 0x6d6b0066,   /* the link to the chain "reassembled": charged to its sender */
 	MARK_CLEARED = 0x6d6b0063,    /* the chain "clear" to the link: our table has seen the packet */
 	MARK_RESOLVER = 0x6d6b0035,   /* the chain "dns-admit" to the resolver's sockets: redirected */
+	/* MARK_FRAGMENT for IPv6. Reassembly removes the identification, so the low bits have it. */
+	MARK_FRAGMENT6 = 0x6d660000,
+	MARK_FRAGMENT6_MASK = 0xffff0000,
 
 	/*
 	 * Bits, because other programs use the mark in the same hooks: kube-proxy 0x4000 and 0x8000,

@@ -11,7 +11,7 @@
 #ifndef MKNET_NAMES_MAPS_H
 #define MKNET_NAMES_MAPS_H
 
-#include "kernel.h"
+#include "family.h"
 
 enum names {
 	NAME_HASHES = 16,
@@ -79,17 +79,17 @@ static __inline_always void *held_lookup(void *holder, const void *key)
 	return map ? map_lookup(map, key) : NULL;
 }
 
-static __inline_always struct learned *learned_find(__u64 endpoint, __be32 address)
+static __inline_always struct learned *learned_find(__u64 endpoint, const struct address *a)
 {
-	struct learned_key k = {endpoint, {0, 0, 0xffff0000, address}};
+	struct learned_key k = {endpoint, {a->w[0], a->w[1], a->w[2], a->w[3]}};
 
 	return held_lookup(&learned_holder, &k);
 }
 
 /* learned_intact is false if the element was reused while you read it. Look it up again. */
-static __inline_always bool learned_intact(const volatile struct learned *l, __u64 endpoint, __be32 address)
+static __inline_always bool learned_intact(const volatile struct learned *l, __u64 endpoint, const struct address *a)
 {
-	return l->key.endpoint == endpoint && l->key.address[3] == address;
+	return l->key.endpoint == endpoint && same_address((const volatile void *)l->key.address, a);
 }
 
 static __inline_always struct name *name_find(__u64 endpoint, __u64 id)

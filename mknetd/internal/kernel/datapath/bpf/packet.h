@@ -2,36 +2,12 @@
 
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 
-/* Reads packets: the IPv4 header and the tuple of the flow. */
+/* Reads packets: the tuple of the flow, and what conntrack needs. */
 
 #ifndef MKNET_PACKET_H
 #define MKNET_PACKET_H
 
 #include "policy_maps.h"
-
-/*
- * ipv4 returns the IPv4 header, or NULL if it is missing or malformed. Helpers that
- * change the packet make the pointer invalid.
- */
-static __inline_always struct iphdr *ipv4(struct __sk_buff *skb)
-{
-	const __u32 need = ETH_HLEN + sizeof(struct iphdr);
-	void *data = (void *)(long)skb->data, *end = (void *)(long)skb->data_end;
-
-	if (unlikely(data + need > end)) {
-		/* The header of a non-linear packet may be in its fragments. */
-		if (skb_pull_data(skb, need))
-			return NULL;
-		data = (void *)(long)skb->data;
-		end = (void *)(long)skb->data_end;
-		if (data + need > end)
-			return NULL;
-	}
-	struct iphdr *ip = data + ETH_HLEN;
-	if (unlikely(ip->version != 4 || ip->ihl < 5))
-		return NULL;
-	return ip;
-}
 
 struct tuple {
 	__be32 saddr, daddr;
@@ -49,19 +25,6 @@ static __inline_always bool has_ports(__u8 proto)
 	return proto == IPPROTO_TCP || proto == IPPROTO_UDP || proto == IPPROTO_SCTP ||
 	       proto == IPPROTO_DCCP || proto == IPPROTO_UDPLITE;
 }
-
-/* ICMP types, RFC 792. */
-enum {
-	ICMP_ECHOREPLY = 0,
-	ICMP_DEST_UNREACH = 3,
-	ICMP_SOURCE_QUENCH = 4,
-	ICMP_REDIRECT = 5,
-	ICMP_ECHO = 8,
-	ICMP_TIME_EXCEEDED = 11,
-	ICMP_PARAMETERPROB = 12,
-	ICMP_TIMESTAMP = 13,
-	ICMP_TIMESTAMPREPLY = 14,
-};
 
 static __inline_always bool is_query(__u8 type)
 {
@@ -96,7 +59,7 @@ static __inline_always void transport(struct __sk_buff *skb, __u32 offset, struc
 	} else if (t->proto == IPPROTO_ICMP) {
 		if (skb_load_bytes(skb, offset, h, 8))
 			return;
-		__u8 type = *(__u8 *)h;
+		__u8 type = icmp_type(*(__u8 *)h);
 		if (is_query(type))
 			t->sport = t->dport = h[2];
 		t->begins = type == ICMP_ECHO || type == ICMP_TIMESTAMP;
@@ -108,53 +71,46 @@ static __inline_always void transport(struct __sk_buff *skb, __u32 offset, struc
 	t->ports = true;
 }
 
-/* parse fills t. It may change the packet, so ip is invalid afterwards. */
-static __inline_always void parse(struct __sk_buff *skb, struct iphdr *ip, struct tuple *t)
+/* parse fills t from a frame between two endpoints. It makes pointers into the packet invalid. */
+static __inline_always void parse(struct __sk_buff *skb, __be32 saddr, __be32 daddr, struct tuple *t)
 {
-	__u16 frag = ntohs(ip->frag_off);
-	__u32 ip_len = ip->ihl * 4;
+	struct header h;
 
-	*t = (struct tuple){
-		.saddr = ip->saddr,
-		.daddr = ip->daddr,
-		.proto = ip->proto,
-		.fragment = frag & (IP_MF | IP_OFFSET),
-		.header = ip_len,
-	};
-	if (!(frag & IP_OFFSET))
-		transport(skb, ETH_HLEN + ip_len, t);
+	*t = (struct tuple){.saddr = saddr, .daddr = daddr};
+	if (!frame_header(skb, &h))
+		return;
+	t->proto = h.ip.proto;
+	t->fragment = fragment(&h.ip);
+	t->header = h.length;
+	if (!(h.ip.frag_off & htons(IP_OFFSET)))
+		transport(skb, ETH_HLEN + h.length, t);
 }
 
-/*
- * honest returns true if an ICMP error quotes a packet to its sender, as it should. It is a
- * function of its own to save stack.
- */
-__noinline int honest(struct __sk_buff *skb, __u32 quoted_at)
-{
-	__be32 sender, receiver;
+/* Bytes of the longest header that we read in an ICMP error. */
+#define MAX_QUOTED 60
 
-	return !skb_load_bytes(skb, ETH_HLEN + 12, &sender, 4) &&
-	       !skb_load_bytes(skb, quoted_at + 16, &receiver, 4) && sender == receiver;
+/* quoted_header reads the header at an offset in an ICMP error. Its transport header must follow. */
+static __inline_always bool quoted_header(struct __sk_buff *skb, __u32 at, struct header *h)
+{
+	return keyed_header(skb, at, h) && h->length <= MAX_QUOTED && !(h->ip.frag_off & htons(IP_OFFSET));
 }
 
 /*
  * quoted fills q from the packet inside the ICMP error t (RFC 792: its IP header and at
- * least 8 bytes). It returns false if the packet is unreadable.
+ * least 8 bytes). It returns false if the packet is unreadable, or did not go to the error's sender.
  */
-static __inline_always bool quoted(struct __sk_buff *skb, const struct tuple *t, struct tuple *q)
+static __noinline bool quoted(struct __sk_buff *skb, const struct tuple *t, struct tuple *q)
 {
-	struct iphdr in;
+	struct header in;
 	__u32 offset = ETH_HLEN + t->header + 8;
 	__be16 h[4];
 
-	if (skb_load_bytes(skb, offset, &in, sizeof(in)) || in.version != 4 || in.ihl < 5)
+	if (!quoted_header(skb, offset, &in) || in.ip.daddr != t->saddr)
 		return false;
-	*q = (struct tuple){.saddr = in.saddr, .daddr = in.daddr, .proto = in.proto};
-	if (ntohs(in.frag_off) & IP_OFFSET)
-		return false;
+	*q = (struct tuple){.saddr = in.ip.saddr, .daddr = in.ip.daddr, .proto = in.ip.proto};
 	if (!has_ports(q->proto) && q->proto != IPPROTO_ICMP)
 		return true;
-	if (skb_load_bytes(skb, offset + in.ihl * 4, h, sizeof(h)))
+	if (skb_load_bytes(skb, offset + in.length, h, sizeof(h)))
 		return false;
 	if (q->proto == IPPROTO_ICMP) {
 		q->sport = q->dport = h[2];
@@ -218,35 +174,42 @@ static __inline_always __u32 transport_bytes(__u8 proto)
 	return 0;
 }
 
+/* load_peer sets the peer of k from the IPv6 header at an offset. */
+static __inline_always bool load_peer(struct __sk_buff *skb, __u32 at, __u32 hook, struct flow_id *k)
+{
+	return !ipv6 || !skb_load_bytes(skb, at + (hook == EGRESS ? DESTINATION_AT : SOURCE_AT), &k->peer, sizeof(k->peer));
+}
+
 /*
  * read_packet fills k (without the hook) and s. It returns 0, or a reason if the packet
  * is unreadable. Lengths come from the IP header, because a frame may have padding.
  */
-__noinline int read_packet(struct __sk_buff *skb, __u32 dir, struct ct_key *k, struct segment *s)
+__noinline int read_packet(struct __sk_buff *skb, __u32 dir, struct flow_id *k, struct segment *s)
 {
-	struct iphdr ip;
+	struct header h;
+	struct iphdr *ip = &h.ip;
 	union {
 		__u8 b[16];
 		__be16 h[8];
 		__be32 w[4];
 	} t;
 
-	if (!k || !s || skb_load_bytes(skb, ip_at(dir), &ip, sizeof(ip)) || ip.version != 4 || ip.ihl < 5)
+	if (!k || !s || !keyed_header(skb, ip_at(dir), &h) || !load_peer(skb, ip_at(dir), way(dir), k))
 		return PARSE_DROP;
-	__u16 frag = ntohs(ip.frag_off);
-	__u32 header = ip.ihl * 4, total = ntohs(ip.tot_len), need = transport_bytes(ip.proto);
+	__u16 frag = ntohs(ip->frag_off);
+	__u32 header = h.length, total = ntohs(ip->tot_len), need = transport_bytes(ip->proto);
 	if (!total) /* longer than 64 KiB: BIG TCP */
 		total = skb->len - ip_at(dir);
-	k->saddr = ip.saddr;
-	k->daddr = ip.daddr;
-	k->proto = ip.proto;
+	k->saddr = ip->saddr;
+	k->daddr = ip->daddr;
+	k->proto = ip->proto;
 	s->scale = NO_SCALE;
 	s->at = ip_at(dir) + header;
 	if (!need)
 		return 0;
 	struct frag_key fk;
 	if (unlikely(frag & IP_OFFSET)) {
-		__u32 datagram = frag_place(&ip, &fk);
+		__u32 datagram = frag_place(ip, &fk);
 		struct frag *f = map_lookup(&policy_fragments, &fk);
 		if (!f || f->datagram != datagram || (long long)(ktime_get_coarse_ns() - f->seen) > (long long)(5 * SECOND))
 			return NO_FRAGMENT;
@@ -256,7 +219,8 @@ __noinline int read_packet(struct __sk_buff *skb, __u32 dir, struct ct_key *k, s
 	}
 	if (total < header + need || skb_load_bytes(skb, s->at, &t, need == 8 || need == 12 ? 8 : 16))
 		return PARSE_DROP;
-	if (ip.proto == IPPROTO_ICMP) {
+	if (ip->proto == IPPROTO_ICMP) {
+		t.b[0] = icmp_type(t.b[0]);
 		if (is_query(t.b[0])) {
 			k->sport = k->dport = t.h[2];
 			s->request = t.b[0] == ICMP_ECHO || t.b[0] == ICMP_TIMESTAMP;
@@ -266,7 +230,7 @@ __noinline int read_packet(struct __sk_buff *skb, __u32 dir, struct ct_key *k, s
 		k->sport = t.h[0];
 		k->dport = t.h[1];
 	}
-	if (ip.proto == IPPROTO_TCP) {
+	if (ip->proto == IPPROTO_TCP) {
 		__u32 bytes = t.b[12] >> 4 << 2;
 		if (bytes < 20 || total < header + bytes)
 			return PARSE_DROP;
@@ -279,7 +243,7 @@ __noinline int read_packet(struct __sk_buff *skb, __u32 dir, struct ct_key *k, s
 			s->scale = window_scale(skb, s->at + 20, s->at + bytes);
 	}
 	if (unlikely(frag & IP_MF)) {
-		__u32 datagram = frag_place(&ip, &fk);
+		__u32 datagram = frag_place(ip, &fk);
 		struct frag f = {.sport = k->sport, .dport = k->dport, .datagram = datagram, .seen = ktime_get_coarse_ns()};
 		map_update(&policy_fragments, &fk, &f, BPF_ANY);
 	}

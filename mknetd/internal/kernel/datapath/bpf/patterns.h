@@ -82,7 +82,7 @@ static __noinline struct name *name_of(__u64 endpoint, __u64 id)
 	return name_find(endpoint, id);
 }
 
-static __noinline struct learned *names_of(__u64 endpoint, __be32 address)
+static __noinline struct learned *names_of(__u64 endpoint, const struct address *address)
 {
 	return learned_find(endpoint, address);
 }
@@ -119,7 +119,7 @@ __noinline int look_names(struct question *q, __u32 table, int first)
 		if (r < first)
 			first = r;
 	}
-	struct learned *l = names_of(endpoint, q->peer);
+	struct learned *l = names_of(endpoint, &q->address);
 	if (!l)
 		return first;
 	/* Of names with the same rule, the last one is the newest: a program has probably meant it. */
@@ -136,7 +136,7 @@ __noinline int look_names(struct question *q, __u32 table, int first)
 		if (r < first)
 			first = r;
 	}
-	return learned_intact(l, endpoint, q->peer) ? first : REUSED;
+	return learned_intact(l, endpoint, &q->address) ? first : REUSED;
 }
 
 #endif

@@ -72,6 +72,27 @@ static __inline_always __u32 class_of(__be32 peer)
 	return UNKNOWN_CLASS; /* the kernel has reused the element twice */
 }
 
+/* class_of6 is like class_of. */
+static __noinline __u32 class_of6(const struct address *peer)
+{
+	for (int i = 0; i < 2; i++) {
+		struct identity6 *id = map_lookup(&policy_identity6, peer);
+		if (!id)
+			return 0;
+		__u32 class = once(id->class);
+		if (likely(same_address(&id->address, peer) && once(id->class) == class))
+			return class;
+	}
+	return UNKNOWN_CLASS;
+}
+
+static __inline_always __u32 peer_class(const struct flow_id *k)
+{
+	__be32 peer = peer_of(k);
+
+	return ipv6 && !peer ? class_of6(&k->peer) : class_of(peer);
+}
+
 /* tell sends a reason to the trace, if a trace wants this packet. */
 static __inline_always void tell(__u32 why, __be32 self, __u32 dir)
 {
@@ -141,16 +162,32 @@ __noinline int layers(struct question *q, __u32 dir)
 	return -NO_TABLE;
 }
 
-/* Not inlined, to save stack. Linux 6.1 lets no function return a pointer to the stack. */
-static __noinline void set_question(struct question *q, __be32 peer, __u32 key, __u64 kept)
+/* Rules know ports only for these protocols. */
+static __inline_always bool judged_by_port(__u8 proto)
 {
-	*q = (struct question){.self = q->self, .peer = peer, .key = key, .class = class_of(peer), .kept = kept};
+	return proto == IPPROTO_TCP || proto == IPPROTO_UDP || proto == IPPROTO_SCTP;
 }
 
-/* about makes q a question about this peer and port. */
-static __inline_always struct question *about(struct question *q, __be32 peer, __u32 key, __u64 kept)
+static __inline_always __u32 rules_key(const struct flow_id *k, bool reply)
 {
-	set_question(q, peer, key, kept);
+	__be16 port = reply ? k->sport : k->dport;
+
+	return (__u32)k->proto << 16 | (judged_by_port(k->proto) ? ntohs(port) : 0);
+}
+
+/* Not inlined, to save stack. Linux 6.1 lets no function return a pointer to the stack. */
+static __noinline void set_question(struct question *q, const struct flow_id *k, bool reply, __u64 kept)
+{
+	*q = (struct question){.self = q->self, .peer = peer_of(k), .address = k->peer, .key = rules_key(k, reply), .kept = kept};
+	if (!ipv6)
+		q->address = mapped(q->peer);
+	q->class = peer_class(k);
+}
+
+/* about makes q a question about the flow k. reply: the other direction began the flow. */
+static __inline_always struct question *about(struct question *q, const struct flow_id *k, bool reply, __u64 kept)
+{
+	set_question(q, k, reply, kept);
 	return q;
 }
 
@@ -160,34 +197,26 @@ static __inline_always struct question *about(struct question *q, __be32 peer, _
 volatile __be32 dns_pod = 0;
 
 /*
- * may_resolve returns an endpoint's flags for names, if its query to server may go to the
- * resolver. NetworkACLs and cluster policies must allow the query. They know a Service only
- * by its pods, but the redirect comes before the Service's DNAT.
+ * may_resolve returns an endpoint's flags for names, if its query may go to the resolver.
+ * NetworkACLs and cluster policies must allow the query. They know a Service only by its pods,
+ * but the redirect comes before the Service's DNAT.
  */
-__noinline int may_resolve(__be32 self, __be32 server, __u32 proto)
+__noinline int may_resolve(struct __sk_buff *skb, __be32 self, __u32 proto)
 {
+	struct flow_id k = {.dport = htons(DNS_PORT), .proto = proto, .hook = EGRESS};
 	struct question q = {.self = self};
 	struct attached a;
 
-	if (!point_read(self, &a) || !(a.flags & (POINT_NAMES | POINT_CLUSTER_NAMES)))
+	if (!point_read(self, &a) || !(a.flags & (POINT_NAMES | POINT_CLUSTER_NAMES)) || !load_peer(skb, 0, EGRESS, &k))
 		return 0;
-	if (layers(about(&q, server, proto << 16 | DNS_PORT, 0), EGRESS | RESOLVING) < 0 &&
-	    (!dns_pod || layers(about(&q, dns_pod, q.key, 0), EGRESS | RESOLVING) < 0))
-		return 0;
+	k.daddr = key_at(skb, DESTINATION_AT);
+	if (layers(about(&q, &k, false, 0), EGRESS | RESOLVING) < 0) {
+		k.daddr = dns_pod;
+		k.peer = mapped(k.daddr);
+		if (!k.daddr || layers(about(&q, &k, false, 0), EGRESS | RESOLVING) < 0)
+			return 0;
+	}
 	return a.flags & (POINT_NAMES | POINT_CLUSTER_NAMES);
-}
-
-/* Rules know ports only for these protocols. */
-static __inline_always bool judged_by_port(__u8 proto)
-{
-	return proto == IPPROTO_TCP || proto == IPPROTO_UDP || proto == IPPROTO_SCTP;
-}
-
-static __inline_always __u32 rules_key(const struct ct_key *k, bool reply)
-{
-	__be16 port = reply ? k->sport : k->dport;
-
-	return (__u32)k->proto << 16 | (judged_by_port(k->proto) ? ntohs(port) : 0);
 }
 
 /* from_node returns true if the node itself sends the packet to the endpoint. */
@@ -201,31 +230,49 @@ static __inline_always bool from_node(struct __sk_buff *skb, __u32 dir)
  * that packet at its other hook. It returns false if the packet is unreadable or not the
  * endpoint's, or if the error does not go to that packet's sender.
  */
-__noinline int quoted_key(struct __sk_buff *skb, __u32 offset, __be32 self, __u32 dir, struct ct_key *k)
+__noinline int quoted_key(struct __sk_buff *skb, __u32 offset, __be32 self, __u32 dir, struct flow_id *k)
 {
-	struct iphdr in;
+	struct header in;
 	__be16 h[4];
-	__be32 receiver;
 
-	if (!k || skb_load_bytes(skb, offset + 8, &in, sizeof(in)) || in.version != 4 || in.ihl < 5 ||
-	    ntohs(in.frag_off) & IP_OFFSET)
+	offset += 8;
+	if (!k || !quoted_header(skb, offset, &in) || (way(dir) == INGRESS ? in.ip.saddr : in.ip.daddr) != self ||
+	    !same_at(skb, ip_at(dir) + DESTINATION_AT, offset + SOURCE_AT))
 		return false;
-	if ((way(dir) == INGRESS ? in.saddr : in.daddr) != self)
-		return false;
-	if (skb_load_bytes(skb, ip_at(dir) + 16, &receiver, 4) || receiver != in.saddr)
-		return false;
-	*k = (struct ct_key){.saddr = in.saddr, .daddr = in.daddr, .proto = in.proto, .hook = EGRESS + INGRESS - way(dir)};
-	if (transport_bytes(in.proto)) {
-		if (skb_load_bytes(skb, offset + 8 + in.ihl * 4, h, sizeof(h)))
+	*k = (struct flow_id){.saddr = in.ip.saddr, .daddr = in.ip.daddr, .proto = in.ip.proto, .hook = EGRESS + INGRESS - way(dir)};
+	if (transport_bytes(k->proto)) {
+		if (skb_load_bytes(skb, offset + in.length, h, sizeof(h)))
 			return false;
-		if (in.proto != IPPROTO_ICMP) {
+		if (k->proto != IPPROTO_ICMP) {
 			k->sport = h[0];
 			k->dport = h[1];
-		} else if (is_query(*(__u8 *)h)) {
+		} else if (is_query(icmp_type(*(__u8 *)h))) {
 			k->sport = k->dport = h[2];
 		}
 	}
-	return true;
+	return load_peer(skb, offset, k->hook, k);
+}
+
+/* Results of about_quoted, beside a direction. */
+enum { UNRELATED = 0, ALWAYS_RELATED = EGRESS | INGRESS };
+
+/* about_quoted makes q a question about the flow inside an ICMP error, and returns the direction to ask. */
+static __noinline __u32 about_quoted(struct __sk_buff *skb, __u32 offset, struct question *q, __u32 dir, __u32 flags)
+{
+	struct flow_id k = {};
+
+	if (!quoted_key(skb, offset, q->self, dir, &k))
+		return UNRELATED;
+	if (flags & POINT_REJECT && from_node(skb, dir))
+		return ALWAYS_RELATED;
+	struct ct *c = ct_find(&k, ktime_get_coarse_ns());
+	if (!c && !from_node(skb, dir))
+		return UNRELATED;
+	if (c && c->flags & CT_PROBE && flags & POINT_PROBES)
+		return ALWAYS_RELATED;
+	bool reply = c && c->flags & CT_REPLY;
+	set_question(q, &k, reply, c ? c->spare : 0);
+	return reply ? way(dir) : k.hook;
 }
 
 /*
@@ -235,40 +282,28 @@ __noinline int quoted_key(struct __sk_buff *skb, __u32 offset, __be32 self, __u3
  */
 static __inline_always bool related(struct __sk_buff *skb, __u32 offset, struct question *q, __u32 dir, const struct attached *a)
 {
-	struct ct_key k = {};
+	__u32 began = about_quoted(skb, offset, q, dir, a->flags);
 
-	if (!quoted_key(skb, offset, q->self, dir, &k))
-		return false;
-	if (a->flags & POINT_REJECT && from_node(skb, dir))
-		return true;
-	struct ct *c = ct_find(&k, ktime_get_coarse_ns());
-	if (!c && !from_node(skb, dir))
-		return false;
-	if (c && c->flags & CT_PROBE && a->flags & POINT_PROBES)
-		return true;
-	bool reply = c && c->flags & CT_REPLY;
-	__be32 peer = way(dir) == INGRESS ? k.daddr : k.saddr;
-	return layers(about(q, peer, rules_key(&k, reply), c ? c->spare : 0), reply ? way(dir) : k.hook) > 0;
+	return began == ALWAYS_RELATED || (began != UNRELATED && layers(q, began) > 0);
 }
 
 /* is_current returns true if the incoming packet k has a flow c that today's rules have admitted. */
-static __noinline bool is_current(const struct ct *c, const struct ct_key *k, const struct attached *a)
+static __noinline bool is_current(const struct ct *c, const struct flow_id *k, const struct attached *a)
 {
-	return c && c->attach_epoch == attach_epoch(a, c->flags & CT_REPLY ? EGRESS : INGRESS) && c->peer_class == class_of(k->saddr);
+	return c && c->attach_epoch == attach_epoch(a, c->flags & CT_REPLY ? EGRESS : INGRESS) && c->peer_class == peer_class(k);
 }
 
 /* judge_known judges a packet of the known flow c. */
-static __inline_always int judge_known(const struct ct_key *k, struct ct *c, const struct segment *s, __u64 time, struct question *q, __u32 told, __be32 peer, const struct attached *a)
+static __inline_always int judge_known(const struct flow_id *k, struct ct *c, const struct segment *s, __u64 time, struct question *q, __u32 told, const struct attached *a)
 {
 	bool reply = c->flags & CT_REPLY;
 	__u32 dir = reply ? EGRESS + INGRESS - k->hook : k->hook;
-	__u32 attach = attach_epoch(a, dir), class = class_of(peer);
+	__u32 attach = attach_epoch(a, dir), class = peer_class(k);
 	int how = CT_HIT;
 
 	if (unlikely(c->attach_epoch != attach || c->peer_class != class)) {
-		struct ct_key r;
 		tell(CT_OLD, q->self, k->hook | told);
-		int verdict = layers(about(q, peer, rules_key(k, reply), c->spare), dir | told);
+		int verdict = layers(about(q, k, reply, c->spare), dir | told);
 
 		if (c->flags & CT_PROBE && a->flags & POINT_PROBES)
 			verdict = PROBE;
@@ -283,8 +318,7 @@ static __inline_always int judge_known(const struct ct_key *k, struct ct *c, con
 			record_flow(k, s, q, dir | RECORD_REVOKED, verdict);
 			return verdict;
 		}
-		ct_reverse(k, &r);
-		struct ct *o = ct_other(c, &r);
+		struct ct *o = ct_opposite(c, k);
 		if (o) {
 			o->attach_epoch = attach;
 			o->peer_class = q->class;
@@ -307,7 +341,7 @@ static __inline_always int judge_known(const struct ct_key *k, struct ct *c, con
 
 static __inline_always int judge_packet(struct __sk_buff *skb, struct question *q, __u32 dir, const struct attached *a)
 {
-	struct ct_key k = {};
+	struct flow_id k = {};
 	struct segment s = {};
 	int unreadable = read_packet(skb, dir, &k, &s);
 
@@ -318,13 +352,12 @@ static __inline_always int judge_packet(struct __sk_buff *skb, struct question *
 		return BY_STACK; /* for the redirect to the resolver */
 	if (unlikely(s.error) && related(skb, s.at, q, dir, a))
 		return RELATED;
-	__be32 peer = way(dir) == EGRESS ? k.daddr : k.saddr;
 	/*
 	 * An ICMP error has no entry of its own, and neither has traffic of other addresses
 	 * behind the link.
 	 */
 	if (unlikely(s.error || (way(dir) == EGRESS ? k.saddr : k.daddr) != q->self))
-		return layers(about(q, peer, rules_key(&k, false), 0), dir);
+		return layers(about(q, &k, false, 0), dir);
 
 	__u64 time = ktime_get_coarse_ns();
 	struct ct *c = ct_find(&k, time);
@@ -332,7 +365,7 @@ static __inline_always int judge_packet(struct __sk_buff *skb, struct question *
 	if (unlikely(s.flags & TCP_RST) && a->flags & POINT_REJECT && from_node(skb, dir) && !is_current(c, &k, a))
 		return RELATED;
 	if (likely(c && !ct_begins(c, &s)))
-		return judge_known(&k, c, &s, time, q, dir & TOLD, peer, a);
+		return judge_known(&k, c, &s, time, q, dir & TOLD, a);
 
 	/*
 	 * Read epoch and class before the tables: if the rules change now, the entry is too
@@ -341,9 +374,9 @@ static __inline_always int judge_packet(struct __sk_buff *skb, struct question *
 	struct admission how = {.epoch = attach_epoch(a, dir), .own = from_node(skb, dir)};
 	tell(CT_MISS, q->self, dir);
 	/* The host's firewall rejects a first packet with a RST; see related. */
-	if (unlikely(how.own && s.flags & TCP_RST) && layers(about(q, peer, rules_key(&k, true), 0), EGRESS) > 0)
+	if (unlikely(how.own && s.flags & TCP_RST) && layers(about(q, &k, true, 0), EGRESS) > 0)
 		return RELATED;
-	int verdict = layers(about(q, peer, rules_key(&k, false), 0), dir);
+	int verdict = layers(about(q, &k, false, 0), dir);
 	how.probe = verdict < 0 && how.own && a->flags & POINT_PROBES;
 	if (how.probe)
 		verdict = PROBE;
@@ -379,7 +412,7 @@ static __inline_always __u32 *rejecting(void)
 }
 
 /*
- * judge returns the reason why an IPv4 packet passes, or the negative reason why it is
+ * judge returns the reason why a packet passes, or the negative reason why it is
  * dropped. dir is EGRESS or INGRESS, with the flags TOLD, IN_HOST and DIRECT.
  */
 __noinline int judge(struct __sk_buff *skb, __be32 self, __u32 dir)
@@ -409,7 +442,7 @@ __noinline int judge(struct __sk_buff *skb, __be32 self, __u32 dir)
 	return verdict;
 }
 
-/* judge_frame judges frames that are neither ARP nor untagged IPv4. */
+/* judge_frame judges frames that are neither ARP nor untagged IP of the endpoint's families. */
 __noinline int judge_frame(__be32 self, __u32 dir)
 {
 	struct attached a;

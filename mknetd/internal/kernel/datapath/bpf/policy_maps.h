@@ -10,7 +10,7 @@
 #ifndef MKNET_POLICY_MAPS_H
 #define MKNET_POLICY_MAPS_H
 
-#include "kernel.h"
+#include "family.h"
 
 /* Directions, as in the key of conntrack and in a point's flags. */
 enum {
@@ -77,6 +77,20 @@ struct {
 	__type(value, struct identity);
 } policy_identity SEC(".maps");
 
+/* The same for IPv6. Endpoints of this node need no entry: they have the class of their key. */
+struct identity6 {
+	struct address address;
+	__u32 class;
+};
+
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, 262144);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, struct address);
+	__type(value, struct identity6);
+} policy_identity6 SEC(".maps");
+
 /* Verdict of a rule, or of a table if no rule matches. */
 enum {
 	DENY = 0,
@@ -141,7 +155,9 @@ TABLES(policy_large, large_table, 16384)
 
 /* A question to the rules of one endpoint. */
 struct question {
-	__be32 self, peer;
+	__be32 self;
+	__be32 peer; /* as key_at gives it */
+	struct address address; /* of the peer */
 	__u32 key;   /* protocol << 16 | port */
 	__u32 class; /* of the peer */
 	__u64 kept;  /* the name that a known flow was admitted with */
@@ -150,6 +166,9 @@ struct question {
 	__u32 legend;
 	__u32 rule; /* in the last tier that was asked, or NO_RULE */
 };
+
+/* asks_ipv6 is true if the peer's address is one of IPv6. may_resolve asks about IPv4 in both loads. */
+#define asks_ipv6(q) (ipv6 && (!(q)->peer || (q)->address.w[0]))
 
 /* A flow, as the packets of one direction show it at one hook. */
 struct ct_key {
@@ -160,6 +179,22 @@ struct ct_key {
 	__u16 scope;
 	__u32 zero;
 };
+
+/*
+ * A ct_key, followed by the peer's whole IPv6 address. saddr and daddr are as key_at gives them.
+ * The maps of the IPv6 load have this longer key, and those of IPv4 read only its start.
+ */
+struct flow_id {
+	__be32 saddr, daddr;
+	__be16 sport, dport;
+	__u8 proto;
+	__u8 hook;
+	__u16 scope;
+	__u32 zero;
+	struct address peer; /* IPv4: 0 */
+};
+
+#define peer_of(k) ((k)->hook == EGRESS ? (k)->daddr : (k)->saddr)
 
 enum ct_state {
 	CT_NEW = 1,
@@ -262,7 +297,7 @@ static __inline_always __u32 frag_place(const struct iphdr *ip, struct frag_key 
 {
 	__u32 datagram = ip->daddr ^ (__u32)ip->id << 16 ^ ip->proto;
 
-	*k = (struct frag_key){.saddr = ip->saddr, .place = datagram * 0x9e3779b1 >> 24};
+	*k = (struct frag_key){.saddr = ip->saddr, .place = datagram * 0x9e3779b1 >> 24 | ipv6 << 8};
 	return datagram;
 }
 

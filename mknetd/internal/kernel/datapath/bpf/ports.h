@@ -18,29 +18,49 @@
 
 #define CURRENT_NETNS (-1L)
 
-static void *(*sk_lookup_tcp)(void *ctx, struct ends *e, __u32 size, __u64 netns, __u64 flags) = (void *)84;
-static void *(*sk_lookup_udp)(void *ctx, struct ends *e, __u32 size, __u64 netns, __u64 flags) = (void *)85;
+static void *(*sk_lookup_tcp)(void *ctx, union any_ends *e, __u32 size, __u64 netns, __u64 flags) = (void *)84;
+static void *(*sk_lookup_udp)(void *ctx, union any_ends *e, __u32 size, __u64 netns, __u64 flags) = (void *)85;
 static long (*sk_release)(void *socket) = (void *)86;
+
+/* reply_to sets reply to the ends of the replies to e, after NAT. It returns their size, or 0. */
+static __inline_always __u32 reply_to(const union any_ends *e, union any_ends *reply)
+{
+	__u32 only = 0;
+
+	if (ipv6) {
+		struct address *egress = map_lookup(&host6, &only);
+		if (!egress)
+			return 0;
+		reply->six = (struct ends6){e->six.daddr, *egress, e->six.dport, e->six.sport};
+		return sizeof(reply->six);
+	}
+	struct host *h = this_host();
+	if (!h)
+		return 0;
+	reply->four = (struct ends){e->four.daddr, h->egress, e->four.dport, e->four.sport};
+	return sizeof(reply->four);
+}
 
 /* note_served_port notes if a socket of the host would lose packets to the packet's flow. */
 __noinline int note_served_port(struct __sk_buff *skb)
 {
-	struct iphdr *ip = ipv4(skb);
-	struct host *h = this_host();
-	struct ends e;
+	struct header h;
+	union any_ends e, reply;
 
-	if (!ip || !h)
+	if (!frame_header(skb, &h))
 		return 0;
-	bool udp = ip->proto == IPPROTO_UDP;
-	if (!(udp || ip->proto == IPPROTO_TCP) || !ends_of(skb, ip, &e))
+	bool udp = h.ip.proto == IPPROTO_UDP;
+	if (!(udp || h.ip.proto == IPPROTO_TCP) || !ends_of(skb, &h, &e))
 		return 0;
-	struct ends reply = {e.daddr, h->egress, e.dport, e.sport};
+	__u32 size = reply_to(&e, &reply);
+	if (!size)
+		return 0;
 	void *socket;
 	if (udp) {
-		socket = sk_lookup_udp(skb, &reply, sizeof(reply), CURRENT_NETNS, 0);
+		socket = sk_lookup_udp(skb, &reply, size, CURRENT_NETNS, 0);
 		opaque(socket); /* or clang joins both calls into an indirect one */
 	} else {
-		socket = sk_lookup_tcp(skb, &reply, sizeof(reply), CURRENT_NETNS, 0);
+		socket = sk_lookup_tcp(skb, &reply, size, CURRENT_NETNS, 0);
 	}
 	if (socket) {
 		sk_release(socket);

@@ -13,10 +13,16 @@ import (
 	"github.com/cilium/ebpf"
 )
 
+type ProgramAddress struct {
+	_ structs.HostLayout
+	W [4]uint32
+}
+
 type ProgramAttachment struct {
-	_    structs.HostLayout
-	Addr uint32
-	Name [16]uint8
+	_     structs.HostLayout
+	Addr  uint32
+	Name  [16]uint8
+	Addr6 ProgramAddress
 }
 
 type ProgramCounters struct {
@@ -99,6 +105,7 @@ type ProgramEndpointFlag uint32
 const (
 	ProgramEndpointFlagEP_STACK_ONLY ProgramEndpointFlag = 1
 	ProgramEndpointFlagEP_PASS_OTHER ProgramEndpointFlag = 2
+	ProgramEndpointFlagEP_IPV6       ProgramEndpointFlag = 4
 	ProgramEndpointFlagEP_GUARDED    ProgramEndpointFlag = 256
 	ProgramEndpointFlagEP_CHILD      ProgramEndpointFlag = 512
 	ProgramEndpointFlagEP_NO_HOST    ProgramEndpointFlag = 1024
@@ -120,12 +127,26 @@ type ProgramFlow struct {
 	Spare uint64
 }
 
+type ProgramFlowId struct {
+	_     structs.HostLayout
+	Saddr uint32
+	Daddr uint32
+	Sport uint16
+	Dport uint16
+	Proto uint8
+	Hook  uint8
+	Scope uint16
+	Zero  uint32
+	Peer  ProgramAddress
+}
+
 type ProgramFlowKey struct {
 	_     structs.HostLayout
 	Addr  [2]uint32
 	Port  [2]uint16
 	Proto uint8
-	Pad   [3]uint8
+	Ipv6  uint8
+	Pad   [2]uint8
 }
 
 type ProgramFrag struct {
@@ -155,6 +176,12 @@ const (
 	ProgramFragmentsLARGEST_DATAGRAM ProgramFragments = 131072
 )
 
+type ProgramHeld uint32
+
+const (
+	ProgramHeldHELD_NEXT ProgramHeld = 192
+)
+
 type ProgramHop uint32
 
 const (
@@ -174,6 +201,12 @@ type ProgramHost struct {
 type ProgramIdentity struct {
 	_       structs.HostLayout
 	Address uint32
+	Class   uint32
+}
+
+type ProgramIdentity6 struct {
+	_       structs.HostLayout
+	Address ProgramAddress
 	Class   uint32
 }
 
@@ -210,6 +243,8 @@ const (
 	ProgramMarkMARK_FRAGMENT         ProgramMark = 1835728998
 	ProgramMarkMARK_CLEARED          ProgramMark = 1835728995
 	ProgramMarkMARK_RESOLVER         ProgramMark = 1835728949
+	ProgramMarkMARK_FRAGMENT6        ProgramMark = 1835401216
+	ProgramMarkMARK_FRAGMENT6MASK    ProgramMark = 4294901760
 	ProgramMarkMARK_PORT_SERVED      ProgramMark = 16
 	ProgramMarkMARK_RECEIVER_CHECKED ProgramMark = 256
 	ProgramMarkMARK_TUNNEL           ProgramMark = 512
@@ -377,21 +412,23 @@ type ProgramTraceEvent struct {
 }
 
 type ProgramTracePacket struct {
-	_        structs.HostLayout
-	Began    uint64
-	Lost     uint64
-	Sessions uint16
-	Replies  uint16
-	Hook     uint32
-	Key      ProgramCtKey
-	_        [4]byte
+	_           structs.HostLayout
+	Began       uint64
+	Lost        uint64
+	Sessions    uint16
+	Replies     uint16
+	Hook        uint32
+	Key         ProgramFlowId
+	Source      ProgramAddress
+	Destination ProgramAddress
+	_           [4]byte
 }
 
 type ProgramTraceSession struct {
 	_     structs.HostLayout
 	Until uint64
-	From  uint32
-	To    uint32
+	From  ProgramAddress
+	To    ProgramAddress
 	Port  uint16
 	Proto uint16
 	Zero  uint32
@@ -407,70 +444,80 @@ const (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	ProgramMapAttachments       = "attachments"
-	ProgramMapClearedFlows      = "cleared_flows"
-	ProgramMapCounts            = "counts"
-	ProgramMapDelivered         = "delivered"
-	ProgramMapEndpoints         = "endpoints"
-	ProgramMapFlows             = "flows"
-	ProgramMapFragmentDatagrams = "fragment_datagrams"
-	ProgramMapFragmentShares    = "fragment_shares"
-	ProgramMapHost              = "host"
-	ProgramMapHostBroadcasts    = "host_broadcasts"
-	ProgramMapHostPrograms      = "host_programs"
-	ProgramMapLearnedHolder     = "learned_holder"
-	ProgramMapNamesHolder       = "names_holder"
-	ProgramMapNamesServers      = "names_servers"
-	ProgramMapPolicyConntrack   = "policy_conntrack"
-	ProgramMapPolicyFragments   = "policy_fragments"
-	ProgramMapPolicyIdentity    = "policy_identity"
-	ProgramMapPolicyLarge       = "policy_large"
-	ProgramMapPolicyMedium      = "policy_medium"
-	ProgramMapPolicyOverflow    = "policy_overflow"
-	ProgramMapPolicyPoints      = "policy_points"
-	ProgramMapPolicyReasons     = "policy_reasons"
-	ProgramMapPolicyRejecting   = "policy_rejecting"
-	ProgramMapPolicyShares      = "policy_shares"
-	ProgramMapPolicySmall       = "policy_small"
-	ProgramMapPrograms          = "programs"
-	ProgramMapQueryPaces        = "query_paces"
-	ProgramMapRingHolder        = "ring_holder"
-	ProgramMapSeenHolder        = "seen_holder"
-	ProgramMapShareHolder       = "share_holder"
-	ProgramMapTraceEvents       = "trace_events"
-	ProgramMapTracePackets      = "trace_packets"
-	ProgramMapTraceSessions     = "trace_sessions"
-	ProgramMapTraceUntil        = "trace_until"
-	ProgramProgFirstHop         = "first_hop"
-	ProgramProgForResolver      = "for_resolver"
-	ProgramProgFromChild        = "from_child"
-	ProgramProgFromChildStub    = "from_child_stub"
-	ProgramProgFromContainer    = "from_container"
-	ProgramProgFromPodStub      = "from_pod_stub"
-	ProgramProgHostEgress       = "host_egress"
-	ProgramProgHostEgressStub   = "host_egress_stub"
-	ProgramProgHostIngress      = "host_ingress"
-	ProgramProgHostIngressStub  = "host_ingress_stub"
-	ProgramProgListed           = "listed"
-	ProgramProgPortServed       = "port_served"
-	ProgramProgQueryTooSoon     = "query_too_soon"
-	ProgramProgReassembled      = "reassembled"
-	ProgramProgReassembledStub  = "reassembled_stub"
-	ProgramProgRefused          = "refused"
-	ProgramProgRejects          = "rejects"
-	ProgramProgRejectsStub      = "rejects_stub"
-	ProgramProgToChild          = "to_child"
-	ProgramProgToChildStub      = "to_child_stub"
-	ProgramProgToContainer      = "to_container"
-	ProgramProgToPodStub        = "to_pod_stub"
-	ProgramVarDnsPod            = "dns_pod"
-	ProgramVarExportedEnums     = "exported_enums"
-	ProgramVarFlowEntries       = "flow_entries"
-	ProgramVarFlowLimit         = "flow_limit"
-	ProgramVarFragmentMemory    = "fragment_memory"
-	ProgramVarQueryInterval     = "query_interval"
-	ProgramVarTcpIdle           = "tcp_idle"
-	ProgramVarUsePeer           = "use_peer"
+	ProgramMapAttachments        = "attachments"
+	ProgramMapClearedFlows       = "cleared_flows"
+	ProgramMapCounts             = "counts"
+	ProgramMapDelivered          = "delivered"
+	ProgramMapEndpoints          = "endpoints"
+	ProgramMapEndpoints6         = "endpoints6"
+	ProgramMapFamilyPrograms     = "family_programs"
+	ProgramMapFlows              = "flows"
+	ProgramMapFragmentDatagrams  = "fragment_datagrams"
+	ProgramMapFragmentShares     = "fragment_shares"
+	ProgramMapHost               = "host"
+	ProgramMapHost6              = "host6"
+	ProgramMapHostBroadcasts     = "host_broadcasts"
+	ProgramMapHostPrograms       = "host_programs"
+	ProgramMapLearnedHolder      = "learned_holder"
+	ProgramMapNamesHolder        = "names_holder"
+	ProgramMapNamesServers       = "names_servers"
+	ProgramMapPolicyConntrack    = "policy_conntrack"
+	ProgramMapPolicyFragments    = "policy_fragments"
+	ProgramMapPolicyIdentity     = "policy_identity"
+	ProgramMapPolicyIdentity6    = "policy_identity6"
+	ProgramMapPolicyLarge        = "policy_large"
+	ProgramMapPolicyMedium       = "policy_medium"
+	ProgramMapPolicyOverflow     = "policy_overflow"
+	ProgramMapPolicyPoints       = "policy_points"
+	ProgramMapPolicyReasons      = "policy_reasons"
+	ProgramMapPolicyRejecting    = "policy_rejecting"
+	ProgramMapPolicyShares       = "policy_shares"
+	ProgramMapPolicySmall        = "policy_small"
+	ProgramMapPrograms           = "programs"
+	ProgramMapQueryPaces         = "query_paces"
+	ProgramMapRingHolder         = "ring_holder"
+	ProgramMapSeenHolder         = "seen_holder"
+	ProgramMapShareHolder        = "share_holder"
+	ProgramMapTraceEvents        = "trace_events"
+	ProgramMapTracePackets       = "trace_packets"
+	ProgramMapTraceSessions      = "trace_sessions"
+	ProgramMapTraceUntil         = "trace_until"
+	ProgramProgFirstHop          = "first_hop"
+	ProgramProgForResolver       = "for_resolver"
+	ProgramProgFromChild         = "from_child"
+	ProgramProgFromChildByFamily = "from_child_by_family"
+	ProgramProgFromChildStub     = "from_child_stub"
+	ProgramProgFromContainer     = "from_container"
+	ProgramProgFromPodByFamily   = "from_pod_by_family"
+	ProgramProgFromPodStub       = "from_pod_stub"
+	ProgramProgHopByFamily       = "hop_by_family"
+	ProgramProgHostEgress        = "host_egress"
+	ProgramProgHostEgressStub    = "host_egress_stub"
+	ProgramProgHostIngress       = "host_ingress"
+	ProgramProgHostIngressStub   = "host_ingress_stub"
+	ProgramProgListed            = "listed"
+	ProgramProgPortServed        = "port_served"
+	ProgramProgQueryTooSoon      = "query_too_soon"
+	ProgramProgReassembled       = "reassembled"
+	ProgramProgReassembledStub   = "reassembled_stub"
+	ProgramProgRefused           = "refused"
+	ProgramProgRejects           = "rejects"
+	ProgramProgRejectsStub       = "rejects_stub"
+	ProgramProgToChild           = "to_child"
+	ProgramProgToChildByFamily   = "to_child_by_family"
+	ProgramProgToChildStub       = "to_child_stub"
+	ProgramProgToContainer       = "to_container"
+	ProgramProgToPodByFamily     = "to_pod_by_family"
+	ProgramProgToPodStub         = "to_pod_stub"
+	ProgramVarDnsPod             = "dns_pod"
+	ProgramVarExportedEnums      = "exported_enums"
+	ProgramVarFlowEntries        = "flow_entries"
+	ProgramVarFlowLimit          = "flow_limit"
+	ProgramVarFragmentMemory     = "fragment_memory"
+	ProgramVarIpv6               = "ipv6"
+	ProgramVarQueryInterval      = "query_interval"
+	ProgramVarTcpIdle            = "tcp_idle"
+	ProgramVarUsePeer            = "use_peer"
 )
 
 // LoadProgram returns the embedded CollectionSpec for Program.
@@ -515,28 +562,33 @@ type ProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type ProgramProgramSpecs struct {
-	FirstHop        *ebpf.ProgramSpec `ebpf:"first_hop"`
-	ForResolver     *ebpf.ProgramSpec `ebpf:"for_resolver"`
-	FromChild       *ebpf.ProgramSpec `ebpf:"from_child"`
-	FromChildStub   *ebpf.ProgramSpec `ebpf:"from_child_stub"`
-	FromContainer   *ebpf.ProgramSpec `ebpf:"from_container"`
-	FromPodStub     *ebpf.ProgramSpec `ebpf:"from_pod_stub"`
-	HostEgress      *ebpf.ProgramSpec `ebpf:"host_egress"`
-	HostEgressStub  *ebpf.ProgramSpec `ebpf:"host_egress_stub"`
-	HostIngress     *ebpf.ProgramSpec `ebpf:"host_ingress"`
-	HostIngressStub *ebpf.ProgramSpec `ebpf:"host_ingress_stub"`
-	Listed          *ebpf.ProgramSpec `ebpf:"listed"`
-	PortServed      *ebpf.ProgramSpec `ebpf:"port_served"`
-	QueryTooSoon    *ebpf.ProgramSpec `ebpf:"query_too_soon"`
-	Reassembled     *ebpf.ProgramSpec `ebpf:"reassembled"`
-	ReassembledStub *ebpf.ProgramSpec `ebpf:"reassembled_stub"`
-	Refused         *ebpf.ProgramSpec `ebpf:"refused"`
-	Rejects         *ebpf.ProgramSpec `ebpf:"rejects"`
-	RejectsStub     *ebpf.ProgramSpec `ebpf:"rejects_stub"`
-	ToChild         *ebpf.ProgramSpec `ebpf:"to_child"`
-	ToChildStub     *ebpf.ProgramSpec `ebpf:"to_child_stub"`
-	ToContainer     *ebpf.ProgramSpec `ebpf:"to_container"`
-	ToPodStub       *ebpf.ProgramSpec `ebpf:"to_pod_stub"`
+	FirstHop          *ebpf.ProgramSpec `ebpf:"first_hop"`
+	ForResolver       *ebpf.ProgramSpec `ebpf:"for_resolver"`
+	FromChild         *ebpf.ProgramSpec `ebpf:"from_child"`
+	FromChildByFamily *ebpf.ProgramSpec `ebpf:"from_child_by_family"`
+	FromChildStub     *ebpf.ProgramSpec `ebpf:"from_child_stub"`
+	FromContainer     *ebpf.ProgramSpec `ebpf:"from_container"`
+	FromPodByFamily   *ebpf.ProgramSpec `ebpf:"from_pod_by_family"`
+	FromPodStub       *ebpf.ProgramSpec `ebpf:"from_pod_stub"`
+	HopByFamily       *ebpf.ProgramSpec `ebpf:"hop_by_family"`
+	HostEgress        *ebpf.ProgramSpec `ebpf:"host_egress"`
+	HostEgressStub    *ebpf.ProgramSpec `ebpf:"host_egress_stub"`
+	HostIngress       *ebpf.ProgramSpec `ebpf:"host_ingress"`
+	HostIngressStub   *ebpf.ProgramSpec `ebpf:"host_ingress_stub"`
+	Listed            *ebpf.ProgramSpec `ebpf:"listed"`
+	PortServed        *ebpf.ProgramSpec `ebpf:"port_served"`
+	QueryTooSoon      *ebpf.ProgramSpec `ebpf:"query_too_soon"`
+	Reassembled       *ebpf.ProgramSpec `ebpf:"reassembled"`
+	ReassembledStub   *ebpf.ProgramSpec `ebpf:"reassembled_stub"`
+	Refused           *ebpf.ProgramSpec `ebpf:"refused"`
+	Rejects           *ebpf.ProgramSpec `ebpf:"rejects"`
+	RejectsStub       *ebpf.ProgramSpec `ebpf:"rejects_stub"`
+	ToChild           *ebpf.ProgramSpec `ebpf:"to_child"`
+	ToChildByFamily   *ebpf.ProgramSpec `ebpf:"to_child_by_family"`
+	ToChildStub       *ebpf.ProgramSpec `ebpf:"to_child_stub"`
+	ToContainer       *ebpf.ProgramSpec `ebpf:"to_container"`
+	ToPodByFamily     *ebpf.ProgramSpec `ebpf:"to_pod_by_family"`
+	ToPodStub         *ebpf.ProgramSpec `ebpf:"to_pod_stub"`
 }
 
 // ProgramMapSpecs contains maps before they are loaded into the kernel.
@@ -548,10 +600,13 @@ type ProgramMapSpecs struct {
 	Counts            *ebpf.MapSpec `ebpf:"counts"`
 	Delivered         *ebpf.MapSpec `ebpf:"delivered"`
 	Endpoints         *ebpf.MapSpec `ebpf:"endpoints"`
+	Endpoints6        *ebpf.MapSpec `ebpf:"endpoints6"`
+	FamilyPrograms    *ebpf.MapSpec `ebpf:"family_programs"`
 	Flows             *ebpf.MapSpec `ebpf:"flows"`
 	FragmentDatagrams *ebpf.MapSpec `ebpf:"fragment_datagrams"`
 	FragmentShares    *ebpf.MapSpec `ebpf:"fragment_shares"`
 	Host              *ebpf.MapSpec `ebpf:"host"`
+	Host6             *ebpf.MapSpec `ebpf:"host6"`
 	HostBroadcasts    *ebpf.MapSpec `ebpf:"host_broadcasts"`
 	HostPrograms      *ebpf.MapSpec `ebpf:"host_programs"`
 	LearnedHolder     *ebpf.MapSpec `ebpf:"learned_holder"`
@@ -560,6 +615,7 @@ type ProgramMapSpecs struct {
 	PolicyConntrack   *ebpf.MapSpec `ebpf:"policy_conntrack"`
 	PolicyFragments   *ebpf.MapSpec `ebpf:"policy_fragments"`
 	PolicyIdentity    *ebpf.MapSpec `ebpf:"policy_identity"`
+	PolicyIdentity6   *ebpf.MapSpec `ebpf:"policy_identity6"`
 	PolicyLarge       *ebpf.MapSpec `ebpf:"policy_large"`
 	PolicyMedium      *ebpf.MapSpec `ebpf:"policy_medium"`
 	PolicyOverflow    *ebpf.MapSpec `ebpf:"policy_overflow"`
@@ -588,6 +644,7 @@ type ProgramVariableSpecs struct {
 	FlowEntries    *ebpf.VariableSpec `ebpf:"flow_entries"`
 	FlowLimit      *ebpf.VariableSpec `ebpf:"flow_limit"`
 	FragmentMemory *ebpf.VariableSpec `ebpf:"fragment_memory"`
+	Ipv6           *ebpf.VariableSpec `ebpf:"ipv6"`
 	QueryInterval  *ebpf.VariableSpec `ebpf:"query_interval"`
 	TcpIdle        *ebpf.VariableSpec `ebpf:"tcp_idle"`
 	UsePeer        *ebpf.VariableSpec `ebpf:"use_peer"`
@@ -618,10 +675,13 @@ type ProgramMaps struct {
 	Counts            *ebpf.Map `ebpf:"counts"`
 	Delivered         *ebpf.Map `ebpf:"delivered"`
 	Endpoints         *ebpf.Map `ebpf:"endpoints"`
+	Endpoints6        *ebpf.Map `ebpf:"endpoints6"`
+	FamilyPrograms    *ebpf.Map `ebpf:"family_programs"`
 	Flows             *ebpf.Map `ebpf:"flows"`
 	FragmentDatagrams *ebpf.Map `ebpf:"fragment_datagrams"`
 	FragmentShares    *ebpf.Map `ebpf:"fragment_shares"`
 	Host              *ebpf.Map `ebpf:"host"`
+	Host6             *ebpf.Map `ebpf:"host6"`
 	HostBroadcasts    *ebpf.Map `ebpf:"host_broadcasts"`
 	HostPrograms      *ebpf.Map `ebpf:"host_programs"`
 	LearnedHolder     *ebpf.Map `ebpf:"learned_holder"`
@@ -630,6 +690,7 @@ type ProgramMaps struct {
 	PolicyConntrack   *ebpf.Map `ebpf:"policy_conntrack"`
 	PolicyFragments   *ebpf.Map `ebpf:"policy_fragments"`
 	PolicyIdentity    *ebpf.Map `ebpf:"policy_identity"`
+	PolicyIdentity6   *ebpf.Map `ebpf:"policy_identity6"`
 	PolicyLarge       *ebpf.Map `ebpf:"policy_large"`
 	PolicyMedium      *ebpf.Map `ebpf:"policy_medium"`
 	PolicyOverflow    *ebpf.Map `ebpf:"policy_overflow"`
@@ -656,10 +717,13 @@ func (m *ProgramMaps) Close() error {
 		m.Counts,
 		m.Delivered,
 		m.Endpoints,
+		m.Endpoints6,
+		m.FamilyPrograms,
 		m.Flows,
 		m.FragmentDatagrams,
 		m.FragmentShares,
 		m.Host,
+		m.Host6,
 		m.HostBroadcasts,
 		m.HostPrograms,
 		m.LearnedHolder,
@@ -668,6 +732,7 @@ func (m *ProgramMaps) Close() error {
 		m.PolicyConntrack,
 		m.PolicyFragments,
 		m.PolicyIdentity,
+		m.PolicyIdentity6,
 		m.PolicyLarge,
 		m.PolicyMedium,
 		m.PolicyOverflow,
@@ -697,6 +762,7 @@ type ProgramVariables struct {
 	FlowEntries    *ebpf.Variable `ebpf:"flow_entries"`
 	FlowLimit      *ebpf.Variable `ebpf:"flow_limit"`
 	FragmentMemory *ebpf.Variable `ebpf:"fragment_memory"`
+	Ipv6           *ebpf.Variable `ebpf:"ipv6"`
 	QueryInterval  *ebpf.Variable `ebpf:"query_interval"`
 	TcpIdle        *ebpf.Variable `ebpf:"tcp_idle"`
 	UsePeer        *ebpf.Variable `ebpf:"use_peer"`
@@ -706,28 +772,33 @@ type ProgramVariables struct {
 //
 // It can be passed to LoadProgramObjects or ebpf.CollectionSpec.LoadAndAssign.
 type ProgramPrograms struct {
-	FirstHop        *ebpf.Program `ebpf:"first_hop"`
-	ForResolver     *ebpf.Program `ebpf:"for_resolver"`
-	FromChild       *ebpf.Program `ebpf:"from_child"`
-	FromChildStub   *ebpf.Program `ebpf:"from_child_stub"`
-	FromContainer   *ebpf.Program `ebpf:"from_container"`
-	FromPodStub     *ebpf.Program `ebpf:"from_pod_stub"`
-	HostEgress      *ebpf.Program `ebpf:"host_egress"`
-	HostEgressStub  *ebpf.Program `ebpf:"host_egress_stub"`
-	HostIngress     *ebpf.Program `ebpf:"host_ingress"`
-	HostIngressStub *ebpf.Program `ebpf:"host_ingress_stub"`
-	Listed          *ebpf.Program `ebpf:"listed"`
-	PortServed      *ebpf.Program `ebpf:"port_served"`
-	QueryTooSoon    *ebpf.Program `ebpf:"query_too_soon"`
-	Reassembled     *ebpf.Program `ebpf:"reassembled"`
-	ReassembledStub *ebpf.Program `ebpf:"reassembled_stub"`
-	Refused         *ebpf.Program `ebpf:"refused"`
-	Rejects         *ebpf.Program `ebpf:"rejects"`
-	RejectsStub     *ebpf.Program `ebpf:"rejects_stub"`
-	ToChild         *ebpf.Program `ebpf:"to_child"`
-	ToChildStub     *ebpf.Program `ebpf:"to_child_stub"`
-	ToContainer     *ebpf.Program `ebpf:"to_container"`
-	ToPodStub       *ebpf.Program `ebpf:"to_pod_stub"`
+	FirstHop          *ebpf.Program `ebpf:"first_hop"`
+	ForResolver       *ebpf.Program `ebpf:"for_resolver"`
+	FromChild         *ebpf.Program `ebpf:"from_child"`
+	FromChildByFamily *ebpf.Program `ebpf:"from_child_by_family"`
+	FromChildStub     *ebpf.Program `ebpf:"from_child_stub"`
+	FromContainer     *ebpf.Program `ebpf:"from_container"`
+	FromPodByFamily   *ebpf.Program `ebpf:"from_pod_by_family"`
+	FromPodStub       *ebpf.Program `ebpf:"from_pod_stub"`
+	HopByFamily       *ebpf.Program `ebpf:"hop_by_family"`
+	HostEgress        *ebpf.Program `ebpf:"host_egress"`
+	HostEgressStub    *ebpf.Program `ebpf:"host_egress_stub"`
+	HostIngress       *ebpf.Program `ebpf:"host_ingress"`
+	HostIngressStub   *ebpf.Program `ebpf:"host_ingress_stub"`
+	Listed            *ebpf.Program `ebpf:"listed"`
+	PortServed        *ebpf.Program `ebpf:"port_served"`
+	QueryTooSoon      *ebpf.Program `ebpf:"query_too_soon"`
+	Reassembled       *ebpf.Program `ebpf:"reassembled"`
+	ReassembledStub   *ebpf.Program `ebpf:"reassembled_stub"`
+	Refused           *ebpf.Program `ebpf:"refused"`
+	Rejects           *ebpf.Program `ebpf:"rejects"`
+	RejectsStub       *ebpf.Program `ebpf:"rejects_stub"`
+	ToChild           *ebpf.Program `ebpf:"to_child"`
+	ToChildByFamily   *ebpf.Program `ebpf:"to_child_by_family"`
+	ToChildStub       *ebpf.Program `ebpf:"to_child_stub"`
+	ToContainer       *ebpf.Program `ebpf:"to_container"`
+	ToPodByFamily     *ebpf.Program `ebpf:"to_pod_by_family"`
+	ToPodStub         *ebpf.Program `ebpf:"to_pod_stub"`
 }
 
 func (p *ProgramPrograms) Close() error {
@@ -735,9 +806,12 @@ func (p *ProgramPrograms) Close() error {
 		p.FirstHop,
 		p.ForResolver,
 		p.FromChild,
+		p.FromChildByFamily,
 		p.FromChildStub,
 		p.FromContainer,
+		p.FromPodByFamily,
 		p.FromPodStub,
+		p.HopByFamily,
 		p.HostEgress,
 		p.HostEgressStub,
 		p.HostIngress,
@@ -751,8 +825,10 @@ func (p *ProgramPrograms) Close() error {
 		p.Rejects,
 		p.RejectsStub,
 		p.ToChild,
+		p.ToChildByFamily,
 		p.ToChildStub,
 		p.ToContainer,
+		p.ToPodByFamily,
 		p.ToPodStub,
 	)
 }

@@ -22,22 +22,28 @@ struct {
 	__type(value, __u8);
 } names_servers SEC(".maps");
 
+static __noinline bool to_server(struct __sk_buff *skb)
+{
+	struct address to;
+
+	return address_at(skb, DESTINATION_AT, &to) && map_lookup(&names_servers, &to);
+}
+
 /* for_resolver returns 1 if a packet from an endpoint to port 53 goes to the resolver. */
 SEC("socket")
 int for_resolver(struct __sk_buff *skb)
 {
-	struct server to = {{0, 0, 0xffff0000}};
 	__u32 ifindex = skb->ingress_ifindex;
 	struct attachment *a = map_lookup(&attachments, &ifindex);
-	__u8 proto;
+	struct header h;
 
-	if (!a || skb_load_bytes(skb, 9, &proto, 1) || skb_load_bytes(skb, 16, &to.address[3], 4))
+	if (!a || !header_at(skb, 0, &h))
 		return 0;
-	int names = may_resolve(a->addr, to.address[3], proto);
+	int names = may_resolve(skb, a->addr, h.ip.proto);
 	if (!names)
 		return 0;
 	/* A cluster policy may select the DNS pods too, and their own queries must not loop. */
-	return names & POINT_NAMES || map_lookup(&names_servers, &to);
+	return names & POINT_NAMES || to_server(skb);
 }
 
 /* Time between two queries of an endpoint, ns. The daemon sets it when it loads the programs. */
@@ -66,10 +72,10 @@ int query_too_soon(struct __sk_buff *skb)
 {
 	__u64 time = ktime_get_coarse_ns();
 	struct query_pace first = {.paid_until = time};
-	__be32 saddr;
 
-	if (!query_interval || skb_load_bytes(skb, 12, &saddr, 4))
+	if (!query_interval)
 		return 0;
+	__be32 saddr = key_at(skb, SOURCE_AT);
 	struct query_pace *p = map_lookup(&query_paces, &saddr);
 	if (!p) {
 		map_update(&query_paces, &saddr, &first, BPF_NOEXIST);

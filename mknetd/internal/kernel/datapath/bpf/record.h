@@ -163,14 +163,14 @@ static __inline_always void record_write(const struct record_key *k, __u32 what,
 	if (room) {
 		r->length = n->length;
 		__builtin_memcpy(r->text, __builtin_assume_aligned(n->text, 8), room);
-		struct learned *l = learned_find(k->endpoint, k->peer[3]);
+		struct learned *l = learned_find(k->endpoint, (const void *)k->peer);
 		if (l)
 			r->shared = l->name[1].id != 0;
 	}
 	ringbuf_submit(r, RB_NO_WAKEUP); /* the daemon reads in batches */
 }
 
-static __inline_always __u32 record_what(const struct ct_key *k, const struct segment *s, const struct question *q, __u32 dir, int verdict)
+static __inline_always __u32 record_what(const struct flow_id *k, const struct segment *s, const struct question *q, __u32 dir, int verdict)
 {
 	__u32 what = (verdict < 0 ? -verdict | RECORD_DENIED : verdict) | (__u32)q->rule << 16;
 
@@ -181,7 +181,7 @@ static __inline_always __u32 record_what(const struct ct_key *k, const struct se
 }
 
 /* record_new records a flow, unless it has its record. It is global, so that the verifier checks it once. */
-__noinline int record_new(const struct ct_key *flow, const struct segment *s, const struct question *q, __u32 dir, int verdict)
+__noinline int record_new(const struct flow_id *flow, const struct segment *s, const struct question *q, __u32 dir, int verdict)
 {
 	if (!flow)
 		return 0;
@@ -201,6 +201,8 @@ __noinline int record_new(const struct ct_key *flow, const struct segment *s, co
 		k.own_port = flow->dport;
 		k.peer_port = flow->sport;
 	}
+	if (ipv6)
+		__builtin_memcpy(k.peer, &flow->peer, sizeof(k.peer));
 	struct endpoint *ep = map_lookup(&endpoints, &self);
 	if (!ep)
 		return 0;
@@ -222,7 +224,7 @@ __noinline int record_new(const struct ct_key *flow, const struct segment *s, co
  * record_flow records the verdict on q. dir is the direction in which the flow began, with
  * RECORD_REVOKED if conntrack knows the flow.
  */
-static __inline_always void record_flow(const struct ct_key *k, const struct segment *s, const struct question *q, __u32 dir, int verdict)
+static __inline_always void record_flow(const struct flow_id *k, const struct segment *s, const struct question *q, __u32 dir, int verdict)
 {
 	if (unlikely(q->legend))
 		record_new(k, s, q, dir, verdict);
@@ -251,7 +253,7 @@ int refused(struct __sk_buff *skb)
 {
 	__u32 ifindex = skb->ingress_ifindex;
 	struct attachment *a = map_lookup(&attachments, &ifindex);
-	struct ct_key k = {};
+	struct flow_id k = {};
 	struct segment s = {};
 
 	if (!a)

@@ -17,11 +17,11 @@
 #define MKNET_SETTLE_H
 
 #include "marks.h"
+#include "neighbours.h"
 #include "packet.h"
 
 static long (*l4_csum_replace)(struct __sk_buff *skb, __u32 at, __u64 from, __u64 to, __u64 flags) = (void *)11;
 static long (*clone_redirect)(struct __sk_buff *skb, __u32 ifindex, __u64 flags) = (void *)13;
-static long (*skb_change_tail)(struct __sk_buff *skb, __u32 len, __u64 flags) = (void *)38;
 
 #define EINVAL 22
 #define ENOTSUPP 524
@@ -34,16 +34,22 @@ struct bpf_sock {
 };
 
 /* judged_bytes returns how many bytes at the start of the frame can decide a verdict. */
-static __inline_always __u32 judged_bytes(const struct iphdr *ip)
+static __inline_always __u32 judged_bytes(const struct header *h)
 {
-	__u32 at = ETH_HLEN + ip->ihl * 4;
+	__u32 at = ETH_HLEN + h->length;
 
 	/* An ICMP error quotes an IP header and 8 bytes. Any fragment may hold a part of that. */
-	if (ip->proto == IPPROTO_ICMP || ip->frag_off & htons(IP_MF | IP_OFFSET))
-		return at + 8 + 60 + 8;
-	if (ip->proto == IPPROTO_TCP)
+	if (h->ip.proto == IPPROTO_ICMP || fragment(&h->ip))
+		return at + 8 + MAX_QUOTED + 8;
+	if (h->ip.proto == IPPROTO_TCP)
 		return at + 16;
-	return at + (has_ports(ip->proto) ? 4 : 0);
+	return at + (has_ports(h->ip.proto) ? 4 : 0);
+}
+
+/* has_options is also true for extension headers. */
+static __inline_always bool has_options(const struct header *h)
+{
+	return h->length > (ipv6 ? sizeof(struct ipv6hdr) : sizeof(struct iphdr));
 }
 
 /* source_routed is true if the IP options, which end at the offset end, name a route. */
@@ -91,12 +97,12 @@ __noinline int checksum_pending(struct __sk_buff *skb)
  */
 __noinline int probe_checksum(struct __sk_buff *skb)
 {
-	struct iphdr *ip = ipv4(skb);
+	struct header h;
 
-	if (!ip)
+	if (!frame_header(skb, &h))
 		return DROP;
-	bool options = ip->ihl > 5;
-	long err = skb_change_tail(skb, judged_bytes(ip) + 1, 0);
+	bool options = has_options(&h);
+	long err = skb_change_tail(skb, judged_bytes(&h) + 1, 0);
 	/* ENOTSUPP: a tunnel. Its checksum is behind its outer headers, unless options move them. */
 	if (err == -EINVAL || (err == -ENOTSUPP && !options) || (!err && !checksum_pending(skb)))
 		return redirect(0, 0);
@@ -112,29 +118,34 @@ static __inline_always bool from_inet_socket(struct __sk_buff *skb)
 }
 
 /*
- * settle returns false for an IPv4 packet that is malformed, or that could change after its
+ * settle returns false for a packet that is malformed, or that could change after its
  * verdict. Call it before all else, because it makes pointers into the packet invalid.
  */
 __noinline int settle(struct __sk_buff *skb)
 {
-	struct iphdr *ip = ipv4(skb);
+	struct header h;
 
-	if (unlikely(!ip))
+	/* The sender cannot reach the linear part. Extension headers must be there before we walk them. */
+	if (ipv6) {
+		struct ipv6hdr *ip = linear(skb, sizeof(*ip));
+		if (!ip || (unlikely(is_extension(ip->start.next)) && skb_pull_data(skb, skb->len)))
+			return false;
+	}
+	if (unlikely(!frame_header(skb, &h)))
 		return false;
-	__u32 judged = judged_bytes(ip), options_end = ETH_HLEN + ip->ihl * 4;
-	bool options = ip->ihl > 5, tcp = ip->proto == IPPROTO_TCP, fragment = ip->frag_off & htons(IP_MF | IP_OFFSET);
+	__u32 judged = judged_bytes(&h);
+	bool options = has_options(&h);
 
-	/* The sender cannot reach the linear part. */
-	if (unlikely((void *)ip - ETH_HLEN + judged > (void *)(long)skb->data_end) && skb_pull_data(skb, judged < skb->len ? judged : skb->len))
+	if (unlikely((void *)(long)skb->data + judged > (void *)(long)skb->data_end) && skb_pull_data(skb, judged < skb->len ? judged : skb->len))
 		return false;
-	if (unlikely(options) && source_routed(skb, options_end))
+	if (unlikely(options) && !ipv6 && source_routed(skb, ETH_HLEN + h.length))
 		return false;
 	/*
 	 * The kernel checks the checksum's place when it segments (tcp_gso_segment, since 2024).
 	 * It checks a tunnel's offsets only for an IP header without options. UFO ends before a veth.
 	 */
 	if (skb->gso_size)
-		return !fragment && (tcp || !options);
+		return !fragment(&h.ip) && (h.ip.proto == IPPROTO_TCP || !options);
 	if (likely(from_inet_socket(skb)) || !checksum_pending(skb))
 		return true;
 	__u32 mark = skb->mark;

@@ -15,7 +15,7 @@ volatile const __s64 flow_entries = 1; /* size of policy_conntrack */
 volatile const __s64 flow_limit = 0;   /* hard limit for one payer; 0: none */
 
 /* payer_of sets p to the payer of the new flow k; own: the node itself began the flow. */
-static __inline_always void payer_of(const struct ct_key *k, bool own, struct payer *p)
+static __inline_always void payer_of(const struct flow_id *k, bool own, struct payer *p)
 {
 	if (k->hook == EGRESS || map_lookup(&endpoints, &k->saddr))
 		*p = (struct payer){.addr = k->saddr, .way = EGRESS};

@@ -43,7 +43,7 @@ struct {
 /* A flow to report, in both directions. The daemon writes until last. */
 struct trace_session {
 	__u64 until;	 /* CLOCK_MONOTONIC, ns; 0: no session */
-	__be32 from, to; /* 0: any */
+	struct address from, to; /* all 0: any */
 	__be16 port;	 /* destination port; 0: any */
 	__u16 proto;
 	__u32 zero;
@@ -62,7 +62,8 @@ struct trace_packet {
 	__u64 lost;  /* events of this CPU without room in the buffer, since the start */
 	__u16 sessions, replies; /* bit sets: sessions that want the packet, and those to which it is a reply */
 	__u32 hook;
-	struct ct_key key;
+	struct flow_id key;
+	struct address source, destination;
 };
 
 struct {
@@ -122,6 +123,11 @@ out:
 	return 0;
 }
 
+static __inline_always bool fits(const struct address *wanted, const struct address *a)
+{
+	return !(wanted->w[0] | wanted->w[1] | wanted->w[2] | wanted->w[3]) || same_address(wanted, a);
+}
+
 /*
  * wants returns 1 if the session wants the current packet, 2 if it is a reply, else 0. It is
  * a function of its own, so that the verifier checks it only once.
@@ -134,10 +140,10 @@ __noinline int wants(__u32 session)
 
 	if (!s || !p || s->until <= p->began || s->proto != p->key.proto)
 		return 0;
-	const struct ct_key *k = &p->key;
-	if ((!s->from || s->from == k->saddr) && (!s->to || s->to == k->daddr) && (!s->port || s->port == k->dport))
+	const struct flow_id *k = &p->key;
+	if (fits(&s->from, &p->source) && fits(&s->to, &p->destination) && (!s->port || s->port == k->dport))
 		return 1;
-	if ((!s->from || s->from == k->daddr) && (!s->to || s->to == k->saddr) && (!s->port || s->port == k->sport))
+	if (fits(&s->from, &p->destination) && fits(&s->to, &p->source) && (!s->port || s->port == k->sport))
 		return 2;
 	return 0;
 }
@@ -152,8 +158,10 @@ __noinline int trace_match(struct __sk_buff *skb, __u32 hook)
 
 	if (!p)
 		return false;
-	p->key = (struct ct_key){};
-	if (read_packet(skb, hook >= HOST_EGRESS ? IN_HOST : 0, &p->key, &s))
+	p->key = (struct flow_id){};
+	__u32 dir = hook >= HOST_EGRESS ? IN_HOST : 0;
+	if (read_packet(skb, dir, &p->key, &s) || !address_at(skb, ip_at(dir) + SOURCE_AT, &p->source) ||
+	    !address_at(skb, ip_at(dir) + DESTINATION_AT, &p->destination))
 		return false;
 	p->began = ktime_get_ns();
 	p->hook = hook;

@@ -1,0 +1,160 @@
+package datapath
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"strings"
+
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/btf"
+
+	"mknet/mknetd/internal/kernel/datapath/bpf"
+	"mknet/spec/endpoint"
+)
+
+// twins are the maps that IPv6 has for itself, each with the C struct of its key if that differs.
+// A twin's name ends with 6. All builds share the twins, so never change their layouts.
+var twins = map[string]string{
+	"host_programs":      "",
+	"policy_conntrack":   "flow_id",
+	"policy_overflow":    "flow_id",
+	"cleared_flows":      "ends6",
+	"fragment_datagrams": "",
+	"fragment_shares":    "",
+}
+
+func isTwin(name string) bool {
+	base, six := strings.CutSuffix(name, "6")
+	_, twin := twins[base]
+	return six && twin
+}
+
+// specOf returns the object for a family.
+func specOf(f endpoint.Family) (*ebpf.CollectionSpec, error) {
+	spec, err := bpf.LoadProgram()
+	if err != nil {
+		return nil, fmt.Errorf("read the objects: %w", err)
+	}
+	if f == endpoint.IPv4 {
+		return spec, nil
+	}
+	for name, key := range twins {
+		m := spec.Maps[name]
+		m.Name = name + "6"
+		if key == "" {
+			continue
+		}
+		var t *btf.Struct
+		if err := spec.Types.TypeByName(key, &t); err != nil {
+			return nil, fmt.Errorf("key of map %s: %w", m.Name, err)
+		}
+		m.Key, m.KeySize = t, t.Size
+	}
+	return spec, spec.Variables["ipv6"].Set(true)
+}
+
+// load6 is the second load of the programs, which sees only IPv6 packets.
+type load6 struct {
+	programs bpf.ProgramPrograms
+	maps     map[string]*ebpf.Map // the twins, by their names in the C sources
+}
+
+// EnableIPv6 loads the programs for IPv6, unless it has done so. After Activate it also writes
+// our table, and makes all links run them.
+func (d *Datapath) EnableIPv6() error {
+	if d.sixReady.Load() {
+		return nil
+	}
+	d.swapMu.Lock()
+	defer d.swapMu.Unlock()
+	if !d.HasIPv6() {
+		six := &load6{maps: map[string]*ebpf.Map{}}
+		if err := six.load(d); err != nil {
+			six.close()
+			return fmt.Errorf("data path for IPv6: %w", err)
+		}
+		d.six.Store(six)
+	}
+	if d.active && !d.sixReady.Load() {
+		if err := d.swap(); err != nil {
+			return fmt.Errorf("data path for IPv6: %w", err)
+		}
+	}
+	d.sixReady.Store(true)
+	return nil
+}
+
+// HasIPv6 reports whether the programs for IPv6 are loaded.
+func (d *Datapath) HasIPv6() bool { return d.six.Load() != nil }
+
+// programsOf returns the programs for a family, or nil if it is off.
+func (d *Datapath) programsOf(f endpoint.Family) *bpf.ProgramPrograms {
+	if f == endpoint.IPv4 {
+		return &d.objects.ProgramPrograms
+	}
+	if six := d.six.Load(); six != nil {
+		return &six.programs
+	}
+	return nil
+}
+
+// DescribeHost6 tells the programs the host's IPv6 address for NAT, if it has one.
+func (d *Datapath) DescribeHost6(egress netip.Addr) error {
+	if err := d.objects.Host6.Put(uint32(0), egress.As16()); err != nil {
+		return fmt.Errorf("map host6: %w", err)
+	}
+	return nil
+}
+
+func (l *load6) load(d *Datapath) error {
+	spec, err := specOf(endpoint.IPv6)
+	if err != nil {
+		return err
+	}
+	if err := d.setVariables(spec, endpoint.IPv6); err != nil {
+		return err
+	}
+	all := maps.Clone(d.maps)
+	for name, m := range all {
+		s := spec.Maps[name]
+		s.MaxEntries = m.MaxEntries()
+		if !isTwin(s.Name) {
+			continue
+		}
+		if m, err = d.takeMap(s); err != nil {
+			return err
+		}
+		l.maps[name], all[name], s.MaxEntries = m, m, m.MaxEntries()
+	}
+	maps.Copy(all, d.variables)
+	return loadPrograms(spec, &l.programs, &ebpf.CollectionOptions{MapReplacements: all})
+}
+
+// place stores the IPv6 program with this number. It returns the program that the stubs must
+// jump to: a dispatcher on links, and four in netfilter, where each family has its own stubs.
+func (l *load6) place(number bpf.ProgramSlot, four *ebpf.Program, byFamily *ebpf.Map) (*ebpf.Program, error) {
+	p := &l.programs
+	six := byName(p)[traceHooks[number]]
+	dispatcher := map[bpf.ProgramSlot]*ebpf.Program{
+		bpf.ProgramSlotFROM_CONTAINER: p.FromPodByFamily,
+		bpf.ProgramSlotTO_CONTAINER:   p.ToPodByFamily,
+		bpf.ProgramSlotFROM_CHILD:     p.FromChildByFamily,
+		bpf.ProgramSlotTO_CHILD:       p.ToChildByFamily,
+		bpf.ProgramSlotFIRST_HOP:      p.HopByFamily,
+	}[number]
+	if dispatcher == nil {
+		return four, l.maps["host_programs"].Put(uint32(number), six)
+	}
+	return dispatcher, errors.Join(byFamily.Put(2*uint32(number), four), byFamily.Put(2*uint32(number)+1, six))
+}
+
+func (l *load6) close() {
+	for _, m := range l.maps {
+		m.Close()
+	}
+	if l.programs.FromContainer != nil {
+		l.programs.Close()
+	}
+}
