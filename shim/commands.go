@@ -119,6 +119,12 @@ func printStatus(out io.Writer, s carrier.Status) error {
 	row("agent", s.Agent)
 	row("state", fmt.Sprintf("%s for %s", s.State, time.Since(s.Since).Round(time.Second)))
 	row("address", s.Address)
+	if s.Address6 != "" {
+		row("address6", s.Address6)
+	}
+	if s.NoIPv6 != "" {
+		row("no IPv6", s.NoIPv6)
+	}
 	row("mtu", s.MTUBytes)
 	row("lanes", s.Lanes)
 	row("offloads", s.Offloads)

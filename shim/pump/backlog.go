@@ -139,26 +139,38 @@ func (b *backlog) longest() (longest *flow) {
 	return longest
 }
 
-// classify returns the queue of an IP packet, by protocol, addresses (RFC 791) and ports.
-// The pump carries only IPv4, so all other packets share one queue.
+// classify returns the queue of an IP packet, by protocol, addresses and ports. Later
+// fragments follow the first.
 func (b *backlog) classify(ip []byte) uint16 {
-	if len(ip) < 20 || ip[0]>>4 != 4 {
+	var protocol byte
+	var addresses, id, body []byte
+	var later, more bool
+	switch {
+	case len(ip) >= 20 && ip[0]>>4 == 4: // RFC 791
+		fragment := binary.BigEndian.Uint16(ip[6:])
+		protocol, addresses, body = ip[9], ip[12:20], ip[min(4*int(ip[0]&15), len(ip)):]
+		id, later, more = ip[4:6], fragment&0x1fff != 0, fragment&0x2000 != 0
+	case len(ip) >= 40 && ip[0]>>4 == 6: // RFC 8200
+		protocol, addresses, body = ip[6], ip[8:40], ip[40:]
+		if protocol == unix.IPPROTO_FRAGMENT && len(body) >= 8 {
+			fragment := binary.BigEndian.Uint16(body[2:])
+			protocol, id, later, more, body = body[0], body[4:8], fragment>>3 != 0, fragment&1 != 0, body[8:]
+		}
+	default:
 		return 0
 	}
-	const moreFragments, offset = 0x2000, 0x1fff
-	protocol, fragment, portsAt := ip[9], binary.BigEndian.Uint16(ip[6:]), 4*int(ip[0]&15)
-	hosts := crc32.Update(uint32(protocol), crc32.IEEETable, ip[12:20])
+	hosts := crc32.Update(uint32(protocol), crc32.IEEETable, addresses)
 	hash := func(more []byte) uint16 { return uint16(crc32.Update(hosts, crc32.IEEETable, more) % flowQueues) }
-	if fragment&offset != 0 {
-		return b.fragments[hash(ip[4:6])]
+	if later {
+		return b.fragments[hash(id)]
 	}
 	var ports []byte
-	if (protocol == unix.IPPROTO_TCP || protocol == unix.IPPROTO_UDP) && len(ip) >= portsAt+4 {
-		ports = ip[portsAt : portsAt+4]
+	if (protocol == unix.IPPROTO_TCP || protocol == unix.IPPROTO_UDP) && len(body) >= 4 {
+		ports = body[:4]
 	}
 	queue := hash(ports)
-	if fragment&moreFragments != 0 {
-		b.fragments[hash(ip[4:6])] = queue
+	if more {
+		b.fragments[hash(id)] = queue
 	}
 	return queue
 }

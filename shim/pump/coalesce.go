@@ -23,34 +23,59 @@ const (
 	atPayload  = atUDP + 8
 )
 
+// Offsets in an IPv6 header (RFC 8200), which moves the UDP header by longer6.
+const (
+	atLength6 = atIP + 4
+	atNext6   = atIP + 6
+	longer6   = 20
+)
+
+// shift returns how far the packet's family moves the UDP header.
+func shift(p []byte) int {
+	if len(p) > atIP && p[atIP]>>4 == 6 {
+		return longer6
+	}
+	return 0
+}
+
 // maxCoalesced is UDP_MAX_SEGMENTS of Linux before 6.10, so every kernel with USO accepts it.
 const maxCoalesced = 64
 
-// uncut is the virtio-net header of a single datagram: the kernel will complete its UDP
+// uncut is the virtio-net header of a single IPv4 datagram: the kernel will complete its UDP
 // checksum, and there is nothing to cut.
 var uncut = wire.VnetHeader{Flags: wire.VnetNeedsCsum, CsumStart: 20, CsumOffset: 6}
 
 // datagram returns the payload size in bytes of a packet that may be joined to others, else
-// 0. Such a packet is IPv4 without options, must not be fragmented (so nothing needs its
-// identification, RFC 6864 section 4.1), has an unfinished UDP checksum, and its lengths
-// agree.
+// 0. Such a packet has no options or extension headers, must not be fragmented (so nothing
+// needs its identification, RFC 6864 section 4.1), has an unfinished UDP checksum, and its
+// lengths agree.
 func datagram(p []byte) int {
-	if len(p) <= atPayload || p[atIP] != 0x45 || p[atIP+9] != 17 ||
-		binary.BigEndian.Uint16(p[atFragment:]) != 0x4000 ||
-		int(binary.BigEndian.Uint16(p[atTotal:])) != len(p)-atIP ||
-		int(binary.BigEndian.Uint16(p[atUDPTotal:])) != len(p)-atUDP {
+	by := shift(p)
+	field := func(at int) int { return int(binary.BigEndian.Uint16(p[at:])) }
+	switch {
+	case len(p) <= atPayload+by || field(atUDPTotal+by) != len(p)-atUDP-by:
+		return 0
+	case by == longer6:
+		if p[atNext6] != 17 || field(atLength6) != field(atUDPTotal+by) {
+			return 0
+		}
+	case p[atIP] != 0x45 || p[atIP+9] != 17 || field(atFragment) != 0x4000 || field(atTotal) != len(p)-atIP:
 		return 0
 	}
 	h := wire.ParseVnet(p)
-	if h.HdrLen = 0; h != uncut { // the header length is only a hint
+	if h.HdrLen, h.CsumStart = 0, h.CsumStart-uint16(by); h != uncut { // the header length is only a hint
 		return 0
 	}
-	return len(p) - atPayload
+	return len(p) - atPayload - by
 }
 
 // sameFlow reports whether two datagrams differ only in lengths, checksums and payload.
 func sameFlow(p, q []byte) bool {
-	return p[atTOS] == q[atTOS] && p[atTTL] == q[atTTL] && bytes.Equal(p[atSource:atUDPTotal], q[atSource:atUDPTotal])
+	same := func(from, to int) bool { return bytes.Equal(p[from:to], q[from:to]) }
+	if shift(p) == longer6 {
+		return same(atIP, atLength6) && same(atNext6, atUDPTotal+longer6)
+	}
+	return same(atIP, atTOS+1) && p[atTTL] == q[atTTL] && same(atSource, atUDPTotal)
 }
 
 // coalescer joins consecutive datagrams of one flow into one frame. The peer's kernel cuts
@@ -86,16 +111,21 @@ func (c *coalescer) join(buf []byte, end int, p []byte) int {
 	if n == 0 || n > c.size || len(head)-atIP+n > wire.MaxPacketBytes || !sameFlow(head, p) {
 		return 0
 	}
-	copy(buf[end:], p[atPayload:]) // copy forwards is safe: p lies behind end
+	by := shift(p)
+	copy(buf[end:], p[atPayload+by:]) // copy forwards is safe: p lies behind end
 	head = buf[c.at : end+n]
 	c.segments++
 	c.open = n == c.size && c.segments < maxCoalesced
 	if c.segments == 2 {
-		h := wire.VnetHeader{Flags: wire.VnetNeedsCsum, GSOType: wire.GSOUDPL4, HdrLen: atPayload - atIP, GSOSize: uint16(c.size), CsumStart: uncut.CsumStart, CsumOffset: uncut.CsumOffset}
+		h := wire.VnetHeader{Flags: wire.VnetNeedsCsum, GSOType: wire.GSOUDPL4, HdrLen: uint16(atPayload + by - atIP), GSOSize: uint16(c.size), CsumStart: uncut.CsumStart + uint16(by), CsumOffset: uncut.CsumOffset}
 		h.Append(head[:0])
 	}
-	lengthen(head[atTotal:], head[atIPSum:], n, true)
-	lengthen(head[atUDPTotal:], head[atUDPSum:], n, false)
+	lengthen(head[atUDPTotal+by:], head[atUDPSum+by:], n, false)
+	if by == longer6 {
+		copy(head[atLength6:atLength6+2], head[atUDPTotal+by:])
+	} else {
+		lengthen(head[atTotal:], head[atIPSum:], n, true)
+	}
 	return n
 }
 

@@ -10,7 +10,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/spec/api"
 	wire "mknet/spec/pump"
 	"mknet/tests/lab/netlab"
 )
@@ -233,7 +232,11 @@ func FuzzCoalesce(f *testing.F) {
 
 // Datagrams in the queue travel in few frames and arrive one by one, in order, with good
 // checksums. That also holds if a kernel forwards them to a link without offloads.
-func TestKernelCoalescesUDP(t *testing.T) {
+func TestKernelCoalescesUDP(t *testing.T) { netlab.EachFamily(t, kernelCoalescesUDP) }
+
+func kernelCoalescesUDP(t *testing.T, f netlab.Family) {
+	router, target := f.Pick("10.1.0.1", "fd00:1::1"), f.Pick("10.1.0.2", "fd00:1::2")
+	bits := f.Pick("/24", "/64")
 	for name, o := range map[string]linkOption{"full": linkVariants["full"], "one lane": linkVariants["one lane"], "sealed": linkVariants["sealed"], "primary plain": linkVariants["primary plain"]} {
 		t.Run(name, func(t *testing.T) {
 			netlab.Clean(t)
@@ -244,23 +247,25 @@ func TestKernelCoalescesUDP(t *testing.T) {
 				ns   *netlab.Namespace
 				line []string
 			}{
-				{l.primary, []string{"ip", "addr", "add", "10.1.0.1/24", "dev", "out"}},
+				{l.primary, []string{"sysctl", "-qw", "net.ipv6.conf.out.accept_dad=0"}},
+				{beyond, []string{"sysctl", "-qw", "net.ipv6.conf.eth0.accept_dad=0"}},
+				{l.primary, []string{"ip", "addr", "add", router + bits, "dev", "out"}},
 				{l.primary, []string{"ip", "link", "set", "out", "up"}},
 				{l.primary, []string{"ethtool", "-K", "out", "tx", "off", "gso", "off"}},
-				{l.primary, []string{"sysctl", "-qw", "net.ipv4.ip_forward=1"}},
-				{beyond, []string{"ip", "addr", "add", "10.1.0.2/24", "dev", "eth0"}},
+				{l.primary, []string{"sysctl", "-qw", f.Pick("net.ipv4.ip_forward=1", "net.ipv6.conf.all.forwarding=1")}},
+				{beyond, []string{"ip", "addr", "add", target + bits, "dev", "eth0"}},
 				{beyond, []string{"ip", "link", "set", "eth0", "up"}},
-				{beyond, []string{"ip", "route", "add", "default", "via", "10.1.0.1"}},
-				{l.child, []string{"ip", "route", "add", "default", "via", primaryIP}},
+				{beyond, []string{"ip", "route", "add", "default", "via", router}},
+				{l.child, []string{"ip", "route", "add", "default", "via", f.Pick(primaryIP, primaryIP6)}},
 			} {
 				c.ns.Run(t, c.line[0], c.line[1:]...)
 			}
-			netlab.MustPing(t, l.primary, "10.1.0.2") // otherwise the kernel drops datagrams while it waits for ARP
+			netlab.MustPing(t, l.primary, target) // otherwise the kernel drops datagrams while it waits for ARP
 			uso := l.offloads[0].And(l.offloads[1])&wire.OffloadUSO4 != 0
 			if err := l.queues[1][0].SetOffloads(l.offloads[0].And(l.offloads[1])); err != nil {
 				t.Fatal(err)
 			}
-			sender, receiver := udp(t, l.child, beyond, "10.1.0.2")
+			sender, receiver := udp(t, l.child, beyond, target)
 			raw, err := receiver.SyscallConn()
 			if err != nil {
 				t.Fatal(err)
@@ -291,7 +296,7 @@ func TestKernelCoalescesUDP(t *testing.T) {
 			if few := uint64(200/maxCoalesced + 1 + 100 + 10); uso != (s.TxPackets <= few) {
 				t.Errorf("%d datagrams in %d frames, with USO %t: want at most %d with it", count, s.TxPackets, uso, few)
 			}
-			if drops := l.counters[0].Snapshot().Drops; slices.ContainsFunc(drops, func(d api.Drops) bool { return d.Reason != "ipv6" }) {
+			if drops := l.counters[0].Snapshot().Drops; len(drops) > 0 {
 				t.Errorf("dropped: %v", drops)
 			}
 		})

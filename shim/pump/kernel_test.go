@@ -23,9 +23,11 @@ import (
 )
 
 const (
-	mtu       = 1400
-	primaryIP = "172.30.0.1"
-	childIP   = "172.30.0.2"
+	mtu        = 1400
+	primaryIP  = "172.30.0.1"
+	childIP    = "172.30.0.2"
+	primaryIP6 = "fd00:30::1"
+	childIP6   = "fd00:30::2"
 )
 
 // link is two namespaces, each with a TUN, and a pump between them.
@@ -55,10 +57,10 @@ func newLink(t *testing.T, options ...linkOption) *link {
 	}
 	l := &link{primary: netlab.New(t), child: netlab.New(t), counters: [2]*Counters{new(Counters), new(Counters)}, sealed: setup.sealed}
 	for i, side := range []struct {
-		ns   *netlab.Namespace
-		name string
-		addr string
-	}{{l.primary, "eth0", primaryIP + "/30"}, {l.child, "mkn0", childIP + "/30"}} {
+		ns          *netlab.Namespace
+		name        string
+		addr, addr6 string
+	}{{l.primary, "eth0", primaryIP + "/30", primaryIP6 + "/64"}, {l.child, "mkn0", childIP + "/30", childIP6 + "/64"}} {
 		var err error
 		side.ns.Do(t, func() {
 			if l.queues[i], err = tun.Open(side.name, setup.lanes, setup.vnet[i]); err == nil {
@@ -76,8 +78,8 @@ func newLink(t *testing.T, options ...linkOption) *link {
 		if l.offloads[i], err = l.queues[i][0].ProbeOffloads(); err != nil {
 			t.Fatal(err)
 		}
-		side.ns.Run(t, "ip", "addr", "add", side.addr, "dev", side.name)
-		side.ns.Run(t, "ip", "link", "set", side.name, "mtu", fmt.Sprint(mtu), "up")
+		side.ns.Run(t, "sh", "-ec", "ip link set $0 addrgenmode none; ip addr add $1 dev $0; ip addr add $2 dev $0 nodad; ip link set $0 mtu $3 up",
+			side.name, side.addr, side.addr6, fmt.Sprint(mtu))
 	}
 	return l
 }
@@ -100,8 +102,9 @@ func (l *link) begin(t *testing.T) {
 	for i := range l.runs {
 		cfg := config()
 		cfg.LocalOffloads, cfg.PeerOffloads, cfg.Counters = l.offloads[i], l.offloads[1-i], l.counters[i]
+		cfg.AllowedSource6 = netlab.IPv6.Anywhere()
 		if i == 0 {
-			cfg.AllowedSource = netip.MustParseAddr(childIP)
+			cfg.AllowedSource, cfg.AllowedSource6 = netip.MustParseAddr(childIP), netip.MustParsePrefix(childIP6+"/128")
 		}
 		done := make(chan error, 1)
 		l.runs[i] = done
@@ -134,9 +137,9 @@ func (l *link) end(t *testing.T, cause error) {
 	}
 }
 
-func (l *link) ping(t *testing.T, args ...string) error {
+func (l *link) ping(t *testing.T, f netlab.Family, args ...string) error {
 	t.Helper()
-	_, err := l.child.Try("ping", append([]string{"-n", "-c", "3", "-i", "0.05", "-W", "5"}, append(args, primaryIP)...)...)
+	_, err := l.child.Try("ping", append([]string{"-n", "-c", "3", "-i", "0.05", "-W", "5"}, append(args, f.Pick(primaryIP, primaryIP6))...)...)
 	return err
 }
 
@@ -146,17 +149,19 @@ func TestKernelPingAndMTU(t *testing.T) {
 			netlab.Clean(t)
 			l := newLink(t, o)
 			l.begin(t)
-			if err := l.ping(t); err != nil {
-				t.Error(err)
-			}
-			if err := l.ping(t, "-M", "do", "-s", "1372"); err != nil { // 1372 + 8 + 20 = 1400
-				t.Errorf("a packet as long as the MTU: %v", err)
-			}
-			if err := l.ping(t, "-M", "do", "-s", "1373"); err == nil {
-				t.Error("a packet longer than the MTU got through")
-			}
-			if err := l.ping(t, "-s", "8000"); err != nil {
-				t.Errorf("fragments: %v", err)
+			for _, f := range netlab.Families {
+				if err := l.ping(t, f); err != nil {
+					t.Error(err)
+				}
+				if err := l.ping(t, f, "-M", "do", "-s", f.Pick("1372", "1352")); err != nil { // 1400 with the headers
+					t.Errorf("a packet as long as the MTU: %v", err)
+				}
+				if err := l.ping(t, f, "-M", "do", "-s", f.Pick("1373", "1353")); err == nil {
+					t.Error("a packet longer than the MTU got through")
+				}
+				if err := l.ping(t, f, "-s", "8000"); err != nil {
+					t.Errorf("%s fragments: %v", f, err)
+				}
 			}
 		})
 	}
@@ -195,15 +200,15 @@ func TestKernelTCPBothWays(t *testing.T) {
 			l := newLink(t, o)
 			l.begin(t)
 			const size = 16 << 20
-			transfer(t, l.child, l.primary, primaryIP, size)
-			transfer(t, l.primary, l.child, childIP, size)
+			for _, f := range netlab.Families {
+				transfer(t, l.child, l.primary, f.Pick(primaryIP, primaryIP6), size/2)
+				transfer(t, l.primary, l.child, f.Pick(childIP, childIP6), size/2)
+			}
 			l.end(t, nil) // the pump counts packets only after it has passed them on
 			for i, c := range l.counters {
 				s := c.Snapshot()
 				for _, d := range s.Drops {
-					if d.Reason != "ipv6" { // the kernel sends router solicitations
-						t.Errorf("side %d: %d packets dropped as %s", i, d.Packets, d.Reason)
-					}
+					t.Errorf("side %d: %d packets dropped as %s", i, d.Packets, d.Reason)
 				}
 				if s.RxBytes < size || s.TxBytes < size {
 					t.Errorf("side %d: counters %+v, want more than %d bytes each way", i, s, size)
@@ -221,7 +226,7 @@ func transfer(t *testing.T, from, to *netlab.Namespace, addr string, size int64)
 	t.Helper()
 	var listener net.Listener
 	var err error
-	to.Do(t, func() { listener, err = net.Listen("tcp4", addr+":0") })
+	to.Do(t, func() { listener, err = net.Listen("tcp", netlab.At(addr, 0)) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -241,7 +246,7 @@ func transfer(t *testing.T, from, to *netlab.Namespace, addr string, size int64)
 		received <- err
 	}()
 	var c net.Conn
-	from.Do(t, func() { c, err = net.DialTimeout("tcp4", listener.Addr().String(), limit) })
+	from.Do(t, func() { c, err = net.DialTimeout("tcp", listener.Addr().String(), limit) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -268,12 +273,12 @@ func transfer(t *testing.T, from, to *netlab.Namespace, addr string, size int64)
 func udp(t *testing.T, from, to *netlab.Namespace, addr string) (sender, receiver *net.UDPConn) {
 	t.Helper()
 	var err error
-	to.Do(t, func() { receiver, err = net.ListenUDP("udp4", &net.UDPAddr{IP: net.ParseIP(addr)}) })
+	to.Do(t, func() { receiver, err = net.ListenUDP("udp", &net.UDPAddr{IP: net.ParseIP(addr)}) })
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { receiver.Close() })
-	from.Do(t, func() { sender, err = net.DialUDP("udp4", nil, receiver.LocalAddr().(*net.UDPAddr)) })
+	from.Do(t, func() { sender, err = net.DialUDP("udp", nil, receiver.LocalAddr().(*net.UDPAddr)) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -290,42 +295,44 @@ func TestKernelUDPKeepsBoundaries(t *testing.T) {
 			netlab.Clean(t)
 			l := newLink(t, o)
 			l.begin(t)
-			sender, receiver := udp(t, l.child, l.primary, primaryIP)
-			b := make([]byte, 1<<16)
+			netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
+				sender, receiver := udp(t, l.child, l.primary, f.Pick(primaryIP, primaryIP6))
+				b := make([]byte, 1<<16)
 
-			if _, err := sender.Write(bytes.Repeat([]byte{1}, 8192)); err != nil {
-				t.Fatal(err)
-			}
-			if n, err := receiver.Read(b); err != nil || !bytes.Equal(b[:n], bytes.Repeat([]byte{1}, 8192)) {
-				t.Errorf("datagram of 8192 bytes: got %d bytes, %v", n, err)
-			}
+				if _, err := sender.Write(bytes.Repeat([]byte{1}, 8192)); err != nil {
+					t.Fatal(err)
+				}
+				if n, err := receiver.Read(b); err != nil || !bytes.Equal(b[:n], bytes.Repeat([]byte{1}, 8192)) {
+					t.Errorf("datagram of 8192 bytes: got %d bytes, %v", n, err)
+				}
 
-			const size, count = 1200, 30
-			raw, err := sender.SyscallConn()
-			if err != nil {
-				t.Fatal(err)
-			}
-			var inner error
-			if err := raw.Control(func(fd uintptr) { inner = unix.SetsockoptInt(int(fd), unix.SOL_UDP, unix.UDP_SEGMENT, size) }); err != nil || inner != nil {
-				t.Fatal(err, inner)
-			}
-			var all []byte
-			for i := range byte(count) {
-				all = append(all, bytes.Repeat([]byte{i}, size)...)
-			}
-			all = append(all, bytes.Repeat([]byte{count}, 77)...)
-			if _, err := sender.Write(all); err != nil {
-				t.Fatal(err)
-			}
-			for i := range byte(count + 1) {
-				want := bytes.Repeat([]byte{i}, size)
-				if i == count {
-					want = want[:77]
+				const size, count = 1200, 30
+				raw, err := sender.SyscallConn()
+				if err != nil {
+					t.Fatal(err)
 				}
-				if n, err := receiver.Read(b); err != nil || !bytes.Equal(b[:n], want) {
-					t.Fatalf("datagram %d of %d: got %d bytes, %v, want %d", i, count, n, err, len(want))
+				var inner error
+				if err := raw.Control(func(fd uintptr) { inner = unix.SetsockoptInt(int(fd), unix.SOL_UDP, unix.UDP_SEGMENT, size) }); err != nil || inner != nil {
+					t.Fatal(err, inner)
 				}
-			}
+				var all []byte
+				for i := range byte(count) {
+					all = append(all, bytes.Repeat([]byte{i}, size)...)
+				}
+				all = append(all, bytes.Repeat([]byte{count}, 77)...)
+				if _, err := sender.Write(all); err != nil {
+					t.Fatal(err)
+				}
+				for i := range byte(count + 1) {
+					want := bytes.Repeat([]byte{i}, size)
+					if i == count {
+						want = want[:77]
+					}
+					if n, err := receiver.Read(b); err != nil || !bytes.Equal(b[:n], want) {
+						t.Fatalf("datagram %d of %d: got %d bytes, %v, want %d", i, count, n, err, len(want))
+					}
+				}
+			})
 		})
 	}
 }
@@ -334,15 +341,19 @@ func TestKernelSpoofedSource(t *testing.T) {
 	netlab.Clean(t)
 	l := newLink(t)
 	l.begin(t)
-	l.child.Run(t, "ip", "addr", "add", "172.30.0.6/32", "dev", "lo")
-	if err := l.ping(t, "-I", "172.30.0.6", "-W", "1"); err == nil {
-		t.Error("a packet with a foreign source address was answered")
+	for _, f := range netlab.Families {
+		foreign := f.Pick("172.30.0.6", "fd00:31::6")
+		l.child.Run(t, "ip", "addr", "add", foreign, "dev", "lo")
+		l.child.Run(t, "ip", "link", "set", "lo", "up")
+		if err := l.ping(t, f, "-I", foreign, "-W", "1"); err == nil {
+			t.Errorf("a packet from %s was answered", foreign)
+		}
+		if err := l.ping(t, f); err != nil {
+			t.Errorf("the session did not survive it: %v", err)
+		}
 	}
-	if err := l.ping(t); err != nil {
-		t.Errorf("the session did not survive it: %v", err)
-	}
-	if n := l.counters[0].Snapshot().Dropped("source_address"); n != 3 {
-		t.Errorf("%d packets dropped as %s, want 3", n, wire.DropSource)
+	if n := l.counters[0].Snapshot().Dropped("source_address"); n != 6 {
+		t.Errorf("%d packets dropped as %s, want 6", n, wire.DropSource)
 	}
 }
 

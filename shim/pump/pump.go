@@ -60,8 +60,9 @@ type Config struct {
 	// from the peer: one window for each lane.
 	Grant, Granted []wire.Window
 
-	DeadAfter     time.Duration // a peer that is silent for this time is dead
-	AllowedSource netip.Addr    // the only source address the peer may use; the zero Addr allows any
+	DeadAfter      time.Duration // a peer that is silent for this time is dead
+	AllowedSource  netip.Addr    // the only IPv4 source address the peer may use; the zero Addr allows any
+	AllowedSource6 netip.Prefix  // the IPv6 source addresses the peer may use; the zero Prefix allows none
 
 	// MaxMessageBytes limits a single write to a message transport, unless the connection has
 	// a method CutsWrites(). If the transport has no room (EAGAIN, ENOBUFS, ENOSPC), the pump

@@ -43,7 +43,7 @@ type receiver struct {
 func newReceiver(s *session, l *lane, q device) *receiver {
 	r := &receiver{
 		s: s, l: l, q: q, raw: q.SyscallConn(), vnet: q.VnetHeader(), largest: wire.MaxFrameBytes,
-		check: wire.Check{MTUBytes: s.cfg.MTUBytes, Source: s.cfg.AllowedSource},
+		check: wire.Check{MTUBytes: s.cfg.MTUBytes, Source: s.cfg.AllowedSource, Source6: s.cfg.AllowedSource6},
 	}
 	if l.opener != nil {
 		r.largest = wire.MaxSealedBytes

@@ -7,6 +7,7 @@ import (
 
 	data "mknet/shim/pump"
 	"mknet/shim/tun"
+	"mknet/spec/endpoint"
 	"mknet/spec/pump"
 )
 
@@ -20,10 +21,16 @@ func (s *Session) Carry(ctx context.Context, queues []*tun.Queue, maxMessageByte
 		Grant: s.Config.Windows[:s.Ack.Lanes], Granted: s.Ack.Windows,
 		AllowedSource: s.Config.Address.Addr(),
 	}
+	if s.Ack.NoIPv6 == "" {
+		c.AllowedSource6 = s.Config.Address6
+	}
 	if s.role == pump.RoleAgent {
 		c.LocalOffloads, c.PeerOffloads = c.PeerOffloads, c.LocalOffloads
 		c.Grant, c.Granted = c.Granted, c.Grant
 		c.AllowedSource = netip.Addr{} // the host forwards packets from everywhere
+		if c.AllowedSource6.IsValid() {
+			c.AllowedSource6 = endpoint.IPv6.Anywhere()
+		}
 	}
 	return data.Run(ctx, c, queues, s.Lanes)
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"time"
 
 	data "mknet/shim/pump"
@@ -25,7 +26,8 @@ type Client struct {
 
 // Open connects to the agent and authenticates a session: first the bulk lane, then, if
 // both ends want it, the latency lane. After an error all connections are closed. The error
-// is one of this package, a *pump.MismatchError, or comes from Dial.
+// is one of this package, a *pump.MismatchError, or comes from Dial. If the child cannot use
+// the offer's IPv6 address, the session carries IPv4, and Ack.NoIPv6 says why.
 func (c *Client) Open(ctx context.Context, offer pump.LinkConfig) (*Session, error) {
 	bulk, err := c.connect(ctx, pump.LaneBulk, c.Token)
 	if err != nil {
@@ -95,6 +97,10 @@ func (c *Client) configure(ctx context.Context, l *link, offer pump.LinkConfig) 
 		}
 		offer.NextToken, s.Rotated = &next, true
 	}
+	tooOld := offer.Address6.IsValid() && l.theirs.MaxVersion < pump.VersionIPv6
+	if tooOld {
+		offer.Address6, offer.Gateway6 = netip.Prefix{}, netip.Addr{}
+	}
 	body, err := pump.EncodeLinkConfig(offer)
 	if err != nil {
 		return nil, pump.Token{}, err
@@ -114,6 +120,12 @@ func (c *Client) configure(ctx context.Context, l *link, offer pump.LinkConfig) 
 		return nil, pump.Token{}, &RefusedError{Text: s.Ack.Refused}
 	case s.Ack.Lanes > offer.Lanes:
 		return nil, pump.Token{}, fmt.Errorf("%w: %d lanes answered, %d offered", pump.ErrMalformedConfig, s.Ack.Lanes, offer.Lanes)
+	}
+	switch {
+	case tooOld:
+		s.Ack.NoIPv6 = "its mk-agent is too old: install the mk-agent of this release in the child"
+	case !offer.Address6.IsValid():
+		s.Ack.NoIPv6 = ""
 	}
 	offer.NextToken = nil
 	s.Config = offer

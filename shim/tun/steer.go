@@ -3,6 +3,7 @@ package tun
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/asm"
@@ -66,18 +67,39 @@ func (q *Queue) steer() error {
 // returns the index of the queue. A load beyond the packet ends the program with 0
 // (Documentation/bpf/classic_vs_extended.rst).
 //
-// A flow is named by source, destination (RFC 791) and both ports (RFC 768). Packets with
-// IP options are rare, so they count as bulk.
+// A flow is named by source, destination and both ports. An IPv6 address is folded to 32 bits,
+// because a collision only picks the lane. Packets with IP options or extension headers are
+// rare, so they count as bulk.
 func steering(flows int) asm.Instructions {
 	const keyAt, valueAt = -16, -4 // on the stack
-	return asm.Instructions{
+	fold := func(address int32, to int16) asm.Instructions {
+		all := asm.Instructions{asm.Mov.Imm(asm.R7, 0)}
+		for word := range int32(4) {
+			all = append(all, asm.LoadAbs(address+4*word, asm.Word), asm.Xor.Reg(asm.R7, asm.R0))
+		}
+		return append(all, asm.StoreMem(asm.RFP, to, asm.R7, asm.Word))
+	}
+	return slices.Concat(asm.Instructions{
 		asm.Mov.Reg(asm.R6, asm.R1), // LoadAbs needs the context there
 
 		asm.LoadAbs(0, asm.Byte),
 		asm.JEq.Imm(asm.R0, 0x45, "ipv4"),
 		asm.RSh.Imm(asm.R0, 4),
 		asm.JEq.Imm(asm.R0, 4, "bulk"), // has options
-		asm.Ja.Label("latency"),
+		asm.JNE.Imm(asm.R0, 6, "latency"),
+
+		asm.LoadAbs(6, asm.Byte),
+		asm.JEq.Imm(asm.R0, unix.IPPROTO_TCP, "bulk"),
+		asm.JEq.Imm(asm.R0, unix.IPPROTO_FRAGMENT, "bulk"),
+		asm.JEq.Imm(asm.R0, unix.IPPROTO_HOPOPTS, "bulk"),
+		asm.JEq.Imm(asm.R0, unix.IPPROTO_DSTOPTS, "bulk"),
+		asm.JNE.Imm(asm.R0, unix.IPPROTO_UDP, "latency"),
+	}, fold(8, keyAt), fold(24, keyAt+4), asm.Instructions{
+		asm.LoadAbs(40, asm.Word),
+		asm.StoreMem(asm.RFP, keyAt+8, asm.R0, asm.Word),
+		asm.LoadAbs(4, asm.Half),
+		asm.Add.Imm(asm.R0, 40),
+		asm.Ja.Label("udp"),
 
 		asm.LoadAbs(9, asm.Byte).WithSymbol("ipv4"),
 		asm.JEq.Imm(asm.R0, unix.IPPROTO_TCP, "bulk"),
@@ -93,7 +115,8 @@ func steering(flows int) asm.Instructions {
 		asm.LoadAbs(20, asm.Word),
 		asm.StoreMem(asm.RFP, keyAt+8, asm.R0, asm.Word),
 		asm.LoadAbs(2, asm.Half),
-		asm.Mov.Reg(asm.R7, asm.R0), // IP total length
+
+		asm.Mov.Reg(asm.R7, asm.R0).WithSymbol("udp"), // IP total length
 
 		asm.LoadMapPtr(asm.R1, flows),
 		asm.Mov.Reg(asm.R2, asm.RFP),
@@ -116,5 +139,5 @@ func steering(flows int) asm.Instructions {
 		asm.Return(),
 		asm.Mov.Imm(asm.R0, pump.LaneLatency).WithSymbol("latency"),
 		asm.Return(),
-	}
+	})
 }

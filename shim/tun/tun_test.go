@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"net"
+	"net/netip"
 	"os"
 	"strings"
 	"testing"
@@ -205,7 +206,7 @@ func TestPlainQueue(t *testing.T) {
 func send(t *testing.T, ns *netlab.Namespace, to string, n int, mark byte) {
 	t.Helper()
 	if err := within(t, ns, func() error {
-		c, err := net.Dial("udp4", to)
+		c, err := net.Dial("udp", to)
 		if err != nil {
 			return err
 		}
@@ -223,7 +224,7 @@ func receive(t *testing.T, q *Queue, dst string, mark byte) []byte {
 	if err := q.SetDeadline(time.Now().Add(20 * time.Second)); err != nil {
 		t.Fatal(err)
 	}
-	want := net.ParseIP(dst).To4()
+	want := netip.MustParseAddr(dst).AsSlice()
 	for {
 		b := make([]byte, 70000)
 		n, err := q.Read(b)
@@ -234,20 +235,30 @@ func receive(t *testing.T, q *Queue, dst string, mark byte) []byte {
 		if q.VnetHeader() {
 			p = p[pump.VnetHeaderBytes:]
 		}
-		if len(p) > 20 && p[0]>>4 == 4 && bytes.Equal(p[16:20], want) && p[len(p)-1] == mark {
+		if to, _ := destination(p); bytes.Equal(to, want) && p[len(p)-1] == mark {
 			return p
 		}
 	}
 }
 
-func TestSteering(t *testing.T) {
+func destination(p []byte) (address []byte, protocol byte) {
+	if p[0]>>4 == 6 {
+		return p[24:40], p[6]
+	}
+	return p[16:20], p[9]
+}
+
+func TestSteering(t *testing.T) { netlab.EachFamily(t, steers) }
+
+func steers(t *testing.T, f netlab.Family) {
+	peer := f.Pick("10.9.0.2", "fd00:9::2")
 	netlab.Clean(t)
 	ns := netlab.New(t)
 	q, err := Steer(attach(t, ns, "eth0", 2, true))
 	if err != nil || len(q) != 2 {
 		t.Fatalf("%d queues, %v; want 2: this kernel has steering programs", len(q), err)
 	}
-	ns.Run(t, "ip", "addr", "add", "10.9.0.1/30", "dev", "eth0")
+	ns.Run(t, "ip", "addr", "add", f.Pick("10.9.0.1/30", "fd00:9::1/64"), "dev", "eth0", "nodad")
 	ns.Run(t, "ip", "link", "set", "eth0", "mtu", "1400", "up")
 
 	// Keep the order: a flow becomes bulk with its second datagram here.
@@ -257,20 +268,20 @@ func TestSteering(t *testing.T) {
 		port  string
 		queue int
 	}{
-		{"small datagram", 64, "10.9.0.2:53", pump.LaneLatency},
-		{"large datagram", 1200, "10.9.0.2:443", pump.LaneBulk},
-		{"fragmented datagram", 8192, "10.9.0.2:9", pump.LaneBulk},
-		{"another small flow", 64, "10.9.0.2:443", pump.LaneLatency}, // with another source port
+		{"small datagram", 64, netlab.At(peer, 53), pump.LaneLatency},
+		{"large datagram", 1200, netlab.At(peer, 443), pump.LaneBulk},
+		{"fragmented datagram", 8192, netlab.At(peer, 9), pump.LaneBulk},
+		{"another small flow", 64, netlab.At(peer, 443), pump.LaneLatency}, // with another source port
 	} {
 		send(t, ns, tt.port, tt.bytes, byte(i+1))
-		if p := receive(t, q[tt.queue], "10.9.0.2", byte(i+1)); len(p) == 0 {
+		if p := receive(t, q[tt.queue], peer, byte(i+1)); len(p) == 0 {
 			t.Errorf("%s: empty", tt.name)
 		}
 	}
 
 	// One flow sends a small, a large and a small datagram.
 	if err := within(t, ns, func() error {
-		c, err := net.Dial("udp4", "10.9.0.2:4433")
+		c, err := net.Dial("udp", netlab.At(peer, 4433))
 		if err != nil {
 			return err
 		}
@@ -284,18 +295,22 @@ func TestSteering(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	receive(t, q[pump.LaneLatency], "10.9.0.2", 20)
-	receive(t, q[pump.LaneBulk], "10.9.0.2", 21)
-	receive(t, q[pump.LaneBulk], "10.9.0.2", 22)
+	receive(t, q[pump.LaneLatency], peer, 20)
+	receive(t, q[pump.LaneBulk], peer, 21)
+	receive(t, q[pump.LaneBulk], peer, 22)
 
 	// A TCP SYN is bulk.
 	if err := within(t, ns, func() error { // a Dial sends no SYN if its time has passed before
-		fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
+		domain, to := unix.AF_INET, unix.Sockaddr(&unix.SockaddrInet4{Addr: [4]byte{10, 9, 0, 2}, Port: 80})
+		if f == netlab.IPv6 {
+			domain, to = unix.AF_INET6, &unix.SockaddrInet6{Addr: netip.MustParseAddr(peer).As16(), Port: 80}
+		}
+		fd, err := unix.Socket(domain, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
 		if err != nil {
 			return err
 		}
 		defer unix.Close(fd)
-		return unix.Connect(fd, &unix.SockaddrInet4{Addr: [4]byte{10, 9, 0, 2}, Port: 80})
+		return unix.Connect(fd, to)
 	}); !errors.Is(err, unix.EINPROGRESS) {
 		t.Fatalf("connect: %v", err)
 	}
@@ -308,7 +323,7 @@ func TestSteering(t *testing.T) {
 		if err != nil {
 			t.Fatalf("wait for the SYN: %v", err)
 		}
-		if p := b[pump.VnetHeaderBytes:n]; p[0] == 0x45 && p[9] == unix.IPPROTO_TCP {
+		if _, protocol := destination(b[pump.VnetHeaderBytes:n]); protocol == unix.IPPROTO_TCP {
 			return
 		}
 	}

@@ -39,6 +39,7 @@ type Drops struct {
 type CountersReport struct {
 	endpoint.Sandbox
 	Counters Counters `json:"counters"`
+	NoIPv6   string   `json:"noIPv6,omitempty"` // why a dual-stack child has only IPv4
 }
 
 // CountersReply is the answer to GET /v1/endpoints/{generation}/counters. For a child it
@@ -49,6 +50,7 @@ type CountersReply struct {
 	ReportedAt time.Time           `json:"reportedAt"`
 	Counters   Counters            `json:"counters"`
 	Path       []PathCount         `json:"path,omitempty"`
+	NoIPv6     string              `json:"noIPv6,omitempty"` // from the last report
 }
 
 // PathCount counts the frames that the eBPF programs sent one way for an ordinary pod. It

@@ -726,6 +726,7 @@ components:
         sandboxID: {type: string}
         sandboxGeneration: {type: string}
         counters: {$ref: "#/components/schemas/Counters"}
+        noIPv6: {type: string, description: "why a dual-stack child has only IPv4"}
     CountersReply:
       description: "The answer to GET /v1/endpoints/{generation}/counters. For a child it has counters, or NOT_FOUND if no shim has reported since mknetd started. For an ordinary pod it has path, read from the kernel, or NOT_FOUND if the node has no eBPF data path."
       type: object
@@ -735,6 +736,7 @@ components:
         reportedAt: {type: string, format: date-time}
         counters: {$ref: "#/components/schemas/Counters"}
         path: {type: array, items: {$ref: "#/components/schemas/PathCount"}, description: "for an ordinary pod"}
+        noIPv6: {type: string, description: "why a dual-stack child has only IPv4"}
     ActivityList:
       description: "The answer to GET /v1/activity."
       type: object

@@ -12,14 +12,16 @@ import (
 // Versions of the protocol that this code supports.
 const (
 	MinVersion = 1
-	MaxVersion = 1
+	MaxVersion = 2
+	// VersionIPv6 is the first version whose LinkConfig may have an IPv6 address.
+	VersionIPv6 = 2
 )
 
 // Limits of an encoded hello.
 const (
 	helloHeaderBytes = 10 // magic, body length, version range
 	helloFixedBytes  = 1 + 1 + 1 + 16 + 1 + 1
-	// MaxHelloBodyBytes limits the body. Version 1 needs at most 277 bytes. A later version
+	// MaxHelloBodyBytes limits the body. Versions 1 and 2 need at most 277 bytes. A later version
 	// may need more, and we must read it to report the mismatch.
 	MaxHelloBodyBytes = 512
 	// MaxHelloBytes is the largest hello, with its header.
@@ -109,7 +111,7 @@ func (h Hello) Append(b []byte) ([]byte, error) {
 	return append(b, h.Sandbox.Generation...), nil
 }
 
-// Validate checks every field of a version 1 hello.
+// Validate checks every field of a hello.
 func (h Hello) Validate() error {
 	switch {
 	case h.MinVersion == 0 || h.MinVersion > h.MaxVersion:

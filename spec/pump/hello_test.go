@@ -96,7 +96,7 @@ func TestHelloAppendRefuses(t *testing.T) {
 		edit func(*Hello)
 	}{
 		{"no version", func(h *Hello) { h.MinVersion = 0 }},
-		{"reversed versions", func(h *Hello) { h.MinVersion = 2 }},
+		{"reversed versions", func(h *Hello) { h.MinVersion = MaxVersion + 1 }},
 		{"no role", func(h *Hello) { h.Role = 0 }},
 		{"third lane", func(h *Hello) { h.Lane = 2 }},
 		{"unknown flag", func(h *Hello) { h.Role, h.Flags = RoleAgent, 0x80 }},
@@ -158,11 +158,11 @@ func TestLaterVersionIsNamed(t *testing.T) {
 	// A later version may have any body of up to MaxHelloBodyBytes.
 	raw := binary.BigEndian.AppendUint32(nil, helloMagic)
 	raw = binary.BigEndian.AppendUint16(raw, 3)
-	raw = binary.BigEndian.AppendUint16(raw, 2)
+	raw = binary.BigEndian.AppendUint16(raw, 3)
 	raw = binary.BigEndian.AppendUint16(raw, 5)
 	raw = append(raw, "???"...)
 	_, got, err := ReadHello(bytes.NewReader(raw))
-	want := &MismatchError{Field: Version, Ours: "1", Theirs: "2 to 5"}
+	want := &MismatchError{Field: Version, Ours: "1 to 2", Theirs: "3 to 5"}
 	var m *MismatchError
 	if !errors.As(err, &m) || *m != *want || !bytes.Equal(got, raw) {
 		t.Errorf("got %v, raw %x; want %v", err, got, want)
@@ -178,8 +178,9 @@ func TestMatch(t *testing.T) {
 	}{
 		{"same", func(*Hello) {}, ""},
 		{"agent without a generation", func(h *Hello) { h.Endpoint = endpoint.Generation{} }, ""},
+		{"first version only", func(h *Hello) { h.MaxVersion = 1 }, ""},
 		{"later version too", func(h *Hello) { h.MaxVersion = 9 }, ""},
-		{"version", func(h *Hello) { h.MinVersion, h.MaxVersion, h.Sandbox.ID = 2, 3, "x" }, Version},
+		{"version", func(h *Hello) { h.MinVersion, h.MaxVersion, h.Sandbox.ID = 3, 4, "x" }, Version},
 		{"sandbox", func(h *Hello) { h.Sandbox = endpoint.Sandbox{ID: "x", Generation: "8"} }, Sandbox},
 		{"sandbox generation", func(h *Hello) { h.Sandbox.Generation, h.Endpoint = "8", other }, SandboxGeneration},
 		{"endpoint generation", func(h *Hello) { h.Endpoint, h.Lane = other, 1 }, EndpointGeneration},
@@ -208,7 +209,7 @@ func FuzzHello(f *testing.F) {
 		f.Add(raw)
 		f.Add(raw[:len(raw)-3])
 	}
-	f.Add([]byte("MKNP\x00\x03\x00\x02\x00\x05???"))
+	f.Add([]byte("MKNP\x00\x03\x00\x03\x00\x05???"))
 	f.Add([]byte("MKNP\xff\xff\x00\x01\x00\x01"))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		h, raw, err := ReadHello(bytes.NewReader(b))

@@ -28,9 +28,12 @@ type Window struct {
 // LinkConfig configures the agent's device and the session. The shim sends it in every
 // session, encrypted. The agent changes only the differences.
 type LinkConfig struct {
-	Link     string       `json:"link"`    // "mkn0", "mkn1", ...
-	Address  netip.Prefix `json:"address"` // the child's address and prefix length
-	Gateway  netip.Addr   `json:"gateway"`
+	Link    string       `json:"link"`    // "mkn0", "mkn1", ...
+	Address netip.Prefix `json:"address"` // the child's address and prefix length
+	Gateway netip.Addr   `json:"gateway"`
+	// Address6 and Gateway6 are set for a dual-stack child, from VersionIPv6 on.
+	Address6 netip.Prefix `json:"address6,omitzero"`
+	Gateway6 netip.Addr   `json:"gateway6,omitzero"`
 	MTUBytes int          `json:"mtu"`
 	DNS      endpoint.DNS `json:"dns,omitzero"`
 
@@ -53,6 +56,9 @@ type Ack struct {
 	Lanes    int      `json:"lanes"`
 	Windows  []Window `json:"windows"`
 	Refused  string   `json:"refused,omitempty"` // at most 256 bytes of printable ASCII
+	// NoIPv6 says why the agent could not set Address6. The link works with IPv4. The text has
+	// the limits of Refused.
+	NoIPv6 string `json:"noIPv6,omitempty"`
 }
 
 // Milliseconds is a duration that is encoded in whole milliseconds.
@@ -107,6 +113,9 @@ func (c LinkConfig) Validate() error {
 	case time.Duration(c.Keepalive)%time.Millisecond != 0:
 		return badConfig("keepalive %s: must be whole milliseconds", time.Duration(c.Keepalive))
 	}
+	if err := c.validate6(); err != nil {
+		return err
+	}
 	if c.NextToken != nil && *c.NextToken == (Token{}) {
 		return badConfig("next token is all zero")
 	}
@@ -115,6 +124,19 @@ func (c LinkConfig) Validate() error {
 	}
 	if err := c.DNS.Validate(); err != nil {
 		return badConfig("%v", err)
+	}
+	return nil
+}
+
+func (c LinkConfig) validate6() error {
+	switch a := c.Address6.Addr(); {
+	case c.Address6 == netip.Prefix{} && !c.Gateway6.IsValid():
+	case !c.Address6.IsSingleIP() || !a.Is6() || a.Is4In6() || !a.IsGlobalUnicast():
+		return badConfig("address6 %q: must be an IPv6 unicast address with /128", c.Address6)
+	case !c.Gateway6.Is6() || c.Gateway6.Is4In6() || !c.Gateway6.IsLinkLocalUnicast() || c.Gateway6.Zone() != "":
+		return badConfig("gateway6 %q: must be a link-local IPv6 address without a zone", clipText(c.Gateway6.String()))
+	case c.MTUBytes < endpoint.MinMTU6:
+		return badConfig("mtu %d: IPv6 needs at least %d bytes", c.MTUBytes, endpoint.MinMTU6)
 	}
 	return nil
 }
@@ -136,13 +158,16 @@ func checkLanes(lanes int, windows []Window) error {
 
 func (a Ack) Validate() error {
 	if a.Refused != "" {
-		if a.VnetHdr || a.Offloads != 0 || a.Lanes != 0 || a.Windows != nil {
+		if a.VnetHdr || a.Offloads != 0 || a.Lanes != 0 || a.Windows != nil || a.NoIPv6 != "" {
 			return badConfig("refusal with values")
 		}
 		if Printable(a.Refused) != a.Refused {
 			return badConfig("refusal text is not printable or longer than %d bytes", maxRefusedText)
 		}
 		return nil
+	}
+	if Printable(a.NoIPv6) != a.NoIPv6 {
+		return badConfig("noIPv6 is not printable or longer than %d bytes", maxRefusedText)
 	}
 	if a.Offloads > maxOffloads || !a.VnetHdr && a.Offloads != 0 {
 		return badConfig("offloads %#x with vnetHdr %t", a.Offloads, a.VnetHdr)

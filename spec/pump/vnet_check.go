@@ -13,11 +13,11 @@ type Drop uint8
 // packet is written to the TUN.
 const (
 	DropNone         Drop = iota // not dropped
-	DropShort                    // shorter than an IPv4 header
+	DropShort                    // shorter than an IP header
 	DropVersion                  // neither IPv4 nor IPv6
-	DropIPv6                     // IPv6 is not carried yet
-	DropHeaderLength             // IPv4 header length below 5 words or beyond the packet
-	DropTotalLength              // IPv4 total length differs from the packet's
+	DropIPv6                     // IPv6 on a link without an IPv6 address
+	DropHeaderLength             // IPv4 header length below 5 words, or headers beyond the packet
+	DropTotalLength              // the header's length field differs from the packet's
 	DropSource                   // the source is not the peer's address
 	DropICMP                     // ICMP error about a packet that the peer did not get
 	DropMTU                      // the packet, or one of its segments, is longer than the MTU
@@ -68,14 +68,24 @@ const (
 // least MTUBytes: the zero value refuses everything.
 type Check struct {
 	MTUBytes int
-	Source   netip.Addr // the only source address that the peer may use; zero: any
+	Source   netip.Addr   // the only IPv4 source address that the peer may use; zero: any
+	Source6  netip.Prefix // the IPv6 source addresses that the peer may use; zero: none
 }
 
 const (
-	protoICMP = 1
-	protoTCP  = 6
-	protoUDP  = 17
+	protoICMP  = 1
+	protoTCP   = 6
+	protoUDP   = 17
+	protoICMP6 = 58
 )
+
+// network is what the checks need from the IP headers of either family.
+type network struct {
+	bytes    int  // up to the transport header
+	proto    byte // of that header
+	tso      byte // the family's type of TCP segmentation
+	fragment bool
+}
 
 // Plain checks a packet without a virtio-net header.
 func (c *Check) Plain(p []byte) Drop {
@@ -95,7 +105,7 @@ func (c *Check) Plain(p []byte) Drop {
 // this.
 func (c *Check) Vnet(b []byte) Drop {
 	h, p := ParseVnet(b), b[VnetHeaderBytes:]
-	d, ihl := c.ip(p)
+	d, n := c.ip(p)
 	if d != DropNone {
 		return d
 	}
@@ -105,18 +115,16 @@ func (c *Check) Vnet(b []byte) Drop {
 	if int(h.HdrLen) > len(p) {
 		return DropVnetLength
 	}
-	// More fragments, or an offset: RFC 791 section 3.1.
-	fragment := binary.BigEndian.Uint16(p[6:])&0x3fff != 0
 	if h.GSOType != GSONone {
-		return c.gso(h, p, ihl, fragment)
+		return c.gso(h, p, n)
 	}
 	if h.Flags&VnetNeedsCsum != 0 {
 		start, field := int(h.CsumStart), int(h.CsumStart)+int(h.CsumOffset)
-		if fragment || start < ihl || field+2 > len(p) {
+		if n.fragment || start < n.bytes || field+2 > len(p) {
 			return DropCsumRange
 		}
-		usual := p[9] == protoTCP && h.CsumOffset == 16 || p[9] == protoUDP && h.CsumOffset == 6
-		if start != ihl || !usual {
+		usual := n.proto == protoTCP && h.CsumOffset == 16 || n.proto == protoUDP && h.CsumOffset == 6
+		if start != n.bytes || !usual {
 			binary.BigEndian.PutUint16(p[field:], checksum(p[start:]))
 			b[0] &^= VnetNeedsCsum
 		}
@@ -147,35 +155,38 @@ func checksum(b []byte) uint16 {
 	return ^uint16(sum)
 }
 
-// ip checks the IPv4 header of p and returns its length in bytes.
-func (c *Check) ip(p []byte) (Drop, int) {
-	if len(p) < 1 {
-		return DropShort, 0
-	}
-	switch p[0] >> 4 {
-	case 4:
-	case 6:
-		return DropIPv6, 0
-	default:
-		return DropVersion, 0
-	}
-	if len(p) < 20 {
-		return DropShort, 0
-	}
-	ihl := int(p[0]&15) * 4
+// ip checks the IP headers of p.
+func (c *Check) ip(p []byte) (Drop, network) {
 	switch {
-	case ihl < 20 || ihl > len(p):
-		return DropHeaderLength, 0
-	case int(binary.BigEndian.Uint16(p[2:])) != len(p):
-		return DropTotalLength, 0
-	case !c.Source.IsValid():
-		return DropNone, ihl
-	case netip.AddrFrom4([4]byte(p[12:16])) != c.Source:
-		return DropSource, 0
-	case p[9] == protoICMP && forgedError(p, p[ihl:]):
-		return DropICMP, 0
+	case len(p) < 1:
+		return DropShort, network{}
+	case p[0]>>4 == 4:
+		return c.ip4(p)
+	case p[0]>>4 == 6:
+		return c.ip6(p)
 	}
-	return DropNone, ihl
+	return DropVersion, network{}
+}
+
+func (c *Check) ip4(p []byte) (Drop, network) {
+	if len(p) < 20 {
+		return DropShort, network{}
+	}
+	// A fragment has "more fragments" or an offset: RFC 791 section 3.1.
+	n := network{bytes: int(p[0]&15) * 4, proto: p[9], tso: GSOTCPv4, fragment: binary.BigEndian.Uint16(p[6:])&0x3fff != 0}
+	switch {
+	case n.bytes < 20 || n.bytes > len(p):
+		return DropHeaderLength, n
+	case int(binary.BigEndian.Uint16(p[2:])) != len(p):
+		return DropTotalLength, n
+	case !c.Source.IsValid():
+		return DropNone, n
+	case netip.AddrFrom4([4]byte(p[12:16])) != c.Source:
+		return DropSource, n
+	case n.proto == protoICMP && forgedError(p, p[n.bytes:]):
+		return DropICMP, n
+	}
+	return DropNone, n
 }
 
 // forgedError reports whether an ICMP error quotes a packet that its sender did not get
@@ -193,10 +204,11 @@ func forgedError(p, icmp []byte) bool {
 	return false
 }
 
-func (c *Check) gso(h VnetHeader, p []byte, ihl int, fragment bool) Drop {
+func (c *Check) gso(h VnetHeader, p []byte, n network) Drop {
+	ihl := n.bytes
 	proto, csumOffset, l4, segments := byte(protoTCP), uint16(16), 20, MaxTCPSegments
 	switch h.GSOType {
-	case GSOTCPv4, GSOTCPv4 | GSOECN:
+	case n.tso, n.tso | GSOECN:
 	case GSOUDPL4:
 		proto, csumOffset, l4, segments = protoUDP, 6, 8, MaxUDPSegments
 	case GSOUDP:
@@ -205,11 +217,11 @@ func (c *Check) gso(h VnetHeader, p []byte, ihl int, fragment bool) Drop {
 		return DropGSOType
 	}
 	switch {
-	case p[9] != proto:
+	case n.proto != proto:
 		return DropGSOProtocol
 	case h.Flags&VnetNeedsCsum == 0:
 		return DropGSONoCsum
-	case fragment:
+	case n.fragment:
 		return DropGSOFragment
 	case ihl+l4 > len(p) || int(h.CsumStart) != ihl || h.CsumOffset != csumOffset:
 		return DropGSOHeader

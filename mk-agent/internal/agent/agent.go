@@ -62,6 +62,13 @@ func (a *Agent) Configure(_ context.Context, cfg pump.LinkConfig) (pump.Ack, err
 	if err != nil {
 		return pump.Ack{}, err
 	}
+	more, err := at.dev.Configure6(cfg)
+	changes = append(changes, more...)
+	noIPv6 := ""
+	if err != nil {
+		noIPv6 = pump.Printable(err.Error())
+		a.log.Warn("the link has only IPv4", "link", cfg.Link, "err", err)
+	}
 	if a.resolvConf != "" && cfg.Link == primaryLink {
 		changed, err := link.EnsureResolvConf(a.resolvConf, cfg.DNS)
 		if err != nil { // the child gets DNS servers unasked, so a read-only /etc must not cost it the network
@@ -75,7 +82,7 @@ func (a *Agent) Configure(_ context.Context, cfg pump.LinkConfig) (pump.Ack, err
 		a.log.Info("link configured", "link", cfg.Link, "changes", strings.Join(changes, "; "))
 	}
 	lanes := transport.Lanes(min(cfg.Lanes, len(at.dev.Queues)), a.multikernel)
-	return pump.Ack{VnetHdr: at.dev.Queues[0].VnetHeader(), Offloads: at.dev.Offloads, Lanes: lanes, Windows: transport.Windows(lanes, a.multikernel)}, nil
+	return pump.Ack{VnetHdr: at.dev.Queues[0].VnetHeader(), Offloads: at.dev.Offloads, Lanes: lanes, Windows: transport.Windows(lanes, a.multikernel), NoIPv6: noIPv6}, nil
 }
 
 // configureLocked opens the device if it is not open, and again if it was removed.

@@ -11,24 +11,44 @@ import (
 	"strings"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"mknet/spec/endpoint"
 	"mknet/spec/pump"
 )
 
-// Configure applies cfg to the device and returns a phrase for each change. It removes
-// other addresses and default routes of this device. It leaves other devices alone: if one
-// has a default route with our metric, the error names it.
+// Configure applies cfg to the device, without its IPv6 address, and returns a phrase for each
+// change. It removes other addresses and default routes of this device. It leaves other devices
+// alone: if one has a default route with our metric, the error names it.
 func (d *Device) Configure(cfg pump.LinkConfig) (changes []string, err error) {
+	// ensureNoIPv6 comes before the link is up, or the kernel gives it an IPv6 address.
+	return d.apply(cfg, d.ensureNoIPv6, d.ensureMTU, d.ensureAddress, d.ensureUp, d.ensureRoute)
+}
+
+// Configure6 adds the IPv6 address and route after Configure, if cfg has them. IPv4 still works
+// after an error.
+func (d *Device) Configure6(cfg pump.LinkConfig) (changes []string, err error) {
+	if !cfg.Address6.IsValid() {
+		return nil, nil
+	}
+	cfg.Address, cfg.Gateway = cfg.Address6, cfg.Gateway6
+	changes, err = d.apply(cfg, d.ensureIPv6, d.ensureAddress, d.ensureRoute)
+	if errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EAFNOSUPPORT) {
+		err = errors.New("its kernel has no IPv6: build it with CONFIG_IPV6, and boot it without ipv6.disable=1")
+	}
+	if err != nil { // programs would prefer an address that leads nowhere
+		_, _ = d.setDisableIPv6("1")
+	}
+	return changes, err
+}
+
+func (d *Device) apply(cfg pump.LinkConfig, steps ...func(netlink.Link, pump.LinkConfig) (string, error)) (changes []string, err error) {
 	l, err := d.handle.LinkByName(d.Name)
 	if err != nil {
 		return nil, fmt.Errorf("link %s: look up: %w", d.Name, err)
 	}
-	// Turn IPv6 off before the link comes up, or the kernel gives it an IPv6 address.
-	for _, ensure := range []func(netlink.Link, pump.LinkConfig) (string, error){
-		d.ensureNoIPv6, d.ensureMTU, d.ensureAddress, d.ensureUp, d.ensureRoute,
-	} {
+	for _, ensure := range steps {
 		change, err := ensure(l, cfg)
 		if err != nil {
 			return changes, fmt.Errorf("link %s: %w", d.Name, err)
@@ -40,25 +60,48 @@ func (d *Device) Configure(cfg pump.LinkConfig) (changes []string, err error) {
 	return changes, nil
 }
 
-// ensureNoIPv6 keeps the kernel from giving the device an IPv6 address. The address
+// ensureNoIPv6 keeps the kernel from giving the device an IPv6 address of its own. The address
 // generation mode works without /proc too.
-func (d *Device) ensureNoIPv6(l netlink.Link, _ pump.LinkConfig) (string, error) {
+func (d *Device) ensureNoIPv6(l netlink.Link, cfg pump.LinkConfig) (string, error) {
 	if err := d.handle.LinkSetIP6AddrGenMode(l, noAddrGen); err != nil && !errors.Is(err, unix.EAFNOSUPPORT) && !errors.Is(err, unix.EOPNOTSUPP) && !errors.Is(err, unix.EINVAL) {
 		return "", fmt.Errorf("turn IPv6 address generation off: %w", err)
 	}
-	path := "/proc/sys/net/ipv6/conf/" + d.Name + "/disable_ipv6"
-	old, err := os.ReadFile(path)
-	switch {
-	case errors.Is(err, fs.ErrNotExist), err == nil && strings.TrimSpace(string(old)) == "1":
+	if cfg.Address6.IsValid() {
 		return "", nil
-	case err != nil:
-		return "", fmt.Errorf("turn IPv6 off: %w", err)
 	}
-	if err := os.WriteFile(path, []byte("1"), 0); err != nil && !errors.Is(err, unix.EROFS) {
-		return "", fmt.Errorf("turn IPv6 off: %w", err)
-	}
-	return "ipv6 off", nil
+	return d.setDisableIPv6("1")
 }
+
+// ensureIPv6 undoes the ensureNoIPv6 of an earlier session, but respects the child's owner.
+func (d *Device) ensureIPv6(netlink.Link, pump.LinkConfig) (string, error) {
+	if all, _ := os.ReadFile(disableIPv6("all")); strings.TrimSpace(string(all)) == "1" { // /proc may be missing
+		return "", errors.New("the child has turned IPv6 off: set net.ipv6.conf.all.disable_ipv6=0 there")
+	}
+	return d.setDisableIPv6("0")
+}
+
+func disableIPv6(link string) string { return "/proc/sys/net/ipv6/conf/" + link + "/disable_ipv6" }
+
+func (d *Device) setDisableIPv6(value string) (string, error) {
+	state := "on"
+	if value == "1" {
+		state = "off"
+	}
+	old, err := os.ReadFile(disableIPv6(d.Name))
+	switch {
+	case errors.Is(err, fs.ErrNotExist), err == nil && strings.TrimSpace(string(old)) == value:
+		return "", nil
+	case err == nil:
+		err = os.WriteFile(disableIPv6(d.Name), []byte(value), 0)
+	}
+	if err != nil && !errors.Is(err, unix.EROFS) {
+		return "", fmt.Errorf("turn IPv6 %s: %w", state, err)
+	}
+	return "ipv6 " + state, nil
+}
+
+// family returns the netlink family of cfg.Address.
+func family(cfg pump.LinkConfig) int { return nl.GetIPFamily(cfg.Address.Addr().AsSlice()) }
 
 // noAddrGen is IN6_ADDR_GEN_MODE_NONE, linux/if_link.h.
 const noAddrGen = 1
@@ -83,10 +126,10 @@ func (d *Device) ensureUp(l netlink.Link, _ pump.LinkConfig) (string, error) {
 	return "up", nil
 }
 
-// ensureAddress removes other IPv4 addresses first. Beside an old address of the same
-// subnet ours would be secondary, and the kernel would delete it with the old one.
+// ensureAddress removes other addresses of the family first. Beside an old address of the
+// same subnet ours would be secondary, and the kernel would delete it with the old one.
 func (d *Device) ensureAddress(l netlink.Link, cfg pump.LinkConfig) (string, error) {
-	have, err := dump(func() ([]netlink.Addr, error) { return d.handle.AddrList(l, netlink.FAMILY_V4) })
+	have, err := dump(func() ([]netlink.Addr, error) { return d.handle.AddrList(l, family(cfg)) })
 	if err != nil {
 		return "", fmt.Errorf("list addresses: %w", err)
 	}
@@ -108,6 +151,9 @@ func (d *Device) ensureAddress(l netlink.Link, cfg pump.LinkConfig) (string, err
 		return "", nil
 	}
 	addr := &netlink.Addr{IPNet: ipNet(cfg.Address), Scope: unix.RT_SCOPE_UNIVERSE}
+	if cfg.Address.Addr().Is6() {
+		addr.Flags = unix.IFA_F_NODAD // programs can bind it at once
+	}
 	if err := d.handle.AddrAdd(l, addr); err != nil {
 		return "", fmt.Errorf("add address %s: %w", want, err)
 	}
@@ -117,8 +163,11 @@ func (d *Device) ensureAddress(l netlink.Link, cfg pump.LinkConfig) (string, err
 // ensureRoute keeps one default route through this device.
 func (d *Device) ensureRoute(l netlink.Link, cfg pump.LinkConfig) (string, error) {
 	metric := routeMetric(cfg.Link)
+	if cfg.Gateway.Is6() {
+		metric += 1024 // IPv6 turns 0 into this
+	}
 	routes, err := dump(func() ([]netlink.Route, error) {
-		return d.handle.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{Table: unix.RT_TABLE_MAIN}, netlink.RT_FILTER_TABLE)
+		return d.handle.RouteListFiltered(family(cfg), &netlink.Route{Table: unix.RT_TABLE_MAIN}, netlink.RT_FILTER_TABLE)
 	})
 	if err != nil {
 		return "", fmt.Errorf("list routes: %w", err)

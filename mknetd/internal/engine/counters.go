@@ -7,6 +7,7 @@ import (
 
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
+	"mknet/spec/pump"
 )
 
 // shimCounters has the last report of each shim. It is only in memory, because shims
@@ -77,16 +78,17 @@ func (e *Engine) ReportCounters(_ context.Context, gen endpoint.Generation, req 
 	case ep.Binding.Shim == nil || !same(*ep.Binding.Shim, peer):
 		return api.Errorf(api.StaleGeneration, "endpoint %s: %s is not the shim that attached last", gen, processName(peer))
 	}
-	return e.shimCounters.setLocked(gen, req.Counters)
+	return e.shimCounters.setLocked(gen, req)
 }
 
-func (f *shimCounters) setLocked(gen endpoint.Generation, totals api.Counters) error {
+func (f *shimCounters) setLocked(gen endpoint.Generation, report api.CountersReport) error {
+	totals := report.Counters
 	if below := totals.Below(f.of[gen].Counters); below != "" {
 		return api.Errorf(api.FailedPrecondition, "endpoint %s: %s: counters never go down (read them first and add to them)", gen, below)
 	}
 	if f.of == nil {
 		f.of = map[endpoint.Generation]api.CountersReply{}
 	}
-	f.of[gen] = api.CountersReply{Generation: gen, ReportedAt: time.Now(), Counters: totals}
+	f.of[gen] = api.CountersReply{Generation: gen, ReportedAt: time.Now(), Counters: totals, NoIPv6: pump.Printable(report.NoIPv6)}
 	return nil
 }

@@ -116,7 +116,10 @@ func (e *Engine) ReportRuntime(gen endpoint.Generation, report api.CountersRepor
 	e.shimCounters.mu.Lock() // see ReportCounters
 	ep, err := e.store.Get(gen)
 	if err = cmp.Or(err, checkRuntime(ep, report.Sandbox)); err == nil {
-		err = e.shimCounters.setLocked(gen, report.Counters)
+		if ep.DualStack() {
+			report.NoIPv6 = "its runtime uses the line protocol, which has no IPv6 address"
+		}
+		err = e.shimCounters.setLocked(gen, report)
 	}
 	e.shimCounters.mu.Unlock()
 	if err != nil || ep.Binding.Runtime.State == state {

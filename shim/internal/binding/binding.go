@@ -218,6 +218,9 @@ func (b *Binding) Address() netip.Prefix {
 	return netip.PrefixFrom(b.Endpoint.Address, b.Endpoint.Subnet.Bits())
 }
 
+// Address6 is the child's IPv6 address. It is not valid if the endpoint has none.
+func (b *Binding) Address6() netip.Prefix { return netip.PrefixFrom(b.Endpoint.IPv6.Address, 128) }
+
 // Close closes the queues. It may be called more than once.
 func (b *Binding) Close() error {
 	err := tun.CloseAll(b.Queues)

@@ -83,6 +83,8 @@ type Status struct {
 	State      string              `json:"state"` // "joining", "connecting", "connected", "leaving"
 	Since      time.Time           `json:"since"`
 	Address    string              `json:"address,omitempty"`
+	Address6   string              `json:"address6,omitempty"`
+	NoIPv6     string              `json:"noIPv6,omitempty"` // why the child does not use Address6
 	MTUBytes   int                 `json:"mtu,omitempty"`
 	Lanes      int                 `json:"lanes,omitempty"`
 	Offloads   string              `json:"offloads,omitempty"`
@@ -184,6 +186,9 @@ func retryable(err error) bool {
 func (c *Carrier) note(b *binding.Binding) {
 	c.mu.Lock()
 	c.status.Generation, c.status.Address, c.status.MTUBytes = b.Endpoint.Generation, b.Address().String(), b.Endpoint.MTUBytes
+	if b.Endpoint.DualStack() {
+		c.status.Address6 = b.Address6().String()
+	}
 	c.mu.Unlock()
 	c.cfg.Log.Info("attached", "endpoint", b.Endpoint.Generation.Short(), "link", b.Endpoint.IfName, "address", b.Address().String(),
 		"mtu", b.Endpoint.MTUBytes, "queues", len(b.Queues), "offloads", b.Offloads.String())
@@ -316,7 +321,12 @@ func (c *Carrier) session(ctx context.Context, b *binding.Binding) (time.Duratio
 	c.mu.Lock()
 	c.status.State, c.status.Since, c.status.Lanes, c.status.LastError = "connected", time.Now(), s.Ack.Lanes, ""
 	c.status.Offloads = s.Config.Offloads.And(s.Ack.Offloads).String()
+	first := c.status.NoIPv6 == ""
+	c.status.NoIPv6 = s.Ack.NoIPv6
 	c.mu.Unlock()
+	if first && s.Ack.NoIPv6 != "" {
+		c.cfg.Log.Log(ctx, c.level(), "the child has no IPv6", "endpoint", b.Endpoint.Generation.Short(), "reason", s.Ack.NoIPv6)
+	}
 	c.cfg.Log.Log(ctx, c.level(), "connected", "endpoint", b.Endpoint.Generation.Short(), "lanes", s.Ack.Lanes, "sealed", s.Config.Sealed)
 	c.reportSoon()
 	sessionConfirmed.Here()
@@ -335,6 +345,9 @@ func (c *Carrier) open(ctx context.Context, b *binding.Binding) (*session.Sessio
 		Link: c.cfg.ChildLink, Address: b.Address(), Gateway: ep.Gateway, MTUBytes: ep.MTUBytes, DNS: c.dnsFor(ep),
 		VnetHdr: b.Queues[0].VnetHeader(), Offloads: b.Offloads, Lanes: lanes, Windows: transport.Windows(lanes, c.cfg.Agent.Multikernel()),
 		Keepalive: pump.Milliseconds(c.cfg.Keepalive), Sealed: c.cfg.Sealed,
+	}
+	if ep.DualStack() {
+		offer.Address6, offer.Gateway6 = b.Address6(), endpoint.ChildGateway6
 	}
 	var err error
 	for _, token := range c.cfg.Tokens.candidates() {

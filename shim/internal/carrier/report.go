@@ -98,7 +98,8 @@ func (r *reporter) report(ctx context.Context) error {
 		r.c.mu.Unlock()
 		r.begun = true
 	}
-	err := r.c.cfg.Figures.ReportCounters(ctx, r.gen, api.CountersReport{Sandbox: r.c.cfg.Request.Sandbox, Counters: r.c.Status().Counters})
+	status := r.c.Status()
+	err := r.c.cfg.Figures.ReportCounters(ctx, r.gen, api.CountersReport{Sandbox: r.c.cfg.Request.Sandbox, Counters: status.Counters, NoIPv6: status.NoIPv6})
 	countersReported.Here()
 	return err
 }
