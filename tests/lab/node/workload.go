@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -23,6 +24,9 @@ type Keys = map[string]any
 
 // Snapshot is the guest of every clone.
 var Snapshot = Keys{"address": "192.168.241.2/24", "gateway": "192.168.241.1", "mac": "06:00:00:00:00:02", "gatewayMAC": "06:00:00:00:00:01"}
+
+// SnapshotAddr6 is that guest's IPv6 address on a dual-stack node.
+const SnapshotAddr6 = "fd00:241::2"
 
 // Kinds lists every mode, and "clone". A test that runs over them covers a new mode, too.
 func Kinds() (all []string) {
@@ -44,6 +48,9 @@ type Workload struct {
 // Addr is the endpoint's address on the node.
 func (w *Workload) Addr() string { return w.Endpoint.Address.String() }
 
+// AddrIn is Addr for either family.
+func (w *Workload) AddrIn(f netlab.Family) string { return f.Of(w.Endpoint) }
+
 // CNI repeats the call of the ADD with another verb.
 func (w *Workload) CNI(t *testing.T, n *Node, verb string) error {
 	w.Call.Verb = verb
@@ -57,7 +64,7 @@ func (n *Node) AddWorkload(t *testing.T, kind, name string, more Keys) *Workload
 	w := &Workload{Sandbox: netlab.New(t), Stop: func() {}}
 	config := Keys{"mode": kind, "dns": Keys{"nameservers": []string{netlab.InternetAddr}}}
 	if kind == "clone" {
-		config["mode"], config["guest"] = "tap", Snapshot
+		config["mode"], config["guest"] = "tap", n.Snapshot(t)
 	}
 	maps.Copy(config, more)
 	w.Call = Call{ContainerID: name, Netns: w.Sandbox.Path(), IfName: "eth0", Config: config}
@@ -66,7 +73,18 @@ func (n *Node) AddWorkload(t *testing.T, kind, name string, more Keys) *Workload
 	return w
 }
 
-// BootWorkload adds an endpoint and brings its workload online.
+// Snapshot returns the key "guest" for clones on this node.
+func (n *Node) Snapshot(t *testing.T) Keys {
+	config, err := os.ReadFile(n.Config)
+	netlab.Must(t, err)
+	guest := maps.Clone(Snapshot)
+	if strings.Contains(string(config), "childPool6") {
+		guest["address6"] = SnapshotAddr6 + "/64"
+	}
+	return guest
+}
+
+// BootWorkload adds an endpoint and brings its workload online, in each family that it has.
 func (n *Node) BootWorkload(t *testing.T, kind, name string, more Keys) (w *Workload) {
 	t.Helper()
 	switch kind {
@@ -131,11 +149,14 @@ func OpenTAP(t *testing.T, ns *netlab.Namespace, name string) *os.File {
 	return queue
 }
 
-// DHCP configures the guest, but leaves its MTU at 1500, as ip= would.
+// DHCP configures the guest, but leaves its MTU at 1500, as ip= would. IPv6 is static,
+// because DHCPv6 takes seconds.
 func (w *Workload) DHCP(t *testing.T) {
 	t.Helper()
+	w.setStatic6(t)
 	script := netlab.WriteFile(t, "#!/bin/sh\n[ $1 = bound ] || exit 0\nip addr replace $ip/$mask dev ens1\nip route replace default via $router\necho $ip/$mask $router $dns $mtu\n")
 	g, servers := w.Endpoint.GuestView(), w.Call.Config["dns"].(Keys)["nameservers"].([]string)
+	servers = slices.DeleteFunc(slices.Clone(servers), func(s string) bool { return strings.Contains(s, ":") })
 	netlab.Contains(t, w.Run(t, "busybox", "udhcpc", "-fqn", "-t50", "-T1", "-i", "ens1", "-s", script), fmt.Sprintf("%s %s %s %d", g.Address, g.Gateway, strings.Join(servers, " "), MTUBytes))
 }
 
@@ -149,9 +170,14 @@ func (w *Workload) Dial(t *testing.T, network, addr string) net.Conn {
 
 // Connect returns both ends of a TCP connection to the internet.
 func (n *Node) Connect(t *testing.T, w *Workload) (client, server net.Conn) {
+	return n.ConnectIn(t, w, netlab.IPv4)
+}
+
+// ConnectIn is Connect for either family.
+func (n *Node) ConnectIn(t *testing.T, w *Workload, f netlab.Family) (client, server net.Conn) {
 	var l net.Listener
 	var err error
-	n.Internet.Do(t, func() { l, err = net.Listen("tcp", netlab.InternetAddr+":0") })
+	n.Internet.Do(t, func() { l, err = net.Listen("tcp", netlab.At(f.Internet, 0)) })
 	netlab.Must(t, err)
 	defer l.Close()
 	client = w.Dial(t, "tcp", l.Addr().String())
@@ -168,7 +194,7 @@ func (w *Workload) BeginFlows(t *testing.T, count int, server netip.AddrPort) {
 	w.Do(t, func() {
 		for range count {
 			var c *net.UDPConn
-			if c, err = net.DialUDP("udp4", nil, net.UDPAddrFromAddrPort(server)); err != nil {
+			if c, err = net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(server)); err != nil {
 				return
 			}
 			_, _ = c.Write([]byte{1}) // the caller repeats lost ones
@@ -203,6 +229,13 @@ func (w *Workload) Rejected(t *testing.T, network, addr string) {
 func (w *Workload) SetStatic(t *testing.T) {
 	g := w.Endpoint.GuestView()
 	w.Run(t, "sh", "-ec", "ip addr add $0 dev ens1; ip route add default via $1", g.Address.String(), g.Gateway.String())
+	w.setStatic6(t)
+}
+
+func (w *Workload) setStatic6(t *testing.T) {
+	if w.Endpoint.DualStack() {
+		w.Run(t, "sh", "-ec", "ip addr replace $0 dev ens1 nodad; ip -6 route replace default via fe80::1 dev ens1", w.Endpoint.GuestView().Address6.String())
+	}
 }
 
 // WaitLearned waits until the namespace knows the guest's MAC address, in an entry that does not count
@@ -218,10 +251,20 @@ func (w *Workload) WaitLearned(t *testing.T, mac string) {
 // NoDatagramArrives fails the test if a workload reaches addr, which is in the namespace.
 func NoDatagramArrives(t *testing.T, in *netlab.Namespace, addr string, from ...*Workload) {
 	t.Helper()
-	receiver := netlab.ListenUDP(t, in, 7000)
+	to := netip.MustParseAddrPort(netlab.At(addr, 7000))
+	listen := func(ns *netlab.Namespace, port int) (c *net.UDPConn) {
+		var err error
+		ns.Do(t, func() {
+			c, err = net.ListenUDP(fmt.Sprintf("udp%d", endpoint.FamilyOf(to.Addr())), &net.UDPAddr{Port: port})
+		})
+		netlab.Must(t, err)
+		t.Cleanup(func() { c.Close() })
+		return c
+	}
+	receiver := listen(in, 7000)
 	defer receiver.Close()
 	for _, w := range from {
-		_, err := netlab.ListenUDP(t, w.Namespace, 0).WriteToUDPAddrPort([]byte(w.Endpoint.ContainerID), netip.MustParseAddrPort(addr+":7000"))
+		_, err := listen(w.Namespace, 0).WriteToUDPAddrPort([]byte(w.Endpoint.ContainerID), to)
 		netlab.Must(t, err)
 	}
 	netlab.Must(t, receiver.SetReadDeadline(time.Now().Add(300*time.Millisecond)))
