@@ -18,11 +18,15 @@ const (
 const (
 	FlowRevoked   = "revoked"   // a change of the rules has stopped an open connection
 	FlowMidstream = "midstream" // the first TCP packet that mknet saw was no SYN
+	FlowAudited   = "audit"     // only `egressDefault: audit` has allowed it
+	FlowAlias     = "cname"     // a query for a name to which the CNAME of an allowed one has led
+	FlowNotFound  = "not-found" // a second record of a query: the server knows no such name
+	FlowsTooFast  = "rate"      // the kernel has dropped these queries, because they exceeded names.rate
 	FlowsOverrun  = "overrun"   // the endpoint had used up its share of the kernel's buffer
 	FlowsExpired  = "expired"   // newer records have replaced them in mknetd's history
 )
 
-// FlowDNS is the Protocol of a DNS query: a denied one, or a lookup of other records than addresses.
+// FlowDNS is the Protocol of a DNS query.
 const FlowDNS = "dns"
 
 // Flow records the verdict on one flow or DNS query of one endpoint, or a loss of records.
@@ -48,6 +52,7 @@ type Flow struct {
 	// OtherNames have given the endpoint the same address, so it may have meant one of them.
 	OtherNames []string `json:"otherNames,omitempty"`
 	Private    bool     `json:"private,omitempty"`   // a rule for the name needs "private: true"
+	TLS        bool     `json:"tls,omitempty"`       // a tls rule has admitted the connection
 	QueryType  string   `json:"queryType,omitempty"` // "A", "TXT"
 
 	Rule  string `json:"rule,omitempty"` // "endpoint egress[0]", "NetworkACL/office default"

@@ -914,9 +914,10 @@ components:
         name: {type: string, description: "of the peer or the query; unusual bytes are escaped as in zone files"}
         otherNames: {type: array, items: {type: string}, description: they have given the endpoint the same address}
         private: {type: boolean, description: "a rule for the name needs 'private: true'"}
+        tls: {type: boolean, description: a tls rule has admitted the connection}
         queryType: {type: string}
         rule: {type: string}
-        note: {type: string, description: "revoked or midstream; of a loss: overrun or expired"}
+        note: {type: string, description: "revoked, midstream, audit, cname or not-found; of a loss: overrun, expired or rate"}
         count: {type: integer, format: int64, description: of lost records}
     TraceRequest:
       description: "Asks for the path of one packet and its answer through this node: POST /v1/trace."

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/netip"
 	"slices"
 	"strings"
@@ -15,14 +16,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"mknet/mknetd/internal/flows/flowlog"
+	"mknet/mknetd/internal/flows/summary"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
-	"mknet/spec/policy"
 	"mknet/spec/textfile"
 )
 
-const flowsHelp = `Flows shows each allowed and denied flow, and each denied DNS query, with the domain
-name and the rule. It also shows allowed lookups of SRV, TXT and other such records.
+const flowsHelp = `Flows shows each allowed and denied flow and DNS lookup, with the domain name and the
+rule. The queries of one lookup share a line; "-o json" has each of them.
 ENDPOINT is a pod, a container ID, an address or the beginning of a generation.
 It may be deleted already. Without it, flows shows all endpoints.
 Replicas that share a name appear as NAME@ADDRESS.
@@ -33,6 +34,7 @@ A line "lost" counts missing records.
 
   mknetd flows vm1 --follow
   mknetd flows --verdict deny --since 10m -o json
+  mknetd flows vm1 --summary
   mknetd flows vm1 --suggest > vm1.yaml
 ` + exitHelp
 
@@ -41,6 +43,7 @@ type flowFlags struct {
 	req               specapi.FlowRequest
 	since, peer, form string
 	suggest, denied   bool
+	summary           bool
 }
 
 func (p *Program) flowsCommand() *cobra.Command {
@@ -57,6 +60,9 @@ func (p *Program) flowsCommand() *cobra.Command {
 		if f.suggest {
 			return p.suggestPolicy(cmd.Context(), c, f.req, f.denied)
 		}
+		if f.summary {
+			return p.summarizeFlows(cmd.Context(), c, f.req, f.form == "json")
+		}
 		return p.showFlows(cmd.Context(), c, f.req, f.form == "json")
 	})
 	flags := cmd.Flags()
@@ -69,6 +75,7 @@ func (p *Program) flowsCommand() *cobra.Command {
 	flags.Var((*port)(&f.req.Port), "port", "only this destination port")
 	flags.StringVar(&f.req.Name, "name", "", "only this domain name, or '*.example.org'")
 	flags.StringVarP(&f.form, "output", "o", "table", "table, or json for one object a line")
+	flags.BoolVar(&f.summary, "summary", false, "count the lookups and flows of each name and verdict")
 	flags.BoolVar(&f.suggest, "suggest", false, "print the smallest policy for the allowed flows")
 	flags.BoolVar(&f.denied, "with-denied", false, "with --suggest: allow the denied flows too")
 	return cmd
@@ -83,6 +90,8 @@ func (f *flowFlags) parse(args []string) (err error) {
 		return fmt.Errorf("--output %q: must be table or json", f.form)
 	case f.suggest && (f.req.Wait || f.form == "json" || f.req.Verdict != ""):
 		return errors.New("--suggest does not go with --follow, --output or --verdict")
+	case f.summary && (f.req.Wait || f.suggest):
+		return errors.New("--summary does not go with --follow or --suggest")
 	case f.denied && !f.suggest:
 		return errors.New("--with-denied needs --suggest")
 	}
@@ -92,7 +101,7 @@ func (f *flowFlags) parse(args []string) (err error) {
 		return fmt.Errorf("--since %q: must be like 10m, 1d or 2026-01-31T12:00:00Z", f.since)
 	}
 	if a, bad := netip.ParseAddr(f.peer); bad == nil {
-		f.req.Peer = netip.PrefixFrom(a, a.BitLen())
+		f.req.Peer = netip.PrefixFrom(a.Unmap(), a.Unmap().BitLen())
 	} else if f.req.Peer, err = netip.ParsePrefix(f.peer); err != nil && f.peer != "" {
 		return fmt.Errorf("--peer %q: must be an address or a CIDR; for a domain name use --name", f.peer)
 	}
@@ -101,15 +110,15 @@ func (f *flowFlags) parse(args []string) (err error) {
 
 func (p *Program) showFlows(ctx context.Context, c *client.Client, req specapi.FlowRequest, asJSON bool) error {
 	out, away, shown := bufio.NewWriter(p.Stdout), false, 0
-	hinted := false
+	hinted, lines := false, new(summary.Stream)
 	for {
 		err := c.Flows(ctx, req, func(page specapi.FlowPage) error {
-			for _, f := range page.Flows {
-				if !asJSON {
-					fmt.Fprintln(out, flowLine(f, req.Endpoint == "" || page.Replicas))
-				} else if err := json.NewEncoder(out).Encode(f); err != nil {
-					return err
+			if !asJSON {
+				for _, line := range lines.Next(page.Flows) {
+					fmt.Fprintln(out, flowLine(line, req.Endpoint == "" || page.Replicas))
 				}
+			} else if err := jsonLines(out, page.Flows); err != nil {
+				return err
 			}
 			req.After, away, shown = page.Next, false, shown+len(page.Flows)
 			err := out.Flush()
@@ -137,12 +146,32 @@ func (p *Program) showFlows(ctx context.Context, c *client.Client, req specapi.F
 	}
 }
 
+func (p *Program) summarizeFlows(ctx context.Context, c *client.Client, req specapi.FlowRequest, asJSON bool) error {
+	var table summary.Table
+	if err := c.Flows(ctx, req, func(page specapi.FlowPage) error { table.Add(page.Flows); return nil }); err != nil {
+		return err
+	}
+	if asJSON {
+		return jsonLines(p.Stdout, table.Rows())
+	}
+	return summary.Write(p.Stdout, table.Rows())
+}
+
+func jsonLines[T any](w io.Writer, list []T) error {
+	for _, item := range list {
+		if err := json.NewEncoder(w).Encode(item); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func deniedPrivate(f specapi.Flow) bool {
 	return f.Private && f.Name != "" && f.Verdict == specapi.FlowDenied && f.Rule != flowlog.FirewallRule
 }
 
 // flowLine has fixed columns, because a table that follows cannot know its later lines.
-func flowLine(f specapi.Flow, withEndpoint bool) string {
+func flowLine(f summary.Line, withEndpoint bool) string {
 	line := f.Time.Local().Format(time.Stamp) + " "
 	if withEndpoint {
 		name := f.Endpoint
@@ -156,31 +185,18 @@ func flowLine(f specapi.Flow, withEndpoint bool) string {
 	}
 	if f.Verdict == specapi.FlowsLost {
 		why := "the endpoint had used up its share of the kernel's buffer"
-		if f.Note == specapi.FlowsExpired {
+		switch f.Note {
+		case specapi.FlowsExpired:
 			why = "newer ones have replaced them"
+		case specapi.FlowsTooFast:
+			why = "these queries exceeded names.rate, and did not leave the node"
 		}
 		return line + fmt.Sprintf("lost  %d records: %s", f.Count, why)
 	}
-	line += fmt.Sprintf("%-5s %-4s %-21s %-20s %s", f.Verdict, f.Protocol, flowPeer(f), cmp.Or(f.Name, "-"), textfile.Visible(f.Rule))
-	if f.Note != "" {
-		line += " (" + f.Note + ")"
-	}
+	line += fmt.Sprintf("%-5s %-4s %-21s %-20s %s", f.Verdict, f.Protocol, summary.Target(f.Flow), cmp.Or(f.Name, "-"), textfile.Visible(f.Rule))
+	line += summary.Remarks(f.Note, f.Searched)
 	if len(f.OtherNames) > 0 {
 		line += " (same address: " + strings.Join(f.OtherNames, " ") + ")"
 	}
 	return line
-}
-
-func flowPeer(f specapi.Flow) string {
-	switch ingress := f.Direction == policy.Ingress.String(); {
-	case f.Protocol == specapi.FlowDNS:
-		return f.QueryType
-	case ingress && f.Port != 0:
-		return fmt.Sprintf(":%d<-%s", f.Port, f.Peer)
-	case ingress:
-		return "<-" + f.Peer.String()
-	case f.Port != 0:
-		return netip.AddrPortFrom(f.Peer, f.Port).String()
-	}
-	return f.Peer.String()
 }

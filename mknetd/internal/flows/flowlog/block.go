@@ -1,6 +1,7 @@
 package flowlog
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"net/netip"
@@ -112,13 +113,24 @@ func decodeHead(b []byte) head {
 type stored []byte
 
 const (
-	storedBytes = 41
-	lossFlag    = 1 // beside the flags of package flowring
+	storedBytes         = 41
+	lossFlag            = 1       // beside the flags of package flowring
+	noteShift, noteMask = 1, 0x1f // of the flowring.Note among the flags
+	tlsFlag             = 1 << 6
 )
+
+var notes = map[flowring.Note]string{
+	flowring.NotFound: api.FlowNotFound, flowring.TooSoon: api.FlowsTooFast,
+	flowring.Alias: api.FlowAlias, flowring.Audited: api.FlowAudited,
+}
 
 func encodeRecord(b []byte, seq uint64, r *flowring.Record, rule string, others []string) []byte {
 	b = order.AppendUint64(order.AppendUint64(b, seq), uint64(r.UnixNano))
-	for _, n := range [...]uint16{r.Flags, r.Protocol, r.OwnPort, r.PeerPort} {
+	flags := r.Flags | uint16(r.Note&noteMask)<<noteShift
+	if r.TLS {
+		flags |= tlsFlag
+	}
+	for _, n := range [...]uint16{flags, r.Protocol, r.OwnPort, r.PeerPort} {
 		b = order.AppendUint16(b, n)
 	}
 	peer := r.Peer.As16()
@@ -129,18 +141,23 @@ func encodeRecord(b []byte, seq uint64, r *flowring.Record, rule string, others 
 	return b
 }
 
-func lossRecord(count uint64) *flowring.Record {
+func lossRecord(count uint64, note flowring.Note) *flowring.Record {
 	var b [16]byte
 	order.PutUint64(b[:], count)
-	return &flowring.Record{UnixNano: time.Now().UnixNano(), Flags: lossFlag, Peer: netip.AddrFrom16(b)}
+	return &flowring.Record{UnixNano: time.Now().UnixNano(), Flags: lossFlag, Note: note, Peer: netip.AddrFrom16(b)}
 }
 
 func (s stored) seq() uint64          { return order.Uint64(s) }
 func (s stored) time() time.Time      { return time.Unix(0, int64(order.Uint64(s[8:]))).UTC() }
 func (s stored) has(flag uint16) bool { return order.Uint16(s[16:])&flag != 0 }
 
+func (s stored) note() flowring.Note {
+	return flowring.Note(order.Uint16(s[16:]) >> noteShift & noteMask)
+}
+
+// lost returns the number of records that have found no room in the ring.
 func (s stored) lost() uint64 {
-	if !s.has(lossFlag) {
+	if !s.has(lossFlag) || s.note() != flowring.NoNote {
 		return 0
 	}
 	return order.Uint64(s[24:])
@@ -148,9 +165,9 @@ func (s stored) lost() uint64 {
 
 func (s stored) flow(o *owner) api.Flow {
 	f := api.Flow{Seq: s.seq(), Time: s.time(), Verdict: api.FlowAllowed, Endpoint: o.name(), Generation: o.generation, Address: o.address}
-	switch {
+	switch f.Note = notes[s.note()]; {
 	case s.has(lossFlag):
-		f.Verdict, f.Note, f.Count = api.FlowsLost, api.FlowsOverrun, s.lost()
+		f.Verdict, f.Note, f.Count = api.FlowsLost, cmp.Or(f.Note, api.FlowsOverrun), order.Uint64(s[24:])
 		return f
 	case s.has(flowring.Revoked):
 		f.Note = api.FlowRevoked
@@ -173,7 +190,7 @@ func (s stored) flow(o *owner) api.Flow {
 		return f
 	}
 	f.Protocol, f.Peer = protocol.String(), netip.AddrFrom16([16]byte(s[24:])).Unmap()
-	f.Private = s.has(flowring.Private)
+	f.Private, f.TLS = s.has(flowring.Private), s.has(tlsFlag)
 	if protocol.HasPorts() {
 		f.SourcePort, f.Port = order.Uint16(s[20:]), order.Uint16(s[22:])
 	}

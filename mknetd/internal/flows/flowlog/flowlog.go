@@ -167,8 +167,12 @@ func (l *Log) drainLocked() error {
 		endpoint uint64
 		peer     netip.Addr
 	}
-	shared := map[destination][]string{}
+	shared, tooSoon := map[destination][]string{}, map[uint64]uint64{}
 	h.ring = h.kernel.Peek(func(r *flowring.Record) {
+		if r.Note == flowring.TooSoon {
+			tooSoon[r.Endpoint]++
+			return
+		}
 		var others []string
 		if r.SharedAddress {
 			to := destination{r.Endpoint, r.Peer}
@@ -179,8 +183,12 @@ func (l *Log) drainLocked() error {
 			}
 			others = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return name == string(r.Name) })
 		}
+		r.TLS = l.legends.isTLS(r)
 		h.add(l.logLocked(r.Endpoint), r, l.legends.rule(r), others)
 	})
+	for id, count := range tooSoon {
+		h.add(l.logLocked(id), lossRecord(count, flowring.TooSoon), "", nil)
+	}
 	err := cmp.Or(l.addLossesLocked(), h.commit())
 	if h.committed != before {
 		l.wakeLocked()
@@ -200,7 +208,7 @@ func (l *Log) addLossesLocked() error {
 			return err
 		}
 		if lost > log.lost {
-			h.add(log, lossRecord(lost-log.lost), "", nil)
+			h.add(log, lossRecord(lost-log.lost, flowring.NoNote), "", nil)
 		}
 	}
 	l.lost.Store(sum)

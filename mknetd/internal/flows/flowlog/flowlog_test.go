@@ -227,7 +227,7 @@ func FuzzBlocksAndCursors(f *testing.F) {
 	record := func(seq uint64, r *flowring.Record) []byte {
 		return frame(nil, func(b []byte) []byte { return encodeRecord(b, seq, r, "rule", []string{"other.example"}) })
 	}
-	f.Add(slices.Concat(frame(nil, new(head).encode), record(base, &flowring.Record{Name: []byte("a.example")}), record(base+1, lossRecord(3))), "0-1001")
+	f.Add(slices.Concat(frame(nil, new(head).encode), record(base, &flowring.Record{Name: []byte("a.example")}), record(base+1, lossRecord(3, 0))), "0-1001")
 	f.Fuzz(func(t *testing.T, data []byte, after string) {
 		l := newLab(t, 0)
 		l.kernel.blocks[commitBlock] = order.AppendUint64(order.AppendUint64(order.AppendUint64(nil, base), base+10), 0)

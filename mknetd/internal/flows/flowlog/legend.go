@@ -3,6 +3,7 @@ package flowlog
 import (
 	"fmt"
 	"hash/crc32"
+	"slices"
 	"strings"
 
 	"mknet/mknetd/internal/kernel/datapath/flowring"
@@ -14,6 +15,7 @@ import (
 type legend struct {
 	text   string                    // all labels
 	labels [2][policy.Tiers][]string // egress, ingress; the default is last
+	tls    map[uint16]policy.Rule    // the tls rules of the groups, by number
 	unused bool                      // at the last sweep
 }
 
@@ -26,10 +28,14 @@ const FirewallRule = "firewall"
 var tierNames = [policy.Tiers]string{"NetworkACL", "SecurityGroup", "ClusterNetworkPolicy(Admin)", "NetworkPolicy", "ClusterNetworkPolicy(Baseline)"}
 
 func (all legends) add(tiers []policy.Rules) uint32 {
-	l := &legend{}
+	l := &legend{tls: map[uint16]policy.Rule{}}
 	for _, rules := range tiers {
 		var labels []string
-		for _, r := range rules.List {
+		for i, r := range rules.List {
+			if r.TLS {
+				l.tls[uint16(i)] = r
+				l.text += fmt.Sprintln("tls", i, r.Domains, r.Ports)
+			}
 			labels = append(labels, r.Policy.String()+" "+r.Path)
 		}
 		document := tierNames[rules.Tier]
@@ -68,6 +74,24 @@ func (all legends) rule(r *flowring.Record) string {
 		return "earlier " + tierNames[tier] + " default"
 	}
 	return fmt.Sprintf("earlier %s rule %d", tierNames[tier], r.Rule) // it changed while no mknetd ran
+}
+
+// isTLS returns true if a tls rule has admitted the flow.
+func (all legends) isTLS(r *flowring.Record) bool {
+	l := all[r.Legend]
+	if l == nil || r.Flags&(flowring.Query|flowring.Ingress|flowring.Denied) != 0 || policy.Protocol(r.Protocol) != policy.TCP {
+		return false
+	}
+	if tier, _ := r.Reason.Tier(); tier == policy.TierGroups {
+		return l.tls[r.Rule].TLS
+	}
+	for _, rule := range l.tls { // the record has the rule of a later tier
+		if slices.ContainsFunc(rule.Domains, func(d policy.Domain) bool { return policy.MatchDomain(d.Pattern, string(r.Name)) }) &&
+			(len(rule.Ports) == 0 || slices.ContainsFunc(rule.Ports, func(p policy.PortRange) bool { return p.From <= r.PeerPort && r.PeerPort <= p.To })) {
+			return len(r.Name) > 0
+		}
+	}
+	return false
 }
 
 // sweep removes the legends that two sweeps have found unused. The ring is read between them.

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 
 	"mknet/spec/api"
@@ -18,6 +19,7 @@ import (
 type Policy struct {
 	ports   map[target]map[uint16]bool
 	lookups map[string]bool
+	sharers map[string]string // from a name to another one that has had its address in a flow
 }
 
 // lookupRule lets names resolve. It opens nothing, because the resolver gets all of port 53.
@@ -32,26 +34,48 @@ type target struct {
 // Allow adds a flow. It returns false if no rule can express it, as for a query with an odd name.
 func (p *Policy) Allow(f api.Flow) bool {
 	if p.ports == nil {
-		p.ports, p.lookups = map[target]map[uint16]bool{}, map[string]bool{}
+		p.ports, p.lookups, p.sharers = map[target]map[uint16]bool{}, map[string]bool{}, map[string]string{}
 	}
 	if f.Protocol == api.FlowDNS && isPlain(f.Name) {
 		p.lookups[f.Name] = true
 		return true
 	}
 	protocol, ok := policy.ParseProtocol(f.Protocol)
-	if !ok || !f.Peer.Is4() || protocol.HasPorts() && f.Port == 0 {
+	if !ok || !f.Peer.IsValid() || protocol.HasPorts() && f.Port == 0 {
 		return false
 	}
-	for _, peer := range peersOf(f) {
-		t := target{f.Direction, protocol.String(), peer}
-		if p.ports[t] == nil {
-			p.ports[t] = map[uint16]bool{}
+	t := target{f.Direction, protocol.String(), policy.Peer{CIDR: netip.PrefixFrom(f.Peer, f.Peer.BitLen())}}
+	if isPlain(f.Name) && f.Direction == policy.Egress.String() {
+		t.peer = policy.Peer{Domain: f.Name, Private: f.Private}
+		if f.TLS {
+			t.protocol = policy.TLS.String()
 		}
-		if protocol.HasPorts() {
-			p.ports[t][f.Port] = true
+	}
+	if p.ports[t] == nil {
+		p.ports[t] = map[uint16]bool{}
+	}
+	if protocol.HasPorts() {
+		p.ports[t][f.Port] = true
+	}
+	// The other names of the address only resolve. That suffices while they share it.
+	for _, name := range f.OtherNames {
+		if isPlain(name) && t.peer.Domain != "" {
+			p.lookups[name], p.sharers[name] = true, f.Name
 		}
 	}
 	return true
+}
+
+// doubts describes the names that have no flow of their own, although the endpoint may have meant them.
+func (p *Policy) doubts() (lines []string) {
+	sharers := maps.Clone(p.sharers)
+	for t := range p.ports {
+		delete(sharers, t.peer.Domain)
+	}
+	for _, name := range slices.Sorted(maps.Keys(sharers)) {
+		lines = append(lines, fmt.Sprintf("%s shared an address with %s; if the job connects to both, give it the same ports", name, sharers[name]))
+	}
+	return lines
 }
 
 // isPlain returns true if a rule can have the name. The guest chooses the names, so one that
@@ -59,19 +83,6 @@ func (p *Policy) Allow(f api.Flow) bool {
 func isPlain(name string) bool {
 	parsed, err := policy.ParseDomain(name)
 	return err == nil && parsed == name && name[0] != '*'
-}
-
-// peersOf returns the flow's names, or else its address.
-func peersOf(f api.Flow) (peers []policy.Peer) {
-	for _, name := range append([]string{f.Name}, f.OtherNames...) {
-		if isPlain(name) && f.Direction == policy.Egress.String() {
-			peers = append(peers, policy.Peer{Domain: name, Private: f.Private})
-		}
-	}
-	if peers == nil {
-		return []policy.Peer{{CIDR: netip.PrefixFrom(f.Peer, f.Peer.BitLen())}}
-	}
-	return peers
 }
 
 // YAML returns the policy for `mknetd policy set`. Peers with the same ports share a rule.
@@ -151,9 +162,17 @@ func peerLines(peers []policy.Peer) (lines []string) {
 		}
 	}
 	for _, prefix := range merge(addresses) {
-		lines = append(lines, fmt.Sprintf("  - {cidr: %s}\n", prefix))
+		lines = append(lines, fmt.Sprintf("  - {cidr: %s}\n", cidrText(prefix)))
 	}
 	return lines
+}
+
+// cidrText quotes IPv6, because YAML gives colons a meaning.
+func cidrText(p netip.Prefix) string {
+	if p.Addr().Is6() {
+		return strconv.Quote(p.String())
+	}
+	return p.String()
 }
 
 // merge returns the fewest prefixes that have exactly these addresses.

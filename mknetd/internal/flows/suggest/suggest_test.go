@@ -34,7 +34,6 @@ func TestYAML(t *testing.T) {
 	const want = `egressDefault: reject
 egress:
 - to:
-  - {domain: "a.example"}
   - {domain: "b.example"}
   - {domain: "git.example", private: true}
   - {domain: "null"}
@@ -43,6 +42,7 @@ egress:
   ports: [{port: 443}]
 - to:
   - {domain: "_sip._tcp.example"}
+  - {domain: "a.example"}
   protocol: udp
   ports: [{port: 53}] # only to look these names up
 ingress:

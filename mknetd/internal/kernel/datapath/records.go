@@ -6,6 +6,7 @@ import (
 
 	"mknet/mknetd/internal/kernel/datapath/flowring"
 	"mknet/mknetd/internal/kernel/datapath/learned"
+	"mknet/mknetd/internal/kernel/datapath/listed"
 )
 
 // HasRecords returns true if this or an earlier process has called OpenRecords.
@@ -19,6 +20,7 @@ func (d *Datapath) OpenRecords() (*flowring.Maps, error) {
 }
 
 // SharedNames returns the names that have given an endpoint this address, if there are several.
+// It leaves out those that the policy no longer lists.
 func (d *Datapath) SharedNames(endpoint uint64, peer netip.Addr) (names []string) {
 	d.resolving.mu.Lock()
 	m := d.resolving.maps
@@ -29,9 +31,14 @@ func (d *Datapath) SharedNames(endpoint uint64, peer netip.Addr) (names []string
 	}
 	for _, slot := range entry.Names {
 		var name learned.Name
-		if slot.ID != 0 && slot.Expires >= learned.After(0) && m.Names.Lookup(&learned.NameKey{Endpoint: endpoint, ID: slot.ID}, &name) == nil {
+		if slot.ID != 0 && slot.Expires >= learned.After(0) && m.Names.Lookup(&learned.NameKey{Endpoint: endpoint, ID: slot.ID}, &name) == nil && d.lists(&name) {
 			names = append(names, name.String())
 		}
 	}
 	return names
+}
+
+func (d *Datapath) lists(name *learned.Name) bool {
+	r, err := listed.Ask(d.objects.Listed, name, 0)
+	return err == nil && (r.InGroups || r.InCluster)
 }

@@ -19,6 +19,18 @@ const (
 	Private   = uint16(bpf.ProgramRecordFlagRECORD_PRIVATE)
 )
 
+// Note says more about a Record than its flags. The history stores these numbers.
+type Note uint16
+
+// All notes.
+const (
+	NoNote   Note = iota
+	NotFound      // the query has got NXDOMAIN
+	TooSoon       // the query has exceeded its sender's rate, and has no name
+	Alias         // only a CNAME of an allowed name has let the query pass
+	Audited
+)
+
 // NoRule is the Rule of a tier's default.
 const NoRule = uint16(bpf.ProgramRulesNO_RULE)
 
@@ -33,10 +45,12 @@ type Record struct {
 	Protocol          uint16 // of a query: its type
 	UnixNano          int64
 	Flags             uint16
+	Note              Note
 	Reason            policy.Reason
 	Rule              uint16 // in the tier of Reason
 	Legend            uint32
 	Name              []byte // from the guest: any bytes
+	TLS               bool   // a tls rule has admitted it; the kernel does not set this
 	SharedAddress     bool   // the peer has more names
 }
 
@@ -51,6 +65,13 @@ func (r *Record) decode(b []byte, boot time.Time) {
 		UnixNano: boot.UnixNano() + int64(host.Uint64(b[32:])),
 		Flags:    uint16(what) &^ (Denied - 1), Reason: policy.Reason(uint16(what) & (Denied - 1)), Rule: uint16(what >> 16),
 		Legend: host.Uint32(b[44:]), Name: text[:min(host.Uint32(b[48:]), uint32(len(text)))],
-		SharedAddress: host.Uint32(b[52:]) != 0,
+	}
+	if shared := host.Uint32(b[52:]); r.Flags&Query != 0 {
+		r.Note = Note(shared)
+	} else {
+		r.SharedAddress = shared != 0
+	}
+	if r.Reason == policy.Audited && r.Note == NoNote {
+		r.Note = Audited
 	}
 }

@@ -1,0 +1,145 @@
+package summary
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"net/netip"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"mknet/spec/api"
+	"mknet/spec/policy"
+	"mknet/spec/textfile"
+)
+
+// Row counts the records with one name and verdict. A flow without a name counts for its peer.
+type Row struct {
+	Endpoint  string     `json:"endpoint,omitempty"`
+	Verdict   string     `json:"verdict"` // of api.Flow, or api.FlowAudited
+	Direction string     `json:"direction,omitempty"`
+	Name      string     `json:"name,omitempty"`
+	Peer      netip.Addr `json:"peer,omitzero"`
+	Queries   int        `json:"queries"`
+	Flows     int        `json:"flows"`
+	Lost      uint64     `json:"lost,omitempty"`
+	Ports     []string   `json:"ports,omitempty"` // "tcp:443", "icmp"
+	Notes     []string   `json:"notes,omitempty"`
+	Searched  []string   `json:"searched,omitempty"` // see Line
+}
+
+type rowKey struct {
+	endpoint, verdict, direction, name string
+	peer                               netip.Addr
+}
+
+// Table collects rows. Its zero value is empty.
+type Table struct{ rows map[rowKey]*Row }
+
+// Of returns the rows for these records.
+func Of(flows []api.Flow) []Row {
+	var t Table
+	t.Add(flows)
+	return t.Rows()
+}
+
+// Add counts a page of records.
+func (t *Table) Add(flows []api.Flow) {
+	if t.rows == nil {
+		t.rows = map[rowKey]*Row{}
+	}
+	for _, l := range Group(flows) {
+		k := rowKey{l.Endpoint, l.Verdict, l.Direction, l.Name, netip.Addr{}}
+		if l.Name == "" {
+			k.peer = l.Peer
+		}
+		if l.Note == api.FlowAudited {
+			k.verdict, l.Note = l.Note, ""
+		}
+		r := t.rows[k]
+		if r == nil {
+			r = &Row{Endpoint: k.endpoint, Verdict: k.verdict, Direction: k.direction, Name: k.name, Peer: k.peer}
+			t.rows[k] = r
+		}
+		r.Queries, r.Lost, r.Searched = r.Queries+l.Queries, r.Lost+l.Count, include(r.Searched, l.Searched...)
+		if l.Note != "" {
+			r.Notes = include(r.Notes, l.Note)
+		}
+		if l.Peer.IsValid() {
+			r.Flows++
+			r.Ports = include(r.Ports, strings.TrimSuffix(fmt.Sprint(l.Protocol, ":", l.Port), ":0"))
+		}
+	}
+}
+
+// Rows returns the rows by endpoint, verdict and name.
+func (t *Table) Rows() (rows []Row) {
+	for _, r := range t.rows {
+		rows = append(rows, *r)
+	}
+	slices.SortFunc(rows, func(a, b Row) int {
+		return cmp.Or(cmp.Compare(a.Endpoint, b.Endpoint), cmp.Compare(a.Verdict, b.Verdict), cmp.Compare(a.Direction, b.Direction),
+			a.Peer.Compare(b.Peer), cmp.Compare(a.Name, b.Name))
+	})
+	return rows
+}
+
+// maxPorts keeps the row of a port scan short.
+const maxPorts = 8
+
+// Write prints a table. It names the endpoints if there are several.
+func Write(to io.Writer, rows []Row) error {
+	several := slices.ContainsFunc(rows, func(r Row) bool { return r.Endpoint != "" && r.Endpoint != rows[len(rows)-1].Endpoint })
+	w := tabwriter.NewWriter(to, 0, 0, 2, ' ', 0)
+	line := func(endpoint string, cells ...string) {
+		if several {
+			fmt.Fprint(w, cmp.Or(textfile.Visible(endpoint), "-"), "\t")
+		}
+		fmt.Fprintln(w, strings.Join(cells, "\t"))
+	}
+	line("ENDPOINT", "VERDICT", "NAME", "QUERIES", "FLOWS", "PORTS")
+	for _, r := range rows {
+		name, last := cmp.Or(r.Name, "-"), cmp.Or(strings.Join(r.Ports[:min(len(r.Ports), maxPorts)], ","), "-")
+		if r.Peer.IsValid() {
+			name = r.Peer.String()
+		}
+		if r.Direction == policy.Ingress.String() {
+			name = "<-" + name
+		}
+		if len(r.Ports) > maxPorts {
+			last += fmt.Sprintf(" and %d more", len(r.Ports)-maxPorts)
+		}
+		if r.Lost > 0 {
+			last += fmt.Sprintf(" %d records", r.Lost)
+		}
+		line(r.Endpoint, r.Verdict, name, fmt.Sprint(r.Queries), fmt.Sprint(r.Flows), last+Remarks(strings.Join(r.Notes, ", "), r.Searched))
+	}
+	return w.Flush()
+}
+
+// Remarks returns the end of a line.
+func Remarks(note string, searched []string) (text string) {
+	if note != "" {
+		text = " (" + note + ")"
+	}
+	if len(searched) > 0 {
+		text += " (also with " + strings.Join(searched, " ") + ")"
+	}
+	return text
+}
+
+// Target returns a flow's peer and port, or a query's type.
+func Target(f api.Flow) string {
+	switch ingress := f.Direction == policy.Ingress.String(); {
+	case f.Protocol == api.FlowDNS:
+		return f.QueryType
+	case ingress && f.Port != 0:
+		return fmt.Sprintf(":%d<-%s", f.Port, f.Peer)
+	case ingress:
+		return "<-" + f.Peer.String()
+	case f.Port != 0:
+		return netip.AddrPortFrom(f.Peer, f.Port).String()
+	}
+	return f.Peer.String()
+}
