@@ -54,7 +54,8 @@ func open(ctx context.Context, cfg config.Config, others remote, st *records.Sto
 	d := &daemon{host: host, store: st, cfg: cfg, log: log}
 	fw, err := firewall.Open(ctx, firewall.Config{
 		Program:   cfg.IPTables(),
-		ChildPool: cfg.ChildPool, TransitPool: cfg.TransitPool, Metadata: cfg.MetadataAddresses, ConnLimit: cfg.ConnectionLimit, Remote: others.ranges,
+		ChildPool: cfg.ChildPool, TransitPool: cfg.TransitPool, ChildPool6: cfg.ChildPool6, Routed6: !cfg.Masquerade6,
+		Metadata: cfg.Metadata(), ConnLimit: cfg.ConnectionLimit, Remote: others.ranges,
 	})
 	if err == nil {
 		d.Engine, err = engine.New(engine.Config{
@@ -67,7 +68,7 @@ func open(ctx context.Context, cfg config.Config, others remote, st *records.Sto
 		return nil, err
 	}
 	d.Node = d.Policy()
-	d.Tracer = &trace.Tracer{Node: d.View(), Pools: cfg.PodPools, Metadata: cfg.MetadataAddresses, Log: log, Resolver: func() error {
+	d.Tracer = &trace.Tracer{Node: d.View(), Pools: cfg.PodPools, Metadata: cfg.Metadata(), Log: log, Resolver: func() error {
 		_, err := resolver.Problems(resolver.ControlSocket(cfg.Socket))
 		return err
 	}}

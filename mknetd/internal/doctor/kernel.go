@@ -22,6 +22,7 @@ import (
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/api"
+	"mknet/spec/endpoint"
 )
 
 // feature is something that mknet needs from the kernel. doctor tries it, because a version
@@ -63,7 +64,7 @@ var features = []feature{
 	}},
 	{"an eBPF program on a link", module("-a sch_ingress cls_bpf", "BPF_SYSCALL", "NET_SCHED", "NET_CLS_ACT", "NET_SCH_INGRESS", "NET_CLS_BPF"), tryFilter},
 	{"a list of sockets, for NAT", module("-a tcp_diag udp_diag", "INET_DIAG", "INET_UDP_DIAG"), func() error {
-		_, err := firewall.Served()
+		_, err := firewall.Served(endpoint.IPv4)
 		return err
 	}},
 	{"conntrack over netlink", module("nf_conntrack_netlink", "NF_CONNTRACK", "NF_CT_NETLINK"), func() error {

@@ -111,7 +111,7 @@ func (e *Engine) Start(ctx context.Context, upgrade func(rebuild func(context.Co
 			return err
 		}
 		_, err := e.host.EnsureRules(ctx, e.store.List()) // first: the data path demands the marks that they set
-		e.policy.OpenDatapath()
+		e.openDatapath(ctx)
 		return err
 	})
 	if err := upgrade(func(ctx context.Context) error { return e.rebuild(ctx, open) }); err != nil {

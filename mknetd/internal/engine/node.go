@@ -33,6 +33,7 @@ func (e *Engine) reconcileNode(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	e.keepIPv6(ctx)
 	egress, dataPath := e.host.Egress(), e.policy.Datapath() != nil
 	all := e.store.List()
 	faults, err := e.host.EnsureRules(ctx, all)

@@ -17,6 +17,20 @@ import (
 // Read reads the egress, and addresses and routes that overlap our pools. A
 // missing egress is no error here.
 func (k *Keeper) Read() error {
+	k.turn.Lock()
+	defer k.turn.Unlock()
+	return k.readLocked()
+}
+
+func (k *Keeper) readLocked() error {
+	var egress6 links.Egress
+	if k.ipv6.firewall.Load() != nil {
+		var err error
+		if egress6, err = k.links.EgressIn(endpoint.IPv6, k.cfg.Egress); err != nil && !errors.Is(err, links.ErrNoEgress) {
+			return err
+		}
+		egress6.Others = slices.DeleteFunc(egress6.Others, firewall.Unmatched)
+	}
 	egress, none := k.links.Egress(k.cfg.Egress)
 	if none != nil && !errors.Is(none, links.ErrNoEgress) {
 		return none
@@ -28,7 +42,7 @@ func (k *Keeper) Read() error {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.egress, k.noEgress, k.overlaps = egress, none, overlaps
+	k.egress, k.egress6, k.noEgress, k.overlaps = egress, egress6, none, overlaps
 	return nil
 }
 

@@ -1,6 +1,6 @@
 // Package host keeps the host's state that all endpoints share: the egress (egress.go), the shared
 // firewall rules (rules.go), the routing rules of pools (subnets.go), its own ports (ports.go) and
-// the shares of conntrack (shares.go). It changes no endpoint.
+// the shares of conntrack (shares.go), also for IPv6 (ipv6.go). It changes no endpoint.
 package host
 
 import (
@@ -17,6 +17,7 @@ import (
 	"mknet/mknetd/internal/records"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
+	"mknet/spec/privdir"
 )
 
 // Config is the daemon's configuration.
@@ -26,8 +27,8 @@ type Config struct {
 	ClusterMTU func(egressBytes int) int // lowers the MTU for the way to other nodes; nil outside a cluster
 }
 
-// Keeper knows the host, and repairs the objects that all endpoints share. Call Read, ReadIfOlder,
-// EnsureRules and CloseGaps from one goroutine at a time; the other methods from any.
+// Keeper knows the host, and repairs the objects that all endpoints share. Call
+// ReadIfOlder from one goroutine at a time; the other methods from any.
 type Keeper struct {
 	cfg      Config
 	log      *slog.Logger
@@ -35,7 +36,11 @@ type Keeper struct {
 	firewall *firewall.Firewall
 	store    *records.Store
 
+	turn sync.Mutex // held while the host is read, or shared rules change
+	ipv6 ipv6
+
 	mu       sync.Mutex
+	egress6  links.Egress
 	egress   links.Egress
 	noEgress error // the error, if there is no egress now
 	overlaps []links.Overlap
@@ -46,9 +51,10 @@ type Keeper struct {
 	gaps          []endpoint.Fault                    // of repaired shared rules, for CloseGaps
 	refusedTables atomic.Pointer[firewall.TableError] // by the last repair of the shared rules
 
-	subnets *subnets
-	ports   ports
-	shares  shares.Keeper
+	subnets  *subnets
+	portsDir *privdir.Dir
+	ports    map[endpoint.Family]*ports
+	shares   shares.Keeper
 
 	work   sync.WaitGroup
 	ctx    context.Context
@@ -58,6 +64,7 @@ type Keeper struct {
 // New makes a Keeper. It does not touch the kernel.
 func New(cfg Config, log *slog.Logger, l *links.Host, fw *firewall.Firewall, st *records.Store) *Keeper {
 	k := &Keeper{cfg: cfg, log: log, links: l, firewall: fw, store: st, subnets: newSubnets(st.List(), cfg.PodPools)}
+	k.ports = map[endpoint.Family]*ports{endpoint.IPv4: {file: "published.json"}, endpoint.IPv6: {file: "published6.json"}}
 	k.ctx, k.cancel = context.WithCancel(context.Background())
 	return k
 }
@@ -92,6 +99,9 @@ func (k *Keeper) Report(h *api.Health) {
 	}
 	for _, line := range k.lostPorts() {
 		h.Causes = append(h.Causes, api.HealthCause{Code: "ports-lost", Message: line})
+	}
+	if err := k.ipv6.err.Load(); err != nil {
+		h.Causes = append(h.Causes, api.HealthCause{Code: "no-ipv6", Message: (*err).Error()})
 	}
 	h.Causes = append(h.Causes, k.shareCauses()...)
 }

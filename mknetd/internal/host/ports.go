@@ -30,16 +30,15 @@ const (
 	// while an endpoint is younger than this, and else once in this time.
 	publishedEvery = 15 * time.Second
 
-	publishedFile     = "published.json"
 	maxPublishedBytes = 16 << 20
 )
 
 type portsByEndpoint = map[endpoint.Generation][]firewall.Port
 
-// ports follows the ports that portmap publishes, and those that the host serves.
-// After the start, only followPorts uses the fields, except lost.
+// ports follows the ports that portmap publishes, and those that the host serves, in one family.
+// After the first updatePorts, only followPorts uses the fields, except lost.
 type ports struct {
-	dir       *privdir.Dir
+	file      string
 	known     portsByEndpoint // as last seen; in a file, because a flush may come while mknetd is down
 	published []firewall.Mapping
 	readAt    time.Time                 // of published
@@ -50,17 +49,19 @@ type ports struct {
 
 // openPorts gives the firewall the ports before it writes its first rules.
 func (k *Keeper) openPorts(ctx context.Context) (err error) {
-	if k.ports.dir, err = k.store.Dir("ports"); err != nil {
+	if k.portsDir, err = k.store.Dir("ports"); err != nil {
 		return err
 	}
-	text, err := k.ports.dir.Read(publishedFile, maxPublishedBytes)
-	if err == nil {
-		err = json.Unmarshal(text, &k.ports.known)
+	for _, p := range k.ports {
+		text, err := k.portsDir.Read(p.file, maxPublishedBytes)
+		if err == nil {
+			err = json.Unmarshal(text, &p.known)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			k.log.Warn("doctor will not name published ports that are lost by now", "file", p.file, "err", err)
+		}
 	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		k.log.Warn("doctor will not name published ports that are lost by now", "file", publishedFile, "err", err)
-	}
-	_ = k.updatePorts(ctx, true) // followPorts tries again, and logs the error
+	_ = k.updatePorts(ctx, k.firewall, true) // followPorts tries again, and logs the error
 	return nil
 }
 
@@ -77,17 +78,22 @@ func (k *Keeper) followPorts() {
 	young := func(ep endpoint.Endpoint) bool { return time.Since(ep.CreatedAt) < publishedEvery }
 	var last error
 	for {
-		read := true
+		reported := true
 		select {
 		case <-k.ctx.Done():
 			return
 		case <-changed:
-			time.Sleep(publishedPause - time.Since(k.ports.readAt))
+			time.Sleep(publishedPause - time.Since(k.ports[endpoint.IPv4].readAt))
 		case <-time.After(portsEvery):
-			read = k.ports.readAt.IsZero() ||
-				k.firewall.Flavour() == "legacy" && (time.Since(k.ports.readAt) > publishedEvery || slices.ContainsFunc(k.store.List(), young))
+			reported = false
 		}
-		err := k.updatePorts(k.ctx, read)
+		var err error
+		for _, fw := range k.firewall.Families() {
+			readAt := k.ports[fw.Family()].readAt
+			read := reported || readAt.IsZero() ||
+				fw.Flavour() == "legacy" && (time.Since(readAt) > publishedEvery || slices.ContainsFunc(k.store.List(), young))
+			err = errors.Join(err, k.updatePorts(k.ctx, fw, read))
+		}
 		if err != nil && last == nil && k.ctx.Err() == nil {
 			k.log.Warn("cannot follow the host's ports, trying again", "err", err)
 		}
@@ -96,24 +102,29 @@ func (k *Keeper) followPorts() {
 }
 
 // updatePorts tells the firewall which ports are taken. read: portmap's rules may have changed.
-func (k *Keeper) updatePorts(ctx context.Context, read bool) error {
-	p := &k.ports
+func (k *Keeper) updatePorts(ctx context.Context, fw *firewall.Firewall, read bool) error {
+	p := k.ports[fw.Family()]
 	var errs []error
 	if read {
-		published, err := k.firewall.Published(ctx)
+		published, err := fw.Published(ctx)
 		if p.readAt = (time.Time{}); err == nil {
 			p.published, p.readAt = published, time.Now()
 		}
 		errs = append(errs, err)
 	}
 	owners, published, egress := map[netip.Addr]endpoint.Generation{}, portsByEndpoint{}, k.Egress().Addr
+	if fw.Family() == endpoint.IPv6 {
+		egress = k.Egress6().Addr
+	}
 	if len(p.published)+len(p.known) > 0 {
 		for _, ep := range k.store.List() {
-			owners[ep.Address] = ep.Generation
+			if ip := ep.IP(fw.Family()); !ip.IsZero() {
+				owners[ip.Address] = ep.Generation
+			}
 		}
 	}
 	var now firewall.Ports
-	served, err := firewall.Served()
+	served, err := firewall.Served(fw.Family())
 	for _, port := range served {
 		if p.own == nil || slices.Contains(p.served, port) { // seen twice, so not the socket of one query
 			now.Taken = append(now.Taken, port)
@@ -136,9 +147,9 @@ func (k *Keeper) updatePorts(ctx context.Context, read bool) error {
 		}
 	}
 	if !p.readAt.IsZero() {
-		errs = append(errs, p.remember(published, owners))
+		errs = append(errs, p.remember(k.portsDir, published, owners))
 	}
-	if err = k.firewall.SetPorts(ctx, now); err == nil {
+	if err = fw.SetPorts(ctx, now); err == nil {
 		p.own = own
 		err = translateAgain(ctx, fresh)
 	}
@@ -152,13 +163,13 @@ func translateAgain(ctx context.Context, hostPorts map[netip.AddrPort][]uint16) 
 		return nil
 	}
 	return conntrack.DeleteIf(ctx, func(e *conntrack.Entry) bool {
-		own := hostPorts[netip.AddrPortFrom(netip.AddrFrom4(e.Original.From), e.Original.FromPort)]
+		own := hostPorts[netip.AddrPortFrom(e.Original.From.Addr(), e.Original.FromPort)]
 		return own != nil && e.Original.Protocol == unix.IPPROTO_UDP && e.Reply.To != e.Original.From && !slices.Contains(own, e.Reply.ToPort)
 	})
 }
 
 // remember notes the published ports. An endpoint that had some and has none has lost them.
-func (p *ports) remember(published portsByEndpoint, endpoints map[netip.Addr]endpoint.Generation) error {
+func (p *ports) remember(dir *privdir.Dir, published portsByEndpoint, endpoints map[netip.Addr]endpoint.Generation) error {
 	lost := portsByEndpoint{}
 	for _, gen := range endpoints {
 		if had := p.known[gen]; had != nil && published[gen] == nil {
@@ -172,22 +183,24 @@ func (p *ports) remember(published portsByEndpoint, endpoints map[netip.Addr]end
 	}
 	p.known = published
 	if len(published) == 0 {
-		return p.dir.Remove(publishedFile)
+		return dir.Remove(p.file)
 	}
 	text, err := json.Marshal(published)
 	if err != nil {
 		return err
 	}
-	return p.dir.Publish(publishedFile, text, privdir.Unsynced) // no endpoint outlives a boot
+	return dir.Publish(p.file, text, privdir.Unsynced) // no endpoint outlives a boot
 }
 
 // lostPorts returns a line for each endpoint whose published ports are gone.
 func (k *Keeper) lostPorts() (lines []string) {
-	lost := k.ports.lost.Load()
-	if lost == nil {
-		return nil
+	lost := portsByEndpoint{}
+	for _, f := range []endpoint.Family{endpoint.IPv6, endpoint.IPv4} {
+		if some := k.ports[f].lost.Load(); some != nil {
+			maps.Copy(lost, *some)
+		}
 	}
-	for gen, list := range *lost {
+	for gen, list := range lost {
 		if ep, err := k.store.Get(gen); err == nil && ep.State == endpoint.Ready && ep.DeleteRequested == nil {
 			named := list[0].String()
 			if len(list) > 1 {

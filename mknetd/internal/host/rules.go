@@ -17,10 +17,22 @@ import (
 // EnsureRules repairs the shared firewall rules and updates their uplinks. It
 // returns the faults of the rules.
 func (k *Keeper) EnsureRules(ctx context.Context, all []endpoint.Endpoint) ([]endpoint.Fault, error) {
+	k.turn.Lock()
+	defer k.turn.Unlock()
 	egress := k.Egress()
 	names := egress.Names()
 	up := firewall.Uplinks{Egress: names, Address: egress.Addr, Sole: egress.Sole, NotRouting: links.NotRouting(names...)}
-	faults, err := k.firewall.EnsureShared(ctx, up, all...)
+	faults, err := k.ensureRulesOf(ctx, k.firewall, up, all, func() error { return links.Forward(up.NotRouting...) })
+	if !k.HasIPv6() {
+		return faults, err
+	}
+	faults6, err6 := k.ensureRules6(ctx, all)
+	return append(faults, faults6...), cmp.Or(err, err6)
+}
+
+// ensureRulesOf repairs the rules of one family, and then turns on its forwarding.
+func (k *Keeper) ensureRulesOf(ctx context.Context, fw *firewall.Firewall, up firewall.Uplinks, all []endpoint.Endpoint, forward func() error) ([]endpoint.Fault, error) {
+	faults, err := fw.EnsureShared(ctx, up, all...)
 	k.gaps = append(k.gaps, faults...)
 	if err != nil {
 		err = fmt.Errorf("shared firewall rules: %w", err)
@@ -29,12 +41,14 @@ func (k *Keeper) EnsureRules(ctx context.Context, all []endpoint.Endpoint) ([]en
 			return faults, err
 		}
 	}
-	return faults, cmp.Or(links.Forward(up.NotRouting...), err)
+	return faults, cmp.Or(forward(), err)
 }
 
 // CloseGaps deletes the conntrack entries of flows that began while shared rules were
 // missing. Otherwise a forbidden flow could go on, and one without NAT would never get it.
 func (k *Keeper) CloseGaps(ctx context.Context, all []endpoint.Endpoint, dataPath bool) error {
+	k.turn.Lock()
+	defer k.turn.Unlock()
 	if len(k.gaps) == 0 {
 		return nil
 	}
@@ -42,9 +56,11 @@ func (k *Keeper) CloseGaps(ctx context.Context, all []endpoint.Endpoint, dataPat
 	open := !dataPath && slices.ContainsFunc(k.gaps, func(f endpoint.Fault) bool { return k.firewall.Guards(f) })
 	addresses := map[netip.Addr]bool{}
 	for _, ep := range all {
-		addresses[ep.Address] = true
+		for _, a := range ep.Addresses() {
+			addresses[a] = true
+		}
 		if open && !ep.Mode.IsPod() {
-			if err := conntrack.Flush(ctx, ep.Address); err != nil {
+			if err := conntrack.Flush(ctx, ep.Addresses()...); err != nil {
 				return err
 			}
 		}
@@ -68,4 +84,8 @@ func (k *Keeper) Tolerate(err error, dataPath bool) error {
 }
 
 // ForgetGaps is for a caller that has dropped the endpoints' packets while rules were missing.
-func (k *Keeper) ForgetGaps() { k.gaps = nil }
+func (k *Keeper) ForgetGaps() {
+	k.turn.Lock()
+	defer k.turn.Unlock()
+	k.gaps = nil
+}

@@ -14,9 +14,9 @@ import (
 
 // keepShares divides conntrack and the NAT ports among the endpoints, until Close.
 func (k *Keeper) keepShares() {
-	k.shares.Run(k.ctx, shares.Config{Ports: firewall.NATPorts(), Log: k.log, Endpoints: func() (all []netip.Addr) {
+	k.shares.Run(k.ctx, shares.Config{Ports: firewall.NATPorts(), Log: k.log, Endpoints: func() (all [][]netip.Addr) {
 		for _, ep := range k.store.List() {
-			all = append(all, ep.Address)
+			all = append(all, ep.Addresses())
 		}
 		return all
 	}})

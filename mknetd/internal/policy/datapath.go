@@ -20,6 +20,7 @@ import (
 // pods, endpoints have no share of the memory for fragments, and there is no policy.
 type ebpf struct {
 	err       atomic.Pointer[error] // error of the last attempt to open it
+	ipv6      atomic.Bool           // see ExpectIPv6
 	awaited   atomic.Pointer[error] // see AwaitPolicies
 	opened    atomic.Pointer[datapath.Datapath]
 	flows     atomic.Pointer[flowlog.Log]        // set before opened
@@ -44,7 +45,10 @@ func (n *Node) OpenDatapath() {
 	dp, err := datapath.Open(datapath.Config{Dir: n.cfg.PinDir(), Log: n.log, Guard: n.guard(), TCX: n.cfg.UsesTCX, StackOnly: n.cfg.PodPath == "host", Limit: 8 * n.cfg.ConnectionLimit, QueryRate: n.cfg.Names.Rate})
 	if err == nil {
 		flows := n.newFlowLog(dp)
-		if err = dp.DescribeHost(n.calls.EgressAddr()); err == nil {
+		if err = dp.DescribeHost(n.calls.EgressAddr()); err == nil && n.ebpf.ipv6.Load() {
+			err = dp.AddTable6()
+		}
+		if err == nil {
 			err = n.openPolicy(dp)
 		}
 		if err == nil {
@@ -161,9 +165,9 @@ func (n *Node) ObjectsOf(ep endpoint.Endpoint) []kernel.Object {
 
 // guard returns the settings for the part of the firewall that is in the data path.
 func (n *Node) guard() *datapath.Guard {
-	g := &datapath.Guard{Metadata: n.cfg.MetadataAddresses, TransitPool: n.cfg.TransitPool, RoutedFrom: n.cfg.RoutedFrom}
+	g := &datapath.Guard{Metadata: n.cfg.Metadata(), TransitPool: n.cfg.TransitPool, RoutedFrom: n.cfg.RoutedFrom}
 	if n.cfg.Kubernetes.Enabled() { // nodes and load balancers send to the addresses of pods
-		g.RoutedFrom = []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0)}
+		g.RoutedFrom = []netip.Prefix{endpoint.IPv4.Anywhere(), endpoint.IPv6.Anywhere()}
 	}
 	return g
 }

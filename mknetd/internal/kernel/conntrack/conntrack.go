@@ -34,31 +34,46 @@ var (
 	answers, answeredTo = at{nl.CTA_TUPLE_REPLY, nl.CTA_IP_V4_SRC}, at{nl.CTA_TUPLE_REPLY, nl.CTA_IP_V4_DST}
 )
 
-// Flush deletes all entries with the IPv4 address as source, in either direction.
-func Flush(ctx context.Context, a netip.Addr) error {
-	return flush(ctx, a, []at{opened}, []at{answers})
+// Flush deletes all entries with one of the addresses as source, in either direction.
+func Flush(ctx context.Context, addresses ...netip.Addr) error {
+	return flushEach(ctx, addresses, []at{opened}, []at{answers})
 }
 
-// FlushUntranslated deletes the entries of flows from and to the address, except those where
-// NAT replaces it. The firewall rules then judge the deleted flows again.
-func FlushUntranslated(ctx context.Context, a netip.Addr) error {
-	return flush(ctx, a, []at{opened, answeredTo}, []at{answers, openedTo})
+// FlushUntranslated deletes the entries of flows from and to the addresses, except those where
+// NAT replaces them. The firewall rules then judge the deleted flows again.
+func FlushUntranslated(ctx context.Context, addresses ...netip.Addr) error {
+	return flushEach(ctx, addresses, []at{opened, answeredTo}, []at{answers, openedTo})
+}
+
+func flushEach(ctx context.Context, addresses []netip.Addr, lists ...[]at) (err error) {
+	for _, a := range addresses {
+		err = errors.Join(err, flush(ctx, a, lists...))
+	}
+	return err
+}
+
+func familyOf(a netip.Addr) uint8 {
+	if a.Is6() {
+		return unix.AF_INET6
+	}
+	return unix.AF_INET
 }
 
 // flush deletes an entry if all places of one list have the address. Kernels without commit
 // 1ef7f50ccc6e cannot do this, so flush reads the whole table there: 1.7 s instead of 65 ms
-// for 250,000 entries.
+// for 250,000 entries. It always does in IPv6, where the filter of many kernels selects the entries
+// of all other addresses (ctnetlink_filter_match_tuple).
 func flush(ctx context.Context, a netip.Addr, lists ...[]at) error {
-	if !a.Is4() || a.IsUnspecified() {
+	if !a.IsValid() || a.Is4In6() || a.IsUnspecified() {
 		return fmt.Errorf("flush conntrack entries of %q: not an endpoint's address", a)
 	}
 	err := context.Cause(ctx)
 	for _, places := range lists {
-		if err == nil {
+		if err == nil && a.Is4() {
 			err = flushByFilter(a, places)
 		}
 	}
-	if errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EINVAL) {
+	if err == nil && a.Is6() || errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EINVAL) {
 		err = flushByDump(ctx, a, lists...)
 	}
 	if err != nil {
@@ -89,10 +104,10 @@ func flushByFilter(a netip.Addr, places []at) error {
 }
 
 func flushByDump(ctx context.Context, a netip.Addr, lists ...[]at) error {
-	return DeleteIf(ctx, func(e *Entry) bool {
-		is := map[at][4]byte{opened: e.Original.From, openedTo: e.Original.To, answers: e.Reply.From, answeredTo: e.Reply.To}
+	return deleteIn(ctx, familyOf(a), func(e *Entry) bool {
+		is := map[at]Address{opened: e.Original.From, openedTo: e.Original.To, answers: e.Reply.From, answeredTo: e.Reply.To}
 		return slices.ContainsFunc(lists, func(places []at) bool {
-			return !slices.ContainsFunc(places, func(p at) bool { return is[p] != a.As4() })
+			return !slices.ContainsFunc(places, func(p at) bool { return is[p] != a.As16() })
 		})
 	})
 }
@@ -102,7 +117,7 @@ func flushByDump(ctx context.Context, a netip.Addr, lists ...[]at) error {
 // packet of a flow, and some senders repeat their packets for ever.
 func FlushUnanswered(ctx context.Context, addresses map[netip.Addr]bool) error {
 	return DeleteIf(ctx, func(e *Entry) bool {
-		return !e.Replied && e.Reply.To == e.Original.From && addresses[netip.AddrFrom4(e.Original.From)]
+		return !e.Replied && e.Reply.To == e.Original.From && addresses[e.Original.From.Addr()]
 	})
 }
 
@@ -111,9 +126,9 @@ func FlushUnanswered(ctx context.Context, addresses map[netip.Addr]bool) error {
 func Count() (map[netip.Addr]int, error) {
 	count, err := netns.Dump(func() (map[netip.Addr]int, error) {
 		count := map[netip.Addr]int{}
-		return count, each(func(e *Entry) {
+		return count, each(unix.AF_UNSPEC, func(e *Entry) {
 			if e.Zone == 0 {
-				count[netip.AddrFrom4(e.Original.From)]++
+				count[e.Original.From.Addr()]++
 			}
 		})
 	})

@@ -2,6 +2,7 @@ package conntrack
 
 import (
 	"fmt"
+	"net/netip"
 	"os"
 	"strconv"
 	"strings"
@@ -25,10 +26,17 @@ func Setting(name string, otherwise int) int {
 	return otherwise
 }
 
+// Address is an address of either family, as netip.Addr.As16 gives it. It has no pointer,
+// because a table can have millions of them.
+type Address [16]byte
+
+// Addr converts the address.
+func (a Address) Addr() netip.Addr { return netip.AddrFrom16(a).Unmap() }
+
 // Tuple is one direction of a flow. For ICMP, FromPort is the identifier and ToPort is
-// type << 8 | code. The addresses are arrays, because a table can have millions of them.
+// type << 8 | code.
 type Tuple struct {
-	From, To         [4]byte
+	From, To         Address
 	FromPort, ToPort uint16
 	Protocol         uint8
 }
@@ -48,11 +56,11 @@ func (e *Entry) Closed() bool {
 	return e.TCPState == nl.TCP_CONNTRACK_TIME_WAIT || e.TCPState == nl.TCP_CONNTRACK_CLOSE
 }
 
-// Entries reads the IPv4 table.
+// Entries reads the table, which both families share.
 func Entries() ([]Entry, error) {
 	all, err := netns.Dump(func() ([]Entry, error) {
 		all := make([]Entry, 0, Setting("count", 0))
-		err := each(func(e *Entry) { all = append(all, *e) })
+		err := each(unix.AF_UNSPEC, func(e *Entry) { all = append(all, *e) })
 		return all, err
 	})
 	if err != nil {
@@ -63,9 +71,9 @@ func Entries() ([]Entry, error) {
 
 // each calls f with each entry, which f must not keep. The Dump of ti-mo/conntrack holds the
 // whole table in memory several times, see BenchmarkFlood.
-func each(f func(*Entry)) error {
+func each(family uint8, f func(*Entry)) error {
 	var e Entry
-	return nlio.Netfilter.Each(nlio.NetfilterRequest(unix.NFNL_SUBSYS_CTNETLINK, nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP), func(a nlio.Attrs) {
+	return nlio.Netfilter.Each(nlio.NetfilterRequestIn(family, unix.NFNL_SUBSYS_CTNETLINK, nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP), func(a nlio.Attrs) {
 		e = parseEntry(a)
 		f(&e)
 	})
@@ -94,21 +102,30 @@ func parseEntry(b nlio.Attrs) (e Entry) {
 }
 
 // Attributes of a tuple, from linux/netfilter/nfnetlink_conntrack.h.
-const ctaICMPID, ctaICMPType, ctaICMPCode = 4, 5, 6
+const ctaICMPID, ctaICMPType, ctaICMPCode, ctaICMPv6ID, ctaICMPv6Type, ctaICMPv6Code = 4, 5, 6, 7, 8, 9
 
 func parseTuple(b nlio.Attrs) (t Tuple) {
-	addresses := b.Get(nl.CTA_TUPLE_IP)
-	copy(t.From[:], addresses.Get(nl.CTA_IP_V4_SRC))
-	copy(t.To[:], addresses.Get(nl.CTA_IP_V4_DST))
+	for kind, value := range b.Get(nl.CTA_TUPLE_IP).All() {
+		a, _ := netip.AddrFromSlice(value)
+		if a.Is4In6() { // a forged packet must not count for an endpoint's IPv4 address
+			a = netip.IPv6Unspecified()
+		}
+		switch kind {
+		case nl.CTA_IP_V4_SRC, nl.CTA_IP_V6_SRC:
+			t.From = a.As16()
+		case nl.CTA_IP_V4_DST, nl.CTA_IP_V6_DST:
+			t.To = a.As16()
+		}
+	}
 	for kind, value := range b.Get(nl.CTA_TUPLE_PROTO).All() {
 		switch n := uint16(value.BigEndian()); kind {
 		case nl.CTA_PROTO_NUM:
 			t.Protocol = uint8(n)
-		case nl.CTA_PROTO_SRC_PORT, ctaICMPID:
+		case nl.CTA_PROTO_SRC_PORT, ctaICMPID, ctaICMPv6ID:
 			t.FromPort = n
-		case nl.CTA_PROTO_DST_PORT, ctaICMPCode:
+		case nl.CTA_PROTO_DST_PORT, ctaICMPCode, ctaICMPv6Code:
 			t.ToPort |= n
-		case ctaICMPType:
+		case ctaICMPType, ctaICMPv6Type:
 			t.ToPort |= n << 8
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 
 	"github.com/ti-mo/conntrack"
 	"github.com/vishvananda/netlink/nl"
@@ -24,8 +23,12 @@ func Delete(ctx context.Context, entries []*Entry) error {
 
 // DeleteIf reads the table, and deletes the entries that f selects.
 func DeleteIf(ctx context.Context, f func(*Entry) bool) error {
+	return deleteIn(ctx, unix.AF_UNSPEC, f)
+}
+
+func deleteIn(ctx context.Context, family uint8, f func(*Entry) bool) error {
 	selected, err := netns.Dump(func() (selected []*Entry, err error) {
-		err = each(func(e *Entry) {
+		err = each(family, func(e *Entry) {
 			if f(e) {
 				selected = append(selected, new(*e))
 			}
@@ -79,10 +82,15 @@ func evict(ctx context.Context, entries []*Entry, one func(*conntrack.Conn, *Ent
 func deleteProtocolZero(_ *conntrack.Conn, e *Entry) error {
 	tuple := nl.NewRtAttr(nl.CTA_TUPLE_ORIG|unix.NLA_F_NESTED, nil)
 	addresses := tuple.AddRtAttr(nl.CTA_TUPLE_IP|unix.NLA_F_NESTED, nil)
-	addresses.AddRtAttr(nl.CTA_IP_V4_SRC, e.Original.From[:])
-	addresses.AddRtAttr(nl.CTA_IP_V4_DST, e.Original.To[:])
+	from, to := e.Original.From.Addr(), e.Original.To.Addr()
+	source, destination := nl.CTA_IP_V4_SRC, nl.CTA_IP_V4_DST
+	if from.Is6() {
+		source, destination = nl.CTA_IP_V6_SRC, nl.CTA_IP_V6_DST
+	}
+	addresses.AddRtAttr(source, from.AsSlice())
+	addresses.AddRtAttr(destination, to.AsSlice())
 	tuple.AddRtAttr(nl.CTA_TUPLE_PROTO|unix.NLA_F_NESTED, nil).AddRtAttr(nl.CTA_PROTO_NUM, []byte{0})
-	req := nlio.NetfilterRequest(unix.NFNL_SUBSYS_CTNETLINK, nl.IPCTNL_MSG_CT_DELETE, unix.NLM_F_ACK, tuple)
+	req := nlio.NetfilterRequestIn(familyOf(from), unix.NFNL_SUBSYS_CTNETLINK, nl.IPCTNL_MSG_CT_DELETE, unix.NLM_F_ACK, tuple)
 	if e.Zone != 0 { // a kernel without zones refuses the attribute
 		req.AddData(nl.NewRtAttr(nl.CTA_ZONE, nl.BEUint16Attr(e.Zone)))
 	}
@@ -94,7 +102,7 @@ func deleteProtocolZero(_ *conntrack.Conn, e *Entry) error {
 func (e *Entry) flow() conntrack.Flow {
 	t := e.Original
 	return conntrack.Flow{Zone: e.Zone, TupleOrig: conntrack.Tuple{
-		IP: conntrack.IPTuple{SourceAddress: netip.AddrFrom4(t.From), DestinationAddress: netip.AddrFrom4(t.To)},
+		IP: conntrack.IPTuple{SourceAddress: t.From.Addr(), DestinationAddress: t.To.Addr()},
 		Proto: conntrack.ProtoTuple{
 			Protocol: t.Protocol, SourcePort: t.FromPort, DestinationPort: t.ToPort,
 			ICMPID: t.FromPort, ICMPType: uint8(t.ToPort >> 8), ICMPCode: uint8(t.ToPort),

@@ -17,20 +17,20 @@ func TestDeleteTakesEveryProtocol(t *testing.T) {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_RAW, unix.IPPROTO_RAW)
 	netlab.Must(t, err)
 	defer unix.Close(fd)
-	to := netip.MustParseAddr("127.0.0.7").As4()
+	to := netip.MustParseAddr("127.0.0.7")
 	protocols := []byte{0, unix.IPPROTO_ESP, 253}
 	for _, protocol := range protocols {
 		packet := [28]byte{0: 0x45, 8: 64, 9: protocol}
-		copy(packet[16:], to[:])
-		netlab.Must(t, unix.Sendto(fd, packet[:], 0, &unix.SockaddrInet4{Addr: to}))
+		copy(packet[16:], to.AsSlice())
+		netlab.Must(t, unix.Sendto(fd, packet[:], 0, &unix.SockaddrInet4{Addr: to.As4()}))
 	}
 	for _, want := range []int{len(protocols), 0} {
 		found := 0
 		netlab.Must(t, DeleteIf(t.Context(), func(e *Entry) bool {
-			if e.Original.To == to {
+			if e.Original.To == to.As16() {
 				found++
 			}
-			return e.Original.To == to
+			return e.Original.To == to.As16()
 		}))
 		if found != want {
 			t.Fatalf("found %d entries, want %d", found, want)

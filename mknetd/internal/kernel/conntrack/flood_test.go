@@ -1,7 +1,6 @@
 package conntrack
 
 import (
-	"net/netip"
 	"testing"
 
 	"github.com/ti-mo/conntrack"
@@ -36,7 +35,7 @@ func BenchmarkFlood(b *testing.B) {
 	})
 	b.Run("delete", func(b *testing.B) { // only the first round finds entries
 		for b.Loop() {
-			check(b, DeleteIf(b.Context(), func(e *Entry) bool { return netip.AddrFrom4(e.Original.From) == child }))
+			check(b, DeleteIf(b.Context(), func(e *Entry) bool { return e.Original.From.Addr() == child }))
 		}
 	})
 	if len(all) != flows {

@@ -8,15 +8,17 @@ import (
 
 	"mknet/mknetd/internal/kernel/datapath/learned"
 	"mknet/mknetd/internal/kernel/nft"
+	"mknet/spec/endpoint"
 )
 
 // resolving is the state for domain names. It is empty until a rule has one.
 type resolving struct {
 	mu         sync.Mutex // also held while our table is read or written
 	maps       *learned.Maps
-	active     bool        // the table has the rules of this process
-	noTimeouts bool        // the kernel refuses a lifetime for conntrack entries
-	written    nft.Imprint // of the table
+	active     bool                            // the table has the rules of this process
+	ipv6       bool                            // there is a table for IPv6 too
+	noTimeouts bool                            // the kernel refuses a lifetime for conntrack entries
+	written    map[endpoint.Family]nft.Imprint // of the tables
 }
 
 // Learned returns the maps of resolved names. The first call creates them and the redirect,

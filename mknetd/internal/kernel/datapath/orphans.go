@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
-	"mknet/mknetd/internal/kernel/nft"
+	"mknet/spec/endpoint"
 )
 
 // Orphan is an endpoint in the maps that has no record. Programs cannot be orphans, because
@@ -69,7 +69,7 @@ func Purge(dir string) (found bool, err error) {
 	if errors.Is(err, os.ErrNotExist) {
 		return false, nil
 	}
-	if _, err := (nft.Table{Name: TableName}).Remove(); err != nil {
+	if _, err := RemoveTable(endpoint.IPv4); err != nil {
 		return false, fmt.Errorf("purge the data path: %w", err)
 	}
 	for _, pin := range pins {

@@ -73,7 +73,7 @@ func (d *Datapath) withRedirect(t nft.Table) nft.Table {
 			join(tcp, reply, setZone),
 			// A client gives up at once if the port is closed. Without these errors it asks again,
 			// and finds the next resolver.
-			join(inZone, nft.Protocol(unix.IPPROTO_ICMP), refuse),
+			join(inZone, nft.Protocol(nft.ICMP(t.Family)), refuse),
 			join(tcp, reply, at(flagsAt, resetAndAck), at(sequenceAt, 0, 0, 0, 0), refuse),
 		}},
 	}, t.Chains)

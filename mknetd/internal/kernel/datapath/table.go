@@ -3,6 +3,7 @@ package datapath
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -17,6 +18,7 @@ import (
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/mknetd/internal/kernel/nlio"
+	"mknet/spec/endpoint"
 )
 
 // TableName is an nf_tables table with rules that judge packets in the host stack. It
@@ -32,14 +34,18 @@ const judgePriority = 60
 // (-400, NF_IP_PRI_CONNTRACK_DEFRAG), and before all other rules.
 const defragPriority = -399
 
-// table returns the table with its rules. Packets from the host are judged here too,
+// table returns a family's table. Packets from the host are judged here too,
 // because on the endpoint's link their source may already be a service address.
-func (d *Datapath) table() nft.Table {
+func (d *Datapath) table(f endpoint.Family) nft.Table {
 	egress, ingress := judgedBy(d.objects.HostEgressStub), judgedBy(d.objects.HostIngressStub)
 	egress[len(egress)-1] = &expr.Verdict{Kind: expr.VerdictGoto, Chain: deniedChain}
-	reassembled := slices.Concat(nft.Mark(bpf.MarkFragment), judgedBy(d.objects.ReassembledStub)[:1], nft.SetMark(0))
-	return d.withRedirect(d.cfg.Guard.addTo(judgedBy(d.objects.Refused)[:1], judgedBy(d.objects.PortServed)[:1], nft.Table{Name: TableName, Chains: []nft.Chain{
-		d.denied(), // before the rules that name it
+	fragment := nft.Mark(bpf.MarkFragment)
+	if f == endpoint.IPv6 {
+		fragment = nft.MarkHas(markFragment6Mask, markFragment6)
+	}
+	reassembled := slices.Concat(fragment, judgedBy(d.objects.ReassembledStub)[:1], nft.SetMark(0))
+	return d.withRedirect(d.cfg.Guard.addTo(judgedBy(d.objects.Refused)[:1], judgedBy(d.objects.PortServed)[:1], nft.Table{Family: f, Name: TableName, Chains: []nft.Chain{
+		d.denied(f), // before the rules that name it
 		{Name: "reassembled", Hook: nft.Prerouting, Priority: defragPriority, Rules: [][]nft.Expression{reassembled}},
 		{Name: "input", Hook: nft.Input, Priority: judgePriority, Rules: [][]nft.Expression{egress}},
 		{Name: "forward", Hook: nft.Forward, Priority: judgePriority, Rules: [][]nft.Expression{egress, ingress}},
@@ -53,12 +59,11 @@ const deniedChain = "denied"
 
 // denied returns the chain for packets that egress rules deny. The kernel replies to no RST
 // and no ICMP error, so rejections cannot loop.
-func (d *Datapath) denied() nft.Chain {
-	const portUnreachable = 3
+func (d *Datapath) denied(f endpoint.Family) nft.Chain {
 	rejects := judgedBy(d.objects.RejectsStub)[:1]
 	return nft.Chain{Name: deniedChain, Regular: true, Rules: []rule{
-		join(nft.Protocol(unix.IPPROTO_TCP), rejects, rule{&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}}),
-		join(rejects, rule{&expr.Reject{Type: unix.NFT_REJECT_ICMP_UNREACH, Code: portUnreachable}}),
+		join(nft.Protocol(unix.IPPROTO_TCP), rejects, reset),
+		join(rejects, portUnreachable(f)),
 		{nft.Drop},
 	}}
 }
@@ -73,17 +78,38 @@ func judgedBy(p *ebpf.Program) []nft.Expression {
 	return []nft.Expression{&expr.Match{Name: "bpf", Rev: 1, Info: &info}, nft.Drop}
 }
 
-// EnsureTable makes the table again if anything in it was changed, and reports whether it did.
+// EnsureTable makes a table again if anything in it was changed, and reports whether it did.
 func (d *Datapath) EnsureTable() (mended bool, err error) {
 	d.resolving.mu.Lock()
 	defer d.resolving.mu.Unlock()
-	t := d.table()
+	for _, f := range d.families() {
+		again, failed := d.ensureTableLocked(f)
+		mended, err = mended || again, errors.Join(err, failed)
+	}
+	return mended, err
+}
+
+// families returns those that have a table.
+func (d *Datapath) families() []endpoint.Family {
+	if d.resolving.ipv6 {
+		return []endpoint.Family{endpoint.IPv4, endpoint.IPv6}
+	}
+	return []endpoint.Family{endpoint.IPv4}
+}
+
+// RemoveTable removes the table of a family, and reports whether there was one.
+func RemoveTable(f endpoint.Family) (found bool, err error) {
+	return nft.Table{Family: f, Name: TableName}.Remove()
+}
+
+func (d *Datapath) ensureTableLocked(f endpoint.Family) (mended bool, err error) {
+	t := d.table(f)
 	now, whole, err := t.Imprint()
-	changed := now.Changed(d.resolving.written)
+	changed := now.Changed(d.resolving.written[f])
 	if err != nil || whole && len(changed) == 0 {
 		return false, err
 	}
-	d.cfg.Log.Warn("another program has changed the nf_tables table", "table", t.Name, "parts", strings.Join(changed, ", "))
+	d.cfg.Log.Warn("another program has changed the nf_tables table", "table", t.Name, "family", nft.FamilyName(f), "parts", strings.Join(changed, ", "))
 	if d.cfg.Guard != nil {
 		// A packet that has passed FORWARD before the rules are back must not be cleared.
 		t.Chains[slices.IndexFunc(t.Chains, func(c nft.Chain) bool { return c.Name == clearChain })].Rules = nil
@@ -91,7 +117,7 @@ func (d *Datapath) EnsureTable() (mended bool, err error) {
 			return true, err
 		}
 	}
-	return true, d.makeTableLocked()
+	return true, d.makeTableOf(f)
 }
 
 func (d *Datapath) makeTable() error {
@@ -102,15 +128,27 @@ func (d *Datapath) makeTable() error {
 }
 
 func (d *Datapath) makeTableLocked() error {
-	t := d.table()
+	for _, f := range d.families() {
+		if err := d.makeTableOf(f); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (d *Datapath) makeTableOf(f endpoint.Family) error {
+	t := d.table(f)
 	err := writeTable(t)
 	if err != nil && t.UDPSeconds != 0 { // the kernel may lack CONFIG_NF_CONNTRACK_TIMEOUT
 		d.resolving.noTimeouts = true
-		err = writeTable(d.table())
+		err = writeTable(d.table(f))
 		d.resolving.noTimeouts = err == nil
 	}
 	if err == nil {
-		d.resolving.written, _, _ = t.Imprint() // after an error EnsureTable writes it again
+		if d.resolving.written == nil {
+			d.resolving.written = map[endpoint.Family]nft.Imprint{}
+		}
+		d.resolving.written[f], _, _ = t.Imprint() // after an error EnsureTable writes it again
 	}
 	return err
 }

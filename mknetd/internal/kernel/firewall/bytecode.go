@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/net/bpf"
 	"golang.org/x/net/ipv4"
+	"golang.org/x/sys/unix"
 )
 
 // Offsets of the addresses in an IPv4 header, and of the header that an ICMP error quotes.
@@ -33,16 +34,40 @@ var forgedError = bytecode("ICMP errors about flows of others",
 	differs,
 )
 
-// toMetadata matches packets to any of the addresses. iptables takes 64 instructions: one
-// for each address, and three more.
-func toMetadata(addrs []netip.Addr) string {
+// forgedError6 is forgedError for ICMPv6. It also matches behind an extension header, where it
+// could not find the error.
+var forgedError6 = func() string {
+	const nextHeader, source, destination, header, firstInfoType, words = 6, 8, 24, 40, 128, 4
+	const comparisons = 4 * words // instructions
+	program := []bpf.Instruction{
+		bpf.LoadAbsolute{Off: nextHeader, Size: 1},
+		bpf.JumpIf{Val: unix.IPPROTO_ICMPV6, SkipFalse: 2 + comparisons + 1},
+		bpf.LoadAbsolute{Off: header, Size: 1},
+		bpf.JumpIf{Cond: bpf.JumpGreaterOrEqual, Val: firstInfoType, SkipTrue: comparisons},
+	}
+	for i := range uint32(words) {
+		program = append(program,
+			bpf.LoadAbsolute{Off: header + quoted + destination + 4*i, Size: 4},
+			bpf.TAX{},
+			bpf.LoadAbsolute{Off: source + 4*i, Size: 4},
+			bpf.JumpIfX{SkipFalse: uint8(comparisons - 4*(i+1) + 1)})
+	}
+	return bytecode("ICMP errors about flows of others", append(program, differs, matches)...)
+}()
+
+// toMetadata returns matches for packets to addresses of one family. iptables takes 64
+// instructions: one for each IPv4 address, and three more. Few IPv6 addresses would fit.
+func toMetadata(addrs []netip.Addr) []string {
+	if addrs[0].Is6() {
+		return each(addrs, "-d %s/128 ")
+	}
 	comment := "metadata service:"
 	program := []bpf.Instruction{bpf.LoadAbsolute{Off: destination, Size: 4}}
 	for i, a := range addrs {
 		comment += " " + a.String()
 		program = append(program, bpf.JumpIf{Val: binary.BigEndian.Uint32(a.AsSlice()), SkipTrue: uint8(len(addrs) - i)})
 	}
-	return bytecode(comment, append(program, differs, matches)...)
+	return []string{bytecode(comment, append(program, differs, matches)...)}
 }
 
 // bytecode returns a match that runs classic BPF, with a comment for the operator.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 
 	"mknet/spec/endpoint"
 )
@@ -17,18 +18,30 @@ type change struct {
 
 // Add writes or repairs the rules of a child.
 func (f *Firewall) Add(ctx context.Context, ep endpoint.Endpoint) error {
-	return f.changes.Do(ctx, change{ep, false})
+	return f.inEach(func(f *Firewall) error {
+		if !f.serves(ep) {
+			return nil
+		}
+		return f.changes.Do(ctx, change{ep, false})
+	})
 }
 
 // Expect announces an Add, so that it can share a call of iptables with others. After each
 // call, nf_tables follows the rules of all children. See batch.Queue.Expect.
 func (f *Firewall) Expect(ctx context.Context) (_ context.Context, over func()) {
-	return f.changes.Expect(ctx)
+	ctx, over = f.changes.Expect(ctx)
+	six := f.six.Load()
+	if six == nil {
+		return ctx, over
+	}
+	over4 := over
+	ctx, over6 := six.changes.Expect(ctx)
+	return ctx, func() { over4(); over6() }
 }
 
 // Remove deletes the rules of an endpoint, if it has any.
 func (f *Firewall) Remove(ctx context.Context, gen endpoint.Generation) error {
-	return f.changes.Do(ctx, change{endpoint.Endpoint{Generation: gen}, true})
+	return f.inEach(func(f *Firewall) error { return f.changes.Do(ctx, change{endpoint.Endpoint{Generation: gen}, true}) })
 }
 
 // apply makes many changes with one iptables call, because legacy iptables rewrites
@@ -108,6 +121,12 @@ func (f *Firewall) closeResolvers(ctx context.Context, removed []endpoint.Genera
 
 // Owners returns the generations that have rules.
 func (f *Firewall) Owners(ctx context.Context) ([]endpoint.Generation, error) {
+	all, err := collect(f, func(f *Firewall) ([]endpoint.Generation, error) { return f.owners(ctx) })
+	slices.SortFunc(all, func(a, b endpoint.Generation) int { return strings.Compare(a.String(), b.String()) })
+	return slices.Compact(all), err
+}
+
+func (f *Firewall) owners(ctx context.Context) ([]endpoint.Generation, error) {
 	if err := f.lock(ctx); err != nil {
 		return nil, err
 	}

@@ -95,17 +95,17 @@ func (f *Firewall) leaveOldAddress(ctx context.Context, eps []endpoint.Endpoint)
 	if !f.up.Address.IsValid() || !old.IsValid() || old == f.up.Address {
 		return nil
 	}
-	ours, stays := map[[4]byte]bool{}, map[[4]byte]bool{}
+	ours, stays := map[conntrack.Address]bool{}, map[conntrack.Address]bool{}
 	for _, ep := range eps {
-		ours[ep.Address.As4()] = true
+		ours[ep.Address.As16()] = true
 	}
 	err := conntrack.DeleteIf(ctx, func(e *conntrack.Entry) bool {
-		if e.Reply.To != old.As4() || !ours[e.Original.From] {
+		if e.Reply.To != old.As16() || !ours[e.Original.From] {
 			return false
 		}
 		server := e.Reply.From
 		if _, known := stays[server]; !known {
-			routes, _ := netlink.RouteGet(server[:]) // an error: there is no route
+			routes, _ := netlink.RouteGet(server.Addr().AsSlice()) // an error: there is no route
 			stays[server] = slices.ContainsFunc(routes, func(r netlink.Route) bool { return r.Src.Equal(old.AsSlice()) })
 		}
 		return !stays[server]

@@ -3,6 +3,7 @@ package firewall
 import (
 	"context"
 	"fmt"
+	"hash/crc32"
 	"net/netip"
 	"slices"
 	"strings"
@@ -12,7 +13,7 @@ import (
 )
 
 // Two trees of chains lead a packet to its endpoint's rules: in filter by the first two
-// digits of the link's name, in nat by the first three bytes of the source address. So
+// digits of the link's name, in nat by the source address without its last byte. So
 // a packet passes few rules, even with many endpoints.
 const (
 	filterRoot = "MKNET-FWD"
@@ -32,17 +33,27 @@ type hop struct {
 }
 
 // pathTo returns the hops to the endpoint's rules in both trees.
-func pathTo(ep endpoint.Endpoint) []hop {
-	digits := ep.Generation.String()
+func pathTo(g endpoint.Generation, a netip.Addr) []hop {
+	digits := g.String()
 	one, two := filterRoot+"-"+digits[:1], filterRoot+"-"+digits[:2]
-	net := netip.PrefixFrom(ep.Address, 24).Masked()
+	net := netip.PrefixFrom(a, a.BitLen()-8).Masked()
 	leaf := natRoot + "-" + strings.TrimSuffix(net.Addr().String(), ".0")
+	if a.Is6() { // a chain's name has at most 28 characters
+		leaf = fmt.Sprintf("%s-%08x", natRoot, crc32.ChecksumIEEE(net.Addr().AsSlice()))
+	}
 	return []hop{
 		{placed{place{"filter", filterRoot}, "-i " + endpoint.HostLinkPrefix + digits[:1] + "+ -g " + one}, one},
 		{placed{place{"filter", one}, "-i " + endpoint.HostLinkPrefix + digits[:2] + "+ -g " + two}, two},
 		{placed{place{"nat", natRoot}, "-s " + net.String() + " -g " + leaf}, leaf},
 	}
 }
+
+func (d dialect) pathOf(ep endpoint.Endpoint) []hop {
+	return pathTo(ep.Generation, ep.IP(d.family).Address)
+}
+
+// serves returns true if the endpoint has an address of the family.
+func (d dialect) serves(ep endpoint.Endpoint) bool { return !ep.IP(d.family).IsZero() }
 
 // leadsToEndpoints returns true if the rule is a hop.
 func leadsToEndpoints(rule string) bool {
@@ -60,20 +71,20 @@ func markOf(rule string) (endpoint.Generation, bool) {
 }
 
 // leafRules are the endpoint's rules at the ends of both trees.
-func leafRules(ep endpoint.Endpoint) []placed {
-	hops := pathTo(ep)
+func (d dialect) leafRules(ep endpoint.Endpoint) []placed {
+	hops := d.pathOf(ep)
 	rules := []placed{
 		{place{"filter", hops[1].next}, "-i " + ep.Generation.HostLink() + " " + mark(ep.Generation) + "-g " + ep.Generation.Chain()},
 	}
-	nat, from := place{"nat", hops[2].next}, "-s "+ep.Address.String()+"/32 "+mark(ep.Generation)
+	nat, from := place{"nat", hops[2].next}, "-s "+only(ep.IP(d.family).Address)+" "+mark(ep.Generation)
 	if ep.Guest.IsClone() { // with its parent's port, a server would take it for the parent
 		rules = append(rules, placed{nat, from + "-j " + randomChain})
 	}
 	return append(rules, placed{nat, from + "-g MKNET-MASQUERADE"})
 }
 
-func chainRules(ep endpoint.Endpoint) []string {
-	rules := []string{"! -s " + ep.Address.String() + "/32 " + mark(ep.Generation) + "-j DROP"}
+func (d dialect) chainRules(ep endpoint.Endpoint) []string {
+	rules := []string{"! -s " + only(ep.IP(d.family).Address) + " " + mark(ep.Generation) + "-j DROP"}
 	if ep.Guest.IsClone() {
 		// A clone wakes up with its parent's connections. The reset ends them at once.
 		rules = append(rules, "-p tcp -m tcp ! --tcp-flags SYN,ACK SYN -m conntrack --ctstate NEW "+mark(ep.Generation)+"-j REJECT --reject-with tcp-reset")
@@ -83,6 +94,7 @@ func chainRules(ep endpoint.Endpoint) []string {
 
 // trees are the rules in both trees, as they were read or written last.
 type trees struct {
+	dialect
 	rules map[endpoint.Generation][]placed
 	size  map[string]int    // number of rules in each chain
 	hops  map[string]placed // the rule that leads to each chain
@@ -92,7 +104,7 @@ type trees struct {
 func (s *trees) add(out script, ep endpoint.Endpoint) {
 	g := ep.Generation
 	old := s.removeRules(out, g)
-	for _, h := range pathTo(ep) {
+	for _, h := range s.pathOf(ep) {
 		if _, exists := s.hops[h.next]; !exists {
 			out.add(h.table, ":"+h.next+" - [0:0]", "-A "+h.chain+" "+h.rule)
 			s.hops[h.next] = h.placed
@@ -100,10 +112,10 @@ func (s *trees) add(out script, ep endpoint.Endpoint) {
 		}
 	}
 	out.add("filter", ":"+g.Chain()+" - [0:0]")
-	for _, r := range chainRules(ep) {
+	for _, r := range s.chainRules(ep) {
 		out.add("filter", "-A "+g.Chain()+" "+r)
 	}
-	s.rules[g] = leafRules(ep)
+	s.rules[g] = s.leafRules(ep)
 	for _, r := range s.rules[g] {
 		out.add(r.table, "-A "+r.chain+" "+r.rule)
 		s.size[r.chain]++
@@ -115,7 +127,7 @@ func (s *trees) add(out script, ep endpoint.Endpoint) {
 func (s *trees) remove(out script, g endpoint.Generation) {
 	old := s.removeRules(out, g)
 	chains := []string{g.Chain()}
-	for _, h := range pathTo(endpoint.Endpoint{Generation: g, Address: netip.IPv4Unspecified()})[:2] {
+	for _, h := range pathTo(g, netip.IPv4Unspecified())[:2] {
 		if _, exists := s.hops[h.next]; !exists { // another program removed the hop; the chain may still refer to the endpoint's chain
 			chains = append(chains, h.next)
 		}
@@ -201,7 +213,7 @@ func (f *Firewall) load(ctx context.Context) (*trees, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &trees{map[endpoint.Generation][]placed{}, map[string]int{}, map[string]placed{}}
+	s := &trees{f.dialect, map[endpoint.Generation][]placed{}, map[string]int{}, map[string]placed{}}
 	for _, at := range v.places() {
 		s.size[at.chain] = len(v[at.chain])
 		for _, r := range v[at.chain] {
@@ -234,7 +246,7 @@ func (f *Firewall) unverifiedLocked(all []endpoint.Endpoint) (eps []endpoint.End
 		f.sound = soundRules{now, map[endpoint.Generation]bool{}}
 	}
 	for _, ep := range all {
-		if !ep.Mode.IsPod() && !f.sound.of[ep.Generation] {
+		if !ep.Mode.IsPod() && f.serves(ep) && !f.sound.of[ep.Generation] {
 			eps = append(eps, ep)
 		}
 	}
@@ -243,6 +255,20 @@ func (f *Firewall) unverifiedLocked(all []endpoint.Endpoint) (eps []endpoint.End
 
 // Check compares the endpoints' rules with their records and returns the faults.
 func (f *Firewall) Check(ctx context.Context, eps ...endpoint.Endpoint) (map[endpoint.Generation][]endpoint.Fault, error) {
+	all := map[endpoint.Generation][]endpoint.Fault{}
+	for _, f := range f.Families() {
+		found, err := f.check(ctx, eps)
+		if err != nil {
+			return all, err
+		}
+		for g, faults := range found {
+			all[g] = append(all[g], faults...)
+		}
+	}
+	return all, nil
+}
+
+func (f *Firewall) check(ctx context.Context, eps []endpoint.Endpoint) (map[endpoint.Generation][]endpoint.Fault, error) {
 	if err := f.lock(ctx); err != nil {
 		return nil, err
 	}
@@ -253,7 +279,7 @@ func (f *Firewall) Check(ctx context.Context, eps ...endpoint.Endpoint) (map[end
 	var only []string
 	if len(eps) == 1 {
 		only = []string{eps[0].Generation.Chain()}
-		for _, h := range pathTo(eps[0]) {
+		for _, h := range f.pathOf(eps[0]) {
 			only = append(only, h.next)
 		}
 	}
@@ -264,14 +290,14 @@ func (f *Firewall) Check(ctx context.Context, eps ...endpoint.Endpoint) (map[end
 	faults := map[endpoint.Generation][]endpoint.Fault{}
 	for _, ep := range eps {
 		var found []endpoint.Fault
-		for _, r := range leafRules(ep) {
+		for _, r := range f.leafRules(ep) {
 			if !slices.Contains(v[r.chain], r.rule) {
-				found = append(found, r.fault("missing: "+r.rule))
+				found = append(found, f.fault(r.place, "missing: "+r.rule))
 			}
 		}
 		own := place{"filter", ep.Generation.Chain()}
-		if have, want := v[own.chain], chainRules(ep); !slices.Equal(have, want) {
-			found = append(found, own.fault(fmt.Sprintf("has the rules %q, want %q", have, want)))
+		if have, want := v[own.chain], f.chainRules(ep); !slices.Equal(have, want) {
+			found = append(found, f.fault(own, fmt.Sprintf("has the rules %q, want %q", have, want)))
 		}
 		f.sound.of[ep.Generation] = found == nil
 		if found != nil {

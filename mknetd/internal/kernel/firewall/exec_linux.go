@@ -15,6 +15,7 @@ import (
 
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/crash"
+	"mknet/spec/endpoint"
 )
 
 var committed = crash.New("firewall.committed")
@@ -31,6 +32,8 @@ const (
 
 // tools are the programs of one flavour of iptables.
 type tools struct {
+	dialect
+	program string
 	restore string
 	legacy  bool
 	lib     *iptables.IPTables // cannot time out: use it only after restore has answered
@@ -47,7 +50,7 @@ func hostProgram(ctx context.Context) (string, error) {
 		return "iptables", nil
 	}
 	found := "nft"
-	if tables, _ := os.ReadFile("/proc/thread-self/net/ip_tables_names"); len(tables) > 0 { // else iptables-legacy would create the tables
+	if tables, _ := os.ReadFile(dialects[endpoint.IPv4].legacyTables); len(tables) > 0 { // else iptables-legacy would create the tables
 		rules, err := execute(ctx, "", "iptables-legacy-save")
 		if err != nil {
 			return "", err
@@ -76,8 +79,13 @@ func flavourOf(legacy, nft string) string {
 	return "nft"
 }
 
-// findTools finds the programs that belong to "iptables" or one of its flavours.
+// findTools finds the programs that belong to "iptables", "ip6tables" or one of their flavours.
 func findTools(ctx context.Context, program string) (t tools, err error) {
+	t.program, t.dialect = program, dialects[endpoint.IPv4]
+	protocol := iptables.ProtocolIPv4
+	if strings.HasPrefix(program, "ip6") {
+		t.dialect, protocol = dialects[endpoint.IPv6], iptables.ProtocolIPv6
+	}
 	path, err := exec.LookPath(program)
 	if err != nil {
 		return t, fmt.Errorf("%w (install the package iptables)", err)
@@ -90,7 +98,7 @@ func findTools(ctx context.Context, program string) (t tools, err error) {
 		return t, err
 	}
 	t.legacy = !strings.Contains(version, "nf_tables")
-	if t.lib, err = iptables.New(iptables.Path(path), iptables.Timeout(5)); err != nil {
+	if t.lib, err = iptables.New(iptables.Path(path), iptables.IPFamily(protocol), iptables.Timeout(5)); err != nil {
 		return t, fmt.Errorf("%s: %w", path, err)
 	}
 	return t, nil

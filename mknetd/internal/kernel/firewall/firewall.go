@@ -1,4 +1,4 @@
-// Package firewall owns all iptables rules of mknet: shared rules (static.go), which
+// Package firewall owns all iptables and ip6tables rules of mknet: shared rules (static.go), which
 // use the device group of a link, and a few rules for each child (endpoint.go). Pods
 // need no own rules. docs/how-it-works.md explains the rules to operators.
 //
@@ -14,6 +14,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/vishvananda/netlink"
 
@@ -29,29 +30,35 @@ type TableError struct {
 	Tables []string
 	Guards bool // one of the tables forbids connections
 	Err    error
+
+	command string
 }
 
 func (e *TableError) Error() string {
-	return fmt.Sprintf("iptables cannot write table %s: %v", strings.Join(e.Tables, ", "), e.Err)
+	return fmt.Sprintf("%s cannot write table %s: %v", cmp.Or(e.command, "iptables"), strings.Join(e.Tables, ", "), e.Err)
 }
 
 func (e *TableError) Unwrap() error { return e.Err }
 
-// Config has the settings of the shared rules.
+// Config has the settings of the shared rules. Lists have both families.
 type Config struct {
 	Program                string // iptables-nft or iptables-legacy; empty: the host's iptables
 	ChildPool, TransitPool netip.Prefix
-	Metadata               []netip.Addr // at most 61; blocked for children, and for pods with hostAccess "deny"
-	ConnLimit              int          // connections that one endpoint may open; 0: no limit
+	ChildPool6             netip.Prefix
+	Routed6                bool         // IPv6 packets keep the address of their endpoint
+	Metadata               []netip.Addr // at most 61 in IPv4; blocked for children, and for pods with hostAccess "deny"
+	ConnLimit              int          // connections that one endpoint may open in each family; 0: no limit
 	// Remote are the pods of other nodes. Packets to them keep the endpoint's address.
 	Remote []netip.Prefix
 }
 
-// Firewall is safe for concurrent use.
+// Firewall has the rules of one family; see Join for the second. It is safe for concurrent use.
 type Firewall struct {
 	tools
 	cfg   Config
 	guard string // table for the rules that drop: security, or mangle if the kernel has no security
+
+	six atomic.Pointer[Firewall]
 
 	changes *batch.Queue[change]
 	// Holding turn protects the fields below, and the rules.
@@ -126,6 +133,14 @@ type Uplinks struct {
 	// NotRouting are links that forward packets only since mknet runs. The rules let them
 	// forward those of endpoints and drop all others.
 	NotRouting []string
+	// NoRouter says that of all links. Packets within one of Bridges pass.
+	NoRouter bool
+	Bridges  []string
+}
+
+func (u Uplinks) equal(v Uplinks) bool {
+	return u.Address == v.Address && u.Sole == v.Sole && u.NoRouter == v.NoRouter &&
+		slices.Equal(u.Egress, v.Egress) && slices.Equal(u.NotRouting, v.NotRouting) && slices.Equal(u.Bridges, v.Bridges)
 }
 
 // Unmatched returns true if iptables cannot match the name of this link.
@@ -143,8 +158,10 @@ func (f *Firewall) EnsureShared(ctx context.Context, up Uplinks, eps ...endpoint
 	}
 	defer f.unlock()
 	earlier := f.up
-	if len(up.Egress) > 0 {
-		f.up, f.bridges = up, map[string]bool{}
+	if len(up.Egress) > 0 || f.family == endpoint.IPv6 { // there also links that were an egress forward
+		if f.up, f.bridges = up, map[string]bool{}; len(up.Egress) == 0 {
+			f.up.Egress = earlier.Egress
+		}
 		for _, name := range up.NotRouting {
 			l, err := netlink.LinkByName(name)
 			f.bridges[name] = err == nil && l.Type() == "bridge"
@@ -154,7 +171,7 @@ func (f *Firewall) EnsureShared(ctx context.Context, up Uplinks, eps ...endpoint
 		f.learnResolvers(eps...)
 	}
 	faults, err := f.ensureShared(ctx)
-	if !f.ensured || earlier.Address != f.up.Address || earlier.Sole != f.up.Sole || !(slices.Equal(earlier.Egress, f.up.Egress) && slices.Equal(earlier.NotRouting, f.up.NotRouting)) {
+	if !f.ensured || !earlier.equal(f.up) {
 		// The rules were right for an earlier mknetd, or for the earlier uplinks.
 		faults = slices.DeleteFunc(faults, func(f endpoint.Fault) bool { return f.Problem == otherRules })
 	}
@@ -171,8 +188,13 @@ func (f *Firewall) SetRemote(ctx context.Context, remote []netip.Prefix) error {
 		return err
 	}
 	defer f.unlock()
-	f.cfg.Remote = remote
-	return f.update(ctx)
+	return f.inEach(func(at *Firewall) error {
+		if at != f {
+			return at.SetRemote(ctx, remote)
+		}
+		f.cfg.Remote = remote
+		return f.update(ctx)
+	})
 }
 
 // update writes the shared rules after their settings have changed. A refused table is
@@ -196,6 +218,10 @@ func (f *Firewall) Remote(ctx context.Context) ([]netip.Prefix, error) {
 
 // CheckShared returns the faults of the shared rules and repairs nothing.
 func (f *Firewall) CheckShared(ctx context.Context) ([]endpoint.Fault, error) {
+	return collect(f, func(f *Firewall) ([]endpoint.Fault, error) { return f.checkShared(ctx) })
+}
+
+func (f *Firewall) checkShared(ctx context.Context) ([]endpoint.Fault, error) {
 	if err := f.lock(ctx); err != nil {
 		return nil, err
 	}
@@ -215,7 +241,7 @@ func (f *Firewall) ensureShared(ctx context.Context) ([]endpoint.Fault, error) {
 		return nil, err
 	}
 	f.trees = nil // another program may have flushed the endpoints' rules too
-	var failed TableError
+	failed := TableError{command: f.command}
 	for _, s := range steps {
 		if err := f.take(ctx, s); refused(err) {
 			failed.Tables, failed.Err = slices.Compact(append(failed.Tables, s.table)), cmp.Or(failed.Err, err)
@@ -257,7 +283,7 @@ func (f *Firewall) compareShared(ctx context.Context) ([]endpoint.Fault, []step,
 	if err != nil {
 		return nil, nil, err
 	}
-	f.inCluster = len(f.cfg.Remote) > 0 || slices.ContainsFunc(entries[place{"filter", "FORWARD"}], func(e entry) bool { return e.Target == nodesChain })
+	f.inCluster = len(f.remote()) > 0 || slices.ContainsFunc(entries[place{"filter", "FORWARD"}], func(e entry) bool { return e.Target == nodesChain })
 	want := f.shared()
 	have, err := f.read(ctx, want.places())
 	if err != nil {
@@ -269,16 +295,16 @@ func (f *Firewall) compareShared(ctx context.Context) ([]endpoint.Fault, []step,
 	for _, c := range want.chains {
 		rules, exists := have[c.chain]
 		if !exists {
-			faults = append(faults, c.fault("the chain is missing"))
+			faults = append(faults, f.fault(c.place, "the chain is missing"))
 			lines.add(c.table, ":"+c.chain+" - [0:0]")
 		}
 		changes := f.differences(c, rules)
 		switch {
 		case !exists || len(changes) == 0:
 		case len(rules) == 0 && c.chain != "MKNET-ROUTE": // empty on a router
-			faults = append(faults, c.fault("all rules are missing"))
+			faults = append(faults, f.fault(c.place, "all rules are missing"))
 		default:
-			faults = append(faults, c.fault(otherRules))
+			faults = append(faults, f.fault(c.place, otherRules))
 		}
 		lines.add(c.table, changes...)
 	}
@@ -287,7 +313,7 @@ func (f *Firewall) compareShared(ctx context.Context) ([]endpoint.Fault, []step,
 		steps = append(steps, step{place: place{table: table}, lines: changes})
 	}
 	for _, b := range want.builtins {
-		if s, missing := b.placeJumps(entries[b.place]); len(s.lines) > 0 {
+		if s, missing := b.placeJumps(f.dialect, entries[b.place]); len(s.lines) > 0 {
 			steps, faults = append(steps, s), append(faults, missing...)
 		}
 	}
@@ -326,10 +352,10 @@ func (f *Firewall) differences(c chain, have []string) []string {
 // place is a chain in a table.
 type place struct{ table, chain string }
 
-func (p place) fault(problem string) endpoint.Fault {
+func (d dialect) fault(p place, problem string) endpoint.Fault {
 	return endpoint.Fault{
-		Kind: "iptables", Object: p.table + " " + p.chain, Where: endpoint.InHost, Problem: problem,
-		Inspect: "iptables -t " + p.table + " -S " + p.chain,
+		Kind: d.command, Object: p.table + " " + p.chain, Where: endpoint.InHost, Problem: problem,
+		Inspect: d.command + " -t " + p.table + " -S " + p.chain,
 	}
 }
 

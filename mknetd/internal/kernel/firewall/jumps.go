@@ -42,7 +42,7 @@ func (e entry) closesChain() bool {
 }
 
 // harmless matches targets that deny nothing, and the chains with ufw's default policy.
-var harmless = regexp.MustCompile(`^(ACCEPT|LOG|NFLOG|ufw-(after-logging|reject|track)-.*)$`)
+var harmless = regexp.MustCompile(`^(ACCEPT|LOG|NFLOG|ufw6?-(after-logging|reject|track)-.*)$`)
 
 // acceptFrom returns the first index at which we may accept packets: behind each foreign
 // rule that can deny some, but before the chain's default. A rule that refuses all
@@ -73,7 +73,7 @@ func (f *Firewall) take(ctx context.Context, s step) error {
 	if err := f.write(ctx, lines); err != nil || len(s.stale) == 0 {
 		return err
 	}
-	if err := nft.DeleteRules(endpoint.IPv4, s.table, s.chain, s.stale); err != nil {
+	if err := nft.DeleteRules(f.family, s.table, s.chain, s.stale); err != nil {
 		return fmt.Errorf("delete our rules in %s %s: %w", s.table, s.chain, err)
 	}
 	return nil
@@ -97,13 +97,13 @@ func (b builtin) removeJumps(have []entry) step {
 
 // placeJumps puts our jumps into a chain, and returns a fault for each missing one. A
 // jump that only has to make way for a new foreign rule is no fault.
-func (b builtin) placeJumps(have []entry) (s step, faults []endpoint.Fault) {
+func (b builtin) placeJumps(d dialect, have []entry) (s step, faults []endpoint.Fault) {
 	rest := slices.Clone(have) // two jumps can have the same target
 	for _, jump := range b.jumps {
 		if i := slices.IndexFunc(rest, func(e entry) bool { return e.is(jump) }); i >= 0 {
 			rest = slices.Delete(rest, i, i+1)
 		} else {
-			faults = append(faults, b.fault("the jump is missing: "+jump))
+			faults = append(faults, d.fault(b.place, "the jump is missing: "+jump))
 		}
 	}
 	at := 0
@@ -138,7 +138,7 @@ func (f *Firewall) readBuiltins(ctx context.Context, chains []builtin) (map[plac
 	defer c.Close()
 	all := map[place][]entry{}
 	for _, b := range chains {
-		rules, err := nft.Outlines(c, endpoint.IPv4, b.table, b.chain)
+		rules, err := nft.Outlines(c, f.family, b.table, b.chain)
 		if err != nil {
 			return nil, err
 		}

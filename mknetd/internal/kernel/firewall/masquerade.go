@@ -125,7 +125,7 @@ func ownPortRules(own []Mapping) (rules []string) {
 			n++
 		}
 		inside, outside := int(m.To.Port()), int(m.Number)
-		rules = append(rules, "-s "+m.To.Addr().String()+"/32 "+span{inside, inside + n - 1}.match(m.Protocol)+span{outside, outside + n - 1}.masquerade())
+		rules = append(rules, "-s "+only(m.To.Addr())+" "+span{inside, inside + n - 1}.match(m.Protocol)+span{outside, outside + n - 1}.masquerade())
 		own = own[n:]
 	}
 	return rules

@@ -13,7 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/nft"
-	"mknet/spec/endpoint"
 )
 
 // Port is a port of the host.
@@ -41,12 +40,12 @@ func Publishes(table, chain string) bool {
 	return table == portmapTable || table == "nat" && (chain == portmapChain || chain == "PREROUTING" || strings.HasPrefix(chain, "CNI-DN-"))
 }
 
-// Published returns portmap's ports, also those of other networks. Runtimes tell them only
+// Published returns portmap's ports in the family, also those of other networks. Runtimes tell them only
 // to portmap, so its rules are the one source.
 func (f *Firewall) Published(ctx context.Context) ([]Mapping, error) {
 	all, err := f.publishedInIPTables(ctx)
 	for _, chain := range []string{"hostports", "hostip_hostports"} {
-		rules, failed := nft.Rules(endpoint.IPv4, portmapTable, chain)
+		rules, failed := nft.Rules(f.family, portmapTable, chain)
 		if failed != nil && !f.legacy { // a legacy host may have no nf_tables
 			err = failed
 		}
@@ -104,8 +103,8 @@ func mappingOf(rule []nft.Expression) (m Mapping) {
 				m.Protocol = protocolNames[e.Data[0]]
 			case 2:
 				m.Number = binary.BigEndian.Uint16(e.Data)
-			case 4:
-				m.Host = netip.AddrFrom4([4]byte(e.Data))
+			case 4, 16:
+				m.Host, _ = netip.AddrFromSlice(e.Data)
 			}
 		case *expr.Immediate:
 			if len(e.Data) == 2 {

@@ -15,7 +15,7 @@ import (
 
 var ourChain = regexp.MustCompile(`^(MKNET-.*|` + nodesChain + `|` + endpoint.ChainPrefix + `[0-9a-f]{12})$`)
 
-// Purge removes mknet from iptables, in both flavours, because an administrator may
+// Purge removes mknet from the tables of its family, in both flavours, because an administrator may
 // have switched. It returns the flavours that had rules of mknet.
 func (f *Firewall) Purge(ctx context.Context) ([]string, error) {
 	var cleaned []string
@@ -23,21 +23,21 @@ func (f *Firewall) Purge(ctx context.Context) ([]string, error) {
 	for _, flavour := range []string{"nft", "legacy"} {
 		at := f
 		if f.legacy != (flavour == "legacy") {
-			if _, err := exec.LookPath("iptables-" + flavour); err != nil {
+			if _, err := exec.LookPath(f.command + "-" + flavour); err != nil {
 				continue
 			}
-			if tables, _ := os.ReadFile("/proc/thread-self/net/ip_tables_names"); flavour == "legacy" && len(tables) == 0 {
+			if tables, _ := os.ReadFile(f.legacyTables); flavour == "legacy" && len(tables) == 0 {
 				continue // the program would create the tables
 			}
 			var err error
-			if at, err = open(ctx, f.cfg, "iptables-"+flavour); err != nil {
+			if at, err = open(ctx, f.cfg, f.command+"-"+flavour); err != nil {
 				errs = append(errs, err)
 				continue
 			}
 		}
 		found, err := at.removeAll(ctx)
 		if err != nil {
-			errs = append(errs, fmt.Errorf("clean iptables %s: %w", flavour, err))
+			errs = append(errs, fmt.Errorf("clean %s %s: %w", f.command, flavour, err))
 		} else if found {
 			cleaned = append(cleaned, flavour)
 		}

@@ -13,7 +13,7 @@ func (f *Firewall) learnResolvers(eps ...endpoint.Endpoint) bool {
 	for _, ep := range eps {
 		for _, s := range ep.DNS.Nameservers {
 			a, err := netip.ParseAddr(s)
-			if err != nil || ep.Mode.IsPod() || !a.Is4() || a.IsLoopback() {
+			if err != nil || ep.Mode.IsPod() || !f.has(a) || !f.serves(ep) || a.Zone() != "" || a.IsLoopback() {
 				continue
 			}
 			if f.dnsUsers[a] == nil {

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/nlio"
+	"mknet/spec/endpoint"
 )
 
 // mostServed limits the ports of one protocol that Served returns. More would split the ports
@@ -18,10 +19,10 @@ const mostServed = 64
 
 // Served returns the ports of the host's services that the lookup in bpf/ports.h does not
 // protect: those that NAT could draw, and those of sockets with a device or an address.
-func Served() (all []Port, err error) {
+func Served(f endpoint.Family) (all []Port, err error) {
 	waiting := map[byte]uint32{unix.IPPROTO_TCP: 1 << unix.BPF_TCP_LISTEN, unix.IPPROTO_UDP: 1 << unix.BPF_TCP_CLOSE}
 	for protocol, states := range waiting {
-		numbers, err := servedPorts(protocol, states)
+		numbers, err := servedPorts(f, protocol, states)
 		if err != nil {
 			return nil, fmt.Errorf("list the host's sockets (modprobe %s_diag): %w", protocolNames[protocol], err)
 		}
@@ -36,9 +37,12 @@ func Served() (all []Port, err error) {
 	return all, nil
 }
 
-// servedPorts returns sorted ports. IPv6 sockets count, because most also take IPv4.
-func servedPorts(protocol byte, states uint32) (numbers []uint16, err error) {
+// servedPorts returns sorted ports. IPv6 sockets count in IPv4, because most also take that.
+func servedPorts(f endpoint.Family, protocol byte, states uint32) (numbers []uint16, err error) {
 	for family, addressBytes := range map[byte]int{unix.AF_INET: 4, unix.AF_INET6: 16} {
+		if f == endpoint.IPv6 && family == unix.AF_INET {
+			continue
+		}
 		query := [56]byte{family, protocol} // struct inet_diag_req_v2, see sock_diag(7)
 		binary.NativeEndian.PutUint32(query[4:], states)
 		req := nl.NewNetlinkRequest(nl.SOCK_DIAG_BY_FAMILY, unix.NLM_F_DUMP)
@@ -52,7 +56,7 @@ func servedPorts(protocol byte, states uint32) (numbers []uint16, err error) {
 			local, _ := netip.AddrFromSlice(s[8 : 8+addressBytes])
 			switch local = local.Unmap(); {
 			case local.IsUnspecified() && (device != 0 || int(port) >= natPorts.first),
-				local.Is4() && !local.IsUnspecified() && !local.IsLoopback():
+				endpoint.FamilyOf(local) == f && !local.IsUnspecified() && !local.IsLoopback():
 				numbers = append(numbers, port)
 			}
 		}

@@ -70,7 +70,7 @@ func TestRepair(t *testing.T) {
 		ep, other := testEndpoint(endpoint.NewGeneration(), 1), testEndpoint(endpoint.NewGeneration(), 2)
 		l.add(ep)
 		l.add(other)
-		leaf := leafRules(ep)
+		leaf := l.fw.leafRules(ep)
 		whole := l.lines()
 		for _, damage := range []string{
 			"-t filter -F " + ep.Generation.Chain(),

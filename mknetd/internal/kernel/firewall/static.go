@@ -2,6 +2,7 @@ package firewall
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
@@ -118,14 +119,15 @@ func (f *Firewall) shared() shared {
 
 func (f *Firewall) sourceRules() []string {
 	const wrongLink = "-m rpfilter --invert "
-	return []string{
-		// Not the whole pool: the LAN, a VPN or Docker may use the same range.
-		"-s " + f.cfg.ChildPool.String() + " " + fromOthers + wrongLink + "-j DROP",
-		fromOthers + "-j RETURN",
-		wrongLink + "-j DROP",
-		"-s " + f.cfg.TransitPool.String() + " -j DROP",
-		"-p icmp " + forgedError + "-j DROP",
+	own := func(pools ...netip.Prefix) []netip.Prefix {
+		return slices.DeleteFunc(pools, func(p netip.Prefix) bool { return !f.has(p.Addr()) })
 	}
+	return slices.Concat(
+		// Not the whole pool: the LAN, a VPN or Docker may use the same range.
+		each(own(f.cfg.ChildPool, f.cfg.ChildPool6), "-s %s "+fromOthers+wrongLink+"-j DROP"),
+		[]string{fromOthers + "-j RETURN", wrongLink + "-j DROP"},
+		each(own(f.cfg.TransitPool), "-s %s -j DROP"),
+		[]string{f.forgedError + "-j DROP"})
 }
 
 const allowDNS = "-m conntrack --ctorigdst %s --ctorigdstport 53 -j RETURN"
@@ -138,19 +140,20 @@ const toResolver = "-m conntrack --ctorigdstport 53 --ctreplsrcport 553 "
 func (f *Firewall) newFlowRules() []string {
 	rules := []string{fromChild + "-m conntrack --ctstate INVALID -j DROP"}
 	if f.cfg.ConnLimit > 0 {
-		rules = append(rules, fmt.Sprintf("-m conntrack --ctstate NEW -m connlimit --connlimit-above %d --connlimit-mask 32 --connlimit-saddr -j DROP", f.cfg.ConnLimit))
+		rules = append(rules, fmt.Sprintf("-m conntrack --ctstate NEW -m connlimit --connlimit-above %d --connlimit-mask %d --connlimit-saddr -j DROP", f.cfg.ConnLimit, f.family.Anywhere().Addr().BitLen()))
 	}
-	if len(f.cfg.Metadata) == 0 {
+	metadata := f.metadata()
+	if len(metadata) == 0 {
 		return rules
 	}
 	rules = append(rules, hasMetadata+"-j RETURN")
 	for _, r := range f.resolvers {
-		if slices.Contains(f.cfg.Metadata, r) {
+		if slices.Contains(metadata, r) {
 			rules = append(rules, fmt.Sprintf(allowDNS, r))
 		}
 	}
 	// Before and after DNAT. A mark could not carry the first: the administrator may set any.
-	return slices.Concat(rules, each(f.cfg.Metadata, "-m conntrack --ctorigdst %s --ctdir ORIGINAL -j DROP"), []string{toMetadata(f.cfg.Metadata) + "-j DROP"})
+	return slices.Concat(rules, each(metadata, "-m conntrack --ctorigdst %s --ctdir ORIGINAL -j DROP"), each(toMetadata(metadata), "%s-j DROP"))
 }
 
 func (f *Firewall) toChildRules() []string {
@@ -160,7 +163,7 @@ func (f *Firewall) toChildRules() []string {
 			fromOthers + toPublisher + "-m conntrack --ctstate DNAT -j RETURN",
 			hasPodAccess + toOpenChild + "-j RETURN",
 		},
-		each(f.cfg.Remote, "-s %s "+devgroup+toOpenChild+"-j RETURN"),
+		each(f.remote(), "-s %s "+devgroup+toOpenChild+"-j RETURN"),
 		[]string{"-j DROP"})
 }
 
@@ -172,7 +175,7 @@ func (f *Firewall) fromEndpointRules() []string {
 			fromPod + "! " + toPod + "-m conntrack --ctstate INVALID -j DROP",
 			"-j MKNET-NEW",
 		},
-		each(f.cfg.Remote, "-d %s "+hasPodAccess+"-j RETURN"),
+		each(f.remote(), "-d %s "+hasPodAccess+"-j RETURN"),
 		[]string{
 			masqueraded + "! " + toAny + "-j MARK --set-xmark " + masqMark,
 			fromPod + "-j RETURN",
@@ -186,12 +189,15 @@ func (f *Firewall) toHostRules() []string {
 	return slices.Concat(
 		[]string{toResolver + "-j RETURN", "-j MKNET-NEW", mayUseHost + "-j RETURN", prove(bpf.MarkSenderChecked)},
 		each(f.resolvers, allowDNS),
-		[]string{"-p icmp -m icmp --icmp-type 8 -j RETURN", "-j DROP"})
+		[]string{f.echoRequest + "-j RETURN", "-j DROP"})
 }
 
 // routerRules drop foreign packets that the host forwards only because of mknet.
 func (f *Firewall) routerRules() []string {
-	rules := each(f.cfg.Remote, "-d %s -j RETURN")
+	rules := each(f.remote(), "-d %s -j RETURN")
+	if f.up.NoRouter {
+		return slices.Concat(rules, each(f.up.Bridges, "-i %[1]s -o %[1]s -j RETURN"), []string{"-j DROP"})
+	}
 	for _, link := range f.up.NotRouting {
 		match := "-i " + link
 		// With br_netfilter, frames between the ports of a bridge pass FORWARD too. The
@@ -205,16 +211,19 @@ func (f *Firewall) routerRules() []string {
 }
 
 func (f *Firewall) leavingRules() []string {
-	return append(each(f.cfg.Remote, "-d %s -j RETURN"),
-		"! -d 224.0.0.0/4 -m mark --mark "+masqMark+" -m addrtype ! --src-type LOCAL -j MKNET-MASQUERADE",
+	if f.family == endpoint.IPv6 && f.cfg.Routed6 {
+		return []string{"-j RETURN"}
+	}
+	return append(each(f.remote(), "-d %s -j RETURN"),
+		"! -d "+f.multicast+" -m mark --mark "+masqMark+" -m addrtype ! --src-type LOCAL -j MKNET-MASQUERADE",
 		devgroup+toAny+"-j RETURN")
 }
 
 func (f *Firewall) passRules() (rules []string) {
-	if len(f.cfg.Metadata) > 0 {
+	if metadata := f.metadata(); len(metadata) > 0 {
 		// Reject, so that programs that look for a cloud need not wait for a timeout.
 		rules = append([]string{hasMetadata + "-j ACCEPT"},
-			each(f.cfg.Metadata, "-m conntrack --ctorigdst %s ! --ctorigdstport 53 --ctdir ORIGINAL -j REJECT --reject-with icmp-port-unreachable")...)
+			each(metadata, "-m conntrack --ctorigdst %s ! --ctorigdstport 53 --ctdir ORIGINAL -j REJECT --reject-with "+f.unreachable)...)
 	}
 	return append(rules, "-j ACCEPT")
 }
@@ -222,5 +231,5 @@ func (f *Firewall) passRules() (rules []string) {
 // otherNodeRules let a NodePort of this node lead to a pod of another one, also if the
 // policy of FORWARD is DROP.
 func (f *Firewall) otherNodeRules() []string {
-	return append(each(f.cfg.Remote, "-d %s -j ACCEPT"), each(f.cfg.Remote, "-s %s -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT")...)
+	return append(each(f.remote(), "-d %s -j ACCEPT"), each(f.remote(), "-s %s -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT")...)
 }

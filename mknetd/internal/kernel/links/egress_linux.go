@@ -11,13 +11,22 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/netns"
+	"mknet/spec/endpoint"
 )
 
 // Egress returns the interface with the given name. If name is empty, it returns the
 // one with the best IPv4 default route and, as Others, all that lead to other machines.
 // It reads the whole main table, which has a route for each endpoint. So call it only at
 // the start and after Watch reports a change.
-func (h *Host) Egress(name string) (Egress, error) {
+func (h *Host) Egress(name string) (Egress, error) { return h.EgressIn(endpoint.IPv4, name) }
+
+// EgressIn is like Egress, for either family. Sole is false in IPv6, where the best source
+// address depends on the destination.
+func (h *Host) EgressIn(f endpoint.Family, name string) (Egress, error) {
+	family := netlink.FAMILY_V4
+	if f == endpoint.IPv6 {
+		family = netlink.FAMILY_V6
+	}
 	var ways []netlink.Link
 	var src netip.Addr
 	if name != "" {
@@ -34,7 +43,7 @@ func (h *Host) Egress(name string) (Egress, error) {
 		ways = []netlink.Link{l}
 	} else {
 		var err error
-		if ways, src, err = h.outward(); err != nil {
+		if ways, src, err = h.outward(family); err != nil {
 			return Egress{}, fmt.Errorf("egress: %w", err)
 		}
 		if len(ways) == 0 {
@@ -42,19 +51,24 @@ func (h *Host) Egress(name string) (Egress, error) {
 		}
 	}
 	a := ways[0].Attrs()
-	if !src.IsValid() {
+	if !src.IsValid() && f == endpoint.IPv4 {
 		first, err := nsHandle{route: h.route}.deviceAddress(a.Name, netip.IPv4Unspecified())
 		if err != nil {
 			return Egress{}, fmt.Errorf("egress: %w", err)
 		}
 		src = first.Addr()
 	}
-	addrs, err := netns.Dump(func() ([]netlink.Addr, error) { return h.route.AddrList(ways[0], netlink.FAMILY_V4) })
+	addrs, err := netns.Dump(func() ([]netlink.Addr, error) { return h.route.AddrList(ways[0], family) })
 	if err != nil {
 		return Egress{}, fmt.Errorf("egress: list its addresses: %w", err)
 	}
+	for _, have := range addrs { // in IPv6 the flag "secondary" means a temporary address
+		if f == endpoint.IPv6 && !src.IsValid() && have.Scope == unix.RT_SCOPE_UNIVERSE && have.Flags&unix.IFA_F_SECONDARY == 0 {
+			src = addrOf(have.IP)
+		}
+	}
 	addrs = slices.DeleteFunc(addrs, func(a netlink.Addr) bool { return a.Flags&unix.IFA_F_SECONDARY != 0 })
-	e := Egress{Name: a.Name, Index: a.Index, Addr: src, Sole: len(addrs) == 1 && addrOf(addrs[0].IP) == src, MTUBytes: a.MTU}
+	e := Egress{Name: a.Name, Index: a.Index, Addr: src, Sole: f == endpoint.IPv4 && len(addrs) == 1 && addrOf(addrs[0].IP) == src, MTUBytes: a.MTU}
 	for _, l := range ways[1:] {
 		e.Others = append(e.Others, l.Attrs().Name)
 	}
@@ -65,13 +79,13 @@ func (h *Host) Egress(name string) (Egress, error) {
 // best route, if it has one. First come the links of default routes and of routes by a
 // gateway, the widest route first. Then come network cards and tunnels without such a
 // route.
-func (h *Host) outward() (ways []netlink.Link, src netip.Addr, err error) {
+func (h *Host) outward(family int) (ways []netlink.Link, src netip.Addr, err error) {
 	links, err := h.foreignLinks()
 	if err != nil {
 		return nil, src, err
 	}
 	bits := func(r netlink.Route) int { return prefixOf(r.Dst).Bits() }
-	routes, err := nsHandle{route: h.route}.routesWith(unix.RT_TABLE_MAIN, func(r netlink.Route) bool {
+	routes, err := h.mainRoutes(family, func(r netlink.Route) bool {
 		return r.Type == unix.RTN_UNICAST && r.Protocol != Protocol && r.Protocol != ClusterProtocol && (bits(r) <= 0 || r.Gw != nil || len(r.MultiPath) > 0)
 	})
 	if err != nil {
@@ -122,4 +136,16 @@ func leadsOut(l netlink.Link) bool {
 		return l.Attrs().Flags&net.FlagPointToPoint != 0 // a VPN, not the TAP of a virtual machine
 	}
 	return l.Attrs().Flags&net.FlagLoopback == 0
+}
+
+func (h *Host) mainRoutes(family int, wanted func(netlink.Route) bool) ([]netlink.Route, error) {
+	return netns.Dump(func() (kept []netlink.Route, err error) {
+		err = h.route.RouteListFilteredIter(family, nil, 0, func(r netlink.Route) bool {
+			if wanted(r) {
+				kept = append(kept, r)
+			}
+			return true
+		})
+		return kept, err
+	})
 }

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/nlio"
+	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
 )
 
@@ -99,7 +100,7 @@ func TestImprintShowsEachChange(t *testing.T) {
 				t.Fatalf("a new table is whole: %t, %v", whole, err)
 			}
 			passes(t, "127.0.0.1:9") // moves the counter
-			handles, err := Handles(nlio.Netfilter, table.Name, "out")
+			handles, err := Handles(nlio.Netfilter, endpoint.IPv4, table.Name, "out")
 			must(t, err)
 			netlab.Run(t, "nft", strings.ReplaceAll(change, "$last", fmt.Sprint(handles[1])))
 			after, _, err := table.Imprint()
@@ -120,7 +121,7 @@ func TestDumpsMissNoRuleDuringChanges(t *testing.T) {
 	table := sample()
 	table.Chains[1].Rules = slices.Repeat([][]Expression{append(Mark(1), Drop)}, passing+steady)
 	made(t, table)
-	all, err := Handles(nlio.Netfilter, table.Name, "aside")
+	all, err := Handles(nlio.Netfilter, endpoint.IPv4, table.Name, "aside")
 	must(t, err)
 	var done atomic.Bool
 	var changes sync.WaitGroup
@@ -128,15 +129,15 @@ func TestDumpsMissNoRuleDuringChanges(t *testing.T) {
 	changes.Go(func() {
 		defer done.Store(true)
 		for _, h := range all[:passing] {
-			if err := DeleteRules(table.Name, "aside", []uint64{h}); err != nil {
+			if err := DeleteRules(endpoint.IPv4, table.Name, "aside", []uint64{h}); err != nil {
 				t.Error(err)
 			}
 		}
 	})
 	for last := false; !last; {
 		last = done.Load()
-		handles, err := Handles(nlio.Netfilter, table.Name, "aside")
-		rules, failed := Rules(table.Name, "aside")
+		handles, err := Handles(nlio.Netfilter, endpoint.IPv4, table.Name, "aside")
+		rules, failed := Rules(endpoint.IPv4, table.Name, "aside")
 		if last && (err != nil || failed != nil) { // before, an error is an honest answer
 			t.Fatal(err, failed)
 		}
@@ -169,11 +170,11 @@ func TestOwnedTableGoesWithItsSocket(t *testing.T) {
 func TestOutlines(t *testing.T) {
 	table := made(t, sample())
 	netlab.Run(t, "nft", "flush chain ip sample out; add rule ip sample out tcp dport 9 reject; add rule ip sample out counter jump aside")
-	got, err := Outlines(nlio.Netfilter, table.Name, "out")
+	got, err := Outlines(nlio.Netfilter, endpoint.IPv4, table.Name, "out")
 	if err != nil || len(got) != 2 || got[0].Target != "REJECT" || !got[0].Conditional || got[1].Target != "aside" || got[1].Conditional {
 		t.Errorf("got %+v, %v", got, err)
 	}
-	if got, err := Outlines(nlio.Netfilter, table.Name, "missing"); got != nil || err != nil {
+	if got, err := Outlines(nlio.Netfilter, endpoint.IPv4, table.Name, "missing"); got != nil || err != nil {
 		t.Errorf("a missing chain has %+v, %v", got, err)
 	}
 }

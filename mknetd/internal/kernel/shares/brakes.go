@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/nft"
+	"mknet/spec/endpoint"
 )
 
 // brakePriority runs the rules after DNAT (-100), where a packet has its real server, and
@@ -22,7 +23,7 @@ const brakePriority = -10
 // with this process, because nobody else would lift a restriction, and a flush spares it.
 type brakes struct {
 	perSecond map[Claim]uint64 // new flows that pass
-	owner     io.Closer
+	sockets   []io.Closer      // that own the table of each family
 }
 
 // set replaces the table. The new one works before the old one goes.
@@ -31,19 +32,21 @@ func (b *brakes) set(perSecond map[Claim]uint64) error {
 		return nil
 	}
 	next := brakes{perSecond: perSecond}
-	var rules [][]nft.Expression
+	byFamily := map[endpoint.Family][][]nft.Expression{}
 	for c, rate := range perSecond {
-		rules = append(rules, brake(c, rate))
+		f := endpoint.FamilyOf(c.Endpoint)
+		byFamily[f] = append(byFamily[f], brake(c, rate))
 	}
-	if len(rules) > 0 {
-		owner, err := nft.Table{Name: fmt.Sprintf("mknet-shares-%08x", rand.Uint32()), Flags: nft.Owned, Chains: []nft.Chain{
+	for f, rules := range byFamily {
+		owner, err := nft.Table{Family: f, Name: fmt.Sprintf("mknet-shares-%08x", rand.Uint32()), Flags: nft.Owned, Chains: []nft.Chain{
 			{Name: "input", Hook: nft.Input, Priority: brakePriority, Rules: rules},
 			{Name: "forward", Hook: nft.Forward, Priority: brakePriority, Rules: rules},
 		}}.Make()
 		if err != nil {
+			next.release()
 			return err
 		}
-		next.owner = owner
+		next.sockets = append(next.sockets, owner)
 	}
 	b.release()
 	*b = next
@@ -51,8 +54,8 @@ func (b *brakes) set(perSecond map[Claim]uint64) error {
 }
 
 func (b *brakes) release() {
-	if b.owner != nil {
-		b.owner.Close()
+	for _, s := range b.sockets {
+		s.Close()
 	}
 }
 
@@ -60,13 +63,14 @@ func (b *brakes) release() {
 // match all later packets of a flow without replies.
 func brake(c Claim, perSecond uint64) []nft.Expression {
 	const confirmed = 1 << 3 // IPS_CONFIRMED: the entry is in the table
-	rule := append(nft.Header(unix.NFT_PAYLOAD_NETWORK_HEADER, nft.Source, c.Endpoint.AsSlice()),
+	f := endpoint.FamilyOf(c.Endpoint)
+	rule := append(nft.Header(unix.NFT_PAYLOAD_NETWORK_HEADER, nft.SourceIn(f), c.Endpoint.AsSlice()),
 		&expr.Ct{Register: 1, Key: expr.CtKeySTATUS},
 		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: binary.NativeEndian.AppendUint32(nil, confirmed), Xor: make([]byte, 4)},
 		nft.Equal(make([]byte, 4)))
 	if r := c.Resource; r != table {
-		rule = slices.Concat(rule, nft.Header(unix.NFT_PAYLOAD_NETWORK_HEADER, nft.Destination, r.Server[:]), nft.Protocol(r.Protocol))
-		if r.Protocol != unix.IPPROTO_ICMP {
+		rule = slices.Concat(rule, nft.Header(unix.NFT_PAYLOAD_NETWORK_HEADER, nft.DestinationIn(f), r.Server.Addr().AsSlice()), nft.Protocol(r.Protocol))
+		if !isICMP(r.Protocol) {
 			rule = append(rule, nft.Header(unix.NFT_PAYLOAD_TRANSPORT_HEADER, 2, binary.BigEndian.AppendUint16(nil, r.Port))...)
 		}
 	}

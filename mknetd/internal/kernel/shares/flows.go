@@ -14,30 +14,34 @@ import (
 // Resource is the NAT ports towards one server. The zero value is the conntrack table.
 type Resource struct {
 	Protocol uint8
-	Server   [4]byte
+	Server   conntrack.Address
 	Port     uint16 // 0 for ICMP, where NAT replaces the identifier
 }
 
 var table Resource
 
+func isICMP(protocol uint8) bool {
+	return protocol == unix.IPPROTO_ICMP || protocol == unix.IPPROTO_ICMPV6
+}
+
 func (r Resource) String() string {
-	server := netip.AddrFrom4(r.Server)
+	server := r.Server.Addr()
 	switch {
 	case r == table:
 		return "the host's conntrack table"
-	case r.Protocol == unix.IPPROTO_ICMP:
+	case isICMP(r.Protocol):
 		return "the host's ICMP identifiers towards " + server.String()
 	}
-	return fmt.Sprintf("the host's %s ports towards %s:%d", policy.Protocol(r.Protocol), server, r.Port)
+	return fmt.Sprintf("the host's %s ports towards %s", policy.Protocol(r.Protocol), netip.AddrPortFrom(server, r.Port))
 }
 
 // portsOf returns the NAT ports that the entry uses one of, or false.
 func portsOf(e *conntrack.Entry) (Resource, bool) {
 	r, translated := Resource{Protocol: e.Reply.Protocol, Server: e.Reply.From}, e.Reply.To != e.Original.From
-	if r.Protocol != unix.IPPROTO_ICMP {
+	if !isICMP(r.Protocol) {
 		r.Port = e.Reply.FromPort
 	}
-	return r, translated && (r.Protocol == unix.IPPROTO_TCP || r.Protocol == unix.IPPROTO_UDP || r.Protocol == unix.IPPROTO_ICMP)
+	return r, translated && (r.Protocol == unix.IPPROTO_TCP || r.Protocol == unix.IPPROTO_UDP || isICMP(r.Protocol))
 }
 
 // stage says how much a flow is still needed. Earlier stages are evicted first.
@@ -60,6 +64,7 @@ const (
 // flow is an entry that an endpoint has begun.
 type flow struct {
 	*conntrack.Entry
+	owner       conntrack.Address // see owners
 	stage       stage
 	idleSeconds int32
 }
@@ -67,14 +72,14 @@ type flow struct {
 // lifetimes are the seconds that conntrack gives an entry after each packet. The kernel
 // shows only the time that is left, so the idle time is the difference.
 type lifetimes struct {
-	udp, udpStream, icmp, other, unacknowledged int32
-	tcp                                         map[uint8]int32 // by state
+	udp, udpStream, icmp, icmp6, other, unacknowledged int32
+	tcp                                                map[uint8]int32 // by state
 }
 
 func readLifetimes() lifetimes {
 	read := func(name string, otherwise int) int32 { return int32(conntrack.Setting(name, otherwise)) }
 	return lifetimes{
-		udp: read("udp_timeout", 30), udpStream: read("udp_timeout_stream", 120), icmp: read("icmp_timeout", 30),
+		udp: read("udp_timeout", 30), udpStream: read("udp_timeout_stream", 120), icmp: read("icmp_timeout", 30), icmp6: read("icmpv6_timeout", 30),
 		other: read("generic_timeout", 600), unacknowledged: read("tcp_timeout_unacknowledged", 300),
 		tcp: map[uint8]int32{
 			nl.TCP_CONNTRACK_SYN_SENT:    read("tcp_timeout_syn_sent", 120),
@@ -101,13 +106,15 @@ func (l lifetimes) of(e *conntrack.Entry) int32 {
 		return l.udp
 	case protocol == unix.IPPROTO_ICMP:
 		return l.icmp
+	case protocol == unix.IPPROTO_ICMPV6:
+		return l.icmp6
 	}
 	return l.other
 }
 
 func (l lifetimes) classify(e *conntrack.Entry) flow {
 	f := flow{Entry: e, stage: opening, idleSeconds: max(l.of(e)-e.SecondsLeft, 0)}
-	datagrams := e.Original.Protocol == unix.IPPROTO_UDP || e.Original.Protocol == unix.IPPROTO_ICMP
+	datagrams := e.Original.Protocol == unix.IPPROTO_UDP || isICMP(e.Original.Protocol)
 	answered := datagrams && e.Replied && f.idleSeconds >= answeredSeconds
 	switch {
 	case e.SecondsLeft <= conntrack.GraceSeconds:

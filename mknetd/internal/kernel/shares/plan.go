@@ -21,9 +21,13 @@ const (
 
 // Claim is an endpoint's use of a resource.
 type Claim struct {
-	Endpoint netip.Addr
+	Endpoint netip.Addr // its IPv4 address
 	Resource Resource
 }
+
+// owners leads from each address of an endpoint to its first one. So an endpoint has one share
+// for both families.
+type owners map[conntrack.Address]conntrack.Address
 
 // plan is the answer to one reading of the table.
 type plan struct {
@@ -50,11 +54,11 @@ func (u *usage) mark(percent int) int { return u.size * percent / 100 }
 
 // count returns the flows in a range of stages by endpoint, and their sum. The foreign
 // entries are one more user.
-func (u *usage) count(from, to stage) (each map[[4]byte]int, sum int) {
-	each, sum = map[[4]byte]int{{}: u.foreign}, u.foreign
+func (u *usage) count(from, to stage) (each map[conntrack.Address]int, sum int) {
+	each, sum = map[conntrack.Address]int{{}: u.foreign}, u.foreign
 	for _, f := range u.flows {
 		if from <= f.stage && f.stage <= to {
-			each[f.Original.From]++
+			each[f.owner]++
 			sum++
 		}
 	}
@@ -62,10 +66,10 @@ func (u *usage) count(from, to stage) (each map[[4]byte]int, sum int) {
 }
 
 // evict takes flows in a range of stages, in order, from endpoints with more than share.
-func (u *usage) evict(from, to stage, each map[[4]byte]int, share int) (taken []*conntrack.Entry) {
+func (u *usage) evict(from, to stage, each map[conntrack.Address]int, share int) (taken []*conntrack.Entry) {
 	for _, f := range u.flows {
-		if from <= f.stage && f.stage <= to && each[f.Original.From] > share {
-			each[f.Original.From]--
+		if from <= f.stage && f.stage <= to && each[f.owner] > share {
+			each[f.owner]--
 			f.stage = leaving
 			taken = append(taken, f.Entry)
 		}
@@ -74,14 +78,15 @@ func (u *usage) evict(from, to stage, each map[[4]byte]int, share int) (taken []
 }
 
 // decide makes the plan for a table with room for tableSize entries.
-func decide(entries []conntrack.Entry, endpoints map[[4]byte]bool, l lifetimes, tableSize, ports int) plan {
+func decide(entries []conntrack.Entry, endpoints owners, l lifetimes, tableSize, ports int) plan {
 	p := plan{headroom: ports * pressureAt / 100}
 	all := usage{size: tableSize}
 	flows := make([]flow, 0, len(entries))
-	servers, begun := map[Resource][]*flow{}, map[[4]byte]int{}
+	servers, begun := map[Resource][]*flow{}, map[conntrack.Address]int{}
 	for i := range entries {
 		e := &entries[i]
-		if !endpoints[e.Original.From] {
+		owner, ours := endpoints[e.Original.From]
+		if !ours {
 			if e.Assured && !e.Closed() {
 				all.foreign++
 			}
@@ -89,6 +94,7 @@ func decide(entries []conntrack.Entry, endpoints map[[4]byte]bool, l lifetimes, 
 		}
 		flows = append(flows, l.classify(e))
 		f := &flows[len(flows)-1]
+		f.owner = owner
 		all.flows = append(all.flows, f)
 		if r, ok := portsOf(e); ok {
 			servers[r] = append(servers[r], f)
@@ -111,11 +117,11 @@ func decide(entries []conntrack.Entry, endpoints map[[4]byte]bool, l lifetimes, 
 func (p *plan) relieve(u *usage) {
 	connections, _ := u.count(open, open)
 	share := max(conntrack.FairShare(connections, u.mark(refuseAt)), 1)
-	delete(connections, [4]byte{})
+	delete(connections, conntrack.Address{})
 	for a, n := range connections {
 		p.largest = max(p.largest, min(float64(n)/float64(share), 1))
 		if n > share {
-			p.refused = append(p.refused, Claim{netip.AddrFrom4(a), u.Resource})
+			p.refused = append(p.refused, Claim{a.Addr(), u.Resource})
 		}
 	}
 	_, used := u.count(finished, open)
@@ -139,10 +145,10 @@ func (p *plan) relieve(u *usage) {
 func (p *plan) stopFloods(u *usage) {
 	_, needed := u.count(opening, open)
 	each, _ := u.count(opening, opening)
-	delete(each, [4]byte{})
+	delete(each, conntrack.Address{})
 	for a, n := range each {
 		if n > max(u.size-needed, u.size/64) { // a full resource does not make every user a flood
-			p.flooding = append(p.flooding, Claim{netip.AddrFrom4(a), u.Resource})
+			p.flooding = append(p.flooding, Claim{a.Addr(), u.Resource})
 		} else {
 			delete(each, a)
 		}

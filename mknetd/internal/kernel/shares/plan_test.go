@@ -14,9 +14,12 @@ import (
 )
 
 var (
-	heavy, light, stranger = [4]byte{10, 0, 0, 2}, [4]byte{10, 0, 0, 3}, [4]byte{192, 0, 2, 1}
-	both                   = map[[4]byte]bool{heavy: true, light: true}
+	heavy, light, stranger = address("10.0.0.2"), address("10.0.0.3"), address("192.0.2.1")
+	heavy6                 = address("fd00::2")
+	both                   = owners{heavy: heavy, heavy6: heavy, light: light}
 )
+
+func address(text string) conntrack.Address { return netip.MustParseAddr(text).As16() }
 
 func TestDecide(t *testing.T) {
 	l := readLifetimes()
@@ -32,7 +35,7 @@ func TestDecide(t *testing.T) {
 	sending := connection
 	sending.SecondsLeft = l.unacknowledged
 	type group struct {
-		from    [4]byte
+		from    conntrack.Address
 		n       int
 		like    conntrack.Entry
 		idle    int32
@@ -50,6 +53,7 @@ func TestDecide(t *testing.T) {
 		{name: "a slow reply is awaited", groups: []group{{heavy, 100, unanswered, 5, 0}, {heavy, 700, stream, 3, 450}}},
 		{name: "flood", groups: []group{{heavy, 990, unanswered, 1, 740}, {light, 10, unanswered, 1, 0}}, flooding: true},
 		{name: "too many connections", groups: []group{{heavy, 830, connection, 9, 0}, {light, 100, connection, 9000, 0}}, refused: true},
+		{name: "both families add up", groups: []group{{heavy, 415, connection, 9, 0}, {heavy6, 415, connection, 9, 0}, {light, 100, connection, 9000, 0}}, refused: true},
 		{name: "idle connections give way", groups: []group{{heavy, 400, sending, 1, 0}, {heavy, 400, connection, 900, 50}, {light, 200, connection, 9000, 0}}, refused: true},
 		{name: "flood from outside", groups: []group{{stranger, 800, unanswered, 1, 0}, {heavy, 200, unanswered, 1, 0}}},
 		{name: "the host fills the table", groups: []group{{stranger, 800, connection, 900, 0}, {heavy, 200, connection, 900, 0}}},
@@ -74,7 +78,7 @@ func TestDecide(t *testing.T) {
 					t.Errorf("group %d: %d evicted, want %d", i, got, g.evicted)
 				}
 			}
-			named := map[bool][]Claim{true: {{netip.AddrFrom4(heavy), table}}}
+			named := map[bool][]Claim{true: {{heavy.Addr(), table}}}
 			if got, want := fmt.Sprint(p.refused, p.flooding), fmt.Sprint(named[c.refused], named[c.flooding]); got != want {
 				t.Errorf("refused and flooding: %s, want %s", got, want)
 			}
@@ -83,7 +87,7 @@ func TestDecide(t *testing.T) {
 }
 
 func TestRestrictionsEnd(t *testing.T) {
-	begin, a := time.Now(), netip.AddrFrom4(heavy)
+	begin, a := time.Now(), heavy.Addr()
 	ports, all := Claim{a, Resource{unix.IPPROTO_UDP, stranger, 53}}, Claim{a, table}
 	first := restrict(nil, plan{flooding: []Claim{ports}, refused: []Claim{ports}}, both, begin)
 	for after, want := range map[time.Duration]map[Claim]uint64{

@@ -59,8 +59,8 @@ type Keeper struct {
 
 // Config describes the host.
 type Config struct {
-	Ports     int                 // of a protocol, that NAT can use towards one server
-	Endpoints func() []netip.Addr // addresses of the current endpoints
+	Ports     int                   // of a protocol, that NAT can use towards one server
+	Endpoints func() [][]netip.Addr // the addresses of each current endpoint, IPv4 first
 	Log       *slog.Logger
 }
 
@@ -102,10 +102,12 @@ func tableSize() int { return cmp.Or(conntrack.Setting("max", 0), math.MaxInt32)
 
 // sweep reads the table and acts. It returns how much the table may grow until the next sweep.
 func (k *Keeper) sweep(ctx context.Context, cfg Config, size int) (headroom int, acted bool) {
-	endpoints := map[[4]byte]bool{}
-	for _, a := range cfg.Endpoints() {
-		if a.Is4() {
-			endpoints[a.As4()] = true
+	endpoints := owners{}
+	for _, addresses := range cfg.Endpoints() {
+		for _, a := range addresses {
+			if a.IsValid() {
+				endpoints[a.As16()] = addresses[0].As16()
+			}
 		}
 	}
 	var entries []conntrack.Entry
@@ -119,7 +121,7 @@ func (k *Keeper) sweep(ctx context.Context, cfg Config, size int) (headroom int,
 		Retired: was.Retired + uint64(len(p.retire)), Cut: was.Cut + uint64(len(p.cut)),
 	}
 	// Brakes first, or the flood would take the freed entries.
-	now.Err = errors.Join(err, k.brakes.set(rates(now.Restrictions)), conntrack.Delete(ctx, p.cut), conntrack.Retire(ctx, p.retire))
+	now.Err = errors.Join(err, k.brakes.set(byAddress(rates(now.Restrictions), endpoints)), conntrack.Delete(ctx, p.cut), conntrack.Retire(ctx, p.retire))
 	k.status.Store(&now)
 	if now.Err != nil && was.Err == nil && ctx.Err() == nil {
 		cfg.Log.Error("keep the shares of conntrack", "err", now.Err)
@@ -133,7 +135,7 @@ func (k *Keeper) sweep(ctx context.Context, cfg Config, size int) (headroom int,
 }
 
 // restrict returns the plan's restrictions, and the earlier ones that still matter.
-func restrict(earlier []Restriction, p plan, endpoints map[[4]byte]bool, now time.Time) (all []Restriction) {
+func restrict(earlier []Restriction, p plan, endpoints owners, now time.Time) (all []Restriction) {
 	for _, c := range p.refused {
 		all = append(all, Restriction{Claim: c, At: now, Active: true})
 	}
@@ -142,7 +144,8 @@ func restrict(earlier []Restriction, p plan, endpoints map[[4]byte]bool, now tim
 	}
 	for _, r := range earlier {
 		renewed := slices.ContainsFunc(all, func(n Restriction) bool { return n.Claim == r.Claim && n.Flood == r.Flood })
-		if age := now.Sub(r.At); !renewed && age < probationTime && endpoints[r.Endpoint.As4()] {
+		_, exists := endpoints[r.Endpoint.As16()]
+		if age := now.Sub(r.At); !renewed && age < probationTime && exists {
 			r.Active = r.Flood && age < floodTime
 			all = append(all, r)
 		}
@@ -170,4 +173,17 @@ func rates(restrictions []Restriction) map[Claim]uint64 {
 		}
 	}
 	return perSecond
+}
+
+// byAddress gives each rate to those addresses of its endpoint that can use the resource.
+func byAddress(perSecond map[Claim]uint64, endpoints owners) map[Claim]uint64 {
+	all := map[Claim]uint64{}
+	for c, rate := range perSecond {
+		for a, owner := range endpoints {
+			if owner.Addr() == c.Endpoint && (c.Resource == table || a.Addr().Is6() == c.Resource.Server.Addr().Is6()) {
+				all[Claim{a.Addr(), c.Resource}] = rate
+			}
+		}
+	}
+	return all
 }

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -35,7 +36,7 @@ func newLab(t *testing.T) *lab {
 	for _, protocol := range []string{"tcp", "udp", "icmp"} {
 		netlab.Run(t, "iptables", "-t", "nat", "-A", "POSTROUTING", "-p", protocol, "-j", "MASQUERADE", "--to-ports", "10000-10099")
 	}
-	l.cfg = Config{Ports: 100, Endpoints: func() []netip.Addr { return addresses }, Log: slog.New(slog.DiscardHandler)}
+	l.cfg = Config{Ports: 100, Endpoints: func() [][]netip.Addr { return slices.Collect(slices.Chunk(addresses, 1)) }, Log: slog.New(slog.DiscardHandler)}
 	t.Cleanup(func() { l.brakes.release() })
 	return l
 }
@@ -111,7 +112,7 @@ func TestFloodGivesPortsBack(t *testing.T) {
 		t.Errorf("want a brake for the flood alone:\n%s", rules)
 	}
 	// The alert about an endpoint at its limit must end with its DEL.
-	l.cfg.Endpoints = func() []netip.Addr { return nil }
+	l.cfg.Endpoints = func() [][]netip.Addr { return nil }
 	if l.sweepUntil(t, 0); len(l.Status().Restrictions) > 0 {
 		t.Errorf("without endpoints: %+v", l.Status())
 	}
