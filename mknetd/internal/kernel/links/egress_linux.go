@@ -140,7 +140,7 @@ func leadsOut(l netlink.Link) bool {
 
 func (h *Host) mainRoutes(family int, wanted func(netlink.Route) bool) ([]netlink.Route, error) {
 	return netns.Dump(func() (kept []netlink.Route, err error) {
-		err = h.route.RouteListFilteredIter(family, nil, 0, func(r netlink.Route) bool {
+		err = h.route.RouteListFilteredIter(family, &netlink.Route{}, 0, func(r netlink.Route) bool {
 			if wanted(r) {
 				kept = append(kept, r)
 			}
