@@ -551,6 +551,7 @@ components:
         netnsPath: {type: string}
         mtu: {type: integer, description: "0: follow the egress"}
         address: {$ref: "#/components/schemas/Address"}
+        address6: {allOf: [{$ref: "#/components/schemas/Address"}], description: "the IPv6 address, in the pool's IPv6 prefix. Without it mknetd chooses one, if the pool has that prefix"}
         dns: {allOf: [{$ref: "#/components/schemas/DNS"}], description: "empty: the daemon's resolver"}
         hostAccess: {$ref: "#/components/schemas/Access"}
         podAccess: {$ref: "#/components/schemas/Access"}
@@ -569,6 +570,18 @@ components:
         pool: {type: string, description: "mode veth: name of a pool; empty: chosen by the pod's namespace"}
         lease: {type: string, description: "mode veth: ID of a Lease, to use its address"}
         ipam: {allOf: [{$ref: "#/components/schemas/IPAMResult"}], description: "mode veth: set if a delegated plugin has chosen the address"}
+        ipam6: {allOf: [{$ref: "#/components/schemas/IPAMResult"}], description: "mode veth: the IPv6 address of that plugin; only together with ipam"}
+    IP:
+      description: "An endpoint's IPv6 address, with its routes. The fields mean the same as in Endpoint."
+      type: object
+      required: [address, gateway, subnet]
+      properties:
+        address: {$ref: "#/components/schemas/Address"}
+        subnet: {allOf: [{$ref: "#/components/schemas/Prefix"}], description: "the pool; a child has only its one address of it"}
+        gateway: {$ref: "#/components/schemas/Address"}
+        routes: {type: array, items: {$ref: "#/components/schemas/Prefix"}}
+        tunedRoutes: {type: array, items: {$ref: "#/components/schemas/Route"}}
+        mainDefault: {type: boolean}
     IPAMResult:
       description: "The result of a delegated IPAM plugin."
       type: object
@@ -608,6 +621,7 @@ components:
         id: {type: string}
         pool: {type: string}
         address: {$ref: "#/components/schemas/Address"}
+        address6: {allOf: [{$ref: "#/components/schemas/Address"}], description: "if the pool has prefix6"}
         subnet: {$ref: "#/components/schemas/Prefix"}
         gateway: {$ref: "#/components/schemas/Address"}
         owner: {type: string, description: "'namespace/name'"}
@@ -816,6 +830,7 @@ components:
         netnsPath: {type: string}
         mtu: {type: integer, description: "0: follow the egress"}
         address: {$ref: "#/components/schemas/Address"}
+        address6: {allOf: [{$ref: "#/components/schemas/Address"}], description: "the IPv6 address, in the pool's IPv6 prefix. Without it mknetd chooses one, if the pool has that prefix"}
         dns: {allOf: [{$ref: "#/components/schemas/DNS"}], description: "empty: the daemon's resolver"}
         hostAccess: {$ref: "#/components/schemas/Access"}
         podAccess: {$ref: "#/components/schemas/Access"}
@@ -834,6 +849,7 @@ components:
         pool: {type: string, description: "not for PROVISION"}
         lease: {type: string, description: "not for PROVISION"}
         ipam: {allOf: [{$ref: "#/components/schemas/IPAMResult"}], description: "not for PROVISION"}
+        ipam6: {allOf: [{$ref: "#/components/schemas/IPAMResult"}], description: "not for PROVISION"}
         sandboxID: {type: string}
         sandboxGeneration: {type: string}
     ReleaseRequest:
@@ -981,6 +997,7 @@ components:
       properties:
         version: {type: string}
         childPool: {$ref: "#/components/schemas/Prefix"}
+        childPool6: {$ref: "#/components/schemas/Prefix"}
         transitPool: {$ref: "#/components/schemas/Prefix"}
         egress: {type: string, description: "empty if there is none now"}
         egressAddr: {$ref: "#/components/schemas/Address"}
@@ -998,6 +1015,7 @@ components:
       properties:
         name: {type: string}
         prefix: {$ref: "#/components/schemas/Prefix"}
+        prefix6: {$ref: "#/components/schemas/Prefix"}
         gateway: {$ref: "#/components/schemas/Address"}
         namespaces: {type: array, items: {type: string}, description: "empty: all namespaces that no other pool lists"}
         free: {type: integer}
@@ -1056,6 +1074,7 @@ components:
       properties:
         address: {$ref: "#/components/schemas/Prefix"}
         gateway: {$ref: "#/components/schemas/Address"}
+        address6: {allOf: [{$ref: "#/components/schemas/Prefix"}], description: "its gateway is fe80::1"}
         mac: {$ref: "#/components/schemas/MAC"}
         gatewayMAC: {$ref: "#/components/schemas/MAC"}
     Bandwidth:
@@ -1119,6 +1138,7 @@ components:
         address: {allOf: [{$ref: "#/components/schemas/Address"}], description: "the child's own address"}
         transitHost: {allOf: [{$ref: "#/components/schemas/Address"}], description: "on the host veth, /30"}
         transitPeer: {allOf: [{$ref: "#/components/schemas/Address"}], description: "on the veth peer, /30"}
+        ipv6: {allOf: [{$ref: "#/components/schemas/IP"}], description: "set if the endpoint is dual stack"}
         pool: {type: string, description: "for a pod: mknetd's pool; empty if ipam is set"}
         ipam: {type: string, description: "for a pod: the delegated plugin that gave the address"}
         mac: {allOf: [{$ref: "#/components/schemas/MAC"}], description: "of the pod's interface, if it was requested or changed"}

@@ -215,6 +215,7 @@ type Differences struct {
 type DaemonConfig struct {
 	Version        string       `json:"version"`
 	ChildPool      netip.Prefix `json:"childPool"`
+	ChildPool6     netip.Prefix `json:"childPool6,omitzero"`
 	TransitPool    netip.Prefix `json:"transitPool"`
 	Egress         string       `json:"egress"` // empty if there is none now
 	EgressAddr     netip.Addr   `json:"egressAddr,omitzero"`
@@ -271,6 +272,7 @@ type Lease struct {
 	ID        string       `json:"id"`
 	Pool      string       `json:"pool"`
 	Address   netip.Addr   `json:"address"`
+	Address6  netip.Addr   `json:"address6,omitzero"` // if the pool has prefix6
 	Subnet    netip.Prefix `json:"subnet"`
 	Gateway   netip.Addr   `json:"gateway"`
 	Owner     string       `json:"owner,omitempty"` // "namespace/name"
@@ -281,6 +283,7 @@ type Lease struct {
 type Pool struct {
 	Name       string       `json:"name"`
 	Prefix     netip.Prefix `json:"prefix"`
+	Prefix6    netip.Prefix `json:"prefix6,omitzero"`
 	Gateway    netip.Addr   `json:"gateway"`
 	Namespaces []string     `json:"namespaces,omitempty"` // empty: all namespaces that no other pool lists
 	Free       uint32       `json:"free"`

@@ -35,6 +35,9 @@ func (r CreateRequest) Validate() error {
 	if r.Address.IsValid() && (!r.Address.Is4() || r.Address.IsUnspecified()) {
 		return Errorf(InvalidArgument, "address %s: must be an IPv4 address", r.Address)
 	}
+	if err := r.validateIPv6(); err != nil {
+		return err
+	}
 	if err := r.Mode.Validate(); err != nil && r.Mode != "" {
 		return Errorf(InvalidArgument, "mode %.64q: %v", r.Mode, err)
 	}
@@ -51,9 +54,25 @@ func (r CreateRequest) Validate() error {
 	case r.Pool != "" && r.Lease != "", r.IPAM != nil && (r.Pool != "" || r.Lease != ""):
 		return Errorf(InvalidArgument, "give only one of pool, lease and ipam")
 	case r.IPAM != nil:
-		return r.IPAM.validate()
+		return r.IPAM.validate(endpoint.IPv4)
 	}
 	return nil
+}
+
+// IPv6Alone is the reason why mknet refuses an endpoint without an IPv4 address.
+const IPv6Alone = "mknet does not support IPv6 alone: add an IPv4 range"
+
+func (r CreateRequest) validateIPv6() error {
+	if err := endpoint.ValidateAddress6(r.Address6); err != nil && r.Address6.IsValid() {
+		return Errorf(InvalidArgument, "address6 %v", err)
+	}
+	switch {
+	case r.IPAM6 == nil:
+		return nil
+	case r.IPAM == nil:
+		return Errorf(InvalidArgument, "ipam6 needs ipam, because "+IPv6Alone)
+	}
+	return r.IPAM6.validate(endpoint.IPv6)
 }
 
 // Router returns the gateway. If the plugin gave none, it is the first address of the
@@ -65,7 +84,7 @@ func (r *IPAMResult) Router() netip.Addr {
 	return endpoint.FirstAddress(r.Address)
 }
 
-func (r *IPAMResult) validate() error {
+func (r *IPAMResult) validate(f endpoint.Family) error {
 	if err := endpoint.ValidateIdentifier("ipam type", r.Type); err != nil {
 		return err
 	}
@@ -77,15 +96,15 @@ func (r *IPAMResult) validate() error {
 		routes = append(routes, tuned.Dst)
 	}
 	switch {
-	case !r.Address.IsValid() || !r.Address.Addr().Is4():
-		return bad("address %q: must be IPv4 with a prefix length", r.Address)
-	case !r.Address.Addr().IsGlobalUnicast():
+	case !r.Address.IsValid() || endpoint.FamilyOf(r.Address.Addr()) != f:
+		return bad("address %q: must be %s with a prefix length", r.Address, f)
+	case !r.Address.Addr().IsGlobalUnicast(), f == endpoint.IPv6 && !endpoint.IsHost6(r.Address.Addr()):
 		return bad("address %s: a host cannot have it", r.Address)
 	case r.Address.Bits() < 8:
 		return bad("address %s: is in a subnet larger than a /8", r.Address)
 	case len(routes) > maxRoutes:
 		return bad("has %d routes, at most %d are allowed", len(routes), maxRoutes)
-	case !r.Gateway.IsValid() && r.Address.Bits() > endpoint.MaxPoolBits:
+	case !r.Gateway.IsValid() && r.Address.Addr().BitLen()-r.Address.Bits() < 2:
 		return bad("gives no gateway, and none follows from address %s", r.Address)
 	}
 	gateway := r.Router()
@@ -96,8 +115,8 @@ func (r *IPAMResult) validate() error {
 		return bad("address %s is also the gateway", gateway)
 	}
 	for _, route := range routes {
-		if !route.IsValid() || !route.Addr().Is4() {
-			return bad("route %q: must be IPv4", route)
+		if !route.IsValid() || endpoint.FamilyOf(route.Addr()) != f || route.Addr().Is4In6() {
+			return bad("route %q: must be %s", route, f)
 		}
 	}
 	return nil

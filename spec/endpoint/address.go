@@ -9,6 +9,7 @@ import (
 type Pools struct {
 	Child   netip.Prefix // a canonical private IPv4 prefix, /12 to /30
 	Transit netip.Prefix // never shown to a workload
+	Child6  netip.Prefix `json:",omitzero"` // for dual stack, see Twin
 }
 
 // DefaultPools are used when the daemon's configuration names none. The transit pool

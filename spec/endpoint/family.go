@@ -2,7 +2,9 @@ package endpoint
 
 import (
 	"encoding/binary"
+	"fmt"
 	"net/netip"
+	"slices"
 	"strconv"
 )
 
@@ -64,8 +66,36 @@ func (e Endpoint) IP(f Family) IP {
 	return IP{Address: e.Address, Subnet: e.Subnet, Gateway: e.Gateway, Routes: e.Routes, TunedRoutes: e.TunedRoutes, MainDefault: e.MainDefault}
 }
 
+// Prefix returns the workload's address in a family with the prefix length that it sees.
+func (e Endpoint) Prefix(f Family) netip.Prefix {
+	ip := e.IP(f)
+	if f == IPv6 && !e.Mode.IsPod() {
+		return netip.PrefixFrom(ip.Address, 128)
+	}
+	return netip.PrefixFrom(ip.Address, ip.Subnet.Bits())
+}
+
 // DualStack reports whether the endpoint has an IPv6 address. Every endpoint has an IPv4 address.
 func (e Endpoint) DualStack() bool { return !e.IPv6.IsZero() }
+
+// featureIPv6 is in Needs, because a mknetd that ignored IPv6 would not guard that address.
+const featureIPv6 = "ipv6"
+
+// SetIPv6 makes the endpoint dual stack, and sets Needs with it.
+func (e *Endpoint) SetIPv6(ip IP) {
+	e.IPv6 = ip
+	if !slices.Contains(e.Needs, featureIPv6) {
+		e.Needs = append(slices.Clone(e.Needs), featureIPv6)
+	}
+}
+
+// HostAddress6 is the host's IPv6 address on the link of a dual-stack endpoint.
+func (e Endpoint) HostAddress6() netip.Addr {
+	if e.Mode.IsPod() {
+		return e.IPv6.Gateway
+	}
+	return FirstAddress(e.IPv6.Subnet)
+}
 
 // IPs returns IP for each family that the endpoint has, IPv4 first.
 func (e Endpoint) IPs() []IP {
@@ -87,6 +117,40 @@ func (e Endpoint) Addresses() []netip.Addr {
 // IPv6 addresses follow its IPv4 addresses like this, so they need no allocator of their own.
 func Twin(addr netip.Addr, prefix, prefix6 netip.Prefix) netip.Addr {
 	return offset(prefix6.Masked().Addr(), toUint(addr)-toUint(prefix.Masked().Addr()))
+}
+
+// reserved6 are prefixes without hosts: addresses that embed IPv4, and the discard prefix (RFC 6666).
+var reserved6 = []netip.Prefix{netip.MustParsePrefix("::/8"), netip.MustParsePrefix("100::/64")}
+
+// IsHost6 reports whether an endpoint can have this IPv6 address.
+func IsHost6(a netip.Addr) bool {
+	return a.Is6() && a.Zone() == "" && a.IsGlobalUnicast() && !slices.ContainsFunc(reserved6, func(p netip.Prefix) bool { return p.Contains(a) })
+}
+
+// ValidateAddress6 checks an endpoint's IPv6 address.
+func ValidateAddress6(a netip.Addr) error {
+	switch {
+	case a.Zone() != "":
+		return fmt.Errorf("%.64q: must not have a zone", a)
+	case a.Is4In6():
+		return fmt.Errorf("%s: is an IPv4 address, write it as %s", a, a.Unmap())
+	case !IsHost6(a):
+		return fmt.Errorf("%s: must be a global or unique local IPv6 address", a)
+	}
+	return nil
+}
+
+// ValidatePrefix6 checks the IPv6 prefix of the pool with the IPv4 prefix.
+func ValidatePrefix6(prefix6, prefix netip.Prefix) error {
+	switch longest := prefix.Bits() + 96; {
+	case !IsHost6(prefix6.Addr()) || prefix6.Bits() < 8:
+		return fmt.Errorf("%s: must be a global or unique local IPv6 prefix, such as fd6d:6b00:0:66::/64", prefix6)
+	case prefix6 != prefix6.Masked():
+		return fmt.Errorf("%s: has host bits set, did you mean %s", prefix6, prefix6.Masked())
+	case prefix6.Bits() > longest:
+		return fmt.Errorf("%s: has fewer addresses than %s: make it a /%d or wider", prefix6, prefix, longest)
+	}
+	return nil
 }
 
 // toUint returns the last 32 bits of an address.

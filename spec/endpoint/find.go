@@ -1,6 +1,7 @@
 package endpoint
 
 import (
+	"net/netip"
 	"regexp"
 	"strings"
 )
@@ -52,9 +53,10 @@ func (e Endpoint) fits(name string) (fit int) {
 
 // HasName reports whether name is one of the endpoint's whole names, see Find.
 func (e Endpoint) HasName(name string) bool {
+	if addr, err := netip.ParseAddr(name); err == nil && (addr == e.Address || addr == e.IPv6.Address) {
+		return true
+	}
 	switch name {
-	case e.Address.String():
-		return e.Address.IsValid()
 	case e.ContainerID, e.Attachment.String(), e.PodName(), e.Pod.Namespace + "/" + e.PodName():
 		return strings.Trim(name, "/") != "" // a damaged record has empty fields
 	}

@@ -68,6 +68,9 @@ func (g Guest) Validate() error {
 	case g.Gateway == addr || !g.Address.Contains(g.Gateway):
 		return fmt.Errorf("gateway %s: must be another address in %s", g.Gateway, g.Address.Masked())
 	}
+	if err := ValidateAddress6(g.Address6.Addr()); err != nil && g.Address6.IsValid() {
+		return fmt.Errorf("address6 %w", err)
+	}
 	return ValidateGateway(g.Address, g.Gateway)
 }
 
@@ -76,6 +79,9 @@ func (e Endpoint) GuestView() Guest {
 	g := e.Guest
 	if !g.IsClone() {
 		g.Address, g.Gateway = netip.PrefixFrom(e.Address, e.Subnet.Bits()), e.Gateway
+		if e.DualStack() {
+			g.Address6 = e.Prefix(IPv6)
+		}
 	}
 	return g
 }

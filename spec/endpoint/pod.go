@@ -77,19 +77,22 @@ func (e Endpoint) PodMAC() MAC {
 	return e.MAC
 }
 
+// PodRoutes are IP.PodRoutes in IPv4.
+func (e Endpoint) PodRoutes() []netip.Prefix { return e.IP(IPv4).PodRoutes() }
+
 // PodRoutes are the destinations behind a pod's gateway. If another program has made the
 // default route of the namespace, they include only the pod's own subnet.
-func (e Endpoint) PodRoutes() []netip.Prefix {
-	anywhere := netip.PrefixFrom(netip.IPv4Unspecified(), 0)
-	subnet := e.Subnet.Masked()
+func (ip IP) PodRoutes() []netip.Prefix {
+	anywhere := ip.Family().Anywhere()
+	subnet := ip.Subnet.Masked()
 	var routes []netip.Prefix
 	switch {
-	case e.MainDefault:
+	case ip.MainDefault:
 		routes = append(routes, anywhere)
-	case subnet.Bits() < 32:
+	case !subnet.IsSingleIP():
 		routes = append(routes, subnet)
 	}
-	for _, r := range e.Routes {
+	for _, r := range ip.Routes {
 		if r = r.Masked(); r != anywhere && !slices.Contains(routes, r) {
 			routes = append(routes, r)
 		}
@@ -120,6 +123,8 @@ func (p Pool) Validate() error {
 		return err
 	}
 	switch {
+	case p.Prefix.Addr().Is6():
+		return fmt.Errorf("prefix %s: must be an IPv4 prefix, because every pod needs an IPv4 address: put this one into prefix6", p.Prefix)
 	case !p.Prefix.IsValid() || !p.Prefix.Addr().Is4():
 		return fmt.Errorf("prefix %q: must be an IPv4 prefix", p.Prefix)
 	case p.Prefix != p.Prefix.Masked():
@@ -132,6 +137,9 @@ func (p Pool) Validate() error {
 	if err := ValidateGateway(p.Prefix, p.Gateway); err != nil {
 		return err
 	}
+	if err := ValidatePrefix6(p.Prefix6, p.Prefix); err != nil && p.Prefix6.IsValid() {
+		return fmt.Errorf("prefix6 %w", err)
+	}
 	for _, ns := range p.Namespaces {
 		if err := ValidateIdentifier("namespace", ns); err != nil {
 			return err
@@ -143,6 +151,12 @@ func (p Pool) Validate() error {
 // ValidateGateway checks the gateway of a subnet. It may lie outside the subnet, because
 // pods have a separate route to it.
 func ValidateGateway(subnet netip.Prefix, gateway netip.Addr) error {
+	if subnet.Addr().Is6() {
+		if linkLocal := gateway.IsLinkLocalUnicast() && gateway.Is6() && !gateway.Is4In6() && gateway.Zone() == ""; !linkLocal && !IsHost6(gateway) {
+			return fmt.Errorf("gateway %.64q: must be the IPv6 address of a host", gateway)
+		}
+		return nil
+	}
 	switch {
 	case !gateway.Is4() || gateway.IsUnspecified() || gateway.IsMulticast() || gateway.IsLoopback() || gateway == netip.AddrFrom4([4]byte{255, 255, 255, 255}):
 		return fmt.Errorf("gateway %q: must be the IPv4 address of a host", gateway)
@@ -157,6 +171,22 @@ func last(p netip.Prefix) netip.Addr { return offset(p.Masked().Addr(), 1<<(32-p
 
 // FirstAddress is the first usable address of the prefix, which is usually the gateway.
 func FirstAddress(p netip.Prefix) netip.Addr { return offset(p.Masked().Addr(), 1) }
+
+// Twin returns the usual IPv6 address of the pod with an IPv4 address. It is zero without Prefix6.
+func (p Pool) Twin(addr netip.Addr) netip.Addr {
+	if !p.Prefix6.IsValid() {
+		return netip.Addr{}
+	}
+	return Twin(addr, p.Prefix, p.Prefix6)
+}
+
+// Gateway6 is the pods' IPv6 gateway. It is the twin of an address that no pod gets.
+func (p Pool) Gateway6() netip.Addr {
+	if p.Prefix.Contains(p.Gateway) {
+		return p.Twin(p.Gateway)
+	}
+	return p.Twin(last(p.Prefix))
+}
 
 // Serves reports whether the pool lists the Kubernetes namespace.
 func (p Pool) Serves(namespace string) bool {
@@ -243,7 +273,12 @@ func CheckPools(pods []Pool, children Pools) error {
 				return fmt.Errorf("pool %q: occurs twice", p.Name)
 			case q.Prefix.Overlaps(p.Prefix):
 				return fmt.Errorf("pool %q: %s overlaps %s of pool %q", p.Name, p.Prefix, q.Prefix, q.Name)
+			case q.Prefix6.Overlaps(p.Prefix6):
+				return fmt.Errorf("pool %q: %s overlaps %s of pool %q", p.Name, p.Prefix6, q.Prefix6, q.Name)
 			}
+		}
+		if children.Child6.Overlaps(p.Prefix6) {
+			return fmt.Errorf("pool %q: %s overlaps childPool6 %s", p.Name, p.Prefix6, children.Child6)
 		}
 		for what, prefix := range taken {
 			if prefix.IsValid() && prefix.Overlaps(p.Prefix) {

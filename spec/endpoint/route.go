@@ -16,7 +16,12 @@ type Route struct {
 }
 
 // TakesDefaultRoute reports whether the endpoint may have the default route of its
-// namespace. An IPAM plugin withholds it if it gives only other routes.
-func (e Endpoint) TakesDefaultRoute() bool {
-	return len(e.Routes)+len(e.TunedRoutes) == 0 || slices.ContainsFunc(e.Routes, func(p netip.Prefix) bool { return p.Bits() == 0 })
+// namespace in IPv4.
+func (e Endpoint) TakesDefaultRoute() bool { return e.TakesDefault(IPv4) }
+
+// TakesDefault is TakesDefaultRoute for a family. An IPAM plugin withholds that route if it gives
+// only other routes, in either family.
+func (e Endpoint) TakesDefault(f Family) bool {
+	given := len(e.Routes) + len(e.TunedRoutes) + len(e.IPv6.Routes) + len(e.IPv6.TunedRoutes)
+	return given == 0 || slices.ContainsFunc(e.IP(f).Routes, func(p netip.Prefix) bool { return p.Bits() == 0 })
 }

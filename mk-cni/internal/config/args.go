@@ -2,6 +2,7 @@ package config
 
 import (
 	"cmp"
+	"errors"
 	"net"
 	"net/netip"
 	"strings"
@@ -17,7 +18,7 @@ type Args struct {
 	Pod              endpoint.Pod
 	InfraContainerID string
 	MAC              net.HardwareAddr // nil: any
-	IP               netip.Addr       // zero: any
+	IP, IP6          netip.Addr       // zero: any
 	Gateway          string           // for an IPAM plugin (static), which reads it itself
 	tap              tapArgs
 }
@@ -67,7 +68,7 @@ func ParseArgs(s string) (Args, []Problem) {
 		case key == "MAC":
 			a.MAC, err = parseMAC(value)
 		case key == "IP":
-			a.IP, err = parseIP(value)
+			a.IP, a.IP6, err = parseIPs(value)
 		case key == "IgnoreUnknown":
 			switch strings.ToLower(value) {
 			case "1", "true":
@@ -94,6 +95,23 @@ func ParseArgs(s string) (Args, []Problem) {
 	return a, p.problems
 }
 
+// parseIPs reads one address, or one of each family with a comma between, like the plugin static.
+func parseIPs(list string) (ip4, ip6 netip.Addr, _ error) {
+	for text := range strings.SplitSeq(list, ",") {
+		switch ip, err := parseIP(text); {
+		case err != nil:
+			return ip4, ip6, err
+		case ip.Is4() && !ip4.IsValid():
+			ip4 = ip
+		case ip.Is6() && !ip6.IsValid():
+			ip6 = ip
+		default:
+			return ip4, ip6, errors.New("must have at most one address of each family")
+		}
+	}
+	return ip4, ip6, nil
+}
+
 // Problems returns the arguments that an endpoint of this configuration cannot have.
 func (a Args) Problems(c Config) []Problem {
 	p := &parser{}
@@ -102,9 +120,6 @@ func (a Args) Problems(c Config) []Problem {
 	}
 	if a.MAC != nil {
 		p.checkMAC("CNI_ARGS MAC", types.ErrInvalidEnvironmentVariables, c.Mode, a.MAC)
-	}
-	if a.IP.IsValid() && !a.IP.Is4() {
-		p.add(types.ErrUnsupportedField, "CNI_ARGS IP", a.IP, "endpoints have IPv4 addresses only")
 	}
 	return p.problems
 }

@@ -217,11 +217,6 @@ func (p *parser) finish(seen map[string]bool) {
 		p.add(types.ErrUnsupportedField, "runtimeConfig.portMappings", r.PortMappings,
 			"mk-cni publishes no ports: add the portmap plugin after it, and declare the capability there")
 	}
-	for _, ip := range r.IPs {
-		if !ip.Is4() {
-			p.add(types.ErrUnsupportedField, "runtimeConfig.ips", ip, "endpoints have IPv4 addresses only")
-		}
-	}
 	if r.MAC != nil {
 		p.checkMAC("runtimeConfig.mac", types.ErrInvalidNetworkConfig, p.Mode, r.MAC)
 	}
@@ -267,13 +262,19 @@ func (c Config) EffectiveDNS() endpoint.DNS {
 	return c.DNS
 }
 
-// Address returns the one address that the runtime asks for, or the zero Addr.
-func Address(c Config, a Args) (netip.Addr, []Problem) {
+// Address returns the one address of a family that the runtime asks for, or the zero Addr.
+func Address(c Config, a Args, f endpoint.Family) (netip.Addr, []Problem) {
 	p := &parser{}
 	want := a.IP
+	if f == endpoint.IPv6 {
+		want = a.IP6
+	}
 	for _, ip := range c.Runtime.IPs {
+		if endpoint.FamilyOf(ip) != f {
+			continue
+		}
 		if want.IsValid() && want != ip {
-			p.add(types.ErrUnsupportedField, "runtimeConfig.ips", ip, "an endpoint has one address and %s is asked for too", want)
+			p.add(types.ErrUnsupportedField, "runtimeConfig.ips", ip, "an endpoint has one address of %s and %s is asked for too", f, want)
 			continue
 		}
 		want = ip

@@ -150,7 +150,7 @@ func TestProblemsNameKeyValueAndReason(t *testing.T) {
 		{`"mode":"multikernel","ipMasq":false`, types.ErrUnsupportedField, []string{"ipMasq", "false"}},
 		{`"mode":"multikernel","runtimeConfig":{"mac":"02:00:00:00:00:01"}`, types.ErrUnsupportedField, []string{"runtimeConfig.mac", "02:00:00:00:00:01"}},
 		{`"runtimeConfig":{"mac":"zz"}`, types.ErrInvalidNetworkConfig, []string{"runtimeConfig.mac", "zz"}},
-		{`"runtimeConfig":{"ips":["fd00::1/64"]}`, types.ErrUnsupportedField, []string{"runtimeConfig.ips", "fd00::1"}},
+		{`"runtimeConfig":{"ips":["fd00::1%eth0"]}`, types.ErrInvalidNetworkConfig, []string{"runtimeConfig.ips", "zone"}},
 		{`"runtimeConfig":{"ips":["x"]}`, types.ErrInvalidNetworkConfig, []string{"runtimeConfig.ips", "x"}},
 		{`"runtimeConfig":{"portMappings":[{"hostPort":80}]}`, types.ErrUnsupportedField, []string{"runtimeConfig.portMappings", "hostPort", "portmap"}},
 		{`"runtimeConfig":{"bandwidth":{"ingressRate":-1}}`, types.ErrInvalidNetworkConfig, []string{"runtimeConfig.bandwidth", "-1"}},
@@ -231,6 +231,7 @@ func TestArgs(t *testing.T) {
 		{"IgnoreUnknown=perhaps", Args{}, 1},
 		{"novalue", Args{}, 1},
 		{"IP=172.30.0.6", Args{IP: netip.MustParseAddr("172.30.0.6")}, 0},
+		{"IP=fd00::6/64,172.30.0.6", Args{IP: netip.MustParseAddr("172.30.0.6"), IP6: netip.MustParseAddr("fd00::6")}, 0},
 		{"IP=172.30.0.6/30;", Args{IP: netip.MustParseAddr("172.30.0.6")}, 0},
 		{"IP=x", Args{}, 1},
 		{"GATEWAY=10.0.0.1", Args{Gateway: "10.0.0.1"}, 0},
@@ -276,7 +277,7 @@ func TestAddress(t *testing.T) {
 		{"both differ", []netip.Addr{b}, a, a, 1},
 		{"two", []netip.Addr{a, b}, netip.Addr{}, a, 1},
 	} {
-		got, problems := Address(Config{Runtime: Runtime{IPs: tc.ips}}, Args{IP: tc.arg})
+		got, problems := Address(Config{Runtime: Runtime{IPs: tc.ips}}, Args{IP: tc.arg}, endpoint.IPv4)
 		if got != tc.want || len(problems) != tc.problems {
 			t.Errorf("%s: %v, %v; want %v, %d problems", tc.name, got, problems, tc.want, tc.problems)
 		}

@@ -155,12 +155,15 @@ func (p *parser) checkMAC(key string, code uint, mode endpoint.Mode, mac net.Har
 
 // parseIP reads an address. It ignores a prefix length, because the pool decides it.
 func parseIP(s string) (netip.Addr, error) {
-	if prefix, err := netip.ParsePrefix(s); err == nil {
-		return prefix.Addr(), nil
-	}
 	ip, err := netip.ParseAddr(s)
-	if err != nil || ip.Zone() != "" {
+	if prefix, _ := netip.ParsePrefix(s); prefix.IsValid() {
+		ip, err = prefix.Addr(), nil
+	}
+	switch {
+	case err != nil:
 		return netip.Addr{}, fmt.Errorf("%q is no IP address", s[:min(len(s), 64)])
+	case ip.Is6():
+		return ip, endpoint.ValidateAddress6(ip)
 	}
 	return ip, nil
 }

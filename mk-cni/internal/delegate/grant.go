@@ -1,21 +1,24 @@
 package delegate
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
 
+	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
 
-// Grant is the one IPv4 address that an IPAM plugin gave.
+// Grant is the IPv4 address that an IPAM plugin gave.
 type Grant struct {
 	Address netip.Prefix     // with the length of its subnet
 	Gateway netip.Addr       // zero: the plugin named none
 	Routes  []netip.Prefix   // destinations behind the gateway
 	Tuned   []endpoint.Route // those with attributes
 	DNS     endpoint.DNS
+	IPv6    *Grant // the same for its IPv6 address, without DNS; nil: none
 }
 
 // route is a route of CNI's result. mk-cni refuses a route that it cannot make, because a
@@ -48,38 +51,24 @@ func parse(doc []byte) (Grant, error) {
 	if err := json.Unmarshal(doc, &in); err != nil {
 		return Grant{}, fmt.Errorf("its result is not valid: %w", err)
 	}
-	switch {
-	case len(in.IPs) == 0 || in.IPs[0] == nil:
-		return Grant{}, errors.New("its result has no address")
-	case len(in.IPs) > 1:
-		return Grant{}, fmt.Errorf("gave %d addresses, an endpoint has one, of IPv4: configure one range", len(in.IPs))
-	}
 	g := Grant{DNS: in.DNS}
-	var err error
-	if g.Address, err = netip.ParsePrefix(in.IPs[0].Address); err != nil {
-		return Grant{}, fmt.Errorf("gave address %.64q, which has no prefix length", in.IPs[0].Address)
-	}
-	if !g.Address.Addr().Is4() {
-		return Grant{}, fmt.Errorf("gave address %s, endpoints have IPv4 addresses only", g.Address)
-	}
-	if gw := in.IPs[0].Gateway; gw != "" {
-		if g.Gateway, err = netip.ParseAddr(gw); err != nil {
-			return Grant{}, fmt.Errorf("gave gateway %.64q, which is no address", gw)
+	for _, ip := range in.IPs {
+		if ip == nil {
+			return Grant{}, errors.New("its result has no address")
 		}
-	}
-	for _, r := range in.Routes {
-		dst, err := r.destination(g.Gateway)
-		if err != nil {
+		if err := g.addAddress(ip.Address, ip.Gateway); err != nil {
 			return Grant{}, err
 		}
-		if r.Table == mainTable {
-			r.Table = 0
-		}
-		tuned := endpoint.Route{Dst: dst, Priority: r.Priority, Table: r.Table, MTUBytes: r.MTU, MSSBytes: r.AdvMSS}
-		if tuned == (endpoint.Route{Dst: dst}) {
-			g.Routes = append(g.Routes, dst)
-		} else {
-			g.Tuned = append(g.Tuned, tuned)
+	}
+	switch {
+	case len(in.IPs) == 0:
+		return Grant{}, errors.New("its result has no address")
+	case !g.Address.IsValid():
+		return Grant{}, fmt.Errorf("gave only the address %s, and %s", g.IPv6.Address, api.IPv6Alone)
+	}
+	for _, r := range in.Routes {
+		if err := g.addRoute(r); err != nil {
+			return Grant{}, err
 		}
 	}
 	if err := g.DNS.Validate(); err != nil {
@@ -88,24 +77,59 @@ func parse(doc []byte) (Grant, error) {
 	return g, nil
 }
 
-// destination returns an error unless the route leads through the gateway, which is the
-// pod's only neighbour.
-func (r *route) destination(gateway netip.Addr) (netip.Prefix, error) {
+func (g *Grant) addAddress(address, gateway string) error {
+	prefix, err := netip.ParsePrefix(address)
+	if err != nil {
+		return fmt.Errorf("gave address %.64q, which has no prefix length", address)
+	}
+	if prefix.Addr().Is6() {
+		if err := endpoint.ValidateAddress6(prefix.Addr()); err != nil {
+			return fmt.Errorf("gave address %w", err)
+		}
+		g.IPv6 = cmp.Or(g.IPv6, &Grant{})
+		g = g.IPv6
+	}
+	if g.Address.IsValid() {
+		return fmt.Errorf("gave 2 addresses of %s, %s and %s: configure one range for each family", endpoint.FamilyOf(prefix.Addr()), g.Address, prefix)
+	}
+	g.Address = prefix
+	if g.Gateway, err = netip.ParseAddr(gateway); err != nil && gateway != "" {
+		return fmt.Errorf("gave gateway %.64q, which is no address", gateway)
+	}
+	return nil
+}
+
+// addRoute returns an error unless the route leads through the gateway of its family, which is
+// the pod's only neighbour.
+func (g *Grant) addRoute(r *route) error {
 	if r == nil {
-		return netip.Prefix{}, errors.New("its result has a route that is null")
+		return errors.New("its result has a route that is null")
 	}
 	dst, err := netip.ParsePrefix(r.Dst)
-	if err != nil || !dst.Addr().Is4() {
-		return netip.Prefix{}, fmt.Errorf("gave a route to %.64q, endpoints have IPv4 routes only", r.Dst)
+	if err != nil {
+		return fmt.Errorf("gave a route to %.64q, which is no prefix", r.Dst)
 	}
-	bad := func(key string, value any) (netip.Prefix, error) {
-		return netip.Prefix{}, fmt.Errorf("gave the route to %s with %s %v, which mk-cni cannot honour", dst, key, value)
+	if dst = dst.Masked(); dst.Addr().Is6() {
+		if g = g.IPv6; g == nil {
+			return fmt.Errorf("gave a route to %s, but no IPv6 address: add an IPv6 range, or remove the route", dst)
+		}
 	}
-	switch {
-	case r.GW != "" && r.GW != gateway.String():
+	bad := func(key string, value any) error {
+		return fmt.Errorf("gave the route to %s with %s %v, which mk-cni cannot honour", dst, key, value)
+	}
+	switch via, err := netip.ParseAddr(r.GW); {
+	case r.GW != "" && (err != nil || via != g.Gateway):
 		return bad("gw", r.GW)
 	case r.Scope != 0:
 		return bad("scope", r.Scope)
+	case r.Table == mainTable:
+		r.Table = 0
 	}
-	return dst.Masked(), nil
+	tuned := endpoint.Route{Dst: dst, Priority: r.Priority, Table: r.Table, MTUBytes: r.MTU, MSSBytes: r.AdvMSS}
+	if tuned == (endpoint.Route{Dst: dst}) {
+		g.Routes = append(g.Routes, dst)
+	} else {
+		g.Tuned = append(g.Tuned, tuned)
+	}
+	return nil
 }

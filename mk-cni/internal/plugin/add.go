@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/containernetworking/cni/pkg/types"
@@ -105,9 +106,10 @@ func (c *call) checkIdentity() error {
 }
 
 func (c *call) createRequest() (api.CreateRequest, error) {
-	address, problems := config.Address(c.conf, c.args)
+	address, problems := config.Address(c.conf, c.args, endpoint.IPv4)
+	address6, problems6 := config.Address(c.conf, c.args, endpoint.IPv6)
 	tap, more := config.TAP(c.conf, c.args)
-	if problems = append(problems, more...); len(problems) > 0 {
+	if problems = slices.Concat(problems, problems6, more); len(problems) > 0 {
 		return api.CreateRequest{}, &config.Error{Problems: problems}
 	}
 	req := api.CreateRequest{
@@ -117,6 +119,7 @@ func (c *call) createRequest() (api.CreateRequest, error) {
 		NetnsPath:  c.netnsPath,
 		MTUBytes:   c.conf.MTUBytes,
 		Address:    address,
+		Address6:   address6,
 		DNS:        c.conf.EffectiveDNS(),
 		HostAccess: c.conf.HostAccess,
 		PodAccess:  c.conf.PodAccess,

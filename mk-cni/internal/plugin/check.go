@@ -45,7 +45,7 @@ func (c *call) check() error {
 	}
 	faults := c.compare(prev, ns, reply.Endpoint)
 	for _, f := range reply.Faults {
-		if f.Route.IsValid() && !prev.hasRoute(f.Route, reply.Endpoint.Gateway) {
+		if f.Route.IsValid() && !prev.hasRoute(f.Route, reply.Endpoint.IP(endpoint.FamilyOf(f.Route.Addr())).Gateway) {
 			continue // a later plugin has removed or replaced it
 		}
 		line := f.String()
@@ -95,11 +95,10 @@ func (c *call) compare(prev prevResult, ns *netns, ep endpoint.Endpoint) []strin
 	if ep.Mode.IsPod() {
 		comparePod(&m, prev, ep)
 	}
-	found := false
-	for _, ip := range prev.ips {
-		found = found || ip.address == netip.PrefixFrom(ep.Address, ep.Subnet.Bits()) && ip.gateway == ep.Gateway
+	for _, ip := range ep.IPs() {
+		want := prevIP{ep.Prefix(ip.Family()), ip.Gateway}
+		m.want(slices.Contains(prev.ips, want), "prevResult does not have address %s with gateway %s on %s", want.address, want.gateway, c.att.IfName)
 	}
-	m.want(found, "prevResult does not have address %s/%d with gateway %s on %s", ep.Address, ep.Subnet.Bits(), ep.Gateway, c.att.IfName)
 	for _, d := range ep.Degraded {
 		m = append(m, "degraded: "+d)
 	}

@@ -62,11 +62,16 @@ func (c *call) obtainAddress(req *api.CreateRequest) error {
 	if err != nil {
 		return err
 	}
-	req.IPAM = &api.IPAMResult{Type: c.ipam.plugin.Type, Address: g.Address, Gateway: g.Gateway, Routes: g.Routes, TunedRoutes: g.Tuned}
+	asResult := func(g delegate.Grant) *api.IPAMResult {
+		c.log.Info("address delegated", "ipam", c.ipam.plugin.Type, "address", g.Address)
+		return &api.IPAMResult{Type: c.ipam.plugin.Type, Address: g.Address, Gateway: g.Gateway, Routes: g.Routes, TunedRoutes: g.Tuned}
+	}
+	if req.IPAM = asResult(g); g.IPv6 != nil {
+		req.IPAM6 = asResult(*g.IPv6)
+	}
 	if req.DNS.IsZero() { // DNS settings of the configuration and the runtime win
 		req.DNS = g.DNS
 	}
-	c.log.Info("address delegated", "ipam", c.ipam.plugin.Type, "address", g.Address)
 	return nil
 }
 

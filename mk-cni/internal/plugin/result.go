@@ -34,27 +34,20 @@ func result(cniVersion string, ep endpoint.Endpoint, sandbox string) *types100.R
 	outside := &types100.Interface{Name: ep.HostLink, Mac: endpoint.MAC(ep.Generation.HostMAC()).String()}
 	inside := &types100.Interface{Name: ep.IfName, Mac: noMACAddress, Sandbox: sandbox}
 	interfaces, own := []*types100.Interface{inside, outside}, 0
-	gateway := ep.Gateway.AsSlice()
-	routes := []*types.Route{{Dst: ipNet(netip.IPv4Unspecified(), 0), GW: gateway}}
 	if ep.Mode.IsPod() {
 		inside.Mac = ep.PodMAC().String()
 		interfaces, own = []*types100.Interface{outside, inside}, 1
-		routes = []*types.Route{{Dst: ipNet(ep.Gateway, 32)}}
-		for _, dst := range ep.PodRoutes() {
-			routes = append(routes, &types.Route{Dst: ipNet(dst.Addr(), dst.Bits()), GW: gateway, MTU: ep.MTUBytes})
-		}
-		for _, r := range ep.TunedRoutes {
-			route := &types.Route{Dst: ipNet(r.Dst.Addr(), r.Dst.Bits()), GW: gateway, Priority: int(r.Priority), MTU: int(r.MTUBytes), AdvMSS: int(r.MSSBytes)}
-			if r.Table != 0 {
-				route.Table = new(int(r.Table))
-			}
-			routes = append(routes, route)
-		}
 	}
-	ips := []*types100.IPConfig{{Interface: types100.Int(own), Address: ipNet(ep.Address, ep.Subnet.Bits()), Gateway: gateway}}
+	var ips []*types100.IPConfig
+	var routes []*types.Route
+	for _, ip := range ep.IPs() {
+		ips = append(ips, &types100.IPConfig{Interface: types100.Int(own), Address: ipNet(ep.Prefix(ip.Family())), Gateway: ip.Gateway.AsSlice()})
+		routes = append(routes, routesOf(ep, ip)...)
+	}
 	if ep.Mode.HasNIC() {
 		// firecracker-go-sdk finds the guest's NIC by the container ID in its sandbox, and the
-		// TAP by the same name. Other callers take the first address, which reaches the guest.
+		// TAP by the same name. It refuses a NIC with two addresses, so that has no IPv6 here.
+		// Other callers take the first address of a family, which reaches the guest.
 		g := ep.GuestView()
 		device := &types100.Interface{Name: ep.TAP.Name, Mac: g.GatewayMAC.String(), Sandbox: sandbox}
 		if ep.Mode.Wiring() == endpoint.ByDevice {
@@ -62,7 +55,7 @@ func result(cniVersion string, ep endpoint.Endpoint, sandbox string) *types100.R
 		}
 		inside.Mac, routes[0].GW = ep.PodMAC().String(), g.Gateway.AsSlice()
 		interfaces = append(interfaces, device, &types100.Interface{Name: device.Name, Mac: g.MAC.String(), Sandbox: ep.ContainerID})
-		ips = append(ips, &types100.IPConfig{Interface: types100.Int(len(interfaces) - 1), Address: ipNet(g.Address.Addr(), g.Address.Bits()), Gateway: g.Gateway.AsSlice()})
+		ips = append(ips, &types100.IPConfig{Interface: types100.Int(len(interfaces) - 1), Address: ipNet(g.Address), Gateway: g.Gateway.AsSlice()})
 	}
 	if cniVersion == "1.1.0" {
 		for _, i := range interfaces {
@@ -82,7 +75,26 @@ func result(cniVersion string, ep endpoint.Endpoint, sandbox string) *types100.R
 	}
 }
 
+func routesOf(ep endpoint.Endpoint, ip endpoint.IP) []*types.Route {
+	gateway := ip.Gateway.AsSlice()
+	if !ep.Mode.IsPod() {
+		return []*types.Route{{Dst: ipNet(ip.Family().Anywhere()), GW: gateway}}
+	}
+	routes := []*types.Route{{Dst: ipNet(netip.PrefixFrom(ip.Gateway, ip.Gateway.BitLen()))}}
+	for _, dst := range ip.PodRoutes() {
+		routes = append(routes, &types.Route{Dst: ipNet(dst), GW: gateway, MTU: ep.MTUBytes})
+	}
+	for _, r := range ip.TunedRoutes {
+		route := &types.Route{Dst: ipNet(r.Dst), GW: gateway, Priority: int(r.Priority), MTU: int(r.MTUBytes), AdvMSS: int(r.MSSBytes)}
+		if r.Table != 0 {
+			route.Table = new(int(r.Table))
+		}
+		routes = append(routes, route)
+	}
+	return routes
+}
+
 // ipNet is an address with its prefix length in the library's form.
-func ipNet(a netip.Addr, bits int) net.IPNet {
-	return net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(bits, a.BitLen())}
+func ipNet(p netip.Prefix) net.IPNet {
+	return net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }

@@ -99,7 +99,9 @@ func (p *Program) showEndpoint(ctx context.Context, c *client.Client, ep endpoin
 	if err != nil {
 		return err
 	}
-	one.Connections = count[ep.Address]
+	for _, addr := range ep.Addresses() {
+		one.Connections += count[addr]
+	}
 	rep, err := c.Counters(ctx, ep.Generation)
 	switch {
 	case specapi.CodeOf(err) == specapi.NotFound: // the shim has not reported yet
@@ -135,6 +137,10 @@ func (p *Program) listEndpoints(ctx context.Context, c *client.Client, list []en
 		if form == "wide" {
 			fmt.Fprint(w, "\tMODE\tNETWORK\tPOLICY\tAGE\tGUEST\tCONTAINER")
 		}
+		ipv6 := form == "wide" && slices.ContainsFunc(list, endpoint.Endpoint.DualStack)
+		if ipv6 { // last, so that the other columns keep their places
+			fmt.Fprint(w, "\tIPV6")
+		}
 		fmt.Fprintln(w)
 		for _, ep := range list {
 			name, more := doctor.Name(ep), ""
@@ -144,6 +150,11 @@ func (p *Program) listEndpoints(ctx context.Context, c *client.Client, list []en
 				more = fmt.Sprintf("\t%s\t%s\t%s\t%s\t%s\t%s", ep.Mode, ep.Network, facts.policyText(ep), roughly(time.Since(ep.CreatedAt)), guestOf(ctx, ep, shim), ep.ContainerID)
 			} else if len(name) > 28 {
 				name = name[:25] + "..."
+			}
+			if ipv6 && ep.DualStack() {
+				more += "\t" + ep.IPv6.Address.String()
+			} else if ipv6 {
+				more += "\t-"
 			}
 			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s%s\n", name, ep.Address, ep.Status(), shim, ep.Generation.Short(), more)
 		}

@@ -47,6 +47,7 @@ func (c *Config) check(f *faults) {
 		f.path("tcp.clientCA", c.TCP.ClientCA)
 	}
 	c.checkPools(f)
+	c.checkIPv6(f)
 	c.Flows.check(f)
 	if c.Egress != "" && !validLink(c.Egress) {
 		f.add("egress", "%q is not the name of an interface", c.Egress)
@@ -61,10 +62,10 @@ func (c *Config) check(f *faults) {
 		f.add("routedFrom", "has %d networks, at most %d are allowed", len(c.RoutedFrom), maxRouted)
 	}
 	for i, p := range c.RoutedFrom {
-		if key := fmt.Sprintf("routedFrom[%d]", i); !p.Addr().Is4() {
-			f.add(key, "must be an IPv4 prefix like 192.0.2.0/24")
+		if key := fmt.Sprintf("routedFrom[%d]", i); !p.IsValid() || p.Addr().Is4In6() {
+			f.add(key, "must be a prefix like 192.0.2.0/24 or 2001:db8::/64")
 		} else if p != p.Masked() {
-			f.add(key, "%s has host bits: write %s or %s/32", p, p.Masked(), p.Addr())
+			f.add(key, "%s has host bits: write %s or %s/%d", p, p.Masked(), p.Addr(), p.Addr().BitLen())
 		}
 	}
 	if len(c.MetadataAddresses) > maxMetadata {
@@ -72,7 +73,7 @@ func (c *Config) check(f *faults) {
 	}
 	for i, a := range c.MetadataAddresses {
 		key := fmt.Sprintf("metadataAddresses[%d]", i)
-		if c.ChildPool.Contains(a) {
+		if c.ChildPool.Contains(a) || c.ChildPool6.Contains(a) {
 			f.add(key, "%s lies in an address pool", a)
 		}
 		if slices.Contains(c.MetadataAddresses[:i], a) {
@@ -127,6 +128,10 @@ func (c *Config) checkKubernetes(f *faults) {
 }
 
 func (c *Config) checkPools(f *faults) {
+	if c.ChildPool.Addr().Is6() {
+		f.add("childPool", "%s must be an IPv4 prefix, because every child needs an IPv4 address: put this one into childPool6", c.ChildPool)
+		return
+	}
 	if err := c.Pools().Validate(); err != nil {
 		f.add("childPool, transitPool", "%s", err)
 		return
@@ -144,7 +149,7 @@ func (c *Config) checkPools(f *faults) {
 		}
 	}
 	if i := slices.IndexFunc(c.PodPools, func(p endpoint.Pool) bool { return !p.Prefix.IsValid() }); i >= 0 {
-		f.add(fmt.Sprintf("pools[%d]", i), "needs a prefix, such as 10.66.0.0/16")
+		f.add(fmt.Sprintf("pools[%d]", i), "needs a prefix, such as 10.66.0.0/16: every pod has an IPv4 address")
 	} else if err := endpoint.CheckPools(c.PodPools, c.Pools()); err != nil {
 		f.add("pools", "%s", err)
 	}

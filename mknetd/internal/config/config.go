@@ -40,12 +40,12 @@ type Config struct {
 	ChildPool         netip.Prefix    `json:"childPool" example:"172.28.0.0/16" doc:"addresses of child kernels: a private IPv4 range from /12 to /30. Each child takes a /30"`
 	ChildPool6        netip.Prefix    `json:"childPool6" example:"fd6d:6b00:0:30::/64" doc:"IPv6 addresses of child kernels, with at least as many addresses as childPool (default: children have no IPv6)"`
 	TransitPool       netip.Prefix    `json:"transitPool" example:"198.18.0.0/16" doc:"addresses between the host and the namespaces of child kernels, as large as childPool"`
-	PodPools          []endpoint.Pool `json:"pools" example:"[{name: pods, prefix: 10.66.0.0/16}]" doc:"address ranges of ordinary pods. Each has a name and a prefix; gateway and namespaces (of Kubernetes) are optional"`
+	PodPools          []endpoint.Pool `json:"pools" example:"[{name: pods, prefix: 10.66.0.0/16}]" doc:"address ranges of ordinary pods. Each has a name and a prefix; prefix6 (for IPv6 too), gateway and namespaces (of Kubernetes) are optional"`
 	Masquerade6       bool            `json:"masquerade6" example:"false" doc:"whether IPv6 packets of endpoints leave with this host's address. Set it to false if your network routes the prefixes to this host"`
 	Egress            string          `json:"egress" example:"eth1" doc:"the only interface that child kernels leave by (default: all that lead to other hosts)"`
 	MTU               int             `json:"mtu" example:"1400" doc:"MTU of new endpoints in bytes (0: that of the egress)"`
 	Resolver          endpoint.DNS    `json:"resolver" example:"{nameservers: [192.0.2.53], search: [example.org]}" doc:"DNS for endpoints that ask for none: nameservers, domain, search and options. Without it a child gets the host's servers"`
-	MetadataAddresses []netip.Addr    `json:"metadataAddresses" example:"[169.254.169.254]" doc:"metadata services of clouds. Child kernels reach them for DNS only"`
+	MetadataAddresses []netip.Addr    `json:"metadataAddresses" example:"[169.254.169.254]" doc:"metadata services of clouds. Child kernels reach them for DNS only. A list without an IPv6 address gets the usual ones"`
 	HostAccess        endpoint.Access `json:"hostAccess" example:"allow" doc:"whether child kernels may connect to this host: deny or allow"`
 	PodAccess         endpoint.Access `json:"podAccess" example:"allow" doc:"whether child kernels may connect to each other and to pods, unless their network says it: deny or allow"`
 	RoutedFrom        []netip.Prefix  `json:"routedFrom" example:"[192.0.2.0/24]" doc:"networks that may connect to the addresses of masqueraded pods. All others reach only published ports. In a cluster, all may"`
@@ -98,7 +98,7 @@ type Log struct {
 
 // Pools returns the address ranges of child kernels.
 func (c Config) Pools() endpoint.Pools {
-	return endpoint.Pools{Child: c.ChildPool, Transit: c.TransitPool}
+	return endpoint.Pools{Child: c.ChildPool, Transit: c.TransitPool, Child6: c.ChildPool6}
 }
 
 // UsesTCX returns true if new pods of a network must leave room for an ingress qdisc.

@@ -73,7 +73,7 @@ log:
 		Socket: "/run/a/b.sock", SocketGroup: "adm", TCP: TCP{"10.0.0.1:7443", "/c.pem", "/k.pem", "/ca.pem"},
 		StateDir: "/s", PolicyDir: "/etc/mknetd/policy.d",
 		ChildPool: netip.MustParsePrefix("10.64.0.0/12"), TransitPool: netip.MustParsePrefix("100.64.0.0/10"),
-		Egress: "ens4", MTU: 9000, PodPath: "direct", TCX: "auto",
+		Egress: "ens4", MTU: 9000, Masquerade6: true, PodPath: "direct", TCX: "auto",
 		Resolver:          endpoint.DNS{Nameservers: []string{"169.254.169.254"}, Search: []string{"a.example"}},
 		MetadataAddresses: []netip.Addr{netip.MustParseAddr("169.254.169.254"), netip.MustParseAddr("169.254.0.1")},
 		HostAccess:        endpoint.Allow, PodAccess: endpoint.Allow, NodeProbes: endpoint.Allow, ConnectionLimit: 7, ShimGrace: time.Second, AuditInterval: 30 * time.Second,
@@ -118,6 +118,16 @@ func TestFaults(t *testing.T) {
 		{"host bits", "childPool: 172.30.0.1/16", []string{"did you mean 172.30.0.0/16"}},
 		{"public pool", "childPool: 8.8.8.0/24", []string{"must be private"}},
 		{"overlap", "childPool: 10.0.0.0/16\ntransitPool: 10.0.0.0/8", []string{"overlap"}},
+		{"children with IPv6 alone", "childPool: fd00::/64", []string{"put this one into childPool6"}},
+		{"pods with IPv6 alone", "pools: [{name: a, prefix: 'fd00::/64'}]", []string{"put this one into prefix6"}},
+		{"only prefix6", "pools: [{name: a, prefix6: 'fd00::/64'}]", []string{"every pod has an IPv4 address"}},
+		{"small prefix6", "pools: [{name: a, prefix: 10.0.0.0/16, prefix6: 'fd00::/113'}]", []string{"make it a /112 or wider"}},
+		{"link-local childPool6", "childPool6: fe80::/64", []string{"childPool6: fe80::/64: must be a global or unique local"}},
+		{"IPv4 as childPool6", "childPool6: 10.0.0.0/8", []string{"must be a global or unique local IPv6"}},
+		{"overlap in IPv6", "childPool6: fd00::/48\npools: [{name: a, prefix: 10.0.0.0/16, prefix6: 'fd00:0:0:1::/64'}]", []string{"overlaps childPool6"}},
+		{"small MTU for IPv6", "childPool6: fd00::/64\nmtu: 1279", []string{"mtu: 1279 is too small for IPv6"}},
+		{"a zone", "metadataAddresses: ['fe80::1%eth0']", []string{"must be the address of a host"}},
+		{"a mapped prefix", "routedFrom: ['::ffff:10.0.0.0/104']", []string{"routedFrom[0]: must be a prefix like"}},
 		{"bad pool", "childPool: x", []string{"childPool: \"x\" must be an IPv4 prefix"}},
 		{"bad names", "names: {servers: [ns, '192.0.2.1:0'], rate: -1}", []string{"names.servers[0]", "names.servers[1]", "names.rate: -1"}},
 		{"bad resolver", "resolver: {nameservers: [ns]}", []string{"resolver: dns nameserver"}},
@@ -164,7 +174,7 @@ func TestEveryKeyCanBeOverridden(t *testing.T) {
 	values := map[string]string{
 		"mtu": "1400", "connectionLimit": "5", "childPool": "10.0.0.0/16", "transitPool": "100.64.0.0/10", "hostAccess": "allow", "podAccess": "allow", "nodeProbes": "allow", "podPath": "host", "tcx": "never",
 		"metricsAddress": "[::1]:9464", "quarantine": "1s", "shimGrace": "1s", "auditInterval": "1s", "log.level": "warn", "log.format": "json", "tcp.address": "h:1", "kubernetes.routes": "direct", "kubernetes.vxlanPort": "8472", "kubernetes.ipv6": "true",
-		"flows.record": "none", "flows.fileMegabytes": "5", "names.keep": "1m", "names.rate": "9",
+		"flows.record": "none", "flows.fileMegabytes": "5", "names.keep": "1m", "names.rate": "9", "childPool6": "fd00::/64", "masquerade6": "false",
 	}
 	all := map[string]string{}
 	for _, k := range Keys() {

@@ -222,6 +222,9 @@ func (f *faults) setText(key string, v reflect.Value, text string) {
 	switch target := v.Addr().Interface().(type) {
 	case *string:
 		*target = text
+	case *bool:
+		want = "true or false"
+		*target, err = strconv.ParseBool(text)
 	case *int:
 		want = "a whole number"
 		*target, err = strconv.Atoi(text)
@@ -236,11 +239,18 @@ func (f *faults) setText(key string, v reflect.Value, text string) {
 			err = strconv.ErrSyntax
 		}
 	case *netip.Prefix:
-		want = "an IPv4 prefix like 172.30.0.0/16"
+		if want = "an IPv4 prefix like 172.30.0.0/16"; strings.HasSuffix(key, "6") || strings.HasPrefix(key, "routedFrom") && strings.Contains(text, ":") {
+			want = "an IPv6 prefix like fd6d:6b00:0:30::/64"
+		}
 		*target, err = netip.ParsePrefix(text)
 	case *netip.Addr:
 		want = "the IPv4 address of a host"
-		if *target, err = netip.ParseAddr(text); !target.Is4() || target.IsUnspecified() || target.IsMulticast() || target.IsLoopback() {
+		*target, err = netip.ParseAddr(text)
+		either := strings.HasPrefix(key, "metadataAddresses")
+		if either {
+			want = "the address of a host"
+		}
+		if target.Is6() && !either || target.Is4In6() || target.Zone() != "" || target.IsUnspecified() || target.IsMulticast() || target.IsLoopback() {
 			err = strconv.ErrSyntax
 		}
 	case encoding.TextUnmarshaler: // the log level

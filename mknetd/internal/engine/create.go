@@ -54,7 +54,7 @@ func (e *Engine) createIn(ctx context.Context, req api.CreateRequest, ns *netns.
 	if err := e.finishDeletions(ctx, req.Attachment, ns.ID()); err != nil {
 		return none, err
 	}
-	if err := e.finishDeletionOfAddress(ctx, req); err != nil {
+	if err := e.finishDeletionOfAddresses(ctx, req); err != nil {
 		return none, err
 	}
 	unlock, err := e.attachments.lock(ctx, req.Attachment)
@@ -84,11 +84,18 @@ func (e *Engine) createIn(ctx context.Context, req api.CreateRequest, ns *netns.
 		ctx, over = e.firewall.Expect(ctx)
 		defer over()
 	}
-	ep, err := e.newRecord(ctx, req, ns, gen)
+	free, err := e.links.Survey(ns, req.IfName)
+	if errors.Is(err, links.ErrExists) {
+		return none, api.Errorf(api.AlreadyExists, "%v", err)
+	}
 	if err != nil {
 		return none, err
 	}
-	if ep, err = e.allocate(ep, req); err != nil {
+	ep, err := e.newRecord(req, ns, gen, free)
+	if err != nil {
+		return none, err
+	}
+	if ep, err = e.allocate(ctx, ep, req, free); err != nil {
 		return none, err
 	}
 	allocatingRecorded.Here()
@@ -103,7 +110,11 @@ func (e *Engine) createIn(ctx context.Context, req api.CreateRequest, ns *netns.
 	if ready.Mode.IsChild() && len(ready.DNS.Nameservers) == 0 {
 		e.log.Warn("the child gets no DNS server, because the host names none that it can reach: set resolver.nameservers", "endpoint", ready.Attachment.String())
 	}
-	e.event("created", ready, peer, slog.String("netns", ready.Namespace.Path), slog.String("address", ready.Address.String()))
+	attrs := []slog.Attr{slog.String("netns", ready.Namespace.Path), slog.String("address", ready.Address.String())}
+	if ready.DualStack() {
+		attrs = append(attrs, slog.String("address6", ready.IPv6.Address.String()))
+	}
+	e.event("created", ready, peer, attrs...)
 	return ready, nil
 }
 
@@ -179,7 +190,7 @@ func stillDeleted(old endpoint.Endpoint, err error) error {
 }
 
 // newRecord decides everything about a new endpoint except its addresses.
-func (e *Engine) newRecord(ctx context.Context, req api.CreateRequest, ns *netns.Namespace, gen endpoint.Generation) (endpoint.Endpoint, error) {
+func (e *Engine) newRecord(req api.CreateRequest, ns *netns.Namespace, gen endpoint.Generation, free links.FreeNames) (endpoint.Endpoint, error) {
 	egress, err := e.host.ConfirmedEgress()
 	if err != nil {
 		return endpoint.Endpoint{}, err
@@ -195,13 +206,6 @@ func (e *Engine) newRecord(ctx context.Context, req api.CreateRequest, ns *netns
 	}
 	if req.MTUBytes != 0 {
 		mtu = req.MTUBytes
-	}
-	free, err := e.links.Survey(ns, req.IfName)
-	if errors.Is(err, links.ErrExists) {
-		return endpoint.Endpoint{}, api.Errorf(api.AlreadyExists, "%v", err)
-	}
-	if err != nil {
-		return endpoint.Endpoint{}, err
 	}
 	ep := endpoint.Endpoint{
 		Generation: gen, Attachment: req.Attachment, RequestID: req.RequestID, Mode: req.Mode, State: endpoint.Allocating,
@@ -233,21 +237,23 @@ const addressTries = 64
 
 // allocate takes an address and records the endpoint as ALLOCATING. It skips addresses
 // that the host already has a route for, because something else uses them.
-func (e *Engine) allocate(ep endpoint.Endpoint, req api.CreateRequest) (endpoint.Endpoint, error) {
+func (e *Engine) allocate(ctx context.Context, ep endpoint.Endpoint, req api.CreateRequest, free links.FreeNames) (endpoint.Endpoint, error) {
 	address := e.childAddress
 	if ep.Mode.IsPod() {
 		address = e.podAddress
 	}
-	fixed := req.Address.IsValid() || req.Lease != "" || req.IPAM != nil
+	fixed := req.Address.IsValid() || req.Address6.IsValid() || req.Lease != "" || req.IPAM != nil
 	for try := 1; ; try++ {
 		ep, err := address(ep, req)
 		if err != nil {
 			return ep, err
 		}
-		recorded, err := e.record(ep)
-		if err == nil {
-			e.addresses.Confirm(ep.Address)
-			return recorded, nil
+		if ep, err = e.addIPv6(ctx, ep, req, free); err == nil {
+			var recorded endpoint.Endpoint
+			if recorded, err = e.record(ep); err == nil {
+				e.addresses.Confirm(ep.Address)
+				return recorded, nil
+			}
 		}
 		e.addresses.Cancel(ep.Address)
 		switch {

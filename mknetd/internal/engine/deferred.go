@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"net/netip"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -87,13 +88,19 @@ func (e *Engine) meantForUs(entry delqueue.Entry) bool {
 	return entry.MeantFor("unix://" + e.cfg.Socket)
 }
 
-// finishDeletionOfAddress completes the DEL of the endpoint that has the requested address.
+// finishDeletionOfAddresses completes the DELs of the endpoints that have the requested addresses.
 // mk-cni reports a slow DEL as done, so the runtime may already start the successor.
-func (e *Engine) finishDeletionOfAddress(ctx context.Context, req api.CreateRequest) error {
-	wanted := req.Address
+func (e *Engine) finishDeletionOfAddresses(ctx context.Context, req api.CreateRequest) error {
 	if req.IPAM != nil {
-		wanted = req.IPAM.Address.Addr()
+		req.Address = req.IPAM.Address.Addr()
 	}
+	if req.IPAM6 != nil {
+		req.Address6 = req.IPAM6.Address.Addr()
+	}
+	return errors.Join(e.finishDeletionOf(ctx, req.Address), e.finishDeletionOf(ctx, req.Address6))
+}
+
+func (e *Engine) finishDeletionOf(ctx context.Context, wanted netip.Addr) error {
 	holder, err := e.store.Get(e.addresses.Holder(wanted))
 	if err != nil {
 		return unlessNotFound(err)

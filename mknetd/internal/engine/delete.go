@@ -121,8 +121,11 @@ func (e *Engine) removeObjects(ctx context.Context, ep endpoint.Endpoint, ns *ne
 	if err := e.removeAll(ctx, ep, e.objects(ep, ns)); err != nil {
 		return err
 	}
-	if ns != nil {
-		if err := e.reassignDefaultRoute(ctx, ep, ns); err != nil {
+	for _, ip := range ep.IPs() {
+		if ns == nil || !ip.MainDefault {
+			continue
+		}
+		if err := e.reassignDefaultRoute(ctx, ep, ip.Family(), ns); err != nil {
 			return err
 		}
 	}
@@ -143,25 +146,28 @@ func (e *Engine) removeObjects(ctx context.Context, ep endpoint.Endpoint, ns *ne
 	return nil
 }
 
-// reassignDefaultRoute gives the namespace's default route to another endpoint there,
-// if the deleted one had it. Lock the namespace first.
-func (e *Engine) reassignDefaultRoute(ctx context.Context, gone endpoint.Endpoint, ns *netns.Namespace) error {
-	if !gone.MainDefault {
-		return nil
-	}
+// reassignDefaultRoute gives the namespace's default route, which a deleted endpoint had, to
+// another endpoint there. Lock the namespace first.
+func (e *Engine) reassignDefaultRoute(ctx context.Context, gone endpoint.Endpoint, f endpoint.Family, ns *netns.Namespace) error {
 	for _, ep := range e.store.ByNamespace(gone.Namespace) {
-		if ep.Generation == gone.Generation || ep.State != endpoint.Ready || !ep.TakesDefaultRoute() {
+		if ep.Generation == gone.Generation || ep.State != endpoint.Ready || ep.IP(f).IsZero() || !ep.TakesDefault(f) {
 			continue
 		}
-		if taken, err := e.links.HasDefaultRoute(ns); err != nil || taken { // by the pod's owner
+		if taken, err := e.links.HasDefaultRoute(ns, f); err != nil || taken { // by the pod's owner
 			return err
 		}
-		heir, err := e.store.Update(ep.Generation, func(ep *endpoint.Endpoint) { ep.MainDefault = true })
+		heir, err := e.store.Update(ep.Generation, func(ep *endpoint.Endpoint) {
+			if f == endpoint.IPv6 {
+				ep.IPv6.MainDefault = true
+			} else {
+				ep.MainDefault = true
+			}
+		})
 		if err != nil {
 			return err
 		}
 		heirRecorded.Here()
-		err = e.ensureAll(ctx, heir, ofLinks([]*links.Object{e.links.MainDefault(heir, ns)}))
+		err = e.ensureAll(ctx, heir, ofLinks([]*links.Object{e.links.MainDefault(heir, f, ns)}))
 		if err != nil && heir.Mode.IsPod() { // its owner may have renamed the interface, or set it down
 			e.log.Warn("the pod has no default route now", "generation", heir.Generation.String(), "err", err)
 			return nil

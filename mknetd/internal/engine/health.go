@@ -89,13 +89,13 @@ func message(err error) string {
 // Config returns the active settings.
 func (e *Engine) Config(context.Context) api.DaemonConfig {
 	c := api.DaemonConfig{
-		Version: version.Version, ChildPool: e.cfg.ChildPool, TransitPool: e.cfg.TransitPool,
+		Version: version.Version, ChildPool: e.cfg.ChildPool, ChildPool6: e.cfg.ChildPool6, TransitPool: e.cfg.TransitPool,
 		MTUBytes: e.cfg.MTU, Firewall: e.firewall.Flavour(), Resolver: e.cfg.Resolver,
 		StateDir: e.cfg.StateDir, DeferredDelDir: e.cfg.DeferredDir, Features: endpoint.Features(),
 	}
 	c.Pools = []api.Pool{}
 	for _, p := range e.cfg.PodPools {
-		c.Pools = append(c.Pools, api.Pool{Name: p.Name, Prefix: p.Prefix, Gateway: p.Gateway, Namespaces: p.Namespaces, Free: e.addresses.Count(p.Name).Free()})
+		c.Pools = append(c.Pools, api.Pool{Name: p.Name, Prefix: p.Prefix, Prefix6: p.Prefix6, Gateway: p.Gateway, Namespaces: p.Namespaces, Free: e.addresses.Count(p.Name).Free()})
 	}
 	egress := e.host.Egress()
 	c.Egress, c.EgressAddr = egress.Name, egress.Addr

@@ -25,6 +25,10 @@ func (c children) String() string { return "child pool " + c.Child.String() }
 
 func (c children) At(slot uint32) netip.Addr { return c.Pools.At(slot).Child }
 
+func (c children) Twin(addr netip.Addr) netip.Addr {
+	return endpoint.Pool{Prefix: c.Child, Prefix6: c.Child6}.Twin(addr)
+}
+
 // openAddresses opens the address pools with the addresses in use.
 func (e *Engine) openAddresses() error {
 	dir, err := e.store.Dir("addresses")
@@ -67,7 +71,7 @@ func (e *Engine) Allocate(_ context.Context, req api.LeaseRequest, peer endpoint
 		return api.Lease{}, err
 	}
 	e.log.Info("lease", "event", "leased", "lease", l.Lease, "address", l.Address.String(), "owner", l.Owner, "peerPid", peer.PID)
-	return api.Lease{ID: l.Lease, Pool: p.Name, Address: l.Address, Subnet: p.Prefix, Gateway: p.Gateway, Owner: l.Owner, ExpiresAt: time.Now().Add(ttl).UTC()}, nil
+	return api.Lease{ID: l.Lease, Pool: p.Name, Address: l.Address, Address6: l.Address6, Subnet: p.Prefix, Gateway: p.Gateway, Owner: l.Owner, ExpiresAt: time.Now().Add(ttl).UTC()}, nil
 }
 
 // podPool returns the pool for a pod.
@@ -77,7 +81,7 @@ func (e *Engine) podPool(name string, pod endpoint.Pod) (endpoint.Pool, error) {
 		return endpoint.Pool{}, api.Errorf(api.FailedPrecondition, "%v", err)
 	}
 	p := e.cfg.PodPools[i]
-	return p, e.host.Usable(p.Prefix)
+	return p, e.host.Usable(p.Prefix, p.Prefix6)
 }
 
 // owner returns "namespace/name", or an empty text without a pod.

@@ -49,7 +49,7 @@ func (e *Engine) objects(ep endpoint.Endpoint, ns *netns.Namespace) []kernel.Obj
 			},
 		})
 	}
-	flush := func(ctx context.Context) error { return conntrack.Flush(ctx, ep.Address) }
+	flush := func(ctx context.Context) error { return conntrack.Flush(ctx, ep.Addresses()...) }
 	all = append(all, kernel.Object{Kind: kindConntrack, Name: ep.Address.String(), Where: endpoint.InHost, Ensure: flush, Check: kernel.NoFaults, Remove: flush})
 	return slices.Concat(all, e.host.SubnetRule(ep), e.dhcpSocket(ep, ns), ofLinks(live))
 }

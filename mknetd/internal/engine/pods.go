@@ -2,6 +2,7 @@ package engine
 
 import (
 	"errors"
+	"net/netip"
 	"slices"
 
 	"mknet/mknetd/internal/kernel/links"
@@ -31,14 +32,8 @@ func (e *Engine) newPodRecord(ep endpoint.Endpoint, req api.CreateRequest, free 
 func (e *Engine) podAddress(ep endpoint.Endpoint, req api.CreateRequest) (_ endpoint.Endpoint, err error) {
 	if r := req.IPAM; r != nil {
 		ep.IPAM, ep.Subnet, ep.Address, ep.Gateway = r.Type, r.Address.Masked(), r.Address.Addr(), r.Router()
-		if req.Address.IsValid() && req.Address != ep.Address {
-			return ep, api.Errorf(api.FailedPrecondition, "requested address %s: ipam %s gave %s", req.Address, r.Type, ep.Address)
-		}
-		for _, our := range e.host.Ranges() {
-			if our.Prefix.Overlaps(ep.Subnet) || our.Prefix.Contains(ep.Gateway) {
-				return ep, api.Errorf(api.FailedPrecondition, "subnet %s with gateway %s of ipam %s: overlaps %s %s of mknetd (give the plugin another subnet)",
-					ep.Subnet, ep.Gateway, ep.IPAM, our.Name, our.Prefix)
-			}
+		if err := e.checkDelegated(r, req.Address); err != nil {
+			return ep, err
 		}
 		return ep, e.addresses.TakeForeign(ep.Address, ep.Generation)
 	}
@@ -63,6 +58,20 @@ func (e *Engine) podAddress(ep endpoint.Endpoint, req api.CreateRequest) (_ endp
 	}
 	ep.Pool, ep.Subnet, ep.Gateway = p.Name, p.Prefix, p.Gateway
 	return ep, nil
+}
+
+// checkDelegated compares an address of an IPAM plugin with the requested one, and with our pools.
+func (e *Engine) checkDelegated(r *api.IPAMResult, requested netip.Addr) error {
+	if requested.IsValid() && requested != r.Address.Addr() {
+		return api.Errorf(api.FailedPrecondition, "requested address %s: ipam %s gave %s", requested, r.Type, r.Address.Addr())
+	}
+	for _, our := range e.host.Ranges() {
+		if our.Prefix.Overlaps(r.Address) || our.Prefix.Contains(r.Router()) {
+			return api.Errorf(api.FailedPrecondition, "subnet %s with gateway %s of ipam %s: overlaps %s %s of mknetd (give the plugin another subnet)",
+				r.Address.Masked(), r.Router(), r.Type, our.Name, our.Prefix)
+		}
+	}
+	return nil
 }
 
 // noTun is the error for calls that work only with child kernels.

@@ -149,7 +149,7 @@ func (e *Engine) repairObjectsLocked(ctx context.Context, ep endpoint.Endpoint, 
 	_, wrongRules := e.wrongRules.LoadAndDelete(ep.Generation)
 	left, err := e.repair(ctx, ep, ns, wrongRules)
 	if err == nil && wrongRules { // meanwhile, forbidden connections may have begun
-		err = conntrack.FlushUntranslated(ctx, ep.Address)
+		err = conntrack.FlushUntranslated(ctx, ep.Addresses()...)
 	}
 	if err != nil && wrongRules {
 		e.wrongRules.Store(ep.Generation, true)

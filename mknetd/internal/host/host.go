@@ -63,7 +63,7 @@ type Keeper struct {
 
 // New makes a Keeper. It does not touch the kernel.
 func New(cfg Config, log *slog.Logger, l *links.Host, fw *firewall.Firewall, st *records.Store) *Keeper {
-	k := &Keeper{cfg: cfg, log: log, links: l, firewall: fw, store: st, subnets: newSubnets(st.List(), cfg.PodPools)}
+	k := &Keeper{cfg: cfg, log: log, links: l, firewall: fw, store: st, subnets: newSubnets(st.List(), cfg.Config)}
 	k.ports = map[endpoint.Family]*ports{endpoint.IPv4: {file: "published.json"}, endpoint.IPv6: {file: "published6.json"}}
 	k.ctx, k.cancel = context.WithCancel(context.Background())
 	return k

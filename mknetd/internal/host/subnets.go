@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/kernel"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/spec/endpoint"
@@ -18,52 +19,59 @@ type subnets struct {
 	users      map[netip.Prefix]map[endpoint.Generation]bool
 }
 
-func outsidePools(ep endpoint.Endpoint, pools []endpoint.Pool) bool {
-	return ep.Mode.IsPod() && !slices.ContainsFunc(pools, func(p endpoint.Pool) bool { return p.Prefix == ep.Subnet })
+// outsidePools returns the endpoint's subnets that are no pool.
+func outsidePools(ep endpoint.Endpoint, cfg config.Config) (list []netip.Prefix) {
+	for _, ip := range ep.IPs() {
+		inPool := slices.ContainsFunc(cfg.PodPools, func(p endpoint.Pool) bool { return p.Prefix == ip.Subnet || p.Prefix6 == ip.Subnet })
+		if !inPool && ip.Subnet != cfg.ChildPool6 && (ep.Mode.IsPod() || ip.Family() == endpoint.IPv6) {
+			list = append(list, ip.Subnet)
+		}
+	}
+	return list
 }
 
-func newSubnets(all []endpoint.Endpoint, pools []endpoint.Pool) *subnets {
+func newSubnets(all []endpoint.Endpoint, cfg config.Config) *subnets {
 	s := &subnets{users: map[netip.Prefix]map[endpoint.Generation]bool{}}
 	for _, ep := range all {
-		if outsidePools(ep, pools) {
-			s.addLocked(ep)
+		for _, subnet := range outsidePools(ep, cfg) {
+			s.addLocked(subnet, ep.Generation)
 		}
 	}
 	return s
 }
 
-func (s *subnets) addLocked(ep endpoint.Endpoint) {
-	if s.users[ep.Subnet] == nil {
-		s.users[ep.Subnet] = map[endpoint.Generation]bool{}
+func (s *subnets) addLocked(subnet netip.Prefix, user endpoint.Generation) {
+	if s.users[subnet] == nil {
+		s.users[subnet] = map[endpoint.Generation]bool{}
 	}
-	s.users[ep.Subnet][ep.Generation] = true
+	s.users[subnet][user] = true
 }
 
-// SubnetRule returns the rule for one of the subnets. It goes with the subnet's
+// SubnetRule returns the rules for an endpoint's subnets. Each goes with its subnet's
 // last endpoint, and RoutePools repairs it.
-func (k *Keeper) SubnetRule(ep endpoint.Endpoint) []kernel.Object {
-	if !outsidePools(ep, k.cfg.PodPools) {
-		return nil
-	}
+func (k *Keeper) SubnetRule(ep endpoint.Endpoint) (rules []kernel.Object) {
 	s := k.subnets
-	return []kernel.Object{{
-		Kind: links.KindRule, Name: "to " + ep.Subnet.String(), Where: endpoint.InHost, Check: kernel.NoFaults,
-		Ensure: func(context.Context) error {
-			s.Lock()
-			defer s.Unlock()
-			s.addLocked(ep)
-			return k.links.EnsurePoolRule(ep.Subnet)
-		},
-		Remove: func(context.Context) error {
-			s.Lock()
-			defer s.Unlock()
-			if delete(s.users[ep.Subnet], ep.Generation); len(s.users[ep.Subnet]) > 0 {
-				return nil
-			}
-			delete(s.users, ep.Subnet)
-			return k.links.RemovePoolRule(ep.Subnet)
-		},
-	}}
+	for _, subnet := range outsidePools(ep, k.cfg.Config) {
+		rules = append(rules, kernel.Object{
+			Kind: links.KindRule, Name: "to " + subnet.String(), Where: endpoint.InHost, Check: kernel.NoFaults,
+			Ensure: func(context.Context) error {
+				s.Lock()
+				defer s.Unlock()
+				s.addLocked(subnet, ep.Generation)
+				return k.links.EnsurePoolRule(subnet)
+			},
+			Remove: func(context.Context) error {
+				s.Lock()
+				defer s.Unlock()
+				if delete(s.users[subnet], ep.Generation); len(s.users[subnet]) > 0 {
+					return nil
+				}
+				delete(s.users, subnet)
+				return k.links.RemovePoolRule(subnet)
+			},
+		})
+	}
+	return rules
 }
 
 // RoutePools repairs the routing rules of all pools and subnets.

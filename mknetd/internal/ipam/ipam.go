@@ -42,15 +42,17 @@ type Range interface {
 	Slots() uint32
 	At(slot uint32) netip.Addr
 	SlotOf(netip.Addr) (uint32, error)
+	Twin(netip.Addr) netip.Addr // the usual IPv6 address; zero if the pool has none
 }
 
 // Hold reserves an address.
 type Hold struct {
-	Address netip.Addr    `json:"address"`
-	Lease   string        `json:"lease,omitempty"` // ID of the lease; empty: the address rests after use
-	Owner   string        `json:"owner,omitempty"` // owner of the lease, as "namespace/name"
-	BootID  string        `json:"bootID"`
-	Ends    time.Duration `json:"ends"` // time since boot; the address rests after it
+	Address  netip.Addr    `json:"address"`
+	Address6 netip.Addr    `json:"address6,omitzero"` // of a lease in a dual-stack pool
+	Lease    string        `json:"lease,omitempty"`   // ID of the lease; empty: the address rests after use
+	Owner    string        `json:"owner,omitempty"`   // owner of the lease, as "namespace/name"
+	BootID   string        `json:"bootID"`
+	Ends     time.Duration `json:"ends"` // time since boot; the address rests after it
 }
 
 // Options configure Open.
@@ -69,20 +71,25 @@ type Addresses struct {
 	mu    sync.Mutex
 	next  map[string]uint32 // next slot to try, by pool
 	used  map[netip.Addr]user
+	used6 map[netip.Addr]endpoint.Generation
 	holds map[netip.Addr]Hold
 }
 
 type user struct {
 	endpoint.Generation
 	child bool
+	addr6 netip.Addr // the endpoint's IPv6 address, which is free again together with this one
 }
 
 // Open reads the holds of the last run. It removes unreadable files, because they only
 // reserved an address for some seconds.
 func Open(o Options) (*Addresses, error) {
-	a := &Addresses{Options: o, next: map[string]uint32{}, used: map[netip.Addr]user{}, holds: map[netip.Addr]Hold{}}
+	a := &Addresses{Options: o, next: map[string]uint32{}, used: map[netip.Addr]user{}, used6: map[netip.Addr]endpoint.Generation{}, holds: map[netip.Addr]Hold{}}
 	for _, ep := range o.Endpoints {
-		a.used[ep.Address] = user{ep.Generation, ep.Mode.IsChild()}
+		a.used[ep.Address] = user{ep.Generation, ep.Mode.IsChild(), ep.IPv6.Address}
+		if ep.DualStack() {
+			a.used6[ep.IPv6.Address] = ep.Generation
+		}
 	}
 	names, err := o.Dir.Names()
 	if err != nil {
@@ -111,7 +118,7 @@ func (a *Addresses) Take(pool string, want netip.Addr, gen endpoint.Generation) 
 	defer a.mu.Unlock()
 	addr, err := a.find(pool, want)
 	if err == nil {
-		a.used[addr] = user{gen, pool == Children}
+		a.used[addr] = user{Generation: gen, child: pool == Children}
 	}
 	return addr, err
 }
@@ -133,7 +140,7 @@ func (a *Addresses) find(pool string, want netip.Addr) (netip.Addr, error) {
 	for range p.Slots() {
 		addr := p.At(a.next[pool])
 		a.next[pool] = (a.next[pool] + 1) % p.Slots()
-		if a.taken(pool, addr) {
+		if _, requested := a.used6[p.Twin(addr)]; requested || a.taken(pool, addr) {
 			continue
 		}
 		h, held := a.holds[addr]
@@ -211,10 +218,37 @@ func (a *Addresses) TakeForeign(addr netip.Addr, gen endpoint.Generation) error 
 	return nil
 }
 
+// TakeIPv6 adds an IPv6 address to an address that an endpoint has just taken. Cancel and
+// Release return both.
+func (a *Addresses) TakeIPv6(addr, addr6 netip.Addr) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if other, used := a.used6[addr6]; used {
+		return api.Errorf(api.AlreadyExists, "address %s: endpoint %s has it", addr6, other)
+	}
+	for _, h := range a.holds {
+		if h.Address6 == addr6 && h.Address != addr && a.leased(h) {
+			return api.Errorf(api.AlreadyExists, "address %s: a lease has it", addr6)
+		}
+	}
+	by := a.used[addr]
+	by.addr6 = addr6
+	a.used[addr], a.used6[addr6] = by, by.Generation
+	return nil
+}
+
+func (a *Addresses) free(addr netip.Addr) {
+	delete(a.used6, a.used[addr].addr6)
+	delete(a.used, addr)
+}
+
 // Holder returns the endpoint that has the address, or zero.
 func (a *Addresses) Holder(addr netip.Addr) endpoint.Generation {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if addr.Is6() {
+		return a.used6[addr]
+	}
 	return a.used[addr].Generation
 }
 
@@ -259,7 +293,7 @@ func (a *Addresses) Confirm(addr netip.Addr) {
 func (a *Addresses) Cancel(addr netip.Addr) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	delete(a.used, addr)
+	a.free(addr)
 }
 
 // Release lets an endpoint's address rest and calls forget, which removes the record.
@@ -271,7 +305,7 @@ func (a *Addresses) Release(addr netip.Addr, forget func() error) error {
 	if err := forget(); err != nil {
 		return err
 	}
-	delete(a.used, addr)
+	a.free(addr)
 	return nil
 }
 
@@ -284,7 +318,10 @@ func (a *Addresses) Lease(pool string, want netip.Addr, owner string, ttl time.D
 		return Hold{}, err
 	}
 	now := a.Now()
-	h := Hold{Address: addr, Lease: endpoint.NewGeneration().String(), Owner: owner, BootID: now.BootID, Ends: now.SinceBoot + ttl}
+	h := Hold{Address: addr, Address6: a.Pools[pool].Twin(addr), Lease: endpoint.NewGeneration().String(), Owner: owner, BootID: now.BootID, Ends: now.SinceBoot + ttl}
+	if other, used := a.used6[h.Address6]; used {
+		return Hold{}, api.Errorf(api.AlreadyExists, "requested address %s: endpoint %s has its IPv6 address %s", addr, other, h.Address6)
+	}
 	if err := a.keep(h); err != nil {
 		a.drop(addr)
 		return Hold{}, api.Retryablef(api.Unavailable, "lease %s: %v", addr, err)

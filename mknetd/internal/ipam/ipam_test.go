@@ -101,8 +101,9 @@ func TestOrderOfAddresses(t *testing.T) {
 // slots is a range with the addresses of children.
 type slots struct{ endpoint.Pools }
 
-func (s slots) String() string            { return s.Child.String() }
-func (s slots) At(slot uint32) netip.Addr { return s.Pools.At(slot).Child }
+func (s slots) String() string             { return s.Child.String() }
+func (s slots) Twin(netip.Addr) netip.Addr { return netip.Addr{} }
+func (s slots) At(slot uint32) netip.Addr  { return s.Pools.At(slot).Child }
 
 func TestPodsAndChildrenShareARange(t *testing.T) {
 	l := newLab(t)

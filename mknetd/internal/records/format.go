@@ -52,6 +52,9 @@ func decode(gen endpoint.Generation, text []byte) (*record, error) {
 	if !ep.Address.Is4() || !ep.Gateway.Is4() || ep.HostLink == "" {
 		return nil, errors.New("lacks its address, gateway or host link")
 	}
+	if ip := ep.IPv6; ep.DualStack() && (!ip.Address.Is6() || !ip.Gateway.Is6() || !ip.Subnet.Contains(ip.Address)) {
+		return nil, errors.New("lacks its IPv6 address, subnet or gateway")
+	}
 	r := &record{ep: &ep}
 	if ours, err := r.encode(ep); err != nil || !bytes.Equal(ours, text) {
 		r.foreign = text

@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 
@@ -92,8 +93,8 @@ func (n *Node) AddCall(t testing.TB, c Call) endpoint.Endpoint {
 	}
 	for _, ep := range n.List(t) {
 		if ep.ContainerID == c.ContainerID && ep.IfName == c.IfName {
-			if len(result.IPs) != 1 || result.IPs[0].Address.IP.String() != ep.Address.String() {
-				t.Fatalf("ADD reports %v, the record has %s", result.IPs, ep.Address)
+			if !slices.EqualFunc(result.IPs, ep.Addresses(), func(ip *types100.IPConfig, a netip.Addr) bool { return ip.Address.IP.Equal(a.AsSlice()) }) {
+				t.Fatalf("ADD reports %v, the record has %s", result.IPs, ep.Addresses())
 			}
 			return ep
 		}
@@ -138,10 +139,14 @@ func (n *Node) Del(t testing.TB, ep endpoint.Endpoint) error {
 // PrevResult returns the prevResult that a runtime sends after the ADD of ep.
 func PrevResult(ep endpoint.Endpoint) map[string]any {
 	host := endpoint.MAC(ep.Generation.HostMAC())
-	gateway := ep.Gateway.String()
-	routes := []any{map[string]any{"dst": gateway + "/32"}}
-	for _, dst := range ep.PodRoutes() {
-		routes = append(routes, map[string]any{"dst": dst.String(), "gw": gateway, "mtu": ep.MTUBytes})
+	var ips, routes []any
+	for _, ip := range ep.IPs() {
+		gateway := ip.Gateway.String()
+		ips = append(ips, map[string]any{"address": ep.Prefix(ip.Family()).String(), "gateway": gateway, "interface": 1})
+		routes = append(routes, map[string]any{"dst": netip.PrefixFrom(ip.Gateway, ip.Gateway.BitLen()).String()})
+		for _, dst := range ip.PodRoutes() {
+			routes = append(routes, map[string]any{"dst": dst.String(), "gw": gateway, "mtu": ep.MTUBytes})
+		}
 	}
 	return map[string]any{
 		"cniVersion": "1.1.0",
@@ -149,7 +154,7 @@ func PrevResult(ep endpoint.Endpoint) map[string]any {
 			map[string]any{"name": ep.HostLink, "mac": host.String()},
 			map[string]any{"name": ep.IfName, "mac": ep.PodMAC().String(), "sandbox": ep.Namespace.Path},
 		},
-		"ips":    []any{map[string]any{"address": netip.PrefixFrom(ep.Address, ep.Subnet.Bits()).String(), "gateway": gateway, "interface": 1}},
+		"ips":    ips,
 		"routes": routes,
 	}
 }

@@ -23,9 +23,9 @@ func Gone(t testing.TB, ep endpoint.Endpoint) {
 	t.Helper()
 	digits := ep.Generation.String()[:11]
 	netlab.Eventually(t, Patience, func() error {
-		for _, cmd := range [][]string{{"ip", "-o", "link"}, {"ip", "route"}, {"iptables-save"}, {"conntrack", "-L"}} {
+		for _, cmd := range [][]string{{"ip", "-o", "link"}, {"ip", "route"}, {"ip", "-6", "route"}, {"iptables-save"}, {"conntrack", "-L"}} {
 			out := netlab.Run(t, cmd[0], cmd[1:]...)
-			for _, mark := range []string{digits, ep.Address.String() + " ", "src=" + ep.Address.String() + " "} {
+			for _, mark := range append(addressMarks(ep), digits) {
 				if strings.Contains(out, mark) {
 					return fmt.Errorf("%s still shows %s", strings.Join(cmd, " "), mark)
 				}
@@ -33,6 +33,13 @@ func Gone(t testing.TB, ep endpoint.Endpoint) {
 		}
 		return nil
 	})
+}
+
+func addressMarks(ep endpoint.Endpoint) (marks []string) {
+	for _, addr := range ep.Addresses() {
+		marks = append(marks, addr.String()+" ")
+	}
+	return marks
 }
 
 // PurgeReference removes the empty chains that the reference plugins leave, and the rules
@@ -46,9 +53,9 @@ func PurgeReference(t testing.TB) {
 func PodGone(t *testing.T, ep endpoint.Endpoint) {
 	t.Helper()
 	netlab.Eventually(t, Patience, func() error {
-		for _, cmd := range [][]string{{"ip", "-o", "link"}, {"ip", "route"}, {"ip", "neigh"}, {"iptables-save"}, {"conntrack", "-L"}} {
+		for _, cmd := range [][]string{{"ip", "-o", "link"}, {"ip", "route"}, {"ip", "-6", "route"}, {"ip", "neigh"}, {"iptables-save"}, {"conntrack", "-L"}} {
 			out := netlab.Run(t, cmd[0], cmd[1:]...)
-			for _, mark := range []string{ep.HostLink, ep.Generation.String(), ep.Address.String() + " "} {
+			for _, mark := range append(addressMarks(ep), ep.HostLink, ep.Generation.String()) {
 				if strings.Contains(out, mark) {
 					return fmt.Errorf("%s still shows %s", strings.Join(cmd, " "), mark)
 				}

@@ -63,15 +63,19 @@ func keyChanges(t *testing.T, dir string) []keyChange {
 		{node.Keys{"pools": []node.Keys{pool("pods", "10.92.0.0/24")}}, nil},
 		{node.Keys{"pools": []node.Keys{pool("pods", "10.91.0.0/16")}}, nil},
 		{node.Keys{"pools": nil}, nil},
+		{node.Keys{"childPool6": "fd00:31::/64"}, children},
+		{node.Keys{"childPool6": nil}, children},
+		{node.Keys{"childPool6": "fd00:30::/48", "masquerade6": false}, nil},
+		{node.Keys{"pools": []node.Keys{{"name": "pods", "prefix": "10.92.0.0/24", "gateway": "10.92.0.2", "prefix6": "fd00:91::/64"}}}, all[:1]},
 		{node.Keys{"childPool": "172.30.0.0/17", "transitPool": "198.19.0.0/17"}, nil},
 		{node.Keys{"policyDir": dir + "/copy.d"}, nil},
 		{node.Keys{"socket": dir + "/other.sock", "socketGroup": "1"}, nil},
 		{node.Keys{"tcp.address": "127.0.0.1:9465", "tcp.certificate": certificate, "tcp.key": certificate, "tcp.clientCA": certificate}, nil},
 		{node.Keys{"egress": netlab.UplinkName, "mtu": 1300}, nil},
 		{node.Keys{"resolver": node.Keys{"nameservers": []string{netlab.HostAddr}}}, nil},
-		{node.Keys{"metadataAddresses": []string{"203.0.113.254"}}, nil},
+		{node.Keys{"metadataAddresses": []string{"203.0.113.254", "2001:db8:ff::254"}}, nil},
 		{node.Keys{"hostAccess": "allow", "podAccess": "allow"}, nil},
-		{node.Keys{"routedFrom": []string{"0.0.0.0/0"}}, nil},
+		{node.Keys{"routedFrom": []string{"0.0.0.0/0", "::/0"}}, nil},
 		{node.Keys{"podPath": "host", "tcx": "always"}, nil},
 		{node.Keys{"nodeProbes": "allow"}, nil},
 		{node.Keys{"connectionLimit": 20000}, nil},
@@ -88,9 +92,10 @@ func keyChanges(t *testing.T, dir string) []keyChange {
 // After each change, a running pod, guest and child still work and are still closed. Or mknetd
 // refuses the change, and names them.
 func TestEveryKeyChangesUnderRunningEndpoints(t *testing.T) {
-	n := node.New(t, node.PodPool)
+	n := node.NewDual(t)
 	socket := n.Socket
-	base := node.Keys{"socket": socket, "stateDir": n.Dir + "/state", "policyDir": n.Dir + "/policy.d", "pools": []node.Keys{pool("pods", "10.91.0.0/24")}}
+	base := node.Keys{"socket": socket, "stateDir": n.Dir + "/state", "policyDir": n.Dir + "/policy.d", "childPool6": "fd00:30::/64"}
+	base["pools"] = []node.Keys{{"name": "pods", "prefix": "10.91.0.0/24", "prefix6": "fd00:91::/64"}}
 	netlab.Run(t, n.Daemon, "policy", "apply", "-f", netlab.WriteFile(t, closingDocuments), "--config", n.Config)
 	var running []*node.Workload
 	for _, kind := range []string{"veth", "tap", "multikernel"} {

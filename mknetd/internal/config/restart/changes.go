@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"net/netip"
 	"os/exec"
 	"reflect"
 	"slices"
@@ -40,6 +41,13 @@ func changesOf(was, now settings) (all []change) {
 			"childPool, transitPool", "have addresses that do not fit the new pools",
 			fmt.Sprintf("Set them back to %s and %s", was.Children.Child, was.Children.Transit), now.fitsChildPools,
 		})
+	}
+	if was.Children.Child6 != now.Children.Child6 && !now.Cluster {
+		cure := "Remove it"
+		if was.Children.Child6.IsValid() {
+			cure = "Set it back to " + was.Children.Child6.String()
+		}
+		all = append(all, change{"childPool6", "have IPv6 addresses that do not fit the new pool", cure, now.fitsChildPool6})
 	}
 	if now.Cluster { // Kubernetes gives the range and the documents
 		return all
@@ -81,10 +89,21 @@ func (s settings) fitsChildPools(ep endpoint.Endpoint) bool {
 	return err == nil && s.Children.At(slot).TransitHost == ep.TransitHost
 }
 
+// fitsChildPool6 is fitsChildPools for IPv6. Running endpoints never gain an address.
+func (s settings) fitsChildPool6(ep endpoint.Endpoint) bool {
+	if ep.Mode.IsPod() {
+		return !s.Children.Child6.Overlaps(ep.IPv6.Subnet)
+	}
+	return !ep.DualStack() || s.Children.Child6.Contains(ep.IPv6.Address) && endpoint.FirstAddress(s.Children.Child6) == ep.HostAddress6()
+}
+
 // fitsPodPools returns false if one address could become both a pod's and the host's.
 func (s settings) fitsPodPools(ep endpoint.Endpoint) bool {
 	return !slices.ContainsFunc(s.Pods, func(p endpoint.Pool) bool {
-		return p.Gateway == ep.Address || p.Gateway != ep.Gateway && p.Prefix.Contains(ep.Gateway)
+		clashes := func(prefix netip.Prefix, gateway netip.Addr, ip endpoint.IP) bool {
+			return !ip.IsZero() && (gateway == ip.Address || gateway != ip.Gateway && prefix.Contains(ip.Gateway))
+		}
+		return clashes(p.Prefix, p.Gateway, ep.IP(endpoint.IPv4)) || clashes(p.Prefix6, p.Gateway6(), ep.IPv6)
 	})
 }
 

@@ -59,6 +59,9 @@ func ensureAddress(o *Object, s nsHandle, l netlink.Link) error {
 	if o.NoPrefixRoute {
 		addr.Flags = unix.IFA_F_NOPREFIXROUTE
 	}
+	if o.Prefix.Addr().Is6() { // no other machine is on the link, and the test would take a second
+		addr.Flags |= unix.IFA_F_NODAD
+	}
 	err := s.route.AddrAdd(l, addr)
 	if err != nil && !errors.Is(err, unix.EEXIST) {
 		return fmt.Errorf("add: %w", err)
@@ -66,8 +69,13 @@ func ensureAddress(o *Object, s nsHandle, l netlink.Link) error {
 	return nil
 }
 
-func checkAddress(o *Object, s nsHandle, _ netlink.Link) (problems []string, err error) {
-	have, err := s.deviceAddress(o.Link, o.Prefix.Addr())
+func checkAddress(o *Object, s nsHandle, l netlink.Link) (problems []string, err error) {
+	var have netip.Prefix
+	if addr := o.Prefix.Addr(); addr.Is6() {
+		have, err = s.address6(l, addr)
+	} else {
+		have, err = s.deviceAddress(o.Link, addr)
+	}
 	if have != o.Prefix {
 		problems = []string{"missing"}
 	}

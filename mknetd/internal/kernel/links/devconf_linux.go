@@ -24,15 +24,20 @@ var devconf = map[string]struct {
 	family, array uint16
 	index         int
 }{
-	"forwarding":   {unix.AF_INET, unix.IFLA_INET_CONF, 0},    // linux/ip.h: IPV4_DEVCONF_FORWARDING - 1
-	"rp_filter":    {unix.AF_INET, unix.IFLA_INET_CONF, 7},    // IPV4_DEVCONF_RP_FILTER - 1
-	"arp_ignore":   {unix.AF_INET, unix.IFLA_INET_CONF, 18},   // IPV4_DEVCONF_ARP_IGNORE - 1
-	"disable_ipv6": {unix.AF_INET6, unix.IFLA_INET6_CONF, 26}, // linux/ipv6.h: DEVCONF_DISABLE_IPV6
+	"forwarding": {unix.AF_INET, unix.IFLA_INET_CONF, 0},  // linux/ip.h: IPV4_DEVCONF_FORWARDING - 1
+	"rp_filter":  {unix.AF_INET, unix.IFLA_INET_CONF, 7},  // IPV4_DEVCONF_RP_FILTER - 1
+	"arp_ignore": {unix.AF_INET, unix.IFLA_INET_CONF, 18}, // IPV4_DEVCONF_ARP_IGNORE - 1
 
 	"drop_unicast_in_l2_multicast": {unix.AF_INET, unix.IFLA_INET_CONF, 29},
 	"accept_local":                 {unix.AF_INET, unix.IFLA_INET_CONF, 22},
 	"arp_notify":                   {unix.AF_INET, unix.IFLA_INET_CONF, 21},
 	"arp_evict_nocarrier":          {unix.AF_INET, unix.IFLA_INET_CONF, 32},
+
+	"ipv6/forwarding":       {unix.AF_INET6, unix.IFLA_INET6_CONF, 0}, // linux/ipv6.h: DEVCONF_FORWARDING
+	"ipv6/accept_ra":        {unix.AF_INET6, unix.IFLA_INET6_CONF, 3},
+	"ipv6/disable_ipv6":     {unix.AF_INET6, unix.IFLA_INET6_CONF, 26},
+	"ipv6/addr_gen_mode":    {unix.AF_INET6, unix.IFLA_INET6_CONF, 47},
+	"ipv6/force_forwarding": {unix.AF_INET6, unix.IFLA_INET6_CONF, 59},
 }
 
 // sysctlValue returns the object's sysctl, or an empty text if the device does not have it.
@@ -43,7 +48,11 @@ func (o *Object) sysctlValue(s nsHandle, l netlink.Link) (value string, err erro
 			return "", err
 		}
 	}
-	return sysctlIn(o.settings[key], path.Base(o.Path))
+	name := path.Base(o.Path)
+	if o.family() == endpoint.IPv6 {
+		name = "ipv6/" + name
+	}
+	return sysctlIn(o.settings[key], name)
 }
 
 func sysctlIn(linkAttributes nlio.Attrs, name string) (string, error) {

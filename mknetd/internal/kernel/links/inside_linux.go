@@ -35,7 +35,11 @@ func (o *Object) inPod() bool { return o.ep.Mode.IsPod() && o.Where == inNS }
 func checkPodRoute(o *Object, s nsHandle, link netlink.Link) ([]string, error) {
 	routes, err := s.table(unix.RT_TABLE_UNSPEC)
 	if err != nil || slices.ContainsFunc(routes, func(r netlink.Route) bool {
-		return prefixOf(r.Dst) == o.Prefix && addrOf(r.Gw) == o.Via && r.LinkIndex == link.Attrs().Index
+		// IPv6 joins the routes of several interfaces if they have one metric.
+		hops := append(r.MultiPath, &netlink.NexthopInfo{LinkIndex: r.LinkIndex, Gw: r.Gw})
+		return prefixOf(r.Dst) == o.Prefix && slices.ContainsFunc(hops, func(hop *netlink.NexthopInfo) bool {
+			return addrOf(hop.Gw) == o.Via && hop.LinkIndex == link.Attrs().Index
+		})
 	}) {
 		return nil, err
 	}
@@ -43,9 +47,9 @@ func checkPodRoute(o *Object, s nsHandle, link netlink.Link) ([]string, error) {
 }
 
 // HasDefaultRoute reports whether the main table of a namespace has a default route.
-func (h *Host) HasDefaultRoute(ns *netns.Namespace) (bool, error) {
-	_, free, err := h.at(inNS, ns).tables()
-	return !free, err
+func (h *Host) HasDefaultRoute(ns *netns.Namespace, f endpoint.Family) (bool, error) {
+	_, routed, err := h.at(inNS, ns).tables()
+	return routed[f], err
 }
 
 // PodMAC returns the MAC address at which the pod receives now. It is zero if the veth

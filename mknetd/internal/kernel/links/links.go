@@ -54,7 +54,8 @@ type FreeNames struct {
 	RouteTable uint32 // number of its table, and the priority of its rule `iif <TUN> lookup`
 	// MainDefault: the namespace's main table has no default route, so the new
 	// attachment adds one.
-	MainDefault bool
+	MainDefault  bool
+	MainDefault6 bool // the same in IPv6
 }
 
 // Owned is a link or namespace that mknet made.

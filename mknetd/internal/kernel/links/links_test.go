@@ -454,7 +454,7 @@ func TestTwoAttachments(t *testing.T) {
 		t.Errorf("no default route: Survey = %+v, %v", free, err)
 	}
 	second.MainDefault = true
-	if err := b.MainDefault(second, b.ns).Ensure(t.Context()); err != nil {
+	if err := b.MainDefault(second, endpoint.IPv4, b.ns).Ensure(t.Context()); err != nil {
 		t.Error(err)
 	}
 	if free, err := b.Survey(b.ns, "net2"); err != nil || free.MainDefault {

@@ -13,7 +13,7 @@ import (
 
 func (o *Object) neigh(l netlink.Link) *netlink.Neigh {
 	return &netlink.Neigh{
-		LinkIndex: l.Attrs().Index, Family: netlink.FAMILY_V4, State: netlink.NUD_PERMANENT,
+		LinkIndex: l.Attrs().Index, Family: familyNumber(o.Via), State: netlink.NUD_PERMANENT,
 		IP: o.Via.AsSlice(), HardwareAddr: net.HardwareAddr(o.MAC[:]),
 	}
 }
@@ -45,7 +45,7 @@ func checkNeigh(o *Object, s nsHandle, l netlink.Link) ([]string, error) {
 // there is none.
 func (o *Object) readNeigh(s nsHandle, l netlink.Link) (*netlink.Neigh, error) {
 	req := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, 0)
-	req.AddData(&netlink.Ndmsg{Family: unix.AF_INET, Index: uint32(l.Attrs().Index)})
+	req.AddData(&netlink.Ndmsg{Family: uint8(familyNumber(o.Via)), Index: uint32(l.Attrs().Index)})
 	req.AddData(nl.NewRtAttr(unix.NDA_DST, o.Via.AsSlice()))
 	reply, err := s.get(req, unix.RTM_NEWNEIGH)
 	if reply == nil {

@@ -28,8 +28,9 @@ var kinds = map[string]operations{
 	KindMAC:     {ensureProperty, checkProperty, nil},
 	KindGroup:   {ensureProperty, checkProperty, nil},
 	KindUp:      {ensureProperty, checkProperty, removeDevice}, // the device goes before its firewall rules
-	KindSysctl:  {ensureSysctl, checkSysctl, nil},
+	KindSysctl:  {ensureEitherSysctl, checkSysctl, nil},
 	KindAddress: {ensureAddress, checkAddress, nil},
+	KindLocal:   {awaitLocal, nil, nil},
 	KindNeigh:   {ensureNeigh, checkNeigh, nil},
 	KindRule:    {ensureRule, checkRule, removeRule},
 	KindRoute:   {ensureRoute, checkRoute, removeRoute},

@@ -22,11 +22,11 @@ type Range struct {
 
 // Ranges returns all address ranges of mknetd.
 func Ranges(children endpoint.Pools, pods []endpoint.Pool) []Range {
-	all := []Range{{"child pool", children.Child}, {"transit pool", children.Transit}}
+	all := []Range{{"child pool", children.Child}, {"transit pool", children.Transit}, {"child pool", children.Child6}}
 	for _, p := range pods {
-		all = append(all, Range{"pool " + p.Name, p.Prefix})
+		all = append(all, Range{"pool " + p.Name, p.Prefix}, Range{"pool " + p.Name, p.Prefix6})
 	}
-	return all
+	return slices.DeleteFunc(all, func(r Range) bool { return r.Prefix == netip.Prefix{} })
 }
 
 // Overlap is an address or a route of another program in one of our ranges.
@@ -45,13 +45,17 @@ func (o Overlap) String() string {
 // start and after Watch reports a change; for each ADD call Conflict.
 func (h *Host) Overlaps(ranges []Range) ([]Overlap, error) {
 	s := nsHandle{route: h.route}
-	addrs, err := netns.Dump(func() ([]netlink.Addr, error) { return h.route.AddrList(nil, netlink.FAMILY_V4) })
+	family := netlink.FAMILY_V4
+	if slices.ContainsFunc(ranges, func(r Range) bool { return r.Prefix.Addr().Is6() }) {
+		family = netlink.FAMILY_ALL
+	}
+	addrs, err := netns.Dump(func() ([]netlink.Addr, error) { return h.route.AddrList(nil, family) })
 	// On a full and busy node, ADDs interrupt every try. Conflict finds an address that the list misses.
 	if unless(netlink.ErrDumpInterrupted, err) != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
 	// The kernel's own routes come from addresses.
-	routes, err := s.routesWith(unix.RT_TABLE_UNSPEC, func(r netlink.Route) bool { return r.Protocol != unix.RTPROT_KERNEL })
+	routes, err := s.routesOf(family, unix.RT_TABLE_UNSPEC, func(r netlink.Route) bool { return r.Protocol != unix.RTPROT_KERNEL })
 	if err != nil {
 		return nil, err
 	}
@@ -94,17 +98,22 @@ func (h *Host) Overlaps(ranges []Range) ([]Overlap, error) {
 		}
 	}
 	for i, o := range found {
-		found[i].Free = free(o.Prefix.Bits(), taken)
+		found[i].Free = free(o.Prefix, taken)
 	}
 	slices.SortFunc(found, func(a, b Overlap) int { return strings.Compare(a.String(), b.String()) })
 	return slices.Compact(found), nil
 }
 
-// free returns a private prefix of this length that overlaps no taken one. Wider taken
-// prefixes do not count.
-func free(bits int, taken []netip.Prefix) netip.Prefix {
-	for at := uint32(10<<24 | 64<<16); ; at += 1 << (32 - bits) {
-		p := netip.PrefixFrom(netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, at))), bits)
+// free returns a private prefix of the same family and length that overlaps no taken one. Wider
+// taken prefixes do not count.
+func free(like netip.Prefix, taken []netip.Prefix) netip.Prefix {
+	bits, first := like.Bits(), uint64(0x0a40)<<48 // 10.64.0.0
+	if like.Addr().Is6() {
+		first = 0xfd6d6b << 40
+	}
+	for at := first; ; at += 1 << (64 - min(bits, 64)) {
+		addr, _ := netip.AddrFromSlice(append(binary.BigEndian.AppendUint64(nil, at), make([]byte, 8)...)[:like.Addr().BitLen()/8])
+		p := netip.PrefixFrom(addr, bits)
 		if !slices.ContainsFunc(taken, func(t netip.Prefix) bool { return t.IsValid() && t.Bits() >= bits && t.Overlaps(p) }) {
 			return p
 		}
@@ -115,9 +124,9 @@ func free(bits int, taken []netip.Prefix) netip.Prefix {
 // route wider than the address's range does not count. It is fast enough for each ADD;
 // call it before you make the endpoint's objects.
 func (h *Host) Conflict(ep endpoint.Endpoint, ranges []Range) error {
-	ranges = append(slices.Clone(ranges), Range{Prefix: ep.Subnet}) // the subnet of an IPAM plugin
+	ranges = append(slices.Clone(ranges), Range{Prefix: ep.Subnet}, Range{Prefix: ep.IPv6.Subnet}) // the subnets of an IPAM plugin
 	s := h.brief()
-	for _, addr := range []netip.Addr{ep.Address, ep.TransitPeer} {
+	for _, addr := range append(ep.Addresses(), ep.TransitPeer) {
 		if !addr.IsValid() { // pods have no transit address
 			continue
 		}

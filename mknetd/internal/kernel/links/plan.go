@@ -35,6 +35,7 @@ const (
 	KindMTU     = "mtu"     // of a device
 	KindSysctl  = "sysctl"  // a value below /proc/sys
 	KindAddress = "address" // an address of a device
+	KindLocal   = "local"   // the kernel's own route to an IPv6 address; Step.Via is the address
 	KindRule    = "rule"    // `iif <TUN> lookup T`, or `from <pod> lookup T`
 	KindRoute   = "route"
 	KindQdisc   = "qdisc" // a token bucket that limits the bandwidth
@@ -52,6 +53,7 @@ type Step struct {
 	Where string // endpoint.InHost or endpoint.InNamespace
 	Link  string // the device, or the device of the object; may be empty
 
+	IPv6    bool // rule: its family
 	Initial bool // ADD sets it; later it may have any value
 
 	Peer      string       // veth: name of the other end
@@ -87,22 +89,23 @@ const inHost, inNS = endpoint.InHost, endpoint.InNamespace
 
 // PlanFor makes the plan from a record. It does not read the kernel's state.
 func PlanFor(ep endpoint.Endpoint) Plan {
-	p := Plan{make([]Step, 0, 24), make([]Step, 0, 12)} // steps are large
-	peer := peerName(ep)
-	hostAddr, peerAddr := ep.TransitHost, ep.TransitPeer
-	if ep.Mode.IsPod() {
-		hostAddr, peerAddr = ep.Gateway, ep.Address
-	}
+	ips, peer := ep.IPs(), peerName(ep)
+	p := Plan{make([]Step, 0, 24*len(ips)), make([]Step, 0, 12*len(ips))} // steps are large
 	p.dev(
 		Step{Kind: KindVeth, Where: inHost, Link: ep.HostLink, Peer: peer, MTUBytes: ep.MTUBytes},
 		Step{Kind: KindPeer, Where: inNS, Link: peer},
 		Step{Kind: KindGroup, Where: inHost, Link: ep.HostLink, Group: ep.LinkGroup()},
 	)
-	p.settings(inHost, ep.HostLink, ep.MTUBytes)
-	p.settings(inNS, peer, ep.MTUBytes)
+	p.routed(ep, inHost, ep.HostLink, ep.MTUBytes)
+	p.routed(ep, inNS, peer, ep.MTUBytes)
 	// Per interface, not for the whole host: the kernel decides by the incoming
 	// interface (net/ipv4/route.c, ip_route_input_slow).
 	p.dev(sysctl(inHost, ep.HostLink, "ipv4", "forwarding", "1"))
+	if ep.DualStack() {
+		force := sysctl(inHost, ep.HostLink, "ipv6", "force_forwarding", "1")
+		force.Optional = true // before Linux 6.17 only the whole host can forward
+		p.dev(force)
+	}
 	if ep.Egress != "" {
 		egress := sysctl(inHost, ep.Egress, "ipv4", "forwarding", forwardsForUs)
 		egress.Shared = true
@@ -119,11 +122,16 @@ func PlanFor(ep endpoint.Endpoint) Plan {
 	p.live(
 		Step{Kind: KindUp, Where: inHost, Link: ep.HostLink},
 		Step{Kind: KindUp, Where: inNS, Link: peer},
-		// Permanent entries do not count against the kernel's limit of 1024 neighbours,
-		// which all namespaces share (net/core/neighbour.c, gc_thresh3).
-		Step{Kind: KindNeigh, Where: inNS, Link: peer, Via: hostAddr, MAC: ep.Generation.HostMAC()},
-		Step{Kind: KindNeigh, Where: inHost, Link: ep.HostLink, Via: peerAddr, MAC: ep.PodMAC()},
 	)
+	for _, ip := range ips {
+		hostAddr, peerAddr := vethEnds(ep, ip)
+		p.live(
+			// Permanent entries do not count against the kernel's limit of 1024 neighbours,
+			// which all namespaces share (net/core/neighbour.c, gc_thresh3).
+			Step{Kind: KindNeigh, Where: inNS, Link: peer, Via: hostAddr, MAC: ep.Generation.HostMAC()},
+			Step{Kind: KindNeigh, Where: inHost, Link: ep.HostLink, Via: peerAddr, MAC: ep.PodMAC()},
+		)
+	}
 	switch ep.Mode.Wiring() {
 	case endpoint.ByVeth:
 		p.pod(ep)
@@ -137,15 +145,51 @@ func PlanFor(ep endpoint.Endpoint) Plan {
 	return p
 }
 
+// transitPeer6 is on the peer of every child's veth. The host's end has endpoint.ChildGateway6.
+var transitPeer6 = endpoint.ChildGateway6.Next()
+
+// vethEnds returns the addresses by which the two ends of the veth route to each other.
+func vethEnds(ep endpoint.Endpoint, ip endpoint.IP) (host, peer netip.Addr) {
+	switch {
+	case ep.Mode.IsPod():
+		return ip.Gateway, ip.Address
+	case ip.Family() == endpoint.IPv6:
+		return endpoint.ChildGateway6, transitPeer6
+	}
+	return ep.TransitHost, ep.TransitPeer
+}
+
 func (p *Plan) dev(steps ...Step)  { p.Devices = append(p.Devices, steps...) }
 func (p *Plan) live(steps ...Step) { p.Live = append(p.Live, steps...) }
 
-// settings are needed on every device.
+// settings are those of a device without addresses.
 func (p *Plan) settings(where, link string, mtuBytes int) {
 	p.dev(Step{Kind: KindMTU, Where: where, Link: link, MTUBytes: mtuBytes}, noIPv6(where, link))
 }
 
-// noIPv6 turns IPv6 off, because mknet does not support it yet. The file is missing if the
+// routed is settings for a device that gets addresses.
+func (p *Plan) routed(ep endpoint.Endpoint, where, link string, mtuBytes int) {
+	p.dev(Step{Kind: KindMTU, Where: where, Link: link, MTUBytes: mtuBytes})
+	p.ipv6(ep, where, link)
+}
+
+// ipv6 turns IPv6 on or off. If it is on, only the plan gives the device addresses and routes.
+func (p *Plan) ipv6(ep endpoint.Endpoint, where, link string) {
+	if !ep.DualStack() {
+		p.dev(noIPv6(where, link))
+		return
+	}
+	p.dev(
+		sysctl(where, link, "ipv6", "addr_gen_mode", "1"), // none: the kernel's own address would need DAD
+		sysctl(where, link, "ipv6", "accept_ra", "0"),
+		sysctl(where, link, "ipv6", "disable_ipv6", "0"),
+	)
+}
+
+// allForwarding makes a child's namespace forward IPv6. A device's own value only shows it.
+const allForwarding = "net/ipv6/conf/all/forwarding"
+
+// noIPv6 turns IPv6 off. The file is missing if the
 // kernel has no IPv6, or if the MTU is below 1280 (RFC 8200, section 5).
 func noIPv6(where, link string) Step {
 	s := sysctl(where, link, "ipv6", "disable_ipv6", "1")
@@ -156,7 +200,7 @@ func noIPv6(where, link string) Step {
 // tun adds the TUN of a child kernel with a shim.
 func (p *Plan) tun(ep endpoint.Endpoint) {
 	p.dev(Step{Kind: KindTun, Where: inNS, Link: ep.IfName, MTUBytes: ep.MTUBytes})
-	p.settings(inNS, ep.IfName, ep.MTUBytes)
+	p.routed(ep, inNS, ep.IfName, ep.MTUBytes)
 	p.child(ep)
 }
 
@@ -174,29 +218,62 @@ func (p *Plan) child(ep endpoint.Endpoint) {
 		Step{Kind: KindAddress, Where: inHost, Link: ep.HostLink, Prefix: netip.PrefixFrom(ep.TransitHost, endpoint.SlotBits)},
 		Step{Kind: KindAddress, Where: inNS, Link: ep.PeerLink, Prefix: netip.PrefixFrom(ep.TransitPeer, endpoint.SlotBits)},
 		Step{Kind: KindAddress, Where: inNS, Link: link, Prefix: netip.PrefixFrom(ep.Gateway, endpoint.SlotBits)},
+	)
+	if ep.DualStack() {
+		p.dev(
+			Step{Kind: KindSysctl, Where: inNS, Link: ep.PeerLink, Path: allForwarding, Value: "1"},
+			// The source of the host's own packets and errors.
+			Step{Kind: KindAddress, Where: inHost, Link: ep.HostLink, Prefix: single(ep.HostAddress6()), NoPrefixRoute: true},
+			Step{Kind: KindAddress, Where: inHost, Link: ep.HostLink, Prefix: linkLocal(endpoint.ChildGateway6), NoPrefixRoute: true},
+			Step{Kind: KindAddress, Where: inNS, Link: ep.PeerLink, Prefix: linkLocal(transitPeer6)},
+			Step{Kind: KindAddress, Where: inNS, Link: link, Prefix: linkLocal(ep.IPv6.Gateway)},
+		)
+	}
+	for _, ip := range ep.IPs() {
 		// Make the rule before the TUN is up: packets from the TUN must never use the
 		// main table.
-		Step{Kind: KindRoute, Where: inNS, Prefix: anywhere, Table: ep.RouteTable, Priority: FallbackMetric, Blackhole: true},
-		Step{Kind: KindRule, Where: inNS, Link: link, Table: ep.RouteTable, Priority: ep.RouteTable},
-	)
+		p.dev(
+			Step{Kind: KindRoute, Where: inNS, Prefix: ip.Family().Anywhere(), Table: ep.RouteTable, Priority: FallbackMetric, Blackhole: true},
+			Step{Kind: KindRule, Where: inNS, Link: link, Table: ep.RouteTable, Priority: ep.RouteTable, IPv6: ip.Address.Is6()},
+		)
+	}
 	p.firstHop(ep)
-	// The kernel makes this route with the address, but a later CNI plugin may remove it: sbr
-	// moves a link's routes to another table.
-	route := Step{Kind: KindRoute, Where: inNS, Link: link, Prefix: ep.Subnet, Src: ep.Gateway}
+	p.live(Step{Kind: KindUp, Where: inNS, Link: link})
+	for _, ip := range ep.IPs() {
+		p.childRoutes(ep, ip)
+	}
+}
+
+func (p *Plan) childRoutes(ep endpoint.Endpoint, ip endpoint.IP) {
+	host, peer := vethEnds(ep, ip)
+	// In IPv4 the kernel makes this route with the address, but a later CNI plugin may remove it:
+	// sbr moves a link's routes to another table.
+	route := Step{Kind: KindRoute, Where: inNS, Link: ep.ChildLink(), Prefix: ip.Subnet, Src: ip.Gateway}
+	if ip.Family() == endpoint.IPv6 {
+		route.Prefix, route.Src = single(ip.Address), netip.Addr{}
+	}
 	if ep.Mode.Wiring() == endpoint.ByTAP { // so the TAP's own MTU does not matter
 		route.MTUBytes, route.OnLink = ep.MTUBytes, true
 	}
-	p.live(
-		Step{Kind: KindUp, Where: inNS, Link: link},
-		route,
-		Step{Kind: KindRoute, Where: inNS, Link: ep.PeerLink, Prefix: anywhere, Table: ep.RouteTable, Via: ep.TransitHost},
-	)
-	if ep.MainDefault {
-		p.live(Step{Kind: KindRoute, Where: inNS, Link: ep.PeerLink, Prefix: anywhere, Via: ep.TransitHost})
+	p.live(route, Step{Kind: KindRoute, Where: inNS, Link: ep.PeerLink, Prefix: ip.Family().Anywhere(), Table: ep.RouteTable, Via: host})
+	if ip.MainDefault {
+		p.live(Step{Kind: KindRoute, Where: inNS, Link: ep.PeerLink, Prefix: ip.Family().Anywhere(), Via: host})
 	}
 	// Only to the child's address, because the firewall checks a packet's source with
 	// this route (rpfilter).
-	p.live(Step{Kind: KindRoute, Where: inHost, Link: ep.HostLink, Prefix: single(ep.Address), Via: ep.TransitPeer, Src: ep.EgressAddr})
+	p.live(Step{Kind: KindRoute, Where: inHost, Link: ep.HostLink, Prefix: single(ip.Address), Via: peer, Src: hostSource(ep, ip)})
+}
+
+// hostSource returns the source of the host's packets to an address of the endpoint. Without one,
+// IPv6 would compare the addresses of all links for each connection.
+func hostSource(ep endpoint.Endpoint, ip endpoint.IP) netip.Addr {
+	switch {
+	case ip.Family() == endpoint.IPv6 && !ep.HostAddress6().IsLinkLocalUnicast():
+		return ep.HostAddress6()
+	case ip.Family() == endpoint.IPv4 && ep.TakesDefaultRoute(): // else a pod can only reply to its gateway
+		return ep.EgressAddr
+	}
+	return netip.Addr{}
 }
 
 // pod adds addresses and routes of an ordinary pod. Its gateway is the host veth.
@@ -204,45 +281,65 @@ func (p *Plan) pod(ep endpoint.Endpoint) {
 	p.dev(
 		Step{Kind: KindMAC, Where: inNS, Link: ep.IfName, MAC: ep.PodMAC()},
 		sysctl(inHost, ep.HostLink, "ipv4", "rp_filter", "2"), // loose, as in child
-		// All host veths have the gateway's address. So the host can answer ARP
-		// requests without eBPF, and its ICMP errors come from the gateway.
-		Step{Kind: KindAddress, Where: inHost, Link: ep.HostLink, Prefix: single(ep.Gateway)},
-		// Without a route for the prefix: all packets must go through the gateway.
-		Step{Kind: KindAddress, Where: inNS, Link: ep.IfName, Prefix: netip.PrefixFrom(ep.Address, ep.Subnet.Bits()), NoPrefixRoute: true},
 	)
-	p.podRoutes(ep)
-	toPod := Step{Kind: KindRoute, Where: inHost, Link: ep.HostLink, Prefix: single(ep.Address), OnLink: true}
-	if ep.TakesDefaultRoute() { // else the pod can only reply to its gateway
-		toPod.Src = ep.EgressAddr
+	for _, ip := range ep.IPs() {
+		p.dev(
+			// All host veths have the gateway's address. So the host can answer ARP
+			// requests without eBPF, and its ICMP errors come from the gateway.
+			Step{Kind: KindAddress, Where: inHost, Link: ep.HostLink, Prefix: single(ip.Gateway), NoPrefixRoute: ip.Gateway.Is6()},
+			// Without a route for the prefix: all packets must go through the gateway.
+			Step{Kind: KindAddress, Where: inNS, Link: ep.IfName, Prefix: netip.PrefixFrom(ip.Address, ip.Subnet.Bits()), NoPrefixRoute: true},
+		)
+		p.podRoutes(ep, ip)
+		p.live(Step{Kind: KindRoute, Where: inHost, Link: ep.HostLink, Prefix: single(ip.Address), OnLink: true, Src: hostSource(ep, ip)})
 	}
-	p.live(toPod)
+	if ep.DualStack() {
+		// A new MAC address ends the permanent neighbour, and the kernel probes only from a link-local address.
+		p.dev(Step{Kind: KindAddress, Where: inNS, Link: ep.IfName, Prefix: linkLocal(eui64(ep.PodMAC())), Initial: true})
+		p.live(Step{Kind: KindLocal, Where: inNS, Link: ep.IfName, Via: ep.IPv6.Address, Initial: true})
+	}
 }
 
 // podRoutes adds the routes inside a pod. They have no MTU of their own, so that they follow
 // the interface if the pod's owner lowers its MTU.
-func (p *Plan) podRoutes(ep endpoint.Endpoint) {
+func (p *Plan) podRoutes(ep endpoint.Endpoint, ip endpoint.IP) {
 	viaGateway := func(s Step) {
-		s.Kind, s.Where, s.Link, s.Via = KindRoute, inNS, ep.IfName, ep.Gateway
+		s.Kind, s.Where, s.Link, s.Via = KindRoute, inNS, ep.IfName, ip.Gateway
 		p.live(s)
 	}
-	p.live(Step{Kind: KindRoute, Where: inNS, Link: ep.IfName, Prefix: single(ep.Gateway), OnLink: true, InResult: true})
-	routes := ep.PodRoutes()
+	p.live(Step{Kind: KindRoute, Where: inNS, Link: ep.IfName, Prefix: single(ip.Gateway), OnLink: true, InResult: true})
+	routes := ip.PodRoutes()
 	for _, r := range routes {
 		viaGateway(Step{Prefix: r, InResult: true})
 	}
-	for _, r := range ep.TunedRoutes {
+	for _, r := range ip.TunedRoutes {
 		viaGateway(Step{Prefix: r.Dst.Masked(), Priority: r.Priority, Table: r.Table, MTUBytes: int(r.MTUBytes), MSSBytes: int(r.MSSBytes), InResult: true})
 	}
 	// The other pods stay reachable if a VPN in this one takes the default route.
-	if subnet := ep.Subnet.Masked(); !subnet.IsSingleIP() && !slices.Contains(routes, subnet) {
+	if subnet := ip.Subnet.Masked(); !subnet.IsSingleIP() && !slices.Contains(routes, subnet) {
 		viaGateway(Step{Prefix: subnet})
 	}
 	// Replies must leave by the interface that has their source address, because the host
 	// drops them as forged on any other.
 	if ep.RouteTable != 0 {
-		viaGateway(Step{Prefix: anywhere, Table: ep.RouteTable})
-		p.live(Step{Kind: KindRule, Where: inNS, Src: ep.Address, Table: ep.RouteTable, Priority: ep.RouteTable})
+		viaGateway(Step{Prefix: ip.Family().Anywhere(), Table: ep.RouteTable})
+		p.live(Step{Kind: KindRule, Where: inNS, Src: ip.Address, Table: ep.RouteTable, Priority: ep.RouteTable})
 	}
+}
+
+func linkLocal(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, 64) }
+
+// eui64 returns the link-local address that the kernel would make (RFC 4291, appendix A).
+func eui64(m endpoint.MAC) netip.Addr {
+	return netip.AddrFrom16([16]byte{0xfe, 0x80, 8: m[0] ^ 2, m[1], m[2], 0xff, 0xfe, m[3], m[4], m[5]})
+}
+
+// family returns the family of a step. One without addresses counts as IPv4.
+func (s Step) family() endpoint.Family {
+	if s.IPv6 || s.Prefix.Addr().Is6() || s.Via.Is6() || s.Src.Is6() || strings.HasPrefix(s.Path, "net/ipv6/") {
+		return endpoint.IPv6
+	}
+	return endpoint.IPv4
 }
 
 var anywhere = netip.PrefixFrom(netip.IPv4Unspecified(), 0)
@@ -267,13 +364,16 @@ func (s Step) Name() string {
 	switch s.Kind {
 	case KindSysctl:
 		return s.Path
-	case KindNeigh, KindARP:
+	case KindNeigh, KindARP, KindLocal:
 		return s.Via.String() + " dev " + s.Link
 	case KindAddress:
 		return s.Prefix.String() + " dev " + s.Link
 	case KindRule:
 		if s.Src.IsValid() {
 			return fmt.Sprintf("from %s lookup %d", s.Src, s.Table)
+		}
+		if s.IPv6 {
+			return fmt.Sprintf("from ::/0 iif %s lookup %d", s.Link, s.Table)
 		}
 		return fmt.Sprintf("iif %s lookup %d", s.Link, s.Table)
 	case KindRoute:
@@ -314,6 +414,13 @@ func (s Step) IsDevice() bool {
 
 // Look returns a command that shows the object. Run it in the right namespace.
 func (s Step) Look() string {
+	if rest, ok := strings.CutPrefix(s.look(), "ip "); ok && s.family() == endpoint.IPv6 {
+		return "ip -6 " + rest
+	}
+	return s.look()
+}
+
+func (s Step) look() string {
 	switch s.Kind {
 	case KindSysctl:
 		return "sysctl " + s.Path

@@ -32,9 +32,9 @@ func (p *Plan) tap(ep endpoint.Endpoint) {
 	p.dev(
 		Step{Kind: KindTAP, Where: inNS, Link: link, MTUBytes: ep.MTUBytes},
 		Step{Kind: KindMAC, Where: inNS, Link: link, MAC: ep.Guest.GatewayMAC, Initial: true},
-		noIPv6(inNS, link),
-		sysctl(inNS, link, "ipv4", "arp_notify", "1"), // tells the guest the TAP's new MAC address
 	)
+	p.ipv6(ep, inNS, link)
+	p.dev(sysctl(inNS, link, "ipv4", "arp_notify", "1")) // tells the guest the TAP's new MAC address
 	if ep.Guest.IsClone() {
 		p.dev(Step{Kind: KindFilter, Where: inNS, Link: link, Value: fromClone}, Step{Kind: KindFilter, Where: inNS, Link: link, Value: toClone})
 	}
@@ -58,7 +58,7 @@ func (p *Plan) borrowed(ep endpoint.Endpoint) {
 	)
 	p.settings(inHost, nic, mtu)
 	p.settings(inHost, link, mtu)
-	p.settings(inNS, link, mtu)
+	p.routed(ep, inNS, link, mtu)
 	p.guest(ep)
 	p.live(Step{Kind: KindUp, Where: inHost, Link: link}, Step{Kind: KindUp, Where: inHost, Link: nic})
 }

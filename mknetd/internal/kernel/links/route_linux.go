@@ -25,7 +25,7 @@ func (o *Object) message(link netlink.Link) *netlink.Route {
 	}
 	if o.Via.IsValid() {
 		r.Gw = o.Via.AsSlice()
-		if o.Where == endpoint.InHost {
+		if o.Where == endpoint.InHost && o.Via.Is4() {
 			r.Flags = int(netlink.FLAG_ONLINK) // so that the kernel needs no route to the gateway
 		}
 	}
@@ -54,6 +54,9 @@ func (o *Object) table() int {
 
 func ensureRoute(o *Object, s nsHandle, link netlink.Link) error {
 	want := o.message(link)
+	if o.inPod() && o.Prefix.Addr().Is6() {
+		return o.explainRoute(appendRoute6(o, s, link), link)
+	}
 	if o.inPod() { // another interface may have the same destination, and stays first
 		return o.explainRoute(unless(unix.EEXIST, s.route.RouteAppend(want)), link)
 	}
@@ -101,7 +104,7 @@ func (o *Object) current(s nsHandle) (*netlink.Route, error) {
 		o.routes, err = s.table(unix.RT_TABLE_UNSPEC)
 	}
 	for i := range o.routes {
-		if r := &o.routes[i]; r.Table == o.table() && prefixOf(r.Dst) == o.Prefix && r.Priority == int(o.Priority) && r.Tos == 0 {
+		if r := &o.routes[i]; r.Table == o.table() && prefixOf(r.Dst) == o.Prefix && r.Priority == o.metric() && r.Tos == 0 {
 			return r, nil
 		}
 	}
@@ -137,15 +140,20 @@ func (s nsHandle) lookup(addr netip.Addr) (*netlink.Route, error) {
 	return &routes[0], nil
 }
 
-// table returns the IPv4 routes of a table.
+// table returns the routes of a table in a namespace, in both families.
 func (s nsHandle) table(table int) ([]netlink.Route, error) {
-	return s.routesWith(table, func(netlink.Route) bool { return true })
+	return s.routesOf(netlink.FAMILY_ALL, table, func(r netlink.Route) bool { return r.Family == unix.AF_INET || r.Family == unix.AF_INET6 })
 }
 
-// routesWith keeps only the wanted routes of a table. The host has four for each child.
+// routesWith keeps only the wanted IPv4 routes of a table. The host has four for each child.
 func (s nsHandle) routesWith(table int, wanted func(netlink.Route) bool) ([]netlink.Route, error) {
+	return s.routesOf(unix.AF_INET, table, wanted)
+}
+
+// routesOf is routesWith for an address family.
+func (s nsHandle) routesOf(family, table int, wanted func(netlink.Route) bool) ([]netlink.Route, error) {
 	routes, err := netns.Dump(func() (kept []netlink.Route, err error) {
-		err = s.route.RouteListFilteredIter(netlink.FAMILY_V4, &netlink.Route{Table: table}, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
+		err = s.route.RouteListFilteredIter(family, &netlink.Route{Table: table}, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
 			if wanted(r) {
 				kept = append(kept, r)
 			}
@@ -160,7 +168,8 @@ func (s nsHandle) routesWith(table int, wanted func(netlink.Route) bool) ([]netl
 }
 
 func sameRoute(have, want netlink.Route) bool {
-	return prefixOf(have.Dst) == prefixOf(want.Dst) && have.LinkIndex == want.LinkIndex && have.Type == want.Type &&
+	sameLink := have.LinkIndex == want.LinkIndex || want.Type == unix.RTN_UNREACHABLE // IPv6 puts that on lo
+	return prefixOf(have.Dst) == prefixOf(want.Dst) && sameLink && have.Type == want.Type &&
 		have.Gw.Equal(want.Gw) && have.Src.Equal(want.Src) && len(have.MultiPath) == 0 &&
 		(want.MTU == 0 || have.MTU == want.MTU)
 }
@@ -239,7 +248,7 @@ func (s nsHandle) describe(r netlink.Route) string {
 
 func (o *Object) rule() *netlink.Rule {
 	r := netlink.NewRule()
-	r.Family = netlink.FAMILY_V4
+	r.Family = familyNumber(o.family().Anywhere().Addr())
 	r.IifName = o.Link
 	if o.Src.IsValid() {
 		r.Src = ipNet(single(o.Src))
@@ -258,9 +267,9 @@ func ensureRule(o *Object, s nsHandle, _ netlink.Link) error {
 	return nil
 }
 
-// rules lists the namespace's routing rules.
+// rules lists the namespace's routing rules, in all families.
 func (s nsHandle) rules() ([]netlink.Rule, error) {
-	rules, err := netns.Dump(func() ([]netlink.Rule, error) { return s.route.RuleList(netlink.FAMILY_V4) })
+	rules, err := netns.Dump(func() ([]netlink.Rule, error) { return s.route.RuleList(netlink.FAMILY_ALL) })
 	if err != nil {
 		return nil, fmt.Errorf("list rules: %w", err)
 	}
@@ -273,9 +282,10 @@ func checkRule(o *Object, s nsHandle, _ netlink.Link) ([]string, error) {
 		return nil, err
 	}
 	var problems []string
-	found := false
+	found, family := false, o.rule().Family
 	for _, r := range rules {
 		switch {
+		case r.Family != family:
 		case r.Priority == int(o.Priority) && r.IifName == o.Link && r.Table == int(o.Table):
 			found = true
 		case r.Priority > 0 && r.Priority < int(o.Priority) && (r.IifName == "" || r.IifName == o.Link) && r.Protocol != Protocol:
@@ -309,7 +319,7 @@ func (h *Host) RoutePools(pools []Range, remote []netip.Prefix) error {
 	}
 	missing := map[netip.Prefix]int{} // range -> suppress_prefixlength: the rule ignores such routes and wider ones
 	for _, r := range pools {
-		missing[r.Prefix] = singleAddresses
+		missing[r.Prefix] = singleAddresses(r.Prefix)
 	}
 	for _, r := range remote {
 		missing[r] = r.Bits() - 1
@@ -326,8 +336,8 @@ func (h *Host) RoutePools(pools []Range, remote []netip.Prefix) error {
 			stale = append(stale, r)
 		}
 	}
-	for to, longest := range missing {
-		if err := s.route.RuleAdd(poolRule(to, longest)); err != nil && !errors.Is(err, unix.EEXIST) {
+	for to, longest := range missing { // a kernel without IPv6 refuses that family, and each ADD says so
+		if err := unless(unix.EAFNOSUPPORT, s.route.RuleAdd(poolRule(to, longest))); err != nil && !errors.Is(err, unix.EEXIST) {
 			return fmt.Errorf("add the rule for %s: %w", to, err)
 		}
 	}
@@ -339,22 +349,22 @@ func (h *Host) RoutePools(pools []Range, remote []netip.Prefix) error {
 	return nil
 }
 
-// singleAddresses is the suppress_prefixlength of a rule that finds only /32 routes.
-const singleAddresses = 31
+// singleAddresses is the suppress_prefixlength of a rule that finds only routes to one address.
+func singleAddresses(pool netip.Prefix) int { return pool.Addr().BitLen() - 1 }
 
 func poolRule(to netip.Prefix, suppress int) *netlink.Rule {
 	r := netlink.NewRule()
-	r.Family, r.Dst, r.Table, r.Priority, r.Protocol = netlink.FAMILY_V4, ipNet(to), unix.RT_TABLE_MAIN, poolPriority, Protocol
+	r.Family, r.Dst, r.Table, r.Priority, r.Protocol = familyNumber(to.Addr()), ipNet(to), unix.RT_TABLE_MAIN, poolPriority, Protocol
 	r.SuppressPrefixlen = suppress
 	return r
 }
 
 // EnsurePoolRule makes the rule of RoutePools for one more pool.
 func (h *Host) EnsurePoolRule(pool netip.Prefix) error {
-	return unless(unix.EEXIST, h.route.RuleAdd(poolRule(pool, singleAddresses)))
+	return unless(unix.EEXIST, h.route.RuleAdd(poolRule(pool, singleAddresses(pool))))
 }
 
 // RemovePoolRule removes the rule of one pool.
 func (h *Host) RemovePoolRule(pool netip.Prefix) error {
-	return unless(unix.ENOENT, h.route.RuleDel(poolRule(pool, singleAddresses)))
+	return unless(unix.ENOENT, h.route.RuleDel(poolRule(pool, singleAddresses(pool))))
 }

@@ -37,48 +37,48 @@ func (h *Host) Survey(ns *netns.Namespace, ifName string) (FreeNames, error) {
 	if names[ifName] {
 		return fail(fmt.Errorf("%s: %w", ifName, ErrExists))
 	}
-	used, free, err := s.tables()
+	used, routed, err := s.tables()
 	if err != nil {
 		return fail(err)
 	}
 	for n := range MaxAttachments {
 		peer, table := endpoint.PeerLink(n), uint32(RouteTableBase+n)
 		if !names[peer] && !used[table] {
-			return FreeNames{PeerLink: peer, RouteTable: table, MainDefault: free}, nil
+			return FreeNames{PeerLink: peer, RouteTable: table, MainDefault: !routed[endpoint.IPv4], MainDefault6: !routed[endpoint.IPv6]}, nil
 		}
 	}
 	return fail(fmt.Errorf("has %d attachments already", MaxAttachments))
 }
 
-// tables returns the used table numbers and priorities. free is true if the main table
-// has no default route.
-func (s nsHandle) tables() (used map[uint32]bool, free bool, err error) {
+// tables returns the used table numbers and priorities. routed has the families in which the
+// main table has a default route.
+func (s nsHandle) tables() (used map[uint32]bool, routed map[endpoint.Family]bool, err error) {
 	routes, err := s.table(unix.RT_TABLE_UNSPEC)
 	if err != nil {
-		return nil, false, err
+		return nil, nil, err
 	}
 	rules, err := s.rules()
 	if err != nil {
-		return nil, false, err
+		return nil, nil, err
 	}
-	used, free = map[uint32]bool{}, true
+	used, routed = map[uint32]bool{}, map[endpoint.Family]bool{}
 	for _, r := range routes {
 		used[uint32(r.Table)] = true
-		if r.Table == unix.RT_TABLE_MAIN && prefixOf(r.Dst) == anywhere {
-			free = false
+		if to := prefixOf(r.Dst); r.Table == unix.RT_TABLE_MAIN && to.Bits() == 0 {
+			routed[endpoint.FamilyOf(to.Addr())] = true
 		}
 	}
 	for _, r := range rules {
 		used[uint32(r.Table)], used[uint32(r.Priority)] = true, true
 	}
-	return used, free, nil
+	return used, routed, nil
 }
 
 // MainDefault returns the default route in the namespace's main table. The record must
 // have MainDefault set, and ns must not be nil.
-func (h *Host) MainDefault(ep endpoint.Endpoint, ns *netns.Namespace) *Object {
+func (h *Host) MainDefault(ep endpoint.Endpoint, f endpoint.Family, ns *netns.Namespace) *Object {
 	live := PlanFor(ep).Live
-	i := slices.IndexFunc(live, func(s Step) bool { return s.Kind == KindRoute && s.Prefix == anywhere && s.Table == 0 })
+	i := slices.IndexFunc(live, func(s Step) bool { return s.Kind == KindRoute && s.Prefix == f.Anywhere() && s.Table == 0 })
 	return h.objects(ep, ns, live[i:i+1])[0]
 }
 

@@ -26,7 +26,7 @@ const (
 
 // Watch reports changes until ctx ends. It calls changed after links, addresses or
 // routes of other programs have changed; then call Egress and Overlaps again. It calls
-// own as soon as an endpoint's host link goes down, gets another MTU, group or IPv4
+// own as soon as an endpoint's host link goes down, gets another MTU, group or
 // sysctl, or loses an address, a route, a neighbour, a qdisc or a filter, and if its
 // borrowed device loses a filter. If it loses messages, it calls broken, subscribes
 // again, and calls changed.
@@ -94,6 +94,7 @@ var judged = nlio.Groups{
 	Protocol: unix.NETLINK_ROUTE, BufferBytes: watchBufferBytes,
 	Numbers: []uint32{
 		unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV4_RULE, unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_NEIGH, unix.RTNLGRP_TC,
+		unix.RTNLGRP_IPV6_IFADDR, unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_IPV6_RULE, unix.RTNLGRP_IPV6_NETCONF,
 	},
 	Types: []uint16{
 		unix.RTM_NEWLINK, unix.RTM_DELLINK, unix.RTM_NEWADDR, unix.RTM_DELADDR, unix.RTM_NEWROUTE, unix.RTM_DELROUTE,

@@ -1,0 +1,71 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"net/netip"
+
+	"mknet/mknetd/internal/kernel/links"
+	"mknet/spec/api"
+	"mknet/spec/endpoint"
+)
+
+// addIPv6 makes a new endpoint dual stack, if its pool or its IPAM plugin has IPv6. The endpoint
+// has its IPv4 address already.
+func (e *Engine) addIPv6(ctx context.Context, ep endpoint.Endpoint, req api.CreateRequest, free links.FreeNames) (endpoint.Endpoint, error) {
+	ip, err := e.chooseIPv6(ep, req)
+	if err != nil || ip.IsZero() {
+		return ep, err
+	}
+	if ep.MTUBytes < endpoint.MinMTU6 {
+		return ep, api.Errorf(api.InvalidArgument, "mtu %d: is too small for IPv6, which needs %d (raise it, or use a network without IPv6)", ep.MTUBytes, endpoint.MinMTU6)
+	}
+	if err := e.host.Usable(ip.Subnet); err != nil {
+		return ep, err
+	}
+	if err := e.ensureIPv6(ctx); err != nil {
+		return ep, err
+	}
+	ep.SetIPv6(ip)
+	ep.MainDefault = free.MainDefault && ep.TakesDefault(endpoint.IPv4)
+	ep.IPv6.MainDefault = free.MainDefault6 && ep.TakesDefault(endpoint.IPv6)
+	if !free.MainDefault6 { // another interface would get its replies
+		ep.RouteTable = free.RouteTable
+	}
+	return ep, e.addresses.TakeIPv6(ep.Address, ip.Address)
+}
+
+// chooseIPv6 returns the IPv6 side of a new endpoint, or zero.
+func (e *Engine) chooseIPv6(ep endpoint.Endpoint, req api.CreateRequest) (ip endpoint.IP, _ error) {
+	if r := req.IPAM6; r != nil {
+		ip = endpoint.IP{Address: r.Address.Addr(), Subnet: r.Address.Masked(), Gateway: r.Router(), Routes: r.Routes, TunedRoutes: r.TunedRoutes}
+		return ip, e.checkDelegated(r, req.Address6)
+	}
+	lacks, host := "ipam "+ep.IPAM+" gave no IPv6 address", netip.Addr{}
+	switch {
+	case ep.Guest.IsClone() && !ep.Guest.Address6.IsValid():
+		lacks = "a clone needs guest.address6 for IPv6"
+	case ep.Mode.IsChild():
+		lacks, host = "mknetd has no childPool6", endpoint.FirstAddress(e.cfg.ChildPool6)
+		ip = endpoint.IP{Address: children{e.cfg.Pools()}.Twin(ep.Address), Subnet: e.cfg.ChildPool6, Gateway: endpoint.ChildGateway6}
+	case ep.Pool != "":
+		p, err := e.podPool(ep.Pool, ep.Pod)
+		if err != nil {
+			return ip, err
+		}
+		lacks, host = "pool "+p.Name+" has no prefix6", p.Gateway6()
+		ip = endpoint.IP{Address: p.Twin(ep.Address), Subnet: p.Prefix6, Gateway: host}
+	}
+	switch want := req.Address6; {
+	case ip.IsZero() && (want.IsValid() || ep.Guest.Address6.IsValid()):
+		return ip, api.Errorf(api.FailedPrecondition, "requested address %s: %s", cmp.Or(want, ep.Guest.Address6.Addr()), lacks)
+	case !want.IsValid():
+	case !ip.Subnet.Contains(want):
+		return ip, api.Errorf(api.InvalidArgument, "requested address %s: is not in %s", want, ip.Subnet)
+	case want == host, want == ip.Subnet.Addr():
+		return ip, api.Errorf(api.InvalidArgument, "requested address %s: belongs to the gateway of %s", want, ip.Subnet)
+	default:
+		ip.Address = want
+	}
+	return ip, nil
+}
