@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"mknet/mknetd/internal/names/resolver"
 	"mknet/mknetd/internal/policy/policydir"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -38,6 +39,9 @@ func (n *Node) SetOwn(ep endpoint.Endpoint, p endpoint.Policy, unchecked bool) (
 		}
 		n.calls.RepairNode()
 		return ep, none, api.Retryablef(api.Unavailable, "endpoint %s: the policy is not set: %v", ep.Attachment, err)
+	}
+	if ep.Policy != "" && p != "" { // a warm sandbox gets its narrow policy
+		resolver.Follow(resolver.ControlSocket(n.cfg.Socket))
 	}
 	result := api.PolicyResult{PolicyName: api.PolicyName{Kind: string(spec.OwnKey.Kind), Name: ep.PodName()}, Action: policyAction(ep.Policy, p)}
 	return changed, api.PolicyChange{Results: []api.PolicyResult{result}, Warnings: n.ownWarnings(ep, own)}, nil

@@ -48,7 +48,9 @@ func (n *node) first(p *pod, count int, s report.Sample) error {
 	records := map[string]int{}
 	err := errors.Join(<-done, n.client.Flows(context.Background(), api.FlowRequest{Endpoint: p.Name}, func(page api.FlowPage) error {
 		for _, f := range page.Flows {
-			records[f.Verdict+" "+f.Name+" "+f.Rule]++
+			if f.Protocol != api.FlowDNS {
+				records[f.Verdict+" "+f.Name+" "+f.Rule]++
+			}
 		}
 		return nil
 	}))

@@ -66,7 +66,7 @@ func TestFlowsSuggestAPolicy(t *testing.T) {
 		t.Errorf("the same work suggests\n%s\nand\n%s", suggested, again)
 	}
 
-	shared := n.FlowsOf(t, "second")[0]
+	shared := n.FlowsOf(t, "second")[3] // after the lookups
 	if names := append(shared.OtherNames, shared.Name); !slices.Equal(names, []string{"a.example", "b.example"}) {
 		t.Errorf("the shared address has the names %q, want the newest as Name", names)
 	}
@@ -78,6 +78,9 @@ func TestFlowsSuggestAPolicy(t *testing.T) {
 		"allow egress tcp 203.0.113.1:80 " + shared.Name + " endpoint egress[0]": 1,
 		"allow egress tcp 10.200.0.1:80 " + long + " endpoint egress[0]":         1,
 		"allow egress tcp 203.0.113.2:81 endpoint egress[1]":                     1,
+		"allow egress dns A a.example endpoint egress[2]":                        1,
+		"allow egress dns A b.example endpoint egress[0]":                        1,
+		"allow egress dns A " + long + " endpoint egress[0]":                     1,
 		"allow egress dns SRV " + service + " endpoint egress[2]":                1,
 		"deny egress dns A unused.example endpoint default":                      1,
 		"deny egress dns A " + escaped + " endpoint default":                     1,

@@ -18,7 +18,7 @@ const (
 
 // Answer is what a reply says about the name in its question.
 type Answer struct {
-	Addresses []netip.Addr  // IPv4; do not change them
+	Addresses []netip.Addr  // do not change them
 	Aliases   []string      // targets of CNAMEs, in lower case and without the final dot
 	TTL       time.Duration // the longest of these records
 
@@ -40,8 +40,8 @@ func readAnswer(reply []byte, records []record) Answer {
 			addresses = append(addresses, r)
 		case r.kind == dns.TypeCNAME:
 			aliases = append(aliases, r)
-		case r.kind == dns.TypeAAAA:
-			a.hasIPv6 = true
+		case r.kind == dns.TypeAAAA && len(r.data) == 16:
+			addresses, a.hasIPv6 = append(addresses, r), true
 		case r.kind == typeRRSIG:
 			a.signed = true
 		}
@@ -59,14 +59,16 @@ func readAnswer(reply []byte, records []record) Answer {
 		name, a.Aliases = target, append(a.Aliases, target)
 	}
 	onChain := func(r record) bool { return r.owner == question.owner || slices.Contains(a.Aliases, r.owner) }
-	all := question.kind == dns.TypeA && !slices.ContainsFunc(addresses, onChain)
+	all := !slices.ContainsFunc(addresses, func(r record) bool { return r.kind == question.kind && onChain(r) })
 	for _, r := range addresses {
-		if all || onChain(r) {
-			a.Addresses = append(a.Addresses, netip.AddrFrom4([4]byte(r.data)))
+		if asked := r.kind == question.kind; onChain(r) || all && asked {
+			address, _ := netip.AddrFromSlice(r.data) // its length is right
+			a.Addresses = append(a.Addresses, address)
 			a.lasts(r.ttl)
+		} else if asked {
+			a.strays = true
 		}
 	}
-	a.strays = question.kind == dns.TypeA && len(a.Addresses) < len(addresses)
 	return a
 }
 

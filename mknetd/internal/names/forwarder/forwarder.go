@@ -18,8 +18,14 @@ var ErrDenied = errors.New("the name is not allowed")
 // Pass is the permission for one query.
 type Pass struct {
 	HideIPv6 bool
-	// Open, if not nil, runs before the client gets a reply with answers. An error becomes SERVFAIL.
+	// Own makes the forwarder answer by itself, with Address if the client asks for its family.
+	Own     bool
+	Address netip.Addr
+	// Open, if not nil, runs before the client gets a server's reply with answers. Its errors
+	// count as those of Admit.
 	Open func(Answer) error
+	// NotFound, if not nil, runs before the client gets a server's NXDOMAIN.
+	NotFound func()
 	// Unreadable, if not nil, runs if the client gets SERVFAIL in place of a damaged reply.
 	Unreadable func(error)
 }
@@ -70,6 +76,9 @@ func (f *Forwarder) begin(client netip.Addr, message []byte) (*query, []byte) {
 			result, code, why = Failed, dns.RCodeServerFailure, notOpened
 		case q.question.Type == dns.TypeAXFR, q.question.Type == incrementalTransfer:
 			code, why = dns.RCodeRefused, noTransfers // it has names that Admit has not seen
+		case q.pass.Own:
+			f.count(q, Answered)
+			return nil, q.ownAnswer()
 		case q.prepare() != nil:
 			code = dns.RCodeFormatError
 		default:

@@ -181,8 +181,11 @@ func FuzzReply(f *testing.F) {
 			opened = a.Addresses
 			for _, address := range a.Addresses {
 				if readable && !slices.ContainsFunc(whole.Answers, func(r dns.Resource) bool {
+					if body, ok := r.Body.(*dns.AAAAResource); ok {
+						return netip.AddrFrom16(body.AAAA) == address
+					}
 					body, ok := r.Body.(*dns.AResource)
-					return ok && body.A == address.As4()
+					return ok && netip.AddrFrom4(body.A) == address
 				}) {
 					t.Errorf("%s opens", address)
 				}

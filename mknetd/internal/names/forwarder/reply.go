@@ -3,13 +3,19 @@ package forwarder
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
+	"net/netip"
 	"slices"
+	"time"
 
 	dns "golang.org/x/net/dns/dnsmessage"
 )
 
 // hiddenSeconds is how long a client may cache that a name has no IPv6 address.
 const hiddenSeconds = 60
+
+// OwnTTL is the TTL of Pass.Address. It is short, so that a changed rule works soon.
+const OwnTTL = 5 * time.Second
 
 func codeOf(reply []byte) dns.RCode { return dns.RCode(reply[3] & 0xf) }
 
@@ -70,15 +76,22 @@ func (q *query) open(reply []byte) []byte {
 		reply = cutAfter(reply, records)
 	}
 	answer := readAnswer(reply, records)
-	if q.pass.Open != nil && hasAnswers(reply) && q.pass.Open(answer) != nil {
-		return q.empty(dns.RCodeServerFailure, notOpened)
+	if q.pass.Open != nil && hasAnswers(reply) {
+		if err := q.pass.Open(answer); errors.Is(err, ErrDenied) {
+			return q.empty(dns.RCodeNameError, notListed)
+		} else if err != nil {
+			return q.empty(dns.RCodeServerFailure, notOpened)
+		}
+	}
+	if q.pass.NotFound != nil && codeOf(reply) == dns.RCodeNameError {
+		q.pass.NotFound()
 	}
 	switch {
-	case answer.strays:
-		return q.flat(answer, reply[2]&truncated != 0)
 	// A client that validates would take the empty reply for a forgery, and fail the whole lookup.
 	case q.pass.HideIPv6 && answer.hasIPv6 && q.question.Type == dns.TypeAAAA && !(q.dnssecOK && answer.signed):
 		return q.noData()
+	case answer.strays:
+		return q.flat(answer, reply[2]&truncated != 0)
 	case q.cookie != nil:
 		reply = q.withCookie(reply, records)
 	}
@@ -105,9 +118,27 @@ func cutAfter(reply []byte, records []record) []byte {
 func (q *query) flat(a Answer, truncated bool) []byte {
 	m := dns.Message{Header: dns.Header{Truncated: truncated}}
 	for _, address := range a.Addresses {
-		m.Answers = append(m.Answers, q.resource(a.shortest, &dns.AResource{A: address.As4()}))
+		switch {
+		case !q.asksFor(address):
+		case address.Is4():
+			m.Answers = append(m.Answers, q.resource(a.shortest, &dns.AResource{A: address.As4()}))
+		default:
+			m.Answers = append(m.Answers, q.resource(a.shortest, &dns.AAAAResource{AAAA: address.As16()}))
+		}
 	}
 	return q.own(m, reason{})
+}
+
+func (q *query) asksFor(a netip.Addr) bool {
+	return a.Is4() && q.question.Type == dns.TypeA || a.Is6() && q.question.Type == dns.TypeAAAA
+}
+
+// ownAnswer returns the reply for Pass.Own.
+func (q *query) ownAnswer() []byte {
+	if !q.asksFor(q.pass.Address) {
+		return q.noData()
+	}
+	return q.flat(Answer{Addresses: []netip.Addr{q.pass.Address}, shortest: uint32(OwnTTL.Seconds())}, false)
 }
 
 // noData returns an empty reply with the SOA that a cache needs (RFC 2308, 5).

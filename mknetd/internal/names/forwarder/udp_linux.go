@@ -23,7 +23,7 @@ const (
 type datagram struct {
 	*query
 	from  netip.AddrPort
-	local [4]byte
+	local netip.Addr
 }
 
 type udpClient struct {
@@ -41,8 +41,8 @@ type udpServer struct {
 	pending, waiting int
 }
 
-// ServeUDP answers on an IPv4 socket with IP_PKTINFO, which other processes may share. When
-// ctx ends it reads no more queries, finishes the others, and returns.
+// ServeUDP answers on a socket with IP_PKTINFO or IPV6_RECVPKTINFO, which other processes may
+// share. When ctx ends it reads no more queries, finishes the others, and returns.
 func (f *Forwarder) ServeUDP(ctx context.Context, conn *net.UDPConn) error {
 	socket, err := conn.SyscallConn()
 	if err != nil {
@@ -51,7 +51,7 @@ func (f *Forwarder) ServeUDP(ctx context.Context, conn *net.UDPConn) error {
 	s := &udpServer{Forwarder: f, socket: socket, clients: map[netip.Addr]*udpClient{}}
 	defer s.queries.Wait()
 	defer context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Now()) })()
-	buffer, control := make([]byte, maxQueryBytes), make([]byte, unix.CmsgSpace(unix.SizeofInet4Pktinfo))
+	buffer, control := make([]byte, maxQueryBytes), make([]byte, unix.CmsgSpace(unix.SizeofInet6Pktinfo))
 	for {
 		n, _, _, from, err := conn.ReadMsgUDPAddrPort(buffer, control)
 		if err != nil && ctx.Err() != nil {
@@ -59,9 +59,8 @@ func (f *Forwarder) ServeUDP(ctx context.Context, conn *net.UDPConn) error {
 		} else if err != nil {
 			return fmt.Errorf("read a query: %w", err)
 		}
-		const destinationAt = 8 // ipi_addr in struct in_pktinfo
 		q, reply := f.begin(from.Addr(), buffer[:n])
-		if d := (datagram{q, from, [4]byte(control[unix.CmsgLen(destinationAt):])}); q != nil {
+		if d := (datagram{q, from, destination(from.Addr(), control)}); q != nil {
 			s.enter(d)
 		} else if reply != nil {
 			s.send(d, reply)
@@ -69,11 +68,26 @@ func (f *Forwarder) ServeUDP(ctx context.Context, conn *net.UDPConn) error {
 	}
 }
 
+// destination reads a struct in_pktinfo or in6_pktinfo.
+func destination(from netip.Addr, control []byte) netip.Addr {
+	const ipv4At = 8 // ipi_addr
+	if from.Is4() {
+		return netip.AddrFrom4([4]byte(control[unix.CmsgLen(ipv4At):]))
+	}
+	return netip.AddrFrom16([16]byte(control[unix.CmsgLen(0):]))
+}
+
 // send drops a reply that cannot leave at once. WriteMsgUDP would hold up all other clients.
 func (s *udpServer) send(d datagram, reply []byte) {
-	to := &unix.SockaddrInet4{Addr: d.from.Addr().As4(), Port: int(d.from.Port())}
+	var to unix.Sockaddr
+	var source []byte
+	if client, port := d.from.Addr(), int(d.from.Port()); client.Is4() {
+		to, source = &unix.SockaddrInet4{Addr: client.As4(), Port: port}, unix.PktInfo4(&unix.Inet4Pktinfo{Spec_dst: d.local.As4()})
+	} else {
+		to, source = &unix.SockaddrInet6{Addr: client.As16(), Port: port}, unix.PktInfo6(&unix.Inet6Pktinfo{Addr: d.local.As16()})
+	}
 	_ = s.socket.Control(func(fd uintptr) { // the client asks again
-		_ = unix.Sendmsg(int(fd), reply, unix.PktInfo4(&unix.Inet4Pktinfo{Spec_dst: d.local}), to, unix.MSG_DONTWAIT)
+		_ = unix.Sendmsg(int(fd), reply, source, to, unix.MSG_DONTWAIT)
 	})
 }
 

@@ -56,12 +56,12 @@ func startChild(mapsDir string, s *sockets, settings Settings) (*child, error) {
 	if c.lock.File, err = os.OpenFile(fmt.Sprint("/proc/self/fd/", s.lock.Fd()), os.O_RDWR, 0); err != nil {
 		return nil, err
 	}
-	c.worker, err = confined.Start(WorkerName, []string{"GOMAXPROCS=1", "GOGC=300"},
-		s.udp, s.tcp, int(c.lock.Fd()), stub.FD(), maps.Learned.FD(), maps.Names.FD(), pinned[1].FD(), pinned[2].FD())
+	fds := []int{s.udp, s.tcp, int(c.lock.Fd()), stub.FD(), maps.Learned.FD(), maps.Names.FD(), pinned[1].FD(), pinned[2].FD()}
+	c.worker, err = confined.Start(WorkerName, []string{"GOMAXPROCS=1", "GOGC=300"}, append(fds, s.ipv6...)...)
 	if err != nil {
 		return nil, errors.Join(err, c.lock.Close())
 	}
-	c.send(orders{settings, maps.Secret})
+	c.send(orders{settings, maps.Secret, len(s.ipv6) > 0})
 	return c, nil
 }
 

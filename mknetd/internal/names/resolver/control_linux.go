@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"os"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -16,6 +17,7 @@ import (
 const (
 	askProblems = 'p'
 	askSockets  = 's'
+	askSockets6 = '6'
 	askCounts   = 'c'
 	askNothing  = 'n'
 )
@@ -54,9 +56,24 @@ func Problems(control string) (list []Problem, err error) {
 	return list, err
 }
 
+// Follow returns when the resolver has adapted its addresses to a changed policy, or after a
+// short time. Without this call it does so within reportInterval.
+func Follow(control string) {
+	_ = query(control, askProblems, reportInterval, new([]Problem)) // its worker restores before each report
+}
+
 // borrow gets the sockets of a running resolver.
 func borrow(control string) (*sockets, error) {
-	conn, err := call(control, askSockets, controlTime)
+	ipv6, _ := receive(control, askSockets6) // it may have none
+	files, err := receive(control, askSockets)
+	if err != nil {
+		return nil, errors.Join(err, fdpass.CloseAll(ipv6))
+	}
+	return socketsOf(files, ipv6)
+}
+
+func receive(control string, request byte) ([]*os.File, error) {
+	conn, err := call(control, request, controlTime)
 	if err != nil {
 		return nil, err
 	}
@@ -66,11 +83,7 @@ func borrow(control string) (*sockets, error) {
 	if err != nil {
 		return nil, err
 	}
-	files, err := fdpass.Received(rights[:size], "socket")
-	if err != nil {
-		return nil, err
-	}
-	return socketsOf(files)
+	return fdpass.Received(rights[:size], "socket")
 }
 
 // serveControl answers until the listener is closed. Only root can connect.
@@ -93,6 +106,10 @@ func (p *parent) serveControl(listener net.Listener) {
 			_ = json.NewEncoder(conn).Encode(p.status.problems()) // the caller sees the error
 		case askCounts:
 			_ = json.NewEncoder(conn).Encode(p.status.counts())
+		case askSockets6:
+			if fds := p.ipv6.Load(); fds != nil {
+				_, _, _ = conn.(*net.UnixConn).WriteMsgUnix(request[:], unix.UnixRights(*fds...), nil) // else the caller binds later
+			}
 		case askSockets:
 			if _, _, err := conn.(*net.UnixConn).WriteMsgUnix(request[:], unix.UnixRights(p.sockets.descriptors()...), nil); err == nil {
 				p.superseded.Store(true)

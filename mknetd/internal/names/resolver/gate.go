@@ -10,6 +10,7 @@ import (
 	"github.com/cilium/ebpf"
 	dns "golang.org/x/net/dns/dnsmessage"
 
+	"mknet/mknetd/internal/kernel/datapath/flowring"
 	"mknet/mknetd/internal/kernel/datapath/learned"
 	"mknet/mknetd/internal/kernel/datapath/listed"
 	"mknet/mknetd/internal/names/forwarder"
@@ -25,6 +26,7 @@ const leastKeep = time.Second
 const (
 	aboutPolicy  = "policy"
 	aboutCollect = "collect"
+	aboutRestore = "restore"
 	aboutServers = "servers"
 )
 
@@ -64,28 +66,34 @@ func (g *gate) admit(client netip.Addr, text string, kind uint16) (pass forwarde
 	case own.ID == 0, !own.Filtered && !g.Cluster && len(grants) == 0:
 		return pass, errNoNames
 	case own.Filtered && !slices.ContainsFunc(grants, inGroups):
-		_, _ = listed.Ask(g.stub, &name, max(kind, 1)) // only for the flow record
+		g.record(name, kind, flowring.NoNote)
 		return pass, forwarder.ErrDenied
 	}
+	// The record comes before the query leaves, so that no failure can lose it.
+	recorded, note := name, flowring.NoNote
+	if at := slices.IndexFunc(grants, inGroups); at >= 0 && !own.InGroups {
+		recorded.Hash, note = grants[at].name.Hash, flowring.Alias // the record gets that name's rule
+	}
+	g.record(recorded, kind, note)
+	pass.NotFound = func() { g.record(recorded, kind, flowring.NotFound) }
+	// With these records a browser would hide the server name, or try QUIC first.
+	pass.Own = slices.ContainsFunc(grants, checksTLS) && (dns.Type(kind) == dns.TypeHTTPS || dns.Type(kind) == dns.TypeSVCB)
 	pass.HideIPv6 = own.Filtered
 	pass.Unreadable = func(err error) {
 		g.problems.add(text, Problem{Unusable, client, fmt.Sprintf("%+q got SERVFAIL, because the server's reply is damaged: %v", text, err)})
 	}
-	pass.Open = func(a forwarder.Answer) error {
-		if at := slices.IndexFunc(grants, inGroups); at >= 0 && !precedesConnection(kind) {
-			_, _ = listed.Ask(g.stub, grants[at].name, kind) // only for the flow record
-		}
-		return g.open(client, text, grants, a)
-	}
+	pass.Open = func(a forwarder.Answer) error { return g.open(client, text, grants, a) }
 	return pass, nil
 }
 
 func inGroups(o grant) bool { return o.InGroups }
 
-// precedesConnection returns true for the queries of a program that wants to connect. The
-// connection's record has the name. Of other lookups, `flows --suggest` would know nothing.
-func precedesConnection(kind uint16) bool {
-	return slices.Contains([]dns.Type{dns.TypeA, dns.TypeAAAA, dns.TypeHTTPS}, dns.Type(kind))
+func checksTLS(o grant) bool { return o.TLS }
+
+// record makes the flow record of a query.
+func (g *gate) record(name learned.Name, kind uint16, note flowring.Note) {
+	name.Spare = uint32(note)
+	_, _ = listed.Ask(g.stub, &name, max(kind, 1)) // the same call has just worked
 }
 
 // grants asks for the name, and for those whose CNAMEs have led the endpoint to it: a client
@@ -116,7 +124,7 @@ func (g *gate) open(client netip.Addr, text string, grants []grant, a forwarder.
 		if o.InGroups {
 			life = max(a.TTL, g.Keep, leastKeep)
 		}
-		if err := g.writer.Learn(o.name, listing(o.Reply), addresses, learned.After(life)); err != nil {
+		if err := g.writer.Learn(o.name, listing(o.Reply), o.withPairs(addresses), learned.After(life)); err != nil {
 			kind := Broken
 			if errors.Is(err, learned.ErrTooManyNames) {
 				kind = Full
@@ -133,9 +141,20 @@ func (g *gate) open(client netip.Addr, text string, grants []grant, a forwarder.
 	return nil
 }
 
+// withPairs adds the entries by which the check of a TLS name finds the name of an address.
+func (o grant) withPairs(addresses []netip.Addr) []netip.Addr {
+	all := slices.Clip(addresses)
+	for _, a := range addresses {
+		if o.TLS && !learned.IsMadeUp(a) {
+			all = append(all, learned.Pair(o.ID, o.name, a))
+		}
+	}
+	return all
+}
+
 func (g *gate) overflow(lost *learned.Name, address netip.Addr) {
 	where := "a CNAME's target"
-	if address.Is4() {
+	if !learned.IsMadeUp(address) {
 		where = address.String()
 	}
 	g.problems.add(lost.String(), Problem{

@@ -23,18 +23,35 @@ func must(t *testing.T, err error) {
 func TestPrivateAddresses(t *testing.T) {
 	ns := netlab.New(t)
 	ns.Run(t, "sh", "-ec", `ip link add v0 up type veth peer v1; ip link set v1 up; ip address add 192.0.2.1/24 dev v0
-		ip route add blackhole 203.0.113.1; ip route add prohibit 203.0.113.2; ip route add unreachable 203.0.113.3`)
+		ip route add blackhole 203.0.113.1; ip route add prohibit 203.0.113.2; ip route add unreachable 203.0.113.3
+		ip address add 2001:db8:1::1/64 dev v0 nodad; ip route add blackhole 2001:db8:2::1`)
 	var p *privacy
 	var err error
-	ns.Do(t, func() { p, err = newPrivacy(prefixes("198.51.100.0/24")) })
+	ns.Do(t, func() { p, err = newPrivacy(prefixes("198.51.100.0/24", "2001:db8:3::/64")) })
 	must(t, err)
 	defer p.netlink.Close()
 	for address, want := range map[string]bool{
 		"10.1.2.3": true, "198.51.100.7": true, "192.0.2.1": true, "192.0.2.255": true,
 		"192.0.2.2": false, "203.0.113.1": false, "203.0.113.2": false, "203.0.113.3": false, "203.0.113.4": false,
+		"fd00::1": true, "2001:db8:1::1": true, "2001:db8:3::7": true, "2002:a00:1::1": true, "64:ff9b:1::cb00:7104": true,
+		"64:ff9b::10.1.2.3": true, "64:ff9b::192.0.2.1": true,
+		"2001:db8:1::2": false, "2001:db8:2::1": false, "2001:db8:4::1": false, "64:ff9b::203.0.113.4": false,
 	} {
 		if got, err := p.isPrivate(netip.MustParseAddr(address)); got != want || err != nil {
 			t.Errorf("%s: private %t, %v; want %t", address, got, err, want)
+		}
+	}
+}
+
+func TestAddressesThatNeverOpen(t *testing.T) {
+	s := Settings{Metadata: []netip.Addr{netip.MustParseAddr("203.0.113.254"), netip.MustParseAddr("2001:db8::254")}}
+	for address, want := range map[string]bool{
+		"127.0.0.1": true, "203.0.113.254": true, "2001:db8::254": true, "::": true, "::1": true, "ff02::1": true, "fe80::1": true,
+		"::ffff:203.0.113.1": true, "100::1": true, "64:ff9b::203.0.113.254": true, "64:ff9b::127.0.0.1": true,
+		"203.0.113.1": false, "2001:db8::1": false, "fd00::1": false, "64:ff9b::203.0.113.1": false, "64:ff9b:1::1": false,
+	} {
+		if got := s.neverOpens(netip.MustParseAddr(address)); got != want {
+			t.Errorf("%s never opens: %t, want %t", address, got, want)
 		}
 	}
 }

@@ -52,8 +52,9 @@ type Config struct {
 type parent struct {
 	Config
 	sockets    *sockets
-	child      *child      // nil: none runs
-	superseded atomic.Bool // a later resolver has the sockets too
+	child      *child                // nil: none runs
+	superseded atomic.Bool           // a later resolver has the sockets too
+	ipv6       atomic.Pointer[[]int] // sockets.ipv6, for serveControl
 	status     status
 	helpers    sync.WaitGroup
 }
@@ -104,8 +105,8 @@ func Run(ctx context.Context, cfg Config) error {
 
 // acquire waits for the port, because the worker of a killed parent finishes its queries.
 func acquire(ctx context.Context, control string) (*sockets, error) {
-	if files := inherited(); files != nil {
-		return socketsOf(files)
+	if files := inherited(socketsEnv); files != nil {
+		return socketsOf(files, inherited(socketsEnv6))
 	}
 	for end := time.Now().Add(drainTime + time.Second); ; time.Sleep(restartDelay) {
 		if s, err := borrow(control); err == nil {
@@ -122,7 +123,10 @@ func (p *parent) nextCheck() <-chan time.Time {
 	if p.child != nil || p.superseded.Load() {
 		return time.After(checkInterval)
 	}
-	waiting := []unix.PollFd{{Fd: int32(p.sockets.udp), Events: unix.POLLIN}, {Fd: int32(p.sockets.tcp), Events: unix.POLLIN}}
+	var waiting []unix.PollFd
+	for _, fd := range p.sockets.ports() {
+		waiting = append(waiting, unix.PollFd{Fd: int32(fd), Events: unix.POLLIN})
+	}
 	due := make(chan time.Time, 1)
 	go func() { // ends by itself, and a stop need not wait for it
 		time.Sleep(restartDelay)
@@ -134,6 +138,7 @@ func (p *parent) nextCheck() <-chan time.Time {
 
 // check starts, updates or dismisses the worker.
 func (p *parent) check() {
+	p.listenIPv6()
 	maps, lock := datapath.MapsDir(p.Pins), learned.Lock{File: p.sockets.lock}
 	if p.child != nil {
 		if pin, err := os.Stat(filepath.Join(maps, "learned")); err == nil && os.SameFile(pin, p.child.pin) {
@@ -162,6 +167,21 @@ func (p *parent) check() {
 		p.status.fail(nil)
 	} else if err != nil {
 		p.status.fail(err)
+	}
+}
+
+// listenIPv6 tries until it succeeds, because a resolver that is about to end may have the port.
+func (p *parent) listenIPv6() {
+	if len(p.sockets.ipv6) == 0 && !p.superseded.Load() {
+		err := p.sockets.bindIPv6()
+		if err == nil {
+			p.dismiss() // the next worker gets the sockets
+		} else if !errors.Is(err, unix.EAFNOSUPPORT) {
+			p.status.warn(Problem{Kind: Unusable, Text: "queries over IPv6 get no reply: " + err.Error()})
+		}
+	}
+	if len(p.sockets.ipv6) > 0 {
+		p.ipv6.Store(new(p.sockets.ipv6))
 	}
 }
 
@@ -207,5 +227,6 @@ func (p *parent) close() {
 		}
 	}
 	p.reap(0)
-	_, _, _ = unix.Close(p.sockets.udp), unix.Close(p.sockets.tcp), p.sockets.lock.Close()
+	closeAll(p.sockets.ports())
+	p.sockets.lock.Close()
 }

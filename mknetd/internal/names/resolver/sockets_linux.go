@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -21,28 +22,60 @@ type sockets struct {
 	udp, tcp int // no files, or Go's poller would wake the parent for each query
 	control  *os.File
 	lock     *os.File // see learned.Lock
+	// ipv6 has the UDP and the TCP socket of IPv6, or none. They are handed over by themselves,
+	// because release 0.3 takes exactly the four others.
+	ipv6 []int
 }
 
 // socketsOf takes ownership of the files.
-func socketsOf(files []*os.File) (*sockets, error) {
-	if len(files) != 4 {
-		return nil, errors.Join(fmt.Errorf("the last resolver has left %d sockets instead of 4", len(files)), fdpass.CloseAll(files))
+func socketsOf(files, ipv6 []*os.File) (*sockets, error) {
+	if len(files) != 4 || len(ipv6) != 0 && len(ipv6) != 2 {
+		return nil, errors.Join(fmt.Errorf("the last resolver has left %d and %d sockets instead of 4 and 2", len(files), len(ipv6)), fdpass.CloseAll(files), fdpass.CloseAll(ipv6))
 	}
-	udp, udpErr := unix.FcntlInt(files[0].Fd(), unix.F_DUPFD_CLOEXEC, 0)
-	tcp, tcpErr := unix.FcntlInt(files[1].Fd(), unix.F_DUPFD_CLOEXEC, 0)
-	return &sockets{udp, tcp, files[2], files[3]}, errors.Join(udpErr, tcpErr, fdpass.CloseAll(files[:2]))
+	var fds []int
+	var err error
+	for _, f := range slices.Concat(files[:2], ipv6) {
+		fd, failed := unix.FcntlInt(f.Fd(), unix.F_DUPFD_CLOEXEC, 0)
+		fds, err = append(fds, fd), errors.Join(err, failed, f.Close())
+	}
+	return &sockets{fds[0], fds[1], files[2], files[3], fds[2:]}, err
 }
 
 func (s *sockets) descriptors() []int {
 	return []int{s.udp, s.tcp, int(s.control.Fd()), int(s.lock.Fd())}
 }
 
+// ports returns the sockets that get queries.
+func (s *sockets) ports() []int { return append([]int{s.udp, s.tcp}, s.ipv6...) }
+
+var portKinds = [...]int{unix.SOCK_DGRAM, unix.SOCK_STREAM | unix.SOCK_NONBLOCK}
+
+// bindIPv6 does not need an IPv6 address. The error is EAFNOSUPPORT on a kernel without IPv6.
+func (s *sockets) bindIPv6() error {
+	var fds []int
+	for _, kind := range portKinds {
+		fd, err := bindPort(unix.AF_INET6, kind)
+		if fds = append(fds, fd); err != nil {
+			closeAll(fds)
+			return err
+		}
+	}
+	s.ipv6 = fds
+	return nil
+}
+
+func closeAll(fds []int) {
+	for _, fd := range fds {
+		_ = unix.Close(fd) // fails only for -1
+	}
+}
+
 // bind opens new sockets. The port comes first: its owner may replace the control socket.
 func bind(control string) (*sockets, error) {
 	var files []*os.File
 	for _, open := range []func() (int, error){
-		func() (int, error) { return bindPort(unix.SOCK_DGRAM) },
-		func() (int, error) { return bindPort(unix.SOCK_STREAM | unix.SOCK_NONBLOCK) },
+		func() (int, error) { return bindPort(unix.AF_INET, portKinds[0]) },
+		func() (int, error) { return bindPort(unix.AF_INET, portKinds[1]) },
 		func() (int, error) { return bindControl(control) },
 		func() (int, error) { return unix.MemfdCreate("mknet-names-lock", unix.MFD_CLOEXEC) },
 	} {
@@ -54,7 +87,7 @@ func bind(control string) (*sockets, error) {
 			return nil, errors.Join(err, fdpass.CloseAll(files))
 		}
 	}
-	return socketsOf(files)
+	return socketsOf(files, nil)
 }
 
 // onlyRedirected is a socket filter. Unlike a firewall rule, no flush can remove it.
@@ -66,23 +99,28 @@ var onlyRedirected = []unix.SockFilter{
 }
 
 // bindPort returns the descriptor also with an error, if there is one.
-func bindPort(kind int) (int, error) {
-	fd, err := unix.Socket(unix.AF_INET, kind|unix.SOCK_CLOEXEC, 0)
+func bindPort(family, kind int) (int, error) {
+	fd, err := unix.Socket(family, kind|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return -1, err
 	}
 	set := func(level, option, value int) { err = errors.Join(err, unix.SetsockoptInt(fd, level, option, value)) }
 	err = unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(onlyRedirected)), Filter: &onlyRedirected[0]})
 	set(unix.SOL_SOCKET, unix.SO_LOCK_FILTER, 1)
+	level, packetInfo, address := unix.SOL_IP, unix.IP_PKTINFO, unix.Sockaddr(&unix.SockaddrInet4{Port: datapath.ResolverPort})
+	if family == unix.AF_INET6 {
+		level, packetInfo, address = unix.SOL_IPV6, unix.IPV6_RECVPKTINFO, &unix.SockaddrInet6{Port: datapath.ResolverPort}
+		set(level, unix.IPV6_V6ONLY, 1)
+	}
 	if kind == unix.SOCK_DGRAM {
-		set(unix.SOL_IP, unix.IP_PKTINFO, 1)
+		set(level, packetInfo, 1)
 		set(unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, bufferBytes)
 		set(unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, bufferBytes)
 	} else {
 		set(unix.SOL_SOCKET, unix.SO_REUSEADDR, 1)
 	}
 	if err == nil {
-		err = unix.Bind(fd, &unix.SockaddrInet4{Port: datapath.ResolverPort})
+		err = unix.Bind(fd, address)
 	}
 	if err == nil && kind != unix.SOCK_DGRAM {
 		err = unix.Listen(fd, unix.SOMAXCONN)
@@ -113,31 +151,35 @@ func bindControl(path string) (int, error) {
 	return fd, nil
 }
 
-// socketsEnv has the numbers of the descriptors that a resolver keeps over its exec.
-const socketsEnv = "MKNET_NAMES_SOCKETS"
+// These variables have the numbers of the descriptors that a resolver keeps over its exec.
+const socketsEnv, socketsEnv6 = "MKNET_NAMES_SOCKETS", "MKNET_NAMES_SOCKETS6"
 
 // exec replaces this process by the program, which inherits the sockets.
 func (s *sockets) exec(program string) error {
-	var numbers []string
-	for _, own := range s.descriptors() {
-		fd, err := unix.Dup(own) // without close-on-exec
-		if err != nil {
-			return err
+	environment := os.Environ()
+	for name, fds := range map[string][]int{socketsEnv: s.descriptors(), socketsEnv6: s.ipv6} {
+		var numbers []string
+		for _, own := range fds {
+			fd, err := unix.Dup(own) // without close-on-exec
+			if err != nil {
+				return err
+			}
+			defer unix.Close(fd)
+			numbers = append(numbers, strconv.Itoa(fd))
 		}
-		defer unix.Close(fd)
-		numbers = append(numbers, strconv.Itoa(fd))
+		environment = append(environment, name+"="+strings.Join(numbers, " "))
 	}
-	return unix.Exec(program, os.Args, append(os.Environ(), socketsEnv+"="+strings.Join(numbers, " ")))
+	return unix.Exec(program, os.Args, environment)
 }
 
-// inherited returns the files that exec has left.
-func inherited() (files []*os.File) {
-	for number := range strings.FieldsSeq(os.Getenv(socketsEnv)) {
+// inherited returns the files that exec has left in a variable.
+func inherited(name string) (files []*os.File) {
+	for number := range strings.FieldsSeq(os.Getenv(name)) {
 		if fd, err := strconv.Atoi(number); err == nil {
 			unix.CloseOnExec(fd)
 			files = append(files, os.NewFile(uintptr(fd), "socket"))
 		}
 	}
-	_ = os.Unsetenv(socketsEnv) // never fails on Linux
+	_ = os.Unsetenv(name) // never fails on Linux
 	return files
 }

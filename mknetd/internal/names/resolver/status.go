@@ -121,6 +121,12 @@ func (s *status) fail(err error) {
 	}
 }
 
+func (s *status) warn(p Problem) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.logLocked([]Problem{p})
+}
+
 func (s *status) update(r report) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

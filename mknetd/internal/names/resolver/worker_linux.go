@@ -32,6 +32,8 @@ const (
 	fdNames
 	fdConntrack
 	fdOverflow
+	fdUDP6
+	fdTCP6
 )
 
 const (
@@ -44,6 +46,7 @@ const (
 type orders struct {
 	Settings
 	Secret learned.Secret
+	IPv6   bool // it inherits fdUDP6 and fdTCP6
 }
 
 // Work gives up root and all files, and answers queries until its parent hangs up.
@@ -57,14 +60,12 @@ func Work() error {
 	if err != nil {
 		return err
 	}
-	udpFile, tcpFile := os.NewFile(fdUDP, "udp"), os.NewFile(fdTCP, "tcp")
-	udp, udpErr := net.FileConn(udpFile)
-	tcp, tcpErr := net.FileListener(tcpFile)
+	listeners, err := inheritListeners(o.IPv6)
 	var ports []uint16
 	for _, s := range o.Servers { // a changed resolv.conf brings no new port
 		ports = append(ports, s.Port())
 	}
-	if err := errors.Join(udpErr, tcpErr, udpFile.Close(), tcpFile.Close(), confined.Enter(ports...)); err != nil {
+	if err := errors.Join(err, confined.Enter(ports...)); err != nil {
 		return err
 	}
 	var queries tally
@@ -87,17 +88,40 @@ func Work() error {
 		os.Exit(0) // a TCP client does not read its replies
 	}()
 	all, ctx := errgroup.WithContext(ctx)
-	all.Go(func() error { return f.ServeUDP(ctx, udp.(*net.UDPConn)) })
-	all.Go(func() error { f.ServeTCP(ctx, tcp); return nil })
+	for _, l := range listeners {
+		all.Go(func() error { return f.ServeUDP(ctx, l.udp.(*net.UDPConn)) })
+		all.Go(func() error { f.ServeTCP(ctx, l.tcp); return nil })
+	}
 	all.Go(func() error { g.collect(ctx); return nil })
-	all.Go(func() error { sendReports(ctx, wanted, f, &g.problems, &queries); return nil })
+	all.Go(func() error { sendReports(ctx, wanted, f, g, &queries); return nil })
 	return all.Wait()
 }
 
-func sendReports(ctx context.Context, wanted <-chan uint64, f *forwarder.Forwarder, found *problems, queries *tally) {
+// listener has the sockets of one family.
+type listener struct {
+	udp net.Conn
+	tcp net.Listener
+}
+
+func inheritListeners(ipv6 bool) (all []listener, err error) {
+	pairs := [][2]uintptr{{fdUDP, fdTCP}}
+	if ipv6 {
+		pairs = append(pairs, [2]uintptr{fdUDP6, fdTCP6})
+	}
+	for _, fds := range pairs {
+		udpFile, tcpFile := os.NewFile(fds[0], "udp"), os.NewFile(fds[1], "tcp")
+		udp, udpErr := net.FileConn(udpFile)
+		tcp, tcpErr := net.FileListener(tcpFile)
+		all, err = append(all, listener{udp, tcp}), errors.Join(err, udpErr, tcpErr, udpFile.Close(), tcpFile.Close())
+	}
+	return all, err
+}
+
+func sendReports(ctx context.Context, wanted <-chan uint64, f *forwarder.Forwarder, g *gate, queries *tally) {
 	// If the parent hangs up, a write to os.Stdout would end the process with its last queries.
-	toParent := json.NewEncoder(os.Stdin)
+	toParent, found := json.NewEncoder(os.Stdin), &g.problems
 	for number := uint64(0); ; {
+		found.note(aboutRestore, g.writer.Restore())
 		if servers := f.Silent(); servers != nil {
 			found.add(aboutServers, Problem{Kind: Silent, Text: fmt.Sprint("no DNS server replies: ", servers)})
 		} else {

@@ -83,6 +83,7 @@ int query_too_soon(struct __sk_buff *skb)
 	}
 	if (p->paid_until > time + QUERY_BURST) {
 		p->last_drop = time;
+		record_too_soon(saddr);
 		return 1;
 	}
 	if (p->paid_until < time)

@@ -45,7 +45,7 @@ struct record {
 	__u32 what;   /* reason | flags | rule << 16 */
 	__u32 legend; /* of the point: tells the daemon the names of the rules */
 	__u32 length; /* of text */
-	__u32 shared; /* not 0: the peer has more names, and the daemon looks them up */
+	__u32 shared; /* not 0: the peer has more names, and the daemon looks them up. Of a query: its note */
 	__u64 text[]; /* the name; room for 0, SHORT_TEXT or LONG_TEXT bytes */
 };
 
@@ -240,11 +240,27 @@ __noinline int record_query(struct __sk_buff *skb, __u64 endpoint, __u32 type, _
 	r->key = (struct record_key){.endpoint = endpoint, .proto = type};
 	r->what = what | RECORD_QUERY;
 	r->legend = legend;
-	/* Both structs have the text 8 bytes after its length. After an error all is zero. */
+	/* Both structs end alike, so the name's spare becomes the note. After an error all is zero. */
 	skb_load_bytes(skb, __builtin_offsetof(struct name, length), &r->length, 8 + LONG_TEXT);
-	r->shared = 0;
 	ringbuf_submit(r, RB_NO_WAKEUP);
 	return 0;
+}
+
+/* The note of a query that has exceeded its sender's rate; see flowring.Note. */
+#define NOTE_TOO_SOON 2
+
+static __inline_always void record_too_soon(__be32 self)
+{
+	struct point *p = map_lookup(&policy_points, &self);
+	struct record *r = p && p->legend ? record_reserve(id_of(self), sizeof(*r)) : NULL;
+
+	if (!r)
+		return;
+	r->key = (struct record_key){.endpoint = id_of(self)};
+	r->what = RECORD_QUERY | RECORD_DENIED;
+	r->legend = 0;
+	r->shared = NOTE_TOO_SOON;
+	ringbuf_submit(r, RB_NO_WAKEUP);
 }
 
 /* refused records a packet that the guard drops before policy sees it. As a match it is always true. */

@@ -9,6 +9,8 @@ type account struct {
 	shares map[uint64]*share // by the name's ID
 	payers map[*share]bool   // those that have had a surplus
 	names  int               // in the map names
+
+	displaced *displaced // nil: none
 }
 
 // share counts the addresses that are charged to one name.

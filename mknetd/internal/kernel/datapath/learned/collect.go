@@ -41,6 +41,7 @@ func (w *Writer) Collect() error {
 	w.watch(map[NameKey]bool{})
 	defer w.watch(nil)
 	g, err := w.survey()
+	w.spareDisplaced(g)
 	if err == nil && len(g.names) > 0 {
 		time.Sleep(admissionTime)
 		err = w.spareConnected(g)

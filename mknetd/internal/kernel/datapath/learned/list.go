@@ -18,7 +18,7 @@ type Listed struct {
 func (m *Maps) List(wanted func(endpoint uint64) bool) (list []Listed, err error) {
 	tick, now := After(0), time.Now()
 	err = each(m.Learned, func(k *Key, e *Entry) {
-		if !wanted(k.Endpoint) {
+		if !wanted(k.Endpoint) || IsMadeUp(netip.AddrFrom16(k.Address)) {
 			return
 		}
 		for _, slot := range e.Names {

@@ -10,6 +10,9 @@ func (w *Writer) place(e *Entry, s Slot, now Tick) {
 	take := func(fits func(Slot) bool) bool {
 		at := oldest(e, fits)
 		if at >= 0 {
+			if old := e.Names[at]; old.ID != 0 && old.ID != s.ID && old.Expires >= now {
+				w.displaceLocked(e.Key, old)
+			}
 			s.Expires = max(s.Expires, e.Names[at].Expires) // s stands in for a name with equal rules
 			// The newest name comes last, so that equal times still have an order.
 			names := slices.DeleteFunc(slices.Delete(e.Names[:], at, at+1), func(o Slot) bool { return o.ID == 0 })
@@ -35,6 +38,7 @@ func (w *Writer) place(e *Entry, s Slot, now Tick) {
 		at = oldest(e, func(Slot) bool { return true })
 		w.Overflow(&names[at], netip.AddrFrom16(e.Key.Address).Unmap())
 	}
+	w.displaceLocked(e.Key, e.Names[at])
 	e.Names[at] = Slot{}
 	take(unused)
 }
@@ -47,6 +51,8 @@ func (w *Writer) review(e *Entry) []Name {
 		if w.Names.Lookup(&NameKey{e.Key.Endpoint, s.ID}, &names[i]) != nil {
 			*s = Slot{}
 		} else if l, err := w.List(&names[i]); err == nil && !l.Listed {
+			s.Rules = l.Rules
+			w.displaceLocked(e.Key, *s)
 			*s = Slot{}
 		} else if err == nil {
 			s.Rules = l.Rules

@@ -67,6 +67,9 @@ func (w *Writer) accountLocked(endpoint uint64) *account {
 // aliases is the discard prefix of RFC 6666. No packet is judged by such an address.
 var aliases = netip.MustParsePrefix("100::/64")
 
+// IsMadeUp returns true if the maps use the address for something else. No answer may open it.
+func IsMadeUp(a netip.Addr) bool { return aliases.Contains(a) }
+
 // Alias returns the address under which Learn remembers that a CNAME led to a name.
 func Alias(target *Name) netip.Addr {
 	a := aliases.Addr().As16()
