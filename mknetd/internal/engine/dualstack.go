@@ -20,6 +20,9 @@ func (e *Engine) addIPv6(ctx context.Context, ep endpoint.Endpoint, req api.Crea
 	if ep.MTUBytes < endpoint.MinMTU6 {
 		return ep, api.Errorf(api.InvalidArgument, "mtu %d: is too small for IPv6, which needs %d (raise it, or use a network without IPv6)", ep.MTUBytes, endpoint.MinMTU6)
 	}
+	if links.DisabledIPv6() {
+		return ep, api.Errorf(api.FailedPrecondition, "IPv6 is disabled on this host: set the sysctl net.ipv6.conf.all.disable_ipv6 to 0, or remove the IPv6 range %s", ip.Subnet)
+	}
 	if err := e.host.Usable(ip.Subnet); err != nil {
 		return ep, err
 	}

@@ -123,6 +123,7 @@ func (e *Engine) Start(ctx context.Context, upgrade func(rebuild func(context.Co
 	e.host.Start()
 	e.policy.Start()
 	broken := func(err error) { e.log.Warn("subscribe again", "err", err) }
+	e.links.UsesIPv6 = e.host.HasIPv6
 	e.work.Go(func() { e.links.Watch(e.ctx, e.hostChanged, e.linkChanged, broken) })
 	e.work.Go(func() { e.links.WatchMACs(e.ctx, e.macSeen, broken) })
 	e.work.Go(func() { e.links.WatchGuests(e.ctx, e.linkChanged, broken) })

@@ -16,6 +16,12 @@ import (
 
 // This file has the requests in which the kernel's IPv6 differs from its IPv4.
 
+// DisabledIPv6 returns true if the administrator has turned IPv6 off for the whole host.
+func DisabledIPv6() bool {
+	off, err := readSysctl(conf6 + "all/disable_ipv6")
+	return err == nil && off != "0"
+}
+
 // familyNumber returns AF_INET or AF_INET6.
 func familyNumber(a netip.Addr) int {
 	if a.Is6() {
@@ -57,14 +63,21 @@ func (s nsHandle) address6(l netlink.Link, addr netip.Addr) (netip.Prefix, error
 // awaitLocal returns when the kernel accepts packets to an address. Even without DAD, a kernel
 // thread adds its local route (net/ipv6/addrconf.c, addrconf_dad_work). It has done so during the
 // steps in between, unless the host is overloaded.
-func awaitLocal(o *Object, s nsHandle, _ netlink.Link) error {
+func awaitLocal(o *Object, s nsHandle, l netlink.Link) error {
 	for pause := 50 * time.Microsecond; pause < 4*time.Second; pause += pause / 2 {
-		if r, err := s.lookup(o.Via); err != nil || r != nil && r.Type == unix.RTN_LOCAL {
+		if problems, err := checkLocal(o, s, l); len(problems) == 0 {
 			return err
 		}
 		time.Sleep(pause)
 	}
 	return errors.New("the kernel has not made its local route")
+}
+
+func checkLocal(o *Object, s nsHandle, _ netlink.Link) ([]string, error) {
+	if r, err := s.lookup(o.Via); err != nil || r != nil && r.Type == unix.RTN_LOCAL {
+		return nil, err
+	}
+	return []string{"missing"}, nil
 }
 
 // defaultMetric6 is the metric of an IPv6 route that names none (IP6_RT_PRIO_USER).

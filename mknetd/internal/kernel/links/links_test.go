@@ -423,7 +423,7 @@ func TestTwoAttachments(t *testing.T) {
 	first, second := record(t, endpoint.NewGeneration(), 0, "eth0"), record(t, endpoint.NewGeneration(), 1, "net1")
 	for n, ep := range []endpoint.Endpoint{first, second} {
 		got, err := b.Survey(b.ns, ep.IfName)
-		want := FreeNames{PeerLink: ep.PeerLink, RouteTable: ep.RouteTable, MainDefault: ep.MainDefault}
+		want := FreeNames{PeerLink: ep.PeerLink, RouteTable: ep.RouteTable, MainDefault: ep.MainDefault, MainDefault6: true}
 		if err != nil || got != want {
 			t.Errorf("Survey for attachment %d = %+v, %v, want %+v", n, got, err, want)
 		}

@@ -30,7 +30,7 @@ var kinds = map[string]operations{
 	KindUp:      {ensureProperty, checkProperty, removeDevice}, // the device goes before its firewall rules
 	KindSysctl:  {ensureEitherSysctl, checkSysctl, nil},
 	KindAddress: {ensureAddress, checkAddress, nil},
-	KindLocal:   {awaitLocal, nil, nil},
+	KindLocal:   {awaitLocal, checkLocal, nil},
 	KindNeigh:   {ensureNeigh, checkNeigh, nil},
 	KindRule:    {ensureRule, checkRule, removeRule},
 	KindRoute:   {ensureRoute, checkRoute, removeRoute},

@@ -144,7 +144,7 @@ func golden(t *testing.T, name, got string) {
 func TestEveryKindOfAPlanHasOperations(t *testing.T) {
 	g := generation(t, "0123456789abcdef0123456789abcdef")
 	seen := map[string]bool{}
-	for _, ep := range []endpoint.Endpoint{record(t, g, 0, "eth0"), podRecord(t, g, "c1", "eth0"), guestRecord(t, g, endpoint.Tap), guestRecord(t, g, endpoint.Netdev)} {
+	for _, ep := range []endpoint.Endpoint{record(t, g, 0, "eth0"), dualStack(podRecord(t, g, "c1", "eth0")), guestRecord(t, g, endpoint.Tap), guestRecord(t, g, endpoint.Netdev)} {
 		ep.Bandwidth = &endpoint.Bandwidth{IngressRate: 1, EgressRate: 1}
 		plan := PlanFor(ep)
 		for _, s := range append(plan.Devices, plan.Live...) {

@@ -64,10 +64,11 @@ func (h *Host) watch(r *nlio.Reports, changed func(), own func(endpoint.Generati
 			})
 		}
 	}
+	addresses6 := map[string]byte{}
 	report() // report changes from before the subscription too
 	return r.Until(func(kind uint16, data []byte) bool {
 		foreign, loser := judge(kind, data, endpoints)
-		if foreign {
+		if foreign && h.isNews(kind, data, addresses6) {
 			noteForeign(others, kind, data)
 			report()
 		}
@@ -79,6 +80,25 @@ func (h *Host) watch(r *nlio.Reports, changed func(), own func(endpoint.Generati
 		}
 		return false
 	})
+}
+
+// isNews returns false for a foreign message about IPv6 that changes nothing for us. Each router
+// advertisement renews the host's addresses, so seen keeps their flags, by link and address.
+func (h *Host) isNews(kind uint16, data []byte, seen map[string]byte) bool {
+	if kind == unix.RTM_NEWLINK || kind == unix.RTM_DELLINK || data[0] != unix.AF_INET6 { // all headers begin with the family
+		return true
+	}
+	if kind == unix.RTM_NEWADDR || kind == unix.RTM_DELADDR {
+		msg := nl.DeserializeIfAddrmsg(data)
+		key := fmt.Sprint(msg.Index, nlio.Behind(data, unix.SizeofIfAddrmsg).Get(unix.IFA_ADDRESS))
+		flags, known := seen[key]
+		if seen[key] = msg.Flags; kind == unix.RTM_DELADDR {
+			delete(seen, key)
+		} else if known && flags == msg.Flags {
+			return false
+		}
+	}
+	return h.UsesIPv6 != nil && h.UsesIPv6()
 }
 
 // watched is an endpoint's host link, as the kernel last reported it.
@@ -135,7 +155,10 @@ func judge(kind uint16, data []byte, endpoints map[int]watched) (foreign bool, l
 		return true, loser
 	case unix.RTM_NEWNETCONF:
 		index := int(int32(nlio.Behind(data, netconfBytes).Get(netconfIndex).Uint32()))
-		return index == allLinks, endpoints[index].gen
+		if link := endpoints[index]; link.made {
+			loser = link.gen
+		}
+		return index == allLinks, loser
 	case unix.RTM_DELNEIGH, unix.RTM_DELQDISC, unix.RTM_DELTFILTER: // ndmsg and tcmsg have the index at the same place
 		return false, endpoints[int(binary.NativeEndian.Uint32(data[4:]))].gen
 	default:
