@@ -101,11 +101,15 @@ func deleteProtocolZero(_ *conntrack.Conn, e *Entry) error {
 // flow names the entry. The library sends the ports or the fields of ICMP, by the protocol.
 func (e *Entry) flow() conntrack.Flow {
 	t := e.Original
-	return conntrack.Flow{Zone: e.Zone, TupleOrig: conntrack.Tuple{
+	f := conntrack.Flow{Zone: e.Zone, TupleOrig: conntrack.Tuple{
 		IP: conntrack.IPTuple{SourceAddress: t.From.Addr(), DestinationAddress: t.To.Addr()},
 		Proto: conntrack.ProtoTuple{
 			Protocol: t.Protocol, SourcePort: t.FromPort, DestinationPort: t.ToPort,
 			ICMPID: t.FromPort, ICMPType: uint8(t.ToPort >> 8), ICMPCode: uint8(t.ToPort),
 		},
 	}}
+	if t.From.Addr().Is6() { // the library asks in IPv4 unless both tuples are IPv6; the kernel looks only for the first
+		f.TupleReply = f.TupleOrig
+	}
+	return f
 }
