@@ -18,6 +18,7 @@ import (
 	"mknet/mknetd/internal/kernel/conntrack"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/links"
+	"mknet/spec/endpoint"
 )
 
 // sysctl returns a number below /proc/sys/net; 0 if the file does not exist.
@@ -51,20 +52,25 @@ func checkConnections(_ context.Context, n *Node) (found []Finding) {
 	return found
 }
 
-func checkFragments(_ context.Context, n *Node) (found []Finding) {
-	used, err := datapath.FragmentMemory(n.Config.PinDir())
+func checkFragments(_ context.Context, n *Node) []Finding {
+	return append(n.fragmentFindings(endpoint.IPv4, "ipv4/ipfrag_high_thresh", "ip[6:2] & 0x3fff != 0"),
+		n.fragmentFindings(endpoint.IPv6, "netfilter/nf_conntrack_frag6_high_thresh", "ip6[6] = 44")...)
+}
+
+func (n *Node) fragmentFindings(f endpoint.Family, memory, filter string) (found []Finding) {
+	used, err := datapath.FragmentMemory(n.Config.PinDir(), f)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // checkHealth reports a missing data path
 	}
 	if err != nil {
 		return one(err.Error(), "run mknetd doctor as root")
 	}
-	free := int64(n.sysctl("ipv4/ipfrag_high_thresh")) - used[datapath.Unknown]
+	free := int64(n.sysctl(memory)) - used[datapath.Unknown]
 	for _, ep := range n.endpoints {
-		if used[ep.Address] > free-datapath.LargestDatagram {
+		if own := used[ep.Address]; own > 0 && own > free-datapath.LargestDatagram {
 			found = append(found, Finding{
 				What: fmt.Sprintf("%s has used up its share of the memory for fragments, so its large datagrams are lost", Name(ep)),
-				Do:   "look at the fragments that it sends: tcpdump -ni " + ep.HostLink + " 'ip[6:2] & 0x3fff != 0'",
+				Do:   "look at the fragments that it sends: tcpdump -ni " + ep.HostLink + " '" + filter + "'",
 			})
 		}
 	}

@@ -49,10 +49,10 @@ func newBench(t *testing.T, cfg Config) *bench {
 	t.Helper()
 	b := &bench{
 		d:       open(t, cfg),
-		a:       pod("10.9.0.10", 1500),
-		b:       pod("10.9.0.20", 1500),
-		shaped:  pod("10.9.0.30", 1500),
-		child:   pod("172.30.0.2", 1400),
+		a:       withFamily(pod("10.9.0.10", 1500), cfg),
+		b:       withFamily(pod("10.9.0.20", 1500), cfg),
+		shaped:  withFamily(pod("10.9.0.30", 1500), cfg),
+		child:   withFamily(pod("172.30.0.2", 1400), cfg),
 		gateway: gatewayAddr,
 		outside: netip.MustParseAddr("198.51.100.1"),
 	}
@@ -93,7 +93,8 @@ func (b *bench) run(t *testing.T, program string, data []byte, in skb) (uint32, 
 	var out skb
 	buf := make([]byte, len(data)+64)
 	o := ebpf.RunOptions{Data: data, DataOut: buf, Context: in, ContextOut: &out}
-	ret, err := b.d.names[program].Run(&o)
+	p, _ := inFamily(b.d, false, program, data)
+	ret, err := p.Run(&o)
 	if err != nil {
 		t.Fatalf("%s: %v", program, err)
 	}
@@ -153,8 +154,16 @@ const (
 	byStack    uint8 = 2
 )
 
+func (b *bench) flowKey(k bpf.ProgramFlowKey) bpf.ProgramFlowKey {
+	if b.d.HasIPv6() {
+		k.Ipv6 = 1
+	}
+	return k
+}
+
 func (b *bench) path(t *testing.T, k bpf.ProgramFlowKey) (path uint8) {
 	t.Helper()
+	k = b.flowKey(k)
 	for i, m := range []*ebpf.Map{b.d.objects.Flows, b.d.objects.Delivered} {
 		var f bpf.ProgramFlow
 		found, err := lookup(m, k, &f)
@@ -170,6 +179,7 @@ func (b *bench) path(t *testing.T, k bpf.ProgramFlowKey) (path uint8) {
 
 func (b *bench) setPath(t *testing.T, k bpf.ProgramFlowKey, path uint8, age uint32) {
 	t.Helper()
+	k = b.flowKey(k)
 	var ts unix.Timespec
 	// The programs read this clock, too. The precise one is up to 4 ms ahead of it.
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC_COARSE, &ts); err != nil {
@@ -189,8 +199,10 @@ func (b *bench) setPath(t *testing.T, k bpf.ProgramFlowKey, path uint8, age uint
 
 // TEST_RUN refuses packets larger than a page, and incomplete IPv4 headers. The live
 // tests cover these, and non-linear packets.
-func TestFromContainer(t *testing.T) {
-	b := newBench(t, Config{})
+func TestFromContainer(t *testing.T) { inEachFamily(t, testFromContainer) }
+
+func testFromContainer(t *testing.T, cfg Config) {
+	b := newBench(t, cfg)
 	mac := b.a.Generation.PeerMAC()
 	stranger := [6]byte{2, 1, 1, 1, 1, 1}
 	spoofed := b.fromA(ipv4{proto: unix.IPPROTO_UDP, payload: udp(1, 2)})
@@ -200,6 +212,10 @@ func TestFromContainer(t *testing.T) {
 	syn, ack := tcp(1000, 80, synFlag), tcp(1000, 80, ackFlag)
 	const tcpP, udpP, icmpP = unix.IPPROTO_TCP, unix.IPPROTO_UDP, unix.IPPROTO_ICMP
 	quote := func(p ipv4) []byte { return p.bytes() }
+	header, loopback := 20, DropHeader
+	if cfg.IPv6 {
+		header, loopback = 40, DropOther
+	}
 	query := ipv4{src: b.b.Address, dst: b.a.Address, proto: udpP, payload: udp(53, 1000)}
 
 	for _, c := range []struct {
@@ -243,11 +259,11 @@ func TestFromContainer(t *testing.T) {
 		{name: "IP options", frame: b.fromA(ipv4{proto: udpP, options: []byte{7, 3, 4, 0}, payload: udp(1, 2)}), ret: retNext, outcome: Stack},
 		{name: "first fragment", frame: b.fromA(ipv4{proto: udpP, frag: 0x2000, payload: udp(1, 2)}), ret: retNext, outcome: Stack},
 		{name: "last fragment", frame: b.fromA(ipv4{proto: udpP, frag: 0x00b9, payload: udp(1, 2)}), ret: retNext, outcome: Stack},
-		{name: "1500 bytes", frame: b.fromA(ipv4{proto: udpP, payload: udp(1, 2, make([]byte, 1472)...)}), ret: retRedirect, outcome: Peer},
-		{name: "1501 bytes", frame: b.fromA(ipv4{proto: udpP, payload: udp(1, 2, make([]byte, 1473)...)}), ret: retNext, outcome: Stack},
-		{name: "GSO", frame: b.fromA(ipv4{proto: tcpP, payload: tcp(1000, 80, ackFlag, make([]byte, 3000)...)}), in: skb{GSOSegs: 3, GSOSize: 1448}, path: byRedirect, ret: retRedirect, outcome: Peer},
-		{name: "GSO of segments that fit exactly", frame: b.fromA(ipv4{proto: tcpP, payload: tcp(1000, 80, ackFlag, make([]byte, 3000)...)}), in: skb{GSOSegs: 3, GSOSize: 1460}, path: byRedirect, ret: retRedirect, outcome: Peer},
-		{name: "GSO of segments a byte too long", frame: b.fromA(ipv4{proto: tcpP, payload: tcp(1000, 80, ackFlag, make([]byte, 3000)...)}), in: skb{GSOSegs: 3, GSOSize: 1461}, path: byRedirect, ret: retNext, outcome: Stack},
+		{name: "1500 bytes", frame: b.fromA(ipv4{proto: udpP, payload: udp(1, 2, make([]byte, 1492-header)...)}), ret: retRedirect, outcome: Peer},
+		{name: "1501 bytes", frame: b.fromA(ipv4{proto: udpP, payload: udp(1, 2, make([]byte, 1493-header)...)}), ret: retNext, outcome: Stack},
+		{name: "GSO", frame: b.fromA(ipv4{proto: tcpP, payload: tcp(1000, 80, ackFlag, make([]byte, 3000)...)}), in: skb{GSOSegs: 3, GSOSize: 1428}, path: byRedirect, ret: retRedirect, outcome: Peer},
+		{name: "GSO of segments that fit exactly", frame: b.fromA(ipv4{proto: tcpP, payload: tcp(1000, 80, ackFlag, make([]byte, 3000)...)}), in: skb{GSOSegs: 3, GSOSize: uint32(1480 - header)}, path: byRedirect, ret: retRedirect, outcome: Peer},
+		{name: "GSO of segments a byte too long", frame: b.fromA(ipv4{proto: tcpP, payload: tcp(1000, 80, ackFlag, make([]byte, 3000)...)}), in: skb{GSOSegs: 3, GSOSize: uint32(1481 - header)}, path: byRedirect, ret: retNext, outcome: Stack},
 		{name: "another pod's source", frame: b.fromA(ipv4{src: b.b.Address, proto: udpP, payload: udp(1, 2)}), ret: retDrop, outcome: DropAddress},
 		{name: "an unknown source", frame: b.fromA(ipv4{src: b.outside, proto: udpP, payload: udp(1, 2)}), ret: retDrop, outcome: DropAddress},
 		{name: "the child's source", frame: b.fromA(ipv4{src: b.child.Address, proto: udpP, payload: udp(1, 2)}), ret: retDrop, outcome: DropAddress},
@@ -258,7 +274,7 @@ func TestFromContainer(t *testing.T) {
 		{name: "IPv6 on a link without endpoint", frame: b.other(b.fromA(ipv4{}), unix.ETH_P_IPV6, make([]byte, 40)...), bare: true, ret: retDrop, outcome: DropUnknown},
 		{name: "header length of 16", frame: b.fromA(ipv4{proto: udpP, first: 0x44, payload: udp(1, 2)}), ret: retDrop, outcome: DropHeader},
 		{name: "version 6 as IPv4", frame: b.fromA(ipv4{proto: udpP, first: 0x65, payload: udp(1, 2)}), ret: retDrop, outcome: DropHeader},
-		{name: "to the host's loopback", frame: b.fromA(ipv4{dst: netip.MustParseAddr("127.0.0.1"), proto: udpP, payload: udp(1, 2)}), ret: retDrop, outcome: DropHeader},
+		{name: "to the host's loopback", frame: b.fromA(ipv4{dst: netip.MustParseAddr("127.0.0.1"), proto: udpP, payload: udp(1, 2)}), ret: retDrop, outcome: loopback},
 		{name: "IPv6", frame: b.other(b.fromA(ipv4{}), unix.ETH_P_IPV6, make([]byte, 40)...), ret: retDrop, outcome: DropOther},
 		{name: "LLDP", frame: b.other(b.fromA(ipv4{}), 0x88cc, make([]byte, 40)...), ret: retDrop, outcome: DropOther},
 		{name: "802.1Q", frame: b.other(b.fromA(ipv4{}), unix.ETH_P_8021Q, append([]byte{0, 5, 8, 0}, b.fromA(ipv4{}).ip.bytes()...)...), ret: retDrop, outcome: DropVLAN},
@@ -273,6 +289,9 @@ func TestFromContainer(t *testing.T) {
 		{name: "ARP cut off", frame: b.other(b.fromA(ipv4{}), unix.ETH_P_ARP, arpPacket(1, mac, b.a.Address, [6]byte{}, b.gateway)[:20]...), ret: retDrop, outcome: DropHeader},
 		{name: "ARP for IPv6", frame: b.other(b.fromA(ipv4{}), unix.ETH_P_ARP, append([]byte{0, 1, 0x86, 0xdd}, make([]byte, 24)...)...), ret: retDrop, outcome: DropHeader},
 	} {
+		if cfg.IPv6 && c.frame.typ == unix.ETH_P_IPV6 {
+			continue // about endpoints without IPv6; see TestIPv6Frames
+		}
 		t.Run(c.name, func(t *testing.T) {
 			flows := []bpf.ProgramFlowKey{keyOf(tcpP, b.a.Address, b.b.Address, 1000, 80), keyOf(udpP, b.a.Address, b.b.Address, 1000, 80)}
 			for _, k := range flows {
@@ -284,7 +303,7 @@ func TestFromContainer(t *testing.T) {
 				c.in.IfIndex, at = b.ifBare, Unknown
 			}
 			before := b.counters(t, at)
-			data := c.frame.bytes()
+			_, data := inFamily(b.d, cfg.IPv6, "", c.frame.bytes())
 			ret, out, mark := b.run(t, "from_container", data, c.in)
 			if ret != c.ret {
 				t.Errorf("returned %d, want %d", int32(ret), int32(c.ret))
@@ -321,9 +340,13 @@ func (b *bench) rewritten(t *testing.T, in, out []byte) {
 	dst, src := b.b.Generation.PeerMAC(), b.b.Generation.HostMAC()
 	copy(want, dst[:])
 	copy(want[6:], src[:])
-	want[22]--
-	want[24], want[25] = 0, 0
-	binary.BigEndian.PutUint16(want[24:], checksum(want[14:34]))
+	if isIPv6(in) {
+		want[21]--
+	} else {
+		want[22]--
+		want[24], want[25] = 0, 0
+		binary.BigEndian.PutUint16(want[24:], checksum(want[14:34]))
+	}
 	if !bytes.Equal(out, want) {
 		t.Errorf("frame is\n%x, want\n%x", out[:34], want[:34])
 	}
@@ -372,8 +395,10 @@ func TestFloodKeepsServices(t *testing.T) {
 	}
 }
 
-func TestToContainer(t *testing.T) {
-	b := newBench(t, Config{})
+func TestToContainer(t *testing.T) { inEachFamily(t, testToContainer) }
+
+func testToContainer(t *testing.T, cfg Config) {
+	b := newBench(t, cfg)
 	const tcpP, udpP, icmpP = unix.IPPROTO_TCP, unix.IPPROTO_UDP, unix.IPPROTO_ICMP
 	for _, c := range []struct {
 		name    string
@@ -403,6 +428,9 @@ func TestToContainer(t *testing.T) {
 		{name: "ARP", frame: b.other(b.toB(ipv4{}), unix.ETH_P_ARP, make([]byte, 28)...), ret: retNext},
 		{name: "a link without endpoint", frame: b.toB(ipv4{proto: udpP, payload: udp(1000, 80)}), bare: true, ret: retDrop, outcome: "drop-unknown:1 "},
 	} {
+		if cfg.IPv6 && c.frame.typ == unix.ETH_P_IPV6 {
+			continue // about endpoints without IPv6; see TestIPv6Frames
+		}
 		t.Run(c.name, func(t *testing.T) {
 			keys := map[uint8]bpf.ProgramFlowKey{tcpP: keyOf(tcpP, b.a.Address, b.b.Address, 1000, 80), udpP: keyOf(udpP, b.a.Address, b.b.Address, 1000, 80)}
 			for _, k := range keys {
@@ -413,7 +441,7 @@ func TestToContainer(t *testing.T) {
 				in.IfIndex, at = b.ifBare, Unknown
 			}
 			before := b.counters(t, at)
-			data := c.frame.bytes()
+			_, data := inFamily(b.d, cfg.IPv6, "", c.frame.bytes())
 			ret, out, mark := b.run(t, "to_container", data, in)
 			if ret != c.ret || mark != 0 {
 				t.Errorf("returned %d with mark %#x, want %d and none", int32(ret), mark, int32(c.ret))

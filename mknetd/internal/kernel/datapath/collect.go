@@ -22,11 +22,8 @@ const DefaultFlows = 262144
 // entries, so Collect never removes one that is in use.
 const flowMargin = 5 * time.Second
 
-// collectBatch is the number of entries per read.
-const collectBatch = 4096
-
 // owner returns the address of the entry's endpoint.
-func owner(k *bpf.ProgramCtKey) uint32 {
+func owner(k flowKey) uint32 {
 	if policy.Direction(k.Hook) == policy.Egress {
 		return k.Saddr
 	}
@@ -49,7 +46,7 @@ func tcpIdle() time.Duration {
 
 // flowTTL returns how long an entry lives without a packet, like ttl in
 // bpf/conntrack.h.
-func flowTTL(k bpf.ProgramCtKey, v bpf.ProgramCt, tcpIdle time.Duration) time.Duration {
+func flowTTL(k flowKey, v bpf.ProgramCt, tcpIdle time.Duration) time.Duration {
 	switch {
 	case k.Proto == unix.IPPROTO_TCP && v.State == ctEstablished && v.Flags&ctOneSided == 0:
 		return tcpIdle
@@ -109,16 +106,16 @@ func (p *PolicyMaps) collectAt(now uint64) (Collected, error) {
 	if err := p.d.objects.TcpIdle.Set(uint64(idle)); err != nil {
 		return out, fmt.Errorf("set the lifetime of TCP connections: %w", err)
 	}
-	alive := func(k bpf.ProgramCtKey, v bpf.ProgramCt) bool {
+	alive := func(k flowKey, v bpf.ProgramCt) bool {
 		return int64(now-v.Seen) <= int64(flowTTL(k, v, idle)+flowMargin)
 	}
 	used := map[bpf.ProgramPayer]int{}
-	err = p.eachFlow(func(k bpf.ProgramCtKey, v bpf.ProgramCt) error {
+	err = p.eachFlow(func(k flowKey, v bpf.ProgramCt) error {
 		out.Entries++
 		used[v.Payer]++
 		count := &out.Expired
 		switch {
-		case !live[owner(&k)]:
+		case !live[owner(k)]:
 			count = &out.Orphaned
 		case alive(k, v):
 			return nil
@@ -135,13 +132,13 @@ func (p *PolicyMaps) collectAt(now uint64) (Collected, error) {
 	if err != nil {
 		return out, fmt.Errorf("collect ended flows: %w", err)
 	}
-	err = eachEntry(p.d.objects.PolicyOverflow, func(k bpf.ProgramCtKey, v bpf.ProgramCt) error {
+	err = p.eachOverflow(func(k flowKey, v bpf.ProgramCt) error {
 		switch {
 		case !alive(k, v): // the kernel reuses it
-		case live[owner(&k)]:
+		case live[owner(k)]:
 			out.Overflow++
 		default:
-			return remove(p.d.objects.PolicyOverflow, k)
+			return remove(k.table.overflow, k.raw())
 		}
 		return nil
 	})
@@ -155,14 +152,14 @@ func (p *PolicyMaps) collectAt(now uint64) (Collected, error) {
 }
 
 // take removes an entry, unless a program has renewed it since v was read.
-func (p *PolicyMaps) take(k bpf.ProgramCtKey, v bpf.ProgramCt) (bool, error) {
-	m := p.d.objects.PolicyConntrack
+func (p *PolicyMaps) take(k flowKey, v bpf.ProgramCt) (bool, error) {
+	m, key := k.table.conntrack, k.raw()
 	var now bpf.ProgramCt
 	// Look first: a reply is lost if it comes between removing and putting back.
-	if found, err := lookup(m, &k, &now); err != nil || found && now.Seen != v.Seen {
+	if found, err := lookup(m, key, &now); err != nil || found && now.Seen != v.Seen {
 		return false, err
 	}
-	switch err := m.LookupAndDelete(&k, &now); {
+	switch err := m.LookupAndDelete(key, &now); {
 	case errors.Is(err, ebpf.ErrKeyNotExist):
 		return true, nil
 	case err != nil:
@@ -171,33 +168,8 @@ func (p *PolicyMaps) take(k bpf.ProgramCtKey, v bpf.ProgramCt) (bool, error) {
 	if now.Seen == v.Seen {
 		return true, nil
 	}
-	if err := m.Update(&k, &now, ebpf.UpdateNoExist); err != nil && !errors.Is(err, ebpf.ErrKeyExist) {
+	if err := m.Update(key, &now, ebpf.UpdateNoExist); err != nil && !errors.Is(err, ebpf.ErrKeyExist) {
 		return false, err
 	}
 	return false, nil
-}
-
-// eachFlow calls f with each entry. It may miss entries that change during the run.
-func (p *PolicyMaps) eachFlow(f func(bpf.ProgramCtKey, bpf.ProgramCt) error) error {
-	return eachEntry(p.d.objects.PolicyConntrack, f)
-}
-
-func eachEntry(m *ebpf.Map, f func(bpf.ProgramCtKey, bpf.ProgramCt) error) error {
-	keys, values := make([]bpf.ProgramCtKey, collectBatch), make([]bpf.ProgramCt, collectBatch)
-	var cursor ebpf.MapBatchCursor
-	for {
-		n, err := m.BatchLookup(&cursor, keys, values, nil)
-		last := errors.Is(err, ebpf.ErrKeyNotExist)
-		if err != nil && !last {
-			return err
-		}
-		for i := range n {
-			if err := f(keys[i], values[i]); err != nil {
-				return err
-			}
-		}
-		if last {
-			return nil
-		}
-	}
 }

@@ -35,8 +35,10 @@ const clientOnly = "sg g {}\nat g {securityGroupRefs: [{name: g}], endpoints: [{
 
 const peerAddr = "1.2.3.4"
 
-func clientLab(t *testing.T) *policyLab {
-	l := newPolicyLab(t, Config{}, endpoint.Multikernel, "10.9.0.10", "10.9.0.20")
+func clientLab(t *testing.T) *policyLab { return clientLabWith(t, Config{}) }
+
+func clientLabWith(t *testing.T, cfg Config) *policyLab {
+	l := newPolicyLab(t, cfg, endpoint.Multikernel, "10.9.0.10", "10.9.0.20")
 	l.apply(documents(t, clientOnly))
 	return l
 }
@@ -66,8 +68,10 @@ func (l *policyLab) play(proto uint8, steps []step) {
 	}
 }
 
-func TestTCPConnection(t *testing.T) {
-	l := clientLab(t)
+func TestTCPConnection(t *testing.T) { inEachFamily(t, testTCPConnection) }
+
+func testTCPConnection(t *testing.T, cfg Config) {
+	l := clientLabWith(t, cfg)
 	const c, s, w = 1000, 5000, 64240
 	up := func(flags uint8, seq, ack uint32, n int) []byte { return segment(40000, 80, flags, seq, ack, w, n) }
 	down := func(flags uint8, seq, ack uint32, n int) []byte { return segment(80, 40000, flags, seq, ack, w, n) }
@@ -177,8 +181,10 @@ func TestResetsOutOfTheWindow(t *testing.T) {
 	})
 }
 
-func TestICMPByIdentifier(t *testing.T) {
-	l := clientLab(t)
+func TestICMPByIdentifier(t *testing.T) { inEachFamily(t, testICMPByIdentifier) }
+
+func testICMPByIdentifier(t *testing.T, cfg Config) {
+	l := clientLabWith(t, cfg)
 	l.play(protoICMP, []step{
 		{"reply without a request", false, icmp(0, 0, 7<<16), false, 0},
 		{"request", true, icmp(8, 0, 7<<16|1), true, 2},
@@ -190,8 +196,10 @@ func TestICMPByIdentifier(t *testing.T) {
 	})
 }
 
-func TestErrorsByQuotedFlow(t *testing.T) {
-	l := clientLab(t)
+func TestErrorsByQuotedFlow(t *testing.T) { inEachFamily(t, testErrorsByQuotedFlow) }
+
+func testErrorsByQuotedFlow(t *testing.T, cfg Config) {
+	l := clientLabWith(t, cfg)
 	router, self, peer := netip.MustParseAddr("5.5.5.5"), l.eps[0].Address, netip.MustParseAddr(peerAddr)
 	quote := func(p ipv4) []byte { return p.bytes() }
 	known := ipv4{src: self, dst: peer, proto: protoUDP, payload: udp(1000, 53)}
@@ -222,8 +230,10 @@ func TestErrorsByQuotedFlow(t *testing.T) {
 
 // The node's own errors need no known flow, but one that the rules allow. Errors of
 // routers about a known flow pass after a change of rules too, until a rule forbids it.
-func TestErrorsFollowTheRules(t *testing.T) {
-	l := clientLab(t)
+func TestErrorsFollowTheRules(t *testing.T) { inEachFamily(t, testErrorsFollowTheRules) }
+
+func testErrorsFollowTheRules(t *testing.T, cfg Config) {
+	l := clientLabWith(t, cfg)
 	self, peer := l.eps[0].Address, netip.MustParseAddr(peerAddr)
 	allow := func(ports string) {
 		l.apply(documents(t, "sg g {egress: [{protocol: tcp, ports: ["+ports+"]}]}\nat g {securityGroupRefs: [{name: g}], endpoints: [{name: ep0}]}"))
@@ -254,8 +264,10 @@ func TestErrorsFollowTheRules(t *testing.T) {
 }
 
 // A flow with only a SYN expires early, but an established one stays.
-func TestHalfOpenExpires(t *testing.T) {
-	l := clientLab(t)
+func TestHalfOpenExpires(t *testing.T) { inEachFamily(t, testHalfOpenExpires) }
+
+func testHalfOpenExpires(t *testing.T, cfg Config) {
+	l := clientLabWith(t, cfg)
 	l.play(protoTCP, []step{
 		{"SYN", true, segment(1, 80, synFlag, 1, 0, 100, 0), true, 2},
 		{"SYN-ACK", false, segment(80, 1, synFlag|ackFlag, 9, 2, 100, 0), true, 2},
@@ -322,8 +334,10 @@ func TestTimeouts(t *testing.T) {
 
 // After a change of rules, only affected flows are judged again, once, by the direction
 // in which they began.
-func TestOpenFlowsAreJudgedAgain(t *testing.T) {
-	l := newPolicyLab(t, Config{}, endpoint.Multikernel, "10.9.0.10", "10.9.0.20", "10.9.0.30")
+func TestOpenFlowsAreJudgedAgain(t *testing.T) { inEachFamily(t, testOpenFlowsAreJudgedAgain) }
+
+func testOpenFlowsAreJudgedAgain(t *testing.T, cfg Config) {
+	l := newPolicyLab(t, cfg, endpoint.Multikernel, "10.9.0.10", "10.9.0.20", "10.9.0.30")
 	docs := func(ports, more string) []policy.Object {
 		return documents(t, "sg g {ingress: [{protocol: tcp, ports: ["+ports+"]}, {from: [{securityGroupRef: {name: h}}]}]}\nsg h {}\nsg other {ingress: [{}]}\n"+
 			"at g {securityGroupRefs: [{name: g}], endpoints: [{name: ep0}]}\nat other {securityGroupRefs: [{name: other}], endpoints: [{name: ep1}]}\n"+more)
@@ -396,8 +410,10 @@ func TestOpenFlowsAreJudgedAgain(t *testing.T) {
 }
 
 // A new endpoint with the same address does not inherit old entries.
-func TestAddressUsedAgain(t *testing.T) {
-	l := clientLab(t)
+func TestAddressUsedAgain(t *testing.T) { inEachFamily(t, testAddressUsedAgain) }
+
+func testAddressUsedAgain(t *testing.T, cfg Config) {
+	l := clientLabWith(t, cfg)
 	l.out(peerAddr, protoUDP, udp(5, 53))
 	if !l.in(peerAddr, protoUDP, udp(53, 5)) {
 		t.Fatal("the reply is dropped")
@@ -417,9 +433,11 @@ func TestAddressUsedAgain(t *testing.T) {
 }
 
 // One endpoint opens more flows than its hard limit. Its neighbour still works.
-func TestFloodOfOneEndpoint(t *testing.T) {
+func TestFloodOfOneEndpoint(t *testing.T) { inEachFamily(t, testFloodOfOneEndpoint) }
+
+func testFloodOfOneEndpoint(t *testing.T, cfg Config) {
 	const flowShare = 4096
-	l := newPolicyLab(t, Config{Flows: 2 * flowShare, Limit: flowShare}, endpoint.Multikernel, "10.9.0.10", "10.9.0.20")
+	l := newPolicyLab(t, Config{Flows: 2 * flowShare, Limit: flowShare, IPv6: cfg.IPv6}, endpoint.Multikernel, "10.9.0.10", "10.9.0.20")
 	l.apply(documents(t, "sg g {}\nat g {securityGroupRefs: [{name: g}], endpoints: [{name: ep*}]}"))
 	const flows = flowShare + 1000
 	for i := range uint16(flows) {
@@ -471,7 +489,7 @@ func TestCollectorSparesTheLiving(t *testing.T) {
 	for i := range 1000 {
 		l.age(int64(time.Minute - left))
 		var seen uint64
-		if err := p.eachFlow(func(_ bpf.ProgramCtKey, v bpf.ProgramCt) error { seen = v.Seen; return nil }); err != nil {
+		if err := p.eachFlow(func(_ flowKey, v bpf.ProgramCt) error { seen = v.Seen; return nil }); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := p.collectAt(seen + uint64(time.Minute+flowMargin-50*time.Millisecond)); err != nil {
@@ -483,16 +501,16 @@ func TestCollectorSparesTheLiving(t *testing.T) {
 	}
 	// If a program renews an entry after the collector has read it, the collector puts
 	// it back.
-	var k bpf.ProgramCtKey
+	var k flowKey
 	var v bpf.ProgramCt
-	if err := p.eachFlow(func(key bpf.ProgramCtKey, value bpf.ProgramCt) error { k, v = key, value; return nil }); err != nil {
+	if err := p.eachFlow(func(key flowKey, value bpf.ProgramCt) error { k, v = key, value; return nil }); err != nil {
 		t.Fatal(err)
 	}
 	v.Seen -= uint64(time.Hour)
 	if taken, err := p.take(k, v); taken || err != nil {
 		t.Errorf("take: %t, %v", taken, err)
 	}
-	if err := l.d.objects.PolicyConntrack.Lookup(k, &v); err != nil {
+	if err := l.d.objects.PolicyConntrack.Lookup(k.raw(), &v); err != nil {
 		t.Errorf("it is gone: %v", err)
 	}
 }
@@ -549,8 +567,10 @@ func TestPolicyOnGSO(t *testing.T) {
 }
 
 // Unreadable packets are dropped if the direction has rules.
-func TestUnreadable(t *testing.T) {
-	l := newPolicyLab(t, Config{}, endpoint.Multikernel, "10.9.0.10", "10.9.0.20")
+func TestUnreadable(t *testing.T) { inEachFamily(t, testUnreadable) }
+
+func testUnreadable(t *testing.T, cfg Config) {
+	l := newPolicyLab(t, cfg, endpoint.Multikernel, "10.9.0.10", "10.9.0.20")
 	padded := func(proto uint8, b []byte) ipv4 { return ipv4{proto: proto, payload: b} }
 	for docs, want := range map[string]bool{"": true, clientOnly: false} {
 		l.apply(documents(t, docs))

@@ -9,6 +9,7 @@ import (
 	"github.com/cilium/ebpf"
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
+	"mknet/spec/endpoint"
 )
 
 // Outcome says what happened to a frame.
@@ -138,10 +139,14 @@ func (d *Datapath) dropCounts(key uint32) error {
 // LargestDatagram is the free memory that an endpoint needs to begin a datagram.
 const LargestDatagram = int64(bpf.ProgramFragmentsLARGEST_DATAGRAM)
 
-// FragmentMemory returns how much of the host's memory for fragments each endpoint uses, in
-// bytes, and under Unknown how much all use together. dir is Config.Dir.
-func FragmentMemory(dir string) (map[netip.Addr]int64, error) {
-	m, err := ebpf.LoadPinnedMap(filepath.Join(dir, mapsDir, "fragment_shares"), &ebpf.LoadPinOptions{ReadOnly: true})
+// FragmentMemory returns how much of the host's memory for fragments each endpoint uses in
+// a family, in bytes, by its IPv4 address. Unknown has the sum. dir is Config.Dir.
+func FragmentMemory(dir string, f endpoint.Family) (map[netip.Addr]int64, error) {
+	name, windowBits := "fragment_shares", 32
+	if f == endpoint.IPv6 {
+		name, windowBits = "fragment_shares6", 33
+	}
+	m, err := ebpf.LoadPinnedMap(filepath.Join(dir, mapsDir, name), &ebpf.LoadPinOptions{ReadOnly: true})
 	if err != nil {
 		return nil, fmt.Errorf("shares of the memory for fragments: %w", err)
 	}
@@ -153,7 +158,7 @@ func FragmentMemory(dir string) (map[netip.Addr]int64, error) {
 	all := m.Iterate()
 	for all.Next(&key, &share) {
 		for i, bytes := range share.Memory { // one for each window, see bpf/fragments.h
-			if window := share.Window - (share.Window-uint64(i))%8; int64(now>>32-window) < 8 {
+			if window := share.Window - (share.Window-uint64(i))%8; int64(now>>windowBits-window) < 8 {
 				used[bpf.AddrOf(key)] += bytes
 			}
 		}

@@ -13,19 +13,33 @@ import (
 
 	"github.com/cilium/ebpf"
 
-	"mknet/mknetd/internal/kernel/datapath/bpf"
+	"mknet/spec/endpoint"
 )
 
 // MapNames lists the maps that DumpMap can show.
 func MapNames() []string {
-	spec, err := bpf.LoadProgram()
+	all, err := dumpable()
 	if err != nil {
 		return nil
 	}
-	maps.DeleteFunc(spec.Maps, func(name string, m *ebpf.MapSpec) bool {
-		return strings.HasPrefix(name, ".") || m.Type == ebpf.RingBuf || m.Type == ebpf.ProgramArray
-	})
-	return slices.Sorted(maps.Keys(spec.Maps))
+	return slices.Sorted(maps.Keys(all))
+}
+
+// dumpable returns the maps of both families that have rows.
+func dumpable() (map[string]*ebpf.MapSpec, error) {
+	all := map[string]*ebpf.MapSpec{}
+	for _, f := range []endpoint.Family{endpoint.IPv4, endpoint.IPv6} {
+		spec, err := specOf(f)
+		if err != nil {
+			return nil, err
+		}
+		for _, m := range spec.Maps {
+			if !strings.HasPrefix(m.Name, ".") && m.Type != ebpf.RingBuf && m.Type != ebpf.ProgramArray {
+				all[m.Name] = m
+			}
+		}
+	}
+	return all, nil
 }
 
 // DumpMap calls f with each row of a map. dir is Config.Dir.
@@ -35,6 +49,9 @@ func DumpMap(dir, name string, f func(Row) error) error {
 		return err
 	}
 	m, err := ebpf.LoadPinnedMap(filepath.Join(dir, mapsDir, name), &ebpf.LoadPinOptions{ReadOnly: true})
+	if errors.Is(err, fs.ErrNotExist) && isTwin(name) {
+		return nil // IPv6 is off
+	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("map %s: is not in %s: mknetd makes it when it starts", name, dir)
 	}
@@ -106,12 +123,9 @@ func MapFields(name string) (Row, error) {
 }
 
 func mapSpec(name string) (*ebpf.MapSpec, error) {
-	if !slices.Contains(MapNames(), name) {
-		return nil, fmt.Errorf("map %q: must be one of %s", name, strings.Join(MapNames(), ", "))
+	all, err := dumpable()
+	if err == nil && all[name] == nil {
+		err = fmt.Errorf("map %q: must be one of %s", name, strings.Join(slices.Sorted(maps.Keys(all)), ", "))
 	}
-	spec, err := bpf.LoadProgram()
-	if err != nil {
-		return nil, err
-	}
-	return spec.Maps[name], nil
+	return all[name], err
 }

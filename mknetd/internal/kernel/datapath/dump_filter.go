@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"mknet/spec/endpoint"
 )
 
 // Titles returns the titles of the row's fields.
@@ -43,14 +45,14 @@ func ParseFilter(fields Row, text string) (func(Row) bool, error) {
 
 // comparer returns a function that compares values of this field with a user's text.
 func (f Field) comparer(text string) (func(any) bool, error) {
-	switch f.Value.(type) {
+	switch sample := f.Value.(type) {
 	case netip.Addr:
-		if !strings.Contains(text, "/") {
-			text += "/32"
-		}
 		prefix, err := netip.ParsePrefix(text)
-		if err != nil || !prefix.Addr().Is4() {
-			return nil, errors.New("the value must be an IPv4 address or prefix")
+		if a, bad := netip.ParseAddr(text); bad == nil {
+			prefix, err = a.Prefix(a.BitLen())
+		}
+		if err != nil || sample.Is4() && !prefix.Addr().Is4() {
+			return nil, fmt.Errorf("the value must be an %s address or prefix", endpoint.FamilyOf(sample))
 		}
 		return func(v any) bool { a, _ := v.(netip.Addr); return prefix.Contains(a) }, nil
 	case string:

@@ -39,9 +39,10 @@ var fieldNames = map[string]numberNames{
 	"proto":          {1: "ICMP", 6: "TCP", 17: "UDP", 33: "DCCP", 47: "GRE", 50: "ESP", 51: "AH", 132: "SCTP", 136: "UDPLITE"},
 	"way":            {0: "ALL", 1: "EGRESS", 2: "INGRESS", 5: "EGRESS_DATAGRAMS", 6: "INGRESS_DATAGRAMS"},
 	"ct_key.hook":    directionNames,
+	"flow_id.hook":   directionNames,
 	"ct.state":       {1: "NEW", 2: "ESTABLISHED", 3: "FIN_WAIT"},
 	"ct.flags":       {0: "NONE", 1: "REPLY", 2: "FIN", 4: "ACK", 8: "PROBE", 16: "OVERFLOW", 32: "ONE_SIDED"},
-	"endpoint.flags": {0: "NONE", 1: "STACK_ONLY", 2: "PASS_OTHER", 256: "GUARDED", 512: "CHILD", 1024: "NO_HOST", 2048: "ROUTED"},
+	"endpoint.flags": {0: "NONE", 1: "STACK_ONLY", 2: "PASS_OTHER", 4: "IPV6", 256: "GUARDED", 512: "CHILD", 1024: "NO_HOST", 2048: "ROUTED"},
 	"point.flags":    {0: "NONE", 1: "EGRESS", 2: "INGRESS", 4: "PROBES"},
 }
 
@@ -49,11 +50,15 @@ var fieldNames = map[string]numberNames{
 var titles = map[string]string{
 	"endpoints.key": "address", "endpoints.id": "generation", "counts.key": "address",
 	"attachments.key": "ifindex", "attachments.addr": "address", "attachments.name": "link",
+	"attachments.addr6": "address6", "endpoints6.key": "address6", "endpoints6.value": "address",
 	"policy_reasons.value": "packets",
 }
 
 // unsaid are fields without meaning for a reader.
 var unsaid = []string{"pad", "zero", "spare", "reserved", "scope"}
+
+// onlyIPv6 are fields that rows leave out if they are zero.
+var onlyIPv6 = []string{"addr6", "ipv6"}
 
 // Shown returns the value, or its name if it has one.
 func (f Field) Shown() any {
@@ -115,7 +120,7 @@ func rowsOf(name string, of *ebpf.MapSpec, key, value []byte) (rows []Row) {
 
 // fieldsOf decodes the member name of the struct owner.
 func fieldsOf(owner, name string, t btf.Type, b []byte) (out Row) {
-	if slices.Contains(unsaid, name) {
+	if slices.Contains(unsaid, name) || slices.Contains(onlyIPv6, name) && len(bytes.Trim(b, "\x00")) == 0 {
 		return nil
 	}
 	big := "" // the typedef, if the number is in network byte order
@@ -127,6 +132,9 @@ func fieldsOf(owner, name string, t btf.Type, b []byte) (out Row) {
 	}
 	switch t := t.(type) {
 	case *btf.Struct:
+		if t.Name == "address" {
+			return Row{{Name: name, Value: netip.AddrFrom16([16]byte(b)).Unmap()}}
+		}
 		for _, m := range t.Members {
 			size, err := btf.Sizeof(m.Type)
 			if at := int(m.Offset.Bytes()); err == nil && at+size <= len(b) {

@@ -26,7 +26,7 @@ func (p *PolicyMaps) Flows() ([]Flow, error) {
 	}
 	var out []Flow
 	idle := tcpIdle()
-	add := func(k bpf.ProgramCtKey, v bpf.ProgramCt) error {
+	add := func(k flowKey, v bpf.ProgramCt) error {
 		if int64(now-v.Seen) <= int64(flowTTL(k, v, idle)) { // also if the host has started within the hour
 			out = append(out, Flow{
 				Hook: policy.Direction(k.Hook), Reply: v.Flags&1 != 0, Source: bpf.AddrOf(k.Saddr), Destination: bpf.AddrOf(k.Daddr),
@@ -36,6 +36,6 @@ func (p *PolicyMaps) Flows() ([]Flow, error) {
 		}
 		return nil
 	}
-	err = errors.Join(p.eachFlow(add), eachEntry(p.d.objects.PolicyOverflow, add))
+	err = errors.Join(p.eachFlow(add), p.eachOverflow(add))
 	return out, err
 }

@@ -22,7 +22,7 @@ func TestFragmentShares(t *testing.T) {
 	defer fromA.Close()
 	charged := func(p *livePod) int64 {
 		t.Helper()
-		used, err := FragmentMemory(d.cfg.Dir)
+		used, err := FragmentMemory(d.cfg.Dir, endpoint.IPv4)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -82,8 +82,10 @@ func TestFragmentShares(t *testing.T) {
 }
 
 // Later fragments have the ports of their datagram's first fragment, for 5 seconds.
-func TestFragmentsHavePorts(t *testing.T) {
-	l := newPolicyLab(t, Config{}, endpoint.Multikernel, "10.9.0.10", "10.9.0.20")
+func TestFragmentsHavePorts(t *testing.T) { inEachFamily(t, testFragmentsHavePorts) }
+
+func testFragmentsHavePorts(t *testing.T, cfg Config) {
+	l := newPolicyLab(t, cfg, endpoint.Multikernel, "10.9.0.10", "10.9.0.20")
 	l.apply(documents(t, "acl a {ingress: [{priority: 1, action: allow, protocol: udp, ports: [{port: 53}]}, {priority: 2, action: allow, protocol: gre}]}\nat a {networkACLRef: {name: a}, pools: [all]}"))
 	fragment := func(id, frag uint16, proto uint8, b []byte) bool {
 		return l.pass(policy.Ingress, 0, ipv4{src: netip.MustParseAddr(peerAddr), dst: l.eps[0].Address, proto: proto, id: id, frag: frag, payload: b})

@@ -30,14 +30,15 @@ type policyLab struct {
 	pools   policy.Pools
 	world   *policymodel.World
 	probes  bool
+	six     bool // send each packet as IPv6, see toIPv6
 }
 
 // newPolicyLab makes an endpoint for each address, with the names ep0, ep1 and so on.
 func newPolicyLab(t testing.TB, cfg Config, mode endpoint.Mode, addresses ...string) *policyLab {
 	t.Helper()
-	l := &policyLab{t: t, d: open(t, cfg), pools: policy.Pools{"all": netip.MustParsePrefix("10.9.0.0/16")}}
+	l := &policyLab{t: t, d: open(t, cfg), six: cfg.IPv6, pools: policy.Pools{"all": netip.MustParsePrefix("10.9.0.0/16")}}
 	for _, a := range addresses {
-		ep := pod(a, 1500)
+		ep := withFamily(pod(a, 1500), cfg)
 		if ep.Mode = mode; mode == endpoint.Multikernel {
 			ep.HostLink = ep.Generation.HostLink()
 		}
@@ -162,9 +163,10 @@ func (l *policyLab) onLink(d policy.Direction, i int, f frame, in skb) uint32 {
 
 func (l *policyLab) handTo(name string, f frame, in skb) uint32 {
 	l.t.Helper()
-	o := ebpf.RunOptions{Data: f.bytes(), Context: in}
+	program, data := inFamily(l.d, l.six, name, f.bytes())
+	o := ebpf.RunOptions{Data: data, Context: in}
 	for {
-		ret, err := l.d.names[name].Run(&o)
+		ret, err := program.Run(&o)
 		if errors.Is(err, unix.EINTR) {
 			continue
 		}
@@ -204,14 +206,7 @@ func (l *policyLab) reasons(before map[policy.Reason]uint64) map[policy.Reason]u
 // forget removes all flows.
 func (l *policyLab) forget() {
 	l.t.Helper()
-	var keys []bpf.ProgramCtKey
-	if err := l.d.Policy().eachFlow(func(k bpf.ProgramCtKey, _ bpf.ProgramCt) error { keys = append(keys, k); return nil }); err != nil {
-		l.t.Fatal(err)
-	}
-	if len(keys) == 0 {
-		return
-	}
-	if _, err := l.d.objects.PolicyConntrack.BatchDelete(keys, nil); err != nil {
+	if err := l.d.Policy().eachFlow(func(k flowKey, _ bpf.ProgramCt) error { return remove(k.table.conntrack, k.raw()) }); err != nil {
 		l.t.Fatal(err)
 	}
 }
@@ -219,13 +214,13 @@ func (l *policyLab) forget() {
 // age makes all flows older by d nanoseconds.
 func (l *policyLab) age(d int64) {
 	l.t.Helper()
-	all := map[bpf.ProgramCtKey]bpf.ProgramCt{}
-	if err := l.d.Policy().eachFlow(func(k bpf.ProgramCtKey, v bpf.ProgramCt) error { all[k] = v; return nil }); err != nil {
+	all := map[flowKey]bpf.ProgramCt{}
+	if err := l.d.Policy().eachFlow(func(k flowKey, v bpf.ProgramCt) error { all[k] = v; return nil }); err != nil {
 		l.t.Fatal(err)
 	}
 	for k, v := range all {
 		v.Seen -= uint64(d)
-		if err := l.d.objects.PolicyConntrack.Put(k, v); err != nil {
+		if err := k.table.conntrack.Put(k.raw(), v); err != nil {
 			l.t.Fatal(err)
 		}
 	}

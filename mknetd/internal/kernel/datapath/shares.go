@@ -50,12 +50,12 @@ func (p *PolicyMaps) makeRoom(used map[bpf.ProgramPayer]int) error {
 		return nil
 	}
 	type flow struct {
-		key   bpf.ProgramCtKey
+		key   flowKey
 		payer bpf.ProgramPayer
 		seen  uint64
 	}
 	var flows []flow
-	err := p.eachFlow(func(k bpf.ProgramCtKey, v bpf.ProgramCt) error {
+	err := p.eachFlow(func(k flowKey, v bpf.ProgramCt) error {
 		if v.Flags&ctReply == 0 && beyond(v.Payer) {
 			flows = append(flows, flow{k, v.Payer, v.Seen})
 		}
@@ -64,7 +64,7 @@ func (p *PolicyMaps) makeRoom(used map[bpf.ProgramPayer]int) error {
 	slices.SortFunc(flows, func(a, b flow) int { return cmp.Compare(int64(a.seen), int64(b.seen)) })
 	for _, f := range flows {
 		if err == nil && beyond(f.payer) {
-			err = p.moveToOverflow(f.key)
+			err = moveToOverflow(f.key)
 			used[f.payer] -= 2
 		}
 	}
@@ -76,22 +76,22 @@ func (p *PolicyMaps) makeRoom(used map[bpf.ProgramPayer]int) error {
 
 // moveToOverflow copies both directions before it removes one, so that no packet misses
 // its flow.
-func (p *PolicyMaps) moveToOverflow(k bpf.ProgramCtKey) error {
-	from, reverse := p.d.objects.PolicyConntrack, k
+func moveToOverflow(k flowKey) error {
+	from, reverse := k.table.conntrack, k
 	reverse.Saddr, reverse.Daddr, reverse.Sport, reverse.Dport = k.Daddr, k.Saddr, k.Dport, k.Sport
 	reverse.Hook = uint8(policy.Egress+policy.Ingress) - k.Hook
-	for _, key := range []bpf.ProgramCtKey{k, reverse} {
+	for _, key := range []flowKey{k, reverse} {
 		var v bpf.ProgramCt
-		found, err := lookup(from, &key, &v)
+		found, err := lookup(from, key.raw(), &v)
 		if found {
 			v.Flags |= ctOverflow
-			err = p.d.objects.PolicyOverflow.Put(&key, &v)
+			err = k.table.overflow.Put(key.raw(), &v)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	return errors.Join(remove(from, &k), remove(from, &reverse))
+	return errors.Join(remove(from, k.raw()), remove(from, reverse.raw()))
 }
 
 // settle writes how many entries each account has, and their sum. It may overwrite counts

@@ -158,11 +158,13 @@ func TestTraceNamesTheDrop(t *testing.T) {
 }
 
 // Traces show packets of children, and later fragments with the ports of the first.
-func TestTraceOfChildrenAndFragments(t *testing.T) {
-	l := newPolicyLab(t, Config{}, endpoint.Multikernel, "10.9.0.10", "10.9.0.20")
+func TestTraceOfChildrenAndFragments(t *testing.T) { inEachFamily(t, testTraceOfChildrenAndFragments) }
+
+func testTraceOfChildrenAndFragments(t *testing.T, cfg Config) {
+	l := newPolicyLab(t, cfg, endpoint.Multikernel, "10.9.0.10", "10.9.0.20")
 	l.apply(documents(t, "sg g {ingress: [{protocol: udp}]}\nat g {securityGroupRefs: [{name: g}], endpoints: [{name: ep0}]}"))
 	self, peer := l.eps[0].Address, netip.MustParseAddr(peerAddr)
-	udpTrace := startTrace(t, l.d, TraceFilter{To: self, Protocol: protoUDP, Port: 53})
+	udpTrace := startTrace(t, l.d, TraceFilter{To: l.onWire(self), Protocol: protoUDP, Port: 53})
 	in := func(p ipv4) { p.src, p.dst = peer, self; l.pass(policy.Ingress, 0, p) }
 	in(ipv4{proto: protoUDP, id: 7, frag: 0x2000, payload: udp(1, 53, make([]byte, 16)...)})
 	in(ipv4{proto: protoUDP, id: 7, frag: 3, payload: make([]byte, 16)})
@@ -171,7 +173,7 @@ func TestTraceOfChildrenAndFragments(t *testing.T) {
 		t.Errorf("fragments:\n got %s\nwant %s", got, want)
 	}
 	quiet(t, udpTrace)
-	tcpTrace := startTrace(t, l.d, TraceFilter{From: self, Protocol: protoTCP})
+	tcpTrace := startTrace(t, l.d, TraceFilter{From: l.onWire(self), Protocol: protoTCP})
 	l.out(peerAddr, protoTCP, tcp(5, 80, synFlag))
 	in(ipv4{proto: protoTCP, payload: tcp(80, 5, synFlag|ackFlag)})
 	got := told(t, tcpTrace, 2)
