@@ -306,6 +306,15 @@ __noinline int admit6(struct __sk_buff *skb, struct admitted *a)
 	return NEXT;
 }
 
+/* unreadable6 handles a frame to a pod that has the type of IPv6, but not its header. */
+static __noinline int unreadable6(struct __sk_buff *skb)
+{
+	__be32 addr = 0;
+	struct endpoint *ep = owner(skb, &addr);
+
+	return ep && has_family(ep) ? malformed(skb) : other(skb, INGRESS);
+}
+
 /* link_scope is true for IPv6 that the host sends only to the link, such as listener reports. */
 static __inline_always bool link_scope(struct __sk_buff *skb)
 {
@@ -508,8 +517,11 @@ int to_container(struct __sk_buff *skb)
 	}
 	__be32 saddr, daddr;
 	if (ipv6) {
-		saddr = key_at(skb, ETH_HLEN + SOURCE_AT);
-		daddr = key_at(skb, ETH_HLEN + DESTINATION_AT);
+		struct ipv6hdr *ip = ip6(skb);
+		if (unlikely(!ip))
+			return unreadable6(skb);
+		saddr = key_of(&ip->saddr);
+		daddr = key_of(&ip->daddr);
 	} else {
 		struct iphdr *ip = ipv4(skb);
 		if (unlikely(!ip))

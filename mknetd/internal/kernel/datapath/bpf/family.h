@@ -182,6 +182,14 @@ static __inline_always struct iphdr *ipv4(struct __sk_buff *skb)
 	return likely(ip && ip->version == 4 && ip->ihl >= 5) ? ip : NULL;
 }
 
+/* ip6 is like ipv4. */
+static __inline_always struct ipv6hdr *ip6(struct __sk_buff *skb)
+{
+	struct ipv6hdr *ip = linear(skb, sizeof(*ip));
+
+	return likely(ip && ip->start.version >> 4 == 6) ? ip : NULL;
+}
+
 /* frame_header is a faster header_at for programs on links. It leaves out the addresses. */
 static __inline_always bool frame_header(struct __sk_buff *skb, struct header *h)
 {
