@@ -29,6 +29,19 @@ const (
 // FlowDNS is the Protocol of a DNS query.
 const FlowDNS = "dns"
 
+// FlowTLS is the Protocol of the second record of a connection under a tls rule. It comes if the
+// hello is denied, or has another name than the first record. Name is the hello's server name.
+const FlowTLS = "tls"
+
+// Notes of a denied FlowTLS.
+const (
+	FlowNotListed    = "not-listed"    // no tls rule has the name
+	FlowOtherAddress = "other-address" // the endpoint has not resolved the name to this address
+	FlowNoName       = "no-name"
+	FlowNotTLS       = "not-tls"
+	FlowAltered      = "altered" // the endpoint has changed bytes that mknet had read
+)
+
 // Flow records the verdict on one flow or DNS query of one endpoint, or a loss of records.
 type Flow struct {
 	Seq     uint64    `json:"seq"` // grows with each record of the node
@@ -41,7 +54,7 @@ type Flow struct {
 	SharedName bool                `json:"sharedName,omitempty"` // other endpoints have the same name
 
 	Direction  string     `json:"direction,omitempty"` // egress if the endpoint began the flow, else ingress
-	Protocol   string     `json:"protocol,omitempty"`  // as in a policy, or FlowDNS
+	Protocol   string     `json:"protocol,omitempty"`  // as in a policy, FlowDNS or FlowTLS
 	Peer       netip.Addr `json:"peer,omitzero"`
 	Port       uint16     `json:"port,omitempty"` // destination port of the first packet
 	SourcePort uint16     `json:"sourcePort,omitempty"`
@@ -51,9 +64,10 @@ type Flow struct {
 	Name string `json:"name,omitempty"`
 	// OtherNames have given the endpoint the same address, so it may have meant one of them.
 	OtherNames []string `json:"otherNames,omitempty"`
-	Private    bool     `json:"private,omitempty"`   // a rule for the name needs "private: true"
-	TLS        bool     `json:"tls,omitempty"`       // a tls rule has admitted the connection
-	QueryType  string   `json:"queryType,omitempty"` // "A", "TXT"
+	Private    bool     `json:"private,omitempty"`    // a rule for the name needs "private: true"
+	TLS        bool     `json:"tls,omitempty"`        // a tls rule has admitted the connection
+	HandedOver bool     `json:"handedOver,omitempty"` // Peer is the `address` of the name's rule
+	QueryType  string   `json:"queryType,omitempty"`  // "A", "TXT"
 
 	Rule  string `json:"rule,omitempty"` // "endpoint egress[0]", "NetworkACL/office default"
 	Note  string `json:"note,omitempty"`

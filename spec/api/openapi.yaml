@@ -923,7 +923,7 @@ components:
         sharedName: {type: boolean, description: "other endpoints have the same name"}
         address: {$ref: "#/components/schemas/Address"}
         direction: {type: string, enum: [egress, ingress], description: egress if the endpoint began the flow}
-        protocol: {type: string, description: "as in a policy, or dns for a query"}
+        protocol: {type: string, description: "as in a policy; dns for a query; tls for a hello that is denied, or has another name than its connection's first record"}
         peer: {$ref: "#/components/schemas/Address"}
         port: {type: integer, description: destination port of the first packet}
         sourcePort: {type: integer}
@@ -931,9 +931,10 @@ components:
         otherNames: {type: array, items: {type: string}, description: they have given the endpoint the same address}
         private: {type: boolean, description: "a rule for the name needs 'private: true'"}
         tls: {type: boolean, description: a tls rule has admitted the connection}
+        handedOver: {type: boolean, description: "the peer is the address in the name's rule"}
         queryType: {type: string}
         rule: {type: string}
-        note: {type: string, description: "revoked, midstream, audit, cname or not-found; of a loss: overrun, expired or rate"}
+        note: {type: string, description: "revoked, midstream, audit, cname or not-found; of a hello: not-listed, other-address, no-name, not-tls or altered; of a loss: overrun, expired or rate"}
         count: {type: integer, format: int64, description: of lost records}
     TraceRequest:
       description: "Asks for the path of one packet and its answer through this node: POST /v1/trace."

@@ -55,7 +55,7 @@ func addCompletion(root *cobra.Command) {
 		"endpoints policy":    documents(false, "own", "none"),
 		"flows verdict":       words(specapi.FlowAllowed, specapi.FlowDenied),
 		"flows direction":     words("egress", "ingress"),
-		"flows proto":         words("tcp", "udp", "icmp", "dns"),
+		"flows proto":         words("tcp", "udp", "icmp", "dns", "tls"),
 		"flows output":        words("table", "json"),
 		"trace proto":         words("tcp", "udp", "icmp"),
 		"top sort":            words(topOrders...),

@@ -70,7 +70,7 @@ func (p *Program) flowsCommand() *cobra.Command {
 	flags.StringVar(&f.since, "since", "", "only flows since then: 10m, or 2026-01-31T12:00:00Z")
 	flags.StringVar(&f.req.Verdict, "verdict", "", "only allow or deny")
 	flags.StringVar(&f.req.Direction, "direction", "", "only egress or ingress")
-	flags.StringVar(&f.req.Protocol, "proto", "", "only tcp, udp, icmp, dns or a number")
+	flags.StringVar(&f.req.Protocol, "proto", "", "only tcp, udp, icmp, dns, tls or a number")
 	flags.StringVar(&f.peer, "peer", "", "only this address or CIDR")
 	flags.Var((*port)(&f.req.Port), "port", "only this destination port")
 	flags.StringVar(&f.req.Name, "name", "", "only this domain name, or '*.example.org'")

@@ -113,10 +113,11 @@ func decodeHead(b []byte) head {
 type stored []byte
 
 const (
-	storedBytes         = 41
-	lossFlag            = 1       // beside the flags of package flowring
-	noteShift, noteMask = 1, 0x1f // of the flowring.Note among the flags
-	tlsFlag             = 1 << 6
+	storedBytes = 41
+	lossFlag    = 1 // beside the flags of package flowring
+	// Three bits each for the flowring.Note and the flowring.Hello.
+	noteShift, helloShift, threeBits = 1, 4, 7
+	tlsFlag, handedOverFlag          = 1 << 7, 1 << 8
 )
 
 var notes = map[flowring.Note]string{
@@ -126,9 +127,12 @@ var notes = map[flowring.Note]string{
 
 func encodeRecord(b []byte, seq uint64, r *flowring.Record, rule string, others []string) []byte {
 	b = order.AppendUint64(order.AppendUint64(b, seq), uint64(r.UnixNano))
-	flags := r.Flags | uint16(r.Note&noteMask)<<noteShift
+	flags := r.Flags | uint16(r.Note&threeBits)<<noteShift | uint16(r.Hello&threeBits)<<helloShift
 	if r.TLS {
 		flags |= tlsFlag
+	}
+	if r.HandedOver {
+		flags |= handedOverFlag
 	}
 	for _, n := range [...]uint16{flags, r.Protocol, r.OwnPort, r.PeerPort} {
 		b = order.AppendUint16(b, n)
@@ -152,7 +156,7 @@ func (s stored) time() time.Time      { return time.Unix(0, int64(order.Uint64(s
 func (s stored) has(flag uint16) bool { return order.Uint16(s[16:])&flag != 0 }
 
 func (s stored) note() flowring.Note {
-	return flowring.Note(order.Uint16(s[16:]) >> noteShift & noteMask)
+	return flowring.Note(order.Uint16(s[16:]) >> noteShift & threeBits)
 }
 
 // lost returns the number of records that have found no room in the ring.
@@ -190,7 +194,10 @@ func (s stored) flow(o *owner) api.Flow {
 		return f
 	}
 	f.Protocol, f.Peer = protocol.String(), netip.AddrFrom16([16]byte(s[24:])).Unmap()
-	f.Private, f.TLS = s.has(flowring.Private), s.has(tlsFlag)
+	f.Private, f.TLS, f.HandedOver = s.has(flowring.Private), s.has(tlsFlag), s.has(handedOverFlag)
+	if hello := flowring.Hello(order.Uint16(s[16:]) >> helloShift & threeBits); hello != 0 {
+		f.Protocol, f.Note = api.FlowTLS, cmp.Or(f.Note, hello.Note())
+	}
 	if protocol.HasPorts() {
 		f.SourcePort, f.Port = order.Uint16(s[20:]), order.Uint16(s[22:])
 	}

@@ -10,7 +10,7 @@ func (l *endpointLog) count(r *flowring.Record) {
 	switch {
 	case r.Flags&flowring.Denied != 0:
 		l.counts.Denied++
-	case r.Flags&(flowring.Query|lossFlag) == 0:
+	case r.Flags&(flowring.Query|lossFlag) == 0 && r.Hello == 0:
 		l.counts.Allowed++
 	}
 }

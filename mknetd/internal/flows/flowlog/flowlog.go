@@ -49,6 +49,7 @@ type Config struct {
 	Resume      bool                   // an earlier process has recorded
 	Existing    func() []endpoint.Generation
 	SharedNames func(endpoint uint64, peer netip.Addr) []string
+	HasTLSRule  func(owner netip.Addr, name string) bool
 
 	File      string // for JSON lines; empty: none
 	FileBytes int64  // at which it is rotated
@@ -183,8 +184,12 @@ func (l *Log) drainLocked() error {
 			}
 			others = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return name == string(r.Name) })
 		}
-		r.TLS = l.legends.isTLS(r)
-		h.add(l.logLocked(r.Endpoint), r, l.legends.rule(r), others)
+		log := l.logLocked(r.Endpoint)
+		if r.Hello == flowring.HelloUnpaired && !l.cfg.HasTLSRule(log.address, string(r.Name)) {
+			r.Hello = flowring.HelloNotListed
+		}
+		l.legends.describe(r)
+		h.add(log, r, l.legends.rule(r), others)
 	})
 	for id, count := range tooSoon {
 		h.add(l.logLocked(id), lossRecord(count, flowring.TooSoon), "", nil)

@@ -13,10 +13,10 @@ import (
 // legend has the names of an endpoint's rules. A record has the number of its legend, so it
 // names the right rule even if the policy has changed since.
 type legend struct {
-	text   string                    // all labels
-	labels [2][policy.Tiers][]string // egress, ingress; the default is last
-	tls    map[uint16]policy.Rule    // the tls rules of the groups, by number
-	unused bool                      // at the last sweep
+	text    string                    // all labels
+	labels  [2][policy.Tiers][]string // egress, ingress; the default is last
+	special map[uint16]policy.Rule    // the rules with tls or an address, by number
+	unused  bool                      // at the last sweep
 }
 
 // legends are by a hash of their text, so that the next mknetd finds the same numbers.
@@ -28,13 +28,13 @@ const FirewallRule = "firewall"
 var tierNames = [policy.Tiers]string{"NetworkACL", "SecurityGroup", "ClusterNetworkPolicy(Admin)", "NetworkPolicy", "ClusterNetworkPolicy(Baseline)"}
 
 func (all legends) add(tiers []policy.Rules) uint32 {
-	l := &legend{tls: map[uint16]policy.Rule{}}
+	l := &legend{special: map[uint16]policy.Rule{}}
 	for _, rules := range tiers {
 		var labels []string
 		for i, r := range rules.List {
-			if r.TLS {
-				l.tls[uint16(i)] = r
-				l.text += fmt.Sprintln("tls", i, r.Domains, r.Ports)
+			if r.TLS || slices.ContainsFunc(r.Domains, func(d policy.Domain) bool { return d.Address.IsValid() }) {
+				l.special[uint16(i)] = r
+				l.text += fmt.Sprintln(i, r.TLS, r.Domains, r.Ports)
 			}
 			labels = append(labels, r.Policy.String()+" "+r.Path)
 		}
@@ -76,22 +76,27 @@ func (all legends) rule(r *flowring.Record) string {
 	return fmt.Sprintf("earlier %s rule %d", tierNames[tier], r.Rule) // it changed while no mknetd ran
 }
 
-// isTLS returns true if a tls rule has admitted the flow.
-func (all legends) isTLS(r *flowring.Record) bool {
+// describe adds what the record's rule has beside its name, so that a suggestion can keep it.
+func (all legends) describe(r *flowring.Record) {
 	l := all[r.Legend]
-	if l == nil || r.Flags&(flowring.Query|flowring.Ingress|flowring.Denied) != 0 || policy.Protocol(r.Protocol) != policy.TCP {
-		return false
+	if l == nil || len(r.Name) == 0 || r.Flags&(flowring.Query|flowring.Ingress|flowring.Denied) != 0 {
+		return
 	}
-	if tier, _ := r.Reason.Tier(); tier == policy.TierGroups {
-		return l.tls[r.Rule].TLS
-	}
-	for _, rule := range l.tls { // the record has the rule of a later tier
-		if slices.ContainsFunc(rule.Domains, func(d policy.Domain) bool { return policy.MatchDomain(d.Pattern, string(r.Name)) }) &&
-			(len(rule.Ports) == 0 || slices.ContainsFunc(rule.Ports, func(p policy.PortRange) bool { return p.From <= r.PeerPort && r.PeerPort <= p.To })) {
-			return len(r.Name) > 0
+	tier, _ := r.Reason.Tier()
+	for number, rule := range l.special {
+		for _, d := range rule.Domains {
+			if !policy.MatchDomain(d.Pattern, string(r.Name)) {
+				continue
+			}
+			r.HandedOver = r.HandedOver || d.Address == r.Peer
+			matches := number == r.Rule
+			if tier != policy.TierGroups { // the record has the rule of a later tier
+				matches = policy.Protocol(r.Protocol) == policy.TCP && r.Reason != policy.Audited &&
+					(len(rule.Ports) == 0 || slices.ContainsFunc(rule.Ports, func(p policy.PortRange) bool { return p.From <= r.PeerPort && r.PeerPort <= p.To }))
+			}
+			r.TLS = r.TLS || rule.TLS && matches
 		}
 	}
-	return false
 }
 
 // sweep removes the legends that two sweeps have found unused. The ring is read between them.

@@ -41,13 +41,16 @@ func From(flows []api.Flow, o Options) Result {
 type Reader struct {
 	Options
 	rules   Policy
+	hellos  summary.Hellos
 	lost    uint64
 	asked   map[string]int // allowed queries, less those that found no such name
 	leftOut map[string]bool
 }
 
 // Add reads a page of records.
-func (r *Reader) Add(flows []api.Flow) {
+func (r *Reader) Add(flows []api.Flow) { r.add(r.hellos.Next(flows)) }
+
+func (r *Reader) add(flows []api.Flow) {
 	if r.asked == nil {
 		r.asked, r.leftOut = map[string]int{}, map[string]bool{}
 	}
@@ -87,6 +90,8 @@ func (r *Reader) allow(f api.Flow) bool {
 		return false
 	case f.Protocol == api.FlowDNS && f.Verdict == api.FlowAllowed:
 		return isPlain(f.Name) // Result decides
+	case f.Protocol == api.FlowTLS && f.Verdict == api.FlowDenied && f.Note != api.FlowNotListed: // no rule for its name would help
+		return false
 	case f.QueryType == "PTR" && strings.HasSuffix(f.Name, ".arpa"): // programs work without these
 		return false
 	}
@@ -103,6 +108,7 @@ func (r *Reader) leaveOut(f api.Flow) {
 
 // Result returns the policy for all pages.
 func (r *Reader) Result() Result {
+	r.add(r.hellos.Rest())
 	for name, found := range r.asked {
 		if found > 0 {
 			r.rules.Allow(api.Flow{Protocol: api.FlowDNS, Name: name})

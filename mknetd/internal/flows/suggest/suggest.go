@@ -40,6 +40,9 @@ func (p *Policy) Allow(f api.Flow) bool {
 		p.lookups[f.Name] = true
 		return true
 	}
+	if f.Protocol == api.FlowTLS {
+		f.Protocol, f.TLS = policy.TCP.String(), true
+	}
 	protocol, ok := policy.ParseProtocol(f.Protocol)
 	if !ok || !f.Peer.IsValid() || protocol.HasPorts() && f.Port == 0 {
 		return false
@@ -50,6 +53,11 @@ func (p *Policy) Allow(f api.Flow) bool {
 		if f.TLS {
 			t.protocol = policy.TLS.String()
 		}
+		if f.HandedOver {
+			t.peer.Address = f.Peer
+		}
+	} else if f.TLS && f.Note != api.FlowAudited { // a rule for the address would end the check
+		return false
 	}
 	if p.ports[t] == nil {
 		p.ports[t] = map[uint16]bool{}
@@ -60,7 +68,9 @@ func (p *Policy) Allow(f api.Flow) bool {
 	// The other names of the address only resolve. That suffices while they share it.
 	for _, name := range f.OtherNames {
 		if isPlain(name) && t.peer.Domain != "" {
-			p.lookups[name], p.sharers[name] = true, f.Name
+			if p.lookups[name] = true; !f.TLS { // a hello leaves no doubt
+				p.sharers[name] = f.Name
+			}
 		}
 	}
 	return true
@@ -145,20 +155,24 @@ func portLines(set map[uint16]bool) (lines []string) {
 }
 
 func peerLines(peers []policy.Peer) (lines []string) {
-	private := map[string]bool{}
+	private := map[string]bool{} // by the start of the line
 	var addresses []netip.Prefix
 	for _, peer := range peers {
+		start := fmt.Sprintf("  - {domain: %q", peer.Domain)
+		if peer.Address.IsValid() {
+			start += fmt.Sprintf(", address: %q", peer.Address)
+		}
 		if peer.Domain != "" {
-			private[peer.Domain] = private[peer.Domain] || peer.Private
+			private[start] = private[start] || peer.Private
 		} else {
 			addresses = append(addresses, peer.CIDR)
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(private)) {
-		if private[name] {
-			lines = append(lines, fmt.Sprintf("  - {domain: %q, private: true}\n", name))
+	for _, start := range slices.Sorted(maps.Keys(private)) {
+		if private[start] {
+			lines = append(lines, start+", private: true}\n")
 		} else {
-			lines = append(lines, fmt.Sprintf("  - {domain: %q}\n", name))
+			lines = append(lines, start+"}\n")
 		}
 	}
 	for _, prefix := range merge(addresses) {

@@ -35,7 +35,10 @@ type rowKey struct {
 }
 
 // Table collects rows. Its zero value is empty.
-type Table struct{ rows map[rowKey]*Row }
+type Table struct {
+	rows   map[rowKey]*Row
+	hellos Hellos
+}
 
 // Of returns the rows for these records.
 func Of(flows []api.Flow) []Row {
@@ -45,7 +48,9 @@ func Of(flows []api.Flow) []Row {
 }
 
 // Add counts a page of records.
-func (t *Table) Add(flows []api.Flow) {
+func (t *Table) Add(flows []api.Flow) { t.count(t.hellos.Next(flows)) }
+
+func (t *Table) count(flows []api.Flow) {
 	if t.rows == nil {
 		t.rows = map[rowKey]*Row{}
 	}
@@ -67,14 +72,17 @@ func (t *Table) Add(flows []api.Flow) {
 			r.Notes = include(r.Notes, l.Note)
 		}
 		if l.Peer.IsValid() {
-			r.Flows++
+			if r.Flows++; l.TLS {
+				l.Protocol = api.FlowTLS
+			}
 			r.Ports = include(r.Ports, strings.TrimSuffix(fmt.Sprint(l.Protocol, ":", l.Port), ":0"))
 		}
 	}
 }
 
-// Rows returns the rows by endpoint, verdict and name.
+// Rows returns the rows by endpoint, verdict and name, after the last page.
 func (t *Table) Rows() (rows []Row) {
+	t.count(t.hellos.Rest())
 	for _, r := range t.rows {
 		rows = append(rows, *r)
 	}

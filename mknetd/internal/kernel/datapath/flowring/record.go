@@ -45,13 +45,16 @@ type Record struct {
 	Protocol          uint16 // of a query: its type
 	UnixNano          int64
 	Flags             uint16
+	Hello             Hello
 	Note              Note
 	Reason            policy.Reason
 	Rule              uint16 // in the tier of Reason
 	Legend            uint32
 	Name              []byte // from the guest: any bytes
-	TLS               bool   // a tls rule has admitted it; the kernel does not set this
 	SharedAddress     bool   // the peer has more names
+
+	// The kernel does not set these; see api.Flow.
+	TLS, HandedOver bool
 }
 
 const recordBytes = 56
@@ -70,6 +73,9 @@ func (r *Record) decode(b []byte, boot time.Time) {
 		r.Note = Note(shared)
 	} else {
 		r.SharedAddress = shared != 0
+	}
+	if r.Flags&Query == 0 {
+		r.Hello = Hello(host.Uint32(b[28:]) >> 16)
 	}
 	if r.Reason == policy.Audited && r.Note == NoNote {
 		r.Note = Audited
