@@ -62,7 +62,7 @@ func wouldResolve(program string) error {
 func resolverSettings(cfg config.Config) resolver.Settings {
 	s := resolver.Settings{
 		Servers: cfg.NameServers(), Keep: cfg.Names.Keep, Rate: cfg.Names.Rate, Cluster: cfg.Kubernetes.Enabled(),
-		Metadata: cfg.MetadataAddresses, Pools: []netip.Prefix{cfg.ChildPool, cfg.TransitPool, cfg.ChildPool6},
+		Metadata: cfg.Metadata(), Pools: []netip.Prefix{cfg.ChildPool, cfg.TransitPool, cfg.ChildPool6},
 	}
 	for _, pool := range cfg.PodPools {
 		s.Pools = append(s.Pools, pool.Prefix, pool.Prefix6)

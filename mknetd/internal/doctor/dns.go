@@ -27,7 +27,7 @@ func closedServers(n *Node) []Finding {
 	var cut []endpoint.Endpoint
 	closed := map[string]string{} // the link of each server; empty if it is open
 	for _, ep := range n.endpoints {
-		servers := hostdns.Usable(ep.DNS.Nameservers)
+		servers := hostdns.Usable(ep.DNS.Nameservers, ep.DualStack())
 		// With podAccess, the server may be a pod or a Service.
 		if !ep.Mode.IsChild() || ep.PodAccess == endpoint.Allow || len(servers) == 0 {
 			continue
@@ -48,7 +48,7 @@ func closedServers(n *Node) []Finding {
 	if cut = slices.DeleteFunc(cut, func(ep endpoint.Endpoint) bool { return slices.Contains(redirected, ep.Address) }); len(cut) == 0 {
 		return nil
 	}
-	server := hostdns.Usable(cut[0].DNS.Nameservers)[0]
+	server := hostdns.Usable(cut[0].DNS.Nameservers, cut[0].DualStack())[0]
 	return one(fmt.Sprintf("a child kernel cannot reach its DNS server: %s. %s is behind %s, which is no egress", more(Name(cut[0]), len(cut)), server, closed[server]),
 		"set resolver.nameservers in "+n.ConfigAt+" to an address of this host or of another machine, restart mknetd, and make the container again")
 }
@@ -71,7 +71,7 @@ func (n *Node) closedLink(server string) string {
 func missingServers(n *Node) []Finding {
 	var without []endpoint.Endpoint
 	for _, ep := range n.endpoints {
-		if ep.Mode.IsChild() && len(hostdns.Usable(ep.DNS.Nameservers)) == 0 {
+		if ep.Mode.IsChild() && len(hostdns.Usable(ep.DNS.Nameservers, ep.DualStack())) == 0 {
 			without = append(without, ep)
 		}
 	}
@@ -79,9 +79,9 @@ func missingServers(n *Node) []Finding {
 		return nil
 	}
 	what := "a child kernel has no DNS server: " + more(Name(without[0]), len(without))
-	if now := hostdns.ForChild(endpoint.DNS{}, n.Config.Resolver, os.DirFS("/")); len(now.Nameservers) > 0 {
+	if now := hostdns.ForChild(endpoint.DNS{}, n.Config.Resolver, n.Config.ChildPool6.IsValid(), os.DirFS("/")); len(now.Nameservers) > 0 {
 		return one(what, "unless it has its own resolv.conf, make its container again: new children get "+strings.Join(now.Nameservers, ", "))
 	}
-	return one(what+". This host names none that a child can reach (IPv4, not loopback)",
+	return one(what+". This host names none that a child can reach (not loopback; IPv6 only with childPool6)",
 		"set resolver.nameservers in "+n.ConfigAt+", restart mknetd, and make the container again")
 }

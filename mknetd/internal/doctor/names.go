@@ -104,7 +104,7 @@ func closedNames(ctx context.Context, n *Node) []Finding {
 func (n *Node) nameAll(addresses []netip.Addr) string {
 	first := slices.MinFunc(addresses, netip.Addr.Compare)
 	for _, ep := range n.endpoints {
-		if ep.Address == first {
+		if slices.Contains(ep.Addresses(), first) {
 			return more(Name(ep), len(addresses))
 		}
 	}

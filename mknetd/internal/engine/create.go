@@ -129,7 +129,8 @@ func (e *Engine) setDefaults(req *api.CreateRequest) {
 	req.HostAccess = cmp.Or(req.HostAccess, hostAccess, endpoint.Deny)
 	req.PodAccess = cmp.Or(req.PodAccess, e.cfg.PodAccess, endpoint.Deny)
 	if req.Mode.IsChild() {
-		req.DNS = hostdns.ForChild(req.DNS, e.cfg.Resolver, os.DirFS("/"))
+		dualStack := e.cfg.ChildPool6.IsValid() && (!req.Guest.IsClone() || req.Guest.Address6.IsValid())
+		req.DNS = hostdns.ForChild(req.DNS, e.cfg.Resolver, dualStack, os.DirFS("/"))
 	} else if req.DNS.IsZero() {
 		req.DNS = e.cfg.Resolver
 	}

@@ -1,5 +1,5 @@
-// Package hostdns chooses the DNS servers of a child kernel. A child has only IPv4 and its
-// own loopback interface, so it cannot use a local cache of the host.
+// Package hostdns chooses the DNS servers of a child kernel. A child has its own
+// loopback interface, so it cannot use a local cache of the host.
 package hostdns
 
 import (
@@ -23,13 +23,13 @@ var files = []string{
 // ForChild returns the DNS of a new child. Its servers come from the first source that has
 // usable ones: the request, mknetd's configuration, or the host, whose root directory is
 // root. The other settings come from the first source that is not empty.
-func ForChild(requested, configured endpoint.DNS, root fs.FS) endpoint.DNS {
+func ForChild(requested, configured endpoint.DNS, dualStack bool, root fs.FS) endpoint.DNS {
 	var chosen endpoint.DNS
 	complete := func(source endpoint.DNS) bool {
 		if chosen.IsZero() {
 			chosen = source
 		}
-		chosen.Nameservers = Usable(source.Nameservers)
+		chosen.Nameservers = Usable(source.Nameservers, dualStack)
 		return len(chosen.Nameservers) > 0
 	}
 	if complete(requested) || complete(configured) {
@@ -38,7 +38,7 @@ func ForChild(requested, configured endpoint.DNS, root fs.FS) endpoint.DNS {
 	var search []string
 	for _, name := range files {
 		text, _ := fs.ReadFile(root, name) // a missing file names nothing
-		host := parse(string(text))
+		host := parse(string(text), dualStack)
 		if len(search) == 0 { // dnsmasq's file has only servers, so the host's own file comes first
 			search = host.Search
 		}
@@ -52,15 +52,20 @@ func ForChild(requested, configured endpoint.DNS, root fs.FS) endpoint.DNS {
 	return chosen
 }
 
-// Usable returns the servers that a child can reach.
-func Usable(servers []string) (usable []string) {
+// Usable returns the servers that a child can reach. Those of IPv4 come first, because a
+// guest may not have set up IPv6.
+func Usable(servers []string, dualStack bool) []string {
+	var ipv4, ipv6 []string
 	for _, s := range servers {
-		// Some clouds have their DNS server at a link-local address.
-		if a, err := netip.ParseAddr(s); err == nil && a.Is4() && (a.IsGlobalUnicast() || a.IsLinkLocalUnicast()) && !slices.Contains(usable, s) {
-			usable = append(usable, s)
+		switch a, err := netip.ParseAddr(s); {
+		case err != nil, slices.Contains(ipv4, s), slices.Contains(ipv6, s):
+		case a.Is4() && (a.IsGlobalUnicast() || a.IsLinkLocalUnicast()): // some clouds have a link-local server
+			ipv4 = append(ipv4, s)
+		case dualStack && a.IsGlobalUnicast() && !a.Is4In6() && a.Zone() == "":
+			ipv6 = append(ipv6, s)
 		}
 	}
-	return usable
+	return append(ipv4, ipv6...)
 }
 
 // scan returns all values of a resolv.conf.
@@ -87,10 +92,10 @@ func scan(text string) (d endpoint.DNS) {
 
 // parse reads resolv.conf(5). Like the C library it skips bad values, so that the host's
 // file never makes an ADD fail.
-func parse(text string) endpoint.DNS {
+func parse(text string, dualStack bool) endpoint.DNS {
 	d := scan(text)
 	return endpoint.DNS{
-		Nameservers: validWords(Usable(d.Nameservers), endpoint.MaxNameservers),
+		Nameservers: validWords(Usable(d.Nameservers, dualStack), endpoint.MaxNameservers),
 		Search:      validWords(d.Search, endpoint.MaxSearchDomains),
 		Options:     validWords(d.Options, endpoint.MaxResolvOptions),
 	}

@@ -28,13 +28,15 @@ func TestForChild(t *testing.T) {
 		{name: "empty files", want: "[] [] []"},
 		{name: "link-local server", etc: "nameserver 169.254.20.10", want: "[169.254.20.10] [] []"},
 		{name: "unusable servers", etc: "nameserver fe80::1%eth0\nnameserver 0.0.0.0\nnameserver dns\nnameserver\n" + server + server, want: "[192.0.2.1] [] []"},
+		{name: "no IPv6", etc: "nameserver 2001:db8::53\n" + server, want: "[192.0.2.1] [] []"},
+		{name: "dual stack", etc: "nameserver 2001:db8::53\nnameserver fe80::1\nnameserver ::1\n" + server, want: "[192.0.2.1 2001:db8::53] [] []"},
 		{name: "BOM, CRLF and comments", etc: "\ufeffnameserver\t192.0.2.1 # office\r\n;nameserver 192.0.2.9\r\nsearch a\r\ndomain b\r\n", want: "[192.0.2.1] [b] []"},
 		{name: "request first", requested: servers("192.0.2.3"), configured: servers("192.0.2.2"), etc: server + "search a", want: "[192.0.2.3] [] []"},
 		{name: "then the configuration", requested: servers("::1"), configured: servers("192.0.2.2"), etc: server, want: "[192.0.2.2] [] []"},
 		{name: "configured stub", configured: servers("127.0.0.53"), etc: stub, resolved: server, want: "[192.0.2.1] [lan] []"},
 		{name: "request without servers", requested: endpoint.DNS{Search: []string{"mine"}}, etc: server + "search a", want: "[192.0.2.1] [mine] []"},
 	} {
-		d := ForChild(c.requested, c.configured, fstest.MapFS{
+		d := ForChild(c.requested, c.configured, strings.HasPrefix(c.name, "dual"), fstest.MapFS{
 			"etc/resolv.conf":                        {Data: []byte(c.etc)},
 			"run/systemd/resolve/resolv.conf":        {Data: []byte(c.resolved)},
 			"run/NetworkManager/no-stub-resolv.conf": {Data: []byte(c.manager)},
@@ -49,7 +51,7 @@ func TestForChild(t *testing.T) {
 func FuzzParse(f *testing.F) {
 	f.Add("nameserver 192.0.2.1\nsearch bücher.example" + strings.Repeat(" a", 40) + "\noptions \x00")
 	f.Fuzz(func(t *testing.T, text string) {
-		if err := parse(text).Validate(); err != nil {
+		if err := parse(text, true).Validate(); err != nil {
 			t.Errorf("%q would make every ADD fail: %v", text, err)
 		}
 	})

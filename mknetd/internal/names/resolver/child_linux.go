@@ -20,10 +20,23 @@ import (
 
 // child is the parent's end of a worker.
 type child struct {
-	worker  *confined.Worker // close it, and the worker finishes its queries and ends
-	lock    learned.Lock
-	pin     os.FileInfo // of the map learned, which is new after a purge
-	servers []netip.AddrPort
+	worker      *confined.Worker // close it, and the worker finishes its queries and ends
+	lock        learned.Lock
+	pin         os.FileInfo // of the map learned, which is new after a purge
+	servers     []netip.AddrPort
+	connections int // maps
+}
+
+// connectionMaps returns the maps in which connections keep their names. Those of IPv6 come with
+// the first dual-stack endpoint.
+func connectionMaps(mapsDir string) []string {
+	names := []string{"policy_conntrack", "policy_overflow", "policy_conntrack6", "policy_overflow6"}
+	for _, name := range names[2:] {
+		if _, err := os.Stat(filepath.Join(mapsDir, name)); err != nil {
+			return names[:2]
+		}
+	}
+	return names
 }
 
 // startChild starts a worker. The error is os.ErrNotExist if no rule has had a name yet.
@@ -38,7 +51,7 @@ func startChild(mapsDir string, s *sockets, settings Settings) (*child, error) {
 	}
 	defer maps.Close()
 	var pinned []*ebpf.Map
-	for i, name := range []string{"host_programs", "policy_conntrack", "policy_overflow"} {
+	for i, name := range append([]string{"host_programs"}, connectionMaps(mapsDir)...) {
 		m, err := ebpf.LoadPinnedMap(filepath.Join(mapsDir, name), &ebpf.LoadPinOptions{ReadOnly: i > 0})
 		if err != nil {
 			return nil, fmt.Errorf("map %s: %w", name, err)
@@ -52,16 +65,19 @@ func startChild(mapsDir string, s *sockets, settings Settings) (*child, error) {
 	}
 	defer stub.Close()
 
-	c := &child{pin: pin, servers: settings.Servers}
+	c := &child{pin: pin, servers: settings.Servers, connections: len(pinned) - 1}
 	if c.lock.File, err = os.OpenFile(fmt.Sprint("/proc/self/fd/", s.lock.Fd()), os.O_RDWR, 0); err != nil {
 		return nil, err
 	}
-	fds := []int{s.udp, s.tcp, int(c.lock.Fd()), stub.FD(), maps.Learned.FD(), maps.Names.FD(), pinned[1].FD(), pinned[2].FD()}
-	c.worker, err = confined.Start(WorkerName, []string{"GOMAXPROCS=1", "GOGC=300"}, append(fds, s.ipv6...)...)
+	fds := []int{int(c.lock.Fd()), stub.FD(), maps.Learned.FD(), maps.Names.FD()}
+	for _, m := range pinned[1:] {
+		fds = append(fds, m.FD())
+	}
+	c.worker, err = confined.Start(WorkerName, []string{"GOMAXPROCS=1", "GOGC=300"}, append(fds, s.ports()...)...)
 	if err != nil {
 		return nil, errors.Join(err, c.lock.Close())
 	}
-	c.send(orders{settings, maps.Secret, len(s.ipv6) > 0})
+	c.send(orders{settings, maps.Secret, c.connections, len(s.ports()) / 2})
 	return c, nil
 }
 

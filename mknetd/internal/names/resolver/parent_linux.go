@@ -141,7 +141,7 @@ func (p *parent) check() {
 	p.listenIPv6()
 	maps, lock := datapath.MapsDir(p.Pins), learned.Lock{File: p.sockets.lock}
 	if p.child != nil {
-		if pin, err := os.Stat(filepath.Join(maps, "learned")); err == nil && os.SameFile(pin, p.child.pin) {
+		if pin, err := os.Stat(filepath.Join(maps, "learned")); err == nil && os.SameFile(pin, p.child.pin) && len(connectionMaps(maps)) == p.child.connections {
 			lock = p.child.lock
 		} else {
 			p.dismiss()

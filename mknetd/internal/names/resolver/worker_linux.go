@@ -24,16 +24,11 @@ const WorkerName = "mknetd-names"
 
 // The descriptors that a worker inherits.
 const (
-	fdUDP = confined.FirstDescriptor + iota
-	fdTCP
-	fdLock
+	fdLock = confined.FirstDescriptor + iota
 	fdStub
 	fdLearned
 	fdNames
-	fdConntrack
-	fdOverflow
-	fdUDP6
-	fdTCP6
+	fdConnections // several maps; then a UDP and a TCP socket for each family
 )
 
 const (
@@ -45,8 +40,8 @@ const (
 // orders is the first message to a worker. Each later one is a request.
 type orders struct {
 	Settings
-	Secret learned.Secret
-	IPv6   bool // it inherits fdUDP6 and fdTCP6
+	Secret                learned.Secret
+	Connections, Families int // see fdConnections
 }
 
 // Work gives up root and all files, and answers queries until its parent hangs up.
@@ -60,7 +55,7 @@ func Work() error {
 	if err != nil {
 		return err
 	}
-	listeners, err := inheritListeners(o.IPv6)
+	listeners, err := inheritListeners(o)
 	var ports []uint16
 	for _, s := range o.Servers { // a changed resolv.conf brings no new port
 		ports = append(ports, s.Port())
@@ -103,13 +98,10 @@ type listener struct {
 	tcp net.Listener
 }
 
-func inheritListeners(ipv6 bool) (all []listener, err error) {
-	pairs := [][2]uintptr{{fdUDP, fdTCP}}
-	if ipv6 {
-		pairs = append(pairs, [2]uintptr{fdUDP6, fdTCP6})
-	}
-	for _, fds := range pairs {
-		udpFile, tcpFile := os.NewFile(fds[0], "udp"), os.NewFile(fds[1], "tcp")
+func inheritListeners(o orders) (all []listener, err error) {
+	for i := range o.Families {
+		fd := uintptr(fdConnections + o.Connections + 2*i)
+		udpFile, tcpFile := os.NewFile(fd, "udp"), os.NewFile(fd+1, "tcp")
 		udp, udpErr := net.FileConn(udpFile)
 		tcp, tcpErr := net.FileListener(tcpFile)
 		all, err = append(all, listener{udp, tcp}), errors.Join(err, udpErr, tcpErr, udpFile.Close(), tcpFile.Close())
@@ -151,10 +143,12 @@ func openGate(o orders) (*gate, error) {
 	private, failed := newPrivacy(o.Pools)
 	g := &gate{Settings: o.Settings, stub: stub}
 	g.writer = &learned.Writer{
-		Maps:        &learned.Maps{Learned: inherit(fdLearned), Names: inherit(fdNames), Secret: o.Secret},
-		Connections: []*ebpf.Map{inherit(fdConntrack), inherit(fdOverflow)},
-		Lock:        learned.Lock{File: os.NewFile(fdLock, "lock")},
-		List:        g.list, IsPrivate: private.isPrivate, Overflow: g.overflow,
+		Maps: &learned.Maps{Learned: inherit(fdLearned), Names: inherit(fdNames), Secret: o.Secret},
+		Lock: learned.Lock{File: os.NewFile(fdLock, "lock")},
+		List: g.list, IsPrivate: private.isPrivate, Overflow: g.overflow,
+	}
+	for i := range o.Connections {
+		g.writer.Connections = append(g.writer.Connections, inherit(fdConnections+i))
 	}
 	if err := errors.Join(err, failed); err != nil {
 		return nil, err

@@ -2,6 +2,7 @@ package learned
 
 import (
 	"cmp"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
@@ -162,12 +163,18 @@ func (w *Writer) adopt(all []dated, names map[uint64]int) {
 // spareConnected keeps the names of connections, by which a new policy will judge them.
 func (w *Writer) spareConnected(g garbage) error {
 	used, now, idle := map[uint64]bool{}, After(0), Tick(idleTime>>30)
+	note := func(protocol uint8, c *bpf.ProgramCt) {
+		if protocol == unix.IPPROTO_TCP && c.State == ctEstablished || Tick(c.Seen>>30)+idle >= now {
+			used[c.Spare&^1] = true
+		}
+	}
 	for _, m := range w.Connections {
-		err := each(m, func(k *bpf.ProgramCtKey, c *bpf.ProgramCt) {
-			if k.Proto == unix.IPPROTO_TCP && c.State == ctEstablished || Tick(c.Seen>>30)+idle >= now {
-				used[c.Spare&^1] = true
-			}
-		})
+		var err error
+		if int(m.KeySize()) == binary.Size(bpf.ProgramCtKey{}) {
+			err = each(m, func(k *bpf.ProgramCtKey, c *bpf.ProgramCt) { note(k.Proto, c) })
+		} else {
+			err = each(m, func(k *bpf.ProgramFlowId, c *bpf.ProgramCt) { note(k.Proto, c) })
+		}
 		if err != nil {
 			return fmt.Errorf("read the names of connections: %w", err)
 		}

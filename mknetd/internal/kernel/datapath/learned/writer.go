@@ -33,7 +33,7 @@ type Listing struct {
 type Writer struct {
 	*Maps
 	Lock        Lock
-	Connections []*ebpf.Map // policy_conntrack, then policy_overflow
+	Connections []*ebpf.Map // policy_conntrack, then policy_overflow, of each family
 	List        func(*Name) (Listing, error)
 	IsPrivate   func(netip.Addr) (bool, error)
 	// Overflow reports that an address has lost a name whose rules no other name has.
