@@ -13,7 +13,7 @@ install -D -m 755 -t "$to$prefix/sbin" bin/mknetd bin/mk-shim bin/mk-agent
 install -D -m 755 -t "$to/usr/lib/cni" bin/mk-cni
 ln -sfn mk-cni "$to/usr/lib/cni/multikernel"
 install -D -m 644 -t "$to$prefix/share/doc/mknet" deploy/alerts.yaml
-for page in *.md docs/* spec/*.md spec/api/openapi.yaml deploy/*.yaml deploy/kernel.config; do # with their paths, so that links work
+for page in *.md docs/* spec/*.md spec/api/openapi.yaml deploy/*.yaml deploy/haproxy.cfg deploy/kernel.config; do # with their paths, so that links work
 	install -D -m 644 "$page" "$to$prefix/share/doc/mknet/$page"
 done
 install -D -m 644 -t "$to$prefix/lib/systemd/network" deploy/05-mknet.network
