@@ -942,8 +942,9 @@ components:
       additionalProperties: false
       required: [from, to]
       properties:
-        from: {type: string, description: "an IPv4 address or an endpoint: pod, container ID, beginning of a generation, network/container/interface"}
-        to: {type: string, description: "likewise or a domain name, with :PORT for tcp and udp"}
+        from: {type: string, description: "an address or an endpoint: pod, container ID, beginning of a generation, network/container/interface"}
+        to: {type: string, description: "likewise or a domain name, with :PORT for tcp and udp, as in [2001:db8::1]:80"}
+        ipv6: {type: boolean, description: "names stand for IPv6 addresses; an IPv6 address in from or to has the same effect"}
         protocol: {type: string, description: "tcp, udp or icmp; absent: tcp with a port, else icmp"}
         watchSeconds: {type: integer, description: "how long to wait for a packet of a program, at most 600; 0: mknetd sends one from 'from'"}
         port: {type: integer, description: "deprecated: makes the reply one JSON object a line, see docs/upgrade.md"}

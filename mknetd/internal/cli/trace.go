@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"strings"
 	"time"
 
@@ -18,15 +19,16 @@ came by on this node: eBPF programs with the policy rule that decided, rules of
 iptables and nftables, and mk-shim for a child kernel. Below each station is the
 command that shows the rule, in the last line is the verdict.
 
-FROM and TO are IPv4 addresses or endpoints of this node: a pod (web, or shop/web), a
+FROM and TO are addresses or endpoints of this node: a pod (web, or shop/web), a
 container ID, or the beginning of a generation. With a port the packet is a TCP SYN (or
 a datagram, --proto udp), without one an ICMP echo request. TO may be a domain name: if
 the rules of FROM list it, mknetd first sends a DNS query from FROM. If replicas share
-a name, each is traced, up to 16 packets.
+a name, each is traced, up to 16 packets. The packet is IPv6 if an address is, or with -6.
 
   mknetd trace web 10.66.0.3:5432
   mknetd trace shop/web 198.51.100.1
-  mknetd trace vm1 example.org:443
+  mknetd trace web '[2001:db8::7]:443'
+  mknetd trace -6 vm1 example.org:443
   mknetd trace --watch=1m 192.0.2.7 web:80    # waits for a packet from outside
 
 If trace has not seen where a packet ends, the verdict is UNKNOWN. Legacy iptables does
@@ -63,6 +65,7 @@ func (p *Program) traceCommand() *cobra.Command {
 		return statusOneUnless(passes, nil)
 	})
 	cmd.Flags().StringVar(&req.Protocol, "proto", "", "tcp, udp or icmp")
+	cmd.Flags().BoolVarP(&req.IPv6, "ipv6", "6", false, "take the IPv6 addresses of endpoints and domain names")
 	cmd.Flags().DurationVar(&watch, "watch", 0, "send nothing, and wait this long for a packet")
 	cmd.Flags().Lookup("watch").NoOptDefVal = "10s"
 	cmd.Flags().VarP(&form, "output", "o", "form of the output")
@@ -76,13 +79,20 @@ const maxTraces = 16
 // only watches, the name stays and mknetd asks for an address.
 func traceReplicas(ctx context.Context, c *client.Client, req specapi.TraceRequest) (each []specapi.TraceRequest) {
 	ends := func(text string) (all []string) {
-		name, _, _ := strings.Cut(text, ":")
+		name, port, hasPort := specapi.CutPort(text)
 		found, _ := findAll(ctx, c, name) // the trace reports errors
 		if len(found) < 2 {
 			return []string{text}
 		}
 		for _, ep := range found {
-			all = append(all, ep.Address.String()+text[len(name):])
+			one := ep.Generation.String() // mknetd says that it has no such address
+			if ip := ep.IP(req.Family()); !ip.IsZero() {
+				one = ip.Address.String()
+			}
+			if hasPort {
+				one = net.JoinHostPort(one, port)
+			}
+			all = append(all, one)
 		}
 		return all
 	}
@@ -90,7 +100,7 @@ func traceReplicas(ctx context.Context, c *client.Client, req specapi.TraceReque
 	if n := len(senders) * len(receivers); n == 1 || n > maxTraces || req.WatchSeconds > 0 {
 		return []specapi.TraceRequest{req}
 	}
-	host := func(end string) string { return strings.Split(end, ":")[0] }
+	host := func(end string) string { name, _, _ := specapi.CutPort(end); return name }
 	for _, req.From = range senders {
 		for _, req.To = range receivers {
 			if host(req.From) != host(req.To) {

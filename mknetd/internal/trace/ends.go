@@ -3,7 +3,6 @@ package trace
 import (
 	"net/netip"
 	"strconv"
-	"strings"
 
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -16,24 +15,31 @@ type end struct {
 	ep   *endpoint.Endpoint // nil: not an endpoint's address
 }
 
-// endOf reads the address or name of an endpoint, such as "10.66.0.2", "shop/db" or
-// "shop/db:80". Names have no colon (CNI SPEC: container ID, network and interface
-// names).
-func endOf(text string, all []endpoint.Endpoint) (end, error) {
-	name, digits, hasPort := strings.Cut(text, ":")
+// endOf reads the address or name of an endpoint, such as "10.66.0.2", "[fd00::2]:80" or
+// "shop/db:80". A name stands for the endpoint's address in family f.
+func endOf(text string, f endpoint.Family, all []endpoint.Endpoint) (end, error) {
+	name, digits, hasPort := api.CutPort(text)
 	port, err := strconv.ParseUint(digits, 10, 16)
 	addr, noAddr := netip.ParseAddr(name)
-	if name == "" || hasPort && (err != nil || port == 0) || noAddr == nil && addr.IsUnspecified() {
-		return end{}, api.Errorf(api.InvalidArgument, "%q: must be an IPv4 address or an endpoint, alone or with a port from 1 to 65535", text)
+	if name == "" || hasPort && (err != nil || port == 0) || addr.IsUnspecified() || addr.Zone() != "" || addr.Is4In6() {
+		return end{}, api.Errorf(api.InvalidArgument, "%q: must be an address or an endpoint, alone or with a port from 1 to 65535, such as web:80 or [2001:db8::1]:80", text)
+	}
+	if noAddr == nil {
+		if endpoint.FamilyOf(addr) != f {
+			return end{}, api.Errorf(api.InvalidArgument, "%q: is no %s address: both ends must have one family", text, f)
+		}
+		name = addr.String()
 	}
 	switch found := endpoint.Find(all, name); {
 	case len(found) > 1:
 		return end{}, api.Errorf(api.InvalidArgument, "%q: means %d endpoints, among them %s with %s and %s with %s: give the address or network/container/interface",
 			text, len(found), found[0].Attachment, found[0].Address, found[1].Attachment, found[1].Address)
+	case len(found) == 1 && f == endpoint.IPv6 && !found[0].DualStack():
+		return end{}, api.Errorf(api.FailedPrecondition, "%q: has no IPv6 address. An endpoint gets one at its start, if its pool has an IPv6 prefix", text)
 	case len(found) == 1:
-		return end{addr: found[0].Address, port: uint16(port), ep: &found[0]}, nil
+		return end{addr: found[0].IP(f).Address, port: uint16(port), ep: &found[0]}, nil
 	case noAddr == nil:
 		return end{addr: addr, port: uint16(port)}, nil
 	}
-	return end{}, api.Errorf(api.NotFound, "%q: is no IPv4 address and no endpoint (see `mknetd endpoints`)", text)
+	return end{}, api.Errorf(api.NotFound, "%q: is no address and no endpoint (see `mknetd endpoints`)", text)
 }

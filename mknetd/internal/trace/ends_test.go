@@ -36,6 +36,7 @@ func TestNamesOfEnds(t *testing.T) {
 		addr string
 		port uint16
 		ours bool
+		ipv6 bool
 		code api.Code
 		says string
 	}{
@@ -56,14 +57,24 @@ func TestNamesOfEnds(t *testing.T) {
 		{text: "ab03:40312", addr: "172.30.0.2", ours: true, port: 40312},
 		{text: "ab050000000000000000000000000000", addr: "10.88.0.5", ours: true},
 		{text: "ab01", addr: "10.88.0.7", ours: true}, // a complete name wins over the start of a generation
-		{text: "", code: api.InvalidArgument, says: "must be an IPv4 address or an endpoint"},
-		{text: ":80", code: api.InvalidArgument, says: "must be an IPv4 address or an endpoint"},
-		{text: "fd00::2", code: api.InvalidArgument, says: "must be an IPv4 address or an endpoint"},
-		{text: "[fd00::2]:80", code: api.InvalidArgument, says: "must be an IPv4 address or an endpoint"},
-		{text: "0.0.0.0", code: api.InvalidArgument, says: "must be an IPv4 address or an endpoint"},
-		{text: "10.88.0.2:0", code: api.InvalidArgument, says: "must be an IPv4 address or an endpoint"},
-		{text: "10.88.0.2:65536", code: api.InvalidArgument, says: "must be an IPv4 address or an endpoint"},
-		{text: "child:http", code: api.InvalidArgument, says: "must be an IPv4 address or an endpoint"},
+		{text: "", code: api.InvalidArgument, says: "must be an address or an endpoint"},
+		{text: ":80", code: api.InvalidArgument, says: "must be an address or an endpoint"},
+		{text: "FD00:0::2", addr: "fd00::2", ours: true},
+		{text: "[fd00::2]:80", addr: "fd00::2", ours: true, port: 80},
+		{text: "[fd00::2]", addr: "fd00::2", ours: true},
+		{text: "ab03::80", addr: "ab03::80"},
+		{text: "shop/web:80", ipv6: true, addr: "fd00::2", ours: true, port: 80},
+		{text: "child", ipv6: true, code: api.FailedPrecondition, says: "has no IPv6 address"},
+		{text: "10.88.0.2", ipv6: true, code: api.InvalidArgument, says: "both ends must have one family"},
+		{text: "::", code: api.InvalidArgument, says: "must be an address"},
+		{text: "fe80::1%eth0", code: api.InvalidArgument, says: "must be an address"},
+		{text: "::ffff:10.88.0.2", code: api.InvalidArgument, says: "must be an address"},
+		{text: "[fd00::2]80", code: api.InvalidArgument, says: "must be an address"},
+		{text: "fd00::2:65535", code: api.InvalidArgument, says: "[2001:db8::1]:80"},
+		{text: "0.0.0.0", code: api.InvalidArgument, says: "must be an address or an endpoint"},
+		{text: "10.88.0.2:0", code: api.InvalidArgument, says: "must be an address or an endpoint"},
+		{text: "10.88.0.2:65536", code: api.InvalidArgument, says: "must be an address or an endpoint"},
+		{text: "child:http", code: api.InvalidArgument, says: "must be an address or an endpoint"},
 		{text: "two", code: api.InvalidArgument, says: "means 2 endpoints, among them mknet/two/eth0 with 10.88.0.4"},
 		{text: "shop/db", code: api.InvalidArgument, says: "means 2 endpoints"},
 		{text: "ab0", code: api.NotFound, says: "no endpoint"},
@@ -73,14 +84,16 @@ func TestNamesOfEnds(t *testing.T) {
 		{text: "web", addr: "10.88.0.2", ours: true},
 		{text: "10.88.0.999", code: api.NotFound, says: "no endpoint"},
 	} {
-		got, err := endOf(c.text, knownEnds())
+		all, f := knownEnds(), api.TraceRequest{From: c.text, IPv6: c.ipv6}.Family()
+		all[0].IPv6.Address = netip.MustParseAddr("fd00::2")
+		got, err := endOf(c.text, f, all)
 		if c.code != "" {
 			if api.CodeOf(err) != c.code || !strings.Contains(err.Error(), c.says) {
 				t.Errorf("%q: %v, want %s: %s", c.text, err, c.code, c.says)
 			}
 			continue
 		}
-		if err != nil || got.addr.String() != c.addr || got.port != c.port || (got.ep != nil) != c.ours || c.ours && got.ep.Address != got.addr {
+		if err != nil || got.addr.String() != c.addr || got.port != c.port || (got.ep != nil) != c.ours || c.ours && got.ep.IP(f).Address != got.addr {
 			t.Errorf("%q: %+v, %v; want %s port %d", c.text, got, err, c.addr, c.port)
 		}
 	}

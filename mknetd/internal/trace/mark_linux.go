@@ -53,7 +53,7 @@ func original(key expr.CtKey, b []byte) []nft.Expression {
 func (f flow) match(byHeader, byConnection bool) (rules [][]nft.Expression) {
 	from, to, port := f.From.AsSlice(), f.To.AsSlice(), binary.BigEndian.AppendUint16(nil, f.Port)
 	join := func(parts ...[]nft.Expression) []nft.Expression {
-		return append(nft.Protocol(uint8(f.Protocol)), slices.Concat(parts...)...)
+		return append(nft.Protocol(f.number()), slices.Concat(parts...)...)
 	}
 	ports := func(p []nft.Expression) []nft.Expression {
 		if f.Port == 0 {
@@ -69,9 +69,10 @@ func (f flow) match(byHeader, byConnection bool) (rules [][]nft.Expression) {
 		return rules
 	}
 	const network, transport = unix.NFT_PAYLOAD_NETWORK_HEADER, unix.NFT_PAYLOAD_TRANSPORT_HEADER
+	source, destination := nft.SourceIn(f.family().Family), nft.DestinationIn(f.family().Family)
 	return append(rules,
-		join(nft.Header(network, nft.Source, from), nft.Header(network, nft.Destination, to), ports(nft.Header(transport, 2, port))),
-		join(nft.Header(network, nft.Source, to), nft.Header(network, nft.Destination, from), ports(nft.Header(transport, 0, port))))
+		join(nft.Header(network, source, from), nft.Header(network, destination, to), ports(nft.Header(transport, 2, port))),
+		join(nft.Header(network, source, to), nft.Header(network, destination, from), ports(nft.Header(transport, 0, port))))
 }
 
 // mark turns on the kernel's trace for a packet, within the limits.
@@ -84,7 +85,7 @@ func markFlow(f flow) (owner io.Closer, table string, err error) {
 	var id [4]byte
 	rand.Read(id[:]) // never fails
 	table = endpoint.TraceTablePrefix + hex.EncodeToString(id[:])
-	t := nft.Table{Name: table, Flags: nft.Owned}
+	t := nft.Table{Family: f.family().Family, Name: table, Flags: nft.Owned}
 	for name, c := range chains {
 		chain := nft.Chain{Name: name, Hook: c.hook, Priority: c.priority}
 		for _, rule := range f.match(c.byHeader, c.byConnection) {

@@ -29,8 +29,8 @@ const (
 // destinationOf is endOf, but also takes a domain name from an endpoint. The name needs a
 // dot, so that a mistyped endpoint is not sent to DNS servers.
 func destinationOf(text string, from end, all []endpoint.Endpoint) (to end, domain string, err error) {
-	to, err = endOf(text, all)
-	name, digits, _ := strings.Cut(text, ":")
+	to, err = endOf(text, endpoint.FamilyOf(from.addr), all)
+	name, digits, _ := api.CutPort(text)
 	domain, invalid := policy.ParseDomain(name)
 	if api.CodeOf(err) != api.NotFound || from.ep == nil || invalid != nil || !strings.Contains(name, ".") || name[0] == '*' {
 		return to, "", err
@@ -47,20 +47,21 @@ func (t *Tracer) lookUp(ctx context.Context, j *job, name string) (s api.TraceSt
 	var known []datapath.Resolved
 	dp := t.Node.Datapath()
 	if dp != nil {
-		if rules, known, err = dp.Listed(j.From, name); err != nil {
+		if rules, known, err = dp.Listed(j.sender.Address, name); err != nil {
 			return s, err
 		}
+		known = slices.DeleteFunc(known, func(r datapath.Resolved) bool { return r.Addr.Is6() != j.From.Is6() })
 	}
 	isListed := rules.InGroups || rules.InCluster && !rules.Filtered
 	if isListed {
-		rule, _ := t.Node.Rule(j.From, policy.Egress, rules.Tier, rules.Rule)
+		rule, _ := t.Node.Rule(j.sender.Address, policy.Egress, rules.Tier, rules.Rule)
 		s.Why = "listed by " + rule.Policy.String() + " " + rule.Path
 	}
 	var found []netip.Addr
 	switch {
 	case !isListed && !rules.Filtered:
-		if found, err = net.DefaultResolver.LookupNetIP(ctx, "ip4", name+"."); err != nil {
-			return s, api.Errorf(api.NotFound, "%q: is no endpoint (see `mknetd endpoints`), and has no address: %v", name, err)
+		if found, err = net.DefaultResolver.LookupNetIP(ctx, j.family().network, name+"."); err != nil {
+			return s, api.Errorf(api.NotFound, "%q: is no endpoint (see `mknetd endpoints`), and has no %s address: %v", name, j.family(), err)
 		}
 		s.Why += ", so the host has looked it up"
 	case j.watch > 0 && len(known) == 0:
@@ -72,9 +73,13 @@ func (t *Tracer) lookUp(ctx context.Context, j *job, name string) (s api.TraceSt
 		if found, err = t.askAsSender(ctx, *j, name, isListed, &s); err != nil || len(found) == 0 {
 			return s, err
 		}
-		if _, known, err = dp.Listed(j.From, name); err != nil {
+		if _, known, err = dp.Listed(j.sender.Address, name); err != nil {
 			return s, err
 		}
+	}
+	// An AAAA record may have a mapped IPv4 address.
+	if found = slices.DeleteFunc(found, func(a netip.Addr) bool { return j.From.Is6() && a.Is4In6() }); len(found) == 0 {
+		return s, api.Errorf(api.NotFound, "%q: has no IPv6 address that a packet can have", name)
 	}
 	closed := func(a netip.Addr) bool {
 		return !rules.Private && slices.Contains(known, datapath.Resolved{Addr: a, Private: true})
@@ -94,21 +99,22 @@ func (t *Tracer) lookUp(ctx context.Context, j *job, name string) (s api.TraceSt
 func (t *Tracer) askAsSender(ctx context.Context, j job, name string, isListed bool, s *api.TraceStation) ([]netip.Addr, error) {
 	server := cmp.Or(t.Node.Datapath().NameServer(), j.sender.Gateway)
 	for _, text := range j.sender.DNS.Nameservers {
-		if a, err := netip.ParseAddr(text); err == nil && a.Is4() {
+		if a, err := netip.ParseAddr(text); err == nil && (a.Is4() || j.sender.DualStack() && a.IsGlobalUnicast()) {
 			server = a
 			break
 		}
 	}
-	query, err := queryFor(name)
+	wanted := j.family()
+	query, err := queryFor(name, wanted.record)
 	if err != nil {
 		return nil, err
 	}
-	j = job{flow: flow{From: j.From, To: server, Protocol: policy.UDP, Port: 53, payload: query}, sender: j.sender, ns: j.ns}
+	j = job{flow: flow{From: j.sender.IP(endpoint.FamilyOf(server)).Address, To: server, Protocol: policy.UDP, Port: 53, payload: query}, sender: j.sender, ns: j.ns}
 	reply, err := exchange(ctx, j)
 	if err != nil {
 		return nil, err
 	}
-	found, why := addressesIn(reply)
+	found, why := addressesIn(reply, wanted)
 	switch {
 	case len(found) > 0 && !isListed:
 		s.Why += ", but the resolver answers it, as it does for the CNAME of a listed name"
@@ -138,13 +144,13 @@ func (t *Tracer) whyNoReply(ctx context.Context, query job) (string, error) {
 	}
 	path, err := t.run(ctx, query)
 	if path.Verdict == api.Dropped {
-		return fmt.Sprintf("it is dropped on its way to %s:53: %s", query.To, path.Because), err
+		return fmt.Sprintf("it is dropped on its way to %s: %s", netip.AddrPortFrom(query.To, query.Port), path.Because), err
 	}
 	return fmt.Sprintf("the resolver runs, but no reply came within %s", queries*queryPause), err
 }
 
 // queryFor returns a query for a name's addresses. With EDNS the reply can have a reason.
-func queryFor(text string) ([]byte, error) {
+func queryFor(text string, record dns.Type) ([]byte, error) {
 	name, err := dns.NewName(text + ".")
 	if err != nil {
 		return nil, err
@@ -155,7 +161,7 @@ func queryFor(text string) ([]byte, error) {
 	}
 	query := dns.Message{
 		Header:    dns.Header{ID: echoID, RecursionDesired: true},
-		Questions: []dns.Question{{Name: name, Type: dns.TypeA, Class: dns.ClassINET}}, Additionals: []dns.Resource{edns},
+		Questions: []dns.Question{{Name: name, Type: record, Class: dns.ClassINET}}, Additionals: []dns.Resource{edns},
 	}
 	return query.Pack()
 }
@@ -181,17 +187,23 @@ func exchange(ctx context.Context, j job) (*dns.Message, error) {
 	}
 }
 
-var rcodes = map[dns.RCode]string{dns.RCodeSuccess: "without an IPv4 address", dns.RCodeServerFailure: "SERVFAIL", dns.RCodeNameError: "NXDOMAIN", dns.RCodeRefused: "REFUSED"}
+var rcodes = map[dns.RCode]string{dns.RCodeServerFailure: "SERVFAIL", dns.RCodeNameError: "NXDOMAIN", dns.RCodeRefused: "REFUSED"}
 
 // addressesIn returns the sorted addresses of a reply, and describes the reply in case it has none.
-func addressesIn(reply *dns.Message) (found []netip.Addr, why string) {
+func addressesIn(reply *dns.Message, f family) (found []netip.Addr, why string) {
 	if reply == nil {
 		return nil, ""
 	}
 	why = "the resolver replies " + cmp.Or(rcodes[reply.RCode], fmt.Sprintf("with code %d", reply.RCode))
+	if reply.RCode == dns.RCodeSuccess {
+		why = fmt.Sprintf("the resolver replies without an %s address", f)
+	}
 	for _, r := range reply.Answers {
-		if a, is := r.Body.(*dns.AResource); is {
+		if a, is := r.Body.(*dns.AResource); is && f == ipv4 {
 			found = append(found, netip.AddrFrom4(a.A))
+		}
+		if a, is := r.Body.(*dns.AAAAResource); is && f == ipv6 {
+			found = append(found, netip.AddrFrom16(a.AAAA))
 		}
 	}
 	const extendedError = 15 // RFC 8914: a code of two bytes, then text

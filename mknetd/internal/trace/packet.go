@@ -1,47 +1,52 @@
 package trace
 
 import (
+	"cmp"
 	"encoding/binary"
+	"slices"
 
 	"mknet/spec/policy"
 )
 
-const ipHeaderBytes = 20 // without options
-
 const echoID = 0x6d6b
 
-// packet returns an IPv4 packet of the flow (RFC 791).
+// packet returns a packet of the flow (RFC 791, RFC 8200).
 func packet(f flow, sourcePort uint16) []byte {
+	const hops = 64
 	body := segment(f, sourcePort)
-	b := make([]byte, ipHeaderBytes, ipHeaderBytes+len(body))
-	b[0], b[8], b[9] = 0x45, 64, uint8(f.Protocol)
-	binary.BigEndian.PutUint16(b[2:], uint16(ipHeaderBytes+len(body)))
-	copy(b[12:], f.From.AsSlice())
-	copy(b[16:], f.To.AsSlice())
+	if f.From.Is6() {
+		return slices.Concat([]byte{0x60, 0, 0, 0, uint8(len(body) >> 8), uint8(len(body)), f.number(), hops}, f.From.AsSlice(), f.To.AsSlice(), body)
+	}
+	b := slices.Concat([]byte{0x45, 0, 0, 0, 0, 0, 0, 0, hops, f.number(), 0, 0}, f.From.AsSlice(), f.To.AsSlice())
+	binary.BigEndian.PutUint16(b[2:], uint16(len(b)+len(body)))
 	binary.BigEndian.PutUint16(b[10:], checksum(b))
 	return append(b, body...)
 }
 
-// segment returns an echo request (RFC 792), a SYN (RFC 9293) or a datagram (RFC 768).
+// segment returns an echo request (RFC 792, RFC 4443), a SYN (RFC 9293) or a datagram (RFC 768).
 func segment(f flow, sourcePort uint16) []byte {
 	at := map[policy.Protocol]int{policy.ICMP: 2, policy.TCP: 16, policy.UDP: 6}[f.Protocol]
 	b := make([]byte, map[policy.Protocol]int{policy.ICMP: 8, policy.TCP: 20, policy.UDP: 8}[f.Protocol])
 	if f.Protocol == policy.ICMP {
-		b[0] = 8
+		b[0] = f.family().echoRequest
 		binary.BigEndian.PutUint16(b[4:], echoID)
-		binary.BigEndian.PutUint16(b[at:], checksum(b))
-		return b
-	}
-	binary.BigEndian.PutUint16(b, sourcePort)
-	binary.BigEndian.PutUint16(b[2:], f.Port)
-	if f.Protocol == policy.TCP {
-		b[12], b[13], b[14] = 5<<4, 2, 0xff // header of 20 bytes, SYN, window
 	} else {
+		binary.BigEndian.PutUint16(b, sourcePort)
+		binary.BigEndian.PutUint16(b[2:], f.Port)
+	}
+	switch f.Protocol {
+	case policy.TCP:
+		b[12], b[13], b[14] = 5<<4, 2, 0xff // header of 20 bytes, SYN, window
+	case policy.UDP:
 		b = append(b, f.payload...)
 		binary.BigEndian.PutUint16(b[4:], uint16(len(b)))
 	}
-	pseudo := append(append(f.From.AsSlice(), f.To.AsSlice()...), 0, uint8(f.Protocol), uint8(len(b)>>8), uint8(len(b)))
-	binary.BigEndian.PutUint16(b[at:], checksum(append(pseudo, b...)))
+	// The pseudo header of IPv6 has more zeros, which do not change the sum.
+	pseudo := slices.Concat(f.From.AsSlice(), f.To.AsSlice(), []byte{0, f.number(), uint8(len(b) >> 8), uint8(len(b))})
+	if f.number() == uint8(policy.ICMP) {
+		pseudo = nil
+	}
+	binary.BigEndian.PutUint16(b[at:], cmp.Or(checksum(append(pseudo, b...)), 0xffff)) // in UDP, 0 means "none"
 	return b
 }
 

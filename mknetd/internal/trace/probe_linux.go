@@ -6,6 +6,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"net"
+	"net/netip"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -82,18 +83,25 @@ func send(j job) (*socket, error) {
 
 func (s *socket) openInStack() (err error) {
 	kind := map[policy.Protocol]int{policy.TCP: unix.SOCK_STREAM, policy.UDP: unix.SOCK_DGRAM, policy.ICMP: unix.SOCK_RAW}[s.Protocol]
-	if s.fd, err = unix.Socket(unix.AF_INET, kind|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, int(s.Protocol)); err != nil {
+	if s.fd, err = unix.Socket(s.family().domain, kind|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, int(s.number())); err != nil {
 		return err
 	}
-	if err := unix.Bind(s.fd, &unix.SockaddrInet4{Addr: s.From.As4()}); err != nil {
+	if err := unix.Bind(s.fd, sockaddr(s.From, 0)); err != nil {
 		return err
 	}
 	// With this option, close sends a RST and leaves no connection open.
 	_ = unix.SetsockoptLinger(s.fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
-	if err = unix.Connect(s.fd, &unix.SockaddrInet4{Addr: s.To.As4(), Port: int(s.Port)}); errors.Is(err, unix.EINPROGRESS) {
+	if err = unix.Connect(s.fd, sockaddr(s.To, s.Port)); errors.Is(err, unix.EINPROGRESS) {
 		return nil
 	}
 	return err
+}
+
+func sockaddr(a netip.Addr, port uint16) unix.Sockaddr {
+	if a.Is6() {
+		return &unix.SockaddrInet6{Addr: a.As16(), Port: int(port)}
+	}
+	return &unix.SockaddrInet4{Addr: a.As4(), Port: int(port)}
 }
 
 func (s *socket) openOnLink(name string, host [6]byte) error {
@@ -101,18 +109,18 @@ func (s *socket) openOnLink(name string, host [6]byte) error {
 	if err != nil {
 		return errors.New("its interface " + name + " is renamed, moved or deleted")
 	}
-	const ip, all = 0x0008, 0x0300 // ETH_P_IP and ETH_P_ALL in network order
+	const all = 0x0300 // ETH_P_ALL in network order
 	s.onLink, s.sourcePort = true, uint16(40000+rand.IntN(20000))
-	s.host = unix.SockaddrLinklayer{Protocol: ip, Ifindex: link.Index, Halen: 6}
+	s.host = unix.SockaddrLinklayer{Protocol: s.family().etherType, Ifindex: link.Index, Halen: 6}
 	copy(s.host.Addr[:], host[:])
 	if s.fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0); err != nil || s.payload == nil {
 		return err
 	}
 	// A copy of the datagrams to our port. Only ETH_P_ALL gets it before a tc filter takes them.
 	toOurPort := []unix.SockFilter{
-		{Code: unix.BPF_LD | unix.BPF_B | unix.BPF_ABS, K: 9},
+		{Code: unix.BPF_LD | unix.BPF_B | unix.BPF_ABS, K: s.family().protocolAt},
 		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: unix.IPPROTO_UDP, Jf: 3},
-		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: ipHeaderBytes},
+		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: s.family().headerBytes},
 		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: uint32(s.Port)<<16 | uint32(s.sourcePort), Jf: 1},
 		{Code: unix.BPF_RET | unix.BPF_K, K: maxDatagram},
 		{Code: unix.BPF_RET | unix.BPF_K},
@@ -182,12 +190,16 @@ func (s *socket) read() echo {
 	case err != nil:
 		return echo{}
 	case s.onLink:
-		return echo{text: "answered", data: buf[min(ipHeaderBytes+udpHeaderBytes, n):n]}
+		return echo{text: "answered", data: buf[min(int(s.family().headerBytes)+udpHeaderBytes, n):n]}
 	case s.Protocol == policy.UDP:
 		return echo{text: "answered", data: buf[:n]}
 	}
-	// A raw socket also gets the IP header (raw(7)), and echo replies for other programs.
-	if h := int(buf[0]&15) * 4; n >= h+8 && buf[h] == 0 && binary.BigEndian.Uint16(buf[h+4:]) == echoID {
+	// A raw socket also gets echo replies for other programs, and in IPv4 the IP header (raw(7)).
+	h := 0
+	if s.From.Is4() {
+		h = int(buf[0]&15) * 4
+	}
+	if n >= h+8 && buf[h] == s.family().echoReply && binary.BigEndian.Uint16(buf[h+4:]) == echoID {
 		return echo{text: "echo reply"}
 	}
 	return echo{}

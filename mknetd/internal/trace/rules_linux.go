@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/netip"
 	"os/exec"
 	"regexp"
@@ -23,6 +24,7 @@ import (
 
 // rules reports the flow's packets in iptables and nf_tables.
 type rules struct {
+	family   family
 	owner    io.Closer // of the table
 	heard    *nlio.Reports
 	table    string
@@ -42,7 +44,7 @@ type verdict struct {
 // ownComment is in all rules of mknet. The output leaves it out.
 var ownComment = regexp.MustCompile(`-m comment --comment "mknet[^"]*" `)
 
-// iptables-nft uses these tables of family ip.
+// iptables-nft uses these tables of the families ip and ip6.
 const iptablesTables = " raw mangle nat filter security "
 
 func openRules(f flow) (*rules, error) {
@@ -50,7 +52,7 @@ func openRules(f flow) (*rules, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &rules{heard: heard, messages: make(chan message, 4096), synced: make(chan struct{}, 1), texts: map[string]map[uint64]string{}}
+	r := &rules{family: f.family(), heard: heard, messages: make(chan message, 4096), synced: make(chan struct{}, 1), texts: map[string]map[uint64]string{}}
 	if r.owner, r.table, err = markFlow(f); err != nil {
 		heard.Close()
 		return nil, err
@@ -155,18 +157,12 @@ func parse(kind uint16, data []byte) (m message, ok bool) {
 		return m, false
 	}
 	a := nlio.Behind(data, nl.SizeofNfgenmsg)
-	m.family = map[byte]string{unix.AF_INET: "ip", 1: "inet"}[data[0]]
+	m.family = map[byte]string{unix.NFPROTO_IPV4: "ip", unix.NFPROTO_IPV6: "ip6", unix.NFPROTO_INET: "inet"}[data[0]]
 	m.table, m.chain, m.handle = a.Get(unix.NFTA_TRACE_TABLE).Text(), a.Get(unix.NFTA_TRACE_CHAIN).Text(), a.Get(unix.NFTA_TRACE_RULE_HANDLE).BigEndian()
 	m.id, m.link, m.mark = uint32(a.Get(unix.NFTA_TRACE_ID).BigEndian()), int(a.Get(unix.NFTA_TRACE_IIF).BigEndian()), uint32(a.Get(unix.NFTA_TRACE_MARK).BigEndian())
 	code := int32(a.Get(unix.NFTA_TRACE_VERDICT).Get(unix.NFTA_VERDICT_CODE).BigEndian())
 	network, transport := a.Get(unix.NFTA_TRACE_NETWORK_HEADER), a.Get(unix.NFTA_TRACE_TRANSPORT_HEADER)
-	if len(network) >= ipHeaderBytes {
-		var port uint16
-		if network[9] != unix.IPPROTO_ICMP && len(transport) >= 4 {
-			port = binary.BigEndian.Uint16(transport[2:])
-		}
-		m.from, m.to = netip.AddrFrom4([4]byte(network[12:])), netip.AddrPortFrom(netip.AddrFrom4([4]byte(network[16:])), port)
-	}
+	m.from, m.to = addressesOf(network, transport)
 	switch {
 	case a.Get(unix.NFTA_TRACE_TYPE).BigEndian() == unix.NFT_TRACETYPE_POLICY:
 		m.handle, code = 0, int32(a.Get(unix.NFTA_TRACE_POLICY).BigEndian())
@@ -185,16 +181,34 @@ func parse(kind uint16, data []byte) (m message, ok bool) {
 	return m, m.family != ""
 }
 
+// addressesOf reads the headers in a trace message, if it has them.
+func addressesOf(network, transport []byte) (from netip.Addr, to netip.AddrPort) {
+	f, size := ipv4, net.IPv4len
+	if len(network) > 0 && network[0]>>4 == 6 {
+		f, size = ipv6, net.IPv6len
+	}
+	if len(network) < int(f.headerBytes) {
+		return from, to
+	}
+	var port uint16
+	if network[f.protocolAt] != nft.ICMP(f.Family) && len(transport) >= 4 {
+		port = binary.BigEndian.Uint16(transport[2:])
+	}
+	from, _ = netip.AddrFromSlice(network[nft.SourceIn(f.Family):][:size])
+	destination, _ := netip.AddrFromSlice(network[nft.DestinationIn(f.Family):][:size])
+	return from, netip.AddrPortFrom(destination, port)
+}
+
 // text returns the rule as iptables prints it, and a command that shows it.
 func (r *rules) text(ctx context.Context, v verdict) (text, look string) {
-	if v.family != "ip" || !strings.Contains(iptablesTables, " "+v.table+" ") {
+	if v.family == "inet" || !strings.Contains(iptablesTables, " "+v.table+" ") {
 		return fmt.Sprintf("handle %d", v.handle), fmt.Sprintf("nft -a list chain %s %s %s", v.family, v.table, v.chain)
 	}
-	look = "iptables -t " + v.table + " -S " + v.chain
+	look = r.family.iptables + " -t " + v.table + " -S " + v.chain
 	at := v.table + " " + v.chain
 	if r.texts[at][v.handle] == "" {
 		r.texts[at] = map[uint64]string{}
-		list, err := nft.Handles(nlio.Netfilter, endpoint.IPv4, v.table, v.chain)
+		list, err := nft.Handles(nlio.Netfilter, r.family.Family, v.table, v.chain)
 		lines, err2 := run(ctx, strings.Fields(look)...)
 		var found []string
 		for _, l := range lines {
@@ -226,8 +240,8 @@ func run(ctx context.Context, argv ...string) ([]string, error) {
 
 // counters returns the packet counters of mknet's rules. Legacy iptables cannot trace
 // single packets.
-func counters(ctx context.Context) (map[string]uint64, error) {
-	lines, err := run(ctx, "iptables-save", "-c")
+func counters(ctx context.Context, f family) (map[string]uint64, error) {
+	lines, err := run(ctx, f.iptables+"-save", "-c")
 	out, table := map[string]uint64{}, ""
 	for _, l := range lines {
 		if name, is := strings.CutPrefix(l, "*"); is {

@@ -2,11 +2,14 @@ package trace
 
 import (
 	"context"
+	"net/netip"
 	"slices"
 	"strings"
 
 	"mknet/mknetd/internal/kernel/datapath"
+	"mknet/mknetd/internal/kernel/nft"
 	"mknet/spec/api"
+	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 )
 
@@ -42,7 +45,7 @@ func (w *way) program(ev datapath.TraceEvent) {
 		l.reach(delivered)
 	}
 	if ev.Point != 0 {
-		said = ev.Point.String() + " of " + ev.Endpoint.String() + ": " + said
+		said = ev.Point.String() + " of " + w.inFamily(ev.Endpoint).String() + ": " + said
 	}
 	switch {
 	case ev.Reason >= policy.Redirected:
@@ -80,6 +83,16 @@ func (w *way) program(ev datapath.TraceEvent) {
 	}
 }
 
+// inFamily returns the endpoint's address in the flow's family. The programs report its IPv4 address.
+func (w *way) inFamily(key netip.Addr) netip.Addr {
+	if w.From.Is6() {
+		if found := endpoint.Find(w.node.Endpoints(), key.String()); len(found) == 1 && found[0].DualStack() {
+			return found[0].IPv6.Address
+		}
+	}
+	return key
+}
+
 // refusals say why the last rule of a chain drops a packet.
 var refusals = map[string]string{
 	"MKNET-TO":   "a child kernel accepts connections to its published ports, and from pods and children if both have podAccess: allow",
@@ -105,14 +118,15 @@ func (w *way) rule(ctx context.Context, m message) {
 	if guard && v.verdict != "drop" {
 		return // the programs report themselves
 	}
-	text, look := "policy", "iptables -t "+v.table+" -S "+v.chain
+	iptables := w.family().iptables
+	text, look := "policy", iptables+" -t "+v.table+" -S "+v.chain
 	if v.handle != 0 {
 		text, look = w.rules.text(ctx, v)
 	} else if v.verdict == "accept" {
 		return
 	}
-	s := api.TraceStation{Answer: v.answer, Outcome: api.Passes, Object: "iptables " + v.table + " " + v.chain, Why: text + " (" + v.verdict + ")", Inspect: look}
-	if v.family != "ip" || strings.HasPrefix(look, "nft") {
+	s := api.TraceStation{Answer: v.answer, Outcome: api.Passes, Object: iptables + " " + v.table + " " + v.chain, Why: text + " (" + v.verdict + ")", Inspect: look}
+	if v.family == "inet" || strings.HasPrefix(look, "nft") {
 		s.Object = "nft " + v.family + " " + v.table + " " + v.chain
 	}
 	if v.verdict == "drop" {
@@ -144,7 +158,10 @@ func (w *way) explainNAT(s *api.TraceStation) {
 	if s.Answer || !to.IsValid() || to.Addr() == w.To && to.Port() == w.Port {
 		return
 	}
-	text := strings.TrimSuffix(to.String(), ":0")
+	text := to.String()
+	if to.Port() == 0 {
+		text = to.Addr().String()
+	}
 	s.Why += ". NAT has changed the destination to " + text + ", as for a published port or a Service, and policies judge that one. " +
 		"A rule must allow it: one for " + w.To.String() + " or for a domain name of it does not"
 	s.Inspect = "mknetd trace --proto " + w.Protocol.String() + " " + w.From.String() + " " + text
@@ -165,8 +182,8 @@ func (w *way) count(before, after map[string]uint64) {
 	for _, rule := range grown {
 		words := strings.Fields(rule)
 		s := api.TraceStation{
-			Outcome: api.Passes, Object: "iptables " + words[0] + " " + words[1], Why: strings.Join(words[2:], " ") + " (counted: legacy iptables shows no single packet)",
-			Inspect: "iptables -t " + words[0] + " -nvL " + words[1],
+			Outcome: api.Passes, Object: w.family().iptables + " " + words[0] + " " + words[1], Why: strings.Join(words[2:], " ") + " (counted: legacy iptables shows no single packet)",
+			Inspect: w.family().iptables + " -t " + words[0] + " -nvL " + words[1],
 		}
 		if strings.Contains(rule, "-j DROP") || strings.Contains(rule, "-j REJECT") {
 			if w.packet.progress >= through && !w.answer.underWay() {
@@ -179,12 +196,12 @@ func (w *way) count(before, after map[string]uint64) {
 }
 
 // place is a station's position on the packet's way.
-func place(s api.TraceStation) int {
+func (w *way) place(s api.TraceStation) int {
 	n := 2
 	switch {
 	case strings.HasPrefix(s.Object, "eBPF from"):
 		n = 1
-	case strings.HasPrefix(s.Object, "eBPF to"), strings.HasPrefix(s.Object, "nft ip "+datapath.TableName+" "):
+	case strings.HasPrefix(s.Object, "eBPF to"), strings.HasPrefix(s.Object, "nft "+nft.FamilyName(w.family().Family)+" "+datapath.TableName+" "):
 		n = 3 // a rule of the table only repeats a program's verdict
 	}
 	if s.Answer {

@@ -52,7 +52,7 @@ type Tracer struct {
 
 // flow describes a connection by its first packet.
 type flow struct {
-	From, To netip.Addr // IPv4
+	From, To netip.Addr // of one family
 	Protocol policy.Protocol
 	Port     uint16 // destination port; 0: none, or any
 
@@ -78,7 +78,7 @@ type job struct {
 // Trace sends a packet, or waits for one, and returns its way through this node.
 func (t *Tracer) Trace(ctx context.Context, req api.TraceRequest) (reply api.TraceReply, err error) {
 	all := t.Node.Endpoints()
-	from, err := endOf(req.From, all)
+	from, err := endOf(req.From, req.Family(), all)
 	if err != nil {
 		return reply, err
 	}
@@ -131,14 +131,18 @@ func (t *Tracer) check(req api.TraceRequest, from, to end) (job, error) {
 	case from.port != 0:
 		return j, api.Errorf(api.InvalidArgument, "from %q: has a port, which only the destination takes", req.From)
 	case from.addr.IsLoopback() || to.addr.IsLoopback():
-		return j, api.Errorf(api.InvalidArgument, "packets between this host and an endpoint never have the address 127.0.0.1: take another address of the host")
+		return j, api.Errorf(api.InvalidArgument, "packets between this host and an endpoint never have a loopback address: take another address of the host")
+	case to.addr.Is6() && !to.addr.IsGlobalUnicast(), from.addr.Is6() && !from.addr.IsGlobalUnicast():
+		return j, api.Errorf(api.InvalidArgument, "packets with a link-local or multicast address never leave an endpoint's link: take a global or unique local address")
 	case j.Protocol != policy.ICMP && j.Protocol != policy.TCP && j.Protocol != policy.UDP:
 		return j, api.Errorf(api.InvalidArgument, "protocol %q: must be icmp, tcp or udp", req.Protocol)
 	case (j.Protocol == policy.ICMP) != (j.Port == 0):
 		return j, api.Errorf(api.InvalidArgument, "%s to port %d: tcp and udp need a port, icmp has none", j.Protocol, j.Port)
 	case j.watch < 0 || j.watch > maxWatch:
 		return j, api.Errorf(api.InvalidArgument, "watch for %s: must be at most %s", j.watch, maxWatch)
-	case to.ep == nil && slices.ContainsFunc(t.Pools, func(p endpoint.Pool) bool { return p.Prefix.Contains(to.addr) && to.addr != p.Gateway }):
+	case to.ep == nil && slices.ContainsFunc(t.Pools, func(p endpoint.Pool) bool {
+		return p.Prefix.Contains(to.addr) && to.addr != p.Gateway || p.Prefix6.Contains(to.addr) && to.addr != p.Gateway6()
+	}):
 		return j, api.Errorf(api.NotFound, "no endpoint has the address %s now (see `mknetd endpoints`)", to.addr)
 	case from.ep == nil && to.ep == nil:
 		return j, api.Errorf(api.InvalidArgument, "neither %s nor %s is an endpoint of this node (see `mknetd endpoints`)", req.From, req.To)
@@ -168,7 +172,7 @@ func (t *Tracer) lastHops(ctx context.Context, sender, receiver *endpoint.Endpoi
 
 // Resolve reads NAME[:PORT] as Trace does. The generation is zero for other hosts.
 func (t *Tracer) Resolve(name string) (_ netip.AddrPort, gen endpoint.Generation, err error) {
-	found, err := endOf(name, t.Node.Endpoints())
+	found, err := endOf(name, api.TraceRequest{From: name}.Family(), t.Node.Endpoints())
 	if found.ep != nil {
 		gen = found.ep.Generation
 	}

@@ -14,7 +14,7 @@ import (
 // reply orders the stations and gives the verdict.
 func (w *way) reply() api.TraceReply {
 	// Programs and rules report at the same time, so sort the stations.
-	slices.SortStableFunc(w.stations, func(a, b api.TraceStation) int { return place(a) - place(b) })
+	slices.SortStableFunc(w.stations, func(a, b api.TraceStation) int { return w.place(a) - w.place(b) })
 	for _, answer := range []bool{false, true} {
 		l := w.leg(answer)
 		stopped := slices.ContainsFunc(w.stations, func(s api.TraceStation) bool { return s.Answer == answer && s.Outcome == api.Dropped })
@@ -128,7 +128,7 @@ func (w *way) lastSeen(answer bool) string {
 	where := map[progress]string{arrived: "before the route lookup", routing: "at the route lookup", routed: "after the route lookup"}[w.leg(answer).progress]
 	text := fmt.Sprintf("incomplete: the %s was last seen %s, and no program or rule has reported its end", map[bool]string{false: "packet", true: "answer"}[answer], where)
 	if w.legacy {
-		text += "; legacy iptables does not show single packets: iptables-save -c"
+		text += "; legacy iptables does not show single packets: " + w.family().iptables + "-save -c"
 	}
 	return text
 }

@@ -80,7 +80,7 @@ func (t *Tracer) run(ctx context.Context, j job) (reply api.TraceReply, err erro
 	}
 	var before, after map[string]uint64
 	if w.legacy {
-		if before, err = counters(ctx); err != nil {
+		if before, err = counters(ctx, j.family()); err != nil {
 			return reply, fmt.Errorf("trace the rules: %w", err)
 		}
 	}
@@ -102,7 +102,7 @@ func (t *Tracer) run(ctx context.Context, j job) (reply api.TraceReply, err erro
 		return reply, err
 	}
 	if w.legacy {
-		if after, err = counters(ctx); err != nil {
+		if after, err = counters(ctx, j.family()); err != nil {
 			return reply, fmt.Errorf("trace the rules: %w", err)
 		}
 		w.count(before, after)

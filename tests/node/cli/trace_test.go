@@ -86,7 +86,7 @@ func TestTrace(t *testing.T) {
 		{"a child to the host", []string{"c1", netlab.HostAddr + ":22"}, 1, []string{"DROPPED: ", "hostAccess: deny"}},
 		{"a pod to a child", []string{"p1", "c1:9", "--proto", "udp"}, 1, []string{"DROPPED: "}},
 		{"no packet", []string{"p1", "p2:7", "--watch=1s"}, 1, []string{"UNKNOWN: no packet of the flow came within 1s"}},
-		{"no such name", []string{"nobody", "p2"}, 4, []string{"is no IPv4 address and no endpoint"}},
+		{"no such name", []string{"nobody", "p2"}, 4, []string{"is no address and no endpoint"}},
 		{"no endpoint", []string{"192.0.2.1", "192.0.2.2"}, 4, []string{"neither 192.0.2.1 nor 192.0.2.2 is an endpoint"}},
 		{"tcp without a port", []string{"p1", "p2", "--proto", "tcp"}, 4, []string{"tcp and udp need a port"}},
 	} {
