@@ -42,6 +42,7 @@ var remedies = map[string]string{
 	"flow-records":       "make room, or correct flows.file; mknetd then writes the records that its history still has",
 	"flow-limit":         "look where they go: mknetd bpf dump policy_conntrack",
 	api.CauseNotJoined:   "see mknetd's log: kubectl -n kube-system logs -l app=mknet --prefix",
+	"no-ipv6":            noIPv6Remedy,
 	"ports-lost":         portsLostRemedy,
 	"table-refused":      tableRefusedRemedy,
 	"record-unusable":    "restore the file and restart mknetd, or delete the container",

@@ -40,6 +40,7 @@ type Node struct {
 	health    api.Health
 	endpoints []endpoint.Endpoint
 	egress    func() (links.Egress, error) // lists all links and routes, so only once
+	egress6   func() (links.Egress, error)
 	denials   func() []firewall.Denial
 
 	differences func() (api.Differences, error)
@@ -68,6 +69,7 @@ var checks = []struct {
 	{"denials", checkDenials},
 	{"nftables", checkNFTables},
 	{"routed", checkRouted},
+	{"ipv6", checkIPv6},
 	{"pools", checkPools},
 	{"deferred-dels", checkDeferred},
 	{"disks", checkDisks},
@@ -92,7 +94,7 @@ func Names() (names []string) {
 const checkLimit = time.Minute
 
 // needDaemon are the checks that see nothing without mknetd's reply.
-var needDaemon = []string{"health", "connections", "fragments", "denials", "nftables", "unfinished", "objects", "children", "dns"}
+var needDaemon = []string{"health", "connections", "fragments", "denials", "nftables", "unfinished", "objects", "children", "dns", "ipv6"}
 
 // replyWait is how long doctor waits for mknetd or a shim. A busy host can delay them for seconds.
 const replyWait = 10 * time.Second
@@ -105,9 +107,15 @@ func (n *Node) Run(ctx context.Context, only ...string) ([]Finding, error) {
 		}
 	}
 	n.egress = sync.OnceValues(func() (links.Egress, error) { return links.New().Egress(n.Config.Egress) })
+	n.egress6 = sync.OnceValues(func() (links.Egress, error) { return links.New().EgressIn(endpoint.IPv6, n.Config.Egress) })
 	n.denials = sync.OnceValue(func() []firewall.Denial {
 		egress, _ := n.egress() // checkHealth reports a missing egress
-		return firewall.Denials(ctx, egress.Names(), n.endpoints, n.asksHost)
+		names := egress.Names()
+		if len(n.families()) > 1 {
+			egress, _ = n.egress6() // and checkIPv6 this one
+			names = slices.Concat(names, egress.Names())
+		}
+		return firewall.Denials(ctx, names, n.endpoints, n.asksHost)
 	})
 	n.ask(ctx)
 	defer n.client.Close()

@@ -23,11 +23,12 @@ func TestMain(m *testing.M) { netlab.Main(m) }
 // lab is a healthy node with a fake daemon.
 type lab struct {
 	*Node
-	dir     string
-	causes  []api.HealthCause
-	eps     []endpoint.Endpoint
-	differ  []api.Difference
-	process endpoint.Process // a running process
+	dir      string
+	causes   []api.HealthCause
+	eps      []endpoint.Endpoint
+	differ   []api.Difference
+	counters api.CountersReply
+	process  endpoint.Process // a running process
 }
 
 const ourNetwork = `{"cniVersion":"1.0.0","name":"mknet","plugins":[{"type":"mk-cni","socket":"%s"},{"type":"portmap"}]}`
@@ -67,6 +68,7 @@ func healthy(t *testing.T) *lab {
 	answer("/v1/daemon/health", func() any { return api.Health{Ready: true, Causes: l.causes} })
 	answer("/v1/differences", func() any { return api.Differences{Differences: l.differ} })
 	answer("/v1/endpoints", func() any { return api.EndpointList{Endpoints: l.eps} })
+	answer("/v1/endpoints/{generation}/counters", func() any { return l.counters })
 	l.listen(t, l.Config.Socket, mux)
 	return l
 }

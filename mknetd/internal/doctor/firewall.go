@@ -26,7 +26,7 @@ func checkDenials(ctx context.Context, n *Node) (found []Finding) {
 	for _, d := range n.denials() {
 		found = append(found, Finding{
 			What: fmt.Sprintf("a rule of the host's firewall applies to %s, and has refused %s packets: -A %s %s", more(Name(d.Endpoints[0]), len(d.Endpoints)), d.Packets, d.Chain, d.Rule),
-			Do:   "nothing if you want that. Otherwise change the rule, which wins over mknet's: iptables -vnL " + d.Chain,
+			Do:   "nothing if you want that. Otherwise change the rule, which wins over mknet's: " + d.Program + " -vnL " + d.Chain,
 		})
 	}
 	if n.Config.PodPath == "host" {
@@ -42,11 +42,11 @@ func checkDenials(ctx context.Context, n *Node) (found []Finding) {
 	return found
 }
 
-// asksHost returns true if a DNS server of the endpoint is an address of the host.
-func (n *Node) asksHost(ep endpoint.Endpoint) bool {
+// asksHost returns true if a DNS server of the endpoint is an address of the host in this family.
+func (n *Node) asksHost(ep endpoint.Endpoint, f endpoint.Family) bool {
 	return slices.ContainsFunc(ep.DNS.Nameservers, func(server string) bool {
 		addr, err := netip.ParseAddr(server)
-		if err != nil || addr.IsLoopback() {
+		if err != nil || addr.IsLoopback() || endpoint.FamilyOf(addr) != f {
 			return false
 		}
 		if _, known := n.ofHost[addr]; !known {

@@ -49,12 +49,7 @@ var features = []feature{
 	{"a veth pair", module("veth", "VETH"), func() error {
 		return netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "probe0"}, PeerName: "probe1"})
 	}},
-	{"a routing rule", "boot a kernel with CONFIG_IP_ADVANCED_ROUTER and CONFIG_IP_MULTIPLE_TABLES", func() error {
-		rule := netlink.NewRule()
-		rule.Table = unix.RT_TABLE_MAIN
-		rule.Priority = 1
-		return netlink.RuleAdd(rule)
-	}},
+	{"a routing rule", "boot a kernel with CONFIG_IP_ADVANCED_ROUTER and CONFIG_IP_MULTIPLE_TABLES", tryRoutingRule(unix.AF_INET)},
 	{"a packet socket, for DHCP", module("af_packet", "PACKET"), func() error {
 		fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 		if err != nil {
@@ -87,6 +82,19 @@ var (
 		{"a match of iptables in nf_tables", module("-a nft_compat xt_comment", "NFT_COMPAT", "NETFILTER_XT_MATCH_COMMENT"), tryRule(&expr.Match{Name: "comment", Info: new(make(xt.Unknown, 256))})},
 		{"the nf_tables expression redir, for policies with domain names", module("nft_redir", "NFT_REDIR"), tryRule(&expr.Redir{})},
 		{"a conntrack zone, for policies with domain names", module("nft_ct", "NFT_CT", "NF_CONNTRACK_ZONES"), tryRule(twoBytes, &expr.Ct{Key: expr.CtKeyZONE, Register: 1, SourceRegister: true})},
+	}
+)
+
+// features6 and extensions6 are tried only on a dual-stack node.
+var (
+	features6 = []feature{
+		{"a routing rule for IPv6", "boot a kernel with CONFIG_IPV6_MULTIPLE_TABLES", tryRoutingRule(unix.AF_INET6)},
+		{"the nf_tables expression fib for IPv6", module("nft_fib_ipv6", "NF_TABLES_IPV6", "NFT_FIB_IPV6"), tryRuleIn(nftables.TableFamilyIPv6, &expr.Fib{Register: 1, FlagDADDR: true, ResultADDRTYPE: true})},
+	}
+	extensions6 = []extension{
+		{"rpfilter", "ip6t_rpfilter", "IP6_NF_MATCH_RPFILTER", "raw", "PREROUTING -m rpfilter"},
+		{"icmp6", "ip6_tables", "IP6_NF_IPTABLES", "filter", "FORWARD -p ipv6-icmp -m icmp6 --icmpv6-type 128"},
+		{"REJECT", "ip6t_REJECT", "IP6_NF_TARGET_REJECT", "filter", "FORWARD -j REJECT"},
 	}
 )
 
@@ -124,6 +132,7 @@ func checkKernel(ctx context.Context, n *Node) (found []Finding) {
 	} else {
 		tun.Close()
 	}
+	dual := len(n.families()) > 1
 	err := netns.Scratch(func() error {
 		found = append(found, lacking(features...)...)
 		if none := lacking(nfTables); none != nil {
@@ -131,7 +140,10 @@ func checkKernel(ctx context.Context, n *Node) (found []Finding) {
 		} else {
 			found = append(found, lacking(nftFeatures...)...)
 		}
-		found = append(found, lackingExtensions(ctx)...)
+		found = append(found, lackingExtensions(ctx, "iptables", extensions)...)
+		if dual {
+			found = slices.Concat(found, lacking(features6...), lackingExtensions(ctx, "ip6tables", extensions6))
+		}
 		return nil
 	})
 	if err != nil {
@@ -153,25 +165,25 @@ func lacking(features ...feature) (found []Finding) {
 }
 
 // lackingExtensions gives one finding for all, because they come in one package.
-func lackingExtensions(ctx context.Context) []Finding {
-	reason := tryExtensions(ctx, extensions...)
+func lackingExtensions(ctx context.Context, program string, all []extension) []Finding {
+	reason := tryExtensions(ctx, program, all...)
 	if reason == nil || errors.Is(reason, exec.ErrNotFound) { // checkIPTables reports a missing program
 		return nil
 	}
 	var names, modules, options []string
-	for _, e := range extensions {
-		if tryExtensions(ctx, e) != nil {
+	for _, e := range all {
+		if tryExtensions(ctx, program, e) != nil {
 			names, modules, options = append(names, e.name), append(modules, e.module), append(options, e.option)
 		}
 	}
 	if len(names) == 0 {
-		return one("iptables refuses a set of rules: "+reason.Error(), iptablesFix)
+		return one(program+" refuses a set of rules: "+reason.Error(), iptablesFix)
 	}
-	return one(fmt.Sprintf("iptables cannot use %s, so mknetd cannot write its rules: %v", strings.Join(names, ", "), reason),
+	return one(fmt.Sprintf("%s cannot use %s, so mknetd cannot write its rules: %v", program, strings.Join(names, ", "), reason),
 		module("-a nft_compat "+strings.Join(modules, " ")+" (RHEL has them in kernel-modules-extra)", options...)+", or install iptables again")
 }
 
-func tryExtensions(ctx context.Context, list ...extension) error {
+func tryExtensions(ctx context.Context, program string, list ...extension) error {
 	var script strings.Builder
 	for _, table := range []string{"raw", "nat", "filter"} {
 		var rules strings.Builder
@@ -184,7 +196,7 @@ func tryExtensions(ctx context.Context, list ...extension) error {
 			fmt.Fprintf(&script, "*%s\n%sCOMMIT\n", table, &rules)
 		}
 	}
-	cmd := exec.CommandContext(ctx, "iptables-restore")
+	cmd := exec.CommandContext(ctx, program+"-restore")
 	cmd.Stdin = strings.NewReader(script.String())
 	// The scratch namespace is its own lock, so legacy iptables does not wait for the host's.
 	cmd.Env = append(os.Environ(), "XTABLES_LOCKFILE=/proc/self/ns/net")
@@ -216,10 +228,20 @@ func tryFilter() error {
 	})
 }
 
-func tryRule(rule ...expr.Any) func() error {
+func tryRoutingRule(family int) func() error {
+	return func() error {
+		rule := netlink.NewRule()
+		rule.Family, rule.Table, rule.Priority = family, unix.RT_TABLE_MAIN, 1
+		return netlink.RuleAdd(rule)
+	}
+}
+
+func tryRule(rule ...expr.Any) func() error { return tryRuleIn(nftables.TableFamilyIPv4, rule...) }
+
+func tryRuleIn(family nftables.TableFamily, rule ...expr.Any) func() error {
 	return func() error {
 		var c nftables.Conn
-		table := c.AddTable(&nftables.Table{Name: "probe", Family: nftables.TableFamilyIPv4})
+		table := c.AddTable(&nftables.Table{Name: "probe", Family: family})
 		c.AddRule(&nftables.Rule{Table: table, Chain: c.AddChain(&nftables.Chain{Name: "probe", Table: table}), Exprs: rule})
 		return c.Flush()
 	}

@@ -10,10 +10,10 @@ import (
 
 func TestAdviceAgreesWithKernelConfig(t *testing.T) {
 	advice := []string{tunFix, namespaceFix, iptablesFix}
-	for _, f := range slices.Concat(features, nftFeatures, []feature{nfTables, programs}) {
+	for _, f := range slices.Concat(features, features6, nftFeatures, []feature{nfTables, programs}) {
 		advice = append(advice, f.fix)
 	}
-	for _, e := range extensions {
+	for _, e := range slices.Concat(extensions, extensions6) {
 		advice = append(advice, module(e.module, e.option))
 	}
 	option := regexp.MustCompile(`CONFIG_\w+`)
@@ -28,7 +28,7 @@ func TestAdviceAgreesWithKernelConfig(t *testing.T) {
 		// Without the first section doctor does not run.
 		needed := !strings.HasPrefix(section, "Every program") && !strings.HasPrefix(section, "Optional")
 		for line := range strings.Lines(section) {
-			name, ok := strings.CutSuffix(strings.TrimSpace(line), "=y")
+			name, ok := strings.CutSuffix(strings.TrimPrefix(strings.TrimSpace(line), "# "), "=y")
 			if !ok {
 				continue
 			}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -18,7 +19,7 @@ import (
 type need struct {
 	hook       uint32
 	packet     nft.Packet
-	has        func(endpoint.Endpoint) bool
+	has        func(endpoint.Endpoint, endpoint.Family) bool
 	what, cure string // what has a %s for the endpoints
 }
 
@@ -30,28 +31,36 @@ func checkNFTables(_ context.Context, n *Node) (found []Finding) {
 		{
 			nft.Forward,
 			nft.Packet{Protocol: unix.IPPROTO_TCP},
-			func(endpoint.Endpoint) bool { return true },
+			func(endpoint.Endpoint, endpoint.Family) bool { return true },
 			"all connections of %s to other machines", "accept packets from and to its pool",
 		},
 		{
 			nft.Input,
 			nft.Packet{Protocol: unix.IPPROTO_UDP, Port: datapath.ResolverPort, DNAT: true},
-			func(ep endpoint.Endpoint) bool { return slices.Contains(named, ep.Address) },
+			func(ep endpoint.Endpoint, f endpoint.Family) bool {
+				return slices.Contains(named, ep.Address) && (f == endpoint.IPv4 || slices.ContainsFunc(ep.DNS.Nameservers, isIPv6))
+			},
 			"the DNS queries of %s to mknet's resolver", fmt.Sprintf("accept UDP and TCP port %d", datapath.ResolverPort),
 		},
 		{
 			nft.Input,
 			nft.Packet{Protocol: unix.IPPROTO_UDP, Port: 53},
-			func(ep endpoint.Endpoint) bool { return !slices.Contains(named, ep.Address) && n.asksHost(ep) },
+			func(ep endpoint.Endpoint, f endpoint.Family) bool {
+				return !slices.Contains(named, ep.Address) && n.asksHost(ep, f)
+			},
 			"the DNS queries of %s to this host", "accept UDP and TCP port 53 from its pool",
 		},
 	} {
-		found = append(found, n.refusals(need)...)
+		for _, f := range n.families() {
+			found = append(found, n.refusals(need, f)...)
+		}
 	}
 	return found
 }
 
-func (n *Node) refusals(need need) (found []Finding) {
+func isIPv6(address string) bool { return strings.Contains(address, ":") }
+
+func (n *Node) refusals(need need, f endpoint.Family) (found []Finding) {
 	socket, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return one("the nftables chains cannot be checked: "+err.Error(), "run doctor again")
@@ -60,13 +69,13 @@ func (n *Node) refusals(need need) (found []Finding) {
 	var senders []endpoint.Endpoint
 	var packets []nft.Packet
 	for _, ep := range n.endpoints {
-		if !need.has(ep) {
+		if ep.IP(f).IsZero() || !need.has(ep, f) {
 			continue
 		}
 		// By netlink the kernel would search the IDs of all namespaces for each veth.
 		if req, err := unix.NewIfreq(ep.HostLink); err == nil && unix.IoctlIfreq(socket, unix.SIOCGIFINDEX, req) == nil { // checkObjects reports a missing link
 			p := need.packet
-			p.Link, p.LinkIndex, p.Source = ep.HostLink, int(req.Uint32()), ep.Address
+			p.Link, p.LinkIndex, p.Source = ep.HostLink, int(req.Uint32()), ep.IP(f).Address
 			senders, packets = append(senders, ep), append(packets, p)
 		}
 	}
@@ -77,19 +86,19 @@ func (n *Node) refusals(need need) (found []Finding) {
 	}
 	for _, r := range refusals {
 		first := senders[r.Packets[0]]
-		if r.Family+" "+r.Table == "ip filter" && n.denied(first) {
+		if r.Family == nft.FamilyName(f) && r.Table == "filter" && n.denied(first, f) {
 			continue // checkDenials names the rule
 		}
 		found = append(found, Finding{
-			What: fmt.Sprintf("chain %s of the nftables table %s refuses ", r.Chain, r.Table) + fmt.Sprintf(need.what, more(Name(first)+" ("+first.Address.String()+")", len(r.Packets))),
+			What: fmt.Sprintf("chain %s of the nftables table %s refuses ", r.Chain, r.Table) + fmt.Sprintf(need.what, more(Name(first)+" ("+first.IP(f).Address.String()+")", len(r.Packets))),
 			Do:   fmt.Sprintf("nothing if you want that. Otherwise %s there: nft list chain %s %s %s", need.cure, r.Family, r.Table, r.Chain),
 		})
 	}
 	return found
 }
 
-func (n *Node) denied(ep endpoint.Endpoint) bool {
+func (n *Node) denied(ep endpoint.Endpoint, f endpoint.Family) bool {
 	return slices.ContainsFunc(n.denials(), func(d firewall.Denial) bool {
-		return slices.ContainsFunc(d.Endpoints, func(other endpoint.Endpoint) bool { return other.Generation == ep.Generation })
+		return d.Program == firewall.Command(f) && slices.ContainsFunc(d.Endpoints, func(other endpoint.Endpoint) bool { return other.Generation == ep.Generation })
 	})
 }

@@ -17,6 +17,7 @@ import (
 
 	"mknet/mknetd/internal/kernel/conntrack"
 	"mknet/mknetd/internal/kernel/datapath"
+	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/spec/endpoint"
 )
@@ -42,11 +43,13 @@ func checkConnections(_ context.Context, n *Node) (found []Finding) {
 		return one(err.Error(), "run mknetd doctor as root")
 	}
 	for _, ep := range n.endpoints {
-		if limit := n.Config.ConnectionLimit; limit > 0 && count[ep.Address] >= limit {
-			found = append(found, Finding{
-				What: fmt.Sprintf("%s has reached its connection limit, so new ones fail: %d", Name(ep), count[ep.Address]),
-				Do:   fmt.Sprintf("look where they go: conntrack -L -s %s; or set a larger connectionLimit", ep.Address),
-			})
+		for _, a := range ep.Addresses() { // the limit holds for each family
+			if limit := n.Config.ConnectionLimit; limit > 0 && count[a] >= limit {
+				found = append(found, Finding{
+					What: fmt.Sprintf("%s has reached its connection limit, so new ones fail: %d", Name(ep), count[a]),
+					Do:   fmt.Sprintf("look where they go: conntrack -L -s %s; or set a larger connectionLimit", a),
+				})
+			}
 		}
 	}
 	return found
@@ -102,7 +105,15 @@ func checkNeighbours(_ context.Context, n *Node) []Finding {
 }
 
 func checkIPTables(ctx context.Context, n *Node) (found []Finding) {
-	program := cmp.Or(n.Config.IPTables(), "iptables")
+	for _, f := range n.families() {
+		found = append(found, n.flavours(ctx, firewall.Command(f))...)
+	}
+	return found
+}
+
+// flavours checks the programs of iptables or of ip6tables.
+func (n *Node) flavours(ctx context.Context, command string) (found []Finding) {
+	program := cmp.Or(strings.Replace(n.Config.IPTables(), "iptables", command, 1), command)
 	version, err := exec.CommandContext(ctx, program, "-V").Output()
 	if err != nil {
 		return one(program+" does not run: "+err.Error(), "apt install iptables")
@@ -112,10 +123,10 @@ func checkIPTables(ctx context.Context, n *Node) (found []Finding) {
 			found = append(found, Finding{What: err.Error(), Do: "apt install iptables"})
 		}
 	}
-	other, nft := "iptables-nft", strings.Contains(string(version), "nf_tables")
+	other, nft := command+"-nft", strings.Contains(string(version), "nf_tables")
 	if nft {
-		other = "iptables-legacy"
-		if names, _ := os.ReadFile("/proc/thread-self/net/ip_tables_names"); len(names) == 0 {
+		other = command + "-legacy"
+		if names, _ := os.ReadFile("/proc/thread-self/net/" + strings.Replace(command, "tables", "_tables_names", 1)); len(names) == 0 {
 			return found // no legacy tables
 		}
 	}
@@ -127,7 +138,7 @@ func checkIPTables(ctx context.Context, n *Node) (found []Finding) {
 			Do:   "restart the node. Or delete all endpoints, stop mknetd, and run: mknetd purge",
 		})
 	case nft && rules > 0:
-		found = append(found, Finding{What: fmt.Sprintf("%d rules of iptables-legacy also affect packets", rules), Do: "look: iptables-legacy-save; move them to iptables"})
+		found = append(found, Finding{What: fmt.Sprintf("%d rules of %s also affect packets", rules, other), Do: "look: " + other + "-save; move them to " + command})
 	}
 	return found
 }

@@ -3,11 +3,11 @@ package doctor
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"strings"
 
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/nft"
-	"mknet/spec/endpoint"
 )
 
 // namedClients limits the addresses in the finding.
@@ -19,7 +19,11 @@ func checkRouted(_ context.Context, n *Node) []Finding {
 	if n.Config.RoutedFrom != nil && len(n.Config.RoutedFrom) == 0 { // the administrator has decided
 		return nil
 	}
-	clients, _ := nft.Sources(endpoint.IPv4, datapath.TableName) // checkObjects reports a missing table
+	var clients []netip.Addr
+	for _, f := range n.families() {
+		refused, _ := nft.Sources(f, datapath.TableName) // checkObjects reports a missing table
+		clients = append(clients, refused...)
+	}
 	if len(clients) == 0 {
 		return nil
 	}
@@ -30,6 +34,6 @@ func checkRouted(_ context.Context, n *Node) []Finding {
 	return one(
 		fmt.Sprintf("in the last %.0f minutes, connections to the addresses of pods were refused from %s, because routedFrom does not list them",
 			nft.SourceTime.Minutes(), more(strings.Join(names, ", "), len(clients)-len(names)+1)),
-		fmt.Sprintf("to admit them, add their networks to routedFrom in %s, such as `routedFrom: [%s/32]`, and restart mknetd. "+
-			"To admit no network without this note, write `routedFrom: []`", n.ConfigAt, clients[0]))
+		fmt.Sprintf("to admit them, add their networks to routedFrom in %s, such as `routedFrom: [%s]`, and restart mknetd. "+
+			"To admit no network without this note, write `routedFrom: []`", n.ConfigAt, netip.PrefixFrom(clients[0], clients[0].BitLen())))
 }

@@ -9,15 +9,17 @@ import (
 
 // Bypassed returns the denials below FORWARD that name a pod, and would match packets between
 // two of these pods. The direct path does not show them such packets, so counters tell nothing.
-func Bypassed(ctx context.Context, pods []endpoint.Endpoint) []Denial {
-	if len(pods) < 2 {
-		return nil
+func Bypassed(ctx context.Context, pods []endpoint.Endpoint) (found []Denial) {
+	for _, f := range bothFamilies {
+		if senders := waysOf(pods, f, sending); len(senders) > 1 {
+			found = append(found, bypassed(ctx, Command(f), "FORWARD", senders, waysOf(pods, f, receiving))...)
+		}
 	}
-	return bypassed(ctx, "FORWARD", waysOf(pods, sending), waysOf(pods, receiving))
+	return found
 }
 
-func bypassed(ctx context.Context, chain string, senders, receivers []way) (found []Denial) {
-	for _, r := range foreignRules(ctx, chain) {
+func bypassed(ctx context.Context, program, chain string, senders, receivers []way) (found []Denial) {
+	for _, r := range foreignRules(ctx, program, chain) {
 		from, to := meeting(senders, r.rule), meeting(receivers, r.rule)
 		switch {
 		case from == nil, to == nil, len(from) == 1 && len(to) == 1 && from[0].ep == to[0].ep:
@@ -31,13 +33,13 @@ func bypassed(ctx context.Context, chain string, senders, receivers []way) (foun
 				receivers = without(receivers, r.rule)
 			}
 		case !r.refuses():
-			found = append(found, bypassed(ctx, r.target, from, to)...)
+			found = append(found, bypassed(ctx, program, r.target, from, to)...)
 		case from[0].named || to[0].named:
 			i := slices.IndexFunc(to, func(w way) bool { return w.ep != from[0].ep })
 			if i < 0 {
 				from, i = from[1:], 0
 			}
-			found = append(found, Denial{Chain: chain, Rule: r.text, Endpoints: []endpoint.Endpoint{*from[0].ep, *to[i].ep}})
+			found = append(found, Denial{Program: program, Chain: chain, Rule: r.text, Endpoints: []endpoint.Endpoint{*from[0].ep, *to[i].ep}})
 		}
 	}
 	return found

@@ -12,6 +12,7 @@ import (
 
 // Denial is a rule of the administrator that refuses packets, and applies to endpoints.
 type Denial struct {
+	Program     string // iptables or ip6tables
 	Chain, Rule string // in table filter
 	Packets     string // its counter
 	Endpoints   []endpoint.Endpoint
@@ -27,21 +28,33 @@ var (
 // in FORWARD or INPUT before we accept them. It leaves out rules about other addresses, rules
 // with matches other than addresses, links and ports, and chains that iptables cannot print.
 // It needs no Firewall and changes nothing. asksHost tells if the host is an endpoint's DNS server.
-func Denials(ctx context.Context, egress []string, eps []endpoint.Endpoint, asksHost func(endpoint.Endpoint) bool) []Denial {
+func Denials(ctx context.Context, egress []string, eps []endpoint.Endpoint, asksHost func(endpoint.Endpoint, endpoint.Family) bool) (found []Denial) {
 	out, in := sending, receiving
 	out.peerLinks = append([]string{}, egress...)
 	in.peerLinks = out.peerLinks
-	return slices.Concat(
-		denials(ctx, "FORWARD", waysOf(eps, out, in), func(w way, _ rule) bool { return !w.peerNamed }),
-		// Most general rules in INPUT refuse strangers all day.
-		denials(ctx, "INPUT", waysOf(eps, sending), func(w way, r rule) bool {
-			return r.matches["--dport"] == "53" && !w.peerNamed && asksHost(*w.ep)
-		}))
+	for _, f := range bothFamilies {
+		found = slices.Concat(found,
+			denials(ctx, "FORWARD", waysOf(eps, f, out, in), func(w way, _ rule) bool { return !w.peerNamed }),
+			// Most general rules in INPUT refuse strangers all day.
+			denials(ctx, "INPUT", waysOf(eps, f, sending), func(w way, r rule) bool {
+				return r.matches["--dport"] == "53" && !w.peerNamed && asksHost(*w.ep, f)
+			}))
+	}
+	return found
 }
+
+var bothFamilies = []endpoint.Family{endpoint.IPv4, endpoint.IPv6}
+
+// Command returns "iptables" or "ip6tables".
+func Command(f endpoint.Family) string { return dialects[f].command }
 
 // denials walks a chain. hurts decides about rules that do not name the endpoint.
 func denials(ctx context.Context, chain string, ways []way, hurts func(way, rule) bool) (found []Denial) {
-	for _, r := range foreignRules(ctx, chain) {
+	if len(ways) == 0 {
+		return nil
+	}
+	program := Command(ways[0].family)
+	for _, r := range foreignRules(ctx, program, chain) {
 		if r.lets() {
 			ways = slices.DeleteFunc(ways, func(w way) bool { return r.matchesOnly(w.address, w.link) && w.meet(r.rule) })
 			continue
@@ -50,7 +63,7 @@ func denials(ctx context.Context, chain string, ways []way, hurts func(way, rule
 			continue
 		}
 		matching := meeting(ways, r.rule)
-		d := Denial{Chain: chain, Rule: r.text, Packets: r.packets}
+		d := Denial{Program: program, Chain: chain, Rule: r.text, Packets: r.packets}
 		for _, w := range matching {
 			if w.named || hurts(w, r.rule) {
 				d.Endpoints = append(d.Endpoints, *w.ep)
@@ -74,8 +87,8 @@ type foreignRule struct {
 
 // foreignRules returns the rules of a chain in table filter that may decide about a packet
 // before we do.
-func foreignRules(ctx context.Context, chain string) (list []foreignRule) {
-	out, _ := execute(ctx, "", "iptables", "-w", waitSeconds, "-v", "-S", chain)
+func foreignRules(ctx context.Context, program, chain string) (list []foreignRule) {
+	out, _ := execute(ctx, "", program, "-w", waitSeconds, "-v", "-S", chain)
 	v := view{}
 	v.parse(strings.Split(out, "\n"))
 	for _, text := range v[chain] {
@@ -109,6 +122,7 @@ func (r rule) matchesOnly(options ...string) bool {
 // way is one direction between an endpoint and its peers.
 type way struct {
 	ep            *endpoint.Endpoint
+	family        endpoint.Family
 	peerLinks     []string // nil: any
 	address, link string   // the options of iptables for the endpoint's side
 	// A rule on the way has named the endpoint, or an address on the other side.
@@ -117,11 +131,12 @@ type way struct {
 
 var sending, receiving = way{address: "-s", link: "-i"}, way{address: "-d", link: "-o"}
 
-func waysOf(eps []endpoint.Endpoint, directions ...way) (ways []way) {
+func waysOf(eps []endpoint.Endpoint, f endpoint.Family, directions ...way) (ways []way) {
 	for i := range eps {
 		for _, w := range directions {
-			w.ep = &eps[i]
-			ways = append(ways, w)
+			if w.ep, w.family = &eps[i], f; f == endpoint.IPv4 || w.ep.DualStack() {
+				ways = append(ways, w)
+			}
 		}
 	}
 	return ways
@@ -153,7 +168,7 @@ func (w *way) meet(r rule) bool {
 		switch key {
 		case w.address:
 			p, _ := netip.ParsePrefix(value) // an invalid one contains nothing
-			can, w.named = p.Contains(w.ep.Address) != inverted, w.named || !inverted
+			can, w.named = p.Contains(w.ep.IP(w.family).Address) != inverted, w.named || !inverted
 		case w.link:
 			can, w.named = isLink(w.ep.HostLink), w.named || !inverted
 		case "-s", "-d":

@@ -1,0 +1,88 @@
+package doctor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"mknet/mknetd/internal/kernel/links"
+	"mknet/spec/endpoint"
+)
+
+// noIPv6Remedy is for the cause "no-ipv6" in GET /v1/daemon/health.
+const noIPv6Remedy = "mknetd doctor --check kernel,iptables names what is missing. Until then, new dual-stack endpoints do not start"
+
+// dualStack returns true if a key or an endpoint has IPv6. Otherwise doctor leaves IPv6 alone.
+func (n *Node) dualStack() bool {
+	return n.Config.DualStack() || n.Config.Kubernetes.Enabled() && n.Config.Kubernetes.IPv6 || slices.ContainsFunc(n.endpoints, endpoint.Endpoint.DualStack)
+}
+
+// families returns the families that the node uses.
+func (n *Node) families() []endpoint.Family {
+	if n.dualStack() && links.HasIPv6() {
+		return []endpoint.Family{endpoint.IPv4, endpoint.IPv6}
+	}
+	return []endpoint.Family{endpoint.IPv4}
+}
+
+func checkIPv6(ctx context.Context, n *Node) []Finding {
+	switch {
+	case !n.dualStack():
+		return nil
+	case !links.HasIPv6() && n.daemonErr == nil:
+		return nil // checkHealth reports it
+	case !links.HasIPv6():
+		return one("the configuration has IPv6, but the kernel has none", "boot it without ipv6.disable=1 and with CONFIG_IPV6, or remove the IPv6 ranges from "+n.ConfigAt)
+	}
+	dual := slices.DeleteFunc(slices.Clone(n.endpoints), func(ep endpoint.Endpoint) bool { return !ep.DualStack() || ep.State != endpoint.Ready })
+	if len(dual) == 0 {
+		return nil
+	}
+	return slices.Concat(n.uplink6(), n.oldAgents(ctx, dual))
+}
+
+// uplink6 looks at the way to other machines.
+func (n *Node) uplink6() []Finding {
+	egress, err := n.egress6()
+	if errors.Is(err, links.ErrNoEgress) {
+		if n.Config.Kubernetes.Enabled() {
+			return nil // many clusters use IPv6 only inside
+		}
+		do := "nothing if you want that. Otherwise give the host an IPv6 address and a default route: ip -6 route"
+		if four, _ := n.egress(); n.sysctl("ipv6/conf/"+four.Name+"/forwarding") != 0 && n.sysctl("ipv6/conf/"+four.Name+"/accept_ra") == 1 {
+			do = fmt.Sprintf("another program has made %s a router, so it ignores advertisements: sysctl -w net/ipv6/conf/%[1]s/accept_ra=2", four.Name)
+		}
+		return one("the host has no IPv6 uplink, so endpoints reach other machines by IPv4 only", do)
+	}
+	if err != nil {
+		return one("the IPv6 routes cannot be read: "+err.Error(), "run mknetd doctor as root")
+	}
+	for _, link := range egress.Names() {
+		if n.sysctl("ipv6/conf/all/forwarding") == 0 && n.sysctl("ipv6/conf/"+link+"/force_forwarding") == 0 {
+			return one("the host does not forward IPv6 from "+link+", so endpoints get no replies",
+				"mknetd turns it on again. If it comes back, look for a program that sets net.ipv6.conf.all.forwarding=0")
+		}
+	}
+	return nil
+}
+
+// oldAgents names children that have an IPv6 address on the host, but not inside.
+func (n *Node) oldAgents(ctx context.Context, dual []endpoint.Endpoint) []Finding {
+	var without []endpoint.Endpoint
+	var why string
+	for _, ep := range dual {
+		if !ep.Mode.HasShim() || ep.Binding == nil {
+			continue
+		}
+		if reply, _ := n.client.Counters(ctx, ep.Generation); reply.NoIPv6 != "" { // fails before the shim's first report
+			if without = append(without, ep); why == "" {
+				why = reply.NoIPv6
+			}
+		}
+	}
+	if len(without) == 0 {
+		return nil
+	}
+	return one(fmt.Sprintf("a child kernel has IPv4 only: %s: %s", more(Name(without[0]), len(without)), why), "nothing if it needs no IPv6. Otherwise correct that, and start the child again")
+}
