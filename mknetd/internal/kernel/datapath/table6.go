@@ -7,13 +7,14 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/spec/endpoint"
 )
 
 const beforeDefrag = -500
 
-const heldNext, markFragment6, markFragment6Mask = 0xc0, 0x6d660000, 0xffff0000
+const markFragment6, markFragment6Mask = 0x6d660000, 0xffff0000
 
 // AddTable6 makes the table for IPv6, and keeps it from now on. Before Activate, it leaves the
 // making to that.
@@ -30,7 +31,7 @@ func (d *Datapath) AddTable6() (err error) {
 
 // withIPv6Chains adds the chains and rules that only IPv6 needs.
 func withIPv6Chains(t nft.Table) nft.Table {
-	const nextHeaderAt, flagsAt, rst = 6, 13, 0x04 // in an IPv6 header; in a TCP header
+	const flagsAt, rst = 13, 0x04 // in a TCP header
 	tcp := nft.Protocol(unix.IPPROTO_TCP)
 	change := func(base expr.PayloadBase, offset uint32, mask, xor byte) rule {
 		return rule{
@@ -38,9 +39,9 @@ func withIPv6Chains(t nft.Table) nft.Table {
 			&expr.Bitwise{SourceRegister: nft.Register, DestRegister: nft.Register, Len: 1, Mask: []byte{mask}, Xor: []byte{xor}},
 		}
 	}
-	// The host would take a UDP packet in a multicast frame, so hold also changes the next header.
-	restore := join(fromWith(0), multicastFrame, change(expr.PayloadBaseNetworkHeader, nextHeaderAt, 0xff, heldNext),
-		rule{&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: nft.Register, Base: expr.PayloadBaseNetworkHeader, Offset: nextHeaderAt, Len: 1}})
+	// The host would take a UDP packet in a multicast frame, so hold also changes the destination.
+	restore := join(fromWith(0), multicastFrame, change(expr.PayloadBaseNetworkHeader, bpf.HeldAt, 0xff, bpf.HeldBit),
+		rule{&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: nft.Register, Base: expr.PayloadBaseNetworkHeader, Offset: bpf.HeldAt, Len: 1}})
 
 	// The kernel's own error comes while connect still runs, so the client would notice only the
 	// next one, a second later. The match "addrtype" would miss routes that depend on the source.

@@ -398,7 +398,7 @@ static __inline_always int to_pod(struct __sk_buff *skb, __be32 saddr, const str
 __noinline int to_stack(struct __sk_buff *skb, __u32 flags, __be32 saddr, __be32 daddr)
 {
 	if (likely(flags & EP_GUARDED)) {
-		note_served_port(skb); /* first, because hold hides the protocol */
+		note_served_port(skb); /* first, because hold hides the destination */
 		if (unlikely(!hold(skb, flags, saddr, daddr)))
 			return refuse(skb, saddr, DROP_POLICY);
 	}

@@ -110,22 +110,22 @@ static __inline_always bool may_open(struct __sk_buff *skb, const struct header 
 	return skb_load_bytes(skb, ETH_HLEN + h->length + 13, &flags, 1) || (flags & 0x12) == 0x02;
 }
 
-enum held { HELD_NEXT = 0xc0 };
+enum held { HELD_AT = 24, HELD_BIT = 0x80 }; /* the first bit of an IPv6 destination */
 
 /*
- * hide_protocol holds an IPv6 packet, together with the packet type. That alone stops forwarding
+ * hide_destination holds an IPv6 packet, together with the packet type. That alone stops forwarding
  * and TCP, but not UDP to the host, and IPv6 applies the sysctl before PREROUTING. So the packet
- * also gets a next header that no protocol has. This works for those below 64, and for SCTP.
+ * also gets a destination in unassigned space. It refuses one from there, which could become the
+ * host's. The next header would not do: Linux 7.3 does not let nf_tables change it back.
  */
-static __inline_always bool hide_protocol(struct __sk_buff *skb)
+static __inline_always bool hide_destination(struct __sk_buff *skb)
 {
-	const __u32 at = ETH_HLEN + __builtin_offsetof(struct ipv6_start, next);
-	__u8 next;
+	__u8 first;
 
-	if (skb_load_bytes(skb, at, &next, 1) || (next >= 64 && next != IPPROTO_SCTP))
+	if (skb_load_bytes(skb, ETH_HLEN + HELD_AT, &first, 1) || (first >= 0x40 && first < 0xfc))
 		return false;
-	next ^= HELD_NEXT;
-	return !skb_store_bytes(skb, at, &next, 1, 0);
+	first ^= HELD_BIT;
+	return !skb_store_bytes(skb, ETH_HLEN + HELD_AT, &first, 1, 0);
 }
 
 /*
@@ -145,7 +145,7 @@ __noinline int hold(struct __sk_buff *skb, __u32 flags, __be32 saddr, __be32 dad
 			return false;
 	}
 	if (!to_all && skb->pkt_type == PACKET_HOST && (flags & (EP_CHILD | EP_NO_HOST) || map_lookup(&policy_points, &saddr))) {
-		if (ipv6 && !hide_protocol(skb))
+		if (ipv6 && !hide_destination(skb))
 			return false;
 		skb_change_type(skb, PACKET_MULTICAST);
 	}

@@ -15,5 +15,5 @@ const (
 	MarkMasqueradeMask  = uint32(ProgramMarkMARK_MASQUERADE_MASK)
 )
 
-// HeldNext are the bits of the next header that are inverted in a held IPv6 packet, see guard.h.
-const HeldNext = byte(ProgramHeldHELD_NEXT)
+// HeldBit is inverted at the offset HeldAt of a held IPv6 packet, see guard.h.
+const HeldAt, HeldBit = uint32(ProgramHeldHELD_AT), byte(ProgramHeldHELD_BIT)

@@ -179,7 +179,8 @@ const (
 type ProgramHeld uint32
 
 const (
-	ProgramHeldHELD_NEXT ProgramHeld = 192
+	ProgramHeldHELD_AT  ProgramHeld = 24
+	ProgramHeldHELD_BIT ProgramHeld = 128
 )
 
 type ProgramHop uint32
