@@ -16,7 +16,7 @@ func (e *Engine) Collect(to metrics.Scrape) {
 	for _, mode := range endpoint.Modes() {
 		states[mode] = map[endpoint.State]int{}
 	}
-	all := e.store.List()
+	all, dual := e.store.List(), 0
 	to.Send("mknet_audit_oldest_check_age_seconds", e.counts.OldestCheck(all).Seconds())
 	for _, ep := range all {
 		states[ep.Mode][ep.State]++
@@ -26,6 +26,9 @@ func (e *Engine) Collect(to metrics.Scrape) {
 		if ep.State == endpoint.Ready && ep.Binding != nil {
 			bound++
 		}
+		if ep.State == endpoint.Ready && ep.DualStack() {
+			dual++
+		}
 	}
 	for mode, count := range states {
 		for _, state := range []endpoint.State{endpoint.Allocating, endpoint.Ready, endpoint.Deleting} {
@@ -34,6 +37,10 @@ func (e *Engine) Collect(to metrics.Scrape) {
 		to.Send("mknet_degraded_endpoints", float64(degraded[mode]), string(mode))
 	}
 	to.Send("mknet_bound_endpoints", float64(bound))
+	to.Send("mknet_dual_stack_endpoints", float64(dual))
+	if link := e.host.Egress6().Name; link != "" {
+		to.Send("mknet_ipv6_egress_info", 1, link)
+	}
 	for name := range e.addresses.Pools {
 		c := e.addresses.Count(name)
 		to.Send("mknet_pool_addresses", float64(c.Used), name, "used")

@@ -52,13 +52,15 @@ func get(t *testing.T, url string) (int, string) {
 // numbers. After a takeover the new mknetd has the port.
 func TestMetricsOfARunningDaemon(t *testing.T) {
 	const base = "http://127.0.0.1:9464"
-	n := node.New(t, "metricsAddress: 127.0.0.1:9464", "auditInterval: 300ms", "pools: [{name: pods, prefix: 10.90.0.0/24}]")
+	n := node.NewDual(t, "metricsAddress: 127.0.0.1:9464", "auditInterval: 300ms")
 	n.StartNames(t)
 	ep := n.Add(t, "c1", netlab.New(t), "eth0")
 	p1, p2 := netlab.New(t), netlab.New(t)
 	n.AddPod(t, "p1", p1)
 	other := n.AddPod(t, "p2", p2)
-	p1.Run(t, "ping", "-c3", "-i0.2", "-W10", other.Address.String())
+	for _, f := range netlab.Families {
+		p1.Run(t, "ping", "-c2", "-i0.2", "-W10", f.Of(other))
+	}
 	netlab.Run(t, "ip", "route", "del", ep.Address.String())
 	var text string
 	netlab.Eventually(t, node.Patience, func() error {
@@ -67,6 +69,7 @@ func TestMetricsOfARunningDaemon(t *testing.T) {
 			`mknet_endpoints{mode="multikernel",state="READY"} 1`, `mknet_endpoints{mode="veth",state="READY"} 2`, `mknet_pool_addresses{pool="pods",use="used"} 2`, `mknet_datapath_packets_total{outcome="drop-mac"} 0`,
 			`mknet_faults_found_total{by="audit",kind="route"} 1`, `mknet_repairs_total{kind="route",result="ok"} 1`, "mknet_ready_bool 1",
 			`mknet_api_calls_total{code="OK",route="POST /v1/endpoints"} 3`, "mknet_audit_last_success_timestamp_seconds", "mknet_resolver_queries_total",
+			"mknet_dual_stack_endpoints 3", `mknet_ipv6_egress_info{link="` + netlab.UplinkName + `"} 1`,
 		} {
 			if !strings.Contains(text, want) {
 				return fmt.Errorf("lacks %s:\n%s", want, text)
@@ -75,8 +78,8 @@ func TestMetricsOfARunningDaemon(t *testing.T) {
 		return nil
 	})
 	redirected := regexp.MustCompile(`(?m)^mknet_datapath_packets_total\{outcome="(?:peer|redirect)"\} ([1-9]\d*)$`).FindStringSubmatch(text)
-	if redirected == nil || len(redirected[1]) > 1 {
-		t.Errorf("three echo requests and their answers between pods were redirected, the metrics have %q:\n%s", redirected, text)
+	if redirected == nil || redirected[1] != "8" {
+		t.Errorf("two echo requests of each family and their answers were redirected, the metrics have %q:\n%s", redirected, text)
 	}
 	names := documented(t)
 	if len(names) < 25 {
