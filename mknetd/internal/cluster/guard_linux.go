@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"encoding/binary"
-	"errors"
 	"net/netip"
 	"slices"
 
@@ -89,9 +88,8 @@ func guard(port int, local netip.Addr, peers []machine, ipv6 bool) error {
 	return nil
 }
 
-// removeGuard removes the tables of guard, if they exist.
-func removeGuard() error {
-	_, err := nft.Table{Name: guardTable}.Remove()
-	_, err6 := nft.Table{Family: endpoint.IPv6, Name: guardTable}.Remove()
-	return errors.Join(err, err6)
+// removeGuard removes a table of guard, if it exists.
+func removeGuard(f endpoint.Family) error {
+	_, err := nft.Table{Family: f, Name: guardTable}.Remove()
+	return err
 }

@@ -273,7 +273,7 @@ func TestTunnelFollowsIPv6(t *testing.T) {
 	other := otherNode(t)
 	join(t, other)
 	netlab.Must(t, tunnel(machine{peer: here.peer}, []machine{{peer: there.peer}}))
-	if left := netlab.Run(t, "sh", "-c", "ip -6 route show proto 110; ip -6 address show dev "+Device); left != "" {
+	if left := netlab.Run(t, "sh", "-c", "nft list tables ip6; ip -6 route show proto 110; ip -6 address show dev "+Device); left != "" {
 		t.Errorf("left:\n%s", left)
 	}
 	netlab.MustPing(t, nil, podThere)

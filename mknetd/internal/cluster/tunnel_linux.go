@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/netns"
+	"mknet/spec/endpoint"
 )
 
 const (
@@ -59,8 +60,10 @@ func routeByTunnel(self machine, under underlay, port int, peers []machine) erro
 	stale, missing, err := compareRoutes(routes)
 	err = errors.Join(err, deleteRoutes(stale))
 	families := []int{unix.AF_INET, unix.AF_BRIDGE}
-	if self.IPv6.Range.IsValid() { // otherwise the device has no IPv6
+	if self.IPv6.Range.IsValid() {
 		families = append(families, unix.AF_INET6)
+	} else {
+		err = errors.Join(err, removeGuard(endpoint.IPv6))
 	}
 	for _, family := range families {
 		err = errors.Join(err, setNeighbours(index, family, entries[family]))
@@ -153,7 +156,7 @@ func removeDevice() error {
 	if err != nil && !errors.As(err, new(netlink.LinkNotFoundError)) {
 		return err
 	}
-	return removeGuard()
+	return errors.Join(removeGuard(endpoint.IPv4), removeGuard(endpoint.IPv6))
 }
 
 // setNeighbours replaces the device's entries of one family.
