@@ -173,12 +173,20 @@ func (s *socket) receive(ctx context.Context, wait time.Duration) echo {
 			}
 		}
 	}
+	return s.failure() // an ICMP error that comes during connect wakes no poll
+}
+
+// failure returns the error that the socket has got, if any.
+func (s *socket) failure() echo {
+	if errno, _ := unix.GetsockoptInt(s.fd, unix.SOL_SOCKET, unix.SO_ERROR); errno != 0 {
+		return echo{err: unix.Errno(errno)}
+	}
 	return echo{}
 }
 
 func (s *socket) read() echo {
-	if errno, _ := unix.GetsockoptInt(s.fd, unix.SOL_SOCKET, unix.SO_ERROR); errno != 0 {
-		return echo{err: unix.Errno(errno)}
+	if e := s.failure(); e.came() {
+		return e
 	}
 	if s.Protocol == policy.TCP {
 		return echo{text: "connected"}
