@@ -4,15 +4,23 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
+
+	"mknet/spec/endpoint"
 )
 
 // ListenUDP opens a socket until the test ends. A nil namespace is the host.
-func ListenUDP(t *testing.T, ns *Namespace, port int) (c *net.UDPConn) {
+func ListenUDP(t *testing.T, ns *Namespace, port int) *net.UDPConn {
+	return ListenUDPIn(t, ns, endpoint.IPv4, port)
+}
+
+// ListenUDPIn is ListenUDP for either family.
+func ListenUDPIn(t *testing.T, ns *Namespace, f endpoint.Family, port int) (c *net.UDPConn) {
 	var err error
-	ns.Do(t, func() { c, err = net.ListenUDP("udp4", &net.UDPAddr{Port: port}) })
+	ns.Do(t, func() { c, err = net.ListenUDP("udp"+strconv.Itoa(int(f)), &net.UDPAddr{Port: port}) })
 	Must(t, err)
 	t.Cleanup(func() { c.Close() })
 	return c

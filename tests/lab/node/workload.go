@@ -252,19 +252,11 @@ func (w *Workload) WaitLearned(t *testing.T, mac string) {
 func NoDatagramArrives(t *testing.T, in *netlab.Namespace, addr string, from ...*Workload) {
 	t.Helper()
 	to := netip.MustParseAddrPort(netlab.At(addr, 7000))
-	listen := func(ns *netlab.Namespace, port int) (c *net.UDPConn) {
-		var err error
-		ns.Do(t, func() {
-			c, err = net.ListenUDP(fmt.Sprintf("udp%d", endpoint.FamilyOf(to.Addr())), &net.UDPAddr{Port: port})
-		})
-		netlab.Must(t, err)
-		t.Cleanup(func() { c.Close() })
-		return c
-	}
-	receiver := listen(in, 7000)
+	family := endpoint.FamilyOf(to.Addr())
+	receiver := netlab.ListenUDPIn(t, in, family, 7000)
 	defer receiver.Close()
 	for _, w := range from {
-		_, err := listen(w.Namespace, 0).WriteToUDPAddrPort([]byte(w.Endpoint.ContainerID), to)
+		_, err := netlab.ListenUDPIn(t, w.Namespace, family, 0).WriteToUDPAddrPort([]byte(w.Endpoint.ContainerID), to)
 		netlab.Must(t, err)
 	}
 	netlab.Must(t, receiver.SetReadDeadline(time.Now().Add(300*time.Millisecond)))

@@ -38,7 +38,7 @@ func wantError(t *testing.T, c net.Conn, want error) {
 }
 
 func TestLargePacketsAndICMPErrors(t *testing.T) {
-	n := node.New(t, node.PodPool)
+	n := node.NewDual(t)
 	// Without offloads on the uplink, both sides verify checksums.
 	netlab.Run(t, "ethtool", "-K", netlab.UplinkName, "tx", "off", "rx", "off")
 	n.Internet.Run(t, "ethtool", "-K", "inet0", "tx", "off", "rx", "off")
@@ -48,14 +48,15 @@ func TestLargePacketsAndICMPErrors(t *testing.T) {
 	_, _ = rand.Read(data)
 	for _, kind := range []string{"tap", "clone", "netdev"} {
 		w := n.BootWorkload(t, kind, kind, open)
-		t.Run(kind, func(t *testing.T) {
-			gateway := w.Endpoint.GuestView().Gateway.String()
+		w.Run(t, "sh", "-ec", "sysctl -w net.ipv6.conf.ens1.accept_ra=0 net.ipv6.conf.ens1.mtu=1500; ip -6 route flush default; ip route add default via fe80::1 dev ens1")
+		check := func(t *testing.T, f netlab.Family) {
+			gateway := f.Pick(w.Endpoint.GuestView().Gateway.String(), "fe80::1%ens1")
 			netlab.MustPing(t, w.Namespace, gateway)
-			out, _ := w.Try("ping", "-n", "-c1", "-W30", "-Mdo", "-s1472", netlab.InternetAddr)
-			netlab.Contains(t, out, "From "+gateway, "mtu = 1400")
-			wantError(t, dial(t, w.Namespace, "udp", peer.Addr()+":9"), syscall.ECONNREFUSED)
+			out, _ := w.Try("ping", "-n", "-c1", "-W30", "-Mdo", f.Pick("-s1472", "-s1452"), f.Internet)
+			netlab.Contains(t, out, f.Pick("From "+gateway, "too big"), f.Pick("mtu = 1400", "mtu=1400"))
+			wantError(t, dial(t, w.Namespace, "udp", netlab.At(peer.AddrIn(f), 9)), syscall.ECONNREFUSED)
 
-			client, server := n.Connect(t, w)
+			client, server := n.ConnectIn(t, w, f)
 			go func() { _, _ = io.CopyN(struct{ io.Writer }{server}, server, int64(len(data))) }()
 			go func() { _, _ = client.Write(data) }()
 			got := make([]byte, len(data))
@@ -63,15 +64,19 @@ func TestLargePacketsAndICMPErrors(t *testing.T) {
 				t.Errorf("the echo differs: %v", err)
 			}
 
-			receiver := netlab.ListenUDP(t, peer.Namespace, 7000)
+			if f == netlab.IPv6 { // its routers do not fragment, so the guest must know the MTU
+				w.Run(t, "sysctl", "-w", "net.ipv6.conf.ens1.mtu=1400")
+			}
+			receiver := netlab.ListenUDPIn(t, peer.Namespace, f.Family, 7000)
 			netlab.Must(t, receiver.SetDeadline(time.Now().Add(node.Patience)))
-			_, err := dial(t, w.Namespace, "udp", peer.Addr()+":7000").Write(data[:9000])
+			_, err := dial(t, w.Namespace, "udp", netlab.At(peer.AddrIn(f), 7000)).Write(data[:9000])
 			netlab.Must(t, err)
 			size, from, err := receiver.ReadFromUDPAddrPort(got)
-			if err != nil || from.Addr() != w.Endpoint.Address || !bytes.Equal(got[:size], data[:9000]) {
-				t.Errorf("a fragmented datagram from %s: got %d bytes from %s: %v", w.Addr(), size, from, err)
+			if err != nil || from.Addr().String() != w.AddrIn(f) || !bytes.Equal(got[:size], data[:9000]) {
+				t.Errorf("a fragmented datagram from %s: got %d bytes from %s: %v", w.AddrIn(f), size, from, err)
 			}
-		})
+		}
+		t.Run(kind, func(t *testing.T) { netlab.EachFamily(t, check) })
 	}
 	n.DoctorSilent(t)
 }

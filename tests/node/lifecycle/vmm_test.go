@@ -12,33 +12,32 @@ import (
 	"mknet/tests/lab/node"
 )
 
-// download fetches more than a few packets from the internet.
+// download fetches more than a few packets from the internet, in each family of the endpoint.
 func download(t *testing.T, n *node.Node, w *node.Workload) {
 	t.Helper()
+	for _, f := range netlab.Families[:len(w.Endpoint.IPs())] {
+		downloadIn(t, n, w, f)
+	}
+}
+
+func downloadIn(t *testing.T, n *node.Node, w *node.Workload, f netlab.Family) {
+	t.Helper()
 	const size = 300_000
-	client, server := n.Connect(t, w)
+	client, server := n.ConnectIn(t, w, f)
 	go func() { _, _ = server.Write(make([]byte, size)) }()
 	if got, err := io.CopyN(io.Discard, client, size); err != nil {
-		t.Errorf("got %d of %d bytes: %v", got, size, err)
+		t.Errorf("%s: got %d of %d bytes: %v", f, got, size, err)
 	}
 }
 
 func TestGuestMayHaveAnyMAC(t *testing.T) {
-	n := node.New(t, "auditInterval: 0s")
+	n := node.NewDual(t, "auditInterval: 0s")
 	for _, kind := range []string{"tap", "clone", "netdev"} {
 		t.Run(kind, func(t *testing.T) {
-			var w *node.Workload
-			if kind == "netdev" {
-				guest := node.Vnet(t, "mk-web")
-				w = n.AddWorkload(t, kind, kind, node.Keys{"device": "mk-web"})
-				w.Namespace = guest
-			} else {
-				w = n.AddWorkload(t, kind, kind, nil)
-				w.PlugTAP(t)
-			}
-			w.Run(t, "ip", "link", "set", "ens1", "address", "52:54:00:00:00:01")
+			w := plugGuest(t, n, kind, node.Keys{})
 			w.SetStatic(t)
 			netlab.MustPing(t, nil, w.Addr()) // the guest has not sent anything yet
+			netlab.MustPing(t, nil, w.AddrIn(netlab.IPv6))
 			w.WaitLearned(t, "52:54:00:00:00:01")
 
 			w.Run(t, "ip", "link", "set", "ens1", "address", "52:54:00:00:00:02")
@@ -52,7 +51,7 @@ func TestGuestMayHaveAnyMAC(t *testing.T) {
 }
 
 func TestVMMMayChangeItsTAP(t *testing.T) {
-	n := node.New(t, "auditInterval: 10h") // so only the kernel's reports start a repair
+	n := node.NewDual(t, "auditInterval: 10h") // so only the kernel's reports start a repair
 	netlab.Run(t, "ethtool", "-K", netlab.UplinkName, "gro", "off")
 	n.Internet.Run(t, "ip", "link", "set", "inet0", "gso_max_segs", "1")
 	for _, kind := range []string{"tap", "clone"} {
@@ -65,6 +64,9 @@ func TestVMMMayChangeItsTAP(t *testing.T) {
 			"ip rule del priority 7300; ip route flush table 7300",
 			"sysctl -w net.ipv4.conf.tap0.forwarding=0",
 			"ip neigh del " + w.Addr() + " dev tap0",
+			"ip -6 rule del priority 7300; ip -6 route flush table 7300",
+			"sysctl -w net.ipv6.conf.tap0.disable_ipv6=1",
+			"ip neigh del " + w.AddrIn(netlab.IPv6) + " dev tap0",
 			"tc qdisc replace dev tap0 clsact; tc qdisc del dev tap0 clsact",
 		} {
 			t.Run(kind+"/"+script, func(t *testing.T) {
@@ -125,12 +127,15 @@ func segmentSize(t *testing.T, c net.Conn) (size int) {
 
 // The server has MTU 1500, like the guest, so it learns the uplink's only from the handshake.
 func TestGuestWithMTU1500GetsSmallSegments(t *testing.T) {
-	n := node.New(t)
+	n := node.NewDual(t)
 	n.Internet.Run(t, "ip", "link", "set", "inet0", "mtu", "1500")
 	for _, kind := range []string{"tap", "clone", "netdev"} {
 		w := n.BootWorkload(t, kind, kind, nil)
-		if _, server := n.Connect(t, w); segmentSize(t, server) > node.MTUBytes-40 {
-			t.Errorf("%s: the server sends segments of %d bytes", kind, segmentSize(t, server))
+		w.Run(t, "sysctl", "-w", "net.ipv6.conf.ens1.accept_ra_mtu=0", "net.ipv6.conf.ens1.mtu=1500")
+		for f, headers := range map[netlab.Family]int{netlab.IPv4: 40, netlab.IPv6: 60} {
+			if _, server := n.ConnectIn(t, w, f); segmentSize(t, server) > node.MTUBytes-headers {
+				t.Errorf("%s, %s: the server sends segments of %d bytes", kind, f, segmentSize(t, server))
+			}
 		}
 		download(t, n, w)
 		w.Run(t, "ip", "link", "set", "ens1", "mtu", "1000")

@@ -102,5 +102,10 @@ func loadSampleClone() (*ebpf.Collection, error) {
 			return nil, err
 		}
 	}
+	for i, name := range []string{"inner6", "outer6"} {
+		if err := spec.Variables[name].Set([16]byte{0xfd, 15: byte(i + 1)}); err != nil {
+			return nil, err
+		}
+	}
 	return ebpf.NewCollection(spec)
 }

@@ -17,6 +17,7 @@ type request struct {
 	Guest    endpoint.Guest
 	MTUBytes int
 	DNS      endpoint.DNS
+	IPv6     bool // the message is one of DHCPv6
 }
 
 type reply struct {
@@ -28,6 +29,9 @@ type reply struct {
 const forever = math.MaxUint32
 
 func (r request) reply() reply {
+	if r.IPv6 {
+		return r.reply6()
+	}
 	in, err := dhcpv4.FromBytes(r.Message)
 	if err != nil || in.OpCode != dhcpv4.OpcodeBootRequest {
 		return reply{}

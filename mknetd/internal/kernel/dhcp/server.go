@@ -1,6 +1,6 @@
-// Package dhcp tells guests with a NIC their address (RFC 2131). mknetd owns the sockets,
-// but never parses a guest's bytes: one worker process without privileges does that for
-// all guests.
+// Package dhcp tells guests with a NIC their address by DHCP, and in IPv6 their router.
+// mknetd owns the sockets, but never parses a guest's bytes: one worker process without
+// privileges does that for all guests.
 package dhcp
 
 import (
@@ -11,9 +11,12 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/insomniacslk/dhcp/dhcpv4"
+	"github.com/mdlayher/socket"
 	"golang.org/x/sys/unix"
 	"golang.org/x/time/rate"
 
@@ -21,7 +24,8 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// Limits for one guest, so that it cannot keep the worker busy. A boot needs two requests.
+// Limits for one guest, so that it cannot keep the worker busy. They hold for each socket. A boot
+// needs two requests.
 const (
 	requestsPerSecond = 5
 	requestBurst      = 20
@@ -39,13 +43,24 @@ type Server struct {
 }
 
 type guest struct {
-	gen      endpoint.Generation
-	address  netip.Addr
-	place    endpoint.Namespace // where mknetd last found the namespace; Server.mu protects it
-	settings request            // without a message
-	socket   *net.UDPConn
-	limit    *rate.Limiter
-	warn     rate.Sometimes
+	gen             endpoint.Generation
+	address         netip.Addr
+	place           endpoint.Namespace // where mknetd last found the namespace; Server.mu protects it
+	settings        request            // without a message
+	socket          *net.UDPConn
+	socket6, router *socket.Conn // nil without IPv6
+	closed          atomic.Bool
+	warn            rate.Sometimes
+}
+
+func (g *guest) close() {
+	g.closed.Store(true)
+	_ = g.socket.Close() // datagrams leave nothing to flush
+	for _, c := range []*socket.Conn{g.socket6, g.router} {
+		if c != nil {
+			_ = c.Close()
+		}
+	}
 }
 
 // New returns a server. Its worker starts at the first request.
@@ -53,7 +68,7 @@ func New(log *slog.Logger) *Server {
 	return &Server{log: log, guests: map[endpoint.Generation]*guest{}}
 }
 
-// Ensure listens on the endpoint's link. The socket keeps the namespace alive until Remove.
+// Ensure listens on the endpoint's link. The sockets keep the namespace alive until Remove.
 func (s *Server) Ensure(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -69,37 +84,46 @@ func (s *Server) Ensure(ctx context.Context, ep endpoint.Endpoint, ns *netns.Nam
 		})
 		return errors.Join(err, set)
 	}}
-	var socket net.PacketConn
-	err := ns.Do(func() (err error) {
-		socket, err = config.ListenPacket(ctx, "udp4", fmt.Sprintf(":%d", dhcpv4.ServerPort))
+	g := &guest{
+		gen: ep.Generation, address: ep.Address, place: ns.ID(), warn: rate.Sometimes{Every: 1000},
+		settings: request{Guest: ep.GuestView(), MTUBytes: ep.MTUBytes, DNS: ep.DNS},
+	}
+	err := ns.Do(func() error {
+		c, err := config.ListenPacket(ctx, "udp4", fmt.Sprintf(":%d", dhcpv4.ServerPort))
+		if err != nil {
+			return err
+		}
+		if g.socket = c.(*net.UDPConn); ep.DualStack() {
+			if err = g.open6(ep.ChildLink()); err != nil {
+				g.close()
+			}
+		}
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	g := &guest{
-		gen: ep.Generation, address: ep.Address, place: ns.ID(), settings: request{nil, ep.GuestView(), ep.MTUBytes, ep.DNS},
-		socket: socket.(*net.UDPConn), limit: rate.NewLimiter(requestsPerSecond, requestBurst), warn: rate.Sometimes{Every: 1000},
-	}
 	s.guests[ep.Generation] = g
-	s.readers.Go(func() { s.listen(g) })
+	s.readers.Go(func() { s.listen(g, s.serve) })
+	if ep.DualStack() {
+		s.readers.Go(func() { s.listen(g, s.serve6) })
+		s.readers.Go(func() { s.listen(g, s.advertise) })
+	}
 	return nil
 }
 
-// listen serves one request after the other, until the guest's socket is closed.
-func (s *Server) listen(g *guest) {
-	buf := make([]byte, maxRequestBytes)
-	for err := s.serve(g, buf); !errors.Is(err, net.ErrClosed); err = s.serve(g, buf) {
+// listen serves one request after the other, until the guest's sockets are closed.
+func (s *Server) listen(g *guest, serve func(*guest, []byte) error) {
+	buf, limit := make([]byte, maxRequestBytes), rate.NewLimiter(requestsPerSecond, requestBurst)
+	for err := serve(g, buf); !g.closed.Load(); err = serve(g, buf) {
 		if err != nil {
 			g.warn.Do(func() { s.log.Warn("cannot reply to a DHCP request", "generation", g.gen.String(), "err", err) })
 		}
+		time.Sleep(limit.Reserve().Delay())
 	}
 }
 
 func (s *Server) serve(g *guest, buf []byte) error {
-	if err := g.limit.Wait(context.Background()); err != nil {
-		return err
-	}
 	req := g.settings
 	n, err := g.socket.Read(buf)
 	if err != nil {
@@ -132,13 +156,13 @@ func (s *Server) Displaced() (gens []endpoint.Generation) {
 	return gens
 }
 
-// Remove closes the endpoint's socket, and reports whether it had one.
+// Remove closes the endpoint's sockets, and reports whether it had any.
 func (s *Server) Remove(gen endpoint.Generation) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	g, listens := s.guests[gen]
 	if listens {
-		_ = g.socket.Close() // UDP has nothing to flush
+		g.close()
 		delete(s.guests, gen)
 	}
 	return listens
@@ -148,7 +172,7 @@ func (s *Server) Remove(gen endpoint.Generation) bool {
 func (s *Server) Close() {
 	s.mu.Lock()
 	for _, g := range s.guests {
-		_ = g.socket.Close() // as in Remove
+		g.close()
 	}
 	s.mu.Unlock()
 	s.readers.Wait()

@@ -33,11 +33,12 @@ var devconf = map[string]struct {
 	"arp_notify":                   {unix.AF_INET, unix.IFLA_INET_CONF, 21},
 	"arp_evict_nocarrier":          {unix.AF_INET, unix.IFLA_INET_CONF, 32},
 
-	"ipv6/forwarding":       {unix.AF_INET6, unix.IFLA_INET6_CONF, 0}, // linux/ipv6.h: DEVCONF_FORWARDING
-	"ipv6/accept_ra":        {unix.AF_INET6, unix.IFLA_INET6_CONF, 3},
-	"ipv6/disable_ipv6":     {unix.AF_INET6, unix.IFLA_INET6_CONF, 26},
-	"ipv6/addr_gen_mode":    {unix.AF_INET6, unix.IFLA_INET6_CONF, 47},
-	"ipv6/force_forwarding": {unix.AF_INET6, unix.IFLA_INET6_CONF, 59},
+	"ipv6/forwarding":            {unix.AF_INET6, unix.IFLA_INET6_CONF, 0}, // linux/ipv6.h: DEVCONF_FORWARDING
+	"ipv6/accept_ra":             {unix.AF_INET6, unix.IFLA_INET6_CONF, 3},
+	"ipv6/disable_ipv6":          {unix.AF_INET6, unix.IFLA_INET6_CONF, 26},
+	"ipv6/addr_gen_mode":         {unix.AF_INET6, unix.IFLA_INET6_CONF, 47},
+	"ipv6/ndisc_evict_nocarrier": {unix.AF_INET6, unix.IFLA_INET6_CONF, 56},
+	"ipv6/force_forwarding":      {unix.AF_INET6, unix.IFLA_INET6_CONF, 59},
 }
 
 // sysctlValue returns the object's sysctl, or an empty text if the device does not have it.

@@ -34,8 +34,8 @@ func (o *Object) target(s nsHandle) (int, error) {
 	return to.Attrs().Index, nil
 }
 
-// cloneVersion must change with clone.c, so that running clones get the new programs.
-const cloneVersion = "-v2"
+// cloneVersion must change with clone.c and guest6.h, so that running clones get the new programs.
+const cloneVersion = "-v3"
 
 // filterName has a relay's target, because a device can come back with another index.
 func (o *Object) filterName(target int) string {
@@ -45,7 +45,7 @@ func (o *Object) filterName(target int) string {
 		return fmt.Sprintf("%s-to-%d", name, target)
 	case fromChild, toChild:
 		return fmt.Sprintf("%s-to-%d-map-%d", name, target, o.host.jumps.Load().id)
-	case fromClone, toClone:
+	case fromClone, toClone, fromGuest, toGuest:
 		return name + cloneVersion
 	}
 	return name
@@ -141,11 +141,15 @@ func (o *Object) loadTranslator() (*ebpf.Program, error) {
 	if err != nil {
 		return nil, err
 	}
-	g := o.ep.Guest
-	for name, value := range map[string]any{
+	g := o.ep.GuestView()
+	values := map[string]any{
 		"inner": g.Address.Addr().As4(), "inner_gateway": g.Gateway.As4(), "gateway_mac": [6]byte(g.GatewayMAC),
 		"outer": o.ep.Address.As4(), "outer_gateway": o.ep.Gateway.As4(),
-	} {
+	}
+	if o.ep.DualStack() {
+		values["inner6"], values["outer6"] = g.Address6.Addr().As16(), o.ep.IPv6.Address.As16()
+	}
+	for name, value := range values {
 		if err := spec.Variables[name].Set(value); err != nil {
 			return nil, err
 		}

@@ -27,8 +27,11 @@ func (o *Object) noteGuest(hostLink netlink.Link) {
 // neighbours.
 var losses = nlio.Groups{
 	Protocol: unix.NETLINK_ROUTE, BufferBytes: watchBufferBytes, Everywhere: true,
-	Numbers: []uint32{unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV4_RULE, unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_NEIGH, unix.RTNLGRP_TC},
-	Types:   []uint16{unix.RTM_DELADDR, unix.RTM_DELROUTE, unix.RTM_DELRULE, unix.RTM_DELNEIGH, unix.RTM_DELQDISC, unix.RTM_DELTFILTER, unix.RTM_NEWNETCONF},
+	Numbers: []uint32{
+		unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV4_RULE, unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_NEIGH, unix.RTNLGRP_TC,
+		unix.RTNLGRP_IPV6_IFADDR, unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_IPV6_RULE, unix.RTNLGRP_IPV6_NETCONF,
+	},
+	Types: []uint16{unix.RTM_DELADDR, unix.RTM_DELROUTE, unix.RTM_DELRULE, unix.RTM_DELNEIGH, unix.RTM_DELQDISC, unix.RTM_DELTFILTER, unix.RTM_NEWNETCONF},
 }
 
 // WatchGuests calls lost if the namespace of a guest with a NIC loses an address, a route, a
@@ -63,8 +66,11 @@ func (h *Host) WatchGuests(ctx context.Context, lost func(endpoint.Generation), 
 	})
 }
 
+// netconfProxyNeigh is NETCONFA_PROXY_NEIGH of linux/netconf.h. Both families have it.
+const netconfProxyNeigh = 5
+
 // isNewDevice is true for the report with all sysctls of a device. That of a change has only one.
 func isNewDevice(data []byte) bool {
 	sysctls := nlio.Behind(data, netconfBytes)
-	return sysctls.Get(netconfForwarding) != nil && sysctls.Get(netconfRPFilter) != nil
+	return sysctls.Get(netconfForwarding) != nil && sysctls.Get(netconfProxyNeigh) != nil
 }

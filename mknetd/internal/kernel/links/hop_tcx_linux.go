@@ -19,9 +19,9 @@ import (
 // an upgrade must lose no packet. Other new links get filters, because tcx waits for RCU.
 
 // prefersTCX returns true for a stub whose hook has no filters, or a foreign one first. tcx runs
-// before all filters, so it does not suit a clone, whose addresses a filter must translate first.
+// before all filters, so it does not suit a link on which a program of clone.c must run first.
 func (o *Object) prefersTCX(filters []netlink.Filter) bool {
-	return o.isFirstHop() && !o.ep.Guest.IsClone() && (len(filters) == 0 || filters[0].Attrs().Handle != filterHandle)
+	return o.isFirstHop() && !hasGuestFilters(*o.ep) && (len(filters) == 0 || filters[0].Attrs().Handle != filterHandle)
 }
 
 // needsTCX returns true if the stub can and should go to tcx.

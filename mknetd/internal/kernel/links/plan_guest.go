@@ -1,6 +1,10 @@
 package links
 
-import "mknet/spec/endpoint"
+import (
+	"fmt"
+
+	"mknet/spec/endpoint"
+)
 
 // Kinds of objects for guests with a NIC.
 const (
@@ -16,6 +20,8 @@ const (
 const (
 	fromClone = "from_clone" // see datapath/bpf/clone.c
 	toClone   = "to_clone"
+	fromGuest = "from_guest" // the IPv6 part of these two, for other guests
+	toGuest   = "to_guest"
 	relay     = "relay" // sends all frames out of the device Step.Peer
 	closed    = "closed"
 	fromChild = "from_hop" // see datapath/bpf/first_hop.h; Step.Peer leads to the host
@@ -35,9 +41,6 @@ func (p *Plan) tap(ep endpoint.Endpoint) {
 	)
 	p.ipv6(ep, inNS, link)
 	p.dev(sysctl(inNS, link, "ipv4", "arp_notify", "1")) // tells the guest the TAP's new MAC address
-	if ep.Guest.IsClone() {
-		p.dev(Step{Kind: KindFilter, Where: inNS, Link: link, Value: fromClone}, Step{Kind: KindFilter, Where: inNS, Link: link, Value: toClone})
-	}
 	p.guest(ep)
 }
 
@@ -63,22 +66,43 @@ func (p *Plan) borrowed(ep endpoint.Endpoint) {
 	p.live(Step{Kind: KindUp, Where: inHost, Link: link}, Step{Kind: KindUp, Where: inHost, Link: nic})
 }
 
+// hasGuestFilters reports whether the child's link has programs of datapath/bpf/clone.c.
+func hasGuestFilters(ep endpoint.Endpoint) bool {
+	return ep.Guest.IsClone() || ep.Mode.HasNIC() && ep.DualStack()
+}
+
 // guest is child for a device with ARP. The kernel remembers each sender that it answers, in a
-// table of 1024 entries that all namespaces share. So it must answer only the guest's subnet.
+// table of 1024 entries that all namespaces share. So it must answer only the guest's subnet. In
+// IPv6 a filter replies in its place.
 func (p *Plan) guest(ep endpoint.Endpoint) {
 	link := ep.ChildLink()
-	timer := func(key, value string) Step {
-		return Step{Kind: KindSysctl, Where: inNS, Link: link, Path: "net/ipv4/neigh/" + link + "/" + key, Value: value, Initial: true}
+	if hasGuestFilters(ep) {
+		from, to := fromGuest, toGuest
+		if ep.Guest.IsClone() {
+			from, to = fromClone, toClone
+		}
+		p.dev(Step{Kind: KindFilter, Where: inNS, Link: link, Value: from}, Step{Kind: KindFilter, Where: inNS, Link: link, Value: to})
 	}
 	p.dev(
 		sysctl(inNS, link, "ipv4", "arp_ignore", "2"),
 		sysctl(inNS, link, "ipv4", "arp_evict_nocarrier", "0"), // the entry outlives a VMM
+	)
+	if ep.DualStack() {
+		p.dev(sysctl(inNS, link, "ipv6", "ndisc_evict_nocarrier", "0"))
+	}
+	for _, addr := range ep.Addresses() {
+		timer := func(key, value string) Step {
+			path := fmt.Sprintf("net/ipv%d/neigh/%s/%s", endpoint.FamilyOf(addr), link, key)
+			return Step{Kind: KindSysctl, Where: inNS, Link: link, Path: path, Value: value, Initial: true}
+		}
 		// A guest that sends tells its MAC address by ARP. With these timers the kernel finds
 		// that of a silent guest after 2 to 10 s, and not after 8 to 53 s.
-		timer("base_reachable_time_ms", "5000"), timer("delay_first_probe_time", "1"), timer("ucast_solicit", "1"),
-	)
+		p.dev(timer("base_reachable_time_ms", "5000"), timer("delay_first_probe_time", "1"), timer("ucast_solicit", "1"))
+	}
 	p.child(ep)
-	p.live(Step{Kind: KindARP, Where: inNS, Link: link, Via: ep.Address, MAC: ep.Guest.MAC})
+	for _, addr := range ep.Addresses() {
+		p.live(Step{Kind: KindARP, Where: inNS, Link: link, Via: addr, MAC: ep.Guest.MAC})
+	}
 }
 
 // firstHop brings the namespace itself under the child's policy. The host sees no packet
@@ -98,7 +122,7 @@ func (s Step) isFirstHop() bool {
 
 // hook returns where a filter runs, in the words of tc.
 func (s Step) hook() string {
-	if s.Value == toClone || s.Value == toChild {
+	if s.Value == toClone || s.Value == toGuest || s.Value == toChild {
 		return "egress"
 	}
 	return "ingress"
@@ -106,7 +130,7 @@ func (s Step) hook() string {
 
 // priority orders the filters of a hook, so that policy sees a clone's translated addresses.
 func (s Step) priority() uint16 {
-	if s.Value == toClone || s.Value == fromChild {
+	if s.Value == toClone || s.Value == toGuest || s.Value == fromChild {
 		return 2
 	}
 	return 1

@@ -39,6 +39,8 @@ func (o *Object) message(link netlink.Link) *netlink.Route {
 		r.Scope = netlink.SCOPE_LINK
 	}
 	r.MTU, r.AdvMSS = o.MTUBytes, o.MSSBytes
+	// If IPv6 forwards, it prefers the device's MTU to one that is not locked.
+	r.MTULock = r.MTU != 0 && o.Prefix.Addr().Is6() && o.ep.Mode.IsChild()
 	if link != nil {
 		r.LinkIndex = link.Attrs().Index
 	}

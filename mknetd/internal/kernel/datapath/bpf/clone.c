@@ -6,8 +6,9 @@
  * Programs on the TAP of a clone. All guests of one snapshot have the same inner address
  * and gateway. These programs translate both, without state, so that the namespace and
  * the host see only the endpoint's own, outer addresses.
+ * A dual-stack guest that is no clone has only the part for IPv6, in guest6.h.
  *
- * After a change of this file, raise cloneVersion in package links.
+ * After a change of either file, raise cloneVersion in package links.
  */
 
 #include "kernel.h"
@@ -27,6 +28,8 @@ static long (*change_type)(struct __sk_buff *skb, __u32 type) = (void *)32;
 #define BPF_F_MARK_MANGLED_0 0x20
 
 enum { TO_HOST = 0, TO_OTHER_HOST = 3 }; /* linux/if_packet.h */
+
+#include "guest6.h"
 
 /* Offsets in an IP header. */
 enum { CHECKSUM = 10, SOURCE = 12, DESTINATION = 16 };
@@ -168,6 +171,8 @@ int from_clone(struct __sk_buff *skb)
 		change_type(skb, TO_HOST);
 	if (skb->protocol == htons(ETH_P_ARP))
 		return arp_from_guest(skb);
+	if (skb->protocol == htons(ETH_P_IPV6))
+		return from_guest6(skb);
 	return skb->protocol == htons(ETH_P_IP) ? translate(skb, true) : DROP;
 }
 
@@ -176,5 +181,22 @@ int to_clone(struct __sk_buff *skb)
 {
 	if (skb->protocol == htons(ETH_P_ARP))
 		return arp_to_guest(skb);
+	if (skb->protocol == htons(ETH_P_IPV6))
+		return to_guest6(skb);
 	return skb->protocol == htons(ETH_P_IP) ? translate(skb, false) : NEXT;
+}
+
+SEC("tc")
+int from_guest(struct __sk_buff *skb)
+{
+	if (skb->protocol == htons(ETH_P_IPV6))
+		return from_guest6(skb);
+	/* The kernel would take IPv6 from behind a second VLAN tag. */
+	return skb->protocol == htons(ETH_P_IP) || skb->protocol == htons(ETH_P_ARP) ? NEXT : DROP;
+}
+
+SEC("tc")
+int to_guest(struct __sk_buff *skb)
+{
+	return skb->protocol == htons(ETH_P_IPV6) ? to_guest6(skb) : NEXT;
 }

@@ -17,11 +17,15 @@ import (
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
 	CloneProgFromClone   = "from_clone"
+	CloneProgFromGuest   = "from_guest"
 	CloneProgToClone     = "to_clone"
+	CloneProgToGuest     = "to_guest"
 	CloneVarGatewayMac   = "gateway_mac"
 	CloneVarInner        = "inner"
+	CloneVarInner6       = "inner6"
 	CloneVarInnerGateway = "inner_gateway"
 	CloneVarOuter        = "outer"
+	CloneVarOuter6       = "outer6"
 	CloneVarOuterGateway = "outer_gateway"
 )
 
@@ -68,7 +72,9 @@ type CloneSpecs struct {
 // It can be passed ebpf.CollectionSpec.Assign.
 type CloneProgramSpecs struct {
 	FromClone *ebpf.ProgramSpec `ebpf:"from_clone"`
+	FromGuest *ebpf.ProgramSpec `ebpf:"from_guest"`
 	ToClone   *ebpf.ProgramSpec `ebpf:"to_clone"`
+	ToGuest   *ebpf.ProgramSpec `ebpf:"to_guest"`
 }
 
 // CloneMapSpecs contains maps before they are loaded into the kernel.
@@ -83,8 +89,10 @@ type CloneMapSpecs struct {
 type CloneVariableSpecs struct {
 	GatewayMac   *ebpf.VariableSpec `ebpf:"gateway_mac"`
 	Inner        *ebpf.VariableSpec `ebpf:"inner"`
+	Inner6       *ebpf.VariableSpec `ebpf:"inner6"`
 	InnerGateway *ebpf.VariableSpec `ebpf:"inner_gateway"`
 	Outer        *ebpf.VariableSpec `ebpf:"outer"`
+	Outer6       *ebpf.VariableSpec `ebpf:"outer6"`
 	OuterGateway *ebpf.VariableSpec `ebpf:"outer_gateway"`
 }
 
@@ -120,8 +128,10 @@ func (m *CloneMaps) Close() error {
 type CloneVariables struct {
 	GatewayMac   *ebpf.Variable `ebpf:"gateway_mac"`
 	Inner        *ebpf.Variable `ebpf:"inner"`
+	Inner6       *ebpf.Variable `ebpf:"inner6"`
 	InnerGateway *ebpf.Variable `ebpf:"inner_gateway"`
 	Outer        *ebpf.Variable `ebpf:"outer"`
+	Outer6       *ebpf.Variable `ebpf:"outer6"`
 	OuterGateway *ebpf.Variable `ebpf:"outer_gateway"`
 }
 
@@ -130,13 +140,17 @@ type CloneVariables struct {
 // It can be passed to LoadCloneObjects or ebpf.CollectionSpec.LoadAndAssign.
 type ClonePrograms struct {
 	FromClone *ebpf.Program `ebpf:"from_clone"`
+	FromGuest *ebpf.Program `ebpf:"from_guest"`
 	ToClone   *ebpf.Program `ebpf:"to_clone"`
+	ToGuest   *ebpf.Program `ebpf:"to_guest"`
 }
 
 func (p *ClonePrograms) Close() error {
 	return _CloneClose(
 		p.FromClone,
+		p.FromGuest,
 		p.ToClone,
+		p.ToGuest,
 	)
 }
 

@@ -1,0 +1,83 @@
+package dhcp
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"os"
+	"time"
+
+	"github.com/insomniacslk/dhcp/dhcpv6"
+	"github.com/mdlayher/socket"
+	"golang.org/x/net/ipv6"
+	"golang.org/x/sys/unix"
+)
+
+// The filter on the guest's link sends solicitations and DHCPv6 to these sockets, see
+// datapath/bpf/guest6.h. Package net would list all links of the host for each link-local sender,
+// and the kernel waits milliseconds at the close of a packet socket.
+
+// advertiseEvery keeps the route of a guest that knows only the router's lifetime.
+const advertiseEvery = time.Hour
+
+// open6 opens the guest's sockets for IPv6. Call it in the namespace.
+func (g *guest) open6(link string) (err error) {
+	if g.socket6, err = socket.Socket(unix.AF_INET6, unix.SOCK_DGRAM, 0, "dhcpv6", nil); err != nil {
+		return err
+	}
+	if g.router, err = socket.Socket(unix.AF_INET6, unix.SOCK_RAW, unix.IPPROTO_ICMPV6, "router", nil); err != nil {
+		return err
+	}
+	var blocked unix.ICMPv6Filter
+	for i := range blocked.Data {
+		blocked.Data[i] = ^uint32(0)
+	}
+	blocked.Data[ipv6.ICMPTypeRouterSolicitation/32] &^= 1 << (ipv6.ICMPTypeRouterSolicitation % 32)
+	raw, err := g.router.SyscallConn()
+	if err != nil {
+		return err
+	}
+	var filtered error
+	err = raw.Control(func(fd uintptr) {
+		filtered = unix.SetsockoptICMPv6Filter(int(fd), unix.IPPROTO_ICMPV6, unix.ICMPV6_FILTER, &blocked)
+	})
+	return errors.Join(err, filtered,
+		g.router.SetsockoptString(unix.SOL_SOCKET, unix.SO_BINDTODEVICE, link),
+		g.router.SetsockoptInt(unix.IPPROTO_IPV6, unix.IPV6_MULTICAST_HOPS, 255), // RFC 4861, section 6.1.2
+		g.router.SetsockoptInt(unix.IPPROTO_IPV6, unix.IPV6_MULTICAST_LOOP, 0),
+		g.socket6.SetsockoptString(unix.SOL_SOCKET, unix.SO_BINDTODEVICE, link),
+		g.socket6.SetsockoptInt(unix.IPPROTO_IPV6, unix.IPV6_V6ONLY, 1),
+		g.socket6.Bind(&unix.SockaddrInet6{Port: dhcpv6.DefaultServerPort}),
+	)
+}
+
+// advertise sends a router advertisement, and returns when the next one is due. It reads nothing
+// of a solicitation.
+func (s *Server) advertise(g *guest, buf []byte) error {
+	message, err := g.settings.advertisement()
+	if err == nil {
+		// This fails while no VMM runs. A guest solicits when it starts, and repeats that.
+		_ = g.router.Sendto(context.Background(), message, 0, &unix.SockaddrInet6{Addr: netip.IPv6LinkLocalAllNodes().As16()})
+	}
+	err = errors.Join(err, g.router.SetReadDeadline(time.Now().Add(advertiseEvery)))
+	if _, failed := g.router.Read(buf[:1]); !errors.Is(failed, os.ErrDeadlineExceeded) {
+		return errors.Join(err, failed)
+	}
+	return err
+}
+
+func (s *Server) serve6(g *guest, buf []byte) error {
+	n, from, err := g.socket6.Recvfrom(context.Background(), buf, 0)
+	client, ok := from.(*unix.SockaddrInet6)
+	if err != nil || !ok || !netip.AddrFrom16(client.Addr).IsLinkLocalUnicast() {
+		return err
+	}
+	req := g.settings
+	req.Message, req.IPv6 = buf[:n], true
+	r, err := s.worker.ask(req)
+	if err != nil || r.Message == nil {
+		return err
+	}
+	client.Addr[0], client.Addr[1], client.Port = 0xff, 0x02, dhcpv6.DefaultClientPort // see dhcp_to_guest
+	return g.socket6.Sendto(context.Background(), r.Message, 0, client)
+}
