@@ -22,6 +22,7 @@ const answered = " 0% packet loss"
 // checks are the same on all stages.
 func (d *demo) checks() {
 	d.surroundings()
+	d.uplink6()
 	d.do(d.primary, "ip -n internet addr add "+metadataAddr+"/32 dev lo && ip -n internet route add 172.30.0.0/16 via "+hostAddr)
 	d.do(d.primary, "head -c 10485760 /dev/urandom >/run/internet/10MB")
 	d.page(d.primary, "web_host", hostAddr+":8080")
@@ -50,7 +51,7 @@ func (d *demo) page(m *machine, name, addr string) {
 
 func (d *demo) daemon() {
 	d.chapter("mknetd")
-	d.step("its configuration", d.primary, "mkdir -p /etc/mknetd\ncat >/etc/mknetd/config.yaml <<END\nresolver: {nameservers: ["+metadataAddr+"]}\nshimGrace: 5m\npools: [{name: pods, prefix: 10.88.0.0/16}]\nEND", expect{})
+	d.step("its configuration", d.primary, "mkdir -p /etc/mknetd\ncat >/etc/mknetd/config.yaml <<END\nresolver: {nameservers: ["+metadataAddr+"]}\nshimGrace: 5m\n"+dualStack+"\nEND", expect{})
 	d.step("a second CNI network, for pods", d.primary, `mkdir -p /etc/cni/net.d && cd /etc/cni/net.d
 echo '{"cniVersion":"1.0.0","name":"mkpods","plugins":[{"type":"mk-cni","mode":"veth"}]}' >20-mkpods.conflist`, expect{})
 	d.serve()

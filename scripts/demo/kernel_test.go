@@ -25,17 +25,25 @@ func TestKernel(t *testing.T) {
 	}
 }
 
+// minimal reports whether the kernel is the one without BTF, modules and IPv6.
+func minimal() bool { return filepath.Base(*images) == "minimal" }
+
 // mainJob is the demo's story, with a pod, a guest and policies in the middle of it.
 func (d *demo) mainJob() {
 	host, c := d.primary, d.children[0]
-	d.do(host, "mkdir -p /etc/mknetd && echo 'pools: [{name: pods, prefix: 10.88.0.0/16}]' >/etc/mknetd/config.yaml")
+	config := dualStack
+	if minimal() {
+		config = "pools: [{name: pods, prefix: 10.88.0.0/16}]"
+	}
+	d.do(host, "mkdir -p /etc/mknetd && echo '"+config+"' >/etc/mknetd/config.yaml")
 	d.chapter("The kernel")
-	if filepath.Base(*images) == "minimal" {
+	if minimal() {
 		d.step("it has no BTF and no modules", host, "ls /sys/kernel /proc", expect{lacks: []string{"btf", "modules"}})
 		d.step("doctor misses nothing", host, kernelCheck, prints("nothing is wrong"))
 		d.childComes()
 	} else {
 		d.childComesWithoutModules()
+		d.uplink6()
 	}
 	d.step("the kernel takes the eBPF programs", host, "mknetd verifier-check", prints("from_container", "to_clone"))
 	d.start(host, "names", "mknetd names")
@@ -100,6 +108,10 @@ func (d *demo) bootGuest(netns string) *machine {
 	d.do(host, "ip -n guest link set nic address "+d.endpoint(netns).Guest.MAC.String()+" up")
 	d.do(host, `printf '#!/bin/sh\n[ $1 != bound ] || { ip addr add $ip/$mask dev nic; ip route add default via $router; }\n' >/run/lease && chmod +x /run/lease`)
 	d.step("the guest gets its address by DHCP", guest, "busybox udhcpc -fqn -t 60 -i nic -s /run/lease", expect{})
+	if ep := d.endpoint(netns); ep.DualStack() {
+		d.step("its IPv6 route comes by advertisement", guest, "ip -6 route show default", expect{has: []string{"via fe80::1"}, lacks: []string{"expires"}, await: true})
+		d.do(guest, "ip addr add "+ep.GuestView().Address6.String()+" dev nic nodad")
+	}
 	return guest
 }
 
@@ -109,12 +121,19 @@ func (d *demo) confine(m *machine, id string) {
 	host := d.primary
 	d.chapter("A policy by name for " + m.name)
 	d.step("without it, an address is open", m, fetch+internetAddr+hello, prints("hello, "+hostAddr))
-	d.step("policy set", host, "echo '{egressDefault: reject, egress: [{to: [{domain: "+site+"}], protocol: tcp, ports: [{port: 80}]}]}' | mknetd policy set "+id+" -f -", expect{})
+	if !minimal() {
+		d.fetches6(m)
+	}
+	d.step("policy set", host, "echo '{egressDefault: reject, egress: [{to: [{domain: "+site+"}, {domain: "+site6+"}], protocol: tcp, ports: [{port: 80}]}]}' | mknetd policy set "+id+" -f -", expect{})
 	d.step("the address is closed", m, fetch+internetAddr+hello, expect{status: refused})
 	d.step("the resolver serves", host, "mknetd doctor --check names", expect{await: true})
 	// A resolver on an emulated processor may be slower than the C library's usual 5 s.
 	const patient = "RES_OPTIONS=timeout:30 "
 	d.step("DNS and HTTP by the name", m, patient+fetch+site+hello, prints("hello, "+hostAddr))
+	if !minimal() {
+		d.step("the IPv6 address is closed", m, fetch+"["+internetAddr6+"]"+hello, expect{status: refused})
+		d.fetches6(m)
+	}
 	d.step("another port is closed", m, patient+fetch+site+":81", expect{status: refused})
 	d.step("another name does not resolve", m, patient+fetch+otherSite, expect{status: unknownHost})
 	d.step("flows shows all three", host, "mknetd flows "+id+" | tr -s ' '", expect{await: true, has: []string{

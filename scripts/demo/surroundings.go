@@ -2,12 +2,15 @@ package main
 
 import _ "embed"
 
-// The demo's addresses (RFC 5737).
+// The demo's addresses (RFC 5737 and 3849).
 const (
-	internetAddr = "198.51.100.1"
-	hostAddr     = "198.51.100.10"
-	site         = "www.demo.test"
-	otherSite    = "other.demo.test"
+	internetAddr  = "198.51.100.1"
+	hostAddr      = "198.51.100.10"
+	internetAddr6 = "2001:db8:51::1"
+	hostAddr6     = "2001:db8:51::10"
+	site6         = "six.demo.test" // has only IPv6
+	site          = "www.demo.test"
+	otherSite     = "other.demo.test"
 )
 
 // network is the CNI file of the article "Introducing CNI to a Multikernel Linux Runtime".
@@ -29,7 +32,7 @@ echo nameserver `+internetAddr+` >/etc/resolv.conf`)
 printf '#!/bin/sh\nprintf "Content-Type: text/plain\\n\\nhello, $REMOTE_ADDR\\n"\n' >/run/internet/cgi-bin/hello && chmod +x /run/internet/cgi-bin/hello`)
 	d.background(d.primary, "web", "ip netns exec internet busybox httpd -f -p 0.0.0.0:80 -h /run/internet")
 	// With another user or group, dnsmasq would lose the signal that ends it with its shell.
-	d.background(d.primary, "dns", "ip netns exec internet dnsmasq --keep-in-foreground --conf-file=/dev/null --user=root --group=root --no-resolv --no-hosts --local=/test/ --host-record="+site+","+otherSite+","+internetAddr)
+	d.background(d.primary, "dns", "ip netns exec internet dnsmasq --keep-in-foreground --conf-file=/dev/null --user=root --group=root --no-resolv --no-hosts --local=/test/ --host-record="+site+","+otherSite+","+internetAddr+" --host-record="+site6+","+internetAddr6)
 	d.await(d.primary, "curl -sS http://"+site+"/cgi-bin/hello")
 
 	// The plugin gets the same two names as from `make install`.

@@ -6,6 +6,7 @@ import "fmt"
 func (d *demo) carries(c *child) {
 	d.step("ping the internet", c.machine, "ping -c1 -W20 "+internetAddr, expect{has: []string{answered}})
 	d.step("download 10 MB", c.machine, fetch+internetAddr+"/10MB | sha256sum", expect{has: []string{d.do(d.primary, "sha256sum </run/internet/10MB")}})
+	d.step("ping it over IPv6", c.machine, "ping -c1 -W20 "+internetAddr6, expect{has: []string{answered}})
 }
 
 func (d *demo) traffic() {
@@ -14,6 +15,7 @@ func (d *demo) traffic() {
 	d.step("the internet sees the host's address", one.machine, fetch+internetAddr+"/cgi-bin/hello", expect{has: []string{"hello, " + hostAddr}})
 	d.step("its resolver is that of mknetd's configuration", one.machine, "cat /etc/resolv.conf", expect{has: []string{"nameserver " + metadataAddr}})
 	d.step("look a name up", one.machine, "getent ahostsv4 "+site, expect{has: []string{internetAddr}})
+	d.fetches6(one.machine)
 	d.step("1,372 bytes of ping data fill a packet of 1,400", one.machine, "ping -M do -s 1372 -c1 -W20 "+internetAddr, expect{has: []string{answered}})
 	d.step("1,373 are too many", one.machine, "ping -M do -s 1373 -c1 -W1 "+internetAddr, expect{fails: true, has: []string{"essage too long"}})
 	d.step("8 KiB arrive in fragments", one.machine, "ping -s 8192 -c1 -W20 "+internetAddr, expect{has: []string{answered}})

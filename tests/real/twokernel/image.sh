@@ -18,7 +18,7 @@ touch root/etc/resolv.conf
 
 # Copy every tool with its path and its libraries.
 tools=$(command -v bash busybox conntrack curl dnsmasq getent ip modprobe nft nsenter ping setpriv socat stty unshare)
-tools+=" $(ls /usr/sbin/iptables* /usr/lib/x86_64-linux-gnu/xtables/*.so)"
+tools+=" $(ls /usr/sbin/ip{,6}tables* /usr/lib/x86_64-linux-gnu/xtables/*.so)"
 # shellcheck disable=SC2046,SC2086 # lists of paths without spaces
 cp -L --parents $(ldd $tools 2>/dev/null | awk '/\(0x/ { print $(NF-1) }' | grep / | sort -u) $tools root/
 ln -s bash root/usr/bin/sh
