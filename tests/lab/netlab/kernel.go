@@ -57,15 +57,21 @@ func (s Snapshot) addNetwork() error {
 		add("addr: %s %s peer %v scope %d flags %#x label %q", names[a.LinkIndex], a.IPNet, a.Peer, a.Scope, a.Flags, a.Label)
 	}
 	routes, err3 := dump(func() ([]netlink.Route, error) {
-		return netlink.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
+		return netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
 	})
 	for _, r := range routes {
+		if r.Family != unix.AF_INET && (r.Protocol == unix.RTPROT_KERNEL || r.Protocol == unix.RTPROT_RA) { // they come at any time
+			continue
+		}
 		add("route: %v type %d via %v dev %s hops %v table %d scope %d proto %d src %v metric %d tos %d mtu %d advmss %d flags %#x",
 			r.Dst, r.Type, r.Gw, names[r.LinkIndex], r.MultiPath, r.Table, r.Scope, r.Protocol, r.Src, r.Priority, r.Tos, r.MTU, r.AdvMSS,
 			r.Flags&^(unix.RTNH_F_DEAD|unix.RTNH_F_LINKDOWN))
 	}
-	rules, err4 := dump(func() ([]netlink.Rule, error) { return netlink.RuleList(netlink.FAMILY_V4) })
+	rules, err4 := dump(func() ([]netlink.Rule, error) { return netlink.RuleList(netlink.FAMILY_ALL) })
 	for _, r := range rules {
+		if r.Protocol == unix.RTPROT_KERNEL && r.Family != unix.AF_INET { // they come with a module
+			continue
+		}
 		mask := uint32(0)
 		if r.Mask != nil {
 			mask = *r.Mask

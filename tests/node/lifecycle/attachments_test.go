@@ -12,30 +12,34 @@ import (
 // they do not reach each other inside the namespace. If you delete one, the other still
 // works.
 func TestTwoAttachmentsInOneNamespace(t *testing.T) {
-	n := node.New(t)
-	for _, first := range []string{"eth0", "net1"} {
-		n.Run(t, "delete "+first+" first", func(t *testing.T) {
+	n := node.NewDual(t)
+	for _, c := range []struct {
+		first string
+		f     netlab.Family
+	}{{"eth0", netlab.IPv4}, {"net1", netlab.IPv4}, {"eth0", netlab.IPv6}} {
+		first, f := c.first, c.f
+		n.Run(t, "delete "+first+" first/"+f.String(), func(t *testing.T) {
 			pod := netlab.New(t)
 			a, b := n.Add(t, "c1", pod, "eth0"), n.Add(t, "c1", pod, "net1")
 			if a.Subnet == b.Subnet || a.PeerLink == b.PeerLink || a.RouteTable == b.RouteTable {
 				t.Fatalf("attachments share something: %s %s %d, %s %s %d", a.Subnet, a.PeerLink, a.RouteTable, b.Subnet, b.PeerLink, b.RouteTable)
 			}
 			one, two := n.Boot(t, a, "g1"), n.Boot(t, b, "g1")
-			netlab.MustPing(t, one.Namespace, netlab.InternetAddr)
-			netlab.MustPing(t, two.Namespace, netlab.InternetAddr)
-			for _, ep := range []string{a.Address.String(), b.Address.String()} {
+			netlab.MustPing(t, one.Namespace, f.Internet)
+			netlab.MustPing(t, two.Namespace, f.Internet)
+			for _, ep := range []string{f.Of(a), f.Of(b)} {
 				netlab.Run(t, "ping", "-c1", "-W20", ep)
 			}
 			// A reply leaves through the interface of its request.
-			for _, x := range []struct{ link, other, addr string }{{a.HostLink, b.HostLink, b.Address.String()}, {b.HostLink, a.HostLink, a.Address.String()}} {
+			for _, x := range []struct{ link, other, addr string }{{a.HostLink, b.HostLink, f.Of(b)}, {b.HostLink, a.HostLink, f.Of(a)}} {
 				before := received(t, x.link)
 				netlab.Run(t, "ping", "-c3", "-i0.2", "-W20", x.addr)
 				if after := received(t, x.link); after-before > 2 {
 					t.Errorf("pinging %s: %s received %d packets, they belong on %s", x.addr, x.link, after-before, x.other)
 				}
 			}
-			netlab.MustNotPing(t, one.Namespace, b.Address.String())
-			netlab.MustNotPing(t, two.Namespace, a.Address.String())
+			netlab.MustNotPing(t, one.Namespace, f.Of(b))
+			netlab.MustNotPing(t, two.Namespace, f.Of(a))
 
 			goes, stays, left := a, b, two
 			if first == "net1" {
@@ -49,13 +53,13 @@ func TestTwoAttachmentsInOneNamespace(t *testing.T) {
 			if err := n.Del(t, goes); err != nil {
 				t.Fatal(err)
 			}
-			netlab.MustPing(t, left.Namespace, netlab.InternetAddr)
-			netlab.Run(t, "ping", "-c1", "-W20", stays.Address.String())
-			netlab.MustNotPing(t, left.Namespace, goes.Address.String())
+			netlab.MustPing(t, left.Namespace, f.Internet)
+			netlab.Run(t, "ping", "-c1", "-W20", f.Of(stays))
+			netlab.MustNotPing(t, left.Namespace, f.Of(goes))
 			if err := n.Check(t, stays); err != nil {
 				t.Errorf("CHECK of the one that stays: %v", err)
 			}
-			if out := pod.Run(t, "ip", "route"); !strings.Contains(out, "default") {
+			if out := pod.Run(t, "ip", f.Pick("-4", "-6"), "route"); !strings.Contains(out, "default") {
 				t.Errorf("the namespace has lost its default route:\n%s", out)
 			}
 		})

@@ -54,10 +54,11 @@ func loseChain(t *testing.T, table, chain string) {
 // If you change something by hand, CHECK names it, and the audit repairs and logs it. The
 // pump keeps running.
 func TestManualChangesAreRepaired(t *testing.T) {
-	n := node.New(t, "auditInterval: 10h")
+	n := node.NewDual(t, "auditInterval: 10h")
 	pod := netlab.New(t)
 	ep := n.Add(t, "c1", pod, "eth0")
 	child := n.Boot(t, ep, "g1")
+	addr6 := ep.IPv6.Address.String()
 	rules := netlab.Ruleset(t)
 	host := func(cmd string, args ...string) func() { return func() { netlab.Run(t, cmd, args...) } }
 	inside := func(cmd string, args ...string) func() { return func() { pod.Run(t, cmd, args...) } }
@@ -89,6 +90,12 @@ func TestManualChangesAreRepaired(t *testing.T) {
 		{inside("ip", "link", "set", "eth0", "mtu", "1300"), "mtu", "mtu eth0", "MTU of the TUN changed"},
 		{host("ip", "addr", "del", ep.TransitHost.String()+"/30", "dev", link), ep.TransitHost.String(), ep.TransitHost.String(), "the host's transit address removed"},
 		{inside("ip", "addr", "flush", "dev", "eth0"), ep.Gateway.String(), ep.Gateway.String(), "the gateway's address removed"},
+		{host("ip", "route", "del", addr6), addr6, addr6, "the host's IPv6 route deleted"},
+		{inside("ip", "-6", "route", "flush", "table", table), "::/0", "unreachable ::/0", "the endpoint's IPv6 table flushed"},
+		{inside("ip", "-6", "rule", "del", "iif", "eth0"), "from ::/0 iif eth0", "from ::/0 iif eth0", "the namespace's IPv6 rule deleted"},
+		{inside("sysctl", "-qw", "net.ipv6.conf.all.forwarding=0"), "all/forwarding", "all/forwarding", "IPv6 forwarding of the namespace switched off"},
+		{inside("sysctl", "-qw", "net.ipv6.conf.all.disable_ipv6=1"), "disable_ipv6", "eth0/disable_ipv6", "IPv6 of the namespace switched off"},
+		{host("ip", "link", "set", link, "mtu", "1200"), "mtu", "mtu " + link, "the host's link made too small for IPv6"},
 	} {
 		_, from := logSince(t, n, 0)
 		c.change()
@@ -113,6 +120,7 @@ func TestManualChangesAreRepaired(t *testing.T) {
 		})
 		netlab.Eventually(t, 2*node.Patience, func() error { return n.Check(t, ep) })
 		netlab.MustPing(t, child.Namespace, netlab.InternetAddr)
+		netlab.MustPing(t, child.Namespace, netlab.InternetAddr6)
 	}
 	if got := n.Endpoint(t, ep.Generation); got == nil || len(got.Degraded) > 0 {
 		t.Errorf("after all repairs the record is %v", got)
