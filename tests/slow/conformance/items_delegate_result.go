@@ -302,7 +302,7 @@ func (p *probe) validAddresses(a attachment, res result) {
 	}
 	for _, ip := range res.IPs {
 		prefix, err := netip.ParsePrefix(ip.Address)
-		if gw, err2 := netip.ParseAddr(ip.Gateway); err != nil || err2 != nil || !prefix.Masked().Contains(gw) {
+		if gw, err2 := netip.ParseAddr(ip.Gateway); err != nil || err2 != nil || !prefix.Masked().Contains(gw) && !(gw.Is6() && gw.IsLinkLocalUnicast()) {
 			p.errorf("address %q, gateway %q", ip.Address, ip.Gateway)
 		}
 		if i := ip.Interface; i == nil || *i < 0 || *i >= len(res.Interfaces) {
@@ -310,7 +310,8 @@ func (p *probe) validAddresses(a attachment, res result) {
 		} else if in := res.Interfaces[*i]; in.Name != a.ifName || in.Sandbox == "" {
 			p.errorf("the address %s belongs to %v, want %s in the sandbox", ip.Address, in, a.ifName)
 		}
-		if want := map[bool]string{true: "4"}[p.version < "1.0.0"]; ip.Version != want {
+		family := map[bool]string{false: "4", true: "6"}[prefix.Addr().Is6()]
+		if want := map[bool]string{true: family}[p.version < "1.0.0"]; ip.Version != want {
 			p.errorf("the address has version %q, want %q in %s", ip.Version, want, p.version)
 		}
 	}

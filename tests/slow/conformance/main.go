@@ -250,7 +250,7 @@ func page(plugins []string, table map[run]cell) string {
 %d requirements of CNI 1.1.0, tried in each of its four versions. "make conformance" writes this page;
 "go run ./tests/slow/conformance -plugin PATH -config FILE" tries a plugin of yours.
 
-mk-cni is the mode for child kernels, veth the one for ordinary pods. Items about IPAM plugins and daemons do not
+mk-cni is the mode for child kernels, veth the one for ordinary pods, both dual stack. Items about IPAM plugins and daemons do not
 apply (n/a) to plugins without them. Some items ask more than CNI, such as a limit for the length of container IDs.
 
 | item | asks | %s |

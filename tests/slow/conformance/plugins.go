@@ -65,7 +65,7 @@ func find(name, bin, config string) (*plugin, error) {
 // mknetd is the daemon of our plugin.
 type mknetd struct {
 	program, dir string
-	pool         string // a line for its configuration
+	pool         string // lines for its configuration
 	running      *process.Process
 }
 
@@ -89,7 +89,7 @@ func (m *mknetd) lose() error {
 
 func ours(mode, bin string) *plugin {
 	m := &mknetd{program: filepath.Join(bin, "mknetd"), dir: "/run/mknet-conformance"}
-	usual, small := "childPool: 172.30.0.0/20", "childPool: 172.29.0.0/30"
+	usual, small := "childPool: 172.30.0.0/20\nchildPool6: fd00:30::/64", "childPool: 172.29.0.0/30\nchildPool6: fd00:29::/64"
 	pl := &plugin{
 		name: mode, path: filepath.Join(bin, "mk-cni"), settle: 30 * time.Second, egress: mode != "veth", daemon: m.set,
 		conf: conf{"type": "mk-cni", "mode": "multikernel", "socket": filepath.Join(m.dir, "mknetd.sock"), "cacheDir": filepath.Join(m.dir, "cache")},
@@ -102,7 +102,7 @@ func ours(mode, bin string) *plugin {
 		unlisted: endpoint.PeerLinkPrefix, // spec/cni.md
 	}
 	if mode == "veth" {
-		usual, small = "pools: [{name: pods, prefix: 10.91.0.0/16}]", "pools: [{name: pods, prefix: 172.29.0.0/30}]"
+		usual, small = "pools: [{name: pods, prefix: 10.91.0.0/16, prefix6: 'fd00:91::/64'}]", "pools: [{name: pods, prefix: 172.29.0.0/30, prefix6: 'fd00:29::/64'}]"
 		pl.conf["mode"] = "veth"
 		pl.delegates, pl.refuses = pl.conf, "infinibandGUID=c2:11:22:33:44:55:66:77"
 		pl.jam = nil // a test cannot block the removal of a pod's objects

@@ -17,7 +17,7 @@ import (
 // MKNET_CRASH_WALK=all it dies after each object, else after the first link.
 func TestKilledDuringDEL(t *testing.T) {
 	t.Setenv("MKNET_PROGRAMS", netlab.Program(t, "crashpoints"))
-	n := node.Prepare(t, "pools: [{name: pods, prefix: 10.91.0.0/24}]", "auditInterval: 0s")
+	n := node.Prepare(t, node.DualPodPool, node.ChildPool6, "auditInterval: 0s")
 	netlab.Veth(t, netlab.End{Link: "mk-web-0"}, netlab.End{NS: netlab.New(t), Link: "ens1"})
 	add := func(mode endpoint.Mode) (endpoint.Endpoint, *netlab.Namespace) {
 		config, ns := map[string]any{"mode": mode}, netlab.New(t)

@@ -81,7 +81,7 @@ func work(t *testing.T, dir string) {
 			continue
 		}
 		t.Run(s.name, func(t *testing.T) {
-			n := node.Prepare(t, `pools: [{name: pods, prefix: 10.91.0.0/24}]`)
+			n := node.Prepare(t, node.ChildPool6, node.DualPodPool) // its steps include all of IPv4 alone
 			for _, v := range visits {
 				if v.Story == s.name {
 					playOne(t, n, s, v, filepath.Join(dir, outcomesFile))

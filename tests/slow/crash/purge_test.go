@@ -44,7 +44,7 @@ var purge = story{name: "mknetd-purge", play: func(t *testing.T, n *node.Node, v
 	if out, err := runPurge(n); err != nil {
 		o.fault(clean, "purge after the crash: %v\n%s", err, out)
 	}
-	for _, cmd := range [][]string{{"iptables-save"}, {"ip", "link"}} {
+	for _, cmd := range [][]string{{"iptables-save"}, {"ip6tables-save"}, {"ip", "link"}} {
 		for line := range strings.Lines(netlab.Run(t, cmd[0], cmd[1:]...)) {
 			if strings.Contains(line, "MK-") || strings.Contains(line, "MKNET-") || strings.Contains(line, " mkv") {
 				o.fault(clean, "purge left %s", line)

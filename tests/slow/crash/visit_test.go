@@ -224,7 +224,7 @@ func state(t *testing.T, n *node.Node) string {
 	for _, ep := range n.List(t) {
 		out = append(out, fmt.Sprintf("%s %s %s %v %v %v", ep.Generation, ep.State, ep.Address, ep.Binding, ep.DeleteRequested, ep.Degraded))
 	}
-	for _, cmd := range [][]string{{"ip", "-o", "link"}, {"ip", "-4", "route", "show", "table", "all"}, {"iptables-save"}} {
+	for _, cmd := range [][]string{{"ip", "-o", "link"}, {"ip", "-4", "route", "show", "table", "all"}, {"ip", "-6", "route", "show", "table", "all", "proto", "109"}, {"iptables-save"}, {"ip6tables-save"}} {
 		for line := range strings.Lines(netlab.Run(t, cmd[0], cmd[1:]...)) {
 			if !strings.HasPrefix(line, "#") && !strings.HasPrefix(line, ":") {
 				out = append(out, strings.TrimSpace(line))
