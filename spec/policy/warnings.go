@@ -61,7 +61,28 @@ func (r *reader) reviewGroup(path string, spec SecurityGroupSpec, sandbox bool) 
 		r.warn(join(path, "egressDefault"), "allow has no effect beside an egress rule, so all other egress is closed. To open it, remove the egress rules")
 	}
 	r.reviewRules(join(path, "ingress"), "from", ingress, false)
-	r.reviewRules(join(path, "egress"), "to", egress, sandbox || spec.EgressDefault == Reject)
+	r.reviewRules(join(path, "egress"), "to", egress, sandbox || spec.EgressDefault == Reject || spec.EgressDefault == Audit)
+	for i, rule := range spec.Egress {
+		if at := slices.IndexFunc(spec.Egress, rule.IsUncheckedBy); at >= 0 {
+			r.warn(index(join(path, "egress"), i), "the server name is not checked at addresses that %s opens on the same port. Give that rule `protocol: tls` too, or other ports", index(join(path, "egress"), at))
+		}
+	}
+}
+
+// IsUncheckedBy reports whether a tls rule may share an address and a port with a rule that lets all
+// of TCP pass.
+func (g GroupEgress) IsUncheckedBy(other GroupEgress) bool {
+	if g.Protocol != TLS || other.Protocol != TCP && other.Protocol != AnyProtocol {
+		return false
+	}
+	private := slices.ContainsFunc(g.To, func(p Peer) bool { return p.Private })
+	public := func(p Peer) bool { return p.Group == nil && !p.CIDR.Addr().IsPrivate() }
+	if !private && len(other.To) > 0 && !slices.ContainsFunc(other.To, public) {
+		return false
+	}
+	return len(g.Ports) == 0 || len(other.Ports) == 0 || slices.ContainsFunc(g.Ports, func(p PortRange) bool {
+		return slices.ContainsFunc(other.Ports, func(q PortRange) bool { return p.From <= q.To && q.From <= p.To })
+	})
 }
 
 func (r *reader) reviewRules(path, key string, rules []groupRule, needPeers bool) {
@@ -126,6 +147,9 @@ func (r *reader) reviewACL(path string, rules []ACLRule) {
 		if problem := prefixDoubt(rule.CIDR, rule.Action); problem != "" {
 			r.warn(join(index(path, i), "cidr"), "%s", problem)
 		}
+		if problem := (Peer{Domain: rule.Domain, Private: rule.Private}).doubt(); problem != "" && rule.Action == Allow {
+			r.warn(join(index(path, i), "domain"), "%s", problem)
+		}
 		first := slices.IndexFunc(rules, func(a ACLRule) bool { return a.Priority < rule.Priority && a.Action != rule.Action && a.covers(rule) })
 		if first >= 0 && !rule.covers(everything4) { // a last rule for all packets is a habit
 			r.warn(index(path, i), "never decides, because %s matches all its packets first: give it a priority below %d", index(path, first), rules[first].Priority)
@@ -135,13 +159,17 @@ func (r *reader) reviewACL(path string, rules []ACLRule) {
 
 // covers reports whether a rule matches every packet that the other matches.
 func (a ACLRule) covers(other ACLRule) bool {
-	if !a.coversPeers(other) || a.Protocol != AnyProtocol && a.Protocol != other.Protocol {
+	return a.coversPeers(other) && coversPorts(a.Protocol, a.Ports, other.Protocol, other.Ports)
+}
+
+func coversPorts(protocol Protocol, ports []PortRange, otherProtocol Protocol, others []PortRange) bool {
+	if protocol != AnyProtocol && protocol != otherProtocol {
 		return false
 	}
 	outside := func(p PortRange) bool {
-		return !slices.ContainsFunc(a.Ports, func(q PortRange) bool { return q.From <= p.From && p.To <= q.To })
+		return !slices.ContainsFunc(ports, func(q PortRange) bool { return q.From <= p.From && p.To <= q.To })
 	}
-	return len(a.Ports) == 0 || len(other.Ports) > 0 && !slices.ContainsFunc(other.Ports, outside)
+	return len(ports) == 0 || len(others) > 0 && !slices.ContainsFunc(others, outside)
 }
 
 func (a ACLRule) coversPeers(other ACLRule) bool {

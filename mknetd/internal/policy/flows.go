@@ -51,7 +51,7 @@ func (n *Node) isRecorded(ep enforcer.Endpoint, tiers []spec.Rules) bool {
 		return n.cfg.Flows.Record == config.RecordAll
 	}
 	return ep.Own != "" || slices.ContainsFunc(tiers, func(rules spec.Rules) bool {
-		return rules.Reject || slices.ContainsFunc(rules.List, func(r spec.Rule) bool { return len(r.Domains) > 0 })
+		return rules.Reject || rules.Audit || rules.HasDomains()
 	})
 }
 

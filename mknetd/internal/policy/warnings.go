@@ -24,7 +24,27 @@ func (n *Node) ownWarnings(ep endpoint.Endpoint, own *spec.SecurityGroup) []stri
 	if own == nil {
 		return nil
 	}
-	return slices.Concat(spec.OwnWarnings(own), n.missingResolver(own), n.closedPeers("policy: egress", own, ep))
+	warnings := slices.Concat(spec.OwnWarnings(own), n.missingResolver(own.Rules(spec.Egress)), n.closedPeers("policy: egress", own, ep))
+	if ep.DualStack() {
+		warnings = append(warnings, spec.FamilyWarnings(own)...)
+	}
+	for _, g := range n.rules.Set().Groups(policydir.Subject(ep)) {
+		warnings = append(warnings, besideGroup(own, g)...)
+	}
+	return warnings
+}
+
+// besideGroup warns if an attached group changes the meaning of an own policy.
+func besideGroup(own, g *spec.SecurityGroup) (warnings []string) {
+	if rules := g.Rules(spec.Egress); own.Spec.EgressDefault == spec.Audit && rules.Default == spec.Deny && !rules.Audit {
+		warnings = append(warnings, fmt.Sprintf("policy: egressDefault: audit has no effect, because %s closes the endpoint's egress", g.Key()))
+	}
+	for i, rule := range own.Spec.Egress {
+		if at := slices.IndexFunc(g.Spec.Egress, rule.IsUncheckedBy); at >= 0 {
+			return append(warnings, fmt.Sprintf("policy: egress[%d]: the server name is not checked at addresses that %s opens on the same port, in spec.egress[%d]", i, g.Key(), at))
+		}
+	}
+	return warnings
 }
 
 // groupWarnings is for the groups that the objects have or attach. They need not be active yet.
@@ -34,7 +54,15 @@ func (n *Node) groupWarnings(objects []spec.Object) (warnings []string) {
 		all[entry.Object.Key()] = entry.Object
 	}
 	touched := map[spec.Key]bool{}
+	var egress []spec.Rules
+	dp := n.Datapath()
 	for _, o := range objects {
+		if acl, ok := o.(*spec.NetworkACL); ok {
+			egress = append(egress, acl.Rules(spec.Egress))
+		}
+		if dp != nil && dp.HasIPv6() {
+			warnings = append(warnings, spec.FamilyWarnings(o)...)
+		}
 		all[o.Key()], touched[o.Key()] = o, true
 		if a, ok := o.(*spec.Attachment); ok {
 			for _, ref := range a.Spec.SecurityGroups {
@@ -42,18 +70,17 @@ func (n *Node) groupWarnings(objects []spec.Object) (warnings []string) {
 			}
 		}
 	}
-	var groups []*spec.SecurityGroup
 	for _, key := range slices.SortedFunc(maps.Keys(touched), spec.Key.Compare) {
 		g, ok := all[key].(*spec.SecurityGroup)
 		if !ok {
 			continue
 		}
-		if groups = append(groups, g); len(g.Spec.Ingress) == 0 { // people write such a group as a mere label, or for egress only
+		if egress = append(egress, g.Rules(spec.Egress)); len(g.Spec.Ingress) == 0 { // people write such a group as a mere label, or for egress only
 			warnings = append(warnings, fmt.Sprintf("%s has no ingress rule, so its endpoints accept only connections that another of their groups allows. "+
 				"To accept all, add `ingress: [{protocol: all}]`", key))
 		}
 	}
-	warnings = append(warnings, n.missingResolver(groups...)...)
+	warnings = append(warnings, n.missingResolver(egress...)...)
 
 	next, _ := spec.NewSet(slices.Collect(maps.Values(all))...) // Apply has checked them
 	seen := map[[4]any]bool{}
@@ -69,11 +96,8 @@ func (n *Node) groupWarnings(objects []spec.Object) (warnings []string) {
 	return warnings
 }
 
-func (n *Node) missingResolver(groups ...*spec.SecurityGroup) []string {
-	hasDomain := func(r spec.GroupEgress) bool {
-		return slices.ContainsFunc(r.To, func(p spec.Peer) bool { return p.Domain != "" })
-	}
-	if !slices.ContainsFunc(groups, func(g *spec.SecurityGroup) bool { return slices.ContainsFunc(g.Spec.Egress, hasDomain) }) {
+func (n *Node) missingResolver(egress ...spec.Rules) []string {
+	if !slices.ContainsFunc(egress, func(r spec.Rules) bool { return r.Audit || r.HasDomains() }) {
 		return nil
 	}
 	// No request, so that a busy resolver does not delay the change.
@@ -86,8 +110,8 @@ func (n *Node) missingResolver(groups ...*spec.SecurityGroup) []string {
 	return nil
 }
 
-// narrowBits is the shortest prefix that names certain hosts. A wider one has them by chance.
-const narrowBits = 28
+// narrowBits is the most host bits of a prefix that names certain hosts. A wider one has them by chance.
+const narrowBits = 4
 
 // closedPeers warns of egress rules for addresses that the firewall closes whatever the policy
 // says. It names the first rule for each cause.
@@ -111,7 +135,7 @@ func (n *Node) closedPeers(path string, g *spec.SecurityGroup, ep endpoint.Endpo
 func (n *Node) whyClosed(p netip.Prefix, ep endpoint.Endpoint) string {
 	const cure = " in the network's CNI configuration, and start the endpoint again"
 	child, noHost := !ep.Mode.IsPod(), ep.HostAccess == endpoint.Deny
-	narrow := p.Bits() >= narrowBits
+	narrow := p.Addr().BitLen()-p.Bits() <= narrowBits
 	inside := func(pool netip.Prefix) bool { return pool.Bits() <= p.Bits() && pool.Contains(p.Addr()) }
 	switch {
 	case !p.IsValid() || !child && !noHost:
@@ -119,14 +143,14 @@ func (n *Node) whyClosed(p netip.Prefix, ep endpoint.Endpoint) string {
 		return "only pods with `hostAccess: allow` reach the metadata service (see the key metadataAddresses)"
 	case narrow && noHost && n.hasHost(p, ep):
 		return "it is this host, and the endpoint has `hostAccess: deny`. Set `hostAccess: allow`" + cure + ". Its policy then limits what it reaches on the host"
-	case child && ep.PodAccess != endpoint.Allow && (inside(n.cfg.ChildPool) || slices.ContainsFunc(n.cfg.PodPools, func(pool endpoint.Pool) bool { return inside(pool.Prefix) })):
+	case child && ep.PodAccess != endpoint.Allow && (inside(n.cfg.ChildPool) || inside(n.cfg.ChildPool6) || slices.ContainsFunc(n.cfg.PodPools, func(pool endpoint.Pool) bool { return inside(pool.Prefix) || inside(pool.Prefix6) })):
 		return "the endpoint has `podAccess: deny`. Set `podAccess: allow`" + cure
 	}
 	return ""
 }
 
 func (n *Node) hasHost(p netip.Prefix, ep endpoint.Endpoint) bool {
-	if p.Contains(ep.EgressAddr) || ep.Mode.IsPod() && p.Contains(ep.Gateway) {
+	if p.Contains(ep.EgressAddr) || ep.Mode.IsPod() && (p.Contains(ep.Gateway) || p.Contains(ep.IPv6.Gateway)) {
 		return true
 	}
 	if !p.IsSingleIP() || p.Addr().IsLoopback() {

@@ -31,6 +31,9 @@ func New(set *policy.Set, pools policy.Pools, endpoints ...policy.Endpoint) *Wor
 		for _, g := range p.Groups {
 			w.groups[e.Address] = append(w.groups[e.Address], g.Metadata.Name)
 		}
+		if e.Address6.IsValid() {
+			w.rules[e.Address6], w.groups[e.Address6] = w.rules[e.Address], w.groups[e.Address]
+		}
 	}
 	return w
 }
@@ -46,16 +49,16 @@ type Frame uint8
 
 // The kinds.
 const (
-	IPv4  Frame = iota
-	ARP         // always passes
-	Other       // another ethertype, or a VLAN tag
+	IPv4  Frame = iota // or IPv6, as the addresses say
+	ARP                // always passes
+	Other              // another ethertype, or a VLAN tag
 )
 
 // Packet is the first packet of a flow.
 type Packet struct {
 	Frame               Frame
 	Source, Destination netip.Addr
-	Protocol            uint8
+	Protocol            uint8  // 1 for ICMPv6 too
 	SourcePort          uint16 // has no effect
 	DestinationPort     uint16 // has an effect only if the protocol has ports
 	FromNode            bool   // the node itself sends it
@@ -100,6 +103,8 @@ func (w *World) tiers(d policy.Direction, self netip.Addr, p Packet) Verdict {
 		port = 0
 	}
 	v := Verdict{Allowed: true, Reason: policy.NotEnforced}
+	audited := false
+tiers:
 	for tier := range policy.Tier(policy.Tiers) {
 		for _, r := range w.rules[self] {
 			if r.Tier != tier || r.Direction != d || len(r.List) == 0 && r.Default == policy.Pass {
@@ -109,20 +114,40 @@ func (w *World) tiers(d policy.Direction, self netip.Addr, p Packet) Verdict {
 			v = Verdict{Allowed: true, Reason: policy.ACLPass + 2*policy.Reason(tier)}
 			if len(r.Over()) > 0 {
 				action = policy.Deny // over a limit: deny everything
-			} else if i := Match(resolved(r, p), peer, p.Protocol, port, w.groups[peer]); i >= 0 {
+			} else if i := decide(r, p, func(r policy.Rules) int { return Match(r, peer, p.Protocol, port, w.groups[peer]) }); i >= 0 {
 				action, v.Rule = r.List[i].Action, r.List[i].Path
 			}
-			switch action {
-			case policy.Deny:
+			switch {
+			case action == policy.Deny && r.Audit:
+				audited = true
+			case action == policy.Deny:
 				v.Allowed = false
 				v.Reason++
 				return v
-			case policy.Allow:
-				return v
+			case action == policy.Allow:
+				break tiers
 			}
 		}
 	}
+	if audited {
+		return Verdict{Allowed: true, Reason: policy.Audited}
+	}
 	return v
+}
+
+// decide returns the rule that decides, or -1. A NetworkACL judges each name alone, and one
+// allowed name is enough.
+func decide(r policy.Rules, p Packet, match func(policy.Rules) int) (rule int) {
+	if r.Tier != policy.TierACL || len(p.Names) < 2 {
+		return match(resolved(r, p))
+	}
+	for _, name := range p.Names {
+		p.Names = []string{name}
+		if rule = match(resolved(r, p)); rule >= 0 && r.List[rule].Action != policy.Deny {
+			break
+		}
+	}
+	return rule
 }
 
 // resolved adds the packet's destination to each rule that lists one of its names.
@@ -133,7 +158,7 @@ func resolved(rules policy.Rules, p Packet) policy.Rules {
 	rules.List = slices.Clone(rules.List)
 	for i, r := range rules.List {
 		if slices.ContainsFunc(p.Names, func(name string) bool { return Lists(r, name, p.Private) }) {
-			rules.List[i].CIDRs = append(slices.Clip(r.CIDRs), netip.PrefixFrom(p.Destination, 32))
+			rules.List[i].Ranges = append(slices.Clip(r.Ranges), policy.AddressRange{First: p.Destination, Last: p.Destination})
 		}
 	}
 	return rules
@@ -156,10 +181,10 @@ func (w *World) Passes(p Packet) bool {
 // groups are the groups of the peer.
 func Match(rules policy.Rules, peer netip.Addr, proto uint8, port uint16, groups []string) int {
 	return slices.IndexFunc(rules.List, func(r policy.Rule) bool {
-		return (r.Protocol == policy.AnyProtocol || r.Protocol == policy.Protocol(proto)) &&
+		return (r.Protocol == policy.AnyProtocol || r.Protocol == policy.Protocol(proto) || r.Protocol == policy.ICMPv6 && proto == 1 && peer.Is6()) &&
 			(len(r.Ports) == 0 || slices.ContainsFunc(r.Ports, func(p policy.PortRange) bool { return p.From <= port && port <= p.To })) &&
-			(slices.ContainsFunc(r.CIDRs, func(p netip.Prefix) bool { return p.Contains(peer) }) ||
-				slices.ContainsFunc(r.Ranges, func(p policy.AddressRange) bool { return p.Contains(peer) }) ||
+			(slices.ContainsFunc(slices.Concat(r.CIDRs, r.CIDRs6), func(p netip.Prefix) bool { return p.Contains(peer) }) ||
+				slices.ContainsFunc(slices.Concat(r.Ranges, r.Ranges6), func(p policy.AddressRange) bool { return p.Contains(peer) }) ||
 				slices.ContainsFunc(r.Groups, func(g string) bool { return slices.Contains(groups, g) }))
 	})
 }

@@ -47,5 +47,5 @@ func Lookup(table []byte, peer uint32, proto uint8, port uint16, class uint32) (
 			return 64*w + i, actions[u64(8*w)>>i&1|u64(8*(words+w))>>i&1<<1]
 		}
 	}
-	return -1, actions[u64(16*words)]
+	return -1, actions[u32(16*words)]
 }

@@ -143,7 +143,7 @@ var shared = map[string]bool{"programs": true, "family_programs": true, "host_pr
 
 // policies are the maps that each process fills anew. So a packet is judged either by
 // all old policies or by all new ones.
-var policies = map[string]bool{"policy_points": true, "policy_identity": true, "policy_identity6": true, "policy_small": true, "policy_medium": true, "policy_large": true}
+var policies = map[string]bool{"policy_points": true, "policy_identity": true, "policy_small": true, "policy_medium": true, "policy_large": true, "policy_annex": true, "policy_identity6": true}
 
 // Activate makes all links run this process's programs. If the maps are new, it first
 // writes the endpoints into them. Write the policies before you call it.

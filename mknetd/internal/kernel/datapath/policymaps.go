@@ -24,6 +24,7 @@ type PolicyMaps struct {
 	// tableIDs has the ebpf.MapID of each table from InsertTable, by number. On Linux 6.1 even
 	// a lookup in a map of tables waits for an RCU grace period.
 	tableIDs sync.Map
+	annexed  sync.Map // numbers of the tables with an annex
 }
 
 // Policy returns the maps of policy. Do not use them after Close.
@@ -46,6 +47,10 @@ func outer(of map[string]*ebpf.Map, number uint32) *ebpf.Map {
 
 // InsertTable makes an inner map and puts it into the outer one.
 func (p *PolicyMaps) InsertTable(number uint32, table []byte) error {
+	table, err := p.replaceAnnex(number, table)
+	if err != nil {
+		return err
+	}
 	inner, err := ebpf.NewMap(&ebpf.MapSpec{Name: "mk_table", Type: ebpf.Array, KeySize: 4, ValueSize: uint32(len(table)), MaxEntries: 1})
 	if err != nil {
 		return fmt.Errorf("make an inner map: %w", err)
@@ -78,6 +83,9 @@ func (p *PolicyMaps) HasTable(number uint32) (bool, error) {
 // DeleteTable removes a table, if it exists.
 func (p *PolicyMaps) DeleteTable(number uint32) error {
 	p.tableIDs.Delete(number)
+	if err := p.deleteAnnex(number); err != nil {
+		return err
+	}
 	return written("table-deleted", remove(outer(p.d.maps, number), number))
 }
 
@@ -88,7 +96,7 @@ func (p *PolicyMaps) Inherit(id uint64) (a netip.Addr, point bpf.ProgramPoint, i
 	all := p.d.objects.Endpoints.Iterate()
 	for ep.Id != id && all.Next(&key, &ep) {
 	}
-	if err := all.Err(); err != nil || ep.Id != id || len(p.d.before) < len(policies) {
+	if err := all.Err(); err != nil || ep.Id != id || p.d.before["policy_points"] == nil {
 		return a, point, identity, err
 	}
 	if found, err := lookup(p.d.before["policy_points"], key, &point); !found {
@@ -98,15 +106,7 @@ func (p *PolicyMaps) Inherit(id uint64) (a netip.Addr, point bpf.ProgramPoint, i
 		if classifier.SizeOf(number) == classifier.Closed {
 			continue
 		}
-		var inner ebpf.MapID
-		if err := outer(p.d.before, number).Lookup(number, &inner); err != nil {
-			return a, point, identity, err
-		}
-		table, err := ebpf.NewMapFromID(inner)
-		if err != nil {
-			return a, point, identity, err
-		}
-		if err := errors.Join(outer(p.d.maps, number).Put(number, table), table.Close()); err != nil {
+		if err := errors.Join(p.inheritAnnex(number), copyInner(outer(p.d.before, number), outer(p.d.maps, number), number)); err != nil {
 			return a, point, identity, err
 		}
 	}
@@ -119,6 +119,21 @@ func (p *PolicyMaps) Inherit(id uint64) (a netip.Addr, point bpf.ProgramPoint, i
 		err = p.Identities().Put(a, identity)
 	}
 	return a, point, identity, errors.Join(err, p.Points().Put(a, point))
+}
+
+func copyInner(from, to *ebpf.Map, number uint32) error {
+	var id ebpf.MapID
+	if from == nil {
+		return ebpf.ErrKeyNotExist
+	}
+	if err := from.Lookup(number, &id); err != nil {
+		return err
+	}
+	inner, err := ebpf.NewMapFromID(id)
+	if err != nil {
+		return err
+	}
+	return errors.Join(to.Put(number, inner), inner.Close())
 }
 
 // Hash returns the hash function for domain patterns. It makes the maps of names.
@@ -142,7 +157,56 @@ func (p *PolicyMaps) Points() bpf.ByAddress[bpf.ProgramPoint] {
 
 // Identities are the classes of addresses.
 func (p *PolicyMaps) Identities() bpf.ByAddress[bpf.ProgramIdentity] {
-	return byAddress[bpf.ProgramIdentity]{p.d.objects.PolicyIdentity, "identity"}
+	return identities{
+		byAddress[bpf.ProgramIdentity]{p.d.objects.PolicyIdentity, "identity"},
+		byAddress[identity6]{p.d.objects.PolicyIdentity6, "identity"},
+	}
+}
+
+// identity6 is the struct of that name in bpf/policy_maps.h.
+type identity6 struct {
+	Address [16]byte
+	Class   uint32
+}
+
+// identities joins the maps of both families. For IPv6, only the Class of a value counts.
+type identities struct {
+	four byAddress[bpf.ProgramIdentity]
+	six  byAddress[identity6]
+}
+
+func (m identities) All() (map[netip.Addr]bpf.ProgramIdentity, error) {
+	all, err4 := m.four.All()
+	six, err6 := m.six.All()
+	for a, v := range six {
+		all[a] = bpf.ProgramIdentity{Class: v.Class}
+	}
+	return all, errors.Join(err4, err6)
+}
+
+func (m identities) Read(a netip.Addr) (*bpf.ProgramIdentity, error) {
+	if a.Is4() {
+		return m.four.Read(a)
+	}
+	v, err := m.six.Read(a)
+	if v == nil {
+		return nil, err
+	}
+	return &bpf.ProgramIdentity{Class: v.Class}, nil
+}
+
+func (m identities) Put(a netip.Addr, v bpf.ProgramIdentity) error {
+	if a.Is4() {
+		return m.four.Put(a, v)
+	}
+	return m.six.Put(a, identity6{a.As16(), v.Class})
+}
+
+func (m identities) Delete(a netip.Addr) error {
+	if a.Is4() {
+		return m.four.Delete(a)
+	}
+	return m.six.Delete(a)
 }
 
 type byAddress[V any] struct {
@@ -152,18 +216,19 @@ type byAddress[V any] struct {
 
 func (b byAddress[V]) All() (map[netip.Addr]V, error) {
 	out := map[netip.Addr]V{}
-	var key uint32
+	var key []byte
 	var v V
 	it := b.m.Iterate()
 	for it.Next(&key, &v) {
-		out[bpf.AddrOf(key)] = v
+		a, _ := netip.AddrFromSlice(key)
+		out[a] = v
 	}
 	return out, it.Err()
 }
 
 func (b byAddress[V]) Read(a netip.Addr) (*V, error) {
 	var v V
-	found, err := lookup(b.m, bpf.Address(a), &v)
+	found, err := lookup(b.m, a.AsSlice(), &v)
 	if !found {
 		return nil, err
 	}
@@ -171,11 +236,11 @@ func (b byAddress[V]) Read(a netip.Addr) (*V, error) {
 }
 
 func (b byAddress[V]) Put(a netip.Addr, v V) error {
-	return written(b.name+"-put", b.m.Put(bpf.Address(a), &v))
+	return written(b.name+"-put", b.m.Put(a.AsSlice(), &v))
 }
 
 func (b byAddress[V]) Delete(a netip.Addr) error {
-	return written(b.name+"-deleted", remove(b.m, bpf.Address(a)))
+	return written(b.name+"-deleted", remove(b.m, a.AsSlice()))
 }
 
 // membarrierGlobal is MEMBARRIER_CMD_GLOBAL (include/uapi/linux/membarrier.h).

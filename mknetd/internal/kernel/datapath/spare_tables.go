@@ -34,6 +34,10 @@ func (p *PolicyMaps) FillTable(number uint32, table []byte) error {
 	if !ok {
 		return ebpf.ErrKeyNotExist
 	}
+	table, err := p.replaceAnnex(number, table)
+	if err != nil {
+		return err
+	}
 	inner, err := ebpf.NewMapFromID(id.(ebpf.MapID))
 	if err != nil {
 		return err

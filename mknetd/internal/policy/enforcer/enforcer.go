@@ -218,8 +218,8 @@ func (e *Enforcer) Together(do func()) error {
 	return e.writeLocked()
 }
 
-// SetGroups sets the groups that Kubernetes has for an address that is no pod of this
-// node.
+// SetGroups sets the groups that Kubernetes has for an address of either family that is no pod
+// of this node.
 func (e *Enforcer) SetGroups(a netip.Addr, groups []string) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -360,15 +360,15 @@ func (e *Enforcer) numberLocked(t *table) (uint32, error) {
 	if t.number != 0 {
 		return t.number, nil
 	}
+	hash, err := e.hashLocked(t.domains)
+	if err != nil {
+		return 0, err
+	}
 	if len(t.rules.List) == 0 {
 		if t.rules.Default == policy.Deny {
 			t.number = closed
 		}
 		return t.number, nil
-	}
-	hash, err := e.hashLocked(t.domains)
-	if err != nil {
-		return 0, err
 	}
 	clear(t.gone)
 	var size classifier.Size
@@ -395,6 +395,9 @@ func (e *Enforcer) numberLocked(t *table) (uint32, error) {
 // pointLocked writes an endpoint's point and its tables. An endpoint without rules has
 // no point, unless it is recorded.
 func (e *Enforcer) pointLocked(a netip.Addr) error {
+	if a.Is6() { // it has only an identity
+		return nil
+	}
 	before, there := e.points[a]
 	now := point{Point: Point{Address: bpf.Address(a)}}
 	ep := e.endpoints[a]
@@ -459,7 +462,7 @@ func (e *Enforcer) identityLocked(a netip.Addr, class uint32) error {
 		}
 		delete(e.identities, a)
 	} else {
-		if err := e.kernel.Identities().Put(a, Identity{Address: bpf.Address(a), Class: class}); err != nil {
+		if err := e.kernel.Identities().Put(a, identityOf(a, class)); err != nil {
 			return fmt.Errorf("write the policy identity of %s: %w", a, err)
 		}
 		e.identities[a] = class
@@ -467,6 +470,14 @@ func (e *Enforcer) identityLocked(a netip.Addr, class uint32) error {
 	}
 	e.members[before]--
 	return nil
+}
+
+// identityOf returns an entry. That of an IPv6 address needs only the class.
+func identityOf(a netip.Addr, class uint32) Identity {
+	if a.Is6() {
+		return Identity{Class: class}
+	}
+	return Identity{Address: bpf.Address(a), Class: class}
 }
 
 // numbers returns the tables that a point uses.

@@ -51,7 +51,7 @@ func (f *fake) do(op string, change func()) error {
 }
 
 func (f *fake) InsertTable(n uint32, table []byte) error {
-	if f.tables[n] != nil || len(table) != classifier.SizeOf(n).Bytes() {
+	if f.tables[n] != nil || len(table) < classifier.SizeOf(n).Bytes() {
 		return fmt.Errorf("table %d again, or %d bytes", n, len(table))
 	}
 	return f.do("insert", func() { f.tables[n] = slices.Clone(table) })
@@ -65,7 +65,7 @@ func (f *fake) InsertSpares(numbers []uint32) []uint32 {
 }
 
 func (f *fake) FillTable(n uint32, table []byte) error {
-	return f.do("fill", func() { copy(f.tables[n], table) })
+	return f.do("fill", func() { f.tables[n] = slices.Clone(table) })
 }
 
 func (f *fake) HasTable(n uint32) (bool, error) { return f.tables[n] != nil, nil }

@@ -11,7 +11,7 @@ import (
 // Kernel is the policy maps of one process, empty at first. Each method changes one map
 // completely or not at all. You may delete an entry that does not exist.
 type Kernel interface {
-	// InsertTable inserts a table with a number that no point uses yet.
+	// InsertTable inserts a table with a number that no point uses yet. It may have an annex.
 	InsertTable(number uint32, table []byte) error
 	// InsertSpares inserts empty small tables for FillTable, and returns those that fit.
 	InsertSpares(numbers []uint32) []uint32
@@ -42,8 +42,10 @@ type (
 
 // Flags of a point.
 const (
-	pointProbes   = uint32(bpf.ProgramPointFlagPOINT_PROBES)
-	pointReject   = uint32(bpf.ProgramPointFlagPOINT_REJECT)
-	pointNames    = uint32(bpf.ProgramPointFlagPOINT_FIRST_NAMES) // shifted by the tier
-	pointAnyNames = (1<<policy.Tiers - 1) * pointNames
+	pointProbes     = uint32(bpf.ProgramPointFlagPOINT_PROBES)
+	pointReject     = uint32(bpf.ProgramPointFlagPOINT_REJECT)
+	pointAudit      = uint32(bpf.ProgramPointFlagPOINT_AUDIT)
+	pointOnlyListed = uint32(bpf.ProgramPointFlagPOINT_ONLY_LISTED)
+	pointNames      = uint32(bpf.ProgramPointFlagPOINT_FIRST_NAMES) // shifted by the tier
+	pointAnyNames   = (1<<policy.Tiers - 1) * pointNames
 )

@@ -38,7 +38,8 @@ type table struct {
 	over    []string        // exceeded limits; they close the tier, for all peers or for some
 	gone    map[uint32]bool // deleted classes that still have rules in the kernel's table
 	own     bool            // has rules of an own policy, so Sweep deletes it
-	domains bool            // a rule has one
+	domains bool            // a rule has one, or the rules audit: queries go to the resolver
+	listing bool            // see policy.Rules.OnlyListedNames
 }
 
 // names returns true if a rule names one of the groups.
@@ -51,7 +52,10 @@ func (t *table) names(groups []string) bool {
 func hashOf(r policy.Rules) [sha256.Size]byte {
 	sum := sha256.New()
 	fields, list := json.NewEncoder(sum), r.List
-	r.Tier, r.Direction, r.List = 0, 0, nil // a point says where it uses a table
+	if r.Tier != policy.TierACL || !r.HasDomains() { // these have another meaning there
+		r.Tier = policy.TierGroups
+	}
+	r.Direction, r.List = 0, nil // a point says where it uses a table
 	err := fields.Encode(r)
 	for _, rule := range list {
 		rule.Policy, rule.Path = policy.Key{}, "" // labels
@@ -70,8 +74,9 @@ func (e *Enforcer) layersLocked(rules []policy.Rules, groups []string) *layers {
 		t := e.tables[key]
 		if t == nil {
 			t = &table{rules: r, groups: map[string]bool{}, over: r.Over(), gone: map[uint32]bool{}}
+			t.domains = r.Audit || r.HasDomains()
+			t.listing = t.domains && r.Tier == policy.TierACL && r.OnlyListedNames()
 			for _, rule := range r.List {
-				t.domains = t.domains || len(rule.Domains) > 0
 				for _, g := range rule.Groups {
 					t.groups[g] = true
 				}
@@ -87,6 +92,12 @@ func (e *Enforcer) layersLocked(rules []policy.Rules, groups []string) *layers {
 func (t *table) flags(tier int) (flags uint32) {
 	if t.rules.Reject {
 		flags |= pointReject
+	}
+	if t.rules.Audit {
+		flags |= pointAudit
+	}
+	if t.listing {
+		flags |= pointOnlyListed
 	}
 	if t.domains {
 		flags |= pointNames << tier

@@ -72,11 +72,10 @@ static __inline_always __u32 lowest(__u64 m)
 	}
 
 /*
- * LOOKUP defines the lookup for one table size. peer is in network byte order, key is
- * protocol << 16 | port.
+ * LOOKUP defines the lookup for one table size. peer is from peer_key, key from port_key.
  */
 #define LOOKUP(name, map, type, W, A, C, S)                                                        \
-	__noinline int name(__u32 table, __be32 peer, __u32 key, __u32 class)                      \
+	__noinline int name(__u32 table, __u64 peer, __u32 key, __u32 class)                       \
 	{                                                                                          \
 		__u32 zero = 0, a = 0, p = 0, c = 0, addr = __builtin_bswap32(peer);               \
 		void *inner = map_lookup(&map, &table);                                            \
@@ -94,9 +93,15 @@ static __inline_always __u32 lowest(__u64 m)
 			opaque(same);                                                              \
 			c = t->set[BY_CLASS * A + c] * same;                                       \
 		}                                                                                  \
-		SEARCH(a, (t->start + BY_ADDRESS * A), A, addr)                                    \
 		SEARCH(p, (t->start + BY_PORT * A), A, key)                                        \
-		a = t->set[BY_ADDRESS * A + (a & (A - 1))];                                        \
+		if (ipv6 && peer >> 32) {                                                          \
+			a = t->ipv6 == IN_ANNEX ? peer : t->ipv6;                                  \
+			if (a == IN_ANNEX)                                                         \
+				return TABLE_MISSING;                                              \
+		} else {                                                                           \
+			SEARCH(a, (t->start + BY_ADDRESS * A), A, addr)                            \
+			a = t->set[BY_ADDRESS * A + (a & (A - 1))];                                \
+		}                                                                                  \
 		p = t->set[BY_PORT * A + (p & (A - 1))];                                           \
 		RETURN_FIRST(t, a, c, p, W, S)                                                     \
 		return NO_RULE << 2 | t->otherwise;                                                \
@@ -106,8 +111,60 @@ LOOKUP(look_small, policy_small, small_table, 1, 256, 256, 256)
 LOOKUP(look_medium, policy_medium, medium_table, 4, 1024, 1024, 1024)
 LOOKUP(look_large, policy_large, large_table, 16, 4096, 65536, 4096)
 
+static __noinline struct annex_entry *annex_at(__u32 table, __u32 place)
+{
+	void *annex = map_lookup(&policy_annex, &table);
+
+	return annex ? map_lookup(annex, &place) : NULL;
+}
+
+/* annex_step returns place + step if that interval begins at or before the peer, else place. */
+__noinline __u32 annex_step(const struct question *q, __u32 table, __u32 place, __u32 step)
+{
+	struct annex_entry *e = q ? annex_at(table, place + step) : NULL;
+
+	if (!e)
+		return 1 << 30; /* behind every entry, so the search fails */
+	for (int i = 0; i < 4; i++)
+		if (e->address.w[i] != q->address.w[i])
+			return __builtin_bswap32(e->address.w[i]) < __builtin_bswap32(q->address.w[i]) ? place + step : place;
+	return place + step;
+}
+
+/* An annex has at most 1 << ANNEX_STEPS intervals. */
+#define ANNEX_STEPS 12
+
+/* annex_set returns the set of an IPv6 peer, or IN_ANNEX if the table has no annex. */
+__noinline __u32 annex_set(const struct question *q, __u32 table)
+{
+	struct annex_entry *e = annex_at(table, 0);
+	__u32 place = 0;
+
+	if (!e)
+		return IN_ANNEX;
+	__u32 step = e->intervals / 2;
+	for (int i = 0; i < ANNEX_STEPS && step; i++, step /= 2)
+		place = annex_step(q, table, place, step);
+	e = annex_at(table, place);
+	return e ? e->set : IN_ANNEX;
+}
+
+/* peer_key returns the peer's IPv4 address, or 1 << 32 and annex_set. */
+static __inline_always __u64 peer_key(const struct question *q, __u32 table)
+{
+	return asks_ipv6(q) ? 1ULL << 32 | annex_set(q, table) : q->peer;
+}
+
+/* ICMP has no ports, so port 1 can stand for ICMPv6. */
+#define ICMP6_KEY (IPPROTO_ICMP << 16 | 1)
+
+static __inline_always __u32 port_key(const struct question *q)
+{
+	return ipv6 && q->key == IPPROTO_ICMP << 16 ? ICMP6_KEY : q->key;
+}
+
 /* look searches a table of any size. */
-static __inline_always int look(__u32 table, __be32 peer, __u32 key, __u32 class)
+static __inline_always int look(__u32 table, __u64 peer, __u32 key, __u32 class)
 {
 	switch (table & 3) {
 	case SMALL:

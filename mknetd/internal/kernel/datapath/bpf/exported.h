@@ -25,6 +25,7 @@ const struct {
 	enum payer_flag payer_flag;
 	enum record_flag record_flag;
 	enum listed_flag listed_flag;
+	enum listed_ask listed_ask;
 	enum names names;
 	enum traces traces;
 	enum fragments fragments;

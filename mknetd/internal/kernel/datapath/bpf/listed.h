@@ -22,6 +22,20 @@ enum listed_flag {
 	LISTED_IN_GROUPS = 1 << 2,
 	LISTED_IN_CLUSTER = 1 << 3,
 	LISTED_PRIVATE = 1 << 4,
+	LISTED_DENIED = 1 << 5,	 /* by a rule of the NetworkACL */
+	LISTED_ADDRESS = 1 << 6, /* the resolver must answer itself, see ASK_ADDRESS */
+	LISTED_AUDITED = 1 << 8,
+	LISTED_BY_ACL = 1 << 9, /* the NetworkACL refuses the name, by a rule or by default */
+};
+
+/* From this bit on, the result has MAX_RULES minus the NetworkACL's first rule for the name, or 0. */
+#define LISTED_ACL_RULE 16
+#define MAX_RULES 1024
+
+/* The byte behind the type. A resolver that sends none knows neither addresses nor denied names. */
+enum listed_ask {
+	ASK_RULES = 1,
+	ASK_ADDRESS = 2, /* with LISTED_ADDRESS, skb->cb gets the IPv6 address and then the IPv4 one */
 };
 
 /* More results, in skb->cb. */
@@ -51,6 +65,109 @@ __noinline int listed_pattern(struct __sk_buff *skb, __u32 table, __u32 tier, __
 	return (tier == TIER_GROUPS ? LISTED_IN_GROUPS : LISTED_IN_CLUSTER) | private * LISTED_PRIVATE;
 }
 
+static __inline_always __u64 hash_at(struct __sk_buff *skb, __u32 i)
+{
+	__u64 hash;
+
+	return skb_load_bytes(skb, i * sizeof(hash), &hash, sizeof(hash)) ? 0 : hash;
+}
+
+/* listed_earlier returns the rule for the name's hash number i, if it comes before first. */
+__noinline int listed_earlier(struct __sk_buff *skb, __u32 table, __u32 i, __u32 private, int first)
+{
+	__u64 hash = hash_at(skb, i);
+	int r = hash ? look_pattern(table, pattern_key(hash, private), ANY_PORT) : NO_MATCH;
+
+	if (r != NO_MATCH && !private)
+		skb->cb[CB_SUM] += look_pattern(table, pattern_key(hash, 0), SUM_OF_RULES);
+	return r < first ? r : first;
+}
+
+/* listed_by_acl returns the flags of the NetworkACL alone, or TABLE_MISSING. */
+__noinline int listed_by_acl(struct __sk_buff *skb, __u32 table, __u32 flags)
+{
+	int r = NO_MATCH, private = NO_MATCH;
+
+	for (int i = 0; i < NAME_HASHES; i++) {
+		r = listed_earlier(skb, table, i, 0, r);
+		private = listed_earlier(skb, table, i, PRIVATE, private);
+	}
+	if (r < 0 || (table & 3) == CLOSED)
+		return r < 0 ? r : 0;
+	if (r == NO_MATCH)
+		return flags & POINT_ONLY_LISTED ? 0 : LISTED_IN_GROUPS | LISTED_PRIVATE;
+	int place = (MAX_RULES - (r >> 2)) << LISTED_ACL_RULE;
+	if ((r & 3) == DENY || !(flags & NAMES_IN(TIER_GROUPS)))
+		skb->cb[CB_RULE] = r >> 2;
+	if ((r & 3) == DENY)
+		return place | LISTED_DENIED;
+	bool opens_private = private == NO_MATCH ? !(flags & POINT_ONLY_LISTED) : (private & 3) != DENY;
+	return place | LISTED_IN_GROUPS | opens_private * LISTED_PRIVATE;
+}
+
+/* listed_answer is next_answer for the name's hash number i. */
+__noinline int listed_answer(struct __sk_buff *skb, __u32 table, __u32 i, int answer)
+{
+	return next_answer(table, hash_at(skb, i), answer);
+}
+
+/* listed_address returns LISTED_ADDRESS if the name has one, else 0 or TABLE_MISSING. */
+__noinline int listed_address(struct __sk_buff *skb, __u32 table, __u32 ask)
+{
+	int answer = listed_answer(skb, table, 0, NO_MATCH);
+
+	for (int i = NAME_HASHES - 1; i > 0; i--)
+		answer = listed_answer(skb, table, i, answer);
+	if (answer == NO_MATCH)
+		return 0;
+	struct annex_entry *four = annex_at(table, answer);
+	if (!four)
+		return TABLE_MISSING;
+	struct annex_entry *six = annex_at(table, answer + 1);
+	if (!six)
+		return TABLE_MISSING;
+	if (ask == ASK_ADDRESS) {
+		skb->cb[0] = six->address.w[0];
+		skb->cb[1] = six->address.w[1];
+		skb->cb[2] = six->address.w[2];
+		skb->cb[3] = six->address.w[3];
+		skb->cb[4] = four->address.w[3];
+	}
+	return LISTED_ADDRESS;
+}
+
+static __inline_always __u32 listed_ask(struct __sk_buff *skb)
+{
+	__u8 ask;
+
+	return skb_load_bytes(skb, sizeof(struct name) + 2, &ask, 1) ? 0 : ask;
+}
+
+/* listed_last_word adds audit, the NetworkACL and addresses to the result of the other rules. */
+__noinline int listed_last_word(struct __sk_buff *skb, __u32 acl, __u32 groups, __u32 flags, int result)
+{
+	const int opens = LISTED_IN_GROUPS | LISTED_IN_CLUSTER | LISTED_PRIVATE;
+	__u32 ask = listed_ask(skb);
+
+	if (result < 0)
+		return result;
+	if (flags & POINT_AUDIT && !(result & LISTED_IN_GROUPS)) {
+		result |= LISTED_IN_GROUPS | LISTED_AUDITED | LISTED_PRIVATE;
+		skb->cb[CB_RULE] = ~0;
+	}
+	if (flags & NAMES_IN(TIER_ACL)) {
+		int own = listed_by_acl(skb, acl, flags);
+		if (!(flags & NAMES_IN(TIER_GROUPS)))
+			result |= LISTED_IN_GROUPS | LISTED_PRIVATE;
+		if (!(own & LISTED_IN_GROUPS) || !ask)
+			return (result & ~(opens | LISTED_AUDITED)) | (own & ~opens) | LISTED_BY_ACL;
+		result = (result & (own | ~LISTED_PRIVATE)) | (own & ~opens);
+	}
+	if (flags & NAMES_IN(TIER_GROUPS))
+		result |= listed_address(skb, groups, ask);
+	return result & LISTED_ADDRESS && !ask ? result & ~opens : result;
+}
+
 static __inline_always int listed_for(struct __sk_buff *skb, __be32 self)
 {
 	struct endpoint *ep = map_lookup(&endpoints, &self);
@@ -73,7 +190,20 @@ static __inline_always int listed_for(struct __sk_buff *skb, __be32 self)
 		if (once(p->flags) & NAMES_IN(tier))
 			for (int i = 0; i < NAME_HASHES; i++)
 				result |= listed_pattern(skb, once(p->table[0][tier]), tier, i);
+	result = listed_last_word(skb, once(p->table[0][TIER_ACL]), once(p->table[0][TIER_GROUPS]), once(p->flags), result);
 	return result > 0 && once(p->address) == self && once(p->front) == back ? result : 0;
+}
+
+/* listed_what returns the verdict for a query's record. rule is that of CB_RULE. */
+__noinline int listed_what(int result, __u32 rule)
+{
+	if (result & LISTED_DENIED)
+		return ACL_DROP | RECORD_DENIED | rule << 16;
+	if (!(result & LISTED_IN_GROUPS))
+		return (result & LISTED_BY_ACL ? ACL_DROP : GROUP_DROP) | RECORD_DENIED | (__u32)NO_RULE << 16;
+	if (result & LISTED_AUDITED)
+		return AUDITED | (__u32)NO_RULE << 16;
+	return rule >> 16 < TIERS ? (ACL_PASS + 2 * (rule >> 16)) | rule << 16 : ACL_PASS | (__u32)NO_RULE << 16;
 }
 
 SEC("socket")
@@ -88,10 +218,9 @@ int listed(struct __sk_buff *skb)
 
 	if (!(result & LISTED_FILTERED) || skb_load_bytes(skb, sizeof(struct name), &type, sizeof(type)) || !type)
 		return result;
-	__u32 what = GROUP_DROP | RECORD_DENIED | (__u32)NO_RULE << 16;
-	if (result & LISTED_IN_GROUPS)
-		what = GROUP_PASS | once(skb->cb[CB_RULE]) << 16;
-	record_query(skb, (__u64)once(skb->cb[CB_ID_HIGH]) << 32 | once(skb->cb[CB_ID_LOW]), type, skb->cb[CB_LEGEND], what);
+	__u32 what = listed_what(result, once(skb->cb[CB_RULE]));
+	if (listed_ask(skb) != ASK_ADDRESS)
+		record_query(skb, (__u64)once(skb->cb[CB_ID_HIGH]) << 32 | once(skb->cb[CB_ID_LOW]), type, skb->cb[CB_LEGEND], what);
 	return result;
 }
 

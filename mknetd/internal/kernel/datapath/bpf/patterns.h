@@ -103,40 +103,101 @@ __noinline int look_name(__u32 table, __u64 endpoint, __u64 id, __u32 key)
 	return (once(n->hash[0]) ^ id) <= PRIVATE ? first : NO_MATCH;
 }
 
+/* A pattern with an address has one more entry. Its sum is the address's place in the annex. */
+#define ANSWER_SALT 0x5555555555555555
+
+/* next_answer returns answer, or if that is NO_MATCH, the place of this pattern's address. */
+static __inline_always int next_answer(__u32 table, __u64 hash, int answer)
+{
+	if (answer != NO_MATCH || !hash)
+		return answer;
+	return look_pattern(table, pattern_key(hash ^ ANSWER_SALT, 0), SUM_OF_RULES);
+}
+
+/*
+ * look_answer returns r, or NO_MATCH if the rules give the name an address that is not the peer.
+ * The narrowest pattern counts: the name itself, then the wildcards from the last to the first.
+ */
+__noinline int look_answer(struct question *q, __u32 table, __u64 endpoint, __u64 id, int r)
+{
+	if (r == NO_MATCH || r < 0)
+		return r;
+	struct name *n = name_of(endpoint, id & ~PRIVATE);
+	if (!n)
+		return NO_MATCH;
+	opaque(q);
+	if (!q)
+		return NO_MATCH;
+	int answer = NO_MATCH;
+	for (int i = NAME_HASHES; i > 0 && answer == NO_MATCH; i--)
+		answer = next_answer(table, n->hash[i % NAME_HASHES], NO_MATCH);
+	if ((once(n->hash[0]) ^ id) > PRIVATE)
+		return NO_MATCH;
+	if (answer == NO_MATCH)
+		return r;
+	struct annex_entry *e = annex_at(table, answer + asks_ipv6(q));
+	return e && same_address(&e->address, &q->address) ? r : NO_MATCH;
+}
+
+/* In a rank: the NetworkACL denies the packet under this name. */
+#define RANK_DENIED (1 << 20)
+#define NO_RANK (1 << 21)
+
+/*
+ * rank_of orders the names of a peer by their first rule r; the lowest decides. A NetworkACL judges
+ * each name together with its rule for the address. One allowed name is enough there, so that a
+ * denied name does not close the other sites at its address.
+ */
+__noinline int rank_of(int r, int by_address, __u32 tier)
+{
+	if (tier != TIER_ACL)
+		return r;
+	if (by_address < r)
+		r = by_address;
+	return (r & 3) == DENY ? r | RANK_DENIED : r;
+}
+
+static __inline_always int rank_name(struct question *q, __u32 table, __u64 endpoint, __u64 id, int by_address, __u32 tier)
+{
+	return rank_of(look_answer(q, table, endpoint, id, look_name(table, endpoint, id, port_key(q))), by_address, tier);
+}
+
 #define REUSED -2
 
 /*
- * look_names tries the flow's own name and all names of the peer. It returns an earlier rule
- * than first if there is one, and then sets q->name. After REUSED, call it again.
+ * look_names tries the flow's own name and all names of the peer. first is the rule for the
+ * address. It returns the rule that decides, and may set q->name. After REUSED, call it again.
  */
-__noinline int look_names(struct question *q, __u32 table, int first)
+__noinline int look_names(struct question *q, __u32 table, int first, __u32 tier)
 {
 	if (!q)
 		return first;
 	__u64 endpoint = id_of(q->self);
+	int best = tier == TIER_ACL ? NO_RANK : first;
 	if (q->kept) {
-		int r = look_name(table, endpoint, q->kept, q->key);
-		if (r < first)
-			first = r;
+		int r = rank_name(q, table, endpoint, q->kept, first, tier);
+		if (r < best)
+			best = r;
 	}
-	struct learned *l = names_of(endpoint, &q->address);
-	if (!l)
-		return first;
+	/* The resolver's made-up addresses must match no packet. */
+	struct learned *l = asks_ipv6(q) && !routable(&q->address) ? NULL : names_of(endpoint, &q->address);
 	/* Of names with the same rule, the last one is the newest: a program has probably meant it. */
-	int enough = q->name ? first - 1 : NO_MATCH;
-	for (int i = 0; i < NAME_SLOTS && l->name[i].id; i++) {
+	int enough = q->name ? best - 1 : NO_RANK;
+	for (int i = 0; l && i < NAME_SLOTS && l->name[i].id; i++) {
 		if (name_clock() > l->name[i].expires)
 			continue;
 		__u64 id = l->name[i].id | (l->flags & LEARNED_PRIVATE);
-		int r = look_name(table, endpoint, id, q->key);
+		int r = rank_name(q, table, endpoint, id, first, tier);
 		if (r <= enough) {
 			q->name = id;
 			enough = r;
 		}
-		if (r < first)
-			first = r;
+		if (r < best)
+			best = r;
 	}
-	return learned_intact(l, endpoint, &q->address) ? first : REUSED;
+	if (l && !learned_intact(l, endpoint, &q->address))
+		return REUSED;
+	return best == NO_RANK ? first : best < 0 ? best : best & ~RANK_DENIED;
 }
 
 #endif

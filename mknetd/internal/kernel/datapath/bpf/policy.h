@@ -120,23 +120,31 @@ __noinline int ask(struct point *p, __u32 dir, struct question *q)
 		__u32 table = once(p->table[way(dir) == INGRESS][tier]);
 		if (!table)
 			continue;
-		int r = look(table, q->peer, q->key, q->class);
+		int r = look(table, peer_key(q, table), port_key(q), q->class);
 		if (unlikely(once(p->flags) & NAMES_IN(tier)) && way(dir) == EGRESS) {
-			if (tier == TIER_GROUPS && dir & RESOLVING)
+			if (tier <= TIER_GROUPS && dir & RESOLVING)
 				continue;
-			r = look_names(q, table, r);
+			r = look_names(q, table, r, tier);
 		}
 		if (r < 0)
 			return r == REUSED ? REUSED : -NO_TABLE;
 		q->rule = r >> 2;
 		why = ACL_PASS + 2 * tier;
 		bool denies = (r & 3) == DENY;
+		if (unlikely(denies && tier == TIER_GROUPS && once(p->flags) & POINT_AUDIT) && way(dir) == EGRESS) {
+			dir |= AUDITING;
+			continue;
+		}
 		if (unlikely(dir & TOLD))
 			trace((why + denies) | (__u32)r >> 2 << 16, p->address, dir);
 		if (denies)
 			return -(why + 1);
 		if (r & ALLOW)
 			break;
+	}
+	if (unlikely(dir & AUDITING)) {
+		q->rule = NO_RULE;
+		return AUDITED;
 	}
 	return why;
 }
@@ -198,8 +206,8 @@ volatile __be32 dns_pod = 0;
 
 /*
  * may_resolve returns an endpoint's flags for names, if its query may go to the resolver.
- * NetworkACLs and cluster policies must allow the query. They know a Service only by its pods,
- * but the redirect comes before the Service's DNAT.
+ * Cluster policies, and documents without names, must allow the query. They know a Service only
+ * by its pods, but the redirect comes before the Service's DNAT.
  */
 __noinline int may_resolve(struct __sk_buff *skb, __be32 self, __u32 proto)
 {
@@ -216,6 +224,9 @@ __noinline int may_resolve(struct __sk_buff *skb, __be32 self, __u32 proto)
 		if (!k.daddr || layers(about(&q, &k, false, 0), EGRESS | RESOLVING) < 0)
 			return 0;
 	}
+	/* In a cluster a NetworkACL has the DNS pods too, so it counts like a cluster policy. */
+	if (dns_pod && !(a.flags & NAMES_IN(TIER_GROUPS)))
+		return POINT_CLUSTER_NAMES;
 	return a.flags & (POINT_NAMES | POINT_CLUSTER_NAMES);
 }
 

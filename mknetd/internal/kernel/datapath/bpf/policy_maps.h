@@ -20,7 +20,8 @@ enum {
 	IN_HOST = 1 << 5, /* netfilter runs the program: the packet begins with its IP header */
 	TOLD = 1 << 6,	  /* a trace wants this packet, see trace.h */
 	DIRECT = 1 << 7,  /* the packet is about to bypass the host stack */
-	RESOLVING = 1 << 8, /* a DNS query: SecurityGroups with names need no rule for it */
+	RESOLVING = 1 << 8, /* a DNS query: documents with names need no rule for it */
+	AUDITING = 1 << 15, /* only in ask: the groups would deny the packet */
 };
 
 /* The direction without flags. */
@@ -30,6 +31,7 @@ enum {
 #define ip_at(dir) ((dir) & IN_HOST ? 0 : ETH_HLEN)
 
 #define TIERS 5
+#define TIER_ACL 0
 #define TIER_GROUPS 1
 
 /* Flag of a point: the egress rules of this tier have domain names. */
@@ -39,8 +41,10 @@ enum {
 enum point_flag {
 	POINT_PROBES = 1 << 2, /* packets from the node itself pass */
 	POINT_REJECT = 1 << 3, /* egressDefault is reject */
+	POINT_AUDIT = 1 << 4,  /* egressDefault is audit */
+	POINT_ONLY_LISTED = 1 << 5, /* the NetworkACL refuses names without a rule */
 	POINT_FIRST_NAMES = NAMES_IN(0),
-	POINT_NAMES = NAMES_IN(TIER_GROUPS),
+	POINT_NAMES = NAMES_IN(TIER_ACL) | NAMES_IN(TIER_GROUPS),
 	POINT_CLUSTER_NAMES = NAMES_IN(2) | NAMES_IN(3) | NAMES_IN(4),
 };
 
@@ -119,7 +123,8 @@ enum list {
 	struct name {                                                                              \
 		__u64 allow[W];                                                                    \
 		__u64 pass[W];                                                                     \
-		__u64 otherwise; /* verdict if no rule matches */                                  \
+		__u32 otherwise; /* verdict if no rule matches */                                  \
+		__u32 ipv6;      /* the set of all IPv6 addresses, or IN_ANNEX */                  \
 		__u32 start[2 * A + C]; /* A addresses, A ports, C classes */                      \
 		__u32 set[2 * A + C];   /* row of bits; from bit 16 on: its nonzero words */       \
 		__u64 bits[S][W];                                                                  \
@@ -149,6 +154,31 @@ TABLE(large_table, 16, 4096, 65536, 4096)
 TABLES(policy_small, small_table, 32768)
 TABLES(policy_medium, medium_table, 16384)
 TABLES(policy_large, large_table, 16384)
+
+#define IN_ANNEX 0xffffffff
+
+/* An annex has the intervals of IPv6 addresses, then two addresses for each domain with one. */
+struct annex_entry {
+	struct address address;
+	__u32 set;
+	__u32 intervals; /* their number: 0, or a power of two */
+};
+
+/* Table number -> its annex, if it has one. Annexes differ in length. */
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH_OF_MAPS);
+	__uint(max_entries, 32768);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__uint(key_size, sizeof(__u32));
+	__uint(value_size, sizeof(__u32));
+	__array(values, struct {
+		__uint(type, BPF_MAP_TYPE_ARRAY);
+		__uint(max_entries, 1);
+		__uint(map_flags, 1 << 12); /* BPF_F_INNER_MAP */
+		__uint(key_size, sizeof(__u32));
+		__uint(value_size, sizeof(struct annex_entry));
+	});
+} policy_annex SEC(".maps");
 
 /* In the lowest bit of a name's id: the address is private. */
 #define PRIVATE 1
@@ -321,6 +351,7 @@ enum reason {
 	FRAME_DROP = 311,
 	NOT_ENFORCED = 312,
 	PROBE = 313,
+	AUDITED = 314,
 	RECORD_FIREWALL = 401, /* only in flow records: the guard has refused it */
 	REDIRECTED = 500,
 	REDIRECTED_PEER = 501,

@@ -226,6 +226,13 @@ const (
 	ProgramListBY_CLASS   ProgramList = 2
 )
 
+type ProgramListedAsk uint32
+
+const (
+	ProgramListedAskASK_RULES   ProgramListedAsk = 1
+	ProgramListedAskASK_ADDRESS ProgramListedAsk = 2
+)
+
 type ProgramListedFlag uint32
 
 const (
@@ -234,6 +241,10 @@ const (
 	ProgramListedFlagLISTED_IN_GROUPS  ProgramListedFlag = 4
 	ProgramListedFlagLISTED_IN_CLUSTER ProgramListedFlag = 8
 	ProgramListedFlagLISTED_PRIVATE    ProgramListedFlag = 16
+	ProgramListedFlagLISTED_DENIED     ProgramListedFlag = 32
+	ProgramListedFlagLISTED_ADDRESS    ProgramListedFlag = 64
+	ProgramListedFlagLISTED_AUDITED    ProgramListedFlag = 256
+	ProgramListedFlagLISTED_BY_ACL     ProgramListedFlag = 512
 )
 
 type ProgramMark uint32
@@ -312,8 +323,10 @@ type ProgramPointFlag uint32
 const (
 	ProgramPointFlagPOINT_PROBES        ProgramPointFlag = 4
 	ProgramPointFlagPOINT_REJECT        ProgramPointFlag = 8
+	ProgramPointFlagPOINT_AUDIT         ProgramPointFlag = 16
+	ProgramPointFlagPOINT_ONLY_LISTED   ProgramPointFlag = 32
 	ProgramPointFlagPOINT_FIRST_NAMES   ProgramPointFlag = 256
-	ProgramPointFlagPOINT_NAMES         ProgramPointFlag = 512
+	ProgramPointFlagPOINT_NAMES         ProgramPointFlag = 768
 	ProgramPointFlagPOINT_CLUSTER_NAMES ProgramPointFlag = 7168
 )
 
@@ -343,6 +356,7 @@ const (
 	ProgramReasonFRAME_DROP      ProgramReason = 311
 	ProgramReasonNOT_ENFORCED    ProgramReason = 312
 	ProgramReasonPROBE           ProgramReason = 313
+	ProgramReasonAUDITED         ProgramReason = 314
 	ProgramReasonRECORD_FIREWALL ProgramReason = 401
 	ProgramReasonREDIRECTED      ProgramReason = 500
 	ProgramReasonREDIRECTED_PEER ProgramReason = 501
@@ -462,6 +476,7 @@ const (
 	ProgramMapLearnedHolder      = "learned_holder"
 	ProgramMapNamesHolder        = "names_holder"
 	ProgramMapNamesServers       = "names_servers"
+	ProgramMapPolicyAnnex        = "policy_annex"
 	ProgramMapPolicyConntrack    = "policy_conntrack"
 	ProgramMapPolicyFragments    = "policy_fragments"
 	ProgramMapPolicyIdentity     = "policy_identity"
@@ -613,6 +628,7 @@ type ProgramMapSpecs struct {
 	LearnedHolder     *ebpf.MapSpec `ebpf:"learned_holder"`
 	NamesHolder       *ebpf.MapSpec `ebpf:"names_holder"`
 	NamesServers      *ebpf.MapSpec `ebpf:"names_servers"`
+	PolicyAnnex       *ebpf.MapSpec `ebpf:"policy_annex"`
 	PolicyConntrack   *ebpf.MapSpec `ebpf:"policy_conntrack"`
 	PolicyFragments   *ebpf.MapSpec `ebpf:"policy_fragments"`
 	PolicyIdentity    *ebpf.MapSpec `ebpf:"policy_identity"`
@@ -688,6 +704,7 @@ type ProgramMaps struct {
 	LearnedHolder     *ebpf.Map `ebpf:"learned_holder"`
 	NamesHolder       *ebpf.Map `ebpf:"names_holder"`
 	NamesServers      *ebpf.Map `ebpf:"names_servers"`
+	PolicyAnnex       *ebpf.Map `ebpf:"policy_annex"`
 	PolicyConntrack   *ebpf.Map `ebpf:"policy_conntrack"`
 	PolicyFragments   *ebpf.Map `ebpf:"policy_fragments"`
 	PolicyIdentity    *ebpf.Map `ebpf:"policy_identity"`
@@ -730,6 +747,7 @@ func (m *ProgramMaps) Close() error {
 		m.LearnedHolder,
 		m.NamesHolder,
 		m.NamesServers,
+		m.PolicyAnnex,
 		m.PolicyConntrack,
 		m.PolicyFragments,
 		m.PolicyIdentity,

@@ -10,6 +10,9 @@
 // Equal bitmaps are stored once, as rows; row 0 is empty. An interval has the number of
 // its row. Its upper 16 bits say which words of the row are not zero, and the lookup
 // reads only those.
+//
+// Intervals of IPv6 addresses and the addresses of domains are in an annex behind the table.
+// Most tables need none.
 package classifier
 
 import (
@@ -73,7 +76,7 @@ func (d dimensions) offsets() (o offsets) {
 	return o
 }
 
-// Bytes returns the length of a table.
+// Bytes returns the length of a table without its annex.
 func (s Size) Bytes() int { return sizes[s].offsets().end }
 
 var actions = map[policy.Action]uint64{policy.Deny: 0, policy.Allow: 1, policy.Pass: 2}
@@ -91,12 +94,14 @@ func Compile(rules policy.Rules, classes map[uint32][]string, hash Hash) (size S
 	}
 	n := len(rules.List)
 	all := [kinds]intervals{cut(addresses(rules), n), cut(ports(rules), n), classIntervals(rules, classes)}
-	names := patternsOf(rules, hash)
-	rows, numbers := distinct(all[:], names, n)
+	six := addresses6(rules)
+	names := patternsOf(rules, hash, six.places())
+	others := slices.Concat(names.sets, six.sets)
+	rows, numbers := distinct(all[:], others, n)
 	var partly []string
 	if limit := sizes[Large].rows; len(rows) > limit {
-		if own, _ := distinct(all[:byClass], names, n); shed(rules, all[byClass], limit-len(own)) {
-			rows, numbers = distinct(all[:], names, n)
+		if own, _ := distinct(all[:byClass], others, n); shed(rules, all[byClass], limit-len(own)) {
+			rows, numbers = distinct(all[:], others, n)
 			partly = []string{fmt.Sprintf("has more than %d different sets of rules for a packet. This affects only the peers that match the most rules", limit)}
 		}
 	}
@@ -112,6 +117,9 @@ func Compile(rules policy.Rules, classes map[uint32][]string, hash Hash) (size S
 			over = append(over, fmt.Sprintf(what+", at most %d fit", len(all[k].starts), places[k]))
 		}
 	}
+	if len(names.keys) > d.intervals {
+		over = append(over, fmt.Sprintf("has domains that need %d places, at most %d fit", len(names.keys), d.intervals))
+	}
 	if len(rows) > d.rows {
 		over = append(over, fmt.Sprintf("has %d different sets of rules for a packet, at most %d fit", len(rows), d.rows))
 	}
@@ -124,8 +132,9 @@ func Compile(rules policy.Rules, classes map[uint32][]string, hash Hash) (size S
 		table[at.allow+i/8] |= byte(actions[r.Action]&1) << (i % 8)
 		table[at.pass+i/8] |= byte(actions[r.Action]>>1) << (i % 8)
 	}
-	binary.LittleEndian.PutUint64(table[at.otherwise:], actions[rules.Default])
+	binary.LittleEndian.PutUint32(table[at.otherwise:], uint32(actions[rules.Default]))
 	encode := func(set ruleSet) uint32 { return numbers[set.key()] | set.occupied()<<16 }
+	binary.LittleEndian.PutUint32(table[at.otherwise+4:], six.forAll(encode))
 	names.write(table[at.patterns:], d.intervals, encode)
 	for k, kind := range all {
 		set := uint32(0)
@@ -146,7 +155,7 @@ func Compile(rules policy.Rules, classes map[uint32][]string, hash Hash) (size S
 			binary.LittleEndian.PutUint64(table[at.bits+8*(i*d.words+w):], word)
 		}
 	}
-	return size, table, partly
+	return size, appendAnnex(table, six, names.answers, encode), partly
 }
 
 // Over returns the limits that the rules exceed, whichever classes there are.
@@ -160,10 +169,10 @@ func Over(rules policy.Rules) []string {
 }
 
 // distinct returns the different bitmaps as rows, and the rows' numbers by key.
-func distinct(all []intervals, names patterns, rules int) (rows []ruleSet, numbers map[string]uint32) {
+func distinct(all []intervals, others []ruleSet, rules int) (rows []ruleSet, numbers map[string]uint32) {
 	rows = []ruleSet{make(ruleSet, words(rules))}
 	numbers = map[string]uint32{rows[0].key(): 0}
-	for _, kind := range append(slices.Clip(all), intervals{sets: names.sets}) {
+	for _, kind := range append(slices.Clip(all), intervals{sets: others}) {
 		for _, set := range kind.sets {
 			if _, known := numbers[set.key()]; !known {
 				numbers[set.key()] = uint32(len(rows))
@@ -257,8 +266,14 @@ func addresses(rules policy.Rules) (out []span) {
 // portKey combines protocol and port; without ports, port is 0.
 func portKey(proto uint8, port uint16) uint32 { return uint32(proto)<<16 | uint32(port) }
 
+// icmp6Key is ICMP6_KEY of datapath/bpf/classifier.h. Rules for ICMP cover it too.
+const icmp6Key = uint32(policy.ICMP)<<16 | 1
+
 func ports(rules policy.Rules) (out []span) {
 	for i, r := range rules.List {
+		if r.Protocol == policy.ICMPv6 {
+			out = append(out, span{i, icmp6Key, icmp6Key})
+		}
 		switch {
 		case r.TLS:
 			out = append(out, tlsSpans(i, r.Ports)...)

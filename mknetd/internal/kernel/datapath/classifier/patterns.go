@@ -1,11 +1,13 @@
 package classifier
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
 	"maps"
 	"math"
+	"net/netip"
 	"slices"
 
 	"mknet/spec/policy"
@@ -19,9 +21,28 @@ type patterns struct {
 	keys []uint64 // sorted
 	sets []ruleSet
 	sums map[uint64]uint32
+	// answers has two addresses for each pattern with one: IPv4, then IPv6. Either may be zero.
+	answers []netip.Addr
 }
 
-func patternsOf(rules policy.Rules, hash Hash) patterns {
+// answerSalt is ANSWER_SALT of datapath/bpf/patterns.h.
+const answerSalt = 0x5555555555555555
+
+// answer notes the address of a domain. Of two in one family, the first counts.
+func (p *patterns) answer(key uint64, address netip.Addr, firstAnswer int) {
+	if _, known := p.sums[key]; !known {
+		p.sums[key] = uint32(firstAnswer + len(p.answers))
+		p.answers = append(p.answers, netip.Addr{}, netip.Addr{})
+	}
+	at := int(p.sums[key]) - firstAnswer
+	if address.Is6() {
+		at++
+	}
+	p.answers[at] = cmp.Or(p.answers[at], address)
+}
+
+// patternsOf takes the place in the annex at which the answers begin.
+func patternsOf(rules policy.Rules, hash Hash, firstAnswer int) patterns {
 	sets, out := map[uint64]ruleSet{}, patterns{sums: map[uint64]uint32{}}
 	add := func(key uint64, rule int) {
 		if sets[key] == nil {
@@ -30,7 +51,7 @@ func patternsOf(rules policy.Rules, hash Hash) patterns {
 		sets[key][rule/64] |= 1 << (rule % 64)
 	}
 	run := 0 // the order of rules matters only where the action changes
-	for i, r := range rules.List {
+	for i, r := range rules.Reachable() {
 		if i > 0 && r.Action != rules.List[i-1].Action {
 			run++
 		}
@@ -39,13 +60,15 @@ func patternsOf(rules policy.Rules, hash Hash) patterns {
 		}
 		for _, d := range r.Domains {
 			if d.Address.IsValid() {
-				continue // closed, because the resolver would open other addresses
+				key := (hash(d.Pattern) ^ answerSalt) >> 2 << 1
+				add(key, i)
+				out.answer(key, d.Address, firstAnswer)
 			}
 			key := hash(d.Pattern) >> 2 << 1
 			if add(key, i); d.Private {
 				add(key|1, i)
 			}
-			out.sums[key] += crc32.ChecksumIEEE(fmt.Appendln(nil, run, r.Action, r.Protocol, r.TLS, r.Ports, d.Private))
+			out.sums[key] += crc32.ChecksumIEEE(fmt.Appendln(nil, run, r.Action, r.Protocol, r.TLS, r.Ports, d.Private, d.Address))
 		}
 	}
 	out.keys = slices.Sorted(maps.Keys(sets))

@@ -3,9 +3,11 @@
 package listed
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"net/netip"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/asm"
@@ -18,8 +20,8 @@ import (
 // Reply is what the rules of an endpoint say about a name.
 type Reply struct {
 	ID        uint64 // of the endpoint; 0: none has the address
-	Filtered  bool   // its groups have names, so only those resolve
-	InGroups  bool   // its SecurityGroups or its own policy list the name
+	Filtered  bool   // its NetworkACL or its groups have names, or the groups audit
+	InGroups  bool   // Filtered, and both let the name resolve
 	InCluster bool   // a ClusterNetworkPolicy lists it
 	Private   bool   // a rule for the name opens private addresses
 	TLS       bool   // a rule for the name has the protocol tls
@@ -27,7 +29,27 @@ type Reply struct {
 	Rule      int // the first one that lists the name; -1: none
 	Legend    uint32
 	Sum       uint32 // equal for names that open the same ports, until the rules change
+
+	Audited bool // InGroups only because of egressDefault: audit
+	Denied  bool // the NetworkACL's first rule for the name denies it
+	ACLRule int  // the place of that first rule; above all places if there is none
+
+	// The resolver's own answers. If one is valid, the name opens no other address.
+	Address, Address6 netip.Addr
 }
+
+// HasAddress reports whether the resolver answers for the name itself.
+func (r Reply) HasAddress() bool { return r.Address.IsValid() || r.Address6.IsValid() }
+
+// Overrules reports whether a CNAME's target is denied by an earlier rule than the one that allows
+// the name which has led to it.
+func (r Reply) Overrules(origin Reply) bool { return r.Denied && r.ACLRule < origin.ACLRule }
+
+// The last byte of a question. Older resolvers send none.
+const (
+	askRules   = byte(bpf.ProgramListedAskASK_RULES)
+	askAddress = byte(bpf.ProgramListedAskASK_ADDRESS)
+)
 
 // Bits of the program's result.
 const (
@@ -37,6 +59,9 @@ const (
 	inCluster = uint32(bpf.ProgramListedFlagLISTED_IN_CLUSTER)
 	private   = uint32(bpf.ProgramListedFlagLISTED_PRIVATE)
 	checked   = 1 << 7
+	denied    = uint32(bpf.ProgramListedFlagLISTED_DENIED)
+	addressed = uint32(bpf.ProgramListedFlagLISTED_ADDRESS)
+	audited   = uint32(bpf.ProgramListedFlagLISTED_AUDITED)
 )
 
 // Stub loads a program for Ask. It jumps into the map host_programs, so it follows restarts
@@ -80,24 +105,49 @@ func Ask(stub *ebpf.Program, name *learned.Name, qtype uint16) (Reply, error) {
 	question = order.AppendUint32(order.AppendUint32(append(question, name.Owner[:]...), name.Length), name.Spare)
 	question = order.AppendUint16(append(question, name.Text[:]...), qtype)
 	skb := make([]uint32, skbWords)
+	result, err := run(stub, append(question, askRules), skb)
+	if err != nil {
+		return Reply{}, err
+	}
+	reply := replyOf(result, skb)
+	if result&addressed == 0 {
+		return reply, nil
+	}
+	if result, err = run(stub, append(question, askAddress), skb); err != nil || result&addressed == 0 {
+		return Reply{}, cmp.Or(err, errors.New("the rules have changed during the query"))
+	}
+	reply.Address, reply.Address6 = addressIn(skb[sum:sum+1]), addressIn(skb[idLow:sum])
+	return reply, nil
+}
+
+func run(stub *ebpf.Program, question []byte, skb []uint32) (result uint32, err error) {
 	for range tries {
-		result, err := stub.Run(&ebpf.RunOptions{Data: question, ContextOut: skb})
-		if err != nil {
-			return Reply{}, fmt.Errorf("run the eBPF program listed: %w", err)
+		if result, err = stub.Run(&ebpf.RunOptions{Data: question, ContextOut: skb}); err != nil {
+			return 0, fmt.Errorf("run the eBPF program listed: %w", err)
 		} else if result&valid != 0 {
-			return replyOf(result, skb), nil
+			return result, nil
 		}
 	}
-	return Reply{}, errors.New("the eBPF program listed or a policy table is missing")
+	return 0, errors.New("the eBPF program listed or a policy table is missing")
+}
+
+// addressIn returns the zero Addr if all words are 0.
+func addressIn(words []uint32) netip.Addr {
+	bytes, _ := binary.Append(nil, binary.NativeEndian, words) // words have a fixed size
+	if a, _ := netip.AddrFromSlice(bytes); !a.IsUnspecified() {
+		return a
+	}
+	return netip.Addr{}
 }
 
 func replyOf(result uint32, skb []uint32) Reply {
 	r := Reply{
 		ID: uint64(skb[idHigh])<<32 | uint64(skb[idLow]), Tier: policy.TierGroups, Rule: -1, Legend: skb[legend], Sum: skb[sum],
 		Filtered: result&filtered != 0, InGroups: result&inGroups != 0, InCluster: result&inCluster != 0, Private: result&private != 0,
-		TLS: result&checked != 0,
+		TLS:     result&checked != 0,
+		Audited: result&audited != 0, Denied: result&denied != 0, ACLRule: policy.MaxRules - int(result>>16),
 	}
-	if r.InGroups || r.InCluster && !r.Filtered {
+	if skb[rule] != ^uint32(0) && (r.InGroups || r.Denied || r.InCluster && !r.Filtered) {
 		r.Tier, r.Rule = policy.Tier(skb[rule]>>16), int(uint16(skb[rule]))
 	}
 	return r

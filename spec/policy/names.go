@@ -1,0 +1,43 @@
+package policy
+
+import (
+	"net/netip"
+	"slices"
+)
+
+// HasDomains reports whether a rule has a domain.
+func (rs Rules) HasDomains() bool {
+	return slices.ContainsFunc(rs.List, func(r Rule) bool { return len(r.Domains) > 0 })
+}
+
+// Reachable returns the rules whose domains count. In a NetworkACL they end with the first rule
+// that matches every packet.
+func (rs Rules) Reachable() []Rule {
+	last := slices.IndexFunc(rs.List, func(r Rule) bool {
+		return r.Protocol == AnyProtocol && slices.ContainsFunc(r.CIDRs, isWhole) && slices.ContainsFunc(r.CIDRs6, isWhole)
+	})
+	if last < 0 || rs.Tier != TierACL {
+		return rs.List
+	}
+	return rs.List[:last+1]
+}
+
+func isWhole(p netip.Prefix) bool { return p.Bits() == 0 }
+
+// OnlyListedNames reports whether a NetworkACL with domains refuses the names that match none of
+// them. It does if it allows some names, unless it also allows TCP to every address.
+func (rs Rules) OnlyListedNames() bool {
+	listing, allowing := false, false
+	for _, r := range rs.Reachable() {
+		if r.Action == Deny {
+			continue
+		}
+		onlyDNS := len(r.Ports) > 0 && !slices.ContainsFunc(r.Ports, func(p PortRange) bool { return p != PortRange{53, 53} })
+		everywhere := slices.ContainsFunc(r.CIDRs, isWhole) || slices.ContainsFunc(r.CIDRs6, isWhole)
+		if everywhere && !onlyDNS && (r.Protocol == AnyProtocol || r.Protocol == TCP) {
+			return false
+		}
+		listing, allowing = listing || len(r.Domains) > 0, true
+	}
+	return listing || !allowing
+}
