@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -22,15 +23,64 @@ const (
 	drops  = 400 * time.Millisecond
 )
 
-// bothFlavours runs a test with each flavour. They run one after the other, because
-// they share the private host.
+// bothFlavours runs a test with each flavour in IPv4, and with nft in IPv6. They run one after
+// the other, because they share the private host.
 func bothFlavours(t *testing.T, f func(t *testing.T, flavour string)) {
-	for _, flavour := range []string{"nft", "legacy"} {
-		t.Run(flavour, func(t *testing.T) {
-			netlab.Clean(t)
-			f(t, flavour)
-		})
+	runIn(t, netlab.IPv4, "nft", f)
+	runIn(t, netlab.IPv4, "legacy", f)
+	runIn(t, netlab.IPv6, "nft", f)
+}
+
+// allFlavours adds legacy ip6tables, for tests of the rules that differ between the families.
+func allFlavours(t *testing.T, f func(t *testing.T, flavour string)) {
+	bothFlavours(t, f)
+	runIn(t, netlab.IPv6, "legacy", f)
+}
+
+// family is that of the running test. Tests are written for IPv4, and the helpers translate.
+var family = netlab.IPv4
+
+func runIn(t *testing.T, in netlab.Family, flavour string, f func(t *testing.T, flavour string)) {
+	family = in
+	defer func() { family = netlab.IPv4 }()
+	t.Run(in.String()+"/"+flavour, func(t *testing.T) {
+		netlab.Clean(t)
+		f(t, flavour)
+	})
+}
+
+func ipv6() bool { return family == netlab.IPv6 }
+
+// translated returns the settings with their counterparts in the family.
+func translated(cfg Config) Config {
+	if ipv6() {
+		cfg.ChildPool6 = netip.MustParsePrefix(family.Say(cfg.ChildPool.String()))
+		for _, a := range cfg.Metadata {
+			cfg.Metadata = append(cfg.Metadata, family.Addr(a.String()))
+		}
+		for _, p := range cfg.Remote {
+			cfg.Remote = append(cfg.Remote, netip.MustParsePrefix(family.Say(p.String())))
+		}
 	}
+	return cfg
+}
+
+// veth is netlab.Veth. In IPv6 an endpoint's link needs no neighbour discovery, which the data
+// path would answer.
+func veth(t testing.TB, a, b netlab.End) {
+	t.Helper()
+	a.Addr, b.Addr = family.Say(a.Addr), family.Say(b.Addr)
+	netlab.Veth(t, a, b)
+	if ipv6() && (strings.HasPrefix(a.Link, "lxc") || b.Link == "mkhost0") {
+		for _, end := range []netlab.End{a, b} {
+			end.NS.Run(t, "ip", "link", "set", end.Link, "address", "02:00:00:00:00:01", "arp", "off")
+		}
+	}
+}
+
+func route(t testing.TB, ns *netlab.Namespace, r netlab.Route) {
+	t.Helper()
+	ns.AddRoute(t, netlab.Route{To: family.Say(r.To), Via: family.Say(r.Via), Link: r.Link, Src: family.Say(r.Src)})
 }
 
 // lab is a private host with an egress and the shared rules.
@@ -50,7 +100,7 @@ func newLab(t testing.TB, flavour string, change ...func(*Config)) *lab {
 	for _, c := range change {
 		c(&cfg)
 	}
-	fw, err := open(ctx(t), cfg, "iptables-"+flavour)
+	fw, err := open(ctx(t), translated(cfg), family.Say("iptables-"+flavour))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,8 +110,16 @@ func newLab(t testing.TB, flavour string, change ...func(*Config)) *lab {
 			t.Error(err)
 		}
 	})
+	if ipv6() { // without this, a new link is mute for a second
+		netlab.Run(t, "sysctl", "-qw", "net.ipv6.conf.default.accept_dad=0", "net.ipv6.conf.all.forwarding=1", "net.ipv6.icmp.ratelimit=0")
+	}
 	l.internet = netlab.Uplink(t, 1400)
-	l.internet.Run(t, "ip", "addr", "add", metadata+"/32", "dev", "lo")
+	if ipv6() {
+		if err := netlab.AddUplink6(l.internet); err != nil {
+			t.Fatal(err)
+		}
+	}
+	family.Run(t, l.internet, "ip", "addr", "add", metadata+"/32", "dev", "lo")
 	forward(t, netlab.UplinkName)
 	// Without this, the kernel sends each peer only one ICMP error a second.
 	netlab.Run(t, "sysctl", "-qw", "net.ipv4.icmp_ratelimit=0")
@@ -100,8 +158,12 @@ type workload struct {
 
 func testEndpoint(g endpoint.Generation, slot uint32) endpoint.Endpoint {
 	a := endpoint.DefaultPools.At(slot)
+	var ip6 endpoint.IP
+	if ipv6() {
+		ip6.Address = family.Addr(a.Child.String())
+	}
 	return endpoint.Endpoint{
-		Generation: g, Mode: endpoint.Multikernel, Address: a.Child, TransitHost: a.TransitHost, TransitPeer: a.TransitPeer,
+		Generation: g, IPv6: ip6, Mode: endpoint.Multikernel, Address: a.Child, TransitHost: a.TransitHost, TransitPeer: a.TransitPeer,
 		HostLink: g.HostLink(), HostAccess: endpoint.Deny, PodAccess: endpoint.Deny,
 	}
 }
@@ -113,13 +175,16 @@ func (l *lab) child(slot uint32, change ...func(*endpoint.Endpoint)) *workload {
 	for _, c := range change {
 		c(&ep)
 	}
+	for i, s := range ep.DNS.Nameservers {
+		ep.DNS.Nameservers[i] = family.Say(s)
+	}
 	c := &workload{netlab.New(t), ep}
-	netlab.Veth(t, netlab.End{Link: ep.HostLink, Addr: ep.TransitHost.String() + "/30"},
+	veth(t, netlab.End{Link: ep.HostLink, Addr: ep.TransitHost.String() + "/30"},
 		netlab.End{NS: c.Namespace, Link: "mkhost0", Addr: ep.TransitPeer.String() + "/30"})
 	l.join(ep)
-	c.Run(t, "ip", "addr", "add", ep.Address.String()+"/32", "dev", "lo")
-	c.AddRoute(t, netlab.Route{To: "0.0.0.0/0", Via: ep.TransitHost.String(), Link: "mkhost0", Src: ep.Address.String()})
-	host.AddRoute(t, netlab.Route{To: ep.Address.String() + "/32", Via: ep.TransitPeer.String(), Link: ep.HostLink, Src: netlab.HostAddr})
+	family.Run(t, c.Namespace, "ip", "addr", "add", ep.Address.String()+"/32", "dev", "lo")
+	route(t, c.Namespace, netlab.Route{To: "0.0.0.0/0", Via: ep.TransitHost.String(), Link: "mkhost0", Src: ep.Address.String()})
+	route(t, host, netlab.Route{To: ep.Address.String() + "/32", Via: ep.TransitPeer.String(), Link: ep.HostLink, Src: netlab.HostAddr})
 	t.Cleanup(func() {
 		if err := l.fw.Remove(ctx(t), ep.Generation); err != nil {
 			t.Error(err)
@@ -141,18 +206,18 @@ func (l *lab) pod(n int, change ...func(*endpoint.Endpoint)) *workload {
 		c(&ep)
 	}
 	p := &workload{netlab.New(t), ep}
-	netlab.Veth(t, netlab.End{Link: ep.HostLink, Addr: "10.8.9.1/32"}, netlab.End{NS: p.Namespace, Link: "eth0", Addr: ep.Address.String() + "/32"})
+	veth(t, netlab.End{Link: ep.HostLink, Addr: "10.8.9.1/32"}, netlab.End{NS: p.Namespace, Link: "eth0", Addr: ep.Address.String() + "/32"})
 	l.join(ep)
-	p.Run(t, "ip", "route", "add", "10.8.9.1", "dev", "eth0")
-	p.Run(t, "ip", "route", "add", "default", "via", "10.8.9.1")
-	netlab.Run(t, "ip", "route", "add", ep.Address.String()+"/32", "dev", ep.HostLink)
+	family.Run(t, p.Namespace, "ip", "route", "add", "10.8.9.1", "dev", "eth0")
+	family.Run(t, p.Namespace, "ip", "route", "add", "default", "via", "10.8.9.1")
+	family.Run(t, host, "ip", "route", "add", ep.Address.String()+"/32", "dev", ep.HostLink)
 	return p
 }
 
 // join sets the device group of the endpoint's link.
 func (l *lab) join(ep endpoint.Endpoint) {
 	l.t.Helper()
-	netlab.Run(l.t, "ip", "link", "set", ep.HostLink, "group", strconv.FormatUint(uint64(ep.LinkGroup()), 10))
+	family.Run(l.t, host, "ip", "link", "set", ep.HostLink, "group", strconv.FormatUint(uint64(ep.LinkGroup()), 10))
 	forward(l.t, ep.HostLink)
 }
 
@@ -187,7 +252,7 @@ func (l *lab) faults(eps ...endpoint.Endpoint) []string {
 // ipt runs iptables of the lab's flavour.
 func (l *lab) ipt(args ...string) string {
 	l.t.Helper()
-	return netlab.Run(l.t, "iptables-"+l.flavour, append([]string{"-w", "20"}, args...)...)
+	return family.Run(l.t, host, "iptables-"+l.flavour, append([]string{"-w", "20"}, args...)...)
 }
 
 // server answers TCP connections and UDP packets with the client's address, and
@@ -221,10 +286,10 @@ func serve(t testing.TB, ns *netlab.Namespace, addr string) *server {
 	)
 	within(t, ns, func() {
 		var err error
-		if tcp, err = net.Listen("tcp4", addr); err != nil {
+		if tcp, err = net.Listen(family.Say("tcp4"), family.Say(addr)); err != nil {
 			t.Error(err)
 		}
-		if udp, err = net.ListenPacket("udp4", addr); err != nil {
+		if udp, err = net.ListenPacket(family.Say("udp4"), family.Say(addr)); err != nil {
 			t.Error(err)
 		}
 	})
@@ -275,7 +340,7 @@ func dial(t testing.TB, ns *netlab.Namespace, network, from, to string, limit ti
 	t.Helper()
 	d := net.Dialer{Timeout: limit}
 	if from != "" {
-		ip := net.ParseIP(from)
+		ip := net.ParseIP(family.Say(from))
 		if network == "tcp4" {
 			d.LocalAddr = &net.TCPAddr{IP: ip}
 		} else {
@@ -286,7 +351,7 @@ func dial(t testing.TB, ns *netlab.Namespace, network, from, to string, limit ti
 		c   net.Conn
 		err error
 	)
-	within(t, ns, func() { c, err = d.Dial(network, to) })
+	within(t, ns, func() { c, err = d.Dial(family.Say(network), family.Say(to)) })
 	return c, err
 }
 
@@ -323,7 +388,7 @@ func ask(t testing.TB, ns *netlab.Namespace, network, from, to string, limit tim
 func mustReach(t testing.TB, ns *netlab.Namespace, network, to, seenAs string) {
 	t.Helper()
 	got, err := ask(t, ns, network, "", to, passes)
-	if err != nil || got != seenAs {
+	if err != nil || got != family.Say(seenAs) {
 		t.Errorf("%s to %s: got %q, %v, want to be seen as %s", network, to, got, err, seenAs)
 	}
 }

@@ -42,7 +42,7 @@ func TestManyPublishedPorts(t *testing.T) {
 		var ports Ports
 		for i := range uint16(3000) {
 			ports.Taken = append(ports.Taken, Port{"udp", 20000 + i})
-			ports.Own = append(ports.Own, Mapping{Port: Port{"udp", 20000 + i}, To: netip.AddrPortFrom(p.ep.Address, 20000+i)})
+			ports.Own = append(ports.Own, Mapping{Port: Port{"udp", 20000 + i}, To: netip.AddrPortFrom(family.Addr(p.ep.Address.String()), 20000+i)})
 		}
 		if err := l.fw.SetPorts(ctx(t), ports); err != nil {
 			t.Fatal(err)

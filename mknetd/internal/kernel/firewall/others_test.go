@@ -26,10 +26,10 @@ func (l *lab) rules(lines ...string) {
 // namespace PREFIX.2.
 func (l *lab) network(link, prefix string) *netlab.Namespace {
 	ns := netlab.New(l.t)
-	netlab.Veth(l.t, netlab.End{Link: link, Addr: prefix + ".1/24"}, netlab.End{NS: ns, Link: "eth0", Addr: prefix + ".2/24"})
+	veth(l.t, netlab.End{Link: link, Addr: prefix + ".1/24"}, netlab.End{NS: ns, Link: "eth0", Addr: prefix + ".2/24"})
 	forward(l.t, link)
-	ns.Run(l.t, "ip", "route", "add", "default", "via", prefix+".1")
-	l.internet.Run(l.t, "ip", "route", "add", prefix+".0/24", "via", netlab.HostAddr)
+	family.Run(l.t, ns, "ip", "route", "add", "default", "via", prefix+".1")
+	family.Run(l.t, l.internet, "ip", "route", "add", prefix+".0/24", "via", netlab.HostAddr)
 	return ns
 }
 
@@ -81,7 +81,7 @@ func TestPacketsOfOthers(t *testing.T) {
 		s := serve(t, l.internet, "0.0.0.0:80")
 		l.rules("-t mangle -A PREROUTING -i docker0 -j MARK --set-mark 0x1f00")
 		defer l.rules("-t mangle -F PREROUTING")
-		docker.Run(t, "ip", "addr", "add", c.ep.Address.String(), "dev", "lo")
+		family.Run(t, docker, "ip", "addr", "add", c.ep.Address.String(), "dev", "lo")
 		if _, err := ask(t, docker, "udp4", c.ep.Address.String(), netlab.InternetAddr+":80", drops); err == nil || len(s.peers()) > 0 {
 			t.Error("a foreign link may send with the address of a child")
 		}
@@ -111,25 +111,28 @@ func TestMarksOfTheAdministrator(t *testing.T) {
 func TestBridgedFrames(t *testing.T) {
 	bothFlavours(t, func(t *testing.T, flavour string) {
 		l := newLab(t, flavour)
-		netlab.Run(t, "ip", "link", "add", "br0", "up", "type", "bridge", "nf_call_iptables", "1")
-		defer netlab.Run(t, "ip", "link", "del", "br0")
-		netlab.Run(t, "ip", "addr", "add", "10.9.9.1/24", "dev", "br0")
+		family.Run(t, host, "ip", "link", "add", "br0", "up", "type", "bridge", "nf_call_iptables", "1")
+		defer family.Run(t, host, "ip", "link", "del", "br0")
+		family.Run(t, host, "ip", "addr", "add", "10.9.9.1/24", "dev", "br0")
 		forward(t, "br0")
 		vm, lan := netlab.New(t), netlab.New(t)
 		for n, ns := range map[string]*netlab.Namespace{"2": vm, "3": lan} {
-			netlab.Veth(t, netlab.End{Link: "port" + n}, netlab.End{NS: ns, Link: "eth0", Addr: "10.9.9." + n + "/24"})
-			netlab.Run(t, "ip", "link", "set", "port"+n, "master", "br0")
+			veth(t, netlab.End{Link: "port" + n}, netlab.End{NS: ns, Link: "eth0", Addr: "10.9.9." + n + "/24"})
+			family.Run(t, host, "ip", "link", "set", "port"+n, "master", "br0")
 		}
-		vm.Run(t, "ip", "route", "add", "default", "via", "10.9.9.1")
-		l.internet.Run(t, "ip", "route", "add", "10.9.9.0/24", "via", netlab.HostAddr)
+		family.Run(t, vm, "ip", "route", "add", "default", "via", "10.9.9.1")
+		family.Run(t, l.internet, "ip", "route", "add", "10.9.9.0/24", "via", netlab.HostAddr)
 		serve(t, lan, "0.0.0.0:80")
 		serve(t, l.internet, "0.0.0.0:80")
 		mustReach(t, vm, "tcp4", netlab.InternetAddr+":80", "10.9.9.2")
-		if _, err := l.fw.EnsureShared(ctx(t), Uplinks{Egress: []string{"br0"}, NotRouting: []string{"br0"}}); err != nil {
-			t.Fatal(err)
+		bridge := []string{"br0"}
+		for _, up := range []Uplinks{{Egress: bridge, NotRouting: bridge}, {Egress: bridge, NoRouter: true, Bridges: bridge}} {
+			if _, err := l.fw.EnsureShared(ctx(t), up); err != nil {
+				t.Fatal(err)
+			}
+			mustReach(t, vm, "tcp4", "10.9.9.3:80", "10.9.9.2")
+			_ = mustNotReach(t, vm, "tcp4", netlab.InternetAddr+":80")
 		}
-		mustReach(t, vm, "tcp4", "10.9.9.3:80", "10.9.9.2")
-		_ = mustNotReach(t, vm, "tcp4", netlab.InternetAddr+":80")
 	})
 }
 
@@ -137,26 +140,30 @@ func TestBridgedFrames(t *testing.T) {
 func TestStrayPacketsAreNotRouted(t *testing.T) {
 	bothFlavours(t, func(t *testing.T, flavour string) {
 		l := newLab(t, flavour)
+		icmp, reply := family.Pick("ip4:icmp", "ip6:ipv6-icmp"), family.Pick("\x00\x00\xff\xff", "\x81\x00\x00\x00")+"\x00\x00\x00\x00"
 		inner := l.network("inner", "10.9.9")
 		serve(t, inner, "0.0.0.0:80")
 		l.rules("-t raw -A PREROUTING -p tcp -j CT --notrack")
 		defer l.ipt("-t", "raw", "-D", "PREROUTING", "-p", "tcp", "-j", "CT", "--notrack")
 		var from, to net.PacketConn
 		var errFrom, errTo error
-		within(t, l.internet, func() { from, errFrom = net.ListenPacket("ip4:icmp", "0.0.0.0") })
-		within(t, inner, func() { to, errTo = net.ListenPacket("ip4:icmp", "0.0.0.0") })
+		within(t, l.internet, func() { from, errFrom = net.ListenPacket(icmp, family.Say("0.0.0.0")) })
+		within(t, inner, func() { to, errTo = net.ListenPacket(icmp, family.Say("0.0.0.0")) })
 		if err := errors.Join(errFrom, errTo); err != nil {
 			t.Fatal(err)
 		}
 		defer from.Close()
 		defer to.Close()
 		replyArrives := func(wait time.Duration) bool { // a reply without a request is INVALID for conntrack
-			if _, err := from.WriteTo([]byte{0, 0, 0xff, 0xff, 0, 0, 0, 0}, &net.IPAddr{IP: net.ParseIP("10.9.9.2")}); err != nil {
+			if _, err := from.WriteTo([]byte(reply), &net.IPAddr{IP: net.ParseIP(family.Say("10.9.9.2"))}); err != nil {
 				t.Fatal(err)
 			}
 			_ = to.SetDeadline(time.Now().Add(wait))
-			_, _, err := to.ReadFrom(make([]byte, 64))
-			return err == nil
+			for got := make([]byte, 64); ; {
+				if _, _, err := to.ReadFrom(got); err != nil || got[0] == reply[0] { // not neighbour discovery
+					return err == nil
+				}
+			}
 		}
 		mustReach(t, l.internet, "tcp4", "10.9.9.2:80", netlab.InternetAddr)
 		if !replyArrives(time.Minute) {

@@ -25,7 +25,7 @@ func (l *lab) accepting(f func(when string)) {
 }
 
 func TestEgressIsTranslated(t *testing.T) {
-	bothFlavours(t, func(t *testing.T, flavour string) {
+	allFlavours(t, func(t *testing.T, flavour string) {
 		l := newLab(t, flavour)
 		c, p := l.child(7), l.pod(2)
 		serve(t, l.internet, "0.0.0.0:8080")
@@ -34,7 +34,7 @@ func TestEgressIsTranslated(t *testing.T) {
 		for _, w := range []*workload{c, p} {
 			mustReach(t, w.Namespace, "tcp4", netlab.InternetAddr+":8080", netlab.HostAddr)
 			mustReach(t, w.Namespace, "udp4", netlab.InternetAddr+":8080", netlab.HostAddr)
-			w.Run(t, "ping", "-c", "1", "-W", "20", netlab.InternetAddr)
+			family.Run(t, w.Namespace, "ping", "-c", "1", "-W", "20", netlab.InternetAddr)
 		}
 		if got := l.faults(c.ep, p.ep); got != nil {
 			t.Errorf("faults of healthy endpoints: %q", got)
@@ -47,7 +47,7 @@ func TestPodWithoutTranslation(t *testing.T) {
 	bothFlavours(t, func(t *testing.T, flavour string) {
 		l := newLab(t, flavour)
 		p := l.pod(2, func(e *endpoint.Endpoint) { e.IPMasq = false })
-		l.internet.Run(t, "ip", "route", "add", "10.8.8.0/24", "via", netlab.HostAddr)
+		family.Run(t, l.internet, "ip", "route", "add", "10.8.8.0/24", "via", netlab.HostAddr)
 		serve(t, l.internet, "0.0.0.0:8080")
 		mustReach(t, p.Namespace, "tcp4", netlab.InternetAddr+":8080", p.ep.Address.String())
 	})
@@ -56,25 +56,25 @@ func TestPodWithoutTranslation(t *testing.T) {
 // Spoofed packets are dropped in table raw, before conntrack adds them to the victim's
 // flows.
 func TestSpoofedSource(t *testing.T) {
-	bothFlavours(t, func(t *testing.T, flavour string) {
+	allFlavours(t, func(t *testing.T, flavour string) {
 		l := newLab(t, flavour)
 		c, victim, p := l.child(1), l.child(2), l.pod(2)
 		s := serve(t, l.internet, "0.0.0.0:8080")
 		serve(t, nil, netlab.HostAddr+":8080")
 		for _, w := range []*workload{c, p} {
 			for _, source := range []string{victim.ep.Address.String(), c.ep.TransitPeer.String(), endpoint.DefaultPools.At(1).Gateway.String(), "10.8.8.77", "8.8.8.8"} {
-				if w == p && source == c.ep.TransitPeer.String() {
+				if (w == p || ipv6()) && source == c.ep.TransitPeer.String() { // IPv6 has no transit pool
 					continue
 				}
 				if source != c.ep.TransitPeer.String() {
-					w.Run(t, "ip", "addr", "add", source+"/32", "dev", "lo")
+					family.Run(t, w.Namespace, "ip", "addr", "add", source+"/32", "dev", "lo")
 				}
 				for _, to := range []string{netlab.InternetAddr, netlab.HostAddr} {
 					if _, err := ask(t, w.Namespace, "udp4", source, to+":8080", drops); err == nil {
 						t.Errorf("%s was answered as %s by %s", w.ep.HostLink, source, to)
 					}
 				}
-				if got := netlab.Run(t, "conntrack", "-L", "-s", source); got != "" {
+				if got := family.Run(t, host, "conntrack", "-L", "-s", source); got != "" {
 					t.Errorf("conntrack knows the spoofed source: %s", got)
 				}
 			}
@@ -104,11 +104,11 @@ func TestSiblingsStayApart(t *testing.T) {
 }
 
 func TestHostAccess(t *testing.T) {
-	bothFlavours(t, func(t *testing.T, flavour string) {
+	allFlavours(t, func(t *testing.T, flavour string) {
 		l := newLab(t, flavour)
 		const resolver = "192.0.2.53"
-		netlab.Run(t, "ip", "addr", "add", resolver+"/32", "dev", "lo")
-		t.Cleanup(func() { netlab.Run(t, "ip", "addr", "del", resolver+"/32", "dev", "lo") })
+		family.Run(t, host, "ip", "addr", "add", resolver+"/32", "dev", "lo")
+		t.Cleanup(func() { family.Run(t, host, "ip", "addr", "del", resolver+"/32", "dev", "lo") })
 		denied := []*workload{
 			l.child(1, func(e *endpoint.Endpoint) { e.DNS.Nameservers = []string{resolver} }),
 			l.pod(2, func(e *endpoint.Endpoint) { e.HostAccess = endpoint.Deny }),
@@ -132,7 +132,7 @@ func TestHostAccess(t *testing.T) {
 				}
 			}
 			for _, w := range denied {
-				w.Run(t, "ping", "-c", "1", "-W", "20", netlab.HostAddr)
+				family.Run(t, w.Namespace, "ping", "-c", "1", "-W", "20", netlab.HostAddr)
 				mustReach(t, w.Namespace, "udp4", resolver+":53", w.ep.Address.String())
 				mustReach(t, w.Namespace, "tcp4", resolver+":53", w.ep.Address.String())
 			}
@@ -163,7 +163,7 @@ func TestUnsolicitedAndPublished(t *testing.T) {
 		l := newLab(t, flavour)
 		closed := l.child(1)
 		open := l.child(2, func(e *endpoint.Endpoint) { e.Publishes = true })
-		l.internet.Run(t, "ip", "route", "add", endpoint.DefaultPools.Child.String(), "via", netlab.HostAddr)
+		family.Run(t, l.internet, "ip", "route", "add", endpoint.DefaultPools.Child.String(), "via", netlab.HostAddr)
 		for port, c := range map[string]*workload{"8001": closed, "8002": open} {
 			serve(t, c.Namespace, addrPort(c.ep.Address, 80))
 			for _, network := range []string{"tcp", "udp"} {
@@ -186,7 +186,7 @@ func TestUnsolicitedAndPublished(t *testing.T) {
 // The metadata service is blocked, even through DNAT. DNS is allowed if it is the
 // resolver.
 func TestMetadata(t *testing.T) {
-	bothFlavours(t, func(t *testing.T, flavour string) {
+	allFlavours(t, func(t *testing.T, flavour string) {
 		l := newLab(t, flavour)
 		denied := []*workload{
 			l.child(2, func(e *endpoint.Endpoint) { e.HostAccess = endpoint.Allow }),
@@ -250,10 +250,10 @@ func TestOtherNetworksOfTheHost(t *testing.T) {
 		c, p := l.child(1), l.pod(2)
 		other := netlab.New(t)
 		// This link's name is similar to a child's.
-		netlab.Veth(t, netlab.End{Link: "mkvpn0", Addr: "10.9.9.1/24"}, netlab.End{NS: other, Link: "vpn0", Addr: "10.9.9.2/24"})
+		veth(t, netlab.End{Link: "mkvpn0", Addr: "10.9.9.1/24"}, netlab.End{NS: other, Link: "vpn0", Addr: "10.9.9.2/24"})
 		forward(t, "mkvpn0")
-		other.Run(t, "ip", "route", "add", "default", "via", "10.9.9.1")
-		l.internet.Run(t, "ip", "route", "add", "10.9.9.0/24", "via", netlab.HostAddr)
+		family.Run(t, other, "ip", "route", "add", "default", "via", "10.9.9.1")
+		family.Run(t, l.internet, "ip", "route", "add", "10.9.9.0/24", "via", netlab.HostAddr)
 		serve(t, l.internet, "0.0.0.0:8080")
 		serve(t, other, "0.0.0.0:8080")
 		serve(t, nil, "0.0.0.0:8081")
@@ -328,7 +328,7 @@ func TestResolverIsClosedWithItsLastChild(t *testing.T) {
 		const resolver = "192.0.2.53"
 		asks := func(e *endpoint.Endpoint) { e.DNS.Nameservers = []string{resolver} }
 		for i, w := range []*workload{l.child(1, asks), l.child(2, asks)} {
-			if !strings.Contains(l.ipt("-t", "security", "-S"), resolver) {
+			if !strings.Contains(l.ipt("-t", "security", "-S"), family.Say(resolver)) {
 				t.Errorf("%d children have gone: the resolver is closed", i)
 			}
 			if err := l.fw.Remove(ctx(t), w.ep.Generation); err != nil {
@@ -339,7 +339,7 @@ func TestResolverIsClosedWithItsLastChild(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if out := l.ipt("-t", "security", "-S"); strings.Contains(out, resolver) {
+		if out := l.ipt("-t", "security", "-S"); strings.Contains(out, family.Say(resolver)) {
 			t.Errorf("no child uses the resolver and it is open:\n%s", out)
 		}
 	})
@@ -352,17 +352,17 @@ func TestOtherNodes(t *testing.T) {
 		l := newLab(t, flavour)
 		c, p := l.child(7, func(e *endpoint.Endpoint) { e.PodAccess = endpoint.Allow }), l.pod(2)
 		alone := l.child(8)
-		if err := l.fw.SetRemote(ctx(t), []netip.Prefix{netip.MustParsePrefix(netlab.InternetAddr + "/32")}); err != nil {
+		if err := l.fw.SetRemote(ctx(t), []netip.Prefix{netip.MustParsePrefix(family.Say(netlab.InternetAddr + "/32"))}); err != nil {
 			t.Fatal(err)
 		}
 		serve(t, l.internet, "0.0.0.0:8080")
 		for _, w := range []*workload{c, p} {
-			l.internet.Run(t, "ip", "route", "add", w.ep.Address.String(), "via", netlab.HostAddr)
+			family.Run(t, l.internet, "ip", "route", "add", w.ep.Address.String(), "via", netlab.HostAddr)
 			mustReach(t, w.Namespace, "tcp4", netlab.InternetAddr+":8080", w.ep.Address.String())
 			serve(t, w.Namespace, addrPort(w.ep.Address, 80))
 			mustReach(t, l.internet, "tcp4", addrPort(w.ep.Address, 80), netlab.InternetAddr)
 		}
-		l.internet.Run(t, "ip", "route", "add", alone.ep.Address.String(), "via", netlab.HostAddr)
+		family.Run(t, l.internet, "ip", "route", "add", alone.ep.Address.String(), "via", netlab.HostAddr)
 		serve(t, alone.Namespace, addrPort(alone.ep.Address, 80))
 		_ = mustNotReach(t, l.internet, "tcp4", addrPort(alone.ep.Address, 80))
 		if was := l.share(); len(was) > 0 {

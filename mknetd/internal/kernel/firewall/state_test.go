@@ -21,7 +21,7 @@ import (
 func (l *lab) lines() []string {
 	l.t.Helper()
 	var all []string
-	for line := range strings.Lines(netlab.Run(l.t, "iptables-"+l.flavour+"-save")) {
+	for line := range strings.Lines(family.Run(l.t, host, "iptables-"+l.flavour+"-save")) {
 		if strings.HasPrefix(line, "-A") || strings.HasPrefix(line, ":") {
 			line, _, _ = strings.Cut(strings.TrimSpace(line), " [")
 			all = append(all, line)
@@ -65,7 +65,7 @@ func TestNumberOfRules(t *testing.T) {
 
 // CHECK finds each missing rule, and Add and EnsureShared repair it.
 func TestRepair(t *testing.T) {
-	bothFlavours(t, func(t *testing.T, flavour string) {
+	allFlavours(t, func(t *testing.T, flavour string) {
 		l := newLab(t, flavour)
 		ep, other := testEndpoint(endpoint.NewGeneration(), 1), testEndpoint(endpoint.NewGeneration(), 2)
 		l.add(ep)
@@ -204,7 +204,7 @@ func TestOrphansAndRestart(t *testing.T) {
 		known, orphan := testEndpoint(endpoint.NewGeneration(), 1), testEndpoint(endpoint.NewGeneration(), 1)
 		l.add(known)
 		l.add(orphan)
-		next, err := open(ctx(t), l.fw.cfg, "iptables-"+flavour)
+		next, err := open(ctx(t), l.fw.cfg, family.Say("iptables-"+flavour))
 		if err != nil {
 			t.Fatal(err)
 		}
