@@ -88,8 +88,9 @@ func New(cfg Config, log *slog.Logger, l *links.Host, fw *firewall.Firewall, st 
 		return nil, err
 	}
 	e.policy, err = policy.New(cfg.Config, log, l, st, policy.Calls{
-		EgressAddr: func() netip.Addr { return e.host.Egress().Addr },
-		Repair:     e.queue.Add, RepairNode: func() { e.queue.Add(node) }, RepairAll: e.auditSoon,
+		EgressAddr:  func() netip.Addr { return e.host.Egress().Addr },
+		EgressAddr6: func() netip.Addr { return e.host.Egress6().Addr },
+		Repair:      e.queue.Add, RepairNode: func() { e.queue.Add(node) }, RepairAll: e.auditSoon,
 	})
 	if err != nil {
 		return nil, err

@@ -22,6 +22,9 @@ func (e *Engine) ensureIPv6(ctx context.Context) error {
 	if err == nil {
 		err = e.host.EnableIPv6(ctx)
 	}
+	if err == nil {
+		err = e.policy.DescribeHost() // with the egress for IPv6
+	}
 	if err != nil {
 		return api.Retryablef(api.Unavailable, "turn on IPv6: %v (see `mknetd doctor`)", err)
 	}

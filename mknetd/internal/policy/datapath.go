@@ -42,13 +42,10 @@ func (n *Node) OpenDatapath() {
 		return
 	}
 	before := n.datapathTrouble()
-	dp, err := datapath.Open(datapath.Config{Dir: n.cfg.PinDir(), Log: n.log, Guard: n.guard(), TCX: n.cfg.UsesTCX, StackOnly: n.cfg.PodPath == "host", Limit: 8 * n.cfg.ConnectionLimit, QueryRate: n.cfg.Names.Rate})
+	dp, err := datapath.Open(datapath.Config{Dir: n.cfg.PinDir(), Log: n.log, Guard: n.guard(), IPv6: n.ebpf.ipv6.Load(), TCX: n.cfg.UsesTCX, StackOnly: n.cfg.PodPath == "host", Limit: 8 * n.cfg.ConnectionLimit, QueryRate: n.cfg.Names.Rate})
 	if err == nil {
 		flows := n.newFlowLog(dp)
-		if err = dp.DescribeHost(n.calls.EgressAddr()); err == nil && n.ebpf.ipv6.Load() {
-			err = dp.AddTable6()
-		}
-		if err == nil {
+		if err = n.describeHostTo(dp); err == nil {
 			err = n.openPolicy(dp)
 		}
 		if err == nil {
@@ -191,7 +188,7 @@ func (n *Node) Repair() error {
 // DescribeHost tells the data path the host's addresses, after they may have changed.
 func (n *Node) DescribeHost() error {
 	if dp := n.Datapath(); dp != nil {
-		return dp.DescribeHost(n.calls.EgressAddr())
+		return n.describeHostTo(dp)
 	}
 	return nil
 }

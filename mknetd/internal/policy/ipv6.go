@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+
+	"mknet/mknetd/internal/kernel/datapath"
 )
 
 // ExpectIPv6 makes OpenDatapath open the data path with IPv6.
@@ -18,5 +20,13 @@ func (n *Node) EnableIPv6() error {
 	if dp == nil {
 		return fmt.Errorf("it needs the eBPF data path: %w", cmp.Or(n.datapathTrouble(), errors.New("not open yet")))
 	}
-	return dp.AddTable6()
+	return dp.EnableIPv6()
+}
+
+func (n *Node) describeHostTo(dp *datapath.Datapath) error {
+	err := dp.DescribeHost(n.calls.EgressAddr())
+	if err == nil && n.calls.EgressAddr6 != nil {
+		err = dp.DescribeHost6(n.calls.EgressAddr6())
+	}
+	return err
 }

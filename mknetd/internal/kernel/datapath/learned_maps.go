@@ -16,7 +16,6 @@ type resolving struct {
 	mu         sync.Mutex // also held while our table is read or written
 	maps       *learned.Maps
 	active     bool                            // the table has the rules of this process
-	ipv6       bool                            // there is a table for IPv6 too
 	noTimeouts bool                            // the kernel refuses a lifetime for conntrack entries
 	written    map[endpoint.Family]nft.Imprint // of the tables
 }

@@ -45,9 +45,9 @@ func (d *Datapath) withRedirect(t nft.Table) nft.Table {
 	const sequenceAt, flagsAt, resetAndAck = 4, 13, 0x14 // in a TCP header
 	udp, tcp := nft.Protocol(unix.IPPROTO_UDP), nft.Protocol(unix.IPPROTO_TCP)
 	at := func(offset uint32, b ...byte) rule { return nft.Header(unix.NFT_PAYLOAD_TRANSPORT_HEADER, offset, b) }
-	query := join(port53, fromWith(0), judgedBy(d.objects.ForResolver)[:1], setZone)
+	query := join(port53, fromWith(0), judgedBy(d.programsOf(t.Family).ForResolver)[:1], setZone)
 	reply := join(at(0, resolverPort...), toGroup(endpoint.AnyGroup, endpoint.AnyGroupMask))
-	tooSoon := join(judgedBy(d.objects.QueryTooSoon)[:1], refuse)
+	tooSoon := join(judgedBy(d.programsOf(t.Family).QueryTooSoon)[:1], refuse)
 	redirect := rule{&expr.Immediate{Register: nft.Register, Data: resolverPort}, &expr.Redir{RegisterProtoMin: nft.Register}}
 
 	// Policy has judged a query by its original destination, and hostAccess is not about DNS.

@@ -37,14 +37,15 @@ const defragPriority = -399
 // table returns a family's table. Packets from the host are judged here too,
 // because on the endpoint's link their source may already be a service address.
 func (d *Datapath) table(f endpoint.Family) nft.Table {
-	egress, ingress := judgedBy(d.objects.HostEgressStub), judgedBy(d.objects.HostIngressStub)
+	p := d.programsOf(f)
+	egress, ingress := judgedBy(p.HostEgressStub), judgedBy(p.HostIngressStub)
 	egress[len(egress)-1] = &expr.Verdict{Kind: expr.VerdictGoto, Chain: deniedChain}
 	fragment := nft.Mark(bpf.MarkFragment)
 	if f == endpoint.IPv6 {
-		fragment = nft.MarkHas(markFragment6Mask, markFragment6)
+		fragment = nft.MarkHas(bpf.MarkFragment6Mask, bpf.MarkFragment6)
 	}
-	reassembled := slices.Concat(fragment, judgedBy(d.objects.ReassembledStub)[:1], nft.SetMark(0))
-	return d.withRedirect(d.cfg.Guard.addTo(judgedBy(d.objects.Refused)[:1], judgedBy(d.objects.PortServed)[:1], nft.Table{Family: f, Name: TableName, Chains: []nft.Chain{
+	reassembled := slices.Concat(fragment, judgedBy(p.ReassembledStub)[:1], nft.SetMark(0))
+	return d.withRedirect(d.cfg.Guard.addTo(judgedBy(p.Refused)[:1], judgedBy(p.PortServed)[:1], nft.Table{Family: f, Name: TableName, Chains: []nft.Chain{
 		d.denied(f), // before the rules that name it
 		{Name: "reassembled", Hook: nft.Prerouting, Priority: defragPriority, Rules: [][]nft.Expression{reassembled}},
 		{Name: "input", Hook: nft.Input, Priority: judgePriority, Rules: [][]nft.Expression{egress}},
@@ -60,7 +61,7 @@ const deniedChain = "denied"
 // denied returns the chain for packets that egress rules deny. The kernel replies to no RST
 // and no ICMP error, so rejections cannot loop.
 func (d *Datapath) denied(f endpoint.Family) nft.Chain {
-	rejects := judgedBy(d.objects.RejectsStub)[:1]
+	rejects := judgedBy(d.programsOf(f).RejectsStub)[:1]
 	return nft.Chain{Name: deniedChain, Regular: true, Rules: []rule{
 		join(nft.Protocol(unix.IPPROTO_TCP), rejects, reset),
 		join(rejects, portUnreachable(f)),
@@ -91,7 +92,7 @@ func (d *Datapath) EnsureTable() (mended bool, err error) {
 
 // families returns those that have a table.
 func (d *Datapath) families() []endpoint.Family {
-	if d.resolving.ipv6 {
+	if d.HasIPv6() {
 		return []endpoint.Family{endpoint.IPv4, endpoint.IPv6}
 	}
 	return []endpoint.Family{endpoint.IPv4}

@@ -14,21 +14,6 @@ import (
 
 const beforeDefrag = -500
 
-const markFragment6, markFragment6Mask = 0x6d660000, 0xffff0000
-
-// AddTable6 makes the table for IPv6, and keeps it from now on. Before Activate, it leaves the
-// making to that.
-func (d *Datapath) AddTable6() (err error) {
-	r := &d.resolving
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.active && !r.ipv6 {
-		err = d.makeTableOf(endpoint.IPv6)
-	}
-	r.ipv6 = err == nil
-	return err
-}
-
 // withIPv6Chains adds the chains and rules that only IPv6 needs.
 func withIPv6Chains(t nft.Table) nft.Table {
 	const flagsAt, rst = 13, 0x04 // in a TCP header
