@@ -2,7 +2,7 @@
 // routes and rules on the host, assigns addresses, and stores a record of each
 // endpoint.
 //
-// usage: mknetd serve | names | endpoints | policy | trace | doctor | bpf | verifier-check |
+// usage: mknetd serve | names | run | endpoints | policy | trace | doctor | bpf | verifier-check |
 // config | purge
 //
 // exit:  0 success; 1 a problem: a traced packet is dropped, doctor found a fault, a
@@ -28,6 +28,7 @@ import (
 	"mknet/mknetd/internal/config/restart"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/dhcp"
+	"mknet/mknetd/internal/kernel/enclosure"
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/spec/version"
 )
@@ -37,6 +38,13 @@ import (
 func init() { runtime.LockOSThread() }
 
 func main() {
+	if os.Args[0] == enclosure.InitName {
+		status, err := enclosure.Init(os.Args[1:])
+		if err != nil {
+			fmt.Fprintln(os.Stderr, "mknetd:", err)
+		}
+		os.Exit(status)
+	}
 	workers := map[string]func() error{
 		dhcp.WorkerName:     func() error { return dhcp.Work(os.Stdin, os.Stdout) },
 		resolver.WorkerName: resolver.Work,

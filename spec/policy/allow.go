@@ -33,19 +33,19 @@ func ParseTarget(s string) (GroupEgress, error) {
 	case err != nil || port == 0:
 		return fail("the port must be from 1 to 65535")
 	}
+	number, known := map[string]Protocol{"tls": TLS, "tcp": TCP, "udp": UDP}[protocol]
 	switch {
 	case !hasProtocol && port == httpsPort:
-		protocol = "tls"
+		number = TLS
 	case !hasProtocol:
-		protocol = "tcp"
-	case !slices.Contains([]string{"tls", "tcp", "udp"}, protocol):
+		number = TCP
+	case !known:
 		return fail("only tls, tcp or udp may follow '/'; a rule cannot name a path")
 	}
 	domain, err := ParseDomain(name)
 	if err != nil {
 		return fail("%v", err)
 	}
-	number, _ := ParseProtocol(protocol) // checked above
 	return GroupEgress{To: []Peer{{Domain: domain}}, Protocol: number, Ports: []PortRange{{uint16(port), uint16(port)}}}, nil
 }
 

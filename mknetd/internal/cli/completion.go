@@ -39,6 +39,7 @@ func addCompletion(root *cobra.Command) {
 		"policy set": {names}, "policy allow": {names}, "policy show": {names}, "policy remove": {names},
 		"policy get":    {words("networkacl", "securitygroup", "attachment"), documents(false)},
 		"policy delete": slices.Repeat([]cobra.CompletionFunc{documents(true)}, 100),
+		"run":           slices.Repeat([]cobra.CompletionFunc{anyFile}, 100),
 		"config check":  {anyFile},
 		"bpf dump": {func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
 			return words(datapath.MapNames()...)(cmd, args, typed)
