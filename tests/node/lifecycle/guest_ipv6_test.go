@@ -52,7 +52,7 @@ func TestGuestsConfigureIPv6(t *testing.T) {
 	}
 	for _, kind := range []string{"tap", "clone", "netdev"} {
 		dns := node.Keys{"nameservers": []string{netlab.InternetAddr, netlab.InternetAddr6}, "search": []string{"guests.test"}}
-		w := plugGuest(t, n, kind, node.Keys{"dns": dns})
+		w := plugGuest(t, n, kind, node.Keys{"dns": dns, "policy": node.Keys{"egress": []node.Keys{{"protocol": "tcp"}}}})
 		w.Run(t, "sh", "-ec", "ip link set ens1 down; sysctl net.ipv6.conf.ens1.accept_dad=0; ip link set ens1 up")
 		all = append(all, w)
 	}

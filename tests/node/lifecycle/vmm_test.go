@@ -36,7 +36,8 @@ func TestGuestMayHaveAnyMAC(t *testing.T) {
 		t.Run(kind, func(t *testing.T) {
 			w := plugGuest(t, n, kind, node.Keys{})
 			w.SetStatic(t)
-			netlab.MustPing(t, nil, w.Addr()) // the guest has not sent anything yet
+			_, _ = netlab.Try("ping", "-c1", "-W0.01", w.AddrIn(netlab.IPv6)) // both families search at once
+			netlab.MustPing(t, nil, w.Addr())                                 // the guest has not sent anything yet
 			netlab.MustPing(t, nil, w.AddrIn(netlab.IPv6))
 			w.WaitLearned(t, "52:54:00:00:00:01")
 

@@ -2,8 +2,11 @@ package policy
 
 import (
 	"fmt"
+	"net"
 	"slices"
+	"strings"
 	"testing"
+	"time"
 
 	dns "golang.org/x/net/dns/dnsmessage"
 
@@ -12,9 +15,23 @@ import (
 	"mknet/tests/lab/node"
 )
 
+// dialGateway6 connects to port 82 of the workload's namespace.
+func dialGateway6(t *testing.T, w *node.Workload, limit time.Duration) (err error) {
+	from := w.Endpoint.GuestView().Address6.Addr()
+	index, _, _ := strings.Cut(w.Run(t, "ip", "-o", "address", "show", "to", from.String()), ":")
+	w.Do(t, func() {
+		var c net.Conn
+		dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: from.AsSlice()}, Timeout: limit}
+		if c, err = dialer.Dial("tcp6", netlab.At("fe80::1%"+index, 82)); err == nil {
+			c.Close()
+		}
+	})
+	return err
+}
+
 // tests/slow/attack has the hostile packets.
 func TestFirstHopIsInsideThePolicy(t *testing.T) {
-	n := node.New(t, "names: {servers: ["+netlab.InternetAddr+"]}")
+	n := node.NewDual(t, "names: {servers: ["+netlab.InternetAddr+"]}")
 	netlab.ServeDNS(t, n.Internet, node.DNSServer, netlab.DNSZone(60, func(string) []string { return []string{"203.0.113.1"} }))
 	n.StartNames(t)
 	var all []*node.Workload
@@ -24,6 +41,7 @@ func TestFirstHopIsInsideThePolicy(t *testing.T) {
 			netlab.ServeTCP(t, w.Sandbox, port)
 			netlab.ServeTCP(t, w.Namespace, port)
 		}
+		netlab.ServeTCP(t, w.Sandbox, "[::]:82")
 		all = append(all, w)
 	}
 	each := func(step string, f func(t *testing.T, w *node.Workload, gateway string)) {
@@ -34,6 +52,7 @@ func TestFirstHopIsInsideThePolicy(t *testing.T) {
 	each("without a policy", func(t *testing.T, w *node.Workload, gateway string) {
 		netlab.MustConnect(t, w.Namespace, gateway+":81")
 		netlab.MustConnect(t, w.Sandbox, w.Addr()+":81")
+		netlab.Must(t, dialGateway6(t, w, node.Patience))
 	})
 	each("confined", func(t *testing.T, w *node.Workload, gateway string) {
 		n.Confine(t, w.Endpoint.ContainerID, `{egressDefault: reject, ingress: [{protocol: tcp, ports: [{port: 80}]}],
@@ -49,6 +68,9 @@ func TestFirstHopIsInsideThePolicy(t *testing.T) {
 		netlab.MustConnect(t, w.Namespace, gateway+":80")
 		netlab.MustConnect(t, w.Sandbox, w.Addr()+":80") // its replies need no egress rule
 		netlab.MustNotConnect(t, w.Sandbox, w.Addr()+":81")
+		if dialGateway6(t, w, 400*time.Millisecond) == nil {
+			t.Error("the policy does not cover the IPv6 gateway")
+		}
 		netlab.MustPing(t, w.Namespace, gateway)
 		netlab.MustPing(t, w.Namespace, gateway, "-s", "3000")
 		for _, network := range []string{"udp", "tcp"} {
