@@ -180,11 +180,13 @@ func (w *World) Passes(p Packet) bool {
 // Match returns the first rule that matches, or -1. port is 0 if the packet has none.
 // groups are the groups of the peer.
 func Match(rules policy.Rules, peer netip.Addr, proto uint8, port uint16, groups []string) int {
+	inPrefix := func(p netip.Prefix) bool { return p.Contains(peer) }
+	inRange := func(r policy.AddressRange) bool { return r.Contains(peer) }
 	return slices.IndexFunc(rules.List, func(r policy.Rule) bool {
 		return (r.Protocol == policy.AnyProtocol || r.Protocol == policy.Protocol(proto) || r.Protocol == policy.ICMPv6 && proto == 1 && peer.Is6()) &&
 			(len(r.Ports) == 0 || slices.ContainsFunc(r.Ports, func(p policy.PortRange) bool { return p.From <= port && port <= p.To })) &&
-			(slices.ContainsFunc(slices.Concat(r.CIDRs, r.CIDRs6), func(p netip.Prefix) bool { return p.Contains(peer) }) ||
-				slices.ContainsFunc(slices.Concat(r.Ranges, r.Ranges6), func(p policy.AddressRange) bool { return p.Contains(peer) }) ||
+			(slices.ContainsFunc(r.CIDRs, inPrefix) || slices.ContainsFunc(r.CIDRs6, inPrefix) ||
+				slices.ContainsFunc(r.Ranges, inRange) || slices.ContainsFunc(r.Ranges6, inRange) ||
 				slices.ContainsFunc(r.Groups, func(g string) bool { return slices.Contains(groups, g) }))
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
@@ -17,17 +18,21 @@ import (
 // the other only receives, so that no packet is a reply by accident.
 //
 // MKNET_POLICY_FUZZ=1000000 sets the number of packets.
-func TestPolicyDifferential(t *testing.T) {
+func TestPolicyDifferential(t *testing.T) { inEachFamily(t, testPolicyDifferential) }
+
+func testPolicyDifferential(t *testing.T, cfg Config) {
 	const perSet = 3000
-	total := longRun(t, 75_000)
-	l := newPolicyLab(t, Config{Flows: 65536}, endpoint.Multikernel, "10.9.0.10", "10.9.0.20", "10.9.0.30", "10.9.0.40")
+	total := longRun(t, 42_000)
+	cfg.Flows = 65536
+	l := newPolicyLab(t, cfg, endpoint.Multikernel, "10.9.0.10", "10.9.0.20", "10.9.0.30", "10.9.0.40")
 	r := rand.New(rand.NewPCG(1, uint64(total)))
 	begin, denied, done := time.Now(), 0, 0
 	for n := 0; done < total; n++ {
 		rules := []int{1, 16, 64, 65, 256, 257, 1024}[n%7]
 		objects := randomDocuments(r, rules)
-		l.apply(objects)
 		edges := edgesOf(objects)
+		mixFamilies(r, objects, cfg.IPv6)
+		l.apply(objects)
 		want := map[policy.Reason]uint64{}
 		before := l.reasons(nil)
 		for range min(perSet, total-done) {
@@ -39,6 +44,10 @@ func TestPolicyDifferential(t *testing.T) {
 			} else {
 				p.dst, judged.Destination = l.eps[self].Address, l.eps[self].Address
 			}
+			if cfg.IPv6 && slices.Contains([]uint8{0, 43, 44, 58, 60}, p.proto) {
+				continue // in IPv6 these are no protocols of their own
+			}
+			judged.Source, judged.Destination = l.onWire(judged.Source), l.onWire(judged.Destination)
 			model := l.world.Judge(d, l.eps[self].Address, judged)
 			if got := l.pass(d, self, p); got != model.Allowed {
 				t.Fatalf("set %d (%d rules), %s %+v: programs say %t, the model %+v", n, rules, d, judged, got, model)
@@ -120,8 +129,45 @@ func randomDocuments(r *rand.Rand, n int) []policy.Object {
 	return objects
 }
 
+// mixFamilies moves most prefixes into the family of the packets, and the rest into the other one.
+func mixFamilies(r *rand.Rand, objects []policy.Object, six bool) {
+	move := func(p *netip.Prefix) {
+		if !p.IsValid() || six == (r.IntN(8) == 0) {
+			return
+		}
+		address, bits := twin(p.Addr()).As16(), p.Bits()+96
+		if p.Bits() == 0 {
+			bits = r.IntN(2) * r.IntN(97)
+		} else if r.IntN(8) == 0 {
+			address[r.IntN(12)] ^= 1 << r.IntN(8) // differs only in an earlier word
+		}
+		*p = netip.PrefixFrom(netip.AddrFrom16(address), bits).Masked()
+	}
+	moveAll := func(peers []policy.Peer) {
+		for i := range peers {
+			move(&peers[i].CIDR)
+		}
+	}
+	for _, o := range objects {
+		switch o := o.(type) {
+		case *policy.NetworkACL:
+			for i := range o.Spec.Egress {
+				move(&o.Spec.Egress[i].CIDR)
+				move(&o.Spec.Ingress[i].CIDR)
+			}
+		case *policy.SecurityGroup:
+			for _, rule := range o.Spec.Ingress {
+				moveAll(rule.From)
+			}
+			for _, rule := range o.Spec.Egress {
+				moveAll(rule.To)
+			}
+		}
+	}
+}
+
 func randomProtocol(r *rand.Rand) policy.Protocol {
-	return []policy.Protocol{policy.AnyProtocol, 0, 1, policy.TCP, policy.TCP, policy.UDP, policy.UDP, policy.SCTP, 47, 255}[r.IntN(10)]
+	return []policy.Protocol{policy.AnyProtocol, 0, 1, policy.TCP, policy.TCP, policy.UDP, policy.UDP, policy.SCTP, 47, policy.ICMPv6, 255}[r.IntN(11)]
 }
 
 func randomPrefix(r *rand.Rand, n int) netip.Prefix {

@@ -122,7 +122,7 @@ func (l *policyLab) applyTo(e *enforcer.Enforcer, objects []policy.Object) error
 
 // wanted describes an endpoint for the enforcer, like the engine.
 func (l *policyLab) wanted(ep endpoint.Endpoint) enforcer.Endpoint {
-	p := policy.Endpoint{Address: ep.Address, Network: "net", Name: ep.ContainerID}
+	p := policy.Endpoint{Address: ep.Address, Address6: ep.IPv6.Address, Network: "net", Name: ep.ContainerID}
 	return enforcer.Endpoint{Endpoint: p, ID: Identity(ep.Generation), Probes: l.probes}
 }
 
