@@ -38,6 +38,9 @@ func checkNames(ctx context.Context, n *Node) (found []Finding) {
 	for _, p := range problems {
 		f := Finding{What: "the resolver: " + p.Text, Do: log}
 		if p.Endpoint.IsValid() {
+			if at := slices.IndexFunc(n.endpoints, func(ep endpoint.Endpoint) bool { return ep.IPv6.Address == p.Endpoint }); at >= 0 {
+				p.Endpoint = n.endpoints[at].Address
+			}
 			if !slices.Contains(users, p.Endpoint) {
 				continue
 			}
@@ -104,7 +107,7 @@ func closedNames(ctx context.Context, n *Node) []Finding {
 func (n *Node) nameAll(addresses []netip.Addr) string {
 	first := slices.MinFunc(addresses, netip.Addr.Compare)
 	for _, ep := range n.endpoints {
-		if slices.Contains(ep.Addresses(), first) {
+		if ep.Address == first {
 			return more(Name(ep), len(addresses))
 		}
 	}

@@ -132,7 +132,7 @@ func fieldsOf(owner, name string, t btf.Type, b []byte) (out Row) {
 	}
 	switch t := t.(type) {
 	case *btf.Struct:
-		if t.Name == "address" {
+		if t.Name == "address" || t.Name == "server" {
 			return Row{{Name: name, Value: netip.AddrFrom16([16]byte(b)).Unmap()}}
 		}
 		for _, m := range t.Members {

@@ -78,12 +78,51 @@ func (g *gate) admit(client netip.Addr, text string, kind uint16) (pass forwarde
 	pass.NotFound = func() { g.record(recorded, kind, flowring.NotFound) }
 	// With these records a browser would hide the server name, or try QUIC first.
 	pass.Own = slices.ContainsFunc(grants, checksTLS) && (dns.Type(kind) == dns.TypeHTTPS || dns.Type(kind) == dns.TypeSVCB)
-	pass.HideIPv6 = own.Filtered
+	if own.InGroups && own.HasAddress() {
+		return g.handOver(client, grant{&name, own}, dns.Type(kind))
+	}
+	pass.HideIPv6 = own.Filtered && !own.DualStack
 	pass.Unreadable = func(err error) {
 		g.problems.add(text, Problem{Unusable, client, fmt.Sprintf("%+q got SERVFAIL, because the server's reply is damaged: %v", text, err)})
 	}
-	pass.Open = func(a forwarder.Answer) error { return g.open(client, text, grants, a) }
+	pass.Open = func(a forwarder.Answer) error {
+		if err := g.checkAliases(client, kind, grants, a.Aliases); err != nil {
+			return err
+		}
+		return g.open(client, text, grants, a)
+	}
 	return pass, nil
+}
+
+// handOver answers for a name whose rule has an address. No query leaves the node.
+func (g *gate) handOver(client netip.Addr, o grant, kind dns.Type) (forwarder.Pass, error) {
+	pass := forwarder.Pass{Own: true}
+	if kind == dns.TypeA {
+		pass.Address = o.Address
+	} else if kind == dns.TypeAAAA && o.DualStack {
+		pass.Address = o.Address6
+	}
+	if !pass.Address.IsValid() {
+		return pass, nil
+	}
+	return pass, g.open(client, o.name.String(), []grant{o}, forwarder.Answer{Addresses: []netip.Addr{pass.Address}, TTL: forwarder.OwnTTL})
+}
+
+// checkAliases refuses an answer whose CNAMEs lead through a name that the NetworkACL denies.
+func (g *gate) checkAliases(client netip.Addr, kind uint16, grants []grant, aliases []string) error {
+	for _, alias := range aliases {
+		name := g.writer.Secret.Name(client, alias)
+		target, err := listed.Ask(g.stub, &name, 0)
+		if err != nil {
+			g.problems.note(aboutPolicy, err)
+			return err
+		}
+		if target.Denied && !slices.ContainsFunc(grants, func(o grant) bool { return !target.Overrules(o.Reply) }) {
+			g.record(name, kind, flowring.NoNote)
+			return forwarder.ErrDenied
+		}
+	}
+	return nil
 }
 
 func inGroups(o grant) bool { return o.InGroups }
@@ -103,7 +142,7 @@ func (g *gate) grants(name *learned.Name) (own listed.Reply, grants []grant, err
 		return own, nil, err
 	}
 	grants = []grant{{name, own}}
-	if own.InGroups && !g.writer.IsAlias(own.ID, name) {
+	if own.InGroups && (own.HasAddress() || !g.writer.IsAlias(own.ID, name)) {
 		return own, grants, nil
 	}
 	origins, err := g.writer.Origins(own.ID, name)
@@ -111,11 +150,14 @@ func (g *gate) grants(name *learned.Name) (own listed.Reply, grants []grant, err
 		r, failed := listed.Ask(g.stub, origin, 0)
 		grants, err = append(grants, grant{origin, r}), errors.Join(err, failed)
 	}
-	return own, slices.DeleteFunc(grants, func(o grant) bool { return o.ID != own.ID || !listing(o.Reply).Listed }), err
+	return own, slices.DeleteFunc(grants, func(o grant) bool {
+		return o.ID != own.ID || !listing(o.Reply).Listed || o.HasAddress() || own.Overrules(o.Reply)
+	}), err
 }
 
 func (g *gate) open(client netip.Addr, text string, grants []grant, a forwarder.Answer) error {
-	addresses := slices.DeleteFunc(slices.Clone(a.Addresses), g.neverOpens)
+	dualStack := slices.ContainsFunc(grants, func(o grant) bool { return o.DualStack })
+	addresses := slices.DeleteFunc(slices.Clone(a.Addresses), func(a netip.Addr) bool { return g.neverOpens(a) || a.Is6() && !dualStack })
 	for _, alias := range a.Aliases {
 		addresses = append(addresses, learned.Alias(new(g.writer.Secret.Name(client, alias))))
 	}

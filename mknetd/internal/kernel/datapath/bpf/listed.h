@@ -26,6 +26,7 @@ enum listed_flag {
 	LISTED_ADDRESS = 1 << 6, /* the resolver must answer itself, see ASK_ADDRESS */
 	LISTED_AUDITED = 1 << 8,
 	LISTED_BY_ACL = 1 << 9, /* the NetworkACL refuses the name, by a rule or by default */
+	LISTED_DUAL_STACK = 1 << 15,
 };
 
 /* From this bit on, the result has MAX_RULES minus the NetworkACL's first rule for the name, or 0. */
@@ -176,6 +177,8 @@ static __inline_always int listed_for(struct __sk_buff *skb, __be32 self)
 	skb->cb[CB_RULE] = ~0;
 	if (!ep)
 		return result;
+	if (ep->flags & EP_IPV6)
+		result |= LISTED_DUAL_STACK;
 	skb->cb[CB_ID_LOW] = ep->id;
 	skb->cb[CB_ID_HIGH] = ep->id >> 32;
 	struct point *p = map_lookup(&policy_points, &self);
@@ -197,6 +200,8 @@ static __inline_always int listed_for(struct __sk_buff *skb, __be32 self)
 /* listed_what returns the verdict for a query's record. rule is that of CB_RULE. */
 __noinline int listed_what(int result, __u32 rule)
 {
+	if (!(result & LISTED_FILTERED))
+		return rule >> 16 < TIERS ? (ACL_PASS + 2 * (rule >> 16)) | rule << 16 : NOT_ENFORCED;
 	if (result & LISTED_DENIED)
 		return ACL_DROP | RECORD_DENIED | rule << 16;
 	if (!(result & LISTED_IN_GROUPS))
@@ -206,17 +211,23 @@ __noinline int listed_what(int result, __u32 rule)
 	return rule >> 16 < TIERS ? (ACL_PASS + 2 * (rule >> 16)) | rule << 16 : ACL_PASS | (__u32)NO_RULE << 16;
 }
 
+/* listed_owner returns the key of the endpoint that asks, or 0. */
+__noinline __be32 listed_owner(struct __sk_buff *skb)
+{
+	struct address a;
+
+	if (skb_load_bytes(skb, __builtin_offsetof(struct name, owner), &a, sizeof(a)))
+		return 0;
+	return a.w[0] ? key_of(&a) : a.w[3];
+}
+
 SEC("socket")
 int listed(struct __sk_buff *skb)
 {
-	__be32 self;
-
-	if (skb_load_bytes(skb, __builtin_offsetof(struct name, owner[3]), &self, sizeof(self)))
-		return 0;
-	int result = listed_for(skb, self);
+	int result = listed_for(skb, listed_owner(skb));
 	__u16 type;
 
-	if (!(result & LISTED_FILTERED) || skb_load_bytes(skb, sizeof(struct name), &type, sizeof(type)) || !type)
+	if (!result || skb_load_bytes(skb, sizeof(struct name), &type, sizeof(type)) || !type)
 		return result;
 	__u32 what = listed_what(result, once(skb->cb[CB_RULE]));
 	if (listed_ask(skb) != ASK_ADDRESS)

@@ -245,6 +245,7 @@ const (
 	ProgramListedFlagLISTED_ADDRESS    ProgramListedFlag = 64
 	ProgramListedFlagLISTED_AUDITED    ProgramListedFlag = 256
 	ProgramListedFlagLISTED_BY_ACL     ProgramListedFlag = 512
+	ProgramListedFlagLISTED_DUAL_STACK ProgramListedFlag = 32768
 )
 
 type ProgramMark uint32

@@ -20,6 +20,7 @@ import (
 // Reply is what the rules of an endpoint say about a name.
 type Reply struct {
 	ID        uint64 // of the endpoint; 0: none has the address
+	DualStack bool   // it has an IPv6 address
 	Filtered  bool   // its NetworkACL or its groups have names, or the groups audit
 	InGroups  bool   // Filtered, and both let the name resolve
 	InCluster bool   // a ClusterNetworkPolicy lists it
@@ -54,6 +55,7 @@ const (
 // Bits of the program's result.
 const (
 	valid     = uint32(bpf.ProgramListedFlagLISTED_VALID)
+	dualStack = uint32(bpf.ProgramListedFlagLISTED_DUAL_STACK)
 	filtered  = uint32(bpf.ProgramListedFlagLISTED_FILTERED)
 	inGroups  = uint32(bpf.ProgramListedFlagLISTED_IN_GROUPS)
 	inCluster = uint32(bpf.ProgramListedFlagLISTED_IN_CLUSTER)
@@ -92,7 +94,7 @@ const (
 // tries is for a point that mknetd replaces while the program reads it.
 const tries = 8
 
-// Ask asks for the endpoint with the address name.Owner. qtype is the type of the DNS query,
+// Ask asks for the endpoint with the address name.Owner, of either family. qtype is the type of the DNS query,
 // or 0 if no guest has asked.
 //
 // A process must call it once before it gives up its privileges, because the eBPF library
@@ -143,7 +145,8 @@ func addressIn(words []uint32) netip.Addr {
 func replyOf(result uint32, skb []uint32) Reply {
 	r := Reply{
 		ID: uint64(skb[idHigh])<<32 | uint64(skb[idLow]), Tier: policy.TierGroups, Rule: -1, Legend: skb[legend], Sum: skb[sum],
-		Filtered: result&filtered != 0, InGroups: result&inGroups != 0, InCluster: result&inCluster != 0, Private: result&private != 0,
+		DualStack: result&dualStack != 0,
+		Filtered:  result&filtered != 0, InGroups: result&inGroups != 0, InCluster: result&inCluster != 0, Private: result&private != 0,
 		TLS:     result&checked != 0,
 		Audited: result&audited != 0, Denied: result&denied != 0, ACLRule: policy.MaxRules - int(result>>16),
 	}
