@@ -204,7 +204,8 @@ bench-policy: setup build ## measure the cost of policies, iptables and nft; BEN
 bench-node: setup build reference ## measure ADD, DEL and a TAP beside ptp, and nodes with 4,096 endpoints; BENCH_OUT=DIR writes node.json
 	go run ./tests/bench node $(BENCH_FLAGS)
 
-bench-sandbox: setup bpf-tools build bin/other/mknetd ## measure rules by name, policy set and flow records; BENCH_OUT=DIR writes sandbox.json
+bench-sandbox: setup bpf-tools build bin/other/mknetd ## measure rules by name, tls beside proxies, policy set and flow records; BENCH_OUT=DIR writes sandbox.json
+	@scripts/setup.sh tests/bench/sandbox/packages.txt
 	go run ./tests/bench/sandbox
 
 install: build ## install and start mknet; you can set DESTDIR and PREFIX

@@ -29,6 +29,12 @@ func benchNode(o options) (all report.Figures, err error) {
 		return nil, err
 	}
 	defer os.RemoveAll(o.bin)
+	if o.older != "" {
+		if o.older, err = install(o.older, "mk-cni", "mknetd"); err != nil {
+			return nil, err
+		}
+		defer os.RemoveAll(o.older)
+	}
 	for _, name := range o.parts {
 		figures, failed := parts[name](o)
 		all = append(all, figures...)
@@ -67,8 +73,10 @@ func benchCalls(o options) (report.Figures, error) {
 	if err != nil {
 		return single, err
 	}
-	parallel, err := parallelCalls.run(o)
-	return append(single, parallel...), err
+	parallel, err1 := parallelCalls.run(o)
+	short.rounds = 1
+	dual, err2 := dualCalls.run(short)
+	return slices.Concat(single, parallel, dual), errors.Join(err1, err2)
 }
 
 func benchTAP(o options) (figures report.Figures, err error) {

@@ -1,7 +1,7 @@
 // Command bench measures mknet and other programs for the same work on this machine.
 //
 //	usage: go run ./tests/bench pump|pods|policy|node [-rounds N] [-seconds S] [-only NAME,...]
-//	                            [-others N,...] [-bin FOLDER] [-parts calls,gbit,full] [-size N] [-idle 30s]
+//	                            [-others N,...] [-bin FOLDER] [-older FOLDER] [-parts calls,gbit,full] [-size N] [-idle 30s]
 //
 // pump measures the packet pump between two network namespaces, beside a veth and other
 // programs that carry packets in user space. pods measures the traffic between two ordinary
@@ -40,6 +40,7 @@ type options struct {
 	only   []string      // variants; empty: all
 	others []int         // numbers of other pods
 	bin    string
+	older  string // folder with another build, to compare with
 
 	// Only for node.
 	parts  []string
@@ -61,6 +62,7 @@ func main() {
 	fs.IntVar(&o.size, "size", 4096, "node: endpoints of a full node")
 	fs.DurationVar(&o.idle, "idle", 30*time.Second, "node: how long to watch the idle mknetd, whose work repeats every 30 s")
 	bin := fs.String("bin", "bin", "folder with the programs and plugins")
+	fs.StringVar(&o.older, "older", "", "pods, node: folder with mk-cni and mknetd of another build, to measure beside this one")
 	run := map[string]func(options) (report.Figures, error){"pump": benchPump, "pods": podTraffic.run, "policy": benchPolicy, "node": benchNode}[name]
 	if run == nil {
 		fmt.Fprintln(os.Stderr, "usage: bench pump|pods|policy|node [FLAGS]")
@@ -70,6 +72,9 @@ func main() {
 	o.window = time.Duration(*seconds * float64(time.Second))
 	o.parts = strings.Split(*parts, ",")
 	o.bin, _ = filepath.Abs(*bin)
+	if o.older != "" {
+		o.older, _ = filepath.Abs(o.older)
+	}
 	o.only = strings.FieldsFunc(*only, func(r rune) bool { return r == ',' })
 	for s := range strings.SplitSeq(*others, ",") {
 		n, _ := strconv.Atoi(s)

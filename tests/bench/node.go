@@ -30,6 +30,7 @@ import (
 type kind struct {
 	name  string
 	list  []map[string]any    // the CNI plugins; nil: only routes
+	dual  bool                // pods have both families, and talk by IPv6
 	after func(n *node) error // after the pods are added
 }
 
@@ -41,15 +42,26 @@ const (
 	tap    = "tap"
 	ptp    = "ptp"
 
+	kernel6, mknet6, ptp6 = "kernel-ipv6", "mknet-ipv6", "ptp-ipv6"
+
+	older     = "mknet-older"   // the build in the folder -older
 	unchecked = "tap-unchecked" // without firewall and policy: what the wiring alone costs
 )
 
-const subnet = "10.88.0.0/16" // of all pods
+const subnet, subnet6 = "10.88.0.0/16", "fd00:88::/64" // of all pods
+
+var podList = []map[string]any{{"type": "mk-cni", "mode": "veth", "ipMasq": true}}
 
 var podKinds = []kind{
 	{name: "direct", after: join}, // one veth from pod to pod: the lowest possible cost
 	{name: kernel},
-	{name: mknet, list: []map[string]any{{"type": "mk-cni", "mode": "veth", "ipMasq": true}}},
+	{name: mknet, list: podList},
+	{name: older, list: podList},
+	{name: kernel6, dual: true},
+	{name: mknet6, list: podList, dual: true},
+	{name: ptp6, dual: true, list: []map[string]any{{"type": "ptp", "ipMasq": true, "ipam": map[string]any{
+		"type": "host-local", "ranges": [][]map[string]string{{{"subnet": subnet}}, {{"subnet": subnet6}}}, "routes": []map[string]string{{"dst": "0.0.0.0/0"}, {"dst": "::/0"}},
+	}}}},
 	{name: child, list: []map[string]any{{"type": "mk-cni"}}},
 	{name: tap, list: tapList},
 	{name: unchecked, list: tapList, after: removeChecks},
@@ -130,9 +142,16 @@ func (n *node) begin(pods int, policy bool) error {
 	if err := errors.Join(os.MkdirAll(nodeDir, 0o700), netlab.AddUplink(), internet.Settle(), os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644)); err != nil {
 		return err
 	}
+	pool := "prefix: " + subnet
+	if n.dual {
+		pool += `, prefix6: "` + subnet6 + `"`
+		if err := errors.Join(netlab.AddUplink6(internet), os.WriteFile("/proc/sys/net/ipv6/conf/all/forwarding", []byte("1"), 0o644)); err != nil {
+			return err
+		}
+	}
 	if n.list != nil && n.list[0]["type"] == "mk-cni" {
 		var err error
-		if n.daemon, err = process.StartDaemon(filepath.Join(n.bin, "mknetd"), nodeDir, "pools: [{name: pods, prefix: "+subnet+"}]"); err != nil {
+		if n.daemon, err = process.StartDaemon(filepath.Join(n.bin, "mknetd"), nodeDir, "pools: [{name: pods, "+pool+"}]"); err != nil {
 			return err
 		}
 	}
@@ -165,7 +184,7 @@ func (n *node) fill(pods int, s report.Sample) error {
 			return err
 		}
 		if n.list == nil {
-			n.pods[i], err = addRouted(i, name)
+			n.pods[i], err = addRouted(i, name, n.dual)
 		} else {
 			n.pods[i], err = n.add(name)
 		}
@@ -223,7 +242,7 @@ func (n *node) add(pod string) (string, error) {
 	if err != nil || len(result.IPs) == 0 {
 		return "", fmt.Errorf("ADD gave no address: %w", err)
 	}
-	return result.IPs[0].Address.IP.String(), nil
+	return result.IPs[len(result.IPs)-1].Address.IP.String(), nil
 }
 
 func (n *node) del(pod string) error {
@@ -293,15 +312,17 @@ func ip(lines ...string) (err error) {
 }
 
 // addRouted makes a pod without CNI: a veth, an address, and a route in each direction.
-func addRouted(i int, name string) (string, error) {
-	const gateway = "10.88.0.1"
-	addr, host := fmt.Sprintf("10.88.%d.%d", (i+2)>>8, (i+2)&255), "h"+name
+func addRouted(i int, name string, ipv6 bool) (string, error) {
+	gateway, addr, flag, host := "10.88.0.1", fmt.Sprintf("10.88.%d.%d", (i+2)>>8, (i+2)&255), "", "h"+name
+	if ipv6 {
+		gateway, addr, flag = "fd00:88::1", fmt.Sprintf("fd00:88::%x", i+2), " nodad"
+	}
 	return addr, ip(
 		"link add "+host+" type veth peer name eth0 netns "+name,
-		"addr add "+gateway+"/32 dev "+host,
+		"addr add "+gateway+" dev "+host+flag,
 		"link set "+host+" up",
-		"route add "+addr+"/32 dev "+host,
-		"-n "+name+" addr add "+addr+"/32 dev eth0",
+		"route add "+addr+" dev "+host,
+		"-n "+name+" addr add "+addr+" dev eth0"+flag,
 		"-n "+name+" link set eth0 up",
 		"-n "+name+" route add "+gateway+" dev eth0",
 		"-n "+name+" route add default via "+gateway)
@@ -330,7 +351,7 @@ func (n *node) measure(name string, window time.Duration, s report.Sample) error
 		"udp": {"receive", "send -for " + window.String()},
 		"new": {fmt.Sprintf("receive -port %d", port), fmt.Sprintf("flows -port %d -flows %d", port, newFlows)},
 	}[name]
-	r, err := side.Pair(inPod(1, lines[0]), inPod(0, lines[1]+" -to "+n.pods[1]))
+	r, err := side.Pair(inPod(1, lines[0]+" -to "+n.pods[1]), inPod(0, lines[1]+" -to "+n.pods[1]))
 	if err != nil {
 		return err
 	}

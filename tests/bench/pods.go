@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -33,14 +34,16 @@ type podBenchmark struct {
 }
 
 var podTraffic = podBenchmark{
-	kinds:    []string{"direct", kernel, mknet, "ptp-iptables", "ptp-nftables", "bridge-iptables", "bridge-nftables"},
+	kinds:    []string{"direct", kernel, mknet, "ptp-iptables", "ptp-nftables", "bridge-iptables", "bridge-nftables", kernel6, mknet6, ptp6, older},
 	measures: []string{"rr", "udp", "tcp"}, columns: podMeasures[1:], base: kernel,
-	goals:  map[string]report.Goal{"mknet.rr-cpu/kernel": {AtMost: true, Bound: 0.9}},
+	goals: map[string]report.Goal{
+		"mknet.rr-cpu/kernel": atMost(0.9), "mknet-ipv6.rr-cpu/ptp-ipv6": atMost(1), "mknet.rr-cpu/mknet-older": atMost(1.03), "mknet.udp-cpu/mknet-older": atMost(1.03),
+	},
 	steady: []string{"rr-cpu", "udp-cpu"},
 }
 
 var podCalls = podBenchmark{
-	kinds: []string{mknet, tap, child, ptp}, measures: []string{"single-calls"}, base: ptp,
+	kinds: []string{mknet, tap, child, ptp, mknet6, older}, measures: []string{"single-calls"}, base: ptp,
 	columns: []report.Column{
 		{Measure: "add", Head: "ADD ms", Format: "%.1f", Unit: "ms", Compare: true},
 		{Measure: "add-max", Head: "slowest", Format: "%.1f", Unit: "ms"},
@@ -49,18 +52,24 @@ var podCalls = podBenchmark{
 		{Measure: "del-max", Head: "slowest", Format: "%.1f", Unit: "ms"},
 		{Measure: "del-cpu", Head: "cpu ms", Format: "%.1f", Unit: "ms", Compare: true},
 	},
-	goals: map[string]report.Goal{"mknet.add/ptp": atMost(0.3), "child.add/ptp": atMost(0.9), "child.del/ptp": atMost(0.5)},
+	goals: map[string]report.Goal{
+		"mknet.add/ptp": atMost(0.3), "child.add/ptp": atMost(0.9), "child.del/ptp": atMost(0.5),
+		"mknet-ipv6.add/mknet": atMost(1.4), "mknet.add/mknet-older": atMost(1.03),
+	},
 }
 
+// dualCalls has few rounds, because ptp waits for the kernel's check for duplicate addresses.
+var dualCalls = podBenchmark{kinds: []string{ptp6}, measures: podCalls.measures, columns: podCalls.columns, base: ptp6}
+
 var parallelCalls = podBenchmark{
-	kinds: podCalls.kinds, measures: []string{"parallel-calls"}, base: ptp,
+	kinds: []string{mknet, tap, child, ptp}, measures: []string{"parallel-calls"}, base: ptp,
 	columns: []report.Column{{Measure: "at-once", Head: "ADDs/s of 16 at once", Format: "%.0f", Unit: "ADDs/s", Compare: true}},
 	goals:   map[string]report.Goal{"mknet.at-once": {Bound: 100}},
 }
 
 // fewOthers is the largest number of other pods for the reference plugins with portmap,
 // unless -only names them. Their ADD gets slower with each pod, and 1,000 pods take 15
-// minutes.
+// minutes. ptp with IPv6 gets only one other pod, because each ADD waits for the kernel.
 const fewOthers = 100
 
 // run measures one number of other pods after the other, because all nodes together would
@@ -69,13 +78,19 @@ func (b podBenchmark) run(o options) (figures report.Figures, err error) {
 	all := map[int]report.Rounds{}
 	for _, others := range o.others {
 		names := slices.DeleteFunc(slices.Clone(b.kinds), func(name string) bool {
-			return !o.wants(name) || others > fewOthers && len(o.only) == 0 && strings.HasSuffix(name, "tables")
+			slow := others > fewOthers && strings.HasSuffix(name, "tables") || others > 1 && name == ptp6
+			return !o.wants(name) || slow && len(o.only) == 0 || name == older && o.older == ""
 		})
 		if all[others], err = o.measureNodes(names, others, b.measures...); err != nil {
 			return nil, err
 		}
 		var table report.Figures
 		table.Compare(all[others], fmt.Sprintf("%d others", others), b.base, names, b.columns)
+		for _, name := range slices.Sorted(maps.Keys(b.goals)) {
+			if strings.Contains(name, "/") { // a ratio, also to another variant than the base
+				table.Add(all[others], name, "x")
+			}
+		}
 		table.Judge(b.goals)
 		for _, f := range table {
 			f.Name = fmt.Sprintf("%d-others.%s", others, f.Name)
@@ -118,6 +133,9 @@ func (o options) measureNodes(kinds []string, others int, measures ...string) (r
 }
 
 func (o options) startNode(kind string, pods int) (*netlab.Worker, error) {
+	if kind == older {
+		o.bin = o.older
+	}
 	n, err := netlab.StartWorker(nodeCommand, kind, fmt.Sprint(pods), o.bin)
 	if err != nil {
 		return nil, err

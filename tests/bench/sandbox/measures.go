@@ -21,14 +21,16 @@ import (
 // maxLost ends a hopeless run, because each loss can take 5 s.
 const maxLost = 20
 
-// first resolves a new name with a new address for each connection, while mknetd is replaced.
+// first resolves a new name with a new address for each TLS handshake, while mknetd is replaced.
 func (n *node) first(p *pod, count int, s report.Sample) error {
 	var made, lost int
 	done := make(chan error, 1)
 	go func() {
 		done <- p.Enter(func() error {
 			for ; made < count && lost < maxLost; made++ {
-				if err := errors.Join(p.lookup(n.unique+1+made), p.dial(n.unique+1+made, 80)); err != nil {
+				i := n.unique + 1 + made
+				hello, err := clientHello(nameOf(i))
+				if err := errors.Join(err, p.lookup(i), p.shake(server(i), hello, nil)); err != nil {
 					lost++
 					fmt.Fprintf(os.Stderr, "connection %d is lost: %v\n", made, err)
 				}
@@ -138,7 +140,8 @@ func uniquePolicy() endpoint.Policy {
 func (n *node) fill(count int, s report.Sample) error {
 	n.filled, s["size"] = make([]endpoint.Generation, count), float64(count)
 	_, err := timed(count, 4, func(i int) (err error) {
-		n.filled[i], err = n.add(fmt.Sprint("p", i), uniquePolicy())
+		ep, err := n.add(fmt.Sprint("p", i), uniquePolicy())
+		n.filled[i] = ep.Generation
 		return err
 	})
 	return err

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"os/exec"
+	"strings"
 	"time"
 
 	"github.com/prometheus/procfs"
@@ -28,11 +29,22 @@ const (
 	byName     = "by-name"
 	byCIDR     = "by-cidr"
 	unconfined = "unconfined"
+	byTLS      = "by-tls"
+	viaNginx   = "nginx"
+	viaHAProxy = "haproxy"
+)
+
+const (
+	pods       = "10.88.0.0/16"
+	benchNames = `{"domain":"*.bench.example","private":true}`
 )
 
 var policies = map[string]endpoint.Policy{
-	byName: allowing(`{"domain":"*.bench.example","private":true}`),
-	byCIDR: allowing(`{"cidr":"` + servers + `"}`),
+	byName:     allowing(benchNames),
+	byTLS:      endpoint.Policy(strings.Replace(string(allowing(benchNames)), "tcp", "tls", 1)),
+	viaNginx:   allowing(`{"cidr":"` + pods + `"}`),
+	viaHAProxy: allowing(`{"cidr":"` + pods + `"}`),
+	byCIDR:     allowing(`{"cidr":"` + servers + `"}`),
 }
 
 func allowing(peers string) endpoint.Policy {
@@ -53,6 +65,7 @@ type node struct {
 	listener         int // of all servers
 	pods             map[string]*pod
 	filled           []endpoint.Generation
+	stream           []byte
 	unique           int // last number of a new name
 }
 
@@ -72,14 +85,14 @@ func (n *node) answer(r request) (report.Sample, error) {
 	if err != nil {
 		return nil, err
 	}
-	measure := map[string]func(*pod, int, report.Sample) error{"first": n.first, "query": n.query, "connect": n.connect, "reject": n.reject}[r.Do]
+	measure := map[string]func(*pod, int, report.Sample) error{"first": n.first, "query": n.query, "connect": n.connect, "reject": n.reject, "tls": n.handshakes}[r.Do]
 	return s, measure(p, r.Count, s)
 }
 
 func (n *node) start(r request) (err error) {
 	n.program, n.other = r.Bin+"/mknetd", r.Bin+"/other/mknetd"
-	n.pods, n.unique = map[string]*pod{}, knownNames
-	config := r.Config + "pools: [{name: pods, prefix: 10.88.0.0/16}]\nnames: {rate: 0, servers: [" + netlab.InternetAddr + "]}\n"
+	n.pods, n.unique, n.stream = map[string]*pod{}, knownNames, make([]byte, streamBytes)
+	config := r.Config + "pools: [{name: pods, prefix: " + pods + "}]\nnames: {rate: 0, servers: [" + netlab.InternetAddr + "]}\n"
 	if err := errors.Join(netlab.AddUplink(), n.serveInternet(), os.WriteFile(configFile, []byte(config), 0o600), n.startDaemon()); err != nil {
 		return err
 	}
@@ -95,19 +108,21 @@ func (n *node) startDaemon() (err error) {
 	return err
 }
 
-func (n *node) add(name string, policy endpoint.Policy) (endpoint.Generation, error) {
+func (n *node) add(name string, policy endpoint.Policy) (endpoint.Endpoint, error) {
 	if err := netlab.MakeNamespace(name); err != nil {
-		return endpoint.Generation{}, err
+		return endpoint.Endpoint{}, err
 	}
-	ep, err := n.client.CreateEndpoint(context.Background(), api.CreateRequest{
+	return n.client.CreateEndpoint(context.Background(), api.CreateRequest{
 		Attachment: endpoint.Attachment{Network: "bench", ContainerID: name, IfName: "eth0"},
 		Mode:       endpoint.Veth, NetnsPath: "/run/netns/" + name, IPMasq: true, Policy: policy,
 	}, nil)
-	return ep.Generation, err
 }
 
 // spent returns the CPU time of a program and its running children.
 func spent(p *process.Process) (sum time.Duration) {
+	if p == nil {
+		return 0
+	}
 	all, _ := procfs.AllProcs()
 	for _, each := range all {
 		if stat, err := each.Stat(); err == nil && (each.PID == p.Process.Pid || stat.PPID == p.Process.Pid) {

@@ -18,6 +18,7 @@ var goals = map[string]report.Goal{
 	"first.lost": atMost(0), "first.wrong-records": atMost(0), "first.upgrades": {Bound: 1},
 	"mknet.known-cpu/dnsmasq": atMost(2), "mknet.new-cpu/dnsmasq": atMost(2),
 	"name.connect-cpu/cidr": atMost(1.03), "name.connect-cpu/unrecorded": atMost(1.05), "rejected.p99": atMost(1),
+	"tls.hello-cpu/tcp": atMost(1.25), "tls.byte-cpu/tcp": atMost(1.1), "tls.hello-cpu/nginx": atMost(1), "tls.hello-cpu/haproxy": atMost(1),
 	"full.set": atMost(5), "full.set/empty": atMost(1.2), "full.set-p99": atMost(20), "full.set-rate": {Bound: 500},
 }
 
@@ -94,7 +95,7 @@ func (b *bench) first() error {
 	if err != nil {
 		return err
 	}
-	return b.once("first", variant{w, request{Do: "first", Pod: byName, Count: b.connections}},
+	return b.once("first", variant{w, request{Do: "first", Pod: byTLS, Count: b.connections}},
 		map[string]string{"made": "connections", "lost": "connections", "wrong-records": "connections", "kills": "times", "upgrades": "times"})
 }
 
@@ -125,6 +126,22 @@ func (b *bench) connect() error {
 	}, column("connect-cpu", "us"), column("daemon-cpu", "us"))
 	b.figures.Add(rounds, "name.connect-cpu/unrecorded", "x")
 	return errors.Join(err, b.once("rejected", variant{name, request{Do: "reject", Pod: byName, Count: b.batch}}, map[string]string{"p99": "ms"}))
+}
+
+// tls gives each variant a node too. The others thus have no tls rule on theirs.
+func (b *bench) tls() error {
+	variants := map[string]variant{}
+	for name, pod := range map[string]string{"tcp": byName, "tls": byTLS, viaNginx: viaNginx, viaHAProxy: viaHAProxy} {
+		w, err := b.start("")
+		if err != nil {
+			return err
+		}
+		variants[name] = variant{w, request{Do: "tls", Pod: pod, Count: b.batch / 4}}
+	}
+	rounds, err := b.compare("a TLS connection", "tcp", b.rounds, variants, column("hello-cpu", "us"), column("byte-cpu", "us/MiB"))
+	b.figures.Add(rounds, "tls.hello-cpu/nginx", "x")
+	b.figures.Add(rounds, "tls.hello-cpu/haproxy", "x")
+	return err
 }
 
 func (b *bench) set() error {

@@ -52,6 +52,9 @@ type pod struct {
 	dns       netip.AddrPort
 	forwarder *process.Process
 	listener  int
+	buffer    []byte
+	site      [4]byte // the first server, or the proxy
+	proxy     *process.Process
 }
 
 // pod makes a pod at its first use, and waits until it resolves names.
@@ -59,10 +62,13 @@ func (n *node) pod(name string) (p *pod, err error) {
 	if p = n.pods[name]; p != nil {
 		return p, nil
 	}
-	p = &pod{netlab.Namespace{Name: name}, netip.MustParseAddrPort(netlab.InternetAddr + ":53"), n.resolver, n.listener}
+	p = &pod{netlab.Namespace{Name: name}, netip.MustParseAddrPort(netlab.InternetAddr + ":53"), n.resolver, n.listener, make([]byte, 128<<10), server(1), nil}
 	n.pods[name] = p
 	if _, err := n.add(name, policies[name]); err != nil || name == byCIDR {
 		return p, err
+	}
+	if _, has := proxies[name]; has {
+		return p, n.startProxy(p)
 	}
 	if name == unconfined {
 		p.dns = netip.MustParseAddrPort(netlab.HostAddr + ":5353")
@@ -112,7 +118,12 @@ func (p *pod) lookup(i int) error {
 // dial opens, accepts and resets a connection. One thread does all this, so its CPU time
 // includes the kernel's work for each packet. A repeated SYN is an error.
 func (p *pod) dial(i, port int) error {
-	fd, err := connected(unix.SOCK_STREAM, server(i), port)
+	return p.converse(server(i), port, nil, func(_, _ int) error { return nil })
+}
+
+// converse is dial with a talk between both ends. A proxy needs the first bytes before it connects.
+func (p *pod) converse(to [4]byte, port int, first []byte, talk func(near, far int) error) error {
+	fd, err := connected(unix.SOCK_STREAM, to, port)
 	if err != nil {
 		return err
 	}
@@ -121,17 +132,22 @@ func (p *pod) dial(i, port int) error {
 	if err := await(fd, unix.POLLOUT); err != nil {
 		return err
 	}
+	if len(first) > 0 {
+		if _, err := unix.Write(fd, first); err != nil {
+			return err
+		}
+	}
 	if err := await(p.listener, unix.POLLIN); err != nil {
 		return err
 	}
-	if far, _, err = unix.Accept4(p.listener, unix.SOCK_CLOEXEC); err != nil {
+	if far, _, err = unix.Accept4(p.listener, unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK); err != nil {
 		return err
 	}
 	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
 	if err == nil && info.Total_retrans > 0 {
-		err = errors.New("the first SYN was lost")
+		err = errors.New("a first packet was lost")
 	}
-	return errors.Join(err, unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}))
+	return errors.Join(err, talk(fd, far), unix.SetsockoptLinger(far, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}), unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}))
 }
 
 func connected(kind int, to [4]byte, port int) (int, error) {

@@ -53,6 +53,14 @@ type options struct {
 
 func (o options) address() string { return net.JoinHostPort(o.to, strconv.Itoa(o.port)) }
 
+// network names a protocol in the family of -to. A server without -to takes IPv4.
+func (o options) network(protocol string) string {
+	if strings.Contains(o.to, ":") {
+		return protocol + "6"
+	}
+	return protocol + "4"
+}
+
 // Main runs the process that args name and returns its exit status.
 func Main(args []string) int {
 	var o options

@@ -26,7 +26,7 @@ var roles = map[string]func(conn *net.TCPConn, window time.Duration) (Result, er
 func tcp(o options) (r Result, err error) {
 	next := func() (net.Conn, error) { return dial(o.address()) }
 	if o.listen {
-		l, err := net.Listen("tcp4", fmt.Sprintf(":%d", o.port))
+		l, err := net.Listen(o.network("tcp"), fmt.Sprintf(":%d", o.port))
 		if err != nil {
 			return r, err
 		}
@@ -60,7 +60,7 @@ func tcp(o options) (r Result, err error) {
 // dial retries until the link works.
 func dial(address string) (conn net.Conn, err error) {
 	process.Until(Patience, func() bool {
-		conn, err = net.DialTimeout("tcp4", address, time.Second)
+		conn, err = net.DialTimeout("tcp", address, time.Second)
 		return err == nil
 	})
 	return conn, err

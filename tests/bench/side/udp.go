@@ -23,7 +23,7 @@ func batch(bytes int, to net.Addr) []ipv4.Message {
 
 // receive counts datagrams until none has arrived for 300 ms.
 func receive(o options) (r Result, err error) {
-	pc, err := net.ListenPacket("udp4", fmt.Sprintf(":%d", o.port))
+	pc, err := net.ListenPacket(o.network("udp"), fmt.Sprintf(":%d", o.port))
 	if err != nil {
 		return r, err
 	}
@@ -72,7 +72,7 @@ func enlarge(c *net.UDPConn) error {
 
 // send sends datagrams of 64 bytes as fast as it can.
 func send(o options) (r Result, err error) {
-	c, err := net.Dial("udp4", o.address())
+	c, err := net.Dial(o.network("udp"), o.address())
 	if err != nil {
 		return r, err
 	}
