@@ -155,6 +155,6 @@ func (l *load6) close() {
 		m.Close()
 	}
 	if l.programs.FromContainer != nil {
-		l.programs.Close()
+		_ = l.programs.Close() // only descriptors
 	}
 }
