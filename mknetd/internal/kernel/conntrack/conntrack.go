@@ -104,6 +104,9 @@ func flushByFilter(a netip.Addr, places []at) error {
 }
 
 func flushByDump(ctx context.Context, a netip.Addr, lists ...[]at) error {
+	if Setting("count", 1) == 0 { // a dump visits each bucket even then, which takes longer than a whole ADD
+		return nil
+	}
 	return deleteIn(ctx, familyOf(a), func(e *Entry) bool {
 		is := map[at]Address{opened: e.Original.From, openedTo: e.Original.To, answers: e.Reply.From, answeredTo: e.Reply.To}
 		return slices.ContainsFunc(lists, func(places []at) bool {
