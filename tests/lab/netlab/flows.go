@@ -73,7 +73,7 @@ func socket[T io.Closer](f *Flows, ns *Namespace, open func(network, addr string
 func (f *Flows) Allow(name string, from, to *Namespace, addr string) {
 	f.t.Helper()
 	f.download(name, from, to, addr)
-	server := socket(f, to, net.ListenPacket, "udp4", addr)
+	server := socket(f, to, net.ListenPacket, networkOf("udp", addr), addr)
 	f.running.Go(func() {
 		for buf := make([]byte, 32); !f.stopped.Load(); {
 			if n, client, err := server.ReadFrom(buf); err == nil {
@@ -81,11 +81,11 @@ func (f *Flows) Allow(name string, from, to *Namespace, addr string) {
 			}
 		}
 	})
-	c := socket(f, from, net.Dial, "udp4", addr)
+	c := socket(f, from, net.Dial, networkOf("udp", addr), addr)
 	f.repeat(name+", open UDP flow", 2*time.Millisecond, func() (bool, error) { return f.ask(c) })
 	f.repeat(name+", new UDP flows", 30*time.Millisecond, func() (bool, error) {
 		var c net.Conn
-		if err := from.within(func() (err error) { c, err = net.Dial("udp4", addr); return err }); err != nil {
+		if err := from.within(func() (err error) { c, err = net.Dial(networkOf("udp", addr), addr); return err }); err != nil {
 			return false, err
 		}
 		defer c.Close()
@@ -112,9 +112,9 @@ func (f *Flows) ask(c net.Conn) (bool, error) {
 
 func (f *Flows) download(name string, from, to *Namespace, addr string) {
 	f.t.Helper()
-	l := socket(f, to, net.Listen, "tcp4", addr)
+	l := socket(f, to, net.Listen, networkOf("tcp", addr), addr)
 	// A keepalive would open the client's policy for the replies again.
-	client := socket(f, from, (&net.Dialer{Timeout: passes, KeepAlive: -1}).Dial, "tcp4", addr)
+	client := socket(f, from, (&net.Dialer{Timeout: passes, KeepAlive: -1}).Dial, networkOf("tcp", addr), addr)
 	server, err := l.Accept()
 	if err != nil {
 		f.t.Fatal(err)
@@ -134,7 +134,7 @@ func (f *Flows) download(name string, from, to *Namespace, addr string) {
 // even if no reply could return.
 func (f *Flows) Forbid(name string, from, to *Namespace, addr string) {
 	f.t.Helper()
-	server, client := socket(f, to, net.ListenPacket, "udp4", addr), socket(f, from, net.ListenPacket, "udp4", ":0")
+	server, client := socket(f, to, net.ListenPacket, networkOf("udp", addr), addr), socket(f, from, net.ListenPacket, networkOf("udp", addr), ":0")
 	f.running.Go(func() {
 		if _, sender, err := server.ReadFrom(make([]byte, 1)); !errors.Is(err, net.ErrClosed) {
 			f.t.Errorf("%s %s: a forbidden packet from %v arrived (error: %v)", time.Now().Format("15:04:05.000"), name, sender, err)
@@ -189,4 +189,12 @@ func (f *Flows) end() {
 		s.Close()
 	}
 	f.running.Wait()
+}
+
+// networkOf returns "udp4" or "udp6", and the same for "tcp".
+func networkOf(protocol, addr string) string {
+	if addr[0] == '[' {
+		return protocol + "6"
+	}
+	return protocol + "4"
 }
