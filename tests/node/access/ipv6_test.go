@@ -1,0 +1,96 @@
+package access
+
+import (
+	"errors"
+	"net"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/node"
+)
+
+// refusedAtOnce fails unless the first SYN gets its refusal. The second comes after a second.
+func refusedAtOnce(t *testing.T, ns *netlab.Namespace, addr string) {
+	t.Helper()
+	retransmitted := func() string {
+		out, err := ns.Try("sh", "-c", "awk '/^Tcp: [0-9]/ { print $13 }' /proc/thread-self/net/snmp")
+		netlab.Must(t, err)
+		return out
+	}
+	before := retransmitted()
+	var err error
+	ns.Do(t, func() { _, err = net.DialTimeout("tcp6", addr, 10*time.Second) })
+	if again := retransmitted() != before; !errors.Is(err, syscall.ECONNREFUSED) || again {
+		t.Errorf("connect to %s: got %v (second SYN: %t), want a refusal of the first SYN", addr, err, again)
+	}
+}
+
+func TestHostWithIPv6(t *testing.T) {
+	const metadata, metadata6, metadata64 = "203.0.113.80", "2001:db8:80::80", "64:ff9b::cb00:7150" // stand-ins
+	n := node.NewDual(t, "metadataAddresses: ["+metadata+", '"+metadata6+"']")
+	n.Internet.Run(t, "sh", "-ec", "for a in "+metadata6+" "+metadata64+" fd00:77::1/64; do ip addr add $a dev inet0 nodad; done; ip route add fd00:91::/64 via "+netlab.HostAddr6)
+	pod := netlab.New(t)
+	web := addChain(t, n, "web", pod, chainLink{"portmap", map[string]any{"runtimeConfig": map[string]any{
+		"portMappings": []any{map[string]any{"hostPort": 8080, "containerPort": 80, "protocol": "tcp"}},
+	}}})
+	strict := netlab.New(t)
+	n.AddPod(t, "strict", strict, map[string]any{"hostAccess": "deny"})
+	n.ApplyPolicy(t, node.Document("SecurityGroup", "g", "{egress: [{protocol: tcp, ports: [{port: 80}]}]}")+
+		node.Document("Attachment", "g", "{securityGroupRefs: [{name: g}], endpoints: [{name: strict}]}"))
+	netlab.ServeTCP(t, n.Internet, "[::]:80")
+	netlab.ServeTCP(t, n.Internet, "[::]:81")
+	inPod, server := netlab.ServeTCP(t, pod, netlab.At(web.IPv6.Address.String(), 80)), netlab.At(netlab.InternetAddr6, 80)
+
+	t.Run("policy and host", func(t *testing.T) {
+		netlab.MustConnect(t, strict, server)
+		netlab.MustNotConnect(t, strict, netlab.At(netlab.InternetAddr6, 81))
+		netlab.MustNotConnect(t, strict, netlab.ServeTCP(t, nil, netlab.At(netlab.HostAddr6, 80)))
+	})
+	t.Run("published port", func(t *testing.T) {
+		for _, from := range []*netlab.Namespace{n.Internet, nil, pod} {
+			netlab.MustConnect(t, from, netlab.At(netlab.HostAddr6, 8080))
+		}
+		refusedAtOnce(t, nil, "[::1]:8080")
+		netlab.MustNotConnect(t, n.Internet, inPod)
+	})
+	t.Run("metadata", func(t *testing.T) {
+		for _, addr := range []string{metadata6, metadata64} {
+			netlab.MustConnect(t, pod, netlab.At(addr, 80))
+			refusedAtOnce(t, strict, netlab.At(addr, 80))
+		}
+	})
+	t.Run("NAT takes the source that fits", func(t *testing.T) {
+		netlab.Run(t, "ip", "addr", "add", "fd00:77::10/64", "dev", netlab.UplinkName, "nodad")
+		for to, want := range map[string]string{"fd00:77::1": "fd00:77::10", netlab.InternetAddr6: netlab.HostAddr6} {
+			netlab.MustPing(t, pod, to)
+			netlab.Contains(t, netlab.Run(t, "conntrack", "-L", "-f", "ipv6", "-p", "icmpv6", "-d", to), "dst="+want+" ")
+		}
+	})
+	t.Run("no uplink", func(t *testing.T) {
+		netlab.Run(t, "ip", "-6", "route", "del", "default")
+		for range 10 { // more than the kernel's limit for errors
+			refusedAtOnce(t, pod, netlab.At(metadata6, 80))
+			refusedAtOnce(t, strict, "[2001:db8:99::1]:80")
+		}
+		netlab.Run(t, "ip", "-6", "route", "add", "default", "via", netlab.InternetAddr6)
+		netlab.MustConnect(t, pod, netlab.At(metadata6, 80))
+	})
+	netlab.Must(t, n.Del(t, web.Endpoint))
+	t.Run("flush and purge", func(t *testing.T) {
+		n.Kill(t)
+		netlab.Run(t, "nft", "flush", "ruleset")
+		netlab.MustNotConnect(t, strict, netlab.At(netlab.InternetAddr6, 81))
+		n.Start(t)
+		n.AwaitRepair(t)
+		netlab.MustConnect(t, strict, server)
+		n.Stop(t)
+		netlab.Run(t, n.Daemon, "purge", "--config", n.Config, "--yes")
+		left := netlab.Run(t, "sh", "-c", "nft list ruleset; cd /proc/sys/net/ipv6/conf; grep -s '[12]' all/forwarding up0/*forwarding; true")
+		if strings.Contains(strings.ToLower(left), "mknet") || strings.Contains(left, "forwarding:") {
+			t.Errorf("purge has left:\n%s", left)
+		}
+	})
+}
