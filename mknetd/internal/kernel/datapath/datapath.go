@@ -75,6 +75,7 @@ type Datapath struct {
 	traces tracer
 
 	resolving resolving
+	hellos    hellos
 
 	shapedMu   sync.Mutex
 	shaped     map[int]bool                    // indexes of links with a shaping qdisc, see shaping.go
@@ -139,7 +140,7 @@ func (d *Datapath) open() error {
 
 // shared are the maps that all builds use together. Links and netfilter run stubs that
 // jump into the first two; the others hold counters and flows. See bpf/maps.h.
-var shared = map[string]bool{"programs": true, "family_programs": true, "host_programs": true, "counts": true, "flows": true, "delivered": true, "policy_conntrack": true, "policy_overflow": true, "policy_fragments": true, "learned_holder": true, "names_holder": true, "names_servers": true}
+var shared = map[string]bool{"programs": true, "family_programs": true, "hello_programs": true, "host_programs": true, "counts": true, "flows": true, "delivered": true, "policy_conntrack": true, "policy_overflow": true, "policy_fragments": true, "learned_holder": true, "names_holder": true, "names_servers": true}
 
 // policies are the maps that each process fills anew. So a packet is judged either by
 // all old policies or by all new ones.
@@ -214,6 +215,9 @@ func (d *Datapath) activate() error {
 // swap makes the stubs jump to this process's programs. The host stack comes first: for a
 // moment two programs may judge a packet, but one always does.
 func (d *Datapath) swap() error {
+	if err := d.placeHellosLocked(); err != nil {
+		return err
+	}
 	six := d.six.Load()
 	for _, number := range slices.Backward(slices.Sorted(maps.Keys(traceHooks))) {
 		name, into := traceHooks[number], d.objects.Programs
@@ -331,7 +335,7 @@ func (d *Datapath) ensureFragmentMemory(f endpoint.Family) (int64, error) {
 
 // stays returns true if this process uses the earlier process's pinned map.
 func (d *Datapath) stays(name string) bool {
-	return shared[name] || isTwin(name) || !d.fresh && !policies[name]
+	return shared[name] || name == hellosMap || isTwin(name) || !d.fresh && !policies[name]
 }
 
 // takeMap opens the pinned map or makes a new one. An existing map keeps its size.
@@ -369,6 +373,7 @@ func (d *Datapath) Close() error {
 		six.close()
 	}
 	d.resolving.close()
+	d.hellos.close()
 	if d.links != nil {
 		d.links.Close()
 	}

@@ -29,7 +29,7 @@ func TestVerifierCost(t *testing.T) {
 // another name. `make kernels KERNELS=minimal` boots the real thing.
 func TestProgramsLoadWithoutBTF(t *testing.T) {
 	needBPF(t)
-	for name, read := range map[string]func() (*ebpf.CollectionSpec, error){"datapath.c": bpf.LoadProgram, "clone.c": bpf.LoadClone} {
+	for name, read := range map[string]func() (*ebpf.CollectionSpec, error){"datapath.c": bpf.LoadProgram, "tls.c": bpf.LoadHello, "clone.c": bpf.LoadClone} {
 		spec, err := read()
 		if err != nil {
 			t.Fatal(err)
@@ -46,7 +46,7 @@ func TestProgramsLoadWithoutBTF(t *testing.T) {
 				}
 			}
 		}
-		if name == "datapath.c" { // clone.c has no global function, so mknetd loads it as it is
+		if name != "clone.c" { // clone.c has no global function, so mknetd loads it as it is
 			bpf.TagContext(spec)
 		}
 		loaded, err := ebpf.NewCollection(spec)

@@ -152,7 +152,22 @@ func (p *PolicyMaps) SetDNSPod(a netip.Addr) error {
 
 // Points are the endpoints' rules.
 func (p *PolicyMaps) Points() bpf.ByAddress[bpf.ProgramPoint] {
-	return byAddress[bpf.ProgramPoint]{p.d.objects.PolicyPoints, "point"}
+	return points{byAddress[bpf.ProgramPoint]{p.d.objects.PolicyPoints, "point"}, p.d}
+}
+
+type points struct {
+	byAddress[bpf.ProgramPoint]
+	d *Datapath
+}
+
+// Put first loads the check of server names, if the point needs it.
+func (p points) Put(a netip.Addr, v bpf.ProgramPoint) error {
+	if v.Flags&uint32(bpf.ProgramPointFlagPOINT_TLS) != 0 {
+		if err := p.d.checkHellos(); err != nil {
+			return err
+		}
+	}
+	return p.byAddress.Put(a, v)
 }
 
 // Identities are the classes of addresses.

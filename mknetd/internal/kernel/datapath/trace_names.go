@@ -33,7 +33,7 @@ func (d *Datapath) Listed(owner netip.Addr, text string) (reply listed.Reply, op
 	var entry learned.Entry
 	all := m.Learned.Iterate()
 	for all.Next(&key, &entry) {
-		if key.Endpoint == reply.ID && slices.ContainsFunc(entry.Names[:], live) {
+		if key.Endpoint == reply.ID && !learned.IsMadeUp(netip.AddrFrom16(key.Address)) && slices.ContainsFunc(entry.Names[:], live) {
 			open = append(open, Resolved{netip.AddrFrom16(key.Address).Unmap(), entry.Flags&learned.Private != 0})
 		}
 	}

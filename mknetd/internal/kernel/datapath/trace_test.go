@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/asm"
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
@@ -334,7 +335,12 @@ func TestTraceAfterAnUpgrade(t *testing.T) {
 // for a chain of calls (kernel/bpf/verifier.c: check_max_stack_depth). The kernel here
 // may allow more.
 func TestStackFitsOlderKernels(t *testing.T) {
-	spec, err := bpf.LoadProgram()
+	stackFits(t, bpf.LoadProgram)
+	stackFits(t, bpf.LoadHello)
+}
+
+func stackFits(t *testing.T, read func() (*ebpf.CollectionSpec, error)) {
+	spec, err := read()
 	if err != nil {
 		t.Fatal(err)
 	}

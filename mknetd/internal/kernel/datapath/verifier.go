@@ -60,6 +60,14 @@ func MeasureVerifier() (list []VerifierCost, err error) {
 		for name, program := range byName(p) {
 			programs[name+suffix] = program
 		}
+		hellos, err := loadSampleHellos(f)
+		if err != nil {
+			return nil, fmt.Errorf("%s, the check of TLS server names: %w", f, err)
+		}
+		defer hellos.close()
+		for name, program := range hellos.byName() {
+			programs[name+suffix] = program
+		}
 	}
 	for name, program := range programs {
 		info, err := program.Info()
@@ -81,13 +89,26 @@ func loadSample(f endpoint.Family) (*bpf.ProgramPrograms, error) {
 	if err != nil {
 		return nil, err
 	}
+	var p bpf.ProgramPrograms
+	return &p, loadSmall(spec, &p)
+}
+
+func loadSampleHellos(f endpoint.Family) (*helloPrograms, error) {
+	spec, err := helloSpec(f)
+	if err != nil {
+		return nil, err
+	}
+	var p helloPrograms
+	return &p, loadSmall(spec, &p)
+}
+
+func loadSmall(spec *ebpf.CollectionSpec, to any) error {
 	for _, m := range spec.Maps {
 		if m.Type != ebpf.RingBuf { // its size must be a number of pages
 			m.MaxEntries = min(m.MaxEntries, 1024)
 		}
 	}
-	var p bpf.ProgramPrograms
-	return &p, loadPrograms(spec, &p, nil)
+	return loadPrograms(spec, to, nil)
 }
 
 // loadSampleClone sets different addresses, because the verifier skips the branches that

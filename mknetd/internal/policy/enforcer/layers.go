@@ -39,6 +39,7 @@ type table struct {
 	gone    map[uint32]bool // deleted classes that still have rules in the kernel's table
 	own     bool            // has rules of an own policy, so Sweep deletes it
 	domains bool            // a rule has one, or the rules audit: queries go to the resolver
+	tls     bool            // a rule has that protocol
 	listing bool            // see policy.Rules.OnlyListedNames
 }
 
@@ -77,6 +78,7 @@ func (e *Enforcer) layersLocked(rules []policy.Rules, groups []string) *layers {
 			t.domains = r.Audit || r.HasDomains()
 			t.listing = t.domains && r.Tier == policy.TierACL && r.OnlyListedNames()
 			for _, rule := range r.List {
+				t.tls = t.tls || rule.TLS
 				for _, g := range rule.Groups {
 					t.groups[g] = true
 				}
@@ -98,6 +100,9 @@ func (t *table) flags(tier int) (flags uint32) {
 	}
 	if t.listing {
 		flags |= pointOnlyListed
+	}
+	if t.tls {
+		flags |= pointTLS
 	}
 	if t.domains {
 		flags |= pointNames << tier

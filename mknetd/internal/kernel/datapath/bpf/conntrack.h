@@ -15,6 +15,7 @@
 #include "packet.h"
 #include "policy_maps.h"
 #include "shares.h"
+#include "tls_hooks.h"
 
 /* Lifetime of an idle TCP connection, in ns. The daemon copies it from the host's conntrack. */
 volatile __u64 tcp_idle = 432000 * SECOND;
@@ -280,6 +281,7 @@ __noinline int ct_admit(const struct flow_id *flow, const struct segment *s, con
 	struct flow_id r;
 
 	payer_of(k, a->own, &c.payer);
+	c.hello = q->tls ? AWAITED : UNCHECKED;
 	struct ct reply = c;
 	reply.flags |= CT_REPLY;
 	if (k->proto == IPPROTO_TCP)

@@ -34,6 +34,7 @@
 #include "marks.h"
 #include "names_maps.h"
 #include "neighbours.h"
+#include "outcome.h"
 #include "packet.h"
 #include "policy.h"
 #include "ports.h"
@@ -48,55 +49,6 @@ char _license[] SEC("license") = "Dual BSD/GPL";
 
 /* The kernel has bpf_redirect_peer. The daemon sets it when it loads the programs. */
 volatile const __u8 use_peer = 1;
-
-static __inline_always void count(__be32 addr, __u32 outcome, __u32 bytes)
-{
-	struct counters *c = map_lookup(&counts, &addr);
-
-	if (likely(c)) {
-		c->outcome[outcome].packets++;
-		c->outcome[outcome].bytes += bytes;
-	}
-}
-
-static __inline_always int drop(struct __sk_buff *skb, __be32 addr, __u32 outcome)
-{
-	count(addr, outcome, skb->len);
-	return DROP;
-}
-
-static __inline_always int pass(struct __sk_buff *skb, __be32 addr, __u32 outcome)
-{
-	count(addr, outcome, skb->len);
-	return NEXT;
-}
-
-/* ends sends the packet's outcome to the trace. */
-static __inline_always void ends(__u32 why, __be32 addr, __u32 outcome)
-{
-	if (unlikely(tracing()))
-		trace(why | outcome << 16, addr, 0);
-}
-
-/* refuse is drop for a packet that a trace may follow. */
-static __noinline int refuse(struct __sk_buff *skb, __be32 addr, __u32 outcome)
-{
-	ends(DROPPED, addr, outcome);
-	return drop(skb, addr, outcome);
-}
-
-/* owner finds the endpoint of the link, without using the packet's addresses. */
-static __inline_always struct endpoint *owner(struct __sk_buff *skb, __be32 *addr)
-{
-	__u32 ifindex = skb->ifindex;
-	struct attachment *a = map_lookup(&attachments, &ifindex);
-
-	if (!a)
-		return NULL;
-	*addr = a->addr;
-	struct endpoint *ep = map_lookup(&endpoints, addr);
-	return ep && ep->ifindex == ifindex ? ep : NULL;
-}
 
 static __inline_always bool same_mac(const __u8 *a, const __u8 *b)
 {
@@ -394,16 +346,10 @@ static __inline_always int to_pod(struct __sk_buff *skb, __be32 saddr, const str
 	return redirect(dst->ifindex, 0);
 }
 
-/* to_stack gives a packet of an endpoint to the host stack. */
-__noinline int to_stack(struct __sk_buff *skb, __u32 flags, __be32 saddr, __be32 daddr)
+/* sent ends a program for a packet of an endpoint that goes to the host stack. */
+static __inline_always int sent(struct __sk_buff *skb, __u32 flags, __be32 saddr, __be32 daddr)
 {
-	if (likely(flags & EP_GUARDED)) {
-		note_served_port(skb); /* first, because hold hides the destination */
-		if (unlikely(!hold(skb, flags, saddr, daddr)))
-			return refuse(skb, saddr, DROP_POLICY);
-	}
-	ends(TO_STACK, saddr, STACK);
-	return pass(skb, saddr, STACK);
+	return needs_check(saddr) ? to_check(skb, HELLO_SENT) : to_stack(skb, flags, saddr, daddr);
 }
 
 /* from_stack gives a packet of the host stack to an endpoint. */
@@ -412,7 +358,8 @@ static __inline_always int from_stack(struct __sk_buff *skb, __u32 flags, __be32
 	if (unlikely(flags & EP_GUARDED && !cleared(skb, flags, addr)))
 		return refuse(skb, addr, DROP_POLICY);
 	ends(TO_ENDPOINT, addr, DELIVERED);
-	return pass(skb, addr, DELIVERED);
+	count(addr, DELIVERED, skb->len);
+	return needs_check(addr) ? to_check(skb, HELLO_RECEIVED) : NEXT;
 }
 
 /* may_bypass returns true if the packet needs no host stack. If inlined, it would take stack from judge. */
@@ -433,7 +380,7 @@ static __inline_always int between_pods(struct __sk_buff *skb, const struct admi
 		verdict = judge(skb, a->saddr, EGRESS | DIRECT | (unlikely(tracing()) ? TOLD : 0));
 	if (verdict == BY_STACK) {
 		struct endpoint *src = map_lookup(&endpoints, &a->saddr); /* again: the stack has no room to keep it */
-		return src ? to_stack(skb, src->flags, a->saddr, a->daddr) : DROP;
+		return src ? sent(skb, src->flags, a->saddr, a->daddr) : DROP;
 	}
 	if (unlikely(verdict < 0))
 		return denied(a->saddr, verdict, skb->len);
@@ -484,11 +431,11 @@ int from_container(struct __sk_buff *skb)
 	/*
 	 * The host stack gets packets to other nodes, from a pod to itself, and to another
 	 * MAC address. It also gets packets that need a router: IP options, fragments, an
-	 * expiring TTL, or too long.
+	 * expiring TTL, or too long. The check of server names sees only packets that take this way.
 	 */
 	struct endpoint *dst = plain ? map_lookup(&endpoints, &a.daddr) : NULL;
-	if (!dst || a.daddr == a.saddr || (dst->flags | src->flags) & EP_STACK_ONLY)
-		return to_stack(skb, src->flags, a.saddr, a.daddr);
+	if (!dst || a.daddr == a.saddr || (dst->flags | src->flags) & EP_STACK_ONLY || needs_check(a.saddr) || needs_check(a.daddr))
+		return sent(skb, src->flags, a.saddr, a.daddr);
 	return between_pods(skb, &a, dst);
 }
 
@@ -510,6 +457,8 @@ int to_container(struct __sk_buff *skb)
 	}
 	if (unlikely(skb->mark == MARK_PROBE))
 		return probe_checksum(skb);
+	if (unlikely(skb->mark == MARK_HELLO))
+		return to_check(skb, HELLO_RECEIVED);
 	if (unlikely(!is_ip(skb))) {
 		if (!skb->vlan_present && skb->protocol == htons(ETH_P_ARP))
 			return NEXT;
@@ -585,7 +534,7 @@ static __inline_always int child(struct __sk_buff *skb, __u32 dir, __u32 outcome
 	if (ipv6) {
 		struct admitted a = {};
 		int verdict = admit6(skb, &a);
-		return a.saddr ? to_stack(skb, ep->flags, addr, 0) : verdict;
+		return a.saddr ? sent(skb, ep->flags, addr, 0) : verdict;
 	}
 	struct iphdr *ip = settle(skb) ? ipv4(skb) : NULL;
 	if (unlikely(!ip))
@@ -595,7 +544,7 @@ static __inline_always int child(struct __sk_buff *skb, __u32 dir, __u32 outcome
 	__be32 daddr = ip->daddr;
 	if (unlikely(fragment(ip)) && !fragment_fits(skb))
 		return refuse(skb, addr, DROP_FRAGMENT);
-	return to_stack(skb, ep->flags, addr, daddr);
+	return sent(skb, ep->flags, addr, daddr);
 }
 
 SEC("tc")
@@ -613,6 +562,8 @@ int to_child(struct __sk_buff *skb)
 	}
 	if (skb->mark == MARK_PROBE)
 		return probe_checksum(skb);
+	if (unlikely(skb->mark == MARK_HELLO))
+		return to_check(skb, HELLO_RECEIVED);
 	return child(skb, INGRESS, DELIVERED);
 }
 
@@ -642,7 +593,9 @@ int first_hop(struct __sk_buff *skb)
 	int verdict = judge(skb, addr, dir | (skb->cb[HOP_ETHERNET] ? 0 : IN_HOST));
 	if (verdict == BY_STACK)
 		return hop_to_host(skb);
-	return verdict < 0 ? denied(addr, verdict, skb->len) : NEXT;
+	if (verdict < 0)
+		return denied(addr, verdict, skb->len);
+	return needs_check(addr) ? to_check(skb, HELLO_AT_HOP) : NEXT;
 }
 
 /* in_host judges a packet for netfilter. It returns 1 to drop it. */

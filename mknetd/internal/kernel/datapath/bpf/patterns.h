@@ -180,7 +180,7 @@ __noinline int look_names(struct question *q, __u32 table, int first, __u32 tier
 			best = r;
 	}
 	/* The resolver's made-up addresses must match no packet. */
-	struct learned *l = asks_ipv6(q) && !routable(&q->address) ? NULL : names_of(endpoint, &q->address);
+	struct learned *l = q->only_kept || (asks_ipv6(q) && !routable(&q->address)) ? NULL : names_of(endpoint, &q->address);
 	/* Of names with the same rule, the last one is the newest: a program has probably meant it. */
 	int enough = q->name ? best - 1 : NO_RANK;
 	for (int i = 0; l && i < NAME_SLOTS && l->name[i].id; i++) {

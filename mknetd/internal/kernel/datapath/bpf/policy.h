@@ -116,6 +116,7 @@ __noinline int ask(struct point *p, __u32 dir, struct question *q)
 	q->name = q->kept;
 	q->legend = once(p->legend);
 	q->rule = NO_RULE;
+	q->tls = false;
 	for (int tier = 0; tier < TIERS; tier++) {
 		__u32 table = once(p->table[way(dir) == INGRESS][tier]);
 		if (!table)
@@ -125,6 +126,12 @@ __noinline int ask(struct point *p, __u32 dir, struct question *q)
 			if (tier <= TIER_GROUPS && dir & RESOLVING)
 				continue;
 			r = look_names(q, table, r, tier);
+			if (tier == TIER_GROUPS && r == (NO_RULE << 2 | DENY) && once(p->flags) & POINT_TLS && q->key >> 16 == IPPROTO_TCP) {
+				q->key ^= TLS_PORTS | IPPROTO_TCP << 16;
+				r = look_names(q, table, r, tier);
+				q->key ^= TLS_PORTS | IPPROTO_TCP << 16;
+				q->tls = r >> 2 != NO_RULE;
+			}
 		}
 		if (r < 0)
 			return r == REUSED ? REUSED : -NO_TABLE;
@@ -304,6 +311,14 @@ static __noinline bool is_current(const struct ct *c, const struct flow_id *k, c
 	return c && c->attach_epoch == attach_epoch(a, c->flags & CT_REPLY ? EGRESS : INGRESS) && c->peer_class == peer_class(k);
 }
 
+/* unchecked is the verdict on a packet that a tls rule would allow, but whose hello we have not seen. */
+static __inline_always int unchecked(struct question *q, const struct attached *a)
+{
+	q->tls = false;
+	q->rule = NO_RULE;
+	return a->flags & POINT_AUDIT ? AUDITED : -GROUP_DROP;
+}
+
 /* judge_known judges a packet of the known flow c. */
 static __inline_always int judge_known(const struct flow_id *k, struct ct *c, const struct segment *s, __u64 time, struct question *q, __u32 told, const struct attached *a)
 {
@@ -314,8 +329,14 @@ static __inline_always int judge_known(const struct flow_id *k, struct ct *c, co
 
 	if (unlikely(c->attach_epoch != attach || c->peer_class != class)) {
 		tell(CT_OLD, q->self, k->hook | told);
-		int verdict = layers(about(q, k, reply, c->spare), dir | told);
+		about(q, k, reply, c->spare)->only_kept = has_server_name(c->hello);
+		int verdict = layers(q, dir | told);
+		bool under_tls = q->tls || c->hello != UNCHECKED;
 
+		if (verdict > 0 && q->tls && !is_checked(c->hello))
+			verdict = unchecked(q, a);
+		if (verdict < 0 && under_tls)
+			c->hello = REFUSED; /* the link sends a RST, also without egressDefault: reject */
 		if (c->flags & CT_PROBE && a->flags & POINT_PROBES)
 			verdict = PROBE;
 		if (verdict < 0) {
@@ -393,6 +414,8 @@ static __inline_always int judge_packet(struct __sk_buff *skb, struct question *
 		verdict = PROBE;
 	if (s.flags & TCP_RST)
 		return verdict;
+	if (unlikely(q->tls) && verdict > 0 && !is_bare_syn(&s))
+		verdict = unchecked(q, a);
 	record_flow(&k, &s, q, dir, verdict);
 	if (verdict < 0)
 		return verdict;

@@ -43,6 +43,7 @@ enum point_flag {
 	POINT_REJECT = 1 << 3, /* egressDefault is reject */
 	POINT_AUDIT = 1 << 4,  /* egressDefault is audit */
 	POINT_ONLY_LISTED = 1 << 5, /* the NetworkACL refuses names without a rule */
+	POINT_TLS = 1 << 7,    /* a rule has the protocol tls */
 	POINT_FIRST_NAMES = NAMES_IN(0),
 	POINT_NAMES = NAMES_IN(TIER_ACL) | NAMES_IN(TIER_GROUPS),
 	POINT_CLUSTER_NAMES = NAMES_IN(2) | NAMES_IN(3) | NAMES_IN(4),
@@ -194,7 +195,9 @@ struct question {
 	/* The reply: */
 	__u64 name; /* id of the peer's name that matched, else of another one; 0: none */
 	__u32 legend;
-	__u32 rule; /* in the last tier that was asked, or NO_RULE */
+	__u16 rule; /* in the last tier that was asked, or NO_RULE */
+	bool tls;   /* only a tls rule of the groups matches */
+	bool only_kept; /* part of the question: the other names of the peer do not count */
 };
 
 /* asks_ipv6 is true if the peer's address is one of IPv6. may_resolve asks about IPv4 in both loads. */
@@ -264,7 +267,7 @@ struct ct {
 	__u8 state;
 	__u8 flags;
 	__u8 scale; /* TCP: window scale */
-	__u8 zero;
+	__u8 hello; /* enum hello_state */
 	struct payer payer;
 	__u64 spare; /* the name in struct question, so that the flow outlives the DNS reply */
 };

@@ -45,7 +45,7 @@ type ProgramCt struct {
 	State       uint8
 	Flags       uint8
 	Scale       uint8
-	Zero        uint8
+	Hello       uint8
 	Payer       ProgramPayer
 	Spare       uint64
 }
@@ -253,6 +253,7 @@ type ProgramMark uint32
 const (
 	ProgramMarkMARK_REDIRECTED       ProgramMark = 1835757172
 	ProgramMarkMARK_PROBE            ProgramMark = 1835729008
+	ProgramMarkMARK_HELLO            ProgramMark = 1835729000
 	ProgramMarkMARK_FRAGMENT         ProgramMark = 1835728998
 	ProgramMarkMARK_CLEARED          ProgramMark = 1835728995
 	ProgramMarkMARK_RESOLVER         ProgramMark = 1835728949
@@ -326,6 +327,7 @@ const (
 	ProgramPointFlagPOINT_REJECT        ProgramPointFlag = 8
 	ProgramPointFlagPOINT_AUDIT         ProgramPointFlag = 16
 	ProgramPointFlagPOINT_ONLY_LISTED   ProgramPointFlag = 32
+	ProgramPointFlagPOINT_TLS           ProgramPointFlag = 128
 	ProgramPointFlagPOINT_FIRST_NAMES   ProgramPointFlag = 256
 	ProgramPointFlagPOINT_NAMES         ProgramPointFlag = 768
 	ProgramPointFlagPOINT_CLUSTER_NAMES ProgramPointFlag = 7168
@@ -470,6 +472,7 @@ const (
 	ProgramMapFlows              = "flows"
 	ProgramMapFragmentDatagrams  = "fragment_datagrams"
 	ProgramMapFragmentShares     = "fragment_shares"
+	ProgramMapHelloPrograms      = "hello_programs"
 	ProgramMapHost               = "host"
 	ProgramMapHost6              = "host6"
 	ProgramMapHostBroadcasts     = "host_broadcasts"
@@ -531,6 +534,7 @@ const (
 	ProgramVarFlowEntries        = "flow_entries"
 	ProgramVarFlowLimit          = "flow_limit"
 	ProgramVarFragmentMemory     = "fragment_memory"
+	ProgramVarHellosOn           = "hellos_on"
 	ProgramVarIpv6               = "ipv6"
 	ProgramVarQueryInterval      = "query_interval"
 	ProgramVarTcpIdle            = "tcp_idle"
@@ -622,6 +626,7 @@ type ProgramMapSpecs struct {
 	Flows             *ebpf.MapSpec `ebpf:"flows"`
 	FragmentDatagrams *ebpf.MapSpec `ebpf:"fragment_datagrams"`
 	FragmentShares    *ebpf.MapSpec `ebpf:"fragment_shares"`
+	HelloPrograms     *ebpf.MapSpec `ebpf:"hello_programs"`
 	Host              *ebpf.MapSpec `ebpf:"host"`
 	Host6             *ebpf.MapSpec `ebpf:"host6"`
 	HostBroadcasts    *ebpf.MapSpec `ebpf:"host_broadcasts"`
@@ -662,6 +667,7 @@ type ProgramVariableSpecs struct {
 	FlowEntries    *ebpf.VariableSpec `ebpf:"flow_entries"`
 	FlowLimit      *ebpf.VariableSpec `ebpf:"flow_limit"`
 	FragmentMemory *ebpf.VariableSpec `ebpf:"fragment_memory"`
+	HellosOn       *ebpf.VariableSpec `ebpf:"hellos_on"`
 	Ipv6           *ebpf.VariableSpec `ebpf:"ipv6"`
 	QueryInterval  *ebpf.VariableSpec `ebpf:"query_interval"`
 	TcpIdle        *ebpf.VariableSpec `ebpf:"tcp_idle"`
@@ -698,6 +704,7 @@ type ProgramMaps struct {
 	Flows             *ebpf.Map `ebpf:"flows"`
 	FragmentDatagrams *ebpf.Map `ebpf:"fragment_datagrams"`
 	FragmentShares    *ebpf.Map `ebpf:"fragment_shares"`
+	HelloPrograms     *ebpf.Map `ebpf:"hello_programs"`
 	Host              *ebpf.Map `ebpf:"host"`
 	Host6             *ebpf.Map `ebpf:"host6"`
 	HostBroadcasts    *ebpf.Map `ebpf:"host_broadcasts"`
@@ -741,6 +748,7 @@ func (m *ProgramMaps) Close() error {
 		m.Flows,
 		m.FragmentDatagrams,
 		m.FragmentShares,
+		m.HelloPrograms,
 		m.Host,
 		m.Host6,
 		m.HostBroadcasts,
@@ -782,6 +790,7 @@ type ProgramVariables struct {
 	FlowEntries    *ebpf.Variable `ebpf:"flow_entries"`
 	FlowLimit      *ebpf.Variable `ebpf:"flow_limit"`
 	FragmentMemory *ebpf.Variable `ebpf:"fragment_memory"`
+	HellosOn       *ebpf.Variable `ebpf:"hellos_on"`
 	Ipv6           *ebpf.Variable `ebpf:"ipv6"`
 	QueryInterval  *ebpf.Variable `ebpf:"query_interval"`
 	TcpIdle        *ebpf.Variable `ebpf:"tcp_idle"`

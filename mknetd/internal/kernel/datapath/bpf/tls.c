@@ -1,0 +1,387 @@
+//go:build ignore
+
+/* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
+
+/*
+ * Checks the server name of connections that a tls rule has admitted. See POLICY.md, "TLS server
+ * names". The daemon loads this object at the node's first tls rule, once for each family.
+ *
+ *   hello_sent      ends from_container and from_child for an endpoint with tls rules
+ *   hello_received  ends to_container and to_child
+ *   hello_at_hop    ends first_hop
+ *   hello_flow      netfilter: says if a packet belongs to a checked connection
+ *   hello_sample    runs only the reader, for its fuzz test
+ */
+
+#include "first_hop.h"
+#include "outcome.h"
+#include "tls_guards.h"
+#include "tls_names.h"
+
+char _license[] SEC("license") = "Dual BSD/GPL";
+
+enum fate { PASSES, DROPS, RESETS };
+
+/* No hello reaches beyond this place in the stream. */
+#define FARTHEST (1 << 25)
+
+/* Linux accepts a SYN cookie if the stream is shifted by a few bytes. */
+#define COOKIE_SLACK 8
+
+/* begin_check fills the check for a packet in this direction. It returns 0, or why it is unreadable. */
+static __inline_always int begin_check(struct __sk_buff *skb, struct check *x, __be32 self, __u32 dir)
+{
+	struct point *p = map_lookup(&policy_points, &self);
+	struct flow_id k = {.hook = way(dir)};
+
+	x->s = (struct segment){};
+	x->q.self = self;
+	x->ip = ip_at(dir);
+	x->flags = p ? p->flags : 0;
+	int unreadable = read_packet(skb, dir, &k, &x->s);
+	if (way(dir) == EGRESS)
+		x->k = k;
+	else
+		ct_reverse(&k, &x->k);
+	return unreadable;
+}
+
+/* set_state writes both entries of the connection. name 0 leaves their name. */
+static __noinline void set_state(const struct check *x, struct ct *c, __u8 state, __u64 name)
+{
+	struct ct *o = ct_opposite(c, &x->k);
+
+	if (name)
+		c->spare = name;
+	c->hello = state;
+	if (!o)
+		return;
+	if (name)
+		o->spare = name;
+	o->hello = state;
+}
+
+/* on_tls_port is a quick test: false means that no tls rule can match. */
+static __noinline bool on_tls_port(const struct check *x)
+{
+	struct point *p = map_lookup(&policy_points, &x->q.self);
+
+	return p && look_pattern(once(p->table[0][TIER_GROUPS]), TLS_PATTERN, TLS_PORTS | ntohs(x->k.dport)) != NO_MATCH;
+}
+
+/* under_tls_rule is true if only a tls rule admits a new connection like this one. */
+static __inline_always bool under_tls_rule(struct check *x)
+{
+	return !(x->flags & POINT_AUDIT) && on_tls_port(x) && layers(about(&x->q, &x->k, false, 0), EGRESS) > 0 && x->q.tls;
+}
+
+/*
+ * is_turned is true if we may have forgotten a connection, and then admitted a packet of its server
+ * by an ingress rule. The client's segments would pass as replies.
+ */
+static __inline_always bool is_turned(const struct check *x, const struct ct *c)
+{
+	return c->flags & CT_REPLY && c->flags & CT_ONE_SIDED && !(x->flags & POINT_AUDIT) && on_tls_port(x);
+}
+
+/* read_hello walks a segment with data. The caller has the lock. */
+static __inline_always int read_hello(struct __sk_buff *skb, struct check *x, struct ct *c, struct hello *h, __u32 payload)
+{
+	__u32 from = x->s.seq - h->start;
+	int result = walk_segment(skb, &h->kept, &x->w, payload, from, x->s.end - (x->s.flags & TCP_FIN) - h->start);
+
+	if (result == HELLO_TOO_EARLY || !is_entry_of(h, &x->k))
+		return DROPS;
+	if (x->w.hellos == 2)
+		h->end = x->w.end;
+	if (result != HELLO_PASSES) {
+		ask_about(x);
+	} else if (h->name || !x->w.name[0].length) {
+		return PASSES;
+	} else if ((result = judge_name(x, c->spare)) == HELLO_PASSES) {
+		if ((x->q.name ^ c->spare) > PRIVATE)
+			record_hello(result, 0);
+		h->name = x->q.name;
+		set_state(x, c, NAMED, h->name);
+		return PASSES;
+	}
+	/* A NetworkACL with names cannot judge an unknown one, and audit must not get around it. */
+	bool spared = x->verdict == AUDITED || ((x->flags & (POINT_AUDIT | NAMES_IN(TIER_ACL))) == POINT_AUDIT && x->verdict == -GROUP_DROP);
+	if (spared)
+		x->verdict = AUDITED;
+	h->refused = !spared;
+	set_state(x, c, spared ? SPARED : REFUSED, 0);
+	record_hello(result, x->w.name[1].length != 0);
+	return spared ? PASSES : RESETS;
+}
+
+/* in_handshake judges a segment of the client between the SYN-ACK and the end of the check. */
+__noinline int in_handshake(struct __sk_buff *skb, __u32 leaves)
+{
+	struct check *x = this_check();
+
+	if (!x)
+		return DROPS;
+	struct ct *c = ct_find(&x->k, ktime_get_coarse_ns());
+	if (!c)
+		return DROPS;
+	struct hello *h = map_lookup(&tls_hellos, &x->k);
+	if (!h || h->refused)
+		return x->flags & POINT_AUDIT && !h ? PASSES : RESETS;
+	const struct segment *s = &x->s;
+	__u32 header = header_bytes(skb, s), bytes = s->end - s->seq - (s->flags & TCP_FIN), from = s->seq - h->start;
+	/* Segmentation would make bytes behind the packet's end a part of the stream. */
+	if (!header || (skb->gso_size && skb->len != s->at + header + bytes))
+		return DROPS;
+	/* A server with SYN cookies takes the start of the stream from the first ACK that arrives. */
+	if (!h->answered && (s->ack != h->server || (from && from < COOKIE_SLACK)))
+		return DROPS;
+	if (!bytes)
+		return PASSES;
+	if (from > FARTHEST || !stays_as_read(skb, x, leaves) || !lock(h, &x->k))
+		return DROPS;
+	int fate = h->refused ? RESETS : read_hello(skb, x, c, h, s->at + header);
+	unlock(h);
+	return fate;
+}
+
+/*
+ * without_flow judges a segment that conntrack does not know. It may be one for a Service, which
+ * conntrack knows by the pod's address. Netfilter denies all others, but a flowtable would not.
+ */
+static __inline_always int without_flow(struct check *x)
+{
+	if (x->s.end - x->s.seq <= (x->s.flags & TCP_FIN) || x->flags & POINT_AUDIT)
+		return PASSES;
+	return under_tls_rule(x) || map_lookup(&tls_hellos, &x->k) ? RESETS : PASSES;
+}
+
+/* client_sends returns the fate of a packet. leaves: it is not for the child's own namespace. */
+__noinline int client_sends(struct __sk_buff *skb, __be32 self, __u32 dir, __u32 leaves)
+{
+	struct check *x = this_check();
+	struct header h;
+
+	if (!x || !header_at(skb, ip_at(dir), &h))
+		return DROPS;
+	if (h.ip.proto != IPPROTO_TCP)
+		return PASSES;
+	/* A first fragment may come before its connection, so we cannot tell by the flow. */
+	if (fragment(&h.ip) || begin_check(skb, x, self, dir))
+		return DROPS;
+	struct ct *c = ct_find(&x->k, ktime_get_coarse_ns());
+	__u8 state = c ? c->hello : UNCHECKED;
+	if (unlikely(x->s.flags & TCP_RST)) {
+		/* The server may accept a RST that conntrack does not, and then another connection. */
+		if (c && state != AWAITED && is_checked(state))
+			set_state(x, c, REFUSED, 0);
+		return x->s.end == x->s.seq || state == UNCHECKED ? PASSES : DROPS;
+	}
+	if (unlikely(x->s.flags & TCP_SYN))
+		return is_plain(skb, &x->s) || (!is_checked(state) && state != REFUSED && !under_tls_rule(x)) ? PASSES : DROPS;
+	if (!c)
+		return without_flow(x);
+	if (state == UNCHECKED && is_turned(x, c))
+		set_state(x, c, state = REFUSED, 0);
+	if (state == BEGUN || state == NAMED)
+		return in_handshake(skb, leaves);
+	return state == UNCHECKED || state == PROVEN || state == SPARED ? PASSES : RESETS;
+}
+
+/* accepted notes a SYN-ACK. Only the first one of a connection says where its streams begin. */
+static __inline_always int accepted(struct __sk_buff *skb, struct check *x, struct ct *c)
+{
+	struct hello *h = map_lookup(&tls_hellos, &x->k);
+	__u8 state = c->hello;
+
+	if (!is_plain(skb, &x->s)) {
+		if (!(x->flags & POINT_AUDIT))
+			return DROPS;
+		set_state(x, c, SPARED, 0);
+		return PASSES;
+	}
+	if (h && h->start == x->s.ack && h->server == x->s.seq + 1) {
+		/* A repeated SYN must not make us forget the kept bytes. */
+		if (state == AWAITED)
+			set_state(x, c, h->name ? NAMED : BEGUN, h->name);
+		return PASSES;
+	}
+	/* PROVEN: a flowtable has forwarded a new SYN. */
+	if ((state != AWAITED && state != PROVEN) || (h && !lock(h, &x->k)))
+		return DROPS;
+	x->fresh.key = x->k;
+	x->fresh.start = x->s.ack;
+	x->fresh.server = x->s.seq + 1;
+	if (map_update(&tls_hellos, &x->k, &x->fresh, h ? BPF_ANY : BPF_NOEXIST)) {
+		if (h)
+			unlock(h);
+		return DROPS;
+	}
+	set_state(x, c, BEGUN, 0);
+	return PASSES;
+}
+
+/* ends_check follows the server's stream. It is true if the server will take no further hello. */
+static __inline_always bool ends_check(struct __sk_buff *skb, const struct segment *s, struct hello *h)
+{
+	enum { WARNING = 1, ALERT_BYTES = 7, RANDOM_AT = 11 };
+	__u32 first = s->at + header_bytes(skb, s), from = s->seq - h->server, to = s->end - h->server;
+	__u8 b[16];
+
+	if (s->ack != h->start || s->end != s->seq)
+		h->answered = true;
+	if (h->retry)
+		return h->end && (__s32)(s->ack - h->start - h->end) >= 0;
+	/* A server of TLS 1.2 may warn of an unknown name first. */
+	if (!from && to >= ALERT_BYTES && !skb_load_bytes(skb, first, b, ALERT_BYTES) && b[0] == ALERT && b[5] == WARNING)
+		h->warning = ALERT_BYTES;
+	__u32 at = h->warning;
+	if (from > at || to < at + sizeof(b) || skb_load_bytes(skb, first + at - from, b, sizeof(b)) || b[0] != HANDSHAKE ||
+	    (!b[3] && b[4] < sizeof(b)) || b[5] != SERVER_HELLO)
+		return false;
+	/* A HelloRetryRequest is a ServerHello with a fixed random (RFC 8446, section 4.1.3). */
+	const __u8 *r = b + RANDOM_AT;
+	h->retry = r[0] == 0xcf && r[1] == 0x21 && r[2] == 0xad && r[3] == 0x74 && r[4] == 0xe5;
+	return !h->retry;
+}
+
+/* server_sends returns the fate of a packet for the endpoint. */
+__noinline int server_sends(struct __sk_buff *skb, __be32 self, __u32 dir)
+{
+	struct check *x = this_check();
+
+	if (!x)
+		return DROPS;
+	if (begin_check(skb, x, self, dir) || x->k.proto != IPPROTO_TCP || x->s.flags & TCP_RST)
+		return PASSES;
+	struct ct *c = ct_find(&x->k, ktime_get_coarse_ns());
+	if (!c)
+		return PASSES;
+	__u8 state = c->hello;
+	if (state == UNCHECKED && is_turned(x, c))
+		set_state(x, c, REFUSED, 0);
+	if (!is_checked(state) || !(x->s.flags & TCP_ACK))
+		return PASSES;
+	if (unlikely(x->s.flags & TCP_SYN))
+		return accepted(skb, x, c);
+	struct hello *h = state == BEGUN || state == NAMED ? map_lookup(&tls_hellos, &x->k) : NULL;
+	if (!h || !is_entry_of(h, &x->k) || !ends_check(skb, &x->s, h) || !h->name || h->refused)
+		return PASSES;
+	if (!lock(h, &x->k))
+		return DROPS;
+	if (h->refused) {
+		unlock(h);
+		return PASSES;
+	}
+	set_state(x, c, PROVEN, h->name);
+	map_delete(&tls_hellos, &x->k);
+	return PASSES;
+}
+
+/* goes_on is true if the client's packet may go on, perhaps as a RST. */
+static __inline_always bool goes_on(struct __sk_buff *skb, __be32 self, __u32 dir, bool leaves)
+{
+	int fate = client_sends(skb, self, dir, leaves);
+
+	if (likely(fate == PASSES))
+		return true;
+	count(self, DROP_GROUP, skb->len);
+	return fate == RESETS && reset(skb);
+}
+
+SEC("tc")
+int hello_sent(struct __sk_buff *skb)
+{
+	__be32 self = 0;
+	struct endpoint *ep = owner(skb, &self);
+
+	if (!ep)
+		return DROP;
+	if (goes_on(skb, self, EGRESS, true))
+		return to_stack(skb, ep->flags, self, ipv6 ? 0 : key_at(skb, ETH_HLEN + DESTINATION_AT));
+	ends(DROPPED, self, DROP_GROUP);
+	return DROP;
+}
+
+/* own_packet gives the verdict on a packet with MARK_HELLO: a probe, or our RST. */
+static __inline_always int own_packet(struct __sk_buff *skb)
+{
+	struct check *x = this_check();
+
+	skb->mark = 0;
+	if (!x)
+		return DROP;
+	return x->probing ? probe_payload(skb, x) : NEXT;
+}
+
+SEC("tc")
+int hello_received(struct __sk_buff *skb)
+{
+	__be32 self = 0;
+
+	if (unlikely(skb->mark == MARK_HELLO))
+		return own_packet(skb);
+	return owner(skb, &self) && server_sends(skb, self, INGRESS) == PASSES ? NEXT : DROP;
+}
+
+SEC("tc")
+int hello_at_hop(struct __sk_buff *skb)
+{
+	__be32 self = skb->cb[HOP_ADDRESS];
+	__u32 framing = skb->cb[HOP_ETHERNET] ? 0 : IN_HOST;
+
+	if (skb->mark == MARK_HELLO)
+		return own_packet(skb);
+	if (skb->cb[HOP_TO_CHILD])
+		return server_sends(skb, self, INGRESS | framing) == PASSES ? NEXT : DROP;
+	/* settle has not seen this packet. */
+	return !skb_pull_data(skb, skb->len) && goes_on(skb, self, EGRESS | framing, false) ? NEXT : DROP;
+}
+
+SEC("socket")
+int hello_flow(struct __sk_buff *skb)
+{
+	__u32 ifindex = skb->ingress_ifindex;
+	struct attachment *a = map_lookup(&attachments, &ifindex);
+
+	if (!a || !checks_hellos(a->addr))
+		return false;
+	struct check *x = this_check();
+	if (!x || begin_check(skb, x, a->addr, EGRESS | IN_HOST) || x->flags & POINT_AUDIT)
+		return false;
+	struct ct *c = ct_find(&x->k, ktime_get_coarse_ns());
+	if (!c || c->hello == UNCHECKED || c->hello == SPARED)
+		return false;
+	if (x->s.flags == TCP_SYN) {
+		ask_about(x);
+		record_hello(HELLO_ALTERED, -1);
+	}
+	return true;
+}
+
+struct sample {
+	struct server_name name; /* the test's copy of the result */
+	struct kept kept;
+	struct walk w;
+};
+
+struct {
+	__uint(type, BPF_MAP_TYPE_ARRAY);
+	__uint(max_entries, 1);
+	__type(key, __u32);
+	__type(value, struct sample);
+} tls_sample SEC(".maps");
+
+/* The packet is a segment's payload, and cb[0] its place in the stream. */
+SEC("socket")
+int hello_sample(struct __sk_buff *skb)
+{
+	__u32 only = 0;
+	struct sample *s = map_lookup(&tls_sample, &only);
+
+	if (!s)
+		return 0;
+	int result = walk_segment(skb, &s->kept, &s->w, 0, skb->cb[0], skb->cb[0] + skb->len);
+	s->name = s->w.name[0];
+	return result;
+}

@@ -1,0 +1,75 @@
+//go:build ignore
+
+/* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
+
+/* What the other programs know of "protocol: tls". The check itself is in tls.c. */
+
+#ifndef MKNET_TLS_HOOKS_H
+#define MKNET_TLS_HOOKS_H
+
+#include "packet.h"
+
+/* A table has its tls rules under these keys, which no packet has. See classifier/tls.go. */
+#define TLS_PORTS (256 << 16) /* with a port */
+#define TLS_ANY (257 << 16)
+#define TLS_PATTERN 0 /* every tls rule has this pattern */
+
+/* The field hello of struct ct. All builds share it, so never change a number. */
+enum hello_state {
+	UNCHECKED = 0,
+	AWAITED = 1, /* a tls rule has admitted the SYN */
+	BEGUN = 2,   /* the server has answered it, and the map tls_hellos has an entry */
+	NAMED = 3,   /* spare is the server name; a second hello could still change it */
+	PROVEN = 4,
+	REFUSED = 5, /* the link resets the connection */
+	SPARED = 6,  /* egressDefault is audit, or it would be REFUSED */
+};
+
+static __inline_always bool has_server_name(__u8 state)
+{
+	return state == NAMED || state == PROVEN;
+}
+
+/* is_checked is true if a tls rule may keep this connection. */
+static __inline_always bool is_checked(__u8 state)
+{
+	return state >= AWAITED && state <= PROVEN;
+}
+
+/* is_bare_syn is true for the only segment that a tls rule admits. */
+static __inline_always bool is_bare_syn(const struct segment *s)
+{
+	return s->flags == TCP_SYN && s->end == s->seq;
+}
+
+/* The programs of tls.c. Their places are twice these numbers, plus 1 for IPv6. */
+enum hello_slot { HELLO_SENT, HELLO_RECEIVED, HELLO_AT_HOP };
+
+struct {
+	__uint(type, BPF_MAP_TYPE_PROG_ARRAY);
+	__uint(max_entries, 16);
+	__uint(key_size, sizeof(__u32));
+	__uint(value_size, sizeof(__u32));
+} hello_programs SEC(".maps");
+
+/* The daemon sets it before it writes the first point with POINT_TLS. */
+volatile __u32 hellos_on = 0;
+
+/* checks_hellos is true for an endpoint with tls rules. Not inlined, to save stack. */
+static __noinline bool checks_hellos(__be32 self)
+{
+	struct point *p = map_lookup(&policy_points, &self);
+
+	return p && p->flags & POINT_TLS;
+}
+
+#define needs_check(self) (unlikely(hellos_on) && checks_hellos(self))
+
+/* to_check lets a program of tls.c give the verdict. Call it only in a program's main function. */
+static __inline_always int to_check(struct __sk_buff *skb, __u32 slot)
+{
+	tail_call(skb, &hello_programs, 2 * slot + ipv6);
+	return DROP;
+}
+
+#endif
