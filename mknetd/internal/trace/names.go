@@ -88,10 +88,23 @@ func (t *Tracer) lookUp(ctx context.Context, j *job, name string) (s api.TraceSt
 	metadata := func(a netip.Addr) bool { return isListed && slices.Contains(t.Metadata, a) }
 	j.To = found[max(0, slices.IndexFunc(found, func(a netip.Addr) bool { return !closed(a) && !stays(a) && !metadata(a) }))].Unmap()
 	j.closedPrivate, j.closedMetadata = closed(j.To), metadata(j.To)
+	j.name, j.paired = name, slices.ContainsFunc(known, func(r datapath.Resolved) bool { return r.Addr == j.To })
 	if s.Why += ": " + j.To.String(); stays(j.To) {
 		s.Outcome, s.Why = api.Dropped, s.Why+", but packets to that address never leave the endpoint. A DNS server may block a name that way"
 	}
 	return s, nil
+}
+
+// serverNameCheck says what a tls rule does after the SYN. A trace sends no hello.
+func (j *job) serverNameCheck() string {
+	const checked = "; the server name will be checked: "
+	switch {
+	case j.name == "":
+		return checked + fmt.Sprintf("it must be a name that the endpoint has resolved to %s", j.To)
+	case j.paired:
+		return checked + fmt.Sprintf("%s and %s are a known pair", j.name, j.To)
+	}
+	return checked + fmt.Sprintf("%s and %s are no known pair, so a hello with that name gets a reset", j.name, j.To)
 }
 
 // askAsSender sends a query from the endpoint, so a trace opens only what the endpoint could open

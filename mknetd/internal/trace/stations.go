@@ -70,6 +70,9 @@ func (w *way) program(ev datapath.TraceEvent) {
 			own := slices.Contains(documents, policy.OwnKey)
 			if rule, ok := w.node.Rule(ev.Endpoint, ev.Point, tier, ev.Rule); ok {
 				said += " by " + rule.Policy.String() + " " + rule.Path
+				if rule.TLS {
+					said += w.serverNameCheck()
+				}
 				p.look += " " + rule.Policy.String()
 				own = rule.Policy == policy.OwnKey
 			} else {

@@ -68,6 +68,8 @@ type job struct {
 	sender   *endpoint.Endpoint
 	ns       *netns.Namespace
 	lastHops []api.TraceStation
+	name     string // by which the user has named To, if any
+	paired   bool   // the sender has resolved it to To
 	// closedPrivate is true if a listed name has the private address To, and no rule for
 	// the name opens such addresses.
 	closedPrivate bool
