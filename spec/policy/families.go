@@ -8,7 +8,12 @@ import (
 
 // FamilyWarnings returns a line for each direction of a document or an own policy that is open in
 // one family and closed in the other, probably by accident. They matter only for dual stack.
-func FamilyWarnings(o Object) (warnings []string) {
+func FamilyWarnings(o Object) []string { return familyProblems(o, familyDoubt) }
+
+// FamilyGaps returns the warnings about hosts that a document denies in one family only.
+func FamilyGaps(o Object) []string { return familyProblems(o, familyGap) }
+
+func familyProblems(o Object, find func(r Rule, earlier, all []Rule) string) (warnings []string) {
 	document, ok := o.(interface{ Rules(Direction) Rules })
 	if !ok {
 		return nil
@@ -20,7 +25,7 @@ func FamilyWarnings(o Object) (warnings []string) {
 	for _, d := range Directions {
 		list := document.Rules(d).List
 		for i, r := range list {
-			if problem := familyDoubt(r, list[:i], list); problem != "" {
+			if problem := find(r, list[:i], list); problem != "" {
 				warnings = append(warnings, fmt.Sprintf("%s: %s: %s", name, r.Path, problem))
 				break
 			}
@@ -42,7 +47,7 @@ var families = [2]family{
 
 func (f family) isWholeIn(r Rule) bool { return slices.Contains(f.of(r), f.whole) }
 
-func familyDoubt(r Rule, earlier, all []Rule) string {
+func familyGap(r Rule, earlier, _ []Rule) string {
 	for i, f := range families {
 		if r.Action == Deny || !f.isWholeIn(r) {
 			continue
@@ -54,6 +59,19 @@ func familyDoubt(r Rule, earlier, all []Rule) string {
 		if at := denies(other); at >= 0 && denies(f) < 0 {
 			return fmt.Sprintf("allows every %s address, but %s denies only %s. Deny the %[1]s prefixes of the same hosts too", f.name, earlier[at].Path, other.name)
 		}
+	}
+	return ""
+}
+
+func familyDoubt(r Rule, earlier, all []Rule) string {
+	if gap := familyGap(r, earlier, all); gap != "" {
+		return gap
+	}
+	for i, f := range families {
+		if r.Action == Deny || !f.isWholeIn(r) {
+			continue
+		}
+		other := families[1-i]
 		decides := func(e Rule) bool {
 			return other.isWholeIn(e) && coversPorts(e.Protocol, e.Ports, r.Protocol, r.Ports) && (e.Action != Deny || !f.isWholeIn(e))
 		}

@@ -8,6 +8,7 @@ import (
 
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/spec/endpoint"
+	"mknet/spec/policy"
 )
 
 // noIPv6Remedy is for the cause "no-ipv6" in GET /v1/daemon/health.
@@ -39,7 +40,7 @@ func checkIPv6(ctx context.Context, n *Node) []Finding {
 	if len(dual) == 0 {
 		return nil
 	}
-	return slices.Concat(n.uplink6(), n.oldAgents(ctx, dual))
+	return slices.Concat(n.uplink6(), n.oldAgents(ctx, dual), n.openACLs(ctx, dual))
 }
 
 // uplink6 looks at the way to other machines.
@@ -85,4 +86,27 @@ func (n *Node) oldAgents(ctx context.Context, dual []endpoint.Endpoint) []Findin
 		return nil
 	}
 	return one(fmt.Sprintf("a child kernel has IPv4 only: %s: %s", more(Name(without[0]), len(without)), why), "nothing if it needs no IPv6. Otherwise correct that, and start the child again")
+}
+
+// openACLs names NetworkACLs of dual-stack endpoints that deny hosts in one family only. They
+// may be older than the endpoints' IPv6, so that no `apply` has warned.
+func (n *Node) openACLs(ctx context.Context, dual []endpoint.Endpoint) (found []Finding) {
+	documents, err := n.client.Policies(ctx, string(policy.KindNetworkACL), "")
+	if err != nil || len(documents) == 0 { // a node without a data path has no policies
+		return nil
+	}
+	attached, _ := n.client.PoliciesByAddress(ctx)
+	for _, d := range documents {
+		objects, _ := policy.Parse([]byte(d.Manifest)) // mknetd has accepted it
+		for _, o := range objects {
+			users := slices.DeleteFunc(slices.Clone(dual), func(ep endpoint.Endpoint) bool { return !slices.Contains(attached[ep.Address], o.Key().String()) })
+			if gaps := policy.FamilyGaps(o); len(gaps) > 0 && len(users) > 0 {
+				found = append(found, Finding{
+					What: fmt.Sprintf("%s can pass a denial in the other family: %s", more(Name(users[0]), len(users)), gaps[0]),
+					Do:   "correct the document: mknetd policy get " + o.Key().String(),
+				})
+			}
+		}
+	}
+	return found
 }
