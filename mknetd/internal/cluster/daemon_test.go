@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net"
-	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -29,15 +28,26 @@ import (
 type addFunc func(name, class string) (endpoint.Endpoint, *netlab.Namespace)
 
 // startNode runs mknetd as the node "here" of a cluster. The internet is the node "there",
-// with a pod's address.
+// with a pod's addresses. The cluster is dual stack, but mknetd uses IPv4 only.
 func startNode(t *testing.T) (*server, *node.Node, addFunc) {
+	t.Helper()
+	return startNodeWith(t, "")
+}
+
+// startDualNode is like startNode, with the key ipv6.
+func startDualNode(t *testing.T) (*server, *node.Node, addFunc) {
+	t.Helper()
+	return startNodeWith(t, "ipv6: true, ")
+}
+
+func startNodeWith(t *testing.T, keys string) (*server, *node.Node, addFunc) {
 	t.Helper()
 	s := serve(t)
 	here := here.at(netlab.HostAddr)
 	there := there.at(netlab.InternetAddr)
 	s.tell("ADDED", "nodes", nodeObject("here", here))
 	s.tell("ADDED", "nodes", nodeObject("there", there))
-	n := node.New(t, `kubernetes: {node: here, kubeconfig: "`+s.kubeconfig(t)+`"}`)
+	n := node.New(t, `kubernetes: {`+keys+`node: here, kubeconfig: "`+s.kubeconfig(t)+`"}`)
 	<-s.patches
 	var err error
 	n.Internet.Do(t, func() { err = tunnel(there, []machine{here}) })
@@ -45,6 +55,7 @@ func startNode(t *testing.T) (*server, *node.Node, addFunc) {
 		t.Fatal(err)
 	}
 	n.Internet.Run(t, "ip", "address", "add", podThere, "dev", "lo")
+	n.Internet.Run(t, "ip", "address", "add", podThere6, "dev", "lo", "nodad")
 
 	text, err := os.ReadFile(listDir + "/" + listFile)
 	if err != nil {
@@ -69,28 +80,30 @@ func startNode(t *testing.T) (*server, *node.Node, addFunc) {
 }
 
 func TestPodAndChildReachAnotherNode(t *testing.T) {
-	s, n, add := startNode(t)
-	server := netlab.ServeTCP(t, n.Internet, podThere+":80")
+	s, n, add := startDualNode(t)
 	pod, ns := add("web", "")
-	if pod.Mode != endpoint.Veth || !here.Range.Contains(pod.Address) || pod.MTUBytes != node.MTUBytes-HeaderBytes {
-		t.Errorf("the pod has mode %s, address %s, MTU %d", pod.Mode, pod.Address, pod.MTUBytes)
+	if pod.Mode != endpoint.Veth || !here.Range.Contains(pod.Address) || !here.IPv6.Range.Contains(pod.IPv6.Address) || pod.MTUBytes != node.MTUBytes-HeaderBytes {
+		t.Errorf("the pod has mode %s, addresses %s, MTU %d", pod.Mode, pod.Addresses(), pod.MTUBytes)
 	}
-	netlab.MustConnect(t, ns, server)
-	netlab.MustPing(t, n.Internet, pod.Address.String(), "-I", podThere)
-
 	kernel, _ := add("kernel", "multikernel")
-	if kernel.Mode != endpoint.Multikernel || !here.Range.Contains(kernel.Address) {
-		t.Errorf("the child has mode %s, address %s", kernel.Mode, kernel.Address)
+	if kernel.Mode != endpoint.Multikernel || !here.Range.Contains(kernel.Address) || !here.IPv6.Range.Contains(kernel.IPv6.Address) {
+		t.Errorf("the child has mode %s, addresses %s", kernel.Mode, kernel.Addresses())
 	}
 	child := n.Boot(t, kernel, "boot-1")
-	netlab.MustConnect(t, child.Namespace, server)
-	netlab.MustPing(t, n.Internet, kernel.Address.String(), "-I", podThere)
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
+		remote := f.Pick(podThere, podThere6)
+		server := netlab.ServeTCP(t, n.Internet, netlab.At(remote, 80))
+		netlab.MustConnect(t, ns, server)
+		netlab.MustConnect(t, child.Namespace, server)
+		netlab.MustPing(t, n.Internet, f.Of(pod), "-I", remote)
+		netlab.MustPing(t, n.Internet, f.Of(kernel), "-I", remote)
+	})
 
 	// Only one pod of the other node may reach ours.
 	client := &corev1.Pod{
 		TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Pod"},
 		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "client", UID: "client", ResourceVersion: "4", Labels: map[string]string{"app": "client"}},
-		Spec:       corev1.PodSpec{NodeName: "there"}, Status: corev1.PodStatus{PodIPs: []corev1.PodIP{{IP: podThere}}},
+		Spec:       corev1.PodSpec{NodeName: "there"}, Status: corev1.PodStatus{PodIPs: []corev1.PodIP{{IP: podThere6}, {IP: podThere}}},
 	}
 	s.tell("ADDED", "pods", client)
 	np := &networkingv1.NetworkPolicy{
@@ -107,19 +120,23 @@ func TestPodAndChildReachAnotherNode(t *testing.T) {
 	s.tell("ADDED", "securitygroups", documentOf(policy.KindSecurityGroup, "client", "{}"))
 	enforced := func(when string) {
 		t.Log(when)
-		for _, to := range []netip.Addr{pod.Address, kernel.Address} {
+		for _, to := range slices.Concat(pod.Addresses(), kernel.Addresses()) {
+			other, client := there.tunnelAddr(), podThere
+			if to.Is6() {
+				other, client = there.IPv6.tunnelAddr(), podThere6
+			}
 			eventually(t, "others are kept out", func() bool {
-				_, err := n.Internet.Try("ping", "-c1", "-W1", to.String())
+				_, err := n.Internet.Try("ping", "-c1", "-W0.3", "-I", other.String(), to.String())
 				return err != nil
 			})
-			netlab.MustPing(t, n.Internet, to.String(), "-I", podThere)
+			netlab.MustPing(t, n.Internet, to.String(), "-I", client)
 		}
 	}
 	enforced("new policies")
 
 	eventually(t, "the client's address is remembered", func() bool {
 		text, _ := os.ReadFile(n.Dir + "/state/kubernetes/" + addressesFile)
-		return bytes.Contains(text, []byte("client\n{")) // with the groups of both kinds
+		return bytes.Count(text, []byte("client\n{")) == 2 // in both families, with the groups of both kinds
 	})
 	n.Kill(t)
 	s.Close()
@@ -133,26 +150,36 @@ func TestPodAndChildReachAnotherNode(t *testing.T) {
 // A VPN with a wide route in a table of its own does not get the packets to pods of other
 // nodes.
 func TestOtherNodesBesideVPN(t *testing.T) {
-	_, n, add := startNode(t)
-	for _, object := range []string{"route %s blackhole 10.0.0.0/8 table 52", "rule %s pref 5270 lookup 52"} { // those of tailscaled
+	_, n, add := startDualNode(t)
+	for _, object := range []string{ // those of tailscaled
+		"route %s blackhole 10.0.0.0/8 table 52", "rule %s pref 5270 lookup 52", "route %s blackhole fd00::/8 table 52", "-6 rule %s pref 5270 lookup 52",
+	} {
 		netlab.Run(t, "ip", strings.Fields(fmt.Sprintf(object, "add"))...)
 		t.Cleanup(func() { netlab.Run(t, "ip", strings.Fields(fmt.Sprintf(object, "del"))...) })
 	}
 	pod, ns := add("web", "")
-	netlab.MustPing(t, ns, podThere)
-	netlab.MustPing(t, n.Internet, pod.Address.String(), "-I", podThere)
-	netlab.MustPing(t, nil, podThere)
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
+		remote := f.Pick(podThere, podThere6)
+		netlab.MustPing(t, ns, remote)
+		netlab.MustPing(t, n.Internet, f.Of(pod), "-I", remote)
+		netlab.MustPing(t, nil, remote)
+	})
 }
 
 // Only nodes of the cluster can put packets into the tunnel: no pod, and no other machine.
 func TestForgedTunnelPackets(t *testing.T) {
-	_, n, add := startNode(t)
+	_, n, add := startDualNode(t)
 	victim, ns := add("web", "")
 	_, attacker := add("attacker", "")
 	n.Internet.Run(t, "ip", "address", "add", "198.51.100.77/24", "dev", "inet0")
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) { forgedTunnelPackets(t, n, f, f.Of(victim), ns, attacker) })
+}
+
+func forgedTunnelPackets(t *testing.T, n *node.Node, f netlab.Family, victim string, ns, attacker *netlab.Namespace) {
+	forged := f.Pick("10.244.3.3", "fd00:244:3::3")
 	var atVictim, atNode *net.UDPConn
-	ns.Do(t, func() { atVictim = open(t, victim.Address.String()) })
-	n.Internet.Do(t, func() { atNode = open(t, podThere) })
+	ns.Do(t, func() { atVictim = open(t, victim) })
+	n.Internet.Do(t, func() { atNode = open(t, f.Pick(podThere, podThere6)) })
 	if t.Failed() {
 		t.FailNow()
 	}
@@ -162,7 +189,7 @@ func TestForgedTunnelPackets(t *testing.T) {
 		from.Do(t, func() {
 			var c *net.UDPConn
 			if c, err = net.ListenUDP("udp4", &net.UDPAddr{IP: net.ParseIP(source)}); err == nil {
-				_, err = c.WriteTo(inTunnel(to, "10.244.3.3", arrives.LocalAddr().(*net.UDPAddr)), &net.UDPAddr{IP: to.Addr.AsSlice(), Port: vxlanPort})
+				_, err = c.WriteTo(inTunnel(to, forged, arrives.LocalAddr().(*net.UDPAddr)), &net.UDPAddr{IP: to.Addr.AsSlice(), Port: vxlanPort})
 				c.Close()
 			}
 		})
@@ -187,7 +214,7 @@ func TestForgedTunnelPackets(t *testing.T) {
 		t.Error("a pod put a packet into the tunnel of another node")
 	}
 	for uid, wait := range map[string]time.Duration{"0": passes, "65534": drops} {
-		text := base64.StdEncoding.EncodeToString(inTunnel(there, "10.244.3.3", atNode.LocalAddr().(*net.UDPAddr)))
+		text := base64.StdEncoding.EncodeToString(inTunnel(there, forged, atNode.LocalAddr().(*net.UDPAddr)))
 		_, _ = netlab.Try("setpriv", "--reuid="+uid, "--clear-groups", "bash", "-c", "echo "+text+" | base64 -d >/dev/udp/"+netlab.InternetAddr+"/4789") // fails if it is refused
 		_ = atNode.SetReadDeadline(time.Now().Add(wait))
 		if _, _, err := atNode.ReadFrom(make([]byte, 100)); (err == nil) != (uid == "0") {

@@ -24,9 +24,12 @@ func awaitReadiness(t *testing.T, n *node.Node, want string) {
 }
 
 func TestDoctorSendsPacketsToOtherNodes(t *testing.T) {
-	s, n, _ := startNode(t)
+	s, n, _ := startDualNode(t)
 	awaitReadiness(t, n, "ready")
 	n.DoctorSilent(t)
+	n.Internet.Run(t, "ip6tables", "-A", "INPUT", "-j", "DROP")
+	n.DoctorNames(t, "between here and there", "IPv6 packets of pods are lost")
+	n.Internet.Run(t, "ip6tables", "-F", "INPUT")
 	n.Internet.Run(t, "iptables", "-A", "INPUT", "-p", "udp", "-j", "DROP")
 	n.DoctorNames(t, "between here and there", "UDP port 4789 is probably closed")
 	n.Internet.Run(t, "iptables", "-R", "INPUT", "1", "-m", "length", "--length", "1400", "-j", "DROP")
@@ -118,5 +121,29 @@ func TestPodsFollowTheTunnelsMTU(t *testing.T) {
 		if want := min(nicBytes-HeaderBytes, node.MTUBytes); pod.MTUBytes != want {
 			t.Errorf("a NIC with %d gives a pod %d, want %d", nicBytes, pod.MTUBytes, want)
 		}
+	}
+}
+
+// The key ipv6 counts only for new pods, in both directions.
+func TestKeyIPv6SparesRunningPods(t *testing.T) {
+	_, n, add := startNode(t)
+	edit := func(script string) {
+		n.Stop(t)
+		netlab.Run(t, "sed", "-i", script, n.Config)
+		n.Start(t)
+		awaitReadiness(t, n, "ready")
+	}
+	first, before := add("before", "")
+	if rules := netlab.Run(t, "nft", "list", "tables"); first.DualStack() || strings.Contains(rules, "ip6") {
+		t.Errorf("without the key a pod has %s, and the host:\n%s", first.Addresses(), rules)
+	}
+	edit("s/{node: here/{ipv6: true, node: here/")
+	_, dual := add("dual", "")
+	netlab.MustPing(t, dual, podThere6)
+	edit("s/ipv6: true/ipv6: false/")
+	netlab.MustPing(t, dual, podThere6)
+	netlab.MustPing(t, before, podThere)
+	if last, _ := add("after", ""); last.DualStack() || n.Endpoint(t, first.Generation).DualStack() {
+		t.Error("a pod has got an IPv6 address without the key")
 	}
 }
