@@ -27,46 +27,51 @@ func during(t *testing.T, ns *netlab.Namespace, argv ...string) (stop func()) {
 
 // Each verdict names only what the kernel has shown.
 func TestTraceDoesNotGuess(t *testing.T) {
-	const far = "203.0.113.9"
-	n := node.New(t, tracePools)
-	ns := netlab.New(t)
-	pod := n.AddPod(t, "web", ns)
+	n := node.NewDual(t)
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) { traceDoesNotGuess(t, n, f) })
+}
+
+func traceDoesNotGuess(t *testing.T, n *node.Node, f netlab.Family) {
+	far, iptables := f.Pick("203.0.113.9", "2001:db8:113::9"), f.Pick("iptables", "ip6tables")
+	web, ns := "web-"+f.String(), netlab.New(t)
+	pod := n.AddPod(t, web, ns)
+	defer func() { netlab.Must(t, n.Del(t, pod)) }()
 	for _, c := range []struct {
 		traced
 		in         *netlab.Namespace
 		make, undo string
 	}{
 		{
-			traced{"the host has no route", []string{"web", far + ":80"}, 1, []string{"DROPPED: the kernel has no route to " + far, "iif " + pod.HostLink}},
+			traced{"the host has no route", []string{web, far}, 1, []string{"DROPPED: the kernel has no route to " + far, "iif " + pod.HostLink}},
 			nil, "ip route add unreachable " + far, "ip route del unreachable " + far,
 		},
 		{
-			traced{"a router refuses", []string{"web", far + ":80"}, 0, []string{"PASSES: this node lets the packet pass, but an ICMP error came back"}},
-			n.Internet, "sysctl net.ipv4.conf.all.forwarding=1; ip route add unreachable " + far, "ip route del unreachable " + far,
+			traced{"a router refuses", []string{web, netlab.At(far, 80)}, 0, []string{"PASSES: this node lets the packet pass, but an ICMP error came back"}},
+			n.Internet, "sysctl net." + strings.ToLower(f.String()) + ".conf.all.forwarding=1; ip route add unreachable " + far, "ip route del unreachable " + far,
 		},
 		{
-			traced{"a silent server", []string{"web", far + ":80"}, 0, []string{"PASSES: this node lets the packet pass, but no answer came"}},
+			traced{"a silent server", []string{web, netlab.At(far, 80)}, 0, []string{"PASSES: this node lets the packet pass, but no answer came"}},
 			n.Internet, "ip route add blackhole " + far, "ip route del blackhole " + far,
 		},
 		{
-			traced{"legacy iptables drops it unseen", []string{"web", netlab.InternetAddr}, 1, []string{"UNKNOWN: incomplete: the packet was last seen after the route lookup"}},
-			nil, "iptables-legacy -A FORWARD -p icmp -j DROP", "iptables-legacy -F",
+			traced{"legacy iptables drops it unseen", []string{web, f.Internet}, 1, []string{"UNKNOWN: incomplete: the packet was last seen after the route lookup"}},
+			nil, iptables + "-legacy -A FORWARD -d " + f.Internet + " -j DROP", iptables + "-legacy -F",
 		},
 		{
-			traced{"the host's own datagram is dropped", []string{netlab.HostAddr, "web:7", "--proto", "udp"}, 1, []string{"DROPPED: iptables filter OUTPUT"}},
-			nil, "iptables -I OUTPUT -p udp --dport 7 -j DROP", "iptables -D OUTPUT -p udp --dport 7 -j DROP",
+			traced{"the host's own datagram is dropped", []string{f.Host, web + ":7", "--proto", "udp"}, 1, []string{"DROPPED: " + iptables + " filter OUTPUT"}},
+			nil, iptables + " -I OUTPUT -p udp --dport 7 -j DROP", iptables + " -D OUTPUT -p udp --dport 7 -j DROP",
 		},
 		{
-			traced{"the pod's firewall", []string{"web", netlab.InternetAddr}, 1, []string{"UNKNOWN: cannot send the packet"}},
-			ns, "iptables -I OUTPUT -j DROP", "iptables -F",
+			traced{"the pod's firewall", []string{web, f.Internet}, 1, []string{"UNKNOWN: cannot send the packet"}},
+			ns, iptables + " -I OUTPUT -j DROP", iptables + " -F",
 		},
 		{
-			traced{"the pod has no route", []string{"web", far}, 4, []string{"cannot send a packet from " + pod.Address.String()}},
+			traced{"the pod has no route", []string{web, far}, 4, []string{"cannot send a packet from " + f.Of(pod)}},
 			ns, "ip route add unreachable " + far, "ip route del unreachable " + far,
 		},
 		{
-			traced{"gVisor has taken the address", []string{"web", netlab.InternetAddr + ":80"}, 0, []string{"and its answer", "PASSES: " + netlab.InternetAddr + " answers"}},
-			ns, "ip -4 addr flush dev eth0", "true",
+			traced{"gVisor has taken the address", []string{web, netlab.At(f.Internet, 80)}, 0, []string{"and its answer", "PASSES: " + f.Internet + " answers"}},
+			ns, "ip addr flush dev eth0", "true",
 		},
 	} {
 		shell := netlab.Run
@@ -102,27 +107,33 @@ func TestTraceOfAHeavyFlow(t *testing.T) {
 }
 
 func TestTraceAsksTheResolverNow(t *testing.T) {
-	const intranet = "192.168.7.7"
-	n := node.New(t, tracePools, "resolver: {nameservers: ["+netlab.InternetAddr+"]}")
+	const intranet, intranet6 = "192.168.7.7", "fd00:7::7"
+	n := node.NewDual(t, "resolver: {nameservers: ["+netlab.InternetAddr+"]}")
 	netlab.ServeDNS(t, n.Internet, netlab.InternetAddr+":53", netlab.DNSZone(0, func(name string) []string {
-		return map[string][]string{"ok": {netlab.InternetAddr}, "intranet": {intranet}, "here": {netlab.HostAddr}}[strings.Split(name, ".")[0]]
+		return map[string][]string{
+			"ok": {netlab.InternetAddr, netlab.InternetAddr6}, "intranet": {intranet, intranet6}, "here": {netlab.HostAddr, netlab.HostAddr6}, "old": {netlab.InternetAddr},
+		}[strings.Split(name, ".")[0]]
 	}))
 	resolver := n.StartNames(t)
 	n.AddPod(t, "box", netlab.New(t))
-	web := n.AddPod(t, "web", netlab.New(t)).Address.String() + ":80"
+	server := n.AddPod(t, "web", netlab.New(t))
 	netlab.Run(t, "sh", "-ec", `echo 'egress: [{to: [{domain: "*.test"}, {domain: here.test, private: true}]}]' | `+n.Daemon+" policy set box -f - --config "+n.Config)
-	publish := " PREROUTING -t nat -p tcp --dport 8080 -j DNAT --to-destination " + web
-	netlab.Run(t, "sh", "-ec", "iptables -A"+publish)
-	defer netlab.Run(t, "sh", "-ec", "iptables -D"+publish)
-	for _, c := range []traced{
-		{"listed", []string{"box", "ok.test:80"}, 0, []string{"listed by endpoint egress[0]: " + netlab.InternetAddr, "PASSES"}},
-		{"no such name", []string{"box", "typo.test:80"}, 1, []string{"DROPPED: DNS typo.test: listed by", "the resolver replies"}},
-		{"private", []string{"box", "intranet.test:80"}, 1, []string{"DROPPED: ", "private: true"}},
-		{"a published port", []string{"box", "here.test:8080"}, 1, []string{"DROPPED: ", "NAT has changed the destination to " + web, "published port"}},
-		{"not resolved yet", []string{"box", "ok.new.test:80", "--watch=1s"}, 1, []string{"UNKNOWN: DNS ok.new.test"}},
-	} {
-		c.run(t, n)
-	}
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
+		web, iptables := netlab.At(f.Of(server), 80), f.Pick("iptables", "ip6tables")
+		publish := []string{"PREROUTING", "-t", "nat", "-p", "tcp", "--dport", "8080", "-j", "DNAT", "--to-destination", web}
+		netlab.Run(t, iptables, append([]string{"-A"}, publish...)...)
+		defer netlab.Run(t, iptables, append([]string{"-D"}, publish...)...)
+		for _, c := range []traced{
+			{"listed", []string{"box", "ok.test:80"}, 0, []string{"listed by endpoint egress[0]: " + f.Internet, "PASSES"}},
+			{"no such name", []string{"box", "typo.test:80"}, 1, []string{"DROPPED: DNS typo.test: listed by", "the resolver replies"}},
+			{"private", []string{"box", "intranet.test:80"}, 1, []string{"DROPPED: ", "private: true"}},
+			{"a published port", []string{"box", "here.test:8080"}, 1, []string{"DROPPED: ", "NAT has changed the destination to " + web, "published port"}},
+			{"not resolved yet", []string{"box", "ok.new.test:80", "--watch=1s"}, 1, []string{"UNKNOWN: DNS ok.new.test"}},
+		} {
+			c.in(f).run(t, n)
+		}
+	})
+	traced{"no AAAA record", []string{"-6", "box", "old.test:80"}, 1, []string{"DROPPED: DNS old.test", "without an IPv6 address"}}.run(t, n)
 	if err := resolver.Stop(); err != nil {
 		t.Fatal(err)
 	}

@@ -43,6 +43,14 @@ type traced struct {
 	want   []string // the output has all of these
 }
 
+// in returns the case for a family.
+func (c traced) in(f netlab.Family) traced {
+	if f == netlab.IPv6 {
+		c.args = append([]string{"-6"}, c.args...)
+	}
+	return c
+}
+
 func (c traced) run(t *testing.T, n *node.Node) {
 	t.Helper()
 	cmd := exec.CommandContext(within(t), n.Daemon, append([]string{"trace", "--config", n.Config}, c.args...)...)
@@ -64,7 +72,7 @@ func (c traced) run(t *testing.T, n *node.Node) {
 // The trace names the rule that drops a packet, from policy, iptables or another program's
 // nftables. It does not stop allowed packets.
 func TestTrace(t *testing.T) {
-	n := node.New(t, "pools: [{name: pods, prefix: 10.90.0.0/24}]")
+	n := node.NewDual(t)
 	inside := netlab.New(t)
 	from, to := n.AddPod(t, "p1", inside), n.AddPod(t, "p2", netlab.New(t))
 	child := n.Add(t, "c1", netlab.New(t), "eth0")
@@ -74,27 +82,36 @@ func TestTrace(t *testing.T) {
 		t.Fatal(err)
 	}
 	netlab.Run(t, n.Daemon, "policy", "apply", "--config", n.Config, "-f", path)
-	world := netlab.InternetAddr
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
+		world, p2, iptables, ip := f.Internet, f.Of(to), f.Pick("iptables", "ip6tables"), f.Pick("ip", "ip6")
+		for _, c := range []traced{
+			{"allowed, and no server", []string{"p1", "p2:80"}, 0, []string{"by NetworkACL/wall spec.egress[1]", "$ mknetd policy get", "SecurityGroup/web spec.ingress[0]", "PASSES: " + p2 + " answers: connection refused"}},
+			{"denied by the ACL", []string{"p1", netlab.At(p2, 81)}, 1, []string{"DROP  eBPF from_container", "DROPPED: eBPF from_container: ", "NetworkACL/wall spec.egress[0]"}},
+			{"denied by the group", []string{f.Of(from), to.Generation.Short() + ":82"}, 1, []string{"DROPPED: ", "ingress of " + p2 + ": sg drop"}},
+			{"the host, denied by the group", []string{f.Host, "p2:82"}, 1, []string{"DROPPED: eBPF host_ingress: ingress of " + p2 + ": sg drop"}},
+			{"an echo to the world", []string{"p1", world}, 0, []string{iptables + " filter ", "$ " + iptables + " -t", "and its answer", "PASSES: " + world + " answers: echo reply"}},
+			{"a child to the world", []string{"c1", world}, 0, []string{iptables + " nat ", "MASQUERADE", "and its answer", "mk-shim", "PASSES: " + world + " answers"}},
+			{"a child to forbidden metadata", []string{"c1", f.Pick("169.254.169.254:80", "[fd00:ec2::254]:80")}, 1, []string{"DROPPED: nft " + ip + " mknet metadata: the metadata service is closed"}},
+			{"a child to the host", []string{"c1", netlab.At(f.Host, 22)}, 1, []string{"DROPPED: ", "hostAccess: deny"}},
+			{"a pod to a child", []string{"p1", "c1:9", "--proto", "udp"}, 1, []string{"DROPPED: "}},
+		} {
+			c.in(f).run(t, n)
+		}
+		netlab.Run(t, "nft", "add table inet other; add chain inet other f { type filter hook forward priority 5 ; }; add rule inet other f "+ip+" daddr "+world+" counter drop")
+		defer netlab.Run(t, "nft", "delete table inet other")
+		traced{"another program's rule", []string{"p1", world}, 1, []string{"DROP  nft inet other f", "$ nft -a list chain inet other f"}}.run(t, n)
+	})
 	for _, c := range []traced{
-		{"allowed, and no server", []string{"p1", "p2:80"}, 0, []string{"by NetworkACL/wall spec.egress[1]", "$ mknetd policy get", "SecurityGroup/web spec.ingress[0]", "PASSES: " + to.Address.String() + " answers: connection refused"}},
-		{"denied by the ACL", []string{"p1", to.Address.String() + ":81"}, 1, []string{"DROP  eBPF from_container", "DROPPED: eBPF from_container: ", "NetworkACL/wall spec.egress[0]"}},
-		{"denied by the group", []string{from.Address.String(), to.Generation.Short() + ":82"}, 1, []string{"DROPPED: ", "ingress of " + to.Address.String() + ": sg drop"}},
-		{"the host, denied by the group", []string{netlab.HostAddr, "p2:82"}, 1, []string{"DROPPED: eBPF host_ingress: ingress of " + to.Address.String() + ": sg drop"}},
-		{"an echo to the world", []string{"p1", world}, 0, []string{"iptables filter ", "and its answer", "PASSES: " + world + " answers: echo reply"}},
-		{"a child to the world", []string{"c1", world}, 0, []string{"iptables nat ", "MASQUERADE", "and its answer", "mk-shim", "PASSES: " + world + " answers"}},
-		{"a child to forbidden metadata", []string{"c1", "169.254.169.254:80"}, 1, []string{"DROPPED: nft ip mknet metadata: the metadata service is closed"}},
-		{"a child to the host", []string{"c1", netlab.HostAddr + ":22"}, 1, []string{"DROPPED: ", "hostAccess: deny"}},
-		{"a pod to a child", []string{"p1", "c1:9", "--proto", "udp"}, 1, []string{"DROPPED: "}},
 		{"no packet", []string{"p1", "p2:7", "--watch=1s"}, 1, []string{"UNKNOWN: no packet of the flow came within 1s"}},
 		{"no such name", []string{"nobody", "p2"}, 4, []string{"is no address and no endpoint"}},
 		{"no endpoint", []string{"192.0.2.1", "192.0.2.2"}, 4, []string{"neither 192.0.2.1 nor 192.0.2.2 is an endpoint"}},
 		{"tcp without a port", []string{"p1", "p2", "--proto", "tcp"}, 4, []string{"tcp and udp need a port"}},
+		{"two families", []string{from.Address.String(), netlab.InternetAddr6}, 4, []string{"both ends must have one family"}},
+		{"an unused address", []string{"p1", "fd00:91::99"}, 4, []string{"no endpoint has the address"}},
+		{"link-local", []string{"p1", "fe80::1"}, 4, []string{"never leave an endpoint's link"}},
 	} {
 		c.run(t, n)
 	}
-	netlab.Run(t, "nft", "add table inet other; add chain inet other f { type filter hook forward priority 5 ; }; add rule inet other f ip daddr "+world+" counter drop")
-	defer netlab.Run(t, "nft", "delete table inet other")
-	traced{"another program's rule", []string{"p1", world}, 1, []string{"DROP  nft inet other f", "$ nft -a list chain inet other f"}}.run(t, n)
 	if out := netlab.Run(t, "nft", "list", "tables"); strings.Contains(out, endpoint.TraceTablePrefix) {
 		t.Errorf("a trace has left its table:\n%s", out)
 	}
