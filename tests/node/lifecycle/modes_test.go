@@ -8,15 +8,17 @@ import (
 )
 
 func TestEveryMode(t *testing.T) {
-	n := node.New(t, node.PodPool)
+	n := node.NewDual(t)
 	open := node.Keys{"podAccess": "allow"}
 	pod := n.BootWorkload(t, "veth", "pod", open)
 	inPod, outside := netlab.ServeTCP(t, pod.Namespace, pod.Addr()+":80"), netlab.ServeTCP(t, n.Internet, netlab.InternetAddr+":80")
+	inPod6, outside6 := netlab.ServeTCP(t, pod.Namespace, netlab.At(pod.AddrIn(netlab.IPv6), 80)), netlab.ServeTCP(t, n.Internet, netlab.At(netlab.InternetAddr6, 80))
 	var all []*node.Workload
 	for _, kind := range node.Kinds() {
 		w := n.BootWorkload(t, kind, "w-"+kind, open)
-		netlab.ServeTCP(t, w.Namespace, ":80")
-		netlab.ServeTCP(t, w.Namespace, ":81")
+		for _, addr := range []string{":80", ":81", "[::]:80", "[::]:81"} {
+			netlab.ServeTCP(t, w.Namespace, addr)
+		}
 		all = append(all, w)
 	}
 	each := func(step string, f func(*testing.T, *node.Workload)) {
@@ -25,11 +27,14 @@ func TestEveryMode(t *testing.T) {
 		}
 	}
 	each("traffic", func(t *testing.T, w *node.Workload) {
-		netlab.MustConnect(t, w.Namespace, outside)
-		netlab.MustConnect(t, w.Namespace, inPod)
-		for _, other := range all {
-			if other != w {
-				netlab.MustConnect(t, w.Namespace, other.Addr()+":81")
+		for _, f := range netlab.Families {
+			netlab.MustConnect(t, w.Namespace, f.Pick(outside, outside6))
+			netlab.MustConnect(t, w.Namespace, f.Pick(inPod, inPod6))
+			netlab.MustConnect(t, nil, netlab.At(w.AddrIn(f), 81))
+			for _, other := range all {
+				if other != w {
+					netlab.MustConnect(t, w.Namespace, netlab.At(other.AddrIn(f), 81))
+				}
 			}
 		}
 		netlab.Must(t, w.CNI(t, n, "CHECK"))
@@ -41,9 +46,11 @@ func TestEveryMode(t *testing.T) {
 	netlab.Run(t, n.Daemon, "policy", "apply", "-f", netlab.WriteFile(t, node.OnlyPort80), "--config", n.Config)
 	n.Kill(t)
 	each("policy without mknetd", func(t *testing.T, w *node.Workload) {
-		netlab.MustConnect(t, pod.Namespace, w.Addr()+":80")
-		netlab.MustNotConnect(t, pod.Namespace, w.Addr()+":81")
-		netlab.Run(t, "ip", "route", "del", w.Addr())
+		for _, f := range netlab.Families {
+			netlab.MustConnect(t, pod.Namespace, netlab.At(w.AddrIn(f), 80))
+			netlab.MustNotConnect(t, pod.Namespace, netlab.At(w.AddrIn(f), 81))
+			netlab.Run(t, "ip", "route", "del", w.AddrIn(f))
+		}
 		if w.Endpoint.Guest.IsClone() {
 			w.Sandbox.Run(t, "tc", "qdisc", "del", "dev", "tap0", "clsact")
 		} else if w.Endpoint.Device.Name != "" {
@@ -53,6 +60,7 @@ func TestEveryMode(t *testing.T) {
 	n.Start(t)
 	each("repair", func(t *testing.T, w *node.Workload) {
 		netlab.MustConnect(t, w.Namespace, outside)
+		netlab.MustConnect(t, w.Namespace, outside6)
 		if w.Endpoint.Mode.HasNIC() {
 			w.DHCP(t)
 		}

@@ -12,7 +12,7 @@ import (
 
 // On a full node the audit comes seldom, so the kernel's report must start the repair.
 func TestHostSideIsRepairedWithoutAnAudit(t *testing.T) {
-	n := node.New(t, node.PodPools, "auditInterval: 10h")
+	n := node.NewDual(t, "auditInterval: 10h")
 	type damaged struct {
 		*node.Workload
 		damage string
@@ -29,6 +29,10 @@ func TestHostSideIsRepairedWithoutAnAudit(t *testing.T) {
 		{"ip link set LINK group 0", []string{"veth"}},
 		{"ip neigh del ADDRESS dev LINK", []string{"veth"}},
 		{"sysctl net.ipv4.conf.LINK.rp_filter=1", []string{"veth"}},
+		{"ip neigh del IPV6 dev LINK", []string{"veth"}},
+		{"ip route del IPV6", []string{"veth"}},
+		{"ip -6 addr flush dev LINK", []string{"veth", "tap"}},
+		{"ip link set LINK down", []string{"veth"}},
 		{"tc qdisc del dev DEVICE clsact", []string{"netdev"}},
 	} {
 		for _, kind := range c.kinds {
@@ -39,12 +43,13 @@ func TestHostSideIsRepairedWithoutAnAudit(t *testing.T) {
 	for _, w := range all {
 		t.Run(w.damage+"/"+w.Endpoint.ContainerID, func(t *testing.T) {
 			ep := w.Endpoint
-			netlab.Shell(t, strings.NewReplacer("LINK", ep.HostLink, "ADDRESS", w.Addr(), "DEVICE", ep.Device.Name).Replace(w.damage))
+			netlab.Shell(t, strings.NewReplacer("LINK", ep.HostLink, "ADDRESS", w.Addr(), "IPV6", w.AddrIn(netlab.IPv6), "DEVICE", ep.Device.Name).Replace(w.damage))
 			n.AwaitRepair(t) // not by CHECK, which would start a repair
 			if ep.Device.Name != "" {
 				netlab.Contains(t, netlab.Run(t, "tc", "filter", "show", "dev", ep.Device.Name, "ingress"), "mknet-relay")
 			}
 			netlab.MustPing(t, w.Namespace, netlab.InternetAddr)
+			netlab.MustPing(t, w.Namespace, netlab.InternetAddr6)
 		})
 	}
 	n.DoctorSilent(t)

@@ -21,17 +21,23 @@ import (
 type conf = map[string]any
 
 type network struct {
-	name, subnet string
-	routes       []conf
+	name, subnet, subnet6 string
+	routes                []conf
 }
 
 var (
-	first  = network{"first", "10.91.0.0/24", []conf{{"dst": "0.0.0.0/0"}}}
-	second = network{"second", "10.92.0.0/24", nil}
+	first  = network{"first", "10.91.0.0/24", "fd00:91::/64", []conf{{"dst": "0.0.0.0/0"}, {"dst": "::/0"}}}
+	second = network{"second", "10.92.0.0/24", "fd00:92::/64", nil}
 )
 
 func (n network) hostLocal() conf {
-	return conf{"type": "host-local", "subnet": n.subnet, "routes": n.routes}
+	return conf{"type": "host-local", "ranges": [][]conf{{{"subnet": n.subnet}}, {{"subnet": n.subnet6}}}, "routes": n.routes}
+}
+
+func (n network) prefix() string { return family.Pick(n.subnet, n.subnet6) }
+
+func (n network) pool() string {
+	return fmt.Sprintf("{name: %s, prefix: %s, prefix6: %q}", n.name, n.subnet, n.subnet6)
 }
 
 // host has one kind of network. The host, the internet and all pods run serve.
@@ -44,6 +50,7 @@ type host struct {
 
 func (h *host) start(t *testing.T) {
 	t.Helper()
+	netlab.Must(t, netlab.AddUplink6(h.internet))
 	h.peer = h.pod(t)
 	serve(t, nil)
 	serve(t, h.internet)
@@ -84,6 +91,11 @@ func (h *host) delegated(n network) conf {
 // attach runs ADD through the library of the runtimes, and DEL at the end of the test.
 func attach(t *testing.T, ns *netlab.Namespace, ifName string, n network, plugins ...conf) *pod {
 	t.Helper()
+	if plugins[0]["type"] == "ptp" { // else each of its pods waits for seconds
+		for _, in := range []*netlab.Namespace{nil, ns} {
+			sh(t, in, "sysctl net.ipv6.conf.default.accept_dad=0")
+		}
+	}
 	text, err := json.Marshal(conf{"cniVersion": "1.1.0", "name": n.name, "plugins": plugins})
 	netlab.Must(t, err)
 	p := &pod{
@@ -97,10 +109,17 @@ func attach(t *testing.T, ns *netlab.Namespace, ifName string, n network, plugin
 	netlab.Must(t, err)
 	p.result, err = types100.GetResult(result)
 	netlab.Must(t, err)
-	ip := p.result.IPs[0]
-	p.addr, p.gateway = ip.Address.IP.String(), ip.Gateway.String()
+	p.chooseFamily()
 	p.hostLink, p.mac = p.result.Interfaces[0].Name, p.result.Interfaces[1].Mac
 	return p
+}
+
+func (p *pod) chooseFamily() {
+	ip := p.result.IPs[0]
+	if isIPv6() {
+		ip = p.result.IPs[1]
+	}
+	p.addr, p.gateway = ip.Address.IP.String(), ip.Gateway.String()
 }
 
 // unplug runs DEL and waits for its effect, because mk-cni queues a DEL that takes long.
@@ -128,7 +147,7 @@ func (h *host) leftAlone(t *testing.T, p *pod) {
 	if h.mknet == nil {
 		return
 	}
-	const show = `ip -4 -o addr; ip -o link | grep -Eo 'mtu [0-9]+|ether [^ ]+'; ip route | sed 's/linkdown //'`
+	const show = `ip -4 -o addr show scope global; ip -o link | grep -Eo 'mtu [0-9]+|ether [^ ]+'; ip route | sed 's/linkdown //'`
 	before := sh(t, p.Namespace, show)
 	sh(t, nil, "ip route del "+p.addr) // the last object of a repair
 	eventually(t, nil, "ip route show "+p.addr, p.hostLink)
@@ -140,11 +159,11 @@ func (h *host) leftAlone(t *testing.T, p *pod) {
 // online checks TCP between the address in ns and the peer, the host and the internet.
 func (h *host) online(t *testing.T, ns *netlab.Namespace, addr string) {
 	t.Helper()
-	for _, to := range []string{h.peer.addr, netlab.HostAddr, netlab.InternetAddr} {
-		netlab.MustConnect(t, ns, to+":80")
+	for _, to := range []string{h.peer.addr, family.Host, family.Internet} {
+		netlab.MustConnect(t, ns, netlab.At(to, 80))
 	}
-	netlab.MustConnect(t, nil, addr+":80")
-	netlab.MustConnect(t, h.peer.Namespace, addr+":80")
+	netlab.MustConnect(t, nil, netlab.At(addr, 80))
+	netlab.MustConnect(t, h.peer.Namespace, netlab.At(addr, 80))
 }
 
 // serve greets on TCP port 80. On UDP port 53 it replies with the sender's address, a
@@ -152,9 +171,16 @@ func (h *host) online(t *testing.T, ns *netlab.Namespace, addr string) {
 func serve(t *testing.T, ns *netlab.Namespace) {
 	t.Helper()
 	netlab.ServeTCP(t, ns, ":80")
+	netlab.ServeTCP(t, ns, "[::]:80")
+	serveUDP(t, ns, "udp4")
+	serveUDP(t, ns, "udp6")
+}
+
+func serveUDP(t *testing.T, ns *netlab.Namespace, network string) {
+	t.Helper()
 	var c net.PacketConn
 	var err error
-	ns.Do(t, func() { c, err = net.ListenPacket("udp4", ":53") })
+	ns.Do(t, func() { c, err = net.ListenPacket(network, ":53") })
 	netlab.Must(t, err)
 	done := make(chan struct{})
 	t.Cleanup(func() { c.Close(); <-done })
@@ -182,7 +208,7 @@ func query(t *testing.T, ns *netlab.Namespace, sourcePort int, server, text stri
 
 // ask is query in the namespace of the calling thread.
 func ask(sourcePort int, server, text string) (string, error) {
-	c, err := net.DialUDP("udp4", &net.UDPAddr{Port: sourcePort}, &net.UDPAddr{IP: net.ParseIP(server), Port: 53})
+	c, err := net.DialUDP(family.Pick("udp4", "udp6"), &net.UDPAddr{Port: sourcePort}, &net.UDPAddr{IP: net.ParseIP(server), Port: 53})
 	if err != nil {
 		return "", err
 	}
@@ -191,7 +217,7 @@ func ask(sourcePort int, server, text string) (string, error) {
 	if _, err := c.Write([]byte(text)); err != nil {
 		return "", err
 	}
-	buf := make([]byte, len(text)+32)
+	buf := make([]byte, len(text)+64)
 	n, err := c.Read(buf)
 	source, echo, _ := strings.Cut(string(buf[:n]), " ")
 	if err == nil && echo != text {
@@ -200,17 +226,17 @@ func ask(sourcePort int, server, text string) (string, error) {
 	return source, err
 }
 
-// sh runs commands in a namespace (nil: the host).
+// sh runs commands in a namespace (nil: the host), see inFamily.
 func sh(t *testing.T, ns *netlab.Namespace, commands string) string {
 	t.Helper()
-	return ns.Run(t, "sh", "-ec", commands)
+	return ns.Run(t, "sh", "-ec", inFamily(commands))
 }
 
 // eventually repeats a command until its output has the text.
 func eventually(t *testing.T, ns *netlab.Namespace, command, text string) {
 	t.Helper()
 	netlab.Eventually(t, node.Patience, func() error {
-		if out := sh(t, ns, command+" 2>&1 || true"); !strings.Contains(out, text) {
+		if out := sh(t, ns, command+" 2>&1 || true"); !strings.Contains(out, inFamily(text)) {
 			return fmt.Errorf("%s does not show %q:\n%s", command, text, out)
 		}
 		return nil

@@ -20,8 +20,8 @@ func guest(t *testing.T, p *pod) *netlab.Namespace {
 	t.Helper()
 	ns := container(t)
 	netlab.Veth(t, netlab.End{NS: p.Namespace, Link: "tap0"}, netlab.End{NS: ns, Link: "eth0"})
-	sh(t, p.Namespace, "ip -4 addr flush dev eth0")
-	sh(t, ns, fmt.Sprintf("ip link set eth0 address %s; ip addr add %s/32 dev eth0; ip route add default via %s dev eth0 onlink", p.mac, p.addr, p.gateway))
+	sh(t, p.Namespace, "ip -4 addr flush dev eth0 scope global")
+	sh(t, ns, fmt.Sprintf("ip link set eth0 address %s; ip addr add %s dev eth0; ip route add default via %s dev eth0 onlink", p.mac, own(p.addr), p.gateway))
 	return ns
 }
 
@@ -46,7 +46,7 @@ func wholePrefix(t *testing.T, h *host) {
 	p := h.pod(t)
 	vm := guest(t, p)
 	sh(t, p.Namespace, copyFrames)
-	sh(t, vm, "ip route add "+first.subnet+" dev eth0")
+	sh(t, vm, "ip route add "+first.prefix()+" dev eth0")
 	if h.mknet == nil {
 		sh(t, nil, "sysctl net.ipv4.conf."+p.hostLink+".proxy_arp=1")
 	}
@@ -74,7 +74,7 @@ func vpnInPod(t *testing.T, h *host) {
 
 func renamedInterface(t *testing.T, h *host) {
 	p := h.pod(t)
-	sh(t, p.Namespace, "ip link set eth0 down; ip link set eth0 name wan alias uplink; ip link set wan up; ip route flush dev wan; ip route add default dev wan onlink via "+p.gateway)
+	sh(t, p.Namespace, "ip link set eth0 down; ip link set eth0 name wan alias uplink; ip link set wan up; "+family.Pick("", "ip addr replace "+own(p.addr)+" dev wan; ")+"ip route flush dev wan; ip route add default dev wan onlink via "+p.gateway)
 	h.leftAlone(t, p)
 	h.online(t, p.Namespace, p.addr)
 }
@@ -84,7 +84,7 @@ func movedInterface(t *testing.T, h *host) {
 	inner := container(t)
 	p := h.pod(t)
 	sh(t, p.Namespace, "ip link set eth0 netns "+inner.Name)
-	sh(t, inner, "ip link set eth0 up; ip addr add "+p.addr+" dev eth0; ip route add default dev eth0 onlink via "+p.gateway)
+	sh(t, inner, "ip link set eth0 up; ip addr add "+own(p.addr)+" dev eth0; ip route add default dev eth0 onlink via "+p.gateway)
 	h.leftAlone(t, p)
 	h.online(t, inner, p.addr)
 	if h.mknet != nil {
@@ -104,18 +104,18 @@ func tunedMAC(t *testing.T, h *host) {
 }
 
 func tunedMTU(t *testing.T, h *host) {
-	p := h.pod(t, conf{"type": "tuning", "mtu": 1200})
+	p := h.pod(t, conf{"type": "tuning", "mtu": 1300})
 	netlab.Must(t, p.check())
 	h.leftAlone(t, p)
 	var c net.Conn
 	var err error
-	h.peer.Do(t, func() { c, err = net.DialTimeout("tcp4", p.addr+":80", node.Patience) })
+	h.peer.Do(t, func() { c, err = net.DialTimeout("tcp", netlab.At(p.addr, 80), node.Patience) })
 	netlab.Must(t, err)
 	defer c.Close()
 	raw, err := c.(*net.TCPConn).SyscallConn()
 	netlab.Must(t, err)
 	netlab.Must(t, raw.Control(func(fd uintptr) {
-		if mss, err := unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_MAXSEG); err != nil || mss > 1200-40 {
+		if mss, err := unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_MAXSEG); err != nil || mss > 1300-40 {
 			t.Errorf("the pod asks for segments of %d bytes, which its interface drops: %v", mss, err)
 		}
 	}))
@@ -125,6 +125,7 @@ func tunedMTU(t *testing.T, h *host) {
 func overriddenRoute(t *testing.T, h *host) {
 	p := h.pod(t)
 	sh(t, p.Namespace, "ip route del default; ip addr add 192.0.2.7/32 dev eth0")
+	defer sh(t, p.Namespace, dropForeign)
 	if p.check() == nil {
 		t.Error("CHECK does not miss the default route of the result")
 	}

@@ -4,6 +4,7 @@ package daily
 
 import (
 	"os"
+	"strings"
 	"testing"
 
 	"mknet/tests/lab/netlab"
@@ -11,6 +12,9 @@ import (
 )
 
 func TestMain(m *testing.M) { netlab.Main(m) }
+
+// onlyIPv4 begins the name of a situation that is about a setting or a rule of IPv4.
+const onlyIPv4 = "IPv4: "
 
 var situations = []struct {
 	name string
@@ -27,7 +31,7 @@ var situations = []struct {
 	{"bandwidth limits", bandwidthLimits},
 
 	{"sandbox with its own stack", ownStack},
-	{"guest with a route for the whole prefix", wholePrefix},
+	{onlyIPv4 + "guest with a route for the whole prefix", wholePrefix},
 	{"VM behind a bridge", bridgedVM},
 	{"VPN in the pod", vpnInPod},
 	{"renamed interface", renamedInterface},
@@ -40,18 +44,19 @@ var situations = []struct {
 	{"second network", secondNetwork},
 	{"IPAM withholds the default route", withheldDefault},
 	{"IPAM gives metrics and tables", tunedRoutes},
+	{"IPAM gives a narrow subnet and one default route", narrowSubnet},
 
 	{"offline host", offlineHost},
 	{"VPN on the host", vpnOnHost},
-	{"strict reverse path filter", strictReversePath},
+	{onlyIPv4 + "strict reverse path filter", strictReversePath},
 	{"the administrator denies a port", administratorDenies},
 	{"the administrator marks packets", administratorMarks},
 	{"the administrator translates addresses", administratorTranslates},
-	{"native nftables firewall", nativeFirewall},
-	{"native deny in a chain of iptables", nativeDeny},
+	{onlyIPv4 + "native nftables firewall", nativeFirewall},
+	{onlyIPv4 + "native deny in a chain of iptables", nativeDeny},
 
 	{"protection: foreign source address", foreignSource},
-	{"protection: internal network of the host", internalNetwork},
+	{onlyIPv4 + "protection: internal network of the host", internalNetwork},
 	{"protection: unpublished port", unpublishedPort},
 }
 
@@ -75,11 +80,11 @@ func TestPolicy(t *testing.T) {
 	netlab.Must(t, os.WriteFile(file, []byte(policy), 0o600))
 	netlab.Run(t, h.mknet.Daemon, "policy", "apply", "-f", file, "--config", h.mknet.Config)
 	play(t, h)
-	netlab.MustNotConnect(t, nil, netlab.ServeTCP(t, h.peer.Namespace, h.peer.addr+":81"))
+	netlab.MustNotConnect(t, nil, netlab.ServeTCP(t, h.peer.Namespace, netlab.At(h.peer.addr, 81)))
 }
 
 func withPools(t *testing.T) *host {
-	d := node.Beside(t, "routedFrom: []", "pools: [{name: "+first.name+", prefix: "+first.subnet+"}, {name: "+second.name+", prefix: "+second.subnet+"}]")
+	d := node.Beside(t, "routedFrom: []", "pools: ["+first.pool()+", "+second.pool()+"]")
 	d.Start(t)
 	return &host{mknet: d, internet: d.Internet, plugin: func(n network) conf {
 		return conf{"type": "mk-cni", "mode": "veth", "socket": d.Socket, "pool": n.name}
@@ -88,13 +93,27 @@ func withPools(t *testing.T) *host {
 
 func play(t *testing.T, h *host) {
 	h.start(t)
-	for _, s := range situations {
-		t.Run(s.name, func(t *testing.T) {
-			s.play(t, h)
-			if h.mknet != nil {
-				h.mknet.AwaitRepair(t)
-				h.mknet.DoctorSilent(t)
+	h.eachFamily(t, func(t *testing.T) {
+		for _, s := range situations {
+			if isIPv6() && strings.HasPrefix(s.name, onlyIPv4) {
+				continue
 			}
-		})
-	}
+			t.Run(s.name, func(t *testing.T) {
+				s.play(t, h)
+				if h.mknet != nil {
+					h.mknet.AwaitRepair(t)
+					h.mknet.DoctorSilent(t)
+				}
+			})
+		}
+	})
+}
+
+func (h *host) eachFamily(t *testing.T, test func(*testing.T)) {
+	choose := func(f netlab.Family) { family = f; h.peer.chooseFamily() }
+	defer choose(netlab.IPv4)
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
+		choose(f)
+		test(t)
+	})
 }

@@ -16,9 +16,9 @@ import (
 func neighbours(t *testing.T, h *host) {
 	p := h.pod(t)
 	h.online(t, p.Namespace, p.addr)
-	netlab.MustConnect(t, p.Namespace, p.gateway+":80")
-	for server, want := range map[string]string{h.peer.addr: p.addr, netlab.InternetAddr: netlab.HostAddr} {
-		if got := query(t, p.Namespace, 0, server, "?"); !strings.HasPrefix(got, want+":") {
+	netlab.MustConnect(t, p.Namespace, netlab.At(p.gateway, 80))
+	for server, want := range map[string]string{h.peer.addr: p.addr, family.Internet: family.Host} {
+		if got := query(t, p.Namespace, 0, server, "?"); !isFrom(got, want) {
 			t.Errorf("%s sees the source %s, want %s", server, got, want)
 		}
 	}
@@ -28,15 +28,15 @@ func neighbours(t *testing.T, h *host) {
 func publishedPort(t *testing.T, h *host) {
 	p := h.pod(t, portmap("tcp", 8080, 80))
 	for _, from := range []*netlab.Namespace{h.internet, nil, h.peer.Namespace, p.Namespace} {
-		netlab.MustConnect(t, from, netlab.HostAddr+":8080")
+		netlab.MustConnect(t, from, netlab.At(family.Host, 8080))
 	}
 	netlab.MustConnect(t, nil, "127.0.0.1:8080")
 }
 
 // The new container wants the address at once. CNI's conventions have two ways to ask.
 func fixedAddress(t *testing.T, h *host) {
-	const addr = "10.91.0.200"
-	ips := conf{"ips": []string{addr + "/24"}}
+	addr := inFamily("10.91.0.200")
+	ips := conf{"ips": []string{inFamily("10.91.0.200/24")}}
 	for key, value := range (conf{"runtimeConfig": ips, "args": conf{"cni": ips}}) {
 		plugin := h.plugin(first)
 		plugin[key] = value
@@ -51,7 +51,7 @@ func fixedAddress(t *testing.T, h *host) {
 
 func largeDatagrams(t *testing.T, h *host) {
 	p := h.pod(t)
-	for _, server := range []string{h.peer.addr, netlab.InternetAddr} {
+	for _, server := range []string{h.peer.addr, family.Internet} {
 		query(t, p.Namespace, 0, server, strings.Repeat("0123456789", 6000))
 	}
 }
@@ -61,7 +61,7 @@ func manyQueries(t *testing.T, h *host) {
 	var err error
 	p.Do(t, func() {
 		for port := 40000; port < 45000 && err == nil; port++ {
-			_, err = ask(port, netlab.InternetAddr, "?")
+			_, err = ask(port, family.Internet, "?")
 		}
 	})
 	netlab.Must(t, err)
@@ -70,7 +70,7 @@ func manyQueries(t *testing.T, h *host) {
 
 // NFS servers refuse clients with a port above 1023.
 func lowSourcePort(t *testing.T, h *host) {
-	if got := query(t, h.peer.Namespace, 801, netlab.InternetAddr, "?"); netip.MustParseAddrPort(got).Port() > 1023 {
+	if got := query(t, h.peer.Namespace, 801, family.Internet, "?"); netip.MustParseAddrPort(got).Port() > 1023 {
 		t.Errorf("port 801 arrives as %s", got)
 	}
 }
@@ -79,7 +79,7 @@ func lowSourcePort(t *testing.T, h *host) {
 func publishedSourcePort(t *testing.T, h *host) {
 	p := h.pod(t, portmap("udp", 7777, 7777))
 	netlab.Eventually(t, node.Patience, func() error {
-		if got := query(t, p.Namespace, 7777, netlab.InternetAddr, "?"); got != netlab.HostAddr+":7777" {
+		if got := query(t, p.Namespace, 7777, family.Internet, "?"); got != netlab.At(family.Host, 7777) {
 			return fmt.Errorf("port 7777 arrives as %s", got)
 		}
 		return nil
@@ -88,32 +88,36 @@ func publishedSourcePort(t *testing.T, h *host) {
 
 func icmpErrors(t *testing.T, h *host) {
 	p := h.pod(t)
-	eventually(t, p.Namespace, "ping -nc1 -W1 -t1 "+netlab.InternetAddr, "Time to live exceeded")
-	sh(t, nil, "ip route add "+netlab.InternetAddr+" dev up0 mtu lock 1300")
-	defer sh(t, nil, "ip route del "+netlab.InternetAddr)
-	eventually(t, p.Namespace, "ping -nc1 -W1 -Mdo -s1350 "+netlab.InternetAddr, "1300")
+	eventually(t, p.Namespace, "ping -nc1 -W1 -t1 "+family.Internet, "Time to live exceeded")
+	sh(t, nil, "ip route add "+family.Internet+" dev up0 mtu lock 1300")
+	defer sh(t, nil, "ip route del "+family.Internet)
+	eventually(t, p.Namespace, "ping -nc1 -W1 -Mdo -s1330 "+family.Internet, "1300")
 }
+
+// The DEL of ptp fails if the interface has a second IPv6 address.
+const dropForeign = "ip addr flush dev eth0 to 192.0.2.0/24"
 
 // mknet drops packets with a source address that it did not give to the pod.
 func foreignSource(t *testing.T, h *host) {
 	p := h.pod(t)
 	sh(t, p.Namespace, "ip addr add 192.0.2.7/32 dev eth0")
+	defer sh(t, p.Namespace, dropForeign)
 	sh(t, nil, "ip route add 192.0.2.7 dev "+p.hostLink)
 	if h.mknet == nil {
-		netlab.MustPing(t, p.Namespace, p.gateway, "-I", "192.0.2.7")
+		netlab.MustPing(t, p.Namespace, p.gateway, "-I", inFamily("192.0.2.7"))
 	} else {
-		netlab.MustNotPing(t, p.Namespace, p.gateway, "-I", "192.0.2.7")
+		netlab.MustNotPing(t, p.Namespace, p.gateway, "-I", inFamily("192.0.2.7"))
 	}
 }
 
 // On mknet, other machines reach a masqueraded pod only by published ports.
 func unpublishedPort(t *testing.T, h *host) {
-	sh(t, h.internet, "ip route add "+first.subnet+" via "+netlab.HostAddr)
-	defer sh(t, h.internet, "ip route del "+first.subnet)
+	sh(t, h.internet, "ip route add "+first.prefix()+" via "+family.Host)
+	defer sh(t, h.internet, "ip route del "+first.prefix())
 	if h.mknet == nil {
-		netlab.MustConnect(t, h.internet, h.peer.addr+":80")
+		netlab.MustConnect(t, h.internet, netlab.At(h.peer.addr, 80))
 	} else {
-		netlab.MustNotConnect(t, h.internet, h.peer.addr+":80")
+		netlab.MustNotConnect(t, h.internet, netlab.At(h.peer.addr, 80))
 	}
 }
 

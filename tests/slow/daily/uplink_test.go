@@ -12,15 +12,18 @@ import (
 
 func offlineHost(t *testing.T, h *host) {
 	web := h.pod(t, portmap("tcp", 8081, 80))
-	const connect = "ip link set up0 up; ip addr replace " + netlab.HostAddr + "/24 dev up0; ip route replace default via " + netlab.InternetAddr
-	defer sh(t, nil, connect)
+	connect := func() {
+		netlab.Shell(t, "ip link set up0 up; ip addr replace $0/24 dev up0; ip route replace default via $1", netlab.HostAddr, netlab.InternetAddr)
+		netlab.Shell(t, "ip addr replace $0/64 dev up0 nodad; ip route replace default via $1", netlab.HostAddr6, netlab.InternetAddr6)
+	}
+	defer connect()
 	db := attach(t, netlab.New(t), "eth0", first, h.plugin(first))
 	var server net.Listener
 	var err error
-	db.Do(t, func() { server, err = net.Listen("tcp4", ":80") })
+	db.Do(t, func() { server, err = net.Listen("tcp", ":80") })
 	netlab.Must(t, err)
 	defer server.Close()
-	out, err := net.DialTimeout("tcp4", db.addr+":80", node.Patience)
+	out, err := net.DialTimeout("tcp", netlab.At(db.addr, 80), node.Patience)
 	netlab.Must(t, err)
 	defer out.Close()
 	in, err := server.Accept()
@@ -36,16 +39,16 @@ func offlineHost(t *testing.T, h *host) {
 	late := h.pod(t)
 	for _, p := range []*pod{web, late} {
 		eventually(t, nil, "ip route get "+p.addr, p.hostLink)
-		netlab.MustConnect(t, nil, p.addr+":80")
-		netlab.MustConnect(t, p.Namespace, p.gateway+":80")
-		netlab.MustConnect(t, h.peer.Namespace, p.addr+":80")
+		netlab.MustConnect(t, nil, netlab.At(p.addr, 80))
+		netlab.MustConnect(t, p.Namespace, netlab.At(p.gateway, 80))
+		netlab.MustConnect(t, h.peer.Namespace, netlab.At(p.addr, 80))
 	}
 	netlab.MustConnect(t, nil, "127.0.0.1:8081")
 	netlab.Must(t, late.cni.GetStatusNetworkList(t.Context(), late.list))
 	if h.mknet != nil {
 		h.mknet.DoctorNames(t, "no way to other hosts")
 	}
-	sh(t, nil, connect)
+	connect()
 	h.online(t, web.Namespace, web.addr)
 	h.online(t, late.Namespace, late.addr)
 }
@@ -53,7 +56,7 @@ func offlineHost(t *testing.T, h *host) {
 // The VPN has a default route in a table before the main one. ptp needs the rule that
 // wg-quick adds; Tailscale adds none.
 func vpnOnHost(t *testing.T, h *host) {
-	sh(t, nil, "ip route add default table 52 via "+netlab.InternetAddr+"; ip rule add pref 5270 lookup 52")
+	sh(t, nil, "ip route add default table 52 via "+family.Internet+"; ip rule add pref 5270 lookup 52")
 	t.Cleanup(func() { sh(t, nil, "ip rule del pref 5270; ip route flush table 52") })
 	if h.mknet == nil {
 		sh(t, nil, "ip rule add pref 5269 lookup main suppress_prefixlength 0")
@@ -73,16 +76,16 @@ func strictReversePath(t *testing.T, h *host) {
 }
 
 func administratorDenies(t *testing.T, h *host) {
-	rule := " FORWARD -s " + first.subnet + " -p tcp --dport 80 -j DROP"
+	rule := " FORWARD -s " + first.prefix() + " -p tcp --dport 80 -j DROP"
 	sh(t, nil, "iptables -A"+rule)
 	defer sh(t, nil, "iptables -D"+rule)
 	netlab.Eventually(t, node.Patience, func() error {
-		if !netlab.Closed(h.peer.Namespace, netlab.InternetAddr+":80") {
+		if !netlab.Closed(h.peer.Namespace, netlab.At(family.Internet, 80)) {
 			return errors.New("the pod connects in spite of" + rule)
 		}
 		return nil
 	})
-	query(t, h.peer.Namespace, 0, netlab.InternetAddr, "?")
+	query(t, h.peer.Namespace, 0, family.Internet, "?")
 }
 
 // ptp makes the whole host a router. mknet forwards only for links that lead to other machines.
