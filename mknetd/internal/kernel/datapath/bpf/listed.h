@@ -14,6 +14,7 @@
 
 #include "patterns.h"
 #include "record.h"
+#include "tls_hooks.h"
 
 /* The program's result. 0: ask again. */
 enum listed_flag {
@@ -24,6 +25,7 @@ enum listed_flag {
 	LISTED_PRIVATE = 1 << 4,
 	LISTED_DENIED = 1 << 5,	 /* by a rule of the NetworkACL */
 	LISTED_ADDRESS = 1 << 6, /* the resolver must answer itself, see ASK_ADDRESS */
+	LISTED_TLS = 1 << 7,
 	LISTED_AUDITED = 1 << 8,
 	LISTED_BY_ACL = 1 << 9, /* the NetworkACL refuses the name, by a rule or by default */
 	LISTED_DUAL_STACK = 1 << 15,
@@ -63,7 +65,8 @@ __noinline int listed_pattern(struct __sk_buff *skb, __u32 table, __u32 tier, __
 		skb->cb[CB_RULE] = rule;
 	skb->cb[CB_SUM] += look_pattern(table, pattern_key(hash, 0), SUM_OF_RULES);
 	bool private = look_pattern(table, pattern_key(hash, PRIVATE), ANY_PORT) != NO_MATCH;
-	return (tier == TIER_GROUPS ? LISTED_IN_GROUPS : LISTED_IN_CLUSTER) | private * LISTED_PRIVATE;
+	bool tls = look_pattern(table, pattern_key(hash, 0), TLS_ANY) != NO_MATCH;
+	return (tier == TIER_GROUPS ? LISTED_IN_GROUPS : LISTED_IN_CLUSTER) | private * LISTED_PRIVATE | tls * LISTED_TLS;
 }
 
 static __inline_always __u64 hash_at(struct __sk_buff *skb, __u32 i)

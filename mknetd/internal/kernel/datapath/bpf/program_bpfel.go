@@ -243,6 +243,7 @@ const (
 	ProgramListedFlagLISTED_PRIVATE    ProgramListedFlag = 16
 	ProgramListedFlagLISTED_DENIED     ProgramListedFlag = 32
 	ProgramListedFlagLISTED_ADDRESS    ProgramListedFlag = 64
+	ProgramListedFlagLISTED_TLS        ProgramListedFlag = 128
 	ProgramListedFlagLISTED_AUDITED    ProgramListedFlag = 256
 	ProgramListedFlagLISTED_BY_ACL     ProgramListedFlag = 512
 	ProgramListedFlagLISTED_DUAL_STACK ProgramListedFlag = 32768

@@ -60,7 +60,7 @@ const (
 	inGroups  = uint32(bpf.ProgramListedFlagLISTED_IN_GROUPS)
 	inCluster = uint32(bpf.ProgramListedFlagLISTED_IN_CLUSTER)
 	private   = uint32(bpf.ProgramListedFlagLISTED_PRIVATE)
-	checked   = 1 << 7
+	checked   = uint32(bpf.ProgramListedFlagLISTED_TLS)
 	denied    = uint32(bpf.ProgramListedFlagLISTED_DENIED)
 	addressed = uint32(bpf.ProgramListedFlagLISTED_ADDRESS)
 	audited   = uint32(bpf.ProgramListedFlagLISTED_AUDITED)
