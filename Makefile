@@ -25,7 +25,8 @@ SLOW_SUITES := ./tests/slow/conformance/... ./mknetd/internal/kernel/datapath ./
 SLOW_TESTS  := TestEveryCrashPoint TestKilledDuring.* TestChurn TestBusyNetlink TestBusyNetlinkAtStart TestDiskFaults \
 	TestEveryKeyChangesUnderRunningEndpoints TestUnknownRecordsStayClosed TestUnusableRecordsOfGuests TestBuildsReplaceEachOther \
 	TestRestartsUnderLoad TestFlushedLinksComeBack TestFlowsUnderStress TestSharesOfEveryMode \
-	TestHostWithIPv6 TestLargePolicyInLittleMemory TestPumpRoundMeasuresEverything
+	TestHostWithIPv6 TestLargePolicyInLittleMemory TestPumpRoundMeasuresEverything \
+	TestProxyAddsTheSecret TestConnectionLastsAsLongAsItsRule TestUpgradeLosesNoQuery
 SLOW        := ($(subst $() ,|,$(strip $(SLOW_TESTS))))
 
 # make crash CHURN=10000 (or 1h) kills programs at random for so many operations, instead of

@@ -69,9 +69,11 @@ func (l *lab) startAsUnit(t *testing.T) {
 	l.resolver = l.StartNames(t, "setpriv", "--no-new-privs", "--inh-caps=-all", "--bounding-set=-all"+set)
 }
 
-func TestUpgradeLosesNoQuery(t *testing.T) {
-	l := newLab(t)
+func TestUpgradeLosesNoQuery(t *testing.T) { inEachFamily(t, testUpgrade) }
+
+func testUpgrade(t *testing.T, l *lab) {
 	l.set("*.test", "203.0.113.1")
+	kind := map[netlab.Family]dns.Type{netlab.IPv4: dns.TypeA, netlab.IPv6: dns.TypeAAAA}[l.family]
 	l.handle("slow.test", func(_, _ *dns.Message) bool { time.Sleep(200 * time.Millisecond); return true })
 	b := l.box(t, to("*.test", 80))
 	var clients sync.WaitGroup
@@ -82,7 +84,7 @@ func TestUpgradeLosesNoQuery(t *testing.T) {
 		conn := b.dial("udp", server)
 		clients.Go(func() {
 			for {
-				if got, err := netlab.AskDNS(conn, queryA(name)); err != nil || len(got[0].Answers) != 1 {
+				if got, err := netlab.AskDNS(conn, netlab.DNSQuery(name, kind)); err != nil || len(got[0].Answers) != 1 {
 					t.Errorf("%s: %v, %v", name, got, err)
 					return
 				}

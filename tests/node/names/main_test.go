@@ -39,6 +39,8 @@ const (
 type lab struct {
 	*node.Node
 	resolver *process.Process
+	family   netlab.Family
+	twins    map[string]string // see twin
 
 	mu      sync.Mutex
 	zone    map[string][]string // all with TTL 0
@@ -46,9 +48,40 @@ type lab struct {
 	seen    []dns.Message
 }
 
-func newLab(t *testing.T, config ...string) *lab {
-	l := &lab{zone: map[string][]string{}, special: map[string]netlab.DNSHandler{}}
-	l.Node = node.New(t, append(config, "pools: [{name: pods, prefix: 10.91.0.0/24}]", "metadataAddresses: ["+metadata+"]")...)
+func newLab(t *testing.T, config ...string) *lab { return newLabIn(t, netlab.IPv4, config...) }
+
+// inEachFamily runs a test on a node without IPv6, and then on a dual-stack node over IPv6.
+func inEachFamily(t *testing.T, test func(*testing.T, *lab), config ...string) {
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) { test(t, newLabIn(t, f, config...)) })
+}
+
+// twin returns the address that stands for an IPv4 address in the lab's family. Its methods
+// call it, so tests are written in IPv4.
+func (l *lab) twin(text string) string {
+	a, err := netip.ParseAddr(text)
+	switch {
+	case l.family == netlab.IPv4 || err != nil || a.Is6():
+		return text
+	case l.twins[text] != "":
+		return l.twins[text]
+	case a.IsPrivate():
+		return netip.MustParseAddr("fd00:200::" + text).String()
+	}
+	return netip.MustParseAddr("2001:db8:113::" + text).String()
+}
+
+// newLabIn makes a lab. In IPv6 the resolver also asks its server over IPv6.
+func newLabIn(t *testing.T, f netlab.Family, config ...string) *lab {
+	l := &lab{zone: map[string][]string{}, special: map[string]netlab.DNSHandler{}, family: f}
+	l.twins = map[string]string{netlab.HostAddr: netlab.HostAddr6, netlab.InternetAddr: netlab.InternetAddr6}
+	config = append(config, fmt.Sprintf("metadataAddresses: [%q]", l.twin(metadata)))
+	if f == netlab.IPv6 {
+		l.Node = node.NewDual(t, append(config, fmt.Sprintf("resolver: {nameservers: [%q]}", f.Internet))...)
+		l.Internet.Run(t, "sh", "-ec", "ip route add local 2001:db8:113::/64 dev lo; ip route add local fd00:200::/64 dev lo")
+		netlab.ServeDNS(t, l.Internet, netlab.At(f.Internet, 53), l.answer)
+	} else {
+		l.Node = node.New(t, append(config, node.PodPool)...)
+	}
 	l.Internet.Run(t, "sh", "-ec", "ip route add local 203.0.113.0/24 dev lo; ip route add local 10.200.0.0/16 dev lo")
 	for port := 80; port < 90; port++ {
 		serveEcho(t, l.Internet, port)
@@ -61,7 +94,7 @@ func newLab(t *testing.T, config ...string) *lab {
 func serveEcho(t *testing.T, ns *netlab.Namespace, port int) {
 	var listener net.Listener
 	var err error
-	ns.Do(t, func() { listener, err = net.Listen("tcp4", fmt.Sprint(":", port)) })
+	ns.Do(t, func() { listener, err = net.Listen("tcp", fmt.Sprint(":", port)) })
 	netlab.Must(t, err)
 	var all sync.WaitGroup
 	t.Cleanup(func() { listener.Close(); all.Wait() })
@@ -78,7 +111,10 @@ func serveEcho(t *testing.T, ns *netlab.Namespace, port int) {
 func (l *lab) set(name string, values ...string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.zone[name] = values
+	l.zone[name] = nil
+	for _, value := range values {
+		l.zone[name] = append(l.zone[name], l.twin(value))
+	}
 }
 
 // handle lets h change the replies for a name.
@@ -162,6 +198,7 @@ func to(domain string, port int) string {
 func (l *lab) box(t *testing.T, rules ...string) *box {
 	b := &box{Namespace: netlab.New(t), t: t, lab: l}
 	b.ep = l.AddPod(t, b.Name, b.Namespace)
+	l.twins[b.ep.Address.String()], l.twins[b.ep.Gateway.String()] = b.ep.IPv6.Address.String(), b.ep.IPv6.Gateway.String()
 	if len(rules) > 0 {
 		b.allow(rules...)
 	}
@@ -170,12 +207,14 @@ func (l *lab) box(t *testing.T, rules ...string) *box {
 
 func (b *box) allow(rules ...string) {
 	file := filepath.Join(b.t.TempDir(), "policy.yaml")
-	netlab.Must(b.t, os.WriteFile(file, []byte("egressDefault: reject\negress: ["+strings.Join(rules, ", ")+"]"), 0o600))
+	text := strings.ReplaceAll(strings.Join(rules, ", "), "0.0.0.0/0", strconv.Quote(b.lab.family.Anywhere().String()))
+	netlab.Must(b.t, os.WriteFile(file, []byte("egressDefault: reject\negress: ["+text+"]"), 0o600))
 	netlab.Run(b.t, b.lab.Daemon, "policy", "set", b.ep.Generation.String(), "-f", file, "--config", b.lab.Config)
 }
 
 func (b *box) tryDial(network, address string) (conn net.Conn, err error) {
-	b.Do(b.t, func() { conn, err = net.DialTimeout(network, address, node.Patience) })
+	host, port, _ := net.SplitHostPort(address) // else the dial fails
+	b.Do(b.t, func() { conn, err = net.DialTimeout(network, net.JoinHostPort(b.lab.twin(host), port), node.Patience) })
 	if err != nil {
 		return nil, err
 	}
@@ -195,6 +234,9 @@ func (b *box) ask(network string, query *dns.Message) dns.Message {
 	b.t.Helper()
 	conn := b.dial(network, server)
 	defer conn.Close()
+	if q := query.Questions; b.lab.family == netlab.IPv6 && len(q) > 0 && q[0].Type == dns.TypeA {
+		q[0].Type = dns.TypeAAAA
+	}
 	return askOn(b.t, conn, query)
 }
 
@@ -222,7 +264,7 @@ func (b *box) resolves(names ...string) { b.t.Helper(); b.gets(dns.RCodeSuccess,
 func (b *box) reaches(port int, addresses ...string) {
 	b.t.Helper()
 	for _, a := range addresses {
-		conn := b.dial("tcp", a+":"+strconv.Itoa(port))
+		conn := b.dial("tcp", netlab.At(a, port))
 		netlab.Must(b.t, errors.Join(echoes(conn), conn.Close()))
 	}
 }
@@ -230,7 +272,7 @@ func (b *box) reaches(port int, addresses ...string) {
 func (b *box) isRefused(port int, addresses ...string) {
 	b.t.Helper()
 	for _, a := range addresses {
-		if _, err := b.tryDial("tcp", a+":"+strconv.Itoa(port)); !errors.Is(err, syscall.ECONNREFUSED) {
+		if _, err := b.tryDial("tcp", netlab.At(a, port)); !errors.Is(err, syscall.ECONNREFUSED) {
 			b.t.Errorf("connect to %s:%d: %v, want a refusal", a, port, err)
 		}
 	}

@@ -151,3 +151,22 @@ func TestNamesInEveryMode(t *testing.T) {
 		}
 	})
 }
+
+func TestNamesOverIPv6InEveryMode(t *testing.T) {
+	l := newLabIn(t, netlab.IPv6)
+	l.set("site.test", "203.0.113.1")
+	site := netlab.At(l.twin("203.0.113.1"), 80)
+	for _, kind := range node.Kinds() {
+		w := l.BootWorkload(t, kind, kind, nil)
+		l.Confine(t, kind, "{egressDefault: reject, egress: ["+to("site.test", 80)+"]}")
+		w.Rejected(t, "tcp", site)
+		for _, network := range []string{"udp", "tcp"} {
+			conn := w.Dial(t, network, netlab.At(l.family.Internet, 53))
+			node.WantRCode(t, conn, "other.test", dns.RCodeNameError)
+			if got := askOn(t, conn, netlab.DNSQuery("site.test", dns.TypeAAAA)); len(got.Answers) != 1 {
+				t.Errorf("%s over %s: %v, want an address", kind, network, got)
+			}
+		}
+		w.Dial(t, "tcp", site)
+	}
+}

@@ -24,9 +24,13 @@ func words(text string) (lines string) {
 	return lines
 }
 
+const rate = 50
+
 func TestAuditTrail(t *testing.T) {
-	const rate = 50
-	l := newLab(t, fmt.Sprintf("names: {rate: %d}", rate))
+	inEachFamily(t, testAuditTrail, fmt.Sprintf("names: {rate: %d}", rate))
+}
+
+func testAuditTrail(t *testing.T, l *lab) {
 	l.set("*.ok.test", "203.0.113.7")
 	l.set("alias.test", "edge.cdn.test")
 	l.set("edge.cdn.test", "203.0.113.8")
@@ -47,7 +51,7 @@ func TestAuditTrail(t *testing.T) {
 		if got := len(l.queries(".test")); left != got {
 			t.Errorf("%d records of allowed queries, but the server got %d", left, got)
 		}
-		lines := words(b.flows())
+		lines := strings.ReplaceAll(words(b.flows()), "AAAA", "A")
 		netlab.Contains(t, lines, "allow dns A one.ok.test endpoint egress[0] (also with .lan)\n", "allow dns A two.gone.test endpoint egress[1] (not-found)\n",
 			"deny dns A denied.test endpoint default (also with .lan)\n", "allow dns A edge.cdn.test endpoint egress[2] (cname)\n")
 		if got := strings.Count(lines, "\n"); got != 6 {
@@ -58,6 +62,15 @@ func TestAuditTrail(t *testing.T) {
 		if got := b.flows("--suggest"); !strings.Contains(got, `"alias.test"`) || strings.Contains(got, "gone.test") || strings.Contains(got, "cdn.test") {
 			t.Errorf("want only the names that the job needs:\n%s", got)
 		}
+	})
+	l.Run(t, "audit suggests what the policy lacks", func(t *testing.T) {
+		b := l.box(t)
+		l.Confine(t, b.Name, "{egressDefault: audit, egress: ["+to("alias.test", 80)+"]}")
+		b.resolves("alias.test", "new.ok.test")
+		b.reaches(80, "203.0.113.8")
+		b.reaches(81, "203.0.113.7")
+		netlab.Contains(t, words(b.flows("--summary")), "allow alias.test 1 1 tcp:80", "audit new.ok.test 1 1 tcp:81")
+		netlab.Contains(t, b.flows("--suggest"), "\"alias.test\"}\n  protocol: tcp\n  ports: [{port: 80}]", "\"new.ok.test\"}\n  protocol: tcp\n  ports: [{port: 81}]")
 	})
 	l.Run(t, "queries above the rate are counted", func(t *testing.T) {
 		const sent = 20 * rate

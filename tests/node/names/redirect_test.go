@@ -16,8 +16,9 @@ import (
 	"mknet/tests/lab/node"
 )
 
-func TestRedirect(t *testing.T) {
-	l := newLab(t, "connectionLimit: 20")
+func TestRedirect(t *testing.T) { inEachFamily(t, testRedirect, "connectionLimit: 20") }
+
+func testRedirect(t *testing.T, l *lab) {
 	l.set("*.test", "203.0.113.1")
 	wantCode := func(t *testing.T, conn net.Conn, name string, want dns.RCode) {
 		t.Helper()
@@ -36,7 +37,7 @@ func TestRedirect(t *testing.T) {
 	l.Run(t, "sockets that are older than the policy", func(t *testing.T) {
 		b, peer := l.box(t), l.box(t)
 		inPod := peer.ep.Address.String() + ":53"
-		netlab.ServeDNS(t, peer.Namespace, inPod, l.answer)
+		netlab.ServeDNS(t, peer.Namespace, netlab.At(l.family.Of(peer.ep), 53), l.answer)
 		sockets := []net.Conn{b.dial("udp", server), b.dial("udp", inPod)}
 		all := func(name string, want dns.RCode) {
 			for _, conn := range sockets {
@@ -47,6 +48,7 @@ func TestRedirect(t *testing.T) {
 		b.allow(to("site.test", 80))
 		all("other.test", dns.RCodeNameError)
 		all("site.test", dns.RCodeSuccess)
+		b.resolves("site.test") // in the lab's family
 		b.reaches(80, "203.0.113.1")
 		b.allow("{to: [{cidr: 0.0.0.0/0}]}")
 		all("other.test", dns.RCodeSuccess)
@@ -60,11 +62,11 @@ func TestRedirect(t *testing.T) {
 	l.Run(t, "before NOTRACK and a Service", func(t *testing.T) {
 		b := l.box(t, to("site.test", 80))
 		for _, rule := range []string{
-			"PREROUTING -t raw -d 203.0.113.53 -j NOTRACK", "OUTPUT -t raw -s 203.0.113.53 -j NOTRACK",
-			"PREROUTING -t nat -d 203.0.113.54 -j DNAT --to-destination " + netlab.InternetAddr,
+			"PREROUTING -t raw -j NOTRACK -d " + l.twin("203.0.113.53"), "OUTPUT -t raw -j NOTRACK -s " + l.twin("203.0.113.53"),
+			"PREROUTING -t nat -d " + l.twin("203.0.113.54") + " -j DNAT --to-destination " + l.family.Internet,
 		} {
-			netlab.Run(t, "iptables", strings.Fields("-I "+rule)...)
-			defer netlab.Run(t, "iptables", strings.Fields("-D "+rule)...)
+			netlab.Run(t, l.family.Pick("iptables", "ip6tables"), strings.Fields("-I "+rule)...)
+			defer netlab.Run(t, l.family.Pick("iptables", "ip6tables"), strings.Fields("-D "+rule)...)
 		}
 		for _, address := range []string{"203.0.113.53", "203.0.113.54", metadata, b.ep.Gateway.String()} {
 			wantCode(t, b.dial("udp", address+":53"), "other.test", dns.RCodeNameError)
@@ -80,7 +82,7 @@ func TestRedirect(t *testing.T) {
 		var entries [][]string
 		netlab.Eventually(t, node.Patience, func() error {
 			b.resolves("site.test")
-			table := netlab.Run(t, "conntrack", "-L", "-s", b.ep.Address.String())
+			table := netlab.Run(t, "conntrack", "-L", "-f", l.family.Pick("ipv4", "ipv6"), "-s", l.family.Of(b.ep))
 			if entries = regexp.MustCompile(`udp +17 (\d+) .*sport=553 `).FindAllStringSubmatch(table, -1); entries == nil {
 				return fmt.Errorf("conntrack has no query:\n%s", table)
 			}
@@ -95,16 +97,16 @@ func TestRedirect(t *testing.T) {
 	l.Run(t, "the maps can be shown", func(t *testing.T) {
 		b := l.box(t, to("site.test", 80))
 		b.resolves("site.test")
-		for name, want := range map[string]string{"query_paces": b.ep.Address.String(), "names_servers": netlab.InternetAddr, "learned_holder": "0", "names_holder": "0"} {
+		for name, want := range map[string]string{"query_paces": b.ep.Address.String(), "names_servers": l.family.Internet, "learned_holder": "0", "names_holder": "0"} {
 			if got := netlab.Run(t, l.Daemon, "bpf", "dump", name, "--config", l.Config); !strings.Contains(got, want) {
 				t.Errorf("map %s lacks %s:\n%s", name, want, got)
 			}
 		}
 	})
 	l.Run(t, "the port takes only redirected packets", func(t *testing.T) {
-		for _, b := range []*box{l.box(t), l.box(t, to("site.test", 80), "{to: [{cidr: 0.0.0.0/0}]}"), {Namespace: l.Internet, t: t}} {
+		for _, b := range []*box{l.box(t), l.box(t, to("site.test", 80), "{to: [{cidr: 0.0.0.0/0}]}"), {Namespace: l.Internet, t: t, lab: l}} {
 			staysSilent(t, b.dial("udp", netlab.HostAddr+":553"), "site.test")
-			netlab.MustNotConnect(t, b.Namespace, netlab.HostAddr+":553")
+			netlab.MustNotConnect(t, b.Namespace, netlab.At(l.family.Host, 553))
 		}
 	})
 	l.Run(t, "a flush opens nothing", func(t *testing.T) {
@@ -116,7 +118,7 @@ func TestRedirect(t *testing.T) {
 		staysSilent(t, b.dial("udp", server), "leak.test")
 		l.Start(t)
 		b.gets(dns.RCodeNameError, "leak.test")
-		netlab.Run(t, "nft", "delete", "table", "ip", "mknet")
+		netlab.Run(t, "nft", "delete", "table", l.family.Pick("ip", "ip6"), "mknet")
 		b.soonGets(dns.RCodeNameError, "leak.test")
 		if left := l.queries("leak"); len(left) > 0 {
 			t.Errorf("queries have left the node: %v", left)

@@ -17,8 +17,9 @@ import (
 	"mknet/tests/lab/node"
 )
 
-func TestWhatAnAnswerOpens(t *testing.T) {
-	l := newLab(t, "quarantine: 0s")
+func TestWhatAnAnswerOpens(t *testing.T) { inEachFamily(t, testWhatAnAnswerOpens, "quarantine: 0s") }
+
+func testWhatAnAnswerOpens(t *testing.T, l *lab) {
 	l.set("site.test", "203.0.113.1")
 
 	l.Run(t, "a client caches beyond the TTL", func(t *testing.T) {
@@ -35,8 +36,8 @@ func TestWhatAnAnswerOpens(t *testing.T) {
 		l.set("one.cdn.test", "two.cdn.test")
 		l.set("two.cdn.test", "203.0.113.2")
 		l.handle("alias.test", func(_, r *dns.Message) bool {
-			r.Answers = append(r.Answers, netlab.DNSRecord("stray.test", 0, "203.0.113.3"))
-			r.Additionals = append(r.Additionals, netlab.DNSRecord("alias.test", 0, "203.0.113.4"))
+			r.Answers = append(r.Answers, netlab.DNSRecord("stray.test", 0, l.twin("203.0.113.3")))
+			r.Additionals = append(r.Additionals, netlab.DNSRecord("alias.test", 0, l.twin("203.0.113.4")))
 			return true
 		})
 		b, neighbour := l.box(t, to("alias.test", 80)), l.box(t, to("alias.test", 80))
@@ -125,9 +126,40 @@ func TestWhatAnAnswerOpens(t *testing.T) {
 			b.resolves(name)
 			b.reaches(80+i%10, "203.0.113.9")
 		}
-		l.DoctorNames(t, b.Name, "names with different rules share 203.0.113.9")
+		l.DoctorNames(t, b.Name, "names with different rules share "+l.twin("203.0.113.9"))
 	})
-	l.Run(t, "no IPv6 addresses", func(t *testing.T) {
+	l.Run(t, "a rule's own address", func(t *testing.T) { testOwnAddress(t, l) })
+	l.Run(t, "a denied name behind a CNAME", func(t *testing.T) {
+		l.set("front.test", "paste.bad.test")
+		l.set("paste.bad.test", "203.0.113.6")
+		b := l.box(t, to("*", 80))
+		b.resolves("front.test")
+		acl := netlab.WriteFile(t, node.Document("NetworkACL", "platform", `{egress: [{priority: 1, action: deny, domain: "*.bad.test"}, {priority: 2, action: allow}]}`)+
+			node.Document("Attachment", "platform", "{networkACLRef: {name: platform}, pools: [pods]}"))
+		netlab.Run(t, l.Daemon, "policy", "apply", "-f", acl, "--config", l.Config)
+		defer netlab.Run(t, l.Daemon, "policy", "delete", "-f", acl, "--config", l.Config)
+		late := l.box(t, to("*", 80))
+		for _, each := range []*box{b, late} {
+			each.gets(dns.RCodeNameError, "front.test", "paste.bad.test")
+			each.resolves("site.test")
+		}
+		late.isRefused(80, "203.0.113.6")
+		netlab.Contains(t, words(late.flows("--verdict", "deny")), "paste.bad.test NetworkACL/platform spec.egress[0]")
+	})
+	l.Run(t, "a tls rule hides HTTPS records", func(t *testing.T) {
+		l.set("*.ech.test", "203.0.113.1")
+		b := l.box(t, to("plain.ech.test", 443), "{to: [{domain: checked.ech.test}], protocol: tls, ports: [{port: 443}]}")
+		for name, leaves := range map[string]int{"plain.ech.test": 1, "checked.ech.test": 0} {
+			if got := b.ask("udp", netlab.DNSQuery(name, dns.TypeHTTPS)); got.RCode != dns.RCodeSuccess || len(l.queries(name)) != leaves {
+				t.Errorf("%s: %v, and the server got %d queries, want %d", name, got, len(l.queries(name)), leaves)
+			}
+		}
+	})
+	l.Run(t, "IPv6 addresses only with dual stack", func(t *testing.T) {
+		if l.family == netlab.IPv6 {
+			testIPv6Answers(t, l)
+			return
+		}
 		l.set("dual.test", "203.0.113.1", "2001:db8::1")
 		b := l.box(t, to("*", 80))
 		for name, want := range map[string]dns.RCode{"dual.test": dns.RCodeSuccess, "missing.test": dns.RCodeNameError} {
@@ -165,7 +197,10 @@ func waitForEntries(t *testing.T, name string, want int) {
 }
 
 func TestConnectionLastsAsLongAsItsRule(t *testing.T) {
-	l := newLab(t, "names: {keep: 0s}")
+	inEachFamily(t, testConnectionLasts, "names: {keep: 0s}")
+}
+
+func testConnectionLasts(t *testing.T, l *lab) {
 	lasting := func(_, r *dns.Message) bool { r.Answers[0].Header.TTL = 3600; return true }
 	l.set("expires.test", "203.0.113.1")
 	l.set("evicted.test", "203.0.113.2")
@@ -211,4 +246,24 @@ func TestConnectionLastsAsLongAsItsRule(t *testing.T) {
 		t.Errorf("the connection of a removed name: %v, want a reset", err)
 	}
 	l.DoctorSilent(t)
+}
+
+// testIPv6Answers tries the addresses that have a second meaning.
+func testIPv6Answers(t *testing.T, l *lab) {
+	const public, private, mapped = "64:ff9b::cb00:7101", "64:ff9b::ac8:1", "::ffff:203.0.113.1"
+	l.Internet.Run(t, "ip", "route", "add", "local", "64:ff9b::/96", "dev", "lo")
+	defer l.Internet.Run(t, "ip", "route", "del", "local", "64:ff9b::/96", "dev", "lo")
+	l.set("odd.test", public, private, mapped, "100::1")
+	b := l.box(t, to("odd.test", 80))
+	b.resolves("odd.test")
+	b.reaches(80, public)
+	b.isRefused(80, private, mapped) // the last one connects over IPv4
+	if got := l.Command("addresses", b.Name); strings.Count(got, "odd.test") != 2 || !strings.Contains(got, public) {
+		t.Errorf("want the two NAT64 addresses:\n%s", got)
+	}
+	for _, peer := range []string{public, "64:ff9b::cb00:0/112"} {
+		if got := b.flows("--peer", peer); strings.Count(got, "odd.test") != 1 || !strings.Contains(got, "["+public+"]:80") {
+			t.Errorf("--peer %s: want one connection:\n%s", peer, got)
+		}
+	}
 }
