@@ -3,7 +3,6 @@ package policy
 import (
 	"context"
 	"maps"
-	"net/netip"
 	"slices"
 
 	"mknet/mknetd/internal/config"
@@ -19,11 +18,8 @@ import (
 func (n *Node) newFlowLog(dp *datapath.Datapath) *flowlog.Log {
 	log := flowlog.New(flowlog.Config{
 		Open: func() (flowlog.Kernel, error) { return dp.OpenRecords() }, Resume: dp.HasRecords(), SharedNames: dp.SharedNames,
-		HasTLSRule: func(owner netip.Addr, name string) bool {
-			reply, _, err := dp.Listed(owner, name)
-			return err == nil && reply.TLS && reply.InGroups
-		},
-		File: n.cfg.Flows.File, FileBytes: int64(n.cfg.Flows.FileMiB) << 20,
+		HasTLSRule: dp.HasTLSRule,
+		File:       n.cfg.Flows.File, FileBytes: int64(n.cfg.Flows.FileMiB) << 20,
 		Existing: func() []endpoint.Generation {
 			all := slices.Collect(maps.Keys(n.store.Damaged()))
 			for _, ep := range n.store.List() {

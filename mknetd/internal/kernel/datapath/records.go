@@ -42,3 +42,15 @@ func (d *Datapath) lists(name *learned.Name) bool {
 	r, err := listed.Ask(d.objects.Listed, name, 0)
 	return err == nil && (r.InGroups || r.InCluster)
 }
+
+// HasTLSRule returns true if a tls rule of the endpoint with this address lists the name.
+func (d *Datapath) HasTLSRule(owner netip.Addr, text string) bool {
+	d.resolving.mu.Lock()
+	m := d.resolving.maps
+	d.resolving.mu.Unlock()
+	if m == nil {
+		return false
+	}
+	r, err := listed.Ask(d.objects.Listed, new(m.Secret.Name(owner, text)), 0)
+	return err == nil && r.TLS && r.InGroups
+}
