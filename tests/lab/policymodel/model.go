@@ -73,6 +73,7 @@ type Verdict struct {
 	Allowed bool
 	Reason  policy.Reason
 	Rule    string // the rule that decided, "spec.ingress[3]"; empty: a default
+	Checked bool   // only a tls rule allows it: it must be a SYN, and a hello must follow
 }
 
 // Judge returns the verdict for a packet that leaves (Egress) or enters (Ingress) self.
@@ -103,7 +104,7 @@ func (w *World) tiers(d policy.Direction, self netip.Addr, p Packet) Verdict {
 		port = 0
 	}
 	v := Verdict{Allowed: true, Reason: policy.NotEnforced}
-	audited := false
+	audited, checked := false, false
 tiers:
 	for tier := range policy.Tier(policy.Tiers) {
 		for _, r := range w.rules[self] {
@@ -116,6 +117,7 @@ tiers:
 				action = policy.Deny // over a limit: deny everything
 			} else if i := decide(r, p, func(r policy.Rules) int { return Match(r, peer, p.Protocol, port, w.groups[peer]) }); i >= 0 {
 				action, v.Rule = r.List[i].Action, r.List[i].Path
+				checked = checked || r.List[i].TLS && r.Default == policy.Deny
 			}
 			switch {
 			case action == policy.Deny && r.Audit:
@@ -132,6 +134,7 @@ tiers:
 	if audited {
 		return Verdict{Allowed: true, Reason: policy.Audited}
 	}
+	v.Checked = checked
 	return v
 }
 
@@ -178,15 +181,19 @@ func (w *World) Passes(p Packet) bool {
 }
 
 // Match returns the first rule that matches, or -1. port is 0 if the packet has none.
-// groups are the groups of the peer.
+// groups are the groups of the peer. Rules add up, so a tls rule counts only if no other matches.
 func Match(rules policy.Rules, peer netip.Addr, proto uint8, port uint16, groups []string) int {
 	inPrefix := func(p netip.Prefix) bool { return p.Contains(peer) }
 	inRange := func(r policy.AddressRange) bool { return r.Contains(peer) }
-	return slices.IndexFunc(rules.List, func(r policy.Rule) bool {
+	matches := func(r policy.Rule) bool {
 		return (r.Protocol == policy.AnyProtocol || r.Protocol == policy.Protocol(proto) || r.Protocol == policy.ICMPv6 && proto == 1 && peer.Is6()) &&
 			(len(r.Ports) == 0 || slices.ContainsFunc(r.Ports, func(p policy.PortRange) bool { return p.From <= port && port <= p.To })) &&
 			(slices.ContainsFunc(r.CIDRs, inPrefix) || slices.ContainsFunc(r.CIDRs6, inPrefix) ||
 				slices.ContainsFunc(r.Ranges, inRange) || slices.ContainsFunc(r.Ranges6, inRange) ||
 				slices.ContainsFunc(r.Groups, func(g string) bool { return slices.Contains(groups, g) }))
-	})
+	}
+	if i := slices.IndexFunc(rules.List, func(r policy.Rule) bool { return !r.TLS && matches(r) }); i >= 0 {
+		return i
+	}
+	return slices.IndexFunc(rules.List, matches)
 }
