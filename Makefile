@@ -34,7 +34,7 @@ SLOW        := ($(subst $() ,|,$(strip $(SLOW_TESTS))))
 CHURN ?=
 SEED  ?=
 
-.PHONY: help alerts daily load attack build build-demo build-crash build-tests reference setup bpf-tools generate demo test test-slow fresh race race-unit lint fuzz crash callers compat conformance multikernel twokernel kernels bench bench-pump bench-pods bench-policy bench-node bench-sandbox install uninstall deb dist try-deb systemd image manifest containerd2 kubernetes clean
+.PHONY: help alerts browsers daily load attack build build-demo build-crash build-tests reference setup bpf-tools generate demo test test-slow fresh race race-unit lint fuzz crash callers compat conformance multikernel twokernel kernels bench bench-pump bench-pods bench-policy bench-node bench-sandbox install uninstall deb dist try-deb systemd image manifest containerd2 kubernetes clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -125,6 +125,10 @@ lint: setup bin/tools/golangci-lint ## check formatting, vet, staticcheck and im
 	bin/tools/golangci-lint fmt --diff
 	bin/tools/golangci-lint run
 	for script in scripts/*.sh deploy/*.sh deploy/kubectl-mknet deploy/debian/p* tests/*/*/*.sh .ci/run; do bash -n $$script; done
+
+browsers: setup build ## run Node and Chromium under a tls rule
+	@scripts/setup.sh tests/slow/browsers/packages.txt
+	MKNET_REQUIRE=all go test $(TESTFLAGS) ./tests/slow/browsers
 
 alerts: ## test deploy/alerts.yaml with promtool
 	@scripts/setup.sh tests/real/alerts/packages.txt
