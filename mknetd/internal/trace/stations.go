@@ -106,6 +106,7 @@ var refusals = map[string]string{
 // policyChains are the chains of mknet's table in which the policy programs drop packets.
 var policyChains = map[string]string{
 	"denied":  "the egress policy of the sender denies it",
+	"revoked": "the ingress policy of the receiver denies it",
 	"forward": "the ingress policy of the receiver denies it",
 	"output":  "the ingress policy of the receiver denies it",
 }

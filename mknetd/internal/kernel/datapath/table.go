@@ -40,6 +40,7 @@ func (d *Datapath) table(f endpoint.Family) nft.Table {
 	p := d.programsOf(f)
 	egress, ingress := judgedBy(p.HostEgressStub), judgedBy(p.HostIngressStub)
 	egress[len(egress)-1] = &expr.Verdict{Kind: expr.VerdictGoto, Chain: deniedChain}
+	ingress[len(ingress)-1] = &expr.Verdict{Kind: expr.VerdictJump, Chain: revokedChain}
 	fragment := nft.Mark(bpf.MarkFragment)
 	if f == endpoint.IPv6 {
 		fragment = nft.MarkHas(bpf.MarkFragment6Mask, bpf.MarkFragment6)
@@ -47,6 +48,7 @@ func (d *Datapath) table(f endpoint.Family) nft.Table {
 	reassembled := slices.Concat(fragment, judgedBy(p.ReassembledStub)[:1], nft.SetMark(0))
 	return d.withHellos(d.withRedirect(d.cfg.Guard.addTo(judgedBy(p.Refused)[:1], judgedBy(p.PortServed)[:1], nft.Table{Family: f, Name: TableName, Chains: []nft.Chain{
 		d.denied(f), // before the rules that name it
+		d.revoked(),
 		{Name: "reassembled", Hook: nft.Prerouting, Priority: defragPriority, Rules: [][]nft.Expression{reassembled}},
 		{Name: "input", Hook: nft.Input, Priority: judgePriority, Rules: [][]nft.Expression{egress}},
 		{Name: "forward", Hook: nft.Forward, Priority: judgePriority, Rules: [][]nft.Expression{egress, ingress}},
@@ -65,6 +67,32 @@ func (d *Datapath) denied(f endpoint.Family) nft.Chain {
 	return nft.Chain{Name: deniedChain, Regular: true, Rules: []rule{
 		join(nft.Protocol(unix.IPPROTO_TCP), rejects, reset),
 		join(rejects, portUnreachable(f)),
+		{nft.Drop},
+	}}
+}
+
+const revokedChain = "revoked"
+
+// revoked returns the chain for packets that are denied on their way to an endpoint. If the program
+// asks for it, a segment passes as a RST, because a reader sends nothing that could be rejected.
+func (d *Datapath) revoked() nft.Chain {
+	const flagsAt, windowAt, checksumAt, rstAndAck = 13, 14, 16, 0x14
+	const tcp = expr.PayloadBaseTransportHeader
+	write := func(offset uint32) *expr.Payload {
+		return &expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: nft.Register, Base: tcp, Offset: offset, Len: 1}
+	}
+	// The kernel corrects checksums only for even offsets, and may refuse a write to the byte before
+	// the flags. So the new flags go into the window, and then swap places with the old ones.
+	window := write(windowAt)
+	window.Len, window.CsumType, window.CsumOffset = 2, expr.CsumTypeInet, checksumAt
+	toReset := rule{
+		&expr.Immediate{Register: nft.Register, Data: []byte{0, rstAndAck}}, window,
+		&expr.Payload{DestRegister: nft.Register, Base: tcp, Offset: flagsAt, Len: 1}, write(windowAt + 1),
+		&expr.Immediate{Register: nft.Register, Data: []byte{rstAndAck}}, write(flagsAt),
+		&expr.Verdict{Kind: expr.VerdictReturn},
+	}
+	return nft.Chain{Name: revokedChain, Regular: true, Rules: []rule{
+		join(nft.Protocol(unix.IPPROTO_TCP), judgedBy(d.objects.RejectsStub)[:1], toReset),
 		{nft.Drop},
 	}}
 }

@@ -378,13 +378,14 @@ static __inline_always int between_pods(struct __sk_buff *skb, const struct admi
 
 	if (may_bypass(skb, a->saddr, a->daddr, dst->mtu))
 		verdict = judge(skb, a->saddr, EGRESS | DIRECT | (unlikely(tracing()) ? TOLD : 0));
+	if (unlikely(verdict < 0))
+		return denied(a->saddr, verdict, skb->len);
+	if (verdict != BY_STACK)
+		verdict = judge(skb, a->daddr, INGRESS | DIRECT | (unlikely(tracing()) ? TOLD : 0));
 	if (verdict == BY_STACK) {
 		struct endpoint *src = map_lookup(&endpoints, &a->saddr); /* again: the stack has no room to keep it */
 		return src ? sent(skb, src->flags, a->saddr, a->daddr) : DROP;
 	}
-	if (unlikely(verdict < 0))
-		return denied(a->saddr, verdict, skb->len);
-	verdict = judge(skb, a->daddr, INGRESS | (unlikely(tracing()) ? TOLD : 0));
 	if (unlikely(verdict < 0))
 		return denied(a->daddr, verdict, skb->len);
 	return to_pod(skb, a->saddr, dst);

@@ -319,6 +319,27 @@ static __inline_always int unchecked(struct question *q, const struct attached *
 	return a->flags & POINT_AUDIT ? AUDITED : -GROUP_DROP;
 }
 
+/* Subtracted from a negative verdict: the endpoint must get a RST. Only judge sees it. */
+#define WITH_RESET (1 << 12)
+
+/*
+ * resets is true if a packet of the revoked flow c ends the connection for the endpoint. Of the
+ * peer's segments only one may, because the chain "revoked" lets it in with its data.
+ */
+static __noinline bool resets(const struct flow_id *k, struct ct *c, const struct segment *s, __u32 how)
+{
+	if (k->proto != IPPROTO_TCP || s->flags & TCP_RST || c->flags & CT_TOLD_RESET)
+		return false;
+	if (k->hook == EGRESS)
+		return true;
+	struct ct *o = ct_opposite(c, k);
+	if (!o || !ct_reset(o, s))
+		return false;
+	if (how & IN_HOST)
+		c->flags |= CT_TOLD_RESET;
+	return true;
+}
+
 /* judge_known judges a packet of the known flow c. */
 static __inline_always int judge_known(const struct flow_id *k, struct ct *c, const struct segment *s, __u64 time, struct question *q, __u32 told, const struct attached *a)
 {
@@ -348,6 +369,8 @@ static __inline_always int judge_known(const struct flow_id *k, struct ct *c, co
 			 */
 			reason(CT_OLD);
 			record_flow(k, s, q, dir | RECORD_REVOKED, verdict);
+			if (dir == EGRESS && (verdict == -ACL_DROP || verdict == -GROUP_DROP) && (a->flags & POINT_REJECT || c->spare) && resets(k, c, s, told))
+				return verdict - WITH_RESET;
 			return verdict;
 		}
 		struct ct *o = ct_opposite(c, k);
@@ -380,7 +403,7 @@ static __inline_always int judge_packet(struct __sk_buff *skb, struct question *
 	if (unlikely(unreadable))
 		return a->flags & way(dir) ? -unreadable : NOT_ENFORCED;
 	k.hook = way(dir);
-	if (unlikely(a->flags & (POINT_NAMES | POINT_CLUSTER_NAMES)) && dir & DIRECT && k.dport == htons(DNS_PORT))
+	if (unlikely(a->flags & (POINT_NAMES | POINT_CLUSTER_NAMES)) && dir & DIRECT && dir & EGRESS && k.dport == htons(DNS_PORT))
 		return BY_STACK; /* for the redirect to the resolver */
 	if (unlikely(s.error) && related(skb, s.at, q, dir, a))
 		return RELATED;
@@ -394,10 +417,10 @@ static __inline_always int judge_packet(struct __sk_buff *skb, struct question *
 	__u64 time = ktime_get_coarse_ns();
 	struct ct *c = ct_find(&k, time);
 	/* Our own rejection: its flow was never admitted, or is revoked. */
-	if (unlikely(s.flags & TCP_RST) && a->flags & POINT_REJECT && from_node(skb, dir) && !is_current(c, &k, a))
+	if (unlikely(s.flags & TCP_RST) && (a->flags & POINT_REJECT || (c && c->spare)) && from_node(skb, dir) && !is_current(c, &k, a))
 		return RELATED;
 	if (likely(c && !ct_begins(c, &s)))
-		return judge_known(&k, c, &s, time, q, dir & TOLD, a);
+		return judge_known(&k, c, &s, time, q, dir & (TOLD | IN_HOST), a);
 
 	/*
 	 * Read epoch and class before the tables: if the rules change now, the entry is too
@@ -428,7 +451,7 @@ static __inline_always int judge_packet(struct __sk_buff *skb, struct question *
 }
 
 /*
- * Whether the packet that host_egress has just denied gets an error. A match of netfilter can
+ * Whether the packet that netfilter has just denied gets an error. A match of netfilter can
  * only say yes or no, so the next rule reads this with the program "rejects".
  */
 struct {
@@ -459,9 +482,13 @@ __noinline int judge(struct __sk_buff *skb, __be32 self, __u32 dir)
 	}
 	struct question q = {.self = self};
 	int verdict = judge_packet(skb, &q, dir, &a);
-	if (unlikely(verdict <= 0) && way(dir) == EGRESS) {
+	if (unlikely(verdict <= 0)) {
 		/* Cluster policies deny silently, because a new pod depends on repeated SYNs. */
-		bool rejected = a.flags & POINT_REJECT && (verdict == -ACL_DROP || verdict == -GROUP_DROP);
+		bool rejected = way(dir) == EGRESS && a.flags & POINT_REJECT && (verdict == -ACL_DROP || verdict == -GROUP_DROP);
+		if (verdict < -WITH_RESET) {
+			verdict += WITH_RESET;
+			rejected = true;
+		}
 		if (verdict == BY_STACK || (rejected && dir & DIRECT))
 			return BY_STACK;
 		__u32 *note = rejecting();

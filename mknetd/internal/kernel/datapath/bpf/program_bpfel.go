@@ -53,12 +53,13 @@ type ProgramCt struct {
 type ProgramCtFlag uint32
 
 const (
-	ProgramCtFlagCT_REPLY     ProgramCtFlag = 1
-	ProgramCtFlagCT_FIN       ProgramCtFlag = 2
-	ProgramCtFlagCT_ACK       ProgramCtFlag = 4
-	ProgramCtFlagCT_PROBE     ProgramCtFlag = 8
-	ProgramCtFlagCT_OVERFLOW  ProgramCtFlag = 16
-	ProgramCtFlagCT_ONE_SIDED ProgramCtFlag = 32
+	ProgramCtFlagCT_REPLY      ProgramCtFlag = 1
+	ProgramCtFlagCT_FIN        ProgramCtFlag = 2
+	ProgramCtFlagCT_ACK        ProgramCtFlag = 4
+	ProgramCtFlagCT_PROBE      ProgramCtFlag = 8
+	ProgramCtFlagCT_OVERFLOW   ProgramCtFlag = 16
+	ProgramCtFlagCT_ONE_SIDED  ProgramCtFlag = 32
+	ProgramCtFlagCT_TOLD_RESET ProgramCtFlag = 64
 )
 
 type ProgramCtKey struct {
