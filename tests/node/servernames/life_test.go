@@ -3,8 +3,11 @@ package servernames
 import (
 	"crypto/tls"
 	"fmt"
+	"path/filepath"
 	"syscall"
 	"testing"
+
+	"github.com/cilium/ebpf"
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
@@ -27,15 +30,32 @@ func (l *lab) changes(t *testing.T, f netlab.Family) {
 	a, serverA := proven(t, l.pod, address, "a.test", l.raw)
 	b, _ := proven(t, l.pod, address, "b.test", l.raw)
 
-	l.Allow(t, l.pod, "reject", sites.Rule("tls", "a.test"))
+	l.Allow(t, l.pod, "deny", sites.Rule("tls", "a.test"))
 	isReset(t, b, []byte{1})
 	goesOn(t, a, serverA)
+	l.Allow(t, l.pod, "reject", sites.Rule("tls", "a.test"))
 	l.pod.Rejected(t, "udp", netlab.At(address, 443))
 
 	// Rules add up.
 	l.Allow(t, l.pod, "deny", sites.Rule("tls", "a.test"), sites.Rule("tcp", "b.test"))
 	works(t, l.pod, address, "other.test")
 	goesOn(t, a, serverA)
+}
+
+// A flood of handshakes can push an entry out of the map.
+func (l *lab) lostEntry(t *testing.T, f netlab.Family) {
+	client, _ := sites.Connect(t, l.pod, sites.Address(f, ""), l.raw)
+	pins, _ := filepath.Glob("/sys/fs/bpf/*/maps/tls_hellos")
+	if len(pins) != 1 {
+		t.Fatalf("the pins are %q, want one", pins)
+	}
+	hellos, err := ebpf.LoadPinnedMap(pins[0], nil)
+	netlab.Must(t, err)
+	defer hellos.Close()
+	for key, _ := hellos.NextKeyBytes(nil); key != nil; key, _ = hellos.NextKeyBytes(nil) {
+		netlab.Must(t, hellos.Delete(key))
+	}
+	isReset(t, client, sites.Hello("ok.test"))
 }
 
 func (l *lab) audit(t *testing.T, f netlab.Family) {
