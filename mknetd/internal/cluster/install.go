@@ -48,7 +48,7 @@ func (n *Node) announce(ctx context.Context) error {
 			why = "kubernetes.ipv6 is set, but the node has no IPv6 pod range"
 		}
 		message += ", with IPv4 only: " + why
-		n.log.Warn("pods of this node get IPv4 only: "+why, "node", n.cfg.Node)
+		n.log.Warn("pods of this node get IPv4 only", "node", n.cfg.Node, "why", why)
 	}
 	now := metav1.Now()
 	patch, err := json.Marshal(map[string]any{"status": map[string]any{"conditions": []corev1.NodeCondition{{
