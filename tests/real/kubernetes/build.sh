@@ -73,7 +73,7 @@ if [[ $parts =~ " upgrade " ]]; then
 	env -C "$release/src" scripts/image.sh "$release/mknet.tar"
 fi
 
-if [[ $parts =~ " "(upstream|sample)" " ]]; then
+if [[ $parts =~ " "(upstream6?|sample)" " ]]; then
 	build kube -o "$bin/" tool
 	echo "building upstream's tests"
 	go test -C "$here/kube" -c -vet off -trimpath -ldflags "-s -w" -o "$bin/e2e.test" ./e2e

@@ -34,10 +34,12 @@ ip_of() { # POD: waits until it runs
 	k -n "${1%/*}" wait --for condition=Ready --timeout 5m "pod/${1#*/}" > /dev/null
 	k -n "${1%/*}" get pod "${1#*/}" -o 'jsonpath={.status.podIP}'
 }
+ip6_of() { k -n "${1%/*}" get pod "${1#*/}" -o 'jsonpath={.status.podIPs[*].ip}' | grep -o '[^ ]*:[^ ]*'; } # POD that runs
+at() { case $1 in *:*) echo "[$1]:$2" ;; *) echo "$1:$2" ;; esac; }                                            # ADDRESS PORT
 inside() { k -n "${1%/*}" exec "${1#*/}" -- "${@:2}"; }
 # These print "from ADDRESS", or an error. Only a dropped packet gives "timeout".
-call() { inside "$1" busy call "$2:${3:-8080}"; }                                        # POD ADDRESS [PORT]
-host_call() { on "$1" setpriv --reuid 101 --clear-groups /run/busy call "$2:${3:-8080}"; } # HOST ADDRESS [PORT]
+call() { inside "$1" busy call "$(at "$2" "${3:-8080}")"; }                                        # POD ADDRESS [PORT]
+host_call() { on "$1" setpriv --reuid 101 --clear-groups /run/busy call "$(at "$2" "${3:-8080}")"; } # HOST ADDRESS [PORT]
 
 policy() { # NAMESPACE/NAME SPEC
 	apply <<- END
@@ -48,8 +50,8 @@ policy() { # NAMESPACE/NAME SPEC
 	END
 }
 
-configure() { # TEXT: writes mknetd's configuration
-	k -n kube-system patch configmap mknet -p "$(jq -n --arg text "$1" '{data: {"config.yaml": "stateDir: /var/lib/mknet/state\n\($text)\n"}}')" > /dev/null
+configure() { # TEXT [KEYS_OF_KUBERNETES]: writes mknetd's configuration
+	k -n kube-system patch configmap mknet -p "$(jq -n --arg text "$1" --arg keys "${2:-ipv6: true}" '{data: {"config.yaml": "stateDir: /var/lib/mknet/state\nkubernetes: {\($keys)}\n\($text)\n"}}')" > /dev/null
 }
 daemons() { k -n kube-system get pods -l app=mknet -o json | jq -r '[.items[].status.containerStatuses[0].ready] | sort | join(" ")'; }
 daemons_ready() { [ "$(daemons)" = "true true" ]; }

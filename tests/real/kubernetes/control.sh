@@ -5,6 +5,7 @@ set -eu
 "$here/down.sh"
 rm -rf "$state"
 mkdir -p "$state/log"
+echo "$first" > "$state/first"
 
 # Each part of Kubernetes is an administrator. mknet has only the rights of its manifest.
 token=$(openssl rand -hex 16)
@@ -24,10 +25,11 @@ for host in "${!address[@]}"; do setsid "$here/host.sh" "$host" > "$state/log/$h
 for host in "${!address[@]}"; do wait_for 300 "host $host" test -s "$state/$host.pid"; done
 on admin ip link add br0 up type bridge
 on admin ip address add "${address[admin]}/24" dev br0
+on admin ip address add "${address6[admin]}/64" dev br0 nodad
 for node in $nodes; do plug "$node"; done
 
 run node1 etcd --data-dir /var/lib/etcd/data
-run node1 "${1:-kube-apiserver}" --etcd-servers http://127.0.0.1:2379 --advertise-address "${address[node1]}" --cert-dir /run \
+run node1 "${1:-kube-apiserver}" --etcd-servers http://127.0.0.1:2379 --advertise-address "$(first_of "${address[node1]}" "${address6[node1]}")" --cert-dir /run \
 	--service-cluster-ip-range $services --token-auth-file "$state/tokens" --authorization-mode RBAC \
 	--allow-privileged --kubelet-preferred-address-types InternalIP,ExternalIP \
 	--service-account-issuer https://kubernetes.default.svc.cluster.local \

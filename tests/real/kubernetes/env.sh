@@ -7,12 +7,18 @@ export PATH=$bin:$repo/bin/containerd2:$PATH KUBECONFIG=$state/kubeconfig
 export CONTAINERD_SUPPRESS_DEPRECATION_WARNINGS=true # each ctr would warn of cgroup v1
 
 declare -A address=([admin]=192.168.77.10 [node1]=192.168.77.11 [node2]=192.168.77.12)
+declare -A address6=([admin]=fd00:77::10 [node1]=fd00:77::11 [node2]=fd00:77::12)
 nodes="node1 node2"
-pods=10.244.0.0/16 # each node gets a /24 of it
-services=10.96.0.0/16
+# The cluster is dual stack. Its first family, 4 or 6, is that of podIP, of DNS and of most Services.
+first=${FIRST:-$(cat "$state/first" 2> /dev/null || echo 4)}
+ordered() { if [ "$first" = 6 ]; then echo "$2,$1"; else echo "$1,$2"; fi; } # IPV4 IPV6
+first_of() { ordered "$@" | cut -d , -f 1; }
+pods=$(ordered 10.244.0.0/16 fd00:244::/56) # each node gets a /24 and a /64 of them
+services=$(ordered 10.96.0.0/16 fd00:96::/112)
+dns=$(first_of 10.96.0.10 fd00:96::10)
 api=https://${address[node1]}:6443
 release=$repo/bin/releases/$(tail -n 1 "$repo/tests/slow/compat/releases.txt")
-all_parts="manifest smoke tenants rollout nodes load upgrade life upstream"
+all_parts="manifest smoke tenants rollout nodes load upgrade life upstream upstream6"
 
 on() { # HOST COMMAND...: runs a command on a host of the cluster
 	(
@@ -33,11 +39,13 @@ plug() { # NODE: connects it to the bridge of the host "admin"
 	on admin ip link delete "$1" 2> /dev/null || true # the cable of the boot before
 	nsenter -t "$(cat "$state/admin.pid")" -n ip link add "$1" up master br0 type veth peer name eth0 netns "/proc/$(cat "$state/$1.pid")/ns/net"
 	on "$1" ip address add "${address[$1]}/24" dev eth0
+	on "$1" ip address add "${address6[$1]}/64" dev eth0 nodad
 	on "$1" ip link set eth0 up
+	on "$1" ip route add default via "${address6[admin]}"
 	on "$1" ip route add default via "${address[admin]}"
 }
 start_kubelet() { # NODE [OPTION...]
-	run "$1" kubelet --config "$here/kubelet.yaml" --kubeconfig "$KUBECONFIG" "${@:2}"
+	run "$1" kubelet --config "$here/kubelet.yaml" --kubeconfig "$KUBECONFIG" --cluster-dns "$dns" "${@:2}"
 }
 wait_for() { # SECONDS WHAT COMMAND...
 	local end=$((SECONDS + $1)) what=$2

@@ -4,7 +4,6 @@ failCgroupV1: false
 authentication: {anonymous: {enabled: true}, webhook: {enabled: false}}
 authorization: {mode: AlwaysAllow}
 staticPodPath: /etc/kubernetes/static
-clusterDNS: [10.96.0.10]
 clusterDomain: cluster.local
 nodeStatusUpdateFrequency: 2s
 # A full disk of the machine does not stop the tests.

@@ -5,6 +5,7 @@ set -eu
 generated() { "$repo/scripts/manifest.sh" | diff - "$repo/deploy/mknet.yaml" && echo equal; }
 check "deploy/mknet.yaml is the output of make manifest" '^equal$' generated
 check "the chart refuses a mistyped value" "rutes" helm template "$repo/deploy/chart" --set rutes=direct
+check "the value ipv6 reaches mknetd" '^      ipv6: true$' helm template "$repo/deploy/chart" --set ipv6=true
 check "kubectl mknet refuses a mistyped command" "no command docter" "$repo/deploy/kubectl-mknet" docter
 
 applies() { k apply --warnings-as-errors -f "$repo/deploy/mknet.yaml" && k wait --for condition=Established crd --all && echo applied; }

@@ -7,9 +7,10 @@ namespace nodes
 pod nodes/a node1
 pod nodes/b node2
 pod nodes/host node1 '.spec.hostNetwork = true'
-a=$(ip_of nodes/a) b=$(ip_of nodes/b)
+a=$(ip_of nodes/a) b=$(ip_of nodes/b) a6=$(ip6_of nodes/a) b6=$(ip6_of nodes/b)
 k -n nodes expose pod b --port 8080 > /dev/null
 soon "a pod on the host's network reaches a remote pod without root" '^from ' call nodes/host "$b"
+check "in IPv6 too" '^from fd00:244:' call nodes/host "$b6"
 soon "it reaches that pod's Service" '^from ' call nodes/host "$(k -n nodes get service b -o 'jsonpath={.spec.clusterIP}')"
 check "an unused address of the node's range is refused" "no route to host" host_call node1 "${a%.*}.250"
 healthy() { doctor && echo healthy; }
@@ -40,21 +41,24 @@ node_json() { # NAME ADDRESS_TYPE ADDRESS RANGE...
 node_json lost InternalIP 192.168.79.9 10.244.90.0/24 | k create -f - > /dev/null
 on node1 ip route add unreachable 192.168.79.0/24
 on node1 iptables-legacy -A INPUT -p tcp --dport 9 -j ACCEPT
-configure "kubernetes: {routes: direct}"
+configure "" "routes: direct, ipv6: true"
 restart_daemons
 check "a node without Linux gets no mknetd" '^true true$' daemons
 check "direct routes are made beside an unreachable node" "via ${address[node2]} dev eth0" on node1 ip route get "$b"
 soon "they carry packets" "^from $a$" call nodes/a "$b"
+check "IPv6 has direct routes too" "via ${address6[node2]} dev eth0" on node1 ip route get "$b6"
+soon "they carry packets" "^from $a6$" call nodes/a "$b6"
 check "doctor names only the unreachable node" 'between node1 and lost \([0-9.]*\), no packet' doctor node1
 check "one rule of iptables-legacy does not move mknet's rules there" '^0$' on node1 sh -c 'iptables-legacy-save | grep -c MKNET'
 on node1 iptables-legacy -F INPUT
 k delete node lost > /dev/null
-configure "kubernetes: {vxlanPort: 8472}"
+configure "" "vxlanPort: 8472"
 restart_daemons
 check "the tunnel takes another port" "dstport 8472" on node1 ip -d link show mknet-vxlan
 soon "it carries packets" "^from $a$" call nodes/a "$b"
+soon "running pods keep IPv6 without the key ipv6" "^from $a6$" call nodes/a "$b6"
 
-# node2 joins again, without a reboot: with another range, IPv6, and only an external address.
+# node2 joins again, without a reboot: with other ranges, and only an external address.
 k drain node2 --force --ignore-daemonsets &> "$state/log/drain"
 on node2 sh -c 'kill -KILL $(pidof kubelet)'
 k delete node node2 > /dev/null
@@ -62,7 +66,7 @@ node_json node2 ExternalIP "${address[node2]}" 10.244.91.0/29 fd00:91::/64 | jq 
 start_kubelet node2 --cloud-provider external
 soon "a node with another range reaches remote pods from it" '^from 10.244.91.0$' host_call node2 "$a"
 check "it has only an external address" '^ExternalIP$' k get node node2 -o 'jsonpath={.status.addresses[?(@.type!="Hostname")].type}'
-soon "a dual-stack node gets a warning" "IPv4 only" condition node2 NetworkUnavailable
+soon "a dual-stack node without the key ipv6 gets a warning" "IPv4 only" condition node2 NetworkUnavailable
 
 for i in {1..7}; do pod_json "nodes/fill$i" node2; done | apply
 soon "a full range fails the start of a pod" "in use|no free|exhausted" k -n nodes get events --field-selector reason=FailedCreatePodSandBox

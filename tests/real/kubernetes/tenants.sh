@@ -8,7 +8,7 @@ k label namespace tenant pod-security.kubernetes.io/enforce=baseline > /dev/null
 k -n tenant create rolebinding edit --clusterrole edit --user tenant > /dev/null
 pod shop/a node1
 pod shop/b node2 '.spec.containers[0].ports = [{name: "metrics", containerPort: 8080}]'
-a=$(ip_of shop/a) b=$(ip_of shop/b)
+a=$(ip_of shop/a) b=$(ip_of shop/b) a6=$(ip6_of shop/a) b6=$(ip6_of shop/b)
 open() { soon "$1" "^from $a$" call shop/a "$b"; }
 closed() { soon "$1" timeout call shop/a "$b"; }
 open "without a policy, a reaches b"
@@ -33,6 +33,9 @@ egress "{to: [{ipBlock: {cidr: 0.0.0.0/0, except: [$holes $b/32]}}]}"
 closed "one of 1,001 exceptions closes b"
 egress "{to: [{ipBlock: {cidr: 0.0.0.0/0, except: [$holes]}}]}"
 open "the other 1,000 leave it open"
+check "0.0.0.0/0 opens no IPv6 address" timeout call shop/a "$b6"
+egress "{to: [{ipBlock: {cidr: '::/0', except: ['$a6/128']}}]}"
+soon "::/0 does" "^from $a6$" call shop/a "$b6"
 egress "{to: [{ipBlock: {cidr: 0.0.0.0/0, except: [$(for i in {0..2999}; do printf '11.%d.%d.1/32, ' $((i / 250)) $((i % 250)); done)]}}]}"
 soon "3,000 exceptions get an Event" "NotEnforced.*egress of a selected pod is closed" k -n shop get events --field-selector involvedObject.kind=NetworkPolicy
 apply <<< $'---\n{apiVersion: mknet.internal/v1, kind: Attachment, metadata: {name: typo}, spec: {securityGroupRefs: [{name: wbe}], endpoints: [{namespace: none}]}}'
@@ -74,9 +77,10 @@ spec:
   - action: Accept
     to: [{pods: {namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: kube-system}}, podSelector: {matchLabels: {k8s-app: kube-dns}}}}]
     protocols: [{udp: {destinationPort: {number: 53}}}]
-  - {action: Deny, to: [{networks: [0.0.0.0/0]}]}
+  - {action: Deny, to: [{networks: [0.0.0.0/0, '::/0']}]}
 END
 closed "a ClusterNetworkPolicy of v1alpha2 is enforced"
+check "in IPv6 too" timeout call shop/a "$b6"
 soon "a name outside of domainNames resolves, but opens nothing" "$b:8080.*timeout" call shop/a unlisted.shop.svc.cluster.local.
 soon "a name in domainNames opens its address" "^from $a$" call shop/a b.shop.svc.cluster.local.
 k patch clusternetworkpolicy shop --type json -p '[{"op": "remove", "path": "/spec/egress/0"}]' > /dev/null

@@ -29,7 +29,12 @@ run_part() {
 		"$here/$1.sh" && "$here/down.sh"
 		;;
 	smoke)
-		for mode in iptables nftables; do "$here/up.sh" $mode && "$here/smoke.sh" || return; done
+		FIRST=6 "$here/up.sh" iptables && "$here/smoke.sh" && "$here/up.sh" nftables && "$here/smoke.sh"
+		;;
+	upstream6)
+		FIRST=6 "$here/up.sh" || return
+		"$here/cnp.sh" &
+		"$here/upstream.sh" Netpol && wait $! && "$here/down.sh"
 		;;
 	*)
 		[ -e "$state/admin.pid" ] || "$here/up.sh" || return

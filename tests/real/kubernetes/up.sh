@@ -1,7 +1,9 @@
 #!/bin/bash
 # up.sh [MODE [bare]]: starts a cluster of two nodes, and installs mknet as its users do, unless
-# you say "bare". MODE is that of kube-proxy: nftables (default) or iptables.
+# you say "bare". MODE is that of kube-proxy: nftables (default) or iptables. With FIRST=6
+# the cluster has IPv6 first.
 set -eu
+export FIRST=${FIRST:-4}
 . "$(dirname "$0")/env.sh"
 "$here/control.sh"
 run node1 kube-controller-manager --kubeconfig "$KUBECONFIG" --leader-elect=false \
@@ -9,9 +11,10 @@ run node1 kube-controller-manager --kubeconfig "$KUBECONFIG" --leader-elect=fals
 	--allocate-node-cidrs --cluster-cidr $pods --service-cluster-ip-range $services
 run node1 kube-scheduler --kubeconfig "$KUBECONFIG" --leader-elect=false
 for node in $nodes; do "$here/node.sh" "$node" "${1:-nftables}" & done
-on admin kubectl apply -f "$here/coredns.yaml" > "$state/log/apply"
+sed "s/10.96.0.10/$dns/" "$here/coredns.yaml" | k apply -f - > "$state/log/apply"
 wait
 for node in $nodes; do wait_for 300 "Node $node" k get node "$node"; done
 [ "${2:-}" != bare ] || exit 0
-"$here/page.sh" Install &> "$state/log/install" || { cat "$state/log/install"; exit 1; }
+sed 's/^      routes: .*/&\n      ipv6: true/' "$repo/deploy/mknet.yaml" > "$state/mknet.yaml"
+"$here/page.sh" Install "s|deploy/mknet.yaml|$state/mknet.yaml|" &> "$state/log/install" || { cat "$state/log/install"; exit 1; }
 wait_for 180 "DNS" on admin kubectl -n kube-system rollout status deployment/coredns --timeout 1s

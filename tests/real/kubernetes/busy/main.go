@@ -60,7 +60,7 @@ func number(text string) int {
 }
 
 func serve(address string) error {
-	l, err := net.Listen("tcp4", address)
+	l, err := net.Listen("tcp", address)
 	if err != nil {
 		return err
 	}
@@ -78,7 +78,7 @@ func serve(address string) error {
 }
 
 func call(address string, wait time.Duration) (net.Conn, string, error) {
-	c, err := net.DialTimeout("tcp4", address, wait)
+	c, err := net.DialTimeout("tcp", address, wait)
 	if err != nil {
 		return nil, "", err
 	}

@@ -24,6 +24,8 @@ func TestMain(m *testing.M) {
 	config.CopyFlags(config.Flags, flag.CommandLine)
 	framework.RegisterCommonFlags(flag.CommandLine)
 	framework.RegisterClusterFlags(flag.CommandLine)
+	// Upstream's whole suite asks the cluster for this.
+	flag.StringVar(&framework.TestContext.IPFamily, "ip-family", "ipv4", "the cluster's first family: ipv4 or ipv6")
 	flag.Parse()
 	framework.AfterReadingAllFlags(&framework.TestContext)
 	os.Exit(m.Run())
