@@ -50,7 +50,11 @@ apply <<- END
 	apiVersion: mknet.internal/v1
 	kind: SecurityGroup
 	metadata: {name: by-name}
-	spec: {egressDefault: reject, egress: [{to: [{domain: $(name_of "$ip_c"), private: true}]}]}
+	spec:
+	  egressDefault: reject
+	  egress:
+	  - to: [{domain: $(name_of "$ip_c"), private: true}, {domain: alias.test, address: "$second_c", private: true}]
+	  - {to: [{domain: tls.test, address: "$ip_b", private: true}], protocol: tls, ports: [{port: 8080}]}
 	---
 	apiVersion: mknet.internal/v1
 	kind: Attachment
@@ -60,5 +64,7 @@ END
 check "the resolvers run" "successfully rolled out" k -n kube-system rollout status daemonset/mknet-names --timeout 180s
 soon "a name that no rule lists does not resolve" "bad address" get "$a" "$(name_of "$ip_b"):8080"
 soon "a listed name opens its address" "^$c $ip_a$" get "$a" "$(name_of "$ip_c"):8080"
+soon "a name resolves to the address of its rule" "^$c $second_a$" get "$a" alias.test.:8080
+check "a tls rule connects, and resets plain HTTP" "reset by peer|error getting response" get "$a" tls.test.:8080
 k delete attachments,securitygroups --all > /dev/null
 k delete -f "$here/smoke.yaml" > /dev/null
