@@ -1,6 +1,7 @@
 package node
 
 import (
+	"strings"
 	"testing"
 
 	"mknet/tests/lab/netlab"
@@ -29,4 +30,13 @@ func (n *Node) AddUplink6(t testing.TB) {
 		t.Fatalf("add the IPv6 uplink: %v", err)
 	}
 	n.Internet.AddRoute(t, netlab.Route{To: "fd00:30::/64", Via: netlab.HostAddr6, Link: "inet0"})
+}
+
+// NewIn is NewDual for IPv6, and New with a pool of pods for IPv4. config is written for IPv4.
+func NewIn(t testing.TB, f netlab.Family, config ...string) *Node {
+	t.Helper()
+	if f == netlab.IPv4 {
+		return New(t, append(config, "pools: [{name: pods, prefix: 10.91.0.0/24}]")...)
+	}
+	return NewDual(t, f.Say(strings.Join(config, "\n")))
 }

@@ -18,7 +18,11 @@ import (
 func udpSocket(t *testing.T, ns *netlab.Namespace, addr string) (c *net.UDPConn) {
 	t.Helper()
 	var err error
-	listen := func() { c, err = net.ListenUDP("udp4", net.UDPAddrFromAddrPort(netip.MustParseAddrPort(addr))) }
+	network := "udp4"
+	if strings.HasPrefix(addr, "[") {
+		network = "udp6"
+	}
+	listen := func() { c, err = net.ListenUDP(network, net.UDPAddrFromAddrPort(netip.MustParseAddrPort(addr))) }
 	if ns == nil {
 		listen()
 	} else {
@@ -32,11 +36,13 @@ func udpSocket(t *testing.T, ns *netlab.Namespace, addr string) (c *net.UDPConn)
 }
 
 // Not one forbidden datagram arrives, whatever is flushed, and whether mknetd runs or not.
-func TestClosedStaysClosed(t *testing.T) {
+func TestClosedStaysClosed(t *testing.T) { netlab.EachFamily(t, closedStaysClosed) }
+
+func closedStaysClosed(t *testing.T, f netlab.Family) {
 	const metadata = "203.0.113.80"
-	n := node.New(t, node.PodPools, "metadataAddresses: ["+metadata+"]", "routedFrom: []")
-	n.Internet.Run(t, "ip", "addr", "add", metadata, "dev", "lo")
-	n.Internet.Run(t, "ip", "route", "add", "10.91.0.0/24", "via", netlab.HostAddr)
+	n := node.NewIn(t, f, "metadataAddresses: ['"+metadata+"']", "routedFrom: []")
+	f.Run(t, n.Internet, "ip", "addr", "add", metadata, "dev", "lo")
+	f.Run(t, n.Internet, "ip", "route", "add", "10.91.0.0/24", "via", netlab.HostAddr)
 	child, sibling := n.Boot(t, n.Add(t, "child", netlab.New(t), "eth0"), "1"), n.Boot(t, n.Add(t, "sibling", netlab.New(t), "eth0"), "1")
 	var guests []*node.Workload
 	var toGuests []string
@@ -44,19 +50,22 @@ func TestClosedStaysClosed(t *testing.T) {
 	for _, kind := range node.Kinds() {
 		if kind != "veth" && kind != "multikernel" {
 			w := n.BootWorkload(t, kind, kind, nil)
-			guests, toGuests = append(guests, w), append(toGuests, w.Addr())
-			receivers = append(receivers, udpSocket(t, w.Namespace, w.Endpoint.GuestView().Address.Addr().String()+":7000")) // not for its own broadcasts
+			guests, toGuests = append(guests, w), append(toGuests, f.Of(w.Endpoint))
+			receivers = append(receivers, udpSocket(t, w.Namespace, f.Pick(w.Endpoint.GuestView().Address.Addr().String(), "[::]")+":7000")) // not for its own broadcasts
 		}
 	}
 	plain, strict, policed := netlab.New(t), netlab.New(t), netlab.New(t)
-	toPlain, toPoliced := n.AddPod(t, "plain", plain).Address.String(), n.AddPod(t, "policed", policed).Address.String()
+	toPlain, toPoliced := f.Of(n.AddPod(t, "plain", plain)), f.Of(n.AddPod(t, "policed", policed))
 	n.AddPod(t, "strict", strict, map[string]any{"hostAccess": "deny"})
 	n.ApplyPolicy(t, node.Document("SecurityGroup", "none", "{egressDefault: deny}")+node.Document("Attachment", "none", "{securityGroupRefs: [{name: none}], endpoints: [{name: policed}]}"))
-	toSibling, transit := sibling.Endpoint.Address.String(), child.Endpoint.TransitHost
+	toSibling, transit := f.Of(sibling.Endpoint), child.Endpoint.TransitHost
 	ofHost := []string{netlab.HostAddr, transit.String(), transit.Next().Next().String(), "198.51.100.255", "255.255.255.255", "224.0.0.1", metadata}
+	if f == netlab.IPv6 { // a sender would hear its own multicast
+		ofHost = []string{f.Host, child.Endpoint.HostAddress6().String(), metadata}
+	}
 
 	for _, ns := range []*netlab.Namespace{nil, n.Internet, sibling.Namespace, plain, policed} {
-		receivers = append(receivers, udpSocket(t, ns, "0.0.0.0:7000"))
+		receivers = append(receivers, udpSocket(t, ns, f.Say("0.0.0.0:7000")))
 	}
 	var senders sync.WaitGroup
 	var done atomic.Bool
@@ -80,9 +89,10 @@ func TestClosedStaysClosed(t *testing.T) {
 		ways = append(ways, way{w.Endpoint.ContainerID, w.Namespace, slices.Concat([]string{toSibling, toPlain}, toGuests[:i], toGuests[i+1:], ofHost)})
 	}
 	for _, from := range ways {
-		c := udpSocket(t, from.ns, "0.0.0.0:0")
+		c := udpSocket(t, from.ns, f.Say("0.0.0.0:0"))
 		for _, to := range from.to {
-			sends = append(sends, func() { _, _ = c.WriteToUDPAddrPort([]byte(from.name+" to "+to), netip.MustParseAddrPort(to+":7000")) })
+			target := netip.AddrPortFrom(netip.MustParseAddr(f.Say(to)), 7000)
+			sends = append(sends, func() { _, _ = c.WriteToUDPAddrPort([]byte(from.name+" to "+to), target) })
 		}
 	}
 	sendAll := func() {
@@ -111,25 +121,25 @@ func TestClosedStaysClosed(t *testing.T) {
 		t.Helper()
 		n.AwaitRepair(t)
 		n.DoctorSilent(t)
-		netlab.MustPing(t, child.Namespace, netlab.InternetAddr)
+		netlab.MustPing(t, child.Namespace, f.Internet)
 		for _, w := range guests {
-			netlab.MustPing(t, w.Namespace, netlab.InternetAddr)
+			netlab.MustPing(t, w.Namespace, f.Internet)
 		}
-		netlab.MustPing(t, strict, netlab.InternetAddr)
+		netlab.MustPing(t, strict, f.Internet)
 		noneArrived(when + ", repaired")
 	}
 	repaired("no flush")
 	flushes := []string{"iptables -t raw -F", "iptables -t security -F MKNET-NEW", "iptables -t security -F MKNET-TO", "iptables -t security -F", "iptables -F", "nft flush ruleset"}
 	for _, flush := range []string{strings.Join(flushes[:5], ";"), "nft delete table ip mknet", "nft flush ruleset"} {
-		netlab.Run(t, "sh", "-ec", flush)
+		f.Run(t, nil, "sh", "-ec", flush)
 		repaired(flush)
 	}
 	n.Kill(t)
 	for _, flush := range flushes {
-		netlab.Run(t, "sh", "-ec", flush)
+		f.Run(t, nil, "sh", "-ec", flush)
 		noneArrived(flush + " while mknetd is down")
 	}
-	onHost, inPod := netlab.ServeTCP(t, nil, netlab.HostAddr+":7000"), netlab.ServeTCP(t, plain, toPlain+":7000")
+	onHost, inPod := netlab.ServeTCP(t, nil, netlab.At(f.Host, 7000)), netlab.ServeTCP(t, plain, netlab.At(toPlain, 7000))
 	netlab.MustConnect(t, plain, onHost)
 	netlab.MustConnect(t, nil, inPod)
 	for from, to := range map[*netlab.Namespace]string{child.Namespace: onHost, policed: onHost, n.Internet: inPod} {

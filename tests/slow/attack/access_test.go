@@ -90,17 +90,17 @@ func TestAccessIsDocumented(t *testing.T) {
 }
 
 // parties returns each kind of party, and endpoints with each setting.
-func parties(t *testing.T, n *node.Node, metadataAddr string) []party {
+func parties(t *testing.T, f netlab.Family, n *node.Node, metadataAddr string) []party {
 	docker := netlab.New(t)
-	netlab.Veth(t, netlab.End{Link: "docker0", Addr: "192.0.2.1/24", MTUBytes: 1500}, netlab.End{NS: docker, Link: "eth0", Addr: "192.0.2.2/24", MTUBytes: 1500})
-	docker.Run(t, "ip", "route", "add", "default", "via", "192.0.2.1")
-	netlab.Run(t, "sysctl", "-w", "net.ipv4.conf.docker0.forwarding=1")
-	n.Internet.Run(t, "sh", "-ec", "ip addr add "+metadataAddr+" dev lo; ip route replace default via "+netlab.HostAddr)
+	netlab.Veth(t, netlab.End{Link: "docker0", Addr: f.Say("192.0.2.1/24"), MTUBytes: 1500}, netlab.End{NS: docker, Link: "eth0", Addr: f.Say("192.0.2.2/24"), MTUBytes: 1500})
+	f.Run(t, docker, "ip", "route", "add", "default", "via", "192.0.2.1")
+	netlab.Run(t, "sysctl", "-w", f.Pick("net.ipv4.conf.docker0.forwarding=1", "net.ipv6.conf.docker0.force_forwarding=1"))
+	f.Run(t, n.Internet, "sh", "-ec", "ip addr add "+metadataAddr+" dev lo; ip route replace default via "+netlab.HostAddr)
 	all := []party{
-		{kind: host, name: "host", addr: netip.MustParseAddr(netlab.HostAddr)},
-		{kind: machine, name: "machine", ns: n.Internet, addr: netip.MustParseAddr(netlab.InternetAddr)},
-		{kind: metadata, name: "metadata", ns: n.Internet, addr: netip.MustParseAddr(metadataAddr)},
-		{kind: network, name: "docker", ns: docker, addr: netip.MustParseAddr("192.0.2.2")},
+		{kind: host, name: "host", addr: f.Addr(netlab.HostAddr)},
+		{kind: machine, name: "machine", ns: n.Internet, addr: f.Addr(netlab.InternetAddr)},
+		{kind: metadata, name: "metadata", ns: n.Internet, addr: f.Addr(metadataAddr)},
+		{kind: network, name: "docker", ns: docker, addr: f.Addr("192.0.2.2")},
 	}
 	for name, config := range map[string]map[string]any{
 		"pod":           {"mode": "veth"},
@@ -112,7 +112,7 @@ func parties(t *testing.T, n *node.Node, metadataAddr string) []party {
 	} {
 		p := party{kind: aPod, name: name, ns: netlab.New(t)}
 		p.ep = n.AddCall(t, node.Call{ContainerID: name, Netns: p.ns.Path(), IfName: "eth0", Config: config})
-		if p.addr = p.ep.Address; !p.ep.Mode.IsPod() {
+		if p.addr = p.ep.IP(f.Family).Address; !p.ep.Mode.IsPod() {
 			p.kind, p.ns = aChild, n.Boot(t, p.ep, "1").Namespace
 		}
 		all = append(all, p)
@@ -122,7 +122,7 @@ func parties(t *testing.T, n *node.Node, metadataAddr string) []party {
 
 func (p party) listen(t *testing.T, port uint16) (c *net.UDPConn) {
 	var err error
-	open := func() { c, err = net.ListenUDP("udp4", net.UDPAddrFromAddrPort(netip.AddrPortFrom(p.addr, port))) }
+	open := func() { c, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(p.addr, port))) }
 	if p.ns == nil {
 		open()
 	} else {
@@ -134,7 +134,9 @@ func (p party) listen(t *testing.T, port uint16) (c *net.UDPConn) {
 }
 
 // Each layer closes what the table closes, without the help of the others.
-func TestAccess(t *testing.T) {
+func TestAccess(t *testing.T) { netlab.EachFamily(t, access) }
+
+func access(t *testing.T, f netlab.Family) {
 	const (
 		metadataAddr = "203.0.113.80"
 		noIPTables   = "for t in raw security mangle filter; do iptables -t $t -F; done;"
@@ -142,8 +144,8 @@ func TestAccess(t *testing.T) {
 		noEBPF       = "for l in $links; do tc qdisc del dev $l clsact; done;"
 		falseProof   = "for c in INPUT FORWARD; do iptables -t mangle -A $c -j MARK --set-xmark 0x500/0x500; done;"
 	)
-	n := node.New(t, "pools: [{name: pods, prefix: 10.91.0.0/24}]", "metadataAddresses: ["+metadataAddr+"]")
-	all := parties(t, n, metadataAddr)
+	n := node.NewIn(t, f, "metadataAddresses: ['"+metadataAddr+"']")
+	all := parties(t, f, n, metadataAddr)
 	var links string
 	for _, p := range all {
 		links += p.ep.HostLink + " "
@@ -167,7 +169,7 @@ func TestAccess(t *testing.T) {
 			port, s := uint16(7000+i), &sink{seen: map[string][]string{}}
 			if layer.remove != "" {
 				n.Kill(t)
-				netlab.Run(t, "sh", "-ec", "links='"+links+"';"+layer.remove)
+				f.Run(t, nil, "sh", "-ec", "links='"+links+"';"+layer.remove)
 			}
 			for _, to := range all {
 				c := to.listen(t, port)
@@ -204,7 +206,7 @@ func TestAccess(t *testing.T) {
 					t.Error(err)
 				}
 			}
-			row(t, "access: "+layer.name, "all", fmt.Sprintf("%d ways are open, %d closed", len(open), len(closed)))
+			row(t, "access in "+f.String()+": "+layer.name, "all", fmt.Sprintf("%d ways are open, %d closed", len(open), len(closed)))
 		})
 		if layer.remove != "" {
 			n.Start(t)

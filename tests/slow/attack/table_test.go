@@ -10,11 +10,13 @@ import (
 )
 
 // mknetd undoes each change of its nft table at once, not at the next audit.
-func TestChangedTableIsRepaired(t *testing.T) {
-	n := node.New(t, "auditInterval: 1h")
+func TestChangedTableIsRepaired(t *testing.T) { netlab.EachFamily(t, changedTableIsRepaired) }
+
+func changedTableIsRepaired(t *testing.T, f netlab.Family) {
+	n := node.NewIn(t, f, "auditInterval: 1h")
 	counts := regexp.MustCompile(`packets \d+ bytes \d+`)
 	list := func() string {
-		out, _ := netlab.Try("nft", "list", "table", "ip", "mknet")
+		out, _ := netlab.Try("nft", "list", "table", f.Pick("ip", "ip6"), "mknet")
 		return counts.ReplaceAllString(out, "")
 	}
 	want := list()
@@ -25,7 +27,7 @@ func TestChangedTableIsRepaired(t *testing.T) {
 		"nft 'add chain ip mknet input { policy drop; }'",
 		"nft 'add table ip mknet { flags dormant; }'",
 	} {
-		netlab.Run(t, "sh", "-ec", change)
+		f.Run(t, nil, "sh", "-ec", change)
 		netlab.Eventually(t, node.Patience, func() error {
 			if got := list(); got != want {
 				return fmt.Errorf("after %s:\n%s\nwant:\n%s", change, got, want)
