@@ -22,7 +22,7 @@ func TestMain(m *testing.M) { netlab.Main(m) }
 // with an installed mknet.
 func TestPages(t *testing.T) {
 	pages, _ := filepath.Glob("../../../docs/*.md") // the pattern is valid
-	readmeCommands, readmeOutput := transcript(Blocks(t, "../../../README.md", "## Confine a sandbox", "console"))
+	confine, _, _ := strings.Cut(Blocks(t, "../../../README.md", "## Confine a command", "sh"), "\n") // `make callers` runs the others
 	for _, page := range append(pages, "../../../spec/api.md") {
 		commands := Blocks(t, page, "", "sh")
 		if commands == "" || filepath.Base(page) == "kubernetes.md" || filepath.Base(page) == "containers.md" { // `make kubernetes` and `make callers` run them
@@ -38,7 +38,7 @@ func TestPages(t *testing.T) {
 			sandboxes := filepath.Base(page) == "sandboxes.md"
 			if sandboxes {
 				serveExamples(t, internet)
-				commands = strings.Replace(commands, "cni DEL\n", readmeCommands+"cni DEL\n", 1)
+				commands = confine + "\n" + commands
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute) // a command may wait for ever
 			defer cancel()
@@ -49,7 +49,7 @@ func TestPages(t *testing.T) {
 				t.Fatalf("%v\n%s", err, out)
 			}
 			if sandboxes {
-				wantOutput(t, Blocks(t, page, "", "text")+readmeOutput, string(out))
+				wantOutput(t, Blocks(t, page, "", "text"), string(out))
 			}
 		})
 	}

@@ -1,15 +1,24 @@
 package docs
 
 import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
 	"net"
 	"net/http"
+	"os"
 	"os/exec"
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/process"
+	"mknet/tests/lab/sites"
 )
 
 // serveExamples plays example.org and example.com, and starts the resolver.
@@ -27,6 +36,7 @@ func serveExamples(t *testing.T, internet *netlab.Namespace) {
 	web := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}
 	go func() { _ = web.Serve(l) }()
 	t.Cleanup(func() { web.Close() })
+	sites.Serve(t, internet, 443, &tls.Config{Certificates: []tls.Certificate{trustedCertificate(t, "example.org", "example.com")}})
 	log := t.TempDir() + "/names.log"
 	resolver, err := process.StartReady(log, exec.Command("mknetd", "names"), func() error { return exec.Command("grep", "-q", "resolving", log).Run() })
 	if err != nil {
@@ -39,16 +49,18 @@ func serveExamples(t *testing.T, internet *netlab.Namespace) {
 	})
 }
 
-// transcript splits an example into its commands, which begin with "$ ", and their output.
-func transcript(example string) (commands, output string) {
-	for line := range strings.Lines(example) {
-		if command, ok := strings.CutPrefix(line, "$ "); ok {
-			commands += command
-		} else {
-			output += line
-		}
-	}
-	return commands, output
+// trustedCertificate returns a certificate for the names, which curl trusts for each user.
+func trustedCertificate(t *testing.T, names ...string) tls.Certificate {
+	public, key, err := ed25519.GenerateKey(nil)
+	netlab.Must(t, err)
+	template := &x509.Certificate{Subject: pkix.Name{CommonName: names[0]}, DNSNames: names, NotAfter: time.Now().Add(time.Hour)}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, public, key)
+	netlab.Must(t, err)
+	const path = "/opt/sites.crt" // install has covered this folder
+	netlab.Must(t, os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o644))
+	t.Setenv("CURL_CA_BUNDLE", path)
+	t.Setenv("no_proxy", "*") // a private host cannot reach the machine's proxy
+	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
 }
 
 // wantOutput checks that out has each line of want, apart from times.

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -36,6 +37,7 @@ func TestReadme(t *testing.T) {
 	netlab.Run(t, "ctr", "images", "import", image)
 
 	commands := docs.Blocks(t, "../../../README.md", "## Install", "sh") + docs.Blocks(t, "../../../docs/containers.md", "", "sh")
+	commands = regexp.MustCompile(`(?m)^mknetd run .*`).ReplaceAllString(commands, "") // it needs an internet; tests/node/docs runs it
 	out, err := exec.Command("bash", "-euxo", "pipefail", "-c", `
 apt-get() { :; }
 nerdctl() { command nerdctl --data-root "$PWD/nerdctl" "$@"; }
