@@ -71,16 +71,16 @@ func (r *reader) reviewGroup(path string, spec SecurityGroupSpec, sandbox bool) 
 
 // IsUncheckedBy reports whether a tls rule may share an address and a port with a rule that lets all
 // of TCP pass.
-func (g GroupEgress) IsUncheckedBy(other GroupEgress) bool {
-	if g.Protocol != TLS || other.Protocol != TCP && other.Protocol != AnyProtocol {
+func (r GroupEgress) IsUncheckedBy(other GroupEgress) bool {
+	if r.Protocol != TLS || other.Protocol != TCP && other.Protocol != AnyProtocol {
 		return false
 	}
-	private := slices.ContainsFunc(g.To, func(p Peer) bool { return p.Private })
+	private := slices.ContainsFunc(r.To, func(p Peer) bool { return p.Private })
 	public := func(p Peer) bool { return p.Group == nil && !p.CIDR.Addr().IsPrivate() }
 	if !private && len(other.To) > 0 && !slices.ContainsFunc(other.To, public) {
 		return false
 	}
-	return len(g.Ports) == 0 || len(other.Ports) == 0 || slices.ContainsFunc(g.Ports, func(p PortRange) bool {
+	return len(r.Ports) == 0 || len(other.Ports) == 0 || slices.ContainsFunc(r.Ports, func(p PortRange) bool {
 		return slices.ContainsFunc(other.Ports, func(q PortRange) bool { return p.From <= q.To && q.From <= p.To })
 	})
 }
