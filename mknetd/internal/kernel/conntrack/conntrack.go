@@ -61,19 +61,21 @@ func familyOf(a netip.Addr) uint8 {
 
 // flush deletes an entry if all places of one list have the address. Kernels without commit
 // 1ef7f50ccc6e cannot do this, so flush reads the whole table there: 1.7 s instead of 65 ms
-// for 250,000 entries. It always does in IPv6, where the filter of many kernels selects the entries
-// of all other addresses (ctnetlink_filter_match_tuple).
+// for 250,000 entries. In IPv6 it also does so if filtersIPv6 is false.
 func flush(ctx context.Context, a netip.Addr, lists ...[]at) error {
 	if !a.IsValid() || a.Is4In6() || a.IsUnspecified() {
 		return fmt.Errorf("flush conntrack entries of %q: not an endpoint's address", a)
 	}
 	err := context.Cause(ctx)
+	if err == nil && a.Is6() && !filtersIPv6() {
+		err = unix.EOPNOTSUPP
+	}
 	for _, places := range lists {
-		if err == nil && a.Is4() {
+		if err == nil {
 			err = flushByFilter(a, places)
 		}
 	}
-	if err == nil && a.Is6() || errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EINVAL) {
+	if errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EINVAL) {
 		err = flushByDump(ctx, a, lists...)
 	}
 	if err != nil {
@@ -85,10 +87,21 @@ func flush(ctx context.Context, a netip.Addr, lists ...[]at) error {
 // flushByFilter sends incomplete tuples and a filter. Older kernels ignore the filter and
 // return an error, because they need the whole tuple.
 func flushByFilter(a netip.Addr, places []at) error {
+	if _, err := nlio.Netfilter.Execute(filtered(nl.IPCTNL_MSG_CT_DELETE, unix.NLM_F_ACK, a, places), 0); !errors.Is(err, unix.ENOENT) {
+		return err
+	}
+	return nil
+}
+
+// filtered returns a request for the entries that have the address in all places.
+func filtered(kind, options int, a netip.Addr, places []at) *nl.NetlinkRequest {
 	flags := map[int]uint32{} // 0: no filter
-	req := nlio.NetfilterRequest(unix.NFNL_SUBSYS_CTNETLINK, nl.IPCTNL_MSG_CT_DELETE, unix.NLM_F_ACK)
+	req := nlio.NetfilterRequestIn(familyOf(a), unix.NFNL_SUBSYS_CTNETLINK, kind, options)
 	for _, p := range places {
 		flags[p.tuple] = 1 << (p.side - nl.CTA_IP_V4_SRC) // CTA_FILTER_F_CTA_IP_SRC or _DST
+		if a.Is6() {
+			p.side += nl.CTA_IP_V6_SRC - nl.CTA_IP_V4_SRC
+		}
 		tuple := nl.NewRtAttr(p.tuple|unix.NLA_F_NESTED, nil)
 		tuple.AddRtAttr(nl.CTA_TUPLE_IP|unix.NLA_F_NESTED, nil).AddRtAttr(p.side, a.AsSlice())
 		req.AddData(tuple)
@@ -97,10 +110,7 @@ func flushByFilter(a netip.Addr, places []at) error {
 	filter.AddRtAttr(ctaFilterOrigFlags, nl.Uint32Attr(flags[nl.CTA_TUPLE_ORIG]))
 	filter.AddRtAttr(ctaFilterReplyFlags, nl.Uint32Attr(flags[nl.CTA_TUPLE_REPLY]))
 	req.AddData(filter)
-	if _, err := nlio.Netfilter.Execute(req, 0); !errors.Is(err, unix.ENOENT) {
-		return err
-	}
-	return nil
+	return req
 }
 
 func flushByDump(ctx context.Context, a netip.Addr, lists ...[]at) error {
