@@ -264,6 +264,9 @@ func PoolFor(pools []Pool, name, namespace string) (int, error) {
 func CheckPools(pods []Pool, children Pools) error {
 	taken := map[string]netip.Prefix{"the child pool": children.Child, "the transit pool": children.Transit}
 	for i, p := range pods {
+		if err := ValidateIdentifier("pool", p.Name); err != nil { // it names the pool itself
+			return err
+		}
 		if err := p.Validate(); err != nil {
 			return fmt.Errorf("pool %.64q: %w", p.Name, err)
 		}

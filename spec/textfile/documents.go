@@ -255,5 +255,8 @@ func syntaxFault(text string, err error) error {
 	if strings.Contains(fault.Message, "unknown anchor") || strings.Contains(fault.ContextMsg, "alias") {
 		return faultAt(line, "is not YAML: %.200s (put a text that begins with * in quotes)", fault.Message)
 	}
+	if source, _, _ := strings.Cut(lines[line-1], "#"); strings.Contains(source, "::") {
+		return faultAt(line, "is not YAML: %.200s (put an IPv6 address in quotes)", fault.Message)
+	}
 	return faultAt(line, "is not YAML: %.200s", strings.TrimSpace(fault.Message+" "+fault.ContextMsg))
 }

@@ -178,7 +178,9 @@ func (p *parser) member(name string, raw json.RawMessage) {
 		return
 	}
 	hint := ""
-	if len(p.problems) < maxHints {
+	if lower := strings.ToLower(name); strings.Contains(lower, "v6") || strings.HasSuffix(lower, "6") || strings.HasPrefix(lower, "dual") {
+		hint = ": for IPv6, set prefix6 or childPool6 in mknetd's configuration, or give ipam a range of each family"
+	} else if len(p.problems) < maxHints {
 		var names []string
 		for _, k := range keys {
 			names = append(names, k.Name)

@@ -126,6 +126,8 @@ func TestProblemsNameKeyValueAndReason(t *testing.T) {
 		{`"MTU":1400`, types.ErrUnsupportedField, []string{"MTU", "1400", `did you mean "mtu"`}},
 		{`"cachedir":"/x"`, types.ErrUnsupportedField, []string{`did you mean "cacheDir"`}},
 		{`"log_file":"/x"`, types.ErrUnsupportedField, []string{`did you mean "log-file"`}},
+		{`"ipv6":true`, types.ErrUnsupportedField, []string{"ipv6", "set prefix6 or childPool6 in mknetd's"}},
+		{`"prefix6":"fd00::/64"`, types.ErrUnsupportedField, []string{"set prefix6 or childPool6 in mknetd's"}},
 		{`"bridge":"cni0"`, types.ErrUnsupportedField, []string{"bridge", "no such key"}},
 		{`"mtu":1400,"mtu":1500`, types.ErrInvalidNetworkConfig, []string{"mtu", "twice"}},
 		{`"mtu":100`, types.ErrInvalidNetworkConfig, []string{"mtu", "100", "576"}},

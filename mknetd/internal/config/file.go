@@ -194,6 +194,8 @@ func (f *faults) setGroup(key string, v reflect.Value, values map[string]any) {
 			hint := suggest(textfile.Visible(prefix + name))
 			if slices.Contains(known, "prefix") && slices.Contains([]string{"cidr", "subnet", "range"}, name) {
 				hint = ": write prefix"
+			} else if hint == "" && prefix == "" && turnsOnIPv6.MatchString(name) {
+				hint = ": for IPv6, give an entry of pools a prefix6, and child kernels a childPool6"
 			} else if hint == "" && prefix != "" {
 				hint = " (known here: " + strings.Join(known, ", ") + ")"
 			}
@@ -201,6 +203,9 @@ func (f *faults) setGroup(key string, v reflect.Value, values map[string]any) {
 		}
 	}
 }
+
+// turnsOnIPv6 matches the keys by which other programs turn IPv6 on.
+var turnsOnIPv6 = regexp.MustCompile(`(?i)v6|6$|dual.?stack`)
 
 // suggest returns a hint with the most similar key, if there is one.
 func suggest(key string) string {
