@@ -28,8 +28,8 @@ const (
 )
 
 // TestChurn does everything at once and kills programs at random: eight runtimes call ADD,
-// CHECK, BIND and DEL and send traffic, while mknetd, mk-cni, mk-shim and mk-agent get
-// SIGKILL. No acknowledged change may be lost, and at the end nothing may be left.
+// CHECK, BIND and DEL and send traffic in both families, while mknetd, mk-cni, mk-shim and
+// mk-agent get SIGKILL. No acknowledged change may be lost, and at the end nothing may be left.
 //
 // MKNET_CHURN=10000 sets the number of operations, MKNET_CHURN=1h the time.
 // MKNET_CHURN_SEED repeats the random choices of a run, but not its timing.
@@ -56,7 +56,7 @@ func TestChurn(t *testing.T) {
 		}
 	}
 	t.Logf("MKNET_CHURN_SEED=%d", seed)
-	n := node.New(t, "quarantine: 0s")
+	n := node.NewDual(t, "quarantine: 0s")
 	c := newChurn(t, n, seed)
 
 	// Measure an idle mknetd after a little work, to compare it with the one at the end.

@@ -138,8 +138,9 @@ func (l *lane) mayFail(verb, id string, err error) bool {
 // result has the parts of an ADD's result that the test needs.
 type result struct {
 	IPs []struct {
-		Address string `json:"address"`
-		Gateway string `json:"gateway"`
+		Address   string `json:"address"`
+		Gateway   string `json:"gateway"`
+		Interface int    `json:"interface"`
 	} `json:"ips"`
 }
 
@@ -149,7 +150,7 @@ func (l *lane) add(t *testing.T, id string) (r result, ok bool) {
 	if !l.mayFail("ADD", id, err) || err != nil {
 		return r, false
 	}
-	if err := json.Unmarshal(out, &r); err != nil || len(r.IPs) != 1 {
+	if err := json.Unmarshal(out, &r); err != nil || len(r.IPs) != 2 {
 		l.c.fail("ADD %s: result %s (%w)", id, out, err)
 		return r, false
 	}
@@ -160,7 +161,7 @@ func (l *lane) add(t *testing.T, id string) (r result, ok bool) {
 func (l *lane) check(t *testing.T, id string, r result) {
 	prev := map[string]any{
 		"cniVersion": "1.1.0", "interfaces": []any{map[string]any{"name": "eth0", "sandbox": l.pod.Path()}},
-		"ips": []any{map[string]any{"address": r.IPs[0].Address, "gateway": r.IPs[0].Gateway, "interface": 0}},
+		"ips": r.IPs,
 	}
 	_, err := l.call(t, node.Call{Verb: "CHECK", ContainerID: id, Config: map[string]any{"prevResult": prev}})
 	l.mayFail("CHECK", id, err)
@@ -220,6 +221,9 @@ func (l *lane) traffic(id string, r result, shim *running) {
 		_, err := l.child.Try("ping", "-c1", "-W1", r.IPs[0].Gateway)
 		if err == nil {
 			_, err = l.child.Try("ping", "-c1", "-W1", netlab.InternetAddr)
+		}
+		if err == nil {
+			_, err = l.child.Try("ping", "-c1", "-W1", netlab.InternetAddr6)
 		}
 		switch {
 		case err == nil, shim.killed.Load(), l.agent.killed.Load():
