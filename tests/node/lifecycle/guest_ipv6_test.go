@@ -1,6 +1,8 @@
 package lifecycle
 
 import (
+	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -52,7 +54,8 @@ func TestGuestsConfigureIPv6(t *testing.T) {
 	}
 	for _, kind := range []string{"tap", "clone", "netdev"} {
 		dns := node.Keys{"nameservers": []string{netlab.InternetAddr, netlab.InternetAddr6}, "search": []string{"guests.test"}}
-		w := plugGuest(t, n, kind, node.Keys{"dns": dns, "policy": node.Keys{"egress": []node.Keys{{"protocol": "tcp"}}}})
+		tcp := []node.Keys{{"protocol": "tcp"}}
+		w := plugGuest(t, n, kind, node.Keys{"dns": dns, "policy": node.Keys{"egress": tcp, "ingress": tcp}})
 		w.Run(t, "sh", "-ec", "ip link set ens1 down; sysctl net.ipv6.conf.ens1.accept_dad=0; ip link set ens1 up")
 		all = append(all, w)
 	}
@@ -80,6 +83,19 @@ ip address add $new_ip6_address/128 dev ens1 && echo bound $new_ip6_address $new
 		want := fmt.Sprintf("bound %s 4294967295 %s guests.test", w.Endpoint.GuestView().Address6.Addr(), netlab.InternetAddr6)
 		awaitOutput(t, w.Namespace, "cat "+dir+"/"+w.Endpoint.ContainerID+".log", want)
 		downloadIn(t, n, w, netlab.IPv6)
+	})
+	t.Cleanup(func() { // a DEL of portmap would leave its shared chains
+		netlab.Run(t, "sh", "-ec", `for x in iptables ip6tables; do
+			{ echo '*nat'; $x -t nat -S | sed -n '/CNI-/s/^-A/-D/p'; $x -t nat -S | sed -n 's/^-N CNI-/-X CNI-/p'; echo COMMIT; } | $x-restore -w -n
+		done`)
+	})
+	port := 8000
+	each("published port", func(t *testing.T, w *node.Workload) {
+		port++
+		publish(t, w, port)
+		netlab.ServeTCP(t, w.Namespace, "[::]:80")
+		netlab.MustConnect(t, n.Internet, netlab.At(netlab.HostAddr6, port))
+		netlab.MustConnect(t, nil, netlab.At(netlab.HostAddr6, port))
 	})
 
 	n.Kill(t)
@@ -109,6 +125,21 @@ ip address add $new_ip6_address/128 dev ens1 && echo bound $new_ip6_address $new
 	})
 	netlab.Run(t, "sysctl", "-w", "net.ipv6.conf.default.accept_ra=1")
 	n.DoctorSilent(t)
+}
+
+// publish lets portmap, which learns the addresses from the result of the ADD, publish port 80.
+func publish(t *testing.T, w *node.Workload, hostPort int) {
+	config, err := json.Marshal(node.Keys{
+		"cniVersion": "1.1.0", "name": node.Network, "type": "portmap", "prevResult": w.Call.Config["prevResult"],
+		"runtimeConfig": node.Keys{"portMappings": []node.Keys{{"hostPort": hostPort, "containerPort": 80, "protocol": "tcp"}}},
+	})
+	netlab.Must(t, err)
+	portmap := exec.Command(netlab.Program(t, "portmap"))
+	portmap.Stdin = bytes.NewReader(config)
+	portmap.Env = append(portmap.Environ(), "CNI_COMMAND=ADD", "CNI_CONTAINERID="+w.Call.ContainerID, "CNI_NETNS="+w.Call.Netns, "CNI_IFNAME=eth0", "CNI_PATH=/")
+	if out, err := portmap.CombinedOutput(); err != nil {
+		t.Fatalf("portmap: %v: %s", err, out)
+	}
 }
 
 // playRouter sends each kind of neighbour discovery from 20 addresses with the word "bad".
