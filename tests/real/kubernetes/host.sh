@@ -81,7 +81,7 @@ END
 rm -f /etc/resolv.conf
 echo "nameserver ${address[admin]}" > /etc/resolv.conf # it has none, so that nothing asks outside
 ip link set lo up
-sysctl -qw net.ipv4.ip_forward=1
+sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1 # as kubeadm asks
 echo "$pid" > "/run/state/$name.pid"
 trap 'exit 0' TERM
 trap 'exit 3' USR1
