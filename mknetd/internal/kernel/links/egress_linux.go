@@ -23,10 +23,7 @@ func (h *Host) Egress(name string) (Egress, error) { return h.EgressIn(endpoint.
 // EgressIn is like Egress, for either family. Sole is false in IPv6, where the best source
 // address depends on the destination.
 func (h *Host) EgressIn(f endpoint.Family, name string) (Egress, error) {
-	family := netlink.FAMILY_V4
-	if f == endpoint.IPv6 {
-		family = netlink.FAMILY_V6
-	}
+	family := familyNumber(f.Anywhere().Addr())
 	var ways []netlink.Link
 	var src netip.Addr
 	if name != "" {
@@ -85,7 +82,7 @@ func (h *Host) outward(family int) (ways []netlink.Link, src netip.Addr, err err
 		return nil, src, err
 	}
 	bits := func(r netlink.Route) int { return prefixOf(r.Dst).Bits() }
-	routes, err := h.mainRoutes(family, func(r netlink.Route) bool {
+	routes, err := nsHandle{route: h.route}.routesOf(family, unix.RT_TABLE_MAIN, func(r netlink.Route) bool {
 		return r.Type == unix.RTN_UNICAST && r.Protocol != Protocol && r.Protocol != ClusterProtocol && (bits(r) <= 0 || r.Gw != nil || len(r.MultiPath) > 0)
 	})
 	if err != nil {
@@ -136,16 +133,4 @@ func leadsOut(l netlink.Link) bool {
 		return l.Attrs().Flags&net.FlagPointToPoint != 0 // a VPN, not the TAP of a virtual machine
 	}
 	return l.Attrs().Flags&net.FlagLoopback == 0
-}
-
-func (h *Host) mainRoutes(family int, wanted func(netlink.Route) bool) ([]netlink.Route, error) {
-	return netns.Dump(func() (kept []netlink.Route, err error) {
-		err = h.route.RouteListFilteredIter(family, &netlink.Route{}, 0, func(r netlink.Route) bool {
-			if wanted(r) {
-				kept = append(kept, r)
-			}
-			return true
-		})
-		return kept, err
-	})
 }
