@@ -46,7 +46,7 @@ func addressMarks(ep endpoint.Endpoint) (marks []string) {
 // that jump to them.
 func PurgeReference(t testing.TB) {
 	t.Helper()
-	netlab.Run(t, "sh", "-c", "iptables-save | grep -v CNI | iptables-restore")
+	netlab.Run(t, "sh", "-c", "for c in iptables ip6tables; do $c-save | grep -v CNI | $c-restore; done")
 }
 
 // PodGone fails the test if the kernel still has an object of a pod.

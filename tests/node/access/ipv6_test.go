@@ -2,6 +2,7 @@ package access
 
 import (
 	"errors"
+	"fmt"
 	"net"
 	"strings"
 	"syscall"
@@ -38,7 +39,7 @@ func TestHostWithIPv6(t *testing.T) {
 	}}})
 	strict := netlab.New(t)
 	n.AddPod(t, "strict", strict, map[string]any{"hostAccess": "deny"})
-	n.ApplyPolicy(t, node.Document("SecurityGroup", "g", "{egress: [{protocol: tcp, ports: [{port: 80}]}]}")+
+	n.ApplyPolicy(t, node.Document("SecurityGroup", "g", "{egress: [{protocol: tcp, ports: [{port: 80}]}, {protocol: udp, ports: [{port: 443}]}]}")+
 		node.Document("Attachment", "g", "{securityGroupRefs: [{name: g}], endpoints: [{name: strict}]}"))
 	netlab.ServeTCP(t, n.Internet, "[::]:80")
 	netlab.ServeTCP(t, n.Internet, "[::]:81")
@@ -75,10 +76,31 @@ func TestHostWithIPv6(t *testing.T) {
 			refusedAtOnce(t, pod, netlab.At(metadata6, 80))
 			refusedAtOnce(t, strict, "[2001:db8:99::1]:80")
 		}
+		for _, from := range []*netlab.Namespace{pod, strict} {
+			wantError(t, dial(t, from, "udp", "[2001:db8:99::1]:443"), syscall.ECONNREFUSED)
+		}
 		netlab.Run(t, "ip", "-6", "route", "add", "default", "via", netlab.InternetAddr6)
 		netlab.MustConnect(t, pod, netlab.At(metadata6, 80))
 	})
+	t.Run("a bridge of the host goes on", func(t *testing.T) {
+		netlab.Run(t, "sh", "-ec", "ip link add br0 up type bridge nf_call_ip6tables 1")
+		defer netlab.Run(t, "ip", "link", "del", "br0")
+		one, two := netlab.New(t), netlab.New(t)
+		for i, ns := range []*netlab.Namespace{one, two} {
+			port := fmt.Sprint("port", i)
+			netlab.Veth(t, netlab.End{Link: port}, netlab.End{NS: ns, Link: "eth0", Addr: fmt.Sprintf("fd00:78::%d/64", i+1)})
+			netlab.Run(t, "ip", "link", "set", port, "master", "br0")
+		}
+		// A router behind the bridge makes it an egress, from which mknetd forwards only to endpoints.
+		netlab.Run(t, "sh", "-ec", "ip addr add fd00:78::10/64 dev br0 nodad; ip route add fd00:79::/64 via fd00:78::1")
+		netlab.MustPing(t, pod, "fd00:78::1")
+		netlab.MustConnect(t, one, netlab.ServeTCP(t, two, "[fd00:78::2]:80"))
+		one.AddRoute(t, netlab.Route{To: "::/0", Via: "fd00:78::10"})
+		n.Internet.AddRoute(t, netlab.Route{To: "fd00:78::/64", Via: netlab.HostAddr6})
+		netlab.MustNotConnect(t, one, server)
+	})
 	netlab.Must(t, n.Del(t, web.Endpoint))
+	node.PurgeReference(t)
 	t.Run("flush and purge", func(t *testing.T) {
 		n.Kill(t)
 		netlab.Run(t, "nft", "flush", "ruleset")
@@ -93,4 +115,49 @@ func TestHostWithIPv6(t *testing.T) {
 			t.Errorf("purge has left:\n%s", left)
 		}
 	})
+}
+
+// IPv6 leaves by another link than IPv4, as with a tunnel, and the router there knows the prefixes.
+func TestRoutedPrefixOnItsOwnEgress(t *testing.T) {
+	const host, router, friend, far = "2001:db8:52::10", "2001:db8:52::1", "2001:db8:52::7", "2001:db8:99::1"
+	n, internet := node.Prepare(t, node.ChildPool6, node.DualPodPool, "routedFrom: ['"+friend+"/128']", "auditInterval: 10h"), netlab.New(t)
+	n.Start(t)
+	var all []*node.Workload
+	for _, kind := range []string{"veth", "multikernel", "clone"} {
+		all = append(all, n.BootWorkload(t, kind, kind, nil))
+	}
+	netlab.Veth(t, netlab.End{Link: "up6", Addr: host + "/64"}, netlab.End{NS: internet, Link: "eth0", Addr: router + "/64"})
+	internet.Run(t, "sh", "-ec", "ip addr add "+far+" dev lo nodad; ip addr add "+friend+" dev eth0 nodad preferred_lft 0; ip route add fd00::/16 via "+host)
+	netlab.Run(t, "ip", "route", "add", "::/0", "via", router)
+	server := udpSocket(t, internet, netlab.At(far, 7000))
+	wantSource := func(w *node.Workload, want string) {
+		t.Helper()
+		netlab.MustPing(t, w.Namespace, far)
+		if got := (udpFlow{udpSocket(t, w.Namespace, "[::]:0"), server}).arrives(t, 1).IP.String(); got != want {
+			t.Errorf("%s arrives from %s, want %s", w.Endpoint.ContainerID, got, want)
+		}
+		netlab.MustPing(t, w.Namespace, netlab.InternetAddr)
+	}
+	for _, w := range all {
+		wantSource(w, host)
+	}
+	n.AwaitRepair(t)
+	n.DoctorSilent(t)
+
+	n.Stop(t)
+	netlab.Run(t, "sed", "-i", "$a masquerade6: false", n.Config)
+	n.Start(t)
+	netlab.Run(t, "conntrack", "-F") // of the pings with NAT
+	for _, w := range all {
+		wantSource(w, w.AddrIn(netlab.IPv6))
+		if got := (udpFlow{netlab.ListenUDP(t, w.Namespace, 0), netlab.ListenUDP(t, n.Internet, 0)}).arrives(t, 1).IP.String(); got != netlab.HostAddr {
+			t.Errorf("in IPv4, %s arrives from %s", w.Endpoint.ContainerID, got)
+		}
+	}
+	n.DoctorSilent(t)
+	netlab.MustPing(t, internet, all[0].AddrIn(netlab.IPv6), "-I", friend)
+	netlab.MustNotPing(t, internet, all[0].AddrIn(netlab.IPv6), "-I", router)
+	for _, child := range all[1:] {
+		netlab.MustNotPing(t, internet, child.AddrIn(netlab.IPv6), "-I", friend)
+	}
 }

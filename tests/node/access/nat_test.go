@@ -18,7 +18,11 @@ type udpFlow struct{ client, server *net.UDPConn }
 // arrives sends a datagram, and returns the source that the server sees.
 func (f udpFlow) arrives(t *testing.T, bytes int) *net.UDPAddr {
 	t.Helper()
-	_, err := f.client.WriteTo(make([]byte, bytes), &net.UDPAddr{IP: net.ParseIP(netlab.InternetAddr), Port: portOf(f.server)})
+	to := *f.server.LocalAddr().(*net.UDPAddr)
+	if to.IP.Equal(net.IPv4zero) {
+		to.IP = net.ParseIP(netlab.InternetAddr)
+	}
+	_, err := f.client.WriteTo(make([]byte, bytes), &to)
 	netlab.Must(t, err)
 	netlab.Must(t, f.server.SetDeadline(time.Now().Add(node.Patience)))
 	_, from, err := f.server.ReadFromUDP(make([]byte, 1))
@@ -26,34 +30,35 @@ func (f udpFlow) arrives(t *testing.T, bytes int) *net.UDPAddr {
 	return from
 }
 
-func portOf(c *net.UDPConn) int { return c.LocalAddr().(*net.UDPAddr).Port }
-
 func TestFlowsKeepTheirPorts(t *testing.T) {
-	n := node.New(t, node.PodPool)
+	n := node.NewDual(t)
 	pod, clone, child := n.BootWorkload(t, "veth", "pod", nil), n.BootWorkload(t, "clone", "clone", nil), n.BootWorkload(t, "tap", "child", nil)
 	server := netlab.ListenUDP(t, n.Internet, 7000)
 	for range 1100 { // a busy server port
 		udpFlow{netlab.ListenUDP(t, pod.Namespace, 0), server}.arrives(t, 1)
 	}
 	netlab.ListenUDP(t, nil, 20001)
-	flows := map[string]udpFlow{
-		"a pod":                          {netlab.ListenUDP(t, pod.Namespace, 20000), server},
-		"a pod, from a port of the host": {netlab.ListenUDP(t, pod.Namespace, 20001), server},
-		"a child, from a low port":       {netlab.ListenUDP(t, child.Namespace, 123), server},
-		"a clone":                        {netlab.ListenUDP(t, clone.Namespace, 20002), server},
+	netlab.ListenUDPIn(t, nil, netlab.IPv6.Family, 20001)
+	flows, first, connections := map[string]udpFlow{}, map[string]int{}, map[net.Conn]net.Conn{}
+	beginFlows := func(f netlab.Family, server *net.UDPConn) {
+		begin := func(name string, w *node.Workload, port int) int {
+			name += " in " + f.String()
+			flows[name] = udpFlow{netlab.ListenUDPIn(t, w.Namespace, f.Family, port), server}
+			first[name] = flows[name].arrives(t, 1).Port
+			return first[name]
+		}
+		if got := begin("a pod", pod, 20000); got != 20000 {
+			t.Errorf("in %s, port 20000 of a pod arrives as %d", f, got)
+		}
+		begin("a pod, from a port of the host", pod, 20001)
+		begin("a child, from a low port", child, 123)
+		begin("a clone", clone, 20002)
+		for _, w := range []*node.Workload{pod, clone, child} {
+			from, to := n.ConnectIn(t, w, f)
+			connections[from] = to
+		}
 	}
-	first := map[string]int{}
-	for name, f := range flows {
-		first[name] = f.arrives(t, 1).Port
-	}
-	if first["a pod"] != 20000 {
-		t.Errorf("port 20000 of a pod arrives as %d", first["a pod"])
-	}
-	connections := map[net.Conn]net.Conn{}
-	for _, w := range []*node.Workload{pod, clone, child} {
-		from, to := n.Connect(t, w)
-		connections[from] = to
-	}
+	beginFlows(netlab.IPv4, server)
 	goOn := func(event string) {
 		for name, f := range flows {
 			if now := f.arrives(t, 1).Port; now != first[name] {
@@ -68,12 +73,17 @@ func TestFlowsKeepTheirPorts(t *testing.T) {
 			}
 		}
 	}
-	netlab.Run(t, "sh", "-ec", "ip link set up0 down; ip link set up0 up; ip route replace default via "+netlab.InternetAddr)
+	netlab.Run(t, "sh", "-ec", "sysctl net.ipv6.conf.up0.keep_addr_on_down=1; ip link set up0 down; ip link set up0 up; "+
+		"ip route replace default via "+netlab.InternetAddr+"; ip route replace ::/0 via "+netlab.InternetAddr6)
 	n.DoctorSilent(t)
 	netlab.MustPing(t, clone.Namespace, netlab.InternetAddr)
+	netlab.MustPing(t, clone.Namespace, netlab.InternetAddr6)
 	goOn("a flap of the uplink")
+	// Only now, because IPv6 has MASQUERADE, whose flows the kernel forgets with their link.
+	beginFlows(netlab.IPv6, udpSocket(t, n.Internet, netlab.At(netlab.InternetAddr6, 7000)))
 
 	netlab.ListenUDP(t, nil, 20000)
+	netlab.ListenUDPIn(t, nil, netlab.IPv6.Family, 20000)
 	n.Kill(t)
 	n.Start(t)
 	n.DoctorSilent(t)

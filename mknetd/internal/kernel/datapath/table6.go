@@ -45,7 +45,11 @@ func withIPv6Chains(t nft.Table) nft.Table {
 		[]nft.Chain{{Name: "restore", Hook: nft.Prerouting, Priority: beforeDefrag, Rules: []rule{restore}}}, // first, see addTo
 		t.Chains,
 		[]nft.Chain{
-			{Name: "no-route", Hook: nft.Prerouting, Priority: afterDNAT + 1, Rules: []rule{join(fromWith(0), tcp, newFlow, noRoute, rule{&expr.Counter{}}, reset)}},
+			{Name: "no-route", Hook: nft.Prerouting, Priority: afterDNAT + 1, Rules: []rule{
+				join(fromWith(0), tcp, newFlow, noRoute, rule{&expr.Counter{}}, reset),
+				// Linux hides the error "no route" from a UDP socket, but not this one.
+				join(fromWith(0), nft.Protocol(unix.IPPROTO_UDP), newFlow, noRoute, rule{&expr.Counter{}}, portUnreachable(endpoint.IPv6)),
+			}},
 			{Name: "loopback", Hook: nft.Output, Priority: afterDNAT, Rules: []rule{
 				join(loopback, nft.ToLocal, accept),
 				join(loopback, tcp, reset),
