@@ -150,29 +150,33 @@ func closedStaysClosed(t *testing.T, f netlab.Family) {
 }
 
 func TestOtherMachinesNeedPublishedPorts(t *testing.T) {
+	netlab.EachFamily(t, otherMachinesNeedPublishedPorts)
+}
+
+func otherMachinesNeedPublishedPorts(t *testing.T, f netlab.Family) {
 	const friend = "203.0.113.7"
-	n := node.New(t, node.PodPools, "routedFrom: ["+friend+"/32]")
-	n.Internet.Run(t, "ip", "addr", "add", friend, "dev", "lo")
-	n.Internet.Run(t, "ip", "route", "add", "10.91.0.0/24", "via", netlab.HostAddr)
-	defer netlab.Run(t, "iptables", "-t", "nat", "-F", "PREROUTING")
+	n := node.NewIn(t, f, "routedFrom: ['"+friend+"/32']")
+	f.Run(t, n.Internet, "ip", "addr", "add", friend, "dev", "lo")
+	f.Run(t, n.Internet, "ip", "route", "add", "10.91.0.0/24", "via", netlab.HostAddr)
+	defer f.Run(t, nil, "iptables", "-t", "nat", "-F", "PREROUTING")
 	for port, publish := range map[string]bool{"8001": true, "8002": false} {
 		ns := netlab.New(t)
-		addr := n.AddPod(t, port, ns, map[string]any{"publishPorts": publish}).Address.String()
-		server := netlab.ServeTCP(t, ns, addr+":80")
-		netlab.Run(t, "iptables", "-t", "nat", "-A", "PREROUTING", "-p", "tcp", "--dport", port, "-j", "DNAT", "--to-destination", server)
-		netlab.MustPing(t, n.Internet, addr, "-I", friend)
+		addr := f.Of(n.AddPod(t, port, ns, map[string]any{"publishPorts": publish}))
+		server := netlab.ServeTCP(t, ns, netlab.At(addr, 80))
+		f.Run(t, nil, "iptables", "-t", "nat", "-A", "PREROUTING", "-p", "tcp", "--dport", port, "-j", "DNAT", "--to-destination", server)
+		netlab.MustPing(t, n.Internet, addr, "-I", f.Say(friend))
 		netlab.MustConnect(t, nil, server)
 		netlab.MustNotConnect(t, n.Internet, server)
 	}
-	netlab.MustConnect(t, n.Internet, netlab.HostAddr+":8001")
-	netlab.MustNotConnect(t, n.Internet, netlab.HostAddr+":8002")
-	if found := n.Doctor(t); len(found) != 1 || !strings.Contains(found[0], "refused from "+netlab.InternetAddr+", because routedFrom") {
+	netlab.MustConnect(t, n.Internet, netlab.At(f.Host, 8001))
+	netlab.MustNotConnect(t, n.Internet, netlab.At(f.Host, 8002))
+	if found := n.Doctor(t); len(found) != 1 || !strings.Contains(found[0], "refused from "+f.Internet+", because routedFrom") {
 		t.Errorf("doctor must name only the machine that is not listed: %q", found)
 	}
-	netlab.Run(t, "sed", "-i", "s|^routedFrom: .*|routedFrom: ["+netlab.InternetAddr+"/32]|", n.Config) // its advice
+	f.Run(t, nil, "sed", "-i", "s|^routedFrom: .*|routedFrom: ['"+netlab.InternetAddr+"/32']|", n.Config) // its advice
 	n.Stop(t)
 	n.Start(t)
-	netlab.MustPing(t, n.Internet, n.List(t)[0].Address.String())
+	netlab.MustPing(t, n.Internet, f.Of(n.List(t)[0]))
 	n.DoctorSilent(t)
 }
 
@@ -193,23 +197,27 @@ func TestRefusedTable(t *testing.T) {
 }
 
 func TestDoctorNamesADeny(t *testing.T) {
-	n := node.New(t, node.PodPools, "auditInterval: 10h")
+	n := node.NewDual(t, "auditInterval: 10h")
 	ns := netlab.New(t)
-	addr := n.AddPod(t, "web", ns).Address.String()
-	server := netlab.ServeTCP(t, n.Internet, netlab.InternetAddr+":80")
+	ep := n.AddPod(t, "web", ns)
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) { doctorNamesADeny(t, f, n, ns, f.Of(ep)) })
+}
+
+func doctorNamesADeny(t *testing.T, f netlab.Family, n *node.Node, ns *netlab.Namespace, addr string) {
+	server := netlab.ServeTCP(t, n.Internet, netlab.At(f.Internet, 80))
 	// The counters say that these rules have refused packets, but those were of others.
-	netlab.Run(t, "sh", "-ec", `iptables -N DOCKER-USER; iptables -A FORWARD -j DOCKER-USER
+	f.Run(t, nil, "sh", "-ec", `iptables -N DOCKER-USER; iptables -A FORWARD -j DOCKER-USER
 		for match in "-s 192.0.2.1" "-i docker0" "-m conntrack --ctstate INVALID"; do iptables -A DOCKER-USER $match -c 5 500 -j DROP; done`)
-	defer netlab.Run(t, "sh", "-ec", "iptables -D FORWARD -j DOCKER-USER; iptables -F DOCKER-USER; iptables -X DOCKER-USER")
-	for _, match := range []string{"-s " + addr + "/32", "-o " + netlab.UplinkName} {
-		netlab.Run(t, "sh", "-ec", "iptables -A DOCKER-USER "+match+" -j REJECT")
+	defer f.Run(t, nil, "sh", "-ec", "iptables -D FORWARD -j DOCKER-USER; iptables -F DOCKER-USER; iptables -X DOCKER-USER")
+	for _, match := range []string{"-s " + addr + f.Pick("/32", "/128"), "-o " + netlab.UplinkName} {
+		f.Run(t, nil, "sh", "-ec", "iptables -A DOCKER-USER "+match+" -j REJECT")
 		netlab.Eventually(t, node.Patience, func() error {
-			_, err := netlab.Try("sh", "-ec", "iptables -S FORWARD 1 | grep DOCKER-USER")
+			_, err := netlab.Try("sh", "-ec", f.Say("iptables -S FORWARD 1 | grep DOCKER-USER"))
 			return err
 		})
 		netlab.MustNotConnect(t, ns, server)
 		n.DoctorNames(t, "applies to web", "-A DOCKER-USER "+match)
-		netlab.Run(t, "sh", "-ec", "iptables -D DOCKER-USER "+match+" -j REJECT")
+		f.Run(t, nil, "sh", "-ec", "iptables -D DOCKER-USER "+match+" -j REJECT")
 		netlab.MustConnect(t, ns, server)
 		n.AwaitRepair(t)
 		n.DoctorSilent(t)

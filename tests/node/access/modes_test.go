@@ -14,12 +14,18 @@ import (
 // tests/slow/attack holds each layer of the firewall to the same rules.
 func TestWhoMayConnect(t *testing.T) {
 	const metadata = "203.0.113.80" // a stand-in
-	n := node.New(t, node.PodPools, "metadataAddresses: ["+metadata+"]", "resolver: {nameservers: ["+metadata+"]}")
-	n.Internet.Run(t, "ip", "addr", "add", metadata, "dev", "lo")
+	metadata6 := netlab.IPv6.Say(metadata)
+	n := node.NewDual(t, "metadataAddresses: ["+metadata+", '"+metadata6+"']", "resolver: {nameservers: ["+metadata+", '"+metadata6+"']}")
+	inBoth := func(ns *netlab.Namespace, name string, args ...string) {
+		for _, f := range netlab.Families {
+			f.Run(t, ns, name, args...)
+		}
+	}
+	inBoth(n.Internet, "ip", "addr", "add", metadata, "dev", "lo")
 	var all []*node.Workload
 	open := map[*node.Workload]bool{}
 	for _, kind := range node.Kinds() {
-		dns := node.Keys{"nameservers": []string{metadata}}
+		dns := node.Keys{"nameservers": []string{metadata, metadata6}}
 		closed := node.Keys{"dns": dns}
 		switch kind {
 		case "veth":
@@ -30,26 +36,28 @@ func TestWhoMayConnect(t *testing.T) {
 		w := n.BootWorkload(t, kind, "open-"+kind, node.Keys{"hostAccess": "allow", "podAccess": "allow", "dns": dns})
 		all, open[w] = append(all, w, n.BootWorkload(t, kind, "shut-"+kind, closed)), true
 	}
-	each := func(step string, f func(*testing.T, *node.Workload)) {
+	each := func(step string, check func(*testing.T, netlab.Family, *node.Workload)) {
 		var running sync.WaitGroup // each refusal takes a timeout
 		for _, w := range all {
-			running.Go(func() { t.Run(step+"/"+w.Endpoint.ContainerID, func(t *testing.T) { f(t, w) }) })
+			for _, f := range netlab.Families {
+				running.Go(func() { t.Run(step+"/"+f.String()+"/"+w.Endpoint.ContainerID, func(t *testing.T) { check(t, f, w) }) })
+			}
 		}
 		running.Wait()
 	}
-	reachesInternet := func(t *testing.T, w *node.Workload) { netlab.MustPing(t, w.Namespace, netlab.InternetAddr) }
-	others := func(t *testing.T, from *node.Workload) {
+	reachesInternet := func(t *testing.T, f netlab.Family, w *node.Workload) { netlab.MustPing(t, w.Namespace, f.Internet) }
+	others := func(t *testing.T, f netlab.Family, from *node.Workload) {
 		for _, to := range all {
 			switch {
 			case to == from:
 			case to.Endpoint.Mode.IsPod() && (from.Endpoint.Mode.IsPod() || open[from]), open[from] && open[to]:
-				netlab.MustPing(t, from.Namespace, to.Addr())
+				netlab.MustPing(t, from.Namespace, to.AddrIn(f))
 			default:
-				t.Run(to.Endpoint.ContainerID, func(t *testing.T) { netlab.MustNotPing(t, from.Namespace, to.Addr()) })
+				t.Run(to.Endpoint.ContainerID, func(t *testing.T) { netlab.MustNotPing(t, from.Namespace, to.AddrIn(f)) })
 			}
 		}
 		if from.Endpoint.Mode.IsChild() { // the internet has no route to the pods
-			netlab.MustNotPing(t, n.Internet, from.Addr())
+			netlab.MustNotPing(t, n.Internet, from.AddrIn(f))
 		}
 	}
 
@@ -57,63 +65,66 @@ func TestWhoMayConnect(t *testing.T) {
 	each("others", others)
 
 	// Docker and the reference firewall plugin put an ACCEPT before all other rules.
-	netlab.Run(t, "iptables", "-I", "FORWARD", "1", "-j", "ACCEPT")
+	inBoth(nil, "iptables", "-I", "FORWARD", "1", "-j", "ACCEPT")
 	each("others, behind a foreign ACCEPT", others)
-	netlab.Run(t, "iptables", "-D", "FORWARD", "-j", "ACCEPT")
+	inBoth(nil, "iptables", "-D", "FORWARD", "-j", "ACCEPT")
 
-	netlab.Run(t, "iptables", "-P", "FORWARD", "DROP")
-	defer netlab.Run(t, "iptables", "-P", "FORWARD", "ACCEPT")
+	inBoth(nil, "iptables", "-P", "FORWARD", "DROP")
+	defer inBoth(nil, "iptables", "-P", "FORWARD", "ACCEPT")
 	each("internet, with FORWARD DROP", reachesInternet)
 	each("others, with FORWARD DROP", others)
 
-	netlab.ServeTCP(t, nil, "0.0.0.0:8080")
-	each("host", func(t *testing.T, w *node.Workload) {
+	for _, f := range netlab.Families {
+		netlab.ServeTCP(t, nil, f.Say("0.0.0.0:8080"))
+		netlab.ServeTCP(t, n.Internet, f.Say("0.0.0.0:53"))
+		netlab.ServeTCP(t, n.Internet, f.Say("0.0.0.0:80"))
+	}
+	each("host", func(t *testing.T, f netlab.Family, w *node.Workload) {
 		if open[w] {
-			netlab.MustConnect(t, w.Namespace, netlab.HostAddr+":8080")
+			netlab.MustConnect(t, w.Namespace, netlab.At(f.Host, 8080))
 		} else {
-			netlab.MustNotConnect(t, w.Namespace, netlab.HostAddr+":8080")
+			netlab.MustNotConnect(t, w.Namespace, netlab.At(f.Host, 8080))
 			if w.Endpoint.TransitHost.IsValid() {
-				netlab.MustNotConnect(t, w.Namespace, w.Endpoint.TransitHost.String()+":8080")
+				netlab.MustNotConnect(t, w.Namespace, netlab.At(f.Pick(w.Endpoint.TransitHost.String(), w.Endpoint.HostAddress6().String()), 8080))
 			}
 		}
-		netlab.MustPing(t, w.Namespace, netlab.HostAddr)
-		netlab.ServeTCP(t, w.Namespace, ":80")
-		netlab.MustConnect(t, nil, w.Addr()+":80")
+		netlab.MustPing(t, w.Namespace, f.Host)
+		netlab.ServeTCP(t, w.Namespace, f.Say("0.0.0.0:80"))
+		netlab.MustConnect(t, nil, netlab.At(w.AddrIn(f), 80))
 	})
 
-	netlab.ServeTCP(t, n.Internet, ":53")
-	netlab.ServeTCP(t, n.Internet, ":80")
-	each("metadata", func(t *testing.T, w *node.Workload) {
-		netlab.MustConnect(t, w.Namespace, netlab.InternetAddr+":80")
+	each("metadata", func(t *testing.T, f netlab.Family, w *node.Workload) {
+		netlab.MustConnect(t, w.Namespace, netlab.At(f.Internet, 80))
 		if w.Endpoint.Mode.IsChild() {
-			netlab.MustConnect(t, w.Namespace, metadata+":53")
+			netlab.MustConnect(t, w.Namespace, f.Say(metadata+":53"))
 		}
 		if w.Endpoint.Mode.IsPod() && open[w] {
-			netlab.MustConnect(t, w.Namespace, metadata+":80")
+			netlab.MustConnect(t, w.Namespace, f.Say(metadata+":80"))
 		} else {
-			netlab.MustNotConnect(t, w.Namespace, metadata+":80")
+			netlab.MustNotConnect(t, w.Namespace, f.Say(metadata+":80"))
 		}
 	})
-	netlab.Run(t, "iptables", "-P", "FORWARD", "ACCEPT")
+	inBoth(nil, "iptables", "-P", "FORWARD", "ACCEPT")
 	n.AwaitRepair(t)
 	n.DoctorSilent(t)
 }
 
 func TestForeignSourceIsDropped(t *testing.T) {
-	n := node.New(t, node.PodPools)
+	n := node.NewDual(t)
 	open := node.Keys{"podAccess": "allow"}
 	pod, sibling := n.BootWorkload(t, "veth", "pod", open), n.BootWorkload(t, "multikernel", "sibling", open)
 	for _, kind := range node.Kinds() {
-		w, foreign := n.BootWorkload(t, kind, kind, open), sibling.Addr()
-		t.Run(kind, func(t *testing.T) {
+		w := n.BootWorkload(t, kind, kind, open)
+		check := func(t *testing.T, f netlab.Family) {
+			foreign := sibling.AddrIn(f)
 			if kind == "veth" {
-				foreign = "10.91.0.200"
+				foreign = f.Say("10.91.0.200")
 			}
-			netlab.MustPing(t, w.Namespace, pod.Addr())
+			netlab.MustPing(t, w.Namespace, pod.AddrIn(f))
 			spoof := func(ns *netlab.Namespace) {
-				ns.Run(t, "ip", "addr", "add", foreign+"/32", "dev", "lo")
-				netlab.MustNotPing(t, ns, netlab.InternetAddr, "-I", foreign)
-				netlab.MustNotPing(t, ns, pod.Addr(), "-I", foreign)
+				f.Run(t, ns, "ip", "addr", "add", foreign, "dev", "lo")
+				netlab.MustNotPing(t, ns, f.Internet, "-I", foreign)
+				netlab.MustNotPing(t, ns, pod.AddrIn(f), "-I", foreign)
 			}
 			spoof(w.Namespace)
 			if !w.Endpoint.Mode.HasShim() {
@@ -127,20 +138,27 @@ func TestForeignSourceIsDropped(t *testing.T) {
 			})
 			spoof(w.Sandbox) // behind the pump, so the host must drop them
 			netlab.Contains(t, n.Command("bpf", "dump", "counts"), "drop-address")
-		})
+		}
+		var running sync.WaitGroup // each refusal takes a timeout
+		for _, f := range netlab.Families {
+			running.Go(func() { t.Run(kind+"/"+f.String(), func(t *testing.T) { check(t, f) }) })
+		}
+		running.Wait()
 	}
 	n.DoctorSilent(t)
 }
 
 func TestPodWithoutMasquerade(t *testing.T) {
-	n := node.New(t, node.PodPools)
-	netlab.Run(t, "iptables", "-P", "FORWARD", "DROP")
-	defer netlab.Run(t, "iptables", "-P", "FORWARD", "ACCEPT")
+	n := node.NewDual(t)
 	w := n.BootWorkload(t, "veth", "bare", node.Keys{"ipMasq": false})
-	netlab.MustNotPing(t, w.Namespace, netlab.InternetAddr) // the internet has no route to the pod
-	n.Internet.Run(t, "ip", "route", "add", "10.91.0.0/24", "via", netlab.HostAddr)
-	netlab.MustPing(t, w.Namespace, netlab.InternetAddr)
-	netlab.MustPing(t, n.Internet, w.Addr())
-	netlab.Must(t, w.CNI(t, n, "CHECK"))
-	n.DoctorSilent(t)
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
+		f.Run(t, nil, "iptables", "-P", "FORWARD", "DROP")
+		defer f.Run(t, nil, "iptables", "-P", "FORWARD", "ACCEPT")
+		netlab.MustNotPing(t, w.Namespace, f.Internet) // the internet has no route to the pod
+		f.Run(t, n.Internet, "ip", "route", "add", "10.91.0.0/24", "via", netlab.HostAddr)
+		netlab.MustPing(t, w.Namespace, f.Internet)
+		netlab.MustPing(t, n.Internet, w.AddrIn(f))
+		netlab.Must(t, w.CNI(t, n, "CHECK"))
+		n.DoctorSilent(t)
+	})
 }

@@ -115,45 +115,48 @@ var (
 // A pod reaches another pod of its node, and itself, through a published port and through a
 // service address.
 func TestPodsByTranslatedAddresses(t *testing.T) {
-	n := node.New(t, node.PodPools)
+	n := node.NewDual(t)
 	one, two := netlab.New(t), netlab.New(t)
 	a := addChain(t, n, "c1", one, published(8080), firewall)
 	b := addChain(t, n, "c2", two, published(8081), firewall)
-	const service = "10.96.0.10"
-	for _, chain := range []string{"PREROUTING", "OUTPUT"} {
-		rule := []string{"-t", "nat", "-A", chain, "-d", service, "-p", "tcp", "--dport", "80", "-j", "DNAT", "--to-destination", a.Address.String() + ":80"}
-		netlab.Run(t, "iptables", rule...)
-		rule[2] = "-D"
-		defer netlab.Run(t, "iptables", rule...)
-	}
-	// If a pod reaches itself through a service, its source address must be translated too.
-	// kube-proxy does that, and portmap for its own ports.
-	hairpin := []string{"-t", "nat", "-A", "POSTROUTING", "-s", a.Address.String(), "-d", a.Address.String(), "-j", "MASQUERADE"}
-	netlab.Run(t, "iptables", hairpin...)
-	hairpin[2] = "-D"
-	defer netlab.Run(t, "iptables", hairpin...)
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
+		toA, toB := f.Of(a.Endpoint), f.Of(b.Endpoint)
+		const service = "10.96.0.10"
+		for _, chain := range []string{"PREROUTING", "OUTPUT"} {
+			rule := []string{"-t", "nat", "-A", chain, "-d", service, "-p", "tcp", "--dport", "80", "-j", "DNAT", "--to-destination", netlab.At(toA, 80)}
+			f.Run(t, nil, "iptables", rule...)
+			rule[2] = "-D"
+			defer f.Run(t, nil, "iptables", rule...)
+		}
+		// If a pod reaches itself through a service, its source address must be translated too.
+		// kube-proxy does that, and portmap for its own ports.
+		hairpin := []string{"-t", "nat", "-A", "POSTROUTING", "-s", toA, "-d", toA, "-j", "MASQUERADE"}
+		f.Run(t, nil, "iptables", hairpin...)
+		hairpin[2] = "-D"
+		defer f.Run(t, nil, "iptables", hairpin...)
 
-	netlab.ServeTCP(t, one, a.Address.String()+":80")
-	netlab.ServeTCP(t, two, b.Address.String()+":80")
-	for _, tc := range []struct {
-		who  string
-		from *netlab.Namespace
-		to   string
-	}{
-		{"pod to pod", two, a.Address.String() + ":80"},
-		{"pod to pod by host port", two, netlab.HostAddr + ":8080"},
-		{"the other way round", one, netlab.HostAddr + ":8081"},
-		{"pod to pod by a service address", two, service + ":80"},
-		{"pod to itself by host port", one, netlab.HostAddr + ":8080"},
-		{"pod to itself by a service address", one, service + ":80"},
-		{"node to pod by host port", nil, netlab.HostAddr + ":8080"},
-		{"node to pod by a service address", nil, service + ":80"},
-		{"internet to pod by host port", n.Internet, netlab.HostAddr + ":8080"},
-		{"pod to pod once more", two, a.Address.String() + ":80"},
-	} {
-		t.Log(tc.who)
-		netlab.MustConnect(t, tc.from, tc.to)
-	}
+		netlab.ServeTCP(t, one, netlab.At(toA, 80))
+		netlab.ServeTCP(t, two, netlab.At(toB, 80))
+		for _, tc := range []struct {
+			who  string
+			from *netlab.Namespace
+			to   string
+		}{
+			{"pod to pod", two, netlab.At(toA, 80)},
+			{"pod to pod by host port", two, netlab.HostAddr + ":8080"},
+			{"the other way round", one, netlab.HostAddr + ":8081"},
+			{"pod to pod by a service address", two, service + ":80"},
+			{"pod to itself by host port", one, netlab.HostAddr + ":8080"},
+			{"pod to itself by a service address", one, service + ":80"},
+			{"node to pod by host port", nil, netlab.HostAddr + ":8080"},
+			{"node to pod by a service address", nil, service + ":80"},
+			{"internet to pod by host port", n.Internet, netlab.HostAddr + ":8080"},
+			{"pod to pod once more", two, netlab.At(toA, 80)},
+		} {
+			t.Log(tc.who)
+			netlab.MustConnect(t, tc.from, f.Say(tc.to))
+		}
+	})
 	for _, c := range []*podChain{a, b} {
 		c.check(t)
 	}

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 )
@@ -13,7 +14,7 @@ import (
 // arrivesFrom sends a datagram from a port of ns, and returns the port that the server sees.
 func arrivesFrom(t *testing.T, ns *netlab.Namespace, port int, server *net.UDPConn) int {
 	t.Helper()
-	c := udpSocket(t, ns, fmt.Sprintf("0.0.0.0:%d", port))
+	c := netlab.ListenUDPIn(t, ns, endpoint.FamilyOf(server.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()), port)
 	defer c.Close()
 	if _, err := c.WriteTo([]byte("?"), server.LocalAddr()); err != nil {
 		t.Fatal(err)
@@ -27,14 +28,18 @@ func arrivesFrom(t *testing.T, ns *netlab.Namespace, port int, server *net.UDPCo
 }
 
 func TestSourcePorts(t *testing.T) {
-	n := node.New(t, node.PodPools)
+	n := node.NewDual(t)
 	pod, other, child := netlab.New(t), netlab.New(t), n.Boot(t, n.Add(t, "child", netlab.New(t), "eth0"), "1").Namespace
 	n.AddPod(t, "pod", pod)
 	n.AddPod(t, "other", other)
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) { sourcePorts(t, f, n, pod, other, child) })
+}
+
+func sourcePorts(t *testing.T, f netlab.Family, n *node.Node, pod, other, child *netlab.Namespace) {
 	for _, ns := range []*netlab.Namespace{pod, other, child} {
-		netlab.MustPing(t, ns, netlab.InternetAddr)
+		netlab.MustPing(t, ns, f.Internet)
 	}
-	server := udpSocket(t, n.Internet, netlab.InternetAddr+":2049")
+	server := udpSocket(t, n.Internet, netlab.At(f.Internet, 2049))
 	for _, port := range []int{123, 801, 41641} {
 		if got := arrivesFrom(t, pod, port, server); got != port {
 			t.Errorf("port %d of a pod arrives as %d", port, got)
@@ -52,9 +57,9 @@ func TestSourcePorts(t *testing.T) {
 	// A new socket is safe at once, also without mknetd.
 	n.Kill(t)
 	defer n.Start(t)
-	server = udpSocket(t, n.Internet, netlab.InternetAddr+":2050")
+	server = udpSocket(t, n.Internet, netlab.At(f.Internet, 2050))
 	for port, ns := range map[int]*netlab.Namespace{500: pod, 51820: child} {
-		udpSocket(t, nil, fmt.Sprintf("%s:%d", netlab.HostAddr, port))
+		udpSocket(t, nil, netlab.At(f.Host, port))
 		if got := arrivesFrom(t, ns, port, server); got == port {
 			t.Errorf("an endpoint has got port %d of the host", port)
 		}
@@ -63,9 +68,10 @@ func TestSourcePorts(t *testing.T) {
 
 // A flow from a published port leaves by that port, and doctor tells if the port is lost.
 func TestPublishedPorts(t *testing.T) {
-	n := node.New(t, node.PodPools)
-	server := udpSocket(t, n.Internet, netlab.InternetAddr+":2049")
-	udpSocket(t, nil, "0.0.0.0:7777") // podman holds published ports like this
+	n := node.NewDual(t)
+	for _, f := range netlab.Families {
+		udpSocket(t, nil, f.Say("0.0.0.0:7777")) // podman holds published ports like this
+	}
 	other := netlab.New(t)
 	n.AddPod(t, "other", other)
 	for _, backend := range []string{"iptables", "nftables"} {
@@ -76,16 +82,19 @@ func TestPublishedPorts(t *testing.T) {
 		}
 		ns := netlab.New(t)
 		pod := addChain(t, n, "game", ns, chainLink{"portmap", map[string]any{"backend": backend, "runtimeConfig": map[string]any{"portMappings": mappings}}})
-		netlab.Eventually(t, node.Patience, func() error {
-			for inside, outside := range ports {
-				if got := arrivesFrom(t, ns, inside, server); got != outside {
-					return fmt.Errorf("%s: port %d arrives as %d, want %d", backend, inside, got, outside)
+		for _, f := range netlab.Families {
+			netlab.Eventually(t, node.Patience, func() error {
+				server := udpSocket(t, n.Internet, netlab.At(f.Internet, 0))
+				for inside, outside := range ports {
+					if got := arrivesFrom(t, ns, inside, server); got != outside {
+						return fmt.Errorf("%s, %s: port %d arrives as %d, want %d", backend, f, inside, got, outside)
+					}
 				}
+				return nil
+			})
+			if arrivesFrom(t, other, 27015, udpSocket(t, n.Internet, netlab.At(f.Internet, 0))) == 27015 {
+				t.Errorf("%s, %s: a pod has got the published port of another", backend, f)
 			}
-			return nil
-		})
-		if arrivesFrom(t, other, 27015, udpSocket(t, n.Internet, netlab.InternetAddr+":0")) == 27015 {
-			t.Errorf("%s: a pod has got the published port of another", backend)
 		}
 		n.DoctorSilent(t)
 		if backend == "iptables" {

@@ -14,9 +14,11 @@ import (
 
 // Together the endpoints take 87 % of the NAT ports towards one server, so each has more new
 // flows than all leave free.
-func TestSharesOfEveryMode(t *testing.T) {
+func TestSharesOfEveryMode(t *testing.T) { netlab.EachFamily(t, sharesOfEveryMode) }
+
+func sharesOfEveryMode(t *testing.T, f netlab.Family) {
 	const natPorts, lifetime = 1<<16 - 10_000, "net.netfilter.nf_conntrack_udp_timeout"
-	n := node.New(t, node.PodPool)
+	n := node.NewIn(t, f)
 	modest := n.BootWorkload(t, "tap", "modest", nil)
 	var heavy []*node.Workload
 	for _, kind := range node.Kinds() {
@@ -28,6 +30,7 @@ func TestSharesOfEveryMode(t *testing.T) {
 	n.Stop(t)
 	usual := strings.TrimSpace(netlab.Run(t, "sysctl", "-n", lifetime))
 	netlab.Run(t, "sysctl", lifetime+"=600")
+	t.Cleanup(func() { netlab.Run(t, "conntrack", "-F") })
 	entries := func() int {
 		text, err := os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_count")
 		netlab.Must(t, err)
@@ -40,7 +43,7 @@ func TestSharesOfEveryMode(t *testing.T) {
 			if sent > 10*natPorts {
 				t.Fatalf("%s has sent %d datagrams, and conntrack has %d of %d entries", w.Endpoint.ContainerID, sent, entries(), want)
 			}
-			w.BeginFlows(t, 100, netip.AddrPortFrom(netip.MustParseAddr(netlab.InternetAddr), 7000))
+			w.BeginFlows(t, 100, netip.AddrPortFrom(f.Addr(netlab.InternetAddr), 7000))
 		}
 		netlab.MustPing(t, w.Namespace, w.Endpoint.GuestView().Gateway.String()) // behind the datagrams in a pump
 	}
@@ -53,7 +56,7 @@ func TestSharesOfEveryMode(t *testing.T) {
 		causes := fmt.Sprint(health.Causes)
 		_, brakes, _ := strings.Cut(netlab.Run(t, "nft", "list", "ruleset"), "mknet-shares")
 		for _, w := range heavy {
-			if !strings.Contains(causes, "("+w.Addr()+") flooded") || !strings.Contains(brakes, w.Addr()+" ") {
+			if !strings.Contains(causes, "("+w.Addr()+") flooded") || !strings.Contains(brakes, w.AddrIn(f)+" ") {
 				return fmt.Errorf("%s (%s) is not restricted:\n%s\n%s", w.Endpoint.ContainerID, w.Addr(), causes, brakes)
 			}
 		}
@@ -66,5 +69,5 @@ func TestSharesOfEveryMode(t *testing.T) {
 	if strings.Contains(found, "modest") {
 		t.Errorf("a guest without flows is restricted: %s", found)
 	}
-	netlab.MustPing(t, modest.Namespace, netlab.InternetAddr)
+	netlab.MustPing(t, modest.Namespace, f.Internet)
 }

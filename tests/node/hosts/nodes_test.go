@@ -41,18 +41,23 @@ func TestForeignRouteIntoAPool(t *testing.T) {
 
 // Pods and children use both hops of a default route.
 func TestTwoUplinks(t *testing.T) {
-	n := node.Prepare(t, "pools: [{name: pods, prefix: 10.91.0.0/24}]")
+	n := node.Prepare(t, node.DualPodPool, node.ChildPool6)
+	n.AddUplink6(t)
 	second := netlab.New(t)
-	netlab.Veth(t, netlab.End{Link: "up1", Addr: "192.0.2.10/24"}, netlab.End{NS: second, Link: "eth0", Addr: "192.0.2.1/24"})
+	netlab.Veth(t, netlab.End{Link: "up1"}, netlab.End{NS: second, Link: "eth0"})
 	var servers []string
-	for i := range 8 { // the kernel chooses the hop by the address
-		addr := fmt.Sprintf("203.0.113.%d", i+1)
-		for _, ns := range []*netlab.Namespace{n.Internet, second} {
-			ns.Run(t, "ip", "addr", "add", addr+"/32", "dev", "lo")
+	for _, f := range netlab.Families {
+		f.Run(t, nil, "ip", "addr", "add", "192.0.2.10/24", "dev", "up1")
+		f.Run(t, second, "ip", "addr", "add", "192.0.2.1/24", "dev", "eth0")
+		for i := range 8 { // the kernel chooses the hop by the address
+			addr := f.Say(fmt.Sprintf("203.0.113.%d", i+1))
+			for _, ns := range []*netlab.Namespace{n.Internet, second} {
+				f.Run(t, ns, "ip", "addr", "add", addr, "dev", "lo")
+			}
+			servers = append(servers, addr)
 		}
-		servers = append(servers, addr)
+		f.Run(t, nil, "sh", "-ec", "ip route replace default nexthop via "+netlab.InternetAddr+" dev "+netlab.UplinkName+" nexthop via 192.0.2.1 dev up1")
 	}
-	netlab.Run(t, "ip", "route", "replace", "default", "nexthop", "via", netlab.InternetAddr, "dev", netlab.UplinkName, "nexthop", "via", "192.0.2.1", "dev", "up1")
 	n.Start(t)
 	pod, outer := netlab.New(t), netlab.New(t)
 	n.AddPod(t, "c1", pod)
@@ -87,11 +92,10 @@ func TestPrivateMounts(t *testing.T) {
 
 // card makes an interface of the host that is connected to eth0 of the namespace. It is a
 // macvlan, because mknetd takes a veth for the link of a container.
-func card(t *testing.T, name string, to *netlab.Namespace, addr string) {
+func card(t *testing.T, name string, to *netlab.Namespace) {
 	t.Helper()
 	netlab.Veth(t, netlab.End{Link: name + "l"}, netlab.End{NS: to, Link: "eth0"})
 	netlab.Run(t, "ip", "link", "add", name, "link", name+"l", "type", "macvlan")
-	netlab.Run(t, "ip", "addr", "add", addr, "dev", name)
 	netlab.Run(t, "ip", "link", "set", name, "up")
 }
 
@@ -99,35 +103,42 @@ func card(t *testing.T, name string, to *netlab.Namespace, addr string) {
 // Its machines have no route back. A bridge without an outer port, such as Docker's, stays
 // closed to children.
 func TestSecondNetwork(t *testing.T) {
-	n := node.New(t, "pools: [{name: pods, prefix: 10.91.0.0/24}]", "auditInterval: 0") // mknetd must see each change at once
+	n := node.NewDual(t, "auditInterval: 0") // mknetd must see each change at once
 	pod := netlab.New(t)
 	n.AddPod(t, "c1", pod)
 	child := n.Boot(t, n.Add(t, "c2", netlab.New(t), "eth0"), "boot-1")
 
 	office, container := netlab.New(t), netlab.New(t)
-	card(t, "office0", office, "192.0.2.10/24")
-	office.Run(t, "ip", "addr", "add", "192.0.2.1/24", "dev", "eth0")
-	netlab.Veth(t, netlab.End{Link: "docker1"}, netlab.End{NS: container, Link: "eth0", Addr: "172.17.0.2/16"})
+	card(t, "office0", office)
+	netlab.Veth(t, netlab.End{Link: "docker1"}, netlab.End{NS: container, Link: "eth0"})
 	netlab.Run(t, "ip", "link", "add", "docker0", "type", "bridge")
 	t.Cleanup(func() { netlab.Run(t, "ip", "link", "del", "docker0") })
-	netlab.Run(t, "ip", "addr", "add", "172.17.0.1/16", "dev", "docker0")
 	netlab.Run(t, "ip", "link", "set", "docker1", "master", "docker0")
 	netlab.Run(t, "ip", "link", "set", "docker0", "up")
-	netlab.Run(t, "sysctl", "net.ipv4.conf.docker0.forwarding=1")
-	container.Run(t, "ip", "route", "add", "default", "via", "172.17.0.1")
+	t.Cleanup(func() { netlab.Run(t, "sysctl", "net.ipv4.ip_forward=0", "net.ipv6.conf.all.forwarding=0") })
 
-	for _, from := range []*netlab.Namespace{pod, child.Namespace} {
-		netlab.MustPing(t, from, "192.0.2.1")
-	}
-	netlab.MustPing(t, pod, "172.17.0.2")
-	// mknetd does not make the host a router between its other networks.
-	n.Internet.AddRoute(t, netlab.Route{To: "192.0.2.0/24", Via: netlab.HostAddr})
-	office.AddRoute(t, netlab.Route{To: "198.51.100.0/24", Via: "192.0.2.10"})
-	netlab.MustNotPing(t, n.Internet, "192.0.2.1")
-	t.Cleanup(func() { netlab.Run(t, "sysctl", "net.ipv4.ip_forward=0") })
-	netlab.Run(t, "sysctl", "net.ipv4.ip_forward=1")
-	netlab.MustPing(t, n.Internet, "192.0.2.1") // now the administrator wants that
-	netlab.MustNotPing(t, child.Namespace, "172.17.0.2")
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
+		f.Run(t, nil, "ip", "addr", "add", "192.0.2.10/24", "dev", "office0")
+		f.Run(t, office, "ip", "addr", "add", "192.0.2.1/24", "dev", "eth0")
+		f.Run(t, nil, "ip", "addr", "add", "172.17.0.1/16", "dev", "docker0")
+		f.Run(t, container, "ip", "addr", "add", "172.17.0.2/16", "dev", "eth0")
+		f.Run(t, container, "ip", "route", "add", "0.0.0.0/0", "via", "172.17.0.1")
+		for _, from := range []*netlab.Namespace{pod, child.Namespace} {
+			netlab.MustPing(t, from, f.Say("192.0.2.1"))
+		}
+		if f == netlab.IPv4 { // IPv6 has no such sysctl before Linux 6.17
+			netlab.Run(t, "sysctl", "net.ipv4.conf.docker0.forwarding=1")
+			netlab.MustPing(t, pod, "172.17.0.2")
+		}
+		// mknetd does not make the host a router between its other networks.
+		f.Run(t, n.Internet, "ip", "route", "add", "192.0.2.0/24", "via", netlab.HostAddr)
+		f.Run(t, office, "ip", "route", "add", f.Uplink, "via", "192.0.2.10")
+		netlab.MustNotPing(t, n.Internet, f.Say("192.0.2.1"))
+		netlab.Run(t, "sysctl", f.Pick("net.ipv4.ip_forward=1", "net.ipv6.conf.all.forwarding=1"))
+		netlab.MustPing(t, n.Internet, f.Say("192.0.2.1")) // now the administrator wants that
+		netlab.MustPing(t, pod, f.Say("172.17.0.2"))
+		netlab.MustNotPing(t, child.Namespace, f.Say("172.17.0.2"))
+	})
 	n.AwaitRepair(t)
 	n.DoctorSilent(t)
 }
@@ -135,44 +146,50 @@ func TestSecondNetwork(t *testing.T) {
 // Tailscale with an exit node has a table with a default route, which comes before the main
 // table. A VPN with routes of half the internet is similar. Pods and children use both.
 func TestBesideTailscale(t *testing.T) {
-	n := node.Prepare(t, "pools: [{name: pods, prefix: 10.91.0.0/24}]")
+	n := node.Prepare(t, node.DualPodPool, node.ChildPool6)
+	n.AddUplink6(t)
 	far := netlab.New(t)
-	card(t, "tailscale0", far, "100.101.102.103/32")
-	for _, a := range []string{"100.64.0.7", "203.0.113.7", "10.20.0.7", "10.91.0.200"} {
-		far.Run(t, "ip", "addr", "add", a+"/32", "dev", "eth0")
-	}
-	far.Run(t, "ip", "route", "add", "100.101.102.103", "dev", "eth0")
-	for _, to := range []string{"default", "100.64.0.0/10", "10.0.0.0/8"} {
-		netlab.Run(t, "ip", "route", "add", to, "dev", "tailscale0", "table", "52")
-	}
-	// The rules and chains of tailscaled 1.80.
-	for _, rule := range []string{"5210 fwmark 0x80000/0xff0000 lookup main", "5250 fwmark 0x80000/0xff0000 type unreachable", "5270 lookup 52"} {
-		words := append([]string{"rule", "add", "pref"}, strings.Fields(rule)...)
-		netlab.Run(t, "ip", words...)
-		t.Cleanup(func() { netlab.Run(t, "ip", "rule", "del", "pref", words[3]) })
-	}
-	for _, rule := range []string{
-		"-N ts-forward", "-A ts-forward -i tailscale0 -j MARK --set-xmark 0x40000/0xff0000", "-A ts-forward -m mark --mark 0x40000/0xff0000 -j ACCEPT",
-		"-A ts-forward -s 100.64.0.0/10 -o tailscale0 -j DROP", "-A ts-forward -o tailscale0 -j ACCEPT", "-I FORWARD -j ts-forward",
-		"-N ts-input", "-A ts-input -s 100.101.102.103 -i lo -j ACCEPT", "-A ts-input -s 100.64.0.0/10 ! -i tailscale0 -j DROP", "-I INPUT -j ts-input",
-	} {
-		netlab.Run(t, "iptables", strings.Fields(rule)...)
-	}
-	t.Cleanup(func() {
-		for _, rule := range []string{"-D FORWARD -j ts-forward", "-D INPUT -j ts-input", "-F ts-forward", "-F ts-input", "-X ts-forward", "-X ts-input"} {
-			netlab.Run(t, "iptables", strings.Fields(rule)...)
+	card(t, "tailscale0", far)
+	for _, f := range netlab.Families {
+		f.Run(t, nil, "ip", "addr", "add", "100.101.102.103/32", "dev", "tailscale0")
+		for _, a := range []string{"100.64.0.7", "203.0.113.7", "10.20.0.7", "10.91.0.200"} {
+			f.Run(t, far, "ip", "addr", "add", a, "dev", "eth0")
 		}
-	})
+		f.Run(t, far, "ip", "route", "add", "100.101.102.103", "dev", "eth0")
+		for _, to := range []string{"0.0.0.0/0", "100.64.0.0/10", f.Pick("10.0.0.0/8", "fd00::/16")} {
+			f.Run(t, nil, "ip", "route", "add", to, "dev", "tailscale0", "table", "52")
+		}
+		// The rules and chains of tailscaled 1.80.
+		for _, rule := range []string{"5210 fwmark 0x80000/0xff0000 lookup main", "5250 fwmark 0x80000/0xff0000 type unreachable", "5270 lookup 52"} {
+			words := append([]string{f.Pick("-4", "-6"), "rule", "add", "pref"}, strings.Fields(rule)...)
+			f.Run(t, nil, "ip", words...)
+			t.Cleanup(func() { f.Run(t, nil, "ip", words[0], "rule", "del", "pref", words[4]) })
+		}
+		for _, rule := range []string{
+			"-N ts-forward", "-A ts-forward -i tailscale0 -j MARK --set-xmark 0x40000/0xff0000", "-A ts-forward -m mark --mark 0x40000/0xff0000 -j ACCEPT",
+			"-A ts-forward -s 100.64.0.0/10 -o tailscale0 -j DROP", "-A ts-forward -o tailscale0 -j ACCEPT", "-I FORWARD -j ts-forward",
+			"-N ts-input", "-A ts-input -s 100.101.102.103 -i lo -j ACCEPT", "-A ts-input -s 100.64.0.0/10 ! -i tailscale0 -j DROP", "-I INPUT -j ts-input",
+		} {
+			f.Run(t, nil, "iptables", strings.Fields(rule)...)
+		}
+		t.Cleanup(func() {
+			for _, rule := range []string{"-D FORWARD -j ts-forward", "-D INPUT -j ts-input", "-F ts-forward", "-F ts-input", "-X ts-forward", "-X ts-input"} {
+				f.Run(t, nil, "iptables", strings.Fields(rule)...)
+			}
+		})
+	}
 	n.Start(t)
 	pod := netlab.New(t)
 	n.AddPod(t, "c1", pod)
 	child := n.Boot(t, n.Add(t, "c2", netlab.New(t), "eth0"), "boot-1")
-	for _, from := range []*netlab.Namespace{pod, child.Namespace} {
-		for _, to := range []string{"100.64.0.7", "10.20.0.7", "203.0.113.7"} {
-			netlab.MustPing(t, from, to)
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
+		for _, from := range []*netlab.Namespace{pod, child.Namespace} {
+			for _, to := range []string{"100.64.0.7", "10.20.0.7", "203.0.113.7"} {
+				netlab.MustPing(t, from, f.Say(to))
+			}
 		}
-	}
-	netlab.MustPing(t, nil, "10.91.0.200") // in a pool, but not an endpoint's
+		netlab.MustPing(t, nil, f.Say("10.91.0.200")) // in a pool, but not an endpoint's
+	})
 	n.CheckRecords(t)
 	n.DoctorSilent(t)
 }

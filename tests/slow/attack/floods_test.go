@@ -145,7 +145,7 @@ func (l *lab) resolver(t *testing.T) {
 	t.Helper()
 	var c net.PacketConn
 	var err error
-	l.Internet.Do(t, func() { c, err = net.ListenPacket("udp4", netlab.InternetAddr+":53") })
+	l.Internet.Do(t, func() { c, err = net.ListenPacket("udp", ":53") })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -165,14 +165,14 @@ func (l *lab) resolver(t *testing.T) {
 // resolve asks the resolver until it answers.
 func resolve(t *testing.T, ns *netlab.Namespace) {
 	t.Helper()
-	ask(t, ns, []byte("?"))
+	ask(t, netlab.IPv4, ns, []byte("?"))
 }
 
-func ask(t *testing.T, ns *netlab.Namespace, question []byte) {
+func ask(t *testing.T, f netlab.Family, ns *netlab.Namespace, question []byte) {
 	t.Helper()
 	var c net.Conn
 	var err error
-	ns.Do(t, func() { c, err = net.Dial("udp4", netlab.InternetAddr+":53") })
+	ns.Do(t, func() { c, err = net.Dial("udp", netlab.At(f.Internet, 53)) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -361,35 +361,48 @@ func median[T cmp.Ordered](all []T) (none T) {
 }
 
 // Incomplete datagrams use up only the sender's share of the host's memory for them.
-func TestFloodOfFragments(t *testing.T) { newLab(t).floodFragments(t) }
+func TestFloodOfFragments(t *testing.T) { newLabIn(t, netlab.IPv6).floodFragments(t) }
 
 // The shares do not depend on pods or policies.
 func TestFloodOfFragmentsWithoutPods(t *testing.T) {
-	l := &lab{Node: node.New(t)}
+	l := &lab{Node: node.NewDual(t)}
 	l.attackers, l.neighbours = []end{l.child(t, "bad-child")}, []end{l.child(t, "good-child")}
 	l.floodFragments(t)
+}
+
+// firstFragment returns a frame with the beginning of a datagram.
+func (e end) firstFragment(f netlab.Family, id uint16) []byte {
+	p := packet{src: e.Address, dst: netip.MustParseAddr(netlab.InternetAddr), proto: udp, port: 9, id: id, fragment: 1 << 13, payload: make([]byte, 1200)}
+	if f == netlab.IPv4 {
+		return e.ethernet(unix.ETH_P_IP, p.bytes())
+	}
+	datagram := p.bytes()[20:]
+	header := binary.BigEndian.AppendUint16([]byte{0x60, 0, 0, 0}, uint16(8+len(datagram)))
+	return e.ethernet(unix.ETH_P_IPV6, slices.Concat(header, []byte{unix.IPPROTO_FRAGMENT, 64}, e.IPv6.Address.AsSlice(), f.Addr(netlab.InternetAddr).AsSlice(),
+		binary.BigEndian.AppendUint32([]byte{udp, 0, 0, 1}, uint32(id)), datagram))
 }
 
 func (l *lab) floodFragments(t *testing.T) {
 	t.Helper()
 	l.resolver(t)
-	for _, from := range l.attackers {
-		t.Run(from.kind, func(t *testing.T) {
-			p := packet{src: from.Address, dst: netip.MustParseAddr(netlab.InternetAddr), proto: udp, port: 9, fragment: 1 << 13, payload: make([]byte, 1200)}
-			var frames [][]byte
-			for p.id = range uint16(20_000) { // the memory has room for 14,563
-				frames = append(frames, from.ethernet(unix.ETH_P_IP, p.bytes()))
-			}
-			netlab.Eventually(t, 2*node.Patience, func() error {
-				from.inject(t, frames...) // again, because the child's TUN drops most of them if mk-agent has to wait for a processor
-				return l.names(from, "fragments")
-			})
-			for range 10 {
-				for _, e := range l.neighbours {
-					ask(t, e.Namespace, make([]byte, 60_000))
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
+		for _, from := range l.attackers {
+			t.Run(from.kind, func(t *testing.T) {
+				var frames [][]byte
+				for id := range uint16(20_000) { // the memory has room for 14,563
+					frames = append(frames, from.firstFragment(f, id))
 				}
-			}
-			row(t, "floods: incomplete datagrams", from.kind, "neighbours got an answer to every fragmented datagram")
-		})
-	}
+				netlab.Eventually(t, 2*node.Patience, func() error {
+					from.inject(t, frames...) // again, because the child's TUN drops most of them if mk-agent has to wait for a processor
+					return l.names(from, "fragments")
+				})
+				for range 10 {
+					for _, e := range l.neighbours {
+						ask(t, f, e.Namespace, make([]byte, 60_000))
+					}
+				}
+				row(t, "floods: incomplete datagrams in "+f.String(), from.kind, "neighbours got an answer to every fragmented datagram")
+			})
+		}
+	})
 }

@@ -69,7 +69,12 @@ func (l *lab) child(t *testing.T, name string) end {
 
 func newLab(t *testing.T, config ...string) *lab {
 	t.Helper()
-	l := &lab{Node: node.New(t, append(config, "pools: [{name: pods, prefix: 10.91.0.0/24}]")...)}
+	return newLabIn(t, netlab.IPv4, config...)
+}
+
+func newLabIn(t *testing.T, f netlab.Family, config ...string) *lab {
+	t.Helper()
+	l := &lab{Node: node.NewIn(t, f, config...)}
 	closed := map[string]any{"hostAccess": "deny"}
 	pod := func(name string) end {
 		ns := netlab.New(t)
