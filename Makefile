@@ -25,7 +25,7 @@ SLOW_SUITES := ./tests/slow/conformance/... ./mknetd/internal/kernel/datapath ./
 SLOW_TESTS  := TestEveryCrashPoint TestKilledDuring.* TestChurn TestBusyNetlink TestBusyNetlinkAtStart TestDiskFaults \
 	TestEveryKeyChangesUnderRunningEndpoints TestUnknownRecordsStayClosed TestUnusableRecordsOfGuests TestBuildsReplaceEachOther \
 	TestRestartsUnderLoad TestFlushedLinksComeBack TestFlowsUnderStress TestSharesOfEveryMode \
-	TestHostWithIPv6 TestLargePolicyInLittleMemory TestPumpRoundMeasuresEverything \
+	TestHostWithIPv6 TestRoutedPrefixOnItsOwnEgress TestIPv6ComesAndGoes TestLargePolicyInLittleMemory TestPumpRoundMeasuresEverything \
 	TestProxyAddsTheSecret TestConnectionLastsAsLongAsItsRule TestUpgradeLosesNoQuery
 SLOW        := ($(subst $() ,|,$(strip $(SLOW_TESTS))))
 
