@@ -35,6 +35,8 @@ func checkIPv6(ctx context.Context, n *Node) []Finding {
 		return nil // checkHealth reports it
 	case !links.HasIPv6():
 		return one("the configuration has IPv6, but the kernel has none", "boot it without ipv6.disable=1 and with CONFIG_IPV6, or remove the IPv6 ranges from "+n.ConfigAt)
+	case n.sysctl("ipv6/conf/all/disable_ipv6") != 0:
+		return one("IPv6 is disabled on this host, so new dual-stack endpoints do not start", "sysctl -w net.ipv6.conf.all.disable_ipv6=0, or remove the IPv6 ranges from "+n.ConfigAt)
 	}
 	dual := slices.DeleteFunc(slices.Clone(n.endpoints), func(ep endpoint.Endpoint) bool { return !ep.DualStack() || ep.State != endpoint.Ready })
 	if len(dual) == 0 {
