@@ -164,6 +164,7 @@ func (p *Program) configCommand() *cobra.Command {
 			}
 			if err == nil {
 				p.warn(cfg.Warnings())
+				p.warn(overlapWarnings(cfg))
 				err = p.checkPolicyDir(cfg)
 			}
 			if err == nil {
