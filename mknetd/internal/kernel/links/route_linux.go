@@ -147,12 +147,7 @@ func (s nsHandle) table(table int) ([]netlink.Route, error) {
 	return s.routesOf(netlink.FAMILY_ALL, table, func(r netlink.Route) bool { return r.Family == unix.AF_INET || r.Family == unix.AF_INET6 })
 }
 
-// routesWith keeps only the wanted IPv4 routes of a table. The host has four for each child.
-func (s nsHandle) routesWith(table int, wanted func(netlink.Route) bool) ([]netlink.Route, error) {
-	return s.routesOf(unix.AF_INET, table, wanted)
-}
-
-// routesOf is routesWith for an address family.
+// routesOf keeps only the wanted routes of a table. The host has four for each child.
 func (s nsHandle) routesOf(family, table int, wanted func(netlink.Route) bool) ([]netlink.Route, error) {
 	routes, err := netns.Dump(func() (kept []netlink.Route, err error) {
 		err = s.route.RouteListFilteredIter(family, &netlink.Route{Table: table}, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {

@@ -90,7 +90,7 @@ func (h *Host) isNews(kind uint16, data []byte, seen map[string]byte) bool {
 	}
 	if kind == unix.RTM_NEWADDR || kind == unix.RTM_DELADDR {
 		msg := nl.DeserializeIfAddrmsg(data)
-		key := fmt.Sprint(msg.Index, nlio.Behind(data, unix.SizeofIfAddrmsg).Get(unix.IFA_ADDRESS))
+		key := fmt.Sprintf("%d %x", msg.Index, nlio.Behind(data, unix.SizeofIfAddrmsg).Get(unix.IFA_ADDRESS))
 		flags, known := seen[key]
 		if seen[key] = msg.Flags; kind == unix.RTM_DELADDR {
 			delete(seen, key)
