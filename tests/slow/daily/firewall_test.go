@@ -1,6 +1,7 @@
 package daily
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -56,7 +57,9 @@ func nativeFirewall(t *testing.T, h *host) {
 			if h.mknet == nil {
 				return
 			}
-			if found := strings.Join(h.mknet.Doctor(t, "nftables"), "\n"); strings.Contains(found, "nft list chain inet own forward") == c.open {
+			// These tables accept only IPv4, so doctor is right to name the pod's IPv6 address.
+			findings := slices.DeleteFunc(h.mknet.Doctor(t, "nftables"), func(f string) bool { return strings.Contains(f, "(fd00:") })
+			if found := strings.Join(findings, "\n"); strings.Contains(found, "nft list chain inet own forward") == c.open {
 				t.Errorf("the pod connects: %v, and doctor finds %q", c.open, found)
 			}
 		})
