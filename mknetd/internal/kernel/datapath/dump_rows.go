@@ -42,7 +42,7 @@ var fieldNames = map[string]numberNames{
 	"flow_id.hook":   directionNames,
 	"ct.state":       {1: "NEW", 2: "ESTABLISHED", 3: "FIN_WAIT"},
 	"ct.flags":       {0: "NONE", 1: "REPLY", 2: "FIN", 4: "ACK", 8: "PROBE", 16: "OVERFLOW", 32: "ONE_SIDED"},
-	"endpoint.flags": {0: "NONE", 1: "STACK_ONLY", 2: "PASS_OTHER", 4: "IPV6", 256: "GUARDED", 512: "CHILD", 1024: "NO_HOST", 2048: "ROUTED"},
+	"endpoint.flags": {0: "NONE", 1: "STACK_ONLY", 2: "PASS_OTHER", 4: "IPV6", 256: "GUARDED", 512: "CHILD", 1024: "NO_HOST", 2048: "ROUTED", 4096: "ROUTED6"},
 	"point.flags":    {0: "NONE", 1: "EGRESS", 2: "INGRESS", 4: "PROBES"},
 }
 

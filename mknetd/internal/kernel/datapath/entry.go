@@ -205,6 +205,7 @@ const (
 	flagChild     = uint16(bpf.ProgramEndpointFlagEP_CHILD)
 	flagNoHost    = uint16(bpf.ProgramEndpointFlagEP_NO_HOST)
 	flagRouted    = uint16(bpf.ProgramEndpointFlagEP_ROUTED)
+	flagRouted6   = uint16(bpf.ProgramEndpointFlagEP_ROUTED6)
 )
 
 func linkName(v *bpf.ProgramAttachment) string { return unix.ByteSliceToString(v.Name[:]) }

@@ -33,9 +33,16 @@ func (g *Guard) flags(ep endpoint.Endpoint) uint16 {
 		flags |= flagNoHost
 	}
 	if !ep.Mode.IsPod() {
-		flags |= flagChild
-	} else if !ep.IPMasq || slices.ContainsFunc(g.RoutedFrom, func(p netip.Prefix) bool { return p.Bits() == 0 }) {
+		return flags | flagChild
+	}
+	routed := func(f endpoint.Family) bool {
+		return !ep.IPMasq || slices.ContainsFunc(g.RoutedFrom, func(p netip.Prefix) bool { return p.Masked() == f.Anywhere() })
+	}
+	if routed(endpoint.IPv4) {
 		flags |= flagRouted
+	}
+	if ep.DualStack() && routed(endpoint.IPv6) {
+		flags |= flagRouted6
 	}
 	return flags
 }

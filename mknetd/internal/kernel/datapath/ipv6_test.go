@@ -26,6 +26,8 @@ func TestIPv6Frames(t *testing.T) {
 	data, outside, local, nodes := udp(1, 2), twin(b.outside), at("fe80::2"), at("ff02::1:ff00:1")
 	asks := func(target netip.Addr) []byte { return icmp(135, 0, 0, target.AsSlice()...) }
 	chain := func(n int) []byte { return append(bytes.Repeat(extension(options), n-1), extension(protoUDP)...) }
+	auth := func(next byte) []byte { return []byte{next, 2, 15: 0} }
+	first := []byte{protoUDP, 0, 0, 1, 0, 0, 0, 1} // a fragment header
 	for program, ep := range map[string]endpoint.Endpoint{"from_container": b.a, "from_child": b.child} {
 		own, mac, host := ep.IPv6.Address, ep.PodMAC(), ep.Generation.HostMAC()
 		for _, c := range []struct {
@@ -55,6 +57,11 @@ func TestIPv6Frames(t *testing.T) {
 			{name: "five extensions", packet: packet6(own, outside, options, chain(5), data), outcome: "drop-header"},
 			{name: "routing header", packet: packet6(own, outside, unix.IPPROTO_ROUTING, extension(protoUDP), data), outcome: "drop-header"},
 			{name: "hidden fragment", packet: packet6(own, outside, options, extension(fragment), extension(protoUDP), data), outcome: "drop-header"},
+			{name: "IPsec", packet: packet6(own, outside, unix.IPPROTO_AH, auth(protoUDP), data), outcome: "stack"},
+			{name: "fragment behind IPsec", packet: packet6(own, outside, unix.IPPROTO_AH, auth(fragment), first, data), outcome: "drop-header"},
+			{name: "fragment behind IPsec twice", packet: packet6(own, outside, unix.IPPROTO_AH, auth(unix.IPPROTO_AH), auth(fragment), first, data), outcome: "drop-header"},
+			{name: "fragment", packet: packet6(own, outside, fragment, first, data), outcome: "stack"},
+			{name: "empty fragment", packet: packet6(own, outside, fragment, []byte{protoUDP, 0, 0, 9, 0, 0, 0, 2}), outcome: "drop-fragment"},
 			{name: "ICMP of IPv4", packet: packet6(own, outside, protoICMP, icmp(8, 0, 0)), outcome: "drop-header"},
 		} {
 			f := frame{src: mac, dst: host, typ: unix.ETH_P_IPV6, raw: c.packet}

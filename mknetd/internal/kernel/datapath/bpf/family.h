@@ -82,7 +82,7 @@ struct header {
 };
 
 /* Extension headers, RFC 8200. */
-enum { HOP_BY_HOP = 0, ROUTING = 43, FRAGMENT = 44, OPTIONS = 60, MAX_EXTENSIONS = 4 };
+enum { HOP_BY_HOP = 0, ROUTING = 43, FRAGMENT = 44, IPSEC_AH = 51, OPTIONS = 60, MAX_EXTENSIONS = 4 };
 
 static __inline_always bool is_extension(__u8 next)
 {
@@ -91,7 +91,8 @@ static __inline_always bool is_extension(__u8 next)
 
 /*
  * header6 fills h without the addresses. It refuses routing headers, which change the destination
- * after the verdict, and a fragment header that is not the first extension.
+ * after the verdict, and a fragment header that is not the first extension. AH is a protocol for
+ * rules, but reassembly looks behind it, so no extension may follow.
  */
 __noinline int header6(struct __sk_buff *skb, __u32 at, struct header *h)
 {
@@ -125,7 +126,11 @@ __noinline int header6(struct __sk_buff *skb, __u32 at, struct header *h)
 	}
 	h->length = length;
 	h->ip.proto = next == IPPROTO_ICMPV6 ? IPPROTO_ICMP : next;
-	return next != IPPROTO_ICMP && (!is_extension(next) || h->ip.frag_off & htons(IP_OFFSET));
+	if (h->ip.frag_off & htons(IP_OFFSET))
+		return next != IPPROTO_ICMP;
+	if (unlikely(next == IPSEC_AH))
+		return !skb_load_bytes(skb, at + length, &e.next, 1) && !is_extension(e.next) && e.next != IPSEC_AH;
+	return next != IPPROTO_ICMP && !is_extension(next);
 }
 
 /* header_at reads the header at an offset. For IPv6 its addresses stay 0. */

@@ -141,7 +141,8 @@ __noinline int fragment_fits(struct __sk_buff *skb)
 	struct datagram k;
 	int bytes = datagram_of(skb, ETH_HLEN, &k);
 
-	if (bytes < 0)
+	/* An empty fragment would not count against a refund, but IPv6 keeps a queue for it. */
+	if (bytes < 0 || (ipv6 && !bytes))
 		return false;
 	__u64 window = ktime_get_coarse_ns() >> WINDOW_BITS;
 	struct fragment_share *own = share_of(k.saddr, window), *all = share_of(0, window);

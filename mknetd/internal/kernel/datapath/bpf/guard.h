@@ -175,7 +175,7 @@ __noinline int cleared(struct __sk_buff *skb, __u32 flags, __be32 addr)
 		return open;
 	if (map_lookup(&attachments, &from))
 		return open && !(flags & EP_CHILD);
-	if (open && flags & EP_ROUTED)
+	if (open && flags & (ipv6 ? EP_ROUTED6 : EP_ROUTED))
 		return true;
 	/* With a flowtable, only the first packets of a flow pass netfilter's hooks. */
 	if (udp)

@@ -25,7 +25,8 @@ enum endpoint_flag {
 	EP_GUARDED = 1 << 8,	 /* the table has the guard's chains */
 	EP_CHILD = 1 << 9,	 /* a child kernel */
 	EP_NO_HOST = 1 << 10,	 /* hostAccess is deny */
-	EP_ROUTED = 1 << 11,	 /* all machines may send to its address */
+	EP_ROUTED = 1 << 11,	 /* all machines may send to its IPv4 address */
+	EP_ROUTED6 = 1 << 12,	 /* the same for IPv6 */
 };
 
 struct endpoint {

@@ -111,6 +111,7 @@ const (
 	ProgramEndpointFlagEP_CHILD      ProgramEndpointFlag = 512
 	ProgramEndpointFlagEP_NO_HOST    ProgramEndpointFlag = 1024
 	ProgramEndpointFlagEP_ROUTED     ProgramEndpointFlag = 2048
+	ProgramEndpointFlagEP_ROUTED6    ProgramEndpointFlag = 4096
 )
 
 type ProgramEnds struct {

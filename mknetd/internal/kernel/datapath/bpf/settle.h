@@ -128,7 +128,7 @@ __noinline int settle(struct __sk_buff *skb)
 	/* The sender cannot reach the linear part. Extension headers must be there before we walk them. */
 	if (ipv6) {
 		struct ipv6hdr *ip = linear(skb, sizeof(*ip));
-		if (!ip || (unlikely(is_extension(ip->start.next)) && skb_pull_data(skb, skb->len)))
+		if (!ip || (unlikely(is_extension(ip->start.next) || ip->start.next == IPSEC_AH) && skb_pull_data(skb, skb->len)))
 			return false;
 	}
 	if (unlikely(!frame_header(skb, &h)))
