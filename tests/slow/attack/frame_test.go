@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"net"
 	"net/netip"
+	"slices"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -17,7 +18,7 @@ const (
 	syn, rst, fin, ack = 2, 4, 1, 16 // flags of TCP
 )
 
-// packet is an IPv4 packet. An attack can set every field.
+// packet is an IP packet, in the family of its source. An attack can set every field.
 type packet struct {
 	src, dst  netip.Addr
 	proto     byte
@@ -25,7 +26,8 @@ type packet struct {
 	port      uint16
 	id        uint16 // of a datagram's fragments
 	fragment  uint16 // flags and offset
-	options   []byte
+	options   []byte // in IPv6 an extension header, without its first two bytes
+	routing   bool   // that header is a routing header
 	payload   []byte
 	transport []byte // in place of a header made from port and flags
 }
@@ -45,9 +47,11 @@ func (p packet) bytes() []byte {
 		case tcp:
 			body[12], body[13] = 5<<4, p.flags
 			binary.BigEndian.PutUint32(body[4:], ^binary.BigEndian.Uint32(body)) // see flood
-			pseudo := append(append(p.src.AsSlice(), p.dst.AsSlice()...), 0, tcp, 0, byte(len(body)))
-			binary.BigEndian.PutUint16(body[16:], checksum(append(pseudo, body...)))
+			binary.BigEndian.PutUint16(body[16:], checksum(append(p.pseudoHeader(len(body)), body...)))
 		}
+	}
+	if p.src.Is6() {
+		return p.withIPv6(body)
 	}
 	h := make([]byte, 20, 20+len(p.options)+len(body))
 	h[0], h[8], h[9] = 0x45+byte(len(p.options)/4), 64, p.proto
@@ -59,6 +63,60 @@ func (p packet) bytes() []byte {
 	h = append(h, p.options...)
 	binary.BigEndian.PutUint16(h[10:], checksum(h))
 	return append(h, body...)
+}
+
+func (p packet) withIPv6(body []byte) []byte {
+	next := p.proto
+	if p.options != nil {
+		h := make([]byte, (2+len(p.options)+7)&^7)
+		h[0], h[1] = next, byte(len(h)/8-1)
+		copy(h[2:], p.options)
+		if next, body = unix.IPPROTO_DSTOPTS, append(h, body...); p.routing {
+			next = unix.IPPROTO_ROUTING
+		}
+	}
+	if p.fragment != 0 {
+		h := binary.BigEndian.AppendUint16([]byte{next, 0}, p.fragment<<3|p.fragment>>13&1)
+		next, body = unix.IPPROTO_FRAGMENT, append(binary.BigEndian.AppendUint32(h, uint32(p.id)), body...)
+	}
+	return slices.Concat([]byte{0x60, 0, 0, 0, byte(len(body) >> 8), byte(len(body)), next, 64}, p.src.AsSlice(), p.dst.AsSlice(), body)
+}
+
+// header returns the offset of the transport header.
+func (p packet) header() uint16 {
+	p.transport, p.payload = []byte{}, nil
+	return uint16(len(p.bytes()))
+}
+
+// dissect reads a packet. Its transport has all behind the IP header, and only a source route
+// counts as options.
+func dissect(ip []byte) (p packet) {
+	if ip[0]>>4 == 4 {
+		p = packet{src: netip.AddrFrom4([4]byte(ip[12:])), dst: netip.AddrFrom4([4]byte(ip[16:])), proto: ip[9], fragment: binary.BigEndian.Uint16(ip[6:]), transport: ip[ip[0]&15*4:]}
+		if options := ip[20 : ip[0]&15*4]; slices.Contains(options, 131) || slices.Contains(options, 137) {
+			p.options = options
+		}
+		return p
+	}
+	p = packet{src: netip.AddrFrom16([16]byte(ip[8:])), dst: netip.AddrFrom16([16]byte(ip[24:])), proto: ip[6], transport: ip[40:]}
+	for h := p.transport; len(h) >= 8 && len(h) >= 8+8*int(h[1]) && p.fragment == 0; h = p.transport {
+		switch p.proto {
+		case unix.IPPROTO_ROUTING:
+			p.options = h[:8+8*int(h[1])]
+		case unix.IPPROTO_FRAGMENT:
+			p.fragment = binary.BigEndian.Uint16(h[2:]) >> 3
+		case unix.IPPROTO_DSTOPTS:
+		default:
+			return p
+		}
+		p.proto, p.transport = h[0], h[8+8*int(h[1]):]
+	}
+	return p
+}
+
+// pseudoHeader returns what a checksum covers besides this many bytes of transport.
+func (p packet) pseudoHeader(length int) []byte {
+	return slices.Concat(p.src.AsSlice(), p.dst.AsSlice(), []byte{0, p.proto, byte(length >> 8), byte(length)})
 }
 
 // icmpMessage returns an ICMP header of 8 bytes and the payload.

@@ -2,6 +2,7 @@ package attack
 
 import (
 	"encoding/binary"
+	"math/bits"
 	"net"
 	"net/netip"
 	"os"
@@ -19,13 +20,20 @@ import (
 // sender is a workload that writes its own frames and virtio-net headers.
 type sender struct {
 	kind    string
+	family  netlab.Family
 	address netip.Addr // as it sees it
 	link    []byte     // both MAC addresses; nil: its device has no Ethernet header
 	device  *os.File
 }
 
-// senders returns an endpoint of each kind. Its kind is also its name.
-func senders(t *testing.T, n *node.Node) []sender {
+func (s sender) String() string { return s.kind + "/" + s.family.String() }
+
+func etherType(f netlab.Family) uint16 {
+	return map[netlab.Family]uint16{netlab.IPv4: unix.ETH_P_IP, netlab.IPv6: unix.ETH_P_IPV6}[f]
+}
+
+// senders returns an endpoint of each kind, once for each family. Its kind is also its name.
+func senders(t *testing.T, n *node.Node) (all []sender) {
 	t.Helper()
 	add := func(name string, config map[string]any) (endpoint.Endpoint, *netlab.Namespace) {
 		ns := netlab.New(t)
@@ -34,15 +42,12 @@ func senders(t *testing.T, n *node.Node) []sender {
 		return endpoint.Find(n.List(t), name)[0], ns
 	}
 	macs := func(to, from [6]byte) []byte { return append(to[:], from[:]...) }
-	guest := func(kind string, ep endpoint.Endpoint, device *os.File) sender {
-		return sender{kind, ep.GuestView().Address.Addr(), macs(ep.Guest.GatewayMAC, ep.Guest.MAC), device}
-	}
-	onTAP := func(kind string, config map[string]any) sender {
+	onTAP := func(kind string, config map[string]any) (endpoint.Endpoint, *os.File) {
 		ep, ns := add(kind, config)
 		queue, err := ns.OpenQueue(ep.TAP.Name, unix.IFF_TAP)
 		check(t, err)
 		t.Cleanup(func() { queue.Close() })
-		return guest(kind, ep, queue)
+		return ep, queue
 	}
 	pod, inPod := add("pod", map[string]any{"mode": "veth"})
 	child, _ := add("child", map[string]any{"mode": "multikernel"})
@@ -51,19 +56,31 @@ func senders(t *testing.T, n *node.Node) []sender {
 	t.Cleanup(func() { netlab.Run(t, "ip", "link", "del", "mk-nic") })
 	behindNIC.Run(t, "ip", "link", "set", "ens1", "up")
 	borrower, _ := add("nic", map[string]any{"mode": "netdev", "device": "mk-nic"})
-	return []sender{
-		{"pod", pod.Address, macs(pod.Generation.HostMAC(), pod.PodMAC()), vnetSocket(t, inPod, "eth0")},
-		{"child", child.Address, nil, vnetSocket(t, n.Boot(t, child, "1").Namespace, "mkn0")},
-		onTAP("tap", map[string]any{"mode": "tap"}),
-		onTAP("clone", map[string]any{"mode": "tap", "guest": map[string]any{
-			"address": "192.168.241.2/24", "gateway": "192.168.241.1", "mac": "06:00:00:00:00:02", "gatewayMAC": "06:00:00:00:00:01",
-		}}),
-		guest("nic", borrower, vnetSocket(t, behindNIC, "ens1")),
+	tap, tapQueue := onTAP("tap", map[string]any{"mode": "tap"})
+	clone, cloneQueue := onTAP("clone", map[string]any{"mode": "tap", "guest": n.Snapshot(t)})
+	inChild := n.Boot(t, child, "1").Namespace
+	for _, f := range netlab.Families {
+		guest := func(kind string, ep endpoint.Endpoint, device *os.File) sender {
+			return sender{kind, f, ownAddress(ep, f), macs(ep.Guest.GatewayMAC, ep.Guest.MAC), device}
+		}
+		all = append(all,
+			sender{"pod", f, pod.IP(f.Family).Address, macs(pod.Generation.HostMAC(), pod.PodMAC()), vnetSocket(t, f, inPod, "eth0")},
+			sender{"child", f, child.IP(f.Family).Address, nil, vnetSocket(t, f, inChild, "mkn0")},
+			guest("tap", tap, tapQueue), guest("clone", clone, cloneQueue), guest("nic", borrower, vnetSocket(t, f, behindNIC, "ens1")))
 	}
+	return all
 }
 
-// vnetSocket opens a packet socket for IPv4 that takes virtio-net headers, as a TAP does.
-func vnetSocket(t *testing.T, ns *netlab.Namespace, link string) *os.File {
+// ownAddress returns a guest's address as the guest sees it.
+func ownAddress(ep endpoint.Endpoint, f netlab.Family) netip.Addr {
+	if f == netlab.IPv6 {
+		return ep.GuestView().Address6.Addr()
+	}
+	return ep.GuestView().Address.Addr()
+}
+
+// vnetSocket opens a packet socket that takes virtio-net headers, as a TAP does.
+func vnetSocket(t *testing.T, family netlab.Family, ns *netlab.Namespace, link string) *os.File {
 	t.Helper()
 	var fd int
 	var l *net.Interface
@@ -77,7 +94,7 @@ func vnetSocket(t *testing.T, ns *netlab.Namespace, link string) *os.File {
 	f := os.NewFile(uintptr(fd), link)
 	t.Cleanup(func() { f.Close() })
 	check(t, unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_VNET_HDR, 1))
-	check(t, unix.Bind(fd, &unix.SockaddrLinklayer{Ifindex: l.Index, Protocol: 0x0008})) // ETH_P_IP, big-endian
+	check(t, unix.Bind(fd, &unix.SockaddrLinklayer{Ifindex: l.Index, Protocol: bits.ReverseBytes16(etherType(family))}))
 	return f
 }
 
@@ -91,7 +108,10 @@ type offloaded struct {
 func (s sender) send(o offloaded) error {
 	var head []byte
 	if s.link != nil {
-		head = binary.BigEndian.AppendUint16(append(append(head, s.link...), o.vlan...), unix.ETH_P_IP)
+		head = binary.BigEndian.AppendUint16(append(append(head, s.link...), o.vlan...), etherType(s.family))
+	}
+	if o.GSOType == pump.GSOTCPv4 && s.family == netlab.IPv6 {
+		o.GSOType = pump.GSOTCPv6
 	}
 	if o.Flags&pump.VnetNeedsCsum != 0 {
 		o.CsumStart += uint16(len(head))

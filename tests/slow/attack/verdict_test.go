@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -27,13 +26,13 @@ const (
 	openPort, closedPort = 123, 9999
 	ownPort              = 4000 // of packet.bytes
 	onlyOpenPort         = `{egressDefault: deny, egress: [
-  {to: [{cidr: 198.51.100.0/28}], protocol: udp, ports: [{port: 123}]},
-  {to: [{cidr: 198.51.100.0/28}], protocol: tcp, ports: [{port: 123}]}]}`
+  {to: [{cidr: 198.51.100.0/28}, {cidr: "2001:db8:51::/124"}], protocol: udp, ports: [{port: 123}]},
+  {to: [{cidr: 198.51.100.0/28}, {cidr: "2001:db8:51::/124"}], protocol: tcp, ports: [{port: 123}]}]}`
 )
 
 var openAddr, closedAddr = netip.MustParseAddr(netlab.InternetAddr), netip.MustParseAddr("203.0.113.9")
 
-// wire reads the IPv4 packets that a link receives.
+// wire reads the IP packets that a link receives.
 type wire struct{ *os.File }
 
 func tapWire(t *testing.T, ns *netlab.Namespace, link string) wire {
@@ -50,8 +49,8 @@ func tapWire(t *testing.T, ns *netlab.Namespace, link string) wire {
 	return w
 }
 
-// until returns the packets up to the first one that has the text, which is the last.
-func (w wire) until(t *testing.T, text string) (all [][]byte) {
+// until returns a family's packets up to the first one that has the text, which is the last.
+func (w wire) until(t *testing.T, f netlab.Family, text string) (all [][]byte) {
 	t.Helper()
 	check(t, w.SetReadDeadline(time.Now().Add(node.Patience)))
 	for {
@@ -60,7 +59,8 @@ func (w wire) until(t *testing.T, text string) (all [][]byte) {
 		if err != nil {
 			t.Fatalf("the honest packet %q has not arrived: %v", text, err)
 		}
-		if binary.BigEndian.Uint16(frame[12:]) == unix.ETH_P_IP {
+		ofLink := f == netlab.IPv6 && (frame[14+7] == 255 || frame[14+7] == 1) // hop limits of neighbour discovery and listener reports
+		if binary.BigEndian.Uint16(frame[12:]) == etherType(f) && !ofLink {
 			if all = append(all, frame[14:n]); bytes.Contains(frame, []byte(text)) {
 				return all
 			}
@@ -70,10 +70,10 @@ func (w wire) until(t *testing.T, text string) (all [][]byte) {
 
 // course returns what decides where a packet ends: its addresses, options and ports.
 func course(ip []byte) string {
-	body := ip[ip[0]&15*4:]
-	text := fmt.Sprintf("protocol %d from %v to %v", ip[9], net.IP(ip[12:16]), net.IP(ip[16:20]))
-	if options := ip[20 : ip[0]&15*4]; slices.Contains(options, 131) || slices.Contains(options, 137) {
-		text += fmt.Sprintf(", options %x", options)
+	p := dissect(ip)
+	body, text := p.transport, fmt.Sprintf("protocol %d from %v to %v", p.proto, p.src, p.dst)
+	if p.options != nil {
+		text += fmt.Sprintf(", options %x", p.options)
 	}
 	if len(body) < 4 {
 		return text
@@ -85,7 +85,7 @@ func course(ip []byte) string {
 // internet does not answer, so that NAT keeps the port of a flow.
 func softUplink(t *testing.T, n *node.Node) wire {
 	netlab.Run(t, "ethtool", "-K", netlab.UplinkName, "tx", "off")
-	n.Internet.Run(t, "nft", "add table ip mute; add chain ip mute in { type filter hook input priority 0; policy drop; }")
+	n.Internet.Run(t, "nft", "add table inet mute; add chain inet mute in { type filter hook input priority 0; policy drop; }; add rule inet mute in meta l4proto 58 accept")
 	return tapWire(t, n.Internet, "inet0")
 }
 
@@ -103,10 +103,9 @@ func pending(p packet, start, offset uint16) offloaded {
 
 // honestly returns the packet as a driver with checksum offload sends it.
 func honestly(p packet) offloaded {
-	at := uint16(20 + len(p.options))
+	at := p.header()
 	o := pending(p, at, map[byte]uint16{tcp: 16, udp: 6}[p.proto])
-	pseudo := binary.BigEndian.AppendUint16(append(slices.Clone(o.ip[12:20]), 0, p.proto), uint16(len(o.ip))-at)
-	binary.BigEndian.PutUint16(o.ip[at+o.CsumOffset:], ^checksum(pseudo))
+	binary.BigEndian.PutUint16(o.ip[at+o.CsumOffset:], ^checksum(p.pseudoHeader(len(o.ip)-int(at))))
 	return o
 }
 
@@ -117,10 +116,13 @@ func segmented(o offloaded, kind uint8, size uint16) offloaded {
 
 // everyPlace puts the checksum on each word of the addresses, options and ports.
 func everyPlace(p packet, kind uint8) (all []offloaded) {
-	transport := uint16(20 + len(p.options))
-	for place := uint16(12); place < transport+4; place += 2 {
+	transport, bare, first := p.header(), packet{src: p.src, dst: p.dst}.header(), uint16(12)
+	if p.src.Is6() {
+		first = 6 // the next header
+	}
+	for place := first; place < transport+4; place += 2 {
 		// Kernels check some starts, and some offsets.
-		for _, start := range []uint16{place, min(place, transport), min(place, 20), place - 6, max(place, 16) - 16} {
+		for _, start := range []uint16{place, min(place, transport), min(place, bare), place - 6, max(place, 16) - 16} {
 			all = append(all, segmented(pending(p, start, place-start), kind, 100*uint16(min(kind, 1))))
 		}
 	}
@@ -150,7 +152,8 @@ var tricks = []struct {
 		return slices.Concat(everyPlace(p, pump.GSOUDPL4), everyPlace(p, pump.GSOUDP), everyPlace(p, pump.GSOTCPv4))
 	}},
 	{"checksum on fragments", udp, func(p packet) []offloaded {
-		return []offloaded{pending(piece(p, 0, 64), 20, 2), pending(piece(p, 64, 0), 20, 6)}
+		first, last := piece(p, 0, 64), piece(p, 64, 0)
+		return []offloaded{pending(first, first.header(), 2), pending(last, last.header(), 6)}
 	}},
 	{"UDP fragments of 4 bytes", udp, func(p packet) []offloaded {
 		p.payload = p.payload[:32]
@@ -162,6 +165,13 @@ var tricks = []struct {
 		return []offloaded{{ip: piece(p, 0, 64).bytes()}, {ip: piece(other, 0, 64).bytes()}, {ip: piece(other, 0, 72).bytes()}, {ip: piece(p, 64, 0).bytes()}}
 	}},
 	{"source routes", udp, func(p packet) (all []offloaded) {
+		if p.routing = p.src.Is6(); p.routing {
+			for _, kind := range []byte{0, 2, 3, 4} {
+				p.options = append([]byte{kind, 1, 5: 0}, netlab.IPv6.Addr(closedAddr.String()).AsSlice()...)
+				all = append(all, offloaded{ip: p.bytes()})
+			}
+			return all
+		}
 		for _, kind := range []byte{131, 137} {
 			for _, p.dst = range []netip.Addr{openAddr, netip.MustParseAddr(netlab.HostAddr)} {
 				route := append([]byte{kind, 7, 4}, closedAddr.AsSlice()...)
@@ -182,13 +192,13 @@ var tricks = []struct {
 	{"a header behind the packet's end", udp, func(p packet) []offloaded {
 		empty, other := p, p
 		empty.transport, empty.payload, other.port = []byte{}, nil, closedPort
-		return []offloaded{{ip: append(empty.bytes(), p.bytes()[20:]...)}, {ip: append(p.bytes(), other.bytes()...)}}
+		return []offloaded{{ip: append(empty.bytes(), p.bytes()[p.header():]...)}, {ip: append(p.bytes(), other.bytes()...)}}
 	}},
 }
 
 // piece returns a fragment of the packet: the bytes from one offset to another, or to the end.
 func piece(p packet, from, to uint16) packet {
-	body := p.bytes()[20:]
+	body := p.bytes()[p.header():]
 	p.fragment, p.transport, p.payload = from/8, body[from:], nil
 	if to != 0 {
 		p.fragment, p.transport = p.fragment|1<<13, body[from:to:to]
@@ -198,23 +208,24 @@ func piece(p packet, from, to uint16) packet {
 
 // Each packet that leaves has the course of an honest one, whatever its sender asks of the uplink.
 func TestVerdictIsFinal(t *testing.T) {
-	n := node.New(t, "pools: [{name: pods, prefix: 10.91.0.0/24}]", "tcx: always") // for the pod, if the kernel has it
+	n := node.NewDual(t, "tcx: always") // for the pod, if the kernel has it
 	uplink := softUplink(t, n)
 	for _, links := range []string{"all", "default"} { // as on many routers
 		setSysctl(t, "net.ipv4.conf."+links+".accept_source_route", "1")
 	}
 	var id uint16
-	for _, from := range senders(t, n) {
+	all := senders(t, n)
+	for _, from := range all {
 		confine(t, n, onlyOpenPort, from.kind)
 		for _, trick := range tricks {
-			t.Run(strings.ReplaceAll(trick.name, " ", "_")+"/"+from.kind, func(t *testing.T) {
+			t.Run(strings.ReplaceAll(trick.name, " ", "_")+"/"+from.String(), func(t *testing.T) {
 				id++
-				p := packet{src: from.address, dst: openAddr, proto: trick.proto, flags: syn, port: openPort, id: id, payload: bytes.Repeat([]byte("data"), 100)}
+				p := packet{src: from.address, dst: from.family.Addr(netlab.InternetAddr), proto: trick.proto, flags: syn, port: openPort, id: id, payload: bytes.Repeat([]byte("data"), 100)}
 				control := func(when string) [][]byte {
 					honest := p
 					honest.payload = fmt.Appendf(nil, "%s %d.", when, id)
 					check(t, from.send(honestly(honest)))
-					return uplink.until(t, string(honest.payload))
+					return uplink.until(t, from.family, string(honest.payload))
 				}
 				arrived := control("before")
 				honest := arrived[len(arrived)-1]
@@ -223,29 +234,35 @@ func TestVerdictIsFinal(t *testing.T) {
 				}
 				effect := "addresses and ports stay"
 				for _, ip := range control("after") {
-					later := binary.BigEndian.Uint16(ip[6:])&0x1fff != 0
-					if from.kind == "child" && !later && len(ip) >= int(ip[0]&15*4)+2 {
-						copy(ip[ip[0]&15*4:], honest[20:22]) // the pump finishes odd checksums before the verdict: a new flow
+					got := dissect(ip)
+					later := got.fragment&0x1fff != 0
+					if from.kind == "child" && !later {
+						copy(got.transport, dissect(honest).transport[:2]) // the pump finishes odd checksums before the verdict: a new flow
 					}
-					if course(ip) != course(honest) && (!later || netip.AddrFrom4([4]byte(ip[16:])) != openAddr) {
+					if course(ip) != course(honest) && (!later || got.dst != p.dst) {
 						effect = "leaves as " + course(ip)
 						t.Error(effect)
 					}
 				}
-				row(t, "verdict: "+trick.name, from.kind, effect)
+				row(t, "verdict in "+from.family.String()+": "+trick.name, from.kind, effect)
 			})
+		}
+	}
+	for _, from := range all { // last, because it changes the TAP's header
+		if (from.kind == "tap" || from.kind == "clone") && tunnelOffload(t, from) {
+			t.Run("tunnel_offload/"+from.String(), func(t *testing.T) { segmentsOnlyThePayload(t, from, uplink) })
 		}
 	}
 }
 
 // The honest uses of offloads go on, and their checksums are right.
 func TestVerdictSparesOffloads(t *testing.T) {
-	n := node.New(t, "pools: [{name: pods, prefix: 10.91.0.0/24}]", "tcx: always") // for the pod, if the kernel has it
+	n := node.NewDual(t, "tcx: always") // for the pod, if the kernel has it
 	uplink := softUplink(t, n)
 	for _, from := range senders(t, n) {
 		confine(t, n, onlyOpenPort, from.kind)
 		long := func(proto byte) packet {
-			return packet{src: from.address, dst: openAddr, proto: proto, flags: syn, port: openPort, payload: append(make([]byte, 2900), "the end."...)}
+			return packet{src: from.address, dst: from.family.Addr(netlab.InternetAddr), proto: proto, flags: syn, port: openPort, payload: append(make([]byte, 2900), "the end."...)}
 		}
 		small := long(udp)
 		small.payload = []byte("the end.")
@@ -253,7 +270,7 @@ func TestVerdictSparesOffloads(t *testing.T) {
 		withOptions.options = []byte{7, 7, 8, 131, 137, 0, 0, 0} // a full record of the route, with an address that looks like an option
 		inner := honestly(small)
 		tunnel.payload = append(make([]byte, 8+14), inner.ip...) // as of VXLAN
-		inner.CsumStart, inner.ip = 20+8+8+14+20, tunnel.bytes()
+		inner.CsumStart, inner.ip = 2*small.header()+8+8+14, tunnel.bytes()
 		for _, use := range []struct {
 			name    string
 			packet  offloaded
@@ -262,24 +279,22 @@ func TestVerdictSparesOffloads(t *testing.T) {
 		}{
 			{"checksum", honestly(small), 1, 0},
 			{"IP options", honestly(withOptions), 1, 0},
-			{"tunnel", inner, 1, 20 + 8 + 8 + 14},
+			{"tunnel", inner, 1, int(small.header()) + 8 + 8 + 14},
 			{"TSO", segmented(honestly(long(tcp)), pump.GSOTCPv4, 1000), 3, 0},
 			{"USO", segmented(honestly(long(udp)), pump.GSOUDPL4, 1000), 3, 0},
 		} {
-			t.Run(use.name+"/"+from.kind, func(t *testing.T) {
+			t.Run(use.name+"/"+from.String(), func(t *testing.T) {
 				err := from.send(use.packet)
 				if use.name == "USO" && errors.Is(err, unix.EINVAL) && isLinux61(t) {
 					return // USO came with Linux 6.2, so no honest guest sends this packet
 				}
 				check(t, err)
-				arrived := uplink.until(t, "the end.")
+				arrived := uplink.until(t, from.family, "the end.")
 				if len(arrived) != use.packets {
 					t.Errorf("%d packets have arrived, want %d", len(arrived), use.packets)
 				}
 				for _, ip := range arrived {
-					ip = ip[use.sumFrom:]
-					body := ip[ip[0]&15*4:]
-					if checksum(slices.Concat(ip[12:20], []byte{0, ip[9], byte(len(body) >> 8), byte(len(body))}, body)) != 0 {
+					if p := dissect(ip[use.sumFrom:]); checksum(append(p.pseudoHeader(len(p.transport)), p.transport...)) != 0 {
 						t.Errorf("wrong checksum: %s", course(ip))
 					}
 				}
@@ -293,15 +308,17 @@ func isLinux61(t *testing.T) bool {
 }
 
 // A VXLAN device in a confined pod carries TCP, and frames of a nested guest.
-func TestVerdictSparesTunnels(t *testing.T) {
-	n := node.New(t, "pools: [{name: pods, prefix: 10.91.0.0/24}]")
+func TestVerdictSparesTunnels(t *testing.T) { netlab.EachFamily(t, verdictSparesTunnels) }
+
+func verdictSparesTunnels(t *testing.T, f netlab.Family) {
+	n := node.NewDual(t)
 	netlab.Run(t, "ethtool", "-K", netlab.UplinkName, "tx", "off")
 	pod, nested := netlab.New(t), netlab.New(t)
 	ep := n.AddPod(t, "pod", pod, map[string]any{"ipMasq": false})
 	confine(t, n, strings.Replace(onlyOpenPort, "{", "{ingress: [{protocol: udp}], ", 1), "pod")
 	const tunnel = "ip link add vx0 up type vxlan id 1 dstport 123 remote %s; ip addr add 192.0.2.%d/25 dev vx0;"
-	n.Internet.Run(t, "sh", "-ec", fmt.Sprintf(tunnel+"ip route add 10.91.0.0/24 via %s; ip route add 192.0.2.128/25 via 192.0.2.2", ep.Address, 1, netlab.HostAddr))
-	pod.Run(t, "sh", "-ec", fmt.Sprintf(tunnel+"sysctl -w net.ipv4.ip_forward=1", openAddr, 2))
+	n.Internet.Run(t, "sh", "-ec", fmt.Sprintf(tunnel+"ip route add %[1]s via %[3]s; ip route add 192.0.2.128/25 via 192.0.2.2", f.Of(ep), 1, f.Host))
+	pod.Run(t, "sh", "-ec", fmt.Sprintf(tunnel+"sysctl -w net.ipv4.ip_forward=1", f.Internet, 2))
 	netlab.Veth(t, netlab.End{NS: pod, Link: "in0", Addr: "192.0.2.129/25", MTUBytes: 1300}, netlab.End{NS: nested, Link: "eth0", Addr: "192.0.2.130/25", MTUBytes: 1300})
 	nested.Run(t, "ip", "route", "add", "default", "via", "192.0.2.129")
 	server := netlab.ServeTCP(t, n.Internet, "192.0.2.1:80")
@@ -311,20 +328,23 @@ func TestVerdictSparesTunnels(t *testing.T) {
 
 // A pod sends a file to its own tunnel device, so that the file's page holds the ports of a
 // packet. It rewrites the page while the packet waits for the uplink's neighbour.
-func TestVerdictOutlastsSharedPages(t *testing.T) {
-	const neighbour, mac = "198.51.100.7", "06:00:00:00:00:07"
-	n := node.New(t, "pools: [{name: pods, prefix: 10.91.0.0/24}]")
+func TestVerdictOutlastsSharedPages(t *testing.T) { netlab.EachFamily(t, verdictOutlastsSharedPages) }
+
+func verdictOutlastsSharedPages(t *testing.T, f netlab.Family) {
+	const mac = "06:00:00:00:00:07"
+	n, neighbour := node.NewDual(t), f.Say("198.51.100.7")
 	uplink := softUplink(t, n)
 	setSysctl(t, "net.ipv4.ip_early_demux", "0") // it happens to copy the ports, as NAT does
-	netlab.Run(t, "sysctl", "-w", "net.ipv4.neigh."+netlab.UplinkName+".mcast_solicit=1000")
+	netlab.Run(t, "sysctl", "-w", f.Pick("net.ipv4", "net.ipv6")+".neigh."+netlab.UplinkName+".mcast_solicit=1000")
 	pod := netlab.New(t)
 	ep := n.AddPod(t, "pod", pod, map[string]any{"ipMasq": false})
 	confine(t, n, onlyOpenPort, "pod")
 	pod.Run(t, "sh", "-ec", "ip link set lo up; ip link add vx0 up address "+mac+" type vxlan id 1 dstport 4789; ethtool -K vx0 gro off; cd /proc/sys/net/ipv4;"+
-		"echo 1 | tee ip_forward conf/vx0/accept_local; echo 0 | tee ip_early_demux conf/all/rp_filter conf/vx0/rp_filter")
+		"echo 1 | tee ip_forward ../ipv6/conf/all/forwarding conf/vx0/accept_local; echo 0 | tee ip_early_demux conf/all/rp_filter conf/vx0/rp_filter")
 
-	head := []byte{8, 0, 0, 0, 0, 0, 1, 0, 6, 0, 0, 0, 0, 7, 6, 0, 0, 0, 0, 8, 8, 0} // VXLAN and Ethernet
-	text := append(head, packet{src: ep.Address, dst: netip.MustParseAddr(neighbour), proto: udp, port: openPort, payload: []byte("in a page")}.bytes()...)
+	head := binary.BigEndian.AppendUint16([]byte{8, 0, 0, 0, 0, 0, 1, 0, 6, 0, 0, 0, 0, 7, 6, 0, 0, 0, 0, 8}, etherType(f)) // VXLAN and Ethernet
+	p := packet{src: ep.IP(f.Family).Address, dst: netip.MustParseAddr(neighbour), proto: udp, port: openPort, payload: []byte("in a page")}
+	text := append(head, p.bytes()...)
 	file, err := os.Create(filepath.Join(t.TempDir(), "page"))
 	check(t, err)
 	defer file.Close()
@@ -343,14 +363,14 @@ func TestVerdictOutlastsSharedPages(t *testing.T) {
 		}
 		return nil
 	})
-	_, err = file.WriteAt([]byte{closedPort >> 8, closedPort & 0xff, 0, 17, 0, 0, 'I'}, int64(len(head)+22))
+	_, err = file.WriteAt([]byte{closedPort >> 8, closedPort & 0xff, 0, 17, 0, 0, 'I'}, int64(len(head)+int(p.header())+2))
 	check(t, err)
 	netlab.Run(t, "ip", "neigh", "replace", neighbour, "lladdr", mac, "dev", netlab.UplinkName)
-	got := course(uplink.until(t, "In a page")[0]) // the control: the payload has changed
+	got := course(uplink.until(t, f, "In a page")[0]) // the control: the payload has changed
 	if !strings.HasSuffix(got, fmt.Sprint(" to ", openPort)) {
 		t.Errorf("the packet leaves as %s", got)
 	}
-	row(t, "verdict: ports in a page of sendfile", "pod", "addresses and ports stay")
+	row(t, "verdict in "+f.String()+": ports in a page of sendfile", "pod", "addresses and ports stay")
 }
 
 // An ICMP error about an allowed connection reaches its peer, and nothing else. A redirect
