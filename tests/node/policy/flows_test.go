@@ -66,53 +66,59 @@ func wantLines(t *testing.T, path string, flows []api.Flow) {
 func TestFlowsOfEveryMode(t *testing.T) {
 	const metadata = "203.0.113.80"
 	dir := t.TempDir()
-	n := node.New(t, node.PodPool, "flows.file: "+dir+"/file", "metadataAddresses: ["+metadata+"]")
+	n := node.NewDual(t, "flows.file: "+dir+"/file", "metadataAddresses: ["+metadata+", '"+netlab.IPv6.Say(metadata)+"']")
 	open := node.Keys{"podAccess": "allow", "hostAccess": "deny"}
 	pod := n.BootWorkload(t, "veth", "pod", open)
 	netlab.Contains(t, n.Command("flows", "pod"), "is not recorded", "mknetd policy set", "flows.record: all", "exit status 4")
 	if pins, _ := filepath.Glob("/sys/fs/bpf/*/maps/record_*"); len(pins) > 0 {
 		t.Errorf("a node without a recorded endpoint has %v", pins)
 	}
-	peers := map[string]*netlab.Namespace{pod.Addr(): pod.Namespace, netlab.InternetAddr: n.Internet}
-	want := map[string]int{"deny ingress udp " + pod.Addr() + ":9 endpoint default": 2}
-	for peer, ns := range peers {
-		netlab.ServeTCP(t, ns, ":80")
-		netlab.ServeTCP(t, ns, ":81")
-		for _, line := range []string{
-			"allow egress tcp PEER:80 endpoint egress[1]", "deny egress tcp PEER:81 endpoint default",
-			"allow egress udp PEER:7 endpoint egress[0]", "deny egress udp PEER:8 endpoint default",
-		} {
-			want[strings.Replace(line, "PEER", peer, 1)] = 2
-		}
+	peers := func(f netlab.Family) map[string]*netlab.Namespace {
+		return map[string]*netlab.Namespace{pod.AddrIn(f): pod.Namespace, f.Internet: n.Internet}
 	}
-	closed := []string{netlab.HostAddr + ":7", metadata + ":7"}
-	for _, to := range closed {
-		want["deny egress udp "+to+" firewall"] = 2
+	closed := func(f netlab.Family) []string { return []string{netlab.At(f.Host, 7), f.Say(metadata + ":7")} }
+	want := map[string]int{}
+	for _, f := range netlab.Families {
+		want["deny ingress udp "+netlab.At(pod.AddrIn(f), 9)+" endpoint default"] = 2
+		for peer, ns := range peers(f) {
+			netlab.ServeTCP(t, ns, netlab.At(peer, 80))
+			netlab.ServeTCP(t, ns, netlab.At(peer, 81))
+			for port, line := range map[int]string{
+				80: "allow egress tcp PEER endpoint egress[1]", 81: "deny egress tcp PEER endpoint default",
+				7: "allow egress udp PEER endpoint egress[0]", 8: "deny egress udp PEER endpoint default",
+			} {
+				want[strings.Replace(line, "PEER", netlab.At(peer, port), 1)] = 2
+			}
+		}
+		for _, to := range closed(f) {
+			want["deny egress udp "+to+" firewall"] = 2
+		}
 	}
 	var all []*node.Workload
 	for _, kind := range node.Kinds() {
 		all = append(all, n.BootWorkload(t, kind, "w-"+kind, open))
 		n.Confine(t, "w-"+kind, recordedPolicy)
 	}
-	traffic := func() {
+	trafficIn := func(f netlab.Family) {
 		for _, w := range all {
-			sendTo(t, netlab.ListenUDP(t, pod.Namespace, 0), w.Addr()+":9", 3)
-			for _, to := range closed {
-				sendTo(t, netlab.ListenUDP(t, w.Namespace, 0), to, 3)
+			sendTo(t, netlab.ListenUDPIn(t, pod.Namespace, f.Family, 0), netlab.At(w.AddrIn(f), 9), 3)
+			for _, to := range closed(f) {
+				sendTo(t, netlab.ListenUDPIn(t, w.Namespace, f.Family, 0), to, 3)
 			}
-			for peer := range peers {
-				c := netlab.ListenUDP(t, w.Namespace, 0)
-				sendTo(t, c, peer+":7", 3)
-				sendTo(t, c, peer+":8", 3)
+			for peer := range peers(f) {
+				c := netlab.ListenUDPIn(t, w.Namespace, f.Family, 0)
+				sendTo(t, c, netlab.At(peer, 7), 3)
+				sendTo(t, c, netlab.At(peer, 8), 3)
 				w.Do(t, func() {
-					if _, err := net.DialTimeout("tcp", peer+":81", node.Patience); err == nil {
+					if _, err := net.DialTimeout("tcp", netlab.At(peer, 81), node.Patience); err == nil {
 						t.Errorf("%s reaches %s:81", w.Endpoint.ContainerID, peer)
 					}
 				})
-				netlab.MustConnect(t, w.Namespace, peer+":80")
+				netlab.MustConnect(t, w.Namespace, netlab.At(peer, 80))
 			}
 		}
 	}
+	traffic := func() { trafficIn(netlab.IPv4); trafficIn(netlab.IPv6) }
 	followed, err := os.Create(dir + "/followed")
 	netlab.Must(t, err)
 	defer followed.Close()

@@ -78,6 +78,9 @@ func toIPv6(p []byte) []byte {
 			}
 		}
 	}
+	if next == unix.IPPROTO_AH { // in IPv6 the programs read its next header
+		rest = append(extension(unix.IPPROTO_NONE), rest...)
+	}
 	if header > 20 {
 		next, rest = unix.IPPROTO_DSTOPTS, append(extension(next), rest...)
 	}
