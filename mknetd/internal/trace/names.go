@@ -53,9 +53,17 @@ func (t *Tracer) lookUp(ctx context.Context, j *job, name string) (s api.TraceSt
 		known = slices.DeleteFunc(known, func(r datapath.Resolved) bool { return r.Addr.Is6() != j.From.Is6() })
 	}
 	isListed := rules.InGroups || rules.InCluster && !rules.Filtered
-	if isListed {
-		rule, _ := t.Node.Rule(j.sender.Address, policy.Egress, rules.Tier, rules.Rule)
+	switch rule, known := t.Node.Rule(j.sender.Address, policy.Egress, rules.Tier, rules.Rule); {
+	case rules.Denied:
+		s.Why = "denied by " + rule.Policy.String() + " " + rule.Path
+	case rules.ByACL:
+		s.Why = "the NetworkACL allows only other names"
+	case rules.Audited:
+		s.Why = "no rule lists the name, but egressDefault is audit"
+	case isListed && known:
 		s.Why = "listed by " + rule.Policy.String() + " " + rule.Path
+	case isListed:
+		s.Why = "no rule denies the name"
 	}
 	var found []netip.Addr
 	switch {

@@ -33,6 +33,7 @@ type Reply struct {
 
 	Audited bool // InGroups only because of egressDefault: audit
 	Denied  bool // the NetworkACL's first rule for the name denies it
+	ByACL   bool // the NetworkACL refuses the name, by a rule or by default
 	ACLRule int  // the place of that first rule; above all places if there is none
 
 	// The resolver's own answers. If one is valid, the name opens no other address.
@@ -62,6 +63,7 @@ const (
 	private   = uint32(bpf.ProgramListedFlagLISTED_PRIVATE)
 	checked   = uint32(bpf.ProgramListedFlagLISTED_TLS)
 	denied    = uint32(bpf.ProgramListedFlagLISTED_DENIED)
+	byACL     = uint32(bpf.ProgramListedFlagLISTED_BY_ACL)
 	addressed = uint32(bpf.ProgramListedFlagLISTED_ADDRESS)
 	audited   = uint32(bpf.ProgramListedFlagLISTED_AUDITED)
 )
@@ -148,7 +150,7 @@ func replyOf(result uint32, skb []uint32) Reply {
 		DualStack: result&dualStack != 0,
 		Filtered:  result&filtered != 0, InGroups: result&inGroups != 0, InCluster: result&inCluster != 0, Private: result&private != 0,
 		TLS:     result&checked != 0,
-		Audited: result&audited != 0, Denied: result&denied != 0, ACLRule: policy.MaxRules - int(result>>16),
+		Audited: result&audited != 0, ByACL: result&byACL != 0, Denied: result&denied != 0, ACLRule: policy.MaxRules - int(result>>16),
 	}
 	if skb[rule] != ^uint32(0) && (r.InGroups || r.Denied || r.InCluster && !r.Filtered) {
 		r.Tier, r.Rule = policy.Tier(skb[rule]>>16), int(uint16(skb[rule]))
