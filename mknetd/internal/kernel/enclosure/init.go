@@ -35,6 +35,7 @@ func Init(args []string) (int, error) {
 			return StatusFailed, err
 		}
 	}
+	sharePipes()
 	cmd := exec.Command(args[1], args[2:]...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &c.User}
@@ -48,6 +49,18 @@ func Init(args []string) (int, error) {
 	go func() { ended <- reap(cmd.Process.Pid) }()
 	go func() { passSignals(messages, direct, cmd.Process.Pid); ended <- StatusFailed }()
 	return <-ended, nil
+}
+
+// sharePipes lets the command's user open /dev/stdin, /dev/stdout and /dev/stderr if these are
+// root's pipes, each in its own direction. Only processes that hold such a pipe have a path to it.
+func sharePipes() {
+	for fd, mode := range []uint32{0o044, 0o022, 0o022} {
+		var system unix.Statfs_t
+		var file unix.Stat_t
+		if unix.Fstatfs(fd, &system) == nil && system.Type == unix.PIPEFS_MAGIC && unix.Fstat(fd, &file) == nil {
+			_ = unix.Fchmod(fd, file.Mode&0o777|mode) // the descriptor works without it
+		}
+	}
 }
 
 // reap waits for orphans too, until the command ends.
