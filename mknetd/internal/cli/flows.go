@@ -111,16 +111,25 @@ func (f *flowFlags) parse(args []string) (err error) {
 func (p *Program) showFlows(ctx context.Context, c *client.Client, req specapi.FlowRequest, asJSON bool) error {
 	out, away, shown := bufio.NewWriter(p.Stdout), false, 0
 	hinted, lines := false, new(summary.Stream)
+	onlyDenied := req.Verdict == specapi.FlowDenied && !asJSON
+	if onlyDenied { // only the allowed queries show which denials are search domains
+		req.Verdict = ""
+	}
 	for {
 		err := c.Flows(ctx, req, func(page specapi.FlowPage) error {
 			if !asJSON {
-				for _, line := range lines.Next(page.Flows) {
+				next := lines.Next(page.Flows)
+				if onlyDenied {
+					next = summary.Denials(next)
+				}
+				shown += len(next)
+				for _, line := range next {
 					fmt.Fprintln(out, flowLine(line, req.Endpoint == "" || page.Replicas))
 				}
 			} else if err := jsonLines(out, page.Flows); err != nil {
 				return err
 			}
-			req.After, away, shown = page.Next, false, shown+len(page.Flows)
+			req.After, away = page.Next, false
 			err := out.Flush()
 			if i := slices.IndexFunc(page.Flows, deniedPrivate); i >= 0 && !hinted && !asJSON {
 				hinted = true
@@ -167,7 +176,11 @@ func jsonLines[T any](w io.Writer, list []T) error {
 }
 
 func deniedPrivate(f specapi.Flow) bool {
-	return f.Private && f.Name != "" && f.Verdict == specapi.FlowDenied && f.Rule != flowlog.FirewallRule
+	return f.Private && f.Name != "" && f.Verdict == specapi.FlowDenied && f.Rule != flowlog.FirewallRule && !deniedByACL(f)
+}
+
+func deniedByACL(f specapi.Flow) bool {
+	return f.Verdict == specapi.FlowDenied && strings.HasPrefix(f.Rule, "NetworkACL/")
 }
 
 // flowLine has fixed columns, because a table that follows cannot know its later lines.

@@ -7,16 +7,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"mknet/mknetd/internal/flows/summary"
 	"mknet/mknetd/internal/kernel/enclosure"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
@@ -87,7 +84,11 @@ func (p *Program) run(cmd *cobra.Command, f runFlags, args []string) (status int
 	if len(args) == 0 {
 		return 0, errors.New("name a command: mknetd run --allow example.org -- curl https://example.org")
 	}
-	req, err := f.request()
+	spec, err := f.policy()
+	if err != nil {
+		return 0, err
+	}
+	req, err := f.request(spec)
 	if err != nil {
 		return 0, err
 	}
@@ -140,7 +141,7 @@ func (p *Program) run(cmd *cobra.Command, f runFlags, args []string) (status int
 		return 0, err
 	}
 	flows := specapi.FlowRequest{Endpoint: ep.Generation.String()}
-	if err := p.listDenied(ctx, c, flows); err != nil { // the command's status counts more
+	if err := p.listDenied(ctx, c, flows, denials{spec: spec, search: append(req.DNS.Search, req.DNS.Domain), audits: !f.learn}); err != nil { // the command's status counts more
 		p.warn([]string{"cannot list what was denied: " + message(err)})
 	}
 	if f.learn {
@@ -163,7 +164,7 @@ func (p *Program) connect(ctx context.Context, c *client.Client, req specapi.Cre
 	return ep, err
 }
 
-func (f runFlags) request() (specapi.CreateRequest, error) {
+func (f runFlags) request(spec policy.SecurityGroupSpec) (specapi.CreateRequest, error) {
 	id := strings.ToLower(rand.Text())
 	req := specapi.CreateRequest{
 		Attachment: endpoint.Attachment{Network: runNetwork, ContainerID: f.name, IfName: "eth0"}, RequestID: id,
@@ -173,10 +174,6 @@ func (f runFlags) request() (specapi.CreateRequest, error) {
 	if f.name == "" {
 		req.ContainerID = "run-" + id[:8]
 	} else if err := endpoint.ValidateIdentifier("--name", f.name); err != nil {
-		return req, err
-	}
-	spec, err := f.policy()
-	if err != nil {
 		return req, err
 	}
 	text, err := json.Marshal(spec)
@@ -209,29 +206,9 @@ func (f runFlags) policy() (spec policy.SecurityGroupSpec, _ error) {
 	case f.learn: // with this rule, the records have the server name of each connection
 		spec.EgressDefault = policy.Audit
 		rules, err = parseTargets([]string{"*"}, true)
-	case f.file == "" && len(rules) == 0: // without a name, no query reaches the resolver, which records the denied ones
+	case len(spec.Egress) == 0 && (spec.EgressDefault == policy.Reject || spec.EgressDefault == policy.Deny):
+		// without a name, no query reaches the resolver, which records the denied ones
 		rules, err = parseTargets([]string{"nothing.invalid"}, false)
 	}
 	return spec.Allowing(rules...), err
-}
-
-// listDenied prints the denied flows and queries, if there are any.
-func (p *Program) listDenied(ctx context.Context, c *client.Client, req specapi.FlowRequest) error {
-	var denied []specapi.Flow
-	req.Verdict = specapi.FlowDenied
-	err := c.Flows(ctx, req, func(page specapi.FlowPage) error {
-		denied = append(denied, page.Flows...)
-		return nil
-	})
-	if err != nil || len(denied) == 0 {
-		return err
-	}
-	if _, err := io.WriteString(p.Stderr, "mknetd: denied:\n"); err != nil {
-		return err
-	}
-	err = summary.Write(p.Stderr, summary.Of(denied))
-	if i := slices.IndexFunc(denied, deniedPrivate); i >= 0 {
-		fmt.Fprintf(p.Stderr, "hint: %s has a private address, which only --private opens\n", denied[i].Name)
-	}
-	return err
 }

@@ -28,7 +28,7 @@ type runner struct{ *node.Node }
 func newRunner(t *testing.T, config ...string) runner {
 	n := node.NewDual(t, config...)
 	netlab.ServeDNS(t, n.Internet, node.DNSServer, netlab.DNSZone(60, func(name string) []string {
-		if !strings.Contains(name, ".example.com") {
+		if !strings.HasSuffix(strings.TrimSuffix(name, "."), ".example.com") {
 			return nil
 		}
 		return []string{netlab.InternetAddr, netlab.InternetAddr6}
@@ -93,7 +93,7 @@ func rest(t *testing.T, out io.Reader) string {
 }
 
 func TestRunConfinesTheNetwork(t *testing.T) {
-	r := newRunner(t)
+	r := newRunner(t, "resolver: {search: [corp.test, lan.test]}")
 	const refused, unresolved, reset = 7, 6, 35 // statuses of curl
 	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
 		curl := []string{"--allow", "a.example.com", "--", "curl", "-sS", f.Pick("-4", "-6")}
@@ -124,6 +124,7 @@ func TestRunConfinesTheNetwork(t *testing.T) {
 		r.want(t, 0, "-f", file, "sh", "-c", job)
 		r.want(t, unresolved, "-f", file, "curl", "https://a.example.com")
 	})
+	testRunReport(t, r)
 	t.Run("more names while it runs, and a restart of mknetd", func(t *testing.T) {
 		cmd, in, out := r.begin(t, "echo ready; read go; curl -sS https://b.example.com", "--name", "job")
 		_, messages := r.want(t, 125, "--name", "job", "true")

@@ -3,6 +3,7 @@
 package summary
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -26,6 +27,37 @@ type Line struct {
 	// Searched are suffixes such as ".corp.example". The endpoint has also asked for the name
 	// with each of them, in vain.
 	Searched []string
+
+	notFound bool       // the server knows no such name
+	refused  []api.Flow // the denied lookups among Searched
+}
+
+// onlySearched is the note of a line whose name is denied only with the suffixes in Searched.
+const onlySearched = "searched"
+
+// Denials returns the lines of denied and lost records. If an allowed name was denied with some
+// search domains, these denials share a line.
+func Denials(lines []Line) (kept []Line) {
+	for _, l := range lines {
+		if l.Verdict != api.FlowAllowed {
+			kept = append(kept, l)
+			continue
+		}
+		var suffixes []string
+		for _, f := range l.refused {
+			if l.notFound || !strings.Contains(l.Name, ".") { // the program may need the longer name
+				kept = append(kept, Line{Flow: f, Queries: 1})
+			} else {
+				suffixes = include(suffixes, strings.TrimPrefix(f.Name, l.Name))
+			}
+		}
+		if suffixes != nil {
+			shared := Line{Flow: l.refused[0], Queries: len(l.refused), Searched: suffixes}
+			shared.Name, shared.Note = l.Name, onlySearched
+			kept = append(kept, shared)
+		}
+	}
+	return kept
 }
 
 // subject is a name of one endpoint.
@@ -59,8 +91,8 @@ func Group(flows []api.Flow) (lines []Line) {
 		at, known := latest[lookupOf(f)]
 		switch {
 		case f.Note == api.FlowNotFound: // the end of a query, and not another one
-			if known && lines[at].Note == "" {
-				lines[at].Note = f.Note
+			if known {
+				lines[at].Note, lines[at].notFound = cmp.Or(lines[at].Note, f.Note), true
 			}
 		case known && f.Time.Sub(lines[at].Time) < repeatTime:
 			lines[at].Queries++
@@ -97,12 +129,15 @@ func foldSearches(lines []Line) (kept []Line) {
 	}
 	folded := make([]bool, len(lines))
 	for i, l := range lines {
-		if l.Queries == 0 || l.Verdict != api.FlowDenied && l.Note != api.FlowNotFound || l.Searched != nil {
+		if l.Queries == 0 || l.Verdict != api.FlowDenied && !l.notFound || l.Searched != nil {
 			continue
 		}
 		if at := base(l); at >= 0 && !folded[at] {
 			folded[i], lines[at].Queries = true, lines[at].Queries+l.Queries
 			lines[at].Searched = include(lines[at].Searched, strings.TrimPrefix(l.Name, lines[at].Name))
+			if l.Verdict == api.FlowDenied {
+				lines[at].refused = append(lines[at].refused, l.Flow)
+			}
 		}
 	}
 	for i, l := range lines {

@@ -27,6 +27,7 @@ func TestLines(t *testing.T) {
 		"0 deny A a.test, 0 deny TXT a.test, 0 allow A a.test, 40 deny A a.test":                             "a.test;a.test;a.test;a.test;",
 		"0 deny A a.test.svc.lan, 0 deny A a.test.lan, 0 allow A a.test":                                     "a.test (also with .lan .svc.lan);",
 		"0 allow A a.test, 0 allow A a.test not-found, 0 allow A a.test.lan, 0 allow A a.test.lan not-found": "a.test (not-found) (also with .lan);",
+		"0 allow A a.test.lan audit, 0 allow A a.test.lan not-found, 0 allow A a.test audit":                 "a.test (audit) (also with .lan);",
 		"0 allow A a.test, 0 allow A a.test.au":                                                              "a.test;a.test.au;",
 		"0 deny A a.test, 9 deny A a.test.au":                                                                "a.test;a.test.au;",
 		"0 deny A a.test, 0 allow A a.test.left, 0 allow A a.test.left not-found":                            "a.test;a.test.left (not-found);",
@@ -42,6 +43,25 @@ func TestLines(t *testing.T) {
 		}
 		if got != want {
 			t.Errorf("%s: got %q, want %q", pages, got, want)
+		}
+	}
+}
+
+func TestDenials(t *testing.T) {
+	for records, want := range map[string]string{
+		"0 deny A a.test.svc.lan, 0 deny A a.test.lan, 0 allow A a.test, 0 allow A b.test": "a.test (only with .lan .svc.lan);",
+		"0 deny A a.test, 0 deny A a.test.lan":                                             "a.test (also with .lan);",
+		"0 allow A a.test, 0 allow A a.test not-found, 0 deny A a.test.lan":                "a.test.lan;",
+		"0 deny A db.lan, 0 allow A db":                                                    "db.lan;",
+	} {
+		got := ""
+		for _, l := range Denials(Group(queries(records))) {
+			if got += l.Name + Remarks(l.Note, l.Searched) + ";"; l.Verdict != api.FlowDenied {
+				t.Errorf("%s: %s has the verdict %s", records, l.Name, l.Verdict)
+			}
+		}
+		if got != want {
+			t.Errorf("%s: got %q, want %q", records, got, want)
 		}
 	}
 }

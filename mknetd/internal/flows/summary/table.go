@@ -128,6 +128,9 @@ func Write(to io.Writer, rows []Row) error {
 
 // Remarks returns the end of a line.
 func Remarks(note string, searched []string) (text string) {
+	if note == onlySearched {
+		return " (only with " + strings.Join(searched, " ") + ")"
+	}
 	if note != "" {
 		text = " (" + note + ")"
 	}
