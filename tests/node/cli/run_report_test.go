@@ -57,6 +57,20 @@ func testRunReport(t *testing.T, r runner) {
 		in.Close()
 		netlab.Must(t, cmd.Wait())
 	})
+	t.Run("address does not lift a ceiling", func(t *testing.T) {
+		netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
+			own := netlab.WriteFile(t, `egress: [{to: [{domain: a.example.com, address: "`+f.Internet+`"}, {domain: "*"}], protocol: tcp}]`)
+			for port, status := range map[int]int{22: 7, 443: 0} {
+				acl := netlab.WriteFile(t, node.Document("NetworkACL", "top", fmt.Sprintf(`{egress: [`+
+					`{priority: 1, action: allow, domain: "*.example.com", protocol: tcp, ports: [{port: 443}]}, `+
+					`{priority: 2, action: allow, cidr: "%s", protocol: tcp, ports: [{port: %d}]}]}`, f.Internet+f.Pick("/32", "/128"), port))+
+					node.Document("Attachment", "top", "{networkACLRef: {name: top}, pools: [pods]}"))
+				netlab.Contains(t, r.Command("policy", "apply", "-f", acl), "created")
+				r.want(t, status, "-f", own, "curl", "-sS", "https://a.example.com")
+				netlab.Contains(t, r.Command("policy", "delete", "-f", acl), "deleted")
+			}
+		})
+	})
 	t.Run("twenty tls names at one address", func(t *testing.T) {
 		var names []string
 		for i := range 20 {

@@ -51,5 +51,5 @@ func (e *Enforcer) rulesLocked(p policy.Policies) []policy.Rules {
 			}
 		}
 	}
-	return tiers
+	return belowCeiling(tiers)
 }
