@@ -168,7 +168,7 @@ func (f runFlags) request(spec policy.SecurityGroupSpec) (specapi.CreateRequest,
 	id := strings.ToLower(rand.Text())
 	req := specapi.CreateRequest{
 		Attachment: endpoint.Attachment{Network: runNetwork, ContainerID: f.name, IfName: "eth0"}, RequestID: id,
-		Mode: endpoint.Veth, //nolint:forbidigo // it chooses a mode, and compares none
+		Mode: endpoint.Veth,
 		Pool: f.pool, IPMasq: true, NoDNAT: true, HostAccess: endpoint.Deny,
 	}
 	if f.name == "" {

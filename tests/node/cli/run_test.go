@@ -144,7 +144,7 @@ func TestRunConfinesTheNetwork(t *testing.T) {
 func TestRunTakesPrivilegesAway(t *testing.T) {
 	r := newRunner(t, "socketGroup: daemon")
 	netlab.Must(t, os.MkdirAll("/run/nscd", 0o755))
-	defer os.RemoveAll("/run/nscd") //nolint:errcheck // netlab reports what is left
+	defer os.RemoveAll("/run/nscd")
 	netlab.Must(t, os.WriteFile("/run/nscd/socket", nil, 0o666))
 	out, _ := r.want(t, 0, "sh", "-c", "id; grep -E '^(Cap|NoNew)' /proc/self/status; grep ^hosts /etc/nsswitch.conf; echo /run/nscd/* /proc/self/fd/* $HOME")
 	netlab.Contains(t, out, "uid=65534", "CapPrm:\t0000000000000000", "CapBnd:\t0000000000000000", "NoNewPrivs:\t1", "hosts: files dns", "/run/nscd/* ", "fd/3 /nonexistent")
