@@ -14,17 +14,19 @@ import (
 // is lost, and no forbidden one passes at any moment. Both builds are from this commit:
 // TestSharedMaps and `make compat` compare with the releases.
 func TestBuildsReplaceEachOther(t *testing.T) {
-	n := node.New(t, node.PodPools, "auditInterval: 0s")
+	n := node.NewDual(t, "auditInterval: 0s")
 	client, server := netlab.New(t), netlab.New(t)
 	a, b := n.AddPod(t, "client", client), n.AddPod(t, "server", server)
 	netlab.MustPing(t, server, a.Address.String())
 	n.ApplyPolicy(t, node.Document("SecurityGroup", "closed", "{}")+
 		node.Document("Attachment", "closed", "{securityGroupRefs: [{name: closed}], endpoints: [{name: client}]}"))
 	flows := netlab.NewFlows(t)
-	flows.Allow("pod to pod", client, server, b.Address.String()+":80")
-	flows.Allow("pod to internet", client, n.Internet, netlab.InternetAddr+":80")
-	flows.Forbid("pod to closed pod", server, client, a.Address.String()+":81")
-	flows.Forbid("host to closed pod", nil, client, a.Address.String()+":82")
+	for _, f := range netlab.Families {
+		flows.Allow(f.String()+", pod to pod", client, server, netlab.At(f.Of(b), 80))
+		flows.Allow(f.String()+", pod to internet", client, n.Internet, netlab.At(f.Internet, 80))
+		flows.Forbid(f.String()+", pod to closed pod", server, client, netlab.At(f.Of(a), 81))
+		flows.Forbid(f.String()+", host to closed pod", nil, client, netlab.At(f.Of(a), 82))
+	}
 	active := map[string]bool{}
 	for _, build := range []string{"other/mknetd", "mknetd", "mknetd"} {
 		flows.Wait()
