@@ -145,7 +145,7 @@ func (s *Server) shake(l *link) (*latencyWaiting, error) {
 	}
 	l.theirs = theirs
 	l.ours = pump.Hello{
-		MinVersion: pump.MinVersion, MaxVersion: pump.MaxVersion, Role: pump.RoleAgent, Lane: min(theirs.Lane, pump.MaxLanes-1),
+		MinVersion: pump.MinVersion, MaxVersion: pump.VersionIPv6, Role: pump.RoleAgent, Lane: min(theirs.Lane, pump.MaxLanes-1),
 		Endpoint: creds.Identity.Endpoint, Sandbox: creds.Identity.Sandbox,
 	}
 	if creds.SingleUse {

@@ -160,7 +160,7 @@ func TestAgentAnswersLaterVersion(t *testing.T) {
 		t.Fatal(err)
 	}
 	h, _, err := pump.ReadHello(conn)
-	if err != nil || h.MaxVersion != pump.MaxVersion || h.Role != pump.RoleAgent {
+	if err != nil || h.MaxVersion != pump.VersionIPv6 || h.Role != pump.RoleAgent {
 		t.Errorf("answer: %+v, %v", h, err)
 	}
 	var refused *pump.RefusedError

@@ -61,7 +61,7 @@ func (c *Client) connect(ctx context.Context, lane uint8, psk pump.Token) (*link
 
 func (c *Client) shake(l *link, lane uint8, psk pump.Token) error {
 	l.ours = pump.Hello{
-		MinVersion: pump.MinVersion, MaxVersion: pump.MaxVersion, Role: pump.RoleShim, Lane: lane,
+		MinVersion: pump.MinVersion, MaxVersion: pump.VersionIPv6, Role: pump.RoleShim, Lane: lane,
 		Endpoint: c.Identity.Endpoint, Sandbox: c.Identity.Sandbox,
 	}
 	raw, err := l.ours.Append(nil)

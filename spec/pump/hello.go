@@ -12,8 +12,9 @@ import (
 // Versions of the protocol that this code supports.
 const (
 	MinVersion = 1
-	MaxVersion = 2
-	// VersionIPv6 is the first version whose LinkConfig may have an IPv6 address.
+	// MaxVersion is the highest version for a program that knows only IPv4.
+	MaxVersion = 1
+	// VersionIPv6 is the highest version. Its LinkConfig may have an IPv6 address.
 	VersionIPv6 = 2
 )
 
@@ -152,8 +153,8 @@ func ParseHello(raw []byte) (Hello, error) {
 	if h.MinVersion == 0 || h.MinVersion > h.MaxVersion {
 		return Hello{}, malformedHello("version range %d to %d", h.MinVersion, h.MaxVersion)
 	}
-	if h.MinVersion > MaxVersion || h.MaxVersion < MinVersion {
-		return h, &MismatchError{Field: Version, Ours: versionRange(MinVersion, MaxVersion), Theirs: versionRange(h.MinVersion, h.MaxVersion)}
+	if h.MinVersion > VersionIPv6 || h.MaxVersion < MinVersion {
+		return h, &MismatchError{Field: Version, Ours: versionRange(MinVersion, VersionIPv6), Theirs: versionRange(h.MinVersion, h.MaxVersion)}
 	}
 	if len(body) < helloFixedBytes {
 		return Hello{}, malformedHello("body of %d bytes, at least %d are needed", len(body), helloFixedBytes)

@@ -48,7 +48,7 @@ func testGeneration(t testing.TB) endpoint.Generation {
 
 func testHello(t testing.TB, role Role) Hello {
 	return Hello{
-		MinVersion: MinVersion, MaxVersion: MaxVersion, Role: role, Endpoint: testGeneration(t),
+		MinVersion: MinVersion, MaxVersion: VersionIPv6, Role: role, Endpoint: testGeneration(t),
 		Sandbox: endpoint.Sandbox{ID: "sandbox-1", Generation: "7"},
 	}
 }
@@ -96,7 +96,7 @@ func TestHelloAppendRefuses(t *testing.T) {
 		edit func(*Hello)
 	}{
 		{"no version", func(h *Hello) { h.MinVersion = 0 }},
-		{"reversed versions", func(h *Hello) { h.MinVersion = MaxVersion + 1 }},
+		{"reversed versions", func(h *Hello) { h.MinVersion = VersionIPv6 + 1 }},
 		{"no role", func(h *Hello) { h.Role = 0 }},
 		{"third lane", func(h *Hello) { h.Lane = 2 }},
 		{"unknown flag", func(h *Hello) { h.Role, h.Flags = RoleAgent, 0x80 }},
