@@ -53,6 +53,8 @@ func checkNames(ctx context.Context, n *Node) (found []Finding) {
 			f.Do = "give these names the same ports, or allow the address by a cidr"
 		case p.Kind == resolver.Unusable:
 			f.Do = "ask the DNS server for this name with dig; fix the server, or set names.servers in " + n.ConfigAt
+		case p.Kind == resolver.Clash:
+			f.Do = "let the ClusterNetworkPolicy accept the proxy's address instead of the name, or remove `address`"
 		case p.Kind == resolver.Full:
 			f.Do = "look at its flows, and narrow its wildcards"
 		case strings.Contains(p.Text, unix.EPERM.Error()):

@@ -83,6 +83,20 @@ closed "a ClusterNetworkPolicy of v1alpha2 is enforced"
 check "in IPv6 too" timeout call shop/a "$b6"
 soon "a name outside of domainNames resolves, but opens nothing" "$b:8080.*timeout" call shop/a unlisted.shop.svc.cluster.local.
 soon "a name in domainNames opens its address" "^from $a$" call shop/a b.shop.svc.cluster.local.
+apply <<- END
+	apiVersion: mknet.internal/v1
+	kind: SecurityGroup
+	metadata: {name: detour}
+	spec: {egress: [{to: [{domain: b.shop.svc.cluster.local, address: "$a", private: true}]}]}
+	---
+	apiVersion: mknet.internal/v1
+	kind: Attachment
+	metadata: {name: detour}
+	spec: {securityGroupRefs: [{name: detour}], endpoints: [{namespace: shop, name: a}]}
+END
+soon "a group cannot give that name another address" "no such host" call shop/a b.shop.svc.cluster.local.
+k delete attachment/detour securitygroup/detour > /dev/null
+soon "without the group, it opens its address again" "^from $a$" call shop/a b.shop.svc.cluster.local.
 k patch clusternetworkpolicy shop --type json -p '[{"op": "remove", "path": "/spec/egress/0"}]' > /dev/null
 closed "the address closes with its name"
 k delete -f "$bin/cnp-v1alpha2.yaml" > /dev/null

@@ -79,6 +79,10 @@ func (g *gate) admit(client netip.Addr, text string, kind uint16) (pass forwarde
 	// With these records a browser would hide the server name, or try QUIC first.
 	pass.Own = slices.ContainsFunc(grants, checksTLS) && (dns.Type(kind) == dns.TypeHTTPS || dns.Type(kind) == dns.TypeSVCB)
 	if own.InGroups && own.HasAddress() {
+		if own.InCluster { // the cluster's rule would admit any address that the group chooses
+			g.problems.add(text, Problem{Clash, client, fmt.Sprintf("%+q does not resolve, because a group gives it an address and a ClusterNetworkPolicy lists it", text)})
+			return pass, forwarder.ErrDenied
+		}
 		return g.handOver(client, grant{&name, own}, dns.Type(kind))
 	}
 	pass.HideIPv6 = own.Filtered && !own.DualStack

@@ -17,6 +17,7 @@ const (
 	Full     Kind = "full"     // an endpoint has too many names
 	Overflow Kind = "overflow" // an address has too many names
 	Unusable Kind = "unusable" // a server's reply is damaged or too large
+	Clash    Kind = "clash"    // a name has an address, and is in a ClusterNetworkPolicy
 )
 
 // Problem is for the log and for doctor.
