@@ -22,7 +22,9 @@ func TestMain(m *testing.M) { netlab.Main(m) }
 // with an installed mknet.
 func TestPages(t *testing.T) {
 	pages, _ := filepath.Glob("../../../docs/*.md") // the pattern is valid
-	confine, _, _ := strings.Cut(Blocks(t, "../../../README.md", "## Confine a command", "sh"), "\n") // `make callers` runs the others
+
+	// `make callers` runs the other commands of the README.
+	confine, _, _ := strings.Cut(Blocks(t, "../../../README.md", "## Confine a command", "sh"), "\n")
 	for _, page := range append(pages, "../../../spec/api.md") {
 		commands := Blocks(t, page, "", "sh")
 		if commands == "" || filepath.Base(page) == "kubernetes.md" || filepath.Base(page) == "containers.md" { // `make kubernetes` and `make callers` run them
