@@ -29,6 +29,9 @@ func (e *Engine) addIPv6(ctx context.Context, ep endpoint.Endpoint, req api.Crea
 	if err := e.ensureIPv6(ctx); err != nil {
 		return ep, err
 	}
+	if err := context.Cause(ctx); err != nil {
+		return ep, api.Retryablef(api.Unavailable, "IPv6 is on, but the ADD's time is over: %v", err)
+	}
 	ep.SetIPv6(ip)
 	ep.MainDefault = free.MainDefault && ep.TakesDefault(endpoint.IPv4)
 	ep.IPv6.MainDefault = free.MainDefault6 && ep.TakesDefault(endpoint.IPv6)

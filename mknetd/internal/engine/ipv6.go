@@ -19,6 +19,9 @@ func (e *Engine) ensureIPv6(ctx context.Context) error {
 	if err == nil {
 		err = e.policy.EnableIPv6()
 	}
+	// On a busy host the verifier can outlast the ADD. Finish anyway, so that the next one succeeds.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackBudget)
+	defer cancel()
 	if err == nil {
 		err = e.host.EnableIPv6(ctx)
 	}

@@ -2,7 +2,10 @@ package node
 
 import (
 	"strings"
+	"path/filepath"
 	"testing"
+
+	"github.com/containernetworking/cni/pkg/types"
 
 	"mknet/tests/lab/netlab"
 )
@@ -39,4 +42,27 @@ func NewIn(t testing.TB, f netlab.Family, config ...string) *Node {
 		return New(t, append(config, "pools: [{name: pods, prefix: 10.91.0.0/24}]")...)
 	}
 	return NewDual(t, f.Say(strings.Join(config, "\n")))
+}
+
+// AddFirstIPv6 adds a pod with an IPAM plugin's IPv6 address, which turns IPv6 on in a running mknetd.
+// On a busy machine the kernel's verifier outlasts one ADD, so it obeys "try again later".
+func (n *Node) AddFirstIPv6(t *testing.T) (pod *netlab.Namespace, del func()) {
+	t.Helper()
+	pod = netlab.New(t)
+	call := Call{
+		Verb: "ADD", ContainerID: "first-ipv6", Netns: pod.Path(), IfName: "eth0", Env: []string{"CNI_PATH=" + filepath.Dir(netlab.Program(t, "static"))},
+		Config: Keys{"mode": "veth", "ipam": Keys{"type": "static", "addresses": []Keys{{"address": "10.46.0.5/24"}, {"address": "fd00:46::5/64"}}}},
+	}
+	netlab.Eventually(t, 2*Patience, func() error {
+		_, err := n.CNI(t, call)
+		if CodeOf(err) != types.ErrTryAgainLater {
+			netlab.Must(t, err)
+		}
+		return err
+	})
+	return pod, func() {
+		call.Verb = "DEL"
+		_, err := n.CNI(t, call)
+		netlab.Must(t, err)
+	}
 }

@@ -4,11 +4,8 @@ package compat
 
 import (
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/containernetworking/cni/pkg/types"
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
@@ -24,24 +21,10 @@ func TestUpgradeAndTurnOnIPv6(t *testing.T) {
 	s.Programs = s.today
 	s.restart(t, s.Daemon)
 
-	pod, addresses := netlab.New(t), []node.Keys{{"address": "10.46.0.5/24"}, {"address": "fd00:46::5/64"}}
-	call := node.Call{
-		ContainerID: "first", Netns: pod.Path(), IfName: "eth0", Env: []string{"CNI_PATH=" + filepath.Dir(netlab.Program(t, "static"))},
-		Config: node.Keys{"mode": "veth", "ipam": node.Keys{"type": "static", "addresses": addresses}},
-	}
-	call.Verb = "ADD" // turns it on in the running mknetd
-	netlab.Eventually(t, 2*node.Patience, func() error {
-		_, err := s.CNI(t, call)
-		if node.CodeOf(err) != types.ErrTryAgainLater { // on a busy machine the verifier outlasts one ADD
-			netlab.Must(t, err)
-		}
-		return err
-	})
+	pod, del := s.AddFirstIPv6(t)
 	netlab.MustPing(t, pod, netlab.InternetAddr6)
 	s.flows.Wait()
-	call.Verb = "DEL"
-	_, err := s.CNI(t, call)
-	netlab.Must(t, err)
+	del()
 	s.restart(t, s.Daemon)
 	if left := netlab.Shell(t, "nft list ruleset ip6 | grep -i mknet || true"); left != "" {
 		t.Errorf("no endpoint needs IPv6, but these rules are left:\n%s", left)
