@@ -143,6 +143,7 @@ func TestRepliesMatchTheDocument(t *testing.T) {
 	}
 	requests["check"] = `{` + at + `}`
 	requests["setEndpointPolicy"] = `{"egressDefault":"reject"}`
+	requests["widenEndpointPolicy"] = `{"egress":[{"to":[{"domain":"example.org"}]}]}`
 	requests["flows"] = `{"endpoint":"a","wait":true}`
 	requests["trace"] = `{"from":"a","to":"b","protocol":"tcp","watchSeconds":3}`
 	fullEngine := &fake{

@@ -265,6 +265,7 @@ var bodies = []any{
 	endpoint.Pod{},
 	endpoint.Bandwidth{},
 	endpoint.TAP{},
+	endpoint.IP{},
 	endpoint.Device{},
 	endpoint.Guest{},
 	endpoint.Fault{},

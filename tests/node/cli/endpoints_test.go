@@ -91,7 +91,7 @@ func TestReplicasShareAName(t *testing.T) {
 	for line, want := range map[string]string{
 		"endpoints web":           `^NAME.*\ndefault/web .* alloc-a\ndefault/web .* alloc-b\nstatus 0`,
 		"endpoints web -o json":   `(?s)"endpoints".*alloc-a.*alloc-b.*status 0`,
-		"flows web":               `^.* ` + first + ` +deny .*\n.* ` + second + ` +deny .*\nstatus 0`,
+		"flows web":               `^.* ` + first + ` +deny .*\n.* ` + second + ` +deny .*\n.* ` + second + ` +allow dns .*\nstatus 0`,
 		"flows --verdict deny":    ` other +deny .*\n.* ` + first + ` +deny `,
 		"flows alloc-a":           `^.*:\d\d deny .*\nstatus 0`,
 		"addresses web":           `^ENDPOINT.*\n` + second + ` +example.org +203.0.113.1 +\d+[smh]\nstatus 0`,

@@ -37,7 +37,7 @@ func TestCommandsHitOnlyWhatTheyName(t *testing.T) {
 	pod := netlab.New(t)
 	ep := n.AddPod(t, "job-10", pod)
 	server := netlab.ServeTCP(t, n.Internet, netlab.InternetAddr+":80")
-	if got := runWithInput(t, n, "egressDefault: reject", "policy set "+ep.Generation.Short()+" -f -"); got != (reply{stdout: "endpoint/job-10 created\n"}) {
+	if got := runWithInput(t, n, "egressDefault: reject", "policy set "+ep.Generation.Short()+" -f -"); got.stdout != "endpoint/job-10 created\n" || got.status != 0 {
 		t.Fatalf("by the beginning of the generation: %+v", got)
 	}
 	for _, line := range []string{
@@ -65,8 +65,9 @@ func TestCommandsHitOnlyWhatTheyName(t *testing.T) {
 
 func TestRulesThatCannotWorkGetAWarning(t *testing.T) {
 	n := node.New(t, podPool)
-	n.AddPod(t, "strict", netlab.New(t), map[string]any{"hostAccess": "deny"})
-	n.AddPod(t, "free", netlab.New(t))
+	closed := node.Keys{"policy": node.Keys{"egressDefault": "reject"}} // else each `set` has a note
+	n.AddPod(t, "strict", netlab.New(t), node.Keys{"hostAccess": "deny", "policy": closed["policy"]})
+	n.AddPod(t, "free", netlab.New(t), closed)
 	check := func(name, fields, want string) {
 		t.Helper()
 		spec := "{ingress: [{protocol: icmp}], " + fields + "}"
