@@ -155,8 +155,11 @@ func (n *Node) ObjectsOf(ep endpoint.Endpoint) []kernel.Object {
 		Kind: "bpf", Name: name, Where: endpoint.InHost,
 		Ensure: func(context.Context) error { return dp.Ensure(ep) },
 		Create: func(context.Context) error { return dp.Attach(ep, n.links.IndexOf(ep)) },
-		Remove: func(context.Context) error { return dp.Remove(ep) },
-		Check:  func(context.Context) ([]endpoint.Fault, error) { return dp.Check(ep) },
+		Remove: func(context.Context) error {
+			n.ebpf.flows.Load().Settle(entry.ID)
+			return dp.Remove(ep)
+		},
+		Check: func(context.Context) ([]endpoint.Fault, error) { return dp.Check(ep) },
 	}}
 }
 

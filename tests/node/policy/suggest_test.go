@@ -57,7 +57,15 @@ func TestFlowsSuggestAPolicy(t *testing.T) {
 	n.StartNames(t)
 	work(first)
 	resolve(first, dnsmessage.RCodeNameError, service+".search.example") // needs no rule
+	netlab.MustConnect(t, first.Namespace, "203.0.113.1:80")
+	_, err := n.Client(t).DeleteEndpoint(t.Context(), first.Endpoint.Generation) // before mknetd has read the last record
+	netlab.Must(t, err)
 	netlab.Must(t, first.CNI(t, n, "DEL"))
+	for _, f := range n.FlowsOf(t, "first") {
+		if f.Peer.String() == "203.0.113.1" && len(f.OtherNames) != 1 {
+			t.Errorf("a flow just before DEL has lost a name: %+v", f)
+		}
+	}
 	suggested := netlab.Run(t, n.Daemon, "flows", "first", "--suggest", "--config", n.Config)
 	netlab.Contains(t, suggested, `{domain: "a.example"}`, `{domain: "`+long+`", private: true}`, "{cidr: 203.0.113.2/32}")
 	n.Confine(t, "second", suggested)

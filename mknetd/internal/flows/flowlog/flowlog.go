@@ -116,9 +116,24 @@ func (l *Log) Watch(ep *endpoint.Endpoint, rules []policy.Rules) (legend uint32,
 		return 0, false
 	}
 	l.unwatched.Delete(o.id())
+	l.settleLocked(o.id())
 	log := l.logLocked(o.id())
 	log.owner, log.exists, log.legend = o, true, l.legends.add(rules)
 	return log.legend, true
+}
+
+// Settle stores an endpoint's waiting records. Call it before the endpoint leaves the data path,
+// because only its rules there tell which names a record gets. Watch and Unwatch do the same.
+func (l *Log) Settle(id uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.settleLocked(id)
+}
+
+func (l *Log) settleLocked(id uint64) {
+	if l.history != nil && l.history.logs[id] != nil && l.history.logs[id].legend != 0 {
+		_ = l.drainLocked() // Run tries again, and reports an error
+	}
 }
 
 // Unwatch notes that an endpoint is no longer recorded. Its records stay. Before mknetd
@@ -130,6 +145,7 @@ func (l *Log) Unwatch(id uint64, deleted bool) {
 	if l.history == nil || l.history.logs[id] == nil {
 		return
 	}
+	l.settleLocked(id)
 	l.history.logs[id].legend, l.history.logs[id].exists = 0, !deleted
 	if deleted {
 		_ = l.drainLocked() // Run tries again, and reports an error

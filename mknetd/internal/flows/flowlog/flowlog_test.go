@@ -114,6 +114,22 @@ func TestRecordNamesTheRuleOfItsTime(t *testing.T) {
 	}
 }
 
+func TestRecordKeepsItsNamesIfTheRulesChange(t *testing.T) {
+	for name, change := range map[string]func(*lab){
+		"other rules": func(l *lab) { l.Watch(&l.endpoints[0], nil) },
+		"no rules":    func(l *lab) { l.Unwatch(l.id(0), false) },
+	} {
+		l, listed := newLab(t, 1), []string{"example.net"}
+		l.cfg.SharedNames = func(uint64, netip.Addr) []string { return listed }
+		l.send(0, 1)
+		change(l)
+		listed = nil
+		if flows, _ := l.all(&api.FlowRequest{}); len(flows) != 1 || len(flows[0].OtherNames) != 1 {
+			t.Errorf("%s: got %+v, want one record with the other name", name, flows)
+		}
+	}
+}
+
 func TestFilters(t *testing.T) {
 	l := newLab(t, 2)
 	l.send(0, 1).UnixNano = 1
