@@ -125,7 +125,7 @@ func (e *Engine) Start(ctx context.Context, upgrade func(rebuild func(context.Co
 	e.policy.Start()
 	broken := func(err error) { e.log.Warn("subscribe again", "err", err) }
 	e.links.UsesIPv6 = e.host.HasIPv6
-	e.work.Go(func() { e.links.Watch(e.ctx, e.hostChanged, e.linkChanged, broken) })
+	watching := e.watchHost(broken)
 	e.work.Go(func() { e.links.WatchMACs(e.ctx, e.macSeen, broken) })
 	e.work.Go(func() { e.links.WatchGuests(e.ctx, e.linkChanged, broken) })
 	if e.cfg.AuditInterval > 0 {
@@ -136,7 +136,10 @@ func (e *Engine) Start(ctx context.Context, upgrade func(rebuild func(context.Co
 	e.unchecked.Store(node, true)
 	e.queue.Add(node)
 	for range reconcileParallel {
-		e.work.Go(e.reconcileQueue)
+		e.work.Go(func() {
+			<-watching
+			e.reconcileQueue()
+		})
 	}
 	e.every(deferredEvery, func() {
 		err := e.doDeferred(e.ctx, func(delqueue.Entry) bool { return true })

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"sync"
 	"time"
 
 	"k8s.io/client-go/util/workqueue"
@@ -192,6 +193,29 @@ func (e *Engine) auditLoop() {
 			}
 		}
 	}
+}
+
+// watchHost follows the host's changes. The channel is closed when the watch has begun or failed.
+// The check at the start waits for that, so it misses no change and needs no repetition.
+func (e *Engine) watchHost(broken func(error)) <-chan struct{} {
+	watching := make(chan struct{})
+	begin := sync.OnceFunc(func() {
+		e.host.Changed()
+		close(watching)
+	})
+	changed := func() {
+		select {
+		case <-watching:
+			e.hostChanged()
+		default:
+			begin()
+		}
+	}
+	e.work.Go(func() {
+		defer begin()
+		e.links.Watch(e.ctx, changed, e.linkChanged, func(err error) { broken(err); begin() })
+	})
+	return watching
 }
 
 // hostChanged reconciles everything: with an address the kernel may delete our routes, and

@@ -18,6 +18,9 @@ type End struct {
 	Link     string
 	Addr     string // "198.51.100.10/24", may be empty
 	MTUBytes int    // 0: the kernel's default
+
+	// Settled skips duplicate address detection. Its end, a second later, is a change of the host.
+	Settled bool
 }
 
 // Veth makes two connected links, sets them up and adds the addresses. It removes them when
@@ -71,6 +74,12 @@ func (e End) raise() error {
 	link, err := netlink.LinkByName(e.Link)
 	if err != nil {
 		return err
+	}
+	if e.Settled {
+		err := os.WriteFile("/proc/sys/net/ipv6/conf/"+e.Link+"/dad_transmits", []byte("0"), 0)
+		if err != nil && !errors.Is(err, os.ErrNotExist) { // the link may have no IPv6
+			return err
+		}
 	}
 	if e.Addr != "" {
 		addr, err := netlink.ParseAddr(e.Addr)

@@ -31,7 +31,9 @@ func AddUplink() error {
 }
 
 func addUplink(internet *Namespace, mtuBytes int) error {
-	err := addVeth(End{Link: UplinkName, Addr: HostAddr + "/24", MTUBytes: mtuBytes}, End{NS: internet, Link: "inet0", Addr: InternetAddr + "/24", MTUBytes: mtuBytes})
+	// Like a real uplink, it has its addresses before mknetd starts.
+	egress := End{Link: UplinkName, Addr: HostAddr + "/24", MTUBytes: mtuBytes, Settled: true}
+	err := addVeth(egress, End{NS: internet, Link: "inet0", Addr: InternetAddr + "/24", MTUBytes: mtuBytes})
 	if err != nil {
 		return err
 	}

@@ -24,7 +24,7 @@ const (
 	watchBufferBytes = 1 << 20
 )
 
-// Watch reports changes until ctx ends. It calls changed after links, addresses or
+// Watch reports changes until ctx ends. It calls changed at once, and after links, addresses or
 // routes of other programs have changed; then call Egress and Overlaps again. It calls
 // own as soon as an endpoint's host link goes down, gets another MTU, group or
 // sysctl, or loses an address, a route, a neighbour, a qdisc or a filter, and if its
@@ -65,7 +65,7 @@ func (h *Host) watch(r *nlio.Reports, changed func(), own func(endpoint.Generati
 		}
 	}
 	addresses6 := map[string]byte{}
-	report() // report changes from before the subscription too
+	changed() // for the changes before the subscription
 	return r.Until(func(kind uint16, data []byte) bool {
 		foreign, loser := judge(kind, data, endpoints)
 		if foreign && h.isNews(kind, data, addresses6) {
