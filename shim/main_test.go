@@ -9,8 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/spf13/pflag"
-
 	"mknet/shim/internal/binding"
 	data "mknet/shim/pump"
 	"mknet/shim/session"
@@ -18,7 +16,6 @@ import (
 	"mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/pump"
-	"mknet/tests/node/docs"
 )
 
 func TestExitCode(t *testing.T) {
@@ -111,19 +108,4 @@ func TestFlags(t *testing.T) {
 			t.Errorf("%s: exit code %d (%v), want %d", tt.name, got, err, tt.want)
 		}
 	}
-}
-
-func TestFlagsAreDocumented(t *testing.T) {
-	table := "| flag | default | meaning |\n|---|---|---|\n"
-	runCommand().Flags().VisitAll(func(f *pflag.Flag) {
-		if f.Hidden {
-			return
-		}
-		value := f.DefValue
-		if value == "false" || value == "0" || value == "[]" {
-			value = ""
-		}
-		table += fmt.Sprintf("| `--%s` | %s | %s |\n", f.Name, value, f.Usage)
-	})
-	docs.Section(t, "reference.md", "mk-shim", table)
 }

@@ -72,7 +72,7 @@ func runCommand() *cobra.Command {
 	f.DurationVar(&o.reconnectTimeout, "reconnect-timeout", 0, "time limit for connecting again after the agent was lost; 0: none")
 	f.StringVar(&o.childLink, "child-link", endpoint.ChildLink+"0", "name of the interface in the child; another one for every attachment")
 	f.IntVar(&o.runtimePID, "runtime-pid", 0, "end when this process does, for example $PPID")
-	f.StringVar(&o.statsDir, "stats-dir", stats.DefaultDir, "folder of the socket for mk-shim stats")
+	f.StringVar(&o.statsDir, "stats-dir", stats.DefaultDir, "directory of the socket for mk-shim stats")
 	f.StringVar(&o.logLevel, "log-level", "info", "debug, info, warn or error")
 	for _, name := range []string{"sandbox-id", "sandbox-generation", "agent", "token"} {
 		_ = cmd.MarkFlagRequired(name) // fails for an unknown name only

@@ -1,7 +1,7 @@
 package api
 
 // This file has the bodies of the routes that only release c50ccfd documents. New programs
-// use Differences, TraceReply and mknetd's log. See docs/upgrade.md.
+// use Differences, TraceReply and mknetd's log. See spec/old-releases.md.
 
 import (
 	"encoding/json"

@@ -947,7 +947,7 @@ components:
         ipv6: {type: boolean, description: "names stand for IPv6 addresses; an IPv6 address in from or to has the same effect"}
         protocol: {type: string, description: "tcp, udp or icmp; absent: tcp with a port, else icmp"}
         watchSeconds: {type: integer, description: "how long to wait for a packet of a program, at most 600; 0: mknetd sends one from 'from'"}
-        port: {type: integer, description: "deprecated: makes the reply one JSON object a line, see docs/upgrade.md"}
+        port: {type: integer, description: "deprecated: makes the reply one JSON object a line, see spec/old-releases.md"}
         probe: {type: boolean, description: "deprecated, like port"}
         timeoutSeconds: {type: integer, description: "deprecated, like port"}
     TraceReply:

@@ -1,6 +1,6 @@
 package policy
 
-// This file keeps programs of release c50ccfd compiling. See docs/upgrade.md.
+// This file keeps programs of release c50ccfd compiling. See spec/old-releases.md.
 
 import (
 	"encoding/binary"

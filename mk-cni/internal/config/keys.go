@@ -56,7 +56,7 @@ var keys = []Key{
 	{"guest", "", `{"address": "192.168.241.2/30", "gateway": "192.168.241.1", "mac": "06:00:00:00:00:02", "gatewayMAC": "06:00:00:00:00:01"}`, "what all [clones](micro-vms.md#clones) of a snapshot remember, in tap mode", closedObject(func(p *parser) *endpoint.Guest { return &p.Guest }, "address (with prefix length), gateway, mac and gatewayMAC, and perhaps address6")},
 	{"device", "", `"mk-web-0"`, "the NIC to borrow from the host, in netdev mode", value(func(p *parser) *string { return &p.Device }, text, endpoint.ValidateDeviceName)},
 	{"dhcp", "true", `false`, "whether mknetd replies to the guest's DHCP requests, in tap and netdev mode", value(func(p *parser) **bool { return &p.DHCP }, trueOrFalse)},
-	{"cacheDir", DefaultCacheDir, `"/srv/mk-cni"`, "folder with the generation of each attachment", value(func(p *parser) *string { return &p.CacheDir }, text, absolute)},
+	{"cacheDir", DefaultCacheDir, `"/srv/mk-cni"`, "directory with the generation of each attachment", value(func(p *parser) *string { return &p.CacheDir }, text, absolute)},
 	{"log-file", "", `"/var/log/mk-cni.log"`, "log to this file too", value(func(p *parser) *string { return &p.LogFile }, text, absolute)},
 	{"enable-debug", "false", `true`, "log more", value(func(p *parser) *bool { return &p.Debug }, trueOrFalse)},
 	{"ipamLink", "", "", "", value(func(p *parser) *string { return &p.IPAMLink }, text, endpoint.ValidateDeviceName)}, // release c50ccfd

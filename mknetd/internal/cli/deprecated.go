@@ -1,7 +1,7 @@
 package cli
 
 // The files deprecated*.go keep the commands and flags of release c50ccfd. Help does not
-// show them. docs/upgrade.md names their successors.
+// show them. spec/old-releases.md names their successors.
 
 import (
 	"context"

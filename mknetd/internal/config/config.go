@@ -35,8 +35,8 @@ type Config struct {
 	Socket            string          `json:"socket" example:"/run/mknetd.sock" doc:"Unix socket of the API"`
 	SocketGroup       string          `json:"socketGroup" example:"netadmin" doc:"group with access to the API, besides root"`
 	TCP               TCP             `json:"tcp"`
-	StateDir          string          `json:"stateDir" example:"/srv/mknet" doc:"folder of the endpoint records"`
-	PolicyDir         string          `json:"policyDir" example:"/srv/mknet-policy" doc:"folder of the policy documents"`
+	StateDir          string          `json:"stateDir" example:"/srv/mknet" doc:"directory of the endpoint records"`
+	PolicyDir         string          `json:"policyDir" example:"/srv/mknet-policy" doc:"directory of the policy documents"`
 	ChildPool         netip.Prefix    `json:"childPool" example:"172.28.0.0/16" doc:"addresses of child kernels: a private IPv4 range from /12 to /30. Each child takes a /30"`
 	ChildPool6        netip.Prefix    `json:"childPool6" example:"fd6d:6b00:0:30::/64" doc:"IPv6 addresses of child kernels, with at least as many addresses as childPool (default: children have no IPv6)"`
 	TransitPool       netip.Prefix    `json:"transitPool" example:"198.18.0.0/16" doc:"addresses between the host and the namespaces of child kernels, as large as childPool"`

@@ -1,6 +1,6 @@
 // Package compat answers the calls that only release c50ccfd documents. It converts the
 // results of today's engine and changes nothing in the kernel: the inventory comes from
-// Differences, explanations from Trace, and events from the log. docs/upgrade.md lists
+// Differences, explanations from Trace, and events from the log. spec/old-releases.md lists
 // what differs from that release.
 package compat
 
