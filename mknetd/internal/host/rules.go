@@ -37,11 +37,17 @@ func (k *Keeper) ensureRulesOf(ctx context.Context, fw *firewall.Firewall, up fi
 	if err != nil {
 		err = fmt.Errorf("shared firewall rules: %w", err)
 		// Without MKNET-ROUTE, forwarding would make the host a router.
-		if refused, ok := errors.AsType[*firewall.TableError](err); !ok || refused.Guards {
+		if !opensNothing(err) {
 			return faults, err
 		}
 	}
 	return faults, cmp.Or(forward(), err)
+}
+
+// opensNothing returns true if iptables has only refused tables that forbid no connection.
+func opensNothing(err error) bool {
+	refused, ok := errors.AsType[*firewall.TableError](err)
+	return ok && !refused.Guards
 }
 
 // CloseGaps deletes the conntrack entries of flows that began while shared rules were

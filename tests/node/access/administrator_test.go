@@ -9,127 +9,187 @@ import (
 	"mknet/tests/lab/node"
 )
 
+// The parts share a node, and the last one changes its configuration.
+func TestRulesOfTheAdministrator(t *testing.T) {
+	n := node.NewDual(t, "auditInterval: 10h", "names: {servers: ["+netlab.InternetAddr+"]}")
+	n.Run(t, "a deny", func(t *testing.T) {
+		web := n.BootWorkload(t, "veth", "web", node.Keys{"dns": node.Keys{}})
+		netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
+			netlab.MustPing(t, web.Namespace, f.Internet)
+			t.Run("FORWARD", func(t *testing.T) { doctorNamesADeny(t, f, n, web.Namespace, web.AddrIn(f)) })
+			t.Run("INPUT", func(t *testing.T) { doctorNamesADenyInINPUT(t, f, n, web.Namespace) })
+		})
+	})
+	n.Run(t, "the host's address", func(t *testing.T) { policyKnowsTheHostsAddress(t, n) })
+	n.Run(t, "a native input chain", func(t *testing.T) { doctorNamesANativeInputChain(t, n) })
+	n.Run(t, "a deny between pods", func(t *testing.T) { denyBetweenPods(t, n) })
+}
+
 // denialsWith returns what doctor says about rules, which it then removes. Chain OWN is
 // below the built-in chain.
-func denialsWith(t *testing.T, n *node.Node, builtin string, rules ...string) string {
+func denialsWith(t *testing.T, f netlab.Family, n *node.Node, builtin string, rules ...string) string {
 	t.Helper()
-	netlab.Run(t, "sh", "-ec", "iptables -N OWN; iptables -A OWN "+strings.Join(rules, "; iptables -A OWN ")+"; iptables -I "+builtin+" -c 5 500 -j OWN")
-	defer netlab.Run(t, "sh", "-ec", "iptables -D "+builtin+" -j OWN; iptables -F OWN; iptables -X OWN")
+	f.Run(t, nil, "sh", "-ec", "iptables -N OWN; iptables -A OWN "+strings.Join(rules, "; iptables -A OWN ")+"; iptables -I "+builtin+" -c 5 500 -j OWN")
+	defer f.Run(t, nil, "sh", "-ec", "iptables -D "+builtin+" -j OWN; iptables -F OWN; iptables -X OWN")
 	return strings.Join(n.Doctor(t, "denials"), "\n")
 }
 
-// doctor names the key that makes a deny hold between pods, and the key does so.
-func TestDenyBetweenPods(t *testing.T) {
-	n := node.New(t, node.PodPools)
-	one, two := netlab.New(t), netlab.New(t)
-	a, b := n.AddPod(t, "web", one).Address.String(), n.AddPod(t, "db", two).Address.String()
-	for _, rules := range [][]string{
-		{"-s " + a + " -o up0 -j DROP", "-s 192.0.2.1 -d " + b + " -j DROP", "-s " + a + " -d " + a + " -j DROP", "! -i lxc+ -d " + b + " -j DROP"},
-		{"-s 10.91.0.0/24 -d 10.91.0.0/24 -j RETURN", "-d 10.0.0.0/8 -j DROP"},
-	} {
-		if found := denialsWith(t, n, "FORWARD", rules...); found != "" {
-			t.Errorf("%q deny nothing between the pods, and doctor finds %s", rules, found)
-		}
+// privateRange has all pools.
+func privateRange(f netlab.Family) string { return f.Pick("10.0.0.0/8", "fd00::/8") }
+
+// addAsker adds a pod whose DNS server is the host.
+func addAsker(t *testing.T, f netlab.Family, n *node.Node) (ns *netlab.Namespace, del func()) {
+	ns = netlab.New(t)
+	ep := n.AddPod(t, "asker", ns, node.Keys{"dns": node.Keys{"nameservers": []string{f.Host}}})
+	return ns, func() { netlab.Must(t, n.Del(t, ep)) }
+}
+
+func doctorNamesADeny(t *testing.T, f netlab.Family, n *node.Node, ns *netlab.Namespace, addr string) {
+	server := netlab.ServeTCP(t, n.Internet, netlab.At(f.Internet, 80))
+	// The counters say that these rules have refused packets, but those were of others.
+	f.Run(t, nil, "sh", "-ec", `iptables -N DOCKER-USER; iptables -A FORWARD -j DOCKER-USER
+		for match in "-s 192.0.2.1" "-i docker0" "-m conntrack --ctstate INVALID"; do iptables -A DOCKER-USER $match -c 5 500 -j DROP; done`)
+	defer f.Run(t, nil, "sh", "-ec", "iptables -D FORWARD -j DOCKER-USER; iptables -F DOCKER-USER; iptables -X DOCKER-USER")
+	for _, match := range []string{"-s " + addr + f.Pick("/32", "/128"), "-o " + netlab.UplinkName} {
+		f.Run(t, nil, "sh", "-ec", "iptables -A DOCKER-USER "+match+" -j REJECT")
+		netlab.Eventually(t, node.Patience, func() error {
+			_, err := netlab.Try("sh", "-ec", f.Say("iptables -S FORWARD 1 | grep DOCKER-USER"))
+			return err
+		})
+		netlab.MustNotConnect(t, ns, server)
+		n.DoctorNames(t, "applies to web", "-A DOCKER-USER "+match)
+		f.Run(t, nil, "sh", "-ec", "iptables -D DOCKER-USER "+match+" -j REJECT")
+		netlab.MustConnect(t, ns, server)
+		n.AwaitRepair(t)
+		n.DoctorSilent(t)
 	}
-	rule := " FORWARD -s " + a + " -d " + b + " -p tcp --dport 81 -j DROP"
-	netlab.Run(t, "sh", "-ec", "iptables -I"+rule)
-	n.DoctorNames(t, "from web to db", "--dport 81", "podPath: host")
-	server, flows := netlab.ServeTCP(t, two, b+":81"), netlab.NewFlows(t)
-	flows.Allow("another port", one, two, b+":80")
+}
+
+// doctor names the key that makes a deny hold between pods, and the key does so.
+func denyBetweenPods(t *testing.T, n *node.Node) {
+	one, two := netlab.New(t), netlab.New(t)
+	web, db := n.AddPod(t, "web", one), n.AddPod(t, "db", two)
+	rule := func(f netlab.Family, verb string) {
+		f.Run(t, nil, "iptables", verb, "FORWARD", "-s", f.Of(web), "-d", f.Of(db), "-p", "tcp", "--dport", "81", "-j", "DROP")
+	}
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
+		a, b, pool := f.Of(web), f.Of(db), web.IP(f.Family).Subnet.String()
+		for _, rules := range [][]string{
+			{"-s " + a + " -o up0 -j DROP", "-s 192.0.2.1 -d " + b + " -j DROP", "-s " + a + " -d " + a + " -j DROP", "! -i lxc+ -d " + b + " -j DROP"},
+			{"-s " + pool + " -d " + pool + " -j RETURN", "-d " + privateRange(f) + " -j DROP"},
+		} {
+			if found := denialsWith(t, f, n, "FORWARD", rules...); found != "" {
+				t.Errorf("%q deny nothing between the pods, and doctor finds %s", rules, found)
+			}
+		}
+	})
+	flows := netlab.NewFlows(t)
+	for _, f := range netlab.Families {
+		rule(f, "-I")
+		n.DoctorNames(t, "from web to db", "-d "+f.Of(db), "--dport 81", "podPath: host")
+		flows.Allow("another port in "+f.String(), one, two, netlab.At(f.Of(db), 80))
+	}
 	flows.Wait()
 	n.Stop(t)
 	netlab.Run(t, "sed", "-i", "$a podPath: host", n.Config)
 	n.Start(t)
 	n.DoctorSilent(t)
 	flows.Stop()
-	netlab.MustNotConnect(t, one, server)
-	netlab.Run(t, "sh", "-ec", "iptables -D"+rule)
-	netlab.MustConnect(t, one, server)
+	for _, f := range netlab.Families {
+		server := netlab.ServeTCP(t, two, netlab.At(f.Of(db), 81))
+		netlab.MustNotConnect(t, one, server)
+		rule(f, "-D")
+		netlab.MustConnect(t, one, server)
+	}
 }
 
-func TestDoctorNamesADenyInINPUT(t *testing.T) {
-	n := node.New(t, node.PodPools)
-	ns := netlab.New(t)
-	n.AddPod(t, "web", ns)
-	const dropped = " -c 5 500 -j DROP"
+func doctorNamesADenyInINPUT(t *testing.T, f netlab.Family, n *node.Node, web *netlab.Namespace) {
+	const dropped = " -c 5 500 -j DROP" // ip6tables 1.8.9 ignores the counters, so only IPv4 proves the silence
 	for _, rules := range [][]string{
-		{"-p tcp --dport 22" + dropped, "-p udp --dport 53" + dropped, "-i up0 -s 10.0.0.0/8" + dropped, "-s 192.0.2.1" + dropped, dropped},
-		{"-i lxc+ -j ACCEPT", "-s 10.0.0.0/8" + dropped},
+		{"-p tcp --dport 22" + dropped, "-p udp --dport 53" + dropped, "-i up0 -s " + privateRange(f) + dropped, "-s 192.0.2.1" + dropped, dropped},
+		{"-i lxc+ -j ACCEPT", "-s " + privateRange(f) + dropped},
 	} {
-		if found := denialsWith(t, n, "INPUT", rules...); found != "" {
+		if found := denialsWith(t, f, n, "INPUT", rules...); found != "" {
 			t.Errorf("%q are about other machines, and doctor finds %s", rules, found)
 		}
 	}
-	server := netlab.ServeTCP(t, nil, netlab.HostAddr+":80")
-	for _, match := range []string{"-s 10.91.0.0/24", "-i lxc+"} {
-		netlab.Run(t, "sh", "-ec", "iptables -I INPUT "+match+" -j REJECT")
-		netlab.MustNotConnect(t, ns, server)
+	server := netlab.ServeTCP(t, nil, netlab.At(f.Host, 80))
+	for _, match := range []string{f.Say("-s 10.91.0.0/24"), "-i lxc+"} {
+		f.Run(t, nil, "sh", "-ec", "iptables -I INPUT "+match+" -j REJECT")
+		netlab.MustNotConnect(t, web, server)
 		n.DoctorNames(t, "applies to web", "-A INPUT "+match)
-		netlab.Run(t, "sh", "-ec", "iptables -D INPUT "+match+" -j REJECT")
+		f.Run(t, nil, "sh", "-ec", "iptables -D INPUT "+match+" -j REJECT")
 	}
+	n.AwaitRepair(t)
 	n.DoctorSilent(t)
 
-	n.AddPod(t, "asker", netlab.New(t), map[string]any{"dns": map[string]any{"nameservers": []string{netlab.HostAddr}}})
-	if found := denialsWith(t, n, "INPUT", "-p udp --dport 53"+dropped); !strings.Contains(found, "applies to asker,") {
-		t.Errorf("the host is the DNS server of asker, and doctor finds %q", found)
-	}
+	asker, del := addAsker(t, f, n)
+	defer del()
+	const rule = " INPUT -p udp --dport 53 -j DROP"
+	f.Run(t, nil, "sh", "-ec", "iptables -I"+rule)
+	defer f.Run(t, nil, "sh", "-ec", "iptables -D"+rule)
+	_, err := dial(t, asker, "udp", netlab.At(f.Host, 53)).Write([]byte("?"))
+	netlab.Must(t, err)
+	n.DoctorNames(t, "applies to asker,", "--dport 53")
 }
 
 // Servers often drop all input but SSH, in a table where our accept does not count.
-func TestDoctorNamesANativeInputChain(t *testing.T) {
-	n := node.New(t, node.PodPools, "resolver: {nameservers: ["+netlab.InternetAddr+"]}")
+func doctorNamesANativeInputChain(t *testing.T, n *node.Node) {
 	netlab.ServeDNS(t, n.Internet, netlab.InternetAddr+":53", netlab.DNSZone(0, func(string) []string { return nil }))
 	n.StartNames(t)
 	n.AddPod(t, "plain", netlab.New(t))
 	netlab.Run(t, "nft", `table inet own { chain input { type filter hook input priority 0; policy drop
-		ct state vmap { established: accept, related: accept, invalid: drop }; iif lo accept; ip protocol icmp accept
+		ct state vmap { established: accept, related: accept, invalid: drop }; iif lo accept; meta l4proto { icmp, ipv6-icmp } accept
 		tcp dport { 22, 443 } accept; udp dport { 67, 546-547 } accept; udp dport 60000-61000 accept; }; }`)
 	defer netlab.Run(t, "nft", "delete table inet own")
 	n.DoctorSilent(t)
 
-	box := netlab.New(t)
-	n.AddPod(t, "box", box)
-	netlab.Run(t, "sh", "-ec", "echo 'egress: [{to: [{domain: allowed.test}]}]' | "+n.Daemon+" policy set box -f - --config "+n.Config)
-	lookup := func() error {
-		if out, _ := box.Try("sh", "-c", "busybox nslookup -type=a -timeout=1 other.test "+netlab.InternetAddr+" 2>&1; true"); !strings.Contains(out, "NXDOMAIN") {
-			return errors.New(out)
+	box := n.BootWorkload(t, "veth", "box", node.Keys{"dns": node.Keys{"nameservers": []string{netlab.InternetAddr, netlab.InternetAddr6}}})
+	n.Confine(t, "box", "egress: [{to: [{domain: allowed.test}]}]")
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
+		lookup := func() error {
+			if out, _ := box.Try("sh", "-c", "busybox nslookup -type=a -timeout=1 other.test "+f.Internet+" 2>&1; true"); !strings.Contains(out, "NXDOMAIN") {
+				return errors.New(out)
+			}
+			return nil
 		}
-		return nil
-	}
-	if lookup() == nil {
-		t.Error("the chain lets a query pass")
-	}
-	n.DoctorNames(t, "DNS queries of box", "port 553", "nft list chain inet own input")
-	netlab.Run(t, "nft", "add rule inet own input meta l4proto { tcp, udp } th dport 553 accept")
-	netlab.Eventually(t, node.Patience, lookup)
-	n.DoctorSilent(t)
+		if lookup() == nil {
+			t.Error("the chain lets a query pass")
+		}
+		n.DoctorNames(t, "DNS queries of box ("+box.AddrIn(f)+")", "port 553", "nft list chain inet own input")
+		netlab.Run(t, "nft", "add rule inet own input meta nfproto "+strings.ToLower(f.String())+" meta l4proto { tcp, udp } th dport 553 accept")
+		netlab.Eventually(t, node.Patience, lookup)
 
-	n.AddPod(t, "asker", netlab.New(t), map[string]any{"dns": map[string]any{"nameservers": []string{netlab.HostAddr}}})
-	n.DoctorNames(t, "DNS queries of asker", "port 53 ")
+		_, del := addAsker(t, f, n)
+		defer del()
+		n.DoctorNames(t, "DNS queries of asker", "port 53 ")
+	})
+	n.DoctorSilent(t)
 }
 
-// The host connects from the gateway, but rules name it by its address on the egress.
-func TestPolicyKnowsTheHostsAddress(t *testing.T) {
-	n := node.New(t, node.PodPools)
+// The host connects from the gateway. In IPv4, rules name it by its address on the egress.
+func policyKnowsTheHostsAddress(t *testing.T, n *node.Node) {
 	ns := netlab.New(t)
 	ep := n.AddPod(t, "web", ns)
-	server := netlab.ServeTCP(t, ns, ep.Address.String()+":80")
 	admit := func(cidr string) {
-		n.ApplyPolicy(t, node.Document("SecurityGroup", "web", "{ingress: [{from: [{cidr: "+cidr+"}]}]}")+node.Document("Attachment", "web", "{securityGroupRefs: [{name: web}], endpoints: [{name: web}]}"))
+		n.ApplyPolicy(t, node.Document("SecurityGroup", "web", "{ingress: [{from: [{cidr: '"+cidr+"'}]}]}")+node.Document("Attachment", "web", "{securityGroupRefs: [{name: web}], endpoints: [{name: web}]}"))
 	}
-	own := n.Dir + "/own.yaml"
-	netlab.Run(t, "sh", "-ec", "echo 'ingress: [{from: [{cidr: "+netlab.HostAddr+"/32}]}]' >"+own)
-	netlab.Run(t, n.Daemon, "policy", "set", "web", "-f", own, "--config", n.Config)
-	netlab.MustConnect(t, nil, server)
-	netlab.Run(t, n.Daemon, "policy", "remove", "web", "--config", n.Config)
-	admit(netlab.HostAddr + "/32")
-	n.DoctorSilent(t)
-	netlab.MustConnect(t, nil, server)
-	admit("10.91.0.0/24")
-	netlab.MustNotConnect(t, nil, server)
-	admit("0.0.0.0/0")
-	n.DoctorSilent(t)
-	if route := netlab.Run(t, "ip", "route", "get", ep.Address.String()); !strings.Contains(route, "src "+ep.Gateway.String()) {
-		t.Errorf("no rule needs the host's address, and the route is %s", route)
-	}
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
+		server, gateway := netlab.ServeTCP(t, ns, netlab.At(f.Of(ep), 80)), ep.IP(f.Family).Gateway.String()
+		host := f.Pick(f.Host+"/32", gateway+"/128")
+		n.Confine(t, "web", "ingress: [{from: [{cidr: '"+host+"'}]}]")
+		netlab.MustConnect(t, nil, server)
+		netlab.Run(t, n.Daemon, "policy", "remove", "web", "--config", n.Config)
+		admit(host)
+		n.DoctorSilent(t)
+		netlab.MustConnect(t, nil, server)
+		admit(f.Pick("10.91.0.0/24", f.Uplink))
+		netlab.MustNotConnect(t, nil, server)
+		admit(f.Anywhere().String())
+		n.DoctorSilent(t)
+		if route := netlab.Run(t, "ip", "route", "get", f.Of(ep)); !strings.Contains(route, "src "+gateway) {
+			t.Errorf("no rule needs the host's address, and the route is %s", route)
+		}
+		netlab.Run(t, n.Daemon, "policy", "delete", "attachment/web", "securitygroup/web", "--config", n.Config)
+	})
 }

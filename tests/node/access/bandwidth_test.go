@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
 	"strings"
 	"testing"
 
@@ -22,35 +21,49 @@ func TestPodChainLimitsEgress(t *testing.T) {
 		egressLimitIsRefused(t, "tcx: always")
 		return
 	}
-	n := node.New(t, node.PodPools, "tcx: always")
+	n := node.NewDual(t, "tcx: always")
 	one, two := netlab.New(t), netlab.New(t)
 	a := addChain(t, n, "slow", one, chainLink{"bandwidth", map[string]any{"egressRate": shapedBits, "egressBurst": shapedBucket * 8}})
 	b := n.AddPod(t, "peer", two)
 	ifb := strings.Fields(netlab.Run(t, "sh", "-c", "ip -br link show type ifb | grep bwp"))[0]
 	waitForLimit(t, one, b.Address, ifb)
-	const amount = 256 << 10
-	for ns, addr := range map[*netlab.Namespace]netip.Addr{two: b.Address, n.Internet: netip.MustParseAddr(netlab.InternetAddr)} {
-		before := passedBy(t, ifb)
-		send(t, one, ns, a.Address, addr, amount)
-		if passed := passedBy(t, ifb) - before; passed < amount {
-			t.Errorf("%d bytes were sent to %s, %d passed the limit", amount, addr, passed)
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
+		const amount = 256 << 10
+		for ns, addr := range map[*netlab.Namespace]string{two: f.Of(b), n.Internet: f.Internet} {
+			before := passedBy(t, ifb)
+			send(t, one, ns, f.Of(a.Endpoint), addr, amount)
+			if passed := passedBy(t, ifb) - before; passed < amount {
+				t.Errorf("%d bytes were sent to %s, %d passed the limit", amount, addr, passed)
+			}
 		}
-	}
-	one.Run(t, "ip", "addr", "add", "192.0.2.7/32", "dev", "eth0")
-	netlab.Run(t, "ip", "route", "add", "192.0.2.7", "dev", a.HostLink) // so that iptables lets it pass
-	netlab.MustNotPing(t, one, a.Gateway.String(), "-I", "192.0.2.7")
+		const foreign = "192.0.2.7"
+		f.Run(t, one, "ip", "addr", "add", foreign, "dev", "lo")
+		defer f.Run(t, one, "ip", "addr", "del", foreign+"/32", "dev", "lo")
+		f.Run(t, nil, "ip", "route", "add", foreign, "dev", a.HostLink) // so that iptables lets it pass
+		// The pod would not answer a question for this neighbour, and no reply could return.
+		f.Run(t, nil, "ip", "neigh", "add", foreign, "lladdr", a.PodMAC().String(), "dev", a.HostLink)
+		defer f.Run(t, nil, "ip", "neigh", "del", foreign, "dev", a.HostLink)
+		netlab.MustNotPing(t, one, a.IP(f.Family).Gateway.String(), "-I", f.Say(foreign))
+	})
 
 	n.ApplyPolicy(t, node.Document("SecurityGroup", "ping", "{egressDefault: deny, egress: [{protocol: icmp}]}")+node.Document("Attachment", "ping", "{securityGroupRefs: [{name: ping}], endpoints: [{name: slow}]}"))
 	flows := netlab.NewFlows(t)
-	flows.Forbid("to a pod", one, two, b.Address.String()+":99")
-	flows.Forbid("to the host", one, nil, netlab.HostAddr+":99")
-	flows.Forbid("from a pod", two, one, a.Address.String()+":99")
+	for _, f := range netlab.Families {
+		flows.Forbid("to a pod in "+f.String(), one, two, netlab.At(f.Of(b), 99))
+		flows.Forbid("to the host in "+f.String(), one, nil, netlab.At(f.Host, 99))
+		flows.Forbid("from a pod in "+f.String(), two, one, netlab.At(f.Of(a.Endpoint), 99))
+	}
+	pingPasses := func() {
+		for _, f := range netlab.Families {
+			netlab.MustPing(t, one, f.Of(b))
+		}
+	}
 	flows.Wait()
 	n.Kill(t)
 	netlab.Run(t, "nft", "flush ruleset")
 	flows.Wait()
 	n.Start(t)
-	netlab.MustPing(t, one, b.Address.String())
+	pingPasses()
 
 	// A repair finds the place again, also if the configuration no longer asks for it.
 	n.Stop(t)
@@ -58,7 +71,7 @@ func TestPodChainLimitsEgress(t *testing.T) {
 	netlab.Run(t, "sed", "-i", "s/tcx: always/tcx: auto/", n.Config)
 	n.Start(t)
 	n.DoctorSilent(t)
-	netlab.MustPing(t, one, b.Address.String())
+	pingPasses()
 	flows.Stop()
 	a.check(t)
 	detachTCX(t, a.HostLink)

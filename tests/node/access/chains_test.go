@@ -36,9 +36,8 @@ func chained(t *testing.T, n *node.Node, verb, plugin string, c node.Call, prev 
 
 // Runtimes run these plugins after mk-cni. The bandwidth capability replaces one of them.
 func TestChainedPlugins(t *testing.T) {
-	n := node.New(t)
+	n := node.NewDual(t)
 	portmapAndFirewall(t, n)
-	n.Run(t, "tuning and sbr", func(t *testing.T) { tuningAndSBR(t, n) })
 	n.Run(t, "bandwidth", func(t *testing.T) { bandwidth(t, n) })
 	n.DoctorSilent(t)
 }
@@ -67,14 +66,16 @@ func portmapAndFirewall(t *testing.T, n *node.Node) {
 				eps[0], eps[1] = eps[1], eps[0]
 			}
 			one, two := n.Boot(t, eps[0], "g1"), n.Boot(t, eps[1], "g1")
-			netlab.ServeTCP(t, one.Namespace, eps[0].Address.String()+":80")
-			if publish {
-				netlab.MustConnect(t, n.Internet, netlab.HostAddr+":8080")
-			} else {
-				netlab.MustNotConnect(t, n.Internet, netlab.HostAddr+":8080")
-			}
-			netlab.MustNotPing(t, two.Namespace, eps[0].Address.String())
-			netlab.MustPing(t, two.Namespace, netlab.InternetAddr)
+			netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
+				netlab.MustConnect(t, nil, netlab.ServeTCP(t, one.Namespace, netlab.At(f.Of(eps[0]), 80)))
+				netlab.MustPing(t, two.Namespace, f.Internet)
+				if publish {
+					netlab.MustConnect(t, n.Internet, netlab.At(f.Host, 8080))
+				} else {
+					netlab.MustNotConnect(t, n.Internet, netlab.At(f.Host, 8080))
+				}
+				netlab.MustNotPing(t, two.Namespace, f.Of(eps[0]))
+			})
 			for i, ep := range eps {
 				if err := n.Check(t, ep); err != nil {
 					t.Errorf("CHECK of %d: %v", i, err)
@@ -110,9 +111,9 @@ func portmapAndFirewall(t *testing.T, n *node.Node) {
 
 // The sbr plugin adds a rule by source address before ours and moves the link's routes, so
 // the child's packets go back into its TUN. CHECK reports that, and DEL still works. The
-// tuning plugin does no harm.
-func tuningAndSBR(t *testing.T, n *node.Node) {
-	pod := netlab.New(t)
+// tuning plugin does no harm. With IPv6 the ADD of sbr fails, because the gateway is link-local.
+func TestTuningAndSBRBehindAChild(t *testing.T) {
+	n, pod := node.New(t), netlab.New(t)
 	call := node.Call{ContainerID: "c1", Netns: pod.Path(), IfName: "eth0"}
 	prev := n.AddResult(t, call)
 	ep := n.List(t)[0]
@@ -134,6 +135,7 @@ func tuningAndSBR(t *testing.T, n *node.Node) {
 	if err := n.Del(t, ep); err != nil {
 		t.Error(err)
 	}
+	n.DoctorSilent(t)
 }
 
 // bandwidth is a capability of mk-cni: mknetd shapes the traffic, and makes the shaper again if

@@ -35,118 +35,148 @@ func udpSocket(t *testing.T, ns *netlab.Namespace, addr string) (c *net.UDPConn)
 	return c
 }
 
-// Not one forbidden datagram arrives, whatever is flushed, and whether mknetd runs or not.
-func TestClosedStaysClosed(t *testing.T) { netlab.EachFamily(t, closedStaysClosed) }
+// forbidden has the datagrams that must not arrive.
+type forbidden struct {
+	sends     []func(when string)
+	receivers []*net.UDPConn
+	readers   sync.WaitGroup
+}
 
-func closedStaysClosed(t *testing.T, f netlab.Family) {
-	const metadata = "203.0.113.80"
-	n := node.NewIn(t, f, "metadataAddresses: ['"+metadata+"']", "routedFrom: []")
-	f.Run(t, n.Internet, "ip", "addr", "add", metadata, "dev", "lo")
-	f.Run(t, n.Internet, "ip", "route", "add", "10.91.0.0/24", "via", netlab.HostAddr)
-	child, sibling := n.Boot(t, n.Add(t, "child", netlab.New(t), "eth0"), "1"), n.Boot(t, n.Add(t, "sibling", netlab.New(t), "eth0"), "1")
-	var guests []*node.Workload
-	var toGuests []string
-	var receivers []*net.UDPConn
-	for _, kind := range node.Kinds() {
-		if kind != "veth" && kind != "multikernel" {
-			w := n.BootWorkload(t, kind, kind, nil)
-			guests, toGuests = append(guests, w), append(toGuests, f.Of(w.Endpoint))
-			receivers = append(receivers, udpSocket(t, w.Namespace, f.Pick(w.Endpoint.GuestView().Address.Addr().String(), "[::]")+":7000")) // not for its own broadcasts
-		}
-	}
-	plain, strict, policed := netlab.New(t), netlab.New(t), netlab.New(t)
-	toPlain, toPoliced := f.Of(n.AddPod(t, "plain", plain)), f.Of(n.AddPod(t, "policed", policed))
-	n.AddPod(t, "strict", strict, map[string]any{"hostAccess": "deny"})
-	n.ApplyPolicy(t, node.Document("SecurityGroup", "none", "{egressDefault: deny}")+node.Document("Attachment", "none", "{securityGroupRefs: [{name: none}], endpoints: [{name: policed}]}"))
-	toSibling, transit := f.Of(sibling.Endpoint), child.Endpoint.TransitHost
-	ofHost := []string{netlab.HostAddr, transit.String(), transit.Next().Next().String(), "198.51.100.255", "255.255.255.255", "224.0.0.1", metadata}
-	if f == netlab.IPv6 { // a sender would hear its own multicast
-		ofHost = []string{f.Host, child.Endpoint.HostAddress6().String(), metadata}
-	}
-
-	for _, ns := range []*netlab.Namespace{nil, n.Internet, sibling.Namespace, plain, policed} {
-		receivers = append(receivers, udpSocket(t, ns, f.Say("0.0.0.0:7000")))
-	}
-	var senders sync.WaitGroup
-	var done atomic.Bool
-	defer senders.Wait()
-	defer done.Store(true)
-	var sends []func()
-	type way struct {
-		name string
-		ns   *netlab.Namespace
-		to   []string
-	}
-	ways := []way{
-		{"child", child.Namespace, slices.Concat([]string{toSibling, toPlain}, toGuests, ofHost)},
-		{"pod with hostAccess deny", strict, ofHost},
-		{"pod with policy", policed, []string{netlab.InternetAddr, toPlain}},
-		{"plain pod", plain, append([]string{toSibling, toPoliced}, toGuests...)},
-		{"another machine", n.Internet, append([]string{toSibling, toPlain, toPoliced}, toGuests...)},
-		{"host", nil, []string{toPoliced}},
-	}
-	for i, w := range guests {
-		ways = append(ways, way{w.Endpoint.ContainerID, w.Namespace, slices.Concat([]string{toSibling, toPlain}, toGuests[:i], toGuests[i+1:], ofHost)})
-	}
-	for _, from := range ways {
-		c := udpSocket(t, from.ns, f.Say("0.0.0.0:0"))
-		for _, to := range from.to {
-			target := netip.AddrPortFrom(netip.MustParseAddr(f.Say(to)), 7000)
-			sends = append(sends, func() { _, _ = c.WriteToUDPAddrPort([]byte(from.name+" to "+to), target) })
-		}
-	}
-	sendAll := func() {
-		for _, send := range sends {
-			send()
-		}
-	}
-	senders.Go(func() {
-		for ; !done.Load(); time.Sleep(2 * time.Millisecond) {
-			sendAll()
+// watch fails the test if a datagram arrives at port 7000 of addr.
+func (d *forbidden) watch(t *testing.T, ns *netlab.Namespace, addr string) {
+	c := udpSocket(t, ns, netlab.At(addr, 7000))
+	d.receivers = append(d.receivers, c)
+	d.readers.Go(func() {
+		text := make([]byte, 300)
+		if size, err := c.Read(text); err == nil {
+			t.Errorf("a datagram has arrived: %s", text[:size])
 		}
 	})
-	noneArrived := func(when string) {
-		t.Helper()
-		sendAll()
+}
+
+// end gives the readers time for the last datagrams.
+func (d *forbidden) end() {
+	for _, c := range d.receivers {
+		_ = c.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
+	}
+	d.readers.Wait()
+}
+
+func (d *forbidden) add(t *testing.T, f netlab.Family, name string, from *netlab.Namespace, to ...[]string) {
+	c := netlab.ListenUDPIn(t, from, f.Family, 0)
+	for _, addr := range slices.Concat(to...) {
+		target := netip.MustParseAddrPort(netlab.At(addr, 7000))
+		d.sends = append(d.sends, func(when string) { _, _ = c.WriteToUDPAddrPort([]byte(when+": "+name+" to "+addr), target) })
+	}
+}
+
+func (d *forbidden) send(when string) {
+	for _, send := range d.sends {
+		send(when)
+	}
+}
+
+// during sends all the time while change runs, and once more afterwards.
+func (d *forbidden) during(when string, change func()) {
+	var sender sync.WaitGroup
+	var done atomic.Bool
+	defer d.send(when + ", afterwards")
+	defer sender.Wait()
+	defer done.Store(true)
+	sender.Go(func() {
+		for ; !done.Load(); time.Sleep(2 * time.Millisecond) {
+			d.send(when)
+		}
+	})
+	change()
+}
+
+// Not one forbidden datagram arrives, whatever is flushed, and whether mknetd runs or not.
+func TestClosedStaysClosed(t *testing.T) {
+	const metadata = "203.0.113.80"
+	n := node.NewDual(t, "metadataAddresses: ["+metadata+", '"+netlab.IPv6.Say(metadata)+"']", "routedFrom: []")
+	child, sibling := n.Boot(t, n.Add(t, "child", netlab.New(t), "eth0"), "1"), n.Boot(t, n.Add(t, "sibling", netlab.New(t), "eth0"), "1")
+	var guests []*node.Workload
+	for _, kind := range node.Kinds() {
+		if kind != "veth" && kind != "multikernel" {
+			guests = append(guests, n.BootWorkload(t, kind, kind, nil))
+		}
+	}
+	plain, strict := n.BootWorkload(t, "veth", "plain", nil), n.BootWorkload(t, "veth", "strict", node.Keys{"hostAccess": "deny"})
+	policed := n.BootWorkload(t, "veth", "policed", nil)
+	n.ApplyPolicy(t, node.Document("SecurityGroup", "none", "{egressDefault: deny}")+node.Document("Attachment", "none", "{securityGroupRefs: [{name: none}], endpoints: [{name: policed}]}"))
+
+	var datagrams forbidden
+	defer datagrams.end()
+	for _, f := range netlab.Families {
+		f.Run(t, n.Internet, "ip", "addr", "add", metadata, "dev", "lo")
+		f.Run(t, n.Internet, "ip", "route", "add", "10.91.0.0/24", "via", netlab.HostAddr)
+		for _, ns := range []*netlab.Namespace{nil, n.Internet, sibling.Namespace, plain.Namespace, policed.Namespace} {
+			datagrams.watch(t, ns, f.Say("0.0.0.0"))
+		}
+		var toGuests []string
+		for _, w := range guests {
+			toGuests = append(toGuests, w.AddrIn(f))
+			datagrams.watch(t, w.Namespace, f.Pick(w.Endpoint.GuestView().Address.Addr().String(), "::")) // not for its own broadcasts
+		}
+		toSibling, toPlain, toPoliced, transit := f.Of(sibling.Endpoint), plain.AddrIn(f), policed.AddrIn(f), child.Endpoint.TransitHost
+		ofHost := []string{f.Host, transit.String(), transit.Next().Next().String(), "198.51.100.255", "255.255.255.255", "224.0.0.1", metadata}
+		if f == netlab.IPv6 { // a sender would hear its own multicast
+			ofHost = []string{f.Host, child.Endpoint.HostAddress6().String(), f.Say(metadata)}
+		}
+		datagrams.add(t, f, "child", child.Namespace, []string{toSibling, toPlain}, toGuests, ofHost)
+		datagrams.add(t, f, "pod with hostAccess deny", strict.Namespace, ofHost)
+		datagrams.add(t, f, "pod with policy", policed.Namespace, []string{f.Internet, toPlain})
+		datagrams.add(t, f, "plain pod", plain.Namespace, []string{toSibling, toPoliced}, toGuests)
+		datagrams.add(t, f, "another machine", n.Internet, []string{toSibling, toPlain, toPoliced}, toGuests)
+		datagrams.add(t, f, "host", nil, []string{toPoliced})
+		for i, w := range guests {
+			datagrams.add(t, f, w.Endpoint.ContainerID, w.Namespace, []string{toSibling, toPlain}, toGuests[:i], toGuests[i+1:], ofHost)
+		}
+	}
+	step := func(when string, change func()) {
+		datagrams.during(when, change)
 		netlab.MustPing(t, child.Namespace, child.Endpoint.Gateway.String()) // behind the datagrams in the pump
-		for _, r := range receivers {
-			text := make([]byte, 100)
-			_ = r.SetReadDeadline(time.Now().Add(10 * time.Millisecond))
-			if size, err := r.Read(text); err == nil {
-				t.Fatalf("%s: a datagram has arrived: %s", when, text[:size])
+	}
+	repaired := func(when string, change func()) {
+		step(when, func() { change(); n.AwaitRepair(t) })
+		n.DoctorSilent(t)
+		for _, f := range netlab.Families {
+			netlab.MustPing(t, child.Namespace, f.Internet)
+			for _, w := range append(guests, strict) {
+				netlab.MustPing(t, w.Namespace, f.Internet)
 			}
 		}
 	}
-	repaired := func(when string) {
-		t.Helper()
-		n.AwaitRepair(t)
-		n.DoctorSilent(t)
-		netlab.MustPing(t, child.Namespace, f.Internet)
-		for _, w := range guests {
-			netlab.MustPing(t, w.Namespace, f.Internet)
+	flushes := []string{"iptables -t raw -F", "iptables -t security -F MKNET-NEW", "iptables -t security -F MKNET-TO", "iptables -t security -F", "iptables -F"}
+	inEach := func(commands ...string) (all []string) {
+		for _, f := range netlab.Families {
+			for _, command := range commands {
+				all = append(all, f.Say(command))
+			}
 		}
-		netlab.MustPing(t, strict, f.Internet)
-		noneArrived(when + ", repaired")
+		return append(all, "nft flush ruleset")
 	}
-	repaired("no flush")
-	flushes := []string{"iptables -t raw -F", "iptables -t security -F MKNET-NEW", "iptables -t security -F MKNET-TO", "iptables -t security -F", "iptables -F", "nft flush ruleset"}
-	for _, flush := range []string{strings.Join(flushes[:5], ";"), "nft delete table ip mknet", "nft flush ruleset"} {
-		f.Run(t, nil, "sh", "-ec", flush)
-		repaired(flush)
+	repaired("no flush", func() {})
+	for _, flush := range inEach(strings.Join(flushes, ";"), "nft delete table ip mknet") {
+		repaired(flush, func() { netlab.Shell(t, flush) })
 	}
-	n.Kill(t)
-	for _, flush := range flushes {
-		f.Run(t, nil, "sh", "-ec", flush)
-		noneArrived(flush + " while mknetd is down")
+	step("a kill", func() { n.Kill(t) })
+	for _, flush := range inEach(flushes...) {
+		step(flush+" while mknetd is down", func() { netlab.Shell(t, flush) })
 	}
-	onHost, inPod := netlab.ServeTCP(t, nil, netlab.At(f.Host, 7000)), netlab.ServeTCP(t, plain, netlab.At(toPlain, 7000))
-	netlab.MustConnect(t, plain, onHost)
-	netlab.MustConnect(t, nil, inPod)
-	for from, to := range map[*netlab.Namespace]string{child.Namespace: onHost, policed: onHost, n.Internet: inPod} {
-		netlab.MustNotConnect(t, from, to)
+	var refusals sync.WaitGroup // each takes a timeout
+	defer refusals.Wait()
+	for _, f := range netlab.Families {
+		onHost, inPod := netlab.ServeTCP(t, nil, netlab.At(f.Host, 7000)), netlab.ServeTCP(t, plain.Namespace, netlab.At(plain.AddrIn(f), 7000))
+		netlab.MustConnect(t, plain.Namespace, onHost)
+		netlab.MustConnect(t, nil, inPod)
+		for from, to := range map[*netlab.Namespace]string{child.Namespace: onHost, policed.Namespace: onHost, n.Internet: inPod} {
+			refusals.Go(func() { netlab.MustNotConnect(t, from, to) })
+		}
 	}
-	n.Start(t)
-	repaired("a restart")
+	refusals.Wait()
+	repaired("a restart", func() { n.Start(t) })
 }
 
 func TestOtherMachinesNeedPublishedPorts(t *testing.T) {
@@ -182,44 +212,22 @@ func otherMachinesNeedPublishedPorts(t *testing.T, f netlab.Family) {
 
 // iptables cannot use a chain FORWARD with another priority.
 func TestRefusedTable(t *testing.T) {
-	n := node.Prepare(t, node.PodPools)
-	netlab.Run(t, "nft", "flush ruleset; table ip filter { chain FORWARD { type filter hook forward priority 10; ct state invalid drop; }; }")
+	n := node.Prepare(t, node.DualPodPool, node.ChildPool6)
+	n.AddUplink6(t)
+	netlab.Run(t, "nft", "flush ruleset")
+	for _, f := range netlab.Families {
+		netlab.Run(t, "nft", "table "+f.Pick("ip", "ip6")+" filter { chain FORWARD { type filter hook forward priority 10; ct state invalid drop; }; }")
+	}
 	n.Start(t)
 	pod, child := netlab.New(t), n.Boot(t, n.Add(t, "child", netlab.New(t), "eth0"), "1")
 	n.AddPod(t, "pod", pod)
-	netlab.MustPing(t, pod, netlab.InternetAddr)
-	netlab.MustPing(t, child.Namespace, netlab.InternetAddr)
-	netlab.MustNotConnect(t, child.Namespace, netlab.ServeTCP(t, nil, netlab.HostAddr+":7000"))
-	n.DoctorNames(t, "cannot write table filter", "nft list chains")
-	netlab.Run(t, "nft", "delete table ip filter")
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
+		netlab.MustPing(t, pod, f.Internet)
+		netlab.MustPing(t, child.Namespace, f.Internet)
+		netlab.MustNotConnect(t, child.Namespace, netlab.ServeTCP(t, nil, netlab.At(f.Host, 7000)))
+		n.DoctorNames(t, f.Say("iptables cannot write table filter"), "nft list chains")
+		netlab.Run(t, "nft", "delete table "+f.Pick("ip", "ip6")+" filter")
+	})
 	n.AwaitRepair(t)
 	n.DoctorSilent(t)
-}
-
-func TestDoctorNamesADeny(t *testing.T) {
-	n := node.NewDual(t, "auditInterval: 10h")
-	ns := netlab.New(t)
-	ep := n.AddPod(t, "web", ns)
-	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) { doctorNamesADeny(t, f, n, ns, f.Of(ep)) })
-}
-
-func doctorNamesADeny(t *testing.T, f netlab.Family, n *node.Node, ns *netlab.Namespace, addr string) {
-	server := netlab.ServeTCP(t, n.Internet, netlab.At(f.Internet, 80))
-	// The counters say that these rules have refused packets, but those were of others.
-	f.Run(t, nil, "sh", "-ec", `iptables -N DOCKER-USER; iptables -A FORWARD -j DOCKER-USER
-		for match in "-s 192.0.2.1" "-i docker0" "-m conntrack --ctstate INVALID"; do iptables -A DOCKER-USER $match -c 5 500 -j DROP; done`)
-	defer f.Run(t, nil, "sh", "-ec", "iptables -D FORWARD -j DOCKER-USER; iptables -F DOCKER-USER; iptables -X DOCKER-USER")
-	for _, match := range []string{"-s " + addr + f.Pick("/32", "/128"), "-o " + netlab.UplinkName} {
-		f.Run(t, nil, "sh", "-ec", "iptables -A DOCKER-USER "+match+" -j REJECT")
-		netlab.Eventually(t, node.Patience, func() error {
-			_, err := netlab.Try("sh", "-ec", f.Say("iptables -S FORWARD 1 | grep DOCKER-USER"))
-			return err
-		})
-		netlab.MustNotConnect(t, ns, server)
-		n.DoctorNames(t, "applies to web", "-A DOCKER-USER "+match)
-		f.Run(t, nil, "sh", "-ec", "iptables -D DOCKER-USER "+match+" -j REJECT")
-		netlab.MustConnect(t, ns, server)
-		n.AwaitRepair(t)
-		n.DoctorSilent(t)
-	}
 }

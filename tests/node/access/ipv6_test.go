@@ -150,7 +150,7 @@ func TestRoutedPrefixOnItsOwnEgress(t *testing.T) {
 	netlab.Run(t, "conntrack", "-F") // of the pings with NAT
 	for _, w := range all {
 		wantSource(w, w.AddrIn(netlab.IPv6))
-		if got := (udpFlow{netlab.ListenUDP(t, w.Namespace, 0), netlab.ListenUDP(t, n.Internet, 0)}).arrives(t, 1).IP.String(); got != netlab.HostAddr {
+		if got := (udpFlow{netlab.ListenUDP(t, w.Namespace, 0), internetServer(t, n, netlab.IPv4)}).arrives(t, 1).IP.String(); got != netlab.HostAddr {
 			t.Errorf("in IPv4, %s arrives from %s", w.Endpoint.ContainerID, got)
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"strings"
 	"testing"
 	"time"
 
@@ -15,14 +14,17 @@ import (
 // udpFlow is a socket of a workload, and its server.
 type udpFlow struct{ client, server *net.UDPConn }
 
+// internetServer listens on the internet. The ping waits until the uplink knows its neighbour.
+func internetServer(t *testing.T, n *node.Node, f netlab.Family) *net.UDPConn {
+	t.Helper()
+	netlab.MustPing(t, nil, f.Internet)
+	return udpSocket(t, n.Internet, netlab.At(f.Internet, 0))
+}
+
 // arrives sends a datagram, and returns the source that the server sees.
 func (f udpFlow) arrives(t *testing.T, bytes int) *net.UDPAddr {
 	t.Helper()
-	to := *f.server.LocalAddr().(*net.UDPAddr)
-	if to.IP.Equal(net.IPv4zero) {
-		to.IP = net.ParseIP(netlab.InternetAddr)
-	}
-	_, err := f.client.WriteTo(make([]byte, bytes), &to)
+	_, err := f.client.WriteTo(make([]byte, bytes), f.server.LocalAddr())
 	netlab.Must(t, err)
 	netlab.Must(t, f.server.SetDeadline(time.Now().Add(node.Patience)))
 	_, from, err := f.server.ReadFromUDP(make([]byte, 1))
@@ -33,7 +35,7 @@ func (f udpFlow) arrives(t *testing.T, bytes int) *net.UDPAddr {
 func TestFlowsKeepTheirPorts(t *testing.T) {
 	n := node.NewDual(t)
 	pod, clone, child := n.BootWorkload(t, "veth", "pod", nil), n.BootWorkload(t, "clone", "clone", nil), n.BootWorkload(t, "tap", "child", nil)
-	server := netlab.ListenUDP(t, n.Internet, 7000)
+	server := internetServer(t, n, netlab.IPv4)
 	for range 1100 { // a busy server port
 		udpFlow{netlab.ListenUDP(t, pod.Namespace, 0), server}.arrives(t, 1)
 	}
@@ -80,7 +82,7 @@ func TestFlowsKeepTheirPorts(t *testing.T) {
 	netlab.MustPing(t, clone.Namespace, netlab.InternetAddr6)
 	goOn("a flap of the uplink")
 	// Only now, because IPv6 has MASQUERADE, whose flows the kernel forgets with their link.
-	beginFlows(netlab.IPv6, udpSocket(t, n.Internet, netlab.At(netlab.InternetAddr6, 7000)))
+	beginFlows(netlab.IPv6, internetServer(t, n, netlab.IPv6))
 
 	netlab.ListenUDP(t, nil, 20000)
 	netlab.ListenUDPIn(t, nil, netlab.IPv6.Family, 20000)
@@ -90,79 +92,37 @@ func TestFlowsKeepTheirPorts(t *testing.T) {
 	goOn("a new socket of the host and a restart")
 }
 
-// The kernel forgets masqueraded flows with their address. A clone's flows have SNAT.
+// The kernel forgets masqueraded flows with their address. In IPv4, a clone's flows have SNAT.
 func TestCloneFollowsTheAddressOfTheUplink(t *testing.T) {
-	n := node.New(t)
-	f := udpFlow{netlab.ListenUDP(t, n.BootWorkload(t, "clone", "clone", nil).Namespace, 0), netlab.ListenUDP(t, n.Internet, 7000)}
-	old := f.arrives(t, 1).IP.String()
+	n := node.NewDual(t)
+	clone, flows := n.BootWorkload(t, "clone", "clone", nil), map[netlab.Family]udpFlow{}
+	for _, f := range netlab.Families {
+		netlab.MustPing(t, clone.Namespace, f.Internet)
+		flows[f] = udpFlow{netlab.ListenUDPIn(t, clone.Namespace, f.Family, 0), internetServer(t, n, f)}
+		flows[f].arrives(t, 1)
+	}
 	for i, running := range []bool{true, false} {
-		next := fmt.Sprint(old[:strings.LastIndex(old, ".")+1], 200+i)
+		next := fmt.Sprint("198.51.100.", 20+i)
 		if !running {
 			n.Kill(t)
 		}
-		netlab.Run(t, "sh", "-ec", "ip addr flush dev up0; ip addr add "+next+"/24 dev up0; ip route replace default via "+netlab.InternetAddr)
+		for _, f := range netlab.Families {
+			netlab.Run(t, "ip", f.Pick("-4", "-6"), "addr", "flush", "dev", netlab.UplinkName, "scope", "global")
+			f.Run(t, nil, "ip", "addr", "add", next+"/24", "dev", netlab.UplinkName)
+			f.Run(t, nil, "ip", "route", "replace", "0.0.0.0/0", "via", netlab.InternetAddr)
+		}
 		if !running {
 			n.Start(t)
 		}
-		netlab.Eventually(t, node.Patience, func() error {
-			if rules := netlab.Run(t, "iptables", "-t", "nat", "-S", "MKNET-RANDOM"); !strings.Contains(rules, next) {
-				return fmt.Errorf("no rule has %s:\n%s", next, rules)
-			}
-			return nil
-		})
+		for f, flow := range flows {
+			netlab.Eventually(t, node.Patience, func() error { // each datagram keeps an old flow alive
+				if got := flow.arrives(t, 1).IP.String(); got != f.Say(next) {
+					return fmt.Errorf("the host has %s, and the flow arrives from %s", f.Say(next), got)
+				}
+				return nil
+			})
+		}
 		n.AwaitRepair(t)
 		n.DoctorSilent(t)
-		if got := f.arrives(t, 1).IP.String(); got != next {
-			t.Errorf("the host has %s, and the flow arrives from %s", next, got)
-		}
-	}
-}
-
-func TestSocketsOfTheHostTakeOnlyTheirOwnPorts(t *testing.T) {
-	n := node.New(t, node.PodPool)
-	pod := n.BootWorkload(t, "veth", "pod", nil)
-	served := map[int]bool{}
-	for port := 10000; port < 65536; port += 37 {
-		netlab.ListenUDP(t, nil, port)
-		served[port] = true
-	}
-	n.Kill(t) // a start sees the host as it is
-	n.Start(t)
-	n.DoctorSilent(t)
-	netlab.Run(t, "iptables", "-t", "mangle", "-A", "PREROUTING", "-j", "MARK", "--set-mark", "1")
-	defer netlab.Run(t, "iptables", "-t", "mangle", "-F", "PREROUTING")
-	server := netlab.ListenUDP(t, n.Internet, 7000)
-	for port := 40000; port < 40600; port++ {
-		if served[port] {
-			continue
-		}
-		if got := (udpFlow{netlab.ListenUDP(t, pod.Namespace, port), server}).arrives(t, 1).Port; got != port {
-			t.Fatalf("port %d is free, and arrives as %d", port, got)
-		}
-	}
-	// NAT draws from the ports above 9999, so these cannot come back by chance.
-	for port, bytes := range map[int]int{5000: 1, 5001: 4000} {
-		netlab.ListenUDP(t, nil, port)
-		if (udpFlow{netlab.ListenUDP(t, pod.Namespace, port), server}).arrives(t, bytes).Port == port {
-			t.Errorf("a datagram of %d bytes has got port %d of the host", bytes, port)
-		}
-	}
-	netlab.ServeTCP(t, nil, ":5002")
-	var l net.Listener
-	var c net.Conn
-	var err error
-	n.Internet.Do(t, func() { l, err = net.Listen("tcp4", netlab.InternetAddr+":0") })
-	netlab.Must(t, err)
-	defer l.Close()
-	pod.Do(t, func() {
-		c, err = (&net.Dialer{LocalAddr: &net.TCPAddr{Port: 5002}, Timeout: node.Patience}).Dial("tcp4", l.Addr().String())
-	})
-	netlab.Must(t, err)
-	defer c.Close()
-	in, err := l.Accept()
-	netlab.Must(t, err)
-	defer in.Close()
-	if in.RemoteAddr().(*net.TCPAddr).Port == 5002 {
-		t.Error("a connection has got the port of a listener of the host")
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"io"
 	"net"
-	"net/netip"
 	"syscall"
 	"testing"
 	"time"
@@ -83,31 +82,32 @@ func TestLargePacketsAndICMPErrors(t *testing.T) {
 
 // The guest moves to a new endpoint with its sockets open, as a restored snapshot does.
 func TestCloneInheritsNoFlow(t *testing.T) {
-	n := node.New(t)
+	n := node.NewDual(t)
 	parent := n.BootWorkload(t, "clone", "parent", nil)
-	tcp, _ := n.Connect(t, parent)
-	server := netlab.ListenUDP(t, n.Internet, 7000)
-	udp := []net.Conn{dial(t, parent.Namespace, "udp", netlab.InternetAddr+":7000"), dial(t, parent.Namespace, "udp", netlab.InternetAddr+":7000")}
-	sources := func() (seen [2]netip.AddrPort) { // two, because one random port may repeat
-		netlab.Must(t, server.SetDeadline(time.Now().Add(node.Patience)))
-		for i, c := range udp {
-			_, err := c.Write([]byte{1})
-			netlab.Must(t, err)
-			_, seen[i], err = server.ReadFromUDPAddrPort(make([]byte, 1))
-			netlab.Must(t, err)
+	var inheritsNone []func()
+	for _, f := range netlab.Families {
+		tcp, _ := n.ConnectIn(t, parent, f)
+		server := internetServer(t, n, f)
+		flows := []udpFlow{{netlab.ListenUDPIn(t, parent.Namespace, f.Family, 0), server}, {netlab.ListenUDPIn(t, parent.Namespace, f.Family, 0), server}}
+		ports := func() [2]int { // two, because one random port may repeat
+			return [2]int{flows[0].arrives(t, 1).Port, flows[1].arrives(t, 1).Port}
 		}
-		return seen
+		before := ports()
+		inheritsNone = append(inheritsNone, func() {
+			netlab.MustPing(t, parent.Namespace, f.Internet)
+			wantError(t, tcp, syscall.ECONNRESET)
+			if ports() == before {
+				t.Errorf("in %s, the server takes the clone for its parent: ports %v", f, before)
+			}
+		})
 	}
-	before := sources()
 	parent.Stop()
 	netlab.Must(t, n.Del(t, parent.Endpoint))
 	clone := n.AddWorkload(t, "clone", "clone", nil)
 	clone.Namespace = parent.Namespace
 	clone.RunVMM(t)
-	netlab.MustPing(t, clone.Namespace, netlab.InternetAddr)
-	wantError(t, tcp, syscall.ECONNRESET)
-	if sources() == before {
-		t.Errorf("the server takes the clone for its parent: %v", before)
+	for _, check := range inheritsNone {
+		check()
 	}
 	n.DoctorSilent(t)
 }

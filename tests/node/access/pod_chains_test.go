@@ -166,6 +166,7 @@ func TestPodsByTranslatedAddresses(t *testing.T) {
 	node.PurgeReference(t)
 	n.CheckRecords(t)
 	n.DoctorSilent(t)
+	n.Run(t, "a pod of the API", func(t *testing.T) { dnatReachesAPodOfTheAPI(t, n) })
 }
 
 // The rate of the bandwidth plugin, and the number of bytes that pass without delay.
@@ -177,7 +178,7 @@ const (
 // The plugins bandwidth, tuning, firewall and sbr run after mk-cni. The rate limit also
 // holds for packets from another pod of the node, although these usually bypass the queue.
 func TestPodChainShapes(t *testing.T) {
-	n := node.New(t, node.PodPools, "auditInterval: 0s")
+	n := node.NewDual(t, "auditInterval: 0s")
 	one, two := netlab.New(t), netlab.New(t)
 	limits := chainLink{"bandwidth", map[string]any{
 		"ingressRate": shapedBits, "ingressBurst": shapedBucket * 8,
@@ -187,15 +188,17 @@ func TestPodChainShapes(t *testing.T) {
 	waitForLimit(t, two, a.Address, a.HostLink)
 	a.check(t)
 	n.CheckRecords(t)
-	const amount = 1 << 20
-	before := passedBy(t, a.HostLink)
-	took := send(t, two, one, b.Address, a.Address, amount)
-	if passed := passedBy(t, a.HostLink) - before; passed < amount {
-		t.Errorf("%d bytes were sent, %d passed the queue of %s", amount, passed, a.HostLink)
-	}
-	if rate := float64(amount-2*shapedBucket) * 8 / took.Seconds(); rate > 1.3*shapedBits {
-		t.Errorf("%.1f Mbit/s, the limit is %.1f", rate/1e6, shapedBits/1e6)
-	}
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
+		const amount = 512 << 10
+		before := passedBy(t, a.HostLink)
+		took := send(t, two, one, f.Of(b), f.Of(a.Endpoint), amount)
+		if passed := passedBy(t, a.HostLink) - before; passed < amount {
+			t.Errorf("%d bytes were sent, %d passed the queue of %s", amount, passed, a.HostLink)
+		}
+		if rate := float64(amount-2*shapedBucket) * 8 / took.Seconds(); rate > 1.3*shapedBits {
+			t.Errorf("%.1f Mbit/s, the limit is %.1f", rate/1e6, shapedBits/1e6)
+		}
+	})
 	a.check(t)
 	a.del(t)
 	// Packets to a pod without a limit bypass the queue again.
@@ -240,20 +243,20 @@ func passedBy(t *testing.T, link string) int {
 
 // send sends an amount of bytes over TCP and returns how long that took. The sender binds
 // its source address, because sbr's routes depend on it.
-func send(t *testing.T, from, to *netlab.Namespace, source, dest netip.Addr, amount int64) time.Duration {
+func send(t *testing.T, from, to *netlab.Namespace, source, dest string, amount int64) time.Duration {
 	t.Helper()
 	var l net.Listener
 	var c net.Conn
 	var err error
-	addr := netip.AddrPortFrom(dest, 9000).String()
-	to.Do(t, func() { l, err = net.Listen("tcp4", addr) })
+	addr := netlab.At(dest, 9000)
+	to.Do(t, func() { l, err = net.Listen("tcp", addr) })
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
 	sent := make(chan error, 1)
-	dialer := net.Dialer{Timeout: node.Patience, LocalAddr: &net.TCPAddr{IP: source.AsSlice()}}
-	from.Do(t, func() { c, err = dialer.Dial("tcp4", addr) })
+	dialer := net.Dialer{Timeout: node.Patience, LocalAddr: &net.TCPAddr{IP: net.ParseIP(source)}}
+	from.Do(t, func() { c, err = dialer.Dial("tcp", addr) })
 	if err != nil {
 		t.Fatalf("connect to %s: %v", addr, err)
 	}
