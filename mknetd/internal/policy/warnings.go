@@ -139,7 +139,7 @@ func (n *Node) whyClosed(p netip.Prefix, ep endpoint.Endpoint) string {
 	inside := func(pool netip.Prefix) bool { return pool.Bits() <= p.Bits() && pool.Contains(p.Addr()) }
 	switch {
 	case !p.IsValid() || !child && !noHost:
-	case narrow && slices.ContainsFunc(n.cfg.MetadataAddresses, p.Contains):
+	case narrow && slices.ContainsFunc(n.cfg.Metadata(), p.Contains):
 		return "only pods with `hostAccess: allow` reach the metadata service (see the key metadataAddresses)"
 	case narrow && noHost && n.hasHost(p, ep):
 		return "it is this host, and the endpoint has `hostAccess: deny`. Set `hostAccess: allow`" + cure + ". Its policy then limits what it reaches on the host"

@@ -68,13 +68,16 @@ func SendAndWait(c net.Conn) error {
 }
 
 // ListenSilently lets the kernel accept connections on ports 80 to 82, and datagrams on 81.
-func ListenSilently(t *testing.T, ns *Namespace) {
+func ListenSilently(t *testing.T, ns *Namespace) { ListenSilentlyIn(t, ns, IPv4) }
+
+// ListenSilentlyIn is ListenSilently for either family.
+func ListenSilentlyIn(t *testing.T, ns *Namespace, f Family) {
 	for _, port := range []string{":80", ":81", ":82"} {
 		var l net.Listener
 		var err error
-		ns.Do(t, func() { l, err = net.Listen("tcp4", port) })
+		ns.Do(t, func() { l, err = net.Listen(f.Say("tcp4"), port) })
 		Must(t, err)
 		t.Cleanup(func() { l.Close() })
 	}
-	ListenUDP(t, ns, 81)
+	ListenUDPIn(t, ns, f.Family, 81)
 }

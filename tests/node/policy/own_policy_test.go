@@ -2,7 +2,9 @@ package policy
 
 import (
 	"errors"
+	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"testing"
 
@@ -15,15 +17,19 @@ import (
 )
 
 func TestOwnPolicyInEveryMode(t *testing.T) {
-	const service, outside = "203.0.113.99", netlab.InternetAddr
-	n := node.New(t, node.PodPool)
+	const service = "203.0.113.99"
+	n := node.NewDual(t)
 	pod := n.BootWorkload(t, "veth", "pod", node.Keys{"podAccess": "allow"})
-	for _, ns := range []*netlab.Namespace{pod.Namespace, n.Internet, nil} {
-		netlab.ListenSilently(t, ns)
+	netlab.Run(t, "nft", "add table inet service; add chain inet service pre { type nat hook prerouting priority -100; }")
+	defer netlab.Run(t, "nft", "delete table inet service")
+	var peers, outside []string
+	for _, f := range netlab.Families {
+		for _, ns := range []*netlab.Namespace{pod.Namespace, n.Internet, nil} {
+			netlab.ListenSilentlyIn(t, ns, f)
+		}
+		netlab.Run(t, "nft", fmt.Sprintf("add rule inet service pre %s daddr %s dnat %[1]s to %[3]s", f.Pick("ip", "ip6"), f.Say(service), pod.AddrIn(f)))
+		peers, outside = append(peers, f.Internet, pod.AddrIn(f), f.Say(service), f.Host), append(outside, f.Internet)
 	}
-	netlab.Run(t, "nft", "add table ip service; add chain ip service pre { type nat hook prerouting priority -100; }; add rule ip service pre ip daddr "+service+" dnat to "+pod.Addr())
-	defer netlab.Run(t, "nft", "delete table ip service")
-	peers := []string{outside, pod.Addr(), service, netlab.HostAddr}
 	var all []*node.Workload
 	for _, kind := range node.Kinds() {
 		all = append(all, n.BootWorkload(t, kind, "w-"+kind, node.WithPolicy(node.RejectAllBut(80))))
@@ -40,9 +46,9 @@ func TestOwnPolicyInEveryMode(t *testing.T) {
 	each("from the ADD, then replaced", func(t *testing.T, w *node.Workload) {
 		var open []net.Conn
 		for _, peer := range peers {
-			w.Rejected(t, "tcp", peer+":81")
-			w.Rejected(t, "udp", peer+":81")
-			c, err := w.TryDial(t, "tcp", peer+":80")
+			w.Rejected(t, "tcp", netlab.At(peer, 81))
+			w.Rejected(t, "udp", netlab.At(peer, 81))
+			c, err := w.TryDial(t, "tcp", netlab.At(peer, 80))
 			netlab.Must(t, err)
 			open = append(open, c)
 		}
@@ -53,10 +59,19 @@ func TestOwnPolicyInEveryMode(t *testing.T) {
 			}
 		}
 	})
+	rejected := func(t *testing.T, w *node.Workload, port int) {
+		for _, addr := range outside {
+			w.Rejected(t, "tcp", netlab.At(addr, port))
+		}
+	}
+	admitted := func(t *testing.T, w *node.Workload, port int) {
+		for _, addr := range outside {
+			w.Dial(t, "tcp", netlab.At(addr, port))
+		}
+	}
 	only81 := func(t *testing.T, w *node.Workload) {
-		w.Rejected(t, "tcp", outside+":80")
-		_, err := w.TryDial(t, "tcp", outside+":81")
-		netlab.Must(t, err)
+		rejected(t, w, 80)
+		admitted(t, w, 81)
 	}
 	n.Kill(t)
 	each("without mknetd", only81)
@@ -66,13 +81,12 @@ func TestOwnPolicyInEveryMode(t *testing.T) {
 	each("below an ACL, then removed", func(t *testing.T, w *node.Workload) {
 		only81(t, w)
 		set(t, w, 82)
-		w.Rejected(t, "tcp", outside+":82")
+		rejected(t, w, 82)
 		netlab.Must(t, w.CNI(t, n, "CHECK"))
 		_, err := n.Client(t).RemoveEndpointPolicy(t.Context(), w.Endpoint.Generation)
 		netlab.Must(t, err)
-		_, err = w.TryDial(t, "tcp", outside+":80")
-		netlab.Must(t, err)
-		if needs := n.Endpoint(t, w.Endpoint.Generation).Needs; len(needs) > 0 {
+		admitted(t, w, 80)
+		if needs := n.Endpoint(t, w.Endpoint.Generation).Needs; !slices.Equal(needs, pod.Endpoint.Needs) {
 			t.Errorf("the record still needs %q", needs)
 		}
 	})
@@ -80,7 +94,7 @@ func TestOwnPolicyInEveryMode(t *testing.T) {
 }
 
 func TestOwnPolicyCommands(t *testing.T) {
-	n := node.New(t, node.PodPool)
+	n := node.New(t, node.PodPool, "metadataAddresses: [203.0.113.80]")
 	w, other := n.BootWorkload(t, "veth", "w-1", nil), n.BootWorkload(t, "veth", "other", nil)
 	netlab.ListenSilently(t, w.Namespace)
 	set := func(name, text string) string {
@@ -117,6 +131,10 @@ func TestOwnPolicyCommands(t *testing.T) {
 		t.Errorf("a policy that leaves egress open: %v, %v; want a warning", change, err)
 	}
 	netlab.Contains(t, n.Command("policy", "remove", "w-1"), "w-1 deleted")
+	n.BootWorkload(t, "veth", "strict", node.Keys{"hostAccess": "deny"})
+	for _, metadata := range []string{"203.0.113.80/32", "64:ff9b::cb00:7150/128"} { // the second by NAT64
+		netlab.Contains(t, told(n, "policy", "set", "strict", "-f", netlab.WriteFile(t, "egress: [{to: [{cidr: '"+metadata+"'}]}]")), metadata+" stays closed")
+	}
 
 	for text, words := range map[string]string{`""`: "must be an object", `{"egres":[]}`: "egres", "{}": "is empty", `{"egress":[{"to":[]}]}`: "refused"} {
 		_, err := n.CNI(t, node.Call{Verb: "ADD", ContainerID: "bad", Netns: netlab.New(t).Path(), IfName: "eth0", Config: node.WithPolicy(text)})

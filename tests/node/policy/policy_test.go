@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -17,10 +18,17 @@ import (
 	"mknet/tests/lab/node"
 )
 
+// The parts share a node, and the last one changes its configuration.
+func TestDocuments(t *testing.T) {
+	n := node.NewDual(t, "auditInterval: 0s")
+	n.Run(t, "pods and children", func(t *testing.T) { policyOfPodsAndChildren(t, n) })
+	n.Run(t, "rules change under flows", func(t *testing.T) { rulesChangeUnderFlows(t, n) })
+	n.Run(t, "node probes", func(t *testing.T) { nodeProbes(t, n) })
+}
+
 // One set of documents controls all connections between two pods and a child. It also works
 // while mknetd is stopped, and after its restart.
-func TestPolicyOfPodsAndChildren(t *testing.T) {
-	n := node.New(t, node.PodPools, "auditInterval: 0s")
+func policyOfPodsAndChildren(t *testing.T, n *node.Node) {
 	open := map[string]any{"podAccess": "allow"}
 	type end struct {
 		name string
@@ -36,8 +44,10 @@ func TestPolicyOfPodsAndChildren(t *testing.T) {
 	child := n.AddCall(t, node.Call{ContainerID: "kernel", Netns: outer.Path(), IfName: "eth0", Config: open})
 	ends = append(ends, end{"kernel", n.Boot(t, child, "boot-1").Namespace, child})
 	for _, e := range ends {
-		netlab.ServeTCP(t, e.ns, e.ep.Address.String()+":5432")
-		netlab.ServeTCP(t, e.ns, e.ep.Address.String()+":80")
+		for _, f := range netlab.Families {
+			netlab.ServeTCP(t, e.ns, netlab.At(f.Of(e.ep), 5432))
+			netlab.ServeTCP(t, e.ns, netlab.At(f.Of(e.ep), 80))
+		}
 	}
 	answer := n.ApplyPolicy(t, node.Document("SecurityGroup", "db", "{ingress: [{from: [{securityGroupRef: {name: clients}}], protocol: tcp, ports: [{port: 5432}]}]}")+
 		node.Document("SecurityGroup", "clients", "{ingress: [{protocol: tcp, ports: [{port: 80}]}]}")+
@@ -49,14 +59,14 @@ func TestPolicyOfPodsAndChildren(t *testing.T) {
 			t.Errorf("policy apply says %q, not %q", answer, line)
 		}
 	}
-	allowed := func(from, to end, port string) bool {
-		return to.name == "web" || to.name == "db" && from.name == "kernel" && port == "5432" || to.name == "kernel" && port == "80"
+	allowed := func(from, to end, port int) bool {
+		return to.name == "web" || to.name == "db" && from.name == "kernel" && port == 5432 || to.name == "kernel" && port == 80
 	}
-	each := func(f func(from, to end, port string)) {
+	each := func(f func(from, to end, port int)) {
 		var all sync.WaitGroup
 		for _, from := range ends {
 			for _, to := range ends {
-				for _, port := range []string{"80", "5432"} {
+				for _, port := range []int{80, 5432} {
 					if from.name != to.name {
 						all.Go(func() { f(from, to, port) })
 					}
@@ -67,11 +77,13 @@ func TestPolicyOfPodsAndChildren(t *testing.T) {
 	}
 	matrix := func() {
 		t.Helper()
-		each(func(from, to end, port string) {
-			if allowed(from, to, port) {
-				netlab.MustConnect(t, from.ns, to.ep.Address.String()+":"+port)
-			} else {
-				netlab.MustNotConnect(t, from.ns, to.ep.Address.String()+":"+port)
+		each(func(from, to end, port int) {
+			for _, f := range netlab.Families {
+				if allowed(from, to, port) {
+					netlab.MustConnect(t, from.ns, netlab.At(f.Of(to.ep), port))
+				} else {
+					netlab.MustNotConnect(t, from.ns, netlab.At(f.Of(to.ep), port))
+				}
 			}
 		})
 	}
@@ -87,27 +99,38 @@ func TestPolicyOfPodsAndChildren(t *testing.T) {
 		}
 	}
 	netlab.Run(t, n.Daemon, "policy", "delete", "attachment/db", "attachment/clients", "--config", n.Config)
-	netlab.MustConnect(t, ends[0].ns, ends[1].ep.Address.String()+":80")
+	for _, f := range netlab.Families {
+		netlab.MustConnect(t, ends[0].ns, netlab.At(f.Of(ends[1].ep), 80))
+	}
 	n.DoctorSilent(t)
 }
 
 // A node without pods can have policies too. They also control an existing child.
 func TestPolicyOfAnExistingChild(t *testing.T) {
-	n := node.New(t, "auditInterval: 0s")
+	n := node.New(t, node.ChildPool6, "auditInterval: 0s")
+	n.AddUplink6(t)
 	outer := netlab.New(t)
 	ep := n.AddCall(t, node.Call{ContainerID: "kernel", Netns: outer.Path(), IfName: "eth0", Config: map[string]any{"hostAccess": "allow"}})
 	c := n.Boot(t, ep, "boot-1")
-	host := netlab.ServeTCP(t, nil, netlab.HostAddr+":8081")
-	netlab.MustConnect(t, c.Namespace, host)
+	for _, f := range netlab.Families {
+		netlab.ServeTCP(t, nil, netlab.At(f.Host, 8081))
+		netlab.ServeTCP(t, nil, netlab.At(f.Host, 8082))
+	}
+	want := func(check func(testing.TB, *netlab.Namespace, string), port int) {
+		for _, f := range netlab.Families {
+			check(t, c.Namespace, netlab.At(f.Host, port))
+		}
+	}
+	want(netlab.MustConnect, 8081)
 	n.ApplyPolicy(t, node.Document("NetworkACL", "a", "{egress: [{priority: 1, action: deny, protocol: tcp, ports: [{port: 8081}]}, {priority: 2, action: allow}]}")+
 		node.Document("Attachment", "a", "{networkACLRef: {name: a}, pools: [children]}"))
-	netlab.MustNotConnect(t, c.Namespace, host)
-	netlab.MustConnect(t, c.Namespace, netlab.ServeTCP(t, nil, netlab.HostAddr+":8082"))
+	want(netlab.MustNotConnect, 8081)
+	want(netlab.MustConnect, 8082)
 	if err := n.Check(t, ep); err != nil {
 		t.Errorf("CHECK: %v", err)
 	}
 	netlab.Run(t, n.Daemon, "policy", "delete", "attachment/a", "networkacl/a", "--config", n.Config)
-	netlab.MustConnect(t, c.Namespace, host)
+	want(netlab.MustConnect, 8081)
 	n.Kill(t)
 	n.Start(t)
 	c.Halt(t)
@@ -116,10 +139,9 @@ func TestPolicyOfAnExistingChild(t *testing.T) {
 	n.DoctorSilent(t)
 }
 
-// If a rule is removed, its connections end within a second, and others continue. A
+// If a rule is removed, its connections end at once, and others continue. A
 // connection from before the first policy continues if the rules allow it.
-func TestRulesChangeUnderFlows(t *testing.T) {
-	n := node.New(t, node.PodPools, "auditInterval: 0s")
+func rulesChangeUnderFlows(t *testing.T, n *node.Node) {
 	one, two := netlab.New(t), netlab.New(t)
 	n.AddPod(t, "client", one)
 	b := n.AddPod(t, "server", two)
@@ -127,51 +149,58 @@ func TestRulesChangeUnderFlows(t *testing.T) {
 		return node.Document("SecurityGroup", "s", "{ingress: [{protocol: tcp, ports: ["+ports+"]}]}") +
 			node.Document("Attachment", "s", "{securityGroupRefs: [{name: s}], endpoints: [{name: server}]}")
 	}
-	first, second := openFlow(t, one, two, b.Address.String()+":7001"), openFlow(t, one, two, b.Address.String()+":7002")
-	if err := first.echo(node.Patience); err != nil {
-		t.Fatal(err)
+	var first, second []*flow
+	for _, f := range netlab.Families {
+		first, second = append(first, openFlow(t, one, two, netlab.At(f.Of(b), 7001))), append(second, openFlow(t, one, two, netlab.At(f.Of(b), 7002)))
 	}
-	n.ApplyPolicy(t, rules("{port: 7001}, {port: 7002}"))
-	for _, f := range []*flow{first, second} {
-		if err := f.echo(node.Patience); err != nil {
-			t.Errorf("a flow that was open: %v", err)
+	works := func(what string, flows []*flow, try func(*flow, time.Duration) error) {
+		for _, f := range flows {
+			if err := try(f, node.Patience); err != nil {
+				t.Errorf("%s, to %s: %v", what, f.c.RemoteAddr(), err)
+			}
 		}
 	}
-	n.ApplyPolicy(t, rules("{port: 7002}"))
-	if err := first.echo(time.Second); err == nil {
-		t.Error("a flow goes on after its rule is removed")
-	}
-	if err := second.echo(node.Patience); err != nil {
-		t.Errorf("a flow whose rule stays: %v", err)
-	}
+	works("without a policy", first, (*flow).echo)
 	n.ApplyPolicy(t, rules("{port: 7001}, {port: 7002}"))
-	if err := first.answer(node.Patience); err != nil { // TCP sends the data again
-		t.Errorf("the rule is back: %v", err)
+	works("a flow that was open", slices.Concat(first, second), (*flow).echo)
+	n.ApplyPolicy(t, rules("{port: 7002}"))
+	for _, f := range first {
+		if err := f.echo(500 * time.Millisecond); err == nil {
+			t.Errorf("a flow to %s goes on after its rule is removed", f.c.RemoteAddr())
+		}
 	}
+	works("a flow whose rule stays", second, (*flow).echo)
+	n.ApplyPolicy(t, rules("{port: 7001}, {port: 7002}"))
+	works("the rule is back", first, (*flow).answer) // TCP sends the data again
 	n.DoctorSilent(t)
 }
 
 // If the configuration allows probes, the node reaches a pod that denies everything, and
 // other hosts do not.
-func TestNodeProbes(t *testing.T) {
-	for _, probes := range []string{"deny", "allow"} {
-		t.Run(probes, func(t *testing.T) {
-			n := node.New(t, node.PodPools, "nodeProbes: "+probes)
-			one, two := netlab.New(t), netlab.New(t)
-			a := n.AddPod(t, "closed", one)
-			n.AddPod(t, "other", two)
-			addr := netlab.ServeTCP(t, one, a.Address.String()+":8080")
-			n.ApplyPolicy(t, node.Document("SecurityGroup", "closed", "{egressDefault: deny}")+
-				node.Document("Attachment", "closed", "{securityGroupRefs: [{name: closed}], endpoints: [{name: closed}]}"))
-			if probes == "allow" {
-				netlab.MustConnect(t, nil, addr)
-			} else {
-				netlab.MustNotConnect(t, nil, addr)
-			}
-			netlab.MustNotConnect(t, two, addr)
-			netlab.MustNotConnect(t, one, netlab.ServeTCP(t, nil, netlab.HostAddr+":8081"))
-		})
+func nodeProbes(t *testing.T, n *node.Node) {
+	one, two := netlab.New(t), netlab.New(t)
+	a := n.AddPod(t, "closed", one)
+	n.AddPod(t, "other", two)
+	n.ApplyPolicy(t, node.Document("SecurityGroup", "closed", "{egressDefault: deny}")+
+		node.Document("Attachment", "closed", "{securityGroupRefs: [{name: closed}], endpoints: [{name: closed}]}"))
+	for _, f := range netlab.Families {
+		netlab.ServeTCP(t, one, netlab.At(f.Of(a), 8080))
+		netlab.ServeTCP(t, nil, netlab.At(f.Host, 8081))
 	}
+	want := func(probe func(testing.TB, *netlab.Namespace, string)) {
+		var all sync.WaitGroup // each refusal takes a timeout
+		for _, f := range netlab.Families {
+			all.Go(func() { probe(t, nil, netlab.At(f.Of(a), 8080)) })
+			all.Go(func() { netlab.MustNotConnect(t, two, netlab.At(f.Of(a), 8080)) })
+			all.Go(func() { netlab.MustNotConnect(t, one, netlab.At(f.Host, 8081)) })
+		}
+		all.Wait()
+	}
+	want(netlab.MustNotConnect)
+	n.Stop(t)
+	netlab.Run(t, "sed", "-i", "$a nodeProbes: allow", n.Config)
+	n.Start(t)
+	want(netlab.MustConnect)
 }
 
 // flow is an open TCP connection between two namespaces, with an echo server.
@@ -185,7 +214,7 @@ func openFlow(t *testing.T, from, to *netlab.Namespace, addr string) *flow {
 	t.Helper()
 	var l net.Listener
 	var err error
-	to.Do(t, func() { l, err = net.Listen("tcp4", addr) })
+	to.Do(t, func() { l, err = net.Listen("tcp", addr) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -209,7 +238,7 @@ func openFlow(t *testing.T, from, to *netlab.Namespace, addr string) *flow {
 		}
 	}()
 	f := &flow{}
-	from.Do(t, func() { f.c, err = net.DialTimeout("tcp4", addr, node.Patience) })
+	from.Do(t, func() { f.c, err = net.DialTimeout("tcp", addr, node.Patience) })
 	if err != nil {
 		t.Fatal(err)
 	}
