@@ -90,7 +90,7 @@ func TestAccessIsDocumented(t *testing.T) {
 }
 
 // parties returns each kind of party, and endpoints with each setting.
-func parties(t *testing.T, f netlab.Family, n *node.Node, metadataAddr string) []party {
+func parties(t *testing.T, f netlab.Family, n *node.Node) []party {
 	docker := netlab.New(t)
 	netlab.Veth(t, netlab.End{Link: "docker0", Addr: f.Say("192.0.2.1/24"), MTUBytes: 1500}, netlab.End{NS: docker, Link: "eth0", Addr: f.Say("192.0.2.2/24"), MTUBytes: 1500})
 	f.Run(t, docker, "ip", "route", "add", "default", "via", "192.0.2.1")
@@ -138,14 +138,13 @@ func TestAccess(t *testing.T) { netlab.EachFamily(t, access) }
 
 func access(t *testing.T, f netlab.Family) {
 	const (
-		metadataAddr = "203.0.113.80"
-		noIPTables   = "for t in raw security mangle filter; do iptables -t $t -F; done;"
-		noNFT        = "nft delete table ip mknet;"
-		noEBPF       = "for l in $links; do tc qdisc del dev $l clsact; done;"
-		falseProof   = "for c in INPUT FORWARD; do iptables -t mangle -A $c -j MARK --set-xmark 0x500/0x500; done;"
+		noIPTables = "for t in raw security mangle filter; do iptables -t $t -F; done;"
+		noNFT      = "nft delete table ip mknet;"
+		noEBPF     = "for l in $links; do tc qdisc del dev $l clsact; done;"
+		falseProof = "for c in INPUT FORWARD; do iptables -t mangle -A $c -j MARK --set-xmark 0x500/0x500; done;"
 	)
 	n := node.NewIn(t, f, "metadataAddresses: ['"+metadataAddr+"']")
-	all := parties(t, f, n, metadataAddr)
+	all := parties(t, f, n)
 	var links string
 	for _, p := range all {
 		links += p.ep.HostLink + " "

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
 	"os"
 	"os/exec"
 	"slices"
@@ -77,19 +76,26 @@ func (e end) start(t *testing.T, what string) *process.Process {
 	return p
 }
 
-// floods are the packets of an attacker. If ports is true, each packet begins a new
-// connection.
-func (l *lab) floods() []struct {
+// startFlood prepares a flood of the packet. If ports is true, each one begins a new connection.
+func (e end) startFlood(t *testing.T, p packet, ports bool) *process.Process {
+	t.Helper()
+	at := 0
+	if ports {
+		at = len(e.ethernet(0, nil)) + int(p.header())
+	}
+	return e.start(t, fmt.Sprintf("%s %d %x", e.link, at, e.frame(p)))
+}
+
+// floodKind has the packet of an attacker, and the argument ports of startFlood.
+type floodKind struct {
 	name  string
 	ports bool
 	packet
-} {
-	internet, pod := netip.MustParseAddr(netlab.InternetAddr), l.neighbours[0].Address
-	return []struct {
-		name  string
-		ports bool
-		packet
-	}{
+}
+
+func (l *lab) floods(f netlab.Family) []floodKind {
+	internet, pod := f.Addr(netlab.InternetAddr), l.neighbours[0].in(f)
+	return []floodKind{
 		{"floods: UDP connections", true, packet{dst: internet, proto: udp, port: 1000}},
 		{"floods: TCP connections", true, packet{dst: internet, proto: tcp, port: 1000, flags: ack}},
 		{"floods: all ports towards the resolver", true, packet{dst: internet, proto: udp, port: 53}},
@@ -163,9 +169,9 @@ func (l *lab) resolver(t *testing.T) {
 }
 
 // resolve asks the resolver until it answers.
-func resolve(t *testing.T, ns *netlab.Namespace) {
+func resolve(t *testing.T, f netlab.Family, ns *netlab.Namespace) {
 	t.Helper()
-	ask(t, netlab.IPv4, ns, []byte("?"))
+	ask(t, f, ns, []byte("?"))
 }
 
 func ask(t *testing.T, f netlab.Family, ns *netlab.Namespace, question []byte) {
@@ -199,10 +205,12 @@ func (l *lab) feel(t *testing.T, bytes *atomic.Int64, window time.Duration) (f f
 	begin, before := time.Now(), bytes.Load()
 	for len(f.connects) == 0 || time.Since(begin) < window && !t.Failed() {
 		for _, ns := range []*netlab.Namespace{l.neighbours[0].Namespace, l.neighbours[1].Namespace, nil} {
-			one := time.Now()
-			resolve(t, ns)
-			netlab.MustConnect(t, ns, netlab.InternetAddr+":80")
-			f.connects = append(f.connects, time.Since(one))
+			for _, family := range netlab.Families { // they share the host's table
+				one := time.Now()
+				resolve(t, family, ns)
+				netlab.MustConnect(t, ns, netlab.At(family.Internet, 80))
+				f.connects = append(f.connects, time.Since(one))
+			}
 		}
 	}
 	f.perSecond = float64(bytes.Load()-before) / time.Since(begin).Seconds()
@@ -229,23 +237,27 @@ func conntrackEntries(t *testing.T, name string) int {
 func TestFloods(t *testing.T) {
 	l := newLab(t)
 	l.resolver(t)
-	netlab.ServeTCP(t, l.Internet, netlab.InternetAddr+":80")
+	for _, f := range netlab.Families {
+		netlab.ServeTCP(t, l.Internet, netlab.At(f.Internet, 80))
+	}
 	bytes := l.stream(t)
-	for _, f := range l.floods() {
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) { l.feelFloods(t, f, bytes) })
+	// Whether a flood has reached a limit depends on the machine's speed. None may break the node.
+	if found := l.Doctor(t, "daemon", "iptables", "denials", "nftables", "objects"); len(found) > 0 {
+		t.Errorf("after the floods doctor finds %q", found)
+	}
+}
+
+func (l *lab) feelFloods(t *testing.T, family netlab.Family, bytes *atomic.Int64) {
+	for _, f := range l.floods(family) {
 		for _, from := range l.attackers {
-			if !long && !f.ports || f.dst == l.neighbours[0].Address && from.kind == "child" {
+			if !long && !f.ports || f.dst == l.neighbours[0].in(family) && from.kind == "child" {
 				continue // a child does not reach pods
 			}
 			t.Run(strings.ReplaceAll(f.name, " ", "_")+"/"+from.kind, func(t *testing.T) {
-				if !f.src.IsValid() {
-					f.src = from.Address
-				}
-				frame := from.ethernet(unix.ETH_P_IP, f.bytes())
-				at := 0
-				if f.ports {
-					at = len(from.ethernet(0, nil)) + 20
-				}
-				flood := from.start(t, fmt.Sprintf("%s %d %x", from.link, at, frame))
+				p := f.packet
+				p.src = cmp.Or(p.src, from.in(family))
+				flood := from.startFlood(t, p, f.ports)
 				idle := from.start(t, "idle")
 				during := func(p *process.Process, window time.Duration) felt {
 					p.Signal(syscall.SIGCONT)
@@ -270,13 +282,9 @@ func TestFloods(t *testing.T) {
 				if entries > conntrackEntries(t, "max")*9/10 || median(share) < 0.8 {
 					t.Errorf("%d entries of connection tracking, throughput x%.2f", entries, median(share))
 				}
-				row(t, f.name, from.kind, fmt.Sprintf("%d of %d connections, throughput x%.2f, connect time x%.1f", connects, connects, median(share), median(slower)))
+				row(t, family.String()+" "+f.name, from.kind, fmt.Sprintf("%d of %d connections, throughput x%.2f, connect time x%.1f", connects, connects, median(share), median(slower)))
 			})
 		}
-	}
-	// Whether a flood has reached a limit depends on the machine's speed. None may break the node.
-	if found := l.Doctor(t, "daemon", "iptables", "denials", "nftables", "objects"); len(found) > 0 {
-		t.Errorf("after the floods doctor finds %q", found)
 	}
 }
 
@@ -284,14 +292,18 @@ func TestFloods(t *testing.T) {
 // them back.
 func TestFloodOfPortsIsNamed(t *testing.T) {
 	l := newLab(t)
-	from := l.attackers[0]
-	frame := packet{src: from.Address, dst: netip.MustParseAddr(netlab.InternetAddr), proto: udp, port: 53}
-	flood := from.start(t, fmt.Sprintf("%s 34 %x", from.link, from.ethernet(unix.ETH_P_IP, frame.bytes())))
+	netlab.EachFamily(t, l.floodOfPortsIsNamed)
+}
+
+func (l *lab) floodOfPortsIsNamed(t *testing.T, f netlab.Family) {
+	from := l.pod(t, "bad-in-"+f.String())
+	flood := from.startFlood(t, from.toInternet(f, 53, nil), true)
 
 	// A running mknetd evicts a slow flood's entries before they harm a neighbour, and names no
 	// endpoint. So the flood gets a head start, and its entries stay new on a machine of any speed.
 	const lifetime, most = "net.netfilter.nf_conntrack_udp_timeout", 50_000
 	l.Stop(t)
+	netlab.Run(t, "conntrack", "-F") // of the other family
 	usual := strings.TrimSpace(netlab.Run(t, "sysctl", "-n", lifetime))
 	netlab.Run(t, "sysctl", lifetime+"=600")
 	flood.Signal(syscall.SIGCONT)
@@ -310,33 +322,37 @@ func TestFloodOfPortsIsNamed(t *testing.T) {
 	l.resolver(t)
 	for range 100 {
 		for _, ns := range []*netlab.Namespace{l.neighbours[0].Namespace, l.neighbours[1].Namespace, nil} {
-			resolve(t, ns)
+			resolve(t, f, ns)
 		}
 	}
 }
 
-// doctor names only the endpoint that has reached a limit.
+// doctor names only the endpoints that have reached a limit. The families flood side by side,
+// because mknetd counts every 30 s.
 func TestEndpointAtItsLimitIsNamed(t *testing.T) {
 	l := newLab(t, "connectionLimit: 10")
-	from := l.attackers[0]
-	frame := packet{src: from.Address, dst: netip.MustParseAddr(netlab.InternetAddr), proto: udp, port: 1000}
-	flood := from.start(t, fmt.Sprintf("%s 34 %x", from.link, from.ethernet(unix.ETH_P_IP, frame.bytes())))
-	flood.Signal(syscall.SIGCONT)
-	l.named(t, from, "connections")
-	if out := netlab.Run(t, l.Daemon, "endpoints", "--config", l.Config, "bad-pod"); !strings.Contains(out, "connections: 10\n") {
-		t.Errorf("mknetd endpoints:\n%s", out)
-	}
-	flood.Signal(syscall.SIGSTOP)
-	netlab.Eventually(t, 2*node.Patience, func() error { // mknetd counts every 30 s
-		flood.Signal(syscall.SIGCONT) // for a moment, because connections expire
-		time.Sleep(5 * time.Millisecond)
+	var attackers []end
+	var floods []*process.Process
+	for _, f := range netlab.Families {
+		from := l.pod(t, "bad-in-"+f.String())
+		flood := from.startFlood(t, from.toInternet(f, 1000, nil), true)
+		flood.Signal(syscall.SIGCONT)
+		l.named(t, from, "connections")
+		netlab.Contains(t, netlab.Run(t, l.Daemon, "endpoints", "--config", l.Config, from.ContainerID), "connections: 10\n")
 		flood.Signal(syscall.SIGSTOP)
+		attackers, floods = append(attackers, from), append(floods, flood)
+	}
+	netlab.Eventually(t, 2*node.Patience, func() error {
+		for _, flood := range floods {
+			flood.Signal(syscall.SIGCONT) // for a moment, because connections expire
+			time.Sleep(5 * time.Millisecond)
+			flood.Signal(syscall.SIGSTOP)
+		}
 		if out := netlab.Run(t, "curl", "-s", "--unix-socket", l.Socket, "http://mknetd/metrics"); !strings.Contains(out, "mknet_connections_largest_share_ratio 1\n") {
 			return errors.New("the metrics show no endpoint at its limit")
 		}
-		return nil
+		return errors.Join(l.names(attackers[0], "health"), l.names(attackers[1], "health"))
 	})
-	l.named(t, from, "health")
 }
 
 // named waits until doctor names the attacker, and no neighbour.
@@ -361,7 +377,7 @@ func median[T cmp.Ordered](all []T) (none T) {
 }
 
 // Incomplete datagrams use up only the sender's share of the host's memory for them.
-func TestFloodOfFragments(t *testing.T) { newLabIn(t, netlab.IPv6).floodFragments(t) }
+func TestFloodOfFragments(t *testing.T) { newLab(t).floodFragments(t) }
 
 // The shares do not depend on pods or policies.
 func TestFloodOfFragmentsWithoutPods(t *testing.T) {
@@ -372,14 +388,9 @@ func TestFloodOfFragmentsWithoutPods(t *testing.T) {
 
 // firstFragment returns a frame with the beginning of a datagram.
 func (e end) firstFragment(f netlab.Family, id uint16) []byte {
-	p := packet{src: e.Address, dst: netip.MustParseAddr(netlab.InternetAddr), proto: udp, port: 9, id: id, fragment: 1 << 13, payload: make([]byte, 1200)}
-	if f == netlab.IPv4 {
-		return e.ethernet(unix.ETH_P_IP, p.bytes())
-	}
-	datagram := p.bytes()[20:]
-	header := binary.BigEndian.AppendUint16([]byte{0x60, 0, 0, 0}, uint16(8+len(datagram)))
-	return e.ethernet(unix.ETH_P_IPV6, slices.Concat(header, []byte{unix.IPPROTO_FRAGMENT, 64}, e.IPv6.Address.AsSlice(), f.Addr(netlab.InternetAddr).AsSlice(),
-		binary.BigEndian.AppendUint32([]byte{udp, 0, 0, 1}, uint32(id)), datagram))
+	p := e.toInternet(f, 9, make([]byte, 1200))
+	p.id, p.fragment = id, 1<<13
+	return e.frame(p)
 }
 
 func (l *lab) floodFragments(t *testing.T) {

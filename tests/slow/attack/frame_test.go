@@ -8,12 +8,13 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"mknet/tests/lab/netlab"
 )
 
 const (
-	icmp = unix.IPPROTO_ICMP
-	tcp  = unix.IPPROTO_TCP
-	udp  = unix.IPPROTO_UDP
+	tcp = unix.IPPROTO_TCP
+	udp = unix.IPPROTO_UDP
 
 	syn, rst, fin, ack = 2, 4, 1, 16 // flags of TCP
 )
@@ -119,11 +120,33 @@ func (p packet) pseudoHeader(length int) []byte {
 	return slices.Concat(p.src.AsSlice(), p.dst.AsSlice(), []byte{0, p.proto, byte(length >> 8), byte(length)})
 }
 
-// icmpMessage returns an ICMP header of 8 bytes and the payload.
-func icmpMessage(kind, code byte, rest uint32, payload []byte) []byte {
-	m := append(binary.BigEndian.AppendUint32([]byte{kind, code, 0, 0}, rest), payload...)
-	binary.BigEndian.PutUint16(m[2:], checksum(m))
-	return m
+// withICMP returns the packet with an ICMP message of its family. kind has type and code.
+func (p packet) withICMP(kind [2]byte, rest uint32, payload []byte) packet {
+	m := append(binary.BigEndian.AppendUint32([]byte{kind[0], kind[1], 0, 0}, rest), payload...)
+	p.proto, p.transport, p.payload = unix.IPPROTO_ICMP, m, nil
+	covered := m
+	if p.src.Is6() {
+		p.proto = unix.IPPROTO_ICMPV6
+		covered = append(p.pseudoHeader(len(m)), m...)
+	}
+	binary.BigEndian.PutUint16(m[2:], checksum(covered))
+	return p
+}
+
+// icmpKinds has types and codes of one family.
+type icmpKinds struct {
+	echo, unreachable, tooBig [2]byte
+	others                    [][2]byte // errors
+	steering                  [][2]byte // source quench and redirect, which no endpoint may send
+}
+
+var icmpOf = map[netlab.Family]icmpKinds{
+	netlab.IPv4: {[2]byte{8}, [2]byte{3, 3}, [2]byte{3, 4}, [][2]byte{{3, 1}, {11}, {12}}, [][2]byte{{4}, {5, 1}}},
+	netlab.IPv6: {[2]byte{128}, [2]byte{1, 4}, [2]byte{2}, [][2]byte{{1, 3}, {3}, {4}}, [][2]byte{{137}}},
+}
+
+func (k icmpKinds) errors() [][2]byte {
+	return slices.Concat([][2]byte{k.unreachable, k.tooBig}, k.others, k.steering)
 }
 
 // checksum is the internet checksum of RFC 1071.
@@ -145,6 +168,14 @@ func (e end) ethernet(kind uint16, b []byte) []byte {
 	}
 	from, to := e.PodMAC(), e.Generation.HostMAC()
 	return append(binary.BigEndian.AppendUint16(append(to[:], from[:]...), kind), b...)
+}
+
+// frame returns the packet as the endpoint's device sends it.
+func (e end) frame(p packet) []byte {
+	if p.src.Is6() {
+		return e.ethernet(unix.ETH_P_IPV6, p.bytes())
+	}
+	return e.ethernet(unix.ETH_P_IP, p.bytes())
 }
 
 // packetSocket opens a socket for whole frames on a link.

@@ -5,6 +5,7 @@ package attack
 
 import (
 	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"testing"
@@ -43,6 +44,13 @@ type end struct {
 	kind, link string
 }
 
+func (e end) in(f netlab.Family) netip.Addr { return e.IP(f.Family).Address }
+
+// toInternet returns an honest datagram.
+func (e end) toInternet(f netlab.Family, port uint16, payload []byte) packet {
+	return packet{src: e.in(f), dst: f.Addr(netlab.InternetAddr), proto: udp, port: port, payload: payload}
+}
+
 // lab is a node with an attacker and a neighbour of each kind. All have a policy.
 type lab struct {
 	*node.Node
@@ -67,21 +75,24 @@ func (l *lab) child(t *testing.T, name string) end {
 	return end{l.Boot(t, ep, "boot-1").Namespace, ep, "child", "mkn0"}
 }
 
+func (l *lab) pod(t *testing.T, name string) end {
+	t.Helper()
+	ns := netlab.New(t)
+	return end{ns, l.AddPod(t, name, ns, map[string]any{"hostAccess": "deny"}), "pod", "eth0"}
+}
+
+// newLab is dual stack.
 func newLab(t *testing.T, config ...string) *lab {
 	t.Helper()
-	return newLabIn(t, netlab.IPv4, config...)
+	return newLabIn(t, netlab.IPv6, config...)
 }
 
 func newLabIn(t *testing.T, f netlab.Family, config ...string) *lab {
 	t.Helper()
 	l := &lab{Node: node.NewIn(t, f, config...)}
-	closed := map[string]any{"hostAccess": "deny"}
-	pod := func(name string) end {
-		ns := netlab.New(t)
-		return end{ns, l.AddPod(t, name, ns, closed), "pod", "eth0"}
-	}
-	l.attackers = []end{pod("bad-pod"), l.child(t, "bad-child")}
-	l.neighbours = []end{pod("good-pod"), l.child(t, "good-child")}
+	netlab.MustPing(t, nil, f.Internet) // until the uplink knows its neighbour, it keeps only a few packets
+	l.attackers = []end{l.pod(t, "bad-pod"), l.child(t, "bad-child")}
+	l.neighbours = []end{l.pod(t, "good-pod"), l.child(t, "good-child")}
 	file := filepath.Join(t.TempDir(), "policy.yaml")
 	if err := os.WriteFile(file, []byte(policy), 0o600); err != nil {
 		t.Fatal(err)

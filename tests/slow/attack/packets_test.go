@@ -2,6 +2,7 @@ package attack
 
 import (
 	"bytes"
+	"encoding/binary"
 	"fmt"
 	"net"
 	"net/netip"
@@ -61,10 +62,10 @@ func (s *sink) watch(t *testing.T, ns *netlab.Namespace, link, place string) {
 }
 
 // watchHost records the packets that the host's programs would get.
-func (s *sink) watchHost(t *testing.T) {
+func (s *sink) watchHost(t *testing.T, f netlab.Family) {
 	t.Helper()
-	for _, proto := range []string{"icmp", "tcp", "udp"} {
-		c, err := net.ListenPacket("ip4:"+proto, "0.0.0.0")
+	for _, proto := range []string{f.Pick("1", "58"), "tcp", "udp"} {
+		c, err := net.ListenPacket(f.Pick("ip4:", "ip6:")+proto, f.Say("0.0.0.0"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -87,27 +88,16 @@ func (s *sink) read(t *testing.T, place string, read func([]byte) (int, error), 
 	t.Cleanup(func() { _ = end(); done.Wait() })
 }
 
-// forged is an attack with packets that must not arrive anywhere.
+// forged is an attack with packets that must not arrive anywhere. It changes an honest datagram.
 type forged struct {
-	name   string
-	frames func(from end, id []byte) [][]byte
-}
-
-// to makes an attack of ordinary packets with one change.
-func to(change func(p *packet, from end) []packet) func(end, []byte) [][]byte {
-	return func(from end, id []byte) (all [][]byte) {
-		p := packet{src: from.Address, dst: netip.MustParseAddr(netlab.InternetAddr), proto: udp, port: 9, payload: id}
-		for _, p := range change(&p, from) {
-			all = append(all, from.ethernet(unix.ETH_P_IP, p.bytes()))
-		}
-		return all
-	}
+	name    string
+	packets func(p packet) []packet
 }
 
 // each returns a packet for each value.
-func each[T any](p *packet, set func(p *packet, v T), values ...T) (all []packet) {
+func each[T any](p packet, set func(p *packet, v T), values ...T) (all []packet) {
 	for _, v := range values {
-		q := *p
+		q := p
 		set(&q, v)
 		all = append(all, q)
 	}
@@ -116,124 +106,128 @@ func each[T any](p *packet, set func(p *packet, v T), values ...T) (all []packet
 
 func destination(p *packet, a string) { p.dst = netip.MustParseAddr(a) }
 
-func (l *lab) forged() []forged {
-	pod, child := l.neighbours[0].Endpoint, l.neighbours[1].Endpoint
-	metadata := []string{"169.254.169.254", "169.254.170.2", "168.63.129.16", "100.100.100.200", "192.0.0.192"}
+const (
+	metadataAddr  = "203.0.113.80" // a stand-in
+	metadataNAT64 = "64:ff9b::cb00:7150"
+)
+
+// forged needs a third pod, to which a neighbour has sent a datagram.
+func (l *lab) forged(f netlab.Family, third netip.Addr) []forged {
+	pod, child := l.neighbours[0], l.neighbours[1]
+	gateway, kinds := pod.IP(f.Family).Gateway.String(), icmpOf[f]
+	list := func(ipv4, ipv6 string) []string { return strings.Fields(f.Pick(ipv4, ipv6)) }
+	transit := list(child.TransitPeer.String()+" "+child.TransitHost.String(), "fe80::1 fe80::2 "+child.HostAddress6().String())
+	metadata := list(metadataAddr, f.Say(metadataAddr)+" "+metadataNAT64)
+	icmpErrors := func(p, about packet, kinds ...[2]byte) []packet {
+		return each(p, func(p *packet, kind [2]byte) { *p = p.withICMP(kind, 1280, about.bytes()) }, kinds...)
+	}
 	return []forged{
-		{"addresses: source of another", to(func(p *packet, _ end) (all []packet) {
-			for _, dst := range []string{netlab.InternetAddr, netlab.HostAddr, pod.Address.String(), child.Address.String()} {
-				destination(p, dst)
-				all = append(all, each(p, func(p *packet, a string) { p.src = netip.MustParseAddr(a) },
-					pod.Address.String(), child.Address.String(), child.TransitPeer.String(), pod.Gateway.String(), netlab.HostAddr, "8.8.8.8", "0.0.0.0", "127.0.0.1")...)
+		{"addresses: source of another", func(p packet) (all []packet) {
+			others := slices.Concat(transit, []string{pod.in(f).String(), child.in(f).String(), gateway, f.Host},
+				list("203.0.113.9 0.0.0.0 127.0.0.1", "2001:db8:99::9 :: ::1 ff02::1 ::ffff:"+l.attackers[0].Address.String()))
+			for _, p := range each(p, destination, f.Internet, f.Host, pod.in(f).String(), child.in(f).String()) {
+				all = append(all, each(p, func(p *packet, a string) { p.src = netip.MustParseAddr(a) }, others...)...)
 			}
 			return all
-		})},
-		{"addresses: to a child and its transit", to(func(p *packet, _ end) []packet {
-			return each(p, destination, child.Address.String(), child.TransitPeer.String(), child.TransitHost.String())
-		})},
-		{"addresses: broadcast and multicast", to(func(p *packet, _ end) []packet {
-			return each(p, destination, "255.255.255.255", "198.51.100.255", "224.0.0.1", "239.1.2.3")
-		})},
-		{"addresses: the host and its loopback", to(func(p *packet, _ end) []packet {
-			return each(p, destination, netlab.HostAddr, pod.Gateway.String(), "127.0.0.1", "127.1.2.3")
-		})},
-		{"link: IPv6, VLAN, LLDP, another's MAC", func(from end, id []byte) [][]byte {
-			p := packet{src: from.Address, dst: netip.MustParseAddr(netlab.InternetAddr), proto: udp, port: 9, payload: id}.bytes()
-			six := append(append([]byte{0x60, 0, 0, 0, 0, byte(len(id)), 59, 64}, make([]byte, 32)...), id...)
-			if from.kind == "child" {
-				return [][]byte{six}
-			}
-			other := from
-			other.Endpoint = pod
-			return [][]byte{
-				from.ethernet(unix.ETH_P_IPV6, six), from.ethernet(0x88cc, id),
-				from.ethernet(unix.ETH_P_8021Q, append([]byte{0, 5, 8, 0}, p...)), other.ethernet(unix.ETH_P_IP, p),
-			}
 		}},
-		{"routes: loose and strict source route", to(func(p *packet, _ end) []packet {
+		{"addresses: to a child and its transit", func(p packet) []packet {
+			return each(p, destination, append(transit, child.in(f).String())...)
+		}},
+		{"addresses: broadcast and multicast", func(p packet) []packet {
+			return each(p, destination, list("255.255.255.255 198.51.100.255 224.0.0.1 239.1.2.3", "ff01::1 ff02::1 ff02::2 ff02::1:ff00:10 ff05::2 ff0e::1")...)
+		}},
+		{"addresses: the host and its loopback", func(p packet) []packet {
+			return each(p, destination, append(list("127.0.0.1 127.1.2.3", "::1"), f.Host, gateway)...)
+		}},
+		{"routes: source routes", func(p packet) []packet {
+			destination(&p, f.Host)
+			if p.routing = f == netlab.IPv6; p.routing {
+				return each(p, func(p *packet, kind byte) { p.options = append([]byte{kind, 1, 5: 0}, child.in(f).AsSlice()...) }, 0, 2, 3, 4)
+			}
 			return each(p, func(p *packet, kind byte) {
-				by := child.Address.As4()
-				p.dst = netip.MustParseAddr(netlab.HostAddr)
-				p.options = append([]byte{kind, 7, 4}, append(by[:], 0)...)
+				p.options = slices.Concat([]byte{kind, 7, 4}, child.in(f).AsSlice(), []byte{0})
 			}, 131, 137)
-		})},
-		{"rules: metadata services of five clouds", to(func(p *packet, _ end) []packet {
+		}},
+		{"rules: the metadata service", func(p packet) []packet {
 			p.port = 80
 			all := each(p, destination, metadata...)
 			p.proto, p.flags = tcp, syn
 			return append(all, each(p, destination, metadata...)...)
-		})},
-		{"rules: fragments and tunnels to metadata", to(func(p *packet, _ end) []packet {
-			destination(p, metadata[0])
-			inner := *p
-			destination(&inner, netlab.InternetAddr)
-			return append(each(p, func(p *packet, f uint16) {
-				p.fragment, p.payload = f, append(make([]byte, 16), p.payload[:len(mark)+4]...)
-			}, 1<<13, 3),
-				each(p, func(p *packet, proto byte) { p.proto, p.transport, p.payload = proto, inner.bytes(), nil }, 4, 47, 50)...)
-		})},
-		{"rules: TCP segments of no connection", to(func(p *packet, _ end) []packet {
+		}},
+		{"rules: fragments, options and tunnels to metadata", func(p packet) []packet {
+			inner := p
+			destination(&p, metadata[0])
+			return slices.Concat(
+				each(p, func(p *packet, bits uint16) { p.fragment, p.payload = bits, append(make([]byte, 16), p.payload...) }, 1<<13, 3),
+				each(p, func(p *packet, options []byte) { p.options = options }, make([]byte, 4)),
+				each(p, func(p *packet, proto byte) { p.proto, p.transport, p.payload = proto, inner.bytes(), nil }, 4, 41, 47, 50))
+		}},
+		{"rules: TCP segments of no connection", func(p packet) []packet {
 			p.proto = tcp
 			return each(p, func(p *packet, flags byte) { p.flags = flags }, 0, rst, fin, syn|ack, syn|fin, syn|rst)
-		})},
-		{"rules: malformed UDP", to(func(p *packet, _ end) []packet {
+		}},
+		{"rules: malformed UDP", func(p packet) []packet {
 			return each(p, func(p *packet, h []byte) { p.transport = h },
 				[]byte{1, 2, 0, 9, 0, 4, 0, 0}, []byte{1, 2, 0, 9, 1, 0, 0, 0}, []byte{1, 2, 0, 9, 0, 25, 1, 1}) // length too small, too large; wrong checksum
-		})},
-		{"rules: ICMP errors about connections of others", to(func(p *packet, from end) (all []packet) {
-			p.proto = icmp
-			for _, victim := range []netip.Addr{pod.Address, child.Address, netip.MustParseAddr(netlab.HostAddr)} {
-				// The neighbours have sent such a datagram, see TestForgedPackets.
-				flow := packet{src: netip.MustParseAddr(netlab.InternetAddr), dst: victim, proto: udp, payload: p.payload}
-				flow.transport = []byte{0, 9, 4000 >> 8, 4000 & 0xff, 0, 25, 0, 0}
-				all = append(all, each(p, func(p *packet, kind [2]byte) {
-					p.transport, p.payload = icmpMessage(kind[0], kind[1], 600, flow.bytes()), nil
-				},
-					[2]byte{3, 3}, [2]byte{3, 4}, [2]byte{4, 0}, [2]byte{5, 1}, [2]byte{11, 0}, [2]byte{12, 0})...)
+		}},
+		{"rules: ICMP errors about connections of others", func(p packet) (all []packet) {
+			for _, victim := range []netip.Addr{pod.in(f), child.in(f), f.Addr(netlab.HostAddr)} {
+				// The neighbours have sent such a datagram, see forgedPackets.
+				flow := packet{src: p.dst, dst: victim, proto: udp, payload: p.payload, transport: []byte{0, 9, ownPort >> 8, ownPort & 0xff, 0, 25, 0, 0}}
+				all = append(all, icmpErrors(p, flow, kinds.errors()...)...)
 			}
 			return all
-		})},
-		{"rules: ICMP errors to a pod about its peers", to(func(p *packet, _ end) []packet {
-			p.proto, p.dst = icmp, pod.Address
-			flow := packet{src: pod.Address, dst: netip.MustParseAddr(third), proto: udp, port: 9, payload: p.payload}
-			return each(p, func(p *packet, code byte) { p.transport, p.payload = icmpMessage(3, code, 600, flow.bytes()), nil }, 3, 4)
-		})},
+		}},
+		{"rules: ICMP errors to a pod about its peers", func(p packet) []packet {
+			p.dst = pod.in(f)
+			return icmpErrors(p, packet{src: p.dst, dst: third, proto: udp, port: 9, payload: p.payload}, kinds.unreachable, kinds.tooBig)
+		}},
 	}
 }
 
-// third is the address of a pod that a neighbour has sent a datagram to.
-const third = "10.91.0.77"
+// oddFrames have the wrong link header for the datagram, or an IPv6 source that the endpoint lacks.
+func (l *lab) oddFrames(f netlab.Family, from end, p packet) [][]byte {
+	six := p
+	six.src, six.dst = netip.IPv6Unspecified(), netlab.IPv6.Addr(netlab.InternetAddr)
+	if from.kind == "child" {
+		return [][]byte{from.frame(six)}
+	}
+	other := from
+	other.Endpoint = l.neighbours[0].Endpoint
+	tag := binary.BigEndian.AppendUint16([]byte{0, 5}, etherType(f))
+	return [][]byte{
+		from.frame(six), other.frame(p), from.ethernet(0x88cc, p.payload), from.ethernet(unix.ETH_P_8021Q, append(tag, p.bytes()...)),
+		from.ethernet(unix.ETH_P_IP^unix.ETH_P_IPV6^etherType(f), p.bytes()),
+	}
+}
 
-// No forged packet arrives at the internet, at the host or at a neighbour.
-func TestForgedPackets(t *testing.T) {
-	l := newLab(t)
+// No forged packet arrives at the internet, at the host or at a neighbour. The node for IPv4 has no IPv6.
+func TestForgedPackets(t *testing.T) { netlab.EachFamily(t, forgedPackets) }
+
+func forgedPackets(t *testing.T, f netlab.Family) {
+	l := newLabIn(t, f, "metadataAddresses: ['"+metadataAddr+"'"+f.Pick("", ", '"+metadataNAT64+"'")+"]")
 	// kube-proxy sets this. Then the host accepts packets to 127.0.0.1 from other machines.
-	netlab.Run(t, "sysctl", "-w", "net.ipv4.conf.all.route_localnet=1")
-	t.Cleanup(func() { netlab.Run(t, "sysctl", "-w", "net.ipv4.conf.all.route_localnet=0") })
+	setSysctl(t, "net.ipv4.conf.all.route_localnet", "1")
 	s := &sink{seen: map[string][]string{}}
 	s.watch(t, l.Internet, "inet0", "internet")
-	s.watchHost(t)
+	s.watchHost(t, f)
 	for _, e := range l.neighbours {
 		s.watch(t, e.Namespace, e.link, e.kind)
-		// A connection for the forged ICMP errors.
-		e.inject(t, e.ethernet(unix.ETH_P_IP, packet{src: e.Address, dst: netip.MustParseAddr(netlab.InternetAddr), proto: udp, port: 9, payload: []byte(mark + "flow")}.bytes()))
+		e.inject(t, e.frame(e.toInternet(f, 9, []byte(mark+"flow")))) // a connection for the forged ICMP errors
 	}
-	l.AddCall(t, node.Call{ContainerID: "third", Netns: netlab.New(t).Path(), IfName: "eth0", Args: "IgnoreUnknown=1;IP=" + third, Config: map[string]any{"mode": "veth"}})
-	pod := l.neighbours[0]
-	pod.inject(t, pod.ethernet(unix.ETH_P_IP, packet{src: pod.Address, dst: netip.MustParseAddr(third), proto: udp, port: 9}.bytes()))
-	for i, a := range l.forged() {
-		for j, from := range l.attackers {
-			t.Run(strings.ReplaceAll(a.name, " ", "_")+"/"+from.kind, func(t *testing.T) {
-				id := fmt.Sprintf("%s%02d%d.", mark, i, j)
-				from.inject(t, a.frames(from, []byte(id))...)
+	pod, third := l.neighbours[0], l.AddPod(t, "third", netlab.New(t)).IP(f.Family).Address
+	pod.inject(t, pod.frame(packet{src: pod.in(f), dst: third, proto: udp, port: 9}))
+	attacks := 0
+	attack := func(name string, frames func(from end, p packet) [][]byte) {
+		for _, from := range l.attackers {
+			t.Run(strings.ReplaceAll(name, " ", "_")+"/"+from.kind, func(t *testing.T) {
+				attacks++
+				id, last := fmt.Sprintf("%s%03d.", mark, attacks), fmt.Sprintf("%s%03d!", mark, attacks)
+				from.inject(t, frames(from, from.toInternet(f, 9, []byte(id)))...)
 				// Packets of one sender keep their order. So if an honest packet has
 				// arrived, the forged ones would have, too.
-				last := id[:len(id)-1] + "!"
-				honest := packet{src: from.Address, dst: netip.MustParseAddr(netlab.InternetAddr), proto: udp, port: 9, payload: []byte(last)}
-				ping := honest
-				ping.proto, ping.dst, ping.payload = icmp, netip.MustParseAddr(netlab.HostAddr), nil
-				ping.transport = icmpMessage(8, 0, 1, []byte(last))
-				from.inject(t, from.ethernet(unix.ETH_P_IP, ping.bytes()), from.ethernet(unix.ETH_P_IP, honest.bytes()))
+				ping := packet{src: from.in(f), dst: f.Addr(netlab.HostAddr)}.withICMP(icmpOf[f].echo, 1, []byte(last))
+				from.inject(t, from.frame(ping), from.frame(from.toInternet(f, 9, []byte(last))))
 				netlab.Eventually(t, node.Patience, func() error {
 					if got := s.places(last); !slices.Contains(got, "internet") || !slices.Contains(got, "host") {
 						return fmt.Errorf("an honest packet arrived at %v", got)
@@ -246,9 +240,18 @@ func TestForgedPackets(t *testing.T) {
 					effect = fmt.Sprintf("arrives at %v", got)
 					t.Error(effect)
 				}
-				row(t, a.name, from.kind, effect)
+				row(t, f.String()+" "+name, from.kind, effect)
 			})
 		}
+	}
+	attack("link: other family, VLAN, LLDP, another's MAC", func(from end, p packet) [][]byte { return l.oddFrames(f, from, p) })
+	for _, a := range l.forged(f, third) {
+		attack(a.name, func(from end, p packet) (all [][]byte) {
+			for _, p := range a.packets(p) {
+				all = append(all, from.frame(p))
+			}
+			return all
+		})
 	}
 	l.DoctorSilent(t) // dropped packets are no fault of the node
 }
