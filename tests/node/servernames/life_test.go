@@ -40,6 +40,15 @@ func (l *lab) changes(t *testing.T, f netlab.Family) {
 	l.Allow(t, l.pod, "deny", sites.Rule("tls", "a.test"), sites.Rule("tcp", "b.test"))
 	works(t, l.pod, address, "other.test")
 	goesOn(t, a, serverA)
+
+	// A check that a tcp rule has interrupted proves nothing.
+	l.Allow(t, l.pod, "deny", sites.Rule("tls", "a.test"))
+	begun, server := sites.Connect(t, l.pod, address, l.raw)
+	l.Allow(t, l.pod, "deny", sites.Rule("tcp", "a.test"))
+	sites.Carry(t, begun, server, sites.Hello("other.test"))
+	sites.Carry(t, server, begun, sites.ServerHello)
+	l.Allow(t, l.pod, "deny", sites.Rule("tls", "a.test"))
+	isReset(t, begun, []byte{1})
 }
 
 // A flood of handshakes can push an entry out of the map.

@@ -15,13 +15,18 @@ import (
 )
 
 // During an upgrade, the programs of a release and today's use the shared maps together. So
-// every line of the golden file, which comes from the released object, must stay true. New
+// every line of the golden file, which comes from the released objects, must stay true. New
 // fields may take spare bytes; add their lines with the next release.
 func TestSharedMaps(t *testing.T) {
 	spec, err := bpf.LoadProgram()
 	if err != nil {
 		t.Fatal(err)
 	}
+	hellos, err := bpf.LoadHello()
+	if err != nil {
+		t.Fatal(err)
+	}
+	spec.Maps[hellosMap] = hellos.Maps[hellosMap]
 	golden, err := os.ReadFile("testdata/shared-maps.golden")
 	if err != nil || len(golden) == 0 {
 		t.Fatalf("%d bytes, %v", len(golden), err)
@@ -36,7 +41,7 @@ func TestSharedMaps(t *testing.T) {
 }
 
 func sharedLayout(spec *ebpf.CollectionSpec) (lines []string) {
-	for _, name := range slices.Sorted(maps.Keys(shared)) {
+	for _, name := range append(slices.Sorted(maps.Keys(shared)), hellosMap) {
 		m := spec.Maps[name]
 		lines = append(lines, fmt.Sprintf("%s: %s, flags %d, key of %d bytes, value of %d bytes", name, m.Type, m.Flags, m.KeySize, m.ValueSize))
 		lines = slices.Concat(lines, fieldLayout(name+".key", m.Key, 0), fieldLayout(name+".value", m.Value, 0))

@@ -1,7 +1,6 @@
 package datapath
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"sync/atomic"
@@ -94,10 +93,7 @@ func (d *Datapath) loadHellosLocked() error {
 		for name, m := range all {
 			spec.Maps[name].MaxEntries, spec.Maps[name].KeySize = m.MaxEntries(), m.KeySize()
 		}
-		var idle uint64
-		if err := errors.Join(d.objects.TcpIdle.Get(&idle), spec.Variables["tcp_idle"].Set(idle)); err != nil {
-			return fmt.Errorf("variable tcp_idle: %w", err)
-		}
+		all[".data"] = d.variables[".data"] // tcp_idle, so that all programs agree when a connection expires
 		p := new(helloPrograms)
 		if err := loadPrograms(spec, p, &ebpf.CollectionOptions{MapReplacements: all}); err != nil {
 			return err

@@ -11,6 +11,21 @@ import (
 	"mknet/tests/lab/policymodel"
 )
 
+// The daemon changes tcp_idle while it runs. With a copy of its own, the check would take
+// a connection for expired that the other programs still let pass.
+func TestCheckOfHellosSharesTheIdleTime(t *testing.T) {
+	l := newDomainLab(t)
+	l.must(l.d.checkHellos())
+	variables, err := l.d.variables[".data"].Info()
+	l.must(err)
+	program, err := l.d.hellos.four.Load().Sent.Info()
+	l.must(err)
+	id, _ := variables.ID()
+	if used, _ := program.MapIDs(); !slices.Contains(used, id) {
+		t.Errorf("hello_sent uses the maps %v, but tcp_idle is in %d", used, id)
+	}
+}
+
 // The programs and the model agree about which connections only a tls rule allows. Such a rule
 // admits a SYN, but no segment in the middle of a connection.
 func TestTLSRulesDifferential(t *testing.T) {

@@ -373,8 +373,13 @@ static __inline_always int judge_known(const struct flow_id *k, struct ct *c, co
 				return verdict - WITH_RESET;
 			return verdict;
 		}
+		/* Under another rule the link may stop reading, so it could not finish its check later. */
+		if (!q->tls && c->hello < PROVEN)
+			c->hello = UNCHECKED;
 		struct ct *o = ct_opposite(c, k);
 		if (o) {
+			if (!q->tls && o->hello < PROVEN)
+				o->hello = UNCHECKED;
 			o->attach_epoch = attach;
 			o->peer_class = q->class;
 			o->spare = q->name;

@@ -177,8 +177,12 @@ __noinline int client_sends(struct __sk_buff *skb, __be32 self, __u32 dir, __u32
 			set_state(x, c, REFUSED, 0);
 		return x->s.end == x->s.seq || state == UNCHECKED ? PASSES : DROPS;
 	}
-	if (unlikely(x->s.flags & TCP_SYN))
+	if (unlikely(x->s.flags & TCP_SYN)) {
+		/* A flowtable may forward it, and then judge never sees that a new connection begins. */
+		if (c && has_server_name(state))
+			set_state(x, c, AWAITED, 0);
 		return is_plain(skb, &x->s) || (!is_checked(state) && state != REFUSED && !under_tls_rule(x)) ? PASSES : DROPS;
+	}
 	if (!c)
 		return without_flow(x);
 	if (state == UNCHECKED && is_turned(x, c))
@@ -206,8 +210,8 @@ static __inline_always int accepted(struct __sk_buff *skb, struct check *x, stru
 			set_state(x, c, h->name ? NAMED : BEGUN, h->name);
 		return PASSES;
 	}
-	/* PROVEN: a flowtable has forwarded a new SYN. */
-	if ((state != AWAITED && state != PROVEN) || (h && !lock(h, &x->k)))
+	/* A late copy must not begin the check again. */
+	if (state != AWAITED || (h && !lock(h, &x->k)))
 		return DROPS;
 	x->fresh.key = x->k;
 	x->fresh.start = x->s.ack;
