@@ -156,7 +156,10 @@ func (p *Program) showFlows(ctx context.Context, c *client.Client, req specapi.F
 }
 
 func (p *Program) summarizeFlows(ctx context.Context, c *client.Client, req specapi.FlowRequest, asJSON bool) error {
-	var table summary.Table
+	table := summary.Table{OnlyDenied: req.Verdict == specapi.FlowDenied}
+	if table.OnlyDenied {
+		req.Verdict = ""
+	}
 	if err := c.Flows(ctx, req, func(page specapi.FlowPage) error { table.Add(page.Flows); return nil }); err != nil {
 		return err
 	}

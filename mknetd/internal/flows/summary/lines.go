@@ -28,8 +28,8 @@ type Line struct {
 	// with each of them, in vain.
 	Searched []string
 
-	notFound bool       // the server knows no such name
-	refused  []api.Flow // the denied lookups among Searched
+	notFound bool   // the server knows no such name
+	refused  []Line // the denied lookups among Searched
 }
 
 // onlySearched is the note of a line whose name is denied only with the suffixes in Searched.
@@ -43,19 +43,16 @@ func Denials(lines []Line) (kept []Line) {
 			kept = append(kept, l)
 			continue
 		}
-		var suffixes []string
-		for _, f := range l.refused {
-			if l.notFound || !strings.Contains(l.Name, ".") { // the program may need the longer name
-				kept = append(kept, Line{Flow: f, Queries: 1})
-			} else {
-				suffixes = include(suffixes, strings.TrimPrefix(f.Name, l.Name))
-			}
+		if l.refused == nil || l.notFound || !strings.Contains(l.Name, ".") { // the program may need the longer name
+			kept = append(kept, l.refused...)
+			continue
 		}
-		if suffixes != nil {
-			shared := Line{Flow: l.refused[0], Queries: len(l.refused), Searched: suffixes}
-			shared.Name, shared.Note = l.Name, onlySearched
-			kept = append(kept, shared)
+		shared := Line{Flow: l.refused[0].Flow}
+		shared.Name, shared.Note = l.Name, onlySearched
+		for _, r := range l.refused {
+			shared.Queries, shared.Searched = shared.Queries+r.Queries, include(shared.Searched, strings.TrimPrefix(r.Name, l.Name))
 		}
+		kept = append(kept, shared)
 	}
 	return kept
 }
@@ -136,7 +133,7 @@ func foldSearches(lines []Line) (kept []Line) {
 			folded[i], lines[at].Queries = true, lines[at].Queries+l.Queries
 			lines[at].Searched = include(lines[at].Searched, strings.TrimPrefix(l.Name, lines[at].Name))
 			if l.Verdict == api.FlowDenied {
-				lines[at].refused = append(lines[at].refused, l.Flow)
+				lines[at].refused = append(lines[at].refused, l)
 			}
 		}
 	}

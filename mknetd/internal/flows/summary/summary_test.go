@@ -88,3 +88,18 @@ lost     -            0        0      - 7 records (rate)
 		t.Errorf("got (%v)\n%s\nwant\n%s", err, &got, want)
 	}
 }
+
+func TestTableOfDenials(t *testing.T) {
+	table := Table{OnlyDenied: true}
+	table.Add(queries("0 deny A a.test.svc.lan, 0 deny A a.test.lan, 0 deny AAAA a.test.lan, 0 allow A a.test, 0 allow A b.test"))
+	table.Add([]api.Flow{{Verdict: "deny", Direction: "egress", Protocol: "tcp", Name: "a.test", Peer: netip.MustParseAddr("192.0.2.1"), Port: 22}})
+	var got strings.Builder
+	err := Write(&got, table.Rows())
+	const want = `VERDICT  NAME    QUERIES  FLOWS  PORTS
+deny     a.test  0        1      tcp:22
+deny     a.test  3        0      - (only with .lan .svc.lan)
+`
+	if got.String() != want || err != nil {
+		t.Errorf("got (%v)\n%s\nwant\n%s", err, &got, want)
+	}
+}

@@ -32,10 +32,14 @@ type Row struct {
 type rowKey struct {
 	endpoint, verdict, direction, name string
 	peer                               netip.Addr
+	onlySearched                       bool
 }
 
 // Table collects rows. Its zero value is empty.
 type Table struct {
+	// OnlyDenied keeps only the lines of Denials. Add still needs the allowed records.
+	OnlyDenied bool
+
 	rows   map[rowKey]*Row
 	hellos Hellos
 }
@@ -54,8 +58,12 @@ func (t *Table) count(flows []api.Flow) {
 	if t.rows == nil {
 		t.rows = map[rowKey]*Row{}
 	}
-	for _, l := range Group(flows) {
-		k := rowKey{l.Endpoint, l.Verdict, l.Direction, l.Name, netip.Addr{}}
+	lines := Group(flows)
+	if t.OnlyDenied {
+		lines = Denials(lines)
+	}
+	for _, l := range lines {
+		k := rowKey{l.Endpoint, l.Verdict, l.Direction, l.Name, netip.Addr{}, l.Note == onlySearched}
 		if l.Name == "" {
 			k.peer = l.Peer
 		}
@@ -88,7 +96,7 @@ func (t *Table) Rows() (rows []Row) {
 	}
 	slices.SortFunc(rows, func(a, b Row) int {
 		return cmp.Or(cmp.Compare(a.Endpoint, b.Endpoint), cmp.Compare(a.Verdict, b.Verdict), cmp.Compare(a.Direction, b.Direction),
-			a.Peer.Compare(b.Peer), cmp.Compare(a.Name, b.Name))
+			a.Peer.Compare(b.Peer), cmp.Compare(a.Name, b.Name), slices.Compare(a.Notes, b.Notes))
 	})
 	return rows
 }
