@@ -208,8 +208,11 @@ func (w *way) place(s api.TraceStation) int {
 	case strings.HasPrefix(s.Object, "eBPF to"), strings.HasPrefix(s.Object, "nft "+nft.FamilyName(w.family().Family)+" "+datapath.TableName+" "):
 		n = 3 // a rule of the table only repeats a program's verdict
 	}
-	if s.Answer {
+	if s.Outcome == api.Dropped { // a packet passes nothing after that
 		n += 4
+	}
+	if s.Answer {
+		n += 8
 	}
 	return n
 }

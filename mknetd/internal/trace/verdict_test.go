@@ -52,3 +52,22 @@ func TestCountedDropOfAnotherFlow(t *testing.T) {
 		}
 	}
 }
+
+// Programs and rules report on two queues, so their stations come in any order.
+func TestDropIsTheLastStation(t *testing.T) {
+	w := way{stations: []api.TraceStation{
+		{Outcome: api.Passes, Object: "eBPF to_container", Answer: true},
+		{Outcome: api.Dropped, Object: "nft ip mknet denied"},
+		{Outcome: api.Dropped, Object: "eBPF host_egress"},
+		{Outcome: api.Passes, Object: "iptables mangle PREROUTING"},
+		{Outcome: api.Passes, Object: "eBPF from_container"},
+	}}
+	var got []string
+	for _, s := range w.reply().Stations {
+		got = append(got, s.Object)
+	}
+	const want = "eBPF from_container, iptables mangle PREROUTING, eBPF host_egress, nft ip mknet denied, eBPF to_container"
+	if strings.Join(got, ", ") != want {
+		t.Errorf("got %q, want %s", got, want)
+	}
+}
