@@ -202,13 +202,10 @@ func (f runFlags) policy() (spec policy.SecurityGroupSpec, _ error) {
 	}
 	spec = spec.Allowing(rules...)
 	spec.EgressDefault = cmp.Or(spec.EgressDefault, policy.Reject)
-	switch {
-	case f.learn: // with this rule, the records have the server name of each connection
-		spec.EgressDefault = policy.Audit
-		rules, err = parseTargets([]string{"*"}, true)
-	case len(spec.Egress) == 0 && (spec.EgressDefault == policy.Reject || spec.EgressDefault == policy.Deny):
-		// without a name, no query reaches the resolver, which records the denied ones
-		rules, err = parseTargets([]string{"nothing.invalid"}, false)
+	if !f.learn {
+		return spec, nil
 	}
+	spec.EgressDefault = policy.Audit
+	rules, err = parseTargets([]string{"*"}, true) // so the records have the server name of each connection
 	return spec.Allowing(rules...), err
 }

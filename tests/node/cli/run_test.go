@@ -127,6 +127,9 @@ func TestRunConfinesTheNetwork(t *testing.T) {
 	testRunReport(t, r)
 	t.Run("more names while it runs, and a restart of mknetd", func(t *testing.T) {
 		cmd, in, out := r.begin(t, "echo ready; read go; curl -sS https://b.example.com", "--name", "job")
+		if got := r.Command("policy", "show", "job"); !strings.Contains(got, "egressDefault: reject") || strings.Contains(got, "domain") {
+			t.Errorf("the policy without --allow is\n%s", got)
+		}
 		_, messages := r.want(t, 125, "--name", "job", "true")
 		netlab.Contains(t, messages, "a running command has this name")
 		r.Kill(t)

@@ -35,6 +35,19 @@ func testAuditTrail(t *testing.T, l *lab) {
 	l.set("alias.test", "edge.cdn.test")
 	l.set("edge.cdn.test", "203.0.113.8")
 
+	l.Run(t, "a policy without rules refuses each name", func(t *testing.T) {
+		b := l.box(t)
+		b.allow()
+		for _, network := range []string{"udp", "tcp"} {
+			if got := b.ask(network, queryA("closed.example")).RCode; got != dns.RCodeNameError {
+				t.Errorf("%s: %v, want NXDOMAIN", network, got)
+			}
+		}
+		netlab.Contains(t, words(b.flows()), "deny dns "+l.family.Pick("A", "AAAA")+" closed.example endpoint default\n")
+		if got := l.queries("closed.example"); len(got) > 0 {
+			t.Errorf("the server got %v", got)
+		}
+	})
 	l.Run(t, "each query has a record, and each lookup a line", func(t *testing.T) {
 		b := l.box(t, to("*.ok.test", 80), to("*.gone.test", 80), to("alias.test", 80))
 		for _, name := range []string{"one.ok.test.lan", "one.ok.test", "one.ok.test", "two.gone.test", "denied.test", "denied.test.lan", "alias.test", "edge.cdn.test"} {

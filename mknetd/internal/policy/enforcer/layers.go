@@ -38,7 +38,7 @@ type table struct {
 	over    []string        // exceeded limits; they close the tier, for all peers or for some
 	gone    map[uint32]bool // deleted classes that still have rules in the kernel's table
 	own     bool            // has rules of an own policy, so Sweep deletes it
-	domains bool            // a rule has one, or the rules audit: queries go to the resolver
+	domains bool            // queries go to the resolver
 	tls     bool            // a rule has that protocol
 	listing bool            // see policy.Rules.OnlyListedNames
 }
@@ -75,7 +75,8 @@ func (e *Enforcer) layersLocked(rules []policy.Rules, groups []string) *layers {
 		t := e.tables[key]
 		if t == nil {
 			t = &table{rules: r, groups: map[string]bool{}, over: r.Over(), gone: map[uint32]bool{}}
-			t.domains = r.Audit || r.HasDomains()
+			// If all is rejected, the resolver refuses faster than ICMP, and records the name.
+			t.domains = r.Audit || r.HasDomains() || r.Reject && len(r.List) == 0
 			t.listing = t.domains && r.Tier == policy.TierACL && r.OnlyListedNames()
 			for _, rule := range r.List {
 				t.tls = t.tls || rule.TLS
