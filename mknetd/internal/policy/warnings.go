@@ -7,10 +7,12 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/names/resolver"
+	"mknet/mknetd/internal/policy/enforcer"
 	"mknet/mknetd/internal/policy/policydir"
 	"mknet/spec/endpoint"
 	spec "mknet/spec/policy"
@@ -28,8 +30,48 @@ func (n *Node) ownWarnings(ep endpoint.Endpoint, own *spec.SecurityGroup) []stri
 	if ep.DualStack() {
 		warnings = append(warnings, spec.FamilyWarnings(own)...)
 	}
-	for _, g := range n.rules.Set().Groups(policydir.Subject(ep)) {
+	attached := n.rules.Set().For(policydir.Subject(ep), n.pools())
+	for _, g := range attached.Groups {
 		warnings = append(warnings, besideGroup(own, g)...)
+	}
+	return append(warnings, aboveCeiling("policy", own, attached.ACL)...)
+}
+
+// aboveCeiling warns of the first address of a group that the NetworkACL, which may be nil, does not admit.
+func aboveCeiling(who string, g *spec.SecurityGroup, acl *spec.NetworkACL) []string {
+	if acl == nil {
+		return nil
+	}
+	ceiling := acl.Rules(spec.Egress)
+	for _, r := range g.Rules(spec.Egress).List {
+		if d := enforcer.AboveCeiling(ceiling, r); len(d) > 0 {
+			return []string{fmt.Sprintf("%s: %s resolves to a loopback address, because %s allows the name, but not its address %s. Add a cidr rule with the same ports there",
+				who, d[0].Pattern, acl.Key(), d[0].Address)}
+		}
+	}
+	return nil
+}
+
+// ceilingWarnings is for the endpoints whose group or NetworkACL is touched. One stands for all that are alike.
+func (n *Node) ceilingWarnings(next *spec.Set, touched map[spec.Key]bool) (warnings []string) {
+	seen, pools := map[[2]any]bool{}, n.pools()
+	for _, ep := range n.store.List() {
+		p := next.For(policydir.Subject(ep), pools)
+		if p.ACL == nil {
+			continue
+		}
+		for _, g := range p.Groups {
+			if like := [2]any{p.ACL, g}; (touched[p.ACL.Key()] || touched[g.Key()]) && !seen[like] {
+				seen[like] = true
+				warnings = append(warnings, aboveCeiling(g.Key().String(), g, p.ACL)...)
+			}
+		}
+		if like := [2]any{p.ACL, ep.Policy}; touched[p.ACL.Key()] && strings.Contains(string(ep.Policy), `"address"`) && !seen[like] {
+			seen[like] = true
+			if own, err := spec.ParseOwn([]byte(ep.Policy)); err == nil {
+				warnings = append(warnings, aboveCeiling("the policy of "+ep.PodName(), own, p.ACL)...)
+			}
+		}
 	}
 	return warnings
 }
@@ -68,6 +110,9 @@ func (n *Node) groupWarnings(objects []spec.Object) (warnings []string) {
 			for _, ref := range a.Spec.SecurityGroups {
 				touched[spec.Key{Kind: spec.KindSecurityGroup, Name: ref.Name}] = true
 			}
+			if ref := a.Spec.NetworkACL; ref != nil {
+				touched[spec.Key{Kind: spec.KindNetworkACL, Name: ref.Name}] = true
+			}
 		}
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(touched), spec.Key.Compare) {
@@ -83,6 +128,7 @@ func (n *Node) groupWarnings(objects []spec.Object) (warnings []string) {
 	warnings = append(warnings, n.missingResolver(egress...)...)
 
 	next, _ := spec.NewSet(slices.Collect(maps.Values(all))...) // Apply has checked them
+	warnings = append(warnings, n.ceilingWarnings(next, touched)...)
 	seen := map[[4]any]bool{}
 	for _, ep := range n.store.Select(func(ep *endpoint.Endpoint) bool { return ep.HostAccess == endpoint.Deny || !ep.Mode.IsPod() }) {
 		for _, g := range next.Groups(policydir.Subject(ep)) {

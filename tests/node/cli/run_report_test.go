@@ -18,6 +18,7 @@ func testRunReport(t *testing.T, r runner) {
 		if _, messages := r.want(t, 0, append(args, "https://a.example.com")...); messages != "" {
 			t.Errorf("a command that lacks nothing has messages:\n%s", messages)
 		}
+		netlab.Contains(t, r.Command("flows", "searcher", "--verdict", "deny", "--summary"), " a.example.com ", "(only with .corp.test .lan.test)")
 		lines := r.Command("flows", "searcher", "--verdict", "deny")
 		if netlab.Contains(t, lines, " a.example.com ", "(only with .corp.test .lan.test)"); strings.Count(lines, "\n") > 1 {
 			t.Errorf("one lookup has several lines:\n%s", lines)
@@ -59,16 +60,29 @@ func testRunReport(t *testing.T, r runner) {
 	})
 	t.Run("address does not lift a ceiling", func(t *testing.T) {
 		netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
-			own := netlab.WriteFile(t, `egress: [{to: [{domain: a.example.com, address: "`+f.Internet+`"}, {domain: "*"}], protocol: tcp}]`)
+			rules := `egress: [{to: [{domain: a.example.com, address: "` + f.Internet + `"}, {domain: "*"}], protocol: tcp}]`
+			own := netlab.WriteFile(t, rules)
+			cmd, in, _ := r.begin(t, "echo ready; cat", "--name", "earlier", "-f", own)
 			for port, status := range map[int]int{22: 7, 443: 0} {
 				acl := netlab.WriteFile(t, node.Document("NetworkACL", "top", fmt.Sprintf(`{egress: [`+
 					`{priority: 1, action: allow, domain: "*.example.com", protocol: tcp, ports: [{port: 443}]}, `+
 					`{priority: 2, action: allow, cidr: "%s", protocol: tcp, ports: [{port: %d}]}]}`, f.Internet+f.Pick("/32", "/128"), port))+
 					node.Document("Attachment", "top", "{networkACLRef: {name: top}, pools: [pods]}"))
-				netlab.Contains(t, r.Command("policy", "apply", "-f", acl), "created")
-				r.want(t, status, "-f", own, "curl", "-sS", "https://a.example.com")
+				group := netlab.WriteFile(t, node.Document("SecurityGroup", "handed", "{"+rules+"}")+
+					node.Document("Attachment", "handed", "{securityGroupRefs: [{name: handed}], endpoints: [{name: earlier}]}"))
+				ofACL := runWithInput(t, r.Node, "", "policy apply -f "+acl)
+				netlab.Contains(t, ofACL.stdout, "created")
+				ofGroup := runWithInput(t, r.Node, "", "policy apply --dry-run -f "+group)
+				_, ofRun := r.want(t, status, "-f", own, "curl", "-sS", "https://a.example.com")
+				for who, messages := range map[string]string{"the policy of earlier": ofACL.stderr, "SecurityGroup/handed": ofGroup.stderr, "policy": ofRun} {
+					if strings.Contains(messages, who+": a.example.com resolves to a loopback address, because NetworkACL/top") != (status != 0) {
+						t.Errorf("port %d, the warnings about %s:\n%s", port, who, messages)
+					}
+				}
 				netlab.Contains(t, r.Command("policy", "delete", "-f", acl), "deleted")
 			}
+			in.Close()
+			netlab.Must(t, cmd.Wait())
 		})
 	})
 	t.Run("twenty tls names at one address", func(t *testing.T) {

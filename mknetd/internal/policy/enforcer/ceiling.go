@@ -21,13 +21,18 @@ func belowCeiling(tiers []policy.Rules) []policy.Rules {
 	for i := range list {
 		list[i].Domains = slices.Clone(list[i].Domains) // other endpoints share them
 		for j, d := range list[i].Domains {
-			if d.Address.IsValid() && !admits(tiers[acl].List, d) {
+			if !admits(tiers[acl].List, d) {
 				list[i].Domains[j].Address = loopbackLike(d.Address)
 			}
 		}
 	}
 	tiers[groups].List = list
 	return tiers
+}
+
+// AboveCeiling returns the domains of a group's rule that get the loopback address under this NetworkACL.
+func AboveCeiling(acl policy.Rules, r policy.Rule) []policy.Domain {
+	return slices.DeleteFunc(slices.Clone(r.Domains), func(d policy.Domain) bool { return admits(acl.List, d) })
 }
 
 func loopbackLike(a netip.Addr) netip.Addr {
@@ -43,7 +48,7 @@ func admits(acl []policy.Rule, d policy.Domain) bool {
 		return o.Pattern == d.Pattern || policy.MatchDomain(o.Pattern, d.Pattern) || policy.MatchDomain(d.Pattern, o.Pattern)
 	}
 	for _, byName := range acl {
-		if byName.Action == policy.Deny || !slices.ContainsFunc(byName.Domains, overlaps) {
+		if !d.Address.IsValid() || byName.Action == policy.Deny || !slices.ContainsFunc(byName.Domains, overlaps) {
 			continue
 		}
 		at := slices.IndexFunc(acl, func(r policy.Rule) bool {
