@@ -58,7 +58,7 @@ func takeOnlyTheirOwnPorts(t *testing.T, f netlab.Family, n *node.Node, pod *nod
 	n.DoctorSilent(t)
 	f.Run(t, nil, "iptables", "-t", "mangle", "-A", "PREROUTING", "-j", "MARK", "--set-mark", "1")
 	defer f.Run(t, nil, "iptables", "-t", "mangle", "-F", "PREROUTING")
-	server := internetServer(t, n, f)
+	server := udpSocket(t, n.Internet, netlab.At(f.Internet, 7000)) // no earlier flow has taken a port towards it
 	for port := 40000; port < 40600; port++ {
 		if served[port] {
 			continue

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -106,7 +108,7 @@ func TestCloneFollowsTheAddressOfTheUplink(t *testing.T) {
 		if !running {
 			n.Kill(t)
 		}
-		for _, f := range netlab.Families {
+		for _, f := range slices.Backward(netlab.Families) { // so the rule for IPv4 shows that mknetd has seen all
 			netlab.Run(t, "ip", f.Pick("-4", "-6"), "addr", "flush", "dev", netlab.UplinkName, "scope", "global")
 			f.Run(t, nil, "ip", "addr", "add", next+"/24", "dev", netlab.UplinkName)
 			f.Run(t, nil, "ip", "route", "replace", "0.0.0.0/0", "via", netlab.InternetAddr)
@@ -114,15 +116,22 @@ func TestCloneFollowsTheAddressOfTheUplink(t *testing.T) {
 		if !running {
 			n.Start(t)
 		}
+		netlab.Eventually(t, node.Patience, func() error {
+			if rules := netlab.Run(t, "iptables", "-t", "nat", "-S", "MKNET-RANDOM"); !strings.Contains(rules, next+":") {
+				return fmt.Errorf("no rule has %s:\n%s", next, rules)
+			}
+			return nil
+		})
+		n.AwaitRepair(t)
 		for f, flow := range flows {
-			netlab.Eventually(t, node.Patience, func() error { // each datagram keeps an old flow alive
+			netlab.MustPing(t, clone.Namespace, f.Internet)
+			netlab.Eventually(t, node.Patience, func() error { // old flows end in the background, but not by age
 				if got := flow.arrives(t, 1).IP.String(); got != f.Say(next) {
 					return fmt.Errorf("the host has %s, and the flow arrives from %s", f.Say(next), got)
 				}
 				return nil
 			})
 		}
-		n.AwaitRepair(t)
 		n.DoctorSilent(t)
 	}
 }
