@@ -18,12 +18,14 @@ func TestRefusedStart(t *testing.T) {
 	const foreign = "172.30.0.0/24" // overlaps the pool
 	n := node.New(t)
 	ep := n.Add(t, "c1", netlab.New(t), "eth0")
-	refused := func(why string) {
+	refused := func(why ...string) {
 		t.Helper()
 		out, err := netlab.Try(n.Programs.Daemon, "serve", "--config", n.Config)
-		if err == nil || !strings.Contains(err.Error()+out, why) {
-			t.Errorf("mknetd says %v %s, want %q", err, out, why)
-		}
+		netlab.Contains(t, fmt.Sprint(err, out), append(why, "exit status")...)
+	}
+	named := func(checks string, words ...string) { // without mknetd, the check "kernel" takes seconds
+		t.Helper()
+		netlab.Contains(t, strings.Join(n.Doctor(t, checks), "\n"), words...)
 	}
 	refused("mknetd still runs")
 
@@ -39,8 +41,7 @@ func TestRefusedStart(t *testing.T) {
 		t.Errorf("ADD beside an overlapping route: %v", err)
 	}
 	n.Kill(t)
-	n.DoctorNames(t, "mknetd does not run")
-	n.DoctorNames(t, "overlaps route "+foreign)
+	named("daemon,pools", "mknetd does not run", "overlaps route "+foreign)
 	netlab.Run(t, "ip", "route", "del", foreign)
 	if err := os.RemoveAll(n.Socket); err != nil {
 		t.Fatal(err)
@@ -49,7 +50,7 @@ func TestRefusedStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	refused(n.Socket)
-	n.DoctorNames(t, n.Socket+" is not a socket")
+	named("disks", n.Socket+" is not a socket")
 	if err := os.Remove(n.Socket); err != nil {
 		t.Fatal(err)
 	}
@@ -60,9 +61,8 @@ func TestRefusedStart(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	refused(state)
-	refused("read-only file system")
-	n.DoctorNames(t, state, "read-only")
+	refused(state, "read-only file system")
+	named("disks", state, "read-only")
 	if err := unix.Unmount(state, 0); err != nil {
 		t.Fatal(err)
 	}

@@ -102,12 +102,24 @@ func TestEveryKeyChangesUnderRunningEndpoints(t *testing.T) {
 		running = append(running, n.BootWorkload(t, kind, "old-"+kind, node.Keys{"hostAccess": "deny"}))
 	}
 	flows := netlab.NewFlows(t)
+	n.Internet.AddRoute(t, netlab.Route{To: "fd00:91::/64", Via: netlab.HostAddr6}) // for masquerade6: false
 	for i, w := range running {
-		at := func(host string, port int) string { return fmt.Sprint(host, ":", port+i) }
-		flows.Allow(w.Endpoint.ContainerID, w.Namespace, n.Internet, at(netlab.InternetAddr, 8000))
-		flows.Forbid(w.Endpoint.ContainerID+" against the ACL", w.Namespace, n.Internet, at(netlab.InternetAddr, 8100))
-		flows.Forbid(w.Endpoint.ContainerID+" against the group", w.Namespace, n.Internet, at(netlab.InternetAddr, 8200))
-		flows.Forbid(w.Endpoint.ContainerID+" to the host", w.Namespace, nil, at(netlab.HostAddr, 8010))
+		for _, f := range netlab.Families {
+			name := w.Endpoint.ContainerID + " in " + f.String()
+			flows.Allow(name, w.Namespace, n.Internet, netlab.At(f.Internet, 8000+i))
+			for j, closed := range []struct {
+				why, addr string
+				in        *netlab.Namespace
+			}{
+				{" against the ACL", netlab.At(f.Internet, 8100+i), n.Internet},
+				{" against the group", netlab.At(f.Internet, 8200+i), n.Internet},
+				{" to the host", netlab.At(f.Host, 8010+i), nil},
+			} {
+				if f == netlab.IPv4 || i == j { // each flow costs much processor time
+					flows.Forbid(name+closed.why, w.Namespace, closed.in, closed.addr)
+				}
+			}
+		}
 	}
 	changes := keyChanges(t, n.Dir)
 	wantRowForEveryKey(t, changes)

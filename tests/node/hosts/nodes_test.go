@@ -11,31 +11,46 @@ import (
 )
 
 // If another program has a route into a pool, only that pool gives no addresses. The error
-// names a free range. It does not matter whether the route or mknetd was first.
+// names a free range. It does not matter whether the route (IPv4 here) or mknetd was first.
 func TestForeignRouteIntoAPool(t *testing.T) {
-	n := node.Prepare(t, "pools: [{name: pods, prefix: 10.91.0.0/24}, {name: more, prefix: 10.92.0.0/24, namespaces: [more]}]")
-	for _, to := range []string{"172.30.7.0/24", "10.91.0.0/25"} {
-		netlab.Run(t, "ip", "route", "add", to, "via", netlab.InternetAddr)
-	}
-	n.Start(t)
-	refused := func(c node.Call, pool, free string) {
-		t.Helper()
-		c.Verb, c.Netns, c.IfName = "ADD", netlab.New(t).Path(), "eth0"
-		if _, err := n.CNI(t, c); err == nil || !strings.Contains(err.Error(), pool) || !strings.Contains(err.Error(), free+" is free") {
-			t.Errorf("ADD from an overlapped pool: %v, want it to name %s and %s", err, pool, free)
+	n := node.Prepare(t, node.ChildPool6, `pools: [{name: pods, prefix: 10.91.0.0/24, prefix6: "fd00:91::/64"},
+		{name: more, prefix: 10.92.0.0/24, prefix6: "fd00:92::/64", namespaces: [more]}]`)
+	n.AddUplink6(t)
+	const inChildren, inPods = "172.30.7.0/24", "10.91.0.0/25"
+	routes := func(f netlab.Family, verb string) {
+		for _, to := range []string{inPods, inChildren} {
+			f.Run(t, nil, "ip", "route", verb, to, "via", netlab.InternetAddr)
 		}
 	}
-	refused(node.Call{ContainerID: "c1"}, "172.30.7.0/24", "10.64.0.0/16")
-	refused(node.Call{ContainerID: "c2", Config: map[string]any{"mode": "veth"}}, "10.91.0.0/25", "10.64.0.0/24")
-	n.DoctorNames(t, "child pool", "172.30.7.0/24")
-	n.DoctorNames(t, "pool pods", "10.91.0.0/25")
-	pod := netlab.New(t)
-	n.AddCall(t, node.Call{ContainerID: "c3", Netns: pod.Path(), IfName: "eth0", Config: map[string]any{"mode": "veth"}, Args: "K8S_POD_NAMESPACE=more;K8S_POD_NAME=web"})
-	netlab.MustPing(t, pod, netlab.InternetAddr)
-	netlab.Run(t, "ip", "route", "del", "172.30.7.0/24")
-	netlab.Eventually(t, node.Patience, func() error {
-		_, err := n.CNI(t, node.Call{Verb: "ADD", ContainerID: "c1", Netns: pod.Path(), IfName: "net1"})
-		return err
+	routes(netlab.IPv4, "add")
+	n.Start(t)
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
+		add := func(name string, config node.Keys) error {
+			_, err := n.CNI(t, node.Call{Verb: "ADD", ContainerID: name + f.String(), Netns: netlab.New(t).Path(), IfName: "eth0", Config: config})
+			return err
+		}
+		if f == netlab.IPv6 {
+			routes(f, "add")
+		}
+		netlab.Eventually(t, node.Patience, func() error { // mknetd notices routes a moment later
+			if _, err := n.CNI(t, node.Call{Verb: "STATUS"}); !strings.Contains(fmt.Sprint(err), f.Say(inChildren)) {
+				return fmt.Errorf("STATUS beside the last route: %w", err)
+			}
+			return nil
+		})
+		health, err := n.Client(t).Health(t.Context())
+		netlab.Must(t, err)
+		netlab.Contains(t, fmt.Sprint(health.Causes), f.Say(inPods))
+		netlab.Contains(t, fmt.Sprint(add("child", nil)), f.Say(inChildren), f.Pick("10.64.0.0/16", "/64")+" is free")
+		netlab.Contains(t, fmt.Sprint(add("pod", node.Keys{"mode": "veth"})), f.Say(inPods), f.Pick("10.64.0.0/24", "/64")+" is free")
+		netlab.Contains(t, strings.Join(n.Doctor(t), "\n"),
+			"child pool "+f.Pick("172.30.0.0/16", "fd00:30::/64")+" overlaps route "+f.Say(inChildren),
+			"pool pods "+f.Pick("10.91.0.0/24", "fd00:91::/64")+" overlaps route "+f.Say(inPods))
+		pod := netlab.New(t)
+		n.AddCall(t, node.Call{ContainerID: "web" + f.String(), Netns: pod.Path(), IfName: "eth0", Config: node.Keys{"mode": "veth"}, Args: "K8S_POD_NAMESPACE=more;K8S_POD_NAME=web"})
+		netlab.MustPing(t, pod, f.Internet)
+		routes(f, "del")
+		netlab.Eventually(t, node.Patience, func() error { return add("child", nil) })
 	})
 }
 
@@ -196,21 +211,22 @@ func TestBesideTailscale(t *testing.T) {
 
 // hostAccess also holds if the host link of a child is renamed.
 func TestRenamedLink(t *testing.T) {
-	n := node.New(t)
+	n := node.NewDual(t)
 	ep := n.Add(t, "c1", netlab.New(t), "eth0")
 	child := n.Boot(t, ep, "boot-1")
-	server := netlab.ServeTCP(t, nil, netlab.HostAddr+":8080")
 	netlab.Run(t, "ip", "link", "set", ep.HostLink, "name", "x0")
 	n.DoctorNames(t, "an interface of c1")
-	netlab.MustPing(t, child.Namespace, netlab.InternetAddr)
-	netlab.MustNotConnect(t, child.Namespace, server)
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
+		netlab.MustPing(t, child.Namespace, f.Internet)
+		netlab.MustNotConnect(t, child.Namespace, netlab.ServeTCP(t, nil, netlab.At(f.Host, 8080)))
+	})
 }
 
 // A runtime passes the host's nameserver, which a child cannot reach. The child gets those
 // of the configuration.
 func TestUnreachableNameserver(t *testing.T) {
 	n := node.New(t, "resolver: {nameservers: ["+netlab.InternetAddr+"]}")
-	ep := n.AddCall(t, node.Call{ContainerID: "c1", Netns: netlab.New(t).Path(), IfName: "eth0", Config: map[string]any{"dns": map[string]any{"nameservers": []string{"127.0.0.53"}, "search": []string{"example"}}}})
+	ep := n.AddCall(t, node.Call{ContainerID: "c1", Netns: netlab.New(t).Path(), IfName: "eth0", Config: map[string]any{"dns": map[string]any{"nameservers": []string{"127.0.0.53", "::1"}, "search": []string{"example"}}}})
 	if got := ep.DNS; len(got.Nameservers) != 1 || got.Nameservers[0] != netlab.InternetAddr || len(got.Search) != 1 {
 		t.Errorf("DNS of the child: %+v", got)
 	}
