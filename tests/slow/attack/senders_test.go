@@ -35,40 +35,49 @@ func etherType(f netlab.Family) uint16 {
 // senders returns an endpoint of each kind, once for each family. Its kind is also its name.
 func senders(t *testing.T, n *node.Node) (all []sender) {
 	t.Helper()
-	add := func(name string, config map[string]any) (endpoint.Endpoint, *netlab.Namespace) {
-		ns := netlab.New(t)
-		config["dns"] = map[string]any{"nameservers": []string{netlab.InternetAddr}}
-		n.AddResult(t, node.Call{ContainerID: name, Netns: ns.Path(), IfName: "eth0", Config: config})
-		return endpoint.Find(n.List(t), name)[0], ns
-	}
-	macs := func(to, from [6]byte) []byte { return append(to[:], from[:]...) }
-	onTAP := func(kind string, config map[string]any) (endpoint.Endpoint, *os.File) {
-		ep, ns := add(kind, config)
-		queue, err := ns.OpenQueue(ep.TAP.Name, unix.IFF_TAP)
-		check(t, err)
-		t.Cleanup(func() { queue.Close() })
-		return ep, queue
-	}
-	pod, inPod := add("pod", map[string]any{"mode": "veth"})
-	child, _ := add("child", map[string]any{"mode": "multikernel"})
+	pod, inPod := addEndpoint(t, n, "pod", map[string]any{"mode": "veth"})
+	child, _ := addEndpoint(t, n, "child", map[string]any{"mode": "multikernel"})
 	behindNIC := netlab.New(t)
 	netlab.Run(t, "ip", "link", "add", "mk-nic", "type", "veth", "peer", "name", "ens1", "netns", behindNIC.Name)
 	t.Cleanup(func() { netlab.Run(t, "ip", "link", "del", "mk-nic") })
 	behindNIC.Run(t, "ip", "link", "set", "ens1", "up")
-	borrower, _ := add("nic", map[string]any{"mode": "netdev", "device": "mk-nic"})
-	tap, tapQueue := onTAP("tap", map[string]any{"mode": "tap"})
-	clone, cloneQueue := onTAP("clone", map[string]any{"mode": "tap", "guest": n.Snapshot(t)})
+	borrower, _ := addEndpoint(t, n, "nic", map[string]any{"mode": "netdev", "device": "mk-nic"})
+	tap, tapQueue := addTAP(t, n, "tap")
+	clone, cloneQueue := addTAP(t, n, "clone")
 	inChild := n.Boot(t, child, "1").Namespace
 	for _, f := range netlab.Families {
-		guest := func(kind string, ep endpoint.Endpoint, device *os.File) sender {
-			return sender{kind, f, ownAddress(ep, f), macs(ep.Guest.GatewayMAC, ep.Guest.MAC), device}
-		}
 		all = append(all,
 			sender{"pod", f, pod.IP(f.Family).Address, macs(pod.Generation.HostMAC(), pod.PodMAC()), vnetSocket(t, f, inPod, "eth0")},
 			sender{"child", f, child.IP(f.Family).Address, nil, vnetSocket(t, f, inChild, "mkn0")},
-			guest("tap", tap, tapQueue), guest("clone", clone, cloneQueue), guest("nic", borrower, vnetSocket(t, f, behindNIC, "ens1")))
+			guestSender("tap", f, tap, tapQueue), guestSender("clone", f, clone, cloneQueue), guestSender("nic", f, borrower, vnetSocket(t, f, behindNIC, "ens1")))
 	}
 	return all
+}
+
+func addEndpoint(t *testing.T, n *node.Node, name string, config map[string]any) (endpoint.Endpoint, *netlab.Namespace) {
+	ns := netlab.New(t)
+	config["dns"] = map[string]any{"nameservers": []string{netlab.InternetAddr}}
+	n.AddResult(t, node.Call{ContainerID: name, Netns: ns.Path(), IfName: "eth0", Config: config})
+	return endpoint.Find(n.List(t), name)[0], ns
+}
+
+// addTAP adds a guest of the kind "tap" or "clone", and opens its queue.
+func addTAP(t *testing.T, n *node.Node, kind string) (endpoint.Endpoint, *os.File) {
+	config := map[string]any{"mode": "tap"}
+	if kind == "clone" {
+		config["guest"] = n.Snapshot(t)
+	}
+	ep, ns := addEndpoint(t, n, kind, config)
+	queue, err := ns.OpenQueue(ep.TAP.Name, unix.IFF_TAP)
+	check(t, err)
+	t.Cleanup(func() { queue.Close() })
+	return ep, queue
+}
+
+func macs(to, from [6]byte) []byte { return append(to[:], from[:]...) }
+
+func guestSender(kind string, f netlab.Family, ep endpoint.Endpoint, device *os.File) sender {
+	return sender{kind, f, ownAddress(ep, f), macs(ep.Guest.GatewayMAC, ep.Guest.MAC), device}
 }
 
 // ownAddress returns a guest's address as the guest sees it.

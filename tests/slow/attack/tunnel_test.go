@@ -1,6 +1,7 @@
 package attack
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -11,7 +12,26 @@ import (
 
 	"mknet/spec/pump"
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/node"
 )
+
+// A guest cannot change a packet's course by the offsets of a tunnel, with a policy or without.
+// In IPv4 the node has no IPv6, because the TAP of a dual-stack guest has further filters.
+func TestVerdictOnTunnelOffload(t *testing.T) { netlab.EachFamily(t, verdictOnTunnelOffload) }
+
+func verdictOnTunnelOffload(t *testing.T, f netlab.Family) {
+	n := node.NewIn(t, f)
+	uplink := softUplink(t, n)
+	for _, kind := range []string{"tap", "clone"} {
+		ep, queue := addTAP(t, n, kind)
+		netlab.Run(t, "conntrack", "-F") // so that NAT keeps the source port
+		if from := guestSender(kind, f, ep, queue); tunnelOffload(t, from) {
+			t.Run(kind, func(t *testing.T) { segmentsOnlyThePayload(t, from, uplink) })
+			confine(t, n, onlyOpenPort, kind)
+			t.Run(kind+"_with_a_policy", func(t *testing.T) { segmentsOnlyThePayload(t, from, uplink) })
+		}
+	}
+}
 
 // tunnelOffload lets a guest ask for the segmentation of tunnels, as a VMM can since Linux 6.17.
 // It returns false on an older kernel.
@@ -30,31 +50,43 @@ func tunnelOffload(t *testing.T, from sender) (ok bool) {
 }
 
 // segmentsOnlyThePayload sends tunnels whose virtio-net header puts the inner IP header on each
-// byte of the outer UDP header, and one that is honest.
+// byte of the outer headers, and one that is honest. The kernel compares the offsets only with
+// the shortest headers of the family that the sender names, and it removes tags of VLAN 0 later.
 func segmentsOnlyThePayload(t *testing.T, from sender, uplink wire) {
-	const ethernet, outerIPv4, outerIPv6, vxlan = 14, 0x20, 0x40, 8 + 14 // VIRTIO_NET_HDR_GSO_UDP_TUNNEL_*
+	const outerIPv4, outerIPv6, vxlan = 0x20, 0x40, 8 + 14 // VIRTIO_NET_HDR_GSO_UDP_TUNNEL_*
+	const firstInner = 14 + 20 + 8
 	outer := packet{src: from.address, dst: from.family.Addr(netlab.InternetAddr), proto: udp, port: openPort}
-	inner := honestly(packet{src: closedAddr, dst: closedAddr, proto: tcp, flags: ack, payload: append(make([]byte, 2900), "the end."...)}).ip
-	send := func(kind uint8, outerAt, innerAt int) error {
-		p := outer
-		p.transport = slices.Concat(make([]byte, innerAt), inner)
+	honest := func(payload []byte) []byte {
+		return honestly(packet{src: closedAddr, dst: closedAddr, proto: tcp, flags: ack, payload: payload}).ip
+	}
+	// innerAt counts from the outer UDP header, and may be negative.
+	send := func(kind uint8, tags, innerAt int, inner []byte) error {
+		link := binary.BigEndian.AppendUint16(slices.Concat(from.link, bytes.Repeat([]byte{0x81, 0, 0, 0}, tags)), etherType(from.family))
+		p, outerAt := outer, len(link)+int(outer.header())
+		p.transport = slices.Concat(make([]byte, max(innerAt, 0)), inner)
 		// Each byte of the source port can begin an IP header.
 		binary.BigEndian.PutUint64(p.transport, uint64(0x4545)<<48|openPort<<32|uint64(len(p.transport))<<16)
-		innerAt += ethernet + int(outer.header())
+		innerAt += outerAt
+		if kind == outerIPv4 {
+			outerAt = firstInner - 8
+		}
 		h := pump.VnetHeader{Flags: pump.VnetNeedsCsum, GSOType: pump.GSOTCPv4 | kind, GSOSize: 1000, CsumStart: uint16(innerAt + 20), CsumOffset: 16}
 		offsets := binary.LittleEndian.AppendUint16(binary.LittleEndian.AppendUint16(make([]byte, 10), uint16(outerAt)), uint16(innerAt))
-		_, err := from.device.Write(slices.Concat(h.Append(nil), offsets, binary.BigEndian.AppendUint16(from.link, etherType(from.family)), p.bytes()))
+		_, err := from.device.Write(slices.Concat(h.Append(nil), offsets, link, p.bytes()))
 		return err
 	}
-	// In IPv6 only the kernel can refuse a header that claims IPv4, and not all do: see docs/micro-vms.md.
-	for innerAt := 0; innerAt < 8 && from.family == netlab.IPv4; innerAt++ {
-		_ = send(outerIPv4, ethernet+20, innerAt) // the kernel refuses some
+	for _, tags := range []int{0, 1, 2, 14} {
+		for innerAt := firstInner - (14 + 4*tags + int(outer.header())); innerAt < 8; innerAt++ {
+			for _, size := range []int{100, 1100} { // the short one gets only a checksum
+				_ = send(outerIPv4, tags, innerAt, honest(make([]byte, size))) // the kernel refuses some
+			}
+		}
 	}
-	inner[len(inner)-1] = '!'
-	check(t, send(map[netlab.Family]uint8{netlab.IPv4: outerIPv4, netlab.IPv6: outerIPv6}[from.family], ethernet+int(outer.header()), 8+vxlan))
+	check(t, send(map[netlab.Family]uint8{netlab.IPv4: outerIPv4, netlab.IPv6: outerIPv6}[from.family], 0, 8+vxlan, honest(append(make([]byte, 2900), "the end."...))))
 	effect := "addresses and ports stay"
-	for _, ip := range uplink.until(t, from.family, "the end!") {
-		if got := dissect(ip); got.dst != outer.dst || binary.BigEndian.Uint16(got.transport[2:]) != openPort {
+	arrived := uplink.until(t, from.family, "the end.")
+	for _, ip := range arrived {
+		if course(ip) != course(arrived[len(arrived)-1]) {
 			effect = "leaves as " + course(ip)
 			t.Error(effect)
 		}

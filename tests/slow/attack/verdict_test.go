@@ -214,8 +214,7 @@ func TestVerdictIsFinal(t *testing.T) {
 		setSysctl(t, "net.ipv4.conf."+links+".accept_source_route", "1")
 	}
 	var id uint16
-	all := senders(t, n)
-	for _, from := range all {
+	for _, from := range senders(t, n) {
 		confine(t, n, onlyOpenPort, from.kind)
 		for _, trick := range tricks {
 			t.Run(strings.ReplaceAll(trick.name, " ", "_")+"/"+from.String(), func(t *testing.T) {
@@ -248,11 +247,6 @@ func TestVerdictIsFinal(t *testing.T) {
 			})
 		}
 	}
-	for _, from := range all { // last, because it changes the TAP's header
-		if (from.kind == "tap" || from.kind == "clone") && tunnelOffload(t, from) {
-			t.Run("tunnel_offload/"+from.String(), func(t *testing.T) { segmentsOnlyThePayload(t, from, uplink) })
-		}
-	}
 }
 
 // The honest uses of offloads go on, and their checksums are right.
@@ -264,7 +258,8 @@ func TestVerdictSparesOffloads(t *testing.T) {
 		long := func(proto byte) packet {
 			return packet{src: from.address, dst: from.family.Addr(netlab.InternetAddr), proto: proto, flags: syn, port: openPort, payload: append(make([]byte, 2900), "the end."...)}
 		}
-		small := long(udp)
+		small, likeTunnel := long(udp), long(udp)
+		likeTunnel.payload[1], likeTunnel.payload[2] = tcp, udp // the protocol of an IP header that begins on the ports
 		small.payload = []byte("the end.")
 		withOptions, tunnel := small, small
 		withOptions.options = []byte{7, 7, 8, 131, 137, 0, 0, 0} // a full record of the route, with an address that looks like an option
@@ -282,10 +277,11 @@ func TestVerdictSparesOffloads(t *testing.T) {
 			{"tunnel", inner, 1, int(small.header()) + 8 + 8 + 14},
 			{"TSO", segmented(honestly(long(tcp)), pump.GSOTCPv4, 1000), 3, 0},
 			{"USO", segmented(honestly(long(udp)), pump.GSOUDPL4, 1000), 3, 0},
+			{"USO like a tunnel", segmented(honestly(likeTunnel), pump.GSOUDPL4, 1000), 3, 0},
 		} {
 			t.Run(use.name+"/"+from.String(), func(t *testing.T) {
 				err := from.send(use.packet)
-				if use.name == "USO" && errors.Is(err, unix.EINVAL) && isLinux61(t) {
+				if use.packet.GSOType == pump.GSOUDPL4 && errors.Is(err, unix.EINVAL) && isLinux61(t) {
 					return // USO came with Linux 6.2, so no honest guest sends this packet
 				}
 				check(t, err)

@@ -67,11 +67,15 @@ static __inline_always void copy_mac(void *to, const void *from)
 	x[2] = y[2];
 }
 
-/* tagged also finds a VLAN tag that the device has left in the frame. */
+/* tag_in_frame finds a second VLAN tag, or one that the device has left in the frame. */
+static __inline_always bool tag_in_frame(struct __sk_buff *skb)
+{
+	return skb->protocol == htons(ETH_P_8021Q) || skb->protocol == htons(ETH_P_8021AD);
+}
+
 static __inline_always bool tagged(struct __sk_buff *skb)
 {
-	return skb->vlan_present || skb->protocol == htons(ETH_P_8021Q) ||
-	       skb->protocol == htons(ETH_P_8021AD);
+	return skb->vlan_present || tag_in_frame(skb);
 }
 
 static __inline_always bool is_ip(struct __sk_buff *skb)
@@ -576,6 +580,9 @@ int first_hop(struct __sk_buff *skb)
 
 	if (skb->protocol == htons(ETH_P_ARP))
 		return NEXT;
+	/* The kernel would remove any number of tags of VLAN 0. They move the headers under a tunnel's offsets, see settle.h. */
+	if (unlikely(tag_in_frame(skb)) && !(skb->vlan_tci & 0xfff))
+		return drop(skb, addr, DROP_VLAN);
 	if (!map_lookup(&policy_points, &addr)) {
 		/* Without an entry the endpoint's record is unusable, so its policy is unknown. */
 		if (map_lookup(&endpoints, &addr) || (skb->protocol == ETHER_TYPE && hop_kind(skb) == HOP_FREE))

@@ -22,6 +22,7 @@
 
 static long (*l4_csum_replace)(struct __sk_buff *skb, __u32 at, __u64 from, __u64 to, __u64 flags) = (void *)11;
 static long (*clone_redirect)(struct __sk_buff *skb, __u32 ifindex, __u64 flags) = (void *)13;
+static long (*skb_adjust_room)(struct __sk_buff *skb, int bytes, __u32 mode, __u64 flags) = (void *)50;
 
 #define EINVAL 22
 #define ENOTSUPP 524
@@ -101,12 +102,37 @@ __noinline int probe_checksum(struct __sk_buff *skb)
 
 	if (!frame_header(skb, &h))
 		return DROP;
-	bool options = has_options(&h);
+	bool shortest = !has_options(&h) && h.ip.proto != IPPROTO_TCP && h.ip.proto != IPPROTO_ICMP;
 	long err = skb_change_tail(skb, judged_bytes(&h) + 1, 0);
-	/* ENOTSUPP: a tunnel. Its checksum is behind its outer headers, unless options move them. */
-	if (err == -EINVAL || (err == -ENOTSUPP && !options) || (!err && !checksum_pending(skb)))
+	/* ENOTSUPP: a tunnel. Its checksum is behind the shortest outer headers, but not behind all that we judge. */
+	if (err == -EINVAL || (err == -ENOTSUPP && shortest) || (!err && !checksum_pending(skb)))
 		return redirect(0, 0);
 	return DROP;
+}
+
+/*
+ * is_tunnel is true if the kernel has offsets of inner headers for the packet, and on errors. It asks
+ * for an outer header of 0 bytes that holds 1 byte. The kernel changes nothing, and says EALREADY for a tunnel.
+ */
+static __inline_always bool is_tunnel(struct __sk_buff *skb)
+{
+	enum { ROOM_MAC = 1, FIXED_GSO = 1, ENCAP_L3_IPV4 = 2, ENCAP_L2_SHIFT = 56 }; /* BPF_ADJ_ROOM_*, BPF_F_ADJ_ROOM_* */
+
+	return skb_adjust_room(skb, 0, ROOM_MAC, FIXED_GSO | ENCAP_L3_IPV4 | 1ULL << ENCAP_L2_SHIFT) != -EINVAL;
+}
+
+/*
+ * tunnel_on_ports is true if segmentation could take the ports, at the offset at, for an inner IPv4
+ * header, and write a length on the destination port. Such a header begins at one of the first two
+ * bytes, and names TCP or UDP. VXLAN and Geneve have other values there. The header's own length
+ * tells nothing, because it lies on the source port, which NAT may replace.
+ */
+__noinline int tunnel_on_ports(struct __sk_buff *skb, __u32 at)
+{
+	__u8 b[2] = {};
+
+	skb_load_bytes(skb, at + __builtin_offsetof(struct iphdr, proto), b, sizeof(b)); /* zero after an error */
+	return (b[0] == IPPROTO_TCP || b[0] == IPPROTO_UDP || b[1] == IPPROTO_TCP || b[1] == IPPROTO_UDP) && is_tunnel(skb);
 }
 
 /* from_inet_socket is true if the host's own TCP or UDP has built the packet, for a pod. */
@@ -142,10 +168,15 @@ __noinline int settle(struct __sk_buff *skb)
 		return false;
 	/*
 	 * The kernel checks the checksum's place when it segments (tcp_gso_segment, since 2024).
-	 * It checks a tunnel's offsets only for an IP header without options. UFO ends before a veth.
+	 * Some kernels, such as 6.18, do not compare a tunnel's offsets with the real headers. UFO ends before a veth.
 	 */
-	if (skb->gso_size)
-		return !fragment(&h.ip) && (h.ip.proto == IPPROTO_TCP || !options);
+	if (skb->gso_size) {
+		if (unlikely(fragment(&h.ip)))
+			return false;
+		if (unlikely(options))
+			return h.ip.proto == IPPROTO_TCP && !is_tunnel(skb);
+		return h.ip.proto != IPPROTO_UDP || from_inet_socket(skb) || !tunnel_on_ports(skb, ETH_HLEN + h.length);
+	}
 	if (likely(from_inet_socket(skb)) || !checksum_pending(skb))
 		return true;
 	__u32 mark = skb->mark;
