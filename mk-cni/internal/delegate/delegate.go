@@ -69,10 +69,11 @@ type Error struct {
 	Type, Verb string
 	Code       uint // the plugin's CNI error code; 0: it gave none
 	Msg        string
+	ours       bool // mk-cni has chosen the code
 }
 
 func (e *Error) Error() string {
-	if e.Code == 0 {
+	if e.Code == 0 || e.ours {
 		return fmt.Sprintf("ipam %s: %s: %s", e.Type, e.Verb, e.Msg)
 	}
 	return fmt.Sprintf("ipam %s: %s: %s (its code %d)", e.Type, e.Verb, e.Msg, e.Code)
@@ -117,7 +118,7 @@ func (p *Plugin) Add(ctx context.Context) (Grant, error) {
 	}
 	g, err := parse(out)
 	if err != nil {
-		return Grant{}, &Error{Type: p.Type, Verb: "ADD", Code: types.ErrUnsupportedField, Msg: err.Error()}
+		return Grant{}, &Error{Type: p.Type, Verb: "ADD", Code: types.ErrUnsupportedField, Msg: err.Error(), ours: true}
 	}
 	return g, nil
 }
@@ -135,7 +136,7 @@ func (p *Plugin) run(ctx context.Context, verb string) ([]byte, error) {
 	var exit *exec.ExitError
 	switch {
 	case ctx.Err() != nil:
-		return nil, &Error{Type: p.Type, Verb: verb, Code: types.ErrTryAgainLater, Msg: "did not answer in time"}
+		return nil, &Error{Type: p.Type, Verb: verb, Code: types.ErrTryAgainLater, Msg: "did not answer in time", ours: true}
 	case errors.As(err, &exit):
 		var doc types.Error
 		if json.Unmarshal(stdout.data, &doc) == nil && doc.Msg != "" {

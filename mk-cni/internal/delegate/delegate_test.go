@@ -132,6 +132,9 @@ func TestPluginFails(t *testing.T) {
 		if !errors.As(err, &said) || said.Code != tc.code || !strings.Contains(err.Error(), tc.words) {
 			t.Errorf("%s: %v, want code %d with %q", name, err, tc.code, tc.words)
 		}
+		if own := name == "error object"; strings.Contains(fmt.Sprint(err), "its code") != own {
+			t.Errorf("%s: %v, want a code in the text only if the plugin gave it", name, err)
+		}
 	}
 	for _, name := range []string{"", "..", "a/b", "absent"} {
 		var missing *NotFoundError
