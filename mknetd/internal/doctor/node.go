@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/conntrack"
 	"mknet/mknetd/internal/kernel/datapath"
@@ -80,28 +81,54 @@ func (n *Node) fragmentFindings(f endpoint.Family, memory, filter string) (found
 	return found
 }
 
-// checkNeighbours warns if a container can fill the host's neighbour table by scanning
-// one of the node's networks.
-func checkNeighbours(_ context.Context, n *Node) []Finding {
-	places := n.sysctl("ipv4/neigh/default/gc_thresh3")
-	egress, err := n.egress()
+// checkNeighbours warns if an endpoint can fill one of the host's neighbour tables by scanning
+// a network of the egress. Each address takes a place, and a conntrack entry too.
+func checkNeighbours(_ context.Context, n *Node) (found []Finding) {
+	flows := cmp.Or(n.Config.ConnectionLimit, n.sysctl("netfilter/nf_conntrack_max"), usualConntrackMax)
+	for _, f := range n.families() {
+		name := strings.ToLower(f.String()) + "/neigh/default/gc_thresh3"
+		network, places := n.largestNetwork(f), n.sysctl(name)
+		if !network.IsValid() || places == 0 {
+			continue
+		}
+		if scan := min(flows, 1<<min(network.Addr().BitLen()-network.Bits(), 30)); scan > places {
+			found = append(found, Finding{
+				What: fmt.Sprintf("a container that scans %s can fill the table of neighbours, which has %d places", network, places),
+				Do:   fmt.Sprintf("sysctl -w net.%s=%d", strings.ReplaceAll(name, "/", "."), 2*scan),
+			})
+		}
+	}
+	return found
+}
+
+// usualConntrackMax is the kernel's default with more than 4 GB of memory.
+const usualConntrackMax = 1 << 18
+
+// largestNetwork returns the largest network that an egress reaches without a router, if there is one.
+// It asks the routes, because an address from DHCPv6 has no prefix.
+func (n *Node) largestNetwork(f endpoint.Family) (largest netip.Prefix) {
+	find, family := n.egress, netlink.FAMILY_V4
+	if f == endpoint.IPv6 {
+		find, family = n.egress6, netlink.FAMILY_V6
+	}
+	egress, err := find()
 	if err != nil {
-		return nil // checkHealth reports a missing egress
+		return largest // other checks report a missing egress
 	}
 	for _, name := range egress.Names() {
 		link, err := netlink.LinkByName(name) // package net would list all links
-		if err != nil {
-			continue // it is gone now
+		if err != nil || link.Attrs().RawFlags&unix.IFF_NOARP != 0 {
+			continue // it is gone now, or has no neighbours
 		}
-		addrs, _ := netlink.AddrList(link, netlink.FAMILY_V4) // an error means the same
-		for _, a := range addrs {
-			if p, err := netip.ParsePrefix(a.IPNet.String()); err == nil && places > 0 && 1<<(32-p.Bits()) > places {
-				return one(fmt.Sprintf("a container that scans %s can fill the table of neighbours, which has %d places", p.Masked(), places),
-					fmt.Sprintf("sysctl -w net.ipv4.neigh.default.gc_thresh3=%d", 2<<(32-p.Bits())))
+		routes, _ := netlink.RouteList(link, family) // an error means the same
+		for _, r := range routes {
+			p, err := netip.ParsePrefix(r.Dst.String())
+			if err == nil && r.Gw == nil && r.Via == nil && p.Addr().IsGlobalUnicast() && (!largest.IsValid() || p.Bits() < largest.Bits()) {
+				largest = p
 			}
 		}
 	}
-	return nil
+	return largest
 }
 
 func checkIPTables(ctx context.Context, n *Node) (found []Finding) {
