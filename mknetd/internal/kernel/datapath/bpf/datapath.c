@@ -661,12 +661,7 @@ int reassembled(struct __sk_buff *skb)
  * The real programs, by their numbers in trace.h. Links run small stubs that never
  * change. So one write here replaces a program on all links.
  */
-struct {
-	__uint(type, BPF_MAP_TYPE_PROG_ARRAY);
-	__uint(max_entries, 16);
-	__uint(key_size, sizeof(__u32));
-	__uint(value_size, sizeof(__u32));
-} programs SEC(".maps");
+PROGRAM_ARRAY(programs, 16);
 
 #define STUB(name, number)                                                                         \
 	SEC("tc")                                                                                  \
@@ -685,12 +680,7 @@ STUB(to_child_stub, TO_CHILD)
  * If IPv6 is on, map programs has these dispatchers, and the real programs are here: those of IPv4
  * at twice their number, and those of IPv6 behind them.
  */
-struct {
-	__uint(type, BPF_MAP_TYPE_PROG_ARRAY);
-	__uint(max_entries, 32);
-	__uint(key_size, sizeof(__u32));
-	__uint(value_size, sizeof(__u32));
-} family_programs SEC(".maps");
+PROGRAM_ARRAY(family_programs, 32);
 
 #define DISPATCHER(name, number)                                                                   \
 	SEC("tc")                                                                                  \
@@ -712,12 +702,7 @@ DISPATCHER(to_child_by_family, TO_CHILD)
 DISPATCHER(hop_by_family, FIRST_HOP)
 
 /* The same as map programs, for netfilter's programs: a map cannot hold both program types. */
-struct {
-	__uint(type, BPF_MAP_TYPE_PROG_ARRAY);
-	__uint(max_entries, 16);
-	__uint(key_size, sizeof(__u32));
-	__uint(value_size, sizeof(__u32));
-} host_programs SEC(".maps");
+PROGRAM_ARRAY(host_programs, 16);
 
 #define HOST_STUB(name, number)                                                                    \
 	SEC("socket")                                                                              \

@@ -60,6 +60,14 @@ enum {
 	BPF_NOEXIST = 1,
 };
 
+#define PROGRAM_ARRAY(name, entries)                                                               \
+	struct {                                                                                   \
+		__uint(type, BPF_MAP_TYPE_PROG_ARRAY);                                             \
+		__uint(max_entries, entries);                                                      \
+		__uint(key_size, sizeof(__u32));                                                   \
+		__uint(value_size, sizeof(__u32));                                                 \
+	} name SEC(".maps")
+
 /* The context of a TC program: the first fields of the kernel's struct __sk_buff. */
 struct __sk_buff {
 	__u32 len;

@@ -45,12 +45,7 @@ static __inline_always bool is_bare_syn(const struct segment *s)
 /* The programs of tls.c. Their places are twice these numbers, plus 1 for IPv6. */
 enum hello_slot { HELLO_SENT, HELLO_RECEIVED, HELLO_AT_HOP };
 
-struct {
-	__uint(type, BPF_MAP_TYPE_PROG_ARRAY);
-	__uint(max_entries, 16);
-	__uint(key_size, sizeof(__u32));
-	__uint(value_size, sizeof(__u32));
-} hello_programs SEC(".maps");
+PROGRAM_ARRAY(hello_programs, 16);
 
 /* The daemon sets it before it writes the first point with POINT_TLS. */
 volatile __u32 hellos_on = 0;
