@@ -18,7 +18,7 @@ import (
 // nodeMeasures are the measures of `make bench-node`.
 var nodeMeasures = map[string]func(*node, time.Duration, report.Sample) error{
 	"parallel-calls": (*node).parallelCalls, "single-calls": (*node).singleCalls, "requests": (*node).requests, "streams": (*node).streams,
-	"doctor": (*node).doctor, "idle-cpu": (*node).idleCPU, "idle-memory": (*node).memory,
+	"doctor": (*node).doctor, "top": (*node).top, "idle-cpu": (*node).idleCPU, "idle-memory": (*node).memory,
 }
 
 // useNode gives mknetd a policy and the host a connection. Without a conntrack entry the
@@ -59,6 +59,17 @@ func (n *node) doctor(_ time.Duration, s report.Sample) error {
 		if err == nil && !strings.Contains(out, addr) {
 			return fmt.Errorf("%s has no policy", addr)
 		}
+	}
+	return err
+}
+
+// top times one page of `mknetd top`, and fails unless it has all endpoints.
+func (n *node) top(_ time.Duration, s report.Sample) error {
+	begin := time.Now()
+	out, err := n.mknetd("top", "--pages", "1", "--limit", "0")
+	s["top"] = time.Since(begin).Seconds()
+	if rows := strings.Count(out, "/eth0"); err == nil && rows < len(n.pods) {
+		return fmt.Errorf("top shows %d of %d endpoints", rows, len(n.pods))
 	}
 	return err
 }

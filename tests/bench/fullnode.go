@@ -147,7 +147,7 @@ func (f *fullNode) run() (err error) {
 		f.note(fmt.Sprint("add-cpu.to-", size), s["add-cpu"], "ms")
 	}
 	f.note("add-cpu.last/first", costs[fillSteps-1]/costs[0], "x")
-	for _, m := range []struct{ name, unit string }{{"doctor", "s"}, {"idle-cpu", "%"}, {"idle-memory", "MiB"}} {
+	for _, m := range []struct{ name, unit string }{{"doctor", "s"}, {"top", "s"}, {"idle-cpu", "%"}, {"idle-memory", "MiB"}} {
 		if failed := f.worker.Ask(nodeRequest{Window: f.idle, Measures: []string{m.name}}, &s); failed != nil {
 			err = errors.Join(err, failed)
 		} else {
