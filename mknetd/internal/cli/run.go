@@ -39,6 +39,8 @@ const (
 	runNetwork = "run"
 	// runPatience lets a command outlast a restart of mknetd.
 	runPatience = 30 * time.Second
+	// A slow host may need longer than one ADD to load the programs for tls or IPv6.
+	runTries, runPause = 5, 200 * time.Millisecond
 )
 
 // runFlags are the flags of `mknetd run`.
@@ -153,6 +155,10 @@ func (p *Program) run(cmd *cobra.Command, f runFlags, args []string) (status int
 // connect makes the endpoint, which has its policy from the first packet.
 func (p *Program) connect(ctx context.Context, c *client.Client, req specapi.CreateRequest, ns *os.File) (endpoint.Endpoint, error) {
 	ep, err := c.CreateEndpoint(ctx, req, ns)
+	for try := 1; try < runTries && specapi.CodeOf(err) == specapi.Unavailable; try++ {
+		time.Sleep(runPause)
+		ep, err = c.CreateEndpoint(ctx, req, ns)
+	}
 	if specapi.CodeOf(err) == specapi.AlreadyExists {
 		return ep, fmt.Errorf("--name %s: a running command has this name", req.ContainerID)
 	}
