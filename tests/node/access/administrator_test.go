@@ -20,6 +20,7 @@ func TestRulesOfTheAdministrator(t *testing.T) {
 			t.Run("INPUT", func(t *testing.T) { doctorNamesADenyInINPUT(t, f, n, web.Namespace) })
 		})
 	})
+	t.Run("default metadata addresses", func(t *testing.T) { netlab.EachFamily(t, rulesHaveTheDefaultMetadataAddresses) })
 	n.Run(t, "the host's address", func(t *testing.T) { policyKnowsTheHostsAddress(t, n) })
 	n.Run(t, "a native input chain", func(t *testing.T) { doctorNamesANativeInputChain(t, n) })
 	n.Run(t, "a deny between pods", func(t *testing.T) { denyBetweenPods(t, n) })
