@@ -196,7 +196,7 @@ func (e *Engine) auditLoop() {
 }
 
 // watchHost follows the host's changes. The channel is closed when the watch has begun or failed.
-// The check at the start waits for that, so it misses no change and needs no repetition.
+// The first check of the node waits for the channel, so no change falls between check and watch.
 func (e *Engine) watchHost(broken func(error)) <-chan struct{} {
 	watching := make(chan struct{})
 	begin := sync.OnceFunc(func() {

@@ -44,7 +44,7 @@ func (k *Keeper) ensureRulesOf(ctx context.Context, fw *firewall.Firewall, up fi
 	return faults, cmp.Or(forward(), err)
 }
 
-// opensNothing returns true if iptables has only refused tables that forbid no connection.
+// opensNothing returns true if err is about refused tables, and none of them has our deny rules.
 func opensNothing(err error) bool {
 	refused, ok := errors.AsType[*firewall.TableError](err)
 	return ok && !refused.Guards

@@ -123,7 +123,7 @@ func (l *Log) Watch(ep *endpoint.Endpoint, rules []policy.Rules) (legend uint32,
 }
 
 // Settle stores an endpoint's waiting records. Call it before the endpoint leaves the data path,
-// because only its rules there tell which names a record gets. Watch and Unwatch do the same.
+// because a record gets its other names from the endpoint's rules. Watch and Unwatch store them too.
 func (l *Log) Settle(id uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
