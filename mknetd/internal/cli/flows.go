@@ -110,7 +110,7 @@ func (f *flowFlags) parse(args []string) (err error) {
 
 func (p *Program) showFlows(ctx context.Context, c *client.Client, req specapi.FlowRequest, asJSON bool) error {
 	out, away, shown := bufio.NewWriter(p.Stdout), false, 0
-	hinted, lines := false, new(summary.Stream)
+	hinted, ended, lines := false, false, new(summary.Stream)
 	onlyDenied := req.Verdict == specapi.FlowDenied && !asJSON
 	if onlyDenied { // only the allowed queries show which denials are search domains
 		req.Verdict = ""
@@ -129,7 +129,7 @@ func (p *Program) showFlows(ctx context.Context, c *client.Client, req specapi.F
 			} else if err := jsonLines(out, page.Flows); err != nil {
 				return err
 			}
-			req.After, away = page.Next, false
+			req.After, away, ended = page.Next, false, page.Ended
 			err := out.Flush()
 			if i := slices.IndexFunc(page.Flows, deniedPrivate); i >= 0 && !hinted && !asJSON {
 				hinted = true
@@ -142,6 +142,9 @@ func (p *Program) showFlows(ctx context.Context, c *client.Client, req specapi.F
 		})
 		if err == nil && shown == 0 && !asJSON {
 			fmt.Fprintln(p.Stderr, "mknetd: no flow matches")
+			if ended && !req.Wait {
+				fmt.Fprintf(p.Stderr, "%q is deleted, or no longer recorded (see `mknetd flows --help`).\n", req.Endpoint)
+			}
 		}
 		restarts := errors.Is(err, client.ErrUnreachable) || specapi.CodeOf(err) == specapi.Unavailable
 		if !restarts || !req.Wait || req.After == "" || ctx.Err() != nil {

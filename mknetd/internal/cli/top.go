@@ -27,7 +27,7 @@ const topHelp = `Top shows what each endpoint does in a second, the busiest firs
 
 FLOWS and DENIED are "-" unless the endpoint is recorded (see mknetd flows --help).
 A narrow terminal shows fewer columns. The key s changes the order, and q quits.
-A pipe gets one table after the other, with whole numbers and the total of drops.
+A pipe gets other columns: no names, FLOWS or DENIED, and the total of drops.
 `
 
 // Indices of a topRow's totals and rates.
