@@ -10,6 +10,12 @@ func (rs Rules) HasDomains() bool {
 	return slices.ContainsFunc(rs.List, func(r Rule) bool { return len(r.Domains) > 0 })
 }
 
+// NeedsResolver reports whether these rules send DNS queries to mknet's resolver. If they reject
+// everything, it refuses more reliably than ICMP, and records the name.
+func (rs Rules) NeedsResolver() bool {
+	return rs.Audit || rs.HasDomains() || rs.Reject && len(rs.List) == 0
+}
+
 // Reachable returns the rules whose domains count. In a NetworkACL they end with the first rule
 // that matches every packet.
 func (rs Rules) Reachable() []Rule {

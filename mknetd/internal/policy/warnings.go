@@ -143,7 +143,7 @@ func (n *Node) groupWarnings(objects []spec.Object) (warnings []string) {
 }
 
 func (n *Node) missingResolver(egress ...spec.Rules) []string {
-	if !slices.ContainsFunc(egress, func(r spec.Rules) bool { return r.Audit || r.HasDomains() }) {
+	if !slices.ContainsFunc(egress, spec.Rules.NeedsResolver) {
 		return nil
 	}
 	// No request, so that a busy resolver does not delay the change.

@@ -86,6 +86,7 @@ func TestRulesThatCannotWorkGetAWarning(t *testing.T) {
 	check("free", "egressDefault: allow, "+host, "allow has no effect")
 	check("free", strings.Replace(host, "], protocol", "]}, {protocol", 1), "remove the '-'")
 	check("free", site, "the resolver does not run")
+	check("free", "egressDefault: reject", "the resolver does not run")
 	n.StartNames(t)
 	check("free", site, "")
 }

@@ -75,8 +75,7 @@ func (e *Enforcer) layersLocked(rules []policy.Rules, groups []string) *layers {
 		t := e.tables[key]
 		if t == nil {
 			t = &table{rules: r, groups: map[string]bool{}, over: r.Over(), gone: map[uint32]bool{}}
-			// If all is rejected, the resolver refuses faster than ICMP, and records the name.
-			t.domains = r.Audit || r.HasDomains() || r.Reject && len(r.List) == 0
+			t.domains = r.NeedsResolver()
 			t.listing = t.domains && r.Tier == policy.TierACL && r.OnlyListedNames()
 			for _, rule := range r.List {
 				t.tls = t.tls || rule.TLS
