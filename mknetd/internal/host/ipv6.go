@@ -80,7 +80,7 @@ func (k *Keeper) EnableIPv6(ctx context.Context) error {
 	}
 	_ = k.updatePorts(ctx, six, true) // followPorts tries again, and logs the error
 	_, err := k.ensureRules6(ctx, k.store.List())
-	if err == nil || opensNothing(err) { // the next EnsureRules reports a refused table
+	if err == nil || firewall.OpensNothing(err) { // the next EnsureRules reports a refused table
 		err = k.firewall.Join(ctx, six)
 	}
 	k.ipv6.on.Store(err == nil)

@@ -37,17 +37,11 @@ func (k *Keeper) ensureRulesOf(ctx context.Context, fw *firewall.Firewall, up fi
 	if err != nil {
 		err = fmt.Errorf("shared firewall rules: %w", err)
 		// Without MKNET-ROUTE, forwarding would make the host a router.
-		if !opensNothing(err) {
+		if !firewall.OpensNothing(err) {
 			return faults, err
 		}
 	}
 	return faults, cmp.Or(forward(), err)
-}
-
-// opensNothing returns true if err is about refused tables, and none of them has our deny rules.
-func opensNothing(err error) bool {
-	refused, ok := errors.AsType[*firewall.TableError](err)
-	return ok && !refused.Guards
 }
 
 // CloseGaps deletes the conntrack entries of flows that began while shared rules were

@@ -40,6 +40,12 @@ func (e *TableError) Error() string {
 
 func (e *TableError) Unwrap() error { return e.Err }
 
+// OpensNothing returns true if err is about refused tables, and none of them has our deny rules.
+func OpensNothing(err error) bool {
+	refused, ok := errors.AsType[*TableError](err)
+	return ok && !refused.Guards
+}
+
 // Config has the settings of the shared rules. Lists have both families.
 type Config struct {
 	Program                string // iptables-nft or iptables-legacy; empty: the host's iptables
@@ -201,7 +207,7 @@ func (f *Firewall) SetRemote(ctx context.Context, remote []netip.Prefix) error {
 // no error here: the next EnsureShared reports it.
 func (f *Firewall) update(ctx context.Context) error {
 	_, err := f.ensureShared(ctx)
-	if e, ok := errors.AsType[*TableError](err); ok && !e.Guards {
+	if OpensNothing(err) {
 		return nil
 	}
 	return err
