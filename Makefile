@@ -113,9 +113,10 @@ fresh: ## run the README's first commands on a Debian with only Go, make and git
 race: build-tests ## every test with the race detector
 	CGO_ENABLED=1 MKNET_REQUIRE=all go test -race $(TESTFLAGS) $(LONGEST) ./...
 
+# It leaves out the long comparisons of eBPF with its model and its source, which make test-slow runs.
 race-unit: build-tests ## the tests beside the programs' packages, with the race detector
 	@scripts/setup.sh <(printf '%s\n' 'gcc gcc' libc6-dev)
-	CGO_ENABLED=1 MKNET_REQUIRE=all go test -race $(TESTFLAGS) ./mk-cni/... ./mknetd/... ./mk-agent/... ./shim/... ./spec/...
+	CGO_ENABLED=1 MKNET_REQUIRE=all go test -race $(TESTFLAGS) -skip 'Differential|TestObjectIsCurrent' ./mk-cni/... ./mknetd/... ./mk-agent/... ./shim/... ./spec/...
 
 bin/tools/golangci-lint: scripts/tools/go.mod
 	@mkdir -p bin/tools
