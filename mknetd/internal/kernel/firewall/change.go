@@ -71,6 +71,7 @@ func (f *Firewall) applyLocked(ctx context.Context, changes ...change) error {
 			for _, ep := range added {
 				f.forgetResolvers(ep.Generation)
 			}
+			f.unclosed = true // the error may have come after the write, so the ADD's undo must look
 			return err
 		}
 	}
