@@ -295,7 +295,8 @@ func (p *Plan) pod(ep endpoint.Endpoint) {
 	}
 	if ep.DualStack() {
 		// A new MAC address ends the permanent neighbour, and the kernel probes only from a link-local address.
-		p.dev(Step{Kind: KindAddress, Where: inNS, Link: ep.IfName, Prefix: linkLocal(eui64(ep.PodMAC())), Initial: true})
+		// With a route for its prefix, a scan in the pod would fill the table of neighbours.
+		p.dev(Step{Kind: KindAddress, Where: inNS, Link: ep.IfName, Prefix: linkLocal(eui64(ep.PodMAC())), NoPrefixRoute: true, Initial: true})
 		p.live(Step{Kind: KindLocal, Where: inNS, Link: ep.IfName, Via: ep.IPv6.Address, Initial: true})
 	}
 }

@@ -234,6 +234,9 @@ static __inline_always int from_guest6(struct __sk_buff *skb)
 	}
 	if (link_local(p.ip.src))
 		return from_link_local(skb, &p, mac);
+	/* The namespace would send it back to this link, and ask for the neighbour. */
+	if (link_local(p.ip.dst) && !same(p.ip.dst, GATEWAY6))
+		return DROP;
 	return same(p.ip.src, ADDRESS(inner6)) && p.ip.dst.bytes[0] != 0xff && translate6(skb, p.ip.next, true) ? NEXT : DROP;
 }
 
