@@ -42,6 +42,7 @@ func (d *demo) mainJob() {
 		d.step("doctor misses nothing", host, kernelCheck, prints("nothing is wrong"))
 		d.childComes()
 	} else {
+		d.do(host, smallNeighbourTable)
 		d.childComesWithoutModules()
 		d.uplink6()
 	}
@@ -64,12 +65,11 @@ echo '{"cniVersion":"1.0.0","name":"'$mode'","plugins":[{"type":"mk-cni","mode":
 	d.chapter("doctor, and DEL of the pod and the guest")
 	// The check cni looks for the plugin in the folders of an installation.
 	d.do(host, "mkdir -p /opt/cni && ln -s $CNI_PATH /opt/cni/bin")
-	if !minimal() { // only a kernel's first namespace shows the size of this table
-		d.step("doctor warns of a scan of the uplink's /64", host, "mknetd doctor --check neighbours", expect{status: 1, has: []string{"/64 can fill"}})
-		d.do(host, `eval "$(mknetd doctor --check neighbours | grep -o 'sysctl .*')"`)
-	}
 	d.step("doctor", host, "mknetd doctor", prints("nothing is wrong"))
 	d.step("CHECK", host, "cnitool check veth /run/netns/pod && cnitool check tap /run/netns/vm", expect{})
+	if !minimal() {
+		d.scans(pod, d.endpoint("pod").Generation.String())
+	}
 	d.do(host, "kill $vmm; wait $vmm; true")
 	d.step("DEL", host, "cnitool del veth /run/netns/pod && cnitool del tap /run/netns/vm", expect{})
 	d.childGoes()

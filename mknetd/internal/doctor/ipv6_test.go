@@ -28,30 +28,3 @@ func TestIPv6WithoutForwardingAndWithAnOldAgent(t *testing.T) {
 		t.Errorf("on a healthy node: %v %v", found, err)
 	}
 }
-
-// A scan of a /64 takes a neighbour for each flow that an endpoint can have.
-func TestScanOfAnIPv6Network(t *testing.T) {
-	netlab.Must(t, netlab.AddUplink6(netlab.Uplink(t, 1500)))
-	l := healthy(t)
-	l.Config.ChildPool6, l.Proc = netip.MustParsePrefix("fd00:30::/64"), filepath.Join(l.dir, "proc")
-	l.write(t, "proc/sys/net/netfilter/nf_conntrack_max", "65536")
-	for _, c := range []struct {
-		places, limit int
-		cure          string
-	}{
-		{1024, 0, "sysctl -w net.ipv6.neigh.default.gc_thresh3=131072"},
-		{131072, 0, ""},
-		{1024, 4096, "sysctl -w net.ipv6.neigh.default.gc_thresh3=8192"},
-		{1024, 500, ""},
-	} {
-		l.Config.ConnectionLimit = c.limit
-		l.write(t, "proc/sys/net/ipv6/neigh/default/gc_thresh3", fmt.Sprint(c.places))
-		found, err := l.Run(t.Context(), "neighbours")
-		netlab.Must(t, err)
-		if c.cure != "" {
-			netlab.Contains(t, fmt.Sprint(found), "scans 2001:db8:51::/64 can fill", c.cure)
-		} else if len(found) > 0 {
-			t.Errorf("with %d places and the limit %d: %v", c.places, c.limit, found)
-		}
-	}
-}

@@ -6,15 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
-
-	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
+	"time"
 
 	"mknet/mknetd/internal/kernel/conntrack"
 	"mknet/mknetd/internal/kernel/datapath"
@@ -81,54 +79,23 @@ func (n *Node) fragmentFindings(f endpoint.Family, memory, filter string) (found
 	return found
 }
 
-// checkNeighbours warns if an endpoint can fill one of the host's neighbour tables by scanning
-// a network of the egress. Each address takes a place, and a conntrack entry too.
+// checkNeighbours names the endpoints that have used up their share of a table of neighbours.
 func checkNeighbours(_ context.Context, n *Node) (found []Finding) {
-	flows := cmp.Or(n.Config.ConnectionLimit, n.sysctl("netfilter/nf_conntrack_max"), usualConntrackMax)
 	for _, f := range n.families() {
-		name := strings.ToLower(f.String()) + "/neigh/default/gc_thresh3"
-		network, places := n.largestNetwork(f), n.sysctl(name)
-		if !network.IsValid() || places == 0 {
-			continue
+		scanners, err := datapath.ScansDropped(n.Config.PinDir(), f, 10*time.Minute)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // checkHealth reports a missing data path
+			return one(err.Error(), "run mknetd doctor as root")
 		}
-		if scan := min(flows, 1<<min(network.Addr().BitLen()-network.Bits(), 30)); scan > places {
-			found = append(found, Finding{
-				What: fmt.Sprintf("a container that scans %s can fill the table of neighbours, which has %d places", network, places),
-				Do:   fmt.Sprintf("sysctl -w net.%s=%d", strings.ReplaceAll(name, "/", "."), 2*scan),
-			})
-		}
-	}
-	return found
-}
-
-// usualConntrackMax is the kernel's default with more than 4 GB of memory.
-const usualConntrackMax = 1 << 18
-
-// largestNetwork returns the largest network that an egress reaches without a router, if there is one.
-// It asks the routes, because an address from DHCPv6 has no prefix.
-func (n *Node) largestNetwork(f endpoint.Family) (largest netip.Prefix) {
-	find, family := n.egress, netlink.FAMILY_V4
-	if f == endpoint.IPv6 {
-		find, family = n.egress6, netlink.FAMILY_V6
-	}
-	egress, err := find()
-	if err != nil {
-		return largest // other checks report a missing egress
-	}
-	for _, name := range egress.Names() {
-		link, err := netlink.LinkByName(name) // package net would list all links
-		if err != nil || link.Attrs().RawFlags&unix.IFF_NOARP != 0 {
-			continue // it is gone now, or has no neighbours
-		}
-		routes, _ := netlink.RouteList(link, family) // an error means the same
-		for _, r := range routes {
-			p, err := netip.ParsePrefix(r.Dst.String())
-			if err == nil && r.Gw == nil && r.Via == nil && p.Addr().IsGlobalUnicast() && (!largest.IsValid() || p.Bits() < largest.Bits()) {
-				largest = p
+		for _, ep := range n.endpoints {
+			if slices.Contains(scanners, ep.Address) {
+				found = append(found, Finding{
+					What: fmt.Sprintf("%s has sent to too many %s neighbours that do not answer, so packets to new ones were dropped in the last ten minutes", Name(ep), f),
+					Do:   fmt.Sprintf("look where they go: conntrack -L -s %s | grep UNREPLIED; if it needs so many, raise the sysctl %s, and restart mknetd", ep.IP(f).Address, datapath.NeighboursSysctl(f)),
+				})
 			}
 		}
 	}
-	return largest
+	return found
 }
 
 func checkIPTables(ctx context.Context, n *Node) (found []Finding) {

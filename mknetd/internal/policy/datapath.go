@@ -188,10 +188,25 @@ func (n *Node) Repair() error {
 	return err
 }
 
-// DescribeHost tells the data path the host's addresses, after they may have changed.
+// DescribeHost tells the data path the host's addresses and networks, after they may have changed.
 func (n *Node) DescribeHost() error {
 	if dp := n.Datapath(); dp != nil {
 		return n.describeHostTo(dp)
 	}
 	return nil
+}
+
+func (n *Node) describeHostTo(dp *datapath.Datapath) error {
+	err := dp.DescribeHost(n.calls.EgressAddr())
+	if err == nil && n.calls.EgressAddr6 != nil {
+		err = dp.DescribeHost6(n.calls.EgressAddr6())
+	}
+	if err != nil {
+		return err
+	}
+	networks, err := n.links.Networks()
+	if err != nil {
+		return err
+	}
+	return dp.DescribeNetworks(networks)
 }

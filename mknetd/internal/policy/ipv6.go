@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-
-	"mknet/mknetd/internal/kernel/datapath"
 )
 
 // ExpectIPv6 makes OpenDatapath open the data path with IPv6.
@@ -21,12 +19,4 @@ func (n *Node) EnableIPv6() error {
 		return fmt.Errorf("it needs the eBPF data path: %w", cmp.Or(n.datapathTrouble(), errors.New("not open yet")))
 	}
 	return dp.EnableIPv6()
-}
-
-func (n *Node) describeHostTo(dp *datapath.Datapath) error {
-	err := dp.DescribeHost(n.calls.EgressAddr())
-	if err == nil && n.calls.EgressAddr6 != nil {
-		err = dp.DescribeHost6(n.calls.EgressAddr6())
-	}
-	return err
 }

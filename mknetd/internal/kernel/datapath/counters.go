@@ -154,10 +154,10 @@ func FragmentMemory(dir string, f endpoint.Family) (map[netip.Addr]int64, error)
 	now, err := monotonic()
 	used := map[netip.Addr]int64{}
 	var key uint32
-	var share bpf.ProgramFragmentShare
+	var share bpf.ProgramCharges
 	all := m.Iterate()
 	for all.Next(&key, &share) {
-		for i, bytes := range share.Memory { // one for each window, see bpf/fragments.h
+		for i, bytes := range share.Amount { // one for each window, see bpf/charges.h
 			if window := share.Window - (share.Window-uint64(i))%8; int64(now>>windowBits-window) < 8 {
 				used[bpf.AddrOf(key)] += bytes
 			}

@@ -77,6 +77,8 @@ type Datapath struct {
 	resolving resolving
 	hellos    hellos
 
+	limitsScans map[endpoint.Family]bool // the host is on a large network; guarded by resolving.mu
+
 	shapedMu   sync.Mutex
 	shaped     map[int]bool                    // indexes of links with a shaping qdisc, see shaping.go
 	listQdiscs func() ([]netlink.Qdisc, error) // qdiscs of all links; a field for tests
@@ -388,19 +390,21 @@ func (d *Datapath) Close() error {
 
 func byName(p *bpf.ProgramPrograms) map[string]*ebpf.Program {
 	return map[string]*ebpf.Program{
-		"from_container": p.FromContainer,
-		"to_container":   p.ToContainer,
-		"from_child":     p.FromChild,
-		"to_child":       p.ToChild,
-		"first_hop":      p.FirstHop,
-		"host_egress":    p.HostEgress,
-		"host_ingress":   p.HostIngress,
-		"reassembled":    p.Reassembled,
-		"listed":         p.Listed,
-		"port_served":    p.PortServed,
-		"refused":        p.Refused,
-		"rejects":        p.Rejects,
-		"for_resolver":   p.ForResolver,
-		"query_too_soon": p.QueryTooSoon,
+		"from_container":    p.FromContainer,
+		"to_container":      p.ToContainer,
+		"from_child":        p.FromChild,
+		"to_child":          p.ToChild,
+		"first_hop":         p.FirstHop,
+		"host_egress":       p.HostEgress,
+		"host_ingress":      p.HostIngress,
+		"reassembled":       p.Reassembled,
+		"listed":            p.Listed,
+		"port_served":       p.PortServed,
+		"refused":           p.Refused,
+		"rejects":           p.Rejects,
+		"for_resolver":      p.ForResolver,
+		"query_too_soon":    p.QueryTooSoon,
+		"beyond_scan_share": p.BeyondScanShare,
+		"note_answer":       p.NoteAnswer,
 	}
 }

@@ -46,7 +46,7 @@ func (d *Datapath) table(f endpoint.Family) nft.Table {
 		fragment = nft.MarkHas(bpf.MarkFragment6Mask, bpf.MarkFragment6)
 	}
 	reassembled := slices.Concat(fragment, judgedBy(p.ReassembledStub)[:1], nft.SetMark(0))
-	return d.withHellos(d.withRedirect(d.cfg.Guard.addTo(judgedBy(p.Refused)[:1], judgedBy(p.PortServed)[:1], nft.Table{Family: f, Name: TableName, Chains: []nft.Chain{
+	return d.withScans(d.withHellos(d.withRedirect(d.cfg.Guard.addTo(judgedBy(p.Refused)[:1], judgedBy(p.PortServed)[:1], nft.Table{Family: f, Name: TableName, Chains: []nft.Chain{
 		d.denied(f), // before the rules that name it
 		d.revoked(),
 		{Name: "reassembled", Hook: nft.Prerouting, Priority: defragPriority, Rules: [][]nft.Expression{reassembled}},
@@ -55,7 +55,7 @@ func (d *Datapath) table(f endpoint.Family) nft.Table {
 		clampMSS(),
 		// IPVS sends packets from pods through this chain.
 		{Name: "output", Hook: nft.Output, Priority: judgePriority, Rules: [][]nft.Expression{egress, ingress}},
-	}})))
+	}}))))
 }
 
 const deniedChain = "denied"

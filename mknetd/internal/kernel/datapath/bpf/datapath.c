@@ -15,6 +15,7 @@
  *   reassembled     netfilter: sees datagrams that the host stack has put together
  *   rejects         netfilter: says if a packet that host_egress has denied gets an error
  *   port_served     netfilter: for NAT, see ports.h
+ *   beyond_scan_share, note_answer  netfilter: see scans.h
  *   listed          for the resolver, see listed.h
  *
  * Netfilter runs host_egress and host_ingress after DNAT and before SNAT (see table.go),
@@ -39,6 +40,7 @@
 #include "policy.h"
 #include "ports.h"
 #include "queries.h"
+#include "scans.h"
 #include "settle.h"
 #include "trace.h"
 

@@ -16,6 +16,7 @@
 #ifndef MKNET_FRAGMENTS_H
 #define MKNET_FRAGMENTS_H
 
+#include "charges.h"
 #include "kernel.h"
 #include "marks.h"
 #include "packet.h"
@@ -33,12 +34,8 @@ struct datagram {
 	__u16 proto;
 };
 
-/*
- * Charges are counted in windows of 2^32 ns (4.3 s). The host frees the memory after 30 s
- * (ipfrag_time), so a charge ends 7 windows after its own. In IPv6 both times are twice as long.
- */
+/* The host frees the memory after 30 s (ipfrag_time), which is 7 windows. In IPv6 both are twice as long. */
 #define WINDOW_BITS (32 + ipv6)
-#define WINDOWS 8
 
 struct incomplete {
 	__u64 window;	 /* of the first charge */
@@ -53,50 +50,26 @@ struct {
 	__type(value, struct incomplete);
 } fragment_datagrams SEC(".maps");
 
-struct fragment_share {
-	__u64 window; /* the last one with a charge */
-	__s64 memory[WINDOWS];
-};
-
 /* Address of an endpoint -> its charges. Those of all endpoints are under 0.0.0.0. */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
 	__uint(max_entries, 16384);
 	__type(key, __be32);
-	__type(value, struct fragment_share);
+	__type(value, struct charges);
 } fragment_shares SEC(".maps");
 
 /* share_of returns the charges of an address, without those that have ended. */
-static __inline_always struct fragment_share *share_of(__be32 addr, __u64 window)
+static __inline_always struct charges *share_of(__be32 addr, __u64 window)
 {
-	struct fragment_share *s = map_lookup(&fragment_shares, &addr);
+	struct charges *s = map_lookup(&fragment_shares, &addr);
 
 	if (!s) {
-		struct fragment_share none = {.window = window};
+		struct charges none = {.window = window};
 		map_update(&fragment_shares, &addr, &none, BPF_NOEXIST);
 		return map_lookup(&fragment_shares, &addr);
 	}
-	__u64 last = s->window;
-	if (unlikely((__s64)(window - last) > 0)) { /* the clocks of two CPUs may differ by a tick */
-		for (int i = 1; i <= WINDOWS; i++) /* without branches, which cost the verifier time */
-			s->memory[(last + i) % WINDOWS] &= (__s64)(window - last - i) >> 63;
-		s->window = window;
-	}
+	expire(s, window);
 	return s;
-}
-
-static __inline_always __s64 charged(const struct fragment_share *s)
-{
-	__s64 sum = 0;
-
-	for (int i = 0; i < WINDOWS; i++)
-		sum += s->memory[i];
-	return sum;
-}
-
-static __inline_always void charge(struct fragment_share *s, __u64 window, __s64 memory)
-{
-	__sync_fetch_and_add(&s->memory[window % WINDOWS], memory);
 }
 
 /*
@@ -145,7 +118,7 @@ __noinline int fragment_fits(struct __sk_buff *skb)
 	if (bytes < 0 || (ipv6 && !bytes))
 		return false;
 	__u64 window = ktime_get_coarse_ns() >> WINDOW_BITS;
-	struct fragment_share *own = share_of(k.saddr, window), *all = share_of(0, window);
+	struct charges *own = share_of(k.saddr, window), *all = share_of(0, window);
 	struct incomplete *d = map_lookup(&fragment_datagrams, &k);
 	__u32 memory = memory_of(skb->len);
 
@@ -190,7 +163,7 @@ static __inline_always void fragments_done(struct __sk_buff *skb)
 	struct incomplete was = *d;
 	if (map_delete(&fragment_datagrams, &k) || was.bytes > (__u64)bytes)
 		return;
-	struct fragment_share *own = share_of(k.saddr, was.window), *all = share_of(0, was.window);
+	struct charges *own = share_of(k.saddr, was.window), *all = share_of(0, was.window);
 	if (!own || !all)
 		return;
 	for (int i = 0; i < 2; i++) {

@@ -25,6 +25,12 @@ type ProgramAttachment struct {
 	Addr6 ProgramAddress
 }
 
+type ProgramCharges struct {
+	_      structs.HostLayout
+	Window uint64
+	Amount [8]int64
+}
+
 type ProgramCounters struct {
 	_       structs.HostLayout
 	Outcome [16]struct {
@@ -166,12 +172,6 @@ type ProgramFragKey struct {
 	Zero  uint64
 }
 
-type ProgramFragmentShare struct {
-	_      structs.HostLayout
-	Window uint64
-	Memory [8]int64
-}
-
 type ProgramFragments uint32
 
 const (
@@ -277,6 +277,13 @@ const (
 	ProgramNamesNAME_SLOTS      ProgramNames = 8
 	ProgramNamesLEARNED_PRIVATE ProgramNames = 1
 )
+
+type ProgramNetwork struct {
+	_       structs.HostLayout
+	Bits    uint32
+	Ipv6    uint32
+	Address ProgramAddress
+}
 
 type ProgramOutcome uint32
 
@@ -390,6 +397,18 @@ const (
 	ProgramRulesNO_RULE ProgramRules = 65535
 )
 
+type ProgramScanShare struct {
+	_        structs.HostLayout
+	Silent   ProgramCharges
+	LastDrop uint64
+}
+
+type ProgramScanner struct {
+	_        structs.HostLayout
+	Endpoint uint32
+	Ipv6     uint32
+}
+
 type ProgramServer struct {
 	_       structs.HostLayout
 	Address [4]uint32
@@ -418,6 +437,12 @@ const (
 	ProgramSlotREJECTS        ProgramSlot = 9
 	ProgramSlotFIRST_HOP      ProgramSlot = 10
 )
+
+type ProgramTarget struct {
+	_        structs.HostLayout
+	Endpoint uint32
+	Address  ProgramAddress
+}
 
 type ProgramTraceEvent struct {
 	_        structs.HostLayout
@@ -499,12 +524,16 @@ const (
 	ProgramMapPrograms           = "programs"
 	ProgramMapQueryPaces         = "query_paces"
 	ProgramMapRingHolder         = "ring_holder"
+	ProgramMapScanNetworks       = "scan_networks"
+	ProgramMapScanShares         = "scan_shares"
+	ProgramMapScanTargets        = "scan_targets"
 	ProgramMapSeenHolder         = "seen_holder"
 	ProgramMapShareHolder        = "share_holder"
 	ProgramMapTraceEvents        = "trace_events"
 	ProgramMapTracePackets       = "trace_packets"
 	ProgramMapTraceSessions      = "trace_sessions"
 	ProgramMapTraceUntil         = "trace_until"
+	ProgramProgBeyondScanShare   = "beyond_scan_share"
 	ProgramProgFirstHop          = "first_hop"
 	ProgramProgForResolver       = "for_resolver"
 	ProgramProgFromChild         = "from_child"
@@ -519,6 +548,7 @@ const (
 	ProgramProgHostIngress       = "host_ingress"
 	ProgramProgHostIngressStub   = "host_ingress_stub"
 	ProgramProgListed            = "listed"
+	ProgramProgNoteAnswer        = "note_answer"
 	ProgramProgPortServed        = "port_served"
 	ProgramProgQueryTooSoon      = "query_too_soon"
 	ProgramProgReassembled       = "reassembled"
@@ -586,6 +616,7 @@ type ProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type ProgramProgramSpecs struct {
+	BeyondScanShare   *ebpf.ProgramSpec `ebpf:"beyond_scan_share"`
 	FirstHop          *ebpf.ProgramSpec `ebpf:"first_hop"`
 	ForResolver       *ebpf.ProgramSpec `ebpf:"for_resolver"`
 	FromChild         *ebpf.ProgramSpec `ebpf:"from_child"`
@@ -600,6 +631,7 @@ type ProgramProgramSpecs struct {
 	HostIngress       *ebpf.ProgramSpec `ebpf:"host_ingress"`
 	HostIngressStub   *ebpf.ProgramSpec `ebpf:"host_ingress_stub"`
 	Listed            *ebpf.ProgramSpec `ebpf:"listed"`
+	NoteAnswer        *ebpf.ProgramSpec `ebpf:"note_answer"`
 	PortServed        *ebpf.ProgramSpec `ebpf:"port_served"`
 	QueryTooSoon      *ebpf.ProgramSpec `ebpf:"query_too_soon"`
 	Reassembled       *ebpf.ProgramSpec `ebpf:"reassembled"`
@@ -653,6 +685,9 @@ type ProgramMapSpecs struct {
 	Programs          *ebpf.MapSpec `ebpf:"programs"`
 	QueryPaces        *ebpf.MapSpec `ebpf:"query_paces"`
 	RingHolder        *ebpf.MapSpec `ebpf:"ring_holder"`
+	ScanNetworks      *ebpf.MapSpec `ebpf:"scan_networks"`
+	ScanShares        *ebpf.MapSpec `ebpf:"scan_shares"`
+	ScanTargets       *ebpf.MapSpec `ebpf:"scan_targets"`
 	SeenHolder        *ebpf.MapSpec `ebpf:"seen_holder"`
 	ShareHolder       *ebpf.MapSpec `ebpf:"share_holder"`
 	TraceEvents       *ebpf.MapSpec `ebpf:"trace_events"`
@@ -731,6 +766,9 @@ type ProgramMaps struct {
 	Programs          *ebpf.Map `ebpf:"programs"`
 	QueryPaces        *ebpf.Map `ebpf:"query_paces"`
 	RingHolder        *ebpf.Map `ebpf:"ring_holder"`
+	ScanNetworks      *ebpf.Map `ebpf:"scan_networks"`
+	ScanShares        *ebpf.Map `ebpf:"scan_shares"`
+	ScanTargets       *ebpf.Map `ebpf:"scan_targets"`
 	SeenHolder        *ebpf.Map `ebpf:"seen_holder"`
 	ShareHolder       *ebpf.Map `ebpf:"share_holder"`
 	TraceEvents       *ebpf.Map `ebpf:"trace_events"`
@@ -775,6 +813,9 @@ func (m *ProgramMaps) Close() error {
 		m.Programs,
 		m.QueryPaces,
 		m.RingHolder,
+		m.ScanNetworks,
+		m.ScanShares,
+		m.ScanTargets,
 		m.SeenHolder,
 		m.ShareHolder,
 		m.TraceEvents,
@@ -804,6 +845,7 @@ type ProgramVariables struct {
 //
 // It can be passed to LoadProgramObjects or ebpf.CollectionSpec.LoadAndAssign.
 type ProgramPrograms struct {
+	BeyondScanShare   *ebpf.Program `ebpf:"beyond_scan_share"`
 	FirstHop          *ebpf.Program `ebpf:"first_hop"`
 	ForResolver       *ebpf.Program `ebpf:"for_resolver"`
 	FromChild         *ebpf.Program `ebpf:"from_child"`
@@ -818,6 +860,7 @@ type ProgramPrograms struct {
 	HostIngress       *ebpf.Program `ebpf:"host_ingress"`
 	HostIngressStub   *ebpf.Program `ebpf:"host_ingress_stub"`
 	Listed            *ebpf.Program `ebpf:"listed"`
+	NoteAnswer        *ebpf.Program `ebpf:"note_answer"`
 	PortServed        *ebpf.Program `ebpf:"port_served"`
 	QueryTooSoon      *ebpf.Program `ebpf:"query_too_soon"`
 	Reassembled       *ebpf.Program `ebpf:"reassembled"`
@@ -835,6 +878,7 @@ type ProgramPrograms struct {
 
 func (p *ProgramPrograms) Close() error {
 	return _ProgramClose(
+		p.BeyondScanShare,
 		p.FirstHop,
 		p.ForResolver,
 		p.FromChild,
@@ -849,6 +893,7 @@ func (p *ProgramPrograms) Close() error {
 		p.HostIngress,
 		p.HostIngressStub,
 		p.Listed,
+		p.NoteAnswer,
 		p.PortServed,
 		p.QueryTooSoon,
 		p.Reassembled,

@@ -1,0 +1,32 @@
+package datapath
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+)
+
+func TestOnlyNetworksThatCanFillTheTableAreLimited(t *testing.T) {
+	for _, c := range []struct {
+		networks, large string
+		table, places   int
+	}{
+		{"192.0.2.0/24", "", 1024, 384},
+		{"172.17.0.0/16 192.0.2.0/24", "172.17.0.0/16", 1024, 384},
+		{"10.0.3.0/24 10.0.2.0/24 10.0.1.0/24", "10.0.3.0/24", 1024, 256},
+		{"172.17.0.0/16", "", 131072, 8192},
+		{"0.0.0.0/0", "0.0.0.0/0", 1024, 512},
+		{"2001:db8::/64", "2001:db8::/64", 1024, 512},
+		{"2001:db8::/64", "2001:db8::/64", 8192, 4096},
+		{"::/0", "::/0", 1 << 30, 8192},
+	} {
+		var networks []netip.Prefix
+		for _, p := range strings.Fields(c.networks) {
+			networks = append(networks, netip.MustParsePrefix(p))
+		}
+		if large, places := largeNetworks(networks, c.table); fmt.Sprint(large) != "["+c.large+"]" || places != c.places {
+			t.Errorf("%s with a table of %d: %v get %d places, want [%s] and %d", c.networks, c.table, large, places, c.large, c.places)
+		}
+	}
+}
