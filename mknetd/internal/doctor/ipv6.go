@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"mknet/mknetd/internal/config/restart"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
@@ -37,6 +38,9 @@ func checkIPv6(ctx context.Context, n *Node) []Finding {
 		return one("the configuration has IPv6, but the kernel has none", "boot it without ipv6.disable=1 and with CONFIG_IPV6, or remove the IPv6 ranges from "+n.ConfigAt)
 	case n.sysctl("ipv6/conf/all/disable_ipv6") != 0:
 		return one("IPv6 is disabled on this host, so new dual-stack endpoints do not start", "sysctl -w net.ipv6.conf.all.disable_ipv6=0, or remove the IPv6 ranges from "+n.ConfigAt)
+	}
+	if unused := restart.NewIPv6(n.Config); len(unused) > 0 && n.daemonErr == nil {
+		return one(fmt.Sprintf("%s has the range %s, but mknetd was started without it", n.ConfigAt, unused[0]), "systemctl restart mknetd. Only new endpoints get addresses from it")
 	}
 	dual := slices.DeleteFunc(slices.Clone(n.endpoints), func(ep endpoint.Endpoint) bool { return !ep.DualStack() || ep.State != endpoint.Ready })
 	if len(dual) == 0 {

@@ -73,7 +73,12 @@ func TestIPv6ComesAndGoes(t *testing.T) {
 	}
 	wantNoIPv6()
 
-	restartWith(strings.Replace(string(only4), node.PodPool, node.DualPodPool+"\n"+node.ChildPool6, 1))
+	both := strings.Replace(string(only4), node.PodPool, node.DualPodPool+"\n"+node.ChildPool6, 1)
+	disable("0")
+	netlab.Must(t, os.WriteFile(n.Config, []byte(both), 0o600))
+	netlab.Contains(t, strings.Join(n.Doctor(t, "ipv6"), ""), "mknetd was started without it", "restart")
+	disable("1")
+	restartWith(both)
 	ipv4Works()
 	pod := netlab.New(t)
 	_, err = n.CNI(t, node.Call{Verb: "ADD", ContainerID: "dual", Netns: pod.Path(), IfName: "eth0", Config: node.Keys{"mode": "veth"}})

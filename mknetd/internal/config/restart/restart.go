@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
+	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -78,17 +79,40 @@ func withNote(create bool, f func(dir *privdir.Dir, name string) error) error {
 	return f(dir, name)
 }
 
-// Check returns a *config.Error that names the endpoints which the configuration would harm.
-// It changes nothing. Without a note, which only root can read, it knows of no change.
-func Check(cfg config.Config) error {
-	var was settings
-	if withNote(false, func(dir *privdir.Dir, name string) error {
+func readNote() (was settings, found bool) {
+	err := withNote(false, func(dir *privdir.Dir, name string) error {
 		text, err := dir.Read(name, maxNoteBytes)
 		if err != nil {
 			return err
 		}
 		return json.Unmarshal(text, &was)
-	}) != nil {
+	})
+	return was, err == nil
+}
+
+// NewIPv6 returns the IPv6 ranges of the configuration that the last start of mknetd did not have.
+func NewIPv6(cfg config.Config) []netip.Prefix {
+	was, noted := readNote()
+	if !noted {
+		return nil
+	}
+	before := was.ranges6()
+	return slices.DeleteFunc(settingsOf(cfg).ranges6(), func(p netip.Prefix) bool { return !p.IsValid() || slices.Contains(before, p) })
+}
+
+func (s settings) ranges6() []netip.Prefix {
+	all := []netip.Prefix{s.Children.Child6}
+	for _, p := range s.Pods {
+		all = append(all, p.Prefix6)
+	}
+	return all
+}
+
+// Check returns a *config.Error that names the endpoints which the configuration would harm.
+// It changes nothing. Without a note, which only root can read, it knows of no change.
+func Check(cfg config.Config) error {
+	was, noted := readNote()
+	if !noted {
 		return nil
 	}
 	changes := changesOf(was, settingsOf(cfg))
