@@ -13,5 +13,5 @@ func (d *demo) scans(pod *machine, id string) {
 	d.do(pod, `bash -c 'for i in {1..400}; do echo >/dev/udp/`+internetAddr6+`:$i/9; done'`)
 	// The kernel counts for each processor; the last column is table_fulls.
 	d.step("a scan has not filled the table of neighbours", host, `awk 'NR > 1 && $NF !~ /^0+$/ { exit 1 }' /proc/net/stat/ndisc_cache`, expect{})
-	d.step("doctor names the pod", host, "mknetd doctor --check neighbours", expect{status: 1, has: []string{"too many IPv6 neighbours"}})
+	d.step("doctor names the pod", host, "mknetd doctor --check neighbours", expect{status: 1, has: []string{"its share of the IPv6 table"}})
 }

@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -82,15 +81,20 @@ func (n *Node) fragmentFindings(f endpoint.Family, memory, filter string) (found
 // checkNeighbours names the endpoints that have used up their share of a table of neighbours.
 func checkNeighbours(_ context.Context, n *Node) (found []Finding) {
 	for _, f := range n.families() {
-		scanners, err := datapath.ScansDropped(n.Config.PinDir(), f, 10*time.Minute)
+		dropped, err := datapath.ScansDropped(n.Config.PinDir(), f)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) { // checkHealth reports a missing data path
 			return one(err.Error(), "run mknetd doctor as root")
 		}
+		do := "let it send more slowly"
+		if sysctl, size := datapath.NeighbourTable(f); size > 0 {
+			do += fmt.Sprintf(", or enlarge the table: sysctl -w %s=%d && systemctl restart mknetd", sysctl, 4*size)
+		}
 		for _, ep := range n.endpoints {
-			if slices.Contains(scanners, ep.Address) {
+			// An earlier endpoint may have had the address.
+			if at := dropped[ep.Address]; at.After(ep.CreatedAt) && time.Since(at) < 10*time.Minute {
 				found = append(found, Finding{
-					What: fmt.Sprintf("%s has sent to too many %s neighbours that do not answer, so packets to new ones were dropped in the last ten minutes", Name(ep), f),
-					Do:   fmt.Sprintf("look where they go: conntrack -L -s %s | grep UNREPLIED; if it needs so many, raise the sysctl %s, and restart mknetd", ep.IP(f).Address, datapath.NeighboursSysctl(f)),
+					What: fmt.Sprintf("%s has used up its share of the %s table of neighbours, as a scan does, so some of its packets were dropped %s ago", Name(ep), f, time.Since(at).Round(time.Second)),
+					Do:   do,
 				})
 			}
 		}

@@ -51,6 +51,7 @@ func (n *Node) OpenDatapath() {
 		if err == nil {
 			dp.Serve(n.links)
 			n.work.Go(func() { n.followShaping(dp) })
+			n.work.Go(func() { dp.FollowNeighbours(n.ctx) })
 			n.work.Go(func() { flows.Run(n.ctx) })
 			n.ebpf.flows.Store(flows)
 			n.ebpf.opened.Store(dp)

@@ -5,59 +5,62 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 )
 
-// lan is a large network on the uplink, with more machines than an endpoint has places.
+// lan is a large network on the uplink.
 type lan struct {
 	netlab.Family
 	prefix netip.Prefix
-	live   []string // servers
-	far    string   // a server behind the router
 }
 
-// Halves of a lan.
+// Parts of a lan.
 const (
-	liveHalf, silentHalf = 1, 2
+	livePart = iota + 1
+	silentPart
+	routedPart // behind the uplink's router
+	vpnPart    // behind a TUN
 )
 
+// machines is more than the share of an endpoint.
+const machines = 300
+
 // address returns an address of the network. In IPv6 all share one multicast group, so they are quick to add.
-func (l lan) address(half byte, i int) netip.Addr {
+func (l lan) address(part byte, i int) netip.Addr {
 	b, at := l.prefix.Addr().AsSlice(), map[bool]int{false: 1, true: 8}[l.prefix.Addr().Is6()]
-	b[at], b[at+1], b[at+2] = b[at]|half, byte(i>>8), byte(i)
+	b[at], b[at+1], b[at+2] = b[at]|part, byte(i>>8), byte(i)
 	a, _ := netip.AddrFromSlice(b)
 	return a
 }
 
-// newLAN adds the route while mknetd runs. In IPv6 the uplink has it from the start.
+func (l lan) part(part byte) string { return l.address(part, 0).String() + l.Pick("/16", "/72") }
+
+func (l lan) server(part byte, i int) string { return netlab.At(l.address(part, i).String(), 80) }
+
+// newLAN adds the routes while mknetd runs. In IPv6 the uplink has the network from the start.
 func newLAN(t *testing.T, n *node.Node, f netlab.Family) lan {
-	l := lan{Family: f, prefix: netip.MustParsePrefix(f.Pick("100.64.0.0/10", f.Uplink))}
-	var batch strings.Builder
-	for i := range 300 {
-		a := l.address(liveHalf, i)
-		fmt.Fprintf(&batch, "address add %s dev inet0 %s\n", a, f.Pick("", "nodad"))
-		l.live = append(l.live, netlab.At(a.String(), 80))
+	l := lan{f, netip.MustParsePrefix(f.Pick("100.64.0.0/10", f.Uplink))}
+	batch := fmt.Sprintf("address add %s dev lo\n", l.address(routedPart, 1))
+	for i := range machines {
+		batch += fmt.Sprintf("address add %s dev inet0 %s\n", l.address(livePart, i), f.Pick("", "nodad"))
 	}
-	far := f.Pick("203.0.113.7", "2001:db8:113::7")
-	fmt.Fprintf(&batch, "address add %s dev inet0 %s\n", far, f.Pick("", "nodad"))
-	l.far = netlab.At(far, 80)
-	file := filepath.Join(t.TempDir(), "batch")
-	netlab.Must(t, os.WriteFile(file, []byte(batch.String()), 0o600))
-	n.Internet.Run(t, "ip", "-batch", file)
+	n.Internet.Run(t, "ip", "-batch", netlab.WriteFile(t, batch))
 	netlab.ServeTCP(t, n.Internet, netlab.At(f.Say("0.0.0.0"), 80))
 	if f == netlab.IPv4 {
-		if table := netlab.Run(t, "nft", "list", "chains", "ip"); strings.Contains(table, "neighbours") {
+		if table := netlab.Run(t, "nft", "list", "chains", "ip"); strings.Contains(table, "neighbour") {
 			t.Errorf("a host on a /24 has rules against scans:\n%s", table)
 		}
-		netlab.Run(t, "ip", "route", "add", l.prefix.String(), "dev", netlab.UplinkName)
 	}
+	netlab.Run(t, "ip", "route", "add", l.part(vpnPart), "dev", "vpn0")
+	netlab.Run(t, "ip", "route", "add", l.part(routedPart), "via", f.Internet)
+	netlab.Run(t, "ip", "route", "replace", l.prefix.String(), "dev", netlab.UplinkName)
+	t.Cleanup(func() { netlab.Run(t, "ip", "neigh", "flush", "dev", netlab.UplinkName) })
 	netlab.Eventually(t, node.Patience, func() error {
 		_, err := netlab.Try("nft", "list", "chain", f.Pick("ip", "ip6"), "mknet", "neighbours")
 		return err
@@ -81,54 +84,43 @@ func scan(t *testing.T, w *node.Workload, count int, address func(i int) netip.A
 	netlab.Must(t, err)
 }
 
-// unanswered returns how many addresses of the prefix the host is asking for.
-func unanswered(t *testing.T, prefix string) int {
-	t.Helper()
-	return strings.Count(netlab.Run(t, "ip", "neigh", "show", "to", prefix, "nud", "incomplete"), "\n")
-}
-
 // The kernel's table has 1,024 places by default, for all namespaces. This machine may have more, so the
 // test counts entries. `make kernels` has a table that can overflow.
 func TestFloodOfNeighbours(t *testing.T) {
 	n := node.NewDual(t)
-	honest := n.BootWorkload(t, "veth", "good-pod", nil)
+	netlab.Run(t, "sh", "-ec", "ip tuntap add vpn0 mode tun; ip link set vpn0 up")
+	defer netlab.Run(t, "ip", "link", "del", "vpn0")
+	crawler, honest := n.BootWorkload(t, "veth", "crawler", nil), n.BootWorkload(t, "veth", "honest", nil)
 	var scanners []*node.Workload
-	for _, kind := range node.Kinds() {
-		scanners = append(scanners, n.BootWorkload(t, kind, "bad-"+kind, nil))
+	for i, kind := range append(node.Kinds(), "veth", "veth", "veth", "veth", "veth") { // ten take all places
+		scanners = append(scanners, n.BootWorkload(t, kind, fmt.Sprintf("bad-%d-%s", i, kind), nil))
 	}
 	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
 		l := newLAN(t, n, f)
-		t.Cleanup(func() { netlab.Run(t, "ip", "neigh", "flush", "dev", netlab.UplinkName) })
+		for _, part := range []byte{routedPart, vpnPart} {
+			scan(t, crawler, 600, func(i int) netip.Addr { return l.address(part, i) })
+		}
 		for i, w := range scanners {
-			netlab.MustConnect(t, w.Namespace, l.live[0])
 			l.scanUntilNamed(t, n, w, i)
-			netlab.MustConnect(t, w.Namespace, l.live[0]) // it has answered before
-			netlab.MustConnect(t, w.Namespace, l.far)
-			netlab.MustPing(t, w.Namespace, f.Host)
 		}
-		for _, server := range l.live {
-			if netlab.MustConnect(t, honest.Namespace, server); t.Failed() {
-				return
-			}
-		}
-		if found := fmt.Sprint(n.Doctor(t, "neighbours")); strings.Contains(found, "good-") {
-			t.Errorf("an endpoint whose neighbours answer was limited: %s", found)
-		}
-		row(t, "floods: scans of the uplink's network in "+f.String(), "each", "at most half of the table; a pod reached 300 of 300 machines")
+		l.fewPlacesStay(t, honest)
+		netlab.MustConnect(t, scanners[0].Namespace, l.server(routedPart, 1))
+		l.reachesAll(t, n, honest)
+		row(t, "floods: scans of the uplink's network in "+f.String(), "each", "at most 768 of 1,024 places; a pod reached 300 of 300 machines")
 	})
 
-	t.Run("a /24 has no limit", func(t *testing.T) {
+	t.Run("no limit without a risk", func(t *testing.T) {
 		first := netip.MustParsePrefix(netlab.IPv4.Uplink).Addr().As4()
-		scan(t, honest, 255, func(i int) netip.Addr { first[3] = byte(i); return netip.AddrFrom4(first) })
-		if found := fmt.Sprint(n.Doctor(t, "neighbours")); strings.Contains(found, "good-") {
-			t.Errorf("a scan of a small network was limited: %s", found)
+		scan(t, crawler, 255, func(i int) netip.Addr { first[3] = byte(i); return netip.AddrFrom4(first) })
+		if found := fmt.Sprint(n.Doctor(t, "neighbours")); strings.Contains(found, "crawler") {
+			t.Errorf("packets to a /24, a router or a VPN were limited: %s", found)
 		}
 	})
 
 	t.Run("link-local addresses", func(t *testing.T) {
-		for _, w := range append(scanners, honest) {
+		for _, w := range scanners[:len(node.Kinds())] {
 			scanLinkLocal(t, w)
-			netlab.MustPing(t, w.Namespace, netlab.IPv6.Host) // behind those packets
+			netlab.MustPing(t, w.Namespace, netlab.IPv6.Internet) // behind those packets
 			for _, ns := range []*netlab.Namespace{nil, w.Sandbox} {
 				// It hides the entries of a TUN, which the kernel frees as soon as it needs room.
 				if list := ns.Run(t, "ip", "-6", "neigh"); strings.Contains(list, ":bad:") {
@@ -137,6 +129,55 @@ func TestFloodOfNeighbours(t *testing.T) {
 			}
 		}
 	})
+}
+
+// scanUntilNamed scans again and again, because a child's link drops packets if its pump has to wait.
+func (l lan) scanUntilNamed(t *testing.T, n *node.Node, w *node.Workload, earlier int) {
+	t.Helper()
+	next, most := earlier*6000, 768
+	if earlier == 0 {
+		most = 256
+	}
+	netlab.Eventually(t, node.Patience, func() error {
+		scan(t, w, 1200, func(int) netip.Addr { next++; return l.address(silentPart, next) })
+		if places := strings.Count(netlab.Run(t, "ip", "neigh", "show", "to", l.part(silentPart), "nud", "incomplete"), "\n"); places > most {
+			t.Fatalf("after the scan of %s, silent addresses have %d places, want at most %d", w.Endpoint.ContainerID, places, most)
+		}
+		for _, line := range n.Doctor(t, "neighbours") {
+			if strings.Contains(line, w.Endpoint.ContainerID) && strings.Contains(line, l.String()) {
+				return nil
+			}
+		}
+		return errors.New("doctor does not name " + w.Endpoint.ContainerID)
+	})
+}
+
+// fewPlacesStay sends one datagram, so that no repeat can hide a drop.
+func (l lan) fewPlacesStay(t *testing.T, w *node.Workload) {
+	t.Helper()
+	to := l.address(livePart, 0)
+	scan(t, w, 1, func(int) netip.Addr { return to })
+	if netlab.MustPing(t, w.Namespace, l.Host); netlab.Run(t, "ip", "neigh", "show", to.String()) == "" {
+		t.Error("scanners have left no place for the first neighbour of another endpoint")
+	}
+}
+
+// reachesAll sends to machines that never reply, like a client of statsd. The first rounds may
+// be faster than the host finds them.
+func (l lan) reachesAll(t *testing.T, n *node.Node, w *node.Workload) {
+	t.Helper()
+	server := netlab.ListenUDPIn(t, n.Internet, l.Family.Family, 9)
+	round := func() error {
+		for i := range machines {
+			scan(t, w, 1, func(int) netip.Addr { return l.address(livePart, i) })
+			netlab.Must(t, server.SetReadDeadline(time.Now().Add(time.Second)))
+			if _, err := server.Read(make([]byte, 1)); err != nil {
+				return fmt.Errorf("datagram %d of %d: %w", i+1, machines, err)
+			}
+		}
+		return nil
+	}
+	netlab.Eventually(t, node.Patience, round)
 }
 
 // scanLinkLocal sends from the endpoint's own address. A child has a kernel of its own, so it can choose
@@ -165,25 +206,4 @@ func scanLinkLocal(t *testing.T, w *node.Workload) {
 		}
 	})
 	netlab.Must(t, err)
-}
-
-// scanUntilNamed scans again and again, because a child's link drops packets if its pump has to wait.
-func (l lan) scanUntilNamed(t *testing.T, n *node.Node, w *node.Workload, earlier int) {
-	t.Helper()
-	next, most := earlier<<13, 512
-	if earlier == 0 {
-		most = 256
-	}
-	netlab.Eventually(t, node.Patience, func() error {
-		scan(t, w, 1200, func(int) netip.Addr { next++; return l.address(silentHalf, next) })
-		if places := unanswered(t, l.prefix.String()); places > most {
-			t.Fatalf("after the scan of %s, silent addresses have %d places, want at most %d", w.Endpoint.ContainerID, places, most)
-		}
-		for _, line := range n.Doctor(t, "neighbours") {
-			if strings.Contains(line, w.Endpoint.ContainerID) && strings.Contains(line, l.Of(w.Endpoint)) {
-				return nil
-			}
-		}
-		return errors.New("doctor does not name " + w.Endpoint.ContainerID)
-	})
 }

@@ -77,7 +77,7 @@ type Datapath struct {
 	resolving resolving
 	hellos    hellos
 
-	limitsScans map[endpoint.Family]bool // the host is on a large network; guarded by resolving.mu
+	limited atomic.Pointer[[]links.Network] // see scans.go; changed under resolving.mu
 
 	shapedMu   sync.Mutex
 	shaped     map[int]bool                    // indexes of links with a shaping qdisc, see shaping.go
@@ -405,6 +405,6 @@ func byName(p *bpf.ProgramPrograms) map[string]*ebpf.Program {
 		"for_resolver":      p.ForResolver,
 		"query_too_soon":    p.QueryTooSoon,
 		"beyond_scan_share": p.BeyondScanShare,
-		"note_answer":       p.NoteAnswer,
+		"neighbour_found":   p.NeighbourFound,
 	}
 }

@@ -196,24 +196,6 @@ func remove(m *ebpf.Map, key any) error {
 	return nil
 }
 
-// replaceAll makes a map hold exactly these entries. A key that stays is never missing.
-func replaceAll[K comparable, V any](m *ebpf.Map, entries map[K]V) error {
-	var key K
-	gone, all := map[K]bool{}, m.Iterate()
-	for all.Next(&key, new(V)) {
-		gone[key] = true
-	}
-	errs := []error{all.Err()}
-	for key, value := range entries {
-		delete(gone, key)
-		errs = append(errs, m.Put(key, value))
-	}
-	for key := range gone {
-		errs = append(errs, remove(m, key))
-	}
-	return errors.Join(errs...)
-}
-
 // Flags of an endpoint.
 const (
 	flagStackOnly = uint16(bpf.ProgramEndpointFlagEP_STACK_ONLY)

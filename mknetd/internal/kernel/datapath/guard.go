@@ -82,13 +82,23 @@ func (d *Datapath) DescribeHost(egress netip.Addr) error {
 	if err != nil {
 		return fmt.Errorf("list the host's broadcast addresses: %w", err)
 	}
-	broadcasts := map[uint32]uint8{}
+	broadcasts, gone := d.objects.HostBroadcasts, map[uint32]bool{}
+	var key uint32
+	all := broadcasts.Iterate()
+	for all.Next(&key, new(uint8)) {
+		gone[key] = true
+	}
+	errs := []error{all.Err(), d.objects.Host.Put(uint32(0), host)}
 	for _, r := range routes {
 		if a, ok := netip.AddrFromSlice(r.Dst.IP.To4()); ok && bpf.Address(a)&host.TransitMask != host.Transit {
-			broadcasts[bpf.Address(a)] = 1
+			delete(gone, bpf.Address(a))
+			errs = append(errs, broadcasts.Put(bpf.Address(a), uint8(1)))
 		}
 	}
-	if err := errors.Join(d.objects.Host.Put(uint32(0), host), replaceAll(d.objects.HostBroadcasts, broadcasts)); err != nil {
+	for key := range gone {
+		errs = append(errs, remove(broadcasts, key))
+	}
+	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("maps of the host's addresses: %w", err)
 	}
 	return nil

@@ -29,7 +29,7 @@ var Refusals = map[string]string{
 	"release":         "its network has hostAccess: deny",
 	"unpublished":     "other machines and networks reach a pod only by published ports (see the keys routedFrom and publishPorts)",
 	"no-route":        "the host has no IPv6 route to this address",
-	scansChain:        "the endpoint has sent to too many addresses of this network that do not answer (see mknetd doctor)",
+	scanShareChain:    "the host is looking for too many addresses of this network that no machine has (see mknetd doctor)",
 	"checked-input":   "mknet's rules in iptables are missing",
 	"checked-forward": "mknet's rules in iptables are missing",
 }

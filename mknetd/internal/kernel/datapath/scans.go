@@ -16,38 +16,38 @@ import (
 	"github.com/google/nftables/expr"
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
+	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/spec/endpoint"
 )
 
 const (
-	scansChain = "neighbours"
+	scanShareChain = "neighbour-share"
 
-	// usualNeighbours is the kernel's default for gc_thresh3. Only its first namespace shows the value.
+	// usualNeighbours is the kernel's default for gc_thresh3.
 	usualNeighbours = 1024
-	// mostScanPlaces leaves room in the map scan_targets for addresses that have answered.
+	// mostScanPlaces leaves room in the map scan_targets for the machines that exist.
 	mostScanPlaces = 8192
 )
 
-// NeighboursSysctl returns the name of the sysctl for the size of a family's table of neighbours.
-func NeighboursSysctl(f endpoint.Family) string {
-	return "net." + strings.ToLower(f.String()) + ".neigh.default.gc_thresh3"
-}
-
-func neighbourTableSize(f endpoint.Family) int {
-	text, _ := os.ReadFile("/proc/sys/" + strings.ReplaceAll(NeighboursSysctl(f), ".", "/"))
-	size, _ := strconv.Atoi(strings.TrimSpace(string(text)))
-	return cmp.Or(size, usualNeighbours)
+// NeighbourTable returns the sysctl for the size of a family's table of neighbours, and its value.
+// The value is 0 outside the kernel's first network namespace.
+func NeighbourTable(f endpoint.Family) (sysctl string, size int) {
+	sysctl = "net." + strings.ToLower(f.String()) + ".neigh.default.gc_thresh3"
+	text, _ := os.ReadFile("/proc/sys/" + strings.ReplaceAll(sysctl, ".", "/"))
+	size, _ = strconv.Atoi(strings.TrimSpace(string(text)))
+	return sysctl, size
 }
 
 // largeNetworks returns the networks of one family that need bpf/scans.h, and the places for their
 // silent addresses. The smallest networks need no limit while they fit into half of the table.
-// Silent addresses get half of the rest, because an entry can outlive its charge.
-func largeNetworks(networks []netip.Prefix, tableSize int) (large []netip.Prefix, places int) {
-	large = slices.SortedFunc(slices.Values(networks), func(a, b netip.Prefix) int { return cmp.Or(b.Bits()-a.Bits(), a.Compare(b)) })
+// Silent addresses get half of the rest.
+func largeNetworks(networks []links.Network, tableSize int) (large []links.Network, places int) {
+	large = slices.SortedStableFunc(slices.Values(networks), func(a, b links.Network) int { return b.Prefix.Bits() - a.Prefix.Bits() })
 	free := tableSize
 	for ; len(large) > 0; large = large[1:] {
-		size := 1 << min(large[0].Addr().BitLen()-large[0].Bits(), 40)
+		p := large[0].Prefix
+		size := 1 << min(p.Addr().BitLen()-p.Bits(), 40)
 		if free-size < tableSize/2 {
 			break
 		}
@@ -56,78 +56,89 @@ func largeNetworks(networks []netip.Prefix, tableSize int) (large []netip.Prefix
 	return large, min(free/2, mostScanPlaces)
 }
 
-// DescribeNetworks tells the programs which networks the host reaches without a router. Call it
+func networksOf(networks []links.Network, f endpoint.Family) []links.Network {
+	return slices.DeleteFunc(slices.Clone(networks), func(n links.Network) bool { return endpoint.FamilyOf(n.Prefix.Addr()) != f })
+}
+
+// limitedNetworks returns the networks in which scans are limited.
+func (d *Datapath) limitedNetworks() []links.Network {
+	return *cmp.Or(d.limited.Load(), new([]links.Network))
+}
+
+// DescribeNetworks tells the data path which networks the host reaches without a router. Call it
 // before Activate, and after the host's routes have changed.
-func (d *Datapath) DescribeNetworks(networks []netip.Prefix) error {
+func (d *Datapath) DescribeNetworks(networks []links.Network) error {
 	d.resolving.mu.Lock()
 	defer d.resolving.mu.Unlock()
-	wanted, limited := map[bpf.ProgramNetwork]uint32{}, map[endpoint.Family]bool{}
-	for _, f := range []endpoint.Family{endpoint.IPv4, endpoint.IPv6} {
-		own := slices.DeleteFunc(slices.Clone(networks), func(p netip.Prefix) bool { return endpoint.FamilyOf(p.Addr()) != f })
-		large, places := largeNetworks(own, neighbourTableSize(f))
-		for _, p := range large {
-			wanted[networkKey(p)], limited[f] = uint32(places), true
+	var limited []links.Network
+	for key, f := range []endpoint.Family{endpoint.IPv4, endpoint.IPv6} {
+		_, size := NeighbourTable(f)
+		large, places := largeNetworks(networksOf(networks, f), cmp.Or(size, usualNeighbours))
+		if err := d.objects.ScanPlaces.Put(uint32(key), uint32(places)); err != nil {
+			return fmt.Errorf("map scan_places: %w", err)
 		}
+		limited = append(limited, large...)
 	}
-	if err := replaceAll(d.objects.ScanNetworks, wanted); err != nil {
-		return fmt.Errorf("map scan_networks: %w", err)
-	}
-	before := d.limitsScans
-	if d.limitsScans = limited; !d.resolving.active {
+	before := d.limitedNetworks()
+	if slices.EqualFunc(before, limited, links.Network.Equal) {
 		return nil
 	}
+	d.limited.Store(&limited)
+	err := d.readNeighbours()
 	for _, f := range d.families() {
-		if before[f] != limited[f] {
-			if err := d.makeTableOf(f); err != nil {
-				d.limitsScans = before // so that the next call writes the table
-				return err
-			}
+		if err == nil && d.resolving.active && !slices.EqualFunc(networksOf(before, f), networksOf(limited, f), links.Network.Equal) {
+			err = d.makeTableOf(f)
 		}
 	}
-	return nil
-}
-
-func networkKey(p netip.Prefix) bpf.ProgramNetwork {
-	const familyBits, addressBits = 32, 128
-	key := bpf.ProgramNetwork{Bits: uint32(familyBits + addressBits - p.Addr().BitLen() + p.Bits()), Address: bpf.WholeAddress(p.Addr())}
-	if p.Addr().Is6() {
-		key.Ipv6 = 1
+	if err != nil {
+		d.limited.Store(&before) // so that the next call tries again
 	}
-	return key
+	return err
 }
 
-// withScans adds the chain of bpf/scans.h, if the host is on a large network. It comes after all
+// withScans adds the chains of bpf/scans.h, if the host is on a large network. They come after all
 // filters, so that a denied packet costs no place.
 func (d *Datapath) withScans(t nft.Table) nft.Table {
-	if !d.limitsScans[t.Family] {
+	networks := networksOf(d.limitedNetworks(), t.Family)
+	if len(networks) == 0 {
 		return t
 	}
-	const assured = 1 << 2 // IPS_ASSURED: both ends have sent
-	p, toEndpoint := d.programsOf(t.Family), toGroup(endpoint.AnyGroup, endpoint.AnyGroupMask)
-	t.Chains = append(t.Chains, nft.Chain{Name: scansChain, Hook: nft.Forward, Priority: afterSecurity + 1, Rules: []rule{
-		join(nft.Bits(&expr.Ct{Key: expr.CtKeySTATUS, Register: nft.Register}, assured, assured), accept),
-		join(toEndpoint, judgedBy(p.NoteAnswer)[:1]),
-		join(unestablished, fromWith(0), nft.Not(toEndpoint), judgedBy(p.BeyondScanShare)[:1], refuse),
-	}})
+	nextHop := &expr.Rt{Key: expr.RtNexthop4, Register: nft.Register}
+	if t.Family == endpoint.IPv6 {
+		nextHop.Key = expr.RtNexthop6
+	}
+	choose := []rule{join(nft.Not(unestablished), accept), join(nft.Not(fromWith(0)), accept)}
+	var share []rule
+	for _, n := range networks {
+		link := rule{nft.Meta(expr.MetaKeyOIF), nft.Equal(nft.Number(uint32(n.Link)))}
+		choose = append(choose, join(link, nft.InPrefix(nft.DestinationIn(t.Family), n.Prefix), rule{&expr.Verdict{Kind: expr.VerdictGoto, Chain: scanShareChain}}))
+		for _, router := range n.Routers {
+			share = append(share, rule{nextHop, nft.Equal(router.AsSlice()), nft.Accept})
+		}
+	}
+	t.Chains = append(t.Chains,
+		nft.Chain{Name: scanShareChain, Regular: true, Rules: append(share, join(judgedBy(d.programsOf(t.Family).BeyondScanShare)[:1], refuse))},
+		nft.Chain{Name: "neighbours", Hook: nft.Forward, Priority: afterSecurity + 1, Rules: choose})
 	return t
 }
 
-// ScansDropped returns the endpoints that have lately sent to more silent neighbours in a family
-// than their share, by their IPv4 addresses. dir is Config.Dir.
-func ScansDropped(dir string, f endpoint.Family, within time.Duration) (list []netip.Addr, err error) {
+// ScansDropped returns when each endpoint last had more silent neighbours in a family than its share,
+// by its IPv4 address. dir is Config.Dir.
+func ScansDropped(dir string, f endpoint.Family) (map[netip.Addr]time.Time, error) {
 	m, err := ebpf.LoadPinnedMap(filepath.Join(MapsDir(dir), "scan_shares"), &ebpf.LoadPinOptions{ReadOnly: true})
 	if err != nil {
 		return nil, fmt.Errorf("map scan_shares: %w", err)
 	}
 	defer m.Close()
 	now, err := monotonic()
+	dropped := map[netip.Addr]time.Time{}
 	var key bpf.ProgramScanner
 	var share bpf.ProgramScanShare
 	all := m.Iterate()
 	for all.Next(&key, &share) {
-		if (key.Ipv6 != 0) == (f == endpoint.IPv6) && share.LastDrop != 0 && time.Duration(now-share.LastDrop) < within {
-			list = append(list, bpf.AddrOf(key.Endpoint))
+		if (key.Ipv6 != 0) == (f == endpoint.IPv6) && share.LastDrop != 0 {
+			dropped[bpf.AddrOf(key.Endpoint)] = time.Now().Add(time.Duration(share.LastDrop - now))
 		}
 	}
-	return list, errors.Join(err, all.Err())
+	return dropped, errors.Join(err, all.Err())
 }

@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+
+	"mknet/mknetd/internal/kernel/links"
 )
 
 func TestOnlyNetworksThatCanFillTheTableAreLimited(t *testing.T) {
@@ -14,18 +16,23 @@ func TestOnlyNetworksThatCanFillTheTableAreLimited(t *testing.T) {
 	}{
 		{"192.0.2.0/24", "", 1024, 384},
 		{"172.17.0.0/16 192.0.2.0/24", "172.17.0.0/16", 1024, 384},
-		{"10.0.3.0/24 10.0.2.0/24 10.0.1.0/24", "10.0.3.0/24", 1024, 256},
+		{"10.0.1.0/24 10.0.2.0/24 10.0.3.0/24", "10.0.3.0/24", 1024, 256},
 		{"172.17.0.0/16", "", 131072, 8192},
 		{"0.0.0.0/0", "0.0.0.0/0", 1024, 512},
 		{"2001:db8::/64", "2001:db8::/64", 1024, 512},
 		{"2001:db8::/64", "2001:db8::/64", 8192, 4096},
 		{"::/0", "::/0", 1 << 30, 8192},
 	} {
-		var networks []netip.Prefix
+		var networks []links.Network
 		for _, p := range strings.Fields(c.networks) {
-			networks = append(networks, netip.MustParsePrefix(p))
+			networks = append(networks, links.Network{Prefix: netip.MustParsePrefix(p)})
 		}
-		if large, places := largeNetworks(networks, c.table); fmt.Sprint(large) != "["+c.large+"]" || places != c.places {
+		limited, places := largeNetworks(networks, c.table)
+		var large []netip.Prefix
+		for _, n := range limited {
+			large = append(large, n.Prefix)
+		}
+		if fmt.Sprint(large) != "["+c.large+"]" || places != c.places {
 			t.Errorf("%s with a table of %d: %v get %d places, want [%s] and %d", c.networks, c.table, large, places, c.large, c.places)
 		}
 	}

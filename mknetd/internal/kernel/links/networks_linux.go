@@ -1,6 +1,7 @@
 package links
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 
@@ -8,15 +9,24 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Networks returns the networks that the host reaches without a router, by links of other programs
-// that have neighbours. It asks the routes of all tables, because an address from DHCPv6 has no
-// prefix. Call it after Watch reports a change.
-func (h *Host) Networks() (networks []netip.Prefix, err error) {
-	routes, err := nsHandle{route: h.route}.routesOf(netlink.FAMILY_ALL, unix.RT_TABLE_UNSPEC, func(r netlink.Route) bool {
-		p := prefixOf(r.Dst)
-		forwarded := p.IsValid() && !p.Addr().IsMulticast() && !(p.Addr().Is6() && p.Addr().IsLinkLocalUnicast())
-		return r.Type == unix.RTN_UNICAST && r.Gw == nil && r.Via == nil && forwarded && !p.IsSingleIP()
-	})
+// Network is a range of addresses that the host reaches without a router.
+type Network struct {
+	Prefix  netip.Prefix
+	Link    int          // index
+	Routers []netip.Addr // on this link, of other routes that overlap the prefix
+}
+
+// hop is one way of a route. Without a router it leads to neighbours.
+type hop struct {
+	to     netip.Prefix
+	link   int
+	router netip.Addr
+}
+
+// Networks returns the networks on links of other programs that have neighbours. It asks the routes
+// of all tables, because an address from DHCPv6 has no prefix. Call it after Watch reports a change.
+func (h *Host) Networks() (networks []Network, err error) {
+	hops, err := h.hops()
 	if err != nil {
 		return nil, err
 	}
@@ -24,15 +34,47 @@ func (h *Host) Networks() (networks []netip.Prefix, err error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, r := range routes {
-		l := links[r.LinkIndex]
-		if l == nil || l.Attrs().RawFlags&(unix.IFF_NOARP|unix.IFF_LOOPBACK) != 0 {
+	for _, direct := range hops {
+		l := links[direct.link]
+		if direct.router.IsValid() || direct.to.IsSingleIP() || l == nil || l.Attrs().RawFlags&(unix.IFF_NOARP|unix.IFF_LOOPBACK) != 0 {
 			continue
 		}
-		if _, ours := markOf(l); !ours {
-			networks = append(networks, prefixOf(r.Dst))
+		if _, ours := markOf(l); ours {
+			continue
+		}
+		n := Network{Prefix: direct.to, Link: direct.link}
+		for _, other := range hops {
+			if other.router.IsValid() && other.link == n.Link && other.to.Overlaps(n.Prefix) {
+				n.Routers = append(n.Routers, other.router)
+			}
+		}
+		slices.SortFunc(n.Routers, netip.Addr.Compare)
+		n.Routers = slices.Compact(n.Routers)
+		networks = append(networks, n)
+	}
+	slices.SortFunc(networks, func(a, b Network) int { return cmp.Or(a.Prefix.Compare(b.Prefix), a.Link-b.Link) })
+	return slices.CompactFunc(networks, Network.Equal), nil
+}
+
+// Equal reports whether all fields are equal.
+func (n Network) Equal(o Network) bool {
+	return n.Prefix == o.Prefix && n.Link == o.Link && slices.Equal(n.Routers, o.Routers)
+}
+
+// hops returns the ways of forwarded packets, without those to endpoints.
+func (h *Host) hops() (all []hop, err error) {
+	routes, err := nsHandle{route: h.route}.routesOf(netlink.FAMILY_ALL, unix.RT_TABLE_UNSPEC, func(r netlink.Route) bool {
+		to := prefixOf(r.Dst).Addr()
+		local := to.IsMulticast() || to.Is6() && to.IsLinkLocalUnicast()
+		return r.Type == unix.RTN_UNICAST && r.Protocol != Protocol && r.Via == nil && to.IsValid() && !local
+	})
+	for _, r := range routes {
+		all = append(all, hop{prefixOf(r.Dst), r.LinkIndex, addrOf(r.Gw)})
+		for _, way := range r.MultiPath {
+			if way.Via == nil {
+				all = append(all, hop{prefixOf(r.Dst), way.LinkIndex, addrOf(way.Gw)})
+			}
 		}
 	}
-	slices.SortFunc(networks, netip.Prefix.Compare)
-	return slices.Compact(networks), nil
+	return all, err
 }

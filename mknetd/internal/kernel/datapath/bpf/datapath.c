@@ -15,7 +15,7 @@
  *   reassembled     netfilter: sees datagrams that the host stack has put together
  *   rejects         netfilter: says if a packet that host_egress has denied gets an error
  *   port_served     netfilter: for NAT, see ports.h
- *   beyond_scan_share, note_answer  netfilter: see scans.h
+ *   beyond_scan_share, neighbour_found: see scans.h
  *   listed          for the resolver, see listed.h
  *
  * Netfilter runs host_egress and host_ingress after DNAT and before SNAT (see table.go),

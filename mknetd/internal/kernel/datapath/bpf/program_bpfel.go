@@ -278,13 +278,6 @@ const (
 	ProgramNamesLEARNED_PRIVATE ProgramNames = 1
 )
 
-type ProgramNetwork struct {
-	_       structs.HostLayout
-	Bits    uint32
-	Ipv6    uint32
-	Address ProgramAddress
-}
-
 type ProgramOutcome uint32
 
 const (
@@ -403,6 +396,13 @@ type ProgramScanShare struct {
 	LastDrop uint64
 }
 
+type ProgramScanTarget struct {
+	_      structs.HostLayout
+	Window uint64
+	Payer  uint32
+	Pad    uint32
+}
+
 type ProgramScanner struct {
 	_        structs.HostLayout
 	Endpoint uint32
@@ -437,12 +437,6 @@ const (
 	ProgramSlotREJECTS        ProgramSlot = 9
 	ProgramSlotFIRST_HOP      ProgramSlot = 10
 )
-
-type ProgramTarget struct {
-	_        structs.HostLayout
-	Endpoint uint32
-	Address  ProgramAddress
-}
 
 type ProgramTraceEvent struct {
 	_        structs.HostLayout
@@ -524,7 +518,7 @@ const (
 	ProgramMapPrograms           = "programs"
 	ProgramMapQueryPaces         = "query_paces"
 	ProgramMapRingHolder         = "ring_holder"
-	ProgramMapScanNetworks       = "scan_networks"
+	ProgramMapScanPlaces         = "scan_places"
 	ProgramMapScanShares         = "scan_shares"
 	ProgramMapScanTargets        = "scan_targets"
 	ProgramMapSeenHolder         = "seen_holder"
@@ -548,7 +542,7 @@ const (
 	ProgramProgHostIngress       = "host_ingress"
 	ProgramProgHostIngressStub   = "host_ingress_stub"
 	ProgramProgListed            = "listed"
-	ProgramProgNoteAnswer        = "note_answer"
+	ProgramProgNeighbourFound    = "neighbour_found"
 	ProgramProgPortServed        = "port_served"
 	ProgramProgQueryTooSoon      = "query_too_soon"
 	ProgramProgReassembled       = "reassembled"
@@ -631,7 +625,7 @@ type ProgramProgramSpecs struct {
 	HostIngress       *ebpf.ProgramSpec `ebpf:"host_ingress"`
 	HostIngressStub   *ebpf.ProgramSpec `ebpf:"host_ingress_stub"`
 	Listed            *ebpf.ProgramSpec `ebpf:"listed"`
-	NoteAnswer        *ebpf.ProgramSpec `ebpf:"note_answer"`
+	NeighbourFound    *ebpf.ProgramSpec `ebpf:"neighbour_found"`
 	PortServed        *ebpf.ProgramSpec `ebpf:"port_served"`
 	QueryTooSoon      *ebpf.ProgramSpec `ebpf:"query_too_soon"`
 	Reassembled       *ebpf.ProgramSpec `ebpf:"reassembled"`
@@ -685,7 +679,7 @@ type ProgramMapSpecs struct {
 	Programs          *ebpf.MapSpec `ebpf:"programs"`
 	QueryPaces        *ebpf.MapSpec `ebpf:"query_paces"`
 	RingHolder        *ebpf.MapSpec `ebpf:"ring_holder"`
-	ScanNetworks      *ebpf.MapSpec `ebpf:"scan_networks"`
+	ScanPlaces        *ebpf.MapSpec `ebpf:"scan_places"`
 	ScanShares        *ebpf.MapSpec `ebpf:"scan_shares"`
 	ScanTargets       *ebpf.MapSpec `ebpf:"scan_targets"`
 	SeenHolder        *ebpf.MapSpec `ebpf:"seen_holder"`
@@ -766,7 +760,7 @@ type ProgramMaps struct {
 	Programs          *ebpf.Map `ebpf:"programs"`
 	QueryPaces        *ebpf.Map `ebpf:"query_paces"`
 	RingHolder        *ebpf.Map `ebpf:"ring_holder"`
-	ScanNetworks      *ebpf.Map `ebpf:"scan_networks"`
+	ScanPlaces        *ebpf.Map `ebpf:"scan_places"`
 	ScanShares        *ebpf.Map `ebpf:"scan_shares"`
 	ScanTargets       *ebpf.Map `ebpf:"scan_targets"`
 	SeenHolder        *ebpf.Map `ebpf:"seen_holder"`
@@ -813,7 +807,7 @@ func (m *ProgramMaps) Close() error {
 		m.Programs,
 		m.QueryPaces,
 		m.RingHolder,
-		m.ScanNetworks,
+		m.ScanPlaces,
 		m.ScanShares,
 		m.ScanTargets,
 		m.SeenHolder,
@@ -860,7 +854,7 @@ type ProgramPrograms struct {
 	HostIngress       *ebpf.Program `ebpf:"host_ingress"`
 	HostIngressStub   *ebpf.Program `ebpf:"host_ingress_stub"`
 	Listed            *ebpf.Program `ebpf:"listed"`
-	NoteAnswer        *ebpf.Program `ebpf:"note_answer"`
+	NeighbourFound    *ebpf.Program `ebpf:"neighbour_found"`
 	PortServed        *ebpf.Program `ebpf:"port_served"`
 	QueryTooSoon      *ebpf.Program `ebpf:"query_too_soon"`
 	Reassembled       *ebpf.Program `ebpf:"reassembled"`
@@ -893,7 +887,7 @@ func (p *ProgramPrograms) Close() error {
 		p.HostIngress,
 		p.HostIngressStub,
 		p.Listed,
-		p.NoteAnswer,
+		p.NeighbourFound,
 		p.PortServed,
 		p.QueryTooSoon,
 		p.Reassembled,

@@ -6,10 +6,11 @@
  * Shares the host's table of neighbours. Each address that the host reaches without a router takes
  * a place there, also if no machine has it. If a scan fills the table, the host loses its router.
  *
- * So such an address is charged to the endpoint that sends to it, until a packet comes back. As in
- * fragments.h, an endpoint may use as much as it leaves free. scans.go has the rules.
+ * So such an address is charged to the endpoint that sends to it, until the host has found the
+ * machine. As in fragments.h, an endpoint may use as much as it leaves free.
  *
- * bpf_fib_lookup would know the neighbour's state, but it fails if IPv6 has only force_forwarding.
+ * scans.go has the rules, and reports the machines. bpf_fib_lookup would know them too, but it
+ * fails if IPv6 has only force_forwarding.
  */
 
 #ifndef MKNET_SCANS_H
@@ -19,40 +20,32 @@
 #include "family.h"
 #include "maps.h"
 
-/*
- * A charge lasts 30 s. The kernel gives up on an address after 3 s, but if a router answers for
- * all addresses, each keeps its place for 20 to 50 s.
- */
-#define SCAN_WINDOW_BITS 32
+/* A charge lasts 3.8 s or more, and the kernel gives up on an address after 3 s. */
+#define SCAN_WINDOW_BITS 29
 
-struct network {
-	__u32 bits; /* of the members below */
-	__u32 ipv6;
-	struct address address;
-};
+/* An endpoint gets so many places from a reserve, if scanners have taken all others. */
+#define FEW_PLACES 4
 
-/* A network that can fill its table -> the places for silent addresses of all endpoints. */
+/* 1 for IPv6, else 0 -> the places for silent addresses of all endpoints. */
 struct {
-	__uint(type, BPF_MAP_TYPE_LPM_TRIE);
-	__uint(max_entries, 65536);
-	__uint(map_flags, BPF_F_NO_PREALLOC);
-	__type(key, struct network);
+	__uint(type, BPF_MAP_TYPE_ARRAY);
+	__uint(max_entries, 2);
+	__type(key, __u32);
 	__type(value, __u32);
-} scan_networks SEC(".maps");
+} scan_places SEC(".maps");
 
-struct target {
-	__be32 endpoint;
-	struct address address;
+struct scan_target {
+	__u64 window; /* of the charge */
+	__be32 payer; /* 0: the host has found the machine */
+	__u32 pad;
 };
 
-#define ANSWERED 0
-
-/* The value is the window of the charge plus 1, or ANSWERED. A lost entry only costs a new charge. */
+/* A lost entry only costs a new charge. */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
-	__uint(max_entries, 16384);
-	__type(key, struct target);
-	__type(value, __u64);
+	__uint(max_entries, 32768);
+	__type(key, struct address);
+	__type(value, struct scan_target);
 } scan_targets SEC(".maps");
 
 struct scanner {
@@ -62,19 +55,19 @@ struct scanner {
 
 struct scan_share {
 	struct charges silent;
-	__u64 last_drop; /* CLOCK_MONOTONIC, ns */
+	__u64 last_drop; /* beyond its share; CLOCK_MONOTONIC, ns */
 };
 
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
-	__uint(max_entries, 8192);
+	__uint(max_entries, 4096);
 	__type(key, struct scanner);
 	__type(value, struct scan_share);
 } scan_shares SEC(".maps");
 
-static __noinline struct scan_share *scan_share_of(__be32 endpoint, __u64 window)
+static __noinline struct scan_share *scan_share_of(__be32 endpoint, __u32 six, __u64 window)
 {
-	struct scanner key = {endpoint, ipv6};
+	struct scanner key = {endpoint, six};
 	struct scan_share *s = map_lookup(&scan_shares, &key);
 
 	if (!s) {
@@ -86,71 +79,83 @@ static __noinline struct scan_share *scan_share_of(__be32 endpoint, __u64 window
 	return s;
 }
 
-/* is_charged is true if a value of scan_targets has a charge that has not ended. */
-static __inline_always bool is_charged(__u64 since, __u64 window)
+static __inline_always bool is_charged(const struct scan_target *t, __u64 window)
 {
-	return since != ANSWERED && (__s64)(window - (since - 1)) < WINDOWS;
+	return t->payer && (__s64)(window - t->window) < WINDOWS;
 }
 
-/* beyond_scan_share returns 1 if a packet from an endpoint needs a place that its sender may not take. */
+/*
+ * end_charge gives a target's charge back. Two CPUs may do that at once, but only if one of them makes
+ * a new charge, or if the machine exists. So a scanner gains no places by it.
+ */
+static __inline_always void end_charge(const struct scan_target *t, __u32 six, __u64 window)
+{
+	if (!is_charged(t, window))
+		return;
+	struct scan_share *own = scan_share_of(t->payer, six, window), *all = scan_share_of(0, six, window);
+	if (own && all) {
+		charge(&own->silent, t->window, -1);
+		charge(&all->silent, t->window, -1);
+	}
+}
+
+/* beyond_scan_share returns 1 if a packet to a neighbour needs a place that its sender may not take. */
 SEC("socket")
 int beyond_scan_share(struct __sk_buff *skb)
 {
-	struct network to = {.bits = 8 * (sizeof(to) - sizeof(to.bits)), .ipv6 = ipv6};
-	__u32 ifindex = skb->ingress_ifindex;
+	__u32 ifindex = skb->ingress_ifindex, six = ipv6;
+	struct scan_target was = {};
+	struct address to;
 
-	if (!address_at(skb, DESTINATION_AT, &to.address))
+	if (!address_at(skb, DESTINATION_AT, &to))
 		return 0;
-	__u32 *places = map_lookup(&scan_networks, &to);
-	if (!places)
-		return 0;
+	__u64 time = ktime_get_coarse_ns(), window = time >> SCAN_WINDOW_BITS;
+	struct scan_target *known = map_lookup(&scan_targets, &to);
+	if (known) {
+		was = *known;
+		if (!was.payer || was.window == window)
+			return 0;
+	}
 	struct attachment *a = map_lookup(&attachments, &ifindex);
 	if (!a)
 		return 0;
-	struct target key = {a->addr, to.address};
-	__u64 time = ktime_get_coarse_ns(), window = time >> SCAN_WINDOW_BITS, now = window + 1;
-	__u64 *known = map_lookup(&scan_targets, &key), since = known ? *known : ANSWERED;
-	if (known && (since == ANSWERED || since == now))
-		return 0;
-	struct scan_share *own = scan_share_of(key.endpoint, window), *all = scan_share_of(0, window);
-	if (!own || !all)
+	struct scan_target now = {.window = window, .payer = a->addr};
+	struct scan_share *own = scan_share_of(now.payer, six, window), *all = scan_share_of(0, six, window);
+	__u32 *places = map_lookup(&scan_places, &six);
+	if (!own || !all || !places)
 		return 1;
 	/* A further packet renews the charge, but not beyond the share: that shrinks as others need places. */
-	bool renews = is_charged(since, window);
-	if (charged(&own->silent) + charged(&all->silent) - 2 * renews >= *places) {
+	bool renews = was.payer == now.payer && is_charged(&was, window);
+	__s64 mine = charged(&own->silent) - renews, sum = charged(&all->silent) - renews;
+	if (mine < FEW_PLACES) {
+		if (sum >= *places + *places / 2)
+			return 1;
+	} else if (mine + sum >= *places) {
 		own->last_drop = time;
 		return 1;
 	}
-	if (renews) {
-		charge(&own->silent, since - 1, -1);
-		charge(&all->silent, since - 1, -1);
-	}
+	end_charge(&was, six, window);
 	charge(&own->silent, window, 1);
 	charge(&all->silent, window, 1);
-	map_update(&scan_targets, &key, &now, BPF_ANY);
+	map_update(&scan_targets, &to, &now, BPF_ANY);
 	return 0;
 }
 
-/* note_answer ends the charge for the source of a packet to an endpoint. */
+/* neighbour_found frees an address. mknetd runs it for both families, with the address as the packet. */
 SEC("socket")
-int note_answer(struct __sk_buff *skb)
+int neighbour_found(struct __sk_buff *skb)
 {
-	struct target key = {.endpoint = key_at(skb, DESTINATION_AT)};
+	struct scan_target was = {}, found = {};
+	struct address a;
 
-	if (!address_at(skb, SOURCE_AT, &key.address))
+	if (skb_load_bytes(skb, 0, &a, sizeof(a)))
 		return 0;
-	__u64 *known = map_lookup(&scan_targets, &key);
-	if (!known)
-		return 0;
-	__u64 since = *known, window = ktime_get_coarse_ns() >> SCAN_WINDOW_BITS;
-	if (since == ANSWERED)
-		return 0;
-	*known = ANSWERED;
-	struct scan_share *own = scan_share_of(key.endpoint, window), *all = scan_share_of(0, window);
-	if (own && all && is_charged(since, window)) {
-		charge(&own->silent, since - 1, -1);
-		charge(&all->silent, since - 1, -1);
-	}
+	struct scan_target *known = map_lookup(&scan_targets, &a);
+	if (known)
+		was = *known;
+	map_update(&scan_targets, &a, &found, BPF_ANY);
+	struct address four = mapped(a.w[3]);
+	end_charge(&was, !same_address(&a, &four), ktime_get_coarse_ns() >> SCAN_WINDOW_BITS);
 	return 0;
 }
 

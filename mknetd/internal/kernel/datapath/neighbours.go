@@ -1,0 +1,79 @@
+package datapath
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/cilium/ebpf"
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/kernel/datapath/bpf"
+	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/kernel/netns"
+	"mknet/mknetd/internal/kernel/nlio"
+)
+
+// FollowNeighbours tells bpf/scans.h which machines the host has found, until ctx ends. Without
+// it, a new machine counts as a silent address.
+func (d *Datapath) FollowNeighbours(ctx context.Context) {
+	groups := nlio.Groups{
+		Protocol: unix.NETLINK_ROUTE, BufferBytes: 1 << 20,
+		Numbers: []uint32{unix.RTNLGRP_NEIGH}, Types: []uint16{unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH},
+	}
+	nlio.Follow(ctx, groups, func(r *nlio.Reports) error {
+		failed := d.readNeighbours()
+		if failed != nil {
+			return failed
+		}
+		err := r.Until(func(kind uint16, data []byte) bool {
+			if n, unreadable := netlink.NeighDeserialize(data); unreadable == nil {
+				failed = d.noteNeighbour(*n, kind == unix.RTM_DELNEIGH)
+			}
+			return failed != nil
+		})
+		if errors.Is(err, unix.ENOBUFS) {
+			return nil // the next round reads all again
+		}
+		return errors.Join(err, failed)
+	}, func(err error) { d.cfg.Log.Error("cannot follow the host's neighbours, trying again", "err", err) })
+}
+
+func (d *Datapath) readNeighbours() error {
+	if len(d.limitedNetworks()) == 0 {
+		return nil
+	}
+	all, err := netns.Dump(func() ([]netlink.Neigh, error) { return d.links.NeighList(0, netlink.FAMILY_ALL) })
+	if err != nil {
+		return fmt.Errorf("list the host's neighbours: %w", err)
+	}
+	for _, n := range all {
+		if err := d.noteNeighbour(n, false); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (d *Datapath) noteNeighbour(n netlink.Neigh, deleted bool) error {
+	const found = netlink.NUD_PERMANENT | netlink.NUD_NOARP | netlink.NUD_REACHABLE | netlink.NUD_STALE | netlink.NUD_DELAY | netlink.NUD_PROBE
+	addr, _ := netip.AddrFromSlice(n.IP)
+	if n.Family == unix.AF_BRIDGE || !slices.ContainsFunc(d.limitedNetworks(), func(l links.Network) bool { return l.Link == n.LinkIndex && l.Prefix.Contains(addr) }) {
+		return nil
+	}
+	if whole := addr.As16(); !deleted && n.State&found != 0 {
+		const ethernetBytes = 14 // the kernel skips this header
+		if _, err := d.objects.NeighbourFound.Run(&ebpf.RunOptions{Data: append(make([]byte, ethernetBytes), whole[:]...)}); err != nil {
+			return fmt.Errorf("note the neighbour %s: %w", addr, err)
+		}
+		return nil
+	}
+	var target bpf.ProgramScanTarget
+	if known, err := lookup(d.objects.ScanTargets, bpf.WholeAddress(addr), &target); !known || target.Payer != 0 {
+		return err // a charge ends by itself
+	}
+	return remove(d.objects.ScanTargets, bpf.WholeAddress(addr))
+}
