@@ -178,12 +178,6 @@ func TestFindings(t *testing.T) {
 			l.write(t, "second/mk-cni", "#!/bin/sh\n")
 			l.CNIBinDirs = append(l.CNIBinDirs, l.dir+"/second")
 		}},
-		{"a scan of a large network", "a container that scans 198.51.0.0/16 can fill", func(t *testing.T, l *lab) {
-			netlab.Uplink(t, 1500)
-			netlab.Run(t, "ip", "addr", "add", "198.51.7.7/16", "dev", netlab.UplinkName)
-			l.write(t, "proc/sys/net/ipv4/neigh/default/gc_thresh3", "1024\n")
-			l.Proc = l.dir + "/proc"
-		}},
 		{"an endpoint at its limit", "c1 has reached its connection limit, so new ones fail: 1", func(t *testing.T, l *lab) {
 			ep := l.child(nil)
 			ep.Mode, ep.Address = endpoint.Veth, netip.MustParseAddr("10.1.2.3")

@@ -86,7 +86,7 @@ func checkNeighbours(_ context.Context, n *Node) (found []Finding) {
 			return one(err.Error(), "run mknetd doctor as root")
 		}
 		do := "let it send more slowly"
-		if sysctl, size := datapath.NeighbourTable(f); size > 0 {
+		if sysctl, size := datapath.NeighbourTable(f); size > 0 && size < datapath.LargestNeighbourTable {
 			do += fmt.Sprintf(", or enlarge the table: sysctl -w %s=%d && systemctl restart mknetd", sysctl, 4*size)
 		}
 		for _, ep := range n.endpoints {

@@ -206,8 +206,11 @@ func (n *Node) describeHostTo(dp *datapath.Datapath) error {
 		return err
 	}
 	networks, err := n.links.Networks()
-	if err != nil {
-		return err
+	if err == nil {
+		err = dp.DescribeNetworks(networks)
 	}
-	return dp.DescribeNetworks(networks)
+	if err != nil { // it must not keep policies from working
+		n.log.Error("cannot limit scans of the host's networks, trying again in the next audit", "err", err)
+	}
+	return nil
 }

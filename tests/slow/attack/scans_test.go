@@ -26,6 +26,7 @@ const (
 	silentPart
 	routedPart // behind the uplink's router
 	vpnPart    // behind a TUN
+	gonePart
 )
 
 // machines is more than the share of an endpoint.
@@ -42,6 +43,12 @@ func (l lan) address(part byte, i int) netip.Addr {
 func (l lan) part(part byte) string { return l.address(part, 0).String() + l.Pick("/16", "/72") }
 
 func (l lan) server(part byte, i int) string { return netlab.At(l.address(part, i).String(), 80) }
+
+// unanswered returns how many addresses the host is looking for.
+func (l lan) unanswered(t *testing.T, part byte) int {
+	t.Helper()
+	return strings.Count(netlab.Run(t, "ip", "neigh", "show", "to", l.part(part), "nud", "incomplete"), "\n")
+}
 
 // newLAN adds the routes while mknetd runs. In IPv6 the uplink has the network from the start.
 func newLAN(t *testing.T, n *node.Node, f netlab.Family) lan {
@@ -103,6 +110,9 @@ func TestFloodOfNeighbours(t *testing.T) {
 		for i, w := range scanners {
 			l.scanUntilNamed(t, n, w, i)
 		}
+		for i, w := range scanners { // again, because their first charges may have ended
+			scan(t, w, 300, func(j int) netip.Addr { return l.address(silentPart, 62_000+300*i+j) })
+		}
 		l.fewPlacesStay(t, honest)
 		netlab.MustConnect(t, scanners[0].Namespace, l.server(routedPart, 1))
 		l.reachesAll(t, n, honest)
@@ -114,6 +124,25 @@ func TestFloodOfNeighbours(t *testing.T) {
 		scan(t, crawler, 255, func(i int) netip.Addr { first[3] = byte(i); return netip.AddrFrom4(first) })
 		if found := fmt.Sprint(n.Doctor(t, "neighbours")); strings.Contains(found, "crawler") {
 			t.Errorf("packets to a /24, a router or a VPN were limited: %s", found)
+		}
+	})
+
+	t.Run("machines that left while mknetd was stopped", func(t *testing.T) {
+		l := lan{netlab.IPv6, netip.MustParsePrefix(netlab.IPv6.Uplink)}
+		address := func(i int) netip.Addr { return l.address(gonePart, i) }
+		batch := ""
+		for i := range 2 * machines {
+			batch += fmt.Sprintf("neigh add %s dev %s lladdr 02:00:00:00:00:09\n", address(i), netlab.UplinkName)
+		}
+		netlab.Run(t, "ip", "-batch", netlab.WriteFile(t, batch))
+		n.Stop(t)
+		n.Start(t) // it has read them
+		n.Stop(t)
+		netlab.Run(t, "ip", "neigh", "flush", "to", l.part(gonePart), "nud", "all")
+		n.Start(t)
+		scan(t, honest, 2*machines, address)
+		if places := l.unanswered(t, gonePart); places > 256 {
+			t.Errorf("they have %d places, want at most 256", places)
 		}
 	})
 
@@ -131,6 +160,22 @@ func TestFloodOfNeighbours(t *testing.T) {
 	})
 }
 
+// Each network and each router is a rule, and all rules are one message to the kernel.
+func TestHostWithManyNetworks(t *testing.T) {
+	n := node.Prepare(t, node.PodPool)
+	batch := "route add 100.64.0.0/10 dev " + netlab.UplinkName + " proto 77\nroute add ::ffff:0:0/96 dev " + netlab.UplinkName + " proto 77\n"
+	for i := range 3000 {
+		batch += fmt.Sprintf("route add 100.%d.%d.0/24 dev %s proto 77\n", 64+i>>8, i&255, netlab.UplinkName)
+		batch += fmt.Sprintf("route add 100.%d.%d.0/24 via 100.%d.%[2]d.1 proto 77\n", 96+i>>8, i&255, 64+i>>8)
+	}
+	netlab.Run(t, "ip", "-batch", netlab.WriteFile(t, batch))
+	defer netlab.Run(t, "sh", "-ec", "ip route flush proto 77; ip -6 route flush proto 77")
+	n.Start(t)
+	netlab.MustPing(t, n.BootWorkload(t, "veth", "pod", nil).Namespace, netlab.InternetAddr)
+	netlab.Contains(t, netlab.Run(t, "nft", "list", "chain", "ip", "mknet", "neighbours"), "100.64.0.0/10")
+	n.DoctorSilent(t)
+}
+
 // scanUntilNamed scans again and again, because a child's link drops packets if its pump has to wait.
 func (l lan) scanUntilNamed(t *testing.T, n *node.Node, w *node.Workload, earlier int) {
 	t.Helper()
@@ -140,7 +185,7 @@ func (l lan) scanUntilNamed(t *testing.T, n *node.Node, w *node.Workload, earlie
 	}
 	netlab.Eventually(t, node.Patience, func() error {
 		scan(t, w, 1200, func(int) netip.Addr { next++; return l.address(silentPart, next) })
-		if places := strings.Count(netlab.Run(t, "ip", "neigh", "show", "to", l.part(silentPart), "nud", "incomplete"), "\n"); places > most {
+		if places := l.unanswered(t, silentPart); places > most {
 			t.Fatalf("after the scan of %s, silent addresses have %d places, want at most %d", w.Endpoint.ContainerID, places, most)
 		}
 		for _, line := range n.Doctor(t, "neighbours") {

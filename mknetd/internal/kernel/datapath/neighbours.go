@@ -30,8 +30,15 @@ func (d *Datapath) FollowNeighbours(ctx context.Context) {
 			return failed
 		}
 		err := r.Until(func(kind uint16, data []byte) bool {
-			if n, unreadable := netlink.NeighDeserialize(data); unreadable == nil {
-				failed = d.noteNeighbour(*n, kind == unix.RTM_DELNEIGH)
+			n, unreadable := netlink.NeighDeserialize(data)
+			if unreadable != nil {
+				return false
+			}
+			if kind == unix.RTM_DELNEIGH {
+				n.State = netlink.NUD_NONE
+			}
+			if addr, limited := d.limits(*n); limited {
+				failed = d.noteNeighbour(addr, n.State)
 			}
 			return failed != nil
 		})
@@ -42,29 +49,46 @@ func (d *Datapath) FollowNeighbours(ctx context.Context) {
 	}, func(err error) { d.cfg.Log.Error("cannot follow the host's neighbours, trying again", "err", err) })
 }
 
+// readNeighbours makes up for reports that mknetd has missed.
 func (d *Datapath) readNeighbours() error {
 	if len(d.limitedNetworks()) == 0 {
 		return nil
+	}
+	gone := map[bpf.ProgramAddress]bool{}
+	var key bpf.ProgramAddress
+	var target bpf.ProgramScanTarget
+	for known := d.objects.ScanTargets.Iterate(); known.Next(&key, &target); { // a scan may end it early
+		if target.Payer == 0 {
+			gone[key] = true
+		}
 	}
 	all, err := netns.Dump(func() ([]netlink.Neigh, error) { return d.links.NeighList(0, netlink.FAMILY_ALL) })
 	if err != nil {
 		return fmt.Errorf("list the host's neighbours: %w", err)
 	}
+	var errs []error
 	for _, n := range all {
-		if err := d.noteNeighbour(n, false); err != nil {
-			return err
+		if addr, limited := d.limits(n); limited {
+			delete(gone, bpf.WholeAddress(addr))
+			errs = append(errs, d.noteNeighbour(addr, n.State))
 		}
 	}
-	return nil
+	for key := range gone {
+		errs = append(errs, remove(d.objects.ScanTargets, key))
+	}
+	return errors.Join(errs...)
 }
 
-func (d *Datapath) noteNeighbour(n netlink.Neigh, deleted bool) error {
-	const found = netlink.NUD_PERMANENT | netlink.NUD_NOARP | netlink.NUD_REACHABLE | netlink.NUD_STALE | netlink.NUD_DELAY | netlink.NUD_PROBE
+// limits returns the neighbour's address, and whether it is in a limited network.
+func (d *Datapath) limits(n netlink.Neigh) (netip.Addr, bool) {
 	addr, _ := netip.AddrFromSlice(n.IP)
-	if n.Family == unix.AF_BRIDGE || !slices.ContainsFunc(d.limitedNetworks(), func(l links.Network) bool { return l.Link == n.LinkIndex && l.Prefix.Contains(addr) }) {
-		return nil
-	}
-	if whole := addr.As16(); !deleted && n.State&found != 0 {
+	has := func(l links.Network) bool { return l.Link == n.LinkIndex && l.Prefix.Contains(addr) }
+	return addr, n.Family != unix.AF_BRIDGE && slices.ContainsFunc(d.limitedNetworks(), has)
+}
+
+func (d *Datapath) noteNeighbour(addr netip.Addr, state int) error {
+	const found = netlink.NUD_PERMANENT | netlink.NUD_NOARP | netlink.NUD_REACHABLE | netlink.NUD_STALE | netlink.NUD_DELAY | netlink.NUD_PROBE
+	if whole := addr.As16(); state&found != 0 {
 		const ethernetBytes = 14 // the kernel skips this header
 		if _, err := d.objects.NeighbourFound.Run(&ebpf.RunOptions{Data: append(make([]byte, ethernetBytes), whole[:]...)}); err != nil {
 			return fmt.Errorf("note the neighbour %s: %w", addr, err)

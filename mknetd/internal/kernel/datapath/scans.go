@@ -26,8 +26,14 @@ const (
 
 	// usualNeighbours is the kernel's default for gc_thresh3.
 	usualNeighbours = 1024
-	// mostScanPlaces leaves room in the map scan_targets for the machines that exist.
-	mostScanPlaces = 8192
+	// LargestNeighbourTable gives the largest share. More would push the machines that exist out of the map scan_targets.
+	LargestNeighbourTable = 16384
+	// fewestScanPlaces keeps a network usable whose searches take very long.
+	fewestScanPlaces = 16
+	// usualSearchTime is what a charge covers.
+	usualSearchTime = 3 * time.Second
+	// mostScanRules bounds the networks, and the routers. A new flow meets their rules one by one.
+	mostScanRules = 1024
 )
 
 // NeighbourTable returns the sysctl for the size of a family's table of neighbours, and its value.
@@ -41,7 +47,7 @@ func NeighbourTable(f endpoint.Family) (sysctl string, size int) {
 
 // largeNetworks returns the networks of one family that need bpf/scans.h, and the places for their
 // silent addresses. The smallest networks need no limit while they fit into half of the table.
-// Silent addresses get half of the rest.
+// Silent addresses get half of the rest, or less if their entries outlive their charges.
 func largeNetworks(networks []links.Network, tableSize int) (large []links.Network, places int) {
 	large = slices.SortedStableFunc(slices.Values(networks), func(a, b links.Network) int { return b.Prefix.Bits() - a.Prefix.Bits() })
 	free := tableSize
@@ -53,7 +59,12 @@ func largeNetworks(networks []links.Network, tableSize int) (large []links.Netwo
 		}
 		free -= size
 	}
-	return large, min(free/2, mostScanPlaces)
+	longest := usualSearchTime
+	for _, n := range large {
+		longest = max(longest, n.SearchTime)
+	}
+	places = int(time.Duration(min(free, LargestNeighbourTable)/2) * usualSearchTime / longest)
+	return large[max(len(large)-mostScanRules, 0):], max(places, fewestScanPlaces)
 }
 
 func networksOf(networks []links.Network, f endpoint.Family) []links.Network {
@@ -108,13 +119,17 @@ func (d *Datapath) withScans(t nft.Table) nft.Table {
 		nextHop.Key = expr.RtNexthop6
 	}
 	choose := []rule{join(nft.Not(unestablished), accept), join(nft.Not(fromWith(0)), accept)}
-	var share []rule
+	var routers []netip.Addr
 	for _, n := range networks {
 		link := rule{nft.Meta(expr.MetaKeyOIF), nft.Equal(nft.Number(uint32(n.Link)))}
 		choose = append(choose, join(link, nft.InPrefix(nft.DestinationIn(t.Family), n.Prefix), rule{&expr.Verdict{Kind: expr.VerdictGoto, Chain: scanShareChain}}))
-		for _, router := range n.Routers {
-			share = append(share, rule{nextHop, nft.Equal(router.AsSlice()), nft.Accept})
-		}
+		routers = append(routers, n.Routers...)
+	}
+	slices.SortFunc(routers, netip.Addr.Compare)
+	routers = slices.Compact(routers)
+	var share []rule
+	for _, router := range routers[:min(len(routers), mostScanRules)] {
+		share = append(share, rule{nextHop, nft.Equal(router.AsSlice()), nft.Accept})
 	}
 	t.Chains = append(t.Chains,
 		nft.Chain{Name: scanShareChain, Regular: true, Rules: append(share, join(judgedBy(d.programsOf(t.Family).BeyondScanShare)[:1], refuse))},

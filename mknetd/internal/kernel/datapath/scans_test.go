@@ -5,9 +5,18 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+	"time"
 
 	"mknet/mknetd/internal/kernel/links"
 )
+
+func TestLongSearchesGetFewerPlaces(t *testing.T) {
+	for search, want := range map[time.Duration]int{time.Second: 512, 3 * time.Second: 512, 15 * time.Second: 102, time.Hour: 16} {
+		if _, places := largeNetworks([]links.Network{{Prefix: netip.MustParsePrefix("2001:db8::/64"), SearchTime: search}}, 1024); places != want {
+			t.Errorf("if a search takes %s, there are %d places, want %d", search, places, want)
+		}
+	}
+}
 
 func TestOnlyNetworksThatCanFillTheTableAreLimited(t *testing.T) {
 	for _, c := range []struct {

@@ -2,11 +2,16 @@ package links
 
 import (
 	"cmp"
+	"fmt"
 	"net/netip"
 	"slices"
+	"strconv"
+	"time"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"mknet/spec/endpoint"
 )
 
 // Network is a range of addresses that the host reaches without a router.
@@ -14,6 +19,8 @@ type Network struct {
 	Prefix  netip.Prefix
 	Link    int          // index
 	Routers []netip.Addr // on this link, of other routes that overlap the prefix
+
+	SearchTime time.Duration // how long the kernel asks for an address that no machine has
 }
 
 // hop is one way of a route. Without a router it leads to neighbours.
@@ -42,7 +49,7 @@ func (h *Host) Networks() (networks []Network, err error) {
 		if _, ours := markOf(l); ours {
 			continue
 		}
-		n := Network{Prefix: direct.to, Link: direct.link}
+		n := Network{Prefix: direct.to, Link: direct.link, SearchTime: searchTime(l.Attrs().Name, endpoint.FamilyOf(direct.to.Addr()))}
 		for _, other := range hops {
 			if other.router.IsValid() && other.link == n.Link && other.to.Overlaps(n.Prefix) {
 				n.Routers = append(n.Routers, other.router)
@@ -56,7 +63,17 @@ func (h *Host) Networks() (networks []Network, err error) {
 	return slices.CompactFunc(networks, Network.Equal), nil
 }
 
-// Equal reports whether all fields are equal.
+// searchTime is 0 if the link is gone. A router advertisement can change the time.
+func searchTime(link string, f endpoint.Family) time.Duration {
+	number := func(key string) time.Duration {
+		text, _ := readSysctl(fmt.Sprintf("net/ipv%d/neigh/%s/%s", f, link, key))
+		n, _ := strconv.Atoi(text)
+		return time.Duration(n)
+	}
+	return (number("mcast_solicit") + number("app_solicit")) * number("retrans_time_ms") * time.Millisecond
+}
+
+// Equal reports whether both have the same routes.
 func (n Network) Equal(o Network) bool {
 	return n.Prefix == o.Prefix && n.Link == o.Link && slices.Equal(n.Routers, o.Routers)
 }
@@ -64,8 +81,8 @@ func (n Network) Equal(o Network) bool {
 // hops returns the ways of forwarded packets, without those to endpoints.
 func (h *Host) hops() (all []hop, err error) {
 	routes, err := nsHandle{route: h.route}.routesOf(netlink.FAMILY_ALL, unix.RT_TABLE_UNSPEC, func(r netlink.Route) bool {
-		to := prefixOf(r.Dst).Addr()
-		local := to.IsMulticast() || to.Is6() && to.IsLinkLocalUnicast()
+		to := prefixOf(r.Dst) // not valid in ::ffff:0:0/96
+		local := to.Addr().IsMulticast() || to.Addr().Is6() && to.Addr().IsLinkLocalUnicast()
 		return r.Type == unix.RTN_UNICAST && r.Protocol != Protocol && r.Via == nil && to.IsValid() && !local
 	})
 	for _, r := range routes {

@@ -63,8 +63,8 @@ type Chain struct {
 func dial() (c *nftables.Conn, socket *netlink.Conn, err error) {
 	c, err = nftables.New(nftables.AsLasting(), nftables.WithSockOptions(func(s *netlink.Conn) error {
 		socket = s
-		// The kernel answers each message of a transaction before we can read one.
-		return errors.Join(s.SetReadBuffer(4<<20), s.SetDeadline(time.Now().Add(AnswerTime)))
+		// A transaction is one datagram, and the kernel answers each of its messages before we can read one.
+		return errors.Join(s.SetWriteBuffer(4<<20), s.SetReadBuffer(4<<20), s.SetDeadline(time.Now().Add(AnswerTime)))
 	}))
 	return c, socket, err
 }
