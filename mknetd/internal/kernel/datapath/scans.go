@@ -28,7 +28,7 @@ const (
 	usualNeighbours = 1024
 	// LargestNeighbourTable gives the largest share. More would push the machines that exist out of the map scan_targets.
 	LargestNeighbourTable = 16384
-	// fewestScanPlaces keeps a network usable whose searches take very long.
+	// fewestScanPlaces keeps a network usable if the kernel searches for a long time.
 	fewestScanPlaces = 16
 	// usualSearchTime is what a charge covers.
 	usualSearchTime = 3 * time.Second
