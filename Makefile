@@ -16,18 +16,9 @@ BIN      ?= bin
 
 # -p packages are tested at the same time, each in -parallel private hosts.
 TESTFLAGS ?= -count 1 -vet=off -ldflags='-s -w' -p 3 -parallel 4 -timeout 40m
-# Long suites first, so that they do not run alone at the end.
-LONGEST   := $(addprefix ./,tests/node/lifecycle tests/node/repair tests/node/access tests/slow/crash mk-cni/internal/plugin tests/node/pump tests/node/cli)
-PACKAGES   = $(LONGEST) $$(go list ./... | grep -v /tests/slow/ | grep -vxF "$$(go list $(SLOW_SUITES))")
-# make test leaves these suites and these tests to make test-slow. The other suites in tests/slow
-# have targets of their own.
-SLOW_SUITES := ./tests/slow/conformance/... ./mknetd/internal/kernel/datapath ./tests/slow/attack ./tests/slow/load ./mknetd/internal/cluster
-SLOW_TESTS  := TestEveryCrashPoint TestKilledDuring.* TestChurn TestBusyNetlink TestBusyNetlinkAtStart TestDiskFaults \
-	TestEveryKeyChangesUnderRunningEndpoints TestUnknownRecordsStayClosed TestUnusableRecordsOfGuests TestBuildsReplaceEachOther \
-	TestRestartsUnderLoad TestFlushedLinksComeBack TestFlowsUnderStress TestSharesOfEveryMode \
-	TestHostWithIPv6 TestRoutedPrefixOnItsOwnEgress TestIPv6ComesAndGoes TestLargePolicyInLittleMemory TestPumpRoundMeasuresEverything \
-	TestProxyAddsTheSecret TestConnectionLastsAsLongAsItsRule TestUpgradeLosesNoQuery
-SLOW        := ($(subst $() ,|,$(strip $(SLOW_TESTS))))
+# $(call tests,TARGET,DIRECTORIES,FLAGS) runs the tests whose markers (tests/lab/suite) name TARGET.
+# With MKNET_REQUIRE a test fails if something is missing, instead of being skipped.
+tests = MKNET_REQUIRE=all go test -json $(TESTFLAGS) $(3) -exec '"$(CURDIR)/bin/tools/pick" exec $(1)' $$(bin/tools/pick packages $(1) $(2))
 
 # make crash CHURN=10000 (or 1h) kills programs at random for so many operations, instead of
 # walking the crash points; SEED repeats the choices of an earlier run.
@@ -70,7 +61,8 @@ bin/other/mknetd: $(shell find mknetd spec shim/tun go.mod -type f)
 	go build -C bin/other/src -trimpath -o .. ./mknetd
 	@rm -r bin/other/src
 
-build-tests: setup bpf-tools build-demo build-crash reference bin/other/mknetd ## install and build all that a test uses
+build-tests: setup bpf-tools build-demo build-crash reference ## install and build all that make test uses
+	@go build -o bin/tools/ ./tests/lab/summary ./tests/lab/suite/pick
 	@go tool -n bpf2go >/dev/null
 
 build-demo: build
@@ -79,29 +71,19 @@ build-demo: build
 demo: setup build-demo ## show mknet step by step in a private host
 	@bin/tools/demo
 
-# With MKNET_REQUIRE a test fails if something is missing, instead of being skipped.
-test: build-tests ## the unit tests, tests/node and five crash points, except what test-slow runs
-	@go build -o bin/tools/ ./tests/lab/summary
-	@export MKNET_REQUIRE=all TIMEFORMAT='%U s of processor time in programs, %S s in the kernel'; \
-	{ time go test -json $(TESTFLAGS) -skip '^$(SLOW)$$' $(PACKAGES); } | bin/tools/summary
+test: build-tests ## the unit tests, tests/node, the data path's guards and five crash points
+	@slow=$$(bin/tools/pick count test-slow .); TIMEFORMAT='%U s of CPU time in programs, %S s in the kernel'; \
+	{ time $(call tests,test,.); } | bin/tools/summary -slow $$slow
 
-test-slow: build-tests ## the packages datapath and cluster, each crash point once, conformance, short attack and load, and the slowest other tests
-	@go build -o bin/tools/ ./tests/lab/summary
-	@export MKNET_REQUIRE=all; status=0; \
-	folders=$$(grep -rlE --include='*_test.go' --exclude-dir=bin '^func $(SLOW)\(' . | xargs dirname | sort -u); \
-	go test -json $(TESTFLAGS) -run '^$(SLOW)$$' $$folders | bin/tools/summary || status=1; \
-	go test -json $(TESTFLAGS) $(SLOW_SUITES) | bin/tools/summary && exit $$status
-
-# One test runs at a time, because floods are measured.
-ATTACKED := ./tests/slow/attack ./mknetd/internal/kernel/firewall ./mknetd/internal/kernel/datapath ./mknetd/internal/cluster ./mknetd/internal/api ./mknetd/internal/metrics ./mk-cni/internal/plugin ./shim/... ./spec/pump
-ATTACKS  := AtItsLimit|Forged|Verdict|TestAccess|Flood|AtOnce|Spoofed|Siblings|HostAccess|HostKeeps|Metadata|ConnectionLimit|Hostile|Huge|Many|Odd|Slow|PlacesOfRoot|FewConnections|Strangers|CannotFill|Confine|CheckVnet|UnusualChecksum
+test-slow: build-tests bin/other/mknetd ## the tests that are marked as slow: datapath, cluster, each crash point, conformance, short attack and load
+	@$(call tests,test-slow,.) | bin/tools/summary
 
 daily: build-tests ## play everyday situations on the plugin ptp and on each kind of mknet network
 	MKNET_REQUIRE=all go test -tags daily $(TESTFLAGS) ./tests/slow/daily
 
+# One test runs at a time, because floods are measured.
 attack: build-tests ## attack a node from a pod, a child and a caller, and print the effect on others
-	@go build -o bin/tools/ ./tests/lab/summary
-	@MKNET_ATTACK=1 MKNET_REQUIRE=all go test -json $(TESTFLAGS) -p 1 -parallel 1 -run '$(ATTACKS)' $(ATTACKED) | bin/tools/summary
+	@MKNET_ATTACK=1 $(call tests,attack,.,-p 1 -parallel 1) | bin/tools/summary
 
 load: setup build ## play heavy users: 50,000 connections, 5,000 queries a second, the cost of a new flow (about 6 minutes)
 	MKNET_LOAD=1 MKNET_REQUIRE=all go test -v -count 1 -parallel $(or $(LOAD_HOSTS),2) -timeout 2h ./tests/slow/load
@@ -111,7 +93,7 @@ fresh: ## run the README's first commands on a Debian with only Go, make and git
 	@scripts/fresh.sh
 
 race: build-tests ## every test with the race detector
-	CGO_ENABLED=1 MKNET_REQUIRE=all go test -race $(TESTFLAGS) $(LONGEST) ./...
+	CGO_ENABLED=1 MKNET_REQUIRE=all go test -race $(TESTFLAGS) ./...
 
 # It leaves out the long comparisons of eBPF with its model and its source, which make test-slow runs.
 race-unit: build-tests ## the tests beside the programs' packages, with the race detector

@@ -12,6 +12,7 @@ import (
 
 	wire "mknet/spec/pump"
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 const large, small = 64000, 100
@@ -94,6 +95,7 @@ func TestSmallPacketsDoNotStarveBulk(t *testing.T) {
 }
 
 func TestFloodOfSmallPacketsSharesWithBulk(t *testing.T) {
+	suite.Attack(t)
 	b := new(backlog)
 	for i := range uint32(500) {
 		b.put(ofFlow(22, small, i))

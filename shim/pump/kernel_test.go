@@ -20,6 +20,7 @@ import (
 	"mknet/spec/api"
 	wire "mknet/spec/pump"
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 const (
@@ -338,6 +339,7 @@ func TestKernelUDPKeepsBoundaries(t *testing.T) {
 }
 
 func TestKernelSpoofedSource(t *testing.T) {
+	suite.Attack(t)
 	netlab.Clean(t)
 	l := newLink(t)
 	l.begin(t)
@@ -360,6 +362,7 @@ func TestKernelSpoofedSource(t *testing.T) {
 // TestKernelHostileHeaders sends headers that the kernel would accept. The pump must drop
 // them.
 func TestKernelHostileHeaders(t *testing.T) {
+	suite.Attack(t)
 	netlab.Clean(t)
 	l := newLink(t, linkVariants["one lane"])
 	a, b := stream(t)

@@ -14,6 +14,7 @@ import (
 	"mknet/spec/api"
 	wire "mknet/spec/pump"
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 // TestBothWays carries packets of many sizes, with each combination of virtio-net headers,
@@ -281,6 +282,7 @@ func TestQueueGone(t *testing.T) {
 }
 
 func TestSpoofedIsDropped(t *testing.T) {
+	suite.Attack(t)
 	r, peers, kernel, c := alone(t, func(c *Config, _ []Lane) { c.AllowedSource = netip.MustParseAddr("172.30.0.2") })
 	for i, src := range []byte{3, 2, 4, 2} {
 		peers[0].send(t, wire.Append(nil, wire.Data, packet(100, src, uint32(i))))

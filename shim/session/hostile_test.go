@@ -15,6 +15,7 @@ import (
 	"github.com/mdlayher/vsock"
 
 	"mknet/spec/pump"
+	"mknet/tests/lab/suite"
 )
 
 func sprint(format string, v any) string { return fmt.Sprintf(format, v) }
@@ -156,6 +157,7 @@ func TestChangedByteOfTheAgentEndsTheHandshake(t *testing.T) {
 }
 
 func TestSlowPeerIsCutOff(t *testing.T) {
+	suite.Attack(t)
 	synctest.Test(t, func(t *testing.T) {
 		p := newPipes()
 		a := startAgent(t, p, nil)
@@ -180,6 +182,7 @@ func TestSlowPeerIsCutOff(t *testing.T) {
 }
 
 func TestStrangersAreBoundedInNumber(t *testing.T) {
+	suite.Attack(t)
 	synctest.Test(t, func(t *testing.T) {
 		p := newPipes()
 		a := startAgent(t, p, func(s *Server, _ *recorder) { s.MaxHandshakes = 3 })

@@ -14,8 +14,8 @@ import (
 	"mknet/spec/pump"
 )
 
-// suite is Noise_NNpsk0_25519_AESGCM_SHA256.
-var suite = noise.NewCipherSuite(noise.DH25519, noise.CipherAESGCM, noise.HashSHA256)
+// ciphers is Noise_NNpsk0_25519_AESGCM_SHA256.
+var ciphers = noise.NewCipherSuite(noise.DH25519, noise.CipherAESGCM, noise.HashSHA256)
 
 // Labels for the keys that are derived from a finished handshake.
 const (
@@ -38,7 +38,7 @@ func newHandshake(role pump.Role, psk pump.Token, shimHello, agentHello []byte) 
 	// Both hellos contain their length, so the concatenation is unambiguous.
 	prologue := append(append(make([]byte, 0, len(shimHello)+len(agentHello)), shimHello...), agentHello...)
 	return noise.NewHandshakeState(noise.Config{
-		CipherSuite: suite, Pattern: noise.HandshakeNN, Initiator: role == pump.RoleShim, Prologue: prologue,
+		CipherSuite: ciphers, Pattern: noise.HandshakeNN, Initiator: role == pump.RoleShim, Prologue: prologue,
 		// The library would read a slice of length 0 as "no key". This one always has 32
 		// bytes.
 		PresharedKey: psk[:], PresharedKeyPlacement: 0,

@@ -10,6 +10,7 @@ import (
 	"mknet/tests/bench/report"
 	"mknet/tests/bench/side"
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 func TestMain(m *testing.M) {
@@ -19,6 +20,7 @@ func TestMain(m *testing.M) {
 
 // A very short round measures everything, with plausible values.
 func TestPumpRoundMeasuresEverything(t *testing.T) {
+	suite.Slow(t)
 	netlab.Clean(t)
 	o := options{rounds: 1, window: 150 * time.Millisecond, only: []string{side.Full, side.Sealed, side.Messages}}
 	figures, err := benchPump(o)

@@ -16,6 +16,7 @@ import (
 	"mknet/mknetd/internal/api"
 	specapi "mknet/spec/api"
 	"mknet/spec/endpoint"
+	"mknet/tests/lab/suite"
 )
 
 const lineADD = `{"version":1,"request_id":"r1","method":"ADD","endpoint":{"container_id":"c","network_name":"n","if_name":"eth0","netns":"/run/netns/a"}}` + "\n"
@@ -54,6 +55,7 @@ func TestLineRequests(t *testing.T) {
 }
 
 func TestLineFromSlowCaller(t *testing.T) {
+	suite.Attack(t)
 	s := serve(t, &fake{}, func(cfg *api.Config) { cfg.Limits.Body = 50 * time.Millisecond })
 	s.wantLine(t, `{"version"`, "within 50ms")
 }
@@ -87,6 +89,7 @@ func TestLineSharesLimitsAndEndsWithItsCaller(t *testing.T) {
 }
 
 func TestLineFromStrangers(t *testing.T) {
+	suite.Attack(t)
 	s := serve(t, &fake{}, func(cfg *api.Config) { cfg.Socket = filepath.Join("/run", t.Name()) })
 	if err := os.Chmod(s.socket, 0o666); err != nil {
 		t.Fatal(err)

@@ -23,6 +23,7 @@ import (
 
 	"mknet/mknetd/internal/api"
 	"mknet/spec/client"
+	"mknet/tests/lab/suite"
 )
 
 func listen(t *testing.T, socket string, gid int) (*api.Server, error) {
@@ -228,6 +229,7 @@ func callAsMain(socket string) {
 
 // Connections of other users do not use up the places of root.
 func TestPlacesOfRoot(t *testing.T) {
+	suite.Attack(t)
 	const gid, conns = 4242, 3
 	base, err := os.MkdirTemp("/run", "places-")
 	if err != nil {

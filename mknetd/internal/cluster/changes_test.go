@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 // userConnects opens a TCP connection without root.
@@ -45,6 +46,7 @@ func TestForeignVXLANOnTheSamePort(t *testing.T) {
 }
 
 func TestForgedPacketBehindAForeignID(t *testing.T) {
+	suite.Attack(t)
 	other := otherNode(t)
 	join(t, other)
 	other.Run(t, "ip", "address", "add", "192.0.2.77/24", "dev", "eth0")

@@ -22,6 +22,7 @@ import (
 	"mknet/spec/policy"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
 // addFunc makes a pod of a RuntimeClass and calls mk-cni with the CNI list from mknetd.
@@ -168,6 +169,7 @@ func TestOtherNodesBesideVPN(t *testing.T) {
 
 // Only nodes of the cluster can put packets into the tunnel: no pod, and no other machine.
 func TestForgedTunnelPackets(t *testing.T) {
+	suite.Attack(t)
 	_, n, add := startDualNode(t)
 	victim, ns := add("web", "")
 	_, attacker := add("attacker", "")

@@ -15,9 +15,13 @@ import (
 
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
-func TestMain(m *testing.M) { netlab.Main(m) }
+func TestMain(m *testing.M) {
+	suite.Package("test-slow")
+	netlab.Main(m)
+}
 
 var (
 	here  = machineWith("192.0.2.1", "10.244.1.0/24", "2001:db8:2::1", "fd00:244:1::/64")

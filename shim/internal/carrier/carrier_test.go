@@ -18,6 +18,7 @@ import (
 	"mknet/spec/endpoint"
 	"mknet/spec/pump"
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 func TestCarriesAndLeavesInOrder(t *testing.T) {
@@ -69,6 +70,7 @@ func TestComesBackWithTheAgent(t *testing.T) {
 }
 
 func TestChildCannotFillTheLog(t *testing.T) {
+	suite.Attack(t)
 	netlab.Clean(t)
 	d, c := newDaemon(t), newChild(t)
 	c.leaves = true

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"mknet/tests/lab/suite"
 )
 
 // Confine changes all threads, which Go cannot do in a program with cgo, for example with
@@ -58,6 +60,7 @@ func destroy(others string) map[string]error {
 
 // These refusals must not depend on the version of Landlock.
 func TestConfineWithSeccompAlone(t *testing.T) {
+	suite.Attack(t)
 	_, others, inside := ownProcess(t)
 	if !inside {
 		return
@@ -79,6 +82,7 @@ func TestConfineWithSeccompAlone(t *testing.T) {
 }
 
 func TestConfine(t *testing.T) {
+	suite.Attack(t)
 	own, others, inside := ownProcess(t)
 	if !inside {
 		return

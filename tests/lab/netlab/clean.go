@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"mknet/tests/lab/process"
+	"mknet/tests/lab/suite"
 )
 
 // Clean compares the private host before and after the test: links, addresses, routes,
@@ -17,6 +18,7 @@ import (
 // last cleanup.
 func Clean(t testing.TB) {
 	t.Helper()
+	suite.Root(t)
 	before := Take()
 	t.Cleanup(func() {
 		// The kernel removes some objects in the background, after those of earlier tests.

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"mknet/tests/lab/suite"
 )
 
 // Ruleset returns all iptables rules, without counters.
@@ -31,6 +33,7 @@ func ChangeTable(t *testing.T, table string, commands ...string) {
 
 // UseLegacy makes iptables the legacy version until the test ends.
 func UseLegacy(t *testing.T) {
+	suite.Root(t)
 	tools := t.TempDir()
 	for _, name := range []string{"iptables", "iptables-restore", "iptables-save"} {
 		if err := os.Symlink("/usr/sbin/xtables-legacy-multi", tools+"/"+name); err != nil {

@@ -10,6 +10,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"mknet/tests/lab/suite"
 )
 
 // End is one end of a pair of links.
@@ -27,6 +29,7 @@ type End struct {
 // the test ends.
 func Veth(t testing.TB, a, b End) {
 	t.Helper()
+	suite.Root(t)
 	if err := addVeth(a, b); err != nil {
 		t.Fatalf("add veth %s with %s: %v", a.Link, b.Link, err)
 	}
@@ -102,6 +105,7 @@ type Route struct{ To, Via, Link, Src string }
 // AddRoute adds or replaces a route in the namespace (nil: the host).
 func (n *Namespace) AddRoute(t testing.TB, r Route) {
 	t.Helper()
+	suite.Root(t)
 	if err := n.within(r.replace); err != nil {
 		t.Fatalf("add route %+v: %v", r, err)
 	}

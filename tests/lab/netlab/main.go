@@ -35,13 +35,16 @@ const insideEnv = "MKNET_NETLAB"
 func init() { runtime.LockOSThread() }
 
 // Main runs each test of m in a separate private host, several in parallel, and exits with
-// their status. It needs root.
+// their status. An ordinary user gets no private host, and skips the tests that call suite.Root.
 func Main(m *testing.M) {
 	flag.Parse()
 	if testFlag[bool]("test.fuzzworker") || testFlag[string]("test.list") != "" {
 		os.Exit(m.Run()) // a worker of a fuzzing run is inside already, and a list needs no host
 	}
-	if !Inside() && os.Geteuid() == 0 {
+	if os.Geteuid() != 0 {
+		os.Exit(m.Run())
+	}
+	if !Inside() {
 		if tests := choose(); len(tests) > 1 {
 			os.Exit(spread(tests))
 		}

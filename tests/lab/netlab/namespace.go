@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/tests/lab/process"
+	"mknet/tests/lab/suite"
 )
 
 // CommandTimeout limits every command that Run and Output start.
@@ -36,6 +37,7 @@ type Namespace struct {
 // earlier, see Remove.
 func New(t testing.TB) *Namespace {
 	t.Helper()
+	suite.Root(t)
 	ns := &Namespace{Name: fmt.Sprintf("t%d-%d", os.Getpid(), counter.Add(1))}
 	if err := MakeNamespace(ns.Name); err != nil {
 		t.Fatal(err)
@@ -97,6 +99,7 @@ func (n *Namespace) Command(ctx context.Context, name string, args ...string) *e
 // line break. The test fails if the command does.
 func (n *Namespace) Run(t testing.TB, name string, args ...string) string {
 	t.Helper()
+	suite.Root(t)
 	out, err := n.Try(name, args...)
 	if err != nil {
 		t.Fatalf("namespace %s: %v", n.Name, err)
@@ -128,6 +131,7 @@ func TryIn(path, name string, args ...string) (string, error) {
 // need the namespace.
 func (n *Namespace) Do(t testing.TB, f func()) {
 	t.Helper()
+	suite.Root(t)
 	if err := n.within(func() error { f(); return nil }); err != nil {
 		t.Fatalf("enter namespace %s: %v", n.Name, err)
 	}
@@ -181,6 +185,7 @@ func setns(f *os.File) error { return unix.Setns(int(f.Fd()), unix.CLONE_NEWNET)
 // Run runs a command on the private host and returns its standard output.
 func Run(t testing.TB, name string, args ...string) string {
 	t.Helper()
+	suite.Root(t)
 	out, err := Try(name, args...)
 	if err != nil {
 		t.Fatalf("host: %v", err)

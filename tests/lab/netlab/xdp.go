@@ -8,10 +8,13 @@ import (
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/asm"
 	"github.com/vishvananda/netlink"
+
+	"mknet/tests/lab/suite"
 )
 
 // XDPPass returns a device, and an XDP program that passes every packet.
 func XDPPass(t *testing.T, device string) (netlink.Link, *ebpf.Program) {
+	suite.Root(t)
 	nic, err := netlink.LinkByName(device)
 	Must(t, err)
 	pass, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.XDP, Instructions: asm.Instructions{asm.Mov.Imm(asm.R0, 2), asm.Return()}})

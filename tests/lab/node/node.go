@@ -32,6 +32,7 @@ import (
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/process"
+	"mknet/tests/lab/suite"
 )
 
 // Patience is how long a test waits for an event that takes milliseconds on an idle
@@ -78,6 +79,7 @@ func Prepare(t testing.TB, config ...string) *Node {
 // Beside is like Prepare, for a host on which other programs may leave something.
 func Beside(t testing.TB, config ...string) *Node {
 	t.Helper()
+	suite.Root(t)
 	dir, err := os.MkdirTemp("/run", "node-")
 	if err != nil {
 		t.Fatal(err)

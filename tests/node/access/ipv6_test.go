@@ -11,6 +11,7 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
 // refusedAtOnce fails unless the first SYN gets its refusal. The second comes after a second.
@@ -30,6 +31,7 @@ func refusedAtOnce(t *testing.T, ns *netlab.Namespace, addr string) {
 }
 
 func TestHostWithIPv6(t *testing.T) {
+	suite.Slow(t)
 	const metadata, metadata6, metadata64 = "203.0.113.80", "2001:db8:80::80", "64:ff9b::cb00:7150" // stand-ins
 	n := node.NewDual(t, "metadataAddresses: ["+metadata+", '"+metadata6+"']")
 	n.Internet.Run(t, "sh", "-ec", "for a in "+metadata6+" "+metadata64+" fd00:77::1/64; do ip addr add $a dev inet0 nodad; done; ip route add fd00:91::/64 via "+netlab.HostAddr6)
@@ -119,6 +121,7 @@ func TestHostWithIPv6(t *testing.T) {
 
 // IPv6 leaves by another link than IPv4, as with a tunnel, and the router there knows the prefixes.
 func TestRoutedPrefixOnItsOwnEgress(t *testing.T) {
+	suite.Slow(t)
 	const host, router, friend, far = "2001:db8:52::10", "2001:db8:52::1", "2001:db8:52::7", "2001:db8:99::1"
 	n, internet := node.Prepare(t, node.ChildPool6, node.DualPodPool, "routedFrom: ['"+friend+"/128']", "auditInterval: 10h"), netlab.New(t)
 	n.Start(t)

@@ -10,11 +10,15 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
 // Together the endpoints take 87 % of the NAT ports towards one server, so each has more new
 // flows than all leave free.
-func TestSharesOfEveryMode(t *testing.T) { netlab.EachFamily(t, sharesOfEveryMode) }
+func TestSharesOfEveryMode(t *testing.T) {
+	suite.Slow(t)
+	netlab.EachFamily(t, sharesOfEveryMode)
+}
 
 func sharesOfEveryMode(t *testing.T, f netlab.Family) {
 	const natPorts, lifetime = 1<<16 - 10_000, "net.netfilter.nf_conntrack_udp_timeout"

@@ -19,6 +19,7 @@ import (
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
 // The NetworkACL of the pools closes the UDP ports from 8100, and the SecurityGroup those from 8200.
@@ -92,6 +93,7 @@ func keyChanges(t *testing.T, dir string) []keyChange {
 // After each change, a running pod, guest and child still work and are still closed. Or mknetd
 // refuses the change, and names them.
 func TestEveryKeyChangesUnderRunningEndpoints(t *testing.T) {
+	suite.Slow(t)
 	n := node.NewDual(t)
 	socket := n.Socket
 	base := node.Keys{"socket": socket, "stateDir": n.Dir + "/state", "policyDir": n.Dir + "/policy.d", "childPool6": "fd00:30::/64"}

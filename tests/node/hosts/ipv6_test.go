@@ -9,6 +9,7 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
 // watchIP6Tables returns a function that lists the calls of ip6tables since its last use.
@@ -27,6 +28,7 @@ func watchIP6Tables(t *testing.T) (calls func() string) {
 }
 
 func TestIPv6ComesAndGoes(t *testing.T) {
+	suite.Slow(t)
 	calls := watchIP6Tables(t)
 	n := node.Prepare(t, node.PodPool)
 	only4, err := os.ReadFile(n.Config)

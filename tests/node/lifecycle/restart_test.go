@@ -18,6 +18,7 @@ import (
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/process"
+	"mknet/tests/lab/suite"
 )
 
 const (
@@ -28,6 +29,7 @@ const (
 // mknetd restarts several times while runtimes call every verb and start shims. No call
 // fails, and no packet is lost.
 func TestRestartsUnderLoad(t *testing.T) {
+	suite.Slow(t)
 	n := node.New(t, "quarantine: 0s")
 	child, joined := n.Boot(t, n.Add(t, "c1", netlab.New(t), "eth0"), "g1"), n.Add(t, "c2", netlab.New(t), "eth0")
 	pings := netlab.StartPings(t, child.Namespace)
@@ -196,6 +198,7 @@ func TestStartWithManyRecords(t *testing.T) {
 // know. mknetd restores them when the kernel reports the change, without waiting for the
 // next audit.
 func TestFlushedLinksComeBack(t *testing.T) {
+	suite.Slow(t)
 	const endpoints = 100
 	n := node.New(t, "auditInterval: 10h")
 	var adding sync.WaitGroup

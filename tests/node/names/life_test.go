@@ -16,6 +16,7 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
 func TestWithoutResolverNothingOpens(t *testing.T) {
@@ -69,7 +70,10 @@ func (l *lab) startAsUnit(t *testing.T) {
 	l.resolver = l.StartNames(t, "setpriv", "--no-new-privs", "--inh-caps=-all", "--bounding-set=-all"+set)
 }
 
-func TestUpgradeLosesNoQuery(t *testing.T) { inEachFamily(t, testUpgrade) }
+func TestUpgradeLosesNoQuery(t *testing.T) {
+	suite.Slow(t)
+	inEachFamily(t, testUpgrade)
+}
 
 func testUpgrade(t *testing.T, l *lab) {
 	l.set("*.test", "203.0.113.1")

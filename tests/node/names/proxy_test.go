@@ -21,6 +21,7 @@ import (
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/process"
+	"mknet/tests/lab/suite"
 )
 
 // handOver returns a rule that gives a name to a proxy.
@@ -118,7 +119,10 @@ func tellHAProxy(command string) (string, error) {
 	return strings.TrimSpace(string(reply)), err
 }
 
-func TestProxyAddsTheSecret(t *testing.T) { inEachFamily(t, testProxy) }
+func TestProxyAddsTheSecret(t *testing.T) {
+	suite.Slow(t)
+	inEachFamily(t, testProxy)
+}
 
 func testProxy(t *testing.T, l *lab) {
 	const name = "api.example.com" // httptest has a certificate for it

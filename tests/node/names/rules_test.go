@@ -15,6 +15,7 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
 func TestWhatAnAnswerOpens(t *testing.T) { inEachFamily(t, testWhatAnAnswerOpens, "quarantine: 0s") }
@@ -197,6 +198,7 @@ func waitForEntries(t *testing.T, name string, want int) {
 }
 
 func TestConnectionLastsAsLongAsItsRule(t *testing.T) {
+	suite.Slow(t)
 	inEachFamily(t, testConnectionLasts, "names: {keep: 0s}")
 }
 

@@ -17,6 +17,7 @@ import (
 	"mknet/spec/api"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
 const recordedPolicy = `{egressDefault: reject, egress: [{protocol: udp, ports: [{port: 7}]}, {protocol: tcp, ports: [{port: 80}]}]}`
@@ -152,6 +153,7 @@ func TestFlowsOfEveryMode(t *testing.T) {
 }
 
 func TestFlowsUnderStress(t *testing.T) {
+	suite.Slow(t)
 	disk := t.TempDir()
 	netlab.Must(t, unix.Mount("tmpfs", disk, "tmpfs", 0, "size=8k"))
 	t.Cleanup(func() { netlab.Must(t, unix.Unmount(disk, unix.MNT_DETACH)) })

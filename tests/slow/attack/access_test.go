@@ -13,6 +13,7 @@ import (
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
 // kind is a set of kinds of parties.
@@ -78,6 +79,7 @@ func mayConnect(from, to party) bool {
 }
 
 func TestAccessIsDocumented(t *testing.T) {
+	suite.Quick(t)
 	want := "| from | to | allowed |\n|---|---|---|\n"
 	for _, row := range whoMayConnect {
 		want += "| " + row.manual + " |\n"

@@ -13,12 +13,14 @@ import (
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
 // long runs the floods that measure throughput, and prints a line for each attack.
 var long = os.Getenv("MKNET_ATTACK") != ""
 
 func TestMain(m *testing.M) {
+	suite.Package("test-slow", "attack")
 	if os.Getenv(floodEnv) != "" {
 		fmt.Fprintln(os.Stderr, "flood:", flood())
 		os.Exit(1)

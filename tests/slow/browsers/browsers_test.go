@@ -10,9 +10,13 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/sites"
+	"mknet/tests/lab/suite"
 )
 
-func TestMain(m *testing.M) { netlab.Main(m) }
+func TestMain(m *testing.M) {
+	suite.Package("browsers")
+	netlab.Main(m)
+}
 
 // script prints the page of a site, with the server name of another if you give one.
 const script = `const [, family, host, port, servername] = process.argv

@@ -6,9 +6,12 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"mknet/tests/lab/suite"
 )
 
 func TestMain(m *testing.M) {
+	suite.Package("test-slow")
 	asOther()
 	flag.Parse()
 	_ = flag.Set("test.parallel", "4") // most of the time is spent waiting for the kernel

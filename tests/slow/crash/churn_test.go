@@ -17,6 +17,7 @@ import (
 	"mknet/spec/api"
 	"mknet/spec/delqueue"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
 const (
@@ -34,6 +35,7 @@ const (
 // MKNET_CHURN=10000 sets the number of operations, MKNET_CHURN=1h the time.
 // MKNET_CHURN_SEED repeats the random choices of a run, but not its timing.
 func TestChurn(t *testing.T) {
+	suite.Slow(t)
 	seed := uint64(time.Now().UnixNano())
 	if s := os.Getenv("MKNET_CHURN_SEED"); s != "" {
 		var err error

@@ -11,11 +11,13 @@ import (
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
 // mknetd dies during a DEL, and the next one finishes it without a caller. With
 // MKNET_CRASH_WALK=all it dies after each object, else after the first link.
 func TestKilledDuringDEL(t *testing.T) {
+	suite.Slow(t)
 	t.Setenv("MKNET_PROGRAMS", netlab.Program(t, "crashpoints"))
 	n := node.Prepare(t, node.DualPodPool, node.ChildPool6, "auditInterval: 0s")
 	netlab.Veth(t, netlab.End{Link: "mk-web-0"}, netlab.End{NS: netlab.New(t), Link: "ens1"})

@@ -24,6 +24,7 @@ import (
 	"testing"
 
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 func TestMain(m *testing.M) { netlab.Main(m) }
@@ -38,6 +39,7 @@ const defaultHosts = 2
 
 // TestEveryCrashPoint walks the points.
 func TestEveryCrashPoint(t *testing.T) {
+	suite.Slow(t)
 	if dir := os.Getenv(workEnv); dir != "" {
 		work(t, dir)
 		return

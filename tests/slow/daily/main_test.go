@@ -9,9 +9,13 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
-func TestMain(m *testing.M) { netlab.Main(m) }
+func TestMain(m *testing.M) {
+	suite.Package("daily")
+	netlab.Main(m)
+}
 
 // onlyIPv4 begins the name of a situation that is about a setting or a rule of IPv4.
 const onlyIPv4 = "IPv4: "

@@ -11,6 +11,7 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
 var full = os.Getenv("MKNET_LOAD") != ""
@@ -24,6 +25,7 @@ func amount(short, long int) int {
 }
 
 func TestMain(m *testing.M) {
+	suite.Package("test-slow")
 	if os.Getenv(holdEnv) != "" {
 		if err := hold(); err != nil {
 			fmt.Fprintln(os.Stderr, err)

@@ -21,9 +21,13 @@ import (
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/process"
+	"mknet/tests/lab/suite"
 )
 
-func TestMain(m *testing.M) { netlab.Main(m) }
+func TestMain(m *testing.M) {
+	suite.Package("multikernel")
+	netlab.Main(m)
+}
 
 const agentPort = 1022
 

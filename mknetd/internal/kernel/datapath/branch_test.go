@@ -14,6 +14,7 @@ import (
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 // skb is the part of struct __sk_buff that BPF_PROG_TEST_RUN supports.
@@ -199,7 +200,10 @@ func (b *bench) setPath(t *testing.T, k bpf.ProgramFlowKey, path uint8, age uint
 
 // TEST_RUN refuses packets larger than a page, and incomplete IPv4 headers. The live
 // tests cover these, and non-linear packets.
-func TestFromContainer(t *testing.T) { inEachFamily(t, testFromContainer) }
+func TestFromContainer(t *testing.T) {
+	suite.Quick(t)
+	inEachFamily(t, testFromContainer)
+}
 
 func testFromContainer(t *testing.T, cfg Config) {
 	b := newBench(t, cfg)
@@ -382,6 +386,7 @@ func foldSub(a, b uint16) uint16 {
 // A pod opens more connections to another pod than the map can store. Replies of
 // services still return through the host stack.
 func TestFloodKeepsServices(t *testing.T) {
+	suite.Attack(t)
 	b := newBench(t, Config{})
 	service := keyOf(unix.IPPROTO_UDP, b.a.Address, b.b.Address, 1000, 80)
 	b.setPath(t, service, byStack, 0)
@@ -395,7 +400,10 @@ func TestFloodKeepsServices(t *testing.T) {
 	}
 }
 
-func TestToContainer(t *testing.T) { inEachFamily(t, testToContainer) }
+func TestToContainer(t *testing.T) {
+	suite.Quick(t)
+	inEachFamily(t, testToContainer)
+}
 
 func testToContainer(t *testing.T, cfg Config) {
 	b := newBench(t, cfg)

@@ -11,6 +11,7 @@ import (
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 // A flow with only a SYN expires early, but an established one stays.
@@ -83,7 +84,10 @@ func TestTimeouts(t *testing.T) {
 }
 
 // One endpoint opens more flows than its hard limit. Its neighbour still works.
-func TestFloodOfOneEndpoint(t *testing.T) { inEachFamily(t, testFloodOfOneEndpoint) }
+func TestFloodOfOneEndpoint(t *testing.T) {
+	suite.Attack(t)
+	inEachFamily(t, testFloodOfOneEndpoint)
+}
 
 func testFloodOfOneEndpoint(t *testing.T, cfg Config) {
 	const flowShare = 4096

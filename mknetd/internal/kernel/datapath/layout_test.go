@@ -5,10 +5,12 @@ import (
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/spec/policy"
+	"mknet/tests/lab/suite"
 )
 
 // Package spec cannot import the programs' enum, so it has numbers of its own.
 func TestReasonsAreThoseOfSpec(t *testing.T) {
+	suite.Quick(t)
 	for c, spec := range map[bpf.ProgramReason]policy.Reason{
 		bpf.ProgramReasonENTERED: policy.Entered, bpf.ProgramReasonNO_TABLE: policy.NoTable, bpf.ProgramReasonNO_FRAGMENT: policy.NoFragment,
 		bpf.ProgramReasonCT_MISS: policy.ConntrackMiss, bpf.ProgramReasonCT_HIT: policy.ConntrackHit, bpf.ProgramReasonCT_OLD: policy.ConntrackOld,

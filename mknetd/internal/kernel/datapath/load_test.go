@@ -8,10 +8,12 @@ import (
 	"github.com/cilium/ebpf/features"
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
+	"mknet/tests/lab/suite"
 )
 
 // The costs are only logged, because each kernel counts in its own way.
 func TestVerifierCost(t *testing.T) {
+	suite.Quick(t)
 	needBPF(t)
 	costs, err := MeasureVerifier()
 	if err != nil || len(costs) == 0 {

@@ -11,9 +11,13 @@ import (
 	"github.com/cilium/ebpf/features"
 
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
-func TestMain(m *testing.M) { netlab.Main(m) }
+func TestMain(m *testing.M) {
+	suite.Package("test-slow")
+	netlab.Main(m)
+}
 
 // needBPF skips or fails the test if the machine has no BPF.
 func needBPF(t testing.TB) {

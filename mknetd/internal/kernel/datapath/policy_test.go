@@ -7,10 +7,12 @@ import (
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 	"mknet/tests/lab/policymodel"
+	"mknet/tests/lab/suite"
 )
 
 // The programs and the model agree with the rules in docs/policy.md.
 func TestPolicySemantics(t *testing.T) {
+	suite.Quick(t)
 	l := newPolicyLab(t, Config{}, endpoint.Multikernel, "10.9.0.10", "10.9.0.20", "10.8.0.30")
 	acl := func(spec string) string {
 		return "acl a " + spec + "\nat acl {networkACLRef: {name: a}, pools: [all]}\n"

@@ -18,6 +18,7 @@ import (
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 // told returns the trace's events when n packets have ended.
@@ -335,6 +336,7 @@ func TestTraceAfterAnUpgrade(t *testing.T) {
 // for a chain of calls (kernel/bpf/verifier.c: check_max_stack_depth). The kernel here
 // may allow more.
 func TestStackFitsOlderKernels(t *testing.T) {
+	suite.Quick(t)
 	stackFits(t, bpf.LoadProgram)
 	stackFits(t, bpf.LoadHello)
 }

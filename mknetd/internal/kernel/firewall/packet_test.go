@@ -9,6 +9,7 @@ import (
 
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 // accepting runs f with only our rules, and again after another program has put an
@@ -56,6 +57,7 @@ func TestPodWithoutTranslation(t *testing.T) {
 // Spoofed packets are dropped in table raw, before conntrack adds them to the victim's
 // flows.
 func TestSpoofedSource(t *testing.T) {
+	suite.Attack(t)
 	allFlavours(t, func(t *testing.T, flavour string) {
 		l := newLab(t, flavour)
 		c, victim, p := l.child(1), l.child(2), l.pod(2)
@@ -86,6 +88,7 @@ func TestSpoofedSource(t *testing.T) {
 }
 
 func TestSiblingsStayApart(t *testing.T) {
+	suite.Attack(t)
 	bothFlavours(t, func(t *testing.T, flavour string) {
 		l := newLab(t, flavour)
 		a, b := l.child(3), l.child(4)
@@ -104,6 +107,7 @@ func TestSiblingsStayApart(t *testing.T) {
 }
 
 func TestHostAccess(t *testing.T) {
+	suite.Attack(t)
 	allFlavours(t, func(t *testing.T, flavour string) {
 		l := newLab(t, flavour)
 		const resolver = "192.0.2.53"
@@ -186,6 +190,7 @@ func TestUnsolicitedAndPublished(t *testing.T) {
 // The metadata service is blocked, even through DNAT. DNS is allowed if it is the
 // resolver.
 func TestMetadata(t *testing.T) {
+	suite.Attack(t)
 	allFlavours(t, func(t *testing.T, flavour string) {
 		l := newLab(t, flavour)
 		denied := []*workload{
@@ -300,6 +305,7 @@ func TestPodAccess(t *testing.T) {
 }
 
 func TestConnectionLimit(t *testing.T) {
+	suite.Attack(t)
 	bothFlavours(t, func(t *testing.T, flavour string) {
 		l := newLab(t, flavour, func(c *Config) { c.ConnLimit = 5 })
 		other := l.child(2)

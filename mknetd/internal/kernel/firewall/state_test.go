@@ -15,6 +15,7 @@ import (
 
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 // lines returns the rules and chains from iptables-save.
@@ -223,6 +224,7 @@ func TestOrphansAndRestart(t *testing.T) {
 
 // Parallel calls share commits. If iptables refuses one call, only that call fails.
 func TestManyAtOnce(t *testing.T) {
+	suite.Attack(t)
 	bothFlavours(t, func(t *testing.T, flavour string) {
 		l := newLab(t, flavour)
 		empty := l.lines()
