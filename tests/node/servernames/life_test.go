@@ -51,10 +51,10 @@ func (l *lab) changes(t *testing.T, f netlab.Family) {
 	isReset(t, begun, []byte{1})
 }
 
-// A flood of handshakes can push an entry out of the map.
+// A flood can push out a handshake that is beyond its endpoint's share.
 func (l *lab) lostEntry(t *testing.T, f netlab.Family) {
 	client, _ := sites.Connect(t, l.pod, sites.Address(f, ""), l.raw)
-	pins, _ := filepath.Glob("/sys/fs/bpf/*/maps/tls_hellos")
+	pins, _ := filepath.Glob("/sys/fs/bpf/*/maps/tls_handshakes")
 	if len(pins) != 1 {
 		t.Fatalf("the pins are %q, want one", pins)
 	}
@@ -65,6 +65,7 @@ func (l *lab) lostEntry(t *testing.T, f netlab.Family) {
 		netlab.Must(t, hellos.Delete(key))
 	}
 	isReset(t, client, sites.Hello("ok.test"))
+	wantRecord(t, l.CDN, l.pod, client, "deny midstream")
 }
 
 func (l *lab) audit(t *testing.T, f netlab.Family) {

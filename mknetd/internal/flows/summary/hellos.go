@@ -25,7 +25,7 @@ func (h *Hellos) Next(flows []api.Flow) (settled []api.Flow) {
 	for _, f := range flows {
 		c := connection{f.Generation, netip.AddrPortFrom(f.Peer, f.Port), f.SourcePort}
 		switch earlier, held := h.held[c]; {
-		case f.Protocol == api.FlowTLS:
+		case f.Protocol == api.FlowTLS && f.Note != api.FlowMidstream:
 			delete(h.held, c)
 			settled = append(settled, f)
 		case !f.TLS:

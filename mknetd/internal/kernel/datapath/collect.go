@@ -146,7 +146,7 @@ func (p *PolicyMaps) collectAt(now uint64) (Collected, error) {
 		return out, fmt.Errorf("collect flows beyond the shares: %w", err)
 	}
 	p.rate(used, &out)
-	err = errors.Join(p.makeRoom(used), p.settle(used))
+	err = errors.Join(p.makeRoom(used), p.collectHandshakes(now, alive, used), p.settle(used))
 	out.Took = time.Since(begin)
 	return out, err
 }

@@ -337,7 +337,7 @@ func (d *Datapath) ensureFragmentMemory(f endpoint.Family) (int64, error) {
 
 // stays returns true if this process uses the earlier process's pinned map.
 func (d *Datapath) stays(name string) bool {
-	return shared[name] || name == hellosMap || isTwin(name) || !d.fresh && !policies[name]
+	return shared[name] || name == hellosMap || name == handshakesMap || isTwin(name) || !d.fresh && !policies[name]
 }
 
 // takeMap opens the pinned map or makes a new one. An existing map keeps its size.

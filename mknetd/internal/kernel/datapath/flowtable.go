@@ -63,13 +63,13 @@ func (p *PolicyMaps) eachOverflow(f func(flowKey, bpf.ProgramCt) error) (err err
 
 func (t *flowTable) each(m *ebpf.Map, f func(flowKey, bpf.ProgramCt) error) error {
 	if t.family == endpoint.IPv6 {
-		return eachEntry(m, func(k bpf.ProgramFlowId, v bpf.ProgramCt) error { return f(flowKey{k, t}, v) })
+		return eachEntry(m, collectBatch, func(k bpf.ProgramFlowId, v bpf.ProgramCt) error { return f(flowKey{k, t}, v) })
 	}
-	return eachEntry(m, func(k bpf.ProgramCtKey, v bpf.ProgramCt) error { return f(flowKey{widen(k), t}, v) })
+	return eachEntry(m, collectBatch, func(k bpf.ProgramCtKey, v bpf.ProgramCt) error { return f(flowKey{widen(k), t}, v) })
 }
 
-func eachEntry[K any](m *ebpf.Map, f func(K, bpf.ProgramCt) error) error {
-	keys, values := make([]K, collectBatch), make([]bpf.ProgramCt, collectBatch)
+func eachEntry[K, V any](m *ebpf.Map, batch int, f func(K, V) error) error {
+	keys, values := make([]K, batch), make([]V, batch)
 	var cursor ebpf.MapBatchCursor
 	for {
 		n, err := m.BatchLookup(&cursor, keys, values, nil)

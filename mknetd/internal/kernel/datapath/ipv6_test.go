@@ -56,7 +56,7 @@ func TestIPv6Frames(t *testing.T) {
 			{name: "four extensions", packet: packet6(own, outside, options, chain(4), data), outcome: "stack"},
 			{name: "five extensions", packet: packet6(own, outside, options, chain(5), data), outcome: "drop-header"},
 			{name: "routing header", packet: packet6(own, outside, unix.IPPROTO_ROUTING, extension(protoUDP), data), outcome: "drop-header"},
-			{name: "hidden fragment", packet: packet6(own, outside, options, extension(fragment), extension(protoUDP), data), outcome: "drop-header"},
+			{name: "options before a fragment", packet: packet6(own, outside, options, extension(fragment), extension(protoUDP), data), outcome: "stack"},
 			{name: "IPsec", packet: packet6(own, outside, unix.IPPROTO_AH, auth(protoUDP), data), outcome: "stack"},
 			{name: "fragment behind IPsec", packet: packet6(own, outside, unix.IPPROTO_AH, auth(fragment), first, data), outcome: "drop-header"},
 			{name: "fragment behind IPsec twice", packet: packet6(own, outside, unix.IPPROTO_AH, auth(unix.IPPROTO_AH), auth(fragment), first, data), outcome: "drop-header"},

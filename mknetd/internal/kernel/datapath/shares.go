@@ -98,8 +98,10 @@ func moveToOverflow(k flowKey) error {
 // that programs change meanwhile; the next run corrects them.
 func (p *PolicyMaps) settle(used map[bpf.ProgramPayer]int) error {
 	m, all := p.d.objects.PolicyShares, 0
-	for _, n := range used {
-		all += n
+	for payer, n := range used {
+		if payer.Way&handshakes == 0 {
+			all += n
+		}
 	}
 	used[bpf.ProgramPayer{}] = all
 	var payer bpf.ProgramPayer

@@ -23,6 +23,7 @@ type helloPrograms struct {
 	Received *ebpf.Program `ebpf:"hello_received"`
 	AtHop    *ebpf.Program `ebpf:"hello_at_hop"`
 	Flow     *ebpf.Program `ebpf:"hello_flow"`
+	Reset    *ebpf.Program `ebpf:"hello_reset"`
 }
 
 // hellos is the check of TLS server names. It is empty until an endpoint has a tls rule.
@@ -85,10 +86,12 @@ func (d *Datapath) loadHellosLocked() error {
 		if f == endpoint.IPv6 {
 			maps.Copy(all, d.six.Load().maps)
 		}
-		if all[hellosMap], err = d.takeMap(spec.Maps[hellosMap]); err != nil {
-			return err
+		for _, name := range []string{hellosMap, handshakesMap} {
+			if all[name], err = d.takeMap(spec.Maps[name]); err != nil {
+				return err
+			}
+			defer all[name].Close()
 		}
-		defer all[hellosMap].Close()
 		maps.DeleteFunc(all, func(name string, _ *ebpf.Map) bool { return spec.Maps[name] == nil })
 		for name, m := range all {
 			spec.Maps[name].MaxEntries, spec.Maps[name].KeySize = m.MaxEntries(), m.KeySize()
@@ -137,7 +140,7 @@ func (p *helloPrograms) close() {
 }
 
 func (p *helloPrograms) byName() map[string]*ebpf.Program {
-	return map[string]*ebpf.Program{"hello_sent": p.Sent, "hello_received": p.Received, "hello_at_hop": p.AtHop, "hello_flow": p.Flow}
+	return map[string]*ebpf.Program{"hello_sent": p.Sent, "hello_received": p.Received, "hello_at_hop": p.AtHop, "hello_flow": p.Flow, "hello_reset": p.Reset}
 }
 
 // withHellos adds the rules that refuse a checked connection if the host may send its segments to
@@ -148,7 +151,7 @@ func (d *Datapath) withHellos(t nft.Table) nft.Table {
 		return t
 	}
 	const flagsAt, synFlag = 13, 2 // in a TCP header
-	tcp, checked := nft.Protocol(unix.IPPROTO_TCP), judgedBy(p.Flow)[:1]
+	tcp, checked := nft.Protocol(unix.IPPROTO_TCP), judgedBy(p.Reset)[:1]
 	state := func(bit uint32) rule {
 		return nft.Bits(&expr.Ct{Key: expr.CtKeySTATE, Register: nft.Register}, bit, bit)
 	}
@@ -165,7 +168,7 @@ func (d *Datapath) withHellos(t nft.Table) nft.Table {
 		join(tcp, reply, checked, reset),
 		// Without the SYN, NAT may choose the port of an older connection that is still open.
 		join(tcp, state(expr.CtStateBitNEW), noSYN, checked, reset),
-		join(tcp, state(expr.CtStateBitINVALID), checked, refuse),
+		join(tcp, state(expr.CtStateBitINVALID), judgedBy(p.Flow)[:1], refuse),
 	}
 	t.Chains = append(t.Chains,
 		nft.Chain{Name: "tls-input", Hook: nft.Input, Priority: judgePriority + 1, Rules: rules},

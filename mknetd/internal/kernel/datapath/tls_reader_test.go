@@ -39,7 +39,7 @@ type helloSegment struct {
 
 // read returns the segments that pass before a denial, and the name that the caller would judge.
 func (r *helloReader) read(t *testing.T, segments []helloSegment) (passed []helloSegment, name string) {
-	const tooEarly, cbAt, ethernet, textBytes = 7, 12, 14, 256
+	const tooEarly, cbAt, ethernet, textBytes = 8, 12, 14, 256
 	state := make([]byte, r.State.ValueSize())
 	if err := r.State.Put(uint32(0), state); err != nil {
 		t.Fatal(err)

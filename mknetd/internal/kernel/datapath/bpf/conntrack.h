@@ -141,7 +141,7 @@ static __inline_always bool ct_begins(const struct ct *c, const struct segment *
 static __inline_always bool ct_reset(const struct ct *o, const struct segment *s)
 {
 	if (o->flags & CT_ACK)
-		return s->seq - o->ack < (o->window ?: 1);
+		return s->seq - o->ack < (holds_gap(o) ? 0xffff : o->window ?: 1);
 	return s->flags & TCP_ACK && o->ack && s->ack == o->ack; /* answers a SYN */
 }
 
@@ -151,11 +151,10 @@ static __inline_always void ct_acknowledge(struct ct *c, const struct segment *s
 
 	if (!(c->flags & CT_ACK) || (__s32)(s->ack - c->ack) > 0) {
 		c->ack = s->ack;
-		c->window = window;
 		c->flags |= CT_ACK;
-	} else if (s->ack == c->ack && c->window != window) {
-		c->window = window;
 	}
+	if (s->ack == c->ack && c->window != window && !holds_gap(c))
+		c->window = window;
 }
 
 /* ct_tcp updates the connection's state; c is the entry of the packet's direction. */
@@ -173,7 +172,8 @@ static __inline_always void ct_tcp(const struct flow_id *k, struct ct *c, const 
 	if (!o)
 		return;
 	if (s->flags & TCP_RST) {
-		if (ct_reset(o, s))
+		/* The client must not keep a proof by its own ACKs. The host's conntrack knows the server's numbers. */
+		if (ct_reset(o, s) || (c->flags & CT_REPLY && c->hello != AWAITED && is_checked(c->hello)))
 			ct_delete(k, c);
 		return;
 	}
@@ -207,6 +207,9 @@ static __inline_always void ct_refresh(const struct flow_id *k, struct ct *c, __
 	bool answers = c->flags & CT_REPLY && (!c->state || c->flags & CT_ONE_SIDED);
 
 	if (likely(!answers && (long long)(time - c->seen) < (long long)SECOND))
+		return;
+	/* Only the server keeps a closing proof alive, because its end may be gone. */
+	if (c->state == CT_FIN_WAIT && holds_gap(c))
 		return;
 	if (answers)
 		ct_answered(c);

@@ -253,10 +253,10 @@ __noinline int admit6(struct __sk_buff *skb, struct admitted *a)
 		daddr = key_of(&ip->daddr);
 	if (unlikely(!settle(skb)))
 		return malformed(skb);
-	struct header h;
+	struct header h = {};
 	if (unlikely(next != IPPROTO_TCP && next != IPPROTO_UDP) && (!frame_header(skb, &h) || is_discovery(icmp6_type(skb, ETH_HLEN, &h))))
 		return unrouted(skb);
-	if (unlikely(wrong_mac || (next == FRAGMENT && !fragment_fits(skb)))) {
+	if (unlikely(wrong_mac || (h.in_parts && !fragment_fits(skb)))) {
 		__u32 outcome = wrong_mac ? DROP_MAC : DROP_FRAGMENT;
 		return refuse(skb, saddr, outcome);
 	}

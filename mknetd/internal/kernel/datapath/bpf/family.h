@@ -79,6 +79,7 @@ __noinline int same_at(struct __sk_buff *skb, __u32 one, __u32 other)
 struct header {
 	struct iphdr ip;
 	__u16 length; /* with options or extension headers */
+	bool in_parts; /* IPv6: it has a fragment header */
 };
 
 /* Extension headers, RFC 8200. */
@@ -91,7 +92,7 @@ static __inline_always bool is_extension(__u8 next)
 
 /*
  * header6 fills h without the addresses. It refuses routing headers, which change the destination
- * after the verdict, and a fragment header that is not the first extension. AH is a protocol for
+ * after the verdict, and a second fragment header. AH is a protocol for
  * rules, but reassembly looks behind it, so no extension may follow.
  */
 __noinline int header6(struct __sk_buff *skb, __u32 at, struct header *h)
@@ -111,12 +112,13 @@ __noinline int header6(struct __sk_buff *skb, __u32 at, struct header *h)
 	for (int i = 0; i < MAX_EXTENSIONS; i++) {
 		if (likely(!is_extension(next)))
 			break;
-		if (next == ROUTING || (i && next == FRAGMENT) || skb_load_bytes(skb, at + length, &e, sizeof(e)))
+		if (next == ROUTING || (h->in_parts && next == FRAGMENT) || skb_load_bytes(skb, at + length, &e, sizeof(e)))
 			return false;
 		if (next == FRAGMENT) {
 			__u16 offset = ntohs(e.offset);
 			h->ip.frag_off = htons(offset >> 3 | (offset & 1) * IP_MF);
 			h->ip.id = e.id[0] ^ e.id[1];
+			h->in_parts = true;
 			e.words = 0;
 		}
 		length += e.words * 8 + 8;

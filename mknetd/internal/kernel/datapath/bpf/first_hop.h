@@ -14,6 +14,7 @@
 #include "maps.h"
 #include "neighbours.h"
 #include "packet.h"
+#include "padding.h"
 
 /*
  * The indexes of links repeat in each namespace. So each link has a stub of its own, which
@@ -93,7 +94,7 @@ __noinline int hop_kind(struct __sk_buff *skb)
 
 	if (to_child && skb->ingress_ifindex == skb->cb[HOP_UPLINK])
 		return HOP_FREE;
-	if (!header_at(skb, at, &h))
+	if ((!to_child && !cut_padding(skb, at, ipv6)) || !header_at(skb, at, &h))
 		return HOP_FORGED;
 	if (!to_child && forwarded(skb, at, &h.ip))
 		return HOP_FREE;

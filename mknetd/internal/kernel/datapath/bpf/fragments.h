@@ -86,8 +86,8 @@ static __inline_always __u32 memory_of(__u32 bytes)
 }
 
 /*
- * datagram_of fills k from the header at an offset. It returns the bytes behind the part that each
- * fragment repeats, or -1.
+ * datagram_of fills k from the header at an offset. It returns the bytes that the packet adds to
+ * the payload of its datagram, or -1.
  */
 static __inline_always int datagram_of(struct __sk_buff *skb, __u32 at, struct datagram *k)
 {
@@ -97,11 +97,11 @@ static __inline_always int datagram_of(struct __sk_buff *skb, __u32 at, struct d
 	if (!keyed_header(skb, at, &h))
 		return -1;
 	*k = (struct datagram){.saddr = h.ip.saddr, .daddr = h.ip.daddr, .id = h.ip.id, .proto = ipv6 ? 0 : h.ip.proto};
-	if (!ipv6)
+	if (!ipv6 || h.ip.frag_off & htons(IP_OFFSET))
 		return (__u16)(ntohs(h.ip.tot_len) - h.length);
 	if (skb_load_bytes(skb, at, &ip, sizeof(ip)))
 		return -1;
-	return (__u16)(ntohs(ip.payload) - (ip.next == FRAGMENT ? 8 : 0));
+	return (__u16)(ntohs(ip.payload) - (h.in_parts ? 8 : 0));
 }
 
 /*

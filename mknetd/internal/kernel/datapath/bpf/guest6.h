@@ -11,11 +11,12 @@
 #ifndef MKNET_GUEST6_H
 #define MKNET_GUEST6_H
 
+#include "padding.h"
+
 /* The guest's address, and the endpoint's. They differ only for a clone, and are zero without IPv6. */
 volatile const __be32 inner6[4] = {}, outer6[4] = {};
 
 static __s64 (*sum_difference)(const void *from, __u32 from_size, const void *to, __u32 to_size, __u32 seed) = (void *)28;
-static long (*change_tail)(struct __sk_buff *skb, __u32 len, __u64 flags) = (void *)38;
 
 enum { ACCEPT = 0 }; /* TC_ACT_OK: skips the first hop's policy */
 enum { RECOMPUTE_SUM = 1 };
@@ -128,7 +129,7 @@ static __inline_always bool rewrite(struct __sk_buff *skb, struct start *m, __u3
 	__u32 sum = sum_difference(NULL, 0, &m->ip.src, size - SOURCE6, m->ip.length + htons(IPPROTO_ICMPV6));
 	sum = (sum & 0xffff) + (sum >> 16);
 	m->sum = ~(sum + (sum >> 16));
-	return !change_tail(skb, ETH_HLEN + size, 0) && !skb_store_bytes(skb, ETH_HLEN, m, size, RECOMPUTE_SUM);
+	return !skb_change_tail(skb, ETH_HLEN + size, 0) && !skb_store_bytes(skb, ETH_HLEN, m, size, RECOMPUTE_SUM);
 }
 
 /* advertise replaces the packet by a neighbour advertisement. */
@@ -215,7 +216,8 @@ static __inline_always int from_guest6(struct __sk_buff *skb)
 	__u8 mac[ETH_ALEN];
 	struct start p;
 
-	if (same(ADDRESS(outer6), (union ip6){}) || skb_load_bytes(skb, ETH_ALEN, mac, ETH_ALEN) || skb_load_bytes(skb, ETH_HLEN, &p, sizeof(p)))
+	if (same(ADDRESS(outer6), (union ip6){}) || !cut_padding(skb, ETH_HLEN, true) || skb_load_bytes(skb, ETH_ALEN, mac, ETH_ALEN) ||
+	    skb_load_bytes(skb, ETH_HLEN, &p, sizeof(p)))
 		return DROP;
 	/* The guest learns gateway_mac, but the VMM may have given the TAP another address. */
 	if (skb->pkt_type != TO_HOST)

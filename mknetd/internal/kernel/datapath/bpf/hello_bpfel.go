@@ -46,6 +46,7 @@ const (
 	HelloMapSeenHolder      = "seen_holder"
 	HelloMapShareHolder     = "share_holder"
 	HelloMapTlsChecks       = "tls_checks"
+	HelloMapTlsHandshakes   = "tls_handshakes"
 	HelloMapTlsHellos       = "tls_hellos"
 	HelloMapTlsSample       = "tls_sample"
 	HelloMapTraceEvents     = "trace_events"
@@ -55,6 +56,7 @@ const (
 	HelloProgHelloAtHop     = "hello_at_hop"
 	HelloProgHelloFlow      = "hello_flow"
 	HelloProgHelloReceived  = "hello_received"
+	HelloProgHelloReset     = "hello_reset"
 	HelloProgHelloSample    = "hello_sample"
 	HelloProgHelloSent      = "hello_sent"
 	HelloProgPortServed     = "port_served"
@@ -112,6 +114,7 @@ type HelloProgramSpecs struct {
 	HelloAtHop    *ebpf.ProgramSpec `ebpf:"hello_at_hop"`
 	HelloFlow     *ebpf.ProgramSpec `ebpf:"hello_flow"`
 	HelloReceived *ebpf.ProgramSpec `ebpf:"hello_received"`
+	HelloReset    *ebpf.ProgramSpec `ebpf:"hello_reset"`
 	HelloSample   *ebpf.ProgramSpec `ebpf:"hello_sample"`
 	HelloSent     *ebpf.ProgramSpec `ebpf:"hello_sent"`
 	PortServed    *ebpf.ProgramSpec `ebpf:"port_served"`
@@ -152,6 +155,7 @@ type HelloMapSpecs struct {
 	SeenHolder      *ebpf.MapSpec `ebpf:"seen_holder"`
 	ShareHolder     *ebpf.MapSpec `ebpf:"share_holder"`
 	TlsChecks       *ebpf.MapSpec `ebpf:"tls_checks"`
+	TlsHandshakes   *ebpf.MapSpec `ebpf:"tls_handshakes"`
 	TlsHellos       *ebpf.MapSpec `ebpf:"tls_hellos"`
 	TlsSample       *ebpf.MapSpec `ebpf:"tls_sample"`
 	TraceEvents     *ebpf.MapSpec `ebpf:"trace_events"`
@@ -222,6 +226,7 @@ type HelloMaps struct {
 	SeenHolder      *ebpf.Map `ebpf:"seen_holder"`
 	ShareHolder     *ebpf.Map `ebpf:"share_holder"`
 	TlsChecks       *ebpf.Map `ebpf:"tls_checks"`
+	TlsHandshakes   *ebpf.Map `ebpf:"tls_handshakes"`
 	TlsHellos       *ebpf.Map `ebpf:"tls_hellos"`
 	TlsSample       *ebpf.Map `ebpf:"tls_sample"`
 	TraceEvents     *ebpf.Map `ebpf:"trace_events"`
@@ -262,6 +267,7 @@ func (m *HelloMaps) Close() error {
 		m.SeenHolder,
 		m.ShareHolder,
 		m.TlsChecks,
+		m.TlsHandshakes,
 		m.TlsHellos,
 		m.TlsSample,
 		m.TraceEvents,
@@ -290,6 +296,7 @@ type HelloPrograms struct {
 	HelloAtHop    *ebpf.Program `ebpf:"hello_at_hop"`
 	HelloFlow     *ebpf.Program `ebpf:"hello_flow"`
 	HelloReceived *ebpf.Program `ebpf:"hello_received"`
+	HelloReset    *ebpf.Program `ebpf:"hello_reset"`
 	HelloSample   *ebpf.Program `ebpf:"hello_sample"`
 	HelloSent     *ebpf.Program `ebpf:"hello_sent"`
 	PortServed    *ebpf.Program `ebpf:"port_served"`
@@ -301,6 +308,7 @@ func (p *HelloPrograms) Close() error {
 		p.HelloAtHop,
 		p.HelloFlow,
 		p.HelloReceived,
+		p.HelloReset,
 		p.HelloSample,
 		p.HelloSent,
 		p.PortServed,

@@ -118,6 +118,7 @@ static long (*skb_store_bytes)(struct __sk_buff *skb, __u32 offset, const void *
 static long (*tail_call)(void *ctx, void *map, __u32 index) = (void *)12;
 static long (*redirect)(__u32 ifindex, __u64 flags) = (void *)23;
 static long (*skb_load_bytes)(const void *skb, __u32 offset, void *to, __u32 len) = (void *)26;
+static long (*skb_change_tail)(struct __sk_buff *skb, __u32 len, __u64 flags) = (void *)38;
 static long (*skb_pull_data)(struct __sk_buff *skb, __u32 len) = (void *)39;
 static long (*redirect_peer)(__u32 ifindex, __u64 flags) = (void *)155; /* Linux 5.10 */
 static void *(*ringbuf_reserve)(void *map, __u64 size, __u64 flags) = (void *)131; /* Linux 5.8 */

@@ -13,8 +13,6 @@
 #include "family.h"
 #include "maps.h"
 
-static long (*skb_change_tail)(struct __sk_buff *skb, __u32 len, __u64 flags) = (void *)38;
-
 /* A solicitation or an advertisement. */
 struct neighbour {
 	__u16 align;

@@ -255,15 +255,15 @@ struct payer {
 	__u32 way; /* EGRESS: the endpoint began it */
 };
 
-/* Flag in a payer's way: the account for all protocols but TCP. */
-enum payer_flag { DATAGRAMS = 4 };
+/* Flags in a payer's way: the account for all protocols but TCP, and that for the map tls_handshakes. */
+enum payer_flag { DATAGRAMS = 4, HANDSHAKES = 8 };
 
 struct ct {
 	__u64 seen;	    /* CLOCK_MONOTONIC, ns */
 	__u32 attach_epoch; /* the rules' version when the flow was admitted */
 	__u32 peer_class;   /* 0: none */
 	__u32 ack;	    /* TCP: highest acknowledgement; without CT_ACK: number of the SYN + 1 */
-	__u32 window;	    /* TCP: last window, scaled */
+	__u32 window;	    /* TCP: last window, scaled; but see holds_gap */
 	__u32 fin;	    /* TCP: sequence number after the FIN */
 	__u8 state;
 	__u8 flags;

@@ -309,7 +309,8 @@ type ProgramPayer struct {
 type ProgramPayerFlag uint32
 
 const (
-	ProgramPayerFlagDATAGRAMS ProgramPayerFlag = 4
+	ProgramPayerFlagDATAGRAMS  ProgramPayerFlag = 4
+	ProgramPayerFlagHANDSHAKES ProgramPayerFlag = 8
 )
 
 type ProgramPoint struct {

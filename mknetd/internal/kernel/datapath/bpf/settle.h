@@ -19,6 +19,7 @@
 #include "marks.h"
 #include "neighbours.h"
 #include "packet.h"
+#include "padding.h"
 
 static long (*l4_csum_replace)(struct __sk_buff *skb, __u32 at, __u64 from, __u64 to, __u64 flags) = (void *)11;
 static long (*clone_redirect)(struct __sk_buff *skb, __u32 ifindex, __u64 flags) = (void *)13;
@@ -156,8 +157,10 @@ __noinline int settle(struct __sk_buff *skb)
 		struct ipv6hdr *ip = linear(skb, sizeof(*ip));
 		if (!ip || (unlikely(is_extension(ip->start.next) || ip->start.next == IPSEC_AH) && skb_pull_data(skb, skb->len)))
 			return false;
+	} else if (!linear(skb, sizeof(h.ip))) {
+		return false;
 	}
-	if (unlikely(!frame_header(skb, &h)))
+	if (unlikely(!cut_padding(skb, ETH_HLEN, ipv6) || !frame_header(skb, &h)))
 		return false;
 	__u32 judged = judged_bytes(&h);
 	bool options = has_options(&h);

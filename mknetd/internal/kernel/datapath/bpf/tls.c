@@ -10,6 +10,7 @@
  *   hello_received  ends to_container and to_child
  *   hello_at_hop    ends first_hop
  *   hello_flow      netfilter: says if a packet belongs to a checked connection
+ *   hello_reset     netfilter: the same for a rule that resets it, with a record
  *   hello_sample    runs only the reader, for its fuzz test
  */
 
@@ -17,16 +18,20 @@
 #include "outcome.h"
 #include "tls_guards.h"
 #include "tls_names.h"
+#include "tls_proof.h"
+#include "tls_reply.h"
 
 char _license[] SEC("license") = "Dual BSD/GPL";
 
-enum fate { PASSES, DROPS, RESETS };
+enum fate {
+	PASSES,
+	DROPS,
+	RESETS,	  /* a record has the cause already */
+	UNPROVEN, /* the same, but it needs a record */
+};
 
 /* No hello reaches beyond this place in the stream. */
 #define FARTHEST (1 << 25)
-
-/* Linux accepts a SYN cookie if the stream is shifted by a few bytes. */
-#define COOKIE_SLACK 8
 
 /* begin_check fills the check for a packet in this direction. It returns 0, or why it is unreadable. */
 static __inline_always int begin_check(struct __sk_buff *skb, struct check *x, __be32 self, __u32 dir)
@@ -88,7 +93,7 @@ static __inline_always bool is_turned(const struct check *x, const struct ct *c)
 static __inline_always int read_hello(struct __sk_buff *skb, struct check *x, struct ct *c, struct hello *h, __u32 payload)
 {
 	__u32 from = x->s.seq - h->start;
-	int result = walk_segment(skb, &h->kept, &x->w, payload, from, x->s.end - (x->s.flags & TCP_FIN) - h->start);
+	int result = walk_segment(skb, &h->kept, &x->w, payload, from, from + data_bytes(&x->s));
 
 	if (result == HELLO_TOO_EARLY || !is_entry_of(h, &x->k))
 		return DROPS;
@@ -125,16 +130,17 @@ __noinline int in_handshake(struct __sk_buff *skb, __u32 leaves)
 	struct ct *c = ct_find(&x->k, ktime_get_coarse_ns());
 	if (!c)
 		return DROPS;
-	struct hello *h = map_lookup(&tls_hellos, &x->k);
-	if (!h || h->refused)
-		return x->flags & POINT_AUDIT && !h ? PASSES : RESETS;
-	const struct segment *s = &x->s;
-	__u32 header = header_bytes(skb, s), bytes = s->end - s->seq - (s->flags & TCP_FIN), from = s->seq - h->start;
-	/* Segmentation would make bytes behind the packet's end a part of the stream. */
-	if (!header || (skb->gso_size && skb->len != s->at + header + bytes))
+	struct hello *h = hello_find(&x->k);
+	if (!h && once(c->hello) == PROVEN) /* by another CPU, just now */
 		return DROPS;
-	/* A server with SYN cookies takes the start of the stream from the first ACK that arrives. */
-	if (!h->answered && (s->ack != h->server || (from && from < COOKIE_SLACK)))
+	if (!h)
+		return x->flags & POINT_AUDIT ? PASSES : UNPROVEN;
+	if (h->refused)
+		return RESETS;
+	h->used = name_clock();
+	const struct segment *s = &x->s;
+	__u32 header = header_bytes(skb, s), bytes = data_bytes(s), from = s->seq - h->start;
+	if (!header || !keeps_start(skb, s, h))
 		return DROPS;
 	if (!bytes)
 		return PASSES;
@@ -151,9 +157,15 @@ __noinline int in_handshake(struct __sk_buff *skb, __u32 leaves)
  */
 static __inline_always int without_flow(struct check *x)
 {
-	if (x->s.end - x->s.seq <= (x->s.flags & TCP_FIN) || x->flags & POINT_AUDIT)
+	struct hello *h = hello_find(&x->k);
+
+	if (h)
+		h->used = name_clock();
+	if (!data_bytes(&x->s) || x->flags & POINT_AUDIT)
 		return PASSES;
-	return under_tls_rule(x) || map_lookup(&tls_hellos, &x->k) ? RESETS : PASSES;
+	if (h)
+		return h->refused ? RESETS : UNPROVEN;
+	return under_tls_rule(x) ? UNPROVEN : PASSES;
 }
 
 /* client_sends returns the fate of a packet. leaves: it is not for the child's own namespace. */
@@ -174,28 +186,34 @@ __noinline int client_sends(struct __sk_buff *skb, __be32 self, __u32 dir, __u32
 	if (unlikely(x->s.flags & TCP_RST)) {
 		/* The server may accept a RST that conntrack does not, and then another connection. */
 		if (c && state != AWAITED && is_checked(state))
-			set_state(x, c, REFUSED, 0);
+			set_state(x, c, ENDED, 0);
 		return x->s.end == x->s.seq || state == UNCHECKED ? PASSES : DROPS;
 	}
 	if (unlikely(x->s.flags & TCP_SYN)) {
 		/* A flowtable may forward it, and then judge never sees that a new connection begins. */
 		if (c && has_server_name(state))
 			set_state(x, c, AWAITED, 0);
-		return is_plain(skb, &x->s) || (!is_checked(state) && state != REFUSED && !under_tls_rule(x)) ? PASSES : DROPS;
+		return is_plain(skb, &x->s) || ((state == UNCHECKED || state == SPARED) && !under_tls_rule(x)) ? PASSES : DROPS;
 	}
 	if (!c)
 		return without_flow(x);
 	if (state == UNCHECKED && is_turned(x, c))
-		set_state(x, c, state = REFUSED, 0);
-	if (state == BEGUN || state == NAMED)
+		set_state(x, c, state = ENDED, 0);
+	if (state == UNCHECKED || state == SPARED)
+		return PASSES;
+	if (state == AWAITED || !is_checked(state))
+		return state == REFUSED ? RESETS : UNPROVEN;
+	if (leaves_end(x, c))
+		return DROPS;
+	if (state != PROVEN)
 		return in_handshake(skb, leaves);
-	return state == UNCHECKED || state == PROVEN || state == SPARED ? PASSES : RESETS;
+	return likely(!is_cookie(skb, &x->s, once(c->window))) || spoil_cookie(skb, x, c) ? PASSES : DROPS;
 }
 
 /* accepted notes a SYN-ACK. Only the first one of a connection says where its streams begin. */
 static __inline_always int accepted(struct __sk_buff *skb, struct check *x, struct ct *c)
 {
-	struct hello *h = map_lookup(&tls_hellos, &x->k);
+	struct hello *h = hello_find(&x->k);
 	__u8 state = c->hello;
 
 	if (!is_plain(skb, &x->s)) {
@@ -216,37 +234,40 @@ static __inline_always int accepted(struct __sk_buff *skb, struct check *x, stru
 	x->fresh.key = x->k;
 	x->fresh.start = x->s.ack;
 	x->fresh.server = x->s.seq + 1;
-	if (map_update(&tls_hellos, &x->k, &x->fresh, h ? BPF_ANY : BPF_NOEXIST)) {
-		if (h)
-			unlock(h);
+	x->fresh.used = name_clock();
+	if (h)
+		hello_delete(&x->k);
+	if (!hello_add(&x->fresh))
 		return DROPS;
-	}
 	set_state(x, c, BEGUN, 0);
 	return PASSES;
 }
 
-/* ends_check follows the server's stream. It is true if the server will take no further hello. */
-static __inline_always bool ends_check(struct __sk_buff *skb, const struct segment *s, struct hello *h)
+/* replied follows the server's stream, and ends the check when the server will take no further hello. */
+static __inline_always int replied(struct __sk_buff *skb, struct check *x, struct ct *c, struct hello *h)
 {
-	enum { WARNING = 1, ALERT_BYTES = 7, RANDOM_AT = 11 };
-	__u32 first = s->at + header_bytes(skb, s), from = s->seq - h->server, to = s->end - h->server;
-	__u8 b[16];
+	const struct segment *s = &x->s;
 
+	/* Other numbers are those of another connection, of a keepalive, or of a segment that has overtaken the first. */
+	if (!h->answered && s->seq != h->server)
+		return data_bytes(s) && s->end != h->server ? DROPS : PASSES;
 	if (s->ack != h->start || s->end != s->seq)
 		h->answered = true;
-	if (h->retry)
-		return h->end && (__s32)(s->ack - h->start - h->end) >= 0;
-	/* A server of TLS 1.2 may warn of an unknown name first. */
-	if (!from && to >= ALERT_BYTES && !skb_load_bytes(skb, first, b, ALERT_BYTES) && b[0] == ALERT && b[5] == WARNING)
-		h->warning = ALERT_BYTES;
-	__u32 at = h->warning;
-	if (from > at || to < at + sizeof(b) || skb_load_bytes(skb, first + at - from, b, sizeof(b)) || b[0] != HANDSHAKE ||
-	    (!b[3] && b[4] < sizeof(b)) || b[5] != SERVER_HELLO)
-		return false;
-	/* A HelloRetryRequest is a ServerHello with a fixed random (RFC 8446, section 4.1.3). */
-	const __u8 *r = b + RANDOM_AT;
-	h->retry = r[0] == 0xcf && r[1] == 0x21 && r[2] == 0xad && r[3] == 0x74 && r[4] == 0xe5;
-	return !h->retry;
+	bool has_both = h->retry && h->end && (__s32)(s->ack - h->start - h->end) >= 0;
+	if (!has_both && (h->retry || h->reply.kind != REPLY_UNKNOWN || !data_bytes(s)))
+		return PASSES;
+	if (!lock(h, &x->k))
+		return DROPS;
+	bool in_order = has_both || h->reply.kind != REPLY_UNKNOWN || read_reply(skb, s, h, s->at + header_bytes(skb, s));
+	h->retry |= h->reply.kind == REPLY_RETRY;
+	if (!(has_both || h->reply.kind == REPLY_HELLO) || !h->name || h->refused) {
+		unlock(h);
+		return in_order ? PASSES : DROPS;
+	}
+	once(c->window) = h->server - h->start;
+	set_state(x, c, PROVEN, h->name);
+	hello_delete(&x->k);
+	return PASSES;
 }
 
 /* server_sends returns the fate of a packet for the endpoint. */
@@ -263,23 +284,28 @@ __noinline int server_sends(struct __sk_buff *skb, __be32 self, __u32 dir)
 		return PASSES;
 	__u8 state = c->hello;
 	if (state == UNCHECKED && is_turned(x, c))
-		set_state(x, c, REFUSED, 0);
+		set_state(x, c, ENDED, 0);
 	if (!is_checked(state) || !(x->s.flags & TCP_ACK))
 		return PASSES;
 	if (unlikely(x->s.flags & TCP_SYN))
 		return accepted(skb, x, c);
-	struct hello *h = state == BEGUN || state == NAMED ? map_lookup(&tls_hellos, &x->k) : NULL;
-	if (!h || !is_entry_of(h, &x->k) || !ends_check(skb, &x->s, h) || !h->name || h->refused)
-		return PASSES;
-	if (!lock(h, &x->k))
+	if (state != AWAITED && is_beyond_end(x, c)) {
+		set_state(x, c, ENDED, 0);
 		return DROPS;
-	if (h->refused) {
-		unlock(h);
-		return PASSES;
 	}
-	set_state(x, c, PROVEN, h->name);
-	map_delete(&tls_hellos, &x->k);
-	return PASSES;
+	struct hello *h = state == BEGUN || state == NAMED ? hello_find(&x->k) : NULL;
+	return h && is_entry_of(h, &x->k) ? replied(skb, x, c, h) : PASSES;
+}
+
+/* record_reset records a reset that no hello has caused. */
+__noinline int record_reset(void)
+{
+	struct check *x = this_check();
+
+	if (!x)
+		return 0;
+	ask_about(x);
+	return record_hello(x->s.flags == TCP_SYN ? HELLO_ALTERED : HELLO_UNPROVEN, -1);
 }
 
 /* goes_on is true if the client's packet may go on, perhaps as a RST. */
@@ -290,7 +316,9 @@ static __inline_always bool goes_on(struct __sk_buff *skb, __be32 self, __u32 di
 	if (likely(fate == PASSES))
 		return true;
 	count(self, DROP_GROUP, skb->len);
-	return fate == RESETS && reset(skb);
+	if (fate == UNPROVEN)
+		record_reset();
+	return fate != DROPS && reset(skb);
 }
 
 SEC("tc")
@@ -342,8 +370,8 @@ int hello_at_hop(struct __sk_buff *skb)
 	return !skb_pull_data(skb, skb->len) && goes_on(skb, self, EGRESS | framing, false) ? NEXT : DROP;
 }
 
-SEC("socket")
-int hello_flow(struct __sk_buff *skb)
+/* of_checked_flow is true if the client of a checked connection has sent the packet. */
+static __inline_always bool of_checked_flow(struct __sk_buff *skb, bool resets)
 {
 	__u32 ifindex = skb->ingress_ifindex;
 	struct attachment *a = map_lookup(&attachments, &ifindex);
@@ -356,11 +384,21 @@ int hello_flow(struct __sk_buff *skb)
 	struct ct *c = ct_find(&x->k, ktime_get_coarse_ns());
 	if (!c || c->hello == UNCHECKED || c->hello == SPARED)
 		return false;
-	if (x->s.flags == TCP_SYN) {
-		ask_about(x);
-		record_hello(HELLO_ALTERED, -1);
-	}
+	if (resets && !(x->s.flags & TCP_RST))
+		record_reset();
 	return true;
+}
+
+SEC("socket")
+int hello_flow(struct __sk_buff *skb)
+{
+	return of_checked_flow(skb, false);
+}
+
+SEC("socket")
+int hello_reset(struct __sk_buff *skb)
+{
+	return of_checked_flow(skb, true);
 }
 
 struct sample {

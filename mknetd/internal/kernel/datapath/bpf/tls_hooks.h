@@ -18,11 +18,12 @@
 enum hello_state {
 	UNCHECKED = 0,
 	AWAITED = 1, /* a tls rule has admitted the SYN */
-	BEGUN = 2,   /* the server has answered it, and the map tls_hellos has an entry */
+	BEGUN = 2,   /* the server has answered it, and there is a struct hello */
 	NAMED = 3,   /* spare is the server name; a second hello could still change it */
 	PROVEN = 4,
-	REFUSED = 5, /* the link resets the connection */
+	REFUSED = 5, /* the link resets the connection; a record has the cause */
 	SPARED = 6,  /* egressDefault is audit, or it would be REFUSED */
+	ENDED = 7,   /* the proof is over; the link resets the connection, and records that */
 };
 
 static __inline_always bool has_server_name(__u8 state)
@@ -34,6 +35,15 @@ static __inline_always bool has_server_name(__u8 state)
 static __inline_always bool is_checked(__u8 state)
 {
 	return state >= AWAITED && state <= PROVEN;
+}
+
+/*
+ * holds_gap is true for the client's entry of a checked connection. Its field window has the gap between
+ * the first numbers of both sides, for tls_proof.h. The client's own window must decide nothing there.
+ */
+static __inline_always bool holds_gap(const struct ct *c)
+{
+	return c->hello != UNCHECKED && c->hello != SPARED && !(c->flags & CT_REPLY);
 }
 
 /* is_bare_syn is true for the only segment that a tls rule admits. */

@@ -10,6 +10,16 @@
 #include "policy.h"
 #include "tls_reader.h"
 
+/* The state of tls_reply.h. */
+struct reply {
+	__u16 left;   /* bytes of the record */
+	__u8 header;  /* read bytes of its header */
+	__u8 type;    /* of the record */
+	__u8 message; /* read bytes of the first handshake message */
+	__u8 kind;    /* enum reply_kind */
+	__u16 spare;
+};
+
 /* An unfinished handshake. All builds share it, so never change the layout. */
 struct hello {
 	__u64 busy;	     /* a lock; who deletes or replaces the entry keeps it */
@@ -18,14 +28,27 @@ struct hello {
 	__u32 end;	     /* of the second hello, in the stream; 0: unknown */
 	__u8 answered;	     /* the server has taken or sent data */
 	__u8 retry;	     /* it has sent a HelloRetryRequest */
-	__u8 warning;	     /* bytes of an alert before the ServerHello */
+	__u8 replied;	     /* read bytes of the server's stream */
 	__u8 refused;
-	__u32 spare[3];
+	__u32 used; /* name_clock at the client's last segment, for the daemon */
+	struct reply reply;
 	struct kept kept;
 	struct flow_id key; /* to notice a reused element; last, so that it is written last */
 };
 
-/* By the flow as the client sends it. Refused handshakes stay until newer ones push them out. */
+/*
+ * By the flow as the client sends it. A handshake that ends without a proof stays until the daemon
+ * removes it, so that a client cannot make us forget the kept bytes.
+ */
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, 65536);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, struct flow_id);
+	__type(value, struct hello);
+} tls_handshakes SEC(".maps");
+
+/* Handshakes beyond their endpoint's share. As in policy_overflow, a new one pushes out the oldest. */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
 	__uint(max_entries, 16384);
@@ -44,7 +67,7 @@ struct check {
 	__u32 probing;
 	__u64 endpoint;
 	struct walk w;
-	struct hello fresh; /* never gets more than key and sequence numbers */
+	struct hello fresh; /* never gets more than key, time and sequence numbers */
 };
 
 struct {
@@ -59,6 +82,60 @@ static __inline_always struct check *this_check(void)
 	__u32 only = 0;
 
 	return map_lookup(&tls_checks, &only);
+}
+
+static __inline_always __u32 data_bytes(const struct segment *s)
+{
+	return s->end - s->seq - (s->flags & TCP_FIN);
+}
+
+static __inline_always struct hello *hello_find(const struct flow_id *k)
+{
+	return map_lookup(&tls_handshakes, k) ?: map_lookup(&tls_hellos, k);
+}
+
+/* An endpoint may use as many of the shared entries as stay free, and its own ones in any case. */
+#define SHARED_HANDSHAKES 16384
+#define OWN_HANDSHAKES 32
+
+/* count_handshakes adds to the account of an endpoint, or with address 0 to that of all. It returns the sum. */
+static __noinline __s64 count_handshakes(__be32 addr, __s64 more)
+{
+	struct payer p = {addr, HANDSHAKES};
+	__s64 *used = account_of(&p);
+
+	if (!used)
+		return 0;
+	__sync_fetch_and_add(used, more);
+	return *used;
+}
+
+static __inline_always void refund_handshake(const struct flow_id *k)
+{
+	count_handshakes(k->saddr, -1);
+	count_handshakes(0, -1);
+}
+
+/* hello_add stores the first entry of a flow. */
+static __noinline bool hello_add(const struct hello *h)
+{
+	enum { EXISTS = -17 };
+	__s64 own = count_handshakes(h->key.saddr, 1), all = count_handshakes(0, 1);
+	long err = own <= OWN_HANDSHAKES || own <= SHARED_HANDSHAKES - all ? map_update(&tls_handshakes, &h->key, h, BPF_NOEXIST) : 1;
+
+	if (!(int)err)
+		return true;
+	refund_handshake(&h->key);
+	return (int)err != EXISTS && !map_update(&tls_hellos, &h->key, h, BPF_NOEXIST);
+}
+
+/* hello_delete deletes the entry of a flow. The caller has its lock. */
+static __noinline void hello_delete(const struct flow_id *k)
+{
+	if (map_delete(&tls_handshakes, k))
+		map_delete(&tls_hellos, k);
+	else
+		refund_handshake(k);
 }
 
 static __inline_always bool is_entry_of(const volatile struct hello *h, const struct flow_id *k)

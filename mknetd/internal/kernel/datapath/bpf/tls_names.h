@@ -106,11 +106,15 @@ __noinline int record_hello(__u32 result, int name)
 
 	if (!x || !x->q.legend)
 		return 0;
+	struct record_key key = {.endpoint = x->endpoint, .own_port = x->k.sport, .peer_port = x->k.dport, .proto = result << 16 | IPPROTO_TCP};
+	__builtin_memcpy(key.peer, &x->q.address, sizeof(key.peer));
+	/* Each segment that is on its way gets a reset, and one record is enough. */
+	if (result == HELLO_UNPROVEN && record_repeats(&key, 0, RECORD_DENIED))
+		return 0;
 	struct record *r = record_reserve(x->endpoint, sizeof(*r) + LONG_TEXT);
 	if (!r)
 		return 0;
-	r->key = (struct record_key){.endpoint = x->endpoint, .own_port = x->k.sport, .peer_port = x->k.dport, .proto = result << 16 | IPPROTO_TCP};
-	__builtin_memcpy(r->key.peer, &x->q.address, sizeof(r->key.peer));
+	r->key = key;
 	r->what = (x->verdict < 0 ? -x->verdict | RECORD_DENIED : x->verdict) | (__u32)x->q.rule << 16 | (x->q.name & PRIVATE) * RECORD_PRIVATE;
 	r->legend = x->q.legend;
 	const struct server_name *n = name > 0 ? &x->w.name[1] : &x->w.name[0];

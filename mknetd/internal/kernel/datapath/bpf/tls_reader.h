@@ -26,7 +26,8 @@ enum hello_result {
 	HELLO_NO_NAME = 4,
 	HELLO_NOT_TLS = 5,
 	HELLO_ALTERED = 6,
-	HELLO_TOO_EARLY = 7, /* a segment before this one is missing; never recorded */
+	HELLO_UNPROVEN = 7,  /* the segment belongs to no connection that we have checked */
+	HELLO_TOO_EARLY = 8, /* a segment before this one is missing; never recorded */
 };
 
 /* RFC 8446, sections 4 and 5.1. */
@@ -167,14 +168,22 @@ static __inline_always int read_field(struct walk *w)
 	return w->named ? 0 : HELLO_NO_NAME;
 }
 
+static __inline_always bool is_record_type(__u8 b)
+{
+	return b >= CHANGE_CIPHER_SPEC && b <= APPLICATION_DATA;
+}
+
 /* read_header judges the header of a record. It returns 0 to go on. */
 static __inline_always int read_header(struct walk *w)
 {
-	__u8 type = w->header >> 32, major = w->header >> 24;
+	__u8 type = w->header >> 32, major = w->header >> 24, minor = w->header >> 16;
 	__u32 length = w->header & 0xffff;
 
 	w->header_bytes = 0;
 	if (major != 3 || !length || length > LONGEST_RECORD)
+		return HELLO_NOT_TLS;
+	/* No other record may begin inside the first header, see keeps_start. */
+	if (w->at == 5 && (is_record_type(minor) || (is_record_type(length >> 8) && (__u8)length == 3)))
 		return HELLO_NOT_TLS;
 	if (type == HANDSHAKE)
 		w->record = length;
@@ -230,7 +239,7 @@ static __inline_always int walk_byte(struct __sk_buff *skb, struct kept *kept, s
 		return --w->need ? 0 : read_field(w);
 	}
 	/* A client of another protocol may send fewer bytes than a header has, and then wait. */
-	if (!w->header_bytes && (b < CHANGE_CIPHER_SPEC || b > APPLICATION_DATA))
+	if (!w->header_bytes && !is_record_type(b))
 		return HELLO_NOT_TLS;
 	w->header = w->header << 8 | b;
 	return ++w->header_bytes < 5 ? 0 : read_header(w);

@@ -1,5 +1,7 @@
 package flowring
 
+import "mknet/spec/api"
+
 // Hello is the result of the check of a TLS server name: enum hello_result in bpf/tls_reader.h.
 // It is 0 in all other records.
 type Hello uint8
@@ -12,11 +14,13 @@ const (
 	HelloNoName
 	HelloNotTLS
 	HelloAltered
+	HelloUnproven // a reset of a segment that belongs to no checked connection
 )
 
 // Note says why a hello is denied. For HelloUnpaired it assumes that a rule lists the name.
 func (h Hello) Note() string {
 	return map[Hello]string{
 		HelloNotListed: "not-listed", HelloUnpaired: "other-address", HelloNoName: "no-name", HelloNotTLS: "not-tls", HelloAltered: "altered",
+		HelloUnproven: api.FlowMidstream,
 	}[h]
 }
