@@ -12,7 +12,7 @@ import (
 
 // Inherits returns true if PolicyMaps.Inherit can read the maps of the earlier process.
 // Those of another build may have another layout.
-func (d *Datapath) Inherits() bool { return len(d.before) == len(policies) }
+func (d *Datapath) Inherits() bool { return len(d.before) > 0 }
 
 // Block drops all packets on a host link, until Ensure attaches an endpoint's programs
 // again. The filter needs no map, so it holds under every other build too. The link's

@@ -17,9 +17,9 @@ import (
 	"github.com/cilium/ebpf/asm"
 	"github.com/cilium/ebpf/features"
 	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
+	"mknet/mknetd/internal/kernel/datapath/pins"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/endpoint"
@@ -58,7 +58,8 @@ type Datapath struct {
 	names   map[string]*ebpf.Program // by name in bpf/datapath.c
 	stubs   map[string]*ebpf.Program // the stubs that jump to them
 	jumps   ebpf.MapID               // ID of map programs, which the stubs use
-	maps    map[string]*ebpf.Map
+	pins    *pins.Set
+	maps    map[string]*ebpf.Map // those of IPv4; pins owns them
 	fresh   bool                 // this process has made the maps, see Activate
 	before  map[string]*ebpf.Map // policy maps of the last process, if it was the same build
 	links   *netns.Route
@@ -140,14 +141,6 @@ func (d *Datapath) open() error {
 	return nil
 }
 
-// shared are the maps that all builds use together. Links and netfilter run stubs that
-// jump into the first two; the others hold counters and flows. See bpf/maps.h.
-var shared = map[string]bool{"programs": true, "family_programs": true, "hello_programs": true, "host_programs": true, "counts": true, "flows": true, "delivered": true, "policy_conntrack": true, "policy_overflow": true, "policy_fragments": true, "learned_holder": true, "names_holder": true, "names_servers": true}
-
-// policies are the maps that each process fills anew. So a packet is judged either by
-// all old policies or by all new ones.
-var policies = map[string]bool{"policy_points": true, "policy_identity": true, "policy_small": true, "policy_medium": true, "policy_large": true, "policy_annex": true, "policy_identity6": true}
-
 // Activate makes all links run this process's programs. If the maps are new, it first
 // writes the endpoints into them. Write the policies before you call it.
 func (d *Datapath) Activate(endpoints []endpoint.Endpoint) error {
@@ -174,10 +167,7 @@ func (d *Datapath) Activate(endpoints []endpoint.Endpoint) error {
 		return fmt.Errorf("activate the data path: %w", err)
 	}
 	d.fresh = false
-	for name, m := range d.before {
-		m.Close()
-		delete(d.before, name)
-	}
+	pins.CloseAll(d.before)
 	return nil
 }
 
@@ -192,18 +182,8 @@ func (d *Datapath) activate() error {
 	if err != nil {
 		return err
 	}
-	for name, m := range d.maps {
-		if d.stays(name) {
-			continue
-		}
-		path := filepath.Join(d.cfg.Dir, mapsDir, name)
-		err := unix.Unlink(path) // removes a pin, but never a folder
-		if err == nil || errors.Is(err, os.ErrNotExist) {
-			err = m.Pin(path)
-		}
-		if err != nil {
-			return fmt.Errorf("pin %s: %w", path, err)
-		}
+	if err := d.pins.Publish(); err != nil {
+		return err
 	}
 	d.swapMu.Lock()
 	defer d.swapMu.Unlock()
@@ -253,18 +233,17 @@ func (d *Datapath) load() error {
 	}
 	_, err = os.Stat(filepath.Join(d.cfg.Dir, buildMark+bpf.Build()))
 	d.fresh = err != nil
-	d.maps, d.before = map[string]*ebpf.Map{}, map[string]*ebpf.Map{}
-	for name, s := range spec.Maps {
-		if s.Type == ebpf.Array && name[0] == '.' {
-			continue // constants belong to one load
-		}
-		if (name == "policy_conntrack" || name == "policy_overflow") && d.cfg.Flows != 0 {
-			s.MaxEntries = d.cfg.Flows
-		}
-		if d.maps[name], err = d.takeMap(s); err != nil {
+	d.pins = pins.NewSet(MapsDir(d.cfg.Dir), !d.fresh)
+	if !d.fresh {
+		if d.before, err = pins.OfLastProcess(MapsDir(d.cfg.Dir)); err != nil {
 			return err
 		}
-		s.MaxEntries = d.maps[name].MaxEntries()
+	}
+	if d.cfg.Flows != 0 {
+		spec.Maps["policy_conntrack"].MaxEntries, spec.Maps["policy_overflow"].MaxEntries = d.cfg.Flows, d.cfg.Flows
+	}
+	if d.maps, err = d.pins.For(spec, endpoint.IPv4); err != nil {
+		return err
 	}
 	if err := d.setVariables(spec, endpoint.IPv4); err != nil {
 		return err
@@ -335,39 +314,12 @@ func (d *Datapath) ensureFragmentMemory(f endpoint.Family) (int64, error) {
 	return fragmentMemory, nil
 }
 
-// stays returns true if this process uses the earlier process's pinned map.
-func (d *Datapath) stays(name string) bool {
-	return shared[name] || name == hellosMap || name == handshakesMap || isTwin(name) || !d.fresh && !policies[name]
-}
-
-// takeMap opens the pinned map or makes a new one. An existing map keeps its size.
-func (d *Datapath) takeMap(s *ebpf.MapSpec) (*ebpf.Map, error) {
-	path := filepath.Join(d.cfg.Dir, mapsDir, s.Name)
-	if d.stays(s.Name) || !d.fresh {
-		m, err := ebpf.LoadPinnedMap(path, nil)
-		if policies[s.Name] && err == nil {
-			d.before[s.Name] = m
-		} else if !errors.Is(err, os.ErrNotExist) {
-			return m, err
-		}
-	}
-	m, err := ebpf.NewMap(s)
-	if err != nil {
-		return nil, fmt.Errorf("make map %s: %w", s.Name, err)
-	}
-	if d.stays(s.Name) {
-		if err := m.Pin(path); err != nil {
-			return nil, errors.Join(fmt.Errorf("pin map %s: %w", s.Name, err), m.Close())
-		}
-	}
-	return m, nil
-}
-
 // Close closes the programs and maps. Pinned ones go on working.
 func (d *Datapath) Close() error {
-	for _, m := range slices.Concat(slices.Collect(maps.Values(d.maps)), slices.Collect(maps.Values(d.before))) {
-		m.Close()
+	if d.pins != nil {
+		d.pins.Close()
 	}
+	pins.CloseAll(d.before)
 	for _, m := range d.variables {
 		m.Close()
 	}

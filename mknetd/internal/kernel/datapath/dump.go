@@ -13,6 +13,7 @@ import (
 
 	"github.com/cilium/ebpf"
 
+	"mknet/mknetd/internal/kernel/datapath/pins"
 	"mknet/spec/endpoint"
 )
 
@@ -33,8 +34,8 @@ func dumpable() (map[string]*ebpf.MapSpec, error) {
 		if err != nil {
 			return nil, err
 		}
-		for _, m := range spec.Maps {
-			if !strings.HasPrefix(m.Name, ".") && m.Type != ebpf.RingBuf && m.Type != ebpf.ProgramArray {
+		for name, m := range spec.Maps {
+			if pins.Table[name].Lifetime > pins.Unpinned && m.Type != ebpf.RingBuf && m.Type != ebpf.ProgramArray {
 				all[m.Name] = m
 			}
 		}
@@ -49,7 +50,7 @@ func DumpMap(dir, name string, f func(Row) error) error {
 		return err
 	}
 	m, err := ebpf.LoadPinnedMap(filepath.Join(dir, mapsDir, name), &ebpf.LoadPinOptions{ReadOnly: true})
-	if errors.Is(err, fs.ErrNotExist) && isTwin(name) {
+	if errors.Is(err, fs.ErrNotExist) && pins.OnlyIPv6(name) {
 		return nil // IPv6 is off
 	}
 	if errors.Is(err, fs.ErrNotExist) {

@@ -8,10 +8,12 @@ import (
 	"testing"
 
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 // The committed object matches the sources. doc.go names the compiler.
 func TestObjectIsCurrent(t *testing.T) {
+	suite.Quick(t)
 	for _, tool := range []string{"clang-14", "llvm-strip-14"} {
 		if _, err := exec.LookPath(tool); err != nil {
 			netlab.Missing(t, err, "scripts/setup.sh scripts/bpf-packages.txt")

@@ -5,31 +5,14 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
-	"strings"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/btf"
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
+	"mknet/mknetd/internal/kernel/datapath/pins"
 	"mknet/spec/endpoint"
 )
-
-// twins are the maps that IPv6 has for itself, each with the C struct of its key if that differs.
-// A twin's name ends with 6. All builds share the twins, so never change their layouts.
-var twins = map[string]string{
-	"host_programs":      "",
-	"policy_conntrack":   "flow_id",
-	"policy_overflow":    "flow_id",
-	"cleared_flows":      "ends6",
-	"fragment_datagrams": "",
-	"fragment_shares":    "",
-}
-
-func isTwin(name string) bool {
-	base, six := strings.CutSuffix(name, "6")
-	_, twin := twins[base]
-	return six && twin
-}
 
 // specOf returns the object for a family.
 func specOf(f endpoint.Family) (*ebpf.CollectionSpec, error) {
@@ -40,9 +23,9 @@ func specOf(f endpoint.Family) (*ebpf.CollectionSpec, error) {
 	if f == endpoint.IPv4 {
 		return spec, nil
 	}
-	for name, key := range twins {
-		m := spec.Maps[name]
-		m.Name = name + "6"
+	for name, m := range spec.Maps {
+		m.Name = pins.Name(name, f)
+		key := pins.Table[name].Key6
 		if key == "" {
 			continue
 		}
@@ -58,7 +41,7 @@ func specOf(f endpoint.Family) (*ebpf.CollectionSpec, error) {
 // load6 is the second load of the programs, which sees only IPv6 packets.
 type load6 struct {
 	programs bpf.ProgramPrograms
-	maps     map[string]*ebpf.Map // the twins, by their names in the C sources
+	maps     map[string]*ebpf.Map // by their names in the C sources
 }
 
 // EnableIPv6 loads the programs for IPv6, unless it has done so. After Activate it also writes
@@ -70,7 +53,7 @@ func (d *Datapath) EnableIPv6() error {
 	d.swapMu.Lock()
 	defer d.swapMu.Unlock()
 	if !d.HasIPv6() {
-		six := &load6{maps: map[string]*ebpf.Map{}}
+		six := &load6{}
 		if err := six.load(d); err != nil {
 			six.close()
 			return fmt.Errorf("data path for IPv6: %w", err)
@@ -116,18 +99,15 @@ func (l *load6) load(d *Datapath) error {
 	if err := d.setVariables(spec, endpoint.IPv6); err != nil {
 		return err
 	}
-	all := maps.Clone(d.maps)
-	for name, m := range all {
-		s := spec.Maps[name]
-		s.MaxEntries = m.MaxEntries()
-		if !isTwin(s.Name) {
-			continue
+	for name, m := range d.maps {
+		if pins.Table[name].Configured {
+			spec.Maps[name].MaxEntries = m.MaxEntries()
 		}
-		if m, err = d.takeMap(s); err != nil {
-			return err
-		}
-		l.maps[name], all[name], s.MaxEntries = m, m, m.MaxEntries()
 	}
+	if l.maps, err = d.pins.For(spec, endpoint.IPv6); err != nil {
+		return err
+	}
+	all := maps.Clone(l.maps)
 	maps.Copy(all, d.variables)
 	return loadPrograms(spec, &l.programs, &ebpf.CollectionOptions{MapReplacements: all})
 }
@@ -151,9 +131,6 @@ func (l *load6) place(number bpf.ProgramSlot, four *ebpf.Program, byFamily *ebpf
 }
 
 func (l *load6) close() {
-	for _, m := range l.maps {
-		m.Close()
-	}
 	if l.programs.FromContainer != nil {
 		_ = l.programs.Close() // only descriptors
 	}

@@ -1,6 +1,8 @@
 package datapath
 
 import (
+	"errors"
+	"flag"
 	"fmt"
 	"maps"
 	"os"
@@ -12,39 +14,98 @@ import (
 	"github.com/cilium/ebpf/btf"
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
+	"mknet/mknetd/internal/kernel/datapath/pins"
+	"mknet/spec/endpoint"
+	"mknet/tests/lab/suite"
 )
 
+var update = flag.Bool("update", false, "add new lines to testdata/shared-maps.golden")
+
+// allMaps returns every map by the name of its pin, and the types of datapath.c.
+func allMaps(t *testing.T) (map[string]*ebpf.MapSpec, *btf.Spec) {
+	t.Helper()
+	clone, errClone := bpf.LoadClone()
+	hello, errHello := bpf.LoadHello()
+	four, errFour := specOf(endpoint.IPv4)
+	six, errSix := specOf(endpoint.IPv6)
+	if err := errors.Join(errClone, errHello, errFour, errSix); err != nil {
+		t.Fatal(err)
+	}
+	all := map[string]*ebpf.MapSpec{}
+	for _, object := range []*ebpf.CollectionSpec{clone, hello, four, six} {
+		for _, m := range object.Maps {
+			all[m.Name] = m
+		}
+	}
+	typeOf := func(name string, size uint32) btf.Type {
+		if name == "" {
+			return nil
+		}
+		var s *btf.Struct
+		if err := four.Types.TypeByName(name, &s); err != nil || size != 0 && s.Size != size {
+			t.Fatalf("bpf/exported.h has no struct %s of %d bytes: %v", name, size, err)
+		}
+		return s
+	}
+	for name, row := range pins.Table {
+		if m := row.Spec.Copy(); m != nil {
+			m.Key, m.Value = typeOf(row.Key, m.KeySize), typeOf(row.Value, m.ValueSize)
+			all[name] = m
+		}
+	}
+	return all, four.Types
+}
+
+func TestEveryMapHasARow(t *testing.T) {
+	suite.Quick(t)
+	all, _ := allMaps(t)
+	for name := range all {
+		if name[0] != '.' && pins.Table[name].Lifetime == 0 && !pins.OnlyIPv6(name) {
+			t.Errorf("map %s needs a row with a lifetime in pins/table.go", name)
+		}
+	}
+	for name, row := range pins.Table {
+		if all[name] == nil && row.Lifetime != pins.Unpinned {
+			t.Errorf("pins/table.go has a row %s, but no object has that map", name)
+		}
+	}
+}
+
 // During an upgrade, the programs of a release and today's use the shared maps together. So
-// every line of the golden file, which comes from the released objects, must stay true. New
-// fields may take spare bytes; add their lines with the next release.
+// every line of the golden file must stay true, and -update removes none.
 func TestSharedMaps(t *testing.T) {
-	spec, err := bpf.LoadProgram()
+	suite.Quick(t)
+	const path = "testdata/shared-maps.golden"
+	text, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	hellos, err := bpf.LoadHello()
-	if err != nil {
-		t.Fatal(err)
-	}
-	spec.Maps[hellosMap] = hellos.Maps[hellosMap]
-	golden, err := os.ReadFile("testdata/shared-maps.golden")
-	if err != nil || len(golden) == 0 {
-		t.Fatalf("%d bytes, %v", len(golden), err)
-	}
-	have := sharedLayout(spec)
-	for line := range strings.Lines(string(golden)) {
-		if line = strings.TrimSpace(line); !slices.Contains(have, line) {
+	golden, have := strings.Split(strings.TrimSpace(string(text)), "\n"), sharedLayout(t)
+	for _, line := range golden {
+		if !slices.Contains(have, line) {
 			t.Errorf("a release relies on this: %s", line)
 		}
 	}
-	t.Logf("this build has:\n%s", strings.Join(have, "\n"))
+	for _, line := range have {
+		if !slices.Contains(golden, line) && !*update {
+			t.Errorf("if all later builds can keep this, add it with -update: %s", line)
+		}
+	}
+	if *update && !t.Failed() {
+		if err := os.WriteFile(path, []byte(strings.Join(have, "\n")+"\n"), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
 }
 
-func sharedLayout(spec *ebpf.CollectionSpec) (lines []string) {
-	for _, name := range append(slices.Sorted(maps.Keys(shared)), hellosMap) {
-		m := spec.Maps[name]
-		lines = append(lines, fmt.Sprintf("%s: %s, flags %d, key of %d bytes, value of %d bytes", name, m.Type, m.Flags, m.KeySize, m.ValueSize))
-		lines = slices.Concat(lines, fieldLayout(name+".key", m.Key, 0), fieldLayout(name+".value", m.Value, 0))
+func sharedLayout(t *testing.T) (lines []string) {
+	all, types := allMaps(t)
+	for _, row := range slices.Sorted(maps.Keys(pins.Table)) {
+		for _, name := range slices.Compact([]string{row, pins.Name(row, endpoint.IPv6)}) {
+			if m := all[name]; m != nil && pins.Table[row].Lifetime == pins.Shared {
+				lines = append(lines, mapLayout(name, m)...)
+			}
+		}
 	}
 	for _, number := range slices.Sorted(maps.Keys(traceHooks)) {
 		lines = append(lines, fmt.Sprintf("stubs find %s at %d", traceHooks[number], number))
@@ -52,7 +113,24 @@ func sharedLayout(spec *ebpf.CollectionSpec) (lines []string) {
 	for o := range outcomes {
 		lines = append(lines, fmt.Sprintf("counts has %s at %d", o, o))
 	}
+	for _, name := range []string{"ct_state", "ct_flag", "payer_flag", "record_flag", "names"} { // shared maps store them
+		var e *btf.Enum
+		if err := types.TypeByName(name, &e); err != nil {
+			t.Fatal(err)
+		}
+		for _, v := range e.Values {
+			lines = append(lines, fmt.Sprintf("%s is %d", v.Name, v.Value))
+		}
+	}
 	return lines
+}
+
+func mapLayout(name string, m *ebpf.MapSpec) []string {
+	if m == nil {
+		return nil
+	}
+	head := fmt.Sprintf("%s: %s, flags %d, key of %d bytes, value of %d bytes", name, m.Type, m.Flags, m.KeySize, m.ValueSize)
+	return slices.Concat([]string{head}, fieldLayout(name+".key", m.Key, 0), fieldLayout(name+".value", m.Value, 0), mapLayout(name+".inner", m.InnerMap))
 }
 
 func fieldLayout(path string, t btf.Type, offset uint32) (lines []string) {

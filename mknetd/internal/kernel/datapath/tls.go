@@ -2,7 +2,6 @@ package datapath
 
 import (
 	"fmt"
-	"maps"
 	"sync/atomic"
 
 	"github.com/cilium/ebpf"
@@ -13,9 +12,6 @@ import (
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/spec/endpoint"
 )
-
-// hellosMap has the unfinished handshakes. All builds share it.
-const hellosMap = "tls_hellos"
 
 // helloPrograms are those of bpf/tls.c for one family.
 type helloPrograms struct {
@@ -82,19 +78,9 @@ func (d *Datapath) loadHellosLocked() error {
 		if err != nil {
 			return err
 		}
-		all := maps.Clone(d.maps)
-		if f == endpoint.IPv6 {
-			maps.Copy(all, d.six.Load().maps)
-		}
-		for _, name := range []string{hellosMap, handshakesMap} {
-			if all[name], err = d.takeMap(spec.Maps[name]); err != nil {
-				return err
-			}
-			defer all[name].Close()
-		}
-		maps.DeleteFunc(all, func(name string, _ *ebpf.Map) bool { return spec.Maps[name] == nil })
-		for name, m := range all {
-			spec.Maps[name].MaxEntries, spec.Maps[name].KeySize = m.MaxEntries(), m.KeySize()
+		all, err := d.pins.For(spec, f)
+		if err != nil {
+			return err
 		}
 		all[".data"] = d.variables[".data"] // tcp_idle, so that all programs agree when a connection expires
 		p := new(helloPrograms)

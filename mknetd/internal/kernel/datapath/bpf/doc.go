@@ -2,7 +2,7 @@
 // bpf2go makes both from the C sources. Numbers are in the machine's byte order,
 // addresses and ports in network byte order.
 //
-// Run `make generate` after a change of the C sources. Building and testing need no C
+// Run `make generate` after a change of the C sources. Building needs no C
 // compiler. The C sources are under GPL-2.0-only OR BSD-2-Clause, because the kernel
 // allows many helpers only to GPL-compatible programs.
 package bpf
@@ -13,6 +13,7 @@ import (
 	"encoding/hex"
 	"math/bits"
 	"net/netip"
+	"sync"
 )
 
 //go:generate go tool bpf2go -cc clang-14 -strip llvm-strip-14 -go-package bpf -target bpfel -type mark -type outcome -type reason -type slot -type endpoint_flag -type point_flag -type size -type list -type rules -type ct_state -type ct_flag -type payer_flag -type record_flag -type listed_flag -type listed_ask -type names -type traces -type fragments -type hop -type held -type flow_id Program datapath.c -- -O2 -g -Wall -Wextra -Werror -Wno-unused-function -Wno-missing-field-initializers
@@ -52,8 +53,18 @@ type ByAddress[V any] interface {
 	Delete(a netip.Addr) error
 }
 
-// Build identifies the compiled programs.
-func Build() string {
-	sum := sha256.Sum256(_ProgramBytes)
-	return hex.EncodeToString(sum[:8])
+// Build identifies the compiled programs that have maps.
+var Build = digest(_ProgramBytes, _HelloBytes)
+
+// CloneBuild identifies the compiled programs of clone.c.
+var CloneBuild = digest(_CloneBytes)
+
+func digest(objects ...[]byte) func() string {
+	return sync.OnceValue(func() string {
+		sum := sha256.New()
+		for _, object := range objects {
+			sum.Write(object)
+		}
+		return hex.EncodeToString(sum.Sum(nil)[:8])
+	})
 }

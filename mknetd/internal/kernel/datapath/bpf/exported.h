@@ -31,7 +31,14 @@ const struct {
 	enum fragments fragments;
 	enum hop hop;
 	enum held held;
+	/* For ../pins/table.go; they need no flag. */
 	struct ends6 ends6;
+	struct learned learned;
+	struct name_key name_key;
+	struct name name;
+	struct record_seen record_seen;
+	struct record_share record_share;
+	struct record record; /* last, because it has no fixed size */
 } *exported_enums;
 
 #endif

@@ -5,10 +5,7 @@
 /*
  * The maps and their structs. bpf2go makes the Go types from these.
  *
- * A new build creates new maps, except those in the list "shared" of datapath.go: old and new
- * programs use them together during an update. So never change the size of their keys and
- * values; testdata/shared-maps.golden holds them. A new field may use spare bytes if 0 is a
- * valid value for it.
+ * Each map needs a row in ../pins/table.go, which also says whether its layout may change.
  */
 
 #ifndef MKNET_MAPS_H

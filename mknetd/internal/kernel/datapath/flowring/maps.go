@@ -11,15 +11,14 @@ import (
 
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/kernel/datapath/pins"
 )
 
-// BlockBytes is the size of a block. With the kernel's header of an element it fits a page.
-const BlockBytes = 4000
+// BlockBytes is the size of a block.
+const BlockBytes = pins.HistoryBlockBytes
 
-const (
-	ringBytes  = 8 << 20
-	historyPin = "record_history"
-)
+const historyPin = "record_history"
 
 // share is struct record_share.
 type share struct{ Read, Used, Lost uint64 }
@@ -46,19 +45,19 @@ func Ensure(dir string, to Holders) (_ *Maps, err error) {
 	for _, each := range []struct {
 		field  **ebpf.Map
 		holder *ebpf.Map
-		spec   ebpf.MapSpec
+		name   string
 	}{
-		{&m.ring, to.Ring, ebpf.MapSpec{Name: "record_ring", Type: ebpf.RingBuf, MaxEntries: ringBytes}},
-		{&m.seen, to.Seen, ebpf.MapSpec{Name: "record_seen", Type: ebpf.LRUHash, KeySize: 32, ValueSize: 16, MaxEntries: 1 << 16}},
-		{&m.shares, to.Shares, ebpf.MapSpec{Name: "record_shares", Type: ebpf.Hash, Flags: unix.BPF_F_NO_PREALLOC, KeySize: 8, ValueSize: 24, MaxEntries: 1 << 16}},
-		{&m.history, nil, ebpf.MapSpec{Name: historyPin, Type: ebpf.Hash, Flags: unix.BPF_F_NO_PREALLOC, KeySize: 8, ValueSize: BlockBytes, MaxEntries: 1 << 17}},
+		{&m.ring, to.Ring, "record_ring"},
+		{&m.seen, to.Seen, "record_seen"},
+		{&m.shares, to.Shares, "record_shares"},
+		{&m.history, nil, historyPin},
 	} {
-		if *each.field, err = pinned(dir, &each.spec); err == nil && each.holder != nil {
+		if *each.field, err = pins.Ensure(dir, each.name); err == nil && each.holder != nil {
 			err = each.holder.Put(uint32(0), *each.field)
 		}
 		if err != nil {
 			m.Close()
-			return nil, fmt.Errorf("map %s: %w", each.spec.Name, err)
+			return nil, fmt.Errorf("map %s: %w", each.name, err)
 		}
 	}
 	if err := errors.Join(m.EnsureShare(0), m.mapRing()); err != nil {
@@ -66,17 +65,6 @@ func Ensure(dir string, to Holders) (_ *Maps, err error) {
 		return nil, err
 	}
 	return m, nil
-}
-
-func pinned(dir string, spec *ebpf.MapSpec) (*ebpf.Map, error) {
-	path := filepath.Join(dir, spec.Name)
-	m, err := ebpf.LoadPinnedMap(path, nil)
-	if errors.Is(err, os.ErrNotExist) {
-		if m, err = ebpf.NewMap(spec); err == nil {
-			err = m.Pin(path)
-		}
-	}
-	return m, err
 }
 
 // Close closes the maps. The programs go on recording.

@@ -2,19 +2,15 @@ package learned
 
 import (
 	"crypto/rand"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 	"path/filepath"
 
 	"github.com/cilium/ebpf"
-	"golang.org/x/sys/unix"
-)
 
-// Sizes of the maps. Each takes about 128 MiB if it is full.
-const nodeAddresses, nodeNames = 1 << 19, 1 << 18
+	"mknet/mknetd/internal/kernel/datapath/pins"
+)
 
 // Maps are the pinned maps.
 type Maps struct {
@@ -29,48 +25,36 @@ func Ensure(dir string) (*Maps, error) { return open(dir, true) }
 func Open(dir string) (*Maps, error) { return open(dir, false) }
 
 func open(dir string, create bool) (*Maps, error) {
-	take := func(spec *ebpf.MapSpec) (*ebpf.Map, error) {
-		path := filepath.Join(dir, spec.Name)
-		m, err := ebpf.LoadPinnedMap(path, nil)
-		if create && errors.Is(err, os.ErrNotExist) {
-			if m, err = ebpf.NewMap(spec); err == nil {
-				err = m.Pin(path)
-			}
+	take := func(name string, entries ...ebpf.MapKV) (m *ebpf.Map, err error) {
+		path := filepath.Join(dir, name)
+		if create {
+			m, err = pins.Ensure(dir, name, entries...)
+		} else {
+			m, err = ebpf.LoadPinnedMap(path, nil)
 		}
 		if err != nil {
-			m.Close()
 			return nil, fmt.Errorf("map %s: %w", path, err)
 		}
 		return m, nil
 	}
 	m := &Maps{}
 	_, _ = rand.Read(m.Secret[:]) // never fails
-	secret, err := take(&ebpf.MapSpec{
-		Name: "names_secret", Type: ebpf.Array, KeySize: 4, ValueSize: uint32(len(m.Secret)), MaxEntries: 1,
-		Contents: []ebpf.MapKV{{Key: uint32(0), Value: m.Secret}},
-	})
+	secret, err := take("names_secret", ebpf.MapKV{Key: uint32(0), Value: m.Secret})
 	if err != nil {
 		return nil, err
 	}
 	defer secret.Close()
 	if err = secret.Lookup(uint32(0), &m.Secret); err == nil {
-		m.Names, err = take(hashSpec("names", NameKey{}, Name{}, nodeNames))
+		m.Names, err = take("names")
 	}
 	if err == nil {
-		m.Learned, err = take(hashSpec("learned", Key{}, Entry{}, nodeAddresses))
+		m.Learned, err = take("learned")
 	}
 	if err != nil {
 		m.Close()
 		return nil, err
 	}
 	return m, nil
-}
-
-func hashSpec(name string, key, value any, entries uint32) *ebpf.MapSpec {
-	return &ebpf.MapSpec{
-		Name: name, Type: ebpf.Hash, Flags: unix.BPF_F_NO_PREALLOC, MaxEntries: entries,
-		KeySize: uint32(binary.Size(key)), ValueSize: uint32(binary.Size(value)),
-	}
 }
 
 // Close closes the maps. Their pins stay.

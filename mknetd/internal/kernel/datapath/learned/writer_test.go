@@ -13,6 +13,7 @@ import (
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
+	"mknet/mknetd/internal/kernel/datapath/pins"
 	"mknet/tests/lab/netlab"
 )
 
@@ -27,11 +28,11 @@ func address(n int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, byte(n >>
 
 // writers share small maps. Endpoint n has address(n).
 func writers(t *testing.T, count int) (list []*Writer) {
-	names, err := ebpf.NewMap(hashSpec("names", NameKey{}, Name{}, 1024))
+	names, err := ebpf.NewMap(smallSpec("names"))
 	if err != nil {
 		netlab.Missing(t, err, "run as root")
 	}
-	learned, err := ebpf.NewMap(hashSpec("learned", Key{}, Entry{}, 1024))
+	learned, err := ebpf.NewMap(smallSpec("learned"))
 	must(t, err)
 	m, lock := &Maps{Names: names, Learned: learned}, t.TempDir()+"/lock"
 	t.Cleanup(m.Close)
@@ -123,4 +124,10 @@ func TestKilledWriterLeavesNoLock(t *testing.T) {
 	if must(t, both[1].learn(1, "a.test", 0)); !both[1].knows(1, "a.test", 0) || both[1].Lock.Others() {
 		t.Error("the next writer has not taken over")
 	}
+}
+
+func smallSpec(name string) *ebpf.MapSpec {
+	spec := pins.Table[name].Spec.Copy()
+	spec.MaxEntries = 1024
+	return spec
 }

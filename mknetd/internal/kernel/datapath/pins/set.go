@@ -1,0 +1,164 @@
+package pins
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+
+	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
+
+	"mknet/spec/endpoint"
+)
+
+// Set owns the maps of one process. You may call its methods concurrently.
+type Set struct {
+	dir string
+
+	mu    sync.Mutex
+	keeps Lifetime             // pins of this and longer lifetimes are valid for this process
+	maps  map[string]*ebpf.Map // by the name of the pin
+}
+
+// NewSet returns an empty set. sameBuild says whether this build has made the pins in dir.
+func NewSet(dir string, sameBuild bool) *Set {
+	s := &Set{dir: dir, keeps: Shared, maps: map[string]*ebpf.Map{}}
+	if sameBuild {
+		s.keeps = PerBuild
+	}
+	return s
+}
+
+// For returns the replacements for an object's maps; do not close them. The first object that has
+// a map defines it, and an existing map keeps its size. For adapts the object to both.
+func (s *Set) For(object *ebpf.CollectionSpec, f endpoint.Family) (map[string]*ebpf.Map, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	all := map[string]*ebpf.Map{}
+	for name, spec := range object.Maps {
+		row, known := Table[name]
+		if strings.HasPrefix(name, ".") || row.Lifetime == Unpinned { // a dot begins a section of variables
+			continue
+		}
+		if !known {
+			return nil, fmt.Errorf("map %s has no row in package pins", name)
+		}
+		spec.Name = Name(name, f)
+		m := s.maps[spec.Name]
+		var err error
+		switch {
+		case m != nil:
+			spec.KeySize = m.KeySize()
+		case row.Lifetime >= s.keeps:
+			m, err = openOrPin(s.dir, row.sized(spec))
+		default:
+			m, err = ebpf.NewMap(row.sized(spec))
+		}
+		if err != nil {
+			return nil, fmt.Errorf("map %s: %w", spec.Name, err)
+		}
+		s.maps[spec.Name], all[name], spec.MaxEntries = m, m, m.MaxEntries()
+	}
+	return all, nil
+}
+
+// Publish replaces the pins whose lifetime has ended. It also removes those that the set has no
+// map for yet, or a later load would take them for its own. Running programs keep their maps.
+func (s *Set) Publish() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for name, row := range Table {
+		for _, pin := range []string{name, Name(name, endpoint.IPv6)} {
+			m, path := s.maps[pin], filepath.Join(s.dir, pin)
+			if row.Lifetime >= s.keeps || m != nil && m.IsPinned() {
+				continue
+			}
+			err := unix.Unlink(path) // removes a pin, but never a folder
+			if errors.Is(err, os.ErrNotExist) {
+				err = nil
+			}
+			if err == nil && m != nil {
+				err = m.Pin(path)
+			}
+			if err != nil {
+				return fmt.Errorf("pin %s: %w", path, err)
+			}
+		}
+	}
+	s.keeps = PerProcess
+	return nil
+}
+
+// Close closes the maps. Their pins stay.
+func (s *Set) Close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	CloseAll(s.maps)
+}
+
+// CloseAll closes and forgets maps.
+func CloseAll(maps map[string]*ebpf.Map) {
+	for _, m := range maps {
+		m.Close()
+	}
+	clear(maps)
+}
+
+// OfLastProcess opens all PerProcess maps in dir, or none if one is missing. Close them.
+func OfLastProcess(dir string) (map[string]*ebpf.Map, error) {
+	all := map[string]*ebpf.Map{}
+	for name, row := range Table {
+		if row.Lifetime != PerProcess {
+			continue
+		}
+		m, err := ebpf.LoadPinnedMap(filepath.Join(dir, name), nil)
+		if err != nil {
+			CloseAll(all)
+			if errors.Is(err, os.ErrNotExist) {
+				break
+			}
+			return nil, fmt.Errorf("map %s: %w", name, err)
+		}
+		all[name] = m
+	}
+	return all, nil
+}
+
+// Ensure opens a map whose row has a Spec, or makes it with these entries. Close the result.
+func Ensure(dir, name string, entries ...ebpf.MapKV) (*ebpf.Map, error) {
+	spec := Table[name].Spec.Copy()
+	if spec == nil {
+		return nil, errors.New("package pins does not define it")
+	}
+	spec.Name, spec.Contents = name, entries
+	return openOrPin(dir, Table[name].sized(spec))
+}
+
+// sized adds the free entries that each CPU may hoard to an LRU map. Without them, a host with many
+// CPUs evicts entries of a nearly empty map (kernel/bpf/bpf_lru_list.c: LOCAL_FREE_TARGET).
+func (r Row) sized(spec *ebpf.MapSpec) *ebpf.MapSpec {
+	const hoarded = 128
+	larger := *spec
+	if spec.Type == ebpf.LRUHash && !r.Configured {
+		larger.MaxEntries += hoarded * uint32(ebpf.MustPossibleCPU())
+	}
+	return &larger
+}
+
+func openOrPin(dir string, spec *ebpf.MapSpec) (*ebpf.Map, error) {
+	path := filepath.Join(dir, spec.Name)
+	m, err := ebpf.LoadPinnedMap(path, nil)
+	if !errors.Is(err, os.ErrNotExist) {
+		return m, err
+	}
+	if m, err = ebpf.NewMap(spec); err != nil {
+		return nil, err
+	}
+	if err := m.Pin(path); err != nil {
+		return nil, errors.Join(err, m.Close())
+	}
+	return m, nil
+}
