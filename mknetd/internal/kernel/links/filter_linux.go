@@ -34,9 +34,6 @@ func (o *Object) target(s nsHandle) (int, error) {
 	return to.Attrs().Index, nil
 }
 
-// cloneVersion must change with clone.c and guest6.h, so that running clones get the new programs.
-const cloneVersion = "-v3"
-
 // filterName has a relay's target, because a device can come back with another index.
 func (o *Object) filterName(target int) string {
 	name := "mknet-" + o.Value + "-" + o.ep.Generation.Short()
@@ -46,7 +43,7 @@ func (o *Object) filterName(target int) string {
 	case fromChild, toChild:
 		return fmt.Sprintf("%s-to-%d-map-%d", name, target, o.host.jumps.Load().id)
 	case fromClone, toClone, fromGuest, toGuest:
-		return name + cloneVersion
+		return name + "-" + bpf.CloneBuild() // so running guests get the programs of a new build
 	}
 	return name
 }
