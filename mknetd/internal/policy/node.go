@@ -1,5 +1,5 @@
-// Package policy keeps a node's policies in force, and alone knows whether the eBPF data path is
-// open. A change takes this way:
+// Package policy keeps a node's policies in force. It opens the eBPF data path, and other packages
+// get it from here. A change takes this way:
 //
 //  1. policydir reads, checks and stores the documents (documents.go). An endpoint's own policy
 //     goes into its record (own.go).
