@@ -2,7 +2,6 @@ package datapath
 
 import (
 	"errors"
-	"flag"
 	"fmt"
 	"maps"
 	"os"
@@ -16,10 +15,9 @@ import (
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/datapath/pins"
 	"mknet/spec/endpoint"
+	"mknet/tests/lab/golden"
 	"mknet/tests/lab/suite"
 )
-
-var update = flag.Bool("update", false, "add new lines to testdata/shared-maps.golden")
 
 // allMaps returns every map by the name of its pin, and the types of datapath.c.
 func allMaps(t *testing.T) (map[string]*ebpf.MapSpec, *btf.Spec) {
@@ -80,18 +78,18 @@ func TestSharedMaps(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	golden, have := strings.Split(strings.TrimSpace(string(text)), "\n"), sharedLayout(t)
-	for _, line := range golden {
+	frozen, have := strings.Split(strings.TrimSpace(string(text)), "\n"), sharedLayout(t)
+	for _, line := range frozen {
 		if !slices.Contains(have, line) {
 			t.Errorf("a release relies on this: %s", line)
 		}
 	}
 	for _, line := range have {
-		if !slices.Contains(golden, line) && !*update {
+		if !slices.Contains(frozen, line) && !*golden.Update {
 			t.Errorf("if all later builds can keep this, add it with -update: %s", line)
 		}
 	}
-	if *update && !t.Failed() {
+	if *golden.Update && !t.Failed() {
 		if err := os.WriteFile(path, []byte(strings.Join(have, "\n")+"\n"), 0o644); err != nil {
 			t.Fatal(err)
 		}

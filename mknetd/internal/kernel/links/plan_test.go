@@ -1,20 +1,16 @@
 package links
 
 import (
-	"flag"
 	"fmt"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/vishvananda/netlink"
 
 	"mknet/spec/endpoint"
+	"mknet/tests/lab/golden"
 )
-
-var update = flag.Bool("update", false, "rewrite the golden files")
 
 // record returns a complete record. n is the slot and the attachment's number.
 func record(t testing.TB, g endpoint.Generation, n int, ifName string) endpoint.Endpoint {
@@ -119,25 +115,8 @@ func TestPlanFor(t *testing.T) {
 					b.WriteString("  " + line(s) + "\n    # " + s.Look() + "\n")
 				}
 			}
-			golden(t, tt.name, b.String())
+			golden.Check(t, "plan-"+tt.name, b.String())
 		})
-	}
-}
-
-func golden(t *testing.T, name, got string) {
-	t.Helper()
-	path := filepath.Join("testdata", "plan-"+name+".golden")
-	if *update {
-		if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	want, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got != string(want) {
-		t.Errorf("plan differs from %s (run with -update):\ngot:\n%s\nwant:\n%s", path, got, want)
 	}
 }
 

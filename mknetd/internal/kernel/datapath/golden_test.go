@@ -1,0 +1,126 @@
+package datapath
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/cilium/ebpf"
+
+	"mknet/mknetd/internal/kernel/datapath/learned"
+	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/kernel/nft"
+	"mknet/spec/endpoint"
+	"mknet/tests/lab/golden"
+)
+
+var (
+	sampleGuard = Guard{
+		Metadata:   []netip.Addr{netip.MustParseAddr("169.254.169.254"), netip.MustParseAddr("fd00:ec2::254")},
+		RoutedFrom: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24"), netip.MustParsePrefix("2001:db8:e::/48")},
+	}
+	sampleNetworks = []links.Network{
+		{Prefix: netip.MustParsePrefix("198.18.0.0/15"), Link: 2, Routers: []netip.Addr{netip.MustParseAddr("198.18.0.1")}},
+		{Prefix: netip.MustParsePrefix("2001:db8::/64"), Link: 2, Routers: []netip.Addr{netip.MustParseAddr("fe80::1")}},
+	}
+)
+
+var switchOff = map[string]func(*Datapath){
+	"guard":    func(d *Datapath) { d.cfg.Guard = nil },
+	"names":    func(d *Datapath) { d.resolving.maps = nil },
+	"timeouts": func(d *Datapath) { d.resolving.noTimeouts = true },
+	"tls":      func(d *Datapath) { d.hellos = hellos{} },
+	"scans":    func(d *Datapath) { d.limited.Store(nil) },
+}
+
+var loadedSample *Datapath
+
+// sample returns the table with all other features, and the names of its programs.
+func sample(f endpoint.Family, without ...string) (nft.Table, map[uint32]string) {
+	from := loadedSample
+	d := &Datapath{cfg: Config{Guard: &sampleGuard}, objects: from.objects, resolving: resolving{maps: new(learned.Maps)}}
+	d.six.Store(from.six.Load())
+	d.hellos.of(f).Store(from.hellos.of(f).Load())
+	d.limited.Store(&sampleNetworks)
+	names := map[uint32]string{uint32(d.objects.RejectsStub.FD()): "Rejects"}
+	for prefix, all := range map[string]any{"": *d.programsOf(f), "Hello": *d.hellos.of(f).Load()} {
+		for field, p := range reflect.ValueOf(all).Fields() {
+			names[uint32(p.Interface().(*ebpf.Program).FD())] = prefix + strings.TrimSuffix(field.Name, "Stub")
+		}
+	}
+	for _, feature := range without {
+		switchOff[feature](d)
+	}
+	return d.table(f), names
+}
+
+type line struct{ chain, text string }
+
+func linesOf(t nft.Table, programs map[uint32]string) (all []line) {
+	all = append(all, line{text: "table " + nft.FamilyName(t.Family) + " " + t.Name})
+	if t.Set != nil {
+		all = append(all, line{text: fmt.Sprint("set addresses ", t.Set)})
+	}
+	if t.UDPSeconds != 0 {
+		all = append(all, line{text: fmt.Sprintf("ct timeout udp-timeout %d s", t.UDPSeconds)})
+	}
+	for _, c := range t.Chains {
+		all = append(all, line{text: "\n" + chainText(c)})
+		for _, r := range c.Rules {
+			all = append(all, line{c.Name, "\t" + (&printer{family: t.Family, programs: programs}).rule(r)})
+		}
+	}
+	return all
+}
+
+const goldenHead = `# The table with all features, in the order of its making. A line exists only with the features behind its #.
+# spec/endpoint/group.go explains the groups, and datapath/bpf/marks.h the marks.
+`
+
+// One golden file shows all tables of a family, because a feature only adds lines.
+func TestGoldenTable(t *testing.T) {
+	loadedSample = open(t, Config{IPv6: true})
+	if err := loadedSample.checkHellos(); err != nil {
+		t.Fatal(err)
+	}
+	features := slices.Sorted(maps.Keys(switchOff))
+	for _, f := range []endpoint.Family{endpoint.IPv4, endpoint.IPv6} {
+		full, needs := linesOf(sample(f)), map[line][]string{}
+		for _, feature := range features {
+			rest := linesOf(sample(f, feature))
+			for _, l := range full {
+				if !slices.Contains(rest, l) {
+					needs[l] = append(needs[l], feature)
+				}
+			}
+		}
+		text := goldenHead
+		for _, l := range full {
+			text += strings.TrimSuffix(l.text+"  # "+strings.Join(needs[l], " "), "  # ") + "\n"
+		}
+		golden.Check(t, nft.FamilyName(f), text)
+
+		for _, off := range subsets(features) {
+			want := slices.DeleteFunc(slices.Clone(full), func(l line) bool {
+				return slices.ContainsFunc(off, func(feature string) bool { return slices.Contains(needs[l], feature) })
+			})
+			if got := linesOf(sample(f, off...)); !slices.Equal(got, want) {
+				t.Fatalf("%s without %s: the table is\n%s\nbut the golden file says\n%s", f, off, got, want)
+			}
+		}
+	}
+}
+
+func subsets(names []string) [][]string {
+	all := [][]string{nil}
+	for _, name := range names {
+		for _, s := range all {
+			all = append(all, append(slices.Clone(s), name))
+		}
+	}
+	return all
+}
