@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/datapath"
+	"mknet/mknetd/internal/kernel/datapath/table"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/spec/endpoint"
@@ -36,11 +37,11 @@ func checkNFTables(_ context.Context, n *Node) (found []Finding) {
 		},
 		{
 			nft.Input,
-			nft.Packet{Protocol: unix.IPPROTO_UDP, Port: datapath.ResolverPort, DNAT: true},
+			nft.Packet{Protocol: unix.IPPROTO_UDP, Port: table.ResolverPort, DNAT: true},
 			func(ep endpoint.Endpoint, f endpoint.Family) bool {
 				return slices.Contains(named, ep.Address) && (f == endpoint.IPv4 || slices.ContainsFunc(ep.DNS.Nameservers, isIPv6))
 			},
-			"the DNS queries of %s to mknet's resolver", fmt.Sprintf("accept UDP and TCP port %d", datapath.ResolverPort),
+			"the DNS queries of %s to mknet's resolver", fmt.Sprintf("accept UDP and TCP port %d", table.ResolverPort),
 		},
 		{
 			nft.Input,

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"mknet/mknetd/internal/kernel/datapath"
+	"mknet/mknetd/internal/kernel/datapath/table"
 	"mknet/mknetd/internal/kernel/nft"
 )
 
@@ -21,7 +21,7 @@ func checkRouted(_ context.Context, n *Node) []Finding {
 	}
 	var clients []netip.Addr
 	for _, f := range n.families() {
-		refused, _ := nft.Sources(f, datapath.TableName) // checkObjects reports a missing table
+		refused, _ := nft.Sources(f, table.Name) // checkObjects reports a missing table
 		clients = append(clients, refused...)
 	}
 	if len(clients) == 0 {

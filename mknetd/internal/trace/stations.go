@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"mknet/mknetd/internal/kernel/datapath"
+	"mknet/mknetd/internal/kernel/datapath/table"
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -118,7 +119,7 @@ func (w *way) rule(ctx context.Context, m message) {
 		w.leg(v.answer).note(m)
 		return
 	}
-	guard := v.table == datapath.TableName
+	guard := v.table == table.Name
 	if guard && v.verdict != "drop" {
 		return // the programs report themselves
 	}
@@ -137,7 +138,7 @@ func (w *way) rule(ctx context.Context, m message) {
 		s.Outcome = api.Dropped
 		if why := refusals[v.chain]; why != "" && strings.HasSuffix(text, ": -j DROP") {
 			s.Why = why + " (" + text + ")"
-		} else if why := datapath.Refusals[v.chain]; guard && why != "" {
+		} else if why := table.Refusals[v.chain]; guard && why != "" {
 			s.Why = why
 		} else if why := policyChains[v.chain]; guard && why != "" {
 			s.Why = why
@@ -205,7 +206,7 @@ func (w *way) place(s api.TraceStation) int {
 	switch {
 	case strings.HasPrefix(s.Object, "eBPF from"):
 		n = 1
-	case strings.HasPrefix(s.Object, "eBPF to"), strings.HasPrefix(s.Object, "nft "+nft.FamilyName(w.family().Family)+" "+datapath.TableName+" "):
+	case strings.HasPrefix(s.Object, "eBPF to"), strings.HasPrefix(s.Object, "nft "+nft.FamilyName(w.family().Family)+" "+table.Name+" "):
 		n = 3 // a rule of the table only repeats a program's verdict
 	}
 	if s.Outcome == api.Dropped { // a packet passes nothing after that

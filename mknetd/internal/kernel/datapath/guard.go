@@ -17,7 +17,7 @@ import (
 )
 
 // Guard configures the protection that a flush of the firewall cannot lift. bpf/guard.h has
-// its half on the links, guard_rules.go its half in our table.
+// its half on the links, table/guard.go its half in nf_tables.
 type Guard struct {
 	Metadata    []netip.Addr
 	TransitPool netip.Prefix

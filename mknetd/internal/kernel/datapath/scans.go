@@ -13,17 +13,14 @@ import (
 	"time"
 
 	"github.com/cilium/ebpf"
-	"github.com/google/nftables/expr"
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
+	"mknet/mknetd/internal/kernel/datapath/table"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/nft"
 	"mknet/spec/endpoint"
 )
 
 const (
-	scanShareChain = "neighbour-share"
-
 	// usualNeighbours is the kernel's default for gc_thresh3.
 	usualNeighbours = 1024
 	// LargestNeighbourTable gives the largest share. More would push the machines that exist out of the map scan_targets.
@@ -32,8 +29,6 @@ const (
 	fewestScanPlaces = 16
 	// usualSearchTime is what a charge covers.
 	usualSearchTime = 3 * time.Second
-	// mostScanRules bounds the networks, and the routers. A new flow meets their rules one by one.
-	mostScanRules = 1024
 )
 
 // NeighbourTable returns the sysctl for the size of a family's table of neighbours, and its value.
@@ -64,11 +59,7 @@ func largeNetworks(networks []links.Network, tableSize int) (large []links.Netwo
 		longest = max(longest, n.SearchTime)
 	}
 	places = int(time.Duration(min(free, LargestNeighbourTable)/2) * usualSearchTime / longest)
-	return large[max(len(large)-mostScanRules, 0):], max(places, fewestScanPlaces)
-}
-
-func networksOf(networks []links.Network, f endpoint.Family) []links.Network {
-	return slices.DeleteFunc(slices.Clone(networks), func(n links.Network) bool { return endpoint.FamilyOf(n.Prefix.Addr()) != f })
+	return large[max(len(large)-table.MostScanRules, 0):], max(places, fewestScanPlaces)
 }
 
 // limitedNetworks returns the networks in which scans are limited.
@@ -84,7 +75,7 @@ func (d *Datapath) DescribeNetworks(networks []links.Network) error {
 	var limited []links.Network
 	for key, f := range []endpoint.Family{endpoint.IPv4, endpoint.IPv6} {
 		_, size := NeighbourTable(f)
-		large, places := largeNetworks(networksOf(networks, f), cmp.Or(size, usualNeighbours))
+		large, places := largeNetworks(table.NetworksOf(networks, f), cmp.Or(size, usualNeighbours))
 		if err := d.objects.ScanPlaces.Put(uint32(key), uint32(places)); err != nil {
 			return fmt.Errorf("map scan_places: %w", err)
 		}
@@ -97,7 +88,7 @@ func (d *Datapath) DescribeNetworks(networks []links.Network) error {
 	d.limited.Store(&limited)
 	err := d.readNeighbours()
 	for _, f := range d.families() {
-		if err == nil && d.resolving.active && !slices.EqualFunc(networksOf(before, f), networksOf(limited, f), links.Network.Equal) {
+		if err == nil && d.resolving.active && !slices.EqualFunc(table.NetworksOf(before, f), table.NetworksOf(limited, f), links.Network.Equal) {
 			err = d.makeTableOf(f)
 		}
 	}
@@ -105,36 +96,6 @@ func (d *Datapath) DescribeNetworks(networks []links.Network) error {
 		d.limited.Store(&before) // so that the next call tries again
 	}
 	return err
-}
-
-// withScans adds the chains of bpf/scans.h, if the host is on a large network. They come after all
-// filters, so that a denied packet costs no place.
-func (d *Datapath) withScans(t nft.Table) nft.Table {
-	networks := networksOf(d.limitedNetworks(), t.Family)
-	if len(networks) == 0 {
-		return t
-	}
-	nextHop := &expr.Rt{Key: expr.RtNexthop4, Register: nft.Register}
-	if t.Family == endpoint.IPv6 {
-		nextHop.Key = expr.RtNexthop6
-	}
-	choose := []rule{join(nft.Not(unestablished), accept), join(nft.Not(fromWith(0)), accept)}
-	var routers []netip.Addr
-	for _, n := range networks {
-		link := rule{nft.Meta(expr.MetaKeyOIF), nft.Equal(nft.Number(uint32(n.Link)))}
-		choose = append(choose, join(link, nft.InPrefix(nft.DestinationIn(t.Family), n.Prefix), rule{&expr.Verdict{Kind: expr.VerdictGoto, Chain: scanShareChain}}))
-		routers = append(routers, n.Routers...)
-	}
-	slices.SortFunc(routers, netip.Addr.Compare)
-	routers = slices.Compact(routers)
-	var share []rule
-	for _, router := range routers[:min(len(routers), mostScanRules)] {
-		share = append(share, rule{nextHop, nft.Equal(router.AsSlice()), nft.Accept})
-	}
-	t.Chains = append(t.Chains,
-		nft.Chain{Name: scanShareChain, Regular: true, Rules: append(share, join(judgedBy(d.programsOf(t.Family).BeyondScanShare)[:1], refuse))},
-		nft.Chain{Name: "neighbours", Hook: nft.Forward, Priority: afterSecurity + 1, Rules: choose})
-	return t
 }
 
 // ScansDropped returns when each endpoint last had more silent neighbours in a family than its share,

@@ -2,109 +2,36 @@ package datapath
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
 
-	"github.com/cilium/ebpf"
-	"github.com/google/nftables/expr"
-	"github.com/google/nftables/xt"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/datapath/bpf"
+	"mknet/mknetd/internal/kernel/datapath/table"
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/mknetd/internal/kernel/nlio"
 	"mknet/spec/endpoint"
 )
 
-// TableName is an nf_tables table with rules that judge packets in the host stack. It
-// is not a table of iptables, because iptables-restore could not load our rules after a
-// reboot.
-const TableName = "mknet"
-
-// judgePriority runs the rules after DNAT (-100) and all filters, and before SNAT
-// (100).
-const judgePriority = 60
-
-// defragPriority runs right after the host stack has collected a datagram's fragments
-// (-400, NF_IP_PRI_CONNTRACK_DEFRAG), and before all other rules.
-const defragPriority = -399
-
-// table returns a family's table. Packets from the host are judged here too,
-// because on the endpoint's link their source may already be a service address.
+// table returns a family's table with the features that are in use.
 func (d *Datapath) table(f endpoint.Family) nft.Table {
 	p := d.programsOf(f)
-	egress, ingress := judgedBy(p.HostEgressStub), judgedBy(p.HostIngressStub)
-	egress[len(egress)-1] = &expr.Verdict{Kind: expr.VerdictGoto, Chain: deniedChain}
-	ingress[len(ingress)-1] = &expr.Verdict{Kind: expr.VerdictJump, Chain: revokedChain}
-	fragment := nft.Mark(bpf.MarkFragment)
-	if f == endpoint.IPv6 {
-		fragment = nft.MarkHas(bpf.MarkFragment6Mask, bpf.MarkFragment6)
+	programs := table.Programs{
+		HostEgress: p.HostEgressStub, HostIngress: p.HostIngressStub, Rejects: p.RejectsStub, Reassembled: p.ReassembledStub,
+		Refused: p.Refused, PortServed: p.PortServed, ForResolver: p.ForResolver, QueryTooSoon: p.QueryTooSoon, BeyondScanShare: p.BeyondScanShare,
 	}
-	reassembled := slices.Concat(fragment, judgedBy(p.ReassembledStub)[:1], nft.SetMark(0))
-	return d.withScans(d.withHellos(d.withRedirect(d.cfg.Guard.addTo(judgedBy(p.Refused)[:1], judgedBy(p.PortServed)[:1], nft.Table{Family: f, Name: TableName, Chains: []nft.Chain{
-		d.denied(f), // before the rules that name it
-		d.revoked(),
-		{Name: "reassembled", Hook: nft.Prerouting, Priority: defragPriority, Rules: [][]nft.Expression{reassembled}},
-		{Name: "input", Hook: nft.Input, Priority: judgePriority, Rules: [][]nft.Expression{egress}},
-		{Name: "forward", Hook: nft.Forward, Priority: judgePriority, Rules: [][]nft.Expression{egress, ingress}},
-		clampMSS(),
-		// IPVS sends packets from pods through this chain.
-		{Name: "output", Hook: nft.Output, Priority: judgePriority, Rules: [][]nft.Expression{egress, ingress}},
-	}}))))
-}
-
-const deniedChain = "denied"
-
-// denied returns the chain for packets that egress rules deny. The kernel replies to no RST
-// and no ICMP error, so rejections cannot loop.
-func (d *Datapath) denied(f endpoint.Family) nft.Chain {
-	rejects := judgedBy(d.programsOf(f).RejectsStub)[:1]
-	return nft.Chain{Name: deniedChain, Regular: true, Rules: []rule{
-		join(nft.Protocol(unix.IPPROTO_TCP), rejects, reset),
-		join(rejects, portUnreachable(f)),
-		{nft.Drop},
-	}}
-}
-
-const revokedChain = "revoked"
-
-// revoked returns the chain for packets that are denied on their way to an endpoint. If the program
-// asks for it, a segment passes as a RST, because a reader sends nothing that could be rejected.
-func (d *Datapath) revoked() nft.Chain {
-	const flagsAt, windowAt, checksumAt, rstAndAck = 13, 14, 16, 0x14
-	const tcp = expr.PayloadBaseTransportHeader
-	write := func(offset uint32) *expr.Payload {
-		return &expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: nft.Register, Base: tcp, Offset: offset, Len: 1}
+	features := table.Features{Names: d.resolving.maps != nil, NoTimeouts: d.resolving.noTimeouts, Scans: d.limitedNetworks()}
+	if g := d.cfg.Guard; g != nil {
+		features.Guard, features.Metadata, features.RoutedFrom = true, g.Metadata, g.RoutedFrom
 	}
-	// The kernel corrects checksums only for even offsets, and may refuse a write to the byte before
-	// the flags. So the new flags go into the window, and then swap places with the old ones.
-	window := write(windowAt)
-	window.Len, window.CsumType, window.CsumOffset = 2, expr.CsumTypeInet, checksumAt
-	toReset := rule{
-		&expr.Immediate{Register: nft.Register, Data: []byte{0, rstAndAck}}, window,
-		&expr.Payload{DestRegister: nft.Register, Base: tcp, Offset: flagsAt, Len: 1}, write(windowAt + 1),
-		&expr.Immediate{Register: nft.Register, Data: []byte{rstAndAck}}, write(flagsAt),
-		&expr.Verdict{Kind: expr.VerdictReturn},
+	if h := d.hellos.of(f).Load(); h != nil {
+		features.TLS, programs.HelloFlow, programs.HelloReset = true, h.Flow, h.Reset
 	}
-	return nft.Chain{Name: revokedChain, Regular: true, Rules: []rule{
-		join(nft.Protocol(unix.IPPROTO_TCP), judgedBy(d.objects.RejectsStub)[:1], toReset),
-		{nft.Drop},
-	}}
-}
-
-// judgedBy returns a rule that drops a packet if the program returns 1. It is the match
-// "bpf" of iptables, revision 1 (linux/netfilter/xt_bpf.h).
-func judgedBy(p *ebpf.Program) []nft.Expression {
-	const byDescriptor = 2
-	info := make(xt.Unknown, 528)
-	binary.NativeEndian.PutUint16(info, byDescriptor)
-	binary.NativeEndian.PutUint32(info[4:], uint32(p.FD()))
-	return []nft.Expression{&expr.Match{Name: "bpf", Rev: 1, Info: &info}, nft.Drop}
+	return table.For(f, features, programs)
 }
 
 // EnsureTable makes a table again if anything in it was changed, and reports whether it did.
@@ -128,7 +55,7 @@ func (d *Datapath) families() []endpoint.Family {
 
 // RemoveTable removes the table of a family, and reports whether there was one.
 func RemoveTable(f endpoint.Family) (found bool, err error) {
-	return nft.Table{Family: f, Name: TableName}.Remove()
+	return nft.Table{Family: f, Name: table.Name}.Remove()
 }
 
 func (d *Datapath) ensureTableLocked(f endpoint.Family) (mended bool, err error) {
@@ -140,9 +67,7 @@ func (d *Datapath) ensureTableLocked(f endpoint.Family) (mended bool, err error)
 	}
 	d.cfg.Log.Warn("another program has changed the nf_tables table", "table", t.Name, "family", nft.FamilyName(f), "parts", strings.Join(changed, ", "))
 	if d.cfg.Guard != nil {
-		// A packet that has passed FORWARD before the rules are back must not be cleared.
-		t.Chains[slices.IndexFunc(t.Chains, func(c nft.Chain) bool { return c.Name == clearChain })].Rules = nil
-		if err := writeTable(t); err != nil {
+		if err := writeTable(table.Closed(t)); err != nil {
 			return true, err
 		}
 	}
@@ -194,9 +119,9 @@ func writeTable(t nft.Table) error {
 // built-in iptables chain is removed, or if one is added that may have to come before ours.
 // It does not see changes by legacy iptables.
 func FollowRules(ctx context.Context, log *slog.Logger, changed func()) {
-	followTables(ctx, log, changed, func(kind uint16, table, chain string) bool {
-		return table == TableName ||
-			kind == ruleAdded && table == "filter" && (chain == "FORWARD" || chain == "INPUT") ||
+	followTables(ctx, log, changed, func(kind uint16, name, chain string) bool {
+		return name == table.Name ||
+			kind == ruleAdded && name == "filter" && (chain == "FORWARD" || chain == "INPUT") ||
 			kind == ruleRemoved && slices.Contains([]string{"PREROUTING", "INPUT", "FORWARD", "OUTPUT", "POSTROUTING"}, chain)
 	})
 }

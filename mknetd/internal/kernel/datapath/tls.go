@@ -5,11 +5,8 @@ import (
 	"sync/atomic"
 
 	"github.com/cilium/ebpf"
-	"github.com/google/nftables/expr"
-	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
-	"mknet/mknetd/internal/kernel/nft"
 	"mknet/spec/endpoint"
 )
 
@@ -127,39 +124,4 @@ func (p *helloPrograms) close() {
 
 func (p *helloPrograms) byName() map[string]*ebpf.Program {
 	return map[string]*ebpf.Program{"hello_sent": p.Sent, "hello_received": p.Received, "hello_at_hop": p.AtHop, "hello_flow": p.Flow, "hello_reset": p.Reset}
-}
-
-// withHellos adds the rules that refuse a checked connection if the host may send its segments to
-// another connection than the one that the link has checked.
-func (d *Datapath) withHellos(t nft.Table) nft.Table {
-	p := d.hellos.of(t.Family).Load()
-	if p == nil {
-		return t
-	}
-	const flagsAt, synFlag = 13, 2 // in a TCP header
-	tcp, checked := nft.Protocol(unix.IPPROTO_TCP), judgedBy(p.Reset)[:1]
-	state := func(bit uint32) rule {
-		return nft.Bits(&expr.Ct{Key: expr.CtKeySTATE, Register: nft.Register}, bit, bit)
-	}
-	reply := rule{&expr.Ct{Key: expr.CtKeyDIRECTION, Register: nft.Register}, nft.Equal([]byte{1})}
-	// ECN sets two more flags in a SYN.
-	noSYN := rule{
-		&expr.Payload{DestRegister: nft.Register, Base: expr.PayloadBaseTransportHeader, Offset: flagsAt, Len: 1},
-		&expr.Bitwise{SourceRegister: nft.Register, DestRegister: nft.Register, Len: 1, Mask: []byte{synFlag}, Xor: []byte{0}},
-		nft.Equal([]byte{0}),
-	}
-	rules := []rule{
-		join(nft.Not(fromWith(0)), accept),
-		join(tcp, dnat, checked, reset),
-		join(tcp, reply, checked, reset),
-		// Without the SYN, NAT may choose the port of an older connection that is still open.
-		join(tcp, state(expr.CtStateBitNEW), noSYN, checked, reset),
-		join(tcp, state(expr.CtStateBitINVALID), judgedBy(p.Flow)[:1], refuse),
-	}
-	t.Chains = append(t.Chains,
-		nft.Chain{Name: "tls-input", Hook: nft.Input, Priority: judgePriority + 1, Rules: rules},
-		nft.Chain{Name: "tls-forward", Hook: nft.Forward, Priority: judgePriority + 1, Rules: rules},
-		nft.Chain{Name: "tls-output", Hook: nft.Output, Priority: judgePriority + 1, Rules: []rule{join(tcp, checked, reset)}}, // IPVS
-	)
-	return t
 }

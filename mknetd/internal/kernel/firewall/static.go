@@ -132,7 +132,7 @@ func (f *Firewall) sourceRules() []string {
 
 const allowDNS = "-m conntrack --ctorigdst %s --ctorigdstport 53 -j RETURN"
 
-// toResolver matches DNS queries that the data path has redirected to datapath.ResolverPort.
+// toResolver matches DNS queries that the data path has redirected to table.ResolverPort.
 // They have a limit of their own, and do not count against connectionLimit.
 const toResolver = "-m conntrack --ctorigdstport 53 --ctreplsrcport 553 "
 

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/datapath"
+	"mknet/mknetd/internal/kernel/datapath/table"
 	"mknet/spec/fdpass"
 )
 
@@ -93,7 +93,7 @@ func bind(control string) (*sockets, error) {
 // onlyRedirected is a socket filter. Unlike a firewall rule, no flush can remove it.
 var onlyRedirected = []unix.SockFilter{
 	{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: 0xfffff000 + 20}, // SKF_AD_OFF + SKF_AD_MARK
-	{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: datapath.ResolverMark, Jf: 1},
+	{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: table.ResolverMark, Jf: 1},
 	{Code: unix.BPF_RET | unix.BPF_K, K: 0xffffffff},
 	{Code: unix.BPF_RET | unix.BPF_K},
 }
@@ -107,9 +107,9 @@ func bindPort(family, kind int) (int, error) {
 	set := func(level, option, value int) { err = errors.Join(err, unix.SetsockoptInt(fd, level, option, value)) }
 	err = unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(onlyRedirected)), Filter: &onlyRedirected[0]})
 	set(unix.SOL_SOCKET, unix.SO_LOCK_FILTER, 1)
-	level, packetInfo, address := unix.SOL_IP, unix.IP_PKTINFO, unix.Sockaddr(&unix.SockaddrInet4{Port: datapath.ResolverPort})
+	level, packetInfo, address := unix.SOL_IP, unix.IP_PKTINFO, unix.Sockaddr(&unix.SockaddrInet4{Port: table.ResolverPort})
 	if family == unix.AF_INET6 {
-		level, packetInfo, address = unix.SOL_IPV6, unix.IPV6_RECVPKTINFO, &unix.SockaddrInet6{Port: datapath.ResolverPort}
+		level, packetInfo, address = unix.SOL_IPV6, unix.IPV6_RECVPKTINFO, &unix.SockaddrInet6{Port: table.ResolverPort}
 		set(level, unix.IPV6_V6ONLY, 1)
 	}
 	if kind == unix.SOCK_DGRAM {
@@ -126,7 +126,7 @@ func bindPort(family, kind int) (int, error) {
 		err = unix.Listen(fd, unix.SOMAXCONN)
 	}
 	if err != nil {
-		return fd, fmt.Errorf("listen on port %d: %w", datapath.ResolverPort, err)
+		return fd, fmt.Errorf("listen on port %d: %w", table.ResolverPort, err)
 	}
 	return fd, nil
 }

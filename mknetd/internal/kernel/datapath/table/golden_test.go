@@ -1,4 +1,4 @@
-package datapath
+package table
 
 import (
 	"fmt"
@@ -9,53 +9,45 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cilium/ebpf"
-
-	"mknet/mknetd/internal/kernel/datapath/learned"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/golden"
 )
 
-var (
-	sampleGuard = Guard{
-		Metadata:   []netip.Addr{netip.MustParseAddr("169.254.169.254"), netip.MustParseAddr("fd00:ec2::254")},
-		RoutedFrom: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24"), netip.MustParsePrefix("2001:db8:e::/48")},
-	}
-	sampleNetworks = []links.Network{
+var allFeatures = Features{
+	Guard: true, Names: true, TLS: true,
+	Metadata:   []netip.Addr{netip.MustParseAddr("169.254.169.254"), netip.MustParseAddr("fd00:ec2::254")},
+	RoutedFrom: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24"), netip.MustParsePrefix("2001:db8:e::/48")},
+	Scans: []links.Network{
 		{Prefix: netip.MustParsePrefix("198.18.0.0/15"), Link: 2, Routers: []netip.Addr{netip.MustParseAddr("198.18.0.1")}},
 		{Prefix: netip.MustParsePrefix("2001:db8::/64"), Link: 2, Routers: []netip.Addr{netip.MustParseAddr("fe80::1")}},
-	}
-)
-
-var switchOff = map[string]func(*Datapath){
-	"guard":    func(d *Datapath) { d.cfg.Guard = nil },
-	"names":    func(d *Datapath) { d.resolving.maps = nil },
-	"timeouts": func(d *Datapath) { d.resolving.noTimeouts = true },
-	"tls":      func(d *Datapath) { d.hellos = hellos{} },
-	"scans":    func(d *Datapath) { d.limited.Store(nil) },
+	},
 }
 
-var loadedSample *Datapath
+var switchOff = map[string]func(*Features){
+	"guard":    func(f *Features) { f.Guard = false },
+	"names":    func(f *Features) { f.Names = false },
+	"timeouts": func(f *Features) { f.NoTimeouts = true },
+	"tls":      func(f *Features) { f.TLS = false },
+	"scans":    func(f *Features) { f.Scans = nil },
+}
+
+type descriptor int
+
+func (d descriptor) FD() int { return int(d) }
 
 // sample returns the table with all other features, and the names of its programs.
 func sample(f endpoint.Family, without ...string) (nft.Table, map[uint32]string) {
-	from := loadedSample
-	d := &Datapath{cfg: Config{Guard: &sampleGuard}, objects: from.objects, resolving: resolving{maps: new(learned.Maps)}}
-	d.six.Store(from.six.Load())
-	d.hellos.of(f).Store(from.hellos.of(f).Load())
-	d.limited.Store(&sampleNetworks)
-	names := map[uint32]string{uint32(d.objects.RejectsStub.FD()): "Rejects"}
-	for prefix, all := range map[string]any{"": *d.programsOf(f), "Hello": *d.hellos.of(f).Load()} {
-		for field, p := range reflect.ValueOf(all).Fields() {
-			names[uint32(p.Interface().(*ebpf.Program).FD())] = prefix + strings.TrimSuffix(field.Name, "Stub")
-		}
+	features, programs, names := allFeatures, Programs{}, map[uint32]string{}
+	for field, p := range reflect.ValueOf(&programs).Elem().Fields() {
+		p.Set(reflect.ValueOf(descriptor(field.Index[0])))
+		names[uint32(field.Index[0])] = field.Name
 	}
 	for _, feature := range without {
-		switchOff[feature](d)
+		switchOff[feature](&features)
 	}
-	return d.table(f), names
+	return For(f, features, programs), names
 }
 
 type line struct{ chain, text string }
@@ -83,10 +75,6 @@ const goldenHead = `# The table with all features, in the order of its making. A
 
 // One golden file shows all tables of a family, because a feature only adds lines.
 func TestGoldenTable(t *testing.T) {
-	loadedSample = open(t, Config{IPv6: true})
-	if err := loadedSample.checkHellos(); err != nil {
-		t.Fatal(err)
-	}
 	features := slices.Sorted(maps.Keys(switchOff))
 	for _, f := range []endpoint.Family{endpoint.IPv4, endpoint.IPv6} {
 		full, needs := linesOf(sample(f)), map[line][]string{}

@@ -1,0 +1,164 @@
+// Package table plans the nf_tables table that runs the eBPF programs in the host stack, and ties
+// them to the rules of iptables. It never touches the kernel: package datapath writes the table.
+// testdata has all rules as text, and docs/how-it-works.md the way of a packet.
+package table
+
+import (
+	"math"
+	"net/netip"
+	"slices"
+
+	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/kernel/nft"
+	"mknet/spec/endpoint"
+)
+
+// Name is the table's name in both families. It is not a table of iptables, because
+// iptables-restore could not load our rules after a reboot.
+const Name = "mknet"
+
+// Features choose the chains and rules. Lists may have both families.
+type Features struct {
+	Guard      bool            // a flush of iptables opens nothing
+	Metadata   []netip.Addr    // of the cloud's metadata service
+	RoutedFrom []netip.Prefix  // sources that reach masqueraded pods without DNAT
+	Names      bool            // a policy has domain names
+	NoTimeouts bool            // the kernel refuses a lifetime for conntrack entries
+	TLS        bool            // a policy checks server names
+	Scans      []links.Network // networks in which scans are limited
+}
+
+// Program is a loaded socket filter. A rule matches if it returns 1.
+type Program interface{ FD() int }
+
+// Programs are those of one family, by their names in the C sources.
+type Programs struct {
+	HostEgress, HostIngress, Rejects, Reassembled Program
+	Refused, PortServed                           Program // for Guard
+	ForResolver, QueryTooSoon                     Program // for Names
+	HelloFlow, HelloReset                         Program // for TLS
+	BeyondScanShare                               Program // for Scans
+}
+
+// Priorities of chains, in the order of a packet (linux/netfilter_ipv4.h).
+const (
+	beforeDefrag   = -500
+	afterDefrag    = -399
+	beforeRaw      = -310 // NOTRACK, as of NodeLocal DNSCache, skips a packet that has a zone
+	beforeDNAT     = -140
+	beforeServices = -110 // the first DNAT wins
+	afterDNAT      = -99
+	beforePolicy   = 59 // a refused packet must not become an allowed flow
+	atPolicy       = 60 // after the table filter
+	afterPolicy    = 61
+	beforeSNAT     = 99
+	afterSecurity  = 160 // iptables-nft has that table at 150
+	afterFilters   = 161
+	lastOfAll      = math.MaxInt32 - 1 // only conntrack follows
+)
+
+// Chains that other code names.
+const clearChain, deniedChain, revokedChain, scanShareChain = "clear", "denied", "revoked", "neighbour-share"
+
+// plan has all that the rules depend on.
+type plan struct {
+	family endpoint.Family
+	Features
+	Programs
+}
+
+type chain struct {
+	nft.Chain
+	wanted bool
+	rules  func() []rule
+}
+
+// chains lists all chains in the order of their making. A regular chain must come before the rules
+// that name it. If the table is deleted, its chains stop one by one, the oldest first
+// (nf_tables_commit). So restore, release and clear, which let packets pass, come before the chains
+// of the guard and of policies that drop.
+func (p plan) chains() []chain {
+	filter := func(name string, hook uint32, priority int32) nft.Chain {
+		return nft.Chain{Name: name, Hook: hook, Priority: priority}
+	}
+	regular := func(name string) nft.Chain { return nft.Chain{Name: name, Regular: true} }
+	const always = true
+	return []chain{
+		{filter("dns-query", nft.Prerouting, beforeRaw), p.Names, p.dnsQuery},
+		{nft.Chain{Name: "dns-redirect", Hook: nft.Prerouting, Priority: beforeServices, NAT: true}, p.Names, dnsRedirect},
+		{filter("dns-admit", nft.Input, afterFilters), p.Names, p.dnsAdmit},
+		{filter("dns-reply", nft.Output, beforeRaw), p.Names, p.dnsReply},
+
+		{filter("restore", nft.Prerouting, beforeDefrag), p.guardsIPv6(), restore},
+		{filter("release", nft.Prerouting, afterDNAT), p.Guard, p.release},
+		{filter(clearChain, nft.Postrouting, lastOfAll), p.Guard, markCleared},
+		{filter("metadata", nft.Prerouting, beforeDNAT), p.Guard, p.metadata},
+		{filter("unpublished", nft.Forward, beforePolicy), p.Guard, p.unpublished},
+		{filter("checked-input", nft.Input, afterSecurity), p.Guard, p.checkedInput},
+		{filter("checked-forward", nft.Forward, afterSecurity), p.Guard, checkedForward},
+		{filter("before-nat", nft.Postrouting, beforeSNAT), p.Guard, p.beforeNAT},
+
+		{regular(deniedChain), always, p.denied},
+		{regular(revokedChain), always, p.revoked},
+		{filter("reassembled", nft.Prerouting, afterDefrag), always, p.reassembled},
+		{filter("input", nft.Input, atPolicy), always, p.input},
+		{filter("forward", nft.Forward, atPolicy), always, p.forward},
+		{filter("clamp-mss", nft.Forward, afterPolicy), always, clampMSS},
+		{filter("output", nft.Output, atPolicy), always, p.output},
+
+		{filter("no-route", nft.Prerouting, afterDNAT+1), p.guardsIPv6(), noRoute},
+		{filter("loopback", nft.Output, afterDNAT), p.guardsIPv6(), loopback},
+
+		{filter("tls-input", nft.Input, afterPolicy), p.TLS, p.tlsFromEndpoint},
+		{filter("tls-forward", nft.Forward, afterPolicy), p.TLS, p.tlsFromEndpoint},
+		{filter("tls-output", nft.Output, afterPolicy), p.TLS, p.tlsFromIPVS},
+
+		{regular(scanShareChain), len(p.Scans) > 0, p.scanShare},
+		{filter("neighbours", nft.Forward, afterFilters), len(p.Scans) > 0, p.neighbours},
+	}
+}
+
+// Refusals say why a chain drops a packet, if no policy is the cause.
+var Refusals = map[string]string{
+	"metadata":        "the metadata service is closed to child kernels, and to pods with hostAccess: deny",
+	"release":         "its network has hostAccess: deny",
+	"unpublished":     "other machines and networks reach a pod only by published ports (see the keys routedFrom and publishPorts)",
+	"no-route":        "the host has no IPv6 route to this address",
+	scanShareChain:    "the host is looking for too many addresses of this network that no machine has (see mknetd doctor)",
+	"checked-input":   "mknet's rules in iptables are missing",
+	"checked-forward": "mknet's rules in iptables are missing",
+}
+
+// For returns the table of a family.
+func For(f endpoint.Family, features Features, programs Programs) nft.Table {
+	p := plan{f, features, programs}
+	p.RoutedFrom = only(f, p.RoutedFrom, netip.Prefix.Addr)
+	p.Scans = NetworksOf(p.Scans, f)
+	t := nft.Table{Family: f, Name: Name}
+	if p.Guard {
+		t.Set = only(f, p.Metadata, func(a netip.Addr) netip.Addr { return a })
+	}
+	if p.Names && !p.NoTimeouts {
+		t.UDPSeconds = querySeconds
+	}
+	for _, c := range p.chains() {
+		if c.wanted {
+			c.Rules = c.rules()
+			t.Chains = append(t.Chains, c.Chain)
+		}
+	}
+	return t
+}
+
+// Closed returns a table with Guard that lets no packet reach an endpoint. Write it before you
+// repair t: a packet that has passed FORWARD before the rules are back must not be cleared.
+func Closed(t nft.Table) nft.Table {
+	t.Chains = slices.Clone(t.Chains)
+	t.Chains[slices.IndexFunc(t.Chains, func(c nft.Chain) bool { return c.Name == clearChain })].Rules = nil
+	return t
+}
+
+// only returns the family's part of a list, and never nil.
+func only[T any](f endpoint.Family, list []T, address func(T) netip.Addr) []T {
+	return slices.DeleteFunc(append([]T{}, list...), func(v T) bool { return endpoint.FamilyOf(address(v)) != f })
+}
