@@ -41,6 +41,8 @@ type Traffic struct {
 type FlowCounts struct {
 	Allowed uint64 `json:"allowed"` // flows
 	Denied  uint64 `json:"denied"`  // flows and DNS queries
+	// LastDenied is the domain name of the latest denial, as in Flow.Name, or else the peer's address.
+	LastDenied string `json:"lastDenied,omitempty"`
 }
 
 // OpenedList is the answer to GET /v1/addresses.

@@ -792,6 +792,7 @@ components:
       properties:
         allowed: {type: integer, description: "flows"}
         denied: {type: integer, description: "flows and DNS queries"}
+        lastDenied: {type: string, description: "the domain name of the latest denial, or else the peer's address"}
     OpenedList:
       description: "The answer to GET /v1/addresses."
       type: object

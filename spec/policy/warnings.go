@@ -116,7 +116,7 @@ func (p Peer) doubt() string {
 	case p.CIDR.IsValid():
 		return prefixDoubt(p.CIDR, Allow)
 	case p.Domain == "localhost", strings.HasSuffix(p.Domain, ".localhost"): // RFC 6761, 6.3
-		return "a name never opens a loopback address: for this host, write its address as a cidr"
+		return "a name never opens a loopback address: for this host, write its address as a cidr, or start `mknetd run` with --allow localhost:PORT"
 	case metadataDomain.MatchString(p.Domain):
 		return "a name never opens a metadata address: write its address as a cidr"
 	case !p.Private && p.Domain != "" && privateDomain.MatchString(p.Domain):

@@ -2,36 +2,37 @@ package cli
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
 
+	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
-	"mknet/spec/policy"
 )
 
-const targetHelp = `A DOMAIN is NAME[:PORT][/PROTOCOL]:
+const targetHelp = `A LIST has entries, separated by commas, spaces or lines:
 
   example.org              port 443; mknet checks the TLS server name
   '*.example.org'          the same for all names below example.org
-  example.org:22           TCP to the name's addresses, without that check
-  example.org:8443/tls     the protocol is tls, tcp or udp
+  example.org:22,8000-8099 TCP to the name's addresses, without that check
+  example.org:8443/tls     the protocol is tls, tcp, udp or icmp
+  db.example.org/private   the name may have a private address
+  https://example.org      the site and port of a URL
+  192.0.2.0/24:5432        an address or a network; IPv6 is '[2001:db8::1]:5432'
 `
 
 const privateHelp = "the domains may have private addresses, too"
 
 func (p *Program) policyAllow() *cobra.Command {
-	var private bool
+	var o allowlist.Options
+	var paths []string
 	cmd := asking(&cobra.Command{
-		Use: "allow NAME DOMAIN...", Short: "let one endpoint connect to more domain names", Args: cobra.MinimumNArgs(2),
-		Long: "Allow adds to the endpoint's own policy. Without one, the endpoint gets a policy that\nrejects all else. Several calls at once lose nothing. " + targetHelp + exitHelp,
+		Use: "allow NAME LIST...", Short: "let one endpoint connect to more domain names", Args: cobra.MinimumNArgs(1),
+		Long: "Allow adds to the endpoint's own policy. Without one, the endpoint gets a policy that\nrejects all else. Several calls at once lose nothing.\n\n" + targetHelp + exitHelp,
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
-		rules, err := parseTargets(args[1:], private)
-		if err != nil {
-			return err
-		}
-		text, err := json.Marshal(policy.SecurityGroupSpec{}.Allowing(rules...))
+		text, err := p.readLists(cmd, o, args[1:], paths)
 		if err != nil {
 			return err
 		}
@@ -45,20 +46,34 @@ func (p *Program) policyAllow() *cobra.Command {
 		}
 		return err
 	})
-	cmd.Flags().BoolVar(&private, "private", false, privateHelp)
+	cmd.Flags().BoolVar(&o.Private, "private", false, privateHelp)
+	cmd.Flags().StringArrayVarP(&paths, "filename", "f", nil, "read a LIST from this `FILE`, or - for standard input; may be given again")
 	return cmd
 }
 
-func parseTargets(targets []string, private bool) (rules []policy.GroupEgress, _ error) {
-	for _, target := range targets {
-		rule, err := policy.ParseTarget(target)
+// readLists returns the policy for the lists in some words and files.
+func (p *Program) readLists(cmd *cobra.Command, o allowlist.Options, words, paths []string) ([]byte, error) {
+	var sum runPolicy
+	if err := sum.addList(o, words...); err != nil {
+		return nil, err
+	}
+	for _, path := range paths {
+		text, err := readLimited(cmd.InOrStdin(), path)
 		if err != nil {
 			return nil, err
 		}
-		rule.To[0].Private = private
-		rules = append(rules, rule)
+		if !allowlist.IsList(text) {
+			return nil, fmt.Errorf("%s has no list of names; for a policy, use mknetd policy set", visible(path))
+		}
+		if err := sum.addList(o, string(text)); err != nil {
+			return nil, fmt.Errorf("%s: %w", visible(path), err)
+		}
 	}
-	return rules, nil
+	if len(sum.spec.Egress) == 0 {
+		return nil, errors.New("name what to allow: mknetd policy allow NAME example.org")
+	}
+	p.warn(sum.warnings)
+	return json.Marshal(sum.spec)
 }
 
 // noteEnd tells the operator if a restart would leave the endpoint without a policy.

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mknet/mknetd/internal/flows/flowlog"
+	"mknet/mknetd/internal/flows/suggest"
 	"mknet/mknetd/internal/flows/summary"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
@@ -58,7 +59,7 @@ func (p *Program) flowsCommand() *cobra.Command {
 			return err
 		}
 		if f.suggest {
-			return p.suggestPolicy(cmd.Context(), c, f.req, f.denied)
+			return p.suggestPolicy(cmd.Context(), c, f.req, suggest.Options{WithDenied: f.denied})
 		}
 		if f.summary {
 			return p.summarizeFlows(cmd.Context(), c, f.req, f.form == "json")
@@ -143,7 +144,7 @@ func (p *Program) showFlows(ctx context.Context, c *client.Client, req specapi.F
 		if err == nil && shown == 0 && !asJSON {
 			fmt.Fprintln(p.Stderr, "mknetd: no flow matches")
 			if ended && !req.Wait {
-				fmt.Fprintf(p.Stderr, "%q is deleted, or no longer recorded (see `mknetd flows --help`).\n", req.Endpoint)
+				fmt.Fprintf(p.Stderr, "%q gets no new records: it is deleted, or no longer recorded. Its earlier ones were searched.\n", req.Endpoint)
 			}
 		}
 		restarts := errors.Is(err, client.ErrUnreachable) || specapi.CodeOf(err) == specapi.Unavailable

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mknet/mknetd/internal/flows/report"
 	"mknet/mknetd/internal/kernel/enclosure"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
@@ -32,8 +32,8 @@ network and all processes of the command.
 Run confines only the network. The command has its user's files, and the Unix sockets
 among them, such as Docker's. It has no capabilities, cannot use sudo, and cannot
 reach mknetd's socket. ` + targetHelp + `
-Exit status: that of the command, or 128 plus the signal that ended it; 125 run
-failed; 126 the command cannot start; 127 the command does not exist.`
+Exit status: that of the command, or 128 plus the signal that ended it; 123 with
+--fail-on-denial; 125 run failed; 126 the command cannot start; 127 it does not exist.`
 
 const (
 	runNetwork = "run"
@@ -45,16 +45,16 @@ const (
 
 // runFlags are the flags of `mknetd run`.
 type runFlags struct {
-	files                  configFlags
-	allow                  []string
-	file, user, name, pool string
-	private, learn         bool
+	files            configFlags
+	reach            policyFlags
+	report           reportFlags
+	user, name, pool string
 }
 
 func (p *Program) runCommand() *cobra.Command {
 	var f runFlags
 	cmd := &cobra.Command{
-		Use: "run [--allow DOMAIN]... -- COMMAND [ARGUMENT]...", Short: "run a command that reaches only some domain names", Long: runHelp,
+		Use: "run [--allow LIST]... -- COMMAND [ARGUMENT]...", Short: "run a command that reaches only some domain names", Long: runHelp,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			status, err := p.run(cmd, f, args)
 			if err != nil {
@@ -72,10 +72,8 @@ func (p *Program) runCommand() *cobra.Command {
 	f.files.register(cmd, false)
 	flags := cmd.Flags()
 	flags.SetInterspersed(false) // later flags are the command's
-	flags.StringSliceVar(&f.allow, "allow", nil, "allow this DOMAIN; may be given again, or as a list with commas")
-	flags.BoolVar(&f.private, "private", false, privateHelp)
-	flags.StringVarP(&f.file, "filename", "f", "", "begin with the policy in this file, as for policy set")
-	flags.BoolVar(&f.learn, "learn", false, "allow all, and print the policy that the command needed; its own output goes to standard error")
+	f.reach.register(flags)
+	f.report.register(flags)
 	flags.StringVarP(&f.user, "user", "u", "", "run as USER or UID[:GID] (default: the user of sudo, else nobody)")
 	flags.StringVar(&f.name, "name", "", "name of the endpoint, for other commands (default: run- and random letters)")
 	flags.StringVar(&f.pool, "pool", "", "pool that gives the address (default: that of pods)")
@@ -86,11 +84,12 @@ func (p *Program) run(cmd *cobra.Command, f runFlags, args []string) (status int
 	if len(args) == 0 {
 		return 0, errors.New("name a command: mknetd run --allow example.org -- curl https://example.org")
 	}
-	spec, err := f.policy()
+	open := func(path string, flag int) (*os.File, error) { return os.OpenFile(path, flag, 0o666) }
+	allowed, err := f.reach.policy(open)
 	if err != nil {
 		return 0, err
 	}
-	req, err := f.request(spec)
+	req, err := f.request(allowed.spec)
 	if err != nil {
 		return 0, err
 	}
@@ -118,8 +117,13 @@ func (p *Program) run(cmd *cobra.Command, f runFlags, args []string) (status int
 	}
 	defer c.Close()
 
+	if err := f.report.create(open); err != nil {
+		return 0, err
+	}
+	p.warn(allowed.warnings)
+	proxies := p.warnOfProxies(user.environment())
 	stdout := os.Stdout
-	if f.learn {
+	if f.reach.learn {
 		stdout = os.Stderr
 	}
 	box, err := enclosure.New(args, user.environment(), stdout)
@@ -142,14 +146,9 @@ func (p *Program) run(cmd *cobra.Command, f runFlags, args []string) (status int
 	if status, err = box.Run(enclosure.Command{User: user.Credential, Files: nameFiles(req.DNS)}); err != nil {
 		return 0, err
 	}
-	flows := specapi.FlowRequest{Endpoint: ep.Generation.String()}
-	if err := p.listDenied(ctx, c, flows, denials{spec: spec, search: append(req.DNS.Search, req.DNS.Domain), audits: !f.learn}); err != nil { // the command's status counts more
-		p.warn([]string{"cannot list what was denied: " + message(err)})
-	}
-	if f.learn {
-		err = p.suggestPolicy(ctx, c, flows, false)
-	}
-	return status, err
+	return p.reportJob(ctx, c, ep.Generation, f.report, report.Job{
+		Name: req.ContainerID, Status: status, Spec: allowed.spec, Learns: f.reach.learn, Search: append(req.DNS.Search, req.DNS.Domain), Proxies: proxies,
+	})
 }
 
 // connect makes the endpoint, which has its policy from the first packet.
@@ -185,33 +184,4 @@ func (f runFlags) request(spec policy.SecurityGroupSpec) (specapi.CreateRequest,
 	text, err := json.Marshal(spec)
 	req.BasePolicy = endpoint.Policy(text)
 	return req, err
-}
-
-func (f runFlags) policy() (spec policy.SecurityGroupSpec, _ error) {
-	if f.file == "-" {
-		return spec, errors.New("-f -: standard input is the command's, so name a file")
-	}
-	if f.file != "" {
-		text, err := readLimited(nil, f.file)
-		if err != nil {
-			return spec, err
-		}
-		own, err := policy.ParseOwn(text)
-		if err != nil {
-			return spec, fmt.Errorf("%s: %w", visible(f.file), err)
-		}
-		spec = own.Spec
-	}
-	rules, err := parseTargets(f.allow, f.private)
-	if err != nil {
-		return spec, fmt.Errorf("--allow %w", err)
-	}
-	spec = spec.Allowing(rules...)
-	spec.EgressDefault = cmp.Or(spec.EgressDefault, policy.Reject)
-	if !f.learn {
-		return spec, nil
-	}
-	spec.EgressDefault = policy.Audit
-	rules, err = parseTargets([]string{"*"}, true) // so the records have the server name of each connection
-	return spec.Allowing(rules...), err
 }

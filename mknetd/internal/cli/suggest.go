@@ -14,12 +14,11 @@ import (
 	"mknet/spec/policy"
 )
 
-func (p *Program) suggestPolicy(ctx context.Context, c *client.Client, req specapi.FlowRequest, withDenied bool) error {
-	host, err := hostByGateway(ctx, c)
-	if err != nil {
+func (p *Program) suggestPolicy(ctx context.Context, c *client.Client, req specapi.FlowRequest, o suggest.Options) (err error) {
+	if o.Host, err = hostByGateway(ctx, c); err != nil {
 		return err
 	}
-	records := suggest.Reader{Options: suggest.Options{WithDenied: withDenied, Host: host}}
+	records := suggest.Reader{Options: o}
 	if err := c.Flows(ctx, req, func(page specapi.FlowPage) error { records.Add(page.Flows); return nil }); err != nil {
 		return err
 	}

@@ -22,6 +22,7 @@ const topHelp = `Top shows what each endpoint does in a second, the busiest firs
   SENT, RECV  bytes from and to the endpoint
   FLOWS       new flows that were allowed
   DENIED      flows and DNS queries that were denied
+  LAST DENIED the name or address of the latest denial
   DROPS       packets that mknet dropped, for any reason
   PKTS        packets in both directions
 

@@ -24,12 +24,23 @@ func rateColumn(title, order string, of ...int) topColumn {
 	}}
 }
 
+// This column appears with the first denial.
+const lastDenied, lastDeniedWidth = "LAST DENIED", 26
+
+func (r *topRow) lastDenied() string {
+	if r.Flows == nil {
+		return ""
+	}
+	return r.Flows.LastDenied
+}
+
 // topColumns has the most wanted first.
 var topColumns = []topColumn{
 	rateColumn("SENT", "bytes", sentBytes),
 	rateColumn("RECV", "bytes", receivedBytes),
 	rateColumn("FLOWS", "flows", allowedFlows),
 	rateColumn("DENIED", "denials", deniedFlows),
+	{lastDenied, "", -lastDeniedWidth, func(r *topRow) string { return shorten(cmp.Or(r.lastDenied(), "-"), lastDeniedWidth) }},
 	rateColumn("DROPS", "drops", drops),
 	rateColumn("PKTS", "packets", sentPackets, receivedPackets),
 	{"ADDRESS", "", -15, func(r *topRow) string { return r.Address.String() }},
@@ -58,7 +69,8 @@ func shortNumber(n float64) string {
 // fitColumns returns the columns that fit beside the names, and the width of the names.
 // The column of the order is the last to go.
 func (t *top) fitColumns(width, longestName int) (shown []topColumn, nameWidth int) {
-	shown = slices.Clone(topColumns)
+	denials := slices.ContainsFunc(t.rows, func(r *topRow) bool { return r.lastDenied() != "" })
+	shown = slices.DeleteFunc(slices.Clone(topColumns), func(c topColumn) bool { return c.title == lastDenied && !denials })
 	for i := len(shown) - 1; ; i-- {
 		nameWidth = width
 		for _, c := range shown {

@@ -81,12 +81,22 @@ func besideGroup(own, g *spec.SecurityGroup) (warnings []string) {
 	if rules := g.Rules(spec.Egress); own.Spec.EgressDefault == spec.Audit && rules.Default == spec.Deny && !rules.Audit {
 		warnings = append(warnings, fmt.Sprintf("policy: egressDefault: audit has no effect, because %s closes the endpoint's egress", g.Key()))
 	}
+	if at := slices.IndexFunc(g.Spec.Egress, opensAll); at >= 0 && own.Rules(spec.Egress).Default == spec.Deny {
+		warnings = append(warnings, fmt.Sprintf("policy: the endpoint also reaches every other site, because %s is attached to it and allows that in spec.egress[%d]", g.Key(), at))
+	}
 	for i, rule := range own.Spec.Egress {
 		if at := slices.IndexFunc(g.Spec.Egress, rule.IsUncheckedBy); at >= 0 {
 			return append(warnings, fmt.Sprintf("policy: egress[%d]: the server name is not checked at addresses that %s opens on the same port, in spec.egress[%d]", i, g.Key(), at))
 		}
 	}
 	return warnings
+}
+
+// opensAll is true for a rule that allows HTTPS to every site.
+func opensAll(r spec.GroupEgress) bool {
+	return slices.Contains([]spec.Protocol{spec.AnyProtocol, spec.TCP, spec.TLS}, r.Protocol) &&
+		(len(r.Ports) == 0 || slices.ContainsFunc(r.Ports, func(p spec.PortRange) bool { return p.From <= 443 && 443 <= p.To })) &&
+		(len(r.To) == 0 || slices.ContainsFunc(r.To, func(p spec.Peer) bool { return p.Domain == "*" || p.CIDR.Bits() == 0 }))
 }
 
 // groupWarnings is for the groups that the objects have or attach. They need not be active yet.
@@ -178,6 +188,9 @@ func (n *Node) closedPeers(path string, g *spec.SecurityGroup, ep endpoint.Endpo
 	return warnings
 }
 
+// RunNetwork is the network of `mknetd run`, which has no CNI configuration.
+const RunNetwork = "run"
+
 func (n *Node) whyClosed(p netip.Prefix, ep endpoint.Endpoint) string {
 	const cure = " in the network's CNI configuration, and start the endpoint again"
 	child, noHost := !ep.Mode.IsPod(), ep.HostAccess == endpoint.Deny
@@ -185,6 +198,8 @@ func (n *Node) whyClosed(p netip.Prefix, ep endpoint.Endpoint) string {
 	inside := func(pool netip.Prefix) bool { return pool.Bits() <= p.Bits() && pool.Contains(p.Addr()) }
 	switch {
 	case !p.IsValid() || !child && !noHost:
+	case narrow && ep.Network == RunNetwork && (slices.ContainsFunc(n.cfg.Metadata(), p.Contains) || n.hasHost(p, ep)):
+		return "it is this host or its metadata service. For a server of this host, allow localhost:PORT and connect to localhost"
 	case narrow && slices.ContainsFunc(n.cfg.Metadata(), p.Contains):
 		return "only pods with `hostAccess: allow` reach the metadata service (see the key metadataAddresses)"
 	case narrow && noHost && n.hasHost(p, ep):

@@ -1,6 +1,8 @@
 package flowlog
 
 import (
+	"strings"
+
 	"mknet/mknetd/internal/kernel/datapath/flowring"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -10,8 +12,19 @@ func (l *endpointLog) count(r *flowring.Record) {
 	switch {
 	case r.Flags&flowring.Denied != 0:
 		l.counts.Denied++
+		l.noteDenied(r)
 	case r.Flags&(flowring.Query|lossFlag) == 0 && r.Hello == 0:
 		l.counts.Allowed++
+	}
+}
+
+func (l *endpointLog) noteDenied(r *flowring.Record) {
+	switch name := escape(string(r.Name)); {
+	case r.Flags&(flowring.Midstream|flowring.Ingress) != 0, r.Hello == flowring.HelloUnproven: // the endpoint has not asked for it
+	case name == "" && r.Flags&flowring.Query == 0:
+		l.counts.LastDenied = r.Peer.String()
+	case name != "" && !strings.HasPrefix(name, l.counts.LastDenied+"."): // else it only adds a search domain
+		l.counts.LastDenied = name
 	}
 }
 

@@ -19,6 +19,8 @@ const maxComments = 50
 // Options change a suggestion.
 type Options struct {
 	WithDenied bool
+	// ChecksNames gives QUIC a tls rule for its fallback, because a udp rule would open all sites of the address.
+	ChecksNames bool
 	// Host leads from the gateways of pods to the host's address on the egress. If a rule admits
 	// only the gateway, the host connects from that address, so a rule needs both.
 	Host map[netip.Addr]netip.Addr
@@ -94,6 +96,10 @@ func (r *Reader) allow(f api.Flow) bool {
 		return false
 	case f.QueryType == "PTR" && strings.HasSuffix(f.Name, ".arpa"): // programs work without these
 		return false
+	}
+	if r.ChecksNames && summary.IsQUIC(f) {
+		r.leftOut["QUIC to "+f.Name+", because mknet cannot check its server name; programs fall back to TLS"] = true
+		f.Protocol = api.FlowTLS
 	}
 	if other := f; f.Direction == policy.Ingress.String() && r.Host[f.Peer].IsValid() {
 		other.Peer = r.Host[f.Peer]

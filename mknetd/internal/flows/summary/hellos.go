@@ -5,6 +5,7 @@ import (
 
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
+	"mknet/spec/policy"
 )
 
 type connection struct {
@@ -27,6 +28,12 @@ func (h *Hellos) Next(flows []api.Flow) (settled []api.Flow) {
 		switch earlier, held := h.held[c]; {
 		case f.Protocol == api.FlowTLS && f.Note != api.FlowMidstream:
 			delete(h.held, c)
+			if held && f.Name == "" { // not TLS, such as SSH on port 443: the guess is all that we have
+				f.Name, f.OtherNames, f.Private, f.HandedOver = earlier.Name, earlier.OtherNames, earlier.Private, earlier.HandedOver
+				if f.Note == api.FlowAudited {
+					f.Protocol, f.TLS = earlier.Protocol, false
+				}
+			}
 			settled = append(settled, f)
 		case !f.TLS:
 			settled = append(settled, f)
@@ -46,4 +53,9 @@ func (h *Hellos) Rest() (flows []api.Flow) {
 	}
 	h.held = nil
 	return flows
+}
+
+// IsQUIC is true for UDP to port 443 of a name. mknet cannot check its server name, and programs fall back to TLS.
+func IsQUIC(f api.Flow) bool {
+	return f.Protocol == policy.UDP.String() && f.Port == 443 && f.Name != "" && f.Direction == policy.Egress.String()
 }

@@ -1,0 +1,97 @@
+package report
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"mknet/mknetd/internal/flows/summary"
+	"mknet/spec/policy"
+)
+
+// maxRows keeps the list on one screen. A report in a file has all rows.
+const maxRows = 15
+
+// Text returns the list for the end of a job. It is empty if there is nothing to tell.
+func (r Report) Text() string {
+	var b strings.Builder
+	for _, c := range r.Localhost {
+		if c.Connections > 0 {
+			fmt.Fprintln(&b, "mknetd:", c)
+		}
+	}
+	shown := r.Denied[:min(len(r.Denied), maxRows)]
+	if len(shown) > 0 {
+		fmt.Fprintf(&b, "mknetd: %s:\n%s", r.title(), table(shown))
+	}
+	if more := len(r.Denied) - len(shown); more > 0 {
+		fmt.Fprintf(&b, "and %d more; --report FILE lists all\n", more)
+	}
+	for _, hint := range r.Hints {
+		fmt.Fprintln(&b, "hint:", hint)
+	}
+	if entries := r.curesOf(shown); len(entries) > 0 {
+		fmt.Fprintf(&b, "mknetd: if the command should reach these, add:\n  %s\n", flag(entries))
+	}
+	return b.String()
+}
+
+// JSON returns the report for scripts.
+func (r Report) JSON() string {
+	text, _ := json.MarshalIndent(r, "", "  ") // no field can fail
+	return string(text) + "\n"
+}
+
+// Markdown returns the report for the summary of a CI job. All that the job chooses stands in
+// code blocks, so that no name becomes a link.
+func (r Report) Markdown() string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "## Network of `%s`\n\nThe command has ended with status %d.\n", r.Name, r.Status)
+	section := func(title string, rows int, text string) {
+		if rows > 0 {
+			fmt.Fprintf(&b, "\n### %s\n\n```text\n%s\n```\n", strings.ToUpper(title[:1])+title[1:], strings.TrimSpace(text))
+		}
+	}
+	if len(r.Denied) == 0 {
+		b.WriteString("Nothing that it needed was denied.\n")
+	}
+	section(r.title(), len(r.Denied), table(r.Denied))
+	section("hints", len(r.Hints), strings.Join(r.Hints, "\n"))
+	section("to allow these", len(r.Allow), flag(r.Allow))
+	section("allowed", len(r.Allowed), table(r.Allowed))
+	var relayed []string
+	for _, c := range r.Localhost {
+		relayed = append(relayed, c.String())
+	}
+	section("localhost", len(relayed), strings.Join(relayed, "\n"))
+	return b.String()
+}
+
+func (r Report) title() string {
+	if r.audits {
+		return "denied, or allowed only by audit"
+	}
+	return "denied"
+}
+
+func (c Relayed) String() string {
+	if c.Direction == policy.Ingress.String() {
+		return fmt.Sprintf("connections to the command from the host's localhost:%d: %d", c.Port, c.Connections)
+	}
+	return fmt.Sprintf("connections of the command to the host's localhost:%d: %d", c.Port, c.Connections)
+}
+
+func table(rows []summary.Row) string {
+	var b strings.Builder
+	_ = summary.Write(&b, rows) // a Builder takes all
+	return b.String()
+}
+
+// flag returns words for a shell. Only the brackets of IPv6 need quotes.
+func flag(entries []string) string {
+	if slices.ContainsFunc(entries, func(e string) bool { return e[0] == '[' }) {
+		return "--allow '" + strings.Join(entries, ",") + "'"
+	}
+	return "--allow " + strings.Join(entries, ",")
+}
