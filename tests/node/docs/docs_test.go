@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -18,16 +19,12 @@ import (
 
 func TestMain(m *testing.M) { netlab.Main(m) }
 
-// TestPages runs all sh blocks of each page in docs/, in order and in one shell, on a host
+// TestPages runs all sh blocks of each page, in order and in one shell, on a host
 // with an installed mknet.
 func TestPages(t *testing.T) {
-	pages, _ := filepath.Glob("../../../docs/*.md") // the pattern is valid
-
-	// `make callers` runs the other commands of the README.
-	confine, _, _ := strings.Cut(Blocks(t, "../../../README.md", "## Confine a command", "sh"), "\n")
-	for _, page := range append(pages, "../../../spec/api.md") {
+	for _, page := range sources(t, ".md") {
 		commands := Blocks(t, page, "", "sh")
-		if commands == "" || filepath.Base(page) == "kubernetes.md" || filepath.Base(page) == "containers.md" { // `make kubernetes` and `make callers` run them
+		if commands == "" || runElsewhere[pageName(page)+" sh"] != "" || slices.Contains(aboutTests, pageName(page)) {
 			continue
 		}
 		if filepath.Base(page) == "micro-vms.md" && os.Getenv("GUEST") == "" { // `make twokernel` builds the guest
@@ -37,10 +34,9 @@ func TestPages(t *testing.T) {
 			netlab.Clean(t)
 			internet := netlab.Uplink(t, 1500)
 			install(t)
-			sandboxes := filepath.Base(page) == "sandboxes.md"
-			if sandboxes {
-				serveExamples(t, internet)
-				commands = confine + "\n" + commands
+			if strings.Contains(commands, "example.") {
+				ServeExamples(t, internet)
+				startResolver(t)
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute) // a command may wait for ever
 			defer cancel()
@@ -50,25 +46,24 @@ func TestPages(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%v\n%s", err, out)
 			}
-			if sandboxes {
-				wantOutput(t, Blocks(t, page, "", "text"), string(out))
+			if filepath.Base(page) == "sandboxes.md" { // the text blocks of other pages are not the output of their commands
+				WantOutput(t, page, string(out))
 			}
 		})
 	}
 }
 
-// TestBlocks makes sure that commands are in sh blocks, which tests run. An example with
-// its output begins with "$ ".
-func TestBlocks(t *testing.T) {
-	pages, _ := filepath.Glob("../../../docs/*.md")
-	for _, page := range append(pages, "../../../README.md") {
-		for line := range strings.Lines(Blocks(t, page, "", "")) {
-			word, _, _ := strings.Cut(strings.TrimSpace(line), " ")
-			if _, err := exec.LookPath(word); err == nil {
-				t.Errorf("%s: %q is a command outside an sh block", page, line)
-			}
-		}
+func startResolver(t *testing.T) {
+	log := t.TempDir() + "/names.log"
+	resolver, err := process.StartReady(log, exec.Command("mknetd", "names"), func() error { return exec.Command("grep", "-q", "resolving", log).Run() })
+	if err != nil {
+		t.Fatal(err)
 	}
+	t.Cleanup(func() {
+		if err := resolver.Stop(); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // install does the same as `make install` and a start of mknetd.

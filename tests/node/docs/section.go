@@ -39,28 +39,3 @@ func Section(t *testing.T, page, name, want string) {
 		t.Fatal(err)
 	}
 }
-
-// Blocks returns the code blocks of a language after a heading of a page, as one text.
-func Blocks(t *testing.T, page, heading, language string) string {
-	t.Helper()
-	text, err := os.ReadFile(page)
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, rest, found := strings.Cut(string(text), heading)
-	if !found {
-		t.Fatalf("%s has no heading %q", page, heading)
-	}
-	var script strings.Builder
-	inside, wanted := false, false
-	for line := range strings.Lines(rest) {
-		switch {
-		case strings.HasPrefix(line, "```"):
-			inside = !inside
-			wanted = inside && strings.TrimSpace(line) == "```"+language
-		case wanted:
-			script.WriteString(line)
-		}
-	}
-	return script.String()
-}

@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -16,11 +15,20 @@ import (
 	"mknet/tests/node/docs"
 )
 
-// TestReadme installs mknet, starts containers with the commands of README.md and docs/containers.md,
-// and removes mknet. The packages, systemd and the image are prepared, because the private host has no internet.
-func TestReadme(t *testing.T) {
-	netlab.Uplink(t, 1500)
-	bin := filepath.Dir(netlab.Program(t, "portmap"))
+const readme = "../../../README.md"
+
+func TestReadme(t *testing.T) { followReadme(t, "") }
+
+// The page goes on where the README ends.
+func TestContainersPage(t *testing.T) {
+	followReadme(t, docs.Blocks(t, "../../../docs/containers.md", "", "sh")+"nerdctl rm -f web-2\n")
+}
+
+// followReadme runs the README from the installation to its end, then more commands, and removes
+// mknet. The packages, systemd and the image are prepared, because the private host has no internet.
+func followReadme(t *testing.T, more string) {
+	internet := netlab.Uplink(t, 1500)
+	bin := filepath.Dir(netlab.Program(t, "mknetd"))
 	s := session{dir: t.TempDir()}
 	image, err := s.image()
 	err = errors.Join(err, s.run("cp", "-r", "/usr/lib/cni", s.dir), emptyFolders("/usr/local/sbin", "/usr/local/lib", "/usr/local/share", "/usr/lib/cni", "/opt", "/var/lib/containerd"),
@@ -36,25 +44,31 @@ func TestReadme(t *testing.T) {
 	defer func() { _ = containerd.Stop() }()
 	netlab.Run(t, "ctr", "images", "import", image)
 
-	commands := docs.Blocks(t, "../../../README.md", "## Install", "sh") + docs.Blocks(t, "../../../docs/containers.md", "", "sh")
-	commands = regexp.MustCompile(`(?m)^mknetd run .*`).ReplaceAllString(commands, "") // it needs an internet; tests/node/docs runs it
+	docs.ServeExamples(t, internet)
+	commands := docs.Blocks(t, readme, "## Install", "sh") + more
 	out, err := exec.Command("bash", "-euxo", "pipefail", "-c", `
 apt-get() { :; }
 nerdctl() { command nerdctl --data-root "$PWD/nerdctl" "$@"; }
-make() { [ "$1" = install ] || return 0; command make -C "$0" "$@"; mknetd serve & until mknetd endpoints; do sleep 0.1; done; }
-trap 'nerdctl rm -f web-2; mknetd doctor; kill %1; wait' EXIT
+make() {
+	command make -C "$0" -o build "$@"
+	mknetd serve &
+	until mknetd endpoints; do kill -0 $!; sleep 0.1; done
+	mknetd names 2>names.log &
+	until grep -qs resolving names.log; do kill -0 $!; sleep 0.1; done
+}
+trap 'set +e; ctr task rm -f web-1; nerdctl rm -f web-2; mknetd doctor; kill %1 %2; wait' EXIT
 cd "$1"
 `+strings.ReplaceAll(commands, "/var/tmp/", s.dir+"/")+`
-trap - EXIT
-nerdctl rm -f web-2
 mknetd doctor
-kill %1
+trap - EXIT
+kill %1 %2
 wait
 command make -C "$0" uninstall || true # two folders are mount points here, and stay
 left=$(find /usr/local/sbin /usr/local/lib /usr/local/share /usr/lib/cni /opt /etc/cni /etc/mknetd /var/lib/mknet -mindepth 1 -iname '*mk*'; iptables-save | grep MK) || true
 [ -z "$left" ]
 `, filepath.Dir(bin), s.dir).CombinedOutput()
-	if err != nil || !strings.Contains(string(out), "attachment/web created, endpoints: 1\n") {
+	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
+	docs.WantOutput(t, readme, string(out))
 }

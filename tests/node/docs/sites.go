@@ -10,19 +10,16 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
-	"regexp"
-	"strings"
 	"testing"
 	"time"
 
 	"mknet/tests/lab/netlab"
-	"mknet/tests/lab/process"
 	"mknet/tests/lab/sites"
 )
 
-// serveExamples plays example.org and example.com, and starts the resolver.
-func serveExamples(t *testing.T, internet *netlab.Namespace) {
+// ServeExamples plays example.org and example.com. Mount a tmpfs on /opt first, because it
+// writes their certificate there.
+func ServeExamples(t *testing.T, internet *netlab.Namespace) {
 	zone := map[string][]string{"example.org": {"203.0.113.7"}, "example.com": {"203.0.113.8"}}
 	for _, addresses := range zone {
 		internet.Run(t, "ip", "addr", "add", addresses[0], "dev", "lo")
@@ -37,16 +34,6 @@ func serveExamples(t *testing.T, internet *netlab.Namespace) {
 	go func() { _ = web.Serve(l) }()
 	t.Cleanup(func() { web.Close() })
 	sites.Serve(t, internet, 443, &tls.Config{Certificates: []tls.Certificate{trustedCertificate(t, "example.org", "example.com")}})
-	log := t.TempDir() + "/names.log"
-	resolver, err := process.StartReady(log, exec.Command("mknetd", "names"), func() error { return exec.Command("grep", "-q", "resolving", log).Run() })
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := resolver.Stop(); err != nil {
-			t.Error(err)
-		}
-	})
 }
 
 // trustedCertificate returns a certificate for the names, which curl trusts for each user.
@@ -56,19 +43,9 @@ func trustedCertificate(t *testing.T, names ...string) tls.Certificate {
 	template := &x509.Certificate{Subject: pkix.Name{CommonName: names[0]}, DNSNames: names, NotAfter: time.Now().Add(time.Hour)}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, public, key)
 	netlab.Must(t, err)
-	const path = "/opt/sites.crt" // install has covered this folder
+	const path = "/opt/sites.crt"
 	netlab.Must(t, os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o644))
 	t.Setenv("CURL_CA_BUNDLE", path)
 	t.Setenv("no_proxy", "*") // a private host cannot reach the machine's proxy
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
-}
-
-// wantOutput checks that out has each line of want, apart from times.
-func wantOutput(t *testing.T, want, out string) {
-	stamp := regexp.MustCompile(`^Jan 31 \S+`)
-	for line := range strings.Lines(want) {
-		if !strings.Contains(out, stamp.ReplaceAllString(line, "")) {
-			t.Fatalf("%q is missing in:\n%s", line, out)
-		}
-	}
 }

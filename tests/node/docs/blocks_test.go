@@ -1,0 +1,150 @@
+package docs
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"mknet/spec/policy"
+	"mknet/tests/lab/netlab"
+)
+
+// runElsewhere has the file that runs a page's blocks of one language. TestPages runs all
+// other sh blocks.
+var runElsewhere = map[string]string{
+	"README.md sh":           "tests/real/callers/readme_test.go", // and scripts/fresh.sh, for the first block
+	"docs/containers.md sh":  "tests/real/callers/readme_test.go",
+	"docs/containers.md hcl": "tests/real/callers/nomad_test.go",
+	"docs/kubernetes.md sh":  "tests/real/kubernetes/page.sh",
+	"spec/go.md go":          "tests/node/docs/go_test.go",
+	"spec/go.md gomod":       "tests/node/docs/go_test.go",
+}
+
+// aboutTests are pages whose commands start the test suites, so a test cannot run them.
+var aboutTests = []string{"CONTRIBUTING.md", "tests/real/kubernetes/README.md"}
+
+func pageName(path string) string { return strings.TrimPrefix(path, repository+"/") }
+
+func eachBlock(t *testing.T, check func(page string, b block) error) {
+	t.Helper()
+	for _, path := range sources(t, ".md") {
+		for _, b := range parseBlocks(read(t, path)) {
+			if err := check(pageName(path), b); err != nil {
+				t.Errorf("%s:%d: %v", pageName(path), b.line, err)
+			}
+		}
+	}
+}
+
+func TestEachBlockHasATest(t *testing.T) {
+	command := regexp.MustCompile(`(?m)^(\$|sudo|mknetd|mk-shim|mk-agent|make|kubectl|helm|ctr|nerdctl|ip|curl|apt-get|systemctl) \S.*`)
+	eachBlock(t, func(page string, b block) error {
+		runner := runElsewhere[page+" "+b.language]
+		switch {
+		case b.notRun:
+		case runner != "" && !strings.Contains(read(t, filepath.Join(repository, runner)), page):
+			return fmt.Errorf("%s does not read this page", runner)
+		case runner != "" && page == "docs/kubernetes.md" && !clusterRuns(t, b.section):
+			return fmt.Errorf("no script calls %s with %q", runner, b.section)
+		case runner != "" && page == "README.md" && b.section == "" && !strings.HasPrefix(b.text, "make demo"):
+			return errors.New("above the first section, only the block with `make demo` is run")
+		case b.language == "text" && command.MatchString(b.text):
+			return fmt.Errorf("%q is a command outside an sh block", command.FindString(b.text))
+		case runner == "" && !slices.Contains([]string{"sh", "text", "yaml", "json"}, b.language):
+			return fmt.Errorf("no test reads a block of the language %q: use sh or text, or write <!-- not run: REASON --> above it", b.language)
+		}
+		return nil
+	})
+}
+
+func clusterRuns(t *testing.T, section string) bool {
+	call := regexp.MustCompile(fmt.Sprintf(`page\.sh" ("%[1]s"|%[1]s)\s`, regexp.QuoteMeta(section)))
+	return slices.ContainsFunc(sources(t, ".sh"), func(script string) bool { return call.MatchString(read(t, script)) })
+}
+
+// This also covers the blocks that no test runs.
+func TestBlocksParse(t *testing.T) {
+	mknetd := netlab.Program(t, "mknetd")
+	eachBlock(t, func(_ string, b block) (err error) {
+		switch {
+		case b.language == "sh":
+			return succeeds("bash", "-nc", b.text)
+		case b.notRun:
+		case b.language == "json":
+			for values := json.NewDecoder(strings.NewReader(b.text)); err == nil && values.More(); {
+				err = values.Decode(new(any))
+			}
+		case b.language == "yaml":
+			for document := range strings.SplitSeq(b.text, "---\n") {
+				err = errors.Join(err, checkYAML(t, mknetd, document))
+			}
+		}
+		return err
+	})
+}
+
+// checkYAML takes a policy document, the spec of one, or mknetd's configuration.
+func checkYAML(t *testing.T, mknetd, text string) (err error) {
+	switch {
+	case strings.Contains(text, "apiVersion:"):
+		_, err = policy.Parse([]byte(text))
+	case strings.Contains(text, "priority:"):
+		const head = "apiVersion: mknet.internal/v1\nkind: NetworkACL\nmetadata: {name: example}\nspec:\n  "
+		_, err = policy.Parse([]byte(head + strings.ReplaceAll(text, "\n", "\n  ")))
+	case regexp.MustCompile(`(?m)^(egress|ingress)`).MatchString(text):
+		_, err = policy.ParseOwn([]byte(text))
+	default:
+		err = succeeds(mknetd, "config", "check", "--config", netlab.WriteFile(t, text))
+	}
+	return err
+}
+
+func succeeds(program string, args ...string) error {
+	if out, err := exec.Command(program, args...).CombinedOutput(); err != nil {
+		return fmt.Errorf("%w: %s", err, out)
+	}
+	return nil
+}
+
+// The address of an endpoint depends on all that has run on the reader's host before.
+func TestExamplesGuessNoAddress(t *testing.T) {
+	fromPool := regexp.MustCompile(`\b(10\.66|10\.244|172\.30)\.\d+\.[1-9]\d*|fd6d:6b00:[0-9a-f:]*::[0-9a-f]+`)
+	eachBlock(t, func(_ string, b block) error {
+		output := b.language == "text" || b.language == "json"
+		if address := fromPool.FindString(b.text); address != "" && !output {
+			return fmt.Errorf("mknetd chooses addresses such as %s: look it up with `mknetd endpoints NAME`", address)
+		}
+		return nil
+	})
+}
+
+// A pasted example must not open a stranger's site. RFC 2606 reserves names for examples.
+func TestExamplesUseReservedNames(t *testing.T) {
+	public := regexp.MustCompile(`([a-z0-9-]+)\.(com|net|org)\b`)
+	eachBlock(t, func(_ string, b block) error {
+		for _, name := range public.FindAllStringSubmatch(b.text, -1) {
+			if name[1] != "example" {
+				return fmt.Errorf("%s is not reserved: use example.%s", name[0], name[2])
+			}
+		}
+		return nil
+	})
+}
+
+func TestPagesNameRealTargets(t *testing.T) {
+	makefile := read(t, repository+"/Makefile")
+	call := regexp.MustCompile("(?m)`make ([a-z][a-z0-9-]*)|^make ([a-z][a-z0-9-]*)(?:$| +[#A-Z])")
+	for _, page := range sources(t, ".md") {
+		for _, found := range call.FindAllStringSubmatch(read(t, page), -1) {
+			if target := found[1] + found[2]; !strings.Contains(makefile, "\n"+target+":") {
+				t.Errorf("%s: the Makefile has no target %s", pageName(page), target)
+			}
+		}
+	}
+}
