@@ -25,7 +25,7 @@ tests = MKNET_REQUIRE=all go test -json $(TESTFLAGS) $(3) -exec '"$(CURDIR)/bin/
 CHURN ?=
 SEED  ?=
 
-.PHONY: help alerts browsers daily load attack build build-demo build-crash build-tests reference setup bpf-tools generate demo test test-slow fresh race race-unit lint fuzz crash callers compat conformance multikernel twokernel kernels bench bench-pump bench-pods bench-policy bench-node bench-sandbox install uninstall deb dist try-deb systemd image manifest containerd2 kubernetes clean
+.PHONY: help alerts browsers daily load attack build build-demo build-crash build-tests reference setup bpf-tools generate demo test test-slow fresh race race-unit lint lint-ci vulncheck readme fuzz crash callers compat conformance multikernel twokernel kernels bench bench-pump bench-pods bench-policy bench-node bench-sandbox install uninstall deb dist try-deb systemd image manifest containerd2 kubernetes clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -100,14 +100,20 @@ race-unit: build-tests ## the tests beside the programs' packages, with the race
 	@scripts/setup.sh <(printf '%s\n' 'gcc gcc' libc6-dev)
 	CGO_ENABLED=1 MKNET_REQUIRE=all go test -race $(TESTFLAGS) -skip 'Differential|TestObjectIsCurrent' ./mk-cni/... ./mknetd/... ./mk-agent/... ./shim/... ./spec/...
 
-bin/tools/golangci-lint: scripts/tools/go.mod
-	@mkdir -p bin/tools
-	go build -modfile=scripts/tools/go.mod -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
-
-lint: setup bin/tools/golangci-lint ## check formatting, vet, staticcheck and imports
-	bin/tools/golangci-lint fmt --diff
-	bin/tools/golangci-lint run
+lint: setup ## check formatting, vet, staticcheck and imports
+	scripts/golangci-lint.sh fmt --diff
+	scripts/golangci-lint.sh run
 	for script in scripts/*.sh deploy/*.sh deploy/kubectl-mknet deploy/debian/p* tests/*/*/*.sh .ci/run; do bash -n $$script; done
+
+lint-ci: ## check the workflow for GitHub Actions; needs micromamba
+	dir=$$(scripts/conda.sh actionlint=1.7.12); "$$dir/actionlint"
+
+vulncheck: ## look for known vulnerabilities in the code that the programs call; needs the internet
+	go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./mk-cni ./mknetd ./mk-agent ./shim
+
+readme: setup build ## follow the README from the installation to its end, in a private host
+	@scripts/setup.sh <(printf '%s\n' 'containerd containerd' 'runc runc' containernetworking-plugins)
+	MKNET_REQUIRE=all go test -tags callers $(TESTFLAGS) -run TestReadme ./tests/real/callers
 
 browsers: setup build ## run Node and Chromium under a tls rule
 	@scripts/setup.sh tests/slow/browsers/packages.txt
@@ -133,11 +139,15 @@ compat: setup build build-crash reference ## upgrade a live node from each relea
 	@go build -o bin/tools/ ./tests/lab/summary
 	@MKNET_REQUIRE=all go test -tags compat -count 1 -json $(TESTFLAGS) ./tests/slow/compat | bin/tools/summary
 
+# Neither Debian 12 nor conda-forge has containerd 2. With GOGC, the compiler trades memory for time.
+BUILD_CONTAINERD := GOGC=400 go build -C tests/real/callers/containerd2 -tags 'no_btrfs no_devmapper no_zfs' -ldflags '-s -w' -o $(CURDIR)/bin/containerd2/
+
 containerd2:
-	go build -C tests/real/callers/containerd2 -tags 'no_btrfs no_devmapper no_zfs' -o $(CURDIR)/bin/containerd2/ tool
+	$(BUILD_CONTAINERD) github.com/containerd/containerd/v2/cmd/{containerd,containerd-shim-runc-v2,ctr}
 
 callers: setup build reference containerd2 ## test mk-cni with real CNI callers, and mknetd beside Docker, podman, firewalld and kube-proxy
 	@scripts/setup.sh tests/real/callers/packages.txt
+	$(BUILD_CONTAINERD) github.com/containerd/nerdctl/v2/cmd/nerdctl
 	go build -C tests/real/callers/programs -o $(CURDIR)/bin/callers/ . tool
 	dir=$$(scripts/conda.sh kubernetes-server=1.34); ln -sf "$$dir/kube-proxy" bin/callers/
 	dir=$$(scripts/conda.sh nomad=1.11); ln -sf "$$dir/nomad" bin/callers/

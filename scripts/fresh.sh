@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the first commands of README.md on a Debian with only Go, make and git, like on a
-# new user's machine. It tests the last commit. This machine provides the kernel, Go with its build cache,
+# new user's machine. It tests the last commit. This machine provides the kernel, Go with its caches,
 # the certificates and the access to a Debian mirror. Packages that you have built in
 # bin/dist are copied too.
 #
@@ -29,7 +29,8 @@ git clone -q . "$root/root/mknet"
 go=$(go env GOROOT)
 # Go finds compiled packages by their content, so its cache can hide no missing file.
 cache=$(go env GOCACHE)
-mkdir -p "$cache" "$root/root/.cache/go-build" "$root/usr/local/go" "$root/old"
+modules=$(go env GOMODCACHE) # go.sum must still list each module
+mkdir -p "$modules" "$root/root/go/pkg/mod" "$cache" "$root/root/.cache/go-build" "$root/usr/local/go" "$root/old"
 
 # Use pivot_root, because in a chroot mounts cannot be made private, and programs do not
 # find their own file. All processes end with the first one.
@@ -38,6 +39,7 @@ unshare --mount --pid --fork --kill-child --propagation private bash -euc '
 	cd "$0"
 	mount --bind "$1" usr/local/go
 	mount --bind "$3" root/.cache/go-build
+	mount --bind "$4" root/go/pkg/mod
 	mount --bind /etc/ssl/certs etc/ssl/certs
 	mount -t proc proc proc
 	mount --rbind /sys sys
@@ -48,4 +50,4 @@ unshare --mount --pid --fork --kill-child --propagation private bash -euc '
 	cd /root/mknet
 	umount -l /old
 	exec env -i HOME=/root TERM=dumb PATH=/usr/local/go/bin:/usr/sbin:/usr/bin:/sbin:/bin bash -euxc "$2"
-' "$root" "$go" "$commands" "$cache" </dev/null
+' "$root" "$go" "$commands" "$cache" "$modules" </dev/null

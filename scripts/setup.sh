@@ -30,6 +30,9 @@ if [ "$(id -u)" != 0 ]; then
 	echo "setup: run as root, or: sudo apt-get install ${missing[*]}" >&2
 	exit 1
 fi
+# apt fails if another one runs, as under make -j.
+exec 9</var/lib/apt
+flock 9
 echo "setup: installing ${missing[*]}"
 export DEBIAN_FRONTEND=noninteractive
 # Do not start these daemons here, because they would change the network. Tests start them in private hosts.
@@ -37,4 +40,4 @@ mkdir -p /etc/systemd/system
 for unit in "${services[@]}"; do ln -sfn /dev/null "/etc/systemd/system/$unit"; done
 export RUNLEVEL=1 # the same for a machine without systemd
 apt-get update -qq
-apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
+apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null 9<&-

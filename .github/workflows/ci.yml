@@ -1,0 +1,62 @@
+# Runs each part of .ci/run as a job. actionlint checks this file, but it has not run on GitHub.
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.event_name }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+env:
+  WITHOUT: kubernetes # its test cluster needs cgroup v1, and GitHub's runners have v2
+
+jobs:
+  change:
+    if: github.event_name != 'schedule'
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [quick, slow, race, real]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    env:
+      PART: ${{ matrix.part }}
+    # The targets install Debian's packages. Tests make namespaces, load eBPF programs and mount
+    # overlays, whose upper directories cannot be on the container's own overlay.
+    container: &debian
+      image: golang:1.26-bookworm
+      options: --privileged --init
+      volumes:
+        - /lib/modules:/lib/modules:ro
+        - /tmp
+        - /var/tmp
+    steps: &steps
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # make compat builds the earlier releases
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - name: Let root use the runner's clone
+        run: git config --system --add safe.directory '*'
+      - run: .ci/run "$PART"
+
+  nightly:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    env:
+      PART: nightly
+    container: *debian
+    steps: *steps
