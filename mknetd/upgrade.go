@@ -11,7 +11,7 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// convertFiles adds the state of release c50ccfd to the store, and closes the store after an
+// convertFiles adds the state of release 0.1 to the store, and closes the store after an
 // error.
 func convertFiles(cfg config.Config, st *records.Store, log *slog.Logger) error {
 	bootID, err := netns.BootID()
@@ -34,14 +34,14 @@ func allEndpoints(cfg config.Config, st *records.Store) ([]endpoint.Endpoint, er
 	return append(st.List(), old...), err
 }
 
-// Start replaces the rules and programs of release c50ccfd, and starts the engine.
+// Start replaces the rules and programs of release 0.1, and starts the engine.
 func (d *daemon) Start(ctx context.Context) error {
 	return d.Engine.Start(ctx, func(rebuild func(context.Context) error) error {
 		return migrate.Kernel(ctx, d.cfg, d.store, d.log, rebuild)
 	})
 }
 
-// Purge also removes the rules and programs of release c50ccfd. Its endpoints go behind the
+// Purge also removes the rules and programs of release 0.1. Its endpoints go behind the
 // fence, so that none is open in between.
 func (d *daemon) Purge(ctx context.Context, say func(string)) error {
 	purge := func(ctx context.Context) error { return d.Engine.Purge(ctx, say) }

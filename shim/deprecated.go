@@ -12,7 +12,7 @@ import (
 	"mknet/spec/usage"
 )
 
-// addDeprecated adds the flags that `run` had in release c50ccfd.
+// addDeprecated adds the flags that `run` had in release 0.1.
 func addDeprecated(run *cobra.Command, o *options) {
 	f := run.Flags()
 	bound, parentDeath, priority := f.Bool("bound", false, ""), f.Bool("parent-death", false, ""), f.Int("priority", 0, "")

@@ -1,6 +1,6 @@
 package api
 
-// This file has the bodies of the routes that only release c50ccfd documents. New programs
+// This file has the bodies of the routes that only release 0.1 documents. New programs
 // use Differences, TraceReply and mknetd's log. See spec/old-releases.md.
 
 import (

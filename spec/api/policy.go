@@ -48,7 +48,7 @@ type PolicyDocument struct {
 	File     string `json:"file"`     // its file in policyDir
 	Manifest string `json:"manifest"` // the document as JSON
 
-	// For clients of release c50ccfd.
+	// For clients of release 0.1.
 	Source string `json:"source,omitempty"` // "api" or "folder"
 	Number uint32 `json:"number,omitempty"` // always 0
 }

@@ -24,7 +24,7 @@ type TraceRequest struct {
 	// mknetd sends a packet from From.
 	WatchSeconds int `json:"watchSeconds,omitempty"`
 
-	// Only for clients of release c50ccfd. If one is set, the reply is a series of TraceLine.
+	// Only for clients of release 0.1. If one is set, the reply is a series of TraceLine.
 	Port           uint16 `json:"port,omitempty"`
 	Probe          bool   `json:"probe,omitempty"`
 	TimeoutSeconds int    `json:"timeoutSeconds,omitempty"`

@@ -1,6 +1,6 @@
 package client
 
-// This file has the calls that only release c50ccfd documents. See spec/old-releases.md.
+// This file has the calls that only release 0.1 documents. See spec/old-releases.md.
 
 import (
 	"bufio"

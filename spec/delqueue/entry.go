@@ -95,7 +95,7 @@ func (e Entry) encode() ([]byte, error) {
 	return json.Marshal(e)
 }
 
-// upgrade returns a file of release c50ccfd in today's form, and other files as they are.
+// upgrade returns a file of release 0.1 in today's form, and other files as they are.
 // That release's mk-cni may still write such files.
 func upgrade(data []byte) []byte {
 	rest, old := bytes.CutPrefix(data, []byte(`{"v":1,`))

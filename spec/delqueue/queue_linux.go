@@ -78,7 +78,7 @@ type Item struct {
 	Unusable bool // Err is set
 }
 
-// oldTakenSuffix is takenSuffix of release c50ccfd.
+// oldTakenSuffix is takenSuffix of release 0.1.
 const oldTakenSuffix = ".claimed"
 
 // List reads the whole queue and changes nothing.

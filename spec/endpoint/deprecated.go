@@ -15,7 +15,7 @@ const (
 // Deprecated: Use the endpoint's Namespace.Path.
 func (g Generation) OwnedNamespace() string { return "mk-" + g.Short() }
 
-// TempLink is the name that release c50ccfd gave a pod's link during ADD.
+// TempLink is the name that release 0.1 gave a pod's link during ADD.
 //
 // Deprecated: No link has this name.
 func (g Generation) TempLink() string { return "mkt" + g.Short() }

@@ -142,7 +142,7 @@ type Endpoint struct {
 
 	UpdatedAt time.Time `json:"updatedAt"`
 
-	// For clients of release c50ccfd. mknetd sets them at the ADD, and never reads them.
+	// For clients of release 0.1. mknetd sets them at the ADD, and never reads them.
 	Firewall string `json:"firewall,omitempty"` // "nft" or "legacy"
 	Slot     uint32 `json:"slot,omitempty"`     // see Pools.SlotOf
 }

@@ -1,6 +1,6 @@
 package policy
 
-// This file keeps programs of release c50ccfd compiling. See spec/old-releases.md.
+// This file keeps programs of release 0.1 compiling. See spec/old-releases.md.
 
 import (
 	"encoding/binary"
@@ -23,7 +23,7 @@ const (
 	FilterMatch Reason = 402
 )
 
-// Limits of release c50ccfd.
+// Limits of release 0.1.
 //
 // Deprecated: Use [Rules.Over].
 const (
@@ -43,7 +43,7 @@ const MaxBytes = 900 << 10
 // Deprecated: Use [Parse].
 func Restore(text []byte) ([]Object, error) { return Parse(text) }
 
-// UnmarshalJSON reads a number, or the name that release c50ccfd wrote.
+// UnmarshalJSON reads a number, or the name that release 0.1 wrote.
 func (d *Direction) UnmarshalJSON(text []byte) error {
 	for _, named := range Directions {
 		if string(text) == strconv.Quote(named.String()) {
@@ -57,7 +57,7 @@ func (d *Direction) UnmarshalJSON(text []byte) error {
 // MarshalJSON writes the number.
 func (d Direction) MarshalJSON() ([]byte, error) { return json.Marshal(uint8(d)) }
 
-// UnmarshalJSON reads a number, or the object that release c50ccfd wrote.
+// UnmarshalJSON reads a number, or the object that release 0.1 wrote.
 func (r *Reason) UnmarshalJSON(text []byte) error {
 	var old struct{ Name string }
 	if json.Unmarshal(text, &old) != nil {
@@ -112,7 +112,7 @@ func (rs Rules) References() (groups []string) {
 	return slices.Compact(groups)
 }
 
-// Size measures rules by the limits of release c50ccfd.
+// Size measures rules by the limits of release 0.1.
 type Size struct{ Rules, AddressBounds, AddressSets, PortBounds, PortSets, References int }
 
 // Size measures the rules.

@@ -1,6 +1,6 @@
 package policy
 
-// This file has the verdicts of release c50ccfd's `policy explain`, from today's Rules. They
+// This file has the verdicts of release 0.1's `policy explain`, from today's Rules. They
 // know no Kubernetes policies: new programs ask POST /v1/trace.
 
 import (

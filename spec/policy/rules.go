@@ -55,7 +55,7 @@ type Rules struct {
 	Reject    bool `json:",omitempty"` // the sender of a denied packet gets an error
 	Audit     bool `json:",omitempty"` // Default is Deny, but its packets pass this tier and get a record
 
-	// For programs of release c50ccfd. They have no effect on packets.
+	// For programs of release 0.1. They have no effect on packets.
 	Policy    Key  `json:"-"` // the document with the Default
 	Restricts bool `json:"-"` // Default is Deny
 }
@@ -75,7 +75,7 @@ type Rule struct {
 	Policy   Key            // the document of the rule
 	Path     string         // place in that document, "spec.ingress[3]"
 
-	// For programs of release c50ccfd. They have no effect on packets.
+	// For programs of release 0.1. They have no effect on packets.
 	Allow    bool   `json:"-"` // Action is not Deny
 	Priority uint16 `json:"-"` // in a NetworkACL
 }

@@ -2,7 +2,7 @@ package pump
 
 import "mknet/spec/endpoint"
 
-// Refusals of release c50ccfd.
+// Refusals of release 0.1.
 //
 // Deprecated: mk-shim and mk-agent do not send them.
 const (

@@ -57,7 +57,7 @@ type Entry struct {
 	Adding     string              `json:"adding,omitempty"`             // nonce of an unfinished ADD
 }
 
-// upgrade returns a file of release c50ccfd in today's form, and other files as they are.
+// upgrade returns a file of release 0.1 in today's form, and other files as they are.
 func upgrade(data []byte) []byte {
 	if rest, old := bytes.CutPrefix(data, []byte(`{"v":1,`)); old {
 		return append([]byte("{"), rest...)

@@ -59,7 +59,7 @@ var keys = []Key{
 	{"cacheDir", DefaultCacheDir, `"/srv/mk-cni"`, "directory with the generation of each attachment", value(func(p *parser) *string { return &p.CacheDir }, text, absolute)},
 	{"log-file", "", `"/var/log/mk-cni.log"`, "log to this file too", value(func(p *parser) *string { return &p.LogFile }, text, absolute)},
 	{"enable-debug", "false", `true`, "log more", value(func(p *parser) *bool { return &p.Debug }, trueOrFalse)},
-	{"ipamLink", "", "", "", value(func(p *parser) *string { return &p.IPAMLink }, text, endpoint.ValidateDeviceName)}, // release c50ccfd
+	{"ipamLink", "", "", "", value(func(p *parser) *string { return &p.IPAMLink }, text, endpoint.ValidateDeviceName)}, // release 0.1
 	{"runtimeConfig", "", "", "", readRuntime},
 	{"args", "", "", "", readArgs},
 	{"prevResult", "", "", "", func(p *parser, raw json.RawMessage) error { p.PrevResult = raw; return nil }},

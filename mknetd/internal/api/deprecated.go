@@ -12,7 +12,7 @@ import (
 	"mknet/spec/api"
 )
 
-// deprecatedRoutes are those of release c50ccfd that openapi.yaml leaves out.
+// deprecatedRoutes are those of release 0.1 that openapi.yaml leaves out.
 var deprecatedRoutes = []route{
 	{pattern: "GET /v1/inventory", kind: survey, status: http.StatusOK, remote: true, do: func(ctx context.Context, _ Engine, c *call) (any, error) {
 		return compat.Inventory(ctx, c.s.cfg.Compat)
@@ -69,7 +69,7 @@ func followEvents(_ context.Context, _ Engine, c *call) (any, error) {
 	return nil, err
 }
 
-// traceInLines answers a trace request of release c50ccfd.
+// traceInLines answers a trace request of release 0.1.
 func traceInLines(ctx context.Context, c *call, req api.TraceRequest) (any, error) {
 	lines, err := compat.Trace(ctx, c.s.cfg.Compat, req)
 	c.answer = func(w http.ResponseWriter) error {

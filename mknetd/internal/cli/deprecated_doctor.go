@@ -15,7 +15,7 @@ import (
 	"mknet/spec/usage"
 )
 
-// oldChecks name today's check for each of release c50ccfd.
+// oldChecks name today's check for each of release 0.1.
 var oldChecks = map[string]string{
 	"version": "daemon", "socket": "daemon", "privileges": "daemon", "metrics": "daemon",
 	"folders": "health", "overlaps": "health", "tun": "kernel", "bpf": "kernel", "clock": "kernel",

@@ -7,7 +7,7 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// DeprecatedKeys returns the keys that only release c50ccfd documents. They have no Doc.
+// DeprecatedKeys returns the keys that only release 0.1 documents. They have no Doc.
 //
 // deferredDelDir has no effect: mk-cni has always used the default directory.
 func DeprecatedKeys() []Key {
@@ -34,7 +34,7 @@ func dropEmptyGateways(file any) {
 }
 
 // applyDeprecated checks the old keys. It also takes the default transitPool of release
-// c50ccfd if today's is too small for childPool, or overlaps a pool.
+// 0.1 if today's is too small for childPool, or overlaps a pool.
 func (c *Config) applyDeprecated(f *faults, file any, flags map[string]string) {
 	if c.IPTables() == "" && c.Firewall != "" && c.Firewall != "auto" {
 		f.add("firewall", "%q must be auto, nft or legacy", c.Firewall)

@@ -7,12 +7,12 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// fencePath is a directory that exists while release 7b88051 must not start, see harmed. That
+// fencePath is a directory that exists while release 0.2 must not start, see harmed. That
 // release exits before it changes the kernel if it cannot unlink an entry of "addresses", and
 // its error shows the name. Package ipam skips it.
 const fencePath = "/addresses/this-release-would-harm-endpoints-of-mode-tap-or-netdev-or-with-their-own-policy"
 
-// wildcardFence stops release 58e6902 as well, which skips a directory there, but not a name of
+// wildcardFence stops release 0.3 as well, which skips a directory there, but not a name of
 // more than 128 bytes.
 const wildcardFence = "/addresses/this-release-would-open-endpoints-that-an-attachment-selects-by-a-wildcard-in-namespace-or-network--write-these-selectors-out-with-the-newer-mknetd"
 
@@ -26,7 +26,7 @@ func (s *Store) FenceWildcards(used bool) error {
 	return os.RemoveAll(path)
 }
 
-// harmed reports whether release 7b88051 would open the endpoint, because it ignores Needs, or
+// harmed reports whether release 0.2 would open the endpoint, because it ignores Needs, or
 // would take a guest for a child with a shim and drop its devices from the record.
 func harmed(ep *endpoint.Endpoint) bool {
 	return ep.Policy != "" || ep.Mode.HasNIC() || ep.DualStack()

@@ -17,7 +17,7 @@ func (c *Carrier) dnsFor(ep endpoint.Endpoint) endpoint.DNS {
 }
 
 // noteRefusedDNS stops offering DNS if err says that the agent cannot store it. The agents of
-// c50ccfd and 7b88051 refuse the whole link then, for example with a read-only /etc. Their
+// releases 0.1 and 0.2 refuse the whole link then, for example with a read-only /etc. Their
 // guests had a network before mknetd gave them DNS servers by default.
 func (c *Carrier) noteRefusedDNS(err error) {
 	var refused *session.RefusedError

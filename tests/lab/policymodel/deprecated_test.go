@@ -19,7 +19,7 @@ const mixed = `{apiVersion: mknet/v1, kind: NetworkACL, metadata: {name: wall}, 
 ---
 {apiVersion: mknet/v1, kind: Attachment, metadata: {name: web}, spec: {securityGroupRefs: [{name: web}], endpoints: [{name: web}]}}`
 
-// The World and the Intervals of release c50ccfd agree with the model.
+// The World and the Intervals of release 0.1 agree with the model.
 func TestDeprecatedVerdicts(t *testing.T) {
 	objects, err := policy.Parse([]byte(mixed))
 	if err != nil {

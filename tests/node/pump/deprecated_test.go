@@ -11,7 +11,7 @@ import (
 	"mknet/tests/lab/netlab"
 )
 
-// A program of release c50ccfd joins two namespaces, and leaves no device behind.
+// A program of release 0.1 joins two namespaces, and leaves no device behind.
 func TestDeprecatedFunctionsCarryPackets(t *testing.T) {
 	spaces, queues := []*netlab.Namespace{netlab.New(t), netlab.New(t)}, []*tun.Queue(nil)
 	var plain *tun.Queue

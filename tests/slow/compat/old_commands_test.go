@@ -12,7 +12,7 @@ import (
 	"mknet/tests/lab/node"
 )
 
-// Today's mknetd restores a node from a backup of c50ccfd, and then answers the commands of
+// Today's mknetd restores a node from a backup of release 0.1, and then answers the commands of
 // that release's own program.
 func TestBackupAndCommandsOfTheFirstRelease(t *testing.T) {
 	n := node.Prepare(t, "pools: [{name: pods, prefix: 10.90.0.0/24}]")

@@ -9,7 +9,7 @@ import (
 	"mknet/tests/lab/node"
 )
 
-// 7b88051 does not know tcx. It adds its filters to such a pod, unless the plugin bandwidth
+// Release 0.2 does not know tcx. It adds its filters to such a pod, unless the plugin bandwidth
 // has taken their place.
 func TestPodsAtTCXGoBack(t *testing.T) {
 	s := newSite(t, releases[1])

@@ -1,4 +1,4 @@
-// Package compat answers the calls that only release c50ccfd documents. It converts the
+// Package compat answers the calls that only release 0.1 documents. It converts the
 // results of today's engine and changes nothing in the kernel: the inventory comes from
 // Differences, explanations from Trace, and events from the log. spec/old-releases.md lists
 // what differs from that release.

@@ -12,7 +12,7 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// keptEvents is the number that release c50ccfd documents.
+// keptEvents is the number that release 0.1 documents.
 const keptEvents = 8192
 
 // Events is a slog.Handler that keeps the last records with the attribute "event". A slow

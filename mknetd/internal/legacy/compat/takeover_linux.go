@@ -42,7 +42,7 @@ func StopDaemon(ctx context.Context, socket string) error {
 }
 
 // serverOf returns the process that answers on the socket. SO_PEERCRED would name the one
-// that made the socket, and release c50ccfd passed its socket from process to process.
+// that made the socket, and release 0.1 passed its socket from process to process.
 func serverOf(ctx context.Context, socket string) (int, error) {
 	dialer := net.Dialer{Control: func(_, _ string, c syscall.RawConn) (err error) {
 		failed := c.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_PASSCRED, 1) })

@@ -11,10 +11,10 @@ import (
 	"mknet/spec/policy"
 )
 
-// defaultTraceSeconds is how long release c50ccfd waited for packets.
+// defaultTraceSeconds is how long release 0.1 waited for packets.
 const defaultTraceSeconds = 10
 
-// WantsLines reports whether a request has a field that only release c50ccfd sends. Its
+// WantsLines reports whether a request has a field that only release 0.1 sends. Its
 // caller expects TraceLines.
 func WantsLines(req api.TraceRequest) bool {
 	return req.Port != 0 || req.Probe || req.TimeoutSeconds != 0

@@ -19,7 +19,7 @@ import (
 	"mknet/spec/policy"
 )
 
-// lastSchema is the schema that c50ccfd wrote. Schema 1 lacks only the writer's version.
+// lastSchema is the schema that release 0.1 wrote. Schema 1 lacks only the writer's version.
 const lastSchema = 2
 
 // state is the content of state.db, in today's types.
@@ -93,7 +93,7 @@ func (s *state) readPolicies(tx *bolt.Tx) error {
 		objects, err := policy.Parse(p.Document)
 		file := policydir.Applied
 		if p.Source == "folder" {
-			file = "the policy directory" // c50ccfd did not store the name of the file
+			file = "the policy directory" // release 0.1 did not store the name of the file
 		}
 		for _, o := range objects {
 			s.policies = append(s.policies, policydir.Entry{Object: o, File: file})

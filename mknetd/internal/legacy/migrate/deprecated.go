@@ -23,7 +23,7 @@ import (
 
 const backupFormat = "mknet-state"
 
-// Backup is the file of `mknetd state export` and `import`, commands of release c50ccfd.
+// Backup is the file of `mknetd state export` and `import`, commands of release 0.1.
 type Backup struct {
 	Format     string    `json:"format"`
 	Version    int       `json:"version"`
@@ -201,7 +201,7 @@ func Import(cfg config.Config, st *records.Store, bootID string, b Backup, force
 		func() error { return policydir.Import(cfg.PolicyDir, stored, s.policies) },
 		func() error { return s.writeEndpoints(st, cfg.ShimGrace) },
 		func() error { return s.writeHolds(st) },
-		// The kernel may have the rules of c50ccfd, and its state.db must not replace the backup.
+		// The kernel may have the rules of release 0.1, and its state.db must not replace the backup.
 		func() error { return dir.Publish(pendingFile, nil, privdir.Synced) },
 		func() error { return dir.Publish(importedFile, []byte(sum), privdir.Synced) },
 	)

@@ -122,7 +122,7 @@ func alive(ep endpoint.Endpoint) bool {
 	return l != nil || err != nil
 }
 
-// writePolicies activates the old policies. Release 7b88051 ignored state.db and deleted its
+// writePolicies activates the old policies. Release 0.2 ignored state.db and deleted its
 // links. If it has run here and got other policies, those are newer and stay.
 func (s *state) writePolicies(policyDir string, st *records.Store, dir *privdir.Dir, log *slog.Logger) error {
 	stored, err := st.Dir("policies")
@@ -164,7 +164,7 @@ func (s *state) writeEndpoints(st *records.Store, shimGrace time.Duration) error
 			continue
 		}
 		ep.HostAccess, ep.PodAccess = cmp.Or(ep.HostAccess, endpoint.Deny), cmp.Or(ep.PodAccess, endpoint.Deny)
-		if ep.DeleteRequested != nil { // c50ccfd kept this time in memory
+		if ep.DeleteRequested != nil { // release 0.1 kept this time in memory
 			ep.ShimKillAt = time.Duration(now.Nano()) + shimGrace
 		}
 		if err := st.Import(ep); err != nil {

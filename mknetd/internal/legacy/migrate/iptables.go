@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	oldMark   = `--comment "mknet shared"` // only c50ccfd wrote it
+	oldMark   = `--comment "mknet shared"` // only release 0.1 wrote it
 	fenceMark = "--comment mknet-upgrade"
 )
 
@@ -29,7 +29,7 @@ var fence = []string{
 	"POSTROUTING -m conntrack --ctstate INVALID -m comment " + fenceMark,
 }
 
-// flavour is iptables-nft or iptables-legacy. c50ccfd could be configured to use either.
+// flavour is iptables-nft or iptables-legacy. Release 0.1 could be configured to use either.
 type flavour struct {
 	program string
 	saved   string // output of iptables-save before the migration

@@ -21,7 +21,7 @@ import (
 	"mknet/spec/privdir"
 )
 
-// Kernel removes the rules and eBPF programs of c50ccfd, if there are any, and calls
+// Kernel removes the rules and eBPF programs of release 0.1, if there are any, and calls
 // rebuild, which must put today's in place. After an error the fence stays.
 func Kernel(ctx context.Context, cfg config.Config, st *records.Store, log *slog.Logger, rebuild func(context.Context) error) error {
 	oldPins := exists(cfg.PinDir(), programsDir)
@@ -116,7 +116,7 @@ func removeSubnetRoutes(st *records.Store) error {
 	return nil
 }
 
-// trimAlias removes the note that c50ccfd added to the alias of a child's veth peer. With it
+// trimAlias removes the note that release 0.1 added to the alias of a child's veth peer. With it
 // the link would count as foreign.
 func trimAlias(ctx context.Context, ep endpoint.Endpoint) error {
 	if ep.Mode.Wiring() != endpoint.ByTUN {

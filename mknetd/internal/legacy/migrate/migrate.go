@@ -1,4 +1,4 @@
-// Package migrate takes over a node from release c50ccfd, which kept its state in one bbolt
+// Package migrate takes over a node from release 0.1, which kept its state in one bbolt
 // file and had other iptables rules and eBPF maps. Later releases need no migration.
 //
 // [Files] converts the stored state and changes nothing in the kernel. [Kernel] then
@@ -18,7 +18,7 @@ import (
 
 // Files in the state directory.
 const (
-	databaseFile = "state.db"          // c50ccfd's state; never changed
+	databaseFile = "state.db"          // release 0.1's state; never changed
 	importedFile = "state.db.imported" // SHA-256 of the state.db that Files has converted
 	pendingFile  = "state.db.pending"  // exists until Kernel has finished
 	unusedFile   = "state.db.policies" // its policies, if a later release has others
@@ -28,10 +28,10 @@ const (
 // tests/slow/crash demands a visit of each declared point.
 var stepDone = sync.OnceValue(func() *crash.Point { return crash.New("migrate.step-done") })
 
-// oldTransit is the start of c50ccfd's default transit pool.
+// oldTransit is the start of release 0.1's default transit pool.
 var oldTransit = netip.MustParseAddr("100.64.0.0")
 
-// TransitPool returns the transit pool to use. The default has changed since c50ccfd, but
+// TransitPool returns the transit pool to use. The default has changed since release 0.1, but
 // the firewall guards one pool only, so the old default stays while all children use it.
 func TransitPool(configured endpoint.Pools, all []endpoint.Endpoint) netip.Prefix {
 	old := netip.PrefixFrom(oldTransit, configured.Child.Bits())

@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	programsDir = "programs" // only c50ccfd has it, so it goes last
+	programsDir = "programs" // only release 0.1 has it, so it goes last
 	flowMap     = "policy_conntrack"
-	// oldFlowBytes is the size of a value in c50ccfd's flowMap. Today's begins with the same fields.
+	// oldFlowBytes is the size of a value in release 0.1's flowMap. Today's begins with the same fields.
 	oldFlowBytes = 32
 )
 
