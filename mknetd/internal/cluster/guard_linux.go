@@ -20,7 +20,7 @@ const (
 	// "wrapped by the kernel". Users cannot set marks.
 	guardMark = bpf.MarkTunnel
 	// Priorities of chains (linux/netfilter_ipv4.h).
-	beforeDefrag, afterNAT = -450, 200
+	beforeDefrag, afterDNAT, afterNAT = -450, -90, 200
 )
 
 // guard lets only the kernels of nodes put packets into the tunnel. Otherwise pods, users of
@@ -29,7 +29,7 @@ const (
 //
 // Other VXLAN networks may use the same port. Their ID alone does not make a packet
 // harmless: with UDP_SEGMENT one packet holds many datagrams, and rules see only the first.
-func guard(port int, local netip.Addr, peers []machine, ipv6 bool) error {
+func guard(self machine, local netip.Addr, port int, peers []machine) error {
 	t := nft.Table{Name: guardTable, Set: make([]netip.Addr, 0, len(peers))}
 	for _, p := range peers {
 		t.Set = append(t.Set, p.Addr)
@@ -73,11 +73,11 @@ func guard(port int, local netip.Addr, peers []machine, ipv6 bool) error {
 		}},
 	}
 	tables := []nft.Table{t}
-	if ipv6 {
+	if self.IPv6.Range.IsValid() {
 		tables = append(tables, nft.Table{Family: endpoint.IPv6, Name: guardTable, Chains: []nft.Chain{unwrapped, wrapping}})
 	}
-	for _, t := range tables {
-		c, err := t.Make()
+	for i, own := range self.ranges() {
+		c, err := onlyByTunnel(tables[i], own, peers).Make()
 		if err == nil {
 			err = c.Close()
 		}
@@ -86,6 +86,47 @@ func guard(port int, local netip.Addr, peers []machine, ipv6 bool) error {
 		}
 	}
 	return nil
+}
+
+// onlyByTunnel adds the chains that tie the peers' pod ranges to the tunnel. Policies know a pod by
+// its address, and outside the tunnel any machine can use that. own is this node's range in the
+// table's family.
+//
+// The host itself still takes bare packets of such pods: they have no other way to a node's address.
+func onlyByTunnel(t nft.Table, own netip.Prefix, peers []machine) nft.Table {
+	f := endpoint.FamilyOf(own.Addr())
+	for _, p := range peers {
+		t.Prefixes = append(t.Prefixes, slices.DeleteFunc(p.ranges(), func(r netip.Prefix) bool { return endpoint.FamilyOf(r.Addr()) != f })...)
+	}
+	var (
+		rule     = slices.Concat[[]nft.Expression]
+		drop     = []nft.Expression{nft.Drop}
+		bare     = nft.Not(nft.FromDevice(Device))
+		toOwn    = nft.InPrefix(nft.DestinationIn(f), own)
+		toOthers = t.InPrefixes(nft.DestinationIn(f))
+
+		// A forged packet must not join the fragments of a true one, or change its conntrack entry.
+		early = nft.Chain{Name: "bare-to-pod", Hook: nft.Prerouting, Priority: beforeDefrag}
+		late  = nft.Chain{Name: "bare-to-service", Hook: nft.Prerouting, Priority: afterDNAT}
+		// IPVS takes a packet as one for the host, and sends it to the pod through OUTPUT.
+		taken  = nft.Chain{Name: "bare-to-host", Hook: nft.Input}
+		resent = nft.Chain{Name: "bare-by-ipvs", Hook: nft.Output, Priority: beforeDefrag}
+		// Without its route, a packet would go to the default gateway.
+		leaving = nft.Chain{Name: "bare-out", Hook: nft.Postrouting, Priority: afterNAT}
+	)
+	for _, from := range t.InPrefixes(nft.SourceIn(f)) {
+		early.Rules = append(early.Rules, rule(bare, toOwn, from, drop))
+		for _, to := range append([][]nft.Expression{toOwn}, toOthers...) {
+			late.Rules = append(late.Rules, rule(bare, from, to, drop))
+		}
+		taken.Rules = append(taken.Rules, rule(bare, from, nft.AddMark(guardMark)))
+		resent.Rules = append(resent.Rules, rule(nft.MarkHas(guardMark, guardMark), from, drop))
+	}
+	for _, to := range toOthers {
+		leaving.Rules = append(leaving.Rules, rule(nft.Not(nft.ToDevice(Device)), to, drop))
+	}
+	t.Chains = append(t.Chains, early, late, taken, resent, leaving)
+	return t
 }
 
 // removeGuard removes a table of guard, if it exists.

@@ -51,7 +51,7 @@ func (n *Node) PodMTU(egressBytes int) int {
 
 // keep updates the routes to the other nodes, and then makes the node Ready.
 func (n *Node) keep(ctx context.Context, listed <-chan struct{}) {
-	if !wait(ctx, listed) {
+	if !n.guardUntil(ctx, listed) {
 		return
 	}
 	var announced machine
@@ -78,6 +78,28 @@ func (n *Node) keep(ctx context.Context, listed <-chan struct{}) {
 		case <-time.After(pause):
 		case <-ctx.Done():
 			return
+		}
+	}
+}
+
+// guardUntil repairs the guard of the stored nodes until the API server has listed the present
+// ones, because the tunnel outlives a flush. It returns false if ctx ends.
+func (n *Node) guardUntil(ctx context.Context, listed <-chan struct{}) bool {
+	for stored := n.published; ; {
+		if stored.Port != 0 && n.memory.Range.IsValid() && stored.Self.Range == n.memory.Range {
+			under, err := findUnderlay(stored.Self.Addr)
+			if err == nil {
+				err = guard(stored.Self, under.local, stored.Port, stored.Others)
+			}
+			n.setTrouble(cmp.Or(err, errNotListed))
+		}
+		select {
+		case <-listed:
+			return true
+		case <-n.changed:
+		case <-time.After(checkEvery):
+		case <-ctx.Done():
+			return false
 		}
 	}
 }

@@ -32,7 +32,7 @@ const (
 // correct objects, so no packets are lost.
 func routeByTunnel(self machine, under underlay, port int, peers []machine) error {
 	var device netlink.Link
-	err := guard(port, under.local, peers, self.IPv6.Range.IsValid()) // before there is a device
+	err := guard(self, under.local, port, peers) // before there is a device
 	if err == nil {
 		device, err = ensureDevice(self, under, port)
 	}

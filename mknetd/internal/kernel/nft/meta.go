@@ -11,6 +11,9 @@ const outKindKey = 27
 // FromDevice matches packets that came in by the link with this name.
 func FromDevice(name string) []Expression { return metaText(unix.NFT_META_IIFNAME, name) }
 
+// ToDevice matches packets that leave by the link with this name.
+func ToDevice(name string) []Expression { return metaText(unix.NFT_META_OIFNAME, name) }
+
 // ToKind matches packets that leave by a link of a kind, such as "vxlan".
 func ToKind(kind string) []Expression { return metaText(outKindKey, kind) }
 

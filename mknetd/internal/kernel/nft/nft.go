@@ -46,7 +46,8 @@ type Table struct {
 	Set    []netip.Addr // for InSet and NotInSet; nil: no set
 	Chains []Chain
 
-	UDPSeconds uint32 // for SetUDPTimeout; 0: no rule uses it
+	Prefixes   []netip.Prefix // for InPrefixes; an Imprint lacks them
+	UDPSeconds uint32         // for SetUDPTimeout; 0: no rule uses it
 }
 
 // Chain is a base chain of type filter, unless a field says otherwise.
@@ -118,20 +119,12 @@ func (t Table) empty(c *nftables.Conn) error {
 func (t Table) fill(c *nftables.Conn) error {
 	table := t.table()
 	if t.Set != nil {
-		set := &nftables.Set{Table: table, Name: setName, ID: 1, KeyType: t.addressType()}
-		if err := c.AddSet(set, nil); err != nil {
+		if err := t.addSet(c, setName, 1, t.Set); err != nil {
 			return err
 		}
-		c.FlushSet(set)
-		for part := range slices.Chunk(t.Set, elementsEach) {
-			elements := make([]nftables.SetElement, len(part))
-			for i, a := range part {
-				elements[i].Key = a.AsSlice()
-			}
-			if err := c.SetAddElements(set, elements); err != nil {
-				return err
-			}
-		}
+	}
+	if err := t.addPrefixes(c); err != nil {
+		return err
 	}
 	if err := t.addSources(c); err != nil {
 		return err
