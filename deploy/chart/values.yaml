@@ -23,6 +23,13 @@ metrics:
 names:
   enabled: true
 
+# More networks of your site, which a domain name opens only with `private: true`. List your
+# global IPv6 prefix, and the cluster's ranges for pods and Services if they are public.
+privateRanges: []
+
+# The prefixes of your NAT64, besides 64:ff9b::/96.
+nat64Prefixes: []
+
 resources:
   requests: {cpu: 50m, memory: 50Mi}
 

@@ -17,7 +17,6 @@ import (
 const (
 	maxSocketBytes = 107 // size of sun_path without the final NUL (unix(7))
 	maxPodPools    = 64
-	maxRouted      = 64
 	maxMetadata    = 16
 	maxConnections = 1 << 24
 )
@@ -58,16 +57,7 @@ func (c *Config) check(f *faults) {
 	if err := c.Resolver.Validate(); err != nil {
 		f.add("resolver", "%s", err)
 	}
-	if len(c.RoutedFrom) > maxRouted {
-		f.add("routedFrom", "has %d networks, at most %d are allowed", len(c.RoutedFrom), maxRouted)
-	}
-	for i, p := range c.RoutedFrom {
-		if key := fmt.Sprintf("routedFrom[%d]", i); !p.IsValid() || p.Addr().Is4In6() {
-			f.add(key, "must be a prefix like 192.0.2.0/24 or 2001:db8::/64")
-		} else if p != p.Masked() {
-			f.add(key, "%s has host bits: write %s or %s/%d", p, p.Masked(), p.Addr(), p.Addr().BitLen())
-		}
-	}
+	c.checkNetworks(f)
 	if len(c.MetadataAddresses) > maxMetadata {
 		f.add("metadataAddresses", "has %d addresses, at most %d are allowed", len(c.MetadataAddresses), maxMetadata)
 	}

@@ -46,6 +46,8 @@ type Config struct {
 	MTU               int             `json:"mtu" example:"1400" doc:"MTU of new endpoints in bytes (0: that of the egress)"`
 	Resolver          endpoint.DNS    `json:"resolver" example:"{nameservers: [192.0.2.53], search: [example.org]}" doc:"DNS for endpoints that ask for none: nameservers, domain, search and options. Without it a child gets the host's servers"`
 	MetadataAddresses []netip.Addr    `json:"metadataAddresses" example:"[169.254.169.254]" doc:"metadata services of clouds. Child kernels reach them for DNS only. A list without an IPv6 address gets the usual ones"`
+	PrivateRanges     []netip.Prefix  `json:"privateRanges" example:"['2001:db8::/48', 192.0.2.0/24]" doc:"more networks of your site, which a domain name opens only with private: true"`
+	NAT64Prefixes     []netip.Prefix  `json:"nat64Prefixes" example:"['2001:db8:64::/96']" doc:"prefixes of your NAT64 besides 64:ff9b::/96. For domain names and metadataAddresses, an address there counts as the IPv4 address in it"`
 	HostAccess        endpoint.Access `json:"hostAccess" example:"allow" doc:"whether child kernels may connect to this host: deny or allow"`
 	PodAccess         endpoint.Access `json:"podAccess" example:"allow" doc:"whether child kernels may connect to each other and to pods, unless their network says it: deny or allow"`
 	RoutedFrom        []netip.Prefix  `json:"routedFrom" example:"[192.0.2.0/24]" doc:"networks that may connect to the addresses of masqueraded pods. All others reach only published ports. In a cluster, all may"`

@@ -244,7 +244,7 @@ func (f *faults) setText(key string, v reflect.Value, text string) {
 			err = strconv.ErrSyntax
 		}
 	case *netip.Prefix:
-		if want = "an IPv4 prefix like 172.30.0.0/16"; strings.HasSuffix(key, "6") || strings.HasPrefix(key, "routedFrom") && strings.Contains(text, ":") {
+		if want = "an IPv4 prefix like 172.30.0.0/16"; strings.HasSuffix(key, "6") || strings.HasPrefix(key, "nat64") || strings.HasSuffix(key, "]") && strings.Contains(text, ":") {
 			want = "an IPv6 prefix like fd6d:6b00:0:30::/64"
 		}
 		*target, err = netip.ParsePrefix(text)

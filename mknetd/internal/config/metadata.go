@@ -3,6 +3,8 @@ package config
 import (
 	"net/netip"
 	"slices"
+
+	"mknet/mknetd/internal/kernel/nat64"
 )
 
 // metadata6 are the IPv6 addresses of the clouds' metadata services.
@@ -13,8 +15,15 @@ var metadata6 = []netip.Addr{
 	netip.MustParseAddr("fd00:c1::a9fe:a9fe"), // Oracle
 }
 
-// nat64 are the prefixes in which a translator offers IPv4 addresses (RFC 6052, RFC 8215).
-var nat64 = []netip.Addr{netip.MustParseAddr("64:ff9b::"), netip.MustParseAddr("64:ff9b:1::")}
+// translators returns the NAT64 prefixes in which metadata addresses are closed. Unless the
+// configuration knows better, these include the most usual local one.
+func (c Config) translators() []netip.Prefix {
+	all := []netip.Prefix{nat64.WellKnown}
+	if usual := netip.PrefixFrom(nat64.Local.Addr(), nat64.WellKnown.Bits()); !slices.ContainsFunc(c.NAT64Prefixes, usual.Overlaps) {
+		all = append(all, usual)
+	}
+	return append(all, c.NAT64Prefixes...)
+}
 
 // Metadata returns all addresses by which an endpoint could reach a metadata service. A list
 // that names only IPv4 addresses also closes the known IPv6 ones.
@@ -23,12 +32,10 @@ func (c Config) Metadata() []netip.Addr {
 	if len(all) > 0 && !slices.ContainsFunc(all, netip.Addr.Is6) {
 		all = append(all, metadata6...)
 	}
-	for _, prefix := range nat64 {
+	for _, prefix := range c.translators() {
 		for _, a := range c.MetadataAddresses {
-			b := prefix.As16()
-			copy(b[12:], a.AsSlice())
-			if inside := netip.AddrFrom16(b); a.Is4() && !slices.Contains(all, inside) {
-				all = append(all, inside)
+			if a.Is4() && !slices.Contains(all, nat64.Embed(prefix, a)) {
+				all = append(all, nat64.Embed(prefix, a))
 			}
 		}
 	}

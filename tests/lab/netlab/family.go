@@ -12,6 +12,8 @@ import (
 const (
 	HostAddr6     = "2001:db8:51::10"
 	InternetAddr6 = "2001:db8:51::1"
+	// SiteAddr6 lies behind the router. A domain name opens InternetAddr6 only with `private: true`.
+	SiteAddr6 = "2001:db8:5173::1"
 )
 
 // Family has the lab's addresses in one version of IP, so that one test serves both.
@@ -56,6 +58,9 @@ func AddUplink6(internet *Namespace) error {
 		return err
 	}
 	if err := internet.within(End{Link: "inet0", Addr: InternetAddr6 + "/64"}.raise); err != nil {
+		return err
+	}
+	if err := internet.within(End{Link: "lo", Addr: SiteAddr6 + "/128"}.raise); err != nil {
 		return err
 	}
 	return Route{To: "::/0", Via: InternetAddr6, Link: UplinkName}.replace()

@@ -31,7 +31,7 @@ func newRunner(t *testing.T, config ...string) runner {
 		if !strings.HasSuffix(strings.TrimSuffix(name, "."), ".example.com") {
 			return nil
 		}
-		return []string{netlab.InternetAddr, netlab.InternetAddr6}
+		return []string{netlab.InternetAddr, netlab.SiteAddr6}
 	}))
 	site := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprintln(w, "this is", r.Host) }))
 	site.Config.ErrorLog = log.New(io.Discard, "", 0) // the policy resets some handshakes
@@ -115,7 +115,7 @@ func TestRunConfinesTheNetwork(t *testing.T) {
 	})
 	t.Run("learn", func(t *testing.T) {
 		netlab.ServeTCP(t, r.Internet, netlab.InternetAddr+":5432")
-		netlab.ServeTCP(t, r.Internet, netlab.At(netlab.InternetAddr6, 5432))
+		netlab.ServeTCP(t, r.Internet, netlab.At(netlab.SiteAddr6, 5432))
 		job := "curl -sS https://b.example.com && bash -c ': </dev/tcp/db.example.com/5432'"
 		policy, messages := r.want(t, 0, "--learn", "sh", "-c", job)
 		netlab.Contains(t, messages, "this is b.example.com")

@@ -111,7 +111,7 @@ func TestTraceAsksTheResolverNow(t *testing.T) {
 	n := node.NewDual(t, "resolver: {nameservers: ["+netlab.InternetAddr+"]}")
 	netlab.ServeDNS(t, n.Internet, netlab.InternetAddr+":53", netlab.DNSZone(0, func(name string) []string {
 		return map[string][]string{
-			"ok": {netlab.InternetAddr, netlab.InternetAddr6}, "intranet": {intranet, intranet6}, "here": {netlab.HostAddr, netlab.HostAddr6}, "old": {netlab.InternetAddr},
+			"ok": {netlab.InternetAddr, netlab.SiteAddr6}, "intranet": {intranet, intranet6}, "here": {netlab.HostAddr, netlab.HostAddr6}, "old": {netlab.InternetAddr},
 		}[strings.Split(name, ".")[0]]
 	}))
 	resolver := n.StartNames(t)
@@ -124,7 +124,7 @@ func TestTraceAsksTheResolverNow(t *testing.T) {
 		netlab.Run(t, iptables, append([]string{"-A"}, publish...)...)
 		defer netlab.Run(t, iptables, append([]string{"-D"}, publish...)...)
 		for _, c := range []traced{
-			{"listed", []string{"box", "ok.test:80"}, 0, []string{"listed by endpoint egress[0]: " + f.Internet, "PASSES"}},
+			{"listed", []string{"box", "ok.test:80"}, 0, []string{"listed by endpoint egress[0]: " + f.Pick(f.Internet, netlab.SiteAddr6), "PASSES"}},
 			{"no such name", []string{"box", "typo.test:80"}, 1, []string{"DROPPED: DNS typo.test: listed by", "the resolver replies"}},
 			{"private", []string{"box", "intranet.test:80"}, 1, []string{"DROPPED: ", "private: true"}},
 			{"a published port", []string{"box", "here.test:8080"}, 1, []string{"DROPPED: ", "NAT has changed the destination to " + web, "published port"}},

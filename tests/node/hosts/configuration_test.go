@@ -74,7 +74,7 @@ func keyChanges(t *testing.T, dir string) []keyChange {
 		{node.Keys{"tcp.address": "127.0.0.1:9465", "tcp.certificate": certificate, "tcp.key": certificate, "tcp.clientCA": certificate}, nil},
 		{node.Keys{"egress": netlab.UplinkName, "mtu": 1300}, nil},
 		{node.Keys{"resolver": node.Keys{"nameservers": []string{netlab.HostAddr}}}, nil},
-		{node.Keys{"metadataAddresses": []string{"203.0.113.254", "2001:db8:ff::254"}}, nil},
+		{node.Keys{"metadataAddresses": []string{"203.0.113.254", "2001:db8:ff::254"}, "nat64Prefixes": []string{"2001:db8:64::/48"}, "privateRanges": []string{"192.0.2.0/24"}}, nil},
 		{node.Keys{"hostAccess": "allow", "podAccess": "allow"}, nil},
 		{node.Keys{"routedFrom": []string{"0.0.0.0/0", "::/0"}}, nil},
 		{node.Keys{"podPath": "host", "tcx": "always"}, nil},

@@ -27,19 +27,45 @@ func TestPrivateAddresses(t *testing.T) {
 		ip address add 2001:db8:1::1/64 dev v0 nodad; ip route add blackhole 2001:db8:2::1`)
 	var p *privacy
 	var err error
-	ns.Do(t, func() { p, err = newPrivacy(prefixes("198.51.100.0/24", "2001:db8:3::/64")) })
+	ns.Do(t, func() { p, err = newPrivacy(Settings{Pools: prefixes("198.51.100.0/24", "2001:db8:3::/64")}) })
 	must(t, err)
 	defer p.netlink.Close()
 	for address, want := range map[string]bool{
 		"10.1.2.3": true, "198.51.100.7": true, "192.0.2.1": true, "192.0.2.255": true,
 		"192.0.2.2": false, "203.0.113.1": false, "203.0.113.2": false, "203.0.113.3": false, "203.0.113.4": false,
 		"fd00::1": true, "2001:db8:1::1": true, "2001:db8:3::7": true, "2002:a00:1::1": true, "64:ff9b:1::cb00:7104": true,
-		"64:ff9b::10.1.2.3": true, "64:ff9b::192.0.2.1": true,
-		"2001:db8:1::2": false, "2001:db8:2::1": false, "2001:db8:4::1": false, "64:ff9b::203.0.113.4": false,
+		"64:ff9b::10.1.2.3": true, "64:ff9b::192.0.2.1": true, "2001:db8:1::2": true,
+		"2001:db8:2::1": false, "2001:db8:4::1": false, "64:ff9b::203.0.113.4": false,
 	} {
 		if got, err := p.isPrivate(netip.MustParseAddr(address)); got != want || err != nil {
 			t.Errorf("%s: private %t, %v; want %t", address, got, err, want)
 		}
+	}
+}
+
+func TestRoutesWithoutAGateway(t *testing.T) {
+	ns := netlab.New(t)
+	ns.Run(t, "sh", "-ec", `ip link add lan up type veth peer p0; ip link set p0 up; ip address add 2001:db8:1::1/128 dev lan nodad
+		ip tuntap add vpn mode tun; ip link set vpn up; ip -6 route add default via fe80::1 dev lan metric 2000`)
+	var p *privacy
+	var err error
+	ns.Do(t, func() { p, err = newPrivacy(Settings{}) })
+	must(t, err)
+	defer p.netlink.Close()
+	for route, want := range map[string]bool{
+		"::/0 dev vpn": false, "::/1 dev vpn": false, "2000::/3 dev vpn": false, "2001:db8::/32 dev vpn": false,
+		"::/0 dev lan": false, "2000::/3 dev lan": false, "2001:db8:7::/64 via fe80::1 dev lan": false,
+		"2001:db8:7::/64 nexthop via fe80::1 dev lan nexthop via fe80::2 dev lan": false,
+		"2001:db8:7::/48 dev vpn": true, "2001:db8:7::7 dev vpn": true, "2001:db8:7::/64 dev lan": true, "2001:db8::/32 dev lan": true,
+	} {
+		ns.Run(t, "sh", "-c", "ip -6 route add "+route)
+		if got, err := p.isPrivate(netip.MustParseAddr("2001:db8:7::7")); got != want || err != nil {
+			t.Errorf("%s: private %t, %v; want %t", route, got, err, want)
+		}
+		ns.Run(t, "sh", "-c", "ip -6 route del "+route)
+	}
+	if got, err := p.isPrivate(netip.MustParseAddr("2001:db8:1::2")); !got || err != nil {
+		t.Errorf("a neighbour behind the router: private %t, %v", got, err)
 	}
 }
 

@@ -21,6 +21,7 @@ import (
 
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/datapath/learned"
+	"mknet/mknetd/internal/kernel/nat64"
 )
 
 const (
@@ -36,6 +37,8 @@ type Settings struct {
 	Cluster  bool // the host is a node of a Kubernetes cluster
 	Metadata []netip.Addr
 	Pools    []netip.Prefix
+	Private  []netip.Prefix // more ranges of the site
+	NAT64    nat64.Prefixes
 }
 
 // Config configures a resolver.

@@ -140,7 +140,7 @@ func openGate(o orders) (*gate, error) {
 		err = errors.Join(err, failed)
 		return m
 	}
-	private, failed := newPrivacy(o.Pools)
+	private, failed := newPrivacy(o.Settings)
 	g := &gate{Settings: o.Settings, stub: stub}
 	g.writer = &learned.Writer{
 		Maps: &learned.Maps{Learned: inherit(fdLearned), Names: inherit(fdNames), Secret: o.Secret},
