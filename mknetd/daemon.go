@@ -55,7 +55,7 @@ func open(ctx context.Context, cfg config.Config, others remote, st *records.Sto
 	fw, err := firewall.Open(ctx, firewall.Config{
 		Program:   cfg.IPTables(),
 		ChildPool: cfg.ChildPool, TransitPool: cfg.TransitPool, ChildPool6: cfg.ChildPool6, Routed6: !cfg.Masquerade6,
-		Metadata: cfg.Metadata(), ConnLimit: cfg.ConnectionLimit, Remote: others.ranges,
+		Metadata: cfg.Metadata(), NAT64: cfg.NAT64Prefixes, ConnLimit: cfg.ConnectionLimit, Remote: others.ranges,
 	})
 	if err == nil {
 		d.Engine, err = engine.New(engine.Config{

@@ -12,6 +12,7 @@ import (
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/kernel/nat64"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/endpoint"
 )
@@ -20,6 +21,7 @@ import (
 // its half on the links, table/guard.go its half in nf_tables.
 type Guard struct {
 	Metadata    []netip.Addr
+	NAT64       nat64.Prefixes
 	TransitPool netip.Prefix
 	RoutedFrom  []netip.Prefix // sources that reach masqueraded pods without DNAT
 }

@@ -26,7 +26,7 @@ func (d *Datapath) table(f endpoint.Family) nft.Table {
 	}
 	features := table.Features{Names: d.resolving.maps != nil, NoTimeouts: d.resolving.noTimeouts, Scans: d.limitedNetworks()}
 	if g := d.cfg.Guard; g != nil {
-		features.Guard, features.Metadata, features.RoutedFrom = true, g.Metadata, g.RoutedFrom
+		features.Guard, features.Metadata, features.NAT64, features.RoutedFrom = true, g.Metadata, g.NAT64, g.RoutedFrom
 	}
 	if h := d.hellos.of(f).Load(); h != nil {
 		features.TLS, programs.HelloFlow, programs.HelloReset = true, h.Flow, h.Reset

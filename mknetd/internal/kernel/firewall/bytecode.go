@@ -57,9 +57,9 @@ var forgedError6 = func() string {
 
 // toMetadata returns matches for packets to addresses of one family. iptables takes 64
 // instructions: one for each IPv4 address, and three more. Few IPv6 addresses would fit.
-func toMetadata(addrs []netip.Addr) []string {
+func (f *Firewall) toMetadata(addrs []netip.Addr) []string {
 	if addrs[0].Is6() {
-		return each(addrs, "-d %s/128 ")
+		return each(f.withMasks(addrs), "-d %s ")
 	}
 	comment := "metadata service:"
 	program := []bpf.Instruction{bpf.LoadAbsolute{Off: destination, Size: 4}}

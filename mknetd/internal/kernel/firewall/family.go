@@ -46,6 +46,23 @@ func (f *Firewall) remote() []netip.Prefix {
 	return slices.DeleteFunc(slices.Clone(f.cfg.Remote), func(p netip.Prefix) bool { return !f.has(p.Addr()) })
 }
 
+// withMasks writes addresses as ip6tables prints them, so that they match all their NAT64 forms.
+// This works only for -d: --ctorigdst ignores a mask with a gap.
+func (f *Firewall) withMasks(addrs []netip.Addr) (texts []string) {
+	for _, a := range addrs {
+		mask := f.cfg.NAT64.Mask(a)
+		switch ones, _ := mask.Size(); {
+		case mask == nil:
+			texts = append(texts, a.String()+"/128")
+		case ones > 0:
+			texts = append(texts, netip.PrefixFrom(a, ones).String())
+		default: // it has a gap
+			texts = append(texts, a.String()+"/"+netip.AddrFrom16([16]byte(mask)).String())
+		}
+	}
+	return texts
+}
+
 // metadata returns the family's part of Config.Metadata.
 func (f *Firewall) metadata() []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(f.cfg.Metadata), func(a netip.Addr) bool { return !f.has(a) })

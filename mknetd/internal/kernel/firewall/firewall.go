@@ -19,6 +19,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"mknet/mknetd/internal/kernel/batch"
+	"mknet/mknetd/internal/kernel/nat64"
 	"mknet/spec/endpoint"
 )
 
@@ -51,9 +52,10 @@ type Config struct {
 	Program                string // iptables-nft or iptables-legacy; empty: the host's iptables
 	ChildPool, TransitPool netip.Prefix
 	ChildPool6             netip.Prefix
-	Routed6                bool         // IPv6 packets keep the address of their endpoint
-	Metadata               []netip.Addr // at most 61 in IPv4; blocked for children, and for pods with hostAccess "deny"
-	ConnLimit              int          // connections that one endpoint may open in each family; 0: no limit
+	Routed6                bool           // IPv6 packets keep the address of their endpoint
+	Metadata               []netip.Addr   // at most 61 in IPv4; blocked for children, and for pods with hostAccess "deny"
+	NAT64                  nat64.Prefixes // in which an address of Metadata has many forms
+	ConnLimit              int            // connections that one endpoint may open in each family; 0: no limit
 	// Remote are the pods of other nodes. Packets to them keep the endpoint's address.
 	Remote []netip.Prefix
 }

@@ -153,7 +153,7 @@ func (f *Firewall) newFlowRules() []string {
 		}
 	}
 	// Before and after DNAT. A mark could not carry the first: the administrator may set any.
-	return slices.Concat(rules, each(metadata, "-m conntrack --ctorigdst %s --ctdir ORIGINAL -j DROP"), each(toMetadata(metadata), "%s-j DROP"))
+	return slices.Concat(rules, each(metadata, "-m conntrack --ctorigdst %s --ctdir ORIGINAL -j DROP"), each(f.toMetadata(metadata), "%s-j DROP"))
 }
 
 func (f *Firewall) toChildRules() []string {

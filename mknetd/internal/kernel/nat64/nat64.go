@@ -70,11 +70,12 @@ func (list Prefixes) Translate(a netip.Addr) netip.Addr {
 	return netip.AddrFrom4(b)
 }
 
-// Mask returns the bits of a that decide where it leads, or nil if all do. A translator may
-// ignore the reserved byte and the suffix, so a rule that closes a must ignore them too.
+// Mask returns the bits that decide where a result of Embed leads. It is nil if all do, and for
+// other addresses. A translator may ignore the reserved byte and the suffix, so a rule that
+// closes a must ignore them too.
 func (list Prefixes) Mask(a netip.Addr) net.IPMask {
 	p, ok := list.find(a)
-	if !ok || p.Bits() == WellKnown.Bits() {
+	if !ok || p.Bits() == WellKnown.Bits() || a != Embed(p, list.Translate(a)) {
 		return nil
 	}
 	mask := net.CIDRMask(p.Bits(), a.BitLen())

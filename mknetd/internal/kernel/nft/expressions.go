@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"net"
 	"net/netip"
+	"slices"
 
 	"github.com/google/nftables/expr"
 	"github.com/google/nftables/xt"
@@ -55,7 +56,11 @@ func Bits(load Expression, value, mask uint32) []Expression {
 }
 
 func masked(load Expression, value, mask []byte) []Expression {
-	return []Expression{load, &expr.Bitwise{SourceRegister: Register, DestRegister: Register, Len: uint32(len(mask)), Mask: mask, Xor: make([]byte, len(mask))}, Equal(value)}
+	return []Expression{load, keepBits(mask), Equal(value)}
+}
+
+func keepBits(mask []byte) Expression {
+	return &expr.Bitwise{SourceRegister: Register, DestRegister: Register, Len: uint32(len(mask)), Mask: mask, Xor: make([]byte, len(mask))}
 }
 
 // Protocol matches packets of a protocol of IP.
@@ -85,6 +90,11 @@ func InPrefix(offset uint32, p netip.Prefix) []Expression {
 // InSet matches if the address at this offset is in the table's set.
 func InSet(offset uint32) []Expression {
 	return []Expression{address(offset), &expr.Lookup{SourceRegister: Register, SetName: setName}}
+}
+
+// MaskedInSet is like InSet, but first clears the bits of the address outside the mask.
+func MaskedInSet(offset uint32, mask net.IPMask) []Expression {
+	return slices.Insert(InSet(offset), 1, keepBits(mask))
 }
 
 // NotInSet is the opposite of InSet.

@@ -58,12 +58,19 @@ func (p plan) beforeNAT() []rule {
 // metadata rejects, so that programs that look for a cloud need not wait for a timeout.
 // The kernel sends no error about a held packet. Refused writes the flow record.
 func (p plan) metadata() []rule {
-	closed := join(nft.InSet(nft.DestinationIn(p.family)), ask(p.Refused), unhold, count)
-	return slices.Concat(
-		[]rule{join(nft.Not(fromWith(endpoint.GroupNoMetadata)), accept), join(nft.Not(newFlow), accept)},
-		leaveDNS,
-		when(p.family == endpoint.IPv6, join(tcp, closed, reset)),
-		[]rule{join(closed, portUnreachable(p.family))})
+	to := nft.DestinationIn(p.family)
+	matches := []rule{nft.InSet(to)}
+	for _, prefix := range p.NAT64 {
+		if mask := p.NAT64.Mask(prefix.Addr()); mask != nil && p.family == endpoint.IPv6 {
+			matches = append(matches, join(nft.InPrefix(to, prefix), nft.MaskedInSet(to, mask)))
+		}
+	}
+	rules := append([]rule{join(nft.Not(fromWith(endpoint.GroupNoMetadata)), accept), join(nft.Not(newFlow), accept)}, leaveDNS...)
+	for _, match := range matches {
+		closed := join(match, ask(p.Refused), unhold, count)
+		rules = slices.Concat(rules, when(p.family == endpoint.IPv6, join(tcp, closed, reset)), []rule{join(closed, portUnreachable(p.family))})
+	}
+	return rules
 }
 
 // release releases held packets, and closes the host in the same chain. The kernel runs

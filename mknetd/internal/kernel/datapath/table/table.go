@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/kernel/nat64"
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/spec/endpoint"
 )
@@ -21,6 +22,7 @@ const Name = "mknet"
 type Features struct {
 	Guard      bool            // a flush of iptables opens nothing
 	Metadata   []netip.Addr    // of the cloud's metadata service
+	NAT64      nat64.Prefixes  // in which an address of Metadata has many forms
 	RoutedFrom []netip.Prefix  // sources that reach masqueraded pods without DNAT
 	Names      bool            // a policy has domain names
 	NoTimeouts bool            // the kernel refuses a lifetime for conntrack entries
