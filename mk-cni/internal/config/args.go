@@ -65,6 +65,8 @@ func ParseArgs(s string) (Args, []Problem) {
 			job.Name = nomadName(value)
 		case strings.HasPrefix(key, "NOMAD_"):
 		case strings.HasPrefix(key, "TC_REDIRECT_TAP_"): // for the plugin tc-redirect-tap behind mk-cni
+		case plain(key) == "egressdefault", plain(key) == "policy" && mentionsRules(value):
+			fault(key, value, misplaced)
 		case key == "MAC":
 			a.MAC, err = parseMAC(value)
 		case key == "IP":

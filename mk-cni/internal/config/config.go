@@ -153,6 +153,7 @@ func Parse(stdin []byte) (Config, []Problem, error) {
 	}
 	for _, m := range members {
 		p.checkSpelling(m.key, m.raw)
+		p.checkConfinement(m)
 	}
 	p.finish(seen)
 	return p.Config, p.problems, nil
@@ -161,7 +162,7 @@ func Parse(stdin []byte) (Config, []Problem, error) {
 // maxHints is how many unknown keys get a "did you mean" or a warning.
 const maxHints = 16
 
-// member reads one top-level key. A null is an absent key.
+// member reads one top-level key. A null is an absent key, but see checkConfinement.
 func (p *parser) member(name string, raw json.RawMessage) {
 	for _, k := range keys {
 		if k.Name != name {

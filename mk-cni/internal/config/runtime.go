@@ -87,17 +87,6 @@ func readRuntime(p *parser, raw json.RawMessage) error {
 	return nil
 }
 
-// readPolicy takes any object but an empty one. mknetd checks the rules.
-func readPolicy(raw json.RawMessage, into *endpoint.Policy) error {
-	if err := json.Unmarshal(raw, into); err != nil {
-		return err
-	}
-	if *into == "{}" {
-		return errors.New("is empty, which would allow all egress: add egressDefault with reject, deny or allow")
-	}
-	return nil
-}
-
 func (p *parser) readIPs(raw json.RawMessage) error {
 	var list []string
 	if err := json.Unmarshal(raw, &list); err != nil {

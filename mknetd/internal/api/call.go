@@ -225,6 +225,9 @@ func (c *call) decode(v any) error {
 	if err := api.Decode(c.body, v); err != nil {
 		return api.Errorf(api.InvalidArgument, "%s: body: %s", c.route.pattern, err)
 	}
+	if err := checkFirstPolicy(c.body, v); err != nil {
+		return err
+	}
 	if v, ok := v.(interface{ Validate() error }); ok {
 		return v.Validate()
 	}

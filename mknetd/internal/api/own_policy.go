@@ -10,6 +10,33 @@ import (
 	"mknet/spec/policy"
 )
 
+// checkFirstPolicy refuses the values that an unset variable leaves in the request for an
+// endpoint. After decoding, null looks like an absent field, and the reply has no warnings.
+func checkFirstPolicy(body []byte, request any) error {
+	var req *api.CreateRequest
+	switch r := request.(type) {
+	case *api.CreateRequest:
+		req = r
+	case *api.ProvisionRequest:
+		req = &r.CreateRequest
+	default:
+		return nil
+	}
+	var fields map[string]json.RawMessage
+	if err := json.Unmarshal(body, &fields); err != nil {
+		return err
+	}
+	for key, value := range map[string]endpoint.Policy{"policy": req.Policy, "basePolicy": req.BasePolicy} {
+		switch {
+		case value == "{}":
+			return api.Errorf(api.InvalidArgument, "%s is empty, which would allow all egress: add egressDefault with reject, deny or allow", key)
+		case fields[key] != nil && req.Policy == "" && req.BasePolicy == "":
+			return api.Errorf(api.InvalidArgument, "%s is null, which would leave the endpoint open: give it a value, or leave it out", key)
+		}
+	}
+	return nil
+}
+
 func ownPolicy(ctx context.Context, e Engine, c *call) (any, error) {
 	ep, err := e.Get(ctx, c.id)
 	if err == nil && ep.Policy == "" {

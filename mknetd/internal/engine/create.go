@@ -10,6 +10,7 @@ import (
 	"os"
 	"strings"
 
+	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/ipam"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/links"
@@ -215,6 +216,11 @@ func (e *Engine) newRecord(req api.CreateRequest, ns *netns.Namespace, gen endpo
 		MTUBytes: mtu, Egress: egress.Name, EgressAddr: egress.Addr,
 		DNS: req.DNS, HostAccess: req.HostAccess, PodAccess: req.PodAccess,
 		Publishes: req.Publishes, NoDNAT: req.NoDNAT, Bandwidth: req.Bandwidth, Pod: req.Pod,
+	}
+	if req.Policy == "" {
+		if err := config.CheckListsOf(req.Network); err != nil {
+			return ep, api.Errorf(api.InvalidArgument, "%v", err)
+		}
 	}
 	if ep.BasePolicy, err = e.policy.CheckOwn(ep, req.BasePolicy); err != nil {
 		return ep, err

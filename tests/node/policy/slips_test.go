@@ -1,0 +1,90 @@
+package policy
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/node"
+)
+
+// A slip in the place or the value of a policy must not give an endpoint without one.
+func TestSlipsGiveNoOpenEndpoint(t *testing.T) {
+	n := node.New(t, node.PodPool)
+	expand := strings.NewReplacer("RULES", `{"egressDefault":"reject"}`).Replace
+	add := func(members, args string) error {
+		ns, keys := netlab.New(t), node.Keys{"mode": "veth"}
+		netlab.Must(t, json.Unmarshal([]byte("{"+expand(members)+"}"), &keys))
+		for key, value := range keys {
+			if value == nil {
+				keys[key] = json.RawMessage("null")
+			}
+		}
+		_, err := n.CNI(t, node.Call{Verb: "ADD", ContainerID: ns.Name, Netns: ns.Path(), IfName: "eth0", Config: keys, Args: expand(args)})
+		return err
+	}
+	refused := func(input string, reply any, key string) {
+		t.Helper()
+		if !strings.Contains(fmt.Sprint(reply), key) {
+			t.Errorf("%s: got %v, want a refusal with %q", input, reply, key)
+		}
+	}
+	for members, key := range map[string]string{
+		`"policy":null`:                   "policy null",
+		`"Policy":RULES`:                  "Policy",
+		`"hostAccess":null`:               "hostAccess null",
+		`"runtimeConfig":{"Policy":null}`: "runtimeConfig.Policy",
+		`"runtimeConfig":{"policy":RULES,"POLICY":{"egressDefault":"allow"}}`: "twice",
+		`"runtimeConfig":{"bandwidth":{"policy":RULES}}`:                      "bandwidth.policy",
+		`"args":{"policy":null}`:                                              "args.policy",
+		`"args":{"cni":{"policy":RULES}}`:                                     "args.cni.policy",
+		`"args":{"CNI":{"polcy":"egressDefault: reject"}}`:                    "args.CNI.polcy",
+		`"args":{"cni":{"mknet":RULES}}`:                                      "mknet.egressDefault",
+		`"dns":{"policy":RULES}`:                                              "dns.policy",
+		`"ipam":{"type":"static","policy":RULES}`:                             "ipam.policy",
+		`"capabilities":{"policy":RULES}`:                                     "capabilities.policy",
+		`"capabilities":{"Policy":true}`:                                      "capabilities.Policy",
+	} {
+		refused(members, add(members, ""), key)
+	}
+	refused("CNI_ARGS", add("", "IgnoreUnknown=1;POLICY=RULES"), "POLICY")
+
+	for members, words := range map[string]string{
+		`"policy":null`:                   "policy is null",
+		`"basePolicy":null`:               "basePolicy is null",
+		`"policy":{ }`:                    "policy is empty",
+		`"Policy":RULES`:                  "unknown field",
+		`"policy":RULES,"policy":null`:    "duplicate field",
+		`"policy":{"egressDefault":null}`: "is null",
+		`"policy":{"egressDefault":"reject","egressDefault":"allow"}`: "refused",
+	} {
+		ns := netlab.New(t)
+		body := fmt.Sprintf(`{"network":"n","containerID":%q,"ifName":"eth0","mode":"veth","netnsPath":%q,%s}`, ns.Name, ns.Path(), expand(members))
+		refused(body, netlab.Run(t, "curl", "-sS", "--unix-socket", n.Socket, "--json", body, "http://mknetd/v1/endpoints"), words)
+	}
+
+	// A runtime drops these keys before it calls mk-cni.
+	const list = "/etc/cni/net.d/slip.conflist"
+	netlab.Must(t, os.MkdirAll("/etc/cni/net.d", 0o755))
+	defer os.Remove(list)
+	for members, words := range map[string]string{
+		`"policy":RULES,"plugins":[{"type":"mk-cni"}]`:                                               "beside",
+		`"plugins":[{"type":"mk-cni"},{"type":"portmap","Policy":RULES}]`:                            "portmap",
+		`"plugins":[{"type":"mk-cni","policy":RULES,"policy":{"ingress":[]}}]`:                       "duplicate field",
+		`"plugins":[{"type":"mk-cni","capabilities":{"dns":true},"runtimeConfig":{"policy":RULES}}]`: "runtimeConfig",
+	} {
+		netlab.Must(t, os.WriteFile(list, fmt.Appendf(nil, `{"name":%q,%s}`, node.Network, expand(members)), 0o600))
+		refused(members, add("", ""), words)
+		refused(members, n.Command("doctor", "--check", "cni"), "loses a policy")
+	}
+	if made := n.List(t); len(made) > 0 {
+		t.Fatalf("the slips have made %d endpoints", len(made))
+	}
+
+	netlab.Must(t, os.WriteFile(list, fmt.Appendf(nil, `{"name":%q,"plugins":[{"type":"mk-cni"},{"type":"other","policy":{"type":"k8s"}}]}`, node.Network), 0o600))
+	netlab.Must(t, add(`"policy":RULES,"runtimeConfig":{"policy":null}`, ""))
+	netlab.Must(t, add(`"capabilities":{"policy":true},"args":{"podman_labels":{"policy":"no-egress"}}`, "IgnoreUnknown=1;POLICY=gold"))
+}
