@@ -55,7 +55,7 @@ func serveSite(t *testing.T, ns *netlab.Namespace) *site {
 	s.Server = &httptest.Server{Config: &http.Server{Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.requests = append(s.requests, fmt.Sprint(r.Method, " ", r.Host, " ", r.Header["Authorization"], r.Header["X-Http-Method-Override"]))
+		s.requests = append(s.requests, fmt.Sprint(r.Method, " ", r.Host, " ", r.Header["Authorization"], append(r.Header["X-Http-Method-Override"], r.Header["X_http_method_override"]...)))
 	})}}
 	var err error
 	ns.Do(t, func() { s.Listener, err = net.Listen("tcp", ":443") })
@@ -137,7 +137,7 @@ func testProxy(t *testing.T, l *lab) {
 		t.Helper()
 		r, err := http.NewRequest(method, "https://"+name, nil)
 		netlab.Must(t, err)
-		r.Host, r.Header = host, http.Header{"Authorization": {"Bearer " + token}, "X-Http-Method-Override": {"DELETE"}}
+		r.Host, r.Header = host, http.Header{"Authorization": {"Bearer " + token}, "X-Http-Method-Override": {"DELETE"}, "X_HTTP_METHOD_OVERRIDE": {"DELETE"}}
 		reply, err := s.client(b).Do(r)
 		netlab.Must(t, err)
 		reply.Body.Close()
@@ -152,6 +152,25 @@ func testProxy(t *testing.T, l *lab) {
 	try(first, "POST", name, "placeholder", 403)
 	for _, host := range []string{"cdn.example.com", name + ":8443", "evil.test," + name, "203.0.113.2"} {
 		try(first, "GET", host, "placeholder", 403)
+	}
+
+	for _, c := range []struct {
+		query, body string
+		arrive      int
+	}{
+		{"payment_method=card&q=100%25+_method", "", 1},
+		{"_method=DELETE", "", 0}, {"a=1&%5FMethod=DELETE", "", 0}, {"+.method=DELETE", "", 0},
+		{"a=%zz&_method=DELETE", "", 0}, {"a=%00&_method=DELETE", "", 0}, {"", "_method=DELETE", 0},
+	} {
+		r, err := http.NewRequest(http.MethodGet, "https://"+name+"/?"+c.query, strings.NewReader(c.body))
+		netlab.Must(t, err)
+		r.Header.Set("Authorization", "Bearer placeholder")
+		reply, err := s.client(first).Do(r)
+		netlab.Must(t, err)
+		reply.Body.Close()
+		if got := s.take(); len(got) != c.arrive {
+			t.Errorf("%+v: %s, the site got %q", c, reply.Status, got)
+		}
 	}
 
 	late := l.box(t, rules...)
