@@ -19,6 +19,7 @@ import (
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/config/restart"
 	"mknet/mknetd/internal/kernel/datapath"
+	"mknet/mknetd/internal/kernel/quote"
 	"mknet/mknetd/internal/legacy/compat"
 	"mknet/mknetd/internal/metrics"
 	specapi "mknet/spec/api"
@@ -106,7 +107,7 @@ func (p *Program) Run(ctx context.Context, args []string) int {
 
 // message returns the text of an error, with the next step if there is one for all commands.
 func message(err error) string {
-	text := err.Error()
+	text := quote.Lines(err.Error())
 	var refused *specapi.Error
 	switch {
 	case errors.As(err, &refused):

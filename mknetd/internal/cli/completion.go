@@ -12,6 +12,7 @@ import (
 
 	"mknet/mknetd/internal/doctor"
 	"mknet/mknetd/internal/kernel/datapath"
+	"mknet/mknetd/internal/kernel/quote"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
@@ -21,7 +22,9 @@ const completionHelp = `Completion prints the script with which a shell complete
 names of endpoints. The installation has set it up for bash, zsh and fish. Bash needs
 the package bash-completion. To load it by hand:
 
-  . <(mknetd completion bash)`
+  . <(mknetd completion bash)
+
+If a name has characters that are special to a shell, Tab offers the generation.`
 
 // completionWait is how long the key Tab waits for a mknetd that hangs.
 const completionWait = 2 * time.Second
@@ -32,6 +35,9 @@ func addCompletion(root *cobra.Command) {
 	root.InitDefaultCompletionCmd()
 	names := ofEndpoints(func(a specapi.Activity) []string {
 		ep := endpoint.Endpoint{Attachment: a.Attachment, Pod: a.Pod}
+		if !isOffered(wholeName(ep)) {
+			return []string{a.Generation.Short()}
+		}
 		return []string{wholeName(ep), ep.PodName()}
 	}, func(a specapi.Activity) []string { return []string{a.Address.String(), a.ContainerID} })
 	arguments := map[string][]cobra.CompletionFunc{
@@ -109,10 +115,14 @@ func byPosition(each []cobra.CompletionFunc) cobra.CompletionFunc {
 	}
 }
 
+// isOffered is false for a word that a shell could run, or that would be a flag. Bash inserts the
+// common beginning of several words without quotes, and the next Tab passes the line to eval.
+func isOffered(word string) bool { return quote.IsPlain(word) && word[0] != '-' }
+
 func words[T ~string](all ...T) cobra.CompletionFunc {
 	return func(_ *cobra.Command, _ []string, typed string) (fitting []string, _ cobra.ShellCompDirective) {
 		for _, word := range all {
-			if word != "" && strings.HasPrefix(string(word), typed) {
+			if isOffered(string(word)) && strings.HasPrefix(string(word), typed) {
 				fitting = append(fitting, string(word))
 			}
 		}

@@ -220,7 +220,7 @@ func eventLine(ev specapi.Event) string {
 		line += fmt.Sprintf(" %s %s", ev.Endpoint, ev.State)
 	}
 	if ev.Peer != nil {
-		line += fmt.Sprintf(" by %s (pid %d)", ev.Peer.Comm, ev.Peer.PID)
+		line += fmt.Sprintf(" by %s (pid %d)", visible(ev.Peer.Comm), ev.Peer.PID)
 	}
 	for _, name := range slices.Sorted(maps.Keys(ev.Details)) {
 		line += " " + name + "=" + ev.Details[name]

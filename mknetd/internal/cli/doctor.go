@@ -11,6 +11,7 @@ import (
 
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/doctor"
+	"mknet/mknetd/internal/kernel/quote"
 )
 
 const doctorHelp = `Doctor finds what is wrong with this node and says what to do next. Each line is one
@@ -62,6 +63,6 @@ func showFindings(w io.Writer, found []doctor.Finding) {
 		fmt.Fprintln(w, "nothing is wrong")
 	}
 	for _, f := range found {
-		fmt.Fprintf(w, "* %s\n  -> %s\n", f.What, f.Do)
+		fmt.Fprintf(w, "* %s\n  -> %s\n", quote.Line(f.What), quote.Line(f.Do))
 	}
 }

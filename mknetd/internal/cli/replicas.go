@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"mknet/mknetd/internal/doctor"
+	"mknet/mknetd/internal/kernel/quote"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
@@ -65,7 +66,7 @@ func find(ctx context.Context, c *client.Client, name string) (endpoint.Endpoint
 		return endpoint.Endpoint{}, err
 	}
 	if len(found) > 1 {
-		return endpoint.Endpoint{}, fmt.Errorf("%s: names %d endpoints: give the address of one, such as %s (see `mknetd endpoints %[1]s`)", name, len(found), found[0].Address)
+		return endpoint.Endpoint{}, fmt.Errorf("%s: names %d endpoints: give the address of one, such as %s (see `mknetd endpoints %s`)", name, len(found), found[0].Address, quote.Word(name))
 	}
 	return found[0], nil
 }

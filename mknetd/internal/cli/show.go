@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"sigs.k8s.io/yaml"
+
+	"mknet/mknetd/internal/kernel/quote"
 )
 
 // output is the value of flag -o.
@@ -41,9 +43,9 @@ func (p *Program) print(o output, v any, table func(w io.Writer)) error {
 		var aligned bytes.Buffer
 		w := tabwriter.NewWriter(&aligned, 0, 0, 2, ' ', 0)
 		table(w)
-		_ = w.Flush()                            // a buffer takes everything
-		if text = aligned.Bytes(); o != "wide" { // a wide table is not wrapped
-			text = []byte(layout(p.Stdout, aligned.String()))
+		_ = w.Flush()                                                  // a buffer takes everything
+		if text = []byte(quote.Lines(aligned.String())); o != "wide" { // a wide table is not wrapped
+			text = []byte(layout(p.Stdout, string(text)))
 		}
 	}
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mknet/mknetd/internal/kernel/quote"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 )
@@ -130,10 +131,10 @@ func showTrace(w io.Writer, x specapi.TraceReply) {
 			answer = true
 			fmt.Fprintln(w, "and its answer")
 		}
-		fmt.Fprintf(w, "  %-4s  %s: %s\n", marks[s.Outcome], s.Object, s.Why)
+		fmt.Fprintf(w, "  %-4s  %s: %s\n", marks[s.Outcome], quote.Line(s.Object), quote.Line(s.Why))
 		if s.Inspect != "" {
 			fmt.Fprintf(w, "          $ %s\n", s.Inspect)
 		}
 	}
-	fmt.Fprintf(w, "%s: %s\n", strings.ToUpper(string(x.Verdict)), x.Because)
+	fmt.Fprintf(w, "%s: %s\n", strings.ToUpper(string(x.Verdict)), quote.Line(x.Because))
 }

@@ -15,6 +15,7 @@ import (
 
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/kernel/datapath"
+	"mknet/mknetd/internal/kernel/quote"
 	"mknet/spec/api"
 )
 
@@ -38,11 +39,8 @@ type plugin struct {
 	} `json:"ipam"`
 }
 
-// ourPlugin reports whether mk-cni is installed under this name.
-func ourPlugin(name string) bool { return name == "mk-cni" || name == "multikernel" }
-
 func (w network) ours() bool {
-	return ourPlugin(w.Type) || slices.ContainsFunc(w.Plugins, func(p plugin) bool { return ourPlugin(p.Type) })
+	return config.IsOurPlugin(w.Type) || slices.ContainsFunc(w.Plugins, func(p plugin) bool { return config.IsOurPlugin(p.Type) })
 }
 
 // checkCNI checks the network lists as runtimes use them: they take the first file by
@@ -59,7 +57,7 @@ func checkCNI(ctx context.Context, n *Node) (found []Finding) {
 		if err == nil {
 			err = json.Unmarshal(text, &w)
 		}
-		if err == nil && ourPlugin(w.Type) { // the file is the plugin's configuration
+		if err == nil && config.IsOurPlugin(w.Type) { // the file is the plugin's configuration
 			w.Plugins = make([]plugin, 1)
 			err = json.Unmarshal(text, &w.Plugins[0])
 		}
@@ -76,6 +74,9 @@ func checkCNI(ctx context.Context, n *Node) (found []Finding) {
 		if !first.ours() {
 			found = append(found, Finding{What: fmt.Sprintf("containers get network %s of %s: it sorts before %s", first.Name, first.file, file), Do: "rename one of the files, or name the network when you start a container"})
 		}
+		if err := config.CheckListPolicy(text); err != nil {
+			found = append(found, Finding{What: file + " " + err.Error(), Do: "correct it, and start its containers again"})
+		}
 		found = append(found, n.plugins(ctx, w)...)
 	}
 	return found
@@ -87,10 +88,10 @@ func (n *Node) plugins(ctx context.Context, w network) (found []Finding) {
 		version = max(version, v) // a text comparison works, because all numbers have one digit
 	}
 	for i, p := range w.Plugins {
-		if ourPlugin(p.Type) && i > 0 {
+		if config.IsOurPlugin(p.Type) && i > 0 {
 			found = append(found, Finding{What: "mk-cni must be the first plugin of " + w.file, Do: "move it before " + w.Plugins[0].Type})
 		}
-		if ourPlugin(p.Type) && p.Socket != "" && p.Socket != n.Config.Socket {
+		if config.IsOurPlugin(p.Type) && p.Socket != "" && p.Socket != n.Config.Socket {
 			found = append(found, Finding{What: fmt.Sprintf("mk-cni of %s asks %s, and mknetd listens on %s", w.file, p.Socket, n.Config.Socket), Do: "set the same \"socket\" in both"})
 		}
 		found = append(found, n.settings(ctx, w, p)...)
@@ -100,7 +101,7 @@ func (n *Node) plugins(ctx context.Context, w network) (found []Finding) {
 			}
 			path, lacking := n.installed(name)
 			if lacking != "" {
-				found = append(found, Finding{What: fmt.Sprintf("a runtime that takes its plugins from %s does not find %s, which %s uses", lacking, name, w.file), Do: fmt.Sprintf("ln -s %s %s/", path, lacking)})
+				found = append(found, Finding{What: fmt.Sprintf("a runtime that takes its plugins from %s does not find %s, which %s uses", lacking, name, w.file), Do: fmt.Sprintf("ln -s %s %s/", quote.Word(path), quote.Word(lacking))})
 			}
 			if path == "" {
 				found = append(found, Finding{What: fmt.Sprintf("plugin %s of %s is not in %s", name, w.file, strings.Join(n.CNIBinDirs, ", ")), Do: "install it there, for instance: apt install containernetworking-plugins"})
@@ -129,7 +130,7 @@ func (n *Node) settings(ctx context.Context, w network, p plugin) []Finding {
 			return one(what, "set tcx: always in "+n.ConfigAt+" and restart mknetd. Or "+replace)
 		}
 	}
-	if !ourPlugin(p.Type) {
+	if !config.IsOurPlugin(p.Type) {
 		return nil
 	}
 	found := unwritable(cmp.Or(p.CacheDir, defaultCacheDir), "no container of network "+w.Name+" can start")

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/config/restart"
+	"mknet/mknetd/internal/kernel/quote"
 	"mknet/spec/api"
 	"mknet/spec/delqueue"
 	"mknet/spec/endpoint"
@@ -144,7 +145,7 @@ func checkObjects(_ context.Context, n *Node) []Finding {
 		case c.kind == "device":
 			f.What = fmt.Sprintf("the borrowed device of %s is not on the host: %s", more(n.name(first.Generation), count), first.Object)
 			f.Do = "if it is in another namespace, move it back: mknetd takes it again. If it was deleted, start the guest again. " +
-				fmt.Sprintf("If it has only lost mknet's name: ip link property add dev %s altname mknet-%s", first.Object, first.Generation)
+				fmt.Sprintf("If it has only lost mknet's name: ip link property add dev %s altname mknet-%s", quote.Word(first.Object), first.Generation)
 		case c.kind == "veth", c.kind == "peer", c.kind == "tun", c.kind == "tap":
 			f.What = fmt.Sprintf("an interface of %s was deleted or changed: %s: %s", more(n.name(first.Generation), count), first.Object, first.Problem)
 			f.Do = "start the container again: mknetd does not repair a device"

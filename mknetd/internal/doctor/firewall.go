@@ -8,6 +8,7 @@ import (
 
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/kernel/quote"
 	"mknet/spec/endpoint"
 )
 
@@ -26,7 +27,7 @@ func checkDenials(ctx context.Context, n *Node) (found []Finding) {
 	for _, d := range n.denials() {
 		found = append(found, Finding{
 			What: fmt.Sprintf("a rule of the host's firewall applies to %s, and has refused %s packets: -A %s %s", more(Name(d.Endpoints[0]), len(d.Endpoints)), d.Packets, d.Chain, d.Rule),
-			Do:   "nothing if you want that. Otherwise change the rule, which wins over mknet's: " + d.Program + " -vnL " + d.Chain,
+			Do:   "nothing if you want that. Otherwise change the rule, which wins over mknet's: " + d.Program + " -vnL " + quote.Word(d.Chain),
 		})
 	}
 	if n.Config.PodPath == "host" {

@@ -13,6 +13,7 @@ import (
 	"mknet/mknetd/internal/kernel/datapath/table"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/nft"
+	"mknet/mknetd/internal/kernel/quote"
 	"mknet/spec/endpoint"
 )
 
@@ -59,6 +60,11 @@ func checkNFTables(_ context.Context, n *Node) (found []Finding) {
 	return found
 }
 
+// lacksNFTables recognizes a kernel without nf_tables, which checkKernel reports.
+func lacksNFTables(err error) bool {
+	return errors.Is(err, unix.EPROTONOSUPPORT) || errors.Is(err, unix.EINVAL) || errors.Is(err, unix.EOPNOTSUPP)
+}
+
 func isIPv6(address string) bool { return strings.Contains(address, ":") }
 
 func (n *Node) refusals(need need, f endpoint.Family) (found []Finding) {
@@ -81,8 +87,7 @@ func (n *Node) refusals(need need, f endpoint.Family) (found []Finding) {
 		}
 	}
 	refusals, err := nft.Refusals(need.hook, packets)
-	// checkKernel reports a missing nf_tables.
-	if err != nil && !errors.Is(err, unix.EPROTONOSUPPORT) && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.EOPNOTSUPP) {
+	if err != nil && !lacksNFTables(err) {
 		return one("the nftables chains cannot be checked: "+err.Error(), "run doctor again")
 	}
 	for _, r := range refusals {
@@ -92,7 +97,7 @@ func (n *Node) refusals(need need, f endpoint.Family) (found []Finding) {
 		}
 		found = append(found, Finding{
 			What: fmt.Sprintf("chain %s of the nftables table %s refuses ", r.Chain, r.Table) + fmt.Sprintf(need.what, more(Name(first)+" ("+first.IP(f).Address.String()+")", len(r.Packets))),
-			Do:   fmt.Sprintf("nothing if you want that. Otherwise %s there: nft list chain %s %s %s", need.cure, r.Family, r.Table, r.Chain),
+			Do:   fmt.Sprintf("nothing if you want that. Otherwise %s there: nft list chain %s %s %s", need.cure, r.Family, quote.Word(r.Table), quote.Word(r.Chain)),
 		})
 	}
 	return found

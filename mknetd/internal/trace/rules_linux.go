@@ -19,6 +19,7 @@ import (
 
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/mknetd/internal/kernel/nlio"
+	"mknet/mknetd/internal/kernel/quote"
 	"mknet/spec/endpoint"
 )
 
@@ -202,14 +203,14 @@ func addressesOf(network, transport []byte) (from netip.Addr, to netip.AddrPort)
 // text returns the rule as iptables prints it, and a command that shows it.
 func (r *rules) text(ctx context.Context, v verdict) (text, look string) {
 	if v.family == "inet" || !strings.Contains(iptablesTables, " "+v.table+" ") {
-		return fmt.Sprintf("handle %d", v.handle), fmt.Sprintf("nft -a list chain %s %s %s", v.family, v.table, v.chain)
+		return fmt.Sprintf("handle %d", v.handle), fmt.Sprintf("nft -a list chain %s %s %s", v.family, quote.Word(v.table), quote.Word(v.chain))
 	}
-	look = r.family.iptables + " -t " + v.table + " -S " + v.chain
+	look = r.family.iptables + " -t " + v.table + " -S " + quote.Word(v.chain)
 	at := v.table + " " + v.chain
 	if r.texts[at][v.handle] == "" {
 		r.texts[at] = map[uint64]string{}
 		list, err := nft.Handles(nlio.Netfilter, r.family.Family, v.table, v.chain)
-		lines, err2 := run(ctx, strings.Fields(look)...)
+		lines, err2 := run(ctx, r.family.iptables, "-t", v.table, "-S", v.chain)
 		var found []string
 		for _, l := range lines {
 			if rule, is := strings.CutPrefix(l, "-A "+v.chain+" "); is {

@@ -9,6 +9,7 @@ import (
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/datapath/table"
 	"mknet/mknetd/internal/kernel/nft"
+	"mknet/mknetd/internal/kernel/quote"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
@@ -124,7 +125,7 @@ func (w *way) rule(ctx context.Context, m message) {
 		return // the programs report themselves
 	}
 	iptables := w.family().iptables
-	text, look := "policy", iptables+" -t "+v.table+" -S "+v.chain
+	text, look := "policy", iptables+" -t "+quote.Word(v.table)+" -S "+quote.Word(v.chain)
 	if v.handle != 0 {
 		text, look = w.rules.text(ctx, v)
 	} else if v.verdict == "accept" {
@@ -169,7 +170,7 @@ func (w *way) explainNAT(s *api.TraceStation) {
 	}
 	s.Why += ". NAT has changed the destination to " + text + ", as for a published port or a Service, and policies judge that one. " +
 		"A rule must allow it: one for " + w.To.String() + " or for a domain name of it does not"
-	s.Inspect = "mknetd trace --proto " + w.Protocol.String() + " " + w.From.String() + " " + text
+	s.Inspect = "mknetd trace --proto " + w.Protocol.String() + " " + w.From.String() + " " + quote.Word(text)
 	if w.watch > 0 {
 		s.Inspect += " --watch"
 	}
@@ -188,7 +189,7 @@ func (w *way) count(before, after map[string]uint64) {
 		words := strings.Fields(rule)
 		s := api.TraceStation{
 			Outcome: api.Passes, Object: w.family().iptables + " " + words[0] + " " + words[1], Why: strings.Join(words[2:], " ") + " (counted: legacy iptables shows no single packet)",
-			Inspect: w.family().iptables + " -t " + words[0] + " -nvL " + words[1],
+			Inspect: w.family().iptables + " -t " + words[0] + " -nvL " + quote.Word(words[1]),
 		}
 		if strings.Contains(rule, "-j DROP") || strings.Contains(rule, "-j REJECT") {
 			if w.packet.progress >= through && !w.answer.underWay() {

@@ -8,6 +8,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/mknetd/internal/kernel/quote"
 	"mknet/spec/api"
 )
 
@@ -61,7 +62,7 @@ func (l *leg) missingRoute() []api.TraceStation {
 	}
 	return []api.TraceStation{{
 		Outcome: api.Dropped, Object: routeObject,
-		Why:     fmt.Sprintf("the kernel has no route to %s for packets from %s on %s (%v)", l.to.Addr(), l.from, link.Attrs().Name, err),
+		Why:     fmt.Sprintf("the kernel has no route to %s for packets from %s on %s (%v)", l.to.Addr(), l.from, quote.Word(link.Attrs().Name), err),
 		Inspect: fmt.Sprintf("ip route get %s from %s iif %s mark %#x", l.to.Addr(), l.from, link.Attrs().Name, l.mark),
 	}}
 }

@@ -14,6 +14,7 @@ import (
 
 	"mknet/mknetd/internal/kernel/batch"
 	"mknet/mknetd/internal/kernel/netns"
+	"mknet/mknetd/internal/kernel/quote"
 	"mknet/spec/endpoint"
 )
 
@@ -149,10 +150,10 @@ func (s nsHandle) inspect(command string) string {
 	}
 	path := s.ns.ID().Path
 	if name, ok := strings.CutPrefix(path, netns.Dir+"/"); ok && strings.HasPrefix(command, "ip ") {
-		return "ip -n " + name + strings.TrimPrefix(command, "ip")
+		return "ip -n " + quote.Word(name) + strings.TrimPrefix(command, "ip")
 	}
 	if path == "" { // the runtime sent a descriptor, not a path
 		return fmt.Sprintf("%s (in namespace %s)", command, s.ns)
 	}
-	return "nsenter --net=" + path + " " + command
+	return "nsenter --net=" + quote.Word(path) + " " + command
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"mknet/mknetd/internal/kernel/quote"
 	"mknet/spec/endpoint"
 )
 
@@ -424,11 +425,11 @@ func (s Step) Look() string {
 func (s Step) look() string {
 	switch s.Kind {
 	case KindSysctl:
-		return "sysctl " + s.Path
+		return "sysctl " + quote.Word(s.Path)
 	case KindNeigh, KindARP:
-		return "ip neigh show dev " + s.Link
+		return "ip neigh show dev " + quote.Word(s.Link)
 	case KindAddress:
-		return "ip addr show dev " + s.Link
+		return "ip addr show dev " + quote.Word(s.Link)
 	case KindRule:
 		return "ip rule show"
 	case KindRoute:
@@ -440,9 +441,9 @@ func (s Step) look() string {
 		}
 		return "ip route show " + s.Prefix.String()
 	case KindFilter:
-		return "tc filter show dev " + s.Link + " " + s.hook()
+		return "tc filter show dev " + quote.Word(s.Link) + " " + s.hook()
 	case KindQdisc:
-		return "tc qdisc show dev " + s.Link
+		return "tc qdisc show dev " + quote.Word(s.Link)
 	}
-	return "ip -d link show " + s.Link
+	return "ip -d link show " + quote.Word(s.Link)
 }

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"mknet/mknetd/internal/kernel/quote"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
@@ -133,7 +134,7 @@ func (f flow) path(ctx context.Context, e Engine, protocol string) (api.TraceRep
 	judged, err := ExplainPolicy(e, api.ExplainRequest{From: req.From, To: req.To, Protocol: out.Protocol})
 	out.Verdict, out.Because = api.Dropped, "the policy of "+out.To.String()+" denies it"
 	if judged.Allowed {
-		out.Verdict, out.Because = api.Unknown, fmt.Sprintf("the policy allows it; for the firewall, run: mknetd trace --watch %s %s", req.From, req.To)
+		out.Verdict, out.Because = api.Unknown, fmt.Sprintf("the policy allows it; for the firewall, run: mknetd trace --watch %s %s", quote.Word(req.From), quote.Word(req.To))
 	}
 	return out, err
 }

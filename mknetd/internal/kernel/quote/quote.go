@@ -1,0 +1,43 @@
+// Package quote keeps the names that others have chosen from acting in an operator's shell
+// or terminal.
+package quote
+
+import (
+	"strconv"
+	"strings"
+)
+
+const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-./:,@+%"
+
+// IsPlain reports whether sh, bash, zsh and fish read s, and each beginning of it, as it stands.
+func IsPlain(s string) bool {
+	return s != "" && s[0] != '%' && strings.Trim(s, plain) == "" // fish expands %self
+}
+
+// Word returns s as one word for those shells. It shows control characters as Line does.
+func Word(s string) string {
+	if IsPlain(s) {
+		return s
+	}
+	// fish obeys a backslash also between single quotes.
+	return "'" + strings.NewReplacer(`'`, `'\''`, `\`, `'\\'`).Replace(Line(s)) + "'"
+}
+
+// Line escapes the characters that a terminal would obey. Quotes and backslashes stay, so a
+// command in s keeps its meaning.
+func Line(s string) string { return escape(s, "") }
+
+// Lines is like Line, but keeps line ends and tabs.
+func Lines(s string) string { return escape(s, "\n\t") }
+
+func escape(s, keep string) string {
+	var out strings.Builder
+	for _, c := range s {
+		if strconv.IsPrint(c) || strings.ContainsRune(keep, c) {
+			out.WriteRune(c)
+		} else {
+			out.WriteString(strings.Trim(strconv.QuoteRune(c), "'"))
+		}
+	}
+	return out.String()
+}
