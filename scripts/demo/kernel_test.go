@@ -68,6 +68,7 @@ echo '{"cniVersion":"1.0.0","name":"'$mode'","plugins":[{"type":"mk-cni","mode":
 	d.step("doctor", host, "mknetd doctor", prints("nothing is wrong"))
 	d.step("CHECK", host, "cnitool check veth /run/netns/pod && cnitool check tap /run/netns/vm", expect{})
 	if !minimal() {
+		d.flowtable(d.endpoint("pod").HostLink)
 		d.scans(pod, d.endpoint("pod").Generation.String())
 	}
 	d.do(host, "kill $vmm; wait $vmm; true")
@@ -128,7 +129,7 @@ func (d *demo) confine(m *machine, id string) {
 	if !minimal() {
 		d.fetches6(m)
 	}
-	d.step("policy set", host, "echo '{egressDefault: reject, egress: [{to: [{domain: "+site+"}, {domain: "+site6+"}], protocol: tcp, ports: [{port: 80}]}]}' | mknetd policy set "+id+" -f -", expect{})
+	d.step("policy set", host, "echo '{egressDefault: reject, egress: [{to: [{domain: "+site+"}, {domain: "+site6+", private: true}], protocol: tcp, ports: [{port: 80}]}]}' | mknetd policy set "+id+" -f -", expect{})
 	d.step("the address is closed", m, fetch+internetAddr+hello, expect{status: refused})
 	d.step("the resolver serves", host, "mknetd doctor --check names", expect{await: true})
 	// A resolver on an emulated processor may be slower than the C library's usual 5 s.

@@ -68,6 +68,7 @@ var checks = []struct {
 	{"iptables", checkIPTables},
 	{"denials", checkDenials},
 	{"nftables", checkNFTables},
+	{"flowtables", checkFlowtables},
 	{"routed", checkRouted},
 	{"ipv6", checkIPv6},
 	{"pools", checkPools},
@@ -94,7 +95,7 @@ func Names() (names []string) {
 const checkLimit = time.Minute
 
 // needDaemon are the checks that see nothing without mknetd's reply.
-var needDaemon = []string{"health", "connections", "fragments", "denials", "nftables", "unfinished", "objects", "children", "dns", "ipv6"}
+var needDaemon = []string{"health", "connections", "fragments", "denials", "nftables", "flowtables", "unfinished", "objects", "children", "dns", "ipv6"}
 
 // replyWait is how long doctor waits for mknetd or a shim. A busy host can delay them for seconds.
 const replyWait = 10 * time.Second
