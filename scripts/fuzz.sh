@@ -14,8 +14,8 @@ fuzz() {
 while IFS=: read -r file name; do
 	dir=$(dirname "$file")
 	echo "fuzz ./$dir $name ($time)"
-	# Go can report the end of -fuzztime as a failure without an input. A second run decides then.
-	if fuzz || { grep -qx ' *context deadline exceeded' "$log" && fuzz; }; then
+	# Go can report the end of -fuzztime as a failure without an input. That is no finding.
+	if fuzz || { grep -qx ' *context deadline exceeded' "$log" && ! grep -q 'Failing input' "$log"; }; then
 		passed=$((passed + 1))
 	else
 		failed=$((failed + 1))

@@ -4,7 +4,6 @@ package cli
 
 import (
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -64,13 +63,7 @@ func TestOldCommands(t *testing.T) {
 		{"doctor --check socket --bundle " + bundle, 2, `exists`},
 		{"bind --netns " + sandbox.Path() + " --sandbox s --sandbox-generation 1", 0, `"nonce": "\w{32}"`},
 	} {
-		netlab.Eventually(t, node.Patience, func() error { // on a busy machine a trace may miss stations
-			out, err := tryCommand(t, n, c.status, c.line)
-			if err == nil && !regexp.MustCompile(c.want).MatchString(out) {
-				err = fmt.Errorf("mknetd %s: want %q in:\n%s", c.line, c.want, out)
-			}
-			return err
-		})
+		wantMatch(t, command(t, n, c.status, c.line), c.want)
 	}
 	wantMatch(t, netlab.Run(t, "tar", "-xzOf", bundle), `(?s)nothing is wrong.*"p2".*# HELP.*MKNET`)
 	wantMatch(t, netlab.Run(t, "curl", "-sS", "--unix-socket", n.Socket, "-H", "Content-Type: application/json",

@@ -2,8 +2,6 @@ package cli
 
 import (
 	"encoding/json"
-	"errors"
-	"fmt"
 	"io"
 	"net"
 	"os"
@@ -72,20 +70,12 @@ spec: {securityGroupRefs: [{name: web}], endpoints: [{name: p2}]}
 // command runs mknetd with the node's configuration, and returns both outputs.
 func command(t *testing.T, n *node.Node, status int, line string) string {
 	t.Helper()
-	out, err := tryCommand(t, n, status, line)
-	if err != nil {
-		t.Error(err)
-	}
-	return out
-}
-
-func tryCommand(t *testing.T, n *node.Node, status int, line string) (string, error) {
 	cmd := exec.CommandContext(within(t), n.Daemon, append(strings.Fields(line), "--config", n.Config)...)
 	out, err := cmd.CombinedOutput()
 	if cmd.ProcessState.ExitCode() != status {
-		return string(out), errors.Join(err, fmt.Errorf("mknetd %s: want status %d\n%s", line, status, out))
+		t.Errorf("mknetd %s: %v, want status %d\n%s", line, err, status, out)
 	}
-	return string(out), nil
+	return string(out)
 }
 
 func TestDumpFilters(t *testing.T) {

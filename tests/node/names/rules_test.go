@@ -12,9 +12,11 @@ import (
 
 	"github.com/cilium/ebpf"
 	dns "golang.org/x/net/dns/dnsmessage"
+	"golang.org/x/sys/unix"
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/process"
 	"mknet/tests/lab/suite"
 )
 
@@ -29,7 +31,7 @@ func testWhatAnAnswerOpens(t *testing.T, l *lab) {
 			l.set("moves.test", address)
 			b.resolves("moves.test")
 		}
-		time.Sleep(2500 * time.Millisecond) // two ticks of the kernel's clock for names
+		outliveTTL(t)
 		b.reaches(80, from("203.0.113.1", 2)...)
 	})
 	l.Run(t, "only the chain of CNAMEs", func(t *testing.T) {
@@ -174,6 +176,18 @@ func testWhatAnAnswerOpens(t *testing.T, l *lab) {
 	waitForEntries(t, "names", 0)
 }
 
+// outliveTTL waits for the tick of the data path's clock at which an answer with TTL 0 would
+// expire without the key keep. Such an answer lasts one second.
+func outliveTTL(t *testing.T) {
+	tickAfter := func(d time.Duration) int64 {
+		var now unix.Timespec
+		netlab.Must(t, unix.ClockGettime(unix.CLOCK_MONOTONIC, &now))
+		return (now.Nano() + int64(d)) >> 30
+	}
+	last := tickAfter(time.Second)
+	process.Until(node.Patience, func() bool { return tickAfter(0) > last })
+}
+
 func pinned(t *testing.T, name string) []string {
 	paths, err := filepath.Glob("/sys/fs/bpf/mknet*/maps/" + name)
 	netlab.Must(t, err)
@@ -208,23 +222,24 @@ func testConnectionLasts(t *testing.T, l *lab) {
 	l.set("evicted.test", "203.0.113.2")
 	l.set("unused.test", "203.0.113.3")
 	l.set("filler.test", from("10.200.0.1", 2048)...)
+	l.handle("expires.test", func(_, r *dns.Message) bool { r.Answers[0].Header.TTL = 5; return true })
 	l.handle("evicted.test", lasting)
 	l.handle("filler.test", lasting)
 	b := l.box(t, to("*.test", 80))
-	b.resolves("unused.test", "evicted.test")
-	connections := []net.Conn{b.dial("tcp", "203.0.113.2:80"), nil}
-	netlab.Eventually(t, node.Patience, func() (err error) { // a slow machine can miss the one second
-		b.resolves("expires.test")
-		connections[1], err = b.tryDial("tcp", "203.0.113.1:80")
-		return err
-	})
+	b.resolves("unused.test", "evicted.test", "expires.test")
+	connections := []net.Conn{b.dial("tcp", "203.0.113.2:80"), b.dial("tcp", "203.0.113.1:80")}
 	survive := func(event string) {
 		t.Helper()
 		if err := errors.Join(echoes(connections[0]), echoes(connections[1])); err != nil {
 			t.Fatalf("after %s: %v", event, err)
 		}
 	}
-	time.Sleep(2500 * time.Millisecond) // a second, and a tick of the kernel's clock for names
+	netlab.Eventually(t, node.Patience, func() error {
+		if listed := l.Command("addresses", b.Name); strings.Contains(listed, "expires.test") {
+			return fmt.Errorf("the address has not expired:\n%s", listed)
+		}
+		return nil
+	})
 	b.isRefused(80, "203.0.113.1")
 	b.reaches(80, "203.0.113.2")
 	survive("the expiry")

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
@@ -39,7 +38,9 @@ func TestHostSideIsRepairedWithoutAnAudit(t *testing.T) {
 			all = append(all, damaged{n.BootWorkload(t, kind, fmt.Sprint(kind, len(all)), nil), c.damage})
 		}
 	}
-	time.Sleep(2 * time.Second) // the repairs that follow a new device would hide a failure
+	// The repairs that follow a new device would hide a failure. Start returns when none is left.
+	n.Stop(t)
+	n.Start(t)
 	for _, w := range all {
 		t.Run(w.damage+"/"+w.Endpoint.ContainerID, func(t *testing.T) {
 			ep := w.Endpoint

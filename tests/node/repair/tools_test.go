@@ -8,7 +8,6 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -124,18 +123,12 @@ func TestHeldXtablesLock(t *testing.T) {
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
 		t.Fatal(err)
 	}
-	released := make(chan struct{})
-	go func() {
-		defer close(released)
-		time.Sleep(8 * time.Second)
-		_ = syscall.Flock(int(lock.Fd()), syscall.LOCK_UN)
-	}()
-	defer func() { <-released }()
 	var wg sync.WaitGroup
 	worked := make([]bool, len(pods))
 	for i, pod := range pods {
 		wg.Go(func() {
 			_, err := n.CNI(t, node.Call{Verb: "ADD", ContainerID: fmt.Sprintf("c%d", i), Netns: pod.Path(), IfName: "eth0"})
+			_ = syscall.Flock(int(lock.Fd()), syscall.LOCK_UN) // the first ADD has given up, and the others are half done
 			worked[i] = err == nil
 			if err != nil && node.CodeOf(err) != 11 {
 				t.Errorf("ADD under a held lock: %v (code %d), want code 11", err, node.CodeOf(err))

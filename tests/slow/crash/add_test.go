@@ -48,7 +48,7 @@ func ofGuests(visits []string) []string {
 }
 
 func killDuringADD(t *testing.T, config map[string]any, few func(visits []string) []string) {
-	t.Setenv("MKNET_PROGRAMS", netlab.Program(t, "crashpoints"))
+	t.Setenv("MKNET_PROGRAMS", crashPrograms(t))
 	const pool = "10.91.0.0/29"
 	n := node.Prepare(t, "pools: [{name: pods, prefix: "+pool+"}]", "quarantine: 0s", "auditInterval: 0s")
 	ns := netlab.New(t)

@@ -18,7 +18,7 @@ import (
 // MKNET_CRASH_WALK=all it dies after each object, else after the first link.
 func TestKilledDuringDEL(t *testing.T) {
 	suite.Slow(t)
-	t.Setenv("MKNET_PROGRAMS", netlab.Program(t, "crashpoints"))
+	t.Setenv("MKNET_PROGRAMS", crashPrograms(t))
 	n := node.Prepare(t, node.DualPodPool, node.ChildPool6, "auditInterval: 0s")
 	netlab.Veth(t, netlab.End{Link: "mk-web-0"}, netlab.End{NS: netlab.New(t), Link: "ens1"})
 	add := func(mode endpoint.Mode) (endpoint.Endpoint, *netlab.Namespace) {

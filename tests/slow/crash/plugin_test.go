@@ -51,6 +51,7 @@ func (r *runtime) play(t *testing.T) {
 	r.call(t, "check", node.Call{Verb: "CHECK", ContainerID: "a"}, true)
 	r.call(t, "status", node.Call{Verb: "STATUS"}, true)
 	r.call(t, "del", node.Call{Verb: "DEL", ContainerID: "a"}, true)
+	r.call(t, "del-unknown", node.Call{Verb: "DEL", ContainerID: "f"}, true) // a slow mknetd answers this one in time, too
 	r.rollBack(t)
 	r.call(t, "add-d", node.Call{Verb: "ADD", ContainerID: "d"}, true)
 	r.call(t, "gc", node.Call{Verb: "GC", Config: map[string]any{"cni.dev/valid-attachments": []any{}}}, true)

@@ -42,9 +42,9 @@ var startUp = story{name: "mknetd-start-up", play: func(t *testing.T, n *node.No
 	switch {
 	case v.at == nil && err != nil:
 		t.Fatalf("the start without a crash: %v", err)
-	case err == nil:
+	case err == nil && (v.at == nil || everyVisit()):
 		n.Kill(t)
-	default:
+	default: // the point may come after the last deletion
 		n.WaitDead(t)
 		o.Reached = true
 	}

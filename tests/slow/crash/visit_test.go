@@ -57,6 +57,7 @@ type victim struct {
 	at    *visit // nil: record
 	dir   string // for the records
 	steps []string
+	armed bool // the step of at has begun
 }
 
 // env returns the environment for the process of a step.
@@ -65,7 +66,10 @@ func (v *victim) env(step string) []string {
 	case v.at == nil:
 		v.steps = append(v.steps, step)
 		return []string{"MKNET_CRASH_TRACE=" + filepath.Join(v.dir, step)}
-	case v.at.Step == step:
+	case v.at.Step == step || v.armed:
+		// The speed decides which call visits a point: mk-cni queues a slow DEL. So a later
+		// call dies, if this one does not.
+		v.armed = true
 		return []string{"MKNET_CRASH=" + v.at.Point}
 	}
 	return nil

@@ -44,65 +44,38 @@ func TestEveryCrashPoint(t *testing.T) {
 		work(t, dir)
 		return
 	}
-	walk(t, choose)
+	t.Setenv("MKNET_PROGRAMS", crashPrograms(t)) // for the workers too
+	walk(t, choose(trace(t, t.TempDir(), hostsWanted(t))))
 }
 
-// TestFiveCrashPoints is the short walk of `make test`: the middle point of each story.
+// TestFiveCrashPoints is the short walk of `make test`: one point of each story.
 func TestFiveCrashPoints(t *testing.T) {
-	walk(t, func(all []visit) (few []visit) {
-		for _, s := range stories {
-			if own := choose(slices.DeleteFunc(slices.Clone(all), func(v visit) bool { return v.Story != s.name })); len(own) > 0 {
-				few = append(few, own[len(own)/2])
-			}
-		}
-		return few
+	t.Setenv("MKNET_PROGRAMS", crashPrograms(t))
+	walk(t, []visit{
+		{life.name, "serve", "engine.attach-recorded#1"},
+		{startUp.name, "serve", "engine.deleting-recorded#1"},
+		{purge.name, "purge", "engine.endpoint-purged#1"},
+		{plugin.name, "add", "cni.cache-published#1"},
+		{shim.name, "run", "shim.next-token-kept#1"},
 	})
 }
 
-func walk(t *testing.T, choose func(all []visit) []visit) {
-	dir := t.TempDir()
-	t.Setenv("MKNET_PROGRAMS", netlab.Program(t, "crashpoints")) // for the workers too
-	hosts := hostsWanted(t)
-	all := trace(t, filepath.Join(dir, "trace"), hosts)
-	visits := choose(slices.Clone(all))
-	all = slices.DeleteFunc(all, func(v visit) bool {
-		return !slices.ContainsFunc(visits, func(chosen visit) bool { return chosen.point() == v.point() })
-	})
-	outcomes := share(t, filepath.Join(dir, "0"), visits, hosts)
-	// Some visits depend on the machine's speed: a slow DEL is queued, and a slow shim
-	// reports its counters once more. If a point was not reached, try its other visits.
-	for round := 1; round <= maxRounds && os.Getenv("MKNET_CRASH_ONLY") == ""; round++ {
-		others := instead(all, outcomes)
-		if len(others) == 0 {
-			break
-		}
-		visits = append(visits, others...)
-		outcomes = append(outcomes, share(t, filepath.Join(dir, fmt.Sprint(round)), others, hosts)...)
+// crashPrograms returns the directory of the programs with crash points.
+func crashPrograms(t *testing.T) (dir string) {
+	suite.Root(t)
+	for _, name := range []string{"mk-cni", "mknetd", "mk-shim", "mk-agent"} {
+		dir = filepath.Dir(netlab.Program(t, "crashpoints/"+name))
 	}
-	report(t, visits, outcomes)
+	return dir
 }
 
-const maxRounds = 3
+func walk(t *testing.T, visits []visit) {
+	report(t, visits, share(t, t.TempDir(), visits, hostsWanted(t)))
+}
 
-// instead chooses one more visit for each point that was not reached.
-func instead(all []visit, outcomes []outcome) []visit {
-	reached, tried := map[string]bool{}, map[visit]bool{}
-	for _, o := range outcomes {
-		tried[o.Visit] = true
-		if o.Reached {
-			reached[o.Visit.point()] = true
-		}
-	}
-	var more []visit
-	for _, again := range []bool{false, true} { // a point may have only one visit
-		for _, v := range all {
-			if !reached[v.point()] && tried[v] == again {
-				reached[v.point()] = true
-				more = append(more, v)
-			}
-		}
-	}
-	return more
+// everyVisit reports whether the walk includes the visits that depend on the machine's speed.
+func everyVisit() bool {
+	return os.Getenv("MKNET_CRASH_WALK") == "all" || os.Getenv("MKNET_CRASH_ONLY") != ""
 }
 
 // trace plays every story once and returns all visits. It fails if no story visits a
@@ -147,7 +120,7 @@ func trace(t *testing.T, dir string, hosts int) []visit {
 func choose(all []visit) []visit {
 	only := os.Getenv("MKNET_CRASH_ONLY")
 	all = slices.DeleteFunc(all, func(v visit) bool { return !strings.Contains(v.String(), only) })
-	if os.Getenv("MKNET_CRASH_WALK") == "all" || only != "" {
+	if everyVisit() {
 		return all
 	}
 	byPoint := map[string][]visit{}

@@ -317,8 +317,7 @@ func TestHeldLock(t *testing.T) {
 			}
 		})
 	}
-	time.Sleep(7 * time.Second)
-	adds.Wait() // one that has begun late still has time left
+	adds.Wait() // the last one outlasts the wait of iptables
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_UN); err != nil {
 		t.Fatal(err)
 	}
