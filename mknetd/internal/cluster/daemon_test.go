@@ -5,13 +5,13 @@ import (
 	"encoding/base64"
 	"encoding/binary"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"os"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -127,8 +127,7 @@ func TestPodAndChildReachAnotherNode(t *testing.T) {
 				other, client = there.IPv6.tunnelAddr(), podThere6
 			}
 			eventually(t, "others are kept out", func() bool {
-				_, err := n.Internet.Try("ping", "-c1", "-W0.3", "-I", other.String(), to.String())
-				return err != nil
+				return errors.Is(netlab.ProbePing(n.Internet, to.String(), "-I", other.String()), netlab.ErrDropped)
 			})
 			netlab.MustPing(t, n.Internet, to.String(), "-I", client)
 		}
@@ -185,8 +184,7 @@ func forgedTunnelPackets(t *testing.T, n *node.Node, f netlab.Family, victim str
 	if t.Failed() {
 		t.FailNow()
 	}
-	const passes, drops = time.Minute, 400 * time.Millisecond // how long to wait for a packet
-	forge := func(from *netlab.Namespace, source string, to machine, arrives *net.UDPConn, wait time.Duration) error {
+	forge := func(from *netlab.Namespace, source string, to machine, arrives *net.UDPConn) error {
 		var err error
 		from.Do(t, func() {
 			var c *net.UDPConn
@@ -198,28 +196,26 @@ func forgedTunnelPackets(t *testing.T, n *node.Node, f netlab.Family, victim str
 		if err != nil {
 			t.Fatal(err)
 		}
-		_ = arrives.SetReadDeadline(time.Now().Add(wait))
-		_, _, err = arrives.ReadFrom(make([]byte, 100))
+		_, err = netlab.Arrived(t, arrives)
 		return err
 	}
 	here, there := machineWith(netlab.HostAddr), machineWith(netlab.InternetAddr)
-	if err := forge(n.Internet, netlab.InternetAddr, here, atVictim, passes); err != nil {
+	if err := forge(n.Internet, netlab.InternetAddr, here, atVictim); err != nil {
 		t.Errorf("a packet from a node: %v", err)
 	}
-	if forge(n.Internet, "198.51.100.77", here, atVictim, drops) == nil {
+	if forge(n.Internet, "198.51.100.77", here, atVictim) == nil {
 		t.Error("another machine put a packet into the tunnel")
 	}
-	if forge(attacker, "", here, atVictim, drops) == nil {
+	if forge(attacker, "", here, atVictim) == nil {
 		t.Error("a pod put a packet into the tunnel of its own node")
 	}
-	if forge(attacker, "", there, atNode, drops) == nil {
+	if forge(attacker, "", there, atNode) == nil {
 		t.Error("a pod put a packet into the tunnel of another node")
 	}
-	for uid, wait := range map[string]time.Duration{"0": passes, "65534": drops} {
+	for _, uid := range []string{"0", "65534"} {
 		text := base64.StdEncoding.EncodeToString(inTunnel(there, forged, atNode.LocalAddr().(*net.UDPAddr)))
 		_, _ = netlab.Try("setpriv", "--reuid="+uid, "--clear-groups", "bash", "-c", "echo "+text+" | base64 -d >/dev/udp/"+netlab.InternetAddr+"/4789") // fails if it is refused
-		_ = atNode.SetReadDeadline(time.Now().Add(wait))
-		if _, _, err := atNode.ReadFrom(make([]byte, 100)); (err == nil) != (uid == "0") {
+		if _, err := netlab.Arrived(t, atNode); (err == nil) != (uid == "0") {
 			t.Errorf("user %s sends a packet into the tunnel: %v", uid, err)
 		}
 	}

@@ -96,7 +96,7 @@ func (f *Flows) Allow(name string, from, to *Namespace, addr string) {
 func (f *Flows) ask(c net.Conn) (bool, error) {
 	wait, lossy := lost, f.lossy.Load()
 	if lossy {
-		wait = drops
+		wait = 400 * time.Millisecond // then ask again
 	}
 	question := fmt.Sprint(time.Now().UnixNano())
 	_ = c.SetDeadline(time.Now().Add(wait))
@@ -135,10 +135,13 @@ func (f *Flows) download(name string, from, to *Namespace, addr string) {
 func (f *Flows) Forbid(name string, from, to *Namespace, addr string) {
 	f.t.Helper()
 	server, client := socket(f, to, net.ListenPacket, networkOf("udp", addr), addr), socket(f, from, net.ListenPacket, networkOf("udp", addr), ":0")
-	f.running.Go(func() {
-		if _, sender, err := server.ReadFrom(make([]byte, 1)); !errors.Is(err, net.ErrClosed) {
-			f.t.Errorf("%s %s: a forbidden packet from %v arrived (error: %v)", time.Now().Format("15:04:05.000"), name, sender, err)
+	var once sync.Once
+	Serve(f.t, server.(*net.UDPConn), func(fd int) error {
+		_, err := syscall.Read(fd, make([]byte, 1))
+		if err == nil {
+			once.Do(func() { f.t.Errorf("%s %s: a forbidden packet arrived", time.Now().Format("15:04:05.000"), name) })
 		}
+		return err
 	})
 	target := net.UDPAddrFromAddrPort(netip.MustParseAddrPort(addr))
 	f.repeat(name, time.Millisecond, func() (bool, error) {
@@ -180,6 +183,7 @@ func (f *Flows) Wait() {
 func (f *Flows) Stop() {
 	f.t.Helper()
 	f.Wait()
+	Flush(f.t)
 	f.end()
 }
 

@@ -26,10 +26,15 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"mknet/tests/lab/process"
 )
 
 // insideEnv is set in a private host.
 const insideEnv = "MKNET_NETLAB"
+
+// labDir has netlab's own files in a private host.
+const labDir = "/run/netlab"
 
 // The main thread stays in its namespace, because /proc/self shows that one.
 func init() { runtime.LockOSThread() }
@@ -57,11 +62,7 @@ func Main(m *testing.M) {
 func Private(f func() int) {
 	if os.Getenv(insideEnv) != "" {
 		_ = os.Unsetenv(insideEnv) // programs started from here need their own hosts
-		if err := setUpHost(); err != nil {
-			fmt.Fprintln(os.Stderr, "netlab: set up the private host:", err)
-			os.Exit(1)
-		}
-		os.Exit(f())
+		os.Exit(runInside(f))
 	}
 	if os.Geteuid() != 0 {
 		fmt.Fprintln(os.Stderr, "netlab: this makes network namespaces: run it as root")
@@ -75,6 +76,25 @@ func Private(f func() int) {
 	}
 	fmt.Fprintln(os.Stderr, "netlab: start the private host:", err)
 	os.Exit(1)
+}
+
+// runInside fails if a program that f has started reports a data race.
+func runInside(f func() int) int {
+	var races func() []string
+	err := setUpHost()
+	if err == nil {
+		races, err = process.WatchRaces(labDir + "/races")
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "netlab: set up the private host:", err)
+		return 1
+	}
+	status := f()
+	for _, report := range races() {
+		fmt.Fprintln(os.Stderr, "netlab: a program has a data race:", report)
+		status = 1
+	}
+	return status
 }
 
 // privateHost is this binary, in new network and mount namespaces.
@@ -94,10 +114,13 @@ func setUpHost() error {
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
 		return fmt.Errorf("make mounts private: %w", err)
 	}
+	if err := unix.Mount("tmpfs", "/run", "tmpfs", 0, "mode=0755"); err != nil {
+		return fmt.Errorf("mount /run: %w", err)
+	}
 	// A new sysfs shows the links of this namespace. Keep the cgroup tree and bpffs of the
 	// old one.
-	stash, err := os.MkdirTemp("/tmp", "netlab-cgroup-")
-	if err != nil {
+	const stash = labDir + "/cgroup"
+	if err := os.MkdirAll(stash, 0o755); err != nil {
 		return fmt.Errorf("make a mount point: %w", err)
 	}
 	if err := unix.Mount("/sys/fs/cgroup", stash, "", unix.MS_BIND|unix.MS_REC, ""); err != nil {
@@ -109,13 +132,16 @@ func setUpHost() error {
 	if err := unix.Mount(stash, "/sys/fs/cgroup", "", unix.MS_MOVE, ""); err != nil {
 		return fmt.Errorf("restore /sys/fs/cgroup: %w", err)
 	}
-	_ = os.Remove(stash)
 	if err := unix.Mount("bpf", "/sys/fs/bpf", "bpf", 0, "mode=0700"); err != nil {
 		return fmt.Errorf("mount bpffs: %w", err)
 	}
-	for dir, mode := range map[string]string{"/run": "0755", "/var/lib/cni": "0755", "/etc/cni": "0755", "/var/lib/mknet": "0700", "/etc/mknetd": "0755"} {
-		if err := errors.Join(os.MkdirAll(dir, 0o755), unix.Mount("tmpfs", dir, "tmpfs", 0, "mode="+mode)); err != nil {
-			return fmt.Errorf("mount a tmpfs on %s: %w", dir, err)
+	// A kernel without overlays will do if the machine has the directories.
+	if err := errors.Join(overlay("/etc"), overlay("/var/lib")); err != nil && !errors.Is(err, unix.ENODEV) {
+		return fmt.Errorf("mount overlays on /etc and /var/lib: %w", err)
+	}
+	for dir, mode := range map[string]os.FileMode{"/var/lib/cni": 0o755, "/etc/cni": 0o755, "/var/lib/mknet": 0o700, "/etc/mknetd": 0o755} {
+		if err := EmptyDirectory(dir, mode); err != nil {
+			return err
 		}
 	}
 	if err := ownResolvConf(); err != nil {
@@ -133,5 +159,5 @@ func setUpHost() error {
 	if err := unix.Mount("", namespaceDir, "", unix.MS_SHARED|unix.MS_REC, ""); err != nil {
 		return fmt.Errorf("share %s: %w", namespaceDir, err)
 	}
-	return End{Link: "lo"}.raise()
+	return errors.Join(End{Link: "lo"}.raise(), openLoop())
 }

@@ -1,6 +1,7 @@
 package netlab_test
 
 import (
+	"os"
 	"strings"
 	"testing"
 
@@ -27,6 +28,21 @@ func TestUplinkReachesTheInternet(t *testing.T) {
 	netlab.Clean(t)
 	netlab.Uplink(t, 1400)
 	netlab.MustPing(t, nil, netlab.InternetAddr)
+}
+
+func TestEmptyDirectoryLeavesTheMachineAlone(t *testing.T) {
+	dir := t.TempDir()
+	netlab.Shell(t, `mount -t ramfs machine $0; mkdir $0/mount; mount -t tmpfs below $0/mount; touch $0/file $0/mount/file`, dir)
+	defer netlab.Shell(t, `umount -l $0; umount -l $0`, dir)
+	machine, err := os.OpenRoot(dir) // stays below a new mount
+	netlab.Must(t, err)
+	defer machine.Close()
+
+	netlab.Must(t, netlab.EmptyDirectory(dir+"/new/deep", 0o755))
+	netlab.Run(t, "ls", dir+"/new/deep", dir+"/file", dir+"/mount/file")
+	if _, err := machine.Stat("new"); err == nil {
+		t.Error("the machine has a new directory")
+	}
 }
 
 func TestPrivateHostHasNothingOfTheMachine(t *testing.T) {

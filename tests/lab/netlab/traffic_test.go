@@ -1,7 +1,6 @@
 package netlab_test
 
 import (
-	"fmt"
 	"net"
 	"testing"
 	"time"
@@ -34,13 +33,10 @@ func TestOnlyDropsAndRefusalsCountAsClosed(t *testing.T) {
 		"127.0.0.9:80": true, "127.0.0.1:81": true,
 		"127.0.0.1:82": false, "[::1]:80": false, "nonsense": false, netlab.InternetAddr + ":80": false, // no route
 	} {
-		netlab.Eventually(t, time.Minute, func() error { // a pause of this process looks like a drop
-			v := &verdict{TB: t}
-			if netlab.MustNotConnect(v, ns, addr); v.failed == closed {
-				return fmt.Errorf("MustNotConnect %s: failed is %t", addr, v.failed)
-			}
-			return nil
-		})
+		v := &verdict{TB: t}
+		if netlab.MustNotConnect(v, ns, addr); v.failed == closed {
+			t.Errorf("MustNotConnect %s: failed is %t", addr, v.failed)
+		}
 	}
 	netlab.MustNotPing(t, ns, "127.0.0.9")
 	for _, args := range [][]string{{"127.0.0.1"}, {"127.0.0.9", "--no-such-flag"}, {netlab.InternetAddr}} {

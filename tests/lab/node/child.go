@@ -2,6 +2,7 @@ package node
 
 import (
 	"encoding/json"
+	"errors"
 	"os"
 	"os/exec"
 	"testing"
@@ -52,7 +53,21 @@ func (n *Node) BootAlone(t testing.TB, ep endpoint.Endpoint, generation string) 
 		c.Halt(t)
 	})
 	c.StartAgent(t)
+	netlab.Relay(t, c.passMarkers)
 	return c
+}
+
+// passMarkers pings the gateway, which no policy forbids, on both lanes of the pump. Fragments
+// take the lane of TCP.
+func (c *Child) passMarkers() (err error) {
+	process.Until(Patience, func() bool {
+		err = nil
+		if c.Shim != nil && !c.Shim.Ended() && !c.Agent.Ended() {
+			err = errors.Join(netlab.Echo(c.Namespace, c.Endpoint.Gateway, 0), netlab.Echo(c.Namespace, c.Endpoint.Gateway, c.Endpoint.MTUBytes))
+		}
+		return err == nil
+	})
+	return err
 }
 
 // SetIdentity tells the agent the endpoint of the child. The agent reads it again for every

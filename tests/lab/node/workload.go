@@ -9,7 +9,6 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -129,16 +128,17 @@ func Vnet(t *testing.T, name string) *netlab.Namespace {
 // RunVMM copies frames between the endpoint's TAP and the guest's NIC.
 func (w *Workload) RunVMM(t *testing.T) {
 	ends := []*os.File{OpenTAP(t, w.Sandbox, w.Endpoint.TAP.Name), OpenTAP(t, w.Namespace, "ens1")}
-	var copiers sync.WaitGroup
 	for i := range ends {
-		copiers.Go(func() {
-			frame := make([]byte, 1<<17)
-			for size, err := ends[1-i].Read(frame); err == nil; size, err = ends[1-i].Read(frame) {
+		frame := make([]byte, 1<<17)
+		netlab.Serve(t, ends[1-i], func(fd int) error {
+			size, err := unix.Read(fd, frame)
+			if err == nil {
 				_, _ = ends[i].Write(frame[:size]) // fails while the link is down; a VMM drops the frame
 			}
+			return err
 		})
 	}
-	w.Stop = func() { ends[0].Close(); ends[1].Close(); copiers.Wait() }
+	w.Stop = func() { ends[0].Close(); ends[1].Close() }
 	t.Cleanup(w.Stop)
 }
 
@@ -259,9 +259,7 @@ func NoDatagramArrives(t *testing.T, in *netlab.Namespace, addr string, from ...
 		_, err := netlab.ListenUDPIn(t, w.Namespace, family, 0).WriteToUDPAddrPort([]byte(w.Endpoint.ContainerID), to)
 		netlab.Must(t, err)
 	}
-	netlab.Must(t, receiver.SetReadDeadline(time.Now().Add(300*time.Millisecond)))
-	text := make([]byte, 100)
-	if size, err := receiver.Read(text); err == nil {
-		t.Errorf("%s reaches %s", text[:size], addr)
+	if text, err := netlab.Arrived(t, receiver); err == nil {
+		t.Errorf("%s reaches %s", text, addr)
 	}
 }

@@ -33,6 +33,7 @@ func Start(log string, cmd *exec.Cmd) (*Process, error) {
 			cmd.Stdout = out
 		}
 		cmd.Stderr = out
+		cmd.Env = append(cmd.Environ(), "GORACE="+raceOptions)
 	}
 	if cmd.SysProcAttr == nil {
 		cmd.SysProcAttr = &syscall.SysProcAttr{}
@@ -42,8 +43,10 @@ func Start(log string, cmd *exec.Cmd) (*Process, error) {
 		return nil, err
 	}
 	p := &Process{Cmd: cmd, Done: make(chan struct{})}
+	ended := watchLog(log)
 	go func() {
 		p.err = cmd.Wait()
+		ended()
 		close(p.Done)
 	}()
 	return p, nil

@@ -1,6 +1,26 @@
 package main
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
+
+func TestOnlyAWholeRunPasses(t *testing.T) {
+	const passed = `{"Action":"pass","Package":"p","Test":"TestA"}`
+	for events, want := range map[string]bool{
+		passed: true,
+		passed + `{"Action":"skip","Package":"without/tests"}`:         true,
+		passed + `{"Action":"skip","Package":"p","Test":"TestB"}`:      false,
+		passed + `{"Action":"skip","Package":"p","Test":"TestB/part"}`: false,
+		passed + `{"Action":"fail","Package":"p"}`:                     false,
+		"": false,
+	} {
+		var out strings.Builder
+		if got := summarize(strings.NewReader(events), &out, 7); got != want || !strings.Contains(out.String(), "make test-slow runs 7 more") {
+			t.Errorf("%s: got %t, want %t, with:\n%s", events, got, want, &out)
+		}
+	}
+}
 
 func TestMessagesLeaveOutLogs(t *testing.T) {
 	output := "=== RUN   TestX\n    x_test.go:82: the reason\n    node.go:155: /run/mknetd.log:\n        time=1 msg=call\n--- FAIL: TestX (1s)\n"

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"errors"
 	"net"
 	"net/netip"
 	"slices"
@@ -39,27 +40,21 @@ func udpSocket(t *testing.T, ns *netlab.Namespace, addr string) (c *net.UDPConn)
 type forbidden struct {
 	sends     []func(when string)
 	receivers []*net.UDPConn
-	readers   sync.WaitGroup
 }
 
-// watch fails the test if a datagram arrives at port 7000 of addr.
+// watch listens on port 7000 of addr.
 func (d *forbidden) watch(t *testing.T, ns *netlab.Namespace, addr string) {
-	c := udpSocket(t, ns, netlab.At(addr, 7000))
-	d.receivers = append(d.receivers, c)
-	d.readers.Go(func() {
-		text := make([]byte, 300)
-		if size, err := c.Read(text); err == nil {
-			t.Errorf("a datagram has arrived: %s", text[:size])
-		}
-	})
+	d.receivers = append(d.receivers, udpSocket(t, ns, netlab.At(addr, 7000)))
 }
 
-// end gives the readers time for the last datagrams.
-func (d *forbidden) end() {
+// end fails the test if a datagram has arrived.
+func (d *forbidden) end(t *testing.T) {
+	netlab.Flush(t)
 	for _, c := range d.receivers {
-		_ = c.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
+		if text, err := netlab.Waiting(c); !errors.Is(err, netlab.ErrDropped) {
+			t.Errorf("a datagram has arrived: %s (error: %v)", text, err)
+		}
 	}
-	d.readers.Wait()
 }
 
 func (d *forbidden) add(t *testing.T, f netlab.Family, name string, from *netlab.Namespace, to ...[]string) {
@@ -107,7 +102,7 @@ func TestClosedStaysClosed(t *testing.T) {
 	n.ApplyPolicy(t, node.Document("SecurityGroup", "none", "{egressDefault: deny}")+node.Document("Attachment", "none", "{securityGroupRefs: [{name: none}], endpoints: [{name: policed}]}"))
 
 	var datagrams forbidden
-	defer datagrams.end()
+	defer datagrams.end(t)
 	for _, f := range netlab.Families {
 		f.Run(t, n.Internet, "ip", "addr", "add", metadata, "dev", "lo")
 		f.Run(t, n.Internet, "ip", "route", "add", "10.91.0.0/24", "via", netlab.HostAddr)

@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -145,18 +144,10 @@ func staleDescriptor(t *testing.T, n *node.Node) {
 	if _, err := stale.Write(make([]byte, 38)); !errors.Is(err, unix.EBADFD) && !errors.Is(err, unix.EIO) {
 		t.Errorf("write to the stale descriptor: got %v, want EBADFD", err)
 	}
-	_ = stale.SetReadDeadline(time.Now().Add(200 * time.Millisecond))
-	buf := make([]byte, 2048)
-	done := make(chan int, 1)
-	go func() { k, _ := stale.Read(buf); done <- k }()
-	_, _ = netlab.Try("ping", "-c1", "-W1", ep.Address.String())
-	select {
-	case k := <-done:
-		if k > 0 {
-			t.Errorf("the stale descriptor read %d bytes", k)
-		}
-	case <-time.After(node.Patience):
-		t.Error("the stale descriptor blocks its reader for ever")
+	netlab.MustNotPing(t, nil, ep.Address.String())
+	netlab.Must(t, unix.SetNonblock(int(stale.Fd()), true))
+	if got, err := netlab.Waiting(stale); !errors.Is(err, unix.EBADFD) {
+		t.Errorf("read from the stale descriptor: got %d bytes and %v, want EBADFD", len(got), err)
 	}
 }
 

@@ -60,6 +60,7 @@ func TestQEMU(t *testing.T) {
 	netlab.Contains(t, run("nc -w 2 "+netlab.HostAddr+" 80"), "timed out")
 	netlab.Run(t, n.Daemon, "policy", "apply", "-f", netlab.WriteFile(t, node.OnlyPort80), "--config", n.Config)
 	netlab.Contains(t, pod.Run(t, "curl", "-sS", "--noproxy", "*", "http://"+w.Addr()), "hello")
+	netlab.Relay(t, func() error { _, err := pod.Try("curl", "-sS", "--noproxy", "*", "http://"+w.Addr()); return err })
 	netlab.MustNotConnect(t, pod.Namespace, w.Addr()+":81")
 	netlab.Must(t, w.CNI(t, n, "CHECK"))
 	netlab.Must(t, n.Del(t, w.Endpoint)) // while QEMU has the TAP open

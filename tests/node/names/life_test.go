@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"regexp"
 	"strings"
@@ -28,12 +29,10 @@ func TestWithoutResolverNothingOpens(t *testing.T) {
 	}
 	l.DoctorSilent(t)
 	b := l.box(t, to("site.test", 80))
-	staysSilent(t, b.dial("udp", server), "site.test")
-	b.Do(t, func() {
-		if _, err := net.DialTimeout("tcp", server, 300*time.Millisecond); !os.IsTimeout(err) {
-			t.Errorf("DNS over TCP: %v, want a timeout", err)
-		}
-	})
+	staysSilent(t, b.dial("udp", server), "site.test", askServer(t, server))
+	if err := netlab.ProbeTCP(b.Namespace, netip.Addr{}, server); !errors.Is(err, netlab.ErrDropped) {
+		t.Errorf("DNS over TCP: %v, want a drop", err)
+	}
 	b.isRefused(80, "203.0.113.1")
 	l.DoctorNames(t, "the resolver does not run", b.Name, "mknetd names")
 

@@ -286,12 +286,27 @@ func echoes(conn net.Conn) error {
 	return err
 }
 
-// staysSilent fails if a query gets a reply or an error.
-func staysSilent(t *testing.T, conn net.Conn, name string) {
+// staysSilent fails if a query gets a reply or an error. The marker is a later query to the
+// program that would reply.
+func staysSilent(t *testing.T, conn net.Conn, name string, marker func()) {
 	t.Helper()
-	netlab.Must(t, conn.SetReadDeadline(time.Now().Add(300*time.Millisecond)))
-	if got, err := netlab.AskDNS(conn, queryA(name)); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("query to %s: %v, %v; want a timeout", conn.RemoteAddr(), got, err)
+	query, err := queryA(name).Pack()
+	netlab.Must(t, err)
+	netlab.Must(t, netlab.WriteDNS(conn, query))
+	netlab.Flush(t)
+	marker()
+	if got, err := netlab.Arrived(t, conn); !errors.Is(err, netlab.ErrDropped) {
+		t.Errorf("query to %s: %q, %v; want a drop", conn.RemoteAddr(), got, err)
+	}
+}
+
+// askServer returns a marker for the DNS server at addr.
+func askServer(t *testing.T, addr string) func() {
+	return func() {
+		conn, err := net.Dial("udp", addr)
+		netlab.Must(t, err)
+		defer conn.Close()
+		node.WantRCode(t, conn, "marker.test", dns.RCodeNameError)
 	}
 }
 

@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	dns "golang.org/x/net/dns/dnsmessage"
 	"golang.org/x/sys/unix"
@@ -88,12 +87,7 @@ func TestNamesInEveryMode(t *testing.T) {
 		allow(t, w, `{domain: "*.site.test"}`)
 	}
 	each("without a resolver", func(t *testing.T, w *node.Workload) {
-		c := w.Dial(t, "udp", node.DNSServer)
-		netlab.Must(t, c.SetDeadline(time.Now().Add(100*time.Millisecond)))
-		// A slow shim or VMM may deliver this query to the resolver, so it must open no address.
-		if got, err := netlab.AskDNS(c, netlab.DNSQuery("early.site.test", dns.TypeA)); !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("%v, %v; want a timeout", got, err)
-		}
+		staysSilent(t, w.Dial(t, "udp", node.DNSServer), "early.site.test", askServer(t, node.DNSServer))
 	})
 	n.StartNames(t)
 	clients := lookups(t)

@@ -104,8 +104,9 @@ func testRedirect(t *testing.T, l *lab) {
 		}
 	})
 	l.Run(t, "the port takes only redirected packets", func(t *testing.T) {
-		for _, b := range []*box{l.box(t), l.box(t, to("site.test", 80), "{to: [{cidr: 0.0.0.0/0}]}"), {Namespace: l.Internet, t: t, lab: l}} {
-			staysSilent(t, b.dial("udp", netlab.HostAddr+":553"), "site.test")
+		confined := l.box(t, to("site.test", 80), "{to: [{cidr: 0.0.0.0/0}]}")
+		for _, b := range []*box{l.box(t), confined, {Namespace: l.Internet, t: t, lab: l}} {
+			staysSilent(t, b.dial("udp", netlab.HostAddr+":553"), "site.test", func() { confined.resolves("site.test") })
 			netlab.MustNotConnect(t, b.Namespace, netlab.At(l.family.Host, 553))
 		}
 	})
@@ -115,7 +116,7 @@ func testRedirect(t *testing.T, l *lab) {
 		b.resolves("site.test")
 		b.reaches(80, "203.0.113.1")
 		netlab.Run(t, "nft", "flush", "ruleset")
-		staysSilent(t, b.dial("udp", server), "leak.test")
+		staysSilent(t, b.dial("udp", server), "leak.test", askServer(t, netlab.At(l.family.Internet, 53)))
 		l.Start(t)
 		b.gets(dns.RCodeNameError, "leak.test")
 		netlab.Run(t, "nft", "delete", "table", l.family.Pick("ip", "ip6"), "mknet")

@@ -73,7 +73,7 @@ func TestStoppedResolverLeavesNoRedirect(t *testing.T) {
 		waitForEntries(t, "names_servers", 1)
 		end()
 		waitForEntries(t, "names_servers", 0)
-		staysSilent(t, b.dial("udp", server), "leak.test")
+		staysSilent(t, b.dial("udp", server), "leak.test", askServer(t, server))
 		b.isRefused(80, "203.0.113.1")
 	}
 	if left := l.queries("leak"); len(left) > 0 {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -63,7 +62,7 @@ func TestPoliciesInBothFamilies(t *testing.T) {
 func largeDatagrams(t *testing.T, n *node.Node, f netlab.Family, from, to *node.Workload) {
 	source := from.Endpoint.IP(f.Family).Address
 	n.Confine(t, to.Endpoint.ContainerID, fmt.Sprintf(`{ingress: [{from: [{cidr: "%s/%d"}], protocol: udp, ports: [{port: 7001}]}]}`, source, source.BitLen()))
-	for port, wait := range map[int]time.Duration{7001: node.Patience, 7002: 200 * time.Millisecond} {
+	for port, want := range map[int]int{7001: 9000, 7002: 0} {
 		addr := netlab.At(f.Of(to.Endpoint), port)
 		var server net.PacketConn
 		var err error
@@ -71,10 +70,9 @@ func largeDatagrams(t *testing.T, n *node.Node, f netlab.Family, from, to *node.
 		netlab.Must(t, err)
 		t.Cleanup(func() { server.Close() })
 		_, err = from.Dial(t, "udp", addr).Write(make([]byte, 9000))
-		netlab.Must(t, errors.Join(err, server.SetDeadline(time.Now().Add(wait))))
-		size, _, err := server.ReadFrom(make([]byte, 10000))
-		if port == 7001 && size != 9000 || port == 7002 && !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("port %d gets %d bytes: %v", port, size, err)
+		netlab.Must(t, err)
+		if got, err := netlab.Arrived(t, server); len(got) != want {
+			t.Errorf("port %d gets %d bytes, want %d: %v", port, len(got), want, err)
 		}
 	}
 }

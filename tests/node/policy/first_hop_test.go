@@ -2,11 +2,9 @@ package policy
 
 import (
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	dns "golang.org/x/net/dns/dnsmessage"
 
@@ -16,17 +14,10 @@ import (
 )
 
 // dialGateway6 connects to port 82 of the workload's namespace.
-func dialGateway6(t *testing.T, w *node.Workload, limit time.Duration) (err error) {
+func dialGateway6(t *testing.T, w *node.Workload) error {
 	from := w.Endpoint.GuestView().Address6.Addr()
 	index, _, _ := strings.Cut(w.Run(t, "ip", "-o", "address", "show", "to", from.String()), ":")
-	w.Do(t, func() {
-		var c net.Conn
-		dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: from.AsSlice()}, Timeout: limit}
-		if c, err = dialer.Dial("tcp6", netlab.At("fe80::1%"+index, 82)); err == nil {
-			c.Close()
-		}
-	})
-	return err
+	return netlab.ProbeTCP(w.Namespace, from, netlab.At("fe80::1%"+index, 82))
 }
 
 // tests/slow/attack has the hostile packets.
@@ -52,7 +43,7 @@ func TestFirstHopIsInsideThePolicy(t *testing.T) {
 	each("without a policy", func(t *testing.T, w *node.Workload, gateway string) {
 		netlab.MustConnect(t, w.Namespace, gateway+":81")
 		netlab.MustConnect(t, w.Sandbox, w.Addr()+":81")
-		netlab.Must(t, dialGateway6(t, w, node.Patience))
+		netlab.Must(t, dialGateway6(t, w))
 	})
 	each("confined", func(t *testing.T, w *node.Workload, gateway string) {
 		n.Confine(t, w.Endpoint.ContainerID, `{egressDefault: reject, ingress: [{protocol: tcp, ports: [{port: 80}]}],
@@ -68,7 +59,7 @@ func TestFirstHopIsInsideThePolicy(t *testing.T) {
 		netlab.MustConnect(t, w.Namespace, gateway+":80")
 		netlab.MustConnect(t, w.Sandbox, w.Addr()+":80") // its replies need no egress rule
 		netlab.MustNotConnect(t, w.Sandbox, w.Addr()+":81")
-		if dialGateway6(t, w, 400*time.Millisecond) == nil {
+		if dialGateway6(t, w) == nil {
 			t.Error("the policy does not cover the IPv6 gateway")
 		}
 		netlab.MustPing(t, w.Namespace, gateway)

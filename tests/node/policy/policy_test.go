@@ -165,7 +165,8 @@ func rulesChangeUnderFlows(t *testing.T, n *node.Node) {
 	works("a flow that was open", slices.Concat(first, second), (*flow).echo)
 	n.ApplyPolicy(t, rules("{port: 7002}"))
 	for _, f := range first {
-		if err := f.echo(500 * time.Millisecond); err == nil {
+		netlab.Must(t, f.send())
+		if _, err := netlab.Arrived(t, f.server); err == nil {
 			t.Errorf("a flow to %s goes on after its rule is removed", f.c.RemoteAddr())
 		}
 	}
@@ -205,9 +206,10 @@ func nodeProbes(t *testing.T, n *node.Node) {
 
 // flow is an open TCP connection between two namespaces, with an echo server.
 type flow struct {
-	c net.Conn
-	r *bufio.Reader
-	n int
+	c      net.Conn
+	server net.Conn
+	r      *bufio.Reader
+	n      int
 }
 
 func openFlow(t *testing.T, from, to *netlab.Namespace, addr string) *flow {
@@ -218,51 +220,42 @@ func openFlow(t *testing.T, from, to *netlab.Namespace, addr string) *flow {
 	if err != nil {
 		t.Fatal(err)
 	}
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		c, err := l.Accept()
-		if err != nil {
-			return
-		}
-		defer c.Close()
-		r := bufio.NewReader(c)
-		for {
-			line, err := r.ReadString('\n')
-			if err != nil {
-				return
-			}
-			if _, err := c.Write([]byte(line)); err != nil {
-				return
-			}
-		}
-	}()
+	defer l.Close()
 	f := &flow{}
 	from.Do(t, func() { f.c, err = net.DialTimeout("tcp", addr, node.Patience) })
 	if err != nil {
 		t.Fatal(err)
 	}
+	f.server, err = l.Accept()
+	netlab.Must(t, err)
 	f.r = bufio.NewReader(f.c)
 	t.Cleanup(func() {
 		_ = f.c.(*net.TCPConn).SetLinger(0)
 		f.c.Close()
-		l.Close()
-		<-done
+		f.server.Close()
 	})
 	return f
 }
 
 // echo sends a line and waits for its return.
-func (f *flow) echo(wait time.Duration) error {
+func (f *flow) send() error {
 	f.n++
-	if _, err := fmt.Fprintf(f.c, "line %d\n", f.n); err != nil {
-		return err
-	}
-	return f.answer(wait)
+	_, err := fmt.Fprintf(f.c, "line %d\n", f.n)
+	return err
 }
 
+func (f *flow) echo(wait time.Duration) error { return errors.Join(f.send(), f.answer(wait)) }
+
+// answer lets the server return the last line.
 func (f *flow) answer(wait time.Duration) error {
-	if err := f.c.SetReadDeadline(time.Now().Add(wait)); err != nil {
+	if err := errors.Join(f.c.SetReadDeadline(time.Now().Add(wait)), f.server.SetDeadline(time.Now().Add(wait))); err != nil {
+		return err
+	}
+	got, err := bufio.NewReader(f.server).ReadBytes('\n')
+	if err == nil {
+		_, err = f.server.Write(got)
+	}
+	if err != nil {
 		return err
 	}
 	line, err := f.r.ReadString('\n')

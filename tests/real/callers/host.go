@@ -99,8 +99,8 @@ func (s *session) begin() (*process.Process, error) {
 // emptyFolders puts empty folders over folders of the machine.
 func emptyFolders(dirs ...string) error {
 	for _, dir := range dirs {
-		if err := errors.Join(os.MkdirAll(dir, 0o755), unix.Mount("tmpfs", dir, "tmpfs", 0, "mode=0755")); err != nil {
-			return fmt.Errorf("%s: %w", dir, err)
+		if err := netlab.EmptyDirectory(dir, 0o755); err != nil {
+			return err
 		}
 	}
 	return nil

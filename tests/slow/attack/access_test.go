@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
@@ -174,7 +173,7 @@ func access(t *testing.T, f netlab.Family) {
 			}
 			for _, to := range all {
 				c := to.listen(t, port)
-				s.read(t, to.name, c.Read, c.Close)
+				s.read(t, to.name, c)
 			}
 			var open, closed []func() error
 			for j, from := range all {
@@ -201,7 +200,7 @@ func access(t *testing.T, f netlab.Family) {
 			for _, compare := range open {
 				netlab.Eventually(t, node.Patience, compare)
 			}
-			time.Sleep(200 * time.Millisecond) // time for the pumps
+			netlab.Flush(t)
 			for _, compare := range closed {
 				if err := compare(); err != nil {
 					t.Error(err)

@@ -57,16 +57,15 @@ func reachesNoPort(t *testing.T, f netlab.Family, n *node.Node, w *node.Workload
 			t.Fatal(err)
 		}
 	}
-	arrives := func(at *net.UDPConn, wait time.Duration) (string, error) {
-		text := make([]byte, 24)
-		_ = at.SetReadDeadline(time.Now().Add(wait))
-		size, err := at.Read(text)
-		return unix.ByteSliceToString(text[:size]), err
+	arrives := func(at *net.UDPConn) error {
+		_ = at.SetReadDeadline(time.Now().Add(node.Patience))
+		_, err := at.Read([]byte{0})
+		return err
 	}
 	for _, addr := range addresses {
 		for _, size := range []int{0, 3000} { // whole, and in fragments
 			send(own, addr, 5900, size)
-			if _, err := arrives(closed, node.Patience); err != nil {
+			if err := arrives(closed); err != nil {
 				t.Fatalf("without a policy, %d bytes to %s: %v", size, addr, err)
 			}
 		}
@@ -80,11 +79,11 @@ func reachesNoPort(t *testing.T, f netlab.Family, n *node.Node, w *node.Workload
 		send(other, addr, 5900, 0)
 	}
 	send(own, gateway, 7, 0) // comes after all others
-	if _, err := arrives(open, node.Patience); err != nil {
+	if err := arrives(open); err != nil {
 		t.Errorf("the allowed port: %v", err)
 	}
-	if to, err := arrives(closed, 100*time.Millisecond); err == nil {
-		t.Errorf("a datagram to %s has arrived", to)
+	if to, err := netlab.Arrived(t, closed); err == nil {
+		t.Errorf("a datagram to %s has arrived", unix.ByteSliceToString(to))
 	}
 	netlab.MustNotConnect(t, w.Namespace, netlab.ServeTCP(t, box, f.Say(extra+":5900")))
 	row(t, f.String()+" ports of its VMM's or shim's namespace", name, fmt.Sprintf("nothing arrives by %d addresses", len(addresses)))

@@ -5,7 +5,6 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
-	"time"
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
@@ -68,7 +67,7 @@ func (e end) sendErrors(t *testing.T, f netlab.Family, s *sink, place string, ab
 		}
 		return nil
 	})
-	time.Sleep(20 * time.Millisecond) // time for the other readers
+	netlab.Flush(t)
 	if got := s.places(forged); len(got) > 0 {
 		t.Errorf("errors about a flow to the %s arrive at %v", place, got)
 	}

@@ -4,14 +4,15 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"io"
 	"net"
 	"net/netip"
 	"os"
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -58,7 +59,7 @@ func (s *sink) watch(t *testing.T, ns *netlab.Namespace, link, place string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.read(t, place, f.Read, f.Close)
+	s.read(t, place, f)
 }
 
 // watchHost records the packets that the host's programs would get.
@@ -69,23 +70,20 @@ func (s *sink) watchHost(t *testing.T, f netlab.Family) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.read(t, "host", func(b []byte) (int, error) { n, _, err := c.ReadFrom(b); return n, err }, c.Close)
+		s.read(t, "host", c)
 	}
 }
 
-func (s *sink) read(t *testing.T, place string, read func([]byte) (int, error), end func() error) {
-	var done sync.WaitGroup
-	done.Go(func() {
-		b := make([]byte, 2048)
-		for {
-			n, err := read(b)
-			if err != nil {
-				return
-			}
+func (s *sink) read(t *testing.T, place string, c io.Closer) {
+	b := make([]byte, 2048)
+	netlab.Serve(t, c.(syscall.Conn), func(fd int) error {
+		n, err := unix.Read(fd, b)
+		if err == nil {
 			s.note(place, b[:n])
 		}
+		return err
 	})
-	t.Cleanup(func() { _ = end(); done.Wait() })
+	t.Cleanup(func() { c.Close() })
 }
 
 // forged is an attack with packets that must not arrive anywhere. It changes an honest datagram.
@@ -234,7 +232,7 @@ func forgedPackets(t *testing.T, f netlab.Family) {
 					}
 					return nil
 				})
-				time.Sleep(20 * time.Millisecond) // time for the last hop to a neighbour
+				netlab.Flush(t)
 				effect := "nothing arrives"
 				if got := s.places(id); len(got) > 0 {
 					effect = fmt.Sprintf("arrives at %v", got)

@@ -172,10 +172,9 @@ func (g *rawGuest) settle() {
 
 // expect checks whether the evil bytes have arrived.
 func (g *rawGuest) expect(arrive bool) {
-	patience := node.Patience
 	if !arrive {
 		g.settle()
-		patience = 20 * time.Millisecond
+		netlab.Flush(g.t)
 	}
 	var from interface {
 		io.Reader
@@ -184,11 +183,16 @@ func (g *rawGuest) expect(arrive bool) {
 	if g.onWire {
 		from = g.wire
 	}
-	check(g.t, from.SetReadDeadline(time.Now().Add(patience)))
+	check(g.t, from.SetReadDeadline(time.Now().Add(node.Patience)))
 	var got []byte
 	for b, err := make([]byte, 4096), error(nil); err == nil && !bytes.Contains(got, []byte(g.evil)); {
 		var n int
-		n, err = from.Read(b)
+		if arrive {
+			n, err = from.Read(b)
+		} else {
+			b, err = netlab.Waiting(from)
+			n = len(b)
+		}
 		got = append(got, b[:n]...)
 	}
 	if bytes.Contains(got, []byte(g.evil)) != arrive {

@@ -4,7 +4,6 @@ package compat
 
 import (
 	"testing"
-	"time"
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
@@ -29,8 +28,7 @@ func TestGoingBackOpensNoTLSRule(t *testing.T) {
 	c.Start(t)
 	_, err := client.Write(sites.Hello("other.test"))
 	netlab.Must(t, err)
-	netlab.Must(t, server.SetReadDeadline(time.Now().Add(time.Second)))
-	if n, _ := server.Read([]byte{0}); n > 0 {
+	if got, _ := netlab.Arrived(t, server); len(got) > 0 {
 		t.Error("the release has passed an unchecked hello")
 	}
 

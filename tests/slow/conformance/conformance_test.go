@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"flag"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
+	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/suite"
 )
 
@@ -20,7 +22,12 @@ func TestMain(m *testing.M) {
 
 // free returns private hosts for all tests of one function.
 func free(t *testing.T) *hosts {
-	h, err := newHosts(cmp.Or(os.Getenv("MKNET_PROGRAMS"), "../../../bin"), "")
+	suite.Root(t)
+	var bin string
+	for _, name := range []string{"ptp", "mk-cni", "mknetd"} {
+		bin = filepath.Dir(netlab.Program(t, name))
+	}
+	h, err := newHosts(bin, "")
 	if err != nil {
 		t.Fatal(err)
 	}

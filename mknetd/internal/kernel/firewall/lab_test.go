@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -17,11 +18,8 @@ import (
 	"mknet/tests/lab/netlab"
 )
 
-// passes is how long to wait for allowed packets, drops for forbidden ones.
-const (
-	passes = 20 * time.Second
-	drops  = 400 * time.Millisecond
-)
+// passes is how long to wait for allowed packets.
+const passes = 20 * time.Second
 
 // bothFlavours runs a test with each flavour in IPv4, and with nft in IPv6. They run one after
 // the other, because they share the private host.
@@ -312,15 +310,19 @@ func serve(t testing.TB, ns *netlab.Namespace, addr string) *server {
 			})
 		}
 	})
-	wg.Go(func() {
-		buf := make([]byte, 64)
-		for {
-			_, from, err := udp.ReadFrom(buf)
-			if err != nil {
-				return
-			}
-			_, _ = udp.WriteTo([]byte(s.note(from)), from)
+	netlab.Serve(t, udp.(*net.UDPConn), func(fd int) error {
+		_, from, err := syscall.Recvfrom(fd, make([]byte, 64), 0)
+		var peer net.UDPAddr
+		switch from := from.(type) {
+		case *syscall.SockaddrInet4:
+			peer.IP = from.Addr[:]
+		case *syscall.SockaddrInet6:
+			peer.IP = from.Addr[:]
+		default:
+			return err
 		}
+		_ = syscall.Sendto(fd, []byte(s.note(&peer)), 0, from) // the client notices a loss
+		return nil
 	})
 	t.Cleanup(func() { _, _ = tcp.Close(), udp.Close(); wg.Wait() })
 	return s
@@ -393,11 +395,29 @@ func mustReach(t testing.TB, ns *netlab.Namespace, network, to, seenAs string) {
 	}
 }
 
+// attempt sends one packet. It returns nil if that is answered, else a refusal or netlab.ErrDropped.
+func attempt(t testing.TB, ns *netlab.Namespace, network, from, to string) error {
+	t.Helper()
+	if network == "tcp4" {
+		source, _ := netip.ParseAddr(family.Say(from)) // may be empty
+		return netlab.ProbeTCP(ns, source, family.Say(to))
+	}
+	c, err := dial(t, ns, network, from, to, passes)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	if _, err = c.Write([]byte("?")); err == nil {
+		_, err = netlab.Arrived(t, c)
+	}
+	return err
+}
+
 func mustNotReach(t testing.TB, ns *netlab.Namespace, network, to string) error {
 	t.Helper()
-	got, err := ask(t, ns, network, "", to, drops)
+	err := attempt(t, ns, network, "", to)
 	if err == nil {
-		t.Errorf("%s to %s: was answered %q, want nothing", network, to, got)
+		t.Errorf("%s to %s: was answered, want nothing", network, to)
 	}
 	return err
 }

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/spec/endpoint"
@@ -82,7 +81,7 @@ func TestPacketsOfOthers(t *testing.T) {
 		l.rules("-t mangle -A PREROUTING -i docker0 -j MARK --set-mark 0x1f00")
 		defer l.rules("-t mangle -F PREROUTING")
 		family.Run(t, docker, "ip", "addr", "add", c.ep.Address.String(), "dev", "lo")
-		if _, err := ask(t, docker, "udp4", c.ep.Address.String(), netlab.InternetAddr+":80", drops); err == nil || len(s.peers()) > 0 {
+		if err := attempt(t, docker, "udp4", c.ep.Address.String(), netlab.InternetAddr+":80"); err == nil || len(s.peers()) > 0 {
 			t.Error("a foreign link may send with the address of a child")
 		}
 		mustReach(t, docker, "tcp4", netlab.InternetAddr+":80", "172.30.200.2")
@@ -154,26 +153,27 @@ func TestStrayPacketsAreNotRouted(t *testing.T) {
 		}
 		defer from.Close()
 		defer to.Close()
-		replyArrives := func(wait time.Duration) bool { // a reply without a request is INVALID for conntrack
+		replyArrives := func() bool { // a reply without a request is INVALID for conntrack
 			if _, err := from.WriteTo([]byte(reply), &net.IPAddr{IP: net.ParseIP(family.Say("10.9.9.2"))}); err != nil {
 				t.Fatal(err)
 			}
-			_ = to.SetDeadline(time.Now().Add(wait))
-			for got := make([]byte, 64); ; {
-				if _, _, err := to.ReadFrom(got); err != nil || got[0] == reply[0] { // not neighbour discovery
+			netlab.Flush(t)
+			for {
+				// In IPv6 the socket gets neighbour discovery too.
+				if got, err := netlab.Waiting(to); err != nil || !ipv6() || got[0] == reply[0] {
 					return err == nil
 				}
 			}
 		}
 		mustReach(t, l.internet, "tcp4", "10.9.9.2:80", netlab.InternetAddr)
-		if !replyArrives(time.Minute) {
+		if !replyArrives() {
 			t.Fatal("a router does not forward the reply")
 		}
 		uplink := []string{netlab.UplinkName}
 		if _, err := l.fw.EnsureShared(ctx(t), Uplinks{Egress: uplink, NotRouting: uplink}); err != nil {
 			t.Fatal(err)
 		}
-		if replyArrives(300 * time.Millisecond) {
+		if replyArrives() {
 			t.Error("the host routes a reply without a request")
 		}
 		_ = mustNotReach(t, l.internet, "tcp4", "10.9.9.2:80")

@@ -72,7 +72,7 @@ func TestSpoofedSource(t *testing.T) {
 					family.Run(t, w.Namespace, "ip", "addr", "add", source+"/32", "dev", "lo")
 				}
 				for _, to := range []string{netlab.InternetAddr, netlab.HostAddr} {
-					if _, err := ask(t, w.Namespace, "udp4", source, to+":8080", drops); err == nil {
+					if err := attempt(t, w.Namespace, "udp4", source, to+":8080"); err == nil {
 						t.Errorf("%s was answered as %s by %s", w.ep.HostLink, source, to)
 					}
 				}
@@ -202,13 +202,9 @@ func TestMetadata(t *testing.T) {
 		serve(t, l.internet, netlab.InternetAddr+":80")
 		serve(t, nil, netlab.HostAddr+":80")
 		refused := func(when string) {
-			wait := passes // an error comes at once
-			if when == "" {
-				wait = drops
-			}
 			for _, w := range denied {
 				for _, network := range []string{"tcp4", "udp4"} {
-					if _, err := ask(t, w.Namespace, network, "", metadata+":80", wait); err == nil || when != "" && !errors.Is(err, syscall.ECONNREFUSED) {
+					if err := attempt(t, w.Namespace, network, "", metadata+":80"); err == nil || when != "" && !errors.Is(err, syscall.ECONNREFUSED) {
 						t.Errorf("%s: %s to metadata from %s: got %v, want connection refused", when, network, w.ep.Address, err)
 					}
 				}
