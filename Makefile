@@ -11,6 +11,8 @@ VERSION ?= $(shell scripts/version.sh)
 export VERSION := $(VERSION)
 LDFLAGS := -s -w -X mknet/spec/version.Version=$(VERSION)
 GOBUILD := go build -trimpath -ldflags '$(LDFLAGS)'
+# make race RACE_TESTS=test-slow takes the slow tests instead.
+RACE_TESTS ?= test
 FUZZTIME ?= 30s
 BIN      ?= bin
 
@@ -25,7 +27,7 @@ tests = MKNET_REQUIRE=all go test -json $(TESTFLAGS) $(3) -exec '"$(CURDIR)/bin/
 CHURN ?=
 SEED  ?=
 
-.PHONY: help alerts browsers daily load attack build build-demo build-crash build-tests reference setup bpf-tools generate demo test test-slow fresh race race-unit lint lint-ci vulncheck readme fuzz crash callers compat conformance multikernel twokernel kernels bench bench-pump bench-pods bench-policy bench-node bench-sandbox install uninstall deb dist try-deb systemd image manifest containerd2 kubernetes clean
+.PHONY: help alerts browsers daily load attack build build-demo build-crash build-tests reference setup bpf-tools generate demo test test-slow fresh race race-unit race-node race-tools lint lint-ci vulncheck readme fuzz crash callers compat conformance multikernel twokernel kernels bench bench-pump bench-pods bench-policy bench-node bench-sandbox install uninstall deb dist try-deb systemd image manifest containerd2 kubernetes clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -92,13 +94,21 @@ load: setup build ## play heavy users: 50,000 connections, 5,000 queries a secon
 fresh: ## run the README's first commands on a Debian with only Go, make and git
 	@scripts/fresh.sh
 
-race: build-tests ## every test with the race detector
-	CGO_ENABLED=1 MKNET_REQUIRE=all go test -race $(TESTFLAGS) ./...
+race: race-unit race-node ## both runs with the race detector
 
-# It leaves out the long comparisons of eBPF with its model and its source, which make test-slow runs.
-race-unit: build-tests ## the tests beside the programs' packages, with the race detector
+race-tools:
 	@scripts/setup.sh <(printf '%s\n' 'gcc gcc' libc6-dev)
-	CGO_ENABLED=1 MKNET_REQUIRE=all go test -race $(TESTFLAGS) -skip 'Differential|TestObjectIsCurrent' ./mk-cni/... ./mknetd/... ./mk-agent/... ./shim/... ./spec/...
+
+race-unit: build-tests race-tools ## the tests of make test beside the programs' packages, with the race detector
+	@CGO_ENABLED=1 $(call tests,$(RACE_TESTS),mk-cni mknetd mk-agent shim spec,-race) | bin/tools/summary
+
+# The first test proves that a report fails a test. glibc ends a program whose new thread cannot
+# register with rseq, which mk-shim's seccomp filter refuses.
+race-node: build-tests race-tools $(if $(filter test-slow,$(RACE_TESTS)),bin/other/mknetd) ## tests/node against programs that are built with the race detector
+	CGO_ENABLED=1 MKNET_REQUIRE=all go test -race $(TESTFLAGS) -run TestRace ./tests/lab/netlab
+	$(MAKE) build BIN=bin/race CGO_ENABLED=1 GOFLAGS='$(GOFLAGS) -race'
+	@cd bin/race && for other in ../*; do [ $$other = ../race ] || [ -e $${other#../} ] || ln -sf $$other .; done
+	@MKNET_PROGRAMS=bin/race GLIBC_TUNABLES=glibc.pthread.rseq=0 $(call tests,$(RACE_TESTS),tests/node) | bin/tools/summary
 
 lint: setup ## check formatting, vet, staticcheck and imports
 	scripts/golangci-lint.sh fmt --diff

@@ -10,10 +10,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 // The test needs no vsock device, because it never connects the socket.
 func TestVsockSocketOnThisKernel(t *testing.T) {
+	suite.Root(t)
 	c, err := vsockSocket(Address{scheme: schemeVsock, cid: CIDLoopback, port: DefaultPort})
 	if errors.Is(err, unix.EAFNOSUPPORT) {
 		netlab.Missing(t, fmt.Errorf("AF_VSOCK: %w", err), "modprobe vsock")
