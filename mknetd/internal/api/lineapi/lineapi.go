@@ -79,7 +79,16 @@ func (c *Call) Parse(line []byte) error {
 	if err := decode(req.Endpoint, &c.in); err != nil {
 		return err
 	}
+	if hasPolicy(line) || hasPolicy(req.Endpoint) {
+		return api.Errorf(api.Unsupported, "policy: this protocol cannot carry one, so the endpoint would stay open: use an Attachment or the REST API")
+	}
 	return m.validate(c.in)
+}
+
+// hasPolicy finds the one unknown field that mknetd must not ignore.
+func hasPolicy(object []byte) bool {
+	var fields struct{ Policy map[string]any }
+	return stdjson.Unmarshal(object, &fields) == nil && fields.Policy != nil
 }
 
 func decode(text []byte, v any) error {

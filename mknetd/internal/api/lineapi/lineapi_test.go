@@ -120,6 +120,7 @@ func TestParse(t *testing.T) {
 		string(request("DEL", names+`,"of_a_later_one":1`)): "",
 		string(request("DEL", names+`,"container_id":"d"`)): api.InvalidArgument,
 		string(request("ADD", names)):                       api.InvalidArgument,
+		string(request("ADD", names+`,"policy":{}`)):        api.Unsupported,
 		string(request("LIST", "")):                         api.Unsupported,
 		`{"version":2,"request_id":"r","method":"DEL"}`:     api.Unsupported,
 		`{"version":1,"request_id":"r","method":"DEL"}`:     api.InvalidArgument,
