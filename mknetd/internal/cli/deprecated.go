@@ -1,6 +1,6 @@
 package cli
 
-// The files deprecated*.go keep the commands and flags of release c50ccfd. Help does not
+// The files deprecated*.go keep the commands and flags of release 0.1. Help does not
 // show them. spec/old-releases.md names their successors.
 
 import (

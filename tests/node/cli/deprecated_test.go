@@ -1,6 +1,6 @@
 package cli
 
-// These tests use the commands, flags and keys that only release c50ccfd documents.
+// These tests use the commands, flags and keys that only release 0.1 documents.
 
 import (
 	"errors"

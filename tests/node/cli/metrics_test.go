@@ -28,6 +28,19 @@ func documented(t *testing.T) map[string]bool {
 	return names
 }
 
+// wantDocumentedSeries checks the gauges and counters for which the table has an exact number.
+func wantDocumentedSeries(t *testing.T, metrics string) {
+	t.Helper()
+	text, err := os.ReadFile("../../../docs/reference.md")
+	netlab.Must(t, err)
+	row := regexp.MustCompile(`(?m)^\| .(mknet_\w+). \| (?:gauge|counter) \|[^|]*\| (?:\w+: )?(\d+) \|`)
+	for _, m := range row.FindAllStringSubmatch(string(text), -1) {
+		if series := strings.Count(metrics, "\n"+m[1]+"{") + strings.Count(metrics, "\n"+m[1]+" "); fmt.Sprint(series) != m[2] {
+			t.Errorf("%s: has %d series, and %s are documented", m[1], series, m[2])
+		}
+	}
+}
+
 // sometimes are metrics that exist only if there is a fault or a policy.
 var sometimes = map[string]bool{
 	"mknet_health_causes": true, "mknet_faults_found_total": true, "mknet_repairs_total": true, "mknet_pump_dropped_packets_total": true,
@@ -96,6 +109,7 @@ func TestMetricsOfARunningDaemon(t *testing.T) {
 			t.Errorf("%s: is documented and not exported", name)
 		}
 	}
+	wantDocumentedSeries(t, text)
 	conn, err := net.Dial("unix", n.Socket)
 	if err != nil {
 		t.Fatal(err)
