@@ -1,6 +1,7 @@
 package attack
 
 import (
+	"encoding/binary"
 	"fmt"
 	"net"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"mknet/spec/pump"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/sites"
+	"mknet/tests/lab/suite"
 )
 
 // cookieShift is a place in both streams that lies within the first messages.
@@ -39,10 +41,13 @@ var cookieTricks = map[string]func(g *rawGuest){
 // The server forgets a proven connection without a packet, as after a timeout. It looks the same to
 // mknet if the server's RST is lost, or still on its way.
 func TestVerdictOnOldCookies(t *testing.T) {
+	suite.Quick(t)
+	suite.Attack(t)
 	l := newHelloLab(t)
 	netlab.Run(t, "ethtool", "-K", netlab.UplinkName, "tx", "off") // so that the host cuts large segments
 	l.Internet.Run(t, "sysctl", "-w", "net.ipv4.tcp_syncookies=2")
 	l.Internet.Run(t, "nft", "add chain inet way out { type filter hook output priority 0; }; add rule inet way out tcp flags rst drop")
+	defer l.Internet.Run(t, "nft", "flush chain inet way out") // or closed sockets would keep their namespaces
 	w := l.BootWorkload(t, "veth", "pod", nil)
 	for _, protocol := range []string{"tcp", "tls"} {
 		l.confine(t, w, protocol)
@@ -54,6 +59,7 @@ func TestVerdictOnOldCookies(t *testing.T) {
 					sites.Carry(t, g.server, g.client, sites.ServerHello)
 					forget(t, g.client)
 					forget(t, g.server)
+					wire := tapWire(t, l.Internet, "inet0")
 					trick(g)
 					// The listener's queue keeps the order, so an honest connection is the marker.
 					_, next := sites.Connect(t, w, sites.Address(f, ""), l.listener)
@@ -63,14 +69,27 @@ func TestVerdictOnOldCookies(t *testing.T) {
 						check(t, err)
 						marker.Close()
 					}
-					if again != (protocol == "tcp") {
+					// Linux 7.3 takes only the first numbers, so the wire shows what older servers would take.
+					if again != (protocol == "tcp") && (again || name == "first numbers") {
 						t.Errorf("the server has made a second connection: %v", again)
+					}
+					g.settle()
+					if got := slices.ContainsFunc(wire.until(t, f, goodName), g.isCookie); got != (protocol == "tcp") {
+						t.Errorf("a segment with the numbers of the cookie has arrived: %v", got)
 					}
 				})
 			})
 		}
 	}
 	row(t, "server name: behind an old SYN cookie", "pod", "connects only under a tcp rule")
+}
+
+// isCookie is true for a packet of the guest's connection that Linux 6.1 may take for its first ACK.
+func (g *rawGuest) isCookie(ip []byte) bool {
+	p := dissect(ip)
+	gap := func(tcp []byte) uint32 { return binary.BigEndian.Uint32(tcp[8:]) - binary.BigEndian.Uint32(tcp[4:]) }
+	return p.proto == tcp && int(binary.BigEndian.Uint16(p.transport)) == g.server.RemoteAddr().(*net.TCPAddr).Port &&
+		p.transport[13] == ack && gap(p.transport)-gap(g.first.tcp)+3 <= 6
 }
 
 // forget closes a socket without a packet.

@@ -113,6 +113,11 @@ static __inline_always int read_letter(struct walk *w, __u8 b)
 	return !n->length ? HELLO_NO_NAME : n->odd ? HELLO_NOT_LISTED : 0;
 }
 
+static __inline_always bool is_record_type(__u8 b)
+{
+	return b >= CHANGE_CIPHER_SPEC && b <= APPLICATION_DATA;
+}
+
 /* read_field judges a whole field of a ClientHello (RFC 8446, section 4.1.2). It returns 0 to go on. */
 static __inline_always int read_field(struct walk *w)
 {
@@ -124,6 +129,12 @@ static __inline_always int read_field(struct walk *w)
 		expect(w, AT_LENGTH, 3, 0);
 		return v == CLIENT_HELLO && w->hellos < 2 ? 0 : HELLO_NOT_TLS;
 	case AT_LENGTH:
+		/*
+		 * No other record may begin inside the first header, see keeps_start; read_header checks its version.
+		 * If the hello fills the record, such a one would begin with 0xff, which no server takes.
+		 */
+		if (w->at == 5 + 4 && is_record_type(w->header >> 8) && (__u8)w->header == 3 && v != w->record)
+			return HELLO_NOT_TLS;
 		w->left = v;
 		expect(w, AT_SESSION, 1, 34); /* version and random */
 		break;
@@ -168,22 +179,14 @@ static __inline_always int read_field(struct walk *w)
 	return w->named ? 0 : HELLO_NO_NAME;
 }
 
-static __inline_always bool is_record_type(__u8 b)
-{
-	return b >= CHANGE_CIPHER_SPEC && b <= APPLICATION_DATA;
-}
-
 /* read_header judges the header of a record. It returns 0 to go on. */
 static __inline_always int read_header(struct walk *w)
 {
-	__u8 type = w->header >> 32, major = w->header >> 24, minor = w->header >> 16;
+	__u8 type = w->header >> 32, major = w->header >> 24;
 	__u32 length = w->header & 0xffff;
 
 	w->header_bytes = 0;
-	if (major != 3 || !length || length > LONGEST_RECORD)
-		return HELLO_NOT_TLS;
-	/* No other record may begin inside the first header, see keeps_start. */
-	if (w->at == 5 && (is_record_type(minor) || (is_record_type(length >> 8) && (__u8)length == 3)))
+	if (major != 3 || is_record_type(w->header >> 16) || !length || length > LONGEST_RECORD)
 		return HELLO_NOT_TLS;
 	if (type == HANDSHAKE)
 		w->record = length;
