@@ -1,0 +1,52 @@
+package report
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+
+	"mknet/spec/api"
+)
+
+func query(verdict, kind, name string) api.Flow {
+	return api.Flow{Verdict: verdict, Direction: "egress", Protocol: api.FlowDNS, QueryType: kind, Name: name}
+}
+
+func flow(verdict, protocol, name string, port uint16) api.Flow {
+	return api.Flow{Verdict: verdict, Direction: "egress", Protocol: protocol, Name: name, Peer: netip.MustParseAddr("192.0.2.1"), Port: port}
+}
+
+func TestOnlyMissesAndTheirCures(t *testing.T) {
+	const allow, deny = api.FlowAllowed, api.FlowDenied
+	late, private := flow(deny, "tls", "", 443), flow(deny, "tcp", "db.test", 5432)
+	late.Note, private.Private = api.FlowMidstream, true
+	for _, c := range []struct {
+		name, cure string
+		rows       int
+		flows      []api.Flow
+	}{
+		{"apt that works", "", 0, []api.Flow{query(deny, "SRV", "_http._tcp.a.test"), flow(allow, "tcp", "a.test", 80)}},
+		{"apt that fails", "a.test:80", 2, []api.Flow{query(deny, "SRV", "_http._tcp.a.test"), query(deny, "A", "a.test")}},
+		{"a service that is needed", "_db._tcp.a.test:53/udp", 1, []api.Flow{query(deny, "SRV", "_db._tcp.a.test")}},
+		{"noise", "", 0, []api.Flow{flow(deny, "udp", "a.test", 443), flow(allow, "tcp", "a.test", 443), late, query(deny, "PTR", "1.2.0.192.in-addr.arpa")}},
+		{"a short name", "wiki.corp.test", 1, []api.Flow{query(deny, "A", "wiki.corp.test"), query(deny, "A", "wiki")}},
+		{"a private address", "db.test:5432/private", 1, []api.Flow{private}},
+		{"the job's own words", "", 4, []api.Flow{query(deny, "A", "*.test"), query(deny, "A", "-f.test"), query(deny, "A", `a\044b.test`), query(deny, "A", "192.0.2.1")}},
+		{"a loss", "", 1, []api.Flow{{Verdict: api.FlowsLost, Count: 3}}},
+	} {
+		if r := Of(Job{Flows: c.flows, Search: []string{"corp.test"}}); len(r.Denied) != c.rows || strings.Join(r.Allow, ",") != c.cure {
+			t.Errorf("%s: want %d rows and the cure %q, got\n%s", c.name, c.rows, c.cure, r.Text())
+		}
+	}
+}
+
+func TestProxies(t *testing.T) {
+	for pair, want := range map[string]string{
+		"https_proxy=http://u:p/@x@Proxy.test:3128/": "proxy.test", "ALL_PROXY=socks5h://[2001:db8::1]:1080": "2001:db8::1", "npm_config_https_proxy=p:80": "p",
+		"JAVA_TOOL_OPTIONS=-Xmx1g -Dhttps.proxyHost=p.test": "p.test", "no_proxy=a.test": "", "GOPROXY=https://a.test": "", "http_proxy=": "",
+	} {
+		if got := append(Proxies([]string{pair}), Proxy{})[0].Host; got != want {
+			t.Errorf("%s names the proxy %q, want %q", pair, got, want)
+		}
+	}
+}
