@@ -46,7 +46,7 @@ func TestPages(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%v\n%s", err, out)
 			}
-			if filepath.Base(page) == "sandboxes.md" { // the text blocks of other pages are not the output of their commands
+			if slices.Contains([]string{"run.md", "sandboxes.md"}, filepath.Base(page)) { // the text blocks of other pages are not the output of their commands
 				WantOutput(t, page, string(out))
 			}
 		})
