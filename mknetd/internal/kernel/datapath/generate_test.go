@@ -32,7 +32,7 @@ func objectIsCurrent(t *testing.T, source, name, object string) {
 	dir := t.TempDir()
 	cmd := exec.Command("go", "tool", "bpf2go", "-cc", "clang-14", "-strip", "llvm-strip-14",
 		"-go-package", "bpf", "-target", "bpfel", "-output-dir", dir, name,
-		source, "--", "-O2", "-g")
+		source, "--", "-O2", "-mcpu=v3", "-g")
 	cmd.Dir = "bpf"
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)

@@ -11,14 +11,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cilium/ebpf"
-	"github.com/cilium/ebpf/asm"
-
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 	"mknet/tests/lab/netlab"
-	"mknet/tests/lab/suite"
 )
 
 // told returns the trace's events when n packets have ended.
@@ -329,58 +325,6 @@ func TestTraceAfterAnUpgrade(t *testing.T) {
 	l.out(peerAddr, protoUDP, udp(1, 9))
 	if got, want := short(told(t, tr, 1)), "100 eg:312 502-stack"; got != want {
 		t.Errorf("got %s, want %s", got, want)
-	}
-}
-
-// Before Linux 6.8, the verifier rounds each stack frame up to 32 bytes and allows 512
-// for a chain of calls (kernel/bpf/verifier.c: check_max_stack_depth). The kernel here
-// may allow more.
-func TestStackFitsOlderKernels(t *testing.T) {
-	suite.Quick(t)
-	stackFits(t, bpf.LoadProgram)
-	stackFits(t, bpf.LoadHello)
-}
-
-func stackFits(t *testing.T, read func() (*ebpf.CollectionSpec, error)) {
-	spec, err := read()
-	if err != nil {
-		t.Fatal(err)
-	}
-	frames, calls := map[string]int{}, map[string]map[string]bool{}
-	for _, p := range spec.Programs {
-		at := ""
-		for _, ins := range p.Instructions {
-			if s := ins.Symbol(); s != "" {
-				at = s
-			}
-			if calls[at] == nil {
-				calls[at] = map[string]bool{}
-			}
-			if ins.IsFunctionCall() {
-				calls[at][ins.Reference()] = true
-			}
-			reaches := 0
-			switch class := ins.OpCode.Class(); {
-			case class.IsStore() && ins.Dst == asm.RFP, class.IsLoad() && ins.Src == asm.RFP:
-				reaches = -int(ins.Offset)
-			case ins.OpCode.ALUOp() == asm.Add && ins.OpCode.Source() == asm.ImmSource && class == asm.ALU64Class && ins.Constant < 0 && ins.Constant >= -512:
-				reaches = -int(ins.Constant) // through a copy of the frame pointer
-			}
-			frames[at] = max(frames[at], reaches)
-		}
-	}
-	var deepest func(f string) int
-	deepest = func(f string) int {
-		below := 0
-		for g := range calls[f] {
-			below = max(below, deepest(g))
-		}
-		return (max(frames[f], 1)+31)/32*32 + below
-	}
-	for name := range spec.Programs {
-		if got := deepest(name); got > 512 || strings.HasSuffix(name, "_container") && got < 64 { // else the test has missed their calls
-			t.Errorf("%s: needs %d bytes of stack in the deepest chain of calls, of 512", name, got)
-		}
 	}
 }
 

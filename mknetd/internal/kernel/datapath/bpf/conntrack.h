@@ -280,7 +280,6 @@ __noinline int ct_admit(const struct flow_id *flow, const struct segment *s, con
 	struct flow_id key = *flow, *k = &key;
 	opaque(k);
 	struct ct c = {.seen = ktime_get_coarse_ns(), .attach_epoch = a->epoch, .peer_class = q->class, .spare = q->name, .flags = a->probe ? CT_PROBE : 0};
-	__s64 *all = account_of(&c.payer);
 	struct flow_id r;
 
 	payer_of(k, a->own, &c.payer);
@@ -294,7 +293,8 @@ __noinline int ct_admit(const struct flow_id *flow, const struct segment *s, con
 	/* The entries of an earlier flow with these ports are paid for. */
 	if (map_lookup(&policy_conntrack, k) && ct_write(&policy_conntrack, k, &c, &r, &reply))
 		return 0;
-	__s64 *used = account_of(&c.payer);
+	struct payer everyone = {};
+	__s64 *all = account_of(&everyone), *used = account_of(&c.payer);
 	if (used && flow_limit && c.payer.addr && *used >= flow_limit)
 		return CT_LIMIT;
 	if (used && all && within_share(&c.payer, *used, *all) && ct_write(&policy_conntrack, k, &c, &r, &reply)) {

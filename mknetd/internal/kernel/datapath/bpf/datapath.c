@@ -368,7 +368,7 @@ static __inline_always int from_stack(struct __sk_buff *skb, __u32 flags, __be32
 	return needs_check(addr) ? to_check(skb, HELLO_RECEIVED) : NEXT;
 }
 
-/* may_bypass returns true if the packet needs no host stack. If inlined, it would take stack from judge. */
+/* may_bypass returns true if the packet needs no host stack. */
 static __noinline bool may_bypass(struct __sk_buff *skb, __be32 saddr, __be32 daddr, __u32 mtu)
 {
 	struct tuple t;
@@ -378,7 +378,7 @@ static __noinline bool may_bypass(struct __sk_buff *skb, __be32 saddr, __be32 da
 }
 
 /* between_pods judges a packet for both pods, and redirects it if its flow may bypass the host stack. */
-static __inline_always int between_pods(struct __sk_buff *skb, const struct admitted *a, const struct endpoint *dst)
+static __inline_always int between_pods(struct __sk_buff *skb, const struct admitted *a, const struct endpoint *src, const struct endpoint *dst)
 {
 	int verdict = BY_STACK;
 
@@ -388,10 +388,8 @@ static __inline_always int between_pods(struct __sk_buff *skb, const struct admi
 		return denied(a->saddr, verdict, skb->len);
 	if (verdict != BY_STACK)
 		verdict = judge(skb, a->daddr, INGRESS | DIRECT | (unlikely(tracing()) ? TOLD : 0));
-	if (verdict == BY_STACK) {
-		struct endpoint *src = map_lookup(&endpoints, &a->saddr); /* again: the stack has no room to keep it */
-		return src ? sent(skb, src->flags, a->saddr, a->daddr) : DROP;
-	}
+	if (verdict == BY_STACK)
+		return sent(skb, src->flags, a->saddr, a->daddr);
 	if (unlikely(verdict < 0))
 		return denied(a->daddr, verdict, skb->len);
 	return to_pod(skb, a->saddr, dst);
@@ -443,10 +441,9 @@ int from_container(struct __sk_buff *skb)
 	struct endpoint *dst = plain ? map_lookup(&endpoints, &a.daddr) : NULL;
 	if (!dst || a.daddr == a.saddr || (dst->flags | src->flags) & EP_STACK_ONLY || needs_check(a.saddr) || needs_check(a.daddr))
 		return sent(skb, src->flags, a.saddr, a.daddr);
-	return between_pods(skb, &a, dst);
+	return between_pods(skb, &a, src, dst);
 }
 
-/* note_delivery is not inlined, because it would take stack from judge. */
 static __noinline void note_delivery(struct __sk_buff *skb, __be32 saddr, __be32 daddr)
 {
 	struct tuple t;
@@ -645,11 +642,9 @@ int host_ingress(struct __sk_buff *skb)
 }
 
 SEC("socket")
-int rejects(__attribute__((unused)) struct __sk_buff *skb)
+int rejects(struct __sk_buff *skb)
 {
-	__u32 *note = rejecting();
-
-	return note && *note;
+	return swap_rejection(skb, false);
 }
 
 SEC("socket")

@@ -162,6 +162,18 @@ static __inline_always int rank_name(struct question *q, __u32 table, __u64 endp
 	return rank_of(look_answer(q, table, endpoint, id, look_name(table, endpoint, id, port_key(q))), by_address, tier);
 }
 
+enum { NO_MORE_NAMES, EXPIRED_NAME }; /* no id is so low */
+
+/* live_name returns the id in a slot, with the bit PRIVATE. */
+static __noinline __u64 live_name(const struct learned *l, __u32 slot)
+{
+	const struct learned_name *n = &l->name[slot];
+
+	if (!n->id)
+		return NO_MORE_NAMES;
+	return name_clock() > n->expires ? EXPIRED_NAME : n->id | (l->flags & LEARNED_PRIVATE);
+}
+
 #define REUSED -2
 
 /*
@@ -183,10 +195,12 @@ __noinline int look_names(struct question *q, __u32 table, int first, __u32 tier
 	struct learned *l = q->only_kept || (asks_ipv6(q) && !routable(&q->address)) ? NULL : names_of(endpoint, &q->address);
 	/* Of names with the same rule, the last one is the newest: a program has probably meant it. */
 	int enough = q->name ? best - 1 : NO_RANK;
-	for (int i = 0; l && i < NAME_SLOTS && l->name[i].id; i++) {
-		if (name_clock() > l->name[i].expires)
+	for (int i = 0; l && i < NAME_SLOTS; i++) {
+		__u64 id = live_name(l, i);
+		if (id == NO_MORE_NAMES)
+			break;
+		if (id == EXPIRED_NAME)
 			continue;
-		__u64 id = l->name[i].id | (l->flags & LEARNED_PRIVATE);
 		int r = rank_name(q, table, endpoint, id, first, tier);
 		if (r <= enough) {
 			q->name = id;

@@ -6,8 +6,9 @@
  * Judges a packet for one endpoint in one direction. The verdict depends only on the
  * endpoint's address, the direction and the packet, so all programs give the same one.
  *
- * All functions of a call chain share 512 bytes of stack. So the steps of judge are
- * functions of their own, and their variables do not add up.
+ * All functions of a call chain share 512 bytes of stack, and the longest chain leads from judge
+ * to the lookup of a name. The packet's state stays on the stack all the same: netfilter's OUTPUT
+ * hook can be interrupted and preempted, so another packet could overwrite a per-CPU slot.
  */
 
 #ifndef MKNET_POLICY_H
@@ -17,12 +18,13 @@
 #include "conntrack.h"
 #include "patterns.h"
 #include "record.h"
+#include "rejection.h"
 #include "trace.h"
 
 /* The part of a point that every packet needs. */
 struct attached {
 	__u32 flags;
-	__u64 egress, ingress; /* epochs */
+	__u32 egress, ingress; /* epochs */
 };
 
 static __inline_always __u32 attach_epoch(const struct attached *a, __u32 dir)
@@ -100,19 +102,11 @@ static __inline_always void tell(__u32 why, __be32 self, __u32 dir)
 		trace(why, self, dir);
 }
 
-/*
- * ask asks the tiers of one point. The caller checks the point's version afterwards. It is a
- * function of its own, so that the verifier checks it only once.
- */
-__noinline int ask(struct point *p, __u32 dir, struct question *q)
+/* ask_tiers asks the tiers of one point. The caller checks the point's version afterwards. */
+static __inline_always int ask_tiers(struct point *p, __u32 dir, struct question *q)
 {
 	int why = NOT_ENFORCED;
 
-	if (!p)
-		return NOT_ENFORCED;
-	opaque(q); /* else clang may OR two pointers to test both, which Linux 6.1 refuses */
-	if (!q)
-		return -NO_TABLE;
 	q->name = q->kept;
 	q->legend = once(p->legend);
 	q->rule = NO_RULE;
@@ -156,22 +150,29 @@ __noinline int ask(struct point *p, __u32 dir, struct question *q)
 	return why;
 }
 
-/* layers asks all tiers of an endpoint. It returns a reason, negative if the packet is denied. */
-__noinline int layers(struct question *q, __u32 dir)
+/* ask is one attempt of layers, and may return REUSED. It is global, so that the verifier checks it only once. */
+__noinline int ask(struct question *q, __u32 dir)
 {
-	if (!q)
+	if (!q || q->class == UNKNOWN_CLASS)
 		return -NO_TABLE;
 	__be32 self = q->self;
-	for (int i = 0; i < 4 && q->class != UNKNOWN_CLASS; i++) {
-		struct point *p = map_lookup(&policy_points, &self);
-		if (!p)
-			return NOT_ENFORCED;
-		__u32 back = once(p->back);
-		int verdict = ask(p, dir, q);
-		/* In Kubernetes a pod always reaches itself through a Service. */
-		if (unlikely(q->peer == self && verdict < -GROUP_DROP && verdict > -PARSE_DROP))
-			verdict = NOT_ENFORCED;
-		if (likely(once(p->address) == self && once(p->front) == back && verdict != REUSED))
+	struct point *p = map_lookup(&policy_points, &self);
+	if (!p)
+		return NOT_ENFORCED;
+	__u32 back = once(p->back);
+	int verdict = ask_tiers(p, dir, q);
+	/* In Kubernetes a pod always reaches itself through a Service. */
+	if (unlikely(q->peer == self && verdict < -GROUP_DROP && verdict > -PARSE_DROP))
+		verdict = NOT_ENFORCED;
+	return likely(once(p->address) == self && once(p->front) == back) ? verdict : REUSED;
+}
+
+/* layers asks all tiers of an endpoint. It returns a reason, negative if the packet is denied. */
+static __inline_always int layers(struct question *q, __u32 dir)
+{
+	for (int i = 0; i < 4; i++) {
+		int verdict = ask(q, dir);
+		if (likely(verdict != REUSED))
 			return verdict;
 	}
 	return -NO_TABLE;
@@ -190,7 +191,7 @@ static __inline_always __u32 rules_key(const struct flow_id *k, bool reply)
 	return (__u32)k->proto << 16 | (judged_by_port(k->proto) ? ntohs(port) : 0);
 }
 
-/* Not inlined, to save stack. Linux 6.1 lets no function return a pointer to the stack. */
+/* Apart from about, because Linux 6.1 lets no function return a pointer to the stack. */
 static __noinline void set_question(struct question *q, const struct flow_id *k, bool reply, __u64 kept)
 {
 	*q = (struct question){.self = q->self, .peer = peer_of(k), .address = k->peer, .key = rules_key(k, reply), .kept = kept};
@@ -305,10 +306,24 @@ static __inline_always bool related(struct __sk_buff *skb, __u32 offset, struct 
 	return began == ALWAYS_RELATED || (began != UNRELATED && layers(q, began) > 0);
 }
 
-/* is_current returns true if the incoming packet k has a flow c that today's rules have admitted. */
-static __noinline bool is_current(const struct ct *c, const struct flow_id *k, const struct attached *a)
+/* A packet on its way through judge. */
+struct judged {
+	struct flow_id k;
+	struct segment s;
+	struct question q;
+	struct attached a;
+};
+
+/* first_way returns the direction in which the flow c of the packet k began. */
+static __inline_always __u32 first_way(const struct flow_id *k, const struct ct *c)
 {
-	return c && c->attach_epoch == attach_epoch(a, c->flags & CT_REPLY ? EGRESS : INGRESS) && c->peer_class == peer_class(k);
+	return c->flags & CT_REPLY ? EGRESS + INGRESS - k->hook : k->hook;
+}
+
+/* is_current returns true if today's rules have admitted the packet's flow c. */
+static __inline_always bool is_current(const struct judged *j, const struct ct *c)
+{
+	return c->attach_epoch == attach_epoch(&j->a, first_way(&j->k, c)) && c->peer_class == peer_class(&j->k);
 }
 
 /* unchecked is the verdict on a packet that a tls rule would allow, but whose hello we have not seen. */
@@ -340,92 +355,107 @@ static __noinline bool resets(const struct flow_id *k, struct ct *c, const struc
 	return true;
 }
 
-/* judge_known judges a packet of the known flow c. */
-static __inline_always int judge_known(const struct flow_id *k, struct ct *c, const struct segment *s, __u64 time, struct question *q, __u32 told, const struct attached *a)
+/* readmit notes in an entry that today's rules allow its flow. */
+static __inline_always void readmit(struct ct *c, const struct question *q, __u32 epoch)
 {
-	bool reply = c->flags & CT_REPLY;
-	__u32 dir = reply ? EGRESS + INGRESS - k->hook : k->hook;
-	__u32 attach = attach_epoch(a, dir), class = peer_class(k);
-	int how = CT_HIT;
+	/* Under another rule the link may stop reading, so it could not finish its check later. */
+	if (!q->tls && c->hello < PROVEN)
+		c->hello = UNCHECKED;
+	c->attach_epoch = epoch;
+	c->peer_class = q->class;
+	c->spare = q->name;
+}
 
-	if (unlikely(c->attach_epoch != attach || c->peer_class != class)) {
-		tell(CT_OLD, q->self, k->hook | told);
-		about(q, k, reply, c->spare)->only_kept = has_server_name(c->hello);
-		int verdict = layers(q, dir | told);
-		bool under_tls = q->tls || c->hello != UNCHECKED;
+/* revise applies the verdict of changed rules to the known flow c. It returns CT_OLD, or a denial. */
+static __noinline int revise(struct judged *j, struct ct *c, int verdict, __u32 how)
+{
+	struct question *q = &j->q;
+	bool under_tls = q->tls || c->hello != UNCHECKED;
+	__u32 dir = first_way(&j->k, c);
 
-		if (verdict > 0 && q->tls && !is_checked(c->hello))
-			verdict = unchecked(q, a);
-		if (verdict < 0 && under_tls)
-			c->hello = REFUSED; /* the link sends a RST, also without egressDefault: reject */
-		if (c->flags & CT_PROBE && a->flags & POINT_PROBES)
-			verdict = PROBE;
-		if (verdict < 0) {
-			/*
-			 * Keep the entries: their old epoch makes us judge every further packet by
-			 * the direction in which the flow began. If we deleted them, the other
-			 * side's next packet would begin a new flow, and this flow's packets would
-			 * pass as its replies.
-			 */
-			reason(CT_OLD);
-			record_flow(k, s, q, dir | RECORD_REVOKED, verdict);
-			if (dir == EGRESS && (verdict == -ACL_DROP || verdict == -GROUP_DROP) && (a->flags & POINT_REJECT || c->spare) && resets(k, c, s, told))
-				return verdict - WITH_RESET;
-			return verdict;
-		}
-		/* Under another rule the link may stop reading, so it could not finish its check later. */
-		if (!q->tls && c->hello < PROVEN)
-			c->hello = UNCHECKED;
-		struct ct *o = ct_opposite(c, k);
-		if (o) {
-			if (!q->tls && o->hello < PROVEN)
-				o->hello = UNCHECKED;
-			o->attach_epoch = attach;
-			o->peer_class = q->class;
-			o->spare = q->name;
-		}
-		c->attach_epoch = attach;
-		c->peer_class = q->class;
-		c->spare = q->name;
-		how = CT_OLD;
+	if (verdict > 0 && q->tls && !is_checked(c->hello))
+		verdict = unchecked(q, &j->a);
+	if (verdict < 0 && under_tls)
+		c->hello = REFUSED; /* the link sends a RST, also without egressDefault: reject */
+	if (c->flags & CT_PROBE && j->a.flags & POINT_PROBES)
+		verdict = PROBE;
+	if (verdict < 0) {
+		/*
+		 * Keep the entries: their old epoch makes us judge every further packet by
+		 * the direction in which the flow began. If we deleted them, the other
+		 * side's next packet would begin a new flow, and this flow's packets would
+		 * pass as its replies.
+		 */
+		reason(CT_OLD);
+		record_flow(&j->k, &j->s, q, dir | RECORD_REVOKED, verdict);
+		if (dir == EGRESS && (verdict == -ACL_DROP || verdict == -GROUP_DROP) && (j->a.flags & POINT_REJECT || c->spare) && resets(&j->k, c, &j->s, how))
+			return verdict - WITH_RESET;
+		return verdict;
 	}
-	if (!(s->flags & TCP_RST))
-		ct_refresh(k, c, time);
-	if (k->proto == IPPROTO_TCP)
-		ct_tcp(k, c, s);
-	return how;
+	__u32 epoch = attach_epoch(&j->a, dir);
+	struct ct *o = ct_opposite(c, &j->k);
+	if (o)
+		readmit(o, q, epoch);
+	readmit(c, q, epoch);
+	return CT_OLD;
+}
+
+/* follow updates the flow c with an allowed packet. */
+static __noinline void follow(const struct judged *j, struct ct *c, __u64 time)
+{
+	if (!(j->s.flags & TCP_RST))
+		ct_refresh(&j->k, c, time);
+	if (j->k.proto == IPPROTO_TCP)
+		ct_tcp(&j->k, c, &j->s);
+}
+
+/* judge_known judges a packet of the known flow c. */
+static __inline_always int judge_known(struct judged *j, struct ct *c, __u64 time, __u32 how)
+{
+	int verdict = CT_HIT;
+
+	if (unlikely(!is_current(j, c))) {
+		tell(CT_OLD, j->q.self, j->k.hook | how);
+		about(&j->q, &j->k, c->flags & CT_REPLY, c->spare)->only_kept = has_server_name(c->hello);
+		verdict = revise(j, c, layers(&j->q, first_way(&j->k, c) | how), how);
+	}
+	if (likely(verdict > 0))
+		follow(j, c, time);
+	return verdict;
 }
 
 /* A verdict only for DIRECT: give the packet to the host stack, which judges it again. */
 #define BY_STACK 0
 
-static __inline_always int judge_packet(struct __sk_buff *skb, struct question *q, __u32 dir, const struct attached *a)
+static __inline_always int judge_packet(struct __sk_buff *skb, struct judged *j, __u32 dir)
 {
-	struct flow_id k = {};
-	struct segment s = {};
-	int unreadable = read_packet(skb, dir, &k, &s);
+	struct flow_id *k = &j->k;
+	struct segment *s = &j->s;
+	struct question *q = &j->q;
+	const struct attached *a = &j->a;
+	int unreadable = read_packet(skb, dir, k, s);
 
 	if (unlikely(unreadable))
 		return a->flags & way(dir) ? -unreadable : NOT_ENFORCED;
-	k.hook = way(dir);
-	if (unlikely(a->flags & (POINT_NAMES | POINT_CLUSTER_NAMES)) && dir & DIRECT && dir & EGRESS && k.dport == htons(DNS_PORT))
+	k->hook = way(dir);
+	if (unlikely(a->flags & (POINT_NAMES | POINT_CLUSTER_NAMES)) && dir & DIRECT && dir & EGRESS && k->dport == htons(DNS_PORT))
 		return BY_STACK; /* for the redirect to the resolver */
-	if (unlikely(s.error) && related(skb, s.at, q, dir, a))
+	if (unlikely(s->error) && related(skb, s->at, q, dir, a))
 		return RELATED;
 	/*
 	 * An ICMP error has no entry of its own, and neither has traffic of other addresses
 	 * behind the link.
 	 */
-	if (unlikely(s.error || (way(dir) == EGRESS ? k.saddr : k.daddr) != q->self))
-		return layers(about(q, &k, false, 0), dir);
+	if (unlikely(s->error || (way(dir) == EGRESS ? k->saddr : k->daddr) != q->self))
+		return layers(about(q, k, false, 0), dir);
 
 	__u64 time = ktime_get_coarse_ns();
-	struct ct *c = ct_find(&k, time);
+	struct ct *c = ct_find(k, time);
 	/* Our own rejection: its flow was never admitted, or is revoked. */
-	if (unlikely(s.flags & TCP_RST) && (a->flags & POINT_REJECT || (c && c->spare)) && from_node(skb, dir) && !is_current(c, &k, a))
+	if (unlikely(s->flags & TCP_RST) && (a->flags & POINT_REJECT || (c && c->spare)) && from_node(skb, dir) && !(c && is_current(j, c)))
 		return RELATED;
-	if (likely(c && !ct_begins(c, &s)))
-		return judge_known(&k, c, &s, time, q, dir & (TOLD | IN_HOST), a);
+	if (likely(c && !ct_begins(c, s)))
+		return judge_known(j, c, time, dir & (TOLD | IN_HOST));
 
 	/*
 	 * Read epoch and class before the tables: if the rules change now, the entry is too
@@ -434,20 +464,20 @@ static __inline_always int judge_packet(struct __sk_buff *skb, struct question *
 	struct admission how = {.epoch = attach_epoch(a, dir), .own = from_node(skb, dir)};
 	tell(CT_MISS, q->self, dir);
 	/* The host's firewall rejects a first packet with a RST; see related. */
-	if (unlikely(how.own && s.flags & TCP_RST) && layers(about(q, &k, true, 0), EGRESS) > 0)
+	if (unlikely(how.own && s->flags & TCP_RST) && layers(about(q, k, true, 0), EGRESS) > 0)
 		return RELATED;
-	int verdict = layers(about(q, &k, false, 0), dir);
+	int verdict = layers(about(q, k, false, 0), dir);
 	how.probe = verdict < 0 && how.own && a->flags & POINT_PROBES;
 	if (how.probe)
 		verdict = PROBE;
-	if (s.flags & TCP_RST)
+	if (s->flags & TCP_RST)
 		return verdict;
-	if (unlikely(q->tls) && verdict > 0 && !is_bare_syn(&s))
+	if (unlikely(q->tls) && verdict > 0 && !is_bare_syn(s))
 		verdict = unchecked(q, a);
-	record_flow(&k, &s, q, dir, verdict);
+	record_flow(k, s, q, dir, verdict);
 	if (verdict < 0)
 		return verdict;
-	int no_room = ct_admit(&k, &s, &how, q);
+	int no_room = ct_admit(k, s, &how, q);
 	if (unlikely(no_room)) { /* the replies need a rule of their own */
 		reason(no_room);
 		tell(no_room, q->self, dir);
@@ -456,55 +486,38 @@ static __inline_always int judge_packet(struct __sk_buff *skb, struct question *
 }
 
 /*
- * Whether the packet that netfilter has just denied gets an error. A match of netfilter can
- * only say yes or no, so the next rule reads this with the program "rejects".
- */
-struct {
-	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
-	__uint(max_entries, 1);
-	__type(key, __u32);
-	__type(value, __u32);
-} policy_rejecting SEC(".maps");
-
-static __inline_always __u32 *rejecting(void)
-{
-	__u32 only = 0;
-
-	return map_lookup(&policy_rejecting, &only);
-}
-
-/*
  * judge returns the reason why a packet passes, or the negative reason why it is
  * dropped. dir is EGRESS or INGRESS, with the flags TOLD, IN_HOST and DIRECT.
  */
 __noinline int judge(struct __sk_buff *skb, __be32 self, __u32 dir)
 {
-	struct attached a;
+	struct judged j;
 
-	if (!point_read(self, &a)) {
+	if (!point_read(self, &j.a)) {
 		tell(NOT_ENFORCED, self, dir);
 		return NOT_ENFORCED;
 	}
-	struct question q = {.self = self};
-	int verdict = judge_packet(skb, &q, dir, &a);
+	j.k = (struct flow_id){};
+	j.s = (struct segment){};
+	j.q = (struct question){.self = self};
+	int verdict = judge_packet(skb, &j, dir);
 	if (unlikely(verdict <= 0)) {
 		/* Cluster policies deny silently, because a new pod depends on repeated SYNs. */
-		bool rejected = way(dir) == EGRESS && a.flags & POINT_REJECT && (verdict == -ACL_DROP || verdict == -GROUP_DROP);
+		bool rejected = way(dir) == EGRESS && j.a.flags & POINT_REJECT && (verdict == -ACL_DROP || verdict == -GROUP_DROP);
 		if (verdict < -WITH_RESET) {
 			verdict += WITH_RESET;
 			rejected = true;
 		}
 		if (verdict == BY_STACK || (rejected && dir & DIRECT))
 			return BY_STACK;
-		__u32 *note = rejecting();
-		if (note)
-			*note = rejected;
+		if (dir & IN_HOST)
+			swap_rejection(skb, rejected);
 	}
 	__u32 why = verdict < 0 ? -verdict : verdict;
 	reason(why);
 	/* ask has already told the verdicts of tiers, and judge_known CT_OLD. */
 	if ((why < ACL_PASS || why >= PARSE_DROP) && why != CT_OLD)
-		tell(why, q.self, dir);
+		tell(why, j.q.self, dir);
 	return verdict;
 }
 

@@ -34,7 +34,7 @@ enum fate {
 #define FARTHEST (1 << 25)
 
 /* begin_check fills the check for a packet in this direction. It returns 0, or why it is unreadable. */
-static __inline_always int begin_check(struct __sk_buff *skb, struct check *x, __be32 self, __u32 dir)
+static __noinline int begin_check(struct __sk_buff *skb, struct check *x, __be32 self, __u32 dir)
 {
 	struct point *p = map_lookup(&policy_points, &self);
 	struct flow_id k = {.hook = way(dir)};
