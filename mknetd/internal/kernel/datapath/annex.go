@@ -10,12 +10,11 @@ import (
 	"mknet/mknetd/internal/kernel/datapath/classifier"
 )
 
-// replaceAnnex gives the number the annex of a compiled table, or none, and returns the table
-// without it. No point may use the number.
-func (p *PolicyMaps) replaceAnnex(number uint32, compiled []byte) (table []byte, err error) {
+// insertAnnex inserts the annex of a compiled table, if it has one, and returns the table without it.
+func (p *PolicyMaps) insertAnnex(number uint32, compiled []byte) (table []byte, err error) {
 	end := classifier.SizeOf(number).Bytes()
 	if len(compiled) <= end {
-		return compiled, p.deleteAnnex(number)
+		return compiled, nil
 	}
 	entries := make([][classifier.AnnexEntryBytes]byte, (len(compiled)-end)/classifier.AnnexEntryBytes)
 	keys := make([]uint32, len(entries))

@@ -47,7 +47,7 @@ func outer(of map[string]*ebpf.Map, number uint32) *ebpf.Map {
 
 // InsertTable makes an inner map and puts it into the outer one.
 func (p *PolicyMaps) InsertTable(number uint32, table []byte) error {
-	table, err := p.replaceAnnex(number, table)
+	table, err := p.insertAnnex(number, table)
 	if err != nil {
 		return err
 	}

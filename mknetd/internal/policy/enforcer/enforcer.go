@@ -66,7 +66,6 @@ type Enforcer struct {
 	inserted   map[uint32]*inserted  // tables by number
 	unused     map[uint32]bool       // those of them without a point
 	retired    []uint32              // tables that wait for Sweep
-	spares     []uint32              // see minSpares
 	kept       map[netip.Addr]bool   // endpoints without a readable record, see Open
 
 	changed map[netip.Addr]bool // addresses with a point or identity to write
@@ -120,7 +119,7 @@ func (e *Enforcer) Open(k Kernel, kept ...uint64) error {
 	e.kernel = k
 	e.points, e.identities, e.kept = map[netip.Addr]point{}, map[netip.Addr]uint32{}, map[netip.Addr]bool{}
 	e.classes, e.members, e.inserted = map[uint32][]string{}, map[uint32]int{}, map[uint32]*inserted{}
-	e.unused, e.retired, e.spares = map[uint32]bool{}, nil, nil
+	e.unused, e.retired = map[uint32]bool{}, nil
 	e.last = rand.Uint32() // a random start, because open connections remember old epochs
 	for _, t := range e.tables {
 		t.number = 0
@@ -272,7 +271,6 @@ func (e *Enforcer) setLocked(ep Endpoint) {
 }
 
 func (e *Enforcer) reconcileLocked() error {
-	e.reserveLocked()
 	e.stale = true
 	return e.writeLocked()
 }
@@ -291,6 +289,9 @@ func (e *Enforcer) stepsLocked() (first error) {
 	wanted := map[netip.Addr]uint32{}
 	for a := range e.changed {
 		wanted[a] = e.classLocked(a)
+	}
+	if e.stale {
+		e.insertOwnLocked()
 	}
 	for a := range e.changed {
 		note(e.pointLocked(a))
@@ -352,44 +353,6 @@ func (e *Enforcer) classLocked(a netip.Addr) uint32 {
 		}
 	}
 	return number
-}
-
-// numberLocked returns the table's number, and inserts the table if it is not in the
-// kernel.
-func (e *Enforcer) numberLocked(t *table) (uint32, error) {
-	if t.number != 0 {
-		return t.number, nil
-	}
-	hash, err := e.hashLocked(t.domains)
-	if err != nil {
-		return 0, err
-	}
-	if len(t.rules.List) == 0 {
-		if t.rules.Default == policy.Deny {
-			t.number = closed
-		}
-		return t.number, nil
-	}
-	clear(t.gone)
-	var size classifier.Size
-	var compiled []byte
-	if size, compiled, t.over = classifier.Compile(t.rules, e.classes, hash); size == classifier.Closed {
-		t.number = closed
-		return t.number, nil
-	}
-	if t.own && size == classifier.Small {
-		if t.number = e.fillSpareLocked(compiled); t.number != 0 {
-			e.inserted[t.number], e.unused[t.number] = &inserted{table: t}, true
-			return t.number, nil
-		}
-	}
-	number := size.Number(e.nextLocked())
-	e.inserted[number], e.unused[number] = &inserted{table: t}, true
-	if err := e.kernel.InsertTable(number, compiled); err != nil {
-		return 0, fmt.Errorf("insert a table of %d rules: %w", len(t.rules.List), err)
-	}
-	t.number = number
-	return number, nil
 }
 
 // pointLocked writes an endpoint's point and its tables. An endpoint without rules has

@@ -7,7 +7,9 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"sync"
 	"testing"
+	"time"
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/datapath/classifier"
@@ -30,6 +32,9 @@ type fake struct {
 	stuck  string // op that always fails
 	seen   func()
 
+	grace     time.Duration // of each insertion
+	inserting sync.Mutex
+
 	before *fake // maps of the earlier process
 	ids    map[uint64]netip.Addr
 }
@@ -51,21 +56,13 @@ func (f *fake) do(op string, change func()) error {
 }
 
 func (f *fake) InsertTable(n uint32, table []byte) error {
+	time.Sleep(f.grace)
+	f.inserting.Lock()
+	defer f.inserting.Unlock()
 	if f.tables[n] != nil || len(table) < classifier.SizeOf(n).Bytes() {
 		return fmt.Errorf("table %d again, or %d bytes", n, len(table))
 	}
 	return f.do("insert", func() { f.tables[n] = slices.Clone(table) })
-}
-
-func (f *fake) InsertSpares(numbers []uint32) []uint32 {
-	for _, n := range numbers {
-		f.tables[n] = make([]byte, classifier.Small.Bytes())
-	}
-	return numbers
-}
-
-func (f *fake) FillTable(n uint32, table []byte) error {
-	return f.do("fill", func() { f.tables[n] = slices.Clone(table) })
 }
 
 func (f *fake) HasTable(n uint32) (bool, error) { return f.tables[n] != nil, nil }

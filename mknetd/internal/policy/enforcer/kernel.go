@@ -12,10 +12,8 @@ import (
 // completely or not at all. You may delete an entry that does not exist.
 type Kernel interface {
 	// InsertTable inserts a table with a number that no point uses yet. It may have an annex.
+	// Calls may run concurrently.
 	InsertTable(number uint32, table []byte) error
-	// InsertSpares inserts empty small tables for FillTable, and returns those that fit.
-	InsertSpares(numbers []uint32) []uint32
-	FillTable(number uint32, table []byte) error
 	HasTable(number uint32) (bool, error)
 	DeleteTable(number uint32) error
 

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"mknet/spec/policy"
 	"mknet/tests/lab/policymodel"
@@ -50,29 +52,31 @@ func TestOwnPolicyWritesOnlyItsTableAndPoint(t *testing.T) {
 		}
 	}
 	problems, err := e.CheckEndpoint(withOwn(1, 1).Address)
-	if k.ops[0] != "barrier" || len(k.tables) != 100+minSpares || len(e.tables) != 101 || problems != nil || err != nil {
+	if k.ops[0] != "barrier" || len(k.tables) != 100 || len(e.tables) != 101 || problems != nil || err != nil {
 		t.Errorf("after %q: %d tables in the kernel, %d in memory; %q, %v", k.ops, len(k.tables), len(e.tables), problems, err)
 	}
 }
 
-func TestSpareTables(t *testing.T) {
-	e, k := openWithOwn(t, 0)
-	var all []Endpoint
-	for i := range 2 * maxSpares {
-		all = append(all, withOwn(i, 1+i))
-	}
-	if err := e.Apply(&policy.Set{}, all); err != nil || slices.Contains(k.ops, "insert") {
-		t.Errorf("a start inserts tables one by one: %v", err)
-	}
-	if err := errors.Join(e.Apply(&policy.Set{}, nil), e.Sweep()); err != nil || len(k.tables) != maxSpares {
-		t.Errorf("%d tables without endpoints, want %d: %v", len(k.tables), maxSpares, err)
-	}
-	for stuck, want := range map[string]string{"": "fill point", "fill": "fill delete insert point"} {
-		k.ops, k.stuck = nil, stuck
-		if err := e.SetEndpoint(withOwn(1, len(want))); err != nil || strings.Join(k.ops, " ") != want {
-			t.Errorf("writes %q, want %s: %v", k.ops, want, err)
+func TestStartSharesGracePeriods(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e, k := openWithOwn(t, 0)
+		const policies = 256
+		var all []Endpoint
+		for i := range 2 * policies {
+			all = append(all, withOwn(i, 1+i/2))
 		}
-	}
+		k.grace, k.failAt = time.Second, 7
+		begin := time.Now()
+		if err := e.Apply(&policy.Set{}, all); err != nil || len(k.tables) != policies || len(k.points) != len(all) {
+			t.Errorf("%d tables and %d points: %v", len(k.tables), len(k.points), err)
+		}
+		if waits := int(time.Since(begin) / k.grace); waits > policies/16 {
+			t.Errorf("the start has waited for %d grace periods", waits)
+		}
+		if err := errors.Join(e.Apply(&policy.Set{}, nil), e.Sweep()); err != nil || len(k.tables) > 0 {
+			t.Errorf("%d tables without endpoints: %v", len(k.tables), err)
+		}
+	})
 }
 
 func TestUnreadableOwnPolicyAllowsNothing(t *testing.T) {

@@ -91,10 +91,6 @@ func (e *Enforcer) retireLocked(numbers ...uint32) {
 		delete(e.unused, number)
 	}
 	e.retired = append(e.retired, numbers...)
-	e.sweepSoon()
-}
-
-func (e *Enforcer) sweepSoon() {
 	select {
 	case e.toSweep <- struct{}{}:
 	default:
@@ -104,19 +100,14 @@ func (e *Enforcer) sweepSoon() {
 // Retired returns a channel that has a value if Sweep has work.
 func (e *Enforcer) Retired() <-chan struct{} { return e.toSweep }
 
-// Sweep frees the tables of replaced own policies, and inserts spare ones. Other calls do not
-// wait for the kernel meanwhile.
+// Sweep frees the tables of replaced own policies. Other calls do not wait for the kernel meanwhile.
 func (e *Enforcer) Sweep() error {
 	e.mu.Lock()
 	k, left := e.kernel, e.retired
 	e.retired = nil
-	missing := e.missingSparesLocked(minSpares - len(left))
 	e.forgetLocked()
 	e.mu.Unlock()
 	err := k.Barrier()
-	if err == nil {
-		left = e.restock(k, append(left, k.InsertSpares(missing)...))
-	}
 	for err == nil && len(left) > 0 {
 		if err = k.DeleteTable(left[0]); err == nil {
 			left = left[1:]

@@ -8,12 +8,11 @@ import (
 	"mknet/tests/lab/netlab"
 )
 
-func TestSpareTablesJudgeAndAreRepaired(t *testing.T) {
+func TestOwnTablesJudgeAndAreRepaired(t *testing.T) {
 	l := newDomainLab(t)
-	l.must(l.enforce.Sweep())
 	const rules = "{protocol: tcp, ports: [{port: 80}]}"
 	l.own(rules)
-	l.connect("a filled table", true, "203.0.113.7", 80)
+	l.connect("a new table", true, "203.0.113.7", 80)
 	l.connect("another port", false, "203.0.113.7", 81)
 	point, err := l.d.Policy().Points().Read(l.eps[0].Address)
 	l.must(err)
