@@ -5,15 +5,18 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"math/bits"
 	"net"
 	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/btf"
 
+	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/spec/policy"
 )
 
@@ -33,18 +36,35 @@ type numberNames map[uint64]string
 
 var directionNames = numberNames{1: "EGRESS", 2: "INGRESS"}
 
-// fieldNames are found by "struct.field", then by "field". BTF does not tell which enum
-// belongs to a field, because the fields are plain integers.
-var fieldNames = map[string]numberNames{
-	"proto":          {1: "ICMP", 6: "TCP", 17: "UDP", 33: "DCCP", 47: "GRE", 50: "ESP", 51: "AH", 132: "SCTP", 136: "UDPLITE"},
-	"way":            {0: "ALL", 1: "EGRESS", 2: "INGRESS", 5: "EGRESS_DATAGRAMS", 6: "INGRESS_DATAGRAMS"},
-	"ct_key.hook":    directionNames,
-	"flow_id.hook":   directionNames,
-	"ct.state":       {1: "NEW", 2: "ESTABLISHED", 3: "FIN_WAIT"},
-	"ct.flags":       {0: "NONE", 1: "REPLY", 2: "FIN", 4: "ACK", 8: "PROBE", 16: "OVERFLOW", 32: "ONE_SIDED"},
-	"endpoint.flags": {0: "NONE", 1: "STACK_ONLY", 2: "PASS_OTHER", 4: "IPV6", 256: "GUARDED", 512: "CHILD", 1024: "NO_HOST", 2048: "ROUTED", 4096: "ROUTED6"},
-	"point.flags":    {0: "NONE", 1: "EGRESS", 2: "INGRESS", 4: "PROBES"},
-}
+// fieldEnums name the C enum of a field. BTF does not tell, because the fields are plain integers.
+var fieldEnums = map[string]string{"ct.state": "ct_state", "ct.flags": "ct_flag", "endpoint.flags": "endpoint_flag", "point.flags": "point_flag"}
+
+// fieldNames are found by "struct.field", then by "field". A number without a name stays a number.
+var fieldNames = sync.OnceValue(func() map[string]numberNames {
+	all := map[string]numberNames{
+		"proto":        {1: "ICMP", 6: "TCP", 17: "UDP", 33: "DCCP", 47: "GRE", 50: "ESP", 51: "AH", 132: "SCTP", 136: "UDPLITE"},
+		"way":          {0: "ALL", 1: "EGRESS", 2: "INGRESS", 5: "EGRESS_DATAGRAMS", 6: "INGRESS_DATAGRAMS", 8: "HANDSHAKES"},
+		"ct_key.hook":  directionNames,
+		"flow_id.hook": directionNames,
+	}
+	spec, err := bpf.LoadProgram()
+	for field, name := range fieldEnums {
+		var enum *btf.Enum
+		if err != nil || spec.Types.TypeByName(name, &enum) != nil {
+			continue
+		}
+		flags := strings.HasSuffix(field, ".flags")
+		if all[field] = (numberNames{}); flags {
+			all[field][0] = "NONE"
+		}
+		for _, v := range enum.Values {
+			if !flags || bits.OnesCount64(v.Value) == 1 {
+				_, all[field][v.Value], _ = strings.Cut(v.Name, "_")
+			}
+		}
+	}
+	return all
+})
 
 // titles replace C names that tell a reader little, by "map.field".
 var titles = map[string]string{
@@ -157,8 +177,8 @@ func fieldsOf(owner, name string, t btf.Type, b []byte) (out Row) {
 		var n [8]byte
 		copy(n[:], b) // the programs are built for little-endian
 		f.Value = binary.LittleEndian.Uint64(n[:])
-		if f.names = fieldNames[owner+"."+name]; f.names == nil {
-			f.names = fieldNames[name]
+		if f.names = fieldNames()[owner+"."+name]; f.names == nil {
+			f.names = fieldNames()[name]
 		}
 	}
 	return Row{f}

@@ -45,6 +45,6 @@ const (
 	pointAudit      = uint32(bpf.ProgramPointFlagPOINT_AUDIT)
 	pointOnlyListed = uint32(bpf.ProgramPointFlagPOINT_ONLY_LISTED)
 	pointTLS        = uint32(bpf.ProgramPointFlagPOINT_TLS)
-	pointNames      = uint32(bpf.ProgramPointFlagPOINT_FIRST_NAMES) // shifted by the tier
+	pointNames      = uint32(bpf.ProgramPointFlagPOINT_ACL_NAMES) // shifted by the tier
 	pointAnyNames   = (1<<policy.Tiers - 1) * pointNames
 )

@@ -37,16 +37,22 @@ enum {
 /* Flag of a point: the egress rules of this tier have domain names. */
 #define NAMES_IN(tier) (1 << 8 << (tier))
 
-/* Flags of a point. EGRESS, INGRESS: the endpoint has rules for this direction. */
+/* Flags of a point. `mknetd bpf dump` shows these names. */
 enum point_flag {
+	POINT_EGRESS = EGRESS, /* the endpoint has rules for this direction */
+	POINT_INGRESS = INGRESS,
 	POINT_PROBES = 1 << 2, /* packets from the node itself pass */
 	POINT_REJECT = 1 << 3, /* egressDefault is reject */
 	POINT_AUDIT = 1 << 4,  /* egressDefault is audit */
 	POINT_ONLY_LISTED = 1 << 5, /* the NetworkACL refuses names without a rule */
 	POINT_TLS = 1 << 7,    /* a rule has the protocol tls */
-	POINT_FIRST_NAMES = NAMES_IN(0),
-	POINT_NAMES = NAMES_IN(TIER_ACL) | NAMES_IN(TIER_GROUPS),
-	POINT_CLUSTER_NAMES = NAMES_IN(2) | NAMES_IN(3) | NAMES_IN(4),
+	POINT_ACL_NAMES = NAMES_IN(TIER_ACL),
+	POINT_GROUP_NAMES = NAMES_IN(TIER_GROUPS),
+	POINT_ADMIN_NAMES = NAMES_IN(2),
+	POINT_NETWORK_NAMES = NAMES_IN(3),
+	POINT_BASELINE_NAMES = NAMES_IN(4),
+	POINT_NAMES = POINT_ACL_NAMES | POINT_GROUP_NAMES,
+	POINT_CLUSTER_NAMES = POINT_ADMIN_NAMES | POINT_NETWORK_NAMES | POINT_BASELINE_NAMES,
 };
 
 /* The rules of an endpoint. If front and back differ, the daemon is writing. */

@@ -327,14 +327,20 @@ type ProgramPoint struct {
 type ProgramPointFlag uint32
 
 const (
-	ProgramPointFlagPOINT_PROBES        ProgramPointFlag = 4
-	ProgramPointFlagPOINT_REJECT        ProgramPointFlag = 8
-	ProgramPointFlagPOINT_AUDIT         ProgramPointFlag = 16
-	ProgramPointFlagPOINT_ONLY_LISTED   ProgramPointFlag = 32
-	ProgramPointFlagPOINT_TLS           ProgramPointFlag = 128
-	ProgramPointFlagPOINT_FIRST_NAMES   ProgramPointFlag = 256
-	ProgramPointFlagPOINT_NAMES         ProgramPointFlag = 768
-	ProgramPointFlagPOINT_CLUSTER_NAMES ProgramPointFlag = 7168
+	ProgramPointFlagPOINT_EGRESS         ProgramPointFlag = 1
+	ProgramPointFlagPOINT_INGRESS        ProgramPointFlag = 2
+	ProgramPointFlagPOINT_PROBES         ProgramPointFlag = 4
+	ProgramPointFlagPOINT_REJECT         ProgramPointFlag = 8
+	ProgramPointFlagPOINT_AUDIT          ProgramPointFlag = 16
+	ProgramPointFlagPOINT_ONLY_LISTED    ProgramPointFlag = 32
+	ProgramPointFlagPOINT_TLS            ProgramPointFlag = 128
+	ProgramPointFlagPOINT_ACL_NAMES      ProgramPointFlag = 256
+	ProgramPointFlagPOINT_GROUP_NAMES    ProgramPointFlag = 512
+	ProgramPointFlagPOINT_ADMIN_NAMES    ProgramPointFlag = 1024
+	ProgramPointFlagPOINT_NETWORK_NAMES  ProgramPointFlag = 2048
+	ProgramPointFlagPOINT_BASELINE_NAMES ProgramPointFlag = 4096
+	ProgramPointFlagPOINT_NAMES          ProgramPointFlag = 768
+	ProgramPointFlagPOINT_CLUSTER_NAMES  ProgramPointFlag = 7168
 )
 
 type ProgramQueryPace struct {
