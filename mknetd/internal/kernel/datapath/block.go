@@ -52,15 +52,10 @@ func (a *attachment) block(l netlink.Link, drop *ebpf.Program) error {
 	if err := a.leaveTCX(l); err != nil {
 		return err
 	}
-	old, _, err := a.atTCX(l)
-	if err != nil {
+	if found, _, err := a.on(l).AtTCX(a.d.jumps); err != nil {
 		return err
+	} else if found {
+		return a.on(l).SetTCX(drop)
 	}
-	if old != nil {
-		defer old.Close()
-		return a.setTCX(l, drop, old)
-	}
-	f := a.filter(l)
-	f.Name, f.Fd = "mknet-blocked", drop.FD()
-	return a.d.links.FilterReplace(f)
+	return a.on(l).SetFilter(FilterPriority, "mknet-blocked", drop)
 }

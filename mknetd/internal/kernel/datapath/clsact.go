@@ -7,38 +7,22 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/mknetd/internal/kernel/tc"
 )
 
-// Our filter has priority 1, so that it runs before all filters with a priority that tc
-// chose (49152 and below). The handle is unlikely for other programs.
-const (
-	FilterPriority uint16 = 1
-	FilterHandle   uint32 = 0x6d6b
-)
+// FilterPriority lets our filter run before all filters with a priority that tc chose (49152
+// and below).
+const FilterPriority uint16 = 1
 
-func (h hook) parent() uint32 {
-	if h == ingress {
-		return netlink.HANDLE_MIN_INGRESS
-	}
-	return netlink.HANDLE_MIN_EGRESS
-}
-
-// filters lists the hook's filters in the order in which they run.
-func (a *attachment) filters(l netlink.Link) ([]netlink.Filter, error) {
-	list, err := netns.Dump(func() ([]netlink.Filter, error) { return a.d.links.FilterList(l, a.hook.parent()) })
-	if err != nil {
-		return nil, fmt.Errorf("list the filters of %s: %w", a.name(), err)
-	}
-	return list, nil
+func (a *attachment) on(l netlink.Link) tc.Hook {
+	return tc.Hook{Route: a.d.links, Link: l, Egress: a.hook == egress, Ours: tcxNames}
 }
 
 // own returns our filter, or nil, and a foreign filter that runs before it.
 func own(list []netlink.Filter) (mine *netlink.BpfFilter, before netlink.Filter) {
 	for _, f := range list {
 		at := f.Attrs()
-		if at.Priority == FilterPriority && at.Handle == FilterHandle {
+		if at.Priority == FilterPriority && at.Handle == tc.Handle {
 			b, _ := f.(*netlink.BpfFilter)
 			return b, before
 		}
@@ -56,14 +40,13 @@ func filterTitle(f netlink.Filter) string {
 }
 
 func (a *attachment) check(l netlink.Link) (problem string, err error) {
-	list, err := a.filters(l)
+	list, err := a.on(l).Filters()
 	if err != nil {
 		return "", err
 	}
 	mine, before := own(list)
 	if mine == nil {
-		p, current, err := a.atTCX(l)
-		if err = errors.Join(err, p.Close()); current || err != nil {
+		if _, current, err := a.on(l).AtTCX(a.d.jumps); current || err != nil {
 			return "", err
 		}
 		return "not attached", nil
@@ -77,10 +60,9 @@ func (a *attachment) check(l netlink.Link) (problem string, err error) {
 	return "", nil
 }
 
-// ensure attaches the stub. The kernel replaces an old filter without a gap
-// (net/sched/cls_bpf.c: list_replace_rcu).
+// ensure attaches the stub.
 func (a *attachment) ensure(l netlink.Link) error {
-	list, err := a.filters(l)
+	list, err := a.on(l).Filters()
 	if err != nil {
 		return err
 	}
@@ -88,24 +70,20 @@ func (a *attachment) ensure(l netlink.Link) error {
 	if mine != nil && a.isOurs(mine) {
 		return shadowed(before)
 	}
-	mayUseTCX := mine == nil && a.wantsTCX != nil && HasTCX()
+	mayUseTCX := mine == nil && a.wantsTCX != nil && tc.HasTCX()
 	if mayUseTCX {
-		old, current, err := a.atTCX(l)
-		if err != nil {
+		found, current, err := a.on(l).AtTCX(a.d.jumps)
+		if current || err != nil {
 			return err
 		}
-		defer old.Close()
-		if current {
-			return nil
-		}
-		if old != nil || a.wantsTCX() {
-			return a.setTCX(l, a.d.stubs[a.program], old)
+		if found || a.wantsTCX() {
+			return a.on(l).SetTCX(a.d.stubs[a.program])
 		}
 	}
 	// QdiscReplace keeps an existing clsact. It fails if the link has an ingress qdisc.
-	err = a.d.links.QdiscReplace(links.Clsact(l))
+	err = a.d.links.QdiscReplace(tc.Clsact(l))
 	if mayUseTCX && errors.Is(err, unix.EINVAL) {
-		return a.setTCX(l, a.d.stubs[a.program], nil)
+		return a.on(l).SetTCX(a.d.stubs[a.program])
 	}
 	if err != nil {
 		return fmt.Errorf("add a clsact qdisc: %w", err)
@@ -118,7 +96,7 @@ func (a *attachment) ensure(l netlink.Link) error {
 	}
 	// Among cls_bpf filters of one priority the newest runs first, so ours may now run
 	// before the other.
-	if list, err = a.filters(l); err != nil {
+	if list, err = a.on(l).Filters(); err != nil {
 		return err
 	}
 	_, before = own(list)
@@ -140,21 +118,6 @@ func (a *attachment) isOurs(f *netlink.BpfFilter) bool {
 	return f.Name == a.filterName() && f.DirectAction
 }
 
-func (a *attachment) filter(l netlink.Link) *netlink.BpfFilter {
-	return &netlink.BpfFilter{
-		FilterAttrs: netlink.FilterAttrs{
-			LinkIndex: l.Attrs().Index, Parent: a.hook.parent(), Handle: FilterHandle,
-			Priority: FilterPriority, Protocol: unix.ETH_P_ALL,
-		},
-		Name: a.filterName(), DirectAction: true,
-	}
-}
-
 func (a *attachment) replaceFilter(l netlink.Link) error {
-	f := a.filter(l)
-	f.Fd = a.d.stubs[a.program].FD()
-	if err := a.d.links.FilterReplace(f); err != nil {
-		return fmt.Errorf("set the filter with priority %d, handle %#x: %w", FilterPriority, FilterHandle, err)
-	}
-	return nil
+	return a.on(l).SetFilter(FilterPriority, a.filterName(), a.d.stubs[a.program])
 }

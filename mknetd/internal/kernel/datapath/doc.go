@@ -15,7 +15,7 @@
 // # Restart and update
 //
 // The programs work on without mknetd. Each hook of a link runs a stub that jumps into the
-// pinned map programs. The stub is a cls_bpf filter (FilterPriority, FilterHandle) of a clsact
+// pinned map programs. The stub is a cls_bpf filter (FilterPriority, tc.Handle) of a clsact
 // qdisc, or is attached at tcx if the link needs its ingress qdisc, see tcx.go.
 // A new mknetd loads its programs, and replaces those in the map.
 // Another build first fills maps of its own. So no packet passes unjudged, and none is

@@ -9,6 +9,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/kernel/tc"
 	"mknet/spec/crash"
 	"mknet/spec/endpoint"
 )
@@ -49,7 +50,7 @@ func (d *Datapath) Ensure(ep endpoint.Endpoint) error {
 // a new clsact has no filters, so Attach need not list them.
 func (d *Datapath) Attach(ep endpoint.Endpoint, index int) error {
 	l, all := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: index}}, d.attachments(ep)
-	if all[0].wantsTCX != nil && all[0].wantsTCX() || d.links.QdiscAdd(links.Clsact(l)) != nil {
+	if all[0].wantsTCX != nil && all[0].wantsTCX() || d.links.QdiscAdd(tc.Clsact(l)) != nil {
 		return d.Ensure(ep)
 	}
 	if err := (&entry{d, ep}).ensure(l); err != nil {

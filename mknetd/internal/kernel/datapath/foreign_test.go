@@ -55,7 +55,7 @@ func addForeignFilter(t *testing.T, d *Datapath, name string, h hook, priority u
 	t.Helper()
 	err := d.links.FilterAdd(&netlink.BpfFilter{
 		FilterAttrs: netlink.FilterAttrs{
-			LinkIndex: int(indexOf(t, d, name)), Parent: h.parent(), Handle: handle, Priority: priority, Protocol: unix.ETH_P_ALL,
+			LinkIndex: int(indexOf(t, d, name)), Parent: parents[h], Handle: handle, Priority: priority, Protocol: unix.ETH_P_ALL,
 		},
 		Fd: p.FD(), Name: "strange", DirectAction: true,
 	})
@@ -115,3 +115,5 @@ func TestForeignFilterInOurPlace(t *testing.T) {
 		t.Errorf("ensure: %v, want %v", err, ErrShadowed)
 	}
 }
+
+var parents = map[hook]uint32{ingress: netlink.HANDLE_MIN_INGRESS, egress: netlink.HANDLE_MIN_EGRESS}

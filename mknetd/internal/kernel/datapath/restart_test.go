@@ -97,7 +97,7 @@ func programsOn(t *testing.T, d *Datapath, name string, h hook) []ebpf.ProgramID
 	}
 	a := &attachment{d: d, link: name, hook: h}
 	var ids []ebpf.ProgramID
-	filters, err := a.filters(l)
+	filters, err := a.on(l).Filters()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -153,9 +153,7 @@ func TestDetachedProgramsAreFoundAndHealed(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				f := at.filter(l)
-				f.Name, f.Fd = "strange", strange.FD()
-				if err := d.links.FilterReplace(f); err != nil {
+				if err := at.on(l).SetFilter(FilterPriority, "strange", strange); err != nil {
 					t.Fatal(err)
 				}
 			}},

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/netns"
+	"mknet/mknetd/internal/kernel/tc"
 	"mknet/spec/endpoint"
 )
 
@@ -79,8 +80,8 @@ func (h *Host) unused(l netlink.Link) error {
 	if err != nil {
 		return err
 	}
-	f, err := nsHandle{route: h.route}.firstFilter(l, netlink.HANDLE_MIN_INGRESS)
-	if f != nil && f.Attrs().Handle != filterHandle {
+	filters, err := tc.Hook{Route: h.route, Link: l}.Filters()
+	if len(filters) > 0 && filters[0].Attrs().Handle != tc.Handle {
 		return refusal("has a tc filter of another program")
 	}
 	return err

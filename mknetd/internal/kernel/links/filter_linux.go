@@ -6,18 +6,17 @@ import (
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/asm"
 	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/mknetd/internal/kernel/tc"
 )
 
 // Each filter has a program of its own, with the endpoint's values as constants. So it
 // needs no pins, works while mknetd is stopped, and goes with its device.
 
-const filterHandle = 0x6d6b // "mk"
-
-var hooks = map[string]uint32{"ingress": netlink.HANDLE_MIN_INGRESS, "egress": netlink.HANDLE_MIN_EGRESS}
+func (o *Object) on(s nsHandle, l netlink.Link) tc.Hook {
+	return tc.Hook{Route: s.route, Link: l, Egress: o.hook() == "egress", Ours: []string{o.programName()}}
+}
 
 // target returns the index to which a filter sends. Without a device it is 0, and the kernel
 // drops the frames.
@@ -48,11 +47,6 @@ func (o *Object) filterName(target int) string {
 	return name
 }
 
-// Clsact returns the qdisc that holds the filters of a link.
-func Clsact(l netlink.Link) *netlink.Clsact {
-	return &netlink.Clsact{QdiscAttrs: netlink.QdiscAttrs{LinkIndex: l.Attrs().Index, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT}}
-}
-
 func ensureFilter(o *Object, s nsHandle, l netlink.Link) error {
 	target, err := o.target(s)
 	if err != nil {
@@ -66,15 +60,12 @@ func ensureFilter(o *Object, s nsHandle, l netlink.Link) error {
 	if tcx, err := o.needsTCX(s, l); err != nil {
 		return err
 	} else if tcx {
-		return o.attachAtTCX(s, l, program)
+		return s.do(func() error { return o.on(s, l).SetTCX(program) })
 	}
-	if err := s.route.QdiscReplace(Clsact(l)); err != nil {
+	if err := s.route.QdiscReplace(tc.Clsact(l)); err != nil {
 		return fmt.Errorf("add a clsact qdisc: %w", err)
 	}
-	return s.route.FilterReplace(&netlink.BpfFilter{
-		FilterAttrs: netlink.FilterAttrs{LinkIndex: l.Attrs().Index, Parent: hooks[o.hook()], Handle: filterHandle, Priority: o.priority(), Protocol: unix.ETH_P_ALL},
-		Fd:          program.FD(), Name: o.filterName(target), DirectAction: true,
-	})
+	return o.on(s, l).SetFilter(o.priority(), o.filterName(target), program)
 }
 
 func checkFilter(o *Object, s nsHandle, l netlink.Link) ([]string, error) {
@@ -82,7 +73,7 @@ func checkFilter(o *Object, s nsHandle, l netlink.Link) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	list, err := netns.Dump(func() ([]netlink.Filter, error) { return s.route.FilterList(l, hooks[o.hook()]) })
+	list, err := o.on(s, l).Filters()
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +84,7 @@ func checkFilter(o *Object, s nsHandle, l netlink.Link) ([]string, error) {
 	}
 	for _, filter := range list {
 		switch f, isBPF := filter.(*netlink.BpfFilter); {
-		case !isBPF || f.Handle != filterHandle:
+		case !isBPF || f.Handle != tc.Handle:
 			if filter.Attrs().Priority > o.priority() { // ours would stand before it
 				return []string{"missing"}, nil
 			}
@@ -106,14 +97,6 @@ func checkFilter(o *Object, s nsHandle, l netlink.Link) ([]string, error) {
 		}
 	}
 	return []string{"missing"}, nil
-}
-
-func (s nsHandle) firstFilter(l netlink.Link, hook uint32) (netlink.Filter, error) {
-	list, err := netns.Dump(func() ([]netlink.Filter, error) { return s.route.FilterList(l, hook) })
-	if err != nil || len(list) == 0 {
-		return nil, err
-	}
-	return list[0], nil
 }
 
 func (o *Object) programName() string { return "mknet_" + o.Value }
