@@ -92,11 +92,15 @@ type mirror struct {
 // after the first list.
 func (n *Node) follow(ctx context.Context, client rest.Interface, resource string, kind runtime.Object, which fields.Selector, set func(metav1.Object), remove func(types.UID)) <-chan struct{} {
 	m := &mirror{set: set, remove: remove, known: map[types.UID]bool{}, synced: make(chan struct{})}
-	log := logr.FromSlogHandler(n.log.With(slog.String("resource", resource)).Handler())
-	source := cache.NewListWatchFromClient(client, resource, metav1.NamespaceAll, which)
-	r := cache.NewReflectorWithOptions(source, kind, m, cache.ReflectorOptions{Name: "mknetd", Logger: &log})
-	n.work.Go(func() { r.RunWithContext(klog.NewContext(ctx, log)) })
+	n.reflect(ctx, resource, cache.NewListWatchFromClient(client, resource, metav1.NamespaceAll, which), kind, m)
 	return m.synced
+}
+
+// reflect keeps a store equal to the API server's objects until ctx ends.
+func (n *Node) reflect(ctx context.Context, resource string, source cache.ListerWatcher, kind runtime.Object, store cache.TransformingStore) {
+	log := logr.FromSlogHandler(n.log.With(slog.String("resource", resource)).Handler())
+	r := cache.NewReflectorWithOptions(source, kind, store, cache.ReflectorOptions{Name: "mknetd", Logger: &log})
+	n.work.Go(func() { r.RunWithContext(klog.NewContext(ctx, log)) })
 }
 
 // followIfInstalled watches policies of a kind that is not a part of Kubernetes. If the

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/fields"
@@ -84,8 +83,10 @@ type Node struct {
 	mtuBytes   atomic.Int64 // of packets to pods of other nodes; 0: not known yet
 	podsListed atomic.Bool
 
-	policyMu  sync.Mutex    // protects policies
-	policies  *Policies     // nil without Enforce
+	policyMu  sync.Mutex      // protects policies and listFiles
+	policies  *Policies       // nil without Enforce
+	listFiles map[string]bool // files of rule lists on the disk
+	intake    *intake
 	documents chan struct{} // wakes enforceDocuments
 
 	mu      sync.Mutex // protects the fields below
@@ -105,7 +106,7 @@ func Open(cfg Config, dir *privdir.Dir, log *slog.Logger) (*Node, error) {
 	}
 	n := &Node{
 		cfg: cfg, dir: dir, log: log, peers: map[types.UID]machine{}, changed: make(chan struct{}, 1), documents: make(chan struct{}, 1),
-		trouble: errNotListed, pods: pods{known: map[types.UID]knownPod{}, changed: make(chan struct{})},
+		intake: newIntake(), trouble: errNotListed, pods: pods{known: map[types.UID]knownPod{}, changed: make(chan struct{})},
 	}
 	text, err := dir.Read(memoryFile, maxMemory)
 	if err == nil {
@@ -213,7 +214,7 @@ func (n *Node) Start() {
 		}
 		first = append(first,
 			n.follow(ctx, core, "namespaces", &corev1.Namespace{}, all, n.police, n.unpolice),
-			n.follow(ctx, n.clients.networking, "networkpolicies", &networkingv1.NetworkPolicy{}, all, n.police, n.unpolice),
+			n.followTenants(ctx),
 			n.followIfInstalled(ctx, n.clients.policy, "clusternetworkpolicies", &v1beta1.ClusterNetworkPolicy{}, n.police, n.unpolice),
 			n.enforceDocuments(ctx, documents))
 	}
@@ -266,6 +267,13 @@ func (n *Node) changePolicies(change func()) {
 		defer n.policyMu.Unlock()
 		change()
 		n.savePodsLocked()
+		n.wakeIfBehindLocked()
+	}
+}
+
+func (n *Node) wakeIfBehindLocked() {
+	if len(n.policies.behind()) > 0 {
+		wake(n.intake.toEnforce)
 	}
 }
 
@@ -280,8 +288,17 @@ func (n *Node) removeDocument(uid types.UID) {
 }
 
 func (n *Node) setPod(o metav1.Object) {
-	n.police(o)
-	if pod := o.(*corev1.Pod); pod.Spec.NodeName == n.cfg.Node {
+	pod := o.(*corev1.Pod)
+	local := pod.Spec.NodeName == n.cfg.Node
+	n.changePolicies(func() {
+		n.policies.together(func() {
+			if local && n.policies.members[pod.UID] == nil { // it must not start before policies that wait for their turn
+				n.policies.setTenant(pod.Namespace, n.intake.take(pod.Namespace))
+			}
+			n.policies.set(pod)
+		})
+	})
+	if local {
 		n.pods.set(pod)
 	}
 }

@@ -1,12 +1,12 @@
 package cluster
 
 import (
+	"cmp"
 	"log/slog"
 	"net/netip"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
-	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/labels"
@@ -36,7 +36,8 @@ type Enforcer interface {
 // Policies converts the cluster's objects into rules for this node's pods, and groups
 // for all pods. Each selector of peers is a group. So if a pod changes, only its groups
 // change, and no rules. Call its methods one at a time. They return when the kernel has
-// the change, so that a pod's ADD can continue after Set.
+// the change, so that a pod's ADD can continue after Set. Only changes to the NetworkPolicy
+// rules of known pods wait for catchUp.
 type Policies struct {
 	node string
 	to   Enforcer
@@ -58,15 +59,19 @@ type Policies struct {
 	dnsPods    map[*member]bool
 	dnsPod     netip.Addr // as the enforcer knows it
 
-	renumbered                 bool // a named port has gained or lost a number, see together
-	changedPods, changedOthers bool // since the last save
+	stale    map[*member]staleness // pods of this node that wait for catchUp
+	replaced map[string][]*source  // by namespace: policies whose groups the stale pods still use
+	crowded  map[*member][]*group  // pods near a limit of groups, with some groups that they have lost
+
+	renumbered                 map[string]bool // users of a group whose named port has gained or lost a number, see together
+	changedPods, changedOthers bool            // since the last save
 }
 
 // group is the set of peers that a selector selects.
 type group struct {
 	selector
 	name    string
-	users   int             // number of policies that use it
+	users   map[string]int  // number of policies that use it, by namespace; the empty name is for the cluster's
 	numbers map[portUse]int // for a named port: number of members for each port number
 }
 
@@ -74,6 +79,7 @@ type namespace struct {
 	name    string // empty: for the nodes
 	labels  labels.Set
 	groups  []*group // groups that may have members here
+	ordered bool     // groups are sorted by name
 	members map[*member]bool
 }
 
@@ -91,7 +97,8 @@ type member struct {
 	only      map[string]netip.Addr // those of the groups that are for one of its addresses
 	seats     []seat
 	rules     []policy.Rules // nil: not known yet
-	trimmed   []*source      // policies that have lost numbers of named ports in rules
+	faults    []fault        // of its ClusterNetworkPolicies
+	tenant    tenantRules
 }
 
 // address may have several members for a while, because the API server may still show a
@@ -108,10 +115,11 @@ func NewPolicies(node string, to Enforcer, log *slog.Logger) *Policies {
 		sources: map[types.UID]*source{}, groups: map[string]*group{}, namespaces: map[string]*namespace{}, names: map[types.UID]string{},
 		documents: map[types.UID]document{}, attached: &policy.Set{}, tenants: map[string]*tenant{}, global: map[types.UID]*source{}, dnsPods: map[*member]bool{},
 		members: map[types.UID]*member{}, local: map[*member]bool{}, addresses: map[netip.Addr]*address{}, restored: map[string]bool{},
+		stale: map[*member]staleness{}, replaced: map[string][]*source{}, crowded: map[*member][]*group{}, renumbered: map[string]bool{},
 	}
 }
 
-// Set adds or updates an object. It stores labels, but not the whole object.
+// Set adds or updates an object other than a NetworkPolicy. It stores labels, but not the whole object.
 func (p *Policies) Set(object metav1.Object) {
 	p.together(func() { p.set(object) })
 }
@@ -120,12 +128,18 @@ func (p *Policies) Set(object metav1.Object) {
 // so the rules follow them once, at the end.
 func (p *Policies) together(change func()) {
 	p.report(p.to.Together(func() {
-		if change(); p.renumbered {
-			p.renumbered = false
-			for m := range p.local {
+		if change(); len(p.renumbered) == 0 {
+			return
+		}
+		for m := range p.local {
+			if p.renumbered[""] {
 				p.judge(m)
 			}
+			if p.renumbered[m.namespace.name] {
+				p.stale[m] = max(p.stale[m], othersChanged)
+			}
 		}
+		clear(p.renumbered)
 	}))
 }
 
@@ -134,10 +148,8 @@ func (p *Policies) set(object metav1.Object) {
 	case *corev1.Namespace:
 		p.names[o.UID] = o.Name
 		p.setNamespace(p.namespace(o.Name), o.Labels)
-	case *networkingv1.NetworkPolicy:
-		p.setTenantPolicy(o.Namespace, o.UID, networkPolicy(o))
 	case *v1beta1.ClusterNetworkPolicy:
-		p.setSource(o.UID, clusterPolicy(o))
+		p.setClusterPolicy(o.UID, clusterPolicy(o))
 	case *unstructured.Unstructured:
 		p.documents[o.GetUID()] = readDocument(o)
 	case *corev1.Node:
@@ -176,7 +188,9 @@ func (p *Policies) remove(uid types.UID) {
 	if m := p.members[uid]; m != nil {
 		delete(p.members, uid)
 		delete(p.local, m)
+		delete(p.stale, m)
 		delete(m.namespace.members, m)
+		p.offerRoom(&member{namespace: m.namespace}, m.tenant)
 		if p.leave(m, m.addresses); m.local != "" {
 			p.changedPods = true
 			p.report(p.to.SetPod(m.local, nil, nil))
@@ -185,10 +199,8 @@ func (p *Policies) remove(uid types.UID) {
 		p.place(m) // removes it from all groups
 		p.noteDNSPod(m)
 	}
-	if s := p.sources[uid]; s != nil && s.tier == policy.TierNetwork {
-		p.setTenantPolicy(s.object.Namespace, uid, nil)
-	} else if s != nil {
-		p.setSource(uid, nil)
+	if p.global[uid] != nil {
+		p.setClusterPolicy(uid, nil)
 	}
 	delete(p.documents, uid)
 	if name, known := p.names[uid]; known {
@@ -219,7 +231,7 @@ func (p *Policies) setNamespace(ns *namespace, to labels.Set) {
 	if ns.labels != nil && labels.Equals(ns.labels, to) {
 		return
 	}
-	ns.labels, ns.groups = to, nil
+	ns.labels, ns.groups, ns.ordered = to, nil, false
 	for _, g := range p.groups {
 		if g.reaches(ns) {
 			ns.groups = append(ns.groups, g)
@@ -233,72 +245,31 @@ func (p *Policies) setNamespace(ns *namespace, to labels.Set) {
 	}
 }
 
-// setSource replaces a policy. It fills new groups before rules use them, and removes
-// old ones when no rule uses them.
-func (p *Policies) setSource(uid types.UID, now *source) {
-	before := p.sources[uid]
-	if now == nil {
-		delete(p.sources, uid)
+// setClusterPolicy replaces or, with nil, removes a ClusterNetworkPolicy. It fills new groups
+// before rules use them, and removes old ones when no rule uses them.
+func (p *Policies) setClusterPolicy(uid types.UID, s *source) {
+	if p.global[uid] = s; s == nil {
 		delete(p.global, uid)
-		now = &source{}
-	} else {
-		if p.sources[uid] = now; now.tier != policy.TierNetwork {
-			p.global[uid] = now
-		}
-		if len(now.errs) > 0 {
-			p.log.Warn("mknet cannot enforce a rule as it is written", "policy", now.key.String(), "err", now.errs[0], "faults", len(now.errs))
-		}
 	}
-	if before == nil {
-		before = &source{}
-	}
-	changed := map[*member]bool{}
-	for name, s := range now.groups {
-		g := p.groups[name]
-		if g == nil {
-			g = &group{selector: s, name: name, numbers: map[portUse]int{}}
-			p.groups[name] = g
-			p.eachNamespace(g, changed, func(ns *namespace) { ns.groups = append(ns.groups, g) })
-		}
-		g.users++
-	}
-	for m := range changed {
-		p.place(m)
-	}
+	before, now := p.swapSource(uid, s)
+	p.addGroups(now)
 	for m := range p.local {
 		if before.subject.selects(m) || now.subject.selects(m) {
 			p.judge(m)
 		}
 	}
-	clear(changed)
-	for name := range before.groups {
-		g := p.groups[name]
-		if g.users--; g.users == 0 {
-			delete(p.groups, name)
-			p.eachNamespace(g, changed, func(ns *namespace) {
-				ns.groups = slices.DeleteFunc(ns.groups, func(o *group) bool { return o == g })
-			})
-		}
-	}
-	for m := range changed {
-		p.place(m)
-	}
+	p.dropGroups(before)
 }
 
-// eachNamespace calls do for each namespace that may have members of the group, and
-// collects the members.
-func (p *Policies) eachNamespace(g *group, members map[*member]bool, do func(*namespace)) {
-	for _, ns := range p.namespaces {
-		if !g.reaches(ns) {
-			continue
-		}
-		do(ns)
-		for m := range ns.members {
-			if g.selects(m) {
-				members[m] = true
-			}
-		}
+// swapSource replaces or removes a policy. In its results, an empty policy stands for none.
+func (p *Policies) swapSource(uid types.UID, s *source) (before, now *source) {
+	before = p.sources[uid]
+	if p.sources[uid] = s; s == nil {
+		delete(p.sources, uid)
+	} else if len(s.errs) > 0 {
+		p.log.Warn("mknet cannot enforce a rule as it is written", "policy", s.key.String(), "err", s.errs[0], "faults", len(s.errs))
 	}
+	return cmp.Or(before, &source{}), cmp.Or(s, &source{})
 }
 
 func (p *Policies) setMember(uid types.UID, now member) {
@@ -307,7 +278,8 @@ func (p *Policies) setMember(uid types.UID, now member) {
 		m = &member{}
 		p.members[uid] = m
 	}
-	now.groups, now.seats, now.rules = m.groups, m.seats, m.rules
+	now.groups, now.seats, now.rules, now.tenant = m.groups, m.seats, m.rules, m.tenant
+	sameLists := m.rules != nil && labels.Equals(m.labels, now.labels) && slices.Equal(m.ports, now.ports)
 	before := m.addresses
 	*m = now
 	m.namespace.members[m] = true
@@ -322,8 +294,11 @@ func (p *Policies) setMember(uid types.UID, now member) {
 			p.addresses[a].members = append(p.addresses[a].members, m)
 		}
 	}
-	p.place(m)
-	p.judge(m)
+	if p.place(m); sameLists {
+		p.judge(m)
+	} else {
+		p.relist(m)
+	}
 	p.noteDNSPod(m)
 }
 
@@ -365,63 +340,6 @@ func (m *member) groupsAt(a netip.Addr) []string {
 	return slices.DeleteFunc(slices.Clone(m.groups), func(g string) bool { return m.only[g].IsValid() && m.only[g] != a })
 }
 
-// place finds the groups of a member.
-func (p *Policies) place(m *member) {
-	groups, seats := []string{}, []seat(nil)
-	m.only = nil
-	for _, g := range m.namespace.groups {
-		if !g.selects(m) {
-			continue
-		}
-		if g.port == "" {
-			groups = append(groups, g.name)
-			continue
-		}
-		only := g.onlyAddress(m)
-		for _, o := range withName(m.ports, g.port) {
-			if m.local != "" {
-				o.only = only
-			} else if only.IsValid() {
-				if m.only == nil {
-					m.only = map[string]netip.Addr{}
-				}
-				m.only[o.numbered(g.name)] = only
-			}
-			groups, seats = append(groups, o.numbered(g.name)), append(seats, seat{g, portUse{o, m.namespace.name}})
-		}
-	}
-	if m.local == "" && m.namespace.name != "" { // the engine finds those of local pods
-		for _, g := range p.attached.Groups(policy.Endpoint{Network: networkName, Namespace: m.namespace.name, Name: m.name}) {
-			groups = append(groups, g.Metadata.Name)
-		}
-	}
-	groups = sorted(groups)
-	numbers := false // a port number is new or gone, so rules must change
-	for _, s := range seats {
-		s.numbers[s.portUse]++
-		numbers = numbers || s.numbers[s.portUse] == 1
-	}
-	for _, s := range m.seats {
-		if s.numbers[s.portUse]--; s.numbers[s.portUse] == 0 {
-			delete(s.numbers, s.portUse)
-			numbers = true
-		}
-	}
-	m.seats = seats
-	if !slices.Equal(groups, m.groups) {
-		m.groups = groups
-		if m.local != "" && m.rules != nil {
-			p.push(m)
-		}
-	}
-	if m.local == "" {
-		for _, a := range m.addresses {
-			p.settle(a)
-		}
-	}
-	p.renumbered = p.renumbered || numbers
-}
-
 func (p *Policies) push(m *member) {
 	p.changedPods = true
 	p.report(p.to.SetPod(m.local, m.rules, m.groups))
@@ -435,8 +353,11 @@ func (s selector) reaches(ns *namespace) bool {
 	return s.namespaces.Matches(ns.labels)
 }
 
-func (s selector) selects(m *member) bool {
-	return s.reaches(m.namespace) && s.objects.Matches(m.labels) && (s.within == nil || slices.ContainsFunc(m.addresses, s.covers))
+func (s selector) selects(m *member) bool { return s.reaches(m.namespace) && s.matches(m) }
+
+// matches is like selects, in a namespace that the selector reaches.
+func (s selector) matches(m *member) bool {
+	return s.objects.Matches(m.labels) && (s.within == nil || slices.ContainsFunc(m.addresses, s.covers))
 }
 
 func (s selector) covers(a netip.Addr) bool {

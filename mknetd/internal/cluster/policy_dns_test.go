@@ -13,7 +13,7 @@ import (
 
 func TestDomainNames(t *testing.T) {
 	k, cnp := newKernel(), &v1beta1.ClusterNetworkPolicy{}
-	p := NewPolicies("here", k, logger(t))
+	p := newSettled("here", k, logger(t))
 	read(`spec: {tier: Admin, priority: 0, subject: {namespaces: {}}, egress: [
   {action: Accept, to: [{domainNames: [Example.org., "*.example.com"]}], protocols: [{tcp: {destinationPort: {number: 443}}}]},
   {action: Deny, to: [{domainNames: [example.net]}]}]}`, cnp)
@@ -31,7 +31,7 @@ func TestDomainNames(t *testing.T) {
 
 func TestDNSPod(t *testing.T) {
 	k := newKernel()
-	p := NewPolicies("here", k, logger(t))
+	p := newSettled("here", k, logger(t))
 	p.refresh()
 	for _, at := range [][2]string{{"tenant", "10.0.0.1"}, {"kube-system", "10.0.0.2"}, {"kube-system", "10.0.0.3"}} {
 		pod := &corev1.Pod{}
@@ -40,7 +40,7 @@ func TestDNSPod(t *testing.T) {
 	}
 	p.Remove("10.0.0.2")
 	restarted := newKernel()
-	NewPolicies("here", restarted, logger(t)).restore(p.pods(), p.others()...)
+	newSettled("here", restarted, logger(t)).restore(p.pods(), p.others()...)
 	if want := netip.MustParseAddr("10.0.0.3"); k.dnsPod != want || restarted.dnsPod != want {
 		t.Errorf("the DNS pod is %s, and %s after a restart; want %s", k.dnsPod, restarted.dnsPod, want)
 	}

@@ -46,19 +46,32 @@ func (p *Policies) faults() map[fault]bool {
 			all[fault{d.object, text}] = true
 		}
 	}
+	found := p.crowdedFaults()
+	seen := map[*policy.Rule]bool{} // pods share their lists
 	for m := range p.local {
-		for _, s := range m.trimmed {
-			all[fault{s.object, "the peers use too many different numbers for a named port: some pods of the namespaces with the most numbers cannot be reached"}] = true
-		}
+		found = append(append(found, m.faults...), m.tenant.faults...)
 		for _, rules := range m.rules {
-			for _, over := range p.to.Over(m.local, rules.Direction, rules.Tier) {
-				for _, s := range inTier(p.selecting(m), rules.Direction, rules.Tier) {
-					all[fault{s.object, fmt.Sprintf("%s of a selected pod is closed: with all its policies together it %s", rules.Direction, over)}] = true
-				}
+			if over := p.to.Over(m.local, rules.Direction, rules.Tier); len(over) > 0 && len(rules.List) > 0 && !seen[&rules.List[0]] {
+				seen[&rules.List[0]] = true
+				found = append(found, closedFaults(inTier(p.selecting(m, rules.Tier), rules.Direction, rules.Tier), rules.Direction, over)...)
 			}
 		}
 	}
+	for _, f := range found {
+		all[f] = true
+	}
 	return all
+}
+
+// closedFaults tells the policies of a pod that they exceed limits together.
+func closedFaults(sources []*source, d policy.Direction, over []string) (faults []fault) {
+	for _, limit := range over {
+		message := fmt.Sprintf("%s of a selected pod is closed: with all its policies together it %s", d, limit)
+		for _, s := range sources[:min(len(sources), eventsOfList)] {
+			faults = append(faults, fault{s.object, message})
+		}
+	}
+	return faults
 }
 
 // sendEvents gives each fault an Event until ctx ends. Tenants can read neither mknetd's

@@ -2,13 +2,16 @@ package cluster
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/gob"
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"net/netip"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"time"
 
@@ -22,6 +25,7 @@ import (
 const (
 	podsFile      = "pods"
 	addressesFile = "addresses"
+	listPrefix    = "rules-" // of the files of long rule lists
 	maxPolicies   = 1 << 28
 	// The other addresses are stored at most once a second. Large clusters wait longer:
 	// this time for each address, for example 30 s for 30,000.
@@ -33,6 +37,11 @@ type savedPods struct {
 	Rules  map[string][]policy.Rules
 	Groups map[string][]string
 	DNSPod netip.Addr
+	// Lists names the file with the List of an element of Rules, by its index. Releases before 0.5
+	// see an empty list there, which allows nothing.
+	Lists map[string]map[int]string
+
+	files map[string][]policy.Rule // their content
 }
 
 // savedAddresses has groups as keys, one per line, because many addresses have the same
@@ -40,9 +49,15 @@ type savedPods struct {
 type savedAddresses map[string][]netip.Addr
 
 func (p *Policies) pods() savedPods {
-	s := savedPods{map[string][]policy.Rules{}, map[string][]string{}, p.dnsPod}
+	s := savedPods{map[string][]policy.Rules{}, map[string][]string{}, p.dnsPod, map[string]map[int]string{}, map[string][]policy.Rule{}}
 	for m := range p.local {
-		s.Rules[m.local], s.Groups[m.local] = m.rules, m.groups
+		rules, files := slices.Clone(m.rules), map[int]string{}
+		for i, r := range rules {
+			if l := m.tenant.lists[r.Direction-policy.Egress]; r.Tier == policy.TierNetwork && l.file != "" {
+				rules[i].List, files[i], s.files[l.file] = nil, l.file, r.List
+			}
+		}
+		s.Rules[m.local], s.Groups[m.local], s.Lists[m.local] = rules, m.groups, files
 	}
 	return s
 }
@@ -70,7 +85,13 @@ func (p *Policies) restore(pods savedPods, others ...savedAddresses) {
 	p.setDNSPod(pods.DNSPod)
 	for uid, rules := range pods.Rules {
 		p.restored[uid] = true
-		p.report(p.to.SetPod(uid, append([]policy.Rules{}, rules...), pods.Groups[uid]))
+		rules = append([]policy.Rules{}, rules...)
+		for i := range rules {
+			if file := pods.Lists[uid][i]; file != "" {
+				rules[i].List = pods.files[file]
+			}
+		}
+		p.report(p.to.SetPod(uid, rules, pods.Groups[uid]))
 	}
 	for _, family := range others {
 		for text, addresses := range family {
@@ -94,7 +115,7 @@ func (p *Policies) refresh() {
 	p.findDNSPod()
 	for m := range p.local {
 		delete(gone, m.local)
-		p.judge(m)
+		p.relist(m)
 	}
 	for uid := range gone {
 		p.report(p.to.SetPod(uid, nil, nil))
@@ -106,7 +127,7 @@ func (p *Policies) refresh() {
 func (n *Node) Enforce(to Enforcer) error {
 	var pods savedPods
 	var four, six savedAddresses
-	err := errors.Join(n.read(podsFile, &pods), n.read(addressesFile, &four, &six))
+	err := errors.Join(n.readPods(&pods), n.read(addressesFile, &four, &six))
 	n.policies = NewPolicies(n.cfg.Node, to, n.log)
 	n.policies.restore(pods, four, six)
 	return err
@@ -117,6 +138,30 @@ func (n *Node) PoliciesListed() bool {
 	n.policyMu.Lock()
 	defer n.policyMu.Unlock()
 	return n.policies.restored == nil
+}
+
+// readPods reads podsFile and the lists that it names.
+func (n *Node) readPods(pods *savedPods) error {
+	names, err := n.dir.Names()
+	n.listFiles = map[string]bool{}
+	for _, name := range names {
+		if strings.HasPrefix(name, listPrefix) {
+			n.listFiles[name] = true
+		}
+	}
+	err = errors.Join(err, n.read(podsFile, pods))
+	pods.files = map[string][]policy.Rule{}
+	for _, files := range pods.Lists {
+		for _, file := range files {
+			if list, known := pods.files[file]; !known {
+				if err = cmp.Or(err, n.read(file, &list)); err == nil && list == nil {
+					err = fmt.Errorf("remembered policies: %s: %w", file, fs.ErrNotExist)
+				}
+				pods.files[file] = list
+			}
+		}
+	}
+	return err
 }
 
 // read reads the values of a file. All but the first may be missing.
@@ -135,7 +180,7 @@ func (n *Node) read(file string, into ...any) error {
 	return nil
 }
 
-func save[T any](n *Node, file string, state ...T) {
+func save[T any](n *Node, file string, state ...T) (saved bool) {
 	var text bytes.Buffer
 	var err error
 	values := gob.NewEncoder(&text)
@@ -148,14 +193,22 @@ func save[T any](n *Node, file string, state ...T) {
 	if err != nil {
 		n.log.Error("cannot store the policies: a restart will need the API server", "err", err)
 	}
+	return err == nil
 }
 
 // savePodsLocked does nothing during the first list, because some pods still have
 // restored rules.
 func (n *Node) savePodsLocked() {
-	if n.policies.changedPods && n.policies.restored == nil {
-		n.policies.changedPods = false
-		save(n, podsFile, n.policies.pods())
+	if !n.policies.changedPods || n.policies.restored != nil {
+		return
+	}
+	n.policies.changedPods = false
+	pods := n.policies.pods()
+	for file, list := range pods.files {
+		n.listFiles[file] = n.listFiles[file] || save(n, file, list)
+	}
+	if save(n, podsFile, pods) {
+		maps.DeleteFunc(n.listFiles, func(file string, _ bool) bool { return pods.files[file] == nil && n.dir.Remove(file) == nil })
 	}
 }
 
@@ -166,6 +219,7 @@ func (n *Node) rememberPolicies(ctx context.Context) {
 	n.policies.together(n.policies.refresh)
 	n.work.Go(func() { n.sendEvents(ctx) })
 	n.savePodsLocked()
+	n.wakeIfBehindLocked()
 	debug.FreeOSMemory() // the first lists took more than mknetd needs from now on
 	for {
 		if n.policies.changedOthers {

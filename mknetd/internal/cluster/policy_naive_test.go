@@ -295,7 +295,7 @@ func TestNaive(t *testing.T) {
 	for end := time.Now().Add(2 * time.Second); time.Now().Before(end); seed++ {
 		d := dice{rand.New(rand.NewPCG(seed, 0))}
 		k, n := newKernel(), &naive{namespaces: map[string]*corev1.Namespace{}}
-		p := NewPolicies("here", k, logger(t))
+		p := newSettled("here", k, logger(t))
 		for _, name := range []string{"a", "b"} {
 			n.namespaces[name] = &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(name), Labels: map[string]string{corev1.LabelMetadataName: name}}}
 			p.Set(n.namespaces[name])
@@ -303,7 +303,7 @@ func TestNaive(t *testing.T) {
 		n.pods, n.network, n.cluster = make([]*corev1.Pod, 5), make([]*networkingv1.NetworkPolicy, 3), make([]*v1beta1.ClusterNetworkPolicy, 3)
 		for step := range 40 {
 			o := metav1.ObjectMeta{Name: fmt.Sprint(step), Namespace: pick(d, "a", "b"), UID: types.UID(fmt.Sprint(step)), Labels: d.labels()}
-			gone := types.UID("")
+			gone, home := types.UID(""), ""
 			switch i := d.IntN(5); d.IntN(5) {
 			case 0:
 				ns := n.namespaces[o.Namespace].DeepCopy()
@@ -314,10 +314,11 @@ func TestNaive(t *testing.T) {
 			case 1:
 				if n.network[i%3] != nil {
 					gone = n.network[i%3].UID
+					home = n.network[i%3].Namespace
 				}
 				n.network[i%3] = d.networkPolicy(o)
 				if gone != "" && d.IntN(2) == 0 {
-					n.network[i%3].UID, gone = gone, ""
+					n.network[i%3].UID, n.network[i%3].Namespace, gone = gone, home, ""
 				}
 				p.Remove(gone)
 				p.Set(n.network[i%3])
@@ -325,6 +326,7 @@ func TestNaive(t *testing.T) {
 				if n.cluster[i%3] != nil {
 					gone = n.cluster[i%3].UID
 				}
+				o.Namespace = ""
 				n.cluster[i%3] = d.clusterPolicy(o, int32(i%3))
 				p.Remove(gone)
 				p.Set(n.cluster[i%3])
@@ -366,9 +368,9 @@ func TestNaive(t *testing.T) {
 
 // restart reads all objects again, in the order of Node. All verdicts must stay the
 // same.
-func restart(t *testing.T, seed uint64, step int, before *Policies, n *naive) (*kernel, *Policies) {
+func restart(t *testing.T, seed uint64, step int, before *settled, n *naive) (*kernel, *settled) {
 	k := newKernel()
-	p := NewPolicies("here", k, logger(t))
+	p := newSettled("here", k, logger(t))
 	p.restore(before.pods(), before.others()...)
 	set := func(o metav1.Object) {
 		p.Set(o)

@@ -1,8 +1,9 @@
 package cluster
 
 import (
-	"errors"
+	"cmp"
 	"fmt"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -35,14 +36,7 @@ func networkPolicy(np *networkingv1.NetworkPolicy) *source {
 		}
 		s.add(d, policy.Allow, to, networkPorts(ports))
 	}
-	kinds := np.Spec.PolicyTypes
-	if len(kinds) == 0 {
-		kinds = []networkingv1.PolicyType{networkingv1.PolicyTypeIngress}
-		if len(np.Spec.Egress) > 0 {
-			kinds = append(kinds, networkingv1.PolicyTypeEgress)
-		}
-	}
-	for _, kind := range kinds {
+	for _, kind := range policyTypes(&np.Spec) {
 		if kind == networkingv1.PolicyTypeIngress {
 			s.rules[policy.Ingress] = []rule{}
 			for _, r := range np.Spec.Ingress {
@@ -58,6 +52,17 @@ func networkPolicy(np *networkingv1.NetworkPolicy) *source {
 	return s
 }
 
+// policyTypes returns the directions in which a policy isolates its pods.
+func policyTypes(spec *networkingv1.NetworkPolicySpec) []networkingv1.PolicyType {
+	switch {
+	case len(spec.PolicyTypes) > 0:
+		return sorted(slices.Clone(spec.PolicyTypes))
+	case len(spec.Egress) > 0:
+		return []networkingv1.PolicyType{networkingv1.PolicyTypeIngress, networkingv1.PolicyTypeEgress}
+	}
+	return []networkingv1.PolicyType{networkingv1.PolicyTypeIngress}
+}
+
 func networkPeers(home labels.Selector, list []networkingv1.NetworkPolicyPeer) (out []peers, err error) {
 	if len(list) == 0 {
 		return []peers{anyPeer}, nil
@@ -67,7 +72,7 @@ func networkPeers(home labels.Selector, list []networkingv1.NetworkPolicyPeer) (
 		if block := peer.IPBlock; block != nil {
 			whole, bad := parsePrefixes([]string{block.CIDR})
 			holes, worse := parsePrefixes(block.Except)
-			err = errors.Join(err, bad, worse)
+			err = cmp.Or(err, bad, worse)
 			if len(whole) > 0 && len(holes) > 0 {
 				one.ranges = policy.RangeOf(whole[0]).Without(holes)
 			} else {
@@ -76,14 +81,16 @@ func networkPeers(home labels.Selector, list []networkingv1.NetworkPolicyPeer) (
 		} else {
 			var bad error
 			one.selector, bad = selectorOf(home, peer.NamespaceSelector, peer.PodSelector)
-			err = errors.Join(err, bad)
+			err = cmp.Or(err, bad)
 		}
 		out = append(out, one)
 	}
 	return out, err
 }
 
+// networkPorts leaves out repetitions, because those of a name would multiply each other.
 func networkPorts(list []networkingv1.NetworkPolicyPort) (out []port) {
+	seen := map[port]bool{}
 	for _, p := range list {
 		one := port{protocol: policy.TCP, PortRange: allPorts}
 		if p.Protocol != nil {
@@ -99,7 +106,9 @@ func networkPorts(list []networkingv1.NetworkPolicyPort) (out []port) {
 				one.To = uint16(*p.EndPort)
 			}
 		}
-		out = append(out, one)
+		if !seen[one] {
+			out, seen[one] = append(out, one), true
+		}
 	}
 	return out
 }

@@ -1,8 +1,8 @@
 package cluster
 
 import (
+	"cmp"
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -280,7 +280,7 @@ func parsePrefixes[S ~string](texts []S) (out []netip.Prefix, err error) {
 	for _, text := range texts {
 		p, bad := netip.ParsePrefix(string(text))
 		if bad != nil {
-			err = errors.Join(err, bad)
+			err = cmp.Or(err, bad)
 		} else if !p.Addr().Is4In6() {
 			out = append(out, p.Masked())
 		}
@@ -288,7 +288,7 @@ func parsePrefixes[S ~string](texts []S) (out []netip.Prefix, err error) {
 	return out, err
 }
 
-func sorted(names []string) []string {
+func sorted[S ~string](names []S) []S {
 	slices.Sort(names)
 	return slices.Compact(names)
 }

@@ -24,7 +24,7 @@ const (
 	// A selector counts once more for this many values, because a match may compare them all.
 	valuesOfSelector = 64
 	// maxParts limits the rules, ports and values of podSelector in a namespace. Each change
-	// goes through them for each of its pods, while other pods wait for their start.
+	// goes through them for each of its pods.
 	maxParts = 65536
 )
 
@@ -73,6 +73,7 @@ type budget struct {
 	users            map[string]int
 	wide             map[string]int // selectors by the other namespace; the empty name: several
 	selectors, parts int
+	tooWide          int // sum of all that wide has beyond the limit
 }
 
 func newBudget() budget { return budget{users: map[string]int{}, wide: map[string]int{}} }
@@ -93,6 +94,7 @@ func (b *budget) count(s *source, change int) {
 		weight := change * selector.weight()
 		b.selectors += weight
 		if to, _ := selector.namespaces.RequiresExactMatch(corev1.LabelMetadataName); to != s.object.Namespace {
+			b.tooWide += max(b.wide[to]+weight, maxWideSelectors) - max(b.wide[to], maxWideSelectors)
 			if b.wide[to] += weight; b.wide[to] == 0 {
 				delete(b.wide, to)
 			}
@@ -102,12 +104,8 @@ func (b *budget) count(s *source, change int) {
 
 // exceeded returns the limit that the policies exceed, or nil.
 func (b *budget) exceeded() error {
-	widest := 0
-	for _, count := range b.wide {
-		widest = max(widest, count)
-	}
 	switch {
-	case b.selectors > maxSelectors || widest > maxWideSelectors:
+	case b.selectors > maxSelectors || b.tooWide > 0:
 		return errSelectors
 	case b.parts > maxParts:
 		return errParts
@@ -115,43 +113,73 @@ func (b *budget) exceeded() error {
 	return nil
 }
 
-// setTenantPolicy sets or, with nil, removes a NetworkPolicy. If the namespace exceeds a
-// limit, its oldest policies win, so all nodes choose the same ones.
-func (p *Policies) setTenantPolicy(namespace string, uid types.UID, now *source) {
+// setTenant sets or, with nil, removes NetworkPolicies of a namespace. New pods get them at once,
+// and known ones in catchUp.
+func (p *Policies) setTenant(namespace string, changes map[types.UID]*source) {
+	if len(changes) == 0 {
+		return
+	}
+	var added, replaced []*source
+	pods := p.neighbours(namespace)
+	for uid, s := range p.admit(namespace, changes) {
+		before, now := p.swapSource(uid, s)
+		added, replaced = append(added, now), append(replaced, before)
+		pods = slices.DeleteFunc(pods, func(m *member) bool {
+			if !before.subject.selects(m) && !now.subject.selects(m) {
+				return false
+			}
+			p.stale[m] = policyChanged
+			return true
+		})
+	}
+	p.addGroups(added...)
+	p.dropGroups(p.replaced[namespace]...) // or changes that overtake each other would pile up
+	p.replaced[namespace] = replaced
+}
+
+// admit notes changes of policies, and returns those of their enforced forms. If the namespace
+// exceeds a limit, its oldest policies win, so all nodes choose the same ones.
+func (p *Policies) admit(namespace string, changes map[types.UID]*source) map[types.UID]*source {
 	t := p.tenants[namespace]
 	if t == nil {
 		t = &tenant{map[types.UID]*source{}, newBudget()}
 		p.tenants[namespace] = t
 	}
 	wasOver := t.used.exceeded() != nil
-	t.used.count(t.policies[uid], -1)
-	t.used.count(now, 1)
-	if t.policies[uid] = now; now == nil {
-		if delete(t.policies, uid); len(t.policies) == 0 {
-			delete(p.tenants, namespace)
+	for uid, now := range changes {
+		t.used.count(t.policies[uid], -1)
+		t.used.count(now, 1)
+		if t.policies[uid] = now; now == nil {
+			delete(t.policies, uid)
 		}
 	}
-	over := wasOver || t.used.exceeded() != nil
-	if now == nil || !over {
-		p.setSource(uid, now)
+	if len(t.policies) == 0 {
+		delete(p.tenants, namespace)
 	}
-	if !over {
-		return
+	if !wasOver && t.used.exceeded() == nil {
+		return changes
 	}
-	admitted := newBudget()
-	for _, s := range slices.SortedFunc(maps.Values(t.policies), func(a, b *source) int {
+	admitted, enforced := newBudget(), maps.Clone(changes)
+	for _, uid := range slices.SortedFunc(maps.Keys(t.policies), func(x, y types.UID) int {
+		a, b := t.policies[x], t.policies[y]
 		return cmp.Or(a.created.Compare(b.created), strings.Compare(a.key.Name, b.key.Name))
 	}) {
-		active := p.sources[s.object.UID] == s
+		s := t.policies[uid]
+		active := p.sources[uid] == s
 		admitted.count(s, 1)
 		if limit := admitted.exceeded(); limit != nil {
-			if admitted.count(s, -1); active || s == now {
-				p.setSource(s.object.UID, s.withoutRules(limit))
+			if admitted.count(s, -1); active || changes[uid] != nil {
+				enforced[uid] = s.withoutRules(limit)
 			}
 		} else if !active {
-			p.setSource(s.object.UID, s)
+			enforced[uid] = s
 		}
 	}
+	return enforced
+}
+
+func withLongSubject(why error) error {
+	return fmt.Errorf("%w. Its spec.podSelector is long, so it isolates all pods of the namespace", why)
 }
 
 // withoutRules returns a policy that still isolates its pods.
@@ -162,7 +190,7 @@ func (s source) withoutRules(why error) *source {
 	}
 	if s.subject.weight() > 1 { // it would keep its cost
 		s.subject.objects = labels.Everything()
-		why = fmt.Errorf("%w. Its spec.podSelector is long, so it isolates all pods of the namespace", why)
+		why = withLongSubject(why)
 	}
 	s.rules, s.groups, s.errs = empty, nil, []error{why}
 	return &s

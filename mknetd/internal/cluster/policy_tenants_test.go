@@ -57,16 +57,16 @@ func items(n int, format string) string {
 	return "[" + strings.Join(list, ",") + "]"
 }
 
-func tableCluster(t *testing.T) (*Policies, *kernel) {
+func tableCluster(t *testing.T) (*settled, *kernel) {
 	k := newKernel()
-	p := NewPolicies("here", k, logger(t))
+	p := newSettled("here", k, logger(t))
 	for _, pod := range tablePods {
 		p.Set(pod)
 	}
 	return p, k
 }
 
-func wantFaults(t *testing.T, p *Policies, names ...string) {
+func wantFaults(t *testing.T, p *settled, names ...string) {
 	t.Helper()
 	var got []string
 	for f := range p.faults() {
@@ -135,8 +135,9 @@ func TestLongPoliciesOfATenantAreLimited(t *testing.T) {
 		"1,000 values fit": {"{podSelector: " + in(1000) + ", ingress: [{from: [{namespaceSelector: " + in(1000) + "}]}]}", ""},
 		"values of a peer": {"{ingress: [{from: [{namespaceSelector: " + in(maxWideSelectors*valuesOfSelector) + "}]}]}", "256 of them"},
 		"values for each named port": {
-			"{egress: [{to: [{podSelector: " + in(1000) + "}], ports: " + items(300, "{port: p%d}") + "}]}", "pairs of a peer and a named port",
+			"{egress: [{to: [{podSelector: " + in(1000) + "}], ports: " + items(300, "{port: p%d}") + "}]}", "at most 32768 fit",
 		},
+		"named ports":               {"{egress: [{ports: " + items(maxSelectors+1, "{port: p%d}") + "}]}", "pairs of a peer and a named port"},
 		"many other namespaces fit": {"{ingress: [{}, {from: " + items(1000, "{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: n%d}}}") + "}]}", ""},
 		"groups for the pods of one other namespace": {
 			"{ingress: [{from: " + items(maxWideSelectors+1, "{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: lab}}, podSelector: {matchLabels: {app: a%d}}}") + "}]}", "each other namespace",
@@ -235,14 +236,6 @@ func TestTenantsInTheKernel(t *testing.T) {
 	web, ns := add("web", "")
 	inside, outside := netlab.ServeTCP(t, ns, web.Address.String()+":80"), netlab.ServeTCP(t, n.Internet, netlab.InternetAddr+":80")
 	remote := netlab.ServeTCP(t, n.Internet, podThere+":80")
-	hasEvent := func(words string) {
-		t.Helper()
-		eventually(t, "an Event says "+words, func() bool {
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			return strings.Contains(strings.Join(s.events, ""), words)
-		})
-	}
 
 	t.Log("the policy of a tenant tells 4,200 pods apart")
 	s.tell("ADDED", "networkpolicies", tenantPolicy("tenant", "bits", "{ingress: [{from: "+items(16, "{podSelector: {matchLabels: {bit%d: '1'}}}")+"}]}"))
@@ -277,7 +270,7 @@ func TestTenantsInTheKernel(t *testing.T) {
 	eventually(t, "the hole is closed", func() bool { return netlab.Closed(ns, outside) })
 	netlab.MustConnect(t, ns, remote)
 	s.tell("MODIFIED", "networkpolicies", holes(3000))
-	hasEvent("has 3001 different CIDRs")
+	s.waitForEvent(t, "has 3001 different CIDRs")
 	netlab.MustNotConnect(t, ns, remote)
 	s.tell("DELETED", "networkpolicies", holes(1))
 

@@ -71,6 +71,46 @@ func (k *kernel) SetGroups(a netip.Addr, groups []string) error {
 	return nil
 }
 
+// settled takes all kinds of objects, and returns when no namespace waits for a turn.
+type settled struct {
+	*Policies
+	in    *intake
+	turns int
+}
+
+func settle(p *Policies) *settled { return &settled{Policies: p, in: newIntake()} }
+
+func newSettled(node string, to Enforcer, log *slog.Logger) *settled {
+	return settle(NewPolicies(node, to, log))
+}
+
+func (p *settled) Set(o metav1.Object) {
+	if np, is := o.(*networkingv1.NetworkPolicy); is {
+		p.in.note(np)
+	} else {
+		p.Policies.Set(o)
+	}
+	p.finish()
+}
+
+func (p *settled) Remove(uid types.UID) {
+	for namespace := range p.in.ledgers {
+		_ = p.in.Delete(&metav1.ObjectMeta{Namespace: namespace, UID: uid})
+	}
+	p.Policies.Remove(uid)
+	p.finish()
+}
+
+func (p *settled) finish() {
+	for ; ; p.turns++ {
+		waiting := append(p.behind(), p.in.changedNamespaces()...)
+		if len(waiting) == 0 {
+			return
+		}
+		p.turn(waiting[0], p.in)
+	}
+}
+
 // packet is the first packet of a flow. A side without a pod is outside the cluster.
 type packet struct {
 	from, to *corev1.Pod
@@ -251,7 +291,7 @@ spec: {tier: Baseline, priority: 0, subject: {pods: {podSelector: {matchLabels: 
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			k := newKernel()
-			p := NewPolicies("here", k, logger(t))
+			p := newSettled("here", k, logger(t))
 			for i, text := range strings.Split(in(test.network), "\n---\n") {
 				if np := (&networkingv1.NetworkPolicy{}); text != "" {
 					read(text, np)
@@ -298,7 +338,7 @@ func documentOf(kind policy.Kind, name, spec string) *unstructured.Unstructured 
 // Pods of other nodes are in the groups of Attachments. The engine does the rest.
 func TestDocuments(t *testing.T) {
 	k := newKernel()
-	p := NewPolicies("here", k, logger(t))
+	p := newSettled("here", k, logger(t))
 	pod := tablePods["web"].DeepCopy()
 	pod.Spec.NodeName = "there"
 	p.Set(pod)
@@ -343,7 +383,7 @@ func TestDocuments(t *testing.T) {
 // groups count.
 func TestAddressOfSeveralPods(t *testing.T) {
 	k := newKernel()
-	p := NewPolicies("here", k, logger(t))
+	p := newSettled("here", k, logger(t))
 	np := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Name: "a", Namespace: "a", UID: "a"}}
 	read("{ingress: [{from: [{podSelector: {matchLabels: {app: '1'}}}, {podSelector: {matchLabels: {app: '2'}}}]}]}", &np.Spec)
 	p.Set(np)
@@ -393,7 +433,7 @@ func BenchmarkPod(b *testing.B) {
 	}
 	before := memory()
 	k := &discard{}
-	p := NewPolicies("node-0", k, slog.New(slog.DiscardHandler))
+	p := newSettled("node-0", k, slog.New(slog.DiscardHandler))
 	const namespaces, policies, pods = 300, 1000, 30000
 	meta := func(kind string, i int, text string) metav1.ObjectMeta {
 		return metav1.ObjectMeta{Name: fmt.Sprint(i), Namespace: fmt.Sprint("team-", i%namespaces), UID: types.UID(fmt.Sprint(kind, i)), Labels: map[string]string{"app": text, "team": fmt.Sprint(i % 10)}}

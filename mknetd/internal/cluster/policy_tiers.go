@@ -11,17 +11,21 @@ import (
 	"mknet/spec/policy"
 )
 
-// judge finds the rules of a pod on this node.
+// judge finds the ClusterNetworkPolicies of a pod on this node, and enforces them together with
+// the result of relist.
 func (p *Policies) judge(m *member) {
 	if m.local == "" || p.restored[m.local] {
 		return
 	}
-	rules, selecting := []policy.Rules{}, p.selecting(m)
-	m.trimmed = nil
-	for _, d := range policy.Directions {
+	rules, selecting := []policy.Rules{}, p.selecting(m, policy.TierAdmin)
+	m.faults = nil
+	for i, d := range policy.Directions {
 		for tier := policy.TierAdmin; tier <= policy.TierBaseline; tier++ {
-			if sources := inTier(selecting, d, tier); len(sources) > 0 {
-				rules = append(rules, p.tierRules(m, d, sources))
+			if l := m.tenant.lists[i]; tier == policy.TierNetwork && l != nil {
+				rules = append(rules, l.rules)
+			} else if sources := inTier(selecting, d, tier); len(sources) > 0 {
+				joined, faults := p.tierRules(m, d, sources)
+				rules, m.faults = append(rules, joined), append(m.faults, faults...)
 			}
 		}
 	}
@@ -31,17 +35,18 @@ func (p *Policies) judge(m *member) {
 	}
 }
 
-// selecting returns the policies of a pod, in the order of their evaluation.
-func (p *Policies) selecting(m *member) (sources []*source) {
-	scopes := []map[types.UID]*source{p.global}
-	if t := p.tenants[m.namespace.name]; t != nil { // the policies of other tenants must not slow the pod's start
-		scopes = append(scopes, t.policies)
+// selecting returns the policies of a pod that have the same kind as the tier, in the order of
+// their evaluation.
+func (p *Policies) selecting(m *member, tier policy.Tier) (sources []*source) {
+	var scope map[types.UID]*source
+	if tier != policy.TierNetwork {
+		scope = p.global
+	} else if t := p.tenants[m.namespace.name]; t != nil {
+		scope = t.policies
 	}
-	for _, scope := range scopes {
-		for uid := range scope {
-			if s := p.sources[uid]; s != nil && s.subject.selects(m) {
-				sources = append(sources, s)
-			}
+	for uid := range scope {
+		if s := p.sources[uid]; s.subject.selects(m) {
+			sources = append(sources, s)
 		}
 	}
 	slices.SortFunc(sources, func(a, b *source) int {
@@ -61,14 +66,14 @@ func inTier(all []*source, d policy.Direction, tier policy.Tier) (sources []*sou
 
 // tierRules joins the policies of one tier. If the numbers of named ports do not fit, the
 // namespaces with the most numbers lose some.
-func (p *Policies) tierRules(m *member, d policy.Direction, sources []*source) policy.Rules {
+func (p *Policies) tierRules(m *member, d policy.Direction, sources []*source) (policy.Rules, []fault) {
 	rules := policy.Rules{Tier: sources[0].tier, Direction: d, Default: policy.Pass}
 	if rules.Tier == policy.TierNetwork {
 		rules.Default = policy.Deny
 	}
 	for quota := policy.MaxRules; ; quota /= 2 {
-		var trimmed []*source
-		named := false
+		var trimmed []fault
+		most := 0 // numbers of one group
 		rules.List = nil
 		for _, s := range sources {
 			lost := false
@@ -76,17 +81,16 @@ func (p *Policies) tierRules(m *member, d policy.Direction, sources []*source) p
 			for i := 0; i < len(s.rules[d]) && len(rules.List) <= policy.MaxRules; i++ {
 				rules.List = append(rules.List, s.rules[d][i].expand(m.ports, func(group string) (kept, rest []port) {
 					kept, rest = p.groups[group].share(quota)
-					named, lost = true, lost || len(rest) > 0
+					most, lost = max(most, len(kept)), lost || len(rest) > 0
 					return kept, rest
 				})...)
 			}
-			if lost {
-				trimmed = append(trimmed, s)
+			if lost && len(trimmed) < eventsOfList {
+				trimmed = append(trimmed, fault{s.object, "the peers use too many different numbers for a named port: some pods of the namespaces with the most numbers cannot be reached"})
 			}
 		}
-		if !named || quota == 1 || rules.Over() == nil {
-			m.trimmed = append(m.trimmed, trimmed...)
-			return rules
+		if quota = min(quota, most); quota <= 1 || rules.Over() == nil {
+			return rules, trimmed
 		}
 	}
 }

@@ -27,6 +27,8 @@ type server struct {
 	watchers map[chan event]string               // with their resource
 	patches  chan string
 	events   []string // bodies of the created Events
+	// plainLists refuses to list NetworkPolicies by a watch, as Kubernetes 1.30 does.
+	plainLists bool
 }
 
 var kinds = map[string]metav1.TypeMeta{
@@ -61,6 +63,18 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case r.Method == http.MethodPost && strings.HasSuffix(rest, "/events"):
 		body, _ := io.ReadAll(r.Body)
 		s.events = append(s.events, string(body))
+	case path[len(path)-1] == "networkpolicies" && !r.URL.Query().Has("watch"):
+		which, items := fields.ParseSelectorOrDie(r.URL.Query().Get("fieldSelector")), []metav1.Object{}
+		for name, o := range s.objects["networkpolicies"] {
+			if which.Matches(fields.Set{"metadata.name": name}) && (len(path) == 1 || path[1] == o.GetNamespace()) {
+				items = append(items, o)
+			}
+		}
+		_ = json.NewEncoder(w).Encode(map[string]any{
+			"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicyList", "metadata": metav1.ListMeta{ResourceVersion: "1"}, "items": items,
+		})
+	case rest == "networkpolicies" && s.plainLists && r.URL.Query().Has("sendInitialEvents"):
+		w.WriteHeader(http.StatusUnprocessableEntity)
 	case objects == nil:
 		w.WriteHeader(http.StatusNotFound)
 	case r.Method == http.MethodPatch:
@@ -76,6 +90,9 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_, _ = w.Write([]byte("{}"))
 	default:
 		events, which := make(chan event, len(objects)+16), fields.ParseSelectorOrDie(r.URL.Query().Get("fieldSelector"))
+		if rest == "networkpolicies" && s.plainLists {
+			objects = nil
+		}
 		for _, o := range objects {
 			if pod, is := o.(*corev1.Pod); !is || which.Matches(fields.Set{"spec.nodeName": pod.Spec.NodeName}) {
 				events <- event{"ADDED", o}
@@ -92,11 +109,24 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 				_ = json.NewEncoder(w).Encode(e)
 				w.(http.Flusher).Flush()
 			case <-r.Context().Done():
+				s.forget(events)
 				return
 			}
 		}
 	}
 	s.mu.Unlock()
+}
+
+// forget removes a watcher. tell may hold the lock and wait for it meanwhile.
+func (s *server) forget(events chan event) {
+	go func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.watchers, events)
+		close(events)
+	}()
+	for range events {
+	}
 }
 
 // tell changes an object and informs the watchers.

@@ -100,7 +100,7 @@ func TestStoredPoliciesKeepIPv6Apart(t *testing.T) {
 	remote := tablePods["db"].DeepCopy()
 	remote.Spec.NodeName = "there"
 	for _, o := range []metav1.Object{np, remote, tablePods["web"]} {
-		n.policies.Set(o)
+		settle(n.policies).Set(o)
 	}
 	save(n, podsFile, n.policies.pods())
 	save(n, addressesFile, n.policies.others()...)

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"reflect"
 	"slices"
 
 	"mknet/mknetd/internal/kernel/datapath/classifier"
@@ -68,9 +69,29 @@ func hashOf(r policy.Rules) [sha256.Size]byte {
 	return [sha256.Size]byte(sum.Sum(nil))
 }
 
+// podTableLocked returns the table of a pod whose rules are in the same memory, or nil. The pods of
+// a namespace share their lists, and hashing a long one for each would hold up other pods.
+func (e *Enforcer) podTableLocked(r policy.Rules) *table {
+	if r.Tier != policy.TierNetwork || len(r.List) == 0 {
+		return nil
+	}
+	for _, pod := range e.pods {
+		for _, o := range pod.rules {
+			if len(o.List) > 0 && &o.List[0] == &r.List[0] && reflect.DeepEqual(o, r) {
+				return pod.tables[r.Direction-policy.Egress][r.Tier]
+			}
+		}
+	}
+	return nil
+}
+
 func (e *Enforcer) layersLocked(rules []policy.Rules, groups []string) *layers {
 	out := &layers{rules: rules, groups: groups}
 	for _, r := range rules {
+		if t := e.podTableLocked(r); t != nil {
+			out.tables[r.Direction-policy.Egress][r.Tier] = t
+			continue
+		}
 		key := hashOf(r)
 		t := e.tables[key]
 		if t == nil {
