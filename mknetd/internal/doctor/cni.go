@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/config"
-	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/quote"
+	"mknet/mknetd/internal/kernel/tc"
 	"mknet/spec/api"
 )
 
@@ -123,7 +123,7 @@ func (n *Node) settings(ctx context.Context, w network, p plugin) []Finding {
 	if p.LimitsEgress() {
 		what := "a container with an egress limit does not start: the plugin bandwidth of " + w.file + " needs the place of mknet's eBPF programs"
 		const replace = `remove that plugin, and give mk-cni "capabilities": {"bandwidth": true}`
-		if !datapath.HasTCX() {
+		if !tc.HasTCX() {
 			return one(what+", and this kernel has no tcx", replace)
 		}
 		if !n.Config.UsesTCX(w.Name) {

@@ -2,15 +2,10 @@ package datapath
 
 import (
 	"github.com/vishvananda/netlink"
-
-	"mknet/mknetd/internal/kernel/tc"
 )
 
 // A link has room for a clsact or for an ingress qdisc, and CNI's plugin bandwidth needs the
 // latter for an egress limit. So a pod with that plugin uses tcx, although that slows its ADD.
-
-// HasTCX is for doctor.
-var HasTCX = tc.HasTCX
 
 // blockedName is the name of the program of Block.
 const blockedName = "mknet_blocked"
