@@ -510,8 +510,8 @@ __noinline int judge(struct __sk_buff *skb, __be32 self, __u32 dir)
 		}
 		if (verdict == BY_STACK || (rejected && dir & DIRECT))
 			return BY_STACK;
-		if (dir & IN_HOST)
-			swap_rejection(skb, rejected);
+		if (rejected && dir & IN_HOST)
+			swap_rejection(skb, true);
 	}
 	__u32 why = verdict < 0 ? -verdict : verdict;
 	reason(why);

@@ -27,14 +27,14 @@ struct {
 /* swap_rejection sets or clears a packet's note, and returns whether it had one. It is the same for both families. */
 __noinline int swap_rejection(struct __sk_buff *skb, __u32 rejected)
 {
-	__u32 words[12] = {}, hash = skb->len;
+	__u64 words[6] = {}, sum = skb->len;
 
 	/* An IPv6 or an IPv4 header, and 8 bytes more. */
 	if (skb_load_bytes(skb, 0, words, 48))
 		skb_load_bytes(skb, 0, words, 28);
-	for (int i = 0; i < 12; i++)
-		hash = (hash ^ hash >> 15 ^ words[i]) * 0x9e3779b1;
-	hash |= 1;
+	for (int i = 0; i < 6; i++)
+		sum = (sum ^ sum >> 32 ^ words[i]) * 0x9e3779b97f4a7c15;
+	__u32 hash = sum >> 32 | 1;
 	__u32 place = hash >> (32 - NOTE_BITS), *note = map_lookup(&policy_rejecting, &place);
 	if (!note)
 		return false;
