@@ -16,6 +16,7 @@ import (
 	"mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/pump"
+	"mknet/tests/lab/suite"
 )
 
 func TestExitCode(t *testing.T) {
@@ -60,6 +61,7 @@ func TestExitCode(t *testing.T) {
 }
 
 func TestFlags(t *testing.T) {
+	suite.Root(t)
 	dir := t.TempDir()
 	token, nonce := filepath.Join(dir, "token"), filepath.Join(dir, "nonce")
 	if err := session.CreateTokenFile(token, session.NewToken()); err != nil {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 var stage = flag.String("stage", "namespaces", "see main.go; the other stages need the files of `make twokernel`")
@@ -14,6 +15,7 @@ var stage = flag.String("stage", "namespaces", "see main.go; the other stages ne
 func TestMain(m *testing.M) { netlab.Main(m) }
 
 func TestStory(t *testing.T) {
+	suite.Root(t)
 	var out strings.Builder
 	s := &show{out: &out}
 	err := play(s, filepath.Dir(netlab.Program(t, "mknetd")), *stage, (*demo).story)
@@ -25,6 +27,7 @@ func TestStory(t *testing.T) {
 // TestChecks takes two children and two pods through traffic, policies, kills and reboots. It
 // uses only commands, so that it also runs in virtual machines.
 func TestChecks(t *testing.T) {
+	suite.Root(t)
 	s := &show{out: t.Output(), brief: true}
 	if err := play(s, filepath.Dir(netlab.Program(t, "mknetd")), *stage, (*demo).checks); err != nil || s.failed > 0 {
 		t.Errorf("error %v, %d steps failed", err, s.failed)

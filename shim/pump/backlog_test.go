@@ -180,6 +180,7 @@ func TestOnlyTheLongestQueueLosesPackets(t *testing.T) {
 
 // The peer gives no credit until bulk traffic and then a small packet wait in the TUN.
 func TestSmallPacketOvertakesOnAMessageTransport(t *testing.T) {
+	suite.Root(t)
 	cfg := config()
 	cfg.MaxMessageBytes, cfg.Granted = 4028, []wire.Window{wire.RingWindow(63, 4028)}
 	a, b := stream(t)

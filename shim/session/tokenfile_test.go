@@ -10,9 +10,12 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"mknet/tests/lab/suite"
 )
 
 func TestTokenFile(t *testing.T) {
+	suite.Root(t)
 	dir := t.TempDir()
 	path := filepath.Join(dir, "token")
 	want := NewToken()
@@ -50,6 +53,7 @@ func TestTokenFile(t *testing.T) {
 }
 
 func TestLoadTokenRefuses(t *testing.T) {
+	suite.Root(t)
 	good := bytes.Repeat([]byte{0x61}, 32)
 	file := func(content []byte, mode os.FileMode) func(string) error {
 		return func(p string) error {

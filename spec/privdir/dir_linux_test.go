@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"mknet/tests/lab/suite"
 )
 
 func newDir(t *testing.T) (*Dir, string) {
@@ -46,6 +48,7 @@ func TestOpenMakesAPrivateFolder(t *testing.T) {
 }
 
 func TestOpenRefusesUnsafeFolders(t *testing.T) {
+	suite.Root(t)
 	for _, tc := range []struct {
 		name  string
 		make  func(t *testing.T, root string) string
@@ -135,6 +138,7 @@ func TestPublishReadRemove(t *testing.T) {
 }
 
 func TestReadRefusesUnsafeFiles(t *testing.T) {
+	suite.Root(t)
 	for name, put := range map[string]func(t *testing.T, file string){
 		"symbolic link": func(t *testing.T, f string) { must(t, os.Symlink("/etc/hostname", f)) },
 		"dangling link": func(t *testing.T, f string) { must(t, os.Symlink("none", f)) },
@@ -259,6 +263,7 @@ func TestSweepRemovesOnlyOldHalfWrittenFiles(t *testing.T) {
 }
 
 func TestPublishOnAFullDiskLeavesTheOldContent(t *testing.T) {
+	suite.Root(t)
 	mount := t.TempDir()
 	if err := unix.Mount("tmpfs", mount, "tmpfs", 0, "size=64k,mode=0700"); err != nil {
 		t.Fatalf("mount a small tmpfs: %v (run as root)", err)

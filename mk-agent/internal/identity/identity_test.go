@@ -10,6 +10,7 @@ import (
 
 	"mknet/shim/session"
 	"mknet/spec/pump"
+	"mknet/tests/lab/suite"
 )
 
 const (
@@ -18,6 +19,7 @@ const (
 )
 
 func TestFromFiles(t *testing.T) {
+	suite.Root(t)
 	dir := t.TempDir()
 	id, token := filepath.Join(dir, "id"), filepath.Join(dir, "token")
 	write := func(path, text string, mode os.FileMode) {
@@ -91,6 +93,7 @@ func TestParseCmdline(t *testing.T) {
 }
 
 func TestCmdlineTokenIsUsedOnce(t *testing.T) {
+	suite.Root(t)
 	dir := t.TempDir()
 	path := filepath.Join(dir, "cmdline")
 	write := func(token string) {

@@ -6,9 +6,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"mknet/tests/lab/suite"
 )
 
 func TestFilesFromOtherEditors(t *testing.T) {
+	suite.Root(t)
 	id, token := filepath.Join(t.TempDir(), "id"), filepath.Join(t.TempDir(), "token")
 	for name, save := range map[string]func(string) string{
 		"BOM and CRLF": func(s string) string { return "\ufeff" + s + "\r\n" },

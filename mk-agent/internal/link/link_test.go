@@ -14,6 +14,7 @@ import (
 	"mknet/spec/endpoint"
 	"mknet/spec/pump"
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 func TestMain(m *testing.M) { netlab.Main(m) }
@@ -252,6 +253,7 @@ func TestResolvConfReplacesALink(t *testing.T) {
 
 // A container runtime may mount a file over /etc/resolv.conf.
 func TestResolvConfIsAMount(t *testing.T) {
+	suite.Root(t)
 	dir := t.TempDir()
 	source, path := filepath.Join(dir, "source"), filepath.Join(dir, "resolv.conf")
 	for _, p := range []string{source, path} {

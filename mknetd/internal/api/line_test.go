@@ -89,6 +89,7 @@ func TestLineSharesLimitsAndEndsWithItsCaller(t *testing.T) {
 }
 
 func TestLineFromStrangers(t *testing.T) {
+	suite.Root(t)
 	suite.Attack(t)
 	s := serve(t, &fake{}, func(cfg *api.Config) { cfg.Socket = filepath.Join("/run", t.Name()) })
 	if err := os.Chmod(s.socket, 0o666); err != nil {

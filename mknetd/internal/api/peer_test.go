@@ -9,6 +9,7 @@ import (
 
 	"mknet/mknetd/internal/api"
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 // healthWith asks for mknetd's health while the process can open only spare more
@@ -47,6 +48,7 @@ func healthWith(t *testing.T, socket string, spare int) string {
 // If mknetd has no descriptors left to identify a caller, it returns a retryable error.
 // Without a PID, the caller could not ATTACH, and UNBIND would kill it.
 func TestUnidentifiedCallerMustRetry(t *testing.T) {
+	suite.Root(t)
 	for _, group := range []int{-1, 4242} {
 		for spare := 1; spare <= 2; spare++ { // for the connection, then for the pidfd or the groups in /proc
 			t.Run(fmt.Sprintf("group %d, %d descriptors", group, spare), func(t *testing.T) {

@@ -121,7 +121,7 @@ func TestClientAndServer(t *testing.T) {
 		if step.want != nil && !reflect.DeepEqual(got.get(), step.want) {
 			t.Errorf("%s: the engine got\n%+v, want\n%+v", step.name, got.get(), step.want)
 		}
-		if p := who.get(); p.PID != -1 && (p.PID != os.Getpid() || p.StartTime == 0 || p.Comm == "" || p.UID != 0) {
+		if p := who.get(); p.PID != -1 && (p.PID != os.Getpid() || p.StartTime == 0 || p.Comm == "" || int(p.UID) != os.Geteuid()) {
 			t.Errorf("%s: peer %+v", step.name, p)
 		}
 	}

@@ -44,6 +44,7 @@ func listen(t *testing.T, socket string, gid int) (*api.Server, error) {
 }
 
 func TestSocketModes(t *testing.T) {
+	suite.Root(t)
 	old := unix.Umask(0)
 	defer unix.Umask(old)
 	for _, c := range []struct {
@@ -94,6 +95,7 @@ func TestSocketModes(t *testing.T) {
 }
 
 func TestSocketPlacesThatAreRefused(t *testing.T) {
+	suite.Root(t)
 	for _, c := range []struct {
 		name string
 		make func(t *testing.T, dir string) string // returns the socket path
@@ -229,6 +231,7 @@ func callAsMain(socket string) {
 
 // Connections of other users do not use up the places of root.
 func TestPlacesOfRoot(t *testing.T) {
+	suite.Root(t)
 	suite.Attack(t)
 	const gid, conns = 4242, 3
 	base, err := os.MkdirTemp("/run", "places-")
@@ -294,6 +297,7 @@ func holdAsMain(socket, n string) {
 // Processes of different users call the server. The socket's mode allows everyone, so
 // that only the server's own check counts.
 func TestPeers(t *testing.T) {
+	suite.Root(t)
 	const gid = 4242
 	base, err := os.MkdirTemp("/run", "peers-")
 	if err != nil {

@@ -20,6 +20,7 @@ import (
 	"mknet/mknetd/internal/metrics"
 	specapi "mknet/spec/api"
 	"mknet/spec/endpoint"
+	"mknet/tests/lab/suite"
 )
 
 const patience = 60 * time.Second
@@ -141,6 +142,7 @@ func write(t *testing.T, text string) string {
 }
 
 func TestEndpoints(t *testing.T) {
+	suite.Root(t)
 	d := &daemon{endpoints: []endpoint.Endpoint{
 		sample("aa112233445566778899aabbccddeeff", endpoint.Ready),
 		sample("aa112233445566778899aabbccddee00", endpoint.Deleting),

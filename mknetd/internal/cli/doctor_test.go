@@ -3,10 +3,13 @@ package cli
 import (
 	"strings"
 	"testing"
+
+	"mknet/tests/lab/suite"
 )
 
 // The doctor works without mknetd and with a wrong configuration.
 func TestDoctor(t *testing.T) {
+	suite.Root(t)
 	flags := []string{"doctor", "--config", write(t, "egres: eth0\nsocket: /run/nobody.sock"), "--cni-conf-dir", t.TempDir()}
 	status, out, errs := run(t, Program{}, append(flags, "--check", "config,daemon")...)
 	if status != ExitDiffers || !strings.Contains(out, "* the configuration is wrong") || !strings.Contains(out, "/run/nobody.sock") || !strings.Contains(out, "-> ") || errs != "" {

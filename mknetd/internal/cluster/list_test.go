@@ -6,6 +6,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"mknet/tests/lab/suite"
 )
 
 // installOver writes a CNI list, lets mknetd install its own, and returns the result.
@@ -25,6 +27,7 @@ func installOver(t *testing.T, before string) string {
 }
 
 func TestChainedPluginsStay(t *testing.T) {
+	suite.Root(t)
 	got := installOver(t, `{"cniVersions": ["1.1.0"], "plugins": [{"type": "mk-cni", "mtu": 1300}, {"type": "istio-cni", "id": 9007199254740993}]}`)
 	rest := got
 	for _, want := range []string{`"mtu": 1300`, `"podAccess": "allow"`, "mk-cni", "portmap", "9007199254740993", "istio-cni"} {
@@ -42,6 +45,7 @@ func TestChainedPluginsStay(t *testing.T) {
 }
 
 func TestDamagedListIsKeptAside(t *testing.T) {
+	suite.Root(t)
 	for _, text := range []string{"", "null", "[]", `{"plugins": [`, `{"plugins": [null]}`, `{"plugins": 1}`, string(list) + "}"} {
 		if got := installOver(t, text); got != string(list) {
 			t.Errorf("%q became %s", text, got)

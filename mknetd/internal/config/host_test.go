@@ -6,9 +6,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"mknet/tests/lab/suite"
 )
 
 func TestCheckHostRefusesAStateDirThatServeCannotUse(t *testing.T) {
+	suite.Root(t)
 	for name, c := range map[string]struct {
 		prepare func(dir string) error
 		want    string

@@ -16,6 +16,7 @@ import (
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 func TestMain(m *testing.M) { netlab.Main(m) }
@@ -35,6 +36,7 @@ const ourNetwork = `{"cniVersion":"1.0.0","name":"mknet","plugins":[{"type":"mk-
 
 func healthy(t *testing.T) *lab {
 	t.Helper()
+	suite.Root(t)
 	dir, err := os.MkdirTemp("/run", "doctor-") // all its parent folders belong to root
 	if err != nil {
 		t.Fatal(err)

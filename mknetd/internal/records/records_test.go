@@ -15,6 +15,7 @@ import (
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 func TestMain(m *testing.M) { netlab.Main(m) }
@@ -123,6 +124,7 @@ func TestEarlierBootIsReleased(t *testing.T) {
 
 // An unreadable file affects neither its own endpoint nor others.
 func TestUnreadableFiles(t *testing.T) {
+	suite.Root(t)
 	for name, spoil := range map[string]func(path string) error{
 		"empty":               func(path string) error { return os.Truncate(path, 0) },
 		"cut off":             func(path string) error { return os.Truncate(path, 100) },
@@ -187,6 +189,7 @@ func isFull(err error) bool {
 // On a full disk, an ADD fails and leaves nothing, a DEL works, and earlier records
 // stay.
 func TestFullDisk(t *testing.T) {
+	suite.Root(t)
 	// Room for the lock and three records, one page each.
 	disk, more := smallDisk(t, 16<<10)
 	dir := disk + "/state"
@@ -262,6 +265,7 @@ func TestFolderIsClosedToOthers(t *testing.T) {
 
 // A stateDir such as /var/lib must not lock all other users out.
 func TestDirectoryOfOthersKeepsItsMode(t *testing.T) {
+	suite.Root(t)
 	for name, prepare := range map[string]func(dir string) error{
 		"has other files": func(dir string) error { return os.Mkdir(dir+"/postgresql", 0o755) },
 		"belongs to user": func(dir string) error { return os.Chown(dir, 1000, 1000) },

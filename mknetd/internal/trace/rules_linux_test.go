@@ -7,12 +7,14 @@ import (
 
 	"mknet/spec/policy"
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 func TestMain(m *testing.M) { netlab.Main(m) }
 
 // After catchUp no report is under way, so a trace needs no time to settle.
 func TestCatchUp(t *testing.T) {
+	suite.Root(t)
 	local := netip.MustParseAddr("127.0.0.1")
 	f := flow{From: netip.MustParseAddr("127.0.0.2"), To: local, Protocol: policy.UDP, Port: 7}
 	server, err := net.ListenUDP("udp4", net.UDPAddrFromAddrPort(netip.AddrPortFrom(local, f.Port)))

@@ -21,6 +21,7 @@ import (
 // ownProcess runs the test again in a process with its own network namespace, because Confine
 // cannot be undone. There it returns two directories; others has a file and an empty directory.
 func ownProcess(t *testing.T) (own, others string, inside bool) {
+	suite.Root(t)
 	if own = os.Getenv("CONFINE_OWN"); own != "" {
 		return own, os.Getenv("CONFINE_OTHERS"), true
 	}

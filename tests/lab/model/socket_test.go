@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"mknet/tests/lab/suite"
 )
 
 const (
@@ -232,6 +234,7 @@ func TestOneQueueDropsSilently(t *testing.T) {
 
 // A process on the model makes real system calls.
 func TestPeekConsumes(t *testing.T) {
+	suite.Root(t)
 	tr := &trial{T: t}
 	if os.Getenv("ON_THE_MODEL") == "" {
 		m := New(t, MK4)

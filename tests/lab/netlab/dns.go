@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"golang.org/x/net/dns/dnsmessage"
+
+	"mknet/tests/lab/suite"
 )
 
 // DNSHandler completes the reply to a query, or returns false to send none. Calls are
@@ -63,6 +65,7 @@ func DNSZone(ttl uint32, values func(name string) []string) DNSHandler {
 // until the test ends or you call stop.
 func ServeDNS(t testing.TB, ns *Namespace, addr string, handler DNSHandler) (stop func()) {
 	t.Helper()
+	suite.Root(t)
 	stop, err := StartDNS(ns, addr, handler)
 	if err != nil {
 		t.Fatalf("serve DNS on %s: %v", addr, err)

@@ -19,6 +19,7 @@ import (
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/process"
+	"mknet/tests/lab/suite"
 )
 
 // The CDN's addresses. Names that begin with "far." have the second one, all others the first.
@@ -147,5 +148,6 @@ func Carry(t *testing.T, from, to net.Conn, b []byte) {
 
 // UseDNS makes the programs that the test starts ask the resolver.
 func UseDNS(t *testing.T) {
+	suite.Root(t)
 	netlab.Must(t, os.WriteFile("/etc/resolv.conf", []byte("nameserver "+netlab.InternetAddr+"\noptions timeout:30\n"), 0o644))
 }

@@ -28,6 +28,7 @@ func watchIP6Tables(t *testing.T) (calls func() string) {
 }
 
 func TestIPv6ComesAndGoes(t *testing.T) {
+	suite.Root(t)
 	suite.Slow(t)
 	calls := watchIP6Tables(t)
 	n := node.Prepare(t, node.PodPool)

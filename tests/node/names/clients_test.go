@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 type client func(b *box, name string) ([]string, error)
@@ -31,6 +32,7 @@ func goClient(b *box, name string) ([]string, error) {
 }
 
 func TestClients(t *testing.T) {
+	suite.Root(t)
 	// No server has these addresses: every query is redirected. musl asks both at once.
 	netlab.Must(t, os.WriteFile("/etc/resolv.conf", []byte("nameserver 203.0.113.53\nnameserver 203.0.113.54\nsearch denied.test empty.test site.test\noptions ndots:5 timeout:30\n"), 0o644))
 	l := newLab(t, "names: {servers: ["+netlab.InternetAddr+"]}")

@@ -19,6 +19,7 @@ import (
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
 // lookups returns the DNS clients of glibc, musl and Go.
@@ -44,6 +45,7 @@ func lookups(t *testing.T) map[string]func(*testing.T, *node.Workload, string) (
 
 // These are the cases in which the endpoint's link matters.
 func TestNamesInEveryMode(t *testing.T) {
+	suite.Root(t)
 	// No server has the first address, and NodeLocal DNSCache would have such NOTRACK rules.
 	netlab.Must(t, os.WriteFile("/etc/resolv.conf", []byte("nameserver 203.0.113.53\nsearch denied.test site.test\noptions ndots:5 timeout:30\n"), 0o644))
 	n := node.New(t, node.PodPool, "connectionLimit: 40", "names: {servers: ["+netlab.InternetAddr+"]}")

@@ -153,6 +153,7 @@ func TestFlowsOfEveryMode(t *testing.T) {
 }
 
 func TestFlowsUnderStress(t *testing.T) {
+	suite.Root(t)
 	suite.Slow(t)
 	disk := t.TempDir()
 	netlab.Must(t, unix.Mount("tmpfs", disk, "tmpfs", 0, "size=8k"))

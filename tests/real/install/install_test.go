@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 func TestMain(m *testing.M) { netlab.Main(m) }
@@ -25,6 +26,7 @@ const (
 // emptyHost keeps all changes of the scripts in memory.
 func emptyHost(t *testing.T) {
 	t.Helper()
+	suite.Root(t)
 	for _, dir := range []string{"/etc", "/usr/lib", "/var/lib"} {
 		upper, work := "/run/upper"+dir, "/run/work"+dir
 		netlab.Must(t, errors.Join(os.MkdirAll(upper, 0o755), os.MkdirAll(work, 0o755)))

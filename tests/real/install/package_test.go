@@ -9,11 +9,13 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 // dpkg can remove and purge the package whatever has happened to its files, and the unit
 // keeps the administrator's choice. `make systemd` adds a running systemd.
 func TestPackage(t *testing.T) {
+	suite.Root(t)
 	for _, dir := range []string{"/usr/sbin", "/usr/share"} {
 		upper, work := "/run/upper"+dir, "/run/work"+dir
 		netlab.Must(t, os.MkdirAll(upper, 0o755))

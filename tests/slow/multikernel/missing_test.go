@@ -11,9 +11,11 @@ import (
 	"mknet/tests/lab/model"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
 func TestDoctorNamesMissingTransport(t *testing.T) {
+	suite.Root(t)
 	netlab.Must(t, unix.Mount("tmpfs", "/sys/fs", "tmpfs", 0, "")) // of the private host
 	t.Cleanup(func() { netlab.Must(t, unix.Unmount("/sys/fs", 0)) })
 	for _, tt := range []struct {

@@ -12,6 +12,7 @@ import (
 	"github.com/ti-mo/conntrack"
 
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 func TestMain(m *testing.M) { netlab.Main(m) }
@@ -253,6 +254,7 @@ func TestStaleTranslationEnds(t *testing.T) {
 }
 
 func TestFlushRefusesWhatIsNoAddress(t *testing.T) {
+	suite.Root(t)
 	fill(t)
 	for _, a := range []netip.Addr{{}, netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
 		if err := Flush(t.Context(), a); err == nil {
@@ -263,6 +265,7 @@ func TestFlushRefusesWhatIsNoAddress(t *testing.T) {
 }
 
 func TestEndedContext(t *testing.T) {
+	suite.Root(t)
 	fill(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

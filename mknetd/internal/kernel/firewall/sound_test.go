@@ -4,9 +4,11 @@ import (
 	"testing"
 
 	"mknet/spec/endpoint"
+	"mknet/tests/lab/suite"
 )
 
 func TestCheckReadsRulesOnlyAfterAChange(t *testing.T) {
+	suite.Root(t)
 	l := newLab(t, "nft")
 	ep, unknown := testEndpoint(endpoint.NewGeneration(), 1), testEndpoint(endpoint.NewGeneration(), 2)
 	l.add(ep)

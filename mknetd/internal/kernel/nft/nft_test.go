@@ -17,6 +17,7 @@ import (
 	"mknet/mknetd/internal/kernel/nlio"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 func TestMain(m *testing.M) { netlab.Main(m) }
@@ -79,6 +80,7 @@ func TestExpressionsMatch(t *testing.T) {
 }
 
 func TestImprintShowsEachChange(t *testing.T) {
+	suite.Root(t)
 	for change, want := range map[string]string{
 		"list table ip sample":                             "",
 		"reset counters":                                   "",
@@ -117,6 +119,7 @@ func TestImprintShowsEachChange(t *testing.T) {
 
 // A long dump comes in parts. If a rule goes between two of them, the kernel skips another one.
 func TestDumpsMissNoRuleDuringChanges(t *testing.T) {
+	suite.Root(t)
 	const steady, passing = 600, 20
 	table := sample()
 	table.Chains[1].Rules = slices.Repeat([][]Expression{append(Mark(1), Drop)}, passing+steady)
@@ -154,6 +157,7 @@ func TestDumpsMissNoRuleDuringChanges(t *testing.T) {
 }
 
 func TestOwnedTableGoesWithItsSocket(t *testing.T) {
+	suite.Root(t)
 	table := sample()
 	table.Flags = Owned
 	c, err := table.Make()
@@ -168,6 +172,7 @@ func TestOwnedTableGoesWithItsSocket(t *testing.T) {
 }
 
 func TestOutlines(t *testing.T) {
+	suite.Root(t)
 	table := made(t, sample())
 	netlab.Run(t, "nft", "flush chain ip sample out; add rule ip sample out tcp dport 9 reject; add rule ip sample out counter jump aside")
 	got, err := Outlines(nlio.Netfilter, endpoint.IPv4, table.Name, "out")

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/net/ipv4"
 
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 func TestMain(m *testing.M) { netlab.Main(m) }
@@ -35,6 +36,7 @@ func connect(t *testing.T, network string, handlers ...netlab.DNSHandler) net.Co
 }
 
 func connectTo(t *testing.T, f *Forwarder, network string, handlers ...netlab.DNSHandler) net.Conn {
+	suite.Root(t)
 	host := hosts.Add(1)
 	port := fmt.Sprint(":", 5000+host)
 	var servers []netip.AddrPort

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 func TestMain(m *testing.M) { netlab.Main(m) }
@@ -83,6 +84,7 @@ func TestAddressesThatNeverOpen(t *testing.T) {
 }
 
 func TestSuccessorKeepsTheSockets(t *testing.T) {
+	suite.Root(t)
 	dir := t.TempDir()
 	control := filepath.Join(dir, "c")
 	start := func() (stop func()) {
