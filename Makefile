@@ -164,7 +164,7 @@ callers: setup build reference containerd2 ## test mk-cni with real CNI callers,
 	go run ./tests/real/callers
 	go test -tags callers -v -timeout 30m ./tests/real/callers
 
-kubernetes: setup reference containerd2 ## test mknet in a real Kubernetes cluster; ONLY=smoke runs one part, see its README
+kubernetes: setup reference ## test mknet in a real Kubernetes cluster; ONLY=smoke runs one part, see its README
 	@scripts/setup.sh tests/real/kubernetes/packages.txt
 	tests/real/kubernetes/build.sh $(ONLY)
 	@tests/real/kubernetes/test.sh $(ONLY)

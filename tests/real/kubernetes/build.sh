@@ -8,7 +8,7 @@ export CGO_ENABLED=0 # as in the Makefile, or Go does not find the packages in i
 parts=" ${*:-$all_parts} "
 mkdir -p "$bin"
 root=$(mktemp -d)
-trap 'rm -rf "$root"' EXIT
+trap 'rm -rf "$root"; wait' EXIT
 
 from_conda() { # PACKAGE=VERSION PROGRAM...
 	local dir name
@@ -27,6 +27,10 @@ module_dir() { # DIRECTORY MODULE[@VERSION]
 	(cd "$1" && go mod download -json "$2") | jq -er .Dir
 }
 
+# Debian's containerd is too old to ask for STATUS, and conda-forge has none. It compiles during the downloads.
+make -s -C "$repo" containerd2 &
+containerd=$!
+
 servers="kube-apiserver kube-controller-manager kube-scheduler kubelet kube-proxy"
 if [ "${KUBERNETES:=1.34}" = source ]; then
 	version=$(cd "$here/kube" && go list -m -f '{{.Version}}' k8s.io/kubernetes)
@@ -44,6 +48,9 @@ fi
 from_conda etcd=3 etcd
 from_conda coredns=1 coredns
 from_conda kubernetes-helm=4 helm
+if [[ $parts =~ " manifest " ]]; then
+	for version in $older_servers; do "$repo/scripts/conda.sh" "kubernetes-server=$version" > /dev/null; done
+fi
 
 crd=config/crd/experimental/policy.networking.k8s.io_clusternetworkpolicies.yaml
 install -m 644 "$(module_dir "$repo" sigs.k8s.io/network-policy-api)/$crd" "$bin/cnp-v1beta1.yaml"
@@ -88,3 +95,4 @@ if [[ $parts =~ " "(upstream6?|sample)" " ]]; then
 	sed -nE 's/.*configs\[(Agnhost|Pause|BusyBox|GlibcDnsTesting|Nginx|RegressionIssue74839)\] = .*, "(.*)", "(.*)"\}.*/mknet.test\/\2:\3/p' \
 		"$upstream/utils/image/manifest.go" > "$bin/images"
 fi
+wait $containerd

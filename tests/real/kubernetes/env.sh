@@ -1,10 +1,13 @@
 # The plan of the test cluster. The other scripts read this file.
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 repo=$(cd "$here/../../.." && pwd)
-bin=$repo/bin/kubernetes # the built programs
-state=$bin/state         # all that a run writes
+bin=$repo/bin/kubernetes     # the built programs
+state=$bin/state${CLUSTER:-} # all that a run writes; CLUSTER=2 is a second cluster beside the first
 export PATH=$bin:$repo/bin/containerd2:$PATH KUBECONFIG=$state/kubeconfig
 export CONTAINERD_SUPPRESS_DEPRECATION_WARNINGS=true # each ctr would warn of cgroup v1
+# With cgroup v2, a host's own processes are in this child of its cgroup. It is empty with v1.
+cgroup_leaf=
+[ ! -e /sys/fs/cgroup/cgroup.controllers ] || cgroup_leaf=/init
 
 declare -A address=([admin]=192.168.77.10 [node1]=192.168.77.11 [node2]=192.168.77.12)
 declare -A address6=([admin]=fd00:77::10 [node1]=fd00:77::11 [node2]=fd00:77::12)
@@ -18,12 +21,13 @@ services=$(ordered 10.96.0.0/16 fd00:96::/112)
 dns=$(first_of 10.96.0.10 fd00:96::10)
 api=https://${address[node1]}:6443
 release=$repo/bin/releases/$(tail -n 1 "$repo/tests/slow/compat/releases.txt")
+older_servers="1.30 1.33" # for the part manifest
 all_parts="manifest smoke tenants rollout nodes load upgrade life upstream upstream6"
 
 on() { # HOST COMMAND...: runs a command on a host of the cluster
 	(
 		# nsenter changes the cgroup namespace, but not the cgroup.
-		while read -r cgroup; do echo "$BASHPID" > "$cgroup/cgroup.procs"; done < "$state/$1.cgroups"
+		while read -r cgroup; do echo "$BASHPID" > "$cgroup$cgroup_leaf/cgroup.procs"; done < "$state/$1.cgroups"
 		# -a would leave out namespaces, if this runs in a process namespace of its own.
 		exec nsenter -t "$(cat "$state/$1.pid")" -m -u -i -n -p -C "${@:2}"
 	)

@@ -11,7 +11,7 @@ check "kubectl mknet refuses a mistyped command" "no command docter" "$repo/depl
 applies() { k apply --warnings-as-errors -f "$repo/deploy/mknet.yaml" && k wait --for condition=Established crd --all && echo applied; }
 accepted() { k apply --dry-run=server -f "$repo/spec/policy/testdata/$1.yaml" 2> "$state/log/$1" | wc -l; }
 if [ $# = 0 ]; then
-	for version in 1.30 1.33; do
+	for version in $older_servers; do
 		dir=$("$repo/scripts/conda.sh" kubernetes-server=$version)
 		set -- "$@" "$dir/kube-apiserver"
 	done
