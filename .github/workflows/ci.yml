@@ -31,13 +31,15 @@ jobs:
     env:
       PART: ${{ matrix.part }}
     # The targets install Debian's packages. Tests make namespaces, load eBPF programs and mount
-    # overlays, whose upper directories cannot be on the container's own overlay.
+    # overlays. The volumes keep those off the container's own overlay, because Linux limits their depth.
     container: &debian
       image: golang:1.26-bookworm
       options: --privileged --init
       volumes:
         - /lib/modules:/lib/modules:ro
+        - /etc
         - /tmp
+        - /var/lib
         - /var/tmp
     steps: &steps
       - uses: actions/checkout@v5

@@ -66,7 +66,7 @@ func (s selector) String() string {
 	return text
 }
 
-// rangeName writes a range as a prefix if it is one, as in the rules that 7b88051 has stored.
+// rangeName writes a range as a prefix if it is one, as in the rules that release 0.2 has stored.
 func rangeName(r policy.AddressRange) string {
 	for bits := range r.First.BitLen() + 1 {
 		if p := netip.PrefixFrom(r.First, bits); policy.RangeOf(p) == r {

@@ -13,7 +13,7 @@ const blockedName = "mknet_blocked"
 // tcxNames are our programs at tcx. Only pods use it.
 var tcxNames = []string{"from_pod_stub", "to_pod_stub", blockedName}
 
-// leaveTCX removes our program from tcx if the hook has our filter too. 7b88051 does not
+// leaveTCX removes our program from tcx if the hook has our filter too. Release 0.2 does not
 // know tcx and adds one, and the guard would drop a packet that it sees twice.
 func (a *attachment) leaveTCX(l netlink.Link) error {
 	if found, _, err := a.on(l).AtTCX(a.d.jumps); !found {
