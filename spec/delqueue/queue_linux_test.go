@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"mknet/spec/endpoint"
+	_ "mknet/tests/lab/suite" // sets the umask
 )
 
 const bootID = "0b5a1f2e-1c2d-4e3f-8a9b-0c1d2e3f4a5b"

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"mknet/spec/endpoint"
+	_ "mknet/tests/lab/suite" // sets the umask
 )
 
 func TestForgetEarlierBoots(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/privdir"
+	_ "mknet/tests/lab/suite" // sets the umask
 )
 
 // lab is a pool of five addresses, with a clock that the test sets.

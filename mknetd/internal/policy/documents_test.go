@@ -15,6 +15,7 @@ import (
 	"mknet/spec/endpoint"
 	spec "mknet/spec/policy"
 	"mknet/spec/privdir"
+	_ "mknet/tests/lab/suite" // sets the umask
 )
 
 // Health shows an error in the policy folder until it is corrected, but the log has it

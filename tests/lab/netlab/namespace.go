@@ -186,6 +186,12 @@ func setns(f *os.File) error { return unix.Setns(int(f.Fd()), unix.CLONE_NEWNET)
 func Run(t testing.TB, name string, args ...string) string {
 	t.Helper()
 	suite.Root(t)
+	return Output(t, name, args...)
+}
+
+// Output is Run for a command that needs neither root nor the private host.
+func Output(t testing.TB, name string, args ...string) string {
+	t.Helper()
 	out, err := Try(name, args...)
 	if err != nil {
 		t.Fatalf("host: %v", err)

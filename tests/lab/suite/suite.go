@@ -13,8 +13,13 @@ package suite
 import (
 	"errors"
 	"os"
+	"syscall"
 	"testing"
 )
+
+// Many users have the umask 002. t.TempDir would then be writable by their group, and mknet
+// refuses such a directory for its sockets and records.
+func init() { syscall.Umask(0o022) }
 
 // Slow moves a test to `make test-slow`. Use it if the test takes more than about ten seconds.
 func Slow(testing.TB) {}

@@ -85,11 +85,11 @@ func TestOldNamesAreHidden(t *testing.T) {
 	for _, line := range []string{"mknetd", "mknetd serve", "mknetd trace", "mk-shim", "mk-shim run", "mk-agent"} {
 		words := strings.Fields(line + " --help")
 		program := netlab.Program(t, words[0])
-		if found := old.FindString(netlab.Run(t, program, words[1:]...)); found != "" {
+		if found := old.FindString(netlab.Output(t, program, words[1:]...)); found != "" {
 			t.Errorf("%s: the help has %s", line, found)
 		}
-		version := strings.Fields(netlab.Run(t, program, "--version"))
-		wantMatch(t, netlab.Run(t, program, "version"), regexp.QuoteMeta(version[len(version)-1]))
+		version := strings.Fields(netlab.Output(t, program, "--version"))
+		wantMatch(t, netlab.Output(t, program, "version"), regexp.QuoteMeta(version[len(version)-1]))
 	}
 }
 

@@ -12,9 +12,9 @@ import (
 )
 
 func TestPagesNameTheGoVersion(t *testing.T) {
-	version := regexp.MustCompile(`(?m)^go (\S+)`).FindStringSubmatch(netlab.Run(t, "cat", "../../../go.mod"))[1]
+	version := regexp.MustCompile(`(?m)^go (\S+)`).FindStringSubmatch(netlab.Output(t, "cat", "../../../go.mod"))[1]
 	for _, page := range []string{"README.md", "spec/go.md"} {
-		if !strings.Contains(netlab.Run(t, "cat", "../../../"+page), "Go "+version) {
+		if !strings.Contains(netlab.Output(t, "cat", "../../../"+page), "Go "+version) {
 			t.Errorf("%s does not name Go %s", page, version)
 		}
 	}

@@ -40,13 +40,13 @@ for tree in . shallow archive plain; do sh $tree/scripts/version.sh; done`, root
 		t.Fatalf("%v\n%s", err, out)
 	}
 	for _, v := range got {
-		netlab.Run(t, "dpkg", "--compare-versions", v, "gt", "0.0.9999+58e6902") // as the releases up to 0.3
+		netlab.Output(t, "dpkg", "--compare-versions", v, "gt", "0.0.9999+58e6902") // as the releases up to 0.3
 	}
 }
 
 func TestChartAndManifestHaveTheVersion(t *testing.T) {
 	v := version(t)
 	semantic := strings.Join(strings.Split(v+".0", ".")[:3], ".")
-	netlab.Contains(t, netlab.Run(t, "cat", "../../../deploy/chart/Chart.yaml"), "\nversion: "+semantic+"\n", "\nappVersion: \""+v+"\"\n")
-	netlab.Contains(t, netlab.Run(t, "cat", "../../../deploy/mknet.yaml"), "# mknet "+v+" as ")
+	netlab.Contains(t, netlab.Output(t, "cat", "../../../deploy/chart/Chart.yaml"), "\nversion: "+semantic+"\n", "\nappVersion: \""+v+"\"\n")
+	netlab.Contains(t, netlab.Output(t, "cat", "../../../deploy/mknet.yaml"), "# mknet "+v+" as ")
 }

@@ -237,9 +237,7 @@ func TestSpoofedSource(t *testing.T) {
 		a, b := startPod(t, d, 10, 1500), startPod(t, d, 20, 1500)
 		a.ns.Run(t, "ip", "addr", "add", "10.9.0.99/32", "dev", "eth0")
 		got := a.grew(t, func() {
-			if n := a.ping(t, b.Address, 1, "-I", "10.9.0.99", "-W1"); n != 0 {
-				t.Errorf("%d pings answered", n)
-			}
+			netlab.MustNotPing(t, a.ns, b.Address.String(), "-I", "10.9.0.99")
 		})
 		if got[DropAddress].Packets == 0 {
 			t.Errorf("%v, want dropped addresses", got)

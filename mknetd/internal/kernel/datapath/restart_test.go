@@ -121,9 +121,7 @@ func TestForwardingWithoutDaemon(t *testing.T) {
 		a.ns.Run(t, "ip", "addr", "add", "10.9.0.99/32", "dev", "eth0")
 		got := a.grew(t, func() {
 			a.mustPing(t, b.Address, "-I", a.Address.String())
-			if n := a.ping(t, b.Address, 1, "-I", "10.9.0.99", "-W1"); n != 0 {
-				t.Errorf("%d pings with another's address answered", n)
-			}
+			netlab.MustNotPing(t, a.ns, b.Address.String(), "-I", "10.9.0.99")
 		})
 		if got[by].Packets != 3 || got[DropAddress].Packets == 0 {
 			t.Errorf("%v, want 3 by %s and a dropped address", got, by)

@@ -18,6 +18,7 @@ import (
 	"mknet/spec/api"
 	"mknet/spec/policy"
 	"mknet/spec/privdir"
+	_ "mknet/tests/lab/suite" // sets the umask
 )
 
 var pools = policy.Pools{policy.ChildPool: netip.MustParsePrefix("172.30.0.0/16")}
