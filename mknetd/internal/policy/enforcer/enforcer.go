@@ -66,6 +66,7 @@ type Enforcer struct {
 	inserted   map[uint32]*inserted  // tables by number
 	unused     map[uint32]bool       // those of them without a point
 	retired    []uint32              // tables that wait for Sweep
+	lagging    map[*table][]uint32   // the classes that a table lacks, see promptTables
 	kept       map[netip.Addr]bool   // endpoints without a readable record, see Open
 
 	changed map[netip.Addr]bool // addresses with a point or identity to write
@@ -119,7 +120,7 @@ func (e *Enforcer) Open(k Kernel, kept ...uint64) error {
 	e.kernel = k
 	e.points, e.identities, e.kept = map[netip.Addr]point{}, map[netip.Addr]uint32{}, map[netip.Addr]bool{}
 	e.classes, e.members, e.inserted = map[uint32][]string{}, map[uint32]int{}, map[uint32]*inserted{}
-	e.unused, e.retired = map[uint32]bool{}, nil
+	e.unused, e.retired, e.lagging = map[uint32]bool{}, nil, map[*table][]uint32{}
 	e.last = rand.Uint32() // a random start, because open connections remember old epochs
 	for _, t := range e.tables {
 		t.number = 0
@@ -345,12 +346,9 @@ func (e *Enforcer) classLocked(a netip.Addr) uint32 {
 	}
 	if e.classes[number] == nil {
 		e.classes[number] = groups
-		for _, t := range e.tables {
-			// A tenant can choose groups that have the number of a deleted class.
-			if t.names(groups) || t.gone[number] {
-				t.number, e.stale = 0, true
-			}
-		}
+		e.addClassLocked(a, number)
+	} else {
+		e.joinClassLocked(a, number)
 	}
 	return number
 }

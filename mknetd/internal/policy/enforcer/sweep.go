@@ -2,6 +2,7 @@ package enforcer
 
 import (
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"maps"
 )
@@ -91,6 +92,10 @@ func (e *Enforcer) retireLocked(numbers ...uint32) {
 		delete(e.unused, number)
 	}
 	e.retired = append(e.retired, numbers...)
+	e.sweepSoon()
+}
+
+func (e *Enforcer) sweepSoon() {
 	select {
 	case e.toSweep <- struct{}{}:
 	default:
@@ -100,8 +105,11 @@ func (e *Enforcer) retireLocked(numbers ...uint32) {
 // Retired returns a channel that has a value if Sweep has work.
 func (e *Enforcer) Retired() <-chan struct{} { return e.toSweep }
 
-// Sweep frees the tables of replaced own policies. Other calls do not wait for the kernel meanwhile.
-func (e *Enforcer) Sweep() error {
+// Sweep frees the tables of replaced own policies, and makes lagging ones again.
+func (e *Enforcer) Sweep() error { return errors.Join(e.catchUp(), e.deleteRetired()) }
+
+// deleteRetired waits for the kernel without the lock.
+func (e *Enforcer) deleteRetired() error {
 	e.mu.Lock()
 	k, left := e.kernel, e.retired
 	e.retired = nil
