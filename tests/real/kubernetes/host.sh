@@ -5,8 +5,8 @@
 set -eu
 . "$(dirname "$0")/env.sh"
 name=$1
-case ${2:-} in
-"")
+
+enter_cgroups_v1() {
 	mapfile -t own < /proc/self/cgroup # all at once: the loop changes it
 	for line in "${own[@]}"; do
 		IFS=: read -r _ controllers path <<< "$line"
@@ -22,12 +22,34 @@ case ${2:-} in
 		[ "$controllers" != cpu ] || echo 4096 > "$cgroup/cpu.shares" # else a whole host gets the time of one process
 		echo $$ > "$cgroup/cgroup.procs"
 	done
-	exec unshare --mount --propagation private "$0" "$name" machine
+}
+hand_down_controllers() { # CGROUP: those that kubelet asks for
+	grep -owE 'cpu|cpuset|io|memory|hugetlb|pids' "$1/cgroup.controllers" | sed 's/^/+/' | xargs > "$1/cgroup.subtree_control"
+}
+# Only the root can have both processes and children with controllers, so hosts go right below it.
+enter_cgroup_v2() {
+	hand_down_controllers /sys/fs/cgroup
+	cgroup=$(mktemp -d "/sys/fs/cgroup/mknet-$name-XXXXXX")
+	echo "$cgroup" >> "$state/$name.cgroups"
+	echo 400 > "$cgroup/cpu.weight"
+	echo $$ > "$cgroup/cgroup.procs"
+}
+
+case ${2:-} in
+"")
+	if [ "$cgroup_leaf" ]; then enter_cgroup_v2; else enter_cgroups_v1; fi
+	exec unshare --cgroup --mount --propagation private "$0" "$name" machine
 	;;
 machine)
+	if [ "$cgroup_leaf" ]; then
+		read -r cgroup < "$state/$name.cgroups"
+		mkdir "$cgroup$cgroup_leaf"
+		echo $$ > "$cgroup$cgroup_leaf/cgroup.procs"
+		hand_down_controllers "$cgroup"
+	fi
 	mkdir -p "$state/$name"
 	mount -t tmpfs -o mode=755 tmpfs "$state/$name" # the disk
-	while unshare --fork --pid --mount --net --uts --ipc --cgroup --propagation private "$0" "$name" boot; [ $? = 3 ]; do :; done
+	while unshare --fork --pid --mount --net --uts --ipc --propagation private "$0" "$name" boot; [ $? = 3 ]; do :; done
 	exit
 	;;
 esac
@@ -37,12 +59,16 @@ hostname "$name"
 mount -t proc proc /proc
 mount -t sysfs sysfs /sys # shows the network devices of the namespace that mounts it
 mount -t bpf bpf /sys/fs/bpf
-mount -t tmpfs -o mode=755 tmpfs /sys/fs/cgroup
-while IFS=: read -r _ controllers _; do
-	[ -n "$controllers" ] || continue
-	mkdir "/sys/fs/cgroup/${controllers#name=}"
-	mount -t cgroup -o "$controllers" cgroup "/sys/fs/cgroup/${controllers#name=}"
-done < /proc/self/cgroup
+if [ "$cgroup_leaf" ]; then
+	mount -t cgroup2 cgroup2 /sys/fs/cgroup
+else
+	mount -t tmpfs -o mode=755 tmpfs /sys/fs/cgroup
+	while IFS=: read -r _ controllers _; do
+		[ -n "$controllers" ] || continue
+		mkdir "/sys/fs/cgroup/${controllers#name=}"
+		mount -t cgroup -o "$controllers" cgroup "/sys/fs/cgroup/${controllers#name=}"
+	done < /proc/self/cgroup
+fi
 
 mount -t tmpfs -o mode=755 tmpfs /run
 mkdir /run/state /run/repo

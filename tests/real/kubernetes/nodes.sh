@@ -7,12 +7,26 @@ namespace nodes
 pod nodes/a node1
 pod nodes/b node2
 pod nodes/host node1 '.spec.hostNetwork = true'
+pod nodes/sink node1 '.spec.containers[0].command = ["socat", "-u", "UDP6-RECV:7000", "STDOUT"]'
 a=$(ip_of nodes/a) b=$(ip_of nodes/b) a6=$(ip6_of nodes/a) b6=$(ip6_of nodes/b)
 k -n nodes expose pod b --port 8080 > /dev/null
 soon "a pod on the host's network reaches a remote pod without root" '^from ' call nodes/host "$b"
 check "in IPv6 too" '^from fd00:244:' call nodes/host "$b6"
 soon "it reaches that pod's Service" '^from ' call nodes/host "$(k -n nodes get service b -o 'jsonpath={.spec.clusterIP}')"
 check "an unused address of the node's range is refused" "no route to host" host_call node1 "${a%.*}.250"
+forge() { # SOURCE POD NODE: sends a forged datagram, and an honest one behind it; prints all that has arrived
+	on admin sh -ec "ip route add $2 via $3; ip address add $1 dev lo nodad 2> /dev/null
+		echo forged | socat -u - 'UDP:$(at "$2" 7000),bind=$(at "$1" 0)'
+		ip address delete $1 dev lo 2> /dev/null
+		echo $2 | socat -u - 'UDP:$(at "$2" 7000)'; ip route delete $2"
+	k -n nodes logs sink | grep -Fx -e forged -e "$2" | sort -u | xargs
+}
+sink=$(ip_of nodes/sink) sink6=$(ip6_of nodes/sink)
+on node1 sysctl -qw net.ipv4.conf.eth0.rp_filter=2 # as Debian and Ubuntu have it
+soon "a machine beside the nodes cannot use a pod's address" "^$sink$" forge "$b" "$sink" "${address[node1]}"
+soon "nor in IPv6" "^$sink6$" forge "$b6" "$sink6" "${address6[node1]}"
+soon "a pod replies to a socket that is bound to another node's address" "${address[node1]}" \
+	on node1 socat -lf /dev/null -T 1 -u "TCP:$b:8080,bind=${address[node1]},connect-timeout=5" -
 healthy() { doctor && echo healthy; }
 soon "doctor finds nothing on healthy nodes" '^healthy$' healthy
 

@@ -42,6 +42,22 @@ apply <<< $'---\n{apiVersion: mknet.internal/v1, kind: Attachment, metadata: {na
 soon "so does a reference to a missing document" 'NotEnforced.*"wbe" does not exist' k describe attachment typo
 k delete attachment typo > /dev/null
 
+k -n shop delete networkpolicy a > /dev/null
+long_policy() { # NAME POD EXCEPTIONS
+	jq -cn --arg name "$1" --arg pod "$2" --argjson n "$3" '{
+		apiVersion: "networking.k8s.io/v1", kind: "NetworkPolicy", metadata: {namespace: "shop", $name},
+		spec: {podSelector: {matchLabels: {name: $pod}}, policyTypes: ["Egress"],
+			egress: [{to: [{ipBlock: {cidr: "0.0.0.0/0", except: [range($n) | "11.\(. / 256 | floor).\(. % 256).0/25"]}}]}]}}'
+}
+long_policy huge a 60000 | k create -f - > /dev/null
+soon "a policy of 1 MB gets an Event" "NotEnforced.*it has 60011 items" k -n shop get events --field-selector involvedObject.name=huge
+{ for i in {1..5}; do long_policy "long$i" none 30000; done; long_policy newest a 1; } | k create -f - > /dev/null
+soon "so do too many long ones" "NotEnforced.*all newer ones" k -n shop get events --field-selector involvedObject.name=long5
+check "these policies allow nothing" timeout call shop/a "$b"
+k -n shop delete networkpolicy long1 > /dev/null
+open "the newest policy works as soon as it fits"
+k -n shop delete networkpolicies --all > /dev/null
+
 egress ""
 closed "an empty egress policy closes a"
 # No kubelet starts this pod: its node does not exist.

@@ -6,10 +6,11 @@ set -euo pipefail
 for part; do
 	[[ " $all_parts sample " == *" $part "* ]] || { echo "there is no part $part; use: $all_parts sample" >&2; exit 2; }
 done
+down() { "$here/down.sh" && CLUSTER=2 "$here/down.sh"; }
 if [ $$ != 1 ]; then
-	"$here/down.sh" # inside, a cluster of up.sh has no process IDs
+	down # inside, a cluster of up.sh has no process IDs
 	# In a process namespace of their own, the tests and the cluster end with this script.
-	trap 'kill -KILL $! 2> /dev/null || true; "$here/down.sh"' EXIT
+	trap 'kill -KILL $! 2> /dev/null || true; down' EXIT
 	trap 'exit 130' INT TERM HUP
 	setpriv --pdeathsig KILL unshare --pid --fork --kill-child "$0" "$@" &
 	wait $!
@@ -28,8 +29,8 @@ run_part() {
 	manifest | upgrade) # these start clusters of their own
 		"$here/$1.sh" && "$here/down.sh"
 		;;
-	smoke)
-		FIRST=6 "$here/up.sh" iptables && "$here/smoke.sh" && "$here/up.sh" nftables && "$here/smoke.sh"
+	smoke6)
+		FIRST=6 "$here/up.sh" iptables && "$here/smoke.sh" && "$here/down.sh"
 		;;
 	upstream6)
 		FIRST=6 "$here/up.sh" || return
@@ -48,10 +49,28 @@ run_part() {
 	*) "$here/$1.sh" ;;
 	esac
 }
+run_parts() {
+	local part start
+	for part; do
+		start=$SECONDS
+		run_part "$part" | sed -uE "s/^(passed  |FAILED  )?/&$part: /" | tee -a "$results" ||
+			{ echo "FAILED  the part $part did not end" | tee -a "$results"; return 1; }
+		echo "== $part took $((SECONDS - start)) s"
+	done
+}
+# The short parts mostly wait, so two clusters share them. The others measure, or need all cores.
+one=() two=() alone=()
 for part in ${*:-$all_parts}; do
-	echo "== $part"
-	run_part "$part" | tee -a "$results" || { echo "FAILED  the part $part did not end" | tee -a "$results"; break; }
+	case $part in
+	smoke) one+=(smoke) two+=(smoke6) ;;
+	tenants | rollout) one+=("$part") ;;
+	manifest | nodes) two+=("$part") ;;
+	*) alone+=("$part") ;;
+	esac
 done
+CLUSTER=2 state=${state}2 run_parts "${two[@]}" &
+second=$!
+run_parts "${one[@]}" && wait $second && "$here/down.sh" && run_parts "${alone[@]}" || wait
 failed=$(grep -c ^FAILED "$results" || true)
 echo "$(grep -c ^passed "$results") passed, $failed failed"
 [ "$failed" = 0 ]

@@ -16,5 +16,6 @@ wait
 for node in $nodes; do wait_for 300 "Node $node" k get node "$node"; done
 [ "${2:-}" != bare ] || exit 0
 sed 's/^      routes: .*/&\n      ipv6: true/' "$repo/deploy/mknet.yaml" > "$state/mknet.yaml"
-"$here/page.sh" Install "s|deploy/mknet.yaml|$state/mknet.yaml|" &> "$state/log/install" || { cat "$state/log/install"; exit 1; }
+# Both clusters write bin/mknet.tar.
+flock "$bin/install.lock" "$here/page.sh" Install "s|deploy/mknet.yaml|$state/mknet.yaml|" &> "$state/log/install" || { cat "$state/log/install"; exit 1; }
 wait_for 180 "DNS" on admin kubectl -n kube-system rollout status deployment/coredns --timeout 1s
