@@ -12,7 +12,7 @@ import (
 
 // A release knows neither key of dual stack, so the pod has its addresses from an IPAM plugin.
 func TestGoingBackOpensNoDualStackPod(t *testing.T) {
-	for _, release := range releases[1:] {
+	for _, release := range before(tlsRelease)[1:] {
 		t.Run(release, func(t *testing.T) {
 			n := node.New(t)
 			n.AddUplink6(t)

@@ -55,7 +55,7 @@ func (s *site) refusesToGoBack(t *testing.T, release, why string, meanwhile func
 }
 
 func TestGoingBackOpensNoEndpointOfAWildcard(t *testing.T) {
-	for _, release := range releases[1:] {
+	for _, release := range before(tlsRelease)[1:] {
 		t.Run(release, func(t *testing.T) {
 			s := newSite(t, release)
 			old, file := s.Daemon, s.Dir+"/wild.yaml"

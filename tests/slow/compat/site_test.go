@@ -22,6 +22,12 @@ const firstRelease = "c50ccfd"
 // sandboxRelease is the first with guests, own policies, domain names, flow records and routedFrom.
 const sandboxRelease = "58e6902"
 
+// tlsRelease is the first with IPv6, base policies, wildcards in selectors and the protocol tls.
+const tlsRelease = "a92351a3"
+
+// before returns the releases that are older than one.
+func before(release string) []string { return releases[:slices.Index(releases, release)] }
+
 // since returns a release and the later ones.
 func since(release string) []string { return releases[slices.Index(releases, release):] }
 

@@ -14,13 +14,20 @@ import (
 
 // Each runs f with a copy of each release's files: config.yaml and the directories state,
 // policy.d, cache and deferred-del.
-func Each(t *testing.T, f func(t *testing.T, dir string)) {
+func Each(t *testing.T, f func(t *testing.T, dir string)) { each(t, 0, "", f) }
+
+// EachWithSandboxes is like Each for the node of TestUpgradeOfHandshakes, from release 0.4 on. It
+// had five dual-stack endpoints with base policies, and a NetworkACL with a name. It has neither
+// cache nor deferred-del.
+func EachWithSandboxes(t *testing.T, f func(t *testing.T, dir string)) { each(t, 3, "-sandboxes", f) }
+
+func each(t *testing.T, first int, suffix string, f func(t *testing.T, dir string)) {
 	list, err := os.ReadFile(filepath.Join(home(t), "releases.txt"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, release := range strings.Fields(string(list)) {
-		t.Run(release, func(t *testing.T) { f(t, Copy(t, release)) })
+	for _, release := range strings.Fields(string(list))[first:] {
+		t.Run(release, func(t *testing.T) { f(t, Copy(t, release+suffix)) })
 	}
 }
 
