@@ -1,0 +1,131 @@
+// Package loopback relays TCP ports between the host and the loopback of a network namespace.
+//
+// No packet can do that: each namespace has its own 127.0.0.1, and many servers listen only there.
+// The connections pass beside the endpoint's link, so policy and flow records do not see them.
+package loopback
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// Namespace runs a function so that its new sockets belong to a network namespace.
+type Namespace interface{ Do(func() error) error }
+
+// NamespaceFunc makes a Namespace of a function.
+type NamespaceFunc func(func() error) error
+
+// Do calls n.
+func (n NamespaceFunc) Do(f func() error) error { return n(f) }
+
+// Here is the namespace of this process.
+var Here = NamespaceFunc(func(f func() error) error { return f() })
+
+// localhost has both addresses, because clients and servers each choose their own.
+var localhost = []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()}
+
+const (
+	// maxConnections bounds the descriptors and threads of a relay. More connections wait.
+	maxConnections = 4096
+	// drainTime lets the last bytes of a namespace's programs arrive after their end.
+	drainTime = 2 * time.Second
+)
+
+// Count has the connections of one port.
+type Count struct {
+	Port
+	Connections int // have reached a server
+	Failures    int // have found none
+}
+
+// Relay serves ports until Close.
+type Relay struct {
+	routes    []*route
+	listeners []*net.TCPListener
+	slots     chan struct{} // one for each connection
+	abort     context.CancelFunc
+	work      sync.WaitGroup
+}
+
+// route is a Port at work.
+type route struct {
+	Port
+	servers               Namespace
+	serverPort            uint16
+	connections, failures atomic.Int64
+}
+
+// Start listens on all ports, or on none. The loopback of inside must be up.
+func Start(host, inside Namespace, ports []Port) (*Relay, error) {
+	if err := Check(ports); err != nil {
+		return nil, err
+	}
+	ctx, abort := context.WithCancel(context.Background())
+	r := &Relay{slots: make(chan struct{}, maxConnections), abort: abort}
+	for _, p := range ports {
+		way, clients, number := &route{Port: p, servers: host, serverPort: p.Host}, inside, p.Inside
+		if p.Published {
+			way, clients, number = &route{Port: p, servers: inside, serverPort: p.Inside}, host, p.Host
+		}
+		r.routes = append(r.routes, way)
+		listeners, err := listen(clients, p.Address, number)
+		for _, l := range listeners {
+			r.listeners = append(r.listeners, l)
+			r.work.Go(func() { r.serve(ctx, l, way) })
+		}
+		if err != nil {
+			r.Close()
+			return nil, fmt.Errorf("port %d: %w", number, err)
+		}
+	}
+	return r, nil
+}
+
+// listen returns its listeners also after an error.
+func listen(ns Namespace, only netip.Addr, port uint16) (listeners []*net.TCPListener, err error) {
+	addresses := localhost
+	if only.IsValid() {
+		addresses = []netip.Addr{only}
+	}
+	err = ns.Do(func() error {
+		for _, a := range addresses {
+			network := "tcp6"
+			if a.Is4() {
+				network = "tcp4" // with "tcp", 0.0.0.0 would open IPv6 too
+			}
+			l, err := net.ListenTCP(network, net.TCPAddrFromAddrPort(netip.AddrPortFrom(a, port)))
+			if len(listeners) > 0 && (errors.Is(err, unix.EADDRNOTAVAIL) || errors.Is(err, unix.EAFNOSUPPORT)) {
+				continue // IPv6 is off
+			} else if err != nil {
+				return err
+			}
+			listeners = append(listeners, l)
+		}
+		return nil
+	})
+	return listeners, err
+}
+
+// Close frees the ports, gives open connections a moment to finish, and returns the counts.
+// You may call it twice.
+func (r *Relay) Close() (counts []Count) {
+	for _, l := range r.listeners {
+		_ = l.SetDeadline(time.Now()) // fails if serve has closed it
+	}
+	limit := time.AfterFunc(drainTime, r.abort)
+	r.work.Wait()
+	limit.Stop()
+	r.abort()
+	for _, way := range r.routes {
+		counts = append(counts, Count{way.Port, int(way.connections.Load()), int(way.failures.Load())})
+	}
+	return counts
+}

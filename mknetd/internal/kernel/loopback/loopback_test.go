@@ -1,0 +1,98 @@
+package loopback
+
+import (
+	"bytes"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"sync"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/kernel/netns"
+	"mknet/tests/lab/netlab"
+)
+
+func TestMain(m *testing.M) { netlab.Main(m) }
+
+func TestParsePublished(t *testing.T) {
+	for text, want := range map[string]string{
+		"3000": "[{3000 3000 true invalid IP}]", " 8080:80/TCP": "[{8080 80 true invalid IP}]", "localhost:1": "[{1 1 true invalid IP}]",
+		"0.0.0.0:1:2": "[{1 2 true 0.0.0.0}]", "[::1]:1-2:65534-65535": "[{1 65534 true ::1} {2 65535 true ::1}]",
+		"": "write PORT", "0": "write PORT", "65536": "write PORT", "2-1": "write PORT", "1:2:3": "write PORT", ":80": "write PORT",
+		"1-2:3": "same length", "1-999": "at most", "1/udp": "only TCP", "example.org:1:2": "not an IP address", "[": "not an IP address",
+	} {
+		if got := fmt.Sprint(ParsePublished(text)); !strings.Contains(got, want) {
+			t.Errorf("%q: got %s, want %s", text, got, want)
+		}
+	}
+}
+
+// published starts a server in a namespace, and returns a function that connects to it from the host.
+func published(t *testing.T, serve func(*net.TCPConn)) (*Relay, func() *net.TCPConn) {
+	lab := netlab.New(t)
+	lab.Run(t, "ip", "link", "set", "lo", "up")
+	inside, err := netns.Open(lab.Path())
+	netlab.Must(t, err)
+	servers, err := listen(inside, localhost[1], 80)
+	netlab.Must(t, err)
+	relay, err := Start(Here, inside, []Port{{Host: 8080, Inside: 80, Published: true}})
+	netlab.Must(t, err)
+	t.Cleanup(func() { relay.Close(); servers[0].Close(); inside.Close() })
+	go func() {
+		for c, err := servers[0].AcceptTCP(); err == nil; c, err = servers[0].AcceptTCP() {
+			go func() { serve(c); c.Close() }()
+		}
+	}()
+	return relay, func() *net.TCPConn {
+		c, err := net.Dial("tcp", "127.0.0.1:8080")
+		netlab.Must(t, err)
+		t.Cleanup(func() { c.Close() })
+		return c.(*net.TCPConn)
+	}
+}
+
+func TestManyRepliesAfterTheEndOfInput(t *testing.T) {
+	relay, dial := published(t, func(c *net.TCPConn) { all, _ := io.ReadAll(c); _, _ = c.Write(all) })
+	const clients = 200
+	var all sync.WaitGroup
+	for i := range clients {
+		c, sent := dial(), bytes.Repeat([]byte(rand.Text()), 50*i)
+		all.Go(func() {
+			_, err := c.Write(sent)
+			err = errors.Join(err, c.CloseWrite())
+			if got, failed := io.ReadAll(c); err != nil || failed != nil || !bytes.Equal(got, sent) {
+				t.Errorf("%d of %d bytes: %v, %v", len(got), len(sent), err, failed)
+			}
+		})
+	}
+	all.Wait()
+	if got := relay.Close(); got[0].Connections != clients {
+		t.Errorf("counts: %+v", got)
+	}
+}
+
+func TestAResetStaysAReset(t *testing.T) {
+	_, dial := published(t, func(c *net.TCPConn) { _, _ = c.Read(make([]byte, 1)); reset(c) })
+	c := dial()
+	fmt.Fprint(c, "x")
+	if _, err := io.ReadAll(c); !errors.Is(err, unix.ECONNRESET) {
+		t.Errorf("the client has read %v", err)
+	}
+}
+
+func TestCloseDeliversAndEnds(t *testing.T) {
+	got := make(chan string, 2)
+	relay, dial := published(t, func(c *net.TCPConn) { all, _ := io.ReadAll(c); got <- string(all) })
+	dial() // stays open
+	c := dial()
+	fmt.Fprint(c, "last words")
+	c.Close()
+	if counts := relay.Close(); counts[0].Connections != 2 || <-got+<-got != "last words" {
+		t.Errorf("something is lost: %+v", counts)
+	}
+}
