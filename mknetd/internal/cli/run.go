@@ -7,14 +7,15 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
-	"syscall"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"mknet/mknetd/internal/flows/report"
+	"mknet/mknetd/internal/kernel/caller"
 	"mknet/mknetd/internal/kernel/enclosure"
+	"mknet/mknetd/internal/kernel/loopback"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
@@ -28,27 +29,25 @@ network and all processes of the command.
   mknetd run --allow example.org -- curl https://example.org
   mknetd run --learn -- make deps > policy.yaml
   mknetd run -f policy.yaml -- make deps
+  mknetd run --allow localhost:5432 -p 3000 -- npm run dev
 
-Run confines only the network. The command has its user's files, and the Unix sockets
-among them, such as Docker's. It has no capabilities, cannot use sudo, and cannot
+Start it as yourself: it calls sudo, and the command keeps your PATH and variables.
+Run confines only the network. The command has its user's files, but not the sockets
+of D-Bus, Docker and the like. It has no capabilities, cannot use sudo, and cannot
 reach mknetd's socket. ` + targetHelp + `
 Exit status: that of the command, or 128 plus the signal that ended it; 123 with
 --fail-on-denial; 125 run failed; 126 the command cannot start; 127 it does not exist.`
 
-const (
-	runNetwork = "run"
-	// runPatience lets a command outlast a restart of mknetd.
-	runPatience = 30 * time.Second
-	// A slow host may need longer than one ADD to load the programs for tls or IPv6.
-	runTries, runPause = 5, 200 * time.Millisecond
-)
+const runNetwork = "run"
 
 // runFlags are the flags of `mknetd run`.
 type runFlags struct {
 	files            configFlags
 	reach            policyFlags
 	report           reportFlags
+	host             hostFlags
 	user, name, pool string
+	caller           string
 }
 
 func (p *Program) runCommand() *cobra.Command {
@@ -56,13 +55,11 @@ func (p *Program) runCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "run [--allow LIST]... -- COMMAND [ARGUMENT]...", Short: "run a command that reaches only some domain names", Long: runHelp,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			status, err := p.run(cmd, f, args)
+			status, err := p.run(cmd, &f, args)
 			if err != nil {
 				return &exitError{status: enclosure.StatusFailed, err: err}
 			}
-			if status == 128+int(syscall.SIGINT) { // a shell ends its script only if we die of the signal, too
-				_ = syscall.Tgkill(os.Getpid(), syscall.Gettid(), syscall.SIGINT)
-			}
+			enclosure.RepeatInterrupt(status)
 			return &exitError{status: status}
 		},
 	}
@@ -74,90 +71,171 @@ func (p *Program) runCommand() *cobra.Command {
 	flags.SetInterspersed(false) // later flags are the command's
 	f.reach.register(flags)
 	f.report.register(flags)
-	flags.StringVarP(&f.user, "user", "u", "", "run as USER or UID[:GID] (default: the user of sudo, else nobody)")
+	f.host.register(flags)
+	flags.StringVar(&f.caller, callerFlag, "", "")
+	cmd.Flag(callerFlag).Hidden = true
+	flags.StringVarP(&f.user, "user", "u", "", "run as USER or UID[:GID] (default: you, also under sudo; nobody if you are root)")
 	flags.StringVar(&f.name, "name", "", "name of the endpoint, for other commands (default: run- and random letters)")
 	flags.StringVar(&f.pool, "pool", "", "pool that gives the address (default: that of pods)")
 	return cmd
 }
 
-func (p *Program) run(cmd *cobra.Command, f runFlags, args []string) (status int, err error) {
-	if len(args) == 0 {
-		return 0, errors.New("name a command: mknetd run --allow example.org -- curl https://example.org")
-	}
-	open := func(path string, flag int) (*os.File, error) { return os.OpenFile(path, flag, 0o666) }
-	allowed, err := f.reach.policy(open)
-	if err != nil {
-		return 0, err
-	}
-	req, err := f.request(allowed.spec)
-	if err != nil {
-		return 0, err
-	}
+// runJob is one `mknetd run` in root's process.
+type runJob struct {
+	*runFlags
+	who     *caller.Caller
+	signals *enclosure.Signals
+
+	allowed runPolicy
+	ports   []loopback.Port
+	req     specapi.CreateRequest
+	socket  string // mknetd's
+	account account
+	command enclosure.Command
+}
+
+var errNoCommand = errors.New("name a command: mknetd run --allow example.org -- curl https://example.org")
+
+func (p *Program) run(cmd *cobra.Command, f *runFlags, args []string) (status int, err error) {
 	if os.Geteuid() != 0 {
-		return 0, fmt.Errorf("make a network namespace: %w", os.ErrPermission)
+		if err := f.checkEarly(args); err != nil {
+			return 0, err
+		}
+		return runBySudo(cmd.Flags(), args)
 	}
-	socket, err := f.files.socket(cmd)
-	if err != nil {
+	j := &runJob{runFlags: f, signals: enclosure.CatchSignals()}
+	defer j.signals.Close()
+	if j.who, err = findCaller(cmd.Flags(), f.caller, j.signals); err != nil {
 		return 0, err
 	}
-	ctx := cmd.Context()
-	if req.DNS, err = dnsOfRun(ctx, socket); err != nil {
+	if err := j.read(cmd); err != nil {
 		return 0, err
 	}
-	user, err := findAccount(f.user)
-	if err == nil {
-		err = user.keepFrom(socket)
-	}
-	if err != nil {
-		return 0, err
-	}
-	c, err := client.New("unix://"+socket, client.WithPatience(runPatience))
+	c, err := p.daemonAt(j.socket, startPatience)
 	if err != nil {
 		return 0, err
 	}
 	defer c.Close()
-
-	if err := f.report.create(open); err != nil {
+	if err := j.fitToHost(cmd.Context(), c); err != nil {
 		return 0, err
 	}
-	p.warn(allowed.warnings)
-	proxies := p.warnOfProxies(user.environment())
+	if len(j.allowed.spec.Egress) > 0 {
+		p.awaitResolver(j.socket)
+	}
+	return p.confine(cmd.Context(), c, j)
+}
+
+// checkEarly finds mistakes before sudo asks for a password. It reads no file, because a pipe
+// can be read only once.
+func (f runFlags) checkEarly(args []string) error {
+	if len(args) == 0 {
+		return errNoCommand
+	}
+	f.reach.paths = nil
+	allowed, err := f.reach.policy(nil)
+	if err == nil {
+		_, err = f.host.ports(allowed.hostPorts)
+	}
+	return err
+}
+
+// read checks the arguments and their files.
+func (j *runJob) read(cmd *cobra.Command) (err error) {
+	if j.command.Args = cmd.Flags().Args(); len(j.command.Args) == 0 {
+		return errNoCommand
+	}
+	if j.allowed, err = j.reach.policy(openerFor(j.who)); err != nil {
+		return err
+	}
+	if j.ports, err = j.host.ports(j.allowed.hostPorts); err != nil {
+		return err
+	}
+	if j.req, err = j.request(j.allowed.spec); err != nil {
+		return err
+	}
+	if j.account, j.command.Env, err = accountFor(j.who, j.user); err != nil {
+		return err
+	}
+	j.socket, err = j.files.socket(cmd)
+	return err
+}
+
+// fitToHost completes the job with what depends on a running mknetd.
+func (j *runJob) fitToHost(ctx context.Context, c *client.Client) (err error) {
+	if j.req.DNS, err = dnsOfRun(ctx, c); err != nil {
+		return err
+	}
+	if err := j.account.keepFrom(j.socket); err != nil {
+		return err
+	}
+	j.command.User, j.command.Files = j.account.Credential, nameFiles(j.req.DNS)
+	if j.command.Sockets, err = j.host.givenSockets(j.account, j.socket); err != nil {
+		return err
+	}
+	return j.report.create(openerFor(j.who))
+}
+
+// confine runs the command in its enclosure.
+func (p *Program) confine(ctx context.Context, c *client.Client, j *runJob) (int, error) {
 	stdout := os.Stdout
-	if f.reach.learn {
+	if j.reach.learn {
 		stdout = os.Stderr
 	}
-	box, err := enclosure.New(args, user.environment(), stdout)
+	box, err := enclosure.New(stdout, j.who.Files)
 	if err != nil {
 		return 0, err
 	}
 	defer box.Close()
-	req.NetnsPath = box.Net.Name()
-	ep, err := p.connect(ctx, c, req, box.Net)
-	if !ep.Generation.IsZero() {
-		defer func() {
-			if _, err := c.DeleteEndpoint(ctx, ep.Generation); err != nil {
-				p.warn([]string{"mknetd will remove the endpoint later: " + message(err)})
-			}
-		}()
+	p.warn(slices.Concat(j.allowed.warnings, box.Warnings, changedProgram(j.who, j.command.Args[0])))
+	result := report.Job{
+		Name: j.req.ContainerID, Spec: j.allowed.spec, Learns: j.reach.learn,
+		Search: append(j.req.DNS.Search, j.req.DNS.Domain), Proxies: p.warnOfProxies(j.command.Env),
 	}
+	relay, err := startRelay(j.account, box.Net, j.ports)
 	if err != nil {
 		return 0, err
 	}
-	if status, err = box.Run(enclosure.Command{User: user.Credential, Files: nameFiles(req.DNS)}); err != nil {
+	j.req.NetnsPath = box.NetFile.Name()
+	ep, err := p.connect(ctx, c, j.req, box.NetFile)
+	if err == nil {
+		result.Status, err = box.Run(j.command, j.signals)
+	}
+	if result.Relayed = p.closeRelay(relay); err != nil {
+		p.disconnect(ctx, c, ep.Generation)
 		return 0, err
 	}
-	return p.reportJob(ctx, c, ep.Generation, f.report, report.Job{
-		Name: req.ContainerID, Status: status, Spec: allowed.spec, Learns: f.reach.learn, Search: append(req.DNS.Search, req.DNS.Domain), Proxies: proxies,
-	})
+	return p.finish(ctx, j, ep.Generation, result)
+}
+
+// finish reports on a command that has ended, and removes its endpoint.
+func (p *Program) finish(ctx context.Context, j *runJob, g endpoint.Generation, result report.Job) (int, error) {
+	patience := restartPatience
+	if j.signals.Seen() {
+		patience = 0 // the user has asked for the end
+	} else if text := lacks(j.who, j.user); result.Status != 0 && text != "" {
+		fmt.Fprintln(p.Stderr, "mknetd: note:", text)
+	}
+	c, err := p.daemonAt(j.socket, patience)
+	if err != nil {
+		return 0, err
+	}
+	defer c.Close()
+	defer p.disconnect(ctx, c, g)
+	return p.reportJob(ctx, c, g, j.report, result)
+}
+
+func (p *Program) disconnect(ctx context.Context, c *client.Client, g endpoint.Generation) {
+	if g.IsZero() {
+		return
+	}
+	if _, err := c.DeleteEndpoint(ctx, g); err != nil {
+		p.warn([]string{"mknetd will remove the endpoint later: " + message(err)})
+	}
 }
 
 // connect makes the endpoint, which has its policy from the first packet.
 func (p *Program) connect(ctx context.Context, c *client.Client, req specapi.CreateRequest, ns *os.File) (endpoint.Endpoint, error) {
 	ep, err := c.CreateEndpoint(ctx, req, ns)
-	for try := 1; try < runTries && specapi.CodeOf(err) == specapi.Unavailable; try++ {
-		time.Sleep(runPause)
-		ep, err = c.CreateEndpoint(ctx, req, ns)
-	}
 	if specapi.CodeOf(err) == specapi.AlreadyExists {
 		return ep, fmt.Errorf("--name %s: a running command has this name", req.ContainerID)
 	}

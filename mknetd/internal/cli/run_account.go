@@ -22,8 +22,8 @@ const nobody = "65534"
 // findAccount reads USER or UID, and an optional :GROUP. A number needs no entry in /etc/passwd,
 // where the users of a directory service are missing.
 func findAccount(given string) (a account, err error) {
-	if sudo := os.Getenv("SUDO_UID"); given == "" && sudo != "" && sudo != "0" {
-		given = sudo + ":" + cmp.Or(os.Getenv("SUDO_GID"), nobody)
+	if given == "" && bySudo() {
+		given = os.Getenv("SUDO_UID") + ":" + cmp.Or(os.Getenv("SUDO_GID"), nobody)
 		a.name = os.Getenv("SUDO_USER")
 	}
 	name, group, _ := strings.Cut(cmp.Or(given, nobody), ":")
@@ -78,9 +78,4 @@ func (a *account) keepFrom(socket string) error {
 	}
 	a.Groups = slices.DeleteFunc(a.Groups, func(id uint32) bool { return forGroup && id == s.Gid })
 	return nil
-}
-
-// environment is our own, for this user. Later entries win.
-func (a account) environment() []string {
-	return append(os.Environ(), "HOME="+a.home, "USER="+a.name, "LOGNAME="+a.name)
 }

@@ -15,13 +15,8 @@ import (
 const anyServer = "192.0.2.53"
 
 // dnsOfRun returns the DNS settings for a command. Like a child, it cannot reach a cache on the
-// host's loopback. This is the first call of `run`, so it does not wait for a missing mknetd.
-func dnsOfRun(ctx context.Context, socket string) (endpoint.DNS, error) {
-	c, err := client.New("unix://" + socket)
-	if err != nil {
-		return endpoint.DNS{}, err
-	}
-	defer c.Close()
+// host's loopback.
+func dnsOfRun(ctx context.Context, c *client.Client) (endpoint.DNS, error) {
 	cfg, err := c.Config(ctx)
 	dns := hostdns.ForChild(endpoint.DNS{}, cfg.Resolver, false, os.DirFS("/"))
 	if len(dns.Nameservers) == 0 {

@@ -2,11 +2,13 @@
 //
 // The first process of the enclosure is this program again (init.go). It has a PID namespace,
 // so the kernel ends all processes of the command with it. It ends if its parent does.
+//
+// A network namespace leaves three kinds of ways out: services of the host behind Unix sockets
+// (view.go), system calls (filter.go), and inherited descriptors (descriptors.go).
 package enclosure
 
 import (
-	"encoding/json"
-	"errors"
+	"encoding/gob"
 	"fmt"
 	"os"
 	"os/exec"
@@ -15,6 +17,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/kernel/netns"
 )
 
 // InitName is argv[0] of the first process, which must call Init.
@@ -28,105 +32,100 @@ const (
 	statusSignal      = 128 // plus the signal's number
 )
 
-// passedOn are the signals that reach the command through its parent.
-var passedOn = []os.Signal{unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGUSR1, unix.SIGUSR2, unix.SIGALRM}
-
-// Command is what an enclosure runs.
+// Command is what an enclosure runs. It reaches the first process as a message, so its variables
+// never act on a process of root. The message is gob, because JSON changes bytes that are not UTF-8.
 type Command struct {
-	User  syscall.Credential
-	Files map[string]string // new texts for files of the host, by path
+	Args    []string
+	Env     Environment
+	User    syscall.Credential
+	Files   map[string]string // new texts for files directly in /etc, by path
+	Sockets []string          // absolute paths of sockets that are not hidden
 }
 
 // Enclosure has namespaces, and waits for its command.
 type Enclosure struct {
-	Net *os.File // the network namespace
+	Net      *netns.Namespace // its loopback is up
+	NetFile  *os.File         // the same namespace, to pass it to mknetd
+	Warnings []string
 
 	init    *exec.Cmd
 	control *os.File
-	signals chan os.Signal
 }
 
-// New makes the namespaces for a command. Until Close, signals do not end this process.
-func New(args, env []string, stdout *os.File) (*Enclosure, error) {
-	// The descriptor keeps its number, so that all inherited ones keep theirs.
-	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM, 0)
+// New makes the namespaces for a command. The command gets the inherited files at their numbers,
+// unless they lead out of the enclosure.
+func New(stdout *os.File, inherited map[int]*os.File) (*Enclosure, error) {
+	stdin, err := input(os.Stdin)
 	if err != nil {
 		return nil, err
 	}
-	defer unix.Close(pair[1])
-	unix.CloseOnExec(pair[0])
-	e := &Enclosure{control: os.NewFile(uintptr(pair[0]), "control"), signals: catchSignals()}
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return nil, err
+	}
+	inner := os.NewFile(uintptr(pair[1]), "control")
+	defer inner.Close()
+	extra, warnings := extraFiles(inherited)
+	e := &Enclosure{control: os.NewFile(uintptr(pair[0]), "control"), Warnings: warnings}
 	e.init = &exec.Cmd{
-		Path: "/proc/self/exe", Args: append([]string{InitName, strconv.Itoa(pair[1])}, args...), Env: env,
-		Stdin: os.Stdin, Stdout: stdout, Stderr: os.Stderr,
+		Path: "/proc/self/exe", Args: []string{InitName, strconv.Itoa(firstExtra + len(extra))}, Env: []string{},
+		Stdin: stdin, Stdout: output(stdout), Stderr: output(os.Stderr), ExtraFiles: append(extra, inner),
 		SysProcAttr: &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET | unix.CLONE_NEWNS | unix.CLONE_NEWPID},
 	}
-	if err = e.init.Start(); err == nil {
-		e.Net, err = os.Open(fmt.Sprintf("/proc/%d/ns/net", e.init.Process.Pid))
-	}
-	if err != nil {
+	if err := e.start(); err != nil {
 		e.Close()
 		return nil, fmt.Errorf("make the command's namespaces: %w", err)
 	}
 	return e, nil
 }
 
-// catchSignals leaves ignored signals ignored, so that nohup works.
-func catchSignals() chan os.Signal {
-	caught := make(chan os.Signal, len(passedOn))
-	for _, s := range passedOn {
-		if !signal.Ignored(s) {
-			signal.Notify(caught, s)
-		}
+func (e *Enclosure) start() (err error) {
+	if err := e.init.Start(); err != nil {
+		return err
 	}
-	return caught
+	path := fmt.Sprintf("/proc/%d/ns/net", e.init.Process.Pid)
+	if e.NetFile, err = os.Open(path); err != nil {
+		return err
+	}
+	if e.Net, err = netns.Open(path); err != nil {
+		return err
+	}
+	return e.Net.Do(raiseLoopback)
 }
 
 // Run starts the command, and returns its exit status when all its processes have ended.
-func (e *Enclosure) Run(c Command) (int, error) {
-	select {
-	case s := <-e.signals: // during the setup
-		return statusSignal + int(s.(syscall.Signal)), nil
-	default:
+func (e *Enclosure) Run(c Command, signals *Signals) (int, error) {
+	pending := make(chan os.Signal, 2*len(passedOn))
+	early := signals.route(func(s syscall.Signal) {
+		select {
+		case pending <- s:
+		default: // the kernel merges a flood of signals, too
+		}
+	})
+	defer signals.route(nil)
+	if early != 0 {
+		return statusSignal + int(early), nil
 	}
-	defer keepTerminal()()
-	messages := json.NewEncoder(e.control)
+	signal.Notify(pending, unix.SIGCONT)
+	defer signal.Stop(pending)
+	if inForeground() {
+		defer reclaimTerminal()
+	}
+	messages := gob.NewEncoder(e.control)
 	if err := messages.Encode(c); err != nil {
 		return StatusFailed, fmt.Errorf("start the command: %w", err)
 	}
 	ended := make(chan error, 1)
-	go func() { ended <- e.init.Wait() }()
+	go func() { e.followStops(); ended <- e.init.Wait() }()
 	for {
 		select {
-		case s := <-e.signals:
-			_ = messages.Encode(s) // fails only if the command has ended
+		case s := <-pending:
+			_ = messages.Encode(forJob{s.(syscall.Signal), inForeground()}) // fails only if the command has ended
 		case err := <-ended:
-			if _, exited := errors.AsType[*exec.ExitError](err); err != nil && !exited {
+			if e.init.ProcessState == nil {
 				return StatusFailed, err
 			}
-			return statusOf(e.init.ProcessState.Sys().(syscall.WaitStatus)), nil
-		}
-	}
-}
-
-func statusOf(w syscall.WaitStatus) int {
-	if w.Signaled() {
-		return statusSignal + int(w.Signal())
-	}
-	return w.ExitStatus()
-}
-
-// keepTerminal returns a function that takes the terminal back. A shell in the enclosure
-// cannot return it, because it does not see our process group.
-func keepTerminal() (restore func()) {
-	const stdin = 0
-	if group, err := unix.IoctlGetUint32(stdin, unix.TIOCGPGRP); err != nil || int(group) != unix.Getpgrp() {
-		return func() {}
-	}
-	return func() {
-		if group, err := unix.IoctlGetUint32(stdin, unix.TIOCGPGRP); err == nil && unix.Kill(-int(group), 0) != nil {
-			signal.Ignore(unix.SIGTTOU)
-			_ = unix.IoctlSetPointerInt(stdin, unix.TIOCSPGRP, unix.Getpgrp()) // the terminal may be gone
+			return StatusOf(e.init.ProcessState.Sys().(syscall.WaitStatus)), nil
 		}
 	}
 }
@@ -137,6 +136,8 @@ func (e *Enclosure) Close() {
 	if e.init.Process != nil && e.init.ProcessState == nil {
 		_ = e.init.Wait() // it has run no command
 	}
-	e.Net.Close()
-	signal.Stop(e.signals)
+	e.NetFile.Close()
+	if e.Net != nil {
+		_ = e.Net.Close() // nothing was written
+	}
 }

@@ -3,62 +3,105 @@ package enclosure
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
-	"path/filepath"
+	"slices"
+	"strings"
+	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
-// hostResolvers have sockets by which a program resolves names on the host, outside its policy.
-var hostResolvers = []string{"/run/nscd", "/run/systemd/resolve", "/run/avahi-daemon"}
+// mirrored are the directories in which the command's files differ from the host's.
+var mirrored = []string{"/etc", "/run"}
 
-// mountOwn gives the enclosure its own /proc and files. The host sees none of these mounts.
-func mountOwn(files map[string]string) error {
-	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, ""); err != nil {
+// mirrorPeriod is the time until the command sees a new entry of the host. inotify would be
+// faster, but all of root's programs share 128 instances of it.
+const mirrorPeriod = 100 * time.Millisecond
+
+const noPrograms = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC
+
+// mountOwn gives the enclosure its view of the files. The host sees none of these mounts.
+func mountOwn(v *view) error {
+	dir, _ := unix.Getwd() // it may be deleted
+	// Without NOSUID, the kernel refuses to start a program with file capabilities, such as ping.
+	if err := unix.MountSetattr(unix.AT_FDCWD, "/", unix.AT_RECURSIVE, &unix.MountAttr{Propagation: unix.MS_SLAVE, Attr_set: unix.MOUNT_ATTR_NOSUID}); err != nil {
 		return fmt.Errorf("keep mounts from the host: %w", err)
 	}
-	// The texts lie on a file system that /proc then covers.
-	if err := mountEmpty("/proc"); err != nil {
-		return err
+	if err := unix.Mount("proc", "/proc", "proc", noPrograms, ""); err != nil {
+		return fmt.Errorf("mount /proc: %w", err)
 	}
-	for path, text := range files {
-		if err := replace(path, text); err != nil {
+	if err := mountSys(); err != nil {
+		return fmt.Errorf("mount /sys: %w", err)
+	}
+	for _, path := range v.masked {
+		if err := bind(unix.AT_FDCWD, os.DevNull, unix.AT_FDCWD, path); err != nil && !errors.Is(err, unix.ENOENT) {
+			return fmt.Errorf("hide %s: %w", path, err)
+		}
+	}
+	for _, path := range mirrored {
+		if err := startMirror(v, path, dir); err != nil {
 			return fmt.Errorf("give the command its own %s: %w", path, err)
 		}
 	}
-	for _, dir := range hostResolvers {
-		if err := mountEmpty(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	for path, text := range v.own {
+		if err := errors.Join(os.WriteFile(path, []byte(text), 0o644), os.Chmod(path, 0o644)); err != nil { // whatever the umask is
 			return err
 		}
 	}
-	if err := unix.Mount("proc", "/proc", "proc", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, ""); err != nil {
-		return fmt.Errorf("mount /proc: %w", err)
-	}
 	return nil
 }
 
-func mountEmpty(dir string) error {
-	if err := unix.Mount("tmpfs", dir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, "mode=755"); err != nil {
-		return fmt.Errorf("cover %s: %w", dir, err)
+// startMirror covers a directory, and follows the host until this process ends.
+func startMirror(v *view, path, workingDir string) error {
+	place := resolved(path)
+	m, err := newMirror(v, path, unix.AT_FDCWD, unix.AT_FDCWD, place)
+	if err == nil {
+		err = m.update()
 	}
-	return nil
-}
-
-// replace mounts a text over the path. It covers a symbolic link itself, because the host's
-// resolver replaces the link's target, and the kernel would then take the mount away.
-func replace(path, text string) error {
-	source := filepath.Join("/proc", filepath.Base(path))
-	if err := os.WriteFile(source, []byte(text), 0o644); err != nil {
-		return err
+	if err == nil && within(workingDir, place) { // else relative paths would lead under the mirror
+		err = os.Chdir(workingDir)
 	}
-	if err := os.Chmod(source, 0o644); err != nil { // whatever the umask is
-		return err
-	}
-	fd, err := unix.OpenTree(unix.AT_FDCWD, source, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
 	if err != nil {
 		return err
 	}
-	defer unix.Close(fd)
-	return unix.MoveMount(fd, "", unix.AT_FDCWD, path, unix.MOVE_MOUNT_F_EMPTY_PATH)
+	go func() {
+		for range time.Tick(mirrorPeriod) {
+			_ = m.update() // the command only sees less, and the terminal is its own
+		}
+	}()
+	return nil
+}
+
+// mountSys mounts a sysfs that shows the enclosure's links. It keeps the mounts below the host's,
+// because runtimes read their limits from /sys/fs/cgroup.
+func mountSys() error {
+	var system unix.Statfs_t
+	if unix.Statfs("/sys", &system) != nil || system.Type != unix.SYSFS_MAGIC {
+		return nil // the host has none
+	}
+	host, err := os.Open("/sys")
+	if err != nil {
+		return err
+	}
+	defer host.Close()
+	mounts, err := procfs.GetMounts()
+	if err != nil {
+		return err
+	}
+	if err := unix.Mount("sysfs", "/sys", "sysfs", noPrograms|uintptr(system.Flags&unix.ST_RDONLY), ""); err != nil {
+		return err
+	}
+	var kept []string
+	for _, m := range mounts {
+		name, inside := strings.CutPrefix(m.MountPoint, "/sys/")
+		if !inside || slices.ContainsFunc(kept, func(dir string) bool { return within(name, dir) }) {
+			continue
+		}
+		if err := bind(descriptor(host), name, unix.AT_FDCWD, m.MountPoint); err != nil && !errors.Is(err, unix.ENOENT) {
+			return fmt.Errorf("keep %s: %w", m.MountPoint, err)
+		}
+		kept = append(kept, name)
+	}
+	return nil
 }

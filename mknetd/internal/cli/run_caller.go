@@ -1,0 +1,118 @@
+package cli
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"mknet/mknetd/internal/kernel/caller"
+	"mknet/mknetd/internal/kernel/enclosure"
+)
+
+// callerFlag tells root's process of `mknetd run` where the user's process waits.
+const callerFlag = "caller"
+
+// runBySudo repeats an ordinary user's `mknetd run` as root. sudo logs its arguments, and a URL
+// can have a password, so they all go by the handover.
+func runBySudo(flags *pflag.FlagSet, command []string) (int, error) {
+	var args []string
+	flags.Visit(func(f *pflag.Flag) {
+		values := []string{f.Value.String()}
+		if list, ok := f.Value.(pflag.SliceValue); ok {
+			values = list.GetSlice()
+		}
+		for _, value := range values {
+			args = append(args, "--"+f.Name+"="+value)
+		}
+	})
+	self, err := caller.Self(append(append(args, "--"), command...))
+	if err != nil {
+		return 0, err
+	}
+	return self.Sudo("run", "--"+callerFlag)
+}
+
+// findCaller returns the user who has typed `mknetd run`, and puts that user's arguments into flags.
+func findCaller(flags *pflag.FlagSet, name string, signals *enclosure.Signals) (*caller.Caller, error) {
+	if name == "" {
+		return caller.Self(flags.Args())
+	}
+	if flags.NFlag() > 1 || flags.NArg() > 0 { // sudoers may have fixed them, and the handover would override them
+		return nil, fmt.Errorf("--%s takes no other arguments", callerFlag)
+	}
+	who, err := caller.Fetch(name, signals.Forward)
+	if err != nil {
+		return nil, fmt.Errorf("get the command from the user's process: %w", err)
+	}
+	return who, flags.Parse(who.Args)
+}
+
+// openerFor opens files with the rights of an ordinary caller. After a typed sudo, root reads, but
+// the user writes: an earlier job may have left a symbolic link in place of the report.
+func openerFor(who *caller.Caller) opener {
+	return func(path string, flag int) (*os.File, error) {
+		if who.User != nil || flag == os.O_RDONLY || path == os.Stdout.Name() || path == os.Stderr.Name() {
+			return who.Open(who.User, path, flag)
+		}
+		if !bySudo() {
+			return who.Open(nil, path, flag)
+		}
+		user, err := findAccount("")
+		if err != nil {
+			return nil, err
+		}
+		return who.Open(&user.Credential, path, flag)
+	}
+}
+
+func bySudo() bool { return os.Getenv("SUDO_UID") != "" && os.Getenv("SUDO_UID") != "0" }
+
+// accountFor returns the user and the variables of the command. given is --user.
+func accountFor(who *caller.Caller, given string) (account, enclosure.Environment, error) {
+	user, err := findAccount(given)
+	if who.User == nil || who.User.Uid != user.Uid {
+		return user, who.Env.With("HOME", user.home).With("USER", user.name).With("LOGNAME", user.name), err
+	}
+	if given == "" {
+		user.Gid, user.Groups = who.User.Gid, append([]uint32{}, who.User.Groups...)
+	}
+	return user, who.Env, err
+}
+
+const withoutSudo = "Start `mknetd run` without sudo to keep your own"
+
+// lacks names what a failed command did not have, if the user may not expect that.
+func lacks(who *caller.Caller, givenUser string) string {
+	switch {
+	case who.User != nil || givenUser != "":
+		return ""
+	case bySudo():
+		return "the command had the PATH and the variables that sudo left, usually without tokens and SSH_AUTH_SOCK. " + withoutSudo
+	}
+	return "the command ran as nobody, who has no home and may not write to your files. If it needs them, add --user, or start `mknetd run` as yourself"
+}
+
+// changedProgram warns if the PATH of sudo finds another program than the user's, which may well succeed.
+func changedProgram(who *caller.Caller, name string) []string {
+	if who.User != nil || !bySudo() || strings.Contains(name, "/") {
+		return nil
+	}
+	meant, found := findProgram(caller.PathBeforeSudo(), name), findProgram(who.Env.Get("PATH"), name)
+	if meant == "" || found == "" || meant == found {
+		return nil
+	}
+	return []string{fmt.Sprintf("sudo has changed PATH, so the command is %s, not %s. %s", visible(found), visible(meant), withoutSudo)}
+}
+
+func findProgram(path, name string) string {
+	for _, dir := range filepath.SplitList(path) {
+		file, _ := filepath.EvalSymlinks(filepath.Join(dir, name)) // empty if it is missing
+		if info, err := os.Stat(file); err == nil && info.Mode().IsRegular() && info.Mode()&0o111 != 0 {
+			return file
+		}
+	}
+	return ""
+}

@@ -1,0 +1,25 @@
+package enclosure
+
+import (
+	"slices"
+	"strings"
+)
+
+// Environment has variables in the form NAME=VALUE.
+type Environment []string
+
+// Get returns the value of a variable, or "".
+func (e Environment) Get(name string) string {
+	for _, variable := range e {
+		if value, ok := strings.CutPrefix(variable, name+"="); ok {
+			return value
+		}
+	}
+	return ""
+}
+
+// With returns a copy in which a variable has this value.
+func (e Environment) With(name, value string) Environment {
+	others := slices.DeleteFunc(slices.Clone(e), func(variable string) bool { return strings.HasPrefix(variable, name+"=") })
+	return append(others, name+"="+value)
+}

@@ -1,0 +1,135 @@
+package enclosure
+
+import (
+	"fmt"
+	"io/fs"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// Services that use the host's network for their callers, or start programs there.
+var (
+	// systemServices are patterns below /run.
+	systemServices = []string{
+		"dbus", "nscd", "avahi-daemon", "systemd/resolve", "systemd/private", "systemd/io.systemd.*",
+		"docker", "docker*.sock", "cri-dockerd.sock", "containerd", "podman", "crio", "buildkit", "k3s", "k0s",
+		"libvirt", "incus", "snapd*.socket", "cups", "tailscale", "tor",
+	}
+	// userServices are patterns below a user's XDG_RUNTIME_DIR.
+	userServices = []string{
+		"bus", "dbus-1", "at-spi", "systemd", "gvfs", "gvfsd",
+		"docker", "docker*.sock", "dockerd-rootless", "containerd*", "podman", "buildkit*", "libvirt", "snapd*.socket",
+	}
+	// homeServices are patterns below a user's home.
+	homeServices  = []string{".docker/desktop/*.sock", ".docker/run/*.sock", ".rd/docker.sock", ".colima/*/*.sock"}
+	otherServices = []string{"/tmp/dbus-*", "/var/lib/incus/unix.socket*", "/var/lib/lxd/unix.socket", "/var/snap/lxd/common/lxd/unix.socket"}
+	// serviceVariables name sockets in other places.
+	serviceVariables = []string{"DBUS_SESSION_BUS_ADDRESS", "DBUS_SYSTEM_BUS_ADDRESS", "DOCKER_HOST", "CONTAINER_HOST", "CONTAINERD_ADDRESS", "BUILDKIT_HOST"}
+)
+
+// view says how the command's files differ from the host's.
+type view struct {
+	own    map[string]string // texts, by path
+	hidden []string          // patterns in the mirrored directories
+	masked []string          // sockets in other places
+	given  []string          // exceptions from both
+}
+
+// viewOf looks at the host's files, so call it before they are covered.
+func viewOf(c Command) *view {
+	v := &view{own: c.Files}
+	for _, path := range c.Sockets {
+		v.given = append(v.given, filepath.Join(resolved(filepath.Dir(path)), filepath.Base(path)), resolved(path))
+	}
+	v.hidden = slices.Concat(below("/run", systemServices), below(fmt.Sprint("/run/user/", c.User.Uid), userServices))
+	patterns := slices.Concat(v.hidden, otherServices, below("/var/run", systemServices),
+		below(c.Env.Get("XDG_RUNTIME_DIR"), userServices), below(c.Env.Get("HOME"), homeServices))
+	for _, name := range serviceVariables {
+		for _, path := range socketsIn(c.Env.Get(name)) {
+			patterns = append(patterns, literal(path))
+		}
+	}
+	for _, pattern := range patterns {
+		for _, inside := range []string{"", "/*"} {
+			found, _ := filepath.Glob(pattern + inside) // the patterns are valid
+			for _, path := range found {
+				v.hideSocket(resolved(path))
+			}
+		}
+	}
+	return v
+}
+
+func (v *view) hideSocket(path string) {
+	switch info, err := os.Stat(path); {
+	case err != nil, info.Mode().Type() != fs.ModeSocket, v.hides(path), slices.Contains(v.given, path), slices.Contains(v.masked, path):
+	case filepath.Dir(path) == "/run":
+		v.hidden = append(v.hidden, literal(path))
+	default: // a mirror of its directory would keep the command's new files from the host
+		v.masked = append(v.masked, path)
+	}
+}
+
+// socketsIn returns the paths in an address of D-Bus or of a container engine.
+func socketsIn(address string) (paths []string) {
+	if path := strings.TrimPrefix(address, "unix://"); filepath.IsAbs(path) {
+		return []string{path}
+	}
+	for _, part := range strings.FieldsFunc(address, func(r rune) bool { return r == ';' || r == ',' }) {
+		if escaped, ok := strings.CutPrefix(strings.TrimPrefix(part, "unix:"), "path="); ok {
+			if path, err := url.PathUnescape(escaped); err == nil {
+				paths = append(paths, path)
+			}
+		}
+	}
+	return paths
+}
+
+// hides reports whether the command must not see a path.
+func (v *view) hides(path string) bool {
+	return v.inService(path) && !slices.ContainsFunc(v.given, func(given string) bool { return within(given, path) })
+}
+
+// inService reports whether a pattern matches the path, or a directory above it.
+func (v *view) inService(path string) bool {
+	for ; len(path) > 1; path = filepath.Dir(path) {
+		for _, pattern := range v.hidden {
+			if matches, _ := filepath.Match(pattern, path); matches {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// filters reports whether a visible directory can have hidden entries.
+func (v *view) filters(dir string) bool {
+	return v.inService(dir) || slices.ContainsFunc(v.hidden, func(pattern string) bool { return within(pattern, dir) })
+}
+
+func within(path, dir string) bool { return strings.HasPrefix(path+"/", dir+"/") }
+
+// literal returns the pattern that matches only this path.
+func literal(path string) string {
+	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`).Replace(path)
+}
+
+func below(dir string, names []string) (patterns []string) {
+	if !filepath.IsAbs(dir) {
+		return nil
+	}
+	for _, name := range names {
+		patterns = append(patterns, filepath.Join(literal(dir), name))
+	}
+	return patterns
+}
+
+func resolved(path string) string {
+	if target, err := filepath.EvalSymlinks(path); err == nil {
+		return target
+	}
+	return path
+}

@@ -1,0 +1,160 @@
+package cli
+
+import (
+	"bufio"
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"syscall"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
+)
+
+// desk is a runner with the user dev, who may use sudo, and has mknetd and the program "tool" in ~/bin.
+type desk struct {
+	runner
+	home string
+}
+
+const devID, devGroup = 41500, 41777 // /etc/group lacks the second one
+
+func newDesk(t *testing.T) desk {
+	r := newRunner(t)
+	d := desk{r, r.Dir + "/home"}
+	privateEtc(t)
+	netlab.Shell(t, fmt.Sprintf(`set -e; home=%s; id=%d; mkdir -p $home/bin /etc/mknetd; cp %q $home/bin/; cp %q /etc/mknetd/config.yaml
+		echo dev:x:$id:$id::$home:/bin/bash >> /etc/passwd; echo dev:x:$id: >> /etc/group; echo 'dev:*:19000:0:99999:7:::' >> /etc/shadow
+		echo 127.0.0.1 localhost $(uname -n) > /etc/hosts
+		printf '#!/bin/sh\necho my own\n' | tee $home/bin/tool > $home/bin/uname; chmod +x $home/bin/*; chown -R $id:$id $home`, d.home, devID, r.Daemon, r.Config))
+	d.sudoers(t, "use_pty", "NOPASSWD:")
+	return d
+}
+
+func (d desk) sudoers(t *testing.T, options, tags string) {
+	text := fmt.Sprintf("Defaults !syslog, !lecture, logfile=%s/sudo.log, loglinelen=0, secure_path=/usr/bin:/bin, %s\ndev ALL=(ALL) %s ALL\n", d.Dir, options, tags)
+	netlab.Must(t, os.WriteFile("/etc/sudoers", []byte(text), 0o440))
+}
+
+func (d desk) shell(t *testing.T, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(within(t), "bash", append([]string{"--norc", "--noprofile"}, args...)...)
+	cmd.Dir, cmd.Env = d.home, []string{"PATH=" + d.home + "/bin:/usr/bin:/bin", "HOME=" + d.home, "TERM=xterm", "PS1=outer:", "CURL_CA_BUNDLE=" + d.Dir + "/site.crt"}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: &syscall.Credential{Uid: devID, Gid: devID, Groups: []uint32{devGroup}}}
+	return cmd
+}
+
+func TestRunAsYourself(t *testing.T) {
+	d := newDesk(t)
+	netlab.Must(t, os.WriteFile(d.Dir+"/roots", []byte("a.example.com\n"), 0o660))
+	for _, c := range []struct {
+		name, script string
+		status       int
+		words        string
+	}{
+		{"the same surroundings", `umask 7; export ODD=$'\xff\n' HOME=/tmp; s='env -u _ -u SHLVL | sort; id; pwd; umask; tool'; diff <(sh -c "$s") <(mknetd run sh -c "$s")`, 0, ""},
+		{"a relative PATH", "PATH=bin:/usr/bin mknetd run tool", 0, "my own"},
+		{"input and status", "echo text | mknetd run sh -c 'cat - /dev/fd/9; exit 42' 9< <(echo ninth)", 42, "text\nninth"},
+		{"lists", "mknetd run -f <(echo a.example.com) --allow b.example.com,c.example.com curl -sS https://{a,c}.example.com", 0, "this is a.example.com\nthis is c."},
+		{"an SSH agent", `ssh-keygen -qt ed25519 -N '' -C my-key -f key; ssh-agent -a $PWD/agent sh -c 'ssh-add -q key; mknetd run ssh-add -l; ssh-agent -k'`, 0, "my-key"},
+		{"the owner of reports", "mknetd run --report a true; sudo bin/mknetd run --report b true; stat -c %U:%G a b", 0, "dev:dev\ndev:dev"},
+		{"reading root's file", "mknetd run -f ../roots true", 125, "permission denied"},
+		{"writing root's file", "ln -s ../roots link; mknetd run --report link true || sudo bin/mknetd run --report link true", 125, "permission denied"},
+		{"sudo reads root's file", "sudo bin/mknetd run -f ../roots true", 0, ""},
+		{"sudo hides a program", "sudo bin/mknetd run tool", 127, "without sudo"},
+		{"sudo changes a program", "sudo bin/mknetd run uname", 0, "sudo has changed PATH"},
+		{"another user", "mknetd run -u nobody sh -c 'id -G; echo $USER'", 0, "65534\nnobody"},
+		{"no sudo", "PATH=$PWD/bin mknetd run tool", 125, "install sudo"},
+		{"sudo refuses", "setpriv --no-new-privs mknetd run tool", 125, "sudo has not started it"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			out, messages := wantStatus(t, d.shell(t, "-c", c.script), c.status)
+			netlab.Contains(t, out+messages, c.words)
+		})
+	}
+	_, messages := d.want(t, 1, "touch", d.home+"/new")
+	netlab.Contains(t, messages, "ran as nobody")
+	d.want(t, 125, "--report", d.home+"/link", "true")
+
+	d.sudoers(t, "!env_reset", "NOPASSWD:")
+	for s, want := range map[syscall.Signal]string{unix.SIGTERM: "caught\n", unix.SIGINT: "caught\n", unix.SIGKILL: ""} {
+		t.Run(s.String(), func(t *testing.T) {
+			cmd := d.shell(t, "-c", `TOKEN=s3cret exec mknetd run sh -c 'trap "echo caught; exit" TERM INT; echo $TOKEN; sleep 600 & wait' s3cret`)
+			pipe, err := cmd.StdoutPipe()
+			netlab.Must(t, err)
+			netlab.Must(t, cmd.Start())
+			out := bufio.NewReader(pipe)
+			line, _ := out.ReadString('\n')
+			wantText(t, line, "s3cret")
+			roots := netlab.Shell(t, fmt.Sprintf("for p in $(pgrep -u root -s %d); do cat /proc/$p/cmdline /proc/$p/environ; done; cat %s/sudo.log", cmd.Process.Pid, d.Dir))
+			if !strings.Contains(roots, "mknetd-run") || strings.Contains(roots, "s3cret") {
+				t.Errorf("root's processes and sudo's log have %q", roots)
+			}
+			netlab.Must(t, cmd.Process.Signal(s))
+			if got, err := rest(t, out), cmd.Wait(); got != want {
+				t.Errorf("output %q, %v", got, err)
+			}
+			d.WaitEmpty(t)
+		})
+	}
+}
+
+// login starts the user's shell in a terminal. The function types keys, and waits for new output.
+func (d desk) login(t *testing.T) func(keys, pattern string) {
+	term, shell := newTerminal(t), d.shell(t, "-i")
+	netlab.Must(t, term.device.Chown(devID, -1))
+	shell.Stdin, shell.Stdout, shell.Stderr, shell.SysProcAttr.Setctty = term.device, term.device, term.device, true
+	netlab.Must(t, shell.Start())
+	t.Cleanup(func() { _ = shell.Process.Signal(unix.SIGHUP); _ = shell.Wait(); d.WaitEmpty(t) })
+	term.await(t, "outer:")
+	return func(keys, pattern string) {
+		t.Helper()
+		term.mu.Lock()
+		term.output = nil
+		term.mu.Unlock()
+		term.press(t, keys)
+		term.await(t, "(?s)"+pattern)
+	}
+}
+
+func TestRunInATerminal(t *testing.T) {
+	suite.Slow(t)
+	d := newDesk(t)
+	const ctrlC, ctrlZ, stopped = "\x03", "\x1a", "Stopped.*outer:"
+	// Node stops only its own process, and vim its group.
+	const stopsItself = `perl -le 'print 6*7; while (<>) { chomp; kill $_, $$; print "back" x 2 }'` + "\n"
+	for _, option := range []string{"use_pty", "!use_pty"} {
+		d.sudoers(t, option, "NOPASSWD:")
+		for name, steps := range map[string][][2]string{
+			"vim":             {{"vim.tiny -u NONE\n", "~  "}, {ctrlZ, stopped}, {"fg\n", "~  "}, {ctrlZ, stopped}, {"fg\n", "~  "}, {":q\n", "outer:"}},
+			"stops itself":    {{stopsItself, "42"}, {"TSTP\n", stopped}, {"fg\n", "backback"}, {"STOP\n", stopped}, {"fg\n", "backback"}, {ctrlC, "outer:"}, {"echo $?\n", "130"}},
+			"a plain program": {{`perl -le '$SIG{CONT} = sub { print 6*8 }; print 6*7; sleep 1 while 1'` + "\n", "42"}, {ctrlZ, stopped}, {"fg\n", "48"}, {ctrlC, "outer:"}},
+			"an inner shell":  {{"env PS1='in$((1)):' bash --norc\n", "in1:"}, {"suspend\n", stopped}, {"fg\n", "in1:"}, {"echo $((6*7))\n", "42.*in1:"}, {"exit\n", "outer:"}},
+			"the device":      {{"sh -c 'stty size > /dev/stderr'\n", "24 100.*outer:"}},
+			"Ctrl-C counts once": {
+				{`perl -le '$SIG{INT} = sub { $n++ }; print 6*7; sleep 1 until $n; sleep 1; print "got $n"'` + "\n", "42"}, {ctrlC, "got 1.*outer:"},
+			},
+		} {
+			t.Run(option+"/"+name, func(t *testing.T) {
+				keys := d.login(t)
+				keys("mknetd run ", "run ")
+				for _, step := range steps {
+					keys(step[0], step[1])
+				}
+			})
+		}
+	}
+	t.Run("a password", func(t *testing.T) {
+		d.sudoers(t, "use_pty", "")
+		netlab.Shell(t, "echo dev:sesame | chpasswd -c SHA256")
+		keys := d.login(t)
+		keys("mknetd run -p wrong tool\n", "write PORT.*outer:")
+		keys("mknetd run tool\n", "password for dev")
+		keys(ctrlC, "outer:")
+		keys("mknetd run tool\n", "password for dev")
+		keys("sesame\n", "my own.*outer:")
+	})
+}
