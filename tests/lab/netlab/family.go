@@ -46,6 +46,9 @@ func (f Family) Pick(ipv4, ipv6 string) string {
 	return ipv4
 }
 
+// Site returns an address of the internet that a domain name opens without `private: true`.
+func (f Family) Site() string { return f.Pick(InternetAddr, SiteAddr6) }
+
 // Of returns an endpoint's address in this family.
 func (f Family) Of(ep endpoint.Endpoint) string { return ep.IP(f.Family).Address.String() }
 

@@ -60,13 +60,13 @@ func testRunReport(t *testing.T, r runner) {
 	})
 	t.Run("address does not lift a ceiling", func(t *testing.T) {
 		netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
-			rules := `egress: [{to: [{domain: a.example.com, address: "` + f.Internet + `"}, {domain: "*"}], protocol: tcp}]`
+			rules := `egress: [{to: [{domain: a.example.com, address: "` + f.Site() + `"}, {domain: "*"}], protocol: tcp}]`
 			own := netlab.WriteFile(t, rules)
 			cmd, in, _ := r.begin(t, "echo ready; cat", "--name", "earlier", "-f", own)
 			for port, status := range map[int]int{22: 7, 443: 0} {
 				acl := netlab.WriteFile(t, node.Document("NetworkACL", "top", fmt.Sprintf(`{egress: [`+
 					`{priority: 1, action: allow, domain: "*.example.com", protocol: tcp, ports: [{port: 443}]}, `+
-					`{priority: 2, action: allow, cidr: "%s", protocol: tcp, ports: [{port: %d}]}]}`, f.Internet+f.Pick("/32", "/128"), port))+
+					`{priority: 2, action: allow, cidr: "%s", protocol: tcp, ports: [{port: %d}]}]}`, f.Site()+f.Pick("/32", "/128"), port))+
 					node.Document("Attachment", "top", "{networkACLRef: {name: top}, pools: [pods]}"))
 				group := netlab.WriteFile(t, node.Document("SecurityGroup", "handed", "{"+rules+"}")+
 					node.Document("Attachment", "handed", "{securityGroupRefs: [{name: handed}], endpoints: [{name: earlier}]}"))
@@ -94,7 +94,7 @@ func testRunReport(t *testing.T, r runner) {
 			// All lookups come first, so no connection follows the lookup of its own name.
 			job := `getent ` + f.Pick("ahostsv4", "ahostsv6") + ` "$@" >/dev/null &&
 				curl -sS --connect-to "::$0" "https://n[0-20].example.com"`
-			out, messages := r.want(t, 35, append([]string{"--allow", strings.Join(names, ","), "sh", "-c", job, netlab.At(f.Internet, 443)}, names...)...)
+			out, messages := r.want(t, 35, append([]string{"--allow", strings.Join(names, ","), "sh", "-c", job, netlab.At(f.Site(), 443)}, names...)...)
 			if want := "this is " + strings.Join(names, "\nthis is ") + "\n"; out != want {
 				t.Errorf("got\n%s%s\nwant\n%s", out, messages, want)
 			}

@@ -124,7 +124,7 @@ func TestTraceAsksTheResolverNow(t *testing.T) {
 		netlab.Run(t, iptables, append([]string{"-A"}, publish...)...)
 		defer netlab.Run(t, iptables, append([]string{"-D"}, publish...)...)
 		for _, c := range []traced{
-			{"listed", []string{"box", "ok.test:80"}, 0, []string{"listed by endpoint egress[0]: " + f.Pick(f.Internet, netlab.SiteAddr6), "PASSES"}},
+			{"listed", []string{"box", "ok.test:80"}, 0, []string{"listed by endpoint egress[0]: " + f.Site(), "PASSES"}},
 			{"no such name", []string{"box", "typo.test:80"}, 1, []string{"DROPPED: DNS typo.test: listed by", "the resolver replies"}},
 			{"private", []string{"box", "intranet.test:80"}, 1, []string{"DROPPED: ", "private: true"}},
 			{"a published port", []string{"box", "here.test:8080"}, 1, []string{"DROPPED: ", "NAT has changed the destination to " + web, "published port"}},
