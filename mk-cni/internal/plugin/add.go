@@ -150,7 +150,7 @@ func (c *call) createRequest() (api.CreateRequest, error) {
 // create asks mknetd to make the endpoint, and sets c.undo. After an error the endpoint
 // may exist.
 func (c *call) create(req api.CreateRequest, ns *netns, pending *cache.Pending) (endpoint.Endpoint, error) {
-	ctx, cancel := context.WithTimeout(c.ctx, createBudget)
+	ctx, cancel := context.WithTimeout(c.ctx, createBudget+req.LoadTime())
 	defer cancel()
 	ep, err := c.daemon.CreateEndpoint(ctx, req, c.passed(ns))
 	var strange *client.ReplyError

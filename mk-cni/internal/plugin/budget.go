@@ -10,7 +10,7 @@ const (
 	restartWait = 8 * time.Second
 
 	// AddBudget is mk-cni's whole ADD. mknetd's own limit for a create with its
-	// rollback must stay below createBudget.
+	// rollback must stay below createBudget. Both add api.CreateRequest.LoadTime.
 	AddBudget      = lookupBudget + createBudget + rollbackBudget + slack // 20 s
 	lookupBudget   = 2 * time.Second                                      // is there an endpoint of the attachment?
 	createBudget   = 13 * time.Second

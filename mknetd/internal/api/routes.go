@@ -43,6 +43,11 @@ func with[T any](do func(ctx context.Context, e Engine, c *call, req T) (any, er
 		if err := c.decode(&req); err != nil {
 			return nil, err
 		}
+		if add, ok := any(req).(interface{ LoadTime() time.Duration }); ok { // only the body tells an ADD's deadline
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(c.r.Context(), c.s.limits.Change+add.LoadTime())
+			defer cancel()
+		}
 		return do(ctx, e, c, req)
 	}
 }

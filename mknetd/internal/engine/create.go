@@ -50,7 +50,7 @@ func (e *Engine) createIn(ctx context.Context, req api.CreateRequest, ns *netns.
 	if err := req.Validate(); err != nil { // once more, because the mode is known now
 		return none, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, createBudget)
+	ctx, cancel := context.WithTimeout(ctx, createBudget+req.LoadTime())
 	defer cancel()
 	if err := e.finishDeletions(ctx, req.Attachment, ns.ID()); err != nil {
 		return none, err

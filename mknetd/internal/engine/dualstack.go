@@ -26,11 +26,8 @@ func (e *Engine) addIPv6(ctx context.Context, ep endpoint.Endpoint, req api.Crea
 	if err := e.host.Usable(ip.Subnet); err != nil {
 		return ep, err
 	}
-	if err := e.ensureIPv6(ctx); err != nil {
+	if err := e.host.EnsureIPv6(ctx, e.policy); err != nil {
 		return ep, err
-	}
-	if err := context.Cause(ctx); err != nil {
-		return ep, api.Retryablef(api.Unavailable, "IPv6 is on, but the ADD's time is over: %v", err)
 	}
 	ep.SetIPv6(ip)
 	ep.MainDefault = free.MainDefault && ep.TakesDefault(endpoint.IPv4)

@@ -88,8 +88,7 @@ func New(cfg Config, log *slog.Logger, l *links.Host, fw *firewall.Firewall, st 
 		return nil, err
 	}
 	e.policy, err = policy.New(cfg.Config, log, l, st, policy.Calls{
-		EgressAddr:  func() netip.Addr { return e.host.Egress().Addr },
-		EgressAddr6: func() netip.Addr { return e.host.Egress6().Addr },
+		EgressAddrs: func() (_, _ netip.Addr) { return e.host.Egress().Addr, e.host.Egress6().Addr },
 		Repair:      e.queue.Add, RepairNode: func() { e.queue.Add(node) }, RepairAll: e.auditSoon,
 	})
 	if err != nil {
@@ -112,7 +111,9 @@ func (e *Engine) Start(ctx context.Context, upgrade func(rebuild func(context.Co
 			return err
 		}
 		_, err := e.host.EnsureRules(ctx, e.store.List()) // first: the data path demands the marks that they set
-		e.openDatapath(ctx)
+		e.host.RemoveUnusedIPv6(ctx)
+		e.policy.OpenDatapath()
+		e.host.KeepIPv6(ctx, e.policy)
 		return err
 	})
 	if err := upgrade(func(ctx context.Context) error { return e.rebuild(ctx, open) }); err != nil {

@@ -33,7 +33,7 @@ func (e *Engine) reconcileNode(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	e.keepIPv6(ctx)
+	e.host.KeepIPv6(ctx, e.policy)
 	egress, dataPath := e.host.Egress(), e.policy.Datapath() != nil
 	all := e.store.List()
 	faults, err := e.host.EnsureRules(ctx, all)

@@ -19,12 +19,12 @@ import (
 func (k *Keeper) Read() error {
 	k.turn.Lock()
 	defer k.turn.Unlock()
-	return k.readLocked()
+	return k.readLocked(k.HasIPv6())
 }
 
-func (k *Keeper) readLocked() error {
+func (k *Keeper) readLocked(ipv6 bool) error {
 	var egress6 links.Egress
-	if k.ipv6.firewall.Load() != nil {
+	if ipv6 {
 		var err error
 		if egress6, err = k.links.EgressIn(endpoint.IPv6, k.cfg.Egress); err != nil && !errors.Is(err, links.ErrNoEgress) {
 			return err

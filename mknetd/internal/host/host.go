@@ -100,7 +100,7 @@ func (k *Keeper) Report(h *api.Health) {
 	for _, line := range k.lostPorts() {
 		h.Causes = append(h.Causes, api.HealthCause{Code: "ports-lost", Message: line})
 	}
-	if err := k.ipv6.err.Load(); err != nil {
+	if err := k.ipv6.failed.Load(); err != nil && !k.HasIPv6() {
 		h.Causes = append(h.Causes, api.HealthCause{Code: "no-ipv6", Message: (*err).Error()})
 	}
 	h.Causes = append(h.Causes, k.shareCauses()...)

@@ -9,10 +9,14 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"sync/atomic"
 
+	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/kernel/nft"
+	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/privdir"
 )
@@ -20,71 +24,95 @@ import (
 // The file exists from before the first IPv6 rule until after the last one is gone.
 const ipv6Dir, ipv6File, maxIPv6Bytes = "ipv6", "forwarding.json", 16 << 20
 
-// ipv6 is the state of IPv6. Keeper.turn protects the fields that are not atomic.
 type ipv6 struct {
+	starting sync.Mutex            // held by EnsureIPv6; lock it before Keeper.turn
+	failed   atomic.Pointer[error] // the last error of KeepIPv6
+
+	// Keeper.turn protects these.
 	dir        *privdir.Dir
 	forwarding links.Forwarding6
-	firewall   atomic.Pointer[firewall.Firewall] // nil: IPv6 is off
-	on         atomic.Bool                       // all shared objects were made
-	err        atomic.Pointer[error]             // see NoteIPv6
 }
 
-// HasIPv6 returns true after EnableIPv6 has succeeded.
-func (k *Keeper) HasIPv6() bool { return k.ipv6.on.Load() }
+// Programs are the eBPF programs of the node.
+type Programs interface {
+	EnableIPv6() error
+	DescribeHost() error
+}
 
-// NoteIPv6 keeps the result of an attempt to turn IPv6 on, for Report.
-func (k *Keeper) NoteIPv6(err error) {
-	if err == nil {
-		k.ipv6.err.Store(nil)
-	} else if was := k.ipv6.err.Swap(&err); was == nil || (*was).Error() != err.Error() {
-		k.log.Warn("no IPv6 for endpoints", "err", err)
+// HasIPv6 says whether IPv6 is on. Only EnsureIPv6 turns it on, and it stays on until mknetd ends.
+func (k *Keeper) HasIPv6() bool { return len(k.firewall.Families()) > 1 }
+
+// needsIPv6 returns true if a key or a record has IPv6.
+func (k *Keeper) needsIPv6() bool {
+	return k.cfg.ChildPool6.IsValid() ||
+		slices.ContainsFunc(k.cfg.PodPools, func(p endpoint.Pool) bool { return p.Prefix6.IsValid() }) ||
+		slices.ContainsFunc(k.store.List(), endpoint.Endpoint.DualStack)
+}
+
+// KeepIPv6 turns IPv6 on if the node needs it. IPv4 goes on after an error, which health reports.
+func (k *Keeper) KeepIPv6(ctx context.Context, p Programs) {
+	if k.HasIPv6() || !k.needsIPv6() {
+		return
+	}
+	if err := k.EnsureIPv6(ctx, p); err != nil {
+		if was := k.ipv6.failed.Swap(&err); was == nil || (*was).Error() != err.Error() {
+			k.log.Warn("no IPv6 for endpoints", "err", err)
+		}
 	}
 }
 
-// PrepareIPv6 finds out if the host can have IPv6, and notes that it is about to. It changes
-// nothing in the kernel.
-func (k *Keeper) PrepareIPv6(ctx context.Context) error {
-	k.turn.Lock()
-	defer k.turn.Unlock()
-	if k.ipv6.firewall.Load() != nil {
-		return nil
-	}
-	if !links.HasIPv6() {
-		return errors.New("the kernel has no IPv6: boot it without ipv6.disable=1, or remove the IPv6 ranges")
-	}
-	six, err := k.firewall.OpenIPv6(ctx)
-	if err != nil {
-		return err
-	}
-	if err := k.readForwarding6(); err != nil {
-		return err
-	}
-	if err := k.ipv6.forwarding.Save(); err != nil {
-		return err
-	}
-	k.ipv6.firewall.Store(six)
-	return nil
-}
-
-// EnableIPv6 writes the shared rules of ip6tables, and then turns on forwarding. From then on
-// the Keeper repairs both. Call PrepareIPv6 first.
-func (k *Keeper) EnableIPv6(ctx context.Context) error {
-	k.turn.Lock()
-	defer k.turn.Unlock()
+// EnsureIPv6 turns IPv6 on. Call it before a dual-stack endpoint gets a record.
+func (k *Keeper) EnsureIPv6(ctx context.Context, p Programs) error {
+	k.ipv6.starting.Lock()
+	defer k.ipv6.starting.Unlock()
 	if k.HasIPv6() {
 		return nil
 	}
-	six := k.ipv6.firewall.Load()
-	if err := k.readLocked(); err != nil {
+	six, err := k.openIPv6(ctx)
+	if err == nil {
+		err = p.EnableIPv6() // without turn, so that repairs need not wait for the verifier
+	}
+	if err == nil {
+		err = k.forwardIPv6(ctx, six, p)
+	}
+	if err != nil {
+		return api.Retryablef(api.Unavailable, "turn on IPv6: %v (see `mknetd doctor`)", err)
+	}
+	return nil
+}
+
+// openIPv6 finds out if the host can have IPv6, and writes ipv6File. It changes nothing in the kernel.
+func (k *Keeper) openIPv6(ctx context.Context) (*firewall.Firewall, error) {
+	k.turn.Lock()
+	defer k.turn.Unlock()
+	if !links.HasIPv6() {
+		return nil, errors.New("the kernel has no IPv6: boot it without ipv6.disable=1, or remove the IPv6 ranges")
+	}
+	six, err := k.firewall.OpenIPv6(ctx)
+	if err == nil {
+		err = k.readForwarding6()
+	}
+	if err != nil {
+		return nil, err
+	}
+	return six, k.ipv6.forwarding.Save()
+}
+
+// forwardIPv6 turns on forwarding last, so that no packet passes before each layer is there. It
+// outlasts its caller, because no audit would repair the rules if it stopped before Join.
+func (k *Keeper) forwardIPv6(ctx context.Context, six *firewall.Firewall, p Programs) error {
+	k.turn.Lock()
+	defer k.turn.Unlock()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), nft.AnswerTime)
+	defer cancel()
+	if err := errors.Join(k.readLocked(true), p.DescribeHost()); err != nil {
 		return err
 	}
 	_ = k.updatePorts(ctx, six, true) // followPorts tries again, and logs the error
-	_, err := k.ensureRules6(ctx, k.store.List())
-	if err == nil || firewall.OpensNothing(err) { // the next EnsureRules reports a refused table
-		err = k.firewall.Join(ctx, six)
+	if _, err := k.ensureRules6(ctx, six, k.store.List()); err != nil && !firewall.OpensNothing(err) {
+		return err
 	}
-	k.ipv6.on.Store(err == nil)
-	return err
+	return k.firewall.Join(ctx, six) // the next EnsureRules reports a refused table
 }
 
 // Egress6 returns the egress for IPv6. It is zero while IPv6 is off.
@@ -94,7 +122,7 @@ func (k *Keeper) Egress6() links.Egress {
 	return k.egress6
 }
 
-func (k *Keeper) ensureRules6(ctx context.Context, all []endpoint.Endpoint) ([]endpoint.Fault, error) {
+func (k *Keeper) ensureRules6(ctx context.Context, six *firewall.Firewall, all []endpoint.Endpoint) ([]endpoint.Fault, error) {
 	// A router may advertise itself at any time, most likely on an egress of IPv4.
 	names := k.Egress6().Names()
 	for _, name := range k.Egress().Names() {
@@ -113,7 +141,7 @@ func (k *Keeper) ensureRules6(ctx context.Context, all []endpoint.Endpoint) ([]e
 		}
 		up.Bridges = slices.DeleteFunc(bridges, firewall.Unmatched)
 	}
-	return k.ensureRulesOf(ctx, k.ipv6.firewall.Load(), up, all, func() error { return forwarding.Forward(up.NotRouting, up.NoRouter) })
+	return k.ensureRulesOf(ctx, six, up, all, func() error { return forwarding.Forward(up.NotRouting, up.NoRouter) })
 }
 
 func (k *Keeper) readForwarding6() (err error) {
@@ -140,31 +168,48 @@ func (k *Keeper) readForwarding6() (err error) {
 	return s.forwarding.Resume()
 }
 
-// HadIPv6 returns true if this or an earlier mknetd may have made objects for IPv6.
-func (k *Keeper) HadIPv6() bool {
+// hadIPv6 returns true if this or an earlier mknetd may have made objects for IPv6.
+func (k *Keeper) hadIPv6() bool {
 	_, err := os.Lstat(filepath.Join(k.cfg.StateDir, ipv6Dir, ipv6File))
 	return err == nil
 }
 
-// RemoveIPv6 stops forwarding, and removes mknet from ip6tables. It returns the flavours that
-// had rules. Call it only while IPv6 is off.
-func (k *Keeper) RemoveIPv6(ctx context.Context) (cleaned []string, err error) {
+// RemoveUnusedIPv6 removes the IPv6 of an earlier mknetd if the node no longer needs it, because no
+// audit would keep the host from becoming a router. Call it at the start.
+func (k *Keeper) RemoveUnusedIPv6(ctx context.Context) {
+	if k.hadIPv6() && !k.needsIPv6() && len(k.store.Damaged()) == 0 {
+		if err := k.RemoveIPv6(ctx, func(string) {}); err != nil {
+			k.log.Warn("cannot remove the rules for IPv6, which no endpoint needs", "err", err)
+		}
+	}
+}
+
+// RemoveIPv6 stops forwarding, and removes our rules for IPv6. Call it only while IPv6 is off.
+func (k *Keeper) RemoveIPv6(ctx context.Context, say func(what string)) error {
+	found, _ := datapath.RemoveTable(endpoint.IPv6) // fails if the kernel has no such tables
+	if !found && !k.hadIPv6() {
+		return nil
+	}
 	k.turn.Lock()
 	defer k.turn.Unlock()
 	if err := k.readForwarding6(); err != nil {
-		return nil, err
+		return err
 	}
 	if links.HasIPv6() {
 		if err := k.ipv6.forwarding.Stop(); err != nil {
-			return nil, err
+			return err
 		}
 		six, err := k.firewall.OpenIPv6(ctx)
 		if err == nil {
+			var cleaned []string
 			cleaned, err = six.Purge(ctx)
+			for _, flavour := range cleaned {
+				say("everything in ip6tables " + flavour)
+			}
 		}
 		if err != nil {
-			return cleaned, fmt.Errorf("remove the rules for IPv6: %w", err)
+			return fmt.Errorf("remove the rules for IPv6: %w", err)
 		}
 	}
-	return cleaned, k.ipv6.dir.Remove(ipv6File)
+	return k.ipv6.dir.Remove(ipv6File)
 }

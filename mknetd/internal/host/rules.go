@@ -26,7 +26,7 @@ func (k *Keeper) EnsureRules(ctx context.Context, all []endpoint.Endpoint) ([]en
 	if !k.HasIPv6() {
 		return faults, err
 	}
-	faults6, err6 := k.ensureRules6(ctx, all)
+	faults6, err6 := k.ensureRules6(ctx, k.firewall.Families()[1], all)
 	return append(faults, faults6...), cmp.Or(err, err6)
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -20,7 +21,6 @@ import (
 // pods, endpoints have no share of the memory for fragments, and there is no policy.
 type ebpf struct {
 	err       atomic.Pointer[error] // error of the last attempt to open it
-	ipv6      atomic.Bool           // see ExpectIPv6
 	awaited   atomic.Pointer[error] // see AwaitPolicies
 	opened    atomic.Pointer[datapath.Datapath]
 	flows     atomic.Pointer[flowlog.Log]        // set before opened
@@ -42,7 +42,8 @@ func (n *Node) OpenDatapath() {
 		return
 	}
 	before := n.datapathTrouble()
-	dp, err := datapath.Open(datapath.Config{Dir: n.cfg.PinDir(), Log: n.log, Guard: n.guard(), IPv6: n.ebpf.ipv6.Load(), TCX: n.cfg.UsesTCX, StackOnly: n.cfg.PodPath == "host", Limit: 8 * n.cfg.ConnectionLimit, QueryRate: n.cfg.Names.Rate})
+	dualStack := slices.ContainsFunc(n.store.List(), endpoint.Endpoint.DualStack) // they would lose packets until EnableIPv6
+	dp, err := datapath.Open(datapath.Config{Dir: n.cfg.PinDir(), Log: n.log, Guard: n.guard(), IPv6: dualStack, TCX: n.cfg.UsesTCX, StackOnly: n.cfg.PodPath == "host", Limit: 8 * n.cfg.ConnectionLimit, QueryRate: n.cfg.Names.Rate})
 	if err == nil {
 		flows := n.newFlowLog(dp)
 		if err = n.describeHostTo(dp); err == nil {
@@ -198,11 +199,7 @@ func (n *Node) DescribeHost() error {
 }
 
 func (n *Node) describeHostTo(dp *datapath.Datapath) error {
-	err := dp.DescribeHost(n.calls.EgressAddr())
-	if err == nil && n.calls.EgressAddr6 != nil {
-		err = dp.DescribeHost6(n.calls.EgressAddr6())
-	}
-	if err != nil {
+	if err := dp.DescribeHost(n.calls.EgressAddrs()); err != nil {
 		return err
 	}
 	networks, err := n.links.Networks()

@@ -29,7 +29,7 @@ func (n *Node) openPolicy(dp *datapath.Datapath) error {
 	if err := n.enforcer.Open(dp.Policy(), kept...); err != nil {
 		return err
 	}
-	if err := n.withSourcesLocked(func(set *spec.Set) error { return n.enforcer.Apply(set, endpoints) }); err != nil {
+	if err := n.withSourcesLocked(dp, func(set *spec.Set) error { return n.enforcer.Apply(set, endpoints) }); err != nil {
 		return err
 	}
 	return dp.Activate(all)
@@ -78,7 +78,7 @@ func (n *Node) enforceLocked() error {
 	if err := n.canEnforce(); err != nil {
 		return err
 	}
-	return n.withSourcesLocked(n.enforcer.SetPolicies)
+	return n.withSourcesLocked(n.Datapath(), n.enforcer.SetPolicies)
 }
 
 // collectEvery is how often mknetd removes entries of ended flows

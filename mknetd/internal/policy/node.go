@@ -26,8 +26,7 @@ import (
 
 // Calls are a Node's calls to its owner. None may block.
 type Calls struct {
-	EgressAddr  func() netip.Addr
-	EgressAddr6 func() netip.Addr
+	EgressAddrs func() (ipv4, ipv6 netip.Addr)
 	Repair      func(endpoint.Generation) // queues the repair of an endpoint
 	RepairNode  func()                    // queues the repair of the shared objects
 	RepairAll   func()                    // queues both, for all endpoints

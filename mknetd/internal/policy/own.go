@@ -108,6 +108,7 @@ func (n *Node) checkedGroup(ep endpoint.Endpoint, p endpoint.Policy) (endpoint.P
 	if err := n.rules.CheckOwn(len(ep.Policy), len(text)); err != nil {
 		return "", nil, err
 	}
+	loadProgramsFor(n.Datapath(), own)
 	return endpoint.Policy(text), own, nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 
+	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/policy/policydir"
 	"mknet/spec/endpoint"
@@ -73,7 +74,10 @@ func (s *hostSources) routed(ep endpoint.Endpoint) endpoint.Endpoint {
 
 // withSourcesLocked calls enforce with the active policies, and changes routes so that neither
 // the old rules nor the new ones see a wrong source. Hold changing.
-func (n *Node) withSourcesLocked(enforce func(*spec.Set) error) error {
+func (n *Node) withSourcesLocked(dp *datapath.Datapath, enforce func(*spec.Set) error) error {
+	for _, e := range n.rules.Entries() {
+		loadProgramsFor(dp, e.Object)
+	}
 	next := &hostSources{set: n.rules.Set(), pools: n.pools()}
 	if err := n.store.FenceWildcards(n.rules.HasNewWildcards()); err != nil { // policies must work on a full disk too
 		n.log.Warn("going back to an earlier release may open endpoints", "err", err)

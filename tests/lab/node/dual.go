@@ -5,8 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/containernetworking/cni/pkg/types"
-
 	"mknet/tests/lab/netlab"
 )
 
@@ -45,7 +43,6 @@ func NewIn(t testing.TB, f netlab.Family, config ...string) *Node {
 }
 
 // AddFirstIPv6 adds a pod with an IPAM plugin's IPv6 address, which turns IPv6 on in a running mknetd.
-// On a busy machine the kernel's verifier outlasts one ADD, so it obeys "try again later".
 func (n *Node) AddFirstIPv6(t *testing.T) (pod *netlab.Namespace, del func()) {
 	t.Helper()
 	pod = netlab.New(t)
@@ -53,13 +50,7 @@ func (n *Node) AddFirstIPv6(t *testing.T) (pod *netlab.Namespace, del func()) {
 		Verb: "ADD", ContainerID: "first-ipv6", Netns: pod.Path(), IfName: "eth0", Env: []string{"CNI_PATH=" + filepath.Dir(netlab.Program(t, "static"))},
 		Config: Keys{"mode": "veth", "ipam": Keys{"type": "static", "addresses": []Keys{{"address": "10.46.0.5/24"}, {"address": "fd00:46::5/64"}}}},
 	}
-	netlab.Eventually(t, 2*Patience, func() error {
-		_, err := n.CNI(t, call)
-		if CodeOf(err) != types.ErrTryAgainLater {
-			netlab.Must(t, err)
-		}
-		return err
-	})
+	n.AddResult(t, call)
 	return pod, func() {
 		call.Verb = "DEL"
 		_, err := n.CNI(t, call)

@@ -28,8 +28,6 @@ func TestRangesOfCRIO(t *testing.T) {
 	node.WantCode(t, err, 2, "IPv6 alone")
 	d.wantAddresses("after the refusals")
 
-	_, del := d.n.AddFirstIPv6(t)
-	del()
 	a, b := d.add("c1", one), d.add("c2", two)
 	if got := fmt.Sprint(a.IPv6.Subnet, a.IPv6.Gateway, a.IPv6.PodRoutes()); got != "1100:200::/24 1100:200::1 [::/0]" {
 		t.Errorf("record %s", got)

@@ -24,8 +24,6 @@ func TestPool(t *testing.T) {
 func TestDelegatedIPAM(t *testing.T) {
 	d := node.Beside(t, "routedFrom: []")
 	d.Start(t)
-	_, del := d.AddFirstIPv6(t)
-	del()
 	play(t, &host{mknet: d, internet: d.Internet, plugin: func(n network) conf {
 		return conf{"type": "mk-cni", "mode": "veth", "socket": d.Socket, "ipam": n.hostLocal()}
 	}})

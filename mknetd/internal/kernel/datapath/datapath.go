@@ -43,7 +43,7 @@ type Config struct {
 	PassOther bool         // let frames of pods pass that are neither IPv4 nor ARP, or have a VLAN tag
 	Flows     uint32       // size of new maps policy_conntrack and policy_overflow; 0: DefaultFlows
 	Limit     int          // hard limit for the entries of one endpoint; 0: none
-	IPv6      bool         // call EnableIPv6 in Open; HasIPv6 has the present state
+	IPv6      bool         // dual-stack endpoints exist; else call EnableIPv6 before the first one
 	StackOnly bool         // no packet between pods bypasses the host stack
 
 	TCX       func(network string) bool // whether new pods of a network use tcx, see tcx.go; nil: no
@@ -68,7 +68,7 @@ type Datapath struct {
 	swapMu    sync.Mutex           // held while programs are swapped
 	active    bool                 // links run this process's programs
 	six       atomic.Pointer[load6]
-	sixReady  atomic.Bool // EnableIPv6 has succeeded
+	placed    *load6 // six at the last complete swap
 
 	countsMu sync.Mutex // held while counts are read or removed
 	gone     Counters   // counts of endpoints that this process has removed
@@ -144,11 +144,6 @@ func (d *Datapath) open() error {
 // Activate makes all links run this process's programs. If the maps are new, it first
 // writes the endpoints into them. Write the policies before you call it.
 func (d *Datapath) Activate(endpoints []endpoint.Endpoint) error {
-	if slices.ContainsFunc(endpoints, endpoint.Endpoint.DualStack) {
-		if err := d.EnableIPv6(); err != nil {
-			return err
-		}
-	}
 	if d.fresh {
 		for _, ep := range endpoints {
 			l, err := links.HostLink(d.links.Handle, ep)
@@ -223,6 +218,7 @@ func (d *Datapath) swap() error {
 			}
 		}
 	}
+	d.placed = six
 	return nil
 }
 

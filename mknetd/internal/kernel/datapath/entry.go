@@ -48,11 +48,6 @@ func (e *entry) want(l netlink.Link) (key uint32, v bpf.ProgramEndpoint, at bpf.
 }
 
 func (e *entry) ensure(l netlink.Link) error {
-	if e.ep.DualStack() {
-		if err := e.d.EnableIPv6(); err != nil {
-			return err
-		}
-	}
 	key, v, at := e.want(l)
 	var have bpf.ProgramEndpoint
 	found, err := lookup(e.d.objects.Endpoints, key, &have)

@@ -66,9 +66,9 @@ func (g *Guard) checkLink(link, holds string) (problem string) {
 	return "/proc/sys/net/ipv4/conf/" + link + "/" + holdSysctl + " is not 1"
 }
 
-// DescribeHost tells the guard the host's address for NAT, if it has one, and its broadcast
+// DescribeHost tells the guard the host's addresses for NAT, if it has any, and its broadcast
 // addresses. Call it before Activate, and after the host's addresses have changed.
-func (d *Datapath) DescribeHost(egress netip.Addr) error {
+func (d *Datapath) DescribeHost(egress, egress6 netip.Addr) error {
 	pool := d.cfg.Guard.TransitPool
 	lastOfSlot := bpf.Address(netip.AddrFrom4([4]byte{3: 1<<(32-endpoint.SlotBits) - 1}))
 	host := bpf.ProgramHost{
@@ -90,7 +90,7 @@ func (d *Datapath) DescribeHost(egress netip.Addr) error {
 	for all.Next(&key, new(uint8)) {
 		gone[key] = true
 	}
-	errs := []error{all.Err(), d.objects.Host.Put(uint32(0), host)}
+	errs := []error{all.Err(), d.objects.Host.Put(uint32(0), host), d.objects.Host6.Put(uint32(0), egress6.As16())}
 	for _, r := range routes {
 		if a, ok := netip.AddrFromSlice(r.Dst.IP.To4()); ok && bpf.Address(a)&host.TransitMask != host.Transit {
 			delete(gone, bpf.Address(a))

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/netip"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/btf"
@@ -47,9 +46,6 @@ type load6 struct {
 // EnableIPv6 loads the programs for IPv6, unless it has done so. After Activate it also writes
 // our table, and makes all links run them.
 func (d *Datapath) EnableIPv6() error {
-	if d.sixReady.Load() {
-		return nil
-	}
 	d.swapMu.Lock()
 	defer d.swapMu.Unlock()
 	if !d.HasIPv6() {
@@ -60,12 +56,11 @@ func (d *Datapath) EnableIPv6() error {
 		}
 		d.six.Store(six)
 	}
-	if d.active && !d.sixReady.Load() {
+	if d.active && d.placed == nil {
 		if err := d.swap(); err != nil {
 			return fmt.Errorf("data path for IPv6: %w", err)
 		}
 	}
-	d.sixReady.Store(true)
 	return nil
 }
 
@@ -79,14 +74,6 @@ func (d *Datapath) programsOf(f endpoint.Family) *bpf.ProgramPrograms {
 	}
 	if six := d.six.Load(); six != nil {
 		return &six.programs
-	}
-	return nil
-}
-
-// DescribeHost6 tells the programs the host's IPv6 address for NAT, if it has one.
-func (d *Datapath) DescribeHost6(egress netip.Addr) error {
-	if err := d.objects.Host6.Put(uint32(0), egress.As16()); err != nil {
-		return fmt.Errorf("map host6: %w", err)
 	}
 	return nil
 }

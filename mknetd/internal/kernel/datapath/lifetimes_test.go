@@ -82,7 +82,7 @@ func TestLifetimesOfMaps(t *testing.T) {
 			poseAsOtherBuild(t, b.d)
 		}
 		before := pinnedIDs(t, b.d)
-		b.d.cfg.IPv6 = false
+		b.d.cfg.IPv6 = c.endpoints != nil
 		b.d = again(t, b.d, c.endpoints...)
 		if err := errors.Join(b.d.EnableIPv6(), b.d.Ensure(b.a)); err != nil {
 			t.Fatalf("%s: %v", c.name, err)

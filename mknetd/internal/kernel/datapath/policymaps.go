@@ -163,7 +163,7 @@ type points struct {
 // Put first loads the check of server names, if the point needs it.
 func (p points) Put(a netip.Addr, v bpf.ProgramPoint) error {
 	if v.Flags&uint32(bpf.ProgramPointFlagPOINT_TLS) != 0 {
-		if err := p.d.checkHellos(); err != nil {
+		if err := p.d.EnableTLS(); err != nil {
 			return err
 		}
 	}

@@ -19,7 +19,7 @@ type helloPrograms struct {
 	Reset    *ebpf.Program `ebpf:"hello_reset"`
 }
 
-// hellos is the check of TLS server names. It is empty until an endpoint has a tls rule.
+// hellos is the check of TLS server names. It is empty until a policy has a tls rule.
 type hellos struct {
 	wanted    bool // guarded by swapMu
 	ready     atomic.Bool
@@ -33,8 +33,8 @@ func (h *hellos) of(f endpoint.Family) *atomic.Pointer[helloPrograms] {
 	return &h.four
 }
 
-// checkHellos prepares the programs for a point with tls rules.
-func (d *Datapath) checkHellos() error {
+// EnableTLS loads the check of server names, unless it has done so.
+func (d *Datapath) EnableTLS() error {
 	if d.hellos.ready.Load() {
 		return nil
 	}

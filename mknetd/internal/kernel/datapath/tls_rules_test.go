@@ -15,7 +15,7 @@ import (
 // a connection for expired that the other programs still let pass.
 func TestCheckOfHellosSharesTheIdleTime(t *testing.T) {
 	l := newDomainLab(t)
-	l.must(l.d.checkHellos())
+	l.must(l.d.EnableTLS())
 	variables, err := l.d.variables[".data"].Info()
 	l.must(err)
 	program, err := l.d.hellos.four.Load().Sent.Info()
