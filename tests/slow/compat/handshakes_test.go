@@ -5,7 +5,6 @@ package compat
 import (
 	"encoding/json"
 	"errors"
-	"io"
 	"net"
 	"os"
 	"syscall"
@@ -147,8 +146,11 @@ func wrongHello(t *testing.T, client, server net.Conn) func() {
 	return func() {
 		_, err := client.Write(sites.Hello("other.test"))
 		netlab.Must(t, err)
-		if n, err := io.ReadFull(server, []byte{0}); n > 0 || !errors.Is(err, syscall.ECONNRESET) {
-			t.Fatalf("a wrong hello from %s: the server has read %d bytes and %v, want a reset", client.LocalAddr(), n, err)
+		if _, err := client.Read([]byte{0}); !errors.Is(err, syscall.ECONNRESET) {
+			t.Fatalf("after a wrong hello: %v, want a reset", err)
+		}
+		if _, err := netlab.Arrived(t, server); err == nil {
+			t.Fatalf("a wrong hello from %s has reached the server", client.LocalAddr())
 		}
 	}
 }
