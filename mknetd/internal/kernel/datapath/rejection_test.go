@@ -43,7 +43,7 @@ func TestRejectionBelongsToItsPacket(t *testing.T) {
 
 func stayOnOneCPU(t *testing.T) {
 	t.Helper()
-	runtime.LockOSThread() //nolint:forbidigo // the thread ends with the test, and so does its affinity
+	runtime.LockOSThread() // the thread ends with the test, and so does its affinity
 	var allowed, one unix.CPUSet
 	netlab.Must(t, unix.SchedGetaffinity(0, &allowed))
 	for cpu := 0; one.Count() == 0; cpu++ {
