@@ -36,8 +36,8 @@ type Enforcer interface {
 // Policies converts the cluster's objects into rules for this node's pods, and groups
 // for all pods. Each selector of peers is a group. So if a pod changes, only its groups
 // change, and no rules. Call its methods one at a time. They return when the kernel has
-// the change, so that a pod's ADD can continue after Set. Only changes to the NetworkPolicy
-// rules of known pods wait for catchUp.
+// the change, so that a pod's ADD can continue after Set. Only the effects of NetworkPolicies
+// on known pods wait for catchUp.
 type Policies struct {
 	node string
 	to   Enforcer
@@ -59,6 +59,7 @@ type Policies struct {
 	dnsPods    map[*member]bool
 	dnsPod     netip.Addr // as the enforcer knows it
 
+	unplaced map[string]regrouping // by namespace, see placeLater
 	stale    map[*member]staleness // pods of this node that wait for catchUp
 	replaced map[string][]*source  // by namespace: policies whose groups the stale pods still use
 	crowded  map[*member][]*group  // pods near a limit of groups, with some groups that they have lost
@@ -115,7 +116,7 @@ func NewPolicies(node string, to Enforcer, log *slog.Logger) *Policies {
 		sources: map[types.UID]*source{}, groups: map[string]*group{}, namespaces: map[string]*namespace{}, names: map[types.UID]string{},
 		documents: map[types.UID]document{}, attached: &policy.Set{}, tenants: map[string]*tenant{}, global: map[types.UID]*source{}, dnsPods: map[*member]bool{},
 		members: map[types.UID]*member{}, local: map[*member]bool{}, addresses: map[netip.Addr]*address{}, restored: map[string]bool{},
-		stale: map[*member]staleness{}, replaced: map[string][]*source{}, crowded: map[*member][]*group{}, renumbered: map[string]bool{},
+		unplaced: map[string]regrouping{}, stale: map[*member]staleness{}, replaced: map[string][]*source{}, crowded: map[*member][]*group{}, renumbered: map[string]bool{},
 	}
 }
 
@@ -252,13 +253,13 @@ func (p *Policies) setClusterPolicy(uid types.UID, s *source) {
 		delete(p.global, uid)
 	}
 	before, now := p.swapSource(uid, s)
-	p.addGroups(now)
+	p.placeNow(p.addGroups(now))
 	for m := range p.local {
 		if before.subject.selects(m) || now.subject.selects(m) {
 			p.judge(m)
 		}
 	}
-	p.dropGroups(before)
+	p.placeNow(p.dropGroups(before))
 }
 
 // swapSource replaces or removes a policy. In its results, an empty policy stands for none.

@@ -2,9 +2,13 @@ package cluster
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
 
 	"mknet/spec/policy"
 )
@@ -15,86 +19,127 @@ const (
 	maxOwnGroups, maxForeignGroups = 256, 64
 	// A group counts once more for this many bytes of its name.
 	bytesOfGroup = 128
+	// A group for a named port counts for each number, and this much more for its seats.
+	namedGroupExtra = 3
 )
 
 var errGroups = fmt.Errorf("the policy does not allow some of its peers: a pod can match %d different selectors of its own namespace, and %d of each other namespace", maxOwnGroups, maxForeignGroups)
 
-// addGroups makes and fills the groups of policies.
-func (p *Policies) addGroups(sources ...*source) {
-	changed := map[*member]bool{}
+// regrouping has the members whose groups a change may affect.
+type regrouping map[*member]bool
+
+// addGroups makes the groups of policies. Place the members to fill them.
+func (p *Policies) addGroups(sources ...*source) regrouping {
+	touched := map[*namespace][]*group{}
 	for _, s := range sources {
 		for name, selector := range s.groups {
-			g := p.groups[name]
-			if g == nil {
+			g, known := p.groups[name]
+			if !known {
 				g = &group{selector: selector, name: name, users: map[string]int{}, numbers: map[portUse]int{}}
 				p.groups[name] = g
-				p.eachNamespace(g, changed, func(ns *namespace) { ns.groups, ns.ordered = append(ns.groups, g), false })
-			} else if g.users[s.object.Namespace] == 0 {
-				p.collectCrowded(g, changed)
 			}
-			g.users[s.object.Namespace]++
+			// A known group can lack members because of another user's limit, or until that user's turn.
+			if g.users[s.object.Namespace]++; g.users[s.object.Namespace] > 1 || known && len(p.crowded)+len(p.unplaced) == 0 {
+				continue
+			}
+			for _, ns := range p.reachedBy(g) {
+				if touched[ns] = append(touched[ns], g); !known {
+					ns.groups, ns.ordered = append(ns.groups, g), false
+				}
+			}
 		}
 	}
-	for m := range changed {
-		p.place(m)
-	}
+	return membersOf(touched)
 }
 
 // dropGroups undoes addGroups.
-func (p *Policies) dropGroups(sources ...*source) {
-	changed, reached := map[*member]bool{}, map[*namespace]bool{}
+func (p *Policies) dropGroups(sources ...*source) regrouping {
+	touched := map[*namespace][]*group{}
 	for _, s := range sources {
 		for name := range s.groups {
 			g := p.groups[name]
 			if g.users[s.object.Namespace]--; g.users[s.object.Namespace] > 0 {
 				continue
 			}
-			if delete(g.users, s.object.Namespace); len(g.users) > 0 {
-				p.collectCrowded(g, changed)
-			} else {
+			if delete(g.users, s.object.Namespace); len(g.users) == 0 {
 				delete(p.groups, name)
-				p.eachNamespace(g, changed, func(ns *namespace) { reached[ns] = true })
+			} else if len(p.crowded) == 0 {
+				continue
+			}
+			for _, ns := range p.reachedBy(g) {
+				touched[ns] = append(touched[ns], g)
 			}
 		}
 	}
-	for ns := range reached {
+	for ns := range touched {
 		ns.groups = slices.DeleteFunc(ns.groups, func(g *group) bool { return len(g.users) == 0 })
 	}
-	for m := range changed {
-		p.place(m)
-	}
+	return membersOf(touched)
 }
 
-// eachNamespace calls do for each namespace that may have members of the group, and
-// collects the members.
-func (p *Policies) eachNamespace(g *group, members map[*member]bool, do func(*namespace)) {
-	for _, ns := range p.namespaces {
-		if !g.reaches(ns) {
-			continue
+// reachedBy returns the namespaces that may have members of the group.
+func (p *Policies) reachedBy(g *group) (reached []*namespace) {
+	candidates := p.namespaces
+	if g.namespaces != nil {
+		if name, single := g.namespaces.RequiresExactMatch(corev1.LabelMetadataName); single {
+			candidates = map[string]*namespace{name: p.namespaces[name]}
 		}
-		do(ns)
+	}
+	for _, ns := range candidates {
+		if ns != nil && g.reaches(ns) {
+			reached = append(reached, ns)
+		}
+	}
+	return reached
+}
+
+// membersOf returns the members of groups. If matching would take long, it returns their whole namespace.
+func membersOf(touched map[*namespace][]*group) regrouping {
+	const fewGroups = 4
+	members := regrouping{}
+	for ns, groups := range touched {
+		all := len(groups) > fewGroups || slices.ContainsFunc(groups, func(g *group) bool { return g.weight() > 1 })
 		for m := range ns.members {
-			if !members[m] && g.matches(m) {
+			if all || slices.ContainsFunc(groups, func(g *group) bool { return g.matches(m) }) {
 				members[m] = true
 			}
 		}
 	}
+	return members
 }
 
-// collectCrowded collects the members for which it matters who uses the group.
-func (p *Policies) collectCrowded(g *group, members map[*member]bool) {
-	for m := range p.crowded {
-		if !members[m] && g.selects(m) {
-			members[m] = true
+func (p *Policies) placeNow(members regrouping) {
+	for m := range members {
+		p.place(m)
+	}
+}
+
+// placeLater leaves members to the turns of the namespace whose policies have changed.
+func (p *Policies) placeLater(namespace string, members regrouping) {
+	if maps.Copy(members, p.unplaced[namespace]); len(members) > 0 {
+		p.unplaced[namespace] = members
+	}
+}
+
+// placeSome works on them for one turn, and returns true if none is left.
+func (p *Policies) placeSome(namespace string) bool {
+	end := time.Now().Add(turnTime)
+	for m := range p.unplaced[namespace] {
+		p.place(m)
+		if delete(p.unplaced[namespace], m); time.Now().After(end) {
+			return false
 		}
 	}
+	delete(p.unplaced, namespace)
+	return true
 }
 
 // cost returns how often the group counts for a pod that matches it.
 func (g *group) cost(m *member) int {
 	cost := 1 + len(g.name)/bytesOfGroup
 	if g.port != "" {
-		cost *= len(withName(m.ports, g.port))
+		numbers := len(withName(m.ports, g.port))
+		cost *= numbers + min(numbers, 1)*namedGroupExtra
 	}
 	return cost
 }

@@ -226,6 +226,29 @@ func TestGroupsOfAPodAreLimited(t *testing.T) {
 	}
 }
 
+// An ADD waits for one turn, so no turn may match all selectors against all pods.
+func TestManySelectorsTakeManyTurns(t *testing.T) {
+	const pods = 500
+	p, k := tenantCluster(1)
+	for i := range pods {
+		p.Set(tenantPod(100 + i))
+	}
+	p.in.note(egressPolicy("a", "{}", dimensions["selectors"](4000)))
+	if p.turn("tenant", p.in); len(k.groups) == pods {
+		t.Error("one turn has made two million matches")
+	}
+	p.Policies.Set(adminPolicy("deny", "subject: {namespaces: {matchLabels: {kubernetes.io/metadata.name: shop}}}, egress: [{action: Deny, to: [{pods: {"+
+		"namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: tenant}}, podSelector: {matchExpressions: [{key: k0, operator: DoesNotExist}]}}}]}]"))
+	for i := range pods {
+		if k.passes(packet{from: tablePods["web"], to: tenantPod(100 + i)}) {
+			t.Fatal("the administrator's policy waits for the tenant's turns, because they share a group")
+		}
+	}
+	if p.finish(); leaves(k, localPod(0), 80) || !k.passes(packet{from: localPod(0), to: tenantPod(100)}) {
+		t.Error("the tenant's policy is not in force after the last turn")
+	}
+}
+
 func TestLongListIsStoredOnce(t *testing.T) {
 	dir, err := privdir.Open(t.TempDir()+"/kubernetes", true)
 	netlab.Must(t, err)

@@ -173,20 +173,24 @@ const (
 
 // behind returns the namespaces that need catchUp.
 func (p *Policies) behind() []string {
-	namespaces := slices.Collect(maps.Keys(p.replaced))
+	namespaces := slices.AppendSeq(slices.Collect(maps.Keys(p.replaced)), maps.Keys(p.unplaced))
 	for m := range p.stale {
 		namespaces = append(namespaces, m.namespace.name)
 	}
 	return sorted(namespaces)
 }
 
-// changing returns true if a pod of the namespace still has the rules from before setTenant.
+// changing returns true if a pod still has the groups or rules from before setTenant.
 func (p *Policies) changing(namespace string) bool {
-	return slices.ContainsFunc(p.neighbours(namespace), func(m *member) bool { return p.stale[m] == policyChanged })
+	return p.unplaced[namespace] != nil || slices.ContainsFunc(p.neighbours(namespace), func(m *member) bool { return p.stale[m] == policyChanged })
 }
 
-// catchUp gives some stale pods of a namespace their new rules.
+// catchUp takes one turn of a namespace. It fills new groups before rules use them, and removes
+// old ones when no rule uses them.
 func (p *Policies) catchUp(namespace string) {
+	if !p.placeSome(namespace) {
+		return
+	}
 	end, made := time.Now().Add(turnTime), 0
 	for m := range p.stale {
 		if m.namespace.name != namespace {
@@ -197,7 +201,7 @@ func (p *Policies) catchUp(namespace string) {
 		}
 	}
 	if !p.changing(namespace) {
-		p.dropGroups(p.replaced[namespace]...)
+		p.placeLater(namespace, p.dropGroups(p.replaced[namespace]...))
 		delete(p.replaced, namespace)
 	}
 }

@@ -27,22 +27,35 @@ type portUse struct {
 	namespace string
 }
 
-// share returns the numbers of the group's named port: at most quota for each namespace,
-// and the rest. Each number costs a rule, and the owners of the peers choose the numbers.
-func (g *group) share(quota int) (kept, rest []port) {
-	taken, keep := map[string]int{}, map[port]bool{}
-	for _, use := range slices.SortedFunc(maps.Keys(g.numbers), func(a, b portUse) int { return a.compare(b.port) }) {
-		taken[use.namespace]++
-		keep[use.port] = keep[use.port] || taken[use.namespace] <= quota
-	}
-	for number, fits := range keep {
-		if fits {
-			kept = append(kept, number)
-		} else {
-			rest = append(rest, number)
+// portShare has the numbers of a group's named port that get a rule, and the others.
+type portShare struct{ kept, rest []port }
+
+// share keeps the lowest numbers of each namespace, at most quota. Each number costs a rule, and
+// the owners of the peers choose the numbers. Without wholeRest it returns at most one of the others.
+func (g *group) share(quota int, wholeRest bool) (s portShare) {
+	lowest := map[string][]port{}
+	for use := range g.numbers {
+		if list := lowest[use.namespace]; len(list) < quota || use.compare(list[quota-1]) < 0 {
+			i, _ := slices.BinarySearchFunc(list, use.port, port.compare)
+			lowest[use.namespace] = slices.Insert(list[:min(len(list), quota-1)], i, use.port)
 		}
 	}
-	return kept, rest
+	seen := map[port]bool{}
+	for _, list := range lowest {
+		for _, number := range list {
+			seen[number] = true
+		}
+	}
+	s.kept = slices.Collect(maps.Keys(seen))
+	for use := range g.numbers {
+		if seen[use.port] {
+			continue
+		}
+		if s.rest, seen[use.port] = append(s.rest, use.port), true; !wholeRest {
+			break
+		}
+	}
+	return s
 }
 
 func (p port) compare(o port) int {

@@ -132,9 +132,10 @@ func (p *Policies) setTenant(namespace string, changes map[types.UID]*source) {
 			return true
 		})
 	}
-	p.addGroups(added...)
-	p.dropGroups(p.replaced[namespace]...) // or changes that overtake each other would pile up
+	p.placeLater(namespace, p.addGroups(added...))
+	p.placeLater(namespace, p.dropGroups(p.replaced[namespace]...)) // or changes that overtake each other would pile up
 	p.replaced[namespace] = replaced
+	p.placeSome(namespace)
 }
 
 // admit notes changes of policies, and returns those of their enforced forms. If the namespace

@@ -11,6 +11,10 @@ import (
 	"mknet/spec/policy"
 )
 
+// maxNumberedPairs limits the work for one pod: its pairs of a peer and a named port, times the
+// numbers that one namespace gives to that port.
+const maxNumberedPairs = 16384
+
 // judge finds the ClusterNetworkPolicies of a pod on this node, and enforces them together with
 // the result of relist.
 func (p *Policies) judge(m *member) {
@@ -68,10 +72,16 @@ func inTier(all []*source, d policy.Direction, tier policy.Tier) (sources []*sou
 // namespaces with the most numbers lose some.
 func (p *Policies) tierRules(m *member, d policy.Direction, sources []*source) (policy.Rules, []fault) {
 	rules := policy.Rules{Tier: sources[0].tier, Direction: d, Default: policy.Pass}
+	quota := policy.MaxRules
 	if rules.Tier == policy.TierNetwork {
-		rules.Default = policy.Deny
+		pairs := 1
+		for _, s := range sources {
+			pairs += s.pairs
+		}
+		rules.Default, quota = policy.Deny, min(quota, max(1, maxNumberedPairs/pairs))
 	}
-	for quota := policy.MaxRules; ; quota /= 2 {
+	for ; ; quota /= 2 {
+		shares := map[string]portShare{}
 		var trimmed []fault
 		most := 0 // numbers of one group
 		rules.List = nil
@@ -80,7 +90,10 @@ func (p *Policies) tierRules(m *member, d policy.Direction, sources []*source) (
 			// The rules beyond the limit would only take memory.
 			for i := 0; i < len(s.rules[d]) && len(rules.List) <= policy.MaxRules; i++ {
 				rules.List = append(rules.List, s.rules[d][i].expand(m.ports, func(group string) (kept, rest []port) {
-					kept, rest = p.groups[group].share(quota)
+					if _, known := shares[group]; !known {
+						shares[group] = p.groups[group].share(quota, rules.Tier != policy.TierNetwork) // only a Deny needs the rest
+					}
+					kept, rest = shares[group].kept, shares[group].rest
 					most, lost = max(most, len(kept)), lost || len(rest) > 0
 					return kept, rest
 				})...)
