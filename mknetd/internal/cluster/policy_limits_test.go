@@ -281,3 +281,23 @@ func TestLongListIsStoredOnce(t *testing.T) {
 		t.Error("a missing list is no error")
 	}
 }
+
+func TestManyGroupsAreStoredOnce(t *testing.T) {
+	const pods = 100
+	p, before := tenantCluster(0)
+	p.Set(tenantPolicy("tenant", "bits", "{ingress: [{from: "+items(16, "{podSelector: {matchLabels: {bit%d: '1'}}}")+"}]}"))
+	p.Set(egressPolicy("a", "{}", dimensions["selectors"](200)))
+	p.Set(adminPolicy("deny", "subject: {namespaces: {}}, egress: [{action: Deny, to: [{namespaces: {}}], protocols: [{tcp: {}}, {destinationNamedPort: http}]}]"))
+	for i := range pods {
+		p.Set(tenantPod(1 + i))
+	}
+	stored, after := p.others(), newKernel()
+	for key := range stored[0] {
+		if len(key) > 2*longKeyBytes || !strings.Contains(key, "{}{}\n{}{}:http=") {
+			t.Fatalf("an older release must find a short key with the administrator's groups, but reads %q", key)
+		}
+	}
+	if newSettled("here", after, logger(t)).restore(p.pods(), stored...); len(stored[0]) != pods || !reflect.DeepEqual(after.groups, before.groups) {
+		t.Error("the addresses have other groups after a restart")
+	}
+}

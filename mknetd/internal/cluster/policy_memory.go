@@ -26,6 +26,7 @@ const (
 	podsFile      = "pods"
 	addressesFile = "addresses"
 	listPrefix    = "rules-" // of the files of long rule lists
+	longKeyBytes  = 1024     // see others
 	maxPolicies   = 1 << 28
 	// The other addresses are stored at most once a second. Large clusters wait longer:
 	// this time for each address, for example 30 s for 30,000.
@@ -64,21 +65,37 @@ func (p *Policies) pods() savedPods {
 
 // others returns the values for addressesFile. IPv6 is a second one, because a release without
 // IPv6 would panic at such an address. It reads only the first.
+//
+// Tenants can give each address a long key of its own. Their groups then go into a third value, with
+// one group in a key. Releases before 0.5 skip it, and so allow less.
 func (p *Policies) others() []savedAddresses {
-	four, six := savedAddresses{}, savedAddresses{}
+	four, six, byGroup := savedAddresses{}, savedAddresses{}, savedAddresses{}
 	for a, at := range p.addresses {
 		s := four
 		if a.Is6() {
 			s = six
 		}
-		if groups := strings.Join(at.groups, "\n"); groups != "" {
+		var key []string
+		length := 0
+		for _, g := range at.groups {
+			if length += len(g); length > longKeyBytes && (byGroup[g] != nil || p.onlyAllows(g)) {
+				byGroup[g] = append(byGroup[g], a)
+			} else {
+				key = append(key, g)
+			}
+		}
+		if groups := strings.Join(key, "\n"); groups != "" {
 			s[groups] = append(s[groups], a)
 		}
 	}
-	if len(six) == 0 {
-		return []savedAddresses{four}
-	}
-	return []savedAddresses{four, six}
+	return []savedAddresses{four, six, byGroup}
+}
+
+// onlyAllows returns true for the group of a selector that no ClusterNetworkPolicy uses.
+func (p *Policies) onlyAllows(name string) bool {
+	unnumbered := name[:max(0, strings.LastIndex(name, "="))] // see port.numbered
+	g := cmp.Or(p.groups[name], p.groups[unnumbered], &group{})
+	return strings.HasPrefix(name, "{") && g.users[""] == 0
 }
 
 func (p *Policies) restore(pods savedPods, others ...savedAddresses) {
@@ -93,14 +110,18 @@ func (p *Policies) restore(pods savedPods, others ...savedAddresses) {
 		}
 		p.report(p.to.SetPod(uid, rules, pods.Groups[uid]))
 	}
-	for _, family := range others {
-		for text, addresses := range family {
+	all := map[netip.Addr][]string{}
+	for _, value := range others {
+		for text, addresses := range value {
 			groups := strings.Split(text, "\n")
 			for _, a := range addresses {
-				p.addresses[a] = &address{groups: groups}
-				p.report(p.to.SetGroups(a, groups))
+				all[a] = append(all[a], groups...)
 			}
 		}
+	}
+	for a, groups := range all {
+		p.addresses[a] = &address{groups: sorted(groups)}
+		p.report(p.to.SetGroups(a, p.addresses[a].groups))
 	}
 }
 
@@ -126,10 +147,10 @@ func (p *Policies) refresh() {
 // before Start, and before pods can send packets.
 func (n *Node) Enforce(to Enforcer) error {
 	var pods savedPods
-	var four, six savedAddresses
-	err := errors.Join(n.readPods(&pods), n.read(addressesFile, &four, &six))
+	var four, six, byGroup savedAddresses
+	err := errors.Join(n.readPods(&pods), n.read(addressesFile, &four, &six, &byGroup))
 	n.policies = NewPolicies(n.cfg.Node, to, n.log)
-	n.policies.restore(pods, four, six)
+	n.policies.restore(pods, four, six, byGroup)
 	return err
 }
 
@@ -224,9 +245,12 @@ func (n *Node) rememberPolicies(ctx context.Context) {
 	for {
 		if n.policies.changedOthers {
 			n.policies.changedOthers = false
-			save(n, addressesFile, n.policies.others()...)
+			others := n.policies.others()
+			n.policyMu.Unlock() // new pods need not wait for this file
+			save(n, addressesFile, others...)
+			n.policyMu.Lock()
 		}
-		if ctx.Err() != nil {
+		if ctx.Err() != nil && !n.policies.changedOthers {
 			return
 		}
 		pause := max(time.Second, time.Duration(len(n.policies.addresses))*savePause)
