@@ -16,9 +16,6 @@ concurrency:
   group: ${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
-env:
-  WITHOUT: kubernetes # its test cluster needs cgroup v1, and GitHub's runners have v2
-
 jobs:
   change:
     if: github.event_name != 'schedule'
