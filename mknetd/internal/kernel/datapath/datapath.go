@@ -7,6 +7,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -316,14 +317,13 @@ func (d *Datapath) Close() error {
 		d.pins.Close()
 	}
 	pins.CloseAll(d.before)
-	for _, m := range d.variables {
-		m.Close()
-	}
+	pins.CloseAll(d.variables)
 	if six := d.six.Load(); six != nil {
-		six.close()
+		_ = six.programs.Close() // only descriptors
 	}
 	d.resolving.close()
-	d.hellos.close()
+	d.hellos.four.Load().close()
+	d.hellos.six.Load().close()
 	if d.links != nil {
 		d.links.Close()
 	}
@@ -336,23 +336,13 @@ func (d *Datapath) Close() error {
 	return nil
 }
 
-func byName(p *bpf.ProgramPrograms) map[string]*ebpf.Program {
-	return map[string]*ebpf.Program{
-		"from_container":    p.FromContainer,
-		"to_container":      p.ToContainer,
-		"from_child":        p.FromChild,
-		"to_child":          p.ToChild,
-		"first_hop":         p.FirstHop,
-		"host_egress":       p.HostEgress,
-		"host_ingress":      p.HostIngress,
-		"reassembled":       p.Reassembled,
-		"listed":            p.Listed,
-		"port_served":       p.PortServed,
-		"refused":           p.Refused,
-		"rejects":           p.Rejects,
-		"for_resolver":      p.ForResolver,
-		"query_too_soon":    p.QueryTooSoon,
-		"beyond_scan_share": p.BeyondScanShare,
-		"neighbour_found":   p.NeighbourFound,
+// byName returns the programs of a struct by their names in the C sources, without stubs and dispatchers.
+func byName[T bpf.ProgramPrograms | helloPrograms](programs *T) map[string]*ebpf.Program {
+	all := map[string]*ebpf.Program{}
+	for field, p := range reflect.ValueOf(*programs).Fields() {
+		if name := field.Tag.Get("ebpf"); !strings.HasSuffix(name, "_stub") && !strings.HasSuffix(name, "_by_family") {
+			all[name] = p.Interface().(*ebpf.Program)
+		}
 	}
+	return all
 }

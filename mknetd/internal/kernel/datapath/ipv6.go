@@ -51,7 +51,6 @@ func (d *Datapath) EnableIPv6() error {
 	if !d.HasIPv6() {
 		six := &load6{}
 		if err := six.load(d); err != nil {
-			six.close()
 			return fmt.Errorf("data path for IPv6: %w", err)
 		}
 		d.six.Store(six)
@@ -115,10 +114,4 @@ func (l *load6) place(number bpf.ProgramSlot, four *ebpf.Program, byFamily *ebpf
 		return four, l.maps["host_programs"].Put(uint32(number), six)
 	}
 	return dispatcher, errors.Join(byFamily.Put(2*uint32(number), four), byFamily.Put(2*uint32(number)+1, six))
-}
-
-func (l *load6) close() {
-	if l.programs.FromContainer != nil {
-		_ = l.programs.Close() // only descriptors
-	}
 }

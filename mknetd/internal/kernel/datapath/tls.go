@@ -67,8 +67,8 @@ func helloSpec(f endpoint.Family) (*ebpf.CollectionSpec, error) {
 
 // loadHellosLocked loads the programs for each family that is on and lacks them.
 func (d *Datapath) loadHellosLocked() error {
-	for _, f := range []endpoint.Family{endpoint.IPv4, endpoint.IPv6} {
-		if !d.hellos.wanted || d.programsOf(f) == nil || d.hellos.of(f).Load() != nil {
+	for _, f := range d.families() {
+		if !d.hellos.wanted || d.hellos.of(f).Load() != nil {
 			continue
 		}
 		spec, err := helloSpec(f)
@@ -108,20 +108,10 @@ func (d *Datapath) placeHellosLocked() error {
 	return nil
 }
 
-func (h *hellos) close() {
-	for _, p := range []*helloPrograms{h.four.Load(), h.six.Load()} {
-		if p != nil {
-			p.close()
+func (p *helloPrograms) close() {
+	if p != nil {
+		for _, program := range byName(p) {
+			program.Close()
 		}
 	}
-}
-
-func (p *helloPrograms) close() {
-	for _, program := range p.byName() {
-		program.Close()
-	}
-}
-
-func (p *helloPrograms) byName() map[string]*ebpf.Program {
-	return map[string]*ebpf.Program{"hello_sent": p.Sent, "hello_received": p.Received, "hello_at_hop": p.AtHop, "hello_flow": p.Flow, "hello_reset": p.Reset}
 }

@@ -52,7 +52,7 @@ func MeasureVerifier() (list []VerifierCost, err error) {
 	defer clone.Close()
 	programs := maps.Clone(clone.Programs)
 	for f, suffix := range map[endpoint.Family]string{endpoint.IPv4: "", endpoint.IPv6: "6"} {
-		p, err := loadSample(f)
+		p, err := loadSample[bpf.ProgramPrograms](specOf(f))
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", f, err)
 		}
@@ -60,12 +60,12 @@ func MeasureVerifier() (list []VerifierCost, err error) {
 		for name, program := range byName(p) {
 			programs[name+suffix] = program
 		}
-		hellos, err := loadSampleHellos(f)
+		hellos, err := loadSample[helloPrograms](helloSpec(f))
 		if err != nil {
 			return nil, fmt.Errorf("%s, the check of TLS server names: %w", f, err)
 		}
 		defer hellos.close()
-		for name, program := range hellos.byName() {
+		for name, program := range byName(hellos) {
 			programs[name+suffix] = program
 		}
 	}
@@ -84,31 +84,17 @@ func MeasureVerifier() (list []VerifierCost, err error) {
 	return list, nil
 }
 
-func loadSample(f endpoint.Family) (*bpf.ProgramPrograms, error) {
-	spec, err := specOf(f)
+func loadSample[T any](spec *ebpf.CollectionSpec, err error) (*T, error) {
 	if err != nil {
 		return nil, err
 	}
-	var p bpf.ProgramPrograms
-	return &p, loadSmall(spec, &p)
-}
-
-func loadSampleHellos(f endpoint.Family) (*helloPrograms, error) {
-	spec, err := helloSpec(f)
-	if err != nil {
-		return nil, err
-	}
-	var p helloPrograms
-	return &p, loadSmall(spec, &p)
-}
-
-func loadSmall(spec *ebpf.CollectionSpec, to any) error {
 	for _, m := range spec.Maps {
 		if m.Type != ebpf.RingBuf { // its size must be a number of pages
 			m.MaxEntries = min(m.MaxEntries, 1024)
 		}
 	}
-	return loadPrograms(spec, to, nil)
+	programs := new(T)
+	return programs, loadPrograms(spec, programs, nil)
 }
 
 // loadSampleClone sets different addresses, because the verifier skips the branches that
