@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -72,18 +73,22 @@ func (term *terminal) press(t *testing.T, keys string) {
 
 var erasures = strings.NewReplacer("\x1b[2K", "", "\x1b[J", "", "\r", "")
 
-// await waits until the last page matches. It calls meanwhile before each look.
+// await waits until the current page or a later one matches. It calls meanwhile before each look.
 func (term *terminal) await(t *testing.T, pattern string, meanwhile ...func()) {
 	t.Helper()
+	first := -1 // a rate shows on one page only, which may come between two looks
 	netlab.Eventually(t, node.Patience, func() error {
 		for _, f := range meanwhile {
 			f()
 		}
 		term.mu.Lock()
 		defer term.mu.Unlock()
-		pages := strings.Split(string(term.output), "\x1b[H")
-		if page := erasures.Replace(pages[len(pages)-1]); !regexp.MustCompile(pattern).MatchString(page) {
-			return fmt.Errorf("want %q, the terminal shows\n%s", pattern, page)
+		pages := strings.Split(erasures.Replace(string(term.output)), "\x1b[H")
+		if first < 0 {
+			first = len(pages) - 1
+		}
+		if !slices.ContainsFunc(pages[first:], regexp.MustCompile(pattern).MatchString) {
+			return fmt.Errorf("want %q, the terminal shows\n%s", pattern, pages[len(pages)-1])
 		}
 		return nil
 	})
