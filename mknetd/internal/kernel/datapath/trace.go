@@ -67,6 +67,7 @@ type tracer struct {
 
 	flushing sync.Mutex    // held until the reader has confirmed a flush
 	flushed  chan struct{} // that confirmation; closed when the reader ends
+	flushAt  atomic.Uint64 // CLOCK_MONOTONIC of the flush that awaits it, or 0
 
 	mu       sync.Mutex
 	sessions [MaxTraces]*Trace
@@ -106,6 +107,8 @@ func (d *Datapath) closeTraces() (err error) {
 		}
 	}
 	if d.traces.reader != nil {
+		d.traces.flushing.Lock() // during a flush, follow looks into the buffer
+		defer d.traces.flushing.Unlock()
 		err = errors.Join(err, d.traces.reader.Close())
 		d.traces.read.Wait()
 	}
@@ -181,6 +184,11 @@ func (t *Trace) Sync() (lost bool, err error) {
 	r := &t.d.traces
 	r.flushing.Lock()
 	defer r.flushing.Unlock()
+	at, err := monotonic()
+	if err != nil {
+		return true, err
+	}
+	r.flushAt.Store(at)
 	if err := r.reader.Flush(); err != nil {
 		return true, fmt.Errorf("map trace_events: %w", err)
 	}
@@ -206,15 +214,19 @@ func (r *tracer) follow() {
 	defer close(r.flushed)
 	var rec ringbuf.Record
 	for {
-		if err := r.reader.ReadInto(&rec); errors.Is(err, ringbuf.ErrFlushed) {
-			r.flushed <- struct{}{}
-			continue
-		} else if err != nil {
+		var ev bpf.ProgramTraceEvent
+		if err := r.reader.ReadInto(&rec); err == nil {
+			if _, err := binary.Decode(rec.RawSample, binary.LittleEndian, &ev); err == nil {
+				r.pass(&ev)
+			}
+		} else if !errors.Is(err, ringbuf.ErrFlushed) {
 			return // the reader is closed
 		}
-		var ev bpf.ProgramTraceEvent
-		if _, err := binary.Decode(rec.RawSample, binary.LittleEndian, &ev); err == nil {
-			r.pass(&ev)
+		// During a heavy flow the buffer never gets empty. Then a later packet shows that all
+		// earlier events are out.
+		if at := r.flushAt.Load(); at != 0 && (ev.Began > at || r.reader.AvailableBytes() == 0) {
+			r.flushAt.Store(0)
+			r.flushed <- struct{}{}
 		}
 	}
 }
