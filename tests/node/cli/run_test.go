@@ -49,7 +49,7 @@ func newRunner(t *testing.T, config ...string) runner {
 
 func (r runner) command(t *testing.T, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(within(t), r.Daemon, append([]string{"run", "--config", r.Config}, args...)...)
-	cmd.Dir, cmd.Env = "/", []string{"PATH=" + os.Getenv("PATH"), "CURL_CA_BUNDLE=" + r.Dir + "/site.crt"}
+	cmd.Dir, cmd.Env = "/", []string{"PATH=" + os.Getenv("PATH"), "GORACE=" + os.Getenv("GORACE"), "CURL_CA_BUNDLE=" + r.Dir + "/site.crt"}
 	return cmd
 }
 
@@ -63,7 +63,8 @@ func wantStatus(t *testing.T, cmd *exec.Cmd, status int) (stdout, stderr string)
 	t.Helper()
 	var out, messages strings.Builder
 	cmd.Stdout, cmd.Stderr = &out, &messages
-	if err := cmd.Run(); cmd.ProcessState.ExitCode() != status {
+	// sudo removes GORACE, so a race report is among the messages.
+	if err := cmd.Run(); cmd.ProcessState.ExitCode() != status || strings.Contains(messages.String(), "DATA RACE") {
 		t.Errorf("%q: %v, want status %d\n%s%s", cmd.Args[4:], err, status, &out, &messages)
 	}
 	return out.String(), messages.String()
