@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -19,6 +20,8 @@ type Grant struct {
 	Tuned   []endpoint.Route // those with attributes
 	DNS     endpoint.DNS
 	IPv6    *Grant // the same for its IPv6 address, without DNS; nil: none
+
+	IPv6First bool // in the result
 }
 
 // route is a route of CNI's result. mk-cni refuses a route that it cannot make, because a
@@ -66,6 +69,12 @@ func parse(doc []byte) (Grant, error) {
 	case !g.Address.IsValid():
 		return Grant{}, fmt.Errorf("gave only the address %s, and %s", g.IPv6.Address, api.IPv6Alone)
 	}
+	// Many lists keep this route when they drop their IPv6 range. If it is the only one, it stays an
+	// error, because a pod without routes would get a default route.
+	idle := func(r *route) bool { return g.IPv6 == nil && r != nil && r.Dst == "::/0" }
+	if others := slices.DeleteFunc(slices.Clone(in.Routes), idle); len(others) > 0 {
+		in.Routes = others
+	}
 	for _, r := range in.Routes {
 		if err := g.addRoute(r); err != nil {
 			return Grant{}, err
@@ -86,7 +95,7 @@ func (g *Grant) addAddress(address, gateway string) error {
 		if err := endpoint.ValidateAddress6(prefix.Addr()); err != nil {
 			return fmt.Errorf("gave address %w", err)
 		}
-		g.IPv6 = cmp.Or(g.IPv6, &Grant{})
+		g.IPv6, g.IPv6First = cmp.Or(g.IPv6, &Grant{}), !g.Address.IsValid()
 		g = g.IPv6
 	}
 	if g.Address.IsValid() {

@@ -181,7 +181,11 @@ func (c *call) accept(ns *netns, ep endpoint.Endpoint, pending *cache.Pending) (
 		return fmt.Errorf("keep the generation of %s: %w", c.att, err)
 	}
 	cachePublished.Here()
-	c.output, err = document(c.conf.CNIVersion, result(c.conf.CNIVersion, ep, c.netnsPath))
+	r := result(c.conf.CNIVersion, ep, c.netnsPath)
+	if c.ipam.ipv6First { // runtimes take the first address for the pod's primary one
+		slices.Reverse(r.IPs)
+	}
+	c.output, err = document(c.conf.CNIVersion, r)
 	return err
 }
 

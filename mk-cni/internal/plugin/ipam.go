@@ -16,6 +16,8 @@ import (
 type delegated struct {
 	plugin *delegate.Plugin // nil: mknetd's pools give the address
 	asked  bool             // the plugin was asked, so a failed ADD must release the address
+
+	ipv6First bool // in the plugin's result
 }
 
 // findIPAM looks for the configured IPAM plugin. It returns nil if there is none.
@@ -67,7 +69,7 @@ func (c *call) obtainAddress(req *api.CreateRequest) error {
 		return &api.IPAMResult{Type: c.ipam.plugin.Type, Address: g.Address, Gateway: g.Gateway, Routes: g.Routes, TunedRoutes: g.Tuned}
 	}
 	if req.IPAM = asResult(g); g.IPv6 != nil {
-		req.IPAM6 = asResult(*g.IPv6)
+		req.IPAM6, c.ipam.ipv6First = asResult(*g.IPv6), g.IPv6First
 	}
 	if req.DNS.IsZero() { // DNS settings of the configuration and the runtime win
 		req.DNS = g.DNS

@@ -16,9 +16,13 @@ import (
 
 // This file has the requests in which the kernel's IPv6 differs from its IPv4.
 
-// DisabledIPv6 returns true if the administrator has turned IPv6 off for the whole host.
+// DisabledIPv6 returns true if the administrator has turned IPv6 off for the whole host, and not
+// on again for new links.
 func DisabledIPv6() bool {
 	off, err := readSysctl(conf6 + "all/disable_ipv6")
+	if err == nil && off != "0" {
+		off, err = readSysctl(conf6 + "default/disable_ipv6")
+	}
 	return err == nil && off != "0"
 }
 
@@ -34,6 +38,10 @@ func familyNumber(a netip.Addr) int {
 func ensureEitherSysctl(o *Object, s nsHandle, l netlink.Link) error {
 	switch name := path.Base(o.Path); {
 	case o.family() == endpoint.IPv4:
+	case o.Path == loopbackDisabled:
+		return s.enableLoopback6()
+	case name == "addr_gen_mode" && o.Value == "0":
+		return s.route.LinkSetIP6AddrGenMode(l, nl.IN6_ADDR_GEN_MODE_EUI64)
 	case name == "addr_gen_mode":
 		return s.route.LinkSetIP6AddrGenMode(l, nl.IN6_ADDR_GEN_MODE_NONE)
 	case o.Path == allForwarding:
@@ -44,6 +52,18 @@ func ensureEitherSysctl(o *Object, s nsHandle, l netlink.Link) error {
 		}
 	}
 	return ensureSysctl(o, s, l)
+}
+
+func (s nsHandle) enableLoopback6() error {
+	const loopbackIndex = 1 // in every namespace
+	_, attributes, err := s.describeLink(linkRequest(loopbackIndex))
+	if err != nil {
+		return err
+	}
+	if off, err := sysctlIn(attributes, "ipv6/disable_ipv6"); err != nil || off == "0" {
+		return err
+	}
+	return s.ns.WriteSysctl(loopbackDisabled, "0")
 }
 
 // address6 returns an IPv6 address of the device with its prefix length, or the zero prefix.

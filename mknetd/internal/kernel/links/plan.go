@@ -180,8 +180,17 @@ func (p *Plan) ipv6(ep endpoint.Endpoint, where, link string) {
 		p.dev(noIPv6(where, link))
 		return
 	}
+	generate := sysctl(where, link, "ipv6", "addr_gen_mode", "1") // none: the kernel's own address would need DAD
+	if where == inNS && ep.Mode.IsPod() {
+		// The pod's owner may take the link down and up. The kernel then makes the link-local address
+		// again; the first time it finds ours.
+		keep, loopback := sysctl(where, link, "ipv6", "keep_addr_on_down", "1"), sysctl(where, link, "ipv6", "disable_ipv6", "0")
+		generate.Value, keep.Initial = "0", true
+		loopback.Path, loopback.Initial = loopbackDisabled, true
+		p.dev(keep, loopback)
+	}
 	p.dev(
-		sysctl(where, link, "ipv6", "addr_gen_mode", "1"), // none: the kernel's own address would need DAD
+		generate,
 		sysctl(where, link, "ipv6", "accept_ra", "0"),
 		sysctl(where, link, "ipv6", "disable_ipv6", "0"),
 	)
@@ -189,6 +198,9 @@ func (p *Plan) ipv6(ep endpoint.Endpoint, where, link string) {
 
 // allForwarding makes a child's namespace forward IPv6. A device's own value only shows it.
 const allForwarding = "net/ipv6/conf/all/forwarding"
+
+// loopbackDisabled is 1 if the runtime has turned IPv6 off in a new namespace, as Docker does.
+const loopbackDisabled = "net/ipv6/conf/lo/disable_ipv6"
 
 // noIPv6 turns IPv6 off. The file is missing if the
 // kernel has no IPv6, or if the MTU is below 1280 (RFC 8200, section 5).
