@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"net/netip"
 	"os"
 	"strings"
 
@@ -239,9 +240,6 @@ func (e *Engine) newRecord(req api.CreateRequest, ns *netns.Namespace, gen endpo
 	return ep, nil
 }
 
-// addressTries limits how many addresses allocate tries.
-const addressTries = 64
-
 // allocate takes an address and records the endpoint as ALLOCATING. It skips addresses
 // that the host already has a route for, because something else uses them.
 func (e *Engine) allocate(ctx context.Context, ep endpoint.Endpoint, req api.CreateRequest, free links.FreeNames) (endpoint.Endpoint, error) {
@@ -250,7 +248,7 @@ func (e *Engine) allocate(ctx context.Context, ep endpoint.Endpoint, req api.Cre
 		address = e.podAddress
 	}
 	fixed := req.Address.IsValid() || req.Address6.IsValid() || req.Lease != "" || req.IPAM != nil
-	for try := 1; ; try++ {
+	for tried := map[netip.Addr]bool{}; ; {
 		ep, err := address(ep, req)
 		if err != nil {
 			return ep, err
@@ -266,9 +264,10 @@ func (e *Engine) allocate(ctx context.Context, ep endpoint.Endpoint, req api.Cre
 		switch {
 		case !errors.Is(err, links.ErrForeign):
 			return ep, err
-		case fixed, try == addressTries:
+		case fixed, tried[ep.Address], ctx.Err() != nil:
 			return ep, api.Errorf(api.FailedPrecondition, "%v (remove the route, or configure another pool)", err)
 		}
+		tried[ep.Address] = true
 	}
 }
 

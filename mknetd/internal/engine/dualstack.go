@@ -17,6 +17,9 @@ func (e *Engine) addIPv6(ctx context.Context, ep endpoint.Endpoint, req api.Crea
 	if err != nil || ip.IsZero() {
 		return ep, err
 	}
+	if req.MTUBytes == 0 && e.cfg.MTU == 0 { // an egress of IPv4 may be smaller, and path MTU discovery covers that
+		ep.MTUBytes = max(ep.MTUBytes, endpoint.MinMTU6)
+	}
 	if ep.MTUBytes < endpoint.MinMTU6 {
 		return ep, api.Errorf(api.InvalidArgument, "mtu %d: is too small for IPv6, which needs %d (raise it, or use a network without IPv6)", ep.MTUBytes, endpoint.MinMTU6)
 	}

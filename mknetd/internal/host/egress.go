@@ -32,10 +32,20 @@ func (k *Keeper) readLocked(ipv6 bool) error {
 		egress6.Others = slices.DeleteFunc(egress6.Others, firewall.Unmatched)
 	}
 	egress, none := k.links.Egress(k.cfg.Egress)
+	if errors.Is(none, links.ErrNoEgress) && egress6.Name != "" { // a host without IPv4
+		egress, none = k.links.Egress(egress6.Name)
+	}
 	if none != nil && !errors.Is(none, links.ErrNoEgress) {
 		return none
 	}
 	egress.Others = slices.DeleteFunc(egress.Others, firewall.Unmatched) // children do without them
+	outward := map[endpoint.Family][]string{endpoint.IPv4: egress.Names()}
+	if ipv6 {
+		outward[endpoint.IPv6] = egress6.Names()
+	}
+	if err := k.addPodUplinks(outward); err != nil {
+		return err
+	}
 	overlaps, err := k.links.Overlaps(k.Ranges())
 	if err != nil {
 		return fmt.Errorf("look for overlapping routes: %w", err)
@@ -43,7 +53,30 @@ func (k *Keeper) readLocked(ipv6 bool) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.egress, k.egress6, k.noEgress, k.overlaps = egress, egress6, none, overlaps
+	k.outward = outward
 	return nil
+}
+
+// addPodUplinks adds the links that the key egress closes to children. Pods still use them.
+func (k *Keeper) addPodUplinks(outward map[endpoint.Family][]string) error {
+	if k.cfg.Egress == "" {
+		return nil
+	}
+	for f, named := range outward {
+		all, err := k.links.EgressIn(f, "")
+		if err != nil && !errors.Is(err, links.ErrNoEgress) {
+			return err
+		}
+		outward[f] = append(named, slices.DeleteFunc(all.Names(), func(name string) bool { return name == k.cfg.Egress || firewall.Unmatched(name) })...)
+	}
+	return nil
+}
+
+// Uplinks returns the links that must forward the replies to endpoints. Do not change the list.
+func (k *Keeper) Uplinks(f endpoint.Family) []string {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.outward[f]
 }
 
 func (k *Keeper) Ranges() []links.Range { return links.Ranges(k.cfg.Pools(), k.cfg.PodPools) }

@@ -42,7 +42,8 @@ type Keeper struct {
 	mu       sync.Mutex
 	egress6  links.Egress
 	egress   links.Egress
-	noEgress error // the error, if there is no egress now
+	noEgress error                        // the error, if there is no egress now
+	outward  map[endpoint.Family][]string // links to other machines, whatever the key egress says
 	overlaps []links.Overlap
 
 	known  atomic.Bool // egress and overlaps are up to date

@@ -132,7 +132,7 @@ func (k *Keeper) ensureRules6(ctx context.Context, six *firewall.Firewall, all [
 	}
 	forwarding := &k.ipv6.forwarding
 	up := firewall.Uplinks{Egress: names}
-	up.NotRouting, up.NoRouter = forwarding.NotRouting(names...)
+	up.NotRouting, up.NoRouter = forwarding.NotRouting(slices.Concat(k.Uplinks(endpoint.IPv6), k.Uplinks(endpoint.IPv4))...)
 	up.NotRouting = slices.DeleteFunc(up.NotRouting, firewall.Unmatched)
 	if up.NoRouter {
 		bridges, err := k.links.Bridges()

@@ -20,8 +20,7 @@ func (k *Keeper) EnsureRules(ctx context.Context, all []endpoint.Endpoint) ([]en
 	k.turn.Lock()
 	defer k.turn.Unlock()
 	egress := k.Egress()
-	names := egress.Names()
-	up := firewall.Uplinks{Egress: names, Address: egress.Addr, Sole: egress.Sole, NotRouting: links.NotRouting(names...)}
+	up := firewall.Uplinks{Egress: egress.Names(), Address: egress.Addr, Sole: egress.Sole, NotRouting: links.NotRouting(k.Uplinks(endpoint.IPv4)...)}
 	faults, err := k.ensureRulesOf(ctx, k.firewall, up, all, func() error { return links.Forward(up.NotRouting...) })
 	if !k.HasIPv6() {
 		return faults, err

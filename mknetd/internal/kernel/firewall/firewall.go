@@ -166,7 +166,7 @@ func (f *Firewall) EnsureShared(ctx context.Context, up Uplinks, eps ...endpoint
 	}
 	defer f.unlock()
 	earlier := f.up
-	if len(up.Egress) > 0 || f.family == endpoint.IPv6 { // there also links that were an egress forward
+	if len(up.Egress)+len(up.NotRouting) > 0 || f.family == endpoint.IPv6 { // there also links that were an egress forward
 		if f.up, f.bridges = up, map[string]bool{}; len(up.Egress) == 0 {
 			f.up.Egress = earlier.Egress
 		}

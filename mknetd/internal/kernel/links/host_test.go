@@ -206,7 +206,7 @@ func TestWatchGoesOn(t *testing.T) {
 func TestOverlaps(t *testing.T) {
 	b := newBench(t)
 	ep := record(t, endpoint.NewGeneration(), 0, "eth0")
-	pools := []Range{{"child pool", endpoint.DefaultPools.Child}, {"transit pool", endpoint.DefaultPools.Transit}}
+	pools := []Range{{Name: "child pool", Prefix: endpoint.DefaultPools.Child}, {Name: "transit pool", Prefix: endpoint.DefaultPools.Transit}}
 	check := func(name string, want ...string) {
 		t.Helper()
 		overlaps, err := b.Overlaps(pools)
@@ -273,7 +273,7 @@ func TestOverlaps(t *testing.T) {
 // An endpoint that is just being made or deleted does not count as foreign.
 func TestOverlapsOfEndpointsUnderWay(t *testing.T) {
 	b := newBench(t)
-	pools := []Range{{"child pool", endpoint.DefaultPools.Child}}
+	pools := []Range{{Name: "child pool", Prefix: endpoint.DefaultPools.Child}}
 	done := make(chan error, 1)
 	go func() {
 		var err error

@@ -16,15 +16,21 @@ import (
 
 // Range is an address range for endpoints.
 type Range struct {
-	Name   string // "child pool"
-	Prefix netip.Prefix
+	Name    string // "child pool"
+	Prefix  netip.Prefix
+	Gateway netip.Addr // only of a pool of pods
+}
+
+// skips returns true if the pool works without this part: ADD passes over its addresses.
+func (r Range) skips(part netip.Prefix) bool {
+	return r.Gateway.IsValid() && part.Bits() > r.Prefix.Bits() && !part.Contains(r.Gateway)
 }
 
 // Ranges returns all address ranges of mknetd.
 func Ranges(children endpoint.Pools, pods []endpoint.Pool) []Range {
-	all := []Range{{"child pool", children.Child}, {"transit pool", children.Transit}, {"child pool", children.Child6}}
+	all := []Range{{Name: "child pool", Prefix: children.Child}, {Name: "transit pool", Prefix: children.Transit}, {Name: "child pool", Prefix: children.Child6}}
 	for _, p := range pods {
-		all = append(all, Range{"pool " + p.Name, p.Prefix}, Range{"pool " + p.Name, p.Prefix6})
+		all = append(all, Range{"pool " + p.Name, p.Prefix, p.Gateway}, Range{"pool " + p.Name, p.Prefix6, p.Gateway6()})
 	}
 	return slices.DeleteFunc(all, func(r Range) bool { return r.Prefix == netip.Prefix{} })
 }
@@ -40,7 +46,7 @@ func (o Overlap) String() string {
 	return fmt.Sprintf("%s %s overlaps %s (%s is free)", o.Name, o.Prefix, o.With, o.Free)
 }
 
-// Overlaps lists the overlaps. A route wider than the range does not count, because the
+// Overlaps lists the overlaps that make a range unusable. A route wider than the range does not count, because the
 // endpoints' own routes are more specific. Overlaps reads all tables. So call it at the
 // start and after Watch reports a change; for each ADD call Conflict.
 func (h *Host) Overlaps(ranges []Range) ([]Overlap, error) {
@@ -75,12 +81,12 @@ func (h *Host) Overlaps(ranges []Range) ([]Overlap, error) {
 	for _, r := range ranges {
 		taken = append(taken, r.Prefix)
 	}
-	note := func(p netip.Prefix, what string) {
+	note := func(p, network netip.Prefix, what string) {
 		taken = append(taken, p)
 		for _, r := range ranges {
 			// Endpoints never get the first address of a range, so the node may have
 			// it.
-			if p.IsValid() && p != single(r.Prefix.Addr()) && p.Bits() >= r.Prefix.Bits() && p.Overlaps(r.Prefix) {
+			if p.IsValid() && p != single(r.Prefix.Addr()) && p.Bits() >= r.Prefix.Bits() && p.Overlaps(r.Prefix) && !r.skips(network) {
 				found = append(found, Overlap{Range: r, With: what})
 			}
 		}
@@ -88,13 +94,19 @@ func (h *Host) Overlaps(ranges []Range) ([]Overlap, error) {
 	for _, a := range addrs {
 		if foreign(a.LinkIndex) {
 			what := fmt.Sprintf("address %s of %s", a.IPNet, s.linkName(a.LinkIndex))
-			note(prefixOf(a.IPNet), what)
-			note(single(addrOf(a.IP)), what) // the address may be in the range although its network is wider
+			network := prefixOf(a.IPNet)
+			note(network, network, what)
+			note(single(addrOf(a.IP)), network, what) // the address may be in the range although its network is wider
 		}
 	}
 	for _, r := range routes {
+		to := prefixOf(r.Dst)
+		// BGP daemons and DHCPv6 clients add such a route for a prefix that is routed to the host.
+		if discards(r) && slices.ContainsFunc(ranges, func(our Range) bool { return our.Prefix == to }) {
+			continue
+		}
 		if r.LinkIndex == 0 || foreign(r.LinkIndex) { // a blackhole has no link
-			note(prefixOf(r.Dst), "route "+s.describe(r))
+			note(to, to, "route "+s.describe(r))
 		}
 	}
 	for i, o := range found {
@@ -102,6 +114,10 @@ func (h *Host) Overlaps(ranges []Range) ([]Overlap, error) {
 	}
 	slices.SortFunc(found, func(a, b Overlap) int { return strings.Compare(a.String(), b.String()) })
 	return slices.Compact(found), nil
+}
+
+func discards(r netlink.Route) bool {
+	return r.Type == unix.RTN_BLACKHOLE || r.Type == unix.RTN_UNREACHABLE || r.Type == unix.RTN_PROHIBIT
 }
 
 // free returns a private prefix of the same family and length that overlaps no taken one. Wider
@@ -143,9 +159,27 @@ func (h *Host) Conflict(ep endpoint.Endpoint, ranges []Range) error {
 				continue
 			}
 		}
+		// An IPAM plugin may share its subnet with the LAN, or with the bridge of an earlier plugin.
+		if ep.IPAM != "" && r.Type == unix.RTN_UNICAST && !prefixOf(r.Dst).IsSingleIP() {
+			if err := h.hidesRouter(ep.IP(endpoint.FamilyOf(addr))); err != nil {
+				return err
+			}
+			continue
+		}
 		return fmt.Errorf("address %s: already reached by route %s: %w", addr, s.describe(*r), ErrForeign)
 	}
 	return nil
+}
+
+// hidesRouter returns an error if the pod or its gateway would take the address of a router of the host.
+func (h *Host) hidesRouter(ip endpoint.IP) error {
+	hops, err := h.hops()
+	for _, way := range hops {
+		if way.router == ip.Address || way.router == ip.Gateway && ip.Gateway.IsGlobalUnicast() {
+			return fmt.Errorf("address %s with gateway %s: %s is the host's router to %s: %w", ip.Address, ip.Gateway, way.router, way.to, ErrForeign)
+		}
+	}
+	return err
 }
 
 func (s nsHandle) linkName(index int) string {
