@@ -132,6 +132,8 @@ func (e *Engine) Start(ctx context.Context, upgrade func(rebuild func(context.Co
 	if e.cfg.AuditInterval > 0 {
 		e.work.Go(func() { datapath.FollowRules(e.ctx, e.log, func() { e.queue.Add(node) }) })
 		e.work.Go(e.auditLoop)
+		e.followResets(endpoint.IPv4)
+		e.followResets(endpoint.IPv6)
 		e.every(max(e.cfg.AuditInterval, auditPause), func() { e.queue.Add(node) })
 	}
 	e.unchecked.Store(node, true)

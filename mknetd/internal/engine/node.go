@@ -36,12 +36,7 @@ func (e *Engine) reconcileNode(ctx context.Context) (err error) {
 	e.host.KeepIPv6(ctx, e.policy)
 	egress, dataPath := e.host.Egress(), e.policy.Datapath() != nil
 	all := e.store.List()
-	faults, err := e.host.EnsureRules(ctx, all)
-	if len(faults) > 0 {
-		e.counts.Found(metrics.ByAudit, faults)
-		e.counts.Repaired(faults[0].Kind, err)
-		e.log.Warn("repaired", "object", "shared firewall rules", "was", faults[0].String(), "faults", len(faults), "err", err)
-	}
+	err = e.repairSharedRules(ctx, all)
 	if err := e.host.Tolerate(err, dataPath); err != nil {
 		return err
 	}
@@ -58,6 +53,9 @@ func (e *Engine) reconcileNode(ctx context.Context) (err error) {
 	}
 	if starting || read {
 		e.giveBackStrays(ctx)
+	}
+	if read && !starting {
+		e.queueUnrouted(all)
 	}
 	wrong, unread := e.firewall.Check(ctx, all...)
 	for _, ep := range all {
@@ -86,6 +84,16 @@ func (e *Engine) reconcileNode(ctx context.Context) (err error) {
 	}
 	reconciled.Here()
 	return unrepaired
+}
+
+func (e *Engine) repairSharedRules(ctx context.Context, all []endpoint.Endpoint) error {
+	faults, err := e.host.EnsureRules(ctx, all)
+	if len(faults) > 0 {
+		e.counts.Found(metrics.ByAudit, faults)
+		e.counts.Repaired(faults[0].Kind, err)
+		e.log.Warn("repaired", "object", "shared firewall rules", "was", faults[0].String(), "faults", len(faults), "err", err)
+	}
+	return err
 }
 
 // Reach tells the node the pod ranges of the other nodes in its cluster.

@@ -165,7 +165,10 @@ func judge(kind uint16, data []byte, endpoints map[int]watched) (foreign bool, l
 		return false, loser
 	}
 	link, known := endpoints[index]
-	if kind == unix.RTM_DELADDR || kind == unix.RTM_DELROUTE {
+	// A write to all/disable_ipv6 or all/addr_gen_mode reaches every link. The only sign is an
+	// address that the kernel makes, and that lacks the flag of ours.
+	generated := kind == unix.RTM_NEWADDR && data[0] == unix.AF_INET6 && nl.DeserializeIfAddrmsg(data).Flags&unix.IFA_F_NODAD == 0
+	if kind == unix.RTM_DELADDR || kind == unix.RTM_DELROUTE || generated {
 		loser = link.gen
 	}
 	return !known, loser

@@ -1,0 +1,84 @@
+package engine
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"mknet/mknetd/internal/kernel/links"
+	"mknet/spec/endpoint"
+)
+
+const (
+	// resetsEvery is how often mknetd looks for a reset of forwarding, such as by `sysctl --system`.
+	resetsEvery = 500 * time.Millisecond
+	// witnessLinks is the size of the sample. One link is too few, because the audit may have just repaired it.
+	witnessLinks = 3
+	// witnessTurns is how long a sample serves. The list of a full node is too large to copy at each turn.
+	witnessTurns = 20
+	// smallNode is the number of endpoints up to which each turn takes a new sample.
+	smallNode = 32
+)
+
+// followResets turns forwarding on again for all endpoints at once. It does not use the queue,
+// where a full node's checks take many seconds.
+func (e *Engine) followResets(f endpoint.Family) {
+	var witnesses []string
+	var turn int
+	var retryAt time.Time
+	off := func(link string) bool { return links.ForwardingOff(f, link) }
+	e.every(resetsEvery, func() {
+		if f == endpoint.IPv6 && !e.host.HasIPv6() || time.Now().Before(retryAt) {
+			return
+		}
+		if turn++; turn%witnessTurns == 0 || e.store.Count() <= smallNode {
+			ready := e.readyIn(f)
+			witnesses = witnesses[:0]
+			for _, i := range rand.Perm(len(ready))[:min(len(ready), witnessLinks)] {
+				witnesses = append(witnesses, ready[i].HostLink)
+			}
+		}
+		if !slices.ContainsFunc(slices.Concat(witnesses, e.host.Uplinks(f)), off) {
+			return
+		}
+		if err := e.restoreForwarding(f); err != nil && e.ctx.Err() == nil {
+			e.log.Warn("cannot turn forwarding on again", "family", f.String(), "err", err)
+			retryAt = time.Now().Add(maxRetry)
+		}
+	})
+}
+
+// readyIn returns the READY endpoints that have the family.
+func (e *Engine) readyIn(f endpoint.Family) []endpoint.Endpoint {
+	return slices.DeleteFunc(e.store.List(), func(ep endpoint.Endpoint) bool { return ep.State != endpoint.Ready || ep.IP(f).IsZero() })
+}
+
+func (e *Engine) restoreForwarding(f endpoint.Family) error {
+	ctx, cancel := context.WithTimeout(e.ctx, deleteBudget)
+	defer cancel()
+	failed := e.repairSharedRules(ctx, e.store.List()) // and the uplinks
+	defer e.queue.Add(node)                            // it closes the gaps of those rules
+	count := 0
+	for _, ep := range e.readyIn(f) {
+		if links.ForwardingOff(f, ep.HostLink) {
+			err := e.links.ForwardAgain(f, ep)
+			e.counts.Repaired(links.KindSysctl, err)
+			if count++; err != nil {
+				failed = err
+			}
+		}
+	}
+	if count > 0 {
+		e.log.Warn("repaired", "object", f.String()+" forwarding", "was", "turned off by another program", "endpoints", count)
+	}
+	return failed
+}
+
+// queueUnrouted repairs the endpoints that a change of the host has cut off, ahead of the audit.
+func (e *Engine) queueUnrouted(all []endpoint.Endpoint) {
+	lost, _ := e.links.Unrouted(all) // after an error the audit finds them
+	for _, ep := range lost {
+		e.linkChanged(ep.Generation)
+	}
+}
