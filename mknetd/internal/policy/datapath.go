@@ -202,6 +202,13 @@ func (n *Node) describeHostTo(dp *datapath.Datapath) error {
 	if err := dp.DescribeHost(n.calls.EgressAddrs()); err != nil {
 		return err
 	}
+	lacks, err := n.links.LacksIPv4()
+	if err == nil {
+		err = dp.DescribeIPv4(lacks)
+	}
+	if err != nil {
+		n.log.Error("cannot follow the host's IPv4 default route, trying again in the next audit", "err", err)
+	}
 	networks, err := n.links.Networks()
 	if err == nil {
 		err = dp.DescribeNetworks(networks)

@@ -25,6 +25,7 @@ func (d *Datapath) table(f endpoint.Family) nft.Table {
 		Refused: p.Refused, PortServed: p.PortServed, ForResolver: p.ForResolver, QueryTooSoon: p.QueryTooSoon, BeyondScanShare: p.BeyondScanShare,
 	}
 	features := table.Features{Names: d.resolving.maps != nil, NoTimeouts: d.resolving.noTimeouts, Scans: d.limitedNetworks()}
+	features.NoIPv4 = d.resolving.noIPv4 && !d.resolving.noFib
 	if g := d.cfg.Guard; g != nil {
 		features.Guard, features.Metadata, features.NAT64, features.RoutedFrom = true, g.Metadata, g.NAT64, g.RoutedFrom
 	}
@@ -43,6 +44,23 @@ func (d *Datapath) EnsureTable() (mended bool, err error) {
 		mended, err = mended || again, errors.Join(err, failed)
 	}
 	return mended, err
+}
+
+// DescribeIPv4 says whether the host lacks IPv4. Only then does each new flow pay for a second route
+// lookup. The rules ask the kernel, so a route that comes back works at once.
+func (d *Datapath) DescribeIPv4(lacks bool) error {
+	r := &d.resolving
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	before := r.noIPv4
+	if r.noIPv4 = lacks; lacks == before || !r.active {
+		return nil
+	}
+	err := d.makeTableOf(endpoint.IPv4)
+	if err != nil {
+		r.noIPv4 = before // so that the next call tries again
+	}
+	return err
 }
 
 // families returns those that have a table.
@@ -97,6 +115,12 @@ func (d *Datapath) makeTableOf(f endpoint.Family) error {
 		d.resolving.noTimeouts = true
 		err = writeTable(d.table(f))
 		d.resolving.noTimeouts = err == nil
+	}
+	if r := &d.resolving; err != nil && f == endpoint.IPv4 && r.noIPv4 && !r.noFib { // or CONFIG_NFT_FIB_IPV4
+		r.noFib = true
+		err = d.makeTableOf(f)
+		r.noFib = err == nil
+		return err
 	}
 	if err == nil {
 		if d.resolving.written == nil {

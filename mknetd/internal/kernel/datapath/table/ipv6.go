@@ -4,7 +4,6 @@ import (
 	"net/netip"
 
 	"github.com/google/nftables/expr"
-	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/nft"
@@ -20,21 +19,16 @@ func restore() []rule {
 	return []rule{join(fromEndpoint, multicastFrame, loadByte(write.Base, bpf.HeldAt, 0xff, bpf.HeldBit), rule{write})}
 }
 
-// noRoute rejects flows that the host cannot route. The kernel's own error comes while connect still
-// runs, so the client would notice only the next one, a second later.
-func noRoute() []rule {
-	// The match "addrtype" would miss routes that depend on the source.
-	unreachable := rule{&expr.Fib{Register: nft.Register, FlagDADDR: true, FlagMARK: true, ResultADDRTYPE: true}, nft.Equal(nft.Number(unix.RTN_UNREACHABLE))}
-	return []rule{
-		join(fromEndpoint, tcp, newFlow, unreachable, count, reset),
-		// Linux hides the error "no route" from a UDP socket, but not this one.
-		join(fromEndpoint, udp, newFlow, unreachable, count, portUnreachable(endpoint.IPv6)),
-	}
+// loopback rejects the host's flows that portmap has translated from [::1] or a link-local address,
+// because no reply can come back. A client then tries 127.0.0.1.
+func loopback() []rule {
+	return append(rejectTranslated(netip.PrefixFrom(netip.IPv6Loopback(), 128)), linkLocal()...)
 }
 
-// loopback rejects flows that portmap has translated from [::1], because no reply can come back.
-// A client then tries 127.0.0.1.
-func loopback() []rule {
-	translated := join(nft.InPrefix(nft.SourceIn(endpoint.IPv6), netip.PrefixFrom(netip.IPv6Loopback(), 128)), newFlow, dnat)
+// linkLocal does the same for the host's neighbours.
+func linkLocal() []rule { return rejectTranslated(netip.MustParsePrefix("fe80::/10")) }
+
+func rejectTranslated(from netip.Prefix) []rule {
+	translated := join(nft.InPrefix(nft.SourceIn(endpoint.IPv6), from), newFlow, dnat)
 	return []rule{join(translated, nft.ToLocal, accept), join(translated, tcp, reset), join(translated, portUnreachable(endpoint.IPv6))}
 }

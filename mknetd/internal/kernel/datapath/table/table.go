@@ -26,6 +26,7 @@ type Features struct {
 	RoutedFrom []netip.Prefix  // sources that reach masqueraded pods without DNAT
 	Names      bool            // a policy has domain names
 	NoTimeouts bool            // the kernel refuses a lifetime for conntrack entries
+	NoIPv4     bool            // the host has no IPv4 default route
 	TLS        bool            // a policy checks server names
 	Scans      []links.Network // networks in which scans are limited
 }
@@ -108,7 +109,8 @@ func (p plan) chains() []chain {
 		{filter("clamp-mss", nft.Forward, afterPolicy), always, clampMSS},
 		{filter("output", nft.Output, atPolicy), always, p.output},
 
-		{filter("no-route", nft.Prerouting, afterDNAT+1), p.guardsIPv6(), noRoute},
+		{filter("no-route", nft.Prerouting, afterDNAT+1), p.guardsIPv6() || p.Guard && p.NoIPv4, p.noRoute},
+		{filter("link-local", nft.Prerouting, afterDNAT+2), p.guardsIPv6(), linkLocal},
 		{filter("loopback", nft.Output, afterDNAT), p.guardsIPv6(), loopback},
 
 		{filter("tls-input", nft.Input, afterPolicy), p.TLS, p.tlsFromEndpoint},
@@ -125,7 +127,7 @@ var Refusals = map[string]string{
 	"metadata":        "the metadata service is closed to child kernels, and to pods with hostAccess: deny",
 	"release":         "its network has hostAccess: deny",
 	"unpublished":     "other machines and networks reach a pod only by published ports (see the keys routedFrom and publishPorts)",
-	"no-route":        "the host has no IPv6 route to this address",
+	"no-route":        "the host has no route to this address",
 	scanShareChain:    "the host is looking for too many addresses of this network that no machine has (see mknetd doctor)",
 	"checked-input":   "mknet's rules in iptables are missing",
 	"checked-forward": "mknet's rules in iptables are missing",

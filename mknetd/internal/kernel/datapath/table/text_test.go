@@ -150,7 +150,7 @@ func (p *printer) expression(e nft.Expression) string {
 	case *expr.Rt:
 		return p.access(fieldOf(routeFields, e.Key, raw(e)), false)
 	case *expr.Fib:
-		return p.access(field{raw(e), oneOf(map[uint32]string{7: "unreachable"})}, false)
+		return p.access(field{raw(e), oneOf(map[uint32]string{0: "none", 1: "unicast", 7: "unreachable"})}, false)
 	case *expr.Byteorder:
 		return p.access(field{p.loaded.name + " " + raw(e), hexBytes}, false)
 	case *expr.Exthdr:

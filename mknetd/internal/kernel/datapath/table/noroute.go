@@ -1,0 +1,28 @@
+package table
+
+import (
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/kernel/nft"
+	"mknet/spec/endpoint"
+)
+
+// noRoute rejects flows that the host cannot route. The kernel's own error comes while connect still
+// runs, so the client would notice only the next one, a second later. Such errors also have a rate limit.
+func (p plan) noRoute() []rule {
+	// The match "addrtype" would miss routes that depend on the source.
+	hasType := func(kind uint32) rule {
+		return rule{&expr.Fib{Register: nft.Register, FlagDADDR: true, FlagMARK: true, ResultADDRTYPE: true}, nft.Equal(nft.Number(kind))}
+	}
+	unreachable := hasType(unix.RTN_UNREACHABLE)
+	if p.family == endpoint.IPv4 { // there the type comes from the table "local" alone (nft_fib4_eval_type)
+		noLink := rule{&expr.Fib{Register: nft.Register, FlagDADDR: true, FlagMARK: true, ResultOIF: true}, nft.Equal(nft.Number(0))}
+		unreachable = join(hasType(unix.RTN_UNICAST), noLink)
+	}
+	return []rule{
+		join(fromEndpoint, tcp, newFlow, unreachable, count, reset),
+		// Linux hides the error "no route" from a UDP socket, but not this one.
+		join(fromEndpoint, udp, newFlow, unreachable, count, portUnreachable(p.family)),
+	}
+}
