@@ -70,6 +70,7 @@ var checks = []struct {
 	{"nftables", checkNFTables},
 	{"flowtables", checkFlowtables},
 	{"routed", checkRouted},
+	{"ipv4", checkIPv4},
 	{"ipv6", checkIPv6},
 	{"pools", checkPools},
 	{"deferred-dels", checkDeferred},

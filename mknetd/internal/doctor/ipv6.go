@@ -36,7 +36,7 @@ func checkIPv6(ctx context.Context, n *Node) []Finding {
 		return nil // checkHealth reports it
 	case !links.HasIPv6():
 		return one("the configuration has IPv6, but the kernel has none", "boot it without ipv6.disable=1 and with CONFIG_IPV6, or remove the IPv6 ranges from "+n.ConfigAt)
-	case n.sysctl("ipv6/conf/all/disable_ipv6") != 0:
+	case n.sysctl("ipv6/conf/all/disable_ipv6") != 0 && n.sysctl("ipv6/conf/default/disable_ipv6") != 0:
 		return one("IPv6 is disabled on this host, so new dual-stack endpoints do not start", "sysctl -w net.ipv6.conf.all.disable_ipv6=0, or remove the IPv6 ranges from "+n.ConfigAt)
 	}
 	if unused := restart.NewIPv6(n.Config); len(unused) > 0 && n.daemonErr == nil {
@@ -46,12 +46,15 @@ func checkIPv6(ctx context.Context, n *Node) []Finding {
 	if len(dual) == 0 {
 		return nil
 	}
-	return slices.Concat(n.uplink6(), n.oldAgents(ctx, dual), n.openACLs(ctx, dual))
+	return slices.Concat(n.uplink6(), n.replies6(dual), n.oldAgents(ctx, dual), n.openACLs(ctx, dual))
 }
 
 // uplink6 looks at the way to other machines.
 func (n *Node) uplink6() []Finding {
-	egress, err := n.egress6()
+	egress, err := links.New().EgressIn(endpoint.IPv6, "") // the key egress does not bind pods
+	if err != nil {
+		egress, err = n.egress6()
+	}
 	if errors.Is(err, links.ErrNoEgress) {
 		if n.Config.Kubernetes.Enabled() {
 			return nil // many clusters use IPv6 only inside
@@ -66,7 +69,7 @@ func (n *Node) uplink6() []Finding {
 		return one("the IPv6 routes cannot be read: "+err.Error(), "run mknetd doctor as root")
 	}
 	for _, link := range egress.Names() {
-		if n.sysctl("ipv6/conf/all/forwarding") == 0 && n.sysctl("ipv6/conf/"+link+"/force_forwarding") == 0 {
+		if hasIPv6(link) && n.sysctl("ipv6/conf/all/forwarding") == 0 && n.sysctl("ipv6/conf/"+link+"/force_forwarding") == 0 {
 			return one("the host does not forward IPv6 from "+link+", so endpoints get no replies",
 				"mknetd turns it on again. If it comes back, look for a program that sets net.ipv6.conf.all.forwarding=0")
 		}

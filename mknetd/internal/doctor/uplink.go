@@ -1,0 +1,112 @@
+package doctor
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+
+	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/kernel/quote"
+	"mknet/spec/endpoint"
+)
+
+// checkIPv4 names endpoints that have only IPv4 on a host without it, and uplinks that drop their replies.
+func checkIPv4(_ context.Context, n *Node) []Finding {
+	host := links.New()
+	uplinks, none := host.Egress("")
+	for _, link := range uplinks.Names() {
+		if n.Config.Egress != "" && len(n.endpoints) > 0 && links.ForwardingOff(endpoint.IPv4, link) { // else checkObjects has the egress
+			return one("the host does not forward IPv4 from "+link+", so pods get no replies",
+				"mknetd turns it on again. If it comes back, look for a program that sets net.ipv4.ip_forward=0")
+		}
+	}
+	lacks, err := host.LacksIPv4()
+	if err != nil {
+		return one("the IPv4 routes cannot be read: "+err.Error(), "run mknetd doctor as root")
+	}
+	if !lacks {
+		return nil
+	}
+	_, none6 := host.EgressIn(endpoint.IPv6, "")
+	single := slices.DeleteFunc(slices.Clone(n.endpoints), endpoint.Endpoint.DualStack)
+	who := "endpoints"
+	switch {
+	case none != nil && none6 != nil:
+		return nil // checkHealth reports a host without any uplink
+	case len(single) > 0:
+		who = more(Name(single[0]), len(single))
+	case n.dualStack() && routesAll6():
+		return nil
+	}
+	return one("the host has no IPv4 default route, so "+who+" cannot reach the internet",
+		"nothing if you want that. Otherwise add the route. If the host has only IPv6, set prefix6 and childPool6 in "+n.ConfigAt+", and restart mknetd and the endpoints")
+}
+
+// routesAll6 returns true if the host has an IPv6 route to the internet. It sends no packet.
+func routesAll6() bool {
+	_, err := netlink.RouteGet(anyHost6)
+	return err == nil
+}
+
+// anyHost6 is reserved (RFC 9637), so only a route for the whole internet leads there.
+var anyHost6 = net.ParseIP("3fff::1")
+
+// hasIPv6 returns false for a link that is too small for IPv6. It has no sysctls for it.
+func hasIPv6(link string) bool {
+	l, err := netlink.LinkByName(link)
+	return err == nil && l.Attrs().MTU >= endpoint.MinMTU6
+}
+
+// replies6 finds out why IPv6 packets can leave, but no reply comes back.
+func (n *Node) replies6(dual []endpoint.Endpoint) []Finding {
+	routed := slices.DeleteFunc(slices.Clone(dual), func(ep endpoint.Endpoint) bool {
+		return n.Config.Masquerade6 && (ep.Mode.IsChild() || ep.IPMasq)
+	})
+	routes, err := netlink.RouteGet(anyHost6)
+	if err != nil || len(routes) == 0 { // connections are refused at once
+		return nil
+	}
+	// NAT chooses the source as the host does. Without a better one, that is a gateway of our pools.
+	source, _ := netip.AddrFromSlice(routes[0].Src)
+	if len(routed) < len(dual) && (!source.IsGlobalUnicast() || slices.ContainsFunc(dual, func(ep endpoint.Endpoint) bool { return ep.HostAddress6() == source })) {
+		return one("the host has an IPv6 default route, but no address for NAT, so IPv6 connections of endpoints hang",
+			"give the uplink a global address, or remove the route: ip -6 addr; ip -6 route")
+	}
+	uplink, err := netlink.LinkByIndex(routes[0].LinkIndex)
+	if err != nil || len(routed) == 0 {
+		return nil
+	}
+	return n.unproxied(uplink.Attrs(), routed)
+}
+
+// unproxied names endpoints without NAT for which the router asks on the uplink, and gets no answer.
+func (n *Node) unproxied(uplink *netlink.LinkAttrs, routed []endpoint.Endpoint) []Finding {
+	networks, err := links.New().Networks()
+	if err != nil {
+		return one("the IPv6 routes cannot be read: "+err.Error(), "run mknetd doctor as root")
+	}
+	proxied, at := map[string]bool{}, "ipv6/conf/"+uplink.Name
+	// The kernel's proxy ignores force_forwarding (net/ipv6/ndisc.c, ndisc_recv_ns).
+	if n.sysctl(at+"/forwarding") != 0 && n.sysctl(at+"/proxy_ndp")+n.sysctl("ipv6/conf/all/proxy_ndp") != 0 {
+		entries, _ := netlink.NeighProxyList(uplink.Index, netlink.FAMILY_V6) // after an error all count as missing
+		for _, entry := range entries {
+			proxied[entry.IP.String()] = true
+		}
+	}
+	cut := slices.DeleteFunc(routed, func(ep endpoint.Endpoint) bool {
+		return proxied[ep.IPv6.Address.String()] || !slices.ContainsFunc(networks, func(on links.Network) bool {
+			return on.Link == uplink.Index && on.Prefix.Bits() > 0 && on.Prefix.Contains(ep.IPv6.Address)
+		})
+	})
+	if len(cut) == 0 {
+		return nil
+	}
+	return one(
+		fmt.Sprintf("the kernel is no NDP proxy for an address without NAT in the on-link prefix of %s, so replies may not arrive: %s", uplink.Name, more(Name(cut[0]), len(cut))),
+		fmt.Sprintf("nothing if ndppd runs. If your network routes the prefix to this host, make the host's address a /128. Otherwise: sysctl -w %s %s net.ipv6.conf.all.proxy_ndp=1 && ip -6 neigh replace proxy %s dev %s",
+			quote.Word("net/"+at+"/accept_ra=2"), quote.Word("net/"+at+"/forwarding=1"), cut[0].IPv6.Address, quote.Word(uplink.Name)))
+}
