@@ -74,7 +74,7 @@ func vpnInPod(t *testing.T, h *host) {
 
 func renamedInterface(t *testing.T, h *host) {
 	p := h.pod(t)
-	sh(t, p.Namespace, "ip link set eth0 down; ip link set eth0 name wan alias uplink; ip link set wan up; "+family.Pick("", "ip addr replace "+own(p.addr)+" dev wan; ")+"ip route flush dev wan; ip route add default dev wan onlink via "+p.gateway)
+	sh(t, p.Namespace, "ip link set eth0 down; ip link set eth0 name wan alias uplink; ip link set wan up; ip route flush dev wan; ip route add default dev wan onlink via "+p.gateway)
 	h.leftAlone(t, p)
 	h.online(t, p.Namespace, p.addr)
 }
