@@ -159,8 +159,12 @@ func testProxy(t *testing.T, l *lab) {
 		arrive      int
 	}{
 		{"payment_method=card&q=100%25+_method", "", 1},
-		{"_method=DELETE", "", 0}, {"a=1&%5FMethod=DELETE", "", 0}, {"+.method=DELETE", "", 0},
-		{"a=%zz&_method=DELETE", "", 0}, {"a=%00&_method=DELETE", "", 0}, {"", "_method=DELETE", 0},
+		{"_method=DELETE", "", 0},
+		{"a=1&%5FMethod=DELETE", "", 0},
+		{"+.method=DELETE", "", 0},
+		{"a=%zz&_method=DELETE", "", 0},
+		{"a=%00&_method=DELETE", "", 0},
+		{"", "_method=DELETE", 0},
 	} {
 		r, err := http.NewRequest(http.MethodGet, "https://"+name+"/?"+c.query, strings.NewReader(c.body))
 		netlab.Must(t, err)
