@@ -88,13 +88,18 @@ linters:
           list-mode: lax
           allow: [mknet/mknetd/internal/kernel]
           deny: [{pkg: mknet/mknetd, desc: these packages serve all others}]
+        config:
+          files: ["**/mknetd/internal/config/**", "!$test"]
+          list-mode: lax
+          allow: [mknet/mknetd/internal/kernel, mknet/mknetd/internal/records, mknet/mknetd/internal/metrics]
+          deny: [{pkg: mknet/mknetd, desc: all layers above the stores read the configuration}]
         subjects:
           files: ["**/mknetd/internal/policy/**", "**/mknetd/internal/names/**", "**/mknetd/internal/flows/**", "!$test"]
           list-mode: lax
           allow: [mknet/mknetd/internal/kernel, mknet/mknetd/internal/policy, mknet/mknetd/internal/names, mknet/mknetd/internal/flows, mknet/mknetd/internal/records, mknet/mknetd/internal/metrics, mknet/mknetd/internal/config]
           deny: [{pkg: mknet/mknetd, desc: a subject knows neither the engine nor a caller}]
         engine:
-          files: ["**/mknetd/internal/engine/**", "**/mknetd/internal/host/**", "**/mknetd/internal/trace/**", "!$test"]
+          files: ["**/mknetd/internal/engine/**", "**/mknetd/internal/host/**", "**/mknetd/internal/trace/**", "**/mknetd/internal/restart/**", "!$test"]
           list-mode: lax
           allow: [mknet/mknetd/internal/kernel, mknet/mknetd/internal/policy, mknet/mknetd/internal/names, mknet/mknetd/internal/flows, mknet/mknetd/internal/records, mknet/mknetd/internal/ipam, mknet/mknetd/internal/metrics, mknet/mknetd/internal/config, mknet/mknetd/internal/host]
           deny: [{pkg: mknet/mknetd, desc: the engine and its peers know no caller and no old release}]

@@ -11,7 +11,6 @@ import (
 	"mknet/mknetd/internal/cli"
 	"mknet/mknetd/internal/cluster"
 	"mknet/mknetd/internal/config"
-	"mknet/mknetd/internal/config/restart"
 	"mknet/mknetd/internal/doctor"
 	"mknet/mknetd/internal/engine"
 	"mknet/mknetd/internal/kernel/firewall"
@@ -21,6 +20,7 @@ import (
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/records"
+	"mknet/mknetd/internal/restart"
 	"mknet/mknetd/internal/trace"
 	"mknet/spec/delqueue"
 )

@@ -25,11 +25,11 @@ import (
 	"runtime"
 
 	"mknet/mknetd/internal/cli"
-	"mknet/mknetd/internal/config/restart"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/dhcp"
 	"mknet/mknetd/internal/kernel/enclosure"
 	"mknet/mknetd/internal/names/resolver"
+	"mknet/mknetd/internal/restart"
 	"mknet/spec/version"
 )
 

@@ -17,11 +17,11 @@ import (
 
 	"mknet/mknetd/internal/api"
 	"mknet/mknetd/internal/config"
-	"mknet/mknetd/internal/config/restart"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/quote"
 	"mknet/mknetd/internal/legacy/compat"
 	"mknet/mknetd/internal/metrics"
+	"mknet/mknetd/internal/restart"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/usage"

@@ -6,7 +6,7 @@ import (
 	"regexp"
 	"strings"
 
-	"mknet/mknetd/internal/names/hostdns"
+	"mknet/mknetd/internal/kernel/hostdns"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
 )

@@ -10,10 +10,10 @@ import (
 
 	"mknet/mknetd/internal/api"
 	"mknet/mknetd/internal/config"
-	"mknet/mknetd/internal/config/restart"
 	"mknet/mknetd/internal/legacy/compat"
 	"mknet/mknetd/internal/metrics"
 	"mknet/mknetd/internal/names/resolver"
+	"mknet/mknetd/internal/restart"
 )
 
 // endLimit is the longest time that mknetd takes to stop. The next mknetd finishes

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"time"
 
-	"mknet/mknetd/internal/names/hostdns"
+	"mknet/mknetd/internal/kernel/hostdns"
 )
 
 const maxQueryRate = 1_000_000

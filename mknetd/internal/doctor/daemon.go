@@ -7,8 +7,8 @@ import (
 	"io/fs"
 	"time"
 
-	"mknet/mknetd/internal/config/restart"
 	"mknet/mknetd/internal/kernel/quote"
+	"mknet/mknetd/internal/restart"
 	"mknet/spec/api"
 	"mknet/spec/delqueue"
 	"mknet/spec/endpoint"

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/datapath"
-	"mknet/mknetd/internal/names/hostdns"
+	"mknet/mknetd/internal/kernel/hostdns"
 	"mknet/spec/endpoint"
 )
 

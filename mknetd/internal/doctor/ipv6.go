@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"mknet/mknetd/internal/config/restart"
 	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/restart"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 )

@@ -6,7 +6,7 @@ import (
 	"os"
 	"strconv"
 
-	"mknet/mknetd/internal/names/hostdns"
+	"mknet/mknetd/internal/kernel/hostdns"
 )
 
 // servers returns the configured servers, or else those that the host has now.
