@@ -25,6 +25,12 @@ func TestRunOpensPorts(t *testing.T) {
 		netlab.Must(t, err)
 		netlab.Contains(t, string(report), "localhost:5433: 2")
 	})
+	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
+		for _, protocol := range []string{"tcp", "udp"} {
+			_, messages := r.want(t, 1, "--allow", "localhost:5434", "bash", "-c", "exec 3<> /dev/"+protocol+"/"+f.Host+"/5434 && echo >&3 && cat <&3")
+			netlab.Contains(t, messages, "Connection refused", protocol+":5434")
+		}
+	})
 	t.Run("of the command", func(t *testing.T) {
 		cmd, in, _ := r.begin(t, "busybox httpd -p 127.0.0.1:80 -h /etc && echo ready && cat", "-p", "3000:80", "-p", "0.0.0.0:3001:80")
 		for _, host := range []string{"127.0.0.1", "[::1]"} {

@@ -14,6 +14,7 @@
 #include "names_maps.h"
 #include "packet.h"
 #include "patterns.h"
+#include "rejection.h"
 
 static __u64 (*ktime_get_boot_ns)(void) = (void *)125; /* Linux 5.8 */
 static __u64 (*ringbuf_query)(void *map, __u64 what) = (void *)134;
@@ -263,7 +264,10 @@ static __inline_always void record_too_soon(__be32 self)
 	ringbuf_submit(r, RB_NO_WAKEUP);
 }
 
-/* refused records a packet that the guard drops before policy sees it. As a match it is always true. */
+/*
+ * refused records a packet that the guard drops before policy sees it, and notes whether it gets
+ * an error. As a match it is always true.
+ */
 SEC("socket")
 int refused(struct __sk_buff *skb)
 {
@@ -277,6 +281,7 @@ int refused(struct __sk_buff *skb)
 	struct point *p = map_lookup(&policy_points, &a->addr);
 	if (!p)
 		return true;
+	swap_rejection(skb, p->flags & POINT_REJECT);
 	struct question q = {.legend = p->legend};
 	if (!q.legend || read_packet(skb, EGRESS | IN_HOST, &k, &s) || k.saddr != a->addr || s.error || s.flags & TCP_RST)
 		return true;

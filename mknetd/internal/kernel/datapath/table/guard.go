@@ -90,7 +90,18 @@ func (p plan) release() []rule {
 			join(nft.Protocol(nft.ICMP(p.family)), transport(0, echoRequest), accept),
 		},
 		leaveDNS,
-		[]rule{join(fromWith(endpoint.GroupHostDeny), nft.ToLocal, ask(p.Refused), refuse)})
+		p.closeHost())
+}
+
+// closeHost refuses as the endpoint's egressDefault says. It does not go to the chain "denied",
+// because trace tells the cause by the chain.
+func (p plan) closeHost() []rule {
+	toHost := join(fromWith(endpoint.GroupHostDeny), nft.ToLocal)
+	rules := []rule{join(toHost, ask(p.Refused), count)}
+	for _, refusal := range p.denied() {
+		rules = append(rules, join(toHost, refusal))
+	}
+	return rules
 }
 
 // unpublished closes masqueraded pods to all but the host and its endpoints.
