@@ -138,13 +138,18 @@ func TestRunInATerminal(t *testing.T) {
 				{`perl -le '$SIG{INT} = sub { $n++ }; print 6*7; sleep 1 until $n; sleep 1; print "got $n"'` + "\n", "42"}, {ctrlC, "got 1.*outer:"},
 			},
 		} {
-			t.Run(option+"/"+name, func(t *testing.T) {
-				keys := d.login(t)
-				keys("mknetd run ", "run ")
-				for _, step := range steps {
-					keys(step[0], step[1])
+			for _, start := range []string{"mknetd run ", "sudo bin/mknetd run "} {
+				if name == "the device" && start != "mknetd run " {
+					continue // the terminal of a typed sudo is root's
 				}
-			})
+				t.Run(option+"/"+strings.Fields(start)[0]+"/"+name, func(t *testing.T) {
+					keys := d.login(t)
+					keys(start, "run ")
+					for _, step := range steps {
+						keys(step[0], step[1])
+					}
+				})
+			}
 		}
 	}
 	t.Run("a password", func(t *testing.T) {
