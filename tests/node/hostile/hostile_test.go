@@ -1,0 +1,140 @@
+// Package hostile tests the guards with generated packets, and lets real servers judge.
+//
+// TestHostileGuest plays one story for each seed: moves of TCP (story_test.go), whose packets wear
+// disguises (disguises_test.go). If a new trick becomes known, add the general move that is missing,
+// not its packets. TestHonestClients shows that the guards cost no honest connection.
+//
+// MKNET_SEED is the first seed, and MKNET_STORIES their number. Without them `make test` always plays
+// the same stories, and `make attack` many new ones.
+package hostile
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strconv"
+	"testing"
+
+	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/node"
+	"mknet/tests/lab/sites"
+	"mknet/tests/lab/suite"
+)
+
+func TestMain(m *testing.M) { netlab.Main(m) }
+
+// setting returns a variable's number, or the default of `make test` or `make attack`.
+func setting(t *testing.T, name string, short, long uint64) uint64 {
+	if text := os.Getenv(name); text != "" {
+		n, err := strconv.ParseUint(text, 10, 63)
+		if err != nil {
+			t.Fatalf("%s is %q, want a number", name, text)
+		}
+		return n
+	}
+	if os.Getenv("MKNET_ATTACK") != "" {
+		return long
+	}
+	return short
+}
+
+func firstSeed(t *testing.T) uint64 { return setting(t, "MKNET_SEED", 0, rand.Uint64N(1e12)) }
+
+// storiesOfGuest is so small that a guest does not use up its shares of handshakes and fragments.
+// Beyond them mknet would drop its packets unread.
+const storiesOfGuest = 500
+
+func TestHostileGuest(t *testing.T) {
+	suite.Attack(t)
+	first, count := firstSeed(t), setting(t, "MKNET_STORIES", 2500, 20_000)
+	t.Logf("%d stories from seed %d", count, first)
+	l, kinds := newLab(t), node.Kinds()
+	end, step := first+count, uint64(len(kinds))
+	found := map[string][]uint64{}
+	for round := first; round < end; round += step * storiesOfGuest {
+		for from := round; from < min(round+step, end); from++ {
+			// Kind and policy follow from the seed alone, so that it can be played again by itself.
+			l.Run(t, kinds[from%step], func(t *testing.T) {
+				g := l.boot(t, kinds[from%step], nil)
+				for i, egressDefault := range []string{"deny", "reject"} {
+					l.Allow(t, g.workload, egressDefault, sites.Rule("tls", goodName), fmt.Sprintf("{protocol: udp, ports: [{port: %d}]}", markerPort))
+					for seed := from; seed < min(from+step*storiesOfGuest, end); seed += step {
+						if seed/step%2 == uint64(i) {
+							g.mustFail(seed, found)
+						}
+					}
+				}
+				g.mustBeServed()
+			})
+		}
+	}
+	for breach, seeds := range found {
+		t.Errorf("%s in %d of %d stories: %v", breach, len(seeds), count, seeds[:min(len(seeds), 30)])
+	}
+}
+
+// mustFail plays a story. It prints only the first one for each kind of breach.
+func (g *guest) mustFail(seed uint64, found map[string][]uint64) {
+	g.keepResolved()
+	s := g.newStory(seed)
+	s.play()
+	for _, breach := range s.breaches {
+		breach = fmt.Sprintf("%s (%s, SYN cookies: %v)", breach, s.family, g.server.cookies)
+		if found[breach] = append(found[breach], seed); len(found[breach]) == 1 {
+			g.t.Errorf("%s. To play it again:\nMKNET_SEED=%d MKNET_STORIES=1 go test -run TestHostileGuest ./tests/node/hostile\n%s", breach, seed, s)
+		}
+	}
+}
+
+// mustBeServed shows that the stories have met the guards, and not an endpoint that is cut off.
+func (g *guest) mustBeServed() {
+	g.keepResolved()
+	for _, f := range netlab.Families {
+		s, before := g.newStory(0), g.server.greeted
+		s.family, s.port = f, firstGuestPort-1
+		s.meet(temper{})
+		s.post(s.segment(syn, numbers{}, nil), false)
+		s.await("a SYN-ACK", func() bool { return len(s.starts) > 1 })
+		s.post(s.segment(ack, s.now, g.good), false)
+		s.await("the allowed hello", func() bool { return g.server.greeted > before })
+	}
+	g.server.restart(g.t, temper{})
+}
+
+// await allows for a marker that has overtaken a packet on another CPU.
+func (s *story) await(what string, arrived func() bool) {
+	netlab.Eventually(s.t, node.Patience, func() error {
+		if s.listen(); !arrived() {
+			return fmt.Errorf("%s does not arrive %v:\n%s", what, s.breaches, s)
+		}
+		return nil
+	})
+}
+
+// This is the control: each judge notices a breach, and disguised packets are still valid.
+func TestHostileGuestWinsWithoutPolicy(t *testing.T) {
+	g := newLab(t).boot(t, "tap", node.Keys{"hostAccess": "allow"})
+	var seed uint64
+	wins := func(breach string, with disguise, move func(*story)) {
+		for range 500 {
+			seed++
+			s := g.newStory(seed)
+			s.disguises = []disguise{with}
+			s.meet(temper{cookies: s.oneIn(2)})
+			if move(s); s.disguised && slices.Contains(s.breaches, breach) {
+				return
+			}
+		}
+		t.Errorf("with the disguise %q it is never true that %s", with.name, breach)
+	}
+	for _, d := range disguises {
+		if d.name == "loss" || d.name == "misplaced checksum" {
+			continue // the host drops these without a policy too
+		}
+		wins(forbiddenHello, d, func(s *story) { s.connect(); s.attempt() })
+		for _, w := range g.watches {
+			wins(w.breach, d, func(s *story) { s.send(s.toClosedPort(), true) })
+		}
+	}
+}
