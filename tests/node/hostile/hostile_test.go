@@ -14,7 +14,9 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
+	"time"
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
@@ -51,17 +53,17 @@ func TestHostileGuest(t *testing.T) {
 	t.Logf("%d stories from seed %d", count, first)
 	l, kinds := newLab(t), node.Kinds()
 	end, step := first+count, uint64(len(kinds))
-	found := map[string][]uint64{}
+	found := findings{}
 	for round := first; round < end; round += step * storiesOfGuest {
 		for from := round; from < min(round+step, end); from++ {
 			// Kind and policy follow from the seed alone, so that it can be played again by itself.
 			l.Run(t, kinds[from%step], func(t *testing.T) {
 				g := l.boot(t, kinds[from%step], nil)
 				for i, egressDefault := range []string{"deny", "reject"} {
-					l.Allow(t, g.workload, egressDefault, sites.Rule("tls", goodName), fmt.Sprintf("{protocol: udp, ports: [{port: %d}]}", markerPort))
+					g.confine(egressDefault)
 					for seed := from; seed < min(from+step*storiesOfGuest, end); seed += step {
 						if seed/step%2 == uint64(i) {
-							g.mustFail(seed, found)
+							g.mustFail(g.newStory(seed), found)
 						}
 					}
 				}
@@ -69,20 +71,63 @@ func TestHostileGuest(t *testing.T) {
 			})
 		}
 	}
+	found.report(t, count)
+}
+
+// Linux changes its cookies each minute, and takes the old ones for one more. So here all stories
+// begin with a SYN, and share one pause until that change.
+func TestPatientGuest(t *testing.T) {
+	suite.Slow(t)
+	first, count := firstSeed(t), min(setting(t, "MKNET_STORIES", 2000, 2000), 4000) // more would outlast the cookies
+	g, found := newLab(t).boot(t, "veth", nil), findings{}
+	g.confine("deny")
+	cookie := func(s *story) uint32 {
+		g.keepResolved()
+		s.meet(temper{cookies: true})
+		s.knock()
+		s.send(s.segment(rst, s.now, nil), false)
+		return s.start().ack
+	}
+	var stories []*story
+	for i := range count {
+		stories = append(stories, g.newStory(first+i))
+		cookie(stories[i])
+	}
+	clock := g.newStory(first + count)
+	for old := cookie(clock); cookie(clock) == old; {
+		time.Sleep(200 * time.Millisecond)
+	}
+	for _, s := range stories {
+		s.tell("wait until the server has new cookies")
+		s.oldCookie = true
+		g.mustFail(s, found)
+	}
+	g.mustBeServed()
+	found.report(t, count)
+}
+
+func (g *guest) confine(egressDefault string) {
+	g.Allow(g.t, g.workload, egressDefault, sites.Rule("tls", goodName), fmt.Sprintf("{protocol: udp, ports: [{port: %d}]}", markerPort))
+}
+
+// findings has the seeds for each kind of breach.
+type findings map[string][]uint64
+
+func (found findings) report(t *testing.T, count uint64) {
 	for breach, seeds := range found {
 		t.Errorf("%s in %d of %d stories: %v", breach, len(seeds), count, seeds[:min(len(seeds), 30)])
 	}
 }
 
 // mustFail plays a story. It prints only the first one for each kind of breach.
-func (g *guest) mustFail(seed uint64, found map[string][]uint64) {
+func (g *guest) mustFail(s *story, found findings) {
 	g.keepResolved()
-	s := g.newStory(seed)
+	test, _, _ := strings.Cut(g.t.Name(), "/")
 	s.play()
 	for _, breach := range s.breaches {
 		breach = fmt.Sprintf("%s (%s, SYN cookies: %v)", breach, s.family, g.server.cookies)
-		if found[breach] = append(found[breach], seed); len(found[breach]) == 1 {
-			g.t.Errorf("%s. To play it again:\nMKNET_SEED=%d MKNET_STORIES=1 go test -run TestHostileGuest ./tests/node/hostile\n%s", breach, seed, s)
+		if found[breach] = append(found[breach], s.seed); len(found[breach]) == 1 {
+			g.t.Errorf("%s. To play it again:\nMKNET_SEED=%d MKNET_STORIES=1 go test -run '%s$' ./tests/node/hostile\n%s", breach, s.seed, test, s)
 		}
 	}
 }
@@ -94,12 +139,18 @@ func (g *guest) mustBeServed() {
 		s, before := g.newStory(0), g.server.greeted
 		s.family, s.port = f, firstGuestPort-1
 		s.meet(temper{})
-		s.post(s.segment(syn, numbers{}, nil), false)
-		s.await("a SYN-ACK", func() bool { return len(s.starts) > 1 })
+		s.knock()
 		s.post(s.segment(ack, s.now, g.good), false)
 		s.await("the allowed hello", func() bool { return g.server.greeted > before })
 	}
 	g.server.restart(g.t, temper{})
+}
+
+// knock sends a plain SYN, which must get its reply.
+func (s *story) knock() {
+	before := len(s.starts)
+	s.post(s.segment(syn, numbers{}, nil), false)
+	s.await("a SYN-ACK", func() bool { return len(s.starts) > before })
 }
 
 // await allows for a marker that has overtaken a packet on another CPU.

@@ -84,6 +84,16 @@ func (s *server) hangUp() {
 	}
 }
 
+// forget ends the connections without a packet, as TCP does if nobody acknowledges its data.
+func (s *server) forget(t *testing.T) {
+	for _, c := range s.connections {
+		if c.fd >= 0 {
+			netlab.Must(t, unix.SetsockoptInt(c.fd, unix.IPPROTO_TCP, unix.TCP_REPAIR, 1))
+			c.end(true)
+		}
+	}
+}
+
 func (c *connection) end(reset bool) {
 	c.ended = true
 	if reset {

@@ -15,15 +15,17 @@ import (
 type story struct {
 	*guest
 	dice
+	seed      uint64
 	family    netlab.Family
 	port      uint16
 	disguises []disguise // only a few, because all together would spoil every packet
 
-	now      numbers   // of the guest's next segment
-	starts   []numbers // of each handshake
-	past     []numbers
-	received uint32 // the server's last acknowledgment
-	wasReset bool   // since the last message
+	now       numbers   // of the guest's next segment
+	starts    []numbers // of each handshake
+	past      []numbers
+	received  uint32 // the server's last acknowledgment
+	oldCookie bool   // the first handshake is of an earlier minute
+	wasReset  bool   // since the last message
 
 	lines     []func() string // only few stories are read
 	disguised bool            // the last message was
@@ -31,7 +33,7 @@ type story struct {
 }
 
 func (g *guest) newStory(seed uint64) *story {
-	s := &story{guest: g, dice: newDice(seed), port: uint16(firstGuestPort + seed%guestPorts)}
+	s := &story{guest: g, dice: newDice(seed), seed: seed, port: uint16(firstGuestPort + seed%guestPorts)}
 	s.family = pick(s.dice, netlab.IPv4, netlab.IPv6, netlab.IPv6) // IPv6 has more forms
 	s.starts, s.past = []numbers{{}}, []numbers{{}}
 	for _, d := range disguises {
@@ -89,6 +91,9 @@ func (s *story) String() string {
 }
 
 func (s *story) start() numbers { return s.starts[len(s.starts)-1] }
+
+// anyStart leaves out the zeros that stand for no handshake, if it can.
+func (s *story) anyStart() numbers { return pick(s.dice, s.starts[min(1, len(s.starts)-1):]...) }
 
 func (s *story) relative(n numbers) [2]int32 {
 	return [2]int32{int32(n.seq - s.start().seq), int32(n.ack - s.start().ack)}
@@ -217,7 +222,7 @@ func (s *story) signal() {
 
 // jump goes on from other numbers.
 func (s *story) jump() {
-	s.now = pick(s.dice, s.start(), s.start(), pick(s.dice, s.starts...), pick(s.dice, s.past...))
+	s.now = pick(s.dice, s.start(), s.anyStart(), s.anyStart(), pick(s.dice, s.past...))
 	if s.oneIn(3) {
 		s.now = s.shifted(s.now)
 	}
@@ -225,8 +230,13 @@ func (s *story) jump() {
 
 // outwait stands for a pause that is longer than the server's patience.
 func (s *story) outwait() {
-	s.tell("wait until the server hangs up")
-	s.server.hangUp()
+	if s.oneIn(3) && !s.oldCookie { // SECURITY.md names both together as a limit
+		s.tell("wait until the server forgets the connection")
+		s.server.forget(s.t)
+	} else {
+		s.tell("wait until the server hangs up")
+		s.server.hangUp()
+	}
 	s.server.slow = false
 	s.listen()
 }
