@@ -258,31 +258,18 @@ func (l *lab) feelFloods(t *testing.T, family netlab.Family, bytes *atomic.Int64
 				p := f.packet
 				p.src = cmp.Or(p.src, from.in(family))
 				flood := from.startFlood(t, p, f.ports)
-				idle := from.start(t, "idle")
-				during := func(p *process.Process, window time.Duration) felt {
-					p.Signal(syscall.SIGCONT)
-					defer p.Signal(syscall.SIGSTOP)
-					return l.feel(t, bytes, window)
-				}
 				if !long {
-					during(flood, 500*time.Millisecond)
+					l.during(t, bytes, 500*time.Millisecond, flood)
 					return
 				}
-				during(flood, 2*time.Second)
-				var share, slower []float64
-				connects := 0
-				const rounds = 15 // so that other work on the machine does not move the median
-				for round := 0; !t.Failed() && round < rounds; round++ {
-					quiet, loud := during(idle, 300*time.Millisecond), during(flood, 300*time.Millisecond)
-					connects += len(loud.connects)
-					share = append(share, loud.perSecond/quiet.perSecond)
-					slower = append(slower, float64(median(loud.connects))/float64(median(quiet.connects)))
+				if f.ports {
+					l.during(t, bytes, 2*time.Second, flood) // fills the tables
 				}
-				entries := conntrackEntries(t, "count")
-				if entries > conntrackEntries(t, "max")*9/10 || median(share) < 0.8 {
-					t.Errorf("%d entries of connection tracking, throughput x%.2f", entries, median(share))
+				effect := l.compare(t, bytes, flood, from.startControl(t))
+				if entries := conntrackEntries(t, "count"); entries > conntrackEntries(t, "max")*9/10 {
+					t.Errorf("%d entries of connection tracking", entries)
 				}
-				row(t, family.String()+" "+f.name, from.kind, fmt.Sprintf("%d of %d connections, throughput x%.2f, connect time x%.1f", connects, connects, median(share), median(slower)))
+				row(t, family.String()+" "+f.name, from.kind, effect)
 			})
 		}
 	}
