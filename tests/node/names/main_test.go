@@ -306,7 +306,7 @@ func askServer(t *testing.T, addr string) func() {
 		conn, err := net.Dial("udp", addr)
 		netlab.Must(t, err)
 		defer conn.Close()
-		node.WantRCode(t, conn, "marker.test", dns.RCodeNameError)
+		node.WantRCode(t, conn, "marker.invalid", dns.RCodeNameError)
 	}
 }
 

@@ -2,6 +2,7 @@ package pump
 
 import (
 	"context"
+	"debug/buildinfo"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -54,12 +55,19 @@ func mustBeConfined(t *testing.T, pid int) {
 	if err != nil || len(threads) == 0 {
 		t.Fatalf("threads of process %d: %v, %v", pid, threads, err)
 	}
+	wanted := []string{"Seccomp:\t2\n"}
+	// The race detector needs cgo, and with cgo Go cannot change the capabilities of all threads.
+	build, err := buildinfo.ReadFile(netlab.Program(t, "mk-shim"))
+	netlab.Must(t, err)
+	if !strings.Contains(build.String(), "-race=true") {
+		wanted = append(wanted, "CapPrm:\t0000008000001002\n", "CapEff:\t0000008000001002\n", "NoNewPrivs:\t1\n")
+	}
 	for _, path := range threads {
 		status, err := os.ReadFile(path)
 		if err != nil {
 			continue // the thread has ended
 		}
-		for _, want := range []string{"CapPrm:\t0000008000001002\n", "CapEff:\t0000008000001002\n", "NoNewPrivs:\t1\n", "Seccomp:\t2\n"} {
+		for _, want := range wanted {
 			if !strings.Contains(string(status), want) {
 				t.Errorf("%s: %q is missing in\n%s", path, want, status)
 			}
