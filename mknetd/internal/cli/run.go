@@ -168,7 +168,7 @@ func (j *runJob) fitToHost(ctx context.Context, c *client.Client) (err error) {
 	if err := j.account.keepFrom(j.socket); err != nil {
 		return err
 	}
-	j.command.User, j.command.Files = j.account.Credential, nameFiles(j.req.DNS)
+	j.command.User, j.command.Files, j.command.OpenFiles = j.account.Credential, nameFiles(j.req.DNS), j.who.OpenFiles
 	if j.command.Sockets, err = j.host.givenSockets(j.account, j.socket); err != nil {
 		return err
 	}

@@ -169,7 +169,7 @@ func TestRunTakesPrivilegesAway(t *testing.T) {
 		{125, "could change its own policy", []string{"--user", "root", "true"}},
 		{125, "socketGroup", []string{"--user", "daemon", "true"}},
 		{125, "not in /etc/passwd", []string{"--user", "4294967295", "true"}},
-		{125, "is a URL", []string{"--allow", "https://example.org", "true"}},
+		{125, "cannot name a path", []string{"--allow", "example.org/path", "true"}},
 		{125, "unknown flag", []string{"--alow", "example.org", "true"}},
 		{125, "name a command", nil},
 		{125, "is not configured", []string{"--pool", "none", "true"}},

@@ -55,7 +55,7 @@ func TestRunAsYourself(t *testing.T) {
 		status       int
 		words        string
 	}{
-		{"the same surroundings", `umask 7; export ODD=$'\xff\n' HOME=/tmp; s='env -u _ -u SHLVL | sort; id; pwd; umask; tool'; diff <(sh -c "$s") <(mknetd run sh -c "$s")`, 0, ""},
+		{"the same surroundings", `umask 7; ulimit -Sn 777; export ODD=$'\xff\n' HOME=/tmp; s='env -u _ -u SHLVL | sort; id; pwd; umask; ulimit -n; tool'; diff <(sh -c "$s") <(mknetd run sh -c "$s")`, 0, ""},
 		{"a relative PATH", "PATH=bin:/usr/bin mknetd run tool", 0, "my own"},
 		{"input and status", "echo text | mknetd run sh -c 'cat - /dev/fd/9; exit 42' 9< <(echo ninth)", 42, "text\nninth"},
 		{"lists", "mknetd run -f <(echo a.example.com) --allow b.example.com,c.example.com curl -sS https://{a,c}.example.com", 0, "this is a.example.com\nthis is c."},

@@ -14,6 +14,7 @@ func TestBrowsersUnderRun(t *testing.T) {
 	sites.Serve(t, c.Internet, 443, nil)
 	const home, nobody = "/run/home", 65534
 	netlab.Must(t, os.Mkdir(home, 0o700))
+	defer os.RemoveAll(home)
 	netlab.Must(t, os.Chown(home, nobody, nobody))
 	for _, command := range [][]string{
 		{"node", "-e", script, "4", "a.ok.test", "443"},

@@ -26,6 +26,8 @@ type Caller struct {
 	Env   enclosure.Environment
 	Files map[int]*os.File    // descriptors above 2, by the caller's numbers
 	User  *syscall.Credential // nil if root has started this process, or the user has typed sudo
+
+	OpenFiles *unix.Rlimit // set with User, because sudo gives this process the limit of root
 }
 
 // Self is the caller if this process was started as root.

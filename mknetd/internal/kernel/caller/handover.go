@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"os/exec"
 	"os/signal"
 	"regexp"
 	"strconv"
@@ -23,6 +24,7 @@ import (
 // A handover follows, and then each signal that the process gets.
 type handover struct {
 	Args, Env []string
+	OpenFiles uint64 // the soft limit; 0 if it is not known
 	Umask     int
 }
 
@@ -44,7 +46,14 @@ func (c *Caller) send(conn *net.UnixConn, messages *gob.Encoder) error {
 	}
 	umask := unix.Umask(0o077) // the only call that reads it
 	unix.Umask(umask)
-	return messages.Encode(handover{Args: c.Args, Env: c.Env, Umask: umask})
+	return messages.Encode(handover{Args: c.Args, Env: c.Env, Umask: umask, OpenFiles: openFilesOfChildren()})
+}
+
+// openFilesOfChildren asks a child, because Go has raised the limit of this process.
+func openFilesOfChildren() uint64 {
+	out, _ := exec.Command("/bin/sh", "-c", "ulimit -n").Output()
+	limit, _ := strconv.ParseUint(strings.TrimSpace(string(out)), 10, 64) // 0 after any error
+	return limit
 }
 
 // Fetch returns the user whose call of Sudo has started this process. From then on this process
@@ -92,6 +101,7 @@ func receive(conn *net.UnixConn, messages *gob.Decoder) (*Caller, error) {
 	}
 	c.Args, c.Env = h.Args, h.Env
 	unix.Umask(h.Umask)
+	c.OpenFiles = openFilesOf(int(peer.Pid), h.OpenFiles)
 	c.takeTerminal(int(peer.Pid))
 	if group, err := unix.Getpgid(int(peer.Pid)); err == nil && group == unix.Getpgrp() {
 		// Ctrl-Z stops the user's process, which the shell watches. If we stopped too, sudo would
@@ -128,6 +138,18 @@ func peerOf(conn *net.UnixConn) (peer *unix.Ucred, err error) {
 	}
 	closed := raw.Control(func(fd uintptr) { peer, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })
 	return peer, errors.Join(closed, err)
+}
+
+// openFilesOf takes the hard limit from the kernel, because a user may not choose it. prlimit(2)
+// would need CAP_SYS_RESOURCE, which root lacks in many containers.
+func openFilesOf(pid int, soft uint64) *unix.Rlimit {
+	limits, _ := os.ReadFile(fmt.Sprintf("/proc/%d/limits", pid)) // the scan fails without it
+	_, line, _ := strings.Cut(string(limits), "Max open files")
+	var raised, hard uint64
+	if _, err := fmt.Sscan(line, &raised, &hard); err != nil || soft == 0 {
+		return nil
+	}
+	return &unix.Rlimit{Cur: min(soft, hard), Max: hard}
 }
 
 var groupsLine = regexp.MustCompile(`(?m)^Groups:.*`)

@@ -71,12 +71,7 @@ func (c *Caller) attend(sudo *exec.Cmd, listener *net.UnixListener, signals <-ch
 				_ = root.Encode(s) // fails only if it has ended
 				continue
 			}
-			if sudo.Process.Signal(s) == nil {
-				select {
-				case <-ended: // it has turned the terminal's echo on again
-				case <-time.After(time.Second):
-				}
-			}
+			interrupt(sudo.Process, s, ended)
 			return enclosure.StatusOf(syscall.WaitStatus(s.(syscall.Signal))), nil
 		case err := <-ended:
 			if sudo.ProcessState == nil {
@@ -87,6 +82,19 @@ func (c *Caller) attend(sudo *exec.Cmd, listener *net.UnixListener, signals <-ch
 				return 0, errors.New("run needs root, and sudo has not started it\n  -> ask for the right to use sudo, or let root start run with --user")
 			}
 			return enclosure.StatusOf(status), nil
+		}
+	}
+}
+
+// interrupt ends sudo's question for a password, and lets it turn the terminal's echo on again.
+// sudo misses a signal that arrives between its prompt and its read, so the signal is repeated.
+func interrupt(sudo *os.Process, s os.Signal, ended <-chan error) {
+	for range 10 {
+		select {
+		case <-ended:
+			return
+		case <-time.After(200 * time.Millisecond):
+			_ = sudo.Signal(s) // fails if it has become root, and then it finds no listener
 		}
 	}
 }

@@ -40,6 +40,8 @@ type Command struct {
 	User    syscall.Credential
 	Files   map[string]string // new texts for files directly in /etc, by path
 	Sockets []string          // absolute paths of sockets that are not hidden
+
+	OpenFiles *unix.Rlimit // nil keeps the limit of this process
 }
 
 // Enclosure has namespaces, and waits for its command.

@@ -40,6 +40,9 @@ func Init(args []string) (int, error) {
 	}
 	allowWithoutCapabilities(c.User.Gid)
 	sharePipes()
+	if c.OpenFiles != nil {
+		_ = unix.Setrlimit(unix.RLIMIT_NOFILE, c.OpenFiles) // in a container, root may not raise it
+	}
 	j := job{parent: gob.NewEncoder(control)}
 	switch j.pid, err = c.start(); {
 	case errors.Is(err, exec.ErrNotFound), errors.Is(err, fs.ErrNotExist):
