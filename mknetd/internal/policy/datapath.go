@@ -202,12 +202,12 @@ func (n *Node) describeHostTo(dp *datapath.Datapath) error {
 	if err := dp.DescribeHost(n.calls.EgressAddrs()); err != nil {
 		return err
 	}
-	lacks, err := n.links.LacksIPv4()
+	reach, err := n.links.Reach()
 	if err == nil {
-		err = dp.DescribeIPv4(lacks)
+		err = dp.DescribeReach(reach)
 	}
 	if err != nil {
-		n.log.Error("cannot follow the host's IPv4 default route, trying again in the next audit", "err", err)
+		n.log.Error("cannot follow the host's routes, trying again in the next audit", "err", err)
 	}
 	networks, err := n.links.Networks()
 	if err == nil {

@@ -97,6 +97,7 @@ func TestPodsHideNoMachine(t *testing.T) {
 }
 
 func TestHostWithOneFamily(t *testing.T) {
+	suite.Slow(t)
 	n := node.NewDual(t)
 	pod := netlab.New(t)
 	ep := n.AddPod(t, "web", pod)
@@ -132,6 +133,15 @@ func TestPublishedPortAtLinkLocalAddress(t *testing.T) {
 	defer netlab.Run(t, "nft", "delete table ip6 ports")
 	wantReset(t, n.Internet, "[fe80::10%inet0]:8080")
 	wantReset(t, nil, "[fe80::10%up0]:8080")
+
+	// A reset to this neighbour would leave by up0.
+	lan := netlab.New(t)
+	netlab.Veth(t, netlab.End{Link: "lan0", Addr: "fe80::20/64"}, netlab.End{NS: lan, Link: "lan1", Addr: "fe80::21/64"})
+	netlab.Shell(t, "ip route add 2001:db8:7::/64 via fe80::21 dev lan0")
+	err := lan.Enter(func() error { _, err := net.DialTimeout("tcp", "[fe80::20%lan1]:8080", node.Patience); return err })
+	if !errors.Is(err, syscall.EHOSTUNREACH) {
+		t.Errorf("on a second link: %v, want the kernel's error", err)
+	}
 }
 
 func TestPrefixRecipes(t *testing.T) {

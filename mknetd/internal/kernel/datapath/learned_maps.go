@@ -7,18 +7,20 @@ import (
 	"sync"
 
 	"mknet/mknetd/internal/kernel/datapath/learned"
+	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/spec/endpoint"
 )
 
 // resolving is the state for domain names. It is empty until a rule has one.
 type resolving struct {
-	mu            sync.Mutex // also held while our table is read or written
-	maps          *learned.Maps
-	active        bool                            // the table has the rules of this process
-	noTimeouts    bool                            // the kernel refuses a lifetime for conntrack entries
-	noIPv4, noFib bool                            // the host has no IPv4 default route; the kernel refuses the rules for that
-	written       map[endpoint.Family]nft.Imprint // of the tables
+	mu         sync.Mutex // also held while our table is read or written
+	maps       *learned.Maps
+	active     bool // the table has the rules of this process
+	noTimeouts bool // the kernel refuses a lifetime for conntrack entries
+	noFib      bool // the kernel refuses the rules for a host without IPv4
+	reach      links.Reach
+	written    map[endpoint.Family]nft.Imprint // of the tables
 }
 
 // Learned returns the maps of resolved names. The first call creates them and the redirect,

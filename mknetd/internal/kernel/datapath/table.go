@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/datapath/table"
+	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/mknetd/internal/kernel/nlio"
 	"mknet/spec/endpoint"
@@ -25,7 +26,8 @@ func (d *Datapath) table(f endpoint.Family) nft.Table {
 		Refused: p.Refused, PortServed: p.PortServed, ForResolver: p.ForResolver, QueryTooSoon: p.QueryTooSoon, BeyondScanShare: p.BeyondScanShare,
 	}
 	features := table.Features{Names: d.resolving.maps != nil, NoTimeouts: d.resolving.noTimeouts, Scans: d.limitedNetworks()}
-	features.NoIPv4 = d.resolving.noIPv4 && !d.resolving.noFib
+	features.Reach = d.resolving.reach
+	features.NoIPv4 = features.NoIPv4 && !d.resolving.noFib
 	if g := d.cfg.Guard; g != nil {
 		features.Guard, features.Metadata, features.NAT64, features.RoutedFrom = true, g.Metadata, g.NAT64, g.RoutedFrom
 	}
@@ -46,19 +48,22 @@ func (d *Datapath) EnsureTable() (mended bool, err error) {
 	return mended, err
 }
 
-// DescribeIPv4 says whether the host lacks IPv4. Only then does each new flow pay for a second route
-// lookup. The rules ask the kernel, so a route that comes back works at once.
-func (d *Datapath) DescribeIPv4(lacks bool) error {
+// DescribeReach follows the host's routes. Only on a host without IPv4 does each new IPv4 flow pay for
+// a second route lookup. The rules ask the kernel, so a route that comes back works at once.
+func (d *Datapath) DescribeReach(reach links.Reach) (err error) {
 	r := &d.resolving
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	before := r.noIPv4
-	if r.noIPv4 = lacks; lacks == before || !r.active {
-		return nil
+	before := r.reach
+	r.reach = reach
+	changed := map[endpoint.Family]bool{endpoint.IPv4: reach.NoIPv4 != before.NoIPv4, endpoint.IPv6: reach.LinkLocal != before.LinkLocal}
+	for _, f := range d.families() {
+		if err == nil && r.active && changed[f] {
+			err = d.makeTableOf(f)
+		}
 	}
-	err := d.makeTableOf(endpoint.IPv4)
 	if err != nil {
-		r.noIPv4 = before // so that the next call tries again
+		r.reach = before // so that the next call tries again
 	}
 	return err
 }
@@ -116,7 +121,7 @@ func (d *Datapath) makeTableOf(f endpoint.Family) error {
 		err = writeTable(d.table(f))
 		d.resolving.noTimeouts = err == nil
 	}
-	if r := &d.resolving; err != nil && f == endpoint.IPv4 && r.noIPv4 && !r.noFib { // or CONFIG_NFT_FIB_IPV4
+	if r := &d.resolving; err != nil && f == endpoint.IPv4 && r.reach.NoIPv4 && !r.noFib { // or CONFIG_NFT_FIB_IPV4
 		r.noFib = true
 		err = d.makeTableOf(f)
 		r.noFib = err == nil

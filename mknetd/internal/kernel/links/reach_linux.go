@@ -1,11 +1,27 @@
 package links
 
 import (
+	"net/netip"
 	"slices"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 )
+
+// Reach has the facts about the host's routes that decide how it refuses a connection.
+type Reach struct {
+	NoIPv4    bool // see LacksIPv4
+	LinkLocal int  // index of the link for a link-local address without a zone; 0: none
+}
+
+// Reach reads all IPv4 routes, so call it only after Watch reports a change.
+func (h *Host) Reach() (reach Reach, err error) {
+	if r, _ := h.brief().lookup(netip.MustParseAddr("fe80::ffff:ffff:ffff:1")); r != nil { // fails on a kernel without IPv6
+		reach.LinkLocal = r.LinkIndex
+	}
+	reach.NoIPv4, err = h.LacksIPv4()
+	return reach, err
+}
 
 // LacksIPv4 returns true if no table has an IPv4 default route, or the halves of one that VPNs use.
 // It returns false if routing is too special for a lookup by addresses and mark to judge a packet.

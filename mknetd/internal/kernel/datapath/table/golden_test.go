@@ -16,7 +16,7 @@ import (
 )
 
 var allFeatures = Features{
-	Guard: true, Names: true, TLS: true, NoIPv4: true,
+	Guard: true, Names: true, TLS: true, Reach: links.Reach{NoIPv4: true, LinkLocal: 2},
 	Metadata:   []netip.Addr{netip.MustParseAddr("169.254.169.254"), netip.MustParseAddr("fd00:ec2::254")},
 	RoutedFrom: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24"), netip.MustParsePrefix("2001:db8:e::/48")},
 	Scans: []links.Network{

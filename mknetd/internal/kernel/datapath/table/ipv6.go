@@ -22,11 +22,17 @@ func restore() []rule {
 // loopback rejects the host's flows that portmap has translated from [::1] or a link-local address,
 // because no reply can come back. A client then tries 127.0.0.1.
 func loopback() []rule {
-	return append(rejectTranslated(netip.PrefixFrom(netip.IPv6Loopback(), 128)), linkLocal()...)
+	return append(rejectTranslated(netip.PrefixFrom(netip.IPv6Loopback(), 128)), rejectTranslated(linkLocalRange)...)
 }
 
-// linkLocal does the same for the host's neighbours.
-func linkLocal() []rule { return rejectTranslated(netip.MustParsePrefix("fe80::/10")) }
+// linkLocal does the same for the host's neighbours on one link: the kernel routes a reset without
+// a zone (nf_send_reset6). On other links its own ICMP error ends the connection.
+func (p plan) linkLocal() []rule {
+	otherLink := nft.Not(rule{nft.Meta(expr.MetaKeyIIF), nft.Equal(nft.Number(uint32(p.LinkLocal)))})
+	return append([]rule{join(otherLink, accept)}, rejectTranslated(linkLocalRange)...)
+}
+
+var linkLocalRange = netip.MustParsePrefix("fe80::/10")
 
 func rejectTranslated(from netip.Prefix) []rule {
 	translated := join(nft.InPrefix(nft.SourceIn(endpoint.IPv6), from), newFlow, dnat)

@@ -20,13 +20,14 @@ const Name = "mknet"
 
 // Features choose the chains and rules. Lists may have both families.
 type Features struct {
+	links.Reach
+
 	Guard      bool            // a flush of iptables opens nothing
 	Metadata   []netip.Addr    // of the cloud's metadata service
 	NAT64      nat64.Prefixes  // in which an address of Metadata has many forms
 	RoutedFrom []netip.Prefix  // sources that reach masqueraded pods without DNAT
 	Names      bool            // a policy has domain names
 	NoTimeouts bool            // the kernel refuses a lifetime for conntrack entries
-	NoIPv4     bool            // the host has no IPv4 default route
 	TLS        bool            // a policy checks server names
 	Scans      []links.Network // networks in which scans are limited
 }
@@ -110,7 +111,7 @@ func (p plan) chains() []chain {
 		{filter("output", nft.Output, atPolicy), always, p.output},
 
 		{filter("no-route", nft.Prerouting, afterDNAT+1), p.guardsIPv6() || p.Guard && p.NoIPv4, p.noRoute},
-		{filter("link-local", nft.Prerouting, afterDNAT+2), p.guardsIPv6(), linkLocal},
+		{filter("link-local", nft.Prerouting, afterDNAT+2), p.guardsIPv6(), p.linkLocal},
 		{filter("loopback", nft.Output, afterDNAT), p.guardsIPv6(), loopback},
 
 		{filter("tls-input", nft.Input, afterPolicy), p.TLS, p.tlsFromEndpoint},
