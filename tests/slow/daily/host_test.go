@@ -51,6 +51,7 @@ type host struct {
 func (h *host) start(t *testing.T) {
 	t.Helper()
 	netlab.Must(t, netlab.AddUplink6(h.internet))
+	t.Cleanup(func() { netlab.Run(t, "ip", "link", "del", netlab.UplinkName) }) // with its namespace it would go too late for the next test
 	h.peer = h.pod(t)
 	serve(t, nil)
 	serve(t, h.internet)
