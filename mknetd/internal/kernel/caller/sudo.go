@@ -54,8 +54,9 @@ func (c *Caller) Sudo(args ...string) (int, error) {
 // attend serves root's process until sudo ends. The user may not signal that process, so
 // signals go over the socket.
 func (c *Caller) attend(sudo *exec.Cmd, listener *net.UnixListener, signals <-chan os.Signal) (int, error) {
-	ended, connected := make(chan error, 1), make(chan *net.UnixConn, 1)
-	go func() { ended <- sudo.Wait() }()
+	ended, connected := make(chan struct{}), make(chan *net.UnixConn, 1)
+	var failure error
+	go func() { failure = sudo.Wait(); close(ended) }()
 	go acceptRoot(listener, connected)
 	var root *gob.Encoder
 	for {
@@ -73,9 +74,9 @@ func (c *Caller) attend(sudo *exec.Cmd, listener *net.UnixListener, signals <-ch
 			}
 			interrupt(sudo.Process, s, ended)
 			return enclosure.StatusOf(syscall.WaitStatus(s.(syscall.Signal))), nil
-		case err := <-ended:
+		case <-ended:
 			if sudo.ProcessState == nil {
-				return 0, err
+				return 0, failure
 			}
 			status := sudo.ProcessState.Sys().(syscall.WaitStatus)
 			if root == nil && !status.Signaled() {
@@ -88,7 +89,7 @@ func (c *Caller) attend(sudo *exec.Cmd, listener *net.UnixListener, signals <-ch
 
 // interrupt ends sudo's question for a password, and lets it turn the terminal's echo on again.
 // sudo misses a signal that arrives between its prompt and its read, so the signal is repeated.
-func interrupt(sudo *os.Process, s os.Signal, ended <-chan error) {
+func interrupt(sudo *os.Process, s os.Signal, ended <-chan struct{}) {
 	for range 10 {
 		select {
 		case <-ended:

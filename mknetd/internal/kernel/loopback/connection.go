@@ -50,7 +50,7 @@ func (way *route) carry(ctx context.Context, client *net.TCPConn) {
 	}
 	defer server.Close()
 	way.connections.Add(1)
-	defer context.AfterFunc(ctx, func() { client.Close(); server.Close() })() //nolint:errcheck // the kernel still sends what it has
+	defer context.AfterFunc(ctx, func() { client.Close(); server.Close() })() // the kernel still sends what it has
 	var back sync.WaitGroup
 	back.Go(func() { pass(client, server) })
 	pass(server, client)
