@@ -202,7 +202,7 @@ func (n *Node) describeHostTo(dp *datapath.Datapath) error {
 	if err := dp.DescribeHost(n.calls.EgressAddrs()); err != nil {
 		return err
 	}
-	reach, err := n.links.Reach()
+	reach, err := n.links.Reach(dp.HasIPv6())
 	if err == nil {
 		err = dp.DescribeReach(reach)
 	}

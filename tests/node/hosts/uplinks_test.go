@@ -15,12 +15,6 @@ import (
 	"mknet/tests/node/docs"
 )
 
-// awaitShell repeats a script until it succeeds.
-func awaitShell(t *testing.T, script string) {
-	t.Helper()
-	netlab.Eventually(t, node.Patience, func() error { _, err := netlab.Try("sh", "-ec", script); return err })
-}
-
 // wantReset tells mknet's reset from the kernel's errors, which are all "unreachable".
 func wantReset(t *testing.T, from *netlab.Namespace, addr string) {
 	t.Helper()
@@ -102,7 +96,8 @@ func TestHostWithOneFamily(t *testing.T) {
 	pod := netlab.New(t)
 	ep := n.AddPod(t, "web", pod)
 	netlab.Shell(t, "ip -4 addr flush dev up0")
-	awaitShell(t, "nft list chain ip mknet no-route")
+	wantReset(t, pod, netlab.At(netlab.InternetAddr, 80)) // before mknetd has seen the change
+	n.AwaitRepair(t)
 	guest := n.BootWorkload(t, "multikernel", "child", nil)
 	for _, ns := range []*netlab.Namespace{pod, guest.Namespace} {
 		for range 20 { // more than the kernel's burst of errors

@@ -27,7 +27,7 @@ func (d *Datapath) table(f endpoint.Family) nft.Table {
 	}
 	features := table.Features{Names: d.resolving.maps != nil, NoTimeouts: d.resolving.noTimeouts, Scans: d.limitedNetworks()}
 	features.Reach = d.resolving.reach
-	features.NoIPv4 = features.NoIPv4 && !d.resolving.noFib
+	features.MayLackIPv4 = features.MayLackIPv4 && !d.resolving.noFib
 	if g := d.cfg.Guard; g != nil {
 		features.Guard, features.Metadata, features.NAT64, features.RoutedFrom = true, g.Metadata, g.NAT64, g.RoutedFrom
 	}
@@ -48,15 +48,15 @@ func (d *Datapath) EnsureTable() (mended bool, err error) {
 	return mended, err
 }
 
-// DescribeReach follows the host's routes. Only on a host without IPv4 does each new IPv4 flow pay for
-// a second route lookup. The rules ask the kernel, so a route that comes back works at once.
+// DescribeReach follows the host's routes. The rules ask the kernel for each new flow, so a route
+// that comes back works at once.
 func (d *Datapath) DescribeReach(reach links.Reach) (err error) {
 	r := &d.resolving
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	before := r.reach
 	r.reach = reach
-	changed := map[endpoint.Family]bool{endpoint.IPv4: reach.NoIPv4 != before.NoIPv4, endpoint.IPv6: reach.LinkLocal != before.LinkLocal}
+	changed := map[endpoint.Family]bool{endpoint.IPv4: reach.MayLackIPv4 != before.MayLackIPv4, endpoint.IPv6: reach.LinkLocal != before.LinkLocal}
 	for _, f := range d.families() {
 		if err == nil && r.active && changed[f] {
 			err = d.makeTableOf(f)
@@ -121,7 +121,7 @@ func (d *Datapath) makeTableOf(f endpoint.Family) error {
 		err = writeTable(d.table(f))
 		d.resolving.noTimeouts = err == nil
 	}
-	if r := &d.resolving; err != nil && f == endpoint.IPv4 && r.reach.NoIPv4 && !r.noFib { // or CONFIG_NFT_FIB_IPV4
+	if r := &d.resolving; err != nil && f == endpoint.IPv4 && r.reach.MayLackIPv4 && !r.noFib { // or CONFIG_NFT_FIB_IPV4
 		r.noFib = true
 		err = d.makeTableOf(f)
 		r.noFib = err == nil

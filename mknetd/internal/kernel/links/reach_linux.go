@@ -10,26 +10,29 @@ import (
 
 // Reach has the facts about the host's routes that decide how it refuses a connection.
 type Reach struct {
-	NoIPv4    bool // see LacksIPv4
-	LinkLocal int  // index of the link for a link-local address without a zone; 0: none
+	MayLackIPv4 bool // IPv4 flows may lack a route, and a lookup can tell
+	LinkLocal   int  // index of the link for a link-local address without a zone; 0: none
 }
 
-// Reach reads all IPv4 routes, so call it only after Watch reports a change.
-func (h *Host) Reach() (reach Reach, err error) {
+// Reach reads all IPv4 routes, so call it only after Watch reports a change. A dual-stack node
+// is prepared to lose IPv4 at any time, because its endpoints have a family to fall back to.
+func (h *Host) Reach(dualStack bool) (reach Reach, err error) {
 	if r, _ := h.brief().lookup(netip.MustParseAddr("fe80::ffff:ffff:ffff:1")); r != nil { // fails on a kernel without IPv6
 		reach.LinkLocal = r.LinkIndex
 	}
-	reach.NoIPv4, err = h.LacksIPv4()
+	reach.MayLackIPv4, err = h.plainIPv4(dualStack)
 	return reach, err
 }
 
 // LacksIPv4 returns true if no table has an IPv4 default route, or the halves of one that VPNs use.
 // It returns false if routing is too special for a lookup by addresses and mark to judge a packet.
-func (h *Host) LacksIPv4() (bool, error) {
+func (h *Host) LacksIPv4() (bool, error) { return h.plainIPv4(false) }
+
+func (h *Host) plainIPv4(mayHaveDefault bool) (bool, error) {
 	s := nsHandle{route: h.route}
 	ways, err := s.routesOf(unix.AF_INET, unix.RT_TABLE_UNSPEC, func(r netlink.Route) bool {
 		proxied := r.Type == unix.RTN_LOCAL && r.Table != unix.RT_TABLE_LOCAL
-		return proxied || r.Type == unix.RTN_UNICAST && prefixOf(r.Dst).Bits() <= 1
+		return proxied || !mayHaveDefault && r.Type == unix.RTN_UNICAST && prefixOf(r.Dst).Bits() <= 1
 	})
 	if err != nil || len(ways) > 0 {
 		return false, err

@@ -17,8 +17,11 @@ func (p plan) noRoute() []rule {
 	}
 	unreachable := hasType(unix.RTN_UNREACHABLE)
 	if p.family == endpoint.IPv4 { // there the type comes from the table "local" alone (nft_fib4_eval_type)
-		noLink := rule{&expr.Fib{Register: nft.Register, FlagDADDR: true, FlagMARK: true, ResultOIF: true}, nft.Equal(nft.Number(0))}
-		unreachable = join(hasType(unix.RTN_UNICAST), noLink)
+		noLink := func(byMark bool) rule {
+			return rule{&expr.Fib{Register: nft.Register, FlagDADDR: true, FlagMARK: byMark, ResultOIF: true}, nft.Equal(nft.Number(0))}
+		}
+		// Also without the mark: that of TPROXY leads to a local route, which has no link either.
+		unreachable = join(noLink(false), noLink(true), hasType(unix.RTN_UNICAST))
 	}
 	return []rule{
 		join(fromEndpoint, tcp, newFlow, unreachable, count, reset),

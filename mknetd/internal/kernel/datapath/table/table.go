@@ -110,7 +110,7 @@ func (p plan) chains() []chain {
 		{filter("clamp-mss", nft.Forward, afterPolicy), always, clampMSS},
 		{filter("output", nft.Output, atPolicy), always, p.output},
 
-		{filter("no-route", nft.Prerouting, afterDNAT+1), p.guardsIPv6() || p.Guard && p.NoIPv4, p.noRoute},
+		{filter("no-route", nft.Prerouting, afterDNAT+1), p.guardsIPv6() || p.Guard && p.MayLackIPv4, p.noRoute},
 		{filter("link-local", nft.Prerouting, afterDNAT+2), p.guardsIPv6(), p.linkLocal},
 		{filter("loopback", nft.Output, afterDNAT), p.guardsIPv6(), loopback},
 
