@@ -1,12 +1,14 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
 	"slices"
 	"time"
 
 	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/metrics"
 	"mknet/spec/endpoint"
 )
 
@@ -57,22 +59,30 @@ func (e *Engine) readyIn(f endpoint.Family) []endpoint.Endpoint {
 func (e *Engine) restoreForwarding(f endpoint.Family) error {
 	ctx, cancel := context.WithTimeout(e.ctx, deleteBudget)
 	defer cancel()
-	failed := e.repairSharedRules(ctx, e.store.List()) // and the uplinks
-	defer e.queue.Add(node)                            // it closes the gaps of those rules
-	count := 0
+	var faults []endpoint.Fault
+	off := func(link string) bool {
+		if !links.ForwardingOff(f, link) {
+			return false
+		}
+		faults = append(faults, endpoint.Fault{Kind: links.KindSysctl, Object: links.ForwardingSysctl(f, link), Where: endpoint.InHost, Problem: "is 0"})
+		return true
+	}
+	var err error
+	if slices.ContainsFunc(e.host.Uplinks(f), off) {
+		err = e.repairSharedRules(ctx, e.store.List()) // an uplink forwards only behind them
+		defer e.queue.Add(node)                        // it closes the gaps of those rules
+	}
 	for _, ep := range e.readyIn(f) {
-		if links.ForwardingOff(f, ep.HostLink) {
-			err := e.links.ForwardAgain(f, ep)
-			e.counts.Repaired(links.KindSysctl, err)
-			if count++; err != nil {
-				failed = err
-			}
+		if off(ep.HostLink) {
+			err = cmp.Or(err, e.links.ForwardAgain(f, ep))
 		}
 	}
-	if count > 0 {
-		e.log.Warn("repaired", "object", f.String()+" forwarding", "was", "turned off by another program", "endpoints", count)
+	if len(faults) > 0 {
+		e.counts.Found(metrics.ByAudit, faults)
+		e.counts.Repaired(links.KindSysctl, err)
+		e.log.Warn("repaired", "object", f.String()+" forwarding", "was", faults[0].String(), "faults", len(faults), "err", err)
 	}
-	return failed
+	return err
 }
 
 // queueUnrouted repairs the endpoints that a change of the host has cut off, ahead of the audit.

@@ -14,7 +14,8 @@ import (
 // One change of the host can make the kernel reset something on all links, without a report.
 // This file finds that at a fraction of the cost of an audit.
 
-func forwardingIn(f endpoint.Family, link string) string {
+// ForwardingSysctl returns the path of the sysctl that lets one link forward.
+func ForwardingSysctl(f endpoint.Family, link string) string {
 	if f == endpoint.IPv6 {
 		return conf6 + link + "/" + forceSysctl
 	}
@@ -24,7 +25,7 @@ func forwardingIn(f endpoint.Family, link string) string {
 // ForwardingOff returns true if a link has the family, and does not forward it. Each write of 0 to
 // IPv6's all/forwarding does that to all links (net/ipv6/addrconf.c, addrconf_forward_change).
 func ForwardingOff(f endpoint.Family, link string) bool {
-	v, _ := readSysctl(forwardingIn(f, link))
+	v, _ := readSysctl(ForwardingSysctl(f, link))
 	if v == "0" && f == endpoint.IPv6 {
 		v, _ = readSysctl(conf6 + "all/forwarding")
 	}
@@ -40,7 +41,7 @@ func (h *Host) ForwardAgain(f endpoint.Family, ep endpoint.Endpoint) error {
 	if f == endpoint.IPv4 { // a write to the file would be reported, and start a check of the endpoint
 		return unless(unix.ENODEV, h.brief().setIPv4Sysctl(l, "forwarding", "1"))
 	}
-	return unless(fs.ErrNotExist, writeSysctl(forwardingIn(f, ep.HostLink), "1"))
+	return unless(fs.ErrNotExist, writeSysctl(ForwardingSysctl(f, ep.HostLink), "1"))
 }
 
 // Unrouted returns the endpoints to which the host has no IPv4 route. The kernel deletes routes
