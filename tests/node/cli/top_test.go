@@ -107,7 +107,7 @@ func TestTopInATerminal(t *testing.T) {
 	const some = ` +[\d.]*[1-9][\d.]*k?`
 	term := newTerminal(t)
 	term.start(t, n, "top", "--interval", "200ms")
-	term.await(t, `^3 of 3 by bytes.*\nNAME +SENT +RECV +FLOWS +DENIED +DROPS .*\nbusy`+some+some+some+` +0 .*\nrefused +\S+ +\S+ +0`+some+some+` .*\na-idle +0 +0 +- +- `, work)
+	term.await(t, `^3 of 3 by bytes.*\nNAME +SENT +RECV +FLOWS +DENIED +LAST DENIED +DROPS .*\nbusy`+some+some+some+` +0 .*\nrefused +\S+ +\S+ +0`+some+` +198.51.100.1`+some+` .*\na-idle +0 +0 +- +- `, work)
 	term.press(t, "sss")
 	term.await(t, `by denials.*\n.*\nrefused `, work)
 	term.resize(t, 36, 3)
