@@ -30,7 +30,7 @@ func Quick(testing.TB) {}
 // Attack adds a test to `make attack`.
 func Attack(testing.TB) {}
 
-// Package, in TestMain, moves all tests of a package from `make test` to the given targets.
+// Package moves all tests of a package from `make test` to the given targets. Call it in TestMain.
 func Package(...string) {}
 
 // Root ends the test with Missing unless root runs it. The constructors of netlab and node

@@ -30,7 +30,7 @@ func TestReadersDuringChanges(t *testing.T) {
 	for name, read := range map[string]func() error{
 		"health":      func() error { return errorOf(c.Health(ctx)) },
 		"config":      func() error { return errorOf(c.Config(ctx)) },
-		"metrics":     func() error { return errorOf(c.Metrics(ctx)) }, //nolint:staticcheck // the route is still in use
+		"metrics":     func() error { return errorOf(c.Metrics(ctx)) },
 		"activity":    func() error { return errorOf(c.Activity(ctx)) },
 		"differences": func() error { return errorOf(c.Differences(ctx)) },
 		"policies":    func() error { return errorOf(c.PoliciesByAddress(ctx)) },
