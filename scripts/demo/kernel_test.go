@@ -61,6 +61,9 @@ echo '{"cniVersion":"1.0.0","name":"'$mode'","plugins":[{"type":"mk-cni","mode":
 	}{{c.name, c.machine}, {"pod", pod}, {"vm", d.bootGuest("vm")}} {
 		d.confine(e.machine, d.endpoint(e.netns).Generation.String())
 	}
+	if !minimal() {
+		d.serverNames(c.machine, d.endpoint(c.name).Generation.String())
+	}
 
 	d.chapter("doctor, and DEL of the pod and the guest")
 	// The check cni looks for the plugin in the folders of an installation.
@@ -74,6 +77,9 @@ echo '{"cniVersion":"1.0.0","name":"'$mode'","plugins":[{"type":"mk-cni","mode":
 	d.do(host, "kill $vmm; wait $vmm; true")
 	d.step("DEL", host, "cnitool del veth /run/netns/pod && cnitool del tap /run/netns/vm", expect{})
 	d.childGoes()
+	if filepath.Base(*images) == oldestKernel {
+		d.hostileGuest()
+	}
 
 	d.chapter("Nothing is left")
 	d.step("no endpoint", host, "mknetd endpoints -o json", expect{has: []string{`"endpoints": []`}, await: true})

@@ -45,7 +45,14 @@ type CDN struct {
 
 // New starts the node.
 func New(t *testing.T, config ...string) *CDN {
-	c := &CDN{Node: node.NewDual(t, append(config, "names: {servers: ["+netlab.InternetAddr+"]}")...)}
+	c := Around(t, node.NewDual(t, append(config, "names: {servers: ["+netlab.InternetAddr+"]}")...))
+	c.Resolver = c.StartNames(t)
+	return c
+}
+
+// Around is New for a node that runs already. It starts no resolver.
+func Around(t *testing.T, n *node.Node) *CDN {
+	c := &CDN{Node: n}
 	c.Internet.Run(t, "sh", "-ec", "ip link set lo up; ip route add local 203.0.113.0/24 dev lo; ip route add local 2001:db8:77::/64 dev lo")
 	zone := netlab.DNSZone(60, func(name string) []string { return []string{Address(netlab.IPv4, name), Address(netlab.IPv6, name)} })
 	netlab.ServeDNS(t, c.Internet, node.DNSServer, func(query, reply *dns.Message) bool {
@@ -57,7 +64,6 @@ func New(t *testing.T, config ...string) *CDN {
 		}
 		return zone(query, reply)
 	})
-	c.Resolver = c.StartNames(t)
 	return c
 }
 

@@ -46,7 +46,7 @@ type lab struct {
 }
 
 func newLab(t *testing.T) *lab {
-	l := &lab{CDN: sites.New(t), texts: newTexts(t)}
+	l := &lab{CDN: newCDN(t), texts: newTexts(t)}
 	l.server = newServer(t, l.Internet)
 	// A veth would hand offloads on, but a NIC writes checksums and cuts segments.
 	netlab.Run(t, "ethtool", "-K", netlab.UplinkName, "tx", "off")
@@ -75,7 +75,14 @@ type guest struct {
 }
 
 func (l *lab) boot(t *testing.T, kind string, keys node.Keys) *guest {
-	w := l.BootWorkload(t, kind, kind, keys)
+	var w *node.Workload
+	t.Cleanup(func() { // after the end of its shim or VMM
+		if w != nil {
+			netlab.Must(t, w.CNI(t, l.Node, "DEL"))
+			l.WaitDeleted(t, w.Endpoint)
+		}
+	})
+	w = l.BootWorkload(t, kind, kind, keys)
 	g := &guest{lab: l, t: t, workload: w, targets: map[netlab.Family][]netip.Addr{}}
 	w.Run(t, "nft", fmt.Sprintf("add table inet mute; add chain inet mute in { type filter hook input priority 0; };"+
 		"add rule inet mute in meta l4proto { tcp, udp } th sport != %d drop", dnsPort))

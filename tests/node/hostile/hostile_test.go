@@ -24,8 +24,6 @@ import (
 	"mknet/tests/lab/suite"
 )
 
-func TestMain(m *testing.M) { netlab.Main(m) }
-
 // setting returns a variable's number, or the default of `make test` or `make attack`.
 func setting(t *testing.T, name string, short, long uint64) uint64 {
 	if text := os.Getenv(name); text != "" {
@@ -57,7 +55,7 @@ func TestHostileGuest(t *testing.T) {
 	for round := first; round < end; round += step * storiesOfGuest {
 		for from := round; from < min(round+step, end); from++ {
 			// Kind and policy follow from the seed alone, so that it can be played again by itself.
-			l.Run(t, kinds[from%step], func(t *testing.T) {
+			t.Run(kinds[from%step], func(t *testing.T) {
 				g := l.boot(t, kinds[from%step], nil)
 				for i, egressDefault := range []string{"deny", "reject"} {
 					g.confine(egressDefault)

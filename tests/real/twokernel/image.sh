@@ -17,12 +17,15 @@ echo 'root:x:0:' >root/etc/group
 touch root/etc/resolv.conf
 
 # Copy every tool with its path and its libraries.
-tools=$(command -v bash busybox conntrack curl dnsmasq getent ip modprobe nft nsenter ping setpriv socat stty unshare)
+tools=$(command -v bash busybox conntrack curl dnsmasq ethtool getent ip modprobe nft nsenter ping setpriv socat stty unshare)
 tools+=" $(ls /usr/sbin/ip{,6}tables* /usr/lib/x86_64-linux-gnu/xtables/*.so)"
 # shellcheck disable=SC2046,SC2086 # lists of paths without spaces
 cp -L --parents $(ldd $tools 2>/dev/null | awk '/\(0x/ { print $(NF-1) }' | grep / | sort -u) $tools root/
 ln -s bash root/usr/bin/sh
 cp "$bin"/{mknetd,mk-cni,mk-shim,mk-agent,tools/cnitool} root/mknet/
+[ ! -e "$bin/tools/hostile.test" ] || cp "$bin/tools/hostile.test" root/mknet/ # of make kernels
+# Key and certificate of the TLS server.
+openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -subj /CN=demo.test -keyout - >root/etc/site.pem 2>/dev/null
 
 if [ -d kernel ]; then
 	(cd kernel && find lib/modules -type f -regextype egrep \
