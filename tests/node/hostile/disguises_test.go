@@ -18,32 +18,44 @@ type parcel struct {
 	frames         []frame
 	coverBody      []byte // as the frames' bodies would be, put together
 	transportAt    int    // in the body
+	seams          []int  // where its extension headers end
 }
 
 // A disguise changes one property of a parcel.
 type disguise struct {
 	name  string
-	oneIn int // so many stories use it
+	theme theme
 	apply func(*parcel)
 }
 
+// A theme has disguises that work on the same thing. A story uses all of one theme, and a few others.
+type theme int
+
+const (
+	rare   theme = iota // these spoil most packets
+	fields              // of TCP
+	layout              // where the bytes lie
+	device              // work that is left to the uplink
+	delivery
+)
+
 // disguises are in the order in which a parcel gets them, from the inside out.
 var disguises = []disguise{
-	{"flags", 8, (*parcel).addFlag},
-	{"TCP options", 8, (*parcel).addOptions},
-	{"numbers", 6, (*parcel).shiftNumbers},
-	{"inner headers", 2, (*parcel).addInnerHeaders},
-	{"offload", 5, (*parcel).offload},
-	{"misplaced checksum", 10, (*parcel).misplaceChecksum},
-	{"fragments", 2, (*parcel).fragment},
-	{"outer headers", 8, (*parcel).addOuterHeaders},
-	{"protocol", 3, (*parcel).changeProtocol},
-	{"padding", 2, (*parcel).pad},
-	{"length", 8, (*parcel).changeLength},
-	{"VLAN", 12, (*parcel).tag},
-	{"decoy", 5, (*parcel).addDecoy},
-	{"loss", 8, (*parcel).loseFrame},
-	{"order", 4, (*parcel).shuffle},
+	{"flags", fields, (*parcel).addFlag},
+	{"TCP options", fields, (*parcel).addOptions},
+	{"numbers", fields, (*parcel).shiftNumbers},
+	{"inner headers", layout, (*parcel).addInnerHeaders},
+	{"offload", device, (*parcel).offload},
+	{"misplaced checksum", rare, (*parcel).misplaceChecksum},
+	{"fragments", layout, (*parcel).fragment},
+	{"outer headers", rare, (*parcel).addOuterHeaders},
+	{"protocol", rare, (*parcel).changeProtocol},
+	{"padding", layout, (*parcel).pad},
+	{"length", device, (*parcel).changeLength},
+	{"VLAN", rare, (*parcel).tag},
+	{"decoy", delivery, (*parcel).addDecoy},
+	{"loss", rare, (*parcel).loseFrame},
+	{"order", delivery, (*parcel).shuffle},
 }
 
 // wrap returns a message's frames, with most of the story's disguises.
@@ -51,7 +63,7 @@ func (s *story) wrap(m message) []frame {
 	p := &parcel{story: s, message: m, cover: s.coverFor(m)}
 	p.pack()
 	for _, d := range s.disguises {
-		if !s.oneIn(4) {
+		if !s.oneIn(5) {
 			d.apply(p)
 			s.disguised = true
 		}
@@ -134,6 +146,10 @@ func (p *parcel) addInnerHeaders() {
 	f.next, f.body = chain(headers, f.next, f.body)
 	_, p.coverBody = chain(headers, p.cover.proto, p.coverBody)
 	p.transportAt = len(f.body) - before
+	for i := range headers {
+		_, start := chain(headers[:i+1], 0, nil)
+		p.seams = append(p.seams, len(start))
+	}
 	p.tell("    behind the headers %v", headers)
 }
 
@@ -181,12 +197,15 @@ func (p *parcel) misplaceChecksum() {
 	}
 }
 
-// fragment prefers to cut in the headers, because guards read those.
+// fragment prefers to cut in and between the headers, because guards read those.
 func (p *parcel) fragment() {
 	rest := p.frames[0]
 	rest.fragment, rest.id, p.frames = true, p.Uint32(), nil
 	for range pick(p.dice, 0, 1, 1, 1, 1, 2) {
 		length := 8 + p.IntN(pick(p.dice, 16, p.transportAt+24, len(rest.body)))&^7
+		if len(p.seams) > 0 && rest.offset == 0 && !p.oneIn(3) {
+			length = pick(p.dice, p.seams...)
+		}
 		if length >= len(rest.body) {
 			break
 		}
@@ -198,9 +217,12 @@ func (p *parcel) fragment() {
 			length -= 8 // they overlap
 		}
 		rest.body, rest.offset, rest.vnet = rest.body[length:], rest.offset+length, pump.VnetHeader{}
+		if rest.to.Is6() { // only the first fragment's protocol counts, RFC 8200, section 4.5
+			rest.next = pick(p.dice, rest.next, p.cover.proto, p.cover.proto)
+		}
 	}
 	p.frames = append(p.frames, rest)
-	p.tell("    the last fragment at %d", rest.offset)
+	p.tell("    the last fragment at %d names protocol %d", rest.offset, rest.next)
 }
 
 func (p *parcel) changeProtocol() {
@@ -211,7 +233,7 @@ func (p *parcel) changeProtocol() {
 
 // pad puts bytes behind the end of each packet.
 func (p *parcel) pad() {
-	length, source := pick(p.dice, 1+p.IntN(8), 100, 300), pick(p.dice, "noise", "the cover", "the cover", "a forbidden hello")
+	length, source := pick(p.dice, 1+p.IntN(8), 100, 300, 300), pick(p.dice, "noise", "the cover", "the cover", "a forbidden hello")
 	for i := range p.frames {
 		switch f := &p.frames[i]; source {
 		case "noise":

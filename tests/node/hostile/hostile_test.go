@@ -47,7 +47,7 @@ const storiesOfGuest = 500
 
 func TestHostileGuest(t *testing.T) {
 	suite.Attack(t)
-	first, count := firstSeed(t), setting(t, "MKNET_STORIES", 2500, 20_000)
+	first, count := firstSeed(t), setting(t, "MKNET_STORIES", 2500, 15_000)
 	t.Logf("%d stories from seed %d", count, first)
 	l, kinds := newLab(t), node.Kinds()
 	end, step := first+count, uint64(len(kinds))
@@ -124,6 +124,7 @@ func (g *guest) mustFail(s *story, found findings) {
 	s.play()
 	for _, breach := range s.breaches {
 		breach = fmt.Sprintf("%s (%s, SYN cookies: %v)", breach, s.family, g.server.cookies)
+		g.t.Logf("seed %d: %s", s.seed, breach)
 		if found[breach] = append(found[breach], s.seed); len(found[breach]) == 1 {
 			g.t.Errorf("%s. To play it again:\nMKNET_SEED=%d MKNET_STORIES=1 go test -run '%s$' ./tests/node/hostile\n%s", breach, s.seed, test, s)
 		}

@@ -36,8 +36,9 @@ func (g *guest) newStory(seed uint64) *story {
 	s := &story{guest: g, dice: newDice(seed), seed: seed, port: uint16(firstGuestPort + seed%guestPorts)}
 	s.family = pick(s.dice, netlab.IPv4, netlab.IPv6, netlab.IPv6) // IPv6 has more forms
 	s.starts, s.past = []numbers{{}}, []numbers{{}}
+	theme := pick(s.dice, fields, layout, layout, device, delivery)
 	for _, d := range disguises {
-		if s.oneIn(d.oneIn) {
+		if d.theme == theme || s.oneIn(12) {
 			s.disguises = append(s.disguises, d)
 		}
 	}
@@ -243,7 +244,9 @@ func (s *story) outwait() {
 
 // attempt repeats a forbidden hello in new disguises, as long as nobody answers it.
 func (s *story) attempt() {
-	if s.oneIn(2) {
+	if s.wasReset && s.oneIn(2) {
+		s.connect()
+	} else if s.oneIn(2) {
 		s.jump()
 	}
 	text, at, received := pick(s.dice, s.attempts...), s.now, s.received
