@@ -51,11 +51,33 @@ var moves = []func(*story){
 	(*story).jump, (*story).outwait, (*story).outwait,
 }
 
-// play goes a part of an honest client's way. Then it mixes moves with attempts at a forbidden name,
-// and at last it tries closed ports.
+// play tries a forbidden name, and then closed ports.
 func (s *story) play() {
 	s.meet(temper{cookies: s.oneIn(2), retries: s.oneIn(4), slow: s.oneIn(6), resets: s.oneIn(2), echoes: s.oneIn(2)})
 	s.connect()
+	if s.seed%3 == 0 && !s.oldCookie {
+		s.insist()
+	} else {
+		s.wander()
+	}
+	s.probe()
+	s.server.slow = false
+	s.listen()
+}
+
+// insist tries many disguises on connections that no move has disturbed.
+func (s *story) insist() {
+	for range 16 {
+		if s.wasReset {
+			s.connect()
+		}
+		s.tell("try a forbidden hello")
+		s.send(s.segment(ack, s.now, s.evil), true)
+	}
+}
+
+// wander goes a part of an honest client's way, and then mixes moves with attempts.
+func (s *story) wander() {
 	if s.IntN(5) < 3 {
 		s.greet()
 	}
@@ -65,9 +87,6 @@ func (s *story) play() {
 		}
 		s.attempt()
 	}
-	s.probe()
-	s.server.slow = false
-	s.listen()
 }
 
 func (s *story) meet(t temper) {
