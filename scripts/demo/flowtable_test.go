@@ -11,6 +11,6 @@ func (d *demo) flowtable(podLink string) {
 	add("up0")
 	d.step("doctor accepts a flowtable without endpoints", d.primary, doctor, prints("nothing is wrong"))
 	add(podLink)
-	d.step("doctor names one with a pod's link", d.primary, doctor, expect{status: 1, has: []string{podLink, "nft list flowtable inet fast f"}})
+	d.step("doctor names one with a pod's link", d.primary, doctor, expect{status: 1, has: []string{podLink, "flowtable f of the nftables table fast"}})
 	d.do(d.primary, "nft delete table inet fast")
 }
