@@ -26,7 +26,7 @@ func (c *Config) checkNetworks(f *faults) {
 	for i, p := range c.NAT64Prefixes[:min(len(c.NAT64Prefixes), maxNAT64)] {
 		key := fmt.Sprintf("nat64Prefixes[%d]", i)
 		switch other := slices.IndexFunc(taken, p.Overlaps); {
-		case !p.IsValid() || p == nat64.WellKnown:
+		case !p.IsValid() || p.Addr().Is4In6() || p == nat64.WellKnown:
 		case !nat64.IsPrefix(p) || !p.Addr().IsGlobalUnicast():
 			f.add(key, "%s must be an IPv6 unicast prefix of 32, 40, 48, 56, 64 or 96 bits", p)
 		case other >= 0:
@@ -41,9 +41,11 @@ func (f *faults) networks(key string, list []netip.Prefix, most int) {
 		f.add(key, "has %d networks, at most %d are allowed", len(list), most)
 	}
 	for i, p := range list {
-		if item := fmt.Sprintf("%s[%d]", key, i); !p.IsValid() || p.Addr().Is4In6() {
+		switch item := fmt.Sprintf("%s[%d]", key, i); {
+		case !p.IsValid(): // reading it has added a fault
+		case p.Addr().Is4In6():
 			f.add(item, "must be a prefix like 192.0.2.0/24 or 2001:db8::/64")
-		} else if p != p.Masked() {
+		case p != p.Masked():
 			f.add(item, "%s has host bits: write %s or %s/%d", p, p.Masked(), p.Addr(), p.Addr().BitLen())
 		}
 	}
