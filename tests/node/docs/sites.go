@@ -20,7 +20,7 @@ import (
 // ServeExamples plays example.org and example.com. Mount a tmpfs on /opt first, because it
 // writes their certificate there.
 func ServeExamples(t *testing.T, internet *netlab.Namespace) {
-	zone := map[string][]string{"example.org": {"203.0.113.7"}, "example.com": {"203.0.113.8"}}
+	zone := map[string][]string{"example.org": {"203.0.113.7"}, "example.com": {"203.0.113.8"}, "proxy.example.net": {"203.0.113.9"}}
 	for _, addresses := range zone {
 		internet.Run(t, "ip", "addr", "add", addresses[0], "dev", "lo")
 	}
