@@ -31,7 +31,7 @@ func minimal() bool { return filepath.Base(*images) == "minimal" }
 // mainJob is the demo's story, with a pod, a guest and policies in the middle of it.
 func (d *demo) mainJob() {
 	host, c := d.primary, d.children[0]
-	config := dualStack
+	config := dualStack + "\nneighbourShare: all"
 	if minimal() {
 		config = "pools: [{name: pods, prefix: 10.88.0.0/16}]"
 	}

@@ -74,6 +74,7 @@ func (c *Config) check(f *faults) {
 		f.add("connectionLimit", "%d must be from 0 (no limit) to %d", c.ConnectionLimit, maxConnections)
 	}
 	f.choice("podPath", c.PodPath)
+	f.choice("neighbourShare", c.NeighbourShare)
 	f.choice("tcx", c.TCX)
 	if c.ShimGrace == 0 {
 		f.add("shimGrace", "must not be 0: mknetd would kill a shim that is just ending")

@@ -52,6 +52,7 @@ type Config struct {
 	PodAccess         endpoint.Access `json:"podAccess" example:"allow" doc:"whether child kernels may connect to each other and to pods, unless their network says it: deny or allow"`
 	RoutedFrom        []netip.Prefix  `json:"routedFrom" example:"[192.0.2.0/24]" doc:"networks that may connect to the addresses of masqueraded pods. All others reach only published ports. In a cluster, all may"`
 	PodPath           string          `json:"podPath" example:"host" doc:"path of packets between two pods of this host: direct, or host, which is slower but passes your iptables and nftables rules"`
+	NeighbourShare    string          `json:"neighbourShare" example:"all" doc:"which endpoints get only a share of the host's table of neighbours: sandboxes (with children and guests), or all"`
 	TCX               string          `json:"tcx" example:"always" doc:"which new pods get their eBPF programs by tcx, as an egress limit of the plugin bandwidth needs: auto (if their network's list has that plugin), always or never"`
 	NodeProbes        endpoint.Access `json:"nodeProbes" example:"allow" doc:"whether this host reaches endpoints in spite of their policy, for health checks: deny or allow"`
 	ConnectionLimit   int             `json:"connectionLimit" example:"20000" doc:"hard limit for the conntrack entries of one endpoint, finished flows included (default 0: none, an endpoint may use what others leave free)"`
@@ -132,19 +133,20 @@ func defaults() Config {
 			netip.MustParseAddr("100.100.100.200"), // Alibaba
 			netip.MustParseAddr("192.0.0.192"),     // Oracle
 		},
-		Masquerade6:   true,
-		HostAccess:    endpoint.Deny,
-		PodAccess:     endpoint.Deny,
-		PodPath:       "direct",
-		TCX:           "auto",
-		NodeProbes:    endpoint.Deny,
-		Quarantine:    30 * time.Second,
-		ShimGrace:     30 * time.Second,
-		AuditInterval: 30 * time.Second,
-		Names:         Names{Keep: time.Hour, Rate: 500},
-		Flows:         Flows{Record: RecordSandboxes, FileMiB: 100},
-		Log:           Log{Format: "text"},
-		Kubernetes:    Kubernetes{Routes: "vxlan", VXLANPort: 4789, ChildClasses: []string{"multikernel"}},
+		Masquerade6:    true,
+		HostAccess:     endpoint.Deny,
+		PodAccess:      endpoint.Deny,
+		PodPath:        "direct",
+		NeighbourShare: "sandboxes",
+		TCX:            "auto",
+		NodeProbes:     endpoint.Deny,
+		Quarantine:     30 * time.Second,
+		ShimGrace:      30 * time.Second,
+		AuditInterval:  30 * time.Second,
+		Names:          Names{Keep: time.Hour, Rate: 500},
+		Flows:          Flows{Record: RecordSandboxes, FileMiB: 100},
+		Log:            Log{Format: "text"},
+		Kubernetes:     Kubernetes{Routes: "vxlan", VXLANPort: 4789, ChildClasses: []string{"multikernel"}},
 	}
 }
 

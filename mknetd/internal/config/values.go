@@ -10,6 +10,7 @@ import (
 // choices has the keys that take one of a few words.
 var choices = map[string][]string{
 	"podPath":           {"direct", "host"},
+	"neighbourShare":    {"sandboxes", "all"},
 	"tcx":               {"auto", "always", "never"},
 	"flows.record":      {RecordSandboxes, RecordAll, RecordNone},
 	"log.format":        {"text", "json"},

@@ -39,6 +39,10 @@ func (e *Engine) followPodLocked(ctx context.Context, ep endpoint.Endpoint) (now
 // macSeen reconciles a pod that reports a new MAC address. The delay lets a runtime finish
 // its wiring, and limits how often a pod can make mknetd write its record.
 func (e *Engine) macSeen(gen endpoint.Generation, mac endpoint.MAC) {
+	e.dhcp.Wake(gen) // the report may be that of a TAP's carrier
+	if mac == gen.HostMAC() {
+		return
+	}
 	if ep, err := e.store.Get(gen); err == nil && ep.Mode.IsPod() && mac != ep.PodMAC() {
 		e.queue.AddAfter(gen, firstRetry)
 	}

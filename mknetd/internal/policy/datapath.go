@@ -168,6 +168,7 @@ func (n *Node) ObjectsOf(ep endpoint.Endpoint) []kernel.Object {
 // guard returns the settings for the part of the firewall that is in the data path.
 func (n *Node) guard() *datapath.Guard {
 	g := &datapath.Guard{Metadata: n.cfg.Metadata(), NAT64: n.cfg.NAT64Prefixes, TransitPool: n.cfg.TransitPool, RoutedFrom: n.cfg.RoutedFrom}
+	g.TrustsPods = n.cfg.NeighbourShare != "all"
 	if n.cfg.Kubernetes.Enabled() { // nodes and load balancers send to the addresses of pods
 		g.RoutedFrom = []netip.Prefix{endpoint.IPv4.Anywhere(), endpoint.IPv6.Anywhere()}
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"mknet/mknetd/internal/kernel/datapath"
+	"mknet/mknetd/internal/kernel/datapath/flowring"
 	"mknet/mknetd/internal/metrics"
 	"mknet/spec/api"
 )
@@ -54,6 +55,8 @@ func (n *Node) Metrics(to metrics.Scrape) {
 		n.log.Error("read the counts of policy", "err", err)
 		return
 	}
+	to.Send("mknet_neighbour_drops_total", float64(reasons[flowring.Scan]))
+	delete(reasons, flowring.Scan)
 	for reason, n := range reasons {
 		to.Send("mknet_policy_packets_total", float64(n), reason.String())
 	}

@@ -93,8 +93,6 @@ func (w *weather) fate(wire string, m message) (now bool, later time.Duration) {
 	if m.flags&(syn|ack) == syn {
 		c.start = m.seq + 1
 	}
-	// A known limit: mknet takes a SYN behind the handshake for a new connection, and resets the old one.
-	lateSYN := wire == guestWire && m.flags&(syn|ack) == syn
 	// Another: it passes only the first cookie, so a guest that has lost it cannot use a newer one.
 	lostCookie := wire == guestWire && m.flags&(syn|ack) == syn|ack && c.cookies
 	switch n := c.luck.IntN(20); {
@@ -102,7 +100,7 @@ func (w *weather) fate(wire string, m message) (now bool, later time.Duration) {
 		now = true // also without mknet, such a server resets a connection that begins with a later segment
 	case n == 0 && c.losses < lossesOfClient && !lostCookie:
 		c.losses++
-	case n < 4 && !lateSYN:
+	case n < 4:
 		now, later = n == 1, time.Duration(1+c.luck.IntN(50))*time.Millisecond
 	default:
 		now = true

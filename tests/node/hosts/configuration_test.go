@@ -78,7 +78,7 @@ func keyChanges(t *testing.T, dir string) []keyChange {
 		{node.Keys{"hostAccess": "allow", "podAccess": "allow"}, nil},
 		{node.Keys{"routedFrom": []string{"0.0.0.0/0", "::/0"}}, nil},
 		{node.Keys{"podPath": "host", "tcx": "always"}, nil},
-		{node.Keys{"nodeProbes": "allow"}, nil},
+		{node.Keys{"nodeProbes": "allow", "neighbourShare": "all"}, nil},
 		{node.Keys{"connectionLimit": 20000}, nil},
 		{node.Keys{"quarantine": "0s", "shimGrace": "1s", "auditInterval": "0s"}, nil},
 		{node.Keys{"metricsAddress": "127.0.0.1:9464", "log.format": "json"}, nil},

@@ -1,6 +1,7 @@
 package servernames
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -53,7 +54,7 @@ func (l *lab) evenStreams(t *testing.T, f netlab.Family) {
 		}
 		awaitACK(t, server)
 		netlab.Must(t, client.Close())
-		if _, err := server.Read([]byte{0}); err != io.EOF {
+		if _, err := server.Read([]byte{0}); !errors.Is(err, io.EOF) {
 			t.Fatalf("with %d more bytes from the server, the connection ends with %v", more, err)
 		}
 	}
@@ -80,7 +81,7 @@ func (l *lab) halfClosed(t *testing.T, f netlab.Family) {
 			first, second = second, first
 		}
 		netlab.Must(t, first.(*net.TCPConn).CloseWrite())
-		if _, err := second.Read([]byte{0}); err != io.EOF {
+		if _, err := second.Read([]byte{0}); !errors.Is(err, io.EOF) {
 			t.Fatalf("got %v, want the FIN", err)
 		}
 		for range 10 {

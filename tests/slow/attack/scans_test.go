@@ -94,7 +94,7 @@ func scan(t *testing.T, w *node.Workload, count int, address func(i int) netip.A
 // The kernel's table has 1,024 places by default, for all namespaces. This machine may have more, so the
 // test counts entries. `make kernels` has a table that can overflow.
 func TestFloodOfNeighbours(t *testing.T) {
-	n := node.NewDual(t)
+	n := node.NewDual(t, "neighbourShare: all")
 	netlab.Run(t, "sh", "-ec", "ip tuntap add vpn0 mode tun; ip link set vpn0 up")
 	defer netlab.Run(t, "ip", "link", "del", "vpn0")
 	crawler, honest := n.BootWorkload(t, "veth", "crawler", nil), n.BootWorkload(t, "veth", "honest", nil)

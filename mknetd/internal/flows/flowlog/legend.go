@@ -25,6 +25,9 @@ type legends map[uint32]*legend
 // FirewallRule is the rule of a flow to the host or the metadata service that no policy can allow.
 const FirewallRule = "firewall"
 
+// ScanRule is the rule of an allowed flow that was dropped for its sender's share of neighbours.
+const ScanRule = "neighbour-share"
+
 var tierNames = [policy.Tiers]string{"NetworkACL", "SecurityGroup", "ClusterNetworkPolicy(Admin)", "NetworkPolicy", "ClusterNetworkPolicy(Baseline)"}
 
 func (all legends) add(tiers []policy.Rules) uint32 {
@@ -58,6 +61,9 @@ func (all legends) add(tiers []policy.Rules) uint32 {
 func (all legends) rule(r *flowring.Record) string {
 	if r.Reason == flowring.Firewall {
 		return FirewallRule
+	}
+	if r.Reason == flowring.Scan {
+		return ScanRule
 	}
 	tier, ok := r.Reason.Tier()
 	if !ok {

@@ -74,6 +74,8 @@ func (a *adviser) cure(f api.Flow) string {
 		a.hint("%s has denied %s, and --allow cannot overrule a NetworkACL", textfile.Visible(f.Rule), who)
 	case f.Rule == flowlog.FirewallRule:
 		a.hint("%s is this host or its metadata service, which stay closed. For a server of this host, allow localhost:PORT and connect to localhost", who)
+	case f.Rule == flowlog.ScanRule:
+		a.hint("%s is allowed, but the command has sent to too many addresses of this network that no machine has", who)
 	case f.Note == api.FlowOtherAddress:
 		a.hint("%s is allowed only at the addresses that the command gets from DNS, and %s is none of them", who, f.Peer)
 	case f.Note == api.FlowAltered:

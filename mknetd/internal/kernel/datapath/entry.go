@@ -200,6 +200,8 @@ const (
 	flagChild     = uint16(bpf.ProgramEndpointFlagEP_CHILD)
 	flagNoHost    = uint16(bpf.ProgramEndpointFlagEP_NO_HOST)
 	flagRouted    = uint16(bpf.ProgramEndpointFlagEP_ROUTED)
+	flagClone     = uint16(bpf.ProgramEndpointFlagEP_CLONE)
+	flagTrusted   = uint16(bpf.ProgramEndpointFlagEP_TRUSTED)
 	flagRouted6   = uint16(bpf.ProgramEndpointFlagEP_ROUTED6)
 )
 

@@ -20,6 +20,7 @@ import (
 // Guard configures the protection that a flush of the firewall cannot lift. bpf/guard.h has
 // its half on the links, table/guard.go its half in nf_tables.
 type Guard struct {
+	TrustsPods  bool // ordinary pods need no share of the table of neighbours
 	Metadata    []netip.Addr
 	NAT64       nat64.Prefixes
 	TransitPool netip.Prefix
@@ -34,8 +35,14 @@ func (g *Guard) flags(ep endpoint.Endpoint) uint16 {
 	if ep.HostAccess == endpoint.Deny {
 		flags |= flagNoHost
 	}
+	if ep.Guest.IsClone() {
+		flags |= flagClone
+	}
 	if !ep.Mode.IsPod() {
 		return flags | flagChild
+	}
+	if g.TrustsPods && ep.HostAccess != endpoint.Deny {
+		flags |= flagTrusted
 	}
 	routed := func(f endpoint.Family) bool {
 		return !ep.IPMasq || slices.ContainsFunc(g.RoutedFrom, func(p netip.Prefix) bool { return p.Masked() == f.Anywhere() })

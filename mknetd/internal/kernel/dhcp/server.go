@@ -49,7 +49,8 @@ type guest struct {
 	settings        request            // without a message
 	socket          *net.UDPConn
 	socket6, router *socket.Conn // nil without IPv6
-	closed          atomic.Bool
+	closed, woken   atomic.Bool
+	repeats         int // of the advertisement, since it was woken
 	warn            rate.Sometimes
 }
 

@@ -11,6 +11,8 @@ import (
 	"github.com/mdlayher/socket"
 	"golang.org/x/net/ipv6"
 	"golang.org/x/sys/unix"
+
+	"mknet/spec/endpoint"
 )
 
 // The filter on the guest's link sends solicitations and DHCPv6 to these sockets, see
@@ -19,6 +21,20 @@ import (
 
 // advertiseEvery keeps the route of a guest that knows only the router's lifetime.
 const advertiseEvery = time.Hour
+
+// wakeRepeats is the number of further advertisements, 1, 2, 4 and 8 s apart, for a link that has
+// just come up. The guest's own NIC may need longer.
+const wakeRepeats = 4
+
+// Wake advertises the router to a guest whose link has changed. A restored guest solicits none.
+func (s *Server) Wake(gen endpoint.Generation) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if g := s.guests[gen]; g != nil && g.router != nil {
+		g.woken.Store(true)
+		_ = g.router.SetReadDeadline(time.Now()) // fails only after Close
+	}
+}
 
 // open6 opens the guest's sockets for IPv6. Call it in the namespace.
 func (g *guest) open6(link string) (err error) {
@@ -54,12 +70,23 @@ func (g *guest) open6(link string) (err error) {
 // advertise sends a router advertisement, and returns when the next one is due. It reads nothing
 // of a solicitation.
 func (s *Server) advertise(g *guest, buf []byte) error {
+	if g.woken.Swap(false) {
+		g.repeats = 0
+	}
 	message, err := g.settings.advertisement()
 	if err == nil {
-		// This fails while no VMM runs. A guest solicits when it starts, and repeats that.
+		// This fails while no VMM runs. Its start wakes us.
 		_ = g.router.Sendto(context.Background(), message, 0, &unix.SockaddrInet6{Addr: netip.IPv6LinkLocalAllNodes().As16()})
 	}
-	err = errors.Join(err, g.router.SetReadDeadline(time.Now().Add(advertiseEvery)))
+	pause := advertiseEvery
+	if g.repeats < wakeRepeats {
+		pause = time.Second << g.repeats
+		g.repeats++
+	}
+	err = errors.Join(err, g.router.SetReadDeadline(time.Now().Add(pause)))
+	if g.woken.Load() { // we may have replaced its deadline
+		return err
+	}
 	if _, failed := g.router.Read(buf[:1]); !errors.Is(failed, os.ErrDeadlineExceeded) {
 		return errors.Join(err, failed)
 	}

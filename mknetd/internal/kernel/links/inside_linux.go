@@ -114,7 +114,7 @@ func (h *Host) WatchMACs(ctx context.Context, seen func(endpoint.Generation, end
 	follow(ctx, groups, broken, func(r *nlio.Reports) error {
 		return r.Until(func(_ uint16, data []byte) bool {
 			if l := parseReport(data); l != nil {
-				if gen, ours := markOf(l); ours && macOf(l) != gen.HostMAC() {
+				if gen, ours := markOf(l); ours {
 					seen(gen, macOf(l))
 				}
 			}

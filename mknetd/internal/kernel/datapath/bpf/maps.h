@@ -24,6 +24,8 @@ enum endpoint_flag {
 	EP_NO_HOST = 1 << 10,	 /* hostAccess is deny */
 	EP_ROUTED = 1 << 11,	 /* all machines may send to its IPv4 address */
 	EP_ROUTED6 = 1 << 12,	 /* the same for IPv6 */
+	EP_CLONE = 1 << 13,	 /* it wakes up with its parent's connections */
+	EP_TRUSTED = 1 << 14,	 /* scans.h spares it, unless its rules make it a sandbox */
 };
 
 struct endpoint {

@@ -424,6 +424,14 @@ static __inline_always int judge_known(struct judged *j, struct ct *c, __u64 tim
 	return verdict;
 }
 
+/* is_clone is true if the endpoint's unknown connections are its parent's, which must end under every policy. */
+static __noinline bool is_clone(__be32 self)
+{
+	struct endpoint *ep = map_lookup(&endpoints, &self);
+
+	return ep && ep->flags & EP_CLONE;
+}
+
 /* A verdict only for DIRECT: give the packet to the host stack, which judges it again. */
 #define BY_STACK 0
 
@@ -464,7 +472,7 @@ static __inline_always int judge_packet(struct __sk_buff *skb, struct judged *j,
 	struct admission how = {.epoch = attach_epoch(a, dir), .own = from_node(skb, dir)};
 	tell(CT_MISS, q->self, dir);
 	/* The host's firewall rejects a first packet with a RST; see related. */
-	if (unlikely(how.own && s->flags & TCP_RST) && layers(about(q, k, true, 0), EGRESS) > 0)
+	if (unlikely(how.own && s->flags & TCP_RST) && (is_clone(q->self) || layers(about(q, k, true, 0), EGRESS) > 0))
 		return RELATED;
 	int verdict = layers(about(q, k, false, 0), dir);
 	how.probe = verdict < 0 && how.own && a->flags & POINT_PROBES;
@@ -476,7 +484,7 @@ static __inline_always int judge_packet(struct __sk_buff *skb, struct judged *j,
 		verdict = unchecked(q, a);
 	record_flow(k, s, q, dir, verdict);
 	if (verdict < 0)
-		return verdict;
+		return dir & EGRESS && (s->flags & (TCP_SYN | TCP_ACK)) == TCP_ACK && is_clone(q->self) ? verdict - WITH_RESET : verdict;
 	int no_room = ct_admit(k, s, &how, q);
 	if (unlikely(no_room)) { /* the replies need a rule of their own */
 		reason(no_room);

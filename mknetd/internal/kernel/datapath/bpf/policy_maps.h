@@ -352,6 +352,7 @@ enum reason {
 	CT_FULL = 211,
 	RELATED = 212,
 	CT_LIMIT = 213,
+	SCAN_DROP = 299, /* only counted and recorded: see scans.h */
 	/* Each tier has two reasons: one for PASS and ALLOW, one for DENY. */
 	ACL_PASS = 300,
 	ACL_DROP = 301,

@@ -118,6 +118,8 @@ const (
 	ProgramEndpointFlagEP_NO_HOST    ProgramEndpointFlag = 1024
 	ProgramEndpointFlagEP_ROUTED     ProgramEndpointFlag = 2048
 	ProgramEndpointFlagEP_ROUTED6    ProgramEndpointFlag = 4096
+	ProgramEndpointFlagEP_CLONE      ProgramEndpointFlag = 8192
+	ProgramEndpointFlagEP_TRUSTED    ProgramEndpointFlag = 16384
 )
 
 type ProgramEnds struct {
@@ -361,6 +363,7 @@ const (
 	ProgramReasonCT_FULL         ProgramReason = 211
 	ProgramReasonRELATED         ProgramReason = 212
 	ProgramReasonCT_LIMIT        ProgramReason = 213
+	ProgramReasonSCAN_DROP       ProgramReason = 299
 	ProgramReasonACL_PASS        ProgramReason = 300
 	ProgramReasonACL_DROP        ProgramReason = 301
 	ProgramReasonGROUP_PASS      ProgramReason = 302

@@ -264,12 +264,8 @@ static __inline_always void record_too_soon(__be32 self)
 	ringbuf_submit(r, RB_NO_WAKEUP);
 }
 
-/*
- * refused records a packet that the guard drops before policy sees it, and notes whether it gets
- * an error. As a match it is always true.
- */
-SEC("socket")
-int refused(struct __sk_buff *skb)
+/* record_refusal records a packet that our table drops for this reason, and not by policy. */
+static __inline_always int record_refusal(struct __sk_buff *skb, int why)
 {
 	__u32 ifindex = skb->ingress_ifindex;
 	struct attachment *a = map_lookup(&attachments, &ifindex);
@@ -281,13 +277,24 @@ int refused(struct __sk_buff *skb)
 	struct point *p = map_lookup(&policy_points, &a->addr);
 	if (!p)
 		return true;
-	swap_rejection(skb, p->flags & POINT_REJECT);
+	if (why == RECORD_FIREWALL)
+		swap_rejection(skb, p->flags & POINT_REJECT);
 	struct question q = {.legend = p->legend};
 	if (!q.legend || read_packet(skb, EGRESS | IN_HOST, &k, &s) || k.saddr != a->addr || s.error || s.flags & TCP_RST)
 		return true;
 	k.hook = EGRESS;
-	record_flow(&k, &s, &q, EGRESS, -RECORD_FIREWALL);
+	record_flow(&k, &s, &q, EGRESS, -why);
 	return true;
+}
+
+/*
+ * refused records a packet that the guard drops before policy sees it, and notes whether it gets
+ * an error. As a match it is always true.
+ */
+SEC("socket")
+int refused(struct __sk_buff *skb)
+{
+	return record_refusal(skb, RECORD_FIREWALL);
 }
 
 #endif

@@ -19,6 +19,7 @@
 #include "charges.h"
 #include "family.h"
 #include "maps.h"
+#include "record.h"
 
 /* A charge lasts 3.8 s or more, and the kernel gives up on an address after 3 s. */
 #define SCAN_WINDOW_BITS 29
@@ -99,9 +100,19 @@ static __inline_always void end_charge(const struct scan_target *t, __u32 six, _
 	}
 }
 
-/* beyond_scan_share returns 1 if a packet to a neighbour needs a place that its sender may not take. */
-SEC("socket")
-int beyond_scan_share(struct __sk_buff *skb)
+/* is_trusted is true for a pod that needs no share. It could fill the table from its own namespace in any case. */
+static __inline_always bool is_trusted(__be32 addr)
+{
+	struct endpoint *ep = map_lookup(&endpoints, &addr);
+
+	if (!ep || !(ep->flags & EP_TRUSTED))
+		return false;
+	struct point *p = map_lookup(&policy_points, &addr);
+	return !p || !(p->flags & (POINT_NAMES | POINT_CLUSTER_NAMES | POINT_REJECT));
+}
+
+/* lacks_place returns 1 if a packet to a neighbour needs a place that its sender may not take. */
+__noinline int lacks_place(struct __sk_buff *skb)
 {
 	__u32 ifindex = skb->ingress_ifindex, six = ipv6;
 	struct scan_target was = {};
@@ -117,7 +128,7 @@ int beyond_scan_share(struct __sk_buff *skb)
 			return 0;
 	}
 	struct attachment *a = map_lookup(&attachments, &ifindex);
-	if (!a)
+	if (!a || is_trusted(a->addr))
 		return 0;
 	struct scan_target now = {.window = window, .payer = a->addr};
 	struct scan_share *own = scan_share_of(now.payer, six, window), *all = scan_share_of(0, six, window);
@@ -139,6 +150,15 @@ int beyond_scan_share(struct __sk_buff *skb)
 	charge(&all->silent, window, 1);
 	map_update(&scan_targets, &to, &now, BPF_ANY);
 	return 0;
+}
+
+SEC("socket")
+int beyond_scan_share(struct __sk_buff *skb)
+{
+	if (!lacks_place(skb))
+		return false;
+	reason(SCAN_DROP);
+	return record_refusal(skb, SCAN_DROP);
 }
 
 /* neighbour_found frees an address. mknetd runs it for both families, with the address as the packet. */

@@ -190,6 +190,8 @@ __noinline int client_sends(struct __sk_buff *skb, __be32 self, __u32 dir, __u32
 		return x->s.end == x->s.seq || state == UNCHECKED ? PASSES : DROPS;
 	}
 	if (unlikely(x->s.flags & TCP_SYN)) {
+		if (c && is_checked(state) && is_late_syn(x, c))
+			return DROPS;
 		/* A flowtable may forward it, and then judge never sees that a new connection begins. */
 		if (c && has_server_name(state))
 			set_state(x, c, AWAITED, 0);
@@ -228,9 +230,15 @@ static __inline_always int accepted(struct __sk_buff *skb, struct check *x, stru
 			set_state(x, c, h->name ? NAMED : BEGUN, h->name);
 		return PASSES;
 	}
-	/* A late copy must not begin the check again. */
-	if (state != AWAITED || (h && !lock(h, &x->k)))
+	/* A late copy must not begin the check again. But if the client has missed the first one, the next may have a new cookie. */
+	bool missed = state == BEGUN && c->state == CT_NEW && h && h->start == x->s.ack && !h->kept.count;
+	if ((state != AWAITED && !missed) || (h && !lock(h, &x->k)))
 		return DROPS;
+	if (missed) { /* the client's stream stays in its place, and so do the kept bytes */
+		h->server = x->s.seq + 1;
+		unlock(h);
+		return PASSES;
+	}
 	x->fresh.key = x->k;
 	x->fresh.start = x->s.ack;
 	x->fresh.server = x->s.seq + 1;

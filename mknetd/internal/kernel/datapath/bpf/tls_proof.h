@@ -77,6 +77,14 @@ static __inline_always bool keeps_start(struct __sk_buff *skb, const struct segm
 	return renumber(skb, s, ACK_AT, s->ack, got < COOKIE_STEP ? h->server : s->ack - COOKIE_STEP);
 }
 
+/* is_late_syn is true for a copy of a living connection's own SYN. It would end the proof of an honest client. */
+static __noinline bool is_late_syn(const struct check *x, const struct ct *c)
+{
+	const struct ct *server = c->state == CT_ESTABLISHED ? ct_opposite(c, &x->k) : NULL;
+
+	return server && server->ack - (x->s.seq + 1) <= 0xffff && (__s64)(ktime_get_coarse_ns() - c->seen) < (__s64)(10 * SECOND);
+}
+
 /* server_end finds the number behind the server's FIN. It returns false if there was none. */
 static __inline_always bool server_end(const struct check *x, const struct ct *c, __u32 *end)
 {

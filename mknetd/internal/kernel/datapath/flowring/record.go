@@ -37,6 +37,9 @@ const NoRule = uint16(bpf.ProgramRulesNO_RULE)
 // Firewall is the Reason of a packet that the guard has refused.
 const Firewall = policy.Reason(bpf.ProgramReasonRECORD_FIREWALL)
 
+// Scan is the reason of a packet beyond its sender's share of the table of neighbours.
+const Scan = policy.Reason(bpf.ProgramReasonSCAN_DROP)
+
 // Record is a verdict of the programs: struct record in bpf/record.h.
 type Record struct {
 	Endpoint          uint64 // first 8 bytes of its generation
