@@ -4,7 +4,7 @@ package compat
 
 import (
 	"net"
-	"sync"
+	"strings"
 	"testing"
 	"time"
 
@@ -39,18 +39,6 @@ func TestGoingBackOpensNoNewRule(t *testing.T) {
 		return []string{"203.0.113.2"}
 	}))
 	resolver, listener := n.StartNames(t), sites.Listen(t, n.Internet, 443)
-	var servers sync.WaitGroup
-	servers.Go(func() {
-		for c, err := listener.Accept(); err == nil; c, err = listener.Accept() {
-			_ = c.SetDeadline(time.Now().Add(patient))
-			if size, _ := c.Read([]byte{0}); size > 0 {
-				t.Errorf("a hello has reached %s", c.LocalAddr())
-			}
-			c.Close()
-		}
-	})
-	defer servers.Wait()
-	defer listener.Close()
 	replaceResolver := func() {
 		before := resolver
 		resolver = n.StartNames(t)
@@ -68,17 +56,12 @@ func TestGoingBackOpensNoNewRule(t *testing.T) {
 			t.Errorf("the start of the release: %v", err)
 		}
 		replaceResolver()
-		var clients sync.WaitGroup
 		for _, w := range all {
 			if name := w.Endpoint.ContainerID; name != "audit" || !starts { // without its ACL, audit opens all egress
-				clients.Go(func() {
-					if err := w.Enter(tryBadSite(name != "acl")); err != nil {
-						t.Error(err)
-					}
-				})
+				tryBadSite(t, w, name != "acl")
 			}
 		}
-		clients.Wait()
+		wantNoHello(t, n.Internet, listener)
 		flows.Stop()
 		if starts {
 			n.Stop(t)
@@ -126,38 +109,52 @@ func apply(t *testing.T, n *node.Node, documents string) (remove func()) {
 	return func() { netlab.Run(t, n.Daemon, "policy", "delete", "-f", file, "--config", n.Config) }
 }
 
-// patient is how long a step may take whose packets a closed endpoint loses.
-const patient = 400 * time.Millisecond
-
 // tryBadSite looks both names up, and sends a hello for bad.test to its address. If shared is
 // true, it also sends one to the address of ok.test.
-func tryBadSite(shared bool) func() error {
-	return func() error {
-		c, err := net.Dial("udp", node.DNSServer)
-		if err != nil {
-			return err
+func tryBadSite(t *testing.T, w *node.Workload, shared bool) {
+	tryLookup(t, w, "ok.test")
+	tryLookup(t, w, "bad.test")
+	addresses := []string{"203.0.113.2:443"}
+	if shared {
+		addresses = append(addresses, "203.0.113.1:443")
+	}
+	for _, address := range addresses {
+		if !netlab.Closed(w.Namespace, address) {
+			_, _ = w.Dial(t, "tcp", address).Write(sites.Hello("bad.test")) // the guard may have sent a reset
 		}
-		defer c.Close()
-		for _, name := range []string{"ok.test", "bad.test"} {
-			query, err := netlab.DNSQuery(name, dns.TypeA).Pack()
-			if err != nil {
-				return err
-			}
-			_ = c.SetDeadline(time.Now().Add(patient))
-			if _, err := c.Write(query); err == nil {
-				_, _ = c.Read(make([]byte, 512))
-			}
+	}
+}
+
+// tryLookup waits for the answer, unless the host has dropped the query. Flush does not wait for
+// the resolver, but only a query that has passed leaves an entry in conntrack.
+func tryLookup(t *testing.T, w *node.Workload, name string) {
+	query, err := netlab.DNSQuery(name, dns.TypeA).Pack()
+	netlab.Must(t, err)
+	c := w.Dial(t, "udp", node.DNSServer)
+	_, err = c.Write(query)
+	netlab.Must(t, err)
+	netlab.Flush(t)
+	_, port, _ := net.SplitHostPort(c.LocalAddr().String())
+	if strings.Contains(netlab.Run(t, "conntrack", "-L", "-p", "udp", "-s", w.Addr(), "--sport", port), "UNREPLIED") {
+		netlab.Must(t, c.SetDeadline(time.Now().Add(node.Patience)))
+		_, err = c.Read(make([]byte, 512))
+		netlab.Must(t, err)
+	}
+}
+
+// wantNoHello reads the connections that wait at the site. One of its own marks the end of the queue.
+func wantNoHello(t *testing.T, site *netlab.Namespace, listener net.Listener) {
+	netlab.Flush(t)
+	var marker net.Conn
+	netlab.Must(t, site.Enter(func() (err error) { marker, err = net.Dial("tcp", "127.0.0.1:443"); return err }))
+	defer marker.Close()
+	for last := false; !last; {
+		c, err := listener.Accept()
+		netlab.Must(t, err)
+		if hello, _ := netlab.Waiting(c); len(hello) > 0 {
+			t.Errorf("a hello has reached %s", c.LocalAddr())
 		}
-		addresses := []string{"203.0.113.2:443"}
-		if shared {
-			addresses = append(addresses, "203.0.113.1:443")
-		}
-		for _, address := range addresses {
-			if c, err := net.DialTimeout("tcp", address, patient); err == nil {
-				_, _ = c.Write(sites.Hello("bad.test"))
-				c.Close()
-			}
-		}
-		return nil
+		last = c.RemoteAddr().String() == marker.LocalAddr().String()
+		c.Close()
 	}
 }
