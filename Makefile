@@ -1,4 +1,4 @@
-# mknet. `make help` lists the targets; README.md explains them.
+# mknet. `make help` lists the targets; CONTRIBUTING.md says which of them CI runs.
 
 SHELL       := bash
 .SHELLFLAGS := -euo pipefail -c
@@ -27,7 +27,7 @@ tests = MKNET_REQUIRE=all go test -json $(TESTFLAGS) $(3) -exec '"$(CURDIR)/bin/
 CHURN ?=
 SEED  ?=
 
-.PHONY: help alerts browsers daily load attack build build-demo build-crash build-tests reference setup bpf-tools generate demo test test-slow fresh race race-unit race-node race-tools lint lint-ci vulncheck readme fuzz crash callers compat conformance multikernel twokernel kernels bench bench-pump bench-pods bench-policy bench-node bench-sandbox install uninstall deb dist try-deb systemd image manifest containerd2 kubernetes clean
+.PHONY: help alerts browsers daily load attack build build-demo build-crash build-tests reference setup bpf-tools generate demo test test-slow fresh race race-unit race-node lint lint-ci vulncheck readme fuzz crash callers compat conformance multikernel twokernel kernels bench bench-pump bench-pods bench-policy bench-node bench-sandbox install uninstall deb dist try-deb systemd image manifest containerd2 kubernetes clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -96,15 +96,12 @@ fresh: ## run the README's first commands on a Debian with only Go, make and git
 
 race: race-unit race-node ## both runs with the race detector
 
-race-tools:
-	@scripts/setup.sh <(printf '%s\n' 'gcc gcc' libc6-dev)
-
-race-unit: build-tests race-tools ## the tests of make test beside the programs' packages, with the race detector
+race-unit: build-tests ## the tests of make test beside the programs' packages, with the race detector
 	@CGO_ENABLED=1 $(call tests,$(RACE_TESTS),mk-cni mknetd mk-agent shim spec,-race) | bin/tools/summary
 
-# The first test proves that a report fails a test. glibc ends a program whose new thread cannot
-# register with rseq, which mk-shim's seccomp filter refuses.
-race-node: build-tests race-tools $(if $(filter test-slow,$(RACE_TESTS)),bin/other/mknetd) ## tests/node against programs that are built with the race detector
+# The first test proves that a report fails a test. GLIBC_TUNABLES turns rseq off, because mk-shim's
+# seccomp filter refuses that call, and glibc would then end the program.
+race-node: build-tests $(if $(filter test-slow,$(RACE_TESTS)),bin/other/mknetd) ## tests/node against programs that are built with the race detector
 	CGO_ENABLED=1 MKNET_REQUIRE=all go test -race $(TESTFLAGS) -run TestRace ./tests/lab/netlab
 	$(MAKE) build BIN=bin/race CGO_ENABLED=1 GOFLAGS='$(GOFLAGS) -race'
 	@cd bin/race && for other in ../*; do [ $$other = ../race ] || [ -e $${other#../} ] || ln -sf $$other .; done
@@ -138,9 +135,9 @@ fuzz: setup ## run every fuzz target for FUZZTIME
 
 crash: build-tests ## kill mknetd, mk-cni and mk-shim at every crash point; with CHURN=10000 or 1h at random, for so many operations or so long
 ifeq ($(CHURN),)
-	MKNET_CRASH_WALK=all go test -v -count 1 -timeout 6h -run 'TestEveryCrashPoint$$' ./tests/slow/crash
+	MKNET_CRASH_WALK=all MKNET_REQUIRE=all go test -v -count 1 -timeout 6h -run 'TestEveryCrashPoint$$' ./tests/slow/crash
 else
-	MKNET_CHURN=$(CHURN) MKNET_CHURN_SEED=$(SEED) go test -v -count 1 -timeout 12h -run 'TestChurn$$' ./tests/slow/crash
+	MKNET_CHURN=$(CHURN) MKNET_CHURN_SEED=$(SEED) MKNET_REQUIRE=all go test -v -count 1 -timeout 12h -run 'TestChurn$$' ./tests/slow/crash
 endif
 
 compat: setup build build-crash reference ## upgrade a live node from each release, go back, and compare flags, routes and Go API
@@ -162,7 +159,7 @@ callers: setup build reference containerd2 ## test mk-cni with real CNI callers,
 	dir=$$(scripts/conda.sh kubernetes-server=1.34); ln -sf "$$dir/kube-proxy" bin/callers/
 	dir=$$(scripts/conda.sh nomad=1.11); ln -sf "$$dir/nomad" bin/callers/
 	go run ./tests/real/callers
-	go test -tags callers -v -timeout 30m ./tests/real/callers
+	MKNET_REQUIRE=all go test -tags callers -v -timeout 30m ./tests/real/callers
 
 kubernetes: setup reference ## test mknet in a real Kubernetes cluster; ONLY=smoke runs one part, see its README
 	@scripts/setup.sh tests/real/kubernetes/packages.txt
@@ -179,7 +176,7 @@ multikernel: setup build ## run mk-shim and mk-agent on a model of Multikernel L
 twokernel: setup build-demo ## run the demo and its tests on two real kernels in QEMU, over AF_VSOCK; boot and clone a guest on a TAP
 	@scripts/setup.sh tests/real/twokernel/packages.txt
 	@tests/real/twokernel/image.sh bin bin/twokernel
-	@for stage in kernels hvsock; do go test $(TESTFLAGS) -count 1 -run TestChecks ./scripts/demo -stage $$stage; done
+	@for stage in kernels hvsock; do MKNET_REQUIRE=all go test $(TESTFLAGS) -count 1 -run TestChecks ./scripts/demo -stage $$stage; done
 	@tests/real/twokernel/guest-image.sh bin/twokernel
 	GUEST=$(CURDIR)/bin/twokernel MKNET_REQUIRE=all go test -tags twokernel $(TESTFLAGS) -count 1 -run 'TestQEMU|TestPages' ./tests/node/lifecycle ./tests/node/docs
 	@bin/tools/demo kernels
