@@ -172,7 +172,7 @@ func (j *runJob) fitToHost(ctx context.Context, c *client.Client) (err error) {
 	if j.command.Sockets, err = j.host.givenSockets(j.account, j.socket); err != nil {
 		return err
 	}
-	return j.report.create(openerFor(j.who))
+	return j.report.create(openerFor(j.who), j.reach.paths)
 }
 
 // confine runs the command in its enclosure.

@@ -54,7 +54,7 @@ func findCaller(flags *pflag.FlagSet, name string, signals *enclosure.Signals) (
 // the user writes: an earlier job may have left a symbolic link in place of the report.
 func openerFor(who *caller.Caller) opener {
 	return func(path string, flag int) (*os.File, error) {
-		if who.User != nil || flag == os.O_RDONLY || path == os.Stdout.Name() || path == os.Stderr.Name() {
+		if who.User != nil || flag == os.O_RDONLY {
 			return who.Open(who.User, path, flag)
 		}
 		if !bySudo() {

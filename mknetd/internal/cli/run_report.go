@@ -36,7 +36,7 @@ func (f *reportFlags) register(flags *pflag.FlagSet) {
 }
 
 // create opens the report before the command starts, so that a wrong path costs no job.
-func (f *reportFlags) create(open opener) (err error) {
+func (f *reportFlags) create(open opener, lists []string) (err error) {
 	switch f.format = strings.ToLower(f.format); {
 	case !slices.Contains([]string{"", "json", "markdown", "md"}, f.format):
 		return errors.New("--report-format must be json or markdown")
@@ -47,10 +47,34 @@ func (f *reportFlags) create(open opener) (err error) {
 	case f.path == "":
 		return nil
 	}
-	if f.file, err = open(f.path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC); err != nil {
+	if f.file = standardStream(f.path); f.file != nil {
+		return nil
+	}
+	if f.file, err = open(f.path, os.O_WRONLY|os.O_CREATE); err != nil {
 		return fmt.Errorf("--report: %w", err)
 	}
+	if slices.ContainsFunc(lists, func(list string) bool { same, _ := leadsTo(list, f.file); return same }) {
+		return fmt.Errorf("--report %q: would overwrite the file of -f", f.path)
+	}
+	_ = f.file.Truncate(0) // a pipe cannot be cut
 	return nil
+}
+
+// standardStream returns nil for other paths. If such a stream goes to a log file, opening it
+// again would overwrite that log.
+func standardStream(path string) *os.File {
+	return map[string]*os.File{"/dev/stdout": os.Stdout, "/dev/fd/1": os.Stdout, "/dev/stderr": os.Stderr, "/dev/fd/2": os.Stderr}[path]
+}
+
+// leadsTo reports whether a path names an open file. That is not known for the caller's
+// descriptors, which have other numbers here, or in a home on NFS, which refuses root.
+func leadsTo(path string, file *os.File) (same, known bool) {
+	opened, err := file.Stat()
+	if err != nil || strings.HasPrefix(path, "/dev/fd/") || strings.HasPrefix(path, "/proc/") {
+		return false, false
+	}
+	named, err := os.Stat(path)
+	return err == nil && os.SameFile(opened, named), !errors.Is(err, os.ErrPermission)
 }
 
 func (f reportFlags) write(r report.Report) error {
@@ -60,6 +84,13 @@ func (f reportFlags) write(r report.Report) error {
 	text := r.JSON()
 	if format := cmp.Or(f.format, strings.ToLower(strings.TrimPrefix(filepath.Ext(f.path), "."))); format == "md" || format == "markdown" {
 		text = r.Markdown()
+	}
+	if standardStream(f.path) != nil {
+		_, err := f.file.WriteString(text)
+		return err
+	}
+	if same, known := leadsTo(f.path, f.file); known && !same { // a second open would follow the command's links
+		return fmt.Errorf("the command has removed or replaced %q\n  -> name a file outside the directories that it cleans", f.path)
 	}
 	_ = f.file.Truncate(0) // the command may have written to it; a pipe cannot be cut
 	_, err := f.file.WriteString(text)
