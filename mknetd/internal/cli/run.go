@@ -199,6 +199,7 @@ func (p *Program) confine(ctx context.Context, c *client.Client, j *runJob) (int
 	ep, err := p.connect(ctx, c, j.req, box.NetFile)
 	if err == nil {
 		result.Status, err = box.Run(j.command, j.signals)
+		result.RefusedItself = !j.signals.Seen() && box.RefusedItself()
 	}
 	if result.Relayed = p.closeRelay(relay); err != nil {
 		p.disconnect(ctx, c, ep.Generation)

@@ -20,6 +20,8 @@ type Job struct {
 	Proxies []Proxy
 	Flows   []api.Flow
 	Relayed []Relayed
+
+	RefusedItself bool // it has probably tried a closed port of its own localhost
 }
 
 // Relayed counts the connections of one port between the host's loopback and the job's.
@@ -52,6 +54,10 @@ func Of(job Job) Report {
 		Localhost: append([]Relayed{}, job.Relayed...), Hints: []string{}, cures: map[string][]string{},
 	}
 	s.advise(&r)
+	// The hint must not lead to a proxy on the host's localhost.
+	if job.RefusedItself && job.Status != 0 && len(r.Denied) == 0 && len(job.Proxies) == 0 {
+		r.Hints = append(r.Hints, "a connection was refused, and the command has a localhost of its own. If it needs a server of this host, add --allow localhost:PORT")
+	}
 	r.Allow = r.curesOf(r.Denied)
 	return r
 }
