@@ -83,6 +83,9 @@ func (s *runPolicy) addFile(o allowlist.Options, text []byte) error {
 	if allowlist.IsList(text) {
 		return s.addList(o, string(text))
 	}
+	if allowlist.IsEmpty(text) {
+		return errors.New("has no entry and no policy; to allow nothing, leave out -f")
+	}
 	own, err := policy.ParseOwn(text)
 	if err != nil {
 		return err

@@ -69,6 +69,7 @@ func TestRunAsYourself(t *testing.T) {
 		{"a forgotten port of the host", "mknetd run curl -s localhost:5432", 7, "add --allow localhost:PORT"},
 		{"no hint towards a proxy", "https_proxy=localhost:3128 mknetd run curl -s https://a.example.com |& grep -c localhost:PORT", 1, "0"},
 		{"another failure", `echo "<$(mknetd run --allow a.example.com sh -c 'curl -so /dev/null https://a.example.com; false' 2>&1)>"`, 0, "<>"},
+		{"an empty list", "mknetd run -f <(echo '# none yet') true", 125, "has no entry"},
 		{"reading root's file", "mknetd run -f ../roots true", 125, "permission denied"},
 		{"writing root's file", "ln -s ../roots link; mknetd run --report link true || sudo bin/mknetd run --report link true", 125, "permission denied"},
 		{"sudo reads root's file", "sudo bin/mknetd run -f ../roots true", 0, ""},

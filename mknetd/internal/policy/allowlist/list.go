@@ -120,6 +120,12 @@ var policyLine = regexp.MustCompile(`(?m)^[^#\n]*([{}]|[^:#\n]:(\s|$))`)
 
 // IsList tells a file with a list from one with a policy. A file without an entry is no list.
 func IsList(file []byte) bool {
-	text := strings.ReplaceAll(textfile.Decode(file), "\r", "\n")
-	return !policyLine.MatchString(text) && strings.TrimSpace(comment.ReplaceAllString(text, "")) != ""
+	return !policyLine.MatchString(textOf(file)) && !IsEmpty(file)
 }
+
+// IsEmpty reports whether a file has only comments and white space.
+func IsEmpty(file []byte) bool {
+	return strings.TrimSpace(comment.ReplaceAllString(textOf(file), "")) == ""
+}
+
+func textOf(file []byte) string { return strings.ReplaceAll(textfile.Decode(file), "\r", "\n") }
