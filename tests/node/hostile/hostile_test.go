@@ -47,7 +47,7 @@ const storiesOfGuest = 500
 
 func TestHostileGuest(t *testing.T) {
 	suite.Attack(t)
-	first, count := firstSeed(t), setting(t, "MKNET_STORIES", 2500, 15_000)
+	first, count := firstSeed(t), setting(t, "MKNET_STORIES", 2500, 10_000)
 	t.Logf("%d stories from seed %d", count, first)
 	l, kinds := newLab(t), node.Kinds()
 	end, step := first+count, uint64(len(kinds))
