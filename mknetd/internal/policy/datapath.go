@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -20,6 +21,8 @@ import (
 // ebpf is the data path. If the kernel cannot load it, the host stack forwards the packets of
 // pods, endpoints have no share of the memory for fragments, and there is no policy.
 type ebpf struct {
+	describing sync.Mutex // keeps an audit from writing its older view over that of the first dual-stack ADD
+
 	err       atomic.Pointer[error] // error of the last attempt to open it
 	awaited   atomic.Pointer[error] // see AwaitPolicies
 	opened    atomic.Pointer[datapath.Datapath]
@@ -200,6 +203,8 @@ func (n *Node) DescribeHost() error {
 }
 
 func (n *Node) describeHostTo(dp *datapath.Datapath) error {
+	n.ebpf.describing.Lock()
+	defer n.ebpf.describing.Unlock()
 	if err := dp.DescribeHost(n.calls.EgressAddrs()); err != nil {
 		return err
 	}
