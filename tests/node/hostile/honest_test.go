@@ -93,7 +93,7 @@ func (w *weather) fate(wire string, m message) (now bool, later time.Duration) {
 	if m.flags&(syn|ack) == syn {
 		c.start = m.seq + 1
 	}
-	// Another: it passes only the first cookie, so a guest that has lost it cannot use a newer one.
+	// A known limit: if two different cookies are on their way to the guest, it can use only the newer one.
 	lostCookie := wire == guestWire && m.flags&(syn|ack) == syn|ack && c.cookies
 	switch n := c.luck.IntN(20); {
 	case c.cookies && m.seq == c.start && len(m.data) > 0:
