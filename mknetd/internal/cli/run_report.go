@@ -17,6 +17,7 @@ import (
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
+	"mknet/spec/policy"
 )
 
 // statusDenied is the exit status for --fail-on-denial.
@@ -130,6 +131,11 @@ func (p *Program) reportJob(ctx context.Context, c *client.Client, g endpoint.Ge
 	}
 	for _, proxy := range job.Proxies {
 		fmt.Fprintln(p.Stdout, "# warning:", proxy.Warning())
+	}
+	for _, port := range job.Relayed {
+		if port.Direction == policy.Egress.String() {
+			fmt.Fprintf(p.Stdout, "# left out: a policy opens no port of the host, so keep --allow localhost:%d\n", port.Port)
+		}
 	}
 	return job.Status, p.suggestPolicy(ctx, c, req, suggest.Options{ChecksNames: true})
 }

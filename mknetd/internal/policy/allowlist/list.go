@@ -3,6 +3,7 @@
 package allowlist
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -34,7 +35,8 @@ const (
 )
 
 var (
-	comment = regexp.MustCompile(`(^|\s)#.*`)
+	comment    = regexp.MustCompile(`(^|\s)#.*`)
+	commaInURL = regexp.MustCompile(`://(\S*\?\S*[,;]\S|[^\s/@,;]*:\d*[^\s\d/@,;\]][^\s/@]*[,;][^\s/]*@)`)
 	// morePorts matches the word behind the comma in "example.org:80,443".
 	morePorts = regexp.MustCompile(`^:?\d+(-\d+)?(/[A-Za-z]+)*$`)
 )
@@ -61,6 +63,12 @@ func Parse(o Options, texts ...string) (List, error) {
 
 func (l *List) addLine(o Options, line string) error {
 	line = strings.TrimPrefix(strings.TrimSpace(comment.ReplaceAllString(line, "")), "- ")
+	if line == "---" { // of YAML
+		return nil
+	}
+	if commaInURL.MatchString(line) { // the text is not quoted, because it may be a password
+		return errors.New("a comma in the password or query of a URL could begin another entry: write only the site, or put a space behind the URL")
+	}
 	words := strings.FieldsFunc(line, func(c rune) bool { return strings.ContainsRune(`,;"'`, c) || unicode.IsSpace(c) })
 	for len(words) > 0 {
 		n := 1
@@ -82,6 +90,9 @@ func (l *List) addLine(o Options, line string) error {
 func (l *List) add(o Options, e entry) error {
 	if e.warning != "" {
 		l.Warnings = append(l.Warnings, e.warning)
+	}
+	if o.Host && e.peer.CIDR.IsSingleIP() && (e.isHost() && e.defaultPort || e.peer.CIDR.Addr().IsUnspecified()) {
+		return errors.New("for a server of this host, write localhost:PORT")
 	}
 	e.peer.Private = e.peer.Domain != "" && (o.Private || e.peer.Private)
 	for _, s := range e.services {

@@ -46,7 +46,8 @@ var meanings = map[string]string{
 	"192.0.2.0/24:53/udp 2001:DB8::1":                              "192.0.2.0/24 udp 53, 2001:db8::1/128 tcp 443",
 	"[2001:db8::/32]:80 2001:db8::/32:81":                          "2001:db8::/32 tcp 80, 2001:db8::/32 tcp 81",
 	"localhost:5432,80 127.0.0.1:80 [::1]:81-82 redis://LOCALHOST": "host 80, host 81, host 82, host 5432, host 6379",
-	"npm": "npm tls 443!",
+	"---\nhttps://a.test,https://u@b.test":                         both,
+	"npm":                                                          "npm tls 443!",
 }
 
 func TestMeanings(t *testing.T) {
@@ -72,6 +73,7 @@ func TestRefusals(t *testing.T) {
 		"a.test/path": "cannot name a path", "a.test/tcp/udp": "may follow", "a.test:1/icmp": "no ports", "192.0.2.1/tls": "needs tcp",
 		"192.0.2.1/24": "192.0.2.0/24 for the network", "192.0.2.256": "want an address", "[fe80::1%a]": "want an address",
 		"ftp://u:secret@a.test/?secret": "needs a port", "https://u:secret/x@a.test": "no valid URL", "u:secret@a.test": "needs a URL",
+		"https://a.test/?x=1,b.test": "a comma", "https://u:secret,x@a.test": "a comma", "127.0.0.1": "localhost:PORT", "0.0.0.0:80": "localhost:PORT",
 		"localhost:*": "at most 256", ".a.test": `"*.a.test"`, "＊.test": "international", "a\x1b.test": `\x1b`,
 		strings.Repeat("a.test ", 40000): "at most",
 	} {
@@ -91,7 +93,7 @@ func FuzzParse(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		l, err := Parse(Options{}, text)
-		if old, errOld := policy.ParseTarget(text); errOld == nil && !reflect.DeepEqual(l.Rules, []policy.GroupEgress{old}) {
+		if old, errOld := policy.ParseTarget(text); errOld == nil && text != "---" && !reflect.DeepEqual(l.Rules, []policy.GroupEgress{old}) {
 			t.Fatalf("%q meant %v, and now %v, %v", text, old, l.Rules, err)
 		}
 		for _, r := range l.Rules {
