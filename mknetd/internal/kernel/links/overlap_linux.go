@@ -105,7 +105,9 @@ func (h *Host) Overlaps(ranges []Range) ([]Overlap, error) {
 		if discards(r) && slices.ContainsFunc(ranges, func(our Range) bool { return our.Prefix == to }) {
 			continue
 		}
-		if r.LinkIndex == 0 || foreign(r.LinkIndex) { // a blackhole has no link
+		if discards(r) { // Conflict cannot see it, so no pool can skip its addresses
+			note(to, netip.Prefix{}, "route "+s.describe(r))
+		} else if r.LinkIndex == 0 || foreign(r.LinkIndex) { // a route with several hops has no link
 			note(to, to, "route "+s.describe(r))
 		}
 	}
