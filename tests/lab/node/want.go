@@ -46,7 +46,9 @@ func addressMarks(ep endpoint.Endpoint) (marks []string) {
 // that jump to them.
 func PurgeReference(t testing.TB) {
 	t.Helper()
-	netlab.Run(t, "sh", "-c", "for c in iptables ip6tables; do $c-save | grep -v CNI | $c-restore; done")
+	// A restore of all other rules could undo a change that mknetd makes meanwhile.
+	const deletes = `/^\*/ { print; chains = "" } /^:CNI/ { chains = chains "-X " substr($1, 2) "\n" } /^-A.*CNI/ { sub(/^-A/, "-D"); print } /^COMMIT/ { print chains $0 }`
+	netlab.Run(t, "sh", "-ec", `for c in iptables ip6tables; do $c-save | awk "$0" | $c-restore --noflush; done`, deletes)
 }
 
 // PodGone fails the test if the kernel still has an object of a pod.

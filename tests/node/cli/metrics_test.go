@@ -122,7 +122,7 @@ func TestMetricsOfARunningDaemon(t *testing.T) {
 	if status, body := get(t, base+"/readyz"); status != http.StatusOK || body != "ok\n" {
 		t.Errorf("/readyz: %d %s", status, body)
 	}
-	netlab.Run(t, "ip", "route", "del", "default")
+	netlab.Run(t, "sh", "-ec", "ip route del default; ip -6 route del default")
 	netlab.Eventually(t, node.Patience, func() error {
 		if status, body := get(t, base+"/readyz"); status != http.StatusServiceUnavailable || !strings.Contains(body, "egress-missing") {
 			return fmt.Errorf("/readyz without an egress: %d %s", status, body)
@@ -130,6 +130,7 @@ func TestMetricsOfARunningDaemon(t *testing.T) {
 		return nil
 	})
 	netlab.Run(t, "ip", "route", "add", "default", "via", netlab.InternetAddr, "dev", netlab.UplinkName)
+	netlab.Run(t, "ip", "-6", "route", "add", "default", "via", netlab.InternetAddr6, "dev", netlab.UplinkName)
 	n.Stop(t)
 	n.Start(t)
 	netlab.Eventually(t, node.Patience, func() error {

@@ -15,7 +15,7 @@ import (
 // If mknetd cannot open the data path, its health says so, but endpoints still work. After the
 // fault is gone, an audit opens the data path and attaches the programs.
 func TestDataPathIsOpenedLater(t *testing.T) {
-	n := node.Prepare(t, node.PodPools)
+	n := node.Prepare(t, node.PodPools, "auditInterval: 1s")
 	sum := sha256.Sum256([]byte(n.Dir + "/state"))
 	pins := "/sys/fs/bpf/mknet-" + hex.EncodeToString(sum[:4])
 	wrong := pins + "/maps/endpoints" // a folder in the place of a map's pin

@@ -49,9 +49,17 @@ func TestServerNames(t *testing.T) {
 		name string
 		test func(*testing.T, netlab.Family)
 	}{
-		{"clients", l.clients}, {"shapes", l.shapes}, {"refusals", l.refusals}, {"many names", l.manyNames}, {"beside", l.beside},
-		{"cut replies", l.cutReplies}, {"even streams", l.evenStreams}, {"half closed", l.halfClosed},
-		{"lost entry", l.lostEntry}, {"late SYN-ACK", l.lateAnswer}, {"Fast Open", l.fastOpen},
+		{"clients", l.clients},
+		{"shapes", l.shapes},
+		{"refusals", l.refusals},
+		{"many names", l.manyNames},
+		{"beside", l.beside},
+		{"cut replies", l.cutReplies},
+		{"even streams", l.evenStreams},
+		{"half closed", l.halfClosed},
+		{"lost entry", l.lostEntry},
+		{"late SYN-ACK", l.lateAnswer},
+		{"Fast Open", l.fastOpen},
 	} {
 		t.Run(c.name, func(t *testing.T) { netlab.EachFamily(t, c.test) })
 	}
