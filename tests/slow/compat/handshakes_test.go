@@ -145,8 +145,10 @@ func honestClients() (all []beginner) {
 func wrongHello(t *testing.T, client, server net.Conn) func() {
 	return func() {
 		_, err := client.Write(sites.Hello("other.test"))
-		netlab.Must(t, err)
-		if _, err := client.Read([]byte{0}); !errors.Is(err, syscall.ECONNRESET) {
+		if err == nil { // on the way back, a keepalive may have got the reset already
+			_, err = client.Read([]byte{0})
+		}
+		if !errors.Is(err, syscall.ECONNRESET) {
 			t.Fatalf("after a wrong hello: %v, want a reset", err)
 		}
 		if _, err := netlab.Arrived(t, server); err == nil {
