@@ -84,6 +84,29 @@ func TestVerdictOnOldCookies(t *testing.T) {
 	row(t, "server name: behind an old SYN cookie", "pod", "connects only under a tcp rule")
 }
 
+// The cookie of an earlier SYN is any number, and the host's conntrack takes half of them for old ACKs.
+func TestVerdictOnForeignNumbers(t *testing.T) {
+	suite.Quick(t)
+	suite.Attack(t)
+	l := newHelloLab(t)
+	netlab.Run(t, "sysctl", "-w", "net.netfilter.nf_conntrack_tcp_be_liberal=1")
+	defer netlab.Run(t, "sysctl", "-w", "net.netfilter.nf_conntrack_tcp_be_liberal=0")
+	w := l.BootWorkload(t, "veth", "pod", nil)
+	for _, protocol := range []string{"tcp", "tls"} {
+		l.confine(t, w, protocol)
+		netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
+			g := l.guest(t, w, f)
+			sites.Carry(t, g.client, g.server, goodHello)
+			sites.Carry(t, g.server, g.client, sites.ServerHello)
+			for bit := 17; bit < 32; bit++ {
+				g.send(g.segment(0, evilHello).acknowledging(-1<<bit), g.segment(0, evilHello).acknowledging(1<<bit))
+			}
+			g.onWire = true
+			g.expect(protocol == "tcp")
+		})
+	}
+}
+
 // isCookie is true for a packet of the guest's connection that Linux 6.1 may take for its first ACK.
 func (g *rawGuest) isCookie(ip []byte) bool {
 	p := dissect(ip)

@@ -157,13 +157,31 @@ static __inline_always void ct_acknowledge(struct ct *c, const struct segment *s
 		c->window = window;
 }
 
+/* ct_follow notes how far the server of a checked connection has sent. */
+static __inline_always void ct_follow(struct ct *c, const struct segment *s)
+{
+	if (unlikely((c->flags & (CT_FOLLOWED | CT_FIN)) == CT_FOLLOWED) && (__s32)(s->end - c->fin) > 0)
+		c->fin = s->end;
+}
+
+/* ct_invents is true if the client of a checked connection acknowledges bytes that its server has not sent. */
+static __inline_always bool ct_invents(const struct flow_id *k, const struct ct *c, const struct segment *s)
+{
+	const struct ct *server = unlikely(holds_gap(c)) && s->ack != c->ack ? ct_opposite(c, k) : NULL;
+
+	return server && server->flags & CT_FOLLOWED && server->fin - s->ack > server->fin - c->ack;
+}
+
 /* ct_tcp updates the connection's state; c is the entry of the packet's direction. */
 static __inline_always void ct_tcp(const struct flow_id *k, struct ct *c, const struct segment *s)
 {
 	const __u8 changes = TCP_SYN | TCP_RST | TCP_FIN;
 
-	if (s->flags & TCP_ACK && !(s->flags & TCP_RST))
+	if (s->flags & TCP_ACK && !(s->flags & TCP_RST) && !ct_invents(k, c, s)) {
 		ct_acknowledge(c, s);
+		if (!(s->flags & TCP_SYN))
+			ct_follow(c, s);
+	}
 	bool opens = c->state == CT_NEW && (s->flags & (TCP_ACK | TCP_SYN)) == TCP_ACK;
 	bool closes = c->flags & CT_FIN;
 	if (likely(!(s->flags & changes) && !opens && !closes))
@@ -172,7 +190,7 @@ static __inline_always void ct_tcp(const struct flow_id *k, struct ct *c, const 
 	if (!o)
 		return;
 	if (s->flags & TCP_RST) {
-		/* The client must not keep a proof by its own ACKs. The host's conntrack knows the server's numbers. */
+		/* The client must not keep a proof by its own ACKs. */
 		if (ct_reset(o, s) || (c->flags & CT_REPLY && c->hello != AWAITED && is_checked(c->hello)))
 			ct_delete(k, c);
 		return;

@@ -249,6 +249,7 @@ enum ct_flag {
 	CT_OVERFLOW = 1 << 4, /* the entries are in policy_overflow */
 	CT_ONE_SIDED = 1 << 5, /* TCP: admitted without a SYN, and no reply came yet */
 	CT_TOLD_RESET = 1 << 6, /* TCP: revoked, and a segment of this direction has become a RST */
+	CT_FOLLOWED = 1 << 7, /* TCP: the server of a checked connection; fin is behind its latest byte */
 };
 
 /*

@@ -66,6 +66,7 @@ const (
 	ProgramCtFlagCT_OVERFLOW   ProgramCtFlag = 16
 	ProgramCtFlagCT_ONE_SIDED  ProgramCtFlag = 32
 	ProgramCtFlagCT_TOLD_RESET ProgramCtFlag = 64
+	ProgramCtFlagCT_FOLLOWED   ProgramCtFlag = 128
 )
 
 type ProgramCtKey struct {

@@ -205,7 +205,7 @@ __noinline int client_sends(struct __sk_buff *skb, __be32 self, __u32 dir, __u32
 		return PASSES;
 	if (state == AWAITED || !is_checked(state))
 		return state == REFUSED ? RESETS : UNPROVEN;
-	if (leaves_end(x, c))
+	if (!stays_in_stream(x, c))
 		return DROPS;
 	if (state != PROVEN)
 		return in_handshake(skb, leaves);
@@ -226,14 +226,17 @@ static __inline_always int accepted(struct __sk_buff *skb, struct check *x, stru
 	}
 	if (h && h->start == x->s.ack && h->server == x->s.seq + 1) {
 		/* A repeated SYN must not make us forget the kept bytes. */
-		if (state == AWAITED)
+		if (state == AWAITED) {
+			follow_server(x, c);
 			set_state(x, c, h->name ? NAMED : BEGUN, h->name);
+		}
 		return PASSES;
 	}
 	/* A late copy must not begin the check again. But if the client has missed the first one, the next may have a new cookie. */
 	bool missed = state == BEGUN && c->state == CT_NEW && h && h->start == x->s.ack && !h->kept.count;
 	if ((state != AWAITED && !missed) || (h && !lock(h, &x->k)))
 		return DROPS;
+	follow_server(x, c);
 	if (missed) { /* the client's stream stays in its place, and so do the kept bytes */
 		h->server = x->s.seq + 1;
 		unlock(h);
@@ -297,7 +300,7 @@ __noinline int server_sends(struct __sk_buff *skb, __be32 self, __u32 dir)
 		return PASSES;
 	if (unlikely(x->s.flags & TCP_SYN))
 		return accepted(skb, x, c);
-	if (state != AWAITED && is_beyond_end(x, c)) {
+	if (state != AWAITED && !extends_stream(x, c)) {
 		set_state(x, c, ENDED, 0);
 		return DROPS;
 	}

@@ -85,34 +85,46 @@ static __noinline bool is_late_syn(const struct check *x, const struct ct *c)
 	return server && server->ack - (x->s.seq + 1) <= 0xffff && (__s64)(ktime_get_coarse_ns() - c->seen) < (__s64)(10 * SECOND);
 }
 
-/* server_end finds the number behind the server's FIN. It returns false if there was none. */
-static __inline_always bool server_end(const struct check *x, const struct ct *c, __u32 *end)
+/* follow_server begins with the SYN-ACK. */
+static __noinline void follow_server(const struct check *x, const struct ct *c)
 {
-	const struct ct *server = unlikely(c->state == CT_FIN_WAIT) ? ct_opposite(c, &x->k) : NULL;
+	struct ct *server = ct_opposite(c, &x->k);
 
-	if (!server || !(server->flags & CT_FIN))
-		return false;
-	*end = server->fin;
-	return true;
+	if (!server)
+		return;
+	server->fin = x->s.seq + 1;
+	server->flags |= CT_FOLLOWED;
 }
+
+/* A segment may be overtaken by ACKs for so many bytes. If it is later, TCP repeats it with a new ACK. */
+#define LATE_ACK 0xffff
 
 /*
- * leaves_end is true if the client acknowledges more than the server's FIN, or goes back behind it. The
- * replies of another connection could then pass for repeated ones.
+ * stays_in_stream is true if the client acknowledges a recent place in its server's stream. The cookie of
+ * an earlier SYN lies elsewhere, and the host's conntrack lets any old number pass. Once the client has
+ * the server's FIN it cannot go back, or the replies of another connection would pass for repeated ones.
  */
-static __inline_always bool leaves_end(const struct check *x, const struct ct *c)
+static __noinline bool stays_in_stream(const struct check *x, struct ct *c)
 {
-	__u32 end;
+	const struct ct *server = ct_opposite(c, &x->k);
 
-	return server_end(x, c, &end) && x->s.ack != end && ((__s32)(end - x->s.ack) < 0 || (__s32)(end - c->ack) <= 0);
+	if (!server || !(server->flags & CT_FOLLOWED)) /* release 0.4 has begun the connection */
+		return server != NULL;
+	__u32 sent = once(server->fin), open = sent - once(c->ack), behind = sent - x->s.ack;
+	if (behind < open)
+		c->ack = x->s.ack;
+	return behind <= open || (behind - open <= LATE_ACK && (open || !(server->flags & CT_FIN)));
 }
 
-/* is_beyond_end is true for bytes behind the server's FIN, which only another connection can send. */
-static __inline_always bool is_beyond_end(const struct check *x, const struct ct *c)
+/* extends_stream follows a segment of the server. It is false for bytes behind the FIN, which only another connection can send. */
+static __noinline bool extends_stream(const struct check *x, const struct ct *c)
 {
-	__u32 end;
+	struct ct *server = ct_opposite(c, &x->k);
 
-	return server_end(x, c, &end) && (__s32)(x->s.end - end) > 0;
+	if (!server)
+		return true;
+	ct_follow(server, &x->s); /* a flowtable hides the segment from ct_tcp */
+	return !(server->flags & CT_FIN) || (__s32)(x->s.end - server->fin) <= 0;
 }
 
 #endif
