@@ -38,10 +38,13 @@ func TestRestartsUnderLoad(t *testing.T) {
 	var stop atomic.Bool
 	var calls atomic.Int64
 	var callers sync.WaitGroup
+	var living sync.RWMutex
 	for i := range restartCallers {
 		callers.Go(func() {
 			for round := 0; !stop.Load() && !t.Failed(); round++ {
+				living.RLock()
 				calls.Add(int64(lifeOfAPod(t, n, fmt.Sprintf("caller%d-%d", i, round))))
+				living.RUnlock()
 			}
 		})
 	}
@@ -66,17 +69,21 @@ func TestRestartsUnderLoad(t *testing.T) {
 	for i := range 2 {
 		callers.Go(func() {
 			for round := 0; !stop.Load() && !t.Failed(); round++ {
+				living.RLock()
 				calls.Add(int64(lifeOfASandbox(t, n, fmt.Sprintf("sandbox%d-%d", i, round))))
+				living.RUnlock()
 			}
 		})
 	}
 	for range restarts {
-		before := calls.Load()
 		began := time.Now()
 		n.Stop(t)
 		ended := time.Now()
 		n.Start(t)
 		t.Logf("ended within %s, looked at all endpoints after %s", ended.Sub(began).Round(time.Millisecond), time.Since(ended).Round(time.Millisecond))
+		living.Lock() // a caller waits for one restart, and not for several in a row
+		before := calls.Load()
+		living.Unlock()
 		netlab.Eventually(t, node.Patience, func() error {
 			if calls.Load() < before+restartCallers && !t.Failed() {
 				return fmt.Errorf("%d calls since the restart", calls.Load()-before)
