@@ -108,7 +108,7 @@ race-node: build-tests $(if $(filter test-slow,$(RACE_TESTS)),bin/other/mknetd) 
 	@MKNET_PROGRAMS=bin/race GLIBC_TUNABLES=glibc.pthread.rseq=0 $(call tests,$(RACE_TESTS),tests/node) | bin/tools/summary
 
 lint: setup ## check formatting, vet, staticcheck and imports
-	scripts/golangci-lint.sh fmt --diff
+	scripts/golangci-lint.sh fmt --diff mk-cni mknetd mk-agent shim spec scripts tests
 	scripts/golangci-lint.sh run
 	for script in scripts/*.sh deploy/*.sh deploy/kubectl-mknet deploy/debian/p* tests/*/*/*.sh .ci/run; do bash -n $$script; done
 
