@@ -52,6 +52,10 @@ func (v visit) point() string {
 // first reports whether it is the process's first visit of the point.
 func (v visit) first() bool { return strings.HasSuffix(v.Point, "#1") }
 
+// byChance reports whether only some runs make the visit. Purge goes by generations, which are
+// random, so the endpoint with the default route may be the last one and have no heir.
+func (v visit) byChance() bool { return v.Step == "purge" && v.point() == "engine.heir-recorded" }
+
 // victim tells each process of a story to record its visits, or to die at one of them.
 type victim struct {
 	at    *visit // nil: record

@@ -126,7 +126,7 @@ func choose(all []visit) []visit {
 	byPoint := map[string][]visit{}
 	var order []string
 	for _, v := range all {
-		if !v.first() {
+		if !v.first() || v.byChance() {
 			continue
 		}
 		key := v.point()
