@@ -29,6 +29,8 @@ type Enforcer interface {
 	SetDNSPod(netip.Addr) error
 	// Together brings all that do sets to the kernel at once.
 	Together(do func()) error
+	// CatchUp waits until running pods have their new groups. It may run beside the other methods.
+	CatchUp() error
 	// Over returns the limits that close a tier of a pod.
 	Over(uid string, d policy.Direction, tier policy.Tier) []string
 }
@@ -37,7 +39,7 @@ type Enforcer interface {
 // for all pods. Each selector of peers is a group. So if a pod changes, only its groups
 // change, and no rules. Call its methods one at a time. They return when the kernel has
 // the change, so that a pod's ADD can continue after Set. Only the effects of NetworkPolicies
-// on known pods wait for catchUp.
+// on known pods wait for catchUp, and their new groups for Enforcer.CatchUp.
 type Policies struct {
 	node string
 	to   Enforcer

@@ -186,10 +186,14 @@ func (p *Policies) changing(namespace string) bool {
 }
 
 // catchUp takes one turn of a namespace. It fills new groups before rules use them, and removes
-// old ones when no rule uses them.
-func (p *Policies) catchUp(namespace string) {
-	if !p.placeSome(namespace) {
-		return
+// old ones when no rule uses them. If it returns true, call Enforcer.CatchUp before the next turn.
+func (p *Policies) catchUp(namespace string) (regrouped bool) {
+	if p.unplaced[namespace] != nil {
+		if !p.placeSome(namespace) {
+			return false
+		}
+		delete(p.unplaced, namespace)
+		return p.changing(namespace)
 	}
 	end, made := time.Now().Add(turnTime), 0
 	for m := range p.stale {
@@ -204,4 +208,5 @@ func (p *Policies) catchUp(namespace string) {
 		p.placeLater(namespace, p.dropGroups(p.replaced[namespace]...))
 		delete(p.replaced, namespace)
 	}
+	return false
 }
