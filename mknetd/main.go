@@ -28,6 +28,7 @@ import (
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/dhcp"
 	"mknet/mknetd/internal/kernel/enclosure"
+	"mknet/mknetd/internal/names/dockerdns"
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/mknetd/internal/restart"
 	"mknet/spec/version"
@@ -46,8 +47,9 @@ func main() {
 		os.Exit(status)
 	}
 	workers := map[string]func() error{
-		dhcp.WorkerName:     func() error { return dhcp.Work(os.Stdin, os.Stdout) },
-		resolver.WorkerName: resolver.Work,
+		dhcp.WorkerName:      func() error { return dhcp.Work(os.Stdin, os.Stdout) },
+		resolver.WorkerName:  resolver.Work,
+		dockerdns.WorkerName: dockerdns.Work,
 	}
 	if work := workers[os.Args[0]]; work != nil {
 		if err := work(); err != nil {
