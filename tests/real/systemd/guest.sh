@@ -52,7 +52,8 @@ step_kernel() {
 # The README's quick start prints the lines that the README shows.
 step_containers() {
 	blocks() { sed -n '/^## Quick start/,/^## /p' $docs/README.md | sed -n '/^```'"$1"'$/,/^```$/{/^```/!p}'; }
-	generation() { sed -E 's/[0-9a-f]{12}$/GENERATION/'; }
+	# The address depends on the README's earlier section, which needs the internet.
+	generation() { sed -E 's/[0-9a-f]{12}$/GENERATION/; s/10\.66\.0\.[0-9]/ADDRESS/'; }
 	bash -ec "$(blocks sh)" 2>&1 | tee /dev/stderr | generation >printed
 	grep -x hello printed
 	blocks text | generation | diff - printed
