@@ -26,6 +26,7 @@ const (
 // container has what the members of one namespace share.
 type container struct {
 	names     *dockerdns.Relay
+	siblings  dockerdns.Siblings // only for podman
 	toHost    *loopback.Relay
 	hostPorts []uint16 // of toHost
 	settled   bool
@@ -48,6 +49,7 @@ func (s *Server) settleLocked(ctx context.Context, path string) (err error) {
 		c = new(container)
 		s.containers[path] = c
 	}
+	s.nameSiblingsLocked()
 	if len(all) == 0 {
 		delete(s.containers, path)
 		if c.names != nil {
@@ -59,8 +61,8 @@ func (s *Server) settleLocked(ctx context.Context, path string) (err error) {
 	if err := s.assignRoles(all); err != nil {
 		return err
 	}
-	if all[0].Docker && c.names == nil {
-		c.names, err = dockerdns.Start(path, func() []string { return s.dns().Nameservers }, s.log)
+	if c.names == nil {
+		c.names, err = dockerdns.Start(path, &c.siblings, func() []string { return s.dns().Nameservers }, s.log)
 	}
 	var r rights
 	for _, m := range all {

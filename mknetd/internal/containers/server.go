@@ -109,6 +109,7 @@ func Purge(ctx context.Context, cfg config.Config, log *slog.Logger) (err error)
 func (s *Server) routes() *http.ServeMux {
 	mux := http.NewServeMux()
 	s.dockerRoutes(mux)
+	s.podmanRoutes(mux)
 	return mux
 }
 

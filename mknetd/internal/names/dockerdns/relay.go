@@ -1,5 +1,6 @@
 // Package dockerdns answers at 127.0.0.11, the DNS server of a Docker container. dockerd knows the
 // container's siblings. All other queries leave by the container's link, where the policy meets them.
+// A container of podman has the same relay, with Siblings in place of dockerd.
 //
 // The relay guards nothing: a container that goes around it gets only its siblings from dockerd.
 // mknetd holds the sockets, but reads no packet. A query makes it start a worker without privileges
@@ -54,29 +55,33 @@ func table() nft.Table {
 	)
 	port := binary.BigEndian.AppendUint16(nil, listenAt.Port())
 	redirect := slices.Concat(
-		nft.Header(network, nft.Destination, dockerd.AsSlice()), nft.Not(nft.Header(network, nft.Source, ownSource.AsSlice())),
+		nft.Not(nft.Header(network, nft.Source, ownSource.AsSlice())),
 		nft.Header(transport, 2, []byte{0, dnsPort}),
 		[]nft.Expression{&expr.Immediate{Register: nft.Register, Data: port}, &expr.Redir{RegisterProtoMin: nft.Register}})
+	var queries [][]nft.Expression
+	for _, server := range [][]byte{dockerd.AsSlice(), podmanServers} {
+		to := nft.Header(network, nft.Destination, server)
+		queries = append(queries, slices.Concat(nft.Protocol(unix.IPPROTO_UDP), to, redirect), slices.Concat(nft.Protocol(unix.IPPROTO_TCP), to, redirect))
+	}
 	// A client gives up at once if the port is closed. Without the error it asks again, and finds the next mknetd.
 	closed := slices.Concat(nft.Protocol(unix.IPPROTO_ICMP), nft.Header(transport, 0, []byte{unreachable}),
 		nft.Header(transport, quotedPortAt, port), []nft.Expression{nft.Drop})
 	return nft.Table{Name: "mknet-dns", Chains: []nft.Chain{
 		{Name: "closed", Hook: nft.Output, Priority: raw, Rules: [][]nft.Expression{closed}},
-		{Name: "queries", Hook: nft.Output, Priority: beforeDNAT, NAT: true, Rules: [][]nft.Expression{
-			slices.Concat(nft.Protocol(unix.IPPROTO_UDP), redirect), slices.Concat(nft.Protocol(unix.IPPROTO_TCP), redirect),
-		}},
+		{Name: "queries", Hook: nft.Output, Priority: beforeDNAT, NAT: true, Rules: queries},
 	}}
 }
 
 // Relay serves one container.
 type Relay struct {
-	ns      *netns.Namespace
-	sockets []socket // UDP, TCP
-	servers func() []string
-	log     *slog.Logger
-	stop    context.CancelFunc
-	work    sync.WaitGroup
-	running sync.Mutex // held while a worker runs
+	ns       *netns.Namespace
+	sockets  []socket // UDP, TCP
+	siblings *Siblings
+	servers  func() []string
+	log      *slog.Logger
+	stop     context.CancelFunc
+	work     sync.WaitGroup
+	running  sync.Mutex // held while a worker runs
 }
 
 type socket interface {
@@ -85,13 +90,13 @@ type socket interface {
 }
 
 // Start serves the namespace at path until Close. Each new worker gets the addresses from servers.
-func Start(path string, servers func() []string, log *slog.Logger) (*Relay, error) {
+func Start(path string, siblings *Siblings, servers func() []string, log *slog.Logger) (*Relay, error) {
 	ns, err := netns.Open(path)
 	if err != nil {
 		return nil, err
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	r := &Relay{ns: ns, servers: servers, log: log, stop: stop}
+	r := &Relay{ns: ns, siblings: siblings, servers: servers, log: log, stop: stop}
 	if err = ns.LoopbackUp(); err == nil {
 		err = ns.Do(r.listen)
 	}
@@ -162,7 +167,10 @@ func (r *Relay) runWorker(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer worker.Close()
+	ctx, ended := context.WithCancel(ctx)
+	var sender sync.WaitGroup
+	sender.Go(func() { r.siblings.send(ctx, worker) })
+	defer func() { ended(); worker.Close(); sender.Wait() }()
 	defer context.AfterFunc(ctx, func() { worker.Close() })()
 	_, _ = worker.Read(make([]byte, 1))     // it writes nothing, so this waits for its end
 	_ = unix.Kill(worker.PID, unix.SIGKILL) // it has no state

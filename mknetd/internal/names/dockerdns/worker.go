@@ -1,8 +1,8 @@
 package dockerdns
 
 import (
+	"encoding/json"
 	"errors"
-	"io"
 	"net"
 	"net/netip"
 	"os"
@@ -31,7 +31,8 @@ const (
 
 type worker struct {
 	servers []netip.Addr
-	first   atomic.Int64 // the server that has replied last
+	zones   atomic.Pointer[[]Zone] // nil in Docker
+	first   atomic.Int64           // the server that has replied last
 	idle    *time.Timer
 }
 
@@ -49,10 +50,18 @@ func Work() error {
 			w.servers = append(w.servers, a)
 		}
 	}
+	mknetd := json.NewDecoder(os.Stdin)
+	if !w.readZones(mknetd) {
+		return nil
+	}
 	// All goroutines end with the process.
 	go func() { ended <- w.serveUDP(udp) }()
 	go func() { ended <- w.serveTCP(netutil.LimitListener(tcp, maxClients)) }()
-	go func() { _, err := io.Copy(io.Discard, os.Stdin); ended <- err }()
+	go func() {
+		for w.readZones(mknetd) {
+		}
+		ended <- nil
+	}()
 	return <-ended
 }
 
@@ -101,10 +110,11 @@ func (w *worker) serveClient(client *dns.Conn) {
 // answer passes messages on unchanged. It returns nil if no server replies.
 func (w *worker) answer(network string, query []byte) []byte {
 	w.idle.Reset(idleTime)
-	if new(dns.Msg).Unpack(query) != nil {
+	parsed := new(dns.Msg)
+	if parsed.Unpack(query) != nil {
 		return nil
 	}
-	reply, final := ask(network, dockerd, query)
+	reply, final := w.askSiblings(network, parsed, query)
 	for i, first := 0, int(w.first.Load()); !final && i < len(w.servers); i++ {
 		at := (first + i) % len(w.servers)
 		var next []byte
