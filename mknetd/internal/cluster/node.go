@@ -72,6 +72,8 @@ func (c Config) routesIPv6() bool { return c.IPv6 || c.HasIPv6 }
 
 // Node is this host in the cluster.
 type Node struct {
+	Endpoints Endpoints // set it before Start
+
 	cfg     Config
 	log     *slog.Logger
 	dir     *privdir.Dir

@@ -31,6 +31,7 @@ type Endpoint struct {
 	Pod        string   // UID of its pod in Kubernetes, if any
 	Probes     bool     // probes from the node pass
 	Own        string   // its own policy as JSON, if any
+	HadList    bool     // its record says that its pod has an allow list
 }
 
 // Enforcer knows the wanted policies and the content of the maps. You may use it from
@@ -58,6 +59,7 @@ type Enforcer struct {
 	tables    map[[sha256.Size]byte]*table // by a hash of the rules, so that endpoints share tables
 	classes   map[uint32][]string          // groups of each class
 	swept     int                          // number of classes after the last sweep
+	emptyList *table                       // see listCloses
 
 	// The content of the maps.
 	points     map[netip.Addr]point
@@ -119,7 +121,7 @@ func New(pools policy.Pools) *Enforcer {
 func (e *Enforcer) Open(k Kernel, kept ...uint64) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.kernel = k
+	e.kernel, e.emptyList = k, &table{rules: ListRules(), domains: true}
 	e.points, e.identities, e.kept = map[netip.Addr]point{}, map[netip.Addr]uint32{}, map[netip.Addr]bool{}
 	e.classes, e.members, e.inserted = map[uint32][]string{}, map[uint32]int{}, map[uint32]*inserted{}
 	e.unused, e.retired, e.lagging = map[uint32]bool{}, nil, map[*table][]uint32{}
@@ -405,7 +407,7 @@ func (e *Enforcer) pointLocked(a netip.Addr) error {
 	}
 	for i, d := range policy.Directions {
 		for tier := 0; ep != nil && tier < policy.Tiers; tier++ {
-			t := cmp.Or(ep.documents.tables[i][tier], ep.pod.tables[i][tier])
+			t := e.tableLocked(ep, i, tier)
 			if t == nil {
 				continue
 			}
