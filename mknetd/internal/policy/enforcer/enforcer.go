@@ -73,6 +73,8 @@ type Enforcer struct {
 	waiting    map[netip.Addr]uint32 // the classes that addresses get when no table lacks them
 	kept       map[netip.Addr]bool   // endpoints without a readable record, see Open
 
+	overtaken map[netip.Addr][]uint32 // earlier values of waiting, oldest first; see advanceLocked
+
 	changed map[netip.Addr]bool // addresses with a point or identity to write
 	stale   bool                // look at all points
 	last    uint32              // last number used for a table, version or epoch; each is used once
@@ -125,7 +127,7 @@ func (e *Enforcer) Open(k Kernel, kept ...uint64) error {
 	e.points, e.identities, e.kept = map[netip.Addr]point{}, map[netip.Addr]uint32{}, map[netip.Addr]bool{}
 	e.classes, e.members, e.inserted = map[uint32][]string{}, map[uint32]int{}, map[uint32]*inserted{}
 	e.unused, e.retired, e.lagging = map[uint32]bool{}, nil, map[*table][]uint32{}
-	e.lacked, e.waiting = map[uint32]int{}, map[netip.Addr]uint32{}
+	e.lacked, e.waiting, e.overtaken = map[uint32]int{}, map[netip.Addr]uint32{}, map[netip.Addr][]uint32{}
 	e.last = rand.Uint32() // a random start, because open connections remember old epochs
 	for _, t := range e.tables {
 		t.number = 0
@@ -310,7 +312,10 @@ func (e *Enforcer) stepsLocked() (first error) {
 	wanted, spent := e.waiting, map[string]int{}
 	e.waiting = map[netip.Addr]uint32{}
 	for a := range e.changed {
-		wanted[a] = e.classLocked(a, spent)
+		before, waits := wanted[a]
+		if wanted[a] = e.classLocked(a, spent); waits && wanted[a] != before {
+			e.overtaken[a] = append(e.overtaken[a], before)
+		}
 	}
 	e.hurryLocked(wanted)
 	if e.stale {
@@ -332,8 +337,12 @@ func (e *Enforcer) stepsLocked() (first error) {
 		if e.waitsLocked(a, class) {
 			e.waiting[a] = class
 			delete(e.changed, a)
+			if first == nil {
+				note(e.advanceLocked(a))
+			}
 			continue
 		}
+		delete(e.overtaken, a)
 		e.changed[a] = true
 		if first != nil && class != 0 && e.members[class] == 0 {
 			continue // an active table may not know the class yet

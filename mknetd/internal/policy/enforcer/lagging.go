@@ -67,6 +67,30 @@ func (e *Enforcer) waitsLocked(a netip.Addr, class uint32) bool {
 	return e.lacked[class] > 0 && before != class && e.classes[before] != nil
 }
 
+// advanceLocked gives an address that waits the newest of its overtaken classes that all tables
+// know. Otherwise a pod could keep its old rights for ever, by changing its labels all the time.
+func (e *Enforcer) advanceLocked(a netip.Addr) error {
+	for i, class := range slices.Backward(e.overtaken[a]) {
+		if e.lacked[class] == 0 {
+			e.overtaken[a] = e.overtaken[a][i:]
+			return e.identityLocked(a, class)
+		}
+	}
+	return nil
+}
+
+// awaitedLocked returns the classes that addresses will get.
+func (e *Enforcer) awaitedLocked() map[uint32]bool {
+	awaited := map[uint32]bool{}
+	for a, class := range e.waiting {
+		awaited[class] = true
+		for _, earlier := range e.overtaken[a] {
+			awaited[earlier] = true
+		}
+	}
+	return awaited
+}
+
 // hurryLocked ends all lagging if new rules of an administrator would miss an address that waits.
 // They may deny its new group in place of an old one.
 func (e *Enforcer) hurryLocked(wanted map[netip.Addr]uint32) {
@@ -87,10 +111,13 @@ func (e *Enforcer) hurryLocked(wanted map[netip.Addr]uint32) {
 // missesLocked returns true if the table names a group that an address waits to join or to leave.
 func (e *Enforcer) missesLocked(t *table, wanted map[netip.Addr]uint32) bool {
 	for group := range t.groups {
+		has := func(class uint32) bool {
+			_, found := slices.BinarySearch(e.classes[class], group)
+			return found
+		}
 		for a, class := range wanted {
-			_, was := slices.BinarySearch(e.classes[e.identities[a]], group)
-			_, will := slices.BinarySearch(e.classes[class], group)
-			if was != will && e.waitsLocked(a, class) {
+			differs := func(earlier uint32) bool { return has(earlier) != has(class) }
+			if e.waitsLocked(a, class) && (differs(e.identities[a]) || slices.ContainsFunc(e.overtaken[a], differs)) {
 				return true
 			}
 		}
