@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"mknet/mknetd/internal/kernel"
-	"mknet/mknetd/internal/kernel/conntrack"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/crash"
@@ -49,12 +48,11 @@ func (e *Engine) objects(ep endpoint.Endpoint, ns *netns.Namespace) []kernel.Obj
 			},
 		})
 	}
-	flush := func(ctx context.Context) error { return conntrack.Flush(ctx, ep.Addresses()...) }
-	all = append(all, kernel.Object{Kind: kindConntrack, Name: ep.Address.String(), Where: endpoint.InHost, Ensure: flush, Check: kernel.NoFaults, Remove: flush})
+	all = append(all, e.host.OldFlows(ep))
 	return slices.Concat(all, e.host.SubnetRule(ep), e.dhcpSocket(ep, ns), ofLinks(live))
 }
 
-const kindRules, kindConntrack = "iptables", "conntrack"
+const kindRules = "iptables"
 
 // ensureAll makes new objects in order, and stops at the first error.
 func (e *Engine) ensureAll(ctx context.Context, ep endpoint.Endpoint, all []kernel.Object) error {
