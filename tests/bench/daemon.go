@@ -19,6 +19,8 @@ import (
 var nodeMeasures = map[string]func(*node, time.Duration, report.Sample) error{
 	"parallel-calls": (*node).parallelCalls, "single-calls": (*node).singleCalls, "requests": (*node).requests, "streams": (*node).streams,
 	"doctor": (*node).doctor, "top": (*node).top, "idle-cpu": (*node).idleCPU, "idle-memory": (*node).memory,
+	"busy-calls": (*node).busyCalls, "first-calls": (*node).firstCalls, "kernel-memory": (*node).kernelMemory,
+	"mknetd-run": (*node).runTrue, "pasta": startsTrue("pasta", "--config-net", "--quiet", "--runas", "0"), "unshare": startsTrue("unshare", "--net"),
 }
 
 // useNode gives mknetd a policy and the host a connection. Without a conntrack entry the
