@@ -80,6 +80,9 @@ func (s *Server) podmanSetup(ctx context.Context, call pluginCall[podmanContaine
 	if m.IPAM == nil {
 		return nil, errors.New("the container has no IPv4 address in the network's subnet")
 	}
+	if err := s.finishTeardowns(ctx); err != nil {
+		return nil, err
+	}
 	ep, err := s.join(ctx, m)
 	if err != nil {
 		return nil, err

@@ -84,6 +84,8 @@ func forward(verb, netns string, in io.Reader) (json.RawMessage, error) {
 			return reply, nil
 		case errors.Is(err, os.ErrPermission):
 			return nil, fmt.Errorf("%s: permission denied; rootless podman cannot use mknet", Socket)
+		case verb == "Teardown":
+			return nil, deferTeardown(input)
 		case time.Now().After(deadline):
 			return nil, fmt.Errorf("mknetd does not answer (ask: mknetd doctor): %w", err)
 		}

@@ -75,6 +75,7 @@ func Start(engine Engine, cfg config.Config, log *slog.Logger) (*Server, error) 
 		s.restore(ctx)
 		s.work.Go(func() { _ = web.Serve(listener) }) // until stop
 		for {
+			_ = s.finishTeardowns(ctx) // until the next turn; a setup reports the error
 			s.followDocker(ctx)
 			select {
 			case <-ctx.Done():
