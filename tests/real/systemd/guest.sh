@@ -205,14 +205,21 @@ step_wrong_configuration() {
 	eventually unit_is enabled failed
 	[ "$(property NRestarts)" = 0 ]
 	eventually logged mtuu -p err
+	start_with_good_configuration
+}
 
-	# mknetd can read /root, and is not ready before it has.
+# mknetd can read /root, and is not ready before it has. With endpoints it would not join a cluster.
+step_wrong_kubeconfig() {
+	cp $config good.yaml
 	echo 'not a kubeconfig' >/root/kubeconfig
 	echo 'kubernetes: {kubeconfig: /root/kubeconfig}' >$config
 	not systemctl restart mknetd
 	eventually logged /root/kubeconfig -p err
 	not logged 'kubeconfig.*no such file'
+	start_with_good_configuration
+}
 
+start_with_good_configuration() {
 	cp good.yaml $config
 	systemctl stop mknetd
 	systemctl reset-failed mknetd

@@ -9,7 +9,7 @@ set -euo pipefail
 trap 'exit 130' INT TERM
 here=$(dirname "$0") image=$1 package=$2
 shift 2
-[ $# -gt 0 ] || set -- install kernel containers networkd provision guests names restart crash failing_starts nftables journal ufw \
+[ $# -gt 0 ] || set -- install kernel wrong_kubeconfig containers networkd provision guests names restart crash failing_starts nftables journal ufw \
 	reboot after_reboot wrong_configuration upgrade remove purge
 
 ip -batch - <<'IP'
