@@ -136,6 +136,17 @@ func (p *Policies) allowFaults() []fault {
 	return faults
 }
 
+// closeLost closes the pods whose list is missing, as it is after an older release has stored them.
+func (s savedPods) closeLost(listed []endpoint.Endpoint) {
+	for _, ep := range listed {
+		for _, key := range []string{ep.Pod.UID, enforcer.StaticPod(ep.Pod.Namespace, ep.Pod.Name, ep.Pod.UID)} {
+			if rules, known := s.Rules[key]; known && !slices.ContainsFunc(rules, func(r policy.Rules) bool { return r.Tier == policy.TierGroups }) {
+				s.Rules[key] = append(rules, emptyList.rules)
+			}
+		}
+	}
+}
+
 // hasAllowLists also waits until the kernel has a change that is under way.
 func (n *Node) hasAllowLists() bool {
 	n.policyMu.Lock()

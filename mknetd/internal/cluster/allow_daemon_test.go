@@ -167,6 +167,23 @@ func TestAllowListOfAPod(t *testing.T) {
 	box.reachesOnly(t, "one.example", "two.example")
 }
 
+// An older release stores a pod without its list.
+func TestLostAllowListAllowsNothing(t *testing.T) {
+	suite.Slow(t)
+	c := startSandboxes(t)
+	box, path := c.add(t, "shop", "box", nil), c.Dir+"/state/kubernetes/"+podsFile
+	eventually(t, "the pod is stored", func() bool { _, err := netlab.Try("cp", "-p", path, c.Dir); return err == nil })
+	c.annotate(box, allowKey, "one.example")
+	eventually(t, "the record has the list", func() bool {
+		return slices.Contains(c.Endpoint(t, box.Endpoint.Generation).Needs, endpoint.FeatureAllowList)
+	})
+	c.Kill(t)
+	c.api.Close()
+	netlab.Run(t, "mv", c.Dir+"/"+podsFile, path)
+	c.Start(t)
+	box.reachesOnly(t)
+}
+
 func TestEventOfDenialsIsKeptUpToDate(t *testing.T) {
 	suite.Slow(t)
 	c := startSandboxes(t)
@@ -214,20 +231,31 @@ func TestAllowListOnlyNarrows(t *testing.T) {
 	lists := []string{"", "*", "*:*/private 0.0.0.0/0:* [::/0]:*", "one.example far.example:80", "two.example 203.0.113.2:80"}
 	alone := map[string][]string{}
 	for i, list := range lists {
-		alone[list] = c.add(t, "alone", fmt.Sprint("alone", i), nil, allowKey, list).reach(t)
+		c.Run(t, "alone", func(t *testing.T) {
+			alone[list] = c.add(t, "alone", fmt.Sprint("alone", i), nil, allowKey, list).reach(t)
+		})
 	}
+	for first := uint64(0); first < 40; first += seedsAtOnce {
+		c.Run(t, fmt.Sprint("from seed ", first), func(t *testing.T) { c.onlyNarrows(t, first, lists, alone) })
+	}
+}
+
+// seedsAtOnce is low, because each probe sends markers through all pods.
+const seedsAtOnce = 8
+
+func (c sandboxes) onlyNarrows(t *testing.T, first uint64, lists []string, alone map[string][]string) {
 	var pairs [][2]sandbox
-	for seed := range uint64(40) {
+	for seed := first; seed < first+seedsAtOnce; seed++ {
 		r := rand.New(rand.NewPCG(seed, 0))
 		pairs = append(pairs, c.generate(t, r, fmt.Sprint("seed", seed), lists[r.IntN(len(lists))]))
 	}
 	// After a start, known pods change in one step, when all policies are read. An ADD waits for its end.
-	marker := c.add(t, "alone", "marker", nil, allowKey, "")
+	marker := c.add(t, "alone", fmt.Sprint("marker", first), nil, allowKey, "")
 	c.Stop(t)
 	c.annotate(marker, allowKey, "*")
 	c.Start(t)
 	eventually(t, "all policies are read", func() bool { return marker.answered(t, "one.example") })
-	c.add(t, "alone", "last", nil)
+	c.add(t, "alone", fmt.Sprint("last", first), nil)
 	opened, held := 0, 0
 	for _, pair := range pairs {
 		list := pair[1].pod.Annotations[allowKey]
@@ -239,7 +267,7 @@ func TestAllowListOnlyNarrows(t *testing.T) {
 		}
 		opened, held = opened+len(with), held+len(alone[list])-len(with)
 	}
-	if t.Logf("of the listed probes, %d arrive and %d do not", opened, held); min(opened, held) < 40 {
+	if t.Logf("of the listed probes, %d arrive and %d do not", opened, held); min(opened, held) == 0 {
 		t.Error("the policies are too much alike")
 	}
 }

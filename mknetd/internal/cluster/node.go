@@ -72,7 +72,7 @@ func (c Config) routesIPv6() bool { return c.IPv6 || c.HasIPv6 }
 
 // Node is this host in the cluster.
 type Node struct {
-	Endpoints Endpoints // set it before Start
+	Endpoints Endpoints // set it before Enforce
 
 	cfg     Config
 	log     *slog.Logger

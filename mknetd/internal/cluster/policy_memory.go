@@ -151,6 +151,9 @@ func (n *Node) Enforce(to Enforcer) error {
 	var pods savedPods
 	var four, six, byGroup savedAddresses
 	err := errors.Join(n.readPods(&pods), n.read(addressesFile, &four, &six, &byGroup))
+	if n.Endpoints != nil {
+		pods.closeLost(n.Endpoints.Listed())
+	}
 	n.policies = NewPolicies(n.cfg.Node, to, n.log)
 	n.policies.restore(pods, four, six, byGroup)
 	return err

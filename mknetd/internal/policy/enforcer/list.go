@@ -85,8 +85,12 @@ func (e *Enforcer) ListFault(key string) string {
 	case len(list.over) > 0:
 		return "egress is closed: the allow list " + list.over[0]
 	}
-	for _, ep := range e.endpoints {
-		if ep.pod == pod && ep.listCloses() {
+	for a, ep := range e.endpoints {
+		switch {
+		case ep.pod != pod:
+		case e.points[a].tables[0][policy.TierGroups] != e.tableLocked(ep, 0, int(policy.TierGroups)):
+			return "the pod still has its earlier rules, because the node's kernel has refused the allow list. mknetd tries again"
+		case ep.listCloses():
 			return "egress is closed: a SecurityGroup or the endpoint's own policy limits it, and an allow list cannot be combined with these. Remove the list, or ask an administrator"
 		}
 	}

@@ -97,6 +97,15 @@ func TestListOfAnUnknownPodAllowsNothing(t *testing.T) {
 	}
 }
 
+func TestUnwrittenListHasAFault(t *testing.T) {
+	f, e := open(t, parse(t, endpoints(0), "acl a {}"))
+	for _, f.stuck = range []string{"point", ""} {
+		if err := e.SetPod("uid0", []policy.Rules{ListRules()}, nil); (e.ListFault("uid0") != "") != (f.stuck != "") {
+			t.Errorf("the fault is %q after the error %v", e.ListFault("uid0"), err)
+		}
+	}
+}
+
 func TestListWithoutADataPathHasAFault(t *testing.T) {
 	e := New(pools)
 	if err := e.SetPod("uid0", []policy.Rules{ListRules()}, nil); err != nil || e.ListFault("uid0") == "" {
