@@ -34,6 +34,7 @@ func openNode(ctx context.Context, cfg config.Config, st *records.Store, log *sl
 		n.cluster, err = cluster.Open(cluster.Config{
 			Kubeconfig: k.Kubeconfig, Node: k.Node, Direct: k.Routes == "direct", ChildClasses: k.ChildClasses,
 			IPv6: k.IPv6, HasIPv6: slices.ContainsFunc(st.List(), endpoint.Endpoint.DualStack),
+			Encrypt: k.Encrypt, WireGuardPort: k.WireGuardPort, ClusterCIDRs: k.ClusterCIDRs,
 			Port: k.VXLANPort, Socket: cfg.Socket, StateDir: cfg.StateDir,
 			Reach:     func(ctx context.Context, others []netip.Prefix) error { return n.Reach(ctx, others) },
 			Documents: func(d []policy.Object, faults []string) { n.SetDocuments(d, faults) },

@@ -48,6 +48,7 @@ var Table = []Metric{
 	{"mknet_degraded_endpoints", Gauge, []string{"mode"}, "READY endpoints with a fault that the audit could not repair.", "4"},
 	{"mknet_dual_stack_endpoints", Gauge, nil, "READY endpoints with an IPv6 address. The other metrics count both families together.", ""},
 	{"mknet_egress_info", Gauge, []string{"link", "address"}, "Always 1; the labels have the egress interface. Absent if there is none.", ""},
+	{"mknet_encryption_peers", Gauge, []string{"state"}, "Other nodes by the way of packets to their pods: encrypted, clear (under prefer) or blocked (under require). Absent without kubernetes.encrypt.", "3"},
 	{"mknet_endpoints", Gauge, []string{"mode", "state"}, "Endpoints by mode and state.", "12"},
 	{"mknet_faults_found_total", Counter, []string{"kind", "by"}, "Differences between kernel objects and their records, by kind of object and by finder: check, audit or doctor. Each check counts them again.", "kind: about 25, by: 3"},
 	{"mknet_flow_records_lost_total", Counter, nil, "Flow records that found no room in the kernel's buffer.", ""},
