@@ -186,6 +186,7 @@ KERNELS ?= 6.1 6.12 newest
 kernels: setup build-demo ## run a pod, a guest and a child on Debian's kernels in QEMU; KERNELS=minimal builds one without BTF
 	@scripts/setup.sh tests/real/twokernel/packages.txt $(if $(filter minimal,$(KERNELS)),tests/real/twokernel/build-packages.txt)
 	@go test -c -vet=off -ldflags='-s -w' -o bin/tools/hostile.test ./tests/node/hostile
+	@go test -c -vet=off -ldflags='-s -w' -o bin/tools/cluster.test ./mknetd/internal/cluster
 	@for kernel in $(KERNELS); do tests/real/twokernel/image.sh bin bin/kernels/$$kernel $$kernel; done
 	@go test -c -tags twokernel -vet=off -ldflags='-s -w' -o bin/tools/kernels.test ./scripts/demo
 	@printf '%s\n' $(KERNELS) | xargs -P 2 -I {} bash -c \

@@ -10,6 +10,14 @@ cni:
 # vxlan, or direct if the network between the nodes carries the addresses of pods.
 routes: vxlan
 
+# WireGuard between the nodes, on UDP port 9109: never, prefer or require. In a running cluster,
+# go through prefer in both directions: docs/encryption.md.
+encrypt: never
+
+# The cluster's whole ranges for pods, such as [10.244.0.0/16]. Set them with require, or packets to
+# a node that mknetd does not know yet go to the default gateway.
+clusterCIDRs: []
+
 # New pods also get an IPv6 address. The nodes need a pod range of each family.
 ipv6: false
 
