@@ -24,6 +24,8 @@ var runElsewhere = map[string]string{
 	"docs/encryption.md sh":  "tests/real/kubernetes/encrypt.sh",
 	"docs/ipv6-prefix.md sh": "tests/node/hosts/uplinks_test.go",
 	"docs/kubernetes.md sh":  "tests/real/kubernetes/page.sh",
+	"docs/pod-lists.md sh":   "tests/real/kubernetes/denials.sh",
+	"docs/way-out.md sh":     "tests/node/hosts/way_out_test.go",
 	"spec/go.md go":          "tests/node/docs/go_test.go",
 	"spec/go.md gomod":       "tests/node/docs/go_test.go",
 }
