@@ -255,14 +255,20 @@ func (f *configFlags) connected(ask func(*cobra.Command, *client.Client, []strin
 // withVersions explains why a mknetd of another release may refuse valid input, such as a new
 // kind of rule. The client itself recognizes unknown routes and fields.
 func withVersions(cmd *cobra.Command, c *client.Client, err error) error {
-	if refused, ok := errors.AsType[*specapi.Error](err); !ok || refused.Code != specapi.InvalidArgument {
+	if err == nil || status(err) != ExitRefused || specapi.CodeOf(err) == specapi.NotFound {
 		return err
 	}
 	own := cmd.Root().Version
-	if health, _ := c.Health(cmd.Context()); health.Version != "" && health.Version != own { // no reply, no hint
-		return fmt.Errorf("%w\n  -> the running mknetd has version %s, and this program %s: after an upgrade, restart mknetd", err, health.Version, own)
+	health, _ := c.Health(cmd.Context()) // no reply, no hint
+	if health.Version == "" || health.Version == own {
+		return err
 	}
-	return err
+	hint := fmt.Sprintf("  -> the running mknetd has version %s, and this program %s: after an upgrade, restart mknetd", health.Version, own)
+	if exit, ok := errors.AsType[*exitError](err); ok && exit.err == nil {
+		cmd.PrintErrln(hint)
+		return err
+	}
+	return fmt.Errorf("%w\n%s", err, hint)
 }
 
 // socket returns the socket from the flag, or else from the file.
