@@ -55,9 +55,9 @@ build-crash: ## build the programs with crash points into bin/crashpoints/
 	$(GOBUILD) -tags crashpoints -o bin/crashpoints/mk-shim ./shim
 
 # A build with another layout of the policy maps, for the test that changes between builds.
-bin/other/mknetd: $(shell find mknetd spec shim/tun go.mod -type f)
+bin/other/mknetd: $(shell find mknetd mk-cni spec shim/tun go.mod -type f)
 	@rm -rf bin/other && mkdir -p bin/other/src
-	@cp -r go.mod go.sum spec mknetd shim bin/other/src
+	@cp -r go.mod go.sum spec mknetd mk-cni shim bin/other/src
 	@sed -i 's/^\t__u32 back;/\t__u32 other[2];\n&/' bin/other/src/mknetd/internal/kernel/datapath/bpf/policy_maps.h
 	@go generate -C bin/other/src ./mknetd/internal/kernel/datapath/bpf
 	go build -C bin/other/src -trimpath -o .. ./mknetd
