@@ -88,6 +88,7 @@ var checks = []struct {
 	{"children", checkChildren},
 	{"dns", checkDNS},
 	{"names", checkNames},
+	{"docker", checkDocker},
 	{"cni", checkCNI},
 	{"loopback", checkLoopback},
 	{"cluster", checkCluster},
