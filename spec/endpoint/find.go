@@ -57,7 +57,11 @@ func (e Endpoint) fits(name string) (fit int) {
 
 // HasName reports whether name is one of the endpoint's whole names, see Find.
 func (e Endpoint) HasName(name string) bool {
-	if addr, err := netip.ParseAddr(name); err == nil && (addr == e.Address || addr == e.IPv6.Address) {
+	addr, err := netip.ParseAddr(strings.TrimSuffix(strings.TrimPrefix(name, "["), "]")) // as in a URL
+	if prefix, bad := netip.ParsePrefix(name); bad == nil {                              // as in a CNI result
+		addr, err = prefix.Addr(), nil
+	}
+	if err == nil && (addr == e.Address || addr == e.IPv6.Address) {
 		return true
 	}
 	switch name {
