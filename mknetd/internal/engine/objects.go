@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"sync"
 
 	"mknet/mknetd/internal/kernel"
 	"mknet/mknetd/internal/kernel/links"
@@ -54,8 +55,17 @@ func (e *Engine) objects(ep endpoint.Endpoint, ns *netns.Namespace) []kernel.Obj
 
 const kindRules = "iptables"
 
-// ensureAll makes new objects in order, and stops at the first error.
+// ensureAll makes new objects in order, and stops at the first error. A lone ADD starts
+// iptables at once, and waits for it at the rules' place. Many ADDs gain more from sharing a call.
 func (e *Engine) ensureAll(ctx context.Context, ep endpoint.Endpoint, all []kernel.Object) error {
+	if i := slices.IndexFunc(all, func(o kernel.Object) bool { return o.Kind == kindRules }); i >= 0 && e.firewall.Alone() {
+		var early sync.WaitGroup
+		defer early.Wait() // an undo must come after it
+		var err error
+		rules := all[i]
+		early.Go(func() { err = rules.Make(ctx) })
+		all[i].Create = func(context.Context) error { early.Wait(); return err }
+	}
 	for i, o := range all {
 		if err := context.Cause(ctx); err != nil {
 			return fmt.Errorf("before %s: %w", o, err)

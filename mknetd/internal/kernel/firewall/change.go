@@ -39,6 +39,9 @@ func (f *Firewall) Expect(ctx context.Context) (_ context.Context, over func()) 
 	return ctx, func() { over4(); over6() }
 }
 
+// Alone returns true after Expect, if there is no other change to share a call with.
+func (f *Firewall) Alone() bool { return f.changes.Alone() }
+
 // Remove deletes the rules of an endpoint, if it has any.
 func (f *Firewall) Remove(ctx context.Context, gen endpoint.Generation) error {
 	return f.inEach(func(f *Firewall) error { return f.changes.Do(ctx, change{endpoint.Endpoint{Generation: gen}, true}) })
