@@ -1,6 +1,7 @@
 package containers
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -61,9 +62,7 @@ func (s *Server) settleLocked(ctx context.Context, path string) (err error) {
 	if err := s.assignRoles(all); err != nil {
 		return err
 	}
-	if c.names == nil {
-		c.names, err = dockerdns.Start(path, &c.siblings, func() []string { return s.dns().Nameservers }, s.log)
-	}
+	err = s.startRelay(path, c)
 	var r rights
 	for _, m := range all {
 		var wrong error
@@ -73,6 +72,13 @@ func (s *Server) settleLocked(ctx context.Context, path string) (err error) {
 		err = errors.Join(err, s.settleMember(ctx, m, r))
 	}
 	return errors.Join(err, c.openHost(path, r.hostPorts))
+}
+
+func (s *Server) startRelay(path string, c *container) (err error) {
+	if c.names == nil {
+		c.names, err = dockerdns.Start(path, &c.siblings, func() []string { return s.dns().Nameservers }, s.log)
+	}
+	return err
 }
 
 // assignRoles sets Publishes and Listed. It stores them first, so that a crash leaves no rules behind.
@@ -95,7 +101,7 @@ func (s *Server) settleMember(ctx context.Context, m *member, r rights) error {
 	}
 	ep.Pod.Name, ep.BasePolicy, ep.HostAccess, ep.Ports = m.Name, r.policy, r.hostAccess, nil
 	if m.Publishes {
-		for _, p := range m.Ports {
+		for _, p := range slices.SortedStableFunc(slices.Values(m.Ports), func(a, b port) int { return cmp.Compare(a.HostPort, b.HostPort) }) {
 			ep.Ports = append(ep.Ports, p.String())
 		}
 	}

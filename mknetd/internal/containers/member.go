@@ -150,6 +150,13 @@ func (s *Server) restore(ctx context.Context) {
 	for _, m := range s.storedMembers() {
 		s.members[m.ID], s.containers[m.Netns] = m, new(container)
 	}
+	// Names come first, because the ports of many containers take seconds.
+	s.nameSiblingsLocked()
+	for _, m := range s.members {
+		if !s.isGone(m) {
+			_ = s.startRelay(m.Netns, s.containers[m.Netns]) // the sweep tries again, and logs the error
+		}
+	}
 	s.sweep(ctx)
 }
 

@@ -1,6 +1,7 @@
 package containers
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -20,6 +21,9 @@ import (
 
 // portmapTime ends before dockerd gives up a call, after 30 s.
 const portmapTime = 25 * time.Second
+
+// maxPorts bounds the time for which other containers wait, because portmap runs iptables for each rule.
+const maxPorts = 128
 
 var protocolNames = map[policy.Protocol]string{policy.TCP: "tcp", policy.UDP: "udp"}
 
@@ -57,6 +61,9 @@ func (p port) hold(dualStack bool) (io.Closer, error) {
 
 // publish may be repeated.
 func (m *member) publish(ctx context.Context, ep endpoint.Endpoint) error {
+	if len(m.Ports) > maxPorts {
+		return fmt.Errorf("a container can publish at most %d ports, and this one has %d", maxPorts, len(m.Ports))
+	}
 	m.releasePorts()
 	for _, p := range m.Ports {
 		if a, _ := netip.ParseAddr(p.HostIP); a.Is6() && !ep.DualStack() {
@@ -123,14 +130,14 @@ func (m *member) portmap(ctx context.Context, program, verb string, addresses []
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, portmapTime)
+	ctx, cancel := context.WithTimeoutCause(ctx, portmapTime, fmt.Errorf("has not finished in %s: the host is too busy for %d published ports", portmapTime, len(m.Ports)))
 	defer cancel()
 	args := &invoke.Args{Command: verb, ContainerID: m.ContainerID, IfName: m.IfName, Path: filepath.Dir(program)}
 	if verb == "ADD" {
 		args.NetNS = m.Netns
 	}
 	if err := invoke.ExecPluginWithoutResult(ctx, program, text, args, nil); err != nil {
-		return fmt.Errorf("%s %s: %w", program, verb, err)
+		return fmt.Errorf("%s %s: %w", program, verb, cmp.Or(context.Cause(ctx), err))
 	}
 	return nil
 }
