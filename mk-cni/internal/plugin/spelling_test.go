@@ -8,11 +8,11 @@ import (
 )
 
 func TestMisspeltPolicyKeyStopsOnlyADD(t *testing.T) {
-	const misspelt = `"capabilities":{"polcy":true}`
+	const misspelt = `"runtimeConfig":{"polcy":{"egressDefault":"deny"}}`
 	l := newLab(t)
 	in := l.add()
 	in.members = misspelt
-	l.fails(in, types.ErrUnsupportedField, "capabilities.polcy", `"policy"`)
+	l.fails(in, types.ErrUnsupportedField, "runtimeConfig.polcy", `"policy"`)
 	l.unchanged()
 
 	in.members = `"dns":{"note\u001b":"ours","searches":["corp.example"]}`

@@ -144,8 +144,8 @@ func hasServer() bool {
 		return false
 	}
 	// A missing file has no sockets.
-	tcp, _ := proc.NetTCP()
-	tcp6, _ := proc.NetTCP6()
+	tcp, _ := proc.NetTCP()   //nolint:staticcheck // netlink needs CONFIG_INET_DIAG
+	tcp6, _ := proc.NetTCP6() //nolint:staticcheck // the same
 	udp, _ := proc.NetUDP()
 	udp6, _ := proc.NetUDP6()
 	for _, s := range slices.Concat(tcp, tcp6, procfs.NetTCP(udp), procfs.NetTCP(udp6)) {

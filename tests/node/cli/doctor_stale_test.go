@@ -78,3 +78,19 @@ func TestDoctorSparesAPodWithItsOwnStack(t *testing.T) {
 	defer unix.Close(socket)
 	n.DoctorSilent(t)
 }
+
+// firewalld, Docker and wg-quick drop forged packets in prerouting, and a VPN adds routing rules.
+func TestDoctorSparesFiltersForOthers(t *testing.T) {
+	n := node.NewDual(t)
+	w := n.BootWorkload(t, "veth", "web", nil)
+	netlab.Run(t, "nft", `table inet other { chain pre { type filter hook prerouting priority 10
+		meta nfproto ipv6 fib saddr . mark . iif oif missing drop
+		iifname != "docker0" ip daddr 172.17.0.2 drop
+		iifname != "wg0" ip daddr 10.8.0.2 fib saddr type != local drop
+		ct state invalid drop
+		tcp flags & (fin | syn | rst | ack) == 0 drop; }; }`)
+	netlab.Shell(t, "ip rule add pref 9 from 192.0.2.0/24 prohibit")
+	defer netlab.Shell(t, "nft delete table inet other; ip rule del pref 9")
+	netlab.MustPing(t, w.Namespace, netlab.InternetAddr6)
+	n.DoctorSilent(t)
+}
