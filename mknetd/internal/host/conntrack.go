@@ -11,7 +11,7 @@ import (
 func (k *Keeper) openSightings() {
 	var err error
 	if k.sightings, err = conntrack.OpenSightings(); err != nil {
-		k.log.Info("each ADD searches all of conntrack; Linux 6.4 with BTF avoids that", "err", err)
+		k.log.Info("each ADD searches all of conntrack on this kernel", "err", err)
 	}
 }
 

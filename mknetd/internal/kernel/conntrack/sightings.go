@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 
 	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/btf"
 	"github.com/cilium/ebpf/link"
 	"golang.org/x/sys/unix"
 
@@ -47,6 +48,9 @@ type Sightings struct {
 
 // OpenSightings needs Linux 6.4 with BTF, and a loaded conntrack. Close the result.
 func OpenSightings() (_ *Sightings, err error) {
+	if err := checkBuiltIn(); err != nil {
+		return nil, err
+	}
 	var objects bpf.SightingsObjects
 	if err := bpf.LoadSightingsObjects(&objects, nil); err != nil {
 		return nil, err
@@ -162,9 +166,29 @@ func (s *Sightings) countInserted() (sum uint32, err error) {
 	return sum, err
 }
 
-// tracksElsewhere returns true if a module is loaded that adds entries outside the hooks of IP.
+// otherTrackers are the modules that add entries outside the hooks of IP, each with one of its functions.
+var otherTrackers = map[string]string{"openvswitch": "ovs_ct_execute", "act_ct": "tcf_ct_act", "nf_conntrack_bridge": "nf_ct_bridge_post"}
+
+// tracksElsewhere returns true if one of otherTrackers is loaded.
 func tracksElsewhere() bool {
-	return slices.ContainsFunc([]string{"openvswitch", "act_ct", "nf_conntrack_bridge"}, func(module string) bool {
-		return unix.Access("/sys/module/"+module, unix.F_OK) == nil
-	})
+	for module := range otherTrackers {
+		if unix.Access("/sys/module/"+module, unix.F_OK) == nil {
+			return true
+		}
+	}
+	return false
+}
+
+// checkBuiltIn looks for otherTrackers in the kernel itself, because /sys/module lacks most built-in modules.
+func checkBuiltIn() error {
+	types, err := btf.LoadKernelSpec()
+	if err != nil {
+		return err
+	}
+	for module, function := range otherTrackers {
+		if _, err := types.AnyTypesByName(function); !errors.Is(err, btf.ErrNotFound) {
+			return fmt.Errorf("the kernel has %s built in", module)
+		}
+	}
+	return nil
 }

@@ -4,7 +4,6 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
-	"os"
 	"testing"
 
 	"github.com/cilium/ebpf"
@@ -41,7 +40,7 @@ func TestSightingsMissNoEntry(t *testing.T) {
 
 		s, err := OpenSightings()
 		defer s.Close()
-		if _, noBTF := os.Stat("/sys/kernel/btf/vmlinux"); noBTF == nil && features.HaveProgramType(ebpf.Netfilter) == nil {
+		if checkBuiltIn() == nil && features.HaveProgramType(ebpf.Netfilter) == nil {
 			netlab.Must(t, err)
 			s.surveys.Wait()
 		}
@@ -90,4 +89,13 @@ func TestSightingsMissNoEntry(t *testing.T) {
 		spared(early)
 		flushed(lasting)
 	})
+}
+
+func TestOtherTrackersAreFound(t *testing.T) {
+	netlab.Clean(t)
+	otherTrackers["printk"] = "vprintk" // each kernel has both
+	defer delete(otherTrackers, "printk")
+	if _, err := OpenSightings(); err == nil || !tracksElsewhere() {
+		t.Errorf("built in: %v; loaded: %t", err, tracksElsewhere())
+	}
 }
