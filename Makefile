@@ -209,6 +209,7 @@ bench-policy: setup build ## measure the cost of policies, iptables and nft; BEN
 	go run ./tests/bench policy
 
 bench-node: setup build reference ## measure ADD, DEL and a TAP beside ptp, and nodes with 4,096 endpoints; BENCH_OUT=DIR writes node.json
+	@scripts/setup.sh tests/bench/packages.txt
 	go run ./tests/bench node $(BENCH_FLAGS)
 
 bench-sandbox: setup bpf-tools build bin/other/mknetd ## measure rules by name, tls beside proxies, policy set and flow records; BENCH_OUT=DIR writes sandbox.json
