@@ -39,7 +39,7 @@ func TestSightingsMissNoEntry(t *testing.T) {
 		send(host, early)
 
 		s, err := OpenSightings()
-		defer s.Close()
+		t.Cleanup(s.Close) // an older kernel gives nil, which must work too
 		if checkBuiltIn() == nil && features.HaveProgramType(ebpf.Netfilter) == nil {
 			netlab.Must(t, err)
 			s.surveys.Wait()
