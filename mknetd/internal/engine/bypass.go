@@ -12,7 +12,7 @@ import (
 // confinedContainer reports whether a second network would defeat the endpoint's purpose. Docker
 // and podman add one without asking mknet. With CNI, a pod's list of networks is the operator's.
 func confinedContainer(ep endpoint.Endpoint) bool {
-	return (ep.IPAM == "docker" || ep.IPAM == "podman") && ep.Policy != ""
+	return links.OfContainerEngine(ep) && ep.Policy != ""
 }
 
 // bypasses is only checked, because such a link is not mknet's to remove.
