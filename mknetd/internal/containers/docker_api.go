@@ -107,7 +107,7 @@ func (s *Server) confirm(ctx context.Context, m *member, known map[string]docker
 	case s.members[m.ID] != m, exists && c.Name == m.Name:
 		return nil
 	case !exists:
-		return s.leaveLocked(ctx, m.ID)
+		return s.forgetLocked(ctx, m.ID)
 	}
 	m.Name = c.Name
 	if err := s.save(m.ID+memberSuffix, m, privdir.Unsynced); err != nil {

@@ -102,6 +102,9 @@ func (s *Server) createLocked(ctx context.Context, m *member) (endpoint.Endpoint
 		MAC: m.MAC, IPAM: m.IPAM, IPAM6: m.IPAM6, IPMasq: true, NoDNAT: len(m.Ports) == 0,
 		HostAccess: r.hostAccess, BasePolicy: r.policy,
 	}, nil, endpoint.Process{})
+	if err == nil && r.policy == "" && s.dns().Nameservers[0] == anyServer {
+		s.log.Warn("the container resolves only its siblings, because the host names no DNS server that it can reach: set resolver.nameservers", "endpoint", m.String())
+	}
 	hasDefault := func(m *member) bool { ep, err := s.endpointOf(m); return err == nil && ep.MainDefault }
 	if err == nil && r.policy != "" && !slices.ContainsFunc(all, hasDefault) {
 		err = errForeignGateway
@@ -131,6 +134,11 @@ func (s *Server) leaveLocked(ctx context.Context, id string) error {
 	delete(s.members, id)
 	_ = s.settleLocked(ctx, m.Netns) // the sweep tries again, and logs the error
 	return s.remove(id + memberSuffix)
+}
+
+// forgetLocked is for a member about which its engine will make no further call.
+func (s *Server) forgetLocked(ctx context.Context, id string) error {
+	return errors.Join(s.leaveLocked(ctx, id), s.remove(id+dockerEndpointSuffix))
 }
 
 func (s *Server) storedMembers() (all []*member) {
@@ -183,7 +191,7 @@ func (s *Server) sweepLocked(ctx context.Context) {
 		if !s.isGone(m) {
 			continue
 		}
-		if err := s.leaveLocked(ctx, id); err != nil && ctx.Err() == nil {
+		if err := s.forgetLocked(ctx, id); err != nil && ctx.Err() == nil {
 			s.log.Warn("cannot remove the network of an ended container, trying again", "endpoint", m.String(), "err", err)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"net/netip"
 	"os"
 	"slices"
@@ -24,9 +25,19 @@ type network struct {
 
 // checkNetwork refuses a network in which no container could start.
 func (s *Server) checkNetwork(n network) error {
-	for _, ours := range links.Ranges(s.cfg.Pools(), s.cfg.PodPools) {
+	used := links.Ranges(s.cfg.Pools(), s.cfg.PodPools)
+	addresses, err := net.InterfaceAddrs()
+	if err != nil {
+		return err
+	}
+	for _, a := range addresses { // the first container would cut the host off that network
+		if p, err := netip.ParsePrefix(a.String()); err == nil {
+			used = append(used, links.Range{Name: "host's network", Prefix: p.Masked()})
+		}
+	}
+	for _, ours := range used {
 		if i := slices.IndexFunc(n.Subnets, ours.Prefix.Overlaps); i >= 0 {
-			return fmt.Errorf("subnet %s overlaps the %s %s of mknetd: choose another with --subnet", n.Subnets[i], ours.Name, ours.Prefix)
+			return fmt.Errorf("subnet %s overlaps the %s (%s): choose another with --subnet", n.Subnets[i], ours.Name, ours.Prefix)
 		}
 	}
 	m := &member{Net: n}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/miekg/dns"
 	"golang.org/x/net/netutil"
+	"golang.org/x/time/rate"
 
 	"mknet/mknetd/internal/kernel/confined"
 	"mknet/mknetd/internal/names/forwarder"
@@ -25,6 +26,8 @@ const (
 	idleTime   = 30 * time.Second
 	maxQueries = 512 // at once; more wait in the sockets
 	maxClients = 64  // over TCP
+	// maxRate bounds the CPU time that a container takes outside its cgroup, in queries a second.
+	maxRate = 2000
 	// askTime lets the resolver try all its servers.
 	askTime = forwarder.QueryTime + time.Second
 )
@@ -34,6 +37,7 @@ type worker struct {
 	zones   atomic.Pointer[[]Zone] // nil in Docker
 	first   atomic.Int64           // the server that has replied last
 	idle    *time.Timer
+	pace    *rate.Limiter
 }
 
 // Work gives up root and all files, and relays queries until it is idle or mknetd ends.
@@ -44,7 +48,7 @@ func Work() error {
 		return err
 	}
 	ended := make(chan error)
-	w := &worker{idle: time.AfterFunc(idleTime, func() { ended <- nil })}
+	w := &worker{pace: rate.NewLimiter(maxRate, maxQueries), idle: time.AfterFunc(idleTime, func() { ended <- nil })}
 	for text := range strings.FieldsSeq(os.Getenv(serversEnv)) {
 		if a, err := netip.ParseAddr(text); err == nil {
 			w.servers = append(w.servers, a)
@@ -88,6 +92,7 @@ func (w *worker) serveTCP(listener net.Listener) error {
 		if err != nil {
 			return err
 		}
+		time.Sleep(w.pace.Reserve().Delay())
 		go w.serveClient(&dns.Conn{Conn: conn})
 	}
 }
@@ -110,6 +115,7 @@ func (w *worker) serveClient(client *dns.Conn) {
 // answer passes messages on unchanged. It returns nil if no server replies.
 func (w *worker) answer(network string, query []byte) []byte {
 	w.idle.Reset(idleTime)
+	time.Sleep(w.pace.Reserve().Delay())
 	parsed := new(dns.Msg)
 	if parsed.Unpack(query) != nil {
 		return nil

@@ -49,9 +49,9 @@ func listConfines(t *testing.T, engine string) {
 	h.await(t, "mknetd flows web", "secret.example.net")
 	h.sh(t, "mknetd policy allow web example.net; $E exec web"+curl+"https://example.net", "site example.net")
 	h.sh(t, "mknetd trace web example.org:443; mknetd endpoints", "8080:80/tcp")
-	h.await(t, "mknetd top", "web")
+	h.sh(t, "TERM=xterm script -qec 'mknetd top --pages 1 --interval 100ms' /dev/null", "web") // a pipe gets no names
 	h.await(t, curl+"http://localhost:8080", "sibling")
-	netlab.MustConnect(t, h.Internet, netlab.At(netlab.HostAddr, 8080))
+	h.wantPublished(t, netlab.HostAddr)
 	h.sh(t, "$E run --rm --network jobs box"+curl+"http://web", "sibling")
 	h.sh(t, "$E rm -f web; $E network rm jobs")
 	h.wantNothingLeft(t)
@@ -128,8 +128,14 @@ func bothFamilies(t *testing.T, engine string) {
 	for _, f := range []netlab.Family{netlab.IPv4, netlab.IPv6} {
 		h.sh(t, "$E run --rm --network jobs box"+curl+f.Pick("-4", "-6")+" https://example.org http://web", "site example.org", "sibling")
 		h.fails(t, "$E exec web"+curl+"https://"+netlab.At(sites.Address(f, "example.net"), 443), refused)
-		netlab.Contains(t, h.Internet.Run(t, "curl", "-sS", "http://"+netlab.At(f.Pick(netlab.HostAddr, netlab.HostAddr6), 8080)), "sibling")
+		h.wantPublished(t, f.Pick(netlab.HostAddr, netlab.HostAddr6))
 	}
 	h.sh(t, "$E rm -f web; $E network rm jobs")
 	h.wantNothingLeft(t)
+}
+
+// wantPublished fetches the page at port 8080 from another machine.
+func (h *host) wantPublished(t *testing.T, address string) {
+	t.Helper()
+	netlab.Contains(t, h.Internet.Run(t, "curl", "-sS", "http://"+netlab.At(address, 8080)), "sibling")
 }

@@ -133,7 +133,7 @@ func TestDockerRestarts(t *testing.T) {
 		h.await(t, "mknetd endpoints web", "8080:80/tcp")
 		h.wantUnresolved(t, "web", step.name+".example.net")
 		h.await(t, "mknetd flows web", step.name+".example.net")
-		netlab.MustConnect(t, h.Internet, netlab.At(netlab.HostAddr, 8080))
+		h.wantPublished(t, netlab.HostAddr)
 		if all := h.List(t); len(all) != 1 {
 			t.Fatalf("%d endpoints, want 1", len(all))
 		}
