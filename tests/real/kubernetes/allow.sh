@@ -27,7 +27,7 @@ list "mknet.internal/allow.claim=service.$domain $two:8080 [$two6]:8080"
 soon "a second key adds a Service" "^from $box$" call lists/box service
 check "and an IPv6 address" "^from fd00" call lists/box "$two6"
 policy lists/box "{podSelector: {matchLabels: {name: box}}, policyTypes: [Egress], egress: [{ports: [{port: 53, protocol: UDP}]}, {to: [{podSelector: {matchLabels: {name: one}}}]}]}"
-soon "a NetworkPolicy still holds" refused call lists/box "$two"
+soon "a NetworkPolicy still holds" timeout call lists/box "$two"
 check "and a peer that both allow answers" "^from $box$" call lists/box one
 soon "an Event names the kind of that policy" "$two:8080/tcp \(by NetworkPolicy\)" tenant get events
 tenant delete networkpolicy box > /dev/null
