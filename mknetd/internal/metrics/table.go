@@ -56,7 +56,7 @@ var Table = []Metric{
 	{"mknet_ipv6_egress_info", Gauge, []string{"link"}, "Always 1; the label has the egress for IPv6. Absent if there is none, or if IPv6 is off.", ""},
 	{"mknet_policy_flow_entries", Gauge, nil, "Entries of admitted flows, as last collected (every 30 s); 262,144 fit, two for each flow.", ""},
 	{"mknet_policy_flow_largest_share_ratio", Gauge, nil, "Largest part of its share of these entries that an endpoint uses for TCP, or of its hard limit. At 1, replies to its new or idle connections may be dropped.", ""},
-	{"mknet_policy_flow_overflow_entries", Gauge, nil, "Entries of flows beyond the shares; 262,144 fit, then the longest idle ones go.", ""},
+	{"mknet_policy_flow_overflow_entries", Gauge, nil, "Entries of flows beyond the shares; 262,144 fit (131,072 with up to 4 CPUs), then the longest idle ones go.", ""},
 	{"mknet_neighbour_drops_total", Counter, nil, "Packets that were dropped because their endpoint had used up its share of the table of neighbours.", ""},
 	{"mknet_policy_packets_total", Counter, []string{"reason"}, "Packets of endpoints with policies, by reason. A packet may have several reasons.", "reason: about 15"},
 	{"mknet_pool_addresses", Gauge, []string{"pool", "use"}, "Addresses of a pool: used, resting (for the time of quarantine after use) and free.", "pool: at most 65 (the children's is \"\"), use: 3"},
