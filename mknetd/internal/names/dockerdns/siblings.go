@@ -91,14 +91,14 @@ func (w *worker) askSiblings(network string, query *dns.Msg, packed []byte) (_ [
 		return ask(network, dockerd, packed)
 	}
 	reply := lookUp(*zones, query)
-	if reply == nil {
-		return nil, false
+	if final = reply != nil; !final { // as dockerd does, so that the client need not wait if no server is allowed
+		reply = new(dns.Msg).SetRcode(query, dns.RcodeServerFailure)
 	}
 	if network == "udp" {
 		reply.Truncate(dns.MinMsgSize)
 	}
 	packed, err := reply.Pack()
-	return packed, err == nil
+	return packed, final && err == nil
 }
 
 // lookUp returns nil if the name is for other servers. The TTL is 0, because a restart changes the address.

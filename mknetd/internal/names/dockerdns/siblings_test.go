@@ -27,7 +27,7 @@ func TestSiblingsOfPodman(t *testing.T) {
 		{"udp", "db.dns.podman.", dns.TypeAAAA, result{final: true, records: 1}},
 		{"udp", "db.", dns.TypeMX, result{final: true}},
 		{"udp", "example.org.dns.podman.", dns.TypeA, result{final: true, code: dns.RcodeNameError}},
-		{"udp", "db.example.org.", dns.TypeA, result{}},
+		{"udp", "db.example.org.", dns.TypeA, result{code: dns.RcodeServerFailure}},
 		{"udp", "web.", dns.TypeA, result{final: true, truncated: true, records: 30}},
 		{"tcp", "web.", dns.TypeA, result{final: true, records: 200}},
 	} {
