@@ -14,14 +14,14 @@ import (
 
 func atMost(bound float64) report.Goal { return report.Goal{AtMost: true, Bound: bound} }
 
-const usualParts = "memory,calls,parallel,dual,disk,busy,first,run,gbit,full"
+const usualParts = "memory,calls,parallel,dual,disk,busy,first,run,docker,gbit,full"
 
 // benchNode runs the parts of `make bench-node`. It goes on after an error, because the
 // other parts take minutes.
 func benchNode(o options) (all report.Figures, err error) {
 	parts := map[string]func(options) (report.Figures, error){
 		"memory": benchMemory, "calls": benchCalls, "parallel": parallelCalls.run, "dual": benchDual, "disk": benchDisk, "busy": benchBusy,
-		"first": benchFirst, "run": benchRun, "gbit": benchTAP, "fill": onFullNodes((*fullNode).fill), "full": onFullNodes((*fullNode).fill, (*fullNode).use),
+		"first": benchFirst, "run": benchRun, "docker": benchDocker, "gbit": benchTAP, "fill": onFullNodes((*fullNode).fill), "full": onFullNodes((*fullNode).fill, (*fullNode).use),
 	}
 	if slices.ContainsFunc(o.parts, func(name string) bool { return parts[name] == nil }) || o.size < fillSteps {
 		return nil, fmt.Errorf("-parts takes %s and fill, and -size at least %d", usualParts, fillSteps)

@@ -111,6 +111,9 @@ func asOther() {
 	if len(os.Args) > 1 && os.Args[1] == side.Command {
 		os.Exit(side.Main(os.Args[2:]))
 	}
+	if len(os.Args) > 2 && os.Args[1] == dockerCommand {
+		netlab.Private(func() int { return serveDocker(os.Args[2]) })
+	}
 	if len(os.Args) > 1 && os.Args[1] == nodeCommand {
 		netlab.Private(func() int { return serveNode(os.Args[2:]) })
 	}
