@@ -12,7 +12,7 @@ import (
 	"mknet/tests/lab/process"
 )
 
-// Image has busybox and curl, which accepts any certificate. `httpd -f -h /www` serves the word
+// Image has busybox, getent and curl, which accepts any certificate. `httpd -f -h /www` serves the word
 // "sibling".
 const Image = "box"
 
@@ -32,7 +32,7 @@ runtime = "runc"
 helper_binaries_dir = ["$0"]
 END
 cd /opt/image
-cp "$(command -v busybox)" "$(command -v curl)" bin/
+cp $(which busybox curl getent) bin/
 for name in $(busybox --list); do [ -e "bin/$name" ] || ln -s busybox "bin/$name"; done
 cp -L --parents $(ldd bin/curl | grep -o '/[^ ]*') .
 echo insecure >etc/.curlrc
@@ -52,7 +52,8 @@ func Prepare(programs string) error {
 	for _, name := range []string{"DOCKER_HOST", "DOCKER_CONTEXT", "CONTAINER_HOST", "CONTAINER_CONNECTION"} {
 		err = errors.Join(err, os.Unsetenv(name))
 	}
-	return errors.Join(err, os.Setenv("PATH", programs+":"+os.Getenv("PATH")), os.Setenv("DOCKER_CONFIG", "/opt/docker"))
+	return errors.Join(err, os.Setenv("PATH", programs+":"+os.Getenv("PATH")), os.Setenv("DOCKER_CONFIG", "/opt/docker"),
+		os.Setenv("PODMAN_IGNORE_CGROUPSV1_WARNING", "1"))
 }
 
 // Import gives docker or podman the Image.

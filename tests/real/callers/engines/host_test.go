@@ -90,7 +90,7 @@ func (h *host) startDockerd(t *testing.T, flags ...string) {
 // stopEngine removes all containers, because they would outlive the test.
 func (h *host) stopEngine(t *testing.T) {
 	if h.engine == "podman" {
-		h.sh(t, "podman rm -fat 0")
+		h.sh(t, "podman pod rm -fat 0; podman rm -fat 0")
 		return
 	}
 	if h.dockerd == nil || h.dockerd.Ended() {
