@@ -36,13 +36,15 @@ func (p *Program) policyAllow() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return eachLink(cmd.Context(), c, args[0], func(ep endpoint.Endpoint) error {
-			out, err := c.WidenEndpointPolicy(cmd.Context(), ep.Generation, endpoint.Policy(text))
-			if err = p.changed(args[0], out, err); err == nil && ep.Policy == "" {
-				p.noteEnd(ep)
-			}
+		ep, err := find(cmd.Context(), c, args[0])
+		if err != nil {
 			return err
-		})
+		}
+		out, err := c.WidenEndpointPolicy(cmd.Context(), ep.Generation, endpoint.Policy(text))
+		if err = p.changed(args[0], out, err); err == nil && ep.Policy == "" {
+			p.noteEnd(ep)
+		}
+		return err
 	})
 	cmd.Flags().BoolVar(&o.Private, "private", false, privateHelp)
 	cmd.Flags().StringArrayVarP(&paths, "filename", "f", nil, "read a LIST from this `FILE`, or - for standard input; may be given again")

@@ -130,6 +130,7 @@ func (p *Policies) placeSome(namespace string) bool {
 			return false
 		}
 	}
+	delete(p.unplaced, namespace)
 	return true
 }
 

@@ -60,24 +60,19 @@ func (n *Node) takeTurns() {
 	namespaces := sorted(append(n.policies.behind(), n.intake.changedNamespaces()...))
 	n.policyMu.Unlock()
 	for _, namespace := range namespaces {
-		regrouped := false
-		n.changePolicies(func() { regrouped = n.policies.turn(namespace, n.intake) })
-		if regrouped {
-			n.policies.report(n.policies.to.CatchUp())
-		}
+		n.changePolicies(func() { n.policies.turn(namespace, n.intake) })
 	}
 }
 
-func (p *Policies) turn(namespace string, in *intake) (regrouped bool) {
+func (p *Policies) turn(namespace string, in *intake) {
 	p.together(func() {
 		if p.changing(namespace) {
 			wake(in.toEnforce) // newer changes wait, and then count as one
 		} else {
 			p.setTenant(namespace, in.take(namespace))
 		}
-		regrouped = p.catchUp(namespace)
+		p.catchUp(namespace)
 	})
-	return regrouped
 }
 
 // fetchMissing reads policies again that have got room.

@@ -15,7 +15,7 @@ func (e *Engine) keptObjects(ep endpoint.Endpoint, ns *netns.Namespace) []kernel
 	if ep.Mode.IsPod() {
 		ns = nil
 	}
-	return append(e.objects(ep, ns), e.bypasses(ep)...)
+	return e.objects(ep, ns)
 }
 
 // followPodLocked adapts the host's side if the owner of a pod has changed its MAC address.

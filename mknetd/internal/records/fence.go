@@ -2,7 +2,6 @@ package records
 
 import (
 	"os"
-	"slices"
 	"sync"
 
 	"mknet/spec/endpoint"
@@ -30,7 +29,7 @@ func (s *Store) FenceWildcards(used bool) error {
 // harmed reports whether release 0.2 would open the endpoint, because it ignores Needs, or
 // would take a guest for a child with a shim and drop its devices from the record.
 func harmed(ep *endpoint.Endpoint) bool {
-	return ep.Policy != "" || ep.Mode.HasNIC() || ep.DualStack() || slices.Contains(ep.Needs, endpoint.FeatureAllowList)
+	return ep.Policy != "" || ep.Mode.HasNIC() || ep.DualStack()
 }
 
 // fence keeps fencePath. It needs no sync, because a reboot ends all endpoints.

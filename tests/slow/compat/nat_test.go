@@ -47,7 +47,7 @@ func TestUpgradeOfNAT(t *testing.T) {
 			}
 			before := sources()
 			s.Stop(t)
-			s.Programs = s.today
+			s.Daemon = s.today.Daemon
 			s.Start(t)
 			s.DoctorSilent(t)
 			if after := sources(); !slices.Equal(after, before) {

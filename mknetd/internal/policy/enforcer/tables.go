@@ -35,8 +35,7 @@ func (e *Enforcer) compileLocked(t *table) (insert func() error, _ error) {
 		return nil, nil
 	}
 	clear(t.gone)
-	t.builds++
-	e.caughtUpLocked(t, len(e.lagging[t]))
+	delete(e.lagging, t)
 	var size classifier.Size
 	var compiled []byte
 	if size, compiled, t.over = classifier.Compile(t.rules, e.classes, hash); size == classifier.Closed {
