@@ -71,6 +71,8 @@ linters:
             - {pkg: github.com/coreos/go-iptables, desc: mk-cni touches no rule}
         mknetd:
           files: ["**/mknetd/**", "!$test"]
+          list-mode: lax
+          allow: [mknet/mk-cni/review] # doctor judges CNI lists with mk-cni's parser
           deny:
             - {pkg: mknet/mk-cni, desc: programs meet only in spec}
             - {pkg: mknet/mk-agent, desc: programs meet only in spec}

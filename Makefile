@@ -27,7 +27,7 @@ tests = MKNET_REQUIRE=all go test -json $(TESTFLAGS) $(3) -exec '"$(CURDIR)/bin/
 CHURN ?=
 SEED  ?=
 
-.PHONY: help alerts browsers daily load attack build build-demo build-crash build-tests reference setup bpf-tools generate demo test test-slow fresh race race-unit race-node lint lint-ci vulncheck readme fuzz crash callers compat conformance multikernel twokernel kernels bench bench-pump bench-pods bench-policy bench-node bench-sandbox install uninstall deb dist try-deb systemd image manifest containerd2 kubernetes clean
+.PHONY: help alerts browsers daily load attack build build-demo build-crash build-tests reference setup bpf-tools generate demo test test-slow fresh race race-unit race-node lint lint-ci vulncheck readme fuzz crash callers docker engines compat conformance multikernel twokernel kernels bench bench-pump bench-pods bench-policy bench-node bench-sandbox install uninstall deb dist try-deb systemd image manifest containerd2 kubernetes clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -55,9 +55,9 @@ build-crash: ## build the programs with crash points into bin/crashpoints/
 	$(GOBUILD) -tags crashpoints -o bin/crashpoints/mk-shim ./shim
 
 # A build with another layout of the policy maps, for the test that changes between builds.
-bin/other/mknetd: $(shell find mknetd spec shim/tun go.mod -type f)
+bin/other/mknetd: $(shell find mknetd mk-cni spec shim/tun go.mod -type f)
 	@rm -rf bin/other && mkdir -p bin/other/src
-	@cp -r go.mod go.sum spec mknetd shim bin/other/src
+	@cp -r go.mod go.sum spec mknetd mk-cni shim bin/other/src
 	@sed -i 's/^\t__u32 back;/\t__u32 other[2];\n&/' bin/other/src/mknetd/internal/kernel/datapath/bpf/policy_maps.h
 	@go generate -C bin/other/src ./mknetd/internal/kernel/datapath/bpf
 	go build -C bin/other/src -trimpath -o .. ./mknetd
@@ -152,7 +152,13 @@ BUILD_CONTAINERD := GOGC=400 go build -C tests/real/callers/containerd2 -tags 'n
 containerd2:
 	$(BUILD_CONTAINERD) github.com/containerd/containerd/v2/cmd/{containerd,containerd-shim-runc-v2,ctr}
 
-callers: setup build reference containerd2 ## test mk-cni with real CNI callers, and mknetd beside Docker, podman, firewalld and kube-proxy
+engines: setup
+	@tests/real/callers/engines/fetch.sh
+
+docker: build reference engines ## confine a container of Docker 28, Compose and podman 5; make callers has all cases
+	MKNET_REQUIRE=all go test -tags callers $(TESTFLAGS) -run TestShort ./tests/real/callers/engines
+
+callers: setup build reference containerd2 engines ## test real CNI callers, the networks for Docker and podman 5, and mknetd beside Docker, podman, firewalld and kube-proxy
 	@scripts/setup.sh tests/real/callers/packages.txt
 	$(BUILD_CONTAINERD) github.com/containerd/nerdctl/v2/cmd/nerdctl
 	go build -C tests/real/callers/programs -o $(CURDIR)/bin/callers/ . tool
@@ -160,6 +166,7 @@ callers: setup build reference containerd2 ## test mk-cni with real CNI callers,
 	dir=$$(scripts/conda.sh nomad=1.11); ln -sf "$$dir/nomad" bin/callers/
 	go run ./tests/real/callers
 	MKNET_REQUIRE=all go test -tags callers -v -timeout 30m ./tests/real/callers
+	MKNET_REQUIRE=all go test -tags callers $(TESTFLAGS) ./tests/real/callers/engines
 
 kubernetes: setup reference ## test mknet in a real Kubernetes cluster; ONLY=smoke runs one part, see its README
 	@scripts/setup.sh tests/real/kubernetes/packages.txt
@@ -186,6 +193,7 @@ KERNELS ?= 6.1 6.12 newest
 kernels: setup build-demo ## run a pod, a guest and a child on Debian's kernels in QEMU; KERNELS=minimal builds one without BTF
 	@scripts/setup.sh tests/real/twokernel/packages.txt $(if $(filter minimal,$(KERNELS)),tests/real/twokernel/build-packages.txt)
 	@go test -c -vet=off -ldflags='-s -w' -o bin/tools/hostile.test ./tests/node/hostile
+	@go test -c -vet=off -ldflags='-s -w' -o bin/tools/cluster.test ./mknetd/internal/cluster
 	@for kernel in $(KERNELS); do tests/real/twokernel/image.sh bin bin/kernels/$$kernel $$kernel; done
 	@go test -c -tags twokernel -vet=off -ldflags='-s -w' -o bin/tools/kernels.test ./scripts/demo
 	@printf '%s\n' $(KERNELS) | xargs -P 2 -I {} bash -c \
@@ -207,7 +215,8 @@ bench-policy: setup build ## measure the cost of policies, iptables and nft; BEN
 	@go test -run '^$$' -bench '^BenchmarkPacket$$' -benchtime 1x ./mknetd/internal/kernel/firewall | grep -v ' ns/op'
 	go run ./tests/bench policy
 
-bench-node: setup build reference ## measure ADD, DEL and a TAP beside ptp, and nodes with 4,096 endpoints; BENCH_OUT=DIR writes node.json
+bench-node: setup build reference engines ## measure ADD, DEL and a TAP beside ptp, a container beside Docker's bridge, and nodes with 4,096 endpoints; BENCH_OUT=DIR writes node.json
+	@scripts/setup.sh tests/bench/packages.txt
 	go run ./tests/bench node $(BENCH_FLAGS)
 
 bench-sandbox: setup bpf-tools build bin/other/mknetd ## measure rules by name, tls beside proxies, policy set and flow records; BENCH_OUT=DIR writes sandbox.json

@@ -32,6 +32,10 @@ groups:
   - alert: MknetPolicyFlowsFull
     expr: increase(mknet_policy_packets_total{reason=~"conntrack full|endpoint at its limit of flows"}[10m]) > 0 or mknet_policy_flow_largest_share_ratio >= 1
     annotations: {summary: "Policies forget connections, so replies may be dropped. mknetd doctor names the endpoint."}
+  - alert: MknetPeerNotEncrypted
+    expr: mknet_encryption_peers{state!="encrypted"} > 0
+    for: 15m
+    annotations: {summary: "Packets to the pods of another node travel in clear, or are dropped. mknetd doctor names the node."}
   - alert: MknetResolverDown
     expr: mknet_resolver_up_bool == 0 and mknet_resolver_endpoints > 0
     for: 1m

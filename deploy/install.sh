@@ -12,6 +12,8 @@ old=$(ls "$to$prefix/sbin/mknetd" 2>/dev/null || true)
 install -D -m 755 -t "$to$prefix/sbin" bin/mknetd bin/mk-shim bin/mk-agent
 install -D -m 755 -t "$to/usr/lib/cni" bin/mk-cni
 ln -sfn mk-cni "$to/usr/lib/cni/multikernel"
+install -d "$to/usr/lib/netavark" # podman looks here, whatever the prefix is
+ln -sfnr "$to$prefix/sbin/mknetd" "$to/usr/lib/netavark/mknet"
 install -D -m 644 -t "$to$prefix/share/doc/mknet" deploy/alerts.yaml
 for page in *.md docs/* spec/*.md spec/api/openapi.yaml deploy/*.yaml deploy/haproxy.cfg deploy/kernel.config; do # with their paths, so that links work
 	install -D -m 644 "$page" "$to$prefix/share/doc/mknet/$page"

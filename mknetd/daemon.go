@@ -7,10 +7,12 @@ import (
 	"log/slog"
 	"net/netip"
 	"strings"
+	"syscall"
 
 	"mknet/mknetd/internal/cli"
 	"mknet/mknetd/internal/cluster"
 	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/containers"
 	"mknet/mknetd/internal/doctor"
 	"mknet/mknetd/internal/engine"
 	"mknet/mknetd/internal/kernel/firewall"
@@ -109,7 +111,37 @@ func openDaemon(ctx context.Context, cfg config.Config, log *slog.Logger) (cli.D
 	if err := cluster.Leave(cfg.Socket); err != nil {
 		log.Warn("STATUS may succeed although an ADD would fail", "err", err)
 	}
-	return open(ctx, cfg, remote{}, st, log)
+	d, err := open(ctx, cfg, remote{}, st, log)
+	if err != nil {
+		return nil, err
+	}
+	return &standalone{daemon: d}, nil
+}
+
+// standalone is the daemon of a host outside Kubernetes. It also serves Docker and podman.
+type standalone struct {
+	*daemon
+	driver *containers.Server // nil: it has not started
+}
+
+// Start succeeds without the driver, because all other callers work.
+func (s *standalone) Start(ctx context.Context) (err error) {
+	if err := s.daemon.Start(ctx); err != nil {
+		return err
+	}
+	if s.driver, err = containers.Start(s.Engine, s.cfg, s.log); errors.Is(err, syscall.EADDRINUSE) {
+		s.log.Info("another mknetd serves Docker and podman")
+	} else if err != nil {
+		s.log.Warn("Docker and podman 5 cannot use mknet", "err", err)
+	}
+	return nil
+}
+
+func (s *standalone) Close() error {
+	if s.driver != nil {
+		s.driver.Close()
+	}
+	return s.daemon.Close()
 }
 
 func purge(ctx context.Context, cfg config.Config, log *slog.Logger, yes bool, say func(string)) error {
@@ -144,5 +176,5 @@ func purge(ctx context.Context, cfg config.Config, log *slog.Logger, yes bool, s
 	if err != nil {
 		return err
 	}
-	return errors.Join(d.Purge(ctx, say), cluster.Purge(), cluster.Leave(cfg.Socket), restart.Forget(), d.Close())
+	return errors.Join(d.Purge(ctx, say), containers.Purge(ctx, cfg, log), cluster.Purge(), cluster.Leave(cfg.Socket), restart.Forget(), d.Close())
 }

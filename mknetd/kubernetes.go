@@ -34,6 +34,7 @@ func openNode(ctx context.Context, cfg config.Config, st *records.Store, log *sl
 		n.cluster, err = cluster.Open(cluster.Config{
 			Kubeconfig: k.Kubeconfig, Node: k.Node, Direct: k.Routes == "direct", ChildClasses: k.ChildClasses,
 			IPv6: k.IPv6, HasIPv6: slices.ContainsFunc(st.List(), endpoint.Endpoint.DualStack),
+			Encrypt: k.Encrypt, WireGuardPort: k.WireGuardPort, ClusterCIDRs: k.ClusterCIDRs,
 			Port: k.VXLANPort, Socket: cfg.Socket, StateDir: cfg.StateDir,
 			Reach:     func(ctx context.Context, others []netip.Prefix) error { return n.Reach(ctx, others) },
 			Documents: func(d []policy.Object, faults []string) { n.SetDocuments(d, faults) },
@@ -60,6 +61,7 @@ func openNode(ctx context.Context, cfg config.Config, st *records.Store, log *sl
 	if n.daemon, err = open(ctx, cfg, r, st, log); err != nil {
 		return nil, err
 	}
+	n.cluster.Endpoints = n.daemon
 	if err := n.cluster.Enforce(n.Enforcer()); err != nil {
 		log.Error("pods keep their rules, and no new one starts until the API server answers", "err", err)
 		n.AwaitPolicies(err, n.cluster.PoliciesListed)
@@ -93,7 +95,11 @@ func (n *node) Create(ctx context.Context, req api.CreateRequest, ns *os.File, p
 		return endpoint.Endpoint{}, err
 	}
 	req.Mode = cmp.Or(req.Mode, mode)
-	return n.daemon.Create(ctx, req, ns, peer)
+	ep, err := n.daemon.Create(ctx, req, ns, peer)
+	if err != nil {
+		return ep, err
+	}
+	return n.NoteList(ep)
 }
 
 // Provision waits until the pod's policies are active. It always makes a child's endpoint.
@@ -101,5 +107,9 @@ func (n *node) Provision(ctx context.Context, req api.ProvisionRequest, peer end
 	if _, err := n.cluster.Admit(ctx, req.Pod); err != nil {
 		return api.BindReply{}, err
 	}
-	return n.daemon.Provision(ctx, req, peer)
+	reply, err := n.daemon.Provision(ctx, req, peer)
+	if err == nil {
+		reply.Endpoint, err = n.NoteList(reply.Endpoint)
+	}
+	return reply, err
 }

@@ -4,9 +4,18 @@ import (
 	"context"
 	"slices"
 
+	"mknet/mknetd/internal/metrics"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
+
+// Collect adds the metrics of the cluster.
+func (n *node) Collect(to metrics.Scrape) {
+	n.daemon.Collect(to)
+	for state, count := range n.cluster.PeerStates() {
+		to.Send("mknet_encryption_peers", float64(count), state)
+	}
+}
 
 // Health adds the state of the cluster. Pods and children share one range here, and a few
 // scattered pods leave no /30 for a child. That blocks nothing else, and is worth a word only

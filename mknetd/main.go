@@ -5,6 +5,8 @@
 // usage: mknetd serve | names | run | endpoints | policy | trace | doctor | bpf | verifier-check |
 // config | purge
 //
+// As netavark/mknet, it is the network plugin of podman.
+//
 // exit:  0 success; 1 a problem: a traced packet is dropped, doctor found a fault, a
 // program costs too much, or the daemon failed; 2 wrong arguments or configuration; 3
 // mknetd does not answer; 4 mknetd refused.
@@ -25,9 +27,11 @@ import (
 	"runtime"
 
 	"mknet/mknetd/internal/cli"
+	"mknet/mknetd/internal/containers"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/dhcp"
 	"mknet/mknetd/internal/kernel/enclosure"
+	"mknet/mknetd/internal/names/dockerdns"
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/mknetd/internal/restart"
 	"mknet/spec/version"
@@ -45,9 +49,13 @@ func main() {
 		}
 		os.Exit(status)
 	}
+	if containers.IsPlugin(os.Args) {
+		os.Exit(containers.Plugin(os.Args[1:], os.Stdin, os.Stdout))
+	}
 	workers := map[string]func() error{
-		dhcp.WorkerName:     func() error { return dhcp.Work(os.Stdin, os.Stdout) },
-		resolver.WorkerName: resolver.Work,
+		dhcp.WorkerName:      func() error { return dhcp.Work(os.Stdin, os.Stdout) },
+		resolver.WorkerName:  resolver.Work,
+		dockerdns.WorkerName: dockerdns.Work,
 	}
 	if work := workers[os.Args[0]]; work != nil {
 		if err := work(); err != nil {

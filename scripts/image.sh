@@ -5,6 +5,8 @@ set -eu
 root=$(mktemp -d)
 trap 'rm -rf "$root"' EXIT
 mkdir -p "$root"/{tmp,run,proc,sys,dev,etc,usr/local/sbin,plugins}
+mkdir -p "$root/var/run"
+ln -s /run/wireguard "$root/var/run/" # for the socket of wireguard-go, on a kernel without WireGuard
 cp bin/mknetd "$root/usr/local/sbin/"
 cp bin/mk-cni bin/portmap bin/loopback "$root/plugins/"
 programs=$(echo /usr/sbin/xtables-{nft,legacy}-multi)

@@ -10,6 +10,14 @@ cni:
 # vxlan, or direct if the network between the nodes carries the addresses of pods.
 routes: vxlan
 
+# WireGuard between the nodes, on UDP port 9109: never, prefer or require. In a running cluster,
+# go through prefer in both directions: docs/encryption.md.
+encrypt: never
+
+# The cluster's whole ranges for pods, such as [10.244.0.0/16]. Set them with require, or packets to
+# a node that mknetd does not know yet go to the default gateway.
+clusterCIDRs: []
+
 # New pods also get an IPv6 address. The nodes need a pod range of each family.
 ipv6: false
 
@@ -30,8 +38,9 @@ privateRanges: []
 # The prefixes of your NAT64, besides 64:ff9b::/96.
 nat64Prefixes: []
 
+# The memory includes the eBPF maps. Add 50Mi for IPv6. For a large cluster, see docs/benchmarks.md.
 resources:
-  requests: {cpu: 50m, memory: 50Mi}
+  requests: {cpu: 50m, memory: 160Mi}
 
 # More keys of docs/reference.md, such as {log: {level: debug}}.
 config: {}

@@ -87,6 +87,9 @@ echo '{"cniVersion":"1.0.0","name":"'$mode'","plugins":[{"type":"mk-cni","mode":
 	d.step("purge", host, "mknetd purge --yes", expect{})
 	d.step("nothing is left on the host", host, "ip -o link; ip route; iptables-save; nft list tables; ls /sys/fs/bpf; for n in pod vm "+c.name+"; do ip -n $n -o link; done",
 		expect{lacks: []string{"mkv", "mkhost", "lxc", "MK-", "MKNET", "mknet", "eth0", "tap0", "172.30."}})
+	if !minimal() {
+		d.encryptedNodes()
+	}
 }
 
 const kernelCheck = "mknetd doctor --check kernel"

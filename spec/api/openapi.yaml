@@ -1154,6 +1154,7 @@ components:
         basePolicy: {$ref: "#/components/schemas/Policy"}
         noDHCP: {type: boolean, description: "modes tap and netdev: mknetd does not reply to DHCP requests"}
         ipMasq: {type: boolean, description: "for a pod: packets to other hosts get the node's address"}
+        ports: {type: array, items: {type: string}, description: "published by mknetd for Docker or podman, such as 8080:80/tcp"}
         hostLink: {type: string, description: "host veth, primary root namespace"}
         peerLink: {type: string, description: "veth peer in the namespace"}
         chain: {type: string, description: "iptables chain"}

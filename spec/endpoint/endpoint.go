@@ -134,6 +134,8 @@ type Endpoint struct {
 	Policy     Policy     `json:"policy,omitempty"` // see SetPolicy
 	// BasePolicy is the network's policy, which becomes Policy again if that is removed.
 	BasePolicy Policy `json:"basePolicy,omitempty"`
+	// Ports are those that mknetd has published for Docker or podman, such as "8080:80/tcp". Only for display.
+	Ports []string `json:"ports,omitempty"`
 
 	CreatedAt time.Time `json:"createdAt"`
 	// CreatedSinceBoot is CreatedAt on CLOCK_BOOTTIME, in the boot of Namespace; 0:

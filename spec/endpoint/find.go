@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"regexp"
 	"strings"
+	"sync"
 )
 
 // shortestBeginning is the shortest beginning of a generation or container ID that is a
@@ -12,7 +13,10 @@ const shortestBeginning = 4
 
 // randomID matches the container IDs that runtimes draw: 128, 160 or 256 bits in hexadecimal,
 // or a UUID. People choose all others, and job-1 must not mean job-10, nor db01 mean db010.
-var randomID = regexp.MustCompile(`^([[:xdigit:]]{32}|[[:xdigit:]]{40}|[[:xdigit:]]{64}|[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12})$`)
+// It is compiled late, because each start of mk-cni would pay for it.
+var randomID = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^([[:xdigit:]]{32}|[[:xdigit:]]{40}|[[:xdigit:]]{64}|[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12})$`)
+})
 
 // Find returns the endpoints that an operator means by a name: an address, a pod ("web" or
 // "shop/web"), a container ID, network/container/interface, or the beginning of a
@@ -40,7 +44,7 @@ func (e Endpoint) fits(name string) (fit int) {
 		fit = 4
 	case len(name) < shortestBeginning:
 		return 0
-	case strings.HasPrefix(e.Generation.String(), name), strings.HasPrefix(e.ContainerID, name) && randomID.MatchString(e.ContainerID):
+	case strings.HasPrefix(e.Generation.String(), name), strings.HasPrefix(e.ContainerID, name) && randomID().MatchString(e.ContainerID):
 		fit = 2
 	default:
 		return 0
@@ -53,7 +57,11 @@ func (e Endpoint) fits(name string) (fit int) {
 
 // HasName reports whether name is one of the endpoint's whole names, see Find.
 func (e Endpoint) HasName(name string) bool {
-	if addr, err := netip.ParseAddr(name); err == nil && (addr == e.Address || addr == e.IPv6.Address) {
+	addr, err := netip.ParseAddr(strings.TrimSuffix(strings.TrimPrefix(name, "["), "]")) // as in a URL
+	if prefix, bad := netip.ParsePrefix(name); bad == nil {                              // as in a CNI result
+		addr, err = prefix.Addr(), nil
+	}
+	if err == nil && (addr == e.Address || addr == e.IPv6.Address) {
 		return true
 	}
 	switch name {

@@ -1,6 +1,7 @@
 package endpoint_test
 
 import (
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -33,6 +34,15 @@ func TestOnlyHexadecimalIDsHaveBeginnings(t *testing.T) {
 		ep := endpoint.Endpoint{Generation: generation, Attachment: endpoint.Attachment{ContainerID: c.containerID}}
 		if got := len(endpoint.Find([]endpoint.Endpoint{ep}, c.name)) == 1; got != c.found {
 			t.Errorf("%q finds container %q: got %v, want %v", c.name, c.containerID, got, c.found)
+		}
+	}
+}
+
+func TestPastedAddressesAreNames(t *testing.T) {
+	ep := endpoint.Endpoint{Address: netip.MustParseAddr("10.66.0.2"), IPv6: endpoint.IP{Address: netip.MustParseAddr("fd00:66::2")}}
+	for name, want := range map[string]bool{"[fd00:66::2]": true, "10.66.0.2/16": true, "10.66.0.0/16": false, "[]": false} {
+		if got := ep.HasName(name); got != want {
+			t.Errorf("HasName(%q) = %t", name, got)
 		}
 	}
 }

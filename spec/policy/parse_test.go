@@ -68,9 +68,9 @@ func TestParseRefuses(t *testing.T) {
 		}},
 		{"same priority", rule + "{priority: 7, action: allow}\n  - {priority: 7, action: deny}\n", []string{"NetworkACL/a: spec.ingress[1].priority: 7 is already used by spec.ingress[0]"}},
 		{"cidr", rule + "{priority: 1, action: deny, cidr: 10.0.0.1/8}\n  - {priority: 2, action: deny, cidr: 10.0.0.1}\n  - {priority: 3, action: deny, cidr: \"::1/64\"}\n  - {priority: 4, action: deny, cidr: x}\n", []string{
-			"NetworkACL/a: spec.ingress[0].cidr: is 10.0.0.1/8, which has host bits set: did you mean 10.0.0.0/8",
+			"NetworkACL/a: spec.ingress[0].cidr: is 10.0.0.1/8, which has host bits set: did you mean 10.0.0.0/8, or 10.0.0.1/32 for one address",
 			`NetworkACL/a: spec.ingress[1].cidr: is an address, want a prefix: "10.0.0.1/32"`,
-			"NetworkACL/a: spec.ingress[2].cidr: is ::1/64, which has host bits set: did you mean ::/64",
+			"NetworkACL/a: spec.ingress[2].cidr: is ::1/64, which has host bits set: did you mean ::/64, or ::1/128 for one address",
 			`NetworkACL/a: spec.ingress[3].cidr: is "x", want a prefix such as "10.0.0.0/8" or "2001:db8::/32"`,
 		}},
 		{"protocol", rule + "{priority: 1, action: deny, protocol: 256}\n  - {priority: 2, action: deny, protocol: igmp}\n  - {priority: 3, action: deny, protocol: true}\n", []string{
@@ -78,7 +78,7 @@ func TestParseRefuses(t *testing.T) {
 			`NetworkACL/a: spec.ingress[1].protocol: is "igmp", want all, icmp, tcp, udp, sctp, gre, esp, ah or a number from 0 to 255`,
 			"NetworkACL/a: spec.ingress[2].protocol: is true, want all, icmp, tcp, udp, sctp, gre, esp, ah or a number from 0 to 255",
 		}},
-		{"ports of no protocol", rule + "{priority: 1, action: deny, ports: [{port: 80}]}\n", []string{"NetworkACL/a: spec.ingress[0].ports: need protocol tcp, udp or sctp, and this is all"}},
+		{"ports of no protocol", rule + "{priority: 1, action: deny, ports: [{port: 80}]}\n", []string{"NetworkACL/a: spec.ingress[0].ports: need protocol tcp, udp or sctp, and this is all (an own policy or group also takes tls for domains)"}},
 		{"ports", rule + "{priority: 1, action: deny, protocol: tcp, ports: [{}, {port: 0}, {port: 1, portRange: {from: 1, to: 2}}, {portRange: {from: 9, to: 8}}, {portRange: {from: 9}}, 80, {port: http}]}\n", []string{
 			"NetworkACL/a: spec.ingress[0].ports[0]: needs exactly one of port and portRange",
 			"NetworkACL/a: spec.ingress[0].ports[1].port: is 0, want a whole number from 1 to 65535",

@@ -177,7 +177,7 @@ func (r *reader) prefix(path string, v any) netip.Prefix {
 	case p.Addr().Is4In6():
 		r.fault(path, "is %s, which no packet has: write an IPv4 prefix", p)
 	case p != p.Masked():
-		r.fault(path, "is %s, which has host bits set: did you mean %s", p, p.Masked())
+		r.fault(path, "is %s, which has host bits set: did you mean %s, or %s for one address", p, p.Masked(), netip.PrefixFrom(p.Addr(), p.Addr().BitLen()))
 	}
 	return p
 }
@@ -236,7 +236,7 @@ func (r *reader) protocol(path string, m map[string]any, mayBeTLS bool) Protocol
 func (r *reader) ports(path string, m map[string]any, p Protocol) []PortRange {
 	items := r.list(path, m, "ports", MaxItems)
 	if len(items) > 0 && !p.HasPorts() {
-		r.fault(join(path, "ports"), "need protocol tcp, udp or sctp, and this is %s", p)
+		r.fault(join(path, "ports"), "need protocol tcp, udp or sctp, and this is %s (an own policy or group also takes tls for domains)", p)
 	}
 	var out []PortRange
 	for i, item := range items {

@@ -19,12 +19,19 @@ import (
 var nodeMeasures = map[string]func(*node, time.Duration, report.Sample) error{
 	"parallel-calls": (*node).parallelCalls, "single-calls": (*node).singleCalls, "requests": (*node).requests, "streams": (*node).streams,
 	"doctor": (*node).doctor, "top": (*node).top, "idle-cpu": (*node).idleCPU, "idle-memory": (*node).memory,
+	"busy-calls": (*node).busyCalls, "first-calls": (*node).firstCalls, "kernel-memory": (*node).kernelMemory,
+	"mknetd-run": (*node).runTrue, "pasta": startsTrue("pasta", "--config-net", "--quiet", "--runas", "0"), "unshare": startsTrue("unshare", "--net"),
 }
 
-// useNode gives mknetd a policy and the host a connection. Without a conntrack entry the
-// kernel would skip the flushes of ADD and DEL.
+// useNode gives mknetd a policy and its CNI list, and the host a connection. Without a conntrack
+// entry the kernel would skip the flushes of ADD and DEL.
 func (n *node) useNode() error {
-	if err := applyACL(n, 128); err != nil {
+	_, list, _, err := n.network("")
+	if err != nil {
+		return err
+	}
+	const lists = "/etc/cni/net.d" // each ADD reads them
+	if err := errors.Join(applyACL(n, 128), os.MkdirAll(lists, 0o755), os.WriteFile(lists+"/10-bench.conflist", list.Bytes, 0o644)); err != nil {
 		return err
 	}
 	l, err := net.Listen("tcp4", "127.0.0.1:0")

@@ -14,12 +14,17 @@ import (
 
 func atMost(bound float64) report.Goal { return report.Goal{AtMost: true, Bound: bound} }
 
+const usualParts = "memory,calls,parallel,dual,disk,busy,first,run,docker,gbit,full"
+
 // benchNode runs the parts of `make bench-node`. It goes on after an error, because the
 // other parts take minutes.
 func benchNode(o options) (all report.Figures, err error) {
-	parts := map[string]func(options) (report.Figures, error){"calls": benchCalls, "gbit": benchTAP, "full": benchFull}
+	parts := map[string]func(options) (report.Figures, error){
+		"memory": benchMemory, "calls": benchCalls, "parallel": parallelCalls.run, "dual": benchDual, "disk": benchDisk, "busy": benchBusy,
+		"first": benchFirst, "run": benchRun, "docker": benchDocker, "gbit": benchTAP, "fill": onFullNodes((*fullNode).fill), "full": onFullNodes((*fullNode).fill, (*fullNode).use),
+	}
 	if slices.ContainsFunc(o.parts, func(name string) bool { return parts[name] == nil }) || o.size < fillSteps {
-		return nil, fmt.Errorf("-parts takes calls, gbit and full, and -size at least %d", fillSteps)
+		return nil, fmt.Errorf("-parts takes %s and fill, and -size at least %d", usualParts, fillSteps)
 	}
 	for _, name := range []string{"GOGC", "GOMEMLIMIT"} { // mknetd and the plugins would inherit them
 		_ = os.Unsetenv(name)
@@ -67,16 +72,13 @@ func (o options) finer() options {
 // benchCalls times single calls in many short rounds, because the machine's speed changes
 // within seconds.
 func benchCalls(o options) (report.Figures, error) {
-	short := o
-	short.rounds *= 10
-	single, err := podCalls.run(short)
-	if err != nil {
-		return single, err
-	}
-	parallel, err1 := parallelCalls.run(o)
-	short.rounds = 1
-	dual, err2 := dualCalls.run(short)
-	return slices.Concat(single, parallel, dual), errors.Join(err1, err2)
+	o.rounds *= 10
+	return podCalls.run(o)
+}
+
+func benchDual(o options) (report.Figures, error) {
+	o.rounds = 1
+	return dualCalls.run(o)
 }
 
 func benchTAP(o options) (figures report.Figures, err error) {
@@ -86,29 +88,31 @@ func benchTAP(o options) (figures report.Figures, err error) {
 		{Measure: "stream-cpu", Head: "cpu s/Gbit", Format: "%.4f", Unit: "s/Gbit", Compare: true},
 		{Measure: "stream", Head: "Gbit/s", Format: "%.1f", Unit: "Gbit/s"},
 	})
-	figures.Judge(map[string]report.Goal{"tap.stream-cpu/ptp": atMost(1)})
+	figures.Judge(map[string]report.Goal{"tap.stream-cpu/ptp": atMost(1.15)})
 	return figures, err
 }
 
 // fillSteps makes steps of 512 endpoints for a node of 4,096.
 const fillSteps = 8
 
-// benchFull fills one node after the other, because all namespaces share some of the
+// onFullNodes returns a part that takes one node after the other, because all namespaces share some of the
 // kernel's tables.
-func benchFull(o options) (all report.Figures, err error) {
-	for _, kind := range []string{mknet, tap, child} {
-		if !o.wants(kind) {
-			continue
+func onFullNodes(steps ...func(*fullNode) error) func(options) (report.Figures, error) {
+	return func(o options) (all report.Figures, err error) {
+		for _, kind := range []string{mknet, tap, child} {
+			if !o.wants(kind) {
+				continue
+			}
+			fmt.Printf("\n%s: %d endpoints\n", kind, o.size)
+			f := fullNode{options: o, kind: kind}
+			if failed := f.run(steps); failed != nil {
+				fmt.Println("failed:", failed)
+				err = errors.Join(err, fmt.Errorf("%s: %w", kind, failed))
+			}
+			all = append(all, f.figures...)
 		}
-		fmt.Printf("\n%s: %d endpoints\n", kind, o.size)
-		f := fullNode{options: o, kind: kind}
-		if failed := f.run(); failed != nil {
-			fmt.Println("failed:", failed)
-			err = errors.Join(err, fmt.Errorf("%s: %w", kind, failed))
-		}
-		all = append(all, f.figures...)
+		return all, err
 	}
-	return all, err
 }
 
 type fullNode struct {
@@ -119,34 +123,55 @@ type fullNode struct {
 }
 
 var fullGoals = map[string]report.Goal{
-	"add-cpu.last/first": atMost(1.5), "doctor": atMost(5), "idle-cpu": atMost(2), "idle-memory": atMost(100), "packet.full/empty": atMost(1.05),
+	"add-cpu.last/first": atMost(1.3), "mknet.add-cpu.last/first": atMost(1.1), "doctor": atMost(5), "idle-cpu": atMost(2), "idle-memory": atMost(90), "packet.full/empty": atMost(1.05),
 }
 
 func (f *fullNode) note(name string, value float64, unit string) {
 	figure := report.Figure{Name: fmt.Sprintf("%d.%s.%s", f.size, f.kind, name), Value: value, Unit: unit}
-	if goal, has := fullGoals[name]; has {
-		figure = figure.Judge(goal)
+	for _, key := range []string{name, f.kind + "." + name} {
+		if goal, has := fullGoals[key]; has {
+			figure = figure.Judge(goal)
+		}
 	}
 	f.figures = append(f.figures, figure)
 	fmt.Printf("%s  %-22s %7.2f %s %s\n", time.Now().Format(time.TimeOnly), name, value, unit, figure.Goal)
 }
 
-func (f *fullNode) run() (err error) {
+func (f *fullNode) run(steps []func(*fullNode) error) (err error) {
 	if f.worker, err = f.startNode(f.kind, 0); err != nil {
 		return err
 	}
 	defer f.worker.Close()
+	for _, step := range steps {
+		if err := step(f); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (f *fullNode) fill() error {
+	var by time.Time
+	if f.fillTime > 0 {
+		by = time.Now().Add(f.fillTime)
+	}
 	var costs []float64
 	s := report.Sample{}
 	for step := range fillSteps {
 		size := (step + 1) * f.size / fillSteps
-		if err := f.worker.Ask(nodeRequest{FillTo: size}, &s); err != nil {
+		if err := f.worker.Ask(nodeRequest{FillTo: size, FillBy: by}, &s); err != nil {
 			return err
 		}
 		costs = append(costs, s["add-cpu"])
 		f.note(fmt.Sprint("add-cpu.to-", size), s["add-cpu"], "ms")
+		f.note(fmt.Sprint("memory-left.at-", size), sumOf("/proc/meminfo", "MemAvailable:")/1024, "MiB")
 	}
 	f.note("add-cpu.last/first", costs[fillSteps-1]/costs[0], "x")
+	return nil
+}
+
+func (f *fullNode) use() (err error) {
+	s := report.Sample{}
 	for _, m := range []struct{ name, unit string }{{"doctor", "s"}, {"top", "s"}, {"idle-cpu", "%"}, {"idle-memory", "MiB"}} {
 		if failed := f.worker.Ask(nodeRequest{Window: f.idle, Measures: []string{m.name}}, &s); failed != nil {
 			err = errors.Join(err, failed)

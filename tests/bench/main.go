@@ -1,14 +1,15 @@
 // Command bench measures mknet and other programs for the same work on this machine.
 //
 //	usage: go run ./tests/bench pump|pods|policy|node [-rounds N] [-seconds S] [-only NAME,...]
-//	                            [-others N,...] [-bin FOLDER] [-older FOLDER] [-parts calls,gbit,full] [-size N] [-idle 30s]
+//	                            [-others N,...] [-bin FOLDER] [-older FOLDER] [-parts NAME,...] [-size N] [-idle 30s]
+//	                            [-disk FOLDER] [-fill-time 5m]
 //
 // pump measures the packet pump between two network namespaces, beside a veth and other
 // programs that carry packets in user space. pods measures the traffic between two ordinary
 // pods of a node, beside plain kernel routing and the reference plugins, with few and with
 // many other pods. policy measures the same traffic with 16 to 1,024 rules for each
 // direction, beside iptables and nft. node measures ADD and DEL of pods and children,
-// beside ptp with ipMasq (calls), TCP through a TAP (gbit), and nodes with 4,096 endpoints (full).
+// beside ptp with ipMasq, TCP through a TAP, and full nodes; docs/benchmarks.md has its parts.
 //
 // It needs root and the programs that `make bench` builds into bin. With BENCH_OUT=FOLDER
 // it also writes pump.json with the chart pump.svg, pods.json, policy.json or node.json there.
@@ -47,6 +48,10 @@ type options struct {
 	size   int
 	idle   time.Duration
 	policy bool
+
+	fillTime time.Duration
+	disk     string
+	state    string // a folder in disk for the nodes' files; empty: a tmpfs
 }
 
 func main() {
@@ -58,7 +63,9 @@ func main() {
 	only := fs.String("only", "", "only these variants, comma-separated")
 	name := strings.Join(os.Args[1:min(2, len(os.Args))], "")
 	others := fs.String("others", map[bool]string{true: "1", false: "1,100,1000"}[name == "node"], "pods, node: how many other pods there are, comma-separated")
-	parts := fs.String("parts", "calls,gbit,full", "node: only these parts, comma-separated")
+	parts := fs.String("parts", usualParts, "node: only these parts, comma-separated; fill is the beginning of full")
+	fs.StringVar(&o.disk, "disk", "/var/tmp", "node: a folder on the disk for the part disk")
+	fs.DurationVar(&o.fillTime, "fill-time", 0, "node: stop filling a node after this time; 0: never")
 	fs.IntVar(&o.size, "size", 4096, "node: endpoints of a full node")
 	fs.DurationVar(&o.idle, "idle", 30*time.Second, "node: how long to watch the idle mknetd, whose work repeats every 30 s")
 	bin := fs.String("bin", "bin", "folder with the programs and plugins")
@@ -103,6 +110,9 @@ func main() {
 func asOther() {
 	if len(os.Args) > 1 && os.Args[1] == side.Command {
 		os.Exit(side.Main(os.Args[2:]))
+	}
+	if len(os.Args) > 2 && os.Args[1] == dockerCommand {
+		netlab.Private(func() int { return serveDocker(os.Args[2]) })
 	}
 	if len(os.Args) > 1 && os.Args[1] == nodeCommand {
 		netlab.Private(func() int { return serveNode(os.Args[2:]) })

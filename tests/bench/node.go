@@ -14,8 +14,10 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/cilium/ebpf"
 	"github.com/containernetworking/cni/libcni"
 	types100 "github.com/containernetworking/cni/pkg/types/100"
 	"golang.org/x/sys/unix"
@@ -46,6 +48,8 @@ const (
 
 	older     = "mknet-older"   // the build in the folder -older
 	unchecked = "tap-unchecked" // without firewall and policy: what the wiring alone costs
+
+	timedChild = "child-timed" // see timeIptables
 )
 
 const subnet, subnet6 = "10.88.0.0/16", "fd00:88::/64" // of all pods
@@ -63,6 +67,7 @@ var podKinds = []kind{
 		"type": "host-local", "ranges": [][]map[string]string{{{"subnet": subnet}}, {{"subnet": subnet6}}}, "routes": []map[string]string{{"dst": "0.0.0.0/0"}, {"dst": "::/0"}},
 	}}}},
 	{name: child, list: []map[string]any{{"type": "mk-cni"}}},
+	{name: timedChild, list: []map[string]any{{"type": "mk-cni"}}},
 	{name: tap, list: tapList},
 	{name: unchecked, list: tapList, after: removeChecks},
 	{name: ptp, list: reference("ptp", "iptables")[:1]},
@@ -100,6 +105,8 @@ type node struct {
 	pods   []string         // addresses
 	round  int
 
+	earlierMap ebpf.MapID // the machine's newest before this node
+
 	sockets  []io.Closer // see useNode
 	workload string      // its namespace, see boot
 	vmm      *process.Process
@@ -109,8 +116,10 @@ type node struct {
 type nodeRequest struct {
 	Window   time.Duration
 	Measures []string
-	Policy   bool // in the first request: call useNode
-	FillTo   int  // add pods up to this number
+	Policy   bool      // in the first request: call useNode
+	State    string    // in the first request: call mountState
+	FillBy   time.Time // zero: no limit
+	FillTo   int       // add pods up to this number
 }
 
 func serveNode(args []string) int {
@@ -119,11 +128,11 @@ func serveNode(args []string) int {
 	pods, _ := strconv.Atoi(args[1])
 	netlab.Work(func(r nodeRequest) (report.Sample, error) {
 		if n.pods == nil {
-			return report.Sample{}, n.begin(pods, r.Policy)
+			return report.Sample{}, n.begin(pods, r)
 		}
 		s := report.Sample{}
 		if r.FillTo > 0 {
-			return s, n.fill(r.FillTo, s)
+			return s, n.fill(r.FillTo, r.FillBy, s)
 		}
 		n.round++
 		for _, name := range r.Measures {
@@ -138,7 +147,18 @@ func serveNode(args []string) int {
 
 var internet = &netlab.Namespace{Name: "internet"}
 
-func (n *node) begin(pods int, policy bool) error {
+func (n *node) begin(pods int, r nodeRequest) error {
+	_, n.earlierMap = mapsKiB(0)
+	if r.State != "" {
+		if err := mountState(r.State); err != nil {
+			return err
+		}
+	}
+	if n.name == timedChild {
+		if err := timeIptables(); err != nil {
+			return err
+		}
+	}
 	if err := errors.Join(os.MkdirAll(nodeDir, 0o700), netlab.AddUplink(), internet.Settle(), os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644)); err != nil {
 		return err
 	}
@@ -155,20 +175,21 @@ func (n *node) begin(pods int, policy bool) error {
 			return err
 		}
 	}
-	if policy && n.daemon != nil {
+	if r.Policy && n.daemon != nil {
 		if err := n.useNode(); err != nil {
 			return err
 		}
 	}
 	n.pods = []string{}
-	if err := n.fill(pods, report.Sample{}); err != nil || n.after == nil {
+	if err := n.fill(pods, time.Time{}, report.Sample{}); err != nil || n.after == nil {
 		return err
 	}
 	return n.after(n)
 }
 
-// fill adds pods until the node has so many.
-func (n *node) fill(pods int, s report.Sample) error {
+// fill adds pods until the node has so many. It stops at the first error, and before time or
+// memory runs out.
+func (n *node) fill(pods int, by time.Time, s report.Sample) error {
 	first, before := len(n.pods), n.spent()
 	if pods == first {
 		return nil
@@ -179,6 +200,17 @@ func (n *node) fill(pods int, s report.Sample) error {
 		atOnce = 2
 	}
 	add := func(i int) (err error) {
+		defer func() {
+			if err != nil {
+				err = fmt.Errorf("endpoint %d: %w", i+1, err)
+			}
+		}()
+		if !by.IsZero() && time.Now().After(by) {
+			return errors.New("-fill-time is over")
+		}
+		if err := checkMemory(); err != nil {
+			return err
+		}
 		name := fmt.Sprintf("p%d", i)
 		if err = netlab.MakeNamespace(name); err != nil {
 			return err
@@ -200,23 +232,30 @@ func (n *node) fill(pods int, s report.Sample) error {
 	return err
 }
 
-// each calls f for each number below count, atOnce of them in parallel. It returns the
+// each calls f for each number below count, atOnce of them in parallel, until one fails. It returns the
 // milliseconds of each call.
 func each(count, atOnce int, f func(i int) error) ([]float64, error) {
 	took, errs := make([]float64, count), make([]error, count)
 	places := make(chan struct{}, atOnce)
 	var calls sync.WaitGroup
-	for i := range count {
+	var failed atomic.Bool
+	for i := 0; i < count && !failed.Load(); i++ {
 		places <- struct{}{}
 		calls.Go(func() {
-			begin := time.Now()
-			errs[i] = f(i)
-			took[i] = float64(time.Since(begin).Microseconds()) / 1000
+			if took[i], errs[i] = timed(func() error { return f(i) }); errs[i] != nil {
+				failed.Store(true)
+			}
 			<-places
 		})
 	}
 	calls.Wait()
 	return took, cmp.Or(errs...)
+}
+
+func timed(f func() error) (ms float64, _ error) {
+	begin := time.Now()
+	err := f()
+	return float64(time.Since(begin).Microseconds()) / 1000, err
 }
 
 // network is the CNI network of the node, and the parameters of a pod.
@@ -229,11 +268,12 @@ func (n *node) network(pod string) (cni *libcni.CNIConfig, list *libcni.NetworkC
 }
 
 // add calls ADD for a pod and returns the address of the pod.
-func (n *node) add(pod string) (string, error) {
+func (n *node) add(pod string, args ...[2]string) (string, error) {
 	cni, list, rt, err := n.network(pod)
 	if err != nil {
 		return "", err
 	}
+	rt.Args = args
 	r, err := cni.AddNetworkList(context.Background(), list, rt)
 	if err != nil {
 		return "", err
@@ -288,13 +328,14 @@ func (n *node) calls(pods, atOnce int, s report.Sample) error {
 		{"del", n.del},
 		{"", netlab.RemoveNamespace},
 	} {
-		before, begin := n.spent(), time.Now()
+		before, daemon, begin := n.spent(), ownTime(n.daemon), time.Now()
 		took, err := each(pods, atOnce, func(i int) error { return step.call(fmt.Sprintf("n%d", i)) })
 		switch {
 		case err != nil:
 			return err
 		case atOnce == 1 && step.verb != "":
 			s[step.verb], s[step.verb+"-max"], s[step.verb+"-cpu"] = report.Median(took), slices.Max(took), (n.spent()-before)/float64(pods)
+			s[step.verb+"-daemon"] = 1000 * (ownTime(n.daemon) - daemon).Seconds() / float64(pods)
 		case step.verb == "add":
 			s["at-once"] = float64(pods) / time.Since(begin).Seconds()
 		}

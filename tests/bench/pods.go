@@ -53,7 +53,7 @@ var podCalls = podBenchmark{
 		{Measure: "del-cpu", Head: "cpu ms", Format: "%.1f", Unit: "ms", Compare: true},
 	},
 	goals: map[string]report.Goal{
-		"mknet.add/ptp": atMost(0.3), "child.add/ptp": atMost(0.9), "child.del/ptp": atMost(0.5),
+		"mknet.add/ptp": atMost(0.28), "tap.add/ptp": atMost(0.42), "child.add/ptp": atMost(0.42), "tap.del/ptp": atMost(0.35), "child.del/ptp": atMost(0.5),
 		"mknet-ipv6.add/mknet": atMost(1.4), "mknet.add/mknet-older": atMost(1.03),
 	},
 }
@@ -120,7 +120,7 @@ func (o options) measureNodes(kinds []string, others int, measures ...string) (r
 		}
 	}()
 	for _, kind := range kinds {
-		fmt.Fprintf(os.Stderr, "%s: %d other pods\n", kind, others)
+		fmt.Fprintf(os.Stderr, "%s: %d endpoints\n", kind, others+2)
 		n, err := o.startNode(kind, others+2)
 		if err != nil {
 			return nil, err
@@ -140,7 +140,7 @@ func (o options) startNode(kind string, pods int) (*netlab.Worker, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := n.Ask(nodeRequest{Policy: o.policy}, &report.Sample{}); err != nil {
+	if err := n.Ask(nodeRequest{Policy: o.policy, State: o.state}, &report.Sample{}); err != nil {
 		return nil, errors.Join(fmt.Errorf("%s: %w", kind, err), n.Close())
 	}
 	return n, nil

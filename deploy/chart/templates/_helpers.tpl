@@ -2,6 +2,8 @@
 {{- define "mknet.config" -}}
 {{- $own := dict "stateDir" "/var/lib/mknet/state" "kubernetes" (dict "routes" .Values.routes) -}}
 {{- if .Values.ipv6 }}{{ $_ := set $own.kubernetes "ipv6" true }}{{ end -}}
+{{- if ne (.Values.encrypt | default "never") "never" }}{{ $_ := set $own.kubernetes "encrypt" .Values.encrypt }}{{ end -}}
+{{- with .Values.clusterCIDRs }}{{ $_ := set $own.kubernetes "clusterCIDRs" . }}{{ end -}}
 {{- with .Values.privateRanges }}{{ $_ := set $own "privateRanges" . }}{{ end -}}
 {{- with .Values.nat64Prefixes }}{{ $_ := set $own "nat64Prefixes" . }}{{ end -}}
 {{- mergeOverwrite $own (.Values.config | default dict) | toYaml -}}

@@ -12,12 +12,12 @@ import (
 
 // nested is an object below the top level. encoding/json reads it, which ignores the case of
 // keys and drops unknown ones. Runtimes add keys of their own, and all releases have accepted
-// them. So ADD refuses a key only if it is a misspelling that loses a setting.
+// them. So ADD refuses a key only if it is a misspelling that loses a policy.
 type nested struct {
-	keys     []string
-	mixUps   map[string]string // keys that other places have for ours
-	shared   bool              // other programs read it too, so only misspellings are worth a warning
-	warnOnly bool
+	keys    []string
+	mixUps  map[string]string // keys that other places have for ours
+	shared  bool              // other programs read it too, so only misspellings are worth a warning
+	refuses bool
 }
 
 var (
@@ -34,12 +34,12 @@ var (
 		mixUps: map[string]string{"ingress": "ingressRate", "egress": "egressRate"},
 	}
 	// A plugin must ignore arguments that it does not know (CNI CONVENTIONS).
-	argsKeys    = nested{keys: []string{"cni"}, mixUps: map[string]string{"ips": "cni.ips"}, shared: true, warnOnly: true}
-	argsCNIKeys = nested{keys: []string{"ips"}, shared: true, warnOnly: true}
-	ipamKeys    = nested{keys: []string{"type"}, shared: true, warnOnly: true}
+	argsKeys    = nested{keys: []string{"cni"}, mixUps: map[string]string{"ips": "cni.ips"}, shared: true}
+	argsCNIKeys = nested{keys: []string{"ips"}, shared: true}
+	ipamKeys    = nested{keys: []string{"type"}, shared: true}
 	// The runtime may have no value for a capability. But an endpoint without its policy is open.
-	capabilityKeys = nested{keys: []string{"bandwidth", "dns", "ips", "ipRanges", "mac"}, shared: true, warnOnly: true}
-	policyKey      = nested{keys: []string{"policy"}, shared: true}
+	capabilityKeys = nested{keys: []string{"bandwidth", "dns", "ips", "ipRanges", "mac"}, shared: true}
+	policyKey      = nested{keys: []string{"policy"}, shared: true, refuses: true}
 )
 
 // checkSpelling looks at the nested objects of a top-level key. tap, guest and runtimeConfig
@@ -47,9 +47,7 @@ var (
 func (p *parser) checkSpelling(name string, raw json.RawMessage) {
 	switch name {
 	case "dns":
-		n := dnsKeys
-		n.warnOnly = !p.Runtime.DNS.IsZero() // the runtime's settings replace these
-		p.checkKeys(name, raw, n)
+		p.checkKeys(name, raw, dnsKeys)
 	case "ipam":
 		p.checkKeys(name, raw, ipamKeys)
 	case "capabilities":
@@ -93,7 +91,7 @@ func (p *parser) checkKeys(path string, raw json.RawMessage, n nested) {
 			continue
 		}
 		switch meant := n.meant(m.key); {
-		case meant != "" && !n.warnOnly && given[strings.ToLower(meant)] == 0:
+		case meant != "" && n.refuses && given[strings.ToLower(meant)] == 0:
 			p.add(types.ErrUnsupportedField, key, m.raw, "mk-cni has no such key, did you mean %q", meant)
 		case meant != "":
 			p.warn(key, m.raw, fmt.Sprintf("is ignored, did you mean %q", meant))

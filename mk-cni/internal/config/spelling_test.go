@@ -8,20 +8,20 @@ import (
 
 func TestMisspeltKeysAtEveryDepth(t *testing.T) {
 	for _, tc := range []struct{ members, refused, warned string }{
-		{members: `"dns":{"servers":["192.0.2.53"]}`, refused: `dns.servers ["192.0.2.53"]: mk-cni has no such key, did you mean "nameservers"`},
-		{members: `"dns":{"nameserver":["192.0.2.53"]}`, refused: `"nameservers"`},
-		{members: `"dns":{"searches":["corp.example"]}`, refused: `"search"`},
-		{members: `"dns":{"option":["ndots:2"]}`, refused: `"options"`},
-		{members: `"dns":{"domian":"corp.example"}`, refused: `"domain"`},
-		{members: `"runtimeConfig":{"DNS":{"Server":["192.0.2.53"]}}`, refused: `"servers"`},
-		{members: `"runtimeConfig":{"bandwidth":{"egress_rate":1000}}`, refused: `"egressRate"`},
-		{members: `"runtimeConfig":{"bandwidth":{"ingressRate":1000,"ingresBurst":1000}}`, refused: `"ingressBurst"`},
 		{members: `"runtimeConfig":{"bandwith":{"egressRate":1000}}`, refused: `did you mean "bandwidth"`},
 		{members: `"mode":"tap","tap":{"queue":2}`, refused: `did you mean "queues"`},
 		{members: `"mode":"tap","guest":{"gateway_mac":"06:00:00:00:00:01"}`, refused: `did you mean "gatewayMAC"`},
 		{members: `"capabilities":{"polcy":true}`, refused: `"policy"`},
 
-		// The releases accepted these, and they may do no harm.
+		// The releases accepted these, and they open no endpoint.
+		{members: `"dns":{"servers":["192.0.2.53"]}`, warned: `dns.servers ["192.0.2.53"]: is ignored, did you mean "nameservers"`},
+		{members: `"dns":{"nameserver":["192.0.2.53"]}`, warned: `"nameservers"`},
+		{members: `"dns":{"searches":["corp.example"]}`, warned: `"search"`},
+		{members: `"dns":{"option":["ndots:2"]}`, warned: `"options"`},
+		{members: `"dns":{"domian":"corp.example"}`, warned: `"domain"`},
+		{members: `"runtimeConfig":{"DNS":{"Server":["192.0.2.53"]}}`, warned: `"servers"`},
+		{members: `"runtimeConfig":{"bandwidth":{"egress_rate":1000}}`, warned: `"egressRate"`},
+		{members: `"runtimeConfig":{"bandwidth":{"ingressRate":1000,"ingresBurst":1000}}`, warned: `"ingressBurst"`},
 		{members: `"dns":{"nameservers":["192.0.2.53"],"servers":["192.0.2.53"]}`, warned: `"nameservers"`},
 		{members: `"dns":{"servers":["192.0.2.53"]},"runtimeConfig":{"dns":{"servers":["192.0.2.1"]}}`, warned: `"nameservers"`},
 		{members: `"dns":{"comment":"ours"}`, warned: "nameservers, domain, search, options"},

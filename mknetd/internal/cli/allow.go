@@ -36,15 +36,13 @@ func (p *Program) policyAllow() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		ep, err := find(cmd.Context(), c, args[0])
-		if err != nil {
+		return eachLink(cmd.Context(), c, args[0], func(ep endpoint.Endpoint) error {
+			out, err := c.WidenEndpointPolicy(cmd.Context(), ep.Generation, endpoint.Policy(text))
+			if err = p.changed(args[0], out, err); err == nil && ep.Policy == "" {
+				p.noteEnd(ep)
+			}
 			return err
-		}
-		out, err := c.WidenEndpointPolicy(cmd.Context(), ep.Generation, endpoint.Policy(text))
-		if err = p.changed(args[0], out, err); err == nil && ep.Policy == "" {
-			p.noteEnd(ep)
-		}
-		return err
+		})
 	})
 	cmd.Flags().BoolVar(&o.Private, "private", false, privateHelp)
 	cmd.Flags().StringArrayVarP(&paths, "filename", "f", nil, "read a LIST from this `FILE`, or - for standard input; may be given again")

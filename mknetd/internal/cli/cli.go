@@ -17,6 +17,7 @@ import (
 
 	"mknet/mknetd/internal/api"
 	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/doctor"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/quote"
 	"mknet/mknetd/internal/legacy/compat"
@@ -55,7 +56,7 @@ type Program struct {
 	// Open opens the records and makes the engine. It fails if another mknetd runs.
 	Open func(ctx context.Context, cfg config.Config, log *slog.Logger) (Daemon, error)
 	// Note stores the settings for the next start, see package restart. It may be nil.
-	Note func(config.Config) error
+	Note func(config.Config, config.Source) error
 	// Purge removes mknet from the node, and calls say for each removed object. Without
 	// yes, it refuses if there are endpoints.
 	Purge func(ctx context.Context, cfg config.Config, log *slog.Logger, yes bool, say func(string)) error
@@ -63,6 +64,8 @@ type Program struct {
 	Verifier func() ([]datapath.VerifierCost, error)
 
 	Stdout, Stderr io.Writer
+
+	source config.Source // of serve
 }
 
 // exitError sets the exit status. Without err, the command has already printed the
@@ -151,7 +154,7 @@ func (p *Program) configCommand() *cobra.Command {
 	var files configFlags
 	check := &cobra.Command{
 		Use: "check [FILE]", Short: "check the configuration, and name every fault", Args: cobra.MaximumNArgs(1),
-		Long: "Check reads the configuration as serve would, flags included, and changes nothing. It also\nchecks the groups, files and addresses of this host that the configuration names, the\npolicies in policyDir, and whether a changed key would harm running endpoints.\n" + exitHelp,
+		Long: "Check reads the configuration as serve would, flags included, and changes nothing. It also\nchecks the groups, files and addresses of this host that the configuration names, the\npolicies in policyDir, and whether a changed key would harm running endpoints.\nIt warns of bad keys in CNI lists.\n" + exitHelp,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 1 {
 				if cmd.Flags().Changed("config") {
@@ -166,6 +169,9 @@ func (p *Program) configCommand() *cobra.Command {
 			if err == nil {
 				p.warn(cfg.Warnings())
 				p.warn(overlapWarnings(cfg))
+				for _, f := range doctor.New().BadCNIKeys() {
+					p.warn([]string{quote.Line(f.What)})
+				}
 				err = p.checkPolicyDir(cfg)
 			}
 			if err == nil {
@@ -204,13 +210,22 @@ func (f *configFlags) register(cmd *cobra.Command, everyKey bool) {
 
 // load reads the file and applies the flags.
 func (f *configFlags) load(cmd *cobra.Command) (config.Config, error) {
+	return config.Load(f.path, cmd.Flags().Changed("config"), givenKeys(cmd))
+}
+
+// source comes before load, so that an edit between the two counts as a change.
+func (f *configFlags) source(cmd *cobra.Command) config.Source {
+	return config.ReadSource(f.path, givenKeys(cmd))
+}
+
+func givenKeys(cmd *cobra.Command) map[string]string {
 	given := map[string]string{}
 	for _, k := range flagKeys() {
 		if cmd.Flags().Changed(k.Flag) {
 			given[k.Name] = cmd.Flag(k.Flag).Value.String()
 		}
 	}
-	return config.Load(f.path, cmd.Flags().Changed("config"), given)
+	return given
 }
 
 // asking completes a command that calls the running mknetd.
@@ -233,8 +248,27 @@ func (f *configFlags) connected(ask func(*cobra.Command, *client.Client, []strin
 			return err
 		}
 		defer c.Close()
-		return ask(cmd, c, args)
+		return withVersions(cmd, c, ask(cmd, c, args))
 	}
+}
+
+// withVersions explains why a mknetd of another release may refuse valid input, such as a new
+// kind of rule. The client itself recognizes unknown routes and fields.
+func withVersions(cmd *cobra.Command, c *client.Client, err error) error {
+	if err == nil || status(err) != ExitRefused || specapi.CodeOf(err) == specapi.NotFound {
+		return err
+	}
+	own := cmd.Root().Version
+	health, _ := c.Health(cmd.Context()) // no reply, no hint
+	if health.Version == "" || health.Version == own {
+		return err
+	}
+	hint := fmt.Sprintf("  -> the running mknetd has version %s, and this program %s: after an upgrade, restart mknetd", health.Version, own)
+	if exit, ok := errors.AsType[*exitError](err); ok && exit.err == nil {
+		cmd.PrintErrln(hint)
+		return err
+	}
+	return fmt.Errorf("%w\n%s", err, hint)
 }
 
 // socket returns the socket from the flag, or else from the file.

@@ -1,10 +1,12 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -34,6 +36,8 @@ SHIM says whether mk-shim carries the packets of a child kernel:
 With -o wide, GUEST is yes if a VMM has the TAP open, a borrowed device has a link, or
 mk-shim is connected. It is ? if you are not root. POLICY lists "own" for the endpoint's
 own policy, and its documents, but not the policies of a cluster.
+
+PORTS appears if a container of Docker or podman 5 has published some.
 `
 
 func (p *Program) endpointsCommand() *cobra.Command {
@@ -141,6 +145,10 @@ func (p *Program) listEndpoints(ctx context.Context, c *client.Client, list []en
 		if ipv6 { // last, so that the other columns keep their places
 			fmt.Fprint(w, "\tIPV6")
 		}
+		ports := slices.ContainsFunc(list, func(ep endpoint.Endpoint) bool { return len(ep.Ports) > 0 })
+		if ports {
+			fmt.Fprint(w, "\tPORTS")
+		}
 		fmt.Fprintln(w)
 		for _, ep := range list {
 			name, more := doctor.Name(ep), ""
@@ -156,7 +164,18 @@ func (p *Program) listEndpoints(ctx context.Context, c *client.Client, list []en
 			} else if ipv6 {
 				more += "\t-"
 			}
+			if ports {
+				more += "\t" + portsText(ep.Ports)
+			}
 			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s%s\n", name, ep.Address, ep.Status(), shim, ep.Generation.Short(), more)
 		}
 	})
+}
+
+func portsText(ports []string) string {
+	const most = 4
+	if len(ports) > most {
+		ports = append(ports[:most:most], "...")
+	}
+	return visible(cmp.Or(strings.Join(ports, ","), "-"))
 }

@@ -29,6 +29,7 @@ func (p *Program) namesCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "names", Short: "run the resolver for rules with domain names", Args: cobra.NoArgs, Long: namesHelp + exitHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			origin := resolver.Origin{Version: p.Version, Source: files.source(cmd)}
 			cfg, err := files.load(cmd)
 			if err != nil || check {
 				return err
@@ -38,7 +39,7 @@ func (p *Program) namesCommand() *cobra.Command {
 			log := newLogger(p.Stderr, cfg.Log)
 			err = resolver.Run(ctx, resolver.Config{
 				Settings: resolverSettings(cfg), Pins: cfg.PinDir(), Control: resolver.ControlSocket(cfg.Socket),
-				Log: log, Ready: func() { tellSystemd(log, "READY=1") }, MayReload: wouldResolve,
+				Origin: origin, Log: log, Ready: func() { tellSystemd(log, "READY=1") }, MayReload: wouldResolve,
 			})
 			if err != nil {
 				return &exitError{status: ExitDiffers, err: err}
@@ -59,6 +60,7 @@ func wouldResolve(program string) error {
 	return nil
 }
 
+// resolverSettings must agree with the lists of keys in doctor/stale.go.
 func resolverSettings(cfg config.Config) resolver.Settings {
 	s := resolver.Settings{
 		Servers: cfg.NameServers(), Keep: cfg.Names.Keep, Rate: cfg.Names.Rate, Cluster: cfg.Kubernetes.Enabled(),

@@ -38,15 +38,13 @@ func (p *Program) policySet() *cobra.Command {
 		if err != nil {
 			return p.changed(paths[0], specapi.PolicyChange{}, err)
 		}
-		ep, err := find(cmd.Context(), c, args[0])
-		if err != nil {
+		return eachLink(cmd.Context(), c, args[0], func(ep endpoint.Endpoint) error {
+			out, err := c.SetEndpointPolicy(cmd.Context(), ep.Generation, own)
+			if err = p.changed(paths[0], out, err); err == nil {
+				p.noteEnd(ep)
+			}
 			return err
-		}
-		out, err := c.SetEndpointPolicy(cmd.Context(), ep.Generation, own)
-		if err = p.changed(paths[0], out, err); err == nil {
-			p.noteEnd(ep)
-		}
-		return err
+		})
 	})
 	cmd.Flags().StringArrayVarP(&paths, "filename", "f", nil, "file with the policy, - for standard input")
 	return cmd
@@ -96,15 +94,13 @@ func (p *Program) policyRemove() *cobra.Command {
 		Use: "remove NAME", Short: "remove an endpoint's own policy", Args: cobra.ExactArgs(1),
 		Long: "Remove returns to the key \"policy\" of the network's CNI configuration, as it was at the\nendpoint's start. Without that key it leaves only the documents that apply to the\nendpoint. Without any, it is open.\n" + exitHelp,
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
-		ep, err := find(cmd.Context(), c, args[0])
-		if err != nil {
+		return eachLink(cmd.Context(), c, args[0], func(ep endpoint.Endpoint) error {
+			out, err := c.RemoveEndpointPolicy(cmd.Context(), ep.Generation)
+			if err = p.changed(args[0], out, err); err == nil && ep.BasePolicy != "" {
+				fmt.Fprintf(p.Stderr, "mknetd: note: the endpoint has the policy of its network %s again\n", ep.Network)
+			}
 			return err
-		}
-		out, err := c.RemoveEndpointPolicy(cmd.Context(), ep.Generation)
-		if err = p.changed(args[0], out, err); err == nil && ep.BasePolicy != "" {
-			fmt.Fprintf(p.Stderr, "mknetd: note: the endpoint has the policy of its network %s again\n", ep.Network)
-		}
-		return err
+		})
 	})
 }
 

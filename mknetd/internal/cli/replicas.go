@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"mknet/mknetd/internal/doctor"
+	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/quote"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
@@ -65,8 +66,31 @@ func find(ctx context.Context, c *client.Client, name string) (endpoint.Endpoint
 	if err != nil {
 		return endpoint.Endpoint{}, err
 	}
+	return onlyOne(name, found)
+}
+
+func onlyOne(name string, found []endpoint.Endpoint) (endpoint.Endpoint, error) {
 	if len(found) > 1 {
 		return endpoint.Endpoint{}, fmt.Errorf("%s: names %d endpoints: give the address of one, such as %s (see `mknetd endpoints %s`)", name, len(found), found[0].Address, quote.Word(name))
 	}
 	return found[0], nil
+}
+
+// oneContainer tells the networks of a container of Docker or podman from replicas.
+func oneContainer(found []endpoint.Endpoint) bool {
+	return !slices.ContainsFunc(found, func(ep endpoint.Endpoint) bool {
+		return !links.OfContainerEngine(ep) || !ep.Namespace.Same(found[0].Namespace)
+	})
+}
+
+// eachLink runs a change for the only endpoint with this name, or for all of one container.
+func eachLink(ctx context.Context, c *client.Client, name string, change func(endpoint.Endpoint) error) error {
+	found, err := findAll(ctx, c, name)
+	if err == nil && !oneContainer(found) {
+		_, err = onlyOne(name, found)
+	}
+	for i := 0; err == nil && i < len(found); i++ {
+		err = change(found[i])
+	}
+	return err
 }

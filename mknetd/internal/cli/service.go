@@ -96,7 +96,7 @@ func (p *Program) noteSettings(cfg config.Config, log *slog.Logger) {
 	if p.Note == nil {
 		return
 	}
-	if err := p.Note(cfg); err != nil {
+	if err := p.Note(cfg, p.source); err != nil {
 		log.Warn("the next start cannot tell whether its configuration harms running endpoints", "err", err)
 	}
 }

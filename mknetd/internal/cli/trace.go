@@ -82,7 +82,7 @@ func traceReplicas(ctx context.Context, c *client.Client, req specapi.TraceReque
 	ends := func(text string) (all []string) {
 		name, port, hasPort := specapi.CutPort(text)
 		found, _ := findAll(ctx, c, name) // the trace reports errors
-		if len(found) < 2 {
+		if len(found) < 2 || oneContainer(found) {
 			return []string{text}
 		}
 		for _, ep := range found {

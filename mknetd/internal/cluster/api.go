@@ -86,12 +86,13 @@ type mirror struct {
 	remove func(types.UID)
 	known  map[types.UID]bool
 	synced chan struct{} // closed after the first list
+	node   string        // only its pods keep their allow lists
 }
 
 // follow calls set and remove, one at a time, until ctx ends. It closes the channel
 // after the first list.
 func (n *Node) follow(ctx context.Context, client rest.Interface, resource string, kind runtime.Object, which fields.Selector, set func(metav1.Object), remove func(types.UID)) <-chan struct{} {
-	m := &mirror{set: set, remove: remove, known: map[types.UID]bool{}, synced: make(chan struct{})}
+	m := &mirror{set: set, remove: remove, known: map[types.UID]bool{}, synced: make(chan struct{}), node: n.cfg.Node}
 	n.reflect(ctx, resource, cache.NewListWatchFromClient(client, resource, metav1.NamespaceAll, which), kind, m)
 	return m.synced
 }
@@ -203,10 +204,12 @@ func (m *mirror) Transformer() cache.TransformFunc {
 		for _, c := range pod.Spec.Containers {
 			spec.Containers = append(spec.Containers, corev1.Container{Ports: c.Ports})
 		}
-		if uid, ok := pod.Annotations[corev1.MirrorPodAnnotationKey]; ok {
-			pod.Annotations = map[string]string{corev1.MirrorPodAnnotationKey: uid}
-		} else {
-			pod.Annotations = nil
+		all := pod.Annotations
+		pod.Annotations = nil
+		for key, text := range all {
+			if key == corev1.MirrorPodAnnotationKey || spec.NodeName == m.node && likeAllowKey.MatchString(key) {
+				metav1.SetMetaDataAnnotation(&pod.ObjectMeta, key, text)
+			}
 		}
 		pod.Spec, pod.Status = spec, corev1.PodStatus{Phase: pod.Status.Phase, PodIPs: pod.Status.PodIPs}
 		return pod, nil

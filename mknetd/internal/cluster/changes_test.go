@@ -82,7 +82,7 @@ func TestTakenPort(t *testing.T) {
 		t.Errorf("got %v, want advice to take another port", err)
 	}
 	connect := func(self, to machine) {
-		if err := routeByTunnel(self, underlay{self.Addr, 1500}, 8472, []machine{to}); err != nil {
+		if err := routeByTunnel(self, underlay{self.Addr, 1500}, 8472, []machine{to}, encryption{}); err != nil {
 			t.Error(err)
 		}
 	}

@@ -6,8 +6,10 @@
 //	api.go       watches objects of the API server
 //	pods.go      an ADD waits for its pod's policies
 //	policy*.go   turns policies into rules, and stores them for a restart
+//	allow.go     reads a pod's allow list; denials.go makes Events of its denials
 //	peers.go     describes the other nodes
 //	reach.go     keeps the routes to them: routes*.go, or tunnel*.go with guard*.go
+//	encrypt*.go  puts the tunnel into WireGuard
 //	install.go   installs mk-cni and, with list.go, the CNI list
 //	probe.go     tries the routes with packets, for doctor
 //

@@ -29,7 +29,7 @@ const (
 //
 // Other VXLAN networks may use the same port. Their ID alone does not make a packet
 // harmless: with UDP_SEGMENT one packet holds many datagrams, and rules see only the first.
-func guard(self machine, local netip.Addr, port int, peers []machine) error {
+func guard(self machine, local netip.Addr, port int, peers []machine, e encryption) error {
 	t := nft.Table{Name: guardTable, Set: make([]netip.Addr, 0, len(peers))}
 	for _, p := range peers {
 		t.Set = append(t.Set, p.Addr)
@@ -46,6 +46,9 @@ func guard(self machine, local netip.Addr, port int, peers []machine) error {
 	)
 	if local.IsValid() { // the guards of other nodes know only this address of ours
 		fromNode = rule(fromNode, nft.Header(unix.NFT_PAYLOAD_NETWORK_HEADER, nft.Destination, local.AsSlice()))
+	}
+	if e.Required {
+		fromNode = nft.FromDevice(wireDevice)
 	}
 	// These two see the packets inside the tunnel, so each family needs them.
 	unwrapped := nft.Chain{Name: "unwrapped", Hook: nft.Prerouting, Priority: beforeDefrag, Rules: [][]nft.Expression{
@@ -72,12 +75,21 @@ func guard(self machine, local netip.Addr, port int, peers []machine) error {
 			rule(vxlan, nft.ClearMark(guardMark)),
 		}},
 	}
+	if e.Required { // whatever the forwarding entries say
+		t.Chains = append(t.Chains, nft.Chain{Name: "clear-out", Hook: nft.Postrouting, Priority: afterNAT, Rules: [][]nft.Expression{
+			rule(vxlan, ourID, nft.Not(nft.ToDevice(wireDevice)), drop),
+		}})
+	}
 	tables := []nft.Table{t}
 	if self.IPv6.Range.IsValid() {
 		tables = append(tables, nft.Table{Family: endpoint.IPv6, Name: guardTable, Chains: []nft.Chain{unwrapped, wrapping}})
 	}
 	for i, own := range self.ranges() {
-		c, err := onlyByTunnel(tables[i], own, peers).Make()
+		t := onlyByTunnel(tables[i], own, peers)
+		if e.Port != 0 && own.Addr().Is4() {
+			admitWireGuard(t.Chains, vxlan)
+		}
+		c, err := t.Make()
 		if err == nil {
 			err = c.Close()
 		}
@@ -86,6 +98,25 @@ func guard(self machine, local netip.Addr, port int, peers []machine) error {
 		}
 	}
 	return nil
+}
+
+// admitWireGuard lets VXLAN packets pass the chains on the WireGuard device, where they have
+// addresses of the pod ranges. WireGuard has checked their sender.
+func admitWireGuard(chains []nft.Chain, vxlan []nft.Expression) {
+	for i, c := range chains {
+		var first []nft.Expression
+		switch {
+		case c.Hook == nft.Prerouting || c.Hook == nft.Input:
+			first = append(nft.FromDevice(wireDevice), nft.Accept)
+		case c.Hook == nft.Postrouting:
+			first = slices.Concat(nft.ToDevice(wireDevice), vxlan, []nft.Expression{nft.Accept})
+		case c.Name == "output": // any user may bind a socket to the device
+			first = slices.Concat(nft.ToDevice(wireDevice), nft.FromUser, nft.MarkHas(guardMark, 0), []nft.Expression{nft.Drop})
+		default:
+			continue
+		}
+		chains[i].Rules = append([][]nft.Expression{first}, c.Rules...)
+	}
 }
 
 // onlyByTunnel adds the chains that tie the peers' pod ranges to the tunnel. Policies know a pod by

@@ -161,6 +161,6 @@ func TestGuardTakesTheLargestCluster(t *testing.T) {
 	for i := range 5000 {
 		peers = append(peers, machineWith(fmt.Sprintf("172.20.%d.%d", i/128, i%128), fmt.Sprintf("10.%d.%d.0/24", i/128, i%128*2), fmt.Sprintf("fd00:1:%x::/64", i)))
 	}
-	netlab.Must(t, guard(here, here.Addr, vxlanPort, append(peers, peers[0]))) // a replaced machine has two Nodes
+	netlab.Must(t, guard(here, here.Addr, vxlanPort, append(peers, peers[0]), encryption{})) // a replaced machine has two Nodes
 	netlab.Contains(t, netlab.Run(t, "nft", "list", "table", "ip6", guardTable), "fd00:1:1387::")
 }

@@ -47,6 +47,11 @@ type Config struct {
 	Socket       string   // of mknetd
 	StateDir     string   // of mknetd
 	ChildClasses []string // RuntimeClasses for pods that are child kernels
+
+	Encrypt       string // encryptPrefer or encryptRequire; other values mean never
+	WireGuardPort int
+	ClusterCIDRs  []netip.Prefix // contain the pod ranges of future nodes too
+
 	// Restart ends mknetd. The next one uses the new pod range.
 	Restart func()
 	// Reach tells the engine the pod ranges of other nodes, so that it neither
@@ -72,6 +77,8 @@ func (c Config) routesIPv6() bool { return c.IPv6 || c.HasIPv6 }
 
 // Node is this host in the cluster.
 type Node struct {
+	Endpoints Endpoints // set it before Enforce
+
 	cfg     Config
 	log     *slog.Logger
 	dir     *privdir.Dir
@@ -80,6 +87,7 @@ type Node struct {
 	pods    pods
 
 	published  topology     // after Open only keep uses it
+	wireGuard  wireGuard    // only keep uses it
 	mtuBytes   atomic.Int64 // of packets to pods of other nodes; 0: not known yet
 	podsListed atomic.Bool
 
@@ -94,6 +102,8 @@ type Node struct {
 	self    machine
 	peers   map[types.UID]machine // all nodes, with this one
 	changed chan struct{}         // wakes keep
+
+	peerStates map[string]int // protected by mu; replaced, never changed
 
 	work   sync.WaitGroup
 	cancel context.CancelFunc
@@ -326,7 +336,7 @@ func (n *Node) removeNode(uid types.UID) {
 	n.setPeer(uid, machine{})
 }
 
-// setPeer wakes keep if a node's address or range has changed. Most updates of a Node
+// setPeer wakes keep if a node's address, range or key has changed. Most updates of a Node
 // are only heartbeats.
 func (n *Node) setPeer(uid types.UID, p machine) {
 	if n.peers[uid] == p {

@@ -3,6 +3,7 @@ package cluster
 import (
 	"net/netip"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -20,10 +21,16 @@ type machine struct {
 	peer      // in IPv4
 	IPv6 peer `json:",omitzero"`
 	Name string
+
+	key     string // its keyAnnotation, unchecked
+	created time.Time
 }
 
 func machineOf(node *corev1.Node) machine {
-	return machine{peer: peerOf(node, endpoint.IPv4), IPv6: peerOf(node, endpoint.IPv6), Name: node.Name}
+	return machine{
+		peer: peerOf(node, endpoint.IPv4), IPv6: peerOf(node, endpoint.IPv6), Name: node.Name,
+		key: node.Annotations[keyAnnotation], created: node.CreationTimestamp.UTC(),
+	}
 }
 
 // peerOf returns the first address and pod range of a Node in a family. They are invalid if

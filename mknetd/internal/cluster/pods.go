@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -59,6 +60,21 @@ func (p *pods) remove(object types.UID) {
 	maps.DeleteFunc(p.known, func(_ types.UID, k knownPod) bool { return k.object == object })
 }
 
+func (p *pods) findLocked(pod endpoint.Pod) (k knownPod, known bool) {
+	if k, known = p.known[types.UID(pod.UID)]; !known {
+		k, known = p.known[types.UID(enforcer.StaticPod(pod.Namespace, pod.Name, pod.UID))]
+	}
+	return k, known
+}
+
+// reference has the API server's UID of the pod, without which `kubectl describe` hides an Event.
+func (p *pods) reference(pod endpoint.Pod) corev1.ObjectReference {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	k, _ := p.findLocked(pod)
+	return reference("v1", "Pod", &metav1.ObjectMeta{Namespace: pod.Namespace, Name: pod.Name, UID: cmp.Or(k.object, types.UID(pod.UID))})
+}
+
 // Admit waits until the pod's policies are active, and returns the pod's mode. Pods
 // without UID are not from Kubernetes.
 func (n *Node) Admit(ctx context.Context, pod endpoint.Pod) (endpoint.Mode, error) {
@@ -69,10 +85,7 @@ func (n *Node) Admit(ctx context.Context, pod endpoint.Pod) (endpoint.Mode, erro
 	defer late.Stop()
 	for {
 		n.pods.mu.Lock()
-		k, known := n.pods.known[types.UID(pod.UID)]
-		if !known {
-			k, known = n.pods.known[types.UID(enforcer.StaticPod(pod.Namespace, pod.Name, pod.UID))]
-		}
+		k, known := n.pods.findLocked(pod)
 		changed := n.pods.changed
 		n.pods.mu.Unlock()
 		if known {

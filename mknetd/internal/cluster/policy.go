@@ -29,15 +29,19 @@ type Enforcer interface {
 	SetDNSPod(netip.Addr) error
 	// Together brings all that do sets to the kernel at once.
 	Together(do func()) error
+	// CatchUp waits until running pods have their new groups. It may run beside the other methods.
+	CatchUp() error
 	// Over returns the limits that close a tier of a pod.
 	Over(uid string, d policy.Direction, tier policy.Tier) []string
+	// ListFault says why the allow list of a pod is not in force, if it is not.
+	ListFault(uid string) string
 }
 
 // Policies converts the cluster's objects into rules for this node's pods, and groups
 // for all pods. Each selector of peers is a group. So if a pod changes, only its groups
 // change, and no rules. Call its methods one at a time. They return when the kernel has
 // the change, so that a pod's ADD can continue after Set. Only the effects of NetworkPolicies
-// on known pods wait for catchUp.
+// and allow lists on known pods wait for catchUp, and their new groups for Enforcer.CatchUp.
 type Policies struct {
 	node string
 	to   Enforcer
@@ -63,6 +67,9 @@ type Policies struct {
 	stale    map[*member]staleness // pods of this node that wait for catchUp
 	replaced map[string][]*source  // by namespace: policies whose groups the stale pods still use
 	crowded  map[*member][]*group  // pods near a limit of groups, with some groups that they have lost
+
+	hostPods     map[types.UID]fault // see noteHostPod
+	allowChanged chan struct{}       // wakes followAllowLists
 
 	renumbered                 map[string]bool // users of a group whose named port has gained or lost a number, see together
 	changedPods, changedOthers bool            // since the last save
@@ -100,6 +107,8 @@ type member struct {
 	rules     []policy.Rules // nil: not known yet
 	faults    []fault        // of its ClusterNetworkPolicies
 	tenant    tenantRules
+	allow     *allowList              // nil: none, or on another node
+	object    *corev1.ObjectReference // for the Events of a pod on this node
 }
 
 // address may have several members for a while, because the API server may still show a
@@ -112,7 +121,7 @@ type address struct {
 // NewPolicies returns empty policies for the node with this name.
 func NewPolicies(node string, to Enforcer, log *slog.Logger) *Policies {
 	return &Policies{
-		node: node, to: to, log: log,
+		node: node, to: to, log: log, hostPods: map[types.UID]fault{}, allowChanged: make(chan struct{}, 1),
 		sources: map[types.UID]*source{}, groups: map[string]*group{}, namespaces: map[string]*namespace{}, names: map[types.UID]string{},
 		documents: map[types.UID]document{}, attached: &policy.Set{}, tenants: map[string]*tenant{}, global: map[types.UID]*source{}, dnsPods: map[*member]bool{},
 		members: map[types.UID]*member{}, local: map[*member]bool{}, addresses: map[netip.Addr]*address{}, restored: map[string]bool{},
@@ -166,11 +175,12 @@ func (p *Policies) set(object metav1.Object) {
 		// Pods on the host's network count as the node. Finished pods have no network.
 		if o.Spec.HostNetwork || o.Status.Phase == corev1.PodSucceeded || o.Status.Phase == corev1.PodFailed {
 			p.remove(o.UID)
+			p.noteHostPod(o)
 			return
 		}
 		m := member{name: o.Name, namespace: p.namespace(o.Namespace), labels: o.Labels, created: o.CreationTimestamp, ending: o.DeletionTimestamp != nil, ports: portsOf(o)}
 		if o.Spec.NodeName == p.node {
-			m.local = podKey(o)
+			m.local, m.allow, m.object = podKey(o), p.allowListOf(o), new(reference("v1", "Pod", o))
 		}
 		for _, ip := range o.Status.PodIPs {
 			m.addresses = appendAddr(m.addresses, ip.IP)
@@ -204,6 +214,7 @@ func (p *Policies) remove(uid types.UID) {
 		p.setClusterPolicy(uid, nil)
 	}
 	delete(p.documents, uid)
+	delete(p.hostPods, uid)
 	if name, known := p.names[uid]; known {
 		delete(p.names, uid)
 		delete(p.namespaces, name) // its pods are gone already
@@ -281,6 +292,9 @@ func (p *Policies) setMember(uid types.UID, now member) {
 	}
 	now.groups, now.seats, now.rules, now.tenant = m.groups, m.seats, m.rules, m.tenant
 	sameLists := m.rules != nil && labels.Equals(m.labels, now.labels) && slices.Equal(m.ports, now.ports)
+	if now.allow != m.allow { // it waits for a turn, so that a tenant's flood of changes delays no other
+		p.stale[m] = max(p.stale[m], othersChanged)
+	}
 	before := m.addresses
 	*m = now
 	m.namespace.members[m] = true

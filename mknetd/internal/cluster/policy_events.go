@@ -46,7 +46,7 @@ func (p *Policies) faults() map[fault]bool {
 			all[fault{d.object, text}] = true
 		}
 	}
-	found := p.crowdedFaults()
+	found := append(p.crowdedFaults(), p.allowFaults()...)
 	seen := map[*policy.Rule]bool{} // pods share their lists
 	for m := range p.local {
 		found = append(append(found, m.faults...), m.tenant.faults...)
@@ -107,16 +107,23 @@ func (n *Node) sendEvents(ctx context.Context) {
 }
 
 func (n *Node) sendEvent(ctx context.Context, f fault) error {
-	now := metav1.Now()
-	name := sha256.Sum256(fmt.Append(nil, f.object.UID, f.message, now.Truncate(eventRenewal).Unix()))
-	event := &corev1.Event{
-		ObjectMeta:     metav1.ObjectMeta{Name: fmt.Sprintf("mknet.%x", name[:12]), Namespace: cmp.Or(f.object.Namespace, metav1.NamespaceDefault)},
-		InvolvedObject: f.object, Type: corev1.EventTypeWarning, Reason: "NotEnforced", Message: fmt.Sprintf("%.1000s", f.message),
-		Source: corev1.EventSource{Component: "mknetd", Host: n.cfg.Node}, FirstTimestamp: now, LastTimestamp: now, Count: 1,
-	}
-	err := n.clients.core.Post().Namespace(event.Namespace).Resource("events").Body(event).Timeout(time.Minute).Do(ctx).Error()
+	err := n.createEvent(ctx, n.newEvent(f.object, "NotEnforced", f.message, f.object.UID, f.message, time.Now().Truncate(eventRenewal).Unix()))
 	if apierrors.IsAlreadyExists(err) { // another node was first
 		return nil
 	}
 	return err
+}
+
+// newEvent returns a warning. Events with the same identity have the same name.
+func (n *Node) newEvent(object corev1.ObjectReference, reason, message string, identity ...any) *corev1.Event {
+	now, name := metav1.Now(), sha256.Sum256(fmt.Append(nil, identity...))
+	return &corev1.Event{
+		ObjectMeta:     metav1.ObjectMeta{Name: fmt.Sprintf("mknet.%x", name[:12]), Namespace: cmp.Or(object.Namespace, metav1.NamespaceDefault)},
+		InvolvedObject: object, Type: corev1.EventTypeWarning, Reason: reason, Message: fmt.Sprintf("%.1000s", message),
+		Source: corev1.EventSource{Component: "mknetd", Host: n.cfg.Node}, FirstTimestamp: now, LastTimestamp: now, Count: 1,
+	}
+}
+
+func (n *Node) createEvent(ctx context.Context, event *corev1.Event) error {
+	return n.clients.core.Post().Namespace(event.Namespace).Resource("events").Body(event).Timeout(time.Minute).Do(ctx).Error()
 }

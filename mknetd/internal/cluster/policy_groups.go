@@ -130,7 +130,6 @@ func (p *Policies) placeSome(namespace string) bool {
 			return false
 		}
 	}
-	delete(p.unplaced, namespace)
 	return true
 }
 

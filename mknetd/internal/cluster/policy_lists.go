@@ -39,9 +39,9 @@ type ruleList struct {
 	file  string // empty: the rules are in podsFile
 }
 
-// tenantRules is the result of a pod's NetworkPolicies.
+// tenantRules is the result of a pod's NetworkPolicies and allow list.
 type tenantRules struct {
-	lists   [len(policy.Directions)]*ruleList // nil: not isolated
+	lists   [allowSlot + 1]*ruleList // by direction; nil: not isolated
 	faults  []fault
 	starved bool // the lists of other pods have left no room
 }
@@ -51,6 +51,9 @@ func sizeOf(rules policy.Rules) (size int) {
 	const bytesOfUnit = 64
 	for _, r := range rules.List {
 		size += 1 + len(r.Policy.Name)/bytesOfUnit + len(r.Ports) + len(r.CIDRs) + len(r.Ranges) + len(r.CIDRs6) + len(r.Ranges6)
+		for _, d := range r.Domains {
+			size += 1 + len(d.Pattern)/bytesOfUnit
+		}
 		for _, g := range r.Groups {
 			size += 1 + len(g)/bytesOfUnit
 		}
@@ -123,8 +126,15 @@ func (p *Policies) relist(m *member) (made int) {
 		}
 		m.tenant.faults = append(m.tenant.faults, faults...)
 	}
+	if m.allow != nil {
+		p.relistAllowed(m, neighbours)
+	}
+	if m.tenant.lists[allowSlot] != before.lists[allowSlot] {
+		made++
+		wake(p.allowChanged)
+	}
 	if len(m.tenant.faults) > 0 && len(before.faults) == 0 {
-		p.log.Warn("mknet cannot enforce a pod's NetworkPolicies as they are written", "namespace", m.namespace.name, "pod", m.name, "err", m.tenant.faults[0].message)
+		p.log.Warn("mknet cannot enforce a pod's policies as they are written", "namespace", m.namespace.name, "pod", m.name, "err", m.tenant.faults[0].message)
 	}
 	p.offerRoom(m, before)
 	p.judge(m)
@@ -167,7 +177,7 @@ func (p *Policies) offerRoom(m *member, before tenantRules) {
 type staleness int
 
 const (
-	othersChanged staleness = iota + 1 // the port numbers of its peers, or the room on its node
+	othersChanged staleness = iota + 1 // its allow list, the port numbers of its peers, or the room on its node
 	policyChanged
 )
 
@@ -186,10 +196,14 @@ func (p *Policies) changing(namespace string) bool {
 }
 
 // catchUp takes one turn of a namespace. It fills new groups before rules use them, and removes
-// old ones when no rule uses them.
-func (p *Policies) catchUp(namespace string) {
-	if !p.placeSome(namespace) {
-		return
+// old ones when no rule uses them. If it returns true, call Enforcer.CatchUp before the next turn.
+func (p *Policies) catchUp(namespace string) (regrouped bool) {
+	if p.unplaced[namespace] != nil {
+		if !p.placeSome(namespace) {
+			return false
+		}
+		delete(p.unplaced, namespace)
+		return p.changing(namespace)
 	}
 	end, made := time.Now().Add(turnTime), 0
 	for m := range p.stale {
@@ -204,4 +218,5 @@ func (p *Policies) catchUp(namespace string) {
 		p.placeLater(namespace, p.dropGroups(p.replaced[namespace]...))
 		delete(p.replaced, namespace)
 	}
+	return false
 }

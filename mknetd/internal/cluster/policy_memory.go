@@ -54,8 +54,10 @@ func (p *Policies) pods() savedPods {
 	for m := range p.local {
 		rules, files := slices.Clone(m.rules), map[int]string{}
 		for i, r := range rules {
-			if l := m.tenant.lists[r.Direction-policy.Egress]; r.Tier == policy.TierNetwork && l.file != "" {
-				rules[i].List, files[i], s.files[l.file] = nil, l.file, r.List
+			for _, l := range m.tenant.lists {
+				if l != nil && l.file != "" && l.rules.Tier == r.Tier && l.rules.Direction == r.Direction {
+					rules[i].List, files[i], s.files[l.file] = nil, l.file, r.List
+				}
 			}
 		}
 		s.Rules[m.local], s.Groups[m.local], s.Lists[m.local] = rules, m.groups, files
@@ -149,6 +151,9 @@ func (n *Node) Enforce(to Enforcer) error {
 	var pods savedPods
 	var four, six, byGroup savedAddresses
 	err := errors.Join(n.readPods(&pods), n.read(addressesFile, &four, &six, &byGroup))
+	if n.Endpoints != nil {
+		pods.closeLost(n.Endpoints.Listed())
+	}
 	n.policies = NewPolicies(n.cfg.Node, to, n.log)
 	n.policies.restore(pods, four, six, byGroup)
 	return err
@@ -239,6 +244,9 @@ func (n *Node) rememberPolicies(ctx context.Context) {
 	defer n.policyMu.Unlock()
 	n.policies.together(n.policies.refresh)
 	n.work.Go(func() { n.sendEvents(ctx) })
+	if n.Endpoints != nil {
+		n.work.Go(func() { n.followAllowLists(ctx) })
+	}
 	n.savePodsLocked()
 	n.wakeIfBehindLocked()
 	debug.FreeOSMemory() // the first lists took more than mknetd needs from now on

@@ -51,6 +51,10 @@ func (k *kernel) SetPod(uid string, rules []policy.Rules, groups []string) error
 
 func (k *kernel) SetDNSPod(a netip.Addr) error { k.dnsPod = a; return nil }
 
+func (k *kernel) CatchUp() error { return nil }
+
+func (k *kernel) ListFault(string) string { return "" }
+
 func (k *kernel) Together(do func()) error { do(); return nil }
 
 func (k *kernel) Over(uid string, d policy.Direction, tier policy.Tier) []string {
@@ -485,6 +489,8 @@ type discard struct{ calls int }
 
 func (d *discard) SetPod(string, []policy.Rules, []string) error       { d.calls++; return nil }
 func (d *discard) Over(string, policy.Direction, policy.Tier) []string { return nil }
+func (d *discard) CatchUp() error                                      { return nil }
+func (d *discard) ListFault(string) string                             { return "" }
 func (d *discard) Together(do func()) error                            { do(); return nil }
 func (d *discard) SetDNSPod(netip.Addr) error                          { return nil }
 func (d *discard) SetGroups(netip.Addr, []string) error                { d.calls++; return nil }

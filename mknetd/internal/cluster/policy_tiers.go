@@ -23,6 +23,9 @@ func (p *Policies) judge(m *member) {
 	}
 	rules, selecting := []policy.Rules{}, p.selecting(m, policy.TierAdmin)
 	m.faults = nil
+	if l := m.tenant.lists[allowSlot]; l != nil {
+		rules = append(rules, l.rules)
+	}
 	for i, d := range policy.Directions {
 		for tier := policy.TierAdmin; tier <= policy.TierBaseline; tier++ {
 			if l := m.tenant.lists[i]; tier == policy.TierNetwork && l != nil {

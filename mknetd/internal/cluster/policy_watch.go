@@ -60,19 +60,24 @@ func (n *Node) takeTurns() {
 	namespaces := sorted(append(n.policies.behind(), n.intake.changedNamespaces()...))
 	n.policyMu.Unlock()
 	for _, namespace := range namespaces {
-		n.changePolicies(func() { n.policies.turn(namespace, n.intake) })
+		regrouped := false
+		n.changePolicies(func() { regrouped = n.policies.turn(namespace, n.intake) })
+		if regrouped {
+			n.policies.report(n.policies.to.CatchUp())
+		}
 	}
 }
 
-func (p *Policies) turn(namespace string, in *intake) {
+func (p *Policies) turn(namespace string, in *intake) (regrouped bool) {
 	p.together(func() {
 		if p.changing(namespace) {
 			wake(in.toEnforce) // newer changes wait, and then count as one
 		} else {
 			p.setTenant(namespace, in.take(namespace))
 		}
-		p.catchUp(namespace)
+		regrouped = p.catchUp(namespace)
 	})
+	return regrouped
 }
 
 // fetchMissing reads policies again that have got room.

@@ -54,7 +54,8 @@ func Probe(ctx context.Context, stateDir string) ([]Outage, error) {
 		}
 		return replied, silent
 	}
-	reached, cutOff := try(t.Others, t.Self.tunnelAddr(), machine.tunnelAddr, smallPacketBytes)
+	routed := slices.DeleteFunc(slices.Clone(t.Others), func(m machine) bool { return t.Encryption.Required && t.Encryption.Obstacles[m.Name] != "" })
+	reached, cutOff := try(routed, t.Self.tunnelAddr(), machine.tunnelAddr, smallPacketBytes)
 	whole, narrow := try(reached, t.Self.tunnelAddr(), machine.tunnelAddr, t.MTUBytes)
 	filtered, down := try(cutOff, netip.IPv4Unspecified(), func(m machine) netip.Addr { return m.Addr }, smallPacketBytes)
 	// IPv6 takes the same cables, so it is tried only where IPv4 works.
@@ -63,26 +64,40 @@ func Probe(ctx context.Context, stateDir string) ([]Outage, error) {
 	if err != nil {
 		return nil, err
 	}
-	return t.explain(down, filtered, narrow, without6), nil
+	return append(t.unencrypted(), t.explain(down, filtered, narrow, without6)...), nil
+}
+
+// outage returns one Outage that names up to limit of the nodes, or none without nodes.
+func (t topology) outage(nodes []machine, limit int, what, do string) []Outage {
+	if len(nodes) == 0 {
+		return nil
+	}
+	var names []string
+	for _, m := range nodes[:min(len(nodes), limit)] {
+		names = append(names, fmt.Sprintf("%s (%s)", m.Name, m.Addr))
+	}
+	if len(nodes) > len(names) {
+		names = append(names, fmt.Sprintf("%d more", len(nodes)-len(names)))
+	}
+	return []Outage{{fmt.Sprintf("between %s and %s, %s", t.Self.Name, strings.Join(names, ", "), what), do}}
 }
 
 func (t topology) explain(down, filtered, narrow, without6 []machine) (found []Outage) {
 	add := func(nodes []machine, what, do string) {
-		var names []string
-		for _, m := range nodes[:min(len(nodes), maxNamedNodes)] {
-			names = append(names, fmt.Sprintf("%s (%s)", m.Name, m.Addr))
-		}
-		if len(nodes) > len(names) {
-			names = append(names, fmt.Sprintf("%d more", len(nodes)-len(names)))
-		}
-		if len(names) > 0 {
-			found = append(found, Outage{fmt.Sprintf("between %s and %s, %s", t.Self.Name, strings.Join(names, ", "), what), do})
-		}
+		found = append(found, t.outage(nodes, maxNamedNodes, what, do)...)
 	}
 	cause, fix, wireBytes := "the network probably drops the addresses of pods", "let the network route the pod ranges, or set kubernetes.routes: vxlan", t.MTUBytes
 	if t.Port != 0 {
 		cause, fix = fmt.Sprintf("UDP port %d is probably closed", t.Port), fmt.Sprintf("open UDP port %d between the nodes, in both directions", t.Port)
 		wireBytes += HeaderBytes
+	}
+	if e := t.Encryption; e.HeaderBytes != 0 {
+		ports := fmt.Sprint(e.Port)
+		if !e.Required {
+			ports += fmt.Sprint(" and ", t.Port)
+		}
+		cause, fix = "a firewall probably drops WireGuard or VXLAN", "open UDP port "+ports+" between the nodes, and "+t.firewallAdvice()
+		wireBytes += e.HeaderBytes
 	}
 	add(down, "no packet gets a reply: the other node is down, has no route, or is behind a firewall",
 		"see if it is up, and ask ip route get for its address. If both are fine, "+fix)

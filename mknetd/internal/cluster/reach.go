@@ -25,6 +25,8 @@ type topology struct {
 	Others   []machine
 	Port     int // of the tunnel; 0 with direct routes
 	MTUBytes int // of packets between pods of two nodes
+
+	Encryption encryption `json:",omitzero"`
 }
 
 var errNotListed = errors.New("the API server has not listed all nodes, pods and policies yet")
@@ -44,7 +46,7 @@ func (n *Node) Joined() error {
 func (n *Node) PodMTU(egressBytes int) int {
 	between := int(n.mtuBytes.Load())
 	if between == 0 && !n.cfg.Direct {
-		return egressBytes - HeaderBytes
+		return egressBytes - n.cfg.headerBytes()
 	}
 	return min(egressBytes, cmp.Or(between, egressBytes))
 }
@@ -58,6 +60,7 @@ func (n *Node) keep(ctx context.Context, listed <-chan struct{}) {
 	for {
 		self, others := n.machines()
 		err := n.reach(ctx, self, others)
+		self.key = "" // a new key needs no announcement
 		if err == nil && self == announced {
 			err = followList()
 		} else if err == nil {
@@ -69,7 +72,7 @@ func (n *Node) keep(ctx context.Context, listed <-chan struct{}) {
 			return
 		}
 		n.setTrouble(err)
-		pause := checkEvery
+		pause := n.wireGuard.pause()
 		if err != nil {
 			pause = firstRetry
 		}
@@ -89,7 +92,8 @@ func (n *Node) guardUntil(ctx context.Context, listed <-chan struct{}) bool {
 		if stored.Port != 0 && n.memory.Range.IsValid() && stored.Self.Range == n.memory.Range {
 			under, err := findUnderlay(stored.Self.Addr)
 			if err == nil {
-				err = guard(stored.Self, under.local, stored.Port, stored.Others)
+				stored.Encryption.Required = n.cfg.Encrypt == encryptRequire
+				err = guard(stored.Self, under.local, stored.Port, stored.Others, stored.Encryption)
 			}
 			n.setTrouble(cmp.Or(err, errNotListed))
 		}
@@ -198,7 +202,7 @@ func (n *Node) reach(ctx context.Context, self machine, others []machine) error 
 	}
 	now := topology{Self: self, Others: others, MTUBytes: under.mtuBytes}
 	if !n.cfg.Direct {
-		now.Port, now.MTUBytes = cmp.Or(n.cfg.Port, vxlanPort), under.mtuBytes-HeaderBytes
+		now.Port, now.MTUBytes = cmp.Or(n.cfg.Port, vxlanPort), under.mtuBytes-n.cfg.headerBytes()
 	}
 	n.mtuBytes.Store(int64(now.MTUBytes))
 	unfit := self.checkIPv6(n.cfg, now.MTUBytes)
@@ -208,11 +212,16 @@ func (n *Node) reach(ctx context.Context, self machine, others []machine) error 
 			now.Others[i].IPv6 = peer{}
 		}
 	}
-	err = routeOwnRanges(now.Self.ranges()) // first: our earlier range may be that of a peer now
+	fences, err := n.cfg.fences(now.Self, now.Others)
+	err = errors.Join(unfit, err, routeOwnRanges(now.Self.ranges(), fences...)) // first: our earlier range may be that of a peer now
 	if n.cfg.Direct {
-		return errors.Join(unfit, err, routeDirectly(now.Others), n.publish(now))
+		return errors.Join(err, routeDirectly(now.Others), n.publish(now), n.publishKey(ctx, self, ""))
 	}
-	return errors.Join(unfit, err, routeByTunnel(now.Self, under, now.Port, now.Others), n.publish(now))
+	e, failed := n.wireGuard.update(ctx, n.cfg, now, under)
+	err = errors.Join(err, failed, routeByTunnel(now.Self, under, now.Port, now.Others, e))
+	now.Encryption = e
+	n.reportEncryption(now)
+	return errors.Join(err, n.publish(now), n.publishKey(ctx, self, e.key))
 }
 
 func joined(ranges []netip.Prefix) string { return strings.Trim(fmt.Sprint(ranges), "[]") }

@@ -3,6 +3,7 @@ package cluster
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -49,18 +50,21 @@ const ownMetric = 110110
 
 // routeOwnRanges refuses packets to unused addresses of the node's ranges, which would follow
 // the default route. It also makes each range's first address local, so that it replies to
-// Probe without a tunnel too. It removes these routes of other ranges.
-func routeOwnRanges(ranges []netip.Prefix) error {
-	var missing, stale []netlink.Route
+// Probe without a tunnel too. Packets to the fences are refused if they have no better route.
+// It removes these routes of other ranges.
+func routeOwnRanges(ranges []netip.Prefix, fences ...netip.Prefix) error {
+	var stale []netlink.Route
+	missing := map[netip.Prefix]netlink.Route{}
+	for _, r := range slices.Concat(ranges, fences) {
+		// With another protocol, an older mknetd would see an overlap and refuse to start.
+		missing[r] = netlink.Route{Dst: ipNet(r), Type: unix.RTN_UNREACHABLE, Protocol: unix.RTPROT_KERNEL, Priority: ownMetric}
+	}
 	for _, own := range ranges {
 		const loopback = 1
-		// With another protocol, an older mknetd would see an overlap and refuse to start.
-		missing = append(missing,
-			netlink.Route{Dst: ipNet(own), Type: unix.RTN_UNREACHABLE, Protocol: unix.RTPROT_KERNEL, Priority: ownMetric},
-			netlink.Route{
-				Dst: ipNet(single(own.Addr())), Type: unix.RTN_LOCAL, Protocol: unix.RTPROT_KERNEL, Priority: ownMetric,
-				Table: unix.RT_TABLE_LOCAL, Scope: netlink.SCOPE_HOST, LinkIndex: loopback,
-			})
+		missing[single(own.Addr())] = netlink.Route{
+			Dst: ipNet(single(own.Addr())), Type: unix.RTN_LOCAL, Protocol: unix.RTPROT_KERNEL, Priority: ownMetric,
+			Table: unix.RT_TABLE_LOCAL, Scope: netlink.SCOPE_HOST, LinkIndex: loopback,
+		}
 	}
 	have, err := netns.Dump(func() ([]netlink.Route, error) {
 		return netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Protocol: unix.RTPROT_KERNEL}, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
@@ -72,13 +76,13 @@ func routeOwnRanges(ranges []netip.Prefix) error {
 		if r.Priority != ownMetric || r.Type == unix.RTN_UNICAST {
 			continue
 		}
-		if i := slices.IndexFunc(missing, func(w netlink.Route) bool { return destination(w) == destination(r) }); i >= 0 {
-			missing = slices.Delete(missing, i, i+1)
+		if _, wanted := missing[destination(r)]; wanted {
+			delete(missing, destination(r))
 		} else {
 			stale = append(stale, r)
 		}
 	}
-	return errors.Join(deleteRoutes(stale), setRoutes(missing))
+	return errors.Join(setRoutes(slices.Collect(maps.Values(missing))), deleteRoutes(stale))
 }
 
 // ClearRange removes routes and addresses from the time when the node had another range.
@@ -88,13 +92,15 @@ func (n *Node) ClearRange() error {
 	all, _, err := compareRoutes(nil)
 	inside := slices.DeleteFunc(all, func(r netlink.Route) bool { return !slices.ContainsFunc(own, destination(r).Overlaps) })
 	err = errors.Join(err, deleteRoutes(inside))
-	if device, absent := netlink.LinkByName(Device); absent == nil {
-		err = errors.Join(err, removeOtherAddresses(device, own))
+	for _, name := range []string{Device, wireDevice} {
+		if device, absent := netlink.LinkByName(name); absent == nil {
+			err = errors.Join(err, removeOtherAddresses(device, own))
+		}
 	}
 	return err
 }
 
-// Purge removes the routes to other nodes and the VXLAN device.
+// Purge removes the routes to other nodes and the tunnel's devices.
 func Purge() error {
 	stale, _, err := compareRoutes(nil)
 	return errors.Join(err, deleteRoutes(stale), routeOwnRanges(nil), removeDevice())

@@ -68,7 +68,7 @@ func tunnel(self machine, peers []machine) error {
 	if err != nil {
 		return err
 	}
-	return routeByTunnel(self, under, vxlanPort, peers)
+	return routeByTunnel(self, under, vxlanPort, peers, encryption{})
 }
 
 func join(t *testing.T, other *netlab.Namespace) {

@@ -35,6 +35,7 @@ var kinds = map[string]metav1.TypeMeta{
 	"nodes": {APIVersion: "v1", Kind: "Node"}, "pods": {APIVersion: "v1", Kind: "Pod"}, "namespaces": {APIVersion: "v1", Kind: "Namespace"},
 	"networkpolicies":        {APIVersion: "networking.k8s.io/v1", Kind: "NetworkPolicy"},
 	"clusternetworkpolicies": {APIVersion: "policy.networking.k8s.io/v1alpha2", Kind: "ClusterNetworkPolicy"},
+	"networkacls":            {APIVersion: policy.APIVersion, Kind: "NetworkACL"},
 	"securitygroups":         {APIVersion: policy.APIVersion, Kind: "SecurityGroup"}, "attachments": {APIVersion: policy.APIVersion, Kind: "Attachment"},
 }
 
@@ -48,6 +49,7 @@ func serve(t testing.TB) *server {
 	for resource := range kinds {
 		s.objects[resource] = map[string]metav1.Object{}
 	}
+	delete(s.objects, "networkacls") // a kind that is not installed
 	s.Server = httptest.NewServer(s)
 	t.Cleanup(s.Close)
 	return s
@@ -75,7 +77,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		})
 	case rest == "networkpolicies" && s.plainLists && r.URL.Query().Has("sendInitialEvents"):
 		w.WriteHeader(http.StatusUnprocessableEntity)
-	case objects == nil:
+	case objects == nil, strings.Contains(rest, "/events/"):
 		w.WriteHeader(http.StatusNotFound)
 	case r.Method == http.MethodPatch:
 		body, _ := io.ReadAll(r.Body)

@@ -30,9 +30,15 @@ const (
 // routeByTunnel makes the VXLAN device, with a forwarding entry for each peer, and a route and a
 // neighbour for each pod range. The tunnel is IPv4, and carries both families. It does not touch
 // correct objects, so no packets are lost.
-func routeByTunnel(self machine, under underlay, port int, peers []machine) error {
+func routeByTunnel(self machine, under underlay, port int, peers []machine, e encryption) error {
 	var device netlink.Link
-	err := guard(self, under.local, port, peers) // before there is a device
+	err := guard(self, under.local, port, peers, e) // before there is a device
+	under.mtuBytes -= e.HeaderBytes
+	if e.Required {
+		// If a node refuses a decrypted packet, its ICMP error quotes that packet. To our node's
+		// address the error would travel in clear.
+		under.local = self.tunnelAddr()
+	}
 	if err == nil {
 		device, err = ensureDevice(self, under, port)
 	}
@@ -45,21 +51,22 @@ func routeByTunnel(self machine, under underlay, port int, peers []machine) erro
 	index := device.Attrs().Index
 	entries := map[int][]netlink.Neigh{} // by family
 	routes := map[netip.Prefix]netlink.Route{}
+	hops := map[endpoint.MAC]hop{}
 	for _, p := range peers {
 		mac := p.mac()
-		add := func(family, flags int, a netip.Addr) {
-			entries[family] = append(entries[family], netlink.Neigh{LinkIndex: index, Family: family, State: unix.NUD_PERMANENT, Flags: flags, IP: a.AsSlice(), HardwareAddr: mac[:]})
+		if h, exists := e.hopTo(p); exists {
+			hops[mac] = h
 		}
-		add(unix.AF_BRIDGE, unix.NTF_SELF, p.Addr)
 		for _, r := range p.ranges() {
 			gateway := p.gateway(r)
-			add(nl.GetIPFamily(gateway.AsSlice()), 0, gateway)
+			family := nl.GetIPFamily(gateway.AsSlice())
+			entries[family] = append(entries[family], netlink.Neigh{LinkIndex: index, Family: family, State: unix.NUD_PERMANENT, IP: gateway.AsSlice(), HardwareAddr: mac[:]})
 			routes[r] = netlink.Route{LinkIndex: index, Gw: gateway.AsSlice(), Flags: int(netlink.FLAG_ONLINK)}
 		}
 	}
 	stale, missing, err := compareRoutes(routes)
-	err = errors.Join(err, deleteRoutes(stale))
-	families := []int{unix.AF_INET, unix.AF_BRIDGE}
+	err = errors.Join(err, deleteRoutes(stale), setHops(index, hops))
+	families := []int{unix.AF_INET}
 	if self.IPv6.Range.IsValid() {
 		families = append(families, unix.AF_INET6)
 	} else {
@@ -76,11 +83,13 @@ func ensureDevice(self machine, under underlay, port int) (netlink.Link, error) 
 	want := &netlink.Vxlan{LinkAttrs: netlink.NewLinkAttrs(), VxlanId: vxlanID, Port: port, SrcAddr: under.local.AsSlice()}
 	want.Name, want.MTU, want.HardwareAddr = Device, under.mtuBytes-HeaderBytes, mac[:]
 	link, err := netlink.LinkByName(Device)
-	if have, ok := link.(*netlink.Vxlan); err == nil && (!ok || have.VxlanId != vxlanID || have.Port != port || !have.SrcAddr.Equal(want.SrcAddr) || have.HardwareAddr.String() != want.HardwareAddr.String()) {
+	if have, ok := link.(*netlink.Vxlan); err == nil && (!ok || have.VxlanId != vxlanID || have.Port != port || have.HardwareAddr.String() != want.HardwareAddr.String()) {
 		if err := netlink.LinkDel(link); err != nil {
 			return nil, err
 		}
 		err = netlink.LinkNotFoundError{}
+	} else if ok && !have.SrcAddr.Equal(want.SrcAddr) {
+		err = setSource(have.Index, under.local)
 	}
 	if errors.As(err, new(netlink.LinkNotFoundError)) {
 		if err := netlink.LinkAdd(want); err != nil {
@@ -91,25 +100,37 @@ func ensureDevice(self machine, under underlay, port int) (netlink.Link, error) 
 	if err != nil {
 		return nil, err
 	}
-	if link.Attrs().MTU != want.MTU {
-		if err := netlink.LinkSetMTU(link, want.MTU); err != nil {
-			return nil, fmt.Errorf("MTU %d: %w", want.MTU, err)
-		}
+	if err := setMTU(link, want.MTU); err != nil {
+		return nil, err
 	}
 	if err := tuneDevice(self.IPv6.Range.IsValid()); err != nil {
 		return nil, err
 	}
-	for _, r := range self.ranges() {
+	return link, raise(link, self.ranges())
+}
+
+func setMTU(link netlink.Link, mtuBytes int) error {
+	if link.Attrs().MTU != mtuBytes {
+		if err := netlink.LinkSetMTU(link, mtuBytes); err != nil {
+			return fmt.Errorf("MTU %d: %w", mtuBytes, err)
+		}
+	}
+	return nil
+}
+
+// raise gives a link the first address of each range and no other, and sets it up.
+func raise(link netlink.Link, ranges []netip.Prefix) error {
+	for _, r := range ranges {
 		addr := &netlink.Addr{IPNet: ipNet(single(r.Addr()))}
 		if r.Addr().Is6() {
 			addr.Flags = unix.IFA_F_NODAD
 		}
 		// AddrReplace would report a change each time, and wake keep again.
 		if err := netlink.AddrAdd(link, addr); err != nil && !errors.Is(err, unix.EEXIST) {
-			return nil, fmt.Errorf("address %s: %w", addr, err)
+			return fmt.Errorf("address %s: %w", addr, err)
 		}
 	}
-	return link, errors.Join(removeOtherAddresses(link, self.ranges()), netlink.LinkSetUp(link))
+	return errors.Join(removeOtherAddresses(link, ranges), netlink.LinkSetUp(link))
 }
 
 // tuneDevice sets the device's sysctls. It takes IPv6 only if the guard covers that.
@@ -122,8 +143,13 @@ func tuneDevice(ipv6 bool) error {
 			{"ipv6", "accept_ra", "0"}, {"ipv6", "addr_gen_mode", "1"}, {"ipv6", "force_forwarding", "1"}, {"ipv6", "disable_ipv6", "0"},
 		}...)
 	}
+	return setSysctls(Device, settings)
+}
+
+// setSysctls writes those settings of a device that differ. Each has a family, a name and a value.
+func setSysctls(device string, settings [][3]string) error {
 	for _, s := range settings {
-		path := "/proc/sys/net/" + s[0] + "/conf/" + Device + "/" + s[1]
+		path := "/proc/sys/net/" + s[0] + "/conf/" + device + "/" + s[1]
 		have, err := os.ReadFile(path)
 		if err == nil && string(have) != s[2]+"\n" {
 			err = os.WriteFile(path, []byte(s[2]), 0)
@@ -147,16 +173,23 @@ func removeOtherAddresses(device netlink.Link, keep []netip.Prefix) error {
 	return err
 }
 
-// removeDevice removes the VXLAN device and its guard, if they exist.
+// removeDevice removes the tunnel's devices and its guard, if they exist.
 func removeDevice() error {
-	link, err := netlink.LinkByName(Device)
+	if err := errors.Join(removeLink(Device), removeLink(wireDevice)); err != nil {
+		return err
+	}
+	return errors.Join(removeGuard(endpoint.IPv4), removeGuard(endpoint.IPv6))
+}
+
+func removeLink(name string) error {
+	link, err := netlink.LinkByName(name)
 	if err == nil {
 		err = netlink.LinkDel(link)
 	}
 	if err != nil && !errors.As(err, new(netlink.LinkNotFoundError)) {
-		return err
+		return fmt.Errorf("delete %s: %w", name, err)
 	}
-	return errors.Join(removeGuard(endpoint.IPv4), removeGuard(endpoint.IPv6))
+	return nil
 }
 
 // setNeighbours replaces the device's entries of one family.

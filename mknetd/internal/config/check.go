@@ -113,9 +113,29 @@ func (c *Config) checkKubernetes(f *faults) {
 	if k.VXLANPort < 1 || k.VXLANPort > 65535 {
 		f.add("kubernetes.vxlanPort", "%d must be from 1 to 65535", k.VXLANPort)
 	}
+	k.checkEncryption(f)
 	host, _ := os.Hostname()
 	k.Node = cmp.Or(k.Node, os.Getenv("NODE_NAME"), strings.ToLower(host))
 	c.NodeProbes = endpoint.Allow // kubelet checks its pods
+}
+
+func (k Kubernetes) checkEncryption(f *faults) {
+	f.choice("kubernetes.encrypt", k.Encrypt)
+	encrypts := k.Encrypt != "never"
+	if encrypts && k.Routes == "direct" {
+		f.add("kubernetes.encrypt", "needs the tunnel: set kubernetes.routes: vxlan")
+	}
+	if k.WireGuardPort < 1 || k.WireGuardPort > 65535 || encrypts && k.WireGuardPort == k.VXLANPort {
+		f.add("kubernetes.wireguardPort", "%d must be from 1 to 65535, and differ from vxlanPort", k.WireGuardPort)
+	}
+	if len(k.ClusterCIDRs) > 0 && k.Routes == "direct" {
+		f.add("kubernetes.clusterCIDRs", "needs the tunnel, because direct routes may use the default gateway")
+	}
+	for _, r := range k.ClusterCIDRs {
+		if r.Bits() < 1 || r != r.Masked() || r.Addr().Is4In6() {
+			f.add("kubernetes.clusterCIDRs", "%s must be a range of pods without host bits, such as 10.244.0.0/16", r)
+		}
+	}
 }
 
 func (c *Config) checkPools(f *faults) {

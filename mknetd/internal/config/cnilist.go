@@ -11,6 +11,9 @@ import (
 // namespaces, and of Nomad, as patterns.
 var cniDirs = []string{"/etc/cni/net.d", "/etc/cni/net.d/*", "/opt/cni/config"}
 
+// CNIDirs returns these patterns, the usual directory first.
+func CNIDirs() []string { return slices.Clone(cniDirs) }
+
 // CNIPlugin is an entry of a list.
 type CNIPlugin struct {
 	Type         string          `json:"type"`

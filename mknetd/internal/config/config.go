@@ -74,10 +74,14 @@ type Config struct {
 type Kubernetes struct {
 	Kubeconfig   string   `json:"kubeconfig" example:"/etc/mknetd/kubeconfig" doc:"address and credentials of the cluster that this host is a node of, with the rights of the ClusterRole mknet (default: the service account, if mknetd runs as a pod)"`
 	Node         string   `json:"node" example:"worker-1" doc:"name of this node (default: $NODE_NAME, else the host name)"`
-	Routes       string   `json:"routes" example:"direct" doc:"how packets reach pods of other nodes: vxlan, or direct if the network carries addresses of pods"`
+	Routes       string   `json:"routes" example:"vxlan" doc:"how packets reach pods of other nodes: vxlan, or direct if the network carries addresses of pods"`
 	VXLANPort    int      `json:"vxlanPort" example:"8472" doc:"UDP port of the tunnel, the same on all nodes"`
 	IPv6         bool     `json:"ipv6" example:"true" doc:"whether new pods also get an address of the node's IPv6 pod range"`
 	ChildClasses []string `json:"childClasses" example:"[multikernel, firecracker]" doc:"RuntimeClasses for pods that are child kernels"`
+
+	Encrypt       string         `json:"encrypt" example:"require" doc:"WireGuard around the tunnel: never, prefer (where it works) or require (else drop)"`
+	WireGuardPort int            `json:"wireguardPort" example:"9110" doc:"UDP port of WireGuard, the same on all nodes"`
+	ClusterCIDRs  []netip.Prefix `json:"clusterCIDRs" example:"[10.244.0.0/16]" doc:"the ranges from which nodes get their pod ranges; packets to a part that no known node has are refused"`
 }
 
 // Enabled returns true if this host is a node of a cluster.
@@ -146,7 +150,7 @@ func defaults() Config {
 		Names:          Names{Keep: time.Hour, Rate: 500},
 		Flows:          Flows{Record: RecordSandboxes, FileMiB: 100},
 		Log:            Log{Format: "text"},
-		Kubernetes:     Kubernetes{Routes: "vxlan", VXLANPort: 4789, ChildClasses: []string{"multikernel"}},
+		Kubernetes:     Kubernetes{Routes: "vxlan", VXLANPort: 4789, Encrypt: "never", WireGuardPort: 9109, ChildClasses: []string{"multikernel"}},
 	}
 }
 

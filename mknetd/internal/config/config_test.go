@@ -146,6 +146,10 @@ func TestFaults(t *testing.T) {
 		{"endless quarantine", "quarantine: 30000h", []string{"at most 24h"}},
 		{"long socket", "socket: /" + strings.Repeat("s", 107), []string{"socket: has 108 bytes, Linux allows 107"}},
 		{"metrics for the world", "metricsAddress: '0.0.0.0:9464'", []string{"metricsAddress: \"0.0.0.0:9464\" is not a loopback address"}},
+		{"encryption as a switch", "kubernetes: {kubeconfig: /k, encrypt: always}", []string{"must be never, prefer or require"}},
+		{"encryption without the tunnel", "kubernetes: {kubeconfig: /k, encrypt: prefer, routes: direct}", []string{"kubernetes.encrypt: needs the tunnel"}},
+		{"one port for both", "kubernetes: {kubeconfig: /k, encrypt: require, wireguardPort: 4789}", []string{"differ from vxlanPort"}},
+		{"all addresses for pods", "kubernetes: {kubeconfig: /k, clusterCIDRs: [0.0.0.0/0]}", []string{"must be a range of pods"}},
 		{"no port for the tunnel", "kubernetes: {kubeconfig: /k, vxlanPort: 65536}", []string{"kubernetes.vxlanPort: 65536 must be from 1 to 65535"}},
 		{"metrics at a name", "metricsAddress: 'localhost:9464'", []string{"metricsAddress: \"localhost:9464\" must be an IP address"}},
 		{"long interface", "egress: abcdefghijklmnop", []string{"egress:"}},
@@ -182,7 +186,7 @@ func TestFileThatOthersMayWrite(t *testing.T) {
 func TestEveryKeyCanBeOverridden(t *testing.T) {
 	values := map[string]string{
 		"mtu": "1400", "connectionLimit": "5", "childPool": "10.0.0.0/16", "transitPool": "100.64.0.0/10", "hostAccess": "allow", "podAccess": "allow", "nodeProbes": "allow", "podPath": "host", "tcx": "never", "neighbourShare": "all",
-		"metricsAddress": "[::1]:9464", "quarantine": "1s", "shimGrace": "1s", "auditInterval": "1s", "log.level": "warn", "log.format": "json", "tcp.address": "h:1", "kubernetes.routes": "direct", "kubernetes.vxlanPort": "8472", "kubernetes.ipv6": "true",
+		"metricsAddress": "[::1]:9464", "quarantine": "1s", "shimGrace": "1s", "auditInterval": "1s", "log.level": "warn", "log.format": "json", "tcp.address": "h:1", "kubernetes.routes": "direct", "kubernetes.encrypt": "never", "kubernetes.wireguardPort": "9110", "kubernetes.vxlanPort": "8472", "kubernetes.ipv6": "true",
 		"flows.record": "none", "flows.fileMegabytes": "5", "names.keep": "1m", "names.rate": "9", "childPool6": "fd00::/64", "masquerade6": "false",
 	}
 	all := map[string]string{}

@@ -247,6 +247,9 @@ func (f *faults) setText(key string, v reflect.Value, text string) {
 		if want = "an IPv4 prefix like 172.30.0.0/16"; strings.HasSuffix(key, "6") || strings.HasPrefix(key, "nat64") || strings.HasSuffix(key, "]") && strings.Contains(text, ":") {
 			want = "an IPv6 prefix like fd6d:6b00:0:30::/64"
 		}
+		if a, bad := netip.ParseAddr(text); bad == nil && (strings.HasPrefix(key, "routedFrom") || strings.HasPrefix(key, "privateRanges")) {
+			want += fmt.Sprintf("; for one address write %s", netip.PrefixFrom(a, a.BitLen()))
+		}
 		*target, err = netip.ParsePrefix(text)
 	case *netip.Addr:
 		want = "the IPv4 address of a host"

@@ -15,3 +15,9 @@ func TestUnreadableNetworkHasOneFault(t *testing.T) {
 		}
 	}
 }
+
+func TestAddressInAListOfNetworks(t *testing.T) {
+	if _, err := parse("", []byte("routedFrom: [192.0.2.1]"), nil); err == nil || !strings.Contains(err.Error(), "write 192.0.2.1/32") {
+		t.Errorf("got %v, want the prefix of that address", err)
+	}
+}

@@ -9,12 +9,13 @@ import (
 
 // choices has the keys that take one of a few words.
 var choices = map[string][]string{
-	"podPath":           {"direct", "host"},
-	"neighbourShare":    {"sandboxes", "all"},
-	"tcx":               {"auto", "always", "never"},
-	"flows.record":      {RecordSandboxes, RecordAll, RecordNone},
-	"log.format":        {"text", "json"},
-	"kubernetes.routes": {"vxlan", "direct"},
+	"podPath":            {"direct", "host"},
+	"neighbourShare":     {"sandboxes", "all"},
+	"tcx":                {"auto", "always", "never"},
+	"flows.record":       {RecordSandboxes, RecordAll, RecordNone},
+	"log.format":         {"text", "json"},
+	"kubernetes.routes":  {"vxlan", "direct"},
+	"kubernetes.encrypt": {"never", "prefer", "require"},
 }
 
 func (f *faults) choice(key, value string) {

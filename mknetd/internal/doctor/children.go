@@ -38,8 +38,9 @@ func (n *Node) shim(ep endpoint.Endpoint, wait time.Duration) (state string, sin
 		return runtimeStates[ep.Binding.Runtime.State], ep.UpdatedAt
 	}
 	var status struct {
-		State string
-		Since time.Time
+		State    string
+		Since    time.Time
+		Counters struct{ Sessions uint64 }
 	}
 	conn, err := net.DialTimeout("unix", filepath.Join(n.Shims, ep.Generation.String()+".sock"), wait)
 	if err != nil {
@@ -48,6 +49,8 @@ func (n *Node) shim(ep endpoint.Endpoint, wait time.Duration) (state string, sin
 	defer conn.Close()
 	_ = conn.SetDeadline(time.Now().Add(wait))
 	switch err := json.NewDecoder(conn).Decode(&status); {
+	case err == nil && status.Counters.Sessions > 0:
+		return status.State, since // the child has booted, so it gets no patience
 	case err == nil:
 		return status.State, status.Since
 	case errors.Is(err, os.ErrDeadlineExceeded):

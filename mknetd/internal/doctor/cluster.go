@@ -29,7 +29,9 @@ func adviceForPod(do string) string {
 		return do
 	}
 	const logs = "kubectl -n kube-system logs -l app=mknet --prefix"
-	return strings.NewReplacer("journalctl -u mknetd", logs, "systemctl status mknetd, or run: mknetd serve", logs).Replace(do)
+	const rollout = "kubectl -n kube-system rollout restart daemonset mknet"
+	return strings.NewReplacer("journalctl -u mknetd", logs, "systemctl status mknetd, or run: mknetd serve", logs,
+		"mknetd config check && "+restartDaemon, rollout, restartDaemon, rollout, reloadResolver, rollout+"-names").Replace(do)
 }
 
 // checkLoopback looks for a plugin that containerd calls although no CNI list names it.

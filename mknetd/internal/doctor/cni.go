@@ -46,12 +46,9 @@ func (w network) ours() bool {
 // checkCNI checks the network lists as runtimes use them: they take the first file by
 // name (libcni, conf.go), and call each plugin with the list's newest version.
 func checkCNI(ctx context.Context, n *Node) (found []Finding) {
-	files, _ := filepath.Glob(filepath.Join(n.CNIConfDir, "*")) // the pattern is valid
+	found = n.BadCNIKeys()
 	var first *network
-	for _, file := range files {
-		if !slices.Contains([]string{".conflist", ".conf", ".json"}, filepath.Ext(file)) {
-			continue // a backup, which no runtime reads
-		}
+	for _, file := range cniFiles(n.CNIConfDir) {
 		w := network{file: file}
 		text, err := os.ReadFile(file)
 		if err == nil {
@@ -73,9 +70,6 @@ func checkCNI(ctx context.Context, n *Node) (found []Finding) {
 		}
 		if !first.ours() {
 			found = append(found, Finding{What: fmt.Sprintf("containers get network %s of %s: it sorts before %s", first.Name, first.file, file), Do: "rename one of the files, or name the network when you start a container"})
-		}
-		if err := config.CheckListPolicy(text); err != nil {
-			found = append(found, Finding{What: file + " " + err.Error(), Do: "correct it, and start its containers again"})
 		}
 		found = append(found, n.plugins(ctx, w)...)
 	}

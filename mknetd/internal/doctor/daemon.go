@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"time"
 
+	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/quote"
 	"mknet/mknetd/internal/restart"
 	"mknet/spec/api"
@@ -149,6 +150,9 @@ func checkObjects(_ context.Context, n *Node) []Finding {
 		case c.kind == "veth", c.kind == "peer", c.kind == "tun", c.kind == "tap":
 			f.What = fmt.Sprintf("an interface of %s was deleted or changed: %s: %s", more(n.name(first.Generation), count), first.Object, first.Problem)
 			f.Do = "start the container again: mknetd does not repair a device"
+		case c.kind == links.KindBypass:
+			f.What = fmt.Sprintf("the link %s of another network leads around the policy of %s", first.Object, more(n.name(first.Generation), count))
+			f.Do = "make the container again, with only networks of mknet; `mknetd endpoints` shows each such container as degraded"
 		case c.kind == "iptables":
 			f.What = "rules of mknet are missing or changed, another program may have flushed iptables: " + more(first.Object, count)
 		default:

@@ -13,6 +13,7 @@ import (
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/names/resolver"
 	"mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
@@ -43,8 +44,9 @@ type Node struct {
 	egress6   func() (links.Egress, error)
 	denials   func() []firewall.Denial
 
-	differences func() (api.Differences, error)
-	ofHost      map[netip.Addr]bool // see asksHost
+	resolverOrigin func() (resolver.Origin, error)
+	differences    func() (api.Differences, error)
+	ofHost         map[netip.Addr]bool // see asksHost
 }
 
 // New returns a node with the usual folders.
@@ -59,6 +61,9 @@ var checks = []struct {
 }{
 	{"config", checkConfig},
 	{"daemon", checkDaemon},
+	{"releases", checkReleases},
+	{"upgrade", checkUpgrade},
+	{"restart", checkRestart},
 	{"health", checkHealth},
 	{"kernel", checkKernel},
 	{"conntrack", checkConntrack},
@@ -72,15 +77,18 @@ var checks = []struct {
 	{"routed", checkRouted},
 	{"ipv4", checkIPv4},
 	{"ipv6", checkIPv6},
+	{"routes", checkRoutes},
 	{"pools", checkPools},
 	{"deferred-dels", checkDeferred},
 	{"disks", checkDisks},
 	{"unfinished", checkUnfinished},
 	{"objects", checkObjects},
+	{"pods", checkPods},
 	{"multikernel", checkMultikernel},
 	{"children", checkChildren},
 	{"dns", checkDNS},
 	{"names", checkNames},
+	{"docker", checkDocker},
 	{"cni", checkCNI},
 	{"loopback", checkLoopback},
 	{"cluster", checkCluster},
@@ -96,7 +104,7 @@ func Names() (names []string) {
 const checkLimit = time.Minute
 
 // needDaemon are the checks that see nothing without mknetd's reply.
-var needDaemon = []string{"health", "connections", "fragments", "denials", "nftables", "flowtables", "unfinished", "objects", "children", "dns", "ipv6"}
+var needDaemon = []string{"upgrade", "restart", "routes", "pods", "health", "connections", "fragments", "denials", "nftables", "flowtables", "unfinished", "objects", "children", "dns", "ipv6"}
 
 // replyWait is how long doctor waits for mknetd or a shim. A busy host can delay them for seconds.
 const replyWait = 10 * time.Second
@@ -119,6 +127,7 @@ func (n *Node) Run(ctx context.Context, only ...string) ([]Finding, error) {
 		}
 		return firewall.Denials(ctx, names, n.endpoints, n.asksHost)
 	})
+	n.resolverOrigin = sync.OnceValues(func() (resolver.Origin, error) { return resolver.OriginOf(resolver.ControlSocket(n.Config.Socket)) })
 	n.ask(ctx)
 	defer n.client.Close()
 	if n.daemonErr != nil && slices.ContainsFunc(only, func(name string) bool { return slices.Contains(needDaemon, name) }) {

@@ -31,6 +31,12 @@ func checkNFTables(_ context.Context, n *Node) (found []Finding) {
 	named, _ := datapath.WithNames(n.Config.PinDir()) // other checks report a missing data path
 	for _, need := range []need{
 		{
+			nft.Prerouting,
+			nft.Packet{Protocol: unix.IPPROTO_TCP},
+			func(endpoint.Endpoint, endpoint.Family) bool { return true },
+			"all connections of %s", "accept packets from its pool",
+		},
+		{
 			nft.Forward,
 			nft.Packet{Protocol: unix.IPPROTO_TCP},
 			func(endpoint.Endpoint, endpoint.Family) bool { return true },

@@ -127,7 +127,7 @@ func (e *Engine) Start(ctx context.Context, upgrade func(rebuild func(context.Co
 	broken := func(err error) { e.log.Warn("subscribe again", "err", err) }
 	e.links.UsesIPv6 = e.host.HasIPv6
 	watching := e.watchHost(broken)
-	e.work.Go(func() { e.links.WatchMACs(e.ctx, e.macSeen, broken) })
+	e.work.Go(func() { e.watchInside(broken) })
 	e.work.Go(func() { e.links.WatchGuests(e.ctx, e.linkChanged, broken) })
 	if e.cfg.AuditInterval > 0 {
 		e.work.Go(func() { datapath.FollowRules(e.ctx, e.log, func() { e.queue.Add(node) }) })

@@ -15,7 +15,7 @@ func (e *Engine) keptObjects(ep endpoint.Endpoint, ns *netns.Namespace) []kernel
 	if ep.Mode.IsPod() {
 		ns = nil
 	}
-	return e.objects(ep, ns)
+	return append(e.objects(ep, ns), e.bypasses(ep)...)
 }
 
 // followPodLocked adapts the host's side if the owner of a pod has changed its MAC address.

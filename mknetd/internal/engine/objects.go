@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"sync"
 
 	"mknet/mknetd/internal/kernel"
-	"mknet/mknetd/internal/kernel/conntrack"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/crash"
@@ -49,15 +49,23 @@ func (e *Engine) objects(ep endpoint.Endpoint, ns *netns.Namespace) []kernel.Obj
 			},
 		})
 	}
-	flush := func(ctx context.Context) error { return conntrack.Flush(ctx, ep.Addresses()...) }
-	all = append(all, kernel.Object{Kind: kindConntrack, Name: ep.Address.String(), Where: endpoint.InHost, Ensure: flush, Check: kernel.NoFaults, Remove: flush})
+	all = append(all, e.host.OldFlows(ep))
 	return slices.Concat(all, e.host.SubnetRule(ep), e.dhcpSocket(ep, ns), ofLinks(live))
 }
 
-const kindRules, kindConntrack = "iptables", "conntrack"
+const kindRules = "iptables"
 
-// ensureAll makes new objects in order, and stops at the first error.
+// ensureAll makes new objects in order, and stops at the first error. A lone ADD starts
+// iptables at once, and waits for it at the rules' place. Many ADDs gain more from sharing a call.
 func (e *Engine) ensureAll(ctx context.Context, ep endpoint.Endpoint, all []kernel.Object) error {
+	if i := slices.IndexFunc(all, func(o kernel.Object) bool { return o.Kind == kindRules }); i >= 0 && e.firewall.Alone() {
+		var early sync.WaitGroup
+		defer early.Wait() // an undo must come after it
+		var err error
+		rules := all[i]
+		early.Go(func() { err = rules.Make(ctx) })
+		all[i].Create = func(context.Context) error { early.Wait(); return err }
+	}
 	for i, o := range all {
 		if err := context.Cause(ctx); err != nil {
 			return fmt.Errorf("before %s: %w", o, err)

@@ -176,8 +176,13 @@ func (e *Engine) auditPace(endpoints int) (pause, round time.Duration) {
 // but not those in eBPF maps or in a child's namespace.
 func (e *Engine) auditLoop() {
 	for {
-		all := e.store.List()
-		e.counts.OldestCheck(all) // forgets deleted endpoints, also if no one reads the metrics
+		eps := e.store.List()
+		e.counts.OldestCheck(eps) // forgets deleted endpoints, also if no one reads the metrics
+
+		all := make([]endpoint.Generation, len(eps)) // a round is long, and records are large
+		for i := range eps {
+			all[i] = eps[i].Generation
+		}
 		pause, _ := e.auditPace(len(all))
 		together := min(1+len(all)/100, 10) // waking up costs about as much as a check
 		for i := range len(all) + 1 {
@@ -189,7 +194,7 @@ func (e *Engine) auditLoop() {
 				}
 			}
 			if i < len(all) {
-				e.queue.Add(all[i].Generation)
+				e.queue.Add(all[i])
 			}
 		}
 	}

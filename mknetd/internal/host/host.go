@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/kernel/conntrack"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/shares"
@@ -57,6 +58,8 @@ type Keeper struct {
 	ports    map[endpoint.Family]*ports
 	shares   shares.Keeper
 
+	sightings *conntrack.Sightings // nil if the kernel is too old
+
 	work   sync.WaitGroup
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -83,6 +86,7 @@ func (k *Keeper) Open(ctx context.Context) error {
 
 // Start follows the published ports and divides conntrack, until Close.
 func (k *Keeper) Start() {
+	k.openSightings()
 	k.work.Go(k.followPorts)
 	k.work.Go(k.keepShares)
 }
@@ -91,6 +95,7 @@ func (k *Keeper) Start() {
 func (k *Keeper) Close() {
 	k.cancel()
 	k.work.Wait()
+	k.sightings.Close()
 }
 
 // Report adds the problems of the shared objects to the node's health.

@@ -2,6 +2,8 @@ package host
 
 import (
 	"context"
+	"errors"
+	"maps"
 	"net/netip"
 	"slices"
 	"sync"
@@ -15,8 +17,8 @@ import (
 // subnets are the subnets of pods that are no pool: those of IPAM plugins, and pools that have left
 // the configuration. Like a pool, each needs a routing rule, see links.Host.RoutePools.
 type subnets struct {
-	sync.Mutex // also held while the rules change
-	users      map[netip.Prefix]map[endpoint.Generation]bool
+	sync.Mutex                                               // also held while the rules change
+	users      map[netip.Prefix]map[endpoint.Generation]bool // true: the user needs a fence
 }
 
 // outsidePools returns the endpoint's subnets that are no pool.
@@ -34,31 +36,46 @@ func newSubnets(all []endpoint.Endpoint, cfg config.Config) *subnets {
 	s := &subnets{users: map[netip.Prefix]map[endpoint.Generation]bool{}}
 	for _, ep := range all {
 		for _, subnet := range outsidePools(ep, cfg) {
-			s.addLocked(subnet, ep.Generation)
+			s.addLocked(subnet, ep)
 		}
 	}
 	return s
 }
 
-func (s *subnets) addLocked(subnet netip.Prefix, user endpoint.Generation) {
+func (s *subnets) addLocked(subnet netip.Prefix, user endpoint.Endpoint) {
 	if s.users[subnet] == nil {
 		s.users[subnet] = map[endpoint.Generation]bool{}
 	}
-	s.users[subnet][user] = true
+	s.users[subnet][user.Generation] = links.OfContainerEngine(user)
+}
+
+func (s *subnets) fencedLocked() (list []netip.Prefix) {
+	for subnet, users := range s.users {
+		if slices.Contains(slices.Collect(maps.Values(users)), true) {
+			list = append(list, subnet)
+		}
+	}
+	return list
 }
 
 // SubnetRule returns the rules for an endpoint's subnets. Each goes with its subnet's
 // last endpoint, and RoutePools repairs it.
 func (k *Keeper) SubnetRule(ep endpoint.Endpoint) (rules []kernel.Object) {
 	s := k.subnets
+	fenceLocked := func() error {
+		if !links.OfContainerEngine(ep) {
+			return nil
+		}
+		return k.links.FenceSubnets(s.fencedLocked())
+	}
 	for _, subnet := range outsidePools(ep, k.cfg.Config) {
 		rules = append(rules, kernel.Object{
 			Kind: links.KindRule, Name: "to " + subnet.String(), Where: endpoint.InHost, Check: kernel.NoFaults,
 			Ensure: func(context.Context) error {
 				s.Lock()
 				defer s.Unlock()
-				s.addLocked(subnet, ep.Generation)
-				return k.links.EnsurePoolRule(subnet)
+				s.addLocked(subnet, ep)
+				return errors.Join(k.links.EnsurePoolRule(subnet), fenceLocked())
 			},
 			Remove: func(context.Context) error {
 				s.Lock()
@@ -67,7 +84,7 @@ func (k *Keeper) SubnetRule(ep endpoint.Endpoint) (rules []kernel.Object) {
 					return nil
 				}
 				delete(s.users, subnet)
-				return k.links.RemovePoolRule(subnet)
+				return errors.Join(fenceLocked(), k.links.RemovePoolRule(subnet))
 			},
 		})
 	}
@@ -86,5 +103,5 @@ func (k *Keeper) RoutePools(ctx context.Context) error {
 	for p := range k.subnets.users {
 		all = append(all, links.Range{Prefix: p})
 	}
-	return k.links.RoutePools(all, remote)
+	return errors.Join(k.links.RoutePools(all, remote), k.links.FenceSubnets(k.subnets.fencedLocked()))
 }

@@ -51,7 +51,7 @@ func (s *source) Collect(to Scrape) {
 	for _, name := range []string{
 		"mknet_endpoints", "mknet_degraded_endpoints", "mknet_bound_endpoints", "mknet_pool_addresses", "mknet_deferred_dels", "mknet_deferred_del_oldest_age_seconds",
 		"mknet_conntrack_entries", "mknet_conntrack_limit_entries", "mknet_connections_largest_share_ratio", "mknet_policy_packets_total", "mknet_flow_records_lost_total", "mknet_policy_flow_entries", "mknet_policy_flow_largest_share_ratio", "mknet_datapath_packets_total", "mknet_datapath_bytes_total",
-		"mknet_resolver_endpoints", "mknet_resolver_queries_total", "mknet_resolver_up_bool", "mknet_neighbour_drops_total",
+		"mknet_resolver_endpoints", "mknet_resolver_queries_total", "mknet_resolver_up_bool", "mknet_neighbour_drops_total", "mknet_encryption_peers",
 		"mknet_conntrack_evicted_entries_total", "mknet_policy_flow_overflow_entries", "mknet_dual_stack_endpoints", "mknet_ipv6_egress_info",
 	} {
 		to.Send(name, 3, called(name).Labels...)
@@ -89,7 +89,7 @@ func gathered(t *testing.T, s *Set) map[string]*dto.MetricFamily {
 }
 
 // units are the allowed endings of names.
-var units = []string{"_ratio", "_info", "_bool", "_seconds", "_bytes", "_total", "_endpoints", "_addresses", "_entries", "_causes", "_dels", "_followers"}
+var units = []string{"_ratio", "_info", "_bool", "_seconds", "_bytes", "_total", "_endpoints", "_addresses", "_entries", "_causes", "_dels", "_followers", "_peers"}
 
 // The table, its documentation and the exported metrics agree.
 func TestExportedIsTheTable(t *testing.T) {

@@ -39,7 +39,7 @@ func (n *Node) openPolicy(dp *datapath.Datapath) error {
 func (n *Node) enforcedEndpoint(ep endpoint.Endpoint) enforcer.Endpoint {
 	out := enforcer.Endpoint{Endpoint: policydir.Subject(ep), ID: datapath.Identity(ep.Generation), Generation: ep.Generation, Probes: n.cfg.NodeProbes == endpoint.Allow, Own: string(ep.Policy)}
 	if ep.IfName == "eth0" { // Kubernetes policies apply to a pod's first network
-		out.Pod = ep.Pod.UID
+		out.Pod, out.HadList = ep.Pod.UID, needsList(&ep)
 	}
 	return out
 }

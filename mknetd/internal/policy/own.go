@@ -124,7 +124,7 @@ func (n *Node) ownBytes() (sum int) {
 // sweepPause lets one wait for the kernel serve many changes.
 const sweepPause = 200 * time.Millisecond
 
-// sweepTables frees the tables of replaced own policies until Close.
+// sweepTables frees replaced tables, and makes lagging ones again, until Close.
 func (n *Node) sweepTables() {
 	for {
 		select {

@@ -2,6 +2,7 @@ package records
 
 import (
 	"os"
+	"slices"
 	"sync"
 
 	"mknet/spec/endpoint"
@@ -29,7 +30,7 @@ func (s *Store) FenceWildcards(used bool) error {
 // harmed reports whether release 0.2 would open the endpoint, because it ignores Needs, or
 // would take a guest for a child with a shim and drop its devices from the record.
 func harmed(ep *endpoint.Endpoint) bool {
-	return ep.Policy != "" || ep.Mode.HasNIC() || ep.DualStack()
+	return ep.Policy != "" || ep.Mode.HasNIC() || ep.DualStack() || slices.Contains(ep.Needs, endpoint.FeatureAllowList)
 }
 
 // fence keeps fencePath. It needs no sync, because a reboot ends all endpoints.

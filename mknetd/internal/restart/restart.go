@@ -25,7 +25,7 @@ import (
 // because that is one of the keys.
 const Dir = "/run/mknetd"
 
-const maxNoteBytes = 1 << 20
+const maxNoteBytes = 4 << 20 // it has the configuration file
 
 // settings are the keys that running endpoints depend on.
 type settings struct {
@@ -35,10 +35,12 @@ type settings struct {
 	Pods      []endpoint.Pool `json:"pools"`
 	Cluster   bool            `json:"cluster"`
 	IPTables  string          `json:"iptables"` // see config.Config.IPTables
+
+	Source config.Source `json:"source"` // only in the note, for doctor
 }
 
 func settingsOf(cfg config.Config) settings {
-	return settings{cfg.StateDir, cfg.PolicyDir, cfg.Pools(), cfg.PodPools, cfg.Kubernetes.Enabled(), cfg.IPTables()}
+	return settings{cfg.StateDir, cfg.PolicyDir, cfg.Pools(), cfg.PodPools, cfg.Kubernetes.Enabled(), cfg.IPTables(), config.Source{}}
 }
 
 // noteName is the same for all daemons of a network namespace, because they share its links.
@@ -48,8 +50,10 @@ func noteName() (string, error) {
 }
 
 // Note stores the settings with which mknetd now runs.
-func Note(cfg config.Config) error {
-	text, err := json.Marshal(settingsOf(cfg))
+func Note(cfg config.Config, source config.Source) error {
+	note := settingsOf(cfg)
+	note.Source = source
+	text, err := json.Marshal(note)
 	if err != nil {
 		return err
 	}
@@ -88,6 +92,12 @@ func readNote() (was settings, found bool) {
 		return json.Unmarshal(text, &was)
 	})
 	return was, err == nil
+}
+
+// Source returns the input of the last start of mknetd. It is empty before release 0.5.
+func Source() config.Source {
+	was, _ := readNote()
+	return was.Source
 }
 
 // NewIPv6 returns the IPv6 ranges of the configuration that the last start of mknetd did not have.

@@ -2,6 +2,7 @@ package trace
 
 import (
 	"net/netip"
+	"slices"
 	"strconv"
 
 	"mknet/spec/api"
@@ -42,4 +43,26 @@ func endOf(text string, f endpoint.Family, all []endpoint.Endpoint) (end, error)
 		return end{addr: addr, port: uint16(port)}, nil
 	}
 	return end{}, api.Errorf(api.NotFound, "%q: is no address and no endpoint (see `mknetd endpoints`)", text)
+}
+
+// withOneLink chooses for a name whose container has several networks, and leaves out its other
+// endpoints. A packet takes the subnet that it shares with its peer, or else the default route.
+func withOneLink(all []endpoint.Endpoint, text, peerText string) []endpoint.Endpoint {
+	name, _, _ := api.CutPort(text)
+	peer, _, _ := api.CutPort(peerText)
+	own, peers := endpoint.Find(all, name), endpoint.Find(all, peer)
+	inside := func(ep endpoint.Endpoint) bool { return ep.Mode.IsPod() && ep.Namespace.Same(own[0].Namespace) }
+	if len(own) < 2 || slices.ContainsFunc(peers, inside) || slices.ContainsFunc(own, func(ep endpoint.Endpoint) bool { return !inside(ep) }) {
+		return all
+	}
+	near := slices.DeleteFunc(slices.Clone(own), func(ep endpoint.Endpoint) bool {
+		return !slices.ContainsFunc(peers, func(p endpoint.Endpoint) bool { return p.Subnet == ep.Subnet })
+	})
+	if len(near) == 0 {
+		near = own
+	}
+	chosen := slices.IndexFunc(near, func(ep endpoint.Endpoint) bool { return ep.MainDefault || len(near) == 1 })
+	return slices.DeleteFunc(slices.Clone(all), func(ep endpoint.Endpoint) bool {
+		return chosen >= 0 && inside(ep) && ep.Generation != near[chosen].Generation
+	})
 }

@@ -79,7 +79,7 @@ type job struct {
 
 // Trace sends a packet, or waits for one, and returns its way through this node.
 func (t *Tracer) Trace(ctx context.Context, req api.TraceRequest) (reply api.TraceReply, err error) {
-	all := t.Node.Endpoints()
+	all := withOneLink(withOneLink(t.Node.Endpoints(), req.From, req.To), req.To, req.From)
 	from, err := endOf(req.From, req.Family(), all)
 	if err != nil {
 		return reply, err

@@ -55,7 +55,7 @@ func Take() Snapshot {
 	for kind, dir := range map[string]string{"netns": namespaceDir, "file": "/run", "socket of a shim": "/run/mk-shim"} {
 		entries, _ := os.ReadDir(dir)
 		for _, e := range entries {
-			if e.Name() != "xtables.lock" && e.Name() != "mk-shim" && e.Name() != "mknetd" { // their users share them
+			if e.Name() != "xtables.lock" && e.Name() != "mk-shim" && e.Name() != "mknetd" && e.Name() != "docker" { // their users share them
 				seen[kind+": "+e.Name()] = true
 			}
 		}

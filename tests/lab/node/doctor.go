@@ -53,6 +53,28 @@ func (n *Node) DoctorNames(t testing.TB, words ...string) {
 	})
 }
 
+// DoctorExplains demands that doctor names the cause if a workload is offline. Call it after each
+// damage to traffic. mknetd may repair that first: then the workload must be online again, doctor
+// need not run, and the result is false.
+func (n *Node) DoctorExplains(t testing.TB, workload *netlab.Namespace, cause string) (named bool) {
+	t.Helper()
+	targets := []string{netlab.InternetAddr}
+	if slices.ContainsFunc(n.List(t), endpoint.Endpoint.DualStack) {
+		targets = append(targets, netlab.InternetAddr6)
+	}
+	netlab.Eventually(t, Patience/3, func() error { // too short for the next audit
+		if !slices.ContainsFunc(targets, func(to string) bool { return netlab.ProbePing(workload, to) != nil }) {
+			return nil
+		}
+		found := n.Doctor(t)
+		if named = strings.Contains(strings.Join(found, "\n"), cause); !named {
+			return fmt.Errorf("the workload is offline, but doctor does not name %q, it finds %q", cause, found)
+		}
+		return nil
+	})
+	return named
+}
+
 // DoctorSilent runs doctor once, and fails the test if it finds a fault. After damage, call
 // AwaitRepair first.
 func (n *Node) DoctorSilent(t testing.TB) {

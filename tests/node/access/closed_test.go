@@ -154,12 +154,16 @@ func TestClosedStaysClosed(t *testing.T) {
 	}
 	repaired("no flush", func() {})
 	for _, flush := range inEach(strings.Join(flushes, ";"), "nft delete table ip mknet") {
-		repaired(flush, func() { netlab.Shell(t, flush) })
+		repaired(flush, func() {
+			netlab.Shell(t, flush)
+			n.DoctorExplains(t, plain.Namespace, "objects: ")
+		})
 	}
 	step("a kill", func() { n.Kill(t) })
 	for _, flush := range inEach(flushes...) {
 		step(flush+" while mknetd is down", func() { netlab.Shell(t, flush) })
 	}
+	n.DoctorNames(t, "mknetd does not run")
 	var refusals sync.WaitGroup // each takes a timeout
 	defer refusals.Wait()
 	for _, f := range netlab.Families {

@@ -74,6 +74,7 @@ func TestHostWithIPv6(t *testing.T) {
 	})
 	t.Run("no uplink", func(t *testing.T) {
 		netlab.Run(t, "ip", "-6", "route", "del", "default")
+		n.DoctorNames(t, "no IPv6 uplink")
 		for range 10 { // more than the kernel's limit for errors
 			refusedAtOnce(t, pod, netlab.At(metadata6, 80))
 			refusedAtOnce(t, strict, "[2001:db8:99::1]:80")

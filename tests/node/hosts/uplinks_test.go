@@ -61,6 +61,7 @@ func TestSysctlsAreWrittenAgain(t *testing.T) {
 	single := n.AddCall(t, staticPod(t, "10.46.0.5/24"))
 	for _, values := range []string{"net.ipv6.conf.all.forwarding=0", "net.ipv6.conf.all.disable_ipv6=0", "net.ipv4.ip_forward=1 net.ipv4.ip_forward=0"} {
 		netlab.Shell(t, "sysctl -w "+values)
+		n.DoctorExplains(t, all[0].Namespace, "forward")
 		n.AwaitRepair(t)
 		for _, w := range all {
 			netlab.MustPing(t, w.Namespace, netlab.InternetAddr)

@@ -336,6 +336,7 @@ func pumpKilled(t *testing.T, n *node.Node) {
 	child := n.Boot(t, ep, "g1")
 	index := pod.Run(t, "cat", "/sys/class/net/lo/ifindex") // the namespace still exists
 	child.Shim.Kill()
+	n.DoctorExplains(t, child.Namespace, "mk-shim has ended")
 	if out := pod.Run(t, "ip", "-br", "link"); !strings.Contains(out, "eth0") {
 		t.Errorf("the TUN went with the pump (%s):\n%s", index, out)
 	}

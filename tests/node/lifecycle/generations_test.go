@@ -222,6 +222,7 @@ func rebootedChild(t *testing.T, n *node.Node) {
 	old := n.Boot(t, ep, "g1")
 	old.Shim.Kill()
 	old.Agent.Kill()
+	n.DoctorNames(t, "mk-shim has ended")
 	child := n.Boot(t, ep, "g2")
 	netlab.MustPing(t, child.Namespace, netlab.InternetAddr)
 	// The old shim starts again and is refused.

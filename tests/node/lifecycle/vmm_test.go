@@ -72,6 +72,7 @@ func TestVMMMayChangeItsTAP(t *testing.T) {
 		} {
 			t.Run(kind+"/"+script, func(t *testing.T) {
 				w.Sandbox.Run(t, "sh", "-ec", script)
+				n.DoctorExplains(t, w.Namespace, "objects: ")
 				netlab.Eventually(t, node.Patience, func() error { return w.CNI(t, n, "CHECK") }) // repairs nothing
 				download(t, n, w)
 			})

@@ -31,6 +31,7 @@ func TestAgentAndShimRestart(t *testing.T) {
 	for round := range 3 {
 		child.Agent.Kill()
 		netlab.MustNotPing(t, child.Namespace, netlab.InternetAddr)
+		n.DoctorExplains(t, child.Namespace, "does not answer mk-shim")
 		flood := netlab.StartPings(t, child.Namespace)
 		back := time.Now()
 		child.StartAgent(t)
@@ -40,6 +41,7 @@ func TestAgentAndShimRestart(t *testing.T) {
 	}
 	for round := range 3 {
 		child.Shim.Kill()
+		n.DoctorExplains(t, child.Namespace, "mk-shim has ended")
 		flood := netlab.StartPings(t, child.Namespace)
 		back := time.Now()
 		child.StartShim(t)
@@ -263,6 +265,7 @@ func TestShimAttachesAgainWhenItsTunIsGone(t *testing.T) {
 	}
 	pid := child.Shim.Process.Pid
 	pod.Run(t, "ip", "link", "del", "eth0")
+	n.DoctorExplains(t, child.Namespace, "c1")
 	netlab.Eventually(t, node.Patience, func() error {
 		_, err := child.Try("ping", "-c1", "-W1", netlab.InternetAddr)
 		return err

@@ -108,6 +108,7 @@ func TestManualChangesAreRepaired(t *testing.T) {
 		if len(n.Doctor(t, "objects")) == 0 && n.Check(t, ep) != nil {
 			t.Errorf("%s: doctor finds nothing", c.fault)
 		}
+		n.DoctorExplains(t, child.Namespace, "objects: ")
 		n.AskForAudit(t)
 		// Read the log and do not call CHECK, because CHECK lists all rules and would slow
 		// the audit down.

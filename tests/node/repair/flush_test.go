@@ -28,6 +28,9 @@ func TestFlushInEveryMode(t *testing.T) {
 	t.Run("open connections keep their translated address", func(t *testing.T) {
 		_, from := logSince(t, n, 0)
 		netlab.Run(t, "iptables", "-F")
+		for _, w := range all {
+			n.DoctorExplains(t, w.Namespace, "objects: ")
+		}
 		for i, w := range all {
 			netlab.Eventually(t, node.Patience, func() error {
 				if said, _ := logSince(t, n, from); w.Endpoint.Mode.IsChild() && !repaired(said, w.Endpoint.Chain) {

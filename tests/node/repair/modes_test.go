@@ -45,6 +45,7 @@ func TestHostSideIsRepairedWithoutAnAudit(t *testing.T) {
 		t.Run(w.damage+"/"+w.Endpoint.ContainerID, func(t *testing.T) {
 			ep := w.Endpoint
 			netlab.Shell(t, strings.NewReplacer("LINK", ep.HostLink, "ADDRESS", w.Addr(), "IPV6", w.AddrIn(netlab.IPv6), "DEVICE", ep.Device.Name).Replace(w.damage))
+			n.DoctorExplains(t, w.Namespace, "objects: ")
 			n.AwaitRepair(t) // not by CHECK, which would start a repair
 			if ep.Device.Name != "" {
 				netlab.Contains(t, netlab.Run(t, "tc", "filter", "show", "dev", ep.Device.Name, "ingress"), "mknet-relay")

@@ -36,6 +36,7 @@ func TestUnusableRecordsOfGuests(t *testing.T) {
 		flows.Wait()
 	}
 	restart(`s/"policy"$/"later"/`, netlab.MustNotPing)
+	n.DoctorExplains(t, all[0].Namespace, "restore the file")
 	restart(`s/"later"$/"policy"/`, netlab.MustPing)
 	n.DoctorSilent(t)
 	restart("1s/^/garbage/", netlab.MustPing)

@@ -23,6 +23,7 @@ func TestRenamedDeviceGetsItsFilterBack(t *testing.T) {
 	t.Cleanup(func() { rename(t, "enx7", "mk-web") })
 
 	netlab.Run(t, "tc", "qdisc", "del", "dev", "enx7", "clsact")
+	n.DoctorExplains(t, w.Namespace, "objects: ")
 	netlab.Eventually(t, node.Patience, func() error { return w.CNI(t, n, "CHECK") })
 	netlab.MustPing(t, w.Namespace, netlab.InternetAddr)
 

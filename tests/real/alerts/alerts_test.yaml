@@ -122,6 +122,17 @@ tests:
       exp_annotations: {summary: "The host will soon drop new connections."}
 - interval: 1m
   input_series:
+  - {series: 'mknet_encryption_peers{instance="bad", state="clear"}', values: 1x20}
+  - {series: 'mknet_encryption_peers{instance="good", state="clear"}', values: 1x5 0x15}
+  - {series: 'mknet_encryption_peers{instance="good", state="encrypted"}', values: 2x20}
+  alert_rule_test:
+  - alertname: MknetPeerNotEncrypted
+    eval_time: 16m
+    exp_alerts:
+    - exp_labels: {instance: bad, state: clear}
+      exp_annotations: {summary: "Packets to the pods of another node travel in clear, or are dropped. mknetd doctor names the node."}
+- interval: 1m
+  input_series:
   - {series: 'mknet_connections_largest_share_ratio{instance="bad"}', values: 1x2}
   - {series: 'mknet_connections_largest_share_ratio{instance="good"}', values: 0.5x2}
   alert_rule_test:

@@ -22,6 +22,7 @@ func TestArchiveInstallsAsItsReadmeSays(t *testing.T) {
 	netlab.Run(t, "ls", completions...)
 	t.Setenv("PATH", prefix+"/sbin:"+os.Getenv("PATH"))
 	netlab.Run(t, "bash", "-ec", `. "$0"; complete -p mknetd`, completions[0])
+	netlab.Contains(t, netlab.Output(t, podmanPlugin, "info"), "api_version")
 	netlab.Run(t, "make", "-C", tree, "uninstall")
-	wantMissing(t, append(completions, prefix+"/sbin/mknetd")...)
+	wantMissing(t, append(completions, prefix+"/sbin/mknetd", filepath.Dir(podmanPlugin))...)
 }

@@ -21,6 +21,8 @@ func TestMain(m *testing.M) { netlab.Main(m) }
 const (
 	prefix = "/run/prefix"
 	theirs = "#!/bin/sh\n# another project\n"
+
+	podmanPlugin = "/usr/lib/netavark/mknet"
 )
 
 // emptyHost keeps all changes of the scripts in memory.
@@ -33,7 +35,7 @@ func emptyHost(t *testing.T) {
 		netlab.Must(t, unix.Mount("overlay", dir, "overlay", 0, "lowerdir="+dir+",upperdir="+upper+",workdir="+work))
 	}
 	netlab.Must(t, unix.Mount("tmpfs", "/opt", "tmpfs", 0, ""))
-	for _, dir := range []string{"/usr/lib/cni", "/etc/cni", "/etc/mknetd", "/etc/systemd/system", "/var/lib/cni", "/var/lib/mknet"} {
+	for _, dir := range []string{"/usr/lib/cni", "/usr/lib/netavark", "/etc/cni", "/etc/mknetd", "/etc/systemd/system", "/var/lib/cni", "/var/lib/mknet"} {
 		netlab.Must(t, os.RemoveAll(dir))
 	}
 	t.Setenv("PREFIX", prefix)
@@ -106,7 +108,7 @@ func TestRemovalWithDestdirKeepsTheMachine(t *testing.T) {
 
 func TestForeignFileStopsInstallation(t *testing.T) {
 	emptyHost(t)
-	for _, path := range []string{prefix + "/sbin/mknetd", prefix + "/sbin/mk-agent", "/usr/lib/cni/multikernel", "/etc/systemd/system/mknetd.service"} {
+	for _, path := range []string{prefix + "/sbin/mknetd", prefix + "/sbin/mk-agent", "/usr/lib/cni/multikernel", podmanPlugin, "/etc/systemd/system/mknetd.service"} {
 		put(t, path)
 		run(t, "install.sh", false, path)
 		wantMissing(t, prefix+"/sbin/mk-shim")

@@ -31,7 +31,9 @@ enabled=/etc/systemd/system/multi-user.target.wants/mknetd.service
 gone() { [ -z "$(find /etc/mknetd /etc/systemd /var/lib/mknet* /var/lib/systemd /opt -name '*mknet*' 2>/dev/null)" ]; }
 
 dpkg -i /run/mknet.deb
+/usr/lib/netavark/mknet info
 dpkg --remove mknet
+[ ! -L /usr/lib/netavark/mknet ]
 dpkg -i /run/mknet.deb
 [ -e $enabled ]
 rm $enabled

@@ -22,7 +22,7 @@ dns=$(first_of 10.96.0.10 fd00:96::10)
 api=https://${address[node1]}:6443
 release=$repo/bin/releases/$(tail -n 1 "$repo/tests/slow/compat/releases.txt")
 older_servers="1.30 1.33" # for the part manifest
-all_parts="manifest smoke tenants rollout nodes load upgrade life upstream upstream6"
+all_parts="manifest smoke tenants rollout nodes allow denials encrypt load upgrade life upstream upstream6"
 
 on() { # HOST COMMAND...: runs a command on a host of the cluster
 	(
@@ -47,6 +47,11 @@ plug() { # NODE: connects it to the bridge of the host "admin"
 	on "$1" ip link set eth0 up
 	on "$1" ip route add default via "${address6[admin]}"
 	on "$1" ip route add default via "${address[admin]}"
+}
+offer_wireguard() { # NODE: if the kernel has no WireGuard, wireguard-go makes the device that mknetd would make
+	! unshare --net ip link add probe type wireguard 2> /dev/null || return 0
+	run "$1" wireguard-go -f mknet-wg
+	wait_for 60 "wireguard-go on $1" on "$1" test -S /run/wireguard/mknet-wg.sock > /dev/null
 }
 start_kubelet() { # NODE [OPTION...]
 	run "$1" kubelet --config "$here/kubelet.yaml" --kubeconfig "$KUBECONFIG" --cluster-dns "$dns" "${@:2}"

@@ -5,6 +5,7 @@ set -eu
 . "$(dirname "$0")/env.sh"
 node=$1
 [ "$node" != node2 ] || on "$node" sh -ec 'iptables -P FORWARD DROP; ip6tables -P FORWARD DROP' # as Docker leaves it
+[ -z "${ENCRYPT:-}" ] || offer_wireguard "$node"
 
 # Containers see the boot ID of their host, as host.sh made it. Unlike ctr, CRI sets no limit of 1,024 files.
 hook='{"path": "/bin/mount", "args": ["mount", "--bind", "/run/sysctl/boot_id", "proc/sys/kernel/random/boot_id"]}'

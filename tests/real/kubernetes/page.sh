@@ -1,6 +1,6 @@
 #!/bin/bash
 # page.sh SECTION [EDIT]: runs the commands of a section of docs/kubernetes.md. EDIT is a script for sed
-# that fills in names, as a user does.
+# that fills in names, as a user does. PAGE names another page.
 set -eu
 . "$(dirname "$0")/env.sh"
 cd "$repo"
@@ -8,4 +8,4 @@ cd "$repo"
 kubectl() { on admin env -C "$repo" kubectl "$@"; }
 helm() { on admin env -C "$repo" HOME=/run helm "$@"; }
 ssh() { on "${1#root@}" "${@:2}"; }
-eval "$(awk -v title="## $1" '/^## / { here = $0 == title } /^```/ { block = /sh$/; next } here && block' docs/kubernetes.md | sed "${2:-}")"
+eval "$(awk -v title="## $1" '/^## / { here = $0 == title } /^```/ { block = /sh$/; next } here && block' "${PAGE:-docs/kubernetes.md}" | sed "${2:-}")"

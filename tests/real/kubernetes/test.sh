@@ -45,7 +45,7 @@ run_part() {
 		"$here/cnp.sh" &
 		"$here/upstream.sh" && wait $!
 		;;
-	nodes | load) "$here/$1.sh" && "$here/down.sh" ;; # these leave a changed cluster
+	nodes | encrypt | load) "$here/$1.sh" && "$here/down.sh" ;; # these leave a changed cluster
 	*) "$here/$1.sh" ;;
 	esac
 }

@@ -23,13 +23,13 @@ tools+=" $(ls /usr/sbin/ip{,6}tables* /usr/lib/x86_64-linux-gnu/xtables/*.so)"
 cp -L --parents $(ldd $tools 2>/dev/null | awk '/\(0x/ { print $(NF-1) }' | grep / | sort -u) $tools root/
 ln -s bash root/usr/bin/sh
 cp "$bin"/{mknetd,mk-cni,mk-shim,mk-agent,tools/cnitool} root/mknet/
-[ ! -e "$bin/tools/hostile.test" ] || cp "$bin/tools/hostile.test" root/mknet/ # of make kernels
+for test in "$bin"/tools/{hostile,cluster}.test; do [ ! -e "$test" ] || cp "$test" root/mknet/; done # of make kernels
 # Key and certificate of the TLS server.
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -subj /CN=demo.test -keyout - >root/etc/site.pem 2>/dev/null
 
 if [ -d kernel ]; then
 	(cd kernel && find lib/modules -type f -regextype egrep \
-		-regex '.*/(modules\.[^/]*|kernel/((arch|crypto|lib|net|drivers/virtio|fs/overlayfs)/|drivers/net/(tun|veth)\.).*)' \
+		-regex '.*/(modules\.[^/]*|kernel/((arch|crypto|lib|net|drivers/virtio|fs/overlayfs)/|drivers/net/(tun|veth|vxlan|wireguard)[./]).*)' \
 		-exec cp --parents -t ../root {} +)
 	depmod -b root "$(ls kernel/lib/modules)"
 fi

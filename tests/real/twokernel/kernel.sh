@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
-# Gets a kernel for the guests from Debian. It installs nothing and leaves this machine's apt
-# sources alone. apt checks the archive's signatures.
+# Gets a kernel for the guests from Debian.
 #
 # usage: kernel.sh NAME OUT    OUT gets vmlinuz, and the modules in kernel/lib/modules
 #
@@ -16,32 +15,12 @@ name=$1
 mkdir -p "$2"
 cd "$2"
 state=$(dirname "$PWD")/apt # shared by the kernels beside OUT
-
-apt() {
-	"apt-$1" -o Dir::Etc::SourceList="$state/sources.list" -o Dir::Etc::SourceParts="$state/none" -o Dir::Etc::PreferencesParts="$state/none" \
-		-o Dir::State::Lists="$state/lists" -o Dir::State::status=/dev/null -o Dir::Cache="$state" \
-		-o APT::Architecture=amd64 -o Acquire::Languages=none -o Acquire::Retries=3 -o APT::Sandbox::User=root "${@:2}"
-}
-
-update() {
-	mkdir -p "$state/lists/partial" "$state/none"
-	for suite in bookworm trixie trixie-backports sid; do
-		echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] ${MIRROR:-http://deb.debian.org/debian} $suite main"
-	done >"$state/sources.list"
-	apt get -qq --error-on=any update
-}
-
-# unpack PACKAGE... unpacks into the folder "packages".
-unpack() {
-	rm -rf packages ./*.deb
-	apt get -qq download "$@"
-	for deb in *.deb; do dpkg -x "$deb" packages; done
-	rm ./*.deb
-}
+arch=amd64 suites=(bookworm trixie trixie-backports sid)
+. "$here/../../../scripts/debian.sh"
 
 download() {
 	local series=${name/newest/} release
-	update
+	update "${suites[@]}"
 	release=$(apt cache pkgnames "linux-image-${series:+$series.}" | sed -n 's/^linux-image-\([0-9].*-cloud-amd64\)$/\1/p' | sort -V | tail -n 1)
 	if [ -z "$release" ]; then
 		echo "kernel.sh: Debian has no kernel \"$name\"; name a series such as 6.12, or newest, or minimal" >&2
@@ -63,7 +42,7 @@ build() {
 	wanted=$(grep -h '^CONFIG_' "${options[@]}")
 	[ ! -e vmlinuz ] || [ "$wanted" != "$(cat options)" ] || return 0
 	if [ ! -d source ]; then
-		update
+		update "${suites[@]}"
 		unpack linux-source-6.12
 		tar -C packages -xf packages/usr/src/linux-source-6.12.tar.xz --exclude=drivers/gpu/drm/amd/include
 		mv packages/linux-source-6.12 source

@@ -47,7 +47,7 @@ func TestUpgradeOfNAT(t *testing.T) {
 			}
 			before := sources()
 			s.Stop(t)
-			s.Daemon = s.today.Daemon
+			s.Programs = s.today
 			s.Start(t)
 			s.DoctorSilent(t)
 			if after := sources(); !slices.Equal(after, before) {

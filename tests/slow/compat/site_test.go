@@ -194,7 +194,9 @@ func (s *site) checkKept(t *testing.T) {
 func (s *site) checkDoctor(t *testing.T) {
 	t.Helper()
 	s.AwaitRepair(t)
-	if found := s.Doctor(t); len(found) != 1 || !strings.Contains(found[0], netlab.InternetAddr+", because routedFrom") {
+	// The old mk-cni stays installed for later steps.
+	found := slices.DeleteFunc(s.Doctor(t), func(line string) bool { return strings.HasPrefix(line, "releases: "+s.Programs.CNI) })
+	if len(found) != 1 || !strings.Contains(found[0], netlab.InternetAddr+", because routedFrom") {
 		t.Errorf("doctor must name only the client for routedFrom: %q", found)
 	}
 }

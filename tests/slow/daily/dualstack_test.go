@@ -15,6 +15,7 @@ func linkFlap(t *testing.T, h *host) {
 		eventually(t, p.Namespace, "ip addr show dev eth0 -tentative", addr)
 	}
 	h.online(t, p.Namespace, p.addr)
+	p.del(t) // else doctor names the lost routes of the other family
 }
 
 func disabledInNamespace(t *testing.T, h *host) {

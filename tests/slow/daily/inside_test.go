@@ -92,6 +92,10 @@ func movedInterface(t *testing.T, h *host) {
 		h.mknet.DoctorSilent(t)
 	}
 	sh(t, inner, "ip link set eth0 netns "+p.Name) // ptp's DEL looks only there
+	if h.mknet != nil {
+		h.mknet.DoctorNames(t, "inside a pod is down")
+	}
+	p.del(t)
 }
 
 func tunedMAC(t *testing.T, h *host) {

@@ -55,6 +55,13 @@ func (q *Queue[T]) Expect(ctx context.Context) (_ context.Context, over func()) 
 	return context.WithValue(ctx, q, over), over
 }
 
+// Alone returns true if the caller's expected job is the only one.
+func (q *Queue[T]) Alone() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.expected == 1 && !q.running
+}
+
 // Do returns when the job is done. If ctx ends earlier, the job may still run, but
 // before all later jobs.
 func (q *Queue[T]) Do(ctx context.Context, item T) error {

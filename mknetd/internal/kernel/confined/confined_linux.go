@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"syscall"
+	"time"
 
 	"github.com/landlock-lsm/go-landlock/landlock"
 	"golang.org/x/sys/unix"
@@ -56,6 +57,9 @@ func Enter(tcpPorts ...uint16) error {
 	if err := errors.Join(syscall.Setgroups(nil), syscall.Setgid(user), syscall.Setuid(user)); err != nil {
 		return fmt.Errorf("become user %d: %w (mknetd needs CAP_SETUID and CAP_SETGID)", user, err)
 	}
+	// A system call wakes Go's monitor thread, which then polls every 20 microseconds. With this slack
+	// it polls far less. A build with the race detector refuses the call, and only costs more.
+	_, _, _ = syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_SET_TIMERSLACK, uintptr(2*time.Millisecond), 0)
 	var rules []landlock.Rule
 	for _, port := range tcpPorts {
 		rules = append(rules, landlock.ConnectTCP(port))

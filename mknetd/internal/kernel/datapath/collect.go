@@ -14,7 +14,7 @@ import (
 	"mknet/spec/policy"
 )
 
-// DefaultFlows is the default size of the maps policy_conntrack and policy_overflow. A
+// DefaultFlows is the default size of policy_conntrack, and the largest of policy_overflow. A
 // flow takes two entries at each endpoint that has rules.
 const DefaultFlows = 262144
 

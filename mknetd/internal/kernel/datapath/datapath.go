@@ -236,6 +236,7 @@ func (d *Datapath) load() error {
 			return err
 		}
 	}
+	spec.Maps["policy_overflow"].MaxEntries = pins.Table["policy_overflow"].Entries(DefaultFlows, ebpf.MustPossibleCPU())
 	if d.cfg.Flows != 0 {
 		spec.Maps["policy_conntrack"].MaxEntries, spec.Maps["policy_overflow"].MaxEntries = d.cfg.Flows, d.cfg.Flows
 	}

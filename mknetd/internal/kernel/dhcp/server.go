@@ -34,12 +34,12 @@ const (
 
 // Server serves any number of guests. You may use it concurrently.
 type Server struct {
-	log     *slog.Logger
-	worker  worker
-	readers sync.WaitGroup
+	log    *slog.Logger
+	worker worker
 
 	mu     sync.Mutex
 	guests map[endpoint.Generation]*guest
+	poller *poller // nil before the first guest
 }
 
 type guest struct {
@@ -49,13 +49,24 @@ type guest struct {
 	settings        request            // without a message
 	socket          *net.UDPConn
 	socket6, router *socket.Conn // nil without IPv6
-	closed, woken   atomic.Bool
-	repeats         int // of the advertisement, since it was woken
+	closed          atomic.Bool
 	warn            rate.Sometimes
+	forget          []func() // see poller.watch
+
+	mu      sync.Mutex
+	next    *time.Timer // of the advertisement; nil without IPv6
+	repeats int         // of the advertisement, since it was woken
 }
 
 func (g *guest) close() {
-	g.closed.Store(true)
+	g.mu.Lock()
+	if g.closed.Store(true); g.next != nil {
+		g.next.Stop()
+	}
+	g.mu.Unlock()
+	for _, forget := range g.forget {
+		forget()
+	}
 	_ = g.socket.Close() // datagrams leave nothing to flush
 	for _, c := range []*socket.Conn{g.socket6, g.router} {
 		if c != nil {
@@ -76,6 +87,12 @@ func (s *Server) Ensure(ctx context.Context, ep endpoint.Endpoint, ns *netns.Nam
 	if g := s.guests[ep.Generation]; g != nil {
 		g.place = ns.ID()
 		return nil
+	}
+	if s.poller == nil {
+		var err error
+		if s.poller, err = newPoller(); err != nil {
+			return err
+		}
 	}
 	config := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
 		var set error
@@ -104,23 +121,34 @@ func (s *Server) Ensure(ctx context.Context, ep endpoint.Endpoint, ns *netns.Nam
 	if err != nil {
 		return err
 	}
-	s.guests[ep.Generation] = g
-	s.readers.Go(func() { s.listen(g, s.serve) })
-	if ep.DualStack() {
-		s.readers.Go(func() { s.listen(g, s.serve6) })
-		s.readers.Go(func() { s.listen(g, s.advertise) })
+	if err = s.listenLocked(g, g.socket, s.serve); ep.DualStack() {
+		g.mu.Lock()
+		g.next = time.AfterFunc(0, func() { s.note(g, g.advertise()) })
+		g.mu.Unlock()
+		err = errors.Join(err, s.listenLocked(g, g.socket6, s.serve6), s.listenLocked(g, g.router, (*guest).solicited))
 	}
+	if err != nil {
+		g.close()
+		return fmt.Errorf("wait for DHCP requests: %w", err)
+	}
+	s.guests[ep.Generation] = g
 	return nil
 }
 
-// listen serves one request after the other, until the guest's sockets are closed.
-func (s *Server) listen(g *guest, serve func(*guest, []byte) error) {
-	buf, limit := make([]byte, maxRequestBytes), rate.NewLimiter(requestsPerSecond, requestBurst)
-	for err := serve(g, buf); !g.closed.Load(); err = serve(g, buf) {
-		if err != nil {
-			g.warn.Do(func() { s.log.Warn("cannot reply to a DHCP request", "generation", g.gen.String(), "err", err) })
-		}
+// listenLocked has one request after the other served, until the guest's sockets are closed.
+func (s *Server) listenLocked(g *guest, c syscall.Conn, serve func(*guest, []byte) error) error {
+	limit := rate.NewLimiter(requestsPerSecond, requestBurst)
+	forget, err := s.poller.watch(c, func() {
+		s.note(g, serve(g, make([]byte, maxRequestBytes)))
 		time.Sleep(limit.Reserve().Delay())
+	})
+	g.forget = append(g.forget, forget)
+	return err
+}
+
+func (s *Server) note(g *guest, err error) {
+	if err != nil && !g.closed.Load() {
+		g.warn.Do(func() { s.log.Warn("cannot reply to a DHCP request", "generation", g.gen.String(), "err", err) })
 	}
 }
 
@@ -175,7 +203,9 @@ func (s *Server) Close() {
 	for _, g := range s.guests {
 		g.close()
 	}
+	if s.poller != nil {
+		s.poller.close()
+	}
 	s.mu.Unlock()
-	s.readers.Wait()
 	s.worker.stop()
 }

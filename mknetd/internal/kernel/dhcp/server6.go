@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/netip"
-	"os"
 	"time"
 
 	"github.com/insomniacslk/dhcp/dhcpv6"
@@ -13,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/spec/endpoint"
+	"mknet/spec/fdpass"
 )
 
 // The filter on the guest's link sends solicitations and DHCPv6 to these sockets, see
@@ -31,8 +31,10 @@ func (s *Server) Wake(gen endpoint.Generation) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if g := s.guests[gen]; g != nil && g.router != nil {
-		g.woken.Store(true)
-		_ = g.router.SetReadDeadline(time.Now()) // fails only after Close
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		g.repeats = 0
+		g.next.Reset(0)
 	}
 }
 
@@ -67,30 +69,33 @@ func (g *guest) open6(link string) (err error) {
 	)
 }
 
-// advertise sends a router advertisement, and returns when the next one is due. It reads nothing
-// of a solicitation.
-func (s *Server) advertise(g *guest, buf []byte) error {
-	if g.woken.Swap(false) {
-		g.repeats = 0
-	}
-	message, err := g.settings.advertisement()
-	if err == nil {
-		// This fails while no VMM runs. Its start wakes us.
-		_ = g.router.Sendto(context.Background(), message, 0, &unix.SockaddrInet6{Addr: netip.IPv6LinkLocalAllNodes().As16()})
-	}
+// advertise sends a router advertisement, and plans the next one.
+func (g *guest) advertise() error {
+	g.mu.Lock()
 	pause := advertiseEvery
 	if g.repeats < wakeRepeats {
 		pause = time.Second << g.repeats
 		g.repeats++
 	}
-	err = errors.Join(err, g.router.SetReadDeadline(time.Now().Add(pause)))
-	if g.woken.Load() { // we may have replaced its deadline
+	if !g.closed.Load() {
+		g.next.Reset(pause)
+	}
+	g.mu.Unlock()
+	message, err := g.settings.advertisement()
+	if err != nil {
 		return err
 	}
-	if _, failed := g.router.Read(buf[:1]); !errors.Is(failed, os.ErrDeadlineExceeded) {
-		return errors.Join(err, failed)
-	}
-	return err
+	// This fails while no VMM runs. Its start wakes us. It never waits, or senders could pile up.
+	_ = fdpass.Control(g.router, func(fd int) error {
+		return unix.Sendto(fd, message, unix.MSG_DONTWAIT, &unix.SockaddrInet6{Addr: netip.IPv6LinkLocalAllNodes().As16()})
+	})
+	return nil
+}
+
+// solicited answers a solicitation, and reads nothing of it.
+func (g *guest) solicited(buf []byte) error {
+	_, err := g.router.Read(buf[:1])
+	return errors.Join(err, g.advertise())
 }
 
 func (s *Server) serve6(g *guest, buf []byte) error {

@@ -39,6 +39,9 @@ func (f *Firewall) Expect(ctx context.Context) (_ context.Context, over func()) 
 	return ctx, func() { over4(); over6() }
 }
 
+// Alone returns true after Expect, if there is no other change to share a call with.
+func (f *Firewall) Alone() bool { return f.changes.Alone() }
+
 // Remove deletes the rules of an endpoint, if it has any.
 func (f *Firewall) Remove(ctx context.Context, gen endpoint.Generation) error {
 	return f.inEach(func(f *Firewall) error { return f.changes.Do(ctx, change{endpoint.Endpoint{Generation: gen}, true}) })
@@ -66,32 +69,35 @@ func (f *Firewall) applyLocked(ctx context.Context, changes ...change) error {
 			added = append(added, c.Endpoint)
 		}
 	}
-	if f.learnResolvers(added...) {
+	before := f.resolverChains()
+	opens, closes := f.learnResolvers(added...), f.forgetResolvers(removed...)
+	failed := func(err error) error {
+		for _, ep := range added {
+			f.forgetResolvers(ep.Generation)
+		}
+		f.unclosed = true // the error may have come after the write, so the ADD's undo must look
+		return err
+	}
+	if (opens || closes) && f.ensured && !f.unclosed { // a comparison of the shared rules takes five more calls
+		err := f.writeChanges(ctx, f.resolverLines(before), changes)
+		if err == nil {
+			return nil
+		}
+		if !refused(err) {
+			return failed(err)
+		}
+	}
+	f.unclosed = f.unclosed || closes
+	if opens {
 		if err := f.update(ctx); err != nil {
-			for _, ep := range added {
-				f.forgetResolvers(ep.Generation)
-			}
-			f.unclosed = true // the error may have come after the write, so the ADD's undo must look
-			return err
+			return failed(err)
 		}
 	}
 	for again := false; ; again = true {
-		s, err := f.load(ctx)
-		if err != nil {
-			return err
-		}
-		lines := script{}
-		for _, c := range changes {
-			if c.remove {
-				s.remove(lines, c.Generation)
-			} else {
-				s.add(lines, c.Endpoint)
-			}
-		}
-		if err = f.write(ctx, lines); err == nil {
+		err := f.writeChanges(ctx, script{}, changes)
+		if err == nil {
 			return f.closeResolvers(ctx, removed)
 		}
-		f.trees = nil // one table may have changed, but not the other
 		if refused(err) && !again {
 			continue
 		}
@@ -106,10 +112,29 @@ func (f *Firewall) applyLocked(ctx context.Context, changes ...change) error {
 	}
 }
 
+// writeChanges writes the lines and the changes with one call.
+func (f *Firewall) writeChanges(ctx context.Context, lines script, changes []change) error {
+	s, err := f.load(ctx)
+	if err != nil {
+		return err
+	}
+	for _, c := range changes {
+		if c.remove {
+			s.remove(lines, c.Generation)
+		} else {
+			s.add(lines, c.Endpoint)
+		}
+	}
+	if err = f.write(ctx, lines); err != nil {
+		f.trees = nil // one table may have changed, but not the other
+	}
+	return err
+}
+
 // closeResolvers closes the DNS servers that only the removed endpoints used. After an error,
 // the repeated Remove tries again.
 func (f *Firewall) closeResolvers(ctx context.Context, removed []endpoint.Generation) error {
-	if !f.forgetResolvers(removed...) && (!f.unclosed || len(removed) == 0) {
+	if !f.unclosed || len(removed) == 0 {
 		return nil
 	}
 	_, err := f.ensureShared(ctx)

@@ -1,6 +1,7 @@
 package firewall
 
 import (
+	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
@@ -43,4 +44,28 @@ func (f *Firewall) listResolvers() (changed bool) {
 	changed = !slices.Equal(now, f.resolvers)
 	f.resolvers = now
 	return changed
+}
+
+// resolverChains returns the shared chains that name resolvers.
+func (f *Firewall) resolverChains() []chain {
+	return []chain{{place{f.guard, "MKNET-NEW"}, f.newFlowRules()}, {place{f.guard, "MKNET-IN"}, f.toHostRules()}}
+}
+
+// resolverLines returns the lines that lead from earlier resolverChains to those of now. They
+// delete by text, not by position, because another program may have changed a chain.
+func (f *Firewall) resolverLines(before []chain) script {
+	lines := script{}
+	for i, c := range f.resolverChains() {
+		for _, r := range before[i].rules {
+			if !slices.Contains(c.rules, r) {
+				lines.add(c.table, "-D "+c.chain+" "+r)
+			}
+		}
+		for at, r := range c.rules {
+			if !slices.Contains(before[i].rules, r) {
+				lines.add(c.table, fmt.Sprintf("-I %s %d %s", c.chain, at+1, r))
+			}
+		}
+	}
+	return lines
 }

@@ -13,6 +13,28 @@ import (
 	"mknet/spec/endpoint"
 )
 
+// removeUp deletes a device, but only stops a TAP. To delete a TAP, the kernel holds the RTNL lock
+// for two RCU grace periods (kernel/bpf/tcx.c, tcx_uninstall). So that begins after the host link
+// has gone, and runs beside iptables, which waits for RCU too. The TAP's own object completes it.
+func removeUp(ctx context.Context, o *Object, s nsHandle) error {
+	if o.ns == nil || o.ep.Mode.Wiring() != endpoint.ByTAP {
+		return removeDevice(ctx, o, s)
+	}
+	if o.Where == inNS && o.Link == o.ep.ChildLink() {
+		l, err := o.device(s)
+		if l == nil {
+			return err
+		}
+		return unless(unix.ENODEV, s.route.LinkSetDown(l))
+	}
+	tap := o.found[[2]string{inNS, o.ep.ChildLink()}]
+	if err := removeDevice(ctx, o, s); err != nil || o.Where != inHost || tap == nil {
+		return err
+	}
+	_, err := o.host.at(inNS, o.ns).beginUnregister(linkMessage(unix.RTM_DELLINK, unix.NLM_F_ACK, tap.Attrs().Index), tap)
+	return err
+}
+
 // removeDevice deletes a device with everything on it. Do this before you remove
 // firewall rules. With a host veth the kernel also deletes its peer.
 func removeDevice(ctx context.Context, o *Object, s nsHandle) error {
@@ -92,6 +114,15 @@ func (h *Host) deleteLinks(_ context.Context, links ...netlink.Link) error {
 // they are gone, with their names, routes and filters. The request itself goes on for about
 // 20 ms, in which the kernel waits to free their memory (net/core/dev.c, netdev_run_todo).
 func (s nsHandle) unregister(req *nl.NetlinkRequest, links ...netlink.Link) error {
+	wait, err := s.beginUnregister(req, links...)
+	if err != nil {
+		return err
+	}
+	return wait()
+}
+
+// beginUnregister is the first half of unregister. The request needs no call of wait to end.
+func (s nsHandle) beginUnregister(req *nl.NetlinkRequest, links ...netlink.Link) (wait func() error, _ error) {
 	var reports *nlio.Reports
 	var requests *nlio.Conn
 	err := s.do(func() (err error) {
@@ -104,7 +135,7 @@ func (s nsHandle) unregister(req *nl.NetlinkRequest, links ...netlink.Link) erro
 		return err
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	ended := make(chan error, 1)
 	go func() {
@@ -117,15 +148,17 @@ func (s nsHandle) unregister(req *nl.NetlinkRequest, links ...netlink.Link) erro
 	for _, l := range links {
 		left[int32(l.Attrs().Index)] = true
 	}
-	err = reports.Until(func(_ uint16, data []byte) bool {
-		// A bridge reports the loss of a port with the same type, but with its own family.
-		if len(data) >= unix.SizeofIfInfomsg && nl.DeserializeIfInfomsg(data).Family == unix.AF_UNSPEC {
-			delete(left, nl.DeserializeIfInfomsg(data).Index)
+	return func() error {
+		err := reports.Until(func(_ uint16, data []byte) bool {
+			// A bridge reports the loss of a port with the same type, but with its own family.
+			if len(data) >= unix.SizeofIfInfomsg && nl.DeserializeIfInfomsg(data).Family == unix.AF_UNSPEC {
+				delete(left, nl.DeserializeIfInfomsg(data).Index)
+			}
+			return len(left) == 0
+		})
+		if err != nil {
+			return <-ended
 		}
-		return len(left) == 0
-	})
-	if err != nil {
-		return <-ended
-	}
-	return nil
+		return nil
+	}, nil
 }

@@ -112,7 +112,7 @@ func (h *Host) outward(family int) (ways []netlink.Link, src netip.Addr, err err
 	}
 	var indexes []int
 	for index, l := range links {
-		if leadsOut(l) {
+		if leadsOut(l) && l.Attrs().Name != ClusterWireGuard {
 			indexes = append(indexes, index, l.Attrs().MasterIndex) // a bridge leads where its ports do
 		}
 	}
@@ -122,6 +122,10 @@ func (h *Host) outward(family int) (ways []netlink.Link, src netip.Addr, err err
 	}
 	return ways, src, nil
 }
+
+// ClusterWireGuard is the device that encrypts the tunnel between nodes, see package cluster.
+// It is never an egress.
+const ClusterWireGuard = "mknet-wg"
 
 // leadsOut returns false for links that lead only to containers and virtual machines of
 // this host.

@@ -98,3 +98,18 @@ func TestWatchedHostReadsOnlyForeignLinks(t *testing.T) {
 	defer netlab.Run(t, "sh", "-ec", "ip link del br0; ip link del br1")
 	allButOurs()
 }
+
+func TestNewestNamespaceHasTheLowestID(t *testing.T) {
+	b, ep := newBench(t), record(t, endpoint.NewGeneration(), 0, "eth0")
+	const earlier = highestNamespaceID - 70
+	for _, id := range []int{earlier, highestNamespaceID - 1, 3, -1} {
+		b.nsIDs.note(id)
+	}
+	b.build(t, ep)
+	defer b.tearDown(t, ep)
+	l, err := netlink.LinkByName(ep.HostLink)
+	netlab.Must(t, err)
+	if got := l.Attrs().NetNsID; got != earlier-1 {
+		t.Errorf("the namespace has the ID %d, want %d", got, earlier-1)
+	}
+}

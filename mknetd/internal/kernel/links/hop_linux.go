@@ -35,5 +35,10 @@ func (o *Object) jumpToFirstHop(uplink int) (body asm.Instructions) {
 	} {
 		body = append(body, asm.Mov.Imm32(asm.R2, value), asm.StoreMem(asm.R1, int16(cbAt+4*i), asm.R2, asm.Word))
 	}
-	return append(body, asm.LoadMapPtr(asm.R2, o.host.jumps.Load().programs.FD()), asm.Mov.Imm(asm.R3, int32(bpf.ProgramSlotFIRST_HOP)), asm.FnTailCall.Call(), asm.Mov.Imm(asm.R0, next))
+	// The slot passes through cb, so that the verifier does not know it. The kernel keeps all programs
+	// with a known slot in one list, and walks it at each load (prog_array_map_poke_track).
+	const spareAt = cbAt + 4*4
+	return append(body,
+		asm.Mov.Imm32(asm.R3, int32(bpf.ProgramSlotFIRST_HOP)), asm.StoreMem(asm.R1, spareAt, asm.R3, asm.Word), asm.LoadMem(asm.R3, asm.R1, spareAt, asm.Word),
+		asm.LoadMapPtr(asm.R2, o.host.jumps.Load().programs.FD()), asm.FnTailCall.Call(), asm.Mov.Imm(asm.R0, next))
 }

@@ -31,6 +31,7 @@ type Host struct {
 	guests    sync.Map                 // ID of a guest's namespace (ip netns list-id), by generation
 	jumps     atomic.Pointer[jumps]    // nil without a data path
 	foreign   atomic.Pointer[sync.Map] // indexes of all other links; nil without Watch
+	nsIDs     namespaceIDs
 }
 
 // New returns the namespace of mknetd itself.

@@ -103,10 +103,10 @@ func linksIn(nsid, index int) (list []netlink.Link, err error) {
 	return list, nil
 }
 
-// WatchMACs calls seen if one of our links changes in any namespace, until ctx ends. A pod
+// WatchInside calls seen if one of our links changes in any namespace, until ctx ends. A pod
 // can forge such a report, so ask PodMAC. The socket is not that of Watch, because a pod
-// can also flood it.
-func (h *Host) WatchMACs(ctx context.Context, seen func(endpoint.Generation, endpoint.MAC), broken func(error)) {
+// can also flood it. It calls foreign if another link changes while it is up, or goes down.
+func (h *Host) WatchInside(ctx context.Context, seen func(endpoint.Generation, endpoint.MAC), foreign func(), broken func(error)) {
 	groups := nlio.Groups{
 		Protocol: unix.NETLINK_ROUTE, Numbers: []uint32{unix.RTNLGRP_LINK}, Types: []uint16{unix.RTM_NEWLINK},
 		BufferBytes: watchBufferBytes, Everywhere: true, // the audit finds lost changes
@@ -116,6 +116,8 @@ func (h *Host) WatchMACs(ctx context.Context, seen func(endpoint.Generation, end
 			if l := parseReport(data); l != nil {
 				if gen, ours := markOf(l); ours {
 					seen(gen, macOf(l))
+				} else if isUp(l) || wentDown(nl.DeserializeIfInfomsg(data)) {
+					foreign()
 				}
 			}
 			return false

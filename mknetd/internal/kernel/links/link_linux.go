@@ -78,6 +78,7 @@ func (o *Object) makeVeth(s nsHandle) error {
 	veth.PeerName, veth.PeerMTU = o.Peer, uint32(o.MTUBytes)
 	veth.PeerHardwareAddr = net.HardwareAddr(peer[:])
 	err := o.ns.Control(func(fd int) error {
+		_ = s.route.SetNetNsIdByFd(fd, o.host.nsIDs.next()) // it may have one already; else the kernel picks one
 		veth.PeerNamespace = netlink.NsFd(fd)
 		return s.route.LinkAdd(veth)
 	})

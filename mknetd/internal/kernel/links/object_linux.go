@@ -27,7 +27,7 @@ var kinds = map[string]operations{
 	KindMTU:     {ensureProperty, checkProperty, nil},
 	KindMAC:     {ensureProperty, checkProperty, nil},
 	KindGroup:   {ensureProperty, checkProperty, nil},
-	KindUp:      {ensureProperty, checkProperty, removeDevice}, // the device goes before its firewall rules
+	KindUp:      {ensureProperty, checkProperty, removeUp}, // no packet passes after the firewall rules
 	KindSysctl:  {ensureEitherSysctl, checkSysctl, nil},
 	KindAddress: {ensureAddress, checkAddress, nil},
 	KindLocal:   {awaitLocal, checkLocal, nil},
@@ -36,7 +36,7 @@ var kinds = map[string]operations{
 	KindRoute:   {ensureRoute, checkRoute, removeRoute},
 	KindQdisc:   {ensureQdisc, checkQdisc, nil},
 
-	KindTAP:      {ensureTun, checkDevice, nil},
+	KindTAP:      {ensureTun, checkDevice, removeDevice},
 	KindBorrowed: {ensureBorrowed, checkBorrowed, removeBorrowed},
 	KindNoXDP:    {ensureNoXDP, checkNoXDP, nil},
 	KindARP:      {ensureARP, checkARP, nil},

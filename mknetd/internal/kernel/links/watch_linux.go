@@ -49,6 +49,7 @@ func (h *Host) watch(r *nlio.Reports, changed func(), own func(endpoint.Generati
 		if gen, ours := markOf(l); ours {
 			endpoints[index] = watched{gen, l.Attrs().MTU, l.Attrs().Group, true}
 			h.indexes.Store(ownLink{gen, l.Attrs().Name}, index)
+			h.nsIDs.note(l.Attrs().NetNsID)
 		} else {
 			others.Store(index, true)
 		}

@@ -65,11 +65,16 @@ type route struct {
 
 // Start listens on all ports, or on none. The loopback of inside must be up.
 func Start(host, inside Namespace, ports []Port) (*Relay, error) {
+	return StartLimited(host, inside, ports, maxConnections)
+}
+
+// StartLimited is Start for a process with many relays, each of which carries so many connections at once.
+func StartLimited(host, inside Namespace, ports []Port, connections int) (*Relay, error) {
 	if err := Check(ports); err != nil {
 		return nil, err
 	}
 	ctx, abort := context.WithCancel(context.Background())
-	r := &Relay{slots: make(chan struct{}, maxConnections), abort: abort}
+	r := &Relay{slots: make(chan struct{}, connections), abort: abort}
 	for _, p := range ports {
 		way, clients, number := &route{Port: p, servers: host, serverPort: p.Host}, inside, p.Inside
 		if p.Published {

@@ -145,3 +145,8 @@ func Owned() ([]endpoint.Generation, error) {
 	}
 	return found, err
 }
+
+// LoopbackUp sets lo up, which a runtime may do only after its networks.
+func (n *Namespace) LoopbackUp() error {
+	return n.Netlink().LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: 1}})
+}

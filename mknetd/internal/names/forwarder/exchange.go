@@ -21,11 +21,37 @@ type conn struct {
 	network string
 	opened  time.Time
 	expiry  *time.Timer
+	sent    time.Time // of the datagram that waits for its reply; zero: none
 }
 
-// ask returns nil if the server gives no reply before ctx ends.
-func (s *server) ask(ctx context.Context, network string, q *query) []byte {
-	if old := s.take(func(c *conn) bool { return c.network == network }); old != nil {
+// askBriefly asks by an idle UDP socket, if there is one. After tickTime without a reply it
+// returns that socket, with which ask can wait on.
+func (s *server) askBriefly(q *query, now time.Time) (reply []byte, waiting *conn) {
+	c := s.takeIdle("udp")
+	if c == nil {
+		return nil, nil
+	}
+	err := c.send(q, now)
+	if err == nil {
+		reply, err = c.await(q, now.Add(tickTime))
+	}
+	switch {
+	case err == nil:
+		s.keep(c)
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return nil, c
+	default:
+		c.Close()
+	}
+	return reply, nil
+}
+
+// ask returns nil if the server gives no reply before ctx ends. old is nil, or from askBriefly.
+func (s *server) ask(ctx context.Context, network string, q *query, old *conn) []byte {
+	if old == nil {
+		old = s.takeIdle(network)
+	}
+	if old != nil {
 		if reply := s.exchange(ctx, old, q); reply != nil { // else the server may have closed it
 			return reply
 		}
@@ -39,32 +65,45 @@ func (s *server) ask(ctx context.Context, network string, q *query) []byte {
 
 func (s *server) exchange(ctx context.Context, c *conn, q *query) []byte {
 	inTime := context.AfterFunc(ctx, func() { c.Close() })
-	roundTrip, left := overTCP, reuseTime
+	roundTrip := overTCP
 	if c.network == "udp" {
 		roundTrip = overUDP
 	}
-	reply, err := roundTrip(c.Conn, q)
+	reply, err := roundTrip(c, q)
 	if !inTime() || err != nil {
 		c.Close()
 		return nil
 	}
+	s.keep(c)
+	return reply
+}
+
+// keep takes a connection back after a reply.
+func (s *server) keep(c *conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.heard, s.probed = time.Now(), time.Time{}
+	s.heard, s.probed, c.sent = time.Now(), time.Time{}, time.Time{}
+	left := reuseTime
 	if c.network == "udp" {
 		left -= s.heard.Sub(c.opened)
 	}
 	if left <= 0 {
 		c.Close()
-		return reply
+		return
 	}
-	s.idle = append(s.idle, c)
+	if s.idle = append(s.idle, c); c.expiry != nil {
+		c.expiry.Reset(left)
+		return
+	}
 	c.expiry = time.AfterFunc(left, func() {
 		if s.take(func(o *conn) bool { return o == c }) != nil {
 			c.Close()
 		}
 	})
-	return reply
+}
+
+func (s *server) takeIdle(network string) *conn {
+	return s.take(func(c *conn) bool { return c.network == network })
 }
 
 // take removes the newest wanted connection, so that spare ones expire.
@@ -83,8 +122,8 @@ func (s *server) take(wanted func(*conn) bool) *conn {
 
 var errOtherReply = errors.New("the reply is for another query")
 
-func overTCP(c net.Conn, q *query) ([]byte, error) {
-	if err := writeMessage(c, q.upstream); err != nil {
+func overTCP(c *conn, q *query) ([]byte, error) {
+	if err := writeMessage(c.Conn, q.upstream); err != nil {
 		return nil, err
 	}
 	reply, err := readMessage(c, math.MaxUint16)
@@ -95,20 +134,35 @@ func overTCP(c net.Conn, q *query) ([]byte, error) {
 }
 
 // overUDP sends the query twice, in case a packet is lost.
-func overUDP(c net.Conn, q *query) (_ []byte, err error) {
+func overUDP(c *conn, q *query) ([]byte, error) {
+	if c.sent.IsZero() {
+		if err := c.send(q, time.Now()); err != nil {
+			return nil, err
+		}
+	}
+	if reply, err := c.await(q, c.sent.Add(retryTime)); !errors.Is(err, os.ErrDeadlineExceeded) {
+		return reply, err
+	}
+	if err := c.send(q, time.Now()); err != nil {
+		return nil, err
+	}
+	return c.await(q, time.Time{})
+}
+
+func (c *conn) send(q *query, now time.Time) error {
+	c.sent = now
+	_, err := c.Write(q.upstream)
+	return err
+}
+
+// await skips datagrams that do not answer q.
+func (c *conn) await(q *query, deadline time.Time) ([]byte, error) {
 	buffer := make([]byte, q.udpBytes+1) // one more shows that a reply is too long
-	for _, deadline := range []time.Time{time.Now().Add(retryTime), {}} {
-		if err = c.SetReadDeadline(deadline); err == nil {
-			_, err = c.Write(q.upstream)
-		}
-		for err == nil {
-			var n int
-			if n, err = c.Read(buffer); q.answeredBy(buffer[:n]) {
-				return buffer[:n], nil
-			}
-		}
-		if !errors.Is(err, os.ErrDeadlineExceeded) {
-			break
+	err := c.SetReadDeadline(deadline)
+	for err == nil {
+		var n int
+		if n, err = c.Read(buffer); q.answeredBy(buffer[:n]) {
+			return buffer[:n], nil
 		}
 	}
 	return nil, err

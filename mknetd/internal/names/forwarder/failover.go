@@ -38,15 +38,27 @@ func (t *try) awaited(now time.Time, silence time.Duration) bool {
 
 // forward asks the servers in their order. It returns nil if none replies.
 func (f *Forwarder) forward(q *query, network string) []byte {
+	began := time.Now()
+	servers := f.order(began)
+	var tries []try
+	var waiting *conn
+	// Most replies come at once. Goroutines and timers would cost more than such an exchange.
+	if network == "udp" && len(servers) > 0 && servers[0].silence(began) == 0 && began.Sub(q.arrived) < QueryTime-tickTime {
+		var reply []byte
+		if reply, waiting = servers[0].askBriefly(q, began); reply != nil && !failed(reply) {
+			return reply
+		} else if reply != nil {
+			tries = []try{{server: servers[0], began: began, ended: true, reply: reply}}
+		}
+	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel() // ends the other tries
 	type result struct {
 		try   int
 		reply []byte
 	}
-	began := time.Now()
-	servers := f.order(began)
-	tries, results := make([]try, 0, len(servers)), make(chan result, len(servers))
+	results := make(chan result, len(servers))
 	tick := time.NewTicker(tickTime)
 	defer tick.Stop()
 	for now := began; ; now = time.Now() {
@@ -56,7 +68,8 @@ func (f *Forwarder) forward(q *query, network string) []byte {
 		}
 		if i := len(tries); next {
 			tries = append(tries, try{server: servers[i], began: now})
-			go func() { results <- result{i, servers[i].ask(ctx, network, q)} }()
+			go func(old *conn) { results <- result{i, servers[i].ask(ctx, network, q, old)} }(waiting)
+			waiting = nil
 		}
 		select {
 		case r := <-results:

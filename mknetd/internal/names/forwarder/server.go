@@ -84,7 +84,7 @@ func (s *server) keepProbing() {
 		// A server answers or refuses this question without asking another one (RFC 4892).
 		q := &query{name: "id.server", udpBytes: plainBytes, question: dns.Question{Name: dns.MustNewName("id.server."), Type: dns.TypeTXT, Class: dns.ClassCHAOS}}
 		ctx, cancel := context.WithTimeout(s.listed, deadTime)
-		if pause := time.After(doubtTime); q.prepare() != nil || s.ask(ctx, "udp", q) == nil {
+		if pause := time.After(doubtTime); q.prepare() != nil || s.ask(ctx, "udp", q, nil) == nil {
 			s.mu.Lock()
 			if doubted := time.Now().Add(-doubtTime); s.probed.After(doubted) { // an error needs no wait
 				s.probed = doubted

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/mknetd/internal/config"
 	"mknet/spec/fdpass"
 )
 
@@ -19,6 +20,7 @@ const (
 	askSockets  = 's'
 	askSockets6 = '6'
 	askCounts   = 'c'
+	askOrigin   = 'o'
 	askNothing  = 'n'
 )
 
@@ -54,6 +56,20 @@ func query(control string, request byte, limit time.Duration, reply any) error {
 func Problems(control string) (list []Problem, err error) {
 	err = query(control, askProblems, controlTime, &list)
 	return list, err
+}
+
+// Origin is the program and the configuration with which a resolver has started.
+type Origin struct {
+	Version string        `json:"version"`
+	Source  config.Source `json:"source"`
+}
+
+// OriginOf asks the running resolver. Before release 0.5 it hangs up, and the Origin is empty.
+func OriginOf(control string) (o Origin, err error) {
+	if err = query(control, askOrigin, controlTime, &o); errors.Is(err, io.EOF) {
+		return o, nil
+	}
+	return o, err
 }
 
 // Follow returns when the resolver has adapted its addresses to a changed policy, or after a
@@ -104,6 +120,8 @@ func (p *parent) serveControl(listener net.Listener) {
 		case askProblems:
 			p.status.refresh()
 			_ = json.NewEncoder(conn).Encode(p.status.problems()) // the caller sees the error
+		case askOrigin:
+			_ = json.NewEncoder(conn).Encode(p.Origin)
 		case askCounts:
 			_ = json.NewEncoder(conn).Encode(p.status.counts())
 		case askSockets6:

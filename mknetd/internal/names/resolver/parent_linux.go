@@ -46,6 +46,7 @@ type Config struct {
 	Settings
 	Pins    string // datapath.Config.Dir
 	Control string // see ControlSocket
+	Origin  Origin
 	Log     *slog.Logger
 	Ready   func() // queries are no longer lost
 	// MayReload returns an error if the program would not start, as with a wrong configuration.

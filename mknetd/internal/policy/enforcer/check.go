@@ -52,7 +52,7 @@ func (e *Enforcer) Rule(a netip.Addr, d policy.Direction, tier policy.Tier, plac
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if ep := e.endpoints[a]; ep != nil {
-		for _, r := range slices.Concat(ep.documents.rules, ep.pod.rules) {
+		for _, r := range ep.rules() {
 			if r.Direction == d && r.Tier == tier && 0 <= place && place < len(r.List) {
 				return r.List[place], true
 			}

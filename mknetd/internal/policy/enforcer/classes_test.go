@@ -24,13 +24,13 @@ func TestNewClassInheritsNoRulesWithItsNumber(t *testing.T) {
 	if err := errors.Join(admit("uid0", friend), e.SetGroups(addr(7), []string{friend})); err != nil {
 		t.Fatal(err)
 	}
-	number, allowed := f.identities[addr(7)].Class, verdict(7)
+	allowed := verdict(7)
 	// The change of another pod's table sweeps the empty class.
 	if err := errors.Join(e.SetGroups(addr(7), nil), admit("uid1", "a"), admit("uid1", "b"), e.SetGroups(addr(8), []string{stranger})); err != nil {
 		t.Fatal(err)
 	}
-	if got := f.identities[addr(8)].Class; got != number {
-		t.Fatalf("the stranger has class %d, but the test needs %d", got, number)
+	if len(e.classes) != 1 {
+		t.Fatalf("the test needs the friend's class to be gone, but there are %v", e.classes)
 	}
 	if verdict(8) == allowed {
 		t.Error("the stranger has the rights of the friend that is gone")

@@ -25,6 +25,9 @@ func (e *Enforcer) Documents(a netip.Addr, tier policy.Tier) (keys []policy.Key)
 		if ep.Own != "" {
 			keys = append(keys, policy.OwnKey)
 		}
+		if ep.hasList() {
+			keys = append(keys, ListKey)
+		}
 	}
 	return keys
 }

@@ -31,6 +31,7 @@ type Endpoint struct {
 	Pod        string   // UID of its pod in Kubernetes, if any
 	Probes     bool     // probes from the node pass
 	Own        string   // its own policy as JSON, if any
+	HadList    bool     // its record says that its pod has an allow list
 }
 
 // Enforcer knows the wanted policies and the content of the maps. You may use it from
@@ -58,6 +59,7 @@ type Enforcer struct {
 	tables    map[[sha256.Size]byte]*table // by a hash of the rules, so that endpoints share tables
 	classes   map[uint32][]string          // groups of each class
 	swept     int                          // number of classes after the last sweep
+	emptyList *table                       // see listCloses
 
 	// The content of the maps.
 	points     map[netip.Addr]point
@@ -67,7 +69,11 @@ type Enforcer struct {
 	unused     map[uint32]bool       // those of them without a point
 	retired    []uint32              // tables that wait for Sweep
 	lagging    map[*table][]uint32   // the classes that a table lacks, see promptTables
+	lacked     map[uint32]int        // number of tables that lack each class
+	waiting    map[netip.Addr]uint32 // the classes that addresses get when no table lacks them
 	kept       map[netip.Addr]bool   // endpoints without a readable record, see Open
+
+	overtaken map[netip.Addr][]uint32 // earlier values of waiting, oldest first; see advanceLocked
 
 	changed map[netip.Addr]bool // addresses with a point or identity to write
 	stale   bool                // look at all points
@@ -117,10 +123,11 @@ func New(pools policy.Pools) *Enforcer {
 func (e *Enforcer) Open(k Kernel, kept ...uint64) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.kernel = k
+	e.kernel, e.emptyList = k, &table{rules: ListRules(), domains: true}
 	e.points, e.identities, e.kept = map[netip.Addr]point{}, map[netip.Addr]uint32{}, map[netip.Addr]bool{}
 	e.classes, e.members, e.inserted = map[uint32][]string{}, map[uint32]int{}, map[uint32]*inserted{}
 	e.unused, e.retired, e.lagging = map[uint32]bool{}, nil, map[*table][]uint32{}
+	e.lacked, e.waiting, e.overtaken = map[uint32]int{}, map[netip.Addr]uint32{}, map[netip.Addr][]uint32{}
 	e.last = rand.Uint32() // a random start, because open connections remember old epochs
 	for _, t := range e.tables {
 		t.number = 0
@@ -179,6 +186,21 @@ func (e *Enforcer) SetPolicies(set *policy.Set) error {
 // packet, because without a point every packet passes. Errors with other endpoints do
 // not delay this one.
 func (e *Enforcer) SetEndpoint(ep Endpoint) error {
+	if err := e.writeEndpoint(ep); err != nil {
+		return err
+	}
+	// An error is one of other endpoints, and Status has it.
+	_ = e.catchUp(func(t *table) bool {
+		if class, waits := e.waiting[ep.Address]; waits { // its present class may be that of an earlier owner
+			return slices.Contains(e.lagging[t], class)
+		}
+		// A new pod reaches its own namespace at once.
+		return t.tenant() == ep.Namespace && slices.Contains(e.lagging[t], e.identities[ep.Address])
+	})
+	return nil
+}
+
+func (e *Enforcer) writeEndpoint(ep Endpoint) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.setLocked(ep)
@@ -287,10 +309,15 @@ func (e *Enforcer) writeLocked() error {
 // the first error. An endpoint with an error does not delay others.
 func (e *Enforcer) stepsLocked() (first error) {
 	note := func(err error) { first = cmp.Or(first, err) }
-	wanted := map[netip.Addr]uint32{}
+	wanted, spent := e.waiting, map[string]int{}
+	e.waiting = map[netip.Addr]uint32{}
 	for a := range e.changed {
-		wanted[a] = e.classLocked(a)
+		before, waits := wanted[a]
+		if wanted[a] = e.classLocked(a, spent); waits && wanted[a] != before {
+			e.overtaken[a] = append(e.overtaken[a], before)
+		}
 	}
+	e.hurryLocked(wanted)
 	if e.stale {
 		e.insertOwnLocked()
 	}
@@ -307,6 +334,16 @@ func (e *Enforcer) stepsLocked() (first error) {
 		e.forgetLocked()
 	}
 	for a, class := range wanted {
+		if e.waitsLocked(a, class) {
+			e.waiting[a] = class
+			delete(e.changed, a)
+			if first == nil {
+				note(e.advanceLocked(a))
+			}
+			continue
+		}
+		delete(e.overtaken, a)
+		e.changed[a] = true
 		if first != nil && class != 0 && e.members[class] == 0 {
 			continue // an active table may not know the class yet
 		}
@@ -325,7 +362,7 @@ func (e *Enforcer) stepsLocked() (first error) {
 
 // classLocked returns the class of an address, 0 if it has no groups. For a new class
 // it marks the tables with rules for its groups: they must be made again.
-func (e *Enforcer) classLocked(a netip.Addr) uint32 {
+func (e *Enforcer) classLocked(a netip.Addr, spent map[string]int) uint32 {
 	groups := slices.Clone(e.groups[a])
 	if ep := e.endpoints[a]; ep != nil {
 		if ep.pod != none {
@@ -341,16 +378,28 @@ func (e *Enforcer) classLocked(a netip.Addr) uint32 {
 	// A hash, so that the next process finds the same number: endpoints in kept use the
 	// old ones.
 	number := crc32.ChecksumIEEE([]byte(strings.Join(groups, "\n")))
-	for number == 0 || number == ^uint32(0) || e.classes[number] != nil && !slices.Equal(e.classes[number], groups) {
+	for number == 0 || number == ^uint32(0) || e.takenLocked(number, groups) {
 		number++
 	}
 	if e.classes[number] == nil {
 		e.classes[number] = groups
-		e.addClassLocked(a, number)
-	} else {
-		e.joinClassLocked(a, number)
+		e.addClassLocked(number, spent)
 	}
 	return number
+}
+
+// takenLocked returns true if the number stands for other groups, even if only in an old table. A
+// tenant can choose groups that have the number of a deleted class.
+func (e *Enforcer) takenLocked(number uint32, groups []string) bool {
+	if known := e.classes[number]; known != nil {
+		return !slices.Equal(known, groups)
+	}
+	for _, t := range e.tables {
+		if old := t.gone[number]; old != nil && !slices.Equal(old, groups) {
+			return true
+		}
+	}
+	return false
 }
 
 // pointLocked writes an endpoint's point and its tables. An endpoint without rules has
@@ -367,7 +416,7 @@ func (e *Enforcer) pointLocked(a netip.Addr) error {
 	}
 	for i, d := range policy.Directions {
 		for tier := 0; ep != nil && tier < policy.Tiers; tier++ {
-			t := cmp.Or(ep.documents.tables[i][tier], ep.pod.tables[i][tier])
+			t := e.tableLocked(ep, i, tier)
 			if t == nil {
 				continue
 			}

@@ -3,6 +3,7 @@ package enforcer
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -52,4 +53,40 @@ func TestNewPodWaitsForFewTablesOfATenant(t *testing.T) {
 	reachesAll("a running pod with a new class", 100)
 	start(102, "tenant", nil, "all", "d")
 	reachesAll("a new pod of the tenant", 102)
+
+	// Whatever the tenant changes, others get the lock after a few tables, and no connection breaks.
+	for name, change := range map[string]func(){
+		"a label":            func() { must(e.SetPod("uid102", nil, []string{"all", "e"})) },
+		"a label comes back": func() { must(e.SetPod("uid100", nil, []string{"all", "b"})) },
+		"a new pod":          func() { start(103, "tenant", nil, "all", "f") },
+		"many remote pods": func() {
+			must(e.Together(func() {
+				for i := range pods {
+					must(e.SetGroups(addr(150+i), []string{fmt.Sprint(i)}))
+				}
+			}))
+		},
+	} {
+		locked := 0
+		f.seen = func() {
+			reachesAll(name, 102)
+			if _, free := e.Status(); !free && slices.Contains([]string{"insert", "delete", "barrier"}, f.ops[len(f.ops)-1]) {
+				locked++
+			}
+		}
+		change()
+		if must(e.Sweep()); locked > promptTables || len(e.waiting)+len(e.lacked) > 0 || len(f.tables) != pods {
+			t.Errorf("%s: %d waits for the kernel with the lock; %d tables and the addresses %v are left", name, locked, len(f.tables), e.waiting)
+		}
+	}
+	f.seen = nil
+
+	must(e.SetPod("uid102", nil, []string{"all", "banned"}))
+	start(104, "shop", []policy.Rules{{Tier: policy.TierAdmin, Direction: policy.Ingress, Default: policy.Allow, List: []policy.Rule{{
+		Action: policy.Deny, Protocol: policy.AnyProtocol, Groups: []string{"banned"},
+	}}}})
+	if got := f.judge(t, policy.Ingress, addr(104), policymodel.Packet{Source: addr(102), Destination: addr(104)}); got != policy.ACLPass+2*policy.Reason(policy.TierAdmin)+1 {
+		t.Errorf("the administrator's new rule misses a pod that waits for its class: %v", got)
+	}
+	reachesAll("the banned pod", 102)
 }

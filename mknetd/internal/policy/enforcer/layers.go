@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"sync"
 
 	"mknet/mknetd/internal/kernel/datapath/classifier"
 	"mknet/spec/policy"
@@ -34,14 +35,17 @@ func (ts tables) note(in map[*table]bool) {
 
 type table struct {
 	rules   policy.Rules
-	groups  map[string]bool // named in the rules
-	number  uint32          // in the kernel; 0: not inserted
-	over    []string        // exceeded limits; they close the tier, for all peers or for some
-	gone    map[uint32]bool // deleted classes that still have rules in the kernel's table
-	own     bool            // has rules of an own policy, so Sweep deletes it
-	domains bool            // queries go to the resolver
-	tls     bool            // a rule has that protocol
-	listing bool            // see policy.Rules.OnlyListedNames
+	groups  map[string]bool     // named in the rules
+	number  uint32              // in the kernel; 0: not inserted
+	over    []string            // exceeded limits; they close the tier, for all peers or for some
+	gone    map[uint32][]string // deleted classes that still have rules in the kernel's table
+	own     bool                // has rules of an own policy, so Sweep deletes it
+	domains bool                // queries go to the resolver
+	tls     bool                // a rule has that protocol
+	listing bool                // see policy.Rules.OnlyListedNames
+
+	builds   int        // how often it was compiled with the lock
+	remaking sync.Mutex // take it before the lock of the Enforcer
 }
 
 // names returns true if a rule names one of the groups.
@@ -95,7 +99,7 @@ func (e *Enforcer) layersLocked(rules []policy.Rules, groups []string) *layers {
 		key := hashOf(r)
 		t := e.tables[key]
 		if t == nil {
-			t = &table{rules: r, groups: map[string]bool{}, over: r.Over(), gone: map[uint32]bool{}}
+			t = &table{rules: r, groups: map[string]bool{}, over: r.Over(), gone: map[uint32][]string{}}
 			t.domains = r.NeedsResolver()
 			t.listing = t.domains && r.Tier == policy.TierACL && r.OnlyListedNames()
 			for _, rule := range r.List {

@@ -1,10 +1,6 @@
 package enforcer
 
-import (
-	"slices"
-
-	"mknet/spec/policy"
-)
+import "mknet/spec/policy"
 
 // Recorder returns the legend for an endpoint's point: a number by which flow records name
 // these rules. With 0 the programs do not record the endpoint. If ok is false, the enforcer
@@ -31,7 +27,7 @@ func (e *Enforcer) legendLocked(ep *endpoint) uint32 {
 	}
 	if ep.legend.pod != ep.pod {
 		var ok bool
-		if ep.legend.number, ok = e.recorder(ep.Endpoint, slices.Concat(ep.documents.rules, ep.pod.rules)); ok {
+		if ep.legend.number, ok = e.recorder(ep.Endpoint, ep.rules()); ok {
 			ep.legend.pod = ep.pod
 		}
 	}

@@ -23,6 +23,9 @@ func (e *Enforcer) SetPod(key string, rules []policy.Rules, groups []string) err
 		return nil
 	}
 	e.pods[key] = e.layersLocked(rules, groups)
+	if list := e.pods[key].groupEgress(); list != nil {
+		list.own = true // so that its next change does not wait for the kernel
+	}
 	for a, ep := range e.endpoints {
 		if ep.Pod == key || strings.HasSuffix(key, ep.Pod) && StaticPod(ep.Namespace, ep.Name, ep.Pod) == key {
 			ep.pod, e.changed[a] = e.pods[key], true

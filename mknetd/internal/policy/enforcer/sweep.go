@@ -47,7 +47,7 @@ func (e *Enforcer) sweepLocked() error {
 		if in.table != nil && in.number == number {
 			in.number = 0
 		}
-		if in.table != nil && in.own {
+		if in.table != nil && (in.own || in.tenant() != "") {
 			e.retireLocked(number)
 			continue
 		}
@@ -64,28 +64,33 @@ func (e *Enforcer) sweepLocked() error {
 		delete(e.unused, number)
 	}
 	if (waited || len(e.classes) > e.swept+spareClasses) && len(e.changed) == 0 {
-		maps.DeleteFunc(e.members, func(_ uint32, addresses int) bool { return addresses == 0 })
-		for number := range e.classes {
-			if e.members[number] == 0 {
-				e.deleteClassLocked(number)
-			}
-		}
-		e.swept = len(e.classes)
+		e.sweepClassesLocked()
 	}
 	return nil
+}
+
+func (e *Enforcer) sweepClassesLocked() {
+	maps.DeleteFunc(e.members, func(_ uint32, addresses int) bool { return addresses == 0 })
+	awaited := e.awaitedLocked()
+	for number := range e.classes {
+		if e.members[number] == 0 && e.lacked[number] == 0 && !awaited[number] {
+			e.deleteClassLocked(number)
+		}
+	}
+	e.swept = len(e.classes)
 }
 
 func (e *Enforcer) deleteClassLocked(number uint32) {
 	for _, t := range e.tables {
 		if t.number != 0 && t.names(e.classes[number]) {
-			t.gone[number] = true
+			t.gone[number] = e.classes[number]
 		}
 	}
 	delete(e.classes, number)
 }
 
 // retireLocked leaves tables to Sweep, because the wait for the kernel takes longer than all
-// the rest of setting an own policy.
+// the rest of setting an own policy, and a tenant can replace many tables.
 func (e *Enforcer) retireLocked(numbers ...uint32) {
 	for _, number := range numbers {
 		delete(e.inserted, number)
@@ -105,8 +110,8 @@ func (e *Enforcer) sweepSoon() {
 // Retired returns a channel that has a value if Sweep has work.
 func (e *Enforcer) Retired() <-chan struct{} { return e.toSweep }
 
-// Sweep frees the tables of replaced own policies, and makes lagging ones again.
-func (e *Enforcer) Sweep() error { return errors.Join(e.catchUp(), e.deleteRetired()) }
+// Sweep frees retired tables, and makes lagging ones again.
+func (e *Enforcer) Sweep() error { return errors.Join(e.CatchUp(), e.deleteRetired()) }
 
 // deleteRetired waits for the kernel without the lock.
 func (e *Enforcer) deleteRetired() error {
@@ -114,6 +119,9 @@ func (e *Enforcer) deleteRetired() error {
 	k, left := e.kernel, e.retired
 	e.retired = nil
 	e.forgetLocked()
+	if len(left) > 0 && len(e.changed) == 0 {
+		e.sweepClassesLocked()
+	}
 	e.mu.Unlock()
 	err := k.Barrier()
 	for err == nil && len(left) > 0 {

@@ -35,7 +35,8 @@ func (e *Enforcer) compileLocked(t *table) (insert func() error, _ error) {
 		return nil, nil
 	}
 	clear(t.gone)
-	delete(e.lagging, t)
+	t.builds++
+	e.caughtUpLocked(t, len(e.lagging[t]))
 	var size classifier.Size
 	var compiled []byte
 	if size, compiled, t.over = classifier.Compile(t.rules, e.classes, hash); size == classifier.Closed {

@@ -110,7 +110,9 @@ static __noinline bool stays_in_stream(const struct check *x, struct ct *c)
 
 	if (!server || !(server->flags & CT_FOLLOWED)) /* release 0.4 has begun the connection */
 		return server != NULL;
-	__u32 sent = once(server->fin), open = sent - once(c->ack), behind = sent - x->s.ack;
+	/* In this order, or another CPU could move the ACK beyond the end that we have read. */
+	__u32 acked = once(c->ack), sent = once(server->fin);
+	__u32 open = sent - acked, behind = sent - x->s.ack;
 	if (behind < open)
 		c->ack = x->s.ack;
 	return behind <= open || (behind - open <= LATE_ACK && (open || !(server->flags & CT_FIN)));

@@ -33,7 +33,7 @@ func NewSet(dir string, sameBuild bool) *Set {
 }
 
 // For returns the replacements for an object's maps; do not close them. The first object that has
-// a map defines it, and an existing map keeps its size. For adapts the object to both.
+// a map defines it, and an existing map keeps its size and its way to allocate. For adapts the object.
 func (s *Set) For(object *ebpf.CollectionSpec, f endpoint.Family) (map[string]*ebpf.Map, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -61,6 +61,7 @@ func (s *Set) For(object *ebpf.CollectionSpec, f endpoint.Family) (map[string]*e
 			return nil, fmt.Errorf("map %s: %w", spec.Name, err)
 		}
 		s.maps[spec.Name], all[name], spec.MaxEntries = m, m, m.MaxEntries()
+		spec.Flags = spec.Flags&^unix.BPF_F_NO_PREALLOC | m.Flags()&unix.BPF_F_NO_PREALLOC
 	}
 	return all, nil
 }
@@ -137,15 +138,27 @@ func Ensure(dir, name string, entries ...ebpf.MapKV) (*ebpf.Map, error) {
 	return openOrPin(dir, Table[name].sized(spec))
 }
 
-// sized adds the free entries that each CPU may hoard to an LRU map. Without them, a host with many
-// CPUs evicts entries of a nearly empty map (kernel/bpf/bpf_lru_list.c: LOCAL_FREE_TARGET).
+// sized returns the definition of a new map on this host.
 func (r Row) sized(spec *ebpf.MapSpec) *ebpf.MapSpec {
-	const hoarded = 128
-	larger := *spec
+	own := *spec
 	if spec.Type == ebpf.LRUHash && !r.Configured {
-		larger.MaxEntries += hoarded * uint32(ebpf.MustPossibleCPU())
+		own.MaxEntries = r.Entries(spec.MaxEntries, ebpf.MustPossibleCPU())
 	}
-	return &larger
+	return &own
+}
+
+// Entries returns the size of an LRU map on a host with this many CPUs.
+func (r Row) Entries(declared uint32, cpus int) uint32 {
+	if r.Scaled && cpus <= fewCPUs {
+		declared /= 2
+	}
+	// Each CPU may hoard free entries, so a host with many would evict from a nearly empty map
+	// (kernel/bpf/bpf_lru_list.c: LOCAL_FREE_TARGET). A small hoard is not added, because one
+	// entry beyond a power of two doubles the buckets.
+	if hoarded := 128 * uint32(cpus); !r.Configured && hoarded > declared/128 {
+		return declared + hoarded
+	}
+	return declared
 }
 
 func openOrPin(dir string, spec *ebpf.MapSpec) (*ebpf.Map, error) {

@@ -33,12 +33,17 @@ type Row struct {
 	PerFamily  bool   // IPv6 has a map of its own, whose name ends with 6
 	Key6       string // the C struct of that map's key, if it differs
 	Configured bool   // the configuration gives its exact size
+	Scaled     bool   // an LRU map of flows, see fewCPUs
 
 	// Spec defines a map that Ensure makes at the first use of a feature. Key and Value are the C
 	// structs by which programs read it.
 	Spec       *ebpf.MapSpec
 	Key, Value string
 }
+
+// A host with at most fewCPUs gets half of each Scaled map. The kernel allocates LRU maps in
+// advance, and few CPUs begin few flows a second. A quarter would not hold 50,000 flows.
+const fewCPUs = 4
 
 // HistoryBlockBytes fit a page, together with the kernel's header of an element.
 const HistoryBlockBytes = 4000
@@ -56,8 +61,8 @@ var Table = map[string]Row{
 	"endpoints6":  {Lifetime: PerBuild},
 	"attachments": {Lifetime: PerBuild},
 	"counts":      {Lifetime: Shared},
-	"flows":       {Lifetime: Shared},
-	"delivered":   {Lifetime: Shared},
+	"flows":       {Lifetime: Shared, Scaled: true},
+	"delivered":   {Lifetime: Shared, Scaled: true},
 
 	// The guard, and shares of the host's resources.
 	"host":               {Lifetime: PerBuild},
@@ -83,7 +88,7 @@ var Table = map[string]Row{
 
 	// Verdicts.
 	"policy_conntrack": {Lifetime: Shared, PerFamily: true, Key6: "flow_id", Configured: true},
-	"policy_overflow":  {Lifetime: Shared, PerFamily: true, Key6: "flow_id", Configured: true},
+	"policy_overflow":  {Lifetime: Shared, PerFamily: true, Key6: "flow_id", Configured: true, Scaled: true},
 	"policy_fragments": {Lifetime: Shared},
 	"policy_shares":    {Lifetime: PerBuild},
 	"policy_reasons":   {Lifetime: PerBuild},

@@ -1,0 +1,123 @@
+package cluster
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"mknet/tests/lab/netlab"
+)
+
+func annotated(pod *corev1.Pod, keysAndTexts ...string) *corev1.Pod {
+	pod = pod.DeepCopy()
+	pod.Annotations = map[string]string{}
+	for i := 0; i < len(keysAndTexts); i += 2 {
+		pod.Annotations[keysAndTexts[i]] = keysAndTexts[i+1]
+	}
+	return pod
+}
+
+func entries(n int, format string) string { return strings.Trim(items(n, format), "[]") }
+
+func TestAllowListIsNeverIgnored(t *testing.T) {
+	const site = "192.0.2.9:80" // that of leaves
+	for _, c := range []struct {
+		annotations []string
+		open        bool
+		fault       string
+	}{
+		{[]string{allowKey, site}, true, ""},
+		{[]string{allowKey, ""}, false, ""},
+		{[]string{allowKey, "", allowKey + ".claim", "# why\r\n- " + site + "\n"}, true, ""},
+		{[]string{allowKey, entries(2047, "n%d.packages.example.org"), allowKey + ".more", site}, true, ""},
+		{[]string{allowKey, site, allowKey + ".claim", "example.org:0"}, false, `allow.claim: "example.org:0"`},
+		{[]string{allowKey, site + " " + entries(2048, "n%d.example")}, false, "2048 different domains"},
+		{[]string{allowKey, site + " " + entries(1025, "example.org:1%04d")}, false, "1026 rules"},
+		{[]string{allowKey, site + strings.Repeat(" a.b", 5000)}, false, "4096 entries"},
+		{[]string{allowKey, site + strings.Repeat(" ", 200<<10)}, false, "65536 bytes"},
+		{[]string{allowKey, site, allowKey + "-claim", site}, false, "allow-claim"},
+		{[]string{"mknet.internal/alow", site}, false, "does not know"},
+		{[]string{"mknet.internal/deny", site}, false, "does not know"},
+		{[]string{"MKnet.internal/Allow", site}, false, "does not know"},
+		{[]string{"mknet.io/allow", site}, false, "does not know"},
+		{[]string{"mkent.internal/allow", site}, false, "does not know"},
+		{[]string{"mknet.internal.allow", site}, false, "does not know"},
+	} {
+		for running := range 2 {
+			p, k := tenantCluster(running)
+			listed, _ := (&mirror{node: "here"}).Transformer()(annotated(localPod(0), c.annotations...))
+			p.Set(listed.(*corev1.Pod))
+			faults := p.faults()
+			if leaves(k, localPod(0), 80) != c.open || leaves(k, localPod(0), 81) || (len(faults) > 0) != (c.fault != "") || !strings.Contains(fmt.Sprint(faults), c.fault) {
+				t.Errorf("%.60q: want open %v and the fault %q; got the faults %v", c.annotations, c.open, c.fault, faults)
+			}
+			if p.Set(annotated(localPod(0), "example.org/allow", "x")); !leaves(k, localPod(0), 81) {
+				t.Errorf("%.60q: closed without the list", c.annotations)
+			}
+			wantFaults(t, p)
+		}
+	}
+}
+
+func TestAllowListInTheWrongPlace(t *testing.T) {
+	p, k := tenantCluster(0)
+	label, host := localPod(0), annotated(localPod(1), allowKey, "")
+	label.Labels[allowKey], host.Spec.HostNetwork = "example.org", true
+	p.Set(label)
+	p.Set(host)
+	p.Set(annotated(tenantPod(9), allowKey, ":")) // its own node reports it
+	wantFaults(t, p, label.Name, host.Name)
+	netlab.Contains(t, fmt.Sprint(p.faults()), "the label "+allowKey, "OPEN")
+	if leaves(k, label, 80) {
+		t.Error("a list in a label leaves the pod open")
+	}
+	p.Remove(host.UID)
+	wantFaults(t, p, label.Name)
+}
+
+func TestAllowListsOfATenantHarmOnlyItself(t *testing.T) {
+	const fit = maxListsOfNamespace / largeTable
+	long := func(pod *corev1.Pod, port int) *corev1.Pod {
+		return annotated(pod, allowKey, fmt.Sprintf("192.0.2.9:%d %s", port, entries(largeList, "n%d.example")))
+	}
+	p, k := tenantCluster(0)
+	for i := range fit + 1 {
+		p.Set(long(localPod(i), 1000+i))
+	}
+	last, twin, other := localPod(fit), long(localPod(fit+1), 1001), long(tablePods["web"], 80)
+	p.Set(twin)
+	p.Set(other)
+	wantFaults(t, p, last.Name)
+	if leaves(k, last, 1000+fit) || !leaves(k, twin, 1001) || !leaves(k, other, 80) {
+		t.Error("the limit must close only the list beyond it")
+	}
+	if p.Remove(localPod(0).UID); !leaves(k, last, 1000+fit) {
+		t.Error("the pod stays closed although there is room")
+	}
+	if files := len(p.pods().files); files != fit+1 {
+		t.Errorf("%d files, want one for each different list", files)
+	}
+
+	before := k.calls
+	for i := range 1000 {
+		p.Policies.Set(annotated(localPod(1+i%100), allowKey, fmt.Sprint("192.0.2.9:", 1+i)))
+	}
+	if p.turn("tenant", p.in); k.calls-before > turnLists {
+		t.Errorf("1,000 changes make %d writes before another namespace has its turn", k.calls-before)
+	}
+	if p.finish(); !leaves(k, localPod(100), 1000) {
+		t.Error("the last change is lost")
+	}
+}
+
+func BenchmarkLongestAllowList(b *testing.B) {
+	for name, text := range map[string]string{"names": entries(2047, "n%d.packages.example.org"), "refused": strings.Repeat("a ", maxAllowBytes/2-20)} {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				_, _ = readAllowList(map[string]string{allowKey: text})
+			}
+		})
+	}
+}

@@ -1,0 +1,80 @@
+package containers
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"mknet/spec/endpoint"
+	"mknet/spec/policy"
+)
+
+func allowing(list string) member {
+	return member{Net: network{Options: map[string]string{"allow": list}}}
+}
+
+func TestRightsOfAContainer(t *testing.T) {
+	internal := member{Net: network{Internal: true}}
+	for _, c := range []struct {
+		name      string
+		members   []member
+		open      bool
+		domains   string
+		hostPorts []uint16
+	}{
+		{name: "ordinary", members: []member{{}}, open: true},
+		{name: "internal", members: []member{internal}},
+		{name: "internal and ordinary", members: []member{internal, {}}, open: true},
+		{name: "empty list", members: []member{allowing("")}},
+		{name: "list and ordinary", members: []member{allowing("example.org"), {}}, domains: "example.org"},
+		{name: "lost list", members: []member{{Listed: true}}},
+		{name: "own list", members: []member{{Options: map[string]string{"allow-private": "example.org"}}}, domains: "example.org"},
+		{
+			name: "two lists", members: []member{allowing("example.org localhost:81"), internal, allowing("https://example.net, localhost:80,81")},
+			domains: "example.org example.net", hostPorts: []uint16{80, 81},
+		},
+	} {
+		var all []*member
+		for i := range c.members {
+			all = append(all, &c.members[i])
+		}
+		for i, m := range all {
+			r, err := policyOf(m, all)
+			if err != nil || (r.policy == "") != c.open || (r.hostAccess == endpoint.Allow) != c.open || !slices.Equal(r.hostPorts, c.hostPorts) {
+				t.Fatalf("%s, link %d: got %+v, %v", c.name, i, r, err)
+			}
+			if c.open {
+				continue
+			}
+			own, err := policy.ParseOwn([]byte(r.policy))
+			if err != nil {
+				t.Fatalf("%s: %v", c.name, err)
+			}
+			var domains []string
+			for _, rule := range own.Spec.Egress {
+				for _, peer := range rule.To {
+					domains = append(domains, peer.Domain)
+				}
+			}
+			if strings.Join(domains, " ") != c.domains || own.Spec.EgressDefault != policy.Reject {
+				t.Errorf("%s, link %d: got %s, want only %q", c.name, i, r.policy, c.domains)
+			}
+		}
+	}
+}
+
+func TestRangeOfPublishedPortsFitsAPolicy(t *testing.T) {
+	m := allowing("example.org")
+	m.Net.Subnets = []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}
+	for i := range uint16(1000) {
+		m.Ports = append(m.Ports, port{HostPort: 9000 + i, ContainerPort: 9000 + i, Protocol: "udp"})
+	}
+	r, err := policyOf(&m, []*member{&m})
+	if err == nil {
+		_, err = policy.ParseOwn([]byte(r.policy))
+	}
+	if err != nil || len(r.policy) > endpoint.MaxPolicyBytes {
+		t.Errorf("%d bytes, %v", len(r.policy), err)
+	}
+}

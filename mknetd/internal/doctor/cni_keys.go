@@ -1,0 +1,73 @@
+package doctor
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"mknet/mk-cni/review"
+	"mknet/mknetd/internal/config"
+)
+
+// cniFiles leaves out backups, which no runtime reads. dir may be a pattern.
+func cniFiles(dir string) []string {
+	files, _ := filepath.Glob(filepath.Join(dir, "*")) // a faulty pattern has no files
+	return slices.DeleteFunc(files, func(file string) bool {
+		info, err := os.Stat(file)
+		return err == nil && !info.Mode().IsRegular() || !slices.Contains([]string{".conflist", ".conf", ".json"}, filepath.Ext(file))
+	})
+}
+
+// BadCNIKeys names the keys of CNI lists that this release refuses or ignores. Unless the user has
+// chosen a directory, it reads those of all runtimes.
+func (n *Node) BadCNIKeys() (found []Finding) {
+	dirs := config.CNIDirs()
+	if n.CNIConfDir != dirs[0] {
+		dirs = []string{n.CNIConfDir}
+	}
+	for _, dir := range dirs {
+		for _, file := range cniFiles(dir) {
+			text, _ := os.ReadFile(file) // no runtime can use such a file
+			found = append(found, badKeys(file, text)...)
+		}
+	}
+	return found
+}
+
+func badKeys(file string, text []byte) (found []Finding) {
+	if err := config.CheckListPolicy(text); err != nil {
+		found = one(file+" "+err.Error(), "correct it, and start its containers again")
+	}
+	for _, entry := range ourEntries(text) {
+		refused, ignored := review.Entry(entry)
+		if len(refused) > 0 {
+			found = append(found, Finding{What: fmt.Sprintf("mk-cni refuses each ADD with %s: %s", file, strings.Join(refused, "; ")), Do: "correct the file"})
+		}
+		if len(ignored) > 0 {
+			found = append(found, Finding{What: fmt.Sprintf("%s has keys without effect: %s", file, strings.Join(ignored, "; ")), Do: "correct or remove them; containers start anyway"})
+		}
+	}
+	return found
+}
+
+// ourEntries returns mk-cni's entries as a runtime passes them on: with the last of repeated keys.
+func ourEntries(text []byte) (entries [][]byte) {
+	var single map[string]json.RawMessage
+	var list struct{ Plugins []map[string]json.RawMessage }
+	if json.Unmarshal(text, &single) != nil || json.Unmarshal(text, &list) != nil {
+		return nil
+	}
+	if len(list.Plugins) == 0 {
+		list.Plugins = append(list.Plugins, single)
+	}
+	for _, p := range list.Plugins {
+		var name string
+		if entry, err := json.Marshal(p); err == nil && json.Unmarshal(p["type"], &name) == nil && config.IsOurPlugin(name) {
+			entries = append(entries, entry)
+		}
+	}
+	return entries
+}

@@ -1,0 +1,87 @@
+package doctor
+
+// A running program keeps the code and the configuration of its start.
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"mknet/mknetd/internal/restart"
+	"mknet/spec/version"
+)
+
+const (
+	restartDaemon  = "systemctl restart mknetd"
+	reloadResolver = "systemctl reload mknetd-names, or send it SIGHUP"
+)
+
+// The keys that the resolver reads: alone, or like mknetd.
+var (
+	resolverKeys = []string{"names.servers", "names.keep", "privateRanges"}
+	sharedKeys   = []string{"names.rate", "resolver.nameservers", "metadataAddresses", "nat64Prefixes", "pools", "childPool", "childPool6", "transitPool", "stateDir", "kubernetes.kubeconfig"}
+)
+
+func checkRestart(_ context.Context, n *Node) (found []Finding) {
+	const what = "%s has changed since %s has read it: %s"
+	source := restart.Source()
+	keys := slices.DeleteFunc(source.Changed(), func(key string) bool { return slices.Contains(resolverKeys, key) })
+	if len(keys) > 0 && n.daemonErr == nil {
+		found = one(fmt.Sprintf(what, source.Path, "mknetd", strings.Join(keys, ", ")), "mknetd config check && "+restartDaemon)
+	}
+	origin, _ := n.resolverOrigin() // checkNames reports a missing resolver
+	keys = slices.DeleteFunc(origin.Source.Changed(), func(key string) bool {
+		return !slices.Contains(resolverKeys, key) && !slices.Contains(sharedKeys, key)
+	})
+	if len(keys) > 0 {
+		found = append(found, Finding{What: fmt.Sprintf(what, origin.Source.Path, "the resolver", strings.Join(keys, ", ")), Do: reloadResolver})
+	}
+	return found
+}
+
+// checkReleases leaves shims and agents alone: they keep their version until the child reboots,
+// and checkIPv6 names the only loss.
+func checkReleases(ctx context.Context, n *Node) (found []Finding) {
+	differs := func(who, has, do string) {
+		if has != version.Version {
+			found = append(found, Finding{What: fmt.Sprintf("%s has version %s, but this program has %s, so features of the newer one can fail", who, has, version.Version), Do: do})
+		}
+	}
+	if n.health.Version != "" {
+		differs("the running mknetd", n.health.Version, "finish the upgrade: "+restartDaemon)
+	}
+	if origin, err := n.resolverOrigin(); err == nil {
+		differs("the running resolver", cmp.Or(origin.Version, "0.4 or earlier"), "reload the resolver: "+reloadResolver)
+	}
+	for _, dir := range n.CNIBinDirs {
+		for _, name := range []string{"mk-cni", "multikernel"} {
+			// A plain `go build` of one program tells nothing about its release.
+			path := filepath.Join(dir, name)
+			if has := pluginVersion(ctx, path); has != "" && has != "dev" && version.Version != "dev" && has != version.Version {
+				differs(path, has, "install all programs of one release")
+				break
+			}
+		}
+	}
+	return found
+}
+
+var pluginGreeting = regexp.MustCompile(`^CNI plugin mk-cni (\S+)`)
+
+// pluginVersion returns nothing if the file is no mk-cni. Without CNI_COMMAND, a plugin describes itself.
+func pluginVersion(ctx context.Context, path string) string {
+	ctx, cancel := context.WithTimeout(ctx, replyWait)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, path)
+	cmd.Env = []string{}
+	out, _ := cmd.CombinedOutput() // checkCNI reports a missing plugin
+	if match := pluginGreeting.FindSubmatch(out); match != nil {
+		return string(match[1])
+	}
+	return ""
+}

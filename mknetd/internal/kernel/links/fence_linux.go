@@ -1,0 +1,46 @@
+package links
+
+import (
+	"errors"
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"mknet/spec/endpoint"
+)
+
+// fencePriority comes right after the rule that finds the endpoints of a subnet.
+const fencePriority = poolPriority + 1
+
+// OfContainerEngine is true for an endpoint of the Docker driver or the podman plugin. Its subnet is
+// all this host's, whereas an IPAM plugin may share one with the LAN.
+func OfContainerEngine(ep endpoint.Endpoint) bool { return ep.IPAM == "docker" || ep.IPAM == "podman" }
+
+func fenceRule(subnet netip.Prefix) *netlink.Rule {
+	r := netlink.NewRule()
+	r.Family, r.Dst, r.Type, r.Priority, r.Protocol = familyNumber(subnet.Addr()), ipNet(subnet), unix.FR_ACT_UNREACHABLE, fencePriority, Protocol
+	return r
+}
+
+// FenceSubnets makes the unused addresses of these subnets unreachable, and removes our other such
+// rules. Else a policy that opens a container's subnet would also open machines behind the default route.
+func (h *Host) FenceSubnets(subnets []netip.Prefix) error {
+	have, err := nsHandle{route: h.route}.rules()
+	missing := slices.Clone(subnets)
+	for _, r := range have {
+		if r.Protocol != Protocol || r.Priority != fencePriority {
+			continue
+		}
+		if i := slices.Index(missing, prefixOf(r.Dst)); i >= 0 {
+			missing = slices.Delete(missing, i, i+1)
+		} else {
+			err = errors.Join(err, unless(unix.ENOENT, h.route.RuleDel(fenceRule(prefixOf(r.Dst)))))
+		}
+	}
+	for _, subnet := range missing {
+		err = errors.Join(err, unless(unix.EEXIST, h.route.RuleAdd(fenceRule(subnet))))
+	}
+	return err
+}

@@ -1,0 +1,48 @@
+package repair
+
+import (
+	"strings"
+	"testing"
+
+	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
+)
+
+// Without audits mknetd repairs nothing, so each damage lasts until doctor has seen it.
+func TestDoctorNamesEachOutage(t *testing.T) {
+	suite.Slow(t)
+	n := node.NewDual(t, "auditInterval: 0s")
+	const inside, router = "ip netns exec SANDBOX ", "ip netns exec ROUTER "
+	for _, c := range []struct{ kind, damage, undo, cause string }{
+		{"veth", inside + "ip link set eth0 down", "", "inside a pod is down: w"},
+		{"veth", inside + "ip -4 addr flush dev eth0", "", "lost its IPv4 address: w"},
+		{"veth", inside + "ip -6 addr flush dev eth0", "", "lost its IPv6 address: w"},
+		{"veth", inside + "sh -c 'ip link set eth0 down; ip link set eth0 up'", "", "lost its IPv4 routes: w"},
+		{"veth", inside + "ip -6 route flush dev eth0", "", "lost its IPv6 routes: w"},
+		{"veth", "ip link set LINK down", "", "objects: "},
+		{"veth", "ip route del IPV6", "", "objects: "},
+		{"tap", "sysctl net.ipv4.conf.LINK.forwarding=0", "", "objects: "},
+		{"tap", inside + "ip -6 route flush dev tap0", "", "objects: "},
+		{"netdev", "tc qdisc del dev mk-w clsact", "", "objects: "},
+		{"veth", "ip rule add pref 9 from ADDRESS blackhole", "ip rule del pref 9", "give w no IPv4 route"},
+		{"tap", "ip -6 rule add pref 9 iif LINK prohibit", "ip -6 rule del pref 9", "give w no IPv6 route"},
+		{"veth", "iptables -t raw -I PREROUTING -s ADDRESS -j DROP", "iptables -t raw -D PREROUTING 1", "table raw refuses"},
+		{
+			"veth", router + "ip link set inet0 arp off; ip neigh flush dev up0",
+			router + "ip link set inet0 arp on; ip neigh flush dev up0", "the router " + netlab.InternetAddr,
+		},
+		{"veth", router + "ip link set inet0 down", router + "ip link set inet0 up", "up0 has no carrier"}, // last: the router loses addresses
+	} {
+		n.Run(t, c.kind+" "+c.damage, func(t *testing.T) {
+			w := n.BootWorkload(t, c.kind, "w", nil)
+			fill := strings.NewReplacer("LINK", w.Endpoint.HostLink, "ADDRESS", w.Addr(), "IPV6", w.AddrIn(netlab.IPv6), "SANDBOX", w.Sandbox.Name, "ROUTER", n.Internet.Name).Replace
+			n.DoctorSilent(t)
+			netlab.Shell(t, fill(c.damage))
+			defer netlab.Shell(t, fill(c.undo))
+			if !n.DoctorExplains(t, w.Namespace, c.cause) {
+				t.Error("the damage has stopped no traffic")
+			}
+		})
+	}
+}
