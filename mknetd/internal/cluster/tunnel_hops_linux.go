@@ -30,7 +30,7 @@ func readHops(index int) (map[endpoint.MAC]hop, error) {
 	replies, err := netns.Dump(func() ([][]byte, error) {
 		r := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, unix.NLM_F_DUMP)
 		r.AddData(&netlink.Ndmsg{Family: unix.AF_BRIDGE, Index: uint32(index)})
-		return r.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGH)
+		return nlio.Route.Execute(r, unix.RTM_NEWNEIGH)
 	})
 	if err != nil {
 		return nil, fmt.Errorf("list forwarding entries: %w", err)
@@ -60,7 +60,7 @@ func setHops(index int, want map[endpoint.MAC]hop) error {
 		if h.link != 0 {
 			r.AddData(nl.NewRtAttr(unix.NDA_IFINDEX, nl.Uint32Attr(uint32(h.link))))
 		}
-		if _, failed := r.Execute(unix.NETLINK_ROUTE, 0); failed != nil && !errors.Is(failed, unix.ENOENT) {
+		if _, failed := nlio.Route.Execute(r, 0); failed != nil && !errors.Is(failed, unix.ENOENT) {
 			err = cmp.Or(err, fmt.Errorf("forwarding entry %s: %w", mac, failed))
 		}
 	}
@@ -87,7 +87,7 @@ func setSource(index int, source netip.Addr) error {
 	r := nl.NewNetlinkRequest(unix.RTM_NEWLINK, unix.NLM_F_ACK)
 	r.AddData(link)
 	r.AddData(info)
-	if _, err := r.Execute(unix.NETLINK_ROUTE, 0); err != nil {
+	if _, err := nlio.Route.Execute(r, 0); err != nil {
 		return fmt.Errorf("source address %s: %w", source, err)
 	}
 	// Each forwarding entry has cached the old source with its route.

@@ -46,7 +46,7 @@ func (s *Server) checkNetwork(n network) error {
 		return err
 	}
 	for _, warning := range r.warnings {
-		s.log.Warn("option allow of a new network: " + warning)
+		s.log.Warn("option allow of a new network may mislead", "warning", warning)
 	}
 	if len(r.policy) > endpoint.MaxPolicyBytes {
 		return fmt.Errorf("the list is too long: its policy has %d bytes, and %d fit", len(r.policy), endpoint.MaxPolicyBytes)
