@@ -5,8 +5,9 @@ import (
 	"slices"
 )
 
-// FeatureAllowList is in Needs while an annotation of the endpoint's pod limits its egress.
-const FeatureAllowList = "allow-list"
+// featureAllowList is in Needs while an annotation of the endpoint's pod limits its egress.
+// Only mknetd sets it.
+const featureAllowList = "allow-list"
 
 // Features lists the names that this build knows in Endpoint.Needs. Add one for a new
 // field if a build that ignores the field would open or damage the endpoint. Each mode is
@@ -15,7 +16,7 @@ func Features() (names []string) {
 	for _, m := range Modes() {
 		names = append(names, string(m))
 	}
-	return append(names, featurePolicy, featureIPv6, FeatureAllowList)
+	return append(names, featurePolicy, featureIPv6, featureAllowList)
 }
 
 // Supported returns an error if only another build of mknetd can look after the endpoint.

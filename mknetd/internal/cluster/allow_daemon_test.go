@@ -18,7 +18,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"mknet/spec/endpoint"
+	"mknet/mknetd/internal/records"
 	"mknet/spec/policy"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
@@ -135,7 +135,7 @@ func TestAllowListOfAPod(t *testing.T) {
 	box.reachesOnly(t, "one.example")
 	netlab.MustConnect(t, later.Namespace, netlab.ServeTCP(t, box.Namespace, netlab.At(box.Addr(), 80)))
 	blocksOldReleases := func(b sandbox) bool {
-		return slices.Contains(c.Endpoint(t, b.Endpoint.Generation).Needs, endpoint.FeatureAllowList)
+		return slices.Contains(c.Endpoint(t, b.Endpoint.Generation).Needs, records.FeatureAllowList)
 	}
 	if !blocksOldReleases(box) || blocksOldReleases(later) {
 		t.Error("exactly the record of the pod with a list must need the feature")
@@ -175,7 +175,7 @@ func TestLostAllowListAllowsNothing(t *testing.T) {
 	eventually(t, "the pod is stored", func() bool { _, err := netlab.Try("cp", "-p", path, c.Dir); return err == nil })
 	c.annotate(box, allowKey, "one.example")
 	eventually(t, "the record has the list", func() bool {
-		return slices.Contains(c.Endpoint(t, box.Endpoint.Generation).Needs, endpoint.FeatureAllowList)
+		return slices.Contains(c.Endpoint(t, box.Endpoint.Generation).Needs, records.FeatureAllowList)
 	})
 	c.Kill(t)
 	c.api.Close()

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"mknet/mknetd/internal/names/resolver"
+	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
 )
 
@@ -12,7 +13,7 @@ import (
 // they block the endpoint instead.
 
 func needsList(ep *endpoint.Endpoint) bool {
-	return slices.Contains(ep.Needs, endpoint.FeatureAllowList)
+	return slices.Contains(ep.Needs, records.FeatureAllowList)
 }
 
 // Listed returns the endpoints whose pods have an allow list.
@@ -25,9 +26,9 @@ func (n *Node) NoteList(ep endpoint.Endpoint) (endpoint.Endpoint, error) {
 		return ep, nil
 	}
 	return n.store.Update(ep.Generation, func(ep *endpoint.Endpoint) {
-		ep.Needs = slices.DeleteFunc(slices.Clone(ep.Needs), func(name string) bool { return name == endpoint.FeatureAllowList })
+		ep.Needs = slices.DeleteFunc(slices.Clone(ep.Needs), func(name string) bool { return name == records.FeatureAllowList })
 		if listed {
-			ep.Needs = append(ep.Needs, endpoint.FeatureAllowList)
+			ep.Needs = append(ep.Needs, records.FeatureAllowList)
 		}
 	})
 }

@@ -27,10 +27,13 @@ func (s *Store) FenceWildcards(used bool) error {
 	return os.RemoveAll(path)
 }
 
+// FeatureAllowList is the one of endpoint.Features that a pod with an allow list needs.
+const FeatureAllowList = "allow-list"
+
 // harmed reports whether release 0.2 would open the endpoint, because it ignores Needs, or
 // would take a guest for a child with a shim and drop its devices from the record.
 func harmed(ep *endpoint.Endpoint) bool {
-	return ep.Policy != "" || ep.Mode.HasNIC() || ep.DualStack() || slices.Contains(ep.Needs, endpoint.FeatureAllowList)
+	return ep.Policy != "" || ep.Mode.HasNIC() || ep.DualStack() || slices.Contains(ep.Needs, FeatureAllowList)
 }
 
 // fence keeps fencePath. It needs no sync, because a reboot ends all endpoints.
