@@ -35,11 +35,17 @@ func wantDocumentedSeries(t *testing.T, metrics string) {
 	netlab.Must(t, err)
 	row := regexp.MustCompile(`(?m)^\| .(mknet_\w+). \| (?:gauge|counter) \|[^|]*\| (?:\w+: )?(\d+) \|`)
 	for _, m := range row.FindAllStringSubmatch(string(text), -1) {
+		if m[1] == onlyWithEncryption {
+			m[2] = "0"
+		}
 		if series := strings.Count(metrics, "\n"+m[1]+"{") + strings.Count(metrics, "\n"+m[1]+" "); fmt.Sprint(series) != m[2] {
 			t.Errorf("%s: has %d series, and %s are documented", m[1], series, m[2])
 		}
 	}
 }
+
+// onlyWithEncryption must be absent here. The tests of package cluster read its series.
+const onlyWithEncryption = "mknet_encryption_peers"
 
 // sometimes are metrics that exist only if there is a fault or a policy.
 var sometimes = map[string]bool{
@@ -105,7 +111,7 @@ func TestMetricsOfARunningDaemon(t *testing.T) {
 		delete(names, m[1])
 	}
 	for name := range names {
-		if !sometimes[name] {
+		if !sometimes[name] && name != onlyWithEncryption {
 			t.Errorf("%s: is documented and not exported", name)
 		}
 	}

@@ -52,7 +52,7 @@ var whoMayConnect = []struct {
 		"a pod or a child | the host | with `hostAccess: allow`, the default of pods; else only ping and the children's DNS servers",
 	},
 	{aPod, metadata, func(from, _ party) bool { return from.ep.HostAccess != endpoint.Deny }, "a pod | the metadata service | with `hostAccess: allow`"},
-	{aPod, network, always, "a pod | networks of Docker or libvirt | always"},
+	{aPod, network, always, "a pod | bridges of Docker or libvirt | always"},
 	{aPod, aPod, always, "a pod | a pod | always, also between networks"},
 	{
 		aPod | aChild, aChild, func(from, to party) bool {
@@ -64,7 +64,7 @@ var whoMayConnect = []struct {
 	{host, aPod | aChild, always, "the host | a pod or a child | always"},
 	{
 		machine | network, aPod | aChild, func(_, to party) bool { return to.kind == aPod && !to.ep.IPMasq },
-		"other machines, and networks of Docker or libvirt | a pod or a child | by published ports; a pod with `ipMasq: false` always",
+		"other machines, and bridges of Docker or libvirt | a pod or a child | by published ports; a pod with `ipMasq: false` always",
 	},
 }
 
