@@ -62,10 +62,17 @@ func (n *Node) DoctorExplains(t testing.TB, workload *netlab.Namespace, cause st
 	if slices.ContainsFunc(n.List(t), endpoint.Endpoint.DualStack) {
 		targets = append(targets, netlab.InternetAddr6)
 	}
+	// ProbePing would hang if the damage stops its markers too. A late reply only costs a round.
+	waitSeconds := 0.1
+	silent := func(to string) bool {
+		_, err := workload.Try("ping", "-n", "-c1", "-W", fmt.Sprint(waitSeconds), to)
+		return err != nil
+	}
 	netlab.Eventually(t, Patience/3, func() error { // too short for the next audit
-		if !slices.ContainsFunc(targets, func(to string) bool { return netlab.ProbePing(workload, to) != nil }) {
+		if !slices.ContainsFunc(targets, silent) {
 			return nil
 		}
+		waitSeconds = min(2*waitSeconds, 2)
 		found := n.Doctor(t)
 		if named = strings.Contains(strings.Join(found, "\n"), cause); !named {
 			return fmt.Errorf("the workload is offline, but doctor does not name %q, it finds %q", cause, found)
