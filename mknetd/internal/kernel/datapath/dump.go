@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/cilium/ebpf"
 
@@ -26,8 +27,8 @@ func MapNames() []string {
 	return slices.Sorted(maps.Keys(all))
 }
 
-// dumpable returns the maps of both families that have rows.
-func dumpable() (map[string]*ebpf.MapSpec, error) {
+// dumpable returns the maps of both families that have rows. Reading the objects is slow.
+var dumpable = sync.OnceValues(func() (map[string]*ebpf.MapSpec, error) {
 	all := map[string]*ebpf.MapSpec{}
 	for _, f := range []endpoint.Family{endpoint.IPv4, endpoint.IPv6} {
 		spec, err := specOf(f)
@@ -41,7 +42,7 @@ func dumpable() (map[string]*ebpf.MapSpec, error) {
 		}
 	}
 	return all, nil
-}
+})
 
 // DumpMap calls f with each row of a map. dir is Config.Dir.
 func DumpMap(dir, name string, f func(Row) error) error {
