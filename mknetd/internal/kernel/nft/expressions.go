@@ -97,11 +97,6 @@ func MaskedInSet(offset uint32, mask net.IPMask) []Expression {
 	return slices.Insert(InSet(offset), 1, keepBits(mask))
 }
 
-// NotInSet is the opposite of InSet.
-func NotInSet(offset uint32) []Expression {
-	return []Expression{address(offset), &expr.Lookup{SourceRegister: Register, SetName: setName, Invert: true}}
-}
-
 // Mark matches packets with this mark.
 func Mark(value uint32) []Expression {
 	return []Expression{Meta(expr.MetaKeyMARK), Equal(Number(value))}

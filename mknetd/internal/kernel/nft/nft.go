@@ -43,7 +43,7 @@ type Table struct {
 	Family endpoint.Family // zero: IPv4
 	Name   string
 	Flags  uint32
-	Set    []netip.Addr // for InSet and NotInSet; nil: no set
+	Set    []netip.Addr // for InSet; nil: no set
 	Chains []Chain
 
 	Prefixes   []netip.Prefix // for InPrefixes; an Imprint lacks them
