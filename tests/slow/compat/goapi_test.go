@@ -31,14 +31,19 @@ func TestGoAPI(t *testing.T) {
 		t.Fatal(err)
 	}
 	known := slices.DeleteFunc(slices.Collect(strings.Lines(string(text))), func(line string) bool { return line == "\n" || line[0] == '#' })
+	today := map[string]string{} // the file with the API of a package
 	for _, release := range releases {
 		dir := source(t, release)
 		for pkg := range strings.FieldsSeq(run(dir, "go", "list", "-f", `{{if and .GoFiles (ne .Name "main")}}{{.ImportPath}}{{end}}`, "./spec/...", "./shim/...")) {
 			if strings.Contains(pkg, "/internal/") {
 				continue
 			}
+			if today[pkg] == "" {
+				today[pkg] = t.TempDir() + "/new"
+				run("../../..", apidiff, "-w", today[pkg], pkg)
+			}
 			run(dir, apidiff, "-w", exported, pkg)
-			for change := range strings.Lines(run("../../..", apidiff, "-incompatible", exported, pkg)) {
+			for change := range strings.Lines(run("../../..", apidiff, "-incompatible", exported, today[pkg])) {
 				change = release + " " + pkg + strings.TrimPrefix(change, "-")
 				if at := slices.Index(known, change); at >= 0 {
 					known = slices.Delete(known, at, at+1)
