@@ -48,6 +48,7 @@ func withOptions(options string) string {
 }
 
 func TestDockerDriverRefuses(t *testing.T) {
+	suite.Slow(t)
 	n := node.New(t)
 	var long strings.Builder
 	for i := range 20000 {
@@ -94,6 +95,7 @@ func TestDockerDriverRefuses(t *testing.T) {
 }
 
 func TestDaemonStartsWithoutTheDriver(t *testing.T) {
+	suite.Slow(t)
 	n := node.Prepare(t)
 	netlab.Must(t, os.MkdirAll(driverSocket, 0o700))
 	n.Start(t)
