@@ -30,7 +30,7 @@ It may be deleted already. Without it, flows shows all endpoints.
 Replicas that share a name appear as NAME@ADDRESS.
 
 mknetd records an endpoint if it has a policy of its own, a rule with a name, or
-egressDefault: reject. With "flows.record: all" in its configuration it records all.
+egressDefault reject or audit. With the key "flows.record: all" it records all.
 A line "lost" counts missing records.
 
   mknetd flows vm1 --follow

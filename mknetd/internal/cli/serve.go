@@ -18,7 +18,7 @@ func (p *Program) serveCommand() *cobra.Command {
 	var takeover bool
 	cmd := &cobra.Command{
 		Use: "serve", Short: "run the daemon", Args: cobra.NoArgs,
-		Long: "Serve answers on its socket until SIGTERM or SIGINT, and keeps kernel and records in\nagreement. It ends within 3 s. To upgrade mknetd, restart it: packets pass without\nit, and mk-cni and mk-shim wait for it. It tells systemd when it is ready\n(NOTIFY_SOCKET). It needs CAP_NET_ADMIN, CAP_SYS_ADMIN and CAP_NET_RAW.\n" + exitHelp,
+		Long: "Serve answers on its socket until SIGTERM or SIGINT, and keeps kernel and records in\nagreement. It ends within 3 s. To upgrade mknetd, restart it: packets pass without\nit, and mk-cni and mk-shim wait for it. It tells systemd when it is ready\n(NOTIFY_SOCKET). Run it as root; mknetd.service lists the capabilities that it needs.\nOutside Kubernetes it also serves the network driver mknet of Docker and podman 5.\n" + exitHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p.source = files.source(cmd)
 			cfg, err := files.load(cmd)
