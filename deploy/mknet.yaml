@@ -78,7 +78,7 @@ spec:
         readinessProbe: {exec: {command: [mknetd, ready, --socket=/run/mknetd.sock]}, periodSeconds: 5, timeoutSeconds: 10}
         terminationMessagePolicy: FallbackToLogsOnError
         securityContext: {privileged: true} # it writes /proc/sys
-        resources: {"requests":{"cpu":"50m","memory":"160Mi"}}
+        resources: {"requests":{"cpu":"50m","memory":"192Mi"}}
         volumeMounts:
         - {name: config, mountPath: /etc/mknetd}
         - {name: run, mountPath: /run, mountPropagation: Bidirectional} # network namespaces, socket, lock of iptables

@@ -38,9 +38,9 @@ privateRanges: []
 # The prefixes of your NAT64, besides 64:ff9b::/96.
 nat64Prefixes: []
 
-# The memory includes the eBPF maps. Add 50Mi for IPv6. For a large cluster, see docs/benchmarks.md.
+# The memory includes the eBPF maps. Add 80Mi for IPv6. For a large cluster, see docs/benchmarks.md.
 resources:
-  requests: {cpu: 50m, memory: 160Mi}
+  requests: {cpu: 50m, memory: 192Mi}
 
 # More keys of docs/reference.md, such as {log: {level: debug}}.
 config: {}

@@ -14,7 +14,7 @@ import (
 func TestGoingBackOpensNoDualStackPod(t *testing.T) {
 	for _, release := range before(tlsRelease)[1:] {
 		t.Run(release, func(t *testing.T) {
-			n := upgradedNode(t)
+			n := node.New(t)
 			n.AddUplink6(t)
 			n.Internet.AddRoute(t, netlab.Route{To: "fd00:46::/64", Via: netlab.HostAddr6, Link: "inet0"})
 			n.Internet.AddRoute(t, netlab.Route{To: "10.46.0.0/24", Via: netlab.HostAddr, Link: "inet0"})

@@ -9,26 +9,7 @@ import (
 	"mknet/tests/lab/node"
 )
 
-// upgradedNode runs this build with the maps of 0.4, which older releases can use too.
-func upgradedNode(t *testing.T, config ...string) *node.Node {
-	t.Helper()
-	n := node.Prepare(t, config...)
-	today := n.Daemon
-	n.Daemon = programs(t, tlsRelease).Daemon
-	n.Start(t)
-	n.Stop(t)
-	n.Daemon = today
-	n.Start(t)
-	return n
-}
-
-// unpinFlows is the step of docs/upgrade.md for a host whose maps this build has made.
-func unpinFlows(t *testing.T) {
-	t.Helper()
-	netlab.Run(t, "sh", "-ec", "rm -f /sys/fs/bpf/mknet*/maps/policy_conntrack*")
-}
-
-// A release cannot load its programs with this build's policy_conntrack.
+// A release must load its programs with the maps that this build has made.
 func TestGoingBackWithNewMapsOpensNothing(t *testing.T) {
 	for _, release := range []string{sandboxRelease, tlsRelease} {
 		t.Run(release, func(t *testing.T) {
@@ -43,15 +24,8 @@ func TestGoingBackWithNewMapsOpensNothing(t *testing.T) {
 				flows.Forbid("from "+kind, last.Namespace, n.Internet, netlab.InternetAddr+port)
 				flows.Forbid("to "+kind, nil, last.Namespace, last.Addr()+port)
 			}
-			today := n.Daemon
-			n.Stop(t)
-			n.Daemon = programs(t, release).Daemon
-			n.Start(t)
-			flows.Wait()
-
 			server := netlab.ServeTCP(t, n.Internet, netlab.InternetAddr+":80")
-			unpinFlows(t)
-			for _, daemon := range []string{n.Daemon, today} {
+			for _, daemon := range []string{programs(t, release).Daemon, n.Daemon} {
 				n.Stop(t)
 				n.Daemon = daemon
 				n.Start(t)

@@ -29,7 +29,7 @@ var newRules = []newRule{
 // The release opens no endpoint whose policy it cannot read. It does not start with such a
 // document, but its resolver does.
 func TestGoingBackOpensNoNewRule(t *testing.T) {
-	n := upgradedNode(t, node.PodPool, "names: {servers: ["+netlab.InternetAddr+"]}")
+	n := node.New(t, node.PodPool, "names: {servers: ["+netlab.InternetAddr+"]}")
 	today, old := n.Daemon, programs(t, sandboxRelease).Daemon
 	n.Internet.Run(t, "sh", "-ec", "ip link set lo up; ip route add local 203.0.113.0/24 dev lo")
 	netlab.ServeDNS(t, n.Internet, node.DNSServer, netlab.DNSZone(600, func(name string) []string {

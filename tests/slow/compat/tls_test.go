@@ -12,13 +12,8 @@ import (
 
 // A release before the protocol tls checks no hello, so it must not keep a connection that awaits one.
 func TestGoingBackOpensNoTLSRule(t *testing.T) {
-	t.Run("with its flows", func(t *testing.T) { goBackInHandshake(t, func(*testing.T) {}) })
-	t.Run("without them", func(t *testing.T) { goBackInHandshake(t, unpinFlows) })
-}
-
-func goBackInHandshake(t *testing.T, step func(*testing.T)) {
 	const release, address = 2, "203.0.113.1"
-	c := &sites.CDN{Node: upgradedNode(t, node.PodPool, "names: {servers: ["+netlab.InternetAddr+"]}")}
+	c := &sites.CDN{Node: node.New(t, node.PodPool, "names: {servers: ["+netlab.InternetAddr+"]}")}
 	c.Internet.Run(t, "sh", "-ec", "ip link set lo up; ip route add local "+address+" dev lo")
 	netlab.ServeDNS(t, c.Internet, node.DNSServer, netlab.DNSZone(600, func(string) []string { return []string{address} }))
 	c.StartNames(t)
@@ -29,7 +24,6 @@ func goBackInHandshake(t *testing.T, step func(*testing.T)) {
 
 	today := c.Daemon
 	c.Stop(t)
-	step(t)
 	c.Daemon = programs(t, releases[release]).Daemon
 	c.Start(t)
 	_, err := client.Write(sites.Hello("other.test"))

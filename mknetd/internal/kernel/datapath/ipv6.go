@@ -87,7 +87,7 @@ func (l *load6) load(d *Datapath) error {
 	}
 	for name, m := range d.maps {
 		if pins.Table[name].Configured {
-			spec.Maps[name].MaxEntries, spec.Maps[name].Flags = m.MaxEntries(), m.Flags()
+			spec.Maps[name].MaxEntries = m.MaxEntries()
 		}
 	}
 	if l.maps, err = d.pins.For(spec, endpoint.IPv6); err != nil {

@@ -309,13 +309,8 @@ __noinline int ct_admit(const struct flow_id *flow, const struct segment *s, con
 	ct_reverse(k, &r);
 
 	/* The entries of an earlier flow with these ports are paid for. */
-	if (map_lookup(&policy_conntrack, k)) {
-		if (ct_write(&policy_conntrack, k, &c, &r, &reply))
-			return 0;
-		/* No memory. The old entries would hide the new ones, and pass on their proof. */
-		map_delete(&policy_conntrack, k);
-		map_delete(&policy_conntrack, &r);
-	}
+	if (map_lookup(&policy_conntrack, k) && ct_write(&policy_conntrack, k, &c, &r, &reply))
+		return 0;
 	struct payer everyone = {};
 	__s64 *all = account_of(&everyone), *used = account_of(&c.payer);
 	if (used && flow_limit && c.payer.addr && *used >= flow_limit)

@@ -280,11 +280,9 @@ struct ct {
 	__u64 spare; /* the name in struct question, so that the flow outlives the DNS reply */
 };
 
-/* If the kernel has no memory for an entry, the flow goes to policy_overflow, which has its own. */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, 262144);
-	__uint(map_flags, BPF_F_NO_PREALLOC);
 	__type(key, struct ct_key);
 	__type(value, struct ct);
 } policy_conntrack SEC(".maps");

@@ -33,7 +33,7 @@ func NewSet(dir string, sameBuild bool) *Set {
 }
 
 // For returns the replacements for an object's maps; do not close them. The first object that has
-// a map defines it, and an existing map keeps its size and its way to allocate. For adapts the object.
+// a map defines it, and an existing map keeps its size. For adapts the object to both.
 func (s *Set) For(object *ebpf.CollectionSpec, f endpoint.Family) (map[string]*ebpf.Map, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -61,7 +61,6 @@ func (s *Set) For(object *ebpf.CollectionSpec, f endpoint.Family) (map[string]*e
 			return nil, fmt.Errorf("map %s: %w", spec.Name, err)
 		}
 		s.maps[spec.Name], all[name], spec.MaxEntries = m, m, m.MaxEntries()
-		spec.Flags = spec.Flags&^unix.BPF_F_NO_PREALLOC | m.Flags()&unix.BPF_F_NO_PREALLOC
 	}
 	return all, nil
 }
