@@ -122,6 +122,13 @@ func find(name string, live []endpoint.Endpoint, logs map[uint64]*endpointLog) (
 	if deleted = endpoint.Find(deleted, name); len(deleted) == 0 {
 		return 0, api.Errorf(api.NotFound, "%.200q: is no endpoint, and no deleted one with flow records (see `mknetd endpoints`)", name)
 	}
+	otherLink := func(ep endpoint.Endpoint) bool {
+		engine, _, _ := strings.Cut(ep.Network, "-")
+		return (engine == "docker" || engine == "podman") && ep.IfName != deleted[0].IfName && ep.Address != deleted[0].Address
+	}
+	if whole(deleted[0]) && slices.ContainsFunc(deleted, otherLink) {
+		return replicas, nil // a container with several networks, of which the last may have carried nothing
+	}
 	return idOf(slices.MaxFunc(deleted, func(a, b endpoint.Endpoint) int {
 		return cmp.Compare(logs[idOf(a)].recency(), logs[idOf(b)].recency())
 	})), nil
