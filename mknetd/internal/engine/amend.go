@@ -4,12 +4,13 @@ import (
 	"context"
 	"slices"
 
+	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
 
 // Amend gives a pod the Pod, Ports, HostAccess and BasePolicy of want, because Docker and podman
-// tell some facts only after the ADD. A policy that an operator has changed stays in force.
+// tell some facts only after the ADD. An operator's changes of the policy stay.
 func (e *Engine) Amend(ctx context.Context, want endpoint.Endpoint) error {
 	old, unlock, err := e.lockEndpoint(ctx, want.Generation)
 	if err != nil {
@@ -35,11 +36,9 @@ func (e *Engine) Amend(ctx context.Context, want endpoint.Endpoint) error {
 	if err != nil || old.Pod == want.Pod && old.BasePolicy == base {
 		return err
 	}
-	own := ep.Policy
-	if own == old.BasePolicy {
-		own = base
-	} else if old.BasePolicy != base {
-		e.log.Warn("the container's networks have changed, but it keeps the policy that you gave it until `mknetd policy remove`", "endpoint", ep.Attachment.String())
+	own, err := allowlist.Rebase(ep.Policy, old.BasePolicy, base)
+	if err != nil {
+		return err
 	}
 	if _, _, err = e.policy.SetOwn(ep, own, true); err != nil { // also for a new name, which documents and flow records use
 		return err
