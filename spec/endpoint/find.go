@@ -1,6 +1,7 @@
 package endpoint
 
 import (
+	"cmp"
 	"net/netip"
 	"regexp"
 	"strings"
@@ -68,7 +69,10 @@ func (e Endpoint) HasName(name string) bool {
 	case e.ContainerID, e.Attachment.String(), e.PodName(), e.Pod.Namespace + "/" + e.PodName():
 		return strings.Trim(name, "/") != "" // a damaged record has empty fields
 	}
-	return false
+	// Docker and podman show 12 digits. Pod.UID has the ID if dockerd has told it after the ADD.
+	engine, _, _ := strings.Cut(e.Network, "-")
+	id := cmp.Or(e.Pod.UID, e.ContainerID)
+	return (engine == "docker" || engine == "podman") && len(id) == 64 && (name == id || name == id[:12])
 }
 
 // PodName is the name of the endpoint's pod or, without one, its container ID.

@@ -7,9 +7,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mknet/mknetd/internal/containers"
+	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
+	"mknet/spec/policy"
 )
 
 const targetHelp = `A LIST has entries, separated by commas, spaces or lines:
@@ -32,11 +35,20 @@ func (p *Program) policyAllow() *cobra.Command {
 		Use: "allow NAME LIST...", Short: "let one endpoint connect to more domain names", Args: cobra.MinimumNArgs(1),
 		Long: "Allow adds to the endpoint's own policy. Without one, the endpoint gets a policy that\nrejects all else. Several calls at once lose nothing.\n\n" + targetHelp + exitHelp,
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
-		text, err := p.readLists(cmd, o, args[1:], paths)
+		rules, err := p.readLists(cmd, o, args[1:], paths)
+		if err != nil {
+			return err
+		}
+		text, err := json.Marshal(policy.SecurityGroupSpec{Egress: rules})
 		if err != nil {
 			return err
 		}
 		return eachLink(cmd.Context(), c, args[0], func(ep endpoint.Endpoint) error {
+			if links.OfContainerEngine(ep) {
+				if err := containers.RefuseHost(rules); err != nil {
+					return err
+				}
+			}
 			out, err := c.WidenEndpointPolicy(cmd.Context(), ep.Generation, endpoint.Policy(text))
 			if err = p.changed(args[0], out, err); err == nil && ep.Policy == "" {
 				p.noteEnd(ep)
@@ -49,8 +61,8 @@ func (p *Program) policyAllow() *cobra.Command {
 	return cmd
 }
 
-// readLists returns the policy for the lists in some words and files.
-func (p *Program) readLists(cmd *cobra.Command, o allowlist.Options, words, paths []string) ([]byte, error) {
+// readLists returns the rules for the lists in some words and files.
+func (p *Program) readLists(cmd *cobra.Command, o allowlist.Options, words, paths []string) ([]policy.GroupEgress, error) {
 	var sum runPolicy
 	if err := sum.addList(o, words...); err != nil {
 		return nil, err
@@ -71,12 +83,14 @@ func (p *Program) readLists(cmd *cobra.Command, o allowlist.Options, words, path
 		return nil, errors.New("name what to allow: mknetd policy allow NAME example.org")
 	}
 	p.warn(sum.warnings)
-	return json.Marshal(sum.spec)
+	return sum.spec.Egress, nil
 }
 
 // noteEnd tells the operator if a restart would leave the endpoint without a policy.
 func (p *Program) noteEnd(ep endpoint.Endpoint) {
-	if ep.BasePolicy == "" {
+	if ep.BasePolicy == "" && links.OfContainerEngine(ep) {
+		fmt.Fprintln(p.Stderr, "mknetd: note: this policy ends when the container stops. To begin closed, make its network with -o allow=LIST")
+	} else if ep.BasePolicy == "" {
 		fmt.Fprintln(p.Stderr, `mknetd: note: this policy ends with the endpoint, also at a restart. To begin closed, give the network's CNI configuration the key "policy"`)
 	}
 }

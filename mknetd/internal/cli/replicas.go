@@ -53,7 +53,7 @@ func findAll(ctx context.Context, c *client.Client, name string) ([]endpoint.End
 		return nil, err
 	case len(found) == 0:
 		return nil, specapi.Errorf(specapi.NotFound, "no endpoint has the name %q (see `mknetd endpoints`)", name)
-	case len(found) > 1 && !found[0].HasName(name):
+	case len(found) > 1 && !found[0].HasName(name) && !oneContainer(found):
 		return nil, fmt.Errorf("%s: names %d endpoints, among them %s and %s", name, len(found), found[0].Generation, found[1].Generation)
 	}
 	sortByName(found)

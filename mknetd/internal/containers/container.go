@@ -99,7 +99,7 @@ func (s *Server) settleMember(ctx context.Context, m *member, r rights) error {
 	if err != nil {
 		return err
 	}
-	ep.Pod.Name, ep.BasePolicy, ep.HostAccess, ep.Ports = m.Name, r.policy, r.hostAccess, nil
+	ep.Pod, ep.BasePolicy, ep.HostAccess, ep.Ports = endpoint.Pod{Name: m.Name, UID: m.LateID}, r.policy, r.hostAccess, nil
 	if m.Publishes {
 		for _, p := range slices.SortedStableFunc(slices.Values(m.Ports), func(a, b port) int { return cmp.Compare(a.HostPort, b.HostPort) }) {
 			ep.Ports = append(ep.Ports, p.String())

@@ -1,7 +1,6 @@
 package containers
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -101,7 +100,7 @@ func (s *Server) dockerCreateNetwork(ctx context.Context, c dockerCall) (any, er
 	}
 	delete(n.Options, "com.docker.network.enable_ipv4") // dockerd has acted on these
 	delete(n.Options, "com.docker.network.enable_ipv6")
-	if err := s.checkNetwork(n.network); err != nil {
+	if err := s.checkNetwork(n.network, n.Gateways); err != nil {
 		return nil, err
 	}
 	return nil, s.save(c.NetworkID+dockerNetworkSuffix, n, privdir.Synced)
@@ -123,7 +122,7 @@ func (s *Server) dockerCreateEndpoint(_ context.Context, c dockerCall) (reply an
 	}
 	m := member{
 		ID: c.EndpointID, Attachment: endpoint.Attachment{Network: fmt.Sprintf("docker-%.12s", c.NetworkID), ContainerID: c.EndpointID},
-		Docker: true, DockerNetwork: c.NetworkID, Net: n.network, Options: map[string]string{},
+		DockerNetwork: c.NetworkID, Net: n.network, Options: map[string]string{},
 		MAC: c.Interface.MacAddress, IPAM: n.ipam(c.Interface.Address), IPAM6: n.ipam(c.Interface.AddressIPv6),
 	}
 	if m.IPAM == nil {
@@ -162,8 +161,10 @@ func (s *Server) dockerJoin(ctx context.Context, c dockerCall) (_ any, err error
 		return nil, err
 	}
 	known, _ := dockerContainers(ctx, c.NetworkID) // else followDocker asks later
-	own := known[m.ID]
-	m.Netns, m.Name, m.ContainerID, m.confirmed = c.SandboxKey, own.Name, cmp.Or(own.id, m.ID), own.Name != ""
+	m.Netns, m.Name = c.SandboxKey, known[m.ID].Name
+	if id := dockerID(ctx, m.Name); id != "" {
+		m.ContainerID, m.confirmed = id, true
+	}
 	_, err = s.join(ctx, m)
 	return map[string]bool{"DisableGatewayService": true}, err // keeps docker_gwbridge away
 }

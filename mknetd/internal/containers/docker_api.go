@@ -3,11 +3,13 @@ package containers
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/url"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -20,12 +22,16 @@ const oldestDocker = 28
 
 // dockerd tells what a driver's calls lack. No list depends on its replies. The timeout is short,
 // because a starting dockerd waits for its containers before it answers.
-var dockerd = http.Client{Timeout: time.Second, Transport: &http.Transport{
-	DisableKeepAlives: true,
-	DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "unix", "/run/docker.sock")
-	},
-}}
+var dockerd = clientOf("/run/docker.sock", time.Second)
+
+var errUnknownToDocker = errors.New("dockerd has no such object")
+
+func clientOf(socket string, timeout time.Duration) *http.Client {
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "unix", socket)
+	}
+	return &http.Client{Timeout: timeout, Transport: &http.Transport{DisableKeepAlives: true, DialContext: dial}}
+}
 
 // askDocker returns the version of dockerd, and decodes the reply unless that is nil.
 func askDocker(ctx context.Context, path string, reply any) (version string, _ error) {
@@ -38,7 +44,9 @@ func askDocker(ctx context.Context, path string, reply any) (version string, _ e
 		return "", err
 	}
 	defer r.Body.Close()
-	if r.StatusCode != http.StatusOK {
+	if r.StatusCode == http.StatusNotFound {
+		return "", errUnknownToDocker
+	} else if r.StatusCode != http.StatusOK {
 		return "", fmt.Errorf("dockerd: %s", r.Status)
 	}
 	if reply != nil {
@@ -75,41 +83,59 @@ func dockerContainers(ctx context.Context, networkID string) (map[string]dockerC
 	return all, err
 }
 
-// followDocker learns the names that dockerd could not tell during its start, and removes the members
+// dockerID returns the ID of a container, or nothing. The list of containers does not wait for a Join.
+func dockerID(ctx context.Context, name string) string {
+	if name == "" {
+		return ""
+	}
+	var found []struct{ ID string }
+	filter := fmt.Sprintf(`{"name": [%q]}`, "^/"+regexp.QuoteMeta(name)+"$")
+	if _, err := askDocker(ctx, "/containers/json?all=1&filters="+url.QueryEscape(filter), &found); err != nil || len(found) != 1 {
+		return ""
+	}
+	return found[0].ID
+}
+
+// followDocker learns the names and IDs that dockerd could not tell during its start, and removes the members
 // that it has disconnected while mknetd was down.
 func (s *Server) followDocker(ctx context.Context) {
 	unconfirmed := map[string][]*member{}
 	s.mu.Lock()
 	for _, m := range s.members {
-		if m.Docker && !m.confirmed {
+		if m.ofDocker() && !m.confirmed {
 			unconfirmed[m.DockerNetwork] = append(unconfirmed[m.DockerNetwork], m)
 		}
 	}
 	s.mu.Unlock()
 	for id, members := range unconfirmed {
 		known, err := dockerContainers(ctx, id)
-		if err != nil {
+		if err != nil && !errors.Is(err, errUnknownToDocker) {
 			continue // until the next turn
 		}
 		for _, m := range members {
-			if err := s.confirm(ctx, m, known); err != nil && ctx.Err() == nil {
+			if err := s.confirm(ctx, m, known, err == nil); err != nil && ctx.Err() == nil {
 				s.log.Warn("cannot follow dockerd", "endpoint", m.String(), "err", err)
 			}
 		}
 	}
 }
 
-func (s *Server) confirm(ctx context.Context, m *member, known map[string]dockerContainer) error {
+func (s *Server) confirm(ctx context.Context, m *member, known map[string]dockerContainer, hasNetwork bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c, exists := known[m.ID]
-	switch m.confirmed = exists; {
-	case s.members[m.ID] != m, exists && c.Name == m.Name:
+	switch {
+	case s.members[m.ID] != m, !hasNetwork && m.Name == "": // a second dockerd, with another socket, may own it
+		m.confirmed = true
 		return nil
+	case !hasNetwork:
+		return errors.Join(s.forgetLocked(ctx, m.ID), s.remove(m.DockerNetwork+dockerNetworkSuffix))
 	case !exists:
 		return s.forgetLocked(ctx, m.ID)
 	}
-	m.Name = c.Name
+	if m.Name, m.confirmed = c.Name, c.id != ""; c.id != m.ContainerID {
+		m.LateID = c.id
+	}
 	if err := s.save(m.ID+memberSuffix, m, privdir.Unsynced); err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/privdir"
@@ -34,8 +35,8 @@ type member struct {
 	Ports               []port // all members of a container have the same
 	Publishes           bool   // the ports lead to this member
 	Listed              bool   // the container has had a list, so it stays confined if it loses that network
-	Docker              bool
-	DockerNetwork       string
+	DockerNetwork       string // empty for podman
+	LateID              string // the container's, if a starting dockerd could not tell it at Join
 
 	held      []io.Closer // see port.hold
 	published bool        // by this process
@@ -57,13 +58,21 @@ func (s *Server) membersLocked(netns string) (all []*member) {
 	return all
 }
 
+// replaces is true for a repeated call, and if the engine has forgotten the address's last user or the container's last run.
+func (m *member) replaces(old *member) bool {
+	return old.ID == m.ID || old.ContainerID == m.ContainerID && old.Netns != m.Netns ||
+		old.Network == m.Network && old.IPAM != nil && old.IPAM.Address == m.IPAM.Address
+}
+
+func (m *member) ofDocker() bool { return m.DockerNetwork != "" }
+
 // join returns when the member has its link and its policy. After an error nothing of it is left.
 func (s *Server) join(ctx context.Context, m member) (ep endpoint.Endpoint, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.sweepLocked(ctx)
-	for id, old := range s.members { // a repeated call, or the engine has forgotten the address's last user
-		if id == m.ID || old.Network == m.Network && old.IPAM != nil && m.IPAM != nil && old.IPAM.Address == m.IPAM.Address {
+	for id, old := range s.members {
+		if m.replaces(old) {
 			if err := s.leaveLocked(ctx, id); err != nil {
 				return ep, err
 			}
@@ -75,7 +84,7 @@ func (s *Server) join(ctx context.Context, m member) (ep endpoint.Endpoint, err 
 			m.IfName = name
 		}
 	}
-	if err := m.Validate(); err != nil {
+	if err := errors.Join(m.Validate(), m.refuseHost(m.Options, m.IPAM.Gateway)); err != nil {
 		return ep, err
 	}
 	if err := s.save(m.ID+memberSuffix, m, privdir.Unsynced); err != nil {
@@ -97,10 +106,18 @@ func (s *Server) createLocked(ctx context.Context, m *member) (endpoint.Endpoint
 	if err != nil {
 		return endpoint.Endpoint{}, err
 	}
+	var own endpoint.Policy // an operator's changes hold for the new link too
+	for _, other := range all {
+		if ep, err := s.endpointOf(other); err == nil && ep.Policy != ep.BasePolicy {
+			if own, err = allowlist.Rebase(ep.Policy, ep.BasePolicy, r.policy); err != nil {
+				return endpoint.Endpoint{}, err
+			}
+		}
+	}
 	ep, err := s.engine.Create(ctx, api.CreateRequest{
 		Attachment: m.Attachment, Mode: endpoint.Veth, NetnsPath: m.Netns, Pod: endpoint.Pod{Name: m.Name},
 		MAC: m.MAC, IPAM: m.IPAM, IPAM6: m.IPAM6, IPMasq: true, NoDNAT: len(m.Ports) == 0,
-		HostAccess: r.hostAccess, BasePolicy: r.policy,
+		HostAccess: r.hostAccess, BasePolicy: r.policy, Policy: own,
 	}, nil, endpoint.Process{})
 	if err == nil && r.policy == "" && s.dns().Nameservers[0] == anyServer {
 		s.log.Warn("the container resolves only its siblings, because the host names no DNS server that it can reach: set resolver.nameservers", "endpoint", m.String())

@@ -102,7 +102,7 @@ func (s *Server) podmanSetup(ctx context.Context, call pluginCall[podmanContaine
 func (s *Server) nameSiblingsLocked() {
 	zones, visible := map[string]dockerdns.Zone{}, map[string][]dockerdns.Zone{}
 	for _, m := range s.members {
-		if m.Docker {
+		if m.ofDocker() {
 			continue
 		}
 		if zones[m.Network] == nil {

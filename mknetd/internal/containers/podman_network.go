@@ -68,11 +68,13 @@ func (s *Server) podmanCreate(_ context.Context, c pluginCall[json.RawMessage]) 
 	if err != nil {
 		return nil, err
 	}
+	var gateways []netip.Addr
 	for i, subnet := range n.Subnets { // without a gateway, podman gives that address to a container
 		n.Subnets[i].Gateway = cmp.Or(subnet.Gateway, subnet.Subnet.Masked().Addr().Next())
+		gateways = append(gateways, n.Subnets[i].Gateway)
 	}
 	reply["subnets"], reply["ipv6_enabled"], reply["ipam_options"] = n.Subnets, n.IPv6, map[string]string{"driver": "host-local"}
-	return reply, s.checkNetwork(n.network())
+	return reply, s.checkNetwork(n.network(), gateways)
 }
 
 // usedSubnets lists what a new network must not overlap, because its containers may reach its whole subnet.

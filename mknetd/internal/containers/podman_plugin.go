@@ -2,13 +2,10 @@ package containers
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"net"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -93,10 +90,7 @@ func forward(verb, netns string, in io.Reader) (json.RawMessage, error) {
 }
 
 func post(verb string, body []byte) ([]byte, error) {
-	client := http.Client{Timeout: callTime, Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "unix", Socket)
-	}}}
-	r, err := client.Post("http://mknetd/Netavark."+verb, "application/json", bytes.NewReader(body))
+	r, err := clientOf(Socket, callTime).Post("http://mknetd/Netavark."+verb, "application/json", bytes.NewReader(body))
 	if err != nil {
 		return nil, errors.Unwrap(err) // without the URL
 	}

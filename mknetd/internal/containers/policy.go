@@ -24,7 +24,7 @@ type network struct {
 }
 
 // checkNetwork refuses a network in which no container could start.
-func (s *Server) checkNetwork(n network) error {
+func (s *Server) checkNetwork(n network, gateways []netip.Addr) error {
 	used := links.Ranges(s.cfg.Pools(), s.cfg.PodPools)
 	addresses, err := net.InterfaceAddrs()
 	if err != nil {
@@ -41,6 +41,9 @@ func (s *Server) checkNetwork(n network) error {
 		}
 	}
 	m := &member{Net: n}
+	if err := m.refuseHost(n.Options, gateways...); err != nil {
+		return err
+	}
 	r, err := policyOf(m, []*member{m})
 	if err != nil || r.policy == "" {
 		return err

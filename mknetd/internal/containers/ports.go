@@ -72,7 +72,7 @@ func (m *member) publish(ctx context.Context, ep endpoint.Endpoint) error {
 		if p.Protocol != "tcp" && p.Protocol != "udp" {
 			return fmt.Errorf("port %d: only TCP and UDP can be published", p.ContainerPort)
 		}
-		if m.Docker { // podman holds them itself
+		if m.ofDocker() { // podman holds them itself
 			socket, err := p.hold(ep.DualStack())
 			if err != nil {
 				return fmt.Errorf("port %s: %w", p, err)

@@ -102,7 +102,7 @@ func Purge(ctx context.Context, cfg config.Config, log *slog.Logger) (err error)
 		err = errors.Join(err, m.unpublish(ctx), s.remove(m.ID+memberSuffix))
 	}
 	if listener, busy := privdir.Listen(ctx, Socket); busy == nil { // so it is not the socket of another mknetd
-		err = errors.Join(err, listener.Close())
+		err = errors.Join(err, listener.Close(), os.RemoveAll(teardownDir))
 	}
 	return err
 }

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/mknetd/internal/policy/enforcer"
 	"mknet/mknetd/internal/policy/policydir"
@@ -198,7 +199,8 @@ func (n *Node) whyClosed(p netip.Prefix, ep endpoint.Endpoint) string {
 	inside := func(pool netip.Prefix) bool { return pool.Bits() <= p.Bits() && pool.Contains(p.Addr()) }
 	switch {
 	case !p.IsValid() || !child && !noHost:
-	case narrow && ep.Network == RunNetwork && (slices.ContainsFunc(n.cfg.Metadata(), p.Contains) || n.hasHost(p, ep)):
+	case links.OfContainerEngine(ep) && (p == ep.Subnet || p == ep.IPv6.Subnet): // the rule for its siblings
+	case narrow && (ep.Network == RunNetwork || links.OfContainerEngine(ep)) && (slices.ContainsFunc(n.cfg.Metadata(), p.Contains) || n.hasHost(p, ep)):
 		return "it is this host or its metadata service. For a server of this host, allow localhost:PORT and connect to localhost"
 	case narrow && slices.ContainsFunc(n.cfg.Metadata(), p.Contains):
 		return "only pods with `hostAccess: allow` reach the metadata service (see the key metadataAddresses)"

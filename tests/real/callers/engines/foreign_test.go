@@ -42,6 +42,13 @@ func foreignLinkIsNamed(t *testing.T, engine string) {
 		h.sh(t, "$E kill with-"+other+" || true; $E rm -f with-"+other)
 	}
 
+	// Docker fails here, but leaves its link. podman succeeds, and its DNS server passes queries on.
+	h.sh(t, "$E run -d --name late --network jobs box sleep 600; $E network connect plain late || true")
+	if h.sh(t, "$E exec late ip -o link | grep -c ,UP") != "2" {
+		named("late")
+	}
+	h.sh(t, "$E kill late; $E rm -f late")
+
 	h.Stop(t)
 	h.sh(t, "$E network connect inner job")
 	h.Start(t)

@@ -68,10 +68,10 @@ func (h *host) asked(name string) bool {
 // install puts the programs and the configuration where `make install` and Debian put them.
 func (h *host) install(t *testing.T) {
 	for link, target := range map[string]string{
-		"/usr/local/sbin/mknetd":        h.Daemon,
-		"/usr/local/lib/netavark/mknet": h.Daemon,
-		"/usr/lib/cni/portmap":          netlab.Program(t, "portmap"),
-		"/etc/mknetd/config.yaml":       h.Config,
+		"/usr/local/sbin/mknetd":  h.Daemon,
+		"/usr/lib/netavark/mknet": h.Daemon,
+		"/usr/lib/cni/portmap":    netlab.Program(t, "portmap"),
+		"/etc/mknetd/config.yaml": h.Config,
 	} {
 		netlab.Must(t, netlab.EmptyDirectory(filepath.Dir(link), 0o755))
 		netlab.Must(t, os.Symlink(target, link))

@@ -1,0 +1,51 @@
+package containers
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+
+	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/policy"
+)
+
+// hostNames are what users of these engines call the host.
+var hostNames = []string{"host.docker.internal", "gateway.docker.internal", "host.containers.internal"}
+
+// RefuseHost returns an error for a rule that names the host, because no rule opens it to a confined container.
+func RefuseHost(rules []policy.GroupEgress, gateways ...netip.Addr) error {
+	if len(rules) == 0 { // as for most containers
+		return nil
+	}
+	addresses, err := net.InterfaceAddrs()
+	for _, a := range addresses {
+		if p, err := netip.ParsePrefix(a.String()); err == nil {
+			gateways = append(gateways, p.Addr())
+		}
+	}
+	for _, r := range rules {
+		if len(r.Ports) == 0 || r.Ports[0].To == 53 { // the firewall has exceptions for ICMP and DNS
+			continue
+		}
+		for _, peer := range r.To {
+			name, a := peer.Domain, peer.CIDR.Addr()
+			if peer.CIDR.IsSingleIP() && (a.IsLoopback() || slices.Contains(gateways, a)) {
+				name = a.String()
+			} else if !slices.Contains(hostNames, name) && (name != "localhost" || r.Protocol == policy.TLS) { // many lists have a bare localhost
+				continue
+			}
+			return fmt.Errorf("%s is this host. For a TCP port of it, make the network with allow=localhost:%d, and connect to localhost:%[2]d in the container", name, r.Ports[0].From)
+		}
+	}
+	return err
+}
+
+// refuseHost is only for new options: an address that the host gets later must not stop a container.
+func (m *member) refuseHost(options map[string]string, gateways ...netip.Addr) error {
+	var list allowlist.List
+	if err := m.addLists(&list, options); err != nil {
+		return err
+	}
+	return RefuseHost(list.Rules, gateways...)
+}
