@@ -24,14 +24,18 @@ func Until(limit time.Duration, f func() bool) bool {
 	return true
 }
 
+// startPatience is longer than Patience, because the kernel's verifier needs seconds of CPU time
+// for each mknetd, and many tests start one at the same time.
+const startPatience = 4 * Patience
+
 // StartReady is like Start, but waits until ready returns nil. If the program ends before,
-// or this takes longer than Patience, the error contains the end of its log.
+// or this takes longer than startPatience, the error contains the end of its log.
 func StartReady(log string, cmd *exec.Cmd, ready func() error) (*Process, error) {
 	p, err := Start(log, cmd)
 	if err != nil {
 		return nil, err
 	}
-	Until(Patience, func() bool { err = ready(); return err == nil || p.Ended() })
+	Until(startPatience, func() bool { err = ready(); return err == nil || p.Ended() })
 	if err == nil {
 		return p, nil
 	}
