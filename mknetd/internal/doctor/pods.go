@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/endpoint"
@@ -37,47 +38,59 @@ func checkPods(ctx context.Context, n *Node) (found []Finding) {
 	return found
 }
 
-// insideFault judges only a namespace in which no other link is up, because a VM or a VPN can
-// use the interface in many ways. checkObjects reports a missing namespace or interface.
+// insideFault leaves a missing namespace or interface to checkObjects.
 func insideFault(ep endpoint.Endpoint) string {
+	outside, err := netlink.LinkByName(ep.HostLink)
+	if err != nil {
+		return ""
+	}
 	ns, err := netns.Open(ep.Namespace.Path)
 	if err != nil {
 		return ""
 	}
 	defer ns.Close()
-	all, err := ns.Netlink().LinkList()
-	all = slices.DeleteFunc(all, func(l netlink.Link) bool {
-		return l.Attrs().Name != ep.IfName && l.Attrs().Flags&(net.FlagUp|net.FlagLoopback) != net.FlagUp
-	})
-	if err != nil || !ns.ID().Same(ep.Namespace) || len(all) != 1 || all[0].Attrs().Name != ep.IfName {
+	link, err := ns.Netlink().LinkByIndex(outside.Attrs().ParentIndex) // the pod may have renamed it
+	if err != nil || !ns.ID().Same(ep.Namespace) || link.Attrs().ParentIndex != outside.Attrs().Index {
 		return ""
 	}
-	link := all[0]
 	if link.Attrs().Flags&net.FlagUp == 0 {
 		return "is down"
 	}
 	for _, a := range ep.Addresses() {
-		if lost := lostInside(ns, link, ep.IP(endpoint.FamilyOf(a))); lost != "" && !hasOwnStack(ns, link) {
+		if lost := lostInside(ns, link, ep.IP(endpoint.FamilyOf(a))); lost != "" && !hasOwnStack(ns, link) && !servesGuest(ns, link) {
 			return "has lost its " + endpoint.FamilyOf(a).String() + " " + lost
 		}
 	}
 	return ""
 }
 
-// lostInside accepts any route to other networks, because chained plugins replace the default one.
 func lostInside(ns *netns.Namespace, link netlink.Link, ip endpoint.IP) string {
 	family := netlinkFamily(ip.Family())
-	addresses, err := ns.Netlink().AddrList(link, family)
+	addresses, err := ns.Netlink().AddrList(nil, family)
 	if err == nil && !slices.ContainsFunc(addresses, func(a netlink.Addr) bool { return a.IP.Equal(ip.Address.AsSlice()) }) {
 		return "address"
 	}
+	// A VPN or a chained plugin may replace the default route: by one of another link, or by narrower ones.
+	leadsOut := func(r netlink.Route) bool {
+		return r.Type == unix.RTN_UNICAST && (r.Dst == nil || r.Dst.IP.IsUnspecified() || len(r.MultiPath) > 0 ||
+			r.Gw != nil && r.LinkIndex == link.Attrs().Index && r.Dst.String() != ip.Subnet.String())
+	}
 	routes, err := ns.Netlink().RouteListFiltered(family, &netlink.Route{}, netlink.RT_FILTER_TABLE) // all tables
-	if err == nil && ip.MainDefault && !slices.ContainsFunc(routes, func(r netlink.Route) bool {
-		return r.Gw != nil || len(r.MultiPath) > 0 || r.Dst == nil || r.Dst.IP.IsUnspecified()
-	}) {
-		return "routes"
+	if err == nil && ip.MainDefault && !slices.ContainsFunc(routes, leadsOut) {
+		return "default route"
 	}
 	return ""
+}
+
+// servesGuest recognizes a link whose packets go on to a VM: by a bridge, tc, a macvtap or a routed TAP.
+func servesGuest(ns *netns.Namespace, link netlink.Link) bool {
+	qdiscs, _ := ns.Netlink().QdiscList(link) // the pod may be gone by now
+	all, _ := ns.Netlink().LinkList()
+	return link.Attrs().MasterIndex != 0 ||
+		slices.ContainsFunc(qdiscs, func(q netlink.Qdisc) bool { return q.Attrs().Parent == netlink.HANDLE_INGRESS }) ||
+		slices.ContainsFunc(all, func(l netlink.Link) bool {
+			return l.Type() == "tuntap" && len(l.Attrs().HardwareAddr) > 0 || l.Attrs().NetNsID < 0 && l.Attrs().ParentIndex == link.Attrs().Index
+		})
 }
 
 // hasOwnStack recognizes a runtime such as gVisor, which takes the addresses and reads the frames itself.

@@ -44,8 +44,8 @@ func checkRestart(_ context.Context, n *Node) (found []Finding) {
 	return found
 }
 
-// checkReleases leaves shims and agents alone: they keep their version until the child reboots,
-// and checkIPv6 names the only loss.
+// checkReleases leaves running shims and agents alone: they keep their version until the child
+// reboots, and checkIPv6 names the only loss.
 func checkReleases(ctx context.Context, n *Node) (found []Finding) {
 	differs := func(who, has, do string) {
 		if has != version.Version {
@@ -58,29 +58,36 @@ func checkReleases(ctx context.Context, n *Node) (found []Finding) {
 	if origin, err := n.resolverOrigin(); err == nil {
 		differs("the running resolver", cmp.Or(origin.Version, "0.4 or earlier"), "reload the resolver: "+reloadResolver)
 	}
-	for _, dir := range n.CNIBinDirs {
-		for _, name := range []string{"mk-cni", "multikernel"} {
-			// A plain `go build` of one program tells nothing about its release.
-			path := filepath.Join(dir, name)
-			if has := pluginVersion(ctx, path); has != "" && has != "dev" && version.Version != "dev" && has != version.Version {
-				differs(path, has, "install all programs of one release")
-				break
-			}
+	stale := func(path string, args ...string) bool {
+		has := programVersion(ctx, path, args...)
+		if has != "" && has != "dev" && version.Version != "dev" { // a plain `go build` tells nothing about its release
+			differs(path, has, "install all programs of one release")
+		}
+		return has != "" && has != version.Version
+	}
+	for _, dir := range n.CNIBinDirs { // without CNI_COMMAND, a plugin describes itself
+		if !stale(filepath.Join(dir, "mk-cni")) {
+			stale(filepath.Join(dir, "multikernel"))
+		}
+	}
+	for _, name := range []string{"mk-shim", "mk-agent"} {
+		if path, err := exec.LookPath(name); err == nil {
+			stale(path, "--version")
 		}
 	}
 	return found
 }
 
-var pluginGreeting = regexp.MustCompile(`^CNI plugin mk-cni (\S+)`)
+var greeting = regexp.MustCompile(`^(?:CNI plugin mk-cni|mk-\w+ version) (\S+)`)
 
-// pluginVersion returns nothing if the file is no mk-cni. Without CNI_COMMAND, a plugin describes itself.
-func pluginVersion(ctx context.Context, path string) string {
+// programVersion returns nothing if the file is no program of mknet.
+func programVersion(ctx context.Context, path string, args ...string) string {
 	ctx, cancel := context.WithTimeout(ctx, replyWait)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, path)
+	cmd := exec.CommandContext(ctx, path, args...)
 	cmd.Env = []string{}
 	out, _ := cmd.CombinedOutput() // checkCNI reports a missing plugin
-	if match := pluginGreeting.FindSubmatch(out); match != nil {
+	if match := greeting.FindSubmatch(out); match != nil {
 		return string(match[1])
 	}
 	return ""

@@ -36,6 +36,8 @@ func traceDoesNotGuess(t *testing.T, n *node.Node, f netlab.Family) {
 	web, ns := "web-"+f.String(), netlab.New(t)
 	pod := n.AddPod(t, web, ns)
 	defer func() { netlab.Must(t, n.Del(t, pod)) }()
+	// The other cases close only one destination, or are the pod's own firewall.
+	causes := map[string]string{"legacy iptables drops it unseen": iptables + "-legacy", "gVisor has taken the address": "inside a pod has lost"}
 	for _, c := range []struct {
 		traced
 		in         *netlab.Namespace
@@ -80,6 +82,9 @@ func traceDoesNotGuess(t *testing.T, n *node.Node, f netlab.Family) {
 		}
 		shell(t, "sh", "-ec", c.make)
 		c.run(t, n)
+		if cause := causes[c.name]; cause != "" {
+			n.DoctorNames(t, cause)
+		}
 		shell(t, "sh", "-ec", c.undo)
 	}
 }

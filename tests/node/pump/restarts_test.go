@@ -45,9 +45,11 @@ func TestRestartsUnderTraffic(t *testing.T) {
 	const warm = 3   // rounds until a program has all that it needs
 
 	var times []time.Duration
-	repeat := func(what string, kill, start func(), stays ...*resident) {
+	repeat := func(what, cause string, kill, start func(), stays ...*resident) {
 		for round := range rounds {
-			kill()
+			if kill(); round == 0 {
+				n.DoctorNames(t, cause)
+			}
 			mark := echo.mark()
 			begin := time.Now()
 			start()
@@ -69,9 +71,9 @@ func TestRestartsUnderTraffic(t *testing.T) {
 		}
 	}
 	daemon := &resident{name: "mknetd", pid: n.DaemonPID()}
-	repeat(fmt.Sprintf("%d agents", rounds), func() { child.Agent.Kill() }, func() { child.StartAgent(t) },
+	repeat(fmt.Sprintf("%d agents", rounds), "does not answer mk-shim", func() { child.Agent.Kill() }, func() { child.StartAgent(t) },
 		&resident{name: "mk-shim", pid: child.Shim.Process.Pid, goroutines: func(t *testing.T) int { return shimStats(t, n, ep).Goroutines }}, daemon)
-	repeat(fmt.Sprintf("%d shims", rounds), func() { child.Shim.Kill() }, func() { child.StartShim(t) },
+	repeat(fmt.Sprintf("%d shims", rounds), "mk-shim has ended", func() { child.Shim.Kill() }, func() { child.StartShim(t) },
 		&resident{name: "mk-agent", pid: child.Agent.Process.Pid, goroutines: func(t *testing.T) int { return agentGoroutines(t, child) }}, daemon)
 	report(t, "packets again after a start", times)
 	stream.finish(t)

@@ -3,6 +3,7 @@
 package compat
 
 import (
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -18,6 +19,10 @@ func TestDoctorNamesEachOldProgram(t *testing.T) {
 			old := s.StartNames(t)
 			s.Daemon = s.today.Daemon
 			netlab.Contains(t, strings.Join(s.Doctor(t, "releases"), "\n"), "the running mknetd has", "restart mknetd", "reload the resolver", s.Programs.CNI)
+			t.Run("installed shim and agent", func(t *testing.T) {
+				t.Setenv("PATH", filepath.Dir(s.Programs.Shim)+":"+os.Getenv("PATH"))
+				netlab.Contains(t, strings.Join(s.Doctor(t, "releases"), "\n"), s.Programs.Shim, s.Programs.Agent)
+			})
 			s.Programs = s.today
 			s.restart(t, s.Daemon)
 			s.StartNames(t)

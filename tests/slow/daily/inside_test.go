@@ -77,6 +77,7 @@ func renamedInterface(t *testing.T, h *host) {
 	sh(t, p.Namespace, "ip link set eth0 down; ip link set eth0 name wan alias uplink; ip link set wan up; ip route flush dev wan; ip route add default dev wan onlink via "+p.gateway)
 	h.leftAlone(t, p)
 	h.online(t, p.Namespace, p.addr)
+	p.del(t) // doctor would miss the route of the other family
 }
 
 // WireGuard's guide hides the interface like this, so that the pod has only its tunnel.
@@ -129,7 +130,11 @@ func tunedMTU(t *testing.T, h *host) {
 func overriddenRoute(t *testing.T, h *host) {
 	p := h.pod(t)
 	sh(t, p.Namespace, "ip route del default; ip addr add 192.0.2.7/32 dev eth0")
+	defer p.del(t)
 	defer sh(t, p.Namespace, dropForeign)
+	if h.mknet != nil {
+		h.mknet.DoctorNames(t, "lost its "+family.String()+" default route")
+	}
 	if p.check() == nil {
 		t.Error("CHECK does not miss the default route of the result")
 	}
