@@ -46,7 +46,7 @@ type Endpoints interface {
 type allowList struct {
 	texts map[string]string // by key
 	rules *ruleList         // nil: not read yet
-	err   error
+	fault string
 }
 
 // allowListOf returns nil for a pod without a list.
@@ -73,45 +73,52 @@ func (p *Policies) allowListOf(pod *corev1.Pod) *allowList {
 	return &allowList{texts: texts}
 }
 
-// readAllowList returns emptyList with each error.
-func readAllowList(texts map[string]string) (*ruleList, error) {
+// readAllowList returns emptyList with each error. The warning is about the first entry that may
+// not mean what its writer thinks.
+func readAllowList(texts map[string]string) (_ *ruleList, warning string, _ error) {
 	var entries []policy.GroupEgress
 	size := 0
 	for _, key := range slices.Sorted(maps.Keys(texts)) {
 		if key != allowKey && !strings.HasPrefix(key, allowKey+".") {
-			return emptyList, fmt.Errorf("mknet does not know %s: write the annotation %s or %[2]s.SUFFIX", key, allowKey)
+			return emptyList, "", fmt.Errorf("mknet does not know %s: write the annotation %s or %[2]s.SUFFIX", key, allowKey)
 		}
 		if size += len(key) + len(texts[key]); size > maxAllowBytes {
-			return emptyList, fmt.Errorf("the allow list has more than %d bytes", maxAllowBytes)
+			return emptyList, "", fmt.Errorf("the allow list has more than %d bytes", maxAllowBytes)
 		}
 		list, err := allowlist.Parse(allowlist.Options{}, texts[key])
 		if err != nil {
-			return emptyList, fmt.Errorf("%s: %w", key, err)
+			return emptyList, "", fmt.Errorf("%s: %w", key, err)
+		}
+		if warning == "" && len(list.Warnings) > 0 {
+			warning = "the allow list is in force, but " + list.Warnings[0]
 		}
 		if entries = append(entries, list.Rules...); len(entries) > maxAllowEntries {
-			return emptyList, fmt.Errorf("the allow list has more than %d entries", maxAllowEntries)
+			return emptyList, "", fmt.Errorf("the allow list has more than %d entries", maxAllowEntries)
 		}
 	}
 	rules := enforcer.ListRules(entries...)
 	if over := rules.Over(); over != nil {
-		return emptyList, fmt.Errorf("the allow list %s", over[0])
+		return emptyList, "", fmt.Errorf("the allow list %s", over[0])
 	}
-	return newRuleList(rules), nil
+	return newRuleList(rules), warning, nil
 }
 
 // relistAllowed is the step of relist for a pod with an allow list.
 func (p *Policies) relistAllowed(m *member, neighbours []*member) {
 	a := m.allow
 	if a.rules == nil {
-		a.rules, a.err = readAllowList(a.texts)
+		var err error
+		if a.rules, a.fault, err = readAllowList(a.texts); err != nil {
+			a.fault = "egress is closed: " + err.Error()
+		}
 	}
-	err := a.err
+	message := a.fault
 	if m.tenant.lists[allowSlot] = a.rules; a.rules.cost > 0 && !p.listsFit(neighbours) {
 		m.tenant.lists[allowSlot], m.tenant.starved = emptyList, true
-		err = fmt.Errorf("the allow list does not fit on the node: the pods of a namespace can have %d rules, peers and ports there", maxListsOfNamespace)
+		message = fmt.Sprintf("egress is closed: the allow list does not fit on the node: the pods of a namespace can have %d rules, peers and ports there", maxListsOfNamespace)
 	}
-	if err != nil {
-		m.tenant.faults = append(m.tenant.faults, fault{*m.object, "egress is closed: " + err.Error()})
+	if message != "" {
+		m.tenant.faults = append(m.tenant.faults, fault{*m.object, message})
 	}
 }
 

@@ -30,6 +30,10 @@ func TestAllowListIsNeverIgnored(t *testing.T) {
 	}{
 		{[]string{allowKey, site}, true, ""},
 		{[]string{allowKey, ""}, false, ""},
+		{[]string{allowKey, `["[2001:db8::1]:80", "` + site + `"]`}, true, ""},
+		{[]string{allowKey, "[]"}, false, ""},
+		{[]string{allowKey, "http://" + site + "/only/this"}, true, "all of " + site + " is allowed"},
+		{[]string{allowKey, site + " db:5432"}, true, "no search domain"},
 		{[]string{allowKey, "", allowKey + ".claim", "# why\r\n- " + site + "\n"}, true, ""},
 		{[]string{allowKey, entries(2047, "n%d.packages.example.org"), allowKey + ".more", site}, true, ""},
 		{[]string{allowKey, site, allowKey + ".claim", "example.org:0"}, false, `allow.claim: "example.org:0"`},
@@ -116,7 +120,7 @@ func BenchmarkLongestAllowList(b *testing.B) {
 	for name, text := range map[string]string{"names": entries(2047, "n%d.packages.example.org"), "refused": strings.Repeat("a ", maxAllowBytes/2-20)} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
-				_, _ = readAllowList(map[string]string{allowKey: text})
+				_, _, _ = readAllowList(map[string]string{allowKey: text})
 			}
 		})
 	}

@@ -3,6 +3,7 @@
 package allowlist
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"regexp"
@@ -50,6 +51,10 @@ func Parse(o Options, texts ...string) (List, error) {
 			return List{}, fmt.Errorf("a list has at most %d bytes", textfile.MaxBytes)
 		}
 		lines := strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(textfile.Decode([]byte(text))), "\n")
+		var array []string // programs and templates write JSON into annotations and labels
+		if json.Unmarshal([]byte(strings.Join(lines, "\n")), &array) == nil && array != nil {
+			lines = array
+		}
 		for i, line := range lines {
 			if err := l.addLine(o, line); err != nil && len(lines) > 1 {
 				return List{}, fmt.Errorf("line %d: %w", i+1, err)
