@@ -3,6 +3,7 @@ package cluster
 import (
 	"crypto/tls"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -121,7 +122,11 @@ func (b sandbox) reachesOnly(t *testing.T, names ...string) {
 
 // answered is for the time of a change, when resolves could lose its connection.
 func (b sandbox) answered(t *testing.T, name string) bool {
-	conn := b.Dial(t, "udp", node.DNSServer)
+	return b.answeredAt(t, node.DNSServer, name)
+}
+
+func (b sandbox) answeredAt(t *testing.T, server, name string) bool {
+	conn := b.Dial(t, "udp", server)
 	defer conn.Close()
 	netlab.Must(t, conn.SetDeadline(time.Now().Add(node.Patience)))
 	replies, err := netlab.AskDNS(conn, netlab.DNSQuery(name, dns.TypeA))
@@ -220,6 +225,55 @@ func TestAllowListGivesAnIsolatedPodNoDNS(t *testing.T) {
 	c.add(t, "other", "marker", nil, allowKey, "*").answered(t, "marker.example")
 	if flows, _ := json.Marshal(c.FlowsOf(t, "box")); strings.Contains(string(flows), "secret.example") {
 		t.Errorf("the resolver has taken the query: %s", flows)
+	}
+}
+
+// The resolver answers for any address, and asks the cluster's DNS. A list must gain nothing by that.
+func TestAllowListGivesNoMoreDNS(t *testing.T) {
+	suite.Slow(t)
+	c := startSandboxes(t)
+	server := &corev1.Pod{TypeMeta: kinds["pods"], ObjectMeta: metaOf("pod", dnsNamespace, "dns"), Spec: corev1.PodSpec{NodeName: "there"}}
+	server.Labels, server.Status.PodIPs = map[string]string{dnsLabel: dnsApp}, []corev1.PodIP{{IP: "10.244.9.2"}}
+	c.api.tell("ADDED", "pods", server)
+	names := []string{"one.example", "db.shop.svc.Cluster.Local", "1.0.96.10.in-addr.arpa"}
+	cases := []struct {
+		name, peers string
+		want        []string
+	}{
+		{"partner", "{ipBlock: {cidr: 203.0.113.0/24}}, {ipBlock: {cidr: '2001:db8:77::/64'}}", nil},
+		{"internet", "{ipBlock: {cidr: 0.0.0.0/0, except: [10.0.0.0/8]}}, {ipBlock: {cidr: '2000::/3'}}", names[:1]},
+		{"cluster", "{namespaceSelector: {}}", names},
+	}
+	c.Stop(t) // after a start, an ADD waits for all objects
+	for _, k := range cases {
+		c.api.tell("ADDED", "networkpolicies", tenantPolicy(k.name, k.name, "{policyTypes: [Egress], egress: [{to: ["+k.peers+"]}]}"))
+	}
+	c.Start(t)
+	for _, k := range cases {
+		box := c.add(t, k.name, k.name, nil, allowKey, "*")
+		for _, f := range []netlab.Family{netlab.IPv4, netlab.IPv6} {
+			noServer := netlab.At(sites.Address(f, "one.example"), 53)
+			if got := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !box.answeredAt(t, noServer, name) }); !slices.Equal(got, k.want) {
+				t.Errorf("%s, %s: the pod resolves %q, want %q", k.name, f, got, k.want)
+			}
+		}
+	}
+}
+
+func TestNarrowedAllowListEndsOnlyEgress(t *testing.T) {
+	suite.Slow(t)
+	c := startSandboxes(t)
+	box, peer := c.add(t, "shop", "box", nil, allowKey, netlab.InternetAddr+":80,81"), c.add(t, "shop", "peer", nil)
+	caller, called := sites.Connect(t, peer.Workload, box.Addr(), sites.Listen(t, box.Namespace, 81))
+	out, far := sites.Connect(t, box.Workload, netlab.InternetAddr, sites.Listen(t, c.Internet, 81))
+	sites.Carry(t, called, caller, []byte("before"))
+	sites.Carry(t, out, far, []byte("before"))
+	c.annotate(box, allowKey, "")
+	eventually(t, "the list is in force", func() bool { return !box.connects(netlab.At(netlab.InternetAddr, 80)) })
+	sites.Carry(t, called, caller, []byte("after"))
+	_, _ = out.Write([]byte("after")) // the read below has the error
+	if _, err := out.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("the pod's own connection: %v, want a reset", err)
 	}
 }
 

@@ -3,6 +3,7 @@ package hostdns
 import (
 	"io/fs"
 	"net/netip"
+	"strings"
 )
 
 // MaxServers is the number of servers that the resolver asks.
@@ -32,4 +33,15 @@ func Servers(texts []string) (servers []netip.AddrPort) {
 func OfHost(root fs.FS) []netip.AddrPort {
 	text, _ := fs.ReadFile(root, files[0]) // a missing file names none
 	return Servers(scan(string(text)).Nameservers)
+}
+
+// ClusterDomain returns the domain of Services, which kubelet puts into the search list of a pod.
+func ClusterDomain(root fs.FS) string {
+	text, _ := fs.ReadFile(root, files[0]) // a missing file names none
+	for _, search := range scan(strings.ToLower(string(text))).Search {
+		if domain, found := strings.CutPrefix(search, "svc."); found {
+			return strings.TrimSuffix(domain, ".")
+		}
+	}
+	return "cluster.local"
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/cilium/ebpf"
@@ -76,6 +77,10 @@ func (g *gate) admit(client netip.Addr, text string, kind uint16) (pass forwarde
 	}
 	g.record(recorded, kind, note)
 	pass.NotFound = func() { g.record(recorded, kind, flowring.NotFound) }
+	if own.NoDNSPod && g.inCluster(text) { // the pod may ask only servers that do not know the name
+		pass.NotFound()
+		return pass, forwarder.ErrDenied
+	}
 	// With these records a browser would hide the server name, or try QUIC first.
 	pass.Own = slices.ContainsFunc(grants, checksTLS) && (dns.Type(kind) == dns.TypeHTTPS || dns.Type(kind) == dns.TypeSVCB)
 	if own.InGroups && own.HasAddress() {
@@ -96,6 +101,13 @@ func (g *gate) admit(client netip.Addr, text string, kind uint16) (pass forwarde
 		return g.open(client, text, grants, a)
 	}
 	return pass, nil
+}
+
+// inCluster returns true for a name by which the cluster's DNS tells of Services and pods.
+func (g *gate) inCluster(name string) bool {
+	return slices.ContainsFunc([]string{g.ClusterDomain, "in-addr.arpa", "ip6.arpa"}, func(zone string) bool {
+		return strings.HasSuffix("."+name, "."+zone)
+	})
 }
 
 // handOver answers for a name whose rule has an address. No query leaves the node.
@@ -166,11 +178,7 @@ func (g *gate) open(client netip.Addr, text string, grants []grant, a forwarder.
 		addresses = append(addresses, learned.Alias(new(g.writer.Secret.Name(client, alias))))
 	}
 	for _, o := range grants {
-		life := a.TTL + clusterGrace
-		if o.InGroups {
-			life = max(a.TTL, g.Keep, leastKeep)
-		}
-		if err := g.writer.Learn(o.name, listing(o.Reply), o.withPairs(addresses), learned.After(life)); err != nil {
+		if err := g.writer.Learn(o.name, listing(o.Reply), o.withPairs(addresses), learned.After(g.life(o.Reply, a.TTL))); err != nil {
 			kind := Broken
 			if errors.Is(err, learned.ErrTooManyNames) {
 				kind = Full
@@ -185,6 +193,15 @@ func (g *gate) open(client netip.Addr, text string, grants []grant, a forwarder.
 		g.problems.solve(text, client)
 	}
 	return nil
+}
+
+// life returns how long an answer's addresses stay open. A tenant's list must not extend the time
+// that a ClusterNetworkPolicy gives.
+func (g *gate) life(r listed.Reply, ttl time.Duration) time.Duration {
+	if !r.InGroups || r.PodList && r.InCluster {
+		return ttl + clusterGrace
+	}
+	return max(ttl, g.Keep, leastKeep)
 }
 
 // withPairs adds the entries by which the check of a TLS name finds the name of an address.

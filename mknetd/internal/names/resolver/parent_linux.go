@@ -21,6 +21,7 @@ import (
 
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/datapath/learned"
+	"mknet/mknetd/internal/kernel/hostdns"
 	"mknet/mknetd/internal/kernel/nat64"
 )
 
@@ -39,6 +40,8 @@ type Settings struct {
 	Pools    []netip.Prefix
 	Private  []netip.Prefix // more ranges of the site
 	NAT64    nat64.Prefixes
+
+	ClusterDomain string // Run sets it
 }
 
 // Config configures a resolver.
@@ -73,6 +76,7 @@ func Run(ctx context.Context, cfg Config) error {
 	reload, ended := make(chan os.Signal, 1), make(chan os.Signal, 1)
 	signal.Notify(reload, unix.SIGHUP)
 	signal.Notify(ended, unix.SIGCHLD)
+	cfg.ClusterDomain = hostdns.ClusterDomain(os.DirFS("/"))
 	p := &parent{Config: cfg, status: status{log: cfg.Log}}
 	if p.sockets, err = acquire(ctx, cfg.Control); err != nil {
 		return err

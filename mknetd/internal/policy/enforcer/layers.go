@@ -126,6 +126,9 @@ func (t *table) flags(tier int) (flags uint32) {
 	if t.listing {
 		flags |= pointOnlyListed
 	}
+	if t.rules.Policy == ListKey {
+		flags |= pointPodList
+	}
 	if t.tls {
 		flags |= pointTLS
 	}

@@ -13,6 +13,7 @@
 #define MKNET_LISTED_H
 
 #include "patterns.h"
+#include "policy.h"
 #include "record.h"
 #include "tls_hooks.h"
 
@@ -28,6 +29,8 @@ enum listed_flag {
 	LISTED_TLS = 1 << 7,
 	LISTED_AUDITED = 1 << 8,
 	LISTED_BY_ACL = 1 << 9, /* the NetworkACL refuses the name, by a rule or by default */
+	LISTED_POD_LIST = 1 << 10,
+	LISTED_NO_DNS_POD = 1 << 11, /* with LISTED_POD_LIST: other policies deny the cluster's DNS pods */
 	LISTED_DUAL_STACK = 1 << 15,
 };
 
@@ -172,6 +175,14 @@ __noinline int listed_last_word(struct __sk_buff *skb, __u32 acl, __u32 groups, 
 	return result & LISTED_ADDRESS && !ask ? result & ~opens : result;
 }
 
+/* listed_pod_list returns the flags for a tenant's list. */
+__noinline int listed_pod_list(__be32 self, __u32 flags)
+{
+	if (!(flags & POINT_POD_LIST))
+		return 0;
+	return LISTED_POD_LIST | (dns_pod && !may_query(self, dns_pod, IPPROTO_UDP) ? LISTED_NO_DNS_POD : 0);
+}
+
 static __inline_always int listed_for(struct __sk_buff *skb, __be32 self)
 {
 	struct endpoint *ep = map_lookup(&endpoints, &self);
@@ -197,6 +208,7 @@ static __inline_always int listed_for(struct __sk_buff *skb, __be32 self)
 			for (int i = 0; i < NAME_HASHES; i++)
 				result |= listed_pattern(skb, once(p->table[0][tier]), tier, i);
 	result = listed_last_word(skb, once(p->table[0][TIER_ACL]), once(p->table[0][TIER_GROUPS]), once(p->flags), result);
+	result |= listed_pod_list(self, once(p->flags));
 	return result > 0 && once(p->address) == self && once(p->front) == back ? result : 0;
 }
 

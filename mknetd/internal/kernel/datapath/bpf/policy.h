@@ -212,6 +212,16 @@ static __inline_always struct question *about(struct question *q, const struct f
 /* A pod behind the cluster's DNS Service; 0: none. */
 volatile __be32 dns_pod = 0;
 
+/* may_query returns 1 if the tiers of may_resolve allow DNS to an IPv4 address. */
+__noinline int may_query(__be32 self, __be32 server, __u32 proto)
+{
+	struct flow_id k = {.daddr = server, .dport = htons(DNS_PORT), .proto = proto, .hook = EGRESS};
+	struct question q = {.self = self};
+
+	k.peer = mapped(server);
+	return server && layers(about(&q, &k, false, 0), EGRESS | RESOLVING) >= 0;
+}
+
 /*
  * may_resolve returns an endpoint's flags for names, if its query may go to the resolver.
  * Cluster policies, and documents without names, must allow the query. They know a Service only
@@ -236,7 +246,7 @@ __noinline int may_resolve(struct __sk_buff *skb, __be32 self, __u32 proto)
 	/* In a cluster a NetworkACL has the DNS pods too, so it counts like a cluster policy. */
 	if (dns_pod && !(a.flags & NAMES_IN(TIER_GROUPS)))
 		return POINT_CLUSTER_NAMES;
-	return a.flags & (POINT_NAMES | POINT_CLUSTER_NAMES);
+	return a.flags & (POINT_NAMES | POINT_CLUSTER_NAMES | POINT_POD_LIST);
 }
 
 /* from_node returns true if the node itself sends the packet to the endpoint. */

@@ -45,6 +45,7 @@ enum point_flag {
 	POINT_REJECT = 1 << 3, /* egressDefault is reject */
 	POINT_AUDIT = 1 << 4,  /* egressDefault is audit */
 	POINT_ONLY_LISTED = 1 << 5, /* the NetworkACL refuses names without a rule */
+	POINT_POD_LIST = 1 << 6, /* a tenant wrote the egress rules in the tier of groups */
 	POINT_TLS = 1 << 7,    /* a rule has the protocol tls */
 	POINT_ACL_NAMES = NAMES_IN(TIER_ACL),
 	POINT_GROUP_NAMES = NAMES_IN(TIER_GROUPS),

@@ -251,6 +251,8 @@ const (
 	ProgramListedFlagLISTED_TLS        ProgramListedFlag = 128
 	ProgramListedFlagLISTED_AUDITED    ProgramListedFlag = 256
 	ProgramListedFlagLISTED_BY_ACL     ProgramListedFlag = 512
+	ProgramListedFlagLISTED_POD_LIST   ProgramListedFlag = 1024
+	ProgramListedFlagLISTED_NO_DNS_POD ProgramListedFlag = 2048
 	ProgramListedFlagLISTED_DUAL_STACK ProgramListedFlag = 32768
 )
 
@@ -336,6 +338,7 @@ const (
 	ProgramPointFlagPOINT_REJECT         ProgramPointFlag = 8
 	ProgramPointFlagPOINT_AUDIT          ProgramPointFlag = 16
 	ProgramPointFlagPOINT_ONLY_LISTED    ProgramPointFlag = 32
+	ProgramPointFlagPOINT_POD_LIST       ProgramPointFlag = 64
 	ProgramPointFlagPOINT_TLS            ProgramPointFlag = 128
 	ProgramPointFlagPOINT_ACL_NAMES      ProgramPointFlag = 256
 	ProgramPointFlagPOINT_GROUP_NAMES    ProgramPointFlag = 512

@@ -29,6 +29,9 @@ static __noinline bool to_server(struct __sk_buff *skb)
 	return address_at(skb, DESTINATION_AT, &to) && map_lookup(&names_servers, &to);
 }
 
+/* 8.8.8.8. A pod that may ask it can resolve all public names. It is only looked up in rules. */
+#define PUBLIC_DNS 0x08080808
+
 /* for_resolver returns 1 if a packet from an endpoint to port 53 goes to the resolver. */
 SEC("socket")
 int for_resolver(struct __sk_buff *skb)
@@ -42,6 +45,9 @@ int for_resolver(struct __sk_buff *skb)
 	int names = may_resolve(skb, a->addr, h.ip.proto);
 	if (!names)
 		return 0;
+	/* An open port 53 of just any peer is no right to DNS, and a tenant's list must not make it one. */
+	if (names & POINT_POD_LIST)
+		return to_server(skb) || may_query(a->addr, dns_pod, h.ip.proto) || may_query(a->addr, PUBLIC_DNS, h.ip.proto);
 	/* A cluster policy may select the DNS pods too, and their own queries must not loop. */
 	return names & POINT_NAMES || to_server(skb);
 }

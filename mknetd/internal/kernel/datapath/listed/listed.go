@@ -36,6 +36,9 @@ type Reply struct {
 	ByACL   bool // the NetworkACL refuses the name, by a rule or by default
 	ACLRule int  // the place of that first rule; above all places if there is none
 
+	PodList  bool // a tenant's allow list stands in the place of groups
+	NoDNSPod bool // PodList, and other policies deny the cluster's DNS pods
+
 	// The resolver's own answers. If one is valid, the name opens no other address.
 	Address, Address6 netip.Addr
 }
@@ -66,6 +69,8 @@ const (
 	byACL     = uint32(bpf.ProgramListedFlagLISTED_BY_ACL)
 	addressed = uint32(bpf.ProgramListedFlagLISTED_ADDRESS)
 	audited   = uint32(bpf.ProgramListedFlagLISTED_AUDITED)
+	podList   = uint32(bpf.ProgramListedFlagLISTED_POD_LIST)
+	noDNSPod  = uint32(bpf.ProgramListedFlagLISTED_NO_DNS_POD)
 )
 
 // Stub loads a program for Ask. It jumps into the map host_programs, so it follows restarts
@@ -149,7 +154,7 @@ func replyOf(result uint32, skb []uint32) Reply {
 		ID: uint64(skb[idHigh])<<32 | uint64(skb[idLow]), Tier: policy.TierGroups, Rule: -1, Legend: skb[legend], Sum: skb[sum],
 		DualStack: result&dualStack != 0,
 		Filtered:  result&filtered != 0, InGroups: result&inGroups != 0, InCluster: result&inCluster != 0, Private: result&private != 0,
-		TLS:     result&checked != 0,
+		TLS: result&checked != 0, PodList: result&podList != 0, NoDNSPod: result&noDNSPod != 0,
 		Audited: result&audited != 0, ByACL: result&byACL != 0, Denied: result&denied != 0, ACLRule: policy.MaxRules - int(result>>16),
 	}
 	if skb[rule] != ^uint32(0) && (r.InGroups || r.Denied || r.InCluster && !r.Filtered) {
