@@ -119,27 +119,6 @@ func (n *Node) publishKey(ctx context.Context, self machine, key string) error {
 	return nil
 }
 
-// fences returns the ranges that get an unreachable route behind the tunnel's routes. Such a route
-// outlives the devices, a flush of the firewall and a start of systemd-networkd.
-func (c Config) fences(self machine, others []machine) (ranges []netip.Prefix, err error) {
-	for _, r := range c.ClusterCIDRs {
-		hasNode := func(m machine) bool { return r.Contains(m.Addr) || r.Contains(m.IPv6.Addr) }
-		if hasNode(self) || slices.ContainsFunc(others, hasNode) {
-			err = fmt.Errorf("kubernetes.clusterCIDRs: %s has the address of a node: list only ranges of pods", r)
-		} else if r.Addr().Is4() || self.IPv6.Range.IsValid() {
-			ranges = append(ranges, r.Masked())
-		}
-	}
-	if c.Encrypt == encryptRequire {
-		var known []netip.Prefix
-		for _, m := range others {
-			known = append(known, m.ranges()...)
-		}
-		ranges = append(ranges, merge(known)...)
-	}
-	return ranges, err
-}
-
 // unencrypted names each node to which WireGuard carries nothing, with one Outage for each cause.
 func (t topology) unencrypted() (found []Outage) {
 	e, effect := t.Encryption, "packets of pods travel in clear: "

@@ -61,7 +61,7 @@ func (w *wireGuard) update(ctx context.Context, cfg Config, t topology, under un
 			e.Obstacles[p.Name] = p.obstacle
 			w.waiting = w.waiting || p.public != wgtypes.Key{}
 		}
-		// Under "require" WireGuard gets all packets. It queues them until a handshake, and an unused
+		// Under "require" WireGuard gets all packets. It queues them until a handshake, and the former
 		// peer bridges the time in which a Node lacks its key.
 		if _, taken := e.hops[p.Addr]; p.obstacle == "" || e.Required && (!taken || p.obstacle == noHandshake) {
 			e.hops[p.Addr] = hop{p.tunnelAddr(), d.link.Attrs().Index}
@@ -101,6 +101,9 @@ func (w *wireGuard) setPeers(d wire, peers []wirePeer) error {
 	}
 	for _, p := range peers {
 		delete(unused, p.public)
+		if key, alive := p.formerKey(d.Peers); alive {
+			delete(unused, key)
+		}
 		if c, needed := p.change(d.ListenPort); needed && p.public != (wgtypes.Key{}) {
 			changes = append(changes, c)
 		}
@@ -170,6 +173,9 @@ func ensureWire(self machine, under underlay, port int) (d wire, err error) {
 			return d, fmt.Errorf("UDP port %d: %w (if another program has it, set kubernetes.wireguardPort on all nodes)", port, err)
 		}
 		d.ListenPort, d.Peers = port, nil
+	}
+	if err == nil && d.FirewallMark != 0 {
+		err = configureWire(wgtypes.Config{FirewallMark: new(0)})
 	}
 	if err != nil || d.PrivateKey != (wgtypes.Key{}) {
 		return d, err

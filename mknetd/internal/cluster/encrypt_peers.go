@@ -36,6 +36,27 @@ func (p wirePeer) lastSeen() time.Time {
 	return p.have.LastHandshakeTime
 }
 
+// formerKey returns the key under which a node without a valid annotation still has a session. That
+// node may go on sending through WireGuard, and cannot mend its Node while its mknetd is down.
+func (p wirePeer) formerKey(have []wgtypes.Peer) (wgtypes.Key, bool) {
+	if p.obstacle == noKey || p.obstacle == badKey {
+		for _, p.have = range have {
+			if p.allows(p.Addr) && p.allows(p.tunnelAddr()) && p.hasSession() {
+				return p.have.PublicKey, true
+			}
+		}
+	}
+	return wgtypes.Key{}, false
+}
+
+// allows returns true if the device has this address for the peer.
+func (p wirePeer) allows(a netip.Addr) bool {
+	return slices.ContainsFunc(p.have.AllowedIPs, func(n net.IPNet) bool {
+		ones, bits := n.Mask.Size()
+		return ones == bits && n.IP.Equal(a.AsSlice())
+	})
+}
+
 // planPeers gives each key and each address to one node. The Node of a replaced or renamed machine
 // may still claim them: then the latest handshake decides, or else the newer Node wins.
 func planPeers(own wgtypes.Key, have []wgtypes.Peer, others []machine) []wirePeer {
@@ -81,7 +102,7 @@ func (p wirePeer) change(port int) (c wgtypes.PeerConfig, needed bool) {
 	}
 	for _, a := range p.allowed {
 		c.AllowedIPs = append(c.AllowedIPs, *ipNet(single(a)))
-		if !slices.ContainsFunc(p.have.AllowedIPs, func(n net.IPNet) bool { return n.String() == single(a).String() }) {
+		if !p.allows(a) {
 			c.ReplaceAllowedIPs = true
 		}
 	}

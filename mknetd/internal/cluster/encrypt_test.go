@@ -167,7 +167,8 @@ func TestRequireRepairsAndLeaksNothing(t *testing.T) {
 		a.reaches(t, b)
 		nothingInClear(t, "after "+damage, captured)
 	}
-	one.sh("wg set mknet-wg peer $(wg genkey | wg pubkey) allowed-ips 0.0.0.0/0" + wakeDaemon)
+	one.sh("wg set mknet-wg peer $(wg genkey | wg pubkey) allowed-ips 0.0.0.0/0; wg set mknet-wg fwmark 7" + wakeDaemon)
+	one.await("wg show mknet-wg fwmark", "off")
 	one.await("echo peers: $(wg show mknet-wg peers).", "peers: "+r.keyOf("n2")+".")
 	sendTo(t, b.ns, netip.MustParseAddr("10.244.9.9"), netip.MustParseAddr("fd00:244:9::9"))
 	nothingInClear(t, "with packets to the pods of an unknown node", captured)
@@ -177,6 +178,29 @@ func TestRequireRepairsAndLeaksNothing(t *testing.T) {
 	if left := one.sh("ip link; ip route show table all; nft list tables"); strings.Contains(left, "mknet") || strings.Contains(left, "10.244.") || strings.Contains(left, "fd00:244:") {
 		t.Errorf("purge leaves:\n%s", left)
 	}
+}
+
+func TestDamagedKeyOfNodeLosesNoPacket(t *testing.T) {
+	r := newRack(t)
+	one, two := r.plug(1), r.plug(2)
+	rollOut("prefer", one, two)
+	one.counts("encrypted", 1)
+	two.counts("encrypted", 1)
+	a, b := one.pod("a"), two.pod("b")
+	two.daemon.Kill() // or it would write its key again
+	key, flows := r.keyOf("n2"), netlab.NewFlows(t)
+	flows.Allow("pod to pod", a.ns, b.ns, netlab.At(b.Address.String(), 80))
+	for _, c := range []struct{ mode, annotation, state string }{{"require", "", "blocked"}, {"prefer", "damaged", "clear"}} {
+		rollOut(c.mode, one)
+		r.setKey("n2", c.annotation)
+		one.counts(c.state, 1)
+		one.sh("wg set mknet-wg peer $(wg genkey | wg pubkey)" + wakeDaemon) // its removal shows that drainTime is over
+		one.await("echo peers: $(wg show mknet-wg peers).", "peers: "+key+".")
+		flows.Wait()
+	}
+	flows.Stop()
+	r.tell("DELETED", "nodes", r.object("n2"))
+	one.await("echo peers: $(wg show mknet-wg peers).", "peers: .")
 }
 
 func TestRequireTakesOnlyEncryptedPacketsOfKernels(t *testing.T) {

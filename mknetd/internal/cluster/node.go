@@ -70,6 +70,8 @@ type memory struct {
 	// Releases without IPv6 skip these.
 	Range6  netip.Prefix   `json:"range6,omitzero"`
 	Others6 []netip.Prefix `json:"others6,omitempty"`
+
+	Seen []netip.Prefix `json:"seen,omitempty"` // see seenRanges
 }
 
 // routesIPv6 returns true if the node routes the IPv6 pod ranges.

@@ -64,7 +64,7 @@ func Probe(ctx context.Context, stateDir string) ([]Outage, error) {
 	if err != nil {
 		return nil, err
 	}
-	return append(t.unencrypted(), t.explain(down, filtered, narrow, without6)...), nil
+	return slices.Concat(t.unencrypted(), t.missingFences(), t.explain(down, filtered, narrow, without6)), nil
 }
 
 // outage returns one Outage that names up to limit of the nodes, or none without nodes.

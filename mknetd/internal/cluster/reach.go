@@ -26,7 +26,8 @@ type topology struct {
 	Port     int // of the tunnel; 0 with direct routes
 	MTUBytes int // of packets between pods of two nodes
 
-	Encryption encryption `json:",omitzero"`
+	Encryption encryption     `json:",omitzero"`
+	Unfenced   []netip.Prefix `json:",omitempty"`
 }
 
 var errNotListed = errors.New("the API server has not listed all nodes, pods and policies yet")
@@ -85,8 +86,9 @@ func (n *Node) keep(ctx context.Context, listed <-chan struct{}) {
 	}
 }
 
-// guardUntil repairs the guard of the stored nodes until the API server has listed the present
-// ones, because the tunnel outlives a flush. It returns false if ctx ends.
+// guardUntil repairs the guard and the fences of the stored nodes until the API server has listed
+// the present ones. The tunnel outlives a flush, and the fence of a wrong clusterCIDRs may hide the
+// API server. It returns false if ctx ends.
 func (n *Node) guardUntil(ctx context.Context, listed <-chan struct{}) bool {
 	for stored := n.published; ; {
 		if stored.Port != 0 && n.memory.Range.IsValid() && stored.Self.Range == n.memory.Range {
@@ -95,7 +97,7 @@ func (n *Node) guardUntil(ctx context.Context, listed <-chan struct{}) bool {
 				stored.Encryption.Required = n.cfg.Encrypt == encryptRequire
 				err = guard(stored.Self, under.local, stored.Port, stored.Others, stored.Encryption)
 			}
-			n.setTrouble(cmp.Or(err, errNotListed))
+			n.setTrouble(cmp.Or(err, n.fence(stored), errNotListed))
 		}
 		select {
 		case <-listed:
@@ -169,13 +171,14 @@ func (n *Node) reachRanges(ctx context.Context, others []machine) error {
 		ranges, ranges6 = append(ranges, m.Range), append(ranges6, m.ranges()[1:]...)
 	}
 	ranges, ranges6 = merge(ranges), merge(ranges6)
-	if slices.Equal(ranges, n.memory.Others) && slices.Equal(ranges6, n.memory.Others6) {
+	seen := n.seenRanges()
+	if slices.Equal(ranges, n.memory.Others) && slices.Equal(ranges6, n.memory.Others6) && (seen != nil || n.memory.Seen == nil) {
 		return nil
 	}
 	if err := n.cfg.Reach(ctx, slices.Concat(ranges, ranges6)); err != nil {
 		return err
 	}
-	n.memory.Others, n.memory.Others6 = ranges, ranges6
+	n.memory.Others, n.memory.Others6, n.memory.Seen = ranges, ranges6, seen
 	return n.remember()
 }
 
@@ -200,7 +203,7 @@ func (n *Node) reach(ctx context.Context, self machine, others []machine) error 
 	if err != nil {
 		return err
 	}
-	now := topology{Self: self, Others: others, MTUBytes: under.mtuBytes}
+	now := topology{Self: self, Others: others, MTUBytes: under.mtuBytes, Unfenced: n.unfenced()}
 	if !n.cfg.Direct {
 		now.Port, now.MTUBytes = cmp.Or(n.cfg.Port, vxlanPort), under.mtuBytes-n.cfg.headerBytes()
 	}
@@ -212,8 +215,7 @@ func (n *Node) reach(ctx context.Context, self machine, others []machine) error 
 			now.Others[i].IPv6 = peer{}
 		}
 	}
-	fences, err := n.cfg.fences(now.Self, now.Others)
-	err = errors.Join(unfit, err, routeOwnRanges(now.Self.ranges(), fences...)) // first: our earlier range may be that of a peer now
+	err = errors.Join(unfit, n.fence(now)) // first: our earlier range may be that of a peer now
 	if n.cfg.Direct {
 		return errors.Join(err, routeDirectly(now.Others), n.publish(now), n.publishKey(ctx, self, ""))
 	}

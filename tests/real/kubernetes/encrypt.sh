@@ -24,7 +24,7 @@ healthy() { doctor && echo healthy; }
 page() { PAGE=docs/encryption.md timeout --foreground 20m "$here/page.sh" "Turn it on and off" "$1" &>> "$state/log/helm"; }
 roll() { page "/=prefer/!d; s/=prefer/=$1/"; } # MODE
 there_and_back() {
-	page '/=prefer/s/--reuse-values/--install --take-ownership --force-conflicts --set ipv6=true/'
+	page '/=prefer/s/--reuse-values/--install --take-ownership --force-conflicts --set ipv6=true/'"; s|10.244.0.0/16|$pods|"
 	soon "doctor finds nothing" '^healthy$' healthy
 	check "each Node has a key" '^2$' keys
 	check "the range of an unknown node is refused" "no route to host" host_call node1 10.244.200.2

@@ -15,7 +15,7 @@ sed "s/10.96.0.10/$dns/" "$here/coredns.yaml" | k apply -f - > "$state/log/apply
 wait
 for node in $nodes; do wait_for 300 "Node $node" k get node "$node"; done
 [ "${2:-}" != bare ] || exit 0
-sed -e 's/^      routes: .*/&\n      ipv6: true/' -e "${ENCRYPT:+s/      routes: /      encrypt: $ENCRYPT\n&/}" "$repo/deploy/mknet.yaml" > "$state/mknet.yaml"
+sed -e 's/^      routes: .*/&\n      ipv6: true/' -e "${ENCRYPT:+s|      routes: |      encrypt: $ENCRYPT\n      clusterCIDRs: [${pods/,/, }]\n&|}" "$repo/deploy/mknet.yaml" > "$state/mknet.yaml"
 # Both clusters write bin/mknet.tar.
 flock "$bin/install.lock" "$here/page.sh" Install "s|deploy/mknet.yaml|$state/mknet.yaml|" &> "$state/log/install" || { cat "$state/log/install"; exit 1; }
 wait_for 180 "DNS" on admin kubectl -n kube-system rollout status deployment/coredns --timeout 1s
