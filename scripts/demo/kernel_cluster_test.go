@@ -2,7 +2,7 @@
 
 package main
 
-// encryptedNodes runs two more mknetd as the nodes of a cluster. The machine has no wireguard-go,
+// encryptedNodes runs two mknetd as the nodes of a cluster. The machine has no wireguard-go,
 // so the test passes only with the kernel's WireGuard.
 func (d *demo) encryptedNodes() {
 	d.chapter("Two nodes with WireGuard")

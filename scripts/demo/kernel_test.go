@@ -17,11 +17,20 @@ var images = flag.String("images", "twokernel", "folder below bin with the kerne
 // TestKernel sends packets through each part of mknet that depends on the host's kernel.
 // `make kernels` runs it for each kernel. The host and the child are virtual machines.
 func TestKernel(t *testing.T) {
-	s := &show{out: t.Output(), brief: true}
 	bin := filepath.Dir(netlab.Program(t, "mknetd"))
 	vm := twokernel.Machine{Images: bin + "/" + *images, OwnClock: true}
-	if err := playWith(vm, s, bin, "kernels", (*demo).mainJob); err != nil || s.failed > 0 {
-		t.Errorf("error %v, %d steps failed", err, s.failed)
+	run := func(name string, story func(*demo)) {
+		t.Run(name, func(t *testing.T) {
+			s := &show{out: t.Output(), brief: true}
+			if err := playWith(vm, s, bin, "kernels", story); err != nil || s.failed > 0 {
+				t.Errorf("error %v, %d steps failed", err, s.failed)
+			}
+		})
+	}
+	run("node", (*demo).mainJob)
+	// This takes minutes, and each change waits for the oldest kernel in CI.
+	if !minimal() && filepath.Base(*images) != oldestKernel {
+		run("cluster", (*demo).encryptedNodes)
 	}
 }
 
@@ -87,9 +96,6 @@ echo '{"cniVersion":"1.0.0","name":"'$mode'","plugins":[{"type":"mk-cni","mode":
 	d.step("purge", host, "mknetd purge --yes", expect{})
 	d.step("nothing is left on the host", host, "ip -o link; ip route; iptables-save; nft list tables; ls /sys/fs/bpf; for n in pod vm "+c.name+"; do ip -n $n -o link; done",
 		expect{lacks: []string{"mkv", "mkhost", "lxc", "MK-", "MKNET", "mknet", "eth0", "tap0", "172.30."}})
-	if !minimal() {
-		d.encryptedNodes()
-	}
 }
 
 const kernelCheck = "mknetd doctor --check kernel"
