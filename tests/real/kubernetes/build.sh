@@ -76,7 +76,7 @@ image tools /bin/sleep 2147483647
 if [[ $parts =~ " upgrade " ]]; then
 	"$repo/tests/slow/compat/build.sh"
 	mkdir -p "$release/src/bin"
-	cp "$release"/{mknetd,mk-cni} "$repo/bin/portmap" "$release/src/bin/"
+	cp "$release"/{mknetd,mk-cni} "$repo"/bin/{portmap,loopback} "$release/src/bin/"
 	env -C "$release/src" scripts/image.sh "$release/mknet.tar"
 fi
 

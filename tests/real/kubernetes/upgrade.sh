@@ -24,7 +24,6 @@ old_daemons() { # how many nodes run the release
 		jq -rs --arg release "${release##*/}" '"\(map(select(.version == $release)) | length) of \(length)"'
 }
 
-for node in $nodes; do on "$node" cp "$repo/bin/loopback" /opt/cni/bin/; done # as users of the release had to
 install_release
 . "$here/traffic.sh"
 during "update from ${release##*/}" none 4 2 update
