@@ -74,9 +74,10 @@ func benchBusy(o options) (report.Figures, error) {
 		kinds: callKinds, measures: []string{"busy-calls"}, base: ptp,
 		columns: []report.Column{
 			milliseconds("add", "ADD ms"), ratio("add-growth", "times empty"), ratio("add-daemon-growth", "mknetd's cpu, times empty"),
-			milliseconds("add-used", "ADD of a used address"), milliseconds("del", "DEL ms"), ratio("del-growth", "times empty"),
+			milliseconds("add-used", "ADD of a used address"), ratio("add-used-growth", "times empty"),
+			milliseconds("del", "DEL ms"), ratio("del-growth", "times empty"),
 		},
-		goals: map[string]report.Goal{"mknet.add-growth": atMost(1.3), "mknet.add-daemon-growth": atMost(1.3)},
+		goals: map[string]report.Goal{"mknet.add-growth": atMost(1.3), "mknet.add-daemon-growth": atMost(1.3), "mknet.add-used-growth": atMost(1.3)},
 	}.table(o, "busy", 3)
 }
 
@@ -84,12 +85,13 @@ func benchBusy(o options) (report.Figures, error) {
 // namespaces share the kernel's table.
 func (n *node) busyCalls(window time.Duration, s report.Sample) error {
 	empty := report.Sample{}
-	err := errors.Join(beginFlows(1), n.singleCalls(window, empty), beginFlows(busyConnections), n.singleCalls(window, s), n.addUsed(s))
+	err := errors.Join(beginFlows(1), n.singleCalls(window, empty), n.addUsed(empty),
+		beginFlows(busyConnections), n.singleCalls(window, s), n.addUsed(s))
 	count, _ := netlab.Try("conntrack", "-C")
 	if have, _ := strconv.Atoi(strings.TrimSpace(count)); have < busyConnections {
 		err = errors.Join(err, fmt.Errorf("conntrack has %q entries, want %d", count, busyConnections))
 	}
-	for _, name := range []string{"add", "add-daemon", "del"} {
+	for _, name := range []string{"add", "add-daemon", "add-used", "del"} {
 		if empty[name] > 0 {
 			s[name+"-growth"] = s[name] / empty[name]
 		}

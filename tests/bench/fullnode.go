@@ -164,6 +164,10 @@ func (f *fullNode) fill() error {
 		}
 		costs = append(costs, s["add-cpu"])
 		f.note(fmt.Sprint("add-cpu.to-", size), s["add-cpu"], "ms")
+		if err := f.worker.Ask(nodeRequest{Measures: []string{"idle-memory"}}, &s); err != nil {
+			return err
+		}
+		f.note(fmt.Sprint("mknetd-memory.at-", size), s["idle-memory"], "MiB")
 		f.note(fmt.Sprint("memory-left.at-", size), sumOf("/proc/meminfo", "MemAvailable:")/1024, "MiB")
 	}
 	f.note("add-cpu.last/first", costs[fillSteps-1]/costs[0], "x")
