@@ -60,13 +60,13 @@ func run(verb, target string, args []string) error {
 }
 
 // fewButLong are the packages with a test that takes as long as many others.
-var fewButLong = []string{"scripts/demo", "tests/slow/conformance", "tests/slow/crash"}
+var fewButLong = []string{"scripts/demo", "tests/node/repair", "tests/slow/conformance", "tests/slow/crash"}
 
 // longestFirst orders packages so that no long one runs alone at the end.
 func longestFirst(counts map[string]int) []string {
 	cost := func(dir string) int {
 		if slices.Contains(fewButLong, dir) {
-			return 600
+			return max(600, 20*counts[dir])
 		}
 		if strings.HasPrefix(dir, "tests/") { // most of these tests start a node
 			return 20 * counts[dir]
