@@ -245,7 +245,10 @@ func TestTenantsInTheKernel(t *testing.T) {
 	last := tenantPod(4200)
 	last.Status.PodIPs[0].IP = podThere
 	s.tell("ADDED", "pods", last)
-	_, client := add("client", "") // its ADD waits for the pods before it
+	// On a busy machine these pods take longer than an ADD waits. The Event of a later one marks their end.
+	s.tell("ADDED", "pods", annotated(localPod(4201), allowKey, "marker.example:0"))
+	s.waitForEvent(t, "marker.example")
+	_, client := add("client", "")
 	s.tell("ADDED", "networkpolicies", tenantPolicy("shop", "in", "{ingress: [{from: [{namespaceSelector: {}}]}]}"))
 	eventually(t, "the policy is in force", func() bool { return netlab.Closed(n.Internet, inside) })
 	netlab.MustConnect(t, client, inside)
