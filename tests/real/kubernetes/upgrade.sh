@@ -35,7 +35,7 @@ during "update with Helm" none 4 2 use_helm
 check "Helm has updated both nodes" '^0 of 2$' old_daemons
 pod default/four node1
 check "an upgrade alone gives no pod IPv6" '^[0-9.]+ none$' echo "$(ip_of default/four)" "$(ip6_of default/four || echo none)"
-turn_on() { "$here/page.sh" "Install with Helm" 's/^helm .*/& --set ipv6=true/' >> "$state/log/helm"; }
+turn_on() { "$here/page.sh" "Install with Helm" 's/^helm .*/& --force-conflicts --set ipv6=true/' >> "$state/log/helm"; }
 during "Helm turns IPv6 on" none 4 2 turn_on
 pod default/six node1
 check "then new pods get it" '^[0-9.]+ fd00:244:' echo "$(ip_of default/six)" "$(ip6_of default/six)"
