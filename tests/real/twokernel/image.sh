@@ -23,7 +23,9 @@ tools+=" $(ls /usr/sbin/ip{,6}tables* /usr/lib/x86_64-linux-gnu/xtables/*.so)"
 cp -L --parents $(ldd $tools 2>/dev/null | awk '/\(0x/ { print $(NF-1) }' | grep / | sort -u) $tools root/
 ln -s bash root/usr/bin/sh
 cp "$bin"/{mknetd,mk-cni,mk-shim,mk-agent,tools/cnitool} root/mknet/
-for test in "$bin"/tools/{hostile,cluster}.test; do [ ! -e "$test" ] || cp "$test" root/mknet/; done # of make kernels
+# Each file takes memory of the guest, so it gets only the test that make kernels runs there.
+if [ "${3:-6.1}" = 6.1 ]; then test=hostile.test; else test=cluster.test; fi
+[ ! -e "$bin/tools/$test" ] || cp "$bin/tools/$test" root/mknet/
 # Key and certificate of the TLS server.
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -subj /CN=demo.test -keyout - >root/etc/site.pem 2>/dev/null
 
