@@ -3,8 +3,8 @@
 SHELL       := bash
 .SHELLFLAGS := -euo pipefail -c
 export CGO_ENABLED := 0
-# With equal flags, programs, tests and tools share their compiled packages.
-export GOFLAGS := $(shell PATH=$$PATH:/usr/local/go/bin go env GOFLAGS) -trimpath
+# With equal flags, programs, tests and tools share their compiled packages. The linker would only strip their DWARF.
+export GOFLAGS := $(shell PATH=$$PATH:/usr/local/go/bin go env GOFLAGS) -trimpath -gcflags=all=-dwarf=false
 export PATH := $(PATH):/usr/sbin:/sbin:/usr/local/go/bin
 
 VERSION ?= $(shell scripts/version.sh)
