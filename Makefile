@@ -213,7 +213,7 @@ bench-policy: setup build ## measure the cost of policies, iptables and nft; BEN
 	@scripts/setup.sh tests/bench/packages.txt
 	@go test -run '^$$' -bench '^Benchmark(Policy|Trace)$$' -benchtime 1x ./mknetd/internal/kernel/datapath | grep -v ' ns/op'
 	@go test -run '^$$' -bench '^BenchmarkPacket$$' -benchtime 1x ./mknetd/internal/kernel/firewall | grep -v ' ns/op'
-	go run ./tests/bench policy
+	go run ./tests/bench policy -rounds 15
 
 bench-node: setup build reference engines ## measure ADD, DEL and a TAP beside ptp, a container beside Docker's bridge, and nodes with 4,096 endpoints; BENCH_OUT=DIR writes node.json
 	@scripts/setup.sh tests/bench/packages.txt

@@ -16,7 +16,7 @@ func atMost(bound float64) report.Goal { return report.Goal{AtMost: true, Bound:
 
 var goals = map[string]report.Goal{
 	"first.lost": atMost(0), "first.wrong-records": atMost(0), "first.upgrades": {Bound: 1},
-	"mknet.known-cpu/dnsmasq": atMost(2), "mknet.new-cpu/dnsmasq": atMost(2),
+	"mknet.known-cpu/dnsmasq": atMost(1.8), "mknet.new-cpu/dnsmasq": atMost(1.8),
 	"name.connect-cpu/cidr": atMost(1.03), "name.connect-cpu/unrecorded": atMost(1.05), "rejected.p99": atMost(1),
 	"tls.hello-cpu/tcp": atMost(1.25), "tls.byte-cpu/tcp": atMost(1.1), "tls.hello-cpu/nginx": atMost(1), "tls.hello-cpu/haproxy": atMost(1),
 	"full.set": atMost(5), "full.set/empty": atMost(1.2), "full.set-p99": atMost(20), "full.set-rate": {Bound: 500},

@@ -2,9 +2,11 @@ package datapath
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"os"
 	"runtime"
+	"slices"
 	"testing"
 	"time"
 
@@ -109,7 +111,7 @@ func (l *policyLab) tableCosts() map[string]cost {
 // BenchmarkPolicy (`make bench-policy`) measures the cost of policy for packets,
 // changes and memory, with 16, 128 and 1,024 rules. It compares variants within one
 // round, because a busy machine slows all of them down. With BENCH_OUT=DIR it writes
-// policy.json, which `bench policy` of tests/bench extends.
+// rules.json.
 func BenchmarkPolicy(b *testing.B) {
 	counts := []int{16, 128, 1024}
 	l := newPolicyLab(b, Config{Flows: DefaultFlows}, endpoint.Multikernel, "10.9.0.10", "10.9.0.11", "10.9.0.12", "10.9.0.20", "10.9.0.21", "10.9.0.22", "10.9.0.30")
@@ -159,7 +161,7 @@ func BenchmarkPolicy(b *testing.B) {
 	goal("known-flow.1024-rules/16-rules", report.Median(knownFlow), "x", 1.15)
 
 	costs := l.tableCosts()
-	for _, name := range []string{"list", "dump", "collect-65536", "collect-0"} {
+	for _, name := range slices.Sorted(maps.Keys(costs)) {
 		c := costs[name]
 		goal(name+".262144-entries", milliseconds(c.cpu), "ms", 500)
 		say(name+"-wall.262144-entries", milliseconds(c.wall), "ms")
