@@ -35,6 +35,7 @@ import (
 
 	"mknet/mk-agent/internal/agent"
 	"mknet/mk-agent/internal/identity"
+	"mknet/shim/pump"
 	"mknet/shim/session"
 	"mknet/shim/transport"
 	"mknet/spec/usage"
@@ -59,6 +60,7 @@ func (e *coded) Error() string { return e.err.Error() }
 func (e *coded) Unwrap() error { return e.err }
 
 func main() {
+	pump.ReserveThreads()
 	cmd := command()
 	err := cmd.Execute()
 	if err == nil {

@@ -77,6 +77,7 @@ func (e *usageError) Error() string { return e.err.Error() }
 func (e *usageError) Unwrap() error { return e.err }
 
 func main() {
+	data.ReserveThreads()
 	root := &cobra.Command{
 		Use: "mk-shim", Short: "carry packets between an endpoint and its child kernel", Long: "mk-shim carries packets between an endpoint and its child kernel.\n\n" + exitHelp,
 		Version: version.Version, SilenceErrors: true, SilenceUsage: true,

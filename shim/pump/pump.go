@@ -33,7 +33,7 @@ const DefaultDeadAfter = 5 * time.Second
 const CloseGrace = 250 * time.Millisecond
 
 // Lane is one connection of a session. Lane 0 carries bulk traffic; the last one
-// carries the rest and the control frames.
+// carries the rest.
 type Lane struct {
 	Conn net.Conn
 	// Send and Receive encrypt the frames of this lane. Both are nil in a session that is

@@ -58,8 +58,10 @@ func newReceiver(s *session, l *lane, q device) *receiver {
 // until the peer closes the connection.
 func (s *session) receive(l *lane, q device) {
 	r := newReceiver(s, l, q)
+	raw, leave := l.reader(l.socket.raw)
+	defer leave()
 	for {
-		n, err := l.socket.read(r.buf[r.end:])
+		n, err := l.socket.read(raw, r.buf[r.end:])
 		switch {
 		case s.ended():
 			// Read on until the peer has closed its end, see session.run.
@@ -121,7 +123,7 @@ func (r *receiver) account() {
 		r.packets, r.bytes = 0, 0
 	}
 	if c, due := r.l.granted.Due(); due {
-		r.s.latency().writer.sendCredit(c)
+		r.l.writer.sendCredit(c) // on the latency lane, each report would wake the peer's urgentReader
 	}
 }
 

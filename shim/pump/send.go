@@ -55,7 +55,9 @@ func (b *sender) reset() {
 // waits, and the kernel drops packets when the queue is full.
 func (s *session) send(q device, l *lane) {
 	b := newSender(s, l, q.VnetHeader())
-	raw, fill := q.SyscallConn(), b.fill
+	raw, leave := l.reader(q.SyscallConn())
+	defer leave()
+	fill := b.fill
 	if s.cfg.MaxMessageBytes > 0 {
 		b.backlog, fill = new(backlog), b.fillFairly
 	}

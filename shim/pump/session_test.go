@@ -165,6 +165,17 @@ func TestBeyondCreditEndsTheSession(t *testing.T) {
 	peers[1].expectClose(t, wire.Protocol)
 }
 
+func TestCreditTravelsOnItsOwnLane(t *testing.T) {
+	small := wire.Window{Bytes: wire.MinWindowBytes, Messages: wire.MinWindowMessages}
+	_, peers, _, _ := alone(t, func(c *Config, _ []Lane) { c.Grant = []wire.Window{small, small} })
+	for lane, p := range peers {
+		p.send(t, bytes.Repeat(wire.Append(nil, wire.Data, packet(30, 2, 0)), wire.MinWindowMessages/2))
+		if f := p.next(t, wire.Ping); f.Type != wire.Credits || int(wire.CreditOf(f.Body).Lane) != lane {
+			t.Errorf("lane %d got %+v, want its own credit", lane, f)
+		}
+	}
+}
+
 func TestWithoutCreditNothingIsRead(t *testing.T) {
 	const window = wire.MinWindowBytes
 	r, peers, kernel, c := alone(t, func(c *Config, _ []Lane) {
@@ -192,7 +203,7 @@ func TestWithoutCreditNothingIsRead(t *testing.T) {
 		}
 		return nil
 	})
-	// Each report allows the next frames, but never more than the window.
+	// Each report allows the next frames, but never more than the window. Up to 0.4, all come on the last lane.
 	for range 20 {
 		peers[1].send(t, wire.AppendCredit(nil, wire.Credit{Lane: 0, Bytes: got.Bytes, Frames: got.Frames}))
 		f := peers[0].next(t, wire.Ping)

@@ -60,12 +60,12 @@ func newSocket(conn net.Conn) *socket {
 	return s
 }
 
-// read waits for at least one byte.
-func (s *socket) read(b []byte) (int, error) {
-	if s.raw == nil {
+// read waits for at least one byte. raw is s.raw, or wraps it.
+func (s *socket) read(raw syscall.RawConn, b []byte) (int, error) {
+	if raw == nil {
 		return s.conn.Read(b)
 	}
-	n, err := s.in.run(s.raw.Read, b, true)
+	n, err := s.in.run(raw.Read, b, true)
 	if n == 0 && err == nil {
 		return 0, io.EOF
 	}

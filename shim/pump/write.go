@@ -35,8 +35,8 @@ type writer struct {
 // controlFrames are the frames that wait to be sent. A newer frame replaces one of the same
 // kind, so that a peer cannot make them use more memory.
 type controlFrames struct {
-	credits    [wire.MaxLanes]wire.Credit
-	hasCredit  [wire.MaxLanes]bool
+	credit     wire.Credit
+	hasCredit  bool
 	ping, pong uint64
 	hasPing    bool
 	hasPong    bool
@@ -105,7 +105,7 @@ func (w *writer) transmit(b []byte) error {
 
 func (w *writer) sendCredit(c wire.Credit) {
 	w.control.Lock()
-	w.control.frames.credits[c.Lane], w.control.frames.hasCredit[c.Lane] = c, true
+	w.control.frames.credit, w.control.frames.hasCredit = c, true
 	w.control.Unlock()
 	w.writeNow()
 }
@@ -132,10 +132,8 @@ func (w *writer) takeControl() []byte {
 	w.control.frames = controlFrames{}
 	w.control.Unlock()
 	b := w.buf
-	for i, c := range f.credits {
-		if f.hasCredit[i] {
-			b = wire.AppendCredit(b, c)
-		}
+	if f.hasCredit {
+		b = wire.AppendCredit(b, f.credit)
 	}
 	if f.hasPong {
 		b = wire.AppendPing(b, wire.Pong, f.pong)

@@ -76,6 +76,7 @@ func TestConfineWithSeccompAlone(t *testing.T) {
 		"change a link":           unix.IoctlIfreq(socket, unix.SIOCSIFFLAGS, lo),
 		"signal through a socket": errorOf(unix.FcntlInt(uintptr(socket), unix.F_SETOWN, os.Getppid())),
 		"signal another process":  unix.Kill(os.Getppid(), 0),
+		"slow another process":    unix.SchedSetAttr(os.Getppid(), &unix.SchedAttr{Nice: 1}, 0),
 		"open a netlink socket":   errorOf(unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW, 0)),
 		"change a file's mode":    os.Chmod(others+"/file", 0o666),
 		"truncate a file":         os.Truncate(others+"/file", 0),
@@ -106,6 +107,14 @@ func TestConfine(t *testing.T) {
 		"rename a directory": os.Rename(others+"/empty", others+"/moved"),
 		"start a program":    unix.Exec("/bin/false", []string{"false"}, nil),
 	})
+	runtime.LockOSThread()
+	attr, err := unix.SchedGetAttr(0, 0)
+	if err == nil {
+		err = unix.SchedSetAttr(0, attr, 0)
+	}
+	if err != nil {
+		t.Errorf("its own time slice: %v", err)
+	}
 	// Confine holds for every thread, also for later ones.
 	for range 20 {
 		go func() {

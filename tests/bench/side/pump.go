@@ -32,6 +32,7 @@ const MTUBytes = 1400
 func carry(o options) (r Result, err error) {
 	ctx, cancel := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer cancel()
+	pump.ReserveThreads() // as mk-shim and mk-agent do
 	queues, err := open(o)
 	if err != nil {
 		return r, err

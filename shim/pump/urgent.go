@@ -1,0 +1,97 @@
+package pump
+
+import (
+	"runtime"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	busyPeriod = 100 * time.Millisecond
+	busyBytes  = 8 << 20 // in a period; less leaves the threads idle most of the time
+
+	// From Linux 6.12, a waking thread preempts one with a longer slice. Its share of the CPU stays.
+	shortSlice = 100 * time.Microsecond
+)
+
+var threadsReserved atomic.Bool
+
+// ReserveThreads lets small packets overtake bulk traffic on the CPUs too. It raises GOMAXPROCS
+// by two, so it is for a program that runs one session at a time. Call it before Run.
+func ReserveThreads() {
+	if !threadsReserved.Swap(true) {
+		runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + 2)
+	}
+}
+
+// urgentReader reads for the latency lane. Go looks at its poller only if a thread has nothing else to
+// do. So in a busy session this reader waits on a thread of its own. That would slow an idle session.
+//
+// Only one goroutine may read, and it must call leave at its end.
+type urgentReader struct {
+	syscall.RawConn
+	counters *Counters
+
+	looked time.Time
+	bytes  uint64 // of the session at that time
+	busy   bool
+
+	try, step func(fd uintptr) bool // fields, so that no packet allocates
+	done      bool
+}
+
+// reader returns raw, or an urgentReader if the lane needs one.
+func (l *lane) reader(raw syscall.RawConn) (_ syscall.RawConn, leave func()) {
+	if l.index == 0 || raw == nil || !threadsReserved.Load() {
+		return raw, func() {}
+	}
+	u := &urgentReader{RawConn: raw, counters: l.s.cfg.Counters}
+	u.step = u.tryOrWait
+	return u, func() { u.setBusy(false) }
+}
+
+// Read starts again after each wait, because only RawConn sees a deadline or a Close.
+func (u *urgentReader) Read(try func(fd uintptr) bool) (err error) {
+	for u.try, u.done = try, false; !u.done && err == nil; {
+		err = u.RawConn.Read(u.step)
+	}
+	return err
+}
+
+func (u *urgentReader) tryOrWait(fd uintptr) bool {
+	if u.done = u.try(fd); u.done {
+		return true
+	}
+	if passed := time.Since(u.looked); passed >= busyPeriod {
+		bytes := u.counters.rxBytes.Load() + u.counters.txBytes.Load()
+		u.setBusy((bytes-u.bytes)/uint64(passed/busyPeriod) >= busyBytes)
+		u.looked, u.bytes = time.Now(), bytes
+	}
+	if u.busy { // after an error, the next try tells more
+		_, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, int(busyPeriod.Milliseconds()))
+	}
+	return u.busy
+}
+
+func (u *urgentReader) setBusy(busy bool) {
+	switch {
+	case busy && !u.busy:
+		runtime.LockOSThread()
+		setSlice(shortSlice)
+	case !busy && u.busy:
+		setSlice(0)
+		runtime.UnlockOSThread()
+	}
+	u.busy = busy
+}
+
+// setSlice keeps the thread's policy and nice value. 0 is the kernel's default. A failure only costs latency.
+func setSlice(slice time.Duration) {
+	if attr, err := unix.SchedGetAttr(0, 0); err == nil && attr.Policy == unix.SCHED_NORMAL {
+		attr.Runtime = uint64(slice)
+		_ = unix.SchedSetAttr(0, attr, 0)
+	}
+}
