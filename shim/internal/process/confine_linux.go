@@ -19,7 +19,17 @@ import (
 //
 // The process is still user 0, for which other daemons open their sockets.
 func Confine(folders []string, capabilities ...int) error {
-	return errors.Join(keepCapabilities(capabilities), keepFolders(folders), filterCalls())
+	return errors.Join(keepCapabilities(capabilities), keepPriority(), keepFolders(folders), filterCalls())
+}
+
+// keepPriority forbids a higher priority. The filter cannot, because sched_setattr takes a pointer.
+func keepPriority() error {
+	for _, resource := range []int{unix.RLIMIT_NICE, unix.RLIMIT_RTPRIO} {
+		if err := unix.Setrlimit(resource, new(unix.Rlimit)); err != nil {
+			return fmt.Errorf("limit the priority: %w", err)
+		}
+	}
+	return nil
 }
 
 func keepCapabilities(capabilities []int) error {

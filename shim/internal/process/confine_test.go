@@ -134,4 +134,28 @@ func TestConfine(t *testing.T) {
 	}
 }
 
+func TestConfineKeepsThePriority(t *testing.T) {
+	suite.Attack(t)
+	if _, _, inside := ownProcess(t); !inside {
+		return
+	}
+	runtime.LockOSThread()
+	for _, resource := range []int{unix.RLIMIT_NICE, unix.RLIMIT_RTPRIO} {
+		if err := unix.Setrlimit(resource, &unix.Rlimit{Cur: 40, Max: 40}); err != nil {
+			t.Logf("without CAP_SYS_RESOURCE, only the inherited limit is tried: %v", err)
+		}
+	}
+	if err := errors.Join(unix.SchedSetAttr(0, &unix.SchedAttr{Nice: -1}, 0), Confine(nil)); err != nil {
+		t.Fatal(err)
+	}
+	if err := unix.SchedSetAttr(0, &unix.SchedAttr{Nice: -1, Runtime: 100_000}, 0); err != nil {
+		t.Errorf("a short slice with the operator's nice value: %v", err)
+	}
+	for _, attr := range []unix.SchedAttr{{Nice: -2}, {Policy: unix.SCHED_FIFO, Priority: 1}} {
+		if err := unix.SchedSetAttr(0, &attr, 0); !errors.Is(err, unix.EPERM) {
+			t.Errorf("%+v: got %v, want a refusal", attr, err)
+		}
+	}
+}
+
 func errorOf(_ int, err error) error { return err }
