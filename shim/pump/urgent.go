@@ -79,7 +79,7 @@ func (u *urgentReader) tryOrWait(fd uintptr) bool {
 func (u *urgentReader) setBusy(busy bool) {
 	switch {
 	case busy && !u.busy:
-		runtime.LockOSThread()
+		runtime.LockOSThread() //nolint:forbidigo // the slice belongs to a thread; its namespaces stay
 		setSlice(shortSlice)
 	case !busy && u.busy:
 		setSlice(0)
