@@ -65,7 +65,7 @@ func (l *lane) pong(token uint64) {
 		return
 	}
 	r.waiting = false
-	if l == l.s.latency() {
+	if int(l.index) == len(l.s.lanes)-1 { // the lane of small packets
 		l.s.cfg.Counters.rtt.Store(int64(max(time.Since(r.sent), 1)))
 	}
 }

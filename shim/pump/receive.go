@@ -123,7 +123,7 @@ func (r *receiver) account() {
 		r.packets, r.bytes = 0, 0
 	}
 	if c, due := r.l.granted.Due(); due {
-		r.l.writer.sendCredit(c) // on the latency lane, each report would wake the peer's urgentReader
+		r.l.writer.sendCredit(c) // on its own lane, so that bulk traffic does not wake the peer's urgentReader
 	}
 }
 

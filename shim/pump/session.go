@@ -43,9 +43,6 @@ func newSession(cfg Config, queues []device, lanes []Lane) *session {
 	return s
 }
 
-// latency returns the lane of small packets.
-func (s *session) latency() *lane { return s.lanes[len(s.lanes)-1] }
-
 // fail ends the session, if err is not nil. Run returns the first error. Any goroutine may
 // call it.
 func (s *session) fail(err error) {

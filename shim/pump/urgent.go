@@ -28,7 +28,7 @@ func ReserveThreads() {
 }
 
 // urgentReader reads for the latency lane. Go looks at its poller only if a thread has nothing else to
-// do. So in a busy session this reader waits on a thread of its own. That would slow an idle session.
+// do. So in a busy session this reader waits on a thread of its own. An idle session is faster with the poller.
 //
 // Only one goroutine may read, and it must call leave at its end.
 type urgentReader struct {

@@ -22,7 +22,7 @@ func Confine(folders []string, capabilities ...int) error {
 	return errors.Join(keepCapabilities(capabilities), keepPriority(), keepFolders(folders), filterCalls())
 }
 
-// keepPriority forbids a higher priority. The filter cannot, because sched_setattr takes a pointer.
+// keepPriority forbids a higher priority. seccomp cannot read the priority that sched_setattr asks for.
 func keepPriority() error {
 	for _, resource := range []int{unix.RLIMIT_NICE, unix.RLIMIT_RTPRIO} {
 		if err := unix.Setrlimit(resource, new(unix.Rlimit)); err != nil {
