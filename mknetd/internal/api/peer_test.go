@@ -1,6 +1,7 @@
 package api_test
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -35,6 +36,9 @@ func healthWith(t *testing.T, socket string, spare int) string {
 	buf := make([]byte, 4096)
 	for {
 		n, err := unix.Read(fd, buf)
+		if errors.Is(err, unix.EINTR) { // the kernel restarts no read that has a timeout
+			continue
+		}
 		if err != nil {
 			t.Fatalf("after %q: %v", answer.String(), err)
 		}

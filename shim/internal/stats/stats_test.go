@@ -8,10 +8,9 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
@@ -83,29 +82,33 @@ func TestServesAgainAfterExhaustion(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	dir, gen := filepath.Join(t.TempDir(), "mk-shim"), endpoint.NewGeneration()
-	stop, err := Serve(ctx, dir, gen, func() any { return "here" })
+	// The first answer uses up the descriptors, because a running accept already has its own.
+	exhausted := make(chan func(), 1)
+	connected, connect := context.WithCancel(ctx)
+	defer connect()
+	stop, err := Serve(ctx, dir, gen, sync.OnceValue(func() any {
+		<-connected.Done()
+		exhausted <- netlab.Exhaust(t, 0)
+		return "here"
+	}))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer stop()
-	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		t.Fatal(err)
+	var last net.Conn
+	for range 2 {
+		if last, err = dial(ctx, dir, gen); err != nil {
+			t.Fatal(err)
+		}
+		defer last.Close()
 	}
-	defer func() { _ = unix.Close(fd) }()
-	restore := netlab.Exhaust(t, 0)
-	err = unix.Connect(fd, &unix.SockaddrUnix{Name: path(dir, gen)})
-	// There is no listener: no answer within 300 ms.
-	n, pollErr := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 300)
+	connect()
+	restore := <-exhausted
+	_ = last.SetReadDeadline(time.Now().Add(3 * acceptWait))
+	n, err := last.Read(make([]byte, 1))
 	restore()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if n > 0 {
-		t.Fatal("answered without a descriptor")
-	}
-	if pollErr != nil && !errors.Is(pollErr, unix.EINTR) {
-		t.Fatal(pollErr)
+	if !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Fatalf("without a descriptor: got %d bytes and %v, want no answer", n, err)
 	}
 	if b, err := Read(ctx, dir, gen); err != nil || !strings.Contains(string(b), "here") {
 		t.Errorf("with descriptors again: %s, %v", b, err)

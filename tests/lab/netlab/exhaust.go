@@ -1,7 +1,7 @@
 package netlab
 
 import (
-	"os"
+	"errors"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -15,21 +15,15 @@ func Exhaust(t testing.TB, spare int) (restore func()) {
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &was); err != nil {
 		t.Fatal(err)
 	}
-	var held []*os.File
-	for range spare + 1 { // the lowest free numbers, even if higher ones are in use
-		f, err := os.Open(os.DevNull)
-		if err != nil {
-			t.Fatal(err)
-		}
-		held = append(held, f)
-	}
+	// An open cannot find the free numbers: accept takes one for a moment, also without a caller.
 	now := was
-	now.Cur = uint64(held[spare].Fd())
+	for now.Cur = uint64(unix.Stderr) + 1; spare > 0; now.Cur++ {
+		if _, err := unix.FcntlInt(uintptr(now.Cur), unix.F_GETFD, 0); errors.Is(err, unix.EBADF) {
+			spare--
+		}
+	}
 	if err := unix.Setrlimit(unix.RLIMIT_NOFILE, &now); err != nil {
 		t.Fatal(err)
-	}
-	for _, f := range held {
-		f.Close()
 	}
 	return func() {
 		t.Helper()
