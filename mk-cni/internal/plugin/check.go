@@ -202,6 +202,8 @@ func parsePrevResult(raw json.RawMessage, att endpoint.Attachment) (prevResult, 
 	}
 	for i, ip := range in.IPs {
 		switch {
+		case !ip.Address.IsValid():
+			return bad("ips[%d] has no address", i)
 		case ip.Interface == nil:
 		case *ip.Interface < 0 || *ip.Interface >= len(in.Interfaces):
 			return bad("ips[%d].interface is %d, but there are %d interfaces", i, *ip.Interface, len(in.Interfaces))
@@ -209,7 +211,10 @@ func parsePrevResult(raw json.RawMessage, att endpoint.Attachment) (prevResult, 
 			out.ips = append(out.ips, prevIP{ip.Address, ip.Gateway})
 		}
 	}
-	for _, r := range in.Routes {
+	for i, r := range in.Routes {
+		if !r.Dst.IsValid() {
+			return bad("routes[%d] has no dst", i)
+		}
 		out.routes = append(out.routes, prevRoute{r.Dst, r.GW})
 	}
 	return out, nil

@@ -246,6 +246,7 @@ func FuzzPrevResult(f *testing.F) {
 	for _, s := range []string{
 		`{"interfaces":[{"name":"eth0","sandbox":"/x"}],"ips":[{"address":"172.30.0.2/30","gateway":"172.30.0.1","interface":0}],"routes":[{"dst":"0.0.0.0/0","gw":"172.30.0.1"}]}`,
 		`{"interfaces":[null],"ips":[null],"routes":[null]}`, `{"interfaces":[{"name":"eth0"}],"ips":[{"interface":-1}]}`, `null`, `[]`, `{`,
+		`{"interfaces":[{"name":"eth0","sandbox":"/x"}],"ips":[{"interface":0}]}`, `{"interfaces":[{"name":"eth0","sandbox":"/x"}],"routes":[{"dst":""}]}`,
 	} {
 		f.Add([]byte(s))
 	}
@@ -263,6 +264,11 @@ func FuzzPrevResult(f *testing.F) {
 		for _, ip := range prev.ips {
 			if !ip.address.IsValid() {
 				t.Errorf("accepted %q with address %v", raw, ip.address)
+			}
+		}
+		for _, route := range prev.routes {
+			if !route.dst.IsValid() {
+				t.Errorf("accepted %q with a route to %v", raw, route.dst)
 			}
 		}
 	})
