@@ -41,7 +41,7 @@ func parseEntry(word string, more []string) (e entry, err error) {
 		return e, err
 	}
 	host := hostPart.FindString(word)
-	if host == "" || morePorts.MatchString(word) {
+	if host == "" || morePorts.MatchString(word) && !strings.Contains(host, "-") { // "10-1" is a valid name
 		return e, errors.New("a port needs a name before it, as in example.org:80,443")
 	}
 	if e.peer, err = parsePeer(host); err != nil {

@@ -48,6 +48,8 @@ var meanings = map[string]string{
 	"localhost:5432,80 127.0.0.1:80 [::1]:81-82 redis://LOCALHOST": "host 80, host 81, host 82, host 5432, host 6379",
 	"---\nhttps://a.test,https://u@b.test":                         both,
 	"npm":                                                          "npm tls 443!",
+	"10-1":                                                         "10-1 tls 443!",
+	"1-20/udp":                                                     "1-20 udp 443!",
 }
 
 func TestMeanings(t *testing.T) {
