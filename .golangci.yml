@@ -61,6 +61,13 @@ linters:
             - {pkg: mknet/mk-agent, desc: spec imports no program}
             - {pkg: mknet/shim, desc: spec imports no program}
             - {pkg: github.com/vishvananda, desc: spec opens no device}
+        internal:
+          files: ["${base-path}/internal/**", "!$test"]
+          deny:
+            - {pkg: mknet/mk-cni, desc: code that programs share imports no program}
+            - {pkg: mknet/mknetd, desc: code that programs share imports no program}
+            - {pkg: mknet/mk-agent, desc: code that programs share imports no program}
+            - {pkg: mknet/shim, desc: code that programs share imports no program}
         mk-cni:
           files: ["**/mk-cni/**", "!$test"]
           deny:

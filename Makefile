@@ -55,9 +55,9 @@ build-crash: ## build the programs with crash points into bin/crashpoints/
 	$(GOBUILD) -tags crashpoints -o bin/crashpoints/mk-shim ./shim
 
 # A build with another layout of the policy maps, for the test that changes between builds.
-bin/other/mknetd: $(shell find mknetd mk-cni spec shim/tun go.mod -type f)
+bin/other/mknetd: $(shell find internal mknetd mk-cni spec shim/tun go.mod -type f)
 	@rm -rf bin/other && mkdir -p bin/other/src
-	@cp -r go.mod go.sum spec mknetd mk-cni shim bin/other/src
+	@cp -r go.mod go.sum internal spec mknetd mk-cni shim bin/other/src
 	@sed -i 's/^\t__u32 back;/\t__u32 other[2];\n&/' bin/other/src/mknetd/internal/kernel/datapath/bpf/policy_maps.h
 	@go generate -C bin/other/src ./mknetd/internal/kernel/datapath/bpf
 	go build -C bin/other/src -trimpath -o .. ./mknetd
@@ -97,7 +97,7 @@ fresh: ## run the README's first commands on a Debian with only Go, make and git
 race: race-unit race-node ## both runs with the race detector
 
 race-unit: build-tests ## the tests of make test beside the programs' packages, with the race detector
-	@CGO_ENABLED=1 $(call tests,$(RACE_TESTS),mk-cni mknetd mk-agent shim spec,-race) | bin/tools/summary
+	@CGO_ENABLED=1 $(call tests,$(RACE_TESTS),mk-cni mknetd mk-agent shim spec internal,-race) | bin/tools/summary
 
 # The first test proves that a report fails a test. GLIBC_TUNABLES turns rseq off, because mk-shim's
 # seccomp filter refuses that call, and glibc would then end the program.
@@ -108,7 +108,7 @@ race-node: build-tests $(if $(filter test-slow,$(RACE_TESTS)),bin/other/mknetd) 
 	@MKNET_PROGRAMS=bin/race GLIBC_TUNABLES=glibc.pthread.rseq=0 $(call tests,$(RACE_TESTS),tests/node) | bin/tools/summary
 
 lint: setup ## check formatting, vet, staticcheck and imports
-	scripts/golangci-lint.sh fmt --diff mk-cni mknetd mk-agent shim spec scripts tests
+	scripts/golangci-lint.sh fmt --diff mk-cni mknetd mk-agent shim spec internal scripts tests
 	scripts/golangci-lint.sh run
 	for script in scripts/*.sh deploy/*.sh deploy/kubectl-mknet deploy/debian/p* tests/*/*/*.sh .ci/run; do bash -n $$script; done
 

@@ -40,6 +40,14 @@ type CountersReport struct {
 	endpoint.Sandbox
 	Counters Counters `json:"counters"`
 	NoIPv6   string   `json:"noIPv6,omitempty"` // why a dual-stack child has only IPv4
+	// Offline is zero while packets pass. mknetd of release 0.5 and older refuses this field.
+	Offline Offline `json:"offline,omitzero"`
+}
+
+// Offline says why a child has no network although a shim has attached.
+type Offline struct {
+	Cause string `json:"cause"` // "unreached", "link", "rebooted", "exited" or "failed"; expect more
+	Text  string `json:"text"`  // for people; the child may have chosen it
 }
 
 // CountersReply is the answer to GET /v1/endpoints/{generation}/counters. For a child it
@@ -51,6 +59,7 @@ type CountersReply struct {
 	Counters   Counters            `json:"counters"`
 	Path       []PathCount         `json:"path,omitempty"`
 	NoIPv6     string              `json:"noIPv6,omitempty"` // from the last report
+	Offline    Offline             `json:"offline,omitzero"` // from the last report
 }
 
 // PathCount counts the frames that the eBPF programs sent one way for an ordinary pod. It

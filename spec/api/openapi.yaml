@@ -741,6 +741,7 @@ components:
         sandboxGeneration: {type: string}
         counters: {$ref: "#/components/schemas/Counters"}
         noIPv6: {type: string, description: "why a dual-stack child has only IPv4"}
+        offline: {$ref: "#/components/schemas/Offline"}
     CountersReply:
       description: "The answer to GET /v1/endpoints/{generation}/counters. For a child it has counters, or NOT_FOUND if no shim has reported since mknetd started. For an ordinary pod it has path, read from the kernel, or NOT_FOUND if the node has no eBPF data path."
       type: object
@@ -751,6 +752,15 @@ components:
         counters: {$ref: "#/components/schemas/Counters"}
         path: {type: array, items: {$ref: "#/components/schemas/PathCount"}, description: "for an ordinary pod"}
         noIPv6: {type: string, description: "why a dual-stack child has only IPv4"}
+        offline: {$ref: "#/components/schemas/Offline"}
+    Offline:
+      description: "Why a child has no network although a shim has attached. It is absent while packets pass."
+      type: object
+      additionalProperties: false
+      required: [cause, text]
+      properties:
+        cause: {type: string, description: "unreached, link, rebooted, exited or failed; expect more"}
+        text: {type: string, description: "for people; the child may have chosen it"}
     ActivityList:
       description: "The answer to GET /v1/activity."
       type: object

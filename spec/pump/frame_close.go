@@ -20,10 +20,11 @@ const (
 	LocalFault   Reason = 5 // the TUN failed: connect again
 	Unresponsive Reason = 6 // the peer was silent for too long
 	Reconfigure  Reason = 7 // connect again to get another link configuration
+	Exited       Reason = 8 // the agent's command has ended; the text is its exit status, 0 to 255
 )
 
 func (r Reason) String() string {
-	names := [...]string{"", "shutdown", "unbound", "displaced", "protocol", "local-fault", "unresponsive", "reconfigure"}
+	names := [...]string{"", "shutdown", "unbound", "displaced", "protocol", "local-fault", "unresponsive", "reconfigure", "exited"}
 	if r == 0 || int(r) >= len(names) {
 		return fmt.Sprintf("reason %d", uint16(r))
 	}

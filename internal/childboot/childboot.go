@@ -1,0 +1,33 @@
+// Package childboot defines what the host hands to a child kernel at boot: the keys of the
+// kernel command line, and the paths in the archive of `mknetd child initrd`. mknetd writes
+// both, and mk-agent reads them.
+//
+// Users keep archives and scripts across releases, so never change a value here.
+package childboot
+
+// Keys of the kernel command line.
+const (
+	KeySandbox    = "mknet.sandbox"    // sandbox ID
+	KeyGeneration = "mknet.generation" // sandbox generation
+	KeyEndpoint   = "mknet.endpoint"   // endpoint generation, 32 hex digits; optional
+	KeyToken      = "mknet.token"      // 64 hex digits, good for one session
+	KeyListen     = "mknet.listen"     // URL to listen on; optional
+	KeyAllowCID   = "mknet.allow-cid"  // vsock peers that may be the shim, separated by commas; optional
+)
+
+// Paths in the archive. They have a directory of their own, because /sbin and /lib are symbolic
+// links in some images and directories in others.
+const (
+	// Init is a symbolic link to Agent.
+	Init = "/init"
+	// Agent is mk-agent.
+	Agent = "/mknet/mk-agent"
+	// Modules has uncompressed kernel modules. mk-agent loads them in the order of their names.
+	Modules = "/mknet/modules"
+	// Command is a JSON array of strings: the program that mk-agent starts, and its arguments.
+	Command = "/mknet/command.json"
+)
+
+// GatewayVariable gives the child's command the address of its gateway. The host's allowed
+// ports of localhost answer there.
+const GatewayVariable = "MKNET_GATEWAY"
