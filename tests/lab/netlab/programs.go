@@ -69,7 +69,7 @@ func moduleRoot() string {
 // newerSource names a file that has changed since the build. `go build` renews the time of a
 // program even if it has nothing to do.
 func newerSource(root, pkg string, built time.Time) error {
-	for _, tree := range []string{pkg, "spec", "shim", "go.mod"} {
+	for _, tree := range []string{pkg, "spec", "shim", "internal", "go.mod"} {
 		err := filepath.Walk(filepath.Join(root, tree), func(path string, info fs.FileInfo, err error) error {
 			source := slices.Contains([]string{".go", ".o", ".mod"}, filepath.Ext(path)) && !strings.HasSuffix(path, "_test.go")
 			if err == nil && source && info.ModTime().After(built) {
