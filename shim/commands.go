@@ -118,6 +118,9 @@ func printStatus(out io.Writer, s carrier.Status) error {
 	row("sandbox", s.Sandbox)
 	row("agent", s.Agent)
 	row("state", fmt.Sprintf("%s for %s", s.State, time.Since(s.Since).Round(time.Second)))
+	if s.Offline.Cause != "" {
+		row("offline", s.Offline.Cause+": "+s.Offline.Text)
+	}
 	row("address", s.Address)
 	if s.Address6 != "" {
 		row("address6", s.Address6)

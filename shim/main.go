@@ -28,6 +28,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mknet/shim/internal/binding"
+	"mknet/shim/internal/carrier"
 	data "mknet/shim/pump"
 	"mknet/shim/session"
 	"mknet/shim/transport"
@@ -38,7 +39,7 @@ import (
 	"mknet/spec/version"
 )
 
-// Exit codes of run; a runtime may act on them. mk-shim tries again after 5, 6 and 7 for as
+// Exit codes of run; a runtime may act on them. mk-shim tries again after 5, 6, 7 and 16 for as
 // long as --connect-timeout and --reconnect-timeout allow. All others end it at once.
 const (
 	exitFailed             = 1 // none of the others
@@ -57,18 +58,19 @@ const (
 	exitUnsupported        = 14 // this kernel lacks the transport of the address (transport=multikernel)
 	exitToken              = 15 // token file not usable
 	exitAgentRefused       = 16 // the agent could not configure its link
+	exitCommandEnded       = 17 // the command that the agent started has ended
 )
 
 const exitHelp = `Exit codes of run:
   0 ended by a signal         9 version mismatch
   1 failed otherwise         10 sandbox mismatch
-  2 wrong usage              11 sandbox generation mismatch
+  2 wrong usage              11 child has booted again
   3 mknetd refused           12 endpoint generation mismatch
   4 stale generation         13 binding gone
   5 no vsock device, child   14 transport not in this kernel
   6 agent does not listen    15 token file not usable
   7 timed out                16 agent could not configure its link
-  8 authentication failed`
+  8 authentication failed    17 agent's command has ended`
 
 // usageError is an error in the command line.
 type usageError struct{ err error }
@@ -139,6 +141,10 @@ func exitCode(err error) int {
 			return exitEndpointGeneration
 		}
 		return exitFailed
+	case errors.Is(err, carrier.ErrRebooted):
+		return exitSandboxGeneration
+	case errors.As(err, &closed) && closed.Reason == pump.Exited:
+		return exitCommandEnded
 	case errors.Is(err, session.ErrAuthentication):
 		return exitAuthentication
 	case errors.Is(err, binding.ErrGone), errors.As(err, &closed) && (closed.Reason == pump.Displaced || closed.Reason == pump.Unbound):

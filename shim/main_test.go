@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"mknet/shim/internal/binding"
+	"mknet/shim/internal/carrier"
 	data "mknet/shim/pump"
 	"mknet/shim/session"
 	"mknet/shim/transport"
@@ -52,6 +53,8 @@ func TestExitCode(t *testing.T) {
 		{fmt.Errorf("%w: %w", errTokenFile, fs.ErrNotExist), 15},
 		{session.ErrNextToken, 15},
 		{&session.RefusedError{}, 16},
+		{carrier.ErrRebooted, 11},
+		{&data.PeerClosedError{Reason: pump.Exited}, 17},
 		{dial(transport.Denied), 1},
 	} {
 		if got := exitCode(&failure{fmt.Errorf("agent not reached: %w", tt.err)}); got != tt.want {

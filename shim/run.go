@@ -18,6 +18,7 @@ import (
 
 	"mknet/shim/internal/binding"
 	"mknet/shim/internal/carrier"
+	"mknet/shim/internal/events"
 	"mknet/shim/internal/process"
 	"mknet/shim/internal/stats"
 	data "mknet/shim/pump"
@@ -41,7 +42,7 @@ type options struct {
 	socket, endpoint, network, containerID, ifName, netns string
 	sandbox                                               endpoint.Sandbox
 	agent, token, nonceFile, childLink                    string
-	sealed                                                bool
+	sealed, events                                        bool
 	lanes, runtimePID, parentPID                          int
 	keepalive, connectTimeout, reconnectTimeout           time.Duration
 	statsDir, logLevel                                    string
@@ -72,6 +73,7 @@ func runCommand() *cobra.Command {
 	f.DurationVar(&o.reconnectTimeout, "reconnect-timeout", 0, "time limit for connecting again after the agent was lost; 0: none")
 	f.StringVar(&o.childLink, "child-link", endpoint.ChildLink+"0", "name of the interface in the child; another one for every attachment")
 	f.IntVar(&o.runtimePID, "runtime-pid", 0, "end when this process does, for example $PPID")
+	f.BoolVar(&o.events, "events", false, "print the status as one line of JSON at each change of state, and before the end")
 	f.StringVar(&o.statsDir, "stats-dir", stats.DefaultDir, "directory of the socket for mk-shim stats")
 	f.StringVar(&o.logLevel, "log-level", "info", "debug, info, warn or error")
 	for _, name := range []string{"sandbox-id", "sandbox-generation", "agent", "token"} {
@@ -86,6 +88,7 @@ func run(o options) error {
 	if err != nil {
 		return err
 	}
+	signal.Ignore(unix.SIGPIPE) // the child keeps its network if the reader of our output ends
 	ctx, stop := signal.NotifyContext(context.Background(), unix.SIGTERM, unix.SIGINT)
 	defer stop()
 	for _, pid := range []int{o.runtimePID, o.parentPID} {
@@ -100,6 +103,11 @@ func run(o options) error {
 		ctx = next
 	}
 
+	if o.events {
+		printer := events.NewPrinter(os.Stdout)
+		defer printer.Close()
+		cfg.Changed = func(s carrier.Status) { printer.Print(s) }
+	}
 	c := carrier.New(cfg)
 	stopStats := func() {}
 	defer func() { stopStats() }()

@@ -41,6 +41,13 @@ func (e *RefusedError) Error() string {
 	return fmt.Sprintf("the agent could not configure the link: %q", e.Text)
 }
 
+// unusedTokenError is ErrAuthentication from an agent whose single-use token has had no session.
+// mk-shim looks for its method to recognize a reboot.
+type unusedTokenError struct{ error }
+
+func (e unusedTokenError) Unwrap() error     { return e.error }
+func (unusedTokenError) AgentTokenIsUnused() {}
+
 // classify returns the error above that fits err.
 func classify(err error) error {
 	var refused *pump.RefusedError

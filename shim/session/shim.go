@@ -80,6 +80,9 @@ func (c *Client) shake(l *link, lane uint8, psk pump.Token) error {
 		return err
 	}
 	l.ch, err = initiate(l.conn, psk, raw, theirRaw)
+	if errors.Is(err, ErrAuthentication) && theirs.Flags&pump.FlagSingleUse != 0 {
+		return unusedTokenError{err}
+	}
 	return err
 }
 

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"runtime"
 	"sync"
 	"time"
 
@@ -58,6 +57,9 @@ type Config struct {
 	ConnectTimeout, ReconnectTimeout time.Duration
 	Figures                          Figures // nil: report no counters
 	Log                              *slog.Logger
+	// Changed gets the status after each change of state or of the cause for being offline, and at
+	// the end. Run calls it, and waits for it. It may be nil.
+	Changed func(Status)
 }
 
 // Carrier is one shim.
@@ -75,55 +77,29 @@ type Carrier struct {
 	before api.Counters // of earlier shims of the endpoint
 }
 
-// Status is the state of a shim for `mk-shim stats`.
-type Status struct {
-	Generation endpoint.Generation `json:"generation"`
-	Sandbox    endpoint.Sandbox    `json:"sandbox"`
-	Agent      string              `json:"agent"`
-	State      string              `json:"state"` // "joining", "connecting", "connected", "leaving"
-	Since      time.Time           `json:"since"`
-	Address    string              `json:"address,omitempty"`
-	Address6   string              `json:"address6,omitempty"`
-	NoIPv6     string              `json:"noIPv6,omitempty"` // why the child does not use Address6
-	MTUBytes   int                 `json:"mtu,omitempty"`
-	Lanes      int                 `json:"lanes,omitempty"`
-	Offloads   string              `json:"offloads,omitempty"`
-	Sealed     bool                `json:"sealed"`
-	LastError  string              `json:"lastError,omitempty"`
-	Counters   api.Counters        `json:"counters"`
-	Goroutines int                 `json:"goroutines"` // of the process; must not grow with the number of sessions
-}
-
 // New returns a Carrier that has done nothing yet.
 func New(cfg Config) *Carrier {
 	// That transport can lose messages and mix connections. Only a seal notices it.
 	cfg.Sealed = cfg.Sealed || cfg.Agent.Multikernel()
 	c := &Carrier{cfg: cfg, reportNow: make(chan struct{}, 1)}
-	c.status = Status{Sandbox: cfg.Request.Sandbox, Agent: cfg.Agent.String(), State: "joining", Since: time.Now(), Sealed: cfg.Sealed}
+	c.status = Status{Sandbox: cfg.Request.Sandbox, Agent: cfg.Agent.String(), State: Joining, Since: time.Now(), Sealed: cfg.Sealed}
 	return c
-}
-
-// Status returns the current state. The counters include earlier shims, once mknetd has
-// answered.
-func (c *Carrier) Status() Status {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	s := c.status
-	s.Counters = c.counters.Snapshot().Plus(c.before)
-	s.Goroutines = runtime.NumGoroutine()
-	return s
 }
 
 // Run carries packets until ctx ends, which is no error, or until an error that a retry
 // cannot cure. It calls joined once, after the first ATTACH.
 func (c *Carrier) Run(ctx context.Context, joined func(endpoint.Endpoint)) error {
+	c.announce()
+	defer c.announce()
 	b, err := c.join(ctx)
 	if b == nil {
+		c.setEnded(err)
 		return err
 	}
 	joined(b.Endpoint)
 	stopReports := c.startReports(b.Endpoint.Generation)
 	err = c.carry(ctx, &b)
+	c.setEnded(err)
 	stopReports() // before UNBIND: mknetd accepts reports only from a bound shim
 	// Close the queues before UNBIND, because another shim may get the TUN then.
 	err = errors.Join(err, b.Close())
@@ -131,7 +107,6 @@ func (c *Carrier) Run(ctx context.Context, joined func(endpoint.Endpoint)) error
 	if ctx.Err() == nil || c.cfg.Request.Nonce != "" { // the runtime makes the UNBIND for its own BIND
 		return err
 	}
-	c.set("leaving", nil)
 	leaveCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveBudget)
 	defer cancel()
 	return errors.Join(err, binding.Leave(leaveCtx, c.cfg.Daemon, b.Endpoint.Generation, c.cfg.Request.Sandbox))
@@ -194,28 +169,13 @@ func (c *Carrier) note(b *binding.Binding) {
 		"mtu", b.Endpoint.MTUBytes, "queues", len(b.Queues), "offloads", b.Offloads.String())
 }
 
-// set records a change of state.
-func (c *Carrier) set(state string, err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.status.State != state {
-		c.status.State, c.status.Since = state, time.Now()
-	}
-	if err != nil {
-		c.status.LastError = err.Error()
-	}
-	if state != "connected" {
-		c.status.Lanes, c.status.Offloads = 0, ""
-	}
-}
-
 // carry runs one session after the other. It replaces b if the shim has to attach again.
 func (c *Carrier) carry(ctx context.Context, b **binding.Binding) error {
 	wait := backoff{leaky: c.cfg.Agent.Multikernel()}
 	wrongPeers := 0 // handshakes since the last session
 	lost, ever, checked := time.Now(), false, time.Time{}
+	c.setConnecting(nil)
 	for {
-		c.set("connecting", nil)
 		connected, err := c.session(ctx, *b)
 		if ctx.Err() != nil {
 			return nil
@@ -226,7 +186,6 @@ func (c *Carrier) carry(ctx context.Context, b **binding.Binding) error {
 				wait.reset() // a session that ended at once does not reset the delay
 			}
 		}
-		c.set("connecting", err)
 		c.report(err, connected > 0, wait.next == 0)
 		if wrongPeer(err) {
 			wrongPeers++
@@ -241,6 +200,7 @@ func (c *Carrier) carry(ctx context.Context, b **binding.Binding) error {
 		if limit > 0 && time.Since(lost) > limit {
 			return fmt.Errorf("agent not reached for %s: %w", limit, err)
 		}
+		c.setConnecting(err)
 		if errors.As(err, new(*data.QueueError)) {
 			if err := c.attachAgain(ctx, b); err != nil {
 				return err
@@ -318,22 +278,16 @@ func (c *Carrier) session(ctx context.Context, b *binding.Binding) (time.Duratio
 		c.noteRefusedDNS(err)
 		return 0, err
 	}
-	c.mu.Lock()
-	c.status.State, c.status.Since, c.status.Lanes, c.status.LastError = "connected", time.Now(), s.Ack.Lanes, ""
-	c.status.Offloads = s.Config.Offloads.And(s.Ack.Offloads).String()
-	first := c.status.NoIPv6 == ""
-	c.status.NoIPv6 = s.Ack.NoIPv6
-	c.mu.Unlock()
+	first := c.Status().NoIPv6 == ""
+	c.setConnected(s)
 	if first && s.Ack.NoIPv6 != "" {
 		c.cfg.Log.Log(ctx, c.level(), "the child has no IPv6", "endpoint", b.Endpoint.Generation.Short(), "reason", s.Ack.NoIPv6)
 	}
 	c.cfg.Log.Log(ctx, c.level(), "connected", "endpoint", b.Endpoint.Generation.Short(), "lanes", s.Ack.Lanes, "sealed", s.Config.Sealed)
-	c.reportSoon()
 	sessionConfirmed.Here()
 	begin := time.Now()
 	err = s.Carry(ctx, b.Queues, transport.MessageBytes(c.cfg.Agent.Multikernel()), &c.counters)
 	sessionEnded.Here()
-	c.reportSoon()
 	return max(time.Since(begin), 1), err
 }
 
@@ -351,26 +305,39 @@ func (c *Carrier) open(ctx context.Context, b *binding.Binding) (*session.Sessio
 	}
 	var err error
 	for _, token := range c.cfg.Tokens.candidates() {
-		peer := &session.Client{
-			Dial: c.dial, Identity: session.Identity{Sandbox: c.cfg.Request.Sandbox, Endpoint: ep.Generation},
-			Token: token, NextToken: c.cfg.Tokens.makeNext,
-		}
 		var s *session.Session
-		if s, err = peer.Open(ctx, offer); err == nil {
-			if s.Rotated || c.cfg.Tokens.isNext(token) {
-				nextTokenUsed.Here()
-				if err := c.cfg.Tokens.commit(); err != nil {
-					return nil, errors.Join(err, s.Close())
-				}
-				tokenCommitted.Here()
-			}
-			return s, nil
-		}
+		s, err = c.openWith(ctx, token, ep.Generation, offer)
 		if !errors.Is(err, session.ErrAuthentication) {
-			break
+			return s, err
 		}
 	}
-	return nil, err
+	return nil, c.cfg.Tokens.explain(err, c.cfg.Request.Sandbox)
+}
+
+// openWith makes a session with one token, and commits the next token if the agent holds it.
+func (c *Carrier) openWith(ctx context.Context, token pump.Token, gen endpoint.Generation, offer pump.LinkConfig) (*session.Session, error) {
+	tokens, sandbox := c.cfg.Tokens, c.cfg.Request.Sandbox
+	peer := &session.Client{
+		Dial:      c.dial,
+		Identity:  session.Identity{Sandbox: sandbox, Endpoint: gen},
+		Token:     token,
+		NextToken: func() (pump.Token, error) { return tokens.makeNext(sandbox) },
+	}
+	s, err := peer.Open(ctx, offer)
+	if errors.As(err, new(*session.RefusedError)) && tokens.isNext(token) {
+		return nil, errors.Join(err, tokens.commit()) // an agent refuses the link only after it has proven the token
+	}
+	if err != nil {
+		return nil, err
+	}
+	if s.Rotated || tokens.isNext(token) {
+		nextTokenUsed.Here()
+		if err := tokens.commit(); err != nil {
+			return nil, errors.Join(err, s.Close())
+		}
+		tokenCommitted.Here()
+	}
+	return s, nil
 }
 
 func (c *Carrier) dial(ctx context.Context) (net.Conn, error) {
@@ -381,7 +348,7 @@ func (c *Carrier) dial(ctx context.Context) (net.Conn, error) {
 
 // wrongPeer reports whether a handshake has found another token or identity.
 func wrongPeer(err error) bool {
-	return errors.Is(err, session.ErrAuthentication) || errors.As(err, new(*pump.MismatchError))
+	return errors.Is(err, session.ErrAuthentication) || errors.Is(err, ErrRebooted) || errors.As(err, new(*pump.MismatchError))
 }
 
 // wrongPeerLimit is how many such handshakes end the shim. On the multikernel transport one
@@ -401,7 +368,7 @@ func fatal(err error) bool {
 		errors.Is(err, &transport.DialError{Kind: transport.Unsupported}), errors.Is(err, &transport.DialError{Kind: transport.Denied}):
 		return true
 	case errors.As(err, &closed):
-		return closed.Reason == pump.Displaced || closed.Reason == pump.Unbound
+		return closed.Reason == pump.Displaced || closed.Reason == pump.Unbound || closed.Reason == pump.Exited
 	}
 	return false
 }

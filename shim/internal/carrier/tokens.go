@@ -1,6 +1,8 @@
 package carrier
 
 import (
+	"bytes"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -8,10 +10,16 @@ import (
 
 	"mknet/shim/session"
 	"mknet/spec/crash"
+	"mknet/spec/endpoint"
 	"mknet/spec/pump"
 )
 
 var nextTokenKept = crash.New("shim.next-token-kept")
+
+// ErrRebooted means that the agent asks for the token of its command line again, although a shim
+// has replaced that one. The shim never goes back to it, because each process of the child could read it.
+var ErrRebooted = errors.New("the child has rebooted, or its mk-agent has lost its state, and the token on its " +
+	"command line is used up: stop the child, and boot it with a new token and a new sandbox generation")
 
 // nextSuffix names the file of the next token, beside that of the current one.
 const nextSuffix = ".next"
@@ -50,10 +58,33 @@ func (t *Tokens) candidates() []pump.Token {
 	return []pump.Token{t.current}
 }
 
-// makeNext makes the next token and its file.
-func (t *Tokens) makeNext() (pump.Token, error) {
-	if t.next == nil {
+// rotationMark returns the first bytes of each token that a shim makes for this boot of a sandbox.
+// So a later shim knows a replaced token without another file. 224 random bits remain.
+func rotationMark(sandbox endpoint.Sandbox) []byte {
+	sum := sha256.Sum256([]byte("mknet rotated token\x00" + sandbox.ID + "\x00" + sandbox.Generation))
+	return sum[:4]
+}
+
+// explain returns the likely cause if the agent has accepted none of our tokens.
+func (t *Tokens) explain(err error, sandbox endpoint.Sandbox) error {
+	var unused interface{ AgentTokenIsUnused() }
+	switch {
+	case !errors.As(err, &unused):
+		return err
+	case bytes.HasPrefix(t.current[:], rotationMark(sandbox)):
+		return ErrRebooted
+	}
+	// A shim of 0.5 or older does not mark its tokens.
+	return fmt.Errorf("%w (the token file differs from the child's command line; after a reboot, "+
+		"the child needs a new token and a new sandbox generation)", err)
+}
+
+// makeNext makes the next token and its file, unless an earlier attempt for this boot has done that.
+func (t *Tokens) makeNext(sandbox endpoint.Sandbox) (pump.Token, error) {
+	mark := rotationMark(sandbox)
+	if t.next == nil || !bytes.HasPrefix(t.next[:], mark) {
 		next := session.NewToken()
+		copy(next[:], mark)
 		if err := session.ReplaceTokenFile(t.path+nextSuffix, next); err != nil {
 			return pump.Token{}, err
 		}

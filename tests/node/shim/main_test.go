@@ -1,0 +1,11 @@
+// Package shim tests the contract between mk-shim and a runtime: events, exit codes and the
+// package mkshim, with the real mknetd and mk-agent in a private host.
+package shim
+
+import (
+	"testing"
+
+	"mknet/tests/lab/netlab"
+)
+
+func TestMain(m *testing.M) { netlab.Main(m) }
