@@ -92,7 +92,8 @@ func (p *Program) Run(ctx context.Context, args []string) int {
 	root.SetArgs(args)
 	root.SetOut(p.Stdout)
 	root.SetErr(p.Stderr)
-	root.AddCommand(p.serveCommand(), p.namesCommand(), p.runCommand(), p.endpointsCommand(), p.topCommand(), p.policyCommand(), p.flowsCommand(), p.addressesCommand(),
+	root.AddCommand(p.serveCommand(), p.namesCommand(), p.runCommand(), p.childCommand(),
+		p.endpointsCommand(), p.topCommand(), p.policyCommand(), p.flowsCommand(), p.addressesCommand(),
 		p.traceCommand(), p.doctorCommand(), p.readyCommand(), p.bpfCommand(), p.verifierCommand(), p.configCommand(), p.purgeCommand())
 	p.addDeprecated(root)
 	usage.Set(root)

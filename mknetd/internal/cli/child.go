@@ -1,0 +1,8 @@
+package cli
+
+import "github.com/spf13/cobra"
+
+func (p *Program) childCommand() *cobra.Command {
+	group := &cobra.Command{Use: "child", Short: "start a child kernel with its network", RunE: needCommand}
+	return group
+}
