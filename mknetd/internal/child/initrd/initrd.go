@@ -1,0 +1,166 @@
+// Package initrd builds the initramfs of a child kernel: mk-agent, kernel modules, and a command
+// with its libraries. Package childboot defines the layout.
+//
+// Plan reads and checks all input, so bad input ends before Write has written a byte. The
+// package only reads the programs that it packs and never runs them, as ldd would: a program
+// that needs a kernel of its own may be hostile.
+package initrd
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/internal/childboot"
+)
+
+// Options say what goes into an archive.
+type Options struct {
+	Agent   string   // path of mk-agent on this host
+	Command []string // may be empty
+	Add     []string // each is PATH or PATH=TARGET
+	// Append is for an image with its own files. The archive gets neither the host's program for
+	// Command nor libraries, has /init only with a Command, and is compressed.
+	Append bool
+
+	Kernel    string   // a release or a directory of modules; empty for the running kernel
+	Modules   []string // in addition to TUN and vsock
+	NoModules bool
+
+	// Output is the file that gets the archive, or nil. An added directory may contain it.
+	Output fs.FileInfo
+}
+
+// Archive is a checked list of files.
+type Archive struct {
+	// Warnings are for the user.
+	Warnings []string
+
+	options Options
+	tree    tree
+}
+
+// childPath has the directories in which a child looks for a command.
+var childPath = []string{"/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"}
+
+// Plan collects the files of an archive.
+func Plan(options Options) (*Archive, error) {
+	a := &Archive{options: options}
+	for _, step := range []func() error{a.addAgent, a.addModules, a.addFiles, a.addCommand} {
+		if err := step(); err != nil {
+			return nil, err
+		}
+	}
+	return a, nil
+}
+
+func (a *Archive) warn(format string, args ...any) {
+	a.Warnings = append(a.Warnings, fmt.Sprintf(format, args...))
+}
+
+func (a *Archive) addAgent() error {
+	agent, err := hostEntry(childboot.Agent, a.options.Agent)
+	if err != nil {
+		return fmt.Errorf("read mk-agent: %w", err)
+	}
+	agent.mode = unix.S_IFREG | 0o755
+	// The kernel opens the console for the first process, before that can mount /dev.
+	console := &entry{path: "/dev/console", mode: unix.S_IFCHR | 0o600, device: unix.Mkdev(5, 1)}
+	entries := []*entry{console, agent}
+	if !a.options.Append || len(a.options.Command) > 0 {
+		entries = append(entries, linkEntry(childboot.Init, childboot.Agent))
+	}
+	for _, e := range entries {
+		if err := a.tree.put(e); err != nil {
+			return err
+		}
+	}
+	return a.addDependencies(a.options.Agent, childboot.Agent)
+}
+
+// addCommand comes after addFiles, which may have brought the program.
+func (a *Archive) addCommand() error {
+	command := slices.Clone(a.options.Command)
+	if len(command) == 0 {
+		return nil
+	}
+	if command[0] == "" {
+		return errors.New("the command is empty\n  -> name a program after --")
+	}
+	for _, word := range command {
+		if !utf8.ValidString(word) {
+			return fmt.Errorf("the command's word %q is not UTF-8\n  -> put the command into a script, and name that", word)
+		}
+	}
+	if !a.options.Append {
+		program, err := a.addProgram(command[0])
+		if err != nil {
+			return err
+		}
+		command[0] = program
+	}
+	text, err := json.Marshal(command)
+	if err != nil {
+		return err
+	}
+	return a.tree.put(dataEntry(childboot.Command, append(text, '\n')))
+}
+
+// addProgram adds the program of the command, and returns the name by which the child finds it.
+func (a *Archive) addProgram(name string) (string, error) {
+	if added := a.findAdded(name); added != nil {
+		if added.source == "" {
+			return name, nil
+		}
+		return name, a.addDependencies(added.source, added.path)
+	}
+	found, err := exec.LookPath(name)
+	switch {
+	case errors.Is(err, exec.ErrNotFound), errors.Is(err, fs.ErrNotExist):
+		a.warn("%q is not on this host, so the archive lacks it: the child's image must have it", name)
+		return name, nil
+	case err != nil:
+		return "", fmt.Errorf("%w\n  -> name an executable file; if the child's image has the command, use --append", err)
+	}
+	found, err = absolute(found)
+	if err != nil {
+		return "", err
+	}
+	if err := a.addHostProgram(found); err != nil {
+		return "", err
+	}
+	if !strings.Contains(name, "/") && slices.Contains(childPath, filepath.Dir(found)) {
+		return name, nil
+	}
+	return found, nil
+}
+
+// findAdded returns the file of --add PATH=TARGET that the child would run for name, or nil.
+func (a *Archive) findAdded(name string) *entry {
+	for _, path := range searchPath(name) {
+		if e := a.tree.find(path); e != nil && e.placed && !e.isDirectory() {
+			return e
+		}
+	}
+	return nil
+}
+
+// searchPath returns the paths at which a child looks for a program.
+func searchPath(name string) []string {
+	if strings.Contains(name, "/") {
+		return []string{name}
+	}
+	var paths []string
+	for _, dir := range childPath {
+		paths = append(paths, dir+"/"+name)
+	}
+	return paths
+}

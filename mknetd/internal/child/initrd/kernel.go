@@ -1,0 +1,198 @@
+package initrd
+
+import (
+	"bytes"
+	"compress/gzip"
+	"debug/elf"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/klauspost/compress/zstd"
+	"github.com/ulikunitz/xz"
+	"golang.org/x/sys/unix"
+)
+
+// kernel is the directory with a kernel's modules. It needs no files of depmod, so an unpacked
+// package or a build's output works too.
+type kernel struct {
+	dir     string
+	files   map[string]string // by the module's name
+	builtIn map[string]bool
+}
+
+// findKernel returns the directory for a release, a path, or "" for the running kernel.
+func findKernel(name string) (string, error) {
+	if name == "" {
+		var system unix.Utsname
+		if err := unix.Uname(&system); err != nil {
+			return "", err
+		}
+		name = unix.ByteSliceToString(system.Release[:])
+	}
+	dirs := []string{name}
+	if !strings.Contains(name, "/") && name != "." && name != ".." {
+		dirs = []string{"/lib/modules/" + name, "/usr/lib/modules/" + name, name}
+	}
+	for _, dir := range dirs {
+		if info, err := os.Stat(dir); err == nil && info.IsDir() {
+			return filepath.EvalSymlinks(dir)
+		}
+	}
+	return "", fmt.Errorf("there is no directory of modules at %q\n"+
+		"  -> name the child's kernel with --kernel RELEASE or --kernel DIRECTORY;\n"+
+		"     if it has TUN and vsock built in, use --no-modules", dirs[0])
+}
+
+func openKernel(name string) (*kernel, error) {
+	dir, err := findKernel(name)
+	if err != nil {
+		return nil, err
+	}
+	k := &kernel{dir: dir, files: map[string]string{}, builtIn: map[string]bool{}}
+	// "updates" sorts after "kernel", and so wins, as with depmod.
+	err = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+		if name, ok := moduleName(path); ok {
+			k.files[name] = path
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	// If depmod has run, its choice among files of one name holds.
+	for _, words := range k.table("modules.dep") {
+		path := filepath.Join(dir, strings.TrimSuffix(words[0], ":"))
+		if name, ok := moduleName(path); ok {
+			k.files[name] = path
+		}
+	}
+	for _, words := range k.table("modules.builtin") {
+		if name, ok := moduleName(words[0]); ok {
+			k.builtIn[name] = true
+		}
+	}
+	return k, nil
+}
+
+// table returns the words of each line of an index. Each index is optional.
+func (k *kernel) table(name string) [][]string {
+	text, _ := os.ReadFile(filepath.Join(k.dir, name))
+	var rows [][]string
+	for line := range strings.Lines(string(text)) {
+		if words := strings.Fields(line); len(words) > 0 {
+			rows = append(rows, words)
+		}
+	}
+	return rows
+}
+
+func (k *kernel) has(name string) bool { return k.builtIn[name] || k.files[name] != "" }
+
+// providers returns the modules that a name or an alias such as crypto-crc32c stands for.
+func (k *kernel) providers(name string) []string {
+	if k.has(canonical(name)) {
+		return []string{canonical(name)}
+	}
+	var names []string
+	for _, words := range k.table("modules.alias") {
+		if len(words) == 3 && canonical(words[1]) == canonical(name) {
+			names = append(names, canonical(words[2]))
+		}
+	}
+	return names
+}
+
+// canonical spells a module's name as the kernel does.
+func canonical(name string) string { return strings.ReplaceAll(name, "-", "_") }
+
+func moduleName(path string) (name string, ok bool) {
+	for _, suffix := range []string{".ko", ".ko.xz", ".ko.zst", ".ko.gz"} {
+		if name, ok := strings.CutSuffix(filepath.Base(path), suffix); ok {
+			return canonical(name), true
+		}
+	}
+	return "", false
+}
+
+// module is an uncompressed kernel module.
+type module struct {
+	name          string
+	image         []byte
+	release       string
+	depends       []string
+	before, after []string // soft dependencies: names or aliases
+}
+
+func readModule(path string) (*module, error) {
+	image, err := uncompress(path)
+	if err != nil {
+		return nil, err
+	}
+	file, err := elf.NewFile(bytes.NewReader(image))
+	if err != nil {
+		return nil, err
+	}
+	section := file.Section(".modinfo")
+	if section == nil {
+		return nil, errors.New("it has no section .modinfo")
+	}
+	info, err := section.Data()
+	if err != nil {
+		return nil, err
+	}
+	m := &module{image: image}
+	for _, field := range strings.Split(string(info), "\x00") {
+		switch key, value, _ := strings.Cut(field, "="); key {
+		case "vermagic":
+			m.release, _, _ = strings.Cut(value, " ")
+		case "depends":
+			m.depends = strings.Fields(strings.ReplaceAll(canonical(value), ",", " "))
+		case "softdep":
+			m.addSoftDependencies(value)
+		}
+	}
+	return m, nil
+}
+
+// addSoftDependencies reads a text such as "pre: a b post: c".
+func (m *module) addSoftDependencies(text string) {
+	list := &m.before
+	for _, word := range strings.Fields(text) {
+		switch word {
+		case "pre:":
+			list = &m.before
+		case "post:":
+			list = &m.after
+		default:
+			*list = append(*list, word)
+		}
+	}
+}
+
+// uncompress reads a module's file. A kernel may lack the code to uncompress it.
+func uncompress(path string) ([]byte, error) {
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	var reader io.Reader
+	switch filepath.Ext(path) {
+	case ".gz":
+		reader, err = gzip.NewReader(bytes.NewReader(data))
+	case ".xz":
+		reader, err = xz.NewReader(bytes.NewReader(data))
+	case ".zst":
+		return zstd.DecodeTo(nil, data)
+	default:
+		return data, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	return io.ReadAll(reader)
+}

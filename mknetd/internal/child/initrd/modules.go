@@ -1,0 +1,132 @@
+package initrd
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"mknet/internal/childboot"
+)
+
+const (
+	virtioTransport      = "vmw_vsock_virtio_transport"
+	multikernelTransport = "mk_transport"
+)
+
+// transports has each vsock transport over which a host can reach a child.
+var transports = []string{virtioTransport, multikernelTransport, "hv_sock", "vmw_vsock_vmci_transport"}
+
+func (a *Archive) addModules() error {
+	if a.options.NoModules {
+		if a.options.Kernel != "" || len(a.options.Modules) > 0 {
+			return errors.New("--no-modules contradicts --kernel and --module\n  -> leave out one of them")
+		}
+		return nil
+	}
+	k, err := openKernel(a.options.Kernel)
+	if err != nil {
+		return err
+	}
+	names, err := chooseModules(k, a.options.Modules)
+	if err != nil {
+		return err
+	}
+	order := loadOrder{kernel: k, seen: map[string]bool{}}
+	for _, name := range names {
+		if err := order.add(name); err != nil {
+			return err
+		}
+	}
+	for i, m := range order.modules {
+		path := fmt.Sprintf("%s/%04d-%s.ko", childboot.Modules, i+1, m.name)
+		if err := a.tree.put(dataEntry(path, m.image)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// chooseModules returns the modules to load, without their dependencies.
+//
+// A kernel takes only one transport to its host (vsock_core_register), and virtio's takes that
+// place even without a device. So a transport that the user names is the only one.
+func chooseModules(k *kernel, extra []string) ([]string, error) {
+	if !k.has("tun") {
+		return nil, fmt.Errorf("%q has no module tun, and modules.builtin does not list it\n"+
+			"  -> install all modules of that kernel, or build it with CONFIG_TUN; if it is built in, use --no-modules", k.dir)
+	}
+	var named []string
+	for _, name := range extra {
+		providers := k.providers(name)
+		if len(providers) == 0 {
+			return nil, fmt.Errorf("%q has no module %q\n  -> check the name, or name the child's kernel with --kernel", k.dir, name)
+		}
+		named = append(named, providers...)
+	}
+	isTransport := func(name string) bool { return slices.Contains(transports, name) }
+	names := []string{"tun"}
+	if !slices.ContainsFunc(named, isTransport) {
+		names = append(names, virtioTransport, multikernelTransport)
+	}
+	names = append(names, named...)
+	if slices.Contains(names, virtioTransport) && k.has(virtioTransport) {
+		names = append([]string{"virtio_pci", "virtio_mmio"}, names...)
+	}
+	names = slices.DeleteFunc(names, func(name string) bool { return !k.has(name) })
+	if !slices.ContainsFunc(names, isTransport) {
+		return nil, fmt.Errorf("%q has no vsock transport: neither %s nor %s\n"+
+			"  -> install all modules of that kernel, or build it with CONFIG_VIRTIO_VSOCKETS; on Hyper-V, use --module hv_sock",
+			k.dir, virtioTransport, multikernelTransport)
+	}
+	return names, nil
+}
+
+// loadOrder lists modules, each after those that it needs.
+type loadOrder struct {
+	kernel  *kernel
+	seen    map[string]bool
+	modules []*module
+}
+
+func (o *loadOrder) add(name string) error {
+	if o.seen[name] || o.kernel.builtIn[name] {
+		return nil
+	}
+	o.seen[name] = true
+	path := o.kernel.files[name]
+	m, err := readModule(path)
+	if err != nil {
+		return fmt.Errorf("read module %q: %w\n  -> install the kernel's modules again", path, err)
+	}
+	m.name = name
+	if err := o.addSoft(m.before); err != nil {
+		return err
+	}
+	for _, needed := range m.depends {
+		if !o.kernel.has(needed) {
+			return fmt.Errorf("%q has no module %q, which %s needs\n  -> install all modules of that kernel", o.kernel.dir, needed, name)
+		}
+		if err := o.add(needed); err != nil {
+			return err
+		}
+	}
+	if len(o.modules) > 0 && o.modules[0].release != m.release {
+		first := o.modules[0]
+		return fmt.Errorf("module %s is for Linux %q, but %s is for %q\n  -> give --kernel a directory with one kernel's modules",
+			name, m.release, first.name, first.release)
+	}
+	o.modules = append(o.modules, m)
+	return o.addSoft(m.after)
+}
+
+// addSoft adds the soft dependencies that the kernel has.
+func (o *loadOrder) addSoft(names []string) error {
+	for _, name := range names {
+		for _, provider := range o.kernel.providers(name) {
+			if err := o.add(provider); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
