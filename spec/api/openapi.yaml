@@ -873,7 +873,7 @@ components:
         sandboxID: {type: string}
         sandboxGeneration: {type: string}
     GCRequest:
-      description: "Deletes every endpoint of a network that is not listed (CNI GC): POST /v1/gc -> 200 GCReply. Without a list it only deletes endpoints that cannot be in use, for example because their namespace is gone. It never deletes an endpoint with a live shim."
+      description: "Deletes every endpoint of a network that is not listed (CNI GC): POST /v1/gc -> 200 GCReply. Without a list it only deletes endpoints that cannot be in use, for example because their namespace is gone. It never deletes an endpoint whose packets a shim carries."
       type: object
       additionalProperties: false
       required: [network]
@@ -1142,7 +1142,7 @@ components:
         requestID: {type: string, description: "It comes from the ADD. A second request with the same ID returns this endpoint."}
         degraded: {type: array, items: {type: string}, description: "The faults of a READY endpoint."}
         deleteRequested: {type: string, format: date-time, description: "The time of a DEL that was refused because of a live shim."}
-        shimKillAt: {type: integer, description: "When mknetd will kill that shim, on the clock of createdSinceBoot."}
+        shimKillAt: {type: integer, description: "When mknetd stops waiting for that shim, on the clock of createdSinceBoot. Then it kills a mk-shim. Any other program only loses the TUN."}
         binding: {$ref: "#/components/schemas/Binding"}
         tunUsed: {type: boolean, description: "Set if a process has got a descriptor of the TUN. The next sandbox then gets a new TUN, because a descriptor cannot be revoked."}
         namespace: {$ref: "#/components/schemas/Namespace"}

@@ -157,7 +157,7 @@ type ReleaseRequest struct {
 
 // GCRequest deletes every endpoint of a network that is not listed (CNI GC): POST /v1/gc ->
 // 200 GCReply. Without a list it only deletes endpoints that cannot be in use, for example
-// because their namespace is gone. It never deletes an endpoint with a live shim.
+// because their namespace is gone. It never deletes an endpoint whose packets a shim carries.
 type GCRequest struct {
 	Network string          `json:"network"`
 	Valid   *[]GCAttachment `json:"validAttachments,omitempty"`

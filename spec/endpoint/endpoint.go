@@ -80,7 +80,8 @@ type Endpoint struct {
 	Degraded []string `json:"degraded,omitempty"`
 	// DeleteRequested is the time of a DEL that was refused because of a live shim.
 	DeleteRequested *time.Time `json:"deleteRequested,omitempty"`
-	// ShimKillAt is when mknetd will kill that shim, on the clock of CreatedSinceBoot.
+	// ShimKillAt is when mknetd stops waiting for that shim, on the clock of CreatedSinceBoot.
+	// Then it kills a mk-shim. Any other program only loses the TUN.
 	ShimKillAt time.Duration `json:"shimKillAt,omitempty"`
 	Binding    *Binding      `json:"binding,omitempty"`
 	// TunUsed is set if a process has got a descriptor of the TUN. The next sandbox then

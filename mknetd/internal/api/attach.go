@@ -25,7 +25,7 @@ func attach(ctx context.Context, e Engine, c *call, req api.AttachRequest) (any,
 		return nil, api.Errorf(api.InvalidArgument, "attach answers by descriptor passing: send \"Connection: Upgrade\" and \"Upgrade: %s\"", api.AttachProtocol)
 	}
 	if c.peer.PID == 0 {
-		return nil, api.Errorf(api.FailedPrecondition, "the calling process cannot be identified (it has ended, or lives in another PID namespace): mknetd must be able to stop a shim later")
+		return nil, api.Errorf(api.FailedPrecondition, "the calling process cannot be identified (it has ended, or lives in another PID namespace): mknetd must know later whether it still runs")
 	}
 	rep, files, err := e.Attach(ctx, c.id, req, c.peer)
 	if err == nil && (len(files) == 0 || len(files) > api.MaxQueues) {
@@ -36,7 +36,9 @@ func attach(ctx context.Context, e Engine, c *call, req api.AttachRequest) (any,
 	}
 	rep.Queues = len(files)
 	c.answer = func(w http.ResponseWriter) error {
-		return errors.Join(c.sendQueues(w, rep, files), fdpass.CloseAll(files))
+		err := c.sendQueues(w, rep, files)
+		// Close our copies before the caller sees the end: an open queue means that it carries the child.
+		return errors.Join(err, fdpass.CloseAll(files), c.conn.Close())
 	}
 	return nil, nil
 }
@@ -60,5 +62,5 @@ func (c *call) sendQueues(w http.ResponseWriter, rep api.AttachReply, files []*o
 		}
 		descriptorsSent.Here()
 	}
-	return errors.Join(err, c.conn.Close())
+	return err
 }

@@ -77,7 +77,7 @@ func (c *Config) check(f *faults) {
 	f.choice("neighbourShare", c.NeighbourShare)
 	f.choice("tcx", c.TCX)
 	if c.ShimGrace == 0 {
-		f.add("shimGrace", "must not be 0: mknetd would kill a shim that is just ending")
+		f.add("shimGrace", "must not be 0: mknetd would cut off a shim that is just ending")
 	}
 	c.checkMetrics(f)
 	c.Names.check(f)

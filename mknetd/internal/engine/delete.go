@@ -28,7 +28,7 @@ var (
 // firecracker-go-sdk sends such a DEL before each ADD.
 const fewEndpoints = 16
 
-// Delete removes an endpoint, if it exists (CNI DEL). While its shim runs, Delete
+// Delete removes an endpoint, if it exists (CNI DEL). While a shim carries its packets, Delete
 // returns a retryable error, and mknetd deletes the endpoint later.
 func (e *Engine) Delete(ctx context.Context, req api.DeleteRequest, nsFile *os.File, peer endpoint.Process) (api.DeleteReply, error) {
 	ep, err := e.find(req.Selector, nsFile)
@@ -54,7 +54,7 @@ func (e *Engine) Delete(ctx context.Context, req api.DeleteRequest, nsFile *os.F
 		return api.DeleteReply{}, unlessNotFound(err)
 	}
 	defer unlock()
-	if shim := liveShim(ep); ep.State == endpoint.Ready && shim != nil {
+	if shim := e.activeCarrier(ctx, ep); ep.State == endpoint.Ready && shim != nil {
 		return api.DeleteReply{}, e.postponeLocked(ep, *shim, peer)
 	}
 	if err := e.removeLocked(ctx, ep, peer, ""); err != nil {
@@ -67,7 +67,7 @@ func (e *Engine) Delete(ctx context.Context, req api.DeleteRequest, nsFile *os.F
 	return api.DeleteReply{Deleted: ep.Generation}, nil
 }
 
-// postponeLocked records that the endpoint must be deleted after its shim has ended,
+// postponeLocked records that the endpoint must be deleted after its shim has stopped,
 // and returns a retryable error.
 func (e *Engine) postponeLocked(ep endpoint.Endpoint, shim, peer endpoint.Process) error {
 	if ep.DeleteRequested == nil {
@@ -83,7 +83,7 @@ func (e *Engine) postponeLocked(ep endpoint.Endpoint, shim, peer endpoint.Proces
 	}
 	e.queue.Add(ep.Generation)
 	return api.Retryablef(api.FailedPrecondition,
-		"endpoint %s: is bound to sandbox %s and %s is alive: it is deleted on UNBIND, when the shim ends, or after %s",
+		"endpoint %s: is bound to sandbox %s and %s is alive: it is deleted on UNBIND, when the shim stops, or after %s",
 		ep.Generation, ep.Binding.Sandbox, processName(shim), e.cfg.ShimGrace)
 }
 

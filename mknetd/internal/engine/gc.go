@@ -11,13 +11,16 @@ import (
 
 // GC removes the endpoints of a network that are not in the list of valid ones (CNI
 // GC). Without a list it removes only endpoints without namespace. It keeps endpoints
-// with a running shim. It does not stop at errors.
+// whose packets a shim carries. It does not stop at errors.
 func (e *Engine) GC(ctx context.Context, req api.GCRequest, peer endpoint.Process) (api.GCReply, error) {
 	reply := api.GCReply{Deleted: []endpoint.Generation{}, Errors: []string{}}
 	for _, ep := range e.store.List() {
 		valid := req.Valid != nil && slices.Contains(*req.Valid, api.GCAttachment{ContainerID: ep.ContainerID, IfName: ep.IfName})
 		// Skip ALLOCATING endpoints: an ADD is running, or reconcile removes them.
-		if ep.Network != req.Network || valid || ep.State == endpoint.Allocating || liveShim(ep) != nil || req.Valid == nil && !e.namespaceGone(ctx, ep) {
+		if ep.Network != req.Network || valid || ep.State == endpoint.Allocating {
+			continue
+		}
+		if (req.Valid == nil && !e.namespaceGone(ctx, ep)) || e.activeCarrier(ctx, ep) != nil {
 			continue
 		}
 		if err := context.Cause(ctx); err != nil {

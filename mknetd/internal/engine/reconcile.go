@@ -87,17 +87,21 @@ func (e *Engine) reconcile(ctx context.Context, gen endpoint.Generation) error {
 	case ep.DeleteRequested != nil:
 		return e.finishRequestedDelete(ctx, ep)
 	}
+	var unfinished error
+	if ep.Binding == nil { // an UNBIND may have failed after its write
+		unfinished = e.freshTun(ctx, ep)
+	}
 	if err = e.repairLocked(ctx, ep); err == nil {
 		e.counts.Checked(gen)
 	}
-	return err
+	return errors.Join(unfinished, err)
 }
 
-// finishRequestedDelete runs a postponed DEL if the shim has ended. When the shim's
-// time is over, it kills the shim.
+// finishRequestedDelete runs a postponed DEL if the shim has stopped, or if its time is over.
+// Then a mk-shim is killed, and a runtime loses the TUN.
 func (e *Engine) finishRequestedDelete(ctx context.Context, ep endpoint.Endpoint) error {
 	why := "deleteRequested"
-	if liveShim(ep) != nil {
+	if e.activeCarrier(ctx, ep) != nil {
 		if e.now().SinceBoot < ep.ShimKillAt {
 			e.queue.AddAfter(ep.Generation, firstRetry)
 			return nil

@@ -39,7 +39,7 @@ func (e *Engine) BindRuntime(ctx context.Context, gen endpoint.Generation, sandb
 		return ep, api.Errorf(api.AlreadyExists, "endpoint %s: is bound as %s", gen, b.Runtime.Attachment)
 	case b.Runtime != nil:
 		return ep, ensureShortPath(ep)
-	case liveShim(ep) != nil:
+	case e.activeCarrier(ctx, ep) != nil:
 		return ep, api.Errorf(api.FailedPrecondition, "endpoint %s: %s carries its packets: stop it first", gen, processName(*b.Shim))
 	}
 	if err := e.freshTun(ctx, ep); err != nil { // mk-shim leaves offloads on

@@ -1,17 +1,22 @@
 package engine
 
 import (
+	"context"
 	"errors"
-	"fmt"
-	"os"
 	"time"
 
-	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
 	"mknet/spec/crash"
 	"mknet/spec/endpoint"
 )
+
+// Two kinds of process call ATTACH, and Binding.Shim names either:
+//
+//   - The program mk-shim lives for one child. It carries that child until it ends, and mknetd
+//     kills it to take the child away.
+//   - Any other program is a runtime, which may have other children now or later. It carries a
+//     child while a queue of the TUN is open, and mknetd only takes the TUN away.
 
 var shimKilled = crash.New("engine.shim-killed")
 
@@ -35,73 +40,68 @@ func liveShim(ep endpoint.Endpoint) *endpoint.Process {
 	return carrier
 }
 
-// killShimLocked kills the shim that attached last, and returns true if it has
-// certainly ended. It never kills a runtime. Lock the attachment first.
-func (e *Engine) killShimLocked(ep endpoint.Endpoint) bool {
-	if ep.Binding == nil || ep.Binding.Shim == nil {
+// activeCarrier returns the process that may still carry the endpoint's packets, or nil. A
+// runtime of the line protocol counts until its RELEASE or its end, as that protocol promises.
+func (e *Engine) activeCarrier(ctx context.Context, ep endpoint.Endpoint) *endpoint.Process {
+	carrier := liveShim(ep)
+	if carrier == nil || ep.Binding.Shim == nil || runsShimProgram(*carrier) || e.mayHaveOpenQueue(ctx, ep) {
+		return carrier
+	}
+	return nil
+}
+
+// mayHaveOpenQueue returns false if certainly no process has a queue of the endpoint's TUN.
+func (e *Engine) mayHaveOpenQueue(ctx context.Context, ep endpoint.Endpoint) bool {
+	ns, err := e.reopen(ctx, ep)
+	if err != nil {
 		return true
+	}
+	if ns == nil { // an open queue keeps a namespace alive that has no path any more
+		return !e.namespaceGone(ctx, ep)
+	}
+	defer ns.Close()
+	open, err := e.links.HasOpenQueue(ctx, ep, ns)
+	return open || err != nil
+}
+
+// killShimLocked kills the process that attached last, if that is a mk-shim of this endpoint alone.
+// To take the TUN is not enough for it: a paused shim keeps its connection to the child, which is
+// dangerous on Multikernel Linux.
+//
+// The process may survive, so delete or replace the TUN afterwards. Lock the attachment first.
+func (e *Engine) killShimLocked(ep endpoint.Endpoint) {
+	if ep.Binding == nil || ep.Binding.Shim == nil {
+		return
 	}
 	shim := *ep.Binding.Shim
 	pidfd, err := openProcess(shim)
 	if errors.Is(err, errGone) {
-		return true
+		return
 	}
 	if err != nil {
 		e.log.Error("open the previous shim", "generation", ep.Generation.String(), "err", err)
-		return false
+		return
 	}
 	defer unix.Close(pidfd)
-	_ = unix.PidfdSendSignal(pidfd, unix.SIGKILL, nil, 0) // hasEnded shows the result
-	ended := hasEnded(pidfd, killWait)
+	if !runsShimProgram(shim) || e.carriesAnother(shim, ep.Generation) {
+		return
+	}
+	if err := unix.PidfdSendSignal(pidfd, unix.SIGKILL, nil, 0); err != nil {
+		if !errors.Is(err, unix.ESRCH) {
+			e.log.Error("kill the previous shim", "generation", ep.Generation.String(), "err", err)
+		}
+		return
+	}
+	hasEnded(pidfd, killWait)
 	shimKilled.Here()
 	e.event("shim-killed", ep, shim)
-	return ended
 }
 
-// errGone: the process has ended. Another one may have its PID now.
-var errGone = errors.New("process is gone")
-
-// openProcess returns a pidfd of exactly this process. Close it.
-func openProcess(p endpoint.Process) (pidfd int, err error) {
-	pidfd, err = unix.PidfdOpen(p.PID, 0)
-	if errors.Is(err, unix.ESRCH) || errors.Is(err, unix.EINVAL) { // the PID belongs to a thread now
-		return -1, errGone
-	}
-	if err != nil {
-		return -1, fmt.Errorf("open process %d: %w", p.PID, err)
-	}
-	// Compare the start times, because the PID may belong to a new process.
-	var stat procfs.ProcStat
-	proc, err := procfs.NewProc(p.PID)
-	if err == nil {
-		stat, err = proc.Stat()
-	}
-	switch {
-	case errors.Is(err, os.ErrNotExist), errors.Is(err, unix.ESRCH), err == nil && (stat.Starttime != p.StartTime || hasEnded(pidfd, 0)):
-		err = errGone
-	case err == nil:
-		return pidfd, nil
-	default:
-		err = fmt.Errorf("start time of process %d: %w", p.PID, err)
-	}
-	_ = unix.Close(pidfd)
-	return -1, err
-}
-
-// hasEnded waits for the end of a process: then its pidfd is readable (pidfd_open(2)).
-// A zombie counts as ended, because its descriptors are closed.
-func hasEnded(pidfd int, wait time.Duration) bool {
-	for end := time.Now().Add(wait); ; {
-		n, err := unix.Poll([]unix.PollFd{{Fd: int32(pidfd), Events: unix.POLLIN}}, int(max(0, time.Until(end)).Milliseconds()))
-		if !errors.Is(err, unix.EINTR) {
-			return n == 1
-		}
-	}
-}
-
-func processName(p endpoint.Process) string {
-	if p.Comm == "" {
-		return fmt.Sprintf("process (pid %d)", p.PID)
-	}
-	return fmt.Sprintf("%s (pid %d)", p.Comm, p.PID)
+// carriesAnother returns true if the process has attached to an endpoint other than gen.
+func (e *Engine) carriesAnother(p endpoint.Process, gen endpoint.Generation) bool {
+	others := e.store.Select(func(ep *endpoint.Endpoint) bool {
+		carrier := ep.Binding.Carrier()
+		return ep.Generation != gen && carrier != nil && same(*carrier, p)
+	})
+	return len(others) > 0
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"log/slog"
 	"os/exec"
+	"path/filepath"
 	"testing"
 
 	"github.com/prometheus/procfs"
@@ -16,7 +17,12 @@ import (
 // sleeper starts an idle process and returns its identity.
 func sleeper(t *testing.T) (*exec.Cmd, endpoint.Process) {
 	t.Helper()
-	cmd := exec.Command("sleep", "600")
+	return sleeperAt(t, "sleep")
+}
+
+func sleeperAt(t *testing.T, program string) (*exec.Cmd, endpoint.Process) {
+	t.Helper()
+	cmd := exec.Command(program, "600")
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -47,18 +53,21 @@ func attached(shim endpoint.Process) endpoint.Endpoint {
 	return endpoint.Endpoint{Generation: endpoint.NewGeneration(), State: endpoint.Ready, Binding: &endpoint.Binding{Shim: &shim}}
 }
 
-func TestShimIsKilled(t *testing.T) {
-	_, who := sleeper(t)
+// The name mk-shim does not make a process one.
+func TestOtherProgramIsNotKilled(t *testing.T) {
+	named := filepath.Join(t.TempDir(), "mk-shim")
+	netlab.Run(t, "cp", "/bin/sleep", named)
+	cmd, who := sleeperAt(t, named)
 	ep := attached(who)
-	if liveShim(ep) == nil {
-		t.Error("a running shim has ended")
-	}
 	e := &Engine{log: slog.New(slog.DiscardHandler), ctx: t.Context()}
-	if !e.killShimLocked(ep) {
-		t.Error("a killed shim has not ended")
+	e.killShimLocked(ep)
+	if liveShim(ep) == nil {
+		t.Fatal("the process was killed")
 	}
+	netlab.Must(t, cmd.Process.Kill())
+	netlab.Must(t, unix.Waitid(unix.P_PID, who.PID, new(unix.Siginfo), unix.WEXITED|unix.WNOWAIT, nil))
 	if liveShim(ep) != nil {
-		t.Error("a killed shim is alive") // a zombie, with closed descriptors
+		t.Error("a zombie is alive, although its descriptors are closed")
 	}
 }
 
@@ -70,7 +79,8 @@ func TestProcessOfAnotherStartTimeIsGone(t *testing.T) {
 		t.Error("another process has the ID, and the first one counts as running")
 	}
 	e := &Engine{log: slog.New(slog.DiscardHandler), ctx: t.Context()}
-	if !e.killShimLocked(attached(reused)) || !running(t, who) {
+	e.killShimLocked(attached(reused))
+	if !running(t, who) {
 		t.Error("the other process was killed")
 	}
 }

@@ -138,7 +138,7 @@ func (n *Node) empty(t testing.TB) {
 		t.Errorf("list endpoints: %v", err)
 	}
 	for _, ep := range list {
-		if ep.Binding != nil { // the test itself may be the shim, and mknetd must not kill it
+		if ep.Binding != nil { // a DEL would wait for the shim
 			if err := c.Unbind(ctx, ep.Generation, api.UnbindRequest{Sandbox: ep.Binding.Sandbox}); err != nil && api.CodeOf(err) != api.NotFound {
 				t.Errorf("unbind endpoint %s: %v", ep.Generation, err)
 			}

@@ -135,8 +135,7 @@ func staleDescriptor(t *testing.T, n *node.Node) {
 		return files
 	}
 	stale := attach(older)[0]
-	// The test process plays the shim. It sends UNBIND itself, so that mknetd does not kill
-	// it and it keeps its descriptor.
+	// The test process plays the shim. It keeps its descriptor after UNBIND.
 	if err := c.Unbind(ctx, ep.Generation, api.UnbindRequest{Sandbox: older}); err != nil {
 		t.Fatal(err)
 	}

@@ -15,6 +15,7 @@ import (
 	"mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
+	"mknet/spec/fdpass"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 )
@@ -110,18 +111,20 @@ func (s *caller) run(t *testing.T) error {
 	if err != nil {
 		return err
 	}
-	bound, err := c.Bind(ctx, api.BindRequest{Selector: api.Selector{Generation: ep.Generation}, Sandbox: sandbox}, nil)
-	if err != nil {
-		return err
+	var queues []*os.File
+	defer func() { _ = fdpass.CloseAll(queues) }()
+	for range 2 { // the second ATTACH takes the TUN from the first
+		bound, err := c.Bind(ctx, api.BindRequest{Selector: api.Selector{Generation: ep.Generation}, Sandbox: sandbox}, nil)
+		if err != nil {
+			return err
+		}
+		_, files, err := c.Attach(ctx, ep.Generation, api.AttachRequest{Sandbox: sandbox, Nonce: bound.Nonce, Queues: 1})
+		if err != nil {
+			return err
+		}
+		queues = append(queues, files...)
 	}
-	_, queues, err := c.Attach(ctx, ep.Generation, api.AttachRequest{Sandbox: sandbox, Nonce: bound.Nonce, Queues: 1})
-	for _, f := range queues {
-		f.Close()
-	}
-	if err != nil {
-		return err
-	}
-	// This process plays the shim. It is alive, so the DEL is refused and recorded.
+	// This process plays the shim. Its queue is open, so the DEL is refused and recorded.
 	s.maybe[ep.Generation] = true
 	if err := s.remove(ctx, c, ep.Generation); api.CodeOf(err) != api.FailedPrecondition {
 		return fmt.Errorf("DEL of a bound endpoint: %w", err)

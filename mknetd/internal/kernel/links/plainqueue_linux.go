@@ -6,8 +6,6 @@ import (
 	"os"
 	"time"
 
-	"github.com/vishvananda/netlink"
-
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/shim/tun"
 	"mknet/spec/endpoint"
@@ -30,7 +28,7 @@ func (h *Host) OpenPlainQueue(ctx context.Context, ep endpoint.Endpoint, ns *net
 			if err != nil {
 				return err
 			}
-			if t, ok := l.(*netlink.Tuntap); ok && t.Queues+t.DisabledQueues > 0 {
+			if hasOpenQueue(l) {
 				return ErrQueueOpen
 			}
 			return s.do(func() error {

@@ -126,6 +126,22 @@ func (h *Host) HasTun(ctx context.Context, ep endpoint.Endpoint, ns *netns.Names
 	return found, err
 }
 
+// HasOpenQueue returns true if a process has a queue of the endpoint's TUN. A missing TUN has none.
+func (h *Host) HasOpenQueue(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace) (open bool, err error) {
+	o := h.tun(ep, ns, KindTun)
+	err = o.run(ctx, func(s nsHandle) error {
+		l, err := o.device(s)
+		open = hasOpenQueue(l)
+		return err
+	})
+	return open, err
+}
+
+func hasOpenQueue(l netlink.Link) bool {
+	t, ok := l.(*netlink.Tuntap)
+	return ok && t.Queues+t.DisabledQueues > 0
+}
+
 // RecreateTun deletes the endpoint's TUN, if it exists, and makes a new one with its
 // routes and settings. Descriptors of the old TUN stop working in all processes.
 func (h *Host) RecreateTun(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace) error {

@@ -1,0 +1,143 @@
+package engine
+
+import (
+	"context"
+	"crypto/subtle"
+	"log/slog"
+	"os"
+
+	"mknet/mknetd/internal/kernel/netns"
+	"mknet/spec/api"
+	"mknet/spec/crash"
+	"mknet/spec/endpoint"
+)
+
+var (
+	successorRecorded = crash.New("engine.successor-recorded")
+	attachRecorded    = crash.New("engine.attach-recorded")
+	queuesOpened      = crash.New("engine.queues-opened")
+	tunReplaced       = crash.New("engine.tun-replaced")
+)
+
+// Attach opens the TUN's queues for the shim of the bound sandbox. The nonce must be
+// from the last BIND. The queues of an earlier shim stop working first.
+func (e *Engine) Attach(ctx context.Context, gen endpoint.Generation, req api.AttachRequest, peer endpoint.Process) (api.AttachReply, []*os.File, error) {
+	none := api.AttachReply{}
+	ep, unlock, err := e.lockEndpoint(ctx, gen)
+	if err != nil {
+		return none, nil, err
+	}
+	defer unlock()
+	switch {
+	case !ep.Mode.HasShim():
+		return none, nil, noTun(ep, "attach to")
+	case ep.State != endpoint.Ready || ep.Binding == nil:
+		return none, nil, api.Errorf(api.FailedPrecondition, "endpoint %s: is not bound", gen)
+	case ep.Binding.Sandbox != req.Sandbox:
+		return none, nil, api.Errorf(api.StaleGeneration, "endpoint %s: is bound to sandbox %s, not to %s", gen, ep.Binding.Sandbox, req.Sandbox)
+	case ep.Binding.Shim == nil && liveShim(ep) != nil:
+		return none, nil, api.Errorf(api.FailedPrecondition, "endpoint %s: %s carries its packets: UNBIND first", gen, processName(*ep.Binding.Carrier()))
+	case !mayAttach(*ep.Binding, req.Nonce, peer):
+		return none, nil, api.Errorf(api.StaleGeneration, "endpoint %s: the nonce is not the one of the last BIND, or another process has used it (BIND again)", gen)
+	case ep.DeleteRequested != nil:
+		return none, nil, api.Errorf(api.FailedPrecondition, "endpoint %s: is to be deleted", gen)
+	}
+	ep, ns, unlockNS, err := e.lockNamespace(ctx, ep)
+	if err != nil {
+		return none, nil, err
+	}
+	defer unlockNS()
+	if ns == nil {
+		return none, nil, api.Errorf(api.FailedPrecondition, "endpoint %s: its namespace %s is gone (DEL it)", gen, ep.Namespace.Path)
+	}
+	if err := e.takeOverTun(ctx, ep, ns, peer); err != nil {
+		return none, nil, err
+	}
+	// Write the record before opening descriptors: if mknetd dies in between, the next
+	// one must assume that the shim has them.
+	ep, err = e.store.Update(gen, func(ep *endpoint.Endpoint) {
+		binding := *ep.Binding
+		binding.Shim, binding.NonceUsed, binding.Runtime = &peer, true, nil
+		ep.TunUsed, ep.Binding = true, &binding
+	})
+	if err != nil {
+		return none, nil, err
+	}
+	attachRecorded.Here()
+	files, err := e.links.OpenQueues(ctx, ep, ns, req.Queues)
+	if err != nil {
+		return none, nil, err
+	}
+	queuesOpened.Here()
+	e.event("attached", ep, peer, slog.String("sandbox", ep.Binding.Sandbox.String()), slog.Int("queues", len(files)))
+	return api.AttachReply{Endpoint: ep, Queues: len(files), VnetHdr: true}, files, nil
+}
+
+// mayAttach returns true if the nonce is from the last BIND and no other process has
+// used it. The same process may repeat a call after it has lost the answer.
+func mayAttach(b endpoint.Binding, nonce string, peer endpoint.Process) bool {
+	return subtle.ConstantTimeCompare([]byte(b.NonceHash), []byte(hashOf(nonce))) == 1 &&
+		(!b.NonceUsed || b.Shim != nil && same(*b.Shim, peer))
+}
+
+// takeOverTun leaves the endpoint with a TUN whose queues no earlier shim has. Lock the attachment
+// and the namespace first.
+func (e *Engine) takeOverTun(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace, successor endpoint.Process) error {
+	previous := ep.Binding.Shim
+	if previous != nil && !same(*previous, successor) {
+		e.killShimLocked(ep)
+	}
+	found, err := e.links.HasTun(ctx, ep, ns)
+	if err != nil {
+		return err
+	}
+	if !found || (previous == nil && ep.TunUsed) { // a runtime of the line protocol had it
+		return e.replaceTun(ctx, ep, ns)
+	}
+	if ep.Binding.NonceUsed { // the successor repeats its call, so all queues are its own
+		return nil
+	}
+	open, err := e.links.HasOpenQueue(ctx, ep, ns)
+	if err != nil || !open {
+		return err
+	}
+	// Write first: a runtime whose queue fails reads the record, and would bind again if it were
+	// still in it. The nonce stays unused, so after a crash the next ATTACH comes here again.
+	ep, err = e.store.Update(ep.Generation, func(ep *endpoint.Endpoint) {
+		ep.Binding = new(*ep.Binding)
+		ep.Binding.Shim = &successor
+	})
+	if err != nil {
+		return err
+	}
+	successorRecorded.Here()
+	return e.replaceTun(ctx, ep, ns)
+}
+
+// freshTun replaces the TUN if a shim has had its descriptors: only deleting the device
+// closes them all.
+func (e *Engine) freshTun(ctx context.Context, ep endpoint.Endpoint) error {
+	if !ep.TunUsed {
+		return nil
+	}
+	ep, ns, unlockNS, err := e.lockNamespace(ctx, ep)
+	if err != nil {
+		return err
+	}
+	defer unlockNS()
+	if ns == nil { // no ATTACH can get the TUN either
+		return nil
+	}
+	return e.replaceTun(ctx, ep, ns)
+}
+
+// replaceTun replaces the TUN, or makes a missing one.
+func (e *Engine) replaceTun(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace) error {
+	if err := e.links.RecreateTun(ctx, ep, ns); err != nil {
+		return err
+	}
+	tunReplaced.Here()
+	e.queue.Add(ep.Generation) // repairs the rest
+	_, err := e.store.Update(ep.Generation, func(ep *endpoint.Endpoint) { ep.TunUsed, ep.Degraded = false, nil })
+	return err
+}
