@@ -247,6 +247,7 @@ var bodies = []any{
 	api.Drops{},
 	api.CountersReport{},
 	api.CountersReply{},
+	api.Offline{},
 	api.PathCount{},
 	api.PolicyApplyRequest{},
 	api.PolicyName{},
