@@ -1176,6 +1176,7 @@ components:
         egress: {type: string, description: "interface to other hosts"}
         egressAddr: {allOf: [{$ref: "#/components/schemas/Address"}], description: "the node's address on egress"}
         dns: {$ref: "#/components/schemas/DNS"}
+        baseDNS: {allOf: [{$ref: "#/components/schemas/DNS"}], description: "Is set if a child's dns follows the host. It has the domain, search and options of the request, which stay. For a guest with a NIC it also has the nameservers of the ADD, which the guest may use for all its life."}
         hostAccess: {$ref: "#/components/schemas/Access"}
         podAccess: {$ref: "#/components/schemas/Access"}
         publishes: {type: boolean, description: "opens a child to DNAT from outside"}

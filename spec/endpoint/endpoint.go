@@ -135,6 +135,10 @@ type Endpoint struct {
 	Policy     Policy     `json:"policy,omitempty"` // see SetPolicy
 	// BasePolicy is the network's policy, which becomes Policy again if that is removed.
 	BasePolicy Policy `json:"basePolicy,omitempty"`
+	// BaseDNS is set if a child's DNS follows the host. It has the domain, search and options of
+	// the request, which stay. For a guest with a NIC it also has the nameservers of the ADD,
+	// which the guest may use for all its life.
+	BaseDNS *DNS `json:"baseDNS,omitempty"`
 	// Ports are those that mknetd has published for Docker or podman, such as "8080:80/tcp". Only for display.
 	Ports []string `json:"ports,omitempty"`
 

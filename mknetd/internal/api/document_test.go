@@ -116,6 +116,7 @@ func full() endpoint.Endpoint {
 	shim := endpoint.Process{PID: 4, StartTime: 5, UID: 0, Comm: "mk-shim"}
 	ep.Binding = &endpoint.Binding{Sandbox: sandbox, BoundAt: now, By: endpoint.Process{PID: 3, StartTime: 4}, Shim: &shim}
 	ep.DNS = endpoint.DNS{Nameservers: []string{"1.1.1.1"}, Domain: "d", Search: []string{"s"}, Options: []string{"o"}}
+	ep.BaseDNS = &endpoint.DNS{Search: []string{"s"}}
 	ep.Bandwidth = &endpoint.Bandwidth{IngressRate: 1, IngressBurst: 2, EgressRate: 3, EgressBurst: 4}
 	ep.Pod = endpoint.Pod{Namespace: "ns", Name: "p", UID: "u"}
 	ep.SetPolicy(`{"egressDefault":"reject"}`)

@@ -44,7 +44,7 @@ type Config struct {
 	Masquerade6       bool            `json:"masquerade6" example:"false" doc:"whether IPv6 packets of endpoints leave with this host's address. Set it to false if your network routes the prefixes to this host"`
 	Egress            string          `json:"egress" example:"eth1" doc:"the only interface that child kernels leave by (default: all that lead to other hosts)"`
 	MTU               int             `json:"mtu" example:"1400" doc:"MTU of new endpoints in bytes (0: that of the egress)"`
-	Resolver          endpoint.DNS    `json:"resolver" example:"{nameservers: [192.0.2.53], search: [example.org]}" doc:"DNS for endpoints that ask for none: nameservers, domain, search and options. Without it a child gets the host's servers"`
+	Resolver          endpoint.DNS    `json:"resolver" example:"{nameservers: [192.0.2.53], search: [example.org]}" doc:"DNS for endpoints that ask for none: nameservers, domain, search and options. Without it a child gets the host's servers. Running children follow a change of either"`
 	MetadataAddresses []netip.Addr    `json:"metadataAddresses" example:"[169.254.169.254]" doc:"metadata services of clouds. Child kernels reach them for DNS only. A list without an IPv6 address gets the usual ones"`
 	PrivateRanges     []netip.Prefix  `json:"privateRanges" example:"['2001:db8::/48', 192.0.2.0/24]" doc:"more networks of your site, which a domain name opens only with private: true"`
 	NAT64Prefixes     []netip.Prefix  `json:"nat64Prefixes" example:"['2001:db8:64::/96']" doc:"prefixes of your NAT64 besides 64:ff9b::/96. For domain names and metadataAddresses, an address there counts as the IPv4 address in it"`

@@ -50,7 +50,22 @@ func closedServers(n *Node) []Finding {
 	}
 	server := hostdns.Usable(cut[0].DNS.Nameservers, cut[0].DualStack())[0]
 	return one(fmt.Sprintf("a child kernel cannot reach its DNS server: %s. %s is behind %s, which is no egress", more(Name(cut[0]), len(cut)), server, closed[server]),
-		"set resolver.nameservers in "+n.ConfigAt+" to an address of this host or of another machine, restart mknetd, and make the container again")
+		n.serverAdvice(cut[0]))
+}
+
+// serverAdvice says how a child gets other DNS servers.
+func (n *Node) serverAdvice(ep endpoint.Endpoint) string {
+	const reachable = " to an address of this host or of another machine"
+	setKey := "set resolver.nameservers in " + n.ConfigAt + reachable
+	switch {
+	case ep.BaseDNS == nil && len(ep.DNS.Nameservers) > 0:
+		return "set dns.nameservers in its CNI network" + reachable + ", and make the container again"
+	case hostdns.Base(&ep) == nil:
+		return setKey + ", restart mknetd, and make the container again"
+	case ep.Mode.HasNIC():
+		return setKey + ", restart mknetd, and renew the guest's DHCP lease"
+	}
+	return setKey + ", and restart mknetd: the running child gets the new servers"
 }
 
 // closedLink returns the link that leads to a server, unless that is this host or an egress.
@@ -80,8 +95,9 @@ func missingServers(n *Node) []Finding {
 	}
 	what := "a child kernel has no DNS server: " + more(Name(without[0]), len(without))
 	if now := hostdns.ForChild(endpoint.DNS{}, n.Config.Resolver, n.Config.ChildPool6.IsValid(), os.DirFS("/")); len(now.Nameservers) > 0 {
-		return one(what, "unless it has its own resolv.conf, make its container again: new children get "+strings.Join(now.Nameservers, ", "))
+		return one(what, "the host names "+strings.Join(now.Nameservers, ", ")+
+			" now. If the child does not get them within a few seconds, and has no resolv.conf of its own, make its container again")
 	}
 	return one(what+". This host names none that a child can reach (not loopback; IPv6 only with childPool6)",
-		"set resolver.nameservers in "+n.ConfigAt+", restart mknetd, and make the container again")
+		n.serverAdvice(without[0]))
 }

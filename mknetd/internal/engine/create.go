@@ -14,7 +14,6 @@ import (
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/ipam"
 	"mknet/mknetd/internal/kernel/firewall"
-	"mknet/mknetd/internal/kernel/hostdns"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/api"
@@ -110,7 +109,7 @@ func (e *Engine) createIn(ctx context.Context, req api.CreateRequest, ns *netns.
 		e.queue.Add(ready.Generation) // the egress has changed during the ADD
 	}
 	if ready.Mode.IsChild() && len(ready.DNS.Nameservers) == 0 {
-		e.log.Warn("the child gets no DNS server, because the host names none that it can reach: set resolver.nameservers", "endpoint", ready.Attachment.String())
+		e.log.Warn("the child gets no DNS server until the host names one that it can reach: set resolver.nameservers", "endpoint", ready.Attachment.String())
 	}
 	attrs := []slog.Attr{slog.String("netns", ready.Namespace.Path), slog.String("address", ready.Address.String())}
 	if ready.DualStack() {
@@ -130,10 +129,7 @@ func (e *Engine) setDefaults(req *api.CreateRequest) {
 	}
 	req.HostAccess = cmp.Or(req.HostAccess, hostAccess, endpoint.Deny)
 	req.PodAccess = cmp.Or(req.PodAccess, e.cfg.PodAccess, endpoint.Deny)
-	if req.Mode.IsChild() {
-		dualStack := e.cfg.ChildPool6.IsValid() && (!req.Guest.IsClone() || req.Guest.Address6.IsValid())
-		req.DNS = hostdns.ForChild(req.DNS, e.cfg.Resolver, dualStack, os.DirFS("/"))
-	} else if req.DNS.IsZero() {
+	if req.Mode.IsPod() && req.DNS.IsZero() { // newRecord chooses for a child
 		req.DNS = e.cfg.Resolver
 	}
 }
@@ -217,6 +213,9 @@ func (e *Engine) newRecord(req api.CreateRequest, ns *netns.Namespace, gen endpo
 		MTUBytes: mtu, Egress: egress.Name, EgressAddr: egress.Addr,
 		DNS: req.DNS, HostAccess: req.HostAccess, PodAccess: req.PodAccess,
 		Publishes: req.Publishes, NoDNAT: req.NoDNAT, Bandwidth: req.Bandwidth, Pod: req.Pod,
+	}
+	if req.Mode.IsChild() {
+		ep.DNS, ep.BaseDNS = e.childDNS(req)
 	}
 	if req.Policy == "" {
 		if err := config.CheckListsOf(req.Network); err != nil {

@@ -5,6 +5,7 @@
 //	objects.go    lists an endpoint's kernel objects; pods.go and guests.go add to a record
 //	bind.go       gives the endpoint to a sandbox; runtime.go and provision.go serve other runtimes
 //	attach.go     gives a shim the TUN; shim.go decides whether an earlier one is killed
+//	dns.go        chooses a child's DNS servers, and changes them with the host's
 //	check.go      CHECK and repair
 //	delete.go     DEL; deferred.go and gc.go delete without a caller's DEL
 //	reconcile.go  the queue of repairs; node.go fills it, orphans.go clears up at the start

@@ -144,6 +144,7 @@ func (e *Engine) Start(ctx context.Context, upgrade func(rebuild func(context.Co
 			e.reconcileQueue()
 		})
 	}
+	e.work.Go(e.followDNS)
 	e.every(deferredEvery, func() {
 		err := e.doDeferred(e.ctx, func(delqueue.Entry) bool { return true })
 		if err != nil && e.ctx.Err() == nil {

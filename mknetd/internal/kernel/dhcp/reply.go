@@ -13,11 +13,12 @@ import (
 
 // request is a guest's message, with all that the worker needs for the reply.
 type request struct {
-	Message  []byte
-	Guest    endpoint.Guest
-	MTUBytes int
-	DNS      endpoint.DNS
-	IPv6     bool // the message is one of DHCPv6
+	Message   []byte
+	Guest     endpoint.Guest
+	MTUBytes  int
+	DNS       endpoint.DNS
+	FormerDNS endpoint.DNS // before the last change
+	IPv6      bool         // the message is one of DHCPv6
 }
 
 type reply struct {

@@ -3,6 +3,7 @@ package dhcp
 import (
 	"net"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/insomniacslk/dhcp/dhcpv6"
@@ -26,15 +27,21 @@ func (r request) advertisement() ([]byte, error) {
 		ManagedConfiguration: true, OtherConfiguration: true, RouterLifetime: routerLifetime,
 		Options: []ndp.Option{ndp.NewMTU(uint32(r.MTUBytes)), &ndp.RouteInformation{Prefix: netip.IPv6Unspecified(), RouteLifetime: ndp.Infinity}},
 	}
-	if servers := r.servers6(); len(servers) > 0 {
+	servers := servers6(r.DNS)
+	if len(servers) > 0 {
 		ra.Options = append(ra.Options, &ndp.RecursiveDNSServer{Lifetime: ndp.Infinity, Servers: servers})
+	}
+	// A guest keeps a server until it is withdrawn with lifetime 0 (RFC 8106, section 5.1).
+	withdrawn := slices.DeleteFunc(servers6(r.FormerDNS), func(a netip.Addr) bool { return slices.Contains(servers, a) })
+	if len(withdrawn) > 0 {
+		ra.Options = append(ra.Options, &ndp.RecursiveDNSServer{Servers: withdrawn})
 	}
 	return ndp.MarshalMessage(ra)
 }
 
-func (r request) servers6() (all []netip.Addr) {
+func servers6(dns endpoint.DNS) (all []netip.Addr) {
 	const most = 8 // the library cannot write a long option
-	for _, s := range r.DNS.Nameservers {
+	for _, s := range dns.Nameservers {
 		if a, err := netip.ParseAddr(s); err == nil && a.Unmap().Is6() && len(all) < most {
 			all = append(all, a.WithZone(""))
 		}
@@ -83,7 +90,7 @@ func (r request) reply6() reply {
 		return reply{}
 	}
 	var servers []net.IP
-	for _, a := range r.servers6() {
+	for _, a := range servers6(r.DNS) {
 		servers = append(servers, a.AsSlice())
 	}
 	if len(servers) > 0 {

@@ -46,16 +46,16 @@ type guest struct {
 	gen             endpoint.Generation
 	address         netip.Addr
 	place           endpoint.Namespace // where mknetd last found the namespace; Server.mu protects it
-	settings        request            // without a message
 	socket          *net.UDPConn
 	socket6, router *socket.Conn // nil without IPv6
 	closed          atomic.Bool
 	warn            rate.Sometimes
 	forget          []func() // see poller.watch
 
-	mu      sync.Mutex
-	next    *time.Timer // of the advertisement; nil without IPv6
-	repeats int         // of the advertisement, since it was woken
+	mu       sync.Mutex
+	settings request     // without a message
+	next     *time.Timer // of the advertisement; nil without IPv6
+	repeats  int         // of the advertisement, since it was woken
 }
 
 func (g *guest) close() {
@@ -135,6 +135,27 @@ func (s *Server) Ensure(ctx context.Context, ep endpoint.Endpoint, ns *netns.Nam
 	return nil
 }
 
+// SetDNS gives a guest the DNS of its record: in the next reply, and in an advertisement now.
+func (s *Server) SetDNS(ep endpoint.Endpoint) {
+	s.mu.Lock()
+	g := s.guests[ep.Generation]
+	s.mu.Unlock()
+	if g == nil {
+		return
+	}
+	g.mu.Lock()
+	g.settings.FormerDNS = g.settings.DNS
+	g.settings.DNS = ep.DNS
+	g.mu.Unlock()
+	s.Wake(ep.Generation)
+}
+
+func (g *guest) currentSettings() request {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.settings
+}
+
 // listenLocked has one request after the other served, until the guest's sockets are closed.
 func (s *Server) listenLocked(g *guest, c syscall.Conn, serve func(*guest, []byte) error) error {
 	limit := rate.NewLimiter(requestsPerSecond, requestBurst)
@@ -153,11 +174,11 @@ func (s *Server) note(g *guest, err error) {
 }
 
 func (s *Server) serve(g *guest, buf []byte) error {
-	req := g.settings
 	n, err := g.socket.Read(buf)
 	if err != nil {
 		return err
 	}
+	req := g.currentSettings()
 	req.Message = buf[:n]
 	r, err := s.worker.ask(req)
 	if err != nil || r.Message == nil {

@@ -81,7 +81,7 @@ func (g *guest) advertise() error {
 		g.next.Reset(pause)
 	}
 	g.mu.Unlock()
-	message, err := g.settings.advertisement()
+	message, err := g.currentSettings().advertisement()
 	if err != nil {
 		return err
 	}
@@ -104,7 +104,7 @@ func (s *Server) serve6(g *guest, buf []byte) error {
 	if err != nil || !ok || !netip.AddrFrom16(client.Addr).IsLinkLocalUnicast() {
 		return err
 	}
-	req := g.settings
+	req := g.currentSettings()
 	req.Message, req.IPv6 = buf[:n], true
 	r, err := s.worker.ask(req)
 	if err != nil || r.Message == nil {

@@ -1,6 +1,7 @@
 package firewall
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -9,10 +10,41 @@ import (
 	"mknet/spec/endpoint"
 )
 
+// SetResolvers lets a child use the DNS resolvers of these versions of its record, and no others.
+// It calls iptables only if a resolver gains its first child or loses its last.
+func (f *Firewall) SetResolvers(ctx context.Context, versions ...endpoint.Endpoint) error {
+	return f.inEach(func(f *Firewall) error {
+		if err := f.lock(ctx); err != nil {
+			return err
+		}
+		defer f.unlock()
+		before := f.resolvers
+		for _, ep := range versions {
+			f.forgetResolvers(ep.Generation)
+		}
+		f.learnResolvers(versions...)
+		if slices.Equal(before, f.resolvers) && !f.unclosed {
+			return nil
+		}
+		err := f.update(ctx)
+		f.unclosed = err != nil
+		return err
+	})
+}
+
+// resolversOf returns the servers that a child may ask. A guest with a NIC may still have those of
+// its ADD, because its lease never ends.
+func resolversOf(ep endpoint.Endpoint) []string {
+	if ep.BaseDNS == nil {
+		return ep.DNS.Nameservers
+	}
+	return slices.Concat(ep.DNS.Nameservers, ep.BaseDNS.Nameservers)
+}
+
 // learnResolvers remembers the children's DNS resolvers and returns true if one is new.
 func (f *Firewall) learnResolvers(eps ...endpoint.Endpoint) bool {
 	for _, ep := range eps {
-		for _, s := range ep.DNS.Nameservers {
+		for _, s := range resolversOf(ep) {
 			a, err := netip.ParseAddr(s)
 			if err != nil || ep.Mode.IsPod() || !f.has(a) || !f.serves(ep) || a.Zone() != "" || a.IsLoopback() {
 				continue

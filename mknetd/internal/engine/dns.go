@@ -1,0 +1,163 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"mknet/mknetd/internal/kernel/hostdns"
+	"mknet/spec/api"
+	"mknet/spec/endpoint"
+)
+
+// dnsEvery is the pause between two readings of the host's DNS settings. mknetd polls, because
+// inotify misses a file that is mounted over, and a link whose target's directory comes later.
+const dnsEvery = time.Second
+
+// childDNS returns DNS and BaseDNS for the record of a new child.
+func (e *Engine) childDNS(req api.CreateRequest) (dns endpoint.DNS, base *endpoint.DNS) {
+	dualStack := e.cfg.ChildPool6.IsValid() && (!req.Guest.IsClone() || req.Guest.Address6.IsValid())
+	dns = hostdns.ForChild(req.DNS, e.cfg.Resolver, dualStack, os.DirFS("/"))
+	if len(hostdns.Usable(req.DNS.Nameservers, dualStack)) > 0 {
+		return dns, nil
+	}
+	base = &endpoint.DNS{Domain: req.DNS.Domain, Search: req.DNS.Search, Options: req.DNS.Options}
+	if req.Mode.HasNIC() {
+		base.Nameservers = dns.Nameservers
+	}
+	return dns, base
+}
+
+// hostDNS has the settings for a child that asks for none.
+type hostDNS struct{ ipv4, dualStack endpoint.DNS }
+
+func (e *Engine) readHostDNS() hostDNS {
+	return hostDNS{
+		ipv4:      hostdns.ForChild(endpoint.DNS{}, e.cfg.Resolver, false, os.DirFS("/")),
+		dualStack: hostdns.ForChild(endpoint.DNS{}, e.cfg.Resolver, true, os.DirFS("/")),
+	}
+}
+
+// next returns the DNS that an endpoint must get, and false if its record is right.
+func (h hostDNS) next(ep *endpoint.Endpoint) (endpoint.DNS, bool) {
+	base := hostdns.Base(ep)
+	if base == nil || ep.State != endpoint.Ready {
+		return endpoint.DNS{}, false
+	}
+	dns := h.ipv4
+	if ep.DualStack() {
+		dns = h.dualStack
+	}
+	if len(dns.Nameservers) == 0 { // a laptop between two networks: the old servers may come back
+		return endpoint.DNS{}, false
+	}
+	requested := endpoint.DNS{Domain: base.Domain, Search: base.Search, Options: base.Options}
+	if !requested.IsZero() {
+		requested.Nameservers = dns.Nameservers
+		dns = requested
+	}
+	return dns, !sameDNS(dns, ep.DNS)
+}
+
+func sameDNS(a, b endpoint.DNS) bool {
+	return slices.Equal(a.Nameservers, b.Nameservers) && a.Domain == b.Domain &&
+		slices.Equal(a.Search, b.Search) && slices.Equal(a.Options, b.Options)
+}
+
+// followDNS gives running children the host's DNS settings, until Close. It acts only if two
+// readings agree, so that no child gets a half-written file. It also runs with auditInterval 0,
+// because it repairs nothing that an operator has changed.
+func (e *Engine) followDNS() {
+	var last hostDNS
+	pause := dnsEvery
+	for {
+		select {
+		case <-e.ctx.Done():
+			return
+		case <-time.After(pause):
+		}
+		pause = dnsEvery
+		if e.store.Count() == 0 {
+			continue
+		}
+		now := e.readHostDNS()
+		stable := sameDNS(now.ipv4, last.ipv4) && sameDNS(now.dualStack, last.dualStack)
+		last = now
+		if !stable {
+			continue
+		}
+		if err := e.updateDNS(now); err != nil && e.ctx.Err() == nil {
+			e.log.Warn("cannot give a child the host's DNS servers yet, trying again", "err", err)
+			pause = maxRetry
+		}
+	}
+}
+
+// updateDNS changes all records that differ from the host. It stops at the first error, because a
+// full disk or a broken iptables would fail for each child.
+func (e *Engine) updateDNS(host hostDNS) error {
+	outdated := e.store.Select(func(ep *endpoint.Endpoint) bool {
+		_, differs := host.next(ep)
+		return differs
+	})
+	updates, failed := errgroup.WithContext(e.ctx)
+	updates.SetLimit(reconcileParallel)
+	for _, ep := range outdated {
+		if failed.Err() != nil {
+			break
+		}
+		updates.Go(func() error { return e.updateDNSOf(ep, host) })
+	}
+	return updates.Wait()
+}
+
+// updateDNSOf opens the new servers, changes the record, and closes the old servers. A crash in
+// between does no harm, because the next start opens exactly the servers of the records.
+func (e *Engine) updateDNSOf(ep endpoint.Endpoint, host hostDNS) error {
+	unlock, held := e.attachments.tryLock(ep.Attachment)
+	if held != nil { // the next round finds it again
+		return nil
+	}
+	defer unlock()
+	old, err := e.store.Get(ep.Generation)
+	if err != nil {
+		return unlessNotFound(err)
+	}
+	dns, differs := host.next(&old)
+	if !differs {
+		return nil
+	}
+	change := func(ep *endpoint.Endpoint) {
+		ep.BaseDNS = hostdns.Base(&old)
+		ep.DNS = dns
+	}
+	next := old
+	change(&next)
+
+	ctx, cancel := context.WithTimeout(e.ctx, deleteBudget)
+	defer cancel()
+	err = e.firewall.SetResolvers(ctx, old, next)
+	if err == nil {
+		next, err = e.store.Update(old.Generation, change)
+	}
+	if err != nil {
+		return errors.Join(err, e.closeOtherResolvers(ctx, old))
+	}
+	e.dhcp.SetDNS(next)
+	e.event("dns-changed", next, endpoint.Process{}, slog.Any("nameservers", dns.Nameservers))
+	return e.closeOtherResolvers(ctx, next)
+}
+
+// closeOtherResolvers leaves the child only the servers of this record.
+func (e *Engine) closeOtherResolvers(ctx context.Context, ep endpoint.Endpoint) error {
+	err := e.firewall.SetResolvers(ctx, ep)
+	if err != nil {
+		e.queue.Add(node) // it repeats until the shared rules are right
+	}
+	return err
+}
