@@ -11,7 +11,7 @@ import (
 
 // A release must load its programs with the maps that this build has made.
 func TestGoingBackWithNewMapsOpensNothing(t *testing.T) {
-	for _, release := range []string{sandboxRelease, tlsRelease} {
+	for _, release := range since(sandboxRelease) {
 		t.Run(release, func(t *testing.T) {
 			n := node.New(t, node.PodPool)
 			flows := netlab.NewFlows(t)

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"net"
-	"os"
 	"syscall"
 	"testing"
 
@@ -59,7 +58,7 @@ func TestUpgradeOfHandshakes(t *testing.T) {
 			}
 			changed := c.BootWorkload(t, "veth", "changed", node.Keys{"policy": json.RawMessage(tlsBase)})
 			c.Confine(t, "changed", `{egressDefault: audit, egress: [{to: [{domain: db.test, address: "2001:db8:77::9"}]}]}`)
-			saveSandboxes(t, c.Node, release)
+			saveSample(t, c.Node, release+"-sandboxes", c.Dir+"/policy.d", c.Config)
 			across := func(daemon string, begin ...beginner) {
 				var rest []func()
 				for _, w := range all {
@@ -155,15 +154,4 @@ func wrongHello(t *testing.T, client, server net.Conn) func() {
 			t.Fatalf("a wrong hello from %s has reached the server", client.LocalAddr())
 		}
 	}
-}
-
-// saveSandboxes is like saveSample, for sample.EachWithSandboxes.
-func saveSandboxes(t *testing.T, n *node.Node, release string) {
-	to := "testdata/" + release + "-sandboxes"
-	if _, err := os.Stat(to); err == nil || os.Getenv("UPDATE_SAMPLES") == "" {
-		return
-	}
-	netlab.Run(t, "mkdir", to)
-	netlab.Run(t, "cp", "-r", n.Dir+"/state", n.Dir+"/policy.d", n.Config, to)
-	netlab.Run(t, "find", to, "-name", "*lock", "-delete")
 }

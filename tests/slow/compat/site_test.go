@@ -25,6 +25,9 @@ const sandboxRelease = "58e6902"
 // tlsRelease is the first with IPv6, base policies, wildcards in selectors and the protocol tls.
 const tlsRelease = "a92351a3"
 
+// dockerRelease is the first with containers of Docker and podman, and with allow lists of pods.
+const dockerRelease = "53b56f29"
+
 // before returns the releases that are older than one.
 func before(release string) []string { return releases[:slices.Index(releases, release)] }
 

@@ -218,7 +218,7 @@ func TestUnfinishedWork(t *testing.T) {
 			if err := s.Del(t, s.made["stranger"]); err != nil {
 				t.Fatal(err)
 			}
-			s.saveSample(t)
+			saveSample(t, s.Node, release, s.Dir+"/policy.d", s.Dir+"/cache", s.Config, s.DeferredDir)
 			s.Programs = s.today
 			s.Start(t)
 
@@ -237,15 +237,15 @@ func TestUnfinishedWork(t *testing.T) {
 	}
 }
 
-// saveSample copies the release's files to testdata, for the tests that need no git history.
-// It does so only with UPDATE_SAMPLES=1, and only for a new release.
-func (s *site) saveSample(t *testing.T) {
+// saveSample copies a release's state and other files to testdata, for the tests that need no git
+// history. It does so only with UPDATE_SAMPLES=1, and only for a new name.
+func saveSample(t *testing.T, n *node.Node, name string, more ...string) {
 	t.Helper()
-	to := "testdata/" + s.release
+	to := "testdata/" + name
 	if _, err := os.Stat(to); err == nil || os.Getenv("UPDATE_SAMPLES") == "" {
 		return
 	}
 	netlab.Run(t, "mkdir", to)
-	netlab.Run(t, "cp", "-r", s.Dir+"/state", s.Dir+"/policy.d", s.Dir+"/cache", s.Config, s.DeferredDir, to)
+	netlab.Run(t, "cp", append([]string{"-r", "-t", to, n.Dir + "/state"}, more...)...)
 	netlab.Run(t, "find", to, "-name", "*lock", "-delete")
 }

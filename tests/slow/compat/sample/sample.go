@@ -21,6 +21,11 @@ func Each(t *testing.T, f func(t *testing.T, dir string)) { each(t, 0, "", f) }
 // cache nor deferred-del.
 func EachWithSandboxes(t *testing.T, f func(t *testing.T, dir string)) { each(t, 3, "-sandboxes", f) }
 
+// EachWithContainers is like Each for the node of TestUpgradeOfContainers, from release 0.5 on. It
+// had one container of Docker, 172.25.0.2, with an allow list and the published port 8080:80. It has
+// only the directory state.
+func EachWithContainers(t *testing.T, f func(t *testing.T, dir string)) { each(t, 4, "-containers", f) }
+
 func each(t *testing.T, first int, suffix string, f func(t *testing.T, dir string)) {
 	list, err := os.ReadFile(filepath.Join(home(t), "releases.txt"))
 	if err != nil {

@@ -1,0 +1,39 @@
+package cluster
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"mknet/mknetd/internal/records"
+	"mknet/spec/privdir"
+	"mknet/tests/lab/netlab"
+	"mknet/tests/slow/compat/sample"
+)
+
+// The files are from the first part of release 0.5's TestAllowListOfAPod: the pod box has the list
+// "one.example", and the pod later has none.
+func TestListsOfTheRelease(t *testing.T) {
+	state := sample.Copy(t, "53b56f29-lists") + "/state"
+	dir, err := privdir.Open(state+"/kubernetes", false)
+	netlab.Must(t, err)
+	defer dir.Close()
+	n, err := Open(Config{Kubeconfig: serve(t).kubeconfig(t), Node: "here"}, dir, logger(t))
+	netlab.Must(t, err)
+	k := newKernel()
+	netlab.Must(t, n.Enforce(k))
+	all, err := records.Peek(state)
+	if err != nil || len(all) != 2 {
+		t.Fatalf("got %d records and %v, want two", len(all), err)
+	}
+	for _, ep := range all {
+		listed := ep.Pod.Name == "box"
+		rules := k.pods[ep.Pod.UID].rules
+		if slices.Contains(ep.Needs, records.FeatureAllowList) != listed || (len(rules) > 0) != listed {
+			t.Errorf("%s needs %q and has the rules %+v", ep.Pod.Name, ep.Needs, rules)
+		}
+		if listed {
+			netlab.Contains(t, fmt.Sprintf("%+v", rules), "one.example", "443", "deny")
+		}
+	}
+}

@@ -1,0 +1,40 @@
+package containers
+
+import (
+	"fmt"
+	"log/slog"
+	"testing"
+
+	"mknet/mknetd/internal/config"
+	"mknet/tests/slow/compat/sample"
+)
+
+func TestFilesOfEachRelease(t *testing.T) {
+	sample.EachWithContainers(t, func(t *testing.T, dir string) {
+		s := newServer(nil, config.Config{StateDir: dir + "/state"}, slog.New(slog.DiscardHandler))
+		members := s.storedMembers()
+		if len(members) != 1 {
+			t.Fatalf("got %d members, want 1", len(members))
+		}
+		m := members[0]
+		var created member
+		if err := s.load("e1"+dockerEndpointSuffix, &created); err != nil {
+			t.Fatal(err)
+		}
+		var n dockerNetwork
+		if err := s.load("n1"+dockerNetworkSuffix, &n); err != nil {
+			t.Fatal(err)
+		}
+		for _, c := range []struct{ got, want string }{
+			{fmt.Sprintln(m.Attachment, m.DockerNetwork, m.IPAM.Address, m.IPAM.Gateway), "docker-n1/e1/mk0 n1 172.25.0.2/24 172.25.0.1\n"},
+			{fmt.Sprintln(m.Ports, m.Publishes, m.Listed, m.Netns != ""), "[8080:80/tcp] true true true\n"},
+			{fmt.Sprintln(m.Net.Subnets, m.Net.Options), "[172.25.0.0/24] map[allow:198.51.100.1:80]\n"},
+			{fmt.Sprintln(created.ID, created.IPAM.Address, created.MAC == m.MAC), "e1 172.25.0.2/24 true\n"},
+			{fmt.Sprintln(n.Subnets, n.Gateways, n.Options), "[172.25.0.0/24] [172.25.0.1] map[allow:198.51.100.1:80]\n"},
+		} {
+			if c.got != c.want {
+				t.Errorf("got %q, want %q", c.got, c.want)
+			}
+		}
+	})
+}

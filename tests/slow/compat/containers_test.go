@@ -1,0 +1,70 @@
+//go:build compat
+
+package compat
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/node"
+)
+
+// callDriver makes a call of dockerd.
+func callDriver(t *testing.T, method, fields string) {
+	t.Helper()
+	reply := netlab.Run(t, "curl", "-sS", "--fail-with-body", "--noproxy", "*", "--unix-socket", "/run/docker/plugins/mknet.sock",
+		"-d", "{"+fields+"}", "http://plugin/NetworkDriver."+method)
+	if strings.Contains(reply, `"Err"`) {
+		t.Fatalf("%s: %s", method, reply)
+	}
+}
+
+// A container of Docker keeps its published port and its list in an upgrade, and today's mknetd
+// can remove it.
+func TestUpgradeOfContainers(t *testing.T) {
+	const (
+		network = `"NetworkID": "n1", "IPv4Data": [{"Pool": "172.25.0.0/24", "Gateway": "172.25.0.1/24"}],
+			"Options": {"com.docker.network.generic": {"allow": "` + netlab.InternetAddr + `:80"}}`
+		member = `"NetworkID": "n1", "EndpointID": "e1", "Interface": {"Address": "172.25.0.2/24"}`
+		ports  = `"Options": {"com.docker.network.portmap": [{"Proto": 6, "Port": 80, "HostPort": 8080}]}`
+	)
+	t.Setenv("CNI_PATH", filepath.Dir(netlab.Program(t, "portmap")))
+	for _, release := range since(dockerRelease) {
+		t.Run(release, func(t *testing.T) {
+			n := node.Prepare(t)
+			t.Cleanup(func() { removePortmapChains(t) })
+			today := n.Daemon
+			n.Daemon = programs(t, release).Daemon
+			n.Start(t)
+			box := netlab.New(t)
+			callDriver(t, "CreateNetwork", network)
+			callDriver(t, "CreateEndpoint", member)
+			callDriver(t, "Join", fmt.Sprintf(`%s, %s, "SandboxKey": %q`, member, ports, box.Path()))
+			netlab.Eventually(t, node.Patience, func() error {
+				_, err := os.Stat(n.Dir + "/state/ports/published.json")
+				return err
+			})
+			n.Stop(t)
+			saveSample(t, n, release+"-containers")
+			n.Daemon = today
+			n.Start(t)
+
+			netlab.ServeTCP(t, box, "172.25.0.2:80")
+			published := netlab.HostAddr + ":8080"
+			netlab.MustConnect(t, n.Internet, published)
+			netlab.MustConnect(t, box, netlab.ServeTCP(t, n.Internet, netlab.InternetAddr+":80"))
+			netlab.MustNotConnect(t, box, netlab.ServeTCP(t, n.Internet, netlab.InternetAddr+":81"))
+			ep := n.List(t)[0]
+			callDriver(t, "DeleteEndpoint", member)
+			n.WaitGone(t, ep)
+			netlab.MustNotConnect(t, n.Internet, published)
+		})
+	}
+}
+
+// removePortmapChains empties the table nat, because portmap never removes its shared chains.
+func removePortmapChains(t *testing.T) { netlab.ChangeTable(t, "nat", "-F", "-X") }
