@@ -1,0 +1,63 @@
+package command
+
+import (
+	"os"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const (
+	// stallPatience is how long DrainTCP waits if no peer takes a byte.
+	stallPatience = 5 * time.Second
+	// drainPatience limits DrainTCP if peers read slowly.
+	drainPatience = 30 * time.Second
+)
+
+// DrainTCP waits until the peers have acknowledged the data of closed sockets. A program's exit
+// leaves that data to the kernel, which needs the network for it. It returns the number of bytes
+// that it has given up on.
+func DrainTCP() (lostBytes uint64) {
+	begin := time.Now()
+	progress := begin
+	left := unacknowledged()
+	for left > 0 && time.Since(progress) < stallPatience && time.Since(begin) < drainPatience {
+		time.Sleep(10 * time.Millisecond)
+		now := unacknowledged()
+		if now < left {
+			progress = time.Now()
+		}
+		left = now
+	}
+	return left
+}
+
+func unacknowledged() uint64 {
+	var sum uint64
+	for _, path := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
+		table, _ := os.ReadFile(path) // the kernel may have no IPv6
+		sum += closingBytes(string(table))
+	}
+	return sum
+}
+
+// closingBytes adds the send queues of the sockets that wait for the acknowledgement of their FIN,
+// which counts as a byte. The format is in Documentation/networking/proc_net_tcp.rst.
+func closingBytes(table string) uint64 {
+	const finWait1, lastAck, closing = "04", "09", "0B" // net/tcp_states.h
+	var sum uint64
+	for line := range strings.Lines(table) {
+		fields := strings.Fields(line)
+		if len(fields) < 5 {
+			continue
+		}
+		if state := fields[3]; state != finWait1 && state != lastAck && state != closing {
+			continue
+		}
+		queue, _, _ := strings.Cut(fields[4], ":")
+		if bytes, err := strconv.ParseUint(queue, 16, 64); err == nil {
+			sum += bytes
+		}
+	}
+	return sum
+}

@@ -1,0 +1,85 @@
+// Package machine does the duties of a first process toward its kernel: modules, host name,
+// console and power.
+package machine
+
+import (
+	"errors"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"sync"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/mk-agent/internal/mounts"
+)
+
+// Role tells whether this process is PID 1, and of what. For the machine's init it also turns
+// Ctrl-Alt-Del into SIGINT. That call is the test: it fails in a PID namespace (reboot(2)).
+var Role = sync.OnceValue(func() mounts.Role {
+	switch {
+	case os.Getpid() != 1:
+		return mounts.Ordinary
+	case unix.Reboot(unix.LINUX_REBOOT_CMD_CAD_OFF) != nil:
+		return mounts.NamespaceInit
+	}
+	return mounts.MachineInit
+})
+
+// Exit ends the process. The machine's init powers off instead, because its exit is a kernel panic.
+func Exit(status int) {
+	if Role() == mounts.MachineInit {
+		Flush()
+		_ = unix.Reboot(unix.LINUX_REBOOT_CMD_POWER_OFF) // a kernel that cannot power off halts
+	}
+	os.Exit(status)
+}
+
+// Exec replaces PID 1 by another init, which finds Ctrl-Alt-Del as the kernel has set it.
+func Exec(path string, args []string) error {
+	if Role() == mounts.MachineInit {
+		_ = unix.Reboot(unix.LINUX_REBOOT_CMD_CAD_ON) // it has worked in Role
+	}
+	return unix.Exec(path, append([]string{path}, args...), os.Environ())
+}
+
+// LoadModules loads the files of dir in the order of their names. No failure is fatal, because
+// an archive has the drivers for several kinds of machine.
+func LoadModules(dir string, log *slog.Logger) {
+	entries, err := os.ReadDir(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		log.Warn("modules not loaded", "err", err)
+	}
+	for _, entry := range entries {
+		err := loadModule(filepath.Join(dir, entry.Name()))
+		switch {
+		case err == nil, errors.Is(err, unix.EEXIST):
+		case errors.Is(err, unix.ENODEV):
+			log.Debug("module has no device", "module", entry.Name())
+		default:
+			log.Warn("module not loaded: is the archive made for this kernel?", "module", entry.Name(), "err", err)
+		}
+	}
+}
+
+func loadModule(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return unix.FinitModule(int(f.Fd()), "", 0)
+}
+
+// maxHostnameBytes is __NEW_UTS_LEN, linux/utsname.h.
+const maxHostnameBytes = 64
+
+// DefaultHostname sets the host name if the kernel has none.
+func DefaultHostname(name string) error {
+	old, err := os.Hostname()
+	if err != nil || (old != "" && old != "(none)") {
+		return err
+	}
+	return unix.Sethostname([]byte(name[:min(len(name), maxHostnameBytes)]))
+}

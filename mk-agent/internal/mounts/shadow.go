@@ -1,0 +1,155 @@
+package mounts
+
+// A shadow adds names to a read-only directory. It is a tmpfs with a bind mount for each entry of
+// the directory. Overlayfs could do that too, but it is a module in most kernels.
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// Top is the file system that was mounted on / last. A process keeps its root if something is
+// mounted on it, but a step to ".." crosses mount points (handle_dots, fs/namei.c).
+const Top = "/.."
+
+// shadowRoot makes a shadow of / the root of this process.
+func shadowRoot() error {
+	dir, err := os.Getwd()
+	if err != nil {
+		return err
+	}
+	if err := mount("tmpfs", "/", "tmpfs", 0, "mode=755"); err != nil {
+		return err
+	}
+	if err := mirror("/", Top, bind); err != nil {
+		return err
+	}
+	if err := unix.Chroot(Top); err != nil {
+		return fmt.Errorf("chroot: %w", err)
+	}
+	return os.Chdir(dir)
+}
+
+// mirror copies the symbolic links of the directory from into to. For each other entry it makes an
+// empty one, and calls fill.
+func mirror(from, to string, fill func(from, to string, info fs.FileInfo) error) error {
+	entries, err := os.ReadDir(from)
+	if err != nil {
+		return err
+	}
+	for _, entry := range entries {
+		// filepath.Join would remove the ".." of Top.
+		source, target := from+"/"+entry.Name(), to+"/"+entry.Name()
+		info, err := entry.Info()
+		switch {
+		case err != nil:
+		case info.Mode().Type() == fs.ModeSymlink:
+			err = copyLink(source, target)
+		case info.IsDir():
+			err = errors.Join(os.Mkdir(target, 0o700), fill(source, target, info))
+		default:
+			err = errors.Join(os.WriteFile(target, nil, 0o600), fill(source, target, info))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func copyLink(from, to string) error {
+	target, err := os.Readlink(from)
+	if err != nil {
+		return err
+	}
+	return os.Symlink(target, to)
+}
+
+func bind(from, to string, _ fs.FileInfo) error {
+	return mount(from, to, "", unix.MS_BIND|unix.MS_REC, "")
+}
+
+// mirrorTree makes writable directories with the owners and modes of those below from, and binds
+// the files.
+func mirrorTree(from, to string) error {
+	return mirror(from, to, func(from, to string, info fs.FileInfo) error {
+		if !info.IsDir() {
+			return bind(from, to, info)
+		}
+		owner := info.Sys().(*syscall.Stat_t)
+		return errors.Join(os.Chown(to, int(owner.Uid), int(owner.Gid)), os.Chmod(to, info.Mode()), mirrorTree(from, to))
+	})
+}
+
+func descriptorPath(f *os.File) string { return "/proc/self/fd/" + strconv.Itoa(int(f.Fd())) }
+
+// Cover puts a writable file with text at path, in a read-only directory. path may be missing or a
+// dangling link. It returns the mount point that it has added.
+func Cover(path string, text []byte) (mountPoint string, err error) {
+	stage, err := mountStage()
+	if err != nil {
+		return "", err
+	}
+	defer func() { err = errors.Join(err, unix.Unmount(stage, unix.MNT_DETACH), os.Remove(stage)) }()
+	file := stage + "/file"
+	if err := errors.Join(os.WriteFile(file, text, 0o644), os.Chmod(file, 0o644)); err != nil {
+		return "", err
+	}
+	if info, err := os.Lstat(path); err == nil && info.Mode().IsRegular() {
+		return path, bind(file, path, nil)
+	}
+	dir := filepath.Dir(path)
+	shadow := stage + "/shadow"
+	if err := buildShadow(dir, shadow, filepath.Base(path), file); err != nil {
+		return "", err
+	}
+	return dir, bind(shadow, dir, nil)
+}
+
+// buildShadow makes a shadow of dir at shadow, in which name is file.
+func buildShadow(dir, shadow, name, file string) error {
+	if err := os.Mkdir(shadow, 0o755); err != nil {
+		return err
+	}
+	if err := mount("tmpfs", shadow, "tmpfs", 0, "mode=755"); err != nil {
+		return err
+	}
+	if err := mirror(dir, shadow, bind); err != nil {
+		return err
+	}
+	target := filepath.Join(shadow, name)
+	if err := os.Remove(target); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err := errors.Join(os.WriteFile(target, nil, 0o644), bind(file, target, nil)); err != nil {
+		return err
+	}
+	// A program must get an error for a new file there, and not lose it at the next boot.
+	return mount("tmpfs", shadow, "", unix.MS_REMOUNT|unix.MS_RDONLY, "")
+}
+
+// mountStage mounts a tmpfs on a new directory. A cover is built there, so that no program sees
+// half of it.
+func mountStage() (dir string, err error) {
+	for _, parent := range []string{"/run", "/dev", "/tmp"} {
+		dir, err = os.MkdirTemp(parent, ".mk-agent")
+		if err == nil {
+			break
+		}
+	}
+	if err != nil {
+		return "", fmt.Errorf("none of /run, /dev and /tmp is writable: %w", err)
+	}
+	if err := mount("tmpfs", dir, "tmpfs", 0, "mode=700"); err != nil {
+		return "", errors.Join(err, os.Remove(dir))
+	}
+	// Below a shared mount, the removal of the stage would reach the cover too.
+	return dir, mount("none", dir, "", unix.MS_PRIVATE, "")
+}
