@@ -1,6 +1,6 @@
 // Package agent serves the confirmed sessions of mk-agent: it configures
-// the device and the resolver, then carries packets. Devices outlive sessions, so
-// that a child keeps its address while its shim restarts.
+// the device and the resolver, then carries packets and repairs the link. Devices outlive
+// sessions, so that a child keeps its address while its shim restarts.
 package agent
 
 import (
@@ -8,9 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"runtime"
 	"strings"
 	"sync"
+	"time"
 
 	"mknet/mk-agent/internal/link"
 	data "mknet/shim/pump"
@@ -26,24 +28,60 @@ const primaryLink = endpoint.ChildLink + "0"
 // Agent implements session.Handler. Make it with New and Close it when the
 // server has ended.
 type Agent struct {
-	resolvConf  string // empty: leave it alone
+	setDNS      func(endpoint.DNS)
 	multikernel bool
 	log         *slog.Logger
 
-	mu    sync.Mutex
-	links map[string]*attachment
+	online       chan struct{}   // closed at the first session
+	exited       context.Context // its cause has the exit status of the command
+	exit         context.CancelCauseFunc
+	sessionEnded chan struct{} // wakes ReportExit
+
+	mu       sync.Mutex
+	links    map[string]*attachment
+	gateway  netip.Addr // of the first session
+	exitSent bool       // a shim has got the exit status
 }
 
 // attachment is one device with its counters since the start of the agent.
 type attachment struct {
 	dev      *link.Device // nil until configured, and after a queue failed
 	counters *data.Counters
+	applied  settings // zero until dev is configured
+	running  bool     // a session carries packets
+	conflict conflict // only the link's one session uses it
 }
 
-// New returns an Agent. It leaves the resolver alone if resolvConf is empty. multikernel is
+// settings is the part of a LinkConfig that goes into the kernel.
+type settings struct {
+	address, address6 netip.Prefix
+	gateway, gateway6 netip.Addr
+	mtuBytes          int
+}
+
+func settingsOf(cfg pump.LinkConfig) settings {
+	return settings{cfg.Address, cfg.Address6, cfg.Gateway, cfg.Gateway6, cfg.MTUBytes}
+}
+
+// New returns an Agent. It calls setDNS at each handshake of the first attachment. multikernel is
 // true if sessions use that transport.
-func New(resolvConf string, multikernel bool, log *slog.Logger) *Agent {
-	return &Agent{resolvConf: resolvConf, multikernel: multikernel, log: log, links: map[string]*attachment{}}
+func New(setDNS func(endpoint.DNS), multikernel bool, log *slog.Logger) *Agent {
+	a := &Agent{
+		setDNS: setDNS, multikernel: multikernel, log: log, links: map[string]*attachment{},
+		online: make(chan struct{}), sessionEnded: make(chan struct{}, 1),
+	}
+	a.exited, a.exit = context.WithCancelCause(context.Background())
+	return a
+}
+
+// Online is closed when the first session carries packets.
+func (a *Agent) Online() <-chan struct{} { return a.online }
+
+// Gateway returns the gateway of the first session.
+func (a *Agent) Gateway() netip.Addr {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.gateway
 }
 
 // Configure is part of session.Handler.
@@ -58,49 +96,58 @@ func (a *Agent) Configure(_ context.Context, cfg pump.LinkConfig) (pump.Ack, err
 		at = &attachment{counters: new(data.Counters)}
 		a.links[cfg.Link] = at
 	}
-	changes, err := a.configureLocked(at, cfg)
-	if err != nil {
+	result, err := a.configureLocked(at, cfg)
+	onlyForStatus := a.exited.Err() != nil && at.dev != nil // a broken link must not keep it from the host
+	if err != nil && !onlyForStatus {
 		return pump.Ack{}, err
 	}
-	more, err := at.dev.Configure6(cfg)
-	changes = append(changes, more...)
 	noIPv6 := ""
-	if err != nil {
-		noIPv6 = pump.Printable(err.Error())
-		a.log.Warn("the link has only IPv4", "link", cfg.Link, "err", err)
+	if result.NoIPv6 != nil {
+		noIPv6 = pump.Printable(result.NoIPv6.Error())
+		a.log.Warn("the link has only IPv4", "link", cfg.Link, "err", result.NoIPv6)
 	}
-	if a.resolvConf != "" && cfg.Link == primaryLink {
-		changed, err := link.EnsureResolvConf(a.resolvConf, cfg.DNS)
-		if err != nil { // the child gets DNS servers unasked, so a read-only /etc must not cost it the network
-			a.log.Warn("the DNS servers were not written: give --resolv-conf a writable path, or none", "servers", cfg.DNS.Nameservers, "err", err)
-		}
-		if changed {
-			changes = append(changes, "resolver in "+a.resolvConf)
-		}
+	if len(result.Changes) > 0 {
+		a.log.Info("link configured", "link", cfg.Link, "changes", strings.Join(result.Changes, "; "))
 	}
-	if len(changes) > 0 {
-		a.log.Info("link configured", "link", cfg.Link, "changes", strings.Join(changes, "; "))
+	if cfg.Link == primaryLink {
+		a.setDNS(cfg.DNS)
 	}
 	lanes := transport.Lanes(min(cfg.Lanes, len(at.dev.Queues)), a.multikernel)
 	return pump.Ack{VnetHdr: at.dev.Queues[0].VnetHeader(), Offloads: at.dev.Offloads, Lanes: lanes, Windows: transport.Windows(lanes, a.multikernel), NoIPv6: noIPv6}, nil
 }
 
-// configureLocked opens the device if it is not open, and again if it was removed.
-func (a *Agent) configureLocked(at *attachment, cfg pump.LinkConfig) ([]string, error) {
-	if at.dev != nil {
-		changes, err := at.dev.Configure(cfg)
-		if err == nil {
-			return changes, nil
-		}
-		a.log.Warn("device opened again", "link", cfg.Link, "err", err)
+// configureLocked only repairs a link whose settings are the same as before, so that a new session
+// does not cost the child its own addresses or its VPN.
+func (a *Agent) configureLocked(at *attachment, cfg pump.LinkConfig) (link.Repairs, error) {
+	if err := at.conflict.refusal(time.Now()); err != nil {
+		return link.Repairs{}, err
+	}
+	if at.dev != nil && !at.dev.Exists() {
+		a.log.Warn("the device is gone, opening it again", "link", cfg.Link)
 		a.dropLocked(at)
 	}
-	dev, err := link.Open(cfg.Link, transport.Lanes(pump.MaxLanes, a.multikernel), a.log)
-	if err != nil {
-		return nil, err
+	if at.dev == nil {
+		dev, err := link.Open(cfg.Link, transport.Lanes(pump.MaxLanes, a.multikernel), a.log)
+		if err != nil {
+			return link.Repairs{}, err
+		}
+		at.dev = dev
 	}
-	at.dev = dev
-	return dev.Configure(cfg)
+	if at.applied == settingsOf(cfg) {
+		result, err := at.dev.Repair(cfg)
+		if err == nil && result.NoIPv6 != nil {
+			_, result.NoIPv6 = at.dev.Configure6(cfg) // it names the cause, and removes the address
+		}
+		return result, err
+	}
+	at.applied = settings{}
+	changes, err := at.dev.Configure(cfg)
+	if err != nil {
+		return link.Repairs{}, err
+	}
+	at.applied = settingsOf(cfg)
+	more, noIPv6 := at.dev.Configure6(cfg)
+	return link.Repairs{Changes: append(changes, more...), NoIPv6: noIPv6}, nil
 }
 
 func (a *Agent) dropLocked(at *attachment) {
@@ -108,23 +155,56 @@ func (a *Agent) dropLocked(at *attachment) {
 		a.log.Warn("close device", "link", at.dev.Name, "err", err)
 	}
 	at.dev = nil
+	at.applied = settings{}
 }
 
 // Run is part of session.Handler.
 func (a *Agent) Run(ctx context.Context, s *session.Session) error {
+	at, dev := a.begin(s.Config)
+	ctx, cancel := context.WithCancelCause(ctx)
+	stop := context.AfterFunc(a.exited, func() { cancel(context.Cause(a.exited)) })
+	defer stop()
+	cfg := s.Config
+	if s.Ack.NoIPv6 != "" {
+		cfg.Address6 = netip.Prefix{}
+	}
+	var repairs sync.WaitGroup
+	repairs.Go(func() { cancel(a.keepLink(ctx, at, dev, cfg)) })
+	err := s.Carry(ctx, dev.Queues, transport.MessageBytes(a.multikernel), at.counters)
+	cancel(nil)
+	repairs.Wait()
+	a.end(at, err)
+	return err
+}
+
+func (a *Agent) begin(cfg pump.LinkConfig) (*attachment, *link.Device) {
 	a.mu.Lock()
-	at := a.links[s.Config.Link]
-	queues := at.dev.Queues
-	a.mu.Unlock()
-	err := s.Carry(ctx, queues, transport.MessageBytes(a.multikernel), at.counters)
-	if errors.As(err, new(*data.QueueError)) {
+	defer a.mu.Unlock()
+	if !a.gateway.IsValid() {
+		a.gateway = cfg.Gateway
+		close(a.online)
+	}
+	at := a.links[cfg.Link]
+	at.running = true
+	return at, at.dev
+}
+
+func (a *Agent) end(at *attachment, cause error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	at.running = false
+	if errors.As(cause, new(*data.QueueError)) {
 		// The loss of one queue renumbers the others, so close all. The next session opens
 		// them again.
-		a.mu.Lock()
 		a.dropLocked(at)
-		a.mu.Unlock()
 	}
-	return err
+	if a.exited.Err() != nil && errors.Is(cause, context.Cause(a.exited)) {
+		a.exitSent = true
+	}
+	select {
+	case a.sessionEnded <- struct{}{}:
+	default:
+	}
 }
 
 // Dump logs the counters of every link.

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"mknet/mk-agent/internal/etc"
 	data "mknet/shim/pump"
 	"mknet/shim/session"
 	"mknet/shim/transport"
@@ -114,7 +115,7 @@ func serve(t *testing.T, resolvConf string) (transport.Address, *Agent, func()) 
 		t.Fatal(err)
 	}
 	log := slog.New(slog.NewTextHandler(t.Output(), nil))
-	a := New(resolvConf, false, log)
+	a := New(etc.New(resolvConf, false, log).SetDNS, false, log)
 	server := &session.Server{Handler: a, Log: log, Credentials: func() (session.Credentials, error) {
 		return session.Credentials{Identity: session.Identity{Sandbox: sandbox}, Token: token}, nil
 	}}
@@ -189,13 +190,13 @@ func TestSessionsFollowEachOther(t *testing.T) {
 func TestReadOnlyEtc(t *testing.T) {
 	netlab.Clean(t)
 	removeDevice(t)
-	etc, target := t.TempDir(), filepath.Join(t.TempDir(), "resolv.conf")
-	netlab.Run(t, "mount", "-n", "-t", "tmpfs", "tmpfs", etc)
-	t.Cleanup(func() { netlab.Run(t, "umount", "-n", etc) })
-	netlab.Run(t, "sh", "-ec", `touch "$0/file"; ln -s "$1" "$0/link"; mount -n -o remount,ro "$0"`, etc, target)
+	dir, target := t.TempDir(), filepath.Join(t.TempDir(), "resolv.conf")
+	netlab.Run(t, "mount", "-n", "-t", "tmpfs", "tmpfs", dir)
+	t.Cleanup(func() { netlab.Run(t, "umount", "-n", dir) })
+	netlab.Run(t, "sh", "-ec", `touch "$0/file"; ln -s "$1" "$0/link"; mount -n -o remount,ro "$0"`, dir, target)
 	for _, name := range []string{"missing", "file", "link"} {
 		t.Run(name, func(t *testing.T) {
-			address, _, _ := serve(t, filepath.Join(etc, name))
+			address, _, _ := serve(t, filepath.Join(dir, name))
 			p := newPrimary(t, address)
 			offer := p.offer()
 			offer.DNS.Nameservers = []string{"192.0.2.53"}
@@ -256,7 +257,7 @@ func TestConfigureIsRefused(t *testing.T) {
 }
 
 func TestMultikernelSessionMustBeSealed(t *testing.T) {
-	_, err := New("", true, slog.New(slog.DiscardHandler)).Configure(t.Context(), pump.LinkConfig{Link: "mkn0"})
+	_, err := New(nil, true, slog.New(slog.DiscardHandler)).Configure(t.Context(), pump.LinkConfig{Link: "mkn0"})
 	if err == nil || !strings.Contains(err.Error(), "--sealed") {
 		t.Errorf("got %v, want a refusal that names the flag", err)
 	}

@@ -1,42 +1,38 @@
 package identity
 
 import (
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
+	"slices"
+	"strconv"
 	"strings"
 
+	"mknet/internal/childboot"
+	"mknet/mk-agent/internal/cmdline"
 	"mknet/shim/session"
 	"mknet/spec/endpoint"
 	"mknet/spec/pump"
 )
 
-// Keys of the kernel command line.
-const (
-	keySandbox    = "mknet.sandbox"    // sandbox ID
-	keyGeneration = "mknet.generation" // sandbox generation
-	keyEndpoint   = "mknet.endpoint"   // endpoint generation, 32 hex digits; optional
-	keyToken      = "mknet.token"      // 64 hex digits, good for one session
-	keyListen     = "mknet.listen"     // URL to listen on; optional
-)
-
-// Cmdline is the identity from the kernel command line. Every process of the child can read
-// its token, so that works for one session only. The shim then sends the next token, which
-// the agent keeps in a folder that only root can read.
-type Cmdline struct {
-	Identity session.Identity
-	Listen   string // empty: not given
-	token    pump.Token
-	stateDir string
+// keys are all keys of the kernel command line that begin with "mknet.".
+var keys = []string{
+	childboot.KeySandbox, childboot.KeyGeneration, childboot.KeyEndpoint,
+	childboot.KeyToken, childboot.KeyListen, childboot.KeyAllowCID,
 }
 
-// ReadCmdline reads the command line at path, usually /proc/cmdline. stateDir holds later
-// tokens and must be empty after a reboot.
-func ReadCmdline(path, stateDir string) (*Cmdline, error) {
+// Cmdline is the identity from the kernel command line. Every process of the child can read
+// its token, so that works for one session only: see Tokens.
+type Cmdline struct {
+	Identity    session.Identity
+	Listen      string   // empty: not given
+	AllowedCIDs []uint32 // nil: not given
+	token       pump.Token
+}
+
+// ReadCmdline reads the command line at path, usually /proc/cmdline.
+func ReadCmdline(path string) (*Cmdline, error) {
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("kernel command line: %w (mount /proc, or give an identity file)", err)
@@ -48,7 +44,6 @@ func ReadCmdline(path, stateDir string) (*Cmdline, error) {
 	if err != nil {
 		return nil, fmt.Errorf("kernel command line: %w", err)
 	}
-	c.stateDir = stateDir
 	return c, nil
 }
 
@@ -59,18 +54,13 @@ func parseCmdline(s string) (*Cmdline, error) {
 		return nil, fmt.Errorf("is longer than %d bytes", maxFileBytes)
 	}
 	values := map[string]string{}
-	for _, word := range strings.Fields(s) {
-		if word == "--" {
-			break
-		}
+	for _, word := range cmdline.Parse(s).Parameters {
 		key, value, _ := strings.Cut(word, "=")
 		if !strings.HasPrefix(key, "mknet.") {
 			continue
 		}
-		switch key {
-		case keySandbox, keyGeneration, keyEndpoint, keyToken, keyListen:
-		default:
-			return nil, fmt.Errorf("unknown key %q (known: %s, %s, %s, %s, %s)", key, keySandbox, keyGeneration, keyEndpoint, keyToken, keyListen)
+		if !slices.Contains(keys, key) {
+			return nil, fmt.Errorf("unknown key %q (known: %s)", key, strings.Join(keys, ", "))
 		}
 		if _, twice := values[key]; twice {
 			return nil, fmt.Errorf("%s is given twice", key)
@@ -78,56 +68,44 @@ func parseCmdline(s string) (*Cmdline, error) {
 		values[key] = strings.Trim(value, `"`)
 	}
 	if len(values) == 0 {
-		return nil, fmt.Errorf("has no %s: add it, or give an identity file (--identity)", keySandbox)
+		return nil, fmt.Errorf("has no %s: add it, or give an identity file (--identity)", childboot.KeySandbox)
 	}
-	c := &Cmdline{Listen: values[keyListen]}
-	c.Identity.Sandbox = endpoint.Sandbox{ID: values[keySandbox], Generation: values[keyGeneration]}
+	c := &Cmdline{Listen: values[childboot.KeyListen]}
+	c.Identity.Sandbox = endpoint.Sandbox{ID: values[childboot.KeySandbox], Generation: values[childboot.KeyGeneration]}
 	if err := c.Identity.Sandbox.Validate(); err != nil {
-		return nil, fmt.Errorf("%s and %s: %w", keySandbox, keyGeneration, err)
+		return nil, fmt.Errorf("%s and %s: %w", childboot.KeySandbox, childboot.KeyGeneration, err)
 	}
-	if v := values[keyEndpoint]; v != "" {
+	if v := values[childboot.KeyEndpoint]; v != "" {
 		g, err := endpoint.ParseGeneration(v)
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", keyEndpoint, err)
+			return nil, fmt.Errorf("%s: %w", childboot.KeyEndpoint, err)
 		}
 		c.Identity.Endpoint = g
 	}
-	if len(values[keyToken]) != 2*pump.TokenBytes {
-		return nil, fmt.Errorf("%s: must have %d hexadecimal digits", keyToken, 2*pump.TokenBytes)
+	if len(values[childboot.KeyToken]) != 2*pump.TokenBytes {
+		return nil, fmt.Errorf("%s: must have %d hexadecimal digits", childboot.KeyToken, 2*pump.TokenBytes)
 	}
 	var err error
-	if c.token, err = pump.ParseToken([]byte(values[keyToken])); err != nil {
-		return nil, fmt.Errorf("%s: %w", keyToken, err)
+	if c.token, err = pump.ParseToken([]byte(values[childboot.KeyToken])); err != nil {
+		return nil, fmt.Errorf("%s: %w", childboot.KeyToken, err)
+	}
+	if list, ok := values[childboot.KeyAllowCID]; ok {
+		c.AllowedCIDs, err = parseCIDs(list)
+	}
+	if err != nil {
+		return nil, err
 	}
 	return c, nil
 }
 
-// Credentials returns the kept token. If there is none, it returns the token of the command
-// line and asks for the next one.
-func (c *Cmdline) Credentials() (session.Credentials, error) {
-	creds := session.Credentials{Identity: c.Identity, Token: c.token, SingleUse: true}
-	kept, err := session.LoadToken(c.keptPath())
-	switch {
-	case err == nil:
-		creds.Token, creds.SingleUse = kept, false
-	case !errors.Is(err, fs.ErrNotExist):
-		// Do not fall back to the token of the command line: it was used already.
-		return session.Credentials{}, err
+func parseCIDs(list string) ([]uint32, error) {
+	var cids []uint32
+	for word := range strings.SplitSeq(list, ",") {
+		cid, err := strconv.ParseUint(word, 10, 32)
+		if err != nil {
+			return nil, fmt.Errorf("%s: must be numbers with commas between them, such as 2,3", childboot.KeyAllowCID)
+		}
+		cids = append(cids, uint32(cid))
 	}
-	return creds, nil
-}
-
-// Keep stores the next token, mode 0600 in a folder of mode 0700.
-func (c *Cmdline) Keep(t pump.Token) error {
-	if err := os.MkdirAll(c.stateDir, 0o700); err != nil {
-		return fmt.Errorf("state folder: %w", err)
-	}
-	return session.ReplaceTokenFile(c.keptPath(), t)
-}
-
-// keptPath names the file after the token of the command line, so that the agent never uses
-// a token of an earlier boot.
-func (c *Cmdline) keptPath() string {
-	sum := sha256.Sum256(append([]byte("mknet kept token\x00"), c.token[:]...))
-	return filepath.Join(c.stateDir, "token-"+hex.EncodeToString(sum[:8]))
+	return cids, nil
 }

@@ -8,10 +8,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"maps"
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -37,6 +39,22 @@ func FromFiles(identityPath, tokenPath string) func() (session.Credentials, erro
 			return session.Credentials{}, err
 		}
 		return session.Credentials{Identity: id, Token: token}, nil
+	}
+}
+
+// Remember wraps read, for files in an initramfs: switch_root deletes them. If a file is missing
+// and rootSwitched reports true, the result is that of the last successful read.
+func Remember(read func() (session.Credentials, error), rootSwitched func() bool) func() (session.Credentials, error) {
+	var last atomic.Pointer[session.Credentials]
+	return func() (session.Credentials, error) {
+		creds, err := read()
+		if err == nil {
+			last.Store(&creds)
+		}
+		if known := last.Load(); known != nil && errors.Is(err, fs.ErrNotExist) && rootSwitched() {
+			return *known, nil
+		}
+		return creds, err
 	}
 }
 

@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"mknet/shim/session"
-	"mknet/spec/pump"
 	"mknet/tests/lab/suite"
 )
 
@@ -89,68 +88,6 @@ func TestParseCmdline(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), tt.want) || strings.Contains(err.Error(), hexToken[:32]) {
 			t.Errorf("%s: got %v, want an error with %q and without the token", tt.name, err, tt.want)
 		}
-	}
-}
-
-func TestCmdlineTokenIsUsedOnce(t *testing.T) {
-	suite.Root(t)
-	dir := t.TempDir()
-	path := filepath.Join(dir, "cmdline")
-	write := func(token string) {
-		t.Helper()
-		if err := os.WriteFile(path, []byte("mknet.sandbox=s mknet.generation=1 mknet.token="+token+"\n"), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	write(hexToken)
-	state := filepath.Join(dir, "run", "mk-agent")
-	c, err := ReadCmdline(path, state)
-	if err != nil {
-		t.Fatal(err)
-	}
-	first, err := c.Credentials()
-	if err != nil || !first.SingleUse {
-		t.Fatalf("first: %v, single use %t", err, first.SingleUse)
-	}
-	next := pump.Token{9}
-	if err := c.Keep(next); err != nil {
-		t.Fatal(err)
-	}
-	for range 2 { // also after a restart of the agent
-		if got, err := c.Credentials(); err != nil || got.SingleUse || got.Token != next {
-			t.Errorf("after Keep: single use %t, %v", got.SingleUse, err)
-		}
-		if c, err = ReadCmdline(path, state); err != nil {
-			t.Fatal(err)
-		}
-	}
-	names, err := filepath.Glob(filepath.Join(state, "*"))
-	if err != nil || len(names) != 1 {
-		t.Fatalf("kept %v, %v", names, err)
-	}
-	if info, err := os.Stat(names[0]); err != nil || info.Mode() != 0o600 {
-		t.Errorf("kept file %v, %v; want 0600", info.Mode(), err)
-	}
-	if info, err := os.Stat(state); err != nil || info.Mode().Perm() != 0o700 {
-		t.Errorf("state folder %v, %v; want 0700", info.Mode(), err)
-	}
-	// If the kept file is damaged, the agent does not return to the used token.
-	if err := os.Chmod(names[0], 0o644); err != nil {
-		t.Fatal(err)
-	}
-	if got, err := c.Credentials(); err == nil {
-		t.Errorf("with a damaged file: single use %t, no error", got.SingleUse)
-	}
-	// The next boot has a new token, so the agent ignores the kept one.
-	write(strings.Replace(hexToken, "0", "1", 1))
-	if c, err = ReadCmdline(path, state); err != nil {
-		t.Fatal(err)
-	}
-	if got, err := c.Credentials(); err != nil || !got.SingleUse {
-		t.Errorf("next boot: single use %t, %v", got.SingleUse, err)
-	}
-	if _, err := ReadCmdline(filepath.Join(dir, "none"), state); err == nil || !strings.Contains(err.Error(), "mount /proc") {
-		t.Errorf("no /proc: got %v", err)
 	}
 }
 

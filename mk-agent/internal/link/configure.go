@@ -44,7 +44,7 @@ func (d *Device) Configure6(cfg pump.LinkConfig) (changes []string, err error) {
 }
 
 func (d *Device) apply(cfg pump.LinkConfig, steps ...func(netlink.Link, pump.LinkConfig) (string, error)) (changes []string, err error) {
-	l, err := d.handle.LinkByName(d.Name)
+	l, err := d.handle.LinkByIndex(d.index)
 	if err != nil {
 		return nil, fmt.Errorf("link %s: look up: %w", d.Name, err)
 	}
@@ -150,22 +150,26 @@ func (d *Device) ensureAddress(l netlink.Link, cfg pump.LinkConfig) (string, err
 		}
 		return "", nil
 	}
+	if err := d.addAddress(l, cfg); err != nil {
+		return "", err
+	}
+	return "address " + want + removed, nil
+}
+
+func (d *Device) addAddress(l netlink.Link, cfg pump.LinkConfig) error {
 	addr := &netlink.Addr{IPNet: ipNet(cfg.Address), Scope: unix.RT_SCOPE_UNIVERSE}
 	if cfg.Address.Addr().Is6() {
 		addr.Flags = unix.IFA_F_NODAD // programs can bind it at once
 	}
 	if err := d.handle.AddrAdd(l, addr); err != nil {
-		return "", fmt.Errorf("add address %s: %w", want, err)
+		return fmt.Errorf("add address %s: %w", cfg.Address, err)
 	}
-	return "address " + want + removed, nil
+	return nil
 }
 
 // ensureRoute keeps one default route through this device.
 func (d *Device) ensureRoute(l netlink.Link, cfg pump.LinkConfig) (string, error) {
-	metric := routeMetric(cfg.Link)
-	if cfg.Gateway.Is6() {
-		metric += 1024 // IPv6 turns 0 into this
-	}
+	metric := defaultMetric(cfg)
 	routes, err := dump(func() ([]netlink.Route, error) {
 		return d.handle.RouteListFiltered(family(cfg), &netlink.Route{Table: unix.RT_TABLE_MAIN}, netlink.RT_FILTER_TABLE)
 	})
@@ -189,11 +193,30 @@ func (d *Device) ensureRoute(l netlink.Link, cfg pump.LinkConfig) (string, error
 	if found {
 		return "", nil
 	}
-	route := &netlink.Route{LinkIndex: l.Attrs().Index, Gw: cfg.Gateway.AsSlice(), Priority: metric, Table: unix.RT_TABLE_MAIN}
-	if err := d.handle.RouteAdd(route); err != nil {
-		return "", fmt.Errorf("add default route by %s: %w%s", cfg.Gateway, err, d.foreignDefault(routes, l, metric))
+	if err := d.addDefault(l, cfg, routes); err != nil {
+		return "", err
 	}
 	return "default by " + cfg.Gateway.String() + changed, nil
+}
+
+// addDefault adds our default route. routes has the default routes of the main table.
+func (d *Device) addDefault(l netlink.Link, cfg pump.LinkConfig, routes []netlink.Route) error {
+	if err := d.restoreKernelRoutes(cfg); err != nil {
+		return err
+	}
+	metric := defaultMetric(cfg)
+	route := &netlink.Route{LinkIndex: d.index, Gw: cfg.Gateway.AsSlice(), Priority: metric, Table: unix.RT_TABLE_MAIN}
+	if err := d.handle.RouteAdd(route); err != nil {
+		return fmt.Errorf("add default route by %s: %w%s", cfg.Gateway, err, d.foreignDefault(routes, l, metric))
+	}
+	return nil
+}
+
+func defaultMetric(cfg pump.LinkConfig) int {
+	if cfg.Gateway.Is6() {
+		return routeMetric(cfg.Link) + 1024 // IPv6 turns 0 into this
+	}
+	return routeMetric(cfg.Link)
 }
 
 // foreignDefault names another device's default route that blocks ours.

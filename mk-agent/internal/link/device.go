@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -22,6 +23,7 @@ type Device struct {
 	Queues   []*tun.Queue  // one for each lane that the kernel can steer to
 	Offloads pump.Offloads // of this kernel
 
+	index  int
 	handle *netlink.Handle
 }
 
@@ -61,6 +63,11 @@ func (d *Device) open(lanes int, log *slog.Logger) error {
 	if d.Offloads, err = d.Queues[0].ProbeOffloads(); err != nil {
 		return err
 	}
+	l, err := d.handle.LinkByName(d.Name)
+	if err != nil {
+		return fmt.Errorf("look up: %w", err)
+	}
+	d.index = l.Attrs().Index
 	log.Info("device opened", "link", d.Name, "made", made, "lanes", len(d.Queues), "offloads", d.Offloads.String())
 	return nil
 }
@@ -78,6 +85,41 @@ func (d *Device) ensureTun() (made bool, err error) {
 	}
 	return false, nil
 }
+
+// Exists reports whether the TUN is still in this network namespace.
+func (d *Device) Exists() bool {
+	_, err := d.handle.LinkByIndex(d.index)
+	return err == nil
+}
+
+// Pending reports whether a queue has packets that the pump has not read yet.
+func (d *Device) Pending() bool {
+	pending := false
+	for _, q := range d.Queues {
+		_ = q.SyscallConn().Control(func(fd uintptr) { // a closed queue has no packets
+			fds := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
+			if _, err := unix.Poll(fds, 0); err != nil || fds[0].Revents&unix.POLLIN != 0 {
+				pending = true
+			}
+		})
+	}
+	return pending
+}
+
+// LoopbackUp sets lo up. Without it the child reaches neither 127.0.0.1 nor its own address.
+func LoopbackUp() error {
+	lo, err := netlink.LinkByIndex(LoopbackIndex)
+	if err == nil && lo.Attrs().Flags&net.FlagUp == 0 {
+		err = netlink.LinkSetUp(lo)
+	}
+	if err != nil {
+		return fmt.Errorf("link lo: set up: %w", err)
+	}
+	return nil
+}
+
+// LoopbackIndex is the index of lo in every network namespace (LOOPBACK_IFINDEX, net/flow.h).
+const LoopbackIndex = 1
 
 // Close closes the queues. The TUN stays, with its addresses and routes.
 func (d *Device) Close() error {

@@ -1,0 +1,151 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"os/exec"
+	"os/signal"
+	"slices"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/internal/childboot"
+	"mknet/mk-agent/internal/cmdline"
+	"mknet/mk-agent/internal/identity"
+	"mknet/mk-agent/internal/machine"
+	"mknet/mk-agent/internal/mounts"
+	"mknet/mk-agent/internal/rootfs"
+)
+
+const (
+	// besideInitFlag marks the agent that PID 1 starts before it becomes the image's init.
+	besideInitFlag = "beside-init"
+	// readyDescriptor is that agent's pipe to PID 1. It writes a byte when the network is up.
+	readyDescriptor = 3
+)
+
+// startedAsInit reports whether args come from the kernel. The kernel passes the words of its command
+// line that it does not know, and then those after "--", with no mark between them.
+func startedAsInit(args []string) bool {
+	switch {
+	case machine.Role() == mounts.Ordinary:
+		return false
+	case len(args) == 0:
+		return true
+	case machine.Role() == mounts.MachineInit:
+		return args[0] != "run"
+	}
+	// A container's entry point may be any command of mk-agent.
+	return !slices.Contains([]string{"run", "version", "--version", "-v", "help", "--help", "-h", "completion"}, args[0])
+}
+
+// boot takes the machine to its root file system, and returns the arguments with which mk-agent
+// goes on. They are nil if a signal has stopped the boot. If the root has an init of its own and
+// there is no command, boot becomes that init.
+func boot(kernelArgs []string) (args []string, err error) {
+	log := newLog(slog.LevelInfo)
+	ctx, stop := signal.NotifyContext(context.Background(), unix.SIGTERM, unix.SIGINT)
+	defer stop()
+	initramfs := mounts.InMemory("/")
+	mountErr := mounts.Kernel(machine.Role())
+	machine.OpenConsole()
+	warn(log, mountErr)
+	text, err := os.ReadFile(kernelCmdline)
+	if err != nil {
+		return nil, &coded{exitIdentity, err}
+	}
+	line := cmdline.Parse(string(text))
+	if len(line.Arguments) > 0 && line.Arguments[0] == "run" {
+		return line.Arguments, nil
+	}
+	command, err := bootCommand(line)
+	if err != nil {
+		return nil, err
+	}
+	args = append([]string{"run", "--"}, command...)
+	if !initramfs {
+		return args, nil
+	}
+	root, err := rootfs.Parse(line)
+	if err != nil || root == nil {
+		return args, err
+	}
+	// A container sees the root= of its host, and must not mount that.
+	if _, err := identity.ReadCmdline(kernelCmdline); err != nil {
+		return nil, &coded{exitIdentity, err}
+	}
+	err = enterRoot(ctx, root, log)
+	if err == nil && len(command) == 0 {
+		err = becomeInit(ctx, cmp.Or(line.Value("init"), "/sbin/init"), kernelArgs, log)
+	}
+	switch {
+	case ctx.Err() != nil:
+		return nil, nil
+	case err != nil:
+		return nil, &coded{exitFailed, err}
+	}
+	return args, nil
+}
+
+// bootCommand returns the command of the kernel command line or of the archive, if there is one.
+func bootCommand(line cmdline.Line) ([]string, error) {
+	if len(line.Arguments) > 0 {
+		return line.Arguments, nil
+	}
+	text, err := os.ReadFile(childboot.Command)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	var command []string
+	if err := json.Unmarshal(text, &command); err != nil {
+		return nil, fmt.Errorf(`%s: must be a JSON array of strings, such as ["/bin/sh"]: %w`, childboot.Command, err)
+	}
+	return command, nil
+}
+
+func enterRoot(ctx context.Context, root *rootfs.Root, log *slog.Logger) error {
+	machine.LoadModules(childboot.Modules, log)
+	machine.OpenConsole()
+	if err := root.Switch(ctx, log); err != nil {
+		return err
+	}
+	warn(log, mounts.Kernel(machine.Role()))
+	return nil
+}
+
+// becomeInit starts a second agent, waits for its network, and replaces this process by the
+// program at path. It returns only after an error.
+func becomeInit(ctx context.Context, path string, args []string, log *slog.Logger) error {
+	if err := unix.Access(path, unix.X_OK); err != nil {
+		return fmt.Errorf("init %q of the root file system: %w (name another with init=, or a command after --)", path, err)
+	}
+	ready, readyEnd, err := os.Pipe()
+	if err != nil {
+		return err
+	}
+	// The path of this program is in the initramfs, which is out of reach now.
+	agent := exec.Command("/proc/self/exe", "run", "--"+besideInitFlag)
+	agent.Args[0] = "mk-agent"
+	agent.Stderr = os.Stderr
+	agent.ExtraFiles = []*os.File{readyEnd}
+	agent.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	if err := errors.Join(agent.Start(), readyEnd.Close()); err != nil {
+		return fmt.Errorf("start the agent beside init: %w", err)
+	}
+	context.AfterFunc(ctx, func() { _ = ready.Close() })
+	if _, err := ready.Read(make([]byte, 1)); err != nil {
+		return errors.New("the agent has ended before the network was up: its error is above")
+	}
+	log.Info("starting init", "path", path)
+	return fmt.Errorf("start init %q: %w", path, machine.Exec(path, args))
+}

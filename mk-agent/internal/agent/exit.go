@@ -1,0 +1,62 @@
+package agent
+
+import (
+	"context"
+	"strconv"
+	"time"
+
+	data "mknet/shim/pump"
+	"mknet/spec/pump"
+)
+
+const (
+	// flushPatience limits the wait for the pump to read the last packets.
+	flushPatience = time.Second
+	// flushInterval is also the head start of the last datagram, which takes another lane than the status.
+	flushInterval = 10 * time.Millisecond
+)
+
+// ReportExit ends every session with the exit status of the command, and so it does with later
+// sessions. It waits until the sessions have ended and at least one shim has the status, and
+// reports whether that happened before ctx ended.
+func (a *Agent) ReportExit(ctx context.Context, status int) bool {
+	flush, cancel := context.WithTimeout(ctx, flushPatience)
+	defer cancel()
+	for {
+		pending := a.packetsPending()
+		if !sleep(flush, flushInterval) || !pending {
+			break
+		}
+	}
+	a.exit(&data.StopError{Reason: pump.Exited, Text: strconv.Itoa(status)})
+	for !a.exitDelivered() {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-a.sessionEnded:
+		}
+	}
+	return true
+}
+
+func (a *Agent) packetsPending() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, at := range a.links {
+		if at.running && at.dev.Pending() {
+			return true
+		}
+	}
+	return false
+}
+
+func (a *Agent) exitDelivered() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, at := range a.links {
+		if at.running {
+			return false
+		}
+	}
+	return a.exitSent
+}

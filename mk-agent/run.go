@@ -1,0 +1,214 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"net"
+	"os"
+	"os/signal"
+	"slices"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/internal/childboot"
+	"mknet/mk-agent/internal/command"
+	"mknet/mk-agent/internal/machine"
+	"mknet/mk-agent/internal/mounts"
+)
+
+// reportPatience is how long the exit status waits for a shim. The shim of a multikernel child
+// dials every 10 seconds at its slowest.
+const reportPatience = 12 * time.Second
+
+// run is the life of the agent:
+//
+//  1. Prepare the machine: mounts, modules, console.
+//  2. Serve shims, until the end.
+//  3. Start the command at the first session, and wait for its end.
+//  4. Clean up after it, and report its status.
+func run(o options) (status int, err error) {
+	log, err := o.check()
+	if err != nil {
+		return 0, &coded{exitUsage, err}
+	}
+	r := &runner{options: o, log: log, signals: make(chan os.Signal, len(command.Passed)), served: make(chan error, 1)}
+	signal.Notify(r.signals, unix.SIGTERM, unix.SIGINT, unix.SIGUSR1)
+	if len(o.command) > 0 || machine.Role() != mounts.Ordinary {
+		// Go would end PID 1 at some of these signals.
+		signal.Notify(r.signals, slices.DeleteFunc(slices.Clone(command.Passed), signal.Ignored)...)
+		warn(log, mounts.Kernel(machine.Role()))
+		warn(log, mounts.Scratch(machine.Role()))
+		r.supervisor, err = command.NewSupervisor()
+		if err != nil {
+			return 0, &coded{exitFailed, err}
+		}
+	}
+	machine.LoadModules(childboot.Modules, log)
+	machine.OpenConsole()
+	r.network, err = newNetwork(o, log)
+	if err != nil {
+		return 0, err
+	}
+
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	go func() {
+		r.served <- r.network.serve(ctx)
+		close(r.served)
+	}()
+	status, ended, err := r.wait()
+	r.cleanUp()
+	if ended {
+		r.report(status)
+	}
+	stop()
+	if ended { // the command's status counts more than an error at the end
+		warn(log, <-r.served)
+		return status, nil
+	}
+	return status, errors.Join(err, <-r.served)
+}
+
+// check checks the flags, and returns the log.
+func (o options) check() (*slog.Logger, error) {
+	var level slog.Level
+	if err := level.UnmarshalText([]byte(o.logLevel)); err != nil {
+		return nil, fmt.Errorf("--log-level %q: must be debug, info, warn or error", o.logLevel)
+	}
+	if o.bootWait < 0 {
+		return nil, fmt.Errorf("--boot-wait %s: must not be negative", o.bootWait)
+	}
+	if len(o.allowCIDs) > 0 && uint64(slices.Max(o.allowCIDs)) > math.MaxUint32 {
+		return nil, fmt.Errorf("--allow-cid %d: must be at most %d", slices.Max(o.allowCIDs), uint32(math.MaxUint32))
+	}
+	return newLog(level), nil
+}
+
+func newLog(level slog.Level) *slog.Logger {
+	return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level}))
+}
+
+// warn logs the error of a step that the agent can do without.
+func warn(log *slog.Logger, err error) {
+	if err != nil {
+		log.Warn("going on after an error", "err", err)
+	}
+}
+
+// runner has the parts of a running agent.
+type runner struct {
+	options
+	log        *slog.Logger
+	network    *network
+	supervisor *command.Supervisor // nil for an ordinary process without a command
+	signals    chan os.Signal
+	served     chan error // gets the result of the network, and is then closed
+}
+
+// wait handles events until the agent must end. ended is true if the command has a status.
+func (r *runner) wait() (status int, ended bool, err error) {
+	online := r.network.agent.Online()
+	var exits chan os.Signal
+	if r.supervisor != nil {
+		exits = r.supervisor.Exits
+	}
+	for {
+		select {
+		case err := <-r.served:
+			return 0, false, err
+		case <-online:
+			online = nil
+			warn(r.log, r.notifyReady())
+			if status, err := r.start(); err != nil {
+				r.log.Error("the command cannot start", "err", err)
+				return status, true, nil
+			}
+		case <-exits:
+			if status, ended := r.supervisor.Reap(); ended {
+				return status, true, nil
+			}
+		case sig := <-r.signals:
+			if status, stop := r.handle(sig.(syscall.Signal)); stop {
+				return status, false, nil
+			}
+		}
+	}
+}
+
+// start starts the command, if there is one.
+func (r *runner) start() (status int, err error) {
+	if len(r.command) == 0 {
+		return 0, nil
+	}
+	foreground := machine.Role() != mounts.Ordinary && machine.TakeTerminal()
+	gateway := childboot.GatewayVariable + "=" + r.network.agent.Gateway().String()
+	return r.supervisor.Start(r.command, []string{gateway}, foreground)
+}
+
+// handle reports whether sig ends the agent, and with which status.
+func (r *runner) handle(sig syscall.Signal) (status int, stop bool) {
+	if sig == unix.SIGUSR1 {
+		r.network.agent.Dump()
+	}
+	ends := sig == unix.SIGTERM || sig == unix.SIGINT
+	switch {
+	case len(r.command) == 0:
+		return 0, ends
+	case r.supervisor.Running():
+		r.supervisor.Signal(sig)
+		return 0, false
+	}
+	hangsUp := machine.Role() == mounts.Ordinary && (sig == unix.SIGHUP || sig == unix.SIGQUIT)
+	return command.SignalStatus(sig), ends || hangsUp
+}
+
+// cleanUp ends the command's processes, and lets the network deliver their last data.
+func (r *runner) cleanUp() {
+	if r.supervisor == nil {
+		return
+	}
+	r.supervisor.EndLeftovers()
+	if !r.network.agent.Gateway().IsValid() {
+		return // it was never online
+	}
+	if lost := command.DrainTCP(); lost > 0 {
+		r.log.Warn("peers have not taken the last data", "bytes", lost)
+	}
+}
+
+// report tells the host the command's status. The host may stop the machine at once.
+func (r *runner) report(status int) {
+	r.log.Info("command ended", "status", status)
+	machine.Flush()
+	ctx, cancel := context.WithTimeout(context.Background(), reportPatience)
+	defer cancel()
+	if !r.network.agent.ReportExit(ctx, status) {
+		r.log.Warn("no shim has got the exit status", "waited", reportPatience)
+	}
+}
+
+// notifyReady tells the process that has started the agent that the network is up: our own PID 1,
+// or systemd (sd_notify(3)).
+func (r *runner) notifyReady() error {
+	if r.besideInit {
+		ready := os.NewFile(readyDescriptor, "pipe to init")
+		_, err := ready.WriteString("\n")
+		return errors.Join(err, ready.Close())
+	}
+	path := os.Getenv("NOTIFY_SOCKET")
+	if path == "" {
+		return nil
+	}
+	conn, err := net.Dial("unixgram", path)
+	if err != nil {
+		return fmt.Errorf("notify systemd: %w", err)
+	}
+	defer conn.Close()
+	_, err = conn.Write([]byte("READY=1"))
+	return err
+}
