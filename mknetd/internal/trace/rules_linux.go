@@ -42,7 +42,7 @@ type verdict struct {
 	handle                        uint64 // the rule's handle; 0: the chain's policy
 }
 
-// ownComment is in all rules of mknet. The output leaves it out.
+// ownComment matches the comments of mknet's rules. The output leaves them out.
 var ownComment = regexp.MustCompile(`-m comment --comment "mknet[^"]*" `)
 
 // iptables-nft uses these tables of the families ip and ip6.
@@ -251,7 +251,7 @@ func counters(ctx context.Context, f family) (map[string]uint64, error) {
 		var packets, bytes uint64
 		if n, _ := fmt.Sscanf(l, "[%d:%d]", &packets, &bytes); n == 2 && strings.Contains(l, "] -A MK") {
 			_, rule, _ := strings.Cut(l, "] -A ")
-			out[table+" "+rule] = packets
+			out[table+" "+ownComment.ReplaceAllString(rule, "")] = packets
 		}
 	}
 	return out, err

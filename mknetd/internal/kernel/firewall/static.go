@@ -92,10 +92,10 @@ func (f *Firewall) shared() shared {
 		{place{f.guard, "MKNET-ROUTE"}, f.routerRules()},
 		{place{"nat", natRoot}, f.leavingRules()},
 		{place{"filter", "MKNET-PASS"}, f.passRules()},
-		{place{"filter", filterRoot}, []string{"-m conntrack --ctstate ESTABLISHED -j ACCEPT"}},
+		{place{"filter", filterRoot}, []string{"-m conntrack --ctstate ESTABLISHED " + f.accept()}},
 	}...)
 	accepts := []string{
-		fromChild + "-j " + filterRoot,
+		fromChild + f.notTheVerdict() + "-j " + filterRoot,
 		fromPod + "-j MKNET-PASS",
 		devgroup + toAny + "-m comment --comment " + ownComment + " -j ACCEPT",
 	}
@@ -164,7 +164,7 @@ func (f *Firewall) toChildRules() []string {
 			hasPodAccess + toOpenChild + "-j RETURN",
 		},
 		each(f.remote(), "-s %s "+devgroup+toOpenChild+"-j RETURN"),
-		[]string{"-j DROP"})
+		[]string{toChildVerdict + "-j DROP"})
 }
 
 func (f *Firewall) fromEndpointRules() []string {
@@ -182,14 +182,14 @@ func (f *Firewall) fromEndpointRules() []string {
 			hasPodAccess + toAny + "-j RETURN", // MKNET-TO checks a receiving child
 		},
 		each(f.up.Egress, "-o %s -j RETURN"),
-		[]string{"-j DROP"})
+		[]string{fromChildVerdict + "-j DROP"})
 }
 
 func (f *Firewall) toHostRules() []string {
 	return slices.Concat(
 		[]string{toResolver + "-j RETURN", "-j MKNET-NEW", mayUseHost + "-j RETURN", prove(bpf.MarkSenderChecked)},
 		each(f.resolvers, allowDNS),
-		[]string{f.echoRequest + "-j RETURN", "-j DROP"})
+		[]string{f.echoRequest + "-j RETURN", toHostVerdict + "-j DROP"})
 }
 
 // routerRules drop foreign packets that the host forwards only because of mknet.
@@ -219,17 +219,22 @@ func (f *Firewall) leavingRules() []string {
 		devgroup+toAny+"-j RETURN")
 }
 
+// accept is the end of a rule that accepts packets in the table filter.
+func (f *Firewall) accept() string { return f.notTheVerdict() + "-j ACCEPT" }
+
 func (f *Firewall) passRules() (rules []string) {
 	if metadata := f.metadata(); len(metadata) > 0 {
 		// Reject, so that programs that look for a cloud need not wait for a timeout.
-		rules = append([]string{hasMetadata + "-j ACCEPT"},
+		rules = append([]string{hasMetadata + f.accept()},
 			each(metadata, "-m conntrack --ctorigdst %s ! --ctorigdstport 53 --ctdir ORIGINAL -j REJECT --reject-with "+f.unreachable)...)
 	}
-	return append(rules, "-j ACCEPT")
+	return append(rules, f.accept())
 }
 
 // otherNodeRules let a NodePort of this node lead to a pod of another one, also if the
 // policy of FORWARD is DROP.
 func (f *Firewall) otherNodeRules() []string {
-	return append(each(f.remote(), "-d %s -j ACCEPT"), each(f.remote(), "-s %s -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT")...)
+	return slices.Concat(
+		each(f.remote(), "-d %s "+f.accept()),
+		each(f.remote(), "-s %s -m conntrack --ctstate RELATED,ESTABLISHED "+f.accept()))
 }
