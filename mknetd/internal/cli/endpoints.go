@@ -20,9 +20,9 @@ import (
 )
 
 const endpointsHelp = `Endpoints lists pods and child kernels by name. With a NAME you see one, with its
-policies and counters; -o yaml shows its whole record. NAME is a pod, a container ID,
-an address, or the beginning of a generation or hexadecimal ID. If replicas share the
-NAME, you see the wide table of them.
+policies and counters, and the commands of ip and iptables that show it; -o yaml has its
+whole record. NAME is a pod, a container ID, an address, or the beginning of a generation
+or hexadecimal ID. If replicas share the NAME, you see the wide table of them.
 
 SHIM says whether mk-shim carries the packets of a child kernel:
   connected   packets pass
@@ -93,7 +93,8 @@ type shown struct {
 	Path        []specapi.PathCount `json:"path,omitempty"`     // from a pod's eBPF programs
 	ReportedAt  *time.Time          `json:"countersReportedAt,omitempty"`
 
-	KernelArgument string `json:"kernelArgument,omitempty"`
+	KernelArgument string       `json:"kernelArgument,omitempty"`
+	Inspect        []inspection `json:"inspect"`
 }
 
 func (p *Program) showEndpoint(ctx context.Context, c *client.Client, ep endpoint.Endpoint, form output) error {
@@ -118,6 +119,10 @@ func (p *Program) showEndpoint(ctx context.Context, c *client.Client, ep endpoin
 		one.Counters, one.ReportedAt = &rep.Counters, &rep.ReportedAt
 	}
 	if one.Policies, err = c.PoliciesOf(ctx, ep.Address); err != nil {
+		return err
+	}
+	one.Inspect, err = inspections(ctx, c, ep)
+	if err != nil {
 		return err
 	}
 	if form == "table" {

@@ -16,6 +16,7 @@ const summaryKeys = `pod containerID network ifName mode state degraded needs de
 	hostLink chain egress namespace binding generation createdAt connections path counters`
 
 // writeSummary writes those that have a value, as YAML with the keys of the whole record.
+// The commands that inspect the endpoint come last.
 func (s shown) writeSummary(w io.Writer) error {
 	if s.Mode.IsPod() {
 		s.Chain = ""
@@ -45,5 +46,5 @@ func (s shown) writeSummary(w io.Writer) error {
 			return err
 		}
 	}
-	return nil
+	return writeInspections(w, s.Inspect)
 }

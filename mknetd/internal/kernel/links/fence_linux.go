@@ -12,7 +12,7 @@ import (
 )
 
 // fencePriority comes right after the rule that finds the endpoints of a subnet.
-const fencePriority = poolPriority + 1
+const fencePriority = PoolPriority + 1
 
 // OfContainerEngine is true for an endpoint of the Docker driver or the podman plugin. Its subnet is
 // all this host's, whereas an IPAM plugin may share one with the LAN.

@@ -19,8 +19,8 @@ const (
 	// RouteTableBase is the route table of a namespace's first attachment, and the
 	// priority of its rule: after "local" (0), before "main" (32766).
 	RouteTableBase = 7300
-	// poolPriority is the priority of the rules for our pools. VPNs use higher numbers.
-	poolPriority = 100
+	// PoolPriority is the priority of the rules for our pools. VPNs use higher numbers.
+	PoolPriority = 100
 	// FallbackMetric: the kernel uses the unreachable route only if the default route
 	// is missing.
 	FallbackMetric = 65535

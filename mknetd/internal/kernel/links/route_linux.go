@@ -323,7 +323,7 @@ func (h *Host) RoutePools(pools []Range, remote []netip.Prefix) error {
 	}
 	var stale []netlink.Rule
 	for _, r := range have {
-		if r.Protocol != Protocol || r.Priority != poolPriority {
+		if r.Protocol != Protocol || r.Priority != PoolPriority {
 			continue
 		}
 		to := prefixOf(r.Dst)
@@ -351,7 +351,7 @@ func singleAddresses(pool netip.Prefix) int { return pool.Addr().BitLen() - 1 }
 
 func poolRule(to netip.Prefix, suppress int) *netlink.Rule {
 	r := netlink.NewRule()
-	r.Family, r.Dst, r.Table, r.Priority, r.Protocol = familyNumber(to.Addr()), ipNet(to), unix.RT_TABLE_MAIN, poolPriority, Protocol
+	r.Family, r.Dst, r.Table, r.Priority, r.Protocol = familyNumber(to.Addr()), ipNet(to), unix.RT_TABLE_MAIN, PoolPriority, Protocol
 	r.SuppressPrefixlen = suppress
 	return r
 }
