@@ -17,3 +17,6 @@ const (
 	// Failed: the shim has ended with another error.
 	Failed = "failed"
 )
+
+// ShimHasEnded returns true if a shim reports the cause only in its last report.
+func ShimHasEnded(cause string) bool { return cause == Rebooted || cause == Exited || cause == Failed }

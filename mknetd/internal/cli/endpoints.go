@@ -27,14 +27,16 @@ or hexadecimal ID. If replicas share the NAME, you see the wide table of them.
 SHIM says whether mk-shim carries the packets of a child kernel:
   connected   packets pass
   connecting  the child does not answer
+  offline     the child answers, but has no network: mk-agent cannot configure its link
   joining     a child is bound, and mk-shim has not attached yet
   alive       mk-shim runs, but its status socket is out of reach
   hangs       mk-shim does not answer
   dead        mk-shim has ended
   unbound     no child uses the endpoint
+With a NAME, "offline" has the cause and the text that the shim has reported.
 
 With -o wide, GUEST is yes if a VMM has the TAP open, a borrowed device has a link, or
-mk-shim is connected. It is ? if you are not root. POLICY lists "own" for the endpoint's
+the child answers mk-shim. It is ? if you are not root. POLICY lists "own" for the endpoint's
 own policy, and its documents, but not the policies of a cluster.
 
 PORTS appears if a container of Docker or podman 5 has published some.
@@ -87,6 +89,7 @@ func (p *Program) endpointsCommand() *cobra.Command {
 type shown struct {
 	endpoint.Endpoint
 	Shim        string              `json:"shim"`
+	Offline     specapi.Offline     `json:"offline,omitzero"`
 	Policies    []string            `json:"policies,omitempty"`
 	Connections int                 `json:"connections"`        // opened through the host, see connectionLimit
 	Counters    *specapi.Counters   `json:"counters,omitempty"` // from mk-shim
@@ -99,7 +102,9 @@ type shown struct {
 
 func (p *Program) showEndpoint(ctx context.Context, c *client.Client, ep endpoint.Endpoint, form output) error {
 	one := shown{Endpoint: ep, KernelArgument: ep.KernelArgument()}
-	one.Shim, _ = doctor.New().Shim(ep)
+	shim := doctor.New().Shim(ctx, c, ep)
+	one.Shim = shim.State
+	one.Offline = shim.Offline
 	count, err := conntrack.Count()
 	if err != nil {
 		return err
@@ -133,7 +138,7 @@ func (p *Program) showEndpoint(ctx context.Context, c *client.Client, ep endpoin
 
 // listEndpoints sorts only tables. JSON and YAML have the order of the API.
 func (p *Program) listEndpoints(ctx context.Context, c *client.Client, list []endpoint.Endpoint, filter endpointFilter, form output) (err error) {
-	facts := endpointFacts{node: doctor.New()}
+	facts := endpointFacts{node: doctor.New(), client: c}
 	if form == "wide" || filter.policy != "" {
 		if facts.documents, err = c.PoliciesByAddress(ctx); err != nil {
 			return err
@@ -157,7 +162,7 @@ func (p *Program) listEndpoints(ctx context.Context, c *client.Client, list []en
 		fmt.Fprintln(w)
 		for _, ep := range list {
 			name, more := doctor.Name(ep), ""
-			shim, _ := facts.node.Shim(ep)
+			shim := facts.shim(ctx, ep)
 			if form == "wide" {
 				name = wholeName(ep)
 				more = fmt.Sprintf("\t%s\t%s\t%s\t%s\t%s\t%s", ep.Mode, ep.Network, facts.policyText(ep), roughly(time.Since(ep.CreatedAt)), guestOf(ctx, ep, shim), ep.ContainerID)

@@ -14,6 +14,7 @@ import (
 	"mknet/mknetd/internal/doctor"
 	"mknet/mknetd/internal/kernel/netns"
 	specapi "mknet/spec/api"
+	"mknet/spec/client"
 	"mknet/spec/endpoint"
 )
 
@@ -48,8 +49,7 @@ func (f endpointFilter) selects(ctx context.Context, ep endpoint.Endpoint, facts
 	case f.name != "" && !fits(ep.PodName()) && !fits(wholeName(ep)), f.policy != "" && !facts.hasPolicy(ep, f.policy):
 		return false
 	case f.guest != "":
-		shim, _ := facts.node.Shim(ep)
-		return guestOf(ctx, ep, shim) == f.guest
+		return guestOf(ctx, ep, facts.shim(ctx, ep)) == f.guest
 	}
 	return true
 }
@@ -57,7 +57,13 @@ func (f endpointFilter) selects(ctx context.Context, ep endpoint.Endpoint, facts
 // endpointFacts knows about endpoints what their records do not say.
 type endpointFacts struct {
 	node      *doctor.Node
+	client    *client.Client
 	documents map[netip.Addr][]string
+}
+
+// shim returns the text of the column SHIM.
+func (f endpointFacts) shim(ctx context.Context, ep endpoint.Endpoint) string {
+	return f.node.Shim(ctx, f.client, ep).State
 }
 
 func (f endpointFacts) policies(ep endpoint.Endpoint) []string {
@@ -89,7 +95,7 @@ func guestOf(ctx context.Context, ep endpoint.Endpoint, shim string) string {
 	switch {
 	case ep.Mode.IsPod():
 		return "-"
-	case shim == "connected":
+	case shim == "connected" || shim == "offline":
 		return "yes"
 	case shim == "alive" || shim == "hangs":
 		return "?"

@@ -27,6 +27,7 @@ const topHelp = `Top shows what each endpoint does in a second, the busiest firs
   PKTS        packets in both directions
 
 FLOWS and DENIED are "-" unless the endpoint is recorded (see mknetd flows --help).
+STATE ends in ",offline" if the shim of a child reports that it has no network.
 A narrow terminal shows fewer columns. The key s changes the order, and q quits.
 A pipe gets other columns: no names, FLOWS or DENIED, and the total of drops.
 `
@@ -157,7 +158,7 @@ func (t *top) sort() {
 		case "rtt":
 			first = cmp.Compare(b.rtt, a.rtt)
 		case "state":
-			first = cmp.Compare(a.Status, b.Status)
+			first = cmp.Compare(a.stateText(), b.stateText())
 		case "name":
 			first = cmp.Compare(a.name, b.name)
 		}
@@ -174,6 +175,9 @@ func (r topRow) next(a specapi.Activity, at time.Time, live bool) *topRow {
 	if a.Shim != nil {
 		c := a.Shim.Counters
 		now.at, now.rtt = a.Shim.ReportedAt, time.Duration(c.RTTNanoseconds)
+		if now.offline() { // that round trip was in an earlier session
+			now.rtt = 0
+		}
 		copy(now.totals[:], []uint64{c.RxPackets, c.RxBytes, c.TxPackets, c.TxBytes})
 		for _, d := range c.Drops {
 			now.totals[drops] += d.Packets
@@ -193,6 +197,17 @@ func (r topRow) next(a specapi.Activity, at time.Time, live bool) *topRow {
 		}
 	}
 	return now
+}
+
+// offline returns true if the endpoint's shim has reported that the child has no network.
+func (r *topRow) offline() bool { return r.Shim != nil && r.Shim.Offline.Cause != "" }
+
+// stateText is for the live view. Scripts read the state in a pipe, so that one stays the record's.
+func (r *topRow) stateText() string {
+	if r.offline() {
+		return r.Status + ",offline"
+	}
+	return r.Status
 }
 
 func (r *topRow) rttText() string {

@@ -45,7 +45,7 @@ var topColumns = []topColumn{
 	rateColumn("PKTS", "packets", sentPackets, receivedPackets),
 	{"ADDRESS", "", -15, func(r *topRow) string { return r.Address.String() }},
 	{"RTT", "rtt", 9, (*topRow).rttText},
-	{"STATE", "state", -14, func(r *topRow) string { return r.Status }},
+	{"STATE", "state", -14, (*topRow).stateText},
 }
 
 // shortNumber has at most 5 characters.

@@ -31,6 +31,15 @@ func (d *daemon) Activity(context.Context) (specapi.ActivityList, error) {
 	return crowd(int(activityCalls.Add(1))), nil
 }
 
+func TestTopMarksAnOfflineChild(t *testing.T) {
+	report := specapi.CountersReply{Counters: specapi.Counters{RTTNanoseconds: 7e6}, Offline: specapi.Offline{Cause: "link"}}
+	view := top{live: true}
+	view.update(specapi.ActivityList{Endpoints: []specapi.Activity{{Mode: endpoint.Multikernel, Status: "READY", Shim: &report}}})
+	if row := view.page("", 200, 10)[2]; !strings.HasSuffix(row, " - READY,offline") {
+		t.Errorf("want no round trip and the mark, got %q", row)
+	}
+}
+
 func TestTopAsksOnceForAPage(t *testing.T) {
 	activityCalls.Store(0)
 	_, out, errs := run(t, Program{}, append([]string{"top", "--pages", "2", "--interval", "100ms", "--limit", "1"}, started(t, &daemon{})...)...)

@@ -2,118 +2,175 @@ package doctor
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"net"
-	"os"
-	"path/filepath"
 	"sync"
 	"time"
 
-	"github.com/prometheus/procfs"
-
+	"mknet/internal/offline"
+	"mknet/mknetd/internal/kernel/quote"
 	"mknet/spec/endpoint"
 )
-
-// Shim returns the state of the endpoint's shim: "-" for a pod, "unbound", "joining",
-// "dead", "alive" (unknown), "hangs", or the state that the shim reports: "connected",
-// or "connecting" if the child does not answer.
-// It gives the shim only a second, so that a list of endpoints appears soon.
-func (n *Node) Shim(ep endpoint.Endpoint) (state string, since time.Time) {
-	return n.shim(ep, time.Second)
-}
-
-func (n *Node) shim(ep endpoint.Endpoint, wait time.Duration) (state string, since time.Time) {
-	switch {
-	case !ep.Mode.HasShim():
-		return "-", since
-	case ep.Binding == nil:
-		return "unbound", ep.CreatedAt
-	case ep.Binding.Carrier() == nil:
-		return "joining", ep.Binding.BoundAt
-	case !n.lives(*ep.Binding.Carrier()):
-		return "dead", since
-	case ep.Binding.Runtime != nil:
-		return runtimeStates[ep.Binding.Runtime.State], ep.UpdatedAt
-	}
-	var status struct {
-		State    string
-		Since    time.Time
-		Counters struct{ Sessions uint64 }
-	}
-	conn, err := net.DialTimeout("unix", filepath.Join(n.Shims, ep.Generation.String()+".sock"), wait)
-	if err != nil {
-		return "alive", since // its socket may be in another folder
-	}
-	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(wait))
-	switch err := json.NewDecoder(conn).Decode(&status); {
-	case err == nil && status.Counters.Sessions > 0:
-		return status.State, since // the child has booted, so it gets no patience
-	case err == nil:
-		return status.State, status.Since
-	case errors.Is(err, os.ErrDeadlineExceeded):
-		return "hangs", since
-	case !n.lives(*ep.Binding.Carrier()):
-		return "dead", since
-	}
-	return "alive", since // it has closed its socket, and may be ending
-}
-
-// runtimeStates has mk-shim's words for the states of a runtime that carries packets itself.
-var runtimeStates = map[string]string{endpoint.RuntimeReady: "connected", endpoint.RuntimeDisconnected: "connecting", endpoint.RuntimeDegraded: "hangs"}
-
-// lives returns true if the process still runs. Its PID may belong to another process
-// now, so it compares the start time too.
-func (n *Node) lives(p endpoint.Process) bool {
-	fs, err := procfs.NewFS(n.Proc)
-	if err != nil {
-		return false
-	}
-	proc, err := fs.Proc(p.PID)
-	if err != nil {
-		return false
-	}
-	stat, err := proc.Stat()
-	return err == nil && stat.Starttime == p.StartTime && stat.State != "Z"
-}
 
 // patience is how long a child may need to start.
 const patience = time.Minute
 
-func checkChildren(_ context.Context, n *Node) []Finding {
-	states, times := make([]string, len(n.endpoints)), make([]time.Time, len(n.endpoints))
+// childProblem is a reason why a child has no network, with the next step.
+type childProblem struct{ what, do string }
+
+// Problems of a child with mk-shim, or with a runtime that embeds the shim.
+var (
+	childRebooted = childProblem{
+		"a child kernel has rebooted, so it has no network",
+		"boot it with a new token and a new sandbox generation; mknetd child run does that by itself",
+	}
+	commandExited = childProblem{
+		"the command of a child kernel has exited, so its shim has ended",
+		"stop the child and delete its endpoint, or boot it with a new token and a new sandbox generation",
+	}
+	linkBroken = childProblem{
+		"mk-agent cannot configure the link of a child kernel",
+		"correct that in the child; the network then comes back by itself",
+	}
+	otherCause = childProblem{
+		"the shim reports that a child kernel has no network",
+		"see mk-shim stats, or the runtime's log",
+	}
+	shimFailed = childProblem{
+		"mk-shim has ended with an error, so a child kernel has no network",
+		"correct that, and have the runtime start the shim again",
+	}
+	shimDead = childProblem{
+		"mk-shim has ended, so a child kernel has no network",
+		"have the runtime start mk-shim again; if it ends with code 14, this kernel lacks the multikernel vsock transport",
+	}
+	shimHangs = childProblem{
+		"mk-shim does not answer",
+		"kill it, and have the runtime start it again",
+	}
+	embedderDead = childProblem{
+		"a runtime or the shim inside it has ended, so a child kernel has no network",
+		"have the runtime start its shim again, or stop the child and delete its endpoint",
+	}
+	embedderHangs = childProblem{
+		"the shim inside a runtime does not answer",
+		"see the runtime's log, and whether it is paused; its process may carry other children too",
+	}
+	agentSilent = childProblem{
+		"a child kernel does not answer mk-shim",
+		"see whether the child and mk-agent in it run; mk-shim stats has the last error",
+	}
+	notAttached = childProblem{
+		"mk-shim has not attached to its endpoint",
+		"see mk-shim's log",
+	}
+	binderDead = childProblem{
+		"the program that bound a child kernel has ended, and no shim has attached",
+		"start a shim for the same sandbox and generation. For another one, UNBIND first, or delete the endpoint",
+	}
+	notBound = childProblem{
+		"a container got a network for child kernels, and no child uses it",
+		`for ordinary containers set "mode": "veth"`,
+	}
+)
+
+// Problems of a child whose runtime speaks the line protocol.
+var (
+	runtimeDead = childProblem{
+		"a runtime has ended without RELEASE, so a child kernel has no network",
+		"delete the container",
+	}
+	runtimeStopped = childProblem{
+		"a runtime has stopped carrying the packets of a child kernel",
+		"see the runtime's log, and start the container again",
+	}
+	runtimeUnanswered = childProblem{
+		"a child kernel does not answer its runtime",
+		"see whether the child runs",
+	}
+)
+
+// reportedProblems has the causes that need no more than the shim's report.
+var reportedProblems = map[string]*childProblem{
+	offline.Rebooted: &childRebooted,
+	offline.Exited:   &commandExited,
+	offline.Link:     &linkBroken,
+	offline.Failed:   &shimFailed,
+}
+
+// checkChildren makes one finding for all children with the same problem. It has the reason of the first.
+func checkChildren(ctx context.Context, n *Node) (found []Finding) {
+	statuses := make([]ShimStatus, len(n.endpoints))
 	var asking sync.WaitGroup
 	for i, ep := range n.endpoints { // all at once, so that hanging shims share one wait
-		asking.Go(func() { states[i], times[i] = n.shim(ep, replyWait) })
+		asking.Go(func() { statuses[i] = n.askShim(ctx, ep, replyWait) })
 	}
 	asking.Wait()
-	broken := map[string][]endpoint.Endpoint{}
+	var problems []*childProblem
+	affected := map[*childProblem][]int{} // indices of endpoints
 	for i, ep := range n.endpoints {
 		if ep.State != endpoint.Ready || ep.DeleteRequested != nil { // its shim is meant to end
 			continue
 		}
-		state, since := states[i], times[i]
-		if ep.Binding != nil && ep.Binding.Runtime != nil {
-			broken["runtime "+state] = append(broken["runtime "+state], ep)
-		} else if state == "dead" || state == "hangs" || time.Since(since) > patience {
-			broken[state] = append(broken[state], ep)
+		statuses[i] = statuses[i].withReport(ctx, n.client, ep)
+		problem := n.problemOf(ep, statuses[i])
+		if problem == nil {
+			continue
 		}
-	}
-	var found []Finding
-	add := func(state, what, do string) {
-		if list := broken[state]; len(list) > 0 {
-			found = append(found, Finding{What: what + ": " + more(Name(list[0]), len(list)), Do: fmt.Sprintf(do, list[0].Network)})
+		if affected[problem] == nil {
+			problems = append(problems, problem)
 		}
+		affected[problem] = append(affected[problem], i)
 	}
-	add("dead", "mk-shim has ended, so a child kernel has no network", "have the runtime start mk-shim again (network %s); if it ends with code 14, this kernel lacks the multikernel vsock transport")
-	add("hangs", "mk-shim does not answer", "kill it, and have the runtime start it again (network %s)")
-	add("connecting", "a child kernel does not answer mk-shim", "see whether the child and mk-agent in it run; mk-shim stats has the last error (network %s)")
-	add("joining", "mk-shim has not attached to its endpoint", "see mk-shim's log (network %s)")
-	add("runtime dead", "a runtime has ended without RELEASE, so a child kernel has no network", "delete the container (network %s)")
-	add("runtime hangs", "a runtime has stopped carrying the packets of a child kernel", "see the runtime's log, and start the container again (network %s)")
-	add("runtime connecting", "a child kernel does not answer its runtime", "see whether the child runs (network %s)")
-	add("unbound", "a container got a network for child kernels, and no child uses it", "for ordinary containers set \"mode\": \"veth\" in network %s")
+	for _, problem := range problems {
+		first := affected[problem][0]
+		ep := n.endpoints[first]
+		what := problem.what + ": " + more(Name(ep), len(affected[problem]))
+		if reason := statuses[first].Offline.Text; reason != "" {
+			what += ": " + quote.Line(reason)
+		}
+		found = append(found, Finding{What: what, Do: fmt.Sprintf("%s (network %s)", problem.do, ep.Network)})
+	}
 	return found
+}
+
+// problemOf returns nil if the child is online, or may still be starting.
+func (n *Node) problemOf(ep endpoint.Endpoint, s ShimStatus) *childProblem {
+	if problem := reportedProblems[s.Offline.Cause]; problem != nil {
+		return problem
+	}
+	abandoned := s.State == "joining" && ep.Binding.By.PID != 0 && !n.lives(ep.Binding.By)
+	if ep.Binding != nil && ep.Binding.Runtime != nil {
+		switch {
+		case s.State == "dead", abandoned:
+			return &runtimeDead
+		case s.State == "hangs":
+			return &runtimeStopped
+		case s.State == "connecting":
+			return &runtimeUnanswered
+		}
+		return nil
+	}
+	switch {
+	case abandoned:
+		return &binderDead
+	case s.State == "offline":
+		return &otherCause
+	case s.State == "dead" && ep.Binding.Shim.Comm != "" && ep.Binding.Shim.Comm != "mk-shim":
+		return &embedderDead
+	case s.State == "dead":
+		return &shimDead
+	case s.State == "hangs" && n.isShimProgram(*ep.Binding.Shim):
+		return &shimHangs
+	case s.State == "hangs":
+		return &embedderHangs
+	case time.Since(s.since) <= patience:
+		return nil
+	case s.State == "connecting":
+		return &agentSilent
+	case s.State == "joining":
+		return &notAttached
+	case s.State == "unbound":
+		return &notBound
+	}
+	return nil
 }

@@ -14,8 +14,34 @@ import (
 // report their totals to the next mknetd too.
 type shimCounters struct {
 	mu   sync.Mutex
-	of   map[endpoint.Generation]api.CountersReply // nil before the first report
-	gone api.Counters                              // totals of deleted endpoints, so that sums never go down
+	of   map[endpoint.Generation]shimReport // nil before the first report
+	gone api.Counters                       // totals of deleted endpoints, so that sums never go down
+}
+
+// shimReport is a report, and the binding under which it came.
+type shimReport struct {
+	api.CountersReply
+	binding *endpoint.Binding // nil for a runtime of the line protocol
+}
+
+// replyFor returns the report for the endpoint's present binding. The totals are those of all shims,
+// but the cause for being offline ends with the next ATTACH or sandbox.
+func (r shimReport) replyFor(now *endpoint.Binding) api.CountersReply {
+	reply := r.CountersReply
+	if !sameAttach(r.binding, now) {
+		reply.Offline = api.Offline{}
+	}
+	return reply
+}
+
+// sameAttach returns true if no other shim and no other sandbox has come between two bindings.
+func sameAttach(then, now *endpoint.Binding) bool {
+	if then == nil || now == nil || now.Shim == nil {
+		return false
+	}
+	// A runtime runs its next shim in the same process, but that one needs a new nonce.
+	attachedAgain := now.NonceUsed && now.NonceHash != then.NonceHash
+	return now.Sandbox == then.Sandbox && same(*now.Shim, *then.Shim) && !attachedAgain
 }
 
 // drop forgets a deleted endpoint, but keeps its counters in gone.
@@ -57,9 +83,16 @@ func (e *Engine) Counters(_ context.Context, gen endpoint.Generation) (api.Count
 	defer e.shimCounters.mu.Unlock()
 	rep, ok := e.shimCounters.of[gen]
 	if !ok {
-		return rep, api.Errorf(api.NotFound, "endpoint %s: no shim has reported its counters to this mknetd (a running one does every few seconds)", gen)
+		return api.CountersReply{}, api.Errorf(api.NotFound, "endpoint %s: no shim has reported its counters to this mknetd (a running one does every few seconds)", gen)
 	}
-	return rep, nil
+	return rep.replyFor(ep.Binding), nil
+}
+
+// offline returns the cause in the last report of the endpoint's shim, if that has one.
+func (f *shimCounters) offline(ep endpoint.Endpoint) api.Offline {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.of[ep.Generation].replyFor(ep.Binding).Offline
 }
 
 // ReportCounters stores the totals from the attached shim. It does not lock the
@@ -78,7 +111,22 @@ func (e *Engine) ReportCounters(_ context.Context, gen endpoint.Generation, req 
 	case ep.Binding.Shim == nil || !same(*ep.Binding.Shim, peer):
 		return api.Errorf(api.StaleGeneration, "endpoint %s: %s is not the shim that attached last", gen, processName(peer))
 	}
-	return e.shimCounters.setLocked(gen, req)
+	if err := e.shimCounters.setLocked(gen, req); err != nil {
+		return err
+	}
+	stored := e.shimCounters.of[gen]
+	stored.binding = ep.Binding
+	stored.Offline = printableOffline(req.Offline)
+	e.shimCounters.of[gen] = stored
+	return nil
+}
+
+// printableOffline cuts and cleans a cause, because the child may have chosen its text.
+func printableOffline(o api.Offline) api.Offline {
+	if o.Cause == "" {
+		return api.Offline{}
+	}
+	return api.Offline{Cause: pump.Printable(o.Cause), Text: pump.Printable(o.Text)}
 }
 
 func (f *shimCounters) setLocked(gen endpoint.Generation, report api.CountersReport) error {
@@ -87,8 +135,10 @@ func (f *shimCounters) setLocked(gen endpoint.Generation, report api.CountersRep
 		return api.Errorf(api.FailedPrecondition, "endpoint %s: %s: counters never go down (read them first and add to them)", gen, below)
 	}
 	if f.of == nil {
-		f.of = map[endpoint.Generation]api.CountersReply{}
+		f.of = map[endpoint.Generation]shimReport{}
 	}
-	f.of[gen] = api.CountersReply{Generation: gen, ReportedAt: time.Now(), Counters: totals, NoIPv6: pump.Printable(report.NoIPv6)}
+	f.of[gen] = shimReport{CountersReply: api.CountersReply{
+		Generation: gen, ReportedAt: time.Now(), Counters: totals, NoIPv6: pump.Printable(report.NoIPv6),
+	}}
 	return nil
 }
