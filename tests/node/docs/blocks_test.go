@@ -29,6 +29,8 @@ var runElsewhere = map[string]string{
 	"docs/way-out.md sh":     "tests/node/hosts/way_out_test.go",
 	"spec/go.md go":          "tests/node/docs/go_test.go",
 	"spec/go.md gomod":       "tests/node/docs/go_test.go",
+
+	"docs/troubleshooting.md sh": "tests/node/docs/troubleshooting_test.go",
 }
 
 // aboutTests are pages whose commands start the test suites, so a test cannot run them.
