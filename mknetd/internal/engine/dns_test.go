@@ -1,11 +1,46 @@
 package engine
 
 import (
+	"strings"
 	"testing"
+	"time"
 
 	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
+	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
+
+// importChildren fills a store with the records of a full node.
+func importChildren(t testing.TB, st *records.Store, dns endpoint.DNS) {
+	for slot := range uint32(4096) {
+		gen := endpoint.NewGeneration()
+		netlab.Must(t, st.Import(endpoint.Endpoint{
+			Generation: gen, Attachment: endpoint.Attachment{Network: "n", ContainerID: gen.String(), IfName: "eth0"},
+			Mode: endpoint.Multikernel, State: endpoint.Ready, DNS: dns, BaseDNS: &endpoint.DNS{},
+			Address: endpoint.DefaultPools.At(slot).Child,
+		}))
+	}
+}
+
+func TestFullNodeFollowsTheHostInOneRound(t *testing.T) {
+	suite.Slow(t)
+	e := kernelEngine(t, func(string, string) {})
+	importChildren(t, e.store, endpoint.DNS{})
+	for _, server := range []string{"192.0.2.53", "192.0.2.54"} {
+		want := endpoint.DNS{Nameservers: []string{server}}
+		began := time.Now()
+		netlab.Must(t, e.updateDNS(hostDNS{ipv4: want}))
+		t.Logf("the change to %s took %s", server, time.Since(began))
+		if left := e.store.Select(func(ep *endpoint.Endpoint) bool { return !sameDNS(ep.DNS, want) }); len(left) > 0 {
+			t.Errorf("%d children lack %s", len(left), server)
+		}
+	}
+	rules := netlab.Run(t, "iptables-save")
+	if strings.Contains(rules, "192.0.2.53") || !strings.Contains(rules, "192.0.2.54") {
+		t.Errorf("the rules must open only the second server:\n%s", rules)
+	}
+}
 
 // BenchmarkIdleDNSRound is the work of each second on a full node whose DNS does not change.
 func BenchmarkIdleDNSRound(b *testing.B) {
@@ -15,17 +50,7 @@ func BenchmarkIdleDNSRound(b *testing.B) {
 	}
 	defer st.Close()
 	e := &Engine{store: st, ctx: b.Context()}
-	dns := e.readHostDNS().ipv4
-	for range 4096 {
-		gen := endpoint.NewGeneration()
-		err := st.Import(endpoint.Endpoint{
-			Generation: gen, Attachment: endpoint.Attachment{Network: "n", ContainerID: gen.String(), IfName: "eth0"},
-			Mode: endpoint.Multikernel, State: endpoint.Ready, DNS: dns, BaseDNS: &endpoint.DNS{},
-		})
-		if err != nil {
-			b.Fatal(err)
-		}
-	}
+	importChildren(b, st, e.readHostDNS().ipv4)
 	for b.Loop() {
 		if err := e.updateDNS(e.readHostDNS()); err != nil {
 			b.Fatal(err)

@@ -53,6 +53,6 @@ func TestDefaultDNS(t *testing.T) {
 		}
 		child := n.Boot(t, n.Add(t, "c2", netlab.New(t), "eth0"), "boot-1")
 		netlab.MustNotConnect(t, child.Namespace, netlab.ServeTCP(t, box, server+":53"))
-		n.DoctorNames(t, "cannot reach its DNS server: c2", "behind docker0")
+		n.DoctorNames(t, "cannot reach its DNS server: c2", "behind docker0", "the running child gets the new servers")
 	})
 }
