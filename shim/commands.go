@@ -12,8 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mknet/shim/internal/carrier"
+	"mknet/shim/internal/exitcode"
 	"mknet/shim/internal/stats"
+	"mknet/shim/mkshim"
 	"mknet/shim/session"
 	"mknet/spec/endpoint"
 )
@@ -27,10 +28,10 @@ func tokenCommand() *cobra.Command {
 		RunE: action(func(_ *cobra.Command, args []string) error {
 			err := session.CreateTokenFile(args[0], session.NewToken())
 			if errors.Is(err, fs.ErrExist) {
-				return fmt.Errorf("%w: %w (remove it first if it is not used)", errTokenFile, err)
+				return fmt.Errorf("%w: %w (remove it first if it is not used)", exitcode.ErrTokenFile, err)
 			}
 			if err != nil {
-				return fmt.Errorf("%w: %w", errTokenFile, err)
+				return fmt.Errorf("%w: %w", exitcode.ErrTokenFile, err)
 			}
 			return nil
 		}),
@@ -52,7 +53,7 @@ func statsCommand() *cobra.Command {
 
 func showStats(c *cobra.Command, dir, gen, output string) error {
 	if output != "table" && output != "json" {
-		return &usageError{fmt.Errorf("--output %q: must be table or json", output)}
+		return exitcode.Usagef("--output %q: must be table or json", output)
 	}
 	all, err := stats.List(dir)
 	if err != nil {
@@ -61,7 +62,7 @@ func showStats(c *cobra.Command, dir, gen, output string) error {
 	if gen != "" {
 		one, err := endpoint.ParseGeneration(gen)
 		if err != nil {
-			return &usageError{err}
+			return &exitcode.UsageError{Err: err}
 		}
 		all = []endpoint.Generation{one}
 	}
@@ -77,7 +78,7 @@ func showStats(c *cobra.Command, dir, gen, output string) error {
 		if errors.Is(err, fs.ErrNotExist) && gen == "" {
 			continue // the socket of a killed shim
 		}
-		var s carrier.Status
+		var s mkshim.Status
 		if err == nil {
 			if err = json.Unmarshal(doc, &s); err != nil {
 				err = fmt.Errorf("endpoint %s: stats: %w", g, err)
@@ -107,7 +108,7 @@ func showStats(c *cobra.Command, dir, gen, output string) error {
 }
 
 // printStatus prints the table of one shim.
-func printStatus(out io.Writer, s carrier.Status) error {
+func printStatus(out io.Writer, s mkshim.Status) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	row := func(name string, v any) {
 		if fmt.Sprint(v) != "" {

@@ -11,6 +11,8 @@
 //	mk-shim token FILE
 //	mk-shim --version
 //
+// It is a thin caller of mknet/shim/mkshim. spec/runtime.md has its events and exit codes.
+//
 // Signals: SIGTERM and SIGINT end run after an UNBIND.
 //
 // Files: mknetd's socket, the token file (and FILE.next while a token is being
@@ -27,38 +29,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mknet/shim/internal/binding"
-	"mknet/shim/internal/carrier"
+	"mknet/shim/internal/exitcode"
 	data "mknet/shim/pump"
-	"mknet/shim/session"
-	"mknet/shim/transport"
-	"mknet/spec/api"
-	"mknet/spec/client"
-	"mknet/spec/pump"
 	"mknet/spec/usage"
 	"mknet/spec/version"
-)
-
-// Exit codes of run; a runtime may act on them. mk-shim tries again after 5, 6, 7 and 16 for as
-// long as --connect-timeout and --reconnect-timeout allow. All others end it at once.
-const (
-	exitFailed             = 1 // none of the others
-	exitUsage              = 2
-	exitDaemon             = 3 // mknetd refused, or cannot be reached
-	exitStale              = 4 // mknetd refused: the endpoint or sandbox generation is stale
-	exitNoDevice           = 5 // no vsock in this kernel, no child with that CID, no VMM
-	exitRefused            = 6 // the child runs, but has no listener on the port
-	exitTimedOut           = 7 // no answer from the child
-	exitAuthentication     = 8 // the two ends hold different tokens
-	exitVersion            = 9 // of the protocol
-	exitSandbox            = 10
-	exitSandboxGeneration  = 11
-	exitEndpointGeneration = 12
-	exitGone               = 13 // endpoint deleted, bound to another sandbox, or taken over by another shim
-	exitUnsupported        = 14 // this kernel lacks the transport of the address (transport=multikernel)
-	exitToken              = 15 // token file not usable
-	exitAgentRefused       = 16 // the agent could not configure its link
-	exitCommandEnded       = 17 // the command that the agent started has ended
 )
 
 const exitHelp = `Exit codes of run:
@@ -71,12 +45,6 @@ const exitHelp = `Exit codes of run:
   6 agent does not listen    15 token file not usable
   7 timed out                16 agent could not configure its link
   8 authentication failed    17 agent's command has ended`
-
-// usageError is an error in the command line.
-type usageError struct{ err error }
-
-func (e *usageError) Error() string { return e.err.Error() }
-func (e *usageError) Unwrap() error { return e.err }
 
 func main() {
 	data.ReserveThreads()
@@ -94,9 +62,9 @@ func main() {
 	}
 	fmt.Fprintln(os.Stderr, "mk-shim:", err)
 	if !errors.As(err, new(*failure)) {
-		os.Exit(exitUsage) // cobra's own errors are about the command line
+		os.Exit(exitcode.Usage) // cobra's own errors are about the command line
 	}
-	os.Exit(exitCode(err))
+	os.Exit(exitcode.Of(err))
 }
 
 // failure marks an error of a command. All other errors come from cobra and are about the
@@ -114,65 +82,4 @@ func action(f func(c *cobra.Command, args []string) error) func(*cobra.Command, 
 		}
 		return nil
 	}
-}
-
-// exitCode returns the exit code for an error.
-func exitCode(err error) int {
-	var (
-		mismatch *pump.MismatchError
-		refusal  *api.Error
-		dial     *transport.DialError
-		closed   *data.PeerClosedError
-	)
-	switch {
-	case errors.As(err, new(*usageError)), errors.As(err, new(*transport.AddressError)):
-		return exitUsage
-	case errors.As(err, new(*session.TokenFileError)), errors.Is(err, errTokenFile), errors.Is(err, session.ErrNextToken):
-		return exitToken
-	case errors.As(err, &mismatch):
-		switch mismatch.Field {
-		case pump.Version:
-			return exitVersion
-		case pump.Sandbox:
-			return exitSandbox
-		case pump.SandboxGeneration:
-			return exitSandboxGeneration
-		case pump.EndpointGeneration:
-			return exitEndpointGeneration
-		}
-		return exitFailed
-	case errors.Is(err, carrier.ErrRebooted):
-		return exitSandboxGeneration
-	case errors.As(err, &closed) && closed.Reason == pump.Exited:
-		return exitCommandEnded
-	case errors.Is(err, session.ErrAuthentication):
-		return exitAuthentication
-	case errors.Is(err, binding.ErrGone), errors.As(err, &closed) && (closed.Reason == pump.Displaced || closed.Reason == pump.Unbound):
-		return exitGone
-	case errors.As(err, &refusal):
-		if refusal.Code == api.StaleGeneration || refusal.Code == api.StaleIdentity {
-			return exitStale
-		}
-		return exitDaemon
-	case errors.Is(err, client.ErrUnreachable), errors.As(err, new(*client.ReplyError)), errors.As(err, new(*binding.MismatchError)), errors.Is(err, errDaemon):
-		return exitDaemon
-	case errors.As(err, new(*session.RefusedError)):
-		return exitAgentRefused
-	case errors.Is(err, session.ErrTimeout), errors.As(err, new(*data.DeadPeerError)):
-		return exitTimedOut
-	case errors.Is(err, session.ErrClosed):
-		return exitRefused // some VMMs accept before they ask their guest
-	case errors.As(err, &dial):
-		switch dial.Kind {
-		case transport.NoDevice:
-			return exitNoDevice
-		case transport.Refused:
-			return exitRefused
-		case transport.TimedOut:
-			return exitTimedOut
-		case transport.Unsupported:
-			return exitUnsupported
-		}
-	}
-	return exitFailed
 }

@@ -1,67 +1,16 @@
 package main
 
 import (
-	"errors"
-	"fmt"
-	"io/fs"
+	"context"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
-	"mknet/shim/internal/binding"
-	"mknet/shim/internal/carrier"
-	data "mknet/shim/pump"
+	"mknet/shim/mkshim"
 	"mknet/shim/session"
-	"mknet/shim/transport"
-	"mknet/spec/api"
-	"mknet/spec/client"
-	"mknet/spec/pump"
 	"mknet/tests/lab/suite"
 )
-
-func TestExitCode(t *testing.T) {
-	dial := func(k transport.Kind) error { return &transport.DialError{Kind: k, Err: errors.New("x")} }
-	mismatch := func(f pump.Field) error { return &pump.MismatchError{Field: f} }
-	for _, tt := range []struct {
-		err  error
-		want int
-	}{
-		{errors.New("x"), 1},
-		{&usageError{errors.New("x")}, 2},
-		{&transport.AddressError{}, 2},
-		{&client.UnreachableError{Err: fs.ErrNotExist}, 3},
-		{api.Errorf(api.NotFound, "x"), 3},
-		{&binding.MismatchError{}, 3},
-		{api.Errorf(api.StaleGeneration, "x"), 4},
-		{dial(transport.NoDevice), 5},
-		{dial(transport.Refused), 6},
-		{session.ErrClosed, 6},
-		{dial(transport.TimedOut), 7},
-		{session.ErrTimeout, 7},
-		{&data.DeadPeerError{}, 7},
-		{session.ErrAuthentication, 8},
-		{mismatch(pump.Version), 9},
-		{mismatch(pump.Sandbox), 10},
-		{mismatch(pump.SandboxGeneration), 11},
-		{mismatch(pump.EndpointGeneration), 12},
-		{binding.ErrGone, 13},
-		{&data.PeerClosedError{Reason: pump.Displaced}, 13},
-		{&data.PeerClosedError{Reason: pump.Shutdown}, 1},
-		{dial(transport.Unsupported), 14},
-		{&session.TokenFileError{}, 15},
-		{fmt.Errorf("%w: %w", errTokenFile, fs.ErrNotExist), 15},
-		{session.ErrNextToken, 15},
-		{&session.RefusedError{}, 16},
-		{carrier.ErrRebooted, 11},
-		{&data.PeerClosedError{Reason: pump.Exited}, 17},
-		{dial(transport.Denied), 1},
-	} {
-		if got := exitCode(&failure{fmt.Errorf("agent not reached: %w", tt.err)}); got != tt.want {
-			t.Errorf("%v: exit code %d, want %d", tt.err, got, tt.want)
-		}
-	}
-}
 
 func TestFlags(t *testing.T) {
 	suite.Root(t)
@@ -73,6 +22,8 @@ func TestFlags(t *testing.T) {
 	if err := os.WriteFile(nonce, []byte(strings.Repeat("0a", 16)+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	ended, cancel := context.WithCancel(t.Context())
+	cancel() // Run only checks its configuration
 	gen := strings.Repeat("ab", 16)
 	for _, tt := range []struct {
 		name string
@@ -96,20 +47,20 @@ func TestFlags(t *testing.T) {
 		{"no token", func(o *options) { o.token = dir + "/none" }, 15},
 		{"token for all", func(o *options) { o.token = filepath.Join(dir, "open") }, 15},
 		{"socket", func(o *options) { o.socket = "relative" }, 2},
+		{"child link", func(o *options) { o.childLink = "eth0" }, 2},
 		{"log level", func(o *options) { o.logLevel = "loud" }, 2},
 	} {
 		if err := os.WriteFile(filepath.Join(dir, "open"), make([]byte, 32), 0o644); err != nil {
 			t.Fatal(err)
 		}
-		o := options{socket: "/run/x.sock", endpoint: gen, agent: "unix:///run/a", token: token, lanes: 2, keepalive: 5e9, logLevel: "info"}
+		o := options{socket: dir + "/mknetd.sock", endpoint: gen, agent: "unix:///run/a", token: token, lanes: 2, keepalive: 5e9, childLink: "mkn0", logLevel: "info"}
 		o.sandbox.ID, o.sandbox.Generation = "s", "1"
 		tt.edit(&o)
-		_, err := o.carrierConfig()
-		got := 0
-		if err != nil {
-			got = exitCode(err)
+		cfg, err := o.config()
+		if err == nil {
+			err = mkshim.Run(ended, cfg)
 		}
-		if got != tt.want {
+		if got := mkshim.ExitCode(err); got != tt.want {
 			t.Errorf("%s: exit code %d (%v), want %d", tt.name, got, err, tt.want)
 		}
 	}

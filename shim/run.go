@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,16 +12,17 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"mknet/shim/internal/binding"
 	"mknet/shim/internal/carrier"
-	"mknet/shim/internal/events"
+	"mknet/shim/internal/exitcode"
 	"mknet/shim/internal/process"
 	"mknet/shim/internal/stats"
+	"mknet/shim/mkshim"
 	data "mknet/shim/pump"
 	"mknet/shim/transport"
 	"mknet/spec/api"
@@ -28,14 +30,6 @@ import (
 	"mknet/spec/endpoint"
 	"mknet/spec/pump"
 )
-
-var (
-	errTokenFile = errors.New("token file is not usable")
-	errDaemon    = errors.New("mknetd cannot be used")
-)
-
-// restartWait is how long each call waits while mknetd restarts, an UNBIND at the end too.
-const restartWait = 5 * time.Second
 
 // options are the flags of run.
 type options struct {
@@ -83,12 +77,14 @@ func runCommand() *cobra.Command {
 	return cmd
 }
 
-func run(o options) error {
-	cfg, err := o.carrierConfig()
+func run(o options) (err error) {
+	signal.Ignore(unix.SIGPIPE) // the child keeps its network if the reader of our output ends
+	w := newWatcher(o)
+	defer func() { w.end(err) }()
+	cfg, err := o.config()
 	if err != nil {
 		return err
 	}
-	signal.Ignore(unix.SIGPIPE) // the child keeps its network if the reader of our output ends
 	ctx, stop := signal.NotifyContext(context.Background(), unix.SIGTERM, unix.SIGINT)
 	defer stop()
 	for _, pid := range []int{o.runtimePID, o.parentPID} {
@@ -103,41 +99,38 @@ func run(o options) error {
 		ctx = next
 	}
 
-	if o.events {
-		printer := events.NewPrinter(os.Stdout)
-		defer printer.Close()
-		cfg.Changed = func(s carrier.Status) { printer.Print(s) }
+	// Run dials only after it has announced this state.
+	confineOnce := sync.OnceFunc(func() { confine(cfg) })
+	cfg.OnStatus = func(s mkshim.Status) {
+		if s.State == carrier.Connecting {
+			confineOnce()
+		}
+		w.note(s)
 	}
-	c := carrier.New(cfg)
-	stopStats := func() {}
-	defer func() { stopStats() }()
-	err = c.Run(ctx, func(ep endpoint.Endpoint) {
-		// Not earlier: a former shim of the endpoint may have used the socket until now.
-		s, err := stats.Serve(ctx, o.statsDir, ep.Generation, func() any { return c.Status() })
-		if err != nil {
-			cfg.Log.Warn("mk-shim stats will not show this shim", "err", err)
-		} else {
-			stopStats = s
-		}
-		// From now on mk-shim reads data from the child, so take its powers. It keeps
-		// CAP_BPF to steer the packets of a TUN that was made again.
-		folders := []string{filepath.Dir(o.token), o.statsDir}
-		if err := process.Confine(folders, append(cfg.Agent.Capabilities(), unix.CAP_BPF)...); err != nil {
-			cfg.Log.Warn("this kernel cannot take all powers from mk-shim", "err", err)
-		}
-	})
-	dump(c, cfg.Log)
+	err = mkshim.Run(ctx, cfg)
+	dump(w.last, cfg.Log)
 	if cause := context.Cause(ctx); errors.Is(cause, process.ErrEnded) {
 		cfg.Log.Info("ended with the runtime", "err", cause)
 	}
 	return err
 }
 
-// carrierConfig checks the flags and reads the files.
-func (o options) carrierConfig() (carrier.Config, error) {
-	var none carrier.Config
-	bad := func(format string, args ...any) (carrier.Config, error) {
-		return none, &usageError{fmt.Errorf(format, args...)}
+// confine takes the powers of root before mk-shim reads data from the child. It keeps CAP_BPF to
+// steer the packets of a TUN that was made again.
+func confine(cfg mkshim.Config) {
+	agent, _ := transport.Parse(cfg.Agent) // Run has checked it
+	folders := []string{filepath.Dir(cfg.TokenFile), cfg.StatsDir}
+	if err := process.Confine(folders, append(agent.Capabilities(), unix.CAP_BPF)...); err != nil {
+		cfg.Log.Warn("this kernel cannot take all powers from mk-shim", "err", err)
+	}
+}
+
+// config checks the flags, so that an error names its flag. It also refuses the zeros that
+// mkshim would replace by defaults.
+func (o options) config() (mkshim.Config, error) {
+	var none mkshim.Config
+	bad := func(format string, args ...any) (mkshim.Config, error) {
+		return none, exitcode.Usagef(format, args...)
 	}
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(o.logLevel)); err != nil {
@@ -146,13 +139,6 @@ func (o options) carrierConfig() (carrier.Config, error) {
 	sel, err := o.selector()
 	if err != nil {
 		return bad("%w", err)
-	}
-	if err := o.sandbox.Validate(); err != nil {
-		return bad("%w", err)
-	}
-	agent, err := transport.Parse(o.agent)
-	if err != nil {
-		return none, err
 	}
 	switch {
 	case o.lanes < 1 || o.lanes > pump.MaxLanes:
@@ -163,26 +149,23 @@ func (o options) carrierConfig() (carrier.Config, error) {
 		return bad("--nonce-file needs --endpoint")
 	case o.connectTimeout < 0 || o.reconnectTimeout < 0 || o.runtimePID < 0:
 		return bad("times and process IDs must not be negative")
+	case o.childLink == "":
+		return bad("--child-link must not be empty")
 	}
-	req := binding.Request{Select: sel, Sandbox: o.sandbox, Queues: transport.Lanes(o.lanes, agent.Multikernel())}
-	if o.nonceFile != "" {
-		if req.Nonce, err = readNonce(o.nonceFile); err != nil {
-			return none, err
-		}
-	}
-	tokens, err := carrier.LoadTokens(o.token)
-	if err != nil {
-		return none, fmt.Errorf("%w: %w", errTokenFile, err)
-	}
-	daemon, err := client.New(o.socket, client.WithPatience(restartWait))
-	if err != nil {
+	if _, err := client.New(o.socket); err != nil {
 		return bad("--socket: %w", err)
 	}
-	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level}))
-	return carrier.Config{
-		Daemon: daemon, Figures: daemon, Request: req, Agent: agent, Dial: transport.Dial, Tokens: tokens, ChildLink: o.childLink,
-		Sealed: o.sealed, Keepalive: o.keepalive, ConnectTimeout: o.connectTimeout, ReconnectTimeout: o.reconnectTimeout, Log: log,
-	}, nil
+	cfg := mkshim.Config{
+		Endpoint: sel, Sandbox: o.sandbox, Agent: o.agent, TokenFile: o.token,
+		Socket: o.socket, ChildLink: o.childLink, Sealed: o.sealed, Lanes: o.lanes,
+		Keepalive: o.keepalive, ConnectTimeout: o.connectTimeout, ReconnectTimeout: o.reconnectTimeout,
+		StatsDir: cmp.Or(o.statsDir, stats.DefaultDir),
+		Log:      slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})),
+	}
+	if o.nonceFile != "" {
+		cfg.Nonce, err = readNonce(o.nonceFile)
+	}
+	return cfg, err
 }
 
 // selector returns the endpoint that the flags name.
@@ -222,14 +205,13 @@ func readNonce(path string) (string, error) {
 	}
 	nonce := strings.TrimSpace(string(b))
 	if _, err := strconv.ParseUint(nonce[:min(len(nonce), 16)], 16, 64); err != nil || len(nonce) != 32 {
-		return "", fmt.Errorf("%w: nonce file %s: must hold the 32 hexadecimal digits that BIND returned", errDaemon, path)
+		return "", fmt.Errorf("%w: nonce file %s: must hold the 32 hexadecimal digits that BIND returned", exitcode.ErrDaemon, path)
 	}
 	return nonce, nil
 }
 
 // dump logs state and counters, if the shim has carried packets.
-func dump(c *carrier.Carrier, log *slog.Logger) {
-	s := c.Status()
+func dump(s mkshim.Status, log *slog.Logger) {
 	if s.Counters.Sessions == 0 {
 		return
 	}

@@ -37,6 +37,7 @@ type Daemon interface {
 	Attach(ctx context.Context, gen endpoint.Generation, req api.AttachRequest) (api.AttachReply, []*os.File, error)
 	Unbind(ctx context.Context, gen endpoint.Generation, req api.UnbindRequest) error
 	GetEndpoint(ctx context.Context, gen endpoint.Generation) (endpoint.Endpoint, error)
+	Endpoints(ctx context.Context, f api.Filter) ([]endpoint.Endpoint, error)
 }
 
 // ErrGone means that the endpoint was deleted, or bound to another sandbox or shim. This
@@ -65,6 +66,9 @@ type Binding struct {
 	Endpoint endpoint.Endpoint
 	Queues   []*tun.Queue  // one for each lane that the kernel can steer to
 	Offloads pump.Offloads // of this kernel
+
+	request     Request // with the generation and the nonce of the ATTACH
+	sawHostLink bool    // this process is in the network namespace of mknetd
 }
 
 // Joiner binds and attaches one endpoint. Repeat Join if it fails. The Joiner remembers a
@@ -84,15 +88,15 @@ func NewJoiner(d Daemon, r Request) *Joiner {
 // Join binds and attaches. Close the Binding when done. If you give up after an error, call
 // Undo.
 func (j *Joiner) Join(ctx context.Context) (*Binding, error) {
-	r, nonce := j.request, j.request.Nonce
-	if nonce == "" {
+	r := j.request
+	if r.Nonce == "" {
 		var err error
-		if nonce, err = j.bind(ctx); err != nil {
+		if r.Nonce, err = j.bind(ctx); err != nil {
 			return nil, fmt.Errorf("bind: %w", err)
 		}
 		bound.Here()
 	}
-	rep, files, err := j.daemon.Attach(ctx, j.gen, api.AttachRequest{Sandbox: r.Sandbox, Nonce: nonce, Queues: r.Queues})
+	rep, files, err := j.daemon.Attach(ctx, j.gen, api.AttachRequest{Sandbox: r.Sandbox, Nonce: r.Nonce, Queues: r.Queues})
 	if err != nil {
 		return nil, fmt.Errorf("attach endpoint %s: %w", j.gen, errors.Join(err, fdpass.CloseAll(files)))
 	}
@@ -189,7 +193,7 @@ func check(ep endpoint.Endpoint, r Request) error {
 
 // accept takes ownership of files, also on error.
 func accept(rep api.AttachReply, files []*os.File, r Request) (*Binding, error) {
-	b := &Binding{Endpoint: rep.Endpoint}
+	b := &Binding{Endpoint: rep.Endpoint, request: r, sawHostLink: findLink(rep.Endpoint.HostLink) == nil}
 	for i, f := range files {
 		q, err := tun.FromFile(f)
 		if err != nil {
@@ -243,8 +247,13 @@ func Leave(ctx context.Context, d Daemon, gen endpoint.Generation, sandbox endpo
 // StillBound returns ErrGone if mknetd no longer has the binding of our ATTACH. It returns nil
 // if mknetd does not answer, because a binding outlives a restart of mknetd.
 func StillBound(ctx context.Context, d Daemon, attached endpoint.Endpoint) error {
+	ep, err := d.GetEndpoint(ctx, attached.Generation)
+	return compare(attached, ep, err)
+}
+
+// compare returns ErrGone if the answer to GetEndpoint shows that the binding has ended.
+func compare(attached, ep endpoint.Endpoint, err error) error {
 	gen, was := attached.Generation, attached.Binding
-	ep, err := d.GetEndpoint(ctx, gen)
 	switch {
 	case api.CodeOf(err) == api.NotFound:
 		return fmt.Errorf("%w: endpoint %s is deleted", ErrGone, gen)
@@ -256,6 +265,8 @@ func StillBound(ctx context.Context, d Daemon, attached endpoint.Endpoint) error
 		return fmt.Errorf("%w: endpoint %s is %s", ErrGone, gen, ep.State)
 	case another(was.Shim, ep.Binding.Shim):
 		return fmt.Errorf("%w: process %d has attached to endpoint %s", ErrGone, ep.Binding.Shim.PID, gen)
+	case was.NonceHash != "" && ep.Binding.NonceUsed && ep.Binding.NonceHash != was.NonceHash:
+		return fmt.Errorf("%w: another shim of this process has attached to endpoint %s", ErrGone, gen)
 	}
 	return nil
 }

@@ -26,7 +26,7 @@ func (r record) GetEndpoint(context.Context, endpoint.Generation) (endpoint.Endp
 func TestStillBound(t *testing.T) {
 	sandbox := endpoint.Sandbox{ID: "s", Generation: "1"}
 	elsewhere := endpoint.Process{PID: os.Getpid() + 4000, StartTime: 77} // as mknetd sees a process of a PID namespace
-	attached := endpoint.Endpoint{Generation: endpoint.NewGeneration(), State: endpoint.Ready, Binding: &endpoint.Binding{Sandbox: sandbox, Shim: &elsewhere}}
+	attached := endpoint.Endpoint{Generation: endpoint.NewGeneration(), State: endpoint.Ready, Binding: &endpoint.Binding{Sandbox: sandbox, Shim: &elsewhere, NonceHash: "a", NonceUsed: true}}
 	with := func(edit func(*endpoint.Endpoint, *endpoint.Binding)) endpoint.Endpoint {
 		ep, b, shim := attached, *attached.Binding, elsewhere
 		ep.Binding, b.Shim = &b, &shim
@@ -41,6 +41,8 @@ func TestStillBound(t *testing.T) {
 		{"as it was", record{ep: attached}, true},
 		{"another process", record{ep: with(func(_ *endpoint.Endpoint, b *endpoint.Binding) { b.Shim.PID = os.Getpid() })}, false},
 		{"the PID again", record{ep: with(func(_ *endpoint.Endpoint, b *endpoint.Binding) { b.Shim.StartTime++ })}, false},
+		{"only another BIND", record{ep: with(func(_ *endpoint.Endpoint, b *endpoint.Binding) { b.NonceHash, b.NonceUsed = "b", false })}, true},
+		{"another ATTACH of this process", record{ep: with(func(_ *endpoint.Endpoint, b *endpoint.Binding) { b.NonceHash = "b" })}, false},
 		{"another sandbox", record{ep: with(func(_ *endpoint.Endpoint, b *endpoint.Binding) { b.Sandbox.Generation = "2" })}, false},
 		{"not bound", record{ep: with(func(ep *endpoint.Endpoint, _ *endpoint.Binding) { ep.Binding = nil })}, false},
 		{"being deleted", record{ep: with(func(ep *endpoint.Endpoint, _ *endpoint.Binding) { ep.State = endpoint.Deleting })}, false},

@@ -2,8 +2,11 @@ package carrier
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"time"
+
+	"mknet/shim/transport"
 )
 
 // Delays between attempts. They are short enough for a link to carry packets within a
@@ -12,6 +15,13 @@ const (
 	firstDelay  = 20 * time.Millisecond
 	maxDelay    = 400 * time.Millisecond
 	dialTimeout = time.Second // of one attempt to connect, not of the handshake
+)
+
+// Delays between dials that find no agent. A booting child's agent may listen at any moment, and such a dial
+// costs little. So the delay is a small share of the time without an agent, and reaches maxDelay after 100 s.
+const (
+	firstDialDelay = 5 * time.Millisecond
+	dialDelayShare = 250
 )
 
 // Delays between dials that can each leak a socket in both kernels, as on the multikernel
@@ -39,12 +49,30 @@ func (b *backoff) delay() time.Duration {
 		step = max(step, firstLeakyDelay)
 		b.next = min(step+step/4, maxLeakyDelay)
 	}
-	return step/2 + rand.N(step/2+1)
+	return jitter(step)
+}
+
+func jitter(step time.Duration) time.Duration { return step/2 + rand.N(step/2+1) }
+
+// beforeDial returns the pause after an attempt that has ended with err. connected is how long its
+// session lasted, and away how long there has been none.
+func (b *backoff) beforeDial(err error, connected, away time.Duration) time.Duration {
+	switch {
+	case b.leaky:
+	case errors.As(err, new(*transport.DialError)):
+		return jitter(min(max(away/dialDelayShare, firstDialDelay), maxDelay))
+	case reconfigures(err) && connected > time.Second:
+		return 0
+	}
+	return b.delay()
 }
 
 // wait waits for the next attempt. It returns false if ctx ended.
-func (b *backoff) wait(ctx context.Context) bool {
-	t := time.NewTimer(b.delay())
+func (b *backoff) wait(ctx context.Context) bool { return sleep(ctx, b.delay()) }
+
+// sleep returns false if ctx has ended first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
 	case <-t.C:

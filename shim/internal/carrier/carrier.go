@@ -17,7 +17,6 @@ import (
 	"mknet/shim/session"
 	"mknet/shim/transport"
 	"mknet/spec/api"
-	"mknet/spec/client"
 	"mknet/spec/crash"
 	"mknet/spec/endpoint"
 	"mknet/spec/pump"
@@ -31,14 +30,9 @@ var (
 	tokenCommitted   = crash.New("shim.token-committed")
 )
 
-// Time limits for calls of mknetd.
+// A shim without a session asks mknetd after checkAfter, and then every checkEvery, whether its
+// binding still exists. An agent that only restarts is back before that.
 const (
-	joinBudget   = 15 * time.Second       // BIND and ATTACH, with a restart of mknetd
-	undoBudget   = 5 * time.Second        // UNBIND after a failed join
-	leaveBudget  = 20 * time.Second       // an UNBIND may have to complete a DEL
-	lookupBudget = 500 * time.Millisecond // the shim does not dial meanwhile
-	// A shim without a session asks mknetd after checkAfter, and then every checkEvery,
-	// whether its binding still exists. An agent that only restarts is back before that.
 	checkAfter = time.Second
 	checkEvery = 5 * time.Second
 )
@@ -57,9 +51,9 @@ type Config struct {
 	ConnectTimeout, ReconnectTimeout time.Duration
 	Figures                          Figures // nil: report no counters
 	Log                              *slog.Logger
-	// Changed gets the status after each change of state or of the cause for being offline, and at
-	// the end. Run calls it, and waits for it. It may be nil.
-	Changed func(Status)
+	// Run calls Changed after each change of state or of the cause for being offline, and at its end.
+	// It may be nil.
+	Changed func()
 }
 
 // Carrier is one shim.
@@ -70,7 +64,9 @@ type Carrier struct {
 	reportNow chan struct{} // asks for an early report; capacity 1
 	sessions  session.LogLimit
 
-	withoutDNS bool // the agent has refused it; only Run uses this
+	// Only Run uses these.
+	withoutDNS bool      // the agent has refused it
+	dnsRead    time.Time // when a new session last asked mknetd for the servers
 
 	mu     sync.Mutex
 	status Status
@@ -91,8 +87,9 @@ func New(cfg Config) *Carrier {
 func (c *Carrier) Run(ctx context.Context, joined func(endpoint.Endpoint)) error {
 	c.announce()
 	defer c.announce()
-	b, err := c.join(ctx)
+	b, err := c.join(ctx, binding.NewJoiner(c.cfg.Daemon, c.cfg.Request))
 	if b == nil {
+		err = c.explainRefusal(ctx, err)
 		c.setEnded(err)
 		return err
 	}
@@ -100,62 +97,16 @@ func (c *Carrier) Run(ctx context.Context, joined func(endpoint.Endpoint)) error
 	stopReports := c.startReports(b.Endpoint.Generation)
 	err = c.carry(ctx, &b)
 	c.setEnded(err)
-	stopReports() // before UNBIND: mknetd accepts reports only from a bound shim
+	stopReports(err) // before UNBIND: mknetd accepts reports only from a bound shim
+	mustLeave := ctx.Err() != nil && c.mustLeave(ctx, b)
 	// Close the queues before UNBIND, because another shim may get the TUN then.
 	err = errors.Join(err, b.Close())
 	queuesClosed.Here()
-	if ctx.Err() == nil || c.cfg.Request.Nonce != "" { // the runtime makes the UNBIND for its own BIND
-		return err
+	if mustLeave {
+		err = errors.Join(err, c.leave(ctx, b.Endpoint.Generation))
+		c.setEnded(err)
 	}
-	leaveCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveBudget)
-	defer cancel()
-	return errors.Join(err, binding.Leave(leaveCtx, c.cfg.Daemon, b.Endpoint.Generation, c.cfg.Request.Sandbox))
-}
-
-// join binds and attaches, and waits for mknetd if that restarts. If it gives up, it takes
-// its BIND back. Both results are nil if ctx has ended.
-func (c *Carrier) join(ctx context.Context) (*binding.Binding, error) {
-	limited, cancel := context.WithTimeout(ctx, joinBudget)
-	defer cancel()
-	joiner := binding.NewJoiner(c.cfg.Daemon, c.cfg.Request)
-	var wait backoff
-	for {
-		b, err := joiner.Join(limited)
-		if err == nil {
-			c.note(b)
-			return b, nil
-		}
-		if retryable(err) {
-			c.cfg.Log.Debug("mknetd is not ready", "err", err)
-			if wait.wait(limited) {
-				continue
-			}
-		}
-		undone := c.undo(ctx, joiner)
-		if ctx.Err() != nil {
-			return nil, undone
-		}
-		return nil, errors.Join(err, undone)
-	}
-}
-
-// undo takes back the BIND of a failed join, even if ctx has ended.
-func (c *Carrier) undo(ctx context.Context, joiner *binding.Joiner) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoBudget)
-	defer cancel()
-	var wait backoff
-	for {
-		err := joiner.Undo(ctx)
-		if err == nil || !retryable(err) || !wait.wait(ctx) {
-			return err
-		}
-	}
-}
-
-// retryable reports whether err may go away while mknetd restarts.
-func retryable(err error) bool {
-	var refusal *api.Error
-	return errors.As(err, &refusal) && refusal.Retryable || errors.Is(err, client.ErrUnreachable)
+	return err
 }
 
 func (c *Carrier) note(b *binding.Binding) {
@@ -175,7 +126,7 @@ func (c *Carrier) carry(ctx context.Context, b **binding.Binding) error {
 	wrongPeers := 0 // handshakes since the last session
 	lost, ever, checked := time.Now(), false, time.Time{}
 	c.setConnecting(nil)
-	for {
+	for attempt := 0; ; attempt++ {
 		connected, err := c.session(ctx, *b)
 		if ctx.Err() != nil {
 			return nil
@@ -186,7 +137,7 @@ func (c *Carrier) carry(ctx context.Context, b **binding.Binding) error {
 				wait.reset() // a session that ended at once does not reset the delay
 			}
 		}
-		c.report(err, connected > 0, wait.next == 0)
+		c.report(err, connected > 0, attempt == 0)
 		if wrongPeer(err) {
 			wrongPeers++
 		}
@@ -211,7 +162,7 @@ func (c *Carrier) carry(ctx context.Context, b **binding.Binding) error {
 				return err
 			}
 		}
-		if !wait.wait(ctx) {
+		if !sleep(ctx, wait.beforeDial(err, connected, time.Since(lost))) {
 			return nil
 		}
 	}
@@ -241,35 +192,6 @@ func (c *Carrier) report(err error, ended, first bool) {
 	c.cfg.Log.Log(context.Background(), level, "agent not reached", "endpoint", gen, "err", err)
 }
 
-// stillBound asks mknetd whether the binding still exists.
-func (c *Carrier) stillBound(ctx context.Context, attached endpoint.Endpoint) error {
-	ctx, cancel := context.WithTimeout(ctx, lookupBudget)
-	defer cancel()
-	return binding.StillBound(ctx, c.cfg.Daemon, attached)
-}
-
-// attachAgain opens all queues again after one has failed, because that moves the indices
-// of the others. It needs a new BIND, so it cannot do this if the runtime makes the BIND.
-func (c *Carrier) attachAgain(ctx context.Context, b **binding.Binding) error {
-	gen := (*b).Endpoint.Generation
-	_ = (*b).Close() // may fail if the link is gone
-	if err := c.stillBound(ctx, (*b).Endpoint); err != nil {
-		return err
-	}
-	if c.cfg.Request.Nonce != "" {
-		return fmt.Errorf("%w: a queue of the TUN failed, and only the runtime can bind again", binding.ErrGone)
-	}
-	fresh, err := c.join(ctx)
-	if fresh == nil {
-		return err
-	}
-	if fresh.Endpoint.Generation != gen {
-		return errors.Join(fmt.Errorf("%w: the attachment is now endpoint %s", binding.ErrGone, fresh.Endpoint.Generation), fresh.Close())
-	}
-	*b = fresh
-	return nil
-}
-
 // session runs one session. It returns how long that lasted, 0 if it did not begin, and the
 // reason of its end.
 func (c *Carrier) session(ctx context.Context, b *binding.Binding) (time.Duration, error) {
@@ -286,64 +208,11 @@ func (c *Carrier) session(ctx context.Context, b *binding.Binding) (time.Duratio
 	c.cfg.Log.Log(ctx, c.level(), "connected", "endpoint", b.Endpoint.Generation.Short(), "lanes", s.Ack.Lanes, "sealed", s.Config.Sealed)
 	sessionConfirmed.Here()
 	begin := time.Now()
-	err = s.Carry(ctx, b.Queues, transport.MessageBytes(c.cfg.Agent.Multikernel()), &c.counters)
+	watched, stopWatching := c.watchDNS(ctx, b, s.Config.DNS)
+	err = s.Carry(watched, b.Queues, transport.MessageBytes(c.cfg.Agent.Multikernel()), &c.counters)
+	stopWatching()
 	sessionEnded.Here()
 	return max(time.Since(begin), 1), err
-}
-
-// open makes a session. The agent may hold the current token or the next one.
-func (c *Carrier) open(ctx context.Context, b *binding.Binding) (*session.Session, error) {
-	ep := b.Endpoint
-	lanes := transport.Lanes(len(b.Queues), c.cfg.Agent.Multikernel())
-	offer := pump.LinkConfig{
-		Link: c.cfg.ChildLink, Address: b.Address(), Gateway: ep.Gateway, MTUBytes: ep.MTUBytes, DNS: c.dnsFor(ep),
-		VnetHdr: b.Queues[0].VnetHeader(), Offloads: b.Offloads, Lanes: lanes, Windows: transport.Windows(lanes, c.cfg.Agent.Multikernel()),
-		Keepalive: pump.Milliseconds(c.cfg.Keepalive), Sealed: c.cfg.Sealed,
-	}
-	if ep.DualStack() {
-		offer.Address6, offer.Gateway6 = b.Address6(), endpoint.ChildGateway6
-	}
-	var err error
-	for _, token := range c.cfg.Tokens.candidates() {
-		var s *session.Session
-		s, err = c.openWith(ctx, token, ep.Generation, offer)
-		if !errors.Is(err, session.ErrAuthentication) {
-			return s, err
-		}
-	}
-	return nil, c.cfg.Tokens.explain(err, c.cfg.Request.Sandbox)
-}
-
-// openWith makes a session with one token, and commits the next token if the agent holds it.
-func (c *Carrier) openWith(ctx context.Context, token pump.Token, gen endpoint.Generation, offer pump.LinkConfig) (*session.Session, error) {
-	tokens, sandbox := c.cfg.Tokens, c.cfg.Request.Sandbox
-	peer := &session.Client{
-		Dial:      c.dial,
-		Identity:  session.Identity{Sandbox: sandbox, Endpoint: gen},
-		Token:     token,
-		NextToken: func() (pump.Token, error) { return tokens.makeNext(sandbox) },
-	}
-	s, err := peer.Open(ctx, offer)
-	if errors.As(err, new(*session.RefusedError)) && tokens.isNext(token) {
-		return nil, errors.Join(err, tokens.commit()) // an agent refuses the link only after it has proven the token
-	}
-	if err != nil {
-		return nil, err
-	}
-	if s.Rotated || tokens.isNext(token) {
-		nextTokenUsed.Here()
-		if err := tokens.commit(); err != nil {
-			return nil, errors.Join(err, s.Close())
-		}
-		tokenCommitted.Here()
-	}
-	return s, nil
-}
-
-func (c *Carrier) dial(ctx context.Context) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
-	defer cancel()
-	return c.cfg.Dial(ctx, c.cfg.Agent)
 }
 
 // wrongPeer reports whether a handshake has found another token or identity.

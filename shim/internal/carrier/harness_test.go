@@ -152,6 +152,11 @@ func (d *daemon) GetEndpoint(context.Context, endpoint.Generation) (endpoint.End
 	return d.ep, d.err
 }
 
+func (d *daemon) Endpoints(ctx context.Context, _ api.Filter) ([]endpoint.Endpoint, error) {
+	ep, err := d.GetEndpoint(ctx, endpoint.Generation{})
+	return []endpoint.Endpoint{ep}, err
+}
+
 // child plays mk-agent in a separate namespace.
 type child struct {
 	*netlab.Namespace

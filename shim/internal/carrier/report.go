@@ -2,8 +2,11 @@ package carrier
 
 import (
 	"context"
+	"errors"
+	"sync"
 	"time"
 
+	"mknet/shim/internal/binding"
 	"mknet/spec/api"
 	"mknet/spec/crash"
 	"mknet/spec/endpoint"
@@ -11,8 +14,8 @@ import (
 
 var countersReported = crash.New("shim.counters-reported")
 
-// Times for reports of counters to mknetd. A shim waits for a report only at its end, at
-// most for lastReportBudget.
+// Times for reports to mknetd. A shim waits for a report only at its end: for lastReportBudget,
+// or for reportBudget if the report has the error that ends the shim.
 const (
 	reportEvery      = 5 * time.Second
 	reportAgain      = time.Second // after a failed report
@@ -34,29 +37,35 @@ type reporter struct {
 	begun bool // the counters of earlier shims were read
 }
 
-// startReports starts the reports. The returned function sends the last one and waits for
-// it.
-func (c *Carrier) startReports(gen endpoint.Generation) (stop func()) {
+// startReports starts the reports. The returned function takes the error that ends the shim, sends
+// the last report and waits for it.
+func (c *Carrier) startReports(gen endpoint.Generation) (stop func(error)) {
 	if c.cfg.Figures == nil {
-		return func() {}
+		return func(error) {}
 	}
 	r := &reporter{c: c, gen: gen}
 	ctx, cancel := context.WithCancel(context.Background())
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		r.run(ctx)
-	}()
-	return func() {
-		cancel()
-		<-done
-		last, cancel := context.WithTimeout(context.Background(), lastReportBudget)
+	stopping := make(chan struct{})
+	var running sync.WaitGroup
+	running.Go(func() { r.run(ctx, stopping) })
+	return func(end error) {
 		defer cancel()
-		_ = r.report(last) // mknetd may be gone too
+		budget := lastReportBudget
+		if end != nil {
+			budget = reportBudget
+		}
+		limit := time.AfterFunc(budget, cancel)
+		defer limit.Stop()
+		// Let a running report finish. If it were cancelled, mknetd could store it after the last one.
+		close(stopping)
+		running.Wait()
+		if !errors.Is(end, binding.ErrGone) { // else mknetd keeps the reports of a successor
+			_ = r.report(ctx) // mknetd may be gone too
+		}
 	}
 }
 
-// reportSoon asks for a report because a session began or ended.
+// reportSoon asks for a report because the status has changed.
 func (c *Carrier) reportSoon() {
 	select {
 	case c.reportNow <- struct{}{}:
@@ -64,7 +73,7 @@ func (c *Carrier) reportSoon() {
 	}
 }
 
-func (r *reporter) run(ctx context.Context) {
+func (r *reporter) run(ctx context.Context, stopping <-chan struct{}) {
 	for {
 		wait := reportEvery
 		if err := r.report(ctx); err != nil {
@@ -73,7 +82,7 @@ func (r *reporter) run(ctx context.Context) {
 		}
 		t := time.NewTimer(wait)
 		select {
-		case <-ctx.Done():
+		case <-stopping:
 			t.Stop()
 			return
 		case <-t.C:
@@ -99,7 +108,13 @@ func (r *reporter) report(ctx context.Context) error {
 		r.begun = true
 	}
 	status := r.c.Status()
-	err := r.c.cfg.Figures.ReportCounters(ctx, r.gen, api.CountersReport{Sandbox: r.c.cfg.Request.Sandbox, Counters: status.Counters, NoIPv6: status.NoIPv6})
+	report := api.CountersReport{Sandbox: status.Sandbox, Counters: status.Counters, NoIPv6: status.NoIPv6, Offline: status.Offline}
+	err := r.c.cfg.Figures.ReportCounters(ctx, r.gen, report)
+	if api.CodeOf(err) == api.InvalidArgument && report.Offline != (api.Offline{}) {
+		// mknetd 0.5 and older refuse the field. The next report has it again, because mknetd may be upgraded.
+		report.Offline = api.Offline{}
+		err = r.c.cfg.Figures.ReportCounters(ctx, r.gen, report)
+	}
 	countersReported.Here()
 	return err
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"testing"
 
+	"mknet/internal/offline"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
@@ -17,6 +18,8 @@ type book struct {
 	have    *api.Counters // nil: there was no report
 	err     error         // of every call, if not nil
 	reports int
+	old     bool // it refuses the field offline, as mknetd 0.5 does
+	offline api.Offline
 }
 
 func (b *book) Counters(_ context.Context, gen endpoint.Generation) (api.CountersReply, error) {
@@ -37,6 +40,10 @@ func (b *book) ReportCounters(ctx context.Context, _ endpoint.Generation, req ap
 	if b.err != nil {
 		return b.err
 	}
+	if b.old && req.Offline != (api.Offline{}) {
+		return api.Errorf(api.InvalidArgument, `unknown field "offline"`)
+	}
+	b.offline = req.Offline
 	if b.have != nil {
 		if below := req.Counters.Below(*b.have); below != "" {
 			return api.Errorf(api.FailedPrecondition, "%s", below)
@@ -96,5 +103,34 @@ func TestNextShimContinuesTheCounters(t *testing.T) {
 	figures.answer(unreachable)
 	s := start(t, d, c, func(cfg *Config) { cfg.Figures = figures })
 	c.ping(t)
+	s.stop(t)
+}
+
+func TestReportsToAnOldDaemonAndAfterItsUpgrade(t *testing.T) {
+	netlab.Clean(t)
+	d, c := newDaemon(t), newChild(t)
+	c.serve()
+	figures := &book{old: true}
+	s := start(t, d, c, func(cfg *Config) { cfg.Figures = figures })
+	c.ping(t)
+	c.halt()
+	netlab.Eventually(t, patience, func() error {
+		if now, _ := figures.read(); now.RxPackets == 0 {
+			return errors.New("the old mknetd has no counters of the session")
+		}
+		return nil
+	})
+	figures.mu.Lock()
+	figures.old = false
+	figures.mu.Unlock()
+	netlab.Eventually(t, patience, func() error {
+		s.reportSoon()
+		figures.mu.Lock()
+		defer figures.mu.Unlock()
+		if figures.offline.Cause != offline.Unreached {
+			return errors.New("the new mknetd has no cause")
+		}
+		return nil
+	})
 	s.stop(t)
 }

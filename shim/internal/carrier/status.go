@@ -22,25 +22,25 @@ const (
 	Leaving    = "leaving"
 )
 
-// Status is the state of a shim for `mk-shim stats`.
+// Status is the state of a shim. mkshim.Status has the same fields, and explains them.
 type Status struct {
-	Generation endpoint.Generation `json:"generation"`
-	Sandbox    endpoint.Sandbox    `json:"sandbox"`
-	Agent      string              `json:"agent"`
-	State      string              `json:"state"`
-	Since      time.Time           `json:"since"`
-	Offline    api.Offline         `json:"offline,omitzero"`
-	ExitStatus *int                `json:"exitStatus,omitempty"` // of the agent's command, once it has ended
-	Address    string              `json:"address,omitempty"`
-	Address6   string              `json:"address6,omitempty"`
-	NoIPv6     string              `json:"noIPv6,omitempty"` // why the child does not use Address6
-	MTUBytes   int                 `json:"mtu,omitempty"`
-	Lanes      int                 `json:"lanes,omitempty"`
-	Offloads   string              `json:"offloads,omitempty"`
-	Sealed     bool                `json:"sealed"`
-	LastError  string              `json:"lastError,omitempty"`
-	Counters   api.Counters        `json:"counters"`
-	Goroutines int                 `json:"goroutines"` // of the process; must not grow with the number of sessions
+	Generation endpoint.Generation
+	Sandbox    endpoint.Sandbox
+	Agent      string
+	State      string
+	Since      time.Time
+	Offline    api.Offline
+	ExitStatus *int
+	Address    string
+	Address6   string
+	NoIPv6     string
+	MTUBytes   int
+	Lanes      int
+	Offloads   string
+	Sealed     bool
+	LastError  string
+	Counters   api.Counters
+	Goroutines int
 }
 
 // Status returns the current state. The counters include earlier shims, once mknetd has
@@ -58,7 +58,7 @@ func (c *Carrier) Status() Status {
 func (c *Carrier) announce() {
 	c.reportSoon()
 	if c.cfg.Changed != nil {
-		c.cfg.Changed(c.Status())
+		c.cfg.Changed()
 	}
 }
 

@@ -31,8 +31,9 @@ func TestEndsWithTheAgentsCommand(t *testing.T) {
 		d, c := newDaemon(t), newChild(t)
 		c.server.Handler = closingChild{c, &data.StopError{Reason: pump.Exited, Text: text}}
 		c.serve()
-		var last Status
-		err := start(t, d, c, func(cfg *Config) { cfg.Changed = func(s Status) { last = s } }).end(t)
+		s := start(t, d, c, nil)
+		err := s.end(t)
+		last := s.Status()
 		got := -1
 		if last.ExitStatus != nil {
 			got = *last.ExitStatus

@@ -69,6 +69,10 @@ func (r *register) GetEndpoint(context.Context, endpoint.Generation) (endpoint.E
 	return endpoint.Endpoint{}, unreachable
 }
 
+func (r *register) Endpoints(context.Context, api.Filter) ([]endpoint.Endpoint, error) {
+	return nil, unreachable
+}
+
 // A shim that ends before ATTACH takes its BIND back, because mknetd would keep it.
 func TestNoBindStays(t *testing.T) {
 	lost := func(reason client.Reason) error {

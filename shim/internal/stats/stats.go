@@ -43,17 +43,10 @@ func dial(ctx context.Context, dir string, gen endpoint.Generation) (net.Conn, e
 
 // Serve sends status to every connection on the endpoint's socket. The returned function
 // ends that and removes the socket. The folder stays, because a confined shim may remove none.
-// Serve also removes the sockets of shims that were killed.
+// Call Serve after ATTACH: it replaces the socket of the endpoint's previous shim, which may
+// still be ending. It also removes the sockets of shims that were killed.
 func Serve(ctx context.Context, dir string, gen endpoint.Generation, status func() any) (stop func(), err error) {
-	var l net.Listener
-	for range 3 { // a shim of an older release may remove the folder meanwhile
-		if err = os.MkdirAll(dir, 0o700); err != nil {
-			break
-		}
-		if l, err = privdir.Listen(ctx, path(dir, gen)); !errors.Is(err, fs.ErrNotExist) {
-			break
-		}
-	}
+	l, ours, err := listen(ctx, dir, gen)
 	if err != nil {
 		return nil, fmt.Errorf("stats: %w", err)
 	}
@@ -73,9 +66,38 @@ func Serve(ctx context.Context, dir string, gen endpoint.Generation, status func
 		}
 	})
 	return func() {
-		_ = l.Close() // removes the file
+		if now, err := os.Lstat(path(dir, gen)); err == nil && os.SameFile(now, ours) { // else it is a successor's
+			_ = os.Remove(path(dir, gen))
+		}
+		_ = l.Close()
 		wg.Wait()
 	}, nil
+}
+
+// listen makes the socket under another name and renames it. So no sweep sees it before it listens.
+func listen(ctx context.Context, dir string, gen endpoint.Generation) (l *net.UnixListener, file fs.FileInfo, err error) {
+	temporary := filepath.Join(dir, gen.String()+".new")
+	for range 3 { // a shim of an older release may remove the folder meanwhile
+		if err := os.MkdirAll(dir, 0o700); err != nil {
+			return nil, nil, err
+		}
+		l, err = privdir.Listen(ctx, temporary)
+		if !errors.Is(err, fs.ErrNotExist) {
+			break
+		}
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	file, err = os.Lstat(temporary)
+	if err == nil {
+		err = os.Rename(temporary, path(dir, gen))
+	}
+	if err != nil {
+		return nil, nil, errors.Join(err, l.Close())
+	}
+	l.SetUnlinkOnClose(false)
+	return l, file, nil
 }
 
 // sweep removes the sockets of killed shims.

@@ -71,7 +71,16 @@ func TestServe(t *testing.T) {
 	if _, err := Read(ctx, dir, gen); err != nil {
 		t.Errorf("after a second one has ended: %v", err)
 	}
+	// A successor gets the socket, and keeps it when the first shim ends.
+	successor, err := Serve(ctx, dir, gen, func() any { return "successor" })
+	if err != nil {
+		t.Fatal(err)
+	}
 	stop()
+	if b, err := Read(ctx, dir, gen); err != nil || !strings.Contains(string(b), "successor") {
+		t.Errorf("after the first shim has ended: %s, %v", b, err)
+	}
+	successor()
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
 		t.Errorf("left in the folder: %v, %v", left, err)
 	}

@@ -25,7 +25,7 @@ func TestEventsFollowTheState(t *testing.T) {
 	if shown := netlab.Run(t, n.Shim, "stats", "-o", "json"); !strings.Contains(shown, `"cause": "unreached"`) {
 		t.Errorf("mk-shim stats does not show the cause:\n%s", shown)
 	}
-	must(t, s.Stop())
+	netlab.Must(t, s.Stop())
 	want := "[joining connecting connecting/unreached connected connecting/unreached leaving]"
 	if got := fmt.Sprint(s.events(t)); got != want {
 		t.Errorf("the events are %s, want %s", got, want)
@@ -34,15 +34,15 @@ func TestEventsFollowTheState(t *testing.T) {
 	for _, reader := range []string{"gone", "stuck"} {
 		t.Run("the reader is "+reader, func(t *testing.T) {
 			r, w, err := os.Pipe()
-			must(t, err)
+			netlab.Must(t, err)
 			defer r.Close()
 			defer w.Close()
 			size, err := unix.FcntlInt(w.Fd(), unix.F_GETPIPE_SZ, 0)
-			must(t, err)
+			netlab.Must(t, err)
 			_, err = w.Write(make([]byte, size))
-			must(t, err)
+			netlab.Must(t, err)
 			if reader == "gone" {
-				must(t, r.Close())
+				netlab.Must(t, r.Close())
 			}
 			g.renew(t)
 			g.boot(t)
@@ -50,7 +50,7 @@ func TestEventsFollowTheState(t *testing.T) {
 			cmd.Stdout = w
 			p := start(t, g.dir+"/shim.log", cmd)
 			g.waitOnline(t)
-			must(t, p.Stop())
+			netlab.Must(t, p.Stop())
 		})
 	}
 }
@@ -74,16 +74,16 @@ func TestRebootIsNoAuthenticationFailure(t *testing.T) {
 	g.boot(t)
 	mustEnd("the shim that replaced the token", s, 11, "leaving/rebooted")
 	mustEnd("a later shim", g.startShim(t), 11, "leaving/rebooted")
-	must(t, session.ReplaceTokenFile(g.token()+".next", session.NewToken()))
+	netlab.Must(t, session.ReplaceTokenFile(g.token()+".next", session.NewToken()))
 	mustEnd("a shim with a stale next token", g.startShim(t), 11, "leaving/rebooted")
 
 	replaced, err := session.LoadToken(g.token())
-	must(t, err)
+	netlab.Must(t, err)
 	g.renew(t)
 	g.boot(t)
-	must(t, session.ReplaceTokenFile(g.token(), replaced))
+	netlab.Must(t, session.ReplaceTokenFile(g.token(), replaced))
 	mustEnd("a token of the boot before", g.startShim(t), 8, "leaving/failed")
-	must(t, session.ReplaceTokenFile(g.token(), session.NewToken()))
+	netlab.Must(t, session.ReplaceTokenFile(g.token(), session.NewToken()))
 	mustEnd("another token", g.startShim(t), 8, "leaving/failed")
 
 	// The stale next token is still there, and must not hide this boot's reboot.

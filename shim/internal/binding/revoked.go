@@ -1,0 +1,79 @@
+package binding
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/spec/api"
+	"mknet/spec/client"
+)
+
+// Revoked reports whether the queues are closed, or their TUN is deleted. It polls, because an ioctl
+// would wait for the kernel's lock for all links (tun_chr_poll in drivers/net/tun.c).
+func (b *Binding) Revoked() bool {
+	if len(b.Queues) == 0 {
+		return true
+	}
+	var events int16
+	err := b.Queues[0].SyscallConn().Control(func(fd uintptr) {
+		fds := []unix.PollFd{{Fd: int32(fd)}}
+		_, _ = unix.Ppoll(fds, new(unix.Timespec), nil) // after EINTR there are no events
+		events = fds[0].Revents
+	})
+	return err != nil || events&unix.POLLERR != 0
+}
+
+// Rejoiner returns a Joiner that repeats the ATTACH of b with the same nonce. mknetd refuses that after
+// an UNBIND or another BIND, so it can neither undo the one nor displace a successor.
+func (b *Binding) Rejoiner(d Daemon, boundByRuntime bool) *Joiner {
+	r := b.request
+	if b.Endpoint.Binding.NonceHash == "" && !boundByRuntime {
+		r.Nonce = "" // mknetd 0.1 takes a nonce only once. It kills a shim that has lost its endpoint.
+	}
+	return NewJoiner(d, r)
+}
+
+// AsGone returns ErrGone if a Rejoiner's error means that the endpoint is no longer ours, and else err.
+func AsGone(err error) error {
+	refusal, refused := errors.AsType[*api.Error](err)
+	if !refused || refusal.Retryable {
+		return err
+	}
+	switch refusal.Code {
+	case api.NotFound, api.StaleGeneration, api.FailedPrecondition:
+		return fmt.Errorf("%w: %s", ErrGone, refusal.Message)
+	}
+	return err
+}
+
+// Confirm is like StillBound, but a silent mknetd is an error too: ErrGone if the endpoint's link on
+// the host is deleted. That is the only sign of `mknetd purge`. A confined mk-shim cannot see the link,
+// but purge kills it.
+func (b *Binding) Confirm(ctx context.Context, d Daemon) error {
+	gen := b.Endpoint.Generation
+	ep, err := d.GetEndpoint(ctx, gen)
+	if errors.Is(err, client.ErrUnreachable) && b.sawHostLink && errors.Is(findLink(b.Endpoint.HostLink), unix.ENODEV) {
+		return fmt.Errorf("%w: the links of endpoint %s are deleted, and mknetd does not answer", ErrGone, gen)
+	}
+	if err != nil && api.CodeOf(err) != api.NotFound {
+		return fmt.Errorf("read endpoint %s: %w", gen, err)
+	}
+	return compare(b.Endpoint, ep, err)
+}
+
+// findLink returns ENODEV if there is no such link. net.InterfaceByName would read all links of the host.
+func findLink(name string) error {
+	request, err := unix.NewIfreq(name)
+	if err != nil {
+		return err
+	}
+	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	return unix.IoctlIfreq(fd, unix.SIOCGIFINDEX, request)
+}

@@ -1,0 +1,99 @@
+package carrier
+
+import (
+	"context"
+	"errors"
+	"net"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/shim/internal/binding"
+	data "mknet/shim/pump"
+	"mknet/shim/session"
+	"mknet/shim/transport"
+	"mknet/spec/endpoint"
+	"mknet/spec/pump"
+)
+
+// open makes a session. The agent may hold the current token or the next one.
+func (c *Carrier) open(ctx context.Context, b *binding.Binding) (*session.Session, error) {
+	var err error
+	for _, token := range c.cfg.Tokens.candidates() {
+		var s *session.Session
+		s, err = c.openWith(ctx, b, token)
+		if !errors.Is(err, session.ErrAuthentication) {
+			return s, err
+		}
+	}
+	return nil, c.cfg.Tokens.explain(err, c.cfg.Request.Sandbox)
+}
+
+// openWith makes a session with one token, and commits the next token if the agent holds it.
+func (c *Carrier) openWith(ctx context.Context, b *binding.Binding, token pump.Token) (*session.Session, error) {
+	conn, err := c.dial(ctx)
+	if b.Revoked() { // a session would displace that of a successor
+		if err == nil {
+			_ = conn.Close() // nothing was sent
+		}
+		return nil, &data.QueueError{Queue: b.Endpoint.IfName, Err: unix.EBADFD}
+	}
+	if err != nil {
+		return nil, err
+	}
+	c.readDNS(ctx, b) // only now, because most dials find no agent
+	tokens, sandbox := c.cfg.Tokens, c.cfg.Request.Sandbox
+	peer := &session.Client{
+		Dial:      c.dialAfter(conn),
+		Identity:  session.Identity{Sandbox: sandbox, Endpoint: b.Endpoint.Generation},
+		Token:     token,
+		NextToken: func() (pump.Token, error) { return tokens.makeNext(sandbox) },
+	}
+	s, err := peer.Open(ctx, c.offer(b))
+	if errors.As(err, new(*session.RefusedError)) && tokens.isNext(token) {
+		return nil, errors.Join(err, tokens.commit()) // an agent refuses the link only after it has proven the token
+	}
+	if err != nil {
+		return nil, err
+	}
+	if s.Rotated || tokens.isNext(token) {
+		nextTokenUsed.Here()
+		if err := tokens.commit(); err != nil {
+			return nil, errors.Join(err, s.Close())
+		}
+		tokenCommitted.Here()
+	}
+	return s, nil
+}
+
+// offer returns the configuration of the child's link.
+func (c *Carrier) offer(b *binding.Binding) pump.LinkConfig {
+	ep := b.Endpoint
+	lanes := transport.Lanes(len(b.Queues), c.cfg.Agent.Multikernel())
+	offer := pump.LinkConfig{
+		Link: c.cfg.ChildLink, Address: b.Address(), Gateway: ep.Gateway, MTUBytes: ep.MTUBytes, DNS: c.dnsFor(ep),
+		VnetHdr: b.Queues[0].VnetHeader(), Offloads: b.Offloads, Lanes: lanes, Windows: transport.Windows(lanes, c.cfg.Agent.Multikernel()),
+		Keepalive: pump.Milliseconds(c.cfg.Keepalive), Sealed: c.cfg.Sealed,
+	}
+	if ep.DualStack() {
+		offer.Address6, offer.Gateway6 = b.Address6(), endpoint.ChildGateway6
+	}
+	return offer
+}
+
+func (c *Carrier) dial(ctx context.Context) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	return c.cfg.Dial(ctx, c.cfg.Agent)
+}
+
+// dialAfter returns a function that gives out first, and dials for each further lane.
+func (c *Carrier) dialAfter(first net.Conn) func(context.Context) (net.Conn, error) {
+	return func(ctx context.Context) (net.Conn, error) {
+		if first == nil {
+			return c.dial(ctx)
+		}
+		conn := first
+		first = nil
+		return conn, nil
+	}
+}

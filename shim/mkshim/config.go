@@ -1,0 +1,111 @@
+package mkshim
+
+import (
+	"cmp"
+	"log/slog"
+	"regexp"
+	"time"
+
+	"mknet/shim/internal/binding"
+	"mknet/shim/internal/carrier"
+	"mknet/shim/internal/exitcode"
+	"mknet/shim/internal/stats"
+	data "mknet/shim/pump"
+	"mknet/shim/transport"
+	"mknet/spec/api"
+	"mknet/spec/endpoint"
+	"mknet/spec/pump"
+)
+
+// Config describes one child. Set the first four fields; the others may stay zero.
+type Config struct {
+	// Endpoint names the endpoint by its Generation, its Attachment or its NetnsPath.
+	Endpoint api.Selector
+	// Sandbox is the identity that the child has. Each boot needs another Generation.
+	Sandbox endpoint.Sandbox
+	// Agent is where mk-agent listens: vsock://CID:PORT, vsock://INSTANCE?transport=multikernel,
+	// hvsock:///PATH:PORT or unix:///PATH.
+	Agent string
+	// TokenFile has the child's token. It belongs to root, with mode 0400 or 0600. If the child has the token
+	// on its command line, Run replaces the file, so its directory must be writable.
+	TokenFile string
+
+	// Socket is that of mknetd; default api.DefaultSocket.
+	Socket string
+	// Nonce comes from a BIND or PROVISION that you have made, and is good for one Run. Endpoint must then
+	// have the Generation, and Run sends neither BIND nor UNBIND.
+	Nonce string
+	// ChildLink is the interface in the child; default "mkn0". Each attachment of a child needs another one.
+	ChildLink string
+	// Sealed encrypts the packets, not only the handshake. The multikernel transport is always sealed.
+	Sealed bool
+	// Lanes is the number of connections, 1 or 2; default 2, so that bulk traffic does not delay other packets.
+	Lanes int
+	// Keepalive is how long a child may be silent before Run dials again; default 5 s.
+	Keepalive time.Duration
+	// ConnectTimeout limits the wait for the first session, and ReconnectTimeout that for a later one.
+	// By default Run waits as long as ctx and the binding last.
+	ConnectTimeout, ReconnectTimeout time.Duration
+
+	// OnStatus gets the status if State or the cause in Offline changes, and before Run returns. It is not
+	// called if Run refuses the Config or the token file. Calls do not overlap. Run waits for each,
+	// so return quickly.
+	OnStatus func(Status)
+	// StatusEvery makes Run also call OnStatus at this interval, for the counters.
+	StatusEvery time.Duration
+	// StatsDir has the socket that `mk-shim stats`, `mknetd endpoints` and doctor read; default /run/mk-shim.
+	StatsDir string
+	// Log gets the messages; default slog.Default().
+	Log *slog.Logger
+}
+
+func (c *Config) setDefaults() {
+	c.Socket = cmp.Or(c.Socket, api.DefaultSocket)
+	c.ChildLink = cmp.Or(c.ChildLink, endpoint.ChildLink+"0")
+	c.Lanes = cmp.Or(c.Lanes, pump.MaxLanes)
+	c.Keepalive = cmp.Or(c.Keepalive, data.DefaultDeadAfter)
+	c.StatsDir = cmp.Or(c.StatsDir, stats.DefaultDir)
+	c.Log = cmp.Or(c.Log, slog.Default())
+}
+
+// childLink has the names that pump.LinkConfig accepts.
+var childLink = regexp.MustCompile(`^` + endpoint.ChildLink + `(0|[1-9][0-9]{0,2})$`)
+
+// check refuses a wrong Config before the first call of mknetd. Its result lacks mknetd and the tokens.
+func (c *Config) check() (carrier.Config, error) {
+	var none carrier.Config
+	if err := c.Sandbox.Validate(); err != nil {
+		return none, &exitcode.UsageError{Err: err}
+	}
+	agent, err := transport.Parse(c.Agent)
+	if err != nil {
+		return none, err
+	}
+	switch {
+	case c.Endpoint == api.Selector{}:
+		return none, exitcode.Usagef("Endpoint: set its Generation, its Attachment or its NetnsPath")
+	case c.Nonce != "" && c.Endpoint.Generation.IsZero():
+		return none, exitcode.Usagef("Nonce needs Endpoint.Generation")
+	case !childLink.MatchString(c.ChildLink):
+		return none, exitcode.Usagef("child link %q: must be %q and a number below 1000", c.ChildLink, endpoint.ChildLink)
+	case c.Lanes < 1 || c.Lanes > pump.MaxLanes:
+		return none, exitcode.Usagef("Lanes %d: must be 1 or %d", c.Lanes, pump.MaxLanes)
+	case c.Keepalive < pump.MinKeepalive || c.Keepalive > pump.MaxKeepalive || c.Keepalive%time.Millisecond != 0:
+		return none, exitcode.Usagef("Keepalive %s: must be whole milliseconds from %s to %s",
+			c.Keepalive, pump.MinKeepalive, pump.MaxKeepalive)
+	case c.ConnectTimeout < 0 || c.ReconnectTimeout < 0 || c.StatusEvery < 0:
+		return none, exitcode.Usagef("times must not be negative")
+	}
+	queues := transport.Lanes(c.Lanes, agent.Multikernel())
+	return carrier.Config{
+		Request:          binding.Request{Select: c.Endpoint, Sandbox: c.Sandbox, Nonce: c.Nonce, Queues: queues},
+		Agent:            agent,
+		Dial:             transport.Dial,
+		ChildLink:        c.ChildLink,
+		Sealed:           c.Sealed,
+		Keepalive:        c.Keepalive,
+		ConnectTimeout:   c.ConnectTimeout,
+		ReconnectTimeout: c.ReconnectTimeout,
+		Log:              c.Log,
+	}, nil
+}
