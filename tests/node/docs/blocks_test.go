@@ -28,6 +28,7 @@ var runElsewhere = map[string]string{
 	"docs/pod-lists.md sh":   "tests/real/kubernetes/denials.sh",
 	"docs/way-out.md sh":     "tests/node/hosts/way_out_test.go",
 	"spec/go.md go":          "tests/node/docs/go_test.go",
+	"spec/runtime.md go":     "tests/node/docs/go_test.go",
 	"spec/go.md gomod":       "tests/node/docs/go_test.go",
 
 	"docs/troubleshooting.md sh": "tests/node/docs/troubleshooting_test.go",

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/process"
 )
 
 func TestPagesNameTheGoVersion(t *testing.T) {
@@ -20,26 +21,49 @@ func TestPagesNameTheGoVersion(t *testing.T) {
 	}
 }
 
-// The program of spec/go.md works from another module.
-func TestGoProgram(t *testing.T) {
-	const page = "../../../spec/go.md"
-	root, err := filepath.Abs("../../..")
-	if err != nil {
-		t.Fatal(err)
-	}
+// buildProgram builds the Go blocks of a page in another module, as spec/go.md says.
+func buildProgram(t *testing.T, page string) string {
+	t.Helper()
+	root, err := filepath.Abs(repository)
+	netlab.Must(t, err)
 	dir := t.TempDir()
 	for name, text := range map[string]string{
-		"go.mod":  "module example\ngo 1.26\n" + strings.Replace(Blocks(t, page, "", "gomod"), "../mknet", root, 1),
+		"go.mod":  "module example\ngo 1.26\n" + strings.Replace(Blocks(t, root+"/spec/go.md", "", "gomod"), "../mknet", root, 1),
 		"go.sum":  netlab.Run(t, "cat", root+"/go.sum"), // a private host cannot reach the checksum database
-		"main.go": Blocks(t, page, "", "go"),
+		"main.go": Blocks(t, root+"/"+page, "", "go"),
 	} {
-		if err := os.WriteFile(dir+"/"+name, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		netlab.Must(t, os.WriteFile(dir+"/"+name, []byte(text), 0o600))
 	}
+	netlab.Must(t, succeeds("go", "build", "-C", dir, "-mod=mod", "."))
+	return dir + "/example"
+}
+
+func TestGoProgram(t *testing.T) {
+	program := buildProgram(t, "spec/go.md")
 	netlab.Uplink(t, 1500)
 	install(t)
-	if out, err := exec.Command("go", "run", "-C", dir, "-mod=mod", ".").CombinedOutput(); err != nil || !strings.Contains(string(out), "0 endpoints") {
-		t.Errorf("%v\n%s", err, out)
+	netlab.Contains(t, netlab.Run(t, program), "0 endpoints")
+}
+
+func TestGoRuntime(t *testing.T) {
+	program := buildProgram(t, "spec/runtime.md")
+	netlab.Uplink(t, 1500)
+	install(t)
+	dir := t.TempDir()
+	child := netlab.New(t)
+	agent := "unix://" + dir + "/agent.sock"
+	const boot = `echo "$CMDLINE" > "$1/cmdline"
+		exec mk-agent run --cmdline "$1/cmdline" --state-dir "$1/run" --resolv-conf none --listen "$2"`
+	cmd := exec.Command(program, "web", agent, "nsenter", "--net="+child.Path(), "sh", "-c", boot, "sh", dir, agent)
+	runtime, err := process.StartReady(dir+"/log", cmd, func() error { return succeeds("grep", "-q", "^connected ", dir+"/log") })
+	netlab.Must(t, err)
+	t.Cleanup(runtime.Kill)
+	netlab.MustPing(t, child, netlab.InternetAddr)
+	netlab.Contains(t, netlab.Run(t, "mknetd", "endpoints"), "web", "connected")
+
+	runtime.Signal(os.Interrupt)
+	netlab.Must(t, runtime.Wait())
+	if left := netlab.Run(t, "mknetd", "endpoints"); strings.Contains(left, "web") {
+		t.Errorf("the runtime has left its endpoint:\n%s", left)
 	}
 }
