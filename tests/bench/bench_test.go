@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"math"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -42,6 +43,20 @@ func TestPumpRoundMeasuresEverything(t *testing.T) {
 	tables := pumpTables(o, figures)
 	if !strings.Contains(tables, "| TCP, with the unsealed pump as 1 |") || strings.Contains(tables, " - |") || strings.Contains(tables, "socat") {
 		t.Errorf("want whole rows and the goal of the measured links only:\n%s", tables)
+	}
+}
+
+func TestFirstPacketIsMeasured(t *testing.T) {
+	suite.Slow(t)
+	netlab.Clean(t)
+	netlab.Uplink(t, 1500)
+	netlab.Program(t, "mk-shim")
+	netlab.Program(t, "mk-agent")
+	figures, err := benchFirstPacket(options{bin: filepath.Dir(netlab.Program(t, "mknetd"))}, 2)
+	median, _ := figures.Find(firstPacket + ".median")
+	p90, _ := figures.Find(firstPacket + ".p90")
+	if err != nil || median.Value <= 0 || p90.Value < median.Value || median.Met == nil {
+		t.Errorf("%+v, %v", figures, err)
 	}
 }
 

@@ -5,7 +5,8 @@
 //	                            [-disk FOLDER] [-fill-time 5m]
 //
 // pump measures the packet pump between two network namespaces, beside a veth and other
-// programs that carry packets in user space. pods measures the traffic between two ordinary
+// programs that carry packets in user space, and the time from the start of mk-agent to the
+// first packet (-only first-packet). pods measures the traffic between two ordinary
 // pods of a node, beside plain kernel routing and the reference plugins, with few and with
 // many other pods. policy measures the same traffic with 16 to 1,024 rules for each
 // direction, beside iptables and nft. node measures ADD and DEL of pods and children,
@@ -110,6 +111,13 @@ func main() {
 func asOther() {
 	if len(os.Args) > 1 && os.Args[1] == side.Command {
 		os.Exit(side.Main(os.Args[2:]))
+	}
+	if len(os.Args) > 2 && os.Args[1] == firstPacket {
+		if err := printFirstPacket(os.Args[2:]); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		os.Exit(0)
 	}
 	if len(os.Args) > 2 && os.Args[1] == dockerCommand {
 		netlab.Private(func() int { return serveDocker(os.Args[2]) })

@@ -75,7 +75,17 @@ func benchPump(o options) (figures report.Figures, err error) {
 			figures = append(figures, report.Figure{Name: g.name, Value: ratio, Unit: "x"}.Judge(g.Goal))
 		}
 	}
-	fmt.Print("\n", pumpTables(o, figures))
+	if len(names) > 0 {
+		fmt.Print("\n", pumpTables(o, figures))
+	}
+	if o.wants(firstPacket) {
+		if e := errors.Join(netlab.AddUplink(), internet.Settle()); e != nil {
+			return figures, errors.Join(err, e)
+		}
+		more, e := benchFirstPacket(o, bootsPerRound*o.rounds)
+		figures = append(figures, more...)
+		err = errors.Join(err, e)
+	}
 	if info, e := os.Stat(filepath.Join(o.bin, "mk-agent")); e == nil {
 		figures = append(figures, report.Figure{Name: "mk-agent.size", Value: float64(info.Size()) / (1 << 20), Unit: "MiB"})
 	}
