@@ -4,6 +4,7 @@
 package multikernel
 
 import (
+	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -88,7 +89,7 @@ func (l *lab) boot(t *testing.T, cid uint32, shimFlags ...string) *child {
 // newIdentity writes token and kernel command line for one boot.
 func (c *child) newIdentity() {
 	c.dir = c.t.TempDir()
-	token := fmt.Sprintf("%064x", c.cid)
+	token := fmt.Sprintf("%x", sha256.Sum256([]byte(c.dir)))
 	cmdline := fmt.Sprintf("mknet.sandbox=%s mknet.generation=%s mknet.token=%s mknet.listen=vsock://any:%d?transport=multikernel",
 		c.ep.ContainerID, filepath.Base(c.dir), token, agentPort)
 	netlab.Must(c.t, os.WriteFile(c.dir+"/token", []byte(token), 0o400))
