@@ -85,7 +85,10 @@ linters:
             - {pkg: mknet/mk-agent, desc: programs meet only in spec}
             - {pkg: mknet/shim/pump, desc: mknetd carries no packets}
             - {pkg: mknet/shim/session, desc: mknetd carries no packets}
-            - {pkg: mknet/shim/transport, desc: mknetd carries no packets}
+            - {pkg: mknet/shim/mkshim, desc: mknetd carries no packets}
+        mknetd-transport: # child run only checks the address of an agent
+          files: ["**/mknetd/**", "!**/mknetd/internal/child/*.go", "!$test"]
+          deny: [{pkg: mknet/shim/transport, desc: mknetd carries no packets}]
         # Inside mknetd: callers -> engine and its peers -> subjects -> kernel. A new package gets its folder's rule.
         kernel:
           files: ["**/mknetd/internal/kernel/**", "!$test"]

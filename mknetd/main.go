@@ -2,8 +2,8 @@
 // routes and rules on the host, assigns addresses, and stores a record of each
 // endpoint.
 //
-// usage: mknetd serve | names | run | endpoints | policy | trace | doctor | bpf | verifier-check |
-// config | purge
+// usage: mknetd serve | names | child | run | endpoints | top | policy | flows | addresses | trace |
+// doctor | ready | bpf | verifier-check | config | purge
 //
 // As netavark/mknet, it is the network plugin of podman.
 //

@@ -46,6 +46,8 @@ func addCompletion(root *cobra.Command) {
 		"policy get":    {words("networkacl", "securitygroup", "attachment"), documents(false)},
 		"policy delete": slices.Repeat([]cobra.CompletionFunc{documents(true)}, 100),
 		"run":           slices.Repeat([]cobra.CompletionFunc{anyFile}, 100),
+		"child run":     slices.Repeat([]cobra.CompletionFunc{anyFile}, 100),
+		"child initrd":  slices.Repeat([]cobra.CompletionFunc{anyFile}, 100),
 		"config check":  {anyFile},
 		"bpf dump": {func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
 			return words(datapath.MapNames()...)(cmd, args, typed)

@@ -197,6 +197,9 @@ func (p *Program) confine(ctx context.Context, c *client.Client, j *runJob) (int
 	}
 	j.req.NetnsPath = box.NetFile.Name()
 	ep, err := p.connect(ctx, c, j.req, box.NetFile)
+	if specapi.CodeOf(err) == specapi.AlreadyExists {
+		err = fmt.Errorf("--name %s: a running command has this name", j.req.ContainerID)
+	}
 	if err == nil {
 		result.Status, err = box.Run(j.command, j.signals)
 		result.RefusedItself = !j.signals.Seen() && box.RefusedItself()
@@ -237,9 +240,6 @@ func (p *Program) disconnect(ctx context.Context, c *client.Client, g endpoint.G
 // connect makes the endpoint, which has its policy from the first packet.
 func (p *Program) connect(ctx context.Context, c *client.Client, req specapi.CreateRequest, ns *os.File) (endpoint.Endpoint, error) {
 	ep, err := c.CreateEndpoint(ctx, req, ns)
-	if specapi.CodeOf(err) == specapi.AlreadyExists {
-		return ep, fmt.Errorf("--name %s: a running command has this name", req.ContainerID)
-	}
 	if err != nil {
 		return ep, err
 	}

@@ -84,6 +84,9 @@ func (p *Program) closeRelay(relay *loopback.Relay) (used []report.Relayed) {
 		if c.Published {
 			direction, server = policy.Ingress, fmt.Sprint("the command's localhost:", c.Inside)
 		}
+		if c.Published && c.InsideAddress.IsValid() {
+			server = fmt.Sprintf("port %d of the child's address %s", c.Inside, c.InsideAddress)
+		}
 		if c.Connections > 0 {
 			used = append(used, report.Relayed{Direction: direction.String(), Port: c.Host, Connections: c.Connections})
 		} else if c.Failures > 0 {

@@ -137,5 +137,5 @@ func (p *Program) reportJob(ctx context.Context, c *client.Client, g endpoint.Ge
 			fmt.Fprintf(p.Stdout, "# left out: a policy opens no port of the host, so keep --allow localhost:%d\n", port.Port)
 		}
 	}
-	return job.Status, p.suggestPolicy(ctx, c, req, suggest.Options{ChecksNames: true})
+	return job.Status, p.suggestPolicy(ctx, c, req, suggest.Options{ChecksNames: true, Gateway: job.Gateway})
 }

@@ -80,6 +80,8 @@ func (a *adviser) cure(f api.Flow) string {
 		a.hint("%s is allowed only at the addresses that the command gets from DNS, and %s is none of them", who, f.Peer)
 	case f.Note == api.FlowAltered:
 		a.hint("mknet cannot check the TLS server name towards %s: the command has changed its hello, or this host redirects the connection", who)
+	case a.IsGateway(f.Peer) && (f.Protocol == policy.TCP.String() || f.Protocol == api.FlowTLS):
+		return fmt.Sprint("localhost:", f.Port)
 	case f.Protocol == api.FlowDNS:
 		return a.cureOfQuery(f)
 	default:

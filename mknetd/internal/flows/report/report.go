@@ -2,6 +2,7 @@
 package report
 
 import (
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -20,9 +21,13 @@ type Job struct {
 	Proxies []Proxy
 	Flows   []api.Flow
 	Relayed []Relayed
+	Gateway netip.Addr // of a child kernel, where it reaches the host's localhost
 
 	RefusedItself bool // it has probably tried a closed port of its own localhost
 }
+
+// IsGateway reports whether a flow's peer stands for the host's localhost.
+func (j Job) IsGateway(peer netip.Addr) bool { return peer.IsValid() && peer == j.Gateway }
 
 // Relayed counts the connections of one port between the host's loopback and the job's.
 type Relayed struct {
@@ -93,6 +98,7 @@ func sortFlows(job Job) sorted {
 	for _, f := range flows {
 		switch audited := !job.Learns && f.Note == api.FlowAudited; {
 		case s.isSearch(f):
+		case f.Verdict == api.FlowAllowed && s.IsGateway(f.Peer): // Relayed has these
 		case f.Note == api.FlowNotFound: // no row of its own, but both tables need it to fold search domains
 			s.allowed, s.missed = append(s.allowed, f), append(s.missed, f)
 		case f.Verdict == api.FlowAllowed && !audited:

@@ -24,6 +24,8 @@ type Options struct {
 	// Host leads from the gateways of pods to the host's address on the egress. If a rule admits
 	// only the gateway, the host connects from that address, so a rule needs both.
 	Host map[netip.Addr]netip.Addr
+	// Gateway is that of a child of `child run`. Its next run gets another one, so no rule may name it.
+	Gateway netip.Addr
 }
 
 // Result is a suggested policy.
@@ -63,6 +65,7 @@ func (r *Reader) add(flows []api.Flow) {
 			r.lost += f.Count
 		case f.Note == api.FlowNotFound:
 			r.asked[f.Name] = max(r.asked[f.Name]-1, 0)
+		case f.Peer.IsValid() && f.Peer == r.Gateway:
 		case f.Note == api.FlowAlias: // it needs no rule
 		case f.Protocol == api.FlowDNS && f.Verdict == api.FlowAllowed:
 			r.asked[f.Name]++

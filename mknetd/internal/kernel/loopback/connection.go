@@ -58,9 +58,9 @@ func (way *route) carry(ctx context.Context, client *net.TCPConn) {
 }
 
 func (way *route) dial(ctx context.Context) (server *net.TCPConn, err error) {
-	err = way.servers.Do(func() (err error) {
-		for _, a := range localhost {
-			if server, err = new(net.Dialer).DialTCP(ctx, "tcp", netip.AddrPort{}, netip.AddrPortFrom(a, way.serverPort)); err == nil {
+	err = way.servers.namespace.Do(func() (err error) {
+		for _, a := range way.servers.addresses() {
+			if server, err = new(net.Dialer).DialTCP(ctx, "tcp", netip.AddrPort{}, netip.AddrPortFrom(a, way.servers.port)); err == nil {
 				break
 			}
 		}

@@ -58,9 +58,22 @@ type Relay struct {
 // route is a Port at work.
 type route struct {
 	Port
-	servers               Namespace
-	serverPort            uint16
+	servers               end
 	connections, failures atomic.Int64
+}
+
+// end is one side of a Port.
+type end struct {
+	namespace Namespace
+	address   netip.Addr // zero means the loopback
+	port      uint16
+}
+
+func (e end) addresses() []netip.Addr {
+	if e.address.IsValid() {
+		return []netip.Addr{e.address}
+	}
+	return localhost
 }
 
 // Start listens on all ports, or on none. The loopback of inside must be up.
@@ -76,37 +89,35 @@ func StartLimited(host, inside Namespace, ports []Port, connections int) (*Relay
 	ctx, abort := context.WithCancel(context.Background())
 	r := &Relay{slots: make(chan struct{}, connections), abort: abort}
 	for _, p := range ports {
-		way, clients, number := &route{Port: p, servers: host, serverPort: p.Host}, inside, p.Inside
+		clients := end{namespace: inside, address: p.InsideAddress, port: p.Inside}
+		servers := end{namespace: host, address: p.Address, port: p.Host}
 		if p.Published {
-			way, clients, number = &route{Port: p, servers: inside, serverPort: p.Inside}, host, p.Host
+			clients, servers = servers, clients
 		}
+		way := &route{Port: p, servers: servers}
 		r.routes = append(r.routes, way)
-		listeners, err := listen(clients, p.Address, number)
+		listeners, err := listen(clients)
 		for _, l := range listeners {
 			r.listeners = append(r.listeners, l)
 			r.work.Go(func() { r.serve(ctx, l, way) })
 		}
 		if err != nil {
 			r.Close()
-			return nil, fmt.Errorf("port %d: %w", number, err)
+			return nil, fmt.Errorf("port %d: %w", clients.port, err)
 		}
 	}
 	return r, nil
 }
 
 // listen returns its listeners also after an error.
-func listen(ns Namespace, only netip.Addr, port uint16) (listeners []*net.TCPListener, err error) {
-	addresses := localhost
-	if only.IsValid() {
-		addresses = []netip.Addr{only}
-	}
-	err = ns.Do(func() error {
-		for _, a := range addresses {
+func listen(at end) (listeners []*net.TCPListener, err error) {
+	err = at.namespace.Do(func() error {
+		for _, a := range at.addresses() {
 			network := "tcp6"
 			if a.Is4() {
 				network = "tcp4" // with "tcp", 0.0.0.0 would open IPv6 too
 			}
-			l, err := net.ListenTCP(network, net.TCPAddrFromAddrPort(netip.AddrPortFrom(a, port)))
+			l, err := net.ListenTCP(network, net.TCPAddrFromAddrPort(netip.AddrPortFrom(a, at.port)))
 			if len(listeners) > 0 && (errors.Is(err, unix.EADDRNOTAVAIL) || errors.Is(err, unix.EAFNOSUPPORT)) {
 				continue // IPv6 is off
 			} else if err != nil {

@@ -14,6 +14,8 @@ type Port struct {
 	Host, Inside uint16
 	Published    bool       // the server is inside; otherwise it is on the host's loopback
 	Address      netip.Addr // where the host listens for a published port; zero means its loopback
+	// InsideAddress replaces the namespace's loopback, for a child kernel behind the namespace.
+	InsideAddress netip.Addr
 }
 
 // maxRange is low, because each port takes a socket for each family.

@@ -1,0 +1,140 @@
+package child
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// cmdlineMark stands for the child's identity and token, in a launcher's arguments and files.
+const cmdlineMark = "{cmdline}"
+
+// fileMark stands for a private copy of a file, in which cmdlineMark is replaced.
+var fileMark = regexp.MustCompile(`\{file:([^{}]+)\}`)
+
+const (
+	maxFileBytes = 1 << 20
+	// maxQEMUValueBytes limits a value in a file for -readconfig (qemu_config_foreach, util/qemu-config.c).
+	maxQEMUValueBytes = 1023
+)
+
+// template is a launcher's command with its marks.
+type template struct {
+	args  []string
+	files map[string]string // the text of each fileMark
+}
+
+// newTemplate reads the files that the arguments name.
+func newTemplate(args []string) (template, error) {
+	t := template{args: args, files: map[string]string{}}
+	marked := false
+	for _, arg := range args[1:] {
+		marked = marked || strings.Contains(arg, cmdlineMark)
+		for _, found := range fileMark.FindAllStringSubmatch(arg, -1) {
+			mark, path := found[0], found[1]
+			text, err := readSmallFile(path)
+			if err != nil {
+				return template{}, fmt.Errorf("%s: %w", mark, err)
+			}
+			t.files[mark] = text
+			marked = marked || strings.Contains(text, cmdlineMark)
+		}
+	}
+	if !marked {
+		return template{}, errors.New("the launcher has no {cmdline}, so the child would get no token\n" +
+			"  -> put it into the kernel command line, for example: -append 'console=ttyS0 {cmdline}'\n" +
+			"  -> if that stands in a file, name the file like this: --config-file {file:vm.json}")
+	}
+	return t, nil
+}
+
+func readSmallFile(path string) (string, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return "", err
+	}
+	defer file.Close()
+	text, err := io.ReadAll(io.LimitReader(file, maxFileBytes+1))
+	if len(text) > maxFileBytes {
+		return "", fmt.Errorf("has more than %d bytes: name only a configuration file like this", maxFileBytes)
+	}
+	return string(text), err
+}
+
+// fill returns the command for one boot. It puts secret texts into files.
+func (t template) fill(cmdline string, files *privateFiles) ([]string, error) {
+	replacements := []string{cmdlineMark, cmdline}
+	for mark, text := range t.files {
+		path, err := files.add(strings.ReplaceAll(text, cmdlineMark, cmdline))
+		if err != nil {
+			return nil, err
+		}
+		replacements = append(replacements, mark, path)
+	}
+	replacer := strings.NewReplacer(replacements...)
+	args := []string{t.args[0]}
+	for _, arg := range t.args[1:] {
+		args = append(args, replacer.Replace(arg))
+	}
+	if !isQEMU(args[0]) {
+		return args, nil
+	}
+	return args, hideAppend(args, files)
+}
+
+func isQEMU(program string) bool {
+	name := filepath.Base(program)
+	return strings.HasPrefix(name, "qemu-system-") || name == "qemu-kvm" || name == "kvm"
+}
+
+// hideAppend replaces each -append of QEMU by a configuration file with the same text, because
+// every user of the host can read arguments. That format has no escapes, so some texts stay.
+func hideAppend(args []string, files *privateFiles) error {
+	var options []int
+	for i := 1; i+1 < len(args); i++ {
+		if args[i] != "-append" && args[i] != "--append" {
+			continue
+		}
+		text := args[i+1]
+		if text == "" || len(text) > maxQEMUValueBytes || strings.ContainsAny(text, "\"\n") {
+			return nil
+		}
+		options = append(options, i)
+	}
+	for _, i := range options {
+		path, err := files.add("[machine]\nappend = \"" + args[i+1] + "\"\n")
+		if err != nil {
+			return err
+		}
+		args[i] = "-readconfig"
+		args[i+1] = path
+	}
+	return nil
+}
+
+// privateFiles are files without a name, which the next process that we start inherits.
+type privateFiles struct{ open []*os.File }
+
+// add returns the path at which that process finds the text.
+func (p *privateFiles) add(text string) (string, error) {
+	fd, err := unix.MemfdCreate("mknet", 0)
+	if err != nil {
+		return "", os.NewSyscallError("memfd_create", err)
+	}
+	file := os.NewFile(uintptr(fd), "private file")
+	p.open = append(p.open, file)
+	_, err = file.WriteString(text)
+	return fmt.Sprint("/proc/self/fd/", fd), err
+}
+
+func (p *privateFiles) close() {
+	for _, file := range p.open {
+		file.Close()
+	}
+}

@@ -1,0 +1,108 @@
+package child
+
+import (
+	"os"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// filled returns a launcher's command, with each private file's text in place of its path.
+func filled(t *testing.T, args ...string) []string {
+	t.Helper()
+	template, err := newTemplate(args)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var files privateFiles
+	defer files.close()
+	got, err := template.fill("SECRET", &files)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, arg := range got {
+		if strings.HasPrefix(arg, "/proc/self/fd/") {
+			text, err := os.ReadFile(arg)
+			if err != nil {
+				t.Fatal(err)
+			}
+			got[i] = "<" + string(text) + ">"
+		}
+	}
+	return got
+}
+
+func TestFill(t *testing.T) {
+	config := t.TempDir() + "/vm {1}.json"
+	plain := t.TempDir() + "/vm.json"
+	if err := os.WriteFile(plain, []byte(`{"boot_args": "{cmdline} quiet"}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	long := strings.Repeat("x", maxQEMUValueBytes)
+	for _, c := range []struct {
+		name       string
+		args, want []string
+	}{
+		{
+			"QEMU reads its command line from a file",
+			[]string{"/usr/bin/qemu-system-aarch64", "-m", "1G", "-append", "a=1,2 {cmdline} -- $HOME"},
+			[]string{"/usr/bin/qemu-system-aarch64", "-m", "1G", "-readconfig", "<[machine]\nappend = \"a=1,2 SECRET -- $HOME\"\n>"},
+		},
+		{
+			"that file cannot have a quote",
+			[]string{"qemu-system-x86_64", "-append", `{cmdline} a="1 2"`},
+			[]string{"qemu-system-x86_64", "-append", `SECRET a="1 2"`},
+		},
+		{
+			"nor a long text",
+			[]string{"qemu-system-x86_64", "-append", "{cmdline}" + long},
+			[]string{"qemu-system-x86_64", "-append", "SECRET" + long},
+		},
+		{
+			"other braces and programs stay as they are",
+			[]string{"cloud-hypervisor", "-append", "{cmdline}", `{"driver": "{x}"}`, config},
+			[]string{"cloud-hypervisor", "-append", "SECRET", `{"driver": "{x}"}`, config},
+		},
+		{
+			"a private copy",
+			[]string{"firecracker", "--config-file", "{file:" + plain + "}"},
+			[]string{"firecracker", "--config-file", `<{"boot_args": "SECRET quiet"}>`},
+		},
+	} {
+		if got := filled(t, c.args...); !slices.Equal(got, c.want) {
+			t.Errorf("%s: %q gives %q, want %q", c.name, c.args, got, c.want)
+		}
+	}
+}
+
+func TestWithCmdline(t *testing.T) {
+	for given, want := range map[string]string{
+		"-k|vmlinuz":                  "--cmdline={cmdline}|-k|vmlinuz",
+		"--console=mktty0":            "--cmdline={cmdline}|--console=mktty0",
+		"--cmdline|quiet":             "--cmdline|{cmdline} quiet",
+		"--cmdline=quiet -- sh":       "--cmdline={cmdline} quiet -- sh",
+		"-cquiet":                     "--cmdline={cmdline} quiet",
+		"-c|first|-c|last":            "-c|first|-c|{cmdline} last",
+		"--cmdline=quiet {cmdline} x": "--cmdline=quiet {cmdline} x",
+	} {
+		if got := strings.Join(withCmdline(strings.Split(given, "|")), "|"); got != want {
+			t.Errorf("%s gives %s, want %s", given, got, want)
+		}
+	}
+}
+
+func TestParseAgent(t *testing.T) {
+	for url, want := range map[string][2]string{
+		"vsock://7:1023":                  {"", ""},
+		"vsock://7:900":                   {"vsock://any:900", ""},
+		"vsock://2?transport=multikernel": {"vsock://any:1022?transport=multikernel", ""},
+		"hvsock:///run/a:b/v.sock:1023":   {"", "/run/a:b/v.sock"},
+		"hvsock:///run/my%20vm.sock:52":   {"vsock://any:52", "/run/my vm.sock"},
+		"unix:///run/agent.sock":          {"unix:///run/agent.sock", "/run/agent.sock"},
+	} {
+		a, err := ParseAgent(url)
+		if got := [2]string{a.listen, a.socket}; err != nil || got != want {
+			t.Errorf("%s: listen and socket are %q, %v; want %q", url, got, err, want)
+		}
+	}
+}

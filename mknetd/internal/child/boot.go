@@ -1,0 +1,187 @@
+package child
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"mknet/internal/offline"
+	"mknet/mknetd/internal/kernel/quote"
+	"mknet/spec/api"
+)
+
+const (
+	// shimPause is the time between the end of a shim and the start of the next one.
+	shimPause = 500 * time.Millisecond
+	// slowBoot is the time after which we tell the user what the shim waits for.
+	slowBoot = 30 * time.Second
+	// lastWordsTime lets a shim read the status that the agent has sent just before its machine ended.
+	lastWordsTime = time.Second
+	// lastWordsTimeOnline is that time while the shim still has its session. It exceeds the shim's keepalive.
+	lastWordsTimeOnline = 10 * time.Second
+)
+
+const bootHint = "\n  -> read the child's console. Its initramfs needs mk-agent and modules: see mknetd child initrd --help"
+
+// boot is one boot of the child, with its shims.
+type boot struct {
+	Config
+	id           identity
+	machineEnded <-chan struct{}
+
+	shim       *shim // nil between two shims
+	online     bool
+	wasOnline  bool
+	saidOnline bool   // and has not said "offline" since
+	reason     string // why the child is not online
+	linkFault  string // the last one that the user was told
+	exitStatus *int   // of the child's command
+}
+
+// supervise keeps a shim running until the boot is over. It returns nil if the child's command or
+// its machine has ended, or ctx.
+func (b *boot) supervise(ctx context.Context) error {
+	var timeout <-chan time.Time
+	if b.BootTimeout > 0 {
+		timeout = time.After(b.BootTimeout)
+	}
+	slow := time.After(slowBoot)
+	nextShim := time.After(0)
+	var events <-chan shimStatus
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-b.machineEnded:
+			b.awaitLastWords(ctx)
+			return nil
+		case <-nextShim:
+			started, err := startShim(b.Config, b.id)
+			if err != nil {
+				return err
+			}
+			b.shim = started
+			events = started.events
+		case status, open := <-events:
+			if open {
+				b.note(status)
+				continue
+			}
+			again, err := b.shimEnded(ctx)
+			if !again {
+				return err
+			}
+			events = nil
+			nextShim = time.After(shimPause)
+		case <-slow:
+			if !b.wasOnline {
+				b.say("is not online yet: %s", b.reason)
+			}
+		case <-timeout:
+			if !b.wasOnline {
+				return fmt.Errorf("the child is not online after %s (--boot-timeout): %s%s",
+					b.BootTimeout, quote.Line(b.reason), bootHint)
+			}
+		}
+	}
+}
+
+// note takes an event of the shim, and tells the user of the changes that matter.
+func (b *boot) note(status shimStatus) {
+	b.online = status.connected()
+	b.reason = cmp.Or(status.Offline.Text, status.LastError, b.reason)
+	if status.ExitStatus != nil {
+		b.exitStatus = status.ExitStatus
+	}
+	if b.online {
+		b.wasOnline = true
+	}
+	if b.online && !b.saidOnline {
+		b.saidOnline = true
+		b.linkFault = ""
+		b.say("is online with the address %s", b.Endpoint.Address)
+	}
+	// A lost session alone is no news: a shutdown and new DNS servers end it too.
+	if status.Offline.Cause == offline.Link && b.linkFault == "" {
+		b.saidOnline = false
+		b.linkFault = status.Offline.Text
+		b.say("is offline: %s", b.linkFault)
+	}
+}
+
+// shimEnded follows the table of exit codes in spec/runtime.md. again is true if another shim helps.
+func (b *boot) shimEnded(ctx context.Context) (again bool, err error) {
+	ended := b.shim
+	b.shim = nil
+	b.online = false
+	why := quote.Line(cmp.Or(ended.lastWords, fmt.Sprint("status ", ended.status)))
+	switch ended.status {
+	case shimExited:
+		return false, nil
+	case shimRebooted:
+		if b.wasOnline {
+			return false, errRebooted
+		}
+		return false, fmt.Errorf("a child of another boot answers at %s: %s", b.Machine.Agent(), why)
+	case shimSandbox, shimEndpointGeneration:
+		return false, fmt.Errorf("another child answers at %s: %s", b.Machine.Agent(), why)
+	case shimStale, shimGone:
+		return false, fmt.Errorf("the child has lost its endpoint, so it was stopped: %s", why)
+	case shimUsage, shimAuthentication, shimVersion, shimUnsupported, shimToken:
+		return false, fmt.Errorf("mk-shim: %s", why)
+	}
+	// mknetd kills the shim of an endpoint that an operator has deleted.
+	ep, err := b.Client.GetEndpoint(ctx, b.Endpoint.Generation)
+	if api.CodeOf(err) == api.NotFound || ep.DeleteRequested != nil {
+		return false, errors.New("the child has lost its endpoint to a DEL, so it was stopped")
+	}
+	if why != b.reason { // a shim that fails again and again is told once
+		b.say("gets a new mk-shim, because the last one has ended: %s", why)
+	}
+	b.reason = why
+	return true, nil
+}
+
+// awaitLastWords gives the shim time to end by itself, after the machine has ended.
+func (b *boot) awaitLastWords(ctx context.Context) {
+	for b.shim != nil {
+		limit := lastWordsTime
+		if b.online {
+			limit = lastWordsTimeOnline
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(limit):
+			return
+		case status, open := <-b.shim.events:
+			if !open {
+				b.shim = nil
+				return
+			}
+			b.note(status)
+			if !b.online {
+				return
+			}
+		}
+	}
+}
+
+// stopShim returns when the shim has ended, and has said all.
+func (b *boot) stopShim() {
+	if b.shim == nil {
+		return
+	}
+	stopped := make(chan struct{})
+	go func() {
+		defer close(stopped)
+		b.shim.stop()
+	}()
+	for status := range b.shim.events {
+		b.note(status)
+	}
+	<-stopped
+	b.shim = nil
+}

@@ -1,0 +1,76 @@
+package child
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+	"golang.org/x/term"
+)
+
+// supervisorName is argv[0] of the supervisor.
+const supervisorName = "mknetd-child"
+
+// IsSupervisor reports whether Front has started this process.
+func IsSupervisor() bool { return os.Args[0] == supervisorName }
+
+// Front runs this program again with the same arguments, as the supervisor. It returns the
+// supervisor's exit status. Call it on the main thread: the supervisor gets SIGTERM when the
+// calling thread ends.
+func Front() (int, error) {
+	family, err := NewFamily()
+	if err != nil {
+		return 0, err
+	}
+	defer family.Close()
+	signals := notifyStop()
+	defer signal.Stop(signals)
+	defer keepTerminalModes()()
+
+	self, err := os.Executable() // with /proc/self/exe, ps and logs would call the supervisor "exe"
+	if err != nil {
+		return 0, err
+	}
+	supervisor, err := family.start(&exec.Cmd{
+		Path:   self,
+		Args:   append([]string{supervisorName}, os.Args[1:]...),
+		Stdin:  os.Stdin,
+		Stdout: os.Stdout,
+		Stderr: os.Stderr,
+		// In its own process group, it outlives a SIGKILL to the user's whole job.
+		SysProcAttr: &syscall.SysProcAttr{Setpgid: true, Pdeathsig: unix.SIGTERM},
+	})
+	if err != nil {
+		return 0, fmt.Errorf("start the supervisor: %w", err)
+	}
+	for {
+		select {
+		case got := <-signals:
+			supervisor.signal(got)
+		case <-supervisor.ended:
+			family.endAll()
+			if supervisor.status == signalStatus(unix.SIGKILL) {
+				return 0, fmt.Errorf("the child's supervisor (pid %d) was killed", supervisor.pid)
+			}
+			return supervisor.status, nil
+		}
+	}
+}
+
+// keepTerminalModes returns a function that restores the terminal. A killed QEMU leaves it raw.
+func keepTerminalModes() (restore func()) {
+	modes, err := term.GetState(unix.Stdin)
+	if err != nil {
+		return func() {}
+	}
+	return func() {
+		// A job in the background would be stopped for changing the terminal.
+		foreground, err := unix.IoctlGetUint32(unix.Stdin, unix.TIOCGPGRP)
+		if err == nil && int(foreground) == unix.Getpgrp() {
+			_ = term.Restore(unix.Stdin, modes) // the terminal may be gone
+		}
+	}
+}

@@ -1,0 +1,181 @@
+package cli
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"mknet/mknetd/internal/child"
+	"mknet/mknetd/internal/flows/report"
+	"mknet/mknetd/internal/kernel/caller"
+	"mknet/mknetd/internal/kernel/loopback"
+	specapi "mknet/spec/api"
+	"mknet/spec/client"
+	"mknet/spec/endpoint"
+)
+
+// childNetwork is the network name of the endpoints of `mknetd child run`.
+const childNetwork = "child"
+
+// childJob is one `mknetd child run` in its supervisor.
+type childJob struct {
+	*childFlags
+	name   string
+	family *child.Family
+
+	allowed runPolicy
+	ports   []loopback.Port
+	machine child.Machine
+	shim    string // path of mk-shim
+	socket  string // mknetd's
+}
+
+// read checks the arguments and their files, before anything is made.
+func (j *childJob) read(cmd *cobra.Command, launcher []string) (err error) {
+	if j.allowed, err = j.reach.policy(openForChild); err != nil {
+		return err
+	}
+	if j.ports, err = j.host.ports(j.allowed.hostPorts); err != nil {
+		return err
+	}
+	if j.shim, err = child.Program("mk-shim"); err != nil {
+		return err
+	}
+	if j.socket, err = j.files.socket(cmd); err != nil {
+		return err
+	}
+	j.machine, err = j.newMachine(cmd.Context(), launcher)
+	return err
+}
+
+// openForChild opens a file as `mknetd run` does. But it leaves inherited descriptors where they
+// are, because the launcher may need them.
+func openForChild(path string, flag int) (*os.File, error) {
+	if strings.HasPrefix(path, "/dev/fd/") || strings.HasPrefix(path, "/proc/self/fd/") {
+		return os.OpenFile(path, flag, 0)
+	}
+	return openerFor(&caller.Caller{})(path, flag)
+}
+
+// superviseChild makes the endpoint, runs the child, reports on it, and removes the endpoint.
+func (p *Program) superviseChild(ctx context.Context, j *childJob) (int, error) {
+	c, err := p.daemonAt(j.socket, startPatience)
+	if err != nil {
+		return 0, err
+	}
+	defer c.Close()
+	req, err := j.request(ctx, c)
+	if err != nil {
+		return 0, err
+	}
+	if len(j.allowed.spec.Egress) > 0 {
+		p.awaitResolver(j.socket)
+	}
+	ns, err := child.NewNamespace()
+	if err != nil {
+		return 0, err
+	}
+	defer ns.Close()
+	req.NetnsPath = ns.String()
+
+	// Until here a signal may simply end this process, because there is nothing to clean up.
+	untilSignal, release := child.UntilSignal(ctx)
+	defer release()
+	ep, err := p.connect(ctx, c, req, ns.File)
+	defer p.disconnect(ctx, c, ep.Generation)
+	if specapi.CodeOf(err) == specapi.AlreadyExists {
+		return 0, errNameTaken(j.name)
+	}
+	if err != nil {
+		return 0, err
+	}
+	if err := j.report.create(openForChild, j.reach.paths); err != nil {
+		return 0, err
+	}
+	relay, err := j.openPorts(ctx, c, ns, ep)
+	if err != nil {
+		return 0, err
+	}
+	p.explainReach(j, ep)
+
+	result := report.Job{
+		Name:    j.name,
+		Spec:    j.allowed.spec,
+		Learns:  j.reach.learn,
+		Gateway: ep.Gateway,
+		Search:  append(slices.Clone(ep.DNS.Search), ep.DNS.Domain),
+	}
+	result.Status, err = child.Run(untilSignal, child.Config{
+		Endpoint:    ep,
+		Machine:     j.machine,
+		Family:      j.family,
+		Client:      c,
+		Socket:      j.socket,
+		Shim:        j.shim,
+		BootTimeout: j.bootTimeout,
+		Messages:    p.Stderr,
+	})
+	result.Relayed = p.closeRelay(relay)
+	if err != nil {
+		return 0, err
+	}
+	if untilSignal.Err() == nil {
+		p.await("mknetd to start", j.socket, restartPatience)
+	}
+	return p.reportJob(ctx, c, ep.Generation, j.report, result)
+}
+
+func errNameTaken(name string) error {
+	return fmt.Errorf("the name %s is taken: choose another one, or see mknetd endpoints %[1]s", name)
+}
+
+// request returns the ADD for the child, without its namespace.
+func (j *childJob) request(ctx context.Context, c *client.Client) (specapi.CreateRequest, error) {
+	req := specapi.CreateRequest{
+		Attachment: endpoint.Attachment{Network: childNetwork, ContainerID: j.name, IfName: "eth0"},
+		RequestID:  strings.ToLower(rand.Text()),
+		Mode:       endpoint.Multikernel,
+		HostAccess: endpoint.Deny,
+		PodAccess:  endpoint.Deny,
+	}
+	// In our own network the ADD decides, because it replaces an endpoint whose namespace is gone.
+	namesakes, err := c.Endpoints(ctx, specapi.Filter{ContainerID: j.name})
+	if err != nil {
+		return req, err
+	}
+	if slices.ContainsFunc(namesakes, func(ep endpoint.Endpoint) bool { return ep.Network != childNetwork }) {
+		return req, errNameTaken(j.name)
+	}
+	// Without DNS in the request, the child follows the host's servers.
+	dns, err := dnsOfRun(ctx, c)
+	if err != nil {
+		return req, err
+	}
+	if slices.Contains(dns.Nameservers, anyServer) {
+		req.DNS = dns
+	}
+	text, err := json.Marshal(j.allowed.spec)
+	req.BasePolicy = endpoint.Policy(text)
+	return req, err
+}
+
+// explainReach says where a child's list differs from what its user may expect.
+func (p *Program) explainReach(j *childJob, ep endpoint.Endpoint) {
+	p.warn(j.allowed.warnings)
+	if len(j.allowed.hostPorts) > 0 {
+		port := j.allowed.hostPorts[0]
+		fmt.Fprintf(p.Stderr, "mknetd: note: the child reaches this host's localhost:%d at its gateway, %s\n",
+			port, netip.AddrPortFrom(ep.Gateway, port))
+	}
+	hasList := len(j.reach.allow) > 0 || len(j.reach.paths) > 0 || j.reach.learn
+	if !hasList {
+		fmt.Fprintln(p.Stderr, "mknetd: note: without --allow, -f or --learn, the child can connect to nothing")
+	}
+}
