@@ -1,8 +1,11 @@
 package main
 
 import (
+	"encoding/json"
+	"fmt"
 	"strings"
 
+	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
 
@@ -35,4 +38,18 @@ func (d *demo) bootNamespace(c *child) error {
 	c.machine = &machine{Shell: d.primary.Shell, name: c.name, enter: "nsenter -t $" + c.name + " --net --mount --uts"}
 	d.await(c.machine, "hostname | grep -x "+c.name)
 	return nil
+}
+
+// endpoint finds the record of a network namespace.
+func (d *demo) endpoint(netns string) endpoint.Endpoint {
+	var list api.EndpointList
+	if err := json.Unmarshal([]byte(d.do(d.primary, "mknetd endpoints -o json")), &list); err != nil {
+		panic(err)
+	}
+	for _, ep := range list.Endpoints {
+		if ep.Namespace.Path == "/run/netns/"+netns {
+			return ep
+		}
+	}
+	panic(fmt.Errorf("mknetd has no endpoint for the namespace %s", netns))
 }

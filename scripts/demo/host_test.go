@@ -1,11 +1,7 @@
 package main
 
 import (
-	"encoding/json"
 	"fmt"
-
-	"mknet/spec/api"
-	"mknet/spec/endpoint"
 )
 
 // metadataAddr is played by the namespace "internet".
@@ -66,20 +62,6 @@ func (d *demo) serve() {
 
 func (d *demo) consistent() {
 	d.step("mknetd's records and the kernel agree", d.primary, "mknetd doctor --check objects", expect{})
-}
-
-// endpoint finds the record of a network namespace.
-func (d *demo) endpoint(netns string) endpoint.Endpoint {
-	var list api.EndpointList
-	if err := json.Unmarshal([]byte(d.do(d.primary, "mknetd endpoints -o json")), &list); err != nil {
-		panic(err)
-	}
-	for _, ep := range list.Endpoints {
-		if ep.Namespace.Path == "/run/netns/"+netns {
-			return ep
-		}
-	}
-	panic(fmt.Errorf("mknetd has no endpoint for the namespace %s", netns))
 }
 
 func (d *demo) views() {

@@ -49,6 +49,7 @@ func (d *demo) mainJob() {
 	if minimal() {
 		d.step("it has no BTF and no modules", host, "ls /sys/kernel /proc", expect{lacks: []string{"btf", "modules"}})
 		d.step("doctor misses nothing", host, kernelCheck, prints("nothing is wrong"))
+		d.hostStarts()
 		d.childComes()
 	} else {
 		d.do(host, smallNeighbourTable)
@@ -111,6 +112,7 @@ func (d *demo) childComesWithoutModules() {
 		"CONFIG_NFT_REDIR", "CONFIG_NFT_LIMIT", "CONFIG_NET_CLS_BPF", "CONFIG_NETFILTER_XT_MATCH_CONNLIMIT", "CONFIG_IP_NF_MATCH_RPFILTER", "CONFIG_VETH",
 	}})
 	without("nft_redir")
+	d.hostStarts()
 	d.childComes()
 	d.step("doctor names a missing option beside mknetd and an endpoint", host, kernelCheck, expect{status: 1, has: []string{"CONFIG_NFT_REDIR"}, lacks: []string{"CONFIG_VETH"}})
 	d.do(host, "rm /etc/modprobe.d/test.conf")
