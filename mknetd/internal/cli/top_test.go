@@ -32,9 +32,12 @@ func (d *daemon) Activity(context.Context) (specapi.ActivityList, error) {
 }
 
 func TestTopMarksAnOfflineChild(t *testing.T) {
-	report := specapi.CountersReply{Counters: specapi.Counters{RTTNanoseconds: 7e6}, Offline: specapi.Offline{Cause: "link"}}
+	child := specapi.Activity{Mode: endpoint.Multikernel, Status: "READY", Shim: &specapi.CountersReply{
+		Counters: specapi.Counters{RTTNanoseconds: 7e6},
+		Offline:  specapi.Offline{Cause: "link"},
+	}}
 	view := top{live: true}
-	view.update(specapi.ActivityList{Endpoints: []specapi.Activity{{Mode: endpoint.Multikernel, Status: "READY", Shim: &report}}})
+	view.update(specapi.ActivityList{Endpoints: []specapi.Activity{child}})
 	if row := view.page("", 200, 10)[2]; !strings.HasSuffix(row, " - READY,offline") {
 		t.Errorf("want no round trip and the mark, got %q", row)
 	}

@@ -50,8 +50,9 @@ func (s *embedded) bind(t *testing.T, generation string) (nonce string) {
 
 func (s *embedded) attach(t *testing.T, generation string) {
 	nonce := s.bind(t, generation)
+	req := api.AttachRequest{Sandbox: s.sandbox, Nonce: nonce, Queues: 1}
 	var err error
-	_, s.queues, err = s.client.Attach(within(t), s.ep.Generation, api.AttachRequest{Sandbox: s.sandbox, Nonce: nonce, Queues: 1})
+	_, s.queues, err = s.client.Attach(within(t), s.ep.Generation, req)
 	netlab.Must(t, err)
 }
 
@@ -171,9 +172,11 @@ func TestDoctorNamesARuntimeThatEndedBeforeAttach(t *testing.T) {
 	starting := &embedded{client: n.Client(t), ep: n.Add(t, "starting", netlab.New(t), "eth0")}
 	starting.bind(t, "1")
 	left := n.Add(t, "left", netlab.New(t), "eth0")
-	body, err := json.Marshal(api.BindRequest{Selector: api.Selector{Generation: left.Generation}, Sandbox: starting.sandbox})
+	req := api.BindRequest{Selector: api.Selector{Generation: left.Generation}, Sandbox: starting.sandbox}
+	body, err := json.Marshal(req)
 	netlab.Must(t, err)
-	netlab.Run(t, "curl", "-sSf", "--noproxy", "*", "--unix-socket", n.Socket, "--json", string(body), "http://mknetd/v1/bind")
+	netlab.Run(t, "curl", "-sSf", "--noproxy", "*", "--unix-socket", n.Socket,
+		"--json", string(body), "http://mknetd/v1/bind")
 	netlab.Contains(t, childFindings(t, n), "has ended, and no shim has attached: left -> ", "UNBIND")
 }
 

@@ -12,9 +12,12 @@ func comment(text string) string { return `-m comment --comment "mknet: ` + text
 
 // Comments of the rules that drop all packets that no earlier rule has let pass.
 var (
-	toChildVerdict   = comment("verdict: a child accepts only published ports, and endpoints if both have podAccess allow")
-	fromChildVerdict = comment("verdict: a child leaves only by an egress, and reaches endpoints only with podAccess allow")
-	toHostVerdict    = comment("verdict: with hostAccess deny, only pings and DNS reach the host. The nft table mknet drops most others earlier")
+	toChildVerdict = comment("verdict: a child accepts only published ports, " +
+		"and endpoints if both have podAccess allow")
+	fromChildVerdict = comment("verdict: a child leaves only by an egress, " +
+		"and reaches endpoints only with podAccess allow")
+	toHostVerdict = comment("verdict: with hostAccess deny, only pings and DNS reach the host. " +
+		"The nft table mknet drops most others earlier")
 )
 
 // notTheVerdict is the comment of the rules that accept packets in the table filter.
