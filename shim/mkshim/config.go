@@ -74,7 +74,7 @@ var childLink = regexp.MustCompile(`^` + endpoint.ChildLink + `(0|[1-9][0-9]{0,2
 // check refuses a wrong Config before the first call of mknetd. Its result lacks mknetd and the tokens.
 func (c *Config) check() (carrier.Config, error) {
 	var none carrier.Config
-	if err := c.Sandbox.Validate(); err != nil {
+	if err := cmp.Or(c.Endpoint.Validate(), c.Sandbox.Validate()); err != nil {
 		return none, &exitcode.UsageError{Err: err}
 	}
 	agent, err := transport.Parse(c.Agent)

@@ -12,6 +12,7 @@ import (
 func TestRunRefusesAWrongConfig(t *testing.T) {
 	for want, edit := range map[string]func(*Config){
 		"Endpoint":   func(c *Config) { c.Endpoint = api.Selector{} },
+		"netnsPath":  func(c *Config) { c.Endpoint.NetnsPath = "relative" },
 		"sandbox":    func(c *Config) { c.Sandbox.Generation = "" },
 		"tcp://":     func(c *Config) { c.Agent = "tcp://example.org:1" },
 		"Nonce":      func(c *Config) { c.Nonce = strings.Repeat("0", 32) },

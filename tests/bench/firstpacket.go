@@ -94,8 +94,12 @@ func timeBoot(bin, dir string) (took time.Duration, err error) {
 		err = errors.Join(err, released, netlab.RemoveNamespace(near))
 	}()
 	token := session.NewToken()
-	cmdline := fmt.Appendf(nil, "mknet.sandbox=%s mknet.generation=%s mknet.token=%x", sandbox.ID, sandbox.Generation, token[:])
-	err = errors.Join(netlab.MakeNamespace(near), session.ReplaceTokenFile(dir+"/token", token), os.WriteFile(dir+"/cmdline", cmdline, 0o600))
+	cmdline := fmt.Appendf(nil, "mknet.sandbox=%s mknet.generation=%s mknet.token=%x",
+		sandbox.ID, sandbox.Generation, token[:])
+	err = errors.Join(
+		netlab.MakeNamespace(near),
+		session.ReplaceTokenFile(dir+"/token", token),
+		os.WriteFile(dir+"/cmdline", cmdline, 0o600))
 	if err != nil {
 		return 0, err
 	}
@@ -117,7 +121,8 @@ func timeBoot(bin, dir string) (took time.Duration, err error) {
 	return time.ParseDuration(strings.TrimSpace(string(out)))
 }
 
-// printFirstPacket runs in the child. It starts the agent, pings the internet, and prints the time until the first reply.
+// printFirstPacket runs in the child. It starts the agent, pings the internet, and prints the time
+// until the first reply.
 func printFirstPacket(agent []string) error {
 	conn, err := net.ListenPacket("ip4:icmp", "")
 	if err != nil {

@@ -217,7 +217,8 @@ func (c *Carrier) session(ctx context.Context, b *binding.Binding) (time.Duratio
 
 // wrongPeer reports whether a handshake has found another token or identity.
 func wrongPeer(err error) bool {
-	return errors.Is(err, session.ErrAuthentication) || errors.Is(err, ErrRebooted) || errors.As(err, new(*pump.MismatchError))
+	return errors.Is(err, session.ErrAuthentication) || errors.Is(err, ErrRebooted) ||
+		errors.As(err, new(*pump.MismatchError))
 }
 
 // wrongPeerLimit is how many such handshakes end the shim. On the multikernel transport one

@@ -71,7 +71,8 @@ func (c *Carrier) offer(b *binding.Binding) pump.LinkConfig {
 	lanes := transport.Lanes(len(b.Queues), c.cfg.Agent.Multikernel())
 	offer := pump.LinkConfig{
 		Link: c.cfg.ChildLink, Address: b.Address(), Gateway: ep.Gateway, MTUBytes: ep.MTUBytes, DNS: c.dnsFor(ep),
-		VnetHdr: b.Queues[0].VnetHeader(), Offloads: b.Offloads, Lanes: lanes, Windows: transport.Windows(lanes, c.cfg.Agent.Multikernel()),
+		VnetHdr: b.Queues[0].VnetHeader(), Offloads: b.Offloads, Lanes: lanes,
+		Windows:   transport.Windows(lanes, c.cfg.Agent.Multikernel()),
 		Keepalive: pump.Milliseconds(c.cfg.Keepalive), Sealed: c.cfg.Sealed,
 	}
 	if ep.DualStack() {

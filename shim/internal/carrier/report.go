@@ -108,7 +108,9 @@ func (r *reporter) report(ctx context.Context) error {
 		r.begun = true
 	}
 	status := r.c.Status()
-	report := api.CountersReport{Sandbox: status.Sandbox, Counters: status.Counters, NoIPv6: status.NoIPv6, Offline: status.Offline}
+	report := api.CountersReport{
+		Sandbox: status.Sandbox, Counters: status.Counters, NoIPv6: status.NoIPv6, Offline: status.Offline,
+	}
 	err := r.c.cfg.Figures.ReportCounters(ctx, r.gen, report)
 	if api.CodeOf(err) == api.InvalidArgument && report.Offline != (api.Offline{}) {
 		// mknetd 0.5 and older refuse the field. The next report has it again, because mknetd may be upgraded.

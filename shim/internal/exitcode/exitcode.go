@@ -85,7 +85,8 @@ func Of(err error) int {
 		return CommandEnded
 	case errors.Is(err, session.ErrAuthentication):
 		return Authentication
-	case errors.Is(err, binding.ErrGone), errors.As(err, &closed) && (closed.Reason == pump.Displaced || closed.Reason == pump.Unbound):
+	case errors.Is(err, binding.ErrGone),
+		errors.As(err, &closed) && (closed.Reason == pump.Displaced || closed.Reason == pump.Unbound):
 		return Gone
 	case errors.Is(err, carrier.ErrStale):
 		return Stale
@@ -94,7 +95,8 @@ func Of(err error) int {
 			return Stale
 		}
 		return Daemon
-	case errors.Is(err, client.ErrUnreachable), errors.As(err, new(*client.ReplyError)), errors.As(err, new(*binding.MismatchError)), errors.Is(err, ErrDaemon):
+	case errors.Is(err, client.ErrUnreachable), errors.As(err, new(*client.ReplyError)),
+		errors.As(err, new(*binding.MismatchError)), errors.Is(err, ErrDaemon):
 		return Daemon
 	case errors.As(err, new(*session.RefusedError)):
 		return AgentRefused
