@@ -21,7 +21,8 @@ agent starts COMMAND once the network is up. Initrd needs neither root nor a dae
 
 Use --append if the child has an image with its own files. The archive then has no
 programs or libraries of this host, and is compressed, so you can also join it with
-cat. Without COMMAND it has no /init: the image's init runs "/mknet/mk-agent run &".
+cat. Without COMMAND it has no /init: the image's init runs "/mknet/mk-agent run &",
+and waits for the link mkn0 before a switch_root.
 
 Exit status: 0 success; 1 the archive could not be written; 2 wrong arguments, or a
 file or module is missing.`
@@ -41,7 +42,7 @@ func (p *Program) childInitrdCommand() *cobra.Command {
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringArrayVar(&options.Add, "add", nil, "add a file, a program with its libraries, or a directory: `PATH[=TARGET]`")
+	flags.StringArrayVar(&options.Add, "add", nil, "add a file, a program with its libraries, or a directory as it is: `PATH[=TARGET]`")
 	flags.BoolVar(&options.Append, "append", false, "make an archive for an image with its own files")
 	flags.StringVar(&options.Kernel, "kernel", "", "`RELEASE` of the child's kernel, or a directory with its modules (default: the running kernel)")
 	flags.StringSliceVar(&options.Modules, "module", nil, "also load the module `NAME`, such as virtio_blk or ext4")

@@ -14,7 +14,7 @@ import (
 )
 
 // reserved has the directories that mk-agent owns or mounts.
-var reserved = []string{filepath.Dir(childboot.Agent), "/dev", "/proc", "/sys", "/run"}
+var reserved = []string{filepath.Dir(childboot.Agent), "/dev", "/proc", "/sys"}
 
 func isReserved(path string) bool {
 	return slices.ContainsFunc(reserved, func(dir string) bool { return strings.HasPrefix(path, dir+"/") })

@@ -40,12 +40,23 @@ func findKernel(name string) (string, error) {
 	}
 	for _, dir := range dirs {
 		if info, err := os.Stat(dir); err == nil && info.IsDir() {
-			return filepath.EvalSymlinks(dir)
+			return filepath.EvalSymlinks(belowRoot(dir))
 		}
 	}
 	return "", fmt.Errorf("there is no directory of modules at %q\n"+
 		"  -> name the child's kernel with --kernel RELEASE or --kernel DIRECTORY;\n"+
 		"     if it has TUN and vsock built in, use --no-modules", dirs[0])
+}
+
+// belowRoot returns the modules of a root file system or an unpacked package, if it has one
+// kernel. Otherwise it returns dir.
+func belowRoot(dir string) string {
+	for _, modules := range []string{"/lib/modules/", "/usr/lib/modules/"} {
+		if releases, _ := os.ReadDir(dir + modules); len(releases) == 1 {
+			return dir + modules + releases[0].Name()
+		}
+	}
+	return dir
 }
 
 func openKernel(name string) (*kernel, error) {

@@ -105,6 +105,16 @@ func TestOtherKernels(t *testing.T) {
 	}
 }
 
+func TestKernelInARootFileSystem(t *testing.T) {
+	t.Parallel()
+	root := t.TempDir()
+	writeFile(t, root+"/usr/lib/modules/6.1.0/modules.builtin", "kernel/tun.ko\n")
+	writeModule(t, root+"/usr/lib/modules/6.1.0/mk_transport.ko")
+	if got := loaded(t, Options{Kernel: root}); got != "mk_transport" {
+		t.Errorf("got %s", got)
+	}
+}
+
 func TestBadModules(t *testing.T) {
 	t.Parallel()
 	dir := modularKernel(t)
