@@ -18,13 +18,17 @@ const (
 	setMemTable         = 5
 	setVringNum         = 8
 	setVringAddr        = 9
+	getVringBase        = 11
 	setVringKick        = 12
 	setVringCall        = 13
 	getProtocolFeatures = 15
 	getConfig           = 24
 )
 
-// device is the vsock device of one running QEMU.
+// errReset ends a device whose guest reboots or powers off.
+var errReset = errors.New("the guest has reset the device")
+
+// device is the vsock device of one boot of a guest.
 type device struct {
 	guest  *Guest
 	memory []byte // memory of the guest, from its address 0
@@ -39,7 +43,7 @@ type device struct {
 	ended bool
 }
 
-// serve answers QEMU's requests until QEMU ends.
+// serve answers QEMU's requests until QEMU ends, or stops the device.
 func (d *device) serve(conn *net.UnixConn) error {
 	for {
 		head, oob := make([]byte, 12), make([]byte, unix.CmsgSpace(4*8))
@@ -65,6 +69,9 @@ func (d *device) serve(conn *net.UnixConn) error {
 			if _, err := conn.Write(append(head, reply...)); err != nil {
 				return err
 			}
+		}
+		if le.Uint32(head) == getVringBase && body[0] == 1 { // QEMU has stopped the last ring
+			return errReset
 		}
 	}
 }
@@ -99,6 +106,9 @@ func (d *device) handle(request uint32, body []byte, files []*os.File) (reply []
 	case setVringAddr:
 		r := &d.rings[le.Uint32(body)]
 		r.desc, r.used, r.avail = d.memory[le.Uint64(body[8:])-d.base:], d.memory[le.Uint64(body[16:])-d.base:], d.memory[le.Uint64(body[24:])-d.base:]
+	case getVringBase:
+		d.rings[body[0]].halt()
+		return body, nil
 	case setVringCall:
 		if len(files) == 1 {
 			r := &d.rings[body[0]]

@@ -18,6 +18,8 @@ type ring struct {
 	call              atomic.Pointer[os.File]
 	// order keeps the processor from reordering the accesses to guest memory.
 	order atomic.Uint32
+	// halted is set once the guest may use the ring's memory for something else.
+	halted atomic.Bool
 }
 
 // pop waits for the guest's next chain and returns its buffers. After stop it returns the
@@ -27,6 +29,9 @@ func (r *ring) pop(memory []byte) (head uint16, buffers [][]byte, err error) {
 		if _, err := r.kick.Read(make([]byte, 8)); err != nil && le.Uint16(r.avail[2:]) == r.next {
 			return 0, nil, err
 		}
+	}
+	if r.halted.Load() {
+		return 0, nil, errReset
 	}
 	r.order.Add(1)
 	head = le.Uint16(r.avail[4+2*(r.next%r.size):])
@@ -63,4 +68,10 @@ func (r *ring) stop() {
 	if r.kick != nil {
 		_ = r.kick.SetReadDeadline(time.Unix(1, 0))
 	}
+}
+
+// halt is like stop, but also drops the remaining chains.
+func (r *ring) halt() {
+	r.halted.Store(true)
+	r.stop()
 }

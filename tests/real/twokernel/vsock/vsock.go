@@ -24,11 +24,15 @@ type Config struct {
 	Socket string // Unix socket for programs that connect to the guest
 	Peer   string // Socket of the guest that gets this guest's connections; may be empty
 	CID    uint64
+	// OnlyWhileRunning lets Socket come and go with QEMU, as the socket of a VMM does.
+	OnlyWhileRunning bool
 }
 
 // Guest is a running device. If its QEMU ends, another may start.
 type Guest struct {
 	Config
+	serving sync.Mutex // held for the life of a QEMU
+
 	mu     sync.Mutex
 	device *device // of the running QEMU
 }
@@ -36,30 +40,39 @@ type Guest struct {
 // Listen makes both sockets and serves them until the program ends.
 func Listen(c Config) (*Guest, error) {
 	g := &Guest{Config: c}
-	for path, serve := range map[string]func(*net.UnixConn) error{c.QEMU: g.serveQEMU, c.Socket: g.serveProgram} {
-		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if !c.OnlyWhileRunning {
+		if _, err := listen(c.Socket, g.serveProgram); err != nil {
 			return nil, err
 		}
-		l, err := net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
-		if err != nil {
-			return nil, err
-		}
-		go func() {
-			for {
-				conn, err := l.AcceptUnix()
-				if err != nil {
-					return
-				}
-				go func() {
-					if err := serve(conn); err != nil {
-						slog.Debug("vsock connection ended", "socket", path, "err", err)
-						conn.Close()
-					}
-				}()
-			}
-		}()
 	}
-	return g, nil
+	_, err := listen(c.QEMU, g.serveQEMU)
+	return g, err
+}
+
+// listen serves a socket until it is closed.
+func listen(path string, serve func(*net.UnixConn) error) (*net.UnixListener, error) {
+	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
+	if err != nil {
+		return nil, err
+	}
+	go func() {
+		for {
+			conn, err := l.AcceptUnix()
+			if err != nil {
+				return
+			}
+			go func() {
+				if err := serve(conn); err != nil {
+					slog.Debug("vsock connection ended", "socket", path, "err", err)
+					conn.Close()
+				}
+			}()
+		}
+	}()
+	return l, nil
 }
 
 // Connections returns the number of the guest's open connections.
@@ -80,13 +93,26 @@ func (g *Guest) running() *device {
 }
 
 func (g *Guest) serveQEMU(conn *net.UnixConn) error {
-	d := &device{guest: g, links: map[address]*link{}}
-	g.mu.Lock()
-	g.device = d
-	g.mu.Unlock()
-	err := d.serve(conn)
-	d.stop()
-	return err
+	g.serving.Lock()
+	defer g.serving.Unlock()
+	if g.OnlyWhileRunning {
+		l, err := listen(g.Socket, g.serveProgram)
+		if err != nil {
+			return err
+		}
+		defer l.Close()
+	}
+	for {
+		d := &device{guest: g, links: map[address]*link{}}
+		g.mu.Lock()
+		g.device = d
+		g.mu.Unlock()
+		err := d.serve(conn)
+		d.stop()
+		if !errors.Is(err, errReset) {
+			return err
+		}
+	}
 }
 
 // serveProgram connects a program with the port that it requests.
