@@ -180,9 +180,12 @@ conformance: setup build reference ## check mk-cni, ptp and bridge against CNI 1
 multikernel: setup build ## run mk-shim and mk-agent on a model of Multikernel Linux's vsock, with eight busy children
 	MKNET_LOAD_MIB=16 MKNET_REQUIRE=all go test -v -count 1 $(TESTFLAGS) ./tests/slow/multikernel/...
 
-twokernel: setup build-demo ## run the demo and its tests on two real kernels in QEMU, over AF_VSOCK; boot and clone a guest on a TAP
+twokernel: setup build-demo ## run docs/child-kernels.md and the demo on real kernels in QEMU, over AF_VSOCK; boot and clone a guest on a TAP
 	@scripts/setup.sh tests/real/twokernel/packages.txt
+	@tests/slow/compat/build.sh
 	@tests/real/twokernel/image.sh bin bin/twokernel
+	@tests/real/twokernel/nested-image.sh bin/twokernel bin/releases/53b56f29/mknetd
+	MKNET_REQUIRE=all go test -tags twokernel $(TESTFLAGS) -parallel 2 -timeout 2h ./tests/real/twokernel
 	@for stage in kernels hvsock; do MKNET_REQUIRE=all go test $(TESTFLAGS) -count 1 -run TestChecks ./scripts/demo -stage $$stage; done
 	@tests/real/twokernel/guest-image.sh bin/twokernel
 	GUEST=$(CURDIR)/bin/twokernel MKNET_REQUIRE=all go test -tags twokernel $(TESTFLAGS) -count 1 -run 'TestQEMU|TestPages' ./tests/node/lifecycle ./tests/node/docs
@@ -195,6 +198,8 @@ kernels: setup build-demo ## run a pod, a guest and a child on Debian's kernels 
 	@go test -c -vet=off -ldflags='-s -w' -o bin/tools/hostile.test ./tests/node/hostile
 	@go test -c -vet=off -ldflags='-s -w' -o bin/tools/cluster.test ./mknetd/internal/cluster
 	@for kernel in $(KERNELS); do tests/real/twokernel/image.sh bin bin/kernels/$$kernel $$kernel; done
+	@for kernel in $(filter-out minimal,$(KERNELS)); do \
+		MKNET_REQUIRE=all go test -tags twokernel $(TESTFLAGS) -run TestStartAChild ./tests/real/twokernel -images kernels/$$kernel; done
 	@go test -c -tags twokernel -vet=off -ldflags='-s -w' -o bin/tools/kernels.test ./scripts/demo
 	@printf '%s\n' $(KERNELS) | xargs -P 2 -I {} bash -c \
 		'out=$$(bin/tools/kernels.test -test.run TestKernel -test.timeout 40m -images kernels/{} 2>&1); status=$$?; echo "kernel {}: $$out"; exit $$status'

@@ -1,8 +1,9 @@
 // Package twokernel boots virtual machines without KVM, and connects them by vsock.
-// scripts/demo runs its story on them.
+// scripts/demo runs its story on them, and the package's tests the commands of docs/child-kernels.md.
 package twokernel
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"os/exec"
@@ -20,16 +21,18 @@ type Machine struct {
 	Images string // folder with the files from image.sh
 	// OwnClock makes the clock count instructions. Then a busy host breaks no time limit in the
 	// machine, but the emulation is slower.
-	OwnClock bool
+	OwnClock  bool
+	MemoryMiB int // 0 is 640
 }
 
 // Boot starts the machine, and returns its shell and kernel name.
 // vsock is the Unix socket of the machine's vsock device.
 // The console goes to the file log.
 func (m Machine) Boot(vsock, log string) (shell *process.Shell, kernel string, err error) {
+	memory := fmt.Sprintf("%dM", cmp.Or(m.MemoryMiB, 640))
 	qemu := exec.Command("qemu-system-x86_64",
-		"-accel", "tcg,thread=single", "-cpu", "max", "-m", "640",
-		"-M", "pc,usb=off,vmport=off,memory-backend=memory", "-object", "memory-backend-memfd,id=memory,size=640M,share=on",
+		"-accel", "tcg,thread=single", "-cpu", "max", "-m", memory,
+		"-M", "pc,usb=off,vmport=off,memory-backend=memory", "-object", "memory-backend-memfd,id=memory,share=on,size="+memory,
 		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot",
 		"-chardev", "file,id=console,append=on,path="+log, "-serial", "chardev:console", "-serial", "stdio",
 		"-chardev", "socket,id=vsock,path="+vsock, "-device", "vhost-user-vsock-pci,chardev=vsock",

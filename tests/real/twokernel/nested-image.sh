@@ -1,0 +1,23 @@
+#!/usr/bin/env bash
+# Makes the boot files of a host that starts children itself: the image of image.sh, with QEMU, the
+# kernel in /boot, and release 0.5 of mknetd in /old.
+#
+# usage: nested-image.sh IMAGE OLD_MKNETD    IMAGE is the OUT of image.sh; IMAGE/nested gets vmlinuz and initramfs
+set -euo pipefail
+old=$(realpath "$2")
+cd "$1"
+
+rm -rf nested
+mkdir -p nested/root/{boot,old}
+cp vmlinuz nested/
+cp vmlinuz "nested/root/boot/vmlinuz-$(ls kernel/lib/modules)"
+cp "$old" nested/root/old/mknetd
+
+programs=("$(command -v qemu-system-x86_64)" /usr/lib/x86_64-linux-gnu/qemu/accel-tcg-x86_64.s[o])
+[ -e "${programs[1]}" ] || unset 'programs[1]' # some builds have the emulator built in
+# shellcheck disable=SC2046 # a list of paths without spaces
+cp -L --parents $(ldd "${programs[@]}" | awk '/\(0x/ { print $(NF-1) }' | grep / | sort -u) "${programs[@]}" \
+	/usr/share/seabios/*.bin /usr/share/qemu/{kvmvapic,linuxboot_dma}.bin nested/root/
+
+(cat initramfs && cd nested/root && find . | busybox cpio -o -H newc 2>/dev/null) >nested/initramfs
+rm -r nested/root
