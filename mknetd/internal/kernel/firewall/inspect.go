@@ -3,6 +3,7 @@ package firewall
 import (
 	"context"
 	"strings"
+	"time"
 
 	"mknet/spec/endpoint"
 )
@@ -20,9 +21,14 @@ func UsualLayout(f endpoint.Family, flavour string) Layout {
 	return Layout{dialect: dialects[f], program: Command(f) + "-" + flavour, guard: "security"}
 }
 
+// layoutWait is short, because an operator must see an endpoint also while iptables hangs.
+const layoutWait = 3 * time.Second
+
 // FindLayout reads the layout of this host, whose mknetd has this flavour. It needs no Firewall and
 // changes nothing. If it cannot read the rules, it assumes the usual layout.
 func FindLayout(ctx context.Context, f endpoint.Family, flavour string) Layout {
+	ctx, cancel := context.WithTimeout(ctx, layoutWait)
+	defer cancel()
 	l := UsualLayout(f, flavour)
 	version, err := execute(ctx, "", l.command, "--version")
 	if err == nil && strings.Contains(version, "nf_tables") == (flavour == "nft") {
