@@ -29,11 +29,16 @@ func newInstance(t *testing.T, n *node.Node, env ...string) *vm {
 
 const statusFile = "sysfs/multikernel/instances/web/status"
 
-// kerf starts `child run --kerf` with the instance's /sys/fs, and beside the stand-in for mk-shim.
+// kerf starts `child run --kerf` with these options of kerf load.
 func (v *vm) kerf(load ...string) *vm {
-	const enter = `mount -n --bind "$VM/sysfs" /sys/fs && mount -n --bind "$0" "$VM/bin/mknetd" && exec mknetd "$@"`
-	args := append([]string{"--mount", "sh", "-c", enter, v.node.Daemon}, v.arguments("--kerf", "--")...)
-	return v.startCommand(exec.Command("unshare", append(args, load...)...))
+	return v.onMultikernel(`mknetd "$@"`, append(v.arguments("--kerf", "--"), load...)...)
+}
+
+// onMultikernel runs a line with the instance's /sys/fs, and a mknetd beside the stand-in for mk-shim.
+func (v *vm) onMultikernel(line string, args ...string) *vm {
+	const enter = `mount -n --bind "$VM/sysfs" /sys/fs && mount -n --bind "$0" "$VM/bin/mknetd" && exec `
+	args = append([]string{"--mount", "sh", "-c", enter + line, v.node.Daemon}, args...)
+	return v.startCommand(exec.Command("unshare", args...))
 }
 
 func (v *vm) wantKerf(calls ...string) {
@@ -53,6 +58,24 @@ func TestKerf(t *testing.T) {
 	n := node.New(t)
 	kernel := "--kernel=" + netlab.WriteFile(t, "vmlinuz")
 
+	t.Run("the manual's commands", func(t *testing.T) {
+		page, err := os.ReadFile("../../../docs/multikernel.md")
+		netlab.Must(t, err)
+		lines := regexp.MustCompile(`(?m)^mknetd child run (.*)$`).FindAllStringSubmatch(string(page), -1)
+		loads := []string{"load --initrd=child.cpio", "load --initrd=child.cpio --image=nginx:latest"}
+		if len(lines) != len(loads) {
+			t.Fatalf("the page has %d commands, want %d", len(lines), len(loads))
+		}
+		for i, line := range lines {
+			v := newInstance(t, n)
+			netlab.Shell(t, `touch "$0/vmlinuz-$(uname -r)"`, v.dir)
+			v.onMultikernel("mknetd child run --config " + n.Config + " " + strings.ReplaceAll(line[1], "/boot", v.dir))
+			v.awaitPing(v.awaitOnline())
+			netlab.Must(t, syscall.Kill(-v.Cmd.Process.Pid, syscall.SIGINT))
+			v.ends(130)
+			v.wantKerf(loads[i], "start", "kill", "unload")
+		}
+	})
 	t.Run("a command ends", func(t *testing.T) {
 		v := newInstance(t, n, "ENTRYPOINT=exit 4").kerf(kernel, "--initrd=child.cpio")
 		v.ends(4, "is online")
