@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 
@@ -18,11 +17,7 @@ const cmdlineMark = "{cmdline}"
 // fileMark stands for a private copy of a file, in which cmdlineMark is replaced.
 var fileMark = regexp.MustCompile(`\{file:([^{}]+)\}`)
 
-const (
-	maxFileBytes = 1 << 20
-	// maxQEMUValueBytes limits a value in a file for -readconfig (qemu_config_foreach, util/qemu-config.c).
-	maxQEMUValueBytes = 1023
-)
+const maxFileBytes = 1 << 20
 
 // template is a launcher's command with its marks.
 type template struct {
@@ -85,37 +80,8 @@ func (t template) fill(cmdline string, files *privateFiles) ([]string, error) {
 	if !isQEMU(args[0]) {
 		return args, nil
 	}
+	args = withoutDefaultNIC(args)
 	return args, hideAppend(args, files)
-}
-
-func isQEMU(program string) bool {
-	name := filepath.Base(program)
-	return strings.HasPrefix(name, "qemu-system-") || name == "qemu-kvm" || name == "kvm"
-}
-
-// hideAppend replaces each -append of QEMU by a configuration file with the same text, because
-// every user of the host can read arguments. That format has no escapes, so some texts stay.
-func hideAppend(args []string, files *privateFiles) error {
-	var options []int
-	for i := 1; i+1 < len(args); i++ {
-		if args[i] != "-append" && args[i] != "--append" {
-			continue
-		}
-		text := args[i+1]
-		if text == "" || len(text) > maxQEMUValueBytes || strings.ContainsAny(text, "\"\n") {
-			return nil
-		}
-		options = append(options, i)
-	}
-	for _, i := range options {
-		path, err := files.add("[machine]\nappend = \"" + args[i+1] + "\"\n")
-		if err != nil {
-			return err
-		}
-		args[i] = "-readconfig"
-		args[i+1] = path
-	}
-	return nil
 }
 
 // privateFiles are files without a name, which the next process that we start inherits.

@@ -44,19 +44,19 @@ func TestFill(t *testing.T) {
 		args, want []string
 	}{
 		{
-			"QEMU reads its command line from a file",
+			"QEMU reads its command line from a file, and gets no NIC",
 			[]string{"/usr/bin/qemu-system-aarch64", "-m", "1G", "-append", "a=1,2 {cmdline} -- $HOME"},
-			[]string{"/usr/bin/qemu-system-aarch64", "-m", "1G", "-readconfig", "<[machine]\nappend = \"a=1,2 SECRET -- $HOME\"\n>"},
+			[]string{"/usr/bin/qemu-system-aarch64", "-m", "1G", "-readconfig", "<[machine]\nappend = \"a=1,2 SECRET -- $HOME\"\n>", "-nic", "none"},
 		},
 		{
 			"that file cannot have a quote",
-			[]string{"qemu-system-x86_64", "-append", `{cmdline} a="1 2"`},
-			[]string{"qemu-system-x86_64", "-append", `SECRET a="1 2"`},
+			[]string{"qemu-system-x86_64", "-nodefaults", "-append", `{cmdline} a="1 2"`},
+			[]string{"qemu-system-x86_64", "-nodefaults", "-append", `SECRET a="1 2"`},
 		},
 		{
 			"nor a long text",
-			[]string{"qemu-system-x86_64", "-append", "{cmdline}" + long},
-			[]string{"qemu-system-x86_64", "-append", "SECRET" + long},
+			[]string{"qemu-system-x86_64", "--net", "none", "-append", "{cmdline}" + long},
+			[]string{"qemu-system-x86_64", "--net", "none", "-append", "SECRET" + long},
 		},
 		{
 			"other braces and programs stay as they are",
@@ -71,6 +71,18 @@ func TestFill(t *testing.T) {
 	} {
 		if got := filled(t, c.args...); !slices.Equal(got, c.want) {
 			t.Errorf("%s: %q gives %q, want %q", c.name, c.args, got, c.want)
+		}
+	}
+}
+
+func TestOwnNIC(t *testing.T) {
+	for args, want := range map[string]string{
+		"qemu -nic none -net none":   "",
+		"qemu -m 1G -nic user":       "-nic",
+		"qemu --netdev tap,id=first": "--netdev",
+	} {
+		if got := ownNIC(strings.Fields(args)); got != want {
+			t.Errorf("%s: got %q, want %q", args, got, want)
 		}
 	}
 }

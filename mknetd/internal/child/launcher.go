@@ -40,6 +40,15 @@ func NewLauncher(family *Family, agent Agent, args []string, stdout *os.File) (*
 	return &Launcher{family: family, agent: agent, template: t, stdout: stdout}, nil
 }
 
+// Warnings names the parts of the command that lead around mknet.
+func (l *Launcher) Warnings() []string {
+	args := l.template.args
+	if option := ownNIC(args); option != "" && isQEMU(args[0]) {
+		return []string{"QEMU's option " + option + " gives the child a second network, which no list of mknet limits"}
+	}
+	return nil
+}
+
 // Agent is part of Machine.
 func (l *Launcher) Agent() Agent { return l.agent }
 

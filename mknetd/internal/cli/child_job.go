@@ -24,6 +24,8 @@ import (
 // childNetwork is the network name of the endpoints of `mknetd child run`.
 const childNetwork = "child"
 
+const childMode = endpoint.Multikernel
+
 // childJob is one `mknetd child run` in its supervisor.
 type childJob struct {
 	*childFlags
@@ -141,7 +143,7 @@ func (j *childJob) request(ctx context.Context, c *client.Client) (specapi.Creat
 	req := specapi.CreateRequest{
 		Attachment: endpoint.Attachment{Network: childNetwork, ContainerID: j.name, IfName: "eth0"},
 		RequestID:  strings.ToLower(rand.Text()),
-		Mode:       endpoint.Multikernel,
+		Mode:       childMode,
 		HostAccess: endpoint.Deny,
 		PodAccess:  endpoint.Deny,
 	}

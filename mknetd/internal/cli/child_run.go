@@ -19,7 +19,7 @@ The child reaches only the domains that you allow. Afterwards run lists what was
 
   mknetd child initrd -- /app/server > child.cpio
   mknetd child run web --agent vsock://7:1023 --allow example.org -p 8080:80 -- \
-      qemu-system-x86_64 -nographic -device vhost-vsock-pci,guest-cid=7 \
+      qemu-system-x86_64 -m 256 -nographic -device vhost-vsock-pci,guest-cid=7 \
       -kernel vmlinuz -initrd child.cpio -append 'console=ttyS0 {cmdline}'
   mknetd child run web --kerf --allow example.org -- \
       --kernel=vmlinuz --initrd=child.cpio
@@ -154,5 +154,6 @@ func (j *childJob) newMachine(ctx context.Context, args []string) (child.Machine
 	if err != nil {
 		return nil, err
 	}
+	j.allowed.warnings = append(j.allowed.warnings, launcher.Warnings()...)
 	return launcher, agent.CheckFree(ctx)
 }

@@ -21,8 +21,8 @@ func TestMain(m *testing.M) { netlab.Main(m) }
 
 func TestParsePublished(t *testing.T) {
 	for text, want := range map[string]string{
-		"3000": "[{3000 3000 true invalid IP}]", " 8080:80/TCP": "[{8080 80 true invalid IP}]", "localhost:1": "[{1 1 true invalid IP}]",
-		"0.0.0.0:1:2": "[{1 2 true 0.0.0.0}]", "[::1]:1-2:65534-65535": "[{1 65534 true ::1} {2 65535 true ::1}]",
+		"3000": "[{3000 3000 true invalid IP invalid IP}]", " 8080:80/TCP": "[{8080 80 true invalid IP invalid IP}]", "localhost:1": "[{1 1 true invalid IP invalid IP}]",
+		"0.0.0.0:1:2": "[{1 2 true 0.0.0.0 invalid IP}]", "[::1]:1-2:65534-65535": "[{1 65534 true ::1 invalid IP} {2 65535 true ::1 invalid IP}]",
 		"": "write PORT", "0": "write PORT", "65536": "write PORT", "2-1": "write PORT", "1:2:3": "write PORT", ":80": "write PORT",
 		"1-2:3": "same length", "1-999": "at most", "1/udp": "only TCP", "example.org:1:2": "not an IP address", "[": "not an IP address",
 	} {
@@ -38,7 +38,7 @@ func published(t *testing.T, serve func(*net.TCPConn)) (*Relay, func() *net.TCPC
 	lab.Run(t, "ip", "link", "set", "lo", "up")
 	inside, err := netns.Open(lab.Path())
 	netlab.Must(t, err)
-	servers, err := listen(inside, localhost[1], 80)
+	servers, err := listen(end{namespace: inside, address: localhost[1], port: 80})
 	netlab.Must(t, err)
 	relay, err := Start(Here, inside, []Port{{Host: 8080, Inside: 80, Published: true}})
 	netlab.Must(t, err)
