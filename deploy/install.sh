@@ -21,7 +21,7 @@ done
 install -D -m 644 -t "$to$prefix/lib/systemd/network" deploy/05-mknet.network
 install -D -m 644 LICENSE "$to$prefix/share/doc/mknet/copyright"
 install -d "$to$prefix/lib/systemd/system" "$to$prefix/share/bash-completion/completions"
-for unit in mknetd.service mknetd-names.service; do
+for unit in mknetd.service mknetd-names.service mk-agent.service; do # only a child enables the last
 	sed "s|/usr/local|$prefix|" deploy/$unit >"$to$prefix/lib/systemd/system/$unit"
 done
 for program in mknetd mk-shim mk-agent; do

@@ -40,7 +40,7 @@ for program in mknetd mk-shim mk-agent; do
 done
 remove "$prefix/share/zsh/site-functions/_mknetd" "$prefix/share/zsh/vendor-completions/_mknetd" "$prefix/share/fish/vendor_completions.d/mknetd.fish"
 remove /usr/lib/cni/mk-cni /usr/lib/cni/multikernel /etc/cni/net.d/10-mknet.conflist "$prefix/lib/systemd/system/mknetd.service"
-remove /usr/lib/netavark/mknet
+remove /usr/lib/netavark/mknet "$prefix/lib/systemd/system/mk-agent.service"
 rmdir /usr/lib/netavark 2>/dev/null || true
 rm -rf "$prefix/share/doc/mknet" "$prefix/lib/systemd/network/05-mknet.network" "$prefix/lib/systemd/system/mknetd-names.service"
 debian/postrm remove

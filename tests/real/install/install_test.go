@@ -91,8 +91,10 @@ func TestPluginHasBothNames(t *testing.T) {
 	}
 	const resolver = prefix + "/lib/systemd/system/mknetd-names.service"
 	netlab.Run(t, "grep", "-x", "ExecStart="+prefix+"/sbin/mknetd names", resolver)
+	const agent = prefix + "/lib/systemd/system/mk-agent.service"
+	netlab.Run(t, "grep", "-x", "ExecStart="+prefix+"/sbin/mk-agent run", agent)
 	run(t, "uninstall.sh", true)
-	wantMissing(t, resolver, "/opt/cni", "/usr/lib/cni/multikernel", prefix+"/sbin/mknetd", "/etc/mknetd", "/var/lib/mknet")
+	wantMissing(t, resolver, agent, "/opt/cni", "/usr/lib/cni/multikernel", prefix+"/sbin/mknetd", "/etc/mknetd", "/var/lib/mknet")
 }
 
 func TestRemovalWithDestdirKeepsTheMachine(t *testing.T) {
