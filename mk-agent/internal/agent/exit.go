@@ -16,8 +16,8 @@ const (
 	flushInterval = 10 * time.Millisecond
 )
 
-// ReportExit ends every session with the exit status of the command, and so it does with later
-// sessions. It waits until the sessions have ended and at least one shim has the status, and
+// ReportExit ends every session, also each later one, with the exit status of the command.
+// It waits until the sessions have ended and at least one shim has the status, and
 // reports whether that happened before ctx ended.
 func (a *Agent) ReportExit(ctx context.Context, status int) bool {
 	flush, cancel := context.WithTimeout(ctx, flushPatience)

@@ -22,6 +22,8 @@ type Repairs struct {
 	// nothing if that route goes with its device, so call Repair again from time to time.
 	Tunnelled bool
 	NoIPv6    error // why the link has lost IPv6; IPv4 works
+
+	gatewayUsed bool // in either family: a VPN that reaches its server by IPv4 may carry IPv6 too
 }
 
 // Repair puts back the parts of cfg that are missing. Unlike Configure it removes nothing: other
@@ -72,10 +74,11 @@ func (d *Device) restoreRoute(l netlink.Link, cfg pump.LinkConfig, r *Repairs) (
 	if err != nil {
 		return "", fmt.Errorf("list routes: %w", err)
 	}
+	r.gatewayUsed = r.gatewayUsed || routes.gatewayUsed
 	if slices.ContainsFunc(routes.defaults, d.carries) {
 		return "", nil
 	}
-	if routes.gatewayUsed && slices.ContainsFunc(routes.defaults, d.foreign) {
+	if r.gatewayUsed && slices.ContainsFunc(routes.defaults, d.foreign) {
 		r.Tunnelled = true
 		return "", nil
 	}

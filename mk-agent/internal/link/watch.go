@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/mdlayher/netlink"
+	"github.com/mdlayher/socket"
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 )
@@ -16,7 +16,7 @@ type Watcher struct {
 	// route. Changes that come together give one value.
 	Changed chan struct{}
 
-	conn *netlink.Conn
+	conn *socket.Conn
 	done chan struct{}
 }
 
@@ -29,11 +29,14 @@ func (d *Device) Watch() (*Watcher, error) {
 		return nil, fmt.Errorf("link %s: watch: %w", d.Name, err)
 	}
 	//nolint:forbidigo // mk-agent cannot import mknetd's nlio
-	conn, err := netlink.Dial(unix.NETLINK_ROUTE, &netlink.Config{Groups: groups})
+	conn, err := socket.Socket(unix.AF_NETLINK, unix.SOCK_RAW, unix.NETLINK_ROUTE, "netlink", nil)
 	if err != nil {
 		return nil, fmt.Errorf("link %s: watch: %w", d.Name, err)
 	}
 	_ = conn.SetBPF(filter) // without the filter, other events cause checks that find nothing
+	if err := conn.Bind(&unix.SockaddrNetlink{Groups: groups}); err != nil {
+		return nil, errors.Join(fmt.Errorf("link %s: watch: %w", d.Name, err), conn.Close())
+	}
 	w := &Watcher{Changed: make(chan struct{}, 1), conn: conn, done: make(chan struct{})}
 	go w.receive()
 	return w, nil
@@ -41,8 +44,9 @@ func (d *Device) Watch() (*Watcher, error) {
 
 func (w *Watcher) receive() {
 	defer close(w.done)
+	var first [1]byte // the content of an event does not matter
 	for {
-		_, err := w.conn.Receive()
+		_, err := w.conn.Read(first[:])
 		if err != nil && !errors.Is(err, unix.ENOBUFS) { // ENOBUFS: events were lost
 			return
 		}
@@ -68,7 +72,9 @@ func eventFilter(index int) []bpf.Instruction {
 		linkIndex    = unix.SizeofNlMsghdr + 4 // ifinfomsg and ifaddrmsg
 	)
 	// The filter loads big-endian numbers, and netlink has those of the machine.
-	short := func(v uint16) uint32 { return uint32(binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, v))) }
+	short := func(v uint16) uint32 {
+		return uint32(binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, v)))
+	}
 	long := func(v uint32) uint32 { return binary.BigEndian.Uint32(binary.NativeEndian.AppendUint32(nil, v)) }
 	return []bpf.Instruction{
 		bpf.LoadAbsolute{Off: messageType, Size: 2},

@@ -2,11 +2,14 @@ package agent
 
 import (
 	"fmt"
+	"os/exec"
 	"strings"
 	"testing"
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/process"
+	"mknet/tests/lab/suite"
 )
 
 func onlineChild(t *testing.T, n *node.Node) *child {
@@ -88,5 +91,25 @@ func TestHostLearnsWhatCannotBeRepaired(t *testing.T) {
 	netlab.Contains(t, c.read("shim.log"), "vpn0 has the default route")
 	c.Run(t, "ip", "link", "del", "vpn0")
 	c.startShim(t)
+	c.awaitOnline(t)
+}
+
+func TestChildMayTurnIPv6Off(t *testing.T) {
+	n := node.NewDual(t)
+	c := onlineChild(t, n)
+	c.Run(t, "sh", "-c", "echo 1 > /proc/sys/net/ipv6/conf/all/disable_ipv6")
+	c.await(t, "shim.log", "the child has turned IPv6 off")
+	c.awaitOnline(t)
+}
+
+func TestHostLearnsOfANetworkManager(t *testing.T) {
+	suite.Slow(t)
+	c := onlineChild(t, node.New(t))
+	manager, err := process.Start("", exec.Command("nsenter", "--net="+c.Path(), "sh", "-c",
+		"while sleep 0.1; do ip addr flush dev mkn0; done"))
+	netlab.Must(t, err)
+	defer manager.Kill()
+	c.await(t, "shim.log", "undoes each repair")
+	manager.Kill()
 	c.awaitOnline(t)
 }
