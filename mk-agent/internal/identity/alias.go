@@ -54,9 +54,6 @@ func readAlias(id string) (pump.Token, error) {
 
 // writeAlias records that next follows the token id. Other words of the alias stay.
 func writeAlias(id string, next pump.Token) error {
-	if old, err := readAlias(id); err == nil && old == next {
-		return nil
-	}
 	lo, err := netlink.LinkByIndex(link.LoopbackIndex)
 	if err != nil {
 		return fmt.Errorf("alias of lo: %w", err)

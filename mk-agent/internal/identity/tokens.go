@@ -52,9 +52,17 @@ func (t *Tokens) Credentials() (session.Credentials, error) {
 		}
 		t.next = &kept
 	}
-	// Put back a copy that was removed or hidden. The token in memory works without it.
-	_, _ = writeAlias(t.id, *t.next), t.writeFile(*t.next)
+	t.restoreCopiesLocked()
 	return session.Credentials{Identity: t.cmdline.Identity, Token: *t.next}, nil
+}
+
+// restoreCopiesLocked puts back a copy that was removed or hidden. The token in memory works
+// without them, so errors do not count.
+func (t *Tokens) restoreCopiesLocked() {
+	if _, err := readAlias(t.id); err != nil && !errors.Is(err, errNoKey) {
+		_ = writeAlias(t.id, *t.next)
+	}
+	_ = t.writeFile(*t.next)
 }
 
 // Keep stores the next token. It fails if a restarted agent would accept the used one.
