@@ -8,10 +8,9 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"slices"
 	"sync"
-
-	"golang.org/x/sys/unix"
 
 	"mknet/mk-agent/internal/link"
 	"mknet/mk-agent/internal/mounts"
@@ -66,6 +65,7 @@ func (f *Files) Refresh() (switched bool) {
 	if newRoot {
 		f.log.Info("moved to the new root")
 		f.switched = true
+		f.failed = false
 		f.covers = nil
 	}
 	uncovered := f.uncoverLocked()
@@ -107,6 +107,7 @@ func (f *Files) ensureHostsLocked() {
 	if name, err := os.Hostname(); err == nil && name != "localhost" {
 		text = fmt.Appendf(text, "127.0.1.1 %s\n", name)
 	}
+	_ = os.Remove(hostsPath) // it may be a dangling link
 	err := os.WriteFile(hostsPath, text, 0o644)
 	if err != nil {
 		err = f.coverLocked(hostsPath, text, err)
@@ -116,10 +117,10 @@ func (f *Files) ensureHostsLocked() {
 	}
 }
 
-// coverLocked mounts text at path, after a write has failed with writeErr.
+// coverLocked mounts text at path, if a write has failed with writeErr in a read-only directory.
 func (f *Files) coverLocked(path string, text []byte, writeErr error) error {
 	// The mounts of a failed attempt wake Refresh, so do not try again from there.
-	if f.failed {
+	if f.failed || !mounts.ReadOnly(filepath.Dir(path)) {
 		return writeErr
 	}
 	mountPoint, err := mounts.Cover(path, text)
@@ -139,8 +140,8 @@ func (f *Files) uncoverLocked() bool {
 		return false
 	}
 	for _, mountPoint := range slices.Backward(f.covers) {
-		if err := unix.Unmount(mountPoint, unix.MNT_DETACH); err != nil {
-			f.log.Warn("unmount", "path", mountPoint, "err", err)
+		if err := mounts.Uncover(mountPoint, []string{f.resolvConf, hostsPath}); err != nil {
+			f.log.Warn("a part of /etc may stay read-only", "err", err)
 		}
 	}
 	f.covers = nil

@@ -1,5 +1,5 @@
-// Package mounts gives a bare root the file systems that programs expect. It hides no file,
-// except the device nodes of a /dev that is no mount point.
+// Package mounts gives a bare root the file systems that programs expect. It leaves a mounted
+// /proc, /sys or /dev in place, and hides no file outside of these.
 package mounts
 
 import (
@@ -24,17 +24,23 @@ const (
 	MachineInit               // PID 1 of the kernel
 )
 
-const kernelFlags = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC
-
 // Kernel mounts /proc, /sys and /dev if they are missing. It goes on after an error, and
 // returns all.
 func Kernel(role Role) error {
 	return errors.Join(
 		mountPoints(role, "/proc", "/sys", "/dev", "/etc"),
-		mountIfEmpty("proc", "/proc", kernelFlags, ""),
-		mountIfEmpty("sysfs", "/sys", kernelFlags, ""),
+		mountKernelFiles(role, "proc", "/proc"),
+		mountKernelFiles(role, "sysfs", "/sys"),
 		devices(role),
 	)
+}
+
+// mountKernelFiles lets PID 1 hide placeholders, such as the .keep of some images.
+func mountKernelFiles(role Role, fsType, dir string) error {
+	if isMountPoint(dir) || (role == Ordinary && !isEmpty(dir)) {
+		return nil
+	}
+	return mount(fsType, dir, fsType, unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, "")
 }
 
 // Scratch makes /run and /tmp writable. If they are, it leaves their files alone: images have

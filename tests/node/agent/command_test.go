@@ -36,7 +36,7 @@ func TestFirstProcessCompletesAnyRoot(t *testing.T) {
 	for _, tt := range []struct{ name, prepare, check string }{
 		{"empty", "true", ""},
 		{"empty and read-only", "true" + readOnly, ""},
-		{"image", image + "true", imageIsWhole},
+		{"image", image + "touch proc/.keep sys/.keep; ln -s /none/hosts etc/hosts", imageIsWhole + " /etc/new"},
 		{"read-only without resolv.conf", image + "true" + readOnly, imageIsWhole},
 		{"read-only with empty files", image + "touch etc/resolv.conf etc/hosts" + readOnly, imageIsWhole},
 		{"read-only with a dangling link", image + "ln -s ../run/x/y etc/resolv.conf" + readOnly, imageIsWhole},
@@ -172,19 +172,12 @@ func TestCtrlCOnTheConsole(t *testing.T) {
 	netlab.Must(t, err)
 	defer console.Close()
 
-	cmd := c.command(t, "start "+run+`-- sh -c 'read line < /dev/tty; echo "read $line"; exec sleep 600'`)
+	cmd := c.command(t, "start "+run+`-- cat /dev/tty`)
 	cmd.Stdin = console
 	c.start(t, cmd)
 	c.startShim(t)
 	fmt.Fprintln(keyboard, "hello")
-	c.await(t, "console", "read hello")
-	// A shell that gets the signal before its exec may lose it, so press the key as a user would.
-	netlab.Eventually(t, node.Patience, func() error {
-		fmt.Fprint(keyboard, "\x03")
-		if !c.first.Ended() {
-			return fmt.Errorf("the command still runs")
-		}
-		return nil
-	})
+	c.await(t, "console", "hello")
+	fmt.Fprint(keyboard, "\x03")
 	c.wantReported(t, 130)
 }

@@ -82,6 +82,7 @@ func TestCommandInTheRootOfTheCommandLine(t *testing.T) {
 	netlab.Contains(t, c.read("console"), nameserver)
 }
 
+// The init does what systemd does with a root that is read-only at first.
 func TestInitOfAnUnchangedImage(t *testing.T) {
 	c := newChild(t, node.New(t))
 	c.script(t, "job", `
@@ -90,10 +91,14 @@ ping -c1 -W60 `+netlab.InternetAddr+`
 ping -c1 -W60 localhost
 grep nameserver /etc/resolv.conf
 touch /bin/x && exit 1
+echo 1234 > /dev/id; mount --bind /dev/id /etc/machine-id
 mount -o remount,rw /
-until touch /etc/new && grep nameserver /etc/resolv.conf /etc/new; do sleep 0.05; done
+until touch /etc/new && grep nameserver /etc/resolv.conf && grep 1234 /etc/machine-id; do sleep 0.05; done
+echo writable > /etc/motd
 exit 42`)
-	c.boot(t, image+"cmdline '"+overlayRoot+",upperdir=/upper,workdir=/work single'; start /init single")
+	c.boot(t, image+`
+		touch image/etc/machine-id image/etc/motd
+		cmdline '`+overlayRoot+`,upperdir=/upper,workdir=/work single'; start /init single`)
 	c.startShim(t)
 	c.wantExit(t, 42)
 }
