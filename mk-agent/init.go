@@ -146,6 +146,7 @@ func becomeInit(ctx context.Context, path string, args []string, log *slog.Logge
 	if _, err := ready.Read(make([]byte, 1)); err != nil {
 		return errors.New("the agent has ended before the network was up: its error is above")
 	}
+	machine.OpenConsole()
 	log.Info("starting init", "path", path)
 	return fmt.Errorf("start init %q: %w", path, machine.Exec(path, args))
 }

@@ -66,6 +66,7 @@ func main() {
 		if errors.As(err, &c) {
 			status = c.code
 		}
+		machine.OpenConsole()
 		fmt.Fprintln(os.Stderr, "mk-agent:", err)
 	}
 	machine.Exit(status)

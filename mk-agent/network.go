@@ -56,15 +56,14 @@ func newNetwork(o options, log *slog.Logger) (*network, error) {
 	for _, cid := range o.allowCIDs {
 		n.options.AllowedCIDs = append(n.options.AllowedCIDs, uint32(cid))
 	}
-	boots := o.besideInit || machine.Role() != mounts.Ordinary
-	if boots {
+	if o.boots() {
 		warn(log, machine.DefaultHostname(creds.Identity.Sandbox.ID))
 	}
 	warn(log, link.LoopbackUp())
 	if o.resolvConf == "none" {
 		o.resolvConf = ""
 	}
-	n.files = etc.New(o.resolvConf, boots, log)
+	n.files = etc.New(o.resolvConf, o.boots(), log)
 	n.agent = agent.New(n.files.SetDNS, n.address.Multikernel(), log)
 	n.server.Handler = n.agent
 	n.server.Credentials = func() (session.Credentials, error) {
@@ -75,6 +74,9 @@ func newNetwork(o options, log *slog.Logger) (*network, error) {
 	}
 	return n, nil
 }
+
+// boots reports whether this process is PID 1, or the agent that PID 1 has left beside another init.
+func (o options) boots() bool { return o.besideInit || machine.Role() != mounts.Ordinary }
 
 // identify returns the source of credentials, and the address that the kernel command line names.
 func (n *network) identify(o options) (read func() (session.Credentials, error), listen string, err error) {
@@ -87,7 +89,7 @@ func (n *network) identify(o options) (read func() (session.Credentials, error),
 		return nil, "", err
 	}
 	// The directory must be empty after a reboot, and the /run of an image may be on its disk.
-	if o.stateDir == defaultStateDir && (o.besideInit || machine.Role() != mounts.Ordinary) && !mounts.InMemory("/run") {
+	if o.stateDir == defaultStateDir && o.boots() && !mounts.InMemory("/run") {
 		o.stateDir = ""
 	}
 	tokens := identity.NewTokens(c, o.stateDir, n.log)

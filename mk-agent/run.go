@@ -123,6 +123,7 @@ func (r *runner) wait() (status int, ended bool, err error) {
 			return 0, false, err
 		case <-online:
 			online = nil
+			machine.OpenConsole() // a virtio console appears some time after its module
 			warn(r.log, r.notifyReady())
 			if status, err := r.start(); err != nil {
 				r.log.Error("the command cannot start", "err", err)

@@ -16,6 +16,7 @@ const drainPatience = 5 * time.Second
 
 // OpenConsole gives the machine's init the console, if the kernel could not: the initramfs had no
 // /dev/console, or the driver is a module. Go's runtime has then opened /dev/null in its place.
+// Call it again after a step that may have brought the console.
 func OpenConsole() {
 	if Role() != mounts.MachineInit {
 		return
