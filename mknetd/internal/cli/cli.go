@@ -83,7 +83,7 @@ func (p *Program) Run(ctx context.Context, args []string) int {
 	root := &cobra.Command{
 		Use:           "mknetd",
 		Short:         "gives containers and child kernels their network",
-		Long:          "mknetd gives containers and child kernels their network, and confines them to domain\nnames. `run` does that for one command. `serve` is the daemon; the other commands ask it\nor look at this node.\n" + exitHelp,
+		Long:          "mknetd gives containers and child kernels their network, and confines them to domain\nnames. `child run` does that for one child kernel, and `run` for one command. `serve` is\nthe daemon; the other commands ask it or look at this node.\n" + exitHelp,
 		SilenceUsage:  true,
 		SilenceErrors: true,
 		RunE:          needCommand,
