@@ -79,7 +79,7 @@ func build(t *testing.T, options Options) []byte {
 // unpackInto leaves out the console, which only root may create.
 func unpackInto(t *testing.T, root string, archive []byte) string {
 	t.Helper()
-	run(t, root, archive, "cpio", "--extract", "--unconditional", "--nonmatching", "dev/console")
+	run(t, root, archive, "cpio", "--extract", "--unconditional", "--nonmatching", "dev/console", "dev/null")
 	return root
 }
 
@@ -144,9 +144,9 @@ func TestAppendLeavesTheImageItsFiles(t *testing.T) {
 		options Options
 		want    string
 	}{
-		{Options{}, "dev/ dev/console mknet/ mknet/mk-agent"},
-		{Options{Command: []string{"ls"}}, "dev/ dev/console mknet/ mknet/mk-agent init mknet/command.json"},
-		{Options{Add: []string{"/bin/ls"}}, "dev/ dev/console mknet/ mknet/mk-agent bin/ bin/ls"},
+		{Options{}, "dev/ dev/console dev/null mknet/ mknet/mk-agent"},
+		{Options{Command: []string{"ls"}}, "dev/ dev/console dev/null mknet/ mknet/mk-agent init mknet/command.json"},
+		{Options{Add: []string{"/bin/ls"}}, "dev/ dev/console dev/null mknet/ mknet/mk-agent bin/ bin/ls"},
 	} {
 		c.options.Append = true
 		reader, err := gzip.NewReader(bytes.NewReader(build(t, c.options)))
