@@ -4,13 +4,15 @@ package twokernel
 
 import "testing"
 
-// makeImage makes root.img, which has the workload and no file of mknet.
+const packImage = "mke2fs -q -t ext4 -d root root.img 16M"
+
+// makeImage makes root.img, which has an init, the workload, and no file of mknet.
 func makeImage(h *host) {
 	h.t.Helper()
 	h.writeServer("root")
 	h.write("root/etc/inittab", "::once:/app/server")
 	h.write("root/etc/resolv.conf", "nameserver 192.0.2.53") // of the machine that has built the image
-	h.do(`mkdir root/{dev,proc,run,sbin,sys,tmp} && ln -s /bin/busybox root/sbin/init && mke2fs -q -t ext4 -d root root.img 16M`)
+	h.do(`mkdir root/{dev,proc,run,sbin,sys,tmp} && ln -s /bin/busybox root/sbin/init && ` + packImage)
 }
 
 // bootImage runs a block of "Boot an image", and checks the child before and after a new shim.
@@ -19,7 +21,7 @@ func bootImage(h *host, block string) {
 	h.serve("mknetd")
 	h.start(h.page().boot + block)
 	h.awaitServer()
-	h.do(inChild("touch /etc/new; grep vda /proc/mounts"), "Read-only file system", "/dev/vda / ext4 ro")
+	h.do(inChild("touch /app/new; grep vda /proc/mounts"), "Read-only file system", "ext4 ro")
 	h.obeysItsList()
 	h.survivesItsShim()
 }
@@ -33,7 +35,8 @@ func powerOff(h *host) {
 
 func TestCommandOfAnImage(t *testing.T) {
 	h := privateHost(t)
-	makeImage(h)
+	h.writeServer("root") // this image has no /etc, and no mount point
+	h.do(packImage)
 	bootImage(h, h.page().command)
 	h.endServer()
 	h.wait(7)
