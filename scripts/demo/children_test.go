@@ -7,7 +7,7 @@ import (
 
 // Exit codes of mk-shim (shim/main.go).
 const (
-	shimRefused       = 3
+	shimStale         = 4
 	shimOldGeneration = 11
 )
 
@@ -100,7 +100,7 @@ func (d *demo) killChild(c *child) {
 		d.step("its processes end", d.primary, fmt.Sprintf("kill -KILL $%s $agent_%s $web_%s; wait $%s $agent_%s $web_%s", c.name, c.name, c.name, c.name, c.name, c.name), expect{status: 128 + 9})
 	}
 	d.connect(c)
-	d.step("mknetd refuses a mk-shim for the boot before", d.primary, c.shimCommand(c.boots-1), expect{status: shimRefused, has: []string{fmt.Sprintf("boot-%d", c.boots)}})
+	d.step("mknetd refuses a mk-shim for the boot before", d.primary, c.shimCommand(c.boots-1), expect{status: shimStale, has: []string{fmt.Sprintf("boot-%d", c.boots)}})
 }
 
 func (d *demo) del() {
