@@ -65,10 +65,14 @@ func (t *Tokens) restoreCopiesLocked() {
 	_ = t.writeFile(*t.next)
 }
 
-// Keep stores the next token. It fails if a restarted agent would accept the used one.
+// Keep stores the next token. It fails if a restarted agent would accept the used one, or if
+// an overlapping handshake has stored another token.
 func (t *Tokens) Keep(next pump.Token) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if t.next != nil && *t.next != next {
+		return errors.New("another shim has used the token of the command line")
+	}
 	aliasErr := writeAlias(t.id, next)
 	fileErr := t.writeFile(next)
 	if aliasErr != nil && fileErr != nil {

@@ -106,3 +106,16 @@ func TestMissingCommandLine(t *testing.T) {
 		t.Errorf("got %v, want the next step", err)
 	}
 }
+
+// Two handshakes may begin while the token is unused.
+func TestTokenIsReplacedOnce(t *testing.T) {
+	first, next, dir := session.NewToken(), session.NewToken(), t.TempDir()
+	tokens := startAgent(t, first, dir)
+	netlab.Must(t, tokens.Keep(next))
+	if err := tokens.Keep(session.NewToken()); err == nil {
+		t.Error("a second peer has replaced the token")
+	}
+	netlab.Must(t, tokens.Keep(next))
+	wantToken(t, "without a restart", tokens, next, false)
+	wantToken(t, "after a restart", startAgent(t, first, dir), next, false)
+}
