@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"slices"
+	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -39,6 +40,8 @@ func startedAsInit(args []string) bool {
 		return false
 	case len(args) == 0:
 		return true
+	case strings.HasPrefix(args[0], "--") && slices.Contains(args, "run"): // flags may come first
+		return false
 	case machine.Role() == mounts.MachineInit:
 		return args[0] != "run"
 	}

@@ -19,6 +19,7 @@ func TestStartedByTheKernel(t *testing.T) {
 		{"command of the archive", archive + `cmdline "` + listen + `nokaslr"; start /init nokaslr`, 5},
 		{"command line wins", archive + `cmdline '` + listen + `-- sh -c "exit $#" a run'; start /init sh -c 'exit $#' a run`, 1},
 		{"run after an unknown word", `cmdline 'x -- run --listen unix:///shared/sock -- sh -c "exit 6"'; start /init x run`, 6},
+		{"a flag before run", `start /init --cmdline=/shared/cmdline run --listen unix:///shared/sock -- sh -c "exit 7"`, 7},
 		{"a module that does not load", archive + `mkdir mknet/modules; echo > mknet/modules/0.ko; cmdline ` + listen + `; start /init`, 5},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
