@@ -117,7 +117,7 @@ func (a *Agent) Configure(_ context.Context, cfg pump.LinkConfig) (pump.Ack, err
 }
 
 // configureLocked only repairs a link whose settings are the same as before, so that a new session
-// does not cost the child its own addresses or its VPN.
+// or a new agent does not cost the child its own addresses or its VPN.
 func (a *Agent) configureLocked(at *attachment, cfg pump.LinkConfig) (link.Repairs, error) {
 	if err := at.conflict.refusal(time.Now()); err != nil {
 		return link.Repairs{}, err
@@ -132,6 +132,9 @@ func (a *Agent) configureLocked(at *attachment, cfg pump.LinkConfig) (link.Repai
 			return link.Repairs{}, err
 		}
 		at.dev = dev
+		if dev.HasAddresses(cfg) {
+			at.applied = settingsOf(cfg)
+		}
 	}
 	if at.applied == settingsOf(cfg) {
 		result, err := at.dev.Repair(cfg)

@@ -225,6 +225,9 @@ func (d *Device) foreignDefault(routes []netlink.Route, ours netlink.Link, metri
 		if !isDefault(r) || r.LinkIndex == ours.Attrs().Index || r.Priority != metric {
 			continue
 		}
+		if r.Type != unix.RTN_UNICAST {
+			return " (a default route leads nowhere: remove that, or give it a metric)"
+		}
 		name := "interface " + strconv.Itoa(r.LinkIndex)
 		if l, err := d.handle.LinkByIndex(r.LinkIndex); err == nil {
 			name = l.Attrs().Name
@@ -243,12 +246,13 @@ func routeMetric(name string) int {
 	return 100 + n
 }
 
+// isDefault is also true for a route that leads nowhere, such as "unreachable default".
 func isDefault(r netlink.Route) bool {
 	if r.Dst == nil {
-		return r.Type == unix.RTN_UNICAST || r.Type == 0
+		return true
 	}
 	ones, _ := r.Dst.Mask.Size()
-	return ones == 0 && r.Dst.IP.IsUnspecified() && r.Type == unix.RTN_UNICAST
+	return ones == 0
 }
 
 func ipNet(p netip.Prefix) *net.IPNet {

@@ -50,6 +50,22 @@ func (d *Device) Repair(cfg pump.LinkConfig) (Repairs, error) {
 	return r, nil
 }
 
+// HasAddresses reports whether an earlier agent has configured the device with the addresses of cfg.
+func (d *Device) HasAddresses(cfg pump.LinkConfig) bool {
+	l := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: d.index}}
+	addresses, err := dump(func() ([]netlink.Addr, error) { return d.handle.AddrList(l, netlink.FAMILY_ALL) })
+	has := func(want netip.Prefix) bool {
+		return slices.ContainsFunc(addresses, func(a netlink.Addr) bool { return a.IPNet.String() == want.String() })
+	}
+	if err != nil || !has(cfg.Address) {
+		return false
+	}
+	if cfg.Address6.IsValid() {
+		return has(cfg.Address6)
+	}
+	return !slices.ContainsFunc(addresses, func(a netlink.Addr) bool { return a.IP.To4() == nil })
+}
+
 func (d *Device) restoreAddress(l netlink.Link, cfg pump.LinkConfig) (string, error) {
 	err := d.addAddress(l, cfg)
 	if errors.Is(err, unix.EACCES) { // IPv6 is turned off
@@ -68,7 +84,8 @@ func (d *Device) restoreAddress(l netlink.Link, cfg pump.LinkConfig) (string, er
 }
 
 // restoreRoute adds the default route, unless the device has one, or a VPN has replaced it. A VPN
-// shows by a default route on another device, and by a route through our gateway to its server.
+// shows by a route through our gateway to its server, and by a default route that leads to another
+// device or, as a kill switch, nowhere.
 func (d *Device) restoreRoute(l netlink.Link, cfg pump.LinkConfig, r *Repairs) (string, error) {
 	routes, err := dump(func() (routeSummary, error) { return d.summarizeRoutes(family(cfg)) })
 	if err != nil {
@@ -116,7 +133,7 @@ func (d *Device) carries(r netlink.Route) bool {
 	return r.LinkIndex == d.index || slices.ContainsFunc(r.MultiPath, ours)
 }
 
-// foreign reports whether r leads through a device that is no attachment.
+// foreign reports whether r leads through no attachment.
 func (d *Device) foreign(r netlink.Route) bool {
 	l, err := d.handle.LinkByIndex(r.LinkIndex)
 	return err != nil || !strings.HasPrefix(l.Attrs().Name, endpoint.ChildLink)

@@ -62,7 +62,7 @@ func TestLinkIsRepairedWithinTheSession(t *testing.T) {
 
 const otherLink = "ip link add vpn0 type veth peer name vpn1; ip link set vpn1 up; ip link set vpn0 up; "
 
-// A VPN, an own address and many routes survive a repair and a new session.
+// A VPN, an own address and many routes survive a repair, a new session and a new agent.
 func TestChildKeepsItsOwnSettings(t *testing.T) {
 	c := onlineChild(t, node.New(t))
 	gateway := c.ep.Gateway.String()
@@ -76,11 +76,31 @@ func TestChildKeepsItsOwnSettings(t *testing.T) {
 	c.await(t, "console", "link repaired")
 	c.startShim(t)
 	c.awaitOnline(t)
+	netlab.Must(t, c.first.Stop())
+	c.startAgent(t)
+	c.awaitOnline(t)
 	if got := c.Run(t, "sh", "-c", showLink); got != own {
 		t.Errorf("the agent has changed the child's settings:\n%.500s", got)
 	}
 	c.Run(t, "ip", "link", "del", "vpn0")
 	c.awaitOutput(t, "ip route show default", "default via "+gateway+" dev mkn0")
+}
+
+// A VPN's kill switch lets only the VPN's own packets use the gateway.
+func TestDefaultRouteMayLeadNowhere(t *testing.T) {
+	n := node.New(t)
+	for _, kind := range []string{"unreachable", "blackhole"} {
+		t.Run(kind, func(t *testing.T) {
+			c := onlineChild(t, n)
+			c.Run(t, "ip", "route", "add", netlab.InternetAddr, "via", c.ep.Gateway.String())
+			c.Run(t, "ip", "route", "replace", kind, "default")
+			c.Run(t, "ip", "link", "set", "mkn0", "mtu", "1300")
+			c.await(t, "console", "link repaired")
+			c.startShim(t)
+			c.awaitOnline(t)
+			c.awaitOutput(t, "ip route show default", kind+" default")
+		})
+	}
 }
 
 func TestHostLearnsWhatCannotBeRepaired(t *testing.T) {
