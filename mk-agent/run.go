@@ -21,9 +21,20 @@ import (
 	"mknet/mk-agent/internal/mounts"
 )
 
-// reportPatience is how long the exit status waits for a shim. The shim of a multikernel child
-// dials every 10 seconds at its slowest.
-const reportPatience = 12 * time.Second
+const (
+	// reportPatience is how long the exit status waits for a shim. The shim of a multikernel child
+	// dials every 10 seconds at its slowest.
+	reportPatience = 12 * time.Second
+	// stopPatience is how long a shim may be away if a signal has told the agent to stop. That is
+	// enough for a shim that only reconnects.
+	stopPatience = time.Second
+)
+
+// crashSignals end a Go program also if kill(2) has sent them. The kernel would keep them from an
+// init without handlers.
+var crashSignals = []os.Signal{
+	unix.SIGILL, unix.SIGTRAP, unix.SIGABRT, unix.SIGBUS, unix.SIGFPE, unix.SIGSEGV, unix.SIGSTKFLT, unix.SIGSYS,
+}
 
 // run is the life of the agent:
 //
@@ -38,9 +49,16 @@ func run(o options) (status int, err error) {
 	}
 	r := &runner{options: o, log: log, signals: make(chan os.Signal, len(command.Passed)), served: make(chan error, 1)}
 	signal.Notify(r.signals, unix.SIGTERM, unix.SIGINT, unix.SIGUSR1)
+	stopAsked, release := signal.NotifyContext(context.Background(), unix.SIGTERM, unix.SIGINT)
+	defer release()
+	r.stopAsked = stopAsked
+	if machine.Role() != mounts.Ordinary {
+		discard(crashSignals...)
+	}
 	if len(o.command) > 0 || machine.Role() != mounts.Ordinary {
 		// Go would end PID 1 at some of these signals.
 		signal.Notify(r.signals, slices.DeleteFunc(slices.Clone(command.Passed), signal.Ignored)...)
+		discard(unix.SIGPIPE) // the reader of our log may end before the command
 		warn(log, mounts.Kernel(machine.Role()))
 		warn(log, mounts.Scratch(machine.Role()))
 		r.supervisor, err = command.NewSupervisor()
@@ -73,6 +91,9 @@ func run(o options) (status int, err error) {
 	}
 	return status, errors.Join(err, <-r.served)
 }
+
+// discard makes signals harmless. Unlike signal.Ignore, it leaves them as they are for the command.
+func discard(signals ...os.Signal) { signal.Notify(make(chan os.Signal, 1), signals...) }
 
 // check checks the flags, and returns the log.
 func (o options) check() (*slog.Logger, error) {
@@ -107,7 +128,8 @@ type runner struct {
 	network    *network
 	supervisor *command.Supervisor // nil for an ordinary process without a command
 	signals    chan os.Signal
-	served     chan error // gets the result of the network, and is then closed
+	stopAsked  context.Context // ends at the first SIGTERM or SIGINT
+	served     chan error      // gets the result of the network, and is then closed
 }
 
 // wait handles events until the agent must end. ended is true if the command has a status.
@@ -177,7 +199,7 @@ func (r *runner) cleanUp() {
 	if !r.network.agent.Gateway().IsValid() {
 		return // it was never online
 	}
-	if lost := command.DrainTCP(); lost > 0 {
+	if lost := command.DrainTCP(r.abandoned); lost > 0 {
 		r.log.Warn("peers have not taken the last data", "bytes", lost)
 	}
 }
@@ -188,9 +210,14 @@ func (r *runner) report(status int) {
 	machine.Flush()
 	ctx, cancel := context.WithTimeout(context.Background(), reportPatience)
 	defer cancel()
-	if !r.network.agent.ReportExit(ctx, status) {
-		r.log.Warn("no shim has got the exit status", "waited", reportPatience)
+	if !r.network.agent.ReportExit(ctx, status, r.abandoned) {
+		r.log.Warn("no shim has got the exit status", "stopped", ctx.Err() == nil)
 	}
+}
+
+// abandoned reports whether the runtime has ended the shim and told the agent to stop.
+func (r *runner) abandoned() bool {
+	return r.stopAsked.Err() != nil && r.network.agent.Idle() > stopPatience
 }
 
 // notifyReady tells the process that has started the agent that the network is up: our own PID 1,

@@ -32,14 +32,14 @@ type Agent struct {
 	multikernel bool
 	log         *slog.Logger
 
-	online       chan struct{}   // closed at the first session
-	exited       context.Context // its cause has the exit status of the command
-	exit         context.CancelCauseFunc
-	sessionEnded chan struct{} // wakes ReportExit
+	online chan struct{}   // closed at the first session
+	exited context.Context // its cause has the exit status of the command
+	exit   context.CancelCauseFunc
 
 	mu       sync.Mutex
 	links    map[string]*attachment
 	gateway  netip.Addr // of the first session
+	lastEnd  time.Time  // of a session
 	exitSent bool       // a shim has got the exit status
 }
 
@@ -68,7 +68,7 @@ func settingsOf(cfg pump.LinkConfig) settings {
 func New(setDNS func(endpoint.DNS), multikernel bool, log *slog.Logger) *Agent {
 	a := &Agent{
 		setDNS: setDNS, multikernel: multikernel, log: log, links: map[string]*attachment{},
-		online: make(chan struct{}), sessionEnded: make(chan struct{}, 1),
+		online: make(chan struct{}),
 	}
 	a.exited, a.exit = context.WithCancelCause(context.Background())
 	return a
@@ -196,6 +196,7 @@ func (a *Agent) end(at *attachment, cause error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	at.running = false
+	a.lastEnd = time.Now()
 	if errors.As(cause, new(*data.QueueError)) {
 		// The loss of one queue renumbers the others, so close all. The next session opens
 		// them again.
@@ -203,10 +204,6 @@ func (a *Agent) end(at *attachment, cause error) {
 	}
 	if a.exited.Err() != nil && errors.Is(cause, context.Cause(a.exited)) {
 		a.exitSent = true
-	}
-	select {
-	case a.sessionEnded <- struct{}{}:
-	default:
 	}
 }
 

@@ -18,8 +18,8 @@ const (
 
 // ReportExit ends every session, also each later one, with the exit status of the command.
 // It waits until the sessions have ended and at least one shim has the status, and
-// reports whether that happened before ctx ended.
-func (a *Agent) ReportExit(ctx context.Context, status int) bool {
+// reports whether that happened before ctx ended or giveUp returned true.
+func (a *Agent) ReportExit(ctx context.Context, status int, giveUp func() bool) bool {
 	flush, cancel := context.WithTimeout(ctx, flushPatience)
 	defer cancel()
 	for {
@@ -30,13 +30,21 @@ func (a *Agent) ReportExit(ctx context.Context, status int) bool {
 	}
 	a.exit(&data.StopError{Reason: pump.Exited, Text: strconv.Itoa(status)})
 	for !a.exitDelivered() {
-		select {
-		case <-ctx.Done():
+		if giveUp() || !sleep(ctx, flushInterval) {
 			return false
-		case <-a.sessionEnded:
 		}
 	}
 	return true
+}
+
+// Idle returns the time since the end of the last session, or 0 while one runs.
+func (a *Agent) Idle() time.Duration {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.runningLocked() {
+		return 0
+	}
+	return time.Since(a.lastEnd)
 }
 
 func (a *Agent) packetsPending() bool {
@@ -53,10 +61,14 @@ func (a *Agent) packetsPending() bool {
 func (a *Agent) exitDelivered() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	return a.exitSent && !a.runningLocked()
+}
+
+func (a *Agent) runningLocked() bool {
 	for _, at := range a.links {
 		if at.running {
-			return false
+			return true
 		}
 	}
-	return a.exitSent
+	return false
 }

@@ -15,13 +15,13 @@ const (
 )
 
 // DrainTCP waits until the peers have acknowledged the data of closed sockets. A program's exit
-// leaves that data to the kernel, which needs the network for it. It returns the number of bytes
-// that it has given up on.
-func DrainTCP() (lostBytes uint64) {
+// leaves that data to the kernel, which needs the network for it. It ends early if giveUp returns
+// true, and returns the number of bytes that it has given up on.
+func DrainTCP(giveUp func() bool) (lostBytes uint64) {
 	begin := time.Now()
 	progress := begin
 	left := unacknowledged()
-	for left > 0 && time.Since(progress) < stallPatience && time.Since(begin) < drainPatience {
+	for left > 0 && time.Since(progress) < stallPatience && time.Since(begin) < drainPatience && !giveUp() {
 		time.Sleep(10 * time.Millisecond)
 		now := unacknowledged()
 		if now < left {

@@ -135,6 +135,60 @@ func TestStatusWaitsForAShim(t *testing.T) {
 	c.wantReported(t, 3)
 }
 
+// At Ctrl-C a runtime ends the shim, and then the child. The open connection has nobody to take its FIN.
+func TestStoppedAgentDoesNotWaitForAShim(t *testing.T) {
+	n := node.New(t)
+	for name, job := range map[string]string{
+		"the command runs":      "exec nc " + netlab.InternetAddr + " 8080 -e /shared/client",
+		"the command has ended": "echo waiting; until [ -e /shared/go ]; do sleep 0.05; done; exit 143",
+	} {
+		t.Run(name, func(t *testing.T) {
+			var l net.Listener
+			var err error
+			n.Internet.Do(t, func() { l, err = net.Listen("tcp", netlab.At(netlab.InternetAddr, 8080)) })
+			netlab.Must(t, err)
+			defer l.Close()
+			c := newChild(t, n)
+			c.script(t, "client", "echo waiting >&2; exec sleep 600")
+			c.script(t, "job", job)
+			c.boot(t, "start "+run+"-- /shared/job")
+			c.startShim(t)
+			c.await(t, "console", "waiting\n")
+			netlab.Must(t, c.shim.Stop())
+			if name == "the command has ended" {
+				c.script(t, "go", "")
+				c.await(t, "console", "command ended")
+			}
+			c.first.Signal(syscall.SIGTERM)
+			c.wantExit(t, 143)
+			netlab.Contains(t, c.read("console"), `msg="no shim has got the exit status" stopped=true`)
+		})
+	}
+}
+
+// As in `mk-agent run -- COMMAND 2>&1 | head`.
+func TestStatusOutlivesTheReaderOfTheLog(t *testing.T) {
+	c := newChild(t, node.New(t))
+	reader, log, err := os.Pipe()
+	netlab.Must(t, err)
+	defer log.Close()
+	netlab.Must(t, reader.Close())
+	cmd := c.command(t, "start "+run+"-- yes 2>&1")
+	cmd.Stdout = log
+	c.start(t, cmd)
+	c.startShim(t)
+	c.wantExit(t, 141)
+	c.await(t, "shim.log", "exited: 141")
+}
+
+func TestNoSignalCrashesTheFirstProcess(t *testing.T) {
+	c := newChild(t, node.New(t))
+	c.script(t, "job", "for signal in ILL TRAP ABRT BUS FPE SEGV STKFLT SYS; do kill -$signal 1; done; exit 9")
+	c.boot(t, "start "+run+"-- /shared/job")
+	c.startShim(t)
+	c.wantReported(t, 9)
+}
+
 // The peer reads nothing until the command has ended, so most of the answer is still in the child.
 func TestLastAnswerArrives(t *testing.T) {
 	const size = 300_000
