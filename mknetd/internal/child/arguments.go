@@ -77,10 +77,10 @@ func (t template) fill(cmdline string, files *privateFiles) ([]string, error) {
 	for _, arg := range t.args[1:] {
 		args = append(args, replacer.Replace(arg))
 	}
-	if !isQEMU(args[0]) {
+	args = withoutDefaultNIC(args)
+	if !isQEMU(args[0]) { // a program before QEMU, such as sudo, may close our files
 		return args, nil
 	}
-	args = withoutDefaultNIC(args)
 	return args, hideAppend(args, files)
 }
 

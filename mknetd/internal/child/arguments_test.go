@@ -38,7 +38,8 @@ func TestFill(t *testing.T) {
 	if err := os.WriteFile(plain, []byte(`{"boot_args": "{cmdline} quiet"}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	long := strings.Repeat("x", maxQEMUValueBytes)
+	longest := strings.Repeat("x", 1012-len("SECRET")) // QEMU 7.2 does not start with one byte more
+	long := longest + "x"
 	for _, c := range []struct {
 		name       string
 		args, want []string
@@ -59,6 +60,21 @@ func TestFill(t *testing.T) {
 			[]string{"qemu-system-x86_64", "--net", "none", "-append", "SECRET" + long},
 		},
 		{
+			"the longest text that fits",
+			[]string{"kvm", "-nodefaults", "-append", "{cmdline}" + longest},
+			[]string{"kvm", "-nodefaults", "-readconfig", "<[machine]\nappend = \"SECRET" + longest + "\"\n>"},
+		},
+		{
+			"QEMU behind another program gets no NIC either, but that program may close our files",
+			[]string{"taskset", "-c", "1", "/usr/bin/qemu-system-x86_64", "-accel", "kvm", "-append", "{cmdline}"},
+			[]string{"taskset", "-c", "1", "/usr/bin/qemu-system-x86_64", "-accel", "kvm", "-append", "SECRET", "-nic", "none"},
+		},
+		{
+			"a script's own options stay as they are",
+			[]string{"boot.sh", "--qemu", "qemu-system-x86_64", "--accel", "kvm", "{cmdline}"},
+			[]string{"boot.sh", "--qemu", "qemu-system-x86_64", "--accel", "kvm", "SECRET"},
+		},
+		{
 			"other braces and programs stay as they are",
 			[]string{"cloud-hypervisor", "-append", "{cmdline}", `{"driver": "{x}"}`, config},
 			[]string{"cloud-hypervisor", "-append", "SECRET", `{"driver": "{x}"}`, config},
@@ -77,9 +93,11 @@ func TestFill(t *testing.T) {
 
 func TestOwnNIC(t *testing.T) {
 	for args, want := range map[string]string{
-		"qemu -nic none -net none":   "",
-		"qemu -m 1G -nic user":       "-nic",
-		"qemu --netdev tap,id=first": "--netdev",
+		"kvm -nic none -net none":           "",
+		"kvm -m 1G -nic user":               "-nic",
+		"kvm --netdev tap,id=first":         "--netdev",
+		"nice qemu-kvm -append x -nic user": "-nic",
+		"cloud-hypervisor --net tap=first":  "",
 	} {
 		if got := ownNIC(strings.Fields(args)); got != want {
 			t.Errorf("%s: got %q, want %q", args, got, want)
@@ -93,8 +111,10 @@ func TestWithCmdline(t *testing.T) {
 		"--console=mktty0":            "--cmdline={cmdline}|--console=mktty0",
 		"--cmdline|quiet":             "--cmdline|{cmdline} quiet",
 		"--cmdline=quiet -- sh":       "--cmdline={cmdline} quiet -- sh",
-		"-cquiet":                     "--cmdline={cmdline} quiet",
+		"-cquiet":                     "-c{cmdline} quiet",
 		"-c|first|-c|last":            "-c|first|-c|{cmdline} last",
+		"-vc|quiet":                   "-vc|{cmdline} quiet",
+		"-vcquiet":                    "-vc{cmdline} quiet",
 		"--cmdline=quiet {cmdline} x": "--cmdline=quiet {cmdline} x",
 	} {
 		if got := strings.Join(withCmdline(strings.Split(given, "|")), "|"); got != want {

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -22,6 +23,8 @@ const stopPatience = 10 * time.Second
 type Family struct {
 	childEnded chan os.Signal
 	reaping    sync.WaitGroup
+	// strangers are older than the Family: a shell leaves its jobs to the program that it becomes.
+	strangers []int
 
 	mu      sync.Mutex
 	started map[int]*process // by PID, until they have ended
@@ -32,7 +35,8 @@ type process struct {
 	pid    int
 	handle *os.Process
 	ended  chan struct{}
-	status int // as a shell shows it; valid when ended is closed
+	status int  // as a shell shows it; valid when ended is closed
+	killed bool // by a signal; valid when ended is closed
 }
 
 // NewFamily makes this process a subreaper. Close the Family when done.
@@ -41,6 +45,7 @@ func NewFamily() (*Family, error) {
 		return nil, fmt.Errorf("become a subreaper: %w", err)
 	}
 	f := &Family{childEnded: make(chan os.Signal, 1), started: map[int]*process{}}
+	f.strangers = f.descendants()
 	signal.Notify(f.childEnded, unix.SIGCHLD)
 	f.reaping.Go(func() {
 		for range f.childEnded {
@@ -69,7 +74,7 @@ func (f *Family) start(cmd *exec.Cmd) (*process, error) {
 	return p, nil
 }
 
-// reap collects all children that have ended, and reports whether others remain.
+// reap collects all children that have ended, and reports whether others remain, also strangers.
 func (f *Family) reap() (remain bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -87,7 +92,8 @@ func (f *Family) reap() (remain bool) {
 			continue
 		}
 		p.status = how.ExitStatus()
-		if how.Signaled() {
+		p.killed = how.Signaled()
+		if p.killed {
 			p.status = signalStatus(how.Signal())
 		}
 		delete(f.started, pid)
@@ -100,8 +106,8 @@ func (f *Family) reap() (remain bool) {
 func (f *Family) endAll() {
 	began := time.Now()
 	asked := map[int]bool{}
-	for f.reap() && time.Since(began) < 2*stopPatience {
-		for _, pid := range descendants() {
+	for f.remain() && time.Since(began) < 2*stopPatience {
+		for _, pid := range f.descendants() {
 			switch {
 			case time.Since(began) > stopPatience:
 				_ = unix.Kill(pid, unix.SIGKILL) // it may have ended
@@ -115,19 +121,25 @@ func (f *Family) endAll() {
 	}
 }
 
+// remain reports whether there are descendants. The kernel's answer is cheaper, but counts strangers.
+func (f *Family) remain() bool {
+	return f.reap() && (len(f.strangers) == 0 || len(f.descendants()) > 0)
+}
+
 // awaitNone waits until all descendants have ended, at most for limit.
 func (f *Family) awaitNone(limit time.Duration) {
-	for end := time.Now().Add(limit); f.reap() && time.Now().Before(end); {
+	for end := time.Now().Add(limit); f.remain() && time.Now().Before(end); {
 		time.Sleep(10 * time.Millisecond)
 	}
 }
 
-// descendants returns the PIDs of all processes below this one, parents first.
-func descendants() []int {
+// descendants returns the PIDs of all processes below this one, parents first. It leaves out the
+// strangers, and all below them.
+func (f *Family) descendants() []int {
 	all, _ := procfs.AllProcs() // without /proc, this process would not have started
 	children := map[int][]int{}
 	for _, p := range all {
-		if stat, err := p.Stat(); err == nil {
+		if stat, err := p.Stat(); err == nil && !slices.Contains(f.strangers, p.PID) {
 			children[stat.PPID] = append(children[stat.PPID], p.PID)
 		}
 	}

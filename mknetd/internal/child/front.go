@@ -26,6 +26,7 @@ func Front() (int, error) {
 		return 0, err
 	}
 	defer family.Close()
+	defer signal.Stop(notifyStop()) // no signal may cut the cleanup short
 	signals := notifyStop()
 	defer signal.Stop(signals)
 	defer keepTerminalModes()()
@@ -46,16 +47,32 @@ func Front() (int, error) {
 	if err != nil {
 		return 0, fmt.Errorf("start the supervisor: %w", err)
 	}
+	got := passSignals(signals, supervisor)
+	if supervisor.killed {
+		family.endAll()
+		if supervisor.status == signalStatus(unix.SIGKILL) {
+			return 0, fmt.Errorf("the child's supervisor (pid %d) was killed", supervisor.pid)
+		}
+	}
+	// Ctrl-C also reaches the launcher, and QEMU then ends with 0. The supervisor may see that first.
+	if got != nil && supervisor.status == 0 {
+		return signalStatus(got.(syscall.Signal)), nil
+	}
+	return supervisor.status, nil
+}
+
+// passSignals passes signals on until the supervisor has ended. It returns the last one, or nil.
+func passSignals(signals chan os.Signal, supervisor *process) (last os.Signal) {
 	for {
 		select {
-		case got := <-signals:
-			supervisor.signal(got)
+		case last = <-signals:
+			supervisor.signal(last)
 		case <-supervisor.ended:
-			family.endAll()
-			if supervisor.status == signalStatus(unix.SIGKILL) {
-				return 0, fmt.Errorf("the child's supervisor (pid %d) was killed", supervisor.pid)
+			signal.Stop(signals) // it waits for a signal that is on its way
+			if len(signals) > 0 {
+				return <-signals
 			}
-			return supervisor.status, nil
+			return last
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -22,6 +23,7 @@ const instancesDir = "/sys/fs/multikernel/instances"
 const (
 	instanceLoaded = "loaded"
 	instanceActive = "active"
+	instanceFailed = "failed"
 )
 
 const (
@@ -72,6 +74,9 @@ func NewKerf(family *Family, name string, loadArgs []string) (*Kerf, error) {
 	return k, err
 }
 
+// cmdlineOption matches the option --cmdline of `kerf load`, up to its value.
+var cmdlineOption = regexp.MustCompile(`^(--cmdline(=|$)|-v*c)`)
+
 // withCmdline puts cmdlineMark first into the option --cmdline, unless the user has placed it.
 // Words after a "--" there would be arguments of init.
 func withCmdline(args []string) []string {
@@ -80,16 +85,18 @@ func withCmdline(args []string) []string {
 		return args
 	}
 	for i := len(args) - 1; i >= 0; i-- { // kerf takes the last one
-		arg := args[i]
-		if (arg == "--cmdline" || arg == "-c") && i+1 < len(args) {
-			args[i+1] = cmdlineMark + " " + args[i+1]
+		option := cmdlineOption.FindString(args[i])
+		if option == "" {
+			continue
+		}
+		value := args[i][len(option):]
+		if value != "" || option == "--cmdline=" {
+			args[i] = option + cmdlineMark + " " + value
 			return args
 		}
-		for _, option := range []string{"--cmdline=", "-c"} {
-			if value, found := strings.CutPrefix(arg, option); found {
-				args[i] = "--cmdline=" + cmdlineMark + " " + value
-				return args
-			}
+		if i+1 < len(args) {
+			args[i+1] = cmdlineMark + " " + args[i+1]
+			return args
 		}
 	}
 	return append([]string{"--cmdline=" + cmdlineMark}, args...)
@@ -153,6 +160,7 @@ func (k *Kerf) awaitHalt(ctx context.Context) {
 func (k *Kerf) result() (int, string) { return 0, "the instance has halted" }
 
 func (k *Kerf) stop(poweringOff bool) error {
+	defer k.family.endAll() // an interrupted kerf load can leave its helpers
 	k.watching()
 	if poweringOff {
 		k.awaitHaltFor(powerOffTime)
@@ -173,6 +181,8 @@ func (k *Kerf) stop(poweringOff bool) error {
 		return errors.Join(append(errs, fmt.Errorf("the instance %s does not stop: see kerf show", k.name))...)
 	case instanceLoaded:
 		return k.runToStop("unload", k.name)
+	case instanceFailed:
+		return fmt.Errorf("the instance %s is %q: see kerf show", k.name, instanceFailed)
 	}
 	return nil
 }

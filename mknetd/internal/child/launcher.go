@@ -42,8 +42,7 @@ func NewLauncher(family *Family, agent Agent, args []string, stdout *os.File) (*
 
 // Warnings names the parts of the command that lead around mknet.
 func (l *Launcher) Warnings() []string {
-	args := l.template.args
-	if option := ownNIC(args); option != "" && isQEMU(args[0]) {
+	if option := ownNIC(l.template.args); option != "" {
 		return []string{"QEMU's option " + option + " gives the child a second network, which no list of mknet limits"}
 	}
 	return nil

@@ -1,0 +1,69 @@
+package child
+
+import (
+	"os"
+	"os/exec"
+	"syscall"
+	"testing"
+
+	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/node"
+)
+
+// The launcher gets Ctrl-C from the terminal, and ends with 0. On a busy host, the supervisor can
+// be done before the user's process has passed the signal on.
+func TestInterruptedChildIsNoSuccess(t *testing.T) {
+	v := newVM(t, node.New(t), "web").boot("")
+	v.awaitOnline()
+	parent := supervisor(t, v)
+	v.Signal(syscall.SIGSTOP)
+	netlab.Must(t, syscall.Kill(-v.Cmd.Process.Pid, syscall.SIGINT))
+	awaitEnd(t, "the supervisor", parent)
+	v.Signal(syscall.SIGCONT)
+	v.ends(130)
+	v.leftNothing()
+}
+
+// A shell leaves its jobs to the program that it becomes, also the tee of `2> >(tee log)`.
+func TestJobsOfTheCallerRunOn(t *testing.T) {
+	n := node.New(t)
+	boot := func(t *testing.T, name string, command ...string) *vm {
+		v := newVM(t, n, name)
+		args := []string{"-c", `sleep 600 & echo $! >"$VM/job.pid"; exec "$0" "$@"`, n.Daemon}
+		args = append(args, v.arguments("--agent", v.agentURL(), "--", script(t, "vmm.sh"), "{cmdline}")...)
+		v.startCommand(exec.Command("sh", append(args, command...)...))
+		job := v.pid("job.pid")
+		t.Cleanup(func() {
+			if !runs(job) {
+				t.Fatal("child run has ended a job of its caller")
+			}
+			netlab.Must(t, syscall.Kill(job, syscall.SIGKILL))
+		})
+		return v
+	}
+	t.Run("the command ends", func(t *testing.T) {
+		v := boot(t, "ended", "true")
+		v.ends(0)
+	})
+	t.Run("the supervisor is killed", func(t *testing.T) {
+		v := boot(t, "killed")
+		ep := v.awaitOnline()
+		netlab.Must(t, syscall.Kill(supervisor(t, v), syscall.SIGKILL))
+		v.ends(125, "was killed")
+		if runs(v.pid("agent.pid")) {
+			t.Error("the child still runs")
+		}
+		n.WaitGone(t, ep)
+	})
+}
+
+func TestFailedInstanceIsNoSuccess(t *testing.T) {
+	v := newInstance(t, node.New(t)).kerf("--kernel=" + netlab.WriteFile(t, "vmlinuz"))
+	v.awaitOnline()
+	instance, err := syscall.Getpgid(v.pid("agent.pid")) // kerf.sh gives it a group of its own
+	netlab.Must(t, err)
+	netlab.Must(t, os.WriteFile(v.dir+"/failed", []byte("failed\n"), 0o644))
+	netlab.Must(t, os.Rename(v.dir+"/failed", v.dir+"/"+statusFile))
+	netlab.Must(t, syscall.Kill(-instance, syscall.SIGKILL))
+	v.ends(125, `the instance web is "failed"`)
+}
