@@ -1,6 +1,7 @@
 package child
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -16,6 +17,21 @@ const supervisorName = "mknetd-child"
 
 // IsSupervisor reports whether Front has started this process.
 func IsSupervisor() bool { return os.Args[0] == supervisorName }
+
+// frontPID is the supervisor's parent at its start.
+var frontPID = os.Getppid()
+
+// followFront asks again for SIGTERM at the end of the user's process. The kernel forgets that
+// request if the main thread acts as another user, as it does to open ports or a report.
+func followFront() error {
+	if err := unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(unix.SIGTERM), 0, 0, 0); err != nil {
+		return os.NewSyscallError("prctl", err)
+	}
+	if os.Getppid() != frontPID {
+		return errors.New("the process of child run has ended, so the child does not start")
+	}
+	return nil
+}
 
 // Front runs this program again with the same arguments, as the supervisor. It returns the
 // supervisor's exit status. Call it on the main thread: the supervisor gets SIGTERM when the

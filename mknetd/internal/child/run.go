@@ -50,6 +50,9 @@ var errRebooted = errors.New("the child has rebooted")
 // the agent reports one, else that of the Machine or of the signal that has ended ctx. Call it on the
 // main thread.
 func Run(ctx context.Context, cfg Config) (status int, err error) {
+	if err := followFront(); err != nil {
+		return 0, err
+	}
 	for {
 		status, err = runBoot(ctx, cfg)
 		if !errors.Is(err, errRebooted) {

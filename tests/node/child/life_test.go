@@ -35,7 +35,9 @@ func TestSignalsLeaveNothing(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			// The command leaves the job, as the helper of a launcher may.
-			v := newVM(t, n, "web").boot(`exec setsid --wait sh -c 'echo $$ >"$VM/command.pid"; exec sleep 600'`)
+			const script = `exec setsid --wait sh -c 'echo $$ >"$VM/command.pid"; exec sleep 600'`
+			// To open a port, the supervisor changes its user for a moment.
+			v := newVM(t, n, "web").boot(script, "-p", "8080:80")
 			shim := v.awaitOnline().Binding.Shim.PID
 			command := v.pid("command.pid")
 			parent := supervisor(t, v)
