@@ -25,7 +25,7 @@ cat. Without COMMAND it has no /init: the image's init runs "/mknet/mk-agent run
 and waits for the link mkn0 before a switch_root.
 
 Exit status: 0 success; 1 the archive could not be written; 2 wrong arguments, or a
-file or module is missing.`
+file or module is missing. A missing COMMAND is only a warning: an image may have it.`
 
 func (p *Program) childInitrdCommand() *cobra.Command {
 	var options initrd.Options
