@@ -62,5 +62,5 @@ func TestGroupWithoutIngressRules(t *testing.T) {
 	netlab.MustConnect(t, nil, server)
 	says("policy delete attachment/typo", "attachment/typo does not exist")
 	says("policy delete -f "+file, "attachment/out deleted", "securitygroup/out deleted", "not does not exist")
-	says("endpoints web", "not policies")
+	says("endpoints web", "not policies:")
 }
