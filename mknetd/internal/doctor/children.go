@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"mknet/internal/offline"
+	"mknet/mknetd/internal/kernel/process"
 	"mknet/mknetd/internal/kernel/quote"
 	"mknet/spec/endpoint"
 )
@@ -112,7 +113,7 @@ func checkChildren(ctx context.Context, n *Node) (found []Finding) {
 			continue
 		}
 		statuses[i] = statuses[i].withReport(ctx, n.client, ep)
-		problem := n.problemOf(ep, statuses[i])
+		problem := problemOf(ep, statuses[i])
 		if problem == nil {
 			continue
 		}
@@ -134,11 +135,11 @@ func checkChildren(ctx context.Context, n *Node) (found []Finding) {
 }
 
 // problemOf returns nil if the child is online, or may still be starting.
-func (n *Node) problemOf(ep endpoint.Endpoint, s ShimStatus) *childProblem {
+func problemOf(ep endpoint.Endpoint, s ShimStatus) *childProblem {
 	if problem := reportedProblems[s.Offline.Cause]; problem != nil {
 		return problem
 	}
-	abandoned := s.State == "joining" && ep.Binding.By.PID != 0 && !n.lives(ep.Binding.By)
+	abandoned := s.State == "joining" && ep.Binding.By.PID != 0 && !process.Lives(ep.Binding.By)
 	if ep.Binding != nil && ep.Binding.Runtime != nil {
 		switch {
 		case s.State == "dead", abandoned:
@@ -159,7 +160,7 @@ func (n *Node) problemOf(ep endpoint.Endpoint, s ShimStatus) *childProblem {
 		return &embedderDead
 	case s.State == "dead":
 		return &shimDead
-	case s.State == "hangs" && n.isShimProgram(*ep.Binding.Shim):
+	case s.State == "hangs" && process.IsShim(*ep.Binding.Shim):
 		return &shimHangs
 	case s.State == "hangs":
 		return &embedderHangs

@@ -3,20 +3,17 @@ package doctor
 import (
 	"cmp"
 	"context"
-	"debug/buildinfo"
 	"encoding/json"
 	"errors"
 	"net"
 	"os"
 	"path/filepath"
-	"strconv"
 	"time"
-
-	"github.com/prometheus/procfs"
 
 	"mknet/internal/offline"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/netns"
+	"mknet/mknetd/internal/kernel/process"
 	"mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
@@ -47,7 +44,7 @@ func (n *Node) askShim(ctx context.Context, ep endpoint.Endpoint, wait time.Dura
 		return ShimStatus{State: "unbound", since: ep.CreatedAt}
 	case ep.Binding.Carrier() == nil:
 		return ShimStatus{State: "joining", since: ep.Binding.BoundAt}
-	case !n.lives(*ep.Binding.Carrier()):
+	case !process.Lives(*ep.Binding.Carrier()):
 		return ShimStatus{State: "dead"}
 	case ep.Binding.Runtime != nil:
 		return ShimStatus{State: runtimeStates[ep.Binding.Runtime.State], since: ep.UpdatedAt}
@@ -59,7 +56,7 @@ func (n *Node) askShim(ctx context.Context, ep endpoint.Endpoint, wait time.Dura
 	}
 	conn, err := net.DialTimeout("unix", filepath.Join(n.Shims, ep.Generation.String()+".sock"), wait)
 	if err != nil {
-		if !n.isShimProgram(*ep.Binding.Shim) && queuesAreClosed(ctx, ep) {
+		if !process.IsShim(*ep.Binding.Shim) && queuesAreClosed(ctx, ep) {
 			return ShimStatus{State: "dead"} // the runtime around it lives on
 		}
 		return ShimStatus{State: "alive"} // its socket may be in another folder
@@ -73,7 +70,7 @@ func (n *Node) askShim(ctx context.Context, ep endpoint.Endpoint, wait time.Dura
 		return ShimStatus{State: status.State, since: status.Since}
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return ShimStatus{State: "hangs"}
-	case !n.lives(*ep.Binding.Carrier()):
+	case !process.Lives(*ep.Binding.Carrier()):
 		return ShimStatus{State: "dead"}
 	}
 	return ShimStatus{State: "alive"} // it has closed its socket, and may be ending
@@ -123,26 +120,4 @@ func (s ShimStatus) withReport(ctx context.Context, c *client.Client, ep endpoin
 	}
 	s.Offline = report.Offline
 	return s
-}
-
-// lives returns true if the process still runs. Its PID may belong to another process
-// now, so it compares the start time too.
-func (n *Node) lives(p endpoint.Process) bool {
-	fs, err := procfs.NewFS(n.Proc)
-	if err != nil {
-		return false
-	}
-	proc, err := fs.Proc(p.PID)
-	if err != nil {
-		return false
-	}
-	stat, err := proc.Stat()
-	return err == nil && stat.Starttime == p.StartTime && stat.State != "Z"
-}
-
-// isShimProgram returns true if a running process is certainly mk-shim, and no runtime that embeds
-// the shim. A process chooses its own name, so only Go's build information tells.
-func (n *Node) isShimProgram(p endpoint.Process) bool {
-	info, err := buildinfo.ReadFile(filepath.Join(n.Proc, strconv.Itoa(p.PID), "exe"))
-	return err == nil && info.Path == "mknet/shim"
 }

@@ -3,10 +3,12 @@ package engine
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"mknet/mknetd/internal/kernel/process"
 	"mknet/spec/crash"
 	"mknet/spec/endpoint"
 )
@@ -27,15 +29,8 @@ const killWait = 2 * time.Second
 // liveShim returns the shim or runtime that attached last, or nil if it has certainly ended.
 func liveShim(ep endpoint.Endpoint) *endpoint.Process {
 	carrier := ep.Binding.Carrier()
-	if carrier == nil {
+	if carrier == nil || !process.Lives(*carrier) {
 		return nil
-	}
-	pidfd, err := openProcess(*carrier)
-	if errors.Is(err, errGone) {
-		return nil
-	}
-	if err == nil {
-		_ = unix.Close(pidfd)
 	}
 	return carrier
 }
@@ -44,7 +39,7 @@ func liveShim(ep endpoint.Endpoint) *endpoint.Process {
 // runtime of the line protocol counts until its RELEASE or its end, as that protocol promises.
 func (e *Engine) activeCarrier(ctx context.Context, ep endpoint.Endpoint) *endpoint.Process {
 	carrier := liveShim(ep)
-	if carrier == nil || ep.Binding.Shim == nil || runsShimProgram(*carrier) || e.mayHaveOpenQueue(ctx, ep) {
+	if carrier == nil || ep.Binding.Shim == nil || process.IsShim(*carrier) || e.mayHaveOpenQueue(ctx, ep) {
 		return carrier
 	}
 	return nil
@@ -74,8 +69,8 @@ func (e *Engine) killShimLocked(ep endpoint.Endpoint) {
 		return
 	}
 	shim := *ep.Binding.Shim
-	pidfd, err := openProcess(shim)
-	if errors.Is(err, errGone) {
+	pidfd, err := process.Open(shim)
+	if errors.Is(err, process.ErrGone) {
 		return
 	}
 	if err != nil {
@@ -83,7 +78,7 @@ func (e *Engine) killShimLocked(ep endpoint.Endpoint) {
 		return
 	}
 	defer unix.Close(pidfd)
-	if !runsShimProgram(shim) || e.carriesAnother(shim, ep.Generation) {
+	if !process.IsShim(shim) || e.carriesAnother(shim, ep.Generation) {
 		return
 	}
 	if err := unix.PidfdSendSignal(pidfd, unix.SIGKILL, nil, 0); err != nil {
@@ -92,7 +87,7 @@ func (e *Engine) killShimLocked(ep endpoint.Endpoint) {
 		}
 		return
 	}
-	hasEnded(pidfd, killWait)
+	process.HasEnded(pidfd, killWait)
 	shimKilled.Here()
 	e.event("shim-killed", ep, shim)
 }
@@ -104,4 +99,11 @@ func (e *Engine) carriesAnother(p endpoint.Process, gen endpoint.Generation) boo
 		return ep.Generation != gen && carrier != nil && same(*carrier, p)
 	})
 	return len(others) > 0
+}
+
+func processName(p endpoint.Process) string {
+	if p.Comm == "" {
+		return fmt.Sprintf("process (pid %d)", p.PID)
+	}
+	return fmt.Sprintf("%s (pid %d)", p.Comm, p.PID)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
+	"mknet/mknetd/internal/kernel/process"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
 )
@@ -38,17 +39,6 @@ func sleeperAt(t *testing.T, program string) (*exec.Cmd, endpoint.Process) {
 	return cmd, endpoint.Process{PID: cmd.Process.Pid, StartTime: stat.Starttime}
 }
 
-func running(t *testing.T, who endpoint.Process) bool {
-	t.Helper()
-	pidfd, err := openProcess(who)
-	if err == nil {
-		_ = unix.Close(pidfd)
-	} else if !errors.Is(err, errGone) {
-		t.Fatal(err)
-	}
-	return err == nil
-}
-
 func attached(shim endpoint.Process) endpoint.Endpoint {
 	return endpoint.Endpoint{Generation: endpoint.NewGeneration(), State: endpoint.Ready, Binding: &endpoint.Binding{Shim: &shim}}
 }
@@ -75,12 +65,12 @@ func TestProcessOfAnotherStartTimeIsGone(t *testing.T) {
 	_, who := sleeper(t)
 	reused := who
 	reused.StartTime++
-	if running(t, reused) {
+	if process.Lives(reused) {
 		t.Error("another process has the ID, and the first one counts as running")
 	}
 	e := &Engine{log: slog.New(slog.DiscardHandler), ctx: t.Context()}
 	e.killShimLocked(attached(reused))
-	if !running(t, who) {
+	if !process.Lives(who) {
 		t.Error("the other process was killed")
 	}
 }
@@ -89,7 +79,7 @@ func TestProcessThatEndedIsGone(t *testing.T) {
 	cmd, who := sleeper(t)
 	_ = cmd.Process.Kill()
 	_ = cmd.Wait()
-	if running(t, who) {
+	if process.Lives(who) {
 		t.Error("it is running")
 	}
 }
@@ -99,7 +89,7 @@ func TestShimIsAliveWithoutDescriptors(t *testing.T) {
 	_, who := sleeper(t)
 	for spare := range 2 {
 		restore := netlab.Exhaust(t, spare)
-		_, err := openProcess(who)
+		_, err := process.Open(who)
 		live := liveShim(attached(who))
 		restore()
 		if !errors.Is(err, unix.EMFILE) || live == nil {
