@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"mknet/shim/internal/binding"
@@ -63,6 +64,9 @@ type Carrier struct {
 
 	reportNow chan struct{} // asks for an early report; capacity 1
 	sessions  session.LogLimit
+	// revoked stops the reports while a successor may have the endpoint. mknetd would take them for
+	// that one's, if it runs in the same process.
+	revoked atomic.Bool
 
 	// Only Run uses these.
 	withoutDNS bool      // the agent has refused it
@@ -128,6 +132,7 @@ func (c *Carrier) carry(ctx context.Context, b **binding.Binding) error {
 	c.setConnecting(nil)
 	for attempt := 0; ; attempt++ {
 		connected, err := c.session(ctx, *b)
+		c.revoked.Store((*b).Revoked())
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -156,6 +161,7 @@ func (c *Carrier) carry(ctx context.Context, b **binding.Binding) error {
 			if err := c.attachAgain(ctx, b); err != nil {
 				return err
 			}
+			c.revoked.Store(false)
 		} else if time.Since(lost) > checkAfter && time.Since(checked) > checkEvery {
 			checked = time.Now()
 			if err := c.stillBound(ctx, (*b).Endpoint); err != nil {

@@ -95,6 +95,9 @@ func (r *reporter) run(ctx context.Context, stopping <-chan struct{}) {
 // report sends the current totals. The first report reads the counters of earlier shims, so
 // that the totals continue from there.
 func (r *reporter) report(ctx context.Context) error {
+	if r.c.revoked.Load() {
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, reportBudget)
 	defer cancel()
 	if !r.begun {

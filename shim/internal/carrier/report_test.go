@@ -134,3 +134,31 @@ func TestReportsToAnOldDaemonAndAfterItsUpgrade(t *testing.T) {
 	})
 	s.stop(t)
 }
+
+// mknetd cannot tell two shims of one process apart. A late report of the first would replace the
+// second one's cause, and raise the totals so that mknetd refuses all further reports.
+func TestShimWithoutItsTUNDoesNotReport(t *testing.T) {
+	netlab.Clean(t)
+	d, c := newDaemon(t), newChild(t)
+	c.serve()
+	figures := &book{}
+	s := start(t, d, c, func(cfg *Config) { cfg.Figures = figures })
+	c.ping(t)
+	d.answer(unreachable) // so the shim cannot learn yet who has the endpoint
+	d.pod.Run(t, "ip", "link", "del", "eth0")
+	netlab.Eventually(t, patience, func() error {
+		if s.Status().State != Connecting {
+			return errors.New("the shim has not noticed")
+		}
+		return nil
+	})
+	_, before := figures.read()
+	for range 2 { // as the timer does
+		_ = (&reporter{c: s.Carrier, begun: true}).report(t.Context())
+	}
+	s.cancel()
+	_ = s.end(t)                                          // its UNBIND fails
+	if _, reports := figures.read(); reports > before+1 { // one may have been on its way
+		t.Errorf("mknetd got %d more reports", reports-before)
+	}
+}
