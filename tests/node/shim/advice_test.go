@@ -10,6 +10,7 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
 // runtime follows the table of exit codes for one child.
@@ -168,5 +169,19 @@ func TestExitCodesAndTheirAdvice(t *testing.T) {
 				t.Errorf("exit codes %v, online %t; want only %d, and online %t", codes, online, f.code, !f.final)
 			}
 		})
+	}
+}
+
+// This case is not among the faults, because the shim waits 15 s for mknetd.
+func TestAdviceIfMknetdDoesNotAnswer(t *testing.T) {
+	suite.Slow(t)
+	n := node.New(t)
+	r := &runtime{guest: newGuest(t, n, "c1")}
+	r.boot(t)
+	n.Stop(t)
+	r.afterwards = func() { n.Start(t) }
+	codes, online := r.loop(t, readTable(t))
+	if !slices.Equal(codes, []int{3}) || !online {
+		t.Errorf("exit codes %v, online %t; want only 3, and online", codes, online)
 	}
 }
