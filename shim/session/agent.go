@@ -46,7 +46,8 @@ type Handler interface {
 // Server is the agent's end. Set at least Credentials, Handler and Log.
 type Server struct {
 	Credentials func() (Credentials, error)
-	// KeepToken stores the next token before the agent configures the session.
+	// KeepToken stores the next token before the agent configures the session. It should fail if an
+	// overlapping handshake has already replaced a single-use token by another one.
 	KeepToken func(pump.Token) error
 	Handler   Handler
 	Log       *slog.Logger

@@ -53,6 +53,13 @@ func (s *Server) bulk(ctx context.Context, l *link) error {
 	if err != nil {
 		return err
 	}
+	// This comes first, so that a peer with a used token cannot displace the running session.
+	if err := s.replaceToken(l, cfg.NextToken); err != nil {
+		return errors.Join(err, s.answer(l, pump.Ack{Refused: pump.Printable(err.Error())}))
+	}
+	rotated := cfg.NextToken != nil
+	cfg.NextToken = nil
+
 	ctx, t, err := s.claim(ctx, cfg.Link)
 	if err != nil {
 		return errors.Join(err, s.answer(l, pump.Ack{Refused: pump.Printable(err.Error())}))
@@ -66,8 +73,6 @@ func (s *Server) bulk(ctx context.Context, l *link) error {
 	if !cfg.Address6.IsValid() { // a shim of version 1 refuses the field
 		ack.NoIPv6 = ""
 	}
-	rotated := cfg.NextToken != nil
-	cfg.NextToken = nil
 	sess := &Session{role: pump.RoleAgent, Endpoint: l.theirs.Endpoint, Config: cfg, Ack: ack, Rotated: rotated}
 	latency, err := s.assemble(ctx, sess, l)
 	if err != nil {
@@ -84,17 +89,25 @@ func (s *Server) bulk(ctx context.Context, l *link) error {
 	return withContext(ctx, s.Handler.Run(ctx, sess))
 }
 
-// configure stores the next token and applies the configuration.
-func (s *Server) configure(ctx context.Context, cfg pump.LinkConfig) (pump.Ack, error) {
-	if cfg.NextToken != nil {
-		if s.KeepToken == nil {
-			return pump.Ack{}, errors.New("there is no place to keep the next token")
-		}
-		if err := s.KeepToken(*cfg.NextToken); err != nil {
-			return pump.Ack{}, fmt.Errorf("keep the next token: %w", err)
-		}
-		cfg.NextToken = nil
+// replaceToken stores the next token. A peer that has proven a single-use token must bring one.
+// Handshakes can overlap, so KeepToken decides which of them has used the token.
+func (s *Server) replaceToken(l *link, next *pump.Token) error {
+	switch {
+	case next == nil && l.ours.Flags&pump.FlagSingleUse != 0:
+		return errors.New("the token works once, so the shim must send the next one")
+	case next == nil:
+		return nil
+	case s.KeepToken == nil:
+		return errors.New("there is no place to keep the next token")
 	}
+	if err := s.KeepToken(*next); err != nil {
+		return fmt.Errorf("keep the next token: %w", err)
+	}
+	return nil
+}
+
+// configure applies the configuration.
+func (s *Server) configure(ctx context.Context, cfg pump.LinkConfig) (pump.Ack, error) {
 	ack, err := s.Handler.Configure(ctx, cfg)
 	if err != nil {
 		return pump.Ack{}, fmt.Errorf("configure %s: %w", cfg.Link, err)
