@@ -8,6 +8,8 @@ package offline
 const (
 	// Unreached: the agent does not answer. The shim dials on.
 	Unreached = "unreached"
+	// Stopped: the agent has ended in order, as it does when its child shuts down. The shim dials on.
+	Stopped = "stopped"
 	// Link: the agent cannot configure or repair its link. The shim dials on.
 	Link = "link"
 	// Rebooted: the child has booted again, and needs a new token and generation. The shim has ended.

@@ -759,7 +759,7 @@ components:
       additionalProperties: false
       required: [cause, text]
       properties:
-        cause: {type: string, description: "unreached, link, rebooted, exited or failed; expect more"}
+        cause: {type: string, description: "unreached, stopped, link, rebooted, exited or failed; expect more"}
         text: {type: string, description: "for people; the child may have chosen it"}
     ActivityList:
       description: "The answer to GET /v1/activity."

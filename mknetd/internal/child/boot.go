@@ -17,6 +17,8 @@ const (
 	shimPause = 500 * time.Millisecond
 	// slowBoot is the time after which we tell the user what the shim waits for.
 	slowBoot = 30 * time.Second
+	// outageTime is how long a child is offline before we tell the user. A shutdown or new DNS servers take less.
+	outageTime = 5 * time.Second
 	// lastWordsTime lets a shim read the status that the agent has sent just before its machine ended.
 	lastWordsTime = time.Second
 	// lastWordsTimeOnline is that time while the shim still has its session. It exceeds the shim's keepalive.
@@ -34,10 +36,12 @@ type boot struct {
 	shim       *shim // nil between two shims
 	online     bool
 	wasOnline  bool
-	saidOnline bool   // and has not said "offline" since
-	reason     string // why the child is not online
-	linkFault  string // the last one that the user was told
-	exitStatus *int   // of the child's command
+	saidOnline bool             // and has not said "offline" since
+	saidFault  bool             // of the link, since the child was last online
+	reason     string           // why the child is not online
+	outage     <-chan time.Time // fires if the child stays offline
+	shutDown   bool             // the agent has ended its last session in order
+	exitStatus *int             // of the child's command
 }
 
 // supervise keeps a shim running until the boot is over. It returns nil if the child's command or
@@ -75,6 +79,8 @@ func (b *boot) supervise(ctx context.Context) error {
 			}
 			events = nil
 			nextShim = time.After(shimPause)
+		case <-b.outage:
+			b.sayOffline()
 		case <-slow:
 			if !b.wasOnline {
 				b.say("is not online yet: %s", b.reason)
@@ -95,20 +101,35 @@ func (b *boot) note(status shimStatus) {
 	if status.ExitStatus != nil {
 		b.exitStatus = status.ExitStatus
 	}
-	if b.online {
-		b.wasOnline = true
+	if status.Offline.Cause == offline.Stopped {
+		b.shutDown = true
 	}
-	if b.online && !b.saidOnline {
-		b.saidOnline = true
-		b.linkFault = ""
+	switch {
+	case b.online:
+		b.noteOnline()
+	case status.Offline.Cause == offline.Link && !b.saidFault:
+		b.saidFault = true
+		b.sayOffline()
+	case b.saidOnline && b.outage == nil:
+		b.outage = time.After(outageTime)
+	}
+}
+
+func (b *boot) noteOnline() {
+	if !b.saidOnline {
 		b.say("is online with the address %s", b.Endpoint.Address)
 	}
-	// A lost session alone is no news: a shutdown and new DNS servers end it too.
-	if status.Offline.Cause == offline.Link && b.linkFault == "" {
-		b.saidOnline = false
-		b.linkFault = status.Offline.Text
-		b.say("is offline: %s", b.linkFault)
-	}
+	b.wasOnline = true
+	b.saidOnline = true
+	b.saidFault = false
+	b.shutDown = false
+	b.outage = nil
+}
+
+func (b *boot) sayOffline() {
+	b.say("is offline: %s", b.reason)
+	b.saidOnline = false
+	b.outage = nil
 }
 
 // shimEnded follows the table of exit codes in spec/runtime.md. again is true if another shim helps.

@@ -71,7 +71,7 @@ func Front() (int, error) {
 		}
 	}
 	// Ctrl-C also reaches the launcher, and QEMU then ends with 0. The supervisor may see that first.
-	if got != nil && supervisor.status == 0 {
+	if got != nil && (supervisor.status == 0 || supervisor.status == statusCrashed) {
 		return signalStatus(got.(syscall.Signal)), nil
 	}
 	return supervisor.status, nil

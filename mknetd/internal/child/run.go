@@ -1,6 +1,7 @@
 package child
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -43,12 +44,15 @@ func (c Config) say(format string, args ...any) {
 	fmt.Fprintf(c.Messages, "mknetd: child %s %s\n", c.Endpoint.ContainerID, text)
 }
 
+// statusCrashed is the status of a child that has ended with no word from its agent.
+const statusCrashed = 122
+
 // errRebooted ends a boot after which the child has booted again with the same command line.
 var errRebooted = errors.New("the child has rebooted")
 
 // Run boots the child, and returns when it has ended. The status is that of the child's command if
-// the agent reports one, else that of the Machine or of the signal that has ended ctx. Call it on the
-// main thread.
+// the agent reports one, else that of the Machine or of the signal that has ended ctx. It is never 0
+// after a crash. Call Run on the main thread.
 func Run(ctx context.Context, cfg Config) (status int, err error) {
 	if err := followFront(); err != nil {
 		return 0, err
@@ -96,6 +100,11 @@ func runBoot(ctx context.Context, cfg Config) (int, error) {
 	if !b.wasOnline {
 		return 0, fmt.Errorf("%s, and the child was never online%s", text, bootHint)
 	}
-	cfg.say("has stopped without the status of a command: %s", text)
-	return status, nil
+	if b.shutDown {
+		cfg.say("has shut down: %s", text)
+		return status, nil
+	}
+	// QEMU, Firecracker and kerf report success also after a kernel panic.
+	cfg.say("has crashed, or was powered off without a shutdown: %s", text)
+	return cmp.Or(status, statusCrashed), nil
 }

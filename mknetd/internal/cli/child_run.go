@@ -35,8 +35,9 @@ kerf load. If the child reboots by itself, run starts it again with a new token.
 
 ` + targetHelp + `
 Exit status: that of the child's command, if mk-agent has started one, else that of the
-launcher; 128 plus a signal that ended run; 123 with --fail-on-denial; 125 run failed,
-or the child was never online.`
+launcher; 122 the child has crashed, or was powered off without a shutdown; 123 with
+--fail-on-denial; 125 run failed, or the child was never online; 128 plus a signal that
+ended run.`
 
 // childFlags are the flags of `mknetd child run`.
 type childFlags struct {

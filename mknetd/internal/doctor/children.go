@@ -28,6 +28,10 @@ var (
 		"the command of a child kernel has exited, so its shim has ended",
 		"stop the child and delete its endpoint, or boot it with a new token and a new sandbox generation",
 	}
+	agentStopped = childProblem{
+		"a child kernel does not answer mk-shim, because its mk-agent was stopped",
+		"start mk-agent in the child again; if the child has shut down, end its shim and delete its endpoint",
+	}
 	linkBroken = childProblem{
 		"mk-agent cannot configure the link of a child kernel",
 		"correct that in the child; the network then comes back by itself",
@@ -94,6 +98,7 @@ var (
 var reportedProblems = map[string]*childProblem{
 	offline.Rebooted: &childRebooted,
 	offline.Exited:   &commandExited,
+	offline.Stopped:  &agentStopped,
 	offline.Link:     &linkBroken,
 	offline.Failed:   &shimFailed,
 }

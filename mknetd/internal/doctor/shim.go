@@ -110,7 +110,7 @@ func (s ShimStatus) withReport(ctx context.Context, c *client.Client, ep endpoin
 		s.State = "dead" // also if the process lives on, as a runtime that embeds the shim does
 	case cause == "", s.State == "dead": // a shim that was killed has no last word
 		return s
-	case cause != offline.Unreached:
+	case cause != offline.Unreached && cause != offline.Stopped:
 		s.State = "offline"
 	default:
 		s.State = "connecting"

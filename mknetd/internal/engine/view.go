@@ -61,6 +61,7 @@ func (v View) LastHop(ctx context.Context, ep endpoint.Endpoint) (api.TraceStati
 // offlineCauses describes the causes that this release knows.
 var offlineCauses = map[string]string{
 	offline.Unreached: "the child's mk-agent does not answer",
+	offline.Stopped:   "the child's mk-agent was stopped",
 	offline.Link:      "the child's mk-agent cannot configure its link",
 	offline.Rebooted:  "the child has rebooted, and needs a new token and generation",
 	offline.Exited:    "the child's command has exited",

@@ -127,7 +127,7 @@ func TestReportsToAnOldDaemonAndAfterItsUpgrade(t *testing.T) {
 		s.reportSoon()
 		figures.mu.Lock()
 		defer figures.mu.Unlock()
-		if figures.offline.Cause != offline.Unreached {
+		if figures.offline.Cause != offline.Stopped {
 			return errors.New("the new mknetd has no cause")
 		}
 		return nil

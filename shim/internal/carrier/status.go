@@ -79,6 +79,9 @@ func (c *Carrier) setConnecting(err error) {
 	why := offlineWhileDialling(err)
 	c.mu.Lock()
 	was := c.status
+	if was.Offline.Cause == offline.Stopped && why.Cause == offline.Unreached {
+		why = was.Offline // it explains the failed dials, and tells a shutdown from a crash
+	}
 	c.status.enter(Connecting, why, err)
 	c.mu.Unlock()
 	// The errors of dials differ in details. Only the agent's reason is news.
@@ -121,6 +124,9 @@ func offlineWhileDialling(err error) api.Offline {
 	}
 	if closed, ok := closedWith(err, pump.LocalFault); ok {
 		return because(offline.Link, closed.Error())
+	}
+	if closed, ok := closedWith(err, pump.Shutdown); ok {
+		return because(offline.Stopped, closed.Error())
 	}
 	if err == nil || reconfigures(err) {
 		return api.Offline{}

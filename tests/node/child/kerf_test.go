@@ -105,7 +105,7 @@ func TestKerf(t *testing.T) {
 		v := newInstance(t, n).kerf(kernel)
 		v.awaitOnline()
 		netlab.Must(t, syscall.Kill(v.pid("agent.pid"), syscall.SIGKILL))
-		v.ends(0, "the instance has halted")
+		v.ends(122, "the instance has halted")
 		v.wantKerf("load", "start", "unload")
 	})
 	t.Run("start fails", func(t *testing.T) {

@@ -142,6 +142,17 @@ func TestRebootInPlaceGetsANewToken(t *testing.T) {
 	}
 }
 
+func TestHangingChildIsReported(t *testing.T) {
+	v := newVM(t, node.New(t), "web").boot("")
+	ep := v.awaitOnline()
+	agent := v.pid("agent.pid")
+	netlab.Must(t, syscall.Kill(agent, syscall.SIGSTOP))
+	v.await("stderr", "child web is offline: ", 1)
+	netlab.Must(t, syscall.Kill(agent, syscall.SIGCONT))
+	v.await("stderr", "child web is online", 2)
+	v.awaitPing(ep)
+}
+
 func TestEndsOfAChild(t *testing.T) {
 	n := node.New(t, "shimGrace: 1s")
 	t.Run("its command is missing", func(t *testing.T) {
@@ -153,7 +164,21 @@ func TestEndsOfAChild(t *testing.T) {
 		v := newVM(t, n, "crash").boot("")
 		v.awaitOnline()
 		netlab.Must(t, syscall.Kill(v.pid("agent.pid"), syscall.SIGKILL))
-		v.ends(0, "has stopped without the status of a command")
+		v.ends(122, "has crashed", "the launcher has ended with status 0")
+		v.leftNothing()
+	})
+	t.Run("it crashes while its command runs", func(t *testing.T) {
+		v := newVM(t, n, "job").boot("exec sleep 600")
+		v.awaitOnline()
+		netlab.Must(t, syscall.Kill(v.pid("agent.pid"), syscall.SIGKILL))
+		v.ends(122, "has crashed")
+		v.leftNothing()
+	})
+	t.Run("it shuts down", func(t *testing.T) {
+		v := newVM(t, n, "down").boot("")
+		v.awaitPing(v.awaitOnline())
+		netlab.Must(t, syscall.Kill(v.pid("agent.pid"), syscall.SIGTERM))
+		v.ends(0, "has shut down")
 		v.leftNothing()
 	})
 	t.Run("an operator deletes its endpoint", func(t *testing.T) {

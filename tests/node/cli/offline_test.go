@@ -85,6 +85,7 @@ func TestEachCommandShowsWhyAChildIsOffline(t *testing.T) {
 	n.BootWorkload(t, "veth", "pod", nil)
 	for _, c := range []struct{ cause, shim, doctor, trace string }{
 		{offline.Unreached, "connecting", "does not answer mk-shim", "mk-agent does not answer"},
+		{offline.Stopped, "connecting", "start mk-agent in the child again", "mk-agent was stopped"},
 		{offline.Link, "offline", "cannot configure the link", "cannot configure its link"},
 		{offline.Rebooted, "dead", "has rebooted", "has rebooted"},
 		{offline.Exited, "dead", "has exited", "has exited"},

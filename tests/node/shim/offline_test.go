@@ -50,6 +50,23 @@ func wantHealthy(t *testing.T, g *guest) {
 	g.n.DoctorSilent(t)
 }
 
+func TestTheHostSeesAStoppedAgent(t *testing.T) {
+	g := newGuest(t, node.New(t), "web")
+	g.boot(t)
+	g.startShim(t)
+	g.waitOnline(t)
+
+	netlab.Must(t, g.agent.Stop())
+	netlab.Eventually(t, node.Patience, func() error {
+		shown := netlab.Run(t, g.n.Shim, "stats", "-o", "json")
+		if !regexp.MustCompile(`"lastError": ".*unix:`).MatchString(shown) {
+			return fmt.Errorf("no dial has failed yet:\n%s", shown)
+		}
+		return nil
+	})
+	wantOnTheHost(t, g, "connecting", "stopped", "was stopped")
+}
+
 func TestTheHostSeesARebootAndASilentAgent(t *testing.T) {
 	n := node.New(t)
 	g := newGuest(t, n, "web")

@@ -152,6 +152,11 @@ func TestPanic(t *testing.T) {
 	h.start(h.edit(run, "-nodefaults", "-nodefaults -no-reboot"))
 	h.wait(125, "Kernel panic", "never online")
 
+	// QEMU ends with 0 here.
+	startServer(h, h.edit(run, "-nodefaults", "-nodefaults -no-reboot"))
+	h.try(inChild("echo c > /proc/sysrq-trigger"))
+	h.wait(122, "Kernel panic", "has crashed")
+
 	startServer(h, run)
 	h.try(inChild("echo c > /proc/sysrq-trigger"))
 	h.await("cat child.log", "has rebooted")
