@@ -100,10 +100,12 @@ race-unit: build-tests ## the tests of make test beside the programs' packages, 
 	@CGO_ENABLED=1 $(call tests,$(RACE_TESTS),mk-cni mknetd mk-agent shim spec internal,-race) | bin/tools/summary
 
 # The first test proves that a report fails a test. GLIBC_TUNABLES turns rseq off, because mk-shim's
-# seccomp filter refuses that call, and glibc would then end the program.
+# seccomp filter refuses that call, and glibc would then end the program. The detector needs glibc,
+# so mk-agent is linked again, statically: it must start in an empty root.
 race-node: build-tests $(if $(filter test-slow,$(RACE_TESTS)),bin/other/mknetd) ## tests/node against programs that are built with the race detector
 	CGO_ENABLED=1 MKNET_REQUIRE=all go test -race $(TESTFLAGS) -run TestRace ./tests/lab/netlab
 	$(MAKE) build BIN=bin/race CGO_ENABLED=1 GOFLAGS='$(GOFLAGS) -race'
+	CGO_ENABLED=1 go build -race -ldflags '$(LDFLAGS) -linkmode external -extldflags -static' -o bin/race/ ./mk-agent
 	@cd bin/race && for other in ../*; do [ $$other = ../race ] || [ -e $${other#../} ] || ln -sf $$other .; done
 	@MKNET_PROGRAMS=bin/race GLIBC_TUNABLES=glibc.pthread.rseq=0 $(call tests,$(RACE_TESTS),tests/node) | bin/tools/summary
 

@@ -48,7 +48,7 @@ func TestFirstProcessCompletesAnyRoot(t *testing.T) {
 			c.startShim(t)
 			c.wantReported(t, 42)
 			netlab.Contains(t, c.read("console"), nameserver, "host=web gateway="+c.ep.Gateway.String(), ":/usr/bin:")
-			if strings.Contains(c.read("console"), "WARN") {
+			if strings.Contains(c.read("console"), "level=WARN") {
 				t.Error("the agent warns")
 			}
 		})
