@@ -30,8 +30,8 @@ func TestRulesGetTheirComments(t *testing.T) {
 				}
 				s.flows.Wait()
 
-				s.restart(t, programs(t, release).Daemon)
-				s.checkKept(t)
+				s.goBack(t, programs(t, release).Daemon)
+				s.startChildFlows(t)
 				s.flows.Wait()
 				s.restart(t, s.today.Daemon)
 				s.stopFlows()

@@ -80,10 +80,7 @@ func (s *site) goBackTo(t *testing.T, release string) {
 	if s.release == firstRelease { // the second release's mk-cni cannot read its cache
 		s.Programs.CNI = s.today.CNI
 	}
-	// Release 0.2 takes today's rules for damage, and resets the connections of children.
-	s.childFlows.Stop()
-	s.flows.Pause(func() { s.restart(t, s.Daemon) })
-	s.checkKept(t)
+	s.goBack(t, s.Daemon)
 	netlab.MustPing(t, child.Namespace, netlab.InternetAddr)
 	child.Halt(t)
 	s.del(t, "web-new", "kid-new")
