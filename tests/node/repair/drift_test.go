@@ -162,12 +162,12 @@ func TestCheckPassesAfterAManualFix(t *testing.T) {
 	n.DoctorSilent(t)
 }
 
-// connect opens a connection from a namespace to a new server.
+// connect opens a connection from a namespace to a new server, which sends no keepalives.
 func connect(t *testing.T, from, to *netlab.Namespace, address string) (client, server net.Conn) {
 	t.Helper()
 	var l net.Listener
 	var err error
-	to.Do(t, func() { l, err = net.Listen("tcp4", address) })
+	to.Do(t, func() { l, err = (&net.ListenConfig{KeepAlive: -1}).Listen(t.Context(), "tcp4", address) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -194,7 +194,8 @@ func arrives(from, to net.Conn, limit time.Duration) error {
 	return err
 }
 
-// Without data path and rules, a child reaches the host. The repair ends this connection.
+// Without data path and rules, a child reaches the host. The repair ends this connection while
+// the host is silent. A packet of the host would count as its own connection to the child, which is allowed.
 func TestForbiddenConnectionEndsWithTheRepair(t *testing.T) {
 	n := node.Prepare(t)
 	sum := sha256.Sum256([]byte(n.Dir + "/state"))
