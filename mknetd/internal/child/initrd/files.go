@@ -60,6 +60,9 @@ func parseAddition(text string) (addition, error) {
 	if isSpecial(add.info) {
 		return add, errors.New("it is neither a file nor a directory\n  -> save its content in a file, and add that")
 	}
+	if !add.info.IsDir() && strings.HasSuffix(text, "/") { // into that directory, as with cp(1)
+		add.target = filepath.Join(add.target, filepath.Base(source))
+	}
 	add.source, err = absolute(source)
 	return add, err
 }

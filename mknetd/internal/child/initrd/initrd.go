@@ -63,7 +63,10 @@ func Plan(options Options) (*Archive, error) {
 }
 
 func (a *Archive) warn(format string, args ...any) {
-	a.Warnings = append(a.Warnings, fmt.Sprintf(format, args...))
+	text := fmt.Sprintf(format, args...)
+	if !slices.Contains(a.Warnings, text) { // an added program may also be the command
+		a.Warnings = append(a.Warnings, text)
+	}
 }
 
 func (a *Archive) addAgent() error {
@@ -121,6 +124,9 @@ func (a *Archive) addProgram(name string) (string, error) {
 	if added := a.findAdded(name); added != nil {
 		if added.source == "" {
 			return name, nil
+		}
+		if added.mode&0o111 == 0 {
+			return "", fmt.Errorf("the command %q is not executable\n  -> run chmod +x on it", added.source)
 		}
 		return name, a.addDependencies(added.source, added.path)
 	}

@@ -101,6 +101,20 @@ func mustRefuse(t *testing.T, options Options, want string) {
 	}
 }
 
+func TestTargetWithASlashIsADirectory(t *testing.T) {
+	dir := t.TempDir()
+	file := writeFile(t, dir+"/file", "text")
+	root := unpack(t, build(t, Options{Add: []string{file + "=/etc/", dir + "=/app/"}}))
+	mustHold(t, root+"/etc/file", "text")
+	mustHold(t, root+"/app/file", "text")
+}
+
+func TestAddedCommandMustBeExecutable(t *testing.T) {
+	script := writeFile(t, t.TempDir()+"/script", "#!/bin/sh")
+	check(t, os.Chmod(script, 0o644))
+	mustRefuse(t, Options{Command: []string{"/app"}, Add: []string{script + "=/app"}}, "is not executable")
+}
+
 func TestLayout(t *testing.T) {
 	archive := build(t, Options{Command: []string{"/not/here", "a b", "", "$(x)\n\"é"}})
 	root := unpack(t, archive)
@@ -228,7 +242,7 @@ func TestBadInput(t *testing.T) {
 		`two files for "/a"`:          {Add: []string{file + "=/a", file + "=/a"}},
 		`two files for "/init"`:       {Add: []string{file + "=/init"}},
 		`"/a" cannot be both`:         {Add: []string{file + "=/a", file + "=/a/b"}},
-		`"/" cannot be both`:          {Add: []string{file + "=/"}},
+		`"/" cannot be both`:          {Add: []string{file + "=/."}},
 		"the command is empty":        {Command: []string{""}},
 		"not UTF-8":                   {Command: []string{"ls", "\xff"}},
 		"permission denied":           {Command: []string{dir + "/text"}},
