@@ -2,6 +2,7 @@ package initrd
 
 import (
 	"debug/elf"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -19,6 +20,7 @@ type object struct {
 	class          elf.Class
 	interpreter    string
 	needed         []string
+	noSections     bool        // debug/elf then cannot read what it needs
 	runpath        []directory // for its own libraries
 	rpath          []directory // also for the libraries of those
 }
@@ -26,12 +28,29 @@ type object struct {
 // directory is a place to look for libraries. The paths differ for $ORIGIN of a moved program.
 type directory struct {
 	source, target string
-	cached         bool // the loader finds its libraries only through ldCache
+	cached         bool   // the loader finds its libraries only through ldCache
+	home           string // for a system directory: one that the loader searches without any configuration
 }
 
 const ldCache = "/etc/ld.so.cache"
 
-// readObject returns nil if the file is not ELF.
+// unwinder is the library that glibc loads at the first pthread_exit, pthread_cancel or backtrace.
+const unwinder = "libgcc_s.so.1"
+
+var errNoLibrary = errors.New("this host's loader does not find")
+
+func hasELFMagic(path string) bool {
+	file, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer file.Close()
+	magic := make([]byte, len(elf.ELFMAG))
+	_, err = io.ReadFull(file, magic)
+	return err == nil && string(magic) == elf.ELFMAG
+}
+
+// readObject returns nil if the file is not valid ELF.
 func readObject(source, target string) *object {
 	file, err := elf.Open(source)
 	if err != nil {
@@ -45,6 +64,7 @@ func readObject(source, target string) *object {
 			o.interpreter = strings.TrimRight(string(name), "\x00")
 		}
 	}
+	o.noSections = len(file.Sections) == 0
 	o.needed, _ = file.ImportedLibraries() // a static program has none
 	o.runpath = o.searchDirectories(file, elf.DT_RUNPATH)
 	if len(o.runpath) == 0 {
@@ -67,8 +87,7 @@ func (o *object) searchDirectories(file *elf.File, tag elf.DynTag) []directory {
 	return dirs
 }
 
-// addLibraries adds the loader of a program, and the libraries that it will load at the start. It
-// searches breadth first, in the order of ld.so(8).
+// addLibraries adds the loader of a program, and the libraries that it will load at the start.
 func (a *Archive) addLibraries(source, target string) error {
 	// $ORIGIN of a program is the directory of the file itself, not that of a link to it.
 	source, err := filepath.EvalSymlinks(source)
@@ -77,9 +96,11 @@ func (a *Archive) addLibraries(source, target string) error {
 	}
 	program := readObject(source, a.tree.resolve(target))
 	if program == nil {
+		if hasELFMagic(source) {
+			a.warn("%q is truncated or damaged, so the archive lacks its libraries", source)
+		}
 		return nil
 	}
-	loaded := map[string]bool{}
 	if program.interpreter != "" {
 		if a.findAdded(program.interpreter) != nil {
 			return nil // the user has added a system with its own libraries
@@ -87,8 +108,16 @@ func (a *Archive) addLibraries(source, target string) error {
 		if _, err := a.addHostPath(program.interpreter); err != nil {
 			return missingLibrary(program, program.interpreter)
 		}
-		loaded[filepath.Base(program.interpreter)] = true
+		if program.noSections {
+			a.warn("%q has no section headers, so the archive lacks its libraries: name them with --add", source)
+		}
 	}
+	return a.addNeeded(program)
+}
+
+// addNeeded searches breadth first, in the order of ld.so(8).
+func (a *Archive) addNeeded(program *object) error {
+	loaded := map[string]bool{filepath.Base(program.interpreter): true}
 	system := systemDirectories(program)
 	for queue := []*object{program}; len(queue) > 0; queue = queue[1:] {
 		user := queue[0]
@@ -102,11 +131,20 @@ func (a *Archive) addLibraries(source, target string) error {
 			}
 			loaded[name] = true
 			library, err := a.addLibrary(user, name, dirs)
+			if errors.Is(err, errNoLibrary) && program.interpreter == "" {
+				a.warn("%q needs %q, so the program that loads it must bring that", user.source, name)
+				continue
+			}
 			if err != nil {
 				return err
 			}
 			library.rpath = slices.Concat(library.rpath, user.rpath)
 			queue = append(queue, library)
+		}
+	}
+	if loaded["libc.so.6"] && !loaded[unwinder] {
+		if _, err := a.addLibrary(program, unwinder, system); !errors.Is(err, errNoLibrary) {
+			return err
 		}
 	}
 	return nil
@@ -135,7 +173,15 @@ func (a *Archive) addLibrary(user *object, name string, dirs []directory) (*obje
 		default:
 			_, err = a.addHostPath(source)
 		}
-		if err == nil && dir.cached {
+		if err != nil {
+			return nil, err
+		}
+		// The host's cache does not know an added library, and the child has no path file of musl.
+		unlisted := added != nil || isMusl(user)
+		switch {
+		case unlisted && dir.home != "":
+			err = a.linkLibrary(library, dir.home+"/"+name)
+		case dir.cached:
 			_, err = a.addHostPath(ldCache)
 		}
 		return library, err
@@ -143,31 +189,47 @@ func (a *Archive) addLibrary(user *object, name string, dirs []directory) (*obje
 	return nil, missingLibrary(user, name)
 }
 
-func missingLibrary(user *object, name string) error {
-	return fmt.Errorf("%q needs %q, which this host's loader does not find\n"+
-		"  -> install it, or add it with --add PATH=/usr/lib/NAME; if the child's image has it, use --append", user.source, name)
+// linkLibrary lets the loader find a library at path too.
+func (a *Archive) linkLibrary(library *object, path string) error {
+	if a.tree.find(path) != nil {
+		return nil
+	}
+	link := linkEntry(path, library.target)
+	link.placed = true
+	return a.put(link)
 }
 
-func isMusl(program *object) bool {
-	return strings.HasPrefix(filepath.Base(program.interpreter), "ld-musl-")
+func missingLibrary(user *object, name string) error {
+	return fmt.Errorf("%q needs %q, which %w\n"+
+		"  -> install it, or add it with --add PATH=/usr/lib/NAME; if the child's image has it, use --append",
+		user.source, name, errNoLibrary)
+}
+
+func isMusl(o *object) bool {
+	isLibc := func(name string) bool { return name == "libc.so" || strings.HasPrefix(name, "libc.musl-") }
+	return strings.HasPrefix(filepath.Base(o.interpreter), "ld-musl-") || slices.ContainsFunc(o.needed, isLibc)
 }
 
 // systemDirectories returns the directories that the loader of a program searches last.
 func systemDirectories(program *object) []directory {
 	builtIn := []string{"/lib64", "/usr/lib64", "/lib", "/usr/lib"}
-	if loader, err := filepath.EvalSymlinks(program.interpreter); err == nil {
+	home := "" // unknown for a library
+	if loader, err := filepath.EvalSymlinks(program.interpreter); err == nil && filepath.IsAbs(loader) {
 		// Such as /usr/lib/x86_64-linux-gnu.
-		home := filepath.Dir(loader)
+		home = filepath.Dir(loader)
 		builtIn = append([]string{strings.TrimPrefix(home, "/usr"), home}, builtIn...)
 	}
 	var dirs []directory
-	if !isMusl(program) {
+	if isMusl(program) {
+		home = "/usr/lib"
+		builtIn = append(builtIn, "/usr/local/lib")
+	} else {
 		for _, dir := range configuredDirectories("/etc/ld.so.conf", 0) {
-			dirs = append(dirs, directory{source: dir, target: dir, cached: !slices.Contains(builtIn, dir)})
+			dirs = append(dirs, directory{source: dir, target: dir, home: home, cached: !slices.Contains(builtIn, dir)})
 		}
 	}
 	for _, dir := range builtIn {
-		dirs = append(dirs, directory{source: dir, target: dir})
+		dirs = append(dirs, directory{source: dir, target: dir, home: home})
 	}
 	return dirs
 }

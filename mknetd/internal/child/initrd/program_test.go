@@ -3,6 +3,7 @@ package initrd
 import (
 	"encoding/json"
 	"os"
+	"strings"
 	"testing"
 
 	"mknet/internal/childboot"
@@ -95,6 +96,48 @@ func TestMissingLibrary(t *testing.T) {
 	options.Add = []string{dir + "/lib/libouter.so=/usr/lib/libouter.so", dir + "/lib/libinner.so.1=/usr/lib/libinner.so.1"}
 	if got := start(t, unpack(t, build(t, options))); got != "hello\n" {
 		t.Errorf("with the error's advice, the command printed %q", got)
+	}
+}
+
+func TestAddedLibrariesAreFound(t *testing.T) {
+	t.Parallel()
+	for _, compiler := range []string{"gcc", "musl-gcc"} {
+		dir := application(t, compiler, "-Wl,--disable-new-dtags,-rpath,/app")
+		for _, target := range []string{"/usr/lib", "/usr/local/lib", "/lib64", "/app"} {
+			t.Run(compiler+target, func(t *testing.T) {
+				options := Options{Command: []string{dir + "/bin/app"}}
+				for _, name := range []string{"/libouter.so", "/libinner.so.1"} {
+					options.Add = append(options.Add, dir+"/lib"+name+"="+target+name)
+				}
+				if got := start(t, unpack(t, build(t, options))); got != "hello\n" {
+					t.Errorf("the command printed %q", got)
+				}
+			})
+		}
+	}
+}
+
+func TestThreadCanExit(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	source := `void pthread_exit(void *); int main(void) { pthread_exit(0); }`
+	run(t, dir, []byte(source), "gcc", "-xc", "-", "-pthread", "-o", "app")
+	start(t, unpack(t, build(t, Options{Command: []string{dir + "/app"}})))
+}
+
+func TestUnreadableProgramGetsAWarning(t *testing.T) {
+	t.Parallel()
+	program, err := os.ReadFile("/bin/sh")
+	check(t, err)
+	truncated := string(program[:len(program)/2])
+	clear(program[40:48]) // e_shoff
+	clear(program[60:64]) // e_shnum, e_shstrndx
+	for name, content := range map[string]string{"truncated": truncated, "without sections": string(program)} {
+		archive, err := plan(t, Options{Command: []string{writeFile(t, t.TempDir()+"/app", content)}})
+		check(t, err)
+		if len(archive.Warnings) != 1 || !strings.Contains(archive.Warnings[0], "lacks its libraries") {
+			t.Errorf("%s: got the warnings %q", name, archive.Warnings)
+		}
 	}
 }
 
