@@ -157,7 +157,9 @@ func (r *runner) wait() (status int, ended bool, err error) {
 			}
 		case sig := <-r.signals:
 			if status, stop := r.handle(sig.(syscall.Signal)); stop {
-				return status, false, nil
+				// The command has not started. A host that has seen the child online must not report success.
+				wasOnline := r.network.agent.Gateway().IsValid()
+				return status, wasOnline && len(r.command) > 0, nil
 			}
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	data "mknet/shim/pump"
 	"mknet/shim/transport"
 	"mknet/spec/endpoint"
 	"mknet/spec/pump"
@@ -55,6 +56,7 @@ type Server struct {
 	Timeout       time.Duration // of one handshake; default DefaultTimeout
 	MaxHandshakes int           // for privileged peers, and as many for others; default DefaultMaxHandshakes
 
+	keeping sync.Mutex // held during KeepToken
 	mu      sync.Mutex
 	running map[string]*tenure                      // by link
 	waiting map[endpoint.Generation]*latencyWaiting // sessions that wait for their second lane
@@ -64,10 +66,10 @@ type Server struct {
 // Serve accepts peers until ctx ends, which is no error, or the listener fails. It returns
 // when the listener is closed and every session has ended.
 func (s *Server) Serve(ctx context.Context, l net.Listener) error {
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithCancelCause(ctx)
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	defer cancel()
+	defer cancel(nil)
 	stop := context.AfterFunc(ctx, func() { _ = l.Close() })
 	defer func() {
 		if stop() {
@@ -90,7 +92,10 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 			sleep(ctx, 50*time.Millisecond)
 			continue
 		case err != nil:
-			return fmt.Errorf("accept on %s: %w", l.Addr(), err)
+			err = fmt.Errorf("accept on %s: %w", l.Addr(), err)
+			// Without a reason, the shims would take this for an orderly shutdown.
+			cancel(&data.StopError{Reason: pump.LocalFault, Text: pump.Printable(err.Error())})
+			return err
 		}
 		slots := places[transport.Privileged(conn.RemoteAddr())]
 		select {

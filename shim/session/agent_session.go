@@ -100,6 +100,8 @@ func (s *Server) replaceToken(l *link, next *pump.Token) error {
 	case s.KeepToken == nil:
 		return errors.New("there is no place to keep the next token")
 	}
+	s.keeping.Lock()
+	defer s.keeping.Unlock()
 	if err := s.KeepToken(*next); err != nil {
 		return fmt.Errorf("keep the next token: %w", err)
 	}

@@ -253,6 +253,25 @@ func TestSingleUseTokenIsReplaced(t *testing.T) {
 	a.stop(t)
 }
 
+func TestFailedListenerIsNoShutdown(t *testing.T) {
+	l, dial := unixListener(t)
+	a := startAgent(t, l, nil)
+	s, err := testClient(t, dial).Open(t.Context(), testOffer())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	wait(t, "session", a.running)
+	l.Close()
+	cause := wait(t, "end of the session", a.ended)
+	if stop, ok := errors.AsType[*data.StopError](cause); !ok || stop.Reason != pump.LocalFault {
+		t.Errorf("the session has ended with %v, want a local fault", cause)
+	}
+	if err := wait(t, "end of Serve", a.served); err == nil {
+		t.Error("Serve reports no error")
+	}
+}
+
 func TestOpenEndsWithItsContext(t *testing.T) {
 	p := newPipes()
 	ctx, cancel := context.WithCancelCause(t.Context())

@@ -17,7 +17,7 @@ const (
 	shimPause = 500 * time.Millisecond
 	// slowBoot is the time after which we tell the user what the shim waits for.
 	slowBoot = 30 * time.Second
-	// outageTime is how long a child is offline before we tell the user. A shutdown or new DNS servers take less.
+	// outageTime is how long a child is offline before we tell the user. A new session usually takes less.
 	outageTime = 5 * time.Second
 	// lastWordsTime lets a shim read the status that the agent has sent just before its machine ended.
 	lastWordsTime = time.Second

@@ -51,8 +51,8 @@ const statusCrashed = 122
 var errRebooted = errors.New("the child has rebooted")
 
 // Run boots the child, and returns when it has ended. The status is that of the child's command if
-// the agent reports one, else that of the Machine or of the signal that has ended ctx. It is never 0
-// after a crash. Call Run on the main thread.
+// the agent reports one, else that of the Machine or of the signal that has ended ctx. It is 0 only if
+// the agent has ended in order. Call Run on the main thread.
 func Run(ctx context.Context, cfg Config) (status int, err error) {
 	if err := followFront(); err != nil {
 		return 0, err
