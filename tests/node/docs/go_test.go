@@ -27,14 +27,16 @@ func buildProgram(t *testing.T, page string) string {
 	root, err := filepath.Abs(repository)
 	netlab.Must(t, err)
 	dir := t.TempDir()
+	// `go mod tidy` would copy mknet's requirements, but a private host cannot reach the module proxy.
+	tidied := strings.Replace(netlab.Run(t, "cat", root+"/go.mod"), "module mknet", "module example", 1)
 	for name, text := range map[string]string{
-		"go.mod":  "module example\ngo 1.26\n" + strings.Replace(Blocks(t, root+"/spec/go.md", "", "gomod"), "../mknet", root, 1),
-		"go.sum":  netlab.Run(t, "cat", root+"/go.sum"), // a private host cannot reach the checksum database
+		"go.mod":  tidied + "\n" + strings.Replace(Blocks(t, root+"/spec/go.md", "", "gomod"), "../mknet", root, 1),
+		"go.sum":  netlab.Run(t, "cat", root+"/go.sum"),
 		"main.go": Blocks(t, root+"/"+page, "", "go"),
 	} {
 		netlab.Must(t, os.WriteFile(dir+"/"+name, []byte(text), 0o600))
 	}
-	netlab.Must(t, succeeds("go", "build", "-C", dir, "-mod=mod", "."))
+	netlab.Must(t, succeeds("go", "build", "-C", dir, "."))
 	return dir + "/example"
 }
 
