@@ -25,7 +25,8 @@ const (
 	lastWordsTimeOnline = 10 * time.Second
 )
 
-const bootHint = "\n  -> read the child's console. Its initramfs needs mk-agent and modules: see mknetd child initrd --help"
+const bootHint = "\n  -> read the launcher's output and the child's console. " +
+	"If mk-agent or a module is missing, see mknetd child initrd --help"
 
 // boot is one boot of the child, with its shims.
 type boot struct {

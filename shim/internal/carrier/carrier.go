@@ -69,8 +69,9 @@ type Carrier struct {
 	revoked atomic.Bool
 
 	// Only Run uses these.
-	withoutDNS bool      // the agent has refused it
-	dnsRead    time.Time // when a new session last asked mknetd for the servers
+	withoutDNS  bool           // the agent has refused it
+	dnsRead     time.Time      // when a new session last asked mknetd for the servers
+	dialFailure transport.Kind // of the last attempt; empty if its dial has worked
 
 	mu     sync.Mutex
 	status Status

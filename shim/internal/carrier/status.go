@@ -9,6 +9,7 @@ import (
 	"mknet/internal/offline"
 	data "mknet/shim/pump"
 	"mknet/shim/session"
+	"mknet/shim/transport"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/pump"
@@ -84,9 +85,15 @@ func (c *Carrier) setConnecting(err error) {
 	}
 	c.status.enter(Connecting, why, err)
 	c.mu.Unlock()
-	// The errors of dials differ in details. Only the agent's reason is news.
+	// The errors of dials differ in details. Only their kind and the agent's reason are news.
+	var kind transport.Kind
+	if dial, ok := errors.AsType[*transport.DialError](err); ok {
+		kind = dial.Kind
+	}
+	newKind := kind != c.dialFailure
+	c.dialFailure = kind
 	newReason := why.Cause == offline.Link && why.Text != was.Offline.Text
-	if was.State != Connecting || why.Cause != was.Offline.Cause || newReason {
+	if was.State != Connecting || why.Cause != was.Offline.Cause || newKind || newReason {
 		c.announce()
 	}
 }

@@ -3,7 +3,9 @@ package carrier
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -41,6 +43,19 @@ func TestEndsWithTheAgentsCommand(t *testing.T) {
 		if _, ok := closedWith(err, pump.Exited); !ok || got != want || last.Offline.Cause != offline.Exited {
 			t.Errorf("text %q: ended with %v, status %d, %+v; want status %d", text, err, got, last.Offline, want)
 		}
+	}
+}
+
+// A VMM makes its socket after the first dial. A runtime must not go on saying that it is missing.
+func TestAnotherKindOfFailedDialIsAnnounced(t *testing.T) {
+	var announced []string
+	var c *Carrier
+	c = New(Config{Changed: func() { announced = append(announced, c.Status().Offline.Text) }})
+	for i, kind := range []transport.Kind{transport.NoDevice, transport.NoDevice, transport.Refused, transport.Refused} {
+		c.setConnecting(&transport.DialError{Kind: kind, Err: fmt.Errorf("attempt %d", i)})
+	}
+	if len(announced) != 2 || !strings.Contains(announced[1], "refused") {
+		t.Errorf("announced %q, want each kind once", announced)
 	}
 }
 
