@@ -72,7 +72,7 @@ func boot(kernelArgs []string) (args []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	args = append([]string{"run", "--"}, command...)
+	args = slices.Concat([]string{"run", logLevelFlag(line), "--"}, command)
 	if !initramfs {
 		return args, nil
 	}
@@ -86,7 +86,7 @@ func boot(kernelArgs []string) (args []string, err error) {
 	}
 	err = enterRoot(ctx, root, log)
 	if err == nil && len(command) == 0 {
-		err = becomeInit(ctx, cmp.Or(line.Value("init"), "/sbin/init"), kernelArgs, log)
+		err = becomeInit(ctx, line, kernelArgs, log)
 	}
 	switch {
 	case ctx.Err() != nil:
@@ -95,6 +95,14 @@ func boot(kernelArgs []string) (args []string, err error) {
 		return nil, &coded{exitFailed, err}
 	}
 	return args, nil
+}
+
+// logLevelFlag follows the kernel's word quiet, because the log shares the console with the command.
+func logLevelFlag(line cmdline.Line) string {
+	if slices.Contains(line.Parameters, "quiet") {
+		return "--log-level=warn"
+	}
+	return "--log-level=info"
 }
 
 // bootCommand returns the command of the kernel command line or of the archive, if there is one.
@@ -127,8 +135,9 @@ func enterRoot(ctx context.Context, root *rootfs.Root, log *slog.Logger) error {
 }
 
 // becomeInit starts a second agent, waits for its network, and replaces this process by the
-// program at path. It returns only after an error.
-func becomeInit(ctx context.Context, path string, args []string, log *slog.Logger) error {
+// root's init. It returns only after an error.
+func becomeInit(ctx context.Context, line cmdline.Line, args []string, log *slog.Logger) error {
+	path := cmp.Or(line.Value("init"), "/sbin/init")
 	if err := unix.Access(path, unix.X_OK); err != nil {
 		return fmt.Errorf("init %q of the root file system: %w (name another with init=, or a command after --)", path, err)
 	}
@@ -137,7 +146,7 @@ func becomeInit(ctx context.Context, path string, args []string, log *slog.Logge
 		return err
 	}
 	// The path of this program is in the initramfs, which is out of reach now.
-	agent := exec.Command("/proc/self/exe", "run", "--"+besideInitFlag)
+	agent := exec.Command("/proc/self/exe", "run", logLevelFlag(line), "--"+besideInitFlag)
 	agent.Args[0] = "mk-agent"
 	agent.Stderr = os.Stderr
 	agent.ExtraFiles = []*os.File{readyEnd}

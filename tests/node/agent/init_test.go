@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"strings"
 	"syscall"
 	"testing"
 
@@ -29,6 +30,15 @@ func TestStartedByTheKernel(t *testing.T) {
 			c.wantReported(t, tt.want)
 		})
 	}
+	t.Run("quiet leaves the console to the command", func(t *testing.T) {
+		c := newChild(t, n)
+		c.boot(t, "cmdline 'quiet "+listen+"-- echo result'; start /init echo result")
+		c.startShim(t)
+		c.wantExit(t, 0)
+		if console := c.read("console"); !strings.Contains(console, "result\n") || strings.Contains(console, "level=") {
+			t.Error("the console must have the command's output, and no log")
+		}
+	})
 	t.Run("no command", func(t *testing.T) {
 		c := newChild(t, n)
 		c.boot(t, "cmdline "+listen+"; start /init")
