@@ -77,6 +77,7 @@ func (a *Archive) addFiles() error {
 		if err != nil {
 			return fmt.Errorf("--add %q: %w", text, err)
 		}
+		a.warnOfRelativePath(text, add.target)
 		if !add.info.IsDir() {
 			programs = append(programs, add)
 		}
@@ -88,6 +89,19 @@ func (a *Archive) addFiles() error {
 		}
 	}
 	return nil
+}
+
+// warnOfRelativePath warns if an argument of the command names an addition as the host's shell does.
+func (a *Archive) warnOfRelativePath(text, target string) {
+	path := filepath.Clean(text)
+	if len(a.options.Command) == 0 || filepath.IsAbs(path) || filepath.Join("/", path) == target {
+		return
+	}
+	for _, word := range a.options.Command[1:] {
+		if strings.HasPrefix(filepath.Clean(word)+"/", path+"/") {
+			a.warn("the command starts in /, so it will not find %q: the child has %q at %q", word, text, target)
+		}
+	}
 }
 
 // addAddition returns the path in the child.

@@ -109,6 +109,18 @@ func TestTargetWithASlashIsADirectory(t *testing.T) {
 	mustHold(t, root+"/app/file", "text")
 }
 
+func TestRelativePathInTheCommandIsNamed(t *testing.T) {
+	t.Chdir(t.TempDir())
+	writeFile(t, "jobs/one", "text")
+	for add, want := range map[string]int{"jobs/one": 1, "./jobs/": 1, "jobs=/jobs": 0} {
+		archive, err := plan(t, Options{Command: []string{"cat", "./jobs/one"}, Add: []string{add}})
+		check(t, err)
+		if len(archive.Warnings) != want {
+			t.Errorf("--add %s: got %q, want %d warnings", add, archive.Warnings, want)
+		}
+	}
+}
+
 func TestAddedCommandMustBeExecutable(t *testing.T) {
 	script := writeFile(t, t.TempDir()+"/script", "#!/bin/sh")
 	check(t, os.Chmod(script, 0o644))
