@@ -19,8 +19,8 @@ The child reaches only the domains that you allow. Afterwards run lists what was
 
   mknetd child initrd -- /app/server > child.cpio
   mknetd child run web --agent vsock://7:1023 --allow example.org -p 8080:80 -- \
-      qemu-system-x86_64 -m 256 -nographic -device vhost-vsock-pci,guest-cid=7 \
-      -kernel vmlinuz -initrd child.cpio -append 'console=ttyS0 quiet {cmdline}'
+      qemu-system-x86_64 -m 256 -nographic -no-reboot -device vhost-vsock-pci,guest-cid=7 \
+      -kernel vmlinuz -initrd child.cpio -append 'console=ttyS0 quiet panic=-1 {cmdline}'
   mknetd child run web --kerf --allow example.org -- \
       --kernel=vmlinuz --initrd=child.cpio
 
