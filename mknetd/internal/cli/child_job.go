@@ -16,13 +16,11 @@ import (
 	"mknet/mknetd/internal/flows/report"
 	"mknet/mknetd/internal/kernel/caller"
 	"mknet/mknetd/internal/kernel/loopback"
+	"mknet/mknetd/internal/policy"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
 )
-
-// childNetwork is the network name of the endpoints of `mknetd child run`.
-const childNetwork = "child"
 
 const childMode = endpoint.Multikernel
 
@@ -141,7 +139,7 @@ func errNameTaken(name string) error {
 // request returns the ADD for the child, without its namespace.
 func (j *childJob) request(ctx context.Context, c *client.Client) (specapi.CreateRequest, error) {
 	req := specapi.CreateRequest{
-		Attachment: endpoint.Attachment{Network: childNetwork, ContainerID: j.name, IfName: "eth0"},
+		Attachment: endpoint.Attachment{Network: policy.ChildNetwork, ContainerID: j.name, IfName: "eth0"},
 		RequestID:  strings.ToLower(rand.Text()),
 		Mode:       childMode,
 		HostAccess: endpoint.Deny,
@@ -152,7 +150,7 @@ func (j *childJob) request(ctx context.Context, c *client.Client) (specapi.Creat
 	if err != nil {
 		return req, err
 	}
-	if slices.ContainsFunc(namesakes, func(ep endpoint.Endpoint) bool { return ep.Network != childNetwork }) {
+	if slices.ContainsFunc(namesakes, func(ep endpoint.Endpoint) bool { return ep.Network != policy.ChildNetwork }) {
 		return req, errNameTaken(j.name)
 	}
 	// Without DNS in the request, the child follows the host's servers.

@@ -189,8 +189,11 @@ func (n *Node) closedPeers(path string, g *spec.SecurityGroup, ep endpoint.Endpo
 	return warnings
 }
 
-// RunNetwork is the network of `mknetd run`, which has no CNI configuration.
-const RunNetwork = "run"
+// The networks of `mknetd run` and `mknetd child run`. They have no CNI configuration.
+const (
+	RunNetwork   = "run"
+	ChildNetwork = "child"
+)
 
 func (n *Node) whyClosed(p netip.Prefix, ep endpoint.Endpoint) string {
 	const cure = " in the network's CNI configuration, and start the endpoint again"
@@ -200,6 +203,9 @@ func (n *Node) whyClosed(p netip.Prefix, ep endpoint.Endpoint) string {
 	switch {
 	case !p.IsValid() || !child && !noHost:
 	case links.OfContainerEngine(ep) && (p == ep.Subnet || p == ep.IPv6.Subnet): // the rule for its siblings
+	case ep.Mode.HasShim() && p.IsSingleIP() && p.Addr() == ep.Gateway: // such packets never reach the host's firewall
+	case narrow && ep.Network == ChildNetwork && n.hasHost(p, ep):
+		return "it is this host. For a server of this host, start the child with --allow localhost:PORT, and connect to its gateway"
 	case narrow && (ep.Network == RunNetwork || links.OfContainerEngine(ep)) && (slices.ContainsFunc(n.cfg.Metadata(), p.Contains) || n.hasHost(p, ep)):
 		return "it is this host or its metadata service. For a server of this host, allow localhost:PORT and connect to localhost"
 	case narrow && slices.ContainsFunc(n.cfg.Metadata(), p.Contains):
@@ -207,6 +213,10 @@ func (n *Node) whyClosed(p netip.Prefix, ep endpoint.Endpoint) string {
 	case narrow && noHost && n.hasHost(p, ep):
 		return "it is this host, and the endpoint has `hostAccess: deny`. Set `hostAccess: allow`" + cure + ". Its policy then limits what it reaches on the host"
 	case child && ep.PodAccess != endpoint.Allow && (inside(n.cfg.ChildPool) || inside(n.cfg.ChildPool6) || slices.ContainsFunc(n.cfg.PodPools, func(pool endpoint.Pool) bool { return inside(pool.Prefix) || inside(pool.Prefix6) })):
+		if ep.Network == ChildNetwork {
+			return "a child of `child run` reaches no other endpoint. Publish the other one's port on this host, " +
+				"start this child with --allow localhost:PORT, and connect to its gateway"
+		}
 		return "the endpoint has `podAccess: deny`. Set `podAccess: allow`" + cure
 	}
 	return ""

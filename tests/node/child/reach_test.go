@@ -96,6 +96,16 @@ func TestChildHasThePortsOfRun(t *testing.T) {
 	netlab.MustNotConnect(t, n.Internet, netlab.At(netlab.HostAddr, 8080))
 	netlab.MustNotConnect(t, n.Internet, netlab.At(ep.Address.String(), 80))
 
+	if out := n.Command("policy", "allow", "web", "203.0.113.1:80"); !strings.Contains(out, "changed") || strings.Contains(out, "closed") {
+		t.Errorf("the gateway's port is open, but policy allow says:\n%s", out)
+	}
+
+	// The warnings name a cure that child run has, and that cure works.
+	closed := netlab.At(ep.Address.String(), 80) + "," + netlab.At(netlab.HostAddr, 80)
+	sibling := newVM(t, n, "sibling").boot("curl -sS http://$MKNET_GATEWAY:8080", "--allow", closed+",localhost:8080")
+	sibling.ends(0, "Publish the other one's port", "it is this host. For a server")
+	netlab.Contains(t, sibling.read("stdout"), "the child's page")
+
 	second := newVM(t, n, "second").boot("true", "-p", "8080:80")
 	second.ends(125, "port 8080", "choose another port")
 	second.leftNothing()

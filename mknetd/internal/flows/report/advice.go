@@ -72,6 +72,8 @@ func (a *adviser) cure(f api.Flow) string {
 		a.hint("%s is the proxy in %s. Do not allow it, because it leads to every site", who, a.Proxies[proxy].Variable)
 	case f.Verdict == api.FlowDenied && strings.HasPrefix(f.Rule, "NetworkACL/"):
 		a.hint("%s has denied %s, and --allow cannot overrule a NetworkACL", textfile.Visible(f.Rule), who)
+	case f.Rule == flowlog.FirewallRule && a.Gateway.IsValid():
+		a.hint("the firewall closes %s to a child. For a server of this host, allow localhost:PORT and connect to the gateway", who)
 	case f.Rule == flowlog.FirewallRule:
 		a.hint("%s is this host or its metadata service, which stay closed. For a server of this host, allow localhost:PORT and connect to localhost", who)
 	case f.Rule == flowlog.ScanRule:
