@@ -36,7 +36,10 @@ func TestUpgradeOfContainers(t *testing.T) {
 	for _, release := range since(dockerRelease) {
 		t.Run(release, func(t *testing.T) {
 			n := node.Prepare(t)
-			t.Cleanup(func() { removePortmapChains(t) })
+			t.Cleanup(func() {
+				removePortmapChains(t)
+				n.AwaitRepair(t) // mknet's chains have gone too, and the node's last check needs them
+			})
 			today := n.Daemon
 			n.Daemon = programs(t, release).Daemon
 			n.Start(t)
