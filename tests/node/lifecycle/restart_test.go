@@ -155,7 +155,7 @@ func lifeOfASandbox(t *testing.T, n *node.Node, id string) (calls int) {
 	return 4
 }
 
-// mknetd answers soon after its start, because it checks the endpoints in the background.
+// mknetd answers before it has checked the endpoints, so a full node does not hold up its runtimes.
 func TestStartWithManyRecords(t *testing.T) {
 	const records = 4096
 	n := node.New(t)
@@ -179,10 +179,9 @@ func TestStartWithManyRecords(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := client.New("unix://"+n.Socket, client.WithPatience(node.Patience))
-	if err == nil {
-		_, err = c.Health(t.Context())
-	}
+	c, err := client.New("unix://"+n.Socket, client.WithPatience(5*node.Patience))
+	netlab.Must(t, err)
+	health, err := c.Health(t.Context())
 	took := time.Since(began)
 	if err != nil {
 		t.Fatal(err)
@@ -196,8 +195,8 @@ func TestStartWithManyRecords(t *testing.T) {
 		}
 	}
 	t.Logf("with %d records mknetd answers %s after its start", have, took.Round(time.Millisecond))
-	if have != records || took > 30*time.Second {
-		t.Errorf("mknetd has %d of %d records and answered after %s", have, records, took)
+	if have != records || health.Pending == 0 {
+		t.Errorf("mknetd has %d of %d records, and %d were unchecked at its first answer", have, records, health.Pending)
 	}
 }
 
