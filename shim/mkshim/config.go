@@ -47,7 +47,7 @@ type Config struct {
 	// By default Run waits as long as ctx and the binding last.
 	ConnectTimeout, ReconnectTimeout time.Duration
 
-	// OnStatus gets the status if State or the cause in Offline changes, and before Run returns. It is not
+	// OnStatus gets the status if State or the reason in Offline changes, and before Run returns. It is not
 	// called if Run refuses the Config or the token file. Calls do not overlap. Run waits for each,
 	// so return quickly.
 	OnStatus func(Status)
