@@ -9,7 +9,9 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"mknet/mknetd/internal/flows/report"
 	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 )
 
@@ -26,11 +28,33 @@ func (f *policyFlags) register(flags *pflag.FlagSet) {
 	flags.BoolVar(&f.learn, "learn", false, "allow all, and print the policy that the command needed; its own output goes to standard error")
 }
 
+// listFiles returns the files that decide what a later run may reach.
+func (f policyFlags) listFiles() []string {
+	// Scripts pass -f "$POLICY" with an empty variable.
+	return slices.DeleteFunc(slices.Clone(f.paths), func(path string) bool { return path == "" })
+}
+
+// opensNothing reports whether no flag allows a connection.
+func (f policyFlags) opensNothing() bool {
+	return len(f.allow) == 0 && len(f.listFiles()) == 0 && !f.learn
+}
+
 // runPolicy is the sum of all lists and files.
 type runPolicy struct {
 	spec      policy.SecurityGroupSpec
 	hostPorts []uint16
 	warnings  []string
+	learns    bool
+}
+
+// job returns all that a report needs to know before the command starts.
+func (s runPolicy) job(name string, dns endpoint.DNS) report.Job {
+	return report.Job{
+		Name:   name,
+		Spec:   s.spec,
+		Learns: s.learns,
+		Search: append(slices.Clone(dns.Search), dns.Domain),
+	}
 }
 
 // opener opens a file that the user has named, with a flag of os.OpenFile.
@@ -41,7 +65,7 @@ func (f policyFlags) policy(open opener) (sum runPolicy, _ error) {
 	if slices.Contains(f.paths, "-") {
 		return sum, errors.New("-f -: standard input is the command's, so name a file")
 	}
-	for _, path := range f.paths {
+	for _, path := range f.listFiles() {
 		file, err := open(path, os.O_RDONLY)
 		if err != nil {
 			return sum, err
@@ -58,6 +82,7 @@ func (f policyFlags) policy(open opener) (sum runPolicy, _ error) {
 		return sum, fmt.Errorf("--allow %w", err)
 	}
 	sum.spec.EgressDefault = cmp.Or(sum.spec.EgressDefault, policy.Reject)
+	sum.learns = f.learn
 	if f.learn { // with this rule, the records have the server name of each connection
 		sum.spec.EgressDefault = policy.Audit
 		if err := sum.addList(o, "*/private"); err != nil {

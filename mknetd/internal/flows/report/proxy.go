@@ -51,6 +51,11 @@ func (p Proxy) Gets(f api.Flow) bool {
 	return p.Host != "" && (strings.HasPrefix(siteOf(f.Name)+".", p.Host+".") || slices.Contains(f.OtherNames, p.Host))
 }
 
+func (p Proxy) isLocal() bool {
+	a, _ := netip.ParseAddr(p.Host)
+	return p.Host == "localhost" || a.IsLoopback() || a.IsUnspecified()
+}
+
 // Warning says what allowing the proxy means.
 func (p Proxy) Warning() string {
 	return fmt.Sprintf("%s names the proxy %s. If the command may reach it, it reaches every site that the proxy serves, and mknet sees none of these names. "+

@@ -23,7 +23,8 @@ type Job struct {
 	Relayed []Relayed
 	Gateway netip.Addr // of a child kernel, where it reaches the host's localhost
 
-	RefusedItself bool // it has probably tried a closed port of its own localhost
+	RefusedItself bool     // it has probably tried a closed port of its own localhost
+	RefusedPorts  []uint16 // closed TCP ports of its own localhost that it has tried, and that the host serves
 }
 
 // IsGateway reports whether a flow's peer stands for the host's localhost.
@@ -59,10 +60,7 @@ func Of(job Job) Report {
 		Localhost: append([]Relayed{}, job.Relayed...), Hints: []string{}, cures: map[string][]string{},
 	}
 	s.advise(&r)
-	// The hint must not lead to a proxy on the host's localhost.
-	if job.RefusedItself && job.Status != 0 && len(r.Denied) == 0 && len(job.Proxies) == 0 {
-		r.Hints = append(r.Hints, "a connection was refused, and the command has a localhost of its own. If it needs a server of this host, add --allow localhost:PORT")
-	}
+	r.Hints = append(r.Hints, job.localhostHints(len(r.Denied) > 0)...)
 	r.Allow = r.curesOf(r.Denied)
 	return r
 }

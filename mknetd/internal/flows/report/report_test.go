@@ -50,3 +50,14 @@ func TestProxies(t *testing.T) {
 		}
 	}
 }
+
+func TestRefusedPortsHaveTheirNumbers(t *testing.T) {
+	job := Job{RefusedPorts: []uint16{5432, 3128, 5432}}
+	if text := Of(job).Text(); !strings.HasSuffix(text, "add --allow localhost:3128,localhost:5432\n") {
+		t.Errorf("the hint is %q", text)
+	}
+	job.Proxies = Proxies([]string{"https_proxy=http://127.0.0.1:3128"})
+	if text := Of(job).Text(); strings.Contains(text, "3128") {
+		t.Errorf("the hint leads to the proxy: %q", text)
+	}
+}
