@@ -10,6 +10,9 @@ prefix=${PREFIX:-/usr/local}
 deploy/debian/preinst check "$prefix" "$to"
 old=$(ls "$to$prefix/sbin/mknetd" 2>/dev/null || true)
 install -D -m 755 -t "$to$prefix/sbin" bin/mknetd bin/mk-shim bin/mk-agent
+# Debian keeps sbin out of an ordinary user's PATH. On Arch and Fedora, sbin is a link to bin.
+[ -d "$to$prefix/bin" ] || install -d "$to$prefix/bin"
+[ "$to$prefix/bin" -ef "$to$prefix/sbin" ] || ln -sfnr "$to$prefix/sbin/mknetd" "$to$prefix/bin/mknetd"
 install -D -m 755 -t "$to/usr/lib/cni" bin/mk-cni
 ln -sfn mk-cni "$to/usr/lib/cni/multikernel"
 install -d "$to/usr/lib/netavark" # podman looks here, whatever the prefix is

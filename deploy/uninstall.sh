@@ -35,6 +35,7 @@ service stop
 "$prefix/sbin/mknetd" purge "$@" || { service start; exit 1; }
 service disable
 [ ! -d /run/systemd/system ] || systemctl stop mknetd-names || true # older releases have none
+remove "$prefix/bin/mknetd"
 for program in mknetd mk-shim mk-agent; do
 	remove "$prefix/sbin/$program" "$prefix/share/bash-completion/completions/$program"
 done

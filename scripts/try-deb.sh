@@ -25,6 +25,9 @@ start() { # like systemd
 }
 reached() { ping -c 1 -W 5 10.66.0.2; }
 
+useradd --create-home newcomer
+su - newcomer -c 'mknetd --version'
+
 start
 ip netns add web
 export CNI_CONTAINERID=web CNI_NETNS=/run/netns/web CNI_IFNAME=eth0 CNI_PATH=/opt/cni/bin
@@ -42,6 +45,7 @@ dpkg-deb --raw-extract "$package" /tmp/new
 sed -i 's/^Version: .*/&+new/' /tmp/new/DEBIAN/control
 dpkg-deb -Zgzip -z1 --build /tmp/new /tmp/new.deb
 dpkg --install /tmp/new.deb
+su - newcomer -c 'mknetd --version'
 kill -HUP $resolver
 kill $daemon && wait $daemon
 filtered

@@ -31,7 +31,9 @@ func followReadme(t *testing.T, more string) {
 	bin := filepath.Dir(netlab.Program(t, "mknetd"))
 	s := session{dir: t.TempDir()}
 	image, err := s.image()
-	err = errors.Join(err, s.run("cp", "-r", "/usr/lib/cni", s.dir), emptyFolders("/usr/local/sbin", "/usr/local/lib", "/usr/local/share", "/usr/lib/cni", "/opt", "/var/lib/containerd"),
+	err = errors.Join(err, s.run("cp", "-r", "/usr/lib/cni", s.dir),
+		emptyFolders("/usr/local/bin", "/usr/local/sbin", "/usr/local/lib", "/usr/local/share"),
+		emptyFolders("/usr/lib/cni", "/opt", "/var/lib/containerd"),
 		s.run("cp", "-r", s.dir+"/cni", "/usr/lib"))
 	if err != nil {
 		t.Fatal(err)
@@ -51,6 +53,7 @@ apt-get() { :; }
 nerdctl() { command nerdctl --data-root "$PWD/nerdctl" "$@"; }
 make() {
 	command make -C "$0" -o build "$@"
+	su - nobody -s /bin/sh -c 'mknetd --version'
 	mknetd serve &
 	until mknetd endpoints; do kill -0 $!; sleep 0.1; done
 	mknetd names 2>names.log &
@@ -64,7 +67,7 @@ trap - EXIT
 kill %1 %2
 wait
 command make -C "$0" uninstall || true # two folders are mount points here, and stay
-left=$(find /usr/local/sbin /usr/local/lib /usr/local/share /usr/lib/cni /opt /etc/cni /etc/mknetd /var/lib/mknet -mindepth 1 -iname '*mk*'; iptables-save | grep MK) || true
+left=$(find /usr/local/{,s}bin /usr/local/lib /usr/local/share /usr/lib/cni /opt /etc/cni /etc/mknetd /var/lib/mknet -mindepth 1 -iname '*mk*'; iptables-save | grep MK) || true
 [ -z "$left" ]
 `, filepath.Dir(bin), s.dir).CombinedOutput()
 	if err != nil {

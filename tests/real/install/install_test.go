@@ -25,15 +25,21 @@ const (
 	podmanPlugin = "/usr/lib/netavark/mknet"
 )
 
-// emptyHost keeps all changes of the scripts in memory.
-func emptyHost(t *testing.T) {
+// inMemory keeps all changes of these directories from the machine.
+func inMemory(t *testing.T, dirs ...string) {
 	t.Helper()
 	suite.Root(t)
-	for _, dir := range []string{"/etc", "/usr/lib", "/var/lib"} {
+	for _, dir := range dirs {
 		upper, work := "/run/upper"+dir, "/run/work"+dir
 		netlab.Must(t, errors.Join(os.MkdirAll(upper, 0o755), os.MkdirAll(work, 0o755)))
 		netlab.Must(t, unix.Mount("overlay", dir, "overlay", 0, "lowerdir="+dir+",upperdir="+upper+",workdir="+work))
 	}
+}
+
+// emptyHost keeps all changes of the scripts in memory.
+func emptyHost(t *testing.T) {
+	t.Helper()
+	inMemory(t, "/etc", "/usr/bin", "/usr/lib", "/var/lib")
 	netlab.Must(t, unix.Mount("tmpfs", "/opt", "tmpfs", 0, ""))
 	for _, dir := range []string{"/usr/lib/cni", "/usr/lib/netavark", "/etc/cni", "/etc/mknetd", "/etc/systemd/system", "/var/lib/cni", "/var/lib/mknet"} {
 		netlab.Must(t, os.RemoveAll(dir))
@@ -95,6 +101,25 @@ func TestPluginHasBothNames(t *testing.T) {
 	netlab.Run(t, "grep", "-x", "ExecStart="+prefix+"/sbin/mk-agent run", agent)
 	run(t, "uninstall.sh", true)
 	wantMissing(t, resolver, agent, "/opt/cni", "/usr/lib/cni/multikernel", prefix+"/sbin/mknetd", "/etc/mknetd", "/var/lib/mknet")
+}
+
+func TestLoginShellFindsMknetd(t *testing.T) {
+	emptyHost(t)
+	t.Setenv("PREFIX", "")
+	for _, layout := range []string{"true", "mkdir bin && ln -s bin sbin"} {
+		netlab.Must(t, unix.Mount("tmpfs", "/usr/local", "tmpfs", 0, "mode=755"))
+		netlab.Run(t, "sh", "-c", "cd /usr/local && "+layout)
+		for range 2 { // the second is an upgrade
+			netlab.Run(t, "sh", "-c", "umask 077 && ../../../deploy/install.sh")
+			netlab.Run(t, "su", "-", "nobody", "-s", "/bin/sh", "-c", "mknetd --version")
+		}
+		run(t, "uninstall.sh", true)
+		wantMissing(t, "/usr/local/bin/mknetd", "/usr/local/sbin/mknetd")
+	}
+	put(t, "/usr/local/other/bin/mknetd")
+	t.Setenv("PREFIX", "/usr/local/other")
+	run(t, "install.sh", false, "/usr/local/other/bin/mknetd")
+	wantUntouched(t, "/usr/local/other/bin/mknetd")
 }
 
 func TestRemovalWithDestdirKeepsTheMachine(t *testing.T) {

@@ -1,27 +1,15 @@
 package install
 
 import (
-	"os"
 	"os/exec"
 	"runtime"
 	"testing"
-
-	"golang.org/x/sys/unix"
-
-	"mknet/tests/lab/netlab"
-	"mknet/tests/lab/suite"
 )
 
 // dpkg can remove and purge the package whatever has happened to its files, and the unit
 // keeps the administrator's choice. `make systemd` adds a running systemd.
 func TestPackage(t *testing.T) {
-	suite.Root(t)
-	for _, dir := range []string{"/usr/sbin", "/usr/share"} {
-		upper, work := "/run/upper"+dir, "/run/work"+dir
-		netlab.Must(t, os.MkdirAll(upper, 0o755))
-		netlab.Must(t, os.MkdirAll(work, 0o755))
-		netlab.Must(t, unix.Mount("overlay", dir, "overlay", 0, "lowerdir="+dir+",upperdir="+upper+",workdir="+work))
-	}
+	inMemory(t, "/usr/sbin", "/usr/share")
 	emptyHost(t)
 	out, err := exec.Command("bash", "-euxc", `
 DPKG_DEB_COMPRESSOR_LEVEL=0 ../../../scripts/deb.sh ../../.. 1.0 "$0" /run/mknet.deb
@@ -32,7 +20,9 @@ gone() { [ -z "$(find /etc/mknetd /etc/systemd /var/lib/mknet* /var/lib/systemd 
 
 dpkg -i /run/mknet.deb
 /usr/lib/netavark/mknet info
+su - nobody -s /bin/sh -c 'mknetd --version'
 dpkg --remove mknet
+[ ! -L /usr/bin/mknetd ]
 [ ! -L /usr/lib/netavark/mknet ]
 dpkg -i /run/mknet.deb
 [ -e $enabled ]
@@ -51,7 +41,14 @@ dpkg --remove mknet
 rm -r /var/lib/mknet*
 said=$(dpkg --purge mknet 2>&1)
 [[ $said == *reboot* ]]
-gone`, runtime.GOARCH).CombinedOutput()
+gone
+
+cp /usr/sbin/{ldconfig,start-stop-daemon} /usr/bin # dpkg wants them in PATH
+mount --bind /usr/bin /usr/sbin # as on a system that has merged the two
+dpkg -i /run/mknet.deb
+su - nobody -s /bin/sh -c 'mknetd --version'
+dpkg --purge mknet
+[ ! -e /usr/bin/mknetd ]`, runtime.GOARCH).CombinedOutput()
 	if err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}
