@@ -13,7 +13,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"mknet/mknetd/internal/child"
-	"mknet/mknetd/internal/flows/report"
 	"mknet/mknetd/internal/kernel/caller"
 	"mknet/mknetd/internal/kernel/loopback"
 	"mknet/mknetd/internal/policy"
@@ -96,7 +95,7 @@ func (p *Program) superviseChild(ctx context.Context, j *childJob) (int, error) 
 	if err != nil {
 		return 0, err
 	}
-	if err := j.report.create(openForChild, j.reach.paths); err != nil {
+	if err := j.report.create(openForChild, j.reach.listFiles()); err != nil {
 		return 0, err
 	}
 	relay, err := j.openPorts(ctx, c, ns, ep)
@@ -105,13 +104,8 @@ func (p *Program) superviseChild(ctx context.Context, j *childJob) (int, error) 
 	}
 	p.explainReach(j, ep)
 
-	result := report.Job{
-		Name:    j.name,
-		Spec:    j.allowed.spec,
-		Learns:  j.reach.learn,
-		Gateway: ep.Gateway,
-		Search:  append(slices.Clone(ep.DNS.Search), ep.DNS.Domain),
-	}
+	result := j.allowed.job(j.name, ep.DNS)
+	result.Gateway = ep.Gateway
 	result.Status, err = child.Run(untilSignal, child.Config{
 		Endpoint:    ep,
 		Machine:     j.machine,
@@ -174,8 +168,7 @@ func (p *Program) explainReach(j *childJob, ep endpoint.Endpoint) {
 		fmt.Fprintf(p.Stderr, "mknetd: note: the child reaches this host's localhost:%d at its gateway, %s\n",
 			port, netip.AddrPortFrom(ep.Gateway, port))
 	}
-	hasList := len(j.reach.allow) > 0 || len(j.reach.paths) > 0 || j.reach.learn
-	if !hasList {
+	if j.reach.opensNothing() {
 		fmt.Fprintln(p.Stderr, "mknetd: note: without --allow, -f or --learn, the child can connect to nothing")
 	}
 }

@@ -25,10 +25,8 @@ func (p *Program) confine(ctx context.Context, c *client.Client, j *runJob) (int
 	}
 	defer box.Close()
 	p.warn(slices.Concat(j.allowed.warnings, box.Warnings, changedProgram(j.who, j.command.Args[0])))
-	result := report.Job{
-		Name: j.req.ContainerID, Spec: j.allowed.spec, Learns: j.reach.learn,
-		Search: append(j.req.DNS.Search, j.req.DNS.Domain), Proxies: p.warnOfProxies(j.command.Env),
-	}
+	result := j.allowed.job(j.req.ContainerID, j.req.DNS)
+	result.Proxies = p.warnOfProxies(j.command.Env)
 	relay, err := startRelay(j.account, box.Net, j.ports)
 	if err != nil {
 		return 0, err
