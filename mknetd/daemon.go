@@ -15,6 +15,7 @@ import (
 	"mknet/mknetd/internal/containers"
 	"mknet/mknetd/internal/doctor"
 	"mknet/mknetd/internal/engine"
+	"mknet/mknetd/internal/kernel/capability"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/netns"
@@ -98,6 +99,12 @@ func (d *daemon) Close() error {
 }
 
 func openDaemon(ctx context.Context, cfg config.Config, log *slog.Logger) (cli.Daemon, error) {
+	if err := capability.Check(capability.NetAdmin, capability.SysAdmin); err != nil {
+		return nil, err
+	}
+	if missing, ok := errors.AsType[*capability.Error](capability.CheckOnHost()); ok { // endpoints without a policy work
+		log.Warn("no policy can be enforced", "err", missing.What, "fix", missing.Cure)
+	}
 	st, err := openRecords(cfg, log)
 	if err == nil {
 		err = convertFiles(cfg, st, log)

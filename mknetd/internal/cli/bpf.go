@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mknet/mknetd/internal/kernel/capability"
 	"mknet/mknetd/internal/kernel/datapath"
 )
 
@@ -104,7 +105,7 @@ func (p *Program) dump(dir, name string, o dumpOptions) error {
 	if out.Limited {
 		fmt.Fprintf(p.Stderr, "mknetd: more entries match than --limit %d\n", o.limit)
 	} else if err != nil {
-		return err
+		return capability.Explain(err, capability.BPF)
 	}
 	if o.form == "" {
 		return nil

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mknet/mknetd/internal/child"
+	"mknet/mknetd/internal/kernel/capability"
 	"mknet/mknetd/internal/kernel/enclosure"
 	"mknet/spec/endpoint"
 )
@@ -93,6 +94,9 @@ func (p *Program) runChild(cmd *cobra.Command, f *childFlags, args []string) (in
 	}
 	if os.Geteuid() != 0 {
 		return 0, errors.New("only root can start a child: run it with sudo")
+	}
+	if err := capability.Check(capability.SysAdmin); err != nil { // for the child's namespace
+		return 0, err
 	}
 	if !child.IsSupervisor() {
 		status, err := child.Front()

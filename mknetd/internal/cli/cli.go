@@ -8,10 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"log/slog"
-	"os"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -107,21 +104,6 @@ func (p *Program) Run(ctx context.Context, args []string) int {
 		fmt.Fprintln(withPriority(p.Stderr, slog.LevelError), "mknetd:", message(err))
 	}
 	return status(err)
-}
-
-// message returns the text of an error, with the next step if there is one for all commands.
-func message(err error) string {
-	text := quote.Lines(err.Error())
-	var refused *specapi.Error
-	switch {
-	case errors.As(err, &refused):
-		text = strings.Replace(text, string(refused.Code)+": ", "", 1) // a code is for programs
-	case errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0:
-		text += "\n  -> run it as root"
-	case errors.Is(err, client.ErrUnreachable):
-		text += "\n  -> ask: mknetd doctor"
-	}
-	return text
 }
 
 // needCommand returns an error, because the subcommand is missing or unknown.

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/kernel/capability"
 	"mknet/mknetd/internal/names/resolver"
 )
 
@@ -42,7 +43,7 @@ func (p *Program) namesCommand() *cobra.Command {
 				Origin: origin, Log: log, Ready: func() { tellSystemd(log, "READY=1") }, MayReload: wouldResolve,
 			})
 			if err != nil {
-				return &exitError{status: ExitDiffers, err: err}
+				return &exitError{status: ExitDiffers, err: capability.Explain(err, capability.NetAdmin, capability.BPF)}
 			}
 			return nil
 		},

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mknet/mknetd/internal/kernel/capability"
 	"mknet/mknetd/internal/legacy/compat"
 	"mknet/spec/usage"
 )
@@ -38,7 +39,7 @@ func (p *Program) serveCommand() *cobra.Command {
 			defer stop()
 			context.AfterFunc(ctx, stop) // a second signal ends mknetd at once
 			if err := p.serve(ctx, cfg, newLogger(p.Stderr, cfg.Log)); err != nil {
-				return &exitError{status: ExitDiffers, err: err}
+				return &exitError{status: ExitDiffers, err: capability.Explain(err, capability.NetRaw)}
 			}
 			return nil
 		},
@@ -62,6 +63,7 @@ func (p *Program) purgeCommand() *cobra.Command {
 			}
 			say := func(what string) { fmt.Fprintln(p.Stdout, "removed", what) }
 			if err := p.Purge(cmd.Context(), cfg, newLogger(p.Stderr, cfg.Log), yes, say); err != nil {
+				err = capability.Explain(err, capability.NetAdmin, capability.SysAdmin)
 				return &exitError{status: ExitDiffers, err: err}
 			}
 			return nil

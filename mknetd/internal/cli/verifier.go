@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mknet/mknetd/internal/kernel/capability"
 	"mknet/mknetd/internal/kernel/datapath"
 )
 
@@ -21,7 +22,7 @@ func (p *Program) verifierCommand() *cobra.Command {
 				fmt.Fprintln(p.Stderr, "The programs load, but", err)
 				costs = []datapath.VerifierCost{}
 			} else if err != nil {
-				return &exitError{status: ExitDiffers, err: err}
+				return &exitError{status: ExitDiffers, err: capability.Explain(err, capability.NetAdmin, capability.BPF)}
 			}
 			return p.print(form, costs, func(w io.Writer) {
 				fmt.Fprintln(w, "PROGRAM\tINSTRUCTIONS\tLIMIT\tPERCENT")

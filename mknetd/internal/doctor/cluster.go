@@ -30,7 +30,7 @@ func adviceForPod(do string) string {
 	}
 	const logs = "kubectl -n kube-system logs -l app=mknet --prefix"
 	const rollout = "kubectl -n kube-system rollout restart daemonset mknet"
-	return strings.NewReplacer("journalctl -u mknetd", logs, "systemctl status mknetd, or run: mknetd serve", logs,
+	return strings.NewReplacer("journalctl -u mknetd", logs,
 		"mknetd config check && "+restartDaemon, rollout, restartDaemon, rollout, reloadResolver, rollout+"-names").Replace(do)
 }
 

@@ -29,7 +29,7 @@ func checkDaemon(_ context.Context, n *Node) []Finding {
 	if n.daemonErr == nil {
 		return nil
 	}
-	return one(n.daemonErr.Error()+". No container can start, running ones go on", "systemctl status mknetd, or run: mknetd serve")
+	return one(n.daemonErr.Error()+". No container can start, running ones go on", CureFor(n.daemonErr))
 }
 
 // remedies are solutions for the causes in GET /v1/daemon/health.

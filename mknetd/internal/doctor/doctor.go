@@ -142,9 +142,13 @@ func (n *Node) Run(ctx context.Context, only ...string) ([]Finding, error) {
 	if len(only) == 0 && n.daemonErr == nil { // this takes seconds on a full node, so it runs beside the other checks
 		go func() { _, _ = n.differences() }()
 	}
-	found := []Finding{}
+	found := checkCapabilities(only)
+	unprivileged := len(found) > 0
 	for _, c := range checks {
 		if len(only) > 0 && !slices.Contains(only, c.name) {
+			continue
+		}
+		if unprivileged && slices.Contains(needCapabilities, c.name) {
 			continue
 		}
 		checking, cancel := context.WithTimeout(ctx, checkLimit)

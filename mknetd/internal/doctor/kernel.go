@@ -39,7 +39,7 @@ func module(names string, options ...string) string {
 
 var (
 	tunFix       = module("tun", "TUN")
-	namespaceFix = "run doctor with CAP_SYS_ADMIN, on a kernel with CONFIG_NAMESPACES and CONFIG_NET_NS"
+	namespaceFix = "boot a kernel with CONFIG_NAMESPACES and CONFIG_NET_NS"
 	iptablesFix  = module("-a nft_compat ip_tables", "NETFILTER_XTABLES", "IP_NF_IPTABLES")
 )
 

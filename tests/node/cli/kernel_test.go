@@ -23,15 +23,6 @@ func TestDoctorProbesFeatures(t *testing.T) {
 		t.Errorf("the probes have left %q", left)
 	}
 
-	t.Run("the kernel refuses", func(t *testing.T) {
-		out, _ := netlab.Try("setpriv", "--bounding-set=-net_admin", n.Daemon, "doctor", "--config", n.Config, "--check", "kernel")
-		for _, want := range []string{"refuses a veth pair", "refuses an eBPF program on a link", "refuses nf_tables"} {
-			if !strings.Contains(out, want) {
-				t.Errorf("doctor does not say %q:\n%s", want, out)
-			}
-		}
-	})
-
 	t.Run("without the extensions of iptables", func(t *testing.T) {
 		used := map[string]bool{}
 		for _, m := range regexp.MustCompile(` -[mj] (\w+)`).FindAllStringSubmatch(netlab.Run(t, "iptables-save"), -1) {

@@ -1,0 +1,49 @@
+package cli
+
+import (
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/node"
+)
+
+func TestMissingCapabilityIsNamedFirst(t *testing.T) {
+	n := node.Prepare(t)
+	const container = "setpriv --bounding-set=-sys_admin,-net_admin,-bpf,-perfmon"
+	const rootless = "unshare --map-root-user --net"
+	for _, c := range []struct{ box, command, want string }{
+		{container, "serve", "CAP_NET_ADMIN and CAP_SYS_ADMIN"},
+		{container, "names", "CAP_NET_ADMIN and CAP_BPF"},
+		{container, "doctor", "CAP_NET_ADMIN and CAP_SYS_ADMIN"},
+		{container, "child run web --agent unix:///run/agent", "CAP_SYS_ADMIN"},
+		{"setpriv --bounding-set=-net_admin", "doctor --check kernel", "lacks CAP_NET_ADMIN here"},
+		{rootless, "doctor", "user namespace"},
+	} {
+		words := strings.Fields(c.box + " " + n.Daemon + " " + c.command + " --config " + n.Config)
+		said, err := exec.Command(words[0], words[1:]...).CombinedOutput()
+		out := string(said)
+		first, rest, _ := strings.Cut(out, "\n")
+		named := strings.Contains(first, c.want) && strings.Contains(rest, "--privileged")
+		if err == nil || !named || strings.Contains(out, "CONFIG_") {
+			t.Errorf("%s mknetd %s: %v, want %q first:\n%s", c.box, c.command, err, c.want, out)
+		}
+	}
+}
+
+func TestAdviceStartsTheDaemonOfThisMachine(t *testing.T) {
+	n := node.Prepare(t)
+	wantAdvice := func(want string) {
+		for _, command := range []string{"endpoints", "flows", "top", "ready", "doctor --check daemon"} {
+			out, _ := exec.Command(n.Daemon, append(strings.Fields(command), "--config", n.Config)...).CombinedOutput()
+			netlab.Contains(t, string(out), "-> start it: "+want)
+		}
+	}
+	wantAdvice("mknetd serve & mknetd names &")
+	netlab.Must(t, os.MkdirAll("/run/systemd/system", 0o755))
+	defer os.RemoveAll("/run/systemd")
+	netlab.Must(t, os.WriteFile("/run/systemd/system/mknetd.service", nil, 0o644))
+	wantAdvice("systemctl start mknetd")
+}
