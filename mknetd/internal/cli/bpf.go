@@ -61,6 +61,7 @@ func (p *Program) bpfCommand() *cobra.Command {
 		},
 	}
 	files.register(dump, false)
+	showOnlyKeys(dump)
 	dump.Flags().StringArrayVar(&o.filters, "filter", nil, "only entries with `FIELD=VALUE`; may be given again")
 	dump.Flags().UintVar(&o.limit, "limit", 0, "at most this many entries (0: all)")
 	dump.Flags().VarP(&o.form, "output", "o", "form of the output (default: FIELD=VALUE)")

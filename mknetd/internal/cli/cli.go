@@ -34,10 +34,6 @@ const (
 	ExitRefused     = 4 // mknetd answered with an error, or another mknetd uses the records
 )
 
-const exitHelp = `
-Exit status: 0 success; 1 doctor found a fault, trace a drop, or serve or purge failed;
-2 wrong arguments or configuration; 3 no mknetd answers; 4 mknetd refused.`
-
 // Daemon is an engine with its metrics. Call Start first, and Close once at the end.
 type Daemon interface {
 	api.Engine
@@ -75,18 +71,9 @@ type exitError struct {
 func (e *exitError) Error() string { return fmt.Sprint(e.err) }
 func (e *exitError) Unwrap() error { return e.err }
 
-// Run runs a command and returns the exit status.
-func (p *Program) Run(ctx context.Context, args []string) int {
-	root := &cobra.Command{
-		Use:           "mknetd",
-		Short:         "gives containers and child kernels their network",
-		Long:          "mknetd gives containers and child kernels their network, and confines them to domain\nnames. `child run` does that for one child kernel, and `run` for one command. `serve` is\nthe daemon; the other commands ask it or look at this node.\n" + exitHelp,
-		SilenceUsage:  true,
-		SilenceErrors: true,
-		RunE:          needCommand,
-	}
-	root.Version = p.Version
-	root.SetArgs(args)
+// commands returns the tree of all commands.
+func (p *Program) commands() *cobra.Command {
+	root := &cobra.Command{Use: "mknetd", Version: p.Version, SilenceUsage: true, SilenceErrors: true, RunE: needCommand}
 	root.SetOut(p.Stdout)
 	root.SetErr(p.Stderr)
 	root.AddCommand(p.serveCommand(), p.namesCommand(), p.runCommand(), p.childCommand(),
@@ -95,6 +82,15 @@ func (p *Program) Run(ctx context.Context, args []string) int {
 	p.addDeprecated(root)
 	usage.Set(root)
 	addCompletion(root)
+	addOverview(root)
+	return root
+}
+
+// Run runs a command and returns the exit status.
+func (p *Program) Run(ctx context.Context, args []string) int {
+	root := p.commands()
+	root.SetArgs(args)
+	addSuggestions(root, args)
 	err := root.ExecuteContext(ctx)
 	if err == nil {
 		return ExitOK
@@ -104,14 +100,6 @@ func (p *Program) Run(ctx context.Context, args []string) int {
 		fmt.Fprintln(withPriority(p.Stderr, slog.LevelError), "mknetd:", message(err))
 	}
 	return status(err)
-}
-
-// needCommand returns an error, because the subcommand is missing or unknown.
-func needCommand(cmd *cobra.Command, args []string) error {
-	if len(args) > 0 {
-		return fmt.Errorf("unknown command %q (see %s --help)", args[0], cmd.CommandPath())
-	}
-	return fmt.Errorf("a command is needed (see %s --help)", cmd.CommandPath())
 }
 
 // status converts an error into an exit status.
@@ -132,12 +120,19 @@ func status(err error) int {
 	return ExitUsage // errors of cobra, or a wrong configuration
 }
 
+const configCheckHelp = `Check reads the configuration as serve would, and changes nothing. It also
+checks the groups, files and addresses of this host that the configuration
+names, the policies in policyDir, and whether a changed key would harm running
+endpoints. It warns of bad keys in CNI lists. It takes serve's flags for keys.
+
+Exit status: 0 the configuration is valid; 2 it is not, or wrong arguments.`
+
 func (p *Program) configCommand() *cobra.Command {
 	group := &cobra.Command{Use: "config", Short: "look at the configuration", RunE: needCommand}
 	var files configFlags
 	check := &cobra.Command{
 		Use: "check [FILE]", Short: "check the configuration, and name every fault", Args: cobra.MaximumNArgs(1),
-		Long: "Check reads the configuration as serve would, flags included, and changes nothing. It also\nchecks the groups, files and addresses of this host that the configuration names, the\npolicies in policyDir, and whether a changed key would harm running endpoints.\nIt warns of bad keys in CNI lists.\n" + exitHelp,
+		Long: configCheckHelp,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 1 {
 				if cmd.Flags().Changed("config") {
@@ -164,6 +159,7 @@ func (p *Program) configCommand() *cobra.Command {
 		},
 	}
 	files.register(check, true)
+	showOnlyKeys(check)
 	group.AddCommand(check)
 	return group
 }

@@ -212,7 +212,6 @@ func TestStatusOfFailures(t *testing.T) {
 		{"no daemon", []string{"endpoints", "--config", cfg, "--socket", none}, ExitUnreachable, "mknetd does not run"},
 		{"no command", []string{"frobnicate"}, ExitUsage, "unknown command"},
 		{"no subcommand", []string{"config", "frobnicate"}, ExitUsage, "unknown command"},
-		{"nothing", nil, ExitUsage, "a command is needed"},
 		{"no destination", []string{"trace", "web"}, ExitUsage, "mknetd trace FROM TO[:PORT]"},
 		{"no file", []string{"policy", "apply"}, ExitUsage, "-f FILE"},
 		{"unknown flag", []string{"doctor", "--frobnicate"}, ExitUsage, "unknown flag"},
@@ -253,8 +252,6 @@ func TestGoodCommands(t *testing.T) {
 		{[]string{"--version"}, "mknetd version v1\n"},
 		{[]string{"config", "check", "--config", write(t, "mtu: 1400"), "--state-dir", t.TempDir() + "/state", "--log-level", "debug"}, "is valid"},
 		{[]string{"purge", "--yes", "--config", write(t, "")}, "removed endpoint x"},
-		{[]string{"--help"}, "Exit status:"},
-		{[]string{"doctor", "--help"}, "Exit status:"},
 		{[]string{"serve", "--help"}, "--connection-limit"},
 	} {
 		if status, out, errs := run(t, p, c.args...); status != ExitOK || !strings.Contains(out, c.want) {

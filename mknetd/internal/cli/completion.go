@@ -24,7 +24,9 @@ the package bash-completion. To load it by hand:
 
   . <(mknetd completion bash)
 
-If a name has characters that are special to a shell, Tab offers the generation.`
+If a name has characters that are special to a shell, Tab offers the generation.
+
+Exit status: 0 success; 2 wrong arguments.`
 
 // completionWait is how long the key Tab waits for a mknetd that hangs.
 const completionWait = 2 * time.Second

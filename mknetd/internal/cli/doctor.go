@@ -18,7 +18,8 @@ const doctorHelp = `Doctor finds what is wrong with this node and says what to d
 cause, however many containers it concerns. It changes nothing, and works if mknetd
 does not run.
 
-Exit status: 0 nothing is wrong; 1 something is; 2 wrong arguments.`
+Exit status: 0 nothing is wrong; 1 something is; 2 wrong arguments, or you are
+not root.`
 
 func (p *Program) doctorCommand() *cobra.Command {
 	var files configFlags

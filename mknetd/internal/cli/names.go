@@ -22,13 +22,17 @@ the same configuration, and works while serve restarts.
 
 SIGHUP loads the program and the configuration again. A second resolver takes over
 from a running one. Neither loses a query.
-`
+
+If you give serve flags for pools, directories or Kubernetes, repeat them here.
+
+Exit status: 0 stopped, or --check found no fault; 1 the resolver failed; 2 wrong
+arguments or configuration.`
 
 func (p *Program) namesCommand() *cobra.Command {
 	var files configFlags
 	var check bool
 	cmd := &cobra.Command{
-		Use: "names", Short: "run the resolver for rules with domain names", Args: cobra.NoArgs, Long: namesHelp + exitHelp,
+		Use: "names", Short: "run the resolver for rules with domain names", Args: cobra.NoArgs, Long: namesHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			origin := resolver.Origin{Version: p.Version, Source: files.source(cmd)}
 			cfg, err := files.load(cmd)
@@ -49,6 +53,7 @@ func (p *Program) namesCommand() *cobra.Command {
 		},
 	}
 	files.register(cmd, true)
+	showOnlyKeys(cmd, "socket", "names.keep", "names.rate", "log.level", "log.format")
 	cmd.Flags().BoolVar(&check, "check", false, "only check flags and configuration")
 	return cmd
 }

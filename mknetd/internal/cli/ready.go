@@ -14,10 +14,12 @@ import (
 const readyHelp = `Ready succeeds if mknetd accepts containers, can enforce policies and, in Kubernetes,
 has joined the cluster. It is the readiness probe of mknet's pods, so a rollout stops
 at the first node where it fails.
-`
+
+Exit status: 0 ready; 1 not ready; 2 wrong arguments, or no permission; 3 mknetd
+does not answer; 4 mknetd refused.`
 
 func (p *Program) readyCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "ready", Short: "succeed if mknetd works, for probes and scripts", Args: cobra.NoArgs, Long: readyHelp + exitHelp}
+	cmd := &cobra.Command{Use: "ready", Short: "succeed if mknetd works, for probes and scripts", Args: cobra.NoArgs, Long: readyHelp}
 	return asking(cmd, func(cmd *cobra.Command, c *client.Client, _ []string) error {
 		health, err := c.Health(cmd.Context())
 		if err != nil {

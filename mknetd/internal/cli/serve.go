@@ -14,12 +14,21 @@ import (
 	"mknet/spec/usage"
 )
 
+const serveHelp = `Serve answers on its socket until SIGTERM or SIGINT, and keeps kernel and records in
+agreement. It ends within 3 s. To upgrade mknetd, restart it: packets pass without
+it, and mk-cni and mk-shim wait for it. It tells systemd when it is ready
+(NOTIFY_SOCKET). Run it as root; mknetd.service lists the capabilities that it needs.
+Outside Kubernetes it also serves the network driver mknet of Docker and podman 5.
+
+Exit status: 0 stopped by a signal; 1 the daemon failed, or cannot start on this
+host; 2 wrong arguments or configuration.`
+
 func (p *Program) serveCommand() *cobra.Command {
 	var files configFlags
 	var takeover bool
 	cmd := &cobra.Command{
 		Use: "serve", Short: "run the daemon", Args: cobra.NoArgs,
-		Long: "Serve answers on its socket until SIGTERM or SIGINT, and keeps kernel and records in\nagreement. It ends within 3 s. To upgrade mknetd, restart it: packets pass without\nit, and mk-cni and mk-shim wait for it. It tells systemd when it is ready\n(NOTIFY_SOCKET). Run it as root; mknetd.service lists the capabilities that it needs.\nOutside Kubernetes it also serves the network driver mknet of Docker and podman 5.\n" + exitHelp,
+		Long: serveHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p.source = files.source(cmd)
 			cfg, err := files.load(cmd)
@@ -50,12 +59,19 @@ func (p *Program) serveCommand() *cobra.Command {
 	return cmd
 }
 
+const purgeHelp = `Purge removes every endpoint, bound or not, every object without a record and the
+shared firewall chains, in both flavours of iptables. No mknetd may run.
+Without --yes, it refuses if containers still use mknet.
+
+Exit status: 0 all is removed; 1 purge refused or failed; 2 wrong arguments or
+configuration.`
+
 func (p *Program) purgeCommand() *cobra.Command {
 	var files configFlags
 	var yes bool
 	cmd := &cobra.Command{
 		Use: "purge", Short: "remove everything of mknet from this node", Args: cobra.NoArgs,
-		Long: "Purge removes every endpoint, bound or not, every object without a record and the\nshared firewall chains, in both flavours of iptables. No mknetd may run.\nWithout --yes, it refuses if containers still use mknet.\n" + exitHelp,
+		Long: purgeHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg, err := files.load(cmd)
 			if err != nil {

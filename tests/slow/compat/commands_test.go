@@ -15,7 +15,7 @@ import (
 )
 
 var (
-	helpCommands = regexp.MustCompile(`(?s)Commands:\n(.*?)\n\n`)
+	helpCommands = regexp.MustCompile(`(?s)[Cc]ommands:\n(.*?)\n\n`)
 	helpFlag     = regexp.MustCompile(`(?m)^  (?:(-\w), |    )(--[\w-]+)( \S)?`) // the last group: it takes a value
 )
 
@@ -64,7 +64,7 @@ func compareCommand(t *testing.T, old, now string, command []string) (flags int)
 			}
 		}
 	}
-	if list := helpCommands.FindStringSubmatch(help); list != nil {
+	for _, list := range helpCommands.FindAllStringSubmatch(help, -1) {
 		for row := range strings.Lines(list[1]) {
 			if name := strings.Fields(row)[0]; name != "help" && name != "completion" {
 				flags += compareCommand(t, old, now, append(slices.Clone(command), name))
