@@ -47,10 +47,11 @@ func (p *Program) addressesCommand() *cobra.Command {
 				if a.Private {
 					note = " (private)"
 				}
-				fmt.Fprintf(w, "%s\t%s\t%s\t%s%s\n", cmp.Or(names[a.Generation], a.Generation.Short()), visible(a.Name), a.Address, roughly(time.Until(a.ExpiresAt)), note)
+				owner := cmp.Or(names[a.Generation], a.Generation.Short())
+				writeRow(w, owner, a.Name, a.Address, roughly(time.Until(a.ExpiresAt))+note)
 			}
 		})
 	})
-	cmd.Flags().VarP(&form, "output", "o", "form of the output")
+	form.register(cmd)
 	return cmd
 }

@@ -116,11 +116,11 @@ func (p *Program) dump(dir, name string, o dumpOptions) error {
 
 func (d dumped) table(w io.Writer, titles []string) {
 	fmt.Fprintln(w, strings.ToUpper(strings.Join(titles, "\t")))
-	cells := make([]string, len(titles))
+	cells := make([]any, len(titles))
 	for _, entry := range d.Entries {
 		for i, title := range titles {
-			cells[i] = fmt.Sprint(cmp.Or[any](entry[title], "-"))
+			cells[i] = cmp.Or[any](entry[title], "-")
 		}
-		fmt.Fprintln(w, strings.Join(cells, "\t"))
+		writeRow(w, cells...)
 	}
 }

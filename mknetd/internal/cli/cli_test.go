@@ -99,6 +99,16 @@ func run(t *testing.T, p Program, args ...string) (status int, stdout, stderr st
 // started runs a daemon until the test ends.
 func started(t *testing.T, d *daemon) (flags []string) {
 	t.Helper()
+	t.Cleanup(func() {
+		if d.closed != 1 {
+			t.Errorf("the engine was closed %d times", d.closed)
+		}
+	})
+	return serving(t, d)
+}
+
+func serving(t *testing.T, d Daemon) (flags []string) {
+	t.Helper()
 	dir := t.TempDir()
 	notifications, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: filepath.Join(dir, "notify"), Net: "unixgram"})
 	if err != nil {
@@ -116,9 +126,6 @@ func started(t *testing.T, d *daemon) (flags []string) {
 		stop()
 		if err := <-ended; err != nil {
 			t.Errorf("serve: %v", err)
-		}
-		if d.closed != 1 {
-			t.Errorf("the engine was closed %d times", d.closed)
 		}
 	})
 	if err := notifications.SetReadDeadline(time.Now().Add(patience)); err != nil {

@@ -67,7 +67,6 @@ func addCompletion(root *cobra.Command) {
 		"flows verdict":       words(specapi.FlowAllowed, specapi.FlowDenied),
 		"flows direction":     words("egress", "ingress"),
 		"flows proto":         words("tcp", "udp", "icmp", "dns", "tls"),
-		"flows output":        words("table", "json"),
 		"trace proto":         words("tcp", "udp", "icmp"),
 		"top sort":            words(topOrders...),
 		"doctor check":        commaList(doctor.Names()),

@@ -5,7 +5,6 @@ package cli
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -104,11 +103,11 @@ func (p *Program) inventoryCommand() *cobra.Command {
 		return statusOneUnless(inv.Clean(), p.print(form, inv, func(w io.Writer) {
 			fmt.Fprintln(w, "STATUS\tKIND\tOBJECT\tWHERE\tGENERATION\tPROBLEM")
 			for _, it := range inv.Items {
-				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", it.Status, it.Kind, it.Object, it.Where, shortOrDash(it.Generation), it.Problem)
+				writeRow(w, it.Status, it.Kind, it.Object, it.Where, shortOrDash(it.Generation), it.Problem)
 			}
 		}))
 	})
-	cmd.Flags().VarP(&form, "output", "o", "form of the output")
+	form.register(cmd)
 	return cmd
 }
 
@@ -164,8 +163,8 @@ func (p *Program) eventsCommand() *cobra.Command {
 		if ev.Kind != specapi.EventLost && !strings.HasPrefix(ev.Generation.String(), generation) {
 			return nil
 		}
-		if form == "json" {
-			return json.NewEncoder(p.Stdout).Encode(ev)
+		if form.isData() {
+			return writeStream(p.Stdout, form, ev)
 		}
 		_, err := fmt.Fprintln(p.Stdout, eventLine(ev))
 		return err
@@ -173,9 +172,6 @@ func (p *Program) eventsCommand() *cobra.Command {
 	cmd := asking(&cobra.Command{
 		Use: "events", Short: "list the last changes; read mknetd's log instead", Args: cobra.NoArgs,
 	}, func(cmd *cobra.Command, c *client.Client, _ []string) error {
-		if form == "yaml" {
-			return errors.New("--output: must be table or json")
-		}
 		if follow {
 			return followEvents(cmd.Context(), c, show)
 		}
@@ -190,7 +186,7 @@ func (p *Program) eventsCommand() *cobra.Command {
 		}
 		return err
 	})
-	cmd.Flags().VarP(&form, "output", "o", "form of the output")
+	form.register(cmd)
 	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "wait for new events")
 	cmd.Flags().StringVar(&generation, "generation", "", "only those of this endpoint")
 	return cmd

@@ -46,7 +46,7 @@ func (p *Program) explainCommand() *cobra.Command {
 	f.StringVar(&req.Protocol, "proto", "", "tcp, udp or icmp")
 	f.IntVar(&req.SizeBytes, "size", 0, "has no effect: the packet is small")
 	f.Bool("rules", false, "has no effect: you see the rules that match")
-	f.VarP(&form, "output", "o", "form of the output")
+	form.register(cmd)
 	return needing(cmd, "from", "to")
 }
 
@@ -74,7 +74,7 @@ func (p *Program) policyExplain() *cobra.Command {
 	f.StringVar(&req.To, "to", "", "the receiver")
 	f.StringVar(&req.Protocol, "proto", "tcp", "name or number of the protocol")
 	f.Var((*port)(&req.Port), "port", "destination port")
-	f.VarP(&form, "output", "o", "form of the output")
+	form.register(cmd)
 	return needing(cmd, "from", "to")
 }
 

@@ -52,7 +52,7 @@ func (p *Program) doctorCommand() *cobra.Command {
 		},
 	}
 	files.register(cmd, false)
-	cmd.Flags().VarP(&form, "output", "o", "form of the output")
+	form.register(cmd)
 	cmd.Flags().StringSliceVar(&only, "check", nil, "only these of "+strings.Join(doctor.Names(), ", "))
 	cmd.Flags().StringVar(&n.CNIConfDir, "cni-conf-dir", n.CNIConfDir, "folder of CNI networks")
 	cmd.Flags().StringSliceVar(&n.CNIBinDirs, "cni-bin-dir", n.CNIBinDirs, "folders of CNI plugins")

@@ -43,7 +43,7 @@ PORTS appears if a container of Docker or podman 5 has published some.
 `
 
 func (p *Program) endpointsCommand() *cobra.Command {
-	form := wideOutput{"table"}
+	form := output("table")
 	var filter endpointFilter
 	cmd := asking(&cobra.Command{
 		Use: "endpoints [NAME]", Short: "list the endpoints, or show one", Args: cobra.MaximumNArgs(1), Long: endpointsHelp + exitHelp,
@@ -56,21 +56,21 @@ func (p *Program) endpointsCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return p.listEndpoints(cmd.Context(), c, list, filter, form.output)
+			return p.listEndpoints(cmd.Context(), c, list, filter, form)
 		}
 		list, err := findAll(cmd.Context(), c, args[0])
 		switch {
 		case err != nil:
 			return err
-		case len(list) == 1 && form.output != "wide":
-			return p.showEndpoint(cmd.Context(), c, list[0], form.output)
-		case form.output == "table":
-			form.output = "wide"
+		case len(list) == 1 && form != "wide":
+			return p.showEndpoint(cmd.Context(), c, list[0], form)
+		case form == "table":
+			form = "wide"
 		}
-		return p.listEndpoints(cmd.Context(), c, list, filter, form.output)
+		return p.listEndpoints(cmd.Context(), c, list, filter, form)
 	})
 	flags := cmd.Flags()
-	flags.VarP(&form, "output", "o", "form of the output")
+	form.register(cmd)
 	flags.StringVar(&filter.name, "name", "", "only those whose name fits, such as 'web-*'")
 	flags.StringVar(&filter.namespace, "namespace", "", "only those of this Kubernetes or Nomad namespace")
 	flags.StringVar((*string)(&filter.mode), "mode", "", "only those in this mode")
@@ -161,23 +161,28 @@ func (p *Program) listEndpoints(ctx context.Context, c *client.Client, list []en
 		}
 		fmt.Fprintln(w)
 		for _, ep := range list {
-			name, more := doctor.Name(ep), ""
 			shim := facts.shim(ctx, ep)
+			name := doctor.Name(ep)
 			if form == "wide" {
 				name = wholeName(ep)
-				more = fmt.Sprintf("\t%s\t%s\t%s\t%s\t%s\t%s", ep.Mode, ep.Network, facts.policyText(ep), roughly(time.Since(ep.CreatedAt)), guestOf(ctx, ep, shim), ep.ContainerID)
 			} else if len(name) > 28 {
 				name = name[:25] + "..."
 			}
+			cells := []any{name, ep.Address, ep.Status(), shim, ep.Generation.Short()}
+			if form == "wide" {
+				age := roughly(time.Since(ep.CreatedAt))
+				cells = append(cells, ep.Mode, ep.Network, facts.policyText(ep), age)
+				cells = append(cells, guestOf(ctx, ep, shim), ep.ContainerID)
+			}
 			if ipv6 && ep.DualStack() {
-				more += "\t" + ep.IPv6.Address.String()
+				cells = append(cells, ep.IPv6.Address)
 			} else if ipv6 {
-				more += "\t-"
+				cells = append(cells, "-")
 			}
 			if ports {
-				more += "\t" + portsText(ep.Ports)
+				cells = append(cells, portsText(ep.Ports))
 			}
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s%s\n", name, ep.Address, ep.Status(), shim, ep.Generation.Short(), more)
+			writeRow(w, cells...)
 		}
 	})
 }
@@ -187,5 +192,5 @@ func portsText(ports []string) string {
 	if len(ports) > most {
 		ports = append(ports[:most:most], "...")
 	}
-	return visible(cmp.Or(strings.Join(ports, ","), "-"))
+	return cmp.Or(strings.Join(ports, ","), "-")
 }

@@ -4,10 +4,8 @@ import (
 	"bufio"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/netip"
 	"slices"
 	"strings"
@@ -24,7 +22,7 @@ import (
 )
 
 const flowsHelp = `Flows shows each allowed and denied flow and DNS lookup, with the domain name and the
-rule. The queries of one lookup share a line; "-o json" has each of them.
+rule. The queries of one lookup share a line; "-o json" has a line for each.
 ENDPOINT is a pod, a container ID, an address or the beginning of a generation.
 It may be deleted already. Without it, flows shows all endpoints.
 Replicas that share a name appear as NAME@ADDRESS.
@@ -41,14 +39,15 @@ A line "lost" counts missing records.
 
 // flowFlags are the flags of `mknetd flows`.
 type flowFlags struct {
-	req               specapi.FlowRequest
-	since, peer, form string
-	suggest, denied   bool
-	summary           bool
+	req             specapi.FlowRequest
+	form            output
+	since, peer     string
+	suggest, denied bool
+	summary         bool
 }
 
 func (p *Program) flowsCommand() *cobra.Command {
-	var f flowFlags
+	f := flowFlags{form: "table"}
 	cmd := asking(&cobra.Command{
 		Use: "flows [ENDPOINT]", Short: "show allowed and denied flows, or suggest a policy", Args: cobra.MaximumNArgs(1), Long: flowsHelp,
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
@@ -62,9 +61,9 @@ func (p *Program) flowsCommand() *cobra.Command {
 			return p.suggestPolicy(cmd.Context(), c, f.req, suggest.Options{WithDenied: f.denied})
 		}
 		if f.summary {
-			return p.summarizeFlows(cmd.Context(), c, f.req, f.form == "json")
+			return p.summarizeFlows(cmd.Context(), c, f.req, f.form)
 		}
-		return p.showFlows(cmd.Context(), c, f.req, f.form == "json")
+		return p.showFlows(cmd.Context(), c, f.req, f.form)
 	})
 	flags := cmd.Flags()
 	flags.BoolVarP(&f.req.Wait, "follow", "f", false, "wait for new flows, until the endpoint is deleted")
@@ -75,7 +74,7 @@ func (p *Program) flowsCommand() *cobra.Command {
 	flags.StringVar(&f.peer, "peer", "", "only this address or CIDR")
 	flags.Var((*port)(&f.req.Port), "port", "only this destination port")
 	flags.StringVar(&f.req.Name, "name", "", "only this domain name, or '*.example.org'")
-	flags.StringVarP(&f.form, "output", "o", "table", "table, or json for one object a line")
+	f.form.register(cmd)
 	flags.BoolVar(&f.summary, "summary", false, "count the lookups and flows of each name and verdict")
 	flags.BoolVar(&f.suggest, "suggest", false, "print the smallest policy for the allowed flows")
 	flags.BoolVar(&f.denied, "with-denied", false, "with --suggest: allow the denied flows too")
@@ -87,9 +86,7 @@ func (f *flowFlags) parse(args []string) (err error) {
 	switch {
 	case f.req.Endpoint == "" && (f.suggest || len(args) > 0):
 		return errors.New("the name of an endpoint is needed (see mknetd endpoints)")
-	case f.form != "table" && f.form != "json":
-		return fmt.Errorf("--output %q: must be table or json", f.form)
-	case f.suggest && (f.req.Wait || f.form == "json" || f.req.Verdict != ""):
+	case f.suggest && (f.req.Wait || f.form.isData() || f.req.Verdict != ""):
 		return errors.New("--suggest does not go with --follow, --output or --verdict")
 	case f.summary && (f.req.Wait || f.suggest):
 		return errors.New("--summary does not go with --follow or --suggest")
@@ -109,30 +106,30 @@ func (f *flowFlags) parse(args []string) (err error) {
 	return nil
 }
 
-func (p *Program) showFlows(ctx context.Context, c *client.Client, req specapi.FlowRequest, asJSON bool) error {
+func (p *Program) showFlows(ctx context.Context, c *client.Client, req specapi.FlowRequest, form output) error {
 	out, away, shown := bufio.NewWriter(p.Stdout), false, 0
 	hinted, ended, lines := false, false, new(summary.Stream)
-	onlyDenied := req.Verdict == specapi.FlowDenied && !asJSON
+	onlyDenied := req.Verdict == specapi.FlowDenied && !form.isData()
 	if onlyDenied { // only the allowed queries show which denials are search domains
 		req.Verdict = ""
 	}
 	for {
 		err := c.Flows(ctx, req, func(page specapi.FlowPage) error {
-			if !asJSON {
+			if !form.isData() {
 				next := lines.Next(page.Flows)
 				if onlyDenied {
 					next = summary.Denials(next)
 				}
 				shown += len(next)
 				for _, line := range next {
-					fmt.Fprintln(out, flowLine(line, req.Endpoint == "" || page.Replicas))
+					fmt.Fprintln(out, flowLine(line, form, req.Endpoint == "" || page.Replicas))
 				}
-			} else if err := jsonLines(out, page.Flows); err != nil {
+			} else if err := writeStream(out, form, page.Flows...); err != nil {
 				return err
 			}
 			req.After, away, ended = page.Next, false, page.Ended
 			err := out.Flush()
-			if i := slices.IndexFunc(page.Flows, deniedPrivate); i >= 0 && !hinted && !asJSON {
+			if i := slices.IndexFunc(page.Flows, deniedPrivate); i >= 0 && !hinted && !form.isData() {
 				hinted = true
 				fmt.Fprintf(p.Stderr, "hint: %s has a private address, which only a rule with `private: true` opens\n", page.Flows[i].Name)
 			}
@@ -141,7 +138,7 @@ func (p *Program) showFlows(ctx context.Context, c *client.Client, req specapi.F
 			}
 			return err
 		})
-		if err == nil && shown == 0 && !asJSON {
+		if err == nil && shown == 0 && !form.isData() {
 			fmt.Fprintln(p.Stderr, "mknetd: no flow matches")
 			if ended && !req.Wait {
 				fmt.Fprintf(p.Stderr, "%q gets no new records: it is deleted, or no longer recorded. Its earlier ones were searched.\n", req.Endpoint)
@@ -159,7 +156,7 @@ func (p *Program) showFlows(ctx context.Context, c *client.Client, req specapi.F
 	}
 }
 
-func (p *Program) summarizeFlows(ctx context.Context, c *client.Client, req specapi.FlowRequest, asJSON bool) error {
+func (p *Program) summarizeFlows(ctx context.Context, c *client.Client, req specapi.FlowRequest, form output) error {
 	table := summary.Table{OnlyDenied: req.Verdict == specapi.FlowDenied}
 	if table.OnlyDenied {
 		req.Verdict = ""
@@ -167,19 +164,13 @@ func (p *Program) summarizeFlows(ctx context.Context, c *client.Client, req spec
 	if err := c.Flows(ctx, req, func(page specapi.FlowPage) error { table.Add(page.Flows); return nil }); err != nil {
 		return err
 	}
-	if asJSON {
-		return jsonLines(p.Stdout, table.Rows())
+	if form.isData() {
+		return writeStream(p.Stdout, form, table.Rows()...)
+	}
+	if form == "wide" {
+		return summary.WriteWide(p.Stdout, table.Rows())
 	}
 	return summary.Write(p.Stdout, table.Rows())
-}
-
-func jsonLines[T any](w io.Writer, list []T) error {
-	for _, item := range list {
-		if err := json.NewEncoder(w).Encode(item); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 func deniedPrivate(f specapi.Flow) bool {
@@ -191,11 +182,11 @@ func deniedByACL(f specapi.Flow) bool {
 }
 
 // flowLine has fixed columns, because a table that follows cannot know its later lines.
-func flowLine(f summary.Line, withEndpoint bool) string {
+func flowLine(f summary.Line, form output, withEndpoint bool) string {
 	line := f.Time.Local().Format(time.Stamp) + " "
 	if withEndpoint {
 		name := f.Endpoint
-		if len(name) == 64 && !strings.Contains(name, "/") { // a runtime's container ID
+		if form != "wide" && len(name) == 64 && !strings.Contains(name, "/") { // a runtime's container ID
 			name = name[:12]
 		}
 		if f.SharedName {

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"golang.org/x/term"
 )
@@ -21,7 +22,7 @@ var (
 
 // visible escapes what a terminal would obey. Letters of all languages stay.
 func visible(s string) string {
-	if !strings.ContainsFunc(s, func(c rune) bool { return !strconv.IsPrint(c) }) {
+	if utf8.ValidString(s) && !strings.ContainsFunc(s, func(c rune) bool { return !strconv.IsPrint(c) }) {
 		return s
 	}
 	quoted := strconv.Quote(s)

@@ -6,65 +6,114 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"strconv"
+	"strings"
 	"text/tabwriter"
 	"time"
 
+	"github.com/spf13/cobra"
 	"sigs.k8s.io/yaml"
 
 	"mknet/mknetd/internal/kernel/quote"
 )
 
-// output is the value of flag -o.
+// output is the value of flag -o. "wide" is the table with all that it has, and is never wrapped.
 type output string
 
 func (o *output) String() string { return string(*o) }
-func (o *output) Type() string   { return "table|json|yaml" }
+func (o *output) Type() string   { return "table|wide|json|yaml" }
 func (o *output) Set(s string) error {
-	switch s {
-	case "table", "json", "yaml":
-		*o = output(s)
-		return nil
+	if !slices.Contains(strings.Split(o.Type(), "|"), s) {
+		return errors.New("must be wide, table, json or yaml")
 	}
-	return errors.New("must be table, json or yaml")
+	*o = output(s)
+	return nil
 }
 
-// print writes v as JSON or YAML, or calls table.
+func (o *output) register(cmd *cobra.Command) {
+	cmd.Flags().VarP(o, "output", "o", "form of the output")
+}
+
+// isData is true for the forms that programs parse.
+func (o *output) isData() bool { return *o == "json" || *o == "yaml" }
+
+// print writes v as JSON or YAML, or calls table. A value without a table is shown as YAML.
 func (p *Program) print(o output, v any, table func(w io.Writer)) error {
-	var text []byte
-	var err error
-	switch o {
-	case "json":
-		if text, err = json.MarshalIndent(v, "", "  "); err == nil {
-			text = append(text, '\n')
-		}
-	case "yaml":
-		text, err = yaml.Marshal(v)
-	default:
-		var aligned bytes.Buffer
-		w := tabwriter.NewWriter(&aligned, 0, 0, 2, ' ', 0)
-		table(w)
-		_ = w.Flush()                                                  // a buffer takes everything
-		if text = []byte(quote.Lines(aligned.String())); o != "wide" { // a wide table is not wrapped
-			text = []byte(layout(p.Stdout, string(text)))
-		}
+	if o == "json" {
+		return writeJSON(p.Stdout, v, "  ")
 	}
-	if err != nil {
-		return err
+	if o == "yaml" || table == nil {
+		return writeYAML(p.Stdout, v)
 	}
-	_, err = p.Stdout.Write(text)
+	var aligned strings.Builder
+	w := tabwriter.NewWriter(&aligned, 0, 0, 2, ' ', 0)
+	table(w)
+	_ = w.Flush() // a Builder takes everything
+	text := quote.Lines(aligned.String())
+	if o != "wide" {
+		text = layout(p.Stdout, text)
+	}
+	_, err := io.WriteString(p.Stdout, text)
 	return err
 }
 
-// wideOutput is an output that can also be "wide".
-type wideOutput struct{ output }
-
-func (o *wideOutput) Type() string { return "table|wide|json|yaml" }
-func (o *wideOutput) Set(s string) error {
-	if s != "wide" && o.output.Set(s) != nil {
-		return errors.New("must be wide, table, json or yaml")
+// writeRow writes a line of a table. No cell can end the line or begin another column.
+func writeRow(w io.Writer, cells ...any) {
+	texts := make([]string, len(cells))
+	for i, cell := range cells {
+		texts[i] = visible(fmt.Sprint(cell))
 	}
-	o.output = output(s)
+	fmt.Fprintln(w, strings.Join(texts, "\t"))
+}
+
+// writeStream writes each item as a line of JSON or a YAML document, so that more can follow.
+func writeStream[T any](w io.Writer, o output, items ...T) (err error) {
+	for _, item := range items {
+		if o == "json" {
+			err = writeJSON(w, item, "")
+		} else {
+			fmt.Fprintln(w, "---")
+			err = writeYAML(w, item)
+		}
+		if err != nil {
+			return err
+		}
+	}
 	return nil
+}
+
+// writeJSON also escapes DEL, C1 controls and the like. JSON allows them, but a terminal obeys
+// them, and the YAML parser refuses them.
+func writeJSON(w io.Writer, v any, indent string) error {
+	var plain, escaped bytes.Buffer
+	encoder := json.NewEncoder(&plain)
+	encoder.SetIndent("", indent)
+	if err := encoder.Encode(v); err != nil {
+		return err
+	}
+	for _, c := range plain.String() {
+		if c > '~' && c <= 0xffff && !strconv.IsPrint(c) {
+			fmt.Fprintf(&escaped, `\u%04x`, c)
+		} else {
+			escaped.WriteRune(c)
+		}
+	}
+	_, err := escaped.WriteTo(w)
+	return err
+}
+
+func writeYAML(w io.Writer, v any) error {
+	var asJSON bytes.Buffer
+	if err := writeJSON(&asJSON, v, ""); err != nil {
+		return err
+	}
+	text, err := yaml.JSONToYAML(asJSON.Bytes())
+	if err != nil {
+		return err
+	}
+	_, err = w.Write(text)
+	return err
 }
 
 // roughly writes a duration with one unit.

@@ -4,8 +4,6 @@ import (
 	"encoding/json"
 	"io"
 	"strings"
-
-	"sigs.k8s.io/yaml"
 )
 
 // summaryKeys are the fields of an endpoint that an operator needs, the most wanted first.
@@ -39,10 +37,7 @@ func (s shown) writeSummary(w io.Writer) error {
 		if fields[key] == nil || string(fields[key]) == `""` {
 			continue
 		}
-		if text, err = yaml.Marshal(map[string]json.RawMessage{key: fields[key]}); err != nil {
-			return err
-		}
-		if _, err := w.Write(text); err != nil {
+		if err := writeYAML(w, map[string]json.RawMessage{key: fields[key]}); err != nil {
 			return err
 		}
 	}

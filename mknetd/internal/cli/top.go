@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"time"
@@ -30,6 +28,7 @@ FLOWS and DENIED are "-" unless the endpoint is recorded (see mknetd flows --hel
 STATE ends in ",offline" if the shim of a child reports that it has no network.
 A narrow terminal shows fewer columns. The key s changes the order, and q quits.
 A pipe gets other columns: no names, FLOWS or DENIED, and the total of drops.
+-o wide adds the missing ones. JSON and YAML have all endpoints, one object a page.
 `
 
 // Indices of a topRow's totals and rates.
@@ -76,16 +75,23 @@ type top struct {
 
 func (p *Program) topCommand() *cobra.Command {
 	var t top
+	form := output("table")
 	cmd := &cobra.Command{Use: "top", Short: "watch traffic, new flows and denials by endpoint", Args: cobra.NoArgs, Long: topHelp + exitHelp}
 	cmd.Flags().StringVar(&t.order, "sort", "bytes", "one of "+strings.Join(topOrders, ", "))
 	cmd.Flags().DurationVar(&t.interval, "interval", 2*time.Second, "time between two pages")
 	cmd.Flags().IntVar(&t.pages, "pages", 0, "end after this many pages (0: never)")
 	cmd.Flags().IntVar(&t.limit, "limit", 40, "endpoints on a page (0: all); without this flag a terminal is filled")
+	form.register(cmd)
 	return asking(cmd, func(cmd *cobra.Command, c *client.Client, _ []string) error {
 		if !slices.Contains(topOrders, t.order) || t.interval < 100*time.Millisecond {
 			return errors.New("--sort must be one of " + strings.Join(topOrders, ", ") + ", and --interval at least 100ms")
 		}
-		if t.client, t.live = c, columns(p.Stdout) > 0; t.live {
+		t.client = c
+		t.live = form == "table" && columns(p.Stdout) > 0
+		if !cmd.Flags().Changed("limit") && form.isData() {
+			t.limit = 0
+		}
+		if t.live {
 			if !cmd.Flags().Changed("limit") && t.pages != 1 {
 				t.limit = 0
 			}
@@ -97,7 +103,7 @@ func (p *Program) topCommand() *cobra.Command {
 				return err
 			}
 			t.update(list)
-			if err := p.print("table", nil, t.writeTable); err != nil || page == t.pages {
+			if err := p.printTop(form, &t, list.Time); err != nil || page == t.pages {
 				return err
 			}
 			time.Sleep(t.interval)
@@ -215,20 +221,4 @@ func (r *topRow) rttText() string {
 		return "-"
 	}
 	return r.rtt.Round(time.Microsecond).String()
-}
-
-// writeTable writes the page that scripts read.
-func (t *top) writeTable(w io.Writer) {
-	fmt.Fprintln(w, "GENERATION\tSTATE\tENDPOINT\tADDRESS\tFROM pkt/s\tFROM B/s\tTO pkt/s\tTO B/s\tDROPS\tRTT")
-	for i, r := range t.rows {
-		if t.limit > 0 && i == t.limit {
-			fmt.Fprintf(w, "and %d more\n", len(t.rows)-t.limit)
-			return
-		}
-		rates := "-\t-\t-\t-\t-"
-		if !r.at.IsZero() {
-			rates = fmt.Sprintf("%.0f\t%.0f\t%.0f\t%.0f\t%d", r.rates[sentPackets], r.rates[sentBytes], r.rates[receivedPackets], r.rates[receivedBytes], r.totals[drops])
-		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", r.Generation.Short(), r.Status, r.Attachment, r.Address, rates, r.rttText())
-	}
 }

@@ -17,7 +17,7 @@ type topColumn struct {
 
 func rateColumn(title, order string, of ...int) topColumn {
 	return topColumn{title, order, 6, func(r *topRow) string {
-		if r.at.IsZero() || of[0] >= allowedFlows && r.Flows == nil {
+		if !r.has(of[0]) {
 			return "-"
 		}
 		return shortNumber(r.rate(of...))

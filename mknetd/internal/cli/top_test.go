@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -71,5 +72,17 @@ func TestTopFitsEveryTerminal(t *testing.T) {
 	view.order = "bytes"
 	if got, want := strings.Join(view.page("", 40, 3)[1:], "\n"), "NAME           SENT   RECV  FLOWS DENIED\na-lon~r-4095   4.1M      0      -      -"; got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
+	}
+}
+
+func TestTopAsJSONHasAllEndpointsAndTheirRates(t *testing.T) {
+	_, out, errs := run(t, Program{}, append([]string{"top", "--pages", "1", "-o", "json"}, started(t, &daemon{})...)...)
+	var page topData
+	if err := json.Unmarshal([]byte(out), &page); err != nil || len(page.Endpoints) != 4096 {
+		t.Fatalf("%d endpoints: %v %s", len(page.Endpoints), err, errs)
+	}
+	rates := page.Endpoints[0].PerSecond
+	if _, recorded := rates["deniedFlows"]; recorded || rates["sentBytes"] != 4095000 {
+		t.Errorf("the busiest has %v", rates)
 	}
 }

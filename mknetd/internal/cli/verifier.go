@@ -32,6 +32,6 @@ func (p *Program) verifierCommand() *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().VarP(&form, "output", "o", "form of the output")
+	form.register(cmd)
 	return cmd
 }

@@ -8,6 +8,7 @@ import (
 
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/datapath/learned"
+	"mknet/mknetd/internal/kernel/quote"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -60,7 +61,10 @@ func (n *Node) Opened(_ context.Context, of []endpoint.Endpoint) (list api.Opene
 	}
 	found, err := m.List(func(id uint64) bool { return !generations[id].IsZero() })
 	for _, a := range found {
-		list.Addresses = append(list.Addresses, api.Opened{Generation: generations[a.Endpoint], Name: a.Name, Address: a.Address, Private: a.Private, ExpiresAt: a.Expires})
+		list.Addresses = append(list.Addresses, api.Opened{
+			Generation: generations[a.Endpoint], Name: quote.Domain(a.Name),
+			Address: a.Address, Private: a.Private, ExpiresAt: a.Expires,
+		})
 	}
 	return list, err
 }

@@ -34,6 +34,7 @@ func testWhatAnAnswerOpens(t *testing.T, l *lab) {
 		outliveTTL(t)
 		b.reaches(80, from("203.0.113.1", 2)...)
 	})
+	l.Run(t, "all tables spell odd names alike", func(t *testing.T) { testOddNames(t, l) })
 	l.Run(t, "only the chain of CNAMEs", func(t *testing.T) {
 		l.set("alias.test", "one.cdn.test")
 		l.set("one.cdn.test", "two.cdn.test")

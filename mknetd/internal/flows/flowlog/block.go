@@ -3,7 +3,6 @@ package flowlog
 import (
 	"cmp"
 	"encoding/binary"
-	"fmt"
 	"net/netip"
 	"strings"
 	"time"
@@ -11,6 +10,7 @@ import (
 	"golang.org/x/net/dns/dnsmessage"
 
 	"mknet/mknetd/internal/kernel/datapath/flowring"
+	"mknet/mknetd/internal/kernel/quote"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
@@ -183,10 +183,10 @@ func (s stored) flow(o *owner) api.Flow {
 	}
 	rule, rest := cutText(s[storedBytes:])
 	name, rest := cutText(rest)
-	f.Rule, f.Name, f.Direction = rule, escape(name), policy.Egress.String()
+	f.Rule, f.Name, f.Direction = rule, quote.Domain(name), policy.Egress.String()
 	for range s[storedBytes-1] {
 		name, rest = cutText(rest)
-		f.OtherNames = append(f.OtherNames, escape(name))
+		f.OtherNames = append(f.OtherNames, quote.Domain(name))
 	}
 	protocol := policy.Protocol(order.Uint16(s[18:]))
 	if s.has(flowring.Query) {
@@ -205,18 +205,4 @@ func (s stored) flow(o *owner) api.Flow {
 		f.Direction, f.SourcePort, f.Port = policy.Ingress.String(), f.Port, f.SourcePort
 	}
 	return f
-}
-
-// escape writes unusual bytes of a guest's name as in zone files (RFC 1035 section 5.1). The
-// result is one word, and means nothing to a terminal, to HTML or in a policy.
-func escape(name string) string {
-	var b strings.Builder
-	for _, c := range []byte(name) {
-		if 'a' <= c && c <= 'z' || '0' <= c && c <= '9' || c == '.' || c == '-' || c == '_' {
-			b.WriteByte(c)
-		} else {
-			fmt.Fprintf(&b, `\%03d`, c)
-		}
-	}
-	return b.String()
 }

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"mknet/mknetd/internal/kernel/datapath/flowring"
+	"mknet/mknetd/internal/kernel/quote"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -19,7 +20,7 @@ func (l *endpointLog) count(r *flowring.Record) {
 }
 
 func (l *endpointLog) noteDenied(r *flowring.Record) {
-	switch name := escape(string(r.Name)); {
+	switch name := quote.Domain(string(r.Name)); {
 	case r.Flags&(flowring.Midstream|flowring.Ingress) != 0, r.Hello == flowring.HelloUnproven: // the endpoint has not asked for it
 	case name == "" && r.Flags&flowring.Query == 0:
 		l.counts.LastDenied = r.Peer.String()

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"math"
 	"net/netip"
 	"slices"
 	"strings"
@@ -101,11 +102,16 @@ func (t *Table) Rows() (rows []Row) {
 	return rows
 }
 
-// maxPorts keeps the row of a port scan short.
-const maxPorts = 8
+// usualPorts keeps the row of a port scan short.
+const usualPorts = 8
 
 // Write prints a table. It names the endpoints if there are several.
-func Write(to io.Writer, rows []Row) error {
+func Write(to io.Writer, rows []Row) error { return write(to, rows, usualPorts) }
+
+// WriteWide is like Write, with all ports.
+func WriteWide(to io.Writer, rows []Row) error { return write(to, rows, math.MaxInt) }
+
+func write(to io.Writer, rows []Row, maxPorts int) error {
 	several := slices.ContainsFunc(rows, func(r Row) bool { return r.Endpoint != "" && r.Endpoint != rows[len(rows)-1].Endpoint })
 	w := tabwriter.NewWriter(to, 0, 0, 2, ' ', 0)
 	line := func(endpoint string, cells ...string) {

@@ -3,6 +3,7 @@
 package quote
 
 import (
+	"fmt"
 	"strconv"
 	"strings"
 )
@@ -40,4 +41,18 @@ func escape(s, keep string) string {
 		}
 	}
 	return out.String()
+}
+
+// Domain writes unusual bytes of a guest's name as in zone files (RFC 1035 section 5.1). The
+// result is one word, and means nothing to a terminal, to HTML or in a policy.
+func Domain(name string) string {
+	var b strings.Builder
+	for _, c := range []byte(name) {
+		if 'a' <= c && c <= 'z' || '0' <= c && c <= '9' || c == '.' || c == '-' || c == '_' {
+			b.WriteByte(c)
+		} else {
+			fmt.Fprintf(&b, `\%03d`, c)
+		}
+	}
+	return b.String()
 }
