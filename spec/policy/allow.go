@@ -53,7 +53,8 @@ func ParseTarget(s string) (GroupEgress, error) {
 func (s SecurityGroupSpec) Allowing(rules ...GroupEgress) SecurityGroupSpec {
 	s.Egress = slices.Clone(s.Egress)
 	known := map[peerKey]bool{}
-	for _, rule := range s.Egress {
+	for i, rule := range s.Egress {
+		s.Egress[i].To = slices.Clip(rule.To) // addPeer must not write into the caller's array
 		ports := rule.portsKey()
 		for _, peer := range rule.To {
 			known[keyOf(ports, peer)] = true
@@ -108,7 +109,7 @@ func (s *SecurityGroupSpec) addPeer(like GroupEgress, peer Peer) {
 		like.To = nil
 		room, s.Egress = len(s.Egress), append(s.Egress, like)
 	}
-	s.Egress[room].To = append(slices.Clip(s.Egress[room].To), peer)
+	s.Egress[room].To = append(s.Egress[room].To, peer)
 }
 
 func (r GroupEgress) samePorts(o GroupEgress) bool {
