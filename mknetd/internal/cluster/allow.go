@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -44,9 +45,10 @@ type Endpoints interface {
 
 // allowList has the annotations that limit a pod's egress. Equal pods of a namespace share it.
 type allowList struct {
-	texts map[string]string // by key
-	rules *ruleList         // nil: not read yet
-	fault string
+	texts      map[string]string // by key
+	rules      *ruleList         // nil: not read yet
+	fault      string            // or the first warning
+	otherSites string            // see allowlist.List
 }
 
 // allowListOf returns nil for a pod without a list.
@@ -73,42 +75,49 @@ func (p *Policies) allowListOf(pod *corev1.Pod) *allowList {
 	return &allowList{texts: texts}
 }
 
-// readAllowList returns emptyList with each error. The warning is about the first entry that may
-// not mean what its writer thinks.
-func readAllowList(texts map[string]string) (_ *ruleList, warning string, _ error) {
+// read sets the other fields from texts. After an error the list allows nothing.
+func (a *allowList) read() error {
+	a.rules = emptyList
+	// A pod may have run with its list since an earlier release.
+	options := allowlist.Options{Stored: true, MaxEntries: maxAllowEntries}
+	otherSites := ""
 	var entries []policy.GroupEgress
 	size := 0
-	for _, key := range slices.Sorted(maps.Keys(texts)) {
+	for _, key := range slices.Sorted(maps.Keys(a.texts)) {
 		if key != allowKey && !strings.HasPrefix(key, allowKey+".") {
-			return emptyList, "", fmt.Errorf("mknet does not know %s: write the annotation %s or %[2]s.SUFFIX", key, allowKey)
+			return fmt.Errorf("mknet does not know %s: write the annotation %s or %[2]s.SUFFIX", key, allowKey)
 		}
-		if size += len(key) + len(texts[key]); size > maxAllowBytes {
-			return emptyList, "", fmt.Errorf("the allow list has more than %d bytes", maxAllowBytes)
+		size += len(key) + len(a.texts[key])
+		if size > maxAllowBytes {
+			return fmt.Errorf("the allow list has more than %d bytes", maxAllowBytes)
 		}
-		list, err := allowlist.Parse(allowlist.Options{}, texts[key])
+		list, err := allowlist.Parse(options, a.texts[key])
 		if err != nil {
-			return emptyList, "", fmt.Errorf("%s: %w", key, err)
+			return fmt.Errorf("%s: %w", key, err)
 		}
-		if warning == "" && len(list.Warnings) > 0 {
-			warning = "the allow list is in force, but " + list.Warnings[0]
+		if a.fault == "" && len(list.Warnings) > 0 {
+			a.fault = "the allow list is in force, but " + list.Warnings[0]
 		}
-		if entries = append(entries, list.Rules...); len(entries) > maxAllowEntries {
-			return emptyList, "", fmt.Errorf("the allow list has more than %d entries", maxAllowEntries)
+		otherSites = cmp.Or(otherSites, list.OtherSites)
+		entries = append(entries, list.Rules...)
+		if len(entries) > maxAllowEntries {
+			return fmt.Errorf("the allow list has more than %d entries", maxAllowEntries)
 		}
 	}
 	rules := enforcer.ListRules(entries...)
 	if over := rules.Over(); over != nil {
-		return emptyList, "", fmt.Errorf("the allow list %s", over[0])
+		return fmt.Errorf("the allow list %s", over[0])
 	}
-	return newRuleList(rules), warning, nil
+	a.rules = newRuleList(rules)
+	a.otherSites = otherSites
+	return nil
 }
 
 // relistAllowed is the step of relist for a pod with an allow list.
 func (p *Policies) relistAllowed(m *member, neighbours []*member) {
 	a := m.allow
 	if a.rules == nil {
-		var err error
-		if a.rules, a.fault, err = readAllowList(a.texts); err != nil {
+		if err := a.read(); err != nil {
 			a.fault = "egress is closed: " + err.Error()
 		}
 	}

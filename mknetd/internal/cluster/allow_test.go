@@ -31,6 +31,11 @@ func TestAllowListIsNeverIgnored(t *testing.T) {
 		{[]string{allowKey, site}, true, ""},
 		{[]string{allowKey, ""}, false, ""},
 		{[]string{allowKey, `["[2001:db8::1]:80", "` + site + `"]`}, true, ""},
+		{[]string{allowKey, "* example.org:80 * " + site}, true, ""},
+		{[]string{allowKey, "example.org\n; " + site}, false, ""},
+		{[]string{allowKey, "example.org, but not " + site}, false, "left out"},
+		{[]string{allowKey, site + " ; 192.0.2.9:81"}, true, "left out"},
+		{[]string{allowKey, "localhost 224.0.0.251:5353/udp " + site}, true, "opens nothing"},
 		{[]string{allowKey, "[]"}, false, ""},
 		{[]string{allowKey, "http://" + site + "/only/this"}, true, "all of " + site + " is allowed"},
 		{[]string{allowKey, site + " db:5432"}, true, "no search domain"},
@@ -62,6 +67,18 @@ func TestAllowListIsNeverIgnored(t *testing.T) {
 			}
 			wantFaults(t, p)
 		}
+	}
+}
+
+func TestPodsShareTheNoticeOfOtherSites(t *testing.T) {
+	p, _ := tenantCluster(0)
+	for i := range 20 {
+		p.Set(annotated(localPod(i), allowKey, fmt.Sprintf("example.org:80 n%d.example:22", i)))
+	}
+	p.Set(annotated(tablePods["web"], allowKey, "example.org example.org:5432"))
+	wantFaults(t, p)
+	if got := p.notices(); len(got) != 1 || !strings.Contains(fmt.Sprint(got), "example.org:80 also opens other sites") {
+		t.Errorf("got %v, want one notice", got)
 	}
 }
 
@@ -120,7 +137,8 @@ func BenchmarkLongestAllowList(b *testing.B) {
 	for name, text := range map[string]string{"names": entries(2047, "n%d.packages.example.org"), "refused": strings.Repeat("a ", maxAllowBytes/2-20)} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
-				_, _, _ = readAllowList(map[string]string{allowKey: text})
+				list := allowList{texts: map[string]string{allowKey: text}}
+				_ = list.read()
 			}
 		})
 	}

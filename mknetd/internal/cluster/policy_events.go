@@ -78,9 +78,11 @@ func closedFaults(sources []*source, d policy.Direction, over []string) (faults 
 // log nor doctor's findings.
 func (n *Node) sendEvents(ctx context.Context) {
 	due := map[fault]time.Time{}
+	told := map[notice]bool{}
 	for tick := time.Tick(eventsEvery); ; {
 		n.policyMu.Lock()
 		faults := n.policies.faults()
+		notices := n.policies.notices()
 		n.policyMu.Unlock()
 		for f := range due {
 			if !faults[f] {
@@ -97,6 +99,9 @@ func (n *Node) sendEvents(ctx context.Context) {
 				n.log.Warn("cannot create the Event of a policy", "namespace", f.object.Namespace, "name", f.object.Name, "fault", f.message, "err", err)
 				due[f] = time.Now().Add(time.Minute)
 			}
+		}
+		if len(served) < eventsAtOnce {
+			n.sendNotice(ctx, notices, told)
 		}
 		select {
 		case <-tick:

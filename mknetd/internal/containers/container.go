@@ -30,6 +30,7 @@ type container struct {
 	siblings  dockerdns.Siblings // only for podman
 	toHost    *loopback.Relay
 	hostPorts []uint16 // of toHost
+	warnings  []string // of its lists, as last logged
 	settled   bool
 	logged    string // the last error
 }
@@ -71,6 +72,10 @@ func (s *Server) settleLocked(ctx context.Context, path string) (err error) {
 		}
 		err = errors.Join(err, s.settleMember(ctx, m, r))
 	}
+	if len(r.warnings) > 0 && !slices.Equal(r.warnings, c.warnings) {
+		s.log.Warn("option allow of a container may mislead", "endpoint", all[0].String(), "warnings", r.warnings)
+	}
+	c.warnings = r.warnings
 	return errors.Join(err, c.openHost(path, r.hostPorts))
 }
 

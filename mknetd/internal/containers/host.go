@@ -1,6 +1,7 @@
 package containers
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -41,11 +42,19 @@ func RefuseHost(rules []policy.GroupEgress, gateways ...netip.Addr) error {
 	return err
 }
 
-// refuseHost is only for new options: an address that the host gets later must not stop a container.
-func (m *member) refuseHost(options map[string]string, gateways ...netip.Addr) error {
+// checkOptions is only for new options: an address that the host gets later must not stop a container.
+// It logs its warning, because an engine shows its user only errors.
+func (s *Server) checkOptions(m *member, o allowlist.Options, options map[string]string, gateways ...netip.Addr) error {
 	var list allowlist.List
-	if err := m.addLists(&list, options); err != nil {
+	unread, err := m.addLists(&list, o, options)
+	if err := errors.Join(unread, err); err != nil {
 		return err
 	}
-	return RefuseHost(list.Rules, gateways...)
+	if err := RefuseHost(list.Rules, gateways...); err != nil {
+		return err
+	}
+	if list.OtherSites != "" {
+		s.log.Warn("option allow opens more than it names", "warning", list.OtherSites)
+	}
+	return nil
 }

@@ -84,7 +84,7 @@ func (s *Server) join(ctx context.Context, m member) (ep endpoint.Endpoint, err 
 			m.IfName = name
 		}
 	}
-	if err := errors.Join(m.Validate(), m.refuseHost(m.Options, m.IPAM.Gateway)); err != nil {
+	if err := errors.Join(m.Validate(), s.checkOptions(&m, stored, m.Options, m.IPAM.Gateway)); err != nil {
 		return ep, err
 	}
 	if err := s.save(m.ID+memberSuffix, m, privdir.Unsynced); err != nil {

@@ -1,8 +1,8 @@
 package containers
 
 import (
+	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -15,6 +15,10 @@ import (
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 )
+
+// stored is for all lists but that of a new network. Neither engine can change a network's options, and
+// both pass a container's own options again at each start.
+var stored = allowlist.Options{Stored: true}
 
 // network is what a user has given to `network create`.
 type network struct {
@@ -41,7 +45,7 @@ func (s *Server) checkNetwork(n network, gateways []netip.Addr) error {
 		}
 	}
 	m := &member{Net: n}
-	if err := m.refuseHost(n.Options, gateways...); err != nil {
+	if err := s.checkOptions(m, allowlist.Options{}, n.Options, gateways...); err != nil {
 		return err
 	}
 	r, err := policyOf(m, []*member{m})
@@ -74,8 +78,14 @@ func policyOf(m *member, all []*member) (rights, error) {
 	var sum allowlist.List
 	listed, internal := false, true
 	for _, other := range all {
-		if err := errors.Join(other.addLists(&sum, other.Net.Options), other.addLists(&sum, other.Options)); err != nil {
-			return rights{}, err
+		for _, options := range []map[string]string{other.Net.Options, other.Options} {
+			unread, err := other.addLists(&sum, stored, options)
+			if err != nil {
+				return rights{}, err
+			}
+			if unread != nil { // after an error, a running container would keep all that an earlier release has opened
+				sum.Warnings = append(sum.Warnings, "a list allows nothing: "+unread.Error())
+			}
 		}
 		listed, internal = listed || other.isListed(), internal && other.Net.Internal
 	}
@@ -96,26 +106,34 @@ func policyOf(m *member, all []*member) (rights, error) {
 
 func (m *member) isListed() bool { return m.Listed || len(m.Net.Options)+len(m.Options) > 0 }
 
-func (m *member) addLists(sum *allowlist.List, options map[string]string) error {
+// addLists leaves out a faulty list, and returns its fault as unread.
+func (m *member) addLists(sum *allowlist.List, o allowlist.Options, options map[string]string) (unread, _ error) {
+	o.Host = true
 	for _, key := range slices.Sorted(maps.Keys(options)) {
 		if key != "allow" && key != "allow-private" {
-			return fmt.Errorf("option %.80q: want allow or allow-private", key)
+			return nil, fmt.Errorf("option %.80q: want allow or allow-private", key)
 		}
-		list, err := allowlist.Parse(allowlist.Options{Private: key == "allow-private", Host: true}, options[key])
+		o.Private = key == "allow-private"
+		list, err := allowlist.Parse(o, options[key])
+		if err != nil {
+			unread = fmt.Errorf("option %s: %w", key, err)
+			continue
+		}
 		for _, port := range list.HostPorts {
 			if err == nil {
 				err = sum.OpenHost(policy.PortRange{From: port, To: port})
 			}
 		}
 		if err != nil {
-			return fmt.Errorf("option %s: %w", key, err)
+			return nil, fmt.Errorf("option %s: %w", key, err)
 		}
 		if m.Net.Internal && len(list.Rules)+len(list.HostPorts) > 0 {
-			return fmt.Errorf("option %s: an internal network allows nothing, so leave out one of the two", key)
+			return nil, fmt.Errorf("option %s: an internal network allows nothing, so leave out one of the two", key)
 		}
 		sum.Rules, sum.Warnings = append(sum.Rules, list.Rules...), append(sum.Warnings, list.Warnings...)
+		sum.OtherSites = cmp.Or(sum.OtherSites, list.OtherSites)
 	}
-	return nil
+	return unread, nil
 }
 
 // ingressTo opens the published ports, because a policy closes all others.

@@ -1,11 +1,13 @@
 package containers
 
 import (
+	"log/slog"
 	"net/netip"
 	"slices"
 	"strings"
 	"testing"
 
+	"mknet/mknetd/internal/config"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 )
@@ -28,6 +30,10 @@ func TestRightsOfAContainer(t *testing.T) {
 		{name: "internal and ordinary", members: []member{internal, {}}, open: true},
 		{name: "empty list", members: []member{allowing("")}},
 		{name: "list and ordinary", members: []member{allowing("example.org"), {}}, domains: "example.org"},
+		{name: "bullets", members: []member{allowing("* example.org * example.net")}, domains: "example.org example.net"},
+		{name: "stored with prose", members: []member{allowing("example.org not example.net")}, domains: "example.org"},
+		{name: "stored with an idle entry", members: []member{allowing("localhost:53/udp example.org")}, domains: "localhost example.org"},
+		{name: "stored and unreadable", members: []member{allowing("*,!example.org"), allowing("example.net")}, domains: "example.net"},
 		{name: "lost list", members: []member{{Listed: true}}},
 		{name: "own list", members: []member{{Options: map[string]string{"allow-private": "example.org"}}}, domains: "example.org"},
 		{
@@ -61,6 +67,20 @@ func TestRightsOfAContainer(t *testing.T) {
 				t.Errorf("%s, link %d: got %s, want only %q", c.name, i, r.policy, c.domains)
 			}
 		}
+	}
+}
+
+func TestListOfANewNetwork(t *testing.T) {
+	var log strings.Builder
+	s := newServer(nil, config.Config{}, slog.New(slog.NewTextHandler(&log, nil)))
+	for _, list := range []string{"example.org not example.net", "224.0.0.251:5353/udp", "!example.org"} {
+		if s.checkNetwork(allowing(list).Net, nil) == nil {
+			t.Errorf("%q is accepted", list)
+		}
+	}
+	err := s.checkNetwork(allowing("example.org:80 example.net:* localhost").Net, nil)
+	if err != nil || strings.Count(log.String(), "other sites") != 1 {
+		t.Errorf("got %v and the log %q, want one line about other sites", err, log.String())
 	}
 }
 

@@ -15,7 +15,11 @@ import (
 	"mknet/spec/policy"
 )
 
-const httpsPort = 443
+const (
+	httpsPort = 443
+	// maxHostBytes is room for the longest name in any script. ToASCII takes quadratic time.
+	maxHostBytes = 1024
+)
 
 // entry is HOST[:PORTS][/PROTOCOL][/private].
 type entry struct {
@@ -23,6 +27,7 @@ type entry struct {
 	services    []service
 	defaultPort bool
 	warning     string
+	doubt       error // see item
 }
 
 type service struct {
@@ -44,7 +49,12 @@ func parseEntry(word string, more []string) (e entry, err error) {
 	if host == "" || morePorts.MatchString(word) && !strings.Contains(host, "-") { // "10-1" is a valid name
 		return e, errors.New("a port needs a name before it, as in example.org:80,443")
 	}
-	if e.peer, err = parsePeer(host); err != nil {
+	if len(host) > maxHostBytes {
+		return e, errors.New("a name has at most 253 characters")
+	}
+	e.doubt = doubtOfSymbols(host)
+	e.peer, err = parsePeer(host)
+	if err != nil {
 		return e, err
 	}
 	first, hasPort := strings.CutPrefix(word[len(host):], ":")

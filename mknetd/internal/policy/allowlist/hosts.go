@@ -17,15 +17,8 @@ const maxHosts = 256
 // file, because only an answer of the resolver opens an address.
 func WithHosts(spec policy.SecurityGroupSpec, file string) (_ policy.SecurityGroupSpec, warnings []string) {
 	hosts := readHosts(file)
-	for _, rule := range spec.Egress {
-		for _, peer := range rule.To {
-			if peer.Address.IsValid() { // the user's own choice counts more
-				maps.DeleteFunc(hosts, func(name string, _ netip.Addr) bool { return policy.MatchDomain(peer.Domain, name) })
-			}
-		}
-	}
-	// Lists that block sites have many names at 0.0.0.0.
-	names := slices.DeleteFunc(slices.Sorted(maps.Keys(hosts)), func(name string) bool { return !hosts[name].IsGlobalUnicast() })
+	dropChosen(hosts, spec)
+	reachable, blocked := byWildcard(hosts)
 	var more []policy.GroupEgress
 	spec.Egress = slices.Clone(spec.Egress)
 	for i, rule := range spec.Egress {
@@ -35,10 +28,16 @@ func WithHosts(spec policy.SecurityGroupSpec, file string) (_ policy.SecurityGro
 			case a.IsGlobalUnicast(): // root has chosen this address, and not the name's owner
 				spec.Egress[i].To[j] = policy.Peer{Domain: peer.Domain, Address: a, Private: true}
 			case listed && peer.Domain != "localhost":
-				warnings = append(warnings, fmt.Sprintf("/etc/hosts gives %s the address %s, which a name never opens. For a server of this host, allow localhost:PORT", peer.Domain, a))
+				warnings = append(warnings, fmt.Sprintf("/etc/hosts gives %s the address %s, which a name never opens, so DNS resolves it. For a server of this host, allow localhost:PORT", peer.Domain, a))
 			case strings.HasPrefix(peer.Domain, "*"):
-				for _, name := range names {
-					if a := hosts[name]; policy.MatchDomain(peer.Domain, name) && (peer.Private || !a.IsPrivate()) {
+				if name := blocked[peer.Domain]; name != "" && peer.Domain != "*" {
+					warnings = append(warnings, fmt.Sprintf("%s also opens %s, although /etc/hosts blocks it", peer.Domain, name))
+				}
+				for _, name := range reachable[peer.Domain] {
+					if len(more) > maxHosts {
+						break
+					}
+					if a := hosts[name]; peer.Private || !a.IsPrivate() {
 						more = append(more, policy.GroupEgress{To: []policy.Peer{{Domain: name, Address: a, Private: peer.Private}}, Protocol: rule.Protocol, Ports: rule.Ports})
 					}
 				}
@@ -46,9 +45,43 @@ func WithHosts(spec policy.SecurityGroupSpec, file string) (_ policy.SecurityGro
 		}
 	}
 	if len(more) > maxHosts {
-		return spec, append(warnings, "wildcards match too many names of /etc/hosts, so DNS resolves these. Allow a name itself to get its address from that file")
+		return spec, append(fewWarnings(warnings), "wildcards match too many names of /etc/hosts, so DNS resolves these. Allow a name itself to get its address from that file")
 	}
-	return spec.Allowing(more...), slices.Compact(warnings)
+	return spec.Allowing(more...), fewWarnings(warnings)
+}
+
+// dropChosen removes the names for which the policy has an address, because the user's own choice counts more.
+func dropChosen(hosts map[string]netip.Addr, spec policy.SecurityGroupSpec) {
+	chosen := map[string]bool{}
+	for _, rule := range spec.Egress {
+		for _, peer := range rule.To {
+			if peer.Address.IsValid() {
+				chosen[peer.Domain] = true
+			}
+		}
+	}
+	if len(chosen) == 0 {
+		return
+	}
+	maps.DeleteFunc(hosts, func(name string, _ netip.Addr) bool {
+		return slices.ContainsFunc(policy.Patterns(name), func(pattern string) bool { return chosen[pattern] })
+	})
+}
+
+// byWildcard returns for each wildcard the names with a usable address, and one name that the file blocks.
+func byWildcard(hosts map[string]netip.Addr) (reachable map[string][]string, blocked map[string]string) {
+	reachable = map[string][]string{}
+	blocked = map[string]string{}
+	for _, name := range slices.Sorted(maps.Keys(hosts)) {
+		for _, wildcard := range policy.Patterns(name)[1:] {
+			if a := hosts[name]; a.IsGlobalUnicast() {
+				reachable[wildcard] = append(reachable[wildcard], name)
+			} else if a.IsUnspecified() {
+				blocked[wildcard] = name
+			}
+		}
+	}
+	return reachable, blocked
 }
 
 // readHosts returns the first address of each name. IPv4 comes first, because every endpoint has it.

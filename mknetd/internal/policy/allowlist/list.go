@@ -3,14 +3,13 @@
 package allowlist
 
 import (
+	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
-	"unicode"
 
+	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 	"mknet/spec/textfile"
 )
@@ -18,104 +17,111 @@ import (
 // Options say where a list is used.
 type Options struct {
 	Private bool // all names may have private addresses
-	Host    bool // the caller can open List.HostPorts; otherwise localhost is an ordinary name
+	Host    bool // the caller can open List.HostPorts
+	Running bool // the list changes a running endpoint, so even a bare localhost is an error
+	Idle    bool // entries that open nothing are ordinary rules, because the caller does not allow them
+	// Stored is for a list that an earlier release may have accepted, and on which sandboxes depend. An entry
+	// that opens nothing only gets a warning. So does a doubtful one, but it and the rest of its line stay closed.
+	// The caller checks the limits of a policy.
+	Stored     bool
+	MaxEntries int // 0: far more than a policy holds
 }
 
 // List is the meaning of some entries.
 type List struct {
-	Rules     []policy.GroupEgress // one for each peer and range of ports; SecurityGroupSpec.Allowing joins them
-	HostPorts []uint16             // TCP ports of the host's loopback
-	Warnings  []string             // entries that may not mean what their writer thinks
+	Rules      []policy.GroupEgress // one for each peer and range of ports; SecurityGroupSpec.Allowing joins them
+	HostPorts  []uint16             // TCP ports of the host's loopback
+	Warnings   []string             // entries that may not mean what their writer thinks
+	OtherSites string               // one warning for all entries that open sites which they do not name
 }
 
 const (
-	// maxRules is far more than a policy holds. It only bounds the work for a huge text.
-	maxRules = 32768
+	// maxEntries only bounds the work for a huge text. Each port counts.
+	maxEntries = 32768
 	// maxHostPorts is low, because each port takes a socket for each family.
 	maxHostPorts = 256
+	maxWarnings  = 5
 )
 
-var (
-	comment    = regexp.MustCompile(`(^|\s)#.*`)
-	commaInURL = regexp.MustCompile(`://(\S*\?\S*[,;]\S|[^\s/@,;]*:\d*[^\s\d/@,;\]][^\s/@]*[,;][^\s/]*@)`)
-	// morePorts matches the word behind the comma in "example.org:80,443".
-	morePorts = regexp.MustCompile(`^:?\d+(-\d+)?(/[A-Za-z]+)*$`)
-)
-
-// Parse reads texts whose entries are separated by commas, spaces or lines. '#' begins a comment.
-// One faulty entry fails the whole list.
+// Parse reads texts whose entries are separated by commas, spaces or lines. It skips comments and bullets.
+// One faulty entry fails the whole list, and so does text that may be no entry, such as prose.
 func Parse(o Options, texts ...string) (List, error) {
-	var l List
-	for _, text := range texts {
-		if len(text) > textfile.MaxBytes {
-			return List{}, fmt.Errorf("a list has at most %d bytes", textfile.MaxBytes)
-		}
-		lines := strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(textfile.Decode([]byte(text))), "\n")
-		var array []string // programs and templates write JSON into annotations and labels
-		if json.Unmarshal([]byte(strings.Join(lines, "\n")), &array) == nil && array != nil {
-			lines = array
-		}
-		for i, line := range lines {
-			if err := l.addLine(o, line); err != nil && len(lines) > 1 {
-				return List{}, fmt.Errorf("line %d: %w", i+1, err)
-			} else if err != nil {
-				return List{}, err
-			}
-		}
+	if slices.ContainsFunc(texts, func(text string) bool { return len(text) > textfile.MaxBytes }) {
+		return List{}, fmt.Errorf("a list has at most %d bytes", textfile.MaxBytes)
+	}
+	items, err := scan(texts, cmp.Or(o.MaxEntries, maxEntries))
+	if err != nil {
+		return List{}, err
+	}
+	l, err := read(o, items)
+	if err == nil && !o.Stored {
+		err = checkLimits(l.Rules)
+	}
+	if err != nil {
+		return List{}, err
 	}
 	return l, nil
 }
 
-func (l *List) addLine(o Options, line string) error {
-	line = strings.TrimPrefix(strings.TrimSpace(comment.ReplaceAllString(line, "")), "- ")
-	if line == "---" { // of YAML
-		return nil
-	}
-	if commaInURL.MatchString(line) { // the text is not quoted, because it may be a password
-		return errors.New("a comma in the password or query of a URL could begin another entry: write only the site, or put a space behind the URL")
-	}
-	words := strings.FieldsFunc(line, func(c rune) bool { return strings.ContainsRune(`,;"'`, c) || unicode.IsSpace(c) })
-	for len(words) > 0 {
-		n := 1
-		for n < len(words) && morePorts.MatchString(words[n]) {
-			n++
-		}
-		e, err := parseEntry(words[0], words[1:n])
-		if err == nil {
-			err = l.add(o, e)
+func read(o Options, items []item) (List, error) {
+	var l List
+	var leftOut []string
+	closedLine := 0
+	for _, it := range items {
+		e, err := parseEntry(it.words[0], it.words[1:])
+		doubt := cmp.Or(it.doubt, e.doubt)
+		switch {
+		case err != nil:
+			err = cmp.Or(foreignCause(it.words[0]), e.doubt, err)
+		case it.line == closedLine:
+		case doubt == nil:
+			err = l.add(o, it, e)
+		case o.Stored:
+			closedLine = it.line
+			leftOut = append(leftOut, "the rest of a line is left out, from "+it.explain(doubt).Error())
+		default:
+			err = doubt
 		}
 		if err != nil {
-			return fmt.Errorf("%.80q: %w", withoutSecrets(strings.Join(words[:n], ",")), err)
+			return List{}, it.explain(err)
 		}
-		words = words[n:]
 	}
-	return nil
+	l.Warnings = fewWarnings(append(leftOut, l.Warnings...))
+	l.OtherSites = otherSites(l.Rules)
+	return l, nil
 }
 
-func (l *List) add(o Options, e entry) error {
+func (l *List) add(o Options, it item, e entry) error {
 	if e.warning != "" {
 		l.Warnings = append(l.Warnings, e.warning)
 	}
-	if o.Host && e.peer.CIDR.IsSingleIP() && (e.isHost() && e.defaultPort || e.peer.CIDR.Addr().IsUnspecified()) {
-		return errors.New("for a server of this host, write localhost:PORT")
-	}
 	e.peer.Private = e.peer.Domain != "" && (o.Private || e.peer.Private)
+	var idle error
 	for _, s := range e.services {
-		if o.Host && e.isHost() && !e.defaultPort && (s.protocol == policy.TCP || s.protocol == policy.TLS) {
+		if o.Host && e.isHostPort(s) {
 			if err := l.OpenHost(s.ports); err != nil {
 				return err
 			}
 			continue
 		}
+		if idle == nil && !o.Idle {
+			idle = e.whyIdle(s)
+		}
 		rule := policy.GroupEgress{To: []policy.Peer{e.peer}, Protocol: s.protocol}
 		if s.protocol != policy.ICMP {
 			rule.Ports = []policy.PortRange{s.ports}
 		}
-		if l.Rules = append(l.Rules, rule); len(l.Rules) > maxRules {
-			return fmt.Errorf("the list is too long: a policy has at most %d names", policy.MaxDomains)
+		if idle == nil || o.Stored { // a stored list keeps its policy
+			l.Rules = append(l.Rules, rule)
 		}
 	}
-	return nil
+	// Many published lists have a bare localhost, and a new sandbox does reach its own.
+	customary := e.isLoopbackName() && e.defaultPort && o.Host && !o.Running
+	if idle != nil && (o.Stored || customary) {
+		l.Warnings = append(l.Warnings, it.explain(idle).Error())
+		return nil
+	}
+	return idle
 }
 
 // OpenHost adds to HostPorts.
@@ -131,17 +137,30 @@ func (l *List) OpenHost(ports policy.PortRange) error {
 	return nil
 }
 
-// policyLine matches a line of YAML or JSON with a key. No entry has a colon without a port, or a brace.
-var policyLine = regexp.MustCompile(`(?m)^[^#\n]*([{}]|[^:#\n]:(\s|$))`)
-
-// IsList tells a file with a list from one with a policy. A file without an entry is no list.
-func IsList(file []byte) bool {
-	return !policyLine.MatchString(textOf(file)) && !IsEmpty(file)
+// checkLimits names the limit here, because mknetd would refuse a very long list for the size of its request.
+func checkLimits(rules []policy.GroupEgress) error {
+	spec := policy.SecurityGroupSpec{}.Allowing(rules...)
+	if over := policy.Own(spec).Rules(policy.Egress).Over(); over != nil {
+		return fmt.Errorf("the list is too long: it %s", strings.Join(over, "; it "))
+	}
+	text, err := json.Marshal(spec)
+	if len(text) > endpoint.MaxPolicyBytes {
+		return fmt.Errorf("the list is too long: its policy has %d bytes, at most %d fit", len(text), endpoint.MaxPolicyBytes)
+	}
+	return err
 }
 
-// IsEmpty reports whether a file has only comments and white space.
-func IsEmpty(file []byte) bool {
-	return strings.TrimSpace(comment.ReplaceAllString(textOf(file), "")) == ""
+// fewWarnings keeps the first different ones, and counts the others.
+func fewWarnings(all []string) (few []string) {
+	seen := map[string]bool{}
+	for _, warning := range all {
+		if !seen[warning] && len(few) < maxWarnings {
+			few = append(few, warning)
+		}
+		seen[warning] = true
+	}
+	if len(seen) > len(few) {
+		few = append(few, fmt.Sprintf("and %d more warnings about the list", len(seen)-len(few)))
+	}
+	return few
 }
-
-func textOf(file []byte) string { return strings.ReplaceAll(textfile.Decode(file), "\r", "\n") }

@@ -47,6 +47,13 @@ var meanings = map[string]string{
 	"[2001:db8::/32]:80 2001:db8::/32:81":                          "2001:db8::/32 tcp 80, 2001:db8::/32 tcp 81",
 	"localhost:5432,80 127.0.0.1:80 [::1]:81-82 redis://LOCALHOST": "host 80, host 81, host 82, host 5432, host 6379",
 	"---\nhttps://a.test,https://u@b.test":                         both,
+	"*":                                                            "* tls 443",
+	"*,a.test:22":                                                  "* tls 443, a.test tcp 22",
+	"- '*'\n- a.test:22":                                           "* tls 443, a.test tcp 22",
+	"*\na.test:22":                                                 "* tls 443, a.test tcp 22",
+	"a.test;;b.test":                                               both,
+	"a;b":                                                          "a tls 443, b tls 443!!",
+	"a.test ingress:80":                                            "a.test tls 443, ingress tcp 80!",
 	"npm":                                                          "npm tls 443!",
 	"10-1":                                                         "10-1 tls 443!",
 	"1-20/udp":                                                     "1-20 udp 443!",
@@ -94,8 +101,9 @@ func FuzzParse(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		l, err := Parse(Options{}, text)
-		if old, errOld := policy.ParseTarget(text); errOld == nil && text != "---" && !reflect.DeepEqual(l.Rules, []policy.GroupEgress{old}) {
+		l, err := Parse(Options{Idle: true}, text)
+		isPunctuation := strings.HasPrefix(text, "-") || (strings.HasPrefix(text, "_") && strings.HasSuffix(text, "_"))
+		if old, errOld := policy.ParseTarget(text); errOld == nil && !isPunctuation && !reflect.DeepEqual(l.Rules, []policy.GroupEgress{old}) {
 			t.Fatalf("%q meant %v, and now %v, %v", text, old, l.Rules, err)
 		}
 		for _, r := range l.Rules {

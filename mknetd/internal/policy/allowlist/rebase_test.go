@@ -11,7 +11,7 @@ import (
 
 func TestRebase(t *testing.T) {
 	of := func(entries string) endpoint.Policy { // an address also gets ingress, as siblings do
-		list, err := Parse(Options{}, entries)
+		list, err := Parse(Options{}, strings.Fields(entries)...)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -29,6 +29,9 @@ func withoutSecrets(word string) string { return secrets.ReplaceAllString(word, 
 // fromURL turns a URL into an entry. It returns other words unchanged.
 func fromURL(word string) (entry, warning string, _ error) {
 	if word = gitRemote.ReplaceAllString(word, "ssh://$1/$2"); !strings.Contains(word, "://") {
+		if strings.HasPrefix(word, "@") {
+			return "", "", errors.New("mknet has no named sets of sites: list the names, or let mknetd run --learn find them")
+		}
 		if strings.Contains(word, "@") {
 			return "", "", errors.New("a user's name needs a URL, such as ssh://git@example.org")
 		}

@@ -1,0 +1,119 @@
+package allowlist
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+)
+
+// This file finds text that is valid as an entry, but that its writer has hardly meant as one.
+
+var (
+	errStar    = errors.New("may be a bullet or a footnote, but would open every site: remove it, or write *:443")
+	errComment = errors.New("may be part of a comment: begin a comment with '#', and separate entries by commas")
+	errProse   = errors.New("looks like prose: put '#' before a comment, or give a name without a dot its port, as in db:443")
+	errMark    = errors.New("has punctuation around or in place of a name: a list only allows, and '#' begins a comment")
+	errHosts   = errors.New("blocks the next name in a hosts file, but a list would allow that name: remove the line")
+
+	// commentGap also matches a quote between spaces, which begins a comment in Vim and Basic.
+	commentGap = regexp.MustCompile(` ["']?;|[,;]; | ["'] `)
+	plainWord  = regexp.MustCompile(`^[\pL\pM\pN_-]+\.?$`)
+	// marked matches "-name", "_name_", and words such as "--", "::" and "*/".
+	marked = regexp.MustCompile(`^-|^_.*_$|^[_:]+$|^\*/+$`)
+)
+
+// doubtOf judges the words of one item. The flags tell whether its line has more before and behind it.
+func doubtOf(words []word, afterEntry, beforeWord bool) error {
+	w := words[0]
+	inSentence := (afterEntry && !hasComma(w.before)) || (beforeWord && !hasComma(w.after))
+	isPlain := len(words) == 1 && plainWord.MatchString(w.text) && !strings.EqualFold(w.text, "localhost")
+	switch {
+	case slices.ContainsFunc(words, word.mayBeComment):
+		return errComment
+	case w.isBareStar() && (inSentence || strings.Contains(w.after, " ;")):
+		return errStar
+	case marked.MatchString(w.text):
+		return errMark
+	case isPlain && (inSentence || strings.HasSuffix(w.before, "; ")):
+		return errProse
+	case w.text == "0.0.0.0" && beforeWord && !hasComma(w.after):
+		return errHosts
+	}
+	return nil
+}
+
+// doubtStars finds bullets that stand alone: an empty one, or those of a list that was split into its words.
+func doubtStars(items []item, starIsBullet bool) {
+	var stars []*item
+	for i := range items {
+		if items[i].bareStar {
+			stars = append(stars, &items[i])
+		}
+	}
+	if starIsBullet || (len(stars) > 1 && len(stars) < len(items)) {
+		for _, star := range stars {
+			star.doubt = errStar
+		}
+	}
+}
+
+func hasComma(gap string) bool { return strings.ContainsAny(gap, ",;") }
+
+// mayBeComment is false for "a;b" and "a; b". In INI and zone files, "a ; b" has a comment.
+func (w word) mayBeComment() bool {
+	if w.first {
+		return commentGap.MatchString(" " + w.before)
+	}
+	return commentGap.MatchString(w.before)
+}
+
+func (w word) isBareStar() bool {
+	quotedBy := func(quote string) bool {
+		return strings.HasSuffix(w.before, quote) && strings.HasPrefix(w.after, quote)
+	}
+	return w.text == "*" && !quotedBy(`"`) && !quotedBy("'")
+}
+
+// doubtOfSymbols is needed because the mapping of browsers turns quotes, dashes and emoji into valid labels.
+func doubtOfSymbols(host string) error {
+	const inNames = "。．｡·・͵׳״་" // other dots, and the exceptions of RFC 5892 section 2.6
+	for i, c := range host {
+		isLetter := unicode.In(c, unicode.L, unicode.M, unicode.Nd, unicode.Nl, unicode.Cf)
+		strikesThrough := '\u0335' <= c && c <= '\u0338'
+		if c <= '~' || (isLetter && !strikesThrough) || (i > 0 && strings.ContainsRune(inNames, c)) {
+			continue
+		}
+		return fmt.Errorf("%#U is no letter of an international name: remove it, or write the name's ASCII form (xn--)", c)
+	}
+	return nil
+}
+
+// foreignForms explain a word that is no entry by the format from which it comes.
+var foreignForms = []struct {
+	pattern *regexp.Regexp
+	cause   string
+}{
+	{regexp.MustCompile(`^(/\*|<!--|%)|-->$`), "a list has no such comments: put '#' before each line"},
+	{regexp.MustCompile(`^[^/]*#|^//`), "a comment needs a line of its own, or a space and '#' before it"},
+	{regexp.MustCompile(`^(!|~|\^|-\*|<(s|del)>)`), "a list cannot exclude or strike out an entry: remove it"},
+	{regexp.MustCompile(`\|`), "a list has no table: keep only the column with the entries"},
+	{regexp.MustCompile(`^\[[xX]?\]?$`), "is a check box, or an array that is not the whole list: keep only the entries"},
+	{regexp.MustCompile(`\]\(`), "is a link of Markdown: keep only the name"},
+	{regexp.MustCompile(`^\$`), "is a variable that nothing has replaced"},
+	{regexp.MustCompile(`^[^.:]*:$|^[{}]|^[\w-]*=`), "is a heading or a key: a list has only entries and '#' comments, and a policy has the keys egress and ingress"},
+	{regexp.MustCompile(`^\(|\)$`), "looks like a remark: put '#' before a comment"},
+	{regexp.MustCompile(`^(\d+\.){3}\d+-[\d.]+(:|$)`), "a list has no ranges of addresses: write a network, such as 192.0.2.0/28"},
+}
+
+// foreignCause returns nil if the word has no known form.
+func foreignCause(word string) error {
+	for _, form := range foreignForms {
+		if form.pattern.MatchString(word) {
+			return errors.New(form.cause)
+		}
+	}
+	return nil
+}

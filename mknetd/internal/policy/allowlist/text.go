@@ -1,0 +1,93 @@
+package allowlist
+
+import (
+	"encoding/json"
+	"regexp"
+	"strings"
+	"unicode"
+
+	"mknet/spec/textfile"
+)
+
+var (
+	// policyKey matches a key of a policy in YAML or JSON, or an empty object. "ingress:80" is an entry.
+	policyKey = regexp.MustCompile(`(?i)(^|[\s{,"'])((e|in)gres\w*|kind|apiVersion)["']?\s*:([^\d*]|$)|^\s*\{\s*\}`)
+	// bracketedAddress matches a text that begins with an IPv6 address, and so is no array.
+	bracketedAddress = regexp.MustCompile(`^\[([[:xdigit:]]*:[[:xdigit:]]*:|[\d./]+\])`)
+)
+
+// IsList tells a file with a list from one with a policy. A file without an entry is no list.
+// A file that is neither counts as a list, because the errors of Parse explain both.
+func IsList(file []byte) bool {
+	text := withoutComments(textfile.Decode(file))
+	return strings.TrimSpace(text) != "" && !policyKey.MatchString(text)
+}
+
+// IsEmpty reports whether a file has only comments and white space.
+func IsEmpty(file []byte) bool {
+	return strings.TrimSpace(withoutComments(textfile.Decode(file))) == ""
+}
+
+// plainText returns a list without its comments, and without the brackets of an array.
+func plainText(text string) string {
+	text = textfile.Decode([]byte(text))
+	var array []string // programs and templates write JSON into annotations and labels
+	if json.Unmarshal([]byte(text), &array) == nil && array != nil {
+		return withoutComments(strings.Join(array, "\n"))
+	}
+	text = strings.TrimRight(withoutComments(text), "\n")
+	body := strings.TrimLeft(text, "\n")
+	if strings.HasPrefix(body, "[") && strings.HasSuffix(body, "]") && !bracketedAddress.MatchString(body) {
+		return strings.Replace(strings.TrimSuffix(text, "]"), "[", "", 1) // as in YAML, TOML or Python
+	}
+	return text
+}
+
+// withoutComments keeps the number of each line. It trims the lines, and leaves only ordinary spaces in them.
+func withoutComments(text string) string {
+	var plain strings.Builder
+	for line := range strings.Lines(text) {
+		plain.WriteString(withoutComment(strings.Map(ordinarySpace, strings.TrimSpace(line))))
+		plain.WriteByte('\n')
+	}
+	return plain.String()
+}
+
+func withoutComment(line string) string {
+	if strings.HasPrefix(line, "#") || strings.HasPrefix(line, ";") || strings.HasPrefix(line, "//") {
+		return ""
+	}
+	line, _, _ = strings.Cut(line, " #")
+	before, _, _ := strings.Cut(line, " //")
+	before = strings.TrimSpace(before)
+	lastWord := before[strings.LastIndexAny(before, separators)+1:]
+	if lastWord == "*" { // a bullet that has lost its entry must not become one
+		return strings.TrimSpace(line)
+	}
+	return before
+}
+
+func ordinarySpace(c rune) rune {
+	if unicode.IsSpace(c) {
+		return ' '
+	}
+	return c
+}
+
+// withoutEmphasis removes Markdown's marks for bold text and code, if they enclose a word.
+func withoutEmphasis(line string) string {
+	var plain strings.Builder
+	for field := range strings.FieldsSeq(line) {
+		text := strings.TrimRight(field, ",;")
+		comma := field[len(text):]
+		for _, mark := range []string{"**", "`"} {
+			inner, opens := strings.CutPrefix(text, mark)
+			inner, closes := strings.CutSuffix(inner, mark)
+			if opens && closes && strings.Trim(inner, "*") != "" {
+				text = inner
+			}
+		}
+		plain.WriteString(text + comma + " ")
+	}
+	return strings.TrimSpace(plain.String())
+}
