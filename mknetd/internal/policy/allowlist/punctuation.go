@@ -25,9 +25,11 @@ var (
 	marked = regexp.MustCompile(`^-|^_.*_$|^[_:]+$|^\*/+$`)
 )
 
-// doubtOf judges the words of one item. The flags tell whether its line has more before and behind it.
-func doubtOf(words []word, afterEntry, beforeWord bool) error {
+// doubtOf judges the words of one item. rest is the remainder of its line.
+func doubtOf(words, rest []word, afterEntry bool) error {
 	w := words[0]
+	beforeWord := len(rest) > 0
+	beginsItalics := beforeWord && strings.HasPrefix(w.text, "_") && strings.HasSuffix(rest[0].text, "_")
 	inSentence := (afterEntry && !hasComma(w.before)) || (beforeWord && !hasComma(w.after))
 	isPlain := len(words) == 1 && plainWord.MatchString(w.text) && !strings.EqualFold(w.text, "localhost")
 	switch {
@@ -35,7 +37,7 @@ func doubtOf(words []word, afterEntry, beforeWord bool) error {
 		return errComment
 	case w.isBareStar() && (inSentence || strings.Contains(w.after, " ;")):
 		return errStar
-	case marked.MatchString(w.text):
+	case marked.MatchString(w.text), beginsItalics:
 		return errMark
 	case isPlain && (inSentence || strings.HasSuffix(w.before, "; ")):
 		return errProse

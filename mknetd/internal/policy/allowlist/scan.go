@@ -154,7 +154,7 @@ func (s *scanner) addItems(words []word, place int) {
 			it.words = append(it.words, words[n].text)
 			n++
 		}
-		it.doubt = doubtOf(words[:n], afterEntry, len(words) > n)
+		it.doubt = doubtOf(words[:n], words[n:], afterEntry)
 		s.items = append(s.items, it)
 		s.entries += n
 		afterEntry = true
