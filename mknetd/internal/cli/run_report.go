@@ -5,29 +5,34 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
+	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/flows/report"
-	"mknet/mknetd/internal/flows/suggest"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
-	"mknet/spec/policy"
 )
 
 // statusDenied is the exit status for --fail-on-denial.
 const statusDenied = 123
+
+// noReport stands in the file until the report replaces it. It is no JSON, because a script would
+// find no denials in an empty file or in an object without them.
+const noReport = "No report: the command still runs, or mknetd has failed or was killed.\n"
 
 // reportFlags say what `mknetd run` does with the records of its command.
 type reportFlags struct {
 	path, format string
 	failOnDenial bool
 	file         *os.File
+	open         opener
 }
 
 func (f *reportFlags) register(flags *pflag.FlagSet) {
@@ -38,7 +43,9 @@ func (f *reportFlags) register(flags *pflag.FlagSet) {
 
 // create opens the report before the command starts, so that a wrong path costs no job.
 func (f *reportFlags) create(open opener, lists []string) (err error) {
-	switch f.format = strings.ToLower(f.format); {
+	f.open = open
+	f.format = strings.ToLower(f.format)
+	switch {
 	case !slices.Contains([]string{"", "json", "markdown", "md"}, f.format):
 		return errors.New("--report-format must be json or markdown")
 	case f.path == "-":
@@ -54,10 +61,15 @@ func (f *reportFlags) create(open opener, lists []string) (err error) {
 	if f.file, err = open(f.path, os.O_WRONLY|os.O_CREATE); err != nil {
 		return fmt.Errorf("--report: %w", err)
 	}
-	if slices.ContainsFunc(lists, func(list string) bool { same, _ := leadsTo(list, f.file); return same }) {
-		return fmt.Errorf("--report %q: would overwrite the file of -f", f.path)
+	if slices.ContainsFunc(lists, func(list string) bool { same, _ := leadsTo(open, list, f.file); return same }) {
+		return fmt.Errorf("--report %q: would overwrite the file of -f or --learn-into", f.path)
 	}
-	_ = f.file.Truncate(0) // a pipe cannot be cut
+	if emptied := f.empty(); !emptied {
+		return nil
+	}
+	if _, err := f.file.WriteString(noReport); err != nil {
+		return fmt.Errorf("--report: %w", err)
+	}
 	return nil
 }
 
@@ -68,14 +80,28 @@ func standardStream(path string) *os.File {
 }
 
 // leadsTo reports whether a path names an open file. That is not known for the caller's
-// descriptors, which have other numbers here, or in a home on NFS, which refuses root.
-func leadsTo(path string, file *os.File) (same, known bool) {
+// descriptors, or if the user cannot look.
+func leadsTo(open opener, path string, file *os.File) (same, known bool) {
 	opened, err := file.Stat()
 	if err != nil || strings.HasPrefix(path, "/dev/fd/") || strings.HasPrefix(path, "/proc/") {
 		return false, false
 	}
-	named, err := os.Stat(path)
-	return err == nil && os.SameFile(opened, named), !errors.Is(err, os.ErrPermission)
+	place, err := open(path, unix.O_PATH)
+	if err != nil {
+		return false, errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP)
+	}
+	defer place.Close()
+	named, err := place.Stat()
+	return err == nil && os.SameFile(opened, named), err == nil
+}
+
+// empty returns false for a pipe or a device, which cannot be cut.
+func (f reportFlags) empty() bool {
+	if err := f.file.Truncate(0); err != nil {
+		return false
+	}
+	_, err := f.file.Seek(0, io.SeekStart)
+	return err == nil
 }
 
 func (f reportFlags) write(r report.Report) error {
@@ -90,10 +116,10 @@ func (f reportFlags) write(r report.Report) error {
 		_, err := f.file.WriteString(text)
 		return err
 	}
-	if same, known := leadsTo(f.path, f.file); known && !same { // a second open would follow the command's links
+	if same, known := leadsTo(f.open, f.path, f.file); known && !same { // a second open would follow the command's links
 		return fmt.Errorf("the command has removed or replaced %q\n  -> name a file outside the directories that it cleans", f.path)
 	}
-	_ = f.file.Truncate(0) // the command may have written to it; a pipe cannot be cut
+	f.empty()
 	_, err := f.file.WriteString(text)
 	return errors.Join(err, f.file.Close())
 }
@@ -109,8 +135,8 @@ func (p *Program) warnOfProxies(environment []string) []report.Proxy {
 
 // reportJob tells what a command has missed, and returns the exit status of run.
 func (p *Program) reportJob(ctx context.Context, c *client.Client, g endpoint.Generation, f reportFlags, job report.Job) (int, error) {
-	req := specapi.FlowRequest{Endpoint: g.String()}
-	err := c.Flows(ctx, req, func(page specapi.FlowPage) error { job.Flows = append(job.Flows, page.Flows...); return nil })
+	flows, err := allFlows(ctx, c, specapi.FlowRequest{Endpoint: g.String()})
+	job.Flows = flows
 	if err != nil && (f.failOnDenial || f.file != nil || job.Learns) {
 		return 0, fmt.Errorf("cannot list what was denied: %w", err)
 	} else if err != nil { // the command's status counts more
@@ -123,19 +149,15 @@ func (p *Program) reportJob(ctx context.Context, c *client.Client, g endpoint.Ge
 		fmt.Fprintln(p.Stderr, "mknetd: the command has succeeded, but --fail-on-denial fails the job")
 	}
 	fmt.Fprint(p.Stderr, r.Text())
-	if err := f.write(r); err != nil {
-		return 0, fmt.Errorf("--report: %w", err)
+	// If one of the two files fails, the user still gets the other.
+	err = f.write(r)
+	if err != nil {
+		err = fmt.Errorf("--report: %w", err)
 	}
-	if !job.Learns {
-		return job.Status, nil
+	if job.LearnInto != nil {
+		err = errors.Join(err, p.addLearned(f.open, job))
+	} else if job.Learns {
+		err = errors.Join(err, p.printLearned(ctx, c, job))
 	}
-	for _, proxy := range job.Proxies {
-		fmt.Fprintln(p.Stdout, "# warning:", proxy.Warning())
-	}
-	for _, port := range job.Relayed {
-		if port.Direction == policy.Egress.String() {
-			fmt.Fprintf(p.Stdout, "# left out: a policy opens no port of the host, so keep --allow localhost:%d\n", port.Port)
-		}
-	}
-	return job.Status, p.suggestPolicy(ctx, c, req, suggest.Options{ChecksNames: true, Gateway: job.Gateway})
+	return job.Status, err
 }

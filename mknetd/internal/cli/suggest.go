@@ -14,15 +14,29 @@ import (
 	"mknet/spec/policy"
 )
 
-func (p *Program) suggestPolicy(ctx context.Context, c *client.Client, req specapi.FlowRequest, o suggest.Options) (err error) {
-	if o.Host, err = hostByGateway(ctx, c); err != nil {
+func (p *Program) suggestPolicy(ctx context.Context, c *client.Client, req specapi.FlowRequest, o suggest.Options) error {
+	flows, err := allFlows(ctx, c, req)
+	if err != nil {
 		return err
 	}
-	records := suggest.Reader{Options: o}
-	if err := c.Flows(ctx, req, func(page specapi.FlowPage) error { records.Add(page.Flows); return nil }); err != nil {
+	return p.printSuggestion(ctx, c, flows, o)
+}
+
+func allFlows(ctx context.Context, c *client.Client, req specapi.FlowRequest) (flows []specapi.Flow, err error) {
+	err = c.Flows(ctx, req, func(page specapi.FlowPage) error {
+		flows = append(flows, page.Flows...)
+		return nil
+	})
+	return flows, err
+}
+
+func (p *Program) printSuggestion(ctx context.Context, c *client.Client, flows []specapi.Flow, o suggest.Options) error {
+	host, err := hostByGateway(ctx, c)
+	if err != nil {
 		return err
 	}
-	result := records.Result()
+	o.Host = host
+	result := suggest.From(flows, o)
 	if result.Lost > 0 {
 		fmt.Fprintln(p.Stderr, "mknetd:", suggest.LossWarning(result.Lost))
 	}

@@ -76,6 +76,8 @@ func TestRunLeadsToItsCure(t *testing.T) {
 			t.Errorf("the policy has an address or UDP:\n%s", policy)
 		}
 	})
+	t.Run("learning", func(t *testing.T) { testLearning(t, r) })
+	t.Run("known denials", func(t *testing.T) { testKnownDenials(t, r) })
 	t.Run("a proxy", func(t *testing.T) {
 		for flag, status := range map[string]int{"--allow=a.example.com": 5, "--allow=proxy.example.com": 7, "--learn": 7} {
 			cmd := r.command(t, flag, "curl", "-s", "https://a.example.com")

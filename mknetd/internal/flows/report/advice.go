@@ -16,30 +16,45 @@ import (
 	"mknet/spec/textfile"
 )
 
-// adviser finds the cures, and gives each kind of hint once.
-type adviser struct {
+// Adviser finds the cures for a report and for `flows --suggest`. It gives each kind of hint once.
+type Adviser struct {
 	sorted
 	hints  []string
 	hinted map[string]bool
 	ports  map[string]uint16 // of the names whose records tell one; 0: they have flows of their own
 }
 
-func (s sorted) advise(r *Report) {
-	a := adviser{sorted: s, hinted: map[string]bool{}, ports: map[string]uint16{}}
-	lines := summary.Group(s.missed)
-	for _, l := range lines {
+// NewAdviser returns the adviser for the records of an endpoint.
+func NewAdviser(flows []api.Flow) *Adviser { return sortFlows(Job{Flows: flows}).adviser() }
+
+func (s sorted) adviser() *Adviser {
+	a := &Adviser{sorted: s, hinted: map[string]bool{}, ports: map[string]uint16{}}
+	for _, l := range summary.Group(s.missed) {
 		if site, ok := strings.CutPrefix(l.Name, "_http._tcp."); ok {
 			a.ports[site] = 80
 		} else if l.Peer.IsValid() {
 			a.ports[l.Name] = 0
 		}
 	}
-	for _, l := range lines {
-		row := subject(l.Name, l.Peer)
-		if !strings.Contains(l.Name, ".") && len(l.Searched) > 0 { // the host would find it with a search domain
-			l.Name += l.Searched[0]
+	return a
+}
+
+// Hints explains the denials that Cure has seen.
+func (a *Adviser) Hints() []string { return a.hints }
+
+func (s sorted) advise(r *Report) {
+	a := s.adviser()
+	for _, l := range summary.Group(s.missed) {
+		need, ok := a.Cure(l)
+		if !ok {
+			continue
 		}
-		if entry := a.cure(l.Flow); entry != "" && len(r.cures[row]) < maxCures && !slices.Contains(r.cures[row], entry) {
+		entry := need.Entry()
+		if s.isToLocalhost(l.Flow) {
+			entry = fmt.Sprint("localhost:", l.Port)
+		}
+		row := subject(l.Name, l.Peer)
+		if entry != "" && len(r.cures[row]) < maxCures && !slices.Contains(r.cures[row], entry) {
 			r.cures[row] = append(r.cures[row], entry)
 		}
 	}
@@ -56,18 +71,24 @@ const maxCures = 8
 
 func subject(name string, peer netip.Addr) string { return cmp.Or(name, peer.String()) }
 
-func (a *adviser) hint(format string, args ...any) {
+func (a *Adviser) hint(format string, args ...any) {
 	if !a.hinted[format] {
 		a.hinted[format], a.hints = true, append(a.hints, fmt.Sprintf(format, args...))
 	}
 }
 
-// cure returns the entry that allows a flow or a query, if there is one.
-func (a *adviser) cure(f api.Flow) string {
+// Cure returns what a rule must allow for a denied flow or lookup. It returns false if no rule
+// would help, or none is needed.
+func (a *Adviser) Cure(l summary.Line) (allowlist.Need, bool) {
+	f := l.Flow
+	if !strings.Contains(f.Name, ".") && len(l.Searched) > 0 { // the host would find it with a search domain
+		f.Name += l.Searched[0]
+	}
 	who := subject(f.Name, f.Peer)
 	switch proxy := slices.IndexFunc(a.Proxies, func(p Proxy) bool { return p.Gets(f) }); {
 	case f.Verdict == api.FlowsLost:
 		a.hint("some records were lost, so this list may lack denials")
+	case a.isHarmless(f), a.IsKnown(f):
 	case proxy >= 0:
 		a.hint("%s is the proxy in %s. Do not allow it, because it leads to every site", who, a.Proxies[proxy].Variable)
 	case f.Verdict == api.FlowDenied && strings.HasPrefix(f.Rule, "NetworkACL/"):
@@ -82,35 +103,35 @@ func (a *adviser) cure(f api.Flow) string {
 		a.hint("%s is allowed only at the addresses that the command gets from DNS, and %s is none of them", who, f.Peer)
 	case f.Note == api.FlowAltered:
 		a.hint("mknet cannot check the TLS server name towards %s: the command has changed its hello, or this host redirects the connection", who)
-	case a.IsGateway(f.Peer) && (f.Protocol == policy.TCP.String() || f.Protocol == api.FlowTLS):
-		return fmt.Sprint("localhost:", f.Port)
 	case f.Protocol == api.FlowDNS:
 		return a.cureOfQuery(f)
 	default:
-		return a.cureOfFlow(f)
+		return a.cureOfFlow(f), true
 	}
-	return ""
+	return allowlist.Need{}, false
 }
 
-func (a *adviser) cureOfQuery(f api.Flow) string {
+func (a *Adviser) cureOfQuery(f api.Flow) (allowlist.Need, bool) {
 	peer := policy.Peer{Domain: f.Name}
 	switch port, known := a.ports[f.Name]; {
-	case known && port == 0, isService(f) && strings.HasPrefix(f.Name, "_http"):
-		return ""
+	case f.Name == "", known && port == 0, isService(f) && strings.HasPrefix(f.Name, "_http"):
+		return allowlist.Need{}, false
 	case known:
-		return allowlist.Entry(peer, policy.TCP, port)
+		return allowlist.Need{Peer: peer, Protocol: policy.TCP, Port: port}, true
 	case isAddressQuery(f) || f.QueryType == "HTTPS": // a query tells no port
-		return allowlist.Entry(peer, policy.TLS, 443)
+		return allowlist.Need{Peer: peer, Protocol: policy.TLS, Port: 443}, true
 	}
-	return allowlist.Entry(peer, policy.UDP, 53) // this only lets the name resolve
+	return allowlist.Lookup(f.Name), true
 }
 
-func (a *adviser) cureOfFlow(f api.Flow) string {
+func (a *Adviser) cureOfFlow(f api.Flow) allowlist.Need {
 	protocol, _ := policy.ParseProtocol(f.Protocol)
 	peer := policy.Peer{Domain: f.Name, Private: f.Private}
 	switch {
 	case f.Name == "":
-		if peer = (policy.Peer{CIDR: netip.PrefixFrom(f.Peer, f.Peer.BitLen())}); f.Protocol == api.FlowTLS {
+		peer = policy.Peer{CIDR: netip.PrefixFrom(f.Peer, f.Peer.BitLen())}
+		if f.Protocol == api.FlowTLS {
+			a.hint("the command has sent no TLS server name to %s. Allowing that address opens all its sites", f.Peer)
 			protocol = policy.TCP
 		}
 	case f.Note == api.FlowNotTLS || f.Note == api.FlowNoName:
@@ -122,11 +143,5 @@ func (a *adviser) cureOfFlow(f api.Flow) string {
 	if peer.Private {
 		a.hint("%s has a private address, which only /private or --private opens", f.Name)
 	}
-	return allowlist.Entry(peer, protocol, f.Port)
-}
-
-func (a *adviser) lists(name string) bool {
-	return slices.ContainsFunc(a.Spec.Egress, func(r policy.GroupEgress) bool {
-		return slices.ContainsFunc(r.To, func(p policy.Peer) bool { return p.Domain != "" && policy.MatchDomain(p.Domain, name) })
-	})
+	return allowlist.Need{Peer: peer, Protocol: protocol, Port: f.Port}
 }

@@ -3,16 +3,48 @@ package report
 import (
 	"fmt"
 	"slices"
+
+	"mknet/spec/api"
+	"mknet/spec/policy"
 )
 
-// missedPorts returns the entries for RefusedPorts. None leads to a proxy on the host's localhost.
+// curablePorts returns RefusedPorts, unless one of them may be a proxy on the host's localhost.
+func (j Job) curablePorts() []uint16 {
+	if slices.ContainsFunc(j.Proxies, Proxy.isLocal) {
+		return nil
+	}
+	return slices.Compact(slices.Sorted(slices.Values(j.RefusedPorts)))
+}
+
+// missedPorts returns the entries for curablePorts.
 func (j Job) missedPorts() (entries []string) {
-	for _, port := range slices.Compact(slices.Sorted(slices.Values(j.RefusedPorts))) {
-		if !slices.ContainsFunc(j.Proxies, Proxy.isLocal) {
-			entries = append(entries, fmt.Sprint("localhost:", port))
-		}
+	for _, port := range j.curablePorts() {
+		entries = append(entries, fmt.Sprint("localhost:", port))
 	}
 	return entries
+}
+
+// NeededPorts returns the ports of the host's localhost that the job has used or missed, and further ones.
+func (j Job) NeededPorts(further ...uint16) []uint16 {
+	ports := append(j.curablePorts(), further...)
+	for _, c := range j.Relayed {
+		if c.Direction == policy.Egress.String() {
+			ports = append(ports, c.Port)
+		}
+	}
+	for _, f := range j.Flows {
+		if j.isToLocalhost(f) {
+			ports = append(ports, f.Port)
+		}
+	}
+	slices.Sort(ports)
+	return slices.Compact(ports)
+}
+
+// isToLocalhost reports whether a child has tried a port of the host's localhost.
+func (j Job) isToLocalhost(f api.Flow) bool {
+	isTCP := f.Protocol == policy.TCP.String() || f.Protocol == api.FlowTLS
+	return j.IsGateway(f.Peer) && isTCP && f.Direction == policy.Egress.String() && f.Note != api.FlowMidstream
 }
 
 // localhostHints explains refused connections. They are no denials, because the command may

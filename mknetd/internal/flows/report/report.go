@@ -7,16 +7,19 @@ import (
 	"strings"
 
 	"mknet/mknetd/internal/flows/summary"
+	"mknet/mknetd/internal/policy/denylist"
+	"mknet/mknetd/internal/policy/listfile"
 	"mknet/spec/api"
 	"mknet/spec/policy"
 )
 
 // Job is a command that has ended.
 type Job struct {
+	Learning
 	Name    string
 	Status  int
 	Spec    policy.SecurityGroupSpec
-	Learns  bool     // `egressDefault: audit` is not the user's
+	Deny    denylist.List
 	Search  []string // its search domains
 	Proxies []Proxy
 	Flows   []api.Flow
@@ -25,6 +28,14 @@ type Job struct {
 
 	RefusedItself bool     // it has probably tried a closed port of its own localhost
 	RefusedPorts  []uint16 // closed TCP ports of its own localhost that it has tried, and that the host serves
+}
+
+// Learning says what becomes of the records of a job that may reach everything.
+type Learning struct {
+	Learns     bool                     // `egressDefault: audit` is not the user's
+	LearnInto  *listfile.File           // nil: the job prints a policy
+	Filed      policy.SecurityGroupSpec // the rules of -f, which that policy keeps
+	FiledPorts []uint16                 // the ports of localhost in these files
 }
 
 // IsGateway reports whether a flow's peer stands for the host's localhost.
@@ -41,7 +52,8 @@ type Relayed struct {
 type Report struct {
 	Name      string        `json:"name"`
 	Status    int           `json:"status"`
-	Denied    []summary.Row `json:"denied"` // also losses, and what only audit has allowed
+	Denied    []summary.Row `json:"denied"`       // also losses, and what only audit has allowed
+	Known     []summary.Row `json:"knownDenials"` // of --deny
 	Allowed   []summary.Row `json:"allowed"`
 	Localhost []Relayed     `json:"localhost"`
 	Hints     []string      `json:"hints"`
@@ -59,6 +71,7 @@ func Of(job Job) Report {
 		Denied: append([]summary.Row{}, summary.Of(s.missed)...), Allowed: append([]summary.Row{}, summary.Of(s.allowed)...),
 		Localhost: append([]Relayed{}, job.Relayed...), Hints: []string{}, cures: map[string][]string{},
 	}
+	r.Known = append([]summary.Row{}, summary.Of(s.known)...)
 	s.advise(&r)
 	r.Hints = append(r.Hints, job.localhostHints(len(r.Denied) > 0)...)
 	r.Allow = r.curesOf(r.Denied)
@@ -78,6 +91,7 @@ func (r Report) curesOf(rows []summary.Row) []string {
 type sorted struct {
 	Job
 	allowed, missed []api.Flow
+	known           []api.Flow
 	found           map[string]bool // allowed names, and whether they exist
 	reached         map[string]bool // names with an allowed connection
 }
@@ -85,7 +99,8 @@ type sorted struct {
 func sortFlows(job Job) sorted {
 	s := sorted{Job: job, found: map[string]bool{}, reached: map[string]bool{}}
 	var hellos summary.Hellos
-	flows := append(hellos.Next(job.Flows), hellos.Rest()...)
+	known, flows := job.splitKnown(append(hellos.Next(job.Flows), hellos.Rest()...))
+	s.known = known
 	for _, f := range flows {
 		if f.Verdict == api.FlowAllowed && f.Protocol == api.FlowDNS {
 			s.found[f.Name] = f.Note != api.FlowNotFound
@@ -112,7 +127,7 @@ func sortFlows(job Job) sorted {
 // A single label means nothing without a search domain, so the program may need that query.
 func (s sorted) isSearch(f api.Flow) bool {
 	return f.Protocol == api.FlowDNS && !s.found[f.Name] && slices.ContainsFunc(s.Search, func(domain string) bool {
-		name, cut := strings.CutSuffix(f.Name, "."+strings.ToLower(strings.TrimSuffix(domain, ".")))
+		name, cut := cutSearch(f.Name, domain)
 		return cut && s.found[name] && strings.Contains(name, ".")
 	})
 }

@@ -61,3 +61,10 @@ func TestRefusedPortsHaveTheirNumbers(t *testing.T) {
 		t.Errorf("the hint leads to the proxy: %q", text)
 	}
 }
+
+func TestANameStaysInItsCell(t *testing.T) {
+	text := Of(Job{Flows: []api.Flow{query(api.FlowDenied, "A", "a`|[b](c)<i>.test")}}).Markdown()
+	if want := "\n| deny | `a\\096\\124[b](c)<i>.test` | 1 | 0 |"; !strings.Contains(text, want) {
+		t.Errorf("want %q in\n%s", want, text)
+	}
+}

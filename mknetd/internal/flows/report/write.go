@@ -43,31 +43,6 @@ func (r Report) JSON() string {
 	return string(text) + "\n"
 }
 
-// Markdown returns the report for the summary of a CI job. All that the job chooses stands in
-// code blocks, so that no name becomes a link.
-func (r Report) Markdown() string {
-	var b strings.Builder
-	fmt.Fprintf(&b, "## Network of `%s`\n\nThe command has ended with status %d.\n", r.Name, r.Status)
-	section := func(title string, rows int, text string) {
-		if rows > 0 {
-			fmt.Fprintf(&b, "\n### %s\n\n```text\n%s\n```\n", strings.ToUpper(title[:1])+title[1:], strings.TrimSpace(text))
-		}
-	}
-	if len(r.Denied) == 0 {
-		b.WriteString("Nothing that it needed was denied.\n")
-	}
-	section(r.title(), len(r.Denied), table(r.Denied))
-	section("hints", len(r.Hints), strings.Join(r.Hints, "\n"))
-	section("to allow these", len(r.Allow), flag(r.Allow))
-	section("allowed", len(r.Allowed), table(r.Allowed))
-	var relayed []string
-	for _, c := range r.Localhost {
-		relayed = append(relayed, c.String())
-	}
-	section("localhost", len(relayed), strings.Join(relayed, "\n"))
-	return b.String()
-}
-
 func (r Report) title() string {
 	if r.audits {
 		return "denied, or allowed only by audit"

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"mknet/mknetd/internal/flows/flowlog"
+	"mknet/mknetd/internal/flows/report"
 	"mknet/mknetd/internal/flows/summary"
 	"mknet/spec/api"
 	"mknet/spec/policy"
@@ -26,6 +27,10 @@ type Options struct {
 	Host map[netip.Addr]netip.Addr
 	// Gateway is that of a child of `child run`. Its next run gets another one, so no rule may name it.
 	Gateway netip.Addr
+	// Keep has rules that the policy gets in any case.
+	Keep policy.SecurityGroupSpec
+	// Ignore selects records that get no rule and no comment. It may be nil.
+	Ignore func(api.Flow) bool
 }
 
 // Result is a suggested policy.
@@ -36,33 +41,50 @@ type Result struct {
 
 // From suggests a policy for the records of an endpoint.
 func From(flows []api.Flow, o Options) Result {
-	r := Reader{Options: o}
-	r.Add(flows)
-	return r.Result()
+	r := read(flows, o)
+	warnings := r.rules.doubts()
+	if o.WithDenied {
+		warnings = append(warnings, r.adviser.Hints()...)
+	}
+	text := r.rules.YAML() + comments("warning", warnings) + comments("left out", slices.Sorted(maps.Keys(r.leftOut)))
+	if r.lost > 0 {
+		text = "# " + LossWarning(r.lost) + "\n" + text
+	}
+	return Result{text, r.lost}
 }
 
-// Reader is like From, for records that come in pages.
-type Reader struct {
+// reader turns records into rules.
+type reader struct {
 	Options
 	rules   Policy
-	hellos  summary.Hellos
+	adviser *report.Adviser // only for WithDenied
 	lost    uint64
 	asked   map[string]int // allowed queries, less those that found no such name
 	leftOut map[string]bool
 }
 
-// Add reads a page of records.
-func (r *Reader) Add(flows []api.Flow) { r.add(r.hellos.Next(flows)) }
-
-func (r *Reader) add(flows []api.Flow) {
-	if r.asked == nil {
-		r.asked, r.leftOut = map[string]int{}, map[string]bool{}
+func read(flows []api.Flow, o Options) *reader {
+	r := &reader{Options: o, rules: Policy{kept: o.Keep}, asked: map[string]int{}, leftOut: map[string]bool{}}
+	if o.WithDenied {
+		r.adviser = report.NewAdviser(flows)
 	}
+	var hellos summary.Hellos
+	r.add(append(hellos.Next(flows), hellos.Rest()...))
+	for name, found := range r.asked {
+		if found > 0 {
+			r.rules.Allow(api.Flow{Protocol: api.FlowDNS, Name: name})
+		}
+	}
+	return r
+}
+
+func (r *reader) add(flows []api.Flow) {
 	var others []api.Flow
 	for _, f := range flows {
 		switch {
 		case f.Verdict == api.FlowsLost:
 			r.lost += f.Count
+		case r.Ignore != nil && r.Ignore(f):
 		case f.Note == api.FlowNotFound:
 			r.asked[f.Name] = max(r.asked[f.Name]-1, 0)
 		case f.Peer.IsValid() && f.Peer == r.Gateway:
@@ -75,30 +97,47 @@ func (r *Reader) add(flows []api.Flow) {
 		}
 	}
 	for _, l := range summary.Group(others) {
-		if !r.allow(l.Flow) {
+		if !r.allow(l) {
 			r.leaveOut(l.Flow)
 		}
-		for _, suffix := range l.Searched {
-			f := l.Flow
-			// A single label means nothing without a search domain.
-			if f.Name, f.Verdict, f.Note = f.Name+suffix, api.FlowDenied, ""; strings.Contains(l.Name, ".") || !r.allow(f) {
-				r.leaveOut(f)
+		for i, suffix := range l.Searched {
+			searched := summary.Line{Flow: l.Flow}
+			searched.Name += suffix
+			searched.Verdict = api.FlowDenied
+			searched.Note = ""
+			// A single label means nothing without a search domain. If it is denied, its cure has the first one.
+			needed := !strings.Contains(l.Name, ".") && (i == 0 || l.Verdict == api.FlowAllowed)
+			if !needed || !r.allow(searched) {
+				r.leaveOut(searched.Flow)
 			}
 		}
 	}
 }
 
-func (r *Reader) allow(f api.Flow) bool {
+// cure allows a denied flow or lookup as the summary of `mknetd run` advises.
+func (r *reader) cure(l summary.Line) bool {
+	need, ok := r.adviser.Cure(l)
+	switch {
+	case !ok, need.Peer.Domain != "" && !isPlain(need.Peer.Domain):
+		return false
+	case need.IsLookup():
+		return r.rules.Allow(api.Flow{Protocol: api.FlowDNS, Name: need.Peer.Domain})
+	case l.HandedOver && need.Peer.Domain != "":
+		need.Peer.Address = l.Peer
+	}
+	return r.rules.add(target{l.Direction, need.Protocol, need.Peer}, need.Port)
+}
+
+func (r *reader) allow(l summary.Line) bool {
+	f := l.Flow
 	switch {
 	// In the middle of a connection, its direction is unknown.
 	case f.Verdict != api.FlowAllowed && !r.WithDenied, f.Note == api.FlowMidstream, f.Rule == flowlog.FirewallRule:
 		return false
-	case f.Protocol == api.FlowDNS && f.Verdict == api.FlowAllowed:
-		return isPlain(f.Name) // Result decides
-	case f.Protocol == api.FlowTLS && f.Verdict == api.FlowDenied && f.Note != api.FlowNotListed: // no rule for its name would help
-		return false
-	case f.QueryType == "PTR" && strings.HasSuffix(f.Name, ".arpa"): // programs work without these
-		return false
+	case f.Verdict != api.FlowAllowed && f.Direction == policy.Egress.String():
+		return r.cure(l)
+	case f.Protocol == api.FlowDNS:
+		return isPlain(f.Name) // read decides
 	}
 	if r.ChecksNames && summary.IsQUIC(f) {
 		r.leftOut["QUIC to "+f.Name+", because mknet cannot check its server name; programs fall back to TLS"] = true
@@ -111,23 +150,8 @@ func (r *Reader) allow(f api.Flow) bool {
 	return r.rules.Allow(f)
 }
 
-func (r *Reader) leaveOut(f api.Flow) {
+func (r *reader) leaveOut(f api.Flow) {
 	r.leftOut[strings.Join(strings.Fields(fmt.Sprintln(f.Verdict, f.Protocol, summary.Target(f), f.Name, f.Note)), " ")] = true
-}
-
-// Result returns the policy for all pages.
-func (r *Reader) Result() Result {
-	r.add(r.hellos.Rest())
-	for name, found := range r.asked {
-		if found > 0 {
-			r.rules.Allow(api.Flow{Protocol: api.FlowDNS, Name: name})
-		}
-	}
-	text := r.rules.YAML() + comments("warning", r.rules.doubts()) + comments("left out", slices.Sorted(maps.Keys(r.leftOut)))
-	if r.lost > 0 {
-		text = "# " + LossWarning(r.lost) + "\n" + text
-	}
-	return Result{text, r.lost}
 }
 
 // LossWarning returns the warning for Result.Lost.

@@ -3,7 +3,6 @@
 package suggest
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -11,13 +10,15 @@ import (
 	"strconv"
 	"strings"
 
+	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/policy"
 )
 
 // Policy collects flows. Its zero value allows nothing.
 type Policy struct {
-	ports   map[target]map[uint16]bool
+	kept    policy.SecurityGroupSpec
+	ports   map[target]map[uint16]bool // 0 for a protocol without ports
 	lookups map[string]bool
 	sharers map[string]string // from a name to another one that has had its address in a flow
 }
@@ -27,14 +28,16 @@ const lookupRule = "  protocol: udp\n  ports: [{port: 53}] # only to look these 
 
 // target is a peer with a direction and a protocol.
 type target struct {
-	direction, protocol string
-	peer                policy.Peer
+	direction string
+	protocol  policy.Protocol
+	peer      policy.Peer
 }
 
 // Allow adds a flow. It returns false if no rule can express it, as for a query with an odd name.
 func (p *Policy) Allow(f api.Flow) bool {
-	if p.ports == nil {
-		p.ports, p.lookups, p.sharers = map[target]map[uint16]bool{}, map[string]bool{}, map[string]string{}
+	if p.lookups == nil {
+		p.lookups = map[string]bool{}
+		p.sharers = map[string]string{}
 	}
 	if f.Protocol == api.FlowDNS && isPlain(f.Name) {
 		p.lookups[f.Name] = true
@@ -44,14 +47,14 @@ func (p *Policy) Allow(f api.Flow) bool {
 		f.Protocol, f.TLS = policy.TCP.String(), true
 	}
 	protocol, ok := policy.ParseProtocol(f.Protocol)
-	if !ok || !f.Peer.IsValid() || protocol.HasPorts() && f.Port == 0 {
+	if !ok || !f.Peer.IsValid() {
 		return false
 	}
-	t := target{f.Direction, protocol.String(), policy.Peer{CIDR: netip.PrefixFrom(f.Peer, f.Peer.BitLen())}}
+	t := target{f.Direction, protocol, policy.Peer{CIDR: netip.PrefixFrom(f.Peer, f.Peer.BitLen())}}
 	if isPlain(f.Name) && f.Direction == policy.Egress.String() {
 		t.peer = policy.Peer{Domain: f.Name, Private: f.Private}
 		if f.TLS {
-			t.protocol = policy.TLS.String()
+			t.protocol = policy.TLS
 		}
 		if f.HandedOver {
 			t.peer.Address = f.Peer
@@ -59,11 +62,8 @@ func (p *Policy) Allow(f api.Flow) bool {
 	} else if f.TLS && f.Note != api.FlowAudited { // a rule for the address would end the check
 		return false
 	}
-	if p.ports[t] == nil {
-		p.ports[t] = map[uint16]bool{}
-	}
-	if protocol.HasPorts() {
-		p.ports[t][f.Port] = true
+	if !p.add(t, f.Port) {
+		return false
 	}
 	// The other names of the address only resolve. That suffices while they share it.
 	for _, name := range f.OtherNames {
@@ -73,6 +73,24 @@ func (p *Policy) Allow(f api.Flow) bool {
 			}
 		}
 	}
+	return true
+}
+
+// add returns false if the rule would allow all protocols or all ports.
+func (p *Policy) add(t target, port uint16) bool {
+	if t.protocol == policy.AnyProtocol || (t.protocol.HasPorts() && port == 0) {
+		return false
+	}
+	if !t.protocol.HasPorts() {
+		port = 0
+	}
+	if p.ports == nil {
+		p.ports = map[target]map[uint16]bool{}
+	}
+	if p.ports[t] == nil {
+		p.ports[t] = map[uint16]bool{}
+	}
+	p.ports[t][port] = true
 	return true
 }
 
@@ -95,63 +113,92 @@ func isPlain(name string) bool {
 	return err == nil && parsed == name && name[0] != '*'
 }
 
-// YAML returns the policy for `mknetd policy set`. Peers with the same ports share a rule.
-func (p *Policy) YAML() string {
-	type rule struct{ direction, text string }
-	rules := map[rule][]policy.Peer{}
-	lookups := maps.Clone(p.lookups)
-	for t, ports := range p.ports {
-		delete(lookups, t.peer.Domain)
-		for _, line := range portLines(ports) {
-			r := rule{t.direction, "  protocol: " + t.protocol + "\n" + line}
-			rules[r] = append(rules[r], t.peer)
-		}
+// onlyLookedUp returns the names that have no flow.
+func (p *Policy) onlyLookedUp() map[string]bool {
+	names := maps.Clone(p.lookups)
+	for t := range p.ports {
+		delete(names, t.peer.Domain)
 	}
-	for name := range lookups {
-		r := rule{policy.Egress.String(), lookupRule}
-		rules[r] = append(rules[r], policy.Peer{Domain: name})
-	}
-	var b strings.Builder
-	b.WriteString("egressDefault: reject\n")
-	direction := ""
-	for _, r := range slices.SortedFunc(maps.Keys(rules), func(a, b rule) int { return cmp.Compare(a.direction+a.text, b.direction+b.text) }) {
-		if direction != r.direction {
-			direction = r.direction
-			b.WriteString(direction + ":\n")
-		}
-		key := "to"
-		if direction == policy.Ingress.String() {
-			key = "from"
-		}
-		for peers := range slices.Chunk(peerLines(rules[r]), policy.MaxItems) {
-			fmt.Fprintf(&b, "- %s:\n%s%s", key, strings.Join(peers, ""), r.text)
-		}
-	}
-	return b.String()
+	return names
 }
 
-// portLines joins neighbouring ports to ranges. It returns a line for each rule that they need.
-func portLines(set map[uint16]bool) (lines []string) {
-	if len(set) == 0 {
+// YAML returns the policy for `mknetd policy set`. Peers with the same ports share a rule.
+func (p *Policy) YAML() string {
+	return "egressDefault: reject\n" + p.section(policy.Egress.String(), "to") + p.section(policy.Ingress.String(), "from")
+}
+
+// section returns the rules of one direction. key is that of their peers.
+func (p *Policy) section(direction, key string) string {
+	var b strings.Builder
+	for _, rule := range p.keptRules(direction) {
+		b.WriteString(keptYAML(key, rule))
+	}
+	rules := p.newRules(direction)
+	for _, text := range slices.Sorted(maps.Keys(rules)) {
+		for peers := range slices.Chunk(peerLines(rules[text]), policy.MaxItems) {
+			fmt.Fprintf(&b, "- %s:\n%s%s", key, strings.Join(peers, ""), text)
+		}
+	}
+	if b.Len() == 0 {
+		return ""
+	}
+	return direction + ":\n" + b.String()
+}
+
+// newRules returns the peers that the kept rules lack, by the text of their protocol and ports.
+func (p *Policy) newRules(direction string) map[string][]policy.Peer {
+	kept := p.keptRules(direction)
+	rules := map[string][]policy.Peer{}
+	for t, all := range p.ports {
+		if t.direction != direction {
+			continue
+		}
+		ports := slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(port uint16) bool {
+			return allowlist.Need{Peer: t.peer, Protocol: t.protocol, Port: port}.MetBy(kept)
+		})
+		for _, line := range portLines(ports) {
+			text := "  protocol: " + t.protocol.String() + "\n" + line
+			rules[text] = append(rules[text], t.peer)
+		}
+	}
+	for name := range p.onlyLookedUp() {
+		if direction == policy.Egress.String() && !allowlist.Lookup(name).MetBy(kept) {
+			rules[lookupRule] = append(rules[lookupRule], policy.Peer{Domain: name})
+		}
+	}
+	return rules
+}
+
+// portLines joins sorted ports to ranges. It returns a line for each rule that they need.
+func portLines(ports []uint16) (lines []string) {
+	if slices.Equal(ports, []uint16{0}) {
 		return []string{""}
 	}
-	var items []string
-	for ports := slices.Sorted(maps.Keys(set)); len(ports) > 0; {
+	var ranges []policy.PortRange
+	for len(ports) > 0 {
 		n := 1
 		for n < len(ports) && ports[n] == ports[n-1]+1 {
 			n++
 		}
-		if n == 1 {
-			items = append(items, fmt.Sprintf("{port: %d}", ports[0]))
-		} else {
-			items = append(items, fmt.Sprintf("{portRange: {from: %d, to: %d}}", ports[0], ports[n-1]))
-		}
+		ranges = append(ranges, policy.PortRange{From: ports[0], To: ports[n-1]})
 		ports = ports[n:]
 	}
-	for some := range slices.Chunk(items, policy.MaxItems) {
-		lines = append(lines, "  ports: ["+strings.Join(some, ", ")+"]\n")
+	for some := range slices.Chunk(ranges, policy.MaxItems) {
+		lines = append(lines, portLine(some))
 	}
 	return lines
+}
+
+func portLine(ranges []policy.PortRange) string {
+	var items []string
+	for _, r := range ranges {
+		if r.From == r.To {
+			items = append(items, fmt.Sprintf("{port: %d}", r.From))
+		} else {
+			items = append(items, fmt.Sprintf("{portRange: {from: %d, to: %d}}", r.From, r.To))
+		}
+	}
+	return "  ports: [" + strings.Join(items, ", ") + "]\n"
 }
 
 func peerLines(peers []policy.Peer) (lines []string) {

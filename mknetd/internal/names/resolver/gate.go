@@ -110,6 +110,9 @@ func (g *gate) inCluster(name string) bool {
 	})
 }
 
+// discardOnly has no machines (RFC 6666). A client that got such an address would wait for its timeout.
+var discardOnly = netip.MustParsePrefix("100::/64")
+
 // handOver answers for a name whose rule has an address. No query leaves the node.
 func (g *gate) handOver(client netip.Addr, o grant, kind dns.Type) (forwarder.Pass, error) {
 	pass := forwarder.Pass{Own: true}
@@ -118,8 +121,8 @@ func (g *gate) handOver(client netip.Addr, o grant, kind dns.Type) (forwarder.Pa
 	} else if kind == dns.TypeAAAA && o.DualStack {
 		pass.Address = o.Address6
 	}
-	if !pass.Address.IsValid() {
-		return pass, nil
+	if !pass.Address.IsValid() || discardOnly.Contains(pass.Address) {
+		return forwarder.Pass{Own: true}, nil
 	}
 	return pass, g.open(client, o.name.String(), []grant{o}, forwarder.Answer{Addresses: []netip.Addr{pass.Address}, TTL: forwarder.OwnTTL})
 }

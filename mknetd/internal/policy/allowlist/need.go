@@ -1,0 +1,45 @@
+package allowlist
+
+import (
+	"slices"
+
+	"mknet/spec/policy"
+)
+
+// Need is one port of one name or address, which a job has used or missed.
+type Need struct {
+	Peer     policy.Peer
+	Protocol policy.Protocol
+	Port     uint16 // 0 if the protocol has none
+}
+
+// Lookup returns the need to resolve a name. It opens nothing, because the resolver gets all of port 53.
+func Lookup(name string) Need { return Need{policy.Peer{Domain: name}, policy.UDP, 53} }
+
+// IsLookup reports whether each rule with the name meets the need.
+func (n Need) IsLookup() bool { return n.Peer.Domain != "" && n == Lookup(n.Peer.Domain) }
+
+// Entry returns the entry for the need. It is empty if a list cannot say that.
+func (n Need) Entry() string { return Entry(n.Peer, n.Protocol, n.Port) }
+
+// MetBy reports whether one of the rules allows the need.
+func (n Need) MetBy(rules []policy.GroupEgress) bool {
+	patterns := policy.Patterns(n.Peer.Domain)
+	hasPeer := func(p policy.Peer) bool {
+		if n.Peer.Domain == "" {
+			return p.CIDR.Contains(n.Peer.CIDR.Addr())
+		}
+		sameAddress := !n.Peer.Address.IsValid() || p.Address == n.Peer.Address
+		return slices.Contains(patterns, p.Domain) && (p.Private || !n.Peer.Private) && sameAddress
+	}
+	return slices.ContainsFunc(rules, func(r policy.GroupEgress) bool {
+		everyAddress := len(r.To) == 0 && n.Peer.Domain == ""
+		return (n.IsLookup() || n.hasService(r)) && (everyAddress || slices.ContainsFunc(r.To, hasPeer))
+	})
+}
+
+func (n Need) hasService(r policy.GroupEgress) bool {
+	wider := r.Protocol == policy.AnyProtocol || (r.Protocol == policy.TCP && n.Protocol == policy.TLS)
+	hasPort := func(p policy.PortRange) bool { return p.From <= n.Port && n.Port <= p.To }
+	return (wider || r.Protocol == n.Protocol) && (len(r.Ports) == 0 || slices.ContainsFunc(r.Ports, hasPort))
+}

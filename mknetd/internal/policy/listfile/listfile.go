@@ -1,0 +1,129 @@
+// Package listfile adds entries to a user's file with a list. It only appends, so the file keeps
+// its bytes, its owner and its links.
+package listfile
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/endpoint"
+	"mknet/spec/policy"
+	"mknet/spec/textfile"
+)
+
+// OpenFlag is the flag of os.OpenFile for a File.
+const OpenFlag = os.O_RDWR | os.O_CREATE | os.O_APPEND
+
+// lockPatience is limited, because each reader of the file can hold its lock.
+const lockPatience = 5 * time.Second
+
+// File is an open list.
+type File struct {
+	*os.File
+	Path string // as the user has written it
+}
+
+// Text returns the list, or an error if no entry could be added to it.
+func (f File) Text() (string, error) {
+	old, err := f.read()
+	if err != nil {
+		return "", err
+	}
+	if _, err := parse(old); err != nil {
+		return "", err
+	}
+	_, err = appendix(old, []string{"example.org"})
+	return textfile.Decode(old), err
+}
+
+// Add appends the entries for those needs and ports of localhost that the list lacks, and returns them.
+// After an error the file is as it was, and the result has the entries that may be missing.
+func (f File) Add(needs []allowlist.Need, hostPorts []uint16) ([]string, error) {
+	defer f.lock()()
+	old, err := f.read() // again, because another run may have added to it
+	list, fault := parse(old)
+	entries := lacking(list, needs, hostPorts)
+	if err := errors.Join(err, fault); err != nil || len(entries) == 0 {
+		return entries, err
+	}
+	more, err := appendix(old, entries)
+	if err != nil {
+		return entries, err
+	}
+	if err := checkFits(slices.Concat(old, more)); err != nil {
+		return entries, fmt.Errorf("the list would be too long; shorten it with wildcards or ranges: %w", err)
+	}
+	if _, err := f.Write(more); err != nil { // half an entry would be another name
+		return entries, errors.Join(err, f.Truncate(int64(len(old))))
+	}
+	return entries, f.Sync()
+}
+
+func (f File) read() ([]byte, error) {
+	info, err := f.Stat()
+	if err != nil {
+		return nil, err
+	}
+	if !info.Mode().IsRegular() {
+		return nil, errors.New("is no regular file")
+	}
+	return io.ReadAll(io.NewSectionReader(f, 0, textfile.MaxBytes+1))
+}
+
+// lock keeps two runs from adding the same entry. Without the lock, O_APPEND still loses nothing.
+func (f File) lock() (unlock func()) {
+	set := func(kind int16) error { return unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: kind}) }
+	for end := time.Now().Add(lockPatience); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+		if err := set(unix.F_WRLCK); !errors.Is(err, unix.EAGAIN) {
+			break
+		}
+	}
+	return func() { _ = set(unix.F_UNLCK) } // the lock also ends with the descriptor
+}
+
+func parse(data []byte) (allowlist.List, error) {
+	if !allowlist.IsList(data) && !allowlist.IsEmpty(data) {
+		return allowlist.List{}, errors.New("has a policy, not a list. To add to a policy, use --learn -f OLD > NEW")
+	}
+	return allowlist.Parse(allowlist.Options{Host: true}, string(data))
+}
+
+func lacking(list allowlist.List, needs []allowlist.Need, hostPorts []uint16) (entries []string) {
+	for _, need := range needs {
+		if entry := need.Entry(); entry != "" && !need.MetBy(list.Rules) {
+			entries = append(entries, entry)
+		}
+	}
+	for _, port := range hostPorts {
+		if !slices.Contains(list.HostPorts, port) {
+			entries = append(entries, fmt.Sprint("localhost:", port))
+		}
+	}
+	slices.Sort(entries)
+	return slices.Compact(entries)
+}
+
+// checkFits returns an error if the next run would refuse the list.
+func checkFits(data []byte) error {
+	list, err := parse(data)
+	if err != nil {
+		return err
+	}
+	text, err := json.Marshal(policy.SecurityGroupSpec{EgressDefault: policy.Reject}.Allowing(list.Rules...))
+	if err != nil {
+		return err
+	}
+	if len(text) > endpoint.MaxPolicyBytes {
+		return fmt.Errorf("its policy has more than %d bytes", endpoint.MaxPolicyBytes)
+	}
+	_, err = policy.ParseOwn(text)
+	return err
+}

@@ -1,0 +1,122 @@
+package listfile
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	textencoding "golang.org/x/text/encoding"
+	"golang.org/x/text/encoding/charmap"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/encoding/unicode/utf32"
+
+	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/policy"
+)
+
+// open appends text to a file, and returns it as a list.
+func open(t *testing.T, path, text string) File {
+	t.Helper()
+	file, err := os.OpenFile(path, OpenFlag, 0o600)
+	if err == nil {
+		_, err = file.WriteString(text)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { file.Close() })
+	return File{file, path}
+}
+
+func content(f File) string {
+	data, _ := os.ReadFile(f.Path) // the comparison fails then
+	return string(data)
+}
+
+func sites(names ...string) (needs []allowlist.Need) {
+	for _, name := range names {
+		needs = append(needs, allowlist.Need{Peer: policy.Peer{Domain: name}, Protocol: policy.TLS, Port: 443})
+	}
+	return needs
+}
+
+func TestAddKeepsTheForm(t *testing.T) {
+	for _, e := range []textencoding.Encoding{
+		unicode.UTF8, unicode.UTF8BOM, charmap.Windows1252,
+		unicode.UTF16(unicode.LittleEndian, unicode.UseBOM), unicode.UTF16(unicode.BigEndian, unicode.IgnoreBOM),
+		utf32.UTF32(utf32.LittleEndian, utf32.UseBOM), utf32.UTF32(utf32.BigEndian, utf32.UseBOM),
+	} {
+		for _, end := range []string{"\n", "\r\n", "\r"} {
+			for old, more := range map[string]string{
+				"# Bücher\n":                          "b.test\nlocalhost:81\nx.a.test\n",
+				"*.A.test\nlocalhost:80-81 # café":    "\nb.test\n",
+				"- x.a.test:*\n- b.test:80\n":         "- b.test\n- localhost:81\n",
+				"x.a.test, b.test\n127.0.0.1:81 # ok": "",
+			} {
+				saved := func(text string) string {
+					data, _ := e.NewEncoder().String(strings.ReplaceAll(text, "\n", end))
+					return data
+				}
+				f := open(t, t.TempDir()+"/list", saved(old))
+				if _, err := f.Add(sites("x.a.test", "b.test"), []uint16{81}); err != nil || content(f) != saved(old+more) {
+					t.Errorf("%v: got %q (%v), want %q", e, content(f), err, saved(old+more))
+				}
+			}
+		}
+	}
+}
+
+func TestFilesThatTakeNoEntry(t *testing.T) {
+	for text, want := range map[string]string{
+		`["a.test"]`:              "JSON array",
+		"egressDefault: reject\n": "has a policy",
+		"a.test\nb.test:0\n":      "line 2",
+		"a.test\r\n\x1a":          "Ctrl-Z",
+	} {
+		f := open(t, t.TempDir()+"/list", text)
+		_, early := f.Text()
+		missing, late := f.Add(sites("c.test"), nil)
+		if !strings.Contains(fmt.Sprint(early), want) || late == nil || len(missing) != 1 || content(f) != text {
+			t.Errorf("%q became %q, lacks %q: %v, %v; want %s", text, content(f), missing, early, late, want)
+		}
+	}
+}
+
+func TestRunsAtOnce(t *testing.T) {
+	path := t.TempDir() + "/list"
+	var runs sync.WaitGroup
+	var want []string
+	for i := range 8 {
+		f := open(t, path, "")
+		own := fmt.Sprintf("n%d.test", i)
+		want = append(want, own)
+		runs.Go(func() {
+			if _, err := f.Add(sites(own, "shared.test"), nil); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	runs.Wait()
+	got := slices.Sorted(strings.FieldsSeq(content(File{Path: path})))
+	if !slices.Equal(got, append(want, "shared.test")) {
+		t.Errorf("the list has %q", got)
+	}
+}
+
+func TestAListStaysUsable(t *testing.T) {
+	var names []string
+	for i := range policy.MaxDomains + 1 {
+		names = append(names, fmt.Sprintf("n%d.example.org", i))
+	}
+	f := open(t, t.TempDir()+"/list", "")
+	if added, err := f.Add(sites(names[:1000]...), nil); err != nil || len(added) != 1000 {
+		t.Fatalf("%d of 1000 names: %v", len(added), err)
+	}
+	before := content(f)
+	if _, err := f.Add(sites(names...), nil); err == nil || content(f) != before {
+		t.Errorf("too many names were added: %v", err)
+	}
+}
