@@ -28,6 +28,7 @@ import (
 
 	"mknet/mknetd/internal/cli"
 	"mknet/mknetd/internal/containers"
+	"mknet/mknetd/internal/kernel/caller"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/dhcp"
 	"mknet/mknetd/internal/kernel/enclosure"
@@ -55,6 +56,7 @@ func main() {
 	workers := map[string]func() error{
 		dhcp.WorkerName:      func() error { return dhcp.Work(os.Stdin, os.Stdout) },
 		resolver.WorkerName:  resolver.Work,
+		caller.WorkerName:    caller.Work,
 		dockerdns.WorkerName: dockerdns.Work,
 	}
 	if work := workers[os.Args[0]]; work != nil {
@@ -65,5 +67,8 @@ func main() {
 		return
 	}
 	p := &cli.Program{Version: version.Version, Open: openDaemon, Note: restart.Note, Purge: purge, Verifier: datapath.MeasureVerifier, Stdout: os.Stdout, Stderr: os.Stderr}
+	if len(os.Args) > 1 && os.Args[1] == cli.ForCaller {
+		os.Exit(p.RunForCaller(context.Background(), os.Args[2:]))
+	}
 	os.Exit(p.Run(context.Background(), os.Args[1:]))
 }

@@ -16,7 +16,12 @@ import (
 func asking(cmd *cobra.Command, ask func(cmd *cobra.Command, c *client.Client, args []string) error) *cobra.Command {
 	var files configFlags
 	files.register(cmd, false)
-	cmd.RunE = files.connected(ask)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if files.needsSudo(cmd) {
+			return repeatBySudo(cmd)
+		}
+		return files.connected(ask)(cmd, args)
+	}
 	return cmd
 }
 
@@ -60,9 +65,17 @@ func (f *configFlags) socket(cmd *cobra.Command) (string, error) {
 	if given := cmd.Flag("socket").Value.String(); given != "" {
 		return given, nil
 	}
-	text, err := os.ReadFile(f.path)
+	text, err := f.read()
 	if err != nil && cmd.Flags().Changed("config") {
 		return "", err
 	}
 	return config.SocketOf(text), nil
+}
+
+// read takes each file but the host's own configuration for one of the user.
+func (f *configFlags) read() ([]byte, error) {
+	if f.path == config.DefaultFile {
+		return os.ReadFile(f.path)
+	}
+	return readUsersFile(f.path)
 }

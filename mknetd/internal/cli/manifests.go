@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 
 	specapi "mknet/spec/api"
@@ -45,16 +44,21 @@ func holdsNothing(data []byte) bool {
 	return err == nil && len(documents) == 0
 }
 
+// readLimited reads a file, or in for the path "-".
 func readLimited(in io.Reader, path string) ([]byte, error) {
 	if path != "-" {
-		f, err := os.Open(path)
-		if err != nil {
-			return nil, err
-		}
-		defer f.Close()
-		in = f
+		return readUsersFile(path)
 	}
 	return io.ReadAll(io.LimitReader(in, textfile.MaxBytes+1))
+}
+
+func readUsersFile(path string) ([]byte, error) {
+	f, err := openUsersFile(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return readLimited(f, "-")
 }
 
 // joined returns one text, because mknetd must apply all files or none.

@@ -106,6 +106,14 @@ func (p *Program) run(cmd *cobra.Command, f *runFlags, args []string) (status in
 	if j.who, err = findCaller(cmd.Flags(), f.caller, j.signals); err != nil {
 		return 0, err
 	}
+	status, err = p.runAsRoot(cmd, j)
+	if err == nil {
+		j.who.Finish(status)
+	}
+	return status, err
+}
+
+func (p *Program) runAsRoot(cmd *cobra.Command, j *runJob) (int, error) {
 	if err := j.read(cmd); err != nil {
 		return 0, err
 	}
@@ -166,11 +174,13 @@ func (j *runJob) fitToHost(ctx context.Context, c *client.Client) (err error) {
 	if err := j.account.keepFrom(j.socket); err != nil {
 		return err
 	}
-	j.command.User, j.command.Files, j.command.OpenFiles = j.account.Credential, nameFiles(j.req.DNS), j.who.OpenFiles
-	if j.command.Sockets, err = j.host.givenSockets(j.account, j.socket); err != nil {
+	j.command.User = j.account.Credential
+	j.command.Files = nameFiles(j.req.DNS)
+	j.command.Surroundings = j.who.Surroundings
+	if j.command.Sockets, err = j.host.givenSockets(openerFor(j.who), j.socket); err != nil {
 		return err
 	}
-	return j.report.create(openerFor(j.who), j.reach.paths)
+	return j.report.create(openerFor(j.who), j.reach.listFiles())
 }
 
 func (f runFlags) request(spec policy.SecurityGroupSpec) (specapi.CreateRequest, error) {

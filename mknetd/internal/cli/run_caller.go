@@ -32,7 +32,11 @@ func runBySudo(flags *pflag.FlagSet, command []string) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	return self.Sudo("run", "--"+callerFlag)
+	status, err := self.Sudo("run", "--"+callerFlag)
+	if err != nil {
+		return 0, fmt.Errorf("run needs root, and %w", err)
+	}
+	return status, nil
 }
 
 // findCaller returns the user who has typed `mknetd run`, and puts that user's arguments into flags.
@@ -47,24 +51,23 @@ func findCaller(flags *pflag.FlagSet, name string, signals *enclosure.Signals) (
 	if err != nil {
 		return nil, fmt.Errorf("get the command from the user's process: %w", err)
 	}
+	openFilesBy(who)
 	return who, flags.Parse(who.Args)
 }
 
-// openerFor opens files with the rights of an ordinary caller. After a typed sudo, root reads, but
+// openerFor lets an ordinary caller's process open the files. After a typed sudo, root reads, but
 // the user writes: an earlier job may have left a symbolic link in place of the report.
 func openerFor(who *caller.Caller) opener {
 	return func(path string, flag int) (*os.File, error) {
-		if who.User != nil || flag == os.O_RDONLY {
-			return who.Open(who.User, path, flag)
-		}
-		if !bySudo() {
-			return who.Open(nil, path, flag)
+		typedSudo := who.User == nil && bySudo()
+		if !typedSudo || !caller.Writes(flag) || caller.IsDescriptor(path) {
+			return who.Open(path, flag)
 		}
 		user, err := findAccount("")
 		if err != nil {
 			return nil, err
 		}
-		return who.Open(&user.Credential, path, flag)
+		return caller.OpenAs(user.Credential, path, flag)
 	}
 }
 

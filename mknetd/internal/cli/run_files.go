@@ -7,11 +7,11 @@ import (
 	"path/filepath"
 	"strings"
 
-	"mknet/mknetd/internal/kernel/caller"
+	"golang.org/x/sys/unix"
 )
 
 // givenSockets returns the absolute paths of --allow-socket.
-func (f hostFlags) givenSockets(user account, ofDaemon string) (paths []string, _ error) {
+func (f hostFlags) givenSockets(open opener, ofDaemon string) (paths []string, _ error) {
 	daemon, err := os.Stat(ofDaemon)
 	if err != nil {
 		return nil, err
@@ -20,7 +20,7 @@ func (f hostFlags) givenSockets(user account, ofDaemon string) (paths []string, 
 		path, err := filepath.Abs(strings.TrimPrefix(given, "unix://"))
 		var info fs.FileInfo
 		if err == nil {
-			err = caller.As(&user.Credential, func() (err error) { info, err = os.Stat(path); return err })
+			info, err = open.stat(path)
 		}
 		switch {
 		case err != nil:
@@ -33,4 +33,13 @@ func (f hostFlags) givenSockets(user account, ofDaemon string) (paths []string, 
 		paths = append(paths, path)
 	}
 	return paths, nil
+}
+
+func (open opener) stat(path string) (fs.FileInfo, error) {
+	place, err := open(path, unix.O_PATH)
+	if err != nil {
+		return nil, err
+	}
+	defer place.Close()
+	return place.Stat()
 }

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"fmt"
 	"os"
-	"os/exec"
 	"strings"
 	"syscall"
 	"testing"
@@ -15,52 +14,16 @@ import (
 	"mknet/tests/lab/suite"
 )
 
-// desk is a runner with the user dev, who may use sudo, and has mknetd and the program "tool" in ~/bin.
-type desk struct {
-	runner
-	home string
-}
-
-const devID, devGroup = 41500, 41777 // /etc/group lacks the second one
-
-func newDesk(t *testing.T) desk {
-	r := newRunner(t)
-	d := desk{r, r.Dir + "/home"}
-	privateEtc(t)
-	netlab.Shell(t, fmt.Sprintf(`set -e; home=%s; id=%d; mkdir -p $home/bin /etc/mknetd; cp %q $home/bin/; cp %q /etc/mknetd/config.yaml
-		echo dev:x:$id:$id::$home:/bin/bash >> /etc/passwd; echo dev:x:$id: >> /etc/group; echo 'dev:*:19000:0:99999:7:::' >> /etc/shadow
-		echo 127.0.0.1 localhost $(uname -n) > /etc/hosts
-		printf '#!/bin/sh\necho my own\n' | tee $home/bin/tool > $home/bin/uname; chmod +x $home/bin/*; chown -R $id:$id $home`, d.home, devID, r.Daemon, r.Config))
-	d.sudoers(t, "use_pty", "NOPASSWD:")
-	return d
-}
-
-func (d desk) sudoers(t *testing.T, options, tags string) {
-	text := fmt.Sprintf("Defaults !syslog, !lecture, logfile=%s/sudo.log, loglinelen=0, secure_path=/usr/bin:/bin, %s\ndev ALL=(ALL) %s ALL\n", d.Dir, options, tags)
-	netlab.Must(t, os.WriteFile("/etc/sudoers", []byte(text), 0o440))
-}
-
-func (d desk) shell(t *testing.T, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(within(t), "bash", append([]string{"--norc", "--noprofile"}, args...)...)
-	cmd.Dir, cmd.Env = d.home, []string{"PATH=" + d.home + "/bin:/usr/bin:/bin", "HOME=" + d.home, "TERM=xterm", "PS1=outer:", "CURL_CA_BUNDLE=" + d.Dir + "/site.crt"}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: &syscall.Credential{Uid: devID, Gid: devID, Groups: []uint32{devGroup}}}
-	return cmd
-}
-
 func TestRunAsYourself(t *testing.T) {
 	d := newDesk(t)
 	netlab.Must(t, os.WriteFile(d.Dir+"/roots", []byte("a.example.com\n"), 0o660))
-	for _, c := range []struct {
-		name, script string
-		status       int
-		words        string
-	}{
-		{"the same surroundings", `umask 7; ulimit -Sn 777; export ODD=$'\xff\n' HOME=/tmp; s='env -u _ -u SHLVL | sort; id; pwd; umask; ulimit -n; tool'; diff <(sh -c "$s") <(mknetd run sh -c "$s")`, 0, ""},
-		{"a relative PATH", "PATH=bin:/usr/bin mknetd run tool", 0, "my own"},
+	d.play(t, []scene{
+		{"the same surroundings", `umask 7; ulimit -Sn 777; export ODD=$'\xff\n' HOME=/tmp; s='env -u _ -u SHLVL -u MKNET_DENIALS | sort; id; pwd; umask; ulimit -n; tool'; diff <(sh -c "$s") <(mknetd run sh -c "$s")`, 0, ""},
+		{"a relative PATH", "PATH=bin:/usr/local/bin:/usr/bin mknetd run tool", 0, "my own"},
 		{"input and status", "echo text | mknetd run sh -c 'cat - /dev/fd/9; exit 42' 9< <(echo ninth)", 42, "text\nninth"},
 		{"lists", "mknetd run -f <(echo a.example.com) --allow b.example.com,c.example.com curl -sS https://{a,c}.example.com", 0, "this is a.example.com\nthis is c."},
 		{"an SSH agent", `ssh-keygen -qt ed25519 -N '' -C my-key -f key; ssh-agent -a $PWD/agent sh -c 'ssh-add -q key; mknetd run ssh-add -l; ssh-agent -k'`, 0, "my-key"},
-		{"the owner of reports", "mknetd run --report a true; sudo bin/mknetd run --report b true; stat -c %U:%G a b", 0, "dev:dev\ndev:dev"},
+		{"the owner of reports", "mknetd run --report a true; sudo mknetd run --report b true; stat -c %U:%G a b", 0, "dev:dev\ndev:dev"},
 		{"a report in a log", "{ echo one; mknetd run --report /dev/stdout echo two; } > log; cat log", 0, "one\ntwo\n{"},
 		{"a report in a descriptor", "mknetd run --report /dev/fd/9 true 9> ninth && cat ninth", 0, `"denied": []`},
 		{"a removed report", "mknetd run --report gone rm gone", 125, "removed or replaced"},
@@ -71,19 +34,14 @@ func TestRunAsYourself(t *testing.T) {
 		{"another failure", `echo "<$(mknetd run --allow a.example.com sh -c 'curl -so /dev/null https://a.example.com; false' 2>&1)>"`, 0, "<>"},
 		{"an empty list", "mknetd run -f <(echo '# none yet') true", 125, "has no entry"},
 		{"reading root's file", "mknetd run -f ../roots true", 125, "permission denied"},
-		{"writing root's file", "ln -s ../roots link; mknetd run --report link true || sudo bin/mknetd run --report link true", 125, "permission denied"},
-		{"sudo reads root's file", "sudo bin/mknetd run -f ../roots true", 0, ""},
-		{"sudo hides a program", "sudo bin/mknetd run tool", 127, "without sudo"},
-		{"sudo changes a program", "sudo bin/mknetd run uname", 0, "sudo has changed PATH"},
+		{"writing root's file", "ln -s ../roots link; mknetd run --report link true || sudo mknetd run --report link true", 125, "permission denied"},
+		{"sudo reads root's file", "sudo mknetd run -f ../roots true", 0, ""},
+		{"sudo hides a program", "sudo mknetd run tool", 127, "without sudo"},
+		{"sudo changes a program", "sudo mknetd run uname", 0, "sudo has changed PATH"},
 		{"another user", "mknetd run -u nobody sh -c 'id -G; echo $USER'", 0, "65534\nnobody"},
-		{"no sudo", "PATH=$PWD/bin mknetd run tool", 125, "install sudo"},
+		{"no sudo", "PATH=/usr/local/bin mknetd run tool", 125, "install sudo"},
 		{"sudo refuses", "setpriv --no-new-privs mknetd run tool", 125, "sudo has not started it"},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			out, messages := wantStatus(t, d.shell(t, "-c", c.script), c.status)
-			netlab.Contains(t, out+messages, c.words)
-		})
-	}
+	})
 	_, messages := d.want(t, 1, "touch", d.home+"/new")
 	netlab.Contains(t, messages, "ran as nobody")
 	d.want(t, 125, "--report", d.home+"/link", "true")
@@ -147,7 +105,7 @@ func TestRunInATerminal(t *testing.T) {
 				{`perl -le '$SIG{INT} = sub { $n++ }; print 6*7; sleep 1 until $n; sleep 1; print "got $n"'` + "\n", "42"}, {ctrlC, "got 1.*outer:"},
 			},
 		} {
-			for _, start := range []string{"mknetd run ", "sudo bin/mknetd run "} {
+			for _, start := range []string{"mknetd run ", "sudo mknetd run "} {
 				if name == "the device" && start != "mknetd run " {
 					continue // the terminal of a typed sudo is root's
 				}

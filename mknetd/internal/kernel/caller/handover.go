@@ -1,13 +1,12 @@
 package caller
 
 import (
-	"encoding/binary"
 	"encoding/gob"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"os"
-	"os/exec"
 	"os/signal"
 	"regexp"
 	"strconv"
@@ -18,14 +17,16 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/enclosure"
+	"mknet/spec/fdpass"
 )
 
-// The user's process sends each descriptor with its number in four bytes, and then the number 0.
-// A handover follows, and then each signal that the process gets.
+// The user's process sends each descriptor with its number, and then the socket of its opener with
+// the number 0. A handover follows, and then each signal that the process gets.
 type handover struct {
-	Args, Env []string
-	OpenFiles uint64 // the soft limit; 0 if it is not known
-	Umask     int
+	Args, Env   []string
+	OpenFiles   uint64 // the soft limit; 0 if it is not known
+	Umask       int
+	Personality uintptr
 }
 
 // maxDescriptor is the kernel's default for fs.nr_open.
@@ -35,25 +36,30 @@ func address(name string) *net.UnixAddr {
 	return &net.UnixAddr{Net: "unix", Name: "@mknetd-run-" + name}
 }
 
-func (c *Caller) send(conn *net.UnixConn, messages *gob.Encoder) error {
-	for number, f := range c.Files {
-		if _, _, err := conn.WriteMsgUnix(binary.BigEndian.AppendUint32(nil, uint32(number)), unix.UnixRights(int(f.Fd())), nil); err != nil {
+func (c *Caller) handover() handover {
+	umask := unix.Umask(0o077) // the only call that reads it
+	unix.Umask(umask)
+	return handover{Args: c.Args, Env: c.Env, Umask: umask, OpenFiles: openFilesOfChildren(), Personality: personality()}
+}
+
+// sendFiles also starts the opener, which ends with root's process.
+func (c *Caller) sendFiles(conn *net.UnixConn, withStderr bool) error {
+	files := maps.Clone(c.Files)
+	if withStderr {
+		files[unix.Stderr] = os.Stderr
+	}
+	for number, f := range files {
+		if err := sendNumber(conn, number, f); err != nil {
 			return err
 		}
 	}
-	if _, err := conn.Write(make([]byte, 4)); err != nil {
+	client, server, err := openerPair()
+	if err != nil {
 		return err
 	}
-	umask := unix.Umask(0o077) // the only call that reads it
-	unix.Umask(umask)
-	return messages.Encode(handover{Args: c.Args, Env: c.Env, Umask: umask, OpenFiles: openFilesOfChildren()})
-}
-
-// openFilesOfChildren asks a child, because Go has raised the limit of this process.
-func openFilesOfChildren() uint64 {
-	out, _ := exec.Command("/bin/sh", "-c", "ulimit -n").Output()
-	limit, _ := strconv.ParseUint(strings.TrimSpace(string(out)), 10, 64) // 0 after any error
-	return limit
+	defer client.Close()
+	go func() { _ = serveOpens(server) }() // root's process reports a missing reply
+	return sendNumber(conn, 0, client)
 }
 
 // Fetch returns the user whose call of Sudo has started this process. From then on this process
@@ -88,20 +94,30 @@ func receive(conn *net.UnixConn, messages *gob.Decoder) (*Caller, error) {
 	if fmt.Sprint(peer.Uid) != os.Getenv("SUDO_UID") {
 		return nil, fmt.Errorf("user %d answers, who has not called sudo", peer.Uid)
 	}
-	c := &Caller{User: &syscall.Credential{Uid: peer.Uid, Gid: peer.Gid}}
-	if c.User.Groups, err = groupsOf(peer.Pid); err != nil {
-		return nil, err
-	}
-	if c.Files, err = receiveFiles(conn); err != nil {
+	c := &Caller{User: &syscall.Credential{Uid: peer.Uid, Gid: peer.Gid}, replies: gob.NewEncoder(conn)}
+	if err := c.receiveFiles(conn); err != nil {
 		return nil, err
 	}
 	var h handover
 	if err := messages.Decode(&h); err != nil {
 		return nil, err
 	}
-	c.Args, c.Env = h.Args, h.Env
+	c.Args = h.Args
+	c.Env = h.Env
+	c.User.Groups, err = groupsOf(peer.Pid)
+	if err != nil {
+		return nil, err
+	}
+	user, err := procfs.NewProc(int(peer.Pid))
+	if err != nil {
+		return nil, err
+	}
+	c.Surroundings, err = surroundingsOf(user, h)
+	if err != nil {
+		return nil, err
+	}
 	unix.Umask(h.Umask)
-	c.OpenFiles = openFilesOf(int(peer.Pid), h.OpenFiles)
+	rejoinCgroup(user)
 	c.takeTerminal(int(peer.Pid))
 	if group, err := unix.Getpgid(int(peer.Pid)); err == nil && group == unix.Getpgrp() {
 		// Ctrl-Z stops the user's process, which the shell watches. If we stopped too, sudo would
@@ -111,23 +127,27 @@ func receive(conn *net.UnixConn, messages *gob.Decoder) (*Caller, error) {
 	return c, nil
 }
 
-func receiveFiles(conn *net.UnixConn) (map[int]*os.File, error) {
-	files := map[int]*os.File{}
+func (c *Caller) receiveFiles(conn *net.UnixConn) error {
+	c.Files = map[int]*os.File{}
 	for {
-		data, control := make([]byte, 4), make([]byte, unix.CmsgSpace(4))
-		_, n, _, _, err := conn.ReadMsgUnix(data, control)
-		number := int(binary.BigEndian.Uint32(data))
-		if err != nil || number == 0 {
-			return files, err
+		number, file, err := receiveNumber(conn, "a descriptor of the user")
+		switch {
+		case err != nil:
+			return err
+		case file == nil || number == unix.Stdout || number >= maxDescriptor:
+			return fmt.Errorf("descriptor %d has not arrived", number)
+		case number == 0:
+			c.opener, err = newRemoteOpener(file)
+			return err
+		case number == unix.Stderr:
+			err = fdpass.Control(file, func(fd int) error { return unix.Dup3(fd, unix.Stderr, 0) })
+			file.Close()
+			if err != nil {
+				return err
+			}
+		default:
+			c.Files[number] = file
 		}
-		var fds []int
-		if parts, err := unix.ParseSocketControlMessage(control[:n]); err == nil && len(parts) == 1 {
-			fds, _ = unix.ParseUnixRights(&parts[0]) // none after an error
-		}
-		if len(fds) != 1 || number <= unix.Stderr || number >= maxDescriptor {
-			return nil, fmt.Errorf("descriptor %d has not arrived", number)
-		}
-		files[number] = os.NewFile(uintptr(fds[0]), fmt.Sprint("/dev/fd/", number))
 	}
 }
 
@@ -138,18 +158,6 @@ func peerOf(conn *net.UnixConn) (peer *unix.Ucred, err error) {
 	}
 	closed := raw.Control(func(fd uintptr) { peer, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })
 	return peer, errors.Join(closed, err)
-}
-
-// openFilesOf takes the hard limit from the kernel, because a user may not choose it. prlimit(2)
-// would need CAP_SYS_RESOURCE, which root lacks in many containers.
-func openFilesOf(pid int, soft uint64) *unix.Rlimit {
-	limits, _ := os.ReadFile(fmt.Sprintf("/proc/%d/limits", pid)) // the scan fails without it
-	_, line, _ := strings.Cut(string(limits), "Max open files")
-	var raised, hard uint64
-	if _, err := fmt.Sscan(line, &raised, &hard); err != nil || soft == 0 {
-		return nil
-	}
-	return &unix.Rlimit{Cur: min(soft, hard), Max: hard}
 }
 
 var groupsLine = regexp.MustCompile(`(?m)^Groups:.*`)

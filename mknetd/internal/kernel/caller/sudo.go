@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"mknet/mknetd/internal/kernel/enclosure"
 )
 
@@ -37,52 +39,119 @@ func (c *Caller) Sudo(args ...string) (int, error) {
 		return 0, err
 	}
 	defer listener.Close()
-	sudo := exec.Command("sudo", slices.Concat([]string{"--", program}, args, []string{name})...)
-	sudo.Stdin, sudo.Stdout, sudo.Stderr = os.Stdin, os.Stdout, os.Stderr
+	connected := make(chan *net.UnixConn, 1)
+	go acceptRoot(listener, connected)
+	signals := enclosure.Notify()
+	defer signal.Stop(signals)
+
+	command := slices.Concat([]string{"--", program}, args, []string{name})
+	for _, a := range attempts() {
+		sudo, err := startSudo(a, command)
+		if err != nil {
+			return 0, fmt.Errorf("cannot start sudo: %w\n  -> install sudo, or let root start it", err)
+		}
+		h := c.handover() // while sudo starts
+		select {
+		case conn := <-connected:
+			return c.attend(sudo, conn, h, signals)
+		case s := <-signals:
+			interrupt(sudo.Process, s, sudo.ended)
+			return statusAfter(s), nil
+		case <-sudo.ended:
+			if status, known := sudo.status(); known && status.Signaled() {
+				return enclosure.StatusOf(status), nil
+			}
+		}
+	}
+	return 0, refusal()
+}
+
+// sudoProcess is an attempt that has started.
+type sudoProcess struct {
+	attempt
+	*exec.Cmd
+	ended chan struct{}
+}
+
+func startSudo(a attempt, command []string) (*sudoProcess, error) {
+	sudo := &sudoProcess{
+		attempt: a,
+		Cmd:     exec.Command("sudo", slices.Concat(a.flags, command)...),
+		ended:   make(chan struct{}),
+	}
+	sudo.Stdin = os.Stdin
+	sudo.Stdout = os.Stdout
+	if !a.quiet {
+		sudo.Stderr = os.Stderr
+	}
 	sudo.Env = slices.DeleteFunc(os.Environ(), func(variable string) bool {
 		name, _, _ := strings.Cut(variable, "=")
 		return !slices.Contains(forSudo, name)
 	})
-	signals := enclosure.Notify()
-	defer signal.Stop(signals)
-	if err := sudo.Start(); err != nil {
-		return 0, fmt.Errorf("run needs root, and cannot start sudo: %w\n  -> install sudo, or let root start run with --user", err)
+	var pidfd int
+	if a.sibling {
+		sudo.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_PARENT, PidFD: &pidfd}
 	}
-	return c.attend(sudo, listener, signals)
+	if err := sudo.Start(); err != nil {
+		return nil, err
+	}
+	go func() {
+		defer close(sudo.ended)
+		if a.sibling {
+			awaitEnd(pidfd)
+		} else {
+			_ = sudo.Wait() // see status
+		}
+	}()
+	return sudo, nil
 }
+
+// awaitEnd waits for a process that is not our child, and closes its pidfd.
+func awaitEnd(pidfd int) {
+	defer unix.Close(pidfd)
+	for {
+		_, err := unix.Poll([]unix.PollFd{{Fd: int32(pidfd), Events: unix.POLLIN}}, -1)
+		if !errors.Is(err, unix.EINTR) {
+			return
+		}
+	}
+}
+
+// status is known for a child that has ended.
+func (s *sudoProcess) status() (_ syscall.WaitStatus, known bool) {
+	if s.ProcessState == nil {
+		return 0, false
+	}
+	return s.ProcessState.Sys().(syscall.WaitStatus), true
+}
+
+func statusAfter(s os.Signal) int { return enclosure.StatusOf(syscall.WaitStatus(s.(syscall.Signal))) }
 
 // attend serves root's process until sudo ends. The user may not signal that process, so
 // signals go over the socket.
-func (c *Caller) attend(sudo *exec.Cmd, listener *net.UnixListener, signals <-chan os.Signal) (int, error) {
-	ended, connected := make(chan struct{}), make(chan *net.UnixConn, 1)
-	var failure error
-	go func() { failure = sudo.Wait(); close(ended) }()
-	go acceptRoot(listener, connected)
-	var root *gob.Encoder
+func (c *Caller) attend(sudo *sudoProcess, conn *net.UnixConn, h handover, signals <-chan os.Signal) (int, error) {
+	defer conn.Close()
+	root := gob.NewEncoder(conn)
+	err := c.sendFiles(conn, sudo.quiet)
+	if err == nil {
+		err = root.Encode(h)
+	}
+	if err != nil {
+		return 0, fmt.Errorf("cannot hand the command to root: %w", err)
+	}
+	result := enclosure.StatusFailed
 	for {
 		select {
-		case conn := <-connected:
-			defer conn.Close()
-			root = gob.NewEncoder(conn)
-			if err := c.send(conn, root); err != nil {
-				return 0, fmt.Errorf("hand the command to root: %w", err)
-			}
 		case s := <-signals:
-			if root != nil {
-				_ = root.Encode(s) // fails only if it has ended
-				continue
+			_ = root.Encode(s) // fails only if it has ended
+			result = statusAfter(s)
+		case <-sudo.ended:
+			if status, known := sudo.status(); known {
+				return enclosure.StatusOf(status), nil
 			}
-			interrupt(sudo.Process, s, ended)
-			return enclosure.StatusOf(syscall.WaitStatus(s.(syscall.Signal))), nil
-		case <-ended:
-			if sudo.ProcessState == nil {
-				return 0, failure
-			}
-			status := sudo.ProcessState.Sys().(syscall.WaitStatus)
-			if root == nil && !status.Signaled() {
-				return 0, errors.New("run needs root, and sudo has not started it\n  -> ask for the right to use sudo, or let root start run with --user")
-			}
-			return enclosure.StatusOf(status), nil
+			_ = conn.CloseRead()                     // root's process can outlive a killed sudo
+			_ = gob.NewDecoder(conn).Decode(&result) // fails if a signal has ended it before Finish
+			return result, nil
 		}
 	}
 }

@@ -41,7 +41,7 @@ type Command struct {
 	Files   map[string]string // new texts for files directly in /etc, by path
 	Sockets []string          // absolute paths of sockets that are not hidden
 
-	OpenFiles *unix.Rlimit // nil keeps the limit of this process
+	Surroundings *Surroundings // nil keeps those of this process
 }
 
 // Enclosure has namespaces, and waits for its command.

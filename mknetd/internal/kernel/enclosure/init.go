@@ -40,8 +40,8 @@ func Init(args []string) (int, error) {
 	}
 	allowWithoutCapabilities(c.User.Gid)
 	sharePipes()
-	if c.OpenFiles != nil {
-		_ = unix.Setrlimit(unix.RLIMIT_NOFILE, c.OpenFiles) // in a container, root may not raise it
+	if c.Surroundings != nil {
+		c.Surroundings.restore()
 	}
 	j := job{parent: gob.NewEncoder(control)}
 	switch j.pid, err = c.start(); {
@@ -81,7 +81,11 @@ func (c Command) start() (pid int, failure error) {
 }
 
 func (c Command) startFile(path string) (int, error) {
-	pid, err := syscall.ForkExec(path, c.Args, &syscall.ProcAttr{Env: c.Env, Files: []uintptr{0, 1, 2}, Sys: &syscall.SysProcAttr{Credential: &c.User}})
+	attr := &syscall.ProcAttr{Env: c.Env, Files: []uintptr{0, 1, 2}, Sys: &syscall.SysProcAttr{Credential: &c.User}}
+	pid, err := syscall.ForkExec(path, c.Args, attr)
+	if errors.Is(err, unix.ENOEXEC) { // the shell tells a script without #! from a foreign program
+		pid, err = syscall.ForkExec("/bin/sh", append([]string{"sh", "-c", `exec "$0" "$@"`, path}, c.Args[1:]...), attr)
+	}
 	if err != nil {
 		return 0, &exec.Error{Name: path, Err: err}
 	}

@@ -1,0 +1,86 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/kernel/caller"
+)
+
+// ForCaller is the first argument of a command that repeatBySudo has started. main must give the
+// other arguments to RunForCaller.
+const ForCaller = "for-caller"
+
+// openUsersFile opens a file of the command line for reading. In root's process behind sudo, it
+// asks the user's process.
+var openUsersFile = os.Open
+
+func openFilesBy(who *caller.Caller) {
+	openUsersFile = func(path string) (*os.File, error) { return who.Open(path, os.O_RDONLY) }
+}
+
+// needsSudo reports whether only root can find or open mknetd's socket.
+func (f *configFlags) needsSudo(cmd *cobra.Command) bool {
+	isForScripts := cmd.Name() == "ready" || !cmd.IsAvailableCommand()
+	if os.Geteuid() == 0 || isForScripts {
+		return false
+	}
+	socket, err := f.socket(cmd)
+	if err == nil {
+		err = unix.Access(socket, unix.W_OK)
+	}
+	if errors.Is(err, fs.ErrNotExist) && !cmd.Flags().Changed("socket") {
+		err = unix.Access(f.path, unix.R_OK) // root's configuration may name another socket
+	}
+	return errors.Is(err, fs.ErrPermission)
+}
+
+// repeatBySudo runs the command of this process as root. sudo's log gets only the command's name.
+func repeatBySudo(cmd *cobra.Command) error {
+	_, args, err := cmd.Root().Find(os.Args[1:])
+	if err != nil {
+		return err
+	}
+	self, err := caller.Self(args)
+	if err != nil {
+		return err
+	}
+	names := strings.Fields(cmd.CommandPath())[1:]
+	status, err := self.Sudo(append([]string{ForCaller}, names...)...)
+	if err != nil {
+		return &exitError{status: ExitUnreachable, err: fmt.Errorf("%s needs root, and %w", strings.Join(names, " "), err)}
+	}
+	return &exitError{status: status}
+}
+
+// RunForCaller is root's part of repeatBySudo, and returns the exit status.
+func (p *Program) RunForCaller(ctx context.Context, args []string) int {
+	if len(args) < 2 {
+		fmt.Fprintln(p.Stderr, "mknetd: only mknetd itself starts", ForCaller)
+		return ExitUsage
+	}
+	last := len(args) - 1
+	who, err := caller.Fetch(args[last], func(s syscall.Signal) {
+		_ = unix.Kill(os.Getpid(), s) // fails only for a number that is no signal
+	})
+	if err != nil {
+		fmt.Fprintln(p.Stderr, "mknetd: get the command from the user's process:", err)
+		return ExitUsage
+	}
+	openFilesBy(who)
+	if who.Env.Get("NO_COLOR") != "" {
+		_ = os.Setenv("NO_COLOR", "1") // the name is valid
+	}
+	status := p.Run(ctx, slices.Concat(args[:last], who.Args))
+	who.Finish(status)
+	return status
+}
