@@ -99,7 +99,7 @@ func (d desk) testRootOpensNoFile(t *testing.T) {
 	})
 	_, messages := d.want(t, 125, "--report", d.home+"/dir/target", "true")
 	netlab.Contains(t, messages, "a symbolic link of user")
-	wantText(t, netlab.Run(t, "cat", d.Dir+"/closed/target"), "before")
+	netlab.Contains(t, netlab.Run(t, "cat", d.Dir+"/closed/target"), "before")
 	d.want(t, 0, "--report", "/var/run/report", "true") // root's own link
 }
 

@@ -49,6 +49,7 @@ type Enclosure struct {
 	Net      *netns.Namespace // its loopback is up
 	NetFile  *os.File         // the same namespace, to pass it to mknetd
 	Warnings []string
+	Mounted  func(root string) // if set, Run calls it after the mounts, and before the command starts
 
 	init    *exec.Cmd
 	control *os.File
@@ -117,6 +118,7 @@ func (e *Enclosure) Run(c Command, signals *Signals) (int, error) {
 	if err := messages.Encode(c); err != nil {
 		return StatusFailed, fmt.Errorf("start the command: %w", err)
 	}
+	e.whenMounted(e.Mounted, messages)
 	ended := make(chan error, 1)
 	go func() { e.followStops(); ended <- e.init.Wait() }()
 	for {

@@ -38,6 +38,9 @@ func Init(args []string) (int, error) {
 			return StatusFailed, err
 		}
 	}
+	if awaitParent(control, messages) != nil {
+		return StatusFailed, nil
+	}
 	allowWithoutCapabilities(c.User.Gid)
 	sharePipes()
 	if c.Surroundings != nil {
