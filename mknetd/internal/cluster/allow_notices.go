@@ -38,7 +38,8 @@ func (n *Node) sendNotice(ctx context.Context, notices map[notice]corev1.ObjectR
 		event.Type = corev1.EventTypeNormal
 		err := n.createEvent(ctx, event)
 		if err != nil && !apierrors.IsAlreadyExists(err) && ctx.Err() == nil {
-			n.log.Warn("cannot create the Event of an allow list", "namespace", pod.Namespace, "pod", pod.Name, "notice", next.message, "err", err)
+			n.log.Warn("cannot create the Event of an allow list",
+				"namespace", pod.Namespace, "pod", pod.Name, "notice", next.message, "err", err)
 		}
 		return
 	}

@@ -103,7 +103,8 @@ func FuzzParse(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		l, err := Parse(Options{Idle: true}, text)
 		isPunctuation := strings.HasPrefix(text, "-") || (strings.HasPrefix(text, "_") && strings.HasSuffix(text, "_"))
-		if old, errOld := policy.ParseTarget(text); errOld == nil && !isPunctuation && !reflect.DeepEqual(l.Rules, []policy.GroupEgress{old}) {
+		old, errOld := policy.ParseTarget(text)
+		if errOld == nil && !isPunctuation && !reflect.DeepEqual(l.Rules, []policy.GroupEgress{old}) {
 			t.Fatalf("%q meant %v, and now %v, %v", text, old, l.Rules, err)
 		}
 		for _, r := range l.Rules {

@@ -15,15 +15,19 @@ import (
 // In these forms, E stands for an entry that the writer wants, and X for one that the writer does not want.
 var (
 	readForms = []string{
-		"E", "* E", "  *\tE", "*\u00a0E", "- E", "+ E", "• E", "– E", "\uf0b7 E", "1. E", "12) E", "* `E`", "- **E**", `- "E"`, `"* E"`,
-		"E,", "E;", "E # X", "E\u00a0# X", "E // X", "# X\nE", "; X\nE", " ;;X\nE", "//X\nE", "-\nE", "* * *\nE", "```text\nE\n```",
+		"E", "* E", "  *\tE", "*\u00a0E", "- E", "+ E", "• E", "– E", "\uf0b7 E", "1. E", "12) E",
+		"* `E`", "- **E**", `- "E"`, `"* E"`,
+		"E,", "E;", "E # X", "E\u00a0# X", "E // X",
+		"# X\nE", "; X\nE", " ;;X\nE", "//X\nE", "-\nE", "* * *\nE", "```text\nE\n```",
 	}
 	otherForms = []string{
-		"E ; X", "E ;X", "E;; X", "E; remark", `"; X"`, "- ; X", "* ; X", "* // X", "' X", `" X`, "-- X", ":: X", "REM X", "% X",
+		"E ; X", "E ;X", "E;; X", "E; remark", `"; X"`, "- ; X", "* ; X", "* // X",
+		"' X", `" X`, "-- X", ":: X", "REM X", "% X",
 		"/* X */", "/*\n * X\n */", "E old /*\nX\n*/", "*/", "<!-- X -->", "<!--\nX\n-->", "E#X",
 		"-X", "!X", "! X", "~~X~~", "~~ X ~~", "<s>X</s>", "- [ ] X", "* [x] E", "☐ X", "❌ X", "| X | no |", "X | no",
 		"E replaces X", "E (not X)", "E -> X", "E → X", "E for packages", "not X", "Do not allow:\nX", "0.0.0.0 X",
-		"E *", "* E\n*", "* E\n* # X", "* *", "*E*", "_E_", "* .old.test", "*. old.test", "“E”", "•E", "E…", "E™",
+		"E *", "* E\n*", "* E\n* # X", "* *", "*E*", "_E_", "* .old.test", "*. old.test",
+		"“E”", "•E", "E…", "E™",
 	}
 	wanted   = []string{"a.test", "*.b.test", "c.test:22,80", "bücher.test", "192.0.2.1:5432", "[2001:db8::1]:22"}
 	unwanted = []string{"old.test", "*.old.test:22", "192.0.2.9"}
@@ -53,7 +57,8 @@ func TestPastedListsEqualCleanOnes(t *testing.T) {
 	}
 	texts := []string{
 		decorate("* E", " "), decorate("- E", " "), decorate("* E", ","), decorate("E", "; "),
-		"[" + decorate("E", ", ") + "]", "[" + decorate("'E'", ",") + "]", "// sites\n[\n" + decorate(`"E", // X`, "\n") + "\n]\n",
+		"[" + decorate("E", ", ") + "]", "[" + decorate("'E'", ",") + "]",
+		"// sites\n[\n" + decorate(`"E", // X`, "\n") + "\n]\n",
 	}
 	for _, form := range readForms {
 		texts = append(texts, decorate(form, "\n"), decorate(form, "\r\n\r\n"))
@@ -87,7 +92,8 @@ func FuzzDecorationOpensNoMore(f *testing.F) {
 			for _, o := range []Options{{Host: true}, {Stored: true}} {
 				got, _ := Parse(o, texts...) // a refusal opens nothing
 				for _, rule := range got.Rules {
-					if !slices.ContainsFunc(allowed, func(r policy.GroupEgress) bool { return reflect.DeepEqual(r, rule) }) {
+					same := func(r policy.GroupEgress) bool { return reflect.DeepEqual(r, rule) }
+					if !slices.ContainsFunc(allowed, same) {
 						t.Fatalf("%q with %+v opens %v", texts, o, rule)
 					}
 				}
