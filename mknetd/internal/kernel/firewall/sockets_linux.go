@@ -1,12 +1,9 @@
 package firewall
 
 import (
-	"encoding/binary"
 	"fmt"
-	"net/netip"
 	"slices"
 
-	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/nlio"
@@ -39,25 +36,19 @@ func Served(f endpoint.Family) (all []Port, err error) {
 
 // servedPorts returns sorted ports. IPv6 sockets count in IPv4, because most also take that.
 func servedPorts(f endpoint.Family, protocol byte, states uint32) (numbers []uint16, err error) {
-	for family, addressBytes := range map[byte]int{unix.AF_INET: 4, unix.AF_INET6: 16} {
+	for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
 		if f == endpoint.IPv6 && family == unix.AF_INET {
 			continue
 		}
-		query := [56]byte{family, protocol} // struct inet_diag_req_v2, see sock_diag(7)
-		binary.NativeEndian.PutUint32(query[4:], states)
-		req := nl.NewNetlinkRequest(nl.SOCK_DIAG_BY_FAMILY, unix.NLM_F_DUMP)
-		req.AddRawData(query[:])
-		sockets, err := nlio.Sockets.Execute(req, nl.SOCK_DIAG_BY_FAMILY)
+		sockets, err := nlio.ListSockets(family, protocol, states)
 		if err != nil {
 			return nil, err
 		}
-		for _, s := range sockets { // struct inet_diag_msg
-			port, device := binary.BigEndian.Uint16(s[4:]), binary.NativeEndian.Uint32(s[40:])
-			local, _ := netip.AddrFromSlice(s[8 : 8+addressBytes])
-			switch local = local.Unmap(); {
-			case local.IsUnspecified() && (device != 0 || int(port) >= natPorts.first),
+		for _, s := range sockets {
+			switch local := s.Address; {
+			case local.IsUnspecified() && (s.Device != 0 || int(s.Port) >= natPorts.first),
 				endpoint.FamilyOf(local) == f && !local.IsUnspecified() && !local.IsLoopback():
-				numbers = append(numbers, port)
+				numbers = append(numbers, s.Port)
 			}
 		}
 	}
