@@ -15,19 +15,33 @@ import (
 
 const acceptPause = 10 * time.Millisecond
 
-// serve accepts until the listener's deadline has passed, and no client waits.
+// serve accepts until the listener is closed, or until its deadline has passed and no client waits.
 func (r *Relay) serve(ctx context.Context, l *net.TCPListener, way *route) {
 	defer l.Close()
 	for ctx.Err() == nil {
 		switch client, err := l.AcceptTCP(); {
 		case err == nil:
-			r.slots <- struct{}{}
-			r.work.Go(func() { way.carry(ctx, client); <-r.slots })
+			r.admit(ctx, client, way)
+		case errors.Is(err, net.ErrClosed):
+			return
 		case !errors.Is(err, os.ErrDeadlineExceeded):
 			time.Sleep(acceptPause) // no descriptor is free
 		case !hasClient(l) || l.SetDeadline(time.Now().Add(acceptPause)) != nil:
 			return
 		}
+	}
+}
+
+// admit waits until the relay has room for another connection.
+func (r *Relay) admit(ctx context.Context, client *net.TCPConn, way *route) {
+	select {
+	case r.slots <- struct{}{}:
+		way.work.Go(func() {
+			way.carry(ctx, client)
+			<-r.slots
+		})
+	case <-ctx.Done():
+		reset(client)
 	}
 }
 
@@ -50,7 +64,13 @@ func (way *route) carry(ctx context.Context, client *net.TCPConn) {
 	}
 	defer server.Close()
 	way.connections.Add(1)
-	defer context.AfterFunc(ctx, func() { client.Close(); server.Close() })() // the kernel still sends what it has
+	defer context.AfterFunc(ctx, func() {
+		if errors.Is(context.Cause(ctx), errRemoved) { // otherwise the kernel still sends what it has
+			_ = errors.Join(client.SetLinger(0), server.SetLinger(0)) // they may be closed
+		}
+		client.Close()
+		server.Close()
+	})()
 	var back sync.WaitGroup
 	back.Go(func() { pass(client, server) })
 	pass(server, client)
@@ -73,7 +93,10 @@ func (way *route) dial(ctx context.Context) (server *net.TCPConn, err error) {
 func pass(to, from *net.TCPConn) {
 	// Unlike splice(2), a plain copy tells which side has failed, and takes no pipes.
 	_, err := io.Copy(struct{ io.Writer }{to}, struct{ io.Reader }{from})
-	if failed, ok := errors.AsType[*net.OpError](err); ok && failed.Op == "read" && !errors.Is(err, net.ErrClosed) {
+	if errors.Is(err, net.ErrClosed) {
+		return // the relay ends this connection, and a FIN must not precede its reset
+	}
+	if failed, ok := errors.AsType[*net.OpError](err); ok && failed.Op == "read" {
 		reset(to)
 		return
 	}

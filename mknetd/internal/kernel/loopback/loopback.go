@@ -7,7 +7,6 @@ package loopback
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"net/netip"
 	"sync"
@@ -46,20 +45,28 @@ type Count struct {
 	Failures    int // have found none
 }
 
-// Relay serves ports until Close.
+// Relay serves ports until Close. It is safe for concurrent use.
 type Relay struct {
-	routes    []*route
-	listeners []*net.TCPListener
-	slots     chan struct{} // one for each connection
-	abort     context.CancelFunc
-	work      sync.WaitGroup
+	host, inside Namespace
+	slots        chan struct{} // one for each connection
+
+	mu     sync.Mutex
+	routes map[Port]*route
+	order  []*route // the oldest first
+	closed bool
 }
 
-// route is a Port at work.
+// route is a Port that is open, or was.
 type route struct {
 	Port
 	servers               end
 	connections, failures atomic.Int64
+
+	listeners []*net.TCPListener      // nil if the port is closed
+	automatic bool                    // PublishServers has opened it
+	accept    func(*net.TCPListener)  // serves a listener until abort
+	abort     context.CancelCauseFunc // nil if no work runs
+	work      sync.WaitGroup
 }
 
 // end is one side of a Port.
@@ -83,28 +90,9 @@ func Start(host, inside Namespace, ports []Port) (*Relay, error) {
 
 // StartLimited is Start for a process with many relays, each of which carries so many connections at once.
 func StartLimited(host, inside Namespace, ports []Port, connections int) (*Relay, error) {
-	if err := Check(ports); err != nil {
+	r := &Relay{host: host, inside: inside, slots: make(chan struct{}, connections), routes: map[Port]*route{}}
+	if _, err := r.Add(ports); err != nil {
 		return nil, err
-	}
-	ctx, abort := context.WithCancel(context.Background())
-	r := &Relay{slots: make(chan struct{}, connections), abort: abort}
-	for _, p := range ports {
-		clients := end{namespace: inside, address: p.InsideAddress, port: p.Inside}
-		servers := end{namespace: host, address: p.Address, port: p.Host}
-		if p.Published {
-			clients, servers = servers, clients
-		}
-		way := &route{Port: p, servers: servers}
-		r.routes = append(r.routes, way)
-		listeners, err := listen(clients)
-		for _, l := range listeners {
-			r.listeners = append(r.listeners, l)
-			r.work.Go(func() { r.serve(ctx, l, way) })
-		}
-		if err != nil {
-			r.Close()
-			return nil, fmt.Errorf("port %d: %w", clients.port, err)
-		}
 	}
 	return r, nil
 }
@@ -132,15 +120,41 @@ func listen(at end) (listeners []*net.TCPListener, err error) {
 
 // Close frees the ports, gives open connections a moment to finish, and returns the counts.
 // You may call it twice.
-func (r *Relay) Close() (counts []Count) {
-	for _, l := range r.listeners {
-		_ = l.SetDeadline(time.Now()) // fails if serve has closed it
+func (r *Relay) Close() []Count {
+	r.drain()
+	return r.Counts()
+}
+
+func (r *Relay) drain() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.closed = true
+	var aborts []context.CancelCauseFunc
+	for _, way := range r.order {
+		for _, l := range way.listeners {
+			_ = l.SetDeadline(time.Now()) // serve then closes it
+		}
+		way.listeners = nil
+		if way.abort != nil {
+			aborts = append(aborts, way.abort)
+		}
 	}
-	limit := time.AfterFunc(drainTime, r.abort)
-	r.work.Wait()
-	limit.Stop()
-	r.abort()
-	for _, way := range r.routes {
+	limit := time.AfterFunc(drainTime, func() {
+		for _, abort := range aborts {
+			abort(nil)
+		}
+	})
+	defer limit.Stop()
+	for _, way := range r.order {
+		way.work.Wait()
+	}
+}
+
+// Counts has an entry for each port that has ever been open.
+func (r *Relay) Counts() (counts []Count) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, way := range r.order {
 		counts = append(counts, Count{way.Port, int(way.connections.Load()), int(way.failures.Load())})
 	}
 	return counts

@@ -51,6 +51,17 @@ func ParsePublished(text string) (ports []Port, err error) {
 	return ports, nil
 }
 
+// FormatPublished is the inverse of ParsePublished.
+func FormatPublished(p Port) string {
+	switch {
+	case p.Address.IsValid():
+		return fmt.Sprint(netip.AddrPortFrom(p.Address, p.Host), ":", p.Inside)
+	case p.Host != p.Inside:
+		return fmt.Sprint(p.Host, ":", p.Inside)
+	}
+	return fmt.Sprint(p.Inside)
+}
+
 func cutAddress(text string) (_ netip.Addr, rest string, _ error) {
 	first, rest, found := strings.Cut(text, ":")
 	switch {

@@ -1,0 +1,117 @@
+package loopback
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/kernel/nlio"
+)
+
+// maxAutomatic keeps a namespace from using up the host's ports.
+const maxAutomatic = 256
+
+// Servers returns the sorted TCP ports at which a namespace's localhost has a server.
+func Servers(in Namespace) (ports []uint16, err error) {
+	err = in.Do(func() error {
+		for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
+			sockets, err := nlio.ListSockets(family, unix.IPPROTO_TCP, 1<<unix.BPF_TCP_LISTEN)
+			if err != nil {
+				return fmt.Errorf("list the listening sockets (modprobe tcp_diag): %w", err)
+			}
+			for _, s := range sockets {
+				if s.Address.IsUnspecified() || slices.Contains(localhost, s.Address) {
+					ports = append(ports, s.Port)
+				}
+			}
+		}
+		return nil
+	})
+	slices.Sort(ports)
+	return slices.Compact(ports), err
+}
+
+func automaticPort(number uint16) Port { return Port{Host: number, Inside: number, Published: true} }
+
+// PublishServers makes the host's loopback lead to each server that listens inside now, at the same
+// port. It frees the ports of servers that have ended, but lets their connections finish: a login
+// stops listening before it replies. It calls skipped for each server that stays unpublished.
+func (r *Relay) PublishServers(skipped func(port uint16, why error)) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	servers, err := Servers(r.inside)
+	if err != nil {
+		return err
+	}
+	named, automatic := r.portsLocked()
+	known := map[uint16]bool{}
+	for _, p := range named { // the relay's own listeners, and servers whose place the user has chosen
+		known[p.Inside] = true
+	}
+	room := maxAutomatic
+	for _, p := range automatic {
+		if _, listens := slices.BinarySearch(servers, p.Inside); listens {
+			known[p.Inside] = true
+			room--
+		} else {
+			r.withdrawLocked(p)
+		}
+	}
+	lowest := lowestUserPort()
+	for _, number := range servers {
+		switch {
+		case known[number]:
+		case int(number) < lowest:
+			skipped(number, fmt.Errorf("ports below %d are root's", lowest))
+		case room == 0:
+			skipped(number, fmt.Errorf("the limit is %d ports", maxAutomatic))
+			return nil
+		default:
+			room-- // also for a failure, which takes as much time
+			if err := r.publishLocked(automaticPort(number)); err != nil {
+				skipped(number, err)
+			}
+		}
+	}
+	return nil
+}
+
+func (r *Relay) publishLocked(p Port) error {
+	listeners, err := r.listenLocked(p)
+	if errors.Is(err, unix.EADDRINUSE) {
+		return errors.New("the host uses it")
+	}
+	if err == nil {
+		r.serveLocked(p, listeners).automatic = true
+	}
+	return err
+}
+
+// RemoveAutomatic is Remove for all ports that PublishServers has ever opened.
+func (r *Relay) RemoveAutomatic() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, way := range r.order {
+		if way.automatic {
+			r.removeLocked(way.Port)
+		}
+	}
+}
+
+// lowestUserPort is at least 1024 on each host, because clients trust the servers below it.
+// The kernel does not check that for us: the relay has root's capabilities.
+func lowestUserPort() int {
+	text, _ := os.ReadFile("/proc/sys/net/ipv4/ip_unprivileged_port_start")
+	configured, _ := strconv.Atoi(strings.TrimSpace(string(text)))
+	return max(configured, 1024)
+}
+
+// CanBeAutomatic reports whether PublishServers would open the same port.
+func (p Port) CanBeAutomatic() bool {
+	return p == automaticPort(p.Inside) && int(p.Inside) >= lowestUserPort()
+}
