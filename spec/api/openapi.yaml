@@ -446,6 +446,67 @@ paths:
             application/json:
               schema: {$ref: "#/components/schemas/PolicyChange"}
         default: {$ref: "#/components/responses/Error"}
+  /v1/endpoints/{generation}/policy/revoke:
+    parameters: [{$ref: "#/components/parameters/generation"}]
+    post:
+      operationId: narrowEndpointPolicy
+      summary: take egress rules from the endpoint's own policy; FAILED_PRECONDITION if one would close nothing
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/Policy"}
+      responses:
+        "200":
+          description: stored and enforced
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/PolicyChange"}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/endpoints/{generation}/ports:
+    parameters: [{$ref: "#/components/parameters/generation"}]
+    get:
+      operationId: localPorts
+      summary: the ports of localhost of a running job; UNSUPPORTED for other endpoints
+      responses:
+        "200":
+          description: the open ports
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/LocalPorts"}
+        default: {$ref: "#/components/responses/Error"}
+    post:
+      operationId: openLocalPorts
+      summary: open ports of localhost for a running job, all or none
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/LocalPorts"}
+      responses:
+        "200":
+          description: the ports that were closed before
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/LocalPorts"}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/endpoints/{generation}/ports/revoke:
+    parameters: [{$ref: "#/components/parameters/generation"}]
+    post:
+      operationId: revokeLocalPorts
+      summary: close ports of localhost and reset their connections; FAILED_PRECONDITION if one is not open
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/LocalPorts"}
+      responses:
+        "200":
+          description: the closed ports
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/LocalPorts"}
+        default: {$ref: "#/components/responses/Error"}
   /v1/policy/apply:
     post:
       operationId: applyPolicy
@@ -1277,6 +1338,13 @@ components:
       required: [objects]
       properties:
         objects: {type: array, items: {$ref: "#/components/schemas/PolicyName"}}
+    LocalPorts:
+      description: "TCP ports between the host's localhost and a job of mknetd run or child run."
+      type: object
+      properties:
+        localhost: {type: array, items: {type: integer, minimum: 0, maximum: 65535}, description: "ports of the host that the job reaches"}
+        published: {type: array, items: {type: string}, description: "values of -p, such as 3000, 8080:80 or auto"}
+        automatic: {type: array, items: {type: integer, minimum: 0, maximum: 65535}, description: "ports that auto publishes now; only in the reply to GET"}
     PolicyChange:
       description: "The result of a change."
       type: object

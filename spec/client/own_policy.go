@@ -24,6 +24,14 @@ func (c *Client) WidenEndpointPolicy(ctx context.Context, gen endpoint.Generatio
 	return ask[api.PolicyChange](ctx, c, request{route: endpointRoute("POST", gen, "/policy"), body: p}, nil)
 }
 
+// NarrowEndpointPolicy is the inverse of WidenEndpointPolicy. If a peer of p is not in the policy, or
+// would stay open, the error is FAILED_PRECONDITION, and nothing changes.
+func (c *Client) NarrowEndpointPolicy(
+	ctx context.Context, gen endpoint.Generation, p endpoint.Policy,
+) (api.PolicyChange, error) {
+	return ask[api.PolicyChange](ctx, c, request{route: endpointRoute("POST", gen, "/policy/revoke"), body: p}, nil)
+}
+
 // RemoveEndpointPolicy returns to an endpoint's BasePolicy, or else removes its own policy. It is no error if there is none.
 func (c *Client) RemoveEndpointPolicy(ctx context.Context, gen endpoint.Generation) (api.PolicyChange, error) {
 	return ask[api.PolicyChange](ctx, c, request{route: endpointRoute("DELETE", gen, "/policy")}, nil)

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/api"
+	"mknet/mknetd/internal/kernel/loopback"
+	"mknet/mknetd/internal/policy/jobports"
 	specapi "mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -145,10 +147,17 @@ func TestRepliesMatchTheDocument(t *testing.T) {
 	requests["check"] = `{` + at + `}`
 	requests["setEndpointPolicy"] = `{"egressDefault":"reject"}`
 	requests["widenEndpointPolicy"] = `{"egress":[{"to":[{"domain":"example.org"}]}]}`
+	requests["narrowEndpointPolicy"] = requests["widenEndpointPolicy"]
+	requests["openLocalPorts"] = `{"published":["auto"]}`
+	requests["revokeLocalPorts"] = requests["openLocalPorts"]
 	requests["flows"] = `{"endpoint":"a","wait":true}`
 	requests["trace"] = `{"from":"a","to":"b","protocol":"tcp","watchSeconds":3}`
 	fullEngine := &fake{
-		get: func(context.Context, endpoint.Generation) (endpoint.Endpoint, error) { return full(), nil },
+		get: func(context.Context, endpoint.Generation) (endpoint.Endpoint, error) {
+			ep := full()
+			ep.Generation = gen
+			return ep, nil
+		},
 		list: func(context.Context, specapi.Filter) ([]endpoint.Endpoint, error) {
 			return []endpoint.Endpoint{full()}, nil
 		},
@@ -168,6 +177,7 @@ func TestRepliesMatchTheDocument(t *testing.T) {
 	failing := specapi.Error{Code: specapi.StaleGeneration, Message: "m", Details: []string{"d"}}
 	for name, engine := range map[string]*fake{"full": fullEngine, "bare": bare} {
 		t.Run(name, func(t *testing.T) {
+			serveJob(t, gen)
 			s := serve(t, engine, func(c *api.Config) {
 				c.Metrics = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "up 1") })
 			})
@@ -242,6 +252,19 @@ func TestRepliesMatchTheDocument(t *testing.T) {
 		_, _, body = s.do(t, "GET", "/v1/differences", "")
 		checkBody(t, doc, api.Schema{Ref: "#/components/schemas/Error"}, "turned away", body)
 	})
+}
+
+// serveJob plays a job with -p auto that has no sockets.
+func serveJob(t *testing.T, gen endpoint.Generation) {
+	empty := loopback.NamespaceFunc(func(func() error) error { return nil })
+	job, err := jobports.Start(jobports.Config{Host: empty, Inside: empty}, jobports.Set{Auto: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { job.Close() })
+	if err := job.Listen(gen); err != nil {
+		t.Fatal(err)
+	}
 }
 
 func checkBody(t *testing.T, doc *api.Document, s api.Schema, what string, body []byte) {

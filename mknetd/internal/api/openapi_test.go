@@ -253,6 +253,7 @@ var bodies = []any{
 	api.PolicyName{},
 	api.PolicyDeleteRequest{},
 	api.PolicyChange{},
+	api.LocalPorts{},
 	api.PolicyResult{},
 	api.PolicyList{},
 	api.PolicyDocument{},

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 
+	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
@@ -58,12 +59,9 @@ func removeOwnPolicy(ctx context.Context, e Engine, c *call) (any, error) {
 // widenOwnPolicy adds egress rules. It edits the policy while the endpoint is locked, so that
 // two calls at once lose nothing.
 func widenOwnPolicy(ctx context.Context, e Engine, c *call) (any, error) {
-	more, err := readOwn(endpoint.Policy(c.body))
+	more, err := readEgress(c.body, "add")
 	if err != nil {
 		return nil, err
-	}
-	if len(more.Egress) == 0 || len(more.Ingress) > 0 || more.EgressDefault != "" {
-		return nil, api.Errorf(api.InvalidArgument, "the rules to add must be a policy with only egress")
 	}
 	var wasOpen bool
 	change, err := e.ChangeOwnPolicy(ctx, c.id, func(ep endpoint.Endpoint) (endpoint.Policy, error) {
@@ -71,16 +69,33 @@ func widenOwnPolicy(ctx context.Context, e Engine, c *call) (any, error) {
 		if err != nil {
 			return "", err
 		}
-		if wasOpen = len(spec.Egress) == 0 && (spec.EgressDefault == "" || spec.EgressDefault == policy.Allow); wasOpen {
+		wasOpen = allowlist.AllowsAll(spec)
+		if wasOpen {
 			spec.EgressDefault = policy.Reject
 		}
-		text, err := json.Marshal(spec.Allowing(more.Egress...))
-		return endpoint.Policy(text), err
+		return writeOwn(allowlist.Add(spec, more))
 	}, c.peer)
 	if err == nil && wasOpen {
 		change.Warnings = append(change.Warnings, "no policy of its own had limited the endpoint's egress: now it reaches only what you add, and what its SecurityGroups allow")
 	}
 	return change, err
+}
+
+// readEgress reads the body of a request to add or revoke rules.
+func readEgress(body []byte, verb string) ([]policy.GroupEgress, error) {
+	spec, err := readOwn(endpoint.Policy(body))
+	if err != nil {
+		return nil, err
+	}
+	if len(spec.Egress) == 0 || len(spec.Ingress) > 0 || spec.EgressDefault != "" {
+		return nil, api.Errorf(api.InvalidArgument, "the rules to %s must be a policy with only egress", verb)
+	}
+	return spec.Egress, nil
+}
+
+func writeOwn(spec policy.SecurityGroupSpec) (endpoint.Policy, error) {
+	text, err := json.Marshal(spec)
+	return endpoint.Policy(text), err
 }
 
 func readOwn(p endpoint.Policy) (policy.SecurityGroupSpec, error) {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/legacy/compat"
+	"mknet/mknetd/internal/policy/jobports"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
@@ -110,6 +111,19 @@ var routes = []route{
 	{pattern: "PUT /v1/endpoints/{generation}/policy", kind: change, status: http.StatusOK, body: wantsBody, do: setOwnPolicy},
 	{pattern: "POST /v1/endpoints/{generation}/policy", kind: change, status: http.StatusOK, body: wantsBody, do: widenOwnPolicy},
 	{pattern: "DELETE /v1/endpoints/{generation}/policy", kind: change, status: http.StatusOK, do: removeOwnPolicy},
+	{
+		pattern: "POST /v1/endpoints/{generation}/policy/revoke", kind: change, status: http.StatusOK,
+		body: wantsBody, do: narrowOwnPolicy,
+	},
+	{pattern: "GET /v1/endpoints/{generation}/ports", kind: read, status: http.StatusOK, do: localPorts},
+	{
+		pattern: "POST /v1/endpoints/{generation}/ports", kind: change, status: http.StatusOK,
+		body: wantsBody, do: changePorts(jobports.Open),
+	},
+	{
+		pattern: "POST /v1/endpoints/{generation}/ports/revoke", kind: change, status: http.StatusOK,
+		body: wantsBody, do: changePorts(jobports.Revoke),
+	},
 	{pattern: "GET /v1/activity", kind: read, status: http.StatusOK, remote: true, quiet: true, do: activity},
 	{pattern: "GET /v1/addresses", kind: read, status: http.StatusOK, remote: true, query: []string{"name"}, do: opened},
 	{pattern: "POST /v1/flows", kind: flows, status: http.StatusOK, body: wantsBody, remote: true, quiet: true, do: with(flowPage)},

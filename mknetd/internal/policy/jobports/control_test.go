@@ -1,0 +1,32 @@
+package jobports
+
+import (
+	"io"
+	"net"
+	"testing"
+
+	"mknet/spec/api"
+	"mknet/spec/endpoint"
+	"mknet/tests/lab/netlab"
+)
+
+func TestAJobThatTakesNoRequests(t *testing.T) {
+	ep := endpoint.Endpoint{Generation: endpoint.NewGeneration()}
+	ports := api.LocalPorts{Localhost: []uint16{5432}}
+	if _, err := Call(ep, Open, ports); api.CodeOf(err) != api.Unsupported {
+		t.Errorf("a job of an older release: %v", err)
+	}
+
+	stopped, err := net.ListenUnix("unix", address(ep.Generation))
+	netlab.Must(t, err)
+	defer stopped.Close()
+	if _, err := Call(ep, Open, ports); api.CodeOf(err) != api.Unavailable {
+		t.Errorf("a stopped job: %v", err)
+	}
+	conn, err := stopped.Accept()
+	netlab.Must(t, err)
+	defer conn.Close()
+	if late, _ := io.ReadAll(conn); len(late) > 0 {
+		t.Errorf("the call has failed, but the job finds %s when it continues", late)
+	}
+}

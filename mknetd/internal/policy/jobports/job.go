@@ -1,0 +1,159 @@
+package jobports
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"syscall"
+
+	"mknet/mknetd/internal/kernel/loopback"
+	"mknet/spec/api"
+)
+
+// Config says where a job's ports lead.
+type Config struct {
+	Host, Inside loopback.Namespace
+	// The relay cannot reach the loopback of a child kernel. So it connects to the child's address,
+	// and listens on the child's gateway. Both are zero for a command.
+	Child, Gateway netip.Addr
+}
+
+// Job has the ports of one running job. Its methods are safe for concurrent use, except Listen and Close.
+type Job struct {
+	config  Config
+	relay   *loopback.Relay
+	control *net.UnixListener
+	server  sync.WaitGroup
+
+	mu        sync.Mutex // held for a whole change
+	publisher publisher
+}
+
+// Start opens the first ports. Close the Job when done.
+func Start(config Config, first Set) (*Job, error) {
+	relay, err := loopback.Start(config.Host, config.Inside, nil)
+	if err != nil {
+		return nil, err
+	}
+	j := &Job{config: config, relay: relay, publisher: publisher{relay: relay, skipped: map[uint16]error{}}}
+	if _, err := j.open(first); err != nil {
+		j.Close()
+		return nil, err
+	}
+	return j, nil
+}
+
+// Close ends the relay. It returns the counts, and warnings about servers that Auto has left out.
+func (j *Job) Close() (counts []loopback.Count, warnings []string) {
+	if j.control != nil {
+		j.control.Close()
+	}
+	j.server.Wait()
+	j.publisher.stop()
+	counts = j.relay.Close()
+	return counts, j.publisher.warnings(counts)
+}
+
+// WithoutRelayed removes the ports of the job's own localhost that the relay serves or connects to.
+func (j *Job) WithoutRelayed(ports []uint16) []uint16 {
+	relayed := map[uint16]bool{}
+	for _, count := range j.relay.Counts() {
+		relayed[count.Inside] = true
+	}
+	return slices.DeleteFunc(ports, func(port uint16) bool { return relayed[port] })
+}
+
+func (j *Job) list() api.LocalPorts {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	named, automatic := j.relay.Ports()
+	text := Set{Ports: named, Auto: j.publisher.runs()}.text()
+	for _, port := range automatic {
+		text.Automatic = append(text.Automatic, port.Host)
+	}
+	return text
+}
+
+func (j *Job) withAddresses(ports []loopback.Port) (placed []loopback.Port) {
+	for _, port := range ports {
+		port.InsideAddress = j.config.Gateway
+		if port.Published {
+			port.InsideAddress = j.config.Child
+		}
+		placed = append(placed, port)
+	}
+	return placed
+}
+
+// open opens all ports or none, and returns the new ones.
+func (j *Job) open(s Set) (opened Set, err error) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if s.Auto && j.config.Child.IsValid() {
+		return opened, ErrAutoForChild
+	}
+	opened.Ports, err = j.relay.Add(j.withAddresses(s.Ports))
+	if err != nil {
+		return opened, withCure(err)
+	}
+	opened.Auto = s.Auto && !j.publisher.runs()
+	if !opened.Auto {
+		return opened, nil
+	}
+	if err := j.publisher.start(); err != nil {
+		j.relay.Remove(opened.Ports)
+		return Set{}, fmt.Errorf("-p auto: %w", err)
+	}
+	return opened, nil
+}
+
+// checkRoom is only for requests, because the flags of a job's start have no such limit.
+func (j *Job) checkRoom(s Set) error {
+	named, _ := j.relay.Ports()
+	fresh := slices.DeleteFunc(j.withAddresses(s.Ports), func(p loopback.Port) bool { return slices.Contains(named, p) })
+	if len(fresh) > 0 && len(named)+len(fresh) > maxPorts {
+		return fmt.Errorf("a job can have %d open ports, and this one has %d", maxPorts, len(named))
+	}
+	return nil
+}
+
+func withCure(err error) error {
+	failed, ok := errors.AsType[*loopback.ListenError](err)
+	switch {
+	case !ok || !errors.Is(err, syscall.EADDRINUSE):
+		return err
+	case failed.Port.Published:
+		return fmt.Errorf("%w\n  -> choose another port of the host: -p HOSTPORT:PORT", err)
+	}
+	return fmt.Errorf("localhost:%d: the command itself uses this port of its own localhost", failed.Port.Inside)
+}
+
+// revoke closes all ports or none. It fails if one is not open, or would not stay closed.
+func (j *Job) revoke(s Set) error {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if s.Auto && !j.publisher.runs() {
+		return errors.New("-p auto is not on (see mknetd policy show)")
+	}
+	autoStays := j.publisher.runs() && !s.Auto
+	named, automatic := j.relay.Ports()
+	ports := j.withAddresses(s.Ports)
+	for _, port := range ports {
+		word := Words(Set{Ports: []loopback.Port{port}}.text())
+		if !slices.Contains(named, port) && !slices.Contains(automatic, port) {
+			return fmt.Errorf("%s is not open (see mknetd policy show)", word)
+		}
+		if autoStays && port.CanBeAutomatic() {
+			return fmt.Errorf("%s stays open, because the job has -p auto: revoke that too", word)
+		}
+	}
+	if s.Auto {
+		j.publisher.stop()
+		j.relay.RemoveAutomatic()
+	}
+	j.relay.Remove(ports)
+	return nil
+}

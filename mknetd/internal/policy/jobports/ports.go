@@ -1,0 +1,94 @@
+// Package jobports opens and closes ports of localhost while `mknetd run` or `mknetd child run` runs.
+//
+// The job's own process has the relay, so that connections outlast a restart of mknetd. mknetd passes
+// its callers' requests on to that process (control.go).
+package jobports
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"mknet/mknetd/internal/kernel/loopback"
+	"mknet/spec/api"
+)
+
+// Auto is the value of -p that publishes each port on which the command listens.
+const Auto = "auto"
+
+// IsAuto reports whether a value of -p is Auto.
+func IsAuto(word string) bool { return strings.EqualFold(strings.TrimSpace(word), Auto) }
+
+// maxPorts bounds the listeners that requests can give a job.
+const maxPorts = 1024
+
+// ErrAutoForChild is the reply to Auto for a child kernel.
+var ErrAutoForChild = errors.New("-p auto: mknet cannot see the sockets of another kernel, so name the port")
+
+// Set is the meaning of an api.LocalPorts.
+type Set struct {
+	Ports []loopback.Port
+	Auto  bool
+}
+
+// Parse reads ports, and removes duplicates.
+func Parse(text api.LocalPorts) (s Set, _ error) {
+	var all []loopback.Port
+	for _, port := range text.Localhost {
+		if port == 0 {
+			return s, errors.New("localhost:0: the port must be from 1 to 65535")
+		}
+		all = append(all, loopback.Port{Host: port, Inside: port})
+	}
+	for _, word := range text.Published {
+		if IsAuto(word) {
+			s.Auto = true
+			continue
+		}
+		more, err := loopback.ParsePublished(word)
+		if err != nil {
+			return s, fmt.Errorf("-p %.80q: %w", word, err)
+		}
+		all = append(all, more...)
+		if len(all) > 1<<16 {
+			return s, errors.New("-p: these are more ports than a host has")
+		}
+	}
+	seen := map[loopback.Port]bool{}
+	for _, port := range all {
+		if !seen[port] {
+			seen[port] = true
+			s.Ports = append(s.Ports, port)
+		}
+	}
+	return s, nil
+}
+
+func (s Set) text() (text api.LocalPorts) {
+	for _, port := range s.Ports {
+		if port.Published {
+			text.Published = append(text.Published, loopback.FormatPublished(port))
+		} else {
+			text.Localhost = append(text.Localhost, port.Host)
+		}
+	}
+	if s.Auto {
+		text.Published = append(text.Published, Auto)
+	}
+	return text
+}
+
+// IsEmpty reports whether a text names no port.
+func IsEmpty(text api.LocalPorts) bool { return len(text.Localhost)+len(text.Published) == 0 }
+
+// Words returns ports as the arguments of `mknetd policy allow`.
+func Words(text api.LocalPorts) string {
+	var words []string
+	for _, port := range text.Localhost {
+		words = append(words, fmt.Sprint("localhost:", port))
+	}
+	for _, port := range text.Published {
+		words = append(words, "-p", port)
+	}
+	return strings.Join(words, " ")
+}
