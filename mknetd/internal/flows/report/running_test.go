@@ -1,0 +1,37 @@
+package report
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"mknet/spec/api"
+)
+
+func TestRunningUnderAFlood(t *testing.T) {
+	r := Running{Job: Job{Name: "agent"}}
+	ask := func(verdict, name string) {
+		r.Add([]api.Flow{{Verdict: verdict, Direction: "egress", Protocol: api.FlowDNS, QueryType: "A", Name: name}})
+	}
+	ask(api.FlowDenied, "early.example.org")
+	for i := range 3 * keptFlows {
+		ask(api.FlowDenied, "retry.example.org")
+		ask(api.FlowAllowed, fmt.Sprintf("n%d.example.net", i))
+	}
+	if text := r.Text(); !strings.HasSuffix(text, "mknetd policy allow agent early.example.org retry.example.org\n") {
+		t.Errorf("retries and allowed names have displaced a denial:\n%s", text)
+	}
+	for i := range 3 * keptFlows {
+		ask(api.FlowDenied, fmt.Sprintf("n%d.example.org", i))
+	}
+	ask(api.FlowDenied, "$(reboot).example.org")
+	ask(api.FlowDenied, "z.example.org")
+	text := r.Text()
+	_, cure, _ := strings.Cut(text, "mknetd policy allow")
+	if !strings.HasSuffix(cure, " z.example.org\n") || strings.Contains(cure, "reboot") {
+		t.Errorf("the cure is %s", cure)
+	}
+	if len(text) > 8<<10 || len(r.Flows) > keptFlows {
+		t.Errorf("%d bytes of text, from %d records", len(text), len(r.Flows))
+	}
+}
