@@ -1,15 +1,19 @@
 package cli
 
 import (
-	"encoding/json"
+	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
 	"mknet/mknetd/internal/containers"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/mknetd/internal/policy/jobports"
+	"mknet/mknetd/internal/policy/policydir"
+	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
@@ -19,6 +23,7 @@ const targetHelp = `A LIST has entries, separated by commas, spaces or lines:
 
   example.org              port 443; mknet checks the TLS server name
   '*.example.org'          the same for all names below example.org
+  '*'                      the same for every name
   example.org:22,8000-8099 TCP to the name's addresses, without that check
   example.org:8443/tls     the protocol is tls, tcp, udp or icmp
   db.example.org/private   the name may have a private address
@@ -28,62 +33,107 @@ const targetHelp = `A LIST has entries, separated by commas, spaces or lines:
 
 const privateHelp = "the domains may have private addresses, too"
 
+const allowHelp = `Allow adds to the endpoint's own policy. Without one, the endpoint gets a policy that
+rejects all else. Several calls at once lose nothing. For a job of run or child run, it
+also opens ports of localhost, in both directions:
+
+  mknetd policy allow agent example.org localhost:5432 -p 3000
+
+`
+
 func (p *Program) policyAllow() *cobra.Command {
-	var o allowlist.Options
-	var paths []string
+	f := listFlags{options: allowlist.Options{Host: true, Running: true}}
 	cmd := asking(&cobra.Command{
-		Use: "allow NAME LIST...", Short: "let one endpoint connect to more domain names", Args: cobra.MinimumNArgs(1),
-		Long: "Allow adds to the endpoint's own policy. Without one, the endpoint gets a policy that\nrejects all else. Several calls at once lose nothing.\n\n" + targetHelp + exitHelp,
+		Use:   "allow NAME LIST...",
+		Short: "let one endpoint connect to more domain names",
+		Long:  allowHelp + targetHelp + exitHelp,
+		Args:  cobra.MinimumNArgs(1),
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
-		rules, err := p.readLists(cmd, o, args[1:], paths)
+		change, err := f.read(cmd, args[1:])
 		if err != nil {
 			return err
 		}
-		text, err := json.Marshal(policy.SecurityGroupSpec{Egress: rules})
-		if err != nil {
-			return err
-		}
+		p.warn(change.warnings)
 		return eachLink(cmd.Context(), c, args[0], func(ep endpoint.Endpoint) error {
-			if links.OfContainerEngine(ep) {
-				if err := containers.RefuseHost(rules); err != nil {
-					return err
-				}
-			}
-			out, err := c.WidenEndpointPolicy(cmd.Context(), ep.Generation, endpoint.Policy(text))
-			if err = p.changed(args[0], out, err); err == nil && ep.Policy == "" {
+			out, err := p.allowLink(cmd.Context(), c, ep, change)
+			err = p.changed(args[0], out, err)
+			if err == nil && ep.Policy == "" {
 				p.noteEnd(ep)
 			}
 			return err
 		})
 	})
-	cmd.Flags().BoolVar(&o.Private, "private", false, privateHelp)
-	cmd.Flags().StringArrayVarP(&paths, "filename", "f", nil, "read a LIST from this `FILE`, or - for standard input; may be given again")
+	cmd.Flags().BoolVar(&f.options.Private, "private", false, privateHelp)
+	f.register(cmd.Flags(), "let the host's localhost reach this TCP `PORT` of a job, as for run; also auto")
 	return cmd
 }
 
-// readLists returns the rules for the lists in some words and files.
-func (p *Program) readLists(cmd *cobra.Command, o allowlist.Options, words, paths []string) ([]policy.GroupEgress, error) {
-	var sum runPolicy
-	if err := sum.addList(o, words...); err != nil {
+// allowLink opens all entries for one endpoint, or none.
+func (p *Program) allowLink(
+	ctx context.Context, c *client.Client, ep endpoint.Endpoint, change listChange,
+) (out specapi.PolicyChange, err error) {
+	if err := checkOpens(ep, change); err != nil {
+		return out, err
+	}
+	if isJob(ep) {
+		change.rules, err = p.rulesForJob(ep, change.rules)
+	}
+	var opened specapi.LocalPorts
+	if err == nil && change.hasPorts() {
+		opened, err = c.OpenLocalPorts(ctx, ep.Generation, change.ports)
+	}
+	if err != nil {
+		return out, err
+	}
+	out, err = sendRules(ctx, c.WidenEndpointPolicy, ep, change.rules)
+	if jobports.IsEmpty(opened) {
+		return out, err
+	}
+	if err != nil {
+		return out, errors.Join(err, c.RevokeLocalPorts(ctx, ep.Generation, opened))
+	}
+	if ep.Network != runNetwork {
+		p.noteGateway(ep, opened.Localhost)
+	}
+	out.Results = ownResult(ep, policydir.Changed)
+	return out, nil
+}
+
+// checkOpens refuses the entries for this host that would have no effect on an endpoint.
+func checkOpens(ep endpoint.Endpoint, change listChange) error {
+	if links.OfContainerEngine(ep) {
+		if err := containers.RefuseHost(change.allRules()); err != nil {
+			return err
+		}
+	}
+	if !isJob(ep) && change.hasPorts() {
+		return errNoJob(ep)
+	}
+	if isJob(ep) && containers.RefuseHost(change.rules) != nil {
+		return errors.New("an entry names this host, which stays closed to a job. For a server of it, allow localhost:PORT")
+	}
+	return nil
+}
+
+// rulesForJob applies /etc/hosts, unless the job's policy has chosen another address for a name.
+func (p *Program) rulesForJob(ep endpoint.Endpoint, rules []policy.GroupEgress) ([]policy.GroupEgress, error) {
+	spec, err := ownSpec(ep)
+	if err != nil {
 		return nil, err
 	}
-	for _, path := range paths {
-		text, err := readLimited(cmd.InOrStdin(), path)
-		if err != nil {
-			return nil, err
+	expanded, warnings := withHostsFile(rules)
+	held := allowlist.Grants(spec.Egress...)
+	for _, g := range allowlist.Grants(expanded...) {
+		differs := func(other allowlist.Grant) bool {
+			chosen := other.Peer.Address
+			return chosen.IsValid() && chosen != g.Peer.Address && policy.MatchDomain(other.Peer.Domain, g.Peer.Domain)
 		}
-		if !allowlist.IsList(text) {
-			return nil, fmt.Errorf("%s has no list of names; for a policy, use mknetd policy set", visible(path))
-		}
-		if err := sum.addList(o, string(text)); err != nil {
-			return nil, fmt.Errorf("%s: %w", visible(path), err)
+		if g.Peer.Address.IsValid() && slices.ContainsFunc(held, differs) {
+			return rules, nil
 		}
 	}
-	if len(sum.spec.Egress) == 0 {
-		return nil, errors.New("name what to allow: mknetd policy allow NAME example.org")
-	}
-	p.warn(sum.warnings)
-	return sum.spec.Egress, nil
+	p.warn(warnings)
+	return expanded, nil
 }
 
 // noteEnd tells the operator if a restart would leave the endpoint without a policy.

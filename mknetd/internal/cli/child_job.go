@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"fmt"
-	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -16,6 +15,7 @@ import (
 	"mknet/mknetd/internal/kernel/caller"
 	"mknet/mknetd/internal/kernel/loopback"
 	"mknet/mknetd/internal/policy"
+	"mknet/mknetd/internal/policy/jobports"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
@@ -43,6 +43,9 @@ func (j *childJob) read(cmd *cobra.Command, launcher []string) (err error) {
 	}
 	if j.ports, err = j.host.ports(j.allowed.hostPorts); err != nil {
 		return err
+	}
+	if j.host.publishesAll() {
+		return jobports.ErrAutoForChild
 	}
 	if j.shim, err = child.Program("mk-shim"); err != nil {
 		return err
@@ -102,6 +105,7 @@ func (p *Program) superviseChild(ctx context.Context, j *childJob) (int, error) 
 	if err != nil {
 		return 0, err
 	}
+	p.listenForPorts(relay, ep.Generation)
 	p.explainReach(j, ep)
 
 	result := j.allowed.job(j.name, ep.DNS)
@@ -163,11 +167,7 @@ func (j *childJob) request(ctx context.Context, c *client.Client) (specapi.Creat
 // explainReach says where a child's list differs from what its user may expect.
 func (p *Program) explainReach(j *childJob, ep endpoint.Endpoint) {
 	p.warn(j.allowed.warnings)
-	if len(j.allowed.hostPorts) > 0 {
-		port := j.allowed.hostPorts[0]
-		fmt.Fprintf(p.Stderr, "mknetd: note: the child reaches this host's localhost:%d at its gateway, %s\n",
-			port, netip.AddrPortFrom(ep.Gateway, port))
-	}
+	p.noteGateway(ep, j.allowed.hostPorts)
 	if j.reach.opensNothing() {
 		fmt.Fprintln(p.Stderr, "mknetd: note: without --allow, -f or --learn, the child can connect to nothing")
 	}

@@ -1,14 +1,17 @@
 package cli
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
+	"mknet/mknetd/internal/policy/jobports"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
@@ -42,6 +45,7 @@ func (p *Program) policySet() *cobra.Command {
 			out, err := c.SetEndpointPolicy(cmd.Context(), ep.Generation, own)
 			if err = p.changed(paths[0], out, err); err == nil {
 				p.noteEnd(ep)
+				p.notePortsStay(cmd.Context(), c, ep)
 			}
 			return err
 		})
@@ -67,7 +71,7 @@ func (p *Program) policyShow() *cobra.Command {
 	form := output("yaml")
 	cmd := asking(&cobra.Command{
 		Use: "show NAME", Short: "print an endpoint's own policy", Args: cobra.ExactArgs(1),
-		Long: "Show prints the policy in a form that set takes again. If replicas share the NAME,\nyou see the policy of each.\n" + exitHelp,
+		Long: "Show prints the policy in a form that set takes again. If replicas share the NAME,\nyou see the policy of each. A job's open ports of localhost follow as a comment.\n" + exitHelp,
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
 		found, err := findAll(cmd.Context(), c, args[0])
 		if err != nil {
@@ -80,10 +84,14 @@ func (p *Program) policyShow() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if form == "table" {
+		if form != "json" {
 			form = "yaml"
 		}
-		return p.print(form, own, nil)
+		if err := p.print(form, own, nil); err != nil {
+			return err
+		}
+		p.showPorts(cmd.Context(), c, found[0], form)
+		return nil
 	})
 	cmd.Flags().VarP(&form, "output", "o", "form of the output")
 	return cmd
@@ -98,10 +106,48 @@ func (p *Program) policyRemove() *cobra.Command {
 			out, err := c.RemoveEndpointPolicy(cmd.Context(), ep.Generation)
 			if err = p.changed(args[0], out, err); err == nil && ep.BasePolicy != "" {
 				fmt.Fprintf(p.Stderr, "mknetd: note: the endpoint has the policy of its network %s again\n", ep.Network)
+				p.notePortsStay(cmd.Context(), c, ep)
 			}
 			return err
 		})
 	})
+}
+
+// portsOf returns no ports for an endpoint that cannot tell them, such as a job of an older release.
+func (p *Program) portsOf(ctx context.Context, c *client.Client, ep endpoint.Endpoint) specapi.LocalPorts {
+	if !isJob(ep) {
+		return specapi.LocalPorts{}
+	}
+	ports, err := c.LocalPorts(ctx, ep.Generation)
+	if specapi.CodeOf(err) == specapi.Unavailable {
+		p.warn([]string{"cannot list the ports of localhost: " + message(err)})
+	}
+	return ports
+}
+
+// showPorts keeps standard output a policy that set takes.
+func (p *Program) showPorts(ctx context.Context, c *client.Client, ep endpoint.Endpoint, form output) {
+	w, prefix := p.Stdout, "#"
+	if form == "json" {
+		w, prefix = p.Stderr, "mknetd: note:"
+	}
+	ports := p.portsOf(ctx, c, ep)
+	if !jobports.IsEmpty(ports) {
+		fmt.Fprintln(w, prefix, "ports of localhost:", jobports.Words(ports))
+	}
+	if len(ports.Automatic) > 0 {
+		fmt.Fprintln(w, prefix, "-p auto publishes now:", strings.Trim(fmt.Sprint(ports.Automatic), "[]"))
+	}
+}
+
+// notePortsStay is for a command's new policy. A child's ports need rules, so they close with them.
+func (p *Program) notePortsStay(ctx context.Context, c *client.Client, ep endpoint.Endpoint) {
+	if ep.Network != runNetwork {
+		return
+	}
+	if ports := p.portsOf(ctx, c, ep); !jobports.IsEmpty(ports) {
+		fmt.Fprintln(p.Stderr, "mknetd: note: these ports stay open until mknetd policy revoke:", jobports.Words(ports))
+	}
 }
 
 // replicaPolicy is the own policy of one of several endpoints with the same name.

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -13,15 +14,18 @@ import (
 	"github.com/spf13/cobra"
 
 	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/kernel/quote"
 	"mknet/mknetd/internal/policy/policydir"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
+	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 )
 
 func (p *Program) policyCommand() *cobra.Command {
 	group := &cobra.Command{Use: "policy", Short: "allow and forbid connections", RunE: needCommand}
-	group.AddCommand(p.policyApply(), p.policyGet(), p.policyDelete(), p.policySet(), p.policyAllow(), p.policyShow(), p.policyRemove())
+	group.AddCommand(p.policyApply(), p.policyGet(), p.policyDelete(),
+		p.policySet(), p.policyAllow(), p.policyRevoke(), p.policyShow(), p.policyRemove())
 	return group
 }
 
@@ -133,6 +137,9 @@ func (p *Program) policyGet() *cobra.Command {
 		if name != "" && len(docs) == 0 {
 			return specapi.Errorf(specapi.NotFound, "%s/%s: no such document is in force", strings.ToLower(string(kind)), name)
 		}
+		if len(docs) == 0 && len(args) == 0 {
+			defer p.noteOwnPolicies(cmd.Context(), c)
+		}
 		items := make([]json.RawMessage, len(docs))
 		for i, d := range docs {
 			items[i] = json.RawMessage(d.Manifest)
@@ -147,6 +154,17 @@ func (p *Program) policyGet() *cobra.Command {
 	})
 	cmd.Flags().VarP(&form, "output", "o", "form of the output")
 	return cmd
+}
+
+// noteOwnPolicies keeps an empty list of documents from suggesting that all endpoints are open.
+func (p *Program) noteOwnPolicies(ctx context.Context, c *client.Client) {
+	all, _ := c.Endpoints(ctx, specapi.Filter{}) // no reply, no note
+	confined := slices.DeleteFunc(all, func(ep endpoint.Endpoint) bool { return ep.Policy == "" })
+	if len(confined) > 0 {
+		sortByName(confined)
+		fmt.Fprintf(p.Stderr, "mknetd: note: endpoints with a policy of their own: %d. To see one: mknetd policy show %s\n",
+			len(confined), quote.Word(wholeName(confined[0])))
+	}
 }
 
 func (p *Program) policyDelete() *cobra.Command {

@@ -8,6 +8,8 @@ import (
 
 	"mknet/mknetd/internal/flows/report"
 	"mknet/mknetd/internal/kernel/enclosure"
+	"mknet/mknetd/internal/kernel/loopback"
+	"mknet/mknetd/internal/policy/jobports"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
@@ -27,7 +29,8 @@ func (p *Program) confine(ctx context.Context, c *client.Client, j *runJob) (int
 	p.warn(slices.Concat(j.allowed.warnings, box.Warnings, changedProgram(j.who, j.command.Args[0])))
 	result := j.allowed.job(j.req.ContainerID, j.req.DNS)
 	result.Proxies = p.warnOfProxies(j.command.Env)
-	relay, err := startRelay(j.account, box.Net, j.ports)
+	first := jobports.Set{Ports: j.ports, Auto: j.host.publishesAll()}
+	relay, err := jobports.Start(jobports.Config{Host: hostAs(j.account), Inside: box.Net}, first)
 	if err != nil {
 		return 0, err
 	}
@@ -37,14 +40,34 @@ func (p *Program) confine(ctx context.Context, c *client.Client, j *runJob) (int
 		err = fmt.Errorf("--name %s: a running command has this name", j.req.ContainerID)
 	}
 	if err == nil {
-		result.Status, err = box.Run(j.command, j.signals)
-		result.RefusedItself = !j.signals.Seen() && box.RefusedItself()
+		p.listenForPorts(relay, ep.Generation)
+		result, err = p.runWatched(ctx, box, j, ep.Generation, relay, result)
 	}
-	if result.Relayed = p.closeRelay(relay); err != nil {
+	result.Relayed = p.closeRelay(relay)
+	if err != nil {
 		p.disconnect(ctx, c, ep.Generation)
 		return 0, err
 	}
 	return p.finish(ctx, j, ep.Generation, result)
+}
+
+// runWatched runs the command. It returns the job with its status and its refused ports.
+func (p *Program) runWatched(
+	ctx context.Context, box *enclosure.Enclosure, j *runJob, g endpoint.Generation, relay *jobports.Job, job report.Job,
+) (_ report.Job, err error) {
+	refusals, _ := loopback.WatchRefusals(box.Net) // without CAP_NET_RAW, only a hint is missing
+	defer refusals.Close()
+	refusedPorts := func() []uint16 { return relay.WithoutRelayed(refusals.Ports()) }
+	job.Status, err = p.runWithDenials(ctx, box, j, &denials{
+		socket:       j.socket,
+		next:         specapi.FlowRequest{Endpoint: g.String()},
+		job:          report.Running{Job: job},
+		refusedPorts: refusedPorts,
+	})
+	if job.Learns || !j.signals.Seen() {
+		job.RefusedPorts = portsToAdvise(refusedPorts(), job)
+	}
+	return job, err
 }
 
 // finish reports on a command that has ended, and removes its endpoint.

@@ -106,6 +106,8 @@ func TestChildHasThePortsOfRun(t *testing.T) {
 	sibling.ends(0, "Publish the other one's port", "it is this host. For a server")
 	netlab.Contains(t, sibling.read("stdout"), "the child's page")
 
+	changePortsLater(t, n)
+
 	second := newVM(t, n, "second").boot("true", "-p", "8080:80")
 	second.ends(125, "port 8080", "choose another port")
 	second.leftNothing()
