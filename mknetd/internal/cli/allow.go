@@ -11,6 +11,7 @@ import (
 	"mknet/mknetd/internal/containers"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/mknetd/internal/policy/denylist"
 	"mknet/mknetd/internal/policy/jobports"
 	"mknet/mknetd/internal/policy/policydir"
 	specapi "mknet/spec/api"
@@ -123,6 +124,9 @@ func (p *Program) rulesForJob(ep endpoint.Endpoint, rules []policy.GroupEgress) 
 	}
 	expanded, warnings := withHostsFile(rules)
 	held := allowlist.Grants(spec.Egress...)
+	if err := checkNotDenied(held, allowlist.Grants(rules...)); err != nil {
+		return nil, err
+	}
 	for _, g := range allowlist.Grants(expanded...) {
 		differs := func(other allowlist.Grant) bool {
 			chosen := other.Peer.Address
@@ -134,6 +138,19 @@ func (p *Program) rulesForJob(ep endpoint.Endpoint, rules []policy.GroupEgress) 
 	}
 	p.warn(warnings)
 	return expanded, nil
+}
+
+// checkNotDenied refuses a name that --deny has given a dead address, which overrules each new rule.
+func checkNotDenied(held, wanted []allowlist.Grant) error {
+	for _, denied := range held {
+		matches := func(g allowlist.Grant) bool {
+			return g.Peer.Domain != "" && policy.MatchDomain(denied.Peer.Domain, g.Peer.Domain)
+		}
+		if denied.Peer.Address == denylist.Nowhere && slices.ContainsFunc(wanted, matches) {
+			return fmt.Errorf("the job was started with --deny %s, which holds until it ends", denied.Peer.Domain)
+		}
+	}
+	return nil
 }
 
 // noteEnd tells the operator if a restart would leave the endpoint without a policy.

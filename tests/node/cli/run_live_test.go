@@ -68,6 +68,7 @@ func TestRunChangesWhileItRuns(t *testing.T) {
 	t.Run("denials", r.testDenials)
 	t.Run("revoke", r.testRevoke)
 	t.Run("revoke ends a connection", r.testRevokeEndsAConnection)
+	t.Run("a denied name", r.testDeniedNameStays)
 	t.Run("calls at once", r.testCallsAtOnce)
 	t.Run("names of the hosts file", r.testHostsFileLater)
 	t.Run("a port of the host", r.testHostPortLater)
@@ -141,6 +142,13 @@ func (r runner) testRevokeEndsAConnection(t *testing.T) {
 	}
 	a.do("head -1 <&3", "curl: (56)")
 	a.do("head -1 <&4", "the second line")
+}
+
+func (r runner) testDeniedNameStays(t *testing.T) {
+	a := r.startAgent(t, "--allow", "*.example.com", "--deny", "b.example.com")
+	a.policy("allow agent b.example.com", 2, "--deny b.example.com")
+	a.policy("revoke agent b.example.com:53/udp", 4, "would open the real site")
+	a.do("curl -sS https://b.example.com", "Could not resolve")
 }
 
 func (r runner) testCallsAtOnce(t *testing.T) {

@@ -37,7 +37,7 @@ func Add(spec policy.SecurityGroupSpec, rules []policy.GroupEgress) policy.Secur
 	return spec.Allowing(more...)
 }
 
-// Subtract takes the ports of some rules from the same peers in spec. The result never allows more.
+// Subtract takes the ports of some rules from the same peers in spec. It never leaves egress open.
 func Subtract(spec policy.SecurityGroupSpec, rules []policy.GroupEgress) policy.SecurityGroupSpec {
 	entries := Grants(rules...)
 	rest := spec
@@ -100,17 +100,36 @@ func Revoke(
 			return spec, nil, err
 		}
 	}
+	if err := checkLookups(before, after); err != nil {
+		return spec, nil, err
+	}
 	if near := within(after, entries...); near != "" {
 		warnings = append(warnings, "the policy still allows "+near)
+	}
+	return rest, warnings, nil
+}
+
+// checkLookups fails if fewer rules would let more names resolve.
+func checkLookups(before, after []Grant) error {
+	for _, gone := range before {
+		keepsAddress := func(g Grant) bool { return g.Peer.Address.IsValid() && g.includesPeer(gone) }
+		if !gone.Peer.Address.IsValid() || slices.ContainsFunc(after, keepsAddress) {
+			continue
+		}
+		matches := func(g Grant) bool { return g.Peer.Domain != "" && g.includesPeer(gone) }
+		if i := slices.IndexFunc(after, matches); i >= 0 {
+			return fmt.Errorf("%s would lose its fixed address, so %s would open the real site: revoke that too",
+				gone.Peer.Domain, after[i])
+		}
 	}
 	hasName := func(g Grant) bool { return g.Peer.Domain != "" }
 	lostLastName := slices.ContainsFunc(before, hasName) && !slices.ContainsFunc(after, hasName)
 	dns := Grant{Protocol: policy.UDP, Ports: []policy.PortRange{{From: 53, To: 53}}}
 	if i := slices.IndexFunc(after, dns.sharesPorts); lostLastName && i >= 0 {
-		return spec, nil, fmt.Errorf("without a name in the policy, mknet filters no lookups, "+
+		return fmt.Errorf("without a name in the policy, mknet filters no lookups, "+
 			"so a DNS server at %s would resolve every name: revoke that too, or use mknetd policy set", after[i])
 	}
-	return rest, warnings, nil
+	return nil
 }
 
 func checkClosed(entry Grant, before, after []Grant) error {
