@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mknet/mknetd/internal/kernel/caller"
+	"mknet/mknetd/internal/kernel/capability"
 	"mknet/mknetd/internal/kernel/enclosure"
 	"mknet/mknetd/internal/kernel/loopback"
 	specapi "mknet/spec/api"
@@ -25,14 +26,16 @@ you allow, and not this host. Afterwards run lists what was denied, and removes 
 network and all processes of the command.
 
   mknetd run --allow example.org -- curl https://example.org
-  mknetd run --learn -- make deps > policy.yaml
-  mknetd run -f policy.yaml -- make deps
+  mknetd run --learn-into allowed.txt -- make deps
+  mknetd run --strict -f allowed.txt -- make deps
   mknetd run --allow localhost:5432 -p 3000 -- npm run dev
 
 Start it as yourself: it calls sudo, and the command keeps your PATH and variables.
-Run confines only the network. The command has its user's files, but not the sockets
-of D-Bus, Docker and the like. It has no capabilities, cannot use sudo, and cannot
-reach mknetd's socket. ` + targetHelp + `
+The command cannot use sudo, mknetd, D-Bus or Docker. But without --strict it can
+change your files and use programs such as tmux, which lead around the list.
+It finds its denials in the file that MKNET_DENIALS names.
+
+` + targetHelp + `
 Exit status: that of the command, or 128 plus the signal that ended it; 123 with
 --fail-on-denial; 125 run failed; 126 the command cannot start; 127 it does not exist.`
 
@@ -44,6 +47,7 @@ type runFlags struct {
 	reach            policyFlags
 	report           reportFlags
 	host             hostFlags
+	strict           strictFlags
 	user, name, pool string
 	caller           string
 }
@@ -70,6 +74,7 @@ func (p *Program) runCommand() *cobra.Command {
 	f.reach.register(flags)
 	f.report.register(flags)
 	f.host.register(flags)
+	f.strict.register(flags)
 	flags.StringVar(&f.caller, callerFlag, "", "")
 	cmd.Flag(callerFlag).Hidden = true
 	flags.StringVarP(&f.user, "user", "u", "", "run as USER or UID[:GID] (default: you, also under sudo; nobody if you are root)")
@@ -117,6 +122,9 @@ func (p *Program) runAsRoot(cmd *cobra.Command, j *runJob) (int, error) {
 	if err := j.read(cmd); err != nil {
 		return 0, err
 	}
+	if err := capability.Check(capability.NetAdmin, capability.SysAdmin); err != nil {
+		return 0, err
+	}
 	c, err := p.daemonAt(j.socket, startPatience)
 	if err != nil {
 		return 0, err
@@ -128,7 +136,12 @@ func (p *Program) runAsRoot(cmd *cobra.Command, j *runJob) (int, error) {
 	if len(j.allowed.spec.Egress) > 0 {
 		p.awaitResolver(j.socket)
 	}
-	return p.confine(cmd.Context(), c, j)
+	status, err := p.confine(cmd.Context(), c, j)
+	hasFailed := status != 0 && status != statusDenied && !j.signals.Seen()
+	if hasFailed && j.command.Strict != nil {
+		fmt.Fprintln(p.Stderr, "mknetd: note:", strictNote(j.command.Strict))
+	}
+	return status, err
 }
 
 // checkEarly finds mistakes before sudo asks for a password. It reads no file, because a pipe
@@ -137,7 +150,9 @@ func (f runFlags) checkEarly(args []string) error {
 	if len(args) == 0 {
 		return errNoCommand
 	}
-	f.reach.paths = nil
+	if err := f.strict.check(); err != nil {
+		return err
+	}
 	allowed, err := f.reach.policy(nil)
 	if err == nil {
 		_, err = f.host.ports(allowed.hostPorts)
@@ -149,6 +164,10 @@ func (f runFlags) checkEarly(args []string) error {
 func (j *runJob) read(cmd *cobra.Command) (err error) {
 	if j.command.Args = cmd.Flags().Args(); len(j.command.Args) == 0 {
 		return errNoCommand
+	}
+	j.command.Strict, err = j.strict.mode(j.host.sockets, j.report.path, j.reach.learnInto)
+	if err != nil {
+		return err
 	}
 	if j.allowed, err = j.reach.policy(openerFor(j.who)); err != nil {
 		return err
@@ -180,6 +199,8 @@ func (j *runJob) fitToHost(ctx context.Context, c *client.Client) (err error) {
 	if j.command.Sockets, err = j.host.givenSockets(openerFor(j.who), j.socket); err != nil {
 		return err
 	}
+	j.command.ReadOnly = regularFiles(openerFor(j.who), j.reach.listFiles())
+	j.allowed.warnings = append(j.allowed.warnings, waysAround(j.command)...)
 	return j.report.create(openerFor(j.who), j.reach.listFiles())
 }
 

@@ -6,6 +6,7 @@ import (
 	"os"
 	"time"
 
+	"mknet/mknetd/internal/doctor"
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/spec/client"
 )
@@ -20,7 +21,7 @@ const (
 )
 
 // await waits until a socket accepts, and says so if that takes a while. It returns false if it gives up.
-func (p *Program) await(name, socket string, patience time.Duration) bool {
+func (p *Program) await(name, socket string, patience time.Duration, cures ...string) bool {
 	for began, told := time.Now(), false; ; time.Sleep(20 * time.Millisecond) {
 		if conn, err := net.Dial("unix", socket); err == nil {
 			conn.Close()
@@ -31,6 +32,9 @@ func (p *Program) await(name, socket string, patience time.Duration) bool {
 		}
 		if !told && time.Since(began) > time.Second {
 			fmt.Fprintf(p.Stderr, "mknetd: waiting up to %v for %s\n", patience.Round(time.Second), name)
+			for _, cure := range cures {
+				fmt.Fprintln(p.Stderr, "  ->", cure)
+			}
 			told = true
 		}
 	}
@@ -38,7 +42,8 @@ func (p *Program) await(name, socket string, patience time.Duration) bool {
 
 // daemonAt returns a client once mknetd listens. If mknetd stays away, its calls fail at once.
 func (p *Program) daemonAt(socket string, patience time.Duration) (*client.Client, error) {
-	if !p.await("mknetd to start", socket, patience) {
+	cure := doctor.CureFor(&client.UnreachableError{Reason: client.NotThere})
+	if !p.await("mknetd to start", socket, patience, cure) {
 		return client.New("unix://" + socket)
 	}
 	return client.New("unix://"+socket, client.WithPatience(callPatience))

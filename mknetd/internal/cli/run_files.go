@@ -5,9 +5,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/kernel/caller"
 )
 
 // givenSockets returns the absolute paths of --allow-socket.
@@ -42,4 +45,12 @@ func (open opener) stat(path string) (fs.FileInfo, error) {
 	}
 	defer place.Close()
 	return place.Stat()
+}
+
+// regularFiles leaves out pipes and descriptors, which the next run does not read again.
+func regularFiles(open opener, paths []string) []string {
+	return slices.DeleteFunc(slices.Clone(paths), func(path string) bool {
+		info, err := open.stat(path)
+		return err != nil || !info.Mode().IsRegular() || caller.IsDescriptor(path)
+	})
 }

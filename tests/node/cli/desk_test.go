@@ -60,6 +60,7 @@ func (d desk) sudoers(t *testing.T, options, tags string) {
 // shell is the user's login shell, which gets its PATH from /etc/profile.
 func (d desk) shell(t *testing.T, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(within(t), "bash", append([]string{"--norc", "--login"}, args...)...)
+	cmd.Cancel = func() error { return unix.Kill(-cmd.Process.Pid, unix.SIGKILL) } // its jobs hold the output
 	cmd.Dir = d.home
 	cmd.Env = []string{"HOME=" + d.home, "TERM=xterm", "CURL_CA_BUNDLE=" + d.Dir + "/site.crt"}
 	user := &syscall.Credential{Uid: devID, Gid: devID, Groups: []uint32{devGroup}}

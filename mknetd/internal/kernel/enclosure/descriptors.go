@@ -22,12 +22,17 @@ func Inherited() (map[int]*os.File, error) {
 	files := map[int]*os.File{}
 	for _, entry := range open {
 		fd, _ := strconv.Atoi(entry.Name()) // the kernel writes numbers
-		if flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0); fd >= firstExtra && err == nil && flags&unix.FD_CLOEXEC == 0 {
+		if fd >= firstExtra && survivesExec(fd) {
 			unix.CloseOnExec(fd)
 			files[fd] = os.NewFile(uintptr(fd), "/dev/fd/"+entry.Name())
 		}
 	}
 	return files, err
+}
+
+func survivesExec(fd int) bool {
+	flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0)
+	return err == nil && flags&unix.FD_CLOEXEC == 0
 }
 
 // memoryDevices is the major number of /dev/null, /dev/zero and /dev/urandom.

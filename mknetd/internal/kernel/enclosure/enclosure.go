@@ -4,7 +4,8 @@
 // so the kernel ends all processes of the command with it. It ends if its parent does.
 //
 // A network namespace leaves three kinds of ways out: services of the host behind Unix sockets
-// (view.go), system calls (filter.go), and inherited descriptors (descriptors.go).
+// (services.go), system calls (filter.go), and inherited descriptors (descriptors.go). Strict mode
+// also closes the fourth: files that the user runs later (strict.go).
 package enclosure
 
 import (
@@ -41,7 +42,11 @@ type Command struct {
 	Files   map[string]string // new texts for files directly in /etc, by path
 	Sockets []string          // absolute paths of sockets that are not hidden
 
+	ReadOnly     []string      // files that the command must not change
+	Strict       *Strict       // nil leaves the command its user's files and sockets
 	Surroundings *Surroundings // nil keeps those of this process
+
+	ParentPID int // set by Run
 }
 
 // Enclosure has namespaces, and waits for its command.
@@ -114,6 +119,7 @@ func (e *Enclosure) Run(c Command, signals *Signals) (int, error) {
 	if inForeground() {
 		defer reclaimTerminal()
 	}
+	c.ParentPID = os.Getpid()
 	messages := gob.NewEncoder(e.control)
 	if err := messages.Encode(c); err != nil {
 		return StatusFailed, fmt.Errorf("start the command: %w", err)

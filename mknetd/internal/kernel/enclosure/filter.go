@@ -24,6 +24,7 @@ type rule struct {
 	argument uint32
 	pointer  bool     // the kernel ignores the upper 32 bits of all other arguments here
 	only     []uint32 // if set, only these values fail
+	bits     uint32   // if set, only values with one of these bits fail
 	except   []uint32 // else all values but these fail
 }
 
@@ -60,7 +61,10 @@ func (r rule) verdict() ([]bpf.Instruction, error) {
 	for _, value := range r.only {
 		p.JmpIfTrue(bpf.JumpEqual, value, deny)
 	}
-	if r.only != nil {
+	if r.bits != 0 {
+		p.JmpIfTrue(bpf.JumpBitsSet, r.bits, deny)
+	}
+	if r.only != nil || r.bits != 0 {
 		p.Ret(seccomp.ActionAllow)
 	}
 	p.SetLabel(deny)
@@ -75,7 +79,7 @@ const callAt, archAt = 0, 4
 
 // filter applies the rules to each ABI of a machine. A seccomp.Policy would not do: it lets all
 // 32-bit calls pass, and compares bits that the kernel ignores.
-func filter(machine string) (program []bpf.Instruction, _ error) {
+func filter(machine string, rules []rule) (program []bpf.Instruction, _ error) {
 	if abis[machine] == nil {
 		return nil, fmt.Errorf("the system calls of %s are not known", machine)
 	}
@@ -102,9 +106,9 @@ func filter(machine string) (program []bpf.Instruction, _ error) {
 	return append(program, bpf.RetConstant{Val: uint32(seccomp.ActionAllow)}), nil
 }
 
-// filterCalls applies the rules to this thread and its children.
-func filterCalls() error {
-	program, err := filter(runtime.GOARCH)
+// filterCalls applies the rules to this thread and its children. Each call may have one rule.
+func filterCalls(rules []rule) error {
+	program, err := filter(runtime.GOARCH, rules)
 	if err != nil {
 		return err
 	}

@@ -21,7 +21,7 @@ func TestFilterCoversEachABI(t *testing.T) {
 		"aarch64": {"arm64", unix.AUDIT_ARCH_AARCH64, 29, 198, 199, 218, uring, 0},
 		"arm":     {"arm64", unix.AUDIT_ARCH_ARM, 54, 281, 288, 310, uring, 0},
 	} {
-		program, err := filter(abi.machine)
+		program, err := filter(abi.machine, rules)
 		if err != nil {
 			t.Fatal(err)
 		}

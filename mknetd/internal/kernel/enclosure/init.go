@@ -17,7 +17,8 @@ import (
 )
 
 // Init is the first process of an enclosure. It returns the exit status, and an error if the
-// command has not run. Call it on a locked thread, because the command inherits from the thread.
+// command has not run, or has lost files. Call it on a locked thread, because the command inherits
+// from the thread.
 func Init(args []string) (int, error) {
 	if len(args) != 1 || os.Getpid() != 1 {
 		return StatusFailed, errors.New("only `mknetd run` starts this process")
@@ -33,10 +34,12 @@ func Init(args []string) (int, error) {
 	if messages.Decode(&c) != nil {
 		return StatusFailed, nil // the parent has ended, or tells why
 	}
-	for _, step := range []func() error{func() error { return mountOwn(viewOf(c)) }, leaveKeyring, dropPrivileges, filterCalls} {
-		if err := step(); err != nil {
-			return StatusFailed, err
-		}
+	files, err := mountFiles(&c)
+	if err != nil {
+		return StatusFailed, err
+	}
+	if err := c.confineThread(files.writable); err != nil {
+		return StatusFailed, err
 	}
 	if awaitParent(control, messages) != nil {
 		return StatusFailed, nil
@@ -53,10 +56,38 @@ func Init(args []string) (int, error) {
 	case err != nil:
 		return StatusCannotStart, fmt.Errorf("%w (the command runs as user %d, see --user)", err, c.User.Uid)
 	}
-	ended := make(chan int, 2)
-	go func() { ended <- j.wait() }()
-	go func() { j.passSignals(messages, direct); ended <- StatusFailed }()
-	return <-ended, nil
+	go files.follow()
+	go func() {
+		j.passSignals(messages, direct)
+		killAll() // the parent has ended
+	}()
+	status := j.wait()
+	reapAll()
+	if err := files.finish(); err != nil {
+		return cmp.Or(status, StatusFailed), err
+	}
+	return status, nil
+}
+
+// confineThread limits what the children of this thread can do.
+func (c Command) confineThread(writable []string) error {
+	if err := errors.Join(leaveKeyring(), dropPrivileges(), filterCalls(rules)); err != nil || c.Strict == nil {
+		return err
+	}
+	return errors.Join(filterCalls(c.Strict.rules()), c.Strict.restrict(writable, c.Sockets))
+}
+
+// killAll ends all other processes of the PID namespace.
+func killAll() { _ = unix.Kill(-1, unix.SIGKILL) } // fails if there is none
+
+// reapAll returns when no process of the command can change a file any more.
+func reapAll() {
+	killAll()
+	for {
+		if _, err := unix.Wait4(-1, nil, unix.WALL, nil); errors.Is(err, unix.ECHILD) {
+			return
+		}
+	}
 }
 
 // start searches the command's PATH as its user's shell would. exec.LookPath would search with
@@ -85,6 +116,9 @@ func (c Command) start() (pid int, failure error) {
 
 func (c Command) startFile(path string) (int, error) {
 	attr := &syscall.ProcAttr{Env: c.Env, Files: []uintptr{0, 1, 2}, Sys: &syscall.SysProcAttr{Credential: &c.User}}
+	if c.Strict != nil {
+		attr.Sys.Cloneflags = unix.CLONE_NEWIPC // shared memory and message queues have no path
+	}
 	pid, err := syscall.ForkExec(path, c.Args, attr)
 	if errors.Is(err, unix.ENOEXEC) { // the shell tells a script without #! from a foreign program
 		pid, err = syscall.ForkExec("/bin/sh", append([]string{"sh", "-c", `exec "$0" "$@"`, path}, c.Args[1:]...), attr)

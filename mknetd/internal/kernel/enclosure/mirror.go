@@ -73,25 +73,12 @@ func tmpfsLike(dir int) (*os.File, error) {
 	if err := unix.Fstat(dir, &s); err != nil {
 		return nil, err
 	}
-	system, err := unix.Fsopen("tmpfs", unix.FSOPEN_CLOEXEC)
-	if err != nil {
-		return nil, err
-	}
-	defer unix.Close(system)
-	// The size is the one that systemd gives /run/user/UID.
-	for key, value := range map[string]string{"mode": fmt.Sprintf("%o", s.Mode&0o7777), "uid": fmt.Sprint(s.Uid), "gid": fmt.Sprint(s.Gid), "size": "10%"} {
-		if err := unix.FsconfigSetString(system, key, value); err != nil {
-			return nil, err
-		}
-	}
-	if err := unix.FsconfigCreate(system); err != nil {
-		return nil, err
-	}
-	root, err := unix.Fsmount(system, unix.FSMOUNT_CLOEXEC, unix.MOUNT_ATTR_NOSUID|unix.MOUNT_ATTR_NODEV)
-	if err != nil {
-		return nil, err
-	}
-	return os.NewFile(uintptr(root), "tmpfs"), nil
+	return newTree("tmpfs", map[string]string{
+		"mode": fmt.Sprintf("%o", s.Mode&0o7777),
+		"uid":  fmt.Sprint(s.Uid),
+		"gid":  fmt.Sprint(s.Gid),
+		"size": "10%", // as systemd gives /run/user/UID
+	})
 }
 
 // update follows the host. An entry with an error stays hidden.

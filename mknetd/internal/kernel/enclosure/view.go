@@ -1,6 +1,7 @@
 package enclosure
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"net/url"
@@ -8,26 +9,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-)
-
-// Services that use the host's network for their callers, or start programs there.
-var (
-	// systemServices are patterns below /run.
-	systemServices = []string{
-		"dbus", "nscd", "avahi-daemon", "systemd/resolve", "systemd/private", "systemd/io.systemd.*",
-		"docker", "docker*.sock", "cri-dockerd.sock", "containerd", "podman", "crio", "buildkit", "k3s", "k0s",
-		"libvirt", "incus", "snapd*.socket", "cups", "tailscale", "tor",
-	}
-	// userServices are patterns below a user's XDG_RUNTIME_DIR.
-	userServices = []string{
-		"bus", "dbus-1", "at-spi", "systemd", "gvfs", "gvfsd",
-		"docker", "docker*.sock", "dockerd-rootless", "containerd*", "podman", "buildkit*", "libvirt", "snapd*.socket",
-	}
-	// homeServices are patterns below a user's home.
-	homeServices  = []string{".docker/desktop/*.sock", ".docker/run/*.sock", ".rd/docker.sock", ".colima/*/*.sock"}
-	otherServices = []string{"/tmp/dbus-*", "/var/lib/incus/unix.socket*", "/var/lib/lxd/unix.socket", "/var/snap/lxd/common/lxd/unix.socket"}
-	// serviceVariables name sockets in other places.
-	serviceVariables = []string{"DBUS_SESSION_BUS_ADDRESS", "DBUS_SYSTEM_BUS_ADDRESS", "DOCKER_HOST", "CONTAINER_HOST", "CONTAINERD_ADDRESS", "BUILDKIT_HOST"}
 )
 
 // view says how the command's files differ from the host's.
@@ -52,15 +33,37 @@ func viewOf(c Command) *view {
 			patterns = append(patterns, literal(path))
 		}
 	}
+	for _, path := range append(matches(patterns), sshSockets(c.Env)...) {
+		v.hideSocket(resolved(path))
+	}
+	return v
+}
+
+// matches returns the paths of some patterns, and the entries of the directories among them.
+func matches(patterns []string) (paths []string) {
 	for _, pattern := range patterns {
 		for _, inside := range []string{"", "/*"} {
 			found, _ := filepath.Glob(pattern + inside) // the patterns are valid
-			for _, path := range found {
-				v.hideSocket(resolved(path))
-			}
+			paths = append(paths, found...)
 		}
 	}
-	return v
+	return paths
+}
+
+// mask covers sockets with /dev/null, until the host replaces them.
+func (v *view) mask(sockets []string) error {
+	var errs []error
+	for _, socket := range sockets {
+		path := resolved(socket)
+		info, err := os.Lstat(path)
+		if err != nil || info.Mode().Type() != fs.ModeSocket || slices.Contains(v.given, path) {
+			continue
+		}
+		if err := bindAlone(os.DevNull, path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			errs = append(errs, fmt.Errorf("hide %q: %w", path, err))
+		}
+	}
+	return errors.Join(errs...)
 }
 
 func (v *view) hideSocket(path string) {
@@ -97,7 +100,7 @@ func (v *view) hides(path string) bool {
 func (v *view) inService(path string) bool {
 	for ; len(path) > 1; path = filepath.Dir(path) {
 		for _, pattern := range v.hidden {
-			if matches, _ := filepath.Match(pattern, path); matches {
+			if ok, _ := filepath.Match(pattern, path); ok {
 				return true
 			}
 		}

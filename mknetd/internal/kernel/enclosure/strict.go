@@ -1,0 +1,94 @@
+package enclosure
+
+import (
+	"fmt"
+	"os"
+	"slices"
+)
+
+// Strict turns the list of hidden things around: the command writes only to some paths, and reaches
+// only the named Unix sockets of the host.
+//
+// Read-only mounts protect files and their attributes (strict_mounts.go). Landlock protects what
+// mounts do not: sockets, named pipes, and inherited files (strict_landlock.go).
+type Strict struct {
+	WorkingDir string
+	Writable   []string // resolved and sorted, with the working directory
+	ABI        int      // of Landlock
+}
+
+// NewStrict checks that the kernel and the paths allow strict mode. writable and sockets are for the
+// command. outputs are the files that run itself writes.
+func NewStrict(writable, sockets, outputs []string) (*Strict, error) {
+	abi, err := landlockABI(len(sockets) > 0)
+	if err != nil {
+		return nil, err
+	}
+	s := &Strict{ABI: abi}
+	for _, path := range append([]string{"."}, writable...) {
+		place, err := writablePlace(path)
+		if err != nil {
+			return nil, err
+		}
+		s.Writable = append(s.Writable, place)
+	}
+	s.WorkingDir = s.Writable[0]
+	for _, path := range slices.Concat(writable, sockets, outputs) {
+		if err := s.checkLinks(path); err != nil {
+			return nil, err
+		}
+	}
+	s.Writable = outermost(s.Writable)
+	return s, nil
+}
+
+func writablePlace(path string) (string, error) {
+	way, err := WayTo(path)
+	if err == nil {
+		_, err = os.Lstat(way.End)
+	}
+	if os.IsNotExist(err) {
+		return "", fmt.Errorf("%q does not exist: make it first", path)
+	}
+	if err != nil {
+		return "", err
+	}
+	isSystem := slices.Contains([]string{"/", "/dev", "/etc", "/run", "/sys"}, way.End) || within(way.End, "/proc")
+	if isSystem && path == "." {
+		return "", fmt.Errorf("the working directory would be writable, and it is %s: go to the project's directory", way.End)
+	}
+	if isSystem {
+		return "", fmt.Errorf("%s cannot be writable as a whole", way.End)
+	}
+	return way.End, nil
+}
+
+// checkLinks refuses a symbolic link that leads out of a writable directory. The last job may have
+// left it there, to get more rights in this one.
+func (s *Strict) checkLinks(path string) error {
+	way, _ := WayTo(path) // whoever opens the path reports the error
+	for _, step := range way.Steps {
+		leadsOut := func(dir string) bool { return within(step.Path, dir) && !within(way.End, dir) }
+		if step.IsLink && step.Owner != 0 && slices.ContainsFunc(s.Writable, leadsOut) {
+			return fmt.Errorf("%q is a symbolic link that a command can change\n  -> if you mean %q, name that", step.Path, way.End)
+		}
+	}
+	return nil
+}
+
+// outermost drops the paths that lie in others. Their own mounts would stop rename(2) and rmdir(2).
+func outermost(paths []string) (outer []string) {
+	for _, path := range slices.Sorted(slices.Values(paths)) {
+		if !withinAny(path, outer) {
+			outer = append(outer, path)
+		}
+	}
+	return outer
+}
+
+func withinAny(path string, dirs []string) bool {
+	return slices.ContainsFunc(dirs, func(dir string) bool { return within(path, dir) })
+}
+
+// Opens reports whether the command can write to a path of the host.
+func (s *Strict) Opens(path string) bool { return path != "" && withinAny(resolved(path), s.Writable) }

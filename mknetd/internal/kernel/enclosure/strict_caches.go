@@ -1,0 +1,114 @@
+package enclosure
+
+import (
+	"cmp"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// cache is a directory without which a build tool does not work. The command must not change the
+// user's copy, because later builds outside run what is in it.
+type cache struct {
+	variable string // names the tool's directory
+	inHome   string // the default; "" if that lies in another cache
+	part     string // of the tool's directory
+
+	// Installed programs must fail, and not vanish with the cache.
+	installVariable, installPart string
+}
+
+var caches = []cache{
+	{variable: "XDG_CACHE_HOME", inHome: ".cache"},
+	{variable: "npm_config_cache", inHome: ".npm"},
+	{variable: "CARGO_HOME", inHome: ".cargo", installVariable: "CARGO_INSTALL_ROOT"},
+	{variable: "GOPATH", inHome: "go", part: "pkg", installVariable: "GOBIN", installPart: "bin"},
+	{variable: "NPM_CONFIG_CACHE"},
+	{variable: "PIP_CACHE_DIR"},
+	{variable: "GOCACHE"},
+	{variable: "GOMODCACHE"},
+}
+
+// addCaches gives the command a private layer over each cache. If the user has none yet, or the
+// kernel cannot do that, a variable leads the tool to an empty one.
+func (f *files) addCaches() {
+	c := f.command
+	for _, cache := range caches {
+		dir, _, _ := strings.Cut(c.Env.Get(cache.variable), ":") // GOPATH is a list
+		if dir == "" && cache.inHome != "" {
+			dir = filepath.Join(resolved(cmp.Or(c.Env.Get("HOME"), "/nonexistent")), cache.inHome)
+		}
+		path := resolved(filepath.Join(dir, cache.part))
+		if !filepath.IsAbs(path) || c.Strict.Opens(path) {
+			continue
+		}
+		if err := f.addLayer(path); err == nil {
+			continue
+		}
+		c.Env = c.Env.With(cache.variable, "/dev/shm/cache/"+cache.variable) // --allow-write can share /tmp
+		if cache.installVariable != "" && c.Env.Get(cache.installVariable) == "" {
+			c.Env = c.Env.With(cache.installVariable, filepath.Join(dir, cache.installPart))
+		}
+	}
+}
+
+// addLayer covers a directory of the user with an overlay, whose changes stay in memory.
+func (f *files) addLayer(path string) error {
+	lower, err := openPlace(path)
+	if err != nil {
+		return err
+	}
+	defer lower.Close()
+	var s unix.Stat_t
+	if err := unix.Fstat(descriptor(lower), &s); err != nil || s.Uid != f.command.User.Uid {
+		return errors.Join(err, os.ErrPermission)
+	}
+	inner := trees{} // an overlay hides the mounts below it
+	for _, other := range f.writable {
+		if !within(other, path) {
+			continue
+		}
+		if err := inner.keep(other, other); err != nil {
+			return err
+		}
+	}
+	layer, err := newLayer(lower, s)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(attach(layer, path), inner.attach(nil)); err != nil {
+		return err
+	}
+	f.writable = append(f.writable, path)
+	return nil
+}
+
+func newLayer(lower *os.File, like unix.Stat_t) (*os.File, error) {
+	store, err := newScratch()
+	if err != nil {
+		return nil, err
+	}
+	if err := unix.Mount("tmpfs", store, "tmpfs", 0, "mode=700"); err != nil { // /run is too small
+		return nil, err
+	}
+	upper := store + "/upper"
+	work := store + "/work"
+	err = errors.Join(
+		os.Mkdir(work, 0o700),
+		os.Mkdir(upper, 0o700),
+		os.Chown(upper, int(like.Uid), int(like.Gid)),
+		os.Mkdir(upper+"/bin", 0o755), // root's, so that cargo install fails
+	)
+	if err != nil {
+		return nil, err
+	}
+	return newTree("overlay", map[string]string{
+		"lowerdir":     pathAt(descriptor(lower), "."),
+		"upperdir":     upper,
+		"workdir":      work,
+		"redirect_dir": "on", // else rename(2) fails for the user's directories
+	})
+}

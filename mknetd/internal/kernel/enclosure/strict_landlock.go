@@ -1,0 +1,138 @@
+package enclosure
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+
+	landlock "github.com/landlock-lsm/go-landlock/landlock/syscall"
+	"golang.org/x/sys/unix"
+)
+
+// The versions of Landlock that strict mode depends on, see landlock(7).
+const (
+	abiRefer    = 2 // Linux 5.19; before, no file could move to another directory
+	abiTruncate = 3 // Linux 6.2
+	abiSockets  = 9 // Linux 7.1
+)
+
+const directoryWrites = landlock.AccessFSRemoveDir | landlock.AccessFSRemoveFile | landlock.AccessFSRefer |
+	landlock.AccessFSMakeDir | landlock.AccessFSMakeReg | landlock.AccessFSMakeSym | landlock.AccessFSMakeFifo |
+	landlock.AccessFSMakeSock | landlock.AccessFSMakeChar | landlock.AccessFSMakeBlock
+
+func landlockABI(namesSockets bool) (int, error) {
+	abi, err := landlock.LandlockGetABIVersion()
+	switch {
+	case errors.Is(err, unix.EOPNOTSUPP):
+		return 0, errors.New("the kernel's Landlock is off\n  -> add landlock to lsm= on the kernel command line")
+	case err != nil || abi < abiRefer:
+		return 0, errors.New("the kernel lacks Landlock of Linux 5.19 or newer (CONFIG_SECURITY_LANDLOCK)")
+	case namesSockets && abi < abiSockets:
+		return 0, errors.New("before Linux 7.1, Landlock cannot open one Unix socket alone\n" +
+			"  -> leave out --allow-socket, and reach the service by TCP, with --allow localhost:PORT")
+	}
+	return abi, nil
+}
+
+// HasUnixSockets is false if Landlock cannot tell the command's own sockets from others. The command
+// can then make only connected pairs.
+func (s *Strict) HasUnixSockets() bool { return s.ABI >= abiSockets }
+
+// restrict confines this thread and its children. The library's upper layer would confine all
+// threads, but the others must still mount.
+func (s *Strict) restrict(writable, sockets []string) error {
+	fileWrites := uint64(landlock.AccessFSWriteFile)
+	if s.ABI >= abiTruncate {
+		fileWrites |= landlock.AccessFSTruncate
+	}
+	handled := landlock.RulesetAttr{HandledAccessFS: fileWrites | directoryWrites}
+	if s.HasUnixSockets() {
+		handled.HandledAccessFS |= landlock.AccessFSResolveUnix
+	}
+	ruleset, err := landlock.LandlockCreateRuleset(&handled, 0)
+	if err != nil {
+		return os.NewSyscallError("landlock_create_ruleset", err)
+	}
+	defer unix.Close(ruleset)
+
+	for _, path := range writable {
+		if err := allowPath(ruleset, path, fileWrites, fileWrites|directoryWrites); err != nil {
+			return err
+		}
+	}
+	for _, path := range sockets {
+		if err := allowPath(ruleset, resolved(path), landlock.AccessFSResolveUnix, 0); err != nil {
+			return err
+		}
+	}
+	for _, fd := range inheritedOutputs() {
+		_ = allow(ruleset, fd, fileWrites) // a pipe takes no rule, and needs none
+	}
+	return os.NewSyscallError("landlock_restrict_self", landlock.LandlockRestrictSelf(ruleset, 0))
+}
+
+func allowPath(ruleset int, path string, ofFile, ofDirectory uint64) error {
+	place, err := openPlace(path)
+	if err != nil {
+		return err
+	}
+	defer place.Close()
+	rights := ofFile
+	if isDirectory(place) {
+		rights = ofDirectory
+	}
+	if err := allow(ruleset, descriptor(place), rights); err != nil {
+		return fmt.Errorf("add a rule of Landlock for %q: %w", path, err)
+	}
+	return nil
+}
+
+func allow(ruleset, fd int, rights uint64) error {
+	return landlock.LandlockAddPathBeneathRule(ruleset, &landlock.PathBeneathAttr{AllowedAccess: rights, ParentFd: fd}, 0)
+}
+
+func isDirectory(f *os.File) bool {
+	info, err := f.Stat()
+	return err == nil && info.IsDir()
+}
+
+// inheritedOutputs returns the descriptors that the command can write to. Scripts open them again,
+// as /dev/stderr or /dev/fd/N.
+func inheritedOutputs() (fds []int) {
+	open, _ := os.ReadDir("/proc/self/fd") // the command only has less
+	for _, entry := range open {
+		fd, _ := strconv.Atoi(entry.Name()) // the kernel writes numbers
+		mode, err := unix.FcntlInt(uintptr(fd), unix.F_GETFL, 0)
+		if err == nil && mode&unix.O_ACCMODE != unix.O_RDONLY && survivesExec(fd) {
+			fds = append(fds, fd)
+		}
+	}
+	return fds
+}
+
+// strictRules close the ways past the mounts and Landlock.
+var strictRules = []rule{
+	// With a user namespace the command could get a mount namespace that lacks the guards' mounts.
+	{call: "unshare", errno: unix.EPERM, bits: unix.CLONE_NEWUSER},
+	{call: "clone", errno: unix.EPERM, bits: unix.CLONE_NEWUSER},
+	{call: "clone3", errno: unix.ENOSYS}, // has its flags in memory; libraries then call clone
+	{call: "setns", errno: unix.EPERM},
+	// The user's keyring outlasts the command.
+	{call: "add_key", errno: unix.ENOSYS},
+	{call: "keyctl", errno: unix.ENOSYS},
+}
+
+// noUnixSockets leaves pairs of streams, which keep their peer. Datagrams can go to any path.
+var noUnixSockets = []rule{
+	{call: "socket", errno: unix.EACCES, only: []uint32{unix.AF_UNIX}},
+	{call: "socketpair", errno: unix.EACCES, argument: 1, bits: unix.SOCK_DGRAM}, // SOCK_RAW has this bit, too
+}
+
+func (s *Strict) rules() []rule {
+	if s.HasUnixSockets() {
+		return strictRules
+	}
+	return slices.Concat(strictRules, noUnixSockets)
+}

@@ -1,0 +1,164 @@
+package enclosure
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// devices are all that the command sees of the host's /dev. Other terminals of the user are not
+// among them, because the command could read a password there.
+var devices = []string{"/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom", "/dev/tty"}
+
+var deviceLinks = map[string]string{
+	"/dev/fd":     "/proc/self/fd",
+	"/dev/stdin":  "/proc/self/fd/0",
+	"/dev/stdout": "/proc/self/fd/1",
+	"/dev/stderr": "/proc/self/fd/2",
+	"/dev/ptmx":   "pts/ptmx",
+}
+
+// trees are copies of the host's mounts, by the path at which the command gets them.
+type trees map[string]*os.File
+
+func (t trees) keep(from, to string) (err error) {
+	t[to], err = cloneTree(from, unix.AT_RECURSIVE)
+	return err
+}
+
+// mountStrict has these stages:
+//
+//  1. Copy the mounts of the writable paths, and make all others read-only.
+//  2. Copy what the command needs from the host's /dev and /tmp, and cover these.
+//  3. Attach the copies.
+//  4. Add the caches, and guard the repositories.
+func (f *files) mountStrict() error {
+	c := f.command
+	kept := trees{}
+	for _, path := range c.Strict.Writable {
+		if err := kept.keep(path, path); err != nil {
+			return err
+		}
+	}
+	readOnly := &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY}
+	if err := unix.MountSetattr(unix.AT_FDCWD, "/", unix.AT_RECURSIVE, readOnly); err != nil {
+		return fmt.Errorf("make the host's files read-only: %w", err)
+	}
+	if err := f.mountSystem(); err != nil {
+		return err
+	}
+
+	private := []string{"/dev", resolved("/tmp")}
+	if err := errors.Join(kept.keepDevices(), kept.keepSockets(c, private)); err != nil {
+		return err
+	}
+	if err := mountPrivate(); err != nil {
+		return err
+	}
+
+	if err := kept.attach(private); err != nil {
+		return err
+	}
+	f.writable = slices.Concat(private, []string{"/proc"}, c.Strict.Writable)
+	for _, name := range []string{"TMPDIR", "TMP", "TEMP"} {
+		if dir := c.Env.Get(name); dir != "" && !c.Strict.Opens(dir) {
+			c.Env = c.Env.With(name, "/tmp")
+		}
+	}
+
+	f.addCaches()
+	if err := os.Chdir(c.Strict.WorkingDir); err != nil { // the old one is read-only
+		return err
+	}
+	return f.guardRepositories()
+}
+
+func (t trees) keepDevices() error {
+	for _, path := range devices {
+		if err := t.keep(path, path); err != nil {
+			return err
+		}
+	}
+	for fd := range firstExtra { // ttyname(3) searches /dev for the command's own terminal
+		path, _ := os.Readlink(fmt.Sprint("/proc/self/fd/", fd))
+		if strings.HasPrefix(path, "/dev/pts/") && versionOf(path) == versionOf(fmt.Sprint("/proc/self/fd/", fd)) {
+			return t.keep(path, "/dev/console")
+		}
+	}
+	return nil
+}
+
+// keepSockets keeps the named sockets that a private directory would hide, such as an SSH agent's.
+func (t trees) keepSockets(c *Command, private []string) error {
+	for _, socket := range c.Sockets {
+		for _, path := range []string{socket, resolved(socket)} {
+			if !withinAny(path, private) || withinAny(path, c.Strict.Writable) {
+				continue
+			}
+			if err := t.keep(resolved(socket), path); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func mountPrivate() error {
+	for _, m := range []struct{ path, kind, options string }{
+		{"/tmp", "tmpfs", "mode=1777"},
+		{"/dev", "tmpfs", "mode=755"},
+		{"/dev/shm", "tmpfs", "mode=1777"},
+		{"/dev/pts", "devpts", "newinstance,ptmxmode=666"},
+	} {
+		if err := os.MkdirAll(m.path, 0o755); err != nil {
+			return err
+		}
+		if err := unix.Mount(m.kind, m.path, m.kind, unix.MS_NOSUID, m.options); err != nil {
+			return fmt.Errorf("give the command its own %s: %w", m.path, err)
+		}
+	}
+	for path, target := range deviceLinks {
+		if err := os.Symlink(target, path); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// attach makes all mount points first, so that none of them is made in a directory of the host.
+func (t trees) attach(private []string) error {
+	paths := slices.Sorted(maps.Keys(t))
+	for _, path := range paths {
+		if !withinAny(path, private) {
+			continue
+		}
+		if err := makeMountPoint(path, isDirectory(t[path])); err != nil {
+			return err
+		}
+	}
+	for _, path := range paths {
+		if err := attach(t[path], path); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func makeMountPoint(path string, isDir bool) error {
+	if isDir {
+		return os.MkdirAll(path, 0o755)
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+	if err := unix.Mknod(path, unix.S_IFREG, 0); err != nil && !errors.Is(err, unix.EEXIST) {
+		return &os.PathError{Op: "create", Path: path, Err: err}
+	}
+	return nil
+}
