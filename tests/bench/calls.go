@@ -201,7 +201,7 @@ func benchRun(o options) (figures report.Figures, err error) {
 		return nil, err
 	}
 	defer n.Close()
-	starters := []string{"mknetd-run", "pasta", "unshare"}
+	starters := []string{"mknetd-run", "mknetd-run-strict", "pasta", "unshare"}
 	rounds, err := o.measure(starters, func(name string) (s report.Sample, err error) {
 		return s, n.Ask(nodeRequest{Measures: []string{name}}, &s)
 	})
@@ -220,6 +220,9 @@ func startsTrue(program string, args ...string) func(*node, time.Duration, repor
 	}
 }
 
-func (n *node) runTrue(window time.Duration, s report.Sample) error {
-	return startsTrue(filepath.Join(n.bin, "mknetd"), "run", "--config", nodeDir+"/config.yaml")(n, window, s)
+func runsTrue(flags ...string) func(*node, time.Duration, report.Sample) error {
+	return func(n *node, window time.Duration, s report.Sample) error {
+		args := append([]string{"run", "--config", nodeDir + "/config.yaml"}, flags...)
+		return startsTrue(filepath.Join(n.bin, "mknetd"), args...)(n, window, s)
+	}
 }

@@ -20,7 +20,8 @@ var nodeMeasures = map[string]func(*node, time.Duration, report.Sample) error{
 	"parallel-calls": (*node).parallelCalls, "single-calls": (*node).singleCalls, "requests": (*node).requests, "streams": (*node).streams,
 	"doctor": (*node).doctor, "top": (*node).top, "idle-cpu": (*node).idleCPU, "idle-memory": (*node).memory,
 	"busy-calls": (*node).busyCalls, "first-calls": (*node).firstCalls, "kernel-memory": (*node).kernelMemory,
-	"mknetd-run": (*node).runTrue, "pasta": startsTrue("pasta", "--config-net", "--quiet", "--runas", "0"), "unshare": startsTrue("unshare", "--net"),
+	"mknetd-run": runsTrue(), "mknetd-run-strict": runsTrue("--strict"),
+	"pasta": startsTrue("pasta", "--config-net", "--quiet", "--runas", "0"), "unshare": startsTrue("unshare", "--net"),
 }
 
 // useNode gives mknetd a policy and its CNI list, and the host a connection. Without a conntrack
