@@ -33,7 +33,7 @@ func followReadme(t *testing.T, more string) {
 	image, err := s.image()
 	err = errors.Join(err, s.run("cp", "-r", "/usr/lib/cni", s.dir),
 		emptyFolders("/usr/local/bin", "/usr/local/sbin", "/usr/local/lib", "/usr/local/share"),
-		emptyFolders("/usr/lib/cni", "/opt", "/var/lib/containerd"),
+		emptyFolders("/usr/lib/netavark", "/usr/lib/cni", "/opt", "/var/lib/containerd"),
 		s.run("cp", "-r", s.dir+"/cni", "/usr/lib"))
 	if err != nil {
 		t.Fatal(err)
