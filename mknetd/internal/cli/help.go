@@ -14,8 +14,8 @@ import (
 
 // exitHelp ends the help of a command that only asks the daemon. Other commands have their own text.
 const exitHelp = `
-Exit status: 0 success; 2 wrong arguments, or no permission; 3 mknetd does not
-answer; 4 the request was refused, or names something that does not exist.`
+Exit status: 0 success; 2 wrong arguments; 3 mknetd does not answer, or sudo
+failed; 4 the request was refused, or names something that does not exist.`
 
 const overviewStart = `mknetd gives child kernels, commands and containers their network, and confines
 them to the domain names that you allow.
@@ -44,8 +44,8 @@ var otherWords = map[string][]string{
 	"top":         {"stats"},
 	"run":         {"exec"},
 	"serve":       {"start", "daemon"},
-	"policy get":  {"ls", "list"},
-	"policy show": {"ls", "list"},
+	"policy get":  {"ls"},
+	"policy show": {"ls"},
 }
 
 func commandAt(root *cobra.Command, path string) *cobra.Command {

@@ -49,7 +49,7 @@ func TestOverviewLeadsToEveryCommand(t *testing.T) {
 func TestUnknownWordsLeadToACommand(t *testing.T) {
 	for typed, want := range map[string]string{
 		"ps": "endpoints", "ps -a": "endpoints", "status": "doctor", "dcotor": "doctor", "logs web": "flows",
-		"stats": "top", "exec": "run", "start": "serve", "policy list": "policy get", "policy ls": "policy show",
+		"stats": "top", "exec": "run", "start": "serve", "policy ls": "policy show",
 	} {
 		status, _, errs := run(t, Program{}, strings.Fields(typed)...)
 		if status != ExitUsage || !strings.Contains(errs, want) || strings.Contains(errs, "bpf") {

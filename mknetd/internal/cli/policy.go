@@ -123,7 +123,8 @@ func kindAndName(args []string) (kind policy.Kind, name string, err error) {
 func (p *Program) policyGet() *cobra.Command {
 	form := output("table")
 	cmd := asking(&cobra.Command{
-		Use: "get [KIND [NAME]]", Short: "list the policy documents in force, or show some", Args: cobra.MaximumNArgs(2),
+		Aliases: []string{"list"},
+		Use:     "get [KIND [NAME]]", Short: "list the policy documents in force, or show some", Args: cobra.MaximumNArgs(2),
 		Long: "Get prints a table, or with -o yaml|json documents that apply takes again.\n" + exitHelp,
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
 		kind, name, err := kindAndName(args)

@@ -19,7 +19,9 @@ Exit status: 0 ready; 1 not ready; 2 wrong arguments, or no permission; 3 mknetd
 does not answer; 4 mknetd refused.`
 
 func (p *Program) readyCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "ready", Short: "succeed if mknetd works, for probes and scripts", Args: cobra.NoArgs, Long: readyHelp}
+	cmd := &cobra.Command{
+		Use: "ready", Short: "succeed if mknetd works, for probes and scripts", Args: cobra.NoArgs, Long: readyHelp,
+	}
 	return asking(cmd, func(cmd *cobra.Command, c *client.Client, _ []string) error {
 		health, err := c.Health(cmd.Context())
 		if err != nil {
