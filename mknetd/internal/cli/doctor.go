@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/doctor"
@@ -16,10 +17,10 @@ import (
 
 const doctorHelp = `Doctor finds what is wrong with this node and says what to do next. Each line is one
 cause, however many containers it concerns. It changes nothing, and works if mknetd
-does not run.
+does not run. It calls sudo if you are not root.
 
-Exit status: 0 nothing is wrong; 1 something is; 2 wrong arguments, or you are
-not root.`
+Exit status: 0 nothing is wrong; 1 something is; 2 wrong arguments, or sudo
+failed.`
 
 func (p *Program) doctorCommand() *cobra.Command {
 	var files configFlags
@@ -30,7 +31,7 @@ func (p *Program) doctorCommand() *cobra.Command {
 		Use: "doctor", Short: "find what is wrong with this node, and say what to do", Args: cobra.NoArgs, Long: doctorHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if os.Geteuid() != 0 {
-				return errors.New("doctor looks into the kernel: run it as root")
+				return doctorBySudo(cmd)
 			}
 			n.ConfigAt = files.path
 			if n.Config, n.ConfigErr = files.load(cmd); n.ConfigErr != nil {
@@ -57,6 +58,24 @@ func (p *Program) doctorCommand() *cobra.Command {
 	cmd.Flags().StringVar(&n.CNIConfDir, "cni-conf-dir", n.CNIConfDir, "folder of CNI networks")
 	cmd.Flags().StringSliceVar(&n.CNIBinDirs, "cni-bin-dir", n.CNIBinDirs, "folders of CNI plugins")
 	return cmd
+}
+
+// doctorBySudo refuses flags with paths, because root would read, write or run the user's files.
+func doctorBySudo(cmd *cobra.Command) error {
+	var withPath string
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		if f.Name != "check" && f.Name != "output" {
+			withPath = f.Name
+		}
+	})
+	if withPath != "" {
+		return fmt.Errorf("doctor looks into the kernel, and does not call sudo with --%s: run it as root", withPath)
+	}
+	err := repeatBySudo(cmd)
+	if exit, ok := errors.AsType[*exitError](err); ok && exit.err != nil {
+		exit.status = ExitUsage // as the releases end for a user
+	}
+	return err
 }
 
 func showFindings(w io.Writer, found []doctor.Finding) {

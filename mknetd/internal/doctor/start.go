@@ -27,14 +27,15 @@ func howToStart() string {
 	if missing := missingCapabilities(); missing != nil && os.Geteuid() == 0 {
 		return "mknetd cannot work, because " + missing.What + ": " + missing.Cure
 	}
+	rootsShell := os.Geteuid() == 0 && os.Getenv("SUDO_UID") == ""
 	switch {
 	case inOwnPod():
 		return adviceForPod("see why it has ended: journalctl -u mknetd")
-	case hasUnit() && os.Geteuid() == 0:
+	case hasUnit() && rootsShell:
 		return "start it: systemctl start mknetd"
 	case hasUnit():
 		return "start it: sudo systemctl start mknetd"
-	case os.Geteuid() == 0:
+	case rootsShell:
 		return "start it: mknetd serve & mknetd names &"
 	}
 	return "start it: sudo -b mknetd serve && sudo -b mknetd names" // with &, sudo could not ask for a password

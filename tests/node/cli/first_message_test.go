@@ -35,6 +35,7 @@ func TestMissingCapabilityIsNamedFirst(t *testing.T) {
 
 func TestAdviceStartsTheDaemonOfThisMachine(t *testing.T) {
 	n := node.Prepare(t)
+	t.Setenv("SUDO_UID", "")
 	wantAdvice := func(want string) {
 		for _, command := range []string{"endpoints", "flows", "top", "ready", "doctor --check daemon"} {
 			out, _ := exec.Command(n.Daemon, append(strings.Fields(command), "--config", n.Config)...).CombinedOutput()
@@ -46,4 +47,20 @@ func TestAdviceStartsTheDaemonOfThisMachine(t *testing.T) {
 	defer os.RemoveAll("/run/systemd")
 	netlab.Must(t, os.WriteFile("/run/systemd/system/mknetd.service", nil, 0o644))
 	wantAdvice("systemctl start mknetd")
+}
+
+func TestUserGetsTheCure(t *testing.T) {
+	d := newDesk(t)
+	d.play(t, []scene{
+		{"doctor", "mknetd doctor --check daemon", 0, "nothing is wrong"},
+		{"a path", "mknetd doctor --cni-bin-dir ~/bin", 2, "run it as root"},
+		{"no daemon", "mknetd endpoints --socket /run/none", 3, "start it: sudo -b mknetd serve"},
+	})
+	d.Stop(t)
+	d.play(t, []scene{
+		{"doctor behind sudo", "mknetd doctor --check daemon", 1, "start it: sudo -b mknetd serve"},
+		{"flows behind sudo", "mknetd flows", 3, "start it: sudo -b mknetd serve"},
+	})
+	d.sudoers(t, "use_pty", "")
+	d.play(t, []scene{{"sudo fails", "mknetd doctor", 2, "doctor needs root"}})
 }
