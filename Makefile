@@ -77,7 +77,10 @@ test: build-tests ## the unit tests, tests/node, the data path's guards and five
 	@slow=$$(bin/tools/pick count test-slow .); TIMEFORMAT='%U s of CPU time in programs, %S s in the kernel'; \
 	{ time $(call tests,test,.); } | bin/tools/summary -slow $$slow
 
-test-slow: build-tests bin/other/mknetd ## the tests that are marked as slow: datapath, cluster, each crash point, conformance, short attack and load
+build-slow-tests: build-tests bin/other/mknetd
+	@scripts/setup.sh tests/node/cli/packages.txt
+
+test-slow: build-slow-tests ## the tests that are marked as slow: datapath, cluster, each crash point, conformance, short attack and load
 	@$(call tests,test-slow,.) | bin/tools/summary
 
 daily: build-tests ## play everyday situations on the plugin ptp and on each kind of mknet network
@@ -102,7 +105,7 @@ race-unit: build-tests ## the tests of make test beside the programs' packages, 
 # The first test proves that a report fails a test. GLIBC_TUNABLES turns rseq off, because mk-shim's
 # seccomp filter refuses that call, and glibc would then end the program. The detector needs glibc,
 # so mk-agent is linked again, statically: it must start in an empty root.
-race-node: build-tests $(if $(filter test-slow,$(RACE_TESTS)),bin/other/mknetd) ## tests/node against programs that are built with the race detector
+race-node: build-tests $(if $(filter test-slow,$(RACE_TESTS)),build-slow-tests) ## tests/node against programs that are built with the race detector
 	CGO_ENABLED=1 MKNET_REQUIRE=all go test -race $(TESTFLAGS) -run TestRace ./tests/lab/netlab
 	$(MAKE) build BIN=bin/race CGO_ENABLED=1 GOFLAGS='$(GOFLAGS) -race'
 	CGO_ENABLED=1 go build -race -ldflags '$(LDFLAGS) -linkmode external -extldflags -static' -o bin/race/ ./mk-agent

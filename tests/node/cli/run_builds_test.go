@@ -1,0 +1,69 @@
+package cli
+
+import (
+	"net/http"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
+)
+
+// publishPackages writes the package "dep" for each tool into ~/www.
+const publishPackages = `git config --global user.name dev; git config --global user.email dev@example.com
+mkdir -p www/example.com/dep/@v source; cd source
+zip() { python3 -c 'import sys, zipfile; z = zipfile.ZipFile(sys.argv[1], "w"); [z.write(f) for f in sys.argv[2:]]; z.close()' "$@"; }
+
+mkdir package; echo '{"name": "dep", "version": "1.0.0"}' > package/package.json
+echo 'console.log("built")' > package/index.js; tar czf ../www/dep.tgz package
+
+info=dep-1.dist-info; mkdir $info; touch $info/RECORD; echo 'print("built")' > dep.py
+printf 'Metadata-Version: 2.1\nName: dep\nVersion: 1\n' > $info/METADATA
+printf 'Wheel-Version: 1.0\nRoot-Is-Purelib: true\n' > $info/WHEEL; zip ../www/dep-1-py3-none-any.whl dep.py $info/*
+
+module=example.com/dep@v1.0.0 proxy=../www/example.com/dep/@v/v1.0.0; mkdir -p $module; echo 'package dep' > $module/dep.go
+echo 'module example.com/dep' | tee $module/go.mod > $proxy.mod; echo '{"Version": "v1.0.0"}' > $proxy.info; zip $proxy.zip $module/*
+
+git init -q dep; mkdir dep/src; echo 'pub const WORD: &str = "built";' > dep/src/lib.rs
+printf '[package]\nname = "dep"\nversion = "1.0.0"\n' > dep/Cargo.toml
+git -C dep add .; git -C dep commit -qm built; git clone -q --bare dep ../www/dep.git; git -C ../www/dep.git update-server-info`
+
+var builds = map[string]string{
+	"npm": `echo '{"scripts": {"build": "node -r dep -e 0"}}' > package.json
+		npm install --no-audit $SITE/dep.tgz; npm run build`,
+	"pip": `python3 -m venv --without-pip env; PYTHONPATH=$(echo /usr/share/python-wheels/pip-*) \
+		env/bin/python -m pip install --no-index $SITE/dep-1-py3-none-any.whl; env/bin/python -m dep`,
+	"go": `export PATH=~/sdk/bin:$PATH GOPROXY=$SITE GOSUMDB=off; go mod init app; echo 'package app; import _ "example.com/dep"' > app.go
+		go get example.com/dep@v1.0.0; go build; echo built`,
+	"cargo": `cargo init -q --name app; echo "dep = {git = '$SITE/dep.git'}" >> Cargo.toml
+		echo 'fn main() { println!("{}", dep::WORD) }' > src/main.rs; CARGO_NET_GIT_FETCH_WITH_CLI=true cargo run -q`,
+	"git": `git clone -q $SITE/dep.git .; git commit -q --allow-empty -m more; git pull -q --rebase; git log --format=%s`,
+}
+
+func TestBuildsInStrictMode(t *testing.T) {
+	suite.Slow(t)
+	sdk := netlab.Run(t, "go", "env", "GOROOT")
+	d := newDesk(t)
+	d.do(t, "mkdir sdk; "+publishPackages)
+	netlab.Run(t, "mount", "--bind", "-o", "ro", sdk, d.home+"/sdk") // the user's own Go
+	t.Cleanup(func() { netlab.Must(t, unix.Unmount(d.home+"/sdk", unix.MNT_DETACH)) })
+	l := d.listenOutside(t, 80)
+	go func() { _ = http.Serve(l, http.FileServer(http.Dir(d.home+"/www"))) }()
+
+	buildAll := func(t *testing.T) {
+		for tool, script := range builds {
+			t.Run(tool, func(t *testing.T) {
+				const run = `cd $(mktemp -d -p .); SITE=http://a.example.com mknetd run --strict --allow a.example.com:80 sh -ec "$0"`
+				out, _ := wantStatus(t, d.shell(t, "-c", run, script), 0)
+				netlab.Contains(t, out, "built\n")
+			})
+		}
+	}
+	t.Run("without caches", buildAll)
+	d.do(t, "mkdir .cache .npm .cargo go go/pkg")
+	t.Run("with caches", buildAll)
+	if left := d.do(t, "find .cache .npm .cargo go/pkg -mindepth 1"); left != "" {
+		t.Errorf("the builds have changed the user's caches:\n%s", left)
+	}
+}
