@@ -5,12 +5,14 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"mknet/mknetd/internal/kernel/quote"
+	"mknet/mknetd/internal/trace"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 )
@@ -18,14 +20,17 @@ import (
 const traceHelp = `Trace sends a packet from FROM to TO and shows each station that it and its answer
 came by on this node: eBPF programs with the policy rule that decided, rules of
 iptables and nftables, and mk-shim for a child kernel. Below each station is the
-command that shows the rule, in the last line is the verdict.
+command that shows the rule. The first line is the answer, and the last line has the
+verdict for scripts.
 
 FROM and TO are addresses or endpoints of this node: a pod (web, or shop/web), a
-container ID, or the beginning of a generation. With a port the packet is a TCP SYN (or
-a datagram, --proto udp), without one an ICMP echo request. TO may be a domain name: if
-the rules of FROM list it, mknetd first sends a DNS query from FROM. If replicas share
-a name, each is traced, up to 16 packets. The packet is IPv6 if an address is, or with -6.
+container ID, or the beginning of a generation. TO may also be an entry of a list: a
+domain name, which means port 443, a URL, NAME:PORT/udp, NAME/icmp or localhost:PORT.
+An address or an endpoint without a port gets a ping. If the rules of FROM list a name,
+mknetd first sends a DNS query from FROM. If replicas share a name, each is traced, up
+to 16 packets. The packet is IPv6 if an address is, or with -6.
 
+  mknetd trace agent example.org
   mknetd trace web 10.66.0.3:5432
   mknetd trace shop/web 198.51.100.1
   mknetd trace web '[2001:db8::7]:443'
@@ -46,24 +51,16 @@ func (p *Program) traceCommand() *cobra.Command {
 	cmd := asking(&cobra.Command{
 		Use: "trace FROM TO[:PORT]", Short: "follow a packet, and find the rule that stops it", Args: cobra.ExactArgs(2), Long: traceHelp,
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
-		req.From, req.To, req.WatchSeconds = args[0], args[1], int(watch.Seconds())
-		passes := true
-		for i, one := range traceReplicas(cmd.Context(), c, req) {
-			done := p.working()
-			out, err := c.Trace(cmd.Context(), one)
-			done()
-			if err != nil {
-				return err
-			}
-			if i > 0 {
-				fmt.Fprint(p.Stdout, map[output]string{"table": "\n", "yaml": "---\n"}[form])
-			}
-			if err := p.print(form, out, func(w io.Writer) { showTrace(w, out) }); err != nil {
-				return err
-			}
-			passes = passes && out.Verdict == specapi.Passes
+		req.From = args[0]
+		req.WatchSeconds = int(watch.Seconds())
+		targets, err := traceTargets(args[1], req.Protocol, func(name string) bool {
+			found, _ := c.FindEndpoints(cmd.Context(), name) // the trace reports errors
+			return name != "" && len(found) > 0
+		})
+		if err != nil {
+			return err
 		}
-		return statusOneUnless(passes, nil)
+		return p.traceAll(cmd.Context(), c, req, targets, form)
 	})
 	cmd.Flags().StringVar(&req.Protocol, "proto", "", "tcp, udp or icmp")
 	cmd.Flags().BoolVarP(&req.IPv6, "ipv6", "6", false, "take the IPv6 addresses of endpoints and domain names")
@@ -71,6 +68,67 @@ func (p *Program) traceCommand() *cobra.Command {
 	cmd.Flags().Lookup("watch").NoOptDefVal = "10s"
 	cmd.Flags().VarP(&form, "output", "o", "form of the output")
 	return cmd
+}
+
+// traceAll prints a trace for each target and each of its replicas.
+func (p *Program) traceAll(
+	ctx context.Context, c *client.Client, req specapi.TraceRequest, targets []traceTarget, form output,
+) error {
+	passes := true
+	separator := ""
+	for _, target := range targets {
+		req.To = target.String()
+		req.Protocol = target.protocol
+		for _, one := range traceReplicas(ctx, c, req) {
+			out, err := p.traceOne(ctx, c, one, target)
+			if err != nil {
+				return err
+			}
+			fmt.Fprint(p.Stdout, separator)
+			separator = map[output]string{"table": "\n", "wide": "\n", "yaml": "---\n"}[form]
+			err = p.print(form, out, func(w io.Writer) {
+				fmt.Fprintln(w, quote.Line(traceAnswer(one, out)))
+				showTrace(w, out)
+			})
+			if err != nil {
+				return err
+			}
+			passes = passes && out.Verdict == specapi.Passes
+		}
+	}
+	return statusOneUnless(passes, nil)
+}
+
+func (p *Program) traceOne(
+	ctx context.Context, c *client.Client, req specapi.TraceRequest, target traceTarget,
+) (specapi.TraceReply, error) {
+	if target.isLocal {
+		return traceLocalhost(ctx, c, req.From, target)
+	}
+	defer p.working()()
+	return c.Trace(ctx, req)
+}
+
+// traceAnswer returns the first line. It lacks the arrow and the capitals by which scripts find the other lines.
+func traceAnswer(req specapi.TraceRequest, x specapi.TraceReply) string {
+	action := "reach " + req.To
+	switch x.Protocol {
+	case "icmp":
+		action = "ping " + req.To
+	case "udp":
+		action += "/udp"
+	}
+	switch x.Verdict {
+	case specapi.Passes:
+		checksName := func(s specapi.TraceStation) bool { return strings.Contains(s.Why, trace.NameCheck) }
+		if slices.ContainsFunc(x.Stations, checksName) {
+			action += ", with a check of the TLS server name"
+		}
+		return fmt.Sprintf("yes: %s may %s (%s)", req.From, action, x.Because)
+	case specapi.Dropped:
+		return fmt.Sprintf("no: %s cannot %s (%s)", req.From, action, x.Because)
+	}
+	return fmt.Sprintf("unknown: whether %s can %s (%s)", req.From, action, x.Because)
 }
 
 // maxTraces limits the packets that one command sends for replicas.

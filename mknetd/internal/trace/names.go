@@ -15,6 +15,7 @@ import (
 
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/datapath/listed"
+	"mknet/mknetd/internal/policy/denylist"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
@@ -51,6 +52,11 @@ func (t *Tracer) lookUp(ctx context.Context, j *job, name string) (s api.TraceSt
 			return s, err
 		}
 		known = slices.DeleteFunc(known, func(r datapath.Resolved) bool { return r.Addr.Is6() != j.From.Is6() })
+		unlisted, _, err := dp.Listed(j.sender.Address, "invalid") // RFC 6761: no rule has this name
+		if err != nil {
+			return s, err
+		}
+		j.mayAudit = unlisted.InGroups
 	}
 	isListed := rules.InGroups || rules.InCluster && !rules.Filtered
 	switch rule, known := t.Node.Rule(j.sender.Address, policy.Egress, rules.Tier, rules.Rule); {
@@ -67,6 +73,10 @@ func (t *Tracer) lookUp(ctx context.Context, j *job, name string) (s api.TraceSt
 	}
 	var found []netip.Addr
 	switch {
+	case isListed && rules.Address6 == denylist.Nowhere && !rules.Address.IsValid():
+		s.Outcome = api.Dropped
+		s.Why = "--deny closes the name, so it has no address"
+		return s, nil
 	case !isListed && !rules.Filtered:
 		if found, err = net.DefaultResolver.LookupNetIP(ctx, j.family().network, name+"."); err != nil {
 			return s, api.Errorf(api.NotFound, "%q: is no endpoint (see `mknetd endpoints`), and has no %s address: %v", name, j.family(), err)
@@ -105,7 +115,7 @@ func (t *Tracer) lookUp(ctx context.Context, j *job, name string) (s api.TraceSt
 
 // serverNameCheck says what a tls rule does after the SYN. A trace sends no hello.
 func (j *job) serverNameCheck() string {
-	const checked = "; the server name will be checked: "
+	const checked = "; " + NameCheck + ": "
 	switch {
 	case j.name == "":
 		return checked + fmt.Sprintf("it must be a name that the endpoint has resolved to %s", j.To)

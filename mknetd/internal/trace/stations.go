@@ -75,6 +75,7 @@ func (w *way) program(ev datapath.TraceEvent) {
 				said += " by " + rule.Policy.String() + " " + rule.Path
 				if rule.TLS {
 					said += w.serverNameCheck()
+					w.checksHello = tier == policy.TierGroups
 				}
 				p.look += " " + rule.Policy.String()
 				own = rule.Policy == policy.OwnKey

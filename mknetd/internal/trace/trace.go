@@ -70,6 +70,7 @@ type job struct {
 	lastHops []api.TraceStation
 	name     string // by which the user has named To, if any
 	paired   bool   // the sender has resolved it to To
+	mayAudit bool   // all names resolve, so a hello without a rule may pass
 	// closedPrivate is true if a listed name has the private address To, and no rule for
 	// the name opens such addresses.
 	closedPrivate bool

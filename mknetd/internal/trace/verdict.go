@@ -45,6 +45,7 @@ func (w *way) reply() api.TraceReply {
 		})
 	}
 	out.Stations = w.stations
+	w.judgeHello(&out)
 	return out
 }
 

@@ -104,7 +104,7 @@ func TestReplicasShareAName(t *testing.T) {
 	} {
 		wantOutput(t, n, line, want)
 	}
-	wantOutput(t, n, "trace web "+server, `(?s)^`+a.Addr()+` -> .*DROPPED.*\n\n`+b.Addr()+` -> .*DROPPED.*status 1`)
+	wantOutput(t, n, "trace web "+server, `(?s)^no: .*\n`+a.Addr()+` -> .*DROPPED.*\n\nno: .*\n`+b.Addr()+` -> .*DROPPED.*status 1`)
 
 	// A reader goes on where it was, and sees a replica that came later.
 	req := api.FlowRequest{Endpoint: "web"}

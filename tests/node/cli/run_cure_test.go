@@ -78,6 +78,7 @@ func TestRunLeadsToItsCure(t *testing.T) {
 	})
 	t.Run("learning", func(t *testing.T) { testLearning(t, r) })
 	t.Run("known denials", func(t *testing.T) { testKnownDenials(t, r) })
+	t.Run("trace", func(t *testing.T) { testTraceOfEntries(t, r) })
 	t.Run("a proxy", func(t *testing.T) {
 		for flag, status := range map[string]int{"--allow=a.example.com": 5, "--allow=proxy.example.com": 7, "--learn": 7} {
 			cmd := r.command(t, flag, "curl", "-s", "https://a.example.com")
