@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -58,6 +59,8 @@ type runPolicy struct {
 	warnings  []string
 	deny      denylist.List
 	learning  report.Learning
+
+	toldOfSites bool // warnings has a list's OtherSites
 }
 
 // job returns all that a report needs to know before the command starts.
@@ -184,7 +187,13 @@ func (s *runPolicy) addList(o allowlist.Options, texts ...string) error {
 	for _, port := range s.hostPorts {
 		err = cmp.Or(err, list.OpenHost(policy.PortRange{From: port, To: port}))
 	}
-	s.spec, s.hostPorts, s.warnings = s.spec.Allowing(list.Rules...), list.HostPorts, append(s.warnings, list.Warnings...)
+	s.spec = s.spec.Allowing(list.Rules...)
+	s.hostPorts = list.HostPorts
+	s.warnings = append(s.warnings, list.Warnings...)
+	if list.OtherSites != "" && !s.toldOfSites {
+		s.toldOfSites = true
+		s.warnings = append(s.warnings, list.OtherSites)
+	}
 	return err
 }
 
@@ -198,7 +207,7 @@ func (s *runPolicy) addFile(o allowlist.Options, text []byte) error {
 	own, err := policy.ParseOwn(text)
 	if err != nil {
 		document, entries := cutEntries(textfile.Decode(text))
-		if entries == "" {
+		if entries == "" || allowlist.IsEmpty([]byte(document)) {
 			return err
 		}
 		if err := s.addFile(o, []byte(document)); err != nil {
@@ -216,6 +225,9 @@ func (s *runPolicy) addFile(o allowlist.Options, text []byte) error {
 	return nil
 }
 
+// policyLine matches a line that is indented, has a brace or a key, or may be a key that lacks its colon.
+var policyLine = regexp.MustCompile(`^\s|[{}]|:(\s|$)|^[^.:]*$`)
+
 // cutEntries separates a policy from entries that a user has appended to it. They keep their line numbers.
 func cutEntries(text string) (document, entries string) {
 	lines := strings.SplitAfter(text, "\n")
@@ -224,9 +236,8 @@ func cutEntries(text string) (document, entries string) {
 		if allowlist.IsEmpty([]byte(line)) {
 			continue
 		}
-		// An indented line belongs to a rule, and a bare word may be a key that lacks its colon.
 		words, _, _ := strings.Cut(line, "#")
-		if line[0] == ' ' || line[0] == '\t' || !strings.ContainsAny(words, ".:") || !allowlist.IsList([]byte(line)) {
+		if policyLine.MatchString(words) {
 			break
 		}
 		first = i

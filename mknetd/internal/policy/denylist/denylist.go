@@ -25,7 +25,7 @@ type List struct {
 
 // Parse reads the entries of a list. A name without a port stands for all its ports.
 func Parse(texts ...string) (List, error) {
-	parsed, err := allowlist.Parse(allowlist.Options{Host: true, Private: true}, texts...)
+	parsed, err := allowlist.Parse(allowlist.Options{Host: true, Private: true, Idle: true}, texts...)
 	if err != nil {
 		return List{}, err
 	}

@@ -2,8 +2,8 @@ package listfile
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -34,19 +34,26 @@ func (e encoding) lineEnd(data []byte) string {
 	return "\n"
 }
 
-// yamlItem matches the beginning of an item. Other programs may read such a list as YAML.
-var yamlItem = regexp.MustCompile(`(?m)^ *- `)
+// bullet matches the beginning of an item. Other programs may read such a list as YAML or Markdown.
+var bullet = regexp.MustCompile(`(?m)^ *- `)
 
-// appendix returns the bytes that continue a file with a line for each entry.
+// array matches an opening bracket that begins no IPv6 address.
+var array = regexp.MustCompile(`(?m)^\s*\[[[:xdigit:]]*[^[:xdigit:]:]`)
+
+// appendix returns the bytes that continue a file with a line for each entry. It fails if the
+// next run would refuse the result.
 func appendix(old []byte, entries []string) ([]byte, error) {
 	text := textfile.Decode(old)
-	if json.Unmarshal([]byte(text), new([]string)) == nil {
-		return nil, errors.New("is a JSON array, which takes no further line: write one entry on each line")
-	}
-	item := yamlItem.FindString(text)
+	item := bullet.FindString(text)
 	lines := item + strings.Join(entries, "\n"+item) + "\n"
 	if text != "" && !strings.HasSuffix(text, "\n") {
 		lines = "\n" + lines
+	}
+	if _, err := parse([]byte(text + lines)); err != nil {
+		if array.MatchString(text) {
+			return nil, errors.New("is an array in brackets, which takes no further line: write one entry on each line")
+		}
+		return nil, fmt.Errorf("with more entries: %w", err)
 	}
 	// The file's encoding is the one in which its reader finds the new lines.
 	for _, e := range encodings {

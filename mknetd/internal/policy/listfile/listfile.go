@@ -3,7 +3,6 @@
 package listfile
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -14,8 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/policy/allowlist"
-	"mknet/spec/endpoint"
-	"mknet/spec/policy"
 	"mknet/spec/textfile"
 )
 
@@ -57,9 +54,6 @@ func (f File) Add(needs []allowlist.Need, hostPorts []uint16) ([]string, error) 
 	more, err := appendix(old, entries)
 	if err != nil {
 		return entries, err
-	}
-	if err := checkFits(slices.Concat(old, more)); err != nil {
-		return entries, fmt.Errorf("the list would be too long; shorten it with wildcards or ranges: %w", err)
 	}
 	if _, err := f.Write(more); err != nil { // half an entry would be another name
 		return entries, errors.Join(err, f.Truncate(int64(len(old))))
@@ -109,21 +103,4 @@ func lacking(list allowlist.List, needs []allowlist.Need, hostPorts []uint16) (e
 	}
 	slices.Sort(entries)
 	return slices.Compact(entries)
-}
-
-// checkFits returns an error if the next run would refuse the list.
-func checkFits(data []byte) error {
-	list, err := parse(data)
-	if err != nil {
-		return err
-	}
-	text, err := json.Marshal(policy.SecurityGroupSpec{EgressDefault: policy.Reject}.Allowing(list.Rules...))
-	if err != nil {
-		return err
-	}
-	if len(text) > endpoint.MaxPolicyBytes {
-		return fmt.Errorf("its policy has more than %d bytes", endpoint.MaxPolicyBytes)
-	}
-	_, err = policy.ParseOwn(text)
-	return err
 }

@@ -71,10 +71,11 @@ func TestAddKeepsTheForm(t *testing.T) {
 
 func TestFilesThatTakeNoEntry(t *testing.T) {
 	for text, want := range map[string]string{
-		`["a.test"]`:              "JSON array",
-		"egressDefault: reject\n": "has a policy",
-		"a.test\nb.test:0\n":      "line 2",
-		"a.test\r\n\x1a":          "Ctrl-Z",
+		`["a.test"]`:                 "an array",
+		"# ours\n[a.test, b.test]\n": "an array",
+		"egressDefault: reject\n":    "has a policy",
+		"a.test\nb.test:0\n":         "line 2",
+		"a.test\r\n\x1a":             "Ctrl-Z",
 	} {
 		f := open(t, t.TempDir()+"/list", text)
 		_, early := f.Text()
