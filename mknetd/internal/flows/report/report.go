@@ -26,8 +26,7 @@ type Job struct {
 	Relayed []Relayed
 	Gateway netip.Addr // of a child kernel, where it reaches the host's localhost
 
-	RefusedItself bool     // it has probably tried a closed port of its own localhost
-	RefusedPorts  []uint16 // closed TCP ports of its own localhost that it has tried, and that the host serves
+	RefusedPorts []uint16 // closed TCP ports of its own localhost that it has tried; a job that learns gets them all
 }
 
 // Learning says what becomes of the records of a job that may reach everything.
@@ -73,7 +72,7 @@ func Of(job Job) Report {
 	}
 	r.Known = append([]summary.Row{}, summary.Of(s.known)...)
 	s.advise(&r)
-	r.Hints = append(r.Hints, job.localhostHints(len(r.Denied) > 0)...)
+	r.Hints = append(r.Hints, job.localhostHints()...)
 	r.Allow = r.curesOf(r.Denied)
 	return r
 }
