@@ -34,7 +34,8 @@ func (f *policyFlags) register(flags *pflag.FlagSet) {
 	flags.BoolVar(&f.private, "private", false, privateHelp)
 	flags.StringArrayVarP(&f.paths, "filename", "f", nil, "allow what this `FILE` has: a LIST, or a policy as for policy set; may be given again")
 	flags.BoolVar(&f.learn, "learn", false, "allow all, and print the policy that the command needed; its own output goes to standard error")
-	flags.StringVar(&f.learnInto, "learn-into", "", "allow all, and add what the command needed to the list in this `FILE`")
+	flags.StringVar(&f.learnInto, "learn-into", "",
+		"allow all, and add what the command needed to the list in this `FILE`")
 	flags.BoolVar(&f.audit, "audit", false, "only warn: allow all, and list what would have been denied")
 	flags.StringArrayVar(&f.deny, "deny", nil,
 		"keep the entries of this `LIST` closed, and leave them out of the summary, learning and --fail-on-denial")

@@ -14,7 +14,9 @@ import (
 	"mknet/spec/policy"
 )
 
-func (p *Program) suggestPolicy(ctx context.Context, c *client.Client, req specapi.FlowRequest, o suggest.Options) error {
+func (p *Program) suggestPolicy(
+	ctx context.Context, c *client.Client, req specapi.FlowRequest, o suggest.Options,
+) error {
 	flows, err := allFlows(ctx, c, req)
 	if err != nil {
 		return err
@@ -30,7 +32,9 @@ func allFlows(ctx context.Context, c *client.Client, req specapi.FlowRequest) (f
 	return flows, err
 }
 
-func (p *Program) printSuggestion(ctx context.Context, c *client.Client, flows []specapi.Flow, o suggest.Options) error {
+func (p *Program) printSuggestion(
+	ctx context.Context, c *client.Client, flows []specapi.Flow, o suggest.Options,
+) error {
 	host, err := hostByGateway(ctx, c)
 	if err != nil {
 		return err

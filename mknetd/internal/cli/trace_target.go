@@ -76,11 +76,8 @@ func traceTargets(to, proto string, isEndpoint func(name string) bool) ([]traceT
 
 func targetOf(rule policy.GroupEgress, proto string, hasPort bool) (traceTarget, error) {
 	peer := rule.To[0]
-	t := traceTarget{
-		host:     cmp.Or(peer.Domain, peer.CIDR.Addr().String()),
-		protocol: proto,
-		isLocal:  peer.Domain == "localhost" || peer.CIDR.Addr() == netip.IPv6Loopback() || peer.CIDR.String() == "127.0.0.1/32",
-	}
+	t := traceTarget{host: cmp.Or(peer.Domain, peer.CIDR.Addr().String()), protocol: proto}
+	t.isLocal = t.host == "localhost" || t.host == "127.0.0.1" || t.host == "::1"
 	var ports policy.PortRange
 	if len(rule.Ports) > 0 {
 		ports = rule.Ports[0]

@@ -40,6 +40,7 @@ func testLearning(t *testing.T, r runner) {
 		list := netlab.WriteFile(t, "a.example.com\n")
 		for want, flags := range map[string][]string{
 			"has a policy":    {"--learn-into", netlab.WriteFile(t, "egressDefault: reject\n")},
+			"would overwrite": {"--learn-into", list, "--report", list},
 			"choose one":      {"--learn-into", list, "--learn"},
 			"is also allowed": {"-f", list, "--deny", "*.example.com"},
 			"line 3":          {"-f", netlab.WriteFile(t, "egressDefault: reject\na.example.com\nb.example.com:0\n")},
@@ -85,7 +86,8 @@ func testKnownDenials(t *testing.T, r runner) {
 	} {
 		out, messages := r.want(t, 0, flag, "--allow", "a.example.com", "--deny", "b.example.com,*.t.example.com",
 			"--fail-on-denial", "--report", dir+"/report", "sh", "-c", job+"true")
-		if out != "this is a.example.com\n" || strings.Contains(messages, "b.example") || strings.Contains(messages, "t.example") {
+		listed := strings.Contains(messages, "b.example") || strings.Contains(messages, "t.example")
+		if out != "this is a.example.com\n" || listed {
 			t.Errorf("%s:\n%s%s", flag, out, messages)
 		}
 		type row struct{ Verdict, Name string }

@@ -17,7 +17,9 @@ func (j Job) IsKnown(f api.Flow) bool {
 		return false
 	}
 	if f.Protocol == api.FlowDNS {
-		return slices.ContainsFunc(j.meantNames(f.Name), func(name string) bool { return j.Deny.Has(allowlist.Lookup(name)) })
+		return slices.ContainsFunc(j.meantNames(f.Name), func(name string) bool {
+			return j.Deny.Has(allowlist.Lookup(name))
+		})
 	}
 	protocol, _ := policy.ParseProtocol(f.Protocol)
 	denies := func(peer policy.Peer) bool {

@@ -55,12 +55,14 @@ func markdownTable(rows []summary.Row) string {
 		if row.Lost > 0 {
 			notes = fmt.Sprintf("%d records%s", row.Lost, notes)
 		}
-		fmt.Fprintf(&b, "| %s | %s | %d | %d | %s | %s |\n", row.Verdict, code(name), row.Queries, row.Flows, ports, code(notes))
+		fmt.Fprintf(&b, "| %s | %s | %d | %d | %s | %s |\n",
+			row.Verdict, code(name), row.Queries, row.Flows, ports, code(notes))
 	}
 	return b.String()
 }
 
-// cellEscapes writes the characters that would end a code span or a cell as in a zone file, like other odd bytes of a name.
+// cellEscapes writes the characters that would end a code span or a cell as in a zone file,
+// like other odd bytes of a name.
 var cellEscapes = strings.NewReplacer("`", `\096`, "|", `\124`)
 
 func code(text string) string {

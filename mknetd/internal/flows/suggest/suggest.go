@@ -124,7 +124,9 @@ func (p *Policy) onlyLookedUp() map[string]bool {
 
 // YAML returns the policy for `mknetd policy set`. Peers with the same ports share a rule.
 func (p *Policy) YAML() string {
-	return "egressDefault: reject\n" + p.section(policy.Egress.String(), "to") + p.section(policy.Ingress.String(), "from")
+	return "egressDefault: reject\n" +
+		p.section(policy.Egress.String(), "to") +
+		p.section(policy.Ingress.String(), "from")
 }
 
 // section returns the rules of one direction. key is that of their peers.

@@ -145,7 +145,9 @@ func sharePort(rule, denied policy.GroupEgress) bool {
 		return true
 	}
 	closed := denied.Ports[0]
-	return slices.ContainsFunc(rule.Ports, func(p policy.PortRange) bool { return p.From <= closed.To && closed.From <= p.To })
+	return slices.ContainsFunc(rule.Ports, func(p policy.PortRange) bool {
+		return p.From <= closed.To && closed.From <= p.To
+	})
 }
 
 func transport(p policy.Protocol) policy.Protocol {

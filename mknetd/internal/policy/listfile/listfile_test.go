@@ -61,7 +61,8 @@ func TestAddKeepsTheForm(t *testing.T) {
 					return data
 				}
 				f := open(t, t.TempDir()+"/list", saved(old))
-				if _, err := f.Add(sites("x.a.test", "b.test"), []uint16{81}); err != nil || content(f) != saved(old+more) {
+				_, err := f.Add(sites("x.a.test", "b.test"), []uint16{81})
+				if err != nil || content(f) != saved(old+more) {
 					t.Errorf("%v: got %q (%v), want %q", e, content(f), err, saved(old+more))
 				}
 			}
