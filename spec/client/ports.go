@@ -13,7 +13,9 @@ func (c *Client) LocalPorts(ctx context.Context, gen endpoint.Generation) (api.L
 }
 
 // OpenLocalPorts opens all of these ports or none, and returns those that were closed before.
-func (c *Client) OpenLocalPorts(ctx context.Context, gen endpoint.Generation, p api.LocalPorts) (api.LocalPorts, error) {
+func (c *Client) OpenLocalPorts(
+	ctx context.Context, gen endpoint.Generation, p api.LocalPorts,
+) (api.LocalPorts, error) {
 	return ask[api.LocalPorts](ctx, c, request{route: endpointRoute("POST", gen, "/ports"), body: p}, nil)
 }
 

@@ -53,7 +53,8 @@ func (p *Program) confine(ctx context.Context, c *client.Client, j *runJob) (int
 
 // runWatched runs the command. It returns the job with its status and its refused ports.
 func (p *Program) runWatched(
-	ctx context.Context, box *enclosure.Enclosure, j *runJob, g endpoint.Generation, relay *jobports.Job, job report.Job,
+	ctx context.Context, box *enclosure.Enclosure, j *runJob,
+	g endpoint.Generation, relay *jobports.Job, job report.Job,
 ) (_ report.Job, err error) {
 	refusals, _ := loopback.WatchRefusals(box.Net) // without CAP_NET_RAW, only a hint is missing
 	defer refusals.Close()

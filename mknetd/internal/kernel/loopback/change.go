@@ -147,6 +147,6 @@ func (r *Relay) removeLocked(p Port) {
 
 func closeAll(listeners []*net.TCPListener) {
 	for _, l := range listeners {
-		l.Close()
+		_ = l.Close() // serve may have closed it
 	}
 }

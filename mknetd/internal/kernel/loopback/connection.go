@@ -68,8 +68,7 @@ func (way *route) carry(ctx context.Context, client *net.TCPConn) {
 		if errors.Is(context.Cause(ctx), errRemoved) { // otherwise the kernel still sends what it has
 			_ = errors.Join(client.SetLinger(0), server.SetLinger(0)) // they may be closed
 		}
-		client.Close()
-		server.Close()
+		_ = errors.Join(client.Close(), server.Close())
 	})()
 	var back sync.WaitGroup
 	back.Go(func() { pass(client, server) })

@@ -49,7 +49,7 @@ func Start(config Config, first Set) (*Job, error) {
 // Close ends the relay. It returns the counts, and warnings about servers that Auto has left out.
 func (j *Job) Close() (counts []loopback.Count, warnings []string) {
 	if j.control != nil {
-		j.control.Close()
+		_ = j.control.Close() // it has no file to remove
 	}
 	j.server.Wait()
 	j.publisher.stop()
@@ -113,7 +113,8 @@ func (j *Job) open(s Set) (opened Set, err error) {
 // checkRoom is only for requests, because the flags of a job's start have no such limit.
 func (j *Job) checkRoom(s Set) error {
 	named, _ := j.relay.Ports()
-	fresh := slices.DeleteFunc(j.withAddresses(s.Ports), func(p loopback.Port) bool { return slices.Contains(named, p) })
+	isOpen := func(p loopback.Port) bool { return slices.Contains(named, p) }
+	fresh := slices.DeleteFunc(j.withAddresses(s.Ports), isOpen)
 	if len(fresh) > 0 && len(named)+len(fresh) > maxPorts {
 		return fmt.Errorf("a job can have %d open ports, and this one has %d", maxPorts, len(named))
 	}
