@@ -62,7 +62,7 @@ var runScripts = []runScript{
 		name: "results of a build",
 		text: `run -f policy.yaml -- sh -c 'mkdir out; echo ok >new; mv new out; ln out/new link'
 			cat link; stat -c %U out`,
-		was:  "ok nobody",
+		was: "ok nobody",
 	},
 	{name: "temporary file", text: `rm "$(run -- mktemp)"; echo $?`, was: "0"},
 	{name: "background process", text: `run -- sh -c 'sleep 1000 & echo started' | cat`, was: "started"},
