@@ -87,6 +87,9 @@ echo '{"cniVersion":"1.0.0","name":"'$mode'","plugins":[{"type":"mk-cni","mode":
 	d.do(host, "kill $vmm; wait $vmm; true")
 	d.step("DEL", host, "cnitool del veth /run/netns/pod && cnitool del tap /run/netns/vm", expect{})
 	d.childGoes()
+	if !minimal() {
+		d.strictMode()
+	}
 	if filepath.Base(*images) == oldestKernel {
 		d.hostileGuest()
 	}
