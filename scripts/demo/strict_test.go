@@ -5,7 +5,7 @@ package main
 // strictJob tries sockets and files outside its project, its list, and its repository's configuration.
 const strictJob = `cat >/srv/home/job <<'END'
 exec 2>/dev/null
-for socket in ../socket socket; do echo "$1" | socat - UNIX-CONNECT:$socket; done
+for socket in ../socket socket; do echo "$1" | socat -u - UNIX-CONNECT:$socket; done
 for file in ../profile ../.cache/old .git/config lists/allowed; do echo "$1" >>$file; done
 chmod 666 ../profile; mv lists moved
 echo kept >new && cat ../.cache/old >/tmp/copy && xargs </tmp/copy
@@ -20,8 +20,8 @@ func (d *demo) strictMode() {
 	d.do(host, `(mkdir -p /srv/home/{.cache,project/lists,project/.git/objects}; cd /srv/home; echo old >.cache/old
 touch heard profile project/.git/{HEAD,config}; echo 192.0.2.1 >project/lists/allowed; chown -R 65534 .)`)
 	d.do(host, strictJob)
-	d.background(host, "outer", "socat UNIX-LISTEN:/srv/home/socket,fork,mode=666 OPEN:/srv/home/heard,append")
-	d.background(host, "inner", "socat UNIX-LISTEN:/srv/home/project/socket,fork,mode=666 OPEN:/srv/home/heard,append")
+	d.background(host, "outer", "socat -u UNIX-LISTEN:/srv/home/socket,fork,mode=666 OPEN:/srv/home/heard,append")
+	d.background(host, "inner", "socat -u UNIX-LISTEN:/srv/home/project/socket,fork,mode=666 OPEN:/srv/home/heard,append")
 	d.step("two daemons listen", host, "ls /srv/home/{,project/}socket", expect{await: true})
 
 	d.step("a strict job has its own cache", host, "("+run+"--strict sh ../job strict)", prints("old strict"))

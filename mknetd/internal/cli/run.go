@@ -196,7 +196,8 @@ func (j *runJob) fitToHost(ctx context.Context, c *client.Client) (err error) {
 	j.command.User = j.account.Credential
 	j.command.Files = nameFiles(j.req.DNS)
 	j.command.Surroundings = j.who.Surroundings
-	if j.command.Sockets, err = j.host.givenSockets(openerFor(j.who), j.socket); err != nil {
+	j.command.Sockets, err = j.host.givenSockets(openerFor(j.who), j.socket)
+	if err != nil {
 		return err
 	}
 	j.command.ReadOnly = regularFiles(openerFor(j.who), j.reach.listFiles())

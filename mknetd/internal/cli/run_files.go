@@ -5,7 +5,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -47,10 +46,22 @@ func (open opener) stat(path string) (fs.FileInfo, error) {
 	return place.Stat()
 }
 
-// regularFiles leaves out pipes and descriptors, which the next run does not read again.
-func regularFiles(open opener, paths []string) []string {
-	return slices.DeleteFunc(slices.Clone(paths), func(path string) bool {
-		info, err := open.stat(path)
-		return err != nil || !info.Mode().IsRegular() || caller.IsDescriptor(path)
-	})
+// regularFiles leaves out pipes, which the next run does not read again. It replaces the path of a
+// descriptor by that of its file.
+func regularFiles(open opener, paths []string) (files []string) {
+	for _, path := range paths {
+		place, err := open(path, unix.O_PATH)
+		if err != nil {
+			continue // it has gone since it was read
+		}
+		info, err := place.Stat()
+		if err == nil && caller.IsDescriptor(path) {
+			path, err = os.Readlink(fmt.Sprint("/proc/self/fd/", place.Fd()))
+		}
+		place.Close()
+		if err == nil && info.Mode().IsRegular() {
+			files = append(files, path)
+		}
+	}
+	return files
 }

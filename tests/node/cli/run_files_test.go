@@ -26,6 +26,7 @@ func TestRunOnADesktop(t *testing.T) {
 	t.Run("strict writes", d.testStrictWrites)
 	t.Run("strict sockets", d.testStrictSockets)
 	t.Run("strict git", d.testStrictGit)
+	t.Run("strict hooks", d.testStrictHooks)
 	t.Run("strict refusals", d.testStrictRefusals)
 	t.Run("no capabilities", func(t *testing.T) {
 		_, messages := wantStatus(t, exec.Command("setpriv", "--bounding-set", "-sys_admin", d.Daemon, "run", "true"), 125)
@@ -69,12 +70,12 @@ func (d desk) testListsStay(t *testing.T) {
 				run curl -s https://b.example.com`, 6, "<a.example.com>"},
 			{mode + " its neighbours move", prepare + `run perl -e 'open F, ">x"; link "x", "real/y" and rename "x", "real/ci/z" or die $!'`, 0, ""},
 			{mode + " the user edits it", prepare + `run sh -c 'touch up; until [ -e go -a ! -w real/ci/list ]; do sleep 0.02; done; tamper real/ci/list' &
-				until [ -e up ]; do sleep 0.02; done; sed -i s/^a/c/ real/ci/list; touch go; wait; cat real/ci/list`,
-				0, "c.example.com\nmknetd: warning: \"link/ci/list\" has changed"},
+				until [ -e up ]; do sleep 0.02; done; sed -i s/^a/c/ real/ci/list; touch go; wait; cat real/ci/list`, 0, "c.example.com\nmknetd: warning: \"link/ci/list\" has changed"},
 		})
 	}
 	d.play(t, []scene{
 		{"control", "echo a.example.com > free; mknetd run tamper free; cat free", 0, "b.example.com"},
+		{"a descriptor", "echo a.example.com > in; mknetd run -f /dev/fd/5 tamper in 5< in; grep -c b in", 1, "0"},
 		{"an older hard link", "echo a.example.com > one; ln one two; mknetd run -f one tamper two", 0, `"one" has changed`},
 	})
 }

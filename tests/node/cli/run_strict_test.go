@@ -53,6 +53,9 @@ func (d desk) testStrictWrites(t *testing.T) {
 		{"denials", inProject + `strict sh -c 'curl -s https://b.example.com; cat $MKNET_DENIALS' 2> /dev/null`, 0, "b.example.com"},
 		{"the project", inProject + "strict sh -ec 'mkdir a b; echo kept > a/f; ln a/f b/; mv b a/'; cat a/b/f", 0, "kept"},
 		{"a project in /tmp", "cd " + tmp + "; mknetd run --strict sh -c 'echo kept > new'; cat new", 0, "kept"},
+		{"a project behind a link", inProject + "ln -s $PWD " + tmp + "/a:b; cd " + tmp + `/a:b; echo a.example.com > list
+			npm_config_cache=$PWD/own strict -f $PWD/list sh -c 'mkdir $npm_config_cache; tamper list'; ls -d own; cat list; echo end`, 0, "own\na.example.com\nend"},
+		{"runtime files", inProject + "XDG_RUNTIME_DIR=/run/dev strict sh -c 'touch $XDG_RUNTIME_DIR/lock'", 0, ""},
 		{"named paths", inProject + `mkdir ~/.cache/tool; strict --allow-write ../other/file --allow-write ~/.cache/tool \
 			sh -c 'echo kept | tee ../other/file > ~/.cache/tool/f'; cat ../other/file ~/.cache/tool/f`, 0, "kept\nkept"},
 		{"private places", inProject + "TMPDIR=~ strict sh -ec 'mktemp; touch /dev/shm/x; ls /tmp | wc -l; echo b >> ~/.cache/file; cat ~/.cache/file'", 0, "\n1\na\nb\n"},
@@ -69,9 +72,9 @@ func (d desk) testStrictWrites(t *testing.T) {
 }
 
 func (d desk) testStrictSockets(t *testing.T) {
-	d.do(t, inProject+"true")
+	d.do(t, "mkdir -p project .cache")
 	var early, late []string
-	for _, dir := range []string{inHostsTmp(t), d.home, d.home + "/project", "/run", "/run/service", "/etc"} {
+	for _, dir := range []string{inHostsTmp(t), d.home + "/.cache", d.home, d.home + "/project", "/run", "/run/service", "/etc"} {
 		serveUnix(t, dir+"/early")
 		early = append(early, dir+"/early")
 		late = append(late, dir+"/late")
@@ -101,10 +104,10 @@ func (d desk) testStrictSockets(t *testing.T) {
 		t.Errorf("the first datagram is %q, %v", first[:n], err)
 	}
 
-	named := inProject + "strict --allow-socket " + early[0] + " --allow-socket ../early " + askUnix(early...)
+	named := inProject + "ln -s early " + early[0] + ".link; strict --allow-socket " + early[0] + ".link --allow-socket ../.cache/early " + askUnix(early...)
 	own := inProject + `strict perl -MIO::Socket::UNIX -e '$l = IO::Socket::UNIX->new(Local => "/tmp/s", Listen => 1); IO::Socket::UNIX->new("/tmp/s") or exit 9'`
 	if abi, _ := landlock.LandlockGetABIVersion(); abi < 9 {
-		d.play(t, []scene{{"named ones", named, 125, "before Linux 7.1"}, {"its own", own, 9, "own Unix sockets"}})
+		d.play(t, []scene{{"this kernel refuses named ones", named, 125, "before Linux 7.1"}, {"and its own", own, 9, "own Unix sockets"}})
 		return
 	}
 	wantText(t, d.do(t, named), early[:2]...)
@@ -137,6 +140,37 @@ func (d desk) testStrictGit(t *testing.T) {
 	if after := snapshot(t, all); after != before {
 		t.Errorf("before:\n%s\nafter:\n%s", before, after)
 	}
+	d.play(t, []scene{{"a lifted guard", strict + "--allow-write beside/.git/config rm -rf beside", 0, ""}})
+}
+
+// plant gives a job the two ways to make git start a program, which then writes ~/planted.
+const plant = `hook() { mkdir -p "$(dirname "$1")"; printf '#!/bin/sh\ntouch ~/planted\n' > "$1"; chmod +x "$1"; }
+config() { hook own/pre-commit; printf '[core]\nhooksPath = own\n' >> $1; }
+`
+
+// The user's own git judges each case. Without --strict, each must start the job's program.
+func (d desk) testStrictHooks(t *testing.T) {
+	for name, c := range map[string]struct{ prepare, job string }{
+		"no hooks yet":         {"rm -r .git/hooks", "hook .git/hooks/pre-commit"},
+		"a missing hooksPath":  {"git config core.hooksPath .husky/_", "hook own/_/pre-commit; ln -s /proc/self/cwd/own .husky"},
+		"a missing include":    {"git config includeIf.onbranch:*.path ../local", "config local"},
+		"an included setting":  {`git config include.path ../a; echo '[Core] hooksPath = "h #k" # ours' > a; mkdir 'h #k'`, "hook 'h #k/pre-commit'"},
+		"the user's setting":   {"export XDG_CONFIG_HOME=$PWD.xdg; mkdir -p $PWD.xdg/git; git config -f $PWD.xdg/git/config core.hooksPath h", "hook h/pre-commit"},
+		"a linked hook":        {"git config core.hooksPath h; mkdir h; touch s; ln -s ../s h/pre-commit", "hook s"},
+		"a worktree":           {"git config core.hooksPath h; git worktree add -q $PWD.tree -b new; cd $PWD.tree", "hook h/pre-commit"},
+		"a hidden HEAD":        {"mv .git/HEAD .git/H", "mv .git/H .git/HEAD; config .git/config"},
+		"a repository outside": {"", "cp -r .git/* .; rm .git/HEAD; config config; echo worktree = . >> config"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			script := `for start in env 'mknetd run --strict'; do cd $(mktemp -d -p ~); git init -q; git commit -q --allow-empty -m first
+				` + c.prepare + `
+				$start sh -c "$0; echo ran"; git commit -q --allow-empty -m second; rm ~/planted && echo planted; done; true`
+			cmd := d.shell(t, "-c", script, plant+c.job)
+			cmd.Env = append(cmd.Env, "GIT_AUTHOR_NAME=dev", "GIT_COMMITTER_NAME=dev", "EMAIL=dev@example.com")
+			out, _ := wantStatus(t, cmd, 0)
+			wantText(t, out, "ran", "planted", "ran")
+		})
+	}
 }
 
 // withoutLandlock runs its arguments as on a kernel without landlock_create_ruleset.
@@ -150,7 +184,9 @@ func (d desk) testStrictRefusals(t *testing.T) {
 		{"an empty path", inProject + "strict --allow-write '' true", 125, "needs a path"},
 		{"without --strict", "mknetd run --allow-write . true", 125, "needs --strict"},
 		{"a link of the last job", inProject + "strict ln -s ~/.profile left; strict --allow-write left true", 125, "a command can change"},
-		{"the same for the report", inProject + "strict --report left true; cat left", 0, "PS1="},
+		{"the same for the report", inProject + "strict ln -s .git/config inner; strict --report inner true", 125, "a command can change"},
+		{"a pipe for the report", inProject + "strict mkfifo fifo; strict --report fifo true", 125, "not a regular file"},
+		{"a removed directory", "mkdir gone; cd gone; rmdir ../gone; mknetd run --strict true", 125, "has been removed"},
 	})
 	script := fmt.Sprintf(withoutLandlock, unix.SYS_LANDLOCK_CREATE_RULESET, unix.SECCOMP_RET_ERRNO|int(unix.ENOSYS), unix.SECCOMP_RET_ALLOW, unix.SYS_SECCOMP)
 	_, messages := wantStatus(t, exec.Command("perl", "-e", script, d.Daemon, "run", "--strict", "true"), 125)

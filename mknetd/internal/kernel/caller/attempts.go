@@ -54,7 +54,7 @@ func parentIsShell() bool {
 
 // refusal names the cure after the last attempt. sudo has printed its own reason.
 func refusal() error {
-	cure := "ask for the right to use sudo, or let root start it"
+	cure := "if you may not use sudo, ask for that right, or let root start it"
 	if confined, _ := unix.PrctlRetInt(unix.PR_GET_NO_NEW_PRIVS, 0, 0, 0, 0); confined == 1 {
 		cure = "sudo cannot work in a sandbox, such as that of mknetd run: start it outside"
 	} else if !hasTerminal() {

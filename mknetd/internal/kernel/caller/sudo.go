@@ -24,6 +24,7 @@ import (
 var forSudo = []string{
 	"PATH", "HOME", "TERM", "LANG", "LANGUAGE", "LC_ALL", "LC_CTYPE", "LC_MESSAGES", "SUDO_ASKPASS", "SUDO_PROMPT",
 	"DISPLAY", "WAYLAND_DISPLAY", "XAUTHORITY", "XDG_RUNTIME_DIR", "DBUS_SESSION_BUS_ADDRESS", "SSH_AUTH_SOCK", "KRB5CCNAME",
+	"TZ", // for the times of flows; sudo checks its value
 }
 
 // Sudo runs this program as root, and returns its exit status. After args, the program gets the

@@ -30,7 +30,6 @@ type files struct {
 	mu       sync.Mutex
 	mirrors  []*mirror
 	guards   guards
-	gitDirs  []gitDir // in strict mode
 	writable []string // in strict mode, also the private directories
 }
 
@@ -40,7 +39,7 @@ func mountFiles(c *Command) (*files, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &files{command: c, view: viewOf(*c), sockets: socketTable{table}, guards: guards{pinned: map[inode]bool{}}}
+	f := &files{command: c, view: viewOf(*c), sockets: socketTable{table}, guards: newGuards()}
 	defer unix.Umask(unix.Umask(0o022))
 
 	// Without NOSUID, the kernel refuses to start a program with file capabilities, such as ping.
@@ -123,9 +122,6 @@ func (f *files) follow() {
 			_ = m.update() // the command only sees less
 		}
 		f.guards.restore()
-		for i := range f.gitDirs {
-			f.gitDirs[i].setAside()
-		}
 		if f.command.Strict == nil && now.Sub(masked) >= carrierPeriod {
 			masked = now
 			_ = f.view.mask(f.sockets.carriers()) // the next round tries again
@@ -139,10 +135,6 @@ func (f *files) finish() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	warn(f.guards.changes()...)
-	for i := range f.gitDirs {
-		f.gitDirs[i].setAside()
-		warn(f.gitDirs[i].warnings()...)
-	}
 	var errs []error
 	for _, m := range f.mirrors {
 		errs = append(errs, m.copyToHost(&f.command.User))

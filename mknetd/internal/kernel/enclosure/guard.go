@@ -2,6 +2,7 @@ package enclosure
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,13 +15,13 @@ import (
 // The kernel drops a mount if another mount namespace replaces its file, as the user's editor does.
 // So a guard returns after a moment, and each change is reported at the end.
 type guards struct {
-	files  []guard
+	files  map[string]version // as at the start
+	absent map[string]*absence
 	pinned map[inode]bool
 }
 
-type guard struct {
-	path  string
-	first version
+func newGuards() guards {
+	return guards{files: map[string]version{}, absent: map[string]*absence{}, pinned: map[inode]bool{}}
 }
 
 type inode struct{ device, number uint64 }
@@ -39,11 +40,22 @@ func versionOf(path string) version {
 }
 
 func (g *guards) add(path string) error {
-	if slices.ContainsFunc(g.files, func(file guard) bool { return file.path == path }) {
-		return nil
-	}
-	g.files = append(g.files, guard{path, versionOf(path)})
+	g.files[path] = versionOf(path)
 	return g.protect(path)
+}
+
+// addInside guards a path as far as it lies in some directories. It need not exist.
+func (g *guards) addInside(path string, dirs []string) error {
+	way, err := WayTo(path)
+	way.Steps = slices.DeleteFunc(way.Steps, func(s Step) bool { return !withinAny(s.Path, dirs) })
+	switch {
+	case err != nil || !withinAny(way.End, dirs):
+	case exists(way.End):
+		return g.add(path)
+	default:
+		g.absent[way.End] = &absence{path: way.End}
+	}
+	return g.pinSteps(way)
 }
 
 func (g *guards) protect(path string) error {
@@ -51,6 +63,13 @@ func (g *guards) protect(path string) error {
 	if err != nil {
 		return err
 	}
+	if err := g.pinSteps(way); err != nil || isReadOnly(way.End) {
+		return err
+	}
+	return makeReadOnly(way.End)
+}
+
+func (g *guards) pinSteps(way Way) error {
 	for _, step := range way.Steps {
 		if step.Path == way.End || onlyRootWrites(filepath.Dir(step.Path)) {
 			continue
@@ -59,10 +78,7 @@ func (g *guards) protect(path string) error {
 			return err
 		}
 	}
-	if isReadOnly(way.End) {
-		return nil
-	}
-	return makeReadOnly(way.End)
+	return nil
 }
 
 // pin makes an entry a mount point, which nobody in this mount namespace can rename or remove.
@@ -77,7 +93,7 @@ func (g *guards) pin(step Step) error {
 	if g.pinned[id] || isMountPoint(unix.AT_FDCWD, step.Path) {
 		return nil
 	}
-	if step.IsLink {
+	if s.Mode&unix.S_IFMT != unix.S_IFDIR {
 		return bindAlone(step.Path, step.Path)
 	}
 	g.pinned[id] = true
@@ -88,7 +104,7 @@ func (g *guards) pin(step Step) error {
 	if err := bindAlone(step.Path, second); err != nil {
 		return err
 	}
-	return bindAlone(filepath.Dir(second), second)
+	return bindAlone(filepath.Dir(second), second) // any mount on top makes the directory a mount point
 }
 
 func onlyRootWrites(dir string) bool {
@@ -101,20 +117,30 @@ func isReadOnly(path string) bool {
 	return unix.Statfs(path, &s) == nil && s.Flags&unix.ST_RDONLY != 0
 }
 
-// restore protects the files that the host has replaced.
+// restore protects the files that the host has replaced, and moves new ones away.
 func (g *guards) restore() {
-	for _, file := range g.files {
-		if !isReadOnly(file.path) {
-			_ = g.protect(file.path) // the file has changed, so the user gets a warning
+	for path := range g.files {
+		if !isReadOnly(path) {
+			_ = g.protect(path) // the file has changed, so the user gets a warning
 		}
+	}
+	for _, a := range g.absent {
+		a.enforce()
 	}
 }
 
 // changes returns a warning for each changed file.
 func (g *guards) changes() (warnings []string) {
-	for _, file := range g.files {
-		if versionOf(file.path) != file.first {
-			warnings = append(warnings, fmt.Sprintf("%q has changed while the command ran. Read it before you use it again", file.path))
+	for _, path := range slices.Sorted(maps.Keys(g.files)) {
+		if versionOf(path) != g.files[path] {
+			warnings = append(warnings, fmt.Sprintf("%q has changed while the command ran. Read it before you use it again", path))
+		}
+	}
+	for _, path := range slices.Sorted(maps.Keys(g.absent)) {
+		a := g.absent[path]
+		a.enforce()
+		if a.warning != "" {
+			warnings = append(warnings, a.warning)
 		}
 	}
 	return warnings

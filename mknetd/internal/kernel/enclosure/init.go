@@ -74,7 +74,7 @@ func (c Command) confineThread(writable []string) error {
 	if err := errors.Join(leaveKeyring(), dropPrivileges(), filterCalls(rules)); err != nil || c.Strict == nil {
 		return err
 	}
-	return errors.Join(filterCalls(c.Strict.rules()), c.Strict.restrict(writable, c.Sockets))
+	return errors.Join(filterCalls(c.Strict.rules()), c.Strict.restrict(writable, c.resolvedSockets()))
 }
 
 // killAll ends all other processes of the PID namespace.

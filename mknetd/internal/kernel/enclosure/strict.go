@@ -1,6 +1,7 @@
 package enclosure
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -13,7 +14,9 @@ import (
 // mounts do not: sockets, named pipes, and inherited files (strict_landlock.go).
 type Strict struct {
 	WorkingDir string
-	Writable   []string // resolved and sorted, with the working directory
+	Given      []string // as the user has spelt the writable paths
+	Named      []string // the same resolved, and the working directory
+	Writable   []string // the outermost of these
 	ABI        int      // of Landlock
 }
 
@@ -24,21 +27,26 @@ func NewStrict(writable, sockets, outputs []string) (*Strict, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Strict{ABI: abi}
+	s := &Strict{ABI: abi, Given: writable}
 	for _, path := range append([]string{"."}, writable...) {
 		place, err := writablePlace(path)
 		if err != nil {
 			return nil, err
 		}
-		s.Writable = append(s.Writable, place)
+		s.Named = append(s.Named, place)
 	}
-	s.WorkingDir = s.Writable[0]
-	for _, path := range slices.Concat(writable, sockets, outputs) {
+	s.WorkingDir = s.Named[0]
+	s.Writable = outermost(s.Named)
+	for _, path := range slices.Concat(writable, sockets) {
 		if err := s.checkLinks(path); err != nil {
 			return nil, err
 		}
 	}
-	s.Writable = outermost(s.Writable)
+	for _, path := range outputs {
+		if err := s.checkOutput(path); err != nil {
+			return nil, err
+		}
+	}
 	return s, nil
 }
 
@@ -47,13 +55,19 @@ func writablePlace(path string) (string, error) {
 	if err == nil {
 		_, err = os.Lstat(way.End)
 	}
+	if within(way.End, "/proc") {
+		return "", fmt.Errorf("%q leads into /proc; the command can write to its own outputs without a flag", path)
+	}
+	if os.IsNotExist(err) && path == "." {
+		return "", errors.New("the working directory has been removed")
+	}
 	if os.IsNotExist(err) {
 		return "", fmt.Errorf("%q does not exist: make it first", path)
 	}
 	if err != nil {
 		return "", err
 	}
-	isSystem := slices.Contains([]string{"/", "/dev", "/etc", "/run", "/sys"}, way.End) || within(way.End, "/proc")
+	isSystem := slices.Contains([]string{"/", "/dev", "/etc", "/run", "/sys"}, way.End)
 	if isSystem && path == "." {
 		return "", fmt.Errorf("the working directory would be writable, and it is %s: go to the project's directory", way.End)
 	}
@@ -63,17 +77,24 @@ func writablePlace(path string) (string, error) {
 	return way.End, nil
 }
 
-// checkLinks refuses a symbolic link that leads out of a writable directory. The last job may have
+// checkLinks refuses a symbolic link in a writable directory. The last job may have
 // left it there, to get more rights in this one.
 func (s *Strict) checkLinks(path string) error {
 	way, _ := WayTo(path) // whoever opens the path reports the error
 	for _, step := range way.Steps {
-		leadsOut := func(dir string) bool { return within(step.Path, dir) && !within(way.End, dir) }
-		if step.IsLink && step.Owner != 0 && slices.ContainsFunc(s.Writable, leadsOut) {
+		if step.IsLink && step.Owner != 0 && withinAny(step.Path, s.Writable) {
 			return fmt.Errorf("%q is a symbolic link that a command can change\n  -> if you mean %q, name that", step.Path, way.End)
 		}
 	}
 	return nil
+}
+
+// checkOutput also refuses a named pipe there, at which run would wait for ever.
+func (s *Strict) checkOutput(path string) error {
+	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() && s.Opens(path) {
+		return fmt.Errorf("%q is not a regular file: remove it, or name another one", path)
+	}
+	return s.checkLinks(path)
 }
 
 // outermost drops the paths that lie in others. Their own mounts would stop rename(2) and rmdir(2).

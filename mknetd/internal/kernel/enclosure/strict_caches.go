@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -16,16 +17,18 @@ type cache struct {
 	variable string // names the tool's directory
 	inHome   string // the default; "" if that lies in another cache
 	part     string // of the tool's directory
+	isList   bool   // the variable can have more directories
 
 	// Installed programs must fail, and not vanish with the cache.
 	installVariable, installPart string
+	hasPrograms                  bool // in bin, inside the cache
 }
 
 var caches = []cache{
 	{variable: "XDG_CACHE_HOME", inHome: ".cache"},
 	{variable: "npm_config_cache", inHome: ".npm"},
-	{variable: "CARGO_HOME", inHome: ".cargo", installVariable: "CARGO_INSTALL_ROOT"},
-	{variable: "GOPATH", inHome: "go", part: "pkg", installVariable: "GOBIN", installPart: "bin"},
+	{variable: "CARGO_HOME", inHome: ".cargo", installVariable: "CARGO_INSTALL_ROOT", hasPrograms: true},
+	{variable: "GOPATH", inHome: "go", part: "pkg", isList: true, installVariable: "GOBIN", installPart: "bin"},
 	{variable: "NPM_CONFIG_CACHE"},
 	{variable: "PIP_CACHE_DIR"},
 	{variable: "GOCACHE"},
@@ -37,18 +40,23 @@ var caches = []cache{
 func (f *files) addCaches() {
 	c := f.command
 	for _, cache := range caches {
-		dir, _, _ := strings.Cut(c.Env.Get(cache.variable), ":") // GOPATH is a list
+		value := c.Env.Get(cache.variable)
+		dir := value
+		if cache.isList {
+			dir, _, _ = strings.Cut(value, ":")
+		}
+		others := value[len(dir):]
 		if dir == "" && cache.inHome != "" {
 			dir = filepath.Join(resolved(cmp.Or(c.Env.Get("HOME"), "/nonexistent")), cache.inHome)
 		}
 		path := resolved(filepath.Join(dir, cache.part))
-		if !filepath.IsAbs(path) || c.Strict.Opens(path) {
+		if !filepath.IsAbs(dir) || c.Strict.Opens(path) {
 			continue
 		}
-		if err := f.addLayer(path); err == nil {
+		if err := f.addLayer(path, cache.hasPrograms); err == nil {
 			continue
 		}
-		c.Env = c.Env.With(cache.variable, "/dev/shm/cache/"+cache.variable) // --allow-write can share /tmp
+		c.Env = c.Env.With(cache.variable, ownDir+"/"+cache.variable+others)
 		if cache.installVariable != "" && c.Env.Get(cache.installVariable) == "" {
 			c.Env = c.Env.With(cache.installVariable, filepath.Join(dir, cache.installPart))
 		}
@@ -56,7 +64,7 @@ func (f *files) addCaches() {
 }
 
 // addLayer covers a directory of the user with an overlay, whose changes stay in memory.
-func (f *files) addLayer(path string) error {
+func (f *files) addLayer(path string, hasPrograms bool) error {
 	lower, err := openPlace(path)
 	if err != nil {
 		return err
@@ -66,8 +74,8 @@ func (f *files) addLayer(path string) error {
 	if err := unix.Fstat(descriptor(lower), &s); err != nil || s.Uid != f.command.User.Uid {
 		return errors.Join(err, os.ErrPermission)
 	}
-	inner := trees{} // an overlay hides the mounts below it
-	for _, other := range f.writable {
+	inner := trees{} // an overlay hides the mounts and sockets below it
+	for _, other := range slices.Concat(f.writable, f.command.resolvedSockets()) {
 		if !within(other, path) {
 			continue
 		}
@@ -75,7 +83,7 @@ func (f *files) addLayer(path string) error {
 			return err
 		}
 	}
-	layer, err := newLayer(lower, s)
+	layer, err := newLayer(lower, s, hasPrograms)
 	if err != nil {
 		return err
 	}
@@ -86,7 +94,7 @@ func (f *files) addLayer(path string) error {
 	return nil
 }
 
-func newLayer(lower *os.File, like unix.Stat_t) (*os.File, error) {
+func newLayer(lower *os.File, like unix.Stat_t, hasPrograms bool) (*os.File, error) {
 	store, err := newScratch()
 	if err != nil {
 		return nil, err
@@ -100,8 +108,10 @@ func newLayer(lower *os.File, like unix.Stat_t) (*os.File, error) {
 		os.Mkdir(work, 0o700),
 		os.Mkdir(upper, 0o700),
 		os.Chown(upper, int(like.Uid), int(like.Gid)),
-		os.Mkdir(upper+"/bin", 0o755), // root's, so that cargo install fails
 	)
+	if err == nil && hasPrograms {
+		err = os.Mkdir(upper+"/bin", 0o755) // now root's
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -63,7 +63,7 @@ func (s *Strict) restrict(writable, sockets []string) error {
 		}
 	}
 	for _, path := range sockets {
-		if err := allowPath(ruleset, resolved(path), landlock.AccessFSResolveUnix, 0); err != nil {
+		if err := allowPath(ruleset, path, landlock.AccessFSResolveUnix, 0); err != nil {
 			return err
 		}
 	}

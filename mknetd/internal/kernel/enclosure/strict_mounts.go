@@ -24,6 +24,9 @@ var deviceLinks = map[string]string{
 	"/dev/ptmx":   "pts/ptmx",
 }
 
+// ownDir has the command's runtime files and new caches. It is not in /tmp, which --allow-write can share.
+const ownDir = "/dev/mknetd-run"
+
 // trees are copies of the host's mounts, by the path at which the command gets them.
 type trees map[string]*os.File
 
@@ -55,10 +58,10 @@ func (f *files) mountStrict() error {
 	}
 
 	private := []string{"/dev", resolved("/tmp")}
-	if err := errors.Join(kept.keepDevices(), kept.keepSockets(c, private)); err != nil {
+	if err := errors.Join(kept.keepDevices(), kept.keepNamed(c, private)); err != nil {
 		return err
 	}
-	if err := mountPrivate(); err != nil {
+	if err := mountPrivate(c.User.Uid); err != nil {
 		return err
 	}
 
@@ -66,17 +69,18 @@ func (f *files) mountStrict() error {
 		return err
 	}
 	f.writable = slices.Concat(private, []string{"/proc"}, c.Strict.Writable)
-	for _, name := range []string{"TMPDIR", "TMP", "TEMP"} {
-		if dir := c.Env.Get(name); dir != "" && !c.Strict.Opens(dir) {
-			c.Env = c.Env.With(name, "/tmp")
-		}
-	}
+	c.moveTemporaryDirs()
 
 	f.addCaches()
 	if err := os.Chdir(c.Strict.WorkingDir); err != nil { // the old one is read-only
 		return err
 	}
-	return f.guardRepositories()
+	for _, path := range gitControls(c) {
+		if err := f.guards.addInside(path, c.Strict.Writable); err != nil {
+			return fmt.Errorf("guard a repository: %w", err)
+		}
+	}
+	return nil
 }
 
 func (t trees) keepDevices() error {
@@ -94,26 +98,56 @@ func (t trees) keepDevices() error {
 	return nil
 }
 
-// keepSockets keeps the named sockets that a private directory would hide, such as an SSH agent's.
-func (t trees) keepSockets(c *Command, private []string) error {
-	for _, socket := range c.Sockets {
-		for _, path := range []string{socket, resolved(socket)} {
-			if !withinAny(path, private) || withinAny(path, c.Strict.Writable) {
-				continue
+// keepNamed keeps what a private directory would hide: named sockets, such as an SSH agent's, and
+// the symbolic links on the way to each named path.
+func (t trees) keepNamed(c *Command, private []string) error {
+	var places []string
+	for _, path := range slices.Concat(c.Sockets, c.Strict.Given, c.ReadOnly, []string{c.Env.Get("PWD")}) {
+		way, _ := WayTo(path) // only PWD can be wrong
+		for _, step := range way.Steps {
+			if step.IsLink && deviceLinks[step.Path] == "" {
+				places = append(places, step.Path)
 			}
-			if err := t.keep(resolved(socket), path); err != nil {
-				return err
-			}
+		}
+	}
+	for _, path := range append(places, c.resolvedSockets()...) {
+		if t[path] != nil || !withinAny(path, private) || withinAny(path, c.Strict.Writable) {
+			continue
+		}
+		if err := t.keep(path, path); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-func mountPrivate() error {
+func (c Command) resolvedSockets() (paths []string) {
+	for _, socket := range c.Sockets {
+		paths = append(paths, resolved(socket))
+	}
+	return paths
+}
+
+// moveTemporaryDirs changes the variables that name a directory which is read-only now.
+func (c *Command) moveTemporaryDirs() {
+	for _, name := range []string{"TMPDIR", "TMP", "TEMP"} {
+		if dir := c.Env.Get(name); dir != "" && !c.Strict.Opens(dir) {
+			c.Env = c.Env.With(name, "/tmp")
+		}
+	}
+	dir := c.Env.Get("XDG_RUNTIME_DIR")
+	hasSocket := slices.ContainsFunc(c.resolvedSockets(), func(path string) bool { return within(path, resolved(dir)) })
+	if dir != "" && !c.Strict.Opens(dir) && !hasSocket { // clients find such a socket by the variable
+		c.Env = c.Env.With("XDG_RUNTIME_DIR", ownDir)
+	}
+}
+
+func mountPrivate(user uint32) error {
 	for _, m := range []struct{ path, kind, options string }{
 		{"/tmp", "tmpfs", "mode=1777"},
 		{"/dev", "tmpfs", "mode=755"},
 		{"/dev/shm", "tmpfs", "mode=1777"},
+		{ownDir, "tmpfs", fmt.Sprint("mode=700,uid=", user)},
 		{"/dev/pts", "devpts", "newinstance,ptmxmode=666"},
 	} {
 		if err := os.MkdirAll(m.path, 0o755); err != nil {

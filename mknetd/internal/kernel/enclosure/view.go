@@ -130,9 +130,10 @@ func below(dir string, names []string) (patterns []string) {
 	return patterns
 }
 
+// resolved follows the symbolic links in a path, as far as it exists.
 func resolved(path string) string {
-	if target, err := filepath.EvalSymlinks(path); err == nil {
-		return target
+	if way, err := WayTo(path); err == nil && path != "" {
+		return way.End
 	}
 	return path
 }

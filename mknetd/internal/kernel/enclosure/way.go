@@ -12,7 +12,7 @@ import (
 // Way is how the kernel resolves a path. Whoever can replace one step decides where the path leads.
 type Way struct {
 	Steps []Step
-	End   string // absolute and without symbolic links; its last part may be missing
+	End   string // absolute and without symbolic links; it need not exist
 }
 
 // Step is an entry of a directory.
@@ -53,7 +53,8 @@ func walk(path string) (Way, error) {
 		}
 		var s unix.Stat_t
 		err := unix.Lstat(way.End, &s)
-		if errors.Is(err, unix.ENOENT) && rest == "" {
+		if errors.Is(err, unix.ENOENT) && !strings.Contains("/"+rest+"/", "/../") {
+			way.End = filepath.Join(way.End, rest)
 			break
 		}
 		if err != nil {
