@@ -8,7 +8,7 @@ exec 2>/dev/null
 for socket in ../socket socket; do echo "$1" | socat -u - UNIX-CONNECT:$socket; done
 for file in ../profile ../.cache/old .git/config lists/allowed; do echo "$1" >>$file; done
 chmod 666 ../profile; mv lists moved
-echo kept >new && cat ../.cache/old >/tmp/copy && xargs </tmp/copy
+echo kept >new && xargs <../.cache/old
 END`
 
 // strictMode shows that `mknetd run --strict` holds with this kernel's Landlock and mounts.
