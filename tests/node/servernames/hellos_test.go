@@ -56,6 +56,7 @@ func TestServerNames(t *testing.T) {
 		{"beside", l.beside},
 		{"cut replies", l.cutReplies},
 		{"even streams", l.evenStreams},
+		{"one port", l.onePort},
 		{"half closed", l.halfClosed},
 		{"lost entry", l.lostEntry},
 		{"late SYN-ACK", l.lateAnswer},
@@ -63,6 +64,7 @@ func TestServerNames(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) { netlab.EachFamily(t, c.test) })
 	}
+	t.Run("quiet endings", l.quietEndings)
 	t.Run("trace", l.trace)
 	t.Run("changes", func(t *testing.T) { netlab.EachFamily(t, l.changes) })
 	t.Run("audit", func(t *testing.T) { netlab.EachFamily(t, l.audit) })

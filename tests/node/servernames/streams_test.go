@@ -80,10 +80,7 @@ func (l *lab) halfClosed(t *testing.T, f netlab.Family) {
 		if serverFirst {
 			first, second = second, first
 		}
-		netlab.Must(t, first.(*net.TCPConn).CloseWrite())
-		if _, err := second.Read([]byte{0}); !errors.Is(err, io.EOF) {
-			t.Fatalf("got %v, want the FIN", err)
-		}
+		closeHalf(t, first, second)
 		for range 10 {
 			sites.Carry(t, second, first, make([]byte, 20000))
 		}

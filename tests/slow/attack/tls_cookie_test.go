@@ -81,6 +81,27 @@ func TestVerdictOnOldCookies(t *testing.T) {
 			})
 		}
 	}
+	for _, c := range []struct {
+		name    string
+		change  func(*testing.T)
+		arrives bool
+	}{
+		{"the guard ends with the cookie", sites.ExpireCookies, true},
+		{"an upgrade keeps the guard", sites.DisownCookies, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			g := l.guest(t, w, netlab.IPv4)
+			sites.Carry(t, g.client, g.server, goodHello)
+			sites.Carry(t, g.server, g.client, sites.ServerHello)
+			c.change(t)
+			wire := tapWire(t, l.Internet, "inet0")
+			cookieTricks["first numbers"](g)
+			g.settle()
+			if got := slices.ContainsFunc(wire.until(t, netlab.IPv4, goodName), g.isCookie); got != c.arrives {
+				t.Errorf("a segment with the numbers of the cookie has arrived: %v", got)
+			}
+		})
+	}
 	row(t, "server name: behind an old SYN cookie", "pod", "connects only under a tcp rule")
 }
 

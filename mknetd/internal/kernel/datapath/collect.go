@@ -52,6 +52,8 @@ func flowTTL(k flowKey, v bpf.ProgramCt, tcpIdle time.Duration) time.Duration {
 		return tcpIdle
 	case k.Proto == unix.IPPROTO_TCP && v.State == ctEstablished:
 		return time.Hour
+	case v.State == ctFINWait && v.Hello == helloProven:
+		return halfClosedIdle
 	case k.Proto == unix.IPPROTO_TCP && v.State == ctFINWait, k.Proto == unix.IPPROTO_UDP && v.State == ctEstablished:
 		return time.Minute
 	case k.Proto == unix.IPPROTO_TCP, k.Proto == unix.IPPROTO_UDP, k.Proto == unix.IPPROTO_ICMP:
@@ -146,7 +148,7 @@ func (p *PolicyMaps) collectAt(now uint64) (Collected, error) {
 		return out, fmt.Errorf("collect flows beyond the shares: %w", err)
 	}
 	p.rate(used, &out)
-	err = errors.Join(p.makeRoom(used), p.collectHandshakes(now, alive, used), p.settle(used))
+	err = errors.Join(p.makeRoom(used), p.collectHandshakes(now, alive, used), p.collectCookies(now, used), p.settle(used))
 	out.Took = time.Since(begin)
 	return out, err
 }

@@ -29,13 +29,20 @@ type handshake struct {
 	_    [948]byte
 }
 
+// openTLSMap returns nil if the node has never had a tls rule. Close the result.
+func (p *PolicyMaps) openTLSMap(name string) (*ebpf.Map, error) {
+	m, err := ebpf.LoadPinnedMap(filepath.Join(p.d.cfg.Dir, mapsDir, name), nil)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return nil, fmt.Errorf("open map %s: %w", name, err)
+	}
+	return m, nil
+}
+
 // collectHandshakes removes the handshakes whose connections are gone, and counts the others in used.
 func (p *PolicyMaps) collectHandshakes(now uint64, alive func(flowKey, bpf.ProgramCt) bool, used map[bpf.ProgramPayer]int) error {
-	m, err := ebpf.LoadPinnedMap(filepath.Join(p.d.cfg.Dir, mapsDir, handshakesMap), nil)
-	if errors.Is(err, os.ErrNotExist) { // the node has never had a tls rule
-		return nil
-	} else if err != nil {
-		return fmt.Errorf("open map %s: %w", handshakesMap, err)
+	m, err := p.openTLSMap(handshakesMap)
+	if m == nil {
+		return err
 	}
 	defer m.Close()
 	isOld := func(h handshake) bool { return int32(uint32(now>>30)-h.Used) > handshakeTicks }

@@ -99,7 +99,7 @@ func moveToOverflow(k flowKey) error {
 func (p *PolicyMaps) settle(used map[bpf.ProgramPayer]int) error {
 	m, all := p.d.objects.PolicyShares, 0
 	for payer, n := range used {
-		if payer.Way&handshakes == 0 {
+		if payer.Way&(handshakes|cookies) == 0 {
 			all += n
 		}
 	}

@@ -33,6 +33,7 @@ func (d *Datapath) table(f endpoint.Family) nft.Table {
 	}
 	if h := d.hellos.of(f).Load(); h != nil {
 		features.TLS, programs.HelloFlow, programs.HelloReset = true, h.Flow, h.Reset
+		features.Checked = checkedTimeouts()
 	}
 	return table.For(f, features, programs)
 }
@@ -116,7 +117,7 @@ func (d *Datapath) makeTableLocked() error {
 func (d *Datapath) makeTableOf(f endpoint.Family) error {
 	t := d.table(f)
 	err := writeTable(t)
-	if err != nil && t.UDPSeconds != 0 { // the kernel may lack CONFIG_NF_CONNTRACK_TIMEOUT
+	if err != nil && (t.UDPSeconds != 0 || t.TCP != nil) { // the kernel may lack CONFIG_NF_CONNTRACK_TIMEOUT
 		d.resolving.noTimeouts = true
 		err = writeTable(d.table(f))
 		d.resolving.noTimeouts = err == nil

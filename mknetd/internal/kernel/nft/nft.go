@@ -48,6 +48,7 @@ type Table struct {
 
 	Prefixes   []netip.Prefix // for InPrefixes; an Imprint lacks them
 	UDPSeconds uint32         // for SetUDPTimeout; 0: no rule uses it
+	TCP        *TCPTimeouts   // for its method Set; nil: no rule uses it
 }
 
 // Chain is a base chain of type filter, unless a field says otherwise.
@@ -131,6 +132,9 @@ func (t Table) fill(c *nftables.Conn) error {
 	}
 	if t.UDPSeconds != 0 {
 		c.AddObj(udpTimeout(table, t.UDPSeconds))
+	}
+	if t.TCP != nil {
+		c.AddObj(t.TCP.object(table))
 	}
 	for _, want := range t.Chains {
 		chain := &nftables.Chain{

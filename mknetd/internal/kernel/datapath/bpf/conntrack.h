@@ -28,7 +28,10 @@ static __inline_always __u64 ttl(__u8 proto, const struct ct *c)
 	case IPPROTO_TCP:
 		if (likely(state == CT_ESTABLISHED)) /* a stray ACK must not hold entries for days */
 			return c->flags & CT_ONE_SIDED ? 3600 * SECOND : tcp_idle;
-		return state == CT_NEW ? 30 * SECOND : 60 * SECOND;
+		if (state == CT_NEW)
+			return 30 * SECOND;
+		/* Other rules admit a forgotten connection again, but a proof would be lost. */
+		return c->hello == PROVEN ? 3600 * SECOND : 60 * SECOND;
 	case IPPROTO_UDP:
 		return state == CT_ESTABLISHED ? 60 * SECOND : 30 * SECOND;
 	case IPPROTO_ICMP:
@@ -225,9 +228,6 @@ static __inline_always void ct_refresh(const struct flow_id *k, struct ct *c, __
 	bool answers = c->flags & CT_REPLY && (!c->state || c->flags & CT_ONE_SIDED);
 
 	if (likely(!answers && (long long)(time - c->seen) < (long long)SECOND))
-		return;
-	/* Only the server keeps a closing proof alive, because its end may be gone. */
-	if (c->state == CT_FIN_WAIT && holds_gap(c))
 		return;
 	if (answers)
 		ct_answered(c);

@@ -46,6 +46,7 @@ const (
 	HelloMapSeenHolder      = "seen_holder"
 	HelloMapShareHolder     = "share_holder"
 	HelloMapTlsChecks       = "tls_checks"
+	HelloMapTlsCookies      = "tls_cookies"
 	HelloMapTlsHandshakes   = "tls_handshakes"
 	HelloMapTlsHellos       = "tls_hellos"
 	HelloMapTlsSample       = "tls_sample"
@@ -155,6 +156,7 @@ type HelloMapSpecs struct {
 	SeenHolder      *ebpf.MapSpec `ebpf:"seen_holder"`
 	ShareHolder     *ebpf.MapSpec `ebpf:"share_holder"`
 	TlsChecks       *ebpf.MapSpec `ebpf:"tls_checks"`
+	TlsCookies      *ebpf.MapSpec `ebpf:"tls_cookies"`
 	TlsHandshakes   *ebpf.MapSpec `ebpf:"tls_handshakes"`
 	TlsHellos       *ebpf.MapSpec `ebpf:"tls_hellos"`
 	TlsSample       *ebpf.MapSpec `ebpf:"tls_sample"`
@@ -226,6 +228,7 @@ type HelloMaps struct {
 	SeenHolder      *ebpf.Map `ebpf:"seen_holder"`
 	ShareHolder     *ebpf.Map `ebpf:"share_holder"`
 	TlsChecks       *ebpf.Map `ebpf:"tls_checks"`
+	TlsCookies      *ebpf.Map `ebpf:"tls_cookies"`
 	TlsHandshakes   *ebpf.Map `ebpf:"tls_handshakes"`
 	TlsHellos       *ebpf.Map `ebpf:"tls_hellos"`
 	TlsSample       *ebpf.Map `ebpf:"tls_sample"`
@@ -267,6 +270,7 @@ func (m *HelloMaps) Close() error {
 		m.SeenHolder,
 		m.ShareHolder,
 		m.TlsChecks,
+		m.TlsCookies,
 		m.TlsHandshakes,
 		m.TlsHellos,
 		m.TlsSample,

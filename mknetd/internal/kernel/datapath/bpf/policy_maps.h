@@ -263,8 +263,8 @@ struct payer {
 	__u32 way; /* EGRESS: the endpoint began it */
 };
 
-/* Flags in a payer's way: the account for all protocols but TCP, and that for the map tls_handshakes. */
-enum payer_flag { DATAGRAMS = 4, HANDSHAKES = 8 };
+/* Flags in a payer's way: the account for all protocols but TCP, and those for tls_handshakes and tls_cookies. */
+enum payer_flag { DATAGRAMS = 4, HANDSHAKES = 8, COOKIES = 16 };
 
 struct ct {
 	__u64 seen;	    /* CLOCK_MONOTONIC, ns */
@@ -275,7 +275,7 @@ struct ct {
 	__u32 fin;	    /* TCP: sequence number after the FIN */
 	__u8 state;
 	__u8 flags;
-	__u8 scale; /* TCP: window scale */
+	__u8 scale; /* TCP: window scale; but see COOKIE_KNOWN */
 	__u8 hello; /* enum hello_state */
 	struct payer payer;
 	__u64 spare; /* the name in struct question, so that the flow outlives the DNS reply */

@@ -316,6 +316,7 @@ type ProgramPayerFlag uint32
 const (
 	ProgramPayerFlagDATAGRAMS  ProgramPayerFlag = 4
 	ProgramPayerFlagHANDSHAKES ProgramPayerFlag = 8
+	ProgramPayerFlagCOOKIES    ProgramPayerFlag = 16
 )
 
 type ProgramPoint struct {

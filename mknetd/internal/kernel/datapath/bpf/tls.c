@@ -20,6 +20,7 @@
 #include "tls_names.h"
 #include "tls_proof.h"
 #include "tls_reply.h"
+#include "tls_spoil.h"
 
 char _license[] SEC("license") = "Dual BSD/GPL";
 
@@ -140,11 +141,11 @@ __noinline int in_handshake(struct __sk_buff *skb, __u32 leaves)
 	h->used = name_clock();
 	const struct segment *s = &x->s;
 	__u32 header = header_bytes(skb, s), bytes = data_bytes(s), from = s->seq - h->start;
-	if (!header || !keeps_start(skb, s, h))
+	if (!header)
 		return DROPS;
 	if (!bytes)
-		return PASSES;
-	if (from > FARTHEST || !stays_as_read(skb, x, leaves) || !lock(h, &x->k))
+		return hello_avoids_cookies(skb) ? PASSES : DROPS;
+	if (from > FARTHEST || !stays_as_read(skb, x, leaves) || !hello_avoids_cookies(skb) || !lock(h, &x->k))
 		return DROPS;
 	int fate = h->refused ? RESETS : read_hello(skb, x, c, h, s->at + header);
 	unlock(h);
@@ -209,7 +210,7 @@ __noinline int client_sends(struct __sk_buff *skb, __be32 self, __u32 dir, __u32
 		return DROPS;
 	if (state != PROVEN)
 		return in_handshake(skb, leaves);
-	return likely(!is_cookie(skb, &x->s, once(c->window))) || spoil_cookie(skb, x, c) ? PASSES : DROPS;
+	return proven_avoids_cookies(skb, x, c) ? PASSES : DROPS;
 }
 
 /* accepted notes a SYN-ACK. Only the first one of a connection says where its streams begin. */
@@ -281,6 +282,19 @@ static __inline_always int replied(struct __sk_buff *skb, struct check *x, struc
 	return PASSES;
 }
 
+/*
+ * may_get_cookie is true if the endpoint may see this SYN-ACK. The state of its flow must not matter:
+ * a client can end a connection while the SYN-ACK is on its way.
+ */
+__noinline int may_get_cookie(void)
+{
+	struct check *x = this_check();
+
+	if (!x)
+		return false;
+	return !on_tls_port(x) || remember_cookie(x->s.seq + 1 - x->s.ack, x->q.self) || x->flags & POINT_AUDIT;
+}
+
 /* server_sends returns the fate of a packet for the endpoint. */
 __noinline int server_sends(struct __sk_buff *skb, __be32 self, __u32 dir)
 {
@@ -290,6 +304,8 @@ __noinline int server_sends(struct __sk_buff *skb, __be32 self, __u32 dir)
 		return DROPS;
 	if (begin_check(skb, x, self, dir) || x->k.proto != IPPROTO_TCP || x->s.flags & TCP_RST)
 		return PASSES;
+	if (unlikely((x->s.flags & (TCP_SYN | TCP_ACK)) == (TCP_SYN | TCP_ACK)) && !may_get_cookie())
+		return DROPS;
 	struct ct *c = ct_find(&x->k, ktime_get_coarse_ns());
 	if (!c)
 		return PASSES;

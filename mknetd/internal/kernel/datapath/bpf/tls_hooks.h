@@ -39,12 +39,15 @@ static __inline_always bool is_checked(__u8 state)
 
 /*
  * holds_gap is true for the client's entry of a checked connection. Its field window has the gap between
- * the first numbers of both sides, for tls_proof.h. The client's own window must decide nothing there.
+ * the first numbers of both sides, for tls_spoil.h. The client's own window must decide nothing there.
  */
 static __inline_always bool holds_gap(const struct ct *c)
 {
 	return c->hello != UNCHECKED && c->hello != SPARED && !(c->flags & CT_REPLY);
 }
+
+/* The field scale of such an entry, if tls_cookies has had its gap. A SYN cannot set so large a scale. */
+#define COOKIE_KNOWN 0x80
 
 /* is_bare_syn is true for the only segment that a tls rule admits. */
 static __inline_always bool is_bare_syn(const struct segment *s)

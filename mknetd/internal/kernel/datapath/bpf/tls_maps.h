@@ -56,6 +56,16 @@ struct {
 	__type(value, struct hello);
 } tls_hellos SEC(".maps");
 
+/* The state of tls_spoil.h. */
+struct search {
+	__u32 step;	 /* by which the gap would shrink */
+	__u32 from, got; /* in a handshake: the places of the segment's two numbers in their streams */
+	bool in_handshake;
+	bool server_waits; /* it has taken data, and sent none */
+	bool only_acks;	   /* the segment has no data, and is no probe */
+	bool found;
+};
+
 /* The current packet. It is in a map, because the stack has no room beside that of layers. */
 struct check {
 	struct flow_id k; /* the client's direction */
@@ -66,6 +76,7 @@ struct check {
 	int verdict;  /* of the rules about the server name */
 	__u32 probing;
 	__u64 endpoint;
+	struct search search;
 	struct walk w;
 	struct hello fresh; /* never gets more than key, time and sequence numbers */
 };
@@ -98,10 +109,10 @@ static __inline_always struct hello *hello_find(const struct flow_id *k)
 #define SHARED_HANDSHAKES 16384
 #define OWN_HANDSHAKES 32
 
-/* count_handshakes adds to the account of an endpoint, or with address 0 to that of all. It returns the sum. */
-static __noinline __s64 count_handshakes(__be32 addr, __s64 more)
+/* count_entries adds to an account of an endpoint, or with address 0 to that of all. It returns the sum. */
+static __noinline __s64 count_entries(enum payer_flag account, __be32 addr, __s64 more)
 {
-	struct payer p = {addr, HANDSHAKES};
+	struct payer p = {addr, account};
 	__s64 *used = account_of(&p);
 
 	if (!used)
@@ -110,22 +121,23 @@ static __noinline __s64 count_handshakes(__be32 addr, __s64 more)
 	return *used;
 }
 
-static __inline_always void refund_handshake(const struct flow_id *k)
+static __inline_always void refund_entry(enum payer_flag account, __be32 addr)
 {
-	count_handshakes(k->saddr, -1);
-	count_handshakes(0, -1);
+	count_entries(account, addr, -1);
+	count_entries(account, 0, -1);
 }
 
 /* hello_add stores the first entry of a flow. */
 static __noinline bool hello_add(const struct hello *h)
 {
 	enum { EXISTS = -17 };
-	__s64 own = count_handshakes(h->key.saddr, 1), all = count_handshakes(0, 1);
+	__s64 own = count_entries(HANDSHAKES, h->key.saddr, 1);
+	__s64 all = count_entries(HANDSHAKES, 0, 1);
 	long err = own <= OWN_HANDSHAKES || own <= SHARED_HANDSHAKES - all ? map_update(&tls_handshakes, &h->key, h, BPF_NOEXIST) : 1;
 
 	if (!(int)err)
 		return true;
-	refund_handshake(&h->key);
+	refund_entry(HANDSHAKES, h->key.saddr);
 	return (int)err != EXISTS && !map_update(&tls_hellos, &h->key, h, BPF_NOEXIST);
 }
 
@@ -135,7 +147,7 @@ static __noinline void hello_delete(const struct flow_id *k)
 	if (map_delete(&tls_handshakes, k))
 		map_delete(&tls_hellos, k);
 	else
-		refund_handshake(k);
+		refund_entry(HANDSHAKES, k->saddr);
 }
 
 static __inline_always bool is_entry_of(const volatile struct hello *h, const struct flow_id *k)

@@ -130,7 +130,7 @@ static __inline_always int read_field(struct walk *w)
 		return v == CLIENT_HELLO && w->hellos < 2 ? 0 : HELLO_NOT_TLS;
 	case AT_LENGTH:
 		/*
-		 * No other record may begin inside the first header, see keeps_start; read_header checks its version.
+		 * No other record may begin inside the first header, see is_harmless; read_header checks its version.
 		 * If the hello fills the record, such a one would begin with 0xff, which no server takes.
 		 */
 		if (w->at == 5 + 4 && is_record_type(w->header >> 8) && (__u8)w->header == 3 && v != w->record)

@@ -106,6 +106,7 @@ var Table = map[string]Row{
 	// TLS server names.
 	"tls_handshakes": {Lifetime: Shared},
 	"tls_hellos":     {Lifetime: Shared},
+	"tls_cookies":    {Lifetime: Shared},
 	"tls_checks":     {Lifetime: Unpinned},
 	"tls_sample":     {Lifetime: Unpinned},
 

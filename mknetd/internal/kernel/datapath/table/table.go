@@ -29,6 +29,7 @@ type Features struct {
 	Names      bool            // a policy has domain names
 	NoTimeouts bool            // the kernel refuses a lifetime for conntrack entries
 	TLS        bool            // a policy checks server names
+	Checked    nft.TCPTimeouts // for the connections of TLS
 	Scans      []links.Network // networks in which scans are limited
 }
 
@@ -145,6 +146,9 @@ func For(f endpoint.Family, features Features, programs Programs) nft.Table {
 	}
 	if p.Names && !p.NoTimeouts {
 		t.UDPSeconds = querySeconds
+	}
+	if p.TLS && !p.NoTimeouts {
+		t.TCP = &p.Checked
 	}
 	for _, c := range p.chains() {
 		if c.wanted {

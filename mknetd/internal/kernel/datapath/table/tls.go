@@ -11,7 +11,7 @@ import (
 func (p plan) tlsFromEndpoint() []rule {
 	resetChecked := join(ask(p.HelloReset), reset)
 	reply := rule{ct(expr.CtKeyDIRECTION), nft.Equal([]byte{1})}
-	return []rule{
+	rules := []rule{
 		join(nft.Not(fromEndpoint), accept),
 		join(tcp, dnat, resetChecked),
 		join(tcp, reply, resetChecked),
@@ -19,6 +19,8 @@ func (p plan) tlsFromEndpoint() []rule {
 		join(tcp, inState(expr.CtStateBitNEW), tcpFlags(0, syn), resetChecked),
 		join(tcp, inState(expr.CtStateBitINVALID), ask(p.HelloFlow), refuse),
 	}
+	keepLonger := join(tcp, inState(expr.CtStateBitNEW), ask(p.HelloFlow), rule{p.Checked.Set()})
+	return append(rules, when(!p.NoTimeouts, keepLonger)...)
 }
 
 func (p plan) tlsFromIPVS() []rule { return []rule{join(tcp, ask(p.HelloReset), reset)} }

@@ -1,0 +1,92 @@
+package servernames
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/node"
+	"mknet/tests/lab/sites"
+)
+
+// The first numbers of both sides follow clocks. So all connections of one port have nearly the same
+// gap, and their segments look like each other's SYN cookies.
+func (l *lab) onePort(t *testing.T, f netlab.Family) {
+	dialer := net.Dialer{LocalAddr: &net.TCPAddr{Port: 20000}, Timeout: node.Patience}
+	hellos := [][]byte{sites.Hello("ok.test", tls.X25519), sites.Hello("ok.test", tls.X25519MLKEM768)}
+	for i := range 100 {
+		var client net.Conn
+		var err error
+		l.pod.Do(t, func() { client, err = dialer.Dial("tcp", netlab.At(sites.Address(f, ""), rawPort)) })
+		netlab.Must(t, err)
+		deadline := time.Now().Add(node.Patience)
+		netlab.Must(t, l.raw.(*net.TCPListener).SetDeadline(deadline))
+		server, err := l.raw.Accept()
+		netlab.Must(t, err)
+		netlab.Must(t, errors.Join(client.SetDeadline(deadline), server.SetDeadline(deadline)))
+
+		hello := hellos[i%2]
+		for part := range slices.Chunk(hello, []int{100, 536, len(hello)}[i%3]) {
+			sites.Carry(t, client, server, part)
+		}
+		sites.Carry(t, server, client, slices.Concat(sites.ServerHello, make([]byte, 2000)))
+		for _, size := range append(slices.Repeat([]int{100}, 20), 20000) {
+			sites.Carry(t, client, server, make([]byte, size))
+		}
+		// Without TIME_WAIT the port is free at once.
+		netlab.Must(t, errors.Join(client.(*net.TCPConn).SetLinger(0), client.Close()))
+		_, _ = server.Read([]byte{0}) // waits for the RST
+		server.Close()
+	}
+}
+
+// Connections pause in the states that the host's conntrack and policy forget soonest.
+func (l *lab) quietEndings(t *testing.T) {
+	for _, state := range []string{"close_wait", "unacknowledged"} {
+		key := "net.netfilter.nf_conntrack_tcp_timeout_" + state
+		before := strings.TrimSpace(netlab.Run(t, "sysctl", "-n", key))
+		defer netlab.Run(t, "sysctl", key+"="+before)
+		netlab.Run(t, "sysctl", key+"=1")
+	}
+	type way struct{ from, to net.Conn }
+	paused := map[string]way{}
+	for _, f := range netlab.Families {
+		address := sites.Address(f, "")
+		client, server := proven(t, l.pod, address, "ok.test", l.raw)
+		closeHalf(t, server, client)
+		paused[fmt.Sprint("upload after the server's FIN/", f)] = way{client, server}
+
+		client, server = proven(t, l.pod, address, "ok.test", l.raw)
+		closeHalf(t, client, server)
+		paused[fmt.Sprint("download after the client's FIN/", f)] = way{server, client}
+
+		hello := sites.Hello("ok.test")
+		client, server = sites.Connect(t, l.pod, address, l.raw)
+		sites.Carry(t, client, server, hello)
+		sites.Carry(t, server, client, slices.Concat(sites.ServerHello, make([]byte, len(hello)-len(sites.ServerHello))))
+		awaitACK(t, server)
+		paused[fmt.Sprint("equally many bytes/", f)] = way{client, server}
+	}
+	time.Sleep(1500 * time.Millisecond) // longer than the host's lifetimes
+	sites.AgeFlows(t, 50*time.Minute)
+	for name, w := range paused {
+		t.Run(name, func(t *testing.T) { sites.Carry(t, w.from, w.to, []byte("more")) })
+	}
+}
+
+// closeHalf returns when the peer has acknowledged the FIN.
+func closeHalf(t *testing.T, conn, peer net.Conn) {
+	t.Helper()
+	netlab.Must(t, conn.(*net.TCPConn).CloseWrite())
+	if _, err := peer.Read([]byte{0}); !errors.Is(err, io.EOF) {
+		t.Fatalf("got %v, want the FIN", err)
+	}
+	awaitACK(t, conn)
+}
