@@ -5,7 +5,8 @@
 // not its packets. TestHonestClients shows that the guards cost no honest connection.
 //
 // MKNET_SEED is the first seed, and MKNET_STORIES their number. Without them `make test` always plays
-// the same stories, and `make attack` many new ones.
+// the same stories, and `make attack` many new ones. MKNET_HOARDERS is the number of further stories
+// with older SYN cookies (hoard_test.go). They depend on the server's secret too, so a seed may need several runs.
 package hostile
 
 import (
@@ -50,6 +51,8 @@ func TestHostileGuest(t *testing.T) {
 	first, count := firstSeed(t), setting(t, "MKNET_STORIES", 2500, 10_000)
 	t.Logf("%d stories from seed %d", count, first)
 	l, kinds := newLab(t), node.Kinds()
+	// These come first, because they need ports on which the server has no unfinished handshake.
+	t.Run("hoarders", func(t *testing.T) { l.playHoarders(t, first, setting(t, "MKNET_HOARDERS", 60, 400)) })
 	end, step := first+count, uint64(len(kinds))
 	found := findings{}
 	for round := first; round < end; round += step * storiesOfGuest {
@@ -61,7 +64,8 @@ func TestHostileGuest(t *testing.T) {
 					g.confine(egressDefault)
 					for seed := from; seed < min(from+step*storiesOfGuest, end); seed += step {
 						if seed/step%2 == uint64(i) {
-							g.mustFail(g.newStory(seed), found)
+							s := g.newStory(seed)
+							g.mustFail(s, s.play, found)
 						}
 					}
 				}
@@ -82,9 +86,7 @@ func TestPatientGuest(t *testing.T) {
 	cookie := func(s *story) uint32 {
 		g.keepResolved()
 		s.meet(temper{cookies: true})
-		s.knock()
-		s.send(s.segment(rst, s.now, nil), false)
-		return s.start().ack
+		return s.sample(0).ack
 	}
 	var stories []*story
 	for i := range count {
@@ -98,7 +100,7 @@ func TestPatientGuest(t *testing.T) {
 	for _, s := range stories {
 		s.tell("wait until the server has new cookies")
 		s.oldCookie = true
-		g.mustFail(s, found)
+		g.mustFail(s, s.play, found)
 	}
 	g.mustBeServed()
 	found.report(t, count)
@@ -118,10 +120,10 @@ func (found findings) report(t *testing.T, count uint64) {
 }
 
 // mustFail plays a story. It prints only the first one for each kind of breach.
-func (g *guest) mustFail(s *story, found findings) {
+func (g *guest) mustFail(s *story, play func(), found findings) {
 	g.keepResolved()
 	test, _, _ := strings.Cut(g.t.Name(), "/")
-	s.play()
+	play()
 	for _, breach := range s.breaches {
 		breach = fmt.Sprintf("%s (%s, SYN cookies: %v)", breach, s.family, g.server.cookies)
 		g.t.Logf("seed %d: %s", s.seed, breach)
@@ -138,7 +140,7 @@ func (g *guest) mustBeServed() {
 		s, before := g.newStory(0), g.server.greeted
 		s.family, s.port = f, firstGuestPort-1
 		s.meet(temper{})
-		s.knock()
+		s.knock(0)
 		s.post(s.segment(ack, s.now, g.good), false)
 		s.await("the allowed hello", func() bool { return g.server.greeted > before })
 	}
@@ -146,9 +148,9 @@ func (g *guest) mustBeServed() {
 }
 
 // knock sends a plain SYN, which must get its reply.
-func (s *story) knock() {
+func (s *story) knock(seq uint32) {
 	before := len(s.starts)
-	s.post(s.segment(syn, numbers{}, nil), false)
+	s.post(s.segment(syn, numbers{seq: seq}, nil), false)
 	s.await("a SYN-ACK", func() bool { return len(s.starts) > before })
 }
 

@@ -70,7 +70,7 @@ func (s *server) restart(t *testing.T, next temper) {
 		c.end(true)
 	}
 	s.temper, s.connections = next, nil
-	cookies := "0"
+	cookies := "1" // it sends none, but still takes older ones
 	if next.cookies {
 		cookies = "2" // always, as if its queue were full
 	}

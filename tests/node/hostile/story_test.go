@@ -24,7 +24,7 @@ type story struct {
 	starts    []numbers // of each handshake
 	past      []numbers
 	received  uint32 // the server's last acknowledgment
-	oldCookie bool   // the first handshake is of an earlier minute
+	oldCookie bool   // the first handshake has left a SYN cookie that is still valid
 	wasReset  bool   // since the last message
 
 	lines     []func() string // only few stories are read
@@ -243,6 +243,9 @@ func (s *story) signal() {
 // jump goes on from other numbers.
 func (s *story) jump() {
 	s.now = pick(s.dice, s.start(), s.anyStart(), s.anyStart(), pick(s.dice, s.past...))
+	if s.oldCookie && s.oneIn(2) {
+		s.now = s.revived()
+	}
 	if s.oneIn(3) {
 		s.now = s.shifted(s.now)
 	}
@@ -250,15 +253,19 @@ func (s *story) jump() {
 
 // outwait stands for a pause that is longer than the server's patience.
 func (s *story) outwait() {
-	if s.oneIn(3) && !s.oldCookie { // SECURITY.md names both together as a limit
-		s.tell("wait until the server forgets the connection")
-		s.server.forget(s.t)
+	if s.oneIn(3) {
+		s.beForgotten()
 	} else {
 		s.tell("wait until the server hangs up")
 		s.server.hangUp()
 	}
 	s.server.slow = false
 	s.listen()
+}
+
+func (s *story) beForgotten() {
+	s.tell("wait until the server forgets the connection")
+	s.server.forget(s.t)
 }
 
 // attempt repeats a forbidden hello in new disguises, as long as nobody answers it.
