@@ -27,9 +27,10 @@ func (d *demo) serverNames(m *machine, id string) {
 const oldestKernel = "6.1"
 
 // hostileGuest runs tests/node/hostile against the running mknetd. There is time for few stories, so
-// these include two that get past release 0.4 on this kernel: 753 and 961.
+// these include two that get past release 0.4 on this kernel: 753 and 961. About a third of the
+// hoarders get past release 0.5.
 func (d *demo) hostileGuest() {
 	d.chapter("A hostile guest")
 	d.do(d.primary, "kill $dns $https; wait $dns $https; true") // it brings its own servers
-	d.step("no story gets past the guards", d.primary, "MKNET_REQUIRE=all MKNET_PROGRAMS=$(dirname $(command -v mknetd)) MKNET_SEED=720 MKNET_STORIES=250 hostile.test -in-demo -test.v -test.run 'TestHostileGuest$'", prints("--- PASS: TestHostileGuest "))
+	d.step("no story gets past the guards", d.primary, "MKNET_REQUIRE=all MKNET_PROGRAMS=$(dirname $(command -v mknetd)) MKNET_SEED=720 MKNET_STORIES=250 MKNET_HOARDERS=30 hostile.test -in-demo -test.v -test.run 'TestHostileGuest$'", prints("--- PASS: TestHostileGuest "))
 }
