@@ -93,12 +93,12 @@ func OpenAs(user syscall.Credential, path string, flag int) (*os.File, error) {
 	err = worker.Start()
 	theirs.Close()
 	if err != nil {
-		opener.conn.Close()
+		_ = opener.conn.Close() // nothing was written
 		return nil, fmt.Errorf("open %s as user %d: %w", path, user.Uid, err)
 	}
 	file, err := opener.open(path, flag)
-	opener.conn.Close()
-	_ = worker.Wait() // its reply counts
+	_ = opener.conn.Close() // ends the worker
+	_ = worker.Wait()       // its reply counts
 	return file, err
 }
 
