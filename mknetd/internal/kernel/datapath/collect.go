@@ -148,7 +148,8 @@ func (p *PolicyMaps) collectAt(now uint64) (Collected, error) {
 		return out, fmt.Errorf("collect flows beyond the shares: %w", err)
 	}
 	p.rate(used, &out)
-	err = errors.Join(p.makeRoom(used), p.collectHandshakes(now, alive, used), p.collectCookies(now, used), p.settle(used))
+	err = errors.Join(p.makeRoom(used), p.collectHandshakes(now, alive, used), p.collectCookies(now, used))
+	err = errors.Join(err, p.settle(used))
 	out.Took = time.Since(begin)
 	return out, err
 }
