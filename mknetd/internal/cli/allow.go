@@ -30,6 +30,7 @@ const targetHelp = `A LIST has entries, separated by commas, spaces or lines:
   db.example.org/private   the name may have a private address
   https://example.org      the site and port of a URL
   192.0.2.0/24:5432        an address or a network; IPv6 is '[2001:db8::1]:5432'
+  localhost:5432           this TCP port of the host, for run and child run
 `
 
 const privateHelp = "the domains may have private addresses, too"
@@ -50,6 +51,9 @@ func (p *Program) policyAllow() *cobra.Command {
 		Long:  allowHelp + targetHelp + exitHelp,
 		Args:  cobra.MinimumNArgs(1),
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
+		if err := checkNoFile(args[1:]); err != nil {
+			return fmt.Errorf("%w, or use -f", err)
+		}
 		change, err := f.read(cmd, args[1:])
 		if err != nil {
 			return err
@@ -124,7 +128,7 @@ func (p *Program) rulesForJob(ep endpoint.Endpoint, rules []policy.GroupEgress) 
 	}
 	expanded, warnings := withHostsFile(rules)
 	held := allowlist.Grants(spec.Egress...)
-	if err := checkNotDenied(held, allowlist.Grants(rules...)); err != nil {
+	if err := checkNotDenied(denylist.In(spec), allowlist.Grants(rules...)); err != nil {
 		return nil, err
 	}
 	for _, g := range allowlist.Grants(expanded...) {
@@ -141,13 +145,10 @@ func (p *Program) rulesForJob(ep endpoint.Endpoint, rules []policy.GroupEgress) 
 }
 
 // checkNotDenied refuses a name that --deny has given a dead address, which overrules each new rule.
-func checkNotDenied(held, wanted []allowlist.Grant) error {
-	for _, denied := range held {
-		matches := func(g allowlist.Grant) bool {
-			return g.Peer.Domain != "" && policy.MatchDomain(denied.Peer.Domain, g.Peer.Domain)
-		}
-		if denied.Peer.Address == denylist.Nowhere && slices.ContainsFunc(wanted, matches) {
-			return fmt.Errorf("the job was started with --deny %s, which holds until it ends", denied.Peer.Domain)
+func checkNotDenied(denied denylist.List, wanted []allowlist.Grant) error {
+	for _, g := range wanted {
+		if denied.HasName(g.Peer.Domain) {
+			return fmt.Errorf("the job was started with --deny %s, which holds until it ends", g.Peer.Domain)
 		}
 	}
 	return nil

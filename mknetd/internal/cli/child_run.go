@@ -54,7 +54,7 @@ type childFlags struct {
 func (p *Program) childRunCommand() *cobra.Command {
 	var f childFlags
 	cmd := &cobra.Command{
-		Use:   "run NAME (--agent URL | --kerf) [--allow LIST]... -- LAUNCHER [ARGUMENT]...",
+		Use:   "run NAME (--agent URL | --kerf) [--allow LIST]... [flags] -- LAUNCHER [ARGUMENT]...",
 		Short: "start a child kernel that reaches only some domain names",
 		Long:  childRunHelp,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -89,7 +89,7 @@ func (p *Program) runChild(cmd *cobra.Command, f *childFlags, args []string) (in
 	if err != nil {
 		return 0, err
 	}
-	if err := f.check(); err != nil {
+	if err := errors.Join(checkFlagValues(cmd.Flags()), f.check()); err != nil {
 		return 0, err
 	}
 	if os.Geteuid() != 0 {

@@ -86,8 +86,8 @@ func (f *flowFlags) parse(args []string) (err error) {
 	switch {
 	case f.req.Endpoint == "" && (f.suggest || len(args) > 0):
 		return errors.New("the name of an endpoint is needed (see mknetd endpoints)")
-	case f.suggest && (f.req.Wait || f.form.isData() || f.req.Verdict != ""):
-		return errors.New("--suggest does not go with --follow, --output or --verdict")
+	case f.suggest && (f.req.Wait || f.form == "json" || f.req.Verdict != ""):
+		return errors.New("--suggest does not go with --follow, --output json or --verdict")
 	case f.summary && (f.req.Wait || f.suggest):
 		return errors.New("--summary does not go with --follow or --suggest")
 	case f.denied && !f.suggest:

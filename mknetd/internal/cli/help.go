@@ -38,14 +38,16 @@ var overview = []struct {
 
 // otherWords are the words that other tools have for a command.
 var otherWords = map[string][]string{
-	"endpoints":   {"ps", "ls", "list", "inspect", "status"},
-	"doctor":      {"status"},
-	"flows":       {"log", "logs"},
-	"top":         {"stats"},
-	"run":         {"exec"},
-	"serve":       {"start", "daemon"},
-	"policy get":  {"ls"},
-	"policy show": {"ls"},
+	"endpoints":     {"ps", "ls", "list", "inspect", "status"},
+	"doctor":        {"status"},
+	"flows":         {"log", "logs"},
+	"top":           {"stats"},
+	"run":           {"exec"},
+	"serve":         {"start", "daemon"},
+	"policy":        {"allow", "revoke"},
+	"policy revoke": {"deny", "disallow", "block"},
+	"policy get":    {"ls"},
+	"policy show":   {"ls"},
 }
 
 func commandAt(root *cobra.Command, path string) *cobra.Command {

@@ -55,7 +55,9 @@ type runFlags struct {
 func (p *Program) runCommand() *cobra.Command {
 	var f runFlags
 	cmd := &cobra.Command{
-		Use: "run [--allow LIST]... -- COMMAND [ARGUMENT]...", Short: "run a command that reaches only some domain names", Long: runHelp,
+		Use:   "run [--allow LIST]... [flags] -- COMMAND [ARGUMENT]...",
+		Short: "run a command that reaches only some domain names",
+		Long:  runHelp,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			status, err := p.run(cmd, &f, args)
 			if err != nil {
@@ -100,6 +102,9 @@ type runJob struct {
 var errNoCommand = errors.New("name a command: mknetd run --allow example.org -- curl https://example.org")
 
 func (p *Program) run(cmd *cobra.Command, f *runFlags, args []string) (status int, err error) {
+	if err := checkFlagValues(cmd.Flags()); err != nil {
+		return 0, err
+	}
 	if os.Geteuid() != 0 {
 		if err := f.checkEarly(args); err != nil {
 			return 0, err
@@ -138,7 +143,9 @@ func (p *Program) runAsRoot(cmd *cobra.Command, j *runJob) (int, error) {
 	}
 	status, err := p.confine(cmd.Context(), c, j)
 	hasFailed := status != 0 && status != statusDenied && !j.signals.Seen()
-	if hasFailed && j.command.Strict != nil {
+	if text := strayWord(j.command.Args); status == enclosure.StatusNotFound && text != "" {
+		fmt.Fprintln(p.Stderr, "mknetd: note:", text)
+	} else if hasFailed && j.command.Strict != nil {
 		fmt.Fprintln(p.Stderr, "mknetd: note:", strictNote(j.command.Strict))
 	}
 	return status, err

@@ -20,11 +20,7 @@ const callerFlag = "caller"
 func runBySudo(flags *pflag.FlagSet, command []string) (int, error) {
 	var args []string
 	flags.Visit(func(f *pflag.Flag) {
-		values := []string{f.Value.String()}
-		if list, ok := f.Value.(pflag.SliceValue); ok {
-			values = list.GetSlice()
-		}
-		for _, value := range values {
+		for _, value := range valuesOf(f) {
 			args = append(args, "--"+f.Name+"="+value)
 		}
 	})

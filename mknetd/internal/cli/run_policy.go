@@ -108,8 +108,11 @@ func (f policyFlags) policy(open opener) (sum runPolicy, err error) {
 		return sum, err
 	}
 	sum.deny, err = denylist.Parse(f.deny...)
-	if err != nil {
+	if err := cmp.Or(err, checkNoFile(f.deny)); err != nil {
 		return sum, fmt.Errorf("--deny %w", err)
+	}
+	if err := checkNoFile(f.allow); err != nil { // released scripts keep running
+		sum.warnings = append(sum.warnings, fmt.Sprint("--allow ", err, ", or use -f"))
 	}
 	if open != nil {
 		if err := sum.addFiles(o, open, f); err != nil {

@@ -7,7 +7,9 @@ import (
 	"io"
 	"net/netip"
 
+	"mknet/mknetd/internal/flows/report"
 	"mknet/mknetd/internal/flows/suggest"
+	"mknet/mknetd/internal/policy/denylist"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
@@ -20,6 +22,11 @@ func (p *Program) suggestPolicy(
 	flows, err := allFlows(ctx, c, req)
 	if err != nil {
 		return err
+	}
+	found, _ := c.FindEndpoints(ctx, req.Endpoint) // its records outlast it
+	if len(found) == 1 {
+		spec, _ := ownSpec(found[0]) // mknetd has checked it
+		o.Ignore = report.Job{Deny: denylist.In(spec)}.IsKnown
 	}
 	return p.printSuggestion(ctx, c, flows, o)
 }

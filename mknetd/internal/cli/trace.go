@@ -28,7 +28,8 @@ container ID, or the beginning of a generation. TO may also be an entry of a lis
 domain name, which means port 443, a URL, NAME:PORT/udp, NAME/icmp or localhost:PORT.
 An address or an endpoint without a port gets a ping. If the rules of FROM list a name,
 mknetd first sends a DNS query from FROM. If replicas share a name, each is traced, up
-to 16 packets. The packet is IPv6 if an address is, or with -6.
+to 16 packets. The packet is IPv6 if an address is, or with -6. It counts as a flow of
+FROM, also for a job's --fail-on-denial and learning.
 
   mknetd trace agent example.org
   mknetd trace web 10.66.0.3:5432

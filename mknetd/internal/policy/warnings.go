@@ -162,7 +162,7 @@ func (n *Node) missingResolver(egress ...spec.Rules) []string {
 	if err == nil {
 		_ = conn.Close() // nothing was written
 	} else if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ECONNREFUSED) {
-		return []string{"the resolver does not run, so no domain name resolves or opens: run `systemctl start mknetd-names`, or `mknetd names`"}
+		return []string{"the resolver does not run, so no domain name resolves or opens: run `systemctl start mknetd-names`, or `mknetd names`, as root"}
 	}
 	return nil
 }

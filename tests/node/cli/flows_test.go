@@ -46,7 +46,7 @@ func TestFlowsRefusesWrongFlags(t *testing.T) {
 		"--since yesterday":  "must be like 10m",
 		"--peer example.org": "use --name",
 		"--port 0":           "from 1 to 65535",
-		"-o yaml":            "table or json",
+		"-o xml":             "yaml",
 	} {
 		cmd := exec.Command(netlab.Program(t, "mknetd"), strings.Fields("flows "+args)...)
 		if out, _ := cmd.CombinedOutput(); !strings.Contains(string(out), want) || cmd.ProcessState.ExitCode() != 2 {

@@ -69,6 +69,7 @@ func (d desk) testOtherCommands(t *testing.T) {
 		{"flows", ticket + "mknetd flows job", 0, ""},
 		{"policy allow", ticket + "mknetd policy allow job -f <(echo b.example.com) https://u:s3cret@d.example.com", 0, "changed"},
 		{"root's file", ticket + "mknetd policy allow job -f ../roots", 2, "permission denied"},
+		{"a file for a name", ticket + "mknetd policy allow job list.txt", 2, "or use -f"},
 		{"no password", "mknetd flows", 3, "flows needs root"},
 		{"completion does not ask", "mknetd __complete endpoints '' |& grep -c sudo", 1, "0"},
 		{"not from inside", ticket + "mknetd run mknetd policy allow job c.example.com", 3, "start it outside"},
@@ -84,6 +85,9 @@ func (d desk) testOtherCommands(t *testing.T) {
 	keys("mknetd top\n", "password for dev")
 	keys("sesame\n", "NAME")
 	keys("q", "outer:")
+	keys("set -b; mknetd run tool &\n", "type fg.*Stopped")
+	keys("fg\n", "password for dev")
+	keys("sesame\n", "my own.*outer:")
 }
 
 // The sysctl belongs to the private host. Unlike a file, it asks for the effective user.

@@ -57,6 +57,7 @@ func (r *Running) Text() string {
 	job.RefusedPorts = job.RefusedPorts[:min(len(job.RefusedPorts), maxCures)]
 	ports := job.missedPorts()
 	job.RefusedPorts = nil // their hint has a flag for the next run
+	job.Flows = withoutCured(job.Flows)
 	report := Of(job)
 	shown := r.latestFirst(report.Denied)[:min(len(report.Denied), maxRunningRows)]
 
@@ -78,10 +79,29 @@ func (r *Running) Text() string {
 		fmt.Fprintf(&b, "\nThis command has a localhost of its own, without a server at %s.\n", strings.Join(ports, ", "))
 		fmt.Fprintf(&b, "If you need a server of the host, %s", r.cure(ports))
 	}
-	if len(shown) == 0 && len(ports) == 0 {
+	if len(report.Known) > 0 {
+		known := report.Known[:min(len(report.Known), maxRunningRows)]
+		fmt.Fprintf(&b, "\nYour user has closed these on purpose:\n%s", table(known))
+	} else if len(shown) == 0 && len(ports) == 0 {
 		fmt.Fprintln(&b, "There are no denials so far.")
 	}
 	return b.String()
+}
+
+// withoutCured drops a denial if the same lookup or connection was allowed later.
+func withoutCured(flows []api.Flow) (kept []api.Flow) {
+	allowedLater := map[string]bool{}
+	for _, f := range slices.Backward(flows) {
+		kind := fmt.Sprintln(f.Direction, f.Name, f.Peer, f.Protocol, f.Port, f.QueryType, f.TLS)
+		if f.Verdict == api.FlowAllowed {
+			allowedLater[kind] = true
+		}
+		if f.Verdict != api.FlowDenied || !allowedLater[kind] {
+			kept = append(kept, f)
+		}
+	}
+	slices.Reverse(kept)
+	return kept
 }
 
 func (r *Running) cure(entries []string) string {

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"mknet/mknetd/internal/policy/denylist"
 	"mknet/spec/api"
 )
 
@@ -33,5 +34,22 @@ func TestRunningUnderAFlood(t *testing.T) {
 	}
 	if len(text) > 8<<10 || len(r.Flows) > keptFlows {
 		t.Errorf("%d bytes of text, from %d records", len(text), len(r.Flows))
+	}
+}
+
+func TestRunningAsksOnlyForWhatIsMissing(t *testing.T) {
+	deny, err := denylist.Parse("known.example.org")
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := Running{Job: Job{Name: "agent", Deny: deny}}
+	for _, step := range [][2]string{
+		{api.FlowDenied, "cured"}, {api.FlowAllowed, "cured"}, {api.FlowAllowed, "revoked"}, {api.FlowDenied, "revoked"}, {api.FlowDenied, "known"},
+	} {
+		r.Add([]api.Flow{{Verdict: step[0], Direction: "egress", Protocol: api.FlowDNS, QueryType: "A", Name: step[1] + ".example.org"}})
+	}
+	missing, known, _ := strings.Cut(r.Text(), "on purpose")
+	if !strings.Contains(missing, "allow agent revoked.example.org\n") || !strings.Contains(known, "known.example.org") {
+		t.Error(r.Text())
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -28,6 +29,7 @@ func attempts() []attempt {
 		silent = []string{"-n"}
 	}
 	if hasTerminal() {
+		warnInBackground(asking)
 		return []attempt{{flags: asking}}
 	}
 
@@ -41,6 +43,20 @@ func attempts() []attempt {
 		asking = append(asking, "-A")
 	}
 	return append(list, attempt{flags: asking})
+}
+
+// warnInBackground explains why the shell is about to report a stopped job.
+func warnInBackground(flags []string) {
+	self, err := procfs.Self()
+	if err != nil {
+		return
+	}
+	if stat, err := self.Stat(); err != nil || stat.TPGID == stat.PGRP {
+		return
+	}
+	if exec.Command("sudo", append([]string{"-n", "-v"}, flags...)...).Run() != nil {
+		fmt.Fprintln(os.Stderr, "mknetd: sudo cannot ask for a password in the background. If this job stops, type fg")
+	}
 }
 
 func hasTerminal() bool { return terminalOf(os.Getpid()) != 0 }

@@ -12,6 +12,8 @@ import (
 var (
 	// policyKey matches a key of a policy in YAML or JSON, or an empty object. "ingress:80" is an entry.
 	policyKey = regexp.MustCompile(`(?i)(^|[\s{,"'])((e|in)gres\w*|kind|apiVersion)["']?\s*:([^\d*]|$)|^\s*\{\s*\}`)
+	// fenceLine matches the lines around an array that was copied from Markdown.
+	fenceLine = regexp.MustCompile("(?m)^```(json|yaml)?$")
 	// bracketedAddress matches a text that begins with an IPv6 address, and so is no array.
 	bracketedAddress = regexp.MustCompile(`^\[([[:xdigit:]]*:[[:xdigit:]]*:|[\d./]+\])`)
 )
@@ -30,7 +32,7 @@ func IsEmpty(file []byte) bool {
 
 // plainText returns a list without its comments, and without the brackets of an array.
 func plainText(text string) string {
-	text = textfile.Decode([]byte(text))
+	text = fenceLine.ReplaceAllString(textfile.Decode([]byte(text)), "")
 	var array []string // programs and templates write JSON into annotations and labels
 	if json.Unmarshal([]byte(text), &array) == nil && array != nil {
 		return withoutComments(strings.Join(array, "\n"))

@@ -45,6 +45,17 @@ func Parse(texts ...string) (List, error) {
 	return l, nil
 }
 
+// In returns the names that CloseNames has closed in a policy.
+func In(spec policy.SecurityGroupSpec) List {
+	var l List
+	for _, g := range allowlist.Grants(spec.Egress...) {
+		if g.Peer.Address == Nowhere {
+			l.names = append(l.names, g.Peer.Domain)
+		}
+	}
+	return l
+}
+
 // HasName reports whether a name is denied on all ports.
 func (l List) HasName(name string) bool {
 	return slices.ContainsFunc(l.names, func(pattern string) bool { return includes(pattern, name) })

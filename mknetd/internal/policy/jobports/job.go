@@ -127,7 +127,7 @@ func withCure(err error) error {
 	case !ok || !errors.Is(err, syscall.EADDRINUSE):
 		return err
 	case failed.Port.Published:
-		return fmt.Errorf("%w\n  -> choose another port of the host: -p HOSTPORT:PORT", err)
+		return fmt.Errorf("%w; choose another port of the host: -p HOSTPORT:PORT", err)
 	}
 	return fmt.Errorf("localhost:%d: the command itself uses this port of its own localhost", failed.Port.Inside)
 }
