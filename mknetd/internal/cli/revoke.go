@@ -21,7 +21,8 @@ const revokeHelp = `Revoke is the inverse of allow, and also takes the entries o
 
 Open connections end, and the addresses that a name has opened close. Without its last
 entry, the endpoint reaches nothing. If an entry is not in the policy, or a wildcard or
-a SecurityGroup would keep it open, revoke fails and changes nothing.
+a SecurityGroup would keep it open, revoke fails and changes nothing. A job's
+wildcard takes the names of /etc/hosts that it matches with it.
 
 `
 

@@ -141,8 +141,11 @@ func (f policyFlags) policy(open opener) (sum runPolicy, err error) {
 	spec, warnings := allowlist.WithHosts(sum.spec, string(hosts))
 	sum.spec = spec
 	sum.warnings = append(sum.warnings, warnings...)
-	if err := sum.deny.CheckServices(spec); err != nil {
+	if err := cmp.Or(sum.deny.CheckServices(spec), sum.deny.CheckHostPorts(sum.hostPorts)); err != nil {
 		return sum, fmt.Errorf("--deny %w", err)
+	}
+	if f.audit {
+		sum.spec = allowlist.WithLookups(sum.spec, string(hosts))
 	}
 	return sum, nil
 }
@@ -229,8 +232,9 @@ func (s *runPolicy) addFile(o allowlist.Options, text []byte) error {
 	return nil
 }
 
-// policyLine matches a line that is indented, has a brace or a key, or may be a key that lacks its colon.
-var policyLine = regexp.MustCompile(`^\s|[{}]|:(\s|$)|^[^.:]*$`)
+// policyLine matches a line that is indented, continues a list of rules, has a brace or a key, or may
+// be a key that lacks its colon.
+var policyLine = regexp.MustCompile(`^-?\s|[{}]|:(\s|$)|^[^.:]*$`)
 
 // cutEntries separates a policy from entries that a user has appended to it. They keep their line numbers.
 func cutEntries(text string) (document, entries string) {

@@ -17,6 +17,7 @@ import (
 func TestRunAsYourself(t *testing.T) {
 	d := newDesk(t)
 	netlab.Must(t, os.WriteFile(d.Dir+"/roots", []byte("a.example.com\n"), 0o660))
+	netlab.Shell(t, "echo "+netlab.InternetAddr+" own.test >> /etc/hosts")
 	d.play(t, []scene{
 		{"the same surroundings", `umask 7; ulimit -Sn 777; export ODD=$'\xff\n' HOME=/tmp; s='env -u _ -u SHLVL -u MKNET_DENIALS | sort; id; pwd; umask; ulimit -n; tool'; diff <(sh -c "$s") <(mknetd run sh -c "$s")`, 0, ""},
 		{"a relative PATH", "PATH=bin:/usr/local/bin:/usr/bin mknetd run tool", 0, "my own"},
@@ -36,6 +37,15 @@ func TestRunAsYourself(t *testing.T) {
 		{"a file for a list", "mknetd run --deny known.txt true", 125, "$(cat known.txt)"},
 		{"a list without quotes", "mknetd run --allow a.example.com b.example.com -- true", 127, "into quotes"},
 		{"an array in a fence", "mknetd run -f <(printf '```json\n[\"a.example.com\"]\n```') curl -sS https://a.example.com", 0, "this is a."},
+		{"a slip in a policy", `mknetd run -f <(printf 'ingress:\n- protocol: tcp\n- 0.0.0.0/0') true`, 125, "ingress[1]"},
+		{"a list without names", "mknetd run --allow 192.0.2.1 curl -s https://a.example.com", 6, "Allow the name"},
+		{"a known port", `echo "<$(mknetd run --deny localhost:5432 curl -s localhost:5432 2>&1)>"`, 0, "<>"},
+		{"audit and /etc/hosts", "mknetd run --audit curl -sk https://own.test", 0, "--allow own.test"},
+		{"audit without a name", "mknetd run --audit --allow own.test curl -sk https://{own.test," + netlab.InternetAddr + "}", 0, "own.test:443/tcp"},
+		{"a suggestion under --deny", `mknetd run --name job --allow '*' --deny b.example.com sh -c '
+			curl -s https://b.example.com https://a.example.com > page; until [ -e seen ]; do sleep 0.02; done' &
+			until [ -s page ]; do sleep 0.02; done; mknetd flows job --suggest -o yaml > wanted; touch seen; wait
+			grep a.example wanted && ! grep b.example wanted`, 0, ""},
 		{"an empty list", "mknetd run -f <(echo '# none yet') true", 125, "has no entry"},
 		{"reading root's file", "mknetd run -f ../roots true", 125, "permission denied"},
 		{"writing root's file", "ln -s ../roots link; mknetd run --report link true || sudo mknetd run --report link true", 125, "permission denied"},

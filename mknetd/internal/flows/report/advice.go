@@ -105,6 +105,8 @@ func (a *Adviser) Cure(l summary.Line) (allowlist.Need, bool) {
 		a.hint("mknet cannot check the TLS server name towards %s: the command has changed its hello, or this host redirects the connection", who)
 	case f.Protocol == api.FlowDNS:
 		return a.cureOfQuery(f)
+	case f.Port == 53 && f.Name == "" && a.Name != "": // a pod may well need its cluster's DNS
+		a.hint("the list has no name, so all lookups fail. Allow the name that the command needs: port 53 would let every query out")
 	default:
 		return a.cureOfFlow(f), true
 	}
@@ -127,6 +129,9 @@ func (a *Adviser) cureOfQuery(f api.Flow) (allowlist.Need, bool) {
 func (a *Adviser) cureOfFlow(f api.Flow) allowlist.Need {
 	protocol, _ := policy.ParseProtocol(f.Protocol)
 	peer := policy.Peer{Domain: f.Name, Private: f.Private}
+	// The note of audit replaces the cause. If a tls rule has this name, the hello has lacked it.
+	checked := allowlist.Need{Peer: peer, Protocol: policy.TLS, Port: f.Port}
+	lacksName := f.Note == api.FlowAudited && protocol == policy.TCP && !a.Learns && checked.MetBy(a.Spec.Egress)
 	switch {
 	case f.Name == "":
 		peer = policy.Peer{CIDR: netip.PrefixFrom(f.Peer, f.Peer.BitLen())}
@@ -134,7 +139,7 @@ func (a *Adviser) cureOfFlow(f api.Flow) allowlist.Need {
 			a.hint("the command has sent no TLS server name to %s. Allowing that address opens all its sites", f.Peer)
 			protocol = policy.TCP
 		}
-	case f.Note == api.FlowNotTLS || f.Note == api.FlowNoName:
+	case f.Note == api.FlowNotTLS || f.Note == api.FlowNoName || lacksName:
 		a.hint("the command has sent no TLS server name to %s. /tcp allows that, but also opens other sites at that address", f.Name)
 		protocol = policy.TCP
 	case f.Protocol == api.FlowTLS, summary.IsQUIC(f), protocol == policy.TCP && f.Port == 443:

@@ -21,6 +21,9 @@ func (j Job) IsKnown(f api.Flow) bool {
 			return j.Deny.Has(allowlist.Lookup(name))
 		})
 	}
+	if j.isToLocalhost(f) && j.Deny.HasHostPort(f.Port) {
+		return true
+	}
 	protocol, _ := policy.ParseProtocol(f.Protocol)
 	denies := func(peer policy.Peer) bool {
 		return j.Deny.Has(allowlist.Need{Peer: peer, Protocol: protocol, Port: f.Port})

@@ -13,7 +13,8 @@ func (j Job) curablePorts() []uint16 {
 	if slices.ContainsFunc(j.Proxies, Proxy.isLocal) {
 		return nil
 	}
-	return slices.Compact(slices.Sorted(slices.Values(j.RefusedPorts)))
+	ports := slices.Compact(slices.Sorted(slices.Values(j.RefusedPorts)))
+	return slices.DeleteFunc(ports, j.Deny.HasHostPort)
 }
 
 // missedPorts returns the entries for curablePorts.
@@ -33,7 +34,7 @@ func (j Job) NeededPorts(further ...uint16) []uint16 {
 		}
 	}
 	for _, f := range j.Flows {
-		if j.isToLocalhost(f) {
+		if j.isToLocalhost(f) && !j.IsKnown(f) {
 			ports = append(ports, f.Port)
 		}
 	}

@@ -30,7 +30,7 @@ const (
 	minPause    = 10 * time.Millisecond
 	maxPause    = 2 * time.Second
 
-	// A lease fails each open with O_NONBLOCK. After such a failure, the file has no lease for
+	// A lease fails each open with O_NONBLOCK. After two such failures, the file has no lease for
 	// pollTime. Without a lease, also if the host has turned them off, a timer renews the text.
 	pollTime   = time.Minute
 	pollPeriod = 200 * time.Millisecond
@@ -45,6 +45,7 @@ type File struct {
 	text      string
 	leased    *os.File // nil while the timer renews the text
 	pollUntil time.Time
+	missed    bool // the last reader has not waited
 
 	opens  chan os.Signal
 	stop   context.CancelFunc
@@ -120,7 +121,10 @@ func (f *File) renew(ctx context.Context) {
 	}
 	_ = overwrite(f.leased, f.text)
 	// The kernel grants a lease only if no other process opens the file. So the reader has not waited.
-	if err := lease(opened); err == nil {
+	// Once is no proof of O_NONBLOCK, because a signal also makes an open begin again.
+	missedBefore := f.missed
+	f.missed = lease(opened) == nil
+	if f.missed && missedBefore {
 		f.pollUntil = time.Now().Add(pollTime)
 		f.leased.Close()
 		f.leased = nil

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -34,9 +35,16 @@ func start(t *testing.T) (path string, events, calls *atomic.Int64) {
 
 func TestEachReaderGetsAWholeAndFreshText(t *testing.T) {
 	path, events, calls := start(t)
-	slow, err := os.Open(path)
+	// The readers are other processes, because our own SIGIO would interrupt their opens.
+	holder := exec.Command("sh", "-c", `exec 3<"$0"; echo; read line; cat <&3`, path)
+	goOn, err := holder.StdinPipe()
 	netlab.Must(t, err)
-	defer slow.Close()
+	slow, err := holder.StdoutPipe()
+	netlab.Must(t, err)
+	netlab.Must(t, holder.Start())
+	defer func() { netlab.Must(t, holder.Wait()) }()
+	_, err = slow.Read(make([]byte, 1))
+	netlab.Must(t, err)
 	if calls.Load() != 1 {
 		t.Errorf("%d texts for one reader", calls.Load())
 	}
@@ -45,7 +53,7 @@ func TestEachReaderGetsAWholeAndFreshText(t *testing.T) {
 		readers.Go(func() {
 			for range 20 {
 				before := events.Add(1)
-				text, err := os.ReadFile(path)
+				text, err := exec.Command("cat", path).Output()
 				var got int64
 				_, _ = fmt.Sscan(string(text), &got)
 				if err != nil || got < before || string(text) != textOf(got) {
@@ -55,6 +63,7 @@ func TestEachReaderGetsAWholeAndFreshText(t *testing.T) {
 		})
 	}
 	readers.Wait()
+	goOn.Close()
 	if text, err := io.ReadAll(slow); err != nil || string(text) != textOf(0) {
 		t.Errorf("the slow reader has got %.20q, %v", text, err)
 	}

@@ -50,6 +50,24 @@ func WithHosts(spec policy.SecurityGroupSpec, file string) (_ policy.SecurityGro
 	return spec.Allowing(more...), fewWarnings(warnings)
 }
 
+// WithLookups makes the other names of a hosts file resolve too, for a policy that only audits.
+func WithLookups(spec policy.SecurityGroupSpec, file string) policy.SecurityGroupSpec {
+	hosts := readHosts(file)
+	dropChosen(hosts, spec)
+	reachable, _ := byWildcard(hosts)
+	names := reachable["*"]
+	var lookups []policy.GroupEgress
+	for _, name := range names[:min(len(names), maxHosts)] {
+		need := Lookup(name)
+		lookups = append(lookups, policy.GroupEgress{
+			To:       []policy.Peer{{Domain: name, Address: hosts[name], Private: true}},
+			Protocol: need.Protocol,
+			Ports:    []policy.PortRange{{From: need.Port, To: need.Port}},
+		})
+	}
+	return spec.Allowing(lookups...)
+}
+
 // dropChosen removes the names for which the policy has an address, because the user's own choice counts more.
 func dropChosen(hosts map[string]netip.Addr, spec policy.SecurityGroupSpec) {
 	chosen := map[string]bool{}

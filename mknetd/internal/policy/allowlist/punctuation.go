@@ -48,14 +48,14 @@ func doubtOf(words, rest []word, afterEntry bool) error {
 }
 
 // doubtStars finds bullets that stand alone: an empty one, or those of a list that was split into its words.
-func doubtStars(items []item, starIsBullet bool) {
+func doubtStars(items []item, hasBullets bool) {
 	var stars []*item
 	for i := range items {
 		if items[i].bareStar {
 			stars = append(stars, &items[i])
 		}
 	}
-	if starIsBullet || (len(stars) > 1 && len(stars) < len(items)) {
+	if hasBullets || (len(stars) > 1 && len(stars) < len(items)) {
 		for _, star := range stars {
 			star.doubt = errStar
 		}

@@ -111,7 +111,7 @@ func wantRefusal(t *testing.T, o Options, cause string, texts ...string) {
 
 func TestRefusalsNameTheTrueCause(t *testing.T) {
 	for cause, texts := range map[string][]string{
-		"would open every site": {"a.test *", "* a.test\n*", "*,a.test,*,b.test"},
+		"would open every site": {"a.test *", "- a.test\n*", "1. a.test\n* # old", "* a.test\n*", "*,a.test,*,b.test"},
 		"heading or a key":      {"Postgres:\na.test", "a.test\nTODO: more", "allowed-endpoints: >\n a.test:443", `{"allowed": ["a.test"]}`},
 		"comment":               {"a.test ; b.test", "/* a.test */", "<!-- a.test -->", "a.test#x", "a.test (old)", "a.test - b.test"},
 		"prose":                 {"a.test for packages", "Allowed sites\na.test"},

@@ -73,7 +73,7 @@ func scan(texts []string, maxEntries int) ([]item, error) {
 	if s.bullets["+"] && s.bullets["-"] {
 		return nil, errors.New("lines begin with both '+' and '-', as in a diff: keep only the entries to allow")
 	}
-	doubtStars(s.items, s.bullets["*"])
+	doubtStars(s.items, s.bullets["*"] || (len(s.bullets) > 0 && len(s.items) > 1))
 	return s.items, nil
 }
 

@@ -19,24 +19,26 @@ var Nowhere = netip.MustParseAddr("100::1")
 
 // List has denied entries. Its zero value has none.
 type List struct {
-	names    []string             // patterns that are denied on all ports
-	services []policy.GroupEgress // the other entries, each with one peer
+	names     []string             // patterns that are denied on all ports
+	services  []policy.GroupEgress // the other entries, each with one peer
+	hostPorts []uint16
 }
 
-// Parse reads the entries of a list. A name without a port stands for all its ports.
+// Parse reads the entries of a list. A name or address without a port stands for all its ports.
 func Parse(texts ...string) (List, error) {
 	parsed, err := allowlist.Parse(allowlist.Options{Host: true, Private: true, Idle: true}, texts...)
 	if err != nil {
 		return List{}, err
 	}
-	if len(parsed.HostPorts) > 0 {
-		return List{}, errors.New("localhost: its ports are closed unless you allow them, and never count as denials")
-	}
-	var l List
+	l := List{hostPorts: parsed.HostPorts}
 	for _, rule := range parsed.Rules {
-		if rule.Protocol == policy.TLS && slices.Equal(rule.Ports, []policy.PortRange{{From: 443, To: 443}}) {
+		hasUsualPort := slices.Equal(rule.Ports, []policy.PortRange{{From: 443, To: 443}})
+		switch {
+		case hasUsualPort && rule.Protocol == policy.TLS:
 			l.names = append(l.names, rule.To[0].Domain)
-		} else {
+		case hasUsualPort && rule.Protocol == policy.TCP && rule.To[0].CIDR.IsValid():
+			l.services = append(l.services, policy.GroupEgress{To: rule.To, Protocol: policy.AnyProtocol})
+		default:
 			rule.Protocol = transport(rule.Protocol)
 			l.services = append(l.services, rule)
 		}
@@ -63,6 +65,17 @@ func (l List) HasName(name string) bool {
 
 // Has reports whether the list denies a need.
 func (l List) Has(n allowlist.Need) bool { return l.HasName(n.Peer.Domain) || n.MetBy(l.services) }
+
+// HasHostPort reports whether a port of localhost is denied.
+func (l List) HasHostPort(port uint16) bool { return slices.Contains(l.hostPorts, port) }
+
+// CheckHostPorts returns an error if one of the allowed ports of localhost is denied.
+func (l List) CheckHostPorts(allowed []uint16) error {
+	if i := slices.IndexFunc(allowed, l.HasHostPort); i >= 0 {
+		return fmt.Errorf("localhost:%d is also allowed: remove one of the two", allowed[i])
+	}
+	return nil
+}
 
 // CheckServices returns an error if the policy may open an entry with a port or an address.
 func (l List) CheckServices(spec policy.SecurityGroupSpec) error {
@@ -149,7 +162,8 @@ func mayOpen(allowed, denied policy.Peer) bool {
 }
 
 func sharePort(rule, denied policy.GroupEgress) bool {
-	if rule.Protocol != policy.AnyProtocol && transport(rule.Protocol) != denied.Protocol {
+	hasAll := rule.Protocol == policy.AnyProtocol || denied.Protocol == policy.AnyProtocol
+	if !hasAll && transport(rule.Protocol) != denied.Protocol {
 		return false
 	}
 	if len(rule.Ports) == 0 || len(denied.Ports) == 0 {

@@ -30,6 +30,7 @@ func TestAnEntryIsClosedOrRefused(t *testing.T) {
 		{"a.test", "192.0.2.1", policy.Reject, "a.test may open it"},
 		{"a.test/private", "10.0.0.1", policy.Reject, "may open it"},
 		{"192.0.2.0/24:22", "192.0.2.1:*", policy.Reject, "may open it"},
+		{"192.0.2.0/24:80", "192.0.2.1", policy.Reject, "may open it"},
 		{"", "192.0.2.1", policy.Audit, "allows all"},
 		{"", "b.test", policy.Allow, "sees no lookups"},
 		{"192.0.2.1:53/udp", "b.test", policy.Reject, "sees no lookups"},
