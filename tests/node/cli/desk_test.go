@@ -50,9 +50,13 @@ func (d desk) install(t *testing.T) {
 	}
 }
 
+// noRacePause saves the second for which a program with the race detector waits at its end.
+const noRacePause = "GORACE=atexit_sleep_ms=0"
+
 func (d desk) sudoers(t *testing.T, options, tags string) {
+	netlab.Must(t, os.WriteFile("/etc/sudo-variables", []byte(noRacePause+"\n"), 0o644))
 	text := fmt.Sprintf("Defaults !syslog, !lecture, logfile=%s/sudo.log, loglinelen=0, %s\n", d.Dir, options) +
-		"Defaults secure_path=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin\n" +
+		"Defaults env_file=/etc/sudo-variables, secure_path=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin\n" +
 		fmt.Sprintf("dev ALL=(ALL) %s ALL\n", tags)
 	netlab.Must(t, os.WriteFile("/etc/sudoers", []byte(text), 0o440))
 }
@@ -62,7 +66,7 @@ func (d desk) shell(t *testing.T, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(within(t), "bash", append([]string{"--norc", "--login"}, args...)...)
 	cmd.Cancel = func() error { return unix.Kill(-cmd.Process.Pid, unix.SIGKILL) } // its jobs hold the output
 	cmd.Dir = d.home
-	cmd.Env = []string{"HOME=" + d.home, "TERM=xterm", "CURL_CA_BUNDLE=" + d.Dir + "/site.crt"}
+	cmd.Env = []string{noRacePause, "HOME=" + d.home, "TERM=xterm", "CURL_CA_BUNDLE=" + d.Dir + "/site.crt"}
 	user := &syscall.Credential{Uid: devID, Gid: devID, Groups: []uint32{devGroup}}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: user}
 	return cmd
