@@ -2,6 +2,7 @@ package sites
 
 import (
 	"encoding/binary"
+	"errors"
 	"path/filepath"
 	"testing"
 	"time"
@@ -55,7 +56,9 @@ func editMaps(t *testing.T, pattern string, edit func(value []byte)) {
 		}
 		netlab.Must(t, entries.Err())
 		for key, value := range edited {
-			netlab.Must(t, m.Put([]byte(key), value))
+			if err := m.Update([]byte(key), value, ebpf.UpdateExist); !errors.Is(err, ebpf.ErrKeyNotExist) {
+				netlab.Must(t, err)
+			}
 		}
 	}
 }

@@ -104,6 +104,10 @@ func closePair(cookies []numbers) (behind numbers, ahead *numbers) {
 
 func (h *hoarder) play() {
 	h.meet(temper{cookies: h.partner != nil, retries: h.oneIn(4), resets: h.oneIn(2), echoes: h.oneIn(2)})
+	if h.port%2 == 0 { // Go's server also takes this version of a record
+		defer func(usual []byte) { h.evil = usual }(h.evil)
+		h.evil = slices.Concat([]byte{22, 2, 0}, h.evil[3:])
+	}
 	h.approach()
 	pick(h.dice, h.greet, h.greet, h.announceEarlyData)()
 	for range 3 {

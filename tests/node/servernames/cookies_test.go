@@ -11,6 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
+	"mknet/spec/fdpass"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/sites"
@@ -79,6 +82,39 @@ func (l *lab) quietEndings(t *testing.T) {
 	for name, w := range paused {
 		t.Run(name, func(t *testing.T) { sites.Carry(t, w.from, w.to, []byte("more")) })
 	}
+}
+
+// A client stops reading just at the gap of its cookie, and goes on after the guard has ended.
+func (l *lab) closedWindow(t *testing.T) {
+	hello := sites.Hello("ok.test")
+	client, server := sites.Connect(t, l.pod, sites.Address(netlab.IPv4, ""), l.raw)
+	sites.Carry(t, client, server, hello)
+	sites.Carry(t, server, client, sites.ServerHello)
+	const download = 8 << 20
+	netlab.Must(t, client.(*net.TCPConn).SetReadBuffer(64<<10))
+	go func() { _, _ = server.Write(make([]byte, download)) }() // the reader sees a failure
+
+	awaitServer := func(done func(*unix.TCPInfo) bool) (info *unix.TCPInfo) {
+		netlab.Eventually(t, node.Patience, func() error {
+			netlab.Must(t, fdpass.Control(server.(*net.TCPConn), func(fd int) (err error) {
+				info, err = unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
+				return err
+			}))
+			if !done(info) {
+				return fmt.Errorf("the server has %+v", info)
+			}
+			return nil
+		})
+		return info
+	}
+	closed := awaitServer(func(i *unix.TCPInfo) bool { return i.Snd_wnd == 0 && i.Backoff > 0 })
+	sites.Carry(t, client, server, make([]byte, int(closed.Bytes_acked)-len(hello)))
+	equal := awaitServer(func(*unix.TCPInfo) bool { return true })
+	awaitServer(func(i *unix.TCPInfo) bool { return i.Segs_in > equal.Segs_in }) // the reply to a probe
+	sites.ExpireCookies(t)
+	netlab.Must(t, client.SetDeadline(time.Now().Add(node.Patience)))
+	_, err := io.CopyN(io.Discard, client, download)
+	netlab.Must(t, err)
 }
 
 // closeHalf returns when the peer has acknowledged the FIN.

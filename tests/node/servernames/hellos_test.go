@@ -65,6 +65,7 @@ func TestServerNames(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) { netlab.EachFamily(t, c.test) })
 	}
 	t.Run("quiet endings", l.quietEndings)
+	t.Run("closed window", l.closedWindow)
 	t.Run("trace", l.trace)
 	t.Run("changes", func(t *testing.T) { netlab.EachFamily(t, l.changes) })
 	t.Run("audit", func(t *testing.T) { netlab.EachFamily(t, l.audit) })

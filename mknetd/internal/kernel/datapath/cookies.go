@@ -14,7 +14,10 @@ const cookies = uint32(bpf.ProgramPayerFlagCOOKIES)
 
 // The structs of bpf/tls_cookies.h. Times are in units of 2^30 ns.
 type (
-	cookieKey   struct{ Block, PeriodEnd uint32 }
+	cookieKey struct {
+		Block, PeriodEnd uint32
+		Server           [24]byte
+	}
 	cookieEntry struct {
 		Bits         uint64
 		Until, Payer uint32

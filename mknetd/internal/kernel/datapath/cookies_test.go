@@ -18,10 +18,11 @@ func TestCookiesHaveShares(t *testing.T) {
 		"at all {securityGroupRefs: [{name: all}], endpoints: [{name: ep0}, {name: ep1}]}"))
 	const busy, neighbour = 0, 1
 	seq := uint32(32)
+	port := uint16(443)
 	passing := func(ep, synACKs int) (passed int) {
 		for range synACKs {
 			seq += 64 // the next entry
-			segment := tcp(443, 2000, synFlag|ackFlag)
+			segment := tcp(port, 2000, synFlag|ackFlag)
 			binary.BigEndian.PutUint64(segment[4:], uint64(seq)<<32)
 			packet := ipv4{src: netip.MustParseAddr(peerAddr), dst: l.eps[ep].Address, proto: protoTCP, payload: segment}
 			if l.onLink(policy.Ingress, ep, frame{ip: &packet}, skb{}) == retNext {
@@ -54,6 +55,12 @@ func TestCookiesHaveShares(t *testing.T) {
 	}
 	if got := passing(neighbour, 2000); got != 2000 {
 		t.Errorf("its neighbour gets %d of 2000 SYN-ACKs", got)
+	}
+	// The last gap needs a new entry for another server, so its cookies cannot stall the first one's clients.
+	seq -= 64
+	port++
+	if passing(busy, 1) != 0 {
+		t.Error("two servers share an entry")
 	}
 	collect(begin + uint64(2*time.Minute))
 	if passing(busy, 1) != 0 {

@@ -49,8 +49,16 @@ func TestEndedHandshakesFreeTheirShare(t *testing.T) {
 // hello may have any length.
 func TestNoRecordInsideTheFirstHeader(t *testing.T) {
 	r, hello := newHelloReader(t), sites.Hello("a.test", tls.X25519)
-	honest := sites.Padded(hello, 5+0x1603-len(hello)-4)
-	for start, want := range map[string]int{"\x16\x03\x16\x03\x01\x01\x00\x02\xfd": 0, "\x16\x03\x01\x16\x03\x01\x00\xff\x01": 0, string(honest[:100]): 1} {
+	starts := map[string]int{
+		"\x16\x03\x16\x03\x01\x01\x00\x02\xfd":     0,
+		"\x16\x03\x01\x16\x03\x01\x00\xff\x01":     0,
+		"\x16\x03\x01\x15\x02\x01\x00\x02\x01":     0, // an alert with a version that Go takes
+		"\x16\x03\x01\x16\x05\x01\x00\x16\x01\x00": 0, // a hello
+	}
+	for length := 0x1400; length < 0x1800; length++ {
+		starts[string(sites.Padded(hello, 5+length-len(hello)-4)[:300])] = 1
+	}
+	for start, want := range starts {
 		if passed, _ := r.read(t, []helloSegment{{0, []byte(start)}}); len(passed) != want {
 			t.Errorf("%x: %d segments pass, want %d", start, len(passed), want)
 		}

@@ -4,8 +4,9 @@
 
 /*
  * Remembers each SYN-ACK for as long as it could be a valid SYN cookie. Only its gap counts: the
- * server's first number minus the client's. Addresses and ports are no part of the key, because any
- * NAT on the way may give the ports of one flow to another, also of another endpoint.
+ * server's first number minus the client's. The client is no part of the key, because any NAT on the
+ * way may give the port of one flow to another, also of another endpoint. The server is, or one
+ * guest's server could choose gaps that stall the connections of all others.
  */
 
 #ifndef MKNET_TLS_COOKIES_H
@@ -24,11 +25,12 @@
 
 /*
  * The map is a sparse set of bits. Each gap has one. Behind them each region of gaps has one, so that
- * a large packet seldom needs a lookup for each of its parts.
+ * a large packet needs no lookup for each of its parts on a quiet node. All servers share these.
  */
 #define BITS_OF_ENTRY 64
 #define GAPS_OF_REGION 65536
-#define region_bit(gap) ((1ULL << 32) + (__u32)(gap) / GAPS_OF_REGION)
+#define FIRST_REGION (1ULL << 32)
+#define region_bit(gap) (FIRST_REGION + (__u32)(gap) / GAPS_OF_REGION)
 
 /* Programs write only entries of the current period, so the daemon can delete others without a lock. */
 #define PERIOD_TICKS 128
@@ -36,6 +38,10 @@
 struct cookie_key {
 	__u32 block;	  /* bit / BITS_OF_ENTRY */
 	__u32 period_end; /* its last tick */
+	struct address server6;
+	__be32 server4;
+	__be16 port;
+	__u16 zero;
 };
 
 struct cookies {
@@ -57,9 +63,18 @@ struct {
 #define SHARED_COOKIES 458752
 #define OWN_COOKIES 256
 
+/* cookie_key is for the server of the current check. */
 static __inline_always struct cookie_key cookie_key(__u64 bit, __u32 time)
 {
-	return (struct cookie_key){bit / BITS_OF_ENTRY, time | (PERIOD_TICKS - 1)};
+	const struct check *x = this_check();
+	struct cookie_key key = {.block = bit / BITS_OF_ENTRY, .period_end = time | (PERIOD_TICKS - 1)};
+
+	if (x && bit < FIRST_REGION) {
+		key.server6 = x->k.peer;
+		key.server4 = ipv6 ? 0 : x->k.daddr;
+		key.port = x->k.dport;
+	}
+	return key;
 }
 
 static __inline_always bool has_bit(const struct cookies *entry, __u64 bit, __u32 now)

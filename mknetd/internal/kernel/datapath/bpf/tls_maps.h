@@ -62,7 +62,7 @@ struct search {
 	__u32 from, got; /* in a handshake: the places of the segment's two numbers in their streams */
 	bool in_handshake;
 	bool server_waits; /* it has taken data, and sent none */
-	bool only_acks;	   /* the segment has no data, and is no probe */
+	bool only_acks;	   /* the segment has no data, is no probe, and closes no window */
 	bool found;
 };
 

@@ -44,7 +44,7 @@ struct kept {
 	__u8 bytes[KEPT];
 };
 
-enum field { AT_TYPE, AT_LENGTH, AT_SESSION, AT_SUITES, AT_COMPRESSION, AT_EXTENSIONS, AT_EXTENSION, AT_LIST, AT_LETTER };
+enum field { AT_TYPE, AT_LENGTH, AT_SESSION, AT_SUITES, AT_COMPRESSION, AT_EXTENSIONS, AT_EXTENSION, AT_LIST, AT_LETTER, AT_VERSION };
 
 /* In lower case, without a final dot, and filled up with zeros. */
 struct server_name {
@@ -118,6 +118,12 @@ static __inline_always bool is_record_type(__u8 b)
 	return b >= CHANGE_CIPHER_SPEC && b <= APPLICATION_DATA;
 }
 
+/* is_version judges the first byte of a record's version. It should be 3, but Go's servers take more. */
+static __inline_always bool is_version(__u8 b)
+{
+	return b < 0x10;
+}
+
 /* read_field judges a whole field of a ClientHello (RFC 8446, section 4.1.2). It returns 0 to go on. */
 static __inline_always int read_field(struct walk *w)
 {
@@ -129,14 +135,24 @@ static __inline_always int read_field(struct walk *w)
 		expect(w, AT_LENGTH, 3, 0);
 		return v == CLIENT_HELLO && w->hellos < 2 ? 0 : HELLO_NOT_TLS;
 	case AT_LENGTH:
-		/*
-		 * No other record may begin inside the first header, see is_harmless; read_header checks its version.
-		 * If the hello fills the record, such a one would begin with 0xff, which no server takes.
-		 */
-		if (w->at == 5 + 4 && is_record_type(w->header >> 8) && (__u8)w->header == 3 && v != w->record)
-			return HELLO_NOT_TLS;
 		w->left = v;
 		expect(w, AT_SESSION, 1, 34); /* version and random */
+		/* No other record may begin inside the first header, see is_harmless; read_header checks its version. */
+		if (w->at != 5 + 4 || !is_record_type(w->header >> 8) || !is_version(w->header))
+			break;
+		/*
+		 * Such a record gets its length from the hello's, and its content begins with the last byte of that.
+		 * It must be too long for an alert. With version 3 it must begin with 0xff, which no server takes.
+		 */
+		if (v < w->record || ((__u8)w->header == 3 && v != w->record))
+			return HELLO_NOT_TLS;
+		if ((__u8)v == CLIENT_HELLO)
+			expect(w, AT_VERSION, 1, 0);
+		break;
+	case AT_VERSION: /* with 3, that record's hello is too long for any server */
+		expect(w, AT_SESSION, 1, 33);
+		if (v != 3)
+			return HELLO_NOT_TLS;
 		break;
 	case AT_SESSION:
 		expect(w, AT_SUITES, 2, v);

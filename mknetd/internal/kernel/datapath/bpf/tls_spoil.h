@@ -44,7 +44,7 @@ static __inline_always bool is_harmless(struct __sk_buff *skb, const struct chec
 		return false;
 	if (!is_record_type(type))
 		return true;
-	return skb->gso_size != 1 && !skb_load_bytes(skb, at + 1, &version, 1) && version != 3;
+	return skb->gso_size != 1 && !skb_load_bytes(skb, at + 1, &version, 1) && !is_version(version);
 }
 
 struct searcher {
@@ -139,7 +139,8 @@ static __inline_always bool proven_avoids_cookies(struct __sk_buff *skb, struct 
 	if (likely(!has_cookie(skb, 0)))
 		return true;
 	const struct ct *server = ct_opposite(c, &x->k);
-	x->search.only_acks = s->end == s->seq && server && (__s32)(s->seq - server->ack) >= 0;
+	/* If a later place has closed the window, the true one cannot open it after the guard (tcp_may_update_window). */
+	x->search.only_acks = s->window && s->end == s->seq && server && (__s32)(s->seq - server->ack) >= 0;
 	return spoil_cookie(skb, LAST_STEP);
 }
 
