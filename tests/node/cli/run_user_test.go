@@ -23,6 +23,8 @@ func TestRunAsYourself(t *testing.T) {
 		{"a relative PATH", "PATH=bin:/usr/local/bin:/usr/bin mknetd run tool", 0, "my own"},
 		{"input and status", "echo text | mknetd run sh -c 'cat - /dev/fd/9; exit 42' 9< <(echo ninth)", 42, "text\nninth"},
 		{"lists", "mknetd run -f <(echo a.example.com) --allow b.example.com,c.example.com curl -sS https://{a,c}.example.com", 0, "this is a.example.com\nthis is c."},
+		{"lists and the garbage collector", `export GOMEMLIMIT=1
+			mknetd run -f <(sleep 1; echo a.example.com) -f <(echo b.example.com) true`, 0, ""},
 		{"an SSH agent", `ssh-keygen -qt ed25519 -N '' -C my-key -f key; ssh-agent -a $PWD/agent sh -c 'ssh-add -q key; mknetd run ssh-add -l; ssh-agent -k'`, 0, "my-key"},
 		{"the owner of reports", "mknetd run --report a true; sudo mknetd run --report b true; stat -c %U:%G a b", 0, "dev:dev\ndev:dev"},
 		{"a report in a log", "{ echo one; mknetd run --report /dev/stdout echo two; } > log; cat log", 0, "one\ntwo\n{"},

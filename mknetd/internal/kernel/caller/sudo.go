@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -132,6 +133,7 @@ func statusAfter(s os.Signal) int { return enclosure.StatusOf(syscall.WaitStatus
 // signals go over the socket.
 func (c *Caller) attend(sudo *sudoProcess, conn *net.UnixConn, h handover, signals <-chan os.Signal) (int, error) {
 	defer conn.Close()
+	defer runtime.KeepAlive(c.Files) // the garbage collector would close them, but the opener needs /dev/fd/N
 	root := gob.NewEncoder(conn)
 	err := c.sendFiles(conn, sudo.quiet)
 	if err == nil {
