@@ -24,7 +24,7 @@ type server struct {
 	*httptest.Server
 	mu       sync.Mutex
 	objects  map[string]map[string]metav1.Object // by resource and name
-	watchers map[chan event]string               // with their resource
+	watchers map[chan event]watched
 	patches  chan string
 	events   []string // bodies of the created Events
 	// plainLists refuses to list NetworkPolicies by a watch, as Kubernetes 1.30 does.
@@ -44,8 +44,20 @@ type event struct {
 	Object any    `json:"object"`
 }
 
+// watched says which objects a watch gets. mknetd has two watches for pods. If both got a pod, the
+// slower one would bring back an old version.
+type watched struct {
+	resource string
+	selector fields.Selector
+}
+
+func (w watched) selects(o metav1.Object) bool {
+	pod, isPod := o.(*corev1.Pod)
+	return !isPod || w.selector.Matches(fields.Set{"spec.nodeName": pod.Spec.NodeName})
+}
+
 func serve(t testing.TB) *server {
-	s := &server{objects: map[string]map[string]metav1.Object{}, watchers: map[chan event]string{}, patches: make(chan string, 8)}
+	s := &server{objects: map[string]map[string]metav1.Object{}, watchers: map[chan event]watched{}, patches: make(chan string, 8)}
 	for resource := range kinds {
 		s.objects[resource] = map[string]metav1.Object{}
 	}
@@ -91,19 +103,20 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case r.URL.Query().Has("limit"): // is the kind installed?
 		_, _ = w.Write([]byte("{}"))
 	default:
-		events, which := make(chan event, len(objects)+16), fields.ParseSelectorOrDie(r.URL.Query().Get("fieldSelector"))
+		events := make(chan event, len(objects)+16)
+		which := watched{resource: path[0], selector: fields.ParseSelectorOrDie(r.URL.Query().Get("fieldSelector"))}
 		if rest == "networkpolicies" && s.plainLists {
 			objects = nil
 		}
 		for _, o := range objects {
-			if pod, is := o.(*corev1.Pod); !is || which.Matches(fields.Set{"spec.nodeName": pod.Spec.NodeName}) {
+			if which.selects(o) {
 				events <- event{"ADDED", o}
 			}
 		}
 		end := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{ResourceVersion: "1", Annotations: map[string]string{metav1.InitialEventsAnnotationKey: "true"}}}
 		end.TypeMeta = kinds[path[0]]
 		events <- event{"BOOKMARK", end}
-		s.watchers[events] = path[0]
+		s.watchers[events] = which
 		s.mu.Unlock()
 		for {
 			select {
@@ -139,7 +152,7 @@ func (s *server) tell(what, resource string, o metav1.Object) {
 		delete(s.objects[resource], o.GetName())
 	}
 	for w, of := range s.watchers {
-		if of == resource {
+		if of.resource == resource && of.selects(o) {
 			w <- event{what, o}
 		}
 	}
