@@ -84,12 +84,12 @@ func (r runner) testDenials(t *testing.T) {
 	a.do("echo > $MKNET_DENIALS || rm -f $MKNET_DENIALS || echo safe", "safe")
 	a.followCure(a.do("curl -s https://b.example.com; cat $MKNET_DENIALS", "allow agent b.example.com\n"))
 	a.do("curl -sS https://b.example.com", "this is b.example.com")
-	a.do(`: < /dev/tcp/a.example.com/22; echo "$(< $MKNET_DENIALS)"`, " a.example.com:22 ")
+	a.do(`: < /dev/tcp/a.example.com/22; echo "$(< $MKNET_DENIALS)"`, "allow agent a.example.com:22\n") // without the cured name
 
 	r.Kill(t)
-	a.do("curl -s https://c.example.com; cat $MKNET_DENIALS", "b.example.com", "may be missing")
+	a.do("curl -s https://c.example.com; cat $MKNET_DENIALS", " a.example.com:22\n", "may be missing")
 	r.Start(t)
-	a.do("cat $MKNET_DENIALS", "allow agent a.example.com:22 b.example.com c.example.com\n")
+	a.do("cat $MKNET_DENIALS", "allow agent a.example.com:22 c.example.com\n")
 }
 
 func (r runner) testRevoke(t *testing.T) {
