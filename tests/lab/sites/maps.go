@@ -3,6 +3,7 @@ package sites
 import (
 	"encoding/binary"
 	"errors"
+	"math"
 	"path/filepath"
 	"testing"
 	"time"
@@ -37,7 +38,32 @@ func DisownCookies(t *testing.T) {
 	editMaps(t, "policy_conntrack*", func(value []byte) { value[scaleAt] &= 15 })
 }
 
+// AddCookiesBelow makes each valid cookie one of many, whose gaps reach at least so far below its own.
+func AddCookiesBelow(t *testing.T, span uint32) {
+	const gapsOfEntry = 64
+	eachEntry(t, "tls_cookies", func(m *ebpf.Map, key, value []byte) {
+		if binary.NativeEndian.Uint32(value[untilAt:]) == 0 {
+			return
+		}
+		binary.NativeEndian.PutUint64(value, math.MaxUint64)
+		block := binary.NativeEndian.Uint32(key)
+		for i := range span/gapsOfEntry + 2 {
+			binary.NativeEndian.PutUint32(key, block-i)
+			netlab.Must(t, m.Put(key, value))
+		}
+	})
+}
+
 func editMaps(t *testing.T, pattern string, edit func(value []byte)) {
+	eachEntry(t, pattern, func(m *ebpf.Map, key, value []byte) {
+		edit(value)
+		if err := m.Update(key, value, ebpf.UpdateExist); !errors.Is(err, ebpf.ErrKeyNotExist) {
+			netlab.Must(t, err)
+		}
+	})
+}
+
+func eachEntry(t *testing.T, pattern string, visit func(m *ebpf.Map, key, value []byte)) {
 	pins, _ := filepath.Glob("/sys/fs/bpf/*/maps/" + pattern)
 	if len(pins) == 0 {
 		t.Fatalf("no map is named %s", pattern)
@@ -48,17 +74,14 @@ func editMaps(t *testing.T, pattern string, edit func(value []byte)) {
 		defer m.Close()
 		var key, value []byte
 		entries := m.Iterate()
-		edited := map[string][]byte{} // a write during the walk could repeat an entry
+		found := map[string][]byte{} // a write during the walk could repeat an entry
 		for entries.Next(&key, &value) {
-			edit(value)
-			edited[string(key)] = value
+			found[string(key)] = value
 			value = nil
 		}
 		netlab.Must(t, entries.Err())
-		for key, value := range edited {
-			if err := m.Update([]byte(key), value, ebpf.UpdateExist); !errors.Is(err, ebpf.ErrKeyNotExist) {
-				netlab.Must(t, err)
-			}
+		for key, value := range found {
+			visit(m, []byte(key), value)
 		}
 	}
 }

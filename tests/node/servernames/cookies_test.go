@@ -36,7 +36,7 @@ func (l *lab) onePort(t *testing.T, f netlab.Family) {
 		netlab.Must(t, errors.Join(client.SetDeadline(deadline), server.SetDeadline(deadline)))
 
 		hello := hellos[i%2]
-		for part := range slices.Chunk(hello, []int{100, 536, len(hello)}[i%3]) {
+		for _, part := range unlikeRecords(hello, []int{100, 536, len(hello)}[i%3]) {
 			sites.Carry(t, client, server, part)
 		}
 		sites.Carry(t, server, client, slices.Concat(sites.ServerHello, make([]byte, 2000)))
@@ -47,6 +47,54 @@ func (l *lab) onePort(t *testing.T, f netlab.Family) {
 		netlab.Must(t, errors.Join(client.(*net.TCPConn).SetLinger(0), client.Close()))
 		_, _ = server.Read([]byte{0}) // waits for the RST
 		server.Close()
+	}
+}
+
+const firstRecordType, lastRecordType = 20, 23
+
+// unlikeRecords cuts a hello into parts of about this size, of which only the first begins like a
+// record. The others are the subject of amongCookies.
+func unlikeRecords(hello []byte, size int) (parts [][]byte) {
+	for len(hello) > 0 {
+		end := min(size, len(hello))
+		for end < len(hello) && hello[end] >= firstRecordType && hello[end] <= lastRecordType {
+			end++
+		}
+		parts = append(parts, hello[:end])
+		hello = hello[end:]
+	}
+	return parts
+}
+
+// The rest of a hello meets an older cookie. If its random bytes begin like a record, it could open
+// an unchecked connection. The client must learn of the refusal at once.
+func (l *lab) amongCookies(t *testing.T, f netlab.Family) {
+	defer sites.ExpireCookies(t)
+	const cut = 536 // in the key
+	for begin, passes := range map[[2]byte]bool{
+		{firstRecordType - 1, 3}: true,
+		{lastRecordType + 1, 3}:  true,
+		{firstRecordType, 16}:    true,
+		{firstRecordType, 6}:     false,
+		{22, 3}:                  false,
+		{lastRecordType, 15}:     false,
+	} {
+		hello := sites.Hello("ok.test", tls.X25519MLKEM768)
+		copy(hello[cut:], begin[:])
+		sites.ExpireCookies(t)
+		client, server := sites.Connect(t, l.pod, sites.Address(f, ""), l.raw)
+		sites.Carry(t, client, server, hello[:cut])
+		awaitACK(t, client)
+		sites.AddCookiesBelow(t, cut)
+		if passes {
+			sites.Carry(t, client, server, hello[cut:])
+			continue
+		}
+		isReset(t, client, hello[cut:])
+		wantRecord(t, l.CDN, l.pod, client, "deny midstream")
+		if n, err := server.Read(make([]byte, 1)); !errors.Is(err, unix.ECONNRESET) {
+			t.Errorf("a part that begins with %v: the server reads %d bytes, %v; want a reset", begin, n, err)
+		}
 	}
 }
 

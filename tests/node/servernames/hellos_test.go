@@ -57,6 +57,7 @@ func TestServerNames(t *testing.T) {
 		{"cut replies", l.cutReplies},
 		{"even streams", l.evenStreams},
 		{"one port", l.onePort},
+		{"among cookies", l.amongCookies},
 		{"half closed", l.halfClosed},
 		{"lost entry", l.lostEntry},
 		{"late SYN-ACK", l.lateAnswer},

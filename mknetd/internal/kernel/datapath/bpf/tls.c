@@ -145,7 +145,16 @@ __noinline int in_handshake(struct __sk_buff *skb, __u32 leaves)
 		return DROPS;
 	if (!bytes)
 		return hello_avoids_cookies(skb) ? PASSES : DROPS;
-	if (from > FARTHEST || !stays_as_read(skb, x, leaves) || !hello_avoids_cookies(skb) || !lock(h, &x->k))
+	if (from > FARTHEST || !stays_as_read(skb, x, leaves))
+		return DROPS;
+	if (!hello_avoids_cookies(skb)) {
+		if (!x->search.server_waits)
+			return DROPS;
+		/* Each copy would have the same numbers and bytes, so the client would hang until the cookie expires. */
+		set_state(x, c, ENDED, 0);
+		return UNPROVEN;
+	}
+	if (!lock(h, &x->k))
 		return DROPS;
 	int fate = h->refused ? RESETS : read_hello(skb, x, c, h, s->at + header);
 	unlock(h);

@@ -151,6 +151,7 @@ __noinline int hello_avoids_cookies(struct __sk_buff *skb)
 
 	if (!x)
 		return false;
+	x->search.server_waits = false; /* the caller reads it after a failure */
 	struct ct *c = ct_find(&x->k, ktime_get_coarse_ns());
 	struct hello *h = hello_find(&x->k);
 	if (!c || !h || !adopt_cookie(x, c, h->server - h->start))
