@@ -53,6 +53,7 @@ func TestHostileGuest(t *testing.T) {
 	l, kinds := newLab(t), node.Kinds()
 	// These come first, because they need ports on which the server has no unfinished handshake.
 	t.Run("hoarders", func(t *testing.T) { l.playHoarders(t, first, setting(t, "MKNET_HOARDERS", 60, 400)) })
+	t.Run("halves", l.playHalves)
 	end, step := first+count, uint64(len(kinds))
 	found := findings{}
 	for round := first; round < end; round += step * storiesOfGuest {

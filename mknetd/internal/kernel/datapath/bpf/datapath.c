@@ -622,13 +622,28 @@ static __inline_always int in_host(struct __sk_buff *skb, __be32 addr, __u32 dir
 	return 0;
 }
 
+/*
+ * has_two_links is true if an endpoint has completed a datagram whose first fragment came from another
+ * link, such as that of its address's last owner. The host stack keeps both links (inet_frag_reasm_prepare).
+ */
+static __inline_always bool has_two_links(struct __sk_buff *skb)
+{
+	__u32 first = skb->ingress_ifindex, last = skb->ifindex;
+
+	if (!first || first == last)
+		return false;
+	struct attachment *a = map_lookup(&attachments, &last);
+	/* A copy that netfilter mirrors to an endpoint has two links too, but another source. */
+	return a && a->addr == key_at(skb, SOURCE_AT);
+}
+
 SEC("socket")
 int host_egress(struct __sk_buff *skb)
 {
 	__u32 ifindex = skb->ingress_ifindex;
 	struct attachment *a = map_lookup(&attachments, &ifindex);
 
-	return a ? in_host(skb, a->addr, EGRESS) : 0;
+	return a ? in_host(skb, a->addr, EGRESS) : has_two_links(skb);
 }
 
 SEC("socket")
