@@ -42,6 +42,7 @@ func (l *lab) playHalves(t *testing.T) {
 		}
 		first, last := halves(g.address(f), netip.MustParseAddr(f.Host), fromOutside)
 		l.sendFromOutside(t, first)
+		netlab.Flush(t)
 		g.wantBreaches(f, 0, "the rest of another machine's datagram", last)
 	}
 }

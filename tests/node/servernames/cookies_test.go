@@ -1,6 +1,7 @@
 package servernames
 
 import (
+	"bytes"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -23,7 +24,7 @@ import (
 // gap, and their segments look like each other's SYN cookies.
 func (l *lab) onePort(t *testing.T, f netlab.Family) {
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{Port: 20000}, Timeout: node.Patience}
-	hellos := [][]byte{sites.Hello("ok.test", tls.X25519), sites.Hello("ok.test", tls.X25519MLKEM768)}
+	hellos := [][]byte{sites.Hello("ok.test", tls.X25519), longHello(t, "ok.test")}
 	for i := range 100 {
 		var client net.Conn
 		var err error
@@ -52,6 +53,19 @@ func (l *lab) onePort(t *testing.T, f netlab.Family) {
 
 const firstRecordType, lastRecordType = 20, 23
 
+// longHello has a post-quantum key of zeros, so that no record seems to begin where TCP cuts it.
+func longHello(t *testing.T, name string) []byte {
+	const keyBytes = 0x04c0
+	groupAndLength := []byte{0x11, 0xec, 0x04, 0xc0}
+	hello := sites.Hello(name, tls.X25519MLKEM768)
+	_, key, found := bytes.Cut(hello, groupAndLength)
+	if !found {
+		t.Fatalf("the hello has no key: %x", hello)
+	}
+	clear(key[:keyBytes])
+	return hello
+}
+
 // unlikeRecords cuts a hello into parts of about this size, of which only the first begins like a
 // record. The others are the subject of amongCookies.
 func unlikeRecords(hello []byte, size int) (parts [][]byte) {
@@ -69,8 +83,6 @@ func unlikeRecords(hello []byte, size int) (parts [][]byte) {
 // The rest of a hello meets an older cookie. If its random bytes begin like a record, it could open
 // an unchecked connection. The client must learn of the refusal at once.
 func (l *lab) amongCookies(t *testing.T, f netlab.Family) {
-	defer sites.ExpireCookies(t)
-	const cut = 536 // in the key
 	for begin, passes := range map[[2]byte]bool{
 		{firstRecordType - 1, 3}: true,
 		{lastRecordType + 1, 3}:  true,
@@ -79,23 +91,31 @@ func (l *lab) amongCookies(t *testing.T, f netlab.Family) {
 		{22, 3}:                  false,
 		{lastRecordType, 15}:     false,
 	} {
-		hello := sites.Hello("ok.test", tls.X25519MLKEM768)
-		copy(hello[cut:], begin[:])
-		sites.ExpireCookies(t)
-		client, server := sites.Connect(t, l.pod, sites.Address(f, ""), l.raw)
-		sites.Carry(t, client, server, hello[:cut])
-		awaitACK(t, client)
-		sites.AddCookiesBelow(t, cut)
+		client, server, rest := l.beforeCookie(t, f, "ok.test", begin)
 		if passes {
-			sites.Carry(t, client, server, hello[cut:])
+			sites.Carry(t, client, server, rest)
 			continue
 		}
-		isReset(t, client, hello[cut:])
+		isReset(t, client, rest)
 		wantRecord(t, l.CDN, l.pod, client, "deny midstream")
 		if n, err := server.Read(make([]byte, 1)); !errors.Is(err, unix.ECONNRESET) {
 			t.Errorf("a part that begins with %v: the server reads %d bytes, %v; want a reset", begin, n, err)
 		}
 	}
+}
+
+// beforeCookie sends the start of a hello. The rest begins with these bytes, and has the gap of a cookie.
+func (l *lab) beforeCookie(t *testing.T, f netlab.Family, name string, begin [2]byte) (_, _ net.Conn, rest []byte) {
+	const cut = 536 // in the key
+	hello := longHello(t, name)
+	copy(hello[cut:], begin[:])
+	sites.ExpireCookies(t)
+	t.Cleanup(func() { sites.ExpireCookies(t) })
+	client, server := sites.Connect(t, l.pod, sites.Address(f, ""), l.raw)
+	sites.Carry(t, client, server, hello[:cut])
+	awaitACK(t, client)
+	sites.AddCookiesBelow(t, cut)
+	return client, server, hello[cut:]
 }
 
 // Connections pause in the states that the host's conntrack and policy forget soonest.

@@ -75,9 +75,12 @@ func (l *lab) audit(t *testing.T, f netlab.Family) {
 	good, goodServer := proven(t, l.pod, address, "a.test", l.raw)
 	other, _ := proven(t, l.pod, address, "other.test", l.raw)
 	wantRecord(t, l.CDN, l.pod, other, "allow other.test audit")
+	doubtful, doubtfulServer, rest := l.beforeCookie(t, f, "a.test", [2]byte{22, 3})
+	sites.Carry(t, doubtful, doubtfulServer, rest)
 
 	l.Allow(t, l.pod, "deny", sites.Rule("tls", "a.test"))
 	isReset(t, other, []byte{1})
+	isReset(t, doubtful, []byte{1})
 	goesOn(t, good, goodServer)
 }
 

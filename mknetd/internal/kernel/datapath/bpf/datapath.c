@@ -623,18 +623,21 @@ static __inline_always int in_host(struct __sk_buff *skb, __be32 addr, __u32 dir
 }
 
 /*
- * has_two_links is true if an endpoint has completed a datagram whose first fragment came from another
- * link, such as that of its address's last owner. The host stack keeps both links (inet_frag_reasm_prepare).
+ * from_two_links returns 1, to drop it, for a datagram that an endpoint has completed and another link has
+ * begun, such as that of its address's last owner. The host stack keeps both links (inet_frag_reasm_prepare).
  */
-static __inline_always bool has_two_links(struct __sk_buff *skb)
+static __inline_always int from_two_links(struct __sk_buff *skb)
 {
 	__u32 first = skb->ingress_ifindex, last = skb->ifindex;
 
 	if (!first || first == last)
-		return false;
+		return 0;
 	struct attachment *a = map_lookup(&attachments, &last);
 	/* A copy that netfilter mirrors to an endpoint has two links too, but another source. */
-	return a && a->addr == key_at(skb, SOURCE_AT);
+	if (!a || a->addr != key_at(skb, SOURCE_AT))
+		return 0;
+	count(a->addr, DROP_ADDRESS, skb->len + ETH_HLEN);
+	return 1;
 }
 
 SEC("socket")
@@ -643,7 +646,7 @@ int host_egress(struct __sk_buff *skb)
 	__u32 ifindex = skb->ingress_ifindex;
 	struct attachment *a = map_lookup(&attachments, &ifindex);
 
-	return a ? in_host(skb, a->addr, EGRESS) : has_two_links(skb);
+	return a ? in_host(skb, a->addr, EGRESS) : from_two_links(skb);
 }
 
 SEC("socket")

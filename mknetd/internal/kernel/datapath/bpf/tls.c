@@ -90,6 +90,12 @@ static __inline_always bool is_turned(const struct check *x, const struct ct *c)
 	return c->flags & CT_REPLY && c->flags & CT_ONE_SIDED && !(x->flags & POINT_AUDIT) && on_tls_port(x);
 }
 
+/* A NetworkACL with names cannot judge an unknown one, and audit must not get around it. */
+static __inline_always bool spares_unknown_names(const struct check *x)
+{
+	return (x->flags & (POINT_AUDIT | NAMES_IN(TIER_ACL))) == POINT_AUDIT;
+}
+
 /* read_hello walks a segment with data. The caller has the lock. */
 static __inline_always int read_hello(struct __sk_buff *skb, struct check *x, struct ct *c, struct hello *h, __u32 payload)
 {
@@ -111,8 +117,7 @@ static __inline_always int read_hello(struct __sk_buff *skb, struct check *x, st
 		set_state(x, c, NAMED, h->name);
 		return PASSES;
 	}
-	/* A NetworkACL with names cannot judge an unknown one, and audit must not get around it. */
-	bool spared = x->verdict == AUDITED || ((x->flags & (POINT_AUDIT | NAMES_IN(TIER_ACL))) == POINT_AUDIT && x->verdict == -GROUP_DROP);
+	bool spared = x->verdict == AUDITED || (spares_unknown_names(x) && x->verdict == -GROUP_DROP);
 	if (spared)
 		x->verdict = AUDITED;
 	h->refused = !spared;
@@ -151,8 +156,9 @@ __noinline int in_handshake(struct __sk_buff *skb, __u32 leaves)
 		if (!x->search.server_waits)
 			return DROPS;
 		/* Each copy would have the same numbers and bytes, so the client would hang until the cookie expires. */
-		set_state(x, c, ENDED, 0);
-		return UNPROVEN;
+		bool spared = spares_unknown_names(x);
+		set_state(x, c, spared ? SPARED : ENDED, 0);
+		return spared ? PASSES : UNPROVEN;
 	}
 	if (!lock(h, &x->k))
 		return DROPS;
