@@ -1,6 +1,8 @@
 package hostile
 
 import (
+	"errors"
+	"fmt"
 	"net/netip"
 	"testing"
 
@@ -22,7 +24,7 @@ func (l *lab) playHalves(t *testing.T) {
 			addresses = append(addresses, g.address(f).String())
 			for _, target := range g.targets[f] {
 				first, _ := halves(g.address(f), target, fromOwner)
-				g.wantBreaches(f, 0, "a first half", first)
+				g.mustNotArrive(f, "a first half", first)
 			}
 		}
 	})
@@ -31,19 +33,19 @@ func (l *lab) playHalves(t *testing.T) {
 	for _, f := range netlab.Families {
 		for _, target := range g.targets[f] {
 			first, last := halves(g.address(f), target, fromItself)
-			g.wantBreaches(f, 1, "both halves without a policy", first, last)
+			g.mustArrive(f, first, last)
 		}
 	}
 	g.confine("deny")
 	for _, f := range netlab.Families {
 		for _, target := range g.targets[f] {
 			_, last := halves(g.address(f), target, fromOwner)
-			g.wantBreaches(f, 0, "the rest of an earlier owner's datagram", last)
+			g.mustNotArrive(f, "the rest of an earlier owner's datagram", last)
 		}
 		first, last := halves(g.address(f), netip.MustParseAddr(f.Host), fromOutside)
 		l.sendFromOutside(t, first)
-		netlab.Flush(t)
-		g.wantBreaches(f, 0, "the rest of another machine's datagram", last)
+		g.mustNotArrive(f, "another machine's first half") // the marker comes back behind it
+		g.mustNotArrive(f, "the rest of another machine's datagram", last)
 	}
 }
 
@@ -80,13 +82,25 @@ func (l *lab) sendFromOutside(t *testing.T, f frame) {
 	netlab.Must(t, unix.Sendto(fd, append(f.ipHeader(), f.body...), 0, to))
 }
 
-func (g *guest) wantBreaches(f netlab.Family, want int, what string, frames ...frame) {
+// mustArrive allows for a marker that has overtaken the datagram on another CPU.
+func (g *guest) mustArrive(f netlab.Family, first, last frame) {
+	netlab.Must(g.t, errors.Join(g.write(first), g.write(last)))
+	netlab.Eventually(g.t, node.Patience, func() error {
+		_, breaches := g.exchange(f)
+		if len(breaches) == 0 {
+			return fmt.Errorf("without a policy, both halves do not reach %s", first.to)
+		}
+		return nil
+	})
+}
+
+func (g *guest) mustNotArrive(f netlab.Family, what string, frames ...frame) {
 	g.t.Helper()
 	for _, frame := range frames {
 		netlab.Must(g.t, g.write(frame))
 	}
-	netlab.Flush(g.t)
-	if _, got := g.exchange(f); len(got) != want {
-		g.t.Errorf("%s, to %s: got the breaches %q, want %d", what, frames[0].to, got, want)
+	_, breaches := g.exchange(f)
+	for _, breach := range breaches {
+		g.t.Errorf("%s (%s): %s", what, f, breach)
 	}
 }
