@@ -38,7 +38,7 @@ func DisownCookies(t *testing.T) {
 	editMaps(t, "policy_conntrack*", func(value []byte) { value[scaleAt] &= 15 })
 }
 
-// AddCookiesBelow makes each valid cookie one of many, whose gaps reach at least so far below its own.
+// AddCookiesBelow marks at least span gaps below each valid cookie as cookies too.
 func AddCookiesBelow(t *testing.T, span uint32) {
 	const gapsOfEntry = 64
 	eachEntry(t, "tls_cookies", func(m *ebpf.Map, key, value []byte) {

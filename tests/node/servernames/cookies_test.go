@@ -67,7 +67,7 @@ func longHello(t *testing.T, name string) []byte {
 }
 
 // unlikeRecords cuts a hello into parts of about this size, of which only the first begins like a
-// record. The others are the subject of amongCookies.
+// record. amongCookies tests later parts that begin like one.
 func unlikeRecords(hello []byte, size int) (parts [][]byte) {
 	for len(hello) > 0 {
 		end := min(size, len(hello))

@@ -623,8 +623,8 @@ static __inline_always int in_host(struct __sk_buff *skb, __be32 addr, __u32 dir
 }
 
 /*
- * from_two_links returns 1, to drop it, for a datagram that an endpoint has completed and another link has
- * begun, such as that of its address's last owner. The host stack keeps both links (inet_frag_reasm_prepare).
+ * from_two_links returns 1 (drop) if an endpoint has completed a datagram that began on another link.
+ * The datagram has the first fragment's link in ingress_ifindex, and the endpoint's in ifindex.
  */
 static __inline_always int from_two_links(struct __sk_buff *skb)
 {
