@@ -97,25 +97,3 @@ func (s *Server) podmanSetup(ctx context.Context, call pluginCall[podmanContaine
 	}
 	return status, nil
 }
-
-// nameSiblingsLocked tells each container of podman the names in its networks.
-func (s *Server) nameSiblingsLocked() {
-	zones, visible := map[string]dockerdns.Zone{}, map[string][]dockerdns.Zone{}
-	for _, m := range s.members {
-		if m.ofDocker() {
-			continue
-		}
-		if zones[m.Network] == nil {
-			zones[m.Network] = dockerdns.Zone{}
-		}
-		for _, a := range m.addresses() {
-			zones[m.Network].Add(a.Address.Addr(), append([]string{m.Name}, m.Aliases...))
-		}
-		visible[m.Netns] = append(visible[m.Netns], zones[m.Network])
-	}
-	for path, c := range s.containers {
-		if visible[path] != nil {
-			c.siblings.Set(visible[path])
-		}
-	}
-}

@@ -5,12 +5,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"net"
 	"net/netip"
 	"os"
 	"slices"
 
-	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
@@ -20,30 +18,8 @@ import (
 // both pass a container's own options again at each start.
 var stored = allowlist.Options{Stored: true}
 
-// network is what a user has given to `network create`.
-type network struct {
-	Subnets  []netip.Prefix // the addresses of siblings
-	Internal bool
-	Options  map[string]string
-}
-
-// checkNetwork refuses a network in which no container could start.
-func (s *Server) checkNetwork(n network, gateways []netip.Addr) error {
-	used := links.Ranges(s.cfg.Pools(), s.cfg.PodPools)
-	addresses, err := net.InterfaceAddrs()
-	if err != nil {
-		return err
-	}
-	for _, a := range addresses { // the first container would cut the host off that network
-		if p, err := netip.ParsePrefix(a.String()); err == nil {
-			used = append(used, links.Range{Name: "host's network", Prefix: p.Masked()})
-		}
-	}
-	for _, ours := range used {
-		if i := slices.IndexFunc(n.Subnets, ours.Prefix.Overlaps); i >= 0 {
-			return fmt.Errorf("subnet %s overlaps the %s (%s): choose another with --subnet", n.Subnets[i], ours.Name, ours.Prefix)
-		}
-	}
+// checkList refuses the list of a new network if no container could start with it.
+func (s *Server) checkList(n network, gateways []netip.Addr) error {
 	m := &member{Net: n}
 	if err := s.checkOptions(m, allowlist.Options{}, n.Options, gateways...); err != nil {
 		return err
@@ -92,7 +68,7 @@ func policyOf(m *member, all []*member) (rights, error) {
 	if !listed && !internal {
 		return rights{hostAccess: endpoint.Allow}, nil
 	}
-	spec := policy.SecurityGroupSpec{EgressDefault: policy.Reject, Ingress: ingressTo(m.Ports)}
+	spec := policy.SecurityGroupSpec{EgressDefault: policy.Reject, Ingress: m.ingress()}
 	for _, subnet := range m.Net.Subnets {
 		siblings := []policy.Peer{{CIDR: subnet}}
 		spec.Ingress = append(spec.Ingress, policy.GroupIngress{From: siblings, Protocol: policy.AnyProtocol})
@@ -134,21 +110,4 @@ func (m *member) addLists(sum *allowlist.List, o allowlist.Options, options map[
 		sum.OtherSites = cmp.Or(sum.OtherSites, list.OtherSites)
 	}
 	return unread, nil
-}
-
-// ingressTo opens the published ports, because a policy closes all others.
-func ingressTo(ports []port) (rules []policy.GroupIngress) {
-	anywhere := []policy.Peer{{CIDR: endpoint.IPv4.Anywhere()}, {CIDR: endpoint.IPv6.Anywhere()}}
-	for _, protocol := range []policy.Protocol{policy.TCP, policy.UDP} {
-		var ranges []policy.PortRange
-		for _, p := range ports {
-			if p.Protocol == protocolNames[protocol] {
-				ranges = append(ranges, policy.PortRange{From: p.ContainerPort, To: p.ContainerPort})
-			}
-		}
-		for some := range slices.Chunk(slices.Compact(ranges), policy.MaxItems) {
-			rules = append(rules, policy.GroupIngress{From: anywhere, Protocol: protocol, Ports: some})
-		}
-	}
-	return rules
 }

@@ -141,3 +141,36 @@ func (m *member) portmap(ctx context.Context, program, verb string, addresses []
 	}
 	return nil
 }
+
+func (c dockerCall) ports() (ports []port, _ error) {
+	var bindings []struct {
+		Proto                       uint8
+		Port, HostPort, HostPortEnd uint16
+		HostIP                      string
+	}
+	err := c.option("portmap", &bindings)
+	for _, b := range bindings {
+		if b.HostPort == 0 || b.HostPortEnd > b.HostPort {
+			return nil, fmt.Errorf("port %d: name one port of the host, as in -p 8080:%[1]d, because Docker cannot show a port that a driver chooses", b.Port)
+		}
+		ports = append(ports, port{b.HostPort, b.Port, protocolNames[policy.Protocol(b.Proto)], b.HostIP})
+	}
+	return ports, err
+}
+
+// ingress opens the published ports, because a policy closes all others.
+func (m *member) ingress() (rules []policy.GroupIngress) {
+	anywhere := []policy.Peer{{CIDR: endpoint.IPv4.Anywhere()}, {CIDR: endpoint.IPv6.Anywhere()}}
+	for _, protocol := range []policy.Protocol{policy.TCP, policy.UDP} {
+		var ranges []policy.PortRange
+		for _, p := range m.Ports {
+			if p.Protocol == protocolNames[protocol] {
+				ranges = append(ranges, policy.PortRange{From: p.ContainerPort, To: p.ContainerPort})
+			}
+		}
+		for some := range slices.Chunk(slices.Compact(ranges), policy.MaxItems) {
+			rules = append(rules, policy.GroupIngress{From: anywhere, Protocol: protocol, Ports: some})
+		}
+	}
+	return rules
+}
