@@ -25,6 +25,9 @@ type member struct {
 	Listed              bool   // the container has had a list, so it stays confined if it loses that network
 	DockerNetwork       string // empty for podman
 	LateID              string // the container's, if a starting dockerd could not tell it at Join
+	ExtraHosts          string // of --add-host, in the form of /etc/hosts
+	NetworkName         string // as the engine calls it
+	HandedOver          bool   // dockerd knows the link; false for a container that release 0.5 has started
 
 	publishing
 

@@ -75,7 +75,8 @@ func (s *Server) podmanSetup(ctx context.Context, call pluginCall[podmanContaine
 	m := member{
 		ID: c.memberID(), Attachment: endpoint.Attachment{Network: "podman-" + c.Network.Name, ContainerID: c.ID, IfName: c.Own.IfName},
 		Name: c.Name, Aliases: c.Own.Aliases, Netns: call.Netns, Net: c.Network.network(), Options: c.Own.Options,
-		MAC: c.Own.MAC, IPAM: c.ipam(netip.Addr.Is4), IPAM6: c.ipam(netip.Addr.Is6), Ports: c.ports(),
+		NetworkName: c.Network.Name,
+		MAC:         c.Own.MAC, IPAM: c.ipam(netip.Addr.Is4), IPAM6: c.ipam(netip.Addr.Is6), Ports: c.ports(),
 	}
 	if m.IPAM == nil {
 		return nil, errors.New("the container has no IPv4 address in the network's subnet")
