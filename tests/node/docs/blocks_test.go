@@ -22,7 +22,6 @@ var runElsewhere = map[string]string{
 	"docs/containers.md sh":  "tests/real/callers/readme_test.go",
 	"docs/containers.md hcl": "tests/real/callers/nomad_test.go",
 	"docs/encryption.md sh":  "tests/real/kubernetes/encrypt.sh",
-	"docs/docker.md sh":      "tests/real/callers/engines/page_test.go",
 	"docs/ipv6-prefix.md sh": "tests/node/hosts/uplinks_test.go",
 	"docs/kubernetes.md sh":  "tests/real/kubernetes/page.sh",
 	"docs/pod-lists.md sh":   "tests/real/kubernetes/denials.sh",
@@ -32,6 +31,20 @@ var runElsewhere = map[string]string{
 	"spec/go.md gomod":       "tests/node/docs/go_test.go",
 
 	"docs/troubleshooting.md sh": "tests/node/docs/troubleshooting_test.go",
+
+	"docs/docker.md sh":         withEngines,
+	"docs/compose.md sh":        withEngines,
+	"docs/docker-lists.md sh":   withEngines,
+	"docs/docker-recipes.md sh": withEngines,
+}
+
+const withEngines = "tests/real/callers/engines/*_test.go"
+
+// readsPage reports whether a file that matches the pattern names the page.
+func readsPage(t *testing.T, pattern, page string) bool {
+	files, err := filepath.Glob(filepath.Join(repository, pattern))
+	netlab.Must(t, err)
+	return slices.ContainsFunc(files, func(file string) bool { return strings.Contains(read(t, file), page) })
 }
 
 // aboutTests are pages whose commands start the test suites, so a test cannot run them.
@@ -56,7 +69,7 @@ func TestEachBlockHasATest(t *testing.T) {
 		runner := runElsewhere[page+" "+b.language]
 		switch {
 		case b.notRun:
-		case runner != "" && !strings.Contains(read(t, filepath.Join(repository, runner)), page):
+		case runner != "" && !readsPage(t, runner, page):
 			return fmt.Errorf("%s does not read this page", runner)
 		case runner != "" && page == "docs/kubernetes.md" && !clusterRuns(t, b.section):
 			return fmt.Errorf("no script calls %s with %q", runner, b.section)
