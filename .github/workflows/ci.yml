@@ -29,9 +29,10 @@ jobs:
       PART: ${{ matrix.part }}
     # The targets install Debian's packages. Tests make namespaces, load eBPF programs and mount
     # overlays. The volumes keep those off the container's own overlay, because Linux limits their depth.
+    # Each host of the test cluster needs a cgroup right below the machine's root cgroup.
     container: &debian
       image: golang:1.26-bookworm
-      options: --privileged --init
+      options: --privileged --init --cgroupns=host
       volumes:
         - /lib/modules:/lib/modules:ro
         - /etc
@@ -49,6 +50,11 @@ jobs:
           init-shell: none
       - name: Let root use the runner's clone
         run: git config --system --add safe.directory '*'
+      # Tests run bwrap as nobody. Ubuntu's restriction also holds in a privileged container.
+      - name: Let ordinary users make user namespaces
+        run: |
+          setting=/proc/sys/kernel/apparmor_restrict_unprivileged_userns
+          if [ -e "$setting" ]; then echo 0 > "$setting"; fi
       - run: .ci/run "$PART"
 
   nightly:
