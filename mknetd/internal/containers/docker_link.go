@@ -1,6 +1,12 @@
 package containers
 
-import "time"
+import (
+	"context"
+	"time"
+
+	"mknet/spec/api"
+	"mknet/spec/endpoint"
+)
 
 // handover is what a member knows about the way of its link through dockerd.
 type handover struct {
@@ -10,4 +16,8 @@ type handover struct {
 	Arriving bool `json:",omitempty"`
 
 	joined time.Time // zero after a restart of mknetd
+}
+
+func (s *Server) create(ctx context.Context, _ *member, req api.CreateRequest) (endpoint.Endpoint, error) {
+	return s.engine.Create(ctx, req, nil, endpoint.Process{})
 }
