@@ -21,11 +21,11 @@ func (s *Server) createLocked(ctx context.Context, m *member) (endpoint.Endpoint
 	if err != nil {
 		return endpoint.Endpoint{}, err
 	}
-	ep, err := s.engine.Create(ctx, api.CreateRequest{
+	ep, err := s.create(ctx, m, api.CreateRequest{
 		Attachment: m.Attachment, Mode: endpoint.Veth, NetnsPath: m.Netns, Pod: endpoint.Pod{Name: m.Name},
 		MAC: m.MAC, IPAM: m.IPAM, IPAM6: m.IPAM6, IPMasq: true, NoDNAT: !m.mayPublish(),
 		HostAccess: r.hostAccess, BasePolicy: r.policy, Policy: own,
-	}, nil, endpoint.Process{})
+	})
 	if err == nil && r.policy == "" && s.dns().Nameservers[0] == anyServer {
 		s.log.Warn("the container resolves only its siblings, because the host names no DNS server that it can reach: set resolver.nameservers", "endpoint", m.String())
 	}

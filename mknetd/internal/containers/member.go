@@ -27,8 +27,8 @@ type member struct {
 	LateID              string // the container's, if a starting dockerd could not tell it at Join
 	ExtraHosts          string // of --add-host, in the form of /etc/hosts
 	NetworkName         string // as the engine calls it
-	HandedOver          bool   // dockerd knows the link; false for a container that release 0.5 has started
 
+	handover
 	publishing
 
 	confirmed bool // dockerd has told this process its name
