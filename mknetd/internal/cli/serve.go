@@ -19,6 +19,7 @@ agreement. It ends within 3 s. To upgrade mknetd, restart it: packets pass witho
 it, and mk-cni and mk-shim wait for it. It tells systemd when it is ready
 (NOTIFY_SOCKET). Run it as root; mknetd.service lists the capabilities that it needs.
 Outside Kubernetes it also serves the network driver mknet of Docker and podman 5.
+Their running calls can delay its end, by at most 40 s.
 
 Exit status: 0 stopped by a signal; 1 the daemon failed, or cannot start on this
 host; 2 wrong arguments or configuration.`

@@ -79,6 +79,9 @@ func (p *Program) serve(ctx context.Context, cfg config.Config, log *slog.Logger
 	tooLong := make(chan struct{})
 	defer context.AfterFunc(ctx, func() {
 		log.Info("stopping")
+		if driver, ok := daemon.(interface{ Drain() }); ok { // unlike mk-cni, dockerd cannot repeat a call
+			driver.Drain()
+		}
 		time.AfterFunc(endLimit, func() { close(tooLong) })
 	})()
 	select {

@@ -43,27 +43,58 @@ func (s *Server) dockerRoutes(mux *http.ServeMux) {
 	handle(mux, driver+"GetCapabilities", func(context.Context, dockerCall) (any, error) {
 		return map[string]string{"Scope": "local"}, nil
 	})
-	handle(mux, driver+"CreateNetwork", s.dockerCreateNetwork)
-	handle(mux, driver+"CreateEndpoint", s.dockerCreateEndpoint)
-	handle(mux, driver+"Join", s.dockerJoin)
-	handle(mux, driver+"Leave", func(ctx context.Context, c dockerCall) (any, error) {
-		return nil, s.leave(ctx, c.EndpointID)
-	})
-	handle(mux, driver+"DeleteEndpoint", func(ctx context.Context, c dockerCall) (any, error) { // may come without Leave
-		return nil, errors.Join(s.leave(ctx, c.EndpointID), s.remove(c.EndpointID+dockerEndpointSuffix))
-	})
-	handle(mux, driver+"DeleteNetwork", func(_ context.Context, c dockerCall) (any, error) {
-		return nil, s.remove(c.NetworkID + dockerNetworkSuffix)
-	})
-	for _, name := range []string{"EndpointOperInfo", "DiscoverNew", "DiscoverDelete", "ProgramExternalConnectivity", "RevokeExternalConnectivity"} {
+	for name, answer := range map[string]dockerAnswer{
+		"CreateNetwork":    s.dockerCreateNetwork,
+		"DeleteNetwork":    s.dockerDeleteNetwork,
+		"CreateEndpoint":   s.dockerCreateEndpoint,
+		"DeleteEndpoint":   s.dockerDeleteEndpoint,
+		"Join":             s.dockerJoin,
+		"EndpointOperInfo": s.dockerOperInfo,
+	} {
+		handle(mux, driver+name, s.unlessCutOff(answer))
+	}
+	for _, name := range []string{
+		"Leave", // dockerd still needs the link, and DeleteEndpoint follows
+		"DiscoverNew", "DiscoverDelete", "ProgramExternalConnectivity", "RevokeExternalConnectivity",
+	} {
 		handle(mux, driver+name, func(context.Context, struct{}) (any, error) { return nil, nil })
 	}
+}
+
+const cutOff = "mknetd was killed during this call"
+
+type dockerAnswer = func(context.Context, dockerCall) (any, error)
+
+// unlessCutOff refuses a call that dockerd repeats without its body, after a crash of mknetd.
+func (s *Server) unlessCutOff(answer dockerAnswer) dockerAnswer {
+	return func(ctx context.Context, c dockerCall) (any, error) {
+		if c.NetworkID != "" || c.EndpointID != "" {
+			return answer(withDockerdAwake(ctx), c)
+		}
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		for _, m := range s.members { // the call may have removed any of them, so followDocker must ask
+			m.confirmed = false
+		}
+		return nil, errors.New(cutOff + ", and dockerd cannot repeat it: run the command again")
+	}
+}
+
+func (s *Server) dockerDeleteNetwork(_ context.Context, c dockerCall) (any, error) {
+	return nil, s.remove(c.NetworkID + dockerNetworkSuffix)
+}
+
+func (s *Server) dockerDeleteEndpoint(ctx context.Context, c dockerCall) (any, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return nil, s.forgetLocked(ctx, c.EndpointID)
 }
 
 // dockerActivate is the first call of each dockerd, so no container is about to join.
 func (s *Server) dockerActivate(ctx context.Context, _ dockerCall) (any, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.versionChecked.Store(false)
 	s.sweepLocked(ctx)
 	for _, name := range s.files(dockerEndpointSuffix) {
 		if m := s.members[strings.TrimSuffix(name, dockerEndpointSuffix)]; m != nil {
@@ -75,16 +106,16 @@ func (s *Server) dockerActivate(ctx context.Context, _ dockerCall) (any, error) 
 	return map[string][]string{"Implements": {"NetworkDriver"}}, nil
 }
 
-// dockerJoin tells dockerd of no link and no gateway. If dockerd knew a gateway, its DNS server would
-// pass the container's queries on from the host's namespace, around the resolver.
 func (s *Server) dockerJoin(ctx context.Context, c dockerCall) (_ any, err error) {
 	var m member
 	if err := s.load(c.EndpointID+dockerEndpointSuffix, &m); err != nil {
 		return nil, err
 	}
-	// An older dockerd also has the namespace if the container runs already.
-	if err := checkDockerVersion(ctx); err != nil {
-		return nil, err
+	if !s.versionChecked.Load() { // an older dockerd also has the namespace if the container runs already
+		if err := checkDockerVersion(ctx); err != nil {
+			return nil, err
+		}
+		s.versionChecked.Store(true)
 	}
 	if _, err := os.Stat(c.SandboxKey); errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("the container has no namespace %s: this driver needs Docker %d or newer, as root on this host", c.SandboxKey, oldestDocker)
@@ -96,6 +127,9 @@ func (s *Server) dockerJoin(ctx context.Context, c dockerCall) (_ any, err error
 	if err := s.identify(ctx, &m); err != nil {
 		return nil, err
 	}
-	_, err = s.join(ctx, m)
-	return map[string]bool{"DisableGatewayService": true}, err // keeps docker_gwbridge away
+	ep, err := s.join(ctx, m)
+	if err != nil {
+		return nil, err
+	}
+	return s.joinReply(m.ID, ep)
 }

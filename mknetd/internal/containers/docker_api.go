@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"os"
 	"strconv"
 	"strings"
 	"time"
@@ -29,8 +30,28 @@ func clientOf(socket string, timeout time.Duration) *http.Client {
 	return &http.Client{Timeout: timeout, Transport: &http.Transport{DisableKeepAlives: true, DialContext: dial}}
 }
 
+type dockerdAwake struct{}
+
+// withDockerdAwake marks a call of dockerd.
+func withDockerdAwake(ctx context.Context) context.Context {
+	return context.WithValue(ctx, dockerdAwake{}, true)
+}
+
+// dockerdRuns does not try the socket, because systemd would start a dockerd that the user has stopped.
+func dockerdRuns() bool {
+	if _, err := os.Stat("/run/docker.pid"); err == nil {
+		return true
+	}
+	// The file may be elsewhere. Each dockerd also has this socket, which systemd does not know.
+	conn, err := net.DialTimeout("unix", "/run/docker/metrics.sock", time.Second)
+	return err == nil && conn.Close() == nil
+}
+
 // askDocker returns the version of dockerd, and decodes the reply unless that is nil.
 func askDocker(ctx context.Context, path string, reply any) (version string, _ error) {
+	if ctx.Value(dockerdAwake{}) == nil && !dockerdRuns() {
+		return "", errors.New("dockerd does not run")
+	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://docker"+path, nil)
 	if err != nil {
 		return "", err

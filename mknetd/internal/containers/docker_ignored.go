@@ -2,16 +2,12 @@ package containers
 
 import (
 	"context"
-	"os"
 	"slices"
 )
 
 // IgnoredLists names the networks of Docker that have a list but another driver. A bridge accepts any
 // option, so a forgotten `-d mknet` gives no error. podman refuses such a network itself.
 func IgnoredLists(ctx context.Context) (names []string) {
-	if _, err := os.Stat("/run/docker.pid"); err != nil { // a question would make systemd start dockerd
-		return nil
-	}
 	var networks []struct {
 		Name, Driver string
 		ConfigOnly   bool
@@ -19,9 +15,11 @@ func IgnoredLists(ctx context.Context) (names []string) {
 	}
 	_, _ = askDocker(ctx, "/networks", &networks) // dockerd's health is not mknet's concern
 	for _, n := range networks {
-		_, public := n.Options["allow"]
-		_, private := n.Options["allow-private"]
-		if (public || private) && n.Driver != "mknet" && !n.ConfigOnly {
+		listed := slices.ContainsFunc([]string{"allow", "allow-private", "deny", "learn", "audit"}, func(key string) bool {
+			_, given := n.Options[key]
+			return given
+		})
+		if listed && n.Driver != "mknet" && !n.ConfigOnly {
 			names = append(names, n.Name)
 		}
 	}

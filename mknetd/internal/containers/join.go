@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -37,6 +38,9 @@ func (s *Server) join(ctx context.Context, m member) (ep endpoint.Endpoint, err 
 	}
 	if err := errors.Join(m.Validate(), s.checkOptions(&m, stored, m.Options, m.IPAM.Gateway)); err != nil {
 		return ep, err
+	}
+	if m.ofDocker() {
+		m.handover = handover{DockerPrefix: dockerPrefix(&m, others), Arriving: true, joined: time.Now()}
 	}
 	if err := s.save(m.ID+memberSuffix, m, privdir.Unsynced); err != nil {
 		return ep, err

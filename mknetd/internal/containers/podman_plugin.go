@@ -21,9 +21,12 @@ func IsPlugin(argv []string) bool {
 }
 
 const (
-	// restartTime bridges a restart of mknetd. It is short, because podman holds a lock on all its networks.
-	restartTime = 5 * time.Second
+	// restartTime bridges a restart of mknetd. It is no longer than dockerd's wait, because podman holds a lock on
+	// all its networks.
+	restartTime = 15 * time.Second
 	callTime    = time.Minute
+
+	noAnswer = "mknetd does not answer"
 )
 
 // Plugin passes a call of netavark's plugin API to mknetd, and returns the exit status.
@@ -84,7 +87,7 @@ func forward(verb, netns string, in io.Reader) (json.RawMessage, error) {
 		case verb == "Teardown":
 			return nil, deferTeardown(input)
 		case time.Now().After(deadline):
-			return nil, fmt.Errorf("mknetd does not answer (ask: mknetd doctor): %w", err)
+			return nil, fmt.Errorf("%s (ask: mknetd doctor): %w", noAnswer, err)
 		}
 	}
 }

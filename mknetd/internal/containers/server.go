@@ -6,35 +6,26 @@ package containers
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
-	"io"
 	"log/slog"
 	"net/http"
 	"os"
-	"path/filepath"
-	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"mknet/mknetd/internal/config"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
-	"mknet/spec/privdir"
 )
 
-// Socket is where dockerd looks for the driver "mknet". The first mknetd of a host gets it.
-const Socket = "/run/docker/plugins/mknet.sock"
-
-const (
-	sweepEvery   = 2 * time.Second
-	maxJSONBytes = 16 << 20 // Docker lists each port of a range twice
-)
+const sweepEvery = 2 * time.Second
 
 // Engine makes the endpoints.
 type Engine interface {
 	Create(context.Context, api.CreateRequest, *os.File, endpoint.Process) (endpoint.Endpoint, error)
+	CreateOutside(context.Context, api.CreateRequest) (endpoint.Endpoint, error)
+	FinishInside(context.Context, endpoint.Generation) error
 	Delete(context.Context, api.DeleteRequest, *os.File, endpoint.Process) (api.DeleteReply, error)
 	Find(api.Selector) (endpoint.Endpoint, error)
 	Amend(context.Context, endpoint.Endpoint) error
@@ -45,8 +36,12 @@ type Server struct {
 	engine Engine
 	cfg    config.Config
 	log    *slog.Logger
+	calls  *calls
+	drain  sync.Once
 	stop   func()
 	work   sync.WaitGroup
+
+	versionChecked atomic.Bool // of the running dockerd
 
 	mu         sync.Mutex // held for a whole join or leave
 	members    map[string]*member
@@ -59,21 +54,19 @@ func newServer(engine Engine, cfg config.Config, log *slog.Logger) *Server {
 
 // Start serves Socket until Close.
 func Start(engine Engine, cfg config.Config, log *slog.Logger) (*Server, error) {
-	if err := os.MkdirAll(filepath.Dir(Socket), 0o700); err != nil {
-		return nil, err
-	}
-	listener, err := privdir.Listen(context.Background(), Socket)
+	listener, err := listen(context.Background())
 	if err != nil {
 		return nil, err
 	}
-	listener.SetUnlinkOnClose(false) // a dockerd that finds the file waits for the next mknetd
 	s := newServer(engine, cfg, log)
+	s.calls = newCalls(listener, s.routes())
 	ctx, cancel := context.WithCancel(context.Background())
-	web := &http.Server{Handler: s.routes(), ReadHeaderTimeout: time.Minute}
-	s.stop = func() { cancel(); _ = web.Close() } // dockerd repeats a call without a reply
+	s.stop = cancel
+	s.loadMembers()
 	s.work.Go(func() {
-		s.restore(ctx)
-		s.work.Go(func() { _ = web.Serve(listener) }) // until stop
+		s.restoreRelays() // first, because the ports of many containers take seconds
+		s.sweep(ctx)
+		s.work.Go(s.calls.serve)
 		for {
 			_ = s.finishTeardowns(ctx) // until the next turn; a setup reports the error
 			s.followDocker(ctx)
@@ -88,8 +81,18 @@ func Start(engine Engine, cfg config.Config, log *slog.Logger) (*Server, error) 
 	return s, nil
 }
 
-// Close ends the calls. The relays work until the process ends.
+// Drain answers the calls that are under way, and takes no more.
+func (s *Server) Drain() {
+	s.drain.Do(func() {
+		if err := s.calls.drain(); err != nil {
+			s.log.Warn("the stop may have failed a call of Docker or podman", "err", err)
+		}
+	})
+}
+
+// Close drains the calls. The relays work until the process ends.
 func (s *Server) Close() {
+	s.Drain()
 	s.stop()
 	s.work.Wait()
 	s.mu.Lock() // for ever, so that no late call meets a closed engine
@@ -101,8 +104,8 @@ func Purge(ctx context.Context, cfg config.Config, log *slog.Logger) (err error)
 	for _, m := range s.storedMembers() {
 		err = errors.Join(err, m.unpublish(ctx), s.remove(m.ID+memberSuffix))
 	}
-	if listener, busy := privdir.Listen(ctx, Socket); busy == nil { // so it is not the socket of another mknetd
-		err = errors.Join(err, listener.Close(), os.RemoveAll(teardownDir))
+	if listener, busy := listen(ctx); busy == nil { // so it is not the socket of another mknetd
+		err = errors.Join(err, listener.refuse(), listener.Close(), os.RemoveAll(teardownDir))
 	}
 	return err
 }
@@ -112,28 +115,4 @@ func (s *Server) routes() *http.ServeMux {
 	s.dockerRoutes(mux)
 	s.podmanRoutes(mux)
 	return mux
-}
-
-// handle serves a call in the form of Docker's plugins: JSON both ways, and an error as "Err".
-func handle[In any](mux *http.ServeMux, path string, answer func(context.Context, In) (any, error)) {
-	mux.HandleFunc("POST "+path, func(w http.ResponseWriter, r *http.Request) {
-		var in In
-		var reply any
-		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxJSONBytes))
-		if err == nil && len(body) > 0 {
-			err = json.Unmarshal(body, &in)
-		}
-		if err == nil {
-			reply, err = answer(r.Context(), in)
-		}
-		if refusal, ok := errors.AsType[*api.Error](err); ok && len(refusal.Details) > 0 {
-			err = fmt.Errorf("%s: %s", refusal.Message, strings.Join(refusal.Details, "; "))
-		}
-		if err != nil {
-			reply = map[string]string{"Err": "mknet: " + err.Error()}
-		} else if reply == nil {
-			reply = struct{}{}
-		}
-		_ = json.NewEncoder(w).Encode(reply) // the caller sees the error
-	})
 }

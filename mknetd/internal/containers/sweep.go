@@ -22,19 +22,22 @@ func (s *Server) storedMembers() (all []*member) {
 	return all
 }
 
-// restore takes over the containers of the last mknetd.
-func (s *Server) restore(ctx context.Context) {
+// loadMembers takes over the containers of the last mknetd.
+func (s *Server) loadMembers() {
 	for _, m := range s.storedMembers() {
 		s.members[m.ID], s.containers[m.Netns] = m, new(container)
 	}
-	// Names come first, because the ports of many containers take seconds.
+}
+
+func (s *Server) restoreRelays() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	s.nameSiblingsLocked()
 	for _, m := range s.members {
 		if !s.isGone(m) {
 			_ = s.startRelay(m.Netns, s.containers[m.Netns]) // the sweep tries again, and logs the error
 		}
 	}
-	s.sweep(ctx)
 }
 
 // sweep removes forgotten members, and finishes failed changes.
@@ -43,10 +46,11 @@ func (s *Server) sweep(ctx context.Context) {
 	defer s.mu.Unlock()
 	s.sweepLocked(ctx)
 	for path, c := range s.containers {
-		if c.settled {
-			continue
+		err := s.receiveLateLocked(ctx, path)
+		if !c.settled {
+			err = errors.Join(err, s.settleLocked(ctx, path))
 		}
-		if err := s.settleLocked(ctx, path); err != nil && ctx.Err() == nil && c.logged != err.Error() {
+		if err != nil && ctx.Err() == nil && c.logged != err.Error() {
 			c.logged = err.Error()
 			s.log.Warn("a container's network is not complete, trying again", "netns", path, "err", err)
 		}

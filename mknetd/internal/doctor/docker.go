@@ -3,11 +3,30 @@ package doctor
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 
 	"mknet/mknetd/internal/containers"
 )
 
-func checkDocker(ctx context.Context, _ *Node) (found []Finding) {
+func checkDocker(ctx context.Context, n *Node) (found []Finding) {
+	failed := containers.FailedStarts(ctx)
+	for _, engine := range slices.Sorted(maps.Keys(failed)) {
+		names := failed[engine]
+		found = append(found, Finding{
+			What: "a container could not start while mknetd was down, and stays stopped: " + more(names[0], len(names)),
+			Do:   "when mknetd runs: " + engine + " start " + strings.Join(names, " "),
+		})
+	}
+	if names := containers.UnsafeToRestore(ctx, n.Config); len(names) > 0 {
+		found = append(found, Finding{
+			What: "a container has several links of release 0.5, so its end after a live restore crashes Docker 28: " +
+				more(names[0], len(names)),
+			Do: "if dockerd has restarted since the container's start, restart dockerd once without live-restore. " +
+				"Otherwise: docker restart " + strings.Join(names, " "),
+		})
+	}
 	for _, name := range containers.IgnoredLists(ctx) {
 		found = append(found, Finding{
 			What: fmt.Sprintf("Docker's network %q has a list, but not the driver mknet, so its containers are not confined", name),

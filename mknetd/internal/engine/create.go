@@ -13,6 +13,7 @@ import (
 
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/ipam"
+	"mknet/mknetd/internal/kernel"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/netns"
@@ -40,11 +41,14 @@ func (e *Engine) Create(ctx context.Context, req api.CreateRequest, nsFile *os.F
 		return endpoint.Endpoint{}, err
 	}
 	defer ns.Close()
-	return e.createIn(ctx, req, ns, endpoint.NewGeneration(), peer)
+	return e.createIn(ctx, req, ns, endpoint.NewGeneration(), peer, e.objects)
 }
 
-// createIn is Create for an open namespace. gen is the new endpoint's generation.
-func (e *Engine) createIn(ctx context.Context, req api.CreateRequest, ns *netns.Namespace, gen endpoint.Generation, peer endpoint.Process) (endpoint.Endpoint, error) {
+// createIn is Create for an open namespace. gen is the new endpoint's generation, and objects lists what to make.
+func (e *Engine) createIn(
+	ctx context.Context, req api.CreateRequest, ns *netns.Namespace, gen endpoint.Generation, peer endpoint.Process,
+	objects func(endpoint.Endpoint, *netns.Namespace) []kernel.Object,
+) (endpoint.Endpoint, error) {
 	var none endpoint.Endpoint
 	e.setDefaults(&req)
 	if err := req.Validate(); err != nil { // once more, because the mode is known now
@@ -101,7 +105,7 @@ func (e *Engine) createIn(ctx context.Context, req api.CreateRequest, ns *netns.
 	}
 	allocatingRecorded.Here()
 	e.event("allocating", ep, peer)
-	ready, err := e.build(ctx, ep, ns)
+	ready, err := e.build(ctx, ep, objects(ep, ns))
 	if err != nil {
 		return none, e.undo(ctx, ep, ns, err)
 	}
@@ -296,8 +300,8 @@ func (e *Engine) record(ep endpoint.Endpoint) (endpoint.Endpoint, error) {
 }
 
 // build makes all objects of the endpoint and records READY.
-func (e *Engine) build(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace) (endpoint.Endpoint, error) {
-	err := e.ensureAll(ctx, ep, e.objects(ep, ns))
+func (e *Engine) build(ctx context.Context, ep endpoint.Endpoint, objects []kernel.Object) (endpoint.Endpoint, error) {
+	err := e.ensureAll(ctx, ep, objects)
 	switch {
 	case errors.Is(err, links.ErrExists):
 		return ep, api.Errorf(api.AlreadyExists, "endpoint %s: %v", ep.Attachment, err)

@@ -27,7 +27,7 @@ func (e *Engine) Provision(ctx context.Context, req api.ProvisionRequest, peer e
 	if netns.Hidden() {
 		e.log.Warn("mknetd has its own mount namespace, so the host cannot see this namespace and a restart deletes it: remove ProtectHome, PrivateTmp and the like from the unit", "netns", ns.String())
 	}
-	ep, err := e.createIn(ctx, req.CreateRequest, ns, gen, peer)
+	ep, err := e.createIn(ctx, req.CreateRequest, ns, gen, peer, e.objects)
 	if err != nil {
 		// If a record is left, mknetd removes the namespace with it later.
 		if _, kept := e.store.Get(gen); api.CodeOf(kept) == api.NotFound {

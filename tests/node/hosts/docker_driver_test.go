@@ -2,6 +2,7 @@ package hosts
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net"
@@ -29,7 +30,7 @@ const (
 )
 
 // callDriver wants an error with the words, or else success.
-func callDriver(t *testing.T, method, fields string, words ...string) {
+func callDriver(t *testing.T, method, fields string, words ...string) []byte {
 	t.Helper()
 	dial := func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", driverSocket) }
 	c := http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: dial}}
@@ -41,6 +42,18 @@ func callDriver(t *testing.T, method, fields string, words ...string) {
 		t.Fatalf("%s %.200s: got %s, %v; want %q", method, fields, reply, err, words)
 	}
 	netlab.Contains(t, string(reply), words...)
+	return reply
+}
+
+// joinDriver calls Join, and moves the link into the namespace as dockerd does.
+func joinDriver(t *testing.T, ns *netlab.Namespace, fields string) {
+	t.Helper()
+	var reply struct {
+		InterfaceName struct{ SrcName string }
+	}
+	netlab.Must(t, json.Unmarshal(callDriver(t, "Join", fmt.Sprintf(`%s, "SandboxKey": %q`, fields, ns.Path())), &reply))
+	netlab.Run(t, "ip", "link", "set", reply.InterfaceName.SrcName, "netns", ns.Path(), "up")
+	callDriver(t, "EndpointOperInfo", fields)
 }
 
 func withOptions(options string) string {
@@ -88,6 +101,7 @@ func TestDockerDriverRefuses(t *testing.T) {
 	old.Start()
 	defer old.Close()
 	callDriver(t, "CreateNetwork", driverSubnet, "Docker 26.1.5", "Docker 28")
+	netlab.Run(t, "curl", "-sSf", "--noproxy", "*", "--unix-socket", driverSocket, "-d", "", "http://plugin/Plugin.Activate")
 	callDriver(t, "Join", join, "Docker 26.1.5")
 	if left := n.List(t); len(left) > 0 {
 		t.Errorf("a refused Join has left %v", left)
@@ -117,8 +131,8 @@ func TestDockerRelayAndSweep(t *testing.T) {
 	ownServer := netlab.ListenUDP(t, ns, 53)
 	callDriver(t, "CreateNetwork", driverSubnet)
 	callDriver(t, "CreateEndpoint", driverMember)
-	for range 2 { // dockerd repeats a call without a reply
-		callDriver(t, "Join", driverMember+fmt.Sprintf(`, "SandboxKey": %q`, ns.Path()))
+	for range 2 { // dockerd joins an endpoint again if it removes a legacy link
+		joinDriver(t, ns, driverMember)
 	}
 	dial := func(network string) (conn net.Conn) {
 		netlab.Must(t, ns.Enter(func() (err error) { conn, err = net.Dial(network, "127.0.0.11:53"); return err }))

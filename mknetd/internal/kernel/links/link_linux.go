@@ -59,6 +59,11 @@ func ensureVeth(o *Object, s nsHandle, _ netlink.Link) error {
 		}
 		o.noteGuest(read)
 	}
+	if o.PeerWaits {
+		if err := o.markWaitingPeer(s); err != nil {
+			return err
+		}
+	}
 	return o.setMark(s, l)
 }
 
@@ -79,7 +84,9 @@ func (o *Object) makeVeth(s nsHandle) error {
 	veth.PeerHardwareAddr = net.HardwareAddr(peer[:])
 	err := o.ns.Control(func(fd int) error {
 		_ = s.route.SetNetNsIdByFd(fd, o.host.nsIDs.next()) // it may have one already; else the kernel picks one
-		veth.PeerNamespace = netlink.NsFd(fd)
+		if !o.PeerWaits {
+			veth.PeerNamespace = netlink.NsFd(fd)
+		}
 		return s.route.LinkAdd(veth)
 	})
 	if err == nil && veth.Index != 0 { // the library has asked for it

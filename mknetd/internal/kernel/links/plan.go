@@ -58,6 +58,7 @@ type Step struct {
 	Initial bool // ADD sets it; later it may have any value
 
 	Peer      string       // veth: name of the other end
+	PeerWaits bool         // veth: the other end stays on the host
 	MTUBytes  int          // devices and mtu; route: its own MTU, 0: none
 	Prefix    netip.Prefix // address: the address with its prefix length; route: destination
 	Via, Src  netip.Addr   // route: gateway and source; rule: source; neighbour: Via is its address

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -135,6 +136,9 @@ func judge(kind uint16, data []byte, endpoints map[int]watched) (foreign bool, l
 			return true, loser
 		}
 		a := l.Attrs()
+		if strings.HasPrefix(a.Name, waitingPrefix) { // it only passes through the host
+			return false, loser
+		}
 		gen, ours := markOf(l)
 		if !ours && a.Group&endpoint.AnyGroupMask != endpoint.AnyGroup { // a new link of ours gets its group before its alias
 			return true, loser

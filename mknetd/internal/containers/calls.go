@@ -1,0 +1,106 @@
+package containers
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"mknet/spec/api"
+)
+
+// dockerd repeats a failed call for 15 s. But once it has sent the call, it repeats it without the body
+// (moby, pkg/plugins: callWithRetry). So mknetd answers each caller that has connected, also while it stops.
+
+const (
+	maxJSONBytes = 16 << 20 // Docker lists each port of a range twice
+	// drainTime is enough for a call with the most ports. TimeoutStopSec of mknetd.service must be longer.
+	drainTime = 30 * time.Second
+	// pauseTime is how long a stop waits for a moment without calls. The engines wait only briefly for the next
+	// mknetd, so a long call should end before mknetd turns the others away.
+	pauseTime = 10 * time.Second
+	// headerTime keeps a silent caller from delaying a stop for long.
+	headerTime = 10 * time.Second
+)
+
+// calls serves the driver's socket.
+type calls struct {
+	listener listener
+	web      *http.Server
+	open     atomic.Int64 // connections, each with one call
+	accepted chan struct{}
+}
+
+func newCalls(l listener, handler http.Handler) *calls {
+	c := &calls{listener: l, accepted: make(chan struct{})}
+	c.web = &http.Server{Handler: handler, ReadHeaderTimeout: headerTime, ConnState: c.count}
+	c.web.SetKeepAlivesEnabled(false) // dockerd could write a call into a connection while mknetd closes it
+	return c
+}
+
+func (c *calls) count(_ net.Conn, state http.ConnState) {
+	if state == http.StateNew {
+		c.open.Add(1)
+	}
+	if state == http.StateClosed {
+		c.open.Add(-1)
+	}
+}
+
+// serve returns when drain has begun and no caller waits.
+func (c *calls) serve() {
+	defer close(c.accepted)
+	_ = c.web.Serve(c.listener) // it always returns an error
+}
+
+// drain ends serve, and waits for the replies. Shutdown of net/http would drop a call that it has not read yet.
+func (c *calls) drain() error {
+	c.awaitPause(time.Now().Add(pauseTime))
+	err := c.listener.refuse()
+	deadline := time.Now().Add(drainTime)
+	select {
+	case <-c.accepted:
+		c.awaitPause(deadline)
+	case <-time.After(drainTime):
+	}
+	if left := c.open.Load(); left > 0 {
+		err = errors.Join(err, fmt.Errorf("%d calls have not ended in %s", left, drainTime))
+	}
+	return errors.Join(err, c.web.Close())
+}
+
+func (c *calls) awaitPause(deadline time.Time) {
+	for c.open.Load() > 0 && time.Now().Before(deadline) {
+		time.Sleep(time.Millisecond)
+	}
+}
+
+// handle serves a call in the form of Docker's plugins: JSON both ways, and an error as "Err".
+func handle[In any](mux *http.ServeMux, path string, answer func(context.Context, In) (any, error)) {
+	mux.HandleFunc("POST "+path, func(w http.ResponseWriter, r *http.Request) {
+		var in In
+		var reply any
+		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxJSONBytes))
+		if err == nil && len(body) > 0 {
+			err = json.Unmarshal(body, &in)
+		}
+		if err == nil {
+			reply, err = answer(r.Context(), in)
+		}
+		if refusal, ok := errors.AsType[*api.Error](err); ok && len(refusal.Details) > 0 {
+			err = fmt.Errorf("%s: %s", refusal.Message, strings.Join(refusal.Details, "; "))
+		}
+		if err != nil {
+			reply = map[string]string{"Err": "mknet: " + err.Error()}
+		} else if reply == nil {
+			reply = struct{}{}
+		}
+		_ = json.NewEncoder(w).Encode(reply) // the caller sees the error
+	})
+}

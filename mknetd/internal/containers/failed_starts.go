@@ -1,0 +1,97 @@
+package containers
+
+import (
+	"context"
+	"encoding/json"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+)
+
+// inspected is what both engines tell about a container. They keep the error of its last start.
+type inspected struct {
+	Name  string
+	State struct {
+		Running bool
+		Error   string
+	}
+}
+
+// signsOfAbsence are in the errors of dockerd before and after it has seen the driver, and in mknet's own.
+var signsOfAbsence = []string{`plugin "mknet" not found`, "could not resolve driver mknet", Socket, noAnswer, cutOff}
+
+func (c inspected) missedMknetd() bool {
+	inError := func(sign string) bool { return strings.Contains(c.State.Error, sign) }
+	return !c.State.Running && slices.ContainsFunc(signsOfAbsence, inError)
+}
+
+// FailedStarts names the containers whose last start has failed because mknetd was down, by their engine's command.
+// Neither engine tries again, whatever the restart policy says. An engine that does not answer has none.
+func FailedStarts(ctx context.Context) map[string][]string {
+	failed := map[string][]string{}
+	for engine, stopped := range map[string][]inspected{"docker": stoppedInDocker(ctx), "podman": stoppedInPodman(ctx)} {
+		for _, c := range stopped {
+			if c.missedMknetd() {
+				failed[engine] = append(failed[engine], strings.TrimPrefix(c.Name, "/"))
+			}
+		}
+		slices.Sort(failed[engine])
+	}
+	return failed
+}
+
+func stoppedInDocker(ctx context.Context) (stopped []inspected) {
+	var networks []struct{ Name string }
+	_, err := askDocker(ctx, "/networks?filters="+url.QueryEscape(`{"driver": ["mknet"]}`), &networks)
+	if err != nil || len(networks) == 0 {
+		return nil
+	}
+	filters := map[string][]string{"status": {"created", "exited"}}
+	for _, n := range networks {
+		filters["network"] = append(filters["network"], n.Name)
+	}
+	text, _ := json.Marshal(filters) // strings cannot fail
+	var listed []struct{ ID string }
+	if _, err := askDocker(ctx, "/containers/json?all=1&filters="+url.QueryEscape(string(text)), &listed); err != nil {
+		return nil
+	}
+	for _, entry := range listed {
+		var c inspected
+		if _, err := askDocker(ctx, "/containers/"+url.PathEscape(entry.ID)+"/json", &c); err == nil {
+			stopped = append(stopped, c)
+		}
+	}
+	return stopped
+}
+
+func stoppedInPodman(ctx context.Context) (stopped []inspected) {
+	if os.Geteuid() != 0 || !podmanUsesMknet() { // podman's first command makes its storage
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+	defer cancel()
+	ids, err := exec.CommandContext(ctx, "podman", "ps", "--all", "--quiet").Output()
+	if err != nil || len(ids) == 0 {
+		return nil
+	}
+	inspect := append([]string{"container", "inspect"}, strings.Fields(string(ids))...)
+	text, _ := exec.CommandContext(ctx, "podman", inspect...).Output() // if one has gone, it still prints the others
+	if json.Unmarshal(text, &stopped) != nil {
+		return nil
+	}
+	return stopped
+}
+
+func podmanUsesMknet() bool {
+	files, _ := filepath.Glob(podmanNetworkFiles) // the pattern is valid
+	return slices.ContainsFunc(files, func(file string) bool {
+		text, _ := os.ReadFile(file) // podman skips such a file too
+		var network struct{ Driver string }
+		err := json.Unmarshal(text, &network)
+		return err == nil && network.Driver == "mknet"
+	})
+}
