@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/api"
 	"mknet/spec/crash"
@@ -143,37 +142,6 @@ func (e *Engine) removeObjects(ctx context.Context, ep endpoint.Endpoint, ns *ne
 	e.wrongRules.Delete(ep.Generation)
 	ep.State = endpoint.Deleting // after a failed ADD, ep still has the old state
 	e.event("deleted", ep, endpoint.Process{})
-	return nil
-}
-
-// reassignDefaultRoute gives the namespace's default route, which a deleted endpoint had, to
-// another endpoint there. Lock the namespace first.
-func (e *Engine) reassignDefaultRoute(ctx context.Context, gone endpoint.Endpoint, f endpoint.Family, ns *netns.Namespace) error {
-	for _, ep := range e.store.ByNamespace(gone.Namespace) {
-		if ep.Generation == gone.Generation || ep.State != endpoint.Ready || ep.IP(f).IsZero() || !ep.TakesDefault(f) {
-			continue
-		}
-		if taken, err := e.links.HasDefaultRoute(ns, f); err != nil || taken { // by the pod's owner
-			return err
-		}
-		heir, err := e.store.Update(ep.Generation, func(ep *endpoint.Endpoint) {
-			if f == endpoint.IPv6 {
-				ep.IPv6.MainDefault = true
-			} else {
-				ep.MainDefault = true
-			}
-		})
-		if err != nil {
-			return err
-		}
-		heirRecorded.Here()
-		err = e.ensureAll(ctx, heir, ofLinks([]*links.Object{e.links.MainDefault(heir, f, ns)}))
-		if err != nil && heir.Mode.IsPod() { // its owner may have renamed the interface, or set it down
-			e.log.Warn("the pod has no default route now", "generation", heir.Generation.String(), "err", err)
-			return nil
-		}
-		return err
-	}
 	return nil
 }
 
