@@ -2,12 +2,10 @@ package containers
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -17,6 +15,7 @@ import (
 type dockerNetwork struct {
 	network
 	Gateways []netip.Addr // one for each subnet
+	Bridges  []neighbour  `json:",omitempty"` // the networks of other drivers, once a container has shared one
 }
 
 func (s *Server) dockerCreateNetwork(ctx context.Context, c dockerCall) (any, error) {
@@ -33,8 +32,9 @@ func (s *Server) dockerCreateNetwork(ctx context.Context, c dockerCall) (any, er
 	if err := errors.Join(c.option("generic", &n.Options), c.option("internal", &n.Internal)); err != nil {
 		return nil, err
 	}
-	delete(n.Options, "com.docker.network.enable_ipv4") // dockerd has acted on these
-	delete(n.Options, "com.docker.network.enable_ipv6")
+	if err := n.setOptions(n.Options, true); err != nil {
+		return nil, err
+	}
 	if err := s.checkNetwork(n.network, n.Gateways); err != nil {
 		return nil, err
 	}
@@ -63,13 +63,8 @@ func (s *Server) dockerCreateEndpoint(_ context.Context, c dockerCall) (reply an
 	if m.IPAM == nil {
 		return nil, fmt.Errorf("address %s: is in no subnet of the network", c.Interface.Address)
 	}
-	for key, text := range c.Options {
-		if value := ""; !strings.HasPrefix(key, "com.docker.") {
-			if err := json.Unmarshal(text, &value); err != nil {
-				return nil, fmt.Errorf("option %.80q: %w", key, err)
-			}
-			m.Options[key] = value
-		}
+	if err := m.setDockerOptions(c.Options); err != nil {
+		return nil, err
 	}
 	if m.MAC.IsZero() { // for `docker inspect`
 		m.MAC = endpoint.NewGeneration().PeerMAC()

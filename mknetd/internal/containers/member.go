@@ -21,17 +21,22 @@ type member struct {
 	Options             map[string]string // of this container
 	MAC                 endpoint.MAC
 	IPAM, IPAM6         *api.IPAMResult
-	Ports               []port // all members of a container have the same
-	Listed              bool   // the container has had a list, so it stays confined if it loses that network
-	DockerNetwork       string // empty for podman
-	LateID              string // the container's, if a starting dockerd could not tell it at Join
-	ExtraHosts          string // of --add-host, in the form of /etc/hosts
-	NetworkName         string // as the engine calls it
+	Ports               []port   // all members of a container have the same
+	Listed              bool     // the container has had a list, so it stays confined if it loses that network
+	DockerNetwork       string   // empty for podman
+	LateID              string   // the container's, if a starting dockerd could not tell it at Join
+	ExtraHosts          string   // of --add-host, in the form of /etc/hosts
+	NetworkName         string   // as the engine calls it
+	DNS                 []string `json:",omitempty"` // of --dns
+	OwnResolvConf       bool     `json:",omitempty"` // podman writes --dns there, because the network has --disable-dns
+	Unmet               []Unmet  `json:",omitempty"`
 
+	routing
 	handover
 	publishing
 
-	confirmed bool // dockerd has told this process its name
+	connecting bool // the container ran before this Join
+	confirmed  bool // dockerd has told this process its name
 }
 
 func (s *Server) endpointOf(m *member) (endpoint.Endpoint, error) {

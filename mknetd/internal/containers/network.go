@@ -6,7 +6,9 @@ import "net/netip"
 type network struct {
 	Subnets  []netip.Prefix // the addresses of siblings
 	Internal bool
-	Options  map[string]string
+	Options  map[string]string // only those of lists
+
+	linkOptions
 }
 
 // checkNetwork refuses a network in which no container could start.

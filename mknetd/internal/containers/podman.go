@@ -70,16 +70,42 @@ func (m *member) addresses() []*api.IPAMResult {
 	return slices.DeleteFunc([]*api.IPAMResult{m.IPAM, m.IPAM6}, func(a *api.IPAMResult) bool { return a == nil })
 }
 
+// setPodmanOptions refuses only what release 0.5 has refused too.
+func (m *member) setPodmanOptions(c podmanContainer) error {
+	if _, ok := m.Options["host_interface_name"]; ok {
+		return errors.New("option host_interface_name: mknet names the host's link, so leave it out")
+	}
+	m.GatewayPriority = m.Net.priority
+	m.OwnResolvConf = !c.Network.DNS
+	if len(c.Own.Addresses) > len(m.addresses()) {
+		m.ignore("a second ip of one family", "connect a second network for a second address")
+	}
+	if len(c.Network.DNSServers) > 0 {
+		m.ignore("--dns-add of the network", aboutDNS)
+	}
+	if c.Network.Bridge != "" {
+		m.ignore("--interface-name of the network", aboutBridge)
+	}
+	return nil
+}
+
 func (s *Server) podmanSetup(ctx context.Context, call pluginCall[podmanContainer]) (any, error) {
 	c := call.Input
+	n, err := c.Network.parse()
+	if err != nil {
+		return nil, err
+	}
 	m := member{
 		ID: c.memberID(), Attachment: endpoint.Attachment{Network: "podman-" + c.Network.Name, ContainerID: c.ID, IfName: c.Own.IfName},
-		Name: c.Name, Aliases: c.Own.Aliases, Netns: call.Netns, Net: c.Network.network(), Options: c.Own.Options,
+		Name: c.Name, Aliases: c.Own.Aliases, Netns: call.Netns, Net: n, Options: c.Own.Options,
 		NetworkName: c.Network.Name,
 		MAC:         c.Own.MAC, IPAM: c.ipam(netip.Addr.Is4), IPAM6: c.ipam(netip.Addr.Is6), Ports: c.ports(),
 	}
 	if m.IPAM == nil {
 		return nil, errors.New("the container has no IPv4 address in the network's subnet")
+	}
+	if err := m.setPodmanOptions(c); err != nil {
+		return nil, err
 	}
 	if err := s.finishTeardowns(ctx); err != nil {
 		return nil, err

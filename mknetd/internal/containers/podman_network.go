@@ -31,18 +31,26 @@ type podmanNetwork struct {
 	Routes     []any
 	Internal   bool
 	Options    map[string]string
+	Bridge     string                  `json:"network_interface"`
 	IPv6       bool                    `json:"ipv6_enabled"`
 	DNS        bool                    `json:"dns_enabled"`
 	DNSServers []string                `json:"network_dns_servers"`
 	IPAM       struct{ Driver string } `json:"ipam_options"`
 }
 
+// network is for a network that podmanCreate has checked, or one of another driver.
 func (p podmanNetwork) network() network {
-	n := network{Internal: p.Internal, Options: p.Options}
+	n, _ := p.parse() // a faulty option of a bridge changes no subnet and no list
+	return n
+}
+
+func (p podmanNetwork) parse() (network, error) {
+	n := network{Internal: p.Internal}
 	for _, s := range p.Subnets {
 		n.Subnets = append(n.Subnets, s.Subnet.Masked())
 	}
-	return n
+	err := n.setOptions(p.Options, false)
+	return n, err
 }
 
 // podmanCreate completes a network. podman neither chooses nor checks the subnets of a plugin.
@@ -74,7 +82,11 @@ func (s *Server) podmanCreate(_ context.Context, c pluginCall[json.RawMessage]) 
 		gateways = append(gateways, n.Subnets[i].Gateway)
 	}
 	reply["subnets"], reply["ipv6_enabled"], reply["ipam_options"] = n.Subnets, n.IPv6, map[string]string{"driver": "host-local"}
-	return reply, s.checkNetwork(n.network(), gateways)
+	parsed, err := n.parse()
+	if err != nil {
+		return nil, err
+	}
+	return reply, s.checkNetwork(parsed, gateways)
 }
 
 // usedSubnets lists what a new network must not overlap, because its containers may reach its whole subnet.

@@ -1,0 +1,141 @@
+package containers
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"mknet/spec/endpoint"
+)
+
+const (
+	dockerOption = "com.docker.network."
+	bridgeOption = dockerOption + "bridge."
+	prefixOption = dockerOption + "container_iface_prefix"
+
+	podmanMetric = 100 // of a bridge's default route, unless the option metric is set
+)
+
+// linkOptions are the options of the engines' bridges that mknet follows too.
+type linkOptions struct {
+	MTUBytes   int    `json:",omitempty"` // 0: as for other endpoints
+	LinkPrefix string `json:",omitempty"` // only in Docker
+
+	priority int // only in podman, from the option metric
+}
+
+// linkPrefix is not eth by default, because Docker would also give eth0 to a link of its own.
+func (o linkOptions) linkPrefix() string { return cmp.Or(o.LinkPrefix, "mk") }
+
+// fixedOption is an option of a bridge in which mknet has no choice.
+type fixedOption struct {
+	value  string // that describes mknet; empty: none does
+	advice string
+}
+
+const (
+	aboutBridge = "mknet routes each container and makes no bridge, so leave it out"
+	aboutNAT    = "mknet always uses NAT, so leave it out, and publish the ports that others need"
+	aboutSource = "the host's routes choose the source address, so leave it out"
+)
+
+var fixedOptions = map[string]fixedOption{
+	bridgeOption + "default_bridge":          {"false", aboutBridge},
+	bridgeOption + "enable_icc":              {"true", "siblings always reach each other, so give each container a network of its own"},
+	bridgeOption + "enable_ip_masquerade":    {"true", aboutNAT},
+	bridgeOption + "gateway_mode_ipv4":       {"nat", aboutNAT},
+	bridgeOption + "gateway_mode_ipv6":       {"nat", aboutNAT},
+	bridgeOption + "host_binding_ipv4":       {"0.0.0.0", "name the address in each port, as in -p 127.0.0.1:8080:80"},
+	bridgeOption + "inhibit_ipv4":            {"false", aboutBridge},
+	bridgeOption + "name":                    {"", aboutBridge + ", and name the subnet in your firewall rules"},
+	bridgeOption + "trusted_host_interfaces": {"", aboutNAT},
+	dockerOption + "host_ipv4":               {"", aboutSource},
+	dockerOption + "host_ipv6":               {"", aboutSource},
+
+	"isolate":          {"false", "give the network a list, which closes it to other networks"},
+	"mode":             {"managed", aboutBridge},
+	"no_default_route": {"false", "make the network internal, or give it a higher metric"},
+	"vlan":             {"", aboutBridge},
+	"vrf":              {"", aboutBridge},
+}
+
+func (o fixedOption) check(value string) error {
+	if truth, err := strconv.ParseBool(value); err == nil { // as the engines read it
+		value = strconv.FormatBool(truth)
+	}
+	if value != o.value {
+		return errors.New(o.advice)
+	}
+	return nil
+}
+
+// dockerdOptions need no driver, because dockerd acts on them.
+var dockerdOptions = []string{
+	dockerOption + "enable_ipv4", dockerOption + "enable_ipv6",
+	dockerOption + "advertise_addr_nmsgs", dockerOption + "advertise_addr_ms",
+}
+
+var errOptionOfList = errors.New("is no option of a bridge")
+
+// setOptions leaves only the options of lists in n.Options. Unknown keys count as such, so that
+// a misspelled list is refused. Set the subnets first.
+func (n *network) setOptions(options map[string]string, ofDocker bool) (faults error) {
+	n.Options = map[string]string{}
+	for _, key := range slices.Sorted(maps.Keys(options)) {
+		err := n.setOption(key, strings.TrimSpace(options[key]), ofDocker)
+		if errors.Is(err, errOptionOfList) {
+			n.Options[key] = options[key]
+		} else if err != nil {
+			faults = errors.Join(faults, fmt.Errorf("option %s=%.80q: %w", key, options[key], err))
+		}
+	}
+	return faults
+}
+
+func (n *network) setOption(key, value string, ofDocker bool) error {
+	if fixed, ok := fixedOptions[key]; ok {
+		return fixed.check(value)
+	}
+	switch {
+	case key == "mtu", key == dockerOption+"driver.mtu":
+		return n.setMTU(value)
+	case key == prefixOption && ofDocker:
+		n.LinkPrefix = value
+		return endpoint.ValidateIfName(n.linkPrefix() + "0")
+	case key == prefixOption:
+		return errors.New("podman names the link, so use --network NETWORK:interface_name=NAME")
+	case key == "metric" && ofDocker:
+		return errors.New("in Docker, give the container's network a gw-priority")
+	case key == "metric":
+		metric, err := strconv.ParseUint(value, 10, 31)
+		if err != nil {
+			return errors.New("want a number, such as 100")
+		}
+		n.priority = podmanMetric - int(metric)
+		return nil
+	case ofDocker && slices.Contains(dockerdOptions, key):
+		return nil
+	}
+	return errOptionOfList
+}
+
+func (n *network) setMTU(value string) error {
+	least := endpoint.MinMTU
+	if slices.ContainsFunc(n.Subnets, func(p netip.Prefix) bool { return p.Addr().Is6() }) {
+		least = endpoint.MinMTU6
+	}
+	mtu, err := strconv.Atoi(value)
+	if err != nil || (mtu != 0 && (mtu < least || mtu > endpoint.MaxMTU)) {
+		return fmt.Errorf("want a number of bytes from %d to %d", least, endpoint.MaxMTU)
+	}
+	if n.MTUBytes != 0 && n.MTUBytes != mtu {
+		return fmt.Errorf("another option sets the MTU to %d, so leave out one of the two", n.MTUBytes)
+	}
+	n.MTUBytes = mtu
+	return nil
+}

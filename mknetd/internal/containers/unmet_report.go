@@ -1,0 +1,81 @@
+package containers
+
+import (
+	"context"
+	"encoding/json"
+	"log/slog"
+	"os/exec"
+	"slices"
+	"time"
+
+	"mknet/mknetd/internal/config"
+)
+
+// UnmetSettings returns the settings that have no effect, by the names of the running containers.
+func UnmetSettings(ctx context.Context, cfg config.Config) map[string][]Unmet {
+	s := newServer(nil, cfg, slog.New(slog.DiscardHandler))
+	var members []*member
+	for _, name := range s.files(memberSuffix) {
+		if m := new(member); s.load(name, m) == nil { // else the container has just ended
+			members = append(members, m)
+		}
+	}
+	ofPodman := inspectPodman(ctx, members)
+	found := map[string][]Unmet{}
+	for _, m := range members {
+		m.ignorePodmanFlags(ofPodman[m.ContainerID])
+		for _, u := range m.unmet() {
+			if !slices.Contains(found[m.Name], u) {
+				found[m.Name] = append(found[m.Name], u)
+			}
+		}
+	}
+	return found
+}
+
+// podmanFlags are those that podman does not tell a plugin. During a setup they are only in its database,
+// and inspect waits for the setup's end.
+type podmanFlags struct{ DNS, ExtraHosts []string }
+
+// inspectPodman returns the flags by the containers' IDs.
+func inspectPodman(ctx context.Context, members []*member) map[string]podmanFlags {
+	var ids []string
+	for _, m := range members {
+		if !m.ofDocker() {
+			ids = append(ids, m.ContainerID)
+		}
+	}
+	if len(ids) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "podman", append([]string{"container", "inspect", "--"}, ids...)...)
+	text, _ := cmd.Output() // if one container has ended, podman fails, but prints the others
+	var inspected []struct {
+		ID         string
+		HostConfig podmanFlags
+	}
+	_ = json.Unmarshal(text, &inspected) // podman's health is not mknet's concern
+	flags := map[string]podmanFlags{}
+	for _, c := range inspected {
+		flags[c.ID] = c.HostConfig
+	}
+	return flags
+}
+
+func (m *member) ignorePodmanFlags(flags podmanFlags) {
+	if len(flags.DNS) > 0 && (m.isListed() || !m.OwnResolvConf) {
+		m.ignore("dns", aboutDNS)
+	}
+	if len(flags.ExtraHosts) == 0 {
+		return
+	}
+	told := *m
+	told.ExtraHosts = hostsFile(flags.ExtraHosts)
+	have, _ := policyOf(m, []*member{m}) // a faulty list gives the same result twice
+	want, _ := policyOf(&told, []*member{&told})
+	if have.policy != want.policy {
+		m.ignore("--add-host for a listed name", "put the line into the host's /etc/hosts, which podman copies")
+	}
+}
