@@ -36,7 +36,7 @@ const (
 type portsByEndpoint = map[endpoint.Generation][]firewall.Port
 
 // ports follows the ports that portmap publishes, and those that the host serves, in one family.
-// After the first updatePorts, only followPorts uses the fields, except lost.
+// After the first updatePorts, only followPorts uses the fields, except the last three.
 type ports struct {
 	file      string
 	known     portsByEndpoint // as last seen; in a file, because a flush may come while mknetd is down
@@ -45,6 +45,8 @@ type ports struct {
 	served    []firewall.Port           // at the last turn
 	own       map[firewall.Mapping]bool // in the rules
 	lost      atomic.Pointer[portsByEndpoint]
+	last      atomic.Pointer[[]firewall.Mapping] // published, for PortRules
+	wasRead   chan struct{}                      // both families have the same
 }
 
 // openPorts gives the firewall the ports before it writes its first rules.
@@ -52,7 +54,9 @@ func (k *Keeper) openPorts(ctx context.Context) (err error) {
 	if k.portsDir, err = k.store.Dir("ports"); err != nil {
 		return err
 	}
+	wasRead := make(chan struct{}, 1)
 	for _, p := range k.ports {
+		p.wasRead = wasRead
 		text, err := k.portsDir.Read(p.file, maxPublishedBytes)
 		if err == nil {
 			err = json.Unmarshal(text, &p.known)
@@ -73,7 +77,9 @@ func (k *Keeper) followPorts() {
 			case changed <- struct{}{}:
 			default:
 			}
-		}, func(_ bool, table, chain string) bool { return firewall.Publishes(table, chain) })
+		}, func(added bool, table, chain string) bool {
+			return firewall.Publishes(table, chain) || (!added && firewall.Wires(table, chain))
+		})
 	})
 	young := func(ep endpoint.Endpoint) bool { return time.Since(ep.CreatedAt) < publishedEvery }
 	var last error
@@ -107,8 +113,10 @@ func (k *Keeper) updatePorts(ctx context.Context, fw *firewall.Firewall, read bo
 	var errs []error
 	if read {
 		published, err := fw.Published(ctx)
-		if p.readAt = (time.Time{}); err == nil {
+		p.readAt = time.Time{}
+		if err == nil {
 			p.published, p.readAt = published, time.Now()
+			p.share(published)
 		}
 		errs = append(errs, err)
 	}
@@ -133,6 +141,7 @@ func (k *Keeper) updatePorts(ctx context.Context, fw *firewall.Firewall, read bo
 	p.served, errs = served, append(errs, err)
 	own, fresh := map[firewall.Mapping]bool{}, map[netip.AddrPort][]uint16{}
 	for _, m := range p.published {
+		m.Wiring = firewall.Wiring{} // our own rules do not depend on it
 		now.Taken = append(now.Taken, m.Port)
 		gen, ours := owners[m.To.Addr()]
 		if ours {
@@ -201,7 +210,8 @@ func (k *Keeper) lostPorts() (lines []string) {
 		}
 	}
 	for gen, list := range lost {
-		if ep, err := k.store.Get(gen); err == nil && ep.State == endpoint.Ready && ep.DeleteRequested == nil {
+		ep, err := k.store.Get(gen)
+		if err == nil && ep.State == endpoint.Ready && ep.DeleteRequested == nil && !ofDriver(ep) {
 			named := list[0].String()
 			if len(list) > 1 {
 				named += fmt.Sprintf(" and %d more", len(list)-1)
@@ -209,6 +219,7 @@ func (k *Keeper) lostPorts() (lines []string) {
 			lines = append(lines, fmt.Sprintf("%s has lost its published ports (%s): another program has removed portmap's rules", ep.PodName(), named))
 		}
 	}
+	lines = append(lines, k.portsInRepair()...)
 	slices.Sort(lines)
 	return lines
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/google/nftables/expr"
@@ -28,6 +27,7 @@ type Mapping struct {
 	Port
 	Host netip.Addr // zero: all addresses of the host
 	To   netip.AddrPort
+	Wiring
 }
 
 var protocolNames = map[byte]string{unix.IPPROTO_TCP: "tcp", unix.IPPROTO_UDP: "udp"}
@@ -59,36 +59,6 @@ func (f *Firewall) Published(ctx context.Context) ([]Mapping, error) {
 	return slices.DeleteFunc(all, func(m Mapping) bool {
 		return !m.To.IsValid() || m.Number == 0 || !slices.Contains(protocols, m.Protocol)
 	}), nil
-}
-
-func (f *Firewall) publishedInIPTables(ctx context.Context) (all []Mapping, err error) {
-	entrance := place{"nat", "PREROUTING"}
-	entries, err := f.readBuiltins(ctx, []builtin{{place: entrance}})
-	if err != nil || !slices.ContainsFunc(entries[entrance], func(e entry) bool { return e.Target == portmapChain }) {
-		return nil, err
-	}
-	top, err := f.read(ctx, []place{{"nat", portmapChain}})
-	if err != nil || len(top[portmapChain]) == 0 {
-		return nil, err
-	}
-	var containers []place
-	for _, text := range top[portmapChain] {
-		if target := parseRule(text).target; Publishes("nat", target) {
-			containers = append(containers, place{"nat", target})
-		}
-	}
-	chains, err := f.read(ctx, slices.Compact(containers))
-	for _, rules := range chains {
-		for _, text := range rules {
-			// Rules of other kinds give zero values.
-			r := parseRule(text)
-			number, _ := strconv.ParseUint(r.matches["--dport"], 10, 16)
-			host, _ := netip.ParsePrefix(r.matches["-d"])
-			to, _ := netip.ParseAddrPort(r.options["--to-destination"])
-			all = append(all, Mapping{Port{r.matches["-p"], uint16(number)}, host.Addr(), to})
-		}
-	}
-	return all, err
 }
 
 // mappingOf reads a rule like "ip daddr 192.0.2.1 tcp dport 8080 dnat to 10.66.0.2:80". The

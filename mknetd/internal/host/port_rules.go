@@ -1,0 +1,68 @@
+package host
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"mknet/mknetd/internal/kernel/firewall"
+	"mknet/spec/endpoint"
+)
+
+// Repairing follows a port in Endpoint.Ports while its rules are not whole.
+const Repairing = " (repairing)"
+
+// PortRules shows portmap's rules of both families to one reader.
+type PortRules struct{ k *Keeper }
+
+// PortRules is for the driver of Docker and podman, which calls portmap itself.
+func (k *Keeper) PortRules() PortRules { return PortRules{k} }
+
+// Changed has a value if Last may have changed.
+func (r PortRules) Changed() <-chan struct{} { return r.k.ports[endpoint.IPv4].wasRead }
+
+// Last returns the last reading. It runs no program.
+func (r PortRules) Last() (all []firewall.Mapping) {
+	for _, p := range r.k.ports {
+		if last := p.last.Load(); last != nil {
+			all = append(all, *last...)
+		}
+	}
+	return all
+}
+
+// Read returns the present rules.
+func (r PortRules) Read(ctx context.Context) (all []firewall.Mapping, _ error) {
+	for _, fw := range r.k.firewall.Families() {
+		some, err := fw.Published(ctx)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, some...)
+	}
+	return all, nil
+}
+
+func (p *ports) share(published []firewall.Mapping) {
+	p.last.Store(&published)
+	select {
+	case p.wasRead <- struct{}{}:
+	default:
+	}
+}
+
+// ofDriver is true for a container whose record lists its ports, so that no loss must be guessed.
+func ofDriver(ep endpoint.Endpoint) bool { return ep.IPAM == "docker" || ep.IPAM == "podman" }
+
+// portsInRepair returns a line for each container whose rules the driver has not yet restored.
+func (k *Keeper) portsInRepair() (lines []string) {
+	isLost := func(port string) bool { return strings.HasSuffix(port, Repairing) }
+	for _, ep := range k.store.List() {
+		if slices.ContainsFunc(ep.Ports, isLost) {
+			const text = "%s has lost its published ports: another program has removed portmap's rules, and mknetd is restoring them"
+			lines = append(lines, fmt.Sprintf(text, ep.PodName()))
+		}
+	}
+	return lines
+}
