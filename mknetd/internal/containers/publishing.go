@@ -3,51 +3,163 @@ package containers
 import (
 	"cmp"
 	"context"
-	"io"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
 	"slices"
 
+	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/host"
+	"mknet/mknetd/internal/kernel/loopback"
+	"mknet/mknetd/internal/policy/enforcer"
 	"mknet/spec/endpoint"
+	"mknet/spec/policy"
 	"mknet/spec/privdir"
 )
+
+// portsEngine is the part of the Engine for published ports and for DNS.
+type portsEngine interface {
+	PortRules() host.PortRules
+	Admits(endpoint.Generation, enforcer.Flow) bool
+	UsesResolver(endpoint.Generation) bool
+}
 
 // publishing is what a member knows about its container's published ports.
 type publishing struct {
 	Publishes bool // the ports lead to this member
 
-	held      []io.Closer // see port.hold
-	published bool        // by this process
+	proxy      *loopback.Proxy // see holdPorts
+	needsRules bool            // it has never had any. Afterwards keepPorts looks after them
+	lostPorts  []port
+	stopRepair func() // returns when keepPorts runs no portmap for this member
 }
 
 // mayPublish is false if no port will ever lead to this member.
-func (m *member) mayPublish() bool { return len(m.Ports) > 0 }
+func (m *member) mayPublish() bool { return len(m.Ports) > 0 && !m.Net.Internal }
+
+// isPublisher is false for a member of an internal network that release 0.5 has chosen.
+func (m *member) isPublisher() bool { return m.Publishes && m.mayPublish() }
 
 // choosePublisher stores its choice before any rule exists, so that a crash leaves no rules behind.
 func (s *Server) choosePublisher(all []*member) error {
 	i := slices.IndexFunc(all, (*member).mayPublish)
-	if i < 0 || slices.ContainsFunc(all, func(m *member) bool { return m.Publishes }) {
+	if i < 0 || slices.ContainsFunc(all, (*member).isPublisher) {
 		return nil
 	}
-	all[i].Publishes = true
-	return s.save(all[i].ID+memberSuffix, all[i], privdir.Unsynced)
+	m := all[i]
+	if err := m.checkPorts(); err != nil {
+		return err
+	}
+	m.Publishes = true
+	m.needsRules = true
+	return s.save(m.ID+memberSuffix, m, privdir.Unsynced)
 }
 
 // shownPorts returns the ports for `mknetd endpoints`.
 func (m *member) shownPorts() (shown []string) {
-	if !m.Publishes {
+	if !m.isPublisher() {
 		return nil
 	}
 	byHostPort := func(a, b port) int { return cmp.Compare(a.HostPort, b.HostPort) }
 	for _, p := range slices.SortedStableFunc(slices.Values(m.Ports), byHostPort) {
-		shown = append(shown, p.String())
+		text := p.String()
+		if slices.Contains(m.lostPorts, p) {
+			text += host.Repairing
+		}
+		shown = append(shown, text)
 	}
 	return shown
 }
 
 func (s *Server) settlePorts(ctx context.Context, m *member, ep endpoint.Endpoint) error {
-	if !m.Publishes || m.published {
+	if m.Net.Internal && len(m.Ports) > 0 {
+		return s.dropPorts(ctx, m)
+	}
+	if m.Publishes && m.ofDocker() && m.proxy == nil { // podman holds the ports itself
+		if err := s.holdPorts(m, ep); err != nil {
+			return err
+		}
+	}
+	if !m.needsRules {
 		return nil
 	}
-	err := m.publish(ctx, ep)
-	m.published = err == nil
+	if !m.ofDocker() && slices.ContainsFunc(m.Ports, func(p port) bool { return p.address() == netip.IPv6Loopback() }) {
+		s.log.Warn("in podman no port answers at [::1]: publish it on 127.0.0.1", "endpoint", m.String(), "name", m.Name)
+	}
+	err := m.portmap().add(ctx)
+	m.needsRules = err != nil
 	return err
+}
+
+// dropPorts is for a member of an internal network. Its file loses the ports too, or an older mknetd would open them.
+func (s *Server) dropPorts(ctx context.Context, m *member) error {
+	if err := m.unpublish(ctx); err != nil {
+		return err
+	}
+	s.log.Info("an internal network publishes no ports: they open only if the container also has another network",
+		"endpoint", m.String(), "name", m.Name)
+	m.Publishes = false
+	m.Ports = nil
+	return s.save(m.ID+memberSuffix, m, privdir.Unsynced)
+}
+
+// holdPorts binds the ports, as Docker does for its bridges. So the kernel refuses a port that a container
+// or a server has, and keeps later ones away.
+func (s *Server) holdPorts(m *member, ep endpoint.Endpoint) error {
+	proxy := new(loopback.Proxy)
+	for _, p := range m.Ports {
+		if err := s.holdPort(proxy, p, ep); err != nil {
+			proxy.Close()
+			return fmt.Errorf("port %s: %w", p, err)
+		}
+	}
+	m.proxy = proxy
+	return nil
+}
+
+func (s *Server) holdPort(proxy *loopback.Proxy, p port, ep endpoint.Endpoint) error {
+	protocol := policy.TCP
+	listen := proxy.ListenTCP
+	if p.Protocol == "udp" {
+		protocol = policy.UDP
+		listen = proxy.ListenUDP
+	}
+	to := loopback.Target{Link: ep.HostLink, Addresses: ep.Addresses(), Port: p.ContainerPort}
+	to.Admits = func(client netip.Addr) bool {
+		flow := enforcer.Flow{Direction: policy.Ingress, Peer: client, Protocol: protocol, Port: p.ContainerPort}
+		return s.engine.(portsEngine).Admits(ep.Generation, flow)
+	}
+	address := net.JoinHostPort(p.HostIP, fmt.Sprint(p.HostPort))
+	switch {
+	case p.address().Is4():
+		return listen(p.Protocol+"4", address, to)
+	case p.address().Is6():
+		return listen(p.Protocol+"6", address, to)
+	}
+	err := listen(p.Protocol, address, to)
+	if ep.DualStack() || !errors.Is(err, unix.EADDRINUSE) {
+		return err
+	}
+	// Release 0.5 has left the port of IPv6 to other servers, and such a container must still start.
+	err = listen(p.Protocol+"4", address, to)
+	if err == nil {
+		s.log.Warn("a port is published only in IPv4, because another server has it in IPv6", "port", p.String())
+	}
+	return err
+}
+
+func (m *member) unpublish(ctx context.Context) error {
+	if m.stopRepair != nil {
+		m.stopRepair()
+	}
+	if m.proxy != nil {
+		defer m.proxy.Close() // no other server may get a port that still has rules
+		m.proxy = nil
+	}
+	if !m.Publishes {
+		return nil
+	}
+	return m.portmap().remove(ctx)
 }

@@ -20,6 +20,7 @@ func TestNamesDoNotWaitForPorts(t *testing.T) {
 	h.sh(t, `docker network create -d mknet -o allow=example.org jobs; mkdir -p /opt/cni/bin
 		for n in 1 2 3; do docker run -d --name web$n --network jobs -p 808$n:80 box sleep 600; done`)
 	h.Stop(t)
+	h.sh(t, "iptables -t nat -F CNI-HOSTPORT-DNAT")
 	netlab.Must(t, os.WriteFile("/opt/cni/bin/portmap", []byte(countRelays), 0o755))
 	h.Start(t)
 	h.await(t, "test -s /opt/relays", "")
