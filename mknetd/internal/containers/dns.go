@@ -2,40 +2,59 @@ package containers
 
 import (
 	"os"
+	"slices"
 
 	"mknet/mknetd/internal/kernel/hostdns"
 	"mknet/mknetd/internal/names/dockerdns"
+	"mknet/mknetd/internal/policy/enforcer"
 	"mknet/spec/endpoint"
+	"mknet/spec/policy"
 )
 
-// anyServer serves if the host names only servers on its loopback: mknet redirects the queries.
-const anyServer = "192.0.2.53"
-
-// dns returns the host's DNS settings, without the servers that a container cannot reach.
-func (s *Server) dns() endpoint.DNS {
-	dns := hostdns.ForChild(endpoint.DNS{}, s.cfg.Resolver, false, os.DirFS("/"))
-	if len(dns.Nameservers) == 0 {
-		dns.Nameservers = []string{anyServer}
-	}
-	return dns
+// dnsServers returns those of the host that a container can reach.
+func (s *Server) dnsServers() []string {
+	return hostdns.ForChild(endpoint.DNS{}, s.cfg.Resolver, false, os.DirFS("/")).Nameservers
 }
 
+// startRelay also tells a running relay the container's present members.
 func (s *Server) startRelay(path string, c *container) (err error) {
-	if c.names == nil {
-		c.names, err = dockerdns.Start(path, &c.siblings, func() []string { return s.dns().Nameservers }, s.log)
+	var links []endpoint.Generation
+	for _, m := range s.membersLocked(path) {
+		if ep, err := s.endpointOf(m); err == nil {
+			links = append(links, ep.Generation)
+		}
 	}
+	way := func() dockerdns.Way { return s.wayOfQueries(links) }
+	if c.names != nil {
+		c.names.SetWay(way)
+		return nil
+	}
+	c.names, err = dockerdns.Start(path, &c.siblings, s.dnsServers, way, s.log)
 	return err
+}
+
+// wayOfQueries opens the host's own server only to a container that may ask any server of the internet.
+func (s *Server) wayOfQueries(links []endpoint.Generation) dockerdns.Way {
+	query := enforcer.Flow{Direction: policy.Egress, Peer: dockerdns.Placeholder, Protocol: policy.UDP, Port: 53}
+	denies := func(link endpoint.Generation) bool { return !s.engine.(portsEngine).Admits(link, query) }
+	switch {
+	case slices.ContainsFunc(links, s.engine.(portsEngine).UsesResolver):
+		return dockerdns.ToResolver
+	case len(links) == 0, slices.ContainsFunc(links, denies):
+		return dockerdns.Nowhere
+	}
+	return dockerdns.ToHost
 }
 
 // nameSiblingsLocked tells each container of podman the names in its networks.
 func (s *Server) nameSiblingsLocked() {
-	zones, visible := map[string]dockerdns.Zone{}, map[string][]dockerdns.Zone{}
+	zones, visible := map[string]*dockerdns.Zone{}, map[string][]*dockerdns.Zone{}
 	for _, m := range s.members {
 		if m.ofDocker() {
 			continue
 		}
 		if zones[m.Network] == nil {
-			zones[m.Network] = dockerdns.Zone{}
+			zones[m.Network] = new(dockerdns.Zone)
 		}
 		for _, a := range m.addresses() {
 			zones[m.Network].Add(a.Address.Addr(), append([]string{m.Name}, m.Aliases...))
@@ -47,4 +66,11 @@ func (s *Server) nameSiblingsLocked() {
 			c.siblings.Set(visible[path])
 		}
 	}
+}
+
+// anyServer ends the servers of dns.
+const anyServer = "none"
+
+func (s *Server) dns() endpoint.DNS {
+	return endpoint.DNS{Nameservers: append(s.dnsServers(), anyServer)}
 }

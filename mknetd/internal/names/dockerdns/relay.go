@@ -2,8 +2,8 @@
 // container's siblings. All other queries leave by the container's link, where the policy meets them.
 // A container of podman has the same relay, with Siblings in place of dockerd.
 //
-// The relay guards nothing: a container that goes around it gets only its siblings from dockerd.
-// mknetd holds the sockets, but reads no packet. A query makes it start a worker without privileges
+// A container that goes around the relay gets only its siblings from dockerd.
+// mknetd holds the sockets, but parses no query. A query makes it start a worker without privileges
 // in the container's network namespace, which ends when it is idle.
 package dockerdns
 
@@ -20,6 +20,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -67,9 +68,25 @@ func table() nft.Table {
 	closed := slices.Concat(nft.Protocol(unix.IPPROTO_ICMP), nft.Header(transport, 0, []byte{unreachable}),
 		nft.Header(transport, quotedPortAt, port), []nft.Expression{nft.Drop})
 	return nft.Table{Name: "mknet-dns", Chains: []nft.Chain{
+		{Name: "placeholder", Hook: nft.Output, Priority: raw, Rules: [][]nft.Expression{
+			oneHop(unix.IPPROTO_UDP), oneHop(unix.IPPROTO_TCP),
+		}},
 		{Name: "closed", Hook: nft.Output, Priority: raw, Rules: [][]nft.Expression{closed}},
 		{Name: "queries", Hook: nft.Output, Priority: beforeDNAT, NAT: true, Rules: queries},
 	}}
+}
+
+// oneHop gives packets to the Placeholder the TTL 1. A socket's option would not hold for the resets
+// and ACKs that the kernel sends after its close.
+func oneHop(protocol byte) []nft.Expression {
+	const ttlAt, checksumAt = 8, 10
+	write := &expr.Payload{
+		OperationType: expr.PayloadWrite, SourceRegister: nft.Register, Base: expr.PayloadBaseNetworkHeader,
+		Offset: ttlAt, Len: 2, CsumType: expr.CsumTypeInet, CsumOffset: checksumAt,
+	}
+	return slices.Concat(nft.Protocol(protocol),
+		nft.Header(unix.NFT_PAYLOAD_NETWORK_HEADER, nft.Destination, Placeholder.AsSlice()),
+		[]nft.Expression{&expr.Immediate{Register: nft.Register, Data: []byte{1, protocol}}, write})
 }
 
 // Relay serves one container.
@@ -78,6 +95,7 @@ type Relay struct {
 	sockets  []socket // UDP, TCP
 	siblings *Siblings
 	servers  func() []string
+	way      atomic.Pointer[func() Way]
 	log      *slog.Logger
 	stop     context.CancelFunc
 	work     sync.WaitGroup
@@ -90,13 +108,15 @@ type socket interface {
 }
 
 // Start serves the namespace at path until Close. Each new worker gets the addresses from servers.
-func Start(path string, siblings *Siblings, servers func() []string, log *slog.Logger) (*Relay, error) {
+// Without any, way decides about each query.
+func Start(path string, siblings *Siblings, servers func() []string, way func() Way, log *slog.Logger) (*Relay, error) {
 	ns, err := netns.Open(path)
 	if err != nil {
 		return nil, err
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	r := &Relay{ns: ns, siblings: siblings, servers: servers, log: log, stop: stop}
+	r.SetWay(way)
 	if err = ns.LoopbackUp(); err == nil {
 		err = ns.Do(r.listen)
 	}
@@ -159,17 +179,27 @@ func (r *Relay) watch(ctx context.Context, s socket) {
 func (r *Relay) runWorker(ctx context.Context) error {
 	var worker *confined.Worker
 	env := []string{"GOMAXPROCS=1", serversEnv + "=" + strings.Join(r.servers(), " ")}
-	err := fdpass.Control(r.sockets[0], func(udp int) error {
+	frames, theirs, err := framePair()
+	if err != nil {
+		return err
+	}
+	defer frames.Close()
+	err = fdpass.Control(r.sockets[0], func(udp int) error {
 		return fdpass.Control(r.sockets[1], func(tcp int) error {
-			return r.ns.Do(func() (err error) { worker, err = confined.Start(WorkerName, env, udp, tcp); return err })
+			return r.ns.Do(func() (err error) {
+				worker, err = confined.Start(WorkerName, env, udp, tcp, theirs)
+				return err
+			})
 		})
 	})
+	_ = unix.Close(theirs) // the worker has its own
 	if err != nil {
 		return err
 	}
 	ctx, ended := context.WithCancel(ctx)
 	var sender sync.WaitGroup
 	sender.Go(func() { r.siblings.send(ctx, worker) })
+	sender.Go(func() { r.serveWorker(ctx, frames) })
 	defer func() { ended(); worker.Close(); sender.Wait() }()
 	defer context.AfterFunc(ctx, func() { worker.Close() })()
 	_, _ = worker.Read(make([]byte, 1))     // it writes nothing, so this waits for its end

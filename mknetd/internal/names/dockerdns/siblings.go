@@ -26,14 +26,27 @@ func ServerFor(networkID string) netip.Addr {
 	return netip.AddrFrom4([4]byte{podmanServers[0], podmanServers[1], sum[0], sum[1]})
 }
 
-// Zone has the containers of one network, by their names in lower case.
-type Zone map[string][]netip.Addr
+// Zone has the containers of one network. Its zero value is empty.
+type Zone struct {
+	Addresses map[string][]netip.Addr // by name, in lower case
+	Names     map[string][]string     // by the reverse name of an address
+}
 
-// Add gives a container its names. Replicas may share one.
-func (z Zone) Add(address netip.Addr, names []string) {
+// Add gives a container its names, the main one first. Replicas may share one.
+func (z *Zone) Add(address netip.Addr, names []string) {
+	if z.Addresses == nil {
+		z.Addresses = map[string][]netip.Addr{}
+		z.Names = map[string][]string{}
+	}
+	reverse, _ := dns.ReverseAddr(address.String()) // the address is valid
 	for _, name := range names {
-		if name = strings.ToLower(name); !slices.Contains(z[name], address) {
-			z[name] = append(z[name], address)
+		name = strings.ToLower(name)
+		if slices.Contains(z.Addresses[name], address) {
+			continue
+		}
+		z.Addresses[name] = append(z.Addresses[name], address)
+		if _, valid := dns.IsDomainName(name); valid { // podman allows longer names, which would spoil the reply
+			z.Names[reverse] = append(z.Names[reverse], dns.Fqdn(name))
 		}
 	}
 }
@@ -42,12 +55,12 @@ func (z Zone) Add(address netip.Addr, names []string) {
 // networks of plugins.
 type Siblings struct {
 	mu       sync.Mutex
-	zones    []Zone
+	zones    []*Zone
 	outdated context.CancelFunc // wakes send
 }
 
 // Set does not wait for the worker. Do not change the zones afterwards.
-func (s *Siblings) Set(zones []Zone) {
+func (s *Siblings) Set(zones []*Zone) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.zones = zones; s.outdated != nil {
@@ -56,7 +69,7 @@ func (s *Siblings) Set(zones []Zone) {
 }
 
 // current returns the zones, and a context that ends if they change.
-func (s *Siblings) current(ctx context.Context) ([]Zone, context.Context) {
+func (s *Siblings) current(ctx context.Context) ([]*Zone, context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	ctx, s.outdated = context.WithCancel(ctx)
@@ -76,7 +89,7 @@ func (s *Siblings) send(ctx context.Context, worker io.Writer) {
 
 // readZones returns false if mknetd has ended.
 func (w *worker) readZones(from *json.Decoder) bool {
-	var zones *[]Zone
+	var zones *[]*Zone
 	err := from.Decode(&zones)
 	if err == nil {
 		w.zones.Store(zones)
@@ -88,7 +101,7 @@ func (w *worker) readZones(from *json.Decoder) bool {
 func (w *worker) askSiblings(network string, query *dns.Msg, packed []byte) (_ []byte, final bool) {
 	zones := w.zones.Load()
 	if zones == nil {
-		return ask(network, dockerd, packed)
+		return askDockerd(network, packed)
 	}
 	reply := lookUp(*zones, query)
 	if final = reply != nil; !final { // as dockerd does, so that the client need not wait if no server is allowed
@@ -102,7 +115,7 @@ func (w *worker) askSiblings(network string, query *dns.Msg, packed []byte) (_ [
 }
 
 // lookUp returns nil if the name is for other servers. The TTL is 0, because a restart changes the address.
-func lookUp(zones []Zone, query *dns.Msg) *dns.Msg {
+func lookUp(zones []*Zone, query *dns.Msg) *dns.Msg {
 	if len(query.Question) != 1 || query.Response {
 		return nil
 	}
@@ -112,7 +125,13 @@ func lookUp(zones []Zone, query *dns.Msg) *dns.Msg {
 	reply.RecursionAvailable = true
 	header := dns.RR_Header{Name: q.Name, Rrtype: q.Qtype, Class: dns.ClassINET}
 	for _, zone := range zones {
-		for _, a := range zone[name] {
+		for _, target := range zone.Names[strings.ToLower(q.Name)] {
+			ours, reply.Rcode = true, dns.RcodeSuccess
+			if q.Qtype == dns.TypePTR {
+				reply.Answer = append(reply.Answer, &dns.PTR{Hdr: header, Ptr: target})
+			}
+		}
+		for _, a := range zone.Addresses[name] {
 			ours, reply.Rcode = true, dns.RcodeSuccess
 			if q.Qtype == dns.TypeA && a.Is4() {
 				reply.Answer = append(reply.Answer, &dns.A{Hdr: header, A: a.AsSlice()})

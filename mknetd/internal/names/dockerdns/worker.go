@@ -1,6 +1,7 @@
 package dockerdns
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"net"
@@ -33,9 +34,10 @@ const (
 )
 
 type worker struct {
-	servers []netip.Addr
-	zones   atomic.Pointer[[]Zone] // nil in Docker
-	first   atomic.Int64           // the server that has replied last
+	servers []netip.AddrPort
+	order   serverOrder
+	host    hostLine                // serves if there are no servers
+	zones   atomic.Pointer[[]*Zone] // nil in Docker
 	idle    *time.Timer
 	pace    *rate.Limiter
 }
@@ -44,14 +46,16 @@ type worker struct {
 func Work() error {
 	udp, udpErr := net.FilePacketConn(os.NewFile(confined.FirstDescriptor, "udp"))
 	tcp, tcpErr := net.FileListener(os.NewFile(confined.FirstDescriptor+1, "tcp"))
-	if err := errors.Join(udpErr, tcpErr, confined.Enter(dnsPort)); err != nil {
+	host, hostErr := net.FileConn(os.NewFile(confined.FirstDescriptor+2, "host"))
+	if err := errors.Join(udpErr, tcpErr, hostErr, confined.Enter(dnsPort)); err != nil {
 		return err
 	}
 	ended := make(chan error)
 	w := &worker{pace: rate.NewLimiter(maxRate, maxQueries), idle: time.AfterFunc(idleTime, func() { ended <- nil })}
+	w.host.conn = host
 	for text := range strings.FieldsSeq(os.Getenv(serversEnv)) {
 		if a, err := netip.ParseAddr(text); err == nil {
-			w.servers = append(w.servers, a)
+			w.servers = append(w.servers, netip.AddrPortFrom(a, dnsPort))
 		}
 	}
 	mknetd := json.NewDecoder(os.Stdin)
@@ -59,6 +63,7 @@ func Work() error {
 		return nil
 	}
 	// All goroutines end with the process.
+	go w.host.readReplies()
 	go func() { ended <- w.serveUDP(udp) }()
 	go func() { ended <- w.serveTCP(netutil.LimitListener(tcp, maxClients)) }()
 	go func() {
@@ -121,39 +126,18 @@ func (w *worker) answer(network string, query []byte) []byte {
 		return nil
 	}
 	reply, final := w.askSiblings(network, parsed, query)
-	for i, first := 0, int(w.first.Load()); !final && i < len(w.servers); i++ {
-		at := (first + i) % len(w.servers)
-		var next []byte
-		if next, final = ask(network, w.servers[at], query); next != nil {
-			reply = next
-		}
-		if final {
-			w.first.Store(int64(at))
-		}
+	if final {
+		return reply
+	}
+	if better := w.askServers(network, query); better != nil {
+		return better
 	}
 	return reply
 }
 
-// ask also reports whether the reply ends the search. dockerd has SERVFAIL for all but the siblings.
-func ask(network string, server netip.Addr, query []byte) (reply []byte, final bool) {
-	dialer := net.Dialer{Deadline: time.Now().Add(askTime)}
-	if server == dockerd && network == "udp" {
-		dialer.LocalAddr = &net.UDPAddr{IP: ownSource.AsSlice()}
-	} else if server == dockerd {
-		dialer.LocalAddr = &net.TCPAddr{IP: ownSource.AsSlice()}
+func (w *worker) askServers(network string, query []byte) []byte {
+	if len(w.servers) == 0 {
+		return w.host.ask(network, query)
 	}
-	plain, err := dialer.Dial(network, netip.AddrPortFrom(server, dnsPort).String())
-	if err != nil {
-		return nil, false
-	}
-	defer plain.Close()
-	conn, header := &dns.Conn{Conn: plain, UDPSize: dns.DefaultMsgSize}, dns.Header{}
-	if err = conn.SetDeadline(dialer.Deadline); err == nil {
-		_, err = conn.Write(query)
-	}
-	if err == nil {
-		reply, err = conn.ReadMsgHeader(&header)
-	}
-	code := header.Bits & 0xf
-	return reply, err == nil && code != dns.RcodeServerFailure && code != dns.RcodeRefused
+	return w.order.ask(context.Background(), network, w.servers, query)
 }

@@ -1,0 +1,152 @@
+package dockerdns
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"net"
+	"net/netip"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/miekg/dns"
+	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/kernel/hostdns"
+)
+
+// A container cannot reach a DNS server on the host's loopback. If the host has no other, the worker shows
+// each query to mknetd, which knows the container's present policy, and passes the bytes on unread.
+
+// Way says where a query goes on such a host.
+type Way byte
+
+// The ways.
+const (
+	Nowhere    Way = iota // the container may ask no server
+	ToResolver            // its link redirects all queries
+	ToHost                // it may ask any server
+)
+
+// Placeholder is the destination of the queries that a link redirects. Their TTL is 1, so the host
+// does not forward one even if the redirection is missing. No real server has this address (RFC 7600).
+var Placeholder = netip.MustParseAddr("192.0.0.8")
+
+// A frame has the number of a query, one byte, and a DNS message. The byte is 1 in a query
+// over TCP, and the Way in a reply.
+const kindAt, messageAt = 4, 5
+
+// maxHostQueries bounds the descriptors that one container takes in mknetd. More queries wait.
+const maxHostQueries = 128
+
+func frame(number uint32, kind byte, message []byte) []byte {
+	return append(append(binary.BigEndian.AppendUint32(nil, number), kind), message...)
+}
+
+// readFrames returns when the other side has ended.
+func readFrames(conn net.Conn, use func(number uint32, kind byte, message []byte)) {
+	buffer := make([]byte, messageAt+dns.MaxMsgSize)
+	for {
+		n, err := conn.Read(buffer)
+		if err != nil || n < messageAt {
+			return
+		}
+		use(binary.BigEndian.Uint32(buffer), buffer[kindAt], append([]byte(nil), buffer[messageAt:n]...))
+	}
+}
+
+// framePair returns mknetd's end, and a descriptor for the worker.
+func framePair() (net.Conn, int, error) {
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return nil, 0, err
+	}
+	file := os.NewFile(uintptr(pair[0]), WorkerName)
+	defer file.Close()
+	conn, err := net.FileConn(file)
+	if err != nil {
+		return nil, 0, errors.Join(err, unix.Close(pair[1]))
+	}
+	return conn, pair[1], nil
+}
+
+// SetWay sets the function that decides about each query.
+func (r *Relay) SetWay(way func() Way) { r.way.Store(&way) }
+
+// serveWorker runs in mknetd until ctx ends.
+func (r *Relay) serveWorker(ctx context.Context, worker net.Conn) {
+	defer context.AfterFunc(ctx, func() { worker.Close() })()
+	var queries sync.WaitGroup
+	defer queries.Wait()
+	var servers serverOrder
+	slots := make(chan struct{}, maxHostQueries)
+	readFrames(worker, func(number uint32, overTCP byte, query []byte) {
+		network := "udp"
+		if overTCP == 1 {
+			network = "tcp"
+		}
+		slots <- struct{}{}
+		queries.Go(func() {
+			defer func() { <-slots }()
+			var reply []byte
+			way := (*r.way.Load())()
+			if way == ToHost {
+				reply = servers.ask(ctx, network, serversOfHost(), query)
+			}
+			_, _ = worker.Write(frame(number, byte(way), reply)) // it may have ended
+		})
+	})
+}
+
+func serversOfHost() []netip.AddrPort {
+	if servers := hostdns.OfHost(os.DirFS("/")); len(servers) > 0 {
+		return servers
+	}
+	return []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:53")} // as resolv.conf(5) says
+}
+
+// hostLine is the worker's end.
+type hostLine struct {
+	conn    net.Conn
+	last    atomic.Uint32
+	waiting sync.Map // chan hostReply by the query's number
+}
+
+type hostReply struct {
+	way     Way
+	message []byte
+}
+
+func (h *hostLine) readReplies() {
+	readFrames(h.conn, func(number uint32, way byte, message []byte) {
+		if waiter, waits := h.waiting.LoadAndDelete(number); waits {
+			waiter.(chan hostReply) <- hostReply{Way(way), message}
+		}
+	})
+}
+
+// ask returns nil if no server replies.
+func (h *hostLine) ask(network string, query []byte) []byte {
+	var overTCP byte
+	if network == "tcp" {
+		overTCP = 1
+	}
+	number := h.last.Add(1)
+	replied := make(chan hostReply, 1)
+	h.waiting.Store(number, replied)
+	defer h.waiting.Delete(number)
+	if _, err := h.conn.Write(frame(number, overTCP, query)); err != nil {
+		return nil
+	}
+	select {
+	case <-time.After(idleTime):
+		return nil
+	case reply := <-replied:
+		if reply.way == ToResolver {
+			return askResolver(network, query)
+		}
+		return reply.message
+	}
+}
