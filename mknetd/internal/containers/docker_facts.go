@@ -35,6 +35,13 @@ func (m *member) learnContainer(files *dockerFiles) {
 	m.DNS = files.host.DNS
 }
 
+func (m *member) learnAttachment(a dockerAttachment) {
+	m.GatewayPriority = a.GwPriority
+	if len(a.IPAMConfig.LinkLocalIPs) > 0 {
+		m.ignore("link_local_ips", "mknet routes only one address of each family, so use ipv4_address or an alias")
+	}
+}
+
 // identifyByAPI learns only the names and the ID.
 func (m *member) identifyByAPI(ctx context.Context) {
 	known, _ := dockerContainers(ctx, m.DockerNetwork) // else followDocker asks later

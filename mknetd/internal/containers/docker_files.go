@@ -32,6 +32,7 @@ type dockerFiles struct {
 type dockerAttachment struct {
 	NetworkID, EndpointID string // stored after the Join
 	GwPriority            int
+	IPAMConfig            struct{ LinkLocalIPs []string }
 }
 
 var errNoBundle = errors.New("containerd's usual directories have no container with this namespace")

@@ -61,7 +61,11 @@ func (s *Server) confirm(ctx context.Context, m *member, c dockerContainer, answ
 		m.LateID = c.id
 	}
 	if files != nil {
+		logged := len(m.unmet())
 		m.confirmByFiles(files)
+		if len(m.unmet()) > logged {
+			s.logUnmet(m)
+		}
 	}
 	if err := s.save(m.ID+memberSuffix, m, privdir.Unsynced); err != nil {
 		return err
@@ -74,7 +78,7 @@ func (m *member) confirmByFiles(files *dockerFiles) {
 	for name, a := range files.NetworkSettings.Networks {
 		if a.EndpointID == m.ID {
 			m.NetworkName = name
-			m.GatewayPriority = a.GwPriority
+			m.learnAttachment(a)
 			return
 		}
 	}

@@ -92,7 +92,7 @@ func (s *Server) learnNetworks(ctx context.Context, m *member, files *dockerFile
 	keys := slices.Sorted(maps.Keys(attachments))
 	if len(keys) == 1 && !m.connecting && !strings.HasPrefix(m.DockerNetwork, keys[0]) { // the usual container
 		m.NetworkName = keys[0]
-		m.GatewayPriority = attachments[keys[0]].GwPriority
+		m.learnAttachment(attachments[keys[0]])
 		return nil
 	}
 	all, err := s.neighbours(ctx, m, files)
@@ -109,7 +109,7 @@ func (s *Server) learnNetworks(ctx context.Context, m *member, files *dockerFile
 		switch {
 		case !ok:
 		case n.ID == m.DockerNetwork:
-			m.GatewayPriority = a.GwPriority
+			m.learnAttachment(a)
 		case n.Driver == "mknet":
 			m.hasOuterNetwork = m.hasOuterNetwork || !n.Internal
 		case !n.hasGateway():

@@ -14,7 +14,10 @@ type Unmet struct {
 }
 
 func (m *member) ignore(setting, advice string) {
-	m.Unmet = append(m.Unmet, Unmet{Setting: setting, Advice: advice})
+	u := Unmet{Setting: setting, Advice: advice}
+	if !slices.Contains(m.Unmet, u) {
+		m.Unmet = append(m.Unmet, u)
+	}
 }
 
 func (m *member) refuse(setting, advice string) {
