@@ -69,7 +69,7 @@ func TestLinkIsReadyAndQuiet(t *testing.T) {
 	}
 	h.wantUnresolved(t, "web", "last.example.net")
 	h.await(t, "mknetd flows web", "last.example.net")
-	if others := h.sh(t, "mknetd flows --denied web | tail -n +2 | grep -v last.example.net || :"); others != "" {
+	if others := h.sh(t, "mknetd flows --verdict deny web | tail -n +2 | grep -v last.example.net || :"); others != "" {
 		t.Errorf("an idle container has denials:\n%s", others)
 	}
 }
