@@ -32,7 +32,7 @@ func (s *Server) join(ctx context.Context, m member) (ep endpoint.Endpoint, err 
 	}
 	others := s.membersLocked(m.Netns)
 	for i := 0; m.IfName == ""; i++ { // not eth0, which Docker would also give to a link of its own
-		if name := fmt.Sprint("mk", i); !slices.ContainsFunc(others, func(o *member) bool { return o.IfName == name }) {
+		if name := fmt.Sprint(m.Net.linkPrefix(), i); !slices.ContainsFunc(others, func(o *member) bool { return o.IfName == name }) {
 			m.IfName = name
 		}
 	}

@@ -23,6 +23,7 @@ const sweepEvery = 2 * time.Second
 
 // Engine makes the endpoints.
 type Engine interface {
+	router
 	Create(context.Context, api.CreateRequest, *os.File, endpoint.Process) (endpoint.Endpoint, error)
 	CreateOutside(context.Context, api.CreateRequest) (endpoint.Endpoint, error)
 	FinishInside(context.Context, endpoint.Generation) error
