@@ -23,6 +23,7 @@ const sweepEvery = 2 * time.Second
 
 // Engine makes the endpoints.
 type Engine interface {
+	portsEngine
 	router
 	Create(context.Context, api.CreateRequest, *os.File, endpoint.Process) (endpoint.Endpoint, error)
 	CreateOutside(context.Context, api.CreateRequest) (endpoint.Endpoint, error)
@@ -68,6 +69,7 @@ func Start(engine Engine, cfg config.Config, log *slog.Logger) (*Server, error) 
 		s.restoreRelays() // first, because the ports of many containers take seconds
 		s.sweep(ctx)
 		s.work.Go(s.calls.serve)
+		s.work.Go(func() { s.keepPorts(ctx) })
 		for {
 			_ = s.finishTeardowns(ctx) // until the next turn; a setup reports the error
 			s.followDocker(ctx)

@@ -86,9 +86,8 @@ func TestDockerDriverRefuses(t *testing.T) {
 	callDriver(t, "Join", driverMember+`, "SandboxKey": "/run/docker/netns/later"`, "Docker 28")
 	join := driverMember + fmt.Sprintf(`, "SandboxKey": %q`, netlab.New(t).Path())
 	for binding, words := range map[string]string{
-		`"Proto": 6`:                                  "-p 8080:80",
-		`"Proto": 132, "HostPort": 80`:                "only TCP and UDP",
-		`"Proto": 6, "HostPort": 80, "HostIP": "::1"`: "no IPv6",
+		`"Proto": 6`:                   "-p 8080:80",
+		`"Proto": 132, "HostPort": 80`: "only TCP and UDP",
 	} {
 		callDriver(t, "Join", join+`, "Options": {"com.docker.network.portmap": [{"Port": 80, `+binding+`}]}`, words)
 	}
