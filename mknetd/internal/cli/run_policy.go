@@ -78,13 +78,6 @@ func (s runPolicy) job(name string, dns endpoint.DNS) report.Job {
 // opener opens a file that the user has named, with a flag of os.OpenFile.
 type opener func(path string, flag int) (*os.File, error)
 
-// everyName lets the records of a job that learns have the server name of each connection.
-var everyName = policy.GroupEgress{
-	To:       []policy.Peer{{Domain: "*", Private: true}},
-	Protocol: policy.TLS,
-	Ports:    []policy.PortRange{{From: 443, To: 443}},
-}
-
 func (f policyFlags) learns() bool { return f.learn || f.learnInto != "" }
 
 func (f policyFlags) check() error {
@@ -131,7 +124,7 @@ func (f policyFlags) policy(open opener) (sum runPolicy, err error) {
 	}
 	if f.learns() {
 		sum.learning.Learns = true
-		sum.spec = sum.spec.Allowing(everyName)
+		sum.spec = sum.spec.Allowing(allowlist.EveryName())
 	}
 	sum.spec, err = sum.deny.CloseNames(sum.spec)
 	if err != nil {

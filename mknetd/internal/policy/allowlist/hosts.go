@@ -68,6 +68,18 @@ func WithLookups(spec policy.SecurityGroupSpec, file string) policy.SecurityGrou
 	return spec.Allowing(lookups...)
 }
 
+// FromHosts returns the names to which a policy gives the same address as a hosts file.
+func FromHosts(spec policy.SecurityGroupSpec, file string) (peers []policy.Peer) {
+	hosts := readHosts(file)
+	for _, g := range Grants(spec.Egress...) {
+		if a, ok := hosts[g.Peer.Domain]; ok && a == g.Peer.Address {
+			peers = append(peers, g.Peer)
+			delete(hosts, g.Peer.Domain)
+		}
+	}
+	return peers
+}
+
 // dropChosen removes the names for which the policy has an address, because the user's own choice counts more.
 func dropChosen(hosts map[string]netip.Addr, spec policy.SecurityGroupSpec) {
 	chosen := map[string]bool{}

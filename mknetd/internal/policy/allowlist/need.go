@@ -43,3 +43,12 @@ func (n Need) hasService(r policy.GroupEgress) bool {
 	hasPort := func(p policy.PortRange) bool { return p.From <= n.Port && n.Port <= p.To }
 	return (wider || r.Protocol == n.Protocol) && (len(r.Ports) == 0 || slices.ContainsFunc(r.Ports, hasPort))
 }
+
+// EveryName returns the rule with which the records of a sandbox that learns have the server name of each connection.
+func EveryName() policy.GroupEgress {
+	return policy.GroupEgress{
+		To:       []policy.Peer{{Domain: "*", Private: true}},
+		Protocol: policy.TLS,
+		Ports:    []policy.PortRange{{From: httpsPort, To: httpsPort}},
+	}
+}

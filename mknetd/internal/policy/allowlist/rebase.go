@@ -19,30 +19,66 @@ func Rebase(own, before, after endpoint.Policy) (endpoint.Policy, error) {
 	} else if before == after {
 		return own, nil
 	}
-	var specs [3]policy.SecurityGroupSpec
-	for i, text := range []endpoint.Policy{own, before, after} {
-		group, err := policy.ParseOwn([]byte(cmp.Or(text, "{}")))
-		if err != nil {
-			return "", err
-		}
-		specs[i] = group.Spec
+	specs, err := parseAll(own, before, after)
+	if err != nil {
+		return "", err
 	}
 	mine, old, next := specs[0], specs[1], specs[2]
+	narrowed := isNarrower(mine, old)
+	if !narrowed && after == "" {
+		return "", nil
+	}
 	sum := without(mine, without(old, next))
-	if lacking := without(old, mine); len(lacking.Ingress)+len(lacking.Egress) == 0 {
-		if after == "" {
-			return "", nil
-		}
+	if !narrowed {
 		sum.Ingress = append(sum.Ingress, without(next, sum).Ingress...)
 		sum = sum.Allowing(next.Egress...)
 	}
 	// Without its last egress rule, a policy with the usual default would allow all.
-	emptied := len(sum.Egress) == 0 && len(mine.Egress) > 0 && cmp.Or(sum.EgressDefault, policy.Allow) == policy.Allow
-	if emptied || before == "" {
+	emptied := AllowsAll(sum) && !AllowsAll(mine)
+	switch {
+	case !narrowed && next.EgressDefault == policy.Audit:
+		sum.EgressDefault = policy.Audit
+	case emptied, passesAll(old) && !passesAll(next):
 		sum.EgressDefault = policy.Reject
 	}
 	text, err := json.Marshal(sum)
 	return endpoint.Policy(text), err
+}
+
+// KeepRevoked returns the value of Rebase's before after a second change of the operator. It adds the
+// rules that the first change has taken away, because their network may be disconnected now.
+func KeepRevoked(firstOwn, firstBase, own, base endpoint.Policy) endpoint.Policy {
+	specs, err := parseAll(firstOwn, firstBase, own, base)
+	if err != nil || base == "" {
+		return base
+	}
+	revoked := without(without(specs[1], specs[0]), specs[2])
+	text, err := json.Marshal(specs[3].Allowing(revoked.Egress...))
+	if _, tooLong := policy.ParseOwn(text); err != nil || tooLong != nil {
+		return base
+	}
+	return endpoint.Policy(text)
+}
+
+func parseAll(texts ...endpoint.Policy) (specs []policy.SecurityGroupSpec, _ error) {
+	for _, text := range texts {
+		group, err := policy.ParseOwn([]byte(cmp.Or(text, "{}")))
+		if err != nil {
+			return nil, err
+		}
+		specs = append(specs, group.Spec)
+	}
+	return specs, nil
+}
+
+func passesAll(s policy.SecurityGroupSpec) bool {
+	return AllowsAll(s) || s.EgressDefault == policy.Audit
+}
+
+// isNarrower reports whether own lacks something that base allows.
+func isNarrower(own, base policy.SecurityGroupSpec) bool {
+	lacking := without(base, own)
+	return len(lacking.Ingress)+len(lacking.Egress) > 0 || (passesAll(base) && !passesAll(own))
 }
 
 // without removes the peers that other has with the same direction, protocol and ports.

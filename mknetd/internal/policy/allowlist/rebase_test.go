@@ -28,6 +28,10 @@ func TestRebase(t *testing.T) {
 		return endpoint.Policy(text)
 	}
 	noDefault := endpoint.Policy(strings.Replace(string(of("a")), `,"egressDefault":"reject"`, "", 1))
+	audit := func(entries string) endpoint.Policy {
+		return endpoint.Policy(strings.Replace(string(of(entries)), "reject", "audit", 1))
+	}
+	twice := KeepRevoked(of("b"), of("a b"), of("b x"), of("b"))
 	const allPeers = `{"egress":[{"protocol":"udp"}],"egressDefault":"reject"}`
 	for name, c := range map[string]struct{ own, before, after, want endpoint.Policy }{
 		"no change of the operator": {of("a"), of("a"), of("b"), of("b")},
@@ -39,6 +43,12 @@ func TestRebase(t *testing.T) {
 		"last rule":                 {noDefault, of("a b"), of("b"), of("")},
 		"rule for all peers":        {allPeers, of("a"), of("b"), allPeers},
 		"first list":                {`{"egressDefault":"audit"}`, "", of("a"), of("a")},
+		"cut off, and a first list": {of(""), "", of("a"), of("")},
+		"audit begins":              {of("a x"), of("a"), audit("a"), audit("a x")},
+		"audit ends":                {audit("a x"), audit("a"), of("a b"), of("a x b")},
+		"narrowed before audit":     {of(""), of("a"), audit("a"), of("")},
+		"narrowed during audit":     {of("a"), audit("a"), audit("a b"), of("a")},
+		"revoked network returns":   {of("b x"), twice, of("a b"), of("b x")},
 		"ordinary networks":         {of("x"), "", "", of("x")},
 		"no longer internal":        {of("a x"), of("a"), "", ""},
 		"narrowed, and no base":     {of("x"), of("a"), "", of("x")},

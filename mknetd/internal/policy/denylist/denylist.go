@@ -47,6 +47,28 @@ func Parse(texts ...string) (List, error) {
 	return l, nil
 }
 
+// ParseNames is Parse for a caller that has no summary in which other entries could hide a denial.
+func ParseNames(texts ...string) (List, error) {
+	if len(texts) == 0 {
+		return List{}, nil
+	}
+	l, err := Parse(texts...)
+	if len(l.services)+len(l.hostPorts) > 0 {
+		return List{}, errors.New("only a name without a port can be an exception")
+	}
+	return l, err
+}
+
+// Overrule adds the rules of an allowlist.List to a policy, except for the denied names.
+func (l List) Overrule(spec policy.SecurityGroupSpec, rules []policy.GroupEgress) (policy.SecurityGroupSpec, error) {
+	isDenied := func(r policy.GroupEgress) bool { return l.HasName(r.To[0].Domain) }
+	spec = spec.Allowing(slices.DeleteFunc(slices.Clone(rules), isDenied)...)
+	if len(l.names) == 0 || !policy.Own(spec).Rules(policy.Egress).NeedsResolver() { // it allows no name
+		return spec, nil
+	}
+	return l.CloseNames(spec)
+}
+
 // In returns the names that CloseNames has closed in a policy.
 func In(spec policy.SecurityGroupSpec) List {
 	var l List
