@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/flows/flowlog"
@@ -53,14 +54,31 @@ func (n *Node) isRecorded(ep enforcer.Endpoint, tiers []spec.Rules) bool {
 
 // Flows returns a page of flow records.
 func (n *Node) Flows(ctx context.Context, req api.FlowRequest) (api.FlowPage, error) {
+	log, err := n.flowLog()
+	if err != nil {
+		return api.FlowPage{}, err
+	}
+	return log.Page(ctx, req, n.store.List)
+}
+
+// NetworkFlows passes on the flow records of a network's containers, also of ended ones.
+func (n *Node) NetworkFlows(ctx context.Context, network string, since time.Time, use func([]api.Flow)) error {
+	log, err := n.flowLog()
+	if err != nil {
+		return err
+	}
+	return log.OfNetwork(ctx, network, since, use)
+}
+
+func (n *Node) flowLog() (*flowlog.Log, error) {
 	log := n.ebpf.flows.Load()
 	switch {
 	case n.cfg.Flows.Record == config.RecordNone:
-		return api.FlowPage{}, api.Errorf(api.FailedPrecondition, "this node records no flows: remove `flows.record: none` from the configuration and restart mknetd")
+		return nil, api.Errorf(api.FailedPrecondition, "this node records no flows: remove `flows.record: none` from the configuration and restart mknetd")
 	case log == nil:
-		return api.FlowPage{}, api.Retryablef(api.Unavailable, "flow records need the eBPF data path: %v", n.datapathTrouble())
+		return nil, api.Retryablef(api.Unavailable, "flow records need the eBPF data path: %v", n.datapathTrouble())
 	}
-	return log.Page(ctx, req, n.store.List)
+	return log, nil
 }
 
 func (n *Node) flowCauses() []api.HealthCause {

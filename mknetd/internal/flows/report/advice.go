@@ -96,7 +96,8 @@ func (a *Adviser) Cure(l summary.Line) (allowlist.Need, bool) {
 	case f.Rule == flowlog.FirewallRule && a.Gateway.IsValid():
 		a.hint("the firewall closes %s to a child. For a server of this host, allow localhost:PORT and connect to the gateway", who)
 	case f.Rule == flowlog.FirewallRule:
-		a.hint("%s is this host or its metadata service, which stay closed. For a server of this host, allow localhost:PORT and connect to localhost", who)
+		a.hint("%s is this host or its metadata service, or a container of another network, which stay closed. "+
+			"For a server of this host, allow localhost:PORT and connect to localhost", who)
 	case f.Rule == flowlog.ScanRule:
 		a.hint("%s is allowed, but the command has sent to too many addresses of this network that no machine has", who)
 	case f.Note == api.FlowOtherAddress:
