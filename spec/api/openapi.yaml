@@ -507,6 +507,35 @@ paths:
             application/json:
               schema: {$ref: "#/components/schemas/LocalPorts"}
         default: {$ref: "#/components/responses/Error"}
+  /v1/policy/network:
+    get:
+      operationId: networkList
+      summary: the list of a network of Docker or podman, and what it has learned
+      x-remote: true
+      parameters:
+        - {name: name, in: query, required: true, schema: {type: string}}
+      responses:
+        "200":
+          description: the list
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/NetworkList"}
+        default: {$ref: "#/components/responses/Error"}
+    post:
+      operationId: changeNetworkList
+      summary: change that list, for running and future containers
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/NetworkListRequest"}
+      responses:
+        "200":
+          description: the list
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/NetworkList"}
+        default: {$ref: "#/components/responses/Error"}
   /v1/policy/apply:
     post:
       operationId: applyPolicy
@@ -1345,6 +1374,26 @@ components:
         localhost: {type: array, items: {type: integer, minimum: 0, maximum: 65535}, description: "ports of the host that the job reaches"}
         published: {type: array, items: {type: string}, description: "values of -p, such as 3000, 8080:80 or auto"}
         automatic: {type: array, items: {type: integer, minimum: 0, maximum: 65535}, description: "ports that auto publishes now; only in the reply to GET"}
+    NetworkListRequest:
+      description: "Changes the list of a network of Docker or podman."
+      type: object
+      additionalProperties: false
+      required: [action, network]
+      properties:
+        network: {type: string, description: "as the engine calls it"}
+        action: {type: string, enum: [allow, revoke, set, remove, learn, audit, enforce]}
+        entries: {type: array, items: {type: string}, description: "for allow, revoke and set; see docs/lists.md"}
+    NetworkList:
+      description: "The list of a network of Docker or podman."
+      type: object
+      properties:
+        mode: {type: string, description: "enforce, learn or audit; absent: the network has no list, so it is open"}
+        allow: {type: array, items: {type: string}}
+        deny: {type: string, description: "the network's option"}
+        needed: {type: array, items: {type: string}, description: "entries that the list lacks; after enforce, those that were added"}
+        changed: {type: boolean, description: "the engine shows other options"}
+        result: {type: string, description: "of a change: changed or unchanged"}
+        warnings: {type: array, items: {type: string}}
     PolicyChange:
       description: "The result of a change."
       type: object

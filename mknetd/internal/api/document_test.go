@@ -150,6 +150,7 @@ func TestRepliesMatchTheDocument(t *testing.T) {
 	requests["narrowEndpointPolicy"] = requests["widenEndpointPolicy"]
 	requests["openLocalPorts"] = `{"published":["auto"]}`
 	requests["revokeLocalPorts"] = requests["openLocalPorts"]
+	requests["changeNetworkList"] = `{"network":"jobs","action":"allow","entries":["example.org"]}`
 	requests["flows"] = `{"endpoint":"a","wait":true}`
 	requests["trace"] = `{"from":"a","to":"b","protocol":"tcp","watchSeconds":3}`
 	fullEngine := &fake{
@@ -185,6 +186,9 @@ func TestRepliesMatchTheDocument(t *testing.T) {
 				method, path, _ := strings.Cut(op, " ")
 				path = strings.ReplaceAll(path, "{generation}", gen.String())
 				path = strings.ReplaceAll(path, "{lease}", gen.String())
+				if o.ID == "networkList" {
+					path += "?name=jobs"
+				}
 				if o.ID == "attach" {
 					continue // its reply has no body, see below
 				}

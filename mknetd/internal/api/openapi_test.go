@@ -254,6 +254,8 @@ var bodies = []any{
 	api.PolicyDeleteRequest{},
 	api.PolicyChange{},
 	api.LocalPorts{},
+	api.NetworkList{},
+	api.NetworkListRequest{},
 	api.PolicyResult{},
 	api.PolicyList{},
 	api.PolicyDocument{},

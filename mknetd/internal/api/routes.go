@@ -107,6 +107,14 @@ var routes = []route{
 	{pattern: "GET /v1/policy", kind: read, status: http.StatusOK, remote: true, query: []string{"kind", "name"}, do: policies},
 	{pattern: "POST /v1/policy/apply", kind: survey, status: http.StatusOK, body: wantsBody, do: engineCall(Engine.ApplyPolicy)},
 	{pattern: "POST /v1/policy/delete", kind: survey, status: http.StatusOK, body: wantsBody, do: with(deletePolicy)},
+	{
+		pattern: "GET /v1/policy/network", kind: survey, status: http.StatusOK, remote: true,
+		query: []string{"name"}, do: networkList,
+	},
+	{
+		pattern: "POST /v1/policy/network", kind: survey, status: http.StatusOK,
+		body: wantsBody, do: with(changeNetworkList),
+	},
 	{pattern: "GET /v1/endpoints/{generation}/policy", kind: read, status: http.StatusOK, remote: true, do: ownPolicy},
 	{pattern: "PUT /v1/endpoints/{generation}/policy", kind: change, status: http.StatusOK, body: wantsBody, do: setOwnPolicy},
 	{pattern: "POST /v1/endpoints/{generation}/policy", kind: change, status: http.StatusOK, body: wantsBody, do: widenOwnPolicy},
