@@ -144,6 +144,13 @@ func (s *standalone) Start(ctx context.Context) (err error) {
 	return nil
 }
 
+// Drain answers the running calls of Docker and podman.
+func (s *standalone) Drain() {
+	if s.driver != nil {
+		s.driver.Drain()
+	}
+}
+
 func (s *standalone) Close() error {
 	if s.driver != nil {
 		s.driver.Close()

@@ -10,7 +10,6 @@ import (
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/names/dockerdns"
 	"mknet/spec/endpoint"
-	"mknet/spec/privdir"
 )
 
 const (
@@ -28,6 +27,8 @@ type container struct {
 	warnings  []string // of its lists, as last logged
 	settled   bool
 	logged    string // the last error
+
+	extraHosts extraHosts
 }
 
 // settleLocked fits a container's policies, ports and relays to its present members.
@@ -43,17 +44,27 @@ func (s *Server) settleLocked(ctx context.Context, path string) (err error) {
 		if c.names != nil {
 			c.names.Close()
 		}
-		return c.openHost(path, nil)
+		if c.toHost != nil {
+			c.toHost.Close()
+		}
+		c.extraHosts.stop()
+		return nil
 	}
-	defer func() { c.settled = err == nil }()
-	if err := errors.Join(s.markListed(all), s.choosePublisher(all)); err != nil {
+	var o override
+	defer func() { c.settled = err == nil && !o.unknown }()
+	if err := errors.Join(s.followLists(all), s.markListed(all), s.choosePublisher(all)); err != nil {
 		return err
 	}
-	err = s.startRelay(path, c)
+	o, err = s.overrideLocked(ctx, all)
+	if err != nil {
+		return err
+	}
+	err = errors.Join(s.startRelay(path, c), s.routeDefault(ctx, all))
 	var r rights
 	for _, m := range all {
 		var wrong error
-		if r, wrong = policyOf(m, all); wrong != nil {
+		r, wrong = o.rightsOf(m, all)
+		if wrong != nil {
 			return wrong
 		}
 		err = errors.Join(err, s.settleMember(ctx, m, r))
@@ -62,50 +73,51 @@ func (s *Server) settleLocked(ctx context.Context, path string) (err error) {
 		s.log.Warn("option allow of a container may mislead", "endpoint", all[0].String(), "warnings", r.warnings)
 	}
 	c.warnings = r.warnings
+	c.extraHosts.keepOpen(path, s.extraLookups(all), s.cfg.Names.Keep)
 	return errors.Join(err, c.openHost(path, r.hostPorts))
 }
 
-// openHost lets these ports of the container's localhost lead to the host's.
-func (c *container) openHost(path string, numbers []uint16) error {
+// openHost lets these ports of the container's localhost lead to the host's. It resets only the connections
+// of ports that close.
+func (c *container) openHost(path string, numbers []uint16) (err error) {
 	if slices.Equal(numbers, c.hostPorts) {
 		return nil
 	}
-	if c.toHost != nil {
-		c.toHost.Close()
-		c.toHost, c.hostPorts = nil, nil
-	}
-	if len(numbers) == 0 {
-		return nil
-	}
-	ns, err := netns.Open(path)
-	if err != nil {
-		return err
-	}
-	defer ns.Close()
-	var ports []loopback.Port
-	for _, number := range numbers {
-		ports = append(ports, loopback.Port{Host: number, Inside: number})
-	}
-	if err = ns.LoopbackUp(); err == nil {
-		c.toHost, err = loopback.StartLimited(loopback.Here, ns, ports, hostConnections)
-	}
-	if err != nil {
-		return fmt.Errorf("allow localhost: %w", err)
-	}
-	c.hostPorts = numbers
-	return nil
-}
-
-// markListed keeps a container confined if it loses the network with the list.
-func (s *Server) markListed(all []*member) (err error) {
-	listed := slices.ContainsFunc(all, (*member).isListed)
-	for _, m := range all {
-		if m.isListed() != listed {
-			m.Listed = listed
-			err = errors.Join(err, s.save(m.ID+memberSuffix, m, privdir.Unsynced))
+	if c.toHost == nil {
+		c.toHost, err = loopback.StartLimited(loopback.Here, withLoopback(path), nil, hostConnections)
+		if err != nil {
+			return fmt.Errorf("allow localhost: %w", err)
 		}
 	}
+	for _, number := range c.hostPorts {
+		if !slices.Contains(numbers, number) {
+			c.toHost.Remove([]loopback.Port{{Host: number, Inside: number}})
+		}
+	}
+	c.hostPorts = nil
+	for _, number := range numbers { // one by one, because the container may use one of them itself
+		if _, failed := c.toHost.Add([]loopback.Port{{Host: number, Inside: number}}); failed != nil {
+			err = fmt.Errorf("allow localhost: %w", failed)
+			continue
+		}
+		c.hostPorts = append(c.hostPorts, number)
+	}
 	return err
+}
+
+// withLoopback opens a namespace only while the relay makes a socket in it.
+func withLoopback(path string) loopback.NamespaceFunc {
+	return func(f func() error) error {
+		ns, err := netns.Open(path)
+		if err != nil {
+			return err
+		}
+		defer ns.Close()
+		if err := ns.LoopbackUp(); err != nil {
+			return err
+		}
+		return ns.Do(f)
+	}
 }
 
 func (s *Server) settleMember(ctx context.Context, m *member, r rights) error {
@@ -115,6 +127,7 @@ func (s *Server) settleMember(ctx context.Context, m *member, r rights) error {
 	}
 	ep.Pod = endpoint.Pod{Name: m.Name, UID: m.LateID}
 	ep.BasePolicy = r.policy
+	ep.Policy = r.own
 	ep.HostAccess = r.hostAccess
 	ep.Ports = m.shownPorts()
 	if err := s.engine.Amend(ctx, ep); err != nil {

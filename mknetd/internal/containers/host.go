@@ -36,7 +36,7 @@ func RefuseHost(rules []policy.GroupEgress, gateways ...netip.Addr) error {
 			} else if !slices.Contains(hostNames, name) && (name != "localhost" || r.Protocol == policy.TLS) { // many lists have a bare localhost
 				continue
 			}
-			return fmt.Errorf("%s is this host. For a TCP port of it, make the network with allow=localhost:%d, and connect to localhost:%[2]d in the container", name, r.Ports[0].From)
+			return fmt.Errorf("%s is this host. For a TCP port of it, give the network allow=localhost:%d (also by `mknetd policy allow --network`), and connect to localhost:%[2]d in the container", name, r.Ports[0].From)
 		}
 	}
 	return err
@@ -47,7 +47,7 @@ func RefuseHost(rules []policy.GroupEgress, gateways ...netip.Addr) error {
 func (s *Server) checkOptions(m *member, o allowlist.Options, options map[string]string, gateways ...netip.Addr) error {
 	var list allowlist.List
 	unread, err := m.addLists(&list, o, options)
-	if err := errors.Join(unread, err); err != nil {
+	if err := errors.Join(unread, err, m.checkModes(), m.checkNotDenied(list.Rules)); err != nil {
 		return err
 	}
 	if err := RefuseHost(list.Rules, gateways...); err != nil {

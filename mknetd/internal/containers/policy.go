@@ -2,14 +2,15 @@ package containers
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"net/netip"
 	"os"
 	"slices"
 
 	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 )
@@ -24,49 +25,67 @@ func (s *Server) checkList(n network, gateways []netip.Addr) error {
 	if err := s.checkOptions(m, allowlist.Options{}, n.Options, gateways...); err != nil {
 		return err
 	}
-	r, err := policyOf(m, []*member{m})
-	if err != nil || r.policy == "" {
-		return err
-	}
+	r, err := checkedRights(m)
 	for _, warning := range r.warnings {
 		s.log.Warn("option allow of a new network may mislead", "warning", warning)
 	}
-	if len(r.policy) > endpoint.MaxPolicyBytes {
-		return fmt.Errorf("the list is too long: its policy has %d bytes, and %d fit", len(r.policy), endpoint.MaxPolicyBytes)
-	}
-	_, err = policy.ParseOwn([]byte(r.policy))
 	return err
+}
+
+// checkedRights returns the rights of a container's only member, if an endpoint can have them.
+func checkedRights(m *member) (rights, error) {
+	r, err := policyOf(m, []*member{m})
+	if err != nil {
+		return rights{}, err
+	}
+	if len(r.policy) > endpoint.MaxPolicyBytes {
+		const format = "the list is too long: its policy has %d bytes, and %d fit"
+		return rights{}, fmt.Errorf(format, len(r.policy), endpoint.MaxPolicyBytes)
+	}
+	_, err = asRecorded(r.policy)
+	return r, err
 }
 
 // rights are what one member may do.
 type rights struct {
-	policy     endpoint.Policy // empty: all
+	policy     endpoint.Policy // of the lists; empty: all
+	own        endpoint.Policy // the same with an operator's changes; policyOf leaves it empty
 	hostAccess endpoint.Access
 	hostPorts  []uint16
 	warnings   []string
 }
 
+// rightsLocked returns the rights of a member that has no endpoint yet.
+func (s *Server) rightsLocked(ctx context.Context, m *member, all []*member) (rights, error) {
+	if err := s.followLists(all); err != nil {
+		return rights{}, err
+	}
+	earlier, _ := s.loadListed(all) // a Join that fails must not confine the container, so nothing is saved yet
+	joining := *m
+	joining.Listed = len(earlier.Networks) > 0
+	o, err := s.overrideLocked(ctx, all)
+	if err != nil {
+		return rights{}, err
+	}
+	return o.rightsOf(&joining, all)
+}
+
 // policyOf returns the rights of m, which is one of all the members of its container.
 //
-// The order of the joins decides which link has the default route, so each link gets the lists of all.
+// Any link may get the default route, so each link gets the lists of all.
 // For the same reason one list also confines the container's links to ordinary networks.
 func policyOf(m *member, all []*member) (rights, error) {
-	var sum allowlist.List
-	listed, internal := false, true
-	for _, other := range all {
-		for _, options := range []map[string]string{other.Net.Options, other.Options} {
-			unread, err := other.addLists(&sum, stored, options)
-			if err != nil {
-				return rights{}, err
-			}
-			if unread != nil { // after an error, a running container would keep all that an earlier release has opened
-				sum.Warnings = append(sum.Warnings, "a list allows nothing: "+unread.Error())
-			}
+	hasWayOut := slices.ContainsFunc(all, func(other *member) bool { return !other.Net.Internal })
+	if hasWayOut && !m.Listed && !slices.ContainsFunc(all, (*member).hasList) {
+		if m.Net.Internal {
+			return rights{hostAccess: endpoint.Deny}, nil
 		}
-		listed, internal = listed || other.isListed(), internal && other.Net.Internal
-	}
-	if !listed && !internal {
 		return rights{hostAccess: endpoint.Allow}, nil
+	}
+	sum, errLists := sumOfLists(all)
+	denied, errDeny := deniedBy(all...)
+	if err := cmp.Or(errLists, errDeny); err != nil {
+		return rights{}, err
 	}
 	spec := policy.SecurityGroupSpec{EgressDefault: policy.Reject, Ingress: m.ingress()}
 	for _, subnet := range m.Net.Subnets {
@@ -74,40 +93,56 @@ func policyOf(m *member, all []*member) (rights, error) {
 		spec.Ingress = append(spec.Ingress, policy.GroupIngress{From: siblings, Protocol: policy.AnyProtocol})
 		spec.Egress = append(spec.Egress, policy.GroupEgress{To: siblings, Protocol: policy.AnyProtocol})
 	}
-	hosts, _ := os.ReadFile("/etc/hosts") // a host needs none
-	spec, warnings := allowlist.WithHosts(spec.Allowing(sum.Rules...), string(hosts))
+	mode := containerMode(all)
+	if allowsAll(mode) {
+		spec.EgressDefault = policy.Audit
+	}
+	if mode == api.ListLearn {
+		sum.Rules = append(sum.Rules, allowlist.EveryName())
+	}
+	spec, err := denied.Overrule(spec, sum.Rules)
+	if err != nil {
+		return rights{}, fmt.Errorf("option deny: %w", err)
+	}
+	spec, warnings := m.withHosts(spec, mode)
 	text, err := json.Marshal(spec)
-	return rights{endpoint.Policy(text), endpoint.Deny, sum.HostPorts, append(sum.Warnings, warnings...)}, err
+	return rights{
+		policy:     endpoint.Policy(text),
+		hostAccess: endpoint.Deny,
+		hostPorts:  sum.HostPorts,
+		warnings:   append(sum.Warnings, warnings...),
+	}, err
 }
 
-func (m *member) isListed() bool { return m.Listed || len(m.Net.Options)+len(m.Options) > 0 }
+// withHosts gives allowed names the addresses of --add-host, or else those of the host's /etc/hosts.
+func (m *member) withHosts(spec policy.SecurityGroupSpec, mode string) (_ policy.SecurityGroupSpec, warnings []string) {
+	if m.ExtraHosts != "" {
+		spec, _ = allowlist.WithHosts(spec, m.ExtraHosts) // its warnings are about names that DNS resolves
+	}
+	hosts, _ := os.ReadFile("/etc/hosts") // a host needs none
+	spec, warnings = allowlist.WithHosts(spec, string(hosts))
+	if mode == api.ListAudit {
+		spec = allowlist.WithLookups(spec, m.ExtraHosts+"\n"+string(hosts))
+	}
+	return spec, warnings
+}
 
-// addLists leaves out a faulty list, and returns its fault as unread.
-func (m *member) addLists(sum *allowlist.List, o allowlist.Options, options map[string]string) (unread, _ error) {
-	o.Host = true
-	for _, key := range slices.Sorted(maps.Keys(options)) {
-		if key != "allow" && key != "allow-private" {
-			return nil, fmt.Errorf("option %.80q: want allow or allow-private", key)
-		}
-		o.Private = key == "allow-private"
-		list, err := allowlist.Parse(o, options[key])
-		if err != nil {
-			unread = fmt.Errorf("option %s: %w", key, err)
-			continue
-		}
-		for _, port := range list.HostPorts {
-			if err == nil {
-				err = sum.OpenHost(policy.PortRange{From: port, To: port})
+func sumOfLists(all []*member) (sum allowlist.List, _ error) {
+	for _, m := range all {
+		for _, options := range []map[string]string{m.Net.Options, m.Options} {
+			unread, err := m.addLists(&sum, stored, options)
+			if err != nil {
+				return allowlist.List{}, err
+			}
+			if unread != nil { // after an error, a running container would keep all that an earlier release has opened
+				sum.Warnings = append(sum.Warnings, "a list allows nothing: "+unread.Error())
 			}
 		}
-		if err != nil {
-			return nil, fmt.Errorf("option %s: %w", key, err)
-		}
-		if m.Net.Internal && len(list.Rules)+len(list.HostPorts) > 0 {
-			return nil, fmt.Errorf("option %s: an internal network allows nothing, so leave out one of the two", key)
-		}
-		sum.Rules, sum.Warnings = append(sum.Rules, list.Rules...), append(sum.Warnings, list.Warnings...)
-		sum.OtherSites = cmp.Or(sum.OtherSites, list.OtherSites)
 	}
-	return unread, nil
+	return sum, nil
+}
+
+// operatorsPolicy carries an operator's changes over to a new link.
+func (s *Server) operatorsPolicy(all []*member, r rights) (endpoint.Policy, error) {
+	return s.loadOverride(all).on("", r.policy)
 }

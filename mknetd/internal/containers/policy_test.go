@@ -47,7 +47,8 @@ func TestRightsOfAContainer(t *testing.T) {
 		}
 		for i, m := range all {
 			r, err := policyOf(m, all)
-			if err != nil || (r.policy == "") != c.open || (r.hostAccess == endpoint.Allow) != c.open || !slices.Equal(r.hostPorts, c.hostPorts) {
+			wrongAccess := (r.hostAccess == endpoint.Allow) != (c.open && !m.Net.Internal)
+			if err != nil || (r.policy == "") != c.open || wrongAccess || !slices.Equal(r.hostPorts, c.hostPorts) {
 				t.Fatalf("%s, link %d: got %+v, %v", c.name, i, r, err)
 			}
 			if c.open {

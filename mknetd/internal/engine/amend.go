@@ -4,13 +4,12 @@ import (
 	"context"
 	"slices"
 
-	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
 
-// Amend gives a pod the Pod, Ports, HostAccess and BasePolicy of want, because Docker and podman
-// tell some facts only after the ADD. An operator's changes of the policy stay.
+// Amend gives a pod the Pod, Ports, HostAccess, BasePolicy and Policy of want, because Docker and podman
+// tell some facts only after the ADD.
 func (e *Engine) Amend(ctx context.Context, want endpoint.Endpoint) error {
 	old, unlock, err := e.lockEndpoint(ctx, want.Generation)
 	if err != nil {
@@ -33,18 +32,15 @@ func (e *Engine) Amend(ctx context.Context, want endpoint.Endpoint) error {
 	if err == nil && old.HostAccess != want.HostAccess {
 		_, err = e.repair(ctx, ep, nil, false)
 	}
-	if err != nil || old.Pod == want.Pod && old.BasePolicy == base {
+	own := want.Policy
+	if own == want.BasePolicy {
+		own = base
+	}
+	if err != nil || (old.Pod == want.Pod && old.BasePolicy == base && old.Policy == own) {
 		return err
 	}
-	own, err := allowlist.Rebase(ep.Policy, old.BasePolicy, base)
-	if err != nil {
-		return err
-	}
-	if _, _, err = e.policy.SetOwn(ep, own, true); err != nil { // also for a new name, which documents and flow records use
-		return err
-	}
-	// Last, so that the next call does not take the old base for an operator's policy.
-	if ep, err = e.store.Update(ep.Generation, func(ep *endpoint.Endpoint) { ep.BasePolicy = base }); err == nil {
+	ep, _, err = e.policy.SetOwn(ep, own, base, true) // also for a new name, which documents and flow records use
+	if err == nil {
 		e.event("amended", ep, endpoint.Process{})
 	}
 	return err

@@ -24,7 +24,7 @@ func (e *Engine) ChangeOwnPolicy(ctx context.Context, gen endpoint.Generation, e
 	// The link may lack the programs right after a start, or because of a fault.
 	_, starting := e.unchecked.Load(node)
 	_, unchecked := e.unchecked.Load(gen)
-	changed, change, err := e.policy.SetOwn(ep, p, starting || unchecked || len(ep.Degraded) > 0)
+	changed, change, err := e.policy.SetOwn(ep, p, ep.BasePolicy, starting || unchecked || len(ep.Degraded) > 0)
 	if changed.Policy != ep.Policy {
 		e.event("policy-"+change.Results[0].Action, changed, by)
 	}

@@ -16,7 +16,10 @@ import (
 // SetOwn replaces the own policy of a READY endpoint, which the caller has locked; an empty one
 // removes it. It writes the record first, so that a restart never takes back rules that packets
 // have met. unchecked: the endpoint's link may lack the programs. It returns the new record.
-func (n *Node) SetOwn(ep endpoint.Endpoint, p endpoint.Policy, unchecked bool) (endpoint.Endpoint, api.PolicyChange, error) {
+// The same write stores base, so that a difference between the two is always an operator's.
+func (n *Node) SetOwn(
+	ep endpoint.Endpoint, p, base endpoint.Policy, unchecked bool,
+) (endpoint.Endpoint, api.PolicyChange, error) {
 	var none api.PolicyChange
 	p, own, err := n.checkedGroup(ep, p)
 	if err == nil {
@@ -25,12 +28,12 @@ func (n *Node) SetOwn(ep endpoint.Endpoint, p endpoint.Policy, unchecked bool) (
 	if err != nil {
 		return ep, none, err
 	}
-	changed, err := n.storePolicy(ep, p)
+	changed, err := n.storePolicy(ep, p, base)
 	if err != nil {
 		return ep, none, err
 	}
 	if err := n.setOwnRules(ep, changed); err != nil {
-		_, undo := n.storePolicy(changed, ep.Policy)
+		_, undo := n.storePolicy(changed, ep.Policy, ep.BasePolicy)
 		if undo == nil {
 			undo = n.enforcer.SetEndpoint(n.enforcedEndpoint(ep))
 		}
@@ -61,11 +64,14 @@ func (n *Node) ensureJudged(ep endpoint.Endpoint, unchecked bool) error {
 	return nil
 }
 
-func (n *Node) storePolicy(ep endpoint.Endpoint, p endpoint.Policy) (endpoint.Endpoint, error) {
-	if p == ep.Policy {
+func (n *Node) storePolicy(ep endpoint.Endpoint, p, base endpoint.Policy) (endpoint.Endpoint, error) {
+	if p == ep.Policy && base == ep.BasePolicy {
 		return ep, nil
 	}
-	return n.store.Update(ep.Generation, func(ep *endpoint.Endpoint) { ep.SetPolicy(p) })
+	return n.store.Update(ep.Generation, func(ep *endpoint.Endpoint) {
+		ep.SetPolicy(p)
+		ep.BasePolicy = base
+	})
 }
 
 func policyAction(before, after endpoint.Policy) string {

@@ -1,0 +1,151 @@
+package containers
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+
+	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/mknetd/internal/policy/denylist"
+	"mknet/spec/api"
+	"mknet/spec/policy"
+)
+
+// The options about lists. Release 0.5 starts no container with one of the last three.
+const (
+	optionAllow   = "allow"
+	optionPrivate = "allow-private"
+	optionDeny    = "deny"
+	optionLearn   = "learn"
+	optionAudit   = "audit"
+)
+
+// hasList is also true for learn=false, which a user writes to enforce the list.
+func hasList(options map[string]string) bool { return len(options) > 0 }
+
+func isOn(value string) bool {
+	on, _ := strconv.ParseBool(value) // checkModes refuses a faulty value
+	return on
+}
+
+func modeOf(options map[string]string) string {
+	switch {
+	case isOn(options[optionLearn]):
+		return api.ListLearn
+	case isOn(options[optionAudit]):
+		return api.ListAudit
+	case hasList(options):
+		return api.ListEnforce
+	}
+	return ""
+}
+
+func allowsAll(mode string) bool { return mode == api.ListLearn || mode == api.ListAudit }
+
+// containerMode prefers an enforced list, so that a shared network which learns opens no confined container.
+func containerMode(all []*member) (mode string) {
+	for _, m := range all {
+		ofNetwork := modeOf(m.Net.Options)
+		if m.hasList() && !allowsAll(ofNetwork) && !m.Net.Internal {
+			return api.ListEnforce
+		}
+		if allowsAll(ofNetwork) && mode != api.ListLearn {
+			mode = ofNetwork
+		}
+	}
+	return mode
+}
+
+// checkModes checks the options of a member that are no allow lists.
+func (m *member) checkModes() error {
+	options := m.Net.Options
+	for _, key := range []string{optionLearn, optionAudit, optionDeny} {
+		if _, given := m.Options[key]; given {
+			return fmt.Errorf("option %s: works only for a whole network, so give it to `network create`", key)
+		}
+		value, given := options[key]
+		if _, err := strconv.ParseBool(value); given && key != optionDeny && err != nil {
+			return fmt.Errorf("option %s=%.40q: want true or false", key, value)
+		}
+	}
+	_, denies := options[optionDeny]
+	switch {
+	case isOn(options[optionLearn]) && isOn(options[optionAudit]):
+		return errors.New("option audit does not go with learn, which allows all too")
+	case m.Net.Internal && allowsAll(modeOf(options)):
+		return fmt.Errorf("option %s: %w", modeOf(options), errInternal)
+	case denies && len(options) == 1:
+		return errors.New("option deny makes exceptions to a list: add allow='*', another list, audit or learn")
+	}
+	return nil
+}
+
+var errInternal = errors.New("an internal network allows nothing, so leave out one of the two")
+
+// deniedBy returns the sum of the option deny of some members' networks.
+func deniedBy(all ...*member) (denylist.List, error) {
+	var texts []string
+	for _, m := range all {
+		if text := m.Net.Options[optionDeny]; text != "" {
+			texts = append(texts, text)
+		}
+	}
+	denied, err := denylist.ParseNames(texts...)
+	if err != nil {
+		return denied, fmt.Errorf("option deny: %w", err)
+	}
+	return denied, nil
+}
+
+// addLists leaves out a faulty list, and returns its fault as unread.
+func (m *member) addLists(sum *allowlist.List, o allowlist.Options, options map[string]string) (unread, _ error) {
+	o.Host = true
+	for _, key := range slices.Sorted(maps.Keys(options)) {
+		switch key {
+		case optionAllow, optionPrivate:
+		case optionDeny, optionLearn, optionAudit:
+			continue
+		default:
+			return nil, fmt.Errorf("option %.80q: want allow or allow-private; for a network also deny, learn or audit", key)
+		}
+		o.Private = key == optionPrivate
+		list, err := allowlist.Parse(o, options[key])
+		if err != nil {
+			unread = fmt.Errorf("option %s: %w", key, err)
+			continue
+		}
+		if m.Net.Internal && len(list.Rules)+len(list.HostPorts) > 0 {
+			return nil, fmt.Errorf("option %s: %w", key, errInternal)
+		}
+		if err := addList(sum, list); err != nil {
+			return nil, fmt.Errorf("option %s: %w", key, err)
+		}
+	}
+	return unread, nil
+}
+
+func addList(sum *allowlist.List, more allowlist.List) error {
+	for _, port := range more.HostPorts {
+		if err := sum.OpenHost(policy.PortRange{From: port, To: port}); err != nil {
+			return err
+		}
+	}
+	sum.Rules = append(sum.Rules, more.Rules...)
+	sum.Warnings = append(sum.Warnings, more.Warnings...)
+	sum.OtherSites = cmp.Or(sum.OtherSites, more.OtherSites)
+	return nil
+}
+
+// checkNotDenied refuses a new entry that the network's option deny would cancel.
+func (m *member) checkNotDenied(rules []policy.GroupEgress) error {
+	denied, err := deniedBy(m)
+	for _, g := range allowlist.Grants(rules...) {
+		if denied.HasName(g.Peer.Domain) {
+			return fmt.Errorf("%s: the network's option deny keeps it closed, so remove one of the two", g.Peer.Domain)
+		}
+	}
+	return err
+}
