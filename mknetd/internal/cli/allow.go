@@ -30,7 +30,7 @@ const targetHelp = `A LIST has entries, separated by commas, spaces or lines:
   db.example.org/private   the name may have a private address
   https://example.org      the site and port of a URL
   192.0.2.0/24:5432        an address or a network; IPv6 is '[2001:db8::1]:5432'
-  localhost:5432           this TCP port of the host, for run and child run
+  localhost:5432           this TCP port of the host, for run, child run and --network
 `
 
 const privateHelp = "the domains may have private addresses, too"
@@ -40,6 +40,10 @@ rejects all else. Several calls at once lose nothing. For a job of run or child 
 also opens ports of localhost, in both directions:
 
   mknetd policy allow agent example.org localhost:5432 -p 3000
+
+With --network it adds to the list of a network of Docker or podman, for all its containers:
+
+  mknetd policy allow --network jobs example.org
 
 `
 
@@ -51,6 +55,9 @@ func (p *Program) policyAllow() *cobra.Command {
 		Long:  allowHelp + targetHelp + exitHelp,
 		Args:  cobra.MinimumNArgs(1),
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
+		if forNetwork(cmd) {
+			return p.editNetwork(cmd, c, f, args)
+		}
 		if err := checkNoFile(args[1:]); err != nil {
 			return fmt.Errorf("%w, or use -f", err)
 		}
@@ -70,7 +77,7 @@ func (p *Program) policyAllow() *cobra.Command {
 	})
 	cmd.Flags().BoolVar(&f.options.Private, "private", false, privateHelp)
 	f.register(cmd.Flags(), "let the host's localhost reach this TCP `PORT` of a job, as for run; also auto")
-	return cmd
+	return orNetwork(cmd)
 }
 
 // allowLink opens all entries for one endpoint, or none.
@@ -110,6 +117,10 @@ func checkOpens(ep endpoint.Endpoint, change listChange) error {
 		if err := containers.RefuseHost(change.allRules()); err != nil {
 			return err
 		}
+		spec, _ := ownSpec(ep) // mknetd has checked it
+		if name := firstDenied(spec, change.rules); name != "" {
+			return fmt.Errorf("the option deny of the container's network keeps %s closed", name)
+		}
 	}
 	if !isJob(ep) && change.hasPorts() {
 		return errNoJob(ep)
@@ -128,8 +139,8 @@ func (p *Program) rulesForJob(ep endpoint.Endpoint, rules []policy.GroupEgress) 
 	}
 	expanded, warnings := withHostsFile(rules)
 	held := allowlist.Grants(spec.Egress...)
-	if err := checkNotDenied(denylist.In(spec), allowlist.Grants(rules...)); err != nil {
-		return nil, err
+	if name := firstDenied(spec, rules); name != "" {
+		return nil, fmt.Errorf("the job was started with --deny %s, which holds until it ends", name)
 	}
 	for _, g := range allowlist.Grants(expanded...) {
 		differs := func(other allowlist.Grant) bool {
@@ -144,20 +155,21 @@ func (p *Program) rulesForJob(ep endpoint.Endpoint, rules []policy.GroupEgress) 
 	return expanded, nil
 }
 
-// checkNotDenied refuses a name that --deny has given a dead address, which overrules each new rule.
-func checkNotDenied(denied denylist.List, wanted []allowlist.Grant) error {
-	for _, g := range wanted {
+// firstDenied returns a wanted name that deny has given a dead address, which overrules each new rule.
+func firstDenied(spec policy.SecurityGroupSpec, wanted []policy.GroupEgress) string {
+	denied := denylist.In(spec)
+	for _, g := range allowlist.Grants(wanted...) {
 		if denied.HasName(g.Peer.Domain) {
-			return fmt.Errorf("the job was started with --deny %s, which holds until it ends", g.Peer.Domain)
+			return g.Peer.Domain
 		}
 	}
-	return nil
+	return ""
 }
 
 // noteEnd tells the operator if a restart would leave the endpoint without a policy.
 func (p *Program) noteEnd(ep endpoint.Endpoint) {
 	if ep.BasePolicy == "" && links.OfContainerEngine(ep) {
-		fmt.Fprintln(p.Stderr, "mknetd: note: this policy ends when the container stops. To begin closed, make its network with -o allow=LIST")
+		fmt.Fprintln(p.Stderr, "mknetd: note: this policy ends when the container is removed. To begin closed, make its network with -o allow=LIST")
 	} else if ep.BasePolicy == "" {
 		fmt.Fprintln(p.Stderr, `mknetd: note: this policy ends with the endpoint, also at a restart. To begin closed, give the network's CNI configuration the key "policy"`)
 	}

@@ -24,6 +24,7 @@ import (
 type listFlags struct {
 	options        allowlist.Options
 	paths, publish []string
+	mayBeEmpty     bool
 }
 
 func (f *listFlags) register(flags *pflag.FlagSet, publishHelp string) {
@@ -50,6 +51,12 @@ func (f listFlags) read(cmd *cobra.Command, words []string) (change listChange, 
 		if err != nil {
 			return change, err
 		}
+		if f.mayBeEmpty && allowlist.IsEmpty(text) && len(text) > 0 { // a failed command in a pipe prints nothing
+			continue
+		}
+		if !allowlist.IsList(text) && forNetwork(cmd) {
+			return change, fmt.Errorf("%s has no list of names, and a network takes no policy", visible(path))
+		}
 		if !allowlist.IsList(text) {
 			return change, fmt.Errorf("%s has no list of names; for a policy, use mknetd policy set", visible(path))
 		}
@@ -62,7 +69,7 @@ func (f listFlags) read(cmd *cobra.Command, words []string) (change listChange, 
 		ports:    specapi.LocalPorts{Localhost: sum.hostPorts, Published: f.publish},
 		warnings: sum.warnings,
 	}
-	if len(change.rules) == 0 && !change.hasPorts() {
+	if len(change.rules) == 0 && !change.hasPorts() && !f.mayBeEmpty {
 		return change, fmt.Errorf("name what to %s: mknetd policy %[1]s NAME example.org", cmd.Name())
 	}
 	_, err := jobports.Parse(change.ports)

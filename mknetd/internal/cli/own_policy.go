@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/jobports"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
@@ -27,6 +28,8 @@ enforced, also for open connections. The file has the spec of a SecurityGroup:
 
 The rules add to the endpoint's SecurityGroups. Without an ingress rule in any of them,
 the endpoint accepts no connection. NetworkACLs and cluster policies still apply.
+
+With --network the file has a LIST, as for allow. The network then enforces that list.
 `
 
 func (p *Program) policySet() *cobra.Command {
@@ -36,6 +39,10 @@ func (p *Program) policySet() *cobra.Command {
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
 		if len(paths) != 1 {
 			return errors.New("name one file with the policy: mknetd policy set NAME -f FILE")
+		}
+		if forNetwork(cmd) {
+			f := listFlags{options: allowlist.Options{Host: true}, paths: paths, mayBeEmpty: true}
+			return p.editNetwork(cmd, c, f, nil)
 		}
 		own, err := readOwnPolicy(cmd.InOrStdin(), paths[0])
 		if err != nil {
@@ -51,7 +58,7 @@ func (p *Program) policySet() *cobra.Command {
 		})
 	})
 	cmd.Flags().StringArrayVarP(&paths, "filename", "f", nil, "file with the policy, - for standard input")
-	return cmd
+	return orNetwork(cmd)
 }
 
 func readOwnPolicy(stdin io.Reader, path string) (endpoint.Policy, error) {
@@ -73,6 +80,9 @@ func (p *Program) policyShow() *cobra.Command {
 		Use: "show NAME", Short: "print an endpoint's own policy", Args: cobra.ExactArgs(1),
 		Long: "Show prints the policy in a form that set takes again. If replicas share the NAME,\nyou see the policy of each. A job's open ports of localhost follow as a comment.\n" + exitHelp,
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
+		if forNetwork(cmd) {
+			return p.showNetwork(cmd, c, form)
+		}
 		found, err := findAll(cmd.Context(), c, args[0])
 		if err != nil {
 			return err
@@ -94,14 +104,18 @@ func (p *Program) policyShow() *cobra.Command {
 		return nil
 	})
 	cmd.Flags().VarP(&form, "output", "o", "form of the output")
-	return cmd
+	return orNetwork(cmd)
 }
 
 func (p *Program) policyRemove() *cobra.Command {
-	return asking(&cobra.Command{
+	cmd := asking(&cobra.Command{
 		Use: "remove NAME", Short: "remove an endpoint's own policy", Args: cobra.ExactArgs(1),
-		Long: "Remove returns to the key \"policy\" of the network's CNI configuration, as it was at the\nendpoint's start. Without that key it leaves only the documents that apply to the\nendpoint. Without any, it is open.\n" + exitHelp,
+		Long: "Remove returns to the key \"policy\" of the network's CNI configuration, as it was at the\nendpoint's start. Without that key it leaves only the documents that apply to the\nendpoint. Without any, it is open.\n" +
+			"\nWith --network it returns to the options with which that network was made.\n" + exitHelp,
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
+		if forNetwork(cmd) {
+			return p.changeNetwork(cmd, c, nil)
+		}
 		return eachLink(cmd.Context(), c, args[0], func(ep endpoint.Endpoint) error {
 			out, err := c.RemoveEndpointPolicy(cmd.Context(), ep.Generation)
 			if err = p.changed(args[0], out, err); err == nil && ep.BasePolicy != "" {
@@ -111,6 +125,7 @@ func (p *Program) policyRemove() *cobra.Command {
 			return err
 		})
 	})
+	return orNetwork(cmd)
 }
 
 // portsOf returns no ports for an endpoint that cannot tell them, such as a job of an older release.

@@ -34,6 +34,9 @@ func (p *Program) policyRevoke() *cobra.Command {
 		Long:  revokeHelp + targetHelp + exitHelp,
 		Args:  cobra.MinimumNArgs(1),
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
+		if forNetwork(cmd) {
+			return p.editNetwork(cmd, c, f, args)
+		}
 		change, err := f.read(cmd, args[1:])
 		if err != nil {
 			return err
@@ -51,7 +54,7 @@ func (p *Program) policyRevoke() *cobra.Command {
 		return nil
 	})
 	f.register(cmd.Flags(), "stop publishing this `PORT` of a job, written as for allow")
-	return cmd
+	return orNetwork(cmd)
 }
 
 // narrowing has the entries that one endpoint loses.
