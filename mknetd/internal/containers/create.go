@@ -9,18 +9,14 @@ import (
 
 func (s *Server) createLocked(ctx context.Context, m *member) (endpoint.Endpoint, error) {
 	all := s.membersLocked(m.Netns)
-	r, err := policyOf(m, all)
-	if err != nil {
-		return endpoint.Endpoint{}, err
-	}
-	own, err := s.operatorsPolicy(all, r)
+	r, err := s.rightsLocked(ctx, m, all)
 	if err != nil {
 		return endpoint.Endpoint{}, err
 	}
 	ep, err := s.create(ctx, m, api.CreateRequest{
 		Attachment: m.Attachment, Mode: endpoint.Veth, NetnsPath: m.Netns, Pod: endpoint.Pod{Name: m.Name},
 		MAC: m.MAC, IPAM: m.IPAM, IPAM6: m.IPAM6, IPMasq: true, NoDNAT: !m.mayPublish(),
-		MTUBytes: m.Net.MTUBytes, HostAccess: r.hostAccess, BasePolicy: r.policy, Policy: own,
+		MTUBytes: m.Net.MTUBytes, HostAccess: r.hostAccess, BasePolicy: r.policy, Policy: r.own,
 	})
 	if err != nil {
 		return ep, err

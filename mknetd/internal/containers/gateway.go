@@ -69,7 +69,7 @@ func (s *Server) routeFamily(ctx context.Context, all []*member, f endpoint.Fami
 	if holder != nil {
 		ep, err := s.endpointOf(holder)
 		if err == nil {
-			err = s.engine.(router).YieldDefaultRoute(ctx, ep, f)
+			err = s.engine.YieldDefaultRoute(ctx, ep, f)
 		}
 		if err != nil || best == nil {
 			return err
@@ -79,7 +79,7 @@ func (s *Server) routeFamily(ctx context.Context, all []*member, f endpoint.Fami
 	if err != nil {
 		return err
 	}
-	return s.engine.(router).TakeDefaultRoute(ctx, ep, f)
+	return s.engine.TakeDefaultRoute(ctx, ep, f)
 }
 
 // routeHolder returns the member with the default route, or nil.
