@@ -73,6 +73,7 @@ func Start(engine Engine, cfg config.Config, log *slog.Logger) (*Server, error) 
 		for {
 			_ = s.finishTeardowns(ctx) // until the next turn; a setup reports the error
 			s.followDocker(ctx)
+			s.removeLeftovers()
 			select {
 			case <-ctx.Done():
 				return
@@ -107,6 +108,7 @@ func Purge(ctx context.Context, cfg config.Config, log *slog.Logger) (err error)
 	for _, m := range s.storedMembers() {
 		err = errors.Join(err, m.unpublish(ctx), s.remove(m.ID+memberSuffix))
 	}
+	s.removeLeftovers()
 	if listener, busy := listen(ctx); busy == nil { // so it is not the socket of another mknetd
 		err = errors.Join(err, listener.refuse(), listener.Close(), os.RemoveAll(teardownDir))
 	}

@@ -33,5 +33,5 @@ func checkDocker(ctx context.Context, n *Node) (found []Finding) {
 			Do:   "make the network again with `-d mknet`, or in Compose with `driver: mknet`",
 		})
 	}
-	return append(found, unmetSettings(ctx, n)...)
+	return slices.Concat(found, checkLists(n), unmetSettings(ctx, n))
 }
