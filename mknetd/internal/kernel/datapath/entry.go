@@ -24,13 +24,15 @@ func (e *entry) want(l netlink.Link) (key uint32, v bpf.ProgramEndpoint, at bpf.
 	key = bpf.Address(e.ep.Address)
 	at.Addr = key
 	copy(at.Name[:len(at.Name)-1], e.ep.HostLink)
+	network, networkFlags := isolation(e.ep)
 	v = bpf.ProgramEndpoint{
 		Ifindex: uint32(l.Attrs().Index),
 		Mtu:     uint16(e.ep.MTUBytes),
 		PodMac:  e.ep.PodMAC(),
 		HostMac: e.ep.Generation.HostMAC(),
 		Gateway: bpf.Address(e.ep.Gateway),
-		Flags:   e.d.cfg.Guard.flags(e.ep),
+		Flags:   e.d.cfg.Guard.flags(e.ep) | networkFlags,
+		Network: network,
 		Id:      Identity(e.ep.Generation),
 	}
 	if !e.ep.Mode.IsPod() || e.d.cfg.StackOnly || e.ep.Bandwidth != nil || e.d.isShaped(l.Attrs().Index) {

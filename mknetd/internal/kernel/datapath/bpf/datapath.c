@@ -15,6 +15,7 @@
  *   reassembled     netfilter: sees datagrams that the host stack has put together
  *   rejects         netfilter: says if a packet that host_egress has denied gets an error
  *   port_served     netfilter: for NAT, see ports.h
+ *   may_enter, host_to_container: see isolation.h
  *   beyond_scan_share, neighbour_found: see scans.h
  *   listed          for the resolver, see listed.h
  *
@@ -30,6 +31,7 @@
 #include "flow.h"
 #include "fragments.h"
 #include "guard.h"
+#include "isolation.h"
 #include "listed.h"
 #include "maps.h"
 #include "marks.h"
@@ -382,7 +384,7 @@ static __inline_always int between_pods(struct __sk_buff *skb, const struct admi
 {
 	int verdict = BY_STACK;
 
-	if (may_bypass(skb, a->saddr, a->daddr, dst->mtu))
+	if (src->network == dst->network && may_bypass(skb, a->saddr, a->daddr, dst->mtu))
 		verdict = judge(skb, a->saddr, EGRESS | DIRECT | (unlikely(tracing()) ? TOLD : 0));
 	if (unlikely(verdict < 0))
 		return denied(a->saddr, verdict, skb->len);
@@ -411,8 +413,10 @@ int from_container(struct __sk_buff *skb)
 		begins(skb, FROM_CONTAINER);
 		int verdict = admit6(skb, &a);
 		src = map_lookup(&endpoints, &a.saddr);
-		if (unlikely(!src))
+		if (unlikely(!src)) {
+			record_multicast(skb);
 			return a.saddr ? DROP : verdict;
+		}
 	} else {
 		struct iphdr *ip = settle(skb) ? ipv4(skb) : NULL;
 		if (unlikely(!ip))
@@ -430,6 +434,8 @@ int from_container(struct __sk_buff *skb)
 			return refuse(skb, a.saddr, DROP_HEADER);
 		if (unlikely(fragment(ip)) && !fragment_fits(skb))
 			return refuse(skb, a.saddr, DROP_FRAGMENT);
+		if (unlikely((__u8)a.daddr >= 224))
+			record_multicast(skb);
 		plain = same_mac(eth->dst, src->host_mac) && ip->ihl == 5 && ip->ttl > 1;
 	}
 

@@ -152,6 +152,13 @@ __noinline int hold(struct __sk_buff *skb, __u32 flags, __be32 saddr, __be32 dad
 	return true;
 }
 
+static __inline_always __u64 network_of(__be32 addr)
+{
+	struct endpoint *ep = map_lookup(&endpoints, &addr);
+
+	return ep ? ep->network : 0;
+}
+
 /* cleared returns true if the endpoint may get the packet. */
 __noinline int cleared(struct __sk_buff *skb, __u32 flags, __be32 addr)
 {
@@ -173,8 +180,9 @@ __noinline int cleared(struct __sk_buff *skb, __u32 flags, __be32 addr)
 	opaque(open); /* else clang may OR two pointers to test both, which Linux 6.1 refuses */
 	if (!from)
 		return open;
-	if (map_lookup(&attachments, &from))
-		return open && !(flags & EP_CHILD);
+	struct attachment *sender = map_lookup(&attachments, &from);
+	if (sender)
+		return open && !(flags & EP_CHILD) && network_of(sender->addr) == network_of(addr);
 	if (open && flags & (ipv6 ? EP_ROUTED6 : EP_ROUTED))
 		return true;
 	/* With a flowtable, only the first packets of a flow pass netfilter's hooks. */

@@ -18,6 +18,9 @@ enum endpoint_flag {
 	EP_STACK_ONLY = 1 << 0,	 /* all packets of the endpoint go through the host stack */
 	EP_PASS_OTHER = 1 << 1,	 /* let frames other than IPv4 and ARP pass */
 	EP_IPV6 = 1 << 2,	 /* it has an address in endpoints6 */
+	/* For isolation.h. */
+	EP_OPEN_NETWORK = 1 << 3, /* endpoints of other networks may connect to it */
+	EP_PUBLISHES = 1 << 4,	 /* its policy may have rules for published ports */
 	/* For guard.h. */
 	EP_GUARDED = 1 << 8,	 /* the table has the guard's chains */
 	EP_CHILD = 1 << 9,	 /* a child kernel */
@@ -36,6 +39,7 @@ struct endpoint {
 	__u8 host_mac[ETH_ALEN];
 	__be32 gateway;
 	__u64 id; /* first 8 bytes of the generation, big-endian; for the daemon */
+	__u64 network; /* a number for its network of Docker or podman; 0 for all other endpoints */
 };
 
 /* Address of a workload (network byte order) -> the workload. */

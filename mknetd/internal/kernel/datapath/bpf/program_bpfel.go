@@ -106,21 +106,24 @@ type ProgramEndpoint struct {
 	HostMac [6]uint8
 	Gateway uint32
 	Id      uint64
+	Network uint64
 }
 
 type ProgramEndpointFlag uint32
 
 const (
-	ProgramEndpointFlagEP_STACK_ONLY ProgramEndpointFlag = 1
-	ProgramEndpointFlagEP_PASS_OTHER ProgramEndpointFlag = 2
-	ProgramEndpointFlagEP_IPV6       ProgramEndpointFlag = 4
-	ProgramEndpointFlagEP_GUARDED    ProgramEndpointFlag = 256
-	ProgramEndpointFlagEP_CHILD      ProgramEndpointFlag = 512
-	ProgramEndpointFlagEP_NO_HOST    ProgramEndpointFlag = 1024
-	ProgramEndpointFlagEP_ROUTED     ProgramEndpointFlag = 2048
-	ProgramEndpointFlagEP_ROUTED6    ProgramEndpointFlag = 4096
-	ProgramEndpointFlagEP_CLONE      ProgramEndpointFlag = 8192
-	ProgramEndpointFlagEP_TRUSTED    ProgramEndpointFlag = 16384
+	ProgramEndpointFlagEP_STACK_ONLY   ProgramEndpointFlag = 1
+	ProgramEndpointFlagEP_PASS_OTHER   ProgramEndpointFlag = 2
+	ProgramEndpointFlagEP_IPV6         ProgramEndpointFlag = 4
+	ProgramEndpointFlagEP_OPEN_NETWORK ProgramEndpointFlag = 8
+	ProgramEndpointFlagEP_PUBLISHES    ProgramEndpointFlag = 16
+	ProgramEndpointFlagEP_GUARDED      ProgramEndpointFlag = 256
+	ProgramEndpointFlagEP_CHILD        ProgramEndpointFlag = 512
+	ProgramEndpointFlagEP_NO_HOST      ProgramEndpointFlag = 1024
+	ProgramEndpointFlagEP_ROUTED       ProgramEndpointFlag = 2048
+	ProgramEndpointFlagEP_ROUTED6      ProgramEndpointFlag = 4096
+	ProgramEndpointFlagEP_CLONE        ProgramEndpointFlag = 8192
+	ProgramEndpointFlagEP_TRUSTED      ProgramEndpointFlag = 16384
 )
 
 type ProgramEnds struct {
@@ -556,7 +559,9 @@ const (
 	ProgramProgHostEgressStub    = "host_egress_stub"
 	ProgramProgHostIngress       = "host_ingress"
 	ProgramProgHostIngressStub   = "host_ingress_stub"
+	ProgramProgHostToContainer   = "host_to_container"
 	ProgramProgListed            = "listed"
+	ProgramProgMayEnter          = "may_enter"
 	ProgramProgNeighbourFound    = "neighbour_found"
 	ProgramProgPortServed        = "port_served"
 	ProgramProgQueryTooSoon      = "query_too_soon"
@@ -639,7 +644,9 @@ type ProgramProgramSpecs struct {
 	HostEgressStub    *ebpf.ProgramSpec `ebpf:"host_egress_stub"`
 	HostIngress       *ebpf.ProgramSpec `ebpf:"host_ingress"`
 	HostIngressStub   *ebpf.ProgramSpec `ebpf:"host_ingress_stub"`
+	HostToContainer   *ebpf.ProgramSpec `ebpf:"host_to_container"`
 	Listed            *ebpf.ProgramSpec `ebpf:"listed"`
+	MayEnter          *ebpf.ProgramSpec `ebpf:"may_enter"`
 	NeighbourFound    *ebpf.ProgramSpec `ebpf:"neighbour_found"`
 	PortServed        *ebpf.ProgramSpec `ebpf:"port_served"`
 	QueryTooSoon      *ebpf.ProgramSpec `ebpf:"query_too_soon"`
@@ -868,7 +875,9 @@ type ProgramPrograms struct {
 	HostEgressStub    *ebpf.Program `ebpf:"host_egress_stub"`
 	HostIngress       *ebpf.Program `ebpf:"host_ingress"`
 	HostIngressStub   *ebpf.Program `ebpf:"host_ingress_stub"`
+	HostToContainer   *ebpf.Program `ebpf:"host_to_container"`
 	Listed            *ebpf.Program `ebpf:"listed"`
+	MayEnter          *ebpf.Program `ebpf:"may_enter"`
 	NeighbourFound    *ebpf.Program `ebpf:"neighbour_found"`
 	PortServed        *ebpf.Program `ebpf:"port_served"`
 	QueryTooSoon      *ebpf.Program `ebpf:"query_too_soon"`
@@ -901,7 +910,9 @@ func (p *ProgramPrograms) Close() error {
 		p.HostEgressStub,
 		p.HostIngress,
 		p.HostIngressStub,
+		p.HostToContainer,
 		p.Listed,
+		p.MayEnter,
 		p.NeighbourFound,
 		p.PortServed,
 		p.QueryTooSoon,

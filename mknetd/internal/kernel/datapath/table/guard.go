@@ -104,18 +104,28 @@ func (p plan) closeHost() []rule {
 	return rules
 }
 
-// unpublished closes masqueraded pods to all but the host and its endpoints.
+// unpublished closes masqueraded pods to all but the host and its endpoints. An endpoint of another
+// network counts as another machine, see bpf/isolation.h.
 func (p plan) unpublished() []rule {
-	rules := []rule{
-		join(nft.Not(newFlow), accept),
-		join(nft.Not(toGroup(endpoint.PodGroup, endpoint.KindMask|endpoint.GroupNoMasq)), accept),
-		join(fromEndpoint, accept),
-		join(dnat, toGroup(0, endpoint.GroupUnpublished), accept),
-		join(dnat, refuse),
+	rules := []rule{join(nft.Not(newFlow), accept)}
+	if p.family == endpoint.IPv4 {
+		// DNAT comes before the kernel refuses 127.0.0.1 from a neighbour. IPv6 refuses ::1 at once.
+		rules = append(rules, join(dnat, toEndpoint, sentToLoopback(), refuse))
 	}
+	rules = append(rules,
+		join(nft.Not(toGroup(endpoint.PodGroup, endpoint.KindMask|endpoint.GroupNoMasq)), accept),
+		join(fromEndpoint, ask(p.MayEnter), accept),
+		join(dnat, toGroup(0, endpoint.GroupUnpublished), accept),
+		join(dnat, refuse))
 	for _, from := range p.RoutedFrom {
 		rules = append(rules, join(nft.InPrefix(nft.SourceIn(p.family), from), accept))
 	}
+	rules = append(rules, join(fromEndpoint, goTo(isolatedChain)))
 	first := nft.Not(inNoState(expr.CtStateBitNEW))
 	return append(rules, join(first, nft.NoteSource(p.family)), refuse) // doctor names the sources
+}
+
+// isolated records the flow, and refuses it as the sender's egressDefault says.
+func (p plan) isolated() []rule {
+	return append([]rule{join(ask(p.Refused), count)}, p.denied()...)
 }

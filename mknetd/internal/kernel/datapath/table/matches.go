@@ -2,6 +2,7 @@ package table
 
 import (
 	"encoding/binary"
+	"net"
 	"slices"
 
 	"github.com/google/nftables/expr"
@@ -77,6 +78,16 @@ func ask(p Program) rule {
 	binary.NativeEndian.PutUint16(info, byDescriptor)
 	binary.NativeEndian.PutUint32(info[4:], uint32(p.FD()))
 	return rule{&expr.Match{Name: "bpf", Rev: 1, Info: &info}}
+}
+
+// sentToLoopback matches flows whose destination was in 127.0.0.0/8 before DNAT. It is the match
+// "conntrack" of iptables, because the library cannot read the expression "ct" with a direction.
+func sentToLoopback() rule {
+	info := new(xt.ConntrackMtinfo3)
+	info.MatchFlags = uint16(xt.ConntrackOrigDst)
+	info.OrigDstAddr = net.IP{127, 0, 0, 0}
+	info.OrigDstMask = net.CIDRMask(8, 32)
+	return rule{&expr.Match{Name: "conntrack", Rev: 3, Info: info}}
 }
 
 // when returns the rules only if they are wanted.

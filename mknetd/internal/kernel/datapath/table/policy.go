@@ -60,5 +60,9 @@ func (p plan) revoked() []rule {
 		&expr.Immediate{Register: nft.Register, Data: []byte{rst | ack}}, write(flagsAt),
 		&expr.Verdict{Kind: expr.VerdictReturn},
 	}
-	return []rule{join(tcp, ask(p.Rejects), toReset), {nft.Drop}}
+	rules := []rule{join(tcp, ask(p.Rejects), toReset)}
+	if p.Guard { // users of Docker and podman are used to reaching a container's address, and would wait for minutes
+		rules = append(rules, join(tcp, tcpFlags(syn, syn|ack), ask(p.HostToContainer), reset))
+	}
+	return append(rules, rule{nft.Drop})
 }

@@ -40,6 +40,7 @@ type Program interface{ FD() int }
 type Programs struct {
 	HostEgress, HostIngress, Rejects, Reassembled Program
 	Refused, PortServed                           Program // for Guard
+	MayEnter, HostToContainer                     Program // for Guard
 	ForResolver, QueryTooSoon                     Program // for Names
 	HelloFlow, HelloReset                         Program // for TLS
 	BeyondScanShare                               Program // for Scans
@@ -64,6 +65,8 @@ const (
 
 // Chains that other code names.
 const clearChain, deniedChain, revokedChain, scanShareChain = "clear", "denied", "revoked", "neighbour-share"
+
+const isolatedChain = "isolated"
 
 // plan has all that the rules depend on.
 type plan struct {
@@ -98,6 +101,7 @@ func (p plan) chains() []chain {
 		{filter("release", nft.Prerouting, afterDNAT), p.Guard, p.release},
 		{filter(clearChain, nft.Postrouting, lastOfAll), p.Guard, markCleared},
 		{filter("metadata", nft.Prerouting, beforeDNAT), p.Guard, p.metadata},
+		{regular(isolatedChain), p.Guard, p.isolated},
 		{filter("unpublished", nft.Forward, beforePolicy), p.Guard, p.unpublished},
 		{filter("checked-input", nft.Input, afterSecurity), p.Guard, p.checkedInput},
 		{filter("checked-forward", nft.Forward, afterSecurity), p.Guard, checkedForward},
@@ -129,6 +133,7 @@ var Refusals = map[string]string{
 	"metadata":        "the metadata service is closed to child kernels, and to pods with hostAccess: deny",
 	"release":         "its network has hostAccess: deny",
 	"unpublished":     "other machines and networks reach a pod only by published ports (see the keys routedFrom and publishPorts)",
+	isolatedChain:     "the two are in different networks: connect both to one network of Docker or podman, or publish the port",
 	"no-route":        "the host has no route to this address",
 	scanShareChain:    "the host is looking for too many addresses of this network that no machine has (see mknetd doctor)",
 	"checked-input":   "mknet's rules in iptables are missing",

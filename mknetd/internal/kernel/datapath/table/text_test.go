@@ -177,6 +177,9 @@ func (p *printer) expression(e nft.Expression) string {
 		if info, ok := e.Info.(*xt.Unknown); ok && e.Name == "bpf" {
 			return "bpf " + p.programs[native((*info)[4:])]
 		}
+		if info, ok := e.Info.(*xt.ConntrackMtinfo3); ok && info.MatchFlags == uint16(xt.ConntrackOrigDst) {
+			return fmt.Sprintf("ct original daddr & 0x%s == %s", info.OrigDstMask, info.OrigDstAddr)
+		}
 		return raw(e.Info)
 	}
 	return raw(e)
