@@ -12,6 +12,9 @@ func overlapWarnings(cfg config.Config) (lines []string) {
 		return []string{"cannot compare the pools with this host's routes: " + err.Error()}
 	}
 	for _, o := range overlaps {
+		if o.ByDefaults { // the first child gets an error with the cure
+			continue
+		}
 		lines = append(lines, o.String()+", so no endpoint can start in it")
 	}
 	return lines

@@ -1,9 +1,12 @@
 package containers
 
 import (
+	"encoding/json"
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"slices"
 
 	"mknet/mknetd/internal/kernel/links"
@@ -11,7 +14,7 @@ import (
 
 // checkSubnets refuses a subnet that is in use.
 func (s *Server) checkSubnets(n network) error {
-	used := links.Ranges(s.cfg.Pools(), s.cfg.PodPools)
+	used := append(s.pools(), podmanSubnets()...)
 	addresses, err := net.InterfaceAddrs()
 	if err != nil {
 		return err
@@ -27,4 +30,22 @@ func (s *Server) checkSubnets(n network) error {
 		}
 	}
 	return nil
+}
+
+func (s *Server) pools() []links.Range { return links.Ranges(s.cfg.Pools(), s.cfg.PodPools) }
+
+// podmanSubnets reads podman's files, because a network without a running container has no address on the host.
+func podmanSubnets() (used []links.Range) {
+	files, _ := filepath.Glob(podmanNetworkFiles) // the pattern is valid
+	for _, file := range files {
+		var n podmanNetwork
+		text, err := os.ReadFile(file)
+		if err != nil || json.Unmarshal(text, &n) != nil {
+			continue // as podman does
+		}
+		for _, s := range n.Subnets {
+			used = append(used, links.Range{Name: "network " + n.Name + " of podman", Prefix: s.Subnet.Masked()})
+		}
+	}
+	return used
 }

@@ -152,6 +152,9 @@ func checkPools(_ context.Context, n *Node) (found []Finding) {
 		return one("routes cannot be read: "+err.Error(), "run mknetd doctor as root")
 	}
 	for _, o := range overlaps {
+		if o.ByDefaults { // the first child gets an error with the cure
+			continue
+		}
 		found = append(found, Finding{What: o.String(), Do: remedies["pool-overlap"]})
 	}
 	return found

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"net/netip"
 	"slices"
 	"time"
 
@@ -77,20 +76,6 @@ func (k *Keeper) Uplinks(f endpoint.Family) []string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.outward[f]
-}
-
-func (k *Keeper) Ranges() []links.Range { return links.Ranges(k.cfg.Pools(), k.cfg.PodPools) }
-
-// Usable returns an error if a foreign route or address overlaps one of the pools.
-func (k *Keeper) Usable(pools ...netip.Prefix) error {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for _, o := range k.overlaps {
-		if slices.Contains(pools, o.Prefix) {
-			return api.Errorf(api.FailedPrecondition, "%s: remove it or configure another pool", o)
-		}
-	}
-	return nil
 }
 
 func (k *Keeper) Egress() links.Egress {

@@ -47,6 +47,8 @@ type Keeper struct {
 	outward  map[endpoint.Family][]string // links to other machines, whatever the key egress says
 	overlaps []links.Overlap
 
+	wantsChildren atomic.Bool // see ChildPoolsProblem
+
 	known  atomic.Bool // egress and overlaps are up to date
 	readAt time.Time
 
@@ -78,9 +80,7 @@ func (k *Keeper) Open(ctx context.Context) error {
 	if err := k.Read(); err != nil {
 		return err
 	}
-	for _, o := range k.overlaps {
-		k.log.Warn("no new endpoint gets an address from this pool", "pool", o.String())
-	}
+	k.openPools()
 	return k.openPorts(ctx)
 }
 

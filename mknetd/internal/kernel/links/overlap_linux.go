@@ -40,6 +40,15 @@ type Overlap struct {
 	Range
 	With string       // as `ip` shows it
 	Free netip.Prefix // an unused range of the same size
+
+	// ByDefaults is true for a bridge of Docker in the default child pool. Nobody has chosen that.
+	ByDefaults bool
+}
+
+// isDockerBridge knows the name that dockerd gives: 12 digits of the network's ID.
+func isDockerBridge(l netlink.Link) bool {
+	id, found := strings.CutPrefix(l.Attrs().Name, "br-")
+	return l.Type() == "bridge" && found && len(id) == 12
 }
 
 func (o Overlap) String() string {
@@ -81,13 +90,14 @@ func (h *Host) Overlaps(ranges []Range) ([]Overlap, error) {
 	for _, r := range ranges {
 		taken = append(taken, r.Prefix)
 	}
-	note := func(p, network netip.Prefix, what string) {
+	note := func(p, network netip.Prefix, what string, link netlink.Link) {
 		taken = append(taken, p)
 		for _, r := range ranges {
 			// Endpoints never get the first address of a range, so the node may have
 			// it.
 			if p.IsValid() && p != single(r.Prefix.Addr()) && p.Bits() >= r.Prefix.Bits() && p.Overlaps(r.Prefix) && !r.skips(network) {
-				found = append(found, Overlap{Range: r, With: what})
+				byDefaults := r.Prefix == endpoint.DefaultPools.Child && link != nil && isDockerBridge(link)
+				found = append(found, Overlap{Range: r, With: what, ByDefaults: byDefaults})
 			}
 		}
 	}
@@ -95,8 +105,9 @@ func (h *Host) Overlaps(ranges []Range) ([]Overlap, error) {
 		if foreign(a.LinkIndex) {
 			what := fmt.Sprintf("address %s of %s", a.IPNet, s.linkName(a.LinkIndex))
 			network := prefixOf(a.IPNet)
-			note(network, network, what)
-			note(single(addrOf(a.IP)), network, what) // the address may be in the range although its network is wider
+			note(network, network, what, links[a.LinkIndex])
+			// The address may be in the range although its network is wider.
+			note(single(addrOf(a.IP)), network, what, links[a.LinkIndex])
 		}
 	}
 	for _, r := range routes {
@@ -106,9 +117,9 @@ func (h *Host) Overlaps(ranges []Range) ([]Overlap, error) {
 			continue
 		}
 		if discards(r) { // Conflict cannot see it, so no pool can skip its addresses
-			note(to, netip.Prefix{}, "route "+s.describe(r))
+			note(to, netip.Prefix{}, "route "+s.describe(r), nil)
 		} else if r.LinkIndex == 0 || foreign(r.LinkIndex) { // a route with several hops has no link
-			note(to, to, "route "+s.describe(r))
+			note(to, to, "route "+s.describe(r), nil)
 		}
 	}
 	for i, o := range found {
@@ -159,6 +170,11 @@ func (h *Host) Conflict(ep endpoint.Endpoint, ranges []Range) error {
 		if l, err := h.route.LinkByIndex(r.LinkIndex); err == nil {
 			if g, ours := markOf(l); ours && g == ep.Generation {
 				continue
+			}
+			// Each engine knows only its own networks. The fence would cut the host off that bridge.
+			if OfContainerEngine(ep) && l.Type() == "bridge" {
+				return fmt.Errorf("address %s: the bridge %s has the subnet %s, so one of the two networks needs another: %w",
+					addr, l.Attrs().Name, prefixOf(r.Dst), ErrForeign)
 			}
 		}
 		// An IPAM plugin may share its subnet with the LAN, or with the bridge of an earlier plugin.
