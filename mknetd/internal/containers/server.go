@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/kernel/links"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -65,6 +66,7 @@ func Start(engine Engine, cfg config.Config, log *slog.Logger) (*Server, error) 
 	ctx, cancel := context.WithCancel(context.Background())
 	s.stop = cancel
 	s.loadMembers()
+	s.work.Go(func() { s.keepReservations(ctx) })
 	s.work.Go(func() {
 		s.restoreRelays() // first, because the ports of many containers take seconds
 		s.sweep(ctx)
@@ -110,7 +112,7 @@ func Purge(ctx context.Context, cfg config.Config, log *slog.Logger) (err error)
 	}
 	s.removeLeftovers()
 	if listener, busy := listen(ctx); busy == nil { // so it is not the socket of another mknetd
-		err = errors.Join(err, listener.refuse(), listener.Close(), os.RemoveAll(teardownDir))
+		err = errors.Join(err, listener.refuse(), listener.Close(), os.RemoveAll(teardownDir), links.New().Reserve(nil))
 	}
 	return err
 }

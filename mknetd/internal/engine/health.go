@@ -35,7 +35,7 @@ func (e *Engine) Health(context.Context) api.Health {
 	if _, _, err := e.host.ForNewEndpoint(); err != nil {
 		cause("egress-missing", children, true, some, message(err))
 	}
-	if err := e.host.Usable(e.cfg.ChildPool, e.cfg.TransitPool, e.cfg.ChildPool6); err != nil {
+	if err := e.host.ChildPoolsProblem(); err != nil {
 		cause("pool-overlap", children, true, some, message(err))
 	}
 	if slots.Free() == 0 {
