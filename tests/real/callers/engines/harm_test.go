@@ -7,6 +7,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -101,30 +102,28 @@ func callsOutlastRestart(t *testing.T, engine string) {
 	h := newHost(t, engine)
 	h.sh(t, "$E network create -d mknet -o allow=example.org jobs; mkdir -p /opt/cni/bin")
 	netlab.Must(t, os.WriteFile("/opt/cni/bin/portmap", []byte(slowPortmap), 0o755))
-	var users errgroup.Group
-	use := func(script string) {
-		users.Go(func() error { _, err := h.try(script); return err })
-	}
-	use("$E run -d --name web --network jobs -p 8080:80" + webServer)
-	h.await(t, "test -d /opt/called", "")
-	for user := range 3 {
-		use(fmt.Sprintf(`until [ -e /opt/end ]; do
-			$E network create -d mknet n%d; $E run --rm --network n%[1]d box ip route | grep default; $E network rm n%[1]d
-			touch /opt/round%[1]d
-		done`, user))
-	}
-	t.Cleanup(func() {
-		h.sh(t, "touch /opt/end")
-		netlab.Must(t, users.Wait())
-	})
-	for range 5 {
+	const job = `$E network create -d mknet $NAME
+		$E run --rm --network $NAME box ip route | grep default
+		$E network rm $NAME`
+	first := "$E run -d --name web --network jobs -p 8080:80" + webServer
+	// The first restart meets the long call, and each other one meets the jobs a little later.
+	for round := range 6 {
+		var users errgroup.Group
+		use := func(script string) {
+			users.Go(func() error { _, err := h.try(script); return err })
+		}
+		if round == 0 {
+			use(first)
+			h.await(t, "test -d /opt/called", "")
+		}
+		for user := range 3 {
+			use(fmt.Sprintf("NAME=n%d; %s", user, job))
+		}
+		time.Sleep(time.Duration(round) * 200 * time.Millisecond)
 		h.Stop(t)
 		h.Start(t)
-		h.sh(t, "rm -f /opt/round?")
-		h.await(t, "ls /opt/round{0,1,2}", "")
+		netlab.Must(t, users.Wait())
 	}
-	h.sh(t, "touch /opt/end")
-	netlab.Must(t, users.Wait())
 	h.wantPublished(t, netlab.HostAddr)
 	h.sh(t, "$E rm -f web; $E network rm jobs")
 	h.wantNothingLeft(t)
