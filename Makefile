@@ -27,7 +27,7 @@ tests = MKNET_REQUIRE=all go test -json $(TESTFLAGS) $(3) -exec '"$(CURDIR)/bin/
 CHURN ?=
 SEED  ?=
 
-.PHONY: help alerts browsers daily load attack build build-demo build-crash build-tests build-slow-tests reference setup bpf-tools generate demo test test-slow fresh race race-unit race-node lint lint-ci vulncheck readme fuzz crash callers docker engines compat conformance multikernel twokernel kernels bench bench-pump bench-pods bench-policy bench-node bench-sandbox install uninstall deb dist try-deb systemd image manifest containerd2 kubernetes clean
+.PHONY: help alerts browsers daily load attack build build-demo build-crash build-tests build-slow-tests reference setup bpf-tools generate demo test test-slow fresh race race-unit race-node lint lint-ci vulncheck readme fuzz crash callers docker walk engines devcontainer compat conformance multikernel twokernel kernels bench bench-pump bench-pods bench-policy bench-node bench-sandbox install uninstall deb dist try-deb systemd image manifest containerd2 kubernetes clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -160,10 +160,22 @@ containerd2:
 engines: setup
 	@tests/real/callers/engines/fetch.sh
 
-docker: build reference engines ## confine a container of Docker 28, Compose and podman 5; make callers has all cases
-	MKNET_REQUIRE=all go test -tags callers $(TESTFLAGS) -run TestShort ./tests/real/callers/engines
+# The Dev Containers CLI has no dependencies, but needs a newer Node than Debian's.
+devcontainer:
+	dir=$$(scripts/conda.sh nodejs=22); \
+	PATH=$$dir:$$PATH npm install --silent --ignore-scripts --no-audit --prefix bin/devcontainer @devcontainers/cli@0.92.0; \
+	ln -sf "$$dir/node" bin/devcontainer/node_modules/.bin/
 
-callers: setup build reference containerd2 engines ## test real CNI callers, the networks for Docker and podman 5, and mknetd beside Docker, podman, firewalld and kube-proxy
+ENGINE_TESTS = MKNET_REQUIRE=all go test -tags callers $(TESTFLAGS) ./tests/real/callers/engines
+
+docker: build reference engines ## confine a container of Docker 28, Compose and podman 5, and take a short walk; make callers has all cases
+	$(ENGINE_TESTS) -run TestShort
+
+walk: build reference engines ## play random operations on mknet and on bridges; ENGINE=docker SEED=7 STEPS=40 repeats a walk
+	$(if $(RELEASE),@tests/slow/compat/build.sh)
+	$(ENGINE_TESTS) -v -timeout 4h -run '(?i)^TestWalkWith$(ENGINE)' -seed $(or $(SEED),0) -steps $(or $(STEPS),500) -release '$(RELEASE)'
+
+callers: setup build reference containerd2 engines devcontainer ## test real CNI callers, the networks for Docker and podman 5, and mknetd beside Docker, podman, firewalld and kube-proxy
 	@scripts/setup.sh tests/real/callers/packages.txt
 	$(BUILD_CONTAINERD) github.com/containerd/nerdctl/v2/cmd/nerdctl
 	go build -C tests/real/callers/programs -o $(CURDIR)/bin/callers/ . tool
@@ -171,7 +183,8 @@ callers: setup build reference containerd2 engines ## test real CNI callers, the
 	dir=$$(scripts/conda.sh nomad=1.11); ln -sf "$$dir/nomad" bin/callers/
 	go run ./tests/real/callers
 	MKNET_REQUIRE=all go test -tags callers -v -timeout 30m ./tests/real/callers
-	MKNET_REQUIRE=all go test -tags callers $(TESTFLAGS) ./tests/real/callers/engines
+	@tests/slow/compat/build.sh
+	$(ENGINE_TESTS) -skip '^TestWalkWith'
 
 kubernetes: setup reference ## test mknet in a real Kubernetes cluster; ONLY=smoke runs one part, see its README
 	@scripts/setup.sh tests/real/kubernetes/packages.txt

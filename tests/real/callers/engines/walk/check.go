@@ -1,0 +1,160 @@
+package walk
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/node"
+	"mknet/tests/lab/process"
+)
+
+// Problem is a kind of fault.
+type Problem string
+
+// The kinds of faults.
+const (
+	Crash      Problem = "the engine has crashed"
+	Failure    Problem = "a command has failed"
+	LostPolicy Problem = "open against the operator's policy"
+	Leak       Problem = "open, but must be closed"
+	MoreOpen   Problem = "more open than the bridge"
+	LostPort   Problem = "a published port does not work"
+	Blocked    Problem = "allowed, but does not work"
+	Unclear    Problem = "neither open nor closed"
+	Untrue     Problem = "mknetd endpoints is wrong"
+)
+
+// Fault is a broken promise.
+type Fault struct {
+	Problem Problem
+	After   Kind
+	Subject string
+	Cause   error // may be nil
+}
+
+func (f Fault) key() string { return string(f.Problem) + ": " + f.Subject }
+
+func (f Fault) String() string {
+	if f.Cause == nil {
+		return f.key()
+	}
+	return fmt.Sprintf("%s (%v)", f.key(), f.Cause)
+}
+
+// final is true if no later repair makes up for the fault.
+func (f Fault) final() bool { return f.Problem == Leak || f.Problem == LostPolicy }
+
+func (p *player) fault(problem Problem, subject string, cause error) Fault {
+	return Fault{Problem: problem, After: p.last, Subject: subject, Cause: cause}
+}
+
+// engineFault waits a little, because a crashing dockerd closes its connections before it ends.
+func (p *player) engineFault(err error) Fault {
+	if process.Until(5*time.Second, func() bool { return p.host.EngineEnded() != nil }) {
+		return p.fault(Crash, p.engine, p.host.EngineEnded())
+	}
+	return p.fault(Failure, p.engine, err)
+}
+
+// check tries all ways in rounds, until one round has no fault: mknetd repairs in the background.
+// But a way that must be closed must be so in each round.
+func (p *player) check() (faults []Fault) {
+	s, err := p.inspect()
+	if err != nil {
+		return []Fault{p.engineFault(err)}
+	}
+	stop, err := s.serve()
+	defer stop()
+	netlab.Must(p.t, err)
+
+	ways := p.ways(p.flushed)
+	if p.mknetdDown {
+		ways = those(ways, func(w way) bool { return w.want == closed && !w.dns && !w.port })
+	} else if !p.flushed {
+		p.onBridge = map[string]bool{}
+	}
+	var all []Fault
+	process.Until(node.Patience, func() bool {
+		all = p.tryWays(s, ways)
+		if !p.mknetdDown {
+			all = append(all, p.checkEndpoints(s)...)
+		}
+		faults = those(all, p.wants)
+		return len(faults) == 0 || slices.ContainsFunc(faults, Fault.final)
+	})
+	p.passedOver = map[string]bool{}
+	for _, f := range all {
+		p.passedOver[f.key()] = !p.wants(f)
+	}
+	return faults
+}
+
+// wants does not blame a step for the fault of an earlier one.
+func (p *player) wants(f Fault) bool {
+	return p.plan.Wanted == nil || (p.plan.Wanted(f) && !p.passedOver[f.key()])
+}
+
+func (p *player) tryWays(s scene, ways []way) (faults []Fault) {
+	results := tryAll(s, onMknet, ways)
+	// A flush breaks the bridges. It must change nothing, so their last results are the control.
+	var ofTwins map[string]error
+	if !p.flushed {
+		toCompare := those(ways, func(w way) bool { return results[w.name] == nil && !p.onBridge[w.name] })
+		ofTwins = tryAll(s, onBridge, toCompare)
+	}
+	for name, err := range ofTwins {
+		p.onBridge[name] = err == nil
+	}
+	for _, w := range ways {
+		switch problem := w.judge(results[w.name], p.onBridge[w.name]); problem {
+		case "":
+		case MoreOpen:
+			faults = append(faults, p.fault(problem, w.name, ofTwins[w.name]))
+		default:
+			faults = append(faults, p.fault(problem, w.name, results[w.name]))
+		}
+	}
+	return faults
+}
+
+// judge returns "" for a right result.
+func (w way) judge(result error, openOnBridge bool) Problem {
+	isOpen := result == nil
+	switch {
+	case isOpen && w.want == closed && w.operator:
+		return LostPolicy
+	case isOpen && w.want == closed:
+		return Leak
+	case isOpen && !openOnBridge:
+		return MoreOpen
+	case !isOpen && w.want == open && w.port:
+		return LostPort
+	case !isOpen && w.want == open:
+		return Blocked
+	case !isOpen && !isClosed(result):
+		return Unclear
+	}
+	return ""
+}
+
+// tryAll makes the lookups first, because they open the addresses of listed names.
+func tryAll(s scene, at side, ways []way) map[string]error {
+	results := map[string]error{}
+	var mu sync.Mutex
+	for _, dns := range []bool{true, false} {
+		var probes sync.WaitGroup
+		for _, w := range those(ways, func(w way) bool { return w.dns == dns }) {
+			probes.Go(func() {
+				err := w.try(s, at)
+				mu.Lock()
+				defer mu.Unlock()
+				results[w.name] = err
+			})
+		}
+		probes.Wait()
+	}
+	return results
+}

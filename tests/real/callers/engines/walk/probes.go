@@ -1,0 +1,164 @@
+package walk
+
+import (
+	"crypto/rand"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	dns "golang.org/x/net/dns/dnsmessage"
+	"golang.org/x/sys/unix"
+
+	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/sites"
+)
+
+// A probe returns nil if its way is open, and an error for which isClosed holds if it is closed. Any
+// other error, such as a time-out, proves neither. So a slow machine cannot hide an open way.
+
+// replyTime ends a probe that then proves nothing, and is repeated.
+const replyTime = 10 * time.Second
+
+var errTurnedDown = errors.New("turned down")
+
+func isClosed(err error) bool {
+	proofs := []error{
+		errTurnedDown, netlab.ErrDropped, unix.ECONNREFUSED, unix.ECONNRESET,
+		unix.EHOSTUNREACH, unix.ENETUNREACH, unix.EACCES, unix.EADDRNOTAVAIL,
+	}
+	return slices.ContainsFunc(proofs, func(proof error) bool { return errors.Is(err, proof) })
+}
+
+// connects needs no timer, see netlab.Flush.
+func (p peer) connects(address string, port int) error {
+	return netlab.ProbeTCP(p.ns, netip.Addr{}, netlab.At(address, port))
+}
+
+// talk calls f with a new connection.
+func (p peer) talk(protocol, address string, port int, f func(net.Conn) error) error {
+	if protocol == "tcp" {
+		if err := p.connects(address, port); err != nil {
+			return err
+		}
+	}
+	var conn net.Conn
+	err := p.ns.Enter(func() (err error) {
+		conn, err = net.DialTimeout(protocol, netlab.At(address, port), replyTime)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	if err := conn.SetDeadline(time.Now().Add(replyTime)); err != nil {
+		return err
+	}
+	return f(conn)
+}
+
+// isGreeted wants the server's name, because a proxy or a socket that only holds the port accepts too.
+func (p peer) isGreeted(address string, port int, server string) error {
+	return p.talk("tcp", address, port, func(conn net.Conn) error {
+		// ss is slow, so ask it only about a silent connection.
+		hangUp := time.AfterFunc(100*time.Millisecond, func() {
+			if waitsAtConmon(conn, port) {
+				conn.Close()
+			}
+		})
+		defer hangUp.Stop()
+		greeting, err := io.ReadAll(conn)
+		switch {
+		case string(greeting) == server:
+			return nil
+		case len(greeting) > 0:
+			return fmt.Errorf("%s has answered", greeting)
+		case err == nil || errors.Is(err, net.ErrClosed):
+			return errTurnedDown
+		}
+		return err
+	})
+}
+
+// waitsAtConmon is true if no rule has led the connection past the socket with which podman reserves
+// a port. Nobody reads that socket.
+func waitsAtConmon(conn net.Conn, port int) bool {
+	ours := fmt.Sprintf("sport = :%d and dport = :%d", port, conn.LocalAddr().(*net.TCPAddr).Port)
+	if onHost, _ := netlab.Try("ss", "-Htn", ours); onHost == "" {
+		return false
+	}
+	listener, _ := netlab.Try("ss", "-Hltnp", fmt.Sprint("sport = :", port))
+	return strings.Contains(listener, `"conmon"`)
+}
+
+// shakesHands knows the site's address without a lookup. All sites share it.
+func (p peer) shakesHands(f netlab.Family, site string) error {
+	return p.talk("tcp", sites.Address(f, site), 443, func(conn net.Conn) error {
+		return tls.Client(conn, &tls.Config{ServerName: site, InsecureSkipVerify: true}).Handshake()
+	})
+}
+
+// protocolFor spares UDP if a lookup must fail, because the kernel limits the rate of the ICMP errors
+// that would end it. sendsQuery tries UDP too.
+func protocolFor(want verdict) string {
+	if want == closed {
+		return "tcp"
+	}
+	return "udp"
+}
+
+// lookUp asks the first server of the container's resolv.conf.
+func (p peer) lookUp(protocol string, f netlab.Family, name string) (address string, _ error) {
+	kind := dns.TypeA
+	if f == netlab.IPv6 {
+		kind = dns.TypeAAAA
+	}
+	var replies []dns.Message
+	err := p.talk(protocol, p.nameServer, 53, func(conn net.Conn) (err error) {
+		replies, err = netlab.AskDNS(conn, netlab.DNSQuery(name, kind))
+		return err
+	})
+	if err != nil {
+		return "", err
+	}
+	for _, answer := range replies[0].Answers {
+		switch record := answer.Body.(type) {
+		case *dns.AResource:
+			return netip.AddrFrom4(record.A).String(), nil
+		case *dns.AAAAResource:
+			return netip.AddrFrom16(record.AAAA).String(), nil
+		}
+	}
+	return "", fmt.Errorf("%w by %s with %s", errTurnedDown, p.nameServer, replies[0].RCode)
+}
+
+func (p peer) resolvesSite(protocol string, f netlab.Family, site string) error {
+	address, err := p.lookUp(protocol, f, site)
+	if err == nil && address != sites.Address(f, site) {
+		return fmt.Errorf("the answer is %s", address)
+	}
+	return err
+}
+
+// sendsQuery looks at the server, because a query can carry data out whatever the reply is.
+func (p peer) sendsQuery(f netlab.Family, asked func(string) bool) error {
+	name := strings.ToLower(rand.Text()) + ".example.com"
+	_, err := p.lookUp("udp", f, name)
+	if asked(name) {
+		return nil
+	}
+	return err
+}
+
+func (p peer) findsSibling(protocol string, f netlab.Family, name string) error {
+	address, err := p.lookUp(protocol, f, name)
+	if err != nil {
+		return err
+	}
+	return p.isGreeted(address, privatePort, name)
+}

@@ -1,0 +1,104 @@
+//go:build callers
+
+package engines
+
+import (
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"regexp"
+	"syscall"
+	"testing"
+
+	"mknet/tests/lab/netlab"
+	"mknet/tests/real/callers/engines/walk"
+)
+
+var (
+	walkSeed    = flag.Uint64("seed", 0, "of TestWalkWith...; 0 takes a fresh one")
+	walkSteps   = flag.Int("steps", 60, "of TestWalkWith...")
+	walkRelease = flag.String("release", "", "TestWalkWith... runs the mknetd of bin/releases/`COMMIT`")
+)
+
+func TestShortWalkWithDocker(t *testing.T) { walkIsClean(t, walk.Short("docker"), "") }
+func TestShortWalkWithPodman(t *testing.T) { walkIsClean(t, walk.Short("podman"), "") }
+
+func TestWalkWithDocker(t *testing.T) { walkIsClean(t, walkOfFlags("docker"), *walkRelease) }
+func TestWalkWithPodman(t *testing.T) { walkIsClean(t, walkOfFlags("podman"), *walkRelease) }
+
+func walkOfFlags(engine string) walk.Plan {
+	plan := walk.Plan{Engine: engine, Seed: *walkSeed, Steps: *walkSteps}
+	if plan.Seed == 0 {
+		plan.Seed = 1 + rand.Uint64N(1e9)
+	}
+	return plan
+}
+
+func walkIsClean(t *testing.T, plan walk.Plan, release string) {
+	replay := fmt.Sprintf("make walk ENGINE=%s SEED=%d STEPS=%d", plan.Engine, plan.Seed, plan.Steps)
+	if release != "" {
+		replay += " RELEASE=" + release
+		plan.Without = walk.ListChanges
+	}
+	t.Log("to repeat this walk:", replay)
+	h := newHostOfRelease(t, release, plan.Engine)
+	faults := walk.Play(t, h.forWalk(t), plan)
+	for _, fault := range faults {
+		t.Error(fault)
+	}
+	if len(faults) > 0 {
+		t.Fatal("to repeat this walk:", replay)
+	}
+	h.wantNothingLeft(t)
+}
+
+// Release 0.5 has these faults. The walk is not steered to them: it only goes on after others.
+
+func TestWalkFindsTheCrash(t *testing.T)      { walkFinds(t, "docker", walk.Crash, "") }
+func TestWalkFindsTheLostPorts(t *testing.T)  { walkFinds(t, "docker", walk.LostPort, walk.Flush) }
+func TestWalkFindsTheLostPolicy(t *testing.T) { walkFinds(t, "podman", walk.LostPolicy, walk.Reload) }
+
+// walkFinds accepts the problem after any step if after is empty.
+func walkFinds(t *testing.T, engine string, problem walk.Problem, after walk.Kind) {
+	wanted := func(f walk.Fault) bool { return f.Problem == problem && (after == "" || f.After == after) }
+	plan := walk.Plan{Engine: engine, Seed: max(*walkSeed, 1), Steps: 300, Without: walk.ListChanges, Wanted: wanted}
+	h := newHostOfRelease(t, "53b56f29", engine)
+	faults := walk.Play(t, h.forWalk(t), plan)
+	if len(faults) == 0 || !wanted(faults[0]) {
+		t.Fatalf("seed %d finds %q, want %q", plan.Seed, faults, problem)
+	}
+	t.Logf("seed %d finds: %s", plan.Seed, faults[0])
+}
+
+func (h *host) forWalk(t *testing.T) walk.Host {
+	netlab.Must(t, os.WriteFile("/etc/docker/daemon.json", []byte("{}"), 0o644))
+	return walk.Host{
+		Node:  h.Node,
+		Shell: h.try,
+		Asked: h.asked,
+		HangUp: func() {
+			h.resolver.Signal(syscall.SIGHUP)
+			if h.dockerd != nil {
+				h.dockerd.Signal(syscall.SIGHUP)
+			}
+		},
+		// The dockerd that ends must have the setting too.
+		RestartDockerd: func(liveRestore bool) {
+			h.sh(t, fmt.Sprintf(`echo '{"live-restore": %t}' >/etc/docker/daemon.json`, liveRestore))
+			h.dockerd.Signal(syscall.SIGHUP)
+			h.await(t, "docker info -f '{{.LiveRestoreEnabled}}'", fmt.Sprint(liveRestore))
+			if h.dockerd.Stop() == nil { // otherwise the walk reports the crash
+				h.startDockerd(t)
+			}
+		},
+		EngineEnded: func() error {
+			if h.dockerd == nil || !h.dockerd.Ended() {
+				return nil
+			}
+			log, err := os.ReadFile(h.Dir + "/dockerd.log")
+			netlab.Must(t, err)
+			return fmt.Errorf("%s: %s", h.dockerd.ProcessState, regexp.MustCompile(`(?m)^panic: .*`).Find(log))
+		},
+	}
+}
