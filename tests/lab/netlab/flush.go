@@ -116,6 +116,8 @@ func Arrived(t testing.TB, c any) ([]byte, error) {
 var loop struct {
 	sync.Mutex
 	*os.File
+	begun     atomic.Uint64 // the number of the latest flush
+	succeeded uint64
 }
 
 func openLoop() error {
@@ -131,11 +133,25 @@ func openLoop() error {
 	})
 }
 
-// flushKernel sends markers through the backlog of each CPU. lo and veth put a packet there,
-// whatever its namespace is (enqueue_to_backlog in net/core/dev.c).
+// flushKernel lets parallel probes share a flush: each one that begins after the call will do.
 func flushKernel() error {
+	beforeCall := loop.begun.Load()
 	loop.Lock()
 	defer loop.Unlock()
+	if loop.succeeded > beforeCall {
+		return nil
+	}
+	number := loop.begun.Add(1)
+	if err := flushCPUs(); err != nil {
+		return err
+	}
+	loop.succeeded = number
+	return nil
+}
+
+// flushCPUs sends markers through the backlog of each CPU. lo and veth put a packet there,
+// whatever its namespace is (enqueue_to_backlog in net/core/dev.c).
+func flushCPUs() error {
 	var all unix.CPUSet
 	return apart(func() error { return unix.SchedGetaffinity(0, &all) }, func() (err error) {
 		for cpu, left := 0, all.Count(); left > 0 && err == nil; cpu++ {
