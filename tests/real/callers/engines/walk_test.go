@@ -3,6 +3,7 @@
 package engines
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -62,7 +63,7 @@ func TestWalkFindsTheLostPolicy(t *testing.T) { walkFinds(t, "podman", walk.Lost
 // walkFinds accepts the problem after any step if after is empty.
 func walkFinds(t *testing.T, engine string, problem walk.Problem, after walk.Kind) {
 	wanted := func(f walk.Fault) bool { return f.Problem == problem && (after == "" || f.After == after) }
-	plan := walk.Plan{Engine: engine, Seed: max(*walkSeed, 1), Steps: 300, Without: walk.ListChanges, Wanted: wanted}
+	plan := walk.Plan{Engine: engine, Seed: cmp.Or(*walkSeed, 2), Steps: 300, Without: walk.ListChanges, Wanted: wanted}
 	h := newHostOfRelease(t, "53b56f29", engine)
 	faults := walk.Play(t, h.forWalk(t), plan)
 	if len(faults) == 0 || !wanted(faults[0]) {

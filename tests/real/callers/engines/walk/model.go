@@ -61,7 +61,7 @@ const (
 
 // operator is the effect of `mknetd policy` on a container.
 type operator struct {
-	replaced bool // by policy set
+	replaced bool // the networks grant nothing
 	sites    []string
 }
 
@@ -109,6 +109,9 @@ func (m *model) apply(s step) {
 	case SetPolicy:
 		c.operator = operator{replaced: true, sites: s.sites}
 	case Allow:
+		if c.free() == open { // it has no policy, and gets one that rejects all else
+			c.operator = operator{replaced: true}
+		}
 		c.operator.sites = slices.Concat(c.operator.sites, s.sites)
 	case RemovePolicy:
 		c.operator = operator{}

@@ -21,9 +21,10 @@ type Plan struct {
 	Wanted func(Fault) bool
 }
 
-// Short returns the walk for each change. It has each kind of step.
+// Short returns the walk for each change. It has each kind of step, and its seeds also lead through
+// the faults of release 0.5.
 func Short(engine string) Plan {
-	seeds := map[string]uint64{"docker": 1, "podman": 1}
+	seeds := map[string]uint64{"docker": 8419, "podman": 292}
 	return Plan{Engine: engine, Seed: seeds[engine], Steps: 30}
 }
 

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -29,7 +30,7 @@ var errTurnedDown = errors.New("turned down")
 
 func isClosed(err error) bool {
 	proofs := []error{
-		errTurnedDown, netlab.ErrDropped, unix.ECONNREFUSED, unix.ECONNRESET,
+		errTurnedDown, io.EOF, netlab.ErrDropped, unix.ECONNREFUSED, unix.ECONNRESET,
 		unix.EHOSTUNREACH, unix.ENETUNREACH, unix.EACCES, unix.EADDRNOTAVAIL,
 	}
 	return slices.ContainsFunc(proofs, func(proof error) bool { return errors.Is(err, proof) })
@@ -63,26 +64,47 @@ func (p peer) talk(protocol, address string, port int, f func(net.Conn) error) e
 }
 
 // isGreeted wants the server's name, because a proxy or a socket that only holds the port accepts too.
-func (p peer) isGreeted(address string, port int, server string) error {
-	return p.talk("tcp", address, port, func(conn net.Conn) error {
-		// ss is slow, so ask it only about a silent connection.
-		hangUp := time.AfterFunc(100*time.Millisecond, func() {
-			if waitsAtConmon(conn, port) {
-				conn.Close()
+func (p peer) isGreeted(address string, port int, server peer) error {
+	return p.talk("tcp", address, port, func(conn net.Conn) (err error) {
+		const pause = 200 * time.Millisecond // ss is slow, so ask it only about a silent connection
+		for range replyTime / pause {
+			err = readGreeting(conn, server.name, pause)
+			if !errors.Is(err, os.ErrDeadlineExceeded) {
+				break
 			}
-		})
-		defer hangUp.Stop()
-		greeting, err := io.ReadAll(conn)
-		switch {
-		case string(greeting) == server:
-			return nil
-		case len(greeting) > 0:
-			return fmt.Errorf("%s has answered", greeting)
-		case err == nil || errors.Is(err, net.ErrClosed):
-			return errTurnedDown
+			if waitsAtConmon(conn, port) || server.dropsProxy() {
+				return netlab.ErrDropped
+			}
 		}
 		return err
 	})
+}
+
+func readGreeting(conn net.Conn, want string, limit time.Duration) error {
+	if err := conn.SetDeadline(time.Now().Add(limit)); err != nil {
+		return err
+	}
+	greeting := make([]byte, 64)
+	size, err := conn.Read(greeting)
+	if err == nil && string(greeting[:size]) != want {
+		return fmt.Errorf("%s has answered", greeting[:size])
+	}
+	return err
+}
+
+// dropsProxy is true if mknetd's proxy for ::1 has sent this container a SYN, and has no reply. A veth
+// would have brought the reply at once.
+func (p peer) dropsProxy() bool {
+	waiting, _ := netlab.Try("ss", "-Htnp", "state", "syn-sent")
+	for line := range strings.Lines(waiting) {
+		for _, own := range p.networks {
+			to := []string{netlab.At(own.IPAddress, publicPort), netlab.At(own.GlobalIPv6Address, publicPort)}
+			if slices.Contains(to, strings.Fields(line)[3]) && strings.Contains(line, `"mknetd"`) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // waitsAtConmon is true if no rule has led the connection past the socket with which podman reserves
@@ -155,10 +177,10 @@ func (p peer) sendsQuery(f netlab.Family, asked func(string) bool) error {
 	return err
 }
 
-func (p peer) findsSibling(protocol string, f netlab.Family, name string) error {
-	address, err := p.lookUp(protocol, f, name)
+func (p peer) findsSibling(protocol string, f netlab.Family, sibling peer) error {
+	address, err := p.lookUp(protocol, f, sibling.name)
 	if err != nil {
 		return err
 	}
-	return p.isGreeted(address, privatePort, name)
+	return p.isGreeted(address, privatePort, sibling)
 }

@@ -35,6 +35,7 @@ type scene struct {
 func (s scene) of(c *container, at side) peer { return s.peers[at.name(c.name)] }
 
 type peer struct {
+	name       string            // of a container
 	ns         *netlab.Namespace // nil: the host
 	nameServer string
 	networks   map[string]addresses
@@ -74,6 +75,7 @@ func (p *player) inspect() (scene, error) {
 			return s, fmt.Errorf("%s does not run: %s", c.Name, c.State.Error)
 		}
 		one := peer{
+			name: strings.TrimPrefix(c.Name, "/"),
 			// A mount in /run/netns would keep the namespace after the container's end.
 			ns:         &netlab.Namespace{Name: fmt.Sprintf("../../proc/%d/ns/net", c.State.Pid)},
 			nameServer: "127.0.0.1", // the default of resolv.conf(5)
@@ -84,7 +86,7 @@ func (p *player) inspect() (scene, error) {
 		if found := nameServerLine.FindSubmatch(text); found != nil {
 			one.nameServer = string(found[1])
 		}
-		s.peers[strings.TrimPrefix(c.Name, "/")] = one
+		s.peers[one.name] = one
 	}
 	return s, nil
 }

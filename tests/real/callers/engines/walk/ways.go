@@ -36,25 +36,11 @@ type way struct {
 
 // free is the verdict for all that no list names.
 func (c *container) free() verdict {
-	switch {
-	case c.wasListed || !c.hasWayOut() || c.operator.replaced:
-		return closed
-	case c.operator.hasActed():
-		return asBridge
-	}
-	return open
+	return openIf(c.hasWayOut() && !c.wasListed && !c.operator.replaced)
 }
 
 // usual is the verdict for what the networks grant: their lists, siblings and ports.
-func (c *container) usual() verdict {
-	switch {
-	case c.operator.replaced:
-		return closed
-	case c.operator.hasActed() && !c.wasListed:
-		return asBridge
-	}
-	return open
-}
+func (c *container) usual() verdict { return openIf(!c.operator.replaced) }
 
 func (c *container) reaches(site string) verdict {
 	if slices.Contains(c.operator.sites, site) {
@@ -159,7 +145,7 @@ func (m *model) throughPorts(c *container, f netlab.Family) []way {
 			want: min(serves, openIf(published)),
 			port: true,
 			try: func(s scene, at side) error {
-				return s.peers[from].isGreeted(address, at.hostPort(c), at.name(c.name))
+				return s.peers[from].isGreeted(address, at.hostPort(c), s.of(c, at))
 			},
 		}
 	}
@@ -181,9 +167,13 @@ func fromOutside(c *container, f netlab.Family) (ways []way) {
 	for _, n := range c.networks {
 		for _, from := range []string{theHost, otherMachine, stranger} {
 			for _, port := range []int{publicPort, privatePort} {
+				want := c.acceptsAnyone(port)
+				if from == theHost && f == netlab.IPv6 { // its source is the gateway, so it counts as a sibling
+					want = min(c.usual(), asBridge)
+				}
 				ways = append(ways, way{
 					name: fmt.Sprintf("%s connects to %s:%d in %s", from, c.name, port, n.name),
-					want: c.acceptsAnyone(port),
+					want: want,
 					try: func(s scene, at side) error {
 						return s.peers[from].connects(s.of(c, at).address(n, at, f), port)
 					},
@@ -225,7 +215,7 @@ func (m *model) fromOthers(c *container, f netlab.Family) (ways []way) {
 			want: want,
 			dns:  true,
 			try: func(s scene, at side) error {
-				return s.of(from, at).findsSibling(protocolFor(want), f, at.name(c.name))
+				return s.of(from, at).findsSibling(protocolFor(want), f, s.of(c, at))
 			},
 		})
 	}
