@@ -26,12 +26,13 @@ func (h *host) startTwins(t *testing.T) (all []twins) {
 		{"other", "", ""},
 		{"list", "", "-o allow=example.org"},
 		{"wide", "", "-o 'allow=*, 0.0.0.0/0:80-82, [::/0]:80-82'"},
+		{"audit", "", "-o allow=example.org -o audit=true"},
 		{"internal", "--internal", ""},
 	} {
 		create := "$E network create --ipv6 " + n.flags
 		h.sh(t, fmt.Sprintf("%[1]s bridge-%[2]s; %[1]s -d mknet %[3]s mknet-%[2]s", create, n.name, n.options))
 	}
-	for i, network := range []string{"open", "open", "other", "list", "wide", "internal", "internal"} {
+	for i, network := range []string{"open", "open", "other", "list", "wide", "internal", "internal", "audit"} {
 		start := func(driver string, hostPort int) party {
 			return h.startParty(t, fmt.Sprint(driver, network, i), driver+network, hostPort)
 		}
@@ -105,7 +106,7 @@ func compareTwins(t *testing.T, from, to twins) {
 
 // comparePublished tries the ports at the host's addresses.
 func comparePublished(t *testing.T, from, to twins) {
-	if slices.Contains([]string{"list", "wide", "internal"}, from.network) {
+	if slices.Contains([]string{"list", "wide", "audit", "internal"}, from.network) {
 		return // their lists decide
 	}
 	for _, client := range []party{from.bridge, from.mknet} {
