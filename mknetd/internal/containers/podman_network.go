@@ -8,8 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"slices"
 
 	"mknet/mknetd/internal/kernel/links"
@@ -91,19 +89,13 @@ func (s *Server) podmanCreate(_ context.Context, c pluginCall[json.RawMessage]) 
 
 // usedSubnets lists what a new network must not overlap, because its containers may reach its whole subnet.
 func (s *Server) usedSubnets() ([]links.Range, error) {
-	used := append(links.Ranges(s.cfg.Pools(), s.cfg.PodPools), links.Range{Name: "default network", Prefix: netip.MustParsePrefix("10.88.0.0/16")})
+	used := append(s.pools(), links.Range{Name: "default network", Prefix: netip.MustParsePrefix("10.88.0.0/16")})
 	add := func(name string, subnets []netip.Prefix) {
 		for _, p := range subnets {
 			used = append(used, links.Range{Name: name, Prefix: p})
 		}
 	}
-	files, _ := filepath.Glob(podmanNetworkFiles) // the pattern is valid
-	for _, file := range files {
-		var n podmanNetwork
-		if text, err := os.ReadFile(file); err == nil && json.Unmarshal(text, &n) == nil { // else podman skips it too
-			add("network "+n.Name, n.network().Subnets)
-		}
-	}
+	used = append(used, podmanSubnets()...)
 	for _, file := range s.files(dockerNetworkSuffix) {
 		if n := new(dockerNetwork); s.load(file, n) == nil {
 			add("network of Docker", n.Subnets)
