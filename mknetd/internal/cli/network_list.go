@@ -30,7 +30,11 @@ func orNetwork(cmd *cobra.Command) *cobra.Command {
 		if !forNetwork(cmd) {
 			return withName(cmd, args)
 		}
-		if withName(cmd, append([]string{"NAME"}, args...)) != nil {
+		return nil
+	}
+	// An error of Args would become the line of usage, which lacks the flag.
+	cmd.PreRunE = func(cmd *cobra.Command, args []string) error {
+		if forNetwork(cmd) && withName(cmd, append([]string{"NAME"}, args...)) != nil {
 			return errors.New("name an endpoint or --network, not both")
 		}
 		return nil
