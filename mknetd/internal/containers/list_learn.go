@@ -25,9 +25,13 @@ func (n namedNetwork) needed(ctx context.Context, history History) (entries, war
 	}
 	needs := map[allowlist.Need]bool{}
 	err = history(ctx, n.attached, n.Since, func(flows []api.Flow) {
+		asked := namesAsked(flows)
 		found, doubts := suggest.Needs(report.Job{Deny: denied, Flows: slices.DeleteFunc(flows, needsNoEntry)})
 		warnings = append(warnings, doubts...)
 		for _, need := range found {
+			if need.IsLookup() && !asked[need.Peer.Domain] {
+				continue // it only shares an address, since a lookup before learning began
+			}
 			// Without learning's rule for every name, mknet reads no hello.
 			isHTTPS := need.Peer.Domain != "" && need.Protocol == policy.TCP && need.Port == 443
 			if isHTTPS && modeOf(n.Options) == api.ListAudit {
@@ -40,6 +44,16 @@ func (n namedNetwork) needed(ctx context.Context, history History) (entries, war
 	warnings = append(warnings, ofHost...)
 	slices.Sort(warnings)
 	return entries, slices.Compact(warnings), err
+}
+
+func namesAsked(flows []api.Flow) map[string]bool {
+	asked := map[string]bool{}
+	for _, f := range flows {
+		if f.Protocol == api.FlowDNS {
+			asked[f.Name] = true
+		}
+	}
+	return asked
 }
 
 // needsNoEntry is true for a flow that a rule has allowed by its address, such as one between siblings.

@@ -109,7 +109,7 @@ func (m *member) addLists(sum *allowlist.List, o allowlist.Options, options map[
 		case optionDeny, optionLearn, optionAudit:
 			continue
 		default:
-			return nil, fmt.Errorf("option %.80q: want allow or allow-private; for a network also deny, learn or audit", key)
+			return nil, fmt.Errorf("option %.80q: want allow or allow-private, or deny, learn or audit", key)
 		}
 		o.Private = key == optionPrivate
 		list, err := allowlist.Parse(o, options[key])

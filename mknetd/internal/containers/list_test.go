@@ -56,7 +56,8 @@ func TestCutOffContainerStartsClosed(t *testing.T) {
 	base := wantFirstPolicy(t, s, unknown, true).policy
 
 	t.Log("only the record has the change, as after a crash")
-	if err := s.save(overrideFile([]*member{cut}), override{lifetime: lifetime{t.TempDir()}}, privdir.Unsynced); err != nil {
+	unchanged := override{lifetime: lifetime{t.TempDir()}}
+	if err := s.save(overrideFile([]*member{cut}), unchanged, privdir.Unsynced); err != nil {
 		t.Fatal(err)
 	}
 	records[cut.Attachment] = endpoint.Endpoint{Policy: closed, BasePolicy: base}

@@ -141,8 +141,3 @@ func sumOfLists(all []*member) (sum allowlist.List, _ error) {
 	}
 	return sum, nil
 }
-
-// operatorsPolicy carries an operator's changes over to a new link.
-func (s *Server) operatorsPolicy(all []*member, r rights) (endpoint.Policy, error) {
-	return s.loadOverride(all).on("", r.policy)
-}

@@ -17,7 +17,7 @@ import (
 )
 
 func TestShortListsPageWithDocker(t *testing.T) { followListsPage(t, "docker") }
-func TestShortListsPageWithPodman(t *testing.T) { followListsPage(t, "podman") }
+func TestListsPageWithPodman(t *testing.T)      { followListsPage(t, "podman") }
 
 func followListsPage(t *testing.T, engine string) {
 	const page = "../../../../docs/docker-lists.md"
@@ -103,7 +103,8 @@ func policyLasts(t *testing.T, engine string) {
 	h.wantSites(t, "app", "com net org")
 
 	t.Log("no change of its networks opens a container that is cut off")
-	h.sh(t, "echo egressDefault: reject | mknetd policy set app -f -; mknetd policy learn --network open", "stays confined")
+	h.sh(t, "echo egressDefault: reject | mknetd policy set app -f -")
+	h.sh(t, "mknetd policy learn --network open", "stays confined")
 	h.wantSites(t, "app", "")
 	h.sh(t, "$E network connect jobs app; $E restart app")
 	h.wantSites(t, "app", "")
@@ -122,12 +123,14 @@ func networkListChanges(t *testing.T, engine string) {
 		mknetd policy allow --network jobs example.com; mknetd policy revoke --network jobs example.org`)
 	h.Kill(t)
 	h.Start(t)
-	h.sh(t, "$E run -d --name db --network data"+webServer+"; $E run -d --name app --network data --network jobs"+webServer)
+	h.sh(t, "$E run -d --name db --network data"+webServer)
+	h.sh(t, "$E run -d --name app --network data --network jobs"+webServer)
 	h.wantSites(t, "app", "com")
 	h.refusesFaultyLists(t)
 	const get = "$E exec app" + curl
 	h.sh(t, "mknetd policy allow --network jobs localhost:"+port+";"+get+"localhost:"+port, "the host")
-	h.fails(t, "mknetd policy revoke --network jobs localhost:"+port+";"+get+"localhost:"+port, refused)
+	h.revokeEndsConnections(t, port)
+	h.fails(t, get+"localhost:"+port, refused)
 
 	t.Log("audit adds nothing")
 	h.sh(t, "mknetd policy audit --network jobs; mknetd policy allow app www.example.com")
@@ -160,6 +163,26 @@ func networkListChanges(t *testing.T, engine string) {
 		t.Errorf("the new network has %q", got)
 	}
 	h.await(t, "cat "+h.Dir+"/mknetd.log", "a removed network had a changed list")
+}
+
+// revokeEndsConnections sends endless requests to the internet and to an allowed port of localhost.
+func (h *host) revokeEndsConnections(t *testing.T, hostPort string) {
+	var far net.Listener
+	netlab.Must(t, h.Internet.Enter(func() (err error) {
+		far, err = net.Listen("tcp", ":7000") // the kernel accepts for it
+		return err
+	}))
+	defer far.Close()
+	h.sh(t, "mknetd policy allow --network jobs example.net:7000")
+	const send = `$E exec -d app sh -c '{ echo GET / HTTP/1.1; while echo a: b; do sleep 0.1; done; } |
+		nc $0 $1; touch /tmp/ended-$0' `
+	h.sh(t, send+"example.net 7000;"+send+"localhost "+hostPort)
+	h.await(t, "test $($E exec app netstat -tn | grep -cE ':(7000|"+hostPort+") +ESTABLISHED') = 2", "")
+	h.sh(t, "mknetd policy allow --network jobs localhost:1")
+	h.sh(t, "mknetd policy revoke --network jobs localhost:1 example.net:7000")
+	h.await(t, "$E exec app ls /tmp", "ended-example.net")
+	h.sh(t, "$E exec app test ! -e /tmp/ended-localhost; mknetd policy revoke --network jobs localhost:"+hostPort)
+	h.await(t, "$E exec app ls /tmp", "ended-localhost")
 }
 
 func (h *host) refusesFaultyLists(t *testing.T) {
