@@ -67,10 +67,3 @@ func (s *Server) nameSiblingsLocked() {
 		}
 	}
 }
-
-// anyServer ends the servers of dns.
-const anyServer = "none"
-
-func (s *Server) dns() endpoint.DNS {
-	return endpoint.DNS{Nameservers: append(s.dnsServers(), anyServer)}
-}

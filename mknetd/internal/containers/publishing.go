@@ -32,6 +32,7 @@ type publishing struct {
 
 	proxy      *loopback.Proxy // see holdPorts
 	needsRules bool            // it has never had any. Afterwards keepPorts looks after them
+	outranked  bool            // the ports must move to another member
 	lostPorts  []port
 	stopRepair func() // returns when keepPorts runs no portmap for this member
 }
@@ -39,16 +40,28 @@ type publishing struct {
 // mayPublish is false if no port will ever lead to this member.
 func (m *member) mayPublish() bool { return len(m.Ports) > 0 && !m.Net.Internal }
 
-// isPublisher is false for a member of an internal network that release 0.5 has chosen.
-func (m *member) isPublisher() bool { return m.Publishes && m.mayPublish() }
+// isPublisher is false if the member's rules must go, such as those of release 0.5 for an internal network.
+func (m *member) isPublisher() bool { return m.Publishes && m.mayPublish() && !m.outranked }
+
+// bestPublisher chooses as routeDefault does, because a UDP server replies by the default route.
+func bestPublisher(all []*member) (best *member) {
+	for _, m := range all {
+		if m.mayPublish() && (best == nil || m.outranks(best) || (m.Publishes && !best.outranks(m))) {
+			best = m
+		}
+	}
+	return best
+}
 
 // choosePublisher stores its choice before any rule exists, so that a crash leaves no rules behind.
 func (s *Server) choosePublisher(all []*member) error {
-	i := slices.IndexFunc(all, (*member).mayPublish)
-	if i < 0 || slices.ContainsFunc(all, (*member).isPublisher) {
+	m := bestPublisher(all)
+	for _, other := range all {
+		other.outranked = other != m
+	}
+	if m == nil || m.Publishes {
 		return nil
 	}
-	m := all[i]
 	if err := m.checkPorts(); err != nil {
 		return err
 	}
@@ -74,8 +87,13 @@ func (m *member) shownPorts() (shown []string) {
 }
 
 func (s *Server) settlePorts(ctx context.Context, m *member, ep endpoint.Endpoint) error {
+	for _, other := range s.membersLocked(m.Netns) { // first, because it holds the ports
+		if err := s.withdrawOutranked(ctx, other); err != nil {
+			return err
+		}
+	}
 	if m.Net.Internal && len(m.Ports) > 0 {
-		return s.dropPorts(ctx, m)
+		return s.dropPorts(m)
 	}
 	if m.Publishes && m.ofDocker() && m.proxy == nil { // podman holds the ports itself
 		if err := s.holdPorts(m, ep); err != nil {
@@ -93,14 +111,21 @@ func (s *Server) settlePorts(ctx context.Context, m *member, ep endpoint.Endpoin
 	return err
 }
 
-// dropPorts is for a member of an internal network. Its file loses the ports too, or an older mknetd would open them.
-func (s *Server) dropPorts(ctx context.Context, m *member) error {
+func (s *Server) withdrawOutranked(ctx context.Context, m *member) error {
+	if !m.Publishes || m.isPublisher() {
+		return nil
+	}
 	if err := m.unpublish(ctx); err != nil {
 		return err
 	}
+	m.publishing = publishing{}
+	return s.save(m.ID+memberSuffix, m, privdir.Unsynced)
+}
+
+// dropPorts is for a member of an internal network. Its file loses the ports too, or an older mknetd would open them.
+func (s *Server) dropPorts(m *member) error {
 	s.log.Info("an internal network publishes no ports: they open only if the container also has another network",
 		"endpoint", m.String(), "name", m.Name)
-	m.Publishes = false
 	m.Ports = nil
 	return s.save(m.ID+memberSuffix, m, privdir.Unsynced)
 }

@@ -144,7 +144,7 @@ func (s *Server) findDamage(ctx context.Context) (map[*member]bool, error) {
 func (s *Server) showLost(ctx context.Context, m *member, lost []port) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.members[m.ID] != m || slices.Equal(lost, m.lostPorts) {
+	if s.members[m.ID] != m || !m.isPublisher() || slices.Equal(lost, m.lostPorts) {
 		return
 	}
 	if len(m.lostPorts) == 0 {
@@ -161,7 +161,7 @@ func (s *Server) republish(ctx context.Context, m *member, stale bool) (err erro
 	defer close(ended)
 
 	s.mu.Lock()
-	hasLeft := s.members[m.ID] != m
+	hasLeft := s.members[m.ID] != m || !m.isPublisher()
 	p := m.portmap()
 	m.stopRepair = func() {
 		cancel()
