@@ -36,9 +36,9 @@ func (s *Server) startRelay(path string, c *container) (err error) {
 // wayOfQueries opens the host's own server only to a container that may ask any server of the internet.
 func (s *Server) wayOfQueries(links []endpoint.Generation) dockerdns.Way {
 	query := enforcer.Flow{Direction: policy.Egress, Peer: dockerdns.Placeholder, Protocol: policy.UDP, Port: 53}
-	denies := func(link endpoint.Generation) bool { return !s.engine.(portsEngine).Admits(link, query) }
+	denies := func(link endpoint.Generation) bool { return !s.engine.Admits(link, query) }
 	switch {
-	case slices.ContainsFunc(links, s.engine.(portsEngine).UsesResolver):
+	case slices.ContainsFunc(links, s.engine.UsesResolver):
 		return dockerdns.ToResolver
 	case len(links) == 0, slices.ContainsFunc(links, denies):
 		return dockerdns.Nowhere

@@ -154,7 +154,7 @@ func (s *Server) holdPort(proxy *loopback.Proxy, p port, ep endpoint.Endpoint) e
 	to := loopback.Target{Link: ep.HostLink, Addresses: ep.Addresses(), Port: p.ContainerPort}
 	to.Admits = func(client netip.Addr) bool {
 		flow := enforcer.Flow{Direction: policy.Ingress, Peer: client, Protocol: protocol, Port: p.ContainerPort}
-		return s.engine.(portsEngine).Admits(ep.Generation, flow)
+		return s.engine.Admits(ep.Generation, flow)
 	}
 	address := net.JoinHostPort(p.HostIP, fmt.Sprint(p.HostPort))
 	switch {

@@ -55,7 +55,7 @@ func (p portmap) compare(have wirings) (lost []port, stale bool) {
 // keepPorts restores portmap's rules after another program has removed some, until ctx ends.
 // It runs portmap without the lock, so containers start and stop meanwhile.
 func (s *Server) keepPorts(ctx context.Context) {
-	rules := s.engine.(portsEngine).PortRules()
+	rules := s.engine.PortRules()
 	for {
 		if s.portsLookLost() && sleep(ctx, repairPause) && s.portsLookLost() {
 			s.repairUntilWhole(ctx)
@@ -93,7 +93,7 @@ func (s *Server) publishers() map[*member]portmap {
 
 // portsLookLost uses the last reading, which may be older than a container.
 func (s *Server) portsLookLost() bool {
-	have := wiringsOf(s.engine.(portsEngine).PortRules().Last())
+	have := wiringsOf(s.engine.PortRules().Last())
 	for _, p := range s.publishers() {
 		if lost, stale := p.compare(have); len(lost) > 0 || stale {
 			return true
@@ -125,7 +125,7 @@ func (s *Server) repairUntilWhole(ctx context.Context) {
 // to repair, and whether their rules are stale.
 func (s *Server) findDamage(ctx context.Context) (map[*member]bool, error) {
 	publishers := s.publishers() // first, so that the reading is newer than their rules
-	mappings, err := s.engine.(portsEngine).PortRules().Read(ctx)
+	mappings, err := s.engine.PortRules().Read(ctx)
 	if err != nil {
 		return nil, err
 	}
