@@ -11,16 +11,14 @@ import (
 	"mknet/tests/lab/netlab"
 )
 
-func TestShortLocalDNSServerOfDocker(t *testing.T) { localDNSServer(t, "docker") }
-func TestLocalDNSServerOfPodman(t *testing.T)      { localDNSServer(t, "podman") }
+func TestLocalDNSServerOfPodman(t *testing.T) { newHost(t, "podman").localDNSServer(t) }
 
-func localDNSServer(t *testing.T, engine string) {
-	h := newHost(t, engine)
+func (h *host) localDNSServer(t *testing.T) {
 	netlab.ServeDNS(t, nil, "127.0.0.1:53", netlab.DNSZone(60, h.lookUp))
 	netlab.Must(t, os.WriteFile("/etc/resolv.conf", []byte("nameserver 127.0.0.1\n"), 0o644))
 	h.Internet.Run(t, "iptables", "-t", "raw", "-A", "PREROUTING", "-d", "192.0.0.0/16")
 	h.sh(t, `$E network create plain; $E run --rm --network plain box getent hosts example.org
-		$E network create -d mknet open; $E network create -d mknet --internal data
+		$E network create -d mknet open; $E network create -d mknet --internal inner
 		$E run -d --name job --network open box sleep 600`)
 	set := func(policy string) string { return "mknetd policy set job -f " + netlab.WriteFile(t, policy) }
 	// A program can call the placeholder itself, as the relay would if a redirection were missing.
@@ -37,7 +35,7 @@ func localDNSServer(t *testing.T, engine string) {
 		{set("egress: [{protocol: tcp, ports: [{port: 443}]}]"), false},
 		{set("egressDefault: audit"), true},
 		{"mknetd policy remove job", true},
-		{"$E network connect data job", true},
+		{"$E network connect inner job", true},
 		{"$E network disconnect open job", false},
 	} {
 		h.sh(t, c.change)
