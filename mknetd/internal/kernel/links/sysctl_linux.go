@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/vishvananda/netlink"
@@ -47,8 +48,15 @@ func NotRouting(links ...string) (names []string) {
 	return names
 }
 
-// Forward turns on forwarding for packets from links of NotRouting.
-func Forward(links ...string) error { return setForwarding(forwardsForUs, links) }
+// Forward turns on forwarding for packets from links of NotRouting. It reads each value again, because
+// dockerd may have turned it on since, and our value would make the firewall close its bridges.
+func Forward(links ...string) error {
+	isOn := func(name string) bool {
+		v, err := readSysctl(forwarding(name))
+		return err == nil && v != "0"
+	}
+	return setForwarding(forwardsForUs, slices.DeleteFunc(slices.Clone(links), isOn))
+}
 
 // StopForwarding turns it off where Forward has turned it on.
 func StopForwarding() error {
