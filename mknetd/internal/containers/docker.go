@@ -1,6 +1,7 @@
 package containers
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -94,7 +95,6 @@ func (s *Server) dockerDeleteEndpoint(ctx context.Context, c dockerCall) (any, e
 func (s *Server) dockerActivate(ctx context.Context, _ dockerCall) (any, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.versionChecked.Store(false)
 	s.sweepLocked(ctx)
 	for _, name := range s.files(dockerEndpointSuffix) {
 		if m := s.members[strings.TrimSuffix(name, dockerEndpointSuffix)]; m != nil {
@@ -111,21 +111,23 @@ func (s *Server) dockerJoin(ctx context.Context, c dockerCall) (_ any, err error
 	if err := s.load(c.EndpointID+dockerEndpointSuffix, &m); err != nil {
 		return nil, err
 	}
-	if !s.versionChecked.Load() { // an older dockerd also has the namespace if the container runs already
-		if err := checkDockerVersion(ctx); err != nil {
-			return nil, err
-		}
-		s.versionChecked.Store(true)
-	}
 	if _, err := os.Stat(c.SandboxKey); errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("the container has no namespace %s: this driver needs Docker %d or newer, as root on this host", c.SandboxKey, oldestDocker)
+		return nil, cmp.Or(checkDockerVersion(ctx), fmt.Errorf(
+			"the container has no namespace %s: this driver needs Docker %d or newer, as root on this host",
+			c.SandboxKey, oldestDocker))
 	}
-	if m.Ports, err = c.ports(); err != nil {
+	m.Ports, err = c.ports()
+	if err != nil {
 		return nil, err
 	}
 	m.Netns = c.SandboxKey
 	if err := s.identify(ctx, &m); err != nil {
 		return nil, err
+	}
+	if m.connecting || m.ContainerID == m.ID { // an older dockerd also has the namespace of a running container
+		if err := checkDockerVersion(ctx); err != nil {
+			return nil, err
+		}
 	}
 	ep, err := s.join(ctx, m)
 	if err != nil {

@@ -11,7 +11,6 @@ import (
 	"net/http"
 	"os"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"mknet/mknetd/internal/config"
@@ -43,8 +42,6 @@ type Server struct {
 	drain  sync.Once
 	stop   func()
 	work   sync.WaitGroup
-
-	versionChecked atomic.Bool // of the running dockerd
 
 	mu         sync.Mutex // held for a whole join or leave
 	members    map[string]*member

@@ -100,7 +100,6 @@ func TestDockerDriverRefuses(t *testing.T) {
 	old.Start()
 	defer old.Close()
 	callDriver(t, "CreateNetwork", driverSubnet, "Docker 26.1.5", "Docker 28")
-	netlab.Run(t, "curl", "-sSf", "--noproxy", "*", "--unix-socket", driverSocket, "-d", "", "http://plugin/Plugin.Activate")
 	callDriver(t, "Join", join, "Docker 26.1.5")
 	if left := n.List(t); len(left) > 0 {
 		t.Errorf("a refused Join has left %v", left)
