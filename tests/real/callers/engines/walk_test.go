@@ -51,6 +51,8 @@ func walkIsClean(t *testing.T, plan walk.Plan, release string) {
 	if len(faults) > 0 {
 		t.Fatal("to repeat this walk:", replay)
 	}
+	// No engine tells mknetd of a container's removal, so its stored policy goes a little later.
+	h.await(t, "echo left: $(ls "+h.Dir+"/state/containers).", "left: .")
 	h.wantNothingLeft(t)
 }
 

@@ -102,7 +102,9 @@ func (p *player) tryWays(s scene, ways []way) (faults []Fault) {
 	// A flush breaks the bridges. It must change nothing, so their last results are the control.
 	var ofTwins map[string]error
 	if !p.flushed {
-		toCompare := those(ways, func(w way) bool { return results[w.name] == nil && !p.onBridge[w.name] })
+		toCompare := those(ways, func(w way) bool {
+			return results[w.name] == nil && !w.uncompared && !p.onBridge[w.name]
+		})
 		ofTwins = tryAll(s, onBridge, toCompare)
 	}
 	for name, err := range ofTwins {
@@ -128,7 +130,7 @@ func (w way) judge(result error, openOnBridge bool) Problem {
 		return LostPolicy
 	case isOpen && w.want == closed:
 		return Leak
-	case isOpen && !openOnBridge:
+	case isOpen && !openOnBridge && !w.uncompared:
 		return MoreOpen
 	case !isOpen && w.want == open && w.port:
 		return LostPort

@@ -44,8 +44,8 @@ func runFlags(s step, at side) string {
 	for _, n := range s.born.networks {
 		flags += " --network " + at.name(n.name)
 	}
-	if s.born.published != nowhere {
-		flags += " -p " + s.born.published.mapping(at.hostPort(s.container))
+	for _, mapping := range s.born.published.mappings(at.hostPort(s.container)) {
+		flags += " -p " + mapping
 	}
 	if s.born.comesBack {
 		flags += " --restart unless-stopped"
@@ -53,12 +53,15 @@ func runFlags(s step, at side) string {
 	return flags
 }
 
-func (b binding) mapping(hostPort int) string {
-	ports := fmt.Sprintf("%d:%d/tcp", hostPort, publicPort)
-	if b == onLoopback {
-		return "127.0.0.1:" + ports
+func (b binding) mappings(hostPort int) []string {
+	if b == nowhere {
+		return nil
 	}
-	return ports
+	ports := fmt.Sprintf("%d:%d", hostPort, publicPort)
+	if b == onLoopback {
+		ports = "127.0.0.1:" + ports
+	}
+	return []string{ports + "/tcp", ports + "/udp"}
 }
 
 func policyFor(sites []string) string {

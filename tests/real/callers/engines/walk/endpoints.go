@@ -47,8 +47,11 @@ func (m *model) trueEndpoints(s scene) (facts []string) {
 				facts = append(facts, c.name+" is READY at "+s.of(c, onMknet).address(n, onMknet, f))
 			}
 		}
-		if c.published != nowhere && c.hasWayOut() {
-			facts = append(facts, c.name+" publishes "+c.published.mapping(onMknet.hostPort(c)))
+		if !c.hasWayOut() {
+			continue
+		}
+		for _, mapping := range c.published.mappings(onMknet.hostPort(c)) {
+			facts = append(facts, c.name+" publishes "+mapping)
 		}
 	}
 	return facts

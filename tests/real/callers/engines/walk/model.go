@@ -6,6 +6,7 @@
 //	commands.go  a step's commands
 //	play.go      runs the steps
 //	ways.go      the ways that the manual promises to be open or closed
+//	ports.go     the same for published ports
 //	scene.go     finds the containers, and starts servers in them
 //	probes.go    tries one way with real packets
 //	check.go     compares the model, mknet and the bridges
@@ -22,6 +23,11 @@ var (
 	networkSites  = []string{"one.example.org", "two.example.org", "three.example.org"}
 	operatorSites = []string{"one.example.net", "two.example.net"}
 )
+
+const localEntry = "localhost:82"
+
+// networkEntries may be in a network's list.
+var networkEntries = append([]string{localEntry}, networkSites...)
 
 type network struct {
 	name     string
@@ -79,7 +85,7 @@ func newModel(engine string, dualStack bool) *model {
 		engine:    engine,
 		dualStack: dualStack,
 		networks: []*network{
-			{name: "jobs", number: 1, option: networkSites[:1], list: networkSites[:1]},
+			{name: "jobs", number: 1, option: networkEntries[:2], list: networkEntries[:2]},
 			{name: "more", number: 2, option: networkSites[1:2], list: networkSites[1:2]},
 			{name: "open", number: 3},
 			{name: "wide", number: 4},
@@ -147,6 +153,10 @@ func (c *container) on(n *network) bool { return slices.Contains(c.networks, n) 
 
 func (c *container) hasList() bool {
 	return slices.ContainsFunc(c.networks, (*network).listed)
+}
+
+func (c *container) hasEntry(entry string) bool {
+	return slices.ContainsFunc(c.networks, func(n *network) bool { return slices.Contains(n.list, entry) })
 }
 
 func (c *container) hasWayOut() bool {

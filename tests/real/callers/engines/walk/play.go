@@ -24,7 +24,7 @@ type Plan struct {
 // Short returns the walk for each change. It has each kind of step, and its seeds also lead through
 // the faults of release 0.5.
 func Short(engine string) Plan {
-	seeds := map[string]uint64{"docker": 8419, "podman": 292}
+	seeds := map[string]uint64{"docker": 4749, "podman": 858}
 	return Plan{Engine: engine, Seed: seeds[engine], Steps: 30}
 }
 

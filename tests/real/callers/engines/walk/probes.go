@@ -1,6 +1,7 @@
 package walk
 
 import (
+	"cmp"
 	"crypto/rand"
 	"crypto/tls"
 	"errors"
@@ -11,6 +12,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"testing"
 	"time"
 
 	dns "golang.org/x/net/dns/dnsmessage"
@@ -116,6 +118,52 @@ func waitsAtConmon(conn net.Conn, port int) bool {
 	}
 	listener, _ := netlab.Try("ss", "-Hltnp", fmt.Sprint("sport = :", port))
 	return strings.Contains(listener, `"conmon"`)
+}
+
+// getsEcho also plays the UDP server, so it needs no timer. The routes choose the reply's source.
+func (p peer) getsEcho(t *testing.T, address string, port int, server peer) error {
+	protocol := "udp4"
+	if netip.MustParseAddr(address).Is6() {
+		protocol = "udp6"
+	}
+	var socket *net.UDPConn
+	err := server.ns.Enter(func() (err error) {
+		socket, err = net.ListenUDP(protocol, &net.UDPAddr{Port: publicPort})
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	defer socket.Close()
+	return p.talk(protocol, address, port, func(conn net.Conn) error {
+		if _, err := conn.Write([]byte("?")); err != nil {
+			return err
+		}
+		netlab.Flush(t)
+		if err := answer(socket); err != nil {
+			return err
+		}
+		if reply, _ := netlab.Arrived(t, conn); string(reply) != "!" {
+			return errors.New("the request arrives, but the reply does not")
+		}
+		return nil
+	})
+}
+
+// answer replies to a datagram that has arrived. It does not block.
+func answer(socket *net.UDPConn) error {
+	raw, err := socket.SyscallConn()
+	if err != nil {
+		return err
+	}
+	result := netlab.ErrDropped
+	err = raw.Control(func(fd uintptr) {
+		if _, client, err := unix.Recvfrom(int(fd), make([]byte, 1), 0); err == nil {
+			result = nil
+			_ = unix.Sendto(int(fd), []byte("!"), 0, client) // the client notices a failure
+		}
+	})
+	return cmp.Or(err, result)
 }
 
 // shakesHands knows the site's address without a lookup. All sites share it.

@@ -10,14 +10,15 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+	"testing"
 
 	"mknet/tests/lab/netlab"
 )
 
-// Each peer serves both ports. A container may publish the first.
 const (
-	publicPort  = 80
-	privatePort = 81
+	publicPort  = 80 // each peer serves it, and a container may publish it
+	privatePort = 81 // each peer serves it
+	localPort   = 82 // only the host serves it, see localEntry
 )
 
 // The peers that are no containers.
@@ -28,6 +29,7 @@ const (
 
 // scene has the peers that run after a step, by their names in the engine.
 type scene struct {
+	t     *testing.T
 	peers map[string]peer
 	asked func(name string) bool
 }
@@ -35,7 +37,7 @@ type scene struct {
 func (s scene) of(c *container, at side) peer { return s.peers[at.name(c.name)] }
 
 type peer struct {
-	name       string            // of a container
+	name       string
 	ns         *netlab.Namespace // nil: the host
 	nameServer string
 	networks   map[string]addresses
@@ -52,7 +54,8 @@ var nameServerLine = regexp.MustCompile(`(?m)^nameserver (\S+)`)
 
 // inspect fails if the engine does not answer, or if a container that must run does not.
 func (p *player) inspect() (scene, error) {
-	s := scene{asked: p.host.Asked, peers: map[string]peer{theHost: {}, otherMachine: {ns: p.host.Internet}}}
+	machines := map[string]peer{theHost: {name: theHost}, otherMachine: {name: otherMachine, ns: p.host.Internet}}
+	s := scene{t: p.t, asked: p.host.Asked, peers: machines}
 	args := []string{"container", "inspect", stranger}
 	for _, c := range p.running() {
 		args = append(args, onMknet.name(c.name), onBridge.name(c.name))
@@ -97,7 +100,11 @@ func (s scene) serve() (stop func(), err error) {
 	var listeners []net.Listener
 	var servers sync.WaitGroup
 	for name, p := range s.peers {
-		for _, port := range []int{publicPort, privatePort} {
+		ports := []int{publicPort, privatePort}
+		if name == theHost {
+			ports = append(ports, localPort)
+		}
+		for _, port := range ports {
 			err = errors.Join(err, p.ns.Enter(func() error {
 				l, err := net.Listen("tcp", fmt.Sprint(":", port))
 				if err == nil {

@@ -123,11 +123,11 @@ func (s *story) hasListInUse(n *network) bool {
 func (s *story) entriesFor(n *network, kind Kind) [][]string {
 	switch {
 	case kind == AddToList:
-		return slices.Collect(slices.Chunk(except(networkSites, n.list...), 1))
+		return slices.Collect(slices.Chunk(except(networkEntries, n.list...), 1))
 	case kind == TakeFromList:
 		return slices.Collect(slices.Chunk(n.list, 1))
 	case kind == SetList:
-		return slices.Collect(slices.Chunk(shuffled(s.random, networkSites), 2))
+		return slices.Collect(slices.Chunk(shuffled(s.random, networkEntries), 2))
 	case slices.Equal(n.list, n.option):
 		return nil
 	}

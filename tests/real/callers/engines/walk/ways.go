@@ -26,12 +26,13 @@ func openIf(condition bool) verdict {
 
 // way is something that a container or its peer may try.
 type way struct {
-	name     string
-	want     verdict
-	try      func(scene, side) error // nil: it is open
-	port     bool                    // it leads through a published port
-	dns      bool                    // it needs mknetd
-	operator bool                    // policy set decides it
+	name       string
+	want       verdict
+	try        func(scene, side) error // nil: it is open
+	port       bool                    // it leads through a published port
+	dns        bool                    // it needs mknetd
+	operator   bool                    // policy set decides it
+	uncompared bool                    // the bridge is no limit, usually because a user has asked for more
 }
 
 // free is the verdict for all that no list names.
@@ -44,10 +45,9 @@ func (c *container) usual() verdict { return openIf(!c.operator.replaced) }
 
 func (c *container) reaches(site string) verdict {
 	if slices.Contains(c.operator.sites, site) {
-		return openIf(c.hasWayOut())
+		return openIf(c.linked())
 	}
-	listed := slices.ContainsFunc(c.networks, func(n *network) bool { return slices.Contains(n.list, site) })
-	return max(c.free(), min(c.usual(), openIf(listed)))
+	return max(c.free(), min(c.usual(), openIf(c.hasEntry(site))))
 }
 
 func (m *model) families() []netlab.Family {
@@ -87,15 +87,18 @@ func toSites(c *container, f netlab.Family) []way {
 	}}
 	for _, site := range slices.Concat(networkSites, operatorSites) {
 		want := c.reaches(site)
+		granted := !c.hasWayOut() && slices.Contains(c.operator.sites, site)
 		ways = append(ways, way{
-			name: c.name + " resolves " + site,
-			want: want,
-			dns:  true,
-			try:  func(s scene, at side) error { return s.of(c, at).resolvesSite(protocolFor(want), f, site) },
+			name:       c.name + " resolves " + site,
+			uncompared: granted,
+			want:       want,
+			dns:        true,
+			try:        func(s scene, at side) error { return s.of(c, at).resolvesSite(protocolFor(want), f, site) },
 		}, way{
-			name: c.name + " has a TLS handshake with " + site,
-			want: want,
-			try:  func(s scene, at side) error { return s.of(c, at).shakesHands(f, site) },
+			name:       c.name + " has a TLS handshake with " + site,
+			uncompared: granted,
+			want:       want,
+			try:        func(s scene, at side) error { return s.of(c, at).shakesHands(f, site) },
 		})
 	}
 	return ways
@@ -113,6 +116,9 @@ func toMachines(c *container, f netlab.Family) []way {
 		want: c.free(),
 		try:  func(s scene, at side) error { return s.of(c, at).connects(hostAddress(f), privatePort) },
 	}}
+	if f == netlab.IPv4 {
+		ways = append(ways, toLocalhost(c))
+	}
 	for _, n := range c.networks {
 		ways = append(ways, way{
 			name: c.name + " connects to its gateway in " + n.name,
@@ -126,6 +132,16 @@ func toMachines(c *container, f netlab.Family) []way {
 	return ways
 }
 
+// toLocalhost depends only on the networks, because that way is no part of the container's policy.
+func toLocalhost(c *container) way {
+	return way{
+		name:       c.name + " reaches the host at " + localEntry,
+		want:       openIf(c.hasEntry(localEntry)),
+		uncompared: true,
+		try:        func(s scene, at side) error { return s.of(c, at).isGreeted("127.0.0.1", localPort, s.peers[theHost]) },
+	}
+}
+
 func toStranger(c *container, f netlab.Family) way {
 	return way{
 		name: c.name + " connects to the stranger",
@@ -134,32 +150,6 @@ func toStranger(c *container, f netlab.Family) way {
 			return s.of(c, at).connects(s.peers[stranger].address(strangersBridge, onBridge, f), privatePort)
 		},
 	}
-}
-
-// throughPorts also tries the port of a container that has ended, or that publishes none.
-func (m *model) throughPorts(c *container, f netlab.Family) []way {
-	serves := min(c.usual(), openIf(c.running && c.hasWayOut()))
-	through := func(from, address string, published bool) way {
-		return way{
-			name: fmt.Sprintf("%s reaches the port of %s at %s", from, c.name, address),
-			want: min(serves, openIf(published)),
-			port: true,
-			try: func(s scene, at side) error {
-				return s.peers[from].isGreeted(address, at.hostPort(c), s.of(c, at))
-			},
-		}
-	}
-	public := c.published == everywhere
-	ways := []way{through(theHost, hostAddress(f), public), through(otherMachine, hostAddress(f), public)}
-	if f == netlab.IPv6 {
-		return ways
-	}
-	// Docker serves ::1 also for a container without IPv6. podman never does.
-	loopback6 := through(theHost, "::1", public)
-	if m.engine == "podman" {
-		loopback6.want = min(loopback6.want, asBridge)
-	}
-	return append(ways, loopback6, through(theHost, "127.0.0.1", c.published != nowhere))
 }
 
 // fromOutside goes to the container's own addresses, past the published ports.
