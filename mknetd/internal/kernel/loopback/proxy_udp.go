@@ -114,7 +114,7 @@ func (p *Proxy) endOldestUDP(kind flowKind) (found bool) {
 	if oldest == nil {
 		return false
 	}
-	oldest.server.Close()
+	_ = oldest.server.Close() // it may be closed
 	<-oldest.ended
 	return true
 }
