@@ -32,9 +32,11 @@ func (h *host) wantUnresolved(t *testing.T, container, name string) {
 func (h *host) wantNothingLeft(t *testing.T) {
 	t.Helper()
 	const left = `ip -o link | grep lxc || :; ip rule | grep unreachable || :; (iptables-save; ip6tables-save) | grep CNI-DN- || :; ls `
-	if out := h.sh(t, left+h.Dir+"/state/containers"); out != "" || len(h.List(t)) > 0 {
+	state := h.Dir + "/state/containers"
+	if out := h.sh(t, left+state+" | grep -Ev 'listed|override' || :"); out != "" || len(h.List(t)) > 0 {
 		t.Errorf("%d endpoints are left, and:\n%s", len(h.List(t)), out)
 	}
+	h.await(t, "! ls "+state+" | grep .", "") // those two outlive the links, until the next sweep
 }
 
 func listConfines(t *testing.T, engine string) {
