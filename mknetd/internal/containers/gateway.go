@@ -11,6 +11,7 @@ import (
 
 // router moves a container's default route between its links.
 type router interface {
+	RouteBySource(context.Context, endpoint.Endpoint) error
 	TakeDefaultRoute(context.Context, endpoint.Endpoint, endpoint.Family) error
 	YieldDefaultRoute(context.Context, endpoint.Endpoint, endpoint.Family) error
 }
@@ -32,7 +33,11 @@ func (m *member) outranks(other *member) bool {
 	if m.Net.Internal != other.Net.Internal {
 		return other.Net.Internal
 	}
-	return m.GatewayPriority > other.GatewayPriority
+	if m.GatewayPriority != other.GatewayPriority {
+		return m.GatewayPriority > other.GatewayPriority
+	}
+	// Both families should leave by one link, because an answer opens addresses only on the link of its query.
+	return m.IPAM6 != nil && other.IPAM6 == nil
 }
 
 func (m *member) mayRoute(f endpoint.Family) bool {
@@ -52,7 +57,21 @@ func (s *Server) routeDefault(ctx context.Context, all []*member) error {
 			return fmt.Errorf("move the default route of %s: %w", f, err)
 		}
 	}
-	return nil
+	return s.routeReplies(ctx, all)
+}
+
+// routeReplies is for clients of a published port in the container's other networks. The main table would
+// answer them by that network's link, where the host drops the reply as forged.
+func (s *Server) routeReplies(ctx context.Context, all []*member) error {
+	i := slices.IndexFunc(all, (*member).isPublisher)
+	if i < 0 || len(all) == 1 {
+		return nil
+	}
+	ep, err := s.endpointOf(all[i])
+	if err != nil || ep.RouteTable != 0 {
+		return err
+	}
+	return s.engine.RouteBySource(ctx, ep)
 }
 
 func (s *Server) routeFamily(ctx context.Context, all []*member, f endpoint.Family) error {

@@ -30,6 +30,28 @@ func (e *Engine) YieldDefaultRoute(ctx context.Context, ep endpoint.Endpoint, f 
 	if !ep.IP(f).MainDefault {
 		return nil
 	}
+	if err := e.routeBySource(ctx, ep, ns); err != nil {
+		return err
+	}
+	if err := e.links.RemoveMainDefault(ctx, ep, f, ns); err != nil {
+		return err
+	}
+	_, err = e.recordDefaultRoute(ep, f, false)
+	return err
+}
+
+// RouteBySource makes a pod's replies leave by the link that has their source address. An ADD does that for
+// each link but the first.
+func (e *Engine) RouteBySource(ctx context.Context, ep endpoint.Endpoint) error {
+	ep, ns, unlockNS, err := e.lockNamespace(ctx, ep)
+	if err != nil || ns == nil {
+		return err
+	}
+	defer unlockNS()
+	return e.routeBySource(ctx, ep, ns)
+}
+
+func (e *Engine) routeBySource(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace) error {
 	if ep.RouteTable == 0 {
 		free, err := e.links.Survey(ns, "")
 		if err != nil {
@@ -40,14 +62,7 @@ func (e *Engine) YieldDefaultRoute(ctx context.Context, ep endpoint.Endpoint, f 
 			return err
 		}
 	}
-	if err := e.ensureAll(ctx, ep, ofLinks(e.links.SourceRouting(ep, ns))); err != nil {
-		return err
-	}
-	if err := e.links.RemoveMainDefault(ctx, ep, f, ns); err != nil {
-		return err
-	}
-	_, err = e.recordDefaultRoute(ep, f, false)
-	return err
+	return e.ensureAll(ctx, ep, ofLinks(e.links.SourceRouting(ep, ns)))
 }
 
 // reassignDefaultRoute gives the namespace's default route, which a deleted endpoint had, to
