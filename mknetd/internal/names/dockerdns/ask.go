@@ -2,12 +2,15 @@ package dockerdns
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/netip"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/miekg/dns"
+	"golang.org/x/sys/unix"
 )
 
 // serverOrder begins with the server that has replied last.
@@ -40,7 +43,12 @@ func askDockerd(network string, query []byte) (reply []byte, final bool) {
 }
 
 func askResolver(network string, query []byte) []byte {
-	reply, _ := ask(context.Background(), net.Dialer{}, network, netip.AddrPortFrom(Placeholder, dnsPort), query)
+	oneHop := net.Dialer{Control: func(_, _ string, raw syscall.RawConn) error {
+		var inner error
+		err := raw.Control(func(fd uintptr) { inner = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_TTL, 1) })
+		return errors.Join(err, inner)
+	}}
+	reply, _ := ask(context.Background(), oneHop, network, netip.AddrPortFrom(Placeholder, dnsPort), query)
 	return reply
 }
 

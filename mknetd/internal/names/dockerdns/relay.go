@@ -68,25 +68,18 @@ func table() nft.Table {
 	closed := slices.Concat(nft.Protocol(unix.IPPROTO_ICMP), nft.Header(transport, 0, []byte{unreachable}),
 		nft.Header(transport, quotedPortAt, port), []nft.Expression{nft.Drop})
 	return nft.Table{Name: "mknet-dns", Chains: []nft.Chain{
-		{Name: "placeholder", Hook: nft.Output, Priority: raw, Rules: [][]nft.Expression{
-			oneHop(unix.IPPROTO_UDP), oneHop(unix.IPPROTO_TCP),
-		}},
+		{Name: "placeholder", Hook: nft.Output, Priority: raw, Rules: [][]nft.Expression{dropForwardable()}},
 		{Name: "closed", Hook: nft.Output, Priority: raw, Rules: [][]nft.Expression{closed}},
 		{Name: "queries", Hook: nft.Output, Priority: beforeDNAT, NAT: true, Rules: queries},
 	}}
 }
 
-// oneHop gives packets to the Placeholder the TTL 1. A socket's option would not hold for the resets
-// and ACKs that the kernel sends after its close.
-func oneHop(protocol byte) []nft.Expression {
-	const ttlAt, checksumAt = 8, 10
-	write := &expr.Payload{
-		OperationType: expr.PayloadWrite, SourceRegister: nft.Register, Base: expr.PayloadBaseNetworkHeader,
-		Offset: ttlAt, Len: 2, CsumType: expr.CsumTypeInet, CsumOffset: checksumAt,
-	}
-	return slices.Concat(nft.Protocol(protocol),
-		nft.Header(unix.NFT_PAYLOAD_NETWORK_HEADER, nft.Destination, Placeholder.AsSlice()),
-		[]nft.Expression{&expr.Immediate{Register: nft.Register, Data: []byte{1, protocol}}, write})
+// dropForwardable is for packets to the Placeholder that lack the TTL 1 of askResolver, such as the resets
+// and ACKs of a closed socket. In a user namespace, the kernel refuses a rule that sets the TTL.
+func dropForwardable() []nft.Expression {
+	const network, ttlAt = unix.NFT_PAYLOAD_NETWORK_HEADER, 8
+	return slices.Concat(nft.Header(network, nft.Destination, Placeholder.AsSlice()),
+		nft.Not(nft.Header(network, ttlAt, []byte{1})), []nft.Expression{nft.Drop})
 }
 
 // Relay serves one container.

@@ -11,7 +11,12 @@ import (
 	"mknet/tests/lab/netlab"
 )
 
-func TestLocalDNSServerOfPodman(t *testing.T) { newHost(t, "podman").localDNSServer(t) }
+func TestLocalDNSServerOfPodman(t *testing.T) {
+	h := newHost(t, "podman")
+	h.localDNSServer(t)
+	// The kernel accepts fewer kinds of rules from the relay in a user namespace.
+	h.sh(t, "podman run --rm --uidmap 0:100000:65536 --network open box getent hosts example.org")
+}
 
 func (h *host) localDNSServer(t *testing.T) {
 	netlab.ServeDNS(t, nil, "127.0.0.1:53", netlab.DNSZone(60, h.lookUp))
@@ -21,7 +26,7 @@ func (h *host) localDNSServer(t *testing.T) {
 		$E network create -d mknet open; $E network create -d mknet --internal inner
 		$E run -d --name job --network open box sleep 600`)
 	set := func(policy string) string { return "mknetd policy set job -f " + netlab.WriteFile(t, policy) }
-	// A program can call the placeholder itself, as the relay would if a redirection were missing.
+	// These packets have a usual TTL, as the last ones of a closed socket have.
 	h.sh(t, `$E exec job sh -c 'timeout 1 nslookup a 192.0.0.8 & curl -m 1 192.0.0.8:53; wait'`)
 	for i, c := range []struct {
 		change   string
