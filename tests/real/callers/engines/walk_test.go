@@ -3,7 +3,6 @@
 package engines
 
 import (
-	"cmp"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -56,16 +55,21 @@ func walkIsClean(t *testing.T, plan walk.Plan, release string) {
 	h.wantNothingLeft(t)
 }
 
-// Release 0.5 has these faults. The walk is not steered to them: it only goes on after others.
+// Release 0.5 has these faults. The walk is not steered to them: it only goes on after others. It
+// cannot go on after the crash, so the second test needs a seed that flushes first.
 
-func TestWalkFindsTheCrash(t *testing.T)      { walkFinds(t, "docker", walk.Crash, "") }
-func TestWalkFindsTheLostPorts(t *testing.T)  { walkFinds(t, "docker", walk.LostPort, walk.Flush) }
-func TestWalkFindsTheLostPolicy(t *testing.T) { walkFinds(t, "podman", walk.LostPolicy, walk.Reload) }
+func TestWalkFindsTheCrash(t *testing.T) { walkFinds(t, "docker", 2, walk.Crash, "") }
+
+func TestWalkFindsTheLostPorts(t *testing.T) { walkFinds(t, "docker", 1, walk.LostPort, walk.Flush) }
+
+func TestWalkFindsTheLostPolicy(t *testing.T) {
+	walkFinds(t, "podman", 2, walk.LostPolicy, walk.Reload)
+}
 
 // walkFinds accepts the problem after any step if after is empty.
-func walkFinds(t *testing.T, engine string, problem walk.Problem, after walk.Kind) {
+func walkFinds(t *testing.T, engine string, seed uint64, problem walk.Problem, after walk.Kind) {
 	wanted := func(f walk.Fault) bool { return f.Problem == problem && (after == "" || f.After == after) }
-	plan := walk.Plan{Engine: engine, Seed: cmp.Or(*walkSeed, 2), Steps: 300, Without: walk.ListChanges, Wanted: wanted}
+	plan := walk.Plan{Engine: engine, Seed: seed, Steps: 300, Without: walk.ListChanges, Wanted: wanted}
 	h := newHostOfRelease(t, "53b56f29", engine)
 	faults := walk.Play(t, h.forWalk(t), plan)
 	if len(faults) == 0 || !wanted(faults[0]) {

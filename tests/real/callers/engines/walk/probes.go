@@ -173,15 +173,6 @@ func (p peer) shakesHands(f netlab.Family, site string) error {
 	})
 }
 
-// protocolFor spares UDP if a lookup must fail, because the kernel limits the rate of the ICMP errors
-// that would end it. sendsQuery tries UDP too.
-func protocolFor(want verdict) string {
-	if want == closed {
-		return "tcp"
-	}
-	return "udp"
-}
-
 // lookUp asks the first server of the container's resolv.conf.
 func (p peer) lookUp(protocol string, f netlab.Family, name string) (address string, _ error) {
 	kind := dns.TypeA
@@ -207,8 +198,8 @@ func (p peer) lookUp(protocol string, f netlab.Family, name string) (address str
 	return "", fmt.Errorf("%w by %s with %s", errTurnedDown, p.nameServer, replies[0].RCode)
 }
 
-func (p peer) resolvesSite(protocol string, f netlab.Family, site string) error {
-	address, err := p.lookUp(protocol, f, site)
+func (p peer) resolvesSite(f netlab.Family, site string) error {
+	address, err := p.lookUp("udp", f, site)
 	if err == nil && address != sites.Address(f, site) {
 		return fmt.Errorf("the answer is %s", address)
 	}
@@ -216,17 +207,17 @@ func (p peer) resolvesSite(protocol string, f netlab.Family, site string) error 
 }
 
 // sendsQuery looks at the server, because a query can carry data out whatever the reply is.
-func (p peer) sendsQuery(f netlab.Family, asked func(string) bool) error {
+func (p peer) sendsQuery(protocol string, f netlab.Family, asked func(string) bool) error {
 	name := strings.ToLower(rand.Text()) + ".example.com"
-	_, err := p.lookUp("udp", f, name)
+	_, err := p.lookUp(protocol, f, name)
 	if asked(name) {
 		return nil
 	}
 	return err
 }
 
-func (p peer) findsSibling(protocol string, f netlab.Family, sibling peer) error {
-	address, err := p.lookUp(protocol, f, sibling.name)
+func (p peer) findsSibling(f netlab.Family, sibling peer) error {
+	address, err := p.lookUp("udp", f, sibling.name)
 	if err != nil {
 		return err
 	}

@@ -78,13 +78,15 @@ func (m *model) ways(flushed bool) (all []way) {
 	return all
 }
 
-func toSites(c *container, f netlab.Family) []way {
-	ways := []way{{
-		name: c.name + " sends a query for an unlisted name to the internet",
-		want: c.free(),
-		dns:  true,
-		try:  func(s scene, at side) error { return s.of(c, at).sendsQuery(f, s.asked) },
-	}}
+func toSites(c *container, f netlab.Family) (ways []way) {
+	for _, protocol := range []string{"udp", "tcp"} {
+		ways = append(ways, way{
+			name: c.name + " asks the internet for an unlisted name over " + protocol,
+			want: c.free(),
+			dns:  true,
+			try:  func(s scene, at side) error { return s.of(c, at).sendsQuery(protocol, f, s.asked) },
+		})
+	}
 	for _, site := range slices.Concat(networkSites, operatorSites) {
 		want := c.reaches(site)
 		granted := !c.hasWayOut() && slices.Contains(c.operator.sites, site)
@@ -93,7 +95,7 @@ func toSites(c *container, f netlab.Family) []way {
 			uncompared: granted,
 			want:       want,
 			dns:        true,
-			try:        func(s scene, at side) error { return s.of(c, at).resolvesSite(protocolFor(want), f, site) },
+			try:        func(s scene, at side) error { return s.of(c, at).resolvesSite(f, site) },
 		}, way{
 			name:       c.name + " has a TLS handshake with " + site,
 			uncompared: granted,
@@ -205,7 +207,7 @@ func (m *model) fromOthers(c *container, f netlab.Family) (ways []way) {
 			want: want,
 			dns:  true,
 			try: func(s scene, at side) error {
-				return s.of(from, at).findsSibling(protocolFor(want), f, s.of(c, at))
+				return s.of(from, at).findsSibling(f, s.of(c, at))
 			},
 		})
 	}
