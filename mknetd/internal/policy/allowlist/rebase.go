@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"mknet/spec/endpoint"
@@ -29,9 +30,12 @@ func Rebase(own, before, after endpoint.Policy) (endpoint.Policy, error) {
 		return "", nil
 	}
 	sum := without(mine, without(old, next))
+	sum.Egress = followEgress(mine, old, next)
 	if !narrowed {
-		sum.Ingress = append(sum.Ingress, without(next, sum).Ingress...)
 		sum = sum.Allowing(next.Egress...)
+	}
+	if !narrowed && before != "" { // no base means that all may enter, so every own policy has narrowed that
+		sum.Ingress = append(sum.Ingress, without(next, sum).Ingress...)
 	}
 	// Without its last egress rule, a policy with the usual default would allow all.
 	emptied := AllowsAll(sum) && !AllowsAll(mine)
@@ -43,6 +47,83 @@ func Rebase(own, before, after endpoint.Policy) (endpoint.Policy, error) {
 	}
 	text, err := json.Marshal(sum)
 	return endpoint.Policy(text), err
+}
+
+// followEgress returns the egress of mine, without the ports that it has from old and that next lacks.
+// If a hosts file has given a name another address, the name keeps its ports there.
+func followEgress(mine, old, next policy.SecurityGroupSpec) []policy.GroupEgress {
+	inOld := bySite(old)
+	inNext := bySite(next)
+	var kept policy.SecurityGroupSpec
+	var parts []policy.GroupEgress
+	for _, rule := range mine.Egress {
+		var whole []policy.Peer
+		for _, g := range Grants(rule) {
+			inherited := commonPorts(g.Ports, portsOf(g.Peer, inOld[g.site()]))
+			lost := subtractPorts(inherited, portsOf(g.Peer, inNext[g.site()]))
+			if len(lost) == 0 {
+				whole = append(whole, g.Peer)
+				continue
+			}
+			parts = append(parts, g.only(subtractPorts(g.Ports, lost))...)
+			for _, moved := range inNext[g.site()] {
+				if moved.Peer.Address != g.Peer.Address {
+					parts = append(parts, moved.only(commonPorts(lost, moved.Ports))...)
+				}
+			}
+		}
+		if len(rule.To) > 0 {
+			rule.To = whole
+		}
+		if len(whole) > 0 {
+			kept.Egress = append(kept.Egress, rule)
+		}
+	}
+	return kept.Allowing(parts...).Egress
+}
+
+// site is a peer and a protocol, without the way in which a name resolves.
+type site struct {
+	domain   string
+	network  netip.Prefix
+	protocol policy.Protocol
+}
+
+func (g Grant) site() site { return site{g.Peer.Domain, g.Peer.CIDR, g.Protocol} }
+
+func bySite(s policy.SecurityGroupSpec) map[site][]Grant {
+	all := map[site][]Grant{}
+	for _, g := range Grants(s.Egress...) {
+		if g.isNamed() {
+			all[g.site()] = append(all[g.site()], g)
+		}
+	}
+	return all
+}
+
+func portsOf(peer policy.Peer, grants []Grant) (ports []policy.PortRange) {
+	for _, g := range grants {
+		if g.Peer == peer {
+			ports = append(ports, g.Ports...)
+		}
+	}
+	return ports
+}
+
+func commonPorts(a, b []policy.PortRange) []policy.PortRange {
+	return subtractPorts(a, subtractPorts(a, b))
+}
+
+// only returns a rule for these ports of the grant, or none if there are no ports.
+func (g Grant) only(ports []policy.PortRange) []policy.GroupEgress {
+	if len(ports) == 0 {
+		return nil
+	}
+	rule := policy.GroupEgress{To: []policy.Peer{g.Peer}, Protocol: g.Protocol}
+	if g.hasPorts() {
+		rule.Ports = ports
+	}
+	return []policy.GroupEgress{rule}
 }
 
 // KeepRevoked returns the value of Rebase's before after a second change of the operator. It adds the

@@ -31,6 +31,10 @@ func TestRebase(t *testing.T) {
 	audit := func(entries string) endpoint.Policy {
 		return endpoint.Policy(strings.Replace(string(of(entries)), "reject", "audit", 1))
 	}
+	moved := func(entries string) endpoint.Policy {
+		const inHosts = `"domain":"a","private":true,"address":"192.0.2.1"`
+		return endpoint.Policy(strings.Replace(string(of(entries)), `"domain":"a"`, inHosts, 1))
+	}
 	twice := KeepRevoked(of("b"), of("a b"), of("b x"), of("b"))
 	const allPeers = `{"egress":[{"protocol":"udp"}],"egressDefault":"reject"}`
 	for name, c := range map[string]struct{ own, before, after, want endpoint.Policy }{
@@ -40,6 +44,10 @@ func TestRebase(t *testing.T) {
 		"another port stays":        {of("a b b:80"), of("a b"), of("a"), of("a b:80")},
 		"other siblings":            {of("192.0.2.0/24 x"), of("192.0.2.0/24"), of("203.0.113.0/24"), of("x 203.0.113.0/24")},
 		"narrowed":                  {of("a b"), of("a b c"), of("a c d"), of("a")},
+		"rest of a revoked range":   {of("a b:80-89"), of("a b:80-90"), of("a"), of("a")},
+		"a range shrinks":           {of("b:80-89"), of("b:80-90"), of("b:85-99"), of("b:85-89")},
+		"a name gets an address":    {of("a"), of("a b"), moved("a b"), moved("a")},
+		"a name loses its address":  {moved("a"), moved("a b"), of("a b"), of("a")},
 		"last rule":                 {noDefault, of("a b"), of("b"), of("")},
 		"rule for all peers":        {allPeers, of("a"), of("b"), allPeers},
 		"first list":                {`{"egressDefault":"audit"}`, "", of("a"), of("a")},
