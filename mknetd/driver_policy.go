@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 
+	"mknet/mknetd/internal/containers"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -19,11 +20,19 @@ func (s *standalone) ChangeOwnPolicy(
 	if err != nil || s.driver == nil || !links.OfContainerEngine(ep) {
 		return s.Engine.ChangeOwnPolicy(ctx, gen, edit, by)
 	}
-	err = s.driver.KeepPolicy(ctx, ep.Attachment, func() (err error) {
+	err = s.driver.KeepPolicy(ctx, ep.Attachment, edit, func(edit containers.Edit) (err error) {
 		result, err = s.Engine.ChangeOwnPolicy(ctx, gen, edit, by)
 		return err
 	})
 	return result, err
+}
+
+// ForgetOwnPolicy removes what the driver has stored beyond the endpoint's policy.
+func (s *standalone) ForgetOwnPolicy(ctx context.Context, gen endpoint.Generation) error {
+	if ep, err := s.store.Get(gen); err == nil && s.driver != nil && links.OfContainerEngine(ep) {
+		return s.driver.ForgetPolicy(ctx, ep.Attachment)
+	}
+	return nil
 }
 
 func (s *standalone) NetworkList(ctx context.Context, name string) (api.NetworkList, error) {

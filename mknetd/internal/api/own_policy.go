@@ -52,8 +52,18 @@ func setOwnPolicy(ctx context.Context, e Engine, c *call) (any, error) {
 	return e.ChangeOwnPolicy(ctx, c.id, func(endpoint.Endpoint) (endpoint.Policy, error) { return endpoint.Policy(c.body), nil }, c.peer)
 }
 
+// policyKeeper is an Engine that stores the policies of containers beyond their endpoints.
+type policyKeeper interface {
+	ForgetOwnPolicy(context.Context, endpoint.Generation) error
+}
+
 func removeOwnPolicy(ctx context.Context, e Engine, c *call) (any, error) {
-	return e.ChangeOwnPolicy(ctx, c.id, func(ep endpoint.Endpoint) (endpoint.Policy, error) { return ep.BasePolicy, nil }, c.peer)
+	toBase := func(ep endpoint.Endpoint) (endpoint.Policy, error) { return ep.BasePolicy, nil }
+	change, err := e.ChangeOwnPolicy(ctx, c.id, toBase, c.peer)
+	if keeper, ok := e.(policyKeeper); ok && err == nil {
+		err = keeper.ForgetOwnPolicy(ctx, c.id)
+	}
+	return change, err
 }
 
 // widenOwnPolicy adds egress rules. It edits the policy while the endpoint is locked, so that

@@ -28,7 +28,7 @@ type container struct {
 	settled   bool
 	logged    string // the last error
 
-	extraHosts extraHosts
+	cancelLookups context.CancelFunc // see openExtraHostsLocked
 }
 
 // settleLocked fits a container's policies, ports and relays to its present members.
@@ -47,19 +47,20 @@ func (s *Server) settleLocked(ctx context.Context, path string) (err error) {
 		if c.toHost != nil {
 			c.toHost.Close()
 		}
-		c.extraHosts.stop()
+		c.endLookups()
 		return nil
 	}
 	var o override
 	defer func() { c.settled = err == nil && !o.unknown }()
-	if err := errors.Join(s.followLists(all), s.markListed(all), s.choosePublisher(all)); err != nil {
+	if err := errors.Join(s.followLists(all), s.markListed(all)); err != nil {
 		return err
 	}
 	o, err = s.overrideLocked(ctx, all)
 	if err != nil {
 		return err
 	}
-	err = errors.Join(s.startRelay(path, c), s.routeDefault(ctx, all))
+	// No error of these steps may keep a changed list from the container.
+	err = errors.Join(s.choosePublisher(all), s.startRelay(path, c), s.routeDefault(ctx, all))
 	var r rights
 	for _, m := range all {
 		var wrong error
@@ -73,7 +74,7 @@ func (s *Server) settleLocked(ctx context.Context, path string) (err error) {
 		s.log.Warn("option allow of a container may mislead", "endpoint", all[0].String(), "warnings", r.warnings)
 	}
 	c.warnings = r.warnings
-	c.extraHosts.keepOpen(path, s.extraLookups(all), s.cfg.Names.Keep)
+	s.openExtraHostsLocked(c, all)
 	return errors.Join(err, c.openHost(path, r.hostPorts))
 }
 

@@ -2,30 +2,26 @@ package containers
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"net"
 	"net/netip"
-	"slices"
-	"sync"
 	"time"
 
 	"golang.org/x/net/dns/dnsmessage"
 
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 )
 
 // lookupTime is short, because the resolver answers these names itself.
 const lookupTime = time.Second
 
-// extraHosts looks up the names of --add-host in a container's stead. The container finds them in its
-// /etc/hosts, but only an answer of the resolver opens an address. A rule for the address would need no
-// lookup, but would end the check of TLS server names there.
-type extraHosts struct {
-	cancel context.CancelFunc
-	work   sync.WaitGroup
-}
+// lookupRest is how long no call waits for lookups after one has failed. Otherwise a stopped resolver would
+// delay the engines by lookupTime for each container.
+const lookupRest = 10 * time.Second
 
 type lookup struct {
 	gateway netip.Addr // selects the link; the resolver gets the queries for every server
@@ -50,38 +46,71 @@ func (s *Server) extraLookups(all []*member) (lookups []lookup) {
 	return lookups
 }
 
-// keepOpen returns after the first lookups, and repeats them before their addresses close.
-func (e *extraHosts) keepOpen(path string, lookups []lookup, keep time.Duration) {
-	e.stop()
+// openExtraHostsLocked looks up the names of --add-host in a container's stead, and again before their addresses
+// close. The container finds them in its /etc/hosts, but only an answer of the resolver opens an address. A rule for
+// the address would need no lookup, but would end the check of TLS server names there.
+func (s *Server) openExtraHostsLocked(c *container, all []*member) {
+	c.endLookups()
+	lookups := s.extraLookups(all)
 	if len(lookups) == 0 {
 		return
 	}
+	path := all[0].Netns
 	ctx, cancel := context.WithCancel(context.Background())
-	e.cancel = cancel
-	round := func() (pause time.Duration) {
-		if slices.ContainsFunc(lookups, func(l lookup) bool { return l.send(path) != nil }) {
-			return sweepEvery // doctor names a resolver that does not answer
+	c.cancelLookups = cancel
+	first := make(chan error, 1)
+	go func() {
+		err := sendAll(path, lookups)
+		first <- err
+		for sleep(ctx, s.lookupPause(err)) {
+			err = sendAll(path, lookups)
 		}
-		return max(keep/2, sweepEvery)
+	}()
+	if time.Since(s.lookupFailed) < lookupRest {
+		return
 	}
-	pause := round()
-	e.work.Go(func() {
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-time.After(pause):
-				pause = round()
-			}
-		}
-	})
+	if err := <-first; err != nil { // doctor names a resolver that does not answer
+		s.lookupFailed = time.Now()
+	}
 }
 
-func (e *extraHosts) stop() {
-	if e.cancel != nil {
-		e.cancel()
-		e.work.Wait()
+func (s *Server) lookupPause(last error) time.Duration {
+	if last != nil {
+		return sweepEvery
 	}
+	return max(s.cfg.Names.Keep/2, sweepEvery)
+}
+
+func (c *container) endLookups() {
+	if c.cancelLookups != nil {
+		c.cancelLookups()
+	}
+}
+
+// withExtraHosts gives the names of an operator's policy the addresses of --add-host.
+func (m *member) withExtraHosts(p endpoint.Policy) endpoint.Policy {
+	if m.ExtraHosts == "" {
+		return p
+	}
+	own, err := policy.ParseOwn([]byte(p))
+	if err != nil { // the engine names the faulty line
+		return p
+	}
+	spec, _ := allowlist.WithHosts(own.Spec, m.ExtraHosts) // its warnings are about names that DNS resolves
+	text, err := json.Marshal(spec)
+	if err != nil || len(allowlist.FromHosts(spec, m.ExtraHosts)) == 0 {
+		return p
+	}
+	return endpoint.Policy(text)
+}
+
+func sendAll(path string, lookups []lookup) error {
+	for _, l := range lookups {
+		if err := l.send(path); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (l lookup) query() ([]byte, error) {

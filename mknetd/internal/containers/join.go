@@ -46,11 +46,13 @@ func (s *Server) join(ctx context.Context, m member) (ep endpoint.Endpoint, err 
 		return ep, err
 	}
 	s.members[m.ID] = &m
-	if ep, err = s.createLocked(ctx, &m); err == nil {
+	unlist := s.undoListed(&m)
+	ep, err = s.createLocked(ctx, &m)
+	if err == nil {
 		err = s.settleLocked(ctx, m.Netns)
 	}
 	if err != nil {
-		return ep, errors.Join(err, s.leaveLocked(context.WithoutCancel(ctx), m.ID))
+		return ep, errors.Join(err, unlist(), s.leaveLocked(context.WithoutCancel(ctx), m.ID))
 	}
 	return ep, nil
 }

@@ -119,6 +119,9 @@ func (s *Server) exceptionLocked(m *member, edit listEdit) string {
 	if err != nil {
 		return ""
 	}
+	if all := s.membersLocked(m.Netns); ep.BasePolicy != "" && s.refuseBridge(m, all) != nil {
+		return "is NOT confined, because it has a network of another driver. Remove that before its next start"
+	}
 	audits := own.Spec.EgressDefault == policy.Audit
 	if wanted := allowsAll(modeOf(m.Net.Options)); wanted && !audits {
 		return "stays confined" + cause

@@ -45,11 +45,15 @@ func modeOf(options map[string]string) string {
 
 func allowsAll(mode string) bool { return mode == api.ListLearn || mode == api.ListAudit }
 
+func (m *member) enforces() bool {
+	return m.hasList() && !allowsAll(modeOf(m.Net.Options)) && !m.Net.Internal
+}
+
 // containerMode prefers an enforced list, so that a shared network which learns opens no confined container.
 func containerMode(all []*member) (mode string) {
 	for _, m := range all {
 		ofNetwork := modeOf(m.Net.Options)
-		if m.hasList() && !allowsAll(ofNetwork) && !m.Net.Internal {
+		if m.enforces() || m.enforced {
 			return api.ListEnforce
 		}
 		if allowsAll(ofNetwork) && mode != api.ListLearn {

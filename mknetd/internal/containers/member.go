@@ -36,6 +36,7 @@ type member struct {
 	publishing
 
 	connecting bool // the container ran before this Join
+	enforced   bool // see listed.enforces
 	confirmed  bool // dockerd has told this process its name
 }
 

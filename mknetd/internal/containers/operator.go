@@ -157,16 +157,16 @@ func (s *Server) overrideLocked(ctx context.Context, all []*member) (override, e
 // saveOverride replaces old by the present policies of a container's links.
 func (s *Server) saveOverride(ctx context.Context, all []*member, old override) (override, error) {
 	o := override{lifetime: old.lifetime, Links: s.linkPolicies(all)}
+	for i, l := range o.Links {
+		if earlier := old.link(l.Network); earlier.isChanged() {
+			o.Links[i].Base = allowlist.KeepRevoked(earlier.Own, earlier.Base, l.Own, l.Base)
+		}
+	}
 	if !slices.ContainsFunc(o.Links, linkPolicy.isChanged) {
 		if len(old.Links) == 0 {
 			return old, nil
 		}
 		return override{}, errors.Join(s.remove(overrideFile(all)), s.inDir(false, (*privdir.Dir).Sync))
-	}
-	for i, l := range o.Links {
-		if earlier := old.link(l.Network); l.isChanged() && earlier.isChanged() {
-			o.Links[i].Base = allowlist.KeepRevoked(earlier.Own, earlier.Base, l.Own, l.Base)
-		}
 	}
 	if o.EndsWith == "" {
 		o.EndsWith = containerPath(ctx, all)
@@ -174,28 +174,54 @@ func (s *Server) saveOverride(ctx context.Context, all []*member, old override) 
 	return o, s.save(overrideFile(all), o, privdir.Synced)
 }
 
-// KeepPolicy runs an operator's change of a container's link, and stores the result for the container's life.
-func (s *Server) KeepPolicy(ctx context.Context, link endpoint.Attachment, change func() error) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	var all []*member
+// containerOfLocked returns all members of the container that has this link.
+func (s *Server) containerOfLocked(link endpoint.Attachment) []*member {
 	for _, m := range s.members {
 		if m.Attachment == link {
-			all = s.membersLocked(m.Netns)
+			return s.membersLocked(m.Netns)
 		}
 	}
+	return nil
+}
+
+// ForgetPolicy follows `policy remove`. It also ends what the operator has revoked in networks that the container has left.
+func (s *Server) ForgetPolicy(ctx context.Context, link endpoint.Attachment) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	all := s.containerOfLocked(link)
 	if len(all) == 0 {
-		return change()
+		return nil
+	}
+	old := s.loadOverride(all)
+	clear(old.Links)
+	_, err := s.saveOverride(context.WithoutCancel(ctx), all, old)
+	return err
+}
+
+// Edit returns the next policy of an endpoint.
+type Edit = func(endpoint.Endpoint) (endpoint.Policy, error)
+
+// KeepPolicy applies an operator's edit to a container's link, and stores the result for the container's life.
+func (s *Server) KeepPolicy(ctx context.Context, link endpoint.Attachment, edit Edit, apply func(Edit) error) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	all := s.containerOfLocked(link)
+	if len(all) == 0 {
+		return apply(edit)
 	}
 	if s.waitsForID(all) {
 		return api.Retryablef(api.Unavailable, "endpoint %s: is closed until dockerd tells its container's ID", link)
 	}
-	if err := change(); err != nil {
+	err := apply(func(ep endpoint.Endpoint) (endpoint.Policy, error) {
+		next, err := edit(ep)
+		return all[0].withExtraHosts(next), err
+	})
+	if err != nil {
 		return err
 	}
 	c := s.containers[all[0].Netns]
-	c.extraHosts.keepOpen(all[0].Netns, s.extraLookups(all), s.cfg.Names.Keep)
-	_, err := s.saveOverride(context.WithoutCancel(ctx), all, s.loadOverride(all))
+	s.openExtraHostsLocked(c, all)
+	_, err = s.saveOverride(context.WithoutCancel(ctx), all, s.loadOverride(all))
 	if err != nil {
 		c.settled = false
 		return fmt.Errorf("the policy holds, but is not stored for the container's next start (trying again): %w", err)

@@ -61,6 +61,7 @@ func (s *Server) rightsLocked(ctx context.Context, m *member, all []*member) (ri
 		return rights{}, err
 	}
 	earlier, _ := s.loadListed(all) // a Join that fails must not confine the container, so nothing is saved yet
+	m.enforced = earlier.enforces()
 	joining := *m
 	joining.Listed = len(earlier.Networks) > 0
 	o, err := s.overrideLocked(ctx, all)

@@ -45,7 +45,12 @@ func (m *member) isPublisher() bool { return m.Publishes && m.mayPublish() && !m
 
 // bestPublisher chooses as routeDefault does, because a UDP server replies by the default route.
 func bestPublisher(all []*member) (best *member) {
+	isAble := func(m *member) bool { return m.mayPublish() && m.checkPorts() == nil }
+	someAreAble := slices.ContainsFunc(all, isAble)
 	for _, m := range all {
+		if someAreAble && !isAble(m) {
+			continue
+		}
 		if m.mayPublish() && (best == nil || m.outranks(best) || (m.Publishes && !best.outranks(m))) {
 			best = m
 		}

@@ -46,6 +46,8 @@ type Server struct {
 	mu         sync.Mutex // held for a whole join or leave
 	members    map[string]*member
 	containers map[string]*container // by the path of their namespace
+
+	lookupFailed time.Time // see lookupRest
 }
 
 func newServer(engine Engine, cfg config.Config, log *slog.Logger) *Server {

@@ -52,9 +52,6 @@ func (p *ports) share(published []firewall.Mapping) {
 	}
 }
 
-// ofDriver is true for a container whose record lists its ports, so that no loss must be guessed.
-func ofDriver(ep endpoint.Endpoint) bool { return ep.IPAM == "docker" || ep.IPAM == "podman" }
-
 // portsInRepair returns a line for each container whose rules the driver has not yet restored.
 func (k *Keeper) portsInRepair() (lines []string) {
 	isLost := func(port string) bool { return strings.HasSuffix(port, Repairing) }

@@ -17,6 +17,7 @@ import (
 	"mknet/mknetd/internal/kernel/conntrack"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/firewall"
+	"mknet/mknetd/internal/kernel/links"
 	"mknet/spec/endpoint"
 	"mknet/spec/privdir"
 )
@@ -211,7 +212,7 @@ func (k *Keeper) lostPorts() (lines []string) {
 	}
 	for gen, list := range lost {
 		ep, err := k.store.Get(gen)
-		if err == nil && ep.State == endpoint.Ready && ep.DeleteRequested == nil && !ofDriver(ep) {
+		if err == nil && ep.State == endpoint.Ready && ep.DeleteRequested == nil && !links.OfContainerEngine(ep) { // the driver knows its own ports
 			named := list[0].String()
 			if len(list) > 1 {
 				named += fmt.Sprintf(" and %d more", len(list)-1)
