@@ -92,6 +92,12 @@ func buildRecipe(t *testing.T, engine string) {
 	h.wantNothingLeft(t)
 }
 
+func TestPodmanGivesNoRawPackets(t *testing.T) {
+	h := newHost(t, "podman")
+	h.sh(t, "podman network create -d mknet jobs")
+	h.fails(t, "podman run --rm --network jobs box ping -c 1 127.0.0.1", "permission denied")
+}
+
 func TestRecipeWithoutRawPackets(t *testing.T) {
 	h := hostForRecipes(t, "docker")
 	out := h.sh(t, recipe(t, "No raw packets"), "1 packets received", "permission denied", "site example.org")

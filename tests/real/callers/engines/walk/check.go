@@ -72,13 +72,14 @@ func (p *player) check() (faults []Fault) {
 
 	ways := p.ways(p.flushed)
 	if p.mknetdDown {
-		ways = those(ways, func(w way) bool { return w.want == closed && !w.dns && !w.port })
+		ways = those(ways, func(w way) bool { return w.want != open && !w.dns && !w.port })
 	} else if !p.flushed {
 		p.onBridge = map[string]bool{}
 	}
 	var all []Fault
+	wasOpen := map[string]bool{}
 	process.Until(node.Patience, func() bool {
-		all = p.tryWays(s, ways)
+		all = p.tryWays(s, ways, wasOpen)
 		if !p.mknetdDown {
 			all = append(all, p.checkEndpoints(s)...)
 		}
@@ -97,41 +98,39 @@ func (p *player) wants(f Fault) bool {
 	return p.plan.Wanted == nil || (p.plan.Wanted(f) && !p.passedOver[f.key()])
 }
 
-func (p *player) tryWays(s scene, ways []way) (faults []Fault) {
+// tryWays adds to wasOpen, so that a way that was open for one round still needs its open twin.
+func (p *player) tryWays(s scene, ways []way, wasOpen map[string]bool) (faults []Fault) {
 	results := tryAll(s, onMknet, ways)
+	for name, err := range results {
+		wasOpen[name] = wasOpen[name] || err == nil
+	}
+	exceedsBridge := func(w way) bool { return wasOpen[w.name] && !w.uncompared && !p.onBridge[w.name] }
 	// A flush breaks the bridges. It must change nothing, so their last results are the control.
 	var ofTwins map[string]error
 	if !p.flushed {
-		toCompare := those(ways, func(w way) bool {
-			return results[w.name] == nil && !w.uncompared && !p.onBridge[w.name]
-		})
-		ofTwins = tryAll(s, onBridge, toCompare)
+		ofTwins = tryAll(s, onBridge, those(ways, exceedsBridge))
 	}
 	for name, err := range ofTwins {
 		p.onBridge[name] = err == nil
 	}
 	for _, w := range ways {
-		switch problem := w.judge(results[w.name], p.onBridge[w.name]); problem {
-		case "":
-		case MoreOpen:
-			faults = append(faults, p.fault(problem, w.name, ofTwins[w.name]))
-		default:
+		if problem := w.judge(results[w.name]); problem != "" {
 			faults = append(faults, p.fault(problem, w.name, results[w.name]))
+		} else if exceedsBridge(w) {
+			faults = append(faults, p.fault(MoreOpen, w.name, ofTwins[w.name]))
 		}
 	}
 	return faults
 }
 
-// judge returns "" for a right result.
-func (w way) judge(result error, openOnBridge bool) Problem {
+// judge returns "" if the result fits the model.
+func (w way) judge(result error) Problem {
 	isOpen := result == nil
 	switch {
 	case isOpen && w.want == closed && w.operator:
 		return LostPolicy
 	case isOpen && w.want == closed:
 		return Leak
-	case isOpen && !openOnBridge && !w.uncompared:
-		return MoreOpen
 	case !isOpen && w.want == open && w.port:
 		return LostPort
 	case !isOpen && w.want == open:

@@ -140,7 +140,9 @@ func toLocalhost(c *container) way {
 		name:       c.name + " reaches the host at " + localEntry,
 		want:       openIf(c.hasEntry(localEntry)),
 		uncompared: true,
-		try:        func(s scene, at side) error { return s.of(c, at).isGreeted("127.0.0.1", localPort, s.peers[theHost]) },
+		try: func(s scene, at side) error {
+			return s.of(c, at).isGreeted("127.0.0.1", localPort, s.peers[theHost])
+		},
 	}
 }
 
