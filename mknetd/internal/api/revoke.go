@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -29,7 +30,7 @@ func narrowOwnPolicy(ctx context.Context, e Engine, c *call) (any, error) {
 		if err := checkGroups(groups, ep, allowlist.Grants(rules...)); err != nil {
 			return "", err
 		}
-		spec, warnings, err = allowlist.Revoke(spec, rules)
+		spec, warnings, err = allowlist.Revoke(spec, rules, links.Siblings(ep)...)
 		if err != nil {
 			return "", api.Errorf(api.FailedPrecondition, "%v", err)
 		}

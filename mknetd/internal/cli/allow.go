@@ -51,7 +51,7 @@ func (p *Program) policyAllow() *cobra.Command {
 	f := listFlags{options: allowlist.Options{Host: true, Running: true}}
 	cmd := asking(&cobra.Command{
 		Use:   "allow NAME LIST...",
-		Short: "let one endpoint connect to more domain names",
+		Short: "let one endpoint or --network reach more domain names",
 		Long:  allowHelp + targetHelp + exitHelp,
 		Args:  cobra.MinimumNArgs(1),
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {

@@ -95,7 +95,8 @@ func (p *Program) changeNetwork(cmd *cobra.Command, c *client.Client, entries []
 			quote.Word(req.Network))
 	} else if list.Changed {
 		fmt.Fprintf(p.Stderr, "mknetd: note: the change ends with the network, as at `compose down`. To keep it, "+
-			"put this into driver_opts or -o, in place of allow, allow-private, learn and audit:\n  allow: %q\n",
+			"put this into driver_opts or -o, in place of allow, allow-private, learn and audit:\n  allow: %q\n"+
+			"After that edit, give `compose up` the flag --force-recreate.\n",
 			strings.Join(list.Allow, ", "))
 	}
 	return nil

@@ -35,7 +35,7 @@ With --network the file has a LIST, as for allow. The network then enforces that
 func (p *Program) policySet() *cobra.Command {
 	var paths []string
 	cmd := asking(&cobra.Command{
-		Use: "set NAME -f FILE", Short: "give one endpoint a policy of its own", Args: cobra.ExactArgs(1), Long: policySetHelp + exitHelp,
+		Use: "set NAME -f FILE", Short: "give one endpoint a policy of its own, or a --network a list", Args: cobra.ExactArgs(1), Long: policySetHelp + exitHelp,
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
 		if len(paths) != 1 {
 			return errors.New("name one file with the policy: mknetd policy set NAME -f FILE")
@@ -77,7 +77,7 @@ func readOwnPolicy(stdin io.Reader, path string) (endpoint.Policy, error) {
 func (p *Program) policyShow() *cobra.Command {
 	form := output("yaml")
 	cmd := asking(&cobra.Command{
-		Use: "show NAME", Short: "print an endpoint's own policy", Args: cobra.ExactArgs(1),
+		Use: "show NAME", Short: "print an endpoint's own policy, or a --network's list", Args: cobra.ExactArgs(1),
 		Long: "Show prints the policy in a form that set takes again. If replicas share the NAME,\nyou see the policy of each. A job's open ports of localhost follow as a comment.\n" + exitHelp,
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
 		if forNetwork(cmd) {
@@ -109,7 +109,7 @@ func (p *Program) policyShow() *cobra.Command {
 
 func (p *Program) policyRemove() *cobra.Command {
 	cmd := asking(&cobra.Command{
-		Use: "remove NAME", Short: "remove an endpoint's own policy", Args: cobra.ExactArgs(1),
+		Use: "remove NAME", Short: "remove an endpoint's own policy, or a --network's changes", Args: cobra.ExactArgs(1),
 		Long: "Remove returns to the key \"policy\" of the network's CNI configuration, as it was at the\nendpoint's start. Without that key it leaves only the documents that apply to the\nendpoint. Without any, it is open.\n" +
 			"\nWith --network it returns to the options with which that network was made.\n" + exitHelp,
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {

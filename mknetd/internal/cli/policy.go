@@ -27,7 +27,7 @@ func (p *Program) policyCommand() *cobra.Command {
 	group.AddCommand(p.policyApply(), p.policyGet(), p.policyDelete(),
 		p.policySet(), p.policyAllow(), p.policyRevoke(), p.policyShow(), p.policyRemove(),
 		p.policyMode(specapi.ListLearn, "let a network of Docker or podman learn its list"),
-		p.policyMode(specapi.ListAudit, "let such a network allow all, and note what its list lacks"),
+		p.policyMode(specapi.ListAudit, "let a network allow all, and note what its list lacks"),
 		p.policyMode(specapi.ListEnforce, "end learn or audit, and enforce the network's list"))
 	return group
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/policydir"
 	specapi "mknet/spec/api"
@@ -30,7 +31,7 @@ func (p *Program) policyRevoke() *cobra.Command {
 	f := listFlags{options: allowlist.Options{Host: true, Idle: true}}
 	cmd := asking(&cobra.Command{
 		Use:   "revoke NAME LIST...",
-		Short: "take domain names or ports away from one endpoint",
+		Short: "take names or ports away from one endpoint or --network",
 		Long:  revokeHelp + targetHelp + exitHelp,
 		Args:  cobra.MinimumNArgs(1),
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
@@ -66,7 +67,7 @@ type narrowing struct {
 // linksToNarrow tries the rules on a copy of each policy, because reset connections cannot be undone.
 // mknetd checks them again under its lock.
 func linksToNarrow(ctx context.Context, c *client.Client, name string, change listChange) ([]narrowing, error) {
-	var links []narrowing
+	var all []narrowing
 	err := eachLink(ctx, c, name, func(ep endpoint.Endpoint) error {
 		spec, err := ownSpec(ep)
 		if err != nil {
@@ -81,13 +82,13 @@ func linksToNarrow(ctx context.Context, c *client.Client, name string, change li
 		default: // releases up to 0.5 have stored localhost:PORT as a rule
 			link.listChange = listChange{rules: change.allRules()}
 		}
-		if _, _, err := allowlist.Revoke(spec, link.rules); err != nil && len(link.rules) > 0 {
+		if _, _, err := allowlist.Revoke(spec, link.rules, links.Siblings(ep)...); err != nil && len(link.rules) > 0 {
 			return specapi.Errorf(specapi.FailedPrecondition, "%v", err)
 		}
-		links = append(links, link)
+		all = append(all, link)
 		return nil
 	})
-	return links, err
+	return all, err
 }
 
 // takenFromHosts returns the rules that a job has only because a wildcard matches a name of /etc/hosts.

@@ -120,6 +120,9 @@ func (s *Server) dockerJoin(ctx context.Context, c dockerCall) (_ any, err error
 	if err != nil {
 		return nil, err
 	}
+	for i, p := range m.Ports {
+		m.Ports[i].HostIP = cmp.Or(p.HostIP, m.Net.HostIP)
+	}
 	m.Netns = c.SandboxKey
 	if err := s.identify(ctx, &m); err != nil {
 		return nil, err

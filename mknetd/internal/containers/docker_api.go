@@ -17,6 +17,8 @@ import (
 // oldestDocker is the first release that makes a container's namespace before it calls Join.
 const oldestDocker = 28
 
+const dockerPIDFile = "/run/docker.pid"
+
 // dockerd tells what a driver's calls lack. No list depends on its replies. The timeout is short,
 // because a starting dockerd waits for its containers before it answers.
 var dockerd = clientOf("/run/docker.sock", time.Second)
@@ -39,7 +41,7 @@ func withDockerdAwake(ctx context.Context) context.Context {
 
 // dockerdRuns does not try the socket, because systemd would start a dockerd that the user has stopped.
 func dockerdRuns() bool {
-	if _, err := os.Stat("/run/docker.pid"); err == nil {
+	if _, err := os.Stat(dockerPIDFile); err == nil {
 		return true
 	}
 	// The file may be elsewhere. Each dockerd also has this socket, which systemd does not know.

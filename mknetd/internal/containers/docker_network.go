@@ -32,8 +32,12 @@ func (s *Server) dockerCreateNetwork(ctx context.Context, c dockerCall) (any, er
 	if err := errors.Join(c.option("generic", &n.Options), c.option("internal", &n.Internal)); err != nil {
 		return nil, err
 	}
-	if err := n.setOptions(n.Options, true); err != nil {
+	given := n.Options
+	if err := n.setOptions(given, true); err != nil {
 		return nil, err
+	}
+	if err := n.setOptions(withBridgeDefaults(given, bridgeDefaults(dockerdArgs())), true); err != nil {
+		return nil, fmt.Errorf("dockerd has a default for bridges, which you must overrule for this network: %w", err)
 	}
 	if err := s.checkNetwork(n.network, n.Gateways); err != nil {
 		return nil, err

@@ -27,7 +27,7 @@ func (s *Server) NetworkList(ctx context.Context, name string, history History) 
 	if !allowsAll(reply.Mode) {
 		return reply, nil
 	}
-	needed, warnings, err := n.needed(ctx, history)
+	needed, warnings, err := n.needed(ctx, history, s.containerSubnets())
 	reply.Needed = needed
 	reply.Warnings = append(reply.Warnings, warnings...)
 	return reply, err
@@ -60,7 +60,7 @@ func (s *Server) ChangeNetworkList(
 	edit := listEdit{NetworkListRequest: req}
 	s.loadList(n.key, &n.changedList)
 	if req.Action == api.ListEnforce && modeOf(n.Options) == api.ListLearn { // may take seconds, so without the lock
-		edit.learned, edit.warnings, err = n.needed(ctx, history)
+		edit.learned, edit.warnings, err = n.needed(ctx, history, s.containerSubnets())
 		if err != nil {
 			return reply, err
 		}
@@ -105,7 +105,8 @@ func (s *Server) settleNetworkLocked(
 	}
 	if failed != nil {
 		return nil, api.Errorf(api.FailedPrecondition,
-			"the list is stored, but mknetd is still trying to give all of it to: %v", failed)
+			"the list is stored, but mknetd is still trying to give all of it to: %v\n"+
+				"If a container listens on a port of localhost:PORT itself, revoke that entry before its next start", failed)
 	}
 	slices.Sort(warnings)
 	return warnings, nil

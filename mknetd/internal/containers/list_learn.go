@@ -9,6 +9,7 @@ import (
 
 	"mknet/mknetd/internal/flows/report"
 	"mknet/mknetd/internal/flows/suggest"
+	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/policy"
@@ -18,7 +19,9 @@ import (
 type History func(ctx context.Context, network string, since time.Time, use func([]api.Flow)) error
 
 // needed returns the entries that the containers have used, and that the list lacks.
-func (n namedNetwork) needed(ctx context.Context, history History) (entries, warnings []string, _ error) {
+func (n namedNetwork) needed(
+	ctx context.Context, history History, ofContainers []links.Range,
+) (entries, warnings []string, _ error) {
 	denied, err := deniedBy(n.member())
 	if err != nil {
 		return nil, nil, err
@@ -31,6 +34,11 @@ func (n namedNetwork) needed(ctx context.Context, history History) (entries, war
 		for _, need := range found {
 			if need.IsLookup() && !asked[need.Peer.Domain] {
 				continue // it only shares an address, since a lookup before learning began
+			}
+			if slices.ContainsFunc(ofContainers, func(r links.Range) bool { return r.Prefix.Overlaps(need.Peer.CIDR) }) {
+				warnings = append(warnings, fmt.Sprintf("left out %s: it is a container, whose address can pass to another. "+
+					"Connect both to one network", need.Entry()))
+				continue
 			}
 			// Without learning's rule for every name, mknet reads no hello.
 			isHTTPS := need.Peer.Domain != "" && need.Protocol == policy.TCP && need.Port == 443

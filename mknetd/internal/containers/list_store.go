@@ -125,7 +125,7 @@ func (s *Server) findNetwork(ctx context.Context, name string) (namedNetwork, er
 	switch len(found) {
 	case 0:
 		return namedNetwork{}, api.Errorf(api.NotFound, "no network with the driver mknet has the name %.200q "+
-			"(see `docker network ls` or `podman network ls`; Compose calls it PROJECT_NAME)", name)
+			"(see `docker network ls` or `podman network ls`; Compose puts the project's name in front, as in shop_default)", name)
 	case 1:
 		return found[0], nil
 	}

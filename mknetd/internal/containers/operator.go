@@ -37,9 +37,17 @@ type linkPolicy struct {
 
 func (l linkPolicy) isChanged() bool { return l.Own != l.Base }
 
-// link returns the entry of a network. A new network follows a link that the operator has changed.
+func (l linkPolicy) isSecluded() bool {
+	return l.isChanged() && !allowlist.KeepsNeighbours(l.Own, l.Base)
+}
+
+// link returns the entry of a network. A new network follows a link that the operator has changed,
+// and first one that is closed to its neighbours.
 func (o override) link(network string) linkPolicy {
 	i := slices.IndexFunc(o.Links, func(l linkPolicy) bool { return l.Network == network })
+	if i < 0 {
+		i = slices.IndexFunc(o.Links, linkPolicy.isSecluded)
+	}
 	if i < 0 {
 		i = slices.IndexFunc(o.Links, linkPolicy.isChanged)
 	}

@@ -14,9 +14,11 @@ import (
 )
 
 const (
-	dockerOption = "com.docker.network."
-	bridgeOption = dockerOption + "bridge."
-	prefixOption = dockerOption + "container_iface_prefix"
+	dockerOption  = "com.docker.network."
+	bridgeOption  = dockerOption + "bridge."
+	prefixOption  = dockerOption + "container_iface_prefix"
+	mtuOption     = dockerOption + "driver.mtu"
+	bindingOption = bridgeOption + "host_binding_ipv4"
 
 	podmanMetric = 100 // of a bridge's default route, unless the option metric is set
 )
@@ -25,6 +27,7 @@ const (
 type linkOptions struct {
 	MTUBytes   int    `json:",omitempty"` // 0: as for other endpoints
 	LinkPrefix string `json:",omitempty"` // only in Docker
+	HostIP     string `json:",omitempty"` // only in Docker: of the published ports that name none
 
 	priority int // only in podman, from the option metric
 }
@@ -50,7 +53,6 @@ var fixedOptions = map[string]fixedOption{
 	bridgeOption + "enable_ip_masquerade":    {"true", aboutNAT},
 	bridgeOption + "gateway_mode_ipv4":       {"nat", aboutNAT},
 	bridgeOption + "gateway_mode_ipv6":       {"nat", aboutNAT},
-	bridgeOption + "host_binding_ipv4":       {"0.0.0.0", "name the address in each port, as in -p 127.0.0.1:8080:80"},
 	bridgeOption + "inhibit_ipv4":            {"false", aboutBridge},
 	bridgeOption + "name":                    {"", aboutBridge + ", and name the subnet in your firewall rules"},
 	bridgeOption + "trusted_host_interfaces": {"", aboutNAT},
@@ -102,8 +104,16 @@ func (n *network) setOption(key, value string, ofDocker bool) error {
 		return fixed.check(value)
 	}
 	switch {
-	case key == "mtu", key == dockerOption+"driver.mtu":
+	case key == "mtu", key == mtuOption:
 		return n.setMTU(value)
+	case key == bindingOption && value == "0.0.0.0": // the default, which includes IPv6
+		return nil
+	case key == bindingOption && ofDocker:
+		n.HostIP = value
+		_, err := netip.ParseAddr(value)
+		return err
+	case key == bindingOption:
+		return errors.New("name the address in each port, as in -p 127.0.0.1:8080:80")
 	case key == prefixOption && ofDocker:
 		n.LinkPrefix = value
 		return endpoint.ValidateIfName(n.linkPrefix() + "0")

@@ -95,12 +95,7 @@ func (s *Server) usedSubnets() ([]links.Range, error) {
 			used = append(used, links.Range{Name: name, Prefix: p})
 		}
 	}
-	used = append(used, podmanSubnets()...)
-	for _, file := range s.files(dockerNetworkSuffix) {
-		if n := new(dockerNetwork); s.load(file, n) == nil {
-			add("network of Docker", n.Subnets)
-		}
-	}
+	used = append(used, s.containerSubnets()...)
 	routes, err := links.New().Destinations()
 	add("host's route", routes)
 	return used, err

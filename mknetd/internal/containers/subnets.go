@@ -49,3 +49,16 @@ func podmanSubnets() (used []links.Range) {
 	}
 	return used
 }
+
+// containerSubnets returns those of podman's networks, and of Docker's networks with this driver.
+func (s *Server) containerSubnets() []links.Range {
+	all := podmanSubnets()
+	for _, file := range s.files(dockerNetworkSuffix) {
+		var n dockerNetwork
+		_ = s.load(file, &n) // no container starts in a network with a damaged file
+		for _, subnet := range n.Subnets {
+			all = append(all, links.Range{Name: "network of Docker", Prefix: subnet})
+		}
+	}
+	return all
+}

@@ -44,3 +44,14 @@ func (h *Host) FenceSubnets(subnets []netip.Prefix) error {
 	}
 	return err
 }
+
+// Siblings returns the subnets of a container of Docker or podman, and none for other endpoints.
+func Siblings(ep endpoint.Endpoint) (subnets []netip.Prefix) {
+	if !OfContainerEngine(ep) {
+		return nil
+	}
+	for _, ip := range ep.IPs() {
+		subnets = append(subnets, ip.Subnet)
+	}
+	return subnets
+}

@@ -13,7 +13,7 @@ import (
 
 // Rebase returns the policy for an endpoint whose base changes, with the operator's changes in own.
 // It always loses what the base loses. It gains the base's new rules only if it has all the old ones,
-// so that no network opens an endpoint that the operator has narrowed.
+// so that no network opens an endpoint that the operator has narrowed. Sites and neighbours count separately.
 func Rebase(own, before, after endpoint.Policy) (endpoint.Policy, error) {
 	if own == before {
 		return after, nil
@@ -34,8 +34,9 @@ func Rebase(own, before, after endpoint.Policy) (endpoint.Policy, error) {
 	if !narrowed {
 		sum = sum.Allowing(next.Egress...)
 	}
-	if !narrowed && before != "" { // no base means that all may enter, so every own policy has narrowed that
+	if KeepsNeighbours(own, before) {
 		sum.Ingress = append(sum.Ingress, without(next, sum).Ingress...)
+		sum = sum.Allowing(neighbours(next).Egress...)
 	}
 	// Without its last egress rule, a policy with the usual default would allow all.
 	emptied := AllowsAll(sum) && !AllowsAll(mine)
@@ -47,6 +48,28 @@ func Rebase(own, before, after endpoint.Policy) (endpoint.Policy, error) {
 	}
 	text, err := json.Marshal(sum)
 	return endpoint.Policy(text), err
+}
+
+// KeepsNeighbours reports whether own has all rules of base for siblings and published ports. Without a base
+// all may enter, so every policy has narrowed that.
+func KeepsNeighbours(own, base endpoint.Policy) bool {
+	specs, err := parseAll(own, base)
+	if err != nil || base == "" {
+		return false
+	}
+	lacking := without(neighbours(specs[1]), specs[0])
+	return len(lacking.Ingress)+len(lacking.Egress) == 0
+}
+
+// neighbours returns the ingress of a base, and its egress to the peers that may enter by any protocol.
+func neighbours(base policy.SecurityGroupSpec) policy.SecurityGroupSpec {
+	var siblings policy.SecurityGroupSpec
+	for _, rule := range base.Ingress {
+		if rule.Protocol == policy.AnyProtocol {
+			siblings.Egress = append(siblings.Egress, policy.GroupEgress{To: rule.From, Protocol: rule.Protocol})
+		}
+	}
+	return policy.SecurityGroupSpec{Ingress: base.Ingress, Egress: without(base, without(base, siblings)).Egress}
 }
 
 // followEgress returns the egress of mine, without the ports that it has from old and that next lacks.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -85,8 +86,9 @@ func AllowsAll(spec policy.SecurityGroupSpec) bool {
 }
 
 // Revoke is Subtract, but it fails if an entry would close nothing. Its warnings name what stays open.
+// siblings are the subnets of a container's network, which are open whatever its list says.
 func Revoke(
-	spec policy.SecurityGroupSpec, rules []policy.GroupEgress,
+	spec policy.SecurityGroupSpec, rules []policy.GroupEgress, siblings ...netip.Prefix,
 ) (rest policy.SecurityGroupSpec, warnings []string, _ error) {
 	if AllowsAll(spec) || spec.EgressDefault == policy.Audit {
 		return spec, nil, errors.New("no policy of its own closes the endpoint's egress, so there is nothing to revoke")
@@ -100,7 +102,8 @@ func Revoke(
 			return spec, nil, err
 		}
 	}
-	if err := checkLookups(before, after); err != nil {
+	isSibling := func(g Grant) bool { return slices.Contains(siblings, g.Peer.CIDR) }
+	if err := checkLookups(before, slices.DeleteFunc(slices.Clone(after), isSibling)); err != nil {
 		return spec, nil, err
 	}
 	if near := within(after, entries...); near != "" {

@@ -57,7 +57,6 @@ var composeCases = []composeCase{
 	},
 	{name: "icc", options: composeBridge + "enable_icc: 'false'", refused: "a network of its own"},
 	{name: "routed", options: composeBridge + "gateway_mode_ipv6: routed", refused: "always uses NAT"},
-	{name: "binding", options: composeBridge + "host_binding_ipv4: 127.0.0.1", refused: "-p 127.0.0.1:8080:80"},
 	{name: "bridge name", options: composeBridge + "name: br-mine", refused: "makes no bridge"},
 	{name: "inhibit", options: composeBridge + "inhibit_ipv4: 'true'", refused: "makes no bridge"},
 	{name: "trusted", options: composeBridge + "trusted_host_interfaces: up0", refused: "publish the ports"},

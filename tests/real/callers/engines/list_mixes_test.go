@@ -42,6 +42,17 @@ func mixedLists(t *testing.T, engine string) {
 		h.sh(t, "$E network disconnect net job; mknetd policy remove job; $E network connect net job")
 		h.wantSites(t, "job", "net org")
 	})
+	run("a revoke spares new siblings and ports", "-o allow=example.com", "--network org -p 8080:80", func(t *testing.T) {
+		h.sh(t, "mknetd policy revoke job example.org; $E network connect own job; $E network disconnect org job")
+		h.sh(t, "$E run --rm --network own box"+curl+"http://job", "sibling")
+		h.wantPublished(t, netlab.HostAddr)
+		h.wantSites(t, "job", "")
+	})
+	run("no container's address is learned", "-o learn=true", "--network org -p 8080:80", func(t *testing.T) {
+		h.await(t, "$E run --rm --network own box"+curl+netlab.HostAddr+":8080", "sibling")
+		h.await(t, "mknetd policy show --network own", "Connect both to one network")
+		h.fails(t, "mknetd policy show --network own | grep '# learned'")
+	})
 	run("a port does not hold up a list", "", "--network net -p [::]:8080:80", func(t *testing.T) {
 		h.sh(t, "$E network connect org job; $E network disconnect net job")
 		h.wantSites(t, "job", "org")
