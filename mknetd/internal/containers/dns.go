@@ -1,6 +1,7 @@
 package containers
 
 import (
+	"net/netip"
 	"os"
 	"slices"
 
@@ -35,15 +36,27 @@ func (s *Server) startRelay(path string, c *container) (err error) {
 
 // wayOfQueries opens the host's own server only to a container that may ask any server of the internet.
 func (s *Server) wayOfQueries(links []endpoint.Generation) dockerdns.Way {
-	query := enforcer.Flow{Direction: policy.Egress, Peer: dockerdns.Placeholder, Protocol: policy.UDP, Port: 53}
-	denies := func(link endpoint.Generation) bool { return !s.engine.Admits(link, query) }
-	switch {
-	case slices.ContainsFunc(links, s.engine.UsesResolver):
-		return dockerdns.ToResolver
-	case len(links) == 0, slices.ContainsFunc(links, denies):
-		return dockerdns.Nowhere
+	admitted := func(server netip.Addr) (count int) {
+		query := enforcer.Flow{Direction: policy.Egress, Peer: server, Protocol: policy.UDP, Port: 53}
+		for _, link := range links {
+			if s.engine.Admits(link, query) {
+				count++
+			}
+		}
+		return count
 	}
-	return dockerdns.ToHost
+	if slices.ContainsFunc(links, s.engine.UsesResolver) {
+		return dockerdns.ToResolver
+	}
+	if len(links) > 0 && admitted(dockerdns.Placeholder) == len(links) {
+		return dockerdns.ToHost
+	}
+	for _, text := range s.dnsServers() {
+		if server, err := netip.ParseAddr(text); err == nil && admitted(server) > 0 {
+			return dockerdns.ToServers
+		}
+	}
+	return dockerdns.Nowhere
 }
 
 // nameSiblingsLocked tells each container of podman the names in its networks.

@@ -20,7 +20,7 @@ import (
 // A container cannot reach a DNS server on the host's loopback. If the host has no other, the worker shows
 // each query to mknetd, which knows the container's present policy, and passes the bytes on unread.
 
-// Way says where a query goes on such a host.
+// Way says where a query may go.
 type Way byte
 
 // The ways.
@@ -28,6 +28,7 @@ const (
 	Nowhere    Way = iota // the container may ask no server
 	ToResolver            // its link redirects all queries
 	ToHost                // it may ask any server
+	ToServers             // it may ask only some, by its link
 )
 
 // Placeholder is the destination of the queries that a link redirects. Their TTL is 1, so the host
@@ -35,7 +36,7 @@ const (
 var Placeholder = netip.MustParseAddr("192.0.0.8")
 
 // A frame has the number of a query, one byte, and a DNS message. The byte is 1 in a query
-// over TCP, and the Way in a reply.
+// over TCP, and the Way in a reply. A query without a message only asks for the Way.
 const kindAt, messageAt = 4, 5
 
 // maxHostQueries bounds the descriptors that one container takes in mknetd. More queries wait.
@@ -92,7 +93,7 @@ func (r *Relay) serveWorker(ctx context.Context, worker net.Conn) {
 			defer func() { <-slots }()
 			var reply []byte
 			way := (*r.way.Load())()
-			if way == ToHost {
+			if way == ToHost && len(query) > 0 {
 				reply = servers.ask(ctx, network, serversOfHost(), query)
 			}
 			_, _ = worker.Write(frame(number, byte(way), reply)) // it may have ended
@@ -133,20 +134,26 @@ func (h *hostLine) ask(network string, query []byte) []byte {
 	if network == "tcp" {
 		overTCP = 1
 	}
+	reply := h.call(overTCP, query)
+	if reply.way == ToResolver {
+		return askResolver(network, query)
+	}
+	return reply.message
+}
+
+// call returns Nowhere if mknetd does not reply.
+func (h *hostLine) call(overTCP byte, query []byte) hostReply {
 	number := h.last.Add(1)
 	replied := make(chan hostReply, 1)
 	h.waiting.Store(number, replied)
 	defer h.waiting.Delete(number)
 	if _, err := h.conn.Write(frame(number, overTCP, query)); err != nil {
-		return nil
+		return hostReply{}
 	}
 	select {
 	case <-time.After(idleTime):
-		return nil
+		return hostReply{}
 	case reply := <-replied:
-		if reply.way == ToResolver {
-			return askResolver(network, query)
-		}
-		return reply.message
+		return reply
 	}
 }

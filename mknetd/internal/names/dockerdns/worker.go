@@ -31,6 +31,9 @@ const (
 	maxRate = 2000
 	// askTime lets the resolver try all its servers.
 	askTime = forwarder.QueryTime + time.Second
+	// doubtTime is when the worker asks whether the policy has stopped a query. The ICMP error that would tell it
+	// may never come, because Linux sends only one a second.
+	doubtTime = 100 * time.Millisecond
 )
 
 type worker struct {
@@ -139,5 +142,13 @@ func (w *worker) askServers(network string, query []byte) []byte {
 	if len(w.servers) == 0 {
 		return w.host.ask(network, query)
 	}
-	return w.order.ask(context.Background(), network, w.servers, query)
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	doubt := time.AfterFunc(doubtTime, func() {
+		if w.host.call(0, nil).way == Nowhere {
+			cancel()
+		}
+	})
+	defer doubt.Stop()
+	return w.order.ask(ctx, network, w.servers, query)
 }

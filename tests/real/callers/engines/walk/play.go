@@ -77,8 +77,6 @@ func Play(t *testing.T, host Host, plan Plan) (faults []Fault) {
 var strangersBridge = &network{name: "other", number: 9}
 
 func (p *player) setUp() {
-	// A rejected lookup ends with an ICMP error, and Linux would send only one a second.
-	p.must("echo 0 >/proc/sys/net/ipv4/icmp_ratemask")
 	internet := p.host.Internet
 	internet.AddRoute(p.t, netlab.Route{To: allSubnets, Via: netlab.HostAddr, Link: "inet0"})
 	internet.AddRoute(p.t, netlab.Route{To: allSubnets6, Via: netlab.HostAddr6, Link: "inet0"})
