@@ -76,7 +76,7 @@ func TestOlderBridgeInTheChildPool(t *testing.T) {
 }
 
 // A list opens the whole subnet, so two networks must never share one.
-func TestShortSubnetsOfBothEngines(t *testing.T) {
+func TestSubnetsOfBothEngines(t *testing.T) {
 	h := newHost(t, "docker")
 	h.sh(t, "podman network create -d mknet --subnet 172.18.7.0/24 idle")
 	h.fails(t, "docker network create -d mknet --subnet 172.18.0.0/16 clash", "network idle of podman")
