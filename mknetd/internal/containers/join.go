@@ -73,7 +73,7 @@ func (s *Server) leaveLocked(ctx context.Context, id string) error {
 	if _, err := s.engine.Delete(ctx, api.DeleteRequest{Selector: api.Selector{Attachment: m.Attachment}}, nil, endpoint.Process{}); err != nil {
 		return err
 	}
-	if err := m.unpublish(ctx); err != nil {
+	if err := s.unpublish(ctx, m); err != nil {
 		return err
 	}
 	delete(s.members, id)

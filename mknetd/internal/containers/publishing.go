@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -120,7 +121,7 @@ func (s *Server) withdrawOutranked(ctx context.Context, m *member) error {
 	if !m.Publishes || m.isPublisher() {
 		return nil
 	}
-	if err := m.unpublish(ctx); err != nil {
+	if err := s.unpublish(ctx, m); err != nil {
 		return err
 	}
 	m.publishing = publishing{}
@@ -139,8 +140,9 @@ func (s *Server) dropPorts(m *member) error {
 // or a server has, and keeps later ones away.
 func (s *Server) holdPorts(m *member, ep endpoint.Endpoint) error {
 	proxy := new(loopback.Proxy)
+	deadline := s.portsClosed.Add(releaseTime)
 	for _, p := range m.Ports {
-		if err := s.holdPort(proxy, p, ep); err != nil {
+		if err := s.holdPort(proxy, p, ep, deadline); err != nil {
 			proxy.Close()
 			return fmt.Errorf("port %s: %w", p, err)
 		}
@@ -149,13 +151,33 @@ func (s *Server) holdPorts(m *member, ep endpoint.Endpoint) error {
 	return nil
 }
 
-func (s *Server) holdPort(proxy *loopback.Proxy, p port, ep endpoint.Endpoint) error {
+// releaseTime is how long a port that mknetd has closed may stay taken. A child process that is just
+// starting, such as iptables, has a copy of each socket until its exec.
+const releaseTime = time.Second
+
+type listenFunc = func(network, address string, to loopback.Target) error
+
+// patiently waits for a taken port until the deadline.
+func patiently(listen listenFunc, deadline time.Time) listenFunc {
+	return func(network, address string, to loopback.Target) error {
+		for {
+			err := listen(network, address, to)
+			if !errors.Is(err, unix.EADDRINUSE) || time.Now().After(deadline) {
+				return err
+			}
+			time.Sleep(5 * time.Millisecond)
+		}
+	}
+}
+
+func (s *Server) holdPort(proxy *loopback.Proxy, p port, ep endpoint.Endpoint, deadline time.Time) error {
 	protocol := policy.TCP
 	listen := proxy.ListenTCP
 	if p.Protocol == "udp" {
 		protocol = policy.UDP
 		listen = proxy.ListenUDP
 	}
+	listen = patiently(listen, deadline)
 	to := loopback.Target{Link: ep.HostLink, Addresses: ep.Addresses(), Port: p.ContainerPort}
 	to.Admits = func(client netip.Addr) bool {
 		flow := enforcer.Flow{Direction: policy.Ingress, Peer: client, Protocol: protocol, Port: p.ContainerPort}
@@ -180,11 +202,12 @@ func (s *Server) holdPort(proxy *loopback.Proxy, p port, ep endpoint.Endpoint) e
 	return err
 }
 
-func (m *member) unpublish(ctx context.Context) error {
+func (s *Server) unpublish(ctx context.Context, m *member) error {
 	if m.stopRepair != nil {
 		m.stopRepair()
 	}
 	if m.proxy != nil {
+		defer func() { s.portsClosed = time.Now() }()
 		defer m.proxy.Close() // no other server may get a port that still has rules
 		m.proxy = nil
 	}

@@ -48,6 +48,7 @@ type Server struct {
 	containers map[string]*container // by the path of their namespace
 
 	lookupFailed time.Time // see lookupRest
+	portsClosed  time.Time // see releaseTime
 }
 
 func newServer(engine Engine, cfg config.Config, log *slog.Logger) *Server {
@@ -107,7 +108,7 @@ func (s *Server) Close() {
 func Purge(ctx context.Context, cfg config.Config, log *slog.Logger) (err error) {
 	s := newServer(nil, cfg, log)
 	for _, m := range s.storedMembers() {
-		err = errors.Join(err, m.unpublish(ctx), s.remove(m.ID+memberSuffix))
+		err = errors.Join(err, s.unpublish(ctx, m), s.remove(m.ID+memberSuffix))
 	}
 	s.removeLeftovers()
 	if listener, busy := listen(ctx); busy == nil { // so it is not the socket of another mknetd

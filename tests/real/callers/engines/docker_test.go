@@ -152,6 +152,6 @@ func TestDockerWithoutMknetd(t *testing.T) {
 	h.sh(t, "(docker network disconnect gone last; docker network rm gone) & docker rm -f web & docker network disconnect jobs left & docker run --network jobs box true || echo refused; wait", "mknet.sock", "refused")
 	h.Start(t)
 	h.await(t, "echo endpoints: $(mknetd endpoints | tail -n +2 | wc -l)", "endpoints: 0")
-	h.sh(t, "docker network rm jobs")
+	h.sh(t, "docker rm -f left last; docker network rm jobs")
 	h.wantNothingLeft(t)
 }

@@ -44,7 +44,9 @@ func hostForRecipes(t *testing.T, engine string) *host {
 // followListRecipe is for a recipe that allows example.org, and also tries example.com.
 func (h *host) followListRecipe(t *testing.T, commands string) string {
 	t.Helper()
-	out := h.sh(t, commands, "site example.org", "Could not resolve host: example.com")
+	out := h.sh(t, commands, "site example.org")
+	colours := strings.NewReplacer("\x1b[91m", "", "\x1b[0m", "") // Docker puts them around each piece of stderr
+	netlab.Contains(t, colours.Replace(out), "Could not resolve host: example.com")
 	if h.asked("example.com") {
 		t.Errorf("the query for example.com has left the host:\n%s", out)
 	}
