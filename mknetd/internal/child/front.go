@@ -84,6 +84,7 @@ func passSignals(signals chan os.Signal, supervisor *process) (last os.Signal) {
 		case last = <-signals:
 			supervisor.signal(last)
 		case <-supervisor.ended:
+			awaitSignalHandlers()
 			signal.Stop(signals) // it waits for a signal that is on its way
 			if len(signals) > 0 {
 				return <-signals

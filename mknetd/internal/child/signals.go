@@ -22,6 +22,15 @@ func notifyStop() chan os.Signal {
 	return caught
 }
 
+// awaitSignalHandlers returns when Go has seen the signals that were sent before. On a busy host, the thread that
+// has one may not have run yet. Each thread makes this call in a signal handler, and handlers do not nest. The first
+// round makes a thread take a pending signal, and the second one waits for its handler.
+func awaitSignalHandlers() {
+	for range 2 {
+		_, _, _ = syscall.AllThreadsSyscall(unix.SYS_GETPID, 0, 0, 0) // it fails only in a build with cgo
+	}
+}
+
 // signalError is the cause of a context that a signal has ended.
 type signalError struct{ signal syscall.Signal }
 
