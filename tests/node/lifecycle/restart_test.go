@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -181,7 +182,9 @@ func TestStartWithManyRecords(t *testing.T) {
 	}
 	c, err := client.New("unix://"+n.Socket, client.WithPatience(5*node.Patience))
 	netlab.Must(t, err)
-	health, err := c.Health(t.Context())
+	ctx, cancel := context.WithTimeout(t.Context(), 5*node.Patience) // else the client gives up after a minute
+	defer cancel()
+	health, err := c.Health(ctx)
 	took := time.Since(began)
 	if err != nil {
 		t.Fatal(err)
