@@ -124,9 +124,8 @@ func (s *Server) receiveLateLocked(ctx context.Context, netns string) error {
 func UnsafeToRestore(ctx context.Context, cfg config.Config) (names []string) {
 	s := newServer(nil, cfg, slog.New(slog.DiscardHandler))
 	unknown := map[string]int{} // by namespace
-	for _, file := range s.files(memberSuffix) {
-		var m member
-		if err := s.load(file, &m); err != nil || !m.ofDocker() || m.DockerPrefix != "" {
+	for _, m := range s.readMembers() {
+		if !m.ofDocker() || m.DockerPrefix != "" {
 			continue
 		}
 		unknown[m.Netns]++

@@ -14,8 +14,9 @@ import (
 
 // inspected is what both engines tell about a container. They keep the error of its last start.
 type inspected struct {
-	Name  string
-	State struct {
+	ID, Name   string
+	HostConfig podmanFlags
+	State      struct {
 		Running bool
 		Error   string
 	}
@@ -29,8 +30,8 @@ func (c inspected) missedMknetd() bool {
 	return !c.State.Running && slices.ContainsFunc(signsOfAbsence, inError)
 }
 
-// FailedStarts names the containers whose last start has failed because mknetd was down, by their engine's command.
-// Neither engine tries again, whatever the restart policy says. An engine that does not answer has none.
+// FailedStarts names the containers that could not start because mknetd was down. The keys are "docker" and "podman".
+// Neither engine tries again, even with a restart policy. If an engine does not answer, it is left out.
 func FailedStarts(ctx context.Context) map[string][]string {
 	failed := map[string][]string{}
 	for engine, stopped := range map[string][]inspected{"docker": stoppedInDocker(ctx), "podman": stoppedInPodman(ctx)} {
@@ -68,30 +69,23 @@ func stoppedInDocker(ctx context.Context) (stopped []inspected) {
 	return stopped
 }
 
-func stoppedInPodman(ctx context.Context) (stopped []inspected) {
+func stoppedInPodman(ctx context.Context) []inspected {
 	if os.Geteuid() != 0 || !podmanUsesMknet() { // podman's first command makes its storage
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	ids, err := exec.CommandContext(ctx, "podman", "ps", "--all", "--quiet").Output()
-	if err != nil || len(ids) == 0 {
+	if err != nil {
 		return nil
 	}
-	inspect := append([]string{"container", "inspect"}, strings.Fields(string(ids))...)
-	text, _ := exec.CommandContext(ctx, "podman", inspect...).Output() // if one has gone, it still prints the others
-	if json.Unmarshal(text, &stopped) != nil {
-		return nil
-	}
-	return stopped
+	return inspectPodman(ctx, strings.Fields(string(ids)))
 }
 
 func podmanUsesMknet() bool {
 	files, _ := filepath.Glob(podmanNetworkFiles) // the pattern is valid
 	return slices.ContainsFunc(files, func(file string) bool {
-		text, _ := os.ReadFile(file) // podman skips such a file too
-		var network struct{ Driver string }
-		err := json.Unmarshal(text, &network)
-		return err == nil && network.Driver == "mknet"
+		n, _ := readPodmanNetwork(file) // empty for a damaged file or another driver
+		return n.key != ""
 	})
 }

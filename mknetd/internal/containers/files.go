@@ -54,3 +54,14 @@ func (s *Server) files(suffix string) (names []string) {
 	}
 	return slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, suffix) })
 }
+
+// readMembers is for doctor, which changes no file.
+func (s *Server) readMembers() (all []*member) {
+	for _, name := range s.files(memberSuffix) {
+		m := new(member)
+		if err := s.load(name, m); err == nil { // else the container has just ended
+			all = append(all, m)
+		}
+	}
+	return all
+}

@@ -19,10 +19,8 @@ type ListStates struct {
 // ReadListStates reads mknetd's files, so it finds nothing unless the caller is root.
 func ReadListStates(cfg config.Config) ListStates {
 	s := newServer(nil, cfg, slog.New(slog.DiscardHandler))
-	for _, name := range s.files(memberSuffix) {
-		if m := new(member); s.load(name, m) == nil {
-			s.members[m.ID] = m
-		}
+	for _, m := range s.readMembers() {
+		s.members[m.ID] = m
 	}
 	states := ListStates{Unenforced: map[string]string{}, Lost: map[string]string{}}
 	for _, m := range s.members {

@@ -36,7 +36,7 @@ func (n namedNetwork) needed(
 				continue // it only shares an address, since a lookup before learning began
 			}
 			if slices.ContainsFunc(ofContainers, func(r links.Range) bool { return r.Prefix.Overlaps(need.Peer.CIDR) }) {
-				warnings = append(warnings, fmt.Sprintf("left out %s: it is a container, whose address can pass to another. "+
+				warnings = append(warnings, fmt.Sprintf("left out %s: another container may get this address later. "+
 					"Connect both to one network", need.Entry()))
 				continue
 			}

@@ -28,7 +28,7 @@ func wiringsOf(mappings []firewall.Mapping) wirings {
 	return all
 }
 
-// compare returns the ports whose rules are not whole. With stale, another ADD alone would not repair them.
+// compare returns the ports that have lost a rule. If stale is true, the repair needs a DEL before the ADD.
 func (p portmap) compare(have wirings) (lost []port, stale bool) {
 	for _, one := range p.ports {
 		for _, a := range p.addresses {

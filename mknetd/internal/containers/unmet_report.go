@@ -14,13 +14,8 @@ import (
 // UnmetSettings returns the settings that have no effect, by the names of the running containers.
 func UnmetSettings(ctx context.Context, cfg config.Config) map[string][]Unmet {
 	s := newServer(nil, cfg, slog.New(slog.DiscardHandler))
-	var members []*member
-	for _, name := range s.files(memberSuffix) {
-		if m := new(member); s.load(name, m) == nil { // else the container has just ended
-			members = append(members, m)
-		}
-	}
-	ofPodman := inspectPodman(ctx, members)
+	members := s.readMembers()
+	ofPodman := flagsOfPodman(ctx, members)
 	found := map[string][]Unmet{}
 	for _, m := range members {
 		m.ignorePodmanFlags(ofPodman[m.ContainerID])
@@ -37,31 +32,31 @@ func UnmetSettings(ctx context.Context, cfg config.Config) map[string][]Unmet {
 // and inspect waits for the setup's end.
 type podmanFlags struct{ DNS, ExtraHosts []string }
 
-// inspectPodman returns the flags by the containers' IDs.
-func inspectPodman(ctx context.Context, members []*member) map[string]podmanFlags {
+// flagsOfPodman returns the flags by the containers' IDs.
+func flagsOfPodman(ctx context.Context, members []*member) map[string]podmanFlags {
 	var ids []string
 	for _, m := range members {
 		if !m.ofDocker() {
 			ids = append(ids, m.ContainerID)
 		}
 	}
+	flags := map[string]podmanFlags{}
+	for _, c := range inspectPodman(ctx, ids) {
+		flags[c.ID] = c.HostConfig
+	}
+	return flags
+}
+
+func inspectPodman(ctx context.Context, ids []string) (all []inspected) {
 	if len(ids) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "podman", append([]string{"container", "inspect", "--"}, ids...)...)
-	text, _ := cmd.Output() // if one container has ended, podman fails, but prints the others
-	var inspected []struct {
-		ID         string
-		HostConfig podmanFlags
-	}
-	_ = json.Unmarshal(text, &inspected) // podman's health is not mknet's concern
-	flags := map[string]podmanFlags{}
-	for _, c := range inspected {
-		flags[c.ID] = c.HostConfig
-	}
-	return flags
+	text, _ := cmd.Output()        // if one container has ended, podman fails, but prints the others
+	_ = json.Unmarshal(text, &all) // podman's health is not mknet's concern
+	return all
 }
 
 func (m *member) ignorePodmanFlags(flags podmanFlags) {

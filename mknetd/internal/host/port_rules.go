@@ -52,7 +52,7 @@ func (p *ports) share(published []firewall.Mapping) {
 	}
 }
 
-// portsInRepair returns a line for each container whose rules the driver has not yet restored.
+// portsInRepair returns a line for each container that still waits for its rules.
 func (k *Keeper) portsInRepair() (lines []string) {
 	isLost := func(port string) bool { return strings.HasSuffix(port, Repairing) }
 	for _, ep := range k.store.List() {

@@ -41,7 +41,7 @@ type Overlap struct {
 	With string       // as `ip` shows it
 	Free netip.Prefix // an unused range of the same size
 
-	// ByDefaults is true for a bridge of Docker in the default child pool. Nobody has chosen that.
+	// ByDefaults is true if a bridge of Docker is in the default child pool.
 	ByDefaults bool
 }
 

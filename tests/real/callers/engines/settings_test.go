@@ -9,7 +9,7 @@ import (
 	"mknet/tests/lab/netlab"
 )
 
-// hostWithSettings has the container app, whose network high must have the default routes.
+// hostWithSettings runs the container "app". Its network "high" must have the default routes.
 func hostWithSettings(t *testing.T) *host {
 	h := newHost(t, "docker")
 	h.sh(t, `docker network create plain

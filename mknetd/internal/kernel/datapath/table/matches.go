@@ -80,7 +80,7 @@ func ask(p Program) rule {
 	return rule{&expr.Match{Name: "bpf", Rev: 1, Info: &info}}
 }
 
-// sentToLoopback matches flows whose destination was in 127.0.0.0/8 before DNAT. It is the match
+// sentToLoopback matches flows that went to 127.0.0.0/8 before DNAT. It is the match
 // "conntrack" of iptables, because the library cannot read the expression "ct" with a direction.
 func sentToLoopback() rule {
 	info := new(xt.ConntrackMtinfo3)
