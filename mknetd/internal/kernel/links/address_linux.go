@@ -55,7 +55,7 @@ func addressByIoctl(fd int, link string, addr netip.Addr) (netip.Prefix, error) 
 }
 
 func ensureAddress(o *Object, s nsHandle, l netlink.Link) error {
-	addr := &netlink.Addr{IPNet: ipNet(o.Prefix)}
+	addr := &netlink.Addr{IPNet: IPNet(o.Prefix)}
 	if o.NoPrefixRoute {
 		addr.Flags = unix.IFA_F_NOPREFIXROUTE
 	}
@@ -82,12 +82,13 @@ func checkAddress(o *Object, s nsHandle, l netlink.Link) (problems []string, err
 	return problems, err
 }
 
-func ipNet(p netip.Prefix) *net.IPNet {
+// IPNet converts a prefix for the package netlink.
+func IPNet(p netip.Prefix) *net.IPNet {
 	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }
 
-// prefixOf converts a network and keeps the host bits; nil gives the zero prefix.
-func prefixOf(n *net.IPNet) netip.Prefix {
+// PrefixOf converts a network and keeps the host bits; nil gives the zero prefix.
+func PrefixOf(n *net.IPNet) netip.Prefix {
 	if n == nil {
 		return netip.Prefix{}
 	}

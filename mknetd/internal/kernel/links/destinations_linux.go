@@ -12,7 +12,7 @@ import (
 func (h *Host) Destinations() (all []netip.Prefix, _ error) {
 	routes, err := nsHandle{route: h.route}.routesOf(netlink.FAMILY_ALL, unix.RT_TABLE_UNSPEC, func(netlink.Route) bool { return true })
 	for _, r := range routes {
-		if p := prefixOf(r.Dst); p.Bits() > 8 && !isReservation(r) {
+		if p := PrefixOf(r.Dst); p.Bits() > 8 && !isReservation(r) {
 			all = append(all, p)
 		}
 	}

@@ -81,7 +81,7 @@ func (h *Host) outward(family int) (ways []netlink.Link, src netip.Addr, err err
 	if err != nil {
 		return nil, src, err
 	}
-	bits := func(r netlink.Route) int { return prefixOf(r.Dst).Bits() }
+	bits := func(r netlink.Route) int { return PrefixOf(r.Dst).Bits() }
 	routes, err := nsHandle{route: h.route}.routesOf(family, unix.RT_TABLE_MAIN, func(r netlink.Route) bool {
 		return r.Type == unix.RTN_UNICAST && r.Protocol != Protocol && r.Protocol != ClusterProtocol && (bits(r) <= 0 || r.Gw != nil || len(r.MultiPath) > 0)
 	})
@@ -123,7 +123,7 @@ func (h *Host) outward(family int) (ways []netlink.Link, src netip.Addr, err err
 	return ways, src, nil
 }
 
-// ClusterWireGuard is the device that encrypts the tunnel between nodes, see package cluster.
+// ClusterWireGuard is the device that encrypts the tunnel between nodes, see package tunnel.
 // It is never an egress.
 const ClusterWireGuard = "mknet-wg"
 

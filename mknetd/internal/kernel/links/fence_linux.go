@@ -20,7 +20,7 @@ func OfContainerEngine(ep endpoint.Endpoint) bool { return ep.IPAM == "docker" |
 
 func fenceRule(subnet netip.Prefix) *netlink.Rule {
 	r := netlink.NewRule()
-	r.Family, r.Dst, r.Type, r.Priority, r.Protocol = familyNumber(subnet.Addr()), ipNet(subnet), unix.FR_ACT_UNREACHABLE, fencePriority, Protocol
+	r.Family, r.Dst, r.Type, r.Priority, r.Protocol = familyNumber(subnet.Addr()), IPNet(subnet), unix.FR_ACT_UNREACHABLE, fencePriority, Protocol
 	return r
 }
 
@@ -33,10 +33,10 @@ func (h *Host) FenceSubnets(subnets []netip.Prefix) error {
 		if r.Protocol != Protocol || r.Priority != fencePriority {
 			continue
 		}
-		if i := slices.Index(missing, prefixOf(r.Dst)); i >= 0 {
+		if i := slices.Index(missing, PrefixOf(r.Dst)); i >= 0 {
 			missing = slices.Delete(missing, i, i+1)
 		} else {
-			err = errors.Join(err, unless(unix.ENOENT, h.route.RuleDel(fenceRule(prefixOf(r.Dst)))))
+			err = errors.Join(err, unless(unix.ENOENT, h.route.RuleDel(fenceRule(PrefixOf(r.Dst)))))
 		}
 	}
 	for _, subnet := range missing {

@@ -63,7 +63,7 @@ func (h *Host) Receive(ep endpoint.Endpoint, ns *netns.Namespace) ([]*Object, er
 			continue
 		}
 		// The runtime's copy of the address has a route for its prefix, which leads past the gateway.
-		err := inside.AddrDel(link, &netlink.Addr{IPNet: ipNet(step.Prefix)})
+		err := inside.AddrDel(link, &netlink.Addr{IPNet: IPNet(step.Prefix)})
 		if err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
 			return nil, fmt.Errorf("replace the address %s: %w", step.Prefix, err)
 		}

@@ -37,7 +37,7 @@ func checkPodRoute(o *Object, s nsHandle, link netlink.Link) ([]string, error) {
 	if err != nil || slices.ContainsFunc(routes, func(r netlink.Route) bool {
 		// IPv6 joins the routes of several interfaces if they have one metric.
 		hops := append(r.MultiPath, &netlink.NexthopInfo{LinkIndex: r.LinkIndex, Gw: r.Gw})
-		return prefixOf(r.Dst) == o.Prefix && slices.ContainsFunc(hops, func(hop *netlink.NexthopInfo) bool {
+		return PrefixOf(r.Dst) == o.Prefix && slices.ContainsFunc(hops, func(hop *netlink.NexthopInfo) bool {
 			return addrOf(hop.Gw) == o.Via && hop.LinkIndex == link.Attrs().Index
 		})
 	}) {

@@ -81,15 +81,15 @@ func (n Network) Equal(o Network) bool {
 // hops returns the ways of forwarded packets, without those to endpoints.
 func (h *Host) hops() (all []hop, err error) {
 	routes, err := nsHandle{route: h.route}.routesOf(netlink.FAMILY_ALL, unix.RT_TABLE_UNSPEC, func(r netlink.Route) bool {
-		to := prefixOf(r.Dst) // not valid in ::ffff:0:0/96
+		to := PrefixOf(r.Dst) // not valid in ::ffff:0:0/96
 		local := to.Addr().IsMulticast() || to.Addr().Is6() && to.Addr().IsLinkLocalUnicast()
 		return r.Type == unix.RTN_UNICAST && r.Protocol != Protocol && r.Via == nil && to.IsValid() && !local
 	})
 	for _, r := range routes {
-		all = append(all, hop{prefixOf(r.Dst), r.LinkIndex, addrOf(r.Gw)})
+		all = append(all, hop{PrefixOf(r.Dst), r.LinkIndex, addrOf(r.Gw)})
 		for _, way := range r.MultiPath {
 			if way.Via == nil {
-				all = append(all, hop{prefixOf(r.Dst), way.LinkIndex, addrOf(way.Gw)})
+				all = append(all, hop{PrefixOf(r.Dst), way.LinkIndex, addrOf(way.Gw)})
 			}
 		}
 	}

@@ -95,7 +95,7 @@ func (h *Host) Overlaps(ranges []Range) ([]Overlap, error) {
 		for _, r := range ranges {
 			// Endpoints never get the first address of a range, so the node may have
 			// it.
-			if p.IsValid() && p != single(r.Prefix.Addr()) && p.Bits() >= r.Prefix.Bits() && p.Overlaps(r.Prefix) && !r.skips(network) {
+			if p.IsValid() && p != Single(r.Prefix.Addr()) && p.Bits() >= r.Prefix.Bits() && p.Overlaps(r.Prefix) && !r.skips(network) {
 				byDefaults := r.Prefix == endpoint.DefaultPools.Child && link != nil && isDockerBridge(link)
 				found = append(found, Overlap{Range: r, With: what, ByDefaults: byDefaults})
 			}
@@ -104,14 +104,14 @@ func (h *Host) Overlaps(ranges []Range) ([]Overlap, error) {
 	for _, a := range addrs {
 		if foreign(a.LinkIndex) {
 			what := fmt.Sprintf("address %s of %s", a.IPNet, s.linkName(a.LinkIndex))
-			network := prefixOf(a.IPNet)
+			network := PrefixOf(a.IPNet)
 			note(network, network, what, links[a.LinkIndex])
 			// The address may be in the range although its network is wider.
-			note(single(addrOf(a.IP)), network, what, links[a.LinkIndex])
+			note(Single(addrOf(a.IP)), network, what, links[a.LinkIndex])
 		}
 	}
 	for _, r := range routes {
-		to := prefixOf(r.Dst)
+		to := PrefixOf(r.Dst)
 		// BGP daemons and DHCPv6 clients add such a route for a prefix that is routed to the host.
 		if discards(r) && slices.ContainsFunc(ranges, func(our Range) bool { return our.Prefix == to }) {
 			continue
@@ -164,7 +164,7 @@ func (h *Host) Conflict(ep endpoint.Endpoint, ranges []Range) error {
 			return err
 		}
 		from := slices.IndexFunc(ranges, func(r Range) bool { return r.Prefix.Contains(addr) })
-		if r == nil || prefixOf(r.Dst).Bits() < ranges[from].Prefix.Bits() {
+		if r == nil || PrefixOf(r.Dst).Bits() < ranges[from].Prefix.Bits() {
 			continue
 		}
 		if l, err := h.route.LinkByIndex(r.LinkIndex); err == nil {
@@ -174,11 +174,11 @@ func (h *Host) Conflict(ep endpoint.Endpoint, ranges []Range) error {
 			// Each engine knows only its own networks. The fence would cut the host off that bridge.
 			if OfContainerEngine(ep) && l.Type() == "bridge" {
 				return fmt.Errorf("address %s: the bridge %s has the subnet %s, so one of the two networks needs another: %w",
-					addr, l.Attrs().Name, prefixOf(r.Dst), ErrForeign)
+					addr, l.Attrs().Name, PrefixOf(r.Dst), ErrForeign)
 			}
 		}
 		// An IPAM plugin may share its subnet with the LAN, or with the bridge of an earlier plugin.
-		if ep.IPAM != "" && r.Type == unix.RTN_UNICAST && !prefixOf(r.Dst).IsSingleIP() {
+		if ep.IPAM != "" && r.Type == unix.RTN_UNICAST && !PrefixOf(r.Dst).IsSingleIP() {
 			if err := h.hidesRouter(ep.IP(endpoint.FamilyOf(addr))); err != nil {
 				return err
 			}

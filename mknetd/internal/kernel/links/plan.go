@@ -14,7 +14,7 @@ const (
 	// Protocol marks our routes and rules (`proto 109`). The number is free in
 	// /etc/iproute2/rt_protos; ip-route(8): values from 5 up are free for use.
 	Protocol = 109
-	// ClusterProtocol marks routes to pods of other nodes, see package cluster.
+	// ClusterProtocol marks routes to pods of other nodes, see package tunnel.
 	ClusterProtocol = 110
 	// RouteTableBase is the route table of a namespace's first attachment, and the
 	// priority of its rule: after "local" (0), before "main" (32766).
@@ -237,7 +237,7 @@ func (p *Plan) child(ep endpoint.Endpoint) {
 		p.dev(
 			Step{Kind: KindSysctl, Where: inNS, Link: ep.PeerLink, Path: allForwarding, Value: "1"},
 			// The source of the host's own packets and errors.
-			Step{Kind: KindAddress, Where: inHost, Link: ep.HostLink, Prefix: single(ep.HostAddress6()), NoPrefixRoute: true},
+			Step{Kind: KindAddress, Where: inHost, Link: ep.HostLink, Prefix: Single(ep.HostAddress6()), NoPrefixRoute: true},
 			Step{Kind: KindAddress, Where: inHost, Link: ep.HostLink, Prefix: linkLocal(endpoint.ChildGateway6), NoPrefixRoute: true},
 			Step{Kind: KindAddress, Where: inNS, Link: ep.PeerLink, Prefix: linkLocal(transitPeer6)},
 			Step{Kind: KindAddress, Where: inNS, Link: link, Prefix: linkLocal(ep.IPv6.Gateway)},
@@ -264,7 +264,7 @@ func (p *Plan) childRoutes(ep endpoint.Endpoint, ip endpoint.IP) {
 	// sbr moves a link's routes to another table.
 	route := Step{Kind: KindRoute, Where: inNS, Link: ep.ChildLink(), Prefix: ip.Subnet, Src: ip.Gateway}
 	if ip.Family() == endpoint.IPv6 {
-		route.Prefix, route.Src = single(ip.Address), netip.Addr{}
+		route.Prefix, route.Src = Single(ip.Address), netip.Addr{}
 	}
 	if ep.Mode.Wiring() == endpoint.ByTAP { // so the TAP's own MTU does not matter
 		route.MTUBytes, route.OnLink = ep.MTUBytes, true
@@ -275,7 +275,7 @@ func (p *Plan) childRoutes(ep endpoint.Endpoint, ip endpoint.IP) {
 	}
 	// Only to the child's address, because the firewall checks a packet's source with
 	// this route (rpfilter).
-	p.live(Step{Kind: KindRoute, Where: inHost, Link: ep.HostLink, Prefix: single(ip.Address), Via: peer, Src: hostSource(ep, ip)})
+	p.live(Step{Kind: KindRoute, Where: inHost, Link: ep.HostLink, Prefix: Single(ip.Address), Via: peer, Src: hostSource(ep, ip)})
 }
 
 // hostSource returns the source of the host's packets to an address of the endpoint. Without one,
@@ -300,12 +300,12 @@ func (p *Plan) pod(ep endpoint.Endpoint) {
 		p.dev(
 			// All host veths have the gateway's address. So the host can answer ARP
 			// requests without eBPF, and its ICMP errors come from the gateway.
-			Step{Kind: KindAddress, Where: inHost, Link: ep.HostLink, Prefix: single(ip.Gateway), NoPrefixRoute: ip.Gateway.Is6()},
+			Step{Kind: KindAddress, Where: inHost, Link: ep.HostLink, Prefix: Single(ip.Gateway), NoPrefixRoute: ip.Gateway.Is6()},
 			// Without a route for the prefix: all packets must go through the gateway.
 			Step{Kind: KindAddress, Where: inNS, Link: ep.IfName, Prefix: netip.PrefixFrom(ip.Address, ip.Subnet.Bits()), NoPrefixRoute: true},
 		)
 		p.podRoutes(ep, ip)
-		p.live(Step{Kind: KindRoute, Where: inHost, Link: ep.HostLink, Prefix: single(ip.Address), OnLink: true, Src: hostSource(ep, ip)})
+		p.live(Step{Kind: KindRoute, Where: inHost, Link: ep.HostLink, Prefix: Single(ip.Address), OnLink: true, Src: hostSource(ep, ip)})
 	}
 	if ep.DualStack() {
 		// A new MAC address ends the permanent neighbour, and the kernel probes only from a link-local address.
@@ -322,7 +322,7 @@ func (p *Plan) podRoutes(ep endpoint.Endpoint, ip endpoint.IP) {
 		s.Kind, s.Where, s.Link, s.Via = KindRoute, inNS, ep.IfName, ip.Gateway
 		p.live(s)
 	}
-	p.live(Step{Kind: KindRoute, Where: inNS, Link: ep.IfName, Prefix: single(ip.Gateway), OnLink: true, InResult: true})
+	p.live(Step{Kind: KindRoute, Where: inNS, Link: ep.IfName, Prefix: Single(ip.Gateway), OnLink: true, InResult: true})
 	routes := ip.PodRoutes()
 	for _, r := range routes {
 		viaGateway(Step{Prefix: r, InResult: true})
@@ -359,7 +359,8 @@ func (s Step) family() endpoint.Family {
 
 var anywhere = netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 
-func single(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
+// Single returns the prefix that has only this address.
+func Single(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 
 // peerName returns the name of the veth's other end.
 func peerName(ep endpoint.Endpoint) string {

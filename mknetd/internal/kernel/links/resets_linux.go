@@ -53,7 +53,7 @@ func (h *Host) Unrouted(all []endpoint.Endpoint) ([]endpoint.Endpoint, error) {
 	}
 	routed := map[netip.Addr]bool{}
 	for _, r := range routes {
-		routed[prefixOf(r.Dst).Addr()] = true
+		routed[PrefixOf(r.Dst).Addr()] = true
 	}
 	return slices.DeleteFunc(slices.Clone(all), func(ep endpoint.Endpoint) bool { return routed[ep.Address] }), nil
 }

@@ -17,7 +17,7 @@ import (
 // message returns the route for netlink. link is nil for an unreachable route.
 func (o *Object) message(link netlink.Link) *netlink.Route {
 	r := &netlink.Route{
-		Dst:      ipNet(o.Prefix),
+		Dst:      IPNet(o.Prefix),
 		Table:    o.table(),
 		Priority: int(o.Priority),
 		Protocol: Protocol,
@@ -106,7 +106,7 @@ func (o *Object) current(s nsHandle) (*netlink.Route, error) {
 		o.routes, err = s.table(unix.RT_TABLE_UNSPEC)
 	}
 	for i := range o.routes {
-		if r := &o.routes[i]; r.Table == o.table() && prefixOf(r.Dst) == o.Prefix && r.Priority == o.metric() && r.Tos == 0 {
+		if r := &o.routes[i]; r.Table == o.table() && PrefixOf(r.Dst) == o.Prefix && r.Priority == o.metric() && r.Tos == 0 {
 			return r, nil
 		}
 	}
@@ -166,7 +166,7 @@ func (s nsHandle) routesOf(family, table int, wanted func(netlink.Route) bool) (
 
 func sameRoute(have, want netlink.Route) bool {
 	sameLink := have.LinkIndex == want.LinkIndex || want.Type == unix.RTN_UNREACHABLE // IPv6 puts that on lo
-	return prefixOf(have.Dst) == prefixOf(want.Dst) && sameLink && have.Type == want.Type &&
+	return PrefixOf(have.Dst) == PrefixOf(want.Dst) && sameLink && have.Type == want.Type &&
 		have.Gw.Equal(want.Gw) && have.Src.Equal(want.Src) && len(have.MultiPath) == 0 &&
 		(want.MTU == 0 || have.MTU == want.MTU)
 }
@@ -174,7 +174,7 @@ func sameRoute(have, want netlink.Route) bool {
 // ourRoute returns true if we may change the route: it uses our device or, without a
 // device, our protocol number.
 func (o *Object) ourRoute(have netlink.Route, link netlink.Link) bool {
-	if prefixOf(have.Dst) != o.Prefix {
+	if PrefixOf(have.Dst) != o.Prefix {
 		return false
 	}
 	if link == nil {
@@ -199,7 +199,7 @@ func checkRoute(o *Object, s nsHandle, link netlink.Link) ([]string, error) {
 		return nil, nil
 	case o.ourRoute(*have, link):
 		return []string{fmt.Sprintf("is %s, want %s", s.describe(*have), s.describe(*want))}, nil
-	case s.ns == nil && prefixOf(have.Dst).Bits() <= o.Prefix.Bits() && prefixOf(have.Dst) != o.Prefix:
+	case s.ns == nil && PrefixOf(have.Dst).Bits() <= o.Prefix.Bits() && PrefixOf(have.Dst) != o.Prefix:
 		return []string{"missing"}, nil // the kernel found a wider route instead
 	}
 	return []string{"hidden by a foreign route: " + s.describe(*have)}, nil
@@ -226,7 +226,7 @@ var routeTypes = map[int]string{
 
 // describe formats a route like `ip route`.
 func (s nsHandle) describe(r netlink.Route) string {
-	step := Step{Prefix: cmp.Or(prefixOf(r.Dst), anywhere), Via: addrOf(r.Gw)}
+	step := Step{Prefix: cmp.Or(PrefixOf(r.Dst), anywhere), Via: addrOf(r.Gw)}
 	if r.LinkIndex != 0 {
 		step.Link = s.linkName(r.LinkIndex)
 	}
@@ -248,7 +248,7 @@ func (o *Object) rule() *netlink.Rule {
 	r.Family = familyNumber(o.family().Anywhere().Addr())
 	r.IifName = o.Link
 	if o.Src.IsValid() {
-		r.Src = ipNet(single(o.Src))
+		r.Src = IPNet(Single(o.Src))
 	}
 	r.Table = int(o.Table)
 	r.Priority = int(o.Priority)
@@ -326,7 +326,7 @@ func (h *Host) RoutePools(pools []Range, remote []netip.Prefix) error {
 		if r.Protocol != Protocol || r.Priority != PoolPriority {
 			continue
 		}
-		to := prefixOf(r.Dst)
+		to := PrefixOf(r.Dst)
 		if longest, wanted := missing[to]; wanted && longest == r.SuppressPrefixlen {
 			delete(missing, to)
 		} else {
@@ -351,7 +351,7 @@ func singleAddresses(pool netip.Prefix) int { return pool.Addr().BitLen() - 1 }
 
 func poolRule(to netip.Prefix, suppress int) *netlink.Rule {
 	r := netlink.NewRule()
-	r.Family, r.Dst, r.Table, r.Priority, r.Protocol = familyNumber(to.Addr()), ipNet(to), unix.RT_TABLE_MAIN, PoolPriority, Protocol
+	r.Family, r.Dst, r.Table, r.Priority, r.Protocol = familyNumber(to.Addr()), IPNet(to), unix.RT_TABLE_MAIN, PoolPriority, Protocol
 	r.SuppressPrefixlen = suppress
 	return r
 }

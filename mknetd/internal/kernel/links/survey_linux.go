@@ -64,7 +64,7 @@ func (s nsHandle) tables() (used map[uint32]bool, routed map[endpoint.Family]boo
 	used, routed = map[uint32]bool{}, map[endpoint.Family]bool{}
 	for _, r := range routes {
 		used[uint32(r.Table)] = true
-		if to := prefixOf(r.Dst); r.Table == unix.RT_TABLE_MAIN && to.Bits() == 0 {
+		if to := PrefixOf(r.Dst); r.Table == unix.RT_TABLE_MAIN && to.Bits() == 0 {
 			routed[endpoint.FamilyOf(to.Addr())] = true
 		}
 	}

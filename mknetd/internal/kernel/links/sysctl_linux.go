@@ -127,3 +127,12 @@ func checkSysctl(o *Object, s nsHandle, l netlink.Link) ([]string, error) {
 	}
 	return nil, nil
 }
+
+// EnsureSysctl writes a file below /proc/sys if it has another value. A missing file is no error.
+func EnsureSysctl(path, value string) error {
+	have, err := readSysctl(path)
+	if err == nil && have != value {
+		err = writeSysctl(path, value)
+	}
+	return unless(fs.ErrNotExist, err)
+}
