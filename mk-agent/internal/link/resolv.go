@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/atomicfile"
 	"mknet/spec/endpoint"
 )
 
@@ -48,7 +49,7 @@ func EnsureResolvConf(path string, d endpoint.DNS) (changed bool, err error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return false, fmt.Errorf("resolver: %w", err)
 	}
-	err = replaceFile(path, text)
+	err = atomicfile.Write(path, text, 0o644)
 	// EBUSY: path is a mount point (rename(2)). The other errors: the folder is read-only,
 	// but the file may be writable.
 	if errors.Is(err, unix.EBUSY) || errors.Is(err, unix.EROFS) || errors.Is(err, fs.ErrPermission) || errors.Is(err, unix.EXDEV) {
@@ -58,32 +59,6 @@ func EnsureResolvConf(path string, d endpoint.DNS) (changed bool, err error) {
 		return false, fmt.Errorf("resolver: %w", err)
 	}
 	return true, nil
-}
-
-func replaceFile(path string, text []byte) error {
-	// One name, so that a killed agent leaves at most one file.
-	temp := filepath.Join(filepath.Dir(path), "."+filepath.Base(path)+".mk-agent")
-	if err := os.Remove(temp); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0o644)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(text)
-	if err == nil {
-		err = f.Chmod(0o644) // every program of the child must read it, also with another umask
-	}
-	if err == nil {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err == nil {
-		err = os.Rename(temp, path)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(temp))
-	}
-	return nil
 }
 
 // writeInPlace truncates after writing, so that the file is never empty. It creates the target
