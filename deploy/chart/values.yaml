@@ -30,6 +30,13 @@ metrics:
 # whose SecurityGroups have names resolves none. Other pods ask their DNS servers directly.
 names:
   enabled: true
+  resources: # on a busy node, the request decides how much CPU time the lookups get
+    requests: {cpu: 100m, memory: 32Mi}
+
+# ValidatingAdmissionPolicies that warn of a pod's list in a wrong place, and demand a list in
+# namespaces with the label mknet.internal/require-list: docs/pod-lists.md.
+admission:
+  enabled: true
 
 # More networks of your site, which a domain name opens only with `private: true`. List your
 # global IPv6 prefix, and the cluster's ranges for pods and Services if they are public.

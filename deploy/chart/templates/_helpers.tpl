@@ -23,3 +23,27 @@ functions for addresses. If a prefix ends with N bits of an octet, that octet is
 {{- end -}}
 ))$
 {{- end -}}
+
+{{/* CEL variables for the pod, or for the pod template of any other object. Without one they are empty. */}}
+{{- define "mknet.podVariables" -}}
+- name: isPod
+  expression: request.kind.group == '' && request.kind.kind == 'Pod'
+- name: template
+  expression: >-
+    variables.isPod ? dyn(object) : dyn(object).?spec.?template.or(dyn(object).?spec.?jobTemplate.?spec.?template)
+    .or(dyn(object).?spec.?podTemplate).or(dyn(object).?template).orValue({})
+- name: pod # a custom resource may mean something else by "template"
+  expression: "type(variables.template) == list ? dyn({}) : variables.template"
+- name: place
+  expression: >-
+    variables.isPod ? 'metadata.annotations' :
+    request.kind.kind == 'CronJob' ? 'spec.jobTemplate.spec.template.metadata.annotations' :
+    has(variables.pod.spec) && dyn(object).?spec.?template.hasValue() ? 'spec.template.metadata.annotations' :
+    'each pod or pod template'
+- name: annotations
+  expression: variables.pod.?metadata.?annotations.orValue({})
+- name: audit
+  expression: variables.annotations[?'mknet.internal/audit'].orValue('false').trim()
+- name: hostNetwork
+  expression: variables.pod.?spec.?hostNetwork.orValue(false) == true
+{{- end -}}

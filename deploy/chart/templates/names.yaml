@@ -32,7 +32,7 @@ spec:
         args: [names]
         terminationMessagePolicy: FallbackToLogsOnError
         securityContext: {privileged: true} # for mknetd's eBPF maps; the worker that reads queries has no privileges
-        resources: {requests: {cpu: 10m, memory: 20Mi}}
+        resources: {{ .Values.names | default dict | dig "resources" (dict "requests" (dict "cpu" "100m" "memory" "32Mi")) | toJson }}
         volumeMounts:
         - {name: config, mountPath: /etc/mknetd}
         - {name: run, mountPath: /run, mountPropagation: HostToContainer}

@@ -6,6 +6,12 @@ generated() { "$repo/scripts/manifest.sh" | diff - "$repo/deploy/mknet.yaml" && 
 check "deploy/mknet.yaml is the output of make manifest" '^equal$' generated
 check "the chart refuses a mistyped value" "rutes" helm template "$repo/deploy/chart" --set rutes=direct
 check "the value ipv6 reaches mknetd" '^      ipv6: true$' helm template "$repo/deploy/chart" --set ipv6=true
+notes() { helm install net "$repo/deploy/chart" -n own --dry-run=client "$@" | sed -n '/^NOTES:/,$p' | tr '\n' ' '; }
+check "Helm's notes lead to doctor and a first list" "kubectl mknet doctor.*mknet.internal/allow=" notes
+check "from prefer to require" "port 51 .*helm upgrade net .* -n own .* --set encrypt=require .*clusterCIDRs" \
+	notes --set encrypt=prefer,config.kubernetes.wireguardPort=51
+check "and say what is turned off" "no resolver.*does not warn" notes --set names.enabled=false,admission.enabled=false
+check "values of an older release get the admission policies" mknet-require-list helm template "$repo/deploy/chart" --set admission=null
 check "kubectl mknet refuses a mistyped command" "no command docter" "$repo/deploy/kubectl-mknet" docter
 
 applies() { k apply --warnings-as-errors -f "$repo/deploy/mknet.yaml" && k wait --for condition=Established crd --all && echo applied; }
@@ -23,5 +29,6 @@ for server; do
 	check "$version takes the manifest without a warning" '^applied$' applies
 	soon "$version takes correct documents" '^5$' accepted example
 	check "$version refuses faulty documents" '^0$' accepted refused
+	[ "$server" != "$1" ] || "$here/admission.sh" # the part slips has the newest server
 done
 check "doctor fails if it has no node to ask" "no Linux node" doctor

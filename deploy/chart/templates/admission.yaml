@@ -1,0 +1,134 @@
+{{- if (.Values.admission | default dict | dig "enabled" true) -}}
+{{- $listKey := `r'^mknet\.internal/allow($|\.)'` -}}
+{{- $off := `0|f|F|false|False|FALSE` -}}
+{{- /* A test compares this with mknetd's patterns. */ -}}
+{{- $similarKey := `r'(?i)\bmknet\.internal\b|^mk-?net.*al+ow|^m[-knet]{3,5}\.internal/allow|^[^/]*(mk[-_.]?net|\b[-mknet]{4,6}\.int).*(al+ow|egress|audit|deny|whitelist)'` -}}
+# Warns of a pod's list that has no effect: docs/pod-lists.md. It refuses nothing.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: mknet-lists}
+spec:
+  failurePolicy: Ignore
+  matchConstraints:
+    resourceRules: # only a wildcard matches custom resources; it matches no subresource
+    - {apiGroups: ["*"], apiVersions: ["*"], resources: ["*"], operations: [CREATE, UPDATE]}
+    excludeResourceRules: # frequent or large, or the cluster depends on them
+    - apiGroups: [""]
+      apiVersions: ["*"]
+      resources: [bindings, configmaps, endpoints, events, nodes, secrets]
+      operations: ["*"]
+    - apiGroups: [apiextensions.k8s.io, authentication.k8s.io, authorization.k8s.io, coordination.k8s.io,
+        discovery.k8s.io, events.k8s.io, rbac.authorization.k8s.io]
+      apiVersions: ["*"]
+      resources: ["*"]
+      operations: ["*"]
+  matchConditions:
+  - name: somebody-reads-warnings
+    expression: >-
+      !request.userInfo.username.matches('^system:(node:|kube-|serviceaccount:kube-system:.*-controller$)')
+  variables:
+  {{- include "mknet.podVariables" . | nindent 2 }}
+  - name: outer # metadata that the pod does not get
+    expression: >-
+      variables.isPod ? [] : [dyn(object).metadata, dyn(object).?spec.?jobTemplate.?metadata.orValue({})]
+  - name: misplaced # kustomize writes equal annotations into an object and its template
+    expression: >-
+      variables.outer.map(m, m.?annotations.orValue({}).filter(k,
+      k.matches({{ $similarKey }}) &&
+      !(k in variables.annotations && variables.annotations[k] == m.annotations[k]))).filter(keys, size(keys) > 0)
+  - name: labels
+    expression: >-
+      (variables.outer + [variables.pod.?metadata.orValue({})]).map(m, m.?labels.orValue({}).filter(k,
+      k.matches({{ $similarKey }}) &&
+      !(k == 'mknet.internal/require-list' && request.kind.kind == 'Namespace'))).filter(keys, size(keys) > 0)
+  - name: unknown
+    expression: >-
+      variables.annotations.filter(k,
+      k.matches({{ $similarKey }}) &&
+      !k.matches({{ $listKey }}) && k != 'mknet.internal/audit')
+  - name: advice
+    expression: >-
+      'write the annotation mknet.internal/allow into ' + variables.place + (request.kind.kind == 'Namespace' ?
+      '. The label mknet.internal/require-list=true demands that' : '')
+  validations:
+  - expression: size(variables.misplaced) == 0
+    messageExpression: >-
+      'the annotation ' + string(variables.misplaced[0][0]) + ' confines no pod here: ' + variables.advice
+  - expression: size(variables.labels) == 0
+    messageExpression: >-
+      'mknet does not know the label ' + string(variables.labels[0][0]) + ': ' + variables.advice
+  - expression: size(variables.unknown) == 0
+    messageExpression: >-
+      'mknet does not know the annotation ' + string(variables.unknown[0]) +
+      ': write mknet.internal/allow, mknet.internal/allow.SUFFIX or mknet.internal/audit'
+  - expression: >-
+      !variables.hostNetwork || !variables.annotations.exists(k, k.matches({{ $listKey }}))
+    message: a list cannot confine a pod with hostNetwork, so its egress is open
+  - expression: variables.audit.matches('^(1|t|T|true|True|TRUE|{{ $off }})$')
+    message: mknet.internal/audit must be "true" or "false", or the pod's egress is closed
+  - expression: >-
+      request.kind.kind != 'Namespace' || object.metadata.name != 'kube-system' ||
+      !('mknet.internal/require-list' in dyn(object).metadata.?labels.orValue({}))
+    message: mknet.internal/require-list has no effect on kube-system, because the cluster needs its pods
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: mknet-lists}
+spec: {policyName: mknet-lists, validationActions: [Warn]}
+---
+# Demands a list in the namespaces with the label mknet.internal/require-list.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: mknet-require-list}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    namespaceSelector:
+      matchExpressions: # a mistyped value demands a list too
+      - {key: mknet.internal/require-list, operator: Exists}
+      - {key: mknet.internal/require-list, operator: NotIn, values: ["false"]}
+      - {key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system]}
+    resourceRules: # an update of the status can change annotations
+    - {apiGroups: [""], apiVersions: [v1], resources: [pods, pods/status, replicationcontrollers], operations: [CREATE, UPDATE]}
+    - {apiGroups: [apps], apiVersions: [v1], resources: [daemonsets, deployments, replicasets, statefulsets], operations: [CREATE, UPDATE]}
+    - {apiGroups: [batch], apiVersions: [v1], resources: [cronjobs, jobs], operations: [CREATE, UPDATE]}
+  variables:
+  {{- include "mknet.podVariables" . | nindent 2 }}
+  - name: before
+    expression: dyn(oldObject).metadata.?annotations.orValue({})
+  - name: wasOpen # a pod from before the label must still get its status, and lose its finalizers
+    expression: >-
+      variables.isPod && request.operation == 'UPDATE' && (variables.hostNetwork ||
+      !variables.before.exists(k, k.matches({{ $listKey }})) ||
+      !variables.before[?'mknet.internal/audit'].orValue('false').trim().matches('^({{ $off }})$'))
+  validations:
+  - expression: variables.annotations.exists(k, k.matches({{ $listKey }})) || variables.wasOpen
+    reason: Forbidden
+    messageExpression: >-
+      'this namespace refuses pods without a list: write the annotation mknet.internal/allow into ' + variables.place
+  - expression: "!variables.hostNetwork || variables.wasOpen"
+    reason: Forbidden
+    message: this namespace refuses pods with hostNetwork, because no list can confine them
+  - expression: variables.audit.matches('^({{ $off }})$') || variables.wasOpen
+    reason: Forbidden
+    message: "this namespace refuses pods whose list only reports: remove the annotation mknet.internal/audit"
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: mknet-require-list}
+spec:
+  policyName: mknet-require-list
+  validationActions: [Deny]
+  matchResources:
+    resourceRules: [{apiGroups: [""], apiVersions: [v1], resources: [pods, pods/status], operations: ["*"]}]
+---
+# A workload only gets a warning, because a webhook may still give its pods a list.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: mknet-require-list-workloads}
+spec:
+  policyName: mknet-require-list
+  validationActions: [Warn]
+  matchResources:
+    excludeResourceRules: [{apiGroups: [""], apiVersions: [v1], resources: [pods, pods/status], operations: ["*"]}]
+{{- end }}
