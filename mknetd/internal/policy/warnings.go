@@ -154,17 +154,20 @@ func (n *Node) groupWarnings(objects []spec.Object) (warnings []string) {
 }
 
 func (n *Node) missingResolver(egress ...spec.Rules) []string {
-	if !slices.ContainsFunc(egress, spec.Rules.NeedsResolver) {
+	if !slices.ContainsFunc(egress, spec.Rules.NeedsResolver) || !n.ResolverIsGone() {
 		return nil
 	}
+	return []string{"the resolver does not run, so no domain name resolves or opens: run `systemctl start mknetd-names`, or `mknetd names`, as root"}
+}
+
+// ResolverIsGone returns true if no process has the resolver's control socket.
+func (n *Node) ResolverIsGone() bool {
 	// No request, so that a busy resolver does not delay the change.
 	conn, err := net.Dial("unix", resolver.ControlSocket(n.cfg.Socket))
 	if err == nil {
 		_ = conn.Close() // nothing was written
-	} else if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ECONNREFUSED) {
-		return []string{"the resolver does not run, so no domain name resolves or opens: run `systemctl start mknetd-names`, or `mknetd names`, as root"}
 	}
-	return nil
+	return errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ECONNREFUSED)
 }
 
 // narrowBits is the most host bits of a prefix that names certain hosts. A wider one has them by chance.

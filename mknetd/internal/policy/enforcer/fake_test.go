@@ -147,7 +147,10 @@ func (f *fake) judge(t *testing.T, d policy.Direction, self netip.Addr, p policy
 		b := peer.As4()
 		switch _, action := policymodel.Lookup(table, binary.BigEndian.Uint32(b[:]), p.Protocol, port, f.identities[peer].Class); action {
 		case policy.Deny:
-			return why + 1
+			audits := point.Flags&pointAudit != 0 && d == policy.Egress && tier == int(policy.TierGroups)
+			if !audits {
+				return why + 1
+			}
 		case policy.Allow:
 			return why
 		}

@@ -10,6 +10,7 @@ import (
 // A tenant writes a pod's allow list, so the list must only narrow. It needs the tier of groups,
 // because only that tier checks server names. But rules of one tier add up. So the list gets the
 // tier only if no group has egress rules there, and otherwise the pod's egress is closed.
+// A list that only audits must neither close nor open anything, so it leaves the tier to such a group.
 
 // ListKey stands for a pod's allow list in flow records and traces.
 var ListKey = policy.Key{Kind: "annotation", Name: "mknet.internal/allow"}
@@ -36,6 +37,15 @@ func (ep *endpoint) listCloses() bool {
 	if ep.pod == none { // for example, it was deleted by force and still runs
 		return ep.HadList
 	}
+	return ep.listMeetsGroups() && !ep.listYields()
+}
+
+// listYields returns true if the endpoint's groups stay in the place of a list that only audits.
+func (ep *endpoint) listYields() bool {
+	return ep.listMeetsGroups() && ep.pod.groupEgress().rules.Audit
+}
+
+func (ep *endpoint) listMeetsGroups() bool {
 	groups := ep.documents.groupEgress()
 	return ep.pod.groupEgress() != nil && groups != nil && groups.rules.Default != policy.Pass
 }
@@ -44,8 +54,13 @@ func (ep *endpoint) hasList() bool { return ep.pod.groupEgress() != nil || ep.li
 
 // tableLocked returns the table that judges a direction and tier of an endpoint, or nil.
 func (e *Enforcer) tableLocked(ep *endpoint, direction, tier int) *table {
-	if direction == 0 && tier == int(policy.TierGroups) && ep.listCloses() {
-		return e.emptyList
+	if direction == 0 && tier == int(policy.TierGroups) {
+		switch {
+		case ep.listCloses():
+			return e.emptyList
+		case ep.listYields():
+			return ep.documents.groupEgress()
+		}
 	}
 	return cmp.Or(ep.pod.tables[direction][tier], ep.documents.tables[direction][tier])
 }
@@ -53,10 +68,14 @@ func (e *Enforcer) tableLocked(ep *endpoint, direction, tier int) *table {
 // rules returns the rules of those tables.
 func (ep *endpoint) rules() []policy.Rules {
 	all := slices.Clone(ep.documents.rules)
+	if ep.listYields() {
+		return append(all, slices.DeleteFunc(slices.Clone(ep.pod.rules), isGroupEgress)...)
+	}
 	if ep.hasList() {
 		all = slices.DeleteFunc(all, isGroupEgress)
 	}
-	if all = append(all, ep.pod.rules...); ep.listCloses() {
+	all = append(all, ep.pod.rules...)
+	if ep.listCloses() {
 		return append(slices.DeleteFunc(all, isGroupEgress), ListRules())
 	}
 	return all
@@ -82,6 +101,8 @@ func (e *Enforcer) ListFault(key string) string {
 		return ""
 	case e.kernel == nil:
 		return "the allow list is not in force, because the node cannot enforce policies: `kubectl mknet doctor` tells an administrator why"
+	case len(list.over) > 0 && list.rules.Audit:
+		return "egress would be closed: the allow list " + list.over[0]
 	case len(list.over) > 0:
 		return "egress is closed: the allow list " + list.over[0]
 	}
@@ -90,6 +111,9 @@ func (e *Enforcer) ListFault(key string) string {
 		case ep.pod != pod:
 		case e.points[a].tables[0][policy.TierGroups] != e.tableLocked(ep, 0, int(policy.TierGroups)):
 			return "the pod still has its earlier rules, because the node's kernel has refused the allow list. mknetd tries again"
+		case ep.listYields():
+			return "egress would be closed: a SecurityGroup or the endpoint's own policy limits it, " +
+				"and an allow list cannot be combined with these. They stay in force, and the list reports nothing"
 		case ep.listCloses():
 			return "egress is closed: a SecurityGroup or the endpoint's own policy limits it, and an allow list cannot be combined with these. Remove the list, or ask an administrator"
 		}

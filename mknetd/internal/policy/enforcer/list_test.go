@@ -25,7 +25,7 @@ func leaving(t *testing.T, f *fake) (passes []bool) {
 }
 
 // A packet leaves exactly if it leaves without the list, and with the list alone. If groups limit
-// egress, none does. No write on the way opens more.
+// egress, none does. No write on the way opens more. A list that only audits changes nothing.
 func TestListOnlyNarrows(t *testing.T) {
 	opened := 0
 	for seed := range uint64(500) {
@@ -79,6 +79,13 @@ func TestListOnlyNarrows(t *testing.T) {
 		err = errors.Join(err, e.SetPod("uid0", withList, nil), e.SetPolicies(s.set), e.Sweep())
 		if !slices.Equal(leaving(t, f), want) || (e.ListFault("uid0") != "") != limits || f.points[addr(0)].Table[1] != ingress || f.points[addr(0)].Flags&pointAudit != 0 {
 			t.Fatalf("seed %d: wrong verdicts or fault %q beside %q", seed, e.ListFault("uid0"), documents)
+		}
+		audited := slices.Clone(withList)
+		audited[len(cluster)].Audit = true
+		audited[len(cluster)].Reject = false
+		err = errors.Join(err, e.SetPod("uid0", audited, nil), e.Sweep())
+		if !slices.Equal(leaving(t, f), without) || (e.ListFault("uid0") != "") != limits {
+			t.Fatalf("seed %d: audit changes verdicts, or has the fault %q beside %q", seed, e.ListFault("uid0"), documents)
 		}
 		if err = errors.Join(err, e.SetPod("uid0", cluster, nil)); err != nil || !slices.Equal(leaving(t, f), without) {
 			t.Fatalf("seed %d: the list has left a trace: %v", seed, err)
