@@ -12,6 +12,7 @@ import (
 
 	"mknet/mknetd/internal/cli"
 	"mknet/mknetd/internal/cluster"
+	"mknet/mknetd/internal/cluster/controller"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/api"
@@ -22,7 +23,8 @@ import (
 // node is the daemon on a node of a Kubernetes cluster.
 type node struct {
 	*daemon
-	cluster *cluster.Node
+	cluster  *cluster.Node
+	policies *controller.Controller
 }
 
 // openNode opens the daemon with the node's pod range from Kubernetes.
@@ -61,10 +63,10 @@ func openNode(ctx context.Context, cfg config.Config, st *records.Store, log *sl
 	if n.daemon, err = open(ctx, cfg, r, st, log); err != nil {
 		return nil, err
 	}
-	n.cluster.Endpoints = n.daemon
-	if err := n.cluster.Enforce(n.Enforcer()); err != nil {
+	n.policies, err = n.cluster.Enforce(n.Enforcer(), n.daemon)
+	if err != nil {
 		log.Error("pods keep their rules, and no new one starts until the API server answers", "err", err)
-		n.AwaitPolicies(err, n.cluster.PoliciesListed)
+		n.AwaitPolicies(err, n.policies.PoliciesListed)
 	}
 	return n, nil
 }
@@ -87,7 +89,7 @@ func (n *node) Close() error {
 // Create waits until the pod's policies are active, and takes the mode from its
 // RuntimeClass.
 func (n *node) Create(ctx context.Context, req api.CreateRequest, ns *os.File, peer endpoint.Process) (endpoint.Endpoint, error) {
-	mode, err := n.cluster.Admit(ctx, req.Pod)
+	mode, err := n.policies.Admit(ctx, req.Pod)
 	if err != nil {
 		if ns != nil {
 			err = errors.Join(err, ns.Close())
@@ -104,7 +106,7 @@ func (n *node) Create(ctx context.Context, req api.CreateRequest, ns *os.File, p
 
 // Provision waits until the pod's policies are active. It always makes a child's endpoint.
 func (n *node) Provision(ctx context.Context, req api.ProvisionRequest, peer endpoint.Process) (api.BindReply, error) {
-	if _, err := n.cluster.Admit(ctx, req.Pod); err != nil {
+	if _, err := n.policies.Admit(ctx, req.Pod); err != nil {
 		return api.BindReply{}, err
 	}
 	reply, err := n.daemon.Provision(ctx, req, peer)

@@ -21,11 +21,14 @@ import (
 
 	"mknet/mknetd/internal/records"
 	"mknet/spec/policy"
+	"mknet/tests/lab/kube"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/sites"
 	"mknet/tests/lab/suite"
 )
+
+const allowKey = "mknet.internal/allow"
 
 // sandboxes is a dual-stack node with a resolver. Its internet serves all names on the ports 80 and 443.
 type sandboxes struct {
@@ -53,7 +56,7 @@ func startSandboxes(t *testing.T) sandboxes {
 }
 
 func (c sandboxes) add(t *testing.T, namespace, name string, keys node.Keys, annotations ...string) sandbox {
-	pod := annotated(&corev1.Pod{TypeMeta: kinds["pods"], ObjectMeta: metaOf("pod", namespace, name), Spec: corev1.PodSpec{NodeName: "here"}}, annotations...)
+	pod := kube.Annotated(&corev1.Pod{TypeMeta: kube.Kinds["pods"], ObjectMeta: kube.Meta("pod", namespace, name), Spec: corev1.PodSpec{NodeName: "here"}}, annotations...)
 	c.api.tell("ADDED", "pods", pod)
 	ns, config := netlab.New(t), map[string]any{"mode": "veth"}
 	maps.Copy(config, keys)
@@ -63,12 +66,12 @@ func (c sandboxes) add(t *testing.T, namespace, name string, keys node.Keys, ann
 }
 
 func (c sandboxes) annotate(b sandbox, annotations ...string) {
-	c.api.tell("MODIFIED", "pods", annotated(b.pod, annotations...))
+	c.api.tell("MODIFIED", "pods", kube.Annotated(b.pod, annotations...))
 }
 
 func (c sandboxes) attachGroup(namespace, spec string) {
-	c.api.tell("ADDED", "securitygroups", documentOf(policy.KindSecurityGroup, namespace, spec))
-	c.api.tell("ADDED", "attachments", documentOf(policy.KindAttachment, namespace, fmt.Sprintf("{securityGroupRefs: [{name: %s}], endpoints: [{namespace: %[1]s}]}", namespace)))
+	c.api.tell("ADDED", "securitygroups", kube.Document(policy.KindSecurityGroup, namespace, spec))
+	c.api.tell("ADDED", "attachments", kube.Document(policy.KindAttachment, namespace, fmt.Sprintf("{securityGroupRefs: [{name: %s}], endpoints: [{namespace: %[1]s}]}", namespace)))
 }
 
 func (b sandbox) connects(addr string) bool {
@@ -150,7 +153,7 @@ func TestAllowListOfAPod(t *testing.T) {
 	}
 
 	t.Log("running pods get names and a first list")
-	c.annotate(box, allowKey, "one.example", allowKey+".claim", "two.example plain.example:80 "+entries(200, "n%d.example"))
+	c.annotate(box, allowKey, "one.example", allowKey+".claim", "two.example plain.example:80 "+kube.Entries(200, "n%d.example"))
 	c.annotate(later, allowKey, "")
 	eventually(t, "both have changed", func() bool { return box.answered(t, "two.example") && blocksOldReleases(later) })
 	box.reachesOnly(t, "one.example", "two.example")
@@ -206,7 +209,7 @@ func TestEventOfDenialsIsKeptUpToDate(t *testing.T) {
 func TestAllowListGivesAnIsolatedPodNoDNS(t *testing.T) {
 	suite.Slow(t)
 	c := startSandboxes(t)
-	c.api.tell("ADDED", "networkpolicies", tenantPolicy("shop", "closed", "{policyTypes: [Egress]}"))
+	c.api.tell("ADDED", "networkpolicies", kube.NetworkPolicy("shop", "closed", "{policyTypes: [Egress]}"))
 	box := c.add(t, "shop", "box", nil, allowKey, "*")
 	eventually(t, "the pod is isolated", func() bool { return !box.connects(node.DNSServer) })
 	box.Run(t, "sh", "-ec", "ip route del table local local $0; sysctl -w net.ipv4.ip_nonlocal_bind=1", box.Addr())
@@ -233,8 +236,8 @@ func TestAllowListGivesAnIsolatedPodNoDNS(t *testing.T) {
 func TestAllowListGivesNoMoreDNS(t *testing.T) {
 	suite.Slow(t)
 	c := startSandboxes(t)
-	server := &corev1.Pod{TypeMeta: kinds["pods"], ObjectMeta: metaOf("pod", dnsNamespace, "dns"), Spec: corev1.PodSpec{NodeName: "there"}}
-	server.Labels, server.Status.PodIPs = map[string]string{dnsLabel: dnsApp}, []corev1.PodIP{{IP: "10.244.9.2"}}
+	server := &corev1.Pod{TypeMeta: kube.Kinds["pods"], ObjectMeta: kube.Meta("pod", "kube-system", "dns"), Spec: corev1.PodSpec{NodeName: "there"}}
+	server.Labels, server.Status.PodIPs = map[string]string{"k8s-app": "kube-dns"}, []corev1.PodIP{{IP: "10.244.9.2"}}
 	c.api.tell("ADDED", "pods", server)
 	names := []string{"one.example", "db.shop.svc.Cluster.Local", "1.0.96.10.in-addr.arpa"}
 	cases := []struct {
@@ -247,7 +250,7 @@ func TestAllowListGivesNoMoreDNS(t *testing.T) {
 	}
 	c.Stop(t) // after a start, an ADD waits for all objects
 	for _, k := range cases {
-		c.api.tell("ADDED", "networkpolicies", tenantPolicy(k.name, k.name, "{policyTypes: [Egress], egress: [{to: ["+k.peers+"]}]}"))
+		c.api.tell("ADDED", "networkpolicies", kube.NetworkPolicy(k.name, k.name, "{policyTypes: [Egress], egress: [{to: ["+k.peers+"]}]}"))
 	}
 	c.Start(t)
 	for _, k := range cases {
@@ -341,14 +344,14 @@ func (c sandboxes) generate(t *testing.T, r *rand.Rand, name, list string) (pair
 	sometimes(5, func(spec string) { c.Confine(t, name+"-plain", spec); c.Confine(t, name+"-listed", spec) }, groups...)
 	sometimes(3, func(spec string) { c.attachGroup(name, spec) }, groups...)
 	sometimes(2, func(rule string) {
-		c.api.tell("ADDED", "networkacls", documentOf(policy.KindNetworkACL, name, "{egress: [{priority: 1, "+rule+"}]}"))
-		c.api.tell("ADDED", "attachments", documentOf(policy.KindAttachment, name+"-acl", fmt.Sprintf("{networkACLRef: {name: %s}, subnets: [%s/32, %s/32]}", name, pair[0].Addr(), pair[1].Addr())))
+		c.api.tell("ADDED", "networkacls", kube.Document(policy.KindNetworkACL, name, "{egress: [{priority: 1, "+rule+"}]}"))
+		c.api.tell("ADDED", "attachments", kube.Document(policy.KindAttachment, name+"-acl", fmt.Sprintf("{networkACLRef: {name: %s}, subnets: [%s/32, %s/32]}", name, pair[0].Addr(), pair[1].Addr())))
 	}, "action: allow, domain: one.example", "action: allow, cidr: 0.0.0.0/0", "action: deny, domain: far.example}, {priority: 2, action: allow", "action: allow, cidr: 203.0.113.0/24")
 	sometimes(3, func(rule string) {
-		c.api.tell("ADDED", "networkpolicies", tenantPolicy(name, name, "{policyTypes: [Egress], egress: ["+rule+"]}"))
+		c.api.tell("ADDED", "networkpolicies", kube.NetworkPolicy(name, name, "{policyTypes: [Egress], egress: ["+rule+"]}"))
 	}, "", "{ports: [{port: 53}, {port: 443}]}", "{to: [{ipBlock: {cidr: 0.0.0.0/0, except: [203.0.113.2/32]}}]}")
 	sometimes(2, func(rules string) {
-		c.api.tell("ADDED", "clusternetworkpolicies", adminPolicy(name, "subject: {namespaces: {matchLabels: {kubernetes.io/metadata.name: "+name+"}}}, egress: ["+rules+"]"))
+		c.api.tell("ADDED", "clusternetworkpolicies", kube.AdminPolicy(name, "subject: {namespaces: {matchLabels: {kubernetes.io/metadata.name: "+name+"}}}, egress: ["+rules+"]"))
 	}, "{action: Accept, to: [{networks: [0.0.0.0/0, '::/0']}]}", "{action: Deny, to: [{networks: ['::/0']}]}",
 		"{action: Accept, to: [{domainNames: [far.example]}]}, {action: Deny, to: [{networks: [203.0.113.0/24]}]}")
 	return pair

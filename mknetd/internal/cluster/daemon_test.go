@@ -20,6 +20,7 @@ import (
 
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
+	"mknet/tests/lab/kube"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/suite"
@@ -111,14 +112,14 @@ func TestPodAndChildReachAnotherNode(t *testing.T) {
 		TypeMeta:   metav1.TypeMeta{APIVersion: "networking.k8s.io/v1", Kind: "NetworkPolicy"},
 		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web", UID: "policy", ResourceVersion: "5"},
 	}
-	read("{ingress: [{from: [{podSelector: {matchLabels: {app: client}}}]}]}", &np.Spec)
+	kube.Read("{ingress: [{from: [{podSelector: {matchLabels: {app: client}}}]}]}", &np.Spec)
 	s.tell("ADDED", "networkpolicies", np)
 	// The same for the child, by mknet's own kinds.
-	s.tell("ADDED", "securitygroups", documentOf(policy.KindSecurityGroup, "kernel", "{ingress: [{from: [{securityGroupRef: {name: client}}]}]}"))
+	s.tell("ADDED", "securitygroups", kube.Document(policy.KindSecurityGroup, "kernel", "{ingress: [{from: [{securityGroupRef: {name: client}}]}]}"))
 	for _, name := range []string{"client", "kernel"} {
-		s.tell("ADDED", "attachments", documentOf(policy.KindAttachment, name, "{securityGroupRefs: [{name: "+name+"}], endpoints: [{namespace: shop, name: "+name+"}]}"))
+		s.tell("ADDED", "attachments", kube.Document(policy.KindAttachment, name, "{securityGroupRefs: [{name: "+name+"}], endpoints: [{namespace: shop, name: "+name+"}]}"))
 	}
-	s.tell("ADDED", "securitygroups", documentOf(policy.KindSecurityGroup, "client", "{}"))
+	s.tell("ADDED", "securitygroups", kube.Document(policy.KindSecurityGroup, "client", "{}"))
 	enforced := func(when string) {
 		t.Log(when)
 		for _, to := range slices.Concat(pod.Addresses(), kernel.Addresses()) {

@@ -3,15 +3,14 @@
 // configuration has `kubernetes`, or if mknetd runs as a pod. Read it in this order:
 //
 //	node.go      the steps from the pod range to a Ready node
-//	api.go       watches objects of the API server
-//	pods.go      an ADD waits for its pod's policies
-//	policy*.go   turns policies into rules, and stores them for a restart
-//	allow.go     reads a pod's allow list; denials.go makes Events of its denials
 //	peers.go     describes the other nodes
 //	reach.go     keeps the routes to them: routes*.go, or tunnel*.go with guard*.go
 //	encrypt*.go  puts the tunnel into WireGuard
 //	install.go   installs mk-cni and, with list.go, the CNI list
 //	probe.go     tries the routes with packets, for doctor
+//
+// The packages below it enforce the policies: controller passes the objects of kubeapi to compiler,
+// and events reports to tenants.
 //
 // If the API server does not answer, packets still flow and mknetd can restart. Only
 // new pods of Kubernetes wait.

@@ -111,7 +111,7 @@ func (n *Node) publishKey(ctx context.Context, self machine, key string) error {
 	}
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"annotations": annotations}})
 	if err == nil { // the status of a Node includes its annotations, so mknetd needs no further right
-		err = n.clients.core.Patch(types.StrategicMergePatchType).Resource("nodes").Name(n.cfg.Node).SubResource("status").Body(patch).Timeout(askWait).Do(ctx).Error()
+		err = n.client.Core.Patch(types.StrategicMergePatchType).Resource("nodes").Name(n.cfg.Node).SubResource("status").Body(patch).Timeout(askWait).Do(ctx).Error()
 	}
 	if err != nil {
 		return fmt.Errorf("annotation %s of node %s: %w", keyAnnotation, n.cfg.Node, err)

@@ -25,7 +25,6 @@ const (
 	pluginDir    = "/opt/cni/bin"
 	listDir      = "/etc/cni/net.d"
 	listFile     = "10-mknet.conflist"
-	networkName  = "mknet" // in the list
 )
 
 // announce installs the plugins and the CNI list. Then the node becomes Ready.
@@ -60,7 +59,7 @@ func (n *Node) announce(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	err = n.clients.core.Patch(types.StrategicMergePatchType).Resource("nodes").Name(n.cfg.Node).SubResource("status").Body(patch).Do(ctx).Error()
+	err = n.client.Core.Patch(types.StrategicMergePatchType).Resource("nodes").Name(n.cfg.Node).SubResource("status").Body(patch).Do(ctx).Error()
 	if err != nil {
 		return fmt.Errorf("condition NetworkUnavailable of node %s: %w", n.cfg.Node, err)
 	}

@@ -15,11 +15,11 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/types"
-	"sigs.k8s.io/network-policy-api/apis/v1beta1"
 
+	"mknet/internal/wakeup"
+	"mknet/mknetd/internal/cluster/controller"
+	"mknet/mknetd/internal/cluster/kubeapi"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/spec/endpoint"
@@ -79,31 +79,23 @@ func (c Config) routesIPv6() bool { return c.IPv6 || c.HasIPv6 }
 
 // Node is this host in the cluster.
 type Node struct {
-	Endpoints Endpoints // set it before Enforce
+	cfg    Config
+	log    *slog.Logger
+	dir    *privdir.Dir
+	client *kubeapi.Client
+	memory memory // after Start only keep uses it
 
-	cfg     Config
-	log     *slog.Logger
-	dir     *privdir.Dir
-	clients clients
-	memory  memory // after Start only keep uses it
-	pods    pods
+	published topology     // after Open only keep uses it
+	wireGuard wireGuard    // only keep uses it
+	mtuBytes  atomic.Int64 // of packets to pods of other nodes; 0: not known yet
 
-	published  topology     // after Open only keep uses it
-	wireGuard  wireGuard    // only keep uses it
-	mtuBytes   atomic.Int64 // of packets to pods of other nodes; 0: not known yet
-	podsListed atomic.Bool
-
-	policyMu  sync.Mutex      // protects policies and listFiles
-	policies  *Policies       // nil without Enforce
-	listFiles map[string]bool // files of rule lists on the disk
-	intake    *intake
-	documents chan struct{} // wakes enforceDocuments
+	policies *controller.Controller // from Enforce
 
 	mu      sync.Mutex // protects the fields below
 	trouble error      // why keep has not connected the node
 	self    machine
 	peers   map[types.UID]machine // all nodes, with this one
-	changed chan struct{}         // wakes keep
+	changed wakeup.Signal         // wakes keep
 
 	peerStates map[string]int // protected by mu; replaced, never changed
 
@@ -117,8 +109,7 @@ func Open(cfg Config, dir *privdir.Dir, log *slog.Logger) (*Node, error) {
 		return nil, err
 	}
 	n := &Node{
-		cfg: cfg, dir: dir, log: log, peers: map[types.UID]machine{}, changed: make(chan struct{}, 1), documents: make(chan struct{}, 1),
-		intake: newIntake(), trouble: errNotListed, pods: pods{known: map[types.UID]knownPod{}, changed: make(chan struct{})},
+		cfg: cfg, dir: dir, log: log, peers: map[types.UID]machine{}, changed: wakeup.NewSignal(), trouble: errNotListed,
 	}
 	text, err := dir.Read(memoryFile, maxMemory)
 	if err == nil {
@@ -133,7 +124,7 @@ func Open(cfg Config, dir *privdir.Dir, log *slog.Logger) (*Node, error) {
 	if text, err := dir.Read(topologyFile, maxMemory); err == nil && json.Unmarshal(text, &n.published) == nil {
 		n.mtuBytes.Store(int64(n.published.MTUBytes)) // for an ADD that comes before keep
 	}
-	n.clients, err = connect(cfg.Kubeconfig)
+	n.client, err = kubeapi.Connect(cfg.Kubeconfig, log)
 	return n, err
 }
 
@@ -181,7 +172,7 @@ func (n *Node) WaitForRange(ctx context.Context) error {
 // ask reads this node from the API server.
 func (n *Node) ask(ctx context.Context) (machine, error) {
 	var node corev1.Node
-	err := n.clients.core.Get().Resource("nodes").Name(n.cfg.Node).Do(ctx).Into(&node)
+	err := n.client.Core.Get().Resource("nodes").Name(n.cfg.Node).Do(ctx).Into(&node)
 	return machineOf(&node), err
 }
 
@@ -212,47 +203,31 @@ func holds(range6, range4 netip.Prefix) bool {
 	return range6.IsValid() && 128-range6.Bits() >= 32-range4.Bits()
 }
 
+// Enforce activates the stored policies, see controller.Open. Call it before Start.
+func (n *Node) Enforce(to controller.Enforcer, endpoints controller.Endpoints) (*controller.Controller, error) {
+	var err error
+	n.policies, err = controller.Open(controller.Config{
+		Node: n.cfg.Node, ChildClasses: n.cfg.ChildClasses, Client: n.client, Dir: n.dir,
+		Enforcer: to, Endpoints: endpoints, Documents: n.cfg.Documents,
+	}, n.log)
+	return n.policies, err
+}
+
 // Start watches the cluster. The node becomes Ready when it has routes to the others.
 func (n *Node) Start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	n.cancel = cancel
-	core, all := n.clients.core, fields.Everything()
-	nodes := n.follow(ctx, core, "nodes", &corev1.Node{}, all, n.setNode, n.removeNode)
-	first := []<-chan struct{}{nodes}
-	if n.policies != nil {
-		var documents []<-chan struct{}
-		for _, resource := range []string{"networkacls", "securitygroups", "attachments"} {
-			documents = append(documents, n.followIfInstalled(ctx, n.clients.documents, resource, &unstructured.Unstructured{}, n.setDocument, n.removeDocument))
-		}
-		first = append(first,
-			n.follow(ctx, core, "namespaces", &corev1.Namespace{}, all, n.police, n.unpolice),
-			n.followTenants(ctx),
-			n.followIfInstalled(ctx, n.clients.policy, "clusternetworkpolicies", &v1beta1.ClusterNetworkPolicy{}, n.police, n.unpolice),
-			n.enforceDocuments(ctx, documents))
-	}
+	nodes := n.client.Follow(ctx, kubeapi.Watch{
+		Group: n.client.Core, Resource: "nodes", Kind: &corev1.Node{},
+		Set: n.setNode, Remove: n.removeNode,
+	})
+	n.work.Go(func() { n.policies.Run(ctx, nodes) })
 	n.work.Go(func() { n.keep(ctx, nodes) })
 	n.work.Go(func() { // `nft flush ruleset` deletes the tunnel's guard
 		datapath.FollowRules(ctx, n.log, n.look)
 	})
 	n.work.Go(func() { // systemd-networkd deletes our routes when it starts
 		links.New().Watch(ctx, n.look, func(endpoint.Generation) {}, func(err error) { n.log.Warn("subscribe again", "err", err) })
-	})
-	n.work.Go(func() {
-		// List this node's pods last: an ADD may go on as soon as its pod is known, and
-		// then needs all policies.
-		pods := func(which string, all []<-chan struct{}) <-chan struct{} {
-			if !wait(ctx, all...) {
-				return nil
-			}
-			return n.follow(ctx, core, "pods", &corev1.Pod{}, fields.ParseSelectorOrDie(which), n.setPod, n.removePod)
-		}
-		if n.policies != nil {
-			first = append(first, pods("spec.nodeName!=,spec.nodeName!="+n.cfg.Node, first))
-		}
-		n.podsListed.Store(wait(ctx, pods("spec.nodeName="+n.cfg.Node, first)))
-		if n.podsListed.Load() && n.policies != nil {
-			n.rememberPolicies(ctx)
-		}
 	})
 }
 
@@ -262,66 +237,11 @@ func (n *Node) Close() {
 		n.cancel()
 	}
 	n.work.Wait()
-}
-
-func (n *Node) police(o metav1.Object) {
-	n.changePolicies(func() { n.policies.Set(o) })
-}
-
-func (n *Node) unpolice(uid types.UID) {
-	n.changePolicies(func() { n.policies.Remove(uid) })
-}
-
-// changePolicies makes one change and saves the result for a restart.
-func (n *Node) changePolicies(change func()) {
-	if n.policies != nil {
-		n.policyMu.Lock()
-		defer n.policyMu.Unlock()
-		change()
-		n.savePodsLocked()
-		n.wakeIfBehindLocked()
-	}
-}
-
-func (n *Node) wakeIfBehindLocked() {
-	if len(n.policies.behind()) > 0 {
-		wake(n.intake.toEnforce)
-	}
-}
-
-func (n *Node) setDocument(o metav1.Object) {
-	n.police(o)
-	wake(n.documents)
-}
-
-func (n *Node) removeDocument(uid types.UID) {
-	n.unpolice(uid)
-	wake(n.documents)
-}
-
-func (n *Node) setPod(o metav1.Object) {
-	pod := o.(*corev1.Pod)
-	local := pod.Spec.NodeName == n.cfg.Node
-	n.changePolicies(func() {
-		n.policies.together(func() {
-			if local && n.policies.members[pod.UID] == nil { // it must not start before policies that wait for their turn
-				n.policies.setTenant(pod.Namespace, n.intake.take(pod.Namespace))
-			}
-			n.policies.set(pod)
-		})
-	})
-	if local {
-		n.pods.set(pod)
-	}
-}
-
-func (n *Node) removePod(uid types.UID) {
-	n.pods.remove(uid)
-	n.unpolice(uid)
+	n.client.Wait()
 }
 
 func (n *Node) setNode(o metav1.Object) {
-	n.police(o)
+	n.policies.Set(o)
 	p := machineOf(o.(*corev1.Node))
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -332,7 +252,7 @@ func (n *Node) setNode(o metav1.Object) {
 }
 
 func (n *Node) removeNode(uid types.UID) {
-	n.unpolice(uid)
+	n.policies.Remove(uid)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.setPeer(uid, machine{})
@@ -352,12 +272,4 @@ func (n *Node) setPeer(uid types.UID, p machine) {
 }
 
 // look makes keep compare nodes and routes now.
-func (n *Node) look() { wake(n.changed) }
-
-// wake sends a value, unless one is waiting already.
-func wake(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
+func (n *Node) look() { n.changed.Send() }

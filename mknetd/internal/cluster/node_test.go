@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -17,10 +16,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 	"mknet/spec/privdir"
+	"mknet/tests/lab/kube"
 	"mknet/tests/lab/netlab"
 )
 
@@ -57,7 +56,7 @@ func TestNodeJoinsTheCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	ranges, restart := make(chan []netip.Prefix, 8), make(chan bool, 8)
-	k := newKernel()
+	k := kube.NewEnforcer()
 	cfg := Config{
 		Kubeconfig: s.kubeconfig(t), Node: "here", ChildClasses: []string{"child"},
 		Reach:   func(_ context.Context, r []netip.Prefix) error { ranges <- r; return nil },
@@ -81,7 +80,7 @@ func TestNodeJoinsTheCluster(t *testing.T) {
 	s.tell("ADDED", "networkpolicies", &networkingv1.NetworkPolicy{
 		TypeMeta: metav1.TypeMeta{APIVersion: "networking.k8s.io/v1", Kind: "NetworkPolicy"}, ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "closed", UID: "closed", ResourceVersion: "2"},
 	})
-	if err := n.Enforce(k); err != nil {
+	if _, err := n.Enforce(k, noEndpoints{}); err != nil {
 		t.Fatal(err)
 	}
 	n.Start()
@@ -102,7 +101,7 @@ func TestNodeJoinsTheCluster(t *testing.T) {
 	t.Run("an ADD waits for its pod and the policies", func(t *testing.T) {
 		admitted := make(chan endpoint.Mode)
 		go func() {
-			mode, err := n.Admit(t.Context(), endpoint.Pod{Namespace: "shop", Name: "web", UID: "uid-of-kubelet"})
+			mode, err := n.policies.Admit(t.Context(), endpoint.Pod{Namespace: "shop", Name: "web", UID: "uid-of-kubelet"})
 			if err != nil {
 				t.Error(err)
 			}
@@ -116,14 +115,15 @@ func TestNodeJoinsTheCluster(t *testing.T) {
 		if mode := <-admitted; mode != endpoint.Multikernel {
 			t.Errorf("mode %q", mode)
 		}
-		if rules := k.pods["shop/web/uid-of-kubelet"].rules; len(rules) != 1 || rules[0].Default != policy.Deny {
+		if rules := k.Pods["shop/web/uid-of-kubelet"].Rules; len(rules) != 1 || rules[0].Default != policy.Deny {
 			t.Errorf("rules %v", rules)
 		}
 		s.tell("DELETED", "pods", pod)
 		eventually(t, "the pod is forgotten", func() bool {
-			n.pods.mu.Lock()
-			defer n.pods.mu.Unlock()
-			return len(n.pods.known) == 0
+			ended, cancel := context.WithCancel(t.Context())
+			cancel()
+			_, err := n.policies.Admit(ended, endpoint.Pod{Namespace: "shop", Name: "web", UID: "uid-of-kubelet"})
+			return err != nil
 		})
 	})
 
@@ -146,16 +146,6 @@ func TestNodeJoinsTheCluster(t *testing.T) {
 	if own, _ := n.Remembered(); err != nil || own != moved.Range {
 		t.Errorf("without an API server: range %s, %v", own, err)
 	}
-}
-
-func TestUnknownPodIsRefusedForNow(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n := &Node{pods: pods{changed: make(chan struct{})}}
-		_, err := n.Admit(t.Context(), endpoint.Pod{Namespace: "shop", Name: "web", UID: "x"})
-		if api.CodeOf(err) != api.Unavailable || !strings.Contains(err.Error(), "shop/web") {
-			t.Errorf("got %v", err)
-		}
-	})
 }
 
 func TestNodesThatCannotWork(t *testing.T) {

@@ -21,6 +21,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"mknet/spec/endpoint"
+	"mknet/tests/lab/kube"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/process"
@@ -218,7 +219,7 @@ type rackPod struct {
 func (b *blade) pod(name string) rackPod {
 	b.t.Helper()
 	b.tell("ADDED", "pods", &corev1.Pod{
-		TypeMeta: kinds["pods"], ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, UID: types.UID(name), ResourceVersion: "3"}, Spec: corev1.PodSpec{NodeName: b.Name},
+		TypeMeta: kube.Kinds["pods"], ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, UID: types.UID(name), ResourceVersion: "3"}, Spec: corev1.PodSpec{NodeName: b.Name},
 	})
 	ns := netlab.New(b.t)
 	args := "IgnoreUnknown=1;K8S_POD_NAMESPACE=shop;K8S_POD_NAME=" + name + ";K8S_POD_UID=" + name

@@ -36,7 +36,7 @@ var errNotListed = errors.New("the API server has not listed all nodes, pods and
 func (n *Node) Joined() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.trouble == nil && !n.podsListed.Load() {
+	if n.trouble == nil && !n.policies.PodsListed() {
 		return errNotListed
 	}
 	return n.trouble

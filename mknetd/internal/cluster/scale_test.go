@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"mknet/spec/policy"
+	"mknet/tests/lab/kube"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 )
@@ -38,26 +39,26 @@ func measureCluster(b *testing.B, nodes int) {
 		put("nodes", nodeObject(fmt.Sprint("node-", i), machine{peer: peer{netip.AddrFrom4([4]byte{172, 20, at[1], at[2]}), netip.PrefixFrom(netip.AddrFrom4(at), 24)}}))
 	}
 	for i := range namespaces {
-		ns := namespaceOf(fmt.Sprint("team-", i), fmt.Sprint(i%10))
-		ns.TypeMeta, ns.ResourceVersion = kinds["namespaces"], "2"
+		ns := kube.Namespace(fmt.Sprint("team-", i), fmt.Sprint(i%10))
+		ns.TypeMeta, ns.ResourceVersion = kube.Kinds["namespaces"], "2"
 		put("namespaces", ns)
 	}
 	for i := range policies {
-		np := &networkingv1.NetworkPolicy{TypeMeta: kinds["networkpolicies"]}
+		np := &networkingv1.NetworkPolicy{TypeMeta: kube.Kinds["networkpolicies"]}
 		np.Name, np.Namespace, np.UID, np.ResourceVersion = fmt.Sprint("policy-", i), fmt.Sprint("team-", i%namespaces), types.UID(fmt.Sprint("policy-", i)), "2"
-		read(fmt.Sprintf(`{podSelector: {matchLabels: {app: web-%d}}, ingress: [{from: [{podSelector: {matchLabels: {app: web-%d}}}, {namespaceSelector: {matchLabels: {team: "%d"}}}], ports: [{port: 80}]}]}`, i%7, i%5, i%10), &np.Spec)
+		kube.Read(fmt.Sprintf(`{podSelector: {matchLabels: {app: web-%d}}, ingress: [{from: [{podSelector: {matchLabels: {app: web-%d}}}, {namespaceSelector: {matchLabels: {team: "%d"}}}], ports: [{port: 80}]}]}`, i%7, i%5, i%10), &np.Spec)
 		put("networkpolicies", np)
 	}
 	for i := range 100 {
-		put("securitygroups", documentOf(policy.KindSecurityGroup, fmt.Sprint("group-", i), fmt.Sprintf("{ingress: [{from: [{securityGroupRef: {name: group-%d}}]}]}", (i+1)%100)))
-		put("attachments", documentOf(policy.KindAttachment, fmt.Sprint("group-", i), fmt.Sprintf("{securityGroupRefs: [{name: group-%d}], endpoints: [{namespace: team-%d, name: '*-7'}]}", i, i)))
+		put("securitygroups", kube.Document(policy.KindSecurityGroup, fmt.Sprint("group-", i), fmt.Sprintf("{ingress: [{from: [{securityGroupRef: {name: group-%d}}]}]}", (i+1)%100)))
+		put("attachments", kube.Document(policy.KindAttachment, fmt.Sprint("group-", i), fmt.Sprintf("{securityGroupRefs: [{name: group-%d}], endpoints: [{namespace: team-%d, name: '*-7'}]}", i, i)))
 	}
 	pod := func(i int, app string) *corev1.Pod {
 		at := "here"
 		if i >= own {
 			at = fmt.Sprint("node-", i/own)
 		}
-		o := &corev1.Pod{TypeMeta: kinds["pods"], Spec: corev1.PodSpec{NodeName: at}}
+		o := &corev1.Pod{TypeMeta: kube.Kinds["pods"], Spec: corev1.PodSpec{NodeName: at}}
 		o.Name, o.Namespace, o.ResourceVersion = fmt.Sprintf("pod-%d-%d", i, i%10), fmt.Sprint("team-", i%namespaces), "3"
 		o.UID, o.Labels = types.UID(o.Name), map[string]string{"app": app}
 		o.Spec.Containers = []corev1.Container{{Args: []string{strings.Repeat("x", 6000)}}} // as large as pods are
@@ -103,7 +104,7 @@ func measureCluster(b *testing.B, nodes int) {
 	}
 	b.ReportMetric(float64((quiet()-start).Microseconds())/changes, "us/pod-change")
 	before := used()
-	s.tell("MODIFIED", "attachments", documentOf(policy.KindAttachment, "group-1", "{securityGroupRefs: [{name: group-1}], endpoints: [{name: '*-3'}]}"))
+	s.tell("MODIFIED", "attachments", kube.Document(policy.KindAttachment, "group-1", "{securityGroupRefs: [{name: group-1}], endpoints: [{name: '*-3'}]}"))
 	b.ReportMetric(float64((quiet() - before).Milliseconds()), "ms/attachment")
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.DaemonPID()))
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 
-	"mknet/spec/policy"
+	"mknet/tests/lab/kube"
 )
 
 // server is an API server with the calls that mknetd needs.
@@ -29,14 +29,6 @@ type server struct {
 	events   []string // bodies of the created Events
 	// plainLists refuses to list NetworkPolicies by a watch, as Kubernetes 1.30 does.
 	plainLists bool
-}
-
-var kinds = map[string]metav1.TypeMeta{
-	"nodes": {APIVersion: "v1", Kind: "Node"}, "pods": {APIVersion: "v1", Kind: "Pod"}, "namespaces": {APIVersion: "v1", Kind: "Namespace"},
-	"networkpolicies":        {APIVersion: "networking.k8s.io/v1", Kind: "NetworkPolicy"},
-	"clusternetworkpolicies": {APIVersion: "policy.networking.k8s.io/v1alpha2", Kind: "ClusterNetworkPolicy"},
-	"networkacls":            {APIVersion: policy.APIVersion, Kind: "NetworkACL"},
-	"securitygroups":         {APIVersion: policy.APIVersion, Kind: "SecurityGroup"}, "attachments": {APIVersion: policy.APIVersion, Kind: "Attachment"},
 }
 
 type event struct {
@@ -58,7 +50,7 @@ func (w watched) selects(o metav1.Object) bool {
 
 func serve(t testing.TB) *server {
 	s := &server{objects: map[string]map[string]metav1.Object{}, watchers: map[chan event]watched{}, patches: make(chan string, 8)}
-	for resource := range kinds {
+	for resource := range kube.Kinds {
 		s.objects[resource] = map[string]metav1.Object{}
 	}
 	delete(s.objects, "networkacls") // a kind that is not installed
@@ -114,7 +106,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			}
 		}
 		end := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{ResourceVersion: "1", Annotations: map[string]string{metav1.InitialEventsAnnotationKey: "true"}}}
-		end.TypeMeta = kinds[path[0]]
+		end.TypeMeta = kube.Kinds[path[0]]
 		events <- event{"BOOKMARK", end}
 		s.watchers[events] = which
 		s.mu.Unlock()

@@ -7,6 +7,7 @@ import (
 
 	"mknet/mknetd/internal/records"
 	"mknet/spec/privdir"
+	"mknet/tests/lab/kube"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/slow/compat/sample"
 )
@@ -20,15 +21,16 @@ func TestListsOfTheRelease(t *testing.T) {
 	defer dir.Close()
 	n, err := Open(Config{Kubeconfig: serve(t).kubeconfig(t), Node: "here"}, dir, logger(t))
 	netlab.Must(t, err)
-	k := newKernel()
-	netlab.Must(t, n.Enforce(k))
+	k := kube.NewEnforcer()
+	_, err = n.Enforce(k, noEndpoints{})
+	netlab.Must(t, err)
 	all, err := records.Peek(state)
 	if err != nil || len(all) != 2 {
 		t.Fatalf("got %d records and %v, want two", len(all), err)
 	}
 	for _, ep := range all {
 		listed := ep.Pod.Name == "box"
-		rules := k.pods[ep.Pod.UID].rules
+		rules := k.Pods[ep.Pod.UID].Rules
 		if slices.Contains(ep.Needs, records.FeatureAllowList) != listed || (len(rules) > 0) != listed {
 			t.Errorf("%s needs %q and has the rules %+v", ep.Pod.Name, ep.Needs, rules)
 		}

@@ -1,22 +1,31 @@
 package cluster
 
 import (
-	"errors"
-	"fmt"
-	"maps"
 	"net/netip"
-	"slices"
 	"strings"
 	"testing"
 
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"mknet/mknetd/internal/cluster/controller"
+	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 	"mknet/spec/privdir"
+	"mknet/tests/lab/kube"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/slow/compat/sample"
 )
+
+const (
+	podsFile      = "pods"
+	addressesFile = "addresses"
+)
+
+type noEndpoints struct{ controller.Endpoints }
+
+func (noEndpoints) Listed() []endpoint.Endpoint { return nil }
+func (noEndpoints) FollowLists(bool) error      { return nil }
 
 // The files are from the release's TestPodAndChildReachAnotherNode. They are in gob, which
 // silently skips a field that was renamed.
@@ -33,14 +42,14 @@ func TestFilesOfTheRelease(t *testing.T) {
 	if own, others := n.Remembered(); own != here.Range || len(others) != 1 || others[0] != there.Range {
 		t.Errorf("ranges %s and %s", own, others)
 	}
-	k := newKernel()
-	if err := n.Enforce(k); err != nil {
+	k := kube.NewEnforcer()
+	if _, err := n.Enforce(k, noEndpoints{}); err != nil {
 		t.Fatal(err)
 	}
-	client := strings.Join(n.policies.addresses[netip.MustParseAddr(podThere)].groups, " ")
-	rules := k.pods["web"].rules
+	client := strings.Join(k.Groups[netip.MustParseAddr(podThere)], " ")
+	rules := k.Pods["web"].Rules
 	if len(rules) != 1 || rules[0].Direction != policy.Ingress || rules[0].Default != policy.Deny || len(rules[0].List) != 1 || !strings.Contains(client, rules[0].List[0].Groups[0]) {
-		t.Errorf("got %+v, want ingress from the groups %s only", k.pods, client)
+		t.Errorf("got %+v, want ingress from the groups %s only", k.Pods, client)
 	}
 }
 
@@ -86,41 +95,4 @@ func TestUnreadableStoredPolicies(t *testing.T) {
 		t.Error("health does not say that mknetd waits for the policies")
 	}
 	flows.Stop()
-}
-
-// A release without IPv6 reads these files after a rollback. It panics at an IPv6 address.
-func TestStoredPoliciesKeepIPv6Apart(t *testing.T) {
-	dir, err := privdir.Open(t.TempDir()+"/kubernetes", true)
-	netlab.Must(t, err)
-	defer dir.Close()
-	n := &Node{cfg: Config{Node: "here"}, dir: dir, log: logger(t)}
-	netlab.Must(t, n.Enforce(newKernel()))
-	np := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "a", UID: "a"}}
-	read("{ingress: [{}, {from: [{podSelector: {}}, {ipBlock: {cidr: 'fd00::/8', except: ['fd00::/64']}}]}]}", &np.Spec)
-	remote := tablePods["db"].DeepCopy()
-	remote.Spec.NodeName = "there"
-	for _, o := range []metav1.Object{np, remote, tablePods["web"]} {
-		settle(n.policies).Set(o)
-	}
-	save(n, podsFile, n.policies.pods())
-	save(n, addressesFile, n.policies.others()...)
-
-	var old struct {
-		Rules map[string][]struct {
-			List []struct {
-				CIDRs  []netip.Prefix
-				Ranges []policy.AddressRange
-			}
-		}
-	}
-	var addresses savedAddresses
-	netlab.Must(t, errors.Join(n.read(podsFile, &old), n.read(addressesFile, &addresses)))
-	if got := fmt.Sprint(old.Rules["web"], slices.Collect(maps.Values(addresses))); got != "[{[{[0.0.0.0/0] []} {[] []}]}] [[10.0.0.2]]" {
-		t.Errorf("such a release reads %s", got)
-	}
-	k := newKernel()
-	netlab.Must(t, n.Enforce(k))
-	if six := addressOf(remote, packet{ipv6: true}); len(k.groups[six]) != 1 || len(k.pods["web"].rules[0].List[1].Ranges6) != 1 {
-		t.Errorf("IPv6 is lost after a restart: %+v", k)
-	}
 }

@@ -10,7 +10,7 @@ import (
 	"mknet/mknetd/internal/kernel/datapath/table"
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/mknetd/internal/kernel/quote"
-	"mknet/mknetd/internal/policy/enforcer"
+	"mknet/mknetd/internal/policy/kubepod"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
@@ -82,7 +82,7 @@ func (w *way) program(ev datapath.TraceEvent) {
 			} else {
 				said += " (no rule matches" + within(documents) + ")"
 			}
-			if slices.Contains(documents, enforcer.ListKey) && ev.Point == policy.Egress {
+			if slices.Contains(documents, kubepod.ListKey) && ev.Point == policy.Egress {
 				p.look = "kubectl describe pod, for its allow list and Events"
 			} else if own {
 				p.look = "mknetd policy show " + ev.Endpoint.String()

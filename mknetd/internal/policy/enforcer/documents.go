@@ -3,6 +3,7 @@ package enforcer
 import (
 	"net/netip"
 
+	"mknet/mknetd/internal/policy/kubepod"
 	"mknet/spec/policy"
 )
 
@@ -26,7 +27,7 @@ func (e *Enforcer) Documents(a netip.Addr, tier policy.Tier) (keys []policy.Key)
 			keys = append(keys, policy.OwnKey)
 		}
 		if ep.hasList() {
-			keys = append(keys, ListKey)
+			keys = append(keys, kubepod.ListKey)
 		}
 	}
 	return keys

@@ -20,6 +20,7 @@ import (
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/datapath/classifier"
+	"mknet/mknetd/internal/policy/kubepod"
 	"mknet/spec/policy"
 )
 
@@ -123,7 +124,7 @@ func New(pools policy.Pools) *Enforcer {
 func (e *Enforcer) Open(k Kernel, kept ...uint64) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.kernel, e.emptyList = k, &table{rules: ListRules(), domains: true}
+	e.kernel, e.emptyList = k, &table{rules: kubepod.ListRules(), domains: true}
 	e.points, e.identities, e.kept = map[netip.Addr]point{}, map[netip.Addr]uint32{}, map[netip.Addr]bool{}
 	e.classes, e.members, e.inserted = map[uint32][]string{}, map[uint32]int{}, map[uint32]*inserted{}
 	e.unused, e.retired, e.lagging = map[uint32]bool{}, nil, map[*table][]uint32{}

@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"mknet/mknetd/internal/kernel/datapath/classifier"
+	"mknet/mknetd/internal/policy/kubepod"
 	"mknet/spec/policy"
 )
 
@@ -126,7 +127,7 @@ func (t *table) flags(tier int) (flags uint32) {
 	if t.listing {
 		flags |= pointOnlyListed
 	}
-	if t.rules.Policy == ListKey {
+	if t.rules.Policy == kubepod.ListKey {
 		flags |= pointPodList
 	}
 	if t.tls {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"mknet/mknetd/internal/policy/kubepod"
 	"mknet/spec/policy"
 )
 
@@ -11,20 +12,6 @@ import (
 // because only that tier checks server names. But rules of one tier add up. So the list gets the
 // tier only if no group has egress rules there, and otherwise the pod's egress is closed.
 // A list that only audits must neither close nor open anything, so it leaves the tier to such a group.
-
-// ListKey stands for a pod's allow list in flow records and traces.
-var ListKey = policy.Key{Kind: "annotation", Name: "mknet.internal/allow"}
-
-// ListRules returns an allow list in the form for SetPod.
-func ListRules(entries ...policy.GroupEgress) policy.Rules {
-	group := policy.Own(policy.SecurityGroupSpec{EgressDefault: policy.Reject}.Allowing(entries...))
-	rules := policy.Policies{Groups: []*policy.SecurityGroup{group}}.Rules()[0]
-	rules.Policy = ListKey
-	for i := range rules.List {
-		rules.List[i].Policy = ListKey
-	}
-	return rules
-}
 
 func isGroupEgress(r policy.Rules) bool {
 	return r.Tier == policy.TierGroups && r.Direction == policy.Egress
@@ -76,7 +63,7 @@ func (ep *endpoint) rules() []policy.Rules {
 	}
 	all = append(all, ep.pod.rules...)
 	if ep.listCloses() {
-		return append(slices.DeleteFunc(all, isGroupEgress), ListRules())
+		return append(slices.DeleteFunc(all, isGroupEgress), kubepod.ListRules())
 	}
 	return all
 }

@@ -5,16 +5,13 @@ import (
 	"net/netip"
 	"strings"
 
+	"mknet/mknetd/internal/policy/kubepod"
 	"mknet/spec/policy"
 )
 
-// StaticPod returns the key of a static pod for SetPod. Its UID comes from an annotation
-// that any tenant can write, so it counts only together with namespace and name.
-func StaticPod(namespace, name, uid string) string { return namespace + "/" + name + "/" + uid }
-
 // SetPod sets the rules and groups that Kubernetes has for a pod of this node, before
 // or after its endpoint is made. Without both it forgets the pod, but a remaining
-// endpoint keeps its rules. The key is the pod's UID, or from StaticPod.
+// endpoint keeps its rules. The key is the pod's UID, or from kubepod.StaticKey.
 func (e *Enforcer) SetPod(key string, rules []policy.Rules, groups []string) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -27,7 +24,7 @@ func (e *Enforcer) SetPod(key string, rules []policy.Rules, groups []string) err
 		list.own = true // so that its next change does not wait for the kernel
 	}
 	for a, ep := range e.endpoints {
-		if ep.Pod == key || strings.HasSuffix(key, ep.Pod) && StaticPod(ep.Namespace, ep.Name, ep.Pod) == key {
+		if ep.Pod == key || strings.HasSuffix(key, ep.Pod) && kubepod.StaticKey(ep.Namespace, ep.Name, ep.Pod) == key {
 			ep.pod, e.changed[a] = e.pods[key], true
 		}
 	}
@@ -50,7 +47,7 @@ func (e *Enforcer) SetDNSPod(a netip.Addr) error {
 }
 
 func (e *Enforcer) podLocked(ep Endpoint) *layers {
-	return cmp.Or(e.pods[StaticPod(ep.Namespace, ep.Name, ep.Pod)], e.pods[ep.Pod])
+	return cmp.Or(e.pods[kubepod.StaticKey(ep.Namespace, ep.Name, ep.Pod)], e.pods[ep.Pod])
 }
 
 // HasRules returns true if Kubernetes has rules for the endpoint's pod.

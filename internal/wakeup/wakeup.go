@@ -1,0 +1,43 @@
+// Package wakeup lets a loop wait for its next pass, until its context ends.
+package wakeup
+
+import (
+	"context"
+	"time"
+)
+
+// Signal wakes one goroutine. All signals that come while it works count as one.
+type Signal chan struct{}
+
+// NewSignal returns a signal that was not sent yet.
+func NewSignal() Signal { return make(Signal, 1) }
+
+// Send never blocks.
+func (s Signal) Send() {
+	select {
+	case s <- struct{}{}:
+	default:
+	}
+}
+
+// Wait returns true after all channels were closed or sent a value, and false if ctx ends.
+func Wait(ctx context.Context, all ...<-chan struct{}) bool {
+	for _, c := range all {
+		select {
+		case <-c:
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
+}
+
+// Sleep returns true after the pause, and false if ctx ends first.
+func Sleep(ctx context.Context, pause time.Duration) bool {
+	select {
+	case <-time.After(pause):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

@@ -1,0 +1,186 @@
+package compiler
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"mknet/internal/wakeup"
+	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/mknetd/internal/policy/kubepod"
+	"mknet/spec/endpoint"
+	"mknet/spec/policy"
+)
+
+const (
+	// These limit the time for which one pod's annotations hold up other pods.
+	maxAllowBytes   = 64 << 10
+	maxAllowEntries = 4096
+
+	// allowSlot is the place of the allow list in tenantRules.lists. So it shares the turns, the
+	// room and the files of its namespace's NetworkPolicies.
+	allowSlot = len(policy.Directions)
+)
+
+var (
+	allowKey = kubepod.ListKey.Name
+	// likeAllowKey also matches typos, which must not leave a pod open.
+	likeAllowKey = regexp.MustCompile(`(?i)^(mknet\.internal/|mk-?net.*al+ow|m[-knet]{3,5}\.internal/allow)`)
+	emptyList    = newRuleList(kubepod.ListRules())
+)
+
+type allowEnforcer interface {
+	// ListFault says why the allow list of a pod is not in force, if it is not.
+	ListFault(key string) string
+}
+
+type allowState struct {
+	hostPods map[types.UID]Fault // see noteHostPod
+	changed  wakeup.Signal
+}
+
+func newAllowState() allowState {
+	return allowState{hostPods: map[types.UID]Fault{}, changed: wakeup.NewSignal()}
+}
+
+// AllowListsChanged is sent if a pod gets another list. Any goroutine may use it.
+func (c *Compiler) AllowListsChanged() wakeup.Signal { return c.allow.changed }
+
+// HasAllowLists returns true if a pod on this node has a list.
+func (c *Compiler) HasAllowLists() bool {
+	for m := range c.local {
+		if m.allow != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// allowList has the annotations that limit a pod's egress. Equal pods of a namespace share it.
+type allowList struct {
+	texts      map[string]string // by key
+	rules      *ruleList         // nil: not read yet
+	fault      string            // or the first warning
+	otherSites string            // see allowlist.List
+}
+
+// allowListOf returns nil for a pod without a list.
+func (c *Compiler) allowListOf(pod *corev1.Pod) *allowList {
+	texts := map[string]string{}
+	for key, text := range pod.Annotations {
+		if likeAllowKey.MatchString(key) {
+			texts[key] = text
+		}
+	}
+	for key := range pod.Labels {
+		if strings.HasPrefix(key, allowKey) {
+			texts["the label "+key] = ""
+		}
+	}
+	if len(texts) == 0 {
+		return nil
+	}
+	for _, m := range c.localPods(pod.Namespace) {
+		if m.allow != nil && maps.Equal(m.allow.texts, texts) {
+			return m.allow
+		}
+	}
+	return &allowList{texts: texts}
+}
+
+// read sets the other fields from texts. After an error the list allows nothing.
+func (a *allowList) read() error {
+	a.rules = emptyList
+	// A pod may have run with its list since an earlier release.
+	options := allowlist.Options{Stored: true, MaxEntries: maxAllowEntries}
+	otherSites := ""
+	var entries []policy.GroupEgress
+	size := 0
+	for _, key := range slices.Sorted(maps.Keys(a.texts)) {
+		if key != allowKey && !strings.HasPrefix(key, allowKey+".") {
+			return fmt.Errorf("mknet does not know %s: write the annotation %s or %[2]s.SUFFIX", key, allowKey)
+		}
+		size += len(key) + len(a.texts[key])
+		if size > maxAllowBytes {
+			return fmt.Errorf("the allow list has more than %d bytes", maxAllowBytes)
+		}
+		list, err := allowlist.Parse(options, a.texts[key])
+		if err != nil {
+			return fmt.Errorf("%s: %w", key, err)
+		}
+		if a.fault == "" && len(list.Warnings) > 0 {
+			a.fault = "the allow list is in force, but " + list.Warnings[0]
+		}
+		otherSites = cmp.Or(otherSites, list.OtherSites)
+		entries = append(entries, list.Rules...)
+		if len(entries) > maxAllowEntries {
+			return fmt.Errorf("the allow list has more than %d entries", maxAllowEntries)
+		}
+	}
+	rules := kubepod.ListRules(entries...)
+	if over := rules.Over(); over != nil {
+		return fmt.Errorf("the allow list %s", over[0])
+	}
+	a.rules = newRuleList(rules)
+	a.otherSites = otherSites
+	return nil
+}
+
+// compileAllowList is the step of compilePod for a pod with an allow list.
+func (c *Compiler) compileAllowList(m *member) {
+	a := m.allow
+	if a.rules == nil {
+		if err := a.read(); err != nil {
+			a.fault = "egress is closed: " + err.Error()
+		}
+	}
+	message := a.fault
+	over := c.claimRoom(m, allowSlot, a.rules)
+	if over != nil {
+		m.tenant.lists[allowSlot] = emptyList
+		message = "egress is closed: the allow list " + over[0]
+	}
+	if message != "" {
+		m.tenant.faults = append(m.tenant.faults, Fault{*m.object, message})
+	}
+}
+
+// noteHostPod remembers a list that mknet can neither enforce nor replace by closing the pod.
+func (c *Compiler) noteHostPod(pod *corev1.Pod) {
+	if pod.Spec.HostNetwork && pod.Spec.NodeName == c.node && c.allowListOf(pod) != nil {
+		const message = "egress is OPEN: an allow list cannot limit a pod with hostNetwork"
+		c.allow.hostPods[pod.UID] = Fault{reference("v1", "Pod", pod), message}
+	}
+}
+
+// allowFaults returns the faults that compilePod cannot see.
+func (c *Compiler) allowFaults() []Fault {
+	faults := slices.Collect(maps.Values(c.allow.hostPods))
+	for m := range c.local {
+		if m.allow == nil {
+			continue
+		}
+		if message := c.to.ListFault(m.podKey); message != "" {
+			faults = append(faults, Fault{*m.object, message})
+		}
+	}
+	return faults
+}
+
+// CloseLostLists closes the pods whose list is missing, as it is after an older release has stored them.
+func (s SavedPods) CloseLostLists(listed []endpoint.Endpoint) {
+	isList := func(r policy.Rules) bool { return r.Tier == policy.TierGroups }
+	for _, ep := range listed {
+		for _, key := range []string{ep.Pod.UID, kubepod.StaticKey(ep.Pod.Namespace, ep.Pod.Name, ep.Pod.UID)} {
+			if rules, known := s.Rules[key]; known && !slices.ContainsFunc(rules, isList) {
+				s.Rules[key] = append(rules, emptyList.rules)
+			}
+		}
+	}
+}

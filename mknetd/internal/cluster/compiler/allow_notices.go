@@ -1,0 +1,20 @@
+package compiler
+
+import (
+	corev1 "k8s.io/api/core/v1"
+)
+
+// Notice says that an allow list opens sites which it does not name. Many good lists do, so a notice is
+// no fault: all pods of a namespace share one Event, and mknetd does not renew it.
+type Notice struct{ Namespace, Message string }
+
+// Notices returns one pod for each notice.
+func (c *Compiler) Notices() map[Notice]corev1.ObjectReference {
+	all := map[Notice]corev1.ObjectReference{}
+	for m := range c.local {
+		if m.allow != nil && m.allow.otherSites != "" {
+			all[Notice{m.object.Namespace, m.allow.otherSites}] = *m.object
+		}
+	}
+	return all
+}

@@ -1,0 +1,123 @@
+package compiler
+
+import (
+	"maps"
+	"slices"
+	"sync"
+
+	"mknet/internal/wakeup"
+
+	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+// Intake keeps the changes of NetworkPolicies until the turn of their namespace. Any goroutine may
+// use it, also while the Compiler works.
+type Intake struct {
+	Changed    wakeup.Signal // a namespace needs a turn
+	Incomplete wakeup.Signal // Missing has policies
+
+	mu      sync.Mutex
+	ledgers map[string]*ledger // by namespace
+	changed map[string]bool    // namespaces for take
+	lacking map[string]bool    // namespaces that may have a missing policy
+}
+
+// NewIntake returns an intake without policies.
+func NewIntake() *Intake {
+	return &Intake{
+		Changed:    wakeup.NewSignal(),
+		Incomplete: wakeup.NewSignal(),
+		ledgers:    map[string]*ledger{},
+		changed:    map[string]bool{},
+		lacking:    map[string]bool{},
+	}
+}
+
+func (in *Intake) setLocked(namespace string, uid types.UID, e *entry, rules *source) {
+	if in.ledgers[namespace] == nil {
+		in.ledgers[namespace] = newLedger()
+	}
+	in.ledgers[namespace].set(uid, e, rules)
+	in.changed[namespace] = true
+	in.Changed.Send()
+}
+
+// Set adds or updates a policy.
+func (in *Intake) Set(np *networkingv1.NetworkPolicy) {
+	e, rules := readPolicy(np)
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.setLocked(np.Namespace, np.UID, e, rules)
+}
+
+// Remove removes a policy.
+func (in *Intake) Remove(namespace string, uid types.UID) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.setLocked(namespace, uid, nil, nil)
+}
+
+// RemoveOthers removes the policies that a new list no longer has.
+func (in *Intake) RemoveOthers(present map[types.UID]bool) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	for namespace, l := range in.ledgers {
+		for uid := range l.byUID {
+			if !present[uid] {
+				in.setLocked(namespace, uid, nil, nil)
+			}
+		}
+	}
+}
+
+// Reload takes a missing policy. If it has changed meanwhile, it is left to the watch.
+func (in *Intake) Reload(np *networkingv1.NetworkPolicy) {
+	e, rules := readPolicy(np)
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if l := in.ledgers[np.Namespace]; l != nil {
+		if known := l.byUID[e.uid]; known != nil && !known.loaded && known.version == e.version {
+			in.setLocked(np.Namespace, e.uid, e, rules)
+		}
+	}
+}
+
+func (in *Intake) changedNamespaces() []string {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return slices.Collect(maps.Keys(in.changed))
+}
+
+// take returns the changes of a namespace for Compiler.takePolicies.
+func (in *Intake) take(namespace string) map[types.UID]*source {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if !in.changed[namespace] {
+		return nil
+	}
+	delete(in.changed, namespace)
+	l := in.ledgers[namespace]
+	if len(l.entries) == 0 {
+		delete(in.ledgers, namespace)
+	} else if l.missing() != nil {
+		in.lacking[namespace] = true
+		in.Incomplete.Send()
+	}
+	return l.tenant.admit(l.take(namespace))
+}
+
+// Missing returns the names of the missing policies, by namespace.
+func (in *Intake) Missing() map[string][]string {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	names := map[string][]string{}
+	for namespace := range in.lacking {
+		if l := in.ledgers[namespace]; l != nil && l.missing() != nil {
+			names[namespace] = l.missing()
+		} else {
+			delete(in.lacking, namespace)
+		}
+	}
+	return names
+}

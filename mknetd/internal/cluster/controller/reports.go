@@ -1,0 +1,52 @@
+package controller
+
+import (
+	"context"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"mknet/internal/wakeup"
+	"mknet/mknetd/internal/cluster/compiler"
+	"mknet/mknetd/internal/cluster/events"
+)
+
+// Endpoints is the part of the daemon that serves allow lists.
+type Endpoints interface {
+	events.Endpoints
+	FollowLists(used bool) error
+}
+
+// startReports writes Events until ctx ends. Call it when all pods are known.
+func (c *Controller) startReports(ctx context.Context) {
+	used := wakeup.NewSignal()
+	c.work.Go(func() { c.events.ReportFaults(ctx, c.faults) })
+	c.work.Go(func() { c.events.ReportDenials(ctx, c.cfg.Endpoints, c.pods.reference, c.hasAllowLists, used) })
+	c.work.Go(func() { c.followAllowLists(ctx, used) })
+}
+
+func (c *Controller) faults() (map[compiler.Fault]bool, map[compiler.Notice]corev1.ObjectReference) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.compiler.Faults(), c.compiler.Notices()
+}
+
+// hasAllowLists also waits until the kernel has a change that is under way.
+func (c *Controller) hasAllowLists() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.compiler.HasAllowLists()
+}
+
+// followAllowLists notes in the records which endpoints have a list, and then sends noted.
+func (c *Controller) followAllowLists(ctx context.Context, noted wakeup.Signal) {
+	changed := c.compiler.AllowListsChanged()
+	changed.Send()
+	for wakeup.Wait(ctx, changed) {
+		if err := c.cfg.Endpoints.FollowLists(c.hasAllowLists()); err != nil {
+			c.log.Warn("cannot note an allow list in its endpoint's record, trying again", "err", err)
+			time.AfterFunc(retryPause, changed.Send)
+		}
+		noted.Send()
+	}
+}
