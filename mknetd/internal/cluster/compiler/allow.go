@@ -65,9 +65,10 @@ func (c *Compiler) HasAllowLists() bool {
 // allowList has the annotations that limit a pod's egress. Equal pods of a namespace share it.
 type allowList struct {
 	texts      map[string]string // by key
-	rules      *ruleList         // nil: not read yet
-	fault      string            // or the first warning
-	otherSites string            // see allowlist.List
+	mode       listMode
+	rules      *ruleList // nil: not read yet
+	fault      string    // or the first warning
+	otherSites string    // see allowlist.List
 }
 
 // allowListOf returns nil for a pod without a list.
@@ -79,7 +80,7 @@ func (c *Compiler) allowListOf(pod *corev1.Pod) *allowList {
 		}
 	}
 	for key := range pod.Labels {
-		if strings.HasPrefix(key, allowKey) {
+		if isListLabel(key) {
 			texts["the label "+key] = ""
 		}
 	}
@@ -96,13 +97,21 @@ func (c *Compiler) allowListOf(pod *corev1.Pod) *allowList {
 
 // read sets the other fields from texts. After an error the list allows nothing.
 func (a *allowList) read() error {
-	a.rules = emptyList
+	mode, err := readListMode(a.texts)
+	a.mode = mode
+	a.rules = mode.emptyList()
+	if err != nil {
+		return err
+	}
 	// A pod may have run with its list since an earlier release.
 	options := allowlist.Options{Stored: true, MaxEntries: maxAllowEntries}
 	otherSites := ""
 	var entries []policy.GroupEgress
 	size := 0
 	for _, key := range slices.Sorted(maps.Keys(a.texts)) {
+		if key == auditKey {
+			continue
+		}
 		if key != allowKey && !strings.HasPrefix(key, allowKey+".") {
 			return fmt.Errorf("mknet does not know %s: write the annotation %s or %[2]s.SUFFIX", key, allowKey)
 		}
@@ -115,7 +124,7 @@ func (a *allowList) read() error {
 			return fmt.Errorf("%s: %w", key, err)
 		}
 		if a.fault == "" && len(list.Warnings) > 0 {
-			a.fault = "the allow list is in force, but " + list.Warnings[0]
+			a.fault = mode.doubted(list.Warnings[0])
 		}
 		otherSites = cmp.Or(otherSites, list.OtherSites)
 		entries = append(entries, list.Rules...)
@@ -127,7 +136,7 @@ func (a *allowList) read() error {
 	if over := rules.Over(); over != nil {
 		return fmt.Errorf("the allow list %s", over[0])
 	}
-	a.rules = newRuleList(rules)
+	a.rules = mode.newList(rules)
 	a.otherSites = otherSites
 	return nil
 }
@@ -137,14 +146,14 @@ func (c *Compiler) compileAllowList(m *member) {
 	a := m.allow
 	if a.rules == nil {
 		if err := a.read(); err != nil {
-			a.fault = "egress is closed: " + err.Error()
+			a.fault = a.mode.closed(err.Error())
 		}
 	}
 	message := a.fault
 	over := c.claimRoom(m, allowSlot, a.rules)
 	if over != nil {
-		m.tenant.lists[allowSlot] = emptyList
-		message = "egress is closed: the allow list " + over[0]
+		m.tenant.lists[allowSlot] = a.mode.emptyList()
+		message = a.mode.closed("the allow list " + over[0])
 	}
 	if message != "" {
 		m.tenant.faults = append(m.tenant.faults, Fault{*m.object, message})

@@ -56,6 +56,7 @@ type Compiler struct {
 	documents documents
 	dns       dnsState
 	allow     allowState
+	slips     slips
 	backlog   backlog
 
 	restored map[string]bool                // keys of pods with the rules from before a restart; see DropRestored
@@ -90,6 +91,7 @@ func New(node string, intake *Intake, to Enforcer, log *slog.Logger) *Compiler {
 		documents: documents{byUID: map[types.UID]document{}, enforced: &policy.Set{}},
 		dns:       newDNSState(),
 		allow:     newAllowState(),
+		slips:     newSlips(),
 		backlog:   newBacklog(),
 		restored:  map[string]bool{},
 	}
@@ -111,6 +113,7 @@ func (c *Compiler) Set(object metav1.Object) {
 		case *unstructured.Unstructured:
 			c.documents.byUID[o.GetUID()] = readDocument(o)
 		}
+		c.noteSlips(object)
 	})
 }
 
@@ -120,6 +123,7 @@ func (c *Compiler) Remove(uid types.UID) {
 }
 
 func (c *Compiler) remove(uid types.UID) {
+	c.forgetSlips(uid)
 	c.removeMember(uid)
 	c.removeNamespace(uid)
 	if c.policies[clusterScope][uid] != nil {

@@ -25,7 +25,9 @@ func reference(apiVersion, kind string, o metav1.Object) corev1.ObjectReference 
 // Faults returns the present faults. Their messages name neither node nor pod, so that all
 // nodes together make one Event.
 func (c *Compiler) Faults() map[Fault]bool {
-	found := slices.Concat(c.policyFaults(), c.documents.faults(), c.crowdedFaults(), c.podFaults(), c.allowFaults())
+	found := slices.Concat(
+		c.policyFaults(), c.documents.faults(), c.crowdedFaults(), c.podFaults(), c.allowFaults(), c.slips.faults(),
+	)
 	all := map[Fault]bool{}
 	for _, f := range found {
 		all[f] = true
