@@ -44,6 +44,7 @@ func (w *way) program(ev datapath.TraceEvent) {
 	}
 	said, l := ev.Reason.String(), w.leg(ev.Reply)
 	l.reach(arrived)
+	w.byOrigin = w.byOrigin || ev.ByOrigin
 	if ev.Reason == policy.Redirected || ev.Reason == policy.RedirectedP || ev.Reason == policy.ToEndpoint && strings.HasPrefix(ev.Hook, "to_") {
 		l.reach(delivered)
 	}
@@ -73,7 +74,7 @@ func (w *way) program(ev datapath.TraceEvent) {
 			own := slices.Contains(documents, policy.OwnKey)
 			if rule, ok := w.node.Rule(ev.Endpoint, ev.Point, tier, ev.Rule); ok {
 				said += " by " + rule.Policy.String() + " " + rule.Path
-				if rule.TLS {
+				if rule.TLS && !w.byOrigin {
 					said += w.serverNameCheck()
 					w.checksHello = tier == policy.TierGroups
 				}

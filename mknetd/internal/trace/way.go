@@ -61,6 +61,7 @@ type way struct {
 	echo           echo // what our own socket got
 	lost           bool // reports of the kernel
 	egressDenied   bool // by a rule of the sender's policy
+	byOrigin       bool // see datapath.TraceEvent
 	checksHello    bool // a tls rule of the groups has admitted the packet
 }
 

@@ -45,6 +45,8 @@ type TraceEvent struct {
 	Reason  policy.Reason
 	Outcome Outcome // only with reasons from 500 on
 	Rule    int     // the tier's rule that matched; -1: none
+
+	ByOrigin bool // with Entered: an allow list judges the destination before DNAT
 }
 
 // traceHooks are the programs by their numbers in bpf/trace.h.
@@ -253,7 +255,9 @@ func eventOf(ev *bpf.ProgramTraceEvent, slot int) TraceEvent {
 		Point: policy.Direction(ev.Dir), Endpoint: bpf.AddrOf(ev.Endpoint), Reply: ev.Replies>>slot&1 != 0,
 		Reason: policy.Reason(ev.Reason), Rule: -1,
 	}
-	if _, tier := out.Reason.Tier(); !tier {
+	if out.Reason == policy.Entered {
+		out.ByOrigin = ev.Detail != 0
+	} else if _, tier := out.Reason.Tier(); !tier {
 		out.Outcome = Outcome(ev.Detail)
 	} else if ev.Detail != uint16(bpf.ProgramRulesNO_RULE) {
 		out.Rule = int(ev.Detail)

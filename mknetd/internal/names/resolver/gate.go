@@ -181,7 +181,7 @@ func (g *gate) open(client netip.Addr, text string, grants []grant, a forwarder.
 		addresses = append(addresses, learned.Alias(new(g.writer.Secret.Name(client, alias))))
 	}
 	for _, o := range grants {
-		if err := g.writer.Learn(o.name, listing(o.Reply), o.withPairs(addresses), learned.After(g.life(o.Reply, a.TTL))); err != nil {
+		if err := g.learn(o, text, addresses, a); err != nil {
 			kind := Broken
 			if errors.Is(err, learned.ErrTooManyNames) {
 				kind = Full

@@ -15,6 +15,7 @@
  *   reassembled     netfilter: sees datagrams that the host stack has put together
  *   rejects         netfilter: says if a packet that host_egress has denied gets an error
  *   port_served     netfilter: for NAT, see ports.h
+ *   decided, note_origin: see origin.h
  *   may_enter, host_to_container: see isolation.h
  *   beyond_scan_share, neighbour_found: see scans.h
  *   listed          for the resolver, see listed.h
@@ -615,10 +616,11 @@ int first_hop(struct __sk_buff *skb)
 static __inline_always int in_host(struct __sk_buff *skb, __be32 addr, __u32 dir)
 {
 	__u32 told = begins(skb, dir == EGRESS ? HOST_EGRESS : HOST_INGRESS);
-	int verdict = judge(skb, addr, dir | IN_HOST | told);
+	int verdict = judge(skb, addr, dir | IN_HOST | BY_TABLE | told);
 
 	if (unlikely(verdict < 0)) {
-		denied(addr, verdict, skb->len + ETH_HLEN);
+		if (verdict != UNDECIDED)
+			denied(addr, verdict, skb->len + ETH_HLEN);
 		return 1;
 	}
 	if (dir == EGRESS)

@@ -36,6 +36,7 @@ const (
 	HelloMapPolicyIdentity6 = "policy_identity6"
 	HelloMapPolicyLarge     = "policy_large"
 	HelloMapPolicyMedium    = "policy_medium"
+	HelloMapPolicyOrigins   = "policy_origins"
 	HelloMapPolicyOverflow  = "policy_overflow"
 	HelloMapPolicyPoints    = "policy_points"
 	HelloMapPolicyReasons   = "policy_reasons"
@@ -54,12 +55,14 @@ const (
 	HelloMapTracePackets    = "trace_packets"
 	HelloMapTraceSessions   = "trace_sessions"
 	HelloMapTraceUntil      = "trace_until"
+	HelloProgDecided        = "decided"
 	HelloProgHelloAtHop     = "hello_at_hop"
 	HelloProgHelloFlow      = "hello_flow"
 	HelloProgHelloReceived  = "hello_received"
 	HelloProgHelloReset     = "hello_reset"
 	HelloProgHelloSample    = "hello_sample"
 	HelloProgHelloSent      = "hello_sent"
+	HelloProgNoteOrigin     = "note_origin"
 	HelloProgPortServed     = "port_served"
 	HelloProgRefused        = "refused"
 	HelloVarDnsPod          = "dns_pod"
@@ -112,12 +115,14 @@ type HelloSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type HelloProgramSpecs struct {
+	Decided       *ebpf.ProgramSpec `ebpf:"decided"`
 	HelloAtHop    *ebpf.ProgramSpec `ebpf:"hello_at_hop"`
 	HelloFlow     *ebpf.ProgramSpec `ebpf:"hello_flow"`
 	HelloReceived *ebpf.ProgramSpec `ebpf:"hello_received"`
 	HelloReset    *ebpf.ProgramSpec `ebpf:"hello_reset"`
 	HelloSample   *ebpf.ProgramSpec `ebpf:"hello_sample"`
 	HelloSent     *ebpf.ProgramSpec `ebpf:"hello_sent"`
+	NoteOrigin    *ebpf.ProgramSpec `ebpf:"note_origin"`
 	PortServed    *ebpf.ProgramSpec `ebpf:"port_served"`
 	Refused       *ebpf.ProgramSpec `ebpf:"refused"`
 }
@@ -146,6 +151,7 @@ type HelloMapSpecs struct {
 	PolicyIdentity6 *ebpf.MapSpec `ebpf:"policy_identity6"`
 	PolicyLarge     *ebpf.MapSpec `ebpf:"policy_large"`
 	PolicyMedium    *ebpf.MapSpec `ebpf:"policy_medium"`
+	PolicyOrigins   *ebpf.MapSpec `ebpf:"policy_origins"`
 	PolicyOverflow  *ebpf.MapSpec `ebpf:"policy_overflow"`
 	PolicyPoints    *ebpf.MapSpec `ebpf:"policy_points"`
 	PolicyReasons   *ebpf.MapSpec `ebpf:"policy_reasons"`
@@ -218,6 +224,7 @@ type HelloMaps struct {
 	PolicyIdentity6 *ebpf.Map `ebpf:"policy_identity6"`
 	PolicyLarge     *ebpf.Map `ebpf:"policy_large"`
 	PolicyMedium    *ebpf.Map `ebpf:"policy_medium"`
+	PolicyOrigins   *ebpf.Map `ebpf:"policy_origins"`
 	PolicyOverflow  *ebpf.Map `ebpf:"policy_overflow"`
 	PolicyPoints    *ebpf.Map `ebpf:"policy_points"`
 	PolicyReasons   *ebpf.Map `ebpf:"policy_reasons"`
@@ -260,6 +267,7 @@ func (m *HelloMaps) Close() error {
 		m.PolicyIdentity6,
 		m.PolicyLarge,
 		m.PolicyMedium,
+		m.PolicyOrigins,
 		m.PolicyOverflow,
 		m.PolicyPoints,
 		m.PolicyReasons,
@@ -297,24 +305,28 @@ type HelloVariables struct {
 //
 // It can be passed to LoadHelloObjects or ebpf.CollectionSpec.LoadAndAssign.
 type HelloPrograms struct {
+	Decided       *ebpf.Program `ebpf:"decided"`
 	HelloAtHop    *ebpf.Program `ebpf:"hello_at_hop"`
 	HelloFlow     *ebpf.Program `ebpf:"hello_flow"`
 	HelloReceived *ebpf.Program `ebpf:"hello_received"`
 	HelloReset    *ebpf.Program `ebpf:"hello_reset"`
 	HelloSample   *ebpf.Program `ebpf:"hello_sample"`
 	HelloSent     *ebpf.Program `ebpf:"hello_sent"`
+	NoteOrigin    *ebpf.Program `ebpf:"note_origin"`
 	PortServed    *ebpf.Program `ebpf:"port_served"`
 	Refused       *ebpf.Program `ebpf:"refused"`
 }
 
 func (p *HelloPrograms) Close() error {
 	return _HelloClose(
+		p.Decided,
 		p.HelloAtHop,
 		p.HelloFlow,
 		p.HelloReceived,
 		p.HelloReset,
 		p.HelloSample,
 		p.HelloSent,
+		p.NoteOrigin,
 		p.PortServed,
 		p.Refused,
 	)

@@ -87,6 +87,17 @@ static __noinline struct learned *names_of(__u64 endpoint, const struct address 
 	return learned_find(endpoint, address);
 }
 
+/* In the field spare of a stored name: it belongs to a Service. See learned/service.go. */
+#define NAME_OF_SERVICE 1
+
+/* names_service is true if the reply to q has the name of a Service, and a private address. */
+static __noinline bool names_service(const struct question *q)
+{
+	struct name *n = q->name & PRIVATE ? name_of(id_of(q->self), q->name & ~PRIVATE) : NULL;
+
+	return n && n->spare == NAME_OF_SERVICE;
+}
+
 /* look_name returns the first rule for a name of the endpoint. id may have the bit PRIVATE. */
 __noinline int look_name(__u32 table, __u64 endpoint, __u64 id, __u32 key)
 {
@@ -201,6 +212,7 @@ __noinline int look_names(struct question *q, __u32 table, int first, __u32 tier
 			break;
 		if (id == EXPIRED_NAME)
 			continue;
+		id |= q->of_origin * PRIVATE; /* any tenant's Service can claim a public address */
 		int r = rank_name(q, table, endpoint, id, first, tier);
 		if (r <= enough) {
 			q->name = id;

@@ -16,6 +16,7 @@
 
 #include "classifier.h"
 #include "conntrack.h"
+#include "origin.h"
 #include "patterns.h"
 #include "record.h"
 #include "rejection.h"
@@ -113,7 +114,9 @@ static __inline_always int ask_tiers(struct point *p, __u32 dir, struct question
 	q->tls = false;
 	for (int tier = 0; tier < TIERS; tier++) {
 		__u32 table = once(p->table[way(dir) == INGRESS][tier]);
-		if (!table)
+		__u32 skipped = dir & (tier == TIER_GROUPS ? WITHOUT_LIST : ONLY_LIST);
+		opaque(skipped); /* or the verifier follows each value of these flags through all tiers */
+		if (!table || skipped)
 			continue;
 		int r = look(table, peer_key(q, table), port_key(q), q->class);
 		if (unlikely(once(p->flags) & NAMES_IN(tier)) && way(dir) == EGRESS) {
@@ -287,9 +290,11 @@ __noinline int quoted_key(struct __sk_buff *skb, __u32 offset, __be32 self, __u3
 enum { UNRELATED = 0, ALWAYS_RELATED = EGRESS | INGRESS };
 
 /* about_quoted makes q a question about the flow inside an ICMP error, and returns the direction to ask. */
-static __noinline __u32 about_quoted(struct __sk_buff *skb, __u32 offset, struct question *q, __u32 dir, __u32 flags)
+static __noinline __u32 about_quoted(struct __sk_buff *skb, __u32 offset, struct question *q, __u32 dir,
+				     const struct attached *a)
 {
 	struct flow_id k = {};
+	__u32 flags = a->flags;
 
 	if (!quoted_key(skb, offset, q->self, dir, &k))
 		return UNRELATED;
@@ -302,7 +307,11 @@ static __noinline __u32 about_quoted(struct __sk_buff *skb, __u32 offset, struct
 		return ALWAYS_RELATED;
 	bool reply = c && c->flags & CT_REPLY;
 	set_question(q, &k, reply, c ? c->spare : 0);
-	return reply ? way(dir) : k.hook;
+	__u32 began = reply ? way(dir) : k.hook;
+	/* A list may have admitted the flow by its origin, which q lacks. */
+	if (flags & POINT_POD_LIST && c && c->attach_epoch == attach_epoch(a, began) && c->peer_class == q->class)
+		return ALWAYS_RELATED;
+	return began;
 }
 
 /*
@@ -312,7 +321,7 @@ static __noinline __u32 about_quoted(struct __sk_buff *skb, __u32 offset, struct
  */
 static __inline_always bool related(struct __sk_buff *skb, __u32 offset, struct question *q, __u32 dir, const struct attached *a)
 {
-	__u32 began = about_quoted(skb, offset, q, dir, a->flags);
+	__u32 began = about_quoted(skb, offset, q, dir, a);
 
 	return began == ALWAYS_RELATED || (began != UNRELATED && layers(q, began) > 0);
 }
@@ -343,6 +352,103 @@ static __inline_always int unchecked(struct question *q, const struct attached *
 	q->tls = false;
 	q->rule = NO_RULE;
 	return a->flags & POINT_AUDIT ? AUDITED : -GROUP_DROP;
+}
+
+/* A verdict only for BY_TABLE: judge needs the origin. */
+#define UNDECIDED -1
+
+/* about_origin makes the question one about the origin. It is false if another packet has taken the note. */
+static __noinline bool about_origin(struct judged *j, const struct origin *o)
+{
+	struct question *q = &j->q;
+
+	q->address = o->address;
+	q->peer = ipv6 ? 0 : o->address.w[3];
+	q->of_origin = true;
+	if (judged_by_port(j->k.proto))
+		q->key = (__u32)j->k.proto << 16 | ntohs(o->port);
+	return is_origin_of(o, &j->k);
+}
+
+static __noinline bool is_translated(const struct judged *j, const struct origin *o)
+{
+	bool other_port = judged_by_port(j->k.proto) && (__u16)j->q.key != ntohs(o->port);
+
+	return o->words && (other_port || !same_address(&o->address, &j->q.address));
+}
+
+/* join_verdicts takes the verdict of the list, and that of the other tiers with its rule. */
+static __noinline int join_verdicts(struct judged *j, int verdict, int others, __u16 rule)
+{
+	struct question *q = &j->q;
+
+	/* The link cannot follow a hello through DNAT. A Service needs no check, because its address is its own. */
+	if (q->tls && !names_service(q))
+		verdict = unchecked(q, &j->a);
+	q->tls = false;
+	if (others == -ACL_DROP || (others < 0 && verdict > 0)) {
+		verdict = others;
+		q->rule = rule;
+	}
+	if (unlikely(tracing())) {
+		trace_origin(q);
+		trace((verdict < 0 ? -verdict : verdict) | (__u32)q->rule << 16, q->self, EGRESS);
+	}
+	return verdict;
+}
+
+/*
+ * judge_origin replaces the verdict on a flow with DNAT. The list must allow the backend or the origin,
+ * and all other tiers the backend.
+ */
+__noinline int judge_origin(struct __sk_buff *skb, struct judged *j, int verdict)
+{
+	const struct origin *o = j ? take_origin(skb, &j->k) : NULL;
+
+	if (!o)
+		return UNDECIDED;
+	if (!is_translated(j, o))
+		return verdict;
+	struct question *q = &j->q;
+	__u64 kept = q->kept;
+	q->kept = 0; /* it is a name of the origin */
+	int others = layers(q, EGRESS | WITHOUT_LIST);
+	__u16 rule = q->rule;
+	bool lists_backend = layers(q, EGRESS | ONLY_LIST) == GROUP_PASS && !q->tls;
+	if (!about_origin(j, o))
+		return UNDECIDED;
+	q->kept = kept;
+	verdict = lists_backend ? GROUP_PASS : layers(q, EGRESS | ONLY_LIST);
+	return join_verdicts(j, verdict, others, rule);
+}
+
+/* ask_flow is layers for the packet's own flow, which began in the direction dir. It may return UNDECIDED. */
+static __inline_always int ask_flow(struct __sk_buff *skb, struct judged *j, __u32 dir)
+{
+	const struct question *q = &j->q;
+	int verdict = layers(&j->q, dir);
+
+	if (likely(!(j->a.flags & POINT_POD_LIST)) || (dir & (BY_TABLE | EGRESS)) != (BY_TABLE | EGRESS))
+		return verdict;
+	/* A kept name may be that of the origin, and a tls rule for a backend fails behind DNAT. */
+	bool doubtful = (q->kept | q->tls * q->name) & PRIVATE;
+	return verdict < 0 || verdict == AUDITED || doubtful ? judge_origin(skb, j, verdict) : verdict;
+}
+
+/* record_judged records a flow by the peer of its question, so that a tenant sees the Service. */
+static __noinline void record_judged(const struct judged *j, __u32 dir, int verdict)
+{
+	const struct question *q = &j->q;
+	struct flow_id k = j->k;
+
+	if (unlikely(q->of_origin)) {
+		if (k.hook == INGRESS)
+			ct_reverse(&j->k, &k);
+		k.daddr = q->peer;
+		k.peer = q->address;
+		k.dport = htons(q->key);
+	}
+	record_flow(&k, &j->s, q, dir, verdict);
 }
 
 /* Subtracted from a negative verdict: the endpoint must get a RST. Only judge sees it. */
@@ -398,7 +504,7 @@ static __noinline int revise(struct judged *j, struct ct *c, int verdict, __u32 
 		 * pass as its replies.
 		 */
 		reason(CT_OLD);
-		record_flow(&j->k, &j->s, q, dir | RECORD_REVOKED, verdict);
+		record_judged(j, dir | RECORD_REVOKED, verdict);
 		if (dir == EGRESS && (verdict == -ACL_DROP || verdict == -GROUP_DROP) && (j->a.flags & POINT_REJECT || c->spare) && resets(&j->k, c, &j->s, how))
 			return verdict - WITH_RESET;
 		return verdict;
@@ -421,14 +527,16 @@ static __noinline void follow(const struct judged *j, struct ct *c, __u64 time)
 }
 
 /* judge_known judges a packet of the known flow c. */
-static __inline_always int judge_known(struct judged *j, struct ct *c, __u64 time, __u32 how)
+static __inline_always int judge_known(struct __sk_buff *skb, struct judged *j, struct ct *c, __u64 time, __u32 how)
 {
 	int verdict = CT_HIT;
 
 	if (unlikely(!is_current(j, c))) {
 		tell(CT_OLD, j->q.self, j->k.hook | how);
 		about(&j->q, &j->k, c->flags & CT_REPLY, c->spare)->only_kept = has_server_name(c->hello);
-		verdict = revise(j, c, layers(&j->q, first_way(&j->k, c) | how), how);
+		verdict = ask_flow(skb, j, first_way(&j->k, c) | how);
+		if (verdict != UNDECIDED)
+			verdict = revise(j, c, verdict, how);
 	}
 	if (likely(verdict > 0))
 		follow(j, c, time);
@@ -474,7 +582,7 @@ static __inline_always int judge_packet(struct __sk_buff *skb, struct judged *j,
 	if (unlikely(s->flags & TCP_RST) && (a->flags & POINT_REJECT || (c && c->spare)) && from_node(skb, dir) && !(c && is_current(j, c)))
 		return RELATED;
 	if (likely(c && !ct_begins(c, s)))
-		return judge_known(j, c, time, dir & (TOLD | IN_HOST));
+		return judge_known(skb, j, c, time, dir & (TOLD | IN_HOST | BY_TABLE));
 
 	/*
 	 * Read epoch and class before the tables: if the rules change now, the entry is too
@@ -485,7 +593,10 @@ static __inline_always int judge_packet(struct __sk_buff *skb, struct judged *j,
 	/* The host's firewall rejects a first packet with a RST; see related. */
 	if (unlikely(how.own && s->flags & TCP_RST) && (is_clone(q->self) || layers(about(q, k, true, 0), EGRESS) > 0))
 		return RELATED;
-	int verdict = layers(about(q, k, false, 0), dir);
+	set_question(q, k, false, 0);
+	int verdict = ask_flow(skb, j, dir);
+	if (unlikely(verdict == UNDECIDED))
+		return verdict;
 	how.probe = verdict < 0 && how.own && a->flags & POINT_PROBES;
 	if (how.probe)
 		verdict = PROBE;
@@ -493,7 +604,8 @@ static __inline_always int judge_packet(struct __sk_buff *skb, struct judged *j,
 		return verdict;
 	if (unlikely(q->tls) && verdict > 0 && !is_bare_syn(s))
 		verdict = unchecked(q, a);
-	record_flow(k, s, q, dir, verdict);
+	if (unlikely(q->legend))
+		record_judged(j, dir, verdict);
 	if (verdict < 0)
 		return dir & EGRESS && (s->flags & (TCP_SYN | TCP_ACK)) == TCP_ACK && is_clone(q->self) ? verdict - WITH_RESET : verdict;
 	int no_room = ct_admit(k, s, &how, q);
@@ -506,7 +618,7 @@ static __inline_always int judge_packet(struct __sk_buff *skb, struct judged *j,
 
 /*
  * judge returns the reason why a packet passes, or the negative reason why it is
- * dropped. dir is EGRESS or INGRESS, with the flags TOLD, IN_HOST and DIRECT.
+ * dropped. dir is EGRESS or INGRESS, with the flags TOLD, IN_HOST, BY_TABLE and DIRECT.
  */
 __noinline int judge(struct __sk_buff *skb, __be32 self, __u32 dir)
 {
@@ -521,6 +633,8 @@ __noinline int judge(struct __sk_buff *skb, __be32 self, __u32 dir)
 	j.q = (struct question){.self = self};
 	int verdict = judge_packet(skb, &j, dir);
 	if (unlikely(verdict <= 0)) {
+		if (verdict == UNDECIDED)
+			return verdict;
 		/* Cluster policies deny silently, because a new pod depends on repeated SYNs. */
 		bool rejected = way(dir) == EGRESS && j.a.flags & POINT_REJECT && (verdict == -ACL_DROP || verdict == -GROUP_DROP);
 		if (verdict < -WITH_RESET) {

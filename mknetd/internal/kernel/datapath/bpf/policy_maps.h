@@ -21,6 +21,9 @@ enum {
 	TOLD = 1 << 6,	  /* a trace wants this packet, see trace.h */
 	DIRECT = 1 << 7,  /* the packet is about to bypass the host stack */
 	RESOLVING = 1 << 8, /* a DNS query: documents with names need no rule for it */
+	BY_TABLE = 1 << 9, /* our table runs the program, and can tell it the origin, see origin.h */
+	ONLY_LIST = 1 << 10, /* ask only the tier of groups */
+	WITHOUT_LIST = 1 << 11, /* ask only the other tiers */
 	AUDITING = 1 << 15, /* only in ask: the groups would deny the packet */
 };
 
@@ -204,7 +207,9 @@ struct question {
 	__u32 legend;
 	__u16 rule; /* in the last tier that was asked, or NO_RULE */
 	bool tls;   /* only a tls rule of the groups matches */
-	bool only_kept; /* part of the question: the other names of the peer do not count */
+	/* More of the question: */
+	__u8 only_kept : 1; /* the other names of the peer do not count */
+	__u8 of_origin : 1; /* the peer is the destination before DNAT */
 };
 
 /* asks_ipv6 is true if the peer's address is one of IPv6. may_resolve asks about IPv4 in both loads. */

@@ -286,6 +286,17 @@ const (
 	ProgramNamesLEARNED_PRIVATE ProgramNames = 1
 )
 
+type ProgramOrigin struct {
+	_       structs.HostLayout
+	Until   uint64
+	Packet  uint32
+	Words   uint32
+	Flow    ProgramFlowId
+	Address ProgramAddress
+	Port    uint16
+	Spare   uint16
+}
+
 type ProgramOutcome uint32
 
 const (
@@ -527,6 +538,7 @@ const (
 	ProgramMapPolicyIdentity6    = "policy_identity6"
 	ProgramMapPolicyLarge        = "policy_large"
 	ProgramMapPolicyMedium       = "policy_medium"
+	ProgramMapPolicyOrigins      = "policy_origins"
 	ProgramMapPolicyOverflow     = "policy_overflow"
 	ProgramMapPolicyPoints       = "policy_points"
 	ProgramMapPolicyReasons      = "policy_reasons"
@@ -546,6 +558,7 @@ const (
 	ProgramMapTraceSessions      = "trace_sessions"
 	ProgramMapTraceUntil         = "trace_until"
 	ProgramProgBeyondScanShare   = "beyond_scan_share"
+	ProgramProgDecided           = "decided"
 	ProgramProgFirstHop          = "first_hop"
 	ProgramProgForResolver       = "for_resolver"
 	ProgramProgFromChild         = "from_child"
@@ -563,6 +576,7 @@ const (
 	ProgramProgListed            = "listed"
 	ProgramProgMayEnter          = "may_enter"
 	ProgramProgNeighbourFound    = "neighbour_found"
+	ProgramProgNoteOrigin        = "note_origin"
 	ProgramProgPortServed        = "port_served"
 	ProgramProgQueryTooSoon      = "query_too_soon"
 	ProgramProgReassembled       = "reassembled"
@@ -631,6 +645,7 @@ type ProgramSpecs struct {
 // It can be passed ebpf.CollectionSpec.Assign.
 type ProgramProgramSpecs struct {
 	BeyondScanShare   *ebpf.ProgramSpec `ebpf:"beyond_scan_share"`
+	Decided           *ebpf.ProgramSpec `ebpf:"decided"`
 	FirstHop          *ebpf.ProgramSpec `ebpf:"first_hop"`
 	ForResolver       *ebpf.ProgramSpec `ebpf:"for_resolver"`
 	FromChild         *ebpf.ProgramSpec `ebpf:"from_child"`
@@ -648,6 +663,7 @@ type ProgramProgramSpecs struct {
 	Listed            *ebpf.ProgramSpec `ebpf:"listed"`
 	MayEnter          *ebpf.ProgramSpec `ebpf:"may_enter"`
 	NeighbourFound    *ebpf.ProgramSpec `ebpf:"neighbour_found"`
+	NoteOrigin        *ebpf.ProgramSpec `ebpf:"note_origin"`
 	PortServed        *ebpf.ProgramSpec `ebpf:"port_served"`
 	QueryTooSoon      *ebpf.ProgramSpec `ebpf:"query_too_soon"`
 	Reassembled       *ebpf.ProgramSpec `ebpf:"reassembled"`
@@ -692,6 +708,7 @@ type ProgramMapSpecs struct {
 	PolicyIdentity6   *ebpf.MapSpec `ebpf:"policy_identity6"`
 	PolicyLarge       *ebpf.MapSpec `ebpf:"policy_large"`
 	PolicyMedium      *ebpf.MapSpec `ebpf:"policy_medium"`
+	PolicyOrigins     *ebpf.MapSpec `ebpf:"policy_origins"`
 	PolicyOverflow    *ebpf.MapSpec `ebpf:"policy_overflow"`
 	PolicyPoints      *ebpf.MapSpec `ebpf:"policy_points"`
 	PolicyReasons     *ebpf.MapSpec `ebpf:"policy_reasons"`
@@ -773,6 +790,7 @@ type ProgramMaps struct {
 	PolicyIdentity6   *ebpf.Map `ebpf:"policy_identity6"`
 	PolicyLarge       *ebpf.Map `ebpf:"policy_large"`
 	PolicyMedium      *ebpf.Map `ebpf:"policy_medium"`
+	PolicyOrigins     *ebpf.Map `ebpf:"policy_origins"`
 	PolicyOverflow    *ebpf.Map `ebpf:"policy_overflow"`
 	PolicyPoints      *ebpf.Map `ebpf:"policy_points"`
 	PolicyReasons     *ebpf.Map `ebpf:"policy_reasons"`
@@ -820,6 +838,7 @@ func (m *ProgramMaps) Close() error {
 		m.PolicyIdentity6,
 		m.PolicyLarge,
 		m.PolicyMedium,
+		m.PolicyOrigins,
 		m.PolicyOverflow,
 		m.PolicyPoints,
 		m.PolicyReasons,
@@ -862,6 +881,7 @@ type ProgramVariables struct {
 // It can be passed to LoadProgramObjects or ebpf.CollectionSpec.LoadAndAssign.
 type ProgramPrograms struct {
 	BeyondScanShare   *ebpf.Program `ebpf:"beyond_scan_share"`
+	Decided           *ebpf.Program `ebpf:"decided"`
 	FirstHop          *ebpf.Program `ebpf:"first_hop"`
 	ForResolver       *ebpf.Program `ebpf:"for_resolver"`
 	FromChild         *ebpf.Program `ebpf:"from_child"`
@@ -879,6 +899,7 @@ type ProgramPrograms struct {
 	Listed            *ebpf.Program `ebpf:"listed"`
 	MayEnter          *ebpf.Program `ebpf:"may_enter"`
 	NeighbourFound    *ebpf.Program `ebpf:"neighbour_found"`
+	NoteOrigin        *ebpf.Program `ebpf:"note_origin"`
 	PortServed        *ebpf.Program `ebpf:"port_served"`
 	QueryTooSoon      *ebpf.Program `ebpf:"query_too_soon"`
 	Reassembled       *ebpf.Program `ebpf:"reassembled"`
@@ -897,6 +918,7 @@ type ProgramPrograms struct {
 func (p *ProgramPrograms) Close() error {
 	return _ProgramClose(
 		p.BeyondScanShare,
+		p.Decided,
 		p.FirstHop,
 		p.ForResolver,
 		p.FromChild,
@@ -914,6 +936,7 @@ func (p *ProgramPrograms) Close() error {
 		p.Listed,
 		p.MayEnter,
 		p.NeighbourFound,
+		p.NoteOrigin,
 		p.PortServed,
 		p.QueryTooSoon,
 		p.Reassembled,

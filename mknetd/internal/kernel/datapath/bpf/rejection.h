@@ -24,8 +24,8 @@ struct {
 	__type(value, __u32);
 } policy_rejecting SEC(".maps");
 
-/* swap_rejection sets or clears a packet's note, and returns whether it had one. It is the same for both families. */
-__noinline int swap_rejection(struct __sk_buff *skb, __u32 rejected)
+/* packet_hash is never 0. It is the same for both families. */
+__noinline __u32 packet_hash(struct __sk_buff *skb)
 {
 	__u64 words[6] = {}, sum = skb->len;
 
@@ -34,7 +34,13 @@ __noinline int swap_rejection(struct __sk_buff *skb, __u32 rejected)
 		skb_load_bytes(skb, 0, words, 28);
 	for (int i = 0; i < 6; i++)
 		sum = (sum ^ sum >> 32 ^ words[i]) * 0x9e3779b97f4a7c15;
-	__u32 hash = sum >> 32 | 1;
+	return sum >> 32 | 1;
+}
+
+/* swap_rejection sets or clears a packet's note, and returns whether it had one. */
+__noinline int swap_rejection(struct __sk_buff *skb, __u32 rejected)
+{
+	__u32 hash = packet_hash(skb);
 	__u32 place = hash >> (32 - NOTE_BITS), *note = map_lookup(&policy_rejecting, &place);
 	if (!note)
 		return false;

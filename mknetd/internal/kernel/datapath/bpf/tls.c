@@ -181,7 +181,7 @@ static __inline_always int without_flow(struct check *x)
 		return PASSES;
 	if (h)
 		return h->refused ? RESETS : UNPROVEN;
-	return under_tls_rule(x) ? UNPROVEN : PASSES;
+	return under_tls_rule(x) && !names_service(&x->q) ? UNPROVEN : PASSES;
 }
 
 /* client_sends returns the fate of a packet. leaves: it is not for the child's own namespace. */

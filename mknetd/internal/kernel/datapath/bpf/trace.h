@@ -148,10 +148,32 @@ __noinline int wants(__u32 session)
 	return 0;
 }
 
+/* find_sessions returns true if a session wants the current packet. by_origin is the detail of ENTERED. */
+__noinline int find_sessions(__u32 by_origin)
+{
+	__u32 zero = 0;
+	struct trace_packet *p = map_lookup(&trace_packets, &zero);
+
+	if (!p)
+		return false;
+	p->sessions = p->replies = 0;
+	for (__u32 i = 0; i < TRACE_SESSIONS; i++) {
+		int how = wants(i);
+		if (how)
+			p->sessions |= 1 << i;
+		if (how == 2)
+			p->replies |= 1 << i;
+	}
+	if (!p->sessions)
+		return false;
+	trace(ENTERED | by_origin << 16, 0, 0);
+	return true;
+}
+
 /* trace_match returns true if a session wants the packet, and makes it the current one. */
 __noinline int trace_match(struct __sk_buff *skb, __u32 hook)
 {
-	__u32 zero = 0, i;
+	__u32 zero = 0;
 	struct segment s = {};
 	/* In the map, because the verifier would follow every possible value of a variable. */
 	struct trace_packet *p = map_lookup(&trace_packets, &zero);
@@ -165,18 +187,20 @@ __noinline int trace_match(struct __sk_buff *skb, __u32 hook)
 		return false;
 	p->began = ktime_get_ns();
 	p->hook = hook;
-	p->sessions = p->replies = 0;
-	for (i = 0; i < TRACE_SESSIONS; i++) {
-		int how = wants(i);
-		if (how)
-			p->sessions |= 1 << i;
-		if (how == 2)
-			p->replies |= 1 << i;
-	}
-	if (!p->sessions)
-		return false;
-	trace(ENTERED, 0, 0);
-	return true;
+	return find_sessions(false);
+}
+
+/* trace_origin matches the current packet again, by the destination in q. */
+static __noinline void trace_origin(const struct question *q)
+{
+	__u32 zero = 0;
+	struct trace_packet *p = map_lookup(&trace_packets, &zero);
+
+	if (!p || p->sessions || p->hook != HOST_EGRESS)
+		return;
+	p->destination = q->address;
+	p->key.dport = htons(q->key);
+	find_sessions(true);
 }
 
 /* tracing returns true if there is a session. */

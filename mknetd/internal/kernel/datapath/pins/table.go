@@ -90,6 +90,7 @@ var Table = map[string]Row{
 	"policy_conntrack": {Lifetime: Shared, PerFamily: true, Key6: "flow_id", Configured: true},
 	"policy_overflow":  {Lifetime: Shared, PerFamily: true, Key6: "flow_id", Configured: true, Scaled: true},
 	"policy_fragments": {Lifetime: Shared},
+	"policy_origins":   {Lifetime: Shared},
 	"policy_shares":    {Lifetime: PerBuild},
 	"policy_reasons":   {Lifetime: PerBuild},
 	"policy_rejecting": {Lifetime: PerBuild},

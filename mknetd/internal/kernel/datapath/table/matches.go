@@ -38,6 +38,9 @@ var (
 	newFlow       = inNoState(expr.CtStateBitESTABLISHED | expr.CtStateBitRELATED)
 	dnat          = nft.Bits(ct(expr.CtKeySTATUS), 1<<5, 1<<5) // IPS_DST_NAT
 
+	ctOriginal = rule{ct(expr.CtKeyDIRECTION), nft.Equal([]byte{0})}
+	ctReply    = rule{ct(expr.CtKeyDIRECTION), nft.Equal([]byte{1})}
+
 	tcp, udp = nft.Protocol(unix.IPPROTO_TCP), nft.Protocol(unix.IPPROTO_UDP)
 	port53   = transport(2, 0, 53)
 )
@@ -70,6 +73,8 @@ func portUnreachable(f endpoint.Family) rule {
 }
 
 func goTo(chain string) rule { return rule{&expr.Verdict{Kind: expr.VerdictGoto, Chain: chain}} }
+
+func jump(chain string) rule { return rule{&expr.Verdict{Kind: expr.VerdictJump, Chain: chain}} }
 
 // ask is the match "bpf" of iptables, revision 1 (linux/netfilter/xt_bpf.h).
 func ask(p Program) rule {

@@ -10,12 +10,12 @@ import (
 	"mknet/spec/endpoint"
 )
 
-func (p plan) judgeSender() rule { return join(ask(p.HostEgress), goTo(deniedChain)) }
+func (p plan) judgeSender() rule { return join(ask(p.HostEgress), jump(senderOriginChain)) }
 
 func (p plan) input() []rule { return append(p.passQueries(), p.judgeSender()) }
 
 func (p plan) forward() []rule {
-	return []rule{p.judgeSender(), append(ask(p.HostIngress), &expr.Verdict{Kind: expr.VerdictJump, Chain: revokedChain})}
+	return []rule{p.judgeSender(), join(ask(p.HostIngress), jump(receiverOriginChain))}
 }
 
 // output judges packets from the host, because on the endpoint's link their source may already be a

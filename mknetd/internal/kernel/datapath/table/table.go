@@ -39,6 +39,7 @@ type Program interface{ FD() int }
 // Programs are those of one family, by their names in the C sources.
 type Programs struct {
 	HostEgress, HostIngress, Rejects, Reassembled Program
+	Decided, NoteOrigin                           Program
 	Refused, PortServed                           Program // for Guard
 	MayEnter, HostToContainer                     Program // for Guard
 	ForResolver, QueryTooSoon                     Program // for Names
@@ -109,6 +110,8 @@ func (p plan) chains() []chain {
 
 		{regular(deniedChain), always, p.denied},
 		{regular(revokedChain), always, p.revoked},
+		{regular(senderOriginChain), always, p.senderOrigin},
+		{regular(receiverOriginChain), always, p.receiverOrigin},
 		{filter("reassembled", nft.Prerouting, afterDefrag), always, p.reassembled},
 		{filter("input", nft.Input, atPolicy), always, p.input},
 		{filter("forward", nft.Forward, atPolicy), always, p.forward},

@@ -67,6 +67,8 @@ var (
 		expr.CtKeySTATE:     {"ct state", oneOf(map[uint32]string{1: "invalid", 2: "established", 4: "related", 6: "established|related", 8: "new"})},
 		expr.CtKeySTATUS:    {"ct status", oneOf(map[uint32]string{1 << 5: "dnat"})},
 		expr.CtKeyDIRECTION: {"ct direction", oneOf(map[uint32]string{0: "original", 1: "reply"})},
+		expr.CtKeyDST:       {"ct original daddr", addressText},
+		expr.CtKeyPROTODST:  {"ct original dport", bigEndian},
 		expr.CtKeyZONE:      {"ct zone", oneOf(nil)},
 	}
 	routeFields = map[expr.RtKey]field{
@@ -133,6 +135,14 @@ func (p *printer) access(f field, write bool) string {
 	return f.name + " set " + p.loaded.name
 }
 
+// copied is like access, for the other registers.
+func copied(f field, register uint32, write bool) string {
+	if write {
+		return fmt.Sprintf("%s set r%d", f.name, register)
+	}
+	return fmt.Sprintf("r%d set %s", register, f.name)
+}
+
 func (p *printer) expression(e nft.Expression) string {
 	switch e := e.(type) {
 	case *expr.Immediate:
@@ -144,8 +154,14 @@ func (p *printer) expression(e nft.Expression) string {
 		}
 		return ""
 	case *expr.Meta:
+		if e.Register != nft.Register {
+			return copied(metaFields[e.Key], e.Register, e.SourceRegister)
+		}
 		return p.access(fieldOf(metaFields, e.Key, raw(e)), e.SourceRegister)
 	case *expr.Ct:
+		if e.Register != nft.Register {
+			return copied(ctFields[e.Key], e.Register, e.SourceRegister)
+		}
 		return p.access(fieldOf(ctFields, e.Key, raw(e)), e.SourceRegister)
 	case *expr.Rt:
 		return p.access(fieldOf(routeFields, e.Key, raw(e)), false)

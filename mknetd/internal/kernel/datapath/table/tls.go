@@ -10,11 +10,10 @@ import (
 // connection than the one that the link has checked.
 func (p plan) tlsFromEndpoint() []rule {
 	resetChecked := join(ask(p.HelloReset), reset)
-	reply := rule{ct(expr.CtKeyDIRECTION), nft.Equal([]byte{1})}
 	rules := []rule{
 		join(nft.Not(fromEndpoint), accept),
 		join(tcp, dnat, resetChecked),
-		join(tcp, reply, resetChecked),
+		join(tcp, ctReply, resetChecked),
 		// Without the SYN, NAT may choose the port of an older connection that is still open.
 		join(tcp, inState(expr.CtStateBitNEW), tcpFlags(0, syn), resetChecked),
 		join(tcp, inState(expr.CtStateBitINVALID), ask(p.HelloFlow), refuse),
