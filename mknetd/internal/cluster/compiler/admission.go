@@ -2,6 +2,7 @@ package compiler
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,67 +10,26 @@ import (
 
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"mknet/spec/policy"
 )
 
-// An item is an element of any list in a NetworkPolicy. It takes at most about 600 bytes on each node.
-const (
-	maxItemsOfPolicy    = 32768
-	maxItemsOfNamespace = 131072
-	itemsOfEmptyPolicy  = 8
-)
+// spareItems beyond the limit may wait for the next admit, so that a long list of policies does not
+// cause one pass for each.
+const spareItems = 8192
 
-var errItems = fmt.Errorf("this policy and all newer ones allow nothing, and isolate all pods of the namespace: its NetworkPolicies can have %d items in all", maxItemsOfNamespace)
-
-func itemsOfPolicy(spec *networkingv1.NetworkPolicySpec) int {
-	count := itemsOfEmptyPolicy + itemsOfSelector(&spec.PodSelector)
-	for _, r := range spec.Ingress {
-		count += 1 + len(r.Ports) + itemsOfPeers(r.From)
-	}
-	for _, r := range spec.Egress {
-		peers := itemsOfPeers(r.To)
-		count += 1 + len(r.Ports) + peers
-		for _, p := range r.Ports {
-			if p.Port != nil && p.Port.Type == intstr.String { // it makes a group of each peer
-				count += max(1, peers)
-			}
-		}
-	}
-	return count
-}
-
-func itemsOfPeers(list []networkingv1.NetworkPolicyPeer) (count int) {
-	for _, p := range list {
-		count += 1 + itemsOfSelector(p.NamespaceSelector) + itemsOfSelector(p.PodSelector)
-		if p.IPBlock != nil {
-			count += len(p.IPBlock.Except)
-		}
-	}
-	return count
-}
-
-func itemsOfSelector(s *metav1.LabelSelector) int {
-	if s == nil {
-		return 0
-	}
-	count := len(s.MatchLabels)
-	for _, e := range s.MatchExpressions {
-		count += max(1, len(e.Values))
-	}
-	return count
-}
-
-// entry is all that mknetd keeps of a NetworkPolicy beyond the limit of its namespace.
+// entry is a NetworkPolicy in a ledger.
 type entry struct {
 	uid           types.UID
 	name, version string
 	created       time.Time
 	items         int
 	isolates      []networkingv1.PolicyType
-	loaded        bool // Policies has the rules, or gets them with ledger.take
+
+	written  *source // nil: dropped, to save memory
+	enforced *source // written, or a form without rules; nil: the ledger's stand-in isolates for it
 }
 
 func (e *entry) compare(o *entry) int {
@@ -78,108 +38,195 @@ func (e *entry) compare(o *entry) int {
 
 // readPolicy counts before it converts, because the converted rules take many times the memory
 // of the object.
-func readPolicy(np *networkingv1.NetworkPolicy) (*entry, *source) {
+func readPolicy(np *networkingv1.NetworkPolicy) *entry {
 	e := &entry{
-		uid: np.UID, name: np.Name, version: np.ResourceVersion, created: np.CreationTimestamp.Time,
-		items: itemsOfPolicy(&np.Spec), isolates: policyTypes(&np.Spec),
+		uid:      np.UID,
+		name:     np.Name,
+		version:  np.ResourceVersion,
+		created:  np.CreationTimestamp.Time,
+		items:    itemsOfPolicy(&np.Spec),
+		isolates: policyTypes(&np.Spec),
 	}
 	if e.items <= maxItemsOfPolicy {
-		return e, networkPolicy(np)
+		e.written = networkPolicy(np)
+		return e
 	}
-	why := fmt.Errorf("the policy allows nothing: it has %d items (rules, peers, exceptions, ports and values of selectors), at most %d fit", e.items, maxItemsOfPolicy)
-	rest := networkingv1.NetworkPolicySpec{PodSelector: np.Spec.PodSelector, PolicyTypes: e.isolates}
-	if itemsOfSelector(&rest.PodSelector) >= valuesOfSelector {
-		rest.PodSelector, why = metav1.LabelSelector{}, withLongSubject(why)
+	limit := fmt.Errorf("it has %d items (rules, peers, exceptions, ports and values of selectors), at most %d fit",
+		e.items, maxItemsOfPolicy)
+	rest := networkingv1.NetworkPolicySpec{PolicyTypes: e.isolates}
+	longSubject := itemsOfSelector(&np.Spec.PodSelector) >= valuesOfSelector
+	if !longSubject {
+		rest.PodSelector = np.Spec.PodSelector
 	}
 	e.items = itemsOfPolicy(&rest)
-	return e, e.refused(np.Namespace, rest, why)
+	e.written = e.isolating(np.Namespace, rest, refusal(limit, longSubject))
+	return e
 }
 
-// refused returns the policy with a spec that only isolates.
-func (e *entry) refused(namespace string, spec networkingv1.NetworkPolicySpec, why error) *source {
-	s := networkPolicy(&networkingv1.NetworkPolicy{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: e.name, UID: e.uid, CreationTimestamp: metav1.NewTime(e.created)}, Spec: spec,
-	})
+// isolating returns the policy with another spec, which has no rules.
+func (e *entry) isolating(namespace string, spec networkingv1.NetworkPolicySpec, why error) *source {
+	meta := metav1.ObjectMeta{Namespace: namespace, Name: e.name, UID: e.uid}
+	s := networkPolicy(&networkingv1.NetworkPolicy{ObjectMeta: meta, Spec: spec})
 	s.errs = []error{why}
 	return s
 }
 
-// ledger decides which NetworkPolicies of a namespace mknetd keeps in memory: the oldest, up to
-// the first that does not fit. So all nodes choose the same ones, in whichever order they arrive.
+// withoutRules returns a form of the policy that still isolates its pods.
+func (e *entry) withoutRules(limit error) *source {
+	s := *e.written
+	longSubject := s.subject.weight() > 1
+	why := refusal(limit, longSubject)
+	if e.enforced != e.written && e.enforced.errs[0].Error() == why.Error() {
+		return e.enforced // its pods need no new rules
+	}
+	if longSubject { // it would keep its cost
+		s.subject.objects = labels.Everything()
+	}
+	s.errs = []error{why}
+	s.groups = nil
+	s.rules = map[policy.Direction][]rule{}
+	for d := range e.written.rules {
+		s.rules[d] = nil
+	}
+	return &s
+}
+
+func refusal(limit error, longSubject bool) error {
+	why := fmt.Errorf("the policy allows nothing: %w", limit)
+	if longSubject {
+		return fmt.Errorf("%w. Its spec.podSelector is long, so it isolates all pods of the namespace", why)
+	}
+	return why
+}
+
+// ledger has the NetworkPolicies of a namespace, and decides in admit which of them are enforced.
 type ledger struct {
-	byUID    map[types.UID]*entry
-	entries  []*entry // oldest first
-	fit      int      // so many of them fit
-	items    int      // of those
-	changes  map[types.UID]*source
-	tenant   tenant
-	overflow bool // at the last take
+	namespace string
+	byUID     map[types.UID]*entry
+	entries   []*entry              // oldest first
+	written   usage                 // of those that are not dropped
+	tight     bool                  // false: all fit together, so admit would change nothing
+	missing   []string              // names of the dropped policies that fit by now
+	changes   map[types.UID]*source // of the enforced forms, since the last take
 }
 
-func newLedger() *ledger {
-	return &ledger{byUID: map[types.UID]*entry{}, changes: map[types.UID]*source{}, tenant: tenant{map[types.UID]*source{}, map[types.UID]bool{}, newBudget()}}
-}
-
-// set replaces or, with nil, removes a policy.
-func (l *ledger) set(uid types.UID, now *entry, rules *source) {
-	if before := l.byUID[uid]; before != nil {
-		i, _ := slices.BinarySearchFunc(l.entries, before, (*entry).compare)
-		if l.entries = slices.Delete(l.entries, i, i+1); i < l.fit {
-			l.fit, l.items = l.fit-1, l.items-before.items
-		}
-		delete(l.byUID, uid)
-		l.unload(before)
-	}
-	place := len(l.entries)
-	if now != nil {
-		place, _ = slices.BinarySearchFunc(l.entries, now, (*entry).compare)
-		if l.entries, l.byUID[uid] = slices.Insert(l.entries, place, now), now; place < l.fit {
-			l.fit, l.items = l.fit+1, l.items+now.items
-		}
-	}
-	for ; l.items > maxItemsOfNamespace; l.fit-- {
-		l.items -= l.entries[l.fit-1].items
-		l.unload(l.entries[l.fit-1])
-	}
-	for ; l.fit < len(l.entries) && l.items+l.entries[l.fit].items <= maxItemsOfNamespace; l.fit++ {
-		l.items += l.entries[l.fit].items
-	}
-	if place < l.fit {
-		now.loaded, l.changes[uid] = true, rules
+func newLedger(namespace string) *ledger {
+	return &ledger{
+		namespace: namespace,
+		byUID:     map[types.UID]*entry{},
+		written:   newUsage(),
+		changes:   map[types.UID]*source{},
 	}
 }
 
-func (l *ledger) unload(e *entry) {
-	if e.loaded {
-		e.loaded, l.changes[e.uid] = false, nil
+func (l *ledger) set(e *entry) {
+	l.remove(e.uid)
+	i, _ := slices.BinarySearchFunc(l.entries, e, (*entry).compare)
+	l.entries = slices.Insert(l.entries, i, e)
+	l.byUID[e.uid] = e
+	l.enforce(e, e.written)
+
+	l.written.items += e.items
+	limit := l.written.add(e.written)
+	if limit != nil || l.written.items > maxItemsOfNamespace {
+		l.tight = true
+	}
+	if l.written.items > maxItemsOfNamespace+spareItems {
+		l.admit()
 	}
 }
 
-// missing returns the names of the policies that fit by now, and whose rules were dropped.
-func (l *ledger) missing() (names []string) {
-	for _, e := range l.entries[:l.fit] {
-		if !e.loaded {
-			names = append(names, e.name)
-		}
+func (l *ledger) remove(uid types.UID) {
+	e := l.byUID[uid]
+	if e == nil {
+		return
 	}
-	return names
+	i, _ := slices.BinarySearchFunc(l.entries, e, (*entry).compare)
+	l.entries = slices.Delete(l.entries, i, i+1)
+	delete(l.byUID, uid)
+	l.drop(e)
 }
 
-// take returns the changes since the last call. One policy stands for all that are not loaded.
-func (l *ledger) take(namespace string) map[types.UID]*source {
-	var first *entry
-	var spec networkingv1.NetworkPolicySpec
-	for _, e := range l.entries {
-		if !e.loaded && len(spec.PolicyTypes) < len(policy.Directions) {
-			first, spec.PolicyTypes = cmp.Or(first, e), sorted(append(spec.PolicyTypes, e.isolates...))
-		}
+// take returns the changes since the last call. nil stands for a policy that is gone.
+func (l *ledger) take() map[types.UID]*source {
+	if l.tight {
+		l.admit()
 	}
-	changes, standIn := l.changes, types.UID("overflow of "+namespace)
-	if first != nil {
-		changes[standIn] = first.refused(namespace, spec, errItems)
-	} else if l.overflow {
-		changes[standIn] = nil
-	}
-	l.changes, l.overflow = map[types.UID]*source{}, first != nil
+	changes := l.changes
+	l.changes = map[types.UID]*source{}
 	return changes
+}
+
+// admit goes from the oldest policy to the newest, so all nodes choose the same ones, in whichever
+// order they arrive. A policy that exceeds a limit together with the older ones allows nothing.
+//
+// Only admitted policies count for selectors and parts, which cost time. But all count for items,
+// which cost memory: from the first policy without room for its items, the ledger keeps only names.
+func (l *ledger) admit() {
+	l.tight = false
+	l.missing = nil
+	used := newUsage()
+	for _, e := range l.entries {
+		used.items += e.items
+		if used.items > maxItemsOfNamespace {
+			l.drop(e)
+			continue
+		}
+		if e.written == nil {
+			l.missing = append(l.missing, e.name)
+			continue
+		}
+		limit := used.add(e.written)
+		if limit == nil {
+			l.enforce(e, e.written)
+			continue
+		}
+		used.remove(e.written)
+		l.enforce(e, e.withoutRules(limit))
+		l.tight = true
+	}
+	standIn := l.standIn()
+	l.changes[types.UID("overflow of "+l.namespace)] = standIn
+	l.tight = l.tight || standIn != nil
+}
+
+// standIn returns one policy that isolates for all dropped ones, or nil. It has the name of the oldest.
+func (l *ledger) standIn() *source {
+	first := slices.IndexFunc(l.entries, func(e *entry) bool { return e.written == nil })
+	if first < 0 {
+		return nil
+	}
+	items := 0
+	for _, e := range l.entries[:first+1] {
+		items += e.items
+	}
+	why := errors.New("the policy has room now, but allows nothing until mknetd has read it again")
+	if items > maxItemsOfNamespace {
+		why = fmt.Errorf("this policy and all newer ones allow nothing, and isolate all pods of the namespace: "+
+			"with it the NetworkPolicies there have %d items, at most %d fit", items, maxItemsOfNamespace)
+	}
+	var spec networkingv1.NetworkPolicySpec
+	for _, e := range l.entries[first:] {
+		if e.written == nil && len(spec.PolicyTypes) < len(policy.Directions) {
+			spec.PolicyTypes = sorted(append(spec.PolicyTypes, e.isolates...))
+		}
+	}
+	return l.entries[first].isolating(l.namespace, spec, why)
+}
+
+func (l *ledger) enforce(e *entry, form *source) {
+	if e.enforced != form {
+		e.enforced = form
+		l.changes[e.uid] = form
+	}
+}
+
+func (l *ledger) drop(e *entry) {
+	if e.written == nil {
+		return
+	}
+	l.written.items -= e.items
+	l.written.remove(e.written)
+	e.written = nil
+	l.enforce(e, nil)
 }

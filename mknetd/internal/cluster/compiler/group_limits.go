@@ -1,8 +1,10 @@
 package compiler
 
 import (
+	"cmp"
 	"fmt"
 	"math"
+	"strings"
 )
 
 // Every node stores the names of every pod's groups. So the NetworkPolicies of a namespace can give
@@ -14,8 +16,6 @@ const (
 	// A group for a named port counts for each number, and this much more for its counters.
 	namedGroupExtra = 3
 )
-
-var errGroups = fmt.Errorf("the policy does not allow some of its peers: a pod can match %d different selectors of its own namespace, and %d of each other namespace", maxOwnGroups, maxForeignGroups)
 
 // cost returns how often the group counts for a pod that matches it.
 func (g *group) cost(m *member) int {
@@ -38,11 +38,17 @@ func (m *member) groupLimit(user string) int {
 	return maxForeignGroups
 }
 
+// loss says that a member has more groups than the policies of one namespace can give to it.
+type loss struct {
+	group       string // the first one that the member does not get
+	used, limit int
+}
+
 // limitGroups leaves a group out only if all its users are namespaces beyond their limit. That opens
-// nothing, because NetworkPolicies only allow. It returns one lost group for each user.
-func limitGroups(m *member, groups []*group) (kept, lost []*group) {
+// nothing, because NetworkPolicies only allow. It returns the losses by user.
+func limitGroups(m *member, groups []*group) (kept []*group, losses map[string]loss) {
 	used := map[string]int{}
-	hasLost := map[string]bool{}
+	firstLost := map[string]string{}
 	for _, g := range groups {
 		fits := false
 		for user := range g.users {
@@ -54,29 +60,33 @@ func limitGroups(m *member, groups []*group) (kept, lost []*group) {
 			continue
 		}
 		for user := range g.users {
-			if !hasLost[user] {
-				hasLost[user] = true
-				lost = append(lost, g)
-			}
+			firstLost[user] = cmp.Or(firstLost[user], g.name)
 		}
 	}
-	return kept, lost
+	losses = map[string]loss{}
+	for user, group := range firstLost {
+		losses[user] = loss{group: group, used: used[user], limit: m.groupLimit(user)}
+	}
+	return kept, losses
 }
 
-// crowdedFaults names the policies with one lost group of each namespace.
+// crowdedFaults tells each namespace its largest loss.
 func (c *Compiler) crowdedFaults() (faults []Fault) {
-	last := map[string]string{}
-	for _, lost := range c.groups.crowded {
-		for _, g := range lost {
-			for user := range g.users {
-				last[user] = max(last[user], g.name)
+	largest := map[string]loss{}
+	for _, losses := range c.groups.crowded {
+		for user, l := range losses {
+			other := largest[user]
+			if cmp.Or(l.used-other.used, other.limit-l.limit, strings.Compare(l.group, other.group)) > 0 {
+				largest[user] = l
 			}
 		}
 	}
-	for user, name := range last {
+	for user, l := range largest {
+		message := fmt.Sprintf("the policy does not allow some of its peers: "+
+			"a pod matches %d different selectors of this namespace, at most %d fit", l.used, l.limit)
 		for _, s := range c.policies[user] {
-			if _, uses := s.groups[name]; uses {
-				faults = append(faults, Fault{s.object, errGroups.Error()})
+			if _, uses := s.groups[l.group]; uses {
+				faults = append(faults, Fault{s.object, message})
 			}
 		}
 	}

@@ -17,12 +17,16 @@ type group struct {
 
 type groupIndex struct {
 	byName     map[string]*group
-	crowded    map[*member][]*group // members near a limit of groups, with the result of limitGroups
-	renumbered map[string]bool      // users of a group in which a named port has gained or lost a number
+	crowded    map[*member]map[string]loss // members near a limit of groups, with the result of limitGroups
+	renumbered map[string]bool             // users of a group in which a named port has gained or lost a number
 }
 
 func newGroupIndex() groupIndex {
-	return groupIndex{byName: map[string]*group{}, crowded: map[*member][]*group{}, renumbered: map[string]bool{}}
+	return groupIndex{
+		byName:     map[string]*group{},
+		crowded:    map[*member]map[string]loss{},
+		renumbered: map[string]bool{},
+	}
 }
 
 // addGroups makes the groups of policies. Regroup the members that it returns to fill them.
@@ -131,8 +135,8 @@ func (c *Compiler) matchGroups(m *member) (groups []*group) {
 		delete(c.groups.crowded, m)
 		return groups
 	}
-	kept, lost := limitGroups(m, groups)
-	c.groups.crowded[m] = lost
+	kept, losses := limitGroups(m, groups)
+	c.groups.crowded[m] = losses
 	return kept
 }
 

@@ -20,7 +20,6 @@ type Intake struct {
 	mu      sync.Mutex
 	ledgers map[string]*ledger // by namespace
 	changed map[string]bool    // namespaces for take
-	lacking map[string]bool    // namespaces that may have a missing policy
 }
 
 // NewIntake returns an intake without policies.
@@ -30,32 +29,32 @@ func NewIntake() *Intake {
 		Incomplete: wakeup.NewSignal(),
 		ledgers:    map[string]*ledger{},
 		changed:    map[string]bool{},
-		lacking:    map[string]bool{},
 	}
 }
 
-func (in *Intake) setLocked(namespace string, uid types.UID, e *entry, rules *source) {
+// changeLocked returns the ledger of a namespace, and asks for a turn.
+func (in *Intake) changeLocked(namespace string) *ledger {
 	if in.ledgers[namespace] == nil {
-		in.ledgers[namespace] = newLedger()
+		in.ledgers[namespace] = newLedger(namespace)
 	}
-	in.ledgers[namespace].set(uid, e, rules)
 	in.changed[namespace] = true
 	in.Changed.Send()
+	return in.ledgers[namespace]
 }
 
 // Set adds or updates a policy.
 func (in *Intake) Set(np *networkingv1.NetworkPolicy) {
-	e, rules := readPolicy(np)
+	e := readPolicy(np)
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	in.setLocked(np.Namespace, np.UID, e, rules)
+	in.changeLocked(np.Namespace).set(e)
 }
 
 // Remove removes a policy.
 func (in *Intake) Remove(namespace string, uid types.UID) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	in.setLocked(namespace, uid, nil, nil)
+	in.changeLocked(namespace).remove(uid)
 }
 
 // RemoveOthers removes the policies that a new list no longer has.
@@ -65,7 +64,7 @@ func (in *Intake) RemoveOthers(present map[types.UID]bool) {
 	for namespace, l := range in.ledgers {
 		for uid := range l.byUID {
 			if !present[uid] {
-				in.setLocked(namespace, uid, nil, nil)
+				in.changeLocked(namespace).remove(uid)
 			}
 		}
 	}
@@ -73,12 +72,12 @@ func (in *Intake) RemoveOthers(present map[types.UID]bool) {
 
 // Reload takes a missing policy. If it has changed meanwhile, it is left to the watch.
 func (in *Intake) Reload(np *networkingv1.NetworkPolicy) {
-	e, rules := readPolicy(np)
+	e := readPolicy(np)
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if l := in.ledgers[np.Namespace]; l != nil {
-		if known := l.byUID[e.uid]; known != nil && !known.loaded && known.version == e.version {
-			in.setLocked(np.Namespace, e.uid, e, rules)
+		if known := l.byUID[e.uid]; known != nil && known.written == nil && known.version == e.version {
+			in.changeLocked(np.Namespace).set(e)
 		}
 	}
 }
@@ -98,25 +97,24 @@ func (in *Intake) take(namespace string) map[types.UID]*source {
 	}
 	delete(in.changed, namespace)
 	l := in.ledgers[namespace]
+	changes := l.take()
 	if len(l.entries) == 0 {
 		delete(in.ledgers, namespace)
-	} else if l.missing() != nil {
-		in.lacking[namespace] = true
+	}
+	if len(l.missing) > 0 {
 		in.Incomplete.Send()
 	}
-	return l.tenant.admit(l.take(namespace))
+	return changes
 }
 
-// Missing returns the names of the missing policies, by namespace.
+// Missing returns the names of the dropped policies that have room by now, by namespace.
 func (in *Intake) Missing() map[string][]string {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	names := map[string][]string{}
-	for namespace := range in.lacking {
-		if l := in.ledgers[namespace]; l != nil && l.missing() != nil {
-			names[namespace] = l.missing()
-		} else {
-			delete(in.lacking, namespace)
+	for namespace, l := range in.ledgers {
+		if len(l.missing) > 0 {
+			names[namespace] = l.missing
 		}
 	}
 	return names

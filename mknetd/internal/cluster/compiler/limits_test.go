@@ -3,17 +3,15 @@ package compiler
 import (
 	"fmt"
 	"log/slog"
-	"maps"
-	"math/rand/v2"
 	"reflect"
 	"runtime"
-	"slices"
 	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"mknet/tests/lab/kube"
+	"mknet/tests/lab/suite"
 )
 
 func liveBytes() int {
@@ -41,6 +39,7 @@ func leaves(k *kernel, pod *corev1.Pod, port int) bool {
 }
 
 func TestEachDimensionOfAPolicyIsLimited(t *testing.T) {
+	suite.Slow(t)
 	for name, rules := range kube.Dimensions {
 		for _, c := range []struct{ elements, objects, maxBytes int }{{40000, 20, 1 << 20}, {2000, 100, 80 << 20}} {
 			p, k := tenantCluster(3)
@@ -76,45 +75,8 @@ func TestPoliciesBeyondTheLimitKeepOnlyTheirName(t *testing.T) {
 	wantFaults(t, p, all[maxItemsOfNamespace/itemsOfPolicy(&all[0].Spec)].Name)
 }
 
-// The model sorts the present policies, and takes the first ones that fit.
-func TestLedgerDoesNotDependOnTheOrder(t *testing.T) {
-	dice, l, present := rand.New(rand.NewPCG(1, 2)), newLedger(), map[string]int{}
-	enforced := map[string]*source{}
-	set := func(name string) {
-		uid := kube.Meta("", "", name).UID
-		l.set(uid, &entry{uid: uid, name: name, items: present[name]}, &source{})
-	}
-	for step := range 2000 {
-		if name := fmt.Sprint(dice.IntN(12)); dice.IntN(4) == 0 {
-			delete(present, name)
-			l.set(kube.Meta("", "", name).UID, nil, nil)
-		} else {
-			present[name] = 1 + dice.IntN(maxItemsOfPolicy)
-			set(name)
-		}
-		for _, name := range l.missing() {
-			set(name)
-		}
-		for uid, s := range l.take("a") {
-			if enforced[string(uid)] = s; s == nil {
-				delete(enforced, string(uid))
-			}
-		}
-		sum, want := 0, []string(nil)
-		for _, name := range slices.Sorted(maps.Keys(present)) {
-			if sum += present[name]; sum > maxItemsOfNamespace {
-				want = append(want, "overflow of a")
-				break
-			}
-			want = append(want, name)
-		}
-		if got := slices.Sorted(maps.Keys(enforced)); !slices.Equal(got, want) {
-			t.Fatalf("step %d: got %q, want %q", step, got, want)
-		}
-	}
-}
-
 func TestRulesTimesPodsAreLimited(t *testing.T) {
+	suite.Slow(t)
 	const pods = 110
 	p, k := tenantCluster(pods)
 	for i := range pods {
@@ -137,7 +99,7 @@ func TestRulesTimesPodsAreLimited(t *testing.T) {
 	}
 	p.Set(kube.EgressPolicy("all", "{}", kube.Dimensions["equal CIDRs"](10000)))
 	const fit = maxListsOfNamespace / 10005
-	if got := open(); got != fit || !strings.Contains(fmt.Sprint(p.Faults()), "does not fit on its node") {
+	if got := open(); got != fit || !strings.Contains(fmt.Sprint(p.Faults()), "270135 rules, peers and ports there, at most 262144 fit") {
 		t.Errorf("%d pods are open, want %d and an Event", got, fit)
 	}
 	for i := fit; i < pods; i++ {

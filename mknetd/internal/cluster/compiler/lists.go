@@ -145,7 +145,7 @@ func (l *ruleList) equal(other *ruleList) bool {
 // over returns the limits that the list exceeds by itself.
 func (l *ruleList) over() []string {
 	if l.cost > maxListSize {
-		return []string{fmt.Sprintf("has more than %d rules, peers and ports", maxListSize)}
+		return []string{fmt.Sprintf("has %d rules, peers and ports, at most %d fit", l.cost, maxListSize)}
 	}
 	return l.rules.Over()
 }
@@ -173,8 +173,8 @@ func (c *Compiler) claimRoom(m *member, slot int, list *ruleList) (over []string
 		return nil
 	}
 	m.tenant.starved = true
-	return []string{fmt.Sprintf("does not fit on its node: the pods of a namespace can have %d rules, peers "+
-		"and ports there, and pods with the same rules count once", maxListsOfNamespace)}
+	return []string{fmt.Sprintf("does not fit on its node: with it the pods of the namespace have %d rules, "+
+		"peers and ports there, at most %d fit. Pods with the same rules count once", used, maxListsOfNamespace)}
 }
 
 // offerRoom lets starved pods try again if a pod of their namespace has given up a list.

@@ -17,12 +17,11 @@ import (
 // rules denies everything.
 func networkPolicy(np *networkingv1.NetworkPolicy) *source {
 	s := &source{
-		key:     policy.Key{Kind: "NetworkPolicy", Name: np.Namespace + "/" + np.Name},
-		object:  reference(networkingv1.SchemeGroupVersion.String(), "NetworkPolicy", np),
-		created: np.CreationTimestamp.Time,
-		tier:    policy.TierNetwork,
-		rules:   map[policy.Direction][]rule{},
-		groups:  map[string]selector{},
+		key:    policy.Key{Kind: "NetworkPolicy", Name: np.Namespace + "/" + np.Name},
+		object: reference(networkingv1.SchemeGroupVersion.String(), "NetworkPolicy", np),
+		tier:   policy.TierNetwork,
+		rules:  map[policy.Direction][]rule{},
+		groups: map[string]selector{},
 	}
 	home := labels.SelectorFromSet(labels.Set{corev1.LabelMetadataName: np.Namespace})
 	var err error

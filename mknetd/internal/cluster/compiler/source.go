@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
@@ -18,7 +17,6 @@ import (
 type source struct {
 	key      policy.Key
 	object   corev1.ObjectReference // for Events
-	created  time.Time
 	tier     policy.Tier
 	priority int32 // the lowest number comes first
 	subject  selector
@@ -92,7 +90,8 @@ func (s *source) add(d policy.Direction, action policy.Action, to []peers, ports
 		pairs += len(names) * peer.pods().weight()
 	}
 	if s.pairs+pairs > maxSelectors {
-		s.refuse(d, action, fmt.Errorf("the policy has more than %d pairs of a peer and a named port", maxSelectors))
+		s.refuse(d, action, fmt.Errorf("with it the policy has %d pairs of a peer and a named port, at most %d fit",
+			s.pairs+pairs, maxSelectors))
 		return
 	}
 	s.pairs += pairs

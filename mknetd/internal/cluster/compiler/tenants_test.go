@@ -90,14 +90,14 @@ func TestLongPoliciesOfATenantAreLimited(t *testing.T) {
 	}
 	for name, c := range map[string]struct{ spec, fault string }{
 		"1,000 values fit": {"{podSelector: " + in(1000) + ", ingress: [{from: [{namespaceSelector: " + in(1000) + "}]}]}", ""},
-		"values of a peer": {"{ingress: [{from: [{namespaceSelector: " + in(maxWideSelectors*valuesOfSelector) + "}]}]}", "256 of them"},
+		"values of a peer": {"{ingress: [{from: [{namespaceSelector: " + in(maxWideSelectors*valuesOfSelector) + "}]}]}", "257 different selectors for several namespaces, at most 256 fit"},
 		"values for each named port": {
 			"{egress: [{to: [{podSelector: " + in(1000) + "}], ports: " + kube.Items(300, "{port: p%d}") + "}]}", "at most 32768 fit",
 		},
-		"named ports":               {"{egress: [{ports: " + kube.Items(maxSelectors+1, "{port: p%d}") + "}]}", "pairs of a peer and a named port"},
+		"named ports":               {"{egress: [{ports: " + kube.Items(maxSelectors+1, "{port: p%d}") + "}]}", "4097 pairs of a peer and a named port, at most 4096 fit"},
 		"many other namespaces fit": {"{ingress: [{}, {from: " + kube.Items(1000, "{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: n%d}}}") + "}]}", ""},
 		"groups for the pods of one other namespace": {
-			"{ingress: [{from: " + kube.Items(maxWideSelectors+1, "{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: lab}}, podSelector: {matchLabels: {app: a%d}}}") + "}]}", "each other namespace",
+			"{ingress: [{from: " + kube.Items(maxWideSelectors+1, "{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: lab}}, podSelector: {matchLabels: {app: a%d}}}") + "}]}", "257 different selectors for one other namespace, at most 256 fit",
 		},
 		"values of the subject": {"{podSelector: " + in(maxParts) + ", ingress: [{}]}", "isolates all pods"},
 	} {

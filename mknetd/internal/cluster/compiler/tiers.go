@@ -1,6 +1,7 @@
 package compiler
 
 import (
+	"fmt"
 	"reflect"
 
 	"mknet/spec/policy"
@@ -85,7 +86,7 @@ type portShares struct {
 func (s *portShares) expandAll(m *member, d policy.Direction, sources []*source) (list []policy.Rule, faults []Fault) {
 	known := map[string]portShare{}
 	for _, one := range sources {
-		lost := false
+		numbers := 0 // of a group that has lost some
 		shareOf := func(group string) portShare {
 			share, ok := known[group]
 			if !ok {
@@ -93,7 +94,9 @@ func (s *portShares) expandAll(m *member, d policy.Direction, sources []*source)
 				known[group] = share
 			}
 			s.mostKept = max(s.mostKept, len(share.kept))
-			lost = lost || len(share.rest) > 0
+			if len(share.rest) > 0 {
+				numbers = max(numbers, len(s.groups[group].numbers))
+			}
 			return share
 		}
 		for _, r := range one.rules[d] {
@@ -102,9 +105,10 @@ func (s *portShares) expandAll(m *member, d policy.Direction, sources []*source)
 			}
 			list = append(list, r.expand(m.ports, shareOf)...)
 		}
-		if lost && len(faults) < eventsOfList {
-			faults = append(faults, Fault{one.object, "the peers use too many different numbers for a named port: " +
-				"some pods of the namespaces with the most numbers cannot be reached"})
+		if numbers > 0 && len(faults) < eventsOfList {
+			message := fmt.Sprintf("some peers cannot be reached: they use %d numbers for a named port, "+
+				"at most %d of each namespace fit", numbers, s.quota)
+			faults = append(faults, Fault{one.object, message})
 		}
 	}
 	return list, faults

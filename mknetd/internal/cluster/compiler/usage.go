@@ -1,17 +1,19 @@
 package compiler
 
 import (
-	"cmp"
 	"fmt"
-	"maps"
-	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/apimachinery/pkg/types"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+)
 
-	"mknet/spec/policy"
+// An item is an element of any list in a NetworkPolicy. It takes at most about 600 bytes on each node.
+const (
+	maxItemsOfPolicy    = 32768
+	maxItemsOfNamespace = 131072
+	itemsOfEmptyPolicy  = 8
 )
 
 // Each node matches each selector against the pods that it may select. Without limits, the
@@ -28,10 +30,43 @@ const (
 	maxParts = 65536
 )
 
-var (
-	errSelectors = fmt.Errorf("the policy allows nothing: the NetworkPolicies of a namespace can have %d different selectors of peers, %d of them for several namespaces, and as many for each other namespace. A selector counts once more for each %d values", maxSelectors, maxWideSelectors, valuesOfSelector)
-	errParts     = fmt.Errorf("the policy allows nothing: the NetworkPolicies of a namespace can have %d rules, ports and values of spec.podSelector in all", maxParts)
-)
+func itemsOfPolicy(spec *networkingv1.NetworkPolicySpec) int {
+	count := itemsOfEmptyPolicy + itemsOfSelector(&spec.PodSelector)
+	for _, r := range spec.Ingress {
+		count += 1 + len(r.Ports) + itemsOfPeers(r.From)
+	}
+	for _, r := range spec.Egress {
+		peers := itemsOfPeers(r.To)
+		count += 1 + len(r.Ports) + peers
+		for _, p := range r.Ports {
+			if p.Port != nil && p.Port.Type == intstr.String { // it makes a group of each peer
+				count += max(1, peers)
+			}
+		}
+	}
+	return count
+}
+
+func itemsOfPeers(list []networkingv1.NetworkPolicyPeer) (count int) {
+	for _, p := range list {
+		count += 1 + itemsOfSelector(p.NamespaceSelector) + itemsOfSelector(p.PodSelector)
+		if p.IPBlock != nil {
+			count += len(p.IPBlock.Except)
+		}
+	}
+	return count
+}
+
+func itemsOfSelector(s *metav1.LabelSelector) int {
+	if s == nil {
+		return 0
+	}
+	count := len(s.MatchLabels)
+	for _, e := range s.MatchExpressions {
+		count += max(1, len(e.Values))
+	}
+	return count
+}
 
 // parts returns the policy's share of maxParts.
 func (s *source) parts() int {
@@ -44,108 +79,64 @@ func (s *source) parts() int {
 	return count
 }
 
-// tenant has the NetworkPolicies of a namespace as they are written.
-type tenant struct {
-	policies map[types.UID]*source
-	refused  map[types.UID]bool
-	used     budget // by all of them
+// usage is the sum of some NetworkPolicies of a namespace.
+type usage struct {
+	items     int
+	parts     int
+	selectors int
+	foreign   map[string]int // selectors by the other namespace, or by severalNamespaces
+	users     map[string]int // policies by selector
 }
 
-// budget counts the policies that use each selector.
-type budget struct {
-	users            map[string]int
-	wide             map[string]int // selectors by the other namespace; the empty name: several
-	selectors, parts int
-	tooWide          int // sum of all that wide has beyond the limit
-}
+// severalNamespaces is what labels.Selector.RequiresExactMatch returns without a single name.
+const severalNamespaces = ""
 
-func newBudget() budget { return budget{users: map[string]int{}, wide: map[string]int{}} }
+func newUsage() usage { return usage{foreign: map[string]int{}, users: map[string]int{}} }
 
-func (b *budget) count(s *source, change int) {
-	if s == nil {
-		return
-	}
-	b.parts += change * s.parts()
-	for name, selector := range s.groups {
-		before := b.users[name]
-		if b.users[name] += change; b.users[name] == 0 {
-			delete(b.users, name)
+// add counts the parts and selectors of a policy, also if it returns a limit that they exceed.
+func (u *usage) add(s *source) error {
+	ofOneNamespace := u.count(s, 1)
+	for _, limit := range []struct {
+		used, most int
+		of         string
+	}{
+		{u.selectors, maxSelectors, "different selectors of peers"},
+		{u.foreign[severalNamespaces], maxWideSelectors, "different selectors for several namespaces"},
+		{ofOneNamespace, maxWideSelectors, "different selectors for one other namespace"},
+		{u.parts, maxParts, "rules, ports and values of spec.podSelector"},
+	} {
+		if limit.used > limit.most {
+			return fmt.Errorf("with it the NetworkPolicies of the namespace have %d %s, at most %d fit",
+				limit.used, limit.of, limit.most)
 		}
-		if min(before, before+change) > 0 {
-			continue // another policy has it, too
-		}
-		weight := change * selector.weight()
-		b.selectors += weight
-		if to, _ := selector.namespaces.RequiresExactMatch(corev1.LabelMetadataName); to != s.object.Namespace {
-			b.tooWide += max(b.wide[to]+weight, maxWideSelectors) - max(b.wide[to], maxWideSelectors)
-			if b.wide[to] += weight; b.wide[to] == 0 {
-				delete(b.wide, to)
-			}
-		}
-	}
-}
-
-// exceeded returns the limit that the policies exceed, or nil.
-func (b *budget) exceeded() error {
-	switch {
-	case b.selectors > maxSelectors || b.tooWide > 0:
-		return errSelectors
-	case b.parts > maxParts:
-		return errParts
 	}
 	return nil
 }
 
-// admit notes changes of policies, and returns those of their enforced forms. If the namespace
-// exceeds a limit, its oldest policies win, so all nodes choose the same ones.
-func (t *tenant) admit(changes map[types.UID]*source) map[types.UID]*source {
-	wasOver := t.used.exceeded() != nil
-	for uid, now := range changes {
-		t.used.count(t.policies[uid], -1)
-		t.used.count(now, 1)
-		delete(t.refused, uid)
-		if t.policies[uid] = now; now == nil {
-			delete(t.policies, uid)
+func (u *usage) remove(s *source) { u.count(s, -1) }
+
+// count returns the highest of the values in foreign that it has changed.
+func (u *usage) count(s *source, change int) (highest int) {
+	u.parts += change * s.parts()
+	for name, selector := range s.groups {
+		wasUsed := u.users[name] > 0
+		addCount(u.users, name, change)
+		if wasUsed && u.users[name] > 0 {
+			continue // another policy has it, too
+		}
+		weight := change * selector.weight()
+		u.selectors += weight
+		if to, _ := selector.namespaces.RequiresExactMatch(corev1.LabelMetadataName); to != s.object.Namespace {
+			addCount(u.foreign, to, weight)
+			highest = max(highest, u.foreign[to])
 		}
 	}
-	if !wasOver && t.used.exceeded() == nil {
-		return changes
-	}
-	admitted, enforced := newBudget(), maps.Clone(changes)
-	for _, uid := range slices.SortedFunc(maps.Keys(t.policies), func(x, y types.UID) int {
-		a, b := t.policies[x], t.policies[y]
-		return cmp.Or(a.created.Compare(b.created), strings.Compare(a.key.Name, b.key.Name))
-	}) {
-		s := t.policies[uid]
-		active := !t.refused[uid]
-		admitted.count(s, 1)
-		if limit := admitted.exceeded(); limit != nil {
-			if admitted.count(s, -1); active || changes[uid] != nil {
-				enforced[uid] = s.withoutRules(limit)
-				t.refused[uid] = true
-			}
-		} else if !active {
-			enforced[uid] = s
-			delete(t.refused, uid)
-		}
-	}
-	return enforced
+	return highest
 }
 
-func withLongSubject(why error) error {
-	return fmt.Errorf("%w. Its spec.podSelector is long, so it isolates all pods of the namespace", why)
-}
-
-// withoutRules returns a policy that still isolates its pods.
-func (s source) withoutRules(why error) *source {
-	empty := map[policy.Direction][]rule{}
-	for d := range s.rules {
-		empty[d] = nil
+func addCount(counts map[string]int, key string, change int) {
+	counts[key] += change
+	if counts[key] == 0 {
+		delete(counts, key)
 	}
-	if s.subject.weight() > 1 { // it would keep its cost
-		s.subject.objects = labels.Everything()
-		why = withLongSubject(why)
-	}
-	s.rules, s.groups, s.errs = empty, nil, []error{why}
-	return &s
 }
