@@ -69,12 +69,9 @@ type Enforcer struct {
 	inserted   map[uint32]*inserted  // tables by number
 	unused     map[uint32]bool       // those of them without a point
 	retired    []uint32              // tables that wait for Sweep
-	lagging    map[*table][]uint32   // the classes that a table lacks, see promptTables
-	lacked     map[uint32]int        // number of tables that lack each class
-	waiting    map[netip.Addr]uint32 // the classes that addresses get when no table lacks them
 	kept       map[netip.Addr]bool   // endpoints without a readable record, see Open
 
-	overtaken map[netip.Addr][]uint32 // earlier values of waiting, oldest first; see advanceLocked
+	lag lag
 
 	changed map[netip.Addr]bool // addresses with a point or identity to write
 	stale   bool                // look at all points
@@ -127,8 +124,9 @@ func (e *Enforcer) Open(k Kernel, kept ...uint64) error {
 	e.kernel, e.emptyList = k, &table{rules: kubepod.ListRules(), domains: true}
 	e.points, e.identities, e.kept = map[netip.Addr]point{}, map[netip.Addr]uint32{}, map[netip.Addr]bool{}
 	e.classes, e.members, e.inserted = map[uint32][]string{}, map[uint32]int{}, map[uint32]*inserted{}
-	e.unused, e.retired, e.lagging = map[uint32]bool{}, nil, map[*table][]uint32{}
-	e.lacked, e.waiting, e.overtaken = map[uint32]int{}, map[netip.Addr]uint32{}, map[netip.Addr][]uint32{}
+	e.unused = map[uint32]bool{}
+	e.retired = nil
+	e.lag = newLag()
 	e.last = rand.Uint32() // a random start, because open connections remember old epochs
 	for _, t := range e.tables {
 		t.number = 0
@@ -192,11 +190,11 @@ func (e *Enforcer) SetEndpoint(ep Endpoint) error {
 	}
 	// An error is one of other endpoints, and Status has it.
 	_ = e.catchUp(func(t *table) bool {
-		if class, waits := e.waiting[ep.Address]; waits { // its present class may be that of an earlier owner
-			return slices.Contains(e.lagging[t], class)
+		if class, waits := e.lag.waiting[ep.Address]; waits { // its present class may be that of an earlier owner
+			return slices.Contains(e.lag.tables[t], class)
 		}
 		// A new pod reaches its own namespace at once.
-		return t.tenant() == ep.Namespace && slices.Contains(e.lagging[t], e.identities[ep.Address])
+		return t.tenant() == ep.Namespace && slices.Contains(e.lag.tables[t], e.identities[ep.Address])
 	})
 	return nil
 }
@@ -310,12 +308,14 @@ func (e *Enforcer) writeLocked() error {
 // the first error. An endpoint with an error does not delay others.
 func (e *Enforcer) stepsLocked() (first error) {
 	note := func(err error) { first = cmp.Or(first, err) }
-	wanted, spent := e.waiting, map[string]int{}
-	e.waiting = map[netip.Addr]uint32{}
+	wanted := e.lag.waiting
+	spent := map[string]int{}
+	e.lag.waiting = map[netip.Addr]uint32{}
 	for a := range e.changed {
 		before, waits := wanted[a]
-		if wanted[a] = e.classLocked(a, spent); waits && wanted[a] != before {
-			e.overtaken[a] = append(e.overtaken[a], before)
+		wanted[a] = e.classLocked(a, spent)
+		if waits && wanted[a] != before {
+			e.lag.overtaken[a] = append(e.lag.overtaken[a], before)
 		}
 	}
 	e.hurryLocked(wanted)
@@ -336,14 +336,14 @@ func (e *Enforcer) stepsLocked() (first error) {
 	}
 	for a, class := range wanted {
 		if e.waitsLocked(a, class) {
-			e.waiting[a] = class
+			e.lag.waiting[a] = class
 			delete(e.changed, a)
 			if first == nil {
 				note(e.advanceLocked(a))
 			}
 			continue
 		}
-		delete(e.overtaken, a)
+		delete(e.lag.overtaken, a)
 		e.changed[a] = true
 		if first != nil && class != 0 && e.members[class] == 0 {
 			continue // an active table may not know the class yet

@@ -75,8 +75,8 @@ func TestNewPodWaitsForFewTablesOfATenant(t *testing.T) {
 			}
 		}
 		change()
-		if must(e.Sweep()); locked > promptTables || len(e.waiting)+len(e.lacked) > 0 || len(f.tables) != pods {
-			t.Errorf("%s: %d waits for the kernel with the lock; %d tables and the addresses %v are left", name, locked, len(f.tables), e.waiting)
+		if must(e.Sweep()); locked > promptTables || len(e.lag.waiting)+len(e.lag.lacked) > 0 || len(f.tables) != pods {
+			t.Errorf("%s: %d waits for the kernel with the lock; %d tables and the addresses %v are left", name, locked, len(f.tables), e.lag.waiting)
 		}
 	}
 	f.seen = nil

@@ -149,7 +149,7 @@ func (s *story) wantAsFresh() {
 		}
 	}
 	sizes := func(s *story) []int {
-		return []int{len(s.tables), len(s.points), len(s.identities), len(s.e.inserted), len(s.e.lagging), len(s.e.lacked), len(s.e.waiting), len(s.e.overtaken), len(s.e.retired)}
+		return []int{len(s.tables), len(s.points), len(s.identities), len(s.e.inserted), len(s.e.lag.tables), len(s.e.lag.lacked), len(s.e.lag.waiting), len(s.e.lag.overtaken), len(s.e.retired)}
 	}
 	if !slices.Equal(sizes(s), sizes(fresh)) {
 		s.t.Errorf("the maps have the sizes %v, want %v", sizes(s), sizes(fresh))
@@ -196,7 +196,7 @@ func TestRestlessLabelsKeepNoOldRights(t *testing.T) {
 	allowed := s.verdict(peer, 0, 2)
 	s.during = func() { s.must(s.e.SetGroups(addr(peer), []string{"all", "banned", fmt.Sprint(len(s.ops))})) }
 	s.during()
-	if len(s.e.waiting) == 0 {
+	if len(s.e.lag.waiting) == 0 {
 		t.Fatal("the test needs a peer that waits")
 	}
 	if s.must(s.e.CatchUp()); s.verdict(peer, 0, 2) == allowed {

@@ -71,9 +71,9 @@ func (e *Enforcer) sweepLocked() error {
 
 func (e *Enforcer) sweepClassesLocked() {
 	maps.DeleteFunc(e.members, func(_ uint32, addresses int) bool { return addresses == 0 })
-	awaited := e.awaitedLocked()
+	awaited := e.lag.awaited()
 	for number := range e.classes {
-		if e.members[number] == 0 && e.lacked[number] == 0 && !awaited[number] {
+		if e.members[number] == 0 && e.lag.lacked[number] == 0 && !awaited[number] {
 			e.deleteClassLocked(number)
 		}
 	}

@@ -36,7 +36,7 @@ func (e *Enforcer) compileLocked(t *table) (insert func() error, _ error) {
 	}
 	clear(t.gone)
 	t.builds++
-	e.caughtUpLocked(t, len(e.lagging[t]))
+	e.lag.caughtUp(t, len(e.lag.tables[t]))
 	var size classifier.Size
 	var compiled []byte
 	if size, compiled, t.over = classifier.Compile(t.rules, e.classes, hash); size == classifier.Closed {
