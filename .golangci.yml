@@ -115,6 +115,16 @@ linters:
           list-mode: lax
           allow: [mknet/mknetd/internal/kernel, mknet/mknetd/internal/policy, mknet/mknetd/internal/names, mknet/mknetd/internal/flows, mknet/mknetd/internal/records, mknet/mknetd/internal/ipam, mknet/mknetd/internal/metrics, mknet/mknetd/internal/config, mknet/mknetd/internal/host]
           deny: [{pkg: mknet/mknetd, desc: the engine and its peers know no caller and no old release}]
+        compiler:
+          files: ["**/mknetd/internal/cluster/compiler/**", "!$test"]
+          list-mode: lax
+          allow: [mknet/mknetd/internal/policy/allowlist, mknet/mknetd/internal/policy/kubepod]
+          deny:
+            - {pkg: mknet/mknetd, desc: the compiler calls no kernel}
+            - {pkg: k8s.io/client-go, desc: the compiler calls no API server}
+        cluster:
+          files: ["**/mknetd/internal/cluster/**", "!$test"]
+          deny: [{pkg: github.com/vishvananda, desc: kernel/tunnel makes the links and routes of a node}]
         callers:
           files: ["**/mknetd/internal/**", "!$test"]
           deny: [{pkg: mknet/mknetd/internal/engine, desc: only main knows the engine; callers declare the methods that they use}]
