@@ -1,6 +1,7 @@
 package forwarder
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"net"
@@ -12,33 +13,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const (
-	maxPending  = 128  // queries of one client at the servers
-	maxWaiting  = 1024 // further ones, which wait for their turn
-	nodePending = 4096
-	nodeWaiting = 32768
-)
-
-// datagram is a query with its sender, and the host's address from which the reply must come.
+// datagram is a message with its sender, and the host's address from which the reply must come.
 type datagram struct {
-	*query
-	from  netip.AddrPort
-	local netip.Addr
-}
-
-type udpClient struct {
-	pending int
-	waiting []datagram
+	message []byte
+	arrived time.Time
+	from    netip.AddrPort
+	local   netip.Addr
 }
 
 type udpServer struct {
 	*Forwarder
 	socket  syscall.RawConn
-	queries sync.WaitGroup
-
-	mu               sync.Mutex
-	clients          map[netip.Addr]*udpClient
-	pending, waiting int
+	queue   *queue
+	workers sync.WaitGroup
 }
 
 // ServeUDP answers on a socket with IP_PKTINFO or IPV6_RECVPKTINFO, which other processes may
@@ -48,8 +35,10 @@ func (f *Forwarder) ServeUDP(ctx context.Context, conn *net.UDPConn) error {
 	if err != nil {
 		return err
 	}
-	s := &udpServer{Forwarder: f, socket: socket, clients: map[netip.Addr]*udpClient{}}
-	defer s.queries.Wait()
+	s := &udpServer{Forwarder: f, socket: socket, queue: newQueue()}
+	s.workers.Go(s.answer)
+	defer s.workers.Wait()
+	defer s.queue.close()
 	defer context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Now()) })()
 	buffer, control := make([]byte, maxQueryBytes), make([]byte, unix.CmsgSpace(unix.SizeofInet6Pktinfo))
 	for {
@@ -59,11 +48,9 @@ func (f *Forwarder) ServeUDP(ctx context.Context, conn *net.UDPConn) error {
 		} else if err != nil {
 			return fmt.Errorf("read a query: %w", err)
 		}
-		q, reply := f.begin(from.Addr(), buffer[:n])
-		if d := (datagram{q, from, destination(from.Addr(), control)}); q != nil {
-			s.enter(d)
-		} else if reply != nil {
-			s.send(d, reply)
+		queued := s.queue.add(datagram{bytes.Clone(buffer[:n]), time.Now(), from, destination(from.Addr(), control)})
+		if !queued && f.Count != nil {
+			f.Count(Dropped, 0)
 		}
 	}
 }
@@ -91,44 +78,26 @@ func (s *udpServer) send(d datagram, reply []byte) {
 	})
 }
 
-func (s *udpServer) enter(d datagram) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	c := s.clients[d.from.Addr()]
-	if c == nil {
-		c = &udpClient{}
-		s.clients[d.from.Addr()] = c
-	}
-	if !withinShare(len(c.waiting), maxWaiting, s.waiting, nodeWaiting) {
-		s.count(d.query, Dropped)
-		return
-	}
-	c.waiting = append(c.waiting, d)
-	s.waiting++
-	s.advanceLocked(c)
-}
-
-// advanceLocked starts as many of the client's waiting queries as its share allows.
-func (s *udpServer) advanceLocked(c *udpClient) {
-	for len(c.waiting) > 0 && withinShare(c.pending, maxPending, s.pending, nodePending) {
-		d := c.waiting[0]
-		c.waiting[0], c.waiting = datagram{}, c.waiting[1:]
-		s.waiting--
-		c.pending++
-		s.pending++
-		s.queries.Go(func() {
-			s.send(d, s.resolve(d.query, "udp", d.udpBytes))
-			s.leave(c, d.from.Addr())
-		})
+// answer serves the queue until it is closed and empty.
+func (s *udpServer) answer() {
+	for {
+		d, ok := s.queue.take()
+		if !ok {
+			return
+		}
+		q, reply := s.begin(d.from.Addr(), d.message)
+		if q == nil {
+			s.finish(d, reply)
+			continue
+		}
+		q.arrived = d.arrived
+		s.workers.Go(func() { s.finish(d, s.resolve(q, "udp", q.udpBytes)) })
 	}
 }
 
-func (s *udpServer) leave(c *udpClient, address netip.Addr) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	c.pending--
-	s.pending--
-	if s.advanceLocked(c); c.pending == 0 {
-		delete(s.clients, address)
+func (s *udpServer) finish(d datagram, reply []byte) {
+	if reply != nil {
+		s.send(d, reply)
 	}
+	s.queue.done(d.from.Addr())
 }
