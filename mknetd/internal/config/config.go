@@ -183,6 +183,7 @@ func parse(path string, data []byte, flags map[string]string) (Config, error) {
 	doc := faults.fill(&c, data)
 	faults.override(&c, flags)
 	c.applyDeprecated(&faults, doc.Value, flags)
+	c.applyClusterRate(doc.Value, flags)
 	c.check(&faults)
 	if len(faults) > 0 {
 		faults.addLines(doc, flags)

@@ -8,13 +8,27 @@ import (
 	"mknet/mknetd/internal/kernel/hostdns"
 )
 
-const maxQueryRate = 1_000_000
+const (
+	maxQueryRate = 1_000_000
+	// clusterQueryRate is the default in a cluster. There one lookup asks for A and AAAA with up to
+	// six search domains and without one, so 500 lookups are 7,000 queries.
+	clusterQueryRate = 8000
+)
 
 // Names configures the resolver for rules with domain names.
 type Names struct {
 	Servers []string      `json:"servers" example:"[192.0.2.53, '127.0.0.1:5353']" doc:"DNS servers for endpoints whose policy has domain names (default: resolver.nameservers, else those of /etc/resolv.conf; in Kubernetes the cluster's)"`
 	Keep    time.Duration `json:"keep" example:"10m" doc:"how long a resolved address stays open for new connections, if its TTL is shorter"`
-	Rate    int           `json:"rate" example:"2000" doc:"DNS queries per second of one endpoint whose policy has domain names (0: no limit)"`
+	Rate    int           `json:"rate" example:"2000" doc:"DNS queries per second of one endpoint whose policy has domain names (0: no limit; in Kubernetes the default is 8000)"`
+}
+
+// applyClusterRate changes the default of names.rate for a node of a cluster.
+func (c *Config) applyClusterRate(file any, flags map[string]string) {
+	keys, _ := file.(map[string]any)
+	names, _ := keys["names"].(map[string]any)
+	if c.Kubernetes.Enabled() && names["rate"] == nil && flags["names.rate"] == "" {
+		c.Names.Rate = clusterQueryRate
+	}
 }
 
 func (n Names) check(f *faults) {
