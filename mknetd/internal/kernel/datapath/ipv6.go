@@ -110,6 +110,9 @@ func (l *load6) place(number bpf.ProgramSlot, four *ebpf.Program, byFamily *ebpf
 		bpf.ProgramSlotTO_CHILD:       p.ToChildByFamily,
 		bpf.ProgramSlotFIRST_HOP:      p.HopByFamily,
 	}[number]
+	if number == bpf.ProgramSlotLISTED { // the resolver has one stub, and only this load judges servers of both families
+		four = six
+	}
 	if dispatcher == nil {
 		return four, l.maps["host_programs"].Put(uint32(number), six)
 	}

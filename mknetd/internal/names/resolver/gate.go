@@ -40,6 +40,7 @@ type gate struct {
 	writer *learned.Writer
 
 	problems problems
+	repeats  repeats
 }
 
 // grant is a listed name under which an answer's addresses open.
@@ -75,12 +76,12 @@ func (g *gate) admit(client netip.Addr, text string, kind uint16) (pass forwarde
 	if at := slices.IndexFunc(grants, inGroups); at >= 0 && !own.InGroups {
 		recorded.Hash, note = grants[at].name.Hash, flowring.Alias // the record gets that name's rule
 	}
-	g.record(recorded, kind, note)
-	pass.NotFound = func() { g.record(recorded, kind, flowring.NotFound) }
 	if own.NoDNSPod && g.inCluster(text) { // the pod may ask only servers that do not know the name
-		pass.NotFound()
+		g.record(recorded, kind, flowring.Hidden)
 		return pass, forwarder.ErrDenied
 	}
+	g.record(recorded, kind, note)
+	pass.NotFound = func() { g.record(recorded, kind, flowring.NotFound) }
 	// With these records a browser would hide the server name, or try QUIC first.
 	pass.Own = slices.ContainsFunc(grants, checksTLS) && (dns.Type(kind) == dns.TypeHTTPS || dns.Type(kind) == dns.TypeSVCB)
 	if own.InGroups && own.HasAddress() {
@@ -150,6 +151,9 @@ func checksTLS(o grant) bool { return o.TLS }
 
 // record makes the flow record of a query.
 func (g *gate) record(name learned.Name, kind uint16, note flowring.Note) {
+	if g.Cluster && !g.repeats.admit(name.Owner, recordKey{name.String(), kind, note}, time.Now()) {
+		return
+	}
 	name.Spare = uint32(note)
 	_, _ = listed.Ask(g.stub, &name, max(kind, 1)) // the same call has just worked
 }

@@ -161,7 +161,7 @@ func (p *parent) check() {
 	}
 	settings := p.Settings
 	settings.Servers = p.servers()
-	err := datapath.SetServers(p.Pins, settings.Servers)
+	err := p.publish(settings.Servers)
 	if p.child != nil {
 		p.child.setServers(settings.Servers)
 	} else if err == nil {

@@ -30,7 +30,7 @@ enum listed_flag {
 	LISTED_AUDITED = 1 << 8,
 	LISTED_BY_ACL = 1 << 9, /* the NetworkACL refuses the name, by a rule or by default */
 	LISTED_POD_LIST = 1 << 10,
-	LISTED_NO_DNS_POD = 1 << 11, /* with LISTED_POD_LIST: other policies deny the cluster's DNS pods */
+	LISTED_NO_DNS_POD = 1 << 11, /* with LISTED_POD_LIST: other policies deny the cluster's DNS */
 	LISTED_DUAL_STACK = 1 << 15,
 };
 
@@ -175,12 +175,43 @@ __noinline int listed_last_word(struct __sk_buff *skb, __u32 acl, __u32 groups, 
 	return result & LISTED_ADDRESS && !ask ? result & ~opens : result;
 }
 
+#define NODE_CACHES 4
+
+struct node_cache {
+	__be32 address[4]; /* 0: this entry and all later ones are empty */
+};
+
+/* Addresses at which the node itself answers as the cluster's DNS. The resolver writes this map. */
+struct {
+	__uint(type, BPF_MAP_TYPE_ARRAY);
+	__uint(max_entries, NODE_CACHES);
+	__type(key, __u32);
+	__type(value, struct node_cache);
+} names_caches SEC(".maps");
+
+/* cluster_dns_denial returns 0 if a pod may ask the DNS pods or the node's cache, else why not; see query_denial. */
+__noinline __u32 cluster_dns_denial(__be32 self)
+{
+	struct address pod = mapped(dns_pod);
+	__u32 denial = pod.w[3] ? query_denial(self, &pod, IPPROTO_UDP) : 0;
+
+	for (int i = 0; denial && i < NODE_CACHES; i++) {
+		__u32 key = i;
+		struct address *cache = map_lookup(&names_caches, &key);
+		if (!cache || !(cache->w[0] | cache->w[3]))
+			break;
+		if (!query_denial(self, cache, IPPROTO_UDP))
+			return 0;
+	}
+	return denial;
+}
+
 /* listed_pod_list returns the flags for a tenant's list. */
 __noinline int listed_pod_list(__be32 self, __u32 flags)
 {
 	if (!(flags & POINT_POD_LIST))
 		return 0;
-	return LISTED_POD_LIST | (dns_pod && !may_query(self, dns_pod, IPPROTO_UDP) ? LISTED_NO_DNS_POD : 0);
+	return LISTED_POD_LIST | (cluster_dns_denial(self) ? LISTED_NO_DNS_POD : 0);
 }
 
 static __inline_always int listed_for(struct __sk_buff *skb, __be32 self)
@@ -236,6 +267,16 @@ __noinline __be32 listed_owner(struct __sk_buff *skb)
 	return a.w[0] ? key_of(&a) : a.w[3];
 }
 
+/* listed_hidden replaces the verdict of a record if the resolver has hidden a name of the cluster. */
+__noinline __u32 listed_hidden(struct __sk_buff *skb, __u32 what)
+{
+	__u32 note;
+
+	if (skb_load_bytes(skb, __builtin_offsetof(struct name, spare), &note, sizeof(note)) || note != NOTE_HIDDEN)
+		return what;
+	return (cluster_dns_denial(listed_owner(skb)) ?: what) | RECORD_DENIED;
+}
+
 SEC("socket")
 int listed(struct __sk_buff *skb)
 {
@@ -244,7 +285,7 @@ int listed(struct __sk_buff *skb)
 
 	if (!result || skb_load_bytes(skb, sizeof(struct name), &type, sizeof(type)) || !type)
 		return result;
-	__u32 what = listed_what(result, once(skb->cb[CB_RULE]));
+	__u32 what = listed_hidden(skb, listed_what(result, once(skb->cb[CB_RULE])));
 	if (listed_ask(skb) != ASK_ADDRESS)
 		record_query(skb, (__u64)once(skb->cb[CB_ID_HIGH]) << 32 | once(skb->cb[CB_ID_LOW]), type, skb->cb[CB_LEGEND], what);
 	return result;

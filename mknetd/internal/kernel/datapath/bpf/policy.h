@@ -215,14 +215,41 @@ static __inline_always struct question *about(struct question *q, const struct f
 /* A pod behind the cluster's DNS Service; 0: none. */
 volatile __be32 dns_pod = 0;
 
-/* may_query returns 1 if the tiers of may_resolve allow DNS to an IPv4 address. */
-__noinline int may_query(__be32 self, __be32 server, __u32 proto)
+/* query_denial returns 0 if the tiers of may_resolve allow DNS to a server, else reason | rule << 16. */
+__noinline __u32 query_denial(__be32 self, const struct address *server, __u32 proto)
 {
-	struct flow_id k = {.daddr = server, .dport = htons(DNS_PORT), .proto = proto, .hook = EGRESS};
+	struct flow_id k = {.dport = htons(DNS_PORT), .proto = proto, .hook = EGRESS};
 	struct question q = {.self = self};
 
-	k.peer = mapped(server);
-	return server && layers(about(&q, &k, false, 0), EGRESS | RESOLVING) >= 0;
+	if (!server || (server->w[0] && !ipv6))
+		return NO_TABLE;
+	k.peer = *server;
+	k.daddr = server->w[0] ? 0 : server->w[3];
+	int verdict = layers(about(&q, &k, false, 0), EGRESS | RESOLVING);
+	return verdict < 0 ? -verdict | (__u32)q.rule << 16 : 0;
+}
+
+/* may_query returns true if they allow DNS to an IPv4 address. */
+static __inline_always bool may_query(__be32 self, __be32 server, __u32 proto)
+{
+	struct address to = mapped(server);
+
+	return server && !query_denial(self, &to, proto);
+}
+
+/*
+ * blame_query returns the verdict for the record of a new flow. A pod's list meets a query only if
+ * other policies have kept it from the resolver, so the record names the one that denies it.
+ */
+__noinline int blame_query(struct question *q, __u32 dir, __u32 flags, int verdict)
+{
+	if (!q || verdict != -GROUP_DROP || !(dir & EGRESS) || !(flags & POINT_POD_LIST) || (__u16)q->key != DNS_PORT)
+		return verdict;
+	int others = ask(q, EGRESS | RESOLVING);
+	if (others < -GROUP_DROP)
+		return others;
+	q->rule = NO_RULE;
+	return verdict;
 }
 
 /*
@@ -605,7 +632,7 @@ static __inline_always int judge_packet(struct __sk_buff *skb, struct judged *j,
 	if (unlikely(q->tls) && verdict > 0 && !is_bare_syn(s))
 		verdict = unchecked(q, a);
 	if (unlikely(q->legend))
-		record_judged(j, dir, verdict);
+		record_judged(j, dir, blame_query(q, dir, a->flags, verdict));
 	if (verdict < 0)
 		return dir & EGRESS && (s->flags & (TCP_SYN | TCP_ACK)) == TCP_ACK && is_clone(q->self) ? verdict - WITH_RESET : verdict;
 	int no_room = ct_admit(k, s, &how, q);

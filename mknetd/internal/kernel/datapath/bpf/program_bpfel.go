@@ -286,6 +286,11 @@ const (
 	ProgramNamesLEARNED_PRIVATE ProgramNames = 1
 )
 
+type ProgramNodeCache struct {
+	_       structs.HostLayout
+	Address [4]uint32
+}
+
 type ProgramOrigin struct {
 	_       structs.HostLayout
 	Until   uint64
@@ -529,6 +534,7 @@ const (
 	ProgramMapHostBroadcasts     = "host_broadcasts"
 	ProgramMapHostPrograms       = "host_programs"
 	ProgramMapLearnedHolder      = "learned_holder"
+	ProgramMapNamesCaches        = "names_caches"
 	ProgramMapNamesHolder        = "names_holder"
 	ProgramMapNamesServers       = "names_servers"
 	ProgramMapPolicyAnnex        = "policy_annex"
@@ -699,6 +705,7 @@ type ProgramMapSpecs struct {
 	HostBroadcasts    *ebpf.MapSpec `ebpf:"host_broadcasts"`
 	HostPrograms      *ebpf.MapSpec `ebpf:"host_programs"`
 	LearnedHolder     *ebpf.MapSpec `ebpf:"learned_holder"`
+	NamesCaches       *ebpf.MapSpec `ebpf:"names_caches"`
 	NamesHolder       *ebpf.MapSpec `ebpf:"names_holder"`
 	NamesServers      *ebpf.MapSpec `ebpf:"names_servers"`
 	PolicyAnnex       *ebpf.MapSpec `ebpf:"policy_annex"`
@@ -781,6 +788,7 @@ type ProgramMaps struct {
 	HostBroadcasts    *ebpf.Map `ebpf:"host_broadcasts"`
 	HostPrograms      *ebpf.Map `ebpf:"host_programs"`
 	LearnedHolder     *ebpf.Map `ebpf:"learned_holder"`
+	NamesCaches       *ebpf.Map `ebpf:"names_caches"`
 	NamesHolder       *ebpf.Map `ebpf:"names_holder"`
 	NamesServers      *ebpf.Map `ebpf:"names_servers"`
 	PolicyAnnex       *ebpf.Map `ebpf:"policy_annex"`
@@ -829,6 +837,7 @@ func (m *ProgramMaps) Close() error {
 		m.HostBroadcasts,
 		m.HostPrograms,
 		m.LearnedHolder,
+		m.NamesCaches,
 		m.NamesHolder,
 		m.NamesServers,
 		m.PolicyAnnex,

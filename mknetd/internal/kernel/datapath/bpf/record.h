@@ -247,8 +247,9 @@ __noinline int record_query(struct __sk_buff *skb, __u64 endpoint, __u32 type, _
 	return 0;
 }
 
-/* The note of a query that has exceeded its sender's rate; see flowring.Note. */
+/* Notes of a query; see flowring.Note. */
 #define NOTE_TOO_SOON 2
+#define NOTE_HIDDEN 5
 
 static __inline_always void record_too_soon(__be32 self)
 {

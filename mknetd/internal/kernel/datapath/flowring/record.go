@@ -29,6 +29,7 @@ const (
 	TooSoon       // the query has exceeded its sender's rate, and has no name
 	Alias         // only a CNAME of an allowed name has let the query pass
 	Audited
+	Hidden // the name is listed, but another policy keeps the pod from the cluster's DNS
 )
 
 // NoRule is the Rule of a tier's default.

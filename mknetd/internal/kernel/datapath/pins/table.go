@@ -98,6 +98,7 @@ var Table = map[string]Row{
 	// Domain names. learned and names take about 128 MiB each if they are full.
 	"learned_holder": {Lifetime: Shared},
 	"names_holder":   {Lifetime: Shared},
+	"names_caches":   {Lifetime: Shared},
 	"names_servers":  {Lifetime: Shared},
 	"query_paces":    {Lifetime: PerBuild},
 	"learned":        {Lifetime: Shared, Key: "learned_key", Value: "learned", Spec: hash(24, 160, 1<<19)},
