@@ -29,6 +29,17 @@ data:
         }
         cache 5
     }
+    cloud.internal:53 {
+        template IN A vm.c.cloud.internal {
+            answer "{{ .Name }} 5 IN A 192.0.2.7"
+        }
+        template IN ANY vm.c.cloud.internal {
+            rcode NOERROR
+        }
+        template IN ANY {
+            rcode NXDOMAIN
+        }
+    }
 ---
 apiVersion: apps/v1
 kind: Deployment

@@ -4,6 +4,7 @@
 //	busy call ADDRESS              prints that line
 //	busy hold ADDRESS COUNT        has so many connections at the same time
 //	busy dns ADDRESS RATE SECONDS  sends RATE queries a second, each from a new socket
+//	busy flood ADDRESS SECONDS     sends up to 50,000 queries a second, and reads no reply
 package main
 
 import (
@@ -47,8 +48,10 @@ func run(args []string) error {
 	case len(args) == 4 && args[0] == "dns":
 		askOften(args[1], number(args[2]), number(args[3]))
 		return nil
+	case len(args) == 3 && args[0] == "flood":
+		return flood(args[1], time.Duration(number(args[2]))*time.Second)
 	}
-	return errors.New("usage: busy serve|call ADDRESS, busy hold ADDRESS COUNT, busy dns ADDRESS RATE SECONDS")
+	return errors.New("usage: busy serve|call ADDRESS, busy hold ADDRESS COUNT, busy dns ADDRESS RATE SECONDS, busy flood ADDRESS SECONDS")
 }
 
 func number(text string) int {
@@ -117,6 +120,23 @@ func askOften(address string, rate, seconds int) {
 	}
 	asking.Wait()
 	fmt.Printf("%d of %d lost at %.0f a second\n", lost.Load(), sent, float64(sent)/time.Since(start).Seconds())
+}
+
+func flood(address string, duration time.Duration) error {
+	c, err := net.Dial("udp", address)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	tick := time.Tick(100 * time.Millisecond)
+	for start := time.Now(); time.Since(start) < duration; <-tick {
+		for range 5000 {
+			if _, err := io.WriteString(c, query); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 func ask(address string) error {
