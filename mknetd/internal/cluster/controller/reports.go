@@ -4,10 +4,7 @@ import (
 	"context"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-
 	"mknet/internal/wakeup"
-	"mknet/mknetd/internal/cluster/compiler"
 	"mknet/mknetd/internal/cluster/events"
 )
 
@@ -15,20 +12,27 @@ import (
 type Endpoints interface {
 	events.Endpoints
 	FollowLists(used bool) error
+	ResolverIsGone() bool
 }
 
 // startReports writes Events until ctx ends. Call it when all pods are known.
 func (c *Controller) startReports(ctx context.Context) {
 	used := wakeup.NewSignal()
-	c.work.Go(func() { c.events.ReportFaults(ctx, c.faults) })
+	c.work.Go(func() { c.events.ReportFaults(ctx, c.findings) })
 	c.work.Go(func() { c.events.ReportDenials(ctx, c.cfg.Endpoints, c.pods.reference, c.hasAllowLists, used) })
 	c.work.Go(func() { c.followAllowLists(ctx, used) })
 }
 
-func (c *Controller) faults() (map[compiler.Fault]bool, map[compiler.Notice]corev1.ObjectReference) {
+func (c *Controller) findings() events.Findings {
+	found := events.Findings{ResolverIsGone: c.cfg.Endpoints.ResolverIsGone()}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.compiler.Faults(), c.compiler.Notices()
+	found.Faults = c.compiler.Faults()
+	found.Notices = c.compiler.Notices()
+	if found.ResolverIsGone {
+		found.WithoutResolver = c.compiler.FaultsWithoutResolver()
+	}
+	return found
 }
 
 // hasAllowLists also waits until the kernel has a change that is under way.

@@ -2,7 +2,6 @@ package events
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -14,23 +13,22 @@ import (
 
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
-	"mknet/tests/lab/netlab"
 )
 
 // recorded has endpoints and their flow records in memory, and takes their Events.
 type recorded struct {
-	Endpoints
-	reporter denialReporter
+	*eventServer
+	reporter *denialReporter
 	listed   []endpoint.Endpoint
 	flows    map[string][]api.Flow
-	sent     map[string][]string // messages by namespace
-	err      error
 }
 
-func newRecorded() *recorded {
-	r := &recorded{flows: map[string][]api.Flow{}, sent: map[string][]string{}}
-	object := func(pod endpoint.Pod) corev1.ObjectReference { return corev1.ObjectReference{Namespace: pod.Namespace} }
-	r.reporter = denialReporter{r, object, r.send, map[endpoint.Generation]*denials{}, map[string]time.Time{}}
+func newRecorded(t *testing.T) *recorded {
+	server, writer := newEventServer(t)
+	r := &recorded{eventServer: server, flows: map[string][]api.Flow{}}
+	r.reporter = writer.newDenialReporter(r, func(pod endpoint.Pod) corev1.ObjectReference {
+		return podReference(pod.Namespace, pod.Name)
+	})
 	return r
 }
 
@@ -41,81 +39,121 @@ func (r *recorded) Flows(_ context.Context, req api.FlowRequest) (api.FlowPage, 
 	return api.FlowPage{Flows: r.flows[req.Endpoint][at:], Next: strconv.Itoa(len(r.flows[req.Endpoint]))}, nil
 }
 
-func (r *recorded) send(_ context.Context, d *denials) error {
-	if r.err == nil {
-		r.sent[d.pod.Namespace] = append(r.sent[d.pod.Namespace], fmt.Sprint(d.count, d.targets))
-	}
-	return r.err
-}
-
-// pod returns the function that records a query of a new pod.
+// pod returns the function that records a query of a new pod. Pods are named by their number.
 func (r *recorded) pod(namespace string) func(verdict, name string) {
-	ep := endpoint.Endpoint{Generation: endpoint.Generation{byte(len(r.listed))}, Pod: endpoint.Pod{Namespace: namespace}}
+	ep := endpoint.Endpoint{
+		Generation: endpoint.Generation{byte(len(r.listed))},
+		Pod:        endpoint.Pod{Namespace: namespace, Name: strconv.Itoa(len(r.listed))},
+	}
 	r.listed = append(r.listed, ep)
 	return func(verdict, name string) {
+		f := api.Flow{Time: time.Now(), Verdict: verdict, Protocol: api.FlowDNS, Name: name}
+		if verdict == api.FlowAudited {
+			f.Verdict = api.FlowAllowed
+			f.Note = api.FlowAudited
+		}
 		id := ep.Generation.String()
-		r.flows[id] = append(r.flows[id], api.Flow{Time: time.Now(), Verdict: verdict, Protocol: api.FlowDNS, Name: name})
+		r.flows[id] = append(r.flows[id], f)
 	}
 }
 
 func (r *recorded) run(t *testing.T, d time.Duration) {
 	for range d / denialsEvery {
 		time.Sleep(denialsEvery)
-		if err := r.reporter.turn(t.Context()); err != nil && r.err == nil {
-			t.Fatal(err)
-		}
+		r.reporter.turn(t.Context())
+	}
+}
+
+// retry asks for the denied names in turn, one in 5 s.
+func (r *recorded) retry(t *testing.T, ask func(verdict, name string), d time.Duration, names ...string) {
+	const pause = 5 * time.Second
+	for i := range int(d / pause) {
+		ask(api.FlowDenied, names[i%len(names)])
+		r.run(t, pause)
+	}
+}
+
+func TestRetriesBackOffAndHideNoNews(t *testing.T) {
+	for _, count := range []int{1, 20, 1000} {
+		synctest.Test(t, func(t *testing.T) {
+			var names []string
+			for i := range count {
+				names = append(names, fmt.Sprintf("n%d.example", i))
+			}
+			r := newRecorded(t)
+			ask := r.pod("shop")
+			r.retry(t, ask, time.Hour, names...)
+			r.wantCalls(t, 12, 25+12)
+
+			ask(api.FlowDenied, "new.example")
+			go r.reporter.ReportFaults(t.Context(), func() Findings { return findings(faultOf("shop", "0", "closed")) })
+			r.run(t, denialsOfPodEvery)
+			r.wantEvents(t, 1, "NotEnforced")
+			if count == 1000 { // each name was news
+				r.run(t, 2*refillEvery)
+			}
+			r.wantEvents(t, 1, "new.example;")
+			r.wantEvents(t, 1, "EgressDenied 721 ")
+		})
 	}
 }
 
 func TestDenialsAreBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newRecorded()
-		ask := r.pod("loud")
-		for i := range 10000 {
-			if ask(api.FlowDenied, fmt.Sprintf("%s.n%d.example", strings.Repeat(`\010`, 200), i)); i%100 == 0 {
-				r.run(t, denialsEvery)
+	for _, verdict := range []string{api.FlowDenied, api.FlowAudited} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRecorded(t)
+			ask := r.pod("loud")
+			for i := range 1000 {
+				ask(verdict, fmt.Sprintf("%s.n%d.example", strings.Repeat(`\010`, 200), i))
+				if i%10 == 0 {
+					r.run(t, denialsEvery)
+				}
 			}
-		}
-		r.run(t, time.Minute)
-		sent := r.sent["loud"]
-		last := sent[len(sent)-1]
-		if netlab.Contains(t, last, "10000 [", ".n0.example", ".n9999.example"); len(sent) != 6 || len(last) > 1000 {
-			t.Errorf("%d calls for 50 s of denials, with %d bytes", len(sent), len(last))
-		}
-	})
+			r.run(t, time.Minute)
+			r.wantCalls(t, 6, 7)
+			for _, words := range []string{" 1000 ", ".n0.example", ".n999.example;"} {
+				r.wantEvents(t, 1, words)
+			}
+		})
+	}
 }
 
 func TestDenialsOfNamespacesTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRecorded()
+		r := newRecorded(t)
 		for range 100 {
 			r.pod("loud")(api.FlowDenied, "example.org")
 		}
 		r.run(t, time.Second)
 		r.pod("quiet")(api.FlowDenied, "example.org")
-		if r.run(t, denialsEvery); len(r.sent["quiet"]) != 1 || len(r.sent["loud"]) != 2 {
-			t.Errorf("after three turns: %v", r.sent)
-		}
-		r.listed, r.err = nil, errors.New("the API server is away")
+		r.run(t, denialsEvery)
+		r.wantEvents(t, 1, "quiet")
+		r.wantEvents(t, 2, "loud")
+
+		r.listed = nil
+		r.fail(noReply)
 		r.run(t, time.Minute)
-		r.err = nil
-		if r.run(t, time.Minute); len(r.sent["loud"]) != 100 || len(r.reporter.pods) > 0 {
-			t.Errorf("100 ended pods have %d Events, and %d stay in memory", len(r.sent["loud"]), len(r.reporter.pods))
+		r.fail(0)
+		r.run(t, time.Minute)
+		r.wantEvents(t, 100, "loud")
+		if len(r.reporter.pods) > 0 {
+			t.Errorf("%d ended pods stay in memory", len(r.reporter.pods))
 		}
 	})
 }
 
-func TestSearchDomainsAreNoDenials(t *testing.T) {
+func TestEventsNameOnlyWhatTheListLacks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRecorded()
+		r := newRecorded(t)
 		ask := r.pod("shop")
 		for name, verdict := range map[string]string{"example.org": api.FlowAllowed, "example.net": api.FlowDenied} {
 			ask(api.FlowDenied, name+".svc.cluster.local")
-			netlab.Must(t, r.reporter.turn(t.Context()))
+			r.reporter.turn(t.Context())
 			ask(verdict, name)
 		}
-		if r.run(t, time.Minute); fmt.Sprint(r.sent["shop"]) != "[1 [example.net]]" {
-			t.Errorf("got %q", r.sent)
-		}
+		ask(api.FlowAudited, "example.com")
+		r.run(t, time.Minute)
+		r.wantEvents(t, 1, "EgressDenied 1 denied: example.net;")
+		r.wantEvents(t, 1, "EgressAudited 1 would be denied: example.com;")
 	})
 }

@@ -6,78 +6,109 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/cluster/compiler"
 )
 
 const (
-	eventsEvery = 2 * time.Second
-	// eventRenewal is half of the API server's default --event-ttl.
-	eventRenewal = 30 * time.Minute
-	// eventsAtOnce keeps the calls below the client's rate limit, which the watches share.
-	eventsAtOnce = 4
+	faultsEvery = 2 * time.Second
+	// faultsAtOnce keeps the calls below the client's rate limit, which the watches share.
+	faultsAtOnce = 4
+	// faultRenewal is half of the API server's default --event-ttl.
+	faultRenewal = 30 * time.Minute
+	// resolverPatience is enough for systemd or kubelet to start another resolver.
+	resolverPatience = 10 * time.Second
 )
 
-// ReportFaults gives each fault an Event until ctx ends.
-func (w *Writer) ReportFaults(ctx context.Context, present func() (map[compiler.Fault]bool, map[compiler.Notice]corev1.ObjectReference)) {
-	due := map[compiler.Fault]time.Time{}
-	told := map[compiler.Notice]bool{}
-	for tick := time.Tick(eventsEvery); ; {
-		faults, notices := present()
-		for f := range due {
-			if !faults[f] {
-				delete(due, f)
+// Findings are the present faults and notices of a node.
+type Findings struct {
+	Faults  map[compiler.Fault]bool
+	Notices map[compiler.Notice]corev1.ObjectReference
+
+	ResolverIsGone  bool
+	WithoutResolver []compiler.Fault // these count if it stays gone
+}
+
+type faultReporter struct {
+	*Writer
+	renewAt map[compiler.Fault]time.Time
+	told    map[compiler.Notice]bool
+}
+
+// ReportFaults gives each fault and notice an Event until ctx ends.
+func (w *Writer) ReportFaults(ctx context.Context, find func() Findings) {
+	r := faultReporter{Writer: w, renewAt: map[compiler.Fault]time.Time{}, told: map[compiler.Notice]bool{}}
+	var resolverGone time.Duration // counted in turns, because a slow write hides what happens meanwhile
+	for ctx.Err() == nil {
+		found := find()
+		resolverGone += faultsEvery
+		if !found.ResolverIsGone {
+			resolverGone = 0
+		}
+		if resolverGone > resolverPatience {
+			for _, f := range found.WithoutResolver {
+				found.Faults[f] = true
 			}
 		}
-		served := map[string]bool{} // one for each namespace, so that none can delay the others
-		for f := range faults {
-			if len(served) == eventsAtOnce || served[f.Object.Namespace] || time.Now().Before(due[f]) {
-				continue
-			}
-			served[f.Object.Namespace], due[f] = true, time.Now().Add(eventRenewal)
-			if err := w.sendEvent(ctx, f); err != nil && ctx.Err() == nil {
-				w.log.Warn("cannot create the Event of a policy", "namespace", f.Object.Namespace, "name", f.Object.Name, "fault", f.Message, "err", err)
-				due[f] = time.Now().Add(time.Minute)
-			}
-		}
-		if len(served) < eventsAtOnce {
-			w.sendNotice(ctx, notices, told)
-		}
-		select {
-		case <-tick:
-		case <-ctx.Done():
-			return
-		}
+		r.turn(ctx, found)
+		wakeup.Sleep(ctx, faultsEvery)
 	}
 }
 
-func (w *Writer) sendEvent(ctx context.Context, f compiler.Fault) error {
-	err := w.createEvent(ctx, w.newEvent(f.Object, "NotEnforced", f.Message, f.Object.UID, f.Message, time.Now().Truncate(eventRenewal).Unix()))
-	if apierrors.IsAlreadyExists(err) { // another node was first
-		return nil
-	}
-	return err
-}
-
-// sendNotice sends at most one of those that are not in told, and brings told up to date.
-func (w *Writer) sendNotice(ctx context.Context, notices map[compiler.Notice]corev1.ObjectReference, told map[compiler.Notice]bool) {
-	maps.DeleteFunc(told, func(old compiler.Notice, _ bool) bool {
-		_, present := notices[old]
+func (r *faultReporter) turn(ctx context.Context, found Findings) {
+	maps.DeleteFunc(r.renewAt, func(old compiler.Fault, _ time.Time) bool { return !found.Faults[old] })
+	maps.DeleteFunc(r.told, func(old compiler.Notice, _ bool) bool {
+		_, present := found.Notices[old]
 		return !present
 	})
-	for next, pod := range notices {
-		if told[next] {
+	served := map[string]int{}
+	for range faultsAtOnce {
+		f, due := r.nextFault(found.Faults, served)
+		if !due {
+			r.writeOneNotice(ctx, found.Notices)
+			return
+		}
+		served[f.Object.Namespace]++
+		r.writeFault(ctx, f)
+	}
+}
+
+// nextFault prefers the namespace with the fewest writes in this turn, so that none can delay the others.
+func (r *faultReporter) nextFault(all map[compiler.Fault]bool, served map[string]int) (next compiler.Fault, due bool) {
+	now := time.Now()
+	for f := range all {
+		better := !due || served[f.Object.Namespace] < served[next.Object.Namespace]
+		if better && !now.Before(r.renewAt[f]) && r.backoff.allows(f.Object, urgent) {
+			next = f
+			due = true
+		}
+	}
+	return next, due
+}
+
+func (r *faultReporter) writeFault(ctx context.Context, f compiler.Fault) {
+	period := time.Now().Truncate(faultRenewal).Unix()
+	event := r.newEvent(f.Object, "NotEnforced", f.Message, f.Object.UID, f.Message, period)
+	result := r.write(ctx, event, false)
+	switch result {
+	case written, refused:
+		r.renewAt[f] = time.Now().Add(faultRenewal)
+	case lost:
+		r.renewAt[f] = time.Now().Add(refillEvery)
+	case unanswered: // it stays due
+	}
+}
+
+func (r *faultReporter) writeOneNotice(ctx context.Context, all map[compiler.Notice]corev1.ObjectReference) {
+	for notice, pod := range all {
+		if r.told[notice] || !r.backoff.allows(pod, news) {
 			continue
 		}
-		told[next] = true
-		event := w.newEvent(pod, "OpensOtherSites", next.Message, next)
+		event := r.newEvent(pod, "OpensOtherSites", notice.Message, notice)
 		event.Type = corev1.EventTypeNormal
-		err := w.createEvent(ctx, event)
-		if err != nil && !apierrors.IsAlreadyExists(err) && ctx.Err() == nil {
-			w.log.Warn("cannot create the Event of an allow list",
-				"namespace", pod.Namespace, "pod", pod.Name, "notice", next.Message, "err", err)
-		}
+		result := r.write(ctx, event, false)
+		r.told[notice] = result != unanswered
 		return
 	}
 }
