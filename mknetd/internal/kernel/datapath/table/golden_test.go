@@ -11,6 +11,7 @@ import (
 
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/nft"
+	"mknet/mknetd/internal/kernel/nft/nfttext"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/golden"
 )
@@ -62,9 +63,9 @@ func linesOf(t nft.Table, programs map[uint32]string) (all []line) {
 		all = append(all, line{text: fmt.Sprintf("ct timeout udp-timeout %d s", t.UDPSeconds)})
 	}
 	for _, c := range t.Chains {
-		all = append(all, line{text: "\n" + chainText(c)})
+		all = append(all, line{text: "\n" + nfttext.Chain(c)})
 		for _, r := range c.Rules {
-			all = append(all, line{c.Name, "\t" + (&printer{family: t.Family, programs: programs}).rule(r)})
+			all = append(all, line{c.Name, "\t" + nfttext.Rule(t.Family, r, programs)})
 		}
 	}
 	return all

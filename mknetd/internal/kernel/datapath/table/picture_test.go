@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"mknet/mknetd/internal/kernel/nft"
+	"mknet/mknetd/internal/kernel/nft/nfttext"
 )
 
 // The manual's picture must have each base chain once, at its hook, and in the order of priorities.
@@ -53,7 +54,7 @@ func TestPictureHasAllChains(t *testing.T) {
 		}
 	}
 	for _, c := range missing {
-		t.Errorf("the picture lacks %s", chainText(c))
+		t.Errorf("the picture lacks %s", nfttext.Chain(c))
 	}
 }
 

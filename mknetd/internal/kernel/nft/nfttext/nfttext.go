@@ -1,4 +1,6 @@
-package table
+// Package nfttext prints rules for golden files, much as the nft program does. That program needs
+// root, changes its output between versions, and cannot name our eBPF programs.
+package nfttext
 
 import (
 	"bytes"
@@ -16,12 +18,10 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// This file prints rules much as the nft program does. That program needs root, changes its
-// output between versions, and cannot name our eBPF programs.
-
 var hookNames = []string{"prerouting", "input", "forward", "output", "postrouting"}
 
-func chainText(c nft.Chain) string {
+// Chain returns the heading of a chain.
+func Chain(c nft.Chain) string {
 	if c.Regular {
 		return "chain " + c.Name
 	}
@@ -39,6 +39,8 @@ func hexBytes(b []byte) string  { return fmt.Sprintf("%#x", b) }
 func bigEndian(b []byte) string { return new(big.Int).SetBytes(b).String() }
 func native(b []byte) uint32    { return binary.NativeEndian.Uint32(append(bytes.Clone(b), 0, 0, 0)) }
 func hexNumber(b []byte) string { return fmt.Sprintf("%#x", native(b)) }
+
+func nameText(b []byte) string { return strings.TrimRight(string(b), "\x00") }
 
 func addressText(b []byte) string {
 	a, _ := netip.AddrFromSlice(b)
@@ -59,12 +61,17 @@ var (
 		expr.MetaKeyMARK:     {"mark", hexNumber},
 		expr.MetaKeyIIFGROUP: {"iifgroup", hexNumber},
 		expr.MetaKeyOIFGROUP: {"oifgroup", hexNumber},
+		expr.MetaKeyIIFNAME:  {"iifname", nameText},
+		expr.MetaKeyOIFNAME:  {"oifname", nameText},
+		expr.MetaKeySKUID:    {"skuid", oneOf(nil)},
 		expr.MetaKeyOIF:      {"oif", oneOf(nil)},
 		expr.MetaKeyPKTTYPE:  {"pkttype", oneOf(map[uint32]string{0: "host", 2: "multicast"})},
 		expr.MetaKeyL4PROTO:  {"l4proto", oneOf(map[uint32]string{1: "icmp", 6: "tcp", 17: "udp", 58: "icmpv6"})},
 	}
 	ctFields = map[expr.CtKey]field{
-		expr.CtKeySTATE:     {"ct state", oneOf(map[uint32]string{1: "invalid", 2: "established", 4: "related", 6: "established|related", 8: "new"})},
+		expr.CtKeySTATE: {"ct state", oneOf(map[uint32]string{
+			1: "invalid", 2: "established", 4: "related", 6: "established|related", 8: "new",
+		})},
 		expr.CtKeySTATUS:    {"ct status", oneOf(map[uint32]string{1 << 5: "dnat"})},
 		expr.CtKeyDIRECTION: {"ct direction", oneOf(map[uint32]string{0: "original", 1: "reply"})},
 		expr.CtKeyDST:       {"ct original daddr", addressText},
@@ -82,7 +89,8 @@ var (
 		"l4[0:2]": {"sport", bigEndian}, "l4[2:4]": {"dport", bigEndian}, "l4[13:14]": {"tcp flags", hexBytes},
 	}
 	verdictNames = map[expr.VerdictKind]string{
-		expr.VerdictAccept: "accept", expr.VerdictDrop: "drop", expr.VerdictReturn: "return", expr.VerdictJump: "jump ", expr.VerdictGoto: "goto ",
+		expr.VerdictAccept: "accept", expr.VerdictDrop: "drop", expr.VerdictReturn: "return",
+		expr.VerdictJump: "jump ", expr.VerdictGoto: "goto ",
 	}
 )
 
@@ -113,7 +121,9 @@ type printer struct {
 	constant []byte // in place of loaded
 }
 
-func (p *printer) rule(r rule) string {
+// Rule returns a rule as one line. programs has the names of eBPF programs, by descriptor.
+func Rule(family endpoint.Family, r []nft.Expression, programs map[uint32]string) string {
+	p := printer{family: family, programs: programs}
 	var parts []string
 	for _, e := range r {
 		if text := p.expression(e); text != "" {
@@ -127,7 +137,8 @@ func (p *printer) rule(r rule) string {
 func (p *printer) access(f field, write bool) string {
 	switch {
 	case !write:
-		p.loaded, p.constant = f, nil
+		p.loaded = f
+		p.constant = nil
 		return ""
 	case p.constant != nil:
 		return f.name + " set " + f.show(p.constant)
@@ -149,7 +160,8 @@ func (p *printer) expression(e nft.Expression) string {
 		p.constant = e.Data
 		return ""
 	case *expr.Bitwise:
-		if p.loaded.name += " & " + p.loaded.show(e.Mask); bigEndian(e.Xor) != "0" {
+		p.loaded.name += " & " + p.loaded.show(e.Mask)
+		if bigEndian(e.Xor) != "0" {
 			p.loaded.name += " ^ " + p.loaded.show(e.Xor)
 		}
 		return ""
@@ -166,7 +178,8 @@ func (p *printer) expression(e nft.Expression) string {
 	case *expr.Rt:
 		return p.access(fieldOf(routeFields, e.Key, raw(e)), false)
 	case *expr.Fib:
-		return p.access(field{raw(e), oneOf(map[uint32]string{0: "none", 1: "unicast", 7: "unreachable"})}, false)
+		routeType := oneOf(map[uint32]string{0: "none", 1: "unicast", 7: "unreachable"})
+		return p.access(field{raw(e), routeType}, false)
 	case *expr.Byteorder:
 		return p.access(field{p.loaded.name + " " + raw(e), hexBytes}, false)
 	case *expr.Exthdr:
@@ -174,7 +187,8 @@ func (p *printer) expression(e nft.Expression) string {
 	case *expr.Redir:
 		return p.access(field{raw(e), bigEndian}, true)
 	case *expr.Payload:
-		at := fmt.Sprintf("%s[%d:%d]", []string{"link", nft.FamilyName(p.family), "l4"}[e.Base], e.Offset, e.Offset+e.Len)
+		header := []string{"link", nft.FamilyName(p.family), "l4"}[e.Base]
+		at := fmt.Sprintf("%s[%d:%d]", header, e.Offset, e.Offset+e.Len)
 		if e.CsumType != expr.CsumTypeNone {
 			at += fmt.Sprintf(" (checksum at %d)", e.CsumOffset)
 		}
