@@ -44,7 +44,7 @@ type sandbox struct {
 func startSandboxes(t *testing.T) sandboxes {
 	s := serve(t)
 	s.objects["networkacls"] = map[string]metav1.Object{}
-	s.tell("ADDED", "nodes", nodeObject("here", here.at(netlab.HostAddr)))
+	s.tell("ADDED", "nodes", nodeObject("here", movedTo(here, netlab.HostAddr)))
 	n := node.New(t, `kubernetes: {ipv6: true, node: here, kubeconfig: "`+s.kubeconfig(t)+`"}`, "names: {servers: ["+netlab.InternetAddr+"]}")
 	<-s.patches
 	n.AddUplink6(t)

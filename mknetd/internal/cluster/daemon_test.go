@@ -3,7 +3,6 @@ package cluster
 import (
 	"bytes"
 	"encoding/base64"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -18,6 +17,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"mknet/mknetd/internal/kernel/tunnel"
+	"mknet/mknetd/internal/kernel/tunnel/tunneltest"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 	"mknet/tests/lab/kube"
@@ -45,14 +46,14 @@ func startDualNode(t *testing.T) (*server, *node.Node, addFunc) {
 func startNodeWith(t *testing.T, keys string) (*server, *node.Node, addFunc) {
 	t.Helper()
 	s := serve(t)
-	here := here.at(netlab.HostAddr)
-	there := there.at(netlab.InternetAddr)
+	here := movedTo(here, netlab.HostAddr)
+	there := movedTo(there, netlab.InternetAddr)
 	s.tell("ADDED", "nodes", nodeObject("here", here))
 	s.tell("ADDED", "nodes", nodeObject("there", there))
 	n := node.New(t, `kubernetes: {`+keys+`node: here, kubeconfig: "`+s.kubeconfig(t)+`"}`)
 	<-s.patches
 	var err error
-	n.Internet.Do(t, func() { err = tunnel(there, []machine{here}) })
+	n.Internet.Do(t, func() { err = tunneltest.Connect(there, []tunnel.Node{here}) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -84,7 +85,7 @@ func startNodeWith(t *testing.T, keys string) (*server, *node.Node, addFunc) {
 func TestPodAndChildReachAnotherNode(t *testing.T) {
 	s, n, add := startDualNode(t)
 	pod, ns := add("web", "")
-	if pod.Mode != endpoint.Veth || !here.Range.Contains(pod.Address) || !here.IPv6.Range.Contains(pod.IPv6.Address) || pod.MTUBytes != node.MTUBytes-HeaderBytes {
+	if pod.Mode != endpoint.Veth || !here.Range.Contains(pod.Address) || !here.IPv6.Range.Contains(pod.IPv6.Address) || pod.MTUBytes != node.MTUBytes-tunnel.HeaderBytes {
 		t.Errorf("the pod has mode %s, addresses %s, MTU %d", pod.Mode, pod.Addresses(), pod.MTUBytes)
 	}
 	kernel, _ := add("kernel", "multikernel")
@@ -123,9 +124,9 @@ func TestPodAndChildReachAnotherNode(t *testing.T) {
 	enforced := func(when string) {
 		t.Log(when)
 		for _, to := range slices.Concat(pod.Addresses(), kernel.Addresses()) {
-			other, client := there.tunnelAddr(), podThere
+			other, client := there.TunnelAddr(), podThere
 			if to.Is6() {
-				other, client = there.IPv6.tunnelAddr(), podThere6
+				other, client = there.IPv6.TunnelAddr(), podThere6
 			}
 			eventually(t, "others are kept out", func() bool {
 				return errors.Is(netlab.ProbePing(n.Internet, to.String(), "-I", other.String()), netlab.ErrDropped)
@@ -185,12 +186,12 @@ func forgedTunnelPackets(t *testing.T, n *node.Node, f netlab.Family, victim str
 	if t.Failed() {
 		t.FailNow()
 	}
-	forge := func(from *netlab.Namespace, source string, to machine, arrives *net.UDPConn) error {
+	forge := func(from *netlab.Namespace, source string, to tunnel.Node, arrives *net.UDPConn) error {
 		var err error
 		from.Do(t, func() {
 			var c *net.UDPConn
 			if c, err = net.ListenUDP("udp4", &net.UDPAddr{IP: net.ParseIP(source)}); err == nil {
-				_, err = c.WriteTo(inTunnel(to, forged, arrives.LocalAddr().(*net.UDPAddr)), &net.UDPAddr{IP: to.Addr.AsSlice(), Port: vxlanPort})
+				_, err = c.WriteTo(tunneltest.Frame(to, forged, arrives.LocalAddr().(*net.UDPAddr)), &net.UDPAddr{IP: to.Addr.AsSlice(), Port: tunnel.DefaultPort})
 				c.Close()
 			}
 		})
@@ -214,34 +215,10 @@ func forgedTunnelPackets(t *testing.T, n *node.Node, f netlab.Family, victim str
 		t.Error("a pod put a packet into the tunnel of another node")
 	}
 	for _, uid := range []string{"0", "65534"} {
-		text := base64.StdEncoding.EncodeToString(inTunnel(there, forged, atNode.LocalAddr().(*net.UDPAddr)))
+		text := base64.StdEncoding.EncodeToString(tunneltest.Frame(there, forged, atNode.LocalAddr().(*net.UDPAddr)))
 		_, _ = netlab.Try("setpriv", "--reuid="+uid, "--clear-groups", "bash", "-c", "echo "+text+" | base64 -d >/dev/udp/"+netlab.InternetAddr+"/4789") // fails if it is refused
 		if _, err := netlab.Arrived(t, atNode); (err == nil) != (uid == "0") {
 			t.Errorf("user %s sends a packet into the tunnel: %v", uid, err)
 		}
 	}
-}
-
-// inTunnel returns the payload of a VXLAN packet (RFC 7348) with a datagram inside.
-func inTunnel(node machine, source string, to *net.UDPAddr) []byte {
-	mac := node.mac()
-	frame := append([]byte{8, 0, 0, 0, 0, 0, vxlanID, 0}, mac[:]...)
-	frame = append(frame, 2, 0, 0, 0, 0, 1)
-	from, udp := net.ParseIP(source), []byte{1, 1, byte(to.Port >> 8), byte(to.Port), 0, 10, 0, 0, 'x', 'y'}
-	if from.To4() == nil {
-		binary.BigEndian.PutUint16(udp[6:], checksum(slices.Concat(from, to.IP, []byte{0, 10, 0, 17}, udp)))
-		return slices.Concat(frame, []byte{0x86, 0xdd, 0x60, 0, 0, 0, 0, 10, 17, 64}, from, to.IP, udp)
-	}
-	ip := slices.Concat([]byte{0x45, 0, 0, 30, 0, 0, 0, 0, 64, 17, 0, 0}, from.To4(), to.IP.To4())
-	binary.BigEndian.PutUint16(ip[10:], checksum(ip))
-	return slices.Concat(frame, []byte{8, 0}, ip, udp)
-}
-
-func checksum(b []byte) uint16 {
-	var sum uint32
-	for word := range slices.Chunk(b, 2) {
-		sum += uint32(binary.BigEndian.Uint16(word))
-	}
-	sum = sum&0xffff + sum>>16
-	return ^uint16(sum + sum>>16)
 }

@@ -2,12 +2,13 @@
 // addresses from the node's pod range, and reach the pods of all nodes. It runs if the
 // configuration has `kubernetes`, or if mknetd runs as a pod. Read it in this order:
 //
-//	node.go      the steps from the pod range to a Ready node
-//	peers.go     describes the other nodes
-//	reach.go     keeps the routes to them: routes*.go, or tunnel*.go with guard*.go
-//	encrypt*.go  puts the tunnel into WireGuard
-//	install.go   installs mk-cni and, with list.go, the CNI list
-//	probe.go     tries the routes with packets, for doctor
+//	node.go       opens and starts the node; stored.go has its files
+//	ranges.go     gets its pod range
+//	peers.go      describes the other nodes
+//	reconcile.go  routes to them with package tunnel, and with reserve.go and encrypt.go
+//	install.go    installs mk-cni and, with list.go, the CNI list
+//	status.go     says if the node is ready
+//	probe.go      tries the routes with packets; outages.go has doctor's words
 //
 // The packages below it enforce the policies: controller passes the objects of kubeapi to compiler,
 // and events reports to tenants.

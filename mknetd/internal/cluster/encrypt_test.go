@@ -11,6 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
+	"mknet/mknetd/internal/kernel/tunnel"
+	"mknet/mknetd/internal/kernel/tunnel/tunneltest"
 	"mknet/tests/lab/netlab"
 )
 
@@ -40,10 +42,10 @@ func TestEncryptionRollsOutAndBackWithoutLoss(t *testing.T) {
 	r := newRack(t)
 	all := []*blade{r.plug(1), r.plug(2), r.plug(3)}
 	rollOut("never", all...)
-	const objects = "ip -o link show up | grep -o 'mknet-.*mtu [0-9]*'; ip route; bridge fdb show dev " + Device + " | sort; nft -t list table " + guardTable
+	const objects = "ip -o link show up | grep -o 'mknet-.*mtu [0-9]*'; ip route; bridge fdb show dev " + tunnel.Device + " | sort; nft -t list table " + tunnel.GuardTable
 	pods := []rackPod{all[0].pod("a"), all[1].pod("b"), all[2].pod("c")}
 	before := all[0].sh(objects)
-	if strings.Contains(before, wireDevice) || r.keyOf("n1") != "" {
+	if strings.Contains(before, tunnel.WireGuardDevice) || r.keyOf("n1") != "" {
 		t.Errorf("a node without encryption has the key %q, and:\n%s", r.keyOf("n1"), before)
 	}
 	captured, flows := r.capture(), netlab.NewFlows(t)
@@ -85,7 +87,7 @@ func TestEncryptionRollsOutAndBackWithoutLoss(t *testing.T) {
 	flows.Wait()
 	rollOut("never", all[2])
 	for _, b := range all {
-		b.await("ip link show "+wireDevice, "does not exist")
+		b.await("ip link show "+tunnel.WireGuardDevice, "does not exist")
 	}
 	flows.Stop()
 	all[0].await(objects, before)
@@ -154,7 +156,7 @@ func TestRequireRepairsAndLeaksNothing(t *testing.T) {
 	for _, damage := range []string{
 		peer + " remove", peer + " allowed-ips 203.0.113.0/24", "wg genkey | wg set mknet-wg private-key /dev/stdin",
 		"ip address flush mknet-wg", "sysctl net.ipv4.conf.mknet-wg.rp_filter=1", "ip link delete mknet-vxlan",
-		fmt.Sprintf("bridge fdb replace %s dev mknet-vxlan dst %s", two.mac(), two.Addr),
+		fmt.Sprintf("bridge fdb replace %s dev mknet-vxlan dst %s", two.MAC(), two.Addr),
 		"nft flush ruleset; ip route flush proto 110; ip -6 route flush proto 110",
 	} {
 		t.Log(damage)
@@ -211,7 +213,7 @@ func TestRequireTakesOnlyEncryptedPacketsOfKernels(t *testing.T) {
 	a.reaches(t, b)
 	var atPod *net.UDPConn
 	b.ns.Do(t, func() { atPod = open(t, b.Address.String()) })
-	frame := inTunnel(two.machine, "10.244.1.77", atPod.LocalAddr().(*net.UDPAddr))
+	frame := tunneltest.Frame(two.Node, "10.244.1.77", atPod.LocalAddr().(*net.UDPAddr))
 	send := func(uid int, to netip.Addr, link string) {
 		cmd := one.command(fmt.Sprintf("setpriv --reuid=%d --clear-groups socat -u - UDP-SENDTO:%s:4789,so-bindtodevice=%s", uid, to, link))
 		cmd.Stdin = strings.NewReader(string(frame))
@@ -220,13 +222,13 @@ func TestRequireTakesOnlyEncryptedPacketsOfKernels(t *testing.T) {
 		}
 	}
 	marker := datagram{from: a.Address.String(), to: b.Address.String()}
-	send(101, two.tunnelAddr(), wireDevice)
+	send(101, two.TunnelAddr(), tunnel.WireGuardDevice)
 	onlyMarkerArrives(t, a.ns, atPod, marker)
 	one.daemon.Kill()
-	one.sh("nft delete table " + guardTable)
+	one.sh("nft delete table " + tunnel.GuardTable)
 	send(0, two.Addr, "eth0")
 	onlyMarkerArrives(t, a.ns, atPod, marker)
-	send(0, two.tunnelAddr(), wireDevice)
+	send(0, two.TunnelAddr(), tunnel.WireGuardDevice)
 	_ = atPod.SetReadDeadline(time.Now().Add(time.Minute))
 	if _, err := atPod.Read(make([]byte, 9)); err != nil {
 		t.Errorf("the same frame from root through WireGuard: %v", err)
@@ -300,7 +302,7 @@ func TestStaleNodesSpareEncryptedOnes(t *testing.T) {
 		m := machineWith(fmt.Sprint("192.0.2.", 10+i), fmt.Sprintf("10.244.%d.0/24", 10+i))
 		r.register(fmt.Sprint("x", i), m, key)
 		one.counts("blocked", 2+i)
-		sendTo(t, a.ns, m.tunnelAddr().Next())
+		sendTo(t, a.ns, m.TunnelAddr().Next())
 	}
 	const dropped = "), packets of pods are dropped, because they cannot be encrypted: "
 	one.doctorSays("and replaced (192.0.2.2"+dropped+"two Nodes have the same address", "and x0 (192.0.2.10), x1 (192.0.2.11"+dropped+"two Nodes have the same key",

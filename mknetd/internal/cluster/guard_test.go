@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/mknetd/internal/kernel/tunnel"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/suite"
 )
@@ -91,7 +92,7 @@ func TestPodAddressCountsOnlyInTheTunnel(t *testing.T) {
 		var atVictim *net.UDPConn
 		ns.Do(t, func() { atVictim = open(t, f.Of(victim)) })
 		sources := []string{f.Of(neighbour)}
-		for _, m := range []machine{here, there, small} {
+		for _, m := range []tunnel.Node{here, there, small} {
 			first := netip.MustParsePrefix(f.Pick(m.Range.String(), m.IPv6.Range.String())).Addr()
 			other := first.AsSlice()
 			other[len(other)-1] += byte(8 + dice.IntN(8))
@@ -116,51 +117,8 @@ func TestPodAddressCountsOnlyInTheTunnel(t *testing.T) {
 	t.Run("without mknetd", func(t *testing.T) { netlab.EachFamily(t, forge) })
 
 	s.Close()
-	shell(t, nil, "nft delete table ip "+guardTable+"; nft delete table ip6 "+guardTable)
+	shell(t, nil, "nft delete table ip "+tunnel.GuardTable+"; nft delete table ip6 "+tunnel.GuardTable)
 	n.Start(t)
-	eventually(t, "the guard is back", func() bool { return strings.Count(netlab.Run(t, "nft", "list", "tables"), guardTable) == 2 })
+	eventually(t, "the guard is back", func() bool { return strings.Count(netlab.Run(t, "nft", "list", "tables"), tunnel.GuardTable) == 2 })
 	t.Run("after a flush without the API server", func(t *testing.T) { netlab.EachFamily(t, forge) })
-}
-
-func TestNoBarePacketLeavesForAPod(t *testing.T) {
-	suite.Quick(t)
-	other := otherNode(t)
-	join(t, other)
-	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
-		gateway := f.Pick(there.Addr.String(), there.IPv6.Addr.String())
-		shell(t, nil, "ip "+f.Pick("-4", "-6")+" route flush proto 110; ip route add default via "+gateway)
-		var atGateway *net.UDPConn
-		other.Do(t, func() { atGateway = open(t, "::") })
-		from := open(t, f.Pick(here.Addr.String(), here.IPv6.Addr.String()))
-		for _, to := range []string{f.Pick(podThere, podThere6), gateway} {
-			_, _ = from.WriteTo([]byte(to), &net.UDPAddr{IP: net.ParseIP(to), Port: 7000}) // a drop is an error too
-		}
-		buffer := make([]byte, 100)
-		_ = atGateway.SetReadDeadline(time.Now().Add(time.Minute))
-		if n, err := atGateway.Read(buffer); string(buffer[:n]) != gateway {
-			t.Errorf("the gateway got a packet for %s: %v", buffer[:n], err)
-		}
-	})
-}
-
-// Packets to a node's own address take no tunnel: the replies to a pod with hostNetwork that binds
-// that address, and the requests of a pod that is not masqueraded.
-func TestPodsReachTheAddressOfAnotherNode(t *testing.T) {
-	other := otherNode(t)
-	join(t, other)
-	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
-		node, pod := f.Pick(here.Addr.String(), here.IPv6.Addr.String()), f.Pick(podThere, podThere6)
-		netlab.MustPing(t, nil, pod, "-I", node)
-		netlab.MustPing(t, other, node, "-I", pod)
-	})
-}
-
-func TestGuardTakesTheLargestCluster(t *testing.T) {
-	otherNode(t)
-	var peers []machine
-	for i := range 5000 {
-		peers = append(peers, machineWith(fmt.Sprintf("172.20.%d.%d", i/128, i%128), fmt.Sprintf("10.%d.%d.0/24", i/128, i%128*2), fmt.Sprintf("fd00:1:%x::/64", i)))
-	}
-	netlab.Must(t, guard(here, here.Addr, vxlanPort, append(peers, peers[0]), encryption{})) // a replaced machine has two Nodes
-	netlab.Contains(t, netlab.Run(t, "nft", "list", "table", "ip6", guardTable), "fd00:1:1387::")
 }

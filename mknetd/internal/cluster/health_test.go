@@ -7,6 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"mknet/mknetd/internal/kernel/tunnel"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 )
@@ -39,7 +40,7 @@ func TestDoctorSendsPacketsToOtherNodes(t *testing.T) {
 	n.DoctorNames(t, "between here and off (198.51.100.99), no packet")
 	awaitReadiness(t, n, "ready") // a dead peer must not stop a rollout
 
-	s.tell("MODIFIED", "nodes", nodeObject("here", here.at()))
+	s.tell("MODIFIED", "nodes", nodeObject("here", movedTo(here)))
 	awaitReadiness(t, n, "needs an InternalIP or ExternalIP")
 }
 
@@ -49,7 +50,7 @@ func TestNewRangeFillsUpWithoutEviction(t *testing.T) {
 	add("of-the-old-range", "")
 	n.Stop(t)
 	self := machineWith(netlab.HostAddr, "10.244.2.8/29", "fd00::/64")
-	other := here.at(netlab.InternetAddr)
+	other := movedTo(here, netlab.InternetAddr)
 	s.tell("MODIFIED", "nodes", nodeObject("there", other))
 	s.tell("MODIFIED", "nodes", nodeObject("here", self))
 	_ = n.TryStart(t) // it ends when it sees the new range
@@ -59,7 +60,7 @@ func TestNewRangeFillsUpWithoutEviction(t *testing.T) {
 	if patch := <-s.patches; !strings.Contains(patch, "IPv4 only") {
 		t.Errorf("the condition has no warning: %s", patch)
 	}
-	if way := netlab.Run(t, "ip", "route", "get", "10.244.1.77"); !strings.Contains(way, Device+" src 10.244.2.8 ") {
+	if way := netlab.Run(t, "ip", "route", "get", "10.244.1.77"); !strings.Contains(way, tunnel.Device+" src 10.244.2.8 ") {
 		t.Errorf("the way to the other node: %s", way)
 	}
 	if way, err := netlab.Try("ip", "route", "get", "10.244.2.12"); err == nil {
@@ -114,11 +115,11 @@ func TestPodsFollowTheTunnelsMTU(t *testing.T) {
 	for _, nicBytes := range []int{1300, 1200, 9000} {
 		netlab.Run(t, "ip", "link", "set", "nodes0", "mtu", fmt.Sprint(nicBytes))
 		eventually(t, "the tunnel follows its NIC", func() bool {
-			link, _ := netlab.Try("ip", "link", "show", Device)
-			return strings.Contains(link, fmt.Sprint("mtu ", nicBytes-HeaderBytes))
+			link, _ := netlab.Try("ip", "link", "show", tunnel.Device)
+			return strings.Contains(link, fmt.Sprint("mtu ", nicBytes-tunnel.HeaderBytes))
 		})
 		pod, _ := add(fmt.Sprint("pod", nicBytes), "")
-		if want := min(nicBytes-HeaderBytes, node.MTUBytes); pod.MTUBytes != want {
+		if want := min(nicBytes-tunnel.HeaderBytes, node.MTUBytes); pod.MTUBytes != want {
 			t.Errorf("a NIC with %d gives a pod %d, want %d", nicBytes, pod.MTUBytes, want)
 		}
 	}

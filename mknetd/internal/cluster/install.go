@@ -16,6 +16,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"mknet/internal/atomicfile"
+	"mknet/mknetd/internal/kernel/tunnel"
 	"mknet/spec/api"
 )
 
@@ -28,7 +30,7 @@ const (
 )
 
 // announce installs the plugins and the CNI list. Then the node becomes Ready.
-func (n *Node) announce(ctx context.Context) error {
+func (n *Node) announce(ctx context.Context, self tunnel.Node) error {
 	if err := n.installPlugins(pluginSource, pluginDir); err != nil {
 		return fmt.Errorf("install: %w", err)
 	}
@@ -41,7 +43,7 @@ func (n *Node) announce(ctx context.Context) error {
 		}
 	}
 	message := "mknetd serves pods of this node"
-	if self, _ := n.machines(); self.IPv6.Range.IsValid() != n.cfg.IPv6 {
+	if self.IPv6.Range.IsValid() != n.cfg.IPv6 {
 		why := "set kubernetes.ipv6 (Helm: ipv6) to use its IPv6 pod range"
 		if n.cfg.IPv6 {
 			why = "kubernetes.ipv6 is set, but the node has no IPv6 pod range"
@@ -50,21 +52,24 @@ func (n *Node) announce(ctx context.Context) error {
 		n.log.Warn("pods of this node get IPv4 only", "node", n.cfg.Node, "why", why)
 	}
 	now := metav1.Now()
-	patch, err := json.Marshal(map[string]any{"status": map[string]any{"conditions": []corev1.NodeCondition{{
+	patch := map[string]any{"status": map[string]any{"conditions": []corev1.NodeCondition{{
 		Type: corev1.NodeNetworkUnavailable, Status: corev1.ConditionFalse, Reason: "MknetServes",
 		Message: message, LastHeartbeatTime: now, LastTransitionTime: now,
-	}}}})
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	err = n.client.Core.Patch(types.StrategicMergePatchType).Resource("nodes").Name(n.cfg.Node).SubResource("status").Body(patch).Do(ctx).Error()
-	if err != nil {
+	}}}}
+	if err := n.patchStatus(ctx, 2*callTimeout, patch); err != nil {
 		return fmt.Errorf("condition NetworkUnavailable of node %s: %w", n.cfg.Node, err)
 	}
 	n.log.Info("the node is part of the cluster", "node", n.cfg.Node, "range", n.memory.Range.String())
 	return nil
+}
+
+func (n *Node) patchStatus(ctx context.Context, timeout time.Duration, patch map[string]any) error {
+	body, err := json.Marshal(patch)
+	if err != nil {
+		return err
+	}
+	call := n.client.Core.Patch(types.StrategicMergePatchType).Resource("nodes").Name(n.cfg.Node).SubResource("status")
+	return call.Body(body).Timeout(timeout).Do(ctx).Error()
 }
 
 // identity is the text of the file that marks this host as a node until its next boot.
@@ -81,7 +86,8 @@ func (c Config) checkIdentity() error {
 		return nil
 	}
 	if err == nil && string(before) != c.identity() {
-		return fmt.Errorf("the pods of this node were started with %s, and would lose their network with %s. Correct the configuration, or drain the node and delete %s",
+		return fmt.Errorf("the pods of this node were started with %s, and would lose their network with %s. "+
+			"Correct the configuration, or drain the node and delete %s",
 			bytes.TrimSpace(before), strings.TrimSpace(c.identity()), path)
 	}
 	return err
@@ -110,7 +116,12 @@ func (n *Node) installPlugins(from, to string) error {
 			return err
 		}
 		path := filepath.Join(to, p.Name())
-		if old, err := os.ReadFile(path); err == nil && p.Name() != "mk-cni" && !bytes.Equal(old, program) {
+		old, err := os.ReadFile(path)
+		differs := err == nil && !bytes.Equal(old, program)
+		if info, _ := os.Lstat(path); err == nil && !differs && info != nil && info.Mode() == 0o755 {
+			continue // syncing megabytes would delay each restart
+		}
+		if differs && p.Name() != "mk-cni" {
 			n.log.Warn("replacing another build of a CNI plugin, which may not speak CNI 1.1.0", "path", path)
 		}
 		if err := replace(path, program, 0o755); err != nil {
@@ -132,12 +143,5 @@ func replace(path string, content []byte, mode fs.FileMode) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
-	temporary := filepath.Join(filepath.Dir(path), ".mknet-new")
-	if err := os.Remove(temporary); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	if err := os.WriteFile(temporary, content, mode); err != nil {
-		return err
-	}
-	return os.Rename(temporary, path)
+	return atomicfile.Write(path, content, mode)
 }

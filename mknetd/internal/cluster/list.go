@@ -79,7 +79,8 @@ func updateList(path string) error {
 	if before, _ := decodeList(text); reflect.DeepEqual(before, merged) {
 		return nil
 	}
-	if text, err = json.MarshalIndent(merged, "", "  "); err != nil {
+	text, err = json.MarshalIndent(merged, "", "  ")
+	if err != nil {
 		return err
 	}
 	return replace(path, append(text, '\n'), 0o644)
@@ -91,7 +92,8 @@ type jsonObject = map[string]any
 func decodeList(text []byte) (whole jsonObject, plugins []jsonObject) {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.UseNumber() // a float would round large numbers
-	if !json.Valid(text) || d.Decode(&whole) != nil || whole == nil {
+	err := d.Decode(&whole)
+	if err != nil || !json.Valid(text) || whole == nil {
 		return nil, nil
 	}
 	items, _ := whole["plugins"].([]any)

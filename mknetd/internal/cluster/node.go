@@ -2,15 +2,9 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
-	"fmt"
-	"io/fs"
 	"log/slog"
 	"net/netip"
-	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -22,21 +16,21 @@ import (
 	"mknet/mknetd/internal/cluster/kubeapi"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/kernel/tunnel"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 	"mknet/spec/privdir"
 )
 
 const (
-	memoryFile = "node.json"
-	maxMemory  = 1 << 20
-	// checkEvery is how often mknetd checks its routes to other nodes.
-	checkEvery = 30 * time.Second
-	firstRetry = time.Second
-	// askWait limits a call that mknetd can do without.
-	askWait = 5 * time.Second
+	// reconcileEvery is how often mknetd checks its routes to other nodes.
+	reconcileEvery = 30 * time.Second
+	firstRetry     = time.Second
+	// callTimeout limits a call that mknetd can do without.
+	callTimeout = 5 * time.Second
 )
 
+// Config has the settings of a node, and its calls to the daemon.
 type Config struct {
 	Kubeconfig   string   // empty: the service account of mknetd's pod
 	Node         string   // this node's name in Kubernetes
@@ -62,42 +56,25 @@ type Config struct {
 	Documents func(documents []policy.Object, faults []string)
 }
 
-// memory is stored, so that mknetd can restart without the API server.
-type memory struct {
-	Node   string         `json:"node"`
-	Range  netip.Prefix   `json:"range,omitzero"`
-	Others []netip.Prefix `json:"others"` // pod ranges of the other nodes, merged
-	// Releases without IPv6 skip these.
-	Range6  netip.Prefix   `json:"range6,omitzero"`
-	Others6 []netip.Prefix `json:"others6,omitempty"`
-
-	Seen []netip.Prefix `json:"seen,omitempty"` // see seenRanges
-}
-
 // routesIPv6 returns true if the node routes the IPv6 pod ranges.
 func (c Config) routesIPv6() bool { return c.IPv6 || c.HasIPv6 }
 
 // Node is this host in the cluster.
 type Node struct {
-	cfg    Config
-	log    *slog.Logger
-	dir    *privdir.Dir
-	client *kubeapi.Client
-	memory memory // after Start only keep uses it
-
-	published topology     // after Open only keep uses it
-	wireGuard wireGuard    // only keep uses it
-	mtuBytes  atomic.Int64 // of packets to pods of other nodes; 0: not known yet
-
+	cfg      Config
+	log      *slog.Logger
+	dir      *privdir.Dir
+	client   *kubeapi.Client
 	policies *controller.Controller // from Enforce
 
-	mu      sync.Mutex // protects the fields below
-	trouble error      // why keep has not connected the node
-	self    machine
-	peers   map[types.UID]machine // all nodes, with this one
-	changed wakeup.Signal         // wakes keep
+	nodes   nodeList
+	changed wakeup.Signal // asks for a reconcile
+	status  status
 
-	peerStates map[string]int // protected by mu; replaced, never changed
+	// After Start, only reconcileLoop uses these.
+	memory    memory
+	stored    topology
+	wireGuard tunnel.WireGuard
 
 	work   sync.WaitGroup
 	cancel context.CancelFunc
@@ -108,99 +85,18 @@ func Open(cfg Config, dir *privdir.Dir, log *slog.Logger) (*Node, error) {
 	if err := cfg.checkIdentity(); err != nil {
 		return nil, err
 	}
-	n := &Node{
-		cfg: cfg, dir: dir, log: log, peers: map[types.UID]machine{}, changed: wakeup.NewSignal(), trouble: errNotListed,
+	n := &Node{cfg: cfg, dir: dir, log: log, changed: wakeup.NewSignal()}
+	n.nodes.byUID = map[types.UID]tunnel.Node{}
+	n.status.err = errNotListed
+	if cfg.encrypts() {
+		n.wireGuard = tunnel.WireGuard{Port: cfg.WireGuardPort, Required: cfg.Encrypt == encryptRequire}
 	}
-	text, err := dir.Read(memoryFile, maxMemory)
-	if err == nil {
-		err = json.Unmarshal(text, &n.memory)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("remembered pod range: %w", err)
-	}
-	if n.memory.Node != cfg.Node {
-		n.memory = memory{Node: cfg.Node}
-	}
-	if text, err := dir.Read(topologyFile, maxMemory); err == nil && json.Unmarshal(text, &n.published) == nil {
-		n.mtuBytes.Store(int64(n.published.MTUBytes)) // for an ADD that comes before keep
+	err := n.load()
+	if err != nil {
+		return nil, err
 	}
 	n.client, err = kubeapi.Connect(cfg.Kubeconfig, log)
 	return n, err
-}
-
-func (n *Node) remember() error {
-	text, err := json.Marshal(n.memory)
-	if err != nil {
-		return err
-	}
-	return n.dir.Publish(memoryFile, append(text, '\n'), privdir.Synced)
-}
-
-// WaitForRange returns when this node has a pod range.
-func (n *Node) WaitForRange(ctx context.Context) error {
-	if n.memory.Range.IsValid() && n.cfg.IPv6 && !n.memory.Range6.IsValid() {
-		// An earlier release has not stored it. If the API server is away, keep restarts mknetd later.
-		asking, cancel := context.WithTimeout(ctx, askWait)
-		defer cancel()
-		if self, err := n.ask(asking); err == nil && self.Range == n.memory.Range {
-			return n.take(self)
-		}
-	}
-	for last := ""; !n.memory.Range.IsValid(); {
-		self, err := n.ask(ctx)
-		switch {
-		case self.Range.IsValid():
-			return n.take(self)
-		case self.IPv6.Range.IsValid(): // Kubernetes never adds a range to a Node
-			return self.check(n.cfg)
-		case err == nil:
-			err = errors.New("it has no IPv4 podCIDR yet (kube-controller-manager gives it, with --allocate-node-cidrs)")
-		}
-		if err.Error() != last {
-			n.log.Info("waiting for the pod range of this node", "node", n.cfg.Node, "err", err)
-			last = err.Error()
-		}
-		select {
-		case <-time.After(firstRetry):
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
-	}
-	return nil
-}
-
-// ask reads this node from the API server.
-func (n *Node) ask(ctx context.Context) (machine, error) {
-	var node corev1.Node
-	err := n.client.Core.Get().Resource("nodes").Name(n.cfg.Node).Do(ctx).Into(&node)
-	return machineOf(&node), err
-}
-
-// take stores the pod ranges of this node.
-func (n *Node) take(self machine) error {
-	n.memory.Range, n.memory.Range6 = self.Range, self.IPv6.Range
-	return n.remember()
-}
-
-// Remembered returns the stored pod range of this node, and those of the others in both families.
-func (n *Node) Remembered() (own netip.Prefix, others []netip.Prefix) {
-	if !n.cfg.routesIPv6() {
-		return n.memory.Range, n.memory.Others
-	}
-	return n.memory.Range, slices.Concat(n.memory.Others, n.memory.Others6)
-}
-
-// Range6 returns the IPv6 range for new pods. It is invalid if they get IPv4 only.
-func (n *Node) Range6() netip.Prefix {
-	if !n.cfg.IPv6 || !holds(n.memory.Range6, n.memory.Range) {
-		return netip.Prefix{}
-	}
-	return n.memory.Range6
-}
-
-// holds returns true if range6 has a twin for each address of range4.
-func holds(range6, range4 netip.Prefix) bool {
-	return range6.IsValid() && 128-range6.Bits() >= 32-range4.Bits()
 }
 
 // Enforce activates the stored policies, see controller.Open. Call it before Start.
@@ -222,12 +118,13 @@ func (n *Node) Start() {
 		Set: n.setNode, Remove: n.removeNode,
 	})
 	n.work.Go(func() { n.policies.Run(ctx, nodes) })
-	n.work.Go(func() { n.keep(ctx, nodes) })
+	n.work.Go(func() { n.reconcileLoop(ctx, nodes) })
 	n.work.Go(func() { // `nft flush ruleset` deletes the tunnel's guard
-		datapath.FollowRules(ctx, n.log, n.look)
+		datapath.FollowRules(ctx, n.log, n.changed.Send)
 	})
 	n.work.Go(func() { // systemd-networkd deletes our routes when it starts
-		links.New().Watch(ctx, n.look, func(endpoint.Generation) {}, func(err error) { n.log.Warn("subscribe again", "err", err) })
+		broken := func(err error) { n.log.Warn("subscribe again", "err", err) }
+		links.New().Watch(ctx, n.changed.Send, func(endpoint.Generation) {}, broken)
 	})
 }
 
@@ -242,34 +139,17 @@ func (n *Node) Close() {
 
 func (n *Node) setNode(o metav1.Object) {
 	n.policies.Set(o)
-	p := machineOf(o.(*corev1.Node))
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if o.GetName() == n.cfg.Node {
-		n.self = p
+	changed := n.nodes.set(o.GetUID(), describeNode(o.(*corev1.Node)), o.GetName() == n.cfg.Node)
+	if changed { // most updates of a Node are only heartbeats
+		n.changed.Send()
 	}
-	n.setPeer(o.GetUID(), p)
 }
 
 func (n *Node) removeNode(uid types.UID) {
 	n.policies.Remove(uid)
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.setPeer(uid, machine{})
+	n.nodes.remove(uid)
+	n.changed.Send()
 }
 
-// setPeer wakes keep if a node's address, range or key has changed. Most updates of a Node
-// are only heartbeats.
-func (n *Node) setPeer(uid types.UID, p machine) {
-	if n.peers[uid] == p {
-		return
-	}
-	n.peers[uid] = p
-	if p == (machine{}) {
-		delete(n.peers, uid)
-	}
-	n.look()
-}
-
-// look makes keep compare nodes and routes now.
-func (n *Node) look() { n.changed.Send() }
+// Purge removes the routes to other nodes and the tunnel's devices.
+func Purge() error { return tunnel.Purge() }

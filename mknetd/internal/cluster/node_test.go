@@ -16,6 +16,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"mknet/mknetd/internal/kernel/tunnel"
+	"mknet/mknetd/internal/kernel/tunnel/tunneltest"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 	"mknet/spec/privdir"
@@ -23,10 +25,10 @@ import (
 	"mknet/tests/lab/netlab"
 )
 
-func nodeObject(name string, p machine) *corev1.Node {
+func nodeObject(name string, p tunnel.Node) *corev1.Node {
 	n := &corev1.Node{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Node"}, ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(name), ResourceVersion: "2"}}
 	n.Status.Addresses = []corev1.NodeAddress{{Type: corev1.NodeHostName, Address: name}}
-	for _, family := range []peer{p.IPv6, p.peer} { // a cluster may have IPv6 first
+	for _, family := range []tunnel.Addresses{p.IPv6, p.Addresses} { // a cluster may have IPv6 first
 		if family.Range.IsValid() {
 			n.Spec.PodCIDRs = append(n.Spec.PodCIDRs, family.Range.String())
 			n.Spec.PodCIDR = n.Spec.PodCIDRs[0]
@@ -49,7 +51,7 @@ func eventually(t testing.TB, what string, done func() bool) {
 }
 
 func TestNodeJoinsTheCluster(t *testing.T) {
-	otherNode(t)
+	tunneltest.OtherNode(t)
 	s := serve(t)
 	dir, err := privdir.Open("/run/memory", true)
 	if err != nil {
@@ -150,20 +152,20 @@ func TestNodeJoinsTheCluster(t *testing.T) {
 
 func TestNodesThatCannotWork(t *testing.T) {
 	for _, c := range []struct {
-		self     machine
+		self     tunnel.Node
 		direct   bool
 		mtuBytes int
 		want     string
 	}{
 		{machineWith("2001:db8::1", "fd00::/64"), false, 1450, "only the IPv6 pod range fd00::/64, and mknet does not support IPv6 alone"},
-		{here.at("2001:db8::1"), false, 1450, "add an IPv4 address to --node-ip"},
-		{here.at("192.0.2.1"), true, 1450, "no IPv6 address, which direct routes need"},
+		{movedTo(here, "2001:db8::1"), false, 1450, "add an IPv4 address to --node-ip"},
+		{movedTo(here, "192.0.2.1"), true, 1450, "no IPv6 address, which direct routes need"},
 		{machineWith("192.0.2.1", "10.244.1.0/24", "fd00::/121"), false, 1450, "--node-cidr-mask-size-ipv6"},
 		{here, false, 1279, "IPv6 needs 1280"},
 		{machineWith("192.0.2.1", "10.244.1.0/24", "fd00::/120"), false, 1280, "<nil>"},
 	} {
 		cfg := Config{Node: "here", Direct: c.direct}
-		netlab.Contains(t, fmt.Sprint(cmp.Or(c.self.check(cfg), c.self.checkIPv6(cfg, c.mtuBytes))), c.want)
+		netlab.Contains(t, fmt.Sprint(cmp.Or(checkSelf(c.self, cfg), checkIPv6(c.self, cfg, c.mtuBytes))), c.want)
 	}
 }
 
@@ -177,7 +179,7 @@ func TestRangesAtTheStart(t *testing.T) {
 		netlab.Must(t, err)
 		return n, n.WaitForRange(t.Context())
 	}
-	s.tell("ADDED", "nodes", nodeObject("here", machine{IPv6: here.IPv6}))
+	s.tell("ADDED", "nodes", nodeObject("here", tunnel.Node{IPv6: here.IPv6}))
 	_, err = start(true)
 	netlab.Contains(t, fmt.Sprint(err), "does not support IPv6 alone")
 

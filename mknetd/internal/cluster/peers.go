@@ -1,111 +1,134 @@
 package cluster
 
 import (
+	"cmp"
+	"fmt"
 	"net/netip"
 	"slices"
-	"time"
+	"sync"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
+	"mknet/mknetd/internal/kernel/tunnel"
 	"mknet/spec/endpoint"
 )
 
-// peer is a node of the cluster in one family.
-type peer struct {
-	Addr  netip.Addr   // the node's InternalIP, or else its ExternalIP
-	Range netip.Prefix // the node's pod range
+// nodeList has the Nodes of the cluster. It is safe for concurrent use.
+type nodeList struct {
+	mu    sync.Mutex
+	self  tunnel.Node               // stays if its Node is deleted
+	byUID map[types.UID]tunnel.Node // with this node
 }
 
-// machine is a node with all that mknetd needs of its Node.
-type machine struct {
-	peer      // in IPv4
-	IPv6 peer `json:",omitzero"`
-	Name string
-
-	key     string // its keyAnnotation, unchecked
-	created time.Time
+func (l *nodeList) set(uid types.UID, node tunnel.Node, isSelf bool) (changed bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if isSelf {
+		l.self = node
+	}
+	changed = l.byUID[uid] != node
+	l.byUID[uid] = node
+	return changed
 }
 
-func machineOf(node *corev1.Node) machine {
-	return machine{
-		peer: peerOf(node, endpoint.IPv4), IPv6: peerOf(node, endpoint.IPv6), Name: node.Name,
-		key: node.Annotations[keyAnnotation], created: node.CreationTimestamp.UTC(),
+func (l *nodeList) remove(uid types.UID) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.byUID, uid)
+}
+
+// routable returns this node and, by name, the others that can have a route. The Node of a
+// replaced machine may still claim our address or range.
+func (l *nodeList) routable(ipv6 bool) (self tunnel.Node, others []tunnel.Node) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	self = l.self
+	for _, m := range l.byUID {
+		if !m.Addr.IsValid() || !m.Range.IsValid() || m.Addr == self.Addr || m.Range.Overlaps(self.Range) {
+			continue
+		}
+		if !ipv6 || !self.IPv6.Range.IsValid() || m.IPv6.Range.Overlaps(self.IPv6.Range) {
+			m.IPv6 = tunnel.Addresses{}
+		}
+		others = append(others, m)
+	}
+	slices.SortFunc(others, func(a, b tunnel.Node) int { return cmp.Compare(a.Name, b.Name) })
+	return self, others
+}
+
+func describeNode(node *corev1.Node) tunnel.Node {
+	return tunnel.Node{
+		Name:      node.Name,
+		Addresses: tunnel.Addresses{Addr: addressOf(node, endpoint.IPv4), Range: podRangeOf(node, endpoint.IPv4)},
+		IPv6:      tunnel.Addresses{Addr: addressOf(node, endpoint.IPv6), Range: podRangeOf(node, endpoint.IPv6)},
+		Key:       node.Annotations[keyAnnotation],
+		Created:   node.CreationTimestamp.UTC(),
 	}
 }
 
-// peerOf returns the first address and pod range of a Node in a family. They are invalid if
-// the Node has none.
-func peerOf(node *corev1.Node, f endpoint.Family) (p peer) {
+// addressOf returns the first InternalIP of a Node in a family, or else its ExternalIP.
+func addressOf(node *corev1.Node, f endpoint.Family) netip.Addr {
 	for _, kind := range []corev1.NodeAddressType{corev1.NodeInternalIP, corev1.NodeExternalIP} {
 		for _, a := range node.Status.Addresses {
-			if addr, ok := parseAddr(a.Address); ok && endpoint.FamilyOf(addr) == f && reachable(addr) && a.Type == kind && !p.Addr.IsValid() {
-				p.Addr = addr
+			addr, err := netip.ParseAddr(a.Address)
+			if err == nil && a.Type == kind && endpoint.FamilyOf(addr) == f && isRoutable(addr) {
+				return addr
 			}
 		}
 	}
-	for _, s := range append([]string{node.Spec.PodCIDR}, node.Spec.PodCIDRs...) {
-		if r, err := netip.ParsePrefix(s); err == nil && endpoint.FamilyOf(r.Addr()) == f && !r.Addr().Is4In6() && !p.Range.IsValid() {
-			p.Range = r.Masked()
+	return netip.Addr{}
+}
+
+func podRangeOf(node *corev1.Node, f endpoint.Family) netip.Prefix {
+	for _, text := range append([]string{node.Spec.PodCIDR}, node.Spec.PodCIDRs...) {
+		r, err := netip.ParsePrefix(text)
+		if err == nil && endpoint.FamilyOf(r.Addr()) == f && !r.Addr().Is4In6() {
+			return r.Masked()
 		}
 	}
-	return p
+	return netip.Prefix{}
 }
 
-// parseAddr reads an address of the API server. No packet has a zone or a mapped address.
-func parseAddr(text string) (netip.Addr, bool) {
-	a, err := netip.ParseAddr(text)
-	return a, err == nil && a.Zone() == "" && !a.Is4In6()
-}
-
-func reachable(a netip.Addr) bool {
-	return !a.IsUnspecified() && !a.IsLoopback() && (a.Is4() || a.IsGlobalUnicast())
-}
-
-// ranges returns the node's pod ranges, IPv4 first.
-func (m machine) ranges() []netip.Prefix {
-	return slices.DeleteFunc([]netip.Prefix{m.Range, m.IPv6.Range}, func(r netip.Prefix) bool { return !r.IsValid() })
-}
-
-// gateway returns the next hop for a pod range of the node on the VXLAN device. In IPv6 it is
-// link-local, because the kernel refuses another one if a route of the host covers it.
-func (p peer) gateway(to netip.Prefix) netip.Addr {
-	if to.Addr().Is4() {
-		return to.Addr()
+// isRoutable returns true if a packet from another machine can have this destination.
+func isRoutable(a netip.Addr) bool {
+	if a.Is4() {
+		return !a.IsUnspecified() && !a.IsLoopback()
 	}
-	a := p.Addr.As4()
-	return netip.AddrFrom16([16]byte{0xfe, 0x80, 12: a[0], a[1], a[2], a[3]})
+	return a.IsGlobalUnicast() && a.Zone() == "" && !a.Is4In6()
 }
 
-// tunnelAddr is the node's own address in its pod range. No pod gets it. The node uses
-// it as source for packets to pods of other nodes, so that the replies come back
-// through the tunnel.
-func (p peer) tunnelAddr() netip.Addr { return p.Range.Addr() }
-
-// mac returns the MAC address of the node's VXLAN device. It contains the node's
-// address, so that other nodes can compute it.
-func (p peer) mac() endpoint.MAC {
-	a := p.Addr.As4()
-	return endpoint.MAC{0x02, 0x6d, a[0], a[1], a[2], a[3]}
-}
-
-// merge returns the shortest list of prefixes with the same addresses, sorted.
-func merge(ranges []netip.Prefix) []netip.Prefix {
-	ranges = slices.Clone(ranges)
-	slices.SortFunc(ranges, netip.Prefix.Compare)
-	var out []netip.Prefix
-	for _, r := range ranges {
-		if len(out) > 0 && out[len(out)-1].Overlaps(r) {
-			continue // the wider one comes first
-		}
-		out = append(out, r)
-		for len(out) > 1 {
-			a, b := out[len(out)-2], out[len(out)-1]
-			both := netip.PrefixFrom(a.Addr(), a.Bits()-1).Masked()
-			if a.Bits() != b.Bits() || !both.Contains(b.Addr()) {
-				break
-			}
-			out = append(out[:len(out)-2], both)
-		}
+// checkSelf returns an error if this node cannot be a part of the cluster.
+func checkSelf(m tunnel.Node, cfg Config) error {
+	const alone = "mknet does not support IPv6 alone"
+	switch {
+	case !m.Range.IsValid() && m.IPv6.Range.IsValid():
+		return fmt.Errorf("node %s has only the IPv6 pod range %s, and %s: "+
+			"add an IPv4 range to --cluster-cidr of kube-controller-manager, and let the node join again",
+			cfg.Node, m.IPv6.Range, alone)
+	case !m.Addr.IsValid() && m.IPv6.Addr.IsValid():
+		return fmt.Errorf("node %s has only the IPv6 address %s, and %s: "+
+			"add an IPv4 address to --node-ip of kubelet", cfg.Node, m.IPv6.Addr, alone)
+	case !m.Addr.IsValid() || !m.Range.IsValid():
+		return fmt.Errorf("node %s needs an InternalIP or ExternalIP, and a podCIDR (IPv4)", cfg.Node)
 	}
-	return out
+	return nil
+}
+
+// checkIPv6 returns an error if IPv6 cannot work on a node that has a range for it.
+func checkIPv6(m tunnel.Node, cfg Config, mtuBytes int) error {
+	switch {
+	case !m.IPv6.Range.IsValid():
+	case !hasTwins(m.IPv6.Range, m.Range):
+		return fmt.Errorf("node %s: its pod range %s has fewer addresses than %s: "+
+			"lower --node-cidr-mask-size-ipv6 of kube-controller-manager, and let the node join again",
+			cfg.Node, m.IPv6.Range, m.Range)
+	case cfg.Direct && !m.IPv6.Addr.IsValid():
+		return fmt.Errorf("node %s has no IPv6 address, which direct routes need: "+
+			"add one to --node-ip of kubelet, or set kubernetes.routes: vxlan", cfg.Node)
+	case mtuBytes < endpoint.MinMTU6:
+		return fmt.Errorf("packets between pods can have %d bytes, and IPv6 needs %d: "+
+			"raise the MTU of the NIC with %s", mtuBytes, endpoint.MinMTU6, m.Addr)
+	}
+	return nil
 }

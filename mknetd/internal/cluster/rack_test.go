@@ -20,6 +20,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"mknet/mknetd/internal/kernel/tunnel"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/kube"
 	"mknet/tests/lab/netlab"
@@ -88,7 +89,7 @@ func (r *rack) setKey(name, key string) {
 }
 
 // register adds a Node that is newer than all others.
-func (r *rack) register(name string, m machine, key string) {
+func (r *rack) register(name string, m tunnel.Node, key string) {
 	o := nodeObject(name, m)
 	r.count++
 	o.CreationTimestamp, o.Annotations = metav1.NewTime(time.Unix(int64(r.count), 0)), map[string]string{keyAnnotation: key}
@@ -97,7 +98,7 @@ func (r *rack) register(name string, m machine, key string) {
 
 // blade is a node of a rack.
 type blade struct {
-	machine
+	tunnel.Node
 	*rack
 	ns     *netlab.Namespace
 	cni    node.Node
@@ -107,14 +108,14 @@ type blade struct {
 // plug makes the node nI, with 192.0.2.I, 10.244.I.0/24 and a strict reverse path filter.
 func (r *rack) plug(i int) *blade {
 	t, name := r.t, fmt.Sprint("n", i)
-	b := &blade{rack: r, ns: netlab.New(t), machine: machineWith(fmt.Sprint("192.0.2.", i), fmt.Sprintf("10.244.%d.0/24", i), fmt.Sprintf("fd00:244:%d::/64", i))}
+	b := &blade{rack: r, ns: netlab.New(t), Node: machineWith(fmt.Sprint("192.0.2.", i), fmt.Sprintf("10.244.%d.0/24", i), fmt.Sprintf("fd00:244:%d::/64", i))}
 	b.Name, b.cni = name, node.Node{Dir: "/run/" + name, Socket: "/run/" + name + "/mknetd.sock", Config: "/run/" + name + "/config.yaml"}
 	b.cni.Programs = node.Programs{CNI: netlab.Program(t, "mk-cni"), Daemon: netlab.Program(t, "mknetd")}
 	netlab.Veth(t, netlab.End{Link: name, Addr: "192.0.2.254/32"}, netlab.End{NS: b.ns, Link: "eth0", Addr: b.Addr.String() + "/32"})
 	shell(t, nil, fmt.Sprintf("ip route add %s dev %s; ip address add fe80::1/64 dev %[2]s nodad; mkdir -m 700 /run/%[2]s; cd /run/%[2]s; mkdir -m 700 wireguard mknetd cni", b.Addr, name))
 	b.sh(`ip route add default via 192.0.2.254 dev eth0 onlink; ip route add default via fe80::1 dev eth0
 		sysctl -w net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1 net.ipv4.conf.all.rp_filter=1`)
-	r.register(name, b.machine, "")
+	r.register(name, b.Node, "")
 	t.Cleanup(func() {
 		if log, _ := os.ReadFile(b.cni.Dir + "/log"); t.Failed() {
 			t.Logf("%s:\n%s", name, log[max(0, len(log)-3000):])
@@ -174,10 +175,10 @@ func (b *blade) offerDevice() {
 	if !b.standIn {
 		return
 	}
-	if _, absent := b.ns.Try("ip", "link", "show", wireDevice); absent != nil {
-		path := b.cni.Dir + "/wireguard/" + wireDevice + ".sock"
+	if _, absent := b.ns.Try("ip", "link", "show", tunnel.WireGuardDevice); absent != nil {
+		path := b.cni.Dir + "/wireguard/" + tunnel.WireGuardDevice + ".sock"
 		eventually(b.t, "the last wireguard-go ends", func() bool { _, err := os.Stat(path); return err != nil })
-		p, err := process.StartReady(b.cni.Dir+"/wireguard.log", b.command("exec wireguard-go -f "+wireDevice), process.Listens(path))
+		p, err := process.StartReady(b.cni.Dir+"/wireguard.log", b.command("exec wireguard-go -f "+tunnel.WireGuardDevice), process.Listens(path))
 		netlab.Must(b.t, err)
 		b.t.Cleanup(p.Kill)
 	}
@@ -240,7 +241,7 @@ func (r *rack) capture() func() []string {
 	all := binary.NativeEndian.Uint16([]byte{0, unix.ETH_P_ALL})
 	c, err := socket.Socket(unix.AF_PACKET, unix.SOCK_DGRAM, int(all), "capture", nil)
 	netlab.Must(r.t, err)
-	netlab.Must(r.t, c.SetReadBuffer(pingBufferBytes))
+	netlab.Must(r.t, c.SetReadBuffer(32<<20))
 	var mu sync.Mutex
 	var found []string
 	netlab.Serve(r.t, c, func(fd int) error {

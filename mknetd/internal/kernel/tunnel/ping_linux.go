@@ -1,4 +1,4 @@
-package cluster
+package tunnel
 
 import (
 	"bytes"
@@ -38,13 +38,19 @@ var pings = map[endpoint.Family]struct {
 	reply          byte
 	level, mtuMode int
 }{
-	endpoint.IPv4: {"ip4:1", ipv4.HeaderLen, ipv4.ICMPTypeEcho, byte(ipv4.ICMPTypeEchoReply), unix.IPPROTO_IP, unix.IP_MTU_DISCOVER},
-	endpoint.IPv6: {"ip6:58", ipv6.HeaderLen, ipv6.ICMPTypeEchoRequest, byte(ipv6.ICMPTypeEchoReply), unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER},
+	endpoint.IPv4: {
+		"ip4:1", ipv4.HeaderLen, ipv4.ICMPTypeEcho, byte(ipv4.ICMPTypeEchoReply),
+		unix.IPPROTO_IP, unix.IP_MTU_DISCOVER,
+	},
+	endpoint.IPv6: {
+		"ip6:58", ipv6.HeaderLen, ipv6.ICMPTypeEchoRequest, byte(ipv6.ICMPTypeEchoReply),
+		unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER,
+	},
 }
 
-// silentHosts returns the hosts that reply to none of several requests. A request is an IP
+// SilentHosts returns the hosts that reply to none of several requests. A request is an IP
 // packet of sizeBytes that must not be fragmented.
-func silentHosts(ctx context.Context, from netip.Addr, hosts []netip.Addr, sizeBytes int) ([]netip.Addr, error) {
+func SilentHosts(ctx context.Context, from netip.Addr, hosts []netip.Addr, sizeBytes int) ([]netip.Addr, error) {
 	if len(hosts) == 0 {
 		return nil, nil
 	}
@@ -62,7 +68,8 @@ func silentHosts(ctx context.Context, from netip.Addr, hosts []netip.Addr, sizeB
 		silent[h] = true
 	}
 	for try := 0; try < pingTries && len(silent) > 0 && ctx.Err() == nil; try++ {
-		request, err := (&icmp.Message{Type: ping.request, Body: &icmp.Echo{ID: os.Getpid(), Seq: try, Data: data}}).Marshal(nil)
+		echo := icmp.Message{Type: ping.request, Body: &icmp.Echo{ID: os.Getpid(), Seq: try, Data: data}}
+		request, err := echo.Marshal(nil)
 		if err != nil {
 			return nil, err
 		}

@@ -1,4 +1,4 @@
-package cluster
+package tunnel
 
 import (
 	"encoding/binary"
@@ -13,53 +13,56 @@ import (
 )
 
 const (
-	// guardTable is the table of nf_tables that protects the tunnel.
-	guardTable = "mknet-nodes"
+	// GuardTable is the table of nf_tables that protects the tunnel.
+	GuardTable = "mknet-nodes"
 	// guardMark is a bit of the packet mark, which a packet keeps when the kernel adds or
 	// removes the VXLAN header. On the way in it means "not from a node", on the way out
 	// "wrapped by the kernel". Users cannot set marks.
 	guardMark = bpf.MarkTunnel
 	// Priorities of chains (linux/netfilter_ipv4.h).
-	beforeDefrag, afterDNAT, afterNAT = -450, -90, 200
+	beforeDefrag = -450
+	afterDNAT    = -90
+	afterNAT     = 200
 )
 
-// guard lets only the kernels of nodes put packets into the tunnel. Otherwise pods, users of
+// planGuard lets only the kernels of nodes put packets into the tunnel. Otherwise pods, users of
 // this host and other machines could send packets to pods with any source address, because
 // VXLAN does not check the sender.
 //
 // Other VXLAN networks may use the same port. Their ID alone does not make a packet
 // harmless: with UDP_SEGMENT one packet holds many datagrams, and rules see only the first.
-func guard(self machine, local netip.Addr, port int, peers []machine, e encryption) error {
-	t := nft.Table{Name: guardTable, Set: make([]netip.Addr, 0, len(peers))}
-	for _, p := range peers {
-		t.Set = append(t.Set, p.Addr)
+func planGuard(t Topology) []nft.Table {
+	table := nft.Table{Name: GuardTable, Set: make([]netip.Addr, 0, len(t.Others))}
+	for _, p := range t.Others {
+		table.Set = append(table.Set, p.Addr)
 	}
 	var (
 		rule     = slices.Concat[[]nft.Expression]
 		drop     = []nft.Expression{nft.Drop}
-		vxlan    = rule(nft.Protocol(unix.IPPROTO_UDP), nft.Header(unix.NFT_PAYLOAD_TRANSPORT_HEADER, 2, binary.BigEndian.AppendUint16(nil, uint16(port))))
-		ourID    = nft.Header(unix.NFT_PAYLOAD_TRANSPORT_HEADER, 12, []byte{0, 0, vxlanID})
+		port     = binary.BigEndian.AppendUint16(nil, uint16(t.Port))
+		vxlan    = rule(nft.Protocol(unix.IPPROTO_UDP), nft.Header(unix.NFT_PAYLOAD_TRANSPORT_HEADER, 2, port))
+		ourID    = nft.Header(unix.NFT_PAYLOAD_TRANSPORT_HEADER, 12, []byte{0, 0, VNI})
 		marked   = nft.MarkHas(guardMark, guardMark)
 		unmarked = nft.MarkHas(guardMark, 0)
 		fromNode = nft.InSet(nft.Source)
 		toNode   = nft.InSet(nft.Destination)
 	)
-	if local.IsValid() { // the guards of other nodes know only this address of ours
+	if local := t.Underlay.Local; local.IsValid() { // the guards of other nodes know only this address of ours
 		fromNode = rule(fromNode, nft.Header(unix.NFT_PAYLOAD_NETWORK_HEADER, nft.Destination, local.AsSlice()))
 	}
-	if e.Required {
-		fromNode = nft.FromDevice(wireDevice)
+	if t.Encryption.Required {
+		fromNode = nft.FromDevice(WireGuardDevice)
 	}
 	// These two see the packets inside the tunnel, so each family needs them.
 	unwrapped := nft.Chain{Name: "unwrapped", Hook: nft.Prerouting, Priority: beforeDefrag, Rules: [][]nft.Expression{
 		rule(marked, nft.FromDevice(Device), drop),
 	}}
 	// A wrapped packet still belongs to the socket of its user.
-	wrapping := nft.Chain{Name: "wrapping", Hook: unix.NF_INET_POST_ROUTING, Priority: afterNAT, Rules: [][]nft.Expression{
+	wrapping := nft.Chain{Name: "wrapping", Hook: nft.Postrouting, Priority: afterNAT, Rules: [][]nft.Expression{
 		rule(nft.FromUser, nft.ToKind("vxlan"), nft.AddMark(guardMark)),
 		rule(nft.FromUser, nft.ToKind("bridge"), nft.Mark(0), nft.AddMark(guardMark)), // it may have a VXLAN port
 	}}
-	t.Chains = []nft.Chain{
+	table.Chains = []nft.Chain{
 		{Name: "input", Hook: nft.Input, Rules: [][]nft.Expression{
 			rule(vxlan, nft.AddMark(guardMark)),
 			rule(vxlan, fromNode, nft.ClearMark(guardMark)),
@@ -75,29 +78,24 @@ func guard(self machine, local netip.Addr, port int, peers []machine, e encrypti
 			rule(vxlan, nft.ClearMark(guardMark)),
 		}},
 	}
-	if e.Required { // whatever the forwarding entries say
-		t.Chains = append(t.Chains, nft.Chain{Name: "clear-out", Hook: nft.Postrouting, Priority: afterNAT, Rules: [][]nft.Expression{
-			rule(vxlan, ourID, nft.Not(nft.ToDevice(wireDevice)), drop),
-		}})
+	if t.Encryption.Required { // whatever the forwarding entries say
+		inClear := nft.Chain{Name: "clear-out", Hook: nft.Postrouting, Priority: afterNAT, Rules: [][]nft.Expression{
+			rule(vxlan, ourID, nft.Not(nft.ToDevice(WireGuardDevice)), drop),
+		}}
+		table.Chains = append(table.Chains, inClear)
 	}
-	tables := []nft.Table{t}
-	if self.IPv6.Range.IsValid() {
-		tables = append(tables, nft.Table{Family: endpoint.IPv6, Name: guardTable, Chains: []nft.Chain{unwrapped, wrapping}})
+	tables := []nft.Table{table}
+	if t.Self.IPv6.Range.IsValid() {
+		inner := []nft.Chain{unwrapped, wrapping}
+		tables = append(tables, nft.Table{Family: endpoint.IPv6, Name: GuardTable, Chains: inner})
 	}
-	for i, own := range self.ranges() {
-		t := onlyByTunnel(tables[i], own, peers)
-		if e.Port != 0 && own.Addr().Is4() {
-			admitWireGuard(t.Chains, vxlan)
-		}
-		c, err := t.Make()
-		if err == nil {
-			err = c.Close()
-		}
-		if err != nil {
-			return err
-		}
+	for i, own := range t.Self.Ranges() {
+		tables[i] = onlyByTunnel(tables[i], own, t.Others)
 	}
-	return nil
+	if t.Encryption.Port != 0 {
+		admitWireGuard(tables[0].Chains, vxlan)
+	}
+	return tables
 }
 
 // admitWireGuard lets VXLAN packets pass the chains on the WireGuard device, where they have
@@ -107,11 +105,12 @@ func admitWireGuard(chains []nft.Chain, vxlan []nft.Expression) {
 		var first []nft.Expression
 		switch {
 		case c.Hook == nft.Prerouting || c.Hook == nft.Input:
-			first = append(nft.FromDevice(wireDevice), nft.Accept)
+			first = append(nft.FromDevice(WireGuardDevice), nft.Accept)
 		case c.Hook == nft.Postrouting:
-			first = slices.Concat(nft.ToDevice(wireDevice), vxlan, []nft.Expression{nft.Accept})
+			first = slices.Concat(nft.ToDevice(WireGuardDevice), vxlan, []nft.Expression{nft.Accept})
 		case c.Name == "output": // any user may bind a socket to the device
-			first = slices.Concat(nft.ToDevice(wireDevice), nft.FromUser, nft.MarkHas(guardMark, 0), []nft.Expression{nft.Drop})
+			unmarked := nft.MarkHas(guardMark, 0)
+			first = slices.Concat(nft.ToDevice(WireGuardDevice), nft.FromUser, unmarked, []nft.Expression{nft.Drop})
 		default:
 			continue
 		}
@@ -124,10 +123,14 @@ func admitWireGuard(chains []nft.Chain, vxlan []nft.Expression) {
 // table's family.
 //
 // The host itself still takes bare packets of such pods: they have no other way to a node's address.
-func onlyByTunnel(t nft.Table, own netip.Prefix, peers []machine) nft.Table {
+func onlyByTunnel(t nft.Table, own netip.Prefix, peers []Node) nft.Table {
 	f := endpoint.FamilyOf(own.Addr())
 	for _, p := range peers {
-		t.Prefixes = append(t.Prefixes, slices.DeleteFunc(p.ranges(), func(r netip.Prefix) bool { return endpoint.FamilyOf(r.Addr()) != f })...)
+		for _, r := range p.Ranges() {
+			if endpoint.FamilyOf(r.Addr()) == f {
+				t.Prefixes = append(t.Prefixes, r)
+			}
+		}
 	}
 	var (
 		rule     = slices.Concat[[]nft.Expression]
@@ -158,10 +161,4 @@ func onlyByTunnel(t nft.Table, own netip.Prefix, peers []machine) nft.Table {
 	}
 	t.Chains = append(t.Chains, early, late, taken, resent, leaving)
 	return t
-}
-
-// removeGuard removes a table of guard, if it exists.
-func removeGuard(f endpoint.Family) error {
-	_, err := nft.Table{Family: f, Name: guardTable}.Remove()
-	return err
 }

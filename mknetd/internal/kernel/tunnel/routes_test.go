@@ -1,4 +1,4 @@
-package cluster
+package tunnel_test
 
 import (
 	"bytes"
@@ -11,9 +11,10 @@ import (
 	"time"
 
 	"github.com/vishvananda/netlink"
-	corev1 "k8s.io/api/core/v1"
 
 	"mknet/mknetd/internal/kernel/nft"
+	"mknet/mknetd/internal/kernel/tunnel"
+	"mknet/mknetd/internal/kernel/tunnel/tunneltest"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/suite"
 )
@@ -23,80 +24,26 @@ func TestMain(m *testing.M) {
 	netlab.Main(m)
 }
 
-var (
-	here  = machineWith("192.0.2.1", "10.244.1.0/24", "2001:db8:2::1", "fd00:244:1::/64")
-	there = machineWith("192.0.2.2", "10.244.2.0/24", "2001:db8:2::2", "fd00:244:2::/64")
-)
+var here, there = tunneltest.Here, tunneltest.There
 
-// machineWith returns a node with these addresses and pod ranges.
-func machineWith(texts ...string) machine {
-	var object corev1.Node
-	for _, text := range texts {
-		object.Spec.PodCIDRs = append(object.Spec.PodCIDRs, text)
-		object.Status.Addresses = append(object.Status.Addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: text})
-	}
-	return machineOf(&object)
-}
-
-// at returns the node with other addresses.
-func (m machine) at(addresses ...string) machine {
-	to := machineWith(addresses...)
-	m.Addr, m.IPv6.Addr = to.Addr, to.IPv6.Addr
-	return m
-}
-
-// A pod's addresses on each node.
-const (
-	podHere, podThere   = "10.244.1.5", "10.244.2.5"
-	podHere6, podThere6 = "fd00:244:1::5", "fd00:244:2::5"
-)
-
-// otherNode makes a second host on the same network. Each host has a pod's addresses.
-func otherNode(t *testing.T) *netlab.Namespace {
-	t.Helper()
-	other := netlab.New(t)
-	netlab.Veth(t, netlab.End{Link: "eth0", Addr: "192.0.2.1/24"}, netlab.End{NS: other, Link: "eth0", Addr: "192.0.2.2/24"})
-	const add = "ip address add $0/64 dev eth0 nodad; ip address add $1 dev lo; ip address add $2 dev lo nodad"
-	netlab.Run(t, "sh", "-ec", add, here.IPv6.Addr.String(), podHere, podHere6)
-	other.Run(t, "sh", "-ec", add, there.IPv6.Addr.String(), podThere, podThere6)
-	return other
-}
-
-// tunnel connects the current namespace to the peers, on the usual port.
-func tunnel(self machine, peers []machine) error {
-	under, err := findUnderlay(self.Addr)
-	if err != nil {
-		return err
-	}
-	return routeByTunnel(self, under, vxlanPort, peers, encryption{})
+func routeDirectly(others []tunnel.Node) error {
+	return tunnel.Apply(tunnel.PlanFor(tunnel.Topology{Others: others}))
 }
 
 func join(t *testing.T, other *netlab.Namespace) {
 	t.Helper()
-	err := tunnel(here, []machine{there})
-	other.Do(t, func() { err = errors.Join(err, tunnel(there, []machine{here})) })
+	err := tunneltest.Connect(here, []tunnel.Node{there})
+	other.Do(t, func() { err = errors.Join(err, tunneltest.Connect(there, []tunnel.Node{here})) })
 	if err != nil {
 		t.Fatal(err)
 	}
 }
 
-// open opens a UDP socket in the current namespace.
-func open(t *testing.T, addr string) *net.UDPConn {
-	t.Helper()
-	c, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr(addr), 7000)))
-	if err != nil {
-		t.Error(err)
-		return nil
-	}
-	t.Cleanup(func() { c.Close() })
-	return c
-}
-
 // sockets opens a socket with a pod's address on each node.
 func sockets(t *testing.T, other *netlab.Namespace, f netlab.Family) (from, to *net.UDPConn) {
 	t.Helper()
-	other.Do(t, func() { to = open(t, f.Pick(podThere, podThere6)) })
-	if from = open(t, f.Pick(podHere, podHere6)); t.Failed() {
+	other.Do(t, func() { to = tunneltest.Listen(t, f.Pick(tunneltest.PodThere, tunneltest.PodThere6)) })
+	if from = tunneltest.Listen(t, f.Pick(tunneltest.PodHere, tunneltest.PodHere6)); t.Failed() {
 		t.FailNow()
 	}
 	return from, to
@@ -104,13 +51,13 @@ func sockets(t *testing.T, other *netlab.Namespace, f netlab.Family) (from, to *
 
 // Each change of an address makes mknetd check its routes, so a check must change nothing.
 func TestCheckChangesNoAddress(t *testing.T) {
-	join(t, otherNode(t))
+	join(t, tunneltest.OtherNode(t))
 	changes, done := make(chan netlink.AddrUpdate, 8), make(chan struct{})
 	defer close(done)
 	if err := netlink.AddrSubscribe(changes, done); err != nil {
 		t.Fatal(err)
 	}
-	if err := tunnel(here, []machine{there}); err != nil {
+	if err := tunneltest.Connect(here, []tunnel.Node{there}); err != nil {
 		t.Fatal(err)
 	}
 	netlab.Run(t, "ip", "address", "add", "10.244.1.6", "dev", "lo")
@@ -125,22 +72,22 @@ func TestCheckChangesNoAddress(t *testing.T) {
 
 // Without its guard, the tunnel would take packets of everybody.
 func TestNoTunnelWithoutGuard(t *testing.T) {
-	otherNode(t)
-	c, err := nft.Table{Name: guardTable, Flags: nft.Owned}.Make() // so no other program can make it
+	tunneltest.OtherNode(t)
+	c, err := nft.Table{Name: tunnel.GuardTable, Flags: nft.Owned}.Make() // so no other program can make it
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	if err := tunnel(here, []machine{there}); err == nil {
+	if err := tunneltest.Connect(here, []tunnel.Node{there}); err == nil {
 		t.Error("there is no error")
 	}
-	if _, err := net.InterfaceByName(Device); err == nil {
-		t.Errorf("%s is there", Device)
+	if _, err := net.InterfaceByName(tunnel.Device); err == nil {
+		t.Errorf("%s is there", tunnel.Device)
 	}
 }
 
 func TestEverySizeOfPacketArrives(t *testing.T) {
-	other := otherNode(t)
+	other := tunneltest.OtherNode(t)
 	join(t, other)
 	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) { everySizeOfPacketArrives(t, other, f) })
 }
@@ -163,7 +110,7 @@ func everySizeOfPacketArrives(t *testing.T, other *netlab.Namespace, f netlab.Fa
 
 // Updating the routes again, as after a restart, loses no packets.
 func TestRepetitionLosesNoPacket(t *testing.T) {
-	other := otherNode(t)
+	other := tunneltest.OtherNode(t)
 	join(t, other)
 	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) { repetitionLosesNoPacket(t, other, f) })
 }
@@ -175,7 +122,7 @@ func repetitionLosesNoPacket(t *testing.T, other *netlab.Namespace, f netlab.Fam
 	go func() {
 		var err error
 		for ctx.Err() == nil && err == nil {
-			err = tunnel(here, []machine{there})
+			err = tunneltest.Connect(here, []tunnel.Node{there})
 		}
 		made <- err
 	}()
@@ -196,22 +143,22 @@ func repetitionLosesNoPacket(t *testing.T, other *netlab.Namespace, f netlab.Fam
 }
 
 func TestNodeThatGoesLeavesNothing(t *testing.T) {
-	other := otherNode(t)
+	other := tunneltest.OtherNode(t)
 	join(t, other)
 	show := func() string {
-		return netlab.Run(t, "sh", "-c", "ip route show proto 110; ip -6 route show proto 110; ip neigh show dev "+Device+"; bridge fdb show dev "+Device)
+		return netlab.Run(t, "sh", "-c", "ip route show proto 110; ip -6 route show proto 110; ip neigh show dev "+tunnel.Device+"; bridge fdb show dev "+tunnel.Device)
 	}
 	if got := show(); strings.Count(got, "\n") != 4 {
 		t.Fatalf("want a route and a neighbour for each family, and a forwarding entry, got:\n%s", got)
 	}
-	moved := there.at("192.0.2.3")
-	if err := tunnel(here, []machine{moved}); err != nil {
+	moved := tunneltest.MovedTo(there, "192.0.2.3")
+	if err := tunneltest.Connect(here, []tunnel.Node{moved}); err != nil {
 		t.Fatal(err)
 	}
 	if got := show(); strings.Count(got, "\n") != 4 || strings.Contains(got, "192.0.2.2") || strings.Contains(got, "fe80::c000:202") {
 		t.Fatalf("after another address of the node:\n%s", got)
 	}
-	if err := tunnel(here, nil); err != nil {
+	if err := tunneltest.Connect(here, nil); err != nil {
 		t.Fatal(err)
 	}
 	if got := show(); got != "" {
@@ -220,13 +167,13 @@ func TestNodeThatGoesLeavesNothing(t *testing.T) {
 }
 
 func TestDirectRoutesReplaceTheTunnel(t *testing.T) {
-	other := otherNode(t)
+	other := tunneltest.OtherNode(t)
 	join(t, other)
-	far := machineWith("198.51.100.9", "10.244.9.0/24", "2001:db8:9::9", "fd00:244:9::/64")
+	far := tunneltest.NodeWith("198.51.100.9", "10.244.9.0/24", "2001:db8:9::9", "fd00:244:9::/64")
 	netlab.Run(t, "ip", "route", "add", "2001:db8:9::/64", "via", there.IPv6.Addr.String())
 	netlab.Run(t, "ip", "route", "add", "198.51.100.0/24", "via", "192.0.2.2")
 	for range 2 {
-		if err := routeDirectly([]machine{there, far}); err != nil {
+		if err := routeDirectly([]tunnel.Node{there, far}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -238,35 +185,35 @@ func TestDirectRoutesReplaceTheTunnel(t *testing.T) {
 	if !strings.HasPrefix(got, "fd00:244:2::/64 via 2001:db8:2::2 dev eth0") || strings.Contains(got, "\n") {
 		t.Errorf("IPv6 routes to nodes:\n%s", got)
 	}
-	if _, err := net.InterfaceByName(Device); err == nil {
-		t.Errorf("%s is still there", Device)
+	if _, err := net.InterfaceByName(tunnel.Device); err == nil {
+		t.Errorf("%s is still there", tunnel.Device)
 	}
-	if tables := netlab.Run(t, "nft", "list", "tables"); strings.Contains(tables, guardTable) {
+	if tables := netlab.Run(t, "nft", "list", "tables"); strings.Contains(tables, tunnel.GuardTable) {
 		t.Errorf("the guard is still there: %s", tables)
 	}
 	join(t, other) // and back
-	netlab.MustPing(t, nil, podThere6)
+	netlab.MustPing(t, nil, tunneltest.PodThere6)
 }
 
 // Doctor's packets go from and to the first address of a range, which no link has without a tunnel.
 func TestFirstAddressesReplyWithoutTunnel(t *testing.T) {
-	other := otherNode(t)
-	connect := func(self, to machine) {
+	other := tunneltest.OtherNode(t)
+	connect := func(self, to tunnel.Node) {
 		for range 2 {
-			netlab.Must(t, errors.Join(routeOwnRanges(self.ranges()), routeDirectly([]machine{to})))
+			netlab.Must(t, errors.Join(tunnel.Reserve(self.Ranges(), nil), routeDirectly([]tunnel.Node{to})))
 		}
 	}
 	connect(here, there)
 	other.Do(t, func() { connect(there, here) })
-	for i, own := range here.ranges() {
-		if silent, err := silentHosts(t.Context(), own.Addr(), []netip.Addr{there.ranges()[i].Addr()}, 1500); err != nil || len(silent) > 0 {
+	for i, own := range here.Ranges() {
+		if silent, err := tunnel.SilentHosts(t.Context(), own.Addr(), []netip.Addr{there.Ranges()[i].Addr()}, 1500); err != nil || len(silent) > 0 {
 			t.Errorf("no reply from %v: %v", silent, err)
 		}
 		if way, err := netlab.Try("ip", "route", "get", own.Addr().Next().String()); err == nil {
 			t.Errorf("an unused address has a route: %s", way)
 		}
 	}
-	netlab.Must(t, Purge())
+	netlab.Must(t, tunnel.Purge())
 	if left := netlab.Run(t, "ip", "route", "show", "table", "all"); strings.Contains(left, "244:1::/") || strings.Contains(left, "110110") || strings.Contains(left, "proto 110") {
 		t.Errorf("left:\n%s", left)
 	}
@@ -274,15 +221,15 @@ func TestFirstAddressesReplyWithoutTunnel(t *testing.T) {
 
 // A tunnel without IPv6 has no guard for it, so it must take no such packet.
 func TestTunnelFollowsIPv6(t *testing.T) {
-	other := otherNode(t)
+	other := tunneltest.OtherNode(t)
 	join(t, other)
-	netlab.Must(t, tunnel(machine{peer: here.peer}, []machine{{peer: there.peer}}))
-	if left := netlab.Run(t, "sh", "-c", "nft list tables ip6; ip -6 route show proto 110; ip -6 address show dev "+Device); left != "" {
+	netlab.Must(t, tunneltest.Connect(tunnel.Node{Addresses: here.Addresses}, []tunnel.Node{{Addresses: there.Addresses}}))
+	if left := netlab.Run(t, "sh", "-c", "nft list tables ip6; ip -6 route show proto 110; ip -6 address show dev "+tunnel.Device); left != "" {
 		t.Errorf("left:\n%s", left)
 	}
-	netlab.MustPing(t, nil, podThere)
-	netlab.Contains(t, netlab.Run(t, "sysctl", "net.ipv6.conf."+Device+".disable_ipv6"), "= 1")
+	netlab.MustPing(t, nil, tunneltest.PodThere)
+	netlab.Contains(t, netlab.Run(t, "sysctl", "net.ipv6.conf."+tunnel.Device+".disable_ipv6"), "= 1")
 	join(t, other)
-	netlab.MustPing(t, nil, podThere6)
-	netlab.Contains(t, netlab.Run(t, "sysctl", "net.ipv6.conf."+Device+".accept_ra"), "= 0")
+	netlab.MustPing(t, nil, tunneltest.PodThere6)
+	netlab.Contains(t, netlab.Run(t, "sysctl", "net.ipv6.conf."+tunnel.Device+".accept_ra"), "= 0")
 }

@@ -1,11 +1,10 @@
-package cluster
+package tunnel
 
 import (
 	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
@@ -16,16 +15,8 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// This file sets the outer addresses of VXLAN packets. The package netlink can neither name the
-// link of a forwarding entry, nor change a running VXLAN device.
-
-// hop is a forwarding entry of the VXLAN device.
-type hop struct {
-	to   netip.Addr
-	link int // if it is not 0, packets leave by this link or not at all
-}
-
-// readHops returns the entries of a device. One that would expire is zero.
+// readHops returns the forwarding entries of a device. One that would expire is zero.
+// The package netlink does not know the link of an entry.
 func readHops(index int) (map[endpoint.MAC]hop, error) {
 	replies, err := netns.Dump(func() ([][]byte, error) {
 		r := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, unix.NLM_F_DUMP)
@@ -37,7 +28,8 @@ func readHops(index int) (map[endpoint.MAC]hop, error) {
 	}
 	hops := map[endpoint.MAC]hop{}
 	for _, reply := range replies {
-		if n, err := netlink.NeighDeserialize(reply); err == nil && n.LinkIndex == index && len(n.HardwareAddr) == len(endpoint.MAC{}) {
+		n, err := netlink.NeighDeserialize(reply)
+		if err == nil && n.LinkIndex == index && len(n.HardwareAddr) == len(endpoint.MAC{}) {
 			var h hop
 			if n.State&unix.NUD_PERMANENT != 0 {
 				h.to, _ = netip.AddrFromSlice(n.IP)
@@ -54,7 +46,9 @@ func setHops(index int, want map[endpoint.MAC]hop) error {
 	have, err := readHops(index)
 	send := func(verb, flags int, mac endpoint.MAC, h hop) {
 		r := nl.NewNetlinkRequest(verb, flags|unix.NLM_F_ACK)
-		r.AddData(&netlink.Ndmsg{Family: unix.AF_BRIDGE, Index: uint32(index), State: unix.NUD_PERMANENT, Flags: unix.NTF_SELF})
+		r.AddData(&netlink.Ndmsg{
+			Family: unix.AF_BRIDGE, Index: uint32(index), State: unix.NUD_PERMANENT, Flags: unix.NTF_SELF,
+		})
 		r.AddData(nl.NewRtAttr(unix.NDA_LLADDR, mac[:]))
 		r.AddData(nl.NewRtAttr(unix.NDA_DST, h.to.AsSlice()))
 		if h.link != 0 {
@@ -77,19 +71,40 @@ func setHops(index int, want map[endpoint.MAC]hop) error {
 	return err
 }
 
-// setSource changes the source of the device's packets. If it is invalid, the kernel chooses one.
-func setSource(index int, source netip.Addr) error {
-	link := nl.NewIfInfomsg(unix.AF_UNSPEC)
-	link.Index = int32(index)
-	info := nl.NewRtAttr(unix.IFLA_LINKINFO, nil)
-	info.AddRtAttr(nl.IFLA_INFO_KIND, []byte("vxlan"))
-	info.AddRtAttr(nl.IFLA_INFO_DATA, nil).AddRtAttr(nl.IFLA_VXLAN_LOCAL, cmp.Or(source, netip.IPv4Unspecified()).AsSlice())
-	r := nl.NewNetlinkRequest(unix.RTM_NEWLINK, unix.NLM_F_ACK)
-	r.AddData(link)
-	r.AddData(info)
-	if _, err := nlio.Route.Execute(r, 0); err != nil {
-		return fmt.Errorf("source address %s: %w", source, err)
+// setNeighbours replaces the device's entries of one family.
+func setNeighbours(index int, f endpoint.Family, want []neighbour) error {
+	family := unix.AF_INET
+	if f == endpoint.IPv6 {
+		family = unix.AF_INET6
 	}
-	// Each forwarding entry has cached the old source with its route.
-	return os.WriteFile("/proc/sys/net/ipv4/route/flush", []byte("1"), 0)
+	have, err := netns.Dump(func() ([]netlink.Neigh, error) { return netlink.NeighList(index, family) })
+	if err != nil {
+		return fmt.Errorf("list neighbours: %w", err)
+	}
+	key := func(n netlink.Neigh) string { return n.IP.String() + " " + n.HardwareAddr.String() }
+	missing := map[string]netlink.Neigh{}
+	for _, w := range want {
+		n := netlink.Neigh{
+			LinkIndex: index, Family: family, State: unix.NUD_PERMANENT, IP: w.addr.AsSlice(), HardwareAddr: w.mac[:],
+		}
+		missing[key(n)] = n
+	}
+	for _, n := range have {
+		if _, wanted := missing[key(n)]; wanted && n.State&unix.NUD_PERMANENT != 0 {
+			delete(missing, key(n))
+			continue
+		}
+		if n.IP.IsMulticast() && family == unix.AF_INET6 {
+			continue // the kernel's own
+		}
+		if err := netlink.NeighDel(&n); err != nil && !errors.Is(err, unix.ENOENT) {
+			return fmt.Errorf("delete neighbour %s: %w", key(n), err)
+		}
+	}
+	for k, n := range missing {
+		if err := netlink.NeighSet(&n); err != nil {
+			return fmt.Errorf("neighbour %s: %w", k, err)
+		}
+	}
+	return nil
 }

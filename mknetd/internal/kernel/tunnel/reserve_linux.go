@@ -1,0 +1,74 @@
+package tunnel
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/kernel/netns"
+)
+
+const (
+	// reservedMetric tells the routes of Reserve from those of other programs.
+	reservedMetric = 110110
+	loopbackIndex  = 1
+)
+
+// Reserve adds an unreachable route for each range, so that packets without a better route do not go
+// to the default gateway. Such a route outlives the devices, a flush of the firewall and a start of
+// systemd-networkd. The first address of each own range becomes local, so that it replies to doctor
+// without a tunnel too. Reserve removes its routes for all other ranges.
+func Reserve(own, others []netip.Prefix) error {
+	have, err := readReserved()
+	if err != nil {
+		return err
+	}
+	missing := planReserved(own, others)
+	var stale []netlink.Route
+	for _, r := range have {
+		to := links.PrefixOf(r.Dst)
+		if _, wanted := missing[to]; wanted {
+			delete(missing, to)
+		} else {
+			stale = append(stale, r)
+		}
+	}
+	return errors.Join(setRoutes(slices.Collect(maps.Values(missing))), deleteRoutes(stale))
+}
+
+func planReserved(own, others []netip.Prefix) map[netip.Prefix]netlink.Route {
+	routes := map[netip.Prefix]netlink.Route{}
+	add := func(to netip.Prefix, r netlink.Route) {
+		r.Dst = links.IPNet(to)
+		r.Priority = reservedMetric
+		r.Protocol = unix.RTPROT_KERNEL // with another one, an older mknetd would see an overlap and refuse to start
+		routes[to] = r
+	}
+	for _, r := range slices.Concat(own, others) {
+		add(r, netlink.Route{Type: unix.RTN_UNREACHABLE})
+	}
+	for _, first := range firstAddresses(own) {
+		add(links.Single(first), netlink.Route{
+			Type: unix.RTN_LOCAL, Table: unix.RT_TABLE_LOCAL, Scope: netlink.SCOPE_HOST, LinkIndex: loopbackIndex,
+		})
+	}
+	return routes
+}
+
+func readReserved() ([]netlink.Route, error) {
+	routes, err := netns.Dump(func() ([]netlink.Route, error) {
+		const inAllTables = netlink.RT_FILTER_PROTOCOL | netlink.RT_FILTER_TABLE
+		return netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Protocol: unix.RTPROT_KERNEL}, inAllTables)
+	})
+	if err != nil {
+		return nil, fmt.Errorf("list routes: %w", err)
+	}
+	foreign := func(r netlink.Route) bool { return r.Priority != reservedMetric || r.Type == unix.RTN_UNICAST }
+	return slices.DeleteFunc(routes, foreign), nil
+}
