@@ -43,6 +43,7 @@ type daemon struct {
 type remote struct {
 	ranges []netip.Prefix
 	podMTU func(egressBytes int) int
+	claims engine.Claims
 }
 
 // open opens the firewall and makes the engine, but does not start it. The records are
@@ -62,7 +63,7 @@ func open(ctx context.Context, cfg config.Config, others remote, st *records.Sto
 	})
 	if err == nil {
 		d.Engine, err = engine.New(engine.Config{
-			Config: cfg, ClusterMTU: others.podMTU, DeferredDir: delqueue.DefaultDir,
+			Config: cfg, ClusterMTU: others.podMTU, Claims: others.claims, DeferredDir: delqueue.DefaultDir,
 		}, log, host, fw, st)
 	}
 	if err != nil {

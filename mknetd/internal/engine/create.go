@@ -250,13 +250,21 @@ func (e *Engine) allocate(ctx context.Context, ep endpoint.Endpoint, req api.Cre
 	if ep.Mode.IsPod() {
 		address = e.podAddress
 	}
+	prefer, err := e.cfg.Claims.Preference(ctx, ep.Pod)
+	if err != nil {
+		return ep, err
+	}
 	fixed := req.Address.IsValid() || req.Address6.IsValid() || req.Lease != "" || req.IPAM != nil
 	for tried := map[netip.Addr]bool{}; ; {
-		ep, err := address(ep, req)
+		ep, err := address(ep, req, prefer)
 		if err != nil {
 			return ep, err
 		}
-		if ep, err = e.addIPv6(ctx, ep, req, free); err == nil {
+		ep, err = e.addIPv6(ctx, ep, req, free)
+		if err == nil {
+			err = e.cfg.Claims.Acquire(ctx, ep)
+		}
+		if err == nil {
 			var recorded endpoint.Endpoint
 			if recorded, err = e.record(ep); err == nil {
 				e.addresses.Confirm(ep.Address)
@@ -271,12 +279,15 @@ func (e *Engine) allocate(ctx context.Context, ep endpoint.Endpoint, req api.Cre
 			return ep, api.Errorf(api.FailedPrecondition, "%v (remove the route, or configure another pool)", err)
 		}
 		tried[ep.Address] = true
+		prefer.First = nil
 	}
 }
 
 // childAddress sets the addresses of a child.
-func (e *Engine) childAddress(ep endpoint.Endpoint, req api.CreateRequest) (endpoint.Endpoint, error) {
-	addr, err := e.addresses.Take(ipam.Children, req.Address, ep.Generation)
+func (e *Engine) childAddress(
+	ep endpoint.Endpoint, req api.CreateRequest, prefer ipam.Preference,
+) (endpoint.Endpoint, error) {
+	addr, err := e.addresses.TakePreferred(ipam.Children, req.Address, ep.Generation, prefer)
 	if err != nil {
 		return ep, err
 	}

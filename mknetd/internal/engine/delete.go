@@ -134,6 +134,7 @@ func (e *Engine) removeObjects(ctx context.Context, ep endpoint.Endpoint, ns *ne
 		}
 		namespaceRemoved.Here()
 	}
+	e.cfg.Claims.Release(ep)
 	if err := e.addresses.Release(ep.Address, func() error { return e.store.Finish(ep.Generation) }); err != nil {
 		return err
 	}

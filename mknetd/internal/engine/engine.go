@@ -38,6 +38,7 @@ type Config struct {
 
 	DeferredDir string                    // deferred DELs, see spec/delqueue
 	ClusterMTU  func(egressBytes int) int // see host.Config
+	Claims      Claims                    // nil outside a cluster
 }
 
 // Engine runs the life of each endpoint. Call New, and then Start once.
@@ -78,6 +79,9 @@ func New(cfg Config, log *slog.Logger, l *links.Host, fw *firewall.Firewall, st 
 	bootID, err := netns.BootID()
 	if err != nil {
 		return nil, err
+	}
+	if cfg.Claims == nil {
+		cfg.Claims = noClaims{}
 	}
 	e := &Engine{
 		cfg: cfg, log: log, links: l, firewall: fw, store: st, bootID: bootID,

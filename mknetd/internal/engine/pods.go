@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"mknet/mknetd/internal/ipam"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -29,7 +30,9 @@ func (e *Engine) newPodRecord(ep endpoint.Endpoint, req api.CreateRequest, free 
 }
 
 // podAddress sets the address: from an IPAM plugin, a lease or a pool.
-func (e *Engine) podAddress(ep endpoint.Endpoint, req api.CreateRequest) (_ endpoint.Endpoint, err error) {
+func (e *Engine) podAddress(
+	ep endpoint.Endpoint, req api.CreateRequest, prefer ipam.Preference,
+) (_ endpoint.Endpoint, err error) {
 	if r := req.IPAM; r != nil {
 		ep.IPAM, ep.Subnet, ep.Address, ep.Gateway = r.Type, r.Address.Masked(), r.Address.Addr(), r.Router()
 		if err := e.checkDelegated(r, req.Address); err != nil {
@@ -52,7 +55,8 @@ func (e *Engine) podAddress(ep endpoint.Endpoint, req api.CreateRequest) (_ endp
 		if p, err = e.podPool(req.Pool, ep.Pod); err != nil {
 			return ep, err
 		}
-		if ep.Address, err = e.addresses.Take(p.Name, req.Address, ep.Generation); err != nil {
+		ep.Address, err = e.addresses.TakePreferred(p.Name, req.Address, ep.Generation, prefer)
+		if err != nil {
 			return ep, err
 		}
 	}

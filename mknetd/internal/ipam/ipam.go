@@ -11,6 +11,7 @@
 package ipam
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"io/fs"
@@ -114,9 +115,16 @@ func Open(o Options) (*Addresses, error) {
 // Take assigns the wanted address or, if want is the zero value, the next free one.
 // Then call Confirm or Cancel.
 func (a *Addresses) Take(pool string, want netip.Addr, gen endpoint.Generation) (netip.Addr, error) {
+	return a.TakePreferred(pool, want, gen, Preference{})
+}
+
+// TakePreferred is Take with another order of the free addresses.
+func (a *Addresses) TakePreferred(
+	pool string, want netip.Addr, gen endpoint.Generation, prefer Preference,
+) (netip.Addr, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	addr, err := a.find(pool, want)
+	addr, err := a.find(pool, want, prefer)
 	if err == nil {
 		a.used[addr] = user{Generation: gen, child: pool == Children}
 	}
@@ -124,7 +132,7 @@ func (a *Addresses) Take(pool string, want netip.Addr, gen endpoint.Generation) 
 }
 
 // find returns a free address.
-func (a *Addresses) find(pool string, want netip.Addr) (netip.Addr, error) {
+func (a *Addresses) find(pool string, want netip.Addr, prefer Preference) (netip.Addr, error) {
 	a.sweep()
 	p := a.Pools[pool]
 	if want.IsValid() {
@@ -136,25 +144,44 @@ func (a *Addresses) find(pool string, want netip.Addr) (netip.Addr, error) {
 		}
 		return want, nil
 	}
-	var oldest Hold
+	if addr, ok := a.preferred(pool, prefer); ok {
+		return addr, nil
+	}
+	var oldest, last netip.Addr
 	for range p.Slots() {
 		addr := p.At(a.next[pool])
 		a.next[pool] = (a.next[pool] + 1) % p.Slots()
-		if _, requested := a.used6[p.Twin(addr)]; requested || a.taken(pool, addr) {
+		if !a.available(pool, addr) {
 			continue
 		}
-		h, held := a.holds[addr]
-		if !held {
+		switch _, held := a.holds[addr]; {
+		case a.comesLast(pool, addr, prefer):
+			last = a.older(last, addr)
+		case held:
+			oldest = a.older(oldest, addr)
+		default:
 			return addr, nil
 		}
-		if !oldest.Address.IsValid() || h.Ends < oldest.Ends {
-			oldest = h
-		}
 	}
-	if !oldest.Address.IsValid() {
+	found := cmp.Or(oldest, last)
+	if !found.IsValid() {
 		return want, api.Retryablef(api.ResourceExhausted, "%s is exhausted: all %d addresses are in use (delete endpoints or configure a larger pool)", p, p.Slots())
 	}
-	return oldest.Address, nil
+	return found, nil
+}
+
+// older returns the address that was released first. best may be the zero value.
+func (a *Addresses) older(best, addr netip.Addr) netip.Addr {
+	if !best.IsValid() || a.holds[addr].Ends < a.holds[best].Ends {
+		return addr
+	}
+	return best
+}
+
+// available returns true if the address and its twin are free.
+func (a *Addresses) available(pool string, addr netip.Addr) bool {
+	_, requested := a.used6[a.Pools[pool].Twin(addr)]
+	return !requested && !a.taken(pool, addr)
 }
 
 // taken returns true if an endpoint or a lease has the address, or if it is in the /30
@@ -313,7 +340,7 @@ func (a *Addresses) Release(addr netip.Addr, forget func() error) error {
 func (a *Addresses) Lease(pool string, want netip.Addr, owner string, ttl time.Duration) (Hold, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	addr, err := a.find(pool, want)
+	addr, err := a.find(pool, want, Preference{})
 	if err != nil {
 		return Hold{}, err
 	}
