@@ -12,6 +12,7 @@ import (
 
 	"mknet/mknetd/internal/cli"
 	"mknet/mknetd/internal/cluster"
+	"mknet/mknetd/internal/cluster/claims"
 	"mknet/mknetd/internal/cluster/controller"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/records"
@@ -59,7 +60,8 @@ func openNode(ctx context.Context, cfg config.Config, st *records.Store, log *sl
 	if err := n.cluster.ClearRange(); err != nil {
 		log.Error("remove the routes of an earlier pod range", "err", err)
 	}
-	r := remote{ranges: others, podMTU: n.cluster.PodMTU}
+	ledger := claims.New(st.List)
+	r := remote{ranges: others, podMTU: n.cluster.PodMTU, claims: ledger}
 	if n.daemon, err = open(ctx, cfg, r, st, log); err != nil {
 		return nil, err
 	}
@@ -68,6 +70,7 @@ func openNode(ctx context.Context, cfg config.Config, st *records.Store, log *sl
 		log.Error("pods keep their rules, and no new one starts until the API server answers", "err", err)
 		n.AwaitPolicies(err, n.policies.PoliciesListed)
 	}
+	n.policies.KeepClaims(ledger)
 	return n, nil
 }
 

@@ -76,8 +76,13 @@ func (m *member) groupsAt(a netip.Addr) []string {
 	return slices.DeleteFunc(slices.Clone(m.groups), isForOther)
 }
 
-// podAddresses returns IPv4 first.
-func podAddresses(pod *corev1.Pod) (all []netip.Addr) {
+// HasNetwork returns false for a finished pod, and for one on the host's network, which counts as the node.
+func HasNetwork(pod *corev1.Pod) bool {
+	return !pod.Spec.HostNetwork && pod.Status.Phase != corev1.PodSucceeded && pod.Status.Phase != corev1.PodFailed
+}
+
+// PodAddresses returns those of the status, IPv4 first.
+func PodAddresses(pod *corev1.Pod) (all []netip.Addr) {
 	for _, ip := range pod.Status.PodIPs {
 		all = appendAddr(all, ip.IP)
 	}
@@ -90,11 +95,15 @@ func nodeAddresses(node *corev1.Node) (all []netip.Addr) {
 	for _, a := range node.Status.Addresses {
 		all = appendAddr(all, a.Address)
 	}
-	ranges, _ := parsePrefixes(append([]string{node.Spec.PodCIDR}, node.Spec.PodCIDRs...)) // a new Node has none
-	for _, r := range slices.Compact(ranges) {
+	for _, r := range podRanges(node) {
 		all = append(all, r.Addr())
 	}
 	return all
+}
+
+func podRanges(node *corev1.Node) []netip.Prefix {
+	ranges, _ := parsePrefixes(append([]string{node.Spec.PodCIDR}, node.Spec.PodCIDRs...)) // a new Node has none
+	return slices.Compact(ranges)
 }
 
 // appendAddr leaves out host names, and addresses that no packet has.

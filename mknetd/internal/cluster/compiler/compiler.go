@@ -70,6 +70,7 @@ type inventory struct {
 	members        map[types.UID]*member
 	local          memberSet // pods of this node
 	addresses      map[netip.Addr]*address
+	allocators     allocators
 }
 
 // New returns a compiler without objects, for the node with this name.
@@ -85,6 +86,7 @@ func New(node string, intake *Intake, to Enforcer, log *slog.Logger) *Compiler {
 			members:        map[types.UID]*member{},
 			local:          memberSet{},
 			addresses:      map[netip.Addr]*address{},
+			allocators:     newAllocators(),
 		},
 		policies:  policyIndex{},
 		groups:    newGroupIndex(),

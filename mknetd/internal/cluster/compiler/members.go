@@ -3,6 +3,7 @@ package compiler
 import (
 	"net/netip"
 	"slices"
+	"unique"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -30,6 +31,7 @@ type member struct {
 // facts is all that the compiler keeps of a Pod or Node.
 type facts struct {
 	name      string
+	node      nodeName // of a pod
 	namespace *namespace
 	labels    labels.Set
 	addresses []netip.Addr
@@ -79,6 +81,7 @@ func trimContainers(all []corev1.Container) (trimmed []corev1.Container) {
 }
 
 func (c *Compiler) setNode(node *corev1.Node) {
+	c.setAllocator(node)
 	c.setMember(node.UID, facts{
 		namespace: c.namespace(""),
 		labels:    node.Labels,
@@ -92,17 +95,18 @@ func (c *Compiler) setPod(pod *corev1.Pod) {
 	if local && c.members[pod.UID] == nil { // it must not start before policies that wait for their turn
 		c.takePolicies(pod.Namespace)
 	}
-	// Pods on the host's network count as the node. Finished pods have no network.
-	if pod.Spec.HostNetwork || pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed {
+	if !HasNetwork(pod) {
 		c.remove(pod.UID)
 		c.noteHostPod(pod)
 		return
 	}
+	node := unique.Make(pod.Spec.NodeName)
 	now := facts{
 		name:      pod.Name,
+		node:      node,
 		namespace: c.namespace(pod.Namespace),
 		labels:    pod.Labels,
-		addresses: podAddresses(pod),
+		addresses: c.allocators.setReported(pod.UID, node, PodAddresses(pod)),
 		ports:     portsOf(pod),
 		created:   pod.CreationTimestamp,
 		ending:    pod.DeletionTimestamp != nil,
@@ -146,6 +150,7 @@ func (c *Compiler) removeMember(uid types.UID) {
 	if m == nil {
 		return
 	}
+	c.removeFromAllocators(uid)
 	delete(c.members, uid)
 	delete(c.local, m)
 	delete(m.namespace.members, m)

@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"mknet/internal/wakeup"
+	"mknet/mknetd/internal/cluster/claims"
 	"mknet/mknetd/internal/cluster/compiler"
 	"mknet/mknetd/internal/cluster/events"
 	"mknet/mknetd/internal/cluster/kubeapi"
@@ -53,6 +54,7 @@ type Controller struct {
 	events *events.Writer
 	intake *compiler.Intake
 	pods   pods
+	claims *claims.Ledger // see KeepClaims
 
 	mu       sync.Mutex // protects compiler and store
 	compiler *compiler.Compiler
@@ -104,6 +106,7 @@ func (c *Controller) Run(ctx context.Context, nodesListed <-chan struct{}) {
 	}
 	c.podsListed.Store(true)
 	c.change(c.compiler.DropRestored)
+	c.startClaims(ctx)
 	debug.FreeOSMemory() // the first lists took more than mknetd needs from now on
 
 	c.startReports(ctx)
@@ -123,6 +126,7 @@ func (c *Controller) PoliciesListed() bool {
 // Set adds or updates an object.
 func (c *Controller) Set(o metav1.Object) {
 	c.change(func() { c.compiler.Set(o) })
+	c.setClaims(o)
 }
 
 // Remove removes an object.

@@ -49,6 +49,7 @@ func (c *Controller) setPod(o metav1.Object) {
 func (c *Controller) removePod(uid types.UID) {
 	c.pods.remove(uid)
 	c.Remove(uid)
+	c.removeClaims(uid)
 }
 
 func (p *pods) set(pod *corev1.Pod) {
