@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net"
 	"net/http"
 	"net/netip"
@@ -59,7 +60,7 @@ func newRack(t *testing.T) *rack {
 	return r
 }
 
-// ServeHTTP also applies the patches of a Node's key.
+// ServeHTTP also applies the patches of a Node's annotations.
 func (r *rack) ServeHTTP(w http.ResponseWriter, call *http.Request) {
 	if call.Method != http.MethodPatch {
 		r.server.ServeHTTP(w, call)
@@ -69,8 +70,10 @@ func (r *rack) ServeHTTP(w http.ResponseWriter, call *http.Request) {
 	if err := json.NewDecoder(call.Body).Decode(&patch); err != nil {
 		r.t.Error(err)
 	}
-	if key, patched := patch.Annotations[keyAnnotation]; patched {
-		r.setKey(strings.TrimSuffix(strings.TrimPrefix(call.URL.Path, "/api/v1/nodes/"), "/status"), key)
+	if len(patch.Annotations) > 0 {
+		o := r.object(strings.TrimSuffix(strings.TrimPrefix(call.URL.Path, "/api/v1/nodes/"), "/status"))
+		maps.Copy(o.Annotations, patch.Annotations)
+		r.tell("MODIFIED", "nodes", o)
 	}
 }
 
