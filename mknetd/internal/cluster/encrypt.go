@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"fmt"
 
 	"mknet/mknetd/internal/kernel/tunnel"
 )
@@ -31,14 +30,5 @@ func (n *Node) publishKey(ctx context.Context, self tunnel.Node, key string) err
 	if key == self.Key {
 		return nil
 	}
-	annotations := map[string]any{keyAnnotation: nil}
-	if key != "" {
-		annotations[keyAnnotation] = key
-	}
-	// The status of a Node includes its annotations, so mknetd needs no further right.
-	err := n.patchStatus(ctx, callTimeout, map[string]any{"metadata": map[string]any{"annotations": annotations}})
-	if err != nil {
-		return fmt.Errorf("annotation %s of node %s: %w", keyAnnotation, n.cfg.Node, err)
-	}
-	return nil
+	return n.client.AnnotateNode(ctx, n.cfg.Node, keyAnnotation, key)
 }
