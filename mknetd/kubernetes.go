@@ -38,7 +38,7 @@ func openNode(ctx context.Context, cfg config.Config, st *records.Store, log *sl
 			Kubeconfig: k.Kubeconfig, Node: k.Node, Direct: k.Routes == "direct", ChildClasses: k.ChildClasses,
 			IPv6: k.IPv6, HasIPv6: slices.ContainsFunc(st.List(), endpoint.Endpoint.DualStack),
 			Encrypt: k.Encrypt, WireGuardPort: k.WireGuardPort, ClusterCIDRs: k.ClusterCIDRs,
-			Port: k.VXLANPort, Socket: cfg.Socket, StateDir: cfg.StateDir,
+			Port: k.VXLANPort, Socket: cfg.Socket, StateDir: cfg.StateDir, ClusterDomain: k.ClusterDomain,
 			Reach:     func(ctx context.Context, others []netip.Prefix) error { return n.Reach(ctx, others) },
 			Documents: func(d []policy.Object, faults []string) { n.SetDocuments(d, faults) },
 			Restart:   func() { _ = syscall.Kill(os.Getpid(), syscall.SIGTERM) }, // systemd or kubelet starts it again

@@ -7,6 +7,7 @@ kind: ClusterRole
 metadata: {name: mknet}
 rules:
 - {apiGroups: [""], resources: [nodes, pods, namespaces], verbs: [get, list, watch]}
+- {apiGroups: [""], resources: [services], verbs: [list, watch]} # for the lists of pods
 - {apiGroups: [networking.k8s.io], resources: [networkpolicies], verbs: [list, watch]}
 - {apiGroups: [policy.networking.k8s.io], resources: [clusternetworkpolicies], verbs: [list, watch]}
 - {apiGroups: [mknet.internal], resources: [networkacls, securitygroups, attachments], verbs: [list, watch]}

@@ -32,15 +32,16 @@ const (
 
 // Config has the settings of a node, and its calls to the daemon.
 type Config struct {
-	Kubeconfig   string   // empty: the service account of mknetd's pod
-	Node         string   // this node's name in Kubernetes
-	Direct       bool     // the network between the nodes can route pod addresses
-	IPv6         bool     // new pods get an IPv6 address too
-	HasIPv6      bool     // running pods have one, so their routes must stay without IPv6
-	Port         int      // UDP port of the tunnel; 0: the usual one
-	Socket       string   // of mknetd
-	StateDir     string   // of mknetd
-	ChildClasses []string // RuntimeClasses for pods that are child kernels
+	Kubeconfig    string   // empty: the service account of mknetd's pod
+	Node          string   // this node's name in Kubernetes
+	Direct        bool     // the network between the nodes can route pod addresses
+	IPv6          bool     // new pods get an IPv6 address too
+	HasIPv6       bool     // running pods have one, so their routes must stay without IPv6
+	Port          int      // UDP port of the tunnel; 0: the usual one
+	Socket        string   // of mknetd
+	StateDir      string   // of mknetd
+	ChildClasses  []string // RuntimeClasses for pods that are child kernels
+	ClusterDomain string   // see controller.Config
 
 	Encrypt       string // encryptPrefer or encryptRequire; other values mean never
 	WireGuardPort int
@@ -105,6 +106,7 @@ func (n *Node) Enforce(to controller.Enforcer, endpoints controller.Endpoints) (
 	n.policies, err = controller.Open(controller.Config{
 		Node: n.cfg.Node, ChildClasses: n.cfg.ChildClasses, Client: n.client, Dir: n.dir,
 		Enforcer: to, Endpoints: endpoints, Documents: n.cfg.Documents,
+		ClusterDomain: n.cfg.ClusterDomain,
 	}, n.log)
 	return n.policies, err
 }

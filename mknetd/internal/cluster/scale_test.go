@@ -25,11 +25,12 @@ import (
 // those of this node have no containers.
 func BenchmarkCluster(b *testing.B) {
 	for _, nodes := range []int{100, 1000} {
-		b.Run(fmt.Sprint(nodes), func(b *testing.B) { measureCluster(b, nodes) })
+		b.Run(fmt.Sprint(nodes), func(b *testing.B) { measureCluster(b, nodes, 0) })
 	}
+	b.Run("1000-services", func(b *testing.B) { measureCluster(b, 1000, 10000) })
 }
 
-func measureCluster(b *testing.B, nodes int) {
+func measureCluster(b *testing.B, nodes, services int) {
 	const own, namespaces, policies = 30, 300, 1000
 	s := serve(b)
 	put := func(resource string, o metav1.Object) { s.objects[resource][o.GetName()] = o }
@@ -49,6 +50,13 @@ func measureCluster(b *testing.B, nodes int) {
 		np.Name, np.Namespace, np.UID, np.ResourceVersion = fmt.Sprint("policy-", i), fmt.Sprint("team-", i%namespaces), types.UID(fmt.Sprint("policy-", i)), "2"
 		kube.Read(fmt.Sprintf(`{podSelector: {matchLabels: {app: web-%d}}, ingress: [{from: [{podSelector: {matchLabels: {app: web-%d}}}, {namespaceSelector: {matchLabels: {team: "%d"}}}], ports: [{port: 80}]}]}`, i%7, i%5, i%10), &np.Spec)
 		put("networkpolicies", np)
+	}
+	s.allowServices()
+	for i := range services {
+		const spec = "{clusterIPs: [10.96.%d.%d], selector: {app: web}, ports: [{name: a, port: 80}, {name: b, port: 443}]}"
+		o := kube.Service(fmt.Sprintf("service-%d.team-%d", i, i%namespaces), fmt.Sprintf(spec, i>>8, i&255))
+		o.Annotations = map[string]string{corev1.LastAppliedConfigAnnotation: strings.Repeat("x", 1000)}
+		put("services", o)
 	}
 	for i := range 100 {
 		put("securitygroups", kube.Document(policy.KindSecurityGroup, fmt.Sprint("group-", i), fmt.Sprintf("{ingress: [{from: [{securityGroupRef: {name: group-%d}}]}]}", (i+1)%100)))

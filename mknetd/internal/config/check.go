@@ -110,6 +110,11 @@ func (c *Config) checkKubernetes(f *faults) {
 		f.add("pools", "must not be given: Kubernetes has a pod range for this node")
 	}
 	f.choice("kubernetes.routes", k.Routes)
+	domain, err := policy.ParseDomain(k.ClusterDomain)
+	if err != nil || strings.HasPrefix(domain, "*") {
+		f.add("kubernetes.clusterDomain", "%q must be a domain name, such as cluster.local", k.ClusterDomain)
+	}
+	k.ClusterDomain = domain
 	if k.VXLANPort < 1 || k.VXLANPort > 65535 {
 		f.add("kubernetes.vxlanPort", "%d must be from 1 to 65535", k.VXLANPort)
 	}

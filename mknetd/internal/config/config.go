@@ -79,6 +79,8 @@ type Kubernetes struct {
 	IPv6         bool     `json:"ipv6" example:"true" doc:"whether new pods also get an address of the node's IPv6 pod range"`
 	ChildClasses []string `json:"childClasses" example:"[multikernel, firecracker]" doc:"RuntimeClasses for pods that are child kernels"`
 
+	ClusterDomain string `json:"clusterDomain" example:"corp.example" doc:"the same as kubelet's; it completes the names of Services in the list of a pod"`
+
 	Encrypt       string         `json:"encrypt" example:"require" doc:"WireGuard around the tunnel: never, prefer (where it works) or require (else drop)"`
 	WireGuardPort int            `json:"wireguardPort" example:"9110" doc:"UDP port of WireGuard, the same on all nodes"`
 	ClusterCIDRs  []netip.Prefix `json:"clusterCIDRs" example:"[10.244.0.0/16]" doc:"the ranges from which nodes get their pod ranges; packets to a part that no known node has are refused"`
@@ -150,7 +152,7 @@ func defaults() Config {
 		Names:          Names{Keep: time.Hour, Rate: 500},
 		Flows:          Flows{Record: RecordSandboxes, FileMiB: 100},
 		Log:            Log{Format: "text"},
-		Kubernetes:     Kubernetes{Routes: "vxlan", VXLANPort: 4789, Encrypt: "never", WireGuardPort: 9109, ChildClasses: []string{"multikernel"}},
+		Kubernetes:     Kubernetes{Routes: "vxlan", VXLANPort: 4789, Encrypt: "never", WireGuardPort: 9109, ChildClasses: []string{"multikernel"}, ClusterDomain: "cluster.local"},
 	}
 }
 

@@ -99,8 +99,9 @@ func (t *Tracer) lookUp(ctx context.Context, j *job, name string) (s api.TraceSt
 	if found = slices.DeleteFunc(found, func(a netip.Addr) bool { return j.From.Is6() && a.Is4In6() }); len(found) == 0 {
 		return s, api.Errorf(api.NotFound, "%q: has no IPv6 address that a packet can have", name)
 	}
+	isService := rules.PodList && strings.Contains(name, serviceZone) // its ClusterIP has a rule of its own
 	closed := func(a netip.Addr) bool {
-		return !rules.Private && slices.Contains(known, datapath.Resolved{Addr: a, Private: true})
+		return !isService && !rules.Private && slices.Contains(known, datapath.Resolved{Addr: a, Private: true})
 	}
 	stays := func(a netip.Addr) bool { return a.IsLoopback() || a.Unmap().IsUnspecified() }
 	metadata := func(a netip.Addr) bool { return isListed && slices.Contains(t.Metadata, a) }

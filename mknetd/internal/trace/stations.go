@@ -2,6 +2,7 @@ package trace
 
 import (
 	"context"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -148,7 +149,6 @@ func (w *way) rule(ctx context.Context, m message) {
 			s.Why = why
 		} else if why := policyChains[v.chain]; guard && why != "" {
 			s.Why = why
-			w.explainNAT(&s)
 		}
 	}
 	w.add(s)
@@ -166,12 +166,17 @@ func (l *leg) note(m message) {
 // report only packets with the addresses of the request, so they do not name the rule.
 func (w *way) explainNAT(s *api.TraceStation) {
 	to := w.packet.to
-	if s.Answer || !to.IsValid() || to.Addr() == w.To && to.Port() == w.Port {
+	byPolicy := slices.Contains(slices.Collect(maps.Values(policyChains)), s.Why)
+	if !byPolicy || s.Answer || !to.IsValid() || to.Addr() == w.To && to.Port() == w.Port {
 		return
 	}
 	text := to.String()
 	if to.Port() == 0 {
 		text = to.Addr().String()
+	}
+	if w.byOrigin {
+		s.Why += ". NAT has changed the destination to " + text + ", and all policies but the pod's list judge that one"
+		return
 	}
 	s.Why += ". NAT has changed the destination to " + text + ", as for a published port or a Service, and policies judge that one. " +
 		"A rule must allow it: one for " + w.To.String() + " or for a domain name of it does not"

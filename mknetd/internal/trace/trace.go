@@ -109,7 +109,7 @@ func (t *Tracer) Trace(ctx context.Context, req api.TraceRequest) (reply api.Tra
 	if domain == "" {
 		return t.run(ctx, j)
 	}
-	lookup, err := t.lookUp(ctx, &j, domain)
+	lookup, err := t.lookUp(ctx, &j, t.fullName(j.sender, domain))
 	if err != nil {
 		return reply, err
 	}

@@ -14,6 +14,9 @@ import (
 
 // reply orders the stations and gives the verdict.
 func (w *way) reply() api.TraceReply {
+	for i := range w.stations {
+		w.explainNAT(&w.stations[i])
+	}
 	// Programs and rules report at the same time, so sort the stations.
 	slices.SortStableFunc(w.stations, func(a, b api.TraceStation) int { return w.place(a) - w.place(b) })
 	for _, answer := range []bool{false, true} {

@@ -20,6 +20,7 @@ import (
 // Kinds has the kinds that mknetd watches, by resource.
 var Kinds = map[string]metav1.TypeMeta{
 	"nodes": {APIVersion: "v1", Kind: "Node"}, "pods": {APIVersion: "v1", Kind: "Pod"}, "namespaces": {APIVersion: "v1", Kind: "Namespace"},
+	"services":               {APIVersion: "v1", Kind: "Service"},
 	"networkpolicies":        {APIVersion: "networking.k8s.io/v1", Kind: "NetworkPolicy"},
 	"clusternetworkpolicies": {APIVersion: "policy.networking.k8s.io/v1alpha2", Kind: "ClusterNetworkPolicy"},
 	"networkacls":            {APIVersion: policy.APIVersion, Kind: "NetworkACL"},

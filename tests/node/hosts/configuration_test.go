@@ -86,7 +86,7 @@ func keyChanges(t *testing.T, dir string) []keyChange {
 		{node.Keys{"flows.record": "all", "flows.file": dir + "/flows.jsonl", "flows.fileMegabytes": 1}, nil},
 		{node.Keys{"flows.record": "none"}, nil},
 		{node.Keys{"kubernetes.encrypt": "require", "kubernetes.wireguardPort": 9110, "kubernetes.clusterCIDRs": []string{"10.244.0.0/16"}}, nil},
-		{node.Keys{"kubernetes.node": "n", "kubernetes.routes": "direct", "kubernetes.vxlanPort": 8472, "kubernetes.ipv6": true, "kubernetes.childClasses": []string{"c"}}, nil},
+		{node.Keys{"kubernetes.node": "n", "kubernetes.routes": "direct", "kubernetes.vxlanPort": 8472, "kubernetes.ipv6": true, "kubernetes.clusterDomain": "corp.example", "kubernetes.childClasses": []string{"c"}}, nil},
 		{node.Keys{"firewall": "nft", "deferredDelDir": dir + "/deferred"}, nil},
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"net/netip"
 	"regexp"
 	"slices"
 	"strings"
@@ -43,10 +44,11 @@ type allowEnforcer interface {
 type allowState struct {
 	hostPods map[types.UID]Fault // see noteHostPod
 	changed  wakeup.Signal
+	services serviceIndex
 }
 
 func newAllowState() allowState {
-	return allowState{hostPods: map[types.UID]Fault{}, changed: wakeup.NewSignal()}
+	return allowState{hostPods: map[types.UID]Fault{}, changed: wakeup.NewSignal(), services: newServiceIndex()}
 }
 
 // AllowListsChanged is sent if a pod gets another list. Any goroutine may use it.
@@ -64,11 +66,17 @@ func (c *Compiler) HasAllowLists() bool {
 
 // allowList has the annotations that limit a pod's egress. Equal pods of a namespace share it.
 type allowList struct {
-	texts      map[string]string // by key
-	mode       listMode
-	rules      *ruleList // nil: not read yet
-	fault      string    // or the first warning
-	otherSites string    // see allowlist.List
+	texts    map[string]string // by key
+	mode     listMode
+	services map[string]bool // those that the rules depend on, also missing ones
+	parsedList
+}
+
+type parsedList struct {
+	rules      *ruleList      // nil: not read yet
+	fault      string         // or the first warning
+	otherSites string         // see allowlist.List
+	networks   []netip.Prefix // see allowlist.List.NetworksBesideServices
 }
 
 // allowListOf returns nil for a pod without a list.
@@ -95,49 +103,82 @@ func (c *Compiler) allowListOf(pod *corev1.Pod) *allowList {
 	return &allowList{texts: texts}
 }
 
-// read sets the other fields from texts. After an error the list allows nothing.
-func (a *allowList) read() error {
+// read sets the other fields from texts. A faulty list allows nothing.
+func (a *allowList) read(cluster *allowlist.Cluster) {
 	mode, err := readListMode(a.texts)
 	a.mode = mode
-	a.rules = mode.emptyList()
-	if err != nil {
-		return err
+	if err == nil {
+		err = checkAllowKeys(a.texts)
 	}
-	// A pod may have run with its list since an earlier release.
-	options := allowlist.Options{Stored: true, MaxEntries: maxAllowEntries}
-	otherSites := ""
-	var entries []policy.GroupEgress
+	if err == nil {
+		err = a.parseOrSimplify(cluster)
+	}
+	if err != nil {
+		a.parsedList = parsedList{rules: mode.emptyList(), fault: mode.closed(err.Error())}
+	}
+}
+
+func checkAllowKeys(texts map[string]string) error {
 	size := 0
-	for _, key := range slices.Sorted(maps.Keys(a.texts)) {
-		if key == auditKey {
-			continue
-		}
+	for _, key := range listKeys(texts) {
 		if key != allowKey && !strings.HasPrefix(key, allowKey+".") {
 			return fmt.Errorf("mknet does not know %s: write the annotation %s or %[2]s.SUFFIX", key, allowKey)
 		}
-		size += len(key) + len(a.texts[key])
-		if size > maxAllowBytes {
-			return fmt.Errorf("the allow list has more than %d bytes", maxAllowBytes)
-		}
+		size += len(key) + len(texts[key])
+	}
+	if size > maxAllowBytes {
+		return fmt.Errorf("the allow list has %d bytes, at most %d bytes fit", size, maxAllowBytes)
+	}
+	return nil
+}
+
+func listKeys(texts map[string]string) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(texts)), func(key string) bool { return key == auditKey })
+}
+
+// parseOrSimplify keeps a list in force that fits only as it is written. It may be one of release 0.5,
+// or another tenant may have added ports to its Services.
+func (a *allowList) parseOrSimplify(cluster *allowlist.Cluster) error {
+	withServices := a.parse(cluster)
+	if withServices == nil || len(a.services) == 0 {
+		return withServices
+	}
+	err := a.parse(nil)
+	a.fault = a.mode.doubted("only with whole domain names. With its Services, " + withServices.Error())
+	return err
+}
+
+func (a *allowList) parse(cluster *allowlist.Cluster) error {
+	// A pod may have run with its list since an earlier release.
+	options := allowlist.Options{Stored: true, MaxEntries: maxAllowEntries, Cluster: cluster}
+	var parsed parsedList
+	var egress []policy.GroupEgress
+	entries := 0
+	for _, key := range listKeys(a.texts) {
 		list, err := allowlist.Parse(options, a.texts[key])
 		if err != nil {
 			return fmt.Errorf("%s: %w", key, err)
 		}
-		if a.fault == "" && len(list.Warnings) > 0 {
-			a.fault = mode.doubted(list.Warnings[0])
+		if parsed.fault == "" && len(list.Warnings) > 0 {
+			parsed.fault = a.mode.doubted(list.Warnings[0])
 		}
-		otherSites = cmp.Or(otherSites, list.OtherSites)
-		entries = append(entries, list.Rules...)
-		if len(entries) > maxAllowEntries {
-			return fmt.Errorf("the allow list has more than %d entries", maxAllowEntries)
+		parsed.otherSites = cmp.Or(parsed.otherSites, list.OtherSites)
+		parsed.networks = append(parsed.networks, list.NetworksBesideServices()...)
+		egress = append(egress, list.Rules...)
+		entries += list.Size
+		if entries > maxAllowEntries {
+			return fmt.Errorf("the allow list has at least %d entries, at most %d entries fit", entries, maxAllowEntries)
+		}
+		if len(egress) > allowlist.MaxClusterRules {
+			return allowlist.ErrTooManyServices
 		}
 	}
-	rules := kubepod.ListRules(entries...)
+	rules := kubepod.ListRules(egress...)
 	if over := rules.Over(); over != nil {
 		return fmt.Errorf("the allow list %s", over[0])
 	}
-	a.rules = mode.newList(rules)
-	a.otherSites = otherSites
+	parsed.rules = a.mode.newList(rules)
+	a.parsedList = parsed
 	return nil
 }
 
@@ -145,9 +186,7 @@ func (a *allowList) read() error {
 func (c *Compiler) compileAllowList(m *member) {
 	a := m.allow
 	if a.rules == nil {
-		if err := a.read(); err != nil {
-			a.fault = a.mode.closed(err.Error())
-		}
+		a.read(c.clusterFor(a, m.namespace.name))
 	}
 	message := a.fault
 	over := c.claimRoom(m, allowSlot, a.rules)

@@ -1,6 +1,9 @@
 package compiler
 
 import (
+	"net/netip"
+	"slices"
+
 	corev1 "k8s.io/api/core/v1"
 )
 
@@ -12,7 +15,15 @@ type Notice struct{ Namespace, Message string }
 func (c *Compiler) Notices() map[Notice]corev1.ObjectReference {
 	all := map[Notice]corev1.ObjectReference{}
 	for m := range c.local {
-		if m.allow != nil && m.allow.otherSites != "" {
+		if m.allow == nil {
+			continue
+		}
+		hasPods := func(network netip.Prefix) bool { return slices.ContainsFunc(m.addresses, network.Contains) }
+		if i := slices.IndexFunc(m.allow.networks, hasPods); i >= 0 {
+			message := m.allow.networks[i].String() + " opens all pods of that network. A listed Service does not need it"
+			all[Notice{m.object.Namespace, message}] = *m.object
+		}
+		if m.allow.otherSites != "" {
 			all[Notice{m.object.Namespace, m.allow.otherSites}] = *m.object
 		}
 	}

@@ -28,7 +28,7 @@ func TestAllowListIsNeverIgnored(t *testing.T) {
 		{[]string{allowKey, "localhost 224.0.0.251:5353/udp " + site}, true, "opens nothing"},
 		{[]string{allowKey, "[]"}, false, ""},
 		{[]string{allowKey, "http://" + site + "/only/this"}, true, "all of " + site + " is allowed"},
-		{[]string{allowKey, site + " db:5432"}, true, "no search domain"},
+		{[]string{allowKey, site + " db:5432"}, true, "cannot read Services"},
 		{[]string{allowKey, "", allowKey + ".claim", "# why\r\n- " + site + "\n"}, true, ""},
 		{[]string{allowKey, kube.Entries(2047, "n%d.packages.example.org"), allowKey + ".more", site}, true, ""},
 		{[]string{allowKey, site, allowKey + ".claim", "example.org:0"}, false, `allow.claim: "example.org:0"`},
@@ -125,11 +125,12 @@ func TestAllowListsOfATenantHarmOnlyItself(t *testing.T) {
 }
 
 func BenchmarkLongestAllowList(b *testing.B) {
+	p, _ := tenantCluster(0)
 	for name, text := range map[string]string{"names": kube.Entries(2047, "n%d.packages.example.org"), "refused": strings.Repeat("a ", maxAllowBytes/2-20)} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
 				list := allowList{texts: map[string]string{allowKey: text}}
-				_ = list.read()
+				list.read(p.clusterFor(&list, "tenant"))
 			}
 		})
 	}

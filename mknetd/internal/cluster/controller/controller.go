@@ -28,8 +28,9 @@ const retryPause = 5 * time.Second
 
 // Config connects the controller to the rest of the daemon.
 type Config struct {
-	Node         string   // this node's name in Kubernetes
-	ChildClasses []string // RuntimeClasses for pods that are child kernels
+	Node          string   // this node's name in Kubernetes
+	ChildClasses  []string // RuntimeClasses for pods that are child kernels
+	ClusterDomain string   // empty: cluster.local
 
 	Client    *kubeapi.Client
 	Dir       *privdir.Dir
@@ -93,6 +94,7 @@ func (c *Controller) Run(ctx context.Context, nodesListed <-chan struct{}) {
 		c.followNetworkPolicies(ctx),
 		c.followClusterPolicies(ctx),
 		c.followDocuments(ctx),
+		c.followServices(ctx),
 	}
 	if !wakeup.Wait(ctx, listed...) {
 		return

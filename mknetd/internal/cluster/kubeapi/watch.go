@@ -36,6 +36,10 @@ type Watch struct {
 	Remove func(types.UID)
 	// Trim saves memory while a list arrives: it removes the parts that Set does not read. It may be nil.
 	Trim func(metav1.Object)
+	// Listed is called once, after the first list. It may be nil.
+	Listed func()
+
+	Optional bool // for FollowIfInstalled: a missing right counts as a missing kind
 }
 
 // Follow watches until ctx ends. It closes the channel after the first list.
@@ -52,6 +56,9 @@ func (c *Client) Follow(ctx context.Context, w Watch) <-chan struct{} {
 func (c *Client) FollowIfInstalled(ctx context.Context, w Watch) <-chan struct{} {
 	listed := make(chan struct{})
 	closeListed := sync.OnceFunc(func() { close(listed) })
+	warnOfRight := sync.OnceFunc(func() {
+		c.log.Warn("mknetd may not list a resource: apply the ClusterRole of this release", "resource", w.Resource)
+	})
 	c.watches.Go(func() {
 		logged := ""
 		for {
@@ -61,6 +68,10 @@ func (c *Client) FollowIfInstalled(ctx context.Context, w Watch) <-chan struct{}
 			}
 			pause := retryPause
 			if apierrors.IsNotFound(err) {
+				closeListed()
+				pause = missingKindPause
+			} else if w.Optional && apierrors.IsForbidden(err) {
+				warnOfRight()
 				closeListed()
 				pause = missingKindPause
 			} else if err.Error() != logged {
@@ -130,6 +141,9 @@ func (m *mirror) Replace(list []any, _ string) error {
 	select {
 	case <-m.synced:
 	default:
+		if m.Listed != nil {
+			m.Listed()
+		}
 		close(m.synced)
 	}
 	return nil

@@ -26,6 +26,7 @@ type entry struct {
 	peer        policy.Peer
 	services    []service
 	defaultPort bool
+	absolute    bool // the name ends with a dot
 	warning     string
 	doubt       error // see item
 }
@@ -33,6 +34,14 @@ type entry struct {
 type service struct {
 	protocol policy.Protocol
 	ports    policy.PortRange
+}
+
+func (s service) rule(to policy.Peer) policy.GroupEgress {
+	rule := policy.GroupEgress{To: []policy.Peer{to}, Protocol: s.protocol}
+	if s.protocol != policy.ICMP {
+		rule.Ports = []policy.PortRange{s.ports}
+	}
+	return rule
 }
 
 var protocols = map[string]policy.Protocol{"tls": policy.TLS, "tcp": policy.TCP, "udp": policy.UDP, "icmp": policy.ICMP}
@@ -53,6 +62,7 @@ func parseEntry(word string, more []string) (e entry, err error) {
 		return e, errors.New("a name has at most 253 characters")
 	}
 	e.doubt = doubtOfSymbols(host)
+	e.absolute = strings.HasSuffix(host, ".")
 	e.peer, err = parsePeer(host)
 	if err != nil {
 		return e, err
@@ -63,9 +73,6 @@ func parseEntry(word string, more []string) (e entry, err error) {
 			return e, errors.New("a colon must stand before the ports, as in example.org:80,443")
 		}
 		first = strconv.Itoa(httpsPort) + first
-	}
-	if name := e.peer.Domain; name != "" && name != "*" && !strings.Contains(name, ".") && !e.isHost() {
-		e.warning = name + " is taken as a whole domain name: it gets no search domain, and stands for no set of sites"
 	}
 	return e, e.readServices(append([]string{first}, more...))
 }
@@ -157,6 +164,11 @@ func parsePrefix(text string) (netip.Prefix, error) {
 		return p, fmt.Errorf("write %s for the network, or %s for one address", p.Masked(), p.Addr())
 	}
 	return p, nil
+}
+
+func (e entry) isLoneLabel() bool {
+	name := e.peer.Domain
+	return name != "" && name != "*" && !strings.Contains(name, ".") && !e.isHost()
 }
 
 func (e entry) isHost() bool {

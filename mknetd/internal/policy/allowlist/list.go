@@ -5,6 +5,7 @@ package allowlist
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -25,6 +26,8 @@ type Options struct {
 	// The caller checks the limits of a policy.
 	Stored     bool
 	MaxEntries int // 0: far more than a policy holds
+
+	Cluster *Cluster // only for the list of a pod
 }
 
 // List is the meaning of some entries.
@@ -33,6 +36,9 @@ type List struct {
 	HostPorts  []uint16             // TCP ports of the host's loopback
 	Warnings   []string             // entries that may not mean what their writer thinks
 	OtherSites string               // one warning for all entries that open sites which they do not name
+	Size       int                  // entries; each port counts
+
+	hasClusterIP bool
 }
 
 const (
@@ -70,6 +76,9 @@ func read(o Options, items []item) (List, error) {
 	for _, it := range items {
 		e, err := parseEntry(it.words[0], it.words[1:])
 		doubt := cmp.Or(it.doubt, e.doubt)
+		if errors.Is(doubt, errProse) && o.Cluster.hasService(e) {
+			doubt = e.doubt
+		}
 		switch {
 		case err != nil:
 			err = cmp.Or(foreignCause(it.words[0]), e.doubt, err)
@@ -85,17 +94,30 @@ func read(o Options, items []item) (List, error) {
 		if err != nil {
 			return List{}, it.explain(err)
 		}
+		if o.Cluster != nil && len(l.Rules) > MaxClusterRules {
+			return List{}, ErrTooManyServices
+		}
 	}
 	l.Warnings = fewWarnings(append(leftOut, l.Warnings...))
-	l.OtherSites = otherSites(l.Rules)
+	l.OtherSites = otherSites(o.Cluster.withoutServices(l.Rules))
 	return l, nil
 }
 
 func (l *List) add(o Options, it item, e entry) error {
-	if e.warning != "" {
+	l.Size += len(e.services)
+	if e.isLoneLabel() && o.Cluster == nil {
+		l.warn("%s is taken as a whole domain name: it gets no search domain, and stands for no set of sites",
+			e.peer.Domain)
+	} else if e.warning != "" {
 		l.Warnings = append(l.Warnings, e.warning)
 	}
 	e.peer.Private = e.peer.Domain != "" && (o.Private || e.peer.Private)
+	if o.Cluster != nil {
+		replaced := l.addInCluster(o.Cluster, e)
+		if replaced {
+			return nil
+		}
+	}
 	var idle error
 	for _, s := range e.services {
 		if o.Host && e.isHostPort(s) {
@@ -107,12 +129,8 @@ func (l *List) add(o Options, it item, e entry) error {
 		if idle == nil && !o.Idle {
 			idle = e.whyIdle(s)
 		}
-		rule := policy.GroupEgress{To: []policy.Peer{e.peer}, Protocol: s.protocol}
-		if s.protocol != policy.ICMP {
-			rule.Ports = []policy.PortRange{s.ports}
-		}
 		if idle == nil || o.Stored { // a stored list keeps its policy
-			l.Rules = append(l.Rules, rule)
+			l.addRules(e.peer, s)
 		}
 	}
 	// Many published lists have a bare localhost, and a new sandbox does reach its own.
@@ -122,6 +140,16 @@ func (l *List) add(o Options, it item, e entry) error {
 		return nil
 	}
 	return idle
+}
+
+func (l *List) addRules(to policy.Peer, services ...service) {
+	for _, s := range services {
+		l.Rules = append(l.Rules, s.rule(to))
+	}
+}
+
+func (l *List) warn(format string, args ...any) {
+	l.Warnings = append(l.Warnings, fmt.Sprintf(format, args...))
 }
 
 // OpenHost adds to HostPorts.

@@ -94,14 +94,15 @@ func (s *scanner) scanText(text string) error {
 		}
 		s.addItems(words, place)
 		if s.entries > s.maxEntries {
-			return s.tooLong()
+			return s.tooLong(s.entries)
 		}
 	}
 	return nil
 }
 
-func (s *scanner) tooLong() error {
-	return fmt.Errorf("the list has more than %d entries, and at most %d different names fit", s.maxEntries, policy.MaxDomains)
+func (s *scanner) tooLong(counted int) error {
+	return fmt.Errorf("the list has more than %d entries (at least %d), and at most %d different names fit",
+		s.maxEntries, counted, policy.MaxDomains)
 }
 
 func (s *scanner) split(line string) (words []word, _ error) {
@@ -115,7 +116,7 @@ func (s *scanner) split(line string) (words []word, _ error) {
 			return nil, fmt.Errorf("an entry has at most %d bytes", maxWordBytes)
 		}
 		if len(words) > 2*s.maxEntries { // each entry may have a bullet
-			return nil, s.tooLong()
+			return nil, s.tooLong(s.entries + (len(words)+1)/2)
 		}
 		w := word{before: before, text: rest[:end], first: len(words) == 0}
 		w.after, rest = cutSeparators(rest[end:])

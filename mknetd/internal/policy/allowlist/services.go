@@ -1,0 +1,223 @@
+package allowlist
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"mknet/spec/policy"
+)
+
+// These bound the work and the memory that the owner of a Service can cause.
+const (
+	MaxServicePorts = 64
+	MaxClusterRules = 8192 // of List.Rules
+)
+
+// ErrTooManyServices means that a list exceeds MaxClusterRules. It may still fit without Options.Cluster.
+var ErrTooManyServices = fmt.Errorf("the allow list has more than %d pairs of peer and port", MaxClusterRules)
+
+// maxExternalNames ends a loop of ExternalNames.
+const maxExternalNames = 4
+
+// Cluster lets the list of a pod name Services, as docs/pod-services.md describes.
+type Cluster struct {
+	Namespace string // of the pod
+	Domain    string // such as cluster.local
+
+	// Find returns the Service NAME.NAMESPACE, or nil.
+	Find func(name string) *Service
+	// Complete is false if Find lacks Services. Their names then open what the pod resolves them to.
+	Complete     bool
+	HasNamespace func(name string) bool
+}
+
+// Service is the part of a Kubernetes Service that a list needs.
+type Service struct {
+	ClusterIPs   []netip.Addr
+	Ports        []ServicePort // nil: none, or more than MaxServicePorts
+	ExternalName string        // a valid name without a wildcard, or empty
+}
+
+// ServicePort is a port at which clients reach a Service.
+type ServicePort struct {
+	Protocol policy.Protocol
+	Number   uint16
+}
+
+func (p ServicePort) String() string { return fmt.Sprintf("%d/%s", p.Number, p.Protocol) }
+
+func (p ServicePort) service() service {
+	return service{p.Protocol, policy.PortRange{From: p.Number, To: p.Number}}
+}
+
+func (s service) has(p ServicePort) bool {
+	sameProtocol := s.protocol == p.Protocol || (s.protocol == policy.TLS && p.Protocol == policy.TCP)
+	return sameProtocol && s.ports.From <= p.Number && p.Number <= s.ports.To
+}
+
+func (s *Service) isHeadless() bool { return len(s.ClusterIPs) == 0 && s.ExternalName == "" }
+
+// addInCluster adds the rules for the Service that an entry names. It returns false if the entry
+// also counts as it is written.
+func (l *List) addInCluster(c *Cluster, e entry) (replaced bool) {
+	written := e.peer.Domain
+	isFull := strings.HasSuffix(written, ".svc."+c.Domain)
+	if written == "" || written == "*" || e.isLoopbackName() || (e.absolute && !isFull) {
+		return false
+	}
+	name, certain := c.certainName(written)
+	if !certain {
+		return l.addAmbiguous(c, e)
+	}
+	s := c.Find(name.service())
+	switch {
+	case s != nil:
+		l.addService(c, e, name, s, maxExternalNames)
+		return true
+	case c.Complete && !strings.HasPrefix(name.service(), "*"):
+		l.warnOfMissing(written, name)
+		return false
+	case e.isLoneLabel():
+		l.warn("mknetd cannot read Services, so it does not know if %s is one", written)
+	}
+	l.hasClusterIP = true
+	l.addByName(c, name, e.services)
+	return isFull
+}
+
+// addAmbiguous is addInCluster for a name that may also be a whole domain name.
+func (l *List) addAmbiguous(c *Cluster, e entry) (replaced bool) {
+	written := e.peer.Domain
+	name, s := c.search(written)
+	switch {
+	case e.looksLikeSite():
+		if s != nil {
+			l.warn("%s is taken as a public site: write %s.svc for the Service, or %[1]s. for the site", written, name)
+		}
+	case s != nil:
+		l.addService(c, e, name, s, maxExternalNames)
+		return true
+	case name == "" || strings.HasPrefix(name.service(), "*"):
+	case c.Complete:
+		if c.HasNamespace(lastLabel(written)) {
+			l.warnOfMissing(written, name)
+		}
+	case !e.isPublicTLS() || c.HasNamespace(lastLabel(written)):
+		l.addByName(c, name, e.services)
+	}
+	return false
+}
+
+func (l *List) warnOfMissing(written string, name serviceName) {
+	service, namespace, _ := strings.Cut(name.service(), ".")
+	l.warn("%s names no Service: the namespace %q has no %q yet", written, namespace, service)
+}
+
+func (l *List) addService(c *Cluster, e entry, name serviceName, s *Service, hopsLeft int) {
+	switch {
+	case s.ExternalName != "":
+		l.addExternalName(c, e, name, s, hopsLeft)
+	case s.isHeadless() || name.hasHost():
+		l.addByName(c, name, e.servicesByName(s))
+	default:
+		l.addClusterIPs(e, s)
+		l.addLookup(c.fullName(name))
+	}
+}
+
+// addByName opens the addresses that the pod gets for a Service, and for the names of its pods.
+func (l *List) addByName(c *Cluster, name serviceName, services []service) {
+	l.addRules(policy.Peer{Domain: c.fullName(name), Private: true}, services...)
+	if !name.hasHost() && !strings.HasPrefix(string(name), "*") {
+		l.addRules(policy.Peer{Domain: "*." + c.fullName(name), Private: true}, services...)
+	}
+}
+
+// addLookup lets a name resolve. Its answers open nothing, so a former ClusterIP closes with its Service.
+func (l *List) addLookup(name string) {
+	need := Lookup(name)
+	l.addRules(need.Peer, ServicePort{need.Protocol, need.Port}.service())
+}
+
+// addExternalName leaves /private to the tenant, because the target's owner chooses its addresses.
+func (l *List) addExternalName(c *Cluster, e entry, name serviceName, s *Service, hopsLeft int) {
+	services := e.servicesByName(s)
+	short, inCluster := strings.CutSuffix(s.ExternalName, ".svc."+c.Domain)
+	if inCluster && hopsLeft > 0 {
+		if target := c.Find(serviceName(short).service()); target != nil {
+			l.addService(c, e, serviceName(short), target, hopsLeft-1)
+			byName := target.isHeadless() || serviceName(short).hasHost()
+			l.addRules(policy.Peer{Domain: c.fullName(name), Private: e.peer.Private || byName}, e.servicesByName(target)...)
+			return
+		}
+	}
+	for _, domain := range []string{c.fullName(name), s.ExternalName} {
+		l.addRules(policy.Peer{Domain: domain, Private: e.peer.Private}, services...)
+	}
+}
+
+// isBare returns true for an entry with neither port nor protocol.
+func (e entry) isBare() bool { return e.defaultPort && e.services[0].protocol == policy.TLS }
+
+// servicesByName is for a Service without a ClusterIP, whose ports are only hints. A bare entry
+// has always opened its port 443, and must not become wider if that is the right one.
+func (e entry) servicesByName(s *Service) []service {
+	all := slices.Clone(e.services)
+	if e.isBare() && !slices.ContainsFunc(s.Ports, e.services[0].has) {
+		for _, p := range s.Ports {
+			all = append(all, p.service())
+		}
+	}
+	return all
+}
+
+// addClusterIPs needs no query and no server name: client-go sends neither for the API server.
+func (l *List) addClusterIPs(e entry, s *Service) {
+	l.hasClusterIP = true
+	var open []service
+	for _, wanted := range e.services {
+		found := s.portsFor(wanted, e.isBare())
+		if len(found) == 0 {
+			l.warn("the Service %s has no port %s, only %s", e.peer.Domain,
+				portsText(wanted.rule(e.peer)), strings.Trim(fmt.Sprint(s.Ports), "[]"))
+		}
+		for _, port := range found {
+			if !slices.Contains(open, port) {
+				open = append(open, port)
+			}
+		}
+	}
+	for _, a := range s.ClusterIPs {
+		l.addRules(policy.Peer{CIDR: netip.PrefixFrom(a, a.BitLen())}, open...)
+	}
+}
+
+// portsFor leaves out other ports, because with IPVS they lead to the node itself.
+func (s *Service) portsFor(wanted service, all bool) (found []service) {
+	if s.Ports == nil || wanted.protocol == policy.ICMP {
+		if wanted.protocol == policy.TLS {
+			wanted.protocol = policy.TCP
+		}
+		return []service{wanted}
+	}
+	for _, p := range s.Ports {
+		if all || wanted.has(p) {
+			found = append(found, p.service())
+		}
+	}
+	return found
+}
+
+// NetworksBesideServices returns the private networks of a list that also names a Service with a
+// ClusterIP. Release 0.5 needed the network of the pods for that.
+func (l List) NetworksBesideServices() (networks []netip.Prefix) {
+	for _, rule := range l.Rules {
+		network := rule.To[0].CIDR
+		if l.hasClusterIP && network.Addr().IsPrivate() && !network.IsSingleIP() {
+			networks = append(networks, network)
+		}
+	}
+	return networks
+}
