@@ -11,6 +11,7 @@ import (
 // Endpoints is the part of the daemon that serves allow lists.
 type Endpoints interface {
 	events.Endpoints
+	events.QueryLimit
 	FollowLists(used bool) error
 	ResolverIsGone() bool
 }
@@ -20,6 +21,7 @@ func (c *Controller) startReports(ctx context.Context) {
 	used := wakeup.NewSignal()
 	c.work.Go(func() { c.events.ReportFaults(ctx, c.findings) })
 	c.work.Go(func() { c.events.ReportDenials(ctx, c.cfg.Endpoints, c.pods.reference, c.hasAllowLists, used) })
+	c.work.Go(func() { c.events.ReportQueryLimit(ctx, c.cfg.Endpoints, c.pods.reference) })
 	c.work.Go(func() { c.followAllowLists(ctx, used) })
 }
 
