@@ -34,9 +34,14 @@ func TestDNSPod(t *testing.T) {
 	k := newKernel()
 	p := newSettled("here", k, logger(t))
 	p.DropRestored()
-	for _, at := range [][2]string{{"tenant", "10.0.0.1"}, {"kube-system", "10.0.0.2"}, {"kube-system", "10.0.0.3"}} {
+	for _, at := range [][3]string{
+		{"tenant", "10.0.0.1", "kube-dns"},
+		{"kube-system", "10.0.0.0", "coredns"},
+		{"kube-system", "10.0.0.2", "kube-dns"},
+		{"kube-system", "10.0.0.3", "kube-dns"},
+	} {
 		pod := &corev1.Pod{}
-		kube.Read("{metadata: {namespace: "+at[0]+", uid: "+at[1]+", labels: {k8s-app: kube-dns}}, status: {podIPs: [{ip: 'fd00::1'}, {ip: "+at[1]+"}]}}", pod)
+		kube.Read("{metadata: {namespace: "+at[0]+", uid: "+at[1]+", labels: {k8s-app: "+at[2]+"}}, status: {podIPs: [{ip: 'fd00::1'}, {ip: "+at[1]+"}]}}", pod)
 		p.Set(pod)
 	}
 	p.Remove("10.0.0.2")
