@@ -42,6 +42,17 @@ func Reserve(own, others []netip.Prefix) error {
 	return errors.Join(setRoutes(slices.Collect(maps.Values(missing))), deleteRoutes(stale))
 }
 
+// Reserved returns the ranges that Reserve has made unreachable.
+func Reserved() (ranges []netip.Prefix, _ error) {
+	routes, err := readReserved()
+	for _, r := range routes {
+		if r.Type == unix.RTN_UNREACHABLE {
+			ranges = append(ranges, links.PrefixOf(r.Dst))
+		}
+	}
+	return ranges, err
+}
+
 func planReserved(own, others []netip.Prefix) map[netip.Prefix]netlink.Route {
 	routes := map[netip.Prefix]netlink.Route{}
 	add := func(to netip.Prefix, r netlink.Route) {

@@ -9,6 +9,8 @@
 //  4. The caller publishes the key, which invites the other nodes, or withdraws it.
 //  5. A later Update removes the peers that are no longer used, and last the device.
 //
+// Meanwhile a [Monitor] checks with packets that WireGuard works.
+//
 // WireGuard carries the packets of the VXLAN device, and nothing else. The routes to pods stay on
 // the VXLAN device, because the kernel ends a masqueraded connection if its interface changes.
 package tunnel
@@ -46,7 +48,17 @@ type Node struct {
 
 	Key     string    `json:"-"` // its published WireGuard key, unchecked
 	Created time.Time `json:"-"`
+	State   State     `json:"-"`
 }
+
+// State says if a node should reply.
+type State int
+
+const (
+	Joining State = iota // neither of the others is known
+	Serving              // it runs pods
+	Down
+)
 
 // Addresses are those of a node in one family.
 type Addresses struct {

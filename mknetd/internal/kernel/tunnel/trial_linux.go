@@ -41,7 +41,7 @@ func tryPeers(ctx context.Context, t Topology, wireGuardIndex int, peers []peer)
 		return nil
 	}
 	for _, source := range []netip.Addr{t.Underlay.Local, t.Self.TunnelAddr()} { // of "prefer", and of "require"
-		if !source.IsValid() || len(passing) == 0 {
+		if !source.IsValid() {
 			continue
 		}
 		// If mknetd ends meanwhile, a short trial must not switch peers to clear.
@@ -72,6 +72,9 @@ var etherTypeARP = binary.BigEndian.AppendUint16(nil, unix.ETH_P_ARP)
 // trial sends each node an ARP probe (RFC 5227) in VXLAN through WireGuard. It returns those that
 // have replied when they are enough, or when ctx ends. Unlike a ping, ARP needs no further rule in a firewall.
 func trial(ctx context.Context, t Topology, source netip.Addr, nodes []Node, enough int) (replied []Node, _ error) {
+	if len(nodes) == 0 {
+		return nil, nil
+	}
 	index := vxlanIndex()
 	if index == 0 { // the socket would get the ARP of all links
 		return nil, nil
@@ -99,6 +102,8 @@ func trial(ctx context.Context, t Topology, source netip.Addr, nodes []Node, eno
 	silent := map[netip.Addr]Node{}
 	for _, n := range nodes {
 		silent[n.TunnelAddr()] = n
+	}
+	for _, n := range silent { // in random order, so that not all monitors choose the same witness
 		to := &unix.SockaddrInet4{Addr: n.TunnelAddr().As4(), Port: t.Port}
 		_ = out.Sendto(ctx, arpProbe(t.Self, n), 0, to) // that node then stays silent
 	}

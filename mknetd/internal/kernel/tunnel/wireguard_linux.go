@@ -144,13 +144,12 @@ func ensureWireGuardLink() (netlink.Link, error) {
 // ensurePortAndKey repairs the device's own settings, and updates d. An existing key stays.
 func ensurePortAndKey(d *wgtypes.Device, port int) error {
 	if d.ListenPort != port {
-		// The peers have the old port too.
-		if err := configureWireGuard(wgtypes.Config{ListenPort: &port, ReplacePeers: true}); err != nil {
+		// The peers stay: in a rollout they still have the old port, and learn ours from our packets.
+		if err := configureWireGuard(wgtypes.Config{ListenPort: &port}); err != nil {
 			const advice = "if another program has it, set kubernetes.wireguardPort on all nodes"
 			return fmt.Errorf("UDP port %d: %w (%s)", port, err, advice)
 		}
 		d.ListenPort = port
-		d.Peers = nil
 	}
 	if d.FirewallMark != 0 {
 		if err := configureWireGuard(wgtypes.Config{FirewallMark: new(0)}); err != nil {
