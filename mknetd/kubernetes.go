@@ -92,7 +92,7 @@ func (n *node) Close() error {
 // Create waits until the pod's policies are active, and takes the mode from its
 // RuntimeClass.
 func (n *node) Create(ctx context.Context, req api.CreateRequest, ns *os.File, peer endpoint.Process) (endpoint.Endpoint, error) {
-	mode, err := n.policies.Admit(ctx, req.Pod)
+	mode, err := n.cluster.Admit(ctx, req.Pod)
 	if err != nil {
 		if ns != nil {
 			err = errors.Join(err, ns.Close())
@@ -109,7 +109,7 @@ func (n *node) Create(ctx context.Context, req api.CreateRequest, ns *os.File, p
 
 // Provision waits until the pod's policies are active. It always makes a child's endpoint.
 func (n *node) Provision(ctx context.Context, req api.ProvisionRequest, peer endpoint.Process) (api.BindReply, error) {
-	if _, err := n.policies.Admit(ctx, req.Pod); err != nil {
+	if _, err := n.cluster.Admit(ctx, req.Pod); err != nil {
 		return api.BindReply{}, err
 	}
 	reply, err := n.daemon.Provision(ctx, req, peer)

@@ -5,9 +5,9 @@
 //	node.go       opens and starts the node; stored.go has its files
 //	ranges.go     gets its pod range
 //	peers.go      describes the other nodes
-//	reconcile.go  routes to them with package tunnel, and with reserve.go and encrypt.go
+//	reconcile.go  routes to them with package tunnel, and with reserve*.go and encrypt.go
 //	install.go    installs mk-cni and, with list.go, the CNI list
-//	status.go     says if the node is ready
+//	status.go     says if the node is ready; readiness.go finds one that encryption isolates
 //	probe.go      tries the routes with packets; outages.go has doctor's words
 //
 // The packages below it enforce the policies: controller passes the objects of kubeapi to compiler,

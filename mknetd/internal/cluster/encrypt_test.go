@@ -185,15 +185,16 @@ func TestRequireRepairsAndLeaksNothing(t *testing.T) {
 func TestDamagedKeyOfNodeLosesNoPacket(t *testing.T) {
 	r := newRack(t)
 	one, two := r.plug(1), r.plug(2)
-	rollOut("prefer", one, two)
-	one.counts("encrypted", 1)
-	two.counts("encrypted", 1)
+	rollOut("prefer", two)
+	rollOut("require", one) // it is ready when both encrypt
 	a, b := one.pod("a"), two.pod("b")
 	two.daemon.Kill() // or it would write its key again
 	key, flows := r.keyOf("n2"), netlab.NewFlows(t)
 	flows.Allow("pod to pod", a.ns, b.ns, netlab.At(b.Address.String(), 80))
 	for _, c := range []struct{ mode, annotation, state string }{{"require", "", "blocked"}, {"prefer", "damaged", "clear"}} {
-		rollOut(c.mode, one)
+		if c.mode == "prefer" {
+			rollOut(c.mode, one)
+		}
 		r.setKey("n2", c.annotation)
 		one.counts(c.state, 1)
 		one.sh("wg set mknet-wg peer $(wg genkey | wg pubkey)" + wakeDaemon) // its removal shows that drainTime is over
@@ -277,7 +278,8 @@ func TestNodeWithoutWireGuard(t *testing.T) {
 	one.sh("ip link delete mknet-wg || true")
 	one.offerDevice()
 	one.await(one.mknetd("ready"), "kubernetes.wireguardPort")
-	rollOut("require, wireguardPort: 9110", one, two)
+	one.launch("require, wireguardPort: 9110") // without a session, it needs the other node on that port
+	rollOut("require, wireguardPort: 9110", two)
 	a.reaches(t, b)
 }
 

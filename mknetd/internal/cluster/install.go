@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -28,6 +27,9 @@ const (
 	listDir      = "/etc/cni/net.d"
 	listFile     = "10-mknet.conflist"
 )
+
+// reasonServes is the reason of the condition NetworkUnavailable. Other nodes read it.
+const reasonServes = "MknetServes"
 
 // announce installs the plugins and the CNI list. Then the node becomes Ready.
 func (n *Node) announce(ctx context.Context, self tunnel.Node) error {
@@ -53,28 +55,33 @@ func (n *Node) announce(ctx context.Context, self tunnel.Node) error {
 	}
 	now := metav1.Now()
 	patch := map[string]any{"status": map[string]any{"conditions": []corev1.NodeCondition{{
-		Type: corev1.NodeNetworkUnavailable, Status: corev1.ConditionFalse, Reason: "MknetServes",
+		Type: corev1.NodeNetworkUnavailable, Status: corev1.ConditionFalse, Reason: reasonServes,
 		Message: message, LastHeartbeatTime: now, LastTransitionTime: now,
 	}}}}
-	if err := n.patchStatus(ctx, 2*callTimeout, patch); err != nil {
+	if err := n.patchStatus(ctx, patch); err != nil {
 		return fmt.Errorf("condition NetworkUnavailable of node %s: %w", n.cfg.Node, err)
 	}
 	n.log.Info("the node is part of the cluster", "node", n.cfg.Node, "range", n.memory.Range.String())
 	return nil
 }
 
-func (n *Node) patchStatus(ctx context.Context, timeout time.Duration, patch map[string]any) error {
+func (n *Node) patchStatus(ctx context.Context, patch map[string]any) error {
 	body, err := json.Marshal(patch)
 	if err != nil {
 		return err
 	}
 	call := n.client.Core.Patch(types.StrategicMergePatchType).Resource("nodes").Name(n.cfg.Node).SubResource("status")
-	return call.Body(body).Timeout(timeout).Do(ctx).Error()
+	return call.Body(body).Timeout(2 * callTimeout).Do(ctx).Error()
 }
 
 // identity is the text of the file that marks this host as a node until its next boot.
 func (c Config) identity() string {
 	return fmt.Sprintf("kubernetes.node %q and stateDir %q\n", c.Node, c.StateDir)
+}
+
+func (c Config) announcedSinceBoot() bool {
+	_, err := os.Stat(c.Socket + api.NodeSuffix)
+	return err == nil
 }
 
 // checkIdentity stops a rollout that would cut off running pods, although each mknetd gets

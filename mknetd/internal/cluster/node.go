@@ -2,8 +2,11 @@ package cluster
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"net/netip"
+	"os"
 	"sync"
 	"time"
 
@@ -71,11 +74,13 @@ type Node struct {
 	nodes   nodeList
 	changed wakeup.Signal // asks for a reconcile
 	status  status
+	monitor *tunnel.Monitor
 
 	// After Start, only reconcileLoop uses these.
 	memory    memory
 	stored    topology
 	wireGuard tunnel.WireGuard
+	verdicts  rangeVerdicts
 
 	work   sync.WaitGroup
 	cancel context.CancelFunc
@@ -86,9 +91,12 @@ func Open(cfg Config, dir *privdir.Dir, log *slog.Logger) (*Node, error) {
 	if err := cfg.checkIdentity(); err != nil {
 		return nil, err
 	}
-	n := &Node{cfg: cfg, dir: dir, log: log, changed: wakeup.NewSignal()}
+	n := &Node{cfg: cfg, dir: dir, log: log, changed: wakeup.NewSignal(), monitor: tunnel.NewMonitor()}
 	n.nodes.byUID = map[types.UID]tunnel.Node{}
-	n.status.err = errNotListed
+	n.status.init()
+	if cfg.Encrypt != encryptRequire || cfg.announcedSinceBoot() {
+		n.status.openForPods()
+	}
 	if cfg.encrypts() {
 		n.wireGuard = tunnel.WireGuard{Port: cfg.WireGuardPort, Required: cfg.Encrypt == encryptRequire}
 	}
@@ -97,7 +105,14 @@ func Open(cfg Config, dir *privdir.Dir, log *slog.Logger) (*Node, error) {
 		return nil, err
 	}
 	n.client, err = kubeapi.Connect(cfg.Kubeconfig, log)
-	return n, err
+	if err != nil {
+		return nil, err
+	}
+	n.verdicts.path, err = kubeapi.NewPath(n.client.Config, os.DirFS("/"))
+	if err != nil {
+		return nil, fmt.Errorf("kubernetes: %w", err)
+	}
+	return n, errors.Join(cfg.checkPorts(n.verdicts.path), n.loadVerdicts())
 }
 
 // Enforce activates the stored policies, see controller.Open. Call it before Start.
@@ -121,6 +136,9 @@ func (n *Node) Start() {
 	})
 	n.work.Go(func() { n.policies.Run(ctx, nodes) })
 	n.work.Go(func() { n.reconcileLoop(ctx, nodes) })
+	if n.cfg.encrypts() {
+		n.work.Go(func() { n.monitor.Run(ctx, n.log, n.changed.Send) })
+	}
 	n.work.Go(func() { // `nft flush ruleset` deletes the tunnel's guard
 		datapath.FollowRules(ctx, n.log, n.changed.Send)
 	})
@@ -141,7 +159,12 @@ func (n *Node) Close() {
 
 func (n *Node) setNode(o metav1.Object) {
 	n.policies.Set(o)
-	changed := n.nodes.set(o.GetUID(), describeNode(o.(*corev1.Node)), o.GetName() == n.cfg.Node)
+	object := o.(*corev1.Node)
+	node := describeNode(object)
+	if n.cfg.Encrypt == encryptRequire { // otherwise a change of it would cost a reconcile for nothing
+		node.State = stateOf(object)
+	}
+	changed := n.nodes.set(o.GetUID(), node, o.GetName() == n.cfg.Node)
 	if changed { // most updates of a Node are only heartbeats
 		n.changed.Send()
 	}

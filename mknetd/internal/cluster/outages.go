@@ -13,6 +13,10 @@ func (t topology) outage(nodes []tunnel.Node, limit int, what, do string) []Outa
 	if len(nodes) == 0 {
 		return nil
 	}
+	return []Outage{{fmt.Sprintf("between %s and %s, %s", t.Self.Name, nodeNames(nodes, limit), what), do}}
+}
+
+func nodeNames(nodes []tunnel.Node, limit int) string {
 	var names []string
 	for _, m := range nodes[:min(len(nodes), limit)] {
 		names = append(names, fmt.Sprintf("%s (%s)", m.Name, m.Addr))
@@ -20,7 +24,7 @@ func (t topology) outage(nodes []tunnel.Node, limit int, what, do string) []Outa
 	if len(nodes) > len(names) {
 		names = append(names, fmt.Sprintf("%d more", len(nodes)-len(names)))
 	}
-	return []Outage{{fmt.Sprintf("between %s and %s, %s", t.Self.Name, strings.Join(names, ", "), what), do}}
+	return strings.Join(names, ", ")
 }
 
 func (t topology) explain(down, filtered, narrow, without6 []tunnel.Node) (found []Outage) {

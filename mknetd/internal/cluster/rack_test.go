@@ -203,6 +203,11 @@ func (b *blade) launch(keys string) {
 	t.Cleanup(b.daemon.Kill)
 }
 
+func (b *blade) awaitReady() {
+	b.t.Helper()
+	b.await(b.mknetd("ready")+" && echo joined-now", "joined-now")
+}
+
 // rollOut restarts one mknetd after the other, as a DaemonSet does.
 func rollOut(keys string, blades ...*blade) {
 	for _, b := range blades {
@@ -211,7 +216,7 @@ func rollOut(keys string, blades ...*blade) {
 			b.offerDevice()
 		}
 		b.launch(keys)
-		b.await(b.mknetd("ready")+" && echo joined-now", "joined-now")
+		b.awaitReady()
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"mknet/mknetd/internal/kernel/tunnel"
@@ -16,6 +17,7 @@ func (n *Node) reconcileLoop(ctx context.Context, listed <-chan struct{}) {
 	var announced tunnel.Node
 	for ctx.Err() == nil {
 		self, others := n.nodes.routable(n.cfg.routesIPv6())
+		others = slices.DeleteFunc(others, n.hidesAPIServer)
 		err := n.reconcile(ctx, self, others)
 		if err == nil {
 			err = n.ensureAnnounced(ctx, self, &announced)
@@ -25,7 +27,7 @@ func (n *Node) reconcileLoop(ctx context.Context, listed <-chan struct{}) {
 		}
 		n.reportError(err)
 		pause := n.wireGuard.NextUpdate(reconcileEvery)
-		if err != nil {
+		if err != nil && !errors.Is(err, errIsolated) {
 			pause = firstRetry
 		}
 		select {
@@ -38,7 +40,9 @@ func (n *Node) reconcileLoop(ctx context.Context, listed <-chan struct{}) {
 
 // ensureAnnounced announces the node unless it is as in last, which it updates.
 func (n *Node) ensureAnnounced(ctx context.Context, self tunnel.Node, last *tunnel.Node) error {
-	self.Key = "" // a new key needs no announcement
+	// These need no announcement.
+	self.Key = last.Key
+	self.State = last.State
 	if self == *last {
 		return followList()
 	}
@@ -53,12 +57,16 @@ func (n *Node) ensureAnnounced(ctx context.Context, self tunnel.Node, last *tunn
 // has listed the present nodes. The tunnel outlives a flush, and a wrong clusterCIDRs may hide the API server.
 func (n *Node) repairUntilListed(ctx context.Context, listed <-chan struct{}) {
 	t := n.stored.Topology
+	if t.Encryption.Port != 0 {
+		t.Encryption.Required = false // a reply under the last configuration says nothing about this one
+		n.monitor.Follow(t)
+	}
 	t.Encryption.Required = n.cfg.Encrypt == encryptRequire
 	hasTunnel := t.Port != 0 && n.memory.Range.IsValid() && t.Self.Range == n.memory.Range
 	for {
 		if hasTunnel {
 			guardErr := repairGuard(t)
-			reserveErr := n.reserveRanges(t)
+			reserveErr := n.reserveRanges(ctx, t, false)
 			n.reportError(cmp.Or(guardErr, reserveErr, errNotListed))
 		}
 		select {
@@ -114,19 +122,25 @@ func (n *Node) reconcile(ctx context.Context, self tunnel.Node, others []tunnel.
 			t.Others[i].IPv6 = tunnel.Addresses{}
 		}
 	}
-	return errors.Join(ipv6Err, n.applyTopology(ctx, t))
+	applyErr := n.applyTopology(ctx, &t)
+	n.monitor.Follow(t)
+	isolation := checkIsolation(t, n.monitor.Connected())
+	if isolation == nil {
+		n.status.openForPods()
+	}
+	return cmp.Or(errors.Join(ipv6Err, applyErr), isolation)
 }
 
 // applyTopology takes the steps that package tunnel lists. It goes on after an error, so that one
-// fault does not cut off all nodes.
-func (n *Node) applyTopology(ctx context.Context, t tunnel.Topology) error {
-	reserveErr := n.reserveRanges(t) // first: our earlier range may be that of a peer now
+// fault does not cut off all nodes. It sets t.Encryption.
+func (n *Node) applyTopology(ctx context.Context, t *tunnel.Topology) error {
+	reserveErr := n.reserveRanges(ctx, *t, true) // first: our earlier range may be that of a peer now
 	var encryptErr error
 	if !n.cfg.Direct {
-		t.Encryption, encryptErr = n.wireGuard.Update(ctx, t)
+		t.Encryption, encryptErr = n.wireGuard.Update(ctx, *t)
 	}
-	applyErr := tunnel.Apply(tunnel.PlanFor(t))
-	applied := topology{Topology: t, Uncovered: n.uncoveredRanges()}
+	applyErr := tunnel.Apply(tunnel.PlanFor(*t))
+	applied := topology{Topology: *t, Uncovered: n.uncoveredRanges(n.cfg.ClusterCIDRs)}
 	n.reportEncryption(applied)
 	saveErr := n.saveTopology(applied)
 	keyErr := n.publishKey(ctx, t.Self, t.Encryption.PublicKey)

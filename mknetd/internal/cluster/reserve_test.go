@@ -3,6 +3,8 @@ package cluster
 import (
 	"strings"
 	"testing"
+
+	"mknet/tests/lab/netlab"
 )
 
 func TestRequireWithoutClusterCIDRs(t *testing.T) {
@@ -38,11 +40,28 @@ func TestRequireWithoutClusterCIDRs(t *testing.T) {
 	}
 }
 
-// A range that is too wide, such as 10.0.0.0/8, covers the Service of the API server.
-func TestCorrectedClusterCIDRsFreeTheAPIServer(t *testing.T) {
-	one := newRack(t).plug(1)
-	rollOut("never", one)
-	one.launch("never, clusterCIDRs: [198.51.100.0/24]")
-	one.await("ip route", "unreachable 198.51.100.0/24")
-	rollOut("never", one)
+// mknetd knows only the address of a Service. The API server behind it is no Node.
+func TestNoRangeHidesTheAPIServer(t *testing.T) {
+	r := newRack(t)
+	one := r.plug(1)
+	one.sh("iptables -t nat -A OUTPUT -d 10.96.0.1 -j DNAT --to " + rackAPI)
+	r.URL = strings.Replace(r.URL, rackAPI, "10.96.0.1", 1)
+	r.register("wrong", machineWith("192.0.2.9", "10.96.0.0/24"), "")
+	rollOut("require, clusterCIDRs: [10.244.0.0/16]", one)
+
+	const wide = "require, clusterCIDRs: [10.0.0.0/8, 198.51.100.0/24]"
+	refusesBoth := func() {
+		t.Helper()
+		one.launch(wide)
+		one.await(one.mknetd("ready"), "10.0.0.0/8 has the address of the API server (10.96.0.1)",
+			"198.51.100.0/24 cuts this node off from the API server")
+		one.sh("curl -sSf -m 30 --noproxy '*' " + r.URL + "/api/v1/nodes/n1")
+		netlab.Contains(t, one.sh("ip route"), "unreachable 10.244.0.0/16")
+	}
+	refusesBoth()
+
+	// Release 0.5 leaves the first route, and a mknetd that is killed during a trial leaves the second.
+	one.daemon.Kill()
+	one.sh("for r in 10.0.0.0/8 198.51.100.0/24; do ip route add unreachable $r proto kernel metric 110110; done")
+	refusesBoth()
 }

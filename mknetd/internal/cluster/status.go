@@ -13,12 +13,21 @@ var errNotListed = errors.New("the API server has not listed all nodes, pods and
 type status struct {
 	mtuBytes atomic.Int64 // of packets to pods of other nodes; 0: not known yet
 
+	takesPods   chan struct{} // see Admit
+	openForPods func()        // closes takesPods once
+
 	mu         sync.Mutex     // protects the fields below
 	err        error          // why the node is not connected to the others
 	peerStates map[string]int // replaced, never changed
 }
 
-// Joined returns nil if the node has its routes, its CNI list and the cluster's policies.
+func (s *status) init() {
+	s.err = errNotListed
+	s.takesPods = make(chan struct{})
+	s.openForPods = sync.OnceFunc(func() { close(s.takesPods) })
+}
+
+// Joined returns nil if the node has its routes, its CNI list and the cluster's policies, and is not isolated.
 func (n *Node) Joined() error {
 	n.status.mu.Lock()
 	defer n.status.mu.Unlock()
@@ -31,7 +40,10 @@ func (n *Node) Joined() error {
 func (n *Node) reportError(err error) {
 	n.status.mu.Lock()
 	defer n.status.mu.Unlock()
-	if err != nil && (n.status.err == nil || err.Error() != n.status.err.Error()) {
+	isNew := err != nil && (n.status.err == nil || err.Error() != n.status.err.Error())
+	if isNew && errors.Is(err, errIsolated) { // each start passes through this state
+		n.log.Info("waiting for the other nodes", "err", err)
+	} else if isNew {
 		n.log.Error("cannot connect this node to the others, trying again", "err", err)
 	}
 	n.status.err = err

@@ -30,6 +30,8 @@ type memory struct {
 	Others6 []netip.Prefix `json:"others6,omitempty"`
 
 	Seen []netip.Prefix `json:"seen,omitempty"` // see seenRanges
+	// OnTrial may have an unreachable route that hides the API server, if mknetd was killed in tryRange.
+	OnTrial netip.Prefix `json:"onTrial,omitzero"`
 }
 
 // ownRanges returns the pod ranges of this node, IPv4 first.
