@@ -341,7 +341,8 @@ func TestClaimHoldsWithoutAPIServer(t *testing.T) {
 			"its /30":     {Mode: endpoint.Multikernel, Address: old.Address.Next()},
 		} {
 			err := w.ledger.Acquire(t.Context(), ep)
-			if e, ok := errors.AsType[*api.Error](err); !ok || !e.Retryable || !strings.Contains(e.Message, "earlier pod") {
+			e, ok := errors.AsType[*api.Error](err)
+			if !ok || !e.Retryable || !strings.Contains(e.Message, "earlier pod") {
 				t.Errorf("%s: got %v, want a retryable error", name, err)
 			}
 		}

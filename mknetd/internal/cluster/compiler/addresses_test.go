@@ -48,7 +48,9 @@ func TestWhichReportedAddressesCount(t *testing.T) {
 			c.Remove(pod.UID)
 		case 2, 3:
 			pod.Spec.NodeName = fmt.Sprint("n", i%3)
-			pod.Status.PodIPs = []corev1.PodIP{{IP: fmt.Sprintf("10.0.%d.%d", subnet, i)}, {IP: fmt.Sprintf("fd00:%d::%d", subnet, i)}}
+			pod.Status.PodIPs = []corev1.PodIP{
+				{IP: fmt.Sprintf("10.0.%d.%d", subnet, i)}, {IP: fmt.Sprintf("fd00:%d::%d", subnet, i)},
+			}
 			pods[pod.Name] = pod
 			c.Set(pod)
 		default:
