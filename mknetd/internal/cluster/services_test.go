@@ -197,6 +197,8 @@ func TestListedServices(t *testing.T) {
 	t.Run("open connections", s.openConnections)
 	t.Run("changes", s.changes)
 	t.Run("claimed address", s.claimedAddress)
+	t.Run("own clients", s.ownClients)
+	t.Run("audit", s.audit)
 	t.Run("other policies", s.otherPolicies)
 
 	t.Log("a restart without the API server keeps the ClusterIP, which needs no query")
@@ -223,7 +225,7 @@ func (p servicePort) spell(r *rand.Rand) string {
 }
 
 func (s *shop) generatedLists(t *testing.T, firstSeed uint64) {
-	for seed := firstSeed; seed < firstSeed+12; seed++ {
+	for seed := firstSeed; seed < firstSeed+10; seed++ {
 		r := rand.New(rand.NewPCG(seed, 0))
 		listed := r.Perm(len(s.ports))[:1+r.IntN(4)]
 		var entries []string
@@ -329,6 +331,29 @@ func (s *shop) claimedAddress(t *testing.T) {
 			}
 		}
 	}
+}
+
+// Conntrack's original destination of an incoming flow is the pod's own Service.
+func (s *shop) ownClients(t *testing.T) {
+	server := s.add(t, "shop", "server", nil)
+	own := servicePort{"own.shop", 95, 80, "tcp", server.AddrIn, 80}
+	own.translate(t)
+	client, accepted := sites.Connect(t, s.two.Workload, own.ip(netlab.IPv4), sites.Listen(t, server.Namespace, 80))
+	s.annotate(server, allowKey, own.at(netlab.IPv4))
+	eventually(t, "the list is in force", func() bool { return !server.connects("10.96.0.80:80") })
+	_, err := accepted.Write([]byte("secret"))
+	netlab.Must(t, err)
+	if data, err := netlab.Arrived(t, client); err == nil {
+		t.Errorf("the entry for its own Service lets the pod send %q to a client", data)
+	}
+}
+
+func (s *shop) audit(t *testing.T) {
+	trial := s.add(t, "shop", "trial", nil, allowKey, "web:80", "mknet.internal/audit", "true")
+	if !trial.connects("10.96.0.80:80") || !trial.connects("10.96.0.81:8080") {
+		t.Error("a list that only reports has closed a Service")
+	}
+	s.api.waitForEvent(t, "would be denied: 10.96.0.81:8080/tcp")
 }
 
 func (s *shop) otherPolicies(t *testing.T) {

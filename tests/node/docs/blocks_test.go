@@ -18,17 +18,18 @@ import (
 // runElsewhere has the file that runs a page's blocks of one language. TestPages runs all
 // other sh blocks.
 var runElsewhere = map[string]string{
-	"README.md sh":           "tests/real/callers/readme_test.go", // and scripts/fresh.sh, for the first block
-	"docs/containers.md sh":  "tests/real/callers/readme_test.go",
-	"docs/containers.md hcl": "tests/real/callers/nomad_test.go",
-	"docs/encryption.md sh":  "tests/real/kubernetes/encrypt.sh",
-	"docs/ipv6-prefix.md sh": "tests/node/hosts/uplinks_test.go",
-	"docs/kubernetes.md sh":  "tests/real/kubernetes/page.sh",
-	"docs/pod-lists.md sh":   "tests/real/kubernetes/denials.sh",
-	"docs/way-out.md sh":     "tests/node/hosts/way_out_test.go",
-	"spec/go.md go":          "tests/node/docs/go_test.go",
-	"spec/runtime.md go":     "tests/node/docs/go_test.go",
-	"spec/go.md gomod":       "tests/node/docs/go_test.go",
+	"README.md sh":            "tests/real/callers/readme_test.go", // and scripts/fresh.sh, for the first block
+	"docs/containers.md sh":   "tests/real/callers/readme_test.go",
+	"docs/containers.md hcl":  "tests/real/callers/nomad_test.go",
+	"docs/encryption.md sh":   "tests/real/kubernetes/encrypt.sh",
+	"docs/ipv6-prefix.md sh":  "tests/node/hosts/uplinks_test.go",
+	"docs/kubernetes.md sh":   "tests/real/kubernetes/page.sh",
+	"docs/pod-services.md sh": "tests/real/kubernetes/services.sh",
+	"docs/pod-lists.md sh":    "tests/real/kubernetes/denials.sh",
+	"docs/way-out.md sh":      "tests/node/hosts/way_out_test.go",
+	"spec/go.md go":           "tests/node/docs/go_test.go",
+	"spec/runtime.md go":      "tests/node/docs/go_test.go",
+	"spec/go.md gomod":        "tests/node/docs/go_test.go",
 
 	"docs/troubleshooting.md sh": "tests/node/docs/troubleshooting_test.go",
 
