@@ -43,7 +43,7 @@ check "Go's resolver finds it too" "^from " call dns/busy db.depot
 result=$(lookups dns/wild)
 check "a pod that lists all names loses no lookup: $result" "^4000 " echo "$result"
 inside dns/flood busy flood "$(at "$dns" 53)" 8 &
-(sleep 4 && resolves dns/busy paste.example > /dev/null) &
+(sleep 4 && resolves dns/busy paste.example &> /dev/null) &
 result=$(lookups dns/busy)
 check "nor does a pod beside a flood: $result" "^4000 " echo "$result"
 wait

@@ -16,9 +16,13 @@ import (
 	"net"
 	"os"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 const (
@@ -122,16 +126,24 @@ func askOften(address string, rate, seconds int) {
 	fmt.Printf("%d of %d lost at %.0f a second\n", lost.Load(), sent, float64(sent)/time.Since(start).Seconds())
 }
 
+// flood lets the kernel cut each write into queries, so that it is fast on a busy machine too.
 func flood(address string, duration time.Duration) error {
-	c, err := net.Dial("udp", address)
+	dialer := net.Dialer{Control: func(_, _ string, raw syscall.RawConn) (err error) {
+		failed := raw.Control(func(fd uintptr) {
+			err = unix.SetsockoptInt(int(fd), unix.SOL_UDP, unix.UDP_SEGMENT, len(query))
+		})
+		return errors.Join(failed, err)
+	}}
+	c, err := dialer.Dial("udp", address)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+	queries := strings.Repeat(query, 50)
 	tick := time.Tick(100 * time.Millisecond)
 	for start := time.Now(); time.Since(start) < duration; <-tick {
-		for range 5000 {
-			if _, err := io.WriteString(c, query); err != nil {
+		for range 100 {
+			if _, err := io.WriteString(c, queries); err != nil {
 				return err
 			}
 		}
