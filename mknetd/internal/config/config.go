@@ -56,7 +56,7 @@ type Config struct {
 	TCX               string          `json:"tcx" example:"always" doc:"which new pods get their eBPF programs by tcx, as an egress limit of the plugin bandwidth needs: auto (if their network's list has that plugin), always or never"`
 	NodeProbes        endpoint.Access `json:"nodeProbes" example:"allow" doc:"whether this host reaches endpoints in spite of their policy, for health checks: deny or allow"`
 	ConnectionLimit   int             `json:"connectionLimit" example:"20000" doc:"hard limit for the conntrack entries of one endpoint, finished flows included (default 0: none, an endpoint may use what others leave free)"`
-	Quarantine        time.Duration   `json:"quarantine" example:"2m" doc:"how long no endpoint gets an address after a DEL freed it (0: no time)"`
+	Quarantine        time.Duration   `json:"quarantine" example:"2m" doc:"how long a freed address rests: an endpoint then gets it only if no other is free (0: no time)"`
 	ShimGrace         time.Duration   `json:"shimGrace" example:"10s" doc:"how long a DEL waits for the process that carries a child's packets. Then mknetd kills a mk-shim; any other program only loses the TUN"`
 	AuditInterval     time.Duration   `json:"auditInterval" example:"1m" doc:"how often mknetd checks and repairs the firewall, and each endpoint, but at most five endpoints a second (0: never)"`
 	MetricsAddress    string          `json:"metricsAddress" example:"127.0.0.1:9464" doc:"address and port that serve /metrics, /healthz and /readyz. Outside Kubernetes it must be a loopback address (default: none; in Kubernetes $METRICS_IP and $METRICS_PORT)"`
