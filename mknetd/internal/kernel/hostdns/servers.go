@@ -36,12 +36,12 @@ func OfHost(root fs.FS) []netip.AddrPort {
 }
 
 // ClusterDomain returns the domain of Services, which kubelet puts into the search list of a pod.
-func ClusterDomain(root fs.FS) string {
+func ClusterDomain(root fs.FS, outsidePod string) string {
 	text, _ := fs.ReadFile(root, files[0]) // a missing file names none
 	for _, search := range scan(strings.ToLower(string(text))).Search {
 		if domain, found := strings.CutPrefix(search, "svc."); found {
 			return strings.TrimSuffix(domain, ".")
 		}
 	}
-	return "cluster.local"
+	return outsidePod
 }

@@ -41,7 +41,7 @@ type Settings struct {
 	Private  []netip.Prefix // more ranges of the site
 	NAT64    nat64.Prefixes
 
-	ClusterDomain string // Run sets it
+	ClusterDomain string // in a pod, Run takes kubelet's instead
 }
 
 // Config configures a resolver.
@@ -76,7 +76,7 @@ func Run(ctx context.Context, cfg Config) error {
 	reload, ended := make(chan os.Signal, 1), make(chan os.Signal, 1)
 	signal.Notify(reload, unix.SIGHUP)
 	signal.Notify(ended, unix.SIGCHLD)
-	cfg.ClusterDomain = hostdns.ClusterDomain(os.DirFS("/"))
+	cfg.ClusterDomain = hostdns.ClusterDomain(os.DirFS("/"), cfg.ClusterDomain)
 	p := &parent{Config: cfg, status: status{log: cfg.Log}}
 	if p.sockets, err = acquire(ctx, cfg.Control); err != nil {
 		return err
