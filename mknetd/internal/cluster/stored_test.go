@@ -26,6 +26,7 @@ type noEndpoints struct{ controller.Endpoints }
 
 func (noEndpoints) Listed() []endpoint.Endpoint { return nil }
 func (noEndpoints) FollowLists(bool) error      { return nil }
+func (noEndpoints) ResolverIsGone() bool        { return false }
 
 // The files are from the release's TestPodAndChildReachAnotherNode. They are in gob, which
 // silently skips a field that was renamed.
