@@ -120,7 +120,7 @@ func TestRefusalsNameWhatTheProgramAskedFor(t *testing.T) {
 		{name: "a final dot", list: all, asks: "db.shop db.web.svc.k8s.test.", want: "db.web.svc.k8s.test/list"},
 		{name: "another policy", hidden: "db.shop.svc.k8s.test", asks: "db.shop", want: "db.shop/NetworkPolicy"},
 		{name: "it hides the cluster", list: "*", hidden: "*.k8s.test", asks: "one.example"},
-		{name: "audit", audit: true, list: "db.shop.svc.k8s.test", asks: "db.shop two.example", want: "two.example/list"},
+		{name: "audit", audit: true, list: "db.shop.svc.k8s.test", asks: "db.shop x.example", want: "x.example/list"},
 		{name: "own domains", search: "a.test b.test", list: all, asks: "one.example x.example", want: "x.example/list"},
 	} {
 		if c.search == "" {
