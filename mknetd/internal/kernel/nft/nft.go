@@ -78,13 +78,14 @@ func (t Table) Make() (*netlink.Conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("make table %s: %w", t.Name, err)
 	}
+	transaction := transactionOn(socket)
 	if t.Flags&Owned != 0 {
 		err = t.own(socket)
 	} else {
-		err = t.empty(c)
+		err = t.empty(c, transaction)
 	}
 	if err == nil {
-		err = t.fill(c)
+		err = t.fill(transaction)
 	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("make table %s: %w", t.Name, err), socket.Close())
@@ -94,8 +95,8 @@ func (t Table) Make() (*netlink.Conn, error) {
 
 // empty begins a transaction with a table that has no rules. Chains stay if they can: a
 // packet may miss both a new chain and the one that it replaces.
-func (t Table) empty(c *nftables.Conn) error {
-	chains, err := c.ListChainsOfTableFamily(t.table().Family)
+func (t Table) empty(reader, c *nftables.Conn) error {
+	chains, err := reader.ListChainsOfTableFamily(t.table().Family)
 	if err != nil {
 		return err
 	}
