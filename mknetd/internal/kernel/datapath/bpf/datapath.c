@@ -589,7 +589,7 @@ int first_hop(struct __sk_buff *skb)
 	/* The kernel would remove any number of tags of VLAN 0. They move the headers under a tunnel's offsets, see settle.h. */
 	if (unlikely(tag_in_frame(skb)) && !(skb->vlan_tci & 0xfff))
 		return drop(skb, addr, DROP_VLAN);
-	if (!map_lookup(&policy_points, &addr)) {
+	if (!lookup_replaced(&policy_points, &addr)) {
 		/* Without an entry the endpoint's record is unusable, so its policy is unknown. */
 		if (map_lookup(&endpoints, &addr) || (skb->protocol == ETHER_TYPE && hop_kind(skb) == HOP_FREE))
 			return NEXT;

@@ -144,7 +144,7 @@ __noinline int hold(struct __sk_buff *skb, __u32 flags, __be32 saddr, __be32 dad
 		if (to_all || !h || (daddr & h->transit_mask) == h->transit || map_lookup(&host_broadcasts, &daddr))
 			return false;
 	}
-	if (!to_all && skb->pkt_type == PACKET_HOST && (flags & (EP_CHILD | EP_NO_HOST) || map_lookup(&policy_points, &saddr))) {
+	if (!to_all && skb->pkt_type == PACKET_HOST && (flags & (EP_CHILD | EP_NO_HOST) || lookup_replaced(&policy_points, &saddr))) {
 		if (ipv6 && !hide_destination(skb))
 			return false;
 		skb_change_type(skb, PACKET_MULTICAST);
@@ -176,7 +176,7 @@ __noinline int cleared(struct __sk_buff *skb, __u32 flags, __be32 addr)
 			map_update(&cleared_flows, &e, &yes, BPF_ANY);
 		return true;
 	}
-	__u32 open = !map_lookup(&policy_points, &addr);
+	__u32 open = !lookup_replaced(&policy_points, &addr);
 	opaque(open); /* else clang may OR two pointers to test both, which Linux 6.1 refuses */
 	if (!from)
 		return open;

@@ -226,7 +226,7 @@ static __inline_always int listed_for(struct __sk_buff *skb, __be32 self)
 		result |= LISTED_DUAL_STACK;
 	skb->cb[CB_ID_LOW] = ep->id;
 	skb->cb[CB_ID_HIGH] = ep->id >> 32;
-	struct point *p = map_lookup(&policy_points, &self);
+	struct point *p = lookup_replaced(&policy_points, &self);
 	if (!p)
 		return result;
 	__u32 back = once(p->back);

@@ -45,7 +45,7 @@ static __inline_always __u32 attach_epoch(const struct attached *a, __u32 dir)
 static __inline_always bool point_read(__be32 self, struct attached *a)
 {
 	for (int i = 0; i < 2; i++) {
-		struct point *p = map_lookup(&policy_points, &self);
+		struct point *p = lookup_replaced(&policy_points, &self);
 		if (!p)
 			return false;
 		__u32 back = once(p->back);
@@ -65,7 +65,7 @@ static __inline_always bool point_read(__be32 self, struct attached *a)
 static __inline_always __u32 class_of(__be32 peer)
 {
 	for (int i = 0; i < 2; i++) {
-		__u64 *id = map_lookup(&policy_identity, &peer);
+		__u64 *id = lookup_replaced(&policy_identity, &peer);
 		if (!id)
 			return 0;
 		__u64 both = once(*id);
@@ -79,7 +79,7 @@ static __inline_always __u32 class_of(__be32 peer)
 static __noinline __u32 class_of6(const struct address *peer)
 {
 	for (int i = 0; i < 2; i++) {
-		struct identity6 *id = map_lookup(&policy_identity6, peer);
+		struct identity6 *id = lookup_replaced(&policy_identity6, peer);
 		if (!id)
 			return 0;
 		__u32 class = once(id->class);
@@ -159,7 +159,7 @@ __noinline int ask(struct question *q, __u32 dir)
 	if (!q || q->class == UNKNOWN_CLASS)
 		return -NO_TABLE;
 	__be32 self = q->self;
-	struct point *p = map_lookup(&policy_points, &self);
+	struct point *p = lookup_replaced(&policy_points, &self);
 	if (!p)
 		return NOT_ENFORCED;
 	__u32 back = once(p->back);

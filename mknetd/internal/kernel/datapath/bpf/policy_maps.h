@@ -78,6 +78,12 @@ struct {
 	__type(value, struct point);
 } policy_points SEC(".maps");
 
+/*
+ * A lookup can miss an element while mknetd replaces it: the kernel puts the new one at the head of
+ * the bucket, which the reader may have passed (kernel/bpf/hashtab.c). Use this if a miss opens anything.
+ */
+#define lookup_replaced(map, key) (map_lookup(map, key) ?: map_lookup(map, key))
+
 /* The class of an address: a number for the set of groups that it is in. */
 struct identity {
 	__be32 address; /* same as the key, to notice a reused element */

@@ -37,7 +37,7 @@ enum fate {
 /* begin_check fills the check for a packet in this direction. It returns 0, or why it is unreadable. */
 static __noinline int begin_check(struct __sk_buff *skb, struct check *x, __be32 self, __u32 dir)
 {
-	struct point *p = map_lookup(&policy_points, &self);
+	struct point *p = lookup_replaced(&policy_points, &self);
 	struct flow_id k = {.hook = way(dir)};
 
 	x->s = (struct segment){};
@@ -70,7 +70,7 @@ static __noinline void set_state(const struct check *x, struct ct *c, __u8 state
 /* on_tls_port is a quick test: false means that no tls rule can match. */
 static __noinline bool on_tls_port(const struct check *x)
 {
-	struct point *p = map_lookup(&policy_points, &x->q.self);
+	struct point *p = lookup_replaced(&policy_points, &x->q.self);
 
 	return p && look_pattern(once(p->table[0][TIER_GROUPS]), TLS_PATTERN, TLS_PORTS | ntohs(x->k.dport)) != NO_MATCH;
 }

@@ -66,7 +66,7 @@ volatile __u32 hellos_on = 0;
 /* checks_hellos is true for an endpoint with tls rules. Not inlined, to save stack. */
 static __noinline bool checks_hellos(__be32 self)
 {
-	struct point *p = map_lookup(&policy_points, &self);
+	struct point *p = lookup_replaced(&policy_points, &self);
 
 	return p && p->flags & POINT_TLS;
 }
