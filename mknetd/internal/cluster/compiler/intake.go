@@ -5,10 +5,10 @@ import (
 	"slices"
 	"sync"
 
-	"mknet/internal/wakeup"
-
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"mknet/internal/wakeup"
 )
 
 // Intake keeps the changes of NetworkPolicies until the turn of their namespace. Any goroutine may
