@@ -167,7 +167,8 @@ func (a *allowList) parse(cluster *allowlist.Cluster) error {
 		egress = append(egress, list.Rules...)
 		entries += list.Size
 		if entries > maxAllowEntries {
-			return fmt.Errorf("the allow list has at least %d entries, at most %d entries fit", entries, maxAllowEntries)
+			return fmt.Errorf("the allow list has at least %d entries, at most %d entries fit",
+				entries, maxAllowEntries)
 		}
 		if len(egress) > allowlist.MaxClusterRules {
 			return allowlist.ErrTooManyServices

@@ -20,7 +20,8 @@ func (c *Compiler) Notices() map[Notice]corev1.ObjectReference {
 		}
 		hasPods := func(network netip.Prefix) bool { return slices.ContainsFunc(m.addresses, network.Contains) }
 		if i := slices.IndexFunc(m.allow.networks, hasPods); i >= 0 {
-			message := m.allow.networks[i].String() + " opens all pods of that network. A listed Service does not need it"
+			message := m.allow.networks[i].String() +
+				" opens all pods of that network. A listed Service does not need it"
 			all[Notice{m.object.Namespace, message}] = *m.object
 		}
 		if m.allow.otherSites != "" {

@@ -89,7 +89,8 @@ func TestNamesOfServices(t *testing.T) {
 		p, k := serviceCluster()
 		p.Set(kube.Annotated(kube.LocalPod(0), allowKey, c.list))
 		faults := p.Faults()
-		if opened(k) != c.open || (len(faults) > 0) != (c.fault != "") || !strings.Contains(fmt.Sprint(faults), c.fault) {
+		told := (len(faults) > 0) == (c.fault != "") && strings.Contains(fmt.Sprint(faults), c.fault)
+		if opened(k) != c.open || !told {
 			t.Errorf("%q opens %q with the faults %v; want %q and %q", c.list, opened(k), faults, c.open, c.fault)
 		}
 	}

@@ -149,7 +149,8 @@ func (l *List) addExternalName(c *Cluster, e entry, name serviceName, s *Service
 		if target := c.Find(serviceName(short).service()); target != nil {
 			l.addService(c, e, serviceName(short), target, hopsLeft-1)
 			byName := target.isHeadless() || serviceName(short).hasHost()
-			l.addRules(policy.Peer{Domain: c.fullName(name), Private: e.peer.Private || byName}, e.servicesByName(target)...)
+			alias := policy.Peer{Domain: c.fullName(name), Private: e.peer.Private || byName}
+			l.addRules(alias, e.servicesByName(target)...)
 			return
 		}
 	}
