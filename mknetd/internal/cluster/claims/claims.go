@@ -147,17 +147,18 @@ func (l *Ledger) awaitList(ctx context.Context, pod endpoint.Pod) error {
 func (l *Ledger) Acquire(ctx context.Context, ep endpoint.Endpoint) error {
 	ctx, cancel := context.WithTimeout(ctx, addWait)
 	defer cancel()
-	for l.contest(ep) {
-		select {
-		case <-time.After(pollEvery):
-		case <-ctx.Done(): // a tenant reads this, so it does not name the other pod
+	for {
+		waits := l.contest(ep)
+		if !waits {
+			return nil
+		}
+		if !wakeup.Sleep(ctx, pollEvery) { // a tenant reads this, so it does not name the other pod
 			return api.Retryablef(api.Unavailable,
 				"address %s: other nodes may still take it for an earlier pod "+
 					"(try again; if this lasts, check that mknetd reaches the API server)",
 				ep.Address)
 		}
 	}
-	return nil
 }
 
 // contest asks Run to make the endpoint the only owner of its addresses. It returns true until that is done.
