@@ -372,10 +372,9 @@ func (s *shop) otherPolicies(t *testing.T) {
 	netlab.Contains(t, s.Command("flows", "box"), "far.other"+inCluster)
 
 	t.Log("the backend's ICMP error passes rules for ingress")
-	s.attachGroup("shop", "{ingress: [{protocol: udp}]}")
-	eventually(t, "the group holds", func() bool { return !s.box.connects("10.96.0.80:80") })
+	s.Confine(t, "box", "{ingress: [{protocol: udp}]}")
 	if !s.arrives(t, "udp", "10.96.0.80:80") {
-		t.Error("the group has closed UDP")
+		t.Error("rules for ingress have closed the Service")
 	}
 	s.datagrams.Close()
 	s.box.Rejected(t, "udp", "10.96.0.80:80")
