@@ -42,3 +42,40 @@ there_and_back() {
 check "without encryption the cable shows the pods' bytes" '^3 replies, [1-9][0-9]* in clear$' cable
 for node in $nodes; do offer_wireguard "$node"; done
 during "encryption goes on and off" none 2 2 there_and_back
+
+# Mistakes. Without a stop, a rollout would reach the second node 10 s after the first is ready.
+upgrade() { on admin env -C "$repo" HOME=/run helm upgrade mknet deploy/chart -n kube-system --reuse-values "$@"; }
+waited() { upgrade --wait --timeout 30s "$@" &>> "$state/log/helm" && echo succeeded || echo failed; }
+updated() { echo "$(k -n kube-system get daemonset mknet -o 'jsonpath={.status.updatedNumberScheduled}') updated, ready: $(daemons)"; }
+firewall() { for node in $nodes; do on "$node" iptables "$1" INPUT -p udp --dport 9109 -j DROP; done; }
+rolled_out() { k -n kube-system rollout status daemonset/mknet --timeout 5m; }
+misdirect() { on "$1" sh -c 'wg set mknet-wg peer "$(wg show mknet-wg peers)" endpoint "$0:21771"' "${address[$2]}"; } # NODE PEER
+
+for node in $nodes; do offer_wireguard "$node"; done
+firewall -I
+upgrade --set encrypt=require &>> "$state/log/helm"
+soon "a node that skips prefer is not ready" "Roll out prefer first" doctor
+roll prefer
+check "helm --wait fails if the port is closed" '^failed$' waited --set encrypt=require
+soon "doctor names the port" "no other node replies.*UDP port 9109" doctor
+check "the rollout stops at the first node" '^1 updated, ready: false true$' updated
+for node in $nodes; do check "$node stays Ready, so no pod is evicted" '^True' condition "$node" Ready; done
+firewall -D
+check "the rollout goes on when the port opens" "successfully rolled out" rolled_out
+
+firewall -I # a packet would put one side right
+misdirect node1 node2
+misdirect node2 node1
+firewall -D
+check "a node has a wrong port" ':21771' on node1 wg show mknet-wg endpoints
+within 35 "the wrong ports heal" '^from ' call encrypt/a "$b"
+
+upgrade --set encrypt=require --set 'clusterCIDRs={10.0.0.0/8,fd00::/16}' &>> "$state/log/helm"
+soon "a range around the API server's Service is refused" "has the address of the API server" doctor
+check "that rollout stops too" '^1 updated, ready: false true$' updated
+service=$(at "$(k get service kubernetes -o 'jsonpath={.spec.clusterIP}')" 443)
+for node in $nodes; do
+	check "$node still reaches that Service" '^[24]0[013]$' on "$node" curl -sk -m 10 --noproxy '*' -o /dev/null -w '%{http_code}' "https://$service/version"
+done
+upgrade --set "clusterCIDRs={$pods}" &>> "$state/log/helm"
+check "the corrected range rolls out" "successfully rolled out" rolled_out
