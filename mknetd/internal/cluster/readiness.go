@@ -15,7 +15,7 @@ import (
 )
 
 // isolationWait is how long an ADD on a new node waits for the first reply of a peer.
-const isolationWait = 3 * time.Second
+const isolationWait = time.Second
 
 // errIsolated needs no retry: the monitor or the Nodes' watch reports its end.
 var errIsolated = errors.New("kubernetes.encrypt is require")
