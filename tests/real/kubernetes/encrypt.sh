@@ -44,7 +44,10 @@ for node in $nodes; do offer_wireguard "$node"; done
 during "encryption goes on and off" none 2 2 there_and_back
 
 # Mistakes. Without a stop, a rollout would reach the second node 10 s after the first is ready.
-upgrade() { on admin env -C "$repo" HOME=/run helm upgrade mknet deploy/chart -n kube-system --reuse-values "$@"; }
+upgrade() { # a change in the middle of the resolver's rollout has stalled that
+	k -n kube-system rollout status daemonset/mknet-names --timeout 2m &&
+		on admin env -C "$repo" HOME=/run helm upgrade mknet deploy/chart -n kube-system --reuse-values "$@"
+}
 waited() { upgrade --wait --timeout 30s "$@" &>> "$state/log/helm" && echo succeeded || echo failed; }
 updated() { echo "$(k -n kube-system get daemonset mknet -o 'jsonpath={.status.updatedNumberScheduled}') updated, ready: $(daemons)"; }
 firewall() { for node in $nodes; do on "$node" iptables "$1" INPUT -p udp --dport 9109 -j DROP; done; }
@@ -55,7 +58,7 @@ for node in $nodes; do offer_wireguard "$node"; done
 firewall -I
 upgrade --set encrypt=require &>> "$state/log/helm"
 soon "a node that skips prefer is not ready" "Roll out prefer first" doctor
-roll prefer
+upgrade --wait --set encrypt=prefer &>> "$state/log/helm"
 check "helm --wait fails if the port is closed" '^failed$' waited --set encrypt=require
 soon "doctor names the port" "no other node replies.*UDP port 9109" doctor
 check "the rollout stops at the first node" '^1 updated, ready: false true$' updated
