@@ -102,7 +102,6 @@ kind: DaemonSet
 metadata: {name: mknet-names, namespace: kube-system}
 spec:
   selector: {matchLabels: {app: mknet-names}}
-  minReadySeconds: 10
   updateStrategy: {rollingUpdate: {maxSurge: 1, maxUnavailable: 0}} # the new pod takes the old one's sockets
   template:
     metadata:
@@ -123,6 +122,9 @@ spec:
         image: "localhost/mknet:latest" # the same as mknetd's
         imagePullPolicy: IfNotPresent
         args: [names]
+        # The old pod stays until the new one has run for 10 s. With maxSurge, the DaemonSet controller
+        # can lose the timer of minReadySeconds, and the rollout then hangs.
+        startupProbe: {exec: {command: [mknetd, version]}, initialDelaySeconds: 10, periodSeconds: 2, timeoutSeconds: 30}
         terminationMessagePolicy: FallbackToLogsOnError
         securityContext: {privileged: true} # for mknetd's eBPF maps; the worker that reads queries has no privileges
         resources: {"requests":{"cpu":"100m","memory":"32Mi"}}
