@@ -38,7 +38,7 @@ func measureCluster(b *testing.B, nodes, services int) {
 	put("nodes", nodeObject("here", here))
 	for i := 1; i < nodes; i++ {
 		at := [4]byte{10, byte(i >> 8), byte(i), 0}
-		put("nodes", nodeObject(fmt.Sprint("node-", i), tunnel.Node{Addresses: tunnel.Addresses{netip.AddrFrom4([4]byte{172, 20, at[1], at[2]}), netip.PrefixFrom(netip.AddrFrom4(at), 24)}}))
+		put("nodes", nodeObject(fmt.Sprint("node-", i), tunnel.Node{Addresses: tunnel.Addresses{Addr: netip.AddrFrom4([4]byte{172, 20, at[1], at[2]}), Range: netip.PrefixFrom(netip.AddrFrom4(at), 24)}}))
 	}
 	for i := range namespaces {
 		ns := kube.Namespace(fmt.Sprint("team-", i), fmt.Sprint(i%10))

@@ -350,10 +350,10 @@ func (s *shop) ownClients(t *testing.T) {
 
 func (s *shop) audit(t *testing.T) {
 	trial := s.add(t, "shop", "trial", nil, allowKey, "web:80", "mknet.internal/audit", "true")
-	if !trial.connects("10.96.0.80:80") || !trial.connects("10.96.0.81:8080") {
+	if !trial.connects("10.96.0.80:80") || !trial.connects("10.96.0.81:8080") || !trial.connects("10.96.0.80:443") {
 		t.Error("a list that only reports has closed a Service")
 	}
-	s.api.waitForEvent(t, "would be denied: 10.96.0.81:8080/tcp")
+	s.api.waitForEvent(t, "would be denied: 10.96.0.81:8080/tcp, web:443/tcp")
 }
 
 func (s *shop) otherPolicies(t *testing.T) {

@@ -48,7 +48,7 @@ soon "a new backend answers" "^from " dial db 5432
 policy store/box "{podSelector: {matchLabels: {name: box}}, policyTypes: [Egress], egress: [{ports: [{port: 53, protocol: UDP}]}, {to: [{podSelector: {}}]}]}"
 soon "a NetworkPolicy still judges the backend" "timed out" dial cache.depot 6379
 check "and a backend that it allows answers" "^from " dial db 5432
-soon "the Event names the Service" "cache.depot[a-z.]*:6379/tcp[a-z/]* \(by NetworkPolicy\)" tenant get events
+soon "the Event names the Service as the list does" "cache.depot:6379/tcp \(by NetworkPolicy\)" tenant get events
 tenant delete networkpolicy box > /dev/null
 
 list "db:8080, self, set, alias:6379, late:80"

@@ -73,10 +73,11 @@ type allowList struct {
 }
 
 type parsedList struct {
-	rules      *ruleList      // nil: not read yet
-	fault      string         // or the first warning
-	otherSites string         // see allowlist.List
-	networks   []netip.Prefix // see allowlist.List.NetworksBesideServices
+	rules      *ruleList         // nil: not read yet
+	fault      string            // or the first warning
+	otherSites string            // see allowlist.List
+	spellings  map[string]string // see allowlist.List
+	networks   []netip.Prefix    // see allowlist.List.NetworksBesideServices
 }
 
 // allowListOf returns nil for a pod without a list.
@@ -151,7 +152,7 @@ func (a *allowList) parseOrSimplify(cluster *allowlist.Cluster) error {
 func (a *allowList) parse(cluster *allowlist.Cluster) error {
 	// A pod may have run with its list since an earlier release.
 	options := allowlist.Options{Stored: true, MaxEntries: maxAllowEntries, Cluster: cluster}
-	var parsed parsedList
+	parsed := parsedList{spellings: map[string]string{}}
 	var egress []policy.GroupEgress
 	entries := 0
 	for _, key := range listKeys(a.texts) {
@@ -164,6 +165,7 @@ func (a *allowList) parse(cluster *allowlist.Cluster) error {
 		}
 		parsed.otherSites = cmp.Or(parsed.otherSites, list.OtherSites)
 		parsed.networks = append(parsed.networks, list.NetworksBesideServices()...)
+		maps.Copy(parsed.spellings, list.Spellings)
 		egress = append(egress, list.Rules...)
 		entries += list.Size
 		if entries > maxAllowEntries {

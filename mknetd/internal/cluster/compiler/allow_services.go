@@ -124,3 +124,12 @@ func (c *Compiler) clusterFor(a *allowList, namespace string) *allowlist.Cluster
 		HasNamespace: func(name string) bool { return c.namespaces[name] != nil },
 	}
 }
+
+// Spellings returns how the list of a pod names its Services, see allowlist.List. The map never changes.
+func (c *Compiler) Spellings(pod types.UID) map[string]string {
+	m := c.members[pod]
+	if m == nil || m.allow == nil {
+		return nil
+	}
+	return m.allow.spellings
+}

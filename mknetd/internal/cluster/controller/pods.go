@@ -78,15 +78,6 @@ func (p *pods) findLocked(pod endpoint.Pod) (k knownPod, known bool) {
 	return k, known
 }
 
-// reference has the API server's UID of the pod, without which `kubectl describe` hides an Event.
-func (p *pods) reference(pod endpoint.Pod) corev1.ObjectReference {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	k, _ := p.findLocked(pod)
-	uid := cmp.Or(k.object, types.UID(pod.UID))
-	return corev1.ObjectReference{APIVersion: "v1", Kind: "Pod", Namespace: pod.Namespace, Name: pod.Name, UID: uid}
-}
-
 // Admit waits until the pod's policies are active, and returns the pod's mode. Pods
 // without UID are not from Kubernetes.
 func (c *Controller) Admit(ctx context.Context, pod endpoint.Pod) (endpoint.Mode, error) {
@@ -118,4 +109,13 @@ func (c *Controller) Admit(ctx context.Context, pod endpoint.Pod) (endpoint.Mode
 			return "", context.Cause(ctx)
 		}
 	}
+}
+
+// Reference has the API server's UID of the pod, without which `kubectl describe` hides an Event.
+func (c *Controller) Reference(pod endpoint.Pod) corev1.ObjectReference {
+	c.pods.mu.Lock()
+	defer c.pods.mu.Unlock()
+	k, _ := c.pods.findLocked(pod)
+	uid := cmp.Or(k.object, types.UID(pod.UID))
+	return corev1.ObjectReference{APIVersion: "v1", Kind: "Pod", Namespace: pod.Namespace, Name: pod.Name, UID: uid}
 }

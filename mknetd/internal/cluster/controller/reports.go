@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"k8s.io/apimachinery/pkg/types"
+
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/cluster/events"
 )
@@ -20,8 +22,8 @@ type Endpoints interface {
 func (c *Controller) startReports(ctx context.Context) {
 	used := wakeup.NewSignal()
 	c.work.Go(func() { c.events.ReportFaults(ctx, c.findings) })
-	c.work.Go(func() { c.events.ReportDenials(ctx, c.cfg.Endpoints, c.pods.reference, c.hasAllowLists, used) })
-	c.work.Go(func() { c.events.ReportQueryLimit(ctx, c.cfg.Endpoints, c.pods.reference) })
+	c.work.Go(func() { c.events.ReportDenials(ctx, c.cfg.Endpoints, c, used) })
+	c.work.Go(func() { c.events.ReportQueryLimit(ctx, c.cfg.Endpoints, c.Reference) })
 	c.work.Go(func() { c.followAllowLists(ctx, used) })
 }
 
@@ -37,11 +39,18 @@ func (c *Controller) findings() events.Findings {
 	return found
 }
 
-// hasAllowLists also waits until the kernel has a change that is under way.
-func (c *Controller) hasAllowLists() bool {
+// HasAllowLists also waits until the kernel has a change that is under way.
+func (c *Controller) HasAllowLists() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.compiler.HasAllowLists()
+}
+
+// Spellings returns how the list of a pod names its Services.
+func (c *Controller) Spellings(pod types.UID) map[string]string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.compiler.Spellings(pod)
 }
 
 // followAllowLists notes in the records which endpoints have a list, and then sends noted.
@@ -49,7 +58,7 @@ func (c *Controller) followAllowLists(ctx context.Context, noted wakeup.Signal) 
 	changed := c.compiler.AllowListsChanged()
 	changed.Send()
 	for wakeup.Wait(ctx, changed) {
-		if err := c.cfg.Endpoints.FollowLists(c.hasAllowLists()); err != nil {
+		if err := c.cfg.Endpoints.FollowLists(c.HasAllowLists()); err != nil {
 			c.log.Warn("cannot note an allow list in its endpoint's record, trying again", "err", err)
 			time.AfterFunc(retryPause, changed.Send)
 		}

@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/flows/summary"
@@ -33,11 +34,20 @@ type Endpoints interface {
 	Flows(context.Context, api.FlowRequest) (api.FlowPage, error)
 }
 
+// Lists knows the pods with an allow list.
+type Lists interface {
+	HasAllowLists() bool
+	Reference(endpoint.Pod) corev1.ObjectReference
+	// Spellings returns the names in a pod's list, by the full name and the ClusterIPs of their Service.
+	// It returns nil after the pod's end.
+	Spellings(pod types.UID) map[string]string
+}
+
 // denialReporter keeps the Events of the pods with an allow list up to date.
 type denialReporter struct {
 	*Writer
-	from   Endpoints
-	object func(endpoint.Pod) corev1.ObjectReference
+	from  Endpoints
+	lists Lists
 
 	pods   map[endpoint.Generation]*listedPod
 	served map[string]time.Time // by namespace
@@ -48,6 +58,7 @@ type listedPod struct {
 	listedAt        time.Time // the last turn at which its endpoint had a list
 	after           string    // position in the records
 	refusals        *summary.Refusals
+	spellings       map[string]string
 	denied, audited series
 }
 
@@ -62,13 +73,10 @@ type series struct {
 }
 
 // ReportDenials runs until ctx ends. While no pod has a list, it only waits for used.
-func (w *Writer) ReportDenials(
-	ctx context.Context, from Endpoints, object func(endpoint.Pod) corev1.ObjectReference,
-	hasLists func() bool, used <-chan struct{},
-) {
-	r := w.newDenialReporter(from, object)
+func (w *Writer) ReportDenials(ctx context.Context, from Endpoints, lists Lists, used <-chan struct{}) {
+	r := w.newDenialReporter(from, lists)
 	for ctx.Err() == nil {
-		if len(r.pods) == 0 && !hasLists() {
+		if len(r.pods) == 0 && !lists.HasAllowLists() {
 			wakeup.Wait(ctx, used)
 		}
 		r.turn(ctx)
@@ -76,21 +84,22 @@ func (w *Writer) ReportDenials(
 	}
 }
 
-func (w *Writer) newDenialReporter(from Endpoints, object func(endpoint.Pod) corev1.ObjectReference) *denialReporter {
+func (w *Writer) newDenialReporter(from Endpoints, lists Lists) *denialReporter {
 	return &denialReporter{
 		Writer: w,
 		from:   from,
-		object: object,
+		lists:  lists,
 		pods:   map[endpoint.Generation]*listedPod{},
 		served: map[string]time.Time{},
 	}
 }
 
-func newListedPod(pod corev1.ObjectReference) *listedPod {
+func (r *denialReporter) newListedPod(pod corev1.ObjectReference) *listedPod {
 	return &listedPod{
-		refusals: summary.NewRefusals(pod.Namespace),
-		denied:   series{tally: tally{wording: deniedWording}, pod: pod, leave: urgent},
-		audited:  series{tally: tally{wording: auditedWording}, pod: pod, leave: urgent},
+		spellings: r.lists.Spellings(pod.UID),
+		refusals:  summary.NewRefusals(pod.Namespace),
+		denied:    series{tally: tally{wording: deniedWording}, pod: pod, leave: urgent},
+		audited:   series{tally: tally{wording: auditedWording}, pod: pod, leave: urgent},
 	}
 }
 
@@ -99,7 +108,7 @@ func (r *denialReporter) turn(ctx context.Context) {
 	now := time.Now()
 	for _, ep := range r.from.Listed() {
 		if r.pods[ep.Generation] == nil {
-			r.pods[ep.Generation] = newListedPod(r.object(ep.Pod))
+			r.pods[ep.Generation] = r.newListedPod(r.lists.Reference(ep.Pod))
 		}
 		r.pods[ep.Generation].listedAt = now
 	}
@@ -132,18 +141,29 @@ func (r *denialReporter) readRecords(ctx context.Context, of endpoint.Generation
 		page, _ := r.from.Flows(ctx, request) // after an error it is empty; health reports trouble with records
 		pod.after = cmp.Or(page.Next, pod.after)
 		records += len(page.Flows)
-		for _, f := range pod.refusals.Next(page, now) {
-			if f.Verdict == api.FlowDenied {
-				pod.denied.note(f)
-			} else {
-				pod.audited.note(f)
-			}
-		}
+		r.noteRefusals(pod, pod.refusals.Next(page, now))
 		if !page.More {
 			break
 		}
 	}
 	return records
+}
+
+func (r *denialReporter) noteRefusals(pod *listedPod, flows []api.Flow) {
+	if len(flows) == 0 {
+		return
+	}
+	if present := r.lists.Spellings(pod.denied.pod.UID); present != nil {
+		pod.spellings = present
+	}
+	for _, f := range flows {
+		f = asListed(f, pod.spellings)
+		if f.Verdict == api.FlowDenied {
+			pod.denied.note(f)
+		} else {
+			pod.audited.note(f)
+		}
+	}
 }
 
 func (s *series) note(f api.Flow) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -26,10 +27,16 @@ type recorded struct {
 func newRecorded(t *testing.T) *recorded {
 	server, writer := newEventServer(t)
 	r := &recorded{eventServer: server, flows: map[string][]api.Flow{}}
-	r.reporter = writer.newDenialReporter(r, func(pod endpoint.Pod) corev1.ObjectReference {
-		return podReference(pod.Namespace, pod.Name)
-	})
+	r.reporter = writer.newDenialReporter(r, r)
 	return r
+}
+
+func (r *recorded) HasAllowLists() bool { return true }
+
+func (r *recorded) Spellings(types.UID) map[string]string { return nil }
+
+func (r *recorded) Reference(pod endpoint.Pod) corev1.ObjectReference {
+	return podReference(pod.Namespace, pod.Name)
 }
 
 func (r *recorded) Listed() []endpoint.Endpoint { return r.listed }

@@ -73,6 +73,17 @@ func (t *tally) add(f api.Flow) bool {
 
 func (t *tally) message() string { return t.opening + strings.Join(t.shown, ", ") }
 
+// asListed gives a connection to a Service the name that the tenant has written.
+func asListed(f api.Flow, spellings map[string]string) api.Flow {
+	if f.Protocol == api.FlowDNS {
+		return f
+	}
+	ofClusterIP := spellings[f.Peer.String()]
+	f.Name = cmp.Or(spellings[f.Name], ofClusterIP, f.Name)
+	f.Private = f.Private && ofClusterIP == "" // its entry needs no /private
+	return f
+}
+
 // targetOf describes a denial. The sandbox chooses the name, but the record has escaped it. Of a
 // policy it names only the kind, because a tenant may lack the right to read it.
 func targetOf(f api.Flow) string {

@@ -37,6 +37,7 @@ type List struct {
 	Warnings   []string             // entries that may not mean what their writer thinks
 	OtherSites string               // one warning for all entries that open sites which they do not name
 	Size       int                  // entries; each port counts
+	Spellings  map[string]string    // how the list names a Service, by its full name and by each ClusterIP
 
 	hasClusterIP bool
 }

@@ -116,6 +116,7 @@ func (l *List) warnOfMissing(written string, name serviceName) {
 }
 
 func (l *List) addService(c *Cluster, e entry, name serviceName, s *Service, hopsLeft int) {
+	l.noteSpelling(c.fullName(name), e)
 	switch {
 	case s.ExternalName != "":
 		l.addExternalName(c, e, name, s, hopsLeft)
@@ -125,6 +126,13 @@ func (l *List) addService(c *Cluster, e entry, name serviceName, s *Service, hop
 		l.addClusterIPs(e, s)
 		l.addLookup(c.fullName(name))
 	}
+}
+
+func (l *List) noteSpelling(target string, e entry) {
+	if l.Spellings == nil {
+		l.Spellings = map[string]string{}
+	}
+	l.Spellings[target] = e.peer.Domain
 }
 
 // addByName opens the addresses that the pod gets for a Service, and for the names of its pods.
@@ -191,6 +199,7 @@ func (l *List) addClusterIPs(e entry, s *Service) {
 		}
 	}
 	for _, a := range s.ClusterIPs {
+		l.noteSpelling(a.String(), e)
 		l.addRules(policy.Peer{CIDR: netip.PrefixFrom(a, a.BitLen())}, open...)
 	}
 }
