@@ -161,7 +161,7 @@ func (a *allowList) parse(cluster *allowlist.Cluster) error {
 			return fmt.Errorf("%s: %w", key, err)
 		}
 		if parsed.fault == "" && len(list.Warnings) > 0 {
-			parsed.fault = a.mode.doubted(list.Warnings[0])
+			parsed.fault = a.mode.doubted(strings.Join(list.Warnings, "; "))
 		}
 		parsed.otherSites = cmp.Or(parsed.otherSites, list.OtherSites)
 		parsed.networks = append(parsed.networks, list.NetworksBesideServices()...)

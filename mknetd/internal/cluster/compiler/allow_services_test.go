@@ -23,15 +23,17 @@ func manyPorts(address string, first, count int) string {
 func serviceCluster() (*settled, *kernel) {
 	p, k := tenantCluster(0)
 	for name, spec := range map[string]string{
-		"db.tenant":    "{clusterIP: 10.96.0.2, ports: [{port: 5432}, {port: 9, protocol: UDP}]}",
-		"db.shop":      "{clusterIP: 10.96.0.3, ports: [{port: 5432}, {port: 443}]}",
-		"example.org":  "{clusterIP: 10.96.0.4, ports: [{port: 80}]}",
-		"example.de":   "{clusterIP: 10.96.0.5, ports: [{port: 80}]}",
-		"wide.tenant":  manyPorts("10.96.0.6", 1, allowlist.MaxServicePorts+1),
-		"set.tenant":   "{clusterIP: None, ports: [{port: 443}, {port: 22}]}",
-		"ext.tenant":   "{type: ExternalName, externalName: example.net.}",
-		"alias.tenant": "{type: ExternalName, externalName: db.shop.svc.cluster.local}",
-		"loop.tenant":  "{type: ExternalName, externalName: loop.tenant.svc.cluster.local}",
+		"db.tenant":     "{clusterIP: 10.96.0.2, ports: [{port: 5432}, {port: 9, protocol: UDP}]}",
+		"db.shop":       "{clusterIP: 10.96.0.3, ports: [{port: 5432}, {port: 443}]}",
+		"example.org":   "{clusterIP: 10.96.0.4, ports: [{port: 80}]}",
+		"example.de":    "{clusterIP: 10.96.0.5, ports: [{port: 80}]}",
+		"wide.tenant":   manyPorts("10.96.0.6", 1, allowlist.MaxServicePorts+1),
+		"set.tenant":    "{clusterIP: None, ports: [{port: 443}, {port: 22}]}",
+		"acme.cloud":    "{clusterIP: None}",
+		"corp.internal": "{type: ExternalName, externalName: example.net}",
+		"ext.tenant":    "{type: ExternalName, externalName: example.net.}",
+		"alias.tenant":  "{type: ExternalName, externalName: db.shop.svc.cluster.local}",
+		"loop.tenant":   "{type: ExternalName, externalName: loop.tenant.svc.cluster.local}",
 	} {
 		p.SetService(kube.Service(name, spec))
 	}
@@ -73,15 +75,22 @@ func TestNamesOfServices(t *testing.T) {
 		{"bd.tenant:5432", "bd.tenant:5432/tcp", "names no Service"},
 		{"db.corp:5432/private", "db.corp:5432/tcp/private", ""},
 		{"example.org:80/private", "example.org:80/tcp/private", "write example.org.svc"},
-		{"example.de:80", "example.de:80/tcp", "public site"},
+		{"example.de:80", "example.de:80/tcp", "taken as a site"},
 		{"example.org.svc:80", "10.96.0.4:80/tcp", ""},
-		{"db.shop", "db.shop:443/tls", "public site"},
+		{"db.shop", "db.shop:443/tls", "taken as a site"},
 		{"db.shop:443/private", "10.96.0.3:443/tcp", ""},
 		{"db.shop.:5432", "db.shop:5432/tcp", ""},
 		{"set", "*.set.tenant.~:443/tls/private set.tenant.~:443/tls/private", ""},
 		{"a.set:22 b.set.tenant:22", "a.set.tenant.~:22/tcp/private b.set.tenant.~:22/tcp/private", ""},
 		{"*.shop.svc.cluster.local:80", "*.shop.~:80/tcp/private", ""},
-		{"*.tenant:80 *:81", "*.tenant:80/tcp *:81/tcp", ""},
+		{"*.tenant:80 *:81", "*.tenant:80/tcp *:81/tcp", "write *.tenant.svc"},
+		{"pg.db.shop:5432", "pg.db.shop:5432/tcp", ""},
+		{"pg.acme.cloud:22", "pg.acme.cloud.~:22/tcp/private pg.acme.cloud:22/tcp", ""},
+		{"git.corp.internal/private", "git.corp.internal:443/tls/private", ""},
+		{"corp.internal/private", "corp.internal:443/tls/private", "taken as a site"},
+		{"db:9", "", "write db:9/udp"},
+		{"gone example.com", "", "No Service has that name now"},
+		{"a:1 b:1", "a:1/tcp b:1/tcp", "yet; b names no Service"},
 		{"ext", "example.net:443/tls ext.tenant.~:443/tls", ""},
 		{"alias:5432", "10.96.0.3:5432/tcp alias.tenant.~:5432/tcp", ""},
 		{"loop:80", "loop.tenant.~:80/tcp", ""},
@@ -93,6 +102,16 @@ func TestNamesOfServices(t *testing.T) {
 		if opened(k) != c.open || !told {
 			t.Errorf("%q opens %q with the faults %v; want %q and %q", c.list, opened(k), faults, c.open, c.fault)
 		}
+	}
+}
+
+func TestOwnNamespaceIsNoTopLevelDomain(t *testing.T) {
+	p, k := serviceCluster()
+	pod := kube.Annotated(kube.LocalPod(0), allowKey, "db.shop")
+	pod.Namespace = "shop"
+	p.Set(pod)
+	if got := opened(k); got != "10.96.0.3:443/tcp 10.96.0.3:5432/tcp" {
+		t.Errorf("db.shop opens %q in shop", got)
 	}
 }
 

@@ -77,8 +77,8 @@ func read(o Options, items []item) (List, error) {
 	for _, it := range items {
 		e, err := parseEntry(it.words[0], it.words[1:])
 		doubt := cmp.Or(it.doubt, e.doubt)
-		if errors.Is(doubt, errProse) && o.Cluster.hasService(e) {
-			doubt = e.doubt
+		if errors.Is(doubt, errProse) && o.Cluster != nil {
+			doubt = o.Cluster.doubtOfWord(e)
 		}
 		switch {
 		case err != nil:

@@ -1,6 +1,7 @@
 package allowlist
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -49,16 +50,26 @@ func (c *Cluster) search(name string) (serviceName, *Service) {
 	if dots > 2 {
 		return "", nil
 	}
-	return serviceName(name), c.Find(serviceName(name).service())
+	s := c.Find(serviceName(name).service())
+	if dots == 2 && s != nil && !s.isHeadless() {
+		return "", nil // only the pods of a headless Service have such names
+	}
+	return serviceName(name), s
 }
 
 // classicDomains and the countries have most sites. Newer domains, such as dev, prod and shop, are
 // usual names of namespaces too.
 var classicDomains = []string{"com", "org", "net", "edu", "gov", "mil", "int", "info", "biz", "arpa"}
 
+// privateDomains are usual in private networks (RFC 6762, appendix G).
+var privateDomains = []string{"local", "intranet", "internal", "private", "corp", "home", "lan"}
+
 // looksLikeSite keeps the owner of a namespace org from taking over the entry example.org.
 func (e entry) looksLikeSite() bool {
 	top := lastLabel(e.peer.Domain)
+	if slices.Contains(privateDomains, top) {
+		return true
+	}
 	_, public := publicsuffix.PublicSuffix("x." + top)
 	country := len(top) == 2
 	return public && (country || slices.Contains(classicDomains, top) || e.isPublicTLS())
@@ -69,9 +80,12 @@ func (e entry) isPublicTLS() bool {
 	return !e.peer.Private && slices.ContainsFunc(e.services, isTLS)
 }
 
-// hasService returns true if a lone word, which could be prose, is a Service of the pod's namespace.
-func (c *Cluster) hasService(e entry) bool {
-	return c != nil && !e.absolute && c.Find(e.peer.Domain+"."+c.Namespace) != nil
+// doubtOfWord takes a lone word for prose, unless it is a Service of the pod's namespace.
+func (c *Cluster) doubtOfWord(e entry) error {
+	if !e.absolute && c.Find(e.peer.Domain+"."+c.Namespace) != nil {
+		return e.doubt
+	}
+	return fmt.Errorf("%w. No Service has that name now", errProse)
 }
 
 // withoutServices returns the rules that may be for sites.

@@ -91,14 +91,18 @@ func (l *List) addInCluster(c *Cluster, e entry) (replaced bool) {
 func (l *List) addAmbiguous(c *Cluster, e entry) (replaced bool) {
 	written := e.peer.Domain
 	name, s := c.search(written)
+	isOwn := s != nil && lastLabel(written) == c.Namespace
 	switch {
-	case e.looksLikeSite():
+	case written == "*."+c.Namespace:
+		l.warn("%s is taken as a whole domain: write %[1]s.svc for the Services, or %[1]s. for the domain", written)
+	case e.looksLikeSite() && !isOwn:
 		if s != nil {
-			l.warn("%s is taken as a public site: write %s.svc for the Service, or %[1]s. for the site", written, name)
+			l.warn("%s is taken as a site: write %s.svc for the Service, or %[1]s. for the site", written, name)
 		}
 	case s != nil:
 		l.addService(c, e, name, s, maxExternalNames)
-		return true
+		// A longer name may be no pod's, and then resolves as a site.
+		return isOwn || strings.Count(written, ".") == 1
 	case name == "" || strings.HasPrefix(name.service(), "*"):
 	case c.Complete:
 		if c.HasNamespace(lastLabel(written)) {
@@ -121,10 +125,21 @@ func (l *List) addService(c *Cluster, e entry, name serviceName, s *Service, hop
 	case s.ExternalName != "":
 		l.addExternalName(c, e, name, s, hopsLeft)
 	case s.isHeadless() || name.hasHost():
+		l.warnOfUDP(e, s)
 		l.addByName(c, name, e.servicesByName(s))
 	default:
 		l.addClusterIPs(e, s)
 		l.addLookup(c.fullName(name))
+	}
+}
+
+// warnOfUDP notices a forgotten /udp.
+func (l *List) warnOfUDP(e entry, s *Service) {
+	for _, wanted := range e.services {
+		udp := ServicePort{policy.UDP, wanted.ports.From}
+		if !e.isBare() && slices.Contains(s.Ports, udp) && !slices.ContainsFunc(s.Ports, wanted.has) {
+			l.warn("a port without /udp means TCP: write %s:%s", e.peer.Domain, udp)
+		}
 	}
 }
 
@@ -185,6 +200,7 @@ func (e entry) servicesByName(s *Service) []service {
 // addClusterIPs needs no query and no server name: client-go sends neither for the API server.
 func (l *List) addClusterIPs(e entry, s *Service) {
 	l.hasClusterIP = true
+	l.warnOfUDP(e, s)
 	var open []service
 	for _, wanted := range e.services {
 		found := s.portsFor(wanted, e.isBare())
