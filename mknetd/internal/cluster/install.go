@@ -3,7 +3,6 @@ package cluster
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,7 +12,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"mknet/internal/atomicfile"
 	"mknet/mknetd/internal/kernel/tunnel"
@@ -53,25 +51,23 @@ func (n *Node) announce(ctx context.Context, self tunnel.Node) error {
 		message += ", with IPv4 only: " + why
 		n.log.Warn("pods of this node get IPv4 only", "node", n.cfg.Node, "why", why)
 	}
-	now := metav1.Now()
-	patch := map[string]any{"status": map[string]any{"conditions": []corev1.NodeCondition{{
-		Type: corev1.NodeNetworkUnavailable, Status: corev1.ConditionFalse, Reason: reasonServes,
-		Message: message, LastHeartbeatTime: now, LastTransitionTime: now,
-	}}}}
-	if err := n.patchStatus(ctx, patch); err != nil {
-		return fmt.Errorf("condition NetworkUnavailable of node %s: %w", n.cfg.Node, err)
+	if err := n.setNetworkUnavailable(ctx, corev1.ConditionFalse, reasonServes, message); err != nil {
+		return err
 	}
 	n.log.Info("the node is part of the cluster", "node", n.cfg.Node, "range", n.memory.Range.String())
 	return nil
 }
 
-func (n *Node) patchStatus(ctx context.Context, patch map[string]any) error {
-	body, err := json.Marshal(patch)
-	if err != nil {
-		return err
+func (n *Node) setNetworkUnavailable(ctx context.Context, to corev1.ConditionStatus, reason, message string) error {
+	now := metav1.Now()
+	patch := map[string]any{"status": map[string]any{"conditions": []corev1.NodeCondition{{
+		Type: corev1.NodeNetworkUnavailable, Status: to, Reason: reason,
+		Message: message, LastHeartbeatTime: now, LastTransitionTime: now,
+	}}}}
+	if err := n.client.PatchNodeStatus(ctx, n.cfg.Node, patch); err != nil {
+		return fmt.Errorf("condition NetworkUnavailable of node %s: %w", n.cfg.Node, err)
 	}
-	call := n.client.Core.Patch(types.StrategicMergePatchType).Resource("nodes").Name(n.cfg.Node).SubResource("status")
-	return call.Body(body).Timeout(2 * callTimeout).Do(ctx).Error()
+	return nil
 }
 
 // identity is the text of the file that marks this host as a node until its next boot.

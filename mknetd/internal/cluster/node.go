@@ -164,8 +164,11 @@ func (n *Node) setNode(o metav1.Object) {
 	if n.cfg.Encrypt == encryptRequire { // otherwise a change of it would cost a reconcile for nothing
 		node.State = stateOf(object)
 	}
-	changed := n.nodes.set(o.GetUID(), node, o.GetName() == n.cfg.Node)
-	if changed { // most updates of a Node are only heartbeats
+	before := n.nodes.set(o.GetUID(), node, o.GetName() == n.cfg.Node)
+	if n.monitor.Connected() { // the state matters only without replies
+		before.State = node.State
+	}
+	if before != node { // most updates of a Node are only heartbeats
 		n.changed.Send()
 	}
 }

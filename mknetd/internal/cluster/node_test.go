@@ -183,6 +183,10 @@ func TestRangesAtTheStart(t *testing.T) {
 	_, err = start(true)
 	netlab.Contains(t, fmt.Sprint(err), "does not support IPv6 alone")
 
+	s.tell("MODIFIED", "nodes", nodeObject("here", machineWith("192.0.2.1", "127.0.0.0/24")))
+	_, err = start(false)
+	netlab.Contains(t, fmt.Sprint(err), "has the API server's address")
+
 	s.tell("MODIFIED", "nodes", nodeObject("here", here))
 	netlab.Must(t, dir.Publish(memoryFile, []byte(`{"node":"here","range":"10.244.1.0/24","others":null}`), privdir.Synced)) // of a release
 	for _, ipv6 := range []bool{false, true, false} {

@@ -21,15 +21,15 @@ type nodeList struct {
 	byUID map[types.UID]tunnel.Node // with this node
 }
 
-func (l *nodeList) set(uid types.UID, node tunnel.Node, isSelf bool) (changed bool) {
+func (l *nodeList) set(uid types.UID, node tunnel.Node, isSelf bool) (before tunnel.Node) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if isSelf {
 		l.self = node
 	}
-	changed = l.byUID[uid] != node
+	before = l.byUID[uid]
 	l.byUID[uid] = node
-	return changed
+	return before
 }
 
 func (l *nodeList) remove(uid types.UID) {

@@ -54,7 +54,8 @@ func Probe(ctx context.Context, stateDir string) ([]Outage, error) {
 	if p.err != nil {
 		return nil, p.err
 	}
-	return slices.Concat(t.unencrypted(), t.uncovered(), t.explain(down, filtered, narrow, without6)), nil
+	lost := t.explain(down, filtered, narrow, without6)
+	return slices.Concat(t.unencrypted(), t.uncovered(), t.unrouted(), lost), nil
 }
 
 // pinger collects the errors of several pings.

@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -41,6 +42,8 @@ type rack struct {
 	t       *testing.T
 	standIn bool // the kernel has no WireGuard, so wireguard-go makes the devices
 	count   int
+
+	conditions sync.Map // the last patched one, by the name of the node
 }
 
 func newRack(t *testing.T) *rack {
@@ -69,6 +72,9 @@ func (r *rack) ServeHTTP(w http.ResponseWriter, call *http.Request) {
 	var patch corev1.Node
 	if err := json.NewDecoder(call.Body).Decode(&patch); err != nil {
 		r.t.Error(err)
+	}
+	for _, c := range patch.Status.Conditions {
+		r.conditions.Store(filepath.Base(filepath.Dir(call.URL.Path)), fmt.Sprintf("%s %s", c.Type, c.Status))
 	}
 	if len(patch.Annotations) > 0 {
 		o := r.object(strings.TrimSuffix(strings.TrimPrefix(call.URL.Path, "/api/v1/nodes/"), "/status"))

@@ -20,7 +20,8 @@ func (n *Node) WaitForRange(ctx context.Context) error {
 		// An earlier release has not stored it. If the API server is away, reconcile restarts mknetd later.
 		asking, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
-		if self, err := n.getSelf(asking); err == nil && self.Range == n.memory.Range {
+		self, err := n.getSelf(asking)
+		if err == nil && self.Range == n.memory.Range && n.checkOwnRanges(self) == nil {
 			return n.saveOwnRanges(self)
 		}
 	}
@@ -28,6 +29,8 @@ func (n *Node) WaitForRange(ctx context.Context) error {
 	for !n.memory.Range.IsValid() {
 		self, err := n.getSelf(ctx)
 		switch {
+		case n.checkOwnRanges(self) != nil:
+			return n.checkOwnRanges(self)
 		case self.Range.IsValid():
 			return n.saveOwnRanges(self)
 		case self.IPv6.Range.IsValid(): // Kubernetes never adds a range to a Node

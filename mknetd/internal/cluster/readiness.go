@@ -69,10 +69,26 @@ func stateOf(node *corev1.Node) tunnel.State {
 	switch {
 	case ready.Status == corev1.ConditionUnknown, ready.Status == corev1.ConditionFalse && !waitsForNetwork:
 		return tunnel.Down
-	case ready.Status == corev1.ConditionTrue && network.Reason == reasonServes:
+	case ready.Status != corev1.ConditionFalse && network.Reason == reasonServes:
 		return tunnel.Serving
 	}
 	return tunnel.Joining
+}
+
+// repelPods keeps the scheduler away while Admit refuses pods: after a reboot the node still has its
+// CNI list, so it is Ready. The taint of this condition evicts nothing, and announce ends it.
+func (n *Node) repelPods(ctx context.Context) (done bool) {
+	select {
+	case <-n.status.takesPods:
+		return true
+	default:
+	}
+	const message = "kubernetes.encrypt is require, and no other node has replied through WireGuard yet"
+	err := n.setNetworkUnavailable(ctx, corev1.ConditionTrue, "MknetIsolated", message)
+	if err != nil {
+		n.log.Warn("the scheduler may send pods that cannot start", "err", err)
+	}
+	return err == nil
 }
 
 // Admit waits until a pod may start, and returns its mode. A node that has been isolated since its boot

@@ -35,6 +35,7 @@ func TestWhichSilentPeersIsolateANode(t *testing.T) {
 		{"new, before its mknetd", tunnel.NoKey, fresh, ready},
 		{"with another CNI", tunnel.NoKey, readyCondition("True", ""), ready},
 		{"with never", tunnel.NoKey, serving, "Roll out prefer first"},
+		{"with never, without kubelet's condition", tunnel.NoKey, serving[1:], "Roll out prefer first"},
 		{"dead", tunnel.NoHandshake, readyCondition("Unknown", ""), ready},
 		{"shutting down", "", readyCondition("False", "node is shutting down"), ready},
 		{"our former Node", tunnel.SharedKey, serving, ready},
@@ -74,6 +75,7 @@ func TestRequireIsReadyOnlyIfItWorks(t *testing.T) {
 	})
 	netlab.Contains(t, fmt.Sprint(err), "takes no pods")
 	two.sh("test ! -e " + listDir + "/" + listFile)
+	netlab.Contains(t, fmt.Sprint(r.conditions.Load("n2")), "NetworkUnavailable True")
 
 	one.await(one.mknetd("ready"), isolated)
 	a := one.pod("a") // it has worked before
@@ -88,12 +90,14 @@ func TestRequireIsReadyOnlyIfItWorks(t *testing.T) {
 	r.register("dead", machineWith("192.0.2.9", "10.244.9.0/24"), one.sh("wg genkey | wg pubkey"))
 	two.sh("iptables -D" + firewall)
 	two.awaitReady()
+	netlab.Contains(t, fmt.Sprint(r.conditions.Load("n2")), "NetworkUnavailable False")
 	a.reaches(t, two.pod("b"))
 
 	// The port closes while the session is young, and a rollout begins.
 	two.sh("iptables -A" + firewall)
 	one.launch("require")
 	one.await(one.mknetd("ready"), isolated)
+	netlab.Contains(t, fmt.Sprint(r.conditions.Load("n1")), "NetworkUnavailable False")
 	if _, err := one.cni.CNI(t, node.Call{Verb: "STATUS"}); err != nil {
 		t.Errorf("kubelet would evict the pods: %v", err)
 	}

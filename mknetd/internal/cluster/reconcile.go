@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"mknet/mknetd/internal/kernel/tunnel"
@@ -15,12 +14,14 @@ import (
 func (n *Node) reconcileLoop(ctx context.Context, listed <-chan struct{}) {
 	n.repairUntilListed(ctx, listed)
 	var announced tunnel.Node
+	var repelled bool
 	for ctx.Err() == nil {
 		self, others := n.nodes.routable(n.cfg.routesIPv6())
-		others = slices.DeleteFunc(others, n.hidesAPIServer)
 		err := n.reconcile(ctx, self, others)
 		if err == nil {
 			err = n.ensureAnnounced(ctx, self, &announced)
+		} else if errors.Is(err, errIsolated) && !repelled {
+			repelled = n.repelPods(ctx)
 		}
 		if ctx.Err() != nil {
 			return
@@ -90,7 +91,7 @@ func repairGuard(t tunnel.Topology) (err error) {
 
 // reconcile updates firewall and routes for the current nodes.
 func (n *Node) reconcile(ctx context.Context, self tunnel.Node, others []tunnel.Node) error {
-	if err := checkSelf(self, n.cfg); err != nil {
+	if err := cmp.Or(checkSelf(self, n.cfg), n.checkOwnRanges(self)); err != nil {
 		return err
 	}
 	if self.Range != n.memory.Range || (n.cfg.IPv6 && self.IPv6.Range != n.memory.Range6) {
@@ -101,6 +102,10 @@ func (n *Node) reconcile(ctx context.Context, self tunnel.Node, others []tunnel.
 	}
 	if !n.cfg.routesIPv6() {
 		self.IPv6 = tunnel.Addresses{}
+	}
+	others, err := n.withoutUnrouted(others)
+	if err != nil {
+		return err
 	}
 	if err := n.saveOtherRanges(ctx, others); err != nil {
 		return err
@@ -140,7 +145,7 @@ func (n *Node) applyTopology(ctx context.Context, t *tunnel.Topology) error {
 		t.Encryption, encryptErr = n.wireGuard.Update(ctx, *t)
 	}
 	applyErr := tunnel.Apply(tunnel.PlanFor(*t))
-	applied := topology{Topology: *t, Uncovered: n.uncoveredRanges(n.cfg.ClusterCIDRs)}
+	applied := topology{Topology: *t, Uncovered: n.uncoveredRanges(n.cfg.ClusterCIDRs), Unrouted: n.memory.Unrouted}
 	n.reportEncryption(applied)
 	saveErr := n.saveTopology(applied)
 	keyErr := n.publishKey(ctx, t.Self, t.Encryption.PublicKey)

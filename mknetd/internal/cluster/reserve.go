@@ -16,9 +16,10 @@ import (
 func (n *Node) reserveRanges(ctx context.Context, t tunnel.Topology, listed bool) error {
 	needed := n.neededAddresses(ctx, t)
 	n.verdicts.safe = withoutNeeded(n.verdicts.safe, needed)
-	n.verdicts.safe = n.verdicts.safeParts(n.cfg.ClusterCIDRs) // the others would slow each pass
+	n.verdicts.safe = n.verdicts.safeParts(n.cfg.ClusterCIDRs)              // the others would slow each pass
+	own := slices.DeleteFunc(t.Self.Ranges(), n.verdicts.path.ConfiguredIn) // release 0.5 accepted such a range
 	reserve := func(more ...netip.Prefix) error {
-		return tunnel.Reserve(t.Self.Ranges(), append(n.rangesToReserve(needed), more...))
+		return tunnel.Reserve(own, append(n.rangesToReserve(needed), more...))
 	}
 	if err := reserve(); err != nil {
 		return err
@@ -52,6 +53,9 @@ func (n *Node) rangesToReserve(needed []kubeapi.Hop) []netip.Prefix {
 	ranges := slices.Concat(n.verdicts.safeParts(n.cfg.ClusterCIDRs), withoutNeeded(n.seenRanges(), needed))
 	if n.cfg.Encrypt == encryptRequire {
 		ranges = slices.Concat(ranges, n.memory.Others, n.memory.Others6)
+		for _, r := range n.memory.Unrouted {
+			ranges = append(ranges, partsAround(r, needed)...)
+		}
 	}
 	return slices.DeleteFunc(ranges, func(r netip.Prefix) bool {
 		return !n.routesFamilyOf(r) || n.verdicts.path.ConfiguredIn(r)
@@ -88,15 +92,6 @@ func firstIn(r netip.Prefix, hops []kubeapi.Hop) (kubeapi.Hop, bool) {
 		}
 	}
 	return kubeapi.Hop{}, false
-}
-
-// hidesAPIServer returns true for a Node whose route would take the packets to the API server.
-func (n *Node) hidesAPIServer(m tunnel.Node) bool {
-	hides := slices.ContainsFunc(m.Ranges(), n.verdicts.path.ConfiguredIn)
-	if hides {
-		n.log.Warn("no route to a node whose pod range has the API server's address", "node", m.Name)
-	}
-	return hides
 }
 
 func (n *Node) routesFamilyOf(r netip.Prefix) bool { return r.Addr().Is4() || n.routesRange6() }

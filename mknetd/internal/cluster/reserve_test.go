@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -48,6 +49,12 @@ func TestNoRangeHidesTheAPIServer(t *testing.T) {
 	r.URL = strings.Replace(r.URL, rackAPI, "10.96.0.1", 1)
 	r.register("wrong", machineWith("192.0.2.9", "10.96.0.0/24"), "")
 	rollOut("require, clusterCIDRs: [10.244.0.0/16]", one)
+	one.doctorSays("no route leads to the pods in 10.96.0.0/24")
+	captured := r.capture()
+	for last := byte(2); last != 0; last++ {
+		sendTo(t, one.ns, netip.AddrFrom4([4]byte{10, 96, 0, last}))
+	}
+	nothingInClear(t, "with packets to the range around the API server", captured)
 
 	const wide = "require, clusterCIDRs: [10.0.0.0/8, 198.51.100.0/24]"
 	refusesBoth := func() {
@@ -64,4 +71,12 @@ func TestNoRangeHidesTheAPIServer(t *testing.T) {
 	one.daemon.Kill()
 	one.sh("for r in 10.0.0.0/8 198.51.100.0/24; do ip route add unreachable $r proto kernel metric 110110; done")
 	refusesBoth()
+
+	// A new node has no stored topology yet.
+	one.daemon.Kill()
+	one.sh("ip route add unreachable 198.51.100.0/24 proto kernel metric 110110")
+	one.sh("rm " + one.cni.Dir + "/state/kubernetes/" + topologyFile)
+	r.register("n1", machineWith("192.0.2.1", "10.96.0.0/24"), "")
+	one.launch("require")
+	one.await(one.mknetd("ready"), "its pod range 10.96.0.0/24 has the API server's address")
 }

@@ -28,10 +28,13 @@ type rangeVerdicts struct {
 }
 
 // loadVerdicts trusts the routes that the last mknetd has left, so that a restart opens no way in clear.
+// It removes the route of an unfinished trial.
 func (n *Node) loadVerdicts() error {
 	reserved, err := tunnel.Reserved()
 	for _, r := range reserved {
-		if r != n.memory.OnTrial && !slices.Contains(n.memory.ownRanges(), r) {
+		if r == n.memory.OnTrial {
+			err = errors.Join(err, tunnel.Release(r))
+		} else if !slices.Contains(n.memory.ownRanges(), r) {
 			n.verdicts.safe = append(n.verdicts.safe, r)
 		}
 	}

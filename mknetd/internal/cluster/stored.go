@@ -17,7 +17,7 @@ const (
 	memoryFile = "node.json"
 	// topologyFile tells Probe, which runs in another process, where to send packets.
 	topologyFile = "nodes.json"
-	maxMemory    = 1 << 20
+	maxMemory    = 16 << 20 // 5,000 dual-stack nodes with long names take about 3 MiB
 )
 
 // memory is stored, so that mknetd can restart without the API server.
@@ -29,7 +29,8 @@ type memory struct {
 	Range6  netip.Prefix   `json:"range6,omitzero"`
 	Others6 []netip.Prefix `json:"others6,omitempty"`
 
-	Seen []netip.Prefix `json:"seen,omitempty"` // see seenRanges
+	Seen     []netip.Prefix `json:"seen,omitempty"`     // see seenRanges
+	Unrouted []netip.Prefix `json:"unrouted,omitempty"` // see withoutUnrouted
 	// OnTrial may have an unreachable route that hides the API server, if mknetd was killed in tryRange.
 	OnTrial netip.Prefix `json:"onTrial,omitzero"`
 }
@@ -43,6 +44,7 @@ func (m memory) ownRanges() []netip.Prefix {
 type topology struct {
 	tunnel.Topology
 	Uncovered []netip.Prefix `json:"Unfenced,omitempty"` // see uncoveredRanges
+	Unrouted  []netip.Prefix `json:",omitempty"`         // see withoutUnrouted
 }
 
 // load reads both files. The topology may be damaged, because mknetd can start without it.

@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-const annotateWait = 5 * time.Second
+const patchWait = 5 * time.Second
 
 // AnnotateNode writes an annotation of a Node. An empty value removes it.
 func (c *Client) AnnotateNode(ctx context.Context, node, key, value string) error {
@@ -17,13 +17,20 @@ func (c *Client) AnnotateNode(ctx context.Context, node, key, value string) erro
 	if value != "" {
 		annotations[key] = value
 	}
-	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"annotations": annotations}})
-	if err == nil { // the status of a Node includes its annotations, so mknetd needs no further right
-		err = c.Core.Patch(types.StrategicMergePatchType).Resource("nodes").Name(node).SubResource("status").
-			Body(patch).Timeout(annotateWait).Do(ctx).Error()
-	}
+	// The status of a Node includes its annotations, so mknetd needs no further right.
+	err := c.PatchNodeStatus(ctx, node, map[string]any{"metadata": map[string]any{"annotations": annotations}})
 	if err != nil {
 		return fmt.Errorf("annotation %s of node %s: %w", key, node, err)
 	}
 	return nil
+}
+
+// PatchNodeStatus sends a strategic merge patch.
+func (c *Client) PatchNodeStatus(ctx context.Context, node string, patch map[string]any) error {
+	body, err := json.Marshal(patch)
+	if err != nil {
+		return err
+	}
+	call := c.Core.Patch(types.StrategicMergePatchType).Resource("nodes").Name(node).SubResource("status")
+	return call.Body(body).Timeout(patchWait).Do(ctx).Error()
 }

@@ -53,6 +53,11 @@ func Reserved() (ranges []netip.Prefix, _ error) {
 	return ranges, err
 }
 
+// Release removes the unreachable route of one range, if it exists.
+func Release(r netip.Prefix) error {
+	return deleteRoutes([]netlink.Route{planReserved(nil, []netip.Prefix{r})[r]})
+}
+
 func planReserved(own, others []netip.Prefix) map[netip.Prefix]netlink.Route {
 	routes := map[netip.Prefix]netlink.Route{}
 	add := func(to netip.Prefix, r netlink.Route) {

@@ -78,7 +78,7 @@ func Listen(t *testing.T, addr string) *net.UDPConn {
 		t.Error(err)
 		return nil
 	}
-	t.Cleanup(func() { c.Close() })
+	t.Cleanup(func() { _ = c.Close() })
 	return c
 }
 
