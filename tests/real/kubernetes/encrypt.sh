@@ -44,10 +44,7 @@ for node in $nodes; do offer_wireguard "$node"; done
 during "encryption goes on and off" none 2 2 there_and_back
 
 # Mistakes. Without a stop, a rollout would reach the second node 10 s after the first is ready.
-upgrade() { # a change in the middle of the resolver's rollout has stalled that
-	k -n kube-system rollout status daemonset/mknet-names --timeout 2m &&
-		on admin env -C "$repo" HOME=/run helm upgrade mknet deploy/chart -n kube-system --reuse-values "$@"
-}
+upgrade() { on admin env -C "$repo" HOME=/run helm upgrade mknet deploy/chart -n kube-system --reuse-values "$@"; }
 waited() { upgrade --wait --timeout 30s "$@" &>> "$state/log/helm" && echo succeeded || echo failed; }
 updated() { echo "$(k -n kube-system get daemonset mknet -o 'jsonpath={.status.updatedNumberScheduled}') updated, ready: $(daemons)"; }
 firewall() { for node in $nodes; do on "$node" iptables "$1" INPUT -p udp --dport 9109 -j DROP; done; }

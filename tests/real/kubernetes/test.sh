@@ -30,7 +30,7 @@ run_part() {
 		"$here/$1.sh" && "$here/down.sh"
 		;;
 	smoke6)
-		FIRST=6 "$here/up.sh" iptables && "$here/smoke.sh" && "$here/down.sh"
+		FIRST=6 "$here/up.sh" iptables && "$here/smoke.sh" && "$here/services.sh" && "$here/down.sh"
 		;;
 	upstream6)
 		FIRST=6 "$here/up.sh" || return
