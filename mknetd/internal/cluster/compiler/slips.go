@@ -113,7 +113,8 @@ func (s slips) faults() (faults []Fault) {
 			message := fmt.Sprintf("%s: it reads the annotations %s, %[2]s.SUFFIX and %s", cause, allowKey, auditKey)
 			faults = append(faults, Fault{pod.object, message})
 		case !pod.hasList && cause != "":
-			message := fmt.Sprintf("egress is OPEN: %s. Give the pod or its template the annotation %s", cause, allowKey)
+			message := fmt.Sprintf("egress is OPEN: %s. Give the pod or its template the annotation %s",
+				cause, allowKey)
 			faults = append(faults, Fault{pod.object, message})
 		}
 	}
