@@ -16,9 +16,10 @@ soon "a pod scrapes the metrics of both nodes" '^2$' scrape
 
 # Istio and Linkerd add their plugins in this way.
 list=/etc/cni/net.d/10-mknet.conflist
+write_list() { on node1 sh -ec 'cat > $0.new; mv $0.new $0' $list; } # an empty list would make the node NotReady
 plain=$(on node1 cat $list)
 on node1 cp "$repo/bin/tuning" /opt/cni/bin/
-jq '.plugins += [{type: "tuning", sysctl: {"net.core.somaxconn": "777"}}]' <<< "$plain" | on node1 tee $list > /dev/null
+jq '.plugins += [{type: "tuning", sysctl: {"net.core.somaxconn": "777"}}]' <<< "$plain" | write_list
 on node1 rm /opt/cni/bin/loopback
 check "doctor misses loopback" "loopback is missing" doctor node1
 
@@ -45,6 +46,6 @@ check "metricsAddress may be any address" '^mknet_ready_bool 1' on node2 curl -s
 pod rollout/chained node1
 soon "a chained plugin still runs, and loopback is back" '^777$' inside rollout/chained cat /proc/sys/net/core/somaxconn
 
-on node1 tee $list <<< "$plain" > /dev/null
+write_list <<< "$plain"
 configure ""
 k delete namespace rollout --wait=false > /dev/null

@@ -15,9 +15,14 @@ update() {
 	"$here/page.sh" Install &> "$state/log/install"
 	roll
 }
+go_back() { # both images have one tag, so an equal DaemonSet needs the restart
+	install_release
+	roll
+}
 use_helm() {
 	load_image "$repo/bin/mknet.tar"
 	"$here/page.sh" "Install with Helm" 's/^helm .*/& --take-ownership --force-conflicts/' > "$state/log/helm"
+	roll
 }
 old_daemons() { # how many nodes run the release
 	for node in $nodes; do on "$node" curl -sS --unix-socket /run/mknetd.sock http://mknetd/v1/daemon/health; done |
@@ -29,7 +34,7 @@ install_release
 during "update from ${release##*/}" none 4 2 update
 check "both nodes have the new mknetd" '^0 of 2$' old_daemons
 # Packets may pause while the release replaces the newer firewall: docs/upgrade.md.
-may_lose=1 during "back to ${release##*/}" none 4 2 install_release
+may_lose=1 during "back to ${release##*/}" none 4 2 go_back
 check "both nodes have the old mknetd" '^2 of 2$' old_daemons
 during "update with Helm" none 4 2 use_helm
 check "Helm has updated both nodes" '^0 of 2$' old_daemons
