@@ -82,10 +82,10 @@ func (c *Compiler) SetDocuments(enforce func(documents []policy.Object, faults [
 	}))
 }
 
-// groupsOf returns the SecurityGroups of a pod on another node. The engine finds those of local pods.
-func (d *documents) groupsOf(m *member) (names []string) {
+// appendGroups adds the SecurityGroups of a pod on another node. The engine finds those of local pods.
+func (d *documents) appendGroups(names []string, m *member) []string {
 	if m.isLocal() || m.namespace.name == "" {
-		return nil
+		return names
 	}
 	pod := policy.Endpoint{Network: networkName, Namespace: m.namespace.name, Name: m.name}
 	for _, g := range d.enforced.Groups(pod) {

@@ -154,7 +154,7 @@ func (c *Compiler) regroup(m *member) {
 		}
 	}
 	c.groups.countPortNumbers(namedBefore, m.named)
-	names = sorted(append(names, c.documents.groupsOf(m)...))
+	names = sorted(c.documents.appendGroups(names, m))
 	if !slices.Equal(names, m.groups) {
 		m.groups = names
 		if m.isLocal() && m.rules != nil {
