@@ -53,7 +53,7 @@ func checkIsolation(t tunnel.Topology, connected bool) error {
 	return nil
 }
 
-// stateOf tells a dead node from one behind a firewall, whose kubelet still reports to the API server.
+// stateOf tells a dead node from one behind a firewall: there, kubelet still reports to the API server.
 func stateOf(node *corev1.Node) tunnel.State {
 	var ready, network corev1.NodeCondition
 	for _, c := range node.Status.Conditions {

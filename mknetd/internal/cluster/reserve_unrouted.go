@@ -9,11 +9,11 @@ import (
 	"mknet/mknetd/internal/kernel/tunnel"
 )
 
-// This file handles a Node whose pod range has the API server's address.
+// This file handles a Node with the API server's address in its pod range.
 
 const adviceForPodRange = "correct --cluster-cidr of kube-controller-manager, and let that node join again"
 
-// checkOwnRanges refuses a pod range whose unreachable route would hide the API server.
+// checkOwnRanges refuses a pod range if its unreachable route would hide the API server.
 func (n *Node) checkOwnRanges(self tunnel.Node) error {
 	for _, r := range self.Ranges() {
 		used := r.Addr().Is4() || n.cfg.routesIPv6()
@@ -25,7 +25,7 @@ func (n *Node) checkOwnRanges(self tunnel.Node) error {
 	return nil
 }
 
-// withoutUnrouted leaves out the nodes whose routes would take the packets to the API server. It stores
+// withoutUnrouted leaves out a node if its routes would take the packets to the API server. It stores
 // their ranges, because under "require" no packet to them may leave in clear.
 func (n *Node) withoutUnrouted(others []tunnel.Node) (routed []tunnel.Node, _ error) {
 	var unrouted []netip.Prefix

@@ -59,7 +59,7 @@ func translate(t *testing.T, f netlab.Family, protocol, address string, port int
 	t.Cleanup(func() { change("-D") })
 }
 
-// shop is a node with Services, and with the pod box, whose list changes.
+// shop is a node with Services. The tests change the list of its pod box.
 type shop struct {
 	sandboxes
 	box, one, two sandbox

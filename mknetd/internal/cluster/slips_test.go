@@ -12,7 +12,7 @@ import (
 
 const auditKey = "mknet.internal/audit"
 
-// Under random policies, a pod whose list only reports must make the same connections as a pod without one.
+// Under random policies, a pod with a list under audit must make the same connections as a pod without one.
 func TestAuditedListChangesNoConnection(t *testing.T) {
 	suite.Slow(t)
 	c := startSandboxes(t)

@@ -133,7 +133,7 @@ func (w *world) wantLost(want string) {
 	}
 }
 
-// report makes a pod, or changes its status. Each pod whose name ends with 0 is static.
+// report makes a pod, or changes its status. A pod is static if its name ends with 0.
 func (w *world) report(name string, addresses ...netip.Addr) {
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(name)}}
 	if uid := kubeletUID(name); uid != name {
@@ -240,7 +240,7 @@ func (s *story) step(random *rand.Rand, number int) {
 	}
 }
 
-// check judges as a node whose two watches are each up to catchUp late.
+// check judges as another node does. Each of its two watches is up to catchUp late.
 func (s *story) check(number int) {
 	for _, pod := range s.pods {
 		for _, a := range compiler.PodAddresses(pod) {

@@ -14,7 +14,7 @@ type address struct {
 	groups  []string // as the enforcer knows them
 }
 
-// moveAddresses follows a member whose addresses were those in before. The engine knows the addresses
+// moveAddresses replaces the earlier addresses of a member. The engine knows the addresses
 // of this node's pods.
 func (c *Compiler) moveAddresses(m *member, before []netip.Addr) {
 	if m.isLocal() || slices.Equal(before, m.addresses) {

@@ -224,7 +224,7 @@ func (c *Compiler) allowFaults() []Fault {
 	return faults
 }
 
-// CloseLostLists closes the pods whose list is missing, as it is after an older release has stored them.
+// CloseLostLists closes a pod if its list is missing. Older releases store pods without their lists.
 func (s SavedPods) CloseLostLists(listed []endpoint.Endpoint) {
 	isList := func(r policy.Rules) bool { return r.Tier == policy.TierGroups }
 	for _, ep := range listed {

@@ -24,7 +24,7 @@ const (
 var similarKey = regexp.MustCompile(`(?i)\bmknet\.internal\b|^mk-?net.*al+ow|^m[-knet]{3,5}\.internal/allow|` +
 	`^[^/]*(mk[-_.]?net|\b[-mknet]{4,6}\.int).*(al+ow|egress|audit|deny|whitelist)`)
 
-// slips finds the pods that somebody probably wanted to confine. They only get an Event: such pods
+// slips finds the pods that are probably open by mistake. They only get an Event: such pods
 // have run open under earlier releases, and a guess must not cut them off in an upgrade.
 type slips struct {
 	pods       map[types.UID]podSlip // all pods of this node that have not ended
@@ -121,7 +121,7 @@ func (s slips) faults() (faults []Fault) {
 	return faults
 }
 
-// FaultsWithoutResolver returns the further faults of a node whose resolver is gone.
+// FaultsWithoutResolver returns the faults that a missing resolver causes.
 func (c *Compiler) FaultsWithoutResolver() (faults []Fault) {
 	const message = "no name resolves, because mknet's resolver does not run on the pod's node. " +
 		"Ask an administrator for the DaemonSet mknet-names (names.enabled in the Helm chart)"

@@ -64,7 +64,7 @@ func (w *Writer) ReportQueryLimit(
 	}
 }
 
-// nextLimited returns the pod with new drops whose Event is the oldest, or nil.
+// nextLimited returns the pod with new drops and the oldest Event, or nil.
 func (w *Writer) nextLimited(pods limitedPods) (next *limitedPod) {
 	for _, p := range pods {
 		leave := repetition

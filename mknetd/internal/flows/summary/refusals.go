@@ -77,7 +77,7 @@ func (r *Refusals) addQuery(f api.Flow) {
 	}
 }
 
-// release judges the held queries whose lookups have ended.
+// release judges the held queries after their lookups have ended.
 func (r *Refusals) release(now time.Time) (refused []api.Flow) {
 	var waiting []heldQuery
 	for _, q := range r.held {

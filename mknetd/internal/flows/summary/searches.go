@@ -137,7 +137,7 @@ func (s *searches) shorter(n *queriedName) iter.Seq[*queriedName] {
 	}
 }
 
-// wanted returns the name for whose lookup the pod has asked for n at that time.
+// wanted returns the name that the program was looking up when it sent the query for n.
 func (s *searches) wanted(n *queriedName, at time.Time) *queriedName {
 	if n.isSearched() {
 		return n

@@ -22,7 +22,7 @@ const (
 // sessions remembers the device between two readings.
 type sessions struct {
 	listenPort int
-	roamed     map[wgtypes.Key]reception // peers whose endpoint is not their node's address and port
+	roamed     map[wgtypes.Key]reception // peers that are not at their node's address and port
 }
 
 // reception is a peer's count of received bytes, and when the count was first read.

@@ -185,7 +185,7 @@ func (l *List) addExternalName(c *Cluster, e entry, name serviceName, s *Service
 // isBare returns true for an entry with neither port nor protocol.
 func (e entry) isBare() bool { return e.defaultPort && e.services[0].protocol == policy.TLS }
 
-// servicesByName is for a Service without a ClusterIP, whose ports are only hints. A bare entry
+// servicesByName is for a Service without a ClusterIP. Its ports are only hints. A bare entry
 // has always opened its port 443, and must not become wider if that is the right one.
 func (e entry) servicesByName(s *Service) []service {
 	all := slices.Clone(e.services)
