@@ -41,11 +41,11 @@ linters:
           pkg: ^github\.com/vishvananda/netns$
           msg: only mknetd/internal/kernel/netns and tests/lab/netlab switch namespaces
         - pattern: ^(unix|syscall)\.(AF_NETLINK|ParseNetlink.*)$
-          msg: only mknetd/internal/kernel/nlio opens netlink sockets and reads attributes
+          msg: only mknetd/internal/system/nlio opens netlink sockets and reads attributes
         - pattern: ^nl\.(Subscribe.*|GetNetlinkSocketAt|Parse.*Attr.*|NetlinkRequest\.Execute.*)$
-          msg: only mknetd/internal/kernel/nlio opens netlink sockets and reads attributes
+          msg: only mknetd/internal/system/nlio opens netlink sockets and reads attributes
         - pattern: ^netlink\.(Dial|NewAttributeDecoder|UnmarshalAttributes|.*Subscribe.*)$
-          msg: only mknetd/internal/kernel/nlio opens netlink sockets and reads attributes
+          msg: only mknetd/internal/system/nlio opens netlink sockets and reads attributes
         - pattern: ^endpoint\.(Veth|Multikernel|Tap|Netdev)$
           msg: do not compare modes, ask for a property in spec/endpoint/mode.go
         - pattern: ^fmt\.Print(f|ln)?$
@@ -87,33 +87,105 @@ linters:
             - {pkg: mknet/shim/session, desc: mknetd carries no packets}
             - {pkg: mknet/shim/mkshim, desc: mknetd carries no packets}
         mknetd-transport: # child run only checks the address of an agent
-          files: ["**/mknetd/**", "!**/mknetd/internal/child/*.go", "!$test"]
+          files: ["**/mknetd/**", "!**/mknetd/internal/run/child/*.go", "!$test"]
           deny: [{pkg: mknet/shim/transport, desc: mknetd carries no packets}]
         # Inside mknetd: callers -> engine and its peers -> subjects -> kernel. A new package gets its folder's rule.
+        leaves:
+          files:
+            - "**/mknetd/internal/system/**"
+            - "**/mknetd/internal/batch/**"
+            - "**/mknetd/internal/nat64/**"
+            - "**/mknetd/internal/quote/**"
+            - "!$test"
+          deny: [{pkg: mknet/mknetd, desc: these packages import nothing of mknetd}]
         kernel:
-          files: ["**/mknetd/internal/kernel/**", "!$test"]
+          files:
+            - "**/mknetd/internal/kernel/**"
+            - "!$test"
           list-mode: lax
-          allow: [mknet/mknetd/internal/kernel]
-          deny: [{pkg: mknet/mknetd, desc: kernel packages get values and import only each other}]
+          allow:
+            - mknet/mknetd/internal/system
+            - mknet/mknetd/internal/batch
+            - mknet/mknetd/internal/nat64
+            - mknet/mknetd/internal/quote
+            - mknet/mknetd/internal/kernel
+          deny: [{pkg: mknet/mknetd, desc: kernel packages get values and know no layer above them}]
         stores:
-          files: ["**/mknetd/internal/records/**", "**/mknetd/internal/ipam/**", "**/mknetd/internal/metrics/**", "!$test"]
+          files:
+            - "**/mknetd/internal/records/**"
+            - "**/mknetd/internal/ipam/**"
+            - "**/mknetd/internal/metrics/**"
+            - "!$test"
           list-mode: lax
-          allow: [mknet/mknetd/internal/kernel]
+          allow:
+            - mknet/mknetd/internal/system
+            - mknet/mknetd/internal/batch
+            - mknet/mknetd/internal/nat64
+            - mknet/mknetd/internal/quote
+            - mknet/mknetd/internal/kernel
           deny: [{pkg: mknet/mknetd, desc: these packages serve all others}]
         config:
-          files: ["**/mknetd/internal/config/**", "!$test"]
+          files:
+            - "**/mknetd/internal/config/**"
+            - "!$test"
           list-mode: lax
-          allow: [mknet/mknetd/internal/kernel, mknet/mknetd/internal/records, mknet/mknetd/internal/metrics]
+          allow:
+            - mknet/mknetd/internal/system
+            - mknet/mknetd/internal/batch
+            - mknet/mknetd/internal/nat64
+            - mknet/mknetd/internal/quote
+            - mknet/mknetd/internal/kernel
+            - mknet/mknetd/internal/records
+            - mknet/mknetd/internal/metrics
           deny: [{pkg: mknet/mknetd, desc: all layers above the stores read the configuration}]
         subjects:
-          files: ["**/mknetd/internal/policy/**", "**/mknetd/internal/names/**", "**/mknetd/internal/flows/**", "!$test"]
+          files:
+            - "**/mknetd/internal/policy/**"
+            - "**/mknetd/internal/names/**"
+            - "**/mknetd/internal/flows/**"
+            - "**/mknetd/internal/dhcp/**"
+            - "**/mknetd/internal/loopback/**"
+            - "!$test"
           list-mode: lax
-          allow: [mknet/mknetd/internal/kernel, mknet/mknetd/internal/policy, mknet/mknetd/internal/names, mknet/mknetd/internal/flows, mknet/mknetd/internal/records, mknet/mknetd/internal/metrics, mknet/mknetd/internal/config]
+          allow:
+            - mknet/mknetd/internal/system
+            - mknet/mknetd/internal/batch
+            - mknet/mknetd/internal/nat64
+            - mknet/mknetd/internal/quote
+            - mknet/mknetd/internal/kernel
+            - mknet/mknetd/internal/records
+            - mknet/mknetd/internal/metrics
+            - mknet/mknetd/internal/config
+            - mknet/mknetd/internal/policy
+            - mknet/mknetd/internal/names
+            - mknet/mknetd/internal/flows
+            - mknet/mknetd/internal/dhcp
+            - mknet/mknetd/internal/loopback
           deny: [{pkg: mknet/mknetd, desc: a subject knows neither the engine nor a caller}]
         engine:
-          files: ["**/mknetd/internal/engine/**", "**/mknetd/internal/host/**", "**/mknetd/internal/trace/**", "**/mknetd/internal/restart/**", "!$test"]
+          files:
+            - "**/mknetd/internal/engine/**"
+            - "**/mknetd/internal/host/**"
+            - "**/mknetd/internal/trace/**"
+            - "**/mknetd/internal/restart/**"
+            - "!$test"
           list-mode: lax
-          allow: [mknet/mknetd/internal/kernel, mknet/mknetd/internal/policy, mknet/mknetd/internal/names, mknet/mknetd/internal/flows, mknet/mknetd/internal/records, mknet/mknetd/internal/ipam, mknet/mknetd/internal/metrics, mknet/mknetd/internal/config, mknet/mknetd/internal/host]
+          allow:
+            - mknet/mknetd/internal/system
+            - mknet/mknetd/internal/batch
+            - mknet/mknetd/internal/nat64
+            - mknet/mknetd/internal/quote
+            - mknet/mknetd/internal/kernel
+            - mknet/mknetd/internal/records
+            - mknet/mknetd/internal/metrics
+            - mknet/mknetd/internal/config
+            - mknet/mknetd/internal/policy
+            - mknet/mknetd/internal/names
+            - mknet/mknetd/internal/flows
+            - mknet/mknetd/internal/dhcp
+            - mknet/mknetd/internal/loopback
+            - mknet/mknetd/internal/ipam
+            - mknet/mknetd/internal/host
           deny: [{pkg: mknet/mknetd, desc: the engine and its peers know no caller and no old release}]
         compiler:
           files: ["**/mknetd/internal/cluster/compiler/**", "!$test"]

@@ -15,7 +15,6 @@ import (
 	"mknet/mknetd/internal/containers"
 	"mknet/mknetd/internal/doctor"
 	"mknet/mknetd/internal/engine"
-	"mknet/mknetd/internal/kernel/capability"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/netns"
@@ -24,6 +23,7 @@ import (
 	"mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/records"
 	"mknet/mknetd/internal/restart"
+	"mknet/mknetd/internal/system/capability"
 	"mknet/mknetd/internal/trace"
 	"mknet/spec/delqueue"
 )

@@ -28,13 +28,13 @@ import (
 
 	"mknet/mknetd/internal/cli"
 	"mknet/mknetd/internal/containers"
-	"mknet/mknetd/internal/kernel/caller"
+	"mknet/mknetd/internal/dhcp"
 	"mknet/mknetd/internal/kernel/datapath"
-	"mknet/mknetd/internal/kernel/dhcp"
-	"mknet/mknetd/internal/kernel/enclosure"
 	"mknet/mknetd/internal/names/dockerdns"
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/mknetd/internal/restart"
+	"mknet/mknetd/internal/run/caller"
+	"mknet/mknetd/internal/run/enclosure"
 	"mknet/spec/version"
 )
 

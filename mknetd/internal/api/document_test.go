@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/api"
-	"mknet/mknetd/internal/kernel/loopback"
+	"mknet/mknetd/internal/loopback"
 	"mknet/mknetd/internal/policy/jobports"
 	specapi "mknet/spec/api"
 	"mknet/spec/endpoint"

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mknet/mknetd/internal/kernel/capability"
 	"mknet/mknetd/internal/kernel/datapath"
+	"mknet/mknetd/internal/system/capability"
 )
 
 const dumpHelp = `Dump shows the entries of a pinned map of the eBPF programs, one a line. It

@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
-	"mknet/mknetd/internal/child"
-	"mknet/mknetd/internal/child/initrd"
+	"mknet/mknetd/internal/run/child"
+	"mknet/mknetd/internal/run/child/initrd"
 )
 
 const childInitrdHelp = `Initrd writes an initramfs for a child kernel to standard output. It has mk-agent as

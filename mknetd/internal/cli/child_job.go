@@ -11,11 +11,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mknet/mknetd/internal/child"
-	"mknet/mknetd/internal/kernel/caller"
-	"mknet/mknetd/internal/kernel/loopback"
+	"mknet/mknetd/internal/loopback"
 	"mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/policy/jobports"
+	"mknet/mknetd/internal/run/caller"
+	"mknet/mknetd/internal/run/child"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"net/netip"
 
-	"mknet/mknetd/internal/child"
 	"mknet/mknetd/internal/policy/jobports"
+	"mknet/mknetd/internal/run/child"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
 )

@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mknet/mknetd/internal/child"
-	"mknet/mknetd/internal/kernel/capability"
-	"mknet/mknetd/internal/kernel/enclosure"
+	"mknet/mknetd/internal/run/child"
+	"mknet/mknetd/internal/run/enclosure"
+	"mknet/mknetd/internal/system/capability"
 	"mknet/spec/endpoint"
 )
 

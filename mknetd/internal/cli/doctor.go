@@ -12,7 +12,7 @@ import (
 
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/doctor"
-	"mknet/mknetd/internal/kernel/quote"
+	"mknet/mknetd/internal/quote"
 )
 
 const doctorHelp = `Doctor finds what is wrong with this node and says what to do next. Each line is one

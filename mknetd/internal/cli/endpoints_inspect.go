@@ -13,7 +13,7 @@ import (
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/netns"
-	"mknet/mknetd/internal/kernel/quote"
+	"mknet/mknetd/internal/quote"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
 )

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"mknet/mknetd/internal/doctor"
-	"mknet/mknetd/internal/kernel/quote"
+	"mknet/mknetd/internal/quote"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 )

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"mknet/mknetd/internal/config"
-	"mknet/mknetd/internal/kernel/capability"
 	"mknet/mknetd/internal/names/resolver"
+	"mknet/mknetd/internal/system/capability"
 )
 
 const namesHelp = `Names answers the DNS queries of endpoints whose policy has domain names, and opens

@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mknet/mknetd/internal/kernel/quote"
 	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/mknetd/internal/quote"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 )

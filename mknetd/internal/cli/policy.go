@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"mknet/mknetd/internal/config"
-	"mknet/mknetd/internal/kernel/quote"
 	"mknet/mknetd/internal/policy/policydir"
+	"mknet/mknetd/internal/quote"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"

@@ -11,10 +11,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mknet/mknetd/internal/kernel/caller"
-	"mknet/mknetd/internal/kernel/capability"
-	"mknet/mknetd/internal/kernel/enclosure"
-	"mknet/mknetd/internal/kernel/loopback"
+	"mknet/mknetd/internal/loopback"
+	"mknet/mknetd/internal/run/caller"
+	"mknet/mknetd/internal/run/enclosure"
+	"mknet/mknetd/internal/system/capability"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"

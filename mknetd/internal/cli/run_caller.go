@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"mknet/mknetd/internal/kernel/caller"
-	"mknet/mknetd/internal/kernel/enclosure"
+	"mknet/mknetd/internal/run/caller"
+	"mknet/mknetd/internal/run/enclosure"
 )
 
 // callerFlag tells root's process of `mknetd run` where the user's process waits.

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/flows/report"
-	"mknet/mknetd/internal/kernel/enclosure"
-	"mknet/mknetd/internal/kernel/livefile"
+	"mknet/mknetd/internal/run/enclosure"
+	"mknet/mknetd/internal/run/livefile"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 )

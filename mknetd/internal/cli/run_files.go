@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/caller"
+	"mknet/mknetd/internal/run/caller"
 )
 
 // givenSockets returns the absolute paths of --allow-socket.

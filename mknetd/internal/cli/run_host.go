@@ -7,9 +7,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"mknet/mknetd/internal/flows/report"
-	"mknet/mknetd/internal/kernel/caller"
-	"mknet/mknetd/internal/kernel/loopback"
+	"mknet/mknetd/internal/loopback"
 	"mknet/mknetd/internal/policy/jobports"
+	"mknet/mknetd/internal/run/caller"
 	specapi "mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"

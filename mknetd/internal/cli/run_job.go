@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	"mknet/mknetd/internal/flows/report"
-	"mknet/mknetd/internal/kernel/enclosure"
-	"mknet/mknetd/internal/kernel/loopback"
+	"mknet/mknetd/internal/loopback"
 	"mknet/mknetd/internal/policy/jobports"
+	"mknet/mknetd/internal/run/enclosure"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"

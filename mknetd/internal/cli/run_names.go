@@ -6,7 +6,7 @@ import (
 	"regexp"
 	"strings"
 
-	"mknet/mknetd/internal/kernel/hostdns"
+	"mknet/mknetd/internal/system/hostdns"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
 )

@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"mknet/mknetd/internal/kernel/caller"
-	"mknet/mknetd/internal/kernel/enclosure"
+	"mknet/mknetd/internal/run/caller"
+	"mknet/mknetd/internal/run/enclosure"
 )
 
 // strictFlags confine the files and sockets of the command of `mknetd run`.

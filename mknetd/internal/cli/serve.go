@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mknet/mknetd/internal/kernel/capability"
 	"mknet/mknetd/internal/legacy/compat"
+	"mknet/mknetd/internal/system/capability"
 	"mknet/spec/usage"
 )
 

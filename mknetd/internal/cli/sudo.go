@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/caller"
+	"mknet/mknetd/internal/run/caller"
 )
 
 // ForCaller is the first argument of a command that repeatBySudo has started. main must give the

@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mknet/mknetd/internal/kernel/quote"
+	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/trace"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/quote"
+	"mknet/mknetd/internal/quote"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/policy"

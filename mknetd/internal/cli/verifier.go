@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mknet/mknetd/internal/kernel/capability"
 	"mknet/mknetd/internal/kernel/datapath"
+	"mknet/mknetd/internal/system/capability"
 )
 
 func (p *Program) verifierCommand() *cobra.Command {

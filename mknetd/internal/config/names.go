@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"time"
 
-	"mknet/mknetd/internal/kernel/hostdns"
+	"mknet/mknetd/internal/system/hostdns"
 )
 
 const (

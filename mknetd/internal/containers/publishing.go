@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/host"
-	"mknet/mknetd/internal/kernel/loopback"
+	"mknet/mknetd/internal/loopback"
 	"mknet/mknetd/internal/policy/enforcer"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/loopback"
+	"mknet/mknetd/internal/loopback"
 )
 
 func TestOnlyAPortThatWasJustClosedIsAwaited(t *testing.T) {

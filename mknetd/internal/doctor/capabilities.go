@@ -4,7 +4,7 @@ import (
 	"errors"
 	"slices"
 
-	"mknet/mknetd/internal/kernel/capability"
+	"mknet/mknetd/internal/system/capability"
 )
 
 // missingCapabilities returns nil if this process could be the daemon.

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"mknet/internal/offline"
-	"mknet/mknetd/internal/kernel/process"
-	"mknet/mknetd/internal/kernel/quote"
+	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/system/process"
 	"mknet/spec/endpoint"
 )
 

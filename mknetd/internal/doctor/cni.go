@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/config"
-	"mknet/mknetd/internal/kernel/quote"
 	"mknet/mknetd/internal/kernel/tc"
+	"mknet/mknetd/internal/quote"
 	"mknet/spec/api"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/quote"
+	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/restart"
 	"mknet/spec/api"
 	"mknet/spec/delqueue"

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/datapath"
-	"mknet/mknetd/internal/kernel/hostdns"
+	"mknet/mknetd/internal/system/hostdns"
 	"mknet/spec/endpoint"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"mknet/mknetd/internal/containers"
-	"mknet/mknetd/internal/kernel/quote"
+	"mknet/mknetd/internal/quote"
 )
 
 func checkLists(n *Node) (found []Finding) {

@@ -8,7 +8,7 @@ import (
 
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/quote"
+	"mknet/mknetd/internal/quote"
 	"mknet/spec/endpoint"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"mknet/mknetd/internal/kernel/nft"
-	"mknet/mknetd/internal/kernel/quote"
+	"mknet/mknetd/internal/quote"
 	"mknet/spec/endpoint"
 )
 

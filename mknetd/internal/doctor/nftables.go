@@ -13,7 +13,7 @@ import (
 	"mknet/mknetd/internal/kernel/datapath/table"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/nft"
-	"mknet/mknetd/internal/kernel/quote"
+	"mknet/mknetd/internal/quote"
 	"mknet/spec/endpoint"
 )
 

@@ -13,7 +13,7 @@ import (
 	"mknet/internal/offline"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/netns"
-	"mknet/mknetd/internal/kernel/process"
+	"mknet/mknetd/internal/system/process"
 	"mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"

@@ -10,7 +10,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/quote"
+	"mknet/mknetd/internal/quote"
 	"mknet/spec/endpoint"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"mknet/mknetd/internal/kernel/hostdns"
+	"mknet/mknetd/internal/system/hostdns"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )

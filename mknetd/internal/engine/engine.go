@@ -11,10 +11,10 @@ import (
 	"k8s.io/client-go/util/workqueue"
 
 	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/dhcp"
 	"mknet/mknetd/internal/host"
 	"mknet/mknetd/internal/ipam"
 	"mknet/mknetd/internal/kernel/datapath"
-	"mknet/mknetd/internal/kernel/dhcp"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/netns"

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/process"
+	"mknet/mknetd/internal/system/process"
 	"mknet/spec/crash"
 	"mknet/spec/endpoint"
 )

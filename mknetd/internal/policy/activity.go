@@ -8,7 +8,7 @@ import (
 
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/datapath/learned"
-	"mknet/mknetd/internal/kernel/quote"
+	"mknet/mknetd/internal/quote"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )

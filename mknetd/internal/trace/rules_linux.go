@@ -18,8 +18,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/nft"
-	"mknet/mknetd/internal/kernel/nlio"
-	"mknet/mknetd/internal/kernel/quote"
+	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/system/nlio"
 	"mknet/spec/endpoint"
 )
 

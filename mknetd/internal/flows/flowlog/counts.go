@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	"mknet/mknetd/internal/kernel/datapath/flowring"
-	"mknet/mknetd/internal/kernel/quote"
+	"mknet/mknetd/internal/quote"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )

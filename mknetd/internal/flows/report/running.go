@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"mknet/mknetd/internal/flows/summary"
-	"mknet/mknetd/internal/kernel/quote"
+	"mknet/mknetd/internal/quote"
 	"mknet/spec/api"
 )
 

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/netns"
-	"mknet/mknetd/internal/kernel/nlio"
+	"mknet/mknetd/internal/system/nlio"
 )
 
 // Constants from linux/netfilter/nfnetlink_conntrack.h and

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/netns"
-	"mknet/mknetd/internal/kernel/nlio"
+	"mknet/mknetd/internal/system/nlio"
 )
 
 const settings = "/proc/sys/net/netfilter/nf_conntrack_"

@@ -20,7 +20,7 @@ import (
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/netns"
-	"mknet/mknetd/internal/kernel/nlio"
+	"mknet/mknetd/internal/system/nlio"
 )
 
 // walksPerSurvey is how many flushes must walk the table before Sightings reads it again, to

@@ -12,8 +12,8 @@ import (
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/nat64"
 	"mknet/mknetd/internal/kernel/netns"
+	"mknet/mknetd/internal/nat64"
 	"mknet/spec/endpoint"
 )
 

@@ -14,7 +14,7 @@ import (
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/netns"
-	"mknet/mknetd/internal/kernel/nlio"
+	"mknet/mknetd/internal/system/nlio"
 )
 
 // FollowNeighbours tells bpf/scans.h which machines the host has found, until ctx ends. Without

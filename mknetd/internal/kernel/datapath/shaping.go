@@ -12,7 +12,7 @@ import (
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/netns"
-	"mknet/mknetd/internal/kernel/nlio"
+	"mknet/mknetd/internal/system/nlio"
 )
 
 // Redirected packets skip the queueing disciplines of host links. Then bandwidth limits

@@ -14,7 +14,7 @@ import (
 	"mknet/mknetd/internal/kernel/datapath/table"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/nft"
-	"mknet/mknetd/internal/kernel/nlio"
+	"mknet/mknetd/internal/system/nlio"
 	"mknet/spec/endpoint"
 )
 

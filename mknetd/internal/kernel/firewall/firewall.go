@@ -18,8 +18,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"mknet/mknetd/internal/kernel/batch"
-	"mknet/mknetd/internal/kernel/nat64"
+	"mknet/mknetd/internal/batch"
+	"mknet/mknetd/internal/nat64"
 	"mknet/spec/endpoint"
 )
 

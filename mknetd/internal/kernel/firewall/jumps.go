@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"mknet/mknetd/internal/kernel/nft"
-	"mknet/mknetd/internal/kernel/nlio"
+	"mknet/mknetd/internal/system/nlio"
 	"mknet/spec/endpoint"
 )
 

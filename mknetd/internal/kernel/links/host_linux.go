@@ -12,9 +12,9 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/batch"
+	"mknet/mknetd/internal/batch"
 	"mknet/mknetd/internal/kernel/netns"
-	"mknet/mknetd/internal/kernel/quote"
+	"mknet/mknetd/internal/quote"
 	"mknet/spec/endpoint"
 )
 

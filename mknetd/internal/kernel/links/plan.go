@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"mknet/mknetd/internal/kernel/quote"
+	"mknet/mknetd/internal/quote"
 	"mknet/spec/endpoint"
 )
 

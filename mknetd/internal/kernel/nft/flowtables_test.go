@@ -7,7 +7,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/nlio"
+	"mknet/mknetd/internal/system/nlio"
 )
 
 // `make kernels` tests a real flowtable, but its kernels have no wildcards.

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/netns"
-	"mknet/mknetd/internal/kernel/nlio"
+	"mknet/mknetd/internal/system/nlio"
 )
 
 // Imprint is a table as the kernel shows it, by part: "flags", "set addresses", and "chain NAME"

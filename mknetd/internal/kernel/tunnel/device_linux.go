@@ -15,7 +15,7 @@ import (
 
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/netns"
-	"mknet/mknetd/internal/kernel/nlio"
+	"mknet/mknetd/internal/system/nlio"
 )
 
 // ensure makes or repairs the device. It replaces one that the kernel cannot change.

@@ -27,9 +27,9 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/confined"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/kernel/nft"
+	"mknet/mknetd/internal/system/confined"
 	"mknet/spec/fdpass"
 )
 

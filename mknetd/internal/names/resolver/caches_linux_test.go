@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"mknet/mknetd/internal/kernel/hostdns"
+	"mknet/mknetd/internal/system/hostdns"
 	"mknet/tests/lab/netlab"
 )
 

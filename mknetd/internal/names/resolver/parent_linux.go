@@ -21,8 +21,8 @@ import (
 
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/datapath/learned"
-	"mknet/mknetd/internal/kernel/hostdns"
-	"mknet/mknetd/internal/kernel/nat64"
+	"mknet/mknetd/internal/nat64"
+	"mknet/mknetd/internal/system/hostdns"
 )
 
 const (

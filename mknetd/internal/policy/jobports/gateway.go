@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"mknet/mknetd/internal/kernel/loopback"
+	"mknet/mknetd/internal/loopback"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/spec/policy"
 )

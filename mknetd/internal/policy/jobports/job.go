@@ -9,7 +9,7 @@ import (
 	"sync"
 	"syscall"
 
-	"mknet/mknetd/internal/kernel/loopback"
+	"mknet/mknetd/internal/loopback"
 	"mknet/spec/api"
 )
 

@@ -9,7 +9,7 @@ import (
 	"fmt"
 	"strings"
 
-	"mknet/mknetd/internal/kernel/loopback"
+	"mknet/mknetd/internal/loopback"
 	"mknet/spec/api"
 )
 

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"mknet/mknetd/internal/kernel/loopback"
+	"mknet/mknetd/internal/loopback"
 )
 
 const (

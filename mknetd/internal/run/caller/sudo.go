@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/enclosure"
+	"mknet/mknetd/internal/run/enclosure"
 )
 
 // forSudo are the variables with which sudo asks for a password. It gets no others, because

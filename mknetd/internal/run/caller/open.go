@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/enclosure"
+	"mknet/mknetd/internal/run/enclosure"
 )
 
 // newFileMode is that of a shell's redirection. The umask takes its bits away.

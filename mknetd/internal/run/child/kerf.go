@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"mknet/mknetd/internal/kernel/quote"
+	"mknet/mknetd/internal/quote"
 )
 
 // instancesDir has a directory for each instance of Multikernel Linux.

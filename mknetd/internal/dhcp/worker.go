@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/confined"
+	"mknet/mknetd/internal/system/confined"
 )
 
 // WorkerName is the argv[0] with which main must call Work.

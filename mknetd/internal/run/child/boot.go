@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"mknet/internal/offline"
-	"mknet/mknetd/internal/kernel/quote"
+	"mknet/mknetd/internal/quote"
 	"mknet/spec/api"
 )
 

@@ -11,7 +11,7 @@ import (
 	"os"
 	"syscall"
 
-	"mknet/mknetd/internal/kernel/enclosure"
+	"mknet/mknetd/internal/run/enclosure"
 )
 
 // Caller has what the command inherits.

@@ -8,7 +8,7 @@ import (
 	"io"
 	"time"
 
-	"mknet/mknetd/internal/kernel/quote"
+	"mknet/mknetd/internal/quote"
 	"mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"

@@ -12,7 +12,7 @@ import (
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/enclosure"
+	"mknet/mknetd/internal/run/enclosure"
 )
 
 // openFilesOfChildren asks a child, because Go has raised the limit of this process.

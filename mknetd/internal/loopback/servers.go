@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/nlio"
+	"mknet/mknetd/internal/system/nlio"
 )
 
 // maxAutomatic keeps a namespace from using up the host's ports.

@@ -16,7 +16,7 @@ import (
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/enclosure"
+	"mknet/mknetd/internal/run/enclosure"
 	"mknet/spec/fdpass"
 )
 
