@@ -112,7 +112,8 @@ race-node: build-tests $(if $(filter test-slow,$(RACE_TESTS)),build-slow-tests) 
 	@cd bin/race && for other in ../*; do [ $$other = ../race ] || [ -e $${other#../} ] || ln -sf $$other .; done
 	@MKNET_PROGRAMS=bin/race GLIBC_TUNABLES=glibc.pthread.rseq=0 $(call tests,$(RACE_TESTS),tests/node) | bin/tools/summary
 
-lint: setup ## check formatting, vet, staticcheck and imports
+lint: setup ## check formatting, style, vet, staticcheck and imports
+	go run ./scripts/style
 	scripts/golangci-lint.sh fmt --diff mk-cni mknetd mk-agent shim spec internal scripts tests
 	scripts/golangci-lint.sh run
 	for script in scripts/*.sh deploy/*.sh deploy/kubectl-mknet deploy/debian/p* tests/*/*/*.sh .ci/run; do bash -n $$script; done
