@@ -11,9 +11,9 @@ import (
 	"mknet/mknetd/internal/kernel/nft/nfttext"
 )
 
-// The manual's picture must have each base chain once, at its hook, and in the order of priorities.
+// The picture must have each base chain once, at its hook, and in the order of priorities.
 func TestPictureHasAllChains(t *testing.T) {
-	page, err := os.ReadFile("../../../../../docs/how-it-works.md")
+	page, err := os.ReadFile("../../../../../ARCHITECTURE.md")
 	if err != nil {
 		t.Fatal(err)
 	}
