@@ -59,9 +59,9 @@ func TestKerf(t *testing.T) {
 	kernel := "--kernel=" + netlab.WriteFile(t, "vmlinuz")
 
 	t.Run("the manual's commands", func(t *testing.T) {
-		page, err := os.ReadFile("../../../docs/multikernel.md")
+		page, err := os.ReadFile("../../../docs/child-kernels.md")
 		netlab.Must(t, err)
-		lines := regexp.MustCompile(`(?m)^mknetd child run (.*)$`).FindAllStringSubmatch(string(page), -1)
+		lines := regexp.MustCompile(`(?m)^mknetd child run (.* --kerf .*)$`).FindAllStringSubmatch(string(page), -1)
 		loads := []string{"load --initrd=child.cpio", "load --initrd=child.cpio --image=nginx:latest"}
 		if len(lines) != len(loads) {
 			t.Fatalf("the page has %d commands, want %d", len(lines), len(loads))

@@ -22,11 +22,10 @@ var runElsewhere = map[string]string{
 	"docs/containers.md sh":   "tests/real/callers/readme_test.go",
 	"docs/containers.md hcl":  "tests/real/callers/nomad_test.go",
 	"docs/encryption.md sh":   "tests/real/kubernetes/encrypt.sh",
-	"docs/ipv6-prefix.md sh":  "tests/node/hosts/uplinks_test.go",
+	"docs/install.md sh":      "tests/real/callers/readme_test.go", // and tests/node/hosts, for IPv6 and the VPN
 	"docs/kubernetes.md sh":   "tests/real/kubernetes/page.sh",
 	"docs/pod-services.md sh": "tests/real/kubernetes/services.sh",
 	"docs/pod-lists.md sh":    "tests/real/kubernetes/denials.sh",
-	"docs/way-out.md sh":      "tests/node/hosts/way_out_test.go",
 	"spec/go.md go":           "tests/node/docs/go_test.go",
 	"spec/runtime.md go":      "tests/node/docs/go_test.go",
 	"spec/go.md gomod":        "tests/node/docs/go_test.go",

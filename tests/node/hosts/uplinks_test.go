@@ -142,7 +142,7 @@ func TestPublishedPortAtLinkLocalAddress(t *testing.T) {
 
 func TestPrefixRecipes(t *testing.T) {
 	suite.Slow(t)
-	const page = "../../../docs/ipv6-prefix.md"
+	page := docs.Excerpt(t, "../../../docs/install.md", "### IPv6 without NAT")
 	n := node.Prepare(t, docs.Blocks(t, page, "", "yaml"))
 	t.Setenv("UPLINK", netlab.UplinkName)
 	netlab.Shell(t, `ip addr add fe80::10/64 dev up0 nodad; ip addr add 2001:db8:1::2/64 dev up0 nodad; ip -6 route add default via fe80::1 dev up0
@@ -159,7 +159,7 @@ func TestPrefixRecipes(t *testing.T) {
 	}
 	n.DoctorNames(t, "NDP proxy", "and 1 more")
 	defer netlab.Run(t, "sysctl", "net.ipv6.conf.all.proxy_ndp=0")
-	netlab.Shell(t, docs.Blocks(t, page, "## An on-link /64", "sh"))
+	netlab.Shell(t, docs.Blocks(t, page, "", "sh"))
 	online()
 
 	// The routed /64, with the route of a DHCPv6 client.

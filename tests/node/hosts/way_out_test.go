@@ -46,10 +46,11 @@ func wayOutSite(f netlab.Family) string { return f.Pick("203.0.113.7", netlab.Si
 
 func TestWayOutRecipes(t *testing.T) {
 	suite.Slow(t)
-	const (
-		page     = "../../../docs/way-out.md"
-		startVPN = "ip link set vpn0 up mtu 1280; ip address replace 100.100.1.2 dev vpn0; ip address replace fd00:100::2 dev vpn0 nodad\n"
-	)
+	const startVPN = `ip link set vpn0 up mtu 1280
+		ip address replace 100.100.1.2 dev vpn0
+		ip address replace fd00:100::2 dev vpn0 nodad
+	`
+	page := docs.Excerpt(t, "../../../docs/install.md", "## A fixed address or a VPN")
 	n := node.Prepare(t, docs.Blocks(t, page, "", "yaml"))
 	t.Setenv("UPLINK", netlab.UplinkName)
 	n.AddUplink6(t)
@@ -122,6 +123,6 @@ func TestWayOutRecipes(t *testing.T) {
 	leaksNothing("after a flush")
 	n.AwaitRepair(t)
 	leaksNothing("after the repair")
-	netlab.Shell(t, startVPN+strings.TrimSuffix(docs.Blocks(t, page, "### Connect", "sh"), docs.Blocks(t, page, "### Publish", "sh")))
+	netlab.Shell(t, startVPN+docs.Blocks(t, docs.Excerpt(t, page, "### Connect the VPN"), "", "sh"))
 	connected()
 }

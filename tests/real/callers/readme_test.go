@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -15,18 +16,34 @@ import (
 	"mknet/tests/node/docs"
 )
 
-const readme = "../../../README.md"
+const (
+	readme         = "../../../README.md"
+	installPage    = "../../../docs/install.md"
+	containersPage = "../../../docs/containers.md"
+)
 
-func TestReadme(t *testing.T) { followReadme(t, "") }
-
-// The page goes on where the README ends.
-func TestContainersPage(t *testing.T) {
-	followReadme(t, docs.Blocks(t, "../../../docs/containers.md", "", "sh")+"nerdctl rm -f web-2\n")
+// TestReadme follows the README from the installation to its end, and then the example for containerd.
+func TestReadme(t *testing.T) {
+	text, err := os.ReadFile(readme)
+	netlab.Must(t, err)
+	_, fromInstall, found := strings.Cut(string(text), "\n## Install\n")
+	if !found {
+		t.Fatal("the README has no section Install")
+	}
+	followPages(t,
+		netlab.WriteFile(t, fromInstall),
+		docs.Excerpt(t, containersPage, "## Example: two containers and a policy"),
+		docs.Excerpt(t, installPage, "## Monitor it"))
 }
 
-// followReadme runs the README from the installation to its end, then more commands, and removes
-// mknet. The packages, systemd and the image are prepared, because the private host has no internet.
-func followReadme(t *testing.T, more string) {
+// TestContainersPage also needs nerdctl.
+func TestContainersPage(t *testing.T) {
+	followPages(t, docs.Excerpt(t, installPage, "## Example: install from source"), containersPage)
+}
+
+// followPages runs the commands of the pages, checks their output, and removes mknet. The first page must
+// install it. The packages, systemd and the image are prepared, because the private host has no internet.
+func followPages(t *testing.T, pages ...string) {
 	internet := netlab.Uplink(t, 1500)
 	bin := filepath.Dir(netlab.Program(t, "mknetd"))
 	s := session{dir: t.TempDir()}
@@ -47,7 +64,10 @@ func followReadme(t *testing.T, more string) {
 	netlab.Run(t, "ctr", "images", "import", image)
 
 	docs.ServeExamples(t, internet)
-	commands := docs.Blocks(t, readme, "## Install", "sh") + more
+	var commands string
+	for _, page := range pages {
+		commands += docs.Blocks(t, page, "", "sh")
+	}
 	out, err := exec.Command("bash", "-euxo", "pipefail", "-c", `
 apt-get() { :; }
 nerdctl() { command nerdctl --data-root "$PWD/nerdctl" "$@"; }
@@ -73,5 +93,9 @@ left=$(find /usr/local/{,s}bin /usr/local/lib /usr/local/share /usr/lib/cni /opt
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	docs.WantOutput(t, readme, string(out))
+	// The pages show the pool's first address, but each earlier example has used one.
+	printed := regexp.MustCompile(`10\.66\.0\.\d\b`).ReplaceAllString(string(out), "10.66.0.2")
+	for _, page := range pages {
+		docs.WantOutput(t, page, printed)
+	}
 }
