@@ -11,6 +11,7 @@ import (
 type block struct {
 	line     int
 	section  string // the last "## " heading before it
+	heading  string // the last "## " or "### " heading before it
 	language string
 	text     string
 	notRun   bool // the line above it says why no test can run it
@@ -20,7 +21,7 @@ var notRun = regexp.MustCompile(`^<!-- not run: \S.* -->$`)
 
 // parseBlocks also finds the indented blocks of a list.
 func parseBlocks(page string) (blocks []block) {
-	var section, above, indent string
+	var section, heading, above, indent string
 	inside := false
 	for i, line := range strings.Split(page, "\n") {
 		trimmed := strings.TrimSpace(line)
@@ -31,11 +32,20 @@ func parseBlocks(page string) (blocks []block) {
 		case fence:
 			inside = true
 			indent, _, _ = strings.Cut(line, "`")
-			blocks = append(blocks, block{line: i + 1, section: section, language: language, notRun: notRun.MatchString(above)})
+			blocks = append(blocks, block{
+				line:     i + 1,
+				section:  section,
+				heading:  heading,
+				language: language,
+				notRun:   notRun.MatchString(above),
+			})
 		case inside:
 			blocks[len(blocks)-1].text += strings.TrimPrefix(line, indent) + "\n"
 		case strings.HasPrefix(line, "## "):
 			section = strings.TrimPrefix(line, "## ")
+			heading = section
+		case strings.HasPrefix(line, "### "):
+			heading = strings.TrimPrefix(line, "### ")
 		}
 		above = trimmed
 	}

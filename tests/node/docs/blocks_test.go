@@ -18,33 +18,31 @@ import (
 // runElsewhere has the file that runs a page's blocks of one language. TestPages runs all
 // other sh blocks.
 var runElsewhere = map[string]string{
-	"README.md sh":            "tests/real/callers/readme_test.go", // and scripts/fresh.sh, for the first block
-	"docs/containers.md sh":   "tests/real/callers/readme_test.go",
-	"docs/containers.md hcl":  "tests/real/callers/nomad_test.go",
-	"docs/encryption.md sh":   "tests/real/kubernetes/encrypt.sh",
-	"docs/install.md sh":      "tests/real/callers/readme_test.go", // and tests/node/hosts, for IPv6 and the VPN
-	"docs/kubernetes.md sh":   "tests/real/kubernetes/page.sh",
-	"docs/pod-services.md sh": "tests/real/kubernetes/services.sh",
-	"docs/pod-lists.md sh":    "tests/real/kubernetes/denials.sh",
-	"spec/go.md go":           "tests/node/docs/go_test.go",
-	"spec/runtime.md go":      "tests/node/docs/go_test.go",
-	"spec/go.md gomod":        "tests/node/docs/go_test.go",
+	"README.md sh":           "tests/real/callers/readme_test.go", // and scripts/fresh.sh, for the first block
+	"docs/containers.md sh":  "tests/real/callers/readme_test.go",
+	"docs/containers.md hcl": "tests/real/callers/nomad_test.go",
+	"docs/install.md sh":     "tests/real/callers/readme_test.go", // and tests/node/hosts, for IPv6 and the VPN
+	"docs/kubernetes.md sh":  withCluster,
+	"spec/go.md go":          "tests/node/docs/go_test.go",
+	"spec/runtime.md go":     "tests/node/docs/go_test.go",
+	"spec/go.md gomod":       "tests/node/docs/go_test.go",
 
 	"docs/troubleshooting.md sh": "tests/node/docs/troubleshooting_test.go",
 
-	"docs/docker.md sh":         withEngines,
-	"docs/compose.md sh":        withEngines,
-	"docs/docker-lists.md sh":   withEngines,
-	"docs/docker-recipes.md sh": withEngines,
+	"docs/docker.md sh": withEngines,
 }
 
-const withEngines = "tests/real/callers/engines/*_test.go"
+// These runners choose blocks by their heading.
+const (
+	withEngines = "tests/real/callers/engines/*_test.go"
+	withCluster = "tests/real/kubernetes/*.sh"
+)
 
-// readsPage reports whether a file that matches the pattern names the page.
-func readsPage(t *testing.T, pattern, page string) bool {
+// mentions reports whether a file that matches the pattern has the text.
+func mentions(t *testing.T, pattern, text string) bool {
 	files, err := filepath.Glob(filepath.Join(repository, pattern))
 	netlab.Must(t, err)
-	return slices.ContainsFunc(files, func(file string) bool { return strings.Contains(read(t, file), page) })
+	return slices.ContainsFunc(files, func(file string) bool { return strings.Contains(read(t, file), text) })
 }
 
 // aboutTests are pages whose commands start the test suites, so a test cannot run them.
@@ -69,10 +67,10 @@ func TestEachBlockHasATest(t *testing.T) {
 		runner := runElsewhere[page+" "+b.language]
 		switch {
 		case b.notRun:
-		case runner != "" && !readsPage(t, runner, page):
+		case runner != "" && !mentions(t, runner, page):
 			return fmt.Errorf("%s does not read this page", runner)
-		case runner != "" && page == "docs/kubernetes.md" && !clusterRuns(t, b.section):
-			return fmt.Errorf("no script calls %s with %q", runner, b.section)
+		case (runner == withEngines || runner == withCluster) && !mentions(t, runner, `"`+b.heading+`"`):
+			return fmt.Errorf("%s does not run the heading %q", runner, b.heading)
 		case runner != "" && page == "README.md" && b.section == "" && !strings.HasPrefix(b.text, "make demo"):
 			return errors.New("above the first section, only the block with `make demo` is run")
 		case b.language == "text" && command.MatchString(b.text):
@@ -82,11 +80,6 @@ func TestEachBlockHasATest(t *testing.T) {
 		}
 		return nil
 	})
-}
-
-func clusterRuns(t *testing.T, section string) bool {
-	call := regexp.MustCompile(fmt.Sprintf(`page\.sh" ("%[1]s"|%[1]s)\s`, regexp.QuoteMeta(section)))
-	return slices.ContainsFunc(sources(t, ".sh"), func(script string) bool { return call.MatchString(read(t, script)) })
 }
 
 // This also covers the blocks that no test runs.

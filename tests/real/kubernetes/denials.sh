@@ -1,11 +1,11 @@
 #!/bin/bash
-# denials.sh: tests in the cluster that is up that a tenant sees its pods' denials. It runs docs/pod-lists.md.
+# denials.sh: tests in the cluster that is up that a tenant sees its pods' denials.
 set -eu
 . "$(dirname "$0")/checks.sh"
 namespace denials
 namespace loud
 k -n denials create rolebinding edit --clusterrole edit --user tenant > /dev/null
-page() { PAGE=docs/pod-lists.md "$here/page.sh" "$1" 's|^kubectl|& -n denials --as tenant|; s|IMAGE|mknet.test/tools:1|'; }
+page() { "$here/page.sh" "$1" 's|^kubectl|& -n denials --as tenant|; s|IMAGE|mknet.test/tools:1|'; }
 denied() { page "See what was denied"; }
 page "Give a pod a list" > /dev/null
 page "Change the list" > /dev/null

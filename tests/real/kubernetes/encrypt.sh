@@ -21,7 +21,7 @@ cable() { # prints how many packets have a pod's reply in clear
 }
 keys() { k get nodes -o json | jq '[.items[].metadata.annotations."mknet.internal/wireguard-key" | values] | length'; }
 healthy() { doctor && echo healthy; }
-page() { PAGE=docs/encryption.md timeout --foreground 20m "$here/page.sh" "Turn it on and off" "$1" &>> "$state/log/helm"; }
+page() { timeout --foreground 20m "$here/page.sh" "Turn it on and off" "$1" &>> "$state/log/helm"; }
 roll() { page "/=prefer/!d; s/=prefer/=$1/"; } # MODE
 there_and_back() {
 	page '/=prefer/s/--reuse-values/--install --take-ownership --force-conflicts --set ipv6=true/'"; s|10.244.0.0/16|$pods|"

@@ -1,6 +1,6 @@
 #!/bin/bash
-# page.sh SECTION [EDIT]: runs the commands of a section of docs/kubernetes.md. EDIT is a script for sed
-# that fills in names, as a user does. PAGE names another page.
+# page.sh HEADING [EDIT]: runs the commands between a heading of docs/kubernetes.md and the next one.
+# EDIT is a script for sed that fills in names, as a user does.
 set -eu
 . "$(dirname "$0")/env.sh"
 cd "$repo"
@@ -8,4 +8,8 @@ cd "$repo"
 kubectl() { on admin env -C "$repo" kubectl "$@"; }
 helm() { on admin env -C "$repo" HOME=/run helm "$@"; }
 ssh() { on "${1#root@}" "${@:2}"; }
-eval "$(awk -v title="## $1" '/^## / { here = $0 == title } /^```/ { block = /sh$/; next } here && block' "${PAGE:-docs/kubernetes.md}" | sed "${2:-}")"
+commands=$(awk -v title="$1" '
+	/^###? / { here = $0 == $1 " " title }
+	/^```/ { block = /sh$/; next }
+	here && block' docs/kubernetes.md | sed "${2:-}")
+eval "${commands:?docs/kubernetes.md has none below the heading $1}"

@@ -1,5 +1,5 @@
 #!/bin/bash
-# services.sh: tests lists that name Services, in the cluster that is up. It runs docs/pod-services.md.
+# services.sh: tests lists that name Services, in the cluster that is up.
 set -eu
 . "$(dirname "$0")/checks.sh"
 namespace store
@@ -30,7 +30,7 @@ service store/alias none 1 '.spec = {type: "ExternalName", externalName: "cache.
 near=$(ip_of store/near)
 for name in store/far depot/cache store/box; do ip_of $name > /dev/null; done
 
-PAGE=docs/pod-services.md "$here/page.sh" "List a Service" 's|^kubectl|& -n store --as tenant|' > /dev/null
+"$here/page.sh" "List a Service" 's|^kubectl|& -n store --as tenant|' > /dev/null
 for name in db db.store db.store.svc db.store.svc.cluster.local; do
 	soon "$name reaches the Service" "^from " dial $name 5432
 done

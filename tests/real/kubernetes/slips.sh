@@ -1,11 +1,11 @@
 #!/bin/bash
-# slips.sh: tests in the cluster that is up that no slip leaves a pod open in silence. It runs docs/pod-lists.md.
+# slips.sh: tests in the cluster that is up that no slip leaves a pod open in silence.
 set -eu
 . "$(dirname "$0")/checks.sh"
 namespace slips
 k -n slips create rolebinding edit --clusterrole edit --user tenant > /dev/null
 tenant() { k -n slips --as tenant "$@"; }
-page() { PAGE=docs/pod-lists.md "$here/page.sh" "$1" 's|^kubectl|& -n slips|; s|NAMESPACE|slips|'; }
+page() { "$here/page.sh" "$1" 's|^kubectl|& -n slips|; s|NAMESPACE|slips|'; }
 told() { tenant get events --field-selector "reason=$1,involvedObject.name=$2" -o 'jsonpath={.items[*].message}' && echo; } # REASON POD
 resolvers() { k -n kube-system "$@" daemonset/mknet-names > /dev/null; }
 

@@ -68,6 +68,13 @@ var composeCases = []composeCase{
 	},
 	{name: "link name", attachment: "interface_name: eth0", script: appIsOpen + "; app ip link show eth0"},
 	{
+		name:       "link of a confined compose run",
+		options:    composeList + ", com.docker.network.driver.mtu: 1400",
+		attachment: "interface_name: eth0",
+		script:     "docker compose -f /opt/compose.yaml run --rm -T app ip link show eth0",
+		want:       []string{"mtu 1400"},
+	},
+	{
 		name: "link name of a bridge", attachment: "interface_name: eth0", second: "driver: bridge",
 		refused: "Docker needs it", noControl: true, // two bridges fail in one order of the joins
 	},

@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"mknet/tests/lab/netlab"
-	"mknet/tests/node/docs"
 )
 
 // The server ownDNS gives each name the address ownAnswer.
@@ -56,11 +55,10 @@ func (c composeCase) run(t *testing.T, h *host, driver string) {
 	}
 }
 
-// TestComposeSettings proves the table of the page, with a bridge as its control.
+// TestComposeSettings proves the page's "Other network settings", with a bridge as its control.
 func TestComposeSettings(t *testing.T) {
 	h := newHost(t, "docker")
 	netlab.ServeDNS(t, h.Internet, ownDNS+":53", netlab.DNSZone(60, func(string) []string { return []string{ownAnswer} }))
-	h.sh(t, "docker tag box busybox; cd /opt\n"+docs.Blocks(t, "../../../../docs/compose.md", "", "sh"), "mtu 1400")
 	for _, driver := range []string{"mknet", "bridge"} {
 		h.sh(t, "docker network create -d "+driver+" outer-"+driver)
 		for _, c := range composeCases {

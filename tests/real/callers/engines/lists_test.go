@@ -20,10 +20,9 @@ func TestShortListsPageWithDocker(t *testing.T) { followListsPage(t, "docker") }
 func TestListsPageWithPodman(t *testing.T)      { followListsPage(t, "podman") }
 
 func followListsPage(t *testing.T, engine string) {
-	const page = "../../../../docs/docker-lists.md"
 	h := newHost(t, engine)
-	commands := strings.ReplaceAll(docs.Blocks(t, page, "", "sh"), "docker ", engine+" ")
-	out := h.sh(t, "$E tag box fedora; cd /opt\n"+commands,
+	commands := h.pageCommands(t, "Learn a list", "Change a list", "Change one container")
+	out := h.sh(t, "$E tag box fedora\n"+commands,
 		docs.Blocks(t, page, "", "text"), `allow: "example.org, localhost:11434"`)
 	for text, want := range map[string]int{"not on the list": 3, "site example.org": 2, "site example.com": 1} {
 		if got := strings.Count(out, text); got != want {

@@ -3,26 +3,45 @@
 package engines
 
 import (
+	"os"
 	"strings"
 	"testing"
 
+	"mknet/tests/lab/netlab"
 	"mknet/tests/node/docs"
 )
 
-func TestPageWithDocker(t *testing.T) { followPage(t, "docker", 2) }
-func TestPageWithPodman(t *testing.T) { followPage(t, "podman", 1) }
+const page = "../../../../docs/docker.md"
+
+// pageCommands returns the commands between each of these headings and the next one, for the host's engine.
+func (h *host) pageCommands(t *testing.T, headings ...string) string {
+	t.Helper()
+	text, err := os.ReadFile(page)
+	netlab.Must(t, err)
+	script := "cd /opt\n"
+	for _, heading := range headings {
+		_, section, _ := strings.Cut(string(text), "## "+heading+"\n")
+		section, _, _ = strings.Cut(section, "\n##")
+		commands := docs.Blocks(t, netlab.WriteFile(t, section), "", "sh")
+		if commands == "" {
+			t.Fatalf("%s has no commands below the heading %q", page, heading)
+		}
+		script += commands
+	}
+	return strings.ReplaceAll(script, "docker ", h.engine+" ")
+}
+
+func TestPageWithDocker(t *testing.T) { followPage(t, "docker") }
+func TestPageWithPodman(t *testing.T) { followPage(t, "podman") }
 
 // followPage gives the local image the names of the page's images, because a private host has no registry.
-func followPage(t *testing.T, engine string, refusals int) {
+func followPage(t *testing.T, engine string) {
 	h := newHost(t, engine)
 	h.sh(t, `for name in fedora busybox node:24; do $E tag box $name; done
 		$E import --change 'CMD ["/bin/sleep", "600"]' /opt/image.tar postgres:17`)
-	commands := docs.Blocks(t, "../../../../docs/docker.md", "", "sh")
-	if engine == "podman" {
-		commands, _, _ = strings.Cut(strings.ReplaceAll(commands, "docker ", "podman "), "cat > compose.yaml")
-	}
-	out := h.sh(t, "cd /opt\n"+commands, "site example.org", "site example.com", "127.0.0.1:8080")
-	if got := strings.Count(out, "not on the list"); got != refusals {
-		t.Errorf("%d requests were refused, want %d:\n%s", got, refusals, out)
+	h.sh(t, h.pageCommands(t, "Example: confine a container"), "site example.org", "not on the list")
+	h.sh(t, h.pageCommands(t, "Publish a port"), "127.0.0.1:8080")
+	if engine == "docker" {
+		h.sh(t, h.pageCommands(t, "Compose"), "site example.org", "not on the list", "site example.com")
 	}
 }

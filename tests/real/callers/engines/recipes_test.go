@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"mknet/tests/lab/netlab"
-	"mknet/tests/node/docs"
 )
 
 // recipeImages makes the page's images from the local one, because a private host has no registry.
@@ -26,15 +25,6 @@ tar -c . | $E import --change 'ENV PATH=/bin' --change 'ENV CURL_HOME=/etc' --ch
 for name in fedora busybox node:24; do $E tag nginx $name; done
 `
 
-// recipe returns the commands of one section of the page.
-func recipe(t *testing.T, heading string) string {
-	page, err := os.ReadFile("../../../../docs/docker-recipes.md")
-	netlab.Must(t, err)
-	_, section, _ := strings.Cut(string(page), "\n## "+heading+"\n")
-	section, _, _ = strings.Cut(section, "\n## ")
-	return "cd /opt\n" + docs.Blocks(t, netlab.WriteFile(t, section), "", "sh")
-}
-
 func hostForRecipes(t *testing.T, engine string) *host {
 	h := newHost(t, engine)
 	h.sh(t, recipeImages)
@@ -42,7 +32,7 @@ func hostForRecipes(t *testing.T, engine string) *host {
 }
 
 // followListRecipe is for a recipe that allows example.org, and also tries example.com.
-func (h *host) followListRecipe(t *testing.T, commands string) string {
+func (h *host) followListRecipe(t *testing.T, commands string) {
 	t.Helper()
 	out := h.sh(t, commands, "site example.org")
 	colours := strings.NewReplacer("\x1b[91m", "", "\x1b[0m", "") // Docker puts them around each piece of stderr
@@ -50,13 +40,13 @@ func (h *host) followListRecipe(t *testing.T, commands string) string {
 	if h.asked("example.com") {
 		t.Errorf("the query for example.com has left the host:\n%s", out)
 	}
-	return out
 }
 
 func TestRecipeOfTheProxy(t *testing.T) {
 	h := hostForRecipes(t, "docker")
-	out := h.followListRecipe(t, recipe(t, "A shared reverse proxy"))
-	netlab.Contains(t, out, "this is the shop", "this is the wiki")
+	h.sh(t, h.pageCommands(t, "A shared reverse proxy"), "this is the shop", "this is the wiki")
+	const shop = "docker run --rm --network container:shop-app-1 fedora" + curl
+	h.followListRecipe(t, shop+"https://example.org; ! "+shop+"https://example.com")
 	fromOutside := h.Internet.Run(t, "curl", "-sS", "-H", "Host: shop.example.net", netlab.At(netlab.HostAddr, 8080))
 	netlab.Contains(t, fromOutside, "this is the shop")
 	h.sh(t, "docker exec proxy"+curl+"https://acme.example.net", "site acme.example.net")
@@ -79,7 +69,7 @@ func TestRecipeOfTheDevContainer(t *testing.T) {
 	cli := netlab.Program(t, "devcontainer/node_modules/.bin/devcontainer")
 	t.Setenv("PATH", filepath.Dir(cli)+":"+os.Getenv("PATH"))
 	h := hostForRecipes(t, "docker")
-	h.followListRecipe(t, "export HOME=/opt TMPDIR=/opt\n"+recipe(t, "A Dev Container"))
+	h.followListRecipe(t, "export HOME=/opt TMPDIR=/opt\n"+h.pageCommands(t, "A Dev Container"))
 	h.await(t, "mknetd flows dev", "example.com")
 	h.fails(t, "docker exec dev touch /workspaces/project/.devcontainer/devcontainer.json", "Read-only")
 }
@@ -89,7 +79,7 @@ func TestRecipeOfTheBuildWithPodman(t *testing.T) { buildRecipe(t, "podman") }
 
 func buildRecipe(t *testing.T, engine string) {
 	h := hostForRecipes(t, engine)
-	h.followListRecipe(t, strings.ReplaceAll(recipe(t, "A confined build"), "docker ", engine+" "))
+	h.followListRecipe(t, h.pageCommands(t, "A confined build"))
 	h.sh(t, "$E image inspect app; $E network rm build")
 	h.wantNothingLeft(t)
 }
@@ -100,10 +90,11 @@ func TestPodmanGivesNoRawPackets(t *testing.T) {
 	h.fails(t, "podman run --rm --network jobs box ping -c 1 127.0.0.1", "permission denied")
 }
 
-func TestRecipeWithoutRawPackets(t *testing.T) {
-	h := hostForRecipes(t, "docker")
-	out := h.sh(t, recipe(t, "No raw packets"), "1 packets received", "permission denied", "site example.org")
-	if got := strings.Count(out, "permission denied"); got != 1 {
-		t.Errorf("%d raw sockets were refused, want 1:\n%s", got, out)
-	}
+func TestDockerWithoutRawPackets(t *testing.T) {
+	const run = "docker run --rm --network jobs "
+	h := newHost(t, "docker")
+	h.sh(t, "docker network create -d mknet -o allow=example.org jobs")
+	h.sh(t, run+"box ping -c 1 127.0.0.1", "1 packets received")
+	h.fails(t, run+"--cap-drop NET_RAW box ping -c 1 127.0.0.1", "permission denied")
+	h.sh(t, run+"--cap-drop NET_RAW box"+curl+"https://example.org", "site example.org")
 }
