@@ -50,7 +50,8 @@ func TestPages(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%v\n%s", err, out)
 			}
-			if slices.Contains([]string{"run.md", "sandboxes.md"}, filepath.Base(page)) { // the text blocks of other pages are not the output of their commands
+			// The text blocks of other pages are not the output of their commands.
+			if slices.Contains([]string{"run.md", "lists.md"}, filepath.Base(page)) {
 				WantOutput(t, page, string(out))
 			}
 		})
