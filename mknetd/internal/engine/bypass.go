@@ -22,7 +22,9 @@ func (e *Engine) bypasses(ep endpoint.Endpoint) []kernel.Object {
 	}
 	return []kernel.Object{{
 		Kind: links.KindBypass, Name: "beside " + ep.IfName, Where: endpoint.InNamespace, Device: true,
-		Check: func(context.Context) ([]endpoint.Fault, error) { return e.links.Bypasses(ep) },
+		Check:  func(context.Context) ([]endpoint.Fault, error) { return e.links.Bypasses(ep) },
+		Ensure: kernel.NoChange,
+		Remove: kernel.NoChange,
 	}}
 }
 

@@ -29,9 +29,8 @@ var (
 )
 
 // Create makes an endpoint (CNI ADD): it takes an address, records ALLOCATING, makes
-// all objects, and records READY. If a step fails, it undoes the others before it
-// returns, even if the caller is gone. On a node of Kubernetes, mknetd/kubernetes.go first
-// waits for the pod's policies.
+// all objects, and records READY. If a step fails or panics, it undoes the others before it
+// returns, even if the caller is gone.
 func (e *Engine) Create(ctx context.Context, req api.CreateRequest, nsFile *os.File, peer endpoint.Process) (endpoint.Endpoint, error) {
 	ns, err := openNamespace(nsFile, req.NetnsPath)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, netns.ErrNotNamespace) {
@@ -47,7 +46,7 @@ func (e *Engine) Create(ctx context.Context, req api.CreateRequest, nsFile *os.F
 // createIn is Create for an open namespace. gen is the new endpoint's generation, and objects lists what to make.
 func (e *Engine) createIn(
 	ctx context.Context, req api.CreateRequest, ns *netns.Namespace, gen endpoint.Generation, peer endpoint.Process,
-	objects func(endpoint.Endpoint, *netns.Namespace) []kernel.Object,
+	objects objectLister,
 ) (endpoint.Endpoint, error) {
 	var none endpoint.Endpoint
 	e.setDefaults(&req)
@@ -100,18 +99,24 @@ func (e *Engine) createIn(
 	if err != nil {
 		return none, err
 	}
-	if ep, err = e.allocate(ctx, ep, req, free); err != nil {
+	ep, err = e.allocate(ctx, ep, req, free)
+	if err != nil {
 		return none, err
 	}
 	allocatingRecorded.Here()
 	e.event("allocating", ep, peer)
-	ready, err := e.build(ctx, ep, objects(ep, ns))
+	ready, err := e.buildOrUndo(ctx, ep, ns, objects)
 	if err != nil {
-		return none, e.undo(ctx, ep, ns, err)
+		return none, err
 	}
 	if !leavesBy(ready, e.host.Egress()) {
 		e.queue.Add(ready.Generation) // the egress has changed during the ADD
 	}
+	e.logCreated(ready, peer)
+	return ready, nil
+}
+
+func (e *Engine) logCreated(ready endpoint.Endpoint, peer endpoint.Process) {
 	if ready.Mode.IsChild() && len(ready.DNS.Nameservers) == 0 {
 		e.log.Warn("the child gets no DNS server until the host names one that it can reach: set resolver.nameservers", "endpoint", ready.Attachment.String())
 	}
@@ -120,7 +125,6 @@ func (e *Engine) createIn(
 		attrs = append(attrs, slog.String("address6", ready.IPv6.Address.String()))
 	}
 	e.event("created", ready, peer, attrs...)
-	return ready, nil
 }
 
 // setDefaults sets missing settings of a request.
@@ -192,6 +196,28 @@ func stillDeleted(old endpoint.Endpoint, err error) error {
 	}
 }
 
+// copyRequest begins a record with the settings of a valid request. Only the record outlives the ADD: CHECK, repair
+// and DEL see nothing else.
+func copyRequest(req api.CreateRequest) endpoint.Endpoint {
+	return endpoint.Endpoint{
+		Attachment: req.Attachment,
+		RequestID:  req.RequestID,
+		Mode:       req.Mode,
+		MTUBytes:   req.MTUBytes,
+		DNS:        req.DNS,
+		HostAccess: req.HostAccess,
+		PodAccess:  req.PodAccess,
+		Publishes:  req.Publishes,
+		NoDNAT:     req.NoDNAT,
+		Bandwidth:  req.Bandwidth,
+		Pod:        req.Pod,
+		IPMasq:     req.IPMasq,
+		TAP:        req.TAP,
+		Guest:      req.Guest,
+		NoDHCP:     req.NoDHCP,
+	}
+}
+
 // newRecord decides everything about a new endpoint except its addresses.
 func (e *Engine) newRecord(req api.CreateRequest, ns *netns.Namespace, gen endpoint.Generation, free links.FreeNames) (endpoint.Endpoint, error) {
 	egress, err := e.host.ConfirmedEgress()
@@ -207,17 +233,19 @@ func (e *Engine) newRecord(req api.CreateRequest, ns *netns.Namespace, gen endpo
 			return endpoint.Endpoint{}, err
 		}
 	}
-	if req.MTUBytes != 0 {
-		mtu = req.MTUBytes
-	}
-	ep := endpoint.Endpoint{
-		Generation: gen, Attachment: req.Attachment, RequestID: req.RequestID, Mode: req.Mode, State: endpoint.Allocating,
-		Namespace: ns.ID(), HostLink: gen.HostLink(), Chain: gen.Chain(), Firewall: e.firewall.Flavour(),
-		PeerLink: free.PeerLink, RouteTable: free.RouteTable, MainDefault: free.MainDefault,
-		MTUBytes: mtu, Egress: egress.Name, EgressAddr: egress.Addr,
-		DNS: req.DNS, HostAccess: req.HostAccess, PodAccess: req.PodAccess,
-		Publishes: req.Publishes, NoDNAT: req.NoDNAT, Bandwidth: req.Bandwidth, Pod: req.Pod,
-	}
+	ep := copyRequest(req)
+	ep.Generation = gen
+	ep.State = endpoint.Allocating
+	ep.Namespace = ns.ID()
+	ep.HostLink = gen.HostLink()
+	ep.Chain = gen.Chain()
+	ep.Firewall = e.firewall.Flavour()
+	ep.PeerLink = free.PeerLink
+	ep.RouteTable = free.RouteTable
+	ep.MainDefault = free.MainDefault
+	ep.MTUBytes = cmp.Or(ep.MTUBytes, mtu)
+	ep.Egress = egress.Name
+	ep.EgressAddr = egress.Addr
 	if req.Mode.IsChild() {
 		ep.DNS, ep.BaseDNS = e.childDNS(req)
 	}
@@ -226,7 +254,8 @@ func (e *Engine) newRecord(req api.CreateRequest, ns *netns.Namespace, gen endpo
 			return ep, api.Errorf(api.InvalidArgument, "%v", err)
 		}
 	}
-	if ep.BasePolicy, err = e.policy.CheckOwn(ep, req.BasePolicy); err != nil {
+	ep.BasePolicy, err = e.policy.CheckOwn(ep, req.BasePolicy)
+	if err != nil {
 		return ep, err
 	}
 	own, err := e.policy.CheckOwn(ep, req.Policy)
@@ -260,16 +289,10 @@ func (e *Engine) allocate(ctx context.Context, ep endpoint.Endpoint, req api.Cre
 		if err != nil {
 			return ep, err
 		}
-		ep, err = e.addIPv6(ctx, ep, req, free)
+		recorded, err := e.writeFirstRecord(ctx, ep, req, free)
 		if err == nil {
-			err = e.cfg.Claims.Acquire(ctx, ep)
-		}
-		if err == nil {
-			var recorded endpoint.Endpoint
-			if recorded, err = e.record(ep); err == nil {
-				e.addresses.Confirm(ep.Address)
-				return recorded, nil
-			}
+			e.addresses.Confirm(ep.Address)
+			return recorded, nil
 		}
 		e.addresses.Cancel(ep.Address)
 		switch {
@@ -294,12 +317,25 @@ func (e *Engine) childAddress(
 	slot, err := e.cfg.Pools().SlotOf(addr)
 	a := e.cfg.Pools().At(slot)
 	ep.Slot = slot
-	ep.Subnet, ep.Gateway, ep.Address, ep.TransitHost, ep.TransitPeer = a.Subnet, a.Gateway, a.Child, a.TransitHost, a.TransitPeer
+	ep.Subnet = a.Subnet
+	ep.Gateway = a.Gateway
+	ep.Address = a.Child
+	ep.TransitHost = a.TransitHost
+	ep.TransitPeer = a.TransitPeer
 	return ep, err
 }
 
-// record writes the endpoint's first record.
-func (e *Engine) record(ep endpoint.Endpoint) (endpoint.Endpoint, error) {
+// writeFirstRecord completes the addresses, and records the endpoint as ALLOCATING if nothing else uses them.
+func (e *Engine) writeFirstRecord(
+	ctx context.Context, ep endpoint.Endpoint, req api.CreateRequest, free links.FreeNames,
+) (endpoint.Endpoint, error) {
+	ep, err := e.addIPv6(ctx, ep, req, free)
+	if err != nil {
+		return ep, err
+	}
+	if err := e.cfg.Claims.Acquire(ctx, ep); err != nil {
+		return ep, err
+	}
 	if err := e.links.Conflict(ep, e.host.Ranges()); err != nil {
 		return ep, err
 	}
@@ -308,6 +344,28 @@ func (e *Engine) record(ep endpoint.Endpoint) (endpoint.Endpoint, error) {
 		return e.beginBorrower(ep)
 	}
 	return e.store.Begin(ep)
+}
+
+// objectLister lists the objects that an ADD makes.
+type objectLister func(endpoint.Endpoint, *netns.Namespace) []kernel.Object
+
+// buildOrUndo takes an endpoint from ALLOCATING to READY, or removes it.
+func (e *Engine) buildOrUndo(
+	ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace, objects objectLister,
+) (endpoint.Endpoint, error) {
+	var planned []kernel.Object
+	err := e.recovered(ctx, func(context.Context) error {
+		planned = objects(ep, ns)
+		return nil
+	})
+	if err != nil {
+		return ep, e.undoPlan(ep, err)
+	}
+	ready, err := e.build(ctx, ep, planned)
+	if err != nil {
+		return ep, e.undo(ctx, ep, ns, err)
+	}
+	return ready, nil
 }
 
 // build makes all objects of the endpoint and records READY.
@@ -346,6 +404,15 @@ func (e *Engine) undo(ctx context.Context, ep endpoint.Endpoint, ns *netns.Names
 		e.queue.AddAfter(ep.Generation, firstRetry)
 	}
 	return withUndo(cause, err)
+}
+
+// undoPlan rolls back an ADD that could not list its objects, and so has made none. undo would list them again.
+func (e *Engine) undoPlan(ep endpoint.Endpoint, cause error) error {
+	cause = fmt.Errorf("endpoint %s: list its objects: %w", ep.Attachment, cause)
+	if err := e.beginDelete(ep, endpoint.Process{}, "its ADD failed"); err != nil {
+		return withUndo(cause, err)
+	}
+	return withUndo(cause, e.removeRecord(ep))
 }
 
 // withUndo adds the undo's error to the cause, and keeps the cause's error code.

@@ -128,6 +128,11 @@ func (e *Engine) removeObjects(ctx context.Context, ep endpoint.Endpoint, ns *ne
 			return err
 		}
 	}
+	return e.removeRecord(ep)
+}
+
+// removeRecord ends an endpoint that has no objects. It frees the address, and a namespace that mknetd made.
+func (e *Engine) removeRecord(ep endpoint.Endpoint) error {
 	if ep.Namespace.Owned {
 		if err := netns.Remove(ep.Generation); err != nil {
 			return err

@@ -15,7 +15,7 @@ import (
 
 // newGuestRecord sets the fields of a child with a NIC.
 func (e *Engine) newGuestRecord(ep endpoint.Endpoint, req api.CreateRequest) (endpoint.Endpoint, error) {
-	ep.PeerLink, ep.TAP, ep.Guest, ep.NoDHCP = ep.IfName, req.TAP, req.Guest, req.NoDHCP
+	ep.PeerLink = ep.IfName
 	if ep.Mode.Wiring() == endpoint.ByDevice {
 		device, mac, err := e.links.Borrowable(req.Device)
 		if err != nil {
@@ -41,22 +41,31 @@ func (e *Engine) dhcpSocket(ep endpoint.Endpoint, ns *netns.Namespace) []kernel.
 	if !ep.Mode.HasNIC() || ep.NoDHCP {
 		return nil
 	}
-	o := kernel.Object{Kind: "dhcp", Name: ep.ChildLink(), Where: endpoint.InNamespace}
-	o.Remove = func(context.Context) error { e.dhcp.Remove(ep.Generation); return nil }
-	o.Ensure = func(ctx context.Context) error {
+	const kind = "dhcp"
+	ensure := func(ctx context.Context) error {
 		if ns == nil {
 			return nil
 		}
 		return e.dhcp.Ensure(ctx, ep, ns)
 	}
 	// No socket outlives mknetd. So a missing one is a fault only if it cannot be opened.
-	o.Check = func(ctx context.Context) ([]endpoint.Fault, error) {
-		if err := o.Ensure(ctx); err != nil {
-			return []endpoint.Fault{{Kind: o.Kind, Object: o.Name, Where: o.Where, Problem: err.Error()}}, nil
+	check := func(ctx context.Context) ([]endpoint.Fault, error) {
+		if err := ensure(ctx); err != nil {
+			return []endpoint.Fault{{Kind: kind, Object: ep.ChildLink(), Where: endpoint.InNamespace, Problem: err.Error()}}, nil
 		}
 		return nil, nil
 	}
-	return []kernel.Object{o}
+	return []kernel.Object{{
+		Kind:   kind,
+		Name:   ep.ChildLink(),
+		Where:  endpoint.InNamespace,
+		Ensure: ensure,
+		Check:  check,
+		Remove: func(context.Context) error {
+			e.dhcp.Remove(ep.Generation)
+			return nil
+		},
+	}}
 }
 
 // releaseNamespace closes the DHCP sockets in a namespace that mknetd cannot find any more, so

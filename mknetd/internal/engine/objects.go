@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"runtime/debug"
 	"slices"
+	"strings"
 	"sync"
 
 	"mknet/mknetd/internal/kernel"
@@ -23,7 +25,15 @@ var (
 func ofLinks(list []*links.Object) []kernel.Object {
 	all := make([]kernel.Object, 0, len(list))
 	for _, o := range list {
-		all = append(all, kernel.Object{Kind: o.Kind, Name: o.Name(), Where: o.Where, Device: o.IsDevice(), Ensure: o.Ensure, Check: o.Check, Remove: o.Remove})
+		all = append(all, kernel.Object{
+			Kind:   o.Kind,
+			Name:   o.Name(),
+			Where:  o.Where,
+			Device: o.IsDevice(),
+			Ensure: o.Ensure,
+			Check:  o.Check,
+			Remove: o.Remove,
+		})
 	}
 	return all
 }
@@ -63,14 +73,14 @@ func (e *Engine) ensureAll(ctx context.Context, ep endpoint.Endpoint, all []kern
 		defer early.Wait() // an undo must come after it
 		var err error
 		rules := all[i]
-		early.Go(func() { err = rules.Make(ctx) })
+		early.Go(func() { err = e.recovered(ctx, rules.Make) })
 		all[i].Create = func(context.Context) error { early.Wait(); return err }
 	}
 	for i, o := range all {
 		if err := context.Cause(ctx); err != nil {
 			return fmt.Errorf("before %s: %w", o, err)
 		}
-		if err := o.Make(ctx); err != nil {
+		if err := e.recovered(ctx, o.Make); err != nil {
 			return fmt.Errorf("make %s: %w", o, err)
 		}
 		e.objectEvent(slog.LevelDebug, "made", ep, o)
@@ -91,7 +101,7 @@ func place(i int, o kernel.Object) string {
 func (e *Engine) removeAll(ctx context.Context, ep endpoint.Endpoint, all []kernel.Object) error {
 	var errs []error
 	for i, o := range slices.Backward(all) {
-		if err := o.Remove(ctx); err != nil {
+		if err := e.recovered(ctx, o.Remove); err != nil {
 			errs = append(errs, fmt.Errorf("remove %s: %w", o, err))
 		} else {
 			e.objectEvent(slog.LevelDebug, "removed", ep, o)
@@ -99,4 +109,16 @@ func (e *Engine) removeAll(ctx context.Context, ep endpoint.Endpoint, all []kern
 		objectRemoved.At(place(i, o))
 	}
 	return errors.Join(errs...)
+}
+
+// recovered turns a panic of step into an error, so that an ADD rolls back and a DEL removes the other objects.
+func (e *Engine) recovered(ctx context.Context, step func(context.Context) error) (err error) {
+	defer func() {
+		if cause := recover(); cause != nil {
+			e.log.Error("step panicked", "err", fmt.Sprint(cause), "stack", string(debug.Stack()))
+			firstLine, _, _ := strings.Cut(fmt.Sprint(cause), "\n")
+			err = fmt.Errorf("a defect in mknetd (its log has the stack): %s", firstLine)
+		}
+	}()
+	return step(ctx)
 }

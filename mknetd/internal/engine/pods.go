@@ -17,7 +17,7 @@ func (e *Engine) newPodRecord(ep endpoint.Endpoint, req api.CreateRequest, free 
 	if free.MainDefault { // no other interface would get its replies
 		ep.RouteTable = 0
 	}
-	ep.MAC, ep.IPMasq = req.MAC, req.IPMasq
+	ep.MAC = req.MAC
 	if r := req.IPAM; r != nil {
 		ep.Routes, ep.TunedRoutes = r.Routes, r.TunedRoutes
 		ep.MainDefault = free.MainDefault && ep.TakesDefaultRoute()

@@ -9,7 +9,8 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// Object is a kernel object of an endpoint. All functions may be called repeatedly.
+// Object is a kernel object of an endpoint. Its literal must give Ensure, Check and Remove.
+// All functions may be called repeatedly.
 type Object struct {
 	Kind, Name, Where string
 	Device            bool // a shim may have it open, so do not make it again
@@ -30,5 +31,8 @@ func (o Object) Make(ctx context.Context) error {
 	return o.Ensure(ctx)
 }
 
-// NoFaults is the Check of an object that the audit does not compare.
+// NoFaults is the Check of an object that mknetd does not compare.
 func NoFaults(context.Context) ([]endpoint.Fault, error) { return nil, nil }
+
+// NoChange is the Ensure or Remove of an object for which mknetd has nothing to do.
+func NoChange(context.Context) error { return nil }

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"runtime"
+	"runtime/debug"
 	"strings"
 	"sync/atomic"
 
@@ -180,15 +181,25 @@ func Pinned(f func()) {
 }
 
 // apart calls change and f in a new thread. change moves the thread into another
-// namespace.
+// namespace. A panic of f goes on in the caller, which may recover from it.
 func apart(change, f func() error) error {
 	done := make(chan error, 1)
+	var panicked string
 	go func() {
 		err := errors.New("the function ended its goroutine")
-		defer func() { done <- err }()
+		defer func() {
+			if cause := recover(); cause != nil {
+				panicked = fmt.Sprintf("%v\n%s", cause, debug.Stack())
+			}
+			done <- err
+		}()
 		err = changed(change, f)
 	}()
-	return <-done
+	err := <-done
+	if panicked != "" {
+		panic(panicked)
+	}
+	return err
 }
 
 // changed does this in the current thread and returns to the host's namespace. If that
