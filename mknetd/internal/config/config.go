@@ -42,23 +42,23 @@ type Config struct {
 	TransitPool       netip.Prefix    `json:"transitPool" example:"198.18.0.0/16" doc:"addresses between the host and the namespaces of child kernels, as large as childPool"`
 	PodPools          []endpoint.Pool `json:"pools" example:"[{name: pods, prefix: 10.66.0.0/16}]" doc:"address ranges of ordinary pods. Each has a name and a prefix; prefix6 (for IPv6 too), gateway and namespaces (of Kubernetes) are optional"`
 	Masquerade6       bool            `json:"masquerade6" example:"false" doc:"whether IPv6 packets of endpoints leave with this host's address. Set it to false if your network routes the prefixes to this host"`
-	Egress            string          `json:"egress" example:"eth1" doc:"the only interface that child kernels leave by (default: all that lead to other hosts)"`
-	MTU               int             `json:"mtu" example:"1400" doc:"MTU of new endpoints in bytes (0: that of the egress)"`
-	Resolver          endpoint.DNS    `json:"resolver" example:"{nameservers: [192.0.2.53], search: [example.org]}" doc:"DNS for endpoints that ask for none: nameservers, domain, search and options. Without it a child gets the host's servers. Running children follow a change of either"`
-	MetadataAddresses []netip.Addr    `json:"metadataAddresses" example:"[169.254.169.254]" doc:"metadata services of clouds. Child kernels reach them for DNS only. A list without an IPv6 address gets the usual ones"`
+	Egress            string          `json:"egress" example:"eth1" doc:"name of the only uplink that children and micro-VMs may use (default: all uplinks). Pods always use all"`
+	MTU               int             `json:"mtu" example:"1400" doc:"MTU of new endpoints in bytes (0: that of the uplink)"`
+	Resolver          endpoint.DNS    `json:"resolver" example:"{nameservers: [192.0.2.53], search: [example.org]}" doc:"default content of an endpoint's resolv.conf: nameservers, domain, search and options. Without it, children get the host's DNS servers"`
+	MetadataAddresses []netip.Addr    `json:"metadataAddresses" example:"[169.254.169.254]" doc:"metadata services of clouds. Child kernels reach them for DNS only. If you list no IPv6 address, mknetd adds those of AWS, Google and Oracle"`
 	PrivateRanges     []netip.Prefix  `json:"privateRanges" example:"['2001:db8::/48', 192.0.2.0/24]" doc:"more networks of your site, which a domain name opens only with private: true"`
 	NAT64Prefixes     []netip.Prefix  `json:"nat64Prefixes" example:"['2001:db8:64::/96']" doc:"prefixes of your NAT64 besides 64:ff9b::/96. For domain names and metadataAddresses, an address there counts as the IPv4 address in it"`
 	HostAccess        endpoint.Access `json:"hostAccess" example:"allow" doc:"whether child kernels may connect to this host: deny or allow"`
-	PodAccess         endpoint.Access `json:"podAccess" example:"allow" doc:"whether child kernels may connect to each other and to pods, unless their network says it: deny or allow"`
+	PodAccess         endpoint.Access `json:"podAccess" example:"allow" doc:"whether child kernels may connect to each other and to pods: deny or allow. mk-cni uses its own key instead"`
 	RoutedFrom        []netip.Prefix  `json:"routedFrom" example:"[192.0.2.0/24]" doc:"networks that may connect to the addresses of masqueraded pods. All others reach only published ports. In a cluster, all may"`
 	PodPath           string          `json:"podPath" example:"host" doc:"path of packets between two pods of this host: direct, or host, which is slower but passes your iptables and nftables rules"`
-	NeighbourShare    string          `json:"neighbourShare" example:"all" doc:"which endpoints get only a share of the host's table of neighbours: sandboxes (with children and guests), or all"`
-	TCX               string          `json:"tcx" example:"always" doc:"which new pods get their eBPF programs by tcx, as an egress limit of the plugin bandwidth needs: auto (if their network's list has that plugin), always or never"`
+	NeighbourShare    string          `json:"neighbourShare" example:"all" doc:"endpoints with a quota in the host's neighbour table: all, or sandboxes (children, micro-VMs, and pods with hostAccess deny, a domain name, or egressDefault reject or audit)"`
+	TCX               string          `json:"tcx" example:"always" doc:"whether new pods get their eBPF programs by tcx, which the egress limit of the plugin bandwidth needs: auto (if the CNI configuration has that plugin), always or never"`
 	NodeProbes        endpoint.Access `json:"nodeProbes" example:"allow" doc:"whether this host reaches endpoints in spite of their policy, for health checks: deny or allow"`
-	ConnectionLimit   int             `json:"connectionLimit" example:"20000" doc:"hard limit for the conntrack entries of one endpoint, finished flows included (default 0: none, an endpoint may use what others leave free)"`
-	Quarantine        time.Duration   `json:"quarantine" example:"2m" doc:"how long a freed address rests: an endpoint then gets it only if no other is free (0: no time)"`
-	ShimGrace         time.Duration   `json:"shimGrace" example:"10s" doc:"how long a DEL waits for the process that carries a child's packets. Then mknetd kills a mk-shim; any other program only loses the TUN"`
-	AuditInterval     time.Duration   `json:"auditInterval" example:"1m" doc:"how often mknetd checks and repairs the firewall, and each endpoint, but at most five endpoints a second (0: never)"`
+	ConnectionLimit   int             `json:"connectionLimit" example:"20000" doc:"hard limit for the conntrack entries of one endpoint, finished flows included (0: none)"`
+	Quarantine        time.Duration   `json:"quarantine" example:"2m" doc:"how long mknetd avoids reusing a freed address, unless no other is free"`
+	ShimGrace         time.Duration   `json:"shimGrace" example:"10s" doc:"how long a DEL waits for a child's shim to end. Then mknetd kills mk-shim; a runtime that embeds the shim only loses the TUN"`
+	AuditInterval     time.Duration   `json:"auditInterval" example:"1m" doc:"how often mknetd reconciles the firewall and each endpoint (0: never). It checks at most five endpoints a second"`
 	MetricsAddress    string          `json:"metricsAddress" example:"127.0.0.1:9464" doc:"address and port that serve /metrics, /healthz and /readyz. Outside Kubernetes it must be a loopback address (default: none; in Kubernetes $METRICS_IP and $METRICS_PORT)"`
 	Names             Names           `json:"names"`
 	Flows             Flows           `json:"flows"`
@@ -72,18 +72,18 @@ type Config struct {
 
 // Kubernetes configures this host as a node of a cluster.
 type Kubernetes struct {
-	Kubeconfig   string   `json:"kubeconfig" example:"/etc/mknetd/kubeconfig" doc:"address and credentials of the cluster that this host is a node of, with the rights of the ClusterRole mknet (default: the service account, if mknetd runs as a pod)"`
+	Kubeconfig   string   `json:"kubeconfig" example:"/etc/mknetd/kubeconfig" doc:"kubeconfig of this node's cluster, with the rights of the ClusterRole mknet (default: the service account, if mknetd runs as a pod)"`
 	Node         string   `json:"node" example:"worker-1" doc:"name of this node (default: $NODE_NAME, else the host name)"`
 	Routes       string   `json:"routes" example:"vxlan" doc:"how packets reach pods of other nodes: vxlan, or direct if the network carries addresses of pods"`
 	VXLANPort    int      `json:"vxlanPort" example:"8472" doc:"UDP port of the tunnel, the same on all nodes"`
 	IPv6         bool     `json:"ipv6" example:"true" doc:"whether new pods also get an address of the node's IPv6 pod range"`
 	ChildClasses []string `json:"childClasses" example:"[multikernel, firecracker]" doc:"RuntimeClasses for pods that are child kernels"`
 
-	ClusterDomain string `json:"clusterDomain" example:"corp.example" doc:"the same as kubelet's; it completes the names of Services in the list of a pod"`
+	ClusterDomain string `json:"clusterDomain" example:"corp.example" doc:"kubelet's cluster domain, which completes the names of Services in allow lists"`
 
 	Encrypt       string         `json:"encrypt" example:"require" doc:"WireGuard around the tunnel: never, prefer (where it works) or require (else drop)"`
 	WireGuardPort int            `json:"wireguardPort" example:"9110" doc:"UDP port of WireGuard, the same on all nodes"`
-	ClusterCIDRs  []netip.Prefix `json:"clusterCIDRs" example:"[10.244.0.0/16]" doc:"the ranges from which nodes get their pod ranges; packets to a part that no known node has are refused"`
+	ClusterCIDRs  []netip.Prefix `json:"clusterCIDRs" example:"[10.244.0.0/16]" doc:"ranges from which nodes get their pod ranges. mknetd refuses packets to these addresses unless a known node has them"`
 }
 
 // Enabled returns true if this host is a node of a cluster.

@@ -9,7 +9,7 @@ const (
 
 // Flows configures the record of flows.
 type Flows struct {
-	Record  string `json:"record" example:"all" doc:"endpoints for mknetd flows: all, none, or sandboxes (those with a policy of their own, a domain name, or egressDefault reject or audit)"`
+	Record  string `json:"record" example:"all" doc:"endpoints that get flow records: all, none, or sandboxes (those with a policy of their own, a domain name, or egressDefault reject or audit)"`
 	File    string `json:"file" example:"/var/log/mknet/flows.jsonl" doc:"file that gets all flow records as JSON lines"`
 	FileMiB int    `json:"fileMegabytes" example:"500" doc:"size in MiB at which mknetd renames that file to FILE.old"`
 }
