@@ -10,7 +10,7 @@
 // pods of a node, beside plain kernel routing and the reference plugins, with few and with
 // many other pods. policy measures the same traffic with 16 to 1,024 rules for each
 // direction, beside iptables and nft. node measures ADD and DEL of pods and children,
-// beside ptp with ipMasq, TCP through a TAP, and full nodes; docs/benchmarks.md has its parts.
+// beside ptp with ipMasq, TCP through a TAP, and full nodes; README.md has its parts.
 //
 // It needs root and the programs that `make bench` builds into bin. With BENCH_OUT=FOLDER
 // it also writes pump.json with the chart pump.svg, pods.json, policy.json or node.json there.

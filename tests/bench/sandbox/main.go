@@ -1,5 +1,5 @@
 // Command sandbox measures rules by name, policies of single endpoints and flow records.
-// docs/benchmarks.md has the methods.
+// tests/bench/README.md has the methods.
 //
 //	usage: go run ./tests/bench/sandbox [-parts first,query,connect,tls,set] [-connections N]
 //	                                    [-size N] [-rounds N] [-batch N] [-bin DIR] [-state DIR]
