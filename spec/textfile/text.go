@@ -1,6 +1,6 @@
 // Package textfile reads the files that people write: policies, configurations, identities
 // and tokens. The editor's encoding and line ends do not change the result, and no part of
-// a file is skipped. docs/reference.md has the rules.
+// a file is skipped. spec/formats.md has the rules.
 package textfile
 
 import (

@@ -20,7 +20,7 @@ import (
 )
 
 // checkUpgrade names setups of a running older mknetd that this release treats differently.
-// docs/upgrade.md has the same list.
+// docs/upgrade.md and spec/old-releases.md have the same list.
 func checkUpgrade(ctx context.Context, n *Node) []Finding {
 	if n.daemonErr != nil || n.health.Version == "" || n.health.Version == version.Version {
 		return nil

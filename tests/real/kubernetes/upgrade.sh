@@ -33,7 +33,7 @@ install_release
 . "$here/traffic.sh"
 during "update from ${release##*/}" none 4 2 update
 check "both nodes have the new mknetd" '^0 of 2$' old_daemons
-# Packets may pause while the release replaces the newer firewall: docs/upgrade.md.
+# Packets may pause while the release replaces the newer firewall: spec/old-releases.md.
 may_lose=1 during "back to ${release##*/}" none 4 2 go_back
 check "both nodes have the old mknetd" '^2 of 2$' old_daemons
 during "update with Helm" none 4 2 use_helm

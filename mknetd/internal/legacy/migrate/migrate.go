@@ -3,7 +3,7 @@
 //
 // [Files] converts the stored state and changes nothing in the kernel. [Kernel] then
 // replaces rules and programs while a fence drops the endpoints' packets. If mknetd is
-// killed at any step, the next start repeats the unfinished part. docs/upgrade.md explains
+// killed at any step, the next start repeats the unfinished part. spec/old-releases.md explains
 // both to operators.
 package migrate
 
