@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/atomicfile"
 	"mknet/spec/pump"
 )
 
@@ -91,23 +92,23 @@ func CreateTokenFile(path string, t pump.Token) error {
 	if err := writeAndSync(f, t); err != nil {
 		return errors.Join(fmt.Errorf("token file %s: %w", path, err), os.Remove(path))
 	}
-	return syncDir(filepath.Dir(path))
+	return atomicfile.SyncDir(filepath.Dir(path))
 }
 
 // ReplaceTokenFile replaces the file at path by one with t, atomically, mode 0600.
 func ReplaceTokenFile(path string, t pump.Token) error {
-	// CreateTemp makes the file 0600 with O_EXCL.
-	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*")
-	if err != nil {
-		return fmt.Errorf("token file: %w", err)
+	file := atomicfile.Replacement{
+		Dir:  unix.AT_FDCWD,
+		Name: path,
+		// Random, because a shim and its successor may write at once.
+		Temp: filepath.Join(filepath.Dir(path), "."+filepath.Base(path)+"."+rand.Text()[:10]),
+		Mode: 0o600,
+		Sync: true,
 	}
-	if err := writeAndSync(f, t); err != nil {
-		return errors.Join(fmt.Errorf("token file %s: %w", path, err), os.Remove(f.Name()))
+	if err := file.Write(t[:]); err != nil {
+		return fmt.Errorf("token file %s: %w", path, err)
 	}
-	if err := os.Rename(f.Name(), path); err != nil {
-		return errors.Join(fmt.Errorf("token file: %w", err), os.Remove(f.Name()))
-	}
-	return syncDir(filepath.Dir(path))
+	return atomicfile.SyncDir(filepath.Dir(path))
 }
 
 func writeAndSync(f *os.File, t pump.Token) error {
@@ -116,16 +117,4 @@ func writeAndSync(f *os.File, t pump.Token) error {
 		err = f.Sync()
 	}
 	return errors.Join(err, f.Close())
-}
-
-func syncDir(path string) error {
-	d, err := os.Open(path)
-	if err != nil {
-		return fmt.Errorf("token folder: %w", err)
-	}
-	err = d.Sync()
-	if errors.Is(err, syscall.EINVAL) || errors.Is(err, syscall.ENOTSUP) {
-		err = nil // the file system has nothing to sync, for example ramfs in an initramfs
-	}
-	return errors.Join(err, d.Close())
 }

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/atomicfile"
 	"mknet/spec/crash"
 )
 
@@ -106,27 +107,17 @@ func (d *Dir) Publish(name string, data []byte, durable Durability) error {
 	if err := checkName(name); err != nil {
 		return err
 	}
-	temp := tempPrefix + strconv.FormatUint(rand.Uint64(), 36) // no secret, and crypto/rand is slow to start
-	dir := d.fd
-	fail := func(step string, err error) error {
-		_ = unix.Unlinkat(dir, temp, 0)
-		return fmt.Errorf("%s %s/%s: %w", step, d.path, name, err)
+	random := strconv.FormatUint(rand.Uint64(), 36) // no secret, and crypto/rand is slow to start
+	file := atomicfile.Replacement{
+		Dir:          d.fd,
+		Name:         name,
+		Temp:         tempPrefix + random,
+		Mode:         0o600,
+		Sync:         durable == Synced,
+		BeforeRename: fileWritten.Here,
 	}
-	fd, err := unix.Openat(dir, temp, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0o600)
-	if err != nil {
-		return fmt.Errorf("create a file in %s for %s: %w", d.path, name, err)
-	}
-	f := os.NewFile(uintptr(fd), temp)
-	_, err = f.Write(data)
-	if err == nil && durable {
-		err = f.Sync()
-	}
-	if err := errors.Join(err, f.Close()); err != nil {
-		return fail("write", err)
-	}
-	fileWritten.Here()
-	if err := unix.Renameat(dir, temp, dir, name); err != nil {
-		return fail("publish", err)
+	if err := file.Write(data); err != nil {
+		return fmt.Errorf("write %s/%s: %w", d.path, name, err)
 	}
 	fileNamed.Here()
 	if durable {

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 	"sigs.k8s.io/yaml"
 
+	"mknet/internal/atomicfile"
 	"mknet/spec/api"
 	"mknet/spec/crash"
 	"mknet/spec/policy"
@@ -160,31 +161,16 @@ func writeApplied(dir string, all []Entry, text []byte) error {
 			return err
 		}
 	}
-	path, fresh := filepath.Join(dir, Applied), filepath.Join(dir, "."+Applied)
+	path := filepath.Join(dir, Applied)
 	if !slices.ContainsFunc(all, func(e Entry) bool { return e.File == Applied }) {
 		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-	} else if err := writeSynced(fresh, text); err != nil {
-		return errors.Join(err, os.Remove(fresh))
-	} else if err := os.Rename(fresh, path); err != nil {
+	} else if err := atomicfile.Write(path, text, 0o600); err != nil {
 		return err
 	}
 	appliedWritten.Here()
-	folder, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(folder.Sync(), folder.Close())
-}
-
-func writeSynced(path string, text []byte) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC|unix.O_NOFOLLOW, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(text)
-	return errors.Join(err, f.Sync(), f.Close())
+	return atomicfile.SyncDir(dir)
 }
 
 // retryEvery is how often Watch tries again after an error. The problem may end without

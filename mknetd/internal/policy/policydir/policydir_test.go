@@ -257,7 +257,11 @@ func TestApplyFailsWhole(t *testing.T) {
 	if _, err := l.Apply(parse(t, group("a")), false); err != nil {
 		t.Fatal(err)
 	}
-	for name, path := range map[string]string{"folder": filepath.Join(l.folder, "."+Applied), "state": filepath.Join(l.state, accepted)} {
+	blocked := map[string]string{
+		"folder": filepath.Join(l.folder, "."+Applied+".mknet-new"),
+		"state":  filepath.Join(l.state, accepted),
+	}
+	for name, path := range blocked {
 		// Root cannot write either if there is a folder with the file's name.
 		if err := errors.Join(os.RemoveAll(path), os.Mkdir(path, 0o700)); err != nil {
 			t.Fatal(err)
