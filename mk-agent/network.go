@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/wakeup"
 	"mknet/mk-agent/internal/agent"
 	"mknet/mk-agent/internal/etc"
 	"mknet/mk-agent/internal/identity"
@@ -139,10 +140,8 @@ func listenWhenPossible(ctx context.Context, a transport.Address, opts transport
 			return nil, err
 		}
 		log.Info("waiting for the transport", "err", err)
-		select {
-		case <-ctx.Done():
+		if !wakeup.Sleep(ctx, 250*time.Millisecond) {
 			return nil, nil
-		case <-time.After(250 * time.Millisecond):
 		}
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
-	"net"
 	"os"
 	"os/signal"
 	"slices"
@@ -16,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/internal/childboot"
+	"mknet/internal/sdnotify"
 	"mknet/mk-agent/internal/command"
 	"mknet/mk-agent/internal/machine"
 	"mknet/mk-agent/internal/mounts"
@@ -230,15 +230,5 @@ func (r *runner) notifyReady() error {
 		_, err := ready.WriteString("\n")
 		return errors.Join(err, ready.Close())
 	}
-	path := os.Getenv("NOTIFY_SOCKET")
-	if path == "" {
-		return nil
-	}
-	conn, err := net.Dial("unixgram", path)
-	if err != nil {
-		return fmt.Errorf("notify systemd: %w", err)
-	}
-	defer conn.Close()
-	_, err = conn.Write([]byte("READY=1"))
-	return err
+	return sdnotify.Send("READY=1")
 }

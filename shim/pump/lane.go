@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"mknet/internal/wakeup"
 	wire "mknet/spec/pump"
 )
 
@@ -38,7 +39,7 @@ type credit struct {
 	account  *wire.Sender
 	reserved struct{ bytes, messages int }
 	maxBatch int           // bytes
-	arrived  chan struct{} // there may be more room; capacity 1
+	arrived  wakeup.Signal // there may be more room
 }
 
 func (c *credit) init(w wire.Window) {
@@ -46,7 +47,7 @@ func (c *credit) init(w wire.Window) {
 	// A batch uses at most half a window. The peer can report one half while the other
 	// travels.
 	c.maxBatch = min(wire.BatchBytes, int(w.Bytes)/2)
-	c.arrived = make(chan struct{}, 1)
+	c.arrived = wakeup.NewSignal()
 }
 
 // reserve takes room for a batch, at least leastBytes. It returns zero if there is not
@@ -79,14 +80,6 @@ func (c *credit) update(r wire.Credit) error {
 	c.mu.Lock()
 	err := c.account.Update(r)
 	c.mu.Unlock()
-	signal(c.arrived)
+	c.arrived.Send()
 	return err
-}
-
-// signal sends to a channel of capacity 1, unless it is full.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

@@ -110,7 +110,7 @@ func (b *sender) spend(room, messages int) {
 	credit := &b.lane.credit
 	credit.spend(room, messages, b.end-wire.HeaderBytes, b.frames)
 	if len(b.s.queues) > len(b.s.lanes) { // another queue may have waited for the credit reserved here
-		signal(credit.arrived)
+		credit.arrived.Send()
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"mknet/internal/wakeup"
 	"mknet/shim/internal/ring"
 	wire "mknet/spec/pump"
 )
@@ -27,7 +28,7 @@ type writer struct {
 	control struct {
 		sync.Mutex
 		frames controlFrames
-		queued chan struct{} // there are control frames to write; capacity 1
+		queued wakeup.Signal // there are control frames to write
 	}
 	buf []byte // for control frames
 }
@@ -45,7 +46,7 @@ type controlFrames struct {
 func (w *writer) init(s *session, socket *socket, sealer *sealer) {
 	w.s, w.socket, w.sealer, w.limit = s, socket, sealer, s.cfg.MaxMessageBytes
 	w.buf = make([]byte, wire.HeaderBytes, 1024) // more than all control frames and a tag
-	w.control.queued = make(chan struct{}, 1)
+	w.control.queued = wakeup.NewSignal()
 	if _, cuts := socket.conn.(interface{ CutsWrites() }); cuts || w.limit == 0 {
 		w.limit = math.MaxInt
 	}
@@ -148,7 +149,7 @@ func (w *writer) takeControl() []byte {
 // for every report of credit.
 func (w *writer) writeNow() {
 	if w.socket.raw == nil || !w.mu.TryLock() {
-		signal(w.control.queued)
+		w.control.queued.Send()
 		return
 	}
 	defer w.mu.Unlock()
@@ -165,7 +166,7 @@ func (w *writer) writeNow() {
 		w.unsent = w.unsent[:copy(w.unsent, w.unsent[n:])]
 	}
 	if w.broken != nil || len(w.unsent) > 0 {
-		signal(w.control.queued)
+		w.control.queued.Send()
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"mknet/internal/wakeup"
 	data "mknet/shim/pump"
 	"mknet/shim/transport"
 	"mknet/spec/endpoint"
@@ -89,7 +90,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 			return nil
 		case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE), errors.Is(err, syscall.ECONNABORTED), errors.Is(err, syscall.ENOBUFS):
 			s.warn(fmt.Errorf("accept: %w", err), nil)
-			sleep(ctx, 50*time.Millisecond)
+			wakeup.Sleep(ctx, 50*time.Millisecond)
 			continue
 		case err != nil:
 			err = fmt.Errorf("accept on %s: %w", l.Addr(), err)
@@ -206,14 +207,5 @@ func (s *Server) warn(err error, conn net.Conn) {
 			args = append(args, "suppressed", suppressed)
 		}
 		s.Log.Warn("peer refused", args...)
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
 	}
 }

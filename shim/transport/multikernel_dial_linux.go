@@ -9,6 +9,7 @@ import (
 	"github.com/mdlayher/socket"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/wakeup"
 	"mknet/shim/internal/ring"
 )
 
@@ -37,7 +38,7 @@ func dialMultikernel(ctx context.Context, a Address) (net.Conn, error) {
 func connectWhenRoom(ctx context.Context, c *socket.Conn, peer unix.Sockaddr) error {
 	for wait := time.Millisecond; ; wait = min(4*wait, time.Second) {
 		err := connectWithoutPeerName(ctx, c, peer)
-		if !errors.Is(err, unix.ENOSPC) || pause(ctx, wait) != nil {
+		if !errors.Is(err, unix.ENOSPC) || !wakeup.Sleep(ctx, wait) {
 			return err
 		}
 	}
@@ -65,16 +66,6 @@ func connectWithoutPeerName(ctx context.Context, c *socket.Conn, peer unix.Socka
 		}
 		return err
 	})
-}
-
-// pause waits for d, or returns the error of ctx.
-func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }
 
 // multikernelConn is either end of a connection. It may lose messages without an error.

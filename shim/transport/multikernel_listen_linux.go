@@ -9,6 +9,8 @@ import (
 
 	"github.com/mdlayher/socket"
 	"golang.org/x/sys/unix"
+
+	"mknet/internal/wakeup"
 )
 
 // DefaultBootWait is a safe value for Options.BootWait: a shim with the default keepalive
@@ -85,7 +87,10 @@ func waitForUptime(ctx context.Context, least time.Duration) error {
 	if err := unix.Sysinfo(&info); err != nil {
 		return fmt.Errorf("read the uptime: %w", err)
 	}
-	return pause(ctx, least-time.Duration(info.Uptime-1)*time.Second) // the kernel rounds up
+	if !wakeup.Sleep(ctx, least-time.Duration(info.Uptime-1)*time.Second) { // the kernel rounds up
+		return ctx.Err()
+	}
+	return nil
 }
 
 // multikernelListener survives a late reset of a closed connection. The kernel applies that

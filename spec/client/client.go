@@ -19,6 +19,7 @@ import (
 	"strings"
 	"time"
 
+	"mknet/internal/wakeup"
 	"mknet/spec/api"
 	"mknet/spec/crash"
 )
@@ -213,10 +214,8 @@ func (c *Client) repeat(ctx context.Context, try func() error) error {
 			sent = err
 		}
 		if lost.Reason != TimedOut && time.Since(away) < c.patience {
-			select {
-			case <-time.After(pause):
+			if wakeup.Sleep(ctx, pause) {
 				continue
-			case <-ctx.Done():
 			}
 		}
 		if sent != nil {

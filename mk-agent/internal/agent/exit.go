@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"time"
 
+	"mknet/internal/wakeup"
 	data "mknet/shim/pump"
 	"mknet/spec/pump"
 )
@@ -24,13 +25,13 @@ func (a *Agent) ReportExit(ctx context.Context, status int, giveUp func() bool) 
 	defer cancel()
 	for {
 		pending := a.packetsPending()
-		if !sleep(flush, flushInterval) || !pending {
+		if !wakeup.Sleep(flush, flushInterval) || !pending {
 			break
 		}
 	}
 	a.exit(&data.StopError{Reason: pump.Exited, Text: strconv.Itoa(status)})
 	for !a.exitDelivered() {
-		if giveUp() || !sleep(ctx, flushInterval) {
+		if giveUp() || !wakeup.Sleep(ctx, flushInterval) {
 			return false
 		}
 	}

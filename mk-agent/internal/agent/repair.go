@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"mknet/internal/wakeup"
 	"mknet/mk-agent/internal/link"
 	data "mknet/shim/pump"
 	"mknet/spec/pump"
@@ -33,7 +34,7 @@ func (a *Agent) keepLink(ctx context.Context, at *attachment, dev *link.Device, 
 	failures := 0
 	var rest time.Duration
 	// The first check finds damage between the handshake and Watch.
-	for sleep(ctx, max(at.conflict.delay(), rest)) {
+	for wakeup.Sleep(ctx, max(at.conflict.delay(), rest)) {
 		select {
 		case <-watcher.Changed: // the check below sees it
 		default:
@@ -132,14 +133,4 @@ func (c *conflict) refusal(now time.Time) error {
 	c.fault = nil
 	c.last = now
 	return nil
-}
-
-// sleep reports whether ctx has outlasted d.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }

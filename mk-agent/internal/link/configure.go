@@ -3,10 +3,8 @@ package link
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"net/netip"
-	"os"
 	"strconv"
 	"strings"
 
@@ -14,6 +12,9 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/ipnet"
+	"mknet/internal/nldump"
+	"mknet/internal/procsys"
 	"mknet/spec/endpoint"
 	"mknet/spec/pump"
 )
@@ -74,28 +75,25 @@ func (d *Device) ensureNoIPv6(l netlink.Link, cfg pump.LinkConfig) (string, erro
 
 // ensureIPv6 undoes the ensureNoIPv6 of an earlier session, but respects the child's owner.
 func (d *Device) ensureIPv6(netlink.Link, pump.LinkConfig) (string, error) {
-	if all, _ := os.ReadFile(disableIPv6("all")); strings.TrimSpace(string(all)) == "1" { // /proc may be missing
+	if all, _ := procsys.Read(disableIPv6("all")); all == "1" { // /proc may be missing
 		return "", errors.New("the child has turned IPv6 off: set net.ipv6.conf.all.disable_ipv6=0 there")
 	}
 	return d.setDisableIPv6("0")
 }
 
-func disableIPv6(link string) string { return "/proc/sys/net/ipv6/conf/" + link + "/disable_ipv6" }
+func disableIPv6(link string) string { return "net/ipv6/conf/" + link + "/disable_ipv6" }
 
 func (d *Device) setDisableIPv6(value string) (string, error) {
 	state := "on"
 	if value == "1" {
 		state = "off"
 	}
-	old, err := os.ReadFile(disableIPv6(d.Name))
-	switch {
-	case errors.Is(err, fs.ErrNotExist), err == nil && strings.TrimSpace(string(old)) == value:
-		return "", nil
-	case err == nil:
-		err = os.WriteFile(disableIPv6(d.Name), []byte(value), 0)
-	}
+	differed, err := procsys.Ensure(disableIPv6(d.Name), value)
 	if err != nil && !errors.Is(err, unix.EROFS) {
 		return "", fmt.Errorf("turn IPv6 %s: %w", state, err)
+	}
+	if !differed {
+		return "", nil
 	}
 	return "ipv6 " + state, nil
 }
@@ -129,7 +127,7 @@ func (d *Device) ensureUp(l netlink.Link, _ pump.LinkConfig) (string, error) {
 // ensureAddress removes other addresses of the family first. Beside an old address of the
 // same subnet ours would be secondary, and the kernel would delete it with the old one.
 func (d *Device) ensureAddress(l netlink.Link, cfg pump.LinkConfig) (string, error) {
-	have, err := dump(func() ([]netlink.Addr, error) { return d.handle.AddrList(l, family(cfg)) })
+	have, err := nldump.Retry(func() ([]netlink.Addr, error) { return d.handle.AddrList(l, family(cfg)) })
 	if err != nil {
 		return "", fmt.Errorf("list addresses: %w", err)
 	}
@@ -157,7 +155,7 @@ func (d *Device) ensureAddress(l netlink.Link, cfg pump.LinkConfig) (string, err
 }
 
 func (d *Device) addAddress(l netlink.Link, cfg pump.LinkConfig) error {
-	addr := &netlink.Addr{IPNet: ipNet(cfg.Address), Scope: unix.RT_SCOPE_UNIVERSE}
+	addr := &netlink.Addr{IPNet: ipnet.From(cfg.Address), Scope: unix.RT_SCOPE_UNIVERSE}
 	if cfg.Address.Addr().Is6() {
 		addr.Flags = unix.IFA_F_NODAD // programs can bind it at once
 	}
@@ -170,7 +168,7 @@ func (d *Device) addAddress(l netlink.Link, cfg pump.LinkConfig) error {
 // ensureRoute keeps one default route through this device.
 func (d *Device) ensureRoute(l netlink.Link, cfg pump.LinkConfig) (string, error) {
 	metric := defaultMetric(cfg)
-	routes, err := dump(func() ([]netlink.Route, error) {
+	routes, err := nldump.Retry(func() ([]netlink.Route, error) {
 		return d.handle.RouteListFiltered(family(cfg), &netlink.Route{Table: unix.RT_TABLE_MAIN}, netlink.RT_FILTER_TABLE)
 	})
 	if err != nil {
@@ -253,8 +251,4 @@ func isDefault(r netlink.Route) bool {
 	}
 	ones, _ := r.Dst.Mask.Size()
 	return ones == 0
-}
-
-func ipNet(p netip.Prefix) *net.IPNet {
-	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }

@@ -10,6 +10,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/ipnet"
+	"mknet/internal/nldump"
 	"mknet/spec/endpoint"
 	"mknet/spec/pump"
 )
@@ -53,7 +55,7 @@ func (d *Device) Repair(cfg pump.LinkConfig) (Repairs, error) {
 // HasAddresses reports whether an earlier agent has configured the device with the addresses of cfg.
 func (d *Device) HasAddresses(cfg pump.LinkConfig) bool {
 	l := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: d.index}}
-	addresses, err := dump(func() ([]netlink.Addr, error) { return d.handle.AddrList(l, netlink.FAMILY_ALL) })
+	addresses, err := nldump.Retry(func() ([]netlink.Addr, error) { return d.handle.AddrList(l, netlink.FAMILY_ALL) })
 	has := func(want netip.Prefix) bool {
 		return slices.ContainsFunc(addresses, func(a netlink.Addr) bool { return a.IPNet.String() == want.String() })
 	}
@@ -87,7 +89,7 @@ func (d *Device) restoreAddress(l netlink.Link, cfg pump.LinkConfig) (string, er
 // shows by a route through our gateway to its server, and by a default route that leads to another
 // device or, as a kill switch, nowhere.
 func (d *Device) restoreRoute(l netlink.Link, cfg pump.LinkConfig, r *Repairs) (string, error) {
-	routes, err := dump(func() (routeSummary, error) { return d.summarizeRoutes(family(cfg)) })
+	routes, err := nldump.Retry(func() (routeSummary, error) { return d.summarizeRoutes(family(cfg)) })
 	if err != nil {
 		return "", fmt.Errorf("list routes: %w", err)
 	}
@@ -146,9 +148,9 @@ func (d *Device) restoreKernelRoutes(cfg pump.LinkConfig) error {
 	if !own.Is4() {
 		return nil
 	}
-	subnet := netlink.Route{Dst: ipNet(cfg.Address.Masked()), Scope: netlink.SCOPE_LINK}
+	subnet := netlink.Route{Dst: ipnet.From(cfg.Address.Masked()), Scope: netlink.SCOPE_LINK}
 	local := netlink.Route{
-		Dst: ipNet(netip.PrefixFrom(own, own.BitLen())), Scope: netlink.SCOPE_HOST,
+		Dst: ipnet.From(netip.PrefixFrom(own, own.BitLen())), Scope: netlink.SCOPE_HOST,
 		Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_LOCAL,
 	}
 	for _, r := range []netlink.Route{local, subnet} {

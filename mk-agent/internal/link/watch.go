@@ -8,13 +8,15 @@ import (
 	"github.com/mdlayher/socket"
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
+
+	"mknet/internal/wakeup"
 )
 
 // Watcher tells when a device may need a repair.
 type Watcher struct {
 	// Changed gets a value after a change of the device, of its addresses, or of a default
 	// route. Changes that come together give one value.
-	Changed chan struct{}
+	Changed wakeup.Signal
 
 	conn *socket.Conn
 	done chan struct{}
@@ -37,7 +39,7 @@ func (d *Device) Watch() (*Watcher, error) {
 	if err := conn.Bind(&unix.SockaddrNetlink{Groups: groups}); err != nil {
 		return nil, errors.Join(fmt.Errorf("link %s: watch: %w", d.Name, err), conn.Close())
 	}
-	w := &Watcher{Changed: make(chan struct{}, 1), conn: conn, done: make(chan struct{})}
+	w := &Watcher{Changed: wakeup.NewSignal(), conn: conn, done: make(chan struct{})}
 	go w.receive()
 	return w, nil
 }
@@ -50,10 +52,7 @@ func (w *Watcher) receive() {
 		if err != nil && !errors.Is(err, unix.ENOBUFS) { // ENOBUFS: events were lost
 			return
 		}
-		select {
-		case w.Changed <- struct{}{}:
-		default:
-		}
+		w.Changed.Send()
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/wakeup"
 	"mknet/mk-agent/internal/cmdline"
 )
 
@@ -145,10 +146,8 @@ func (r *Root) waitForDevice(ctx context.Context, log *slog.Logger) error {
 			log.Info("waiting for the root device", "root", r.Source)
 			logged = true
 		}
-		select {
-		case <-ctx.Done():
+		if !wakeup.Sleep(ctx, 10*time.Millisecond) {
 			return ctx.Err()
-		case <-time.After(10 * time.Millisecond):
 		}
 	}
 }

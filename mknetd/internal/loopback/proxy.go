@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"mknet/internal/wakeup"
 )
 
 const (
@@ -115,10 +117,7 @@ func (p *Proxy) whileAdmitted(ctx context.Context, client netip.Addr, to Target)
 	p.work.Go(func() {
 		defer end()
 		for ctx.Err() == nil && to.Admits(client) {
-			select {
-			case <-ctx.Done():
-			case <-time.After(admitEvery):
-			}
+			wakeup.Sleep(ctx, admitEvery)
 		}
 	})
 	return ctx, end

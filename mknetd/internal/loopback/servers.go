@@ -3,13 +3,11 @@ package loopback
 import (
 	"errors"
 	"fmt"
-	"os"
 	"slices"
-	"strconv"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/procsys"
 	"mknet/mknetd/internal/system/nlio"
 )
 
@@ -106,8 +104,7 @@ func (r *Relay) RemoveAutomatic() {
 // lowestUserPort is at least 1024 on each host, because clients trust the servers below it.
 // The kernel does not check that for us: the relay has root's capabilities.
 func lowestUserPort() int {
-	text, _ := os.ReadFile("/proc/sys/net/ipv4/ip_unprivileged_port_start")
-	configured, _ := strconv.Atoi(strings.TrimSpace(string(text)))
+	configured, _ := procsys.ReadInt("net/ipv4/ip_unprivileged_port_start")
 	return max(configured, 1024)
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/system/nlio"
@@ -30,7 +31,7 @@ type rules struct {
 	heard    *nlio.Reports
 	table    string
 	messages chan message
-	synced   chan struct{}
+	synced   wakeup.Signal
 	lost     atomic.Bool
 	texts    map[string]map[uint64]string // by "table chain", then by handle
 }
@@ -53,7 +54,13 @@ func openRules(f flow) (*rules, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &rules{family: f.family(), heard: heard, messages: make(chan message, 4096), synced: make(chan struct{}, 1), texts: map[string]map[uint64]string{}}
+	r := &rules{
+		family:   f.family(),
+		heard:    heard,
+		messages: make(chan message, 4096),
+		synced:   wakeup.NewSignal(),
+		texts:    map[string]map[uint64]string{},
+	}
 	if r.owner, r.table, err = markFlow(f); err != nil {
 		heard.Close()
 		return nil, err
@@ -97,7 +104,7 @@ func (r *rules) read(f flow) {
 	for {
 		err := r.heard.Until(func(kind uint16, data []byte) bool {
 			if kind == unix.NLMSG_ERROR {
-				offer(r.synced, struct{}{})
+				r.synced.Send()
 			} else if m, ok := parse(kind, data); ok && r.ofFlow(&m, f, answers) && !offer(r.messages, m) {
 				r.lost.Store(true)
 			}
@@ -107,7 +114,7 @@ func (r *rules) read(f flow) {
 			return
 		}
 		r.lost.Store(true)
-		offer(r.synced, struct{}{})
+		r.synced.Send()
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"os"
 	"time"
 
+	"mknet/internal/wakeup"
 	"mknet/shim/tun"
 	"mknet/spec/api"
 	"mknet/spec/client"
@@ -136,13 +137,8 @@ func (j *Joiner) bind(ctx context.Context) (nonce string, err error) {
 func outliving(ctx context.Context, grace time.Duration) (context.Context, context.CancelFunc) {
 	out, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() {
-		t := time.NewTimer(grace)
-		defer t.Stop()
-		select {
-		case <-t.C:
-			cancel()
-		case <-out.Done():
-		}
+		wakeup.Sleep(out, grace)
+		cancel()
 	})
 	return out, func() { stop(); cancel() }
 }

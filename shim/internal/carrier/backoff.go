@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"mknet/internal/wakeup"
 	"mknet/shim/transport"
 )
 
@@ -68,16 +69,4 @@ func (b *backoff) beforeDial(err error, connected, away time.Duration) time.Dura
 }
 
 // wait waits for the next attempt. It returns false if ctx ended.
-func (b *backoff) wait(ctx context.Context) bool { return sleep(ctx, b.delay()) }
-
-// sleep returns false if ctx has ended first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
+func (b *backoff) wait(ctx context.Context) bool { return wakeup.Sleep(ctx, b.delay()) }

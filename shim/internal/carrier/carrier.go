@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"mknet/internal/wakeup"
 	"mknet/shim/internal/binding"
 	data "mknet/shim/pump"
 	"mknet/shim/session"
@@ -62,7 +63,7 @@ type Carrier struct {
 	cfg      Config
 	counters data.Counters
 
-	reportNow chan struct{} // asks for an early report; capacity 1
+	reportNow wakeup.Signal // asks for an early report
 	sessions  session.LogLimit
 	// revoked stops the reports while a successor may have the endpoint. mknetd would take them for
 	// that one's, if it runs in the same process.
@@ -82,7 +83,7 @@ type Carrier struct {
 func New(cfg Config) *Carrier {
 	// That transport can lose messages and mix connections. Only a seal notices it.
 	cfg.Sealed = cfg.Sealed || cfg.Agent.Multikernel()
-	c := &Carrier{cfg: cfg, reportNow: make(chan struct{}, 1)}
+	c := &Carrier{cfg: cfg, reportNow: wakeup.NewSignal()}
 	c.status = Status{Sandbox: cfg.Request.Sandbox, Agent: cfg.Agent.String(), State: Joining, Since: time.Now(), Sealed: cfg.Sealed}
 	return c
 }
@@ -169,7 +170,7 @@ func (c *Carrier) carry(ctx context.Context, b **binding.Binding) error {
 				return err
 			}
 		}
-		if !sleep(ctx, wait.beforeDial(err, connected, time.Since(lost))) {
+		if !wakeup.Sleep(ctx, wait.beforeDial(err, connected, time.Since(lost))) {
 			return nil
 		}
 	}

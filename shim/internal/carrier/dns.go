@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"mknet/internal/wakeup"
 	"mknet/shim/internal/binding"
 	data "mknet/shim/pump"
 	"mknet/shim/session"
@@ -41,7 +42,7 @@ func (c *Carrier) watchDNS(ctx context.Context, b *binding.Binding, offered endp
 	ctx, cancel := context.WithCancelCause(ctx)
 	var watcher sync.WaitGroup
 	watcher.Go(func() {
-		for sleep(ctx, reportEvery) {
+		for wakeup.Sleep(ctx, reportEvery) {
 			limited, release := context.WithTimeout(ctx, reportBudget)
 			ep, err := c.cfg.Daemon.GetEndpoint(limited, b.Endpoint.Generation)
 			release()

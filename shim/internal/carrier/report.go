@@ -67,10 +67,7 @@ func (c *Carrier) startReports(gen endpoint.Generation) (stop func(error)) {
 
 // reportSoon asks for a report because the status has changed.
 func (c *Carrier) reportSoon() {
-	select {
-	case c.reportNow <- struct{}{}:
-	default: // there is a request already
-	}
+	c.reportNow.Send()
 }
 
 func (r *reporter) run(ctx context.Context, stopping <-chan struct{}) {

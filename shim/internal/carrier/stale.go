@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"mknet/internal/wakeup"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -22,7 +23,7 @@ func (c *Carrier) explainRefusal(ctx context.Context, err error) error {
 	if api.CodeOf(err) != api.FailedPrecondition {
 		return err
 	}
-	if c.heldByAnother(ctx) && sleep(ctx, handoverGrace) && c.heldByAnother(ctx) {
+	if c.heldByAnother(ctx) && wakeup.Sleep(ctx, handoverGrace) && c.heldByAnother(ctx) {
 		return fmt.Errorf("%w: %w", ErrStale, err)
 	}
 	return err

@@ -13,7 +13,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/internal/nldump"
 	"mknet/mknetd/internal/system/nlio"
 )
 
@@ -137,7 +137,7 @@ func FlushUnanswered(ctx context.Context, addresses map[netip.Addr]bool) error {
 // Count returns the number of connections that each address has opened. Like connectionLimit,
 // it leaves out other zones, such as that of the resolver's queries.
 func Count() (map[netip.Addr]int, error) {
-	count, err := netns.Dump(func() (map[netip.Addr]int, error) {
+	count, err := nldump.Retry(func() (map[netip.Addr]int, error) {
 		count := map[netip.Addr]int{}
 		return count, each(unix.AF_UNSPEC, func(e *Entry) {
 			if e.Zone == 0 {

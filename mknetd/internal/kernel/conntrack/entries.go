@@ -3,24 +3,21 @@ package conntrack
 import (
 	"fmt"
 	"net/netip"
-	"os"
-	"strconv"
-	"strings"
 
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/internal/nldump"
+	"mknet/internal/procsys"
 	"mknet/mknetd/internal/system/nlio"
 )
 
-const settings = "/proc/sys/net/netfilter/nf_conntrack_"
+const settings = "net/netfilter/nf_conntrack_"
 
 // Setting returns the sysctl net.netfilter.nf_conntrack_<name>, or otherwise if the module
 // is not loaded.
 func Setting(name string, otherwise int) int {
-	text, _ := os.ReadFile(settings + name)
-	if n, err := strconv.Atoi(strings.TrimSpace(string(text))); err == nil {
+	if n, err := procsys.ReadInt(settings + name); err == nil {
 		return n
 	}
 	return otherwise
@@ -58,7 +55,7 @@ func (e *Entry) Closed() bool {
 
 // Entries reads the table, which both families share.
 func Entries() ([]Entry, error) {
-	all, err := netns.Dump(func() ([]Entry, error) {
+	all, err := nldump.Retry(func() ([]Entry, error) {
 		all := make([]Entry, 0, Setting("count", 0))
 		err := each(unix.AF_UNSPEC, func(e *Entry) { all = append(all, *e) })
 		return all, err

@@ -9,7 +9,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/internal/nldump"
 	"mknet/mknetd/internal/system/nlio"
 )
 
@@ -27,7 +27,7 @@ func DeleteIf(ctx context.Context, f func(*Entry) bool) error {
 }
 
 func deleteIn(ctx context.Context, family uint8, f func(*Entry) bool) error {
-	selected, err := netns.Dump(func() (selected []*Entry, err error) {
+	selected, err := nldump.Retry(func() (selected []*Entry, err error) {
 		err = each(family, func(e *Entry) {
 			if f(e) {
 				selected = append(selected, new(*e))

@@ -18,8 +18,8 @@ import (
 	"github.com/cilium/ebpf/link"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/nldump"
 	"mknet/mknetd/internal/kernel/datapath/bpf"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/system/nlio"
 )
 
@@ -136,7 +136,7 @@ func (s *Sightings) survey() {
 	inserted, counted := s.countInserted()
 	err := errors.Join(cleared, counted, awaitPackets())
 	if err == nil {
-		_, err = netns.Dump(func() (struct{}, error) {
+		_, err = nldump.Retry(func() (struct{}, error) {
 			return struct{}{}, each(unix.AF_UNSPEC, func(e *Entry) {
 				for _, a := range []Address{e.Original.From, e.Reply.From} {
 					_, _ = s.cells.WriteAt([]byte{1}, s.cellOf(a.Addr())) // it is within the bounds

@@ -19,6 +19,7 @@ import (
 	"github.com/cilium/ebpf/features"
 	"github.com/vishvananda/netlink"
 
+	"mknet/internal/procsys"
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/datapath/pins"
 	"mknet/mknetd/internal/kernel/links"
@@ -290,24 +291,23 @@ const fragmentMemory = 32 << 20
 // ensureFragmentMemory raises the host's memory for incomplete datagrams to
 // fragmentMemory, and returns how much there is.
 func (d *Datapath) ensureFragmentMemory(f endpoint.Family) (int64, error) {
-	path := "/proc/sys/net/ipv4/ipfrag_high_thresh"
+	path := "net/ipv4/ipfrag_high_thresh"
 	if f == endpoint.IPv6 {
-		path = "/proc/sys/net/netfilter/nf_conntrack_frag6_high_thresh"
+		path = "net/netfilter/nf_conntrack_frag6_high_thresh"
 	}
-	text, err := os.ReadFile(path)
+	have, err := procsys.ReadInt(path)
 	if f == endpoint.IPv6 && errors.Is(err, os.ErrNotExist) {
 		return 4 << 20, nil // the default of nf_defrag_ipv6, which our table will load
 	}
 	if err != nil {
 		return 0, fmt.Errorf("memory for fragments: %w", err)
 	}
-	have, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64)
-	if err != nil || have >= fragmentMemory {
-		return have, err
+	if have >= fragmentMemory {
+		return int64(have), nil
 	}
-	if err := os.WriteFile(path, []byte(strconv.Itoa(fragmentMemory)), 0); err != nil {
+	if err := procsys.Write(path, strconv.Itoa(fragmentMemory)); err != nil {
 		d.cfg.Log.Warn("endpoints that send many large datagrams may lose some: the host has little memory for fragments", "bytes", have, "err", err)
-		return have, nil
+		return int64(have), nil
 	}
 	return fragmentMemory, nil
 }

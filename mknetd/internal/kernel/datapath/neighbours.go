@@ -11,9 +11,9 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/nldump"
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/system/nlio"
 )
 
@@ -62,7 +62,7 @@ func (d *Datapath) readNeighbours() error {
 			gone[key] = true
 		}
 	}
-	all, err := netns.Dump(func() ([]netlink.Neigh, error) { return d.links.NeighList(0, netlink.FAMILY_ALL) })
+	all, err := nldump.Retry(func() ([]netlink.Neigh, error) { return d.links.NeighList(0, netlink.FAMILY_ALL) })
 	if err != nil {
 		return fmt.Errorf("list the host's neighbours: %w", err)
 	}

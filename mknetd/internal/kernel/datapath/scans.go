@@ -5,15 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/cilium/ebpf"
 
+	"mknet/internal/procsys"
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/datapath/table"
 	"mknet/mknetd/internal/kernel/links"
@@ -35,8 +34,7 @@ const (
 // The value is 0 outside the kernel's first network namespace.
 func NeighbourTable(f endpoint.Family) (sysctl string, size int) {
 	sysctl = "net." + strings.ToLower(f.String()) + ".neigh.default.gc_thresh3"
-	text, _ := os.ReadFile("/proc/sys/" + strings.ReplaceAll(sysctl, ".", "/"))
-	size, _ = strconv.Atoi(strings.TrimSpace(string(text)))
+	size, _ = procsys.ReadInt(strings.ReplaceAll(sysctl, ".", "/"))
 	return sysctl, size
 }
 

@@ -9,9 +9,9 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/nldump"
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/system/nlio"
 )
 
@@ -27,7 +27,7 @@ func isShaper(q netlink.Qdisc) bool {
 
 // readShaped lists the shaped links by index.
 func (d *Datapath) readShaped() (map[int]bool, error) {
-	list, err := netns.Dump(d.listQdiscs)
+	list, err := nldump.Retry(d.listQdiscs)
 	if err != nil {
 		return nil, fmt.Errorf("list queueing disciplines: %w", err)
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/internal/nldump"
 	"mknet/mknetd/internal/system/nlio"
 )
 
@@ -34,7 +34,7 @@ func (t Table) Imprint() (i Imprint, whole bool, err error) {
 	c, err := nlio.Netfilter.Open()
 	if err == nil {
 		defer c.Close()
-		i, err = netns.Dump(func() (i Imprint, err error) {
+		i, err = nldump.Retry(func() (i Imprint, err error) {
 			i, whole, err = t.read(c)
 			return i, err
 		})

@@ -9,7 +9,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/internal/nldump"
 	"mknet/mknetd/internal/system/nlio"
 	"mknet/spec/endpoint"
 )
@@ -26,7 +26,7 @@ type Outline struct {
 // iptables and google/nftables, it does not fail at an expression that it does not know.
 func Outlines(c *nlio.Conn, f endpoint.Family, table, chain string) ([]Outline, error) {
 	req := request(f, unix.NFT_MSG_GETRULE, unix.NLM_F_DUMP, nlio.Text(unix.NFTA_RULE_TABLE, table), nlio.Text(unix.NFTA_RULE_CHAIN, chain))
-	list, err := netns.Dump(func() (list []Outline, err error) {
+	list, err := nldump.Retry(func() (list []Outline, err error) {
 		err = c.Each(req, func(rule nlio.Attrs) {
 			o := Outline{Handle: rule.Get(unix.NFTA_RULE_HANDLE).BigEndian()}
 			for _, e := range rule.Get(unix.NFTA_RULE_EXPRESSIONS).All() {
@@ -81,7 +81,7 @@ func Rules(f endpoint.Family, table, chain string) ([]*nftables.Rule, error) {
 		return nil, err
 	}
 	defer socket.Close()
-	rules, err := netns.Dump(func() ([]*nftables.Rule, error) {
+	rules, err := nldump.Retry(func() ([]*nftables.Rule, error) {
 		before, _ := Generation()
 		rules, err := c.GetRules(tableIn(f, table), &nftables.Chain{Name: chain})
 		if after, _ := Generation(); err != nil || after == before && after != 0 {

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/kernel/conntrack"
 )
 
@@ -72,12 +73,7 @@ func (k *Keeper) Run(ctx context.Context, cfg Config) {
 	defer k.brakes.release()
 	var last, rested time.Time
 	count, headroom, size, acted := 0, 0, tableSize(), false
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(pollEvery):
-		}
+	for wakeup.Sleep(ctx, pollEvery) {
 		before := count
 		count = conntrack.Setting("count", 0)
 		headroom -= max(count-before, 0) // entries that left may belong to another resource

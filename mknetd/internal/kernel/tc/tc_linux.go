@@ -18,6 +18,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/nldump"
 	"mknet/mknetd/internal/kernel/netns"
 )
 
@@ -60,7 +61,7 @@ func (h Hook) tcx() ebpf.AttachType {
 
 // Filters lists the filters in the order in which they run.
 func (h Hook) Filters() ([]netlink.Filter, error) {
-	list, err := netns.Dump(func() ([]netlink.Filter, error) { return h.Route.FilterList(h.Link, h.parent()) })
+	list, err := nldump.Retry(func() ([]netlink.Filter, error) { return h.Route.FilterList(h.Link, h.parent()) })
 	if err != nil {
 		return nil, fmt.Errorf("list the filters of %s: %w", h.Link.Attrs().Name, err)
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/links"
+	"mknet/internal/ipnet"
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/spec/endpoint"
 )
@@ -83,7 +83,7 @@ func applyDirect(planned []route) error {
 func ClearRanges(own []netip.Prefix) error {
 	all, _, err := compareRoutes(nil)
 	inside := slices.DeleteFunc(all, func(r netlink.Route) bool {
-		return !slices.ContainsFunc(own, links.PrefixOf(r.Dst).Overlaps)
+		return !slices.ContainsFunc(own, ipnet.Prefix(r.Dst).Overlaps)
 	})
 	err = errors.Join(err, deleteRoutes(inside))
 	for _, name := range []string{Device, WireGuardDevice} {

@@ -6,15 +6,16 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/ipnet"
+	"mknet/internal/nldump"
+	"mknet/internal/procsys"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/system/nlio"
 )
 
@@ -59,12 +60,12 @@ func (d device) configure(link netlink.Link) error {
 		}
 	}
 	for _, s := range d.sysctls {
-		if err := links.EnsureSysctl(s.path(d.name), s.value); err != nil {
+		if _, err := procsys.Ensure(s.path(d.name), s.value); err != nil {
 			return err
 		}
 	}
 	for _, a := range d.addresses {
-		addr := &netlink.Addr{IPNet: links.IPNet(links.Single(a))}
+		addr := &netlink.Addr{IPNet: ipnet.From(links.Single(a))}
 		if a.Is6() {
 			addr.Flags = unix.IFA_F_NODAD
 		}
@@ -92,15 +93,15 @@ func setSource(index int, source netip.Addr) error {
 		return fmt.Errorf("source address %s: %w", source, err)
 	}
 	// Each forwarding entry has cached the old source with its route.
-	return os.WriteFile("/proc/sys/net/ipv4/route/flush", []byte("1"), 0)
+	return procsys.Write("net/ipv4/route/flush", "1")
 }
 
 // removeOtherAddresses removes the addresses of earlier pod ranges. The kernel would send
 // from the oldest one, and replies would not come back.
 func removeOtherAddresses(link netlink.Link, wanted []netip.Addr) error {
-	addrs, err := netns.Dump(func() ([]netlink.Addr, error) { return netlink.AddrList(link, netlink.FAMILY_ALL) })
+	addrs, err := nldump.Retry(func() ([]netlink.Addr, error) { return netlink.AddrList(link, netlink.FAMILY_ALL) })
 	for _, a := range addrs {
-		if !slices.Contains(wanted, links.PrefixOf(a.IPNet).Addr()) {
+		if !slices.Contains(wanted, ipnet.Prefix(a.IPNet).Addr()) {
 			err = errors.Join(err, netlink.AddrDel(link, &a))
 		}
 	}

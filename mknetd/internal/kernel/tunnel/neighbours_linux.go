@@ -10,7 +10,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/internal/nldump"
 	"mknet/mknetd/internal/system/nlio"
 	"mknet/spec/endpoint"
 )
@@ -18,7 +18,7 @@ import (
 // readHops returns the forwarding entries of a device. One that would expire is zero.
 // The package netlink does not know the link of an entry.
 func readHops(index int) (map[endpoint.MAC]hop, error) {
-	replies, err := netns.Dump(func() ([][]byte, error) {
+	replies, err := nldump.Retry(func() ([][]byte, error) {
 		r := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, unix.NLM_F_DUMP)
 		r.AddData(&netlink.Ndmsg{Family: unix.AF_BRIDGE, Index: uint32(index)})
 		return nlio.Route.Execute(r, unix.RTM_NEWNEIGH)
@@ -77,7 +77,7 @@ func setNeighbours(index int, f endpoint.Family, want []neighbour) error {
 	if f == endpoint.IPv6 {
 		family = unix.AF_INET6
 	}
-	have, err := netns.Dump(func() ([]netlink.Neigh, error) { return netlink.NeighList(index, family) })
+	have, err := nldump.Retry(func() ([]netlink.Neigh, error) { return netlink.NeighList(index, family) })
 	if err != nil {
 		return fmt.Errorf("list neighbours: %w", err)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
+	"mknet/internal/ipnet"
 	"mknet/mknetd/internal/kernel/links"
 )
 
@@ -150,7 +151,7 @@ func (p peer) config(port int, now time.Time) (c wgtypes.PeerConfig, differs boo
 		ReplaceAllowedIPs:           len(p.have.AllowedIPs) != len(p.allowed),
 	}
 	for _, a := range p.allowed {
-		c.AllowedIPs = append(c.AllowedIPs, *links.IPNet(links.Single(a)))
+		c.AllowedIPs = append(c.AllowedIPs, *ipnet.From(links.Single(a)))
 		if !allows(p.have, a) {
 			c.ReplaceAllowedIPs = true
 		}
@@ -166,5 +167,5 @@ func hasSession(p wgtypes.Peer, now time.Time) bool {
 }
 
 func allows(p wgtypes.Peer, a netip.Addr) bool {
-	return slices.ContainsFunc(p.AllowedIPs, func(n net.IPNet) bool { return links.PrefixOf(&n) == links.Single(a) })
+	return slices.ContainsFunc(p.AllowedIPs, func(n net.IPNet) bool { return ipnet.Prefix(&n) == links.Single(a) })
 }

@@ -7,7 +7,7 @@ import (
 
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
-	"mknet/mknetd/internal/kernel/links"
+	"mknet/internal/ipnet"
 )
 
 const (
@@ -43,7 +43,7 @@ func (s *sessions) plan(d *wgtypes.Device, t Topology, now time.Time) (plan sess
 	byAddress := make(map[netip.Addr]*wgtypes.Peer, 2*len(d.Peers))
 	for i, p := range d.Peers {
 		for _, allowed := range p.AllowedIPs {
-			byAddress[links.PrefixOf(&allowed).Addr()] = &d.Peers[i]
+			byAddress[ipnet.Prefix(&allowed).Addr()] = &d.Peers[i]
 		}
 	}
 	newPort := d.ListenPort != s.listenPort // peers learn it from our next packet

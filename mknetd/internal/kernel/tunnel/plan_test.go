@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
+	"mknet/internal/ipnet"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/mknetd/internal/kernel/nft/nfttext"
@@ -39,7 +40,7 @@ func samplePeer(i byte, handshake time.Time) wgtypes.Peer {
 		PersistentKeepaliveInterval: keepAlive,
 		LastHandshakeTime:           handshake,
 
-		AllowedIPs: []net.IPNet{*links.IPNet(links.Single(n.Addr)), *links.IPNet(links.Single(n.TunnelAddr()))},
+		AllowedIPs: []net.IPNet{*ipnet.From(links.Single(n.Addr)), *ipnet.From(links.Single(n.TunnelAddr()))},
 	}
 }
 

@@ -10,8 +10,9 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/ipnet"
+	"mknet/internal/nldump"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/netns"
 )
 
 const (
@@ -32,7 +33,7 @@ func Reserve(own, others []netip.Prefix) error {
 	missing := planReserved(own, others)
 	var stale []netlink.Route
 	for _, r := range have {
-		to := links.PrefixOf(r.Dst)
+		to := ipnet.Prefix(r.Dst)
 		if _, wanted := missing[to]; wanted {
 			delete(missing, to)
 		} else {
@@ -47,7 +48,7 @@ func Reserved() (ranges []netip.Prefix, _ error) {
 	routes, err := readReserved()
 	for _, r := range routes {
 		if r.Type == unix.RTN_UNREACHABLE {
-			ranges = append(ranges, links.PrefixOf(r.Dst))
+			ranges = append(ranges, ipnet.Prefix(r.Dst))
 		}
 	}
 	return ranges, err
@@ -61,7 +62,7 @@ func Release(r netip.Prefix) error {
 func planReserved(own, others []netip.Prefix) map[netip.Prefix]netlink.Route {
 	routes := map[netip.Prefix]netlink.Route{}
 	add := func(to netip.Prefix, r netlink.Route) {
-		r.Dst = links.IPNet(to)
+		r.Dst = ipnet.From(to)
 		r.Priority = reservedMetric
 		r.Protocol = unix.RTPROT_KERNEL // with another one, an older mknetd would see an overlap and refuse to start
 		routes[to] = r
@@ -78,7 +79,7 @@ func planReserved(own, others []netip.Prefix) map[netip.Prefix]netlink.Route {
 }
 
 func readReserved() ([]netlink.Route, error) {
-	routes, err := netns.Dump(func() ([]netlink.Route, error) {
+	routes, err := nldump.Retry(func() ([]netlink.Route, error) {
 		const inAllTables = netlink.RT_FILTER_PROTOCOL | netlink.RT_FILTER_TABLE
 		return netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Protocol: unix.RTPROT_KERNEL}, inAllTables)
 	})

@@ -8,13 +8,14 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/ipnet"
+	"mknet/internal/nldump"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/netns"
 )
 
 // compareRoutes returns our superfluous routes, and the missing or wrong ones.
 func compareRoutes(want map[netip.Prefix]netlink.Route) (stale, missing []netlink.Route, err error) {
-	have, err := netns.Dump(func() ([]netlink.Route, error) {
+	have, err := nldump.Retry(func() ([]netlink.Route, error) {
 		ours := &netlink.Route{Protocol: links.ClusterProtocol}
 		return netlink.RouteListFiltered(netlink.FAMILY_ALL, ours, netlink.RT_FILTER_PROTOCOL)
 	})
@@ -23,7 +24,7 @@ func compareRoutes(want map[netip.Prefix]netlink.Route) (stale, missing []netlin
 	}
 	right := map[netip.Prefix]bool{}
 	for _, r := range have {
-		prefix := links.PrefixOf(r.Dst)
+		prefix := ipnet.Prefix(r.Dst)
 		w, wanted := want[prefix]
 		if !wanted {
 			stale = append(stale, r)
@@ -32,7 +33,7 @@ func compareRoutes(want map[netip.Prefix]netlink.Route) (stale, missing []netlin
 	}
 	for prefix, r := range want {
 		if !right[prefix] {
-			r.Dst = links.IPNet(prefix)
+			r.Dst = ipnet.From(prefix)
 			r.Protocol = links.ClusterProtocol
 			missing = append(missing, r)
 		}

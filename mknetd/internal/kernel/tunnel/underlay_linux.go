@@ -8,14 +8,14 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"mknet/internal/nldump"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/netns"
 )
 
 // FindUnderlay reads the interface with the node's address. Behind a NAT it takes the
 // egress.
 func FindUnderlay(own netip.Addr) (Underlay, error) {
-	addrs, err := netns.Dump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_V4) })
+	addrs, err := nldump.Retry(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_V4) })
 	if err != nil {
 		return Underlay{}, err
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/uptime"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/ipam"
 	"mknet/mknetd/internal/kernel/links"
@@ -151,10 +152,7 @@ func (s *state) writePolicies(policyDir string, st *records.Store, dir *privdir.
 }
 
 func (s *state) writeEndpoints(st *records.Store, shimGrace time.Duration) error {
-	var now unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &now); err != nil {
-		return err
-	}
+	now := uptime.SinceBoot()
 	present := st.List()
 	for _, ep := range s.endpoints {
 		replaces := func(other endpoint.Endpoint) bool {
@@ -165,7 +163,7 @@ func (s *state) writeEndpoints(st *records.Store, shimGrace time.Duration) error
 		}
 		ep.HostAccess, ep.PodAccess = cmp.Or(ep.HostAccess, endpoint.Deny), cmp.Or(ep.PodAccess, endpoint.Deny)
 		if ep.DeleteRequested != nil { // release 0.1 kept this time in memory
-			ep.ShimKillAt = time.Duration(now.Nano()) + shimGrace
+			ep.ShimKillAt = now + shimGrace
 		}
 		if err := st.Import(ep); err != nil {
 			return err

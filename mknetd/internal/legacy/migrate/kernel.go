@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"slices"
 	"strings"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/ipnet"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/netns"
@@ -108,7 +108,7 @@ func removeSubnetRoutes(st *records.Store) error {
 		if ep.Mode.Wiring() != endpoint.ByTUN {
 			continue
 		}
-		subnet := &net.IPNet{IP: ep.Subnet.Addr().AsSlice(), Mask: net.CIDRMask(ep.Subnet.Bits(), 32)}
+		subnet := ipnet.From(ep.Subnet)
 		if err := netlink.RouteDel(&netlink.Route{Dst: subnet, Gw: ep.TransitPeer.AsSlice()}); err != nil && !errors.Is(err, unix.ESRCH) {
 			return fmt.Errorf("delete the route to %s: %w", subnet, err)
 		}

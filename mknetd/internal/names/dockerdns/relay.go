@@ -27,6 +27,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/mknetd/internal/system/confined"
@@ -162,10 +163,7 @@ func (r *Relay) watch(ctx context.Context, s socket) {
 			}
 			r.running.Unlock()
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(restartPause):
-		}
+		wakeup.Sleep(ctx, restartPause)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/metrics"
 	"mknet/mknetd/internal/names/forwarder"
@@ -67,10 +68,8 @@ func (m Monitor) watch(ctx context.Context) {
 			_ = endRedirect(m.Pins) // the next round tries again
 		}
 		wasGone = gone
-		select {
-		case <-ctx.Done():
+		if !wakeup.Sleep(ctx, monitorInterval) {
 			return
-		case <-time.After(monitorInterval):
 		}
 	}
 }

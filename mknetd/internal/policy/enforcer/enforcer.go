@@ -18,6 +18,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/datapath/classifier"
 	"mknet/mknetd/internal/policy/kubepod"
@@ -41,7 +42,7 @@ type Enforcer struct {
 	pools policy.Pools
 
 	together atomic.Bool   // see Together
-	toSweep  chan struct{} // see Retired
+	toSweep  wakeup.Signal // see Retired
 
 	mu     sync.Mutex
 	kernel Kernel // nil before Open: calls write nothing yet
@@ -111,7 +112,7 @@ func New(pools policy.Pools) *Enforcer {
 	return &Enforcer{
 		pools: pools, set: &policy.Set{}, endpoints: map[netip.Addr]*endpoint{}, pods: map[string]*layers{}, groups: map[netip.Addr][]string{},
 		documents: map[string]*layers{}, tables: map[[sha256.Size]byte]*table{}, changed: map[netip.Addr]bool{},
-		toSweep: make(chan struct{}, 1),
+		toSweep: wakeup.NewSignal(),
 	}
 }
 

@@ -101,10 +101,7 @@ func (e *Enforcer) retireLocked(numbers ...uint32) {
 }
 
 func (e *Enforcer) sweepSoon() {
-	select {
-	case e.toSweep <- struct{}{}:
-	default:
-	}
+	e.toSweep.Send()
 }
 
 // Retired returns a channel that has a value if Sweep has work.

@@ -13,6 +13,8 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
+
+	"mknet/internal/wakeup"
 )
 
 // Groups says which reports of the kernel to hear.
@@ -153,10 +155,8 @@ func Follow(ctx context.Context, g Groups, f func(*Reports) error, broken func(e
 		if err != nil {
 			broken(err)
 			pause = min(max(2*pause, shortest), longest)
-			select {
-			case <-ctx.Done():
+			if !wakeup.Sleep(ctx, pause) {
 				return
-			case <-time.After(pause):
 			}
 		}
 	}

@@ -8,6 +8,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"mknet/internal/uptime"
 )
 
 // The reader of cilium/ebpf frees each record when it returns it, so a killed mknetd would
@@ -35,9 +37,7 @@ func (m *Maps) Peek(f func(*Record)) uint64 {
 	if at == end {
 		return at
 	}
-	var up unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_BOOTTIME, &up) // fails only for an unknown clock
-	boot := time.Now().Add(-time.Duration(up.Nano()))
+	boot := time.Now().Add(-uptime.SinceBoot())
 	data := m.producer[os.Getpagesize():]
 	var r Record
 	for at < end {

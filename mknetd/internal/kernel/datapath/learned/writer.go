@@ -9,6 +9,8 @@ import (
 	"sync"
 
 	"github.com/cilium/ebpf"
+
+	"mknet/internal/wakeup"
 )
 
 // MaxAddresses is the number of addresses and aliases of one endpoint. The name that has
@@ -44,12 +46,13 @@ type Writer struct {
 	addresses, names int              // sums of all accounts
 	fresh            int              // names since the last Collect
 	touched          map[NameKey]bool // names that were written while Collect runs
-	due              chan struct{}
+	due              wakeup.Signal
 }
 
 // Start takes over the entries of earlier writers.
 func (w *Writer) Start() error {
-	w.accounts, w.due = map[uint64]*account{}, make(chan struct{}, 1)
+	w.accounts = map[uint64]*account{}
+	w.due = wakeup.NewSignal()
 	if err := w.Lock.join(); err != nil {
 		return fmt.Errorf("lock the maps of names: %w", err)
 	}
@@ -226,10 +229,7 @@ func (w *Writer) nameLocked(endpoint uint64, n *Name) error {
 	own.names++
 	w.names++
 	if w.fresh++; w.fresh > size/8 {
-		select {
-		case w.due <- struct{}{}:
-		default:
-		}
+		w.due.Send()
 	}
 	return nil
 }
