@@ -40,4 +40,4 @@ mkdir -p /etc/systemd/system
 for unit in "${services[@]}"; do ln -sfn /dev/null "/etc/systemd/system/$unit"; done
 export RUNLEVEL=1 # the same for a machine without systemd
 apt-get update -qq
-apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null 9<&-
+apt-get install -y -qq --no-remove --no-install-recommends "${missing[@]}" >/dev/null 9<&-
