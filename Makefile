@@ -27,7 +27,7 @@ tests = MKNET_REQUIRE=all go test -json $(TESTFLAGS) $(3) -exec '"$(CURDIR)/bin/
 CHURN ?=
 SEED  ?=
 
-.PHONY: help alerts browsers daily load attack build build-demo build-crash build-tests build-slow-tests reference setup bpf-tools generate demo test test-slow fresh race race-unit race-node lint lint-ci vulncheck readme fuzz crash callers docker walk engines devcontainer compat conformance multikernel twokernel kernels bench bench-pump bench-pods bench-policy bench-node bench-sandbox install uninstall deb dist try-deb systemd image manifest containerd2 kubernetes clean
+.PHONY: help alerts browsers daily load attack build build-demo build-crash build-tests build-slow-tests reference setup bpf-tools generate demo test test-slow fresh race race-unit race-node lint lint-ci vulncheck readme fuzz crash callers docker walk engines devcontainer compat conformance multikernel twokernel kernels bench bench-pump bench-pods bench-policy bench-node bench-sandbox install uninstall deb dist try-deb systemd image manifest pictures containerd2 kubernetes clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -284,6 +284,10 @@ image: build reference ## build mknetd's image for Kubernetes, bin/mknet.tar (OC
 
 manifest: ## generate deploy/mknet.yaml from the Helm chart
 	text=$$(scripts/manifest.sh); echo "$$text" > deploy/mknet.yaml
+
+pictures: ## draw docs/pictures/*.svg from the texts beside them
+	@scripts/setup.sh scripts/picture-packages.txt
+	scripts/pictures.sh
 
 clean: ## remove all built files
 	rm -rf bin

@@ -18,7 +18,10 @@ ln -sfn mk-cni "$to/usr/lib/cni/multikernel"
 install -d "$to/usr/lib/netavark" # podman looks here, whatever the prefix is
 ln -sfnr "$to$prefix/sbin/mknetd" "$to/usr/lib/netavark/mknet"
 install -D -m 644 -t "$to$prefix/share/doc/mknet" deploy/alerts.yaml
-for page in *.md docs/* spec/*.md spec/api/openapi.yaml deploy/*.yaml deploy/haproxy.cfg deploy/kernel.config; do # with their paths, so that links work
+rm -f "$to$prefix/share/doc/mknet/docs/"*.md # an earlier release may have had other pages
+# The pages keep their paths, so that their links work.
+for page in *.md docs/*.md docs/*.svg docs/pictures/*.svg spec/*.md spec/api/openapi.yaml \
+	deploy/*.yaml deploy/haproxy.cfg deploy/kernel.config; do
 	install -D -m 644 "$page" "$to$prefix/share/doc/mknet/$page"
 done
 install -D -m 644 -t "$to$prefix/lib/systemd/network" deploy/05-mknet.network

@@ -26,3 +26,12 @@ func TestArchiveInstallsAsItsReadmeSays(t *testing.T) {
 	netlab.Run(t, "make", "-C", tree, "uninstall")
 	wantMissing(t, append(completions, prefix+"/sbin/mknetd", filepath.Dir(podmanPlugin))...)
 }
+
+func TestUpgradeReplacesTheManual(t *testing.T) {
+	emptyHost(t)
+	const manual = prefix + "/share/doc/mknet/docs/"
+	put(t, manual+"sandboxes.md") // a page of release 0.5
+	run(t, "install.sh", true)
+	wantMissing(t, manual+"sandboxes.md")
+	netlab.Run(t, "ls", manual+"concepts.md", manual+"pictures/lifecycle.svg")
+}
