@@ -1,0 +1,56 @@
+//go:build twokernel
+
+package twokernel
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"mknet/tests/lab/netlab"
+	"mknet/tests/node/docs"
+)
+
+func TestChildOfTheReadme(t *testing.T) {
+	h := privateHost(t)
+	h.serve("mknetd")
+	blocks := docs.NotRun(t, "../../../README.md", "Start a child kernel")
+	if len(blocks) != 2 {
+		t.Fatalf("the README has %d blocks, want one for the packages and one for the child", len(blocks))
+	}
+	h.start(strings.NewReplacer(h.changes...).Replace(blocks[1]))
+	h.wait(0, "bad address 'example.com'", "the page of the site", "--allow example.com")
+}
+
+// inTerminal returns the text that a command shows in a terminal. In a pipe, top has other columns.
+func (h *host) inTerminal(command string) string {
+	output := h.do("TERM=xterm script -qec 'stty cols 100 rows 24; " + command + "' /dev/null < /dev/null")
+	controls := regexp.MustCompile(`\x1b\[[0-9;?]*[a-zA-Z]|\r`)
+	return strings.TrimSpace(controls.ReplaceAllString(output, "")) + "\n"
+}
+
+// The picture shows real output about the manual's first child. UPDATE_DOCS=1 records it again.
+func TestPictureOfADenial(t *testing.T) {
+	const path = "../../../docs/pictures/denial.txt"
+	picture, err := os.ReadFile(path)
+	netlab.Must(t, err)
+	h := privateHost(t)
+	h.serve("mknetd")
+	startPage(h)
+	h.await("mknetd flows web", "example.com")
+
+	var outputs []string
+	for _, prompt := range regexp.MustCompile(`(?m)^\$ (.*)\n`).FindAllStringSubmatch(string(picture), -1) {
+		outputs = append(outputs, prompt[0]+h.inTerminal(prompt[1]))
+	}
+	pressCtrlC(h)
+
+	terminal := strings.Join(outputs, "\n")
+	varying := regexp.MustCompile(`\S*\d\S*|[\s-]+`) // times, counters, and the columns' widths
+	if os.Getenv("UPDATE_DOCS") != "" {
+		netlab.Must(t, os.WriteFile(path, []byte(terminal), 0o644))
+	} else if varying.ReplaceAllString(terminal, "") != varying.ReplaceAllString(string(picture), "") {
+		t.Errorf("%s differs from the real output:\n%s", path, terminal)
+	}
+}
