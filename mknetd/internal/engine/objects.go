@@ -26,7 +26,7 @@ func ofLinks(list []*links.Object) []kernel.Object {
 	all := make([]kernel.Object, 0, len(list))
 	for _, o := range list {
 		all = append(all, kernel.Object{
-			Kind:   o.Kind,
+			Kind:   o.Kind.Name,
 			Name:   o.Name(),
 			Where:  o.Where,
 			Device: o.IsDevice(),

@@ -39,7 +39,12 @@ func (e *Engine) Purge(ctx context.Context, say func(what string)) error {
 			return err
 		}
 	}
-	if err := errors.Join(e.links.FenceSubnets(nil), e.links.RoutePools(nil, nil), links.StopForwarding(), e.host.RemoveIPv6(ctx, say)); err != nil {
+	if err := errors.Join(
+		e.links.CloseUnusedAddresses(nil),
+		e.links.RoutePools(nil, nil),
+		links.StopForwarding(),
+		e.host.RemoveIPv6(ctx, say),
+	); err != nil {
 		return err
 	}
 	cleaned, err := e.firewall.Purge(ctx)

@@ -18,7 +18,7 @@ import (
 // the configuration. Like a pool, each needs a routing rule, see links.Host.RoutePools.
 type subnets struct {
 	sync.Mutex                                               // also held while the rules change
-	users      map[netip.Prefix]map[endpoint.Generation]bool // true: the user needs a fence
+	users      map[netip.Prefix]map[endpoint.Generation]bool // true: the unused addresses must be closed
 }
 
 // outsidePools returns the endpoint's subnets that are no pool.
@@ -49,7 +49,7 @@ func (s *subnets) addLocked(subnet netip.Prefix, user endpoint.Endpoint) {
 	s.users[subnet][user.Generation] = links.OfContainerEngine(user)
 }
 
-func (s *subnets) fencedLocked() (list []netip.Prefix) {
+func (s *subnets) closedLocked() (list []netip.Prefix) {
 	for subnet, users := range s.users {
 		if slices.Contains(slices.Collect(maps.Values(users)), true) {
 			list = append(list, subnet)
@@ -62,11 +62,11 @@ func (s *subnets) fencedLocked() (list []netip.Prefix) {
 // last endpoint, and RoutePools repairs it.
 func (k *Keeper) SubnetRule(ep endpoint.Endpoint) (rules []kernel.Object) {
 	s := k.subnets
-	fenceLocked := func() error {
+	closeUnusedLocked := func() error {
 		if !links.OfContainerEngine(ep) {
 			return nil
 		}
-		return k.links.FenceSubnets(s.fencedLocked())
+		return k.links.CloseUnusedAddresses(s.closedLocked())
 	}
 	for _, subnet := range outsidePools(ep, k.cfg.Config) {
 		rules = append(rules, kernel.Object{
@@ -75,7 +75,7 @@ func (k *Keeper) SubnetRule(ep endpoint.Endpoint) (rules []kernel.Object) {
 				s.Lock()
 				defer s.Unlock()
 				s.addLocked(subnet, ep)
-				return errors.Join(k.links.EnsurePoolRule(subnet), fenceLocked())
+				return errors.Join(k.links.EnsurePoolRule(subnet), closeUnusedLocked())
 			},
 			Remove: func(context.Context) error {
 				s.Lock()
@@ -84,7 +84,7 @@ func (k *Keeper) SubnetRule(ep endpoint.Endpoint) (rules []kernel.Object) {
 					return nil
 				}
 				delete(s.users, subnet)
-				return errors.Join(fenceLocked(), k.links.RemovePoolRule(subnet))
+				return errors.Join(closeUnusedLocked(), k.links.RemovePoolRule(subnet))
 			},
 		})
 	}
@@ -103,5 +103,5 @@ func (k *Keeper) RoutePools(ctx context.Context) error {
 	for p := range k.subnets.users {
 		all = append(all, links.Range{Prefix: p})
 	}
-	return errors.Join(k.links.RoutePools(all, remote), k.links.FenceSubnets(k.subnets.fencedLocked()))
+	return errors.Join(k.links.RoutePools(all, remote), k.links.CloseUnusedAddresses(k.subnets.closedLocked()))
 }

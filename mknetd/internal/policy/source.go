@@ -120,7 +120,7 @@ func (n *Node) setOwnRules(was, now endpoint.Endpoint) error {
 // and corrects an ADD or a repair that has used the earlier policies.
 func (n *Node) reroute(s *hostSources, ep endpoint.Endpoint) {
 	for _, o := range n.links.Live(s.routed(ep), nil) {
-		if o.Kind == links.KindRoute && ep.State == endpoint.Ready {
+		if o.Kind.Name == links.KindRoute && ep.State == endpoint.Ready {
 			_ = o.Ensure(n.ctx)
 		}
 	}

@@ -3,6 +3,7 @@ package links
 import (
 	"encoding/binary"
 	"fmt"
+	"io/fs"
 	"path"
 	"strconv"
 
@@ -19,7 +20,7 @@ import (
 // a directory entry for each namespace, all in one hash chain (fs/proc/proc_sysctl.c,
 // proc_sys_compare), so opening a file there gets slower with every pod.
 
-// devconf says where IFLA_AF_SPEC has a sysctl: in an array of 32-bit values.
+// devconf says where IFLA_AF_SPEC has a sysctl: in an array of 32-bit values. Other sysctls take the slow way.
 var devconf = map[string]struct {
 	family, array uint16
 	index         int
@@ -43,17 +44,33 @@ var devconf = map[string]struct {
 
 // sysctlValue returns the object's sysctl, or an empty text if the device does not have it.
 func (o *Object) sysctlValue(s nsHandle, l netlink.Link) (value string, err error) {
+	if !o.inDevconf() {
+		err := s.do(func() (err error) {
+			value, err = readSysctl(o.pathOn(l))
+			return err
+		})
+		return value, unless(fs.ErrNotExist, err)
+	}
 	key := [2]string{o.Where, o.Link}
 	if o.settings[key] == nil {
-		if _, o.settings[key], err = s.describeLink(linkRequest(l.Attrs().Index)); err != nil {
+		_, o.settings[key], err = s.describeLink(linkRequest(l.Attrs().Index))
+		if err != nil {
 			return "", err
 		}
 	}
-	name := path.Base(o.Path)
-	if o.family() == endpoint.IPv6 {
-		name = "ipv6/" + name
+	return sysctlIn(o.settings[key], o.devconfName())
+}
+
+func (s Step) devconfName() string {
+	if s.family() == endpoint.IPv6 {
+		return "ipv6/" + path.Base(s.Path)
 	}
-	return sysctlIn(o.settings[key], name)
+	return path.Base(s.Path)
+}
+
+func (s Step) inDevconf() bool {
+	_, known := devconf[s.devconfName()]
+	return known
 }
 
 func sysctlIn(linkAttributes nlio.Attrs, name string) (string, error) {

@@ -24,7 +24,7 @@ func WaitingName(gen endpoint.Generation) string {
 // WaitingVeth takes the place of a pod's veth. It leaves the pod's end on the host.
 func (h *Host) WaitingVeth(ep endpoint.Endpoint, ns *netns.Namespace) *Object {
 	veth := Step{
-		Kind: KindVeth, Where: inHost, Link: ep.HostLink, MTUBytes: ep.MTUBytes,
+		Kind: vethKind, Where: inHost, Link: ep.HostLink, MTUBytes: ep.MTUBytes,
 		Peer: WaitingName(ep.Generation), PeerWaits: true,
 	}
 	return h.objects(ep, ns, []Step{veth})[0]
@@ -59,7 +59,7 @@ func (h *Host) Receive(ep endpoint.Endpoint, ns *netns.Namespace) ([]*Object, er
 	plan := PlanFor(ep)
 	steps := slices.DeleteFunc(append(plan.Devices, plan.Live...), func(s Step) bool { return s.Where != inNS })
 	for _, step := range steps {
-		if step.Kind != KindAddress {
+		if step.Kind != addressKind {
 			continue
 		}
 		// The runtime's copy of the address has a route for its prefix, which leads past the gateway.
@@ -69,7 +69,7 @@ func (h *Host) Receive(ep endpoint.Endpoint, ns *netns.Namespace) ([]*Object, er
 		}
 	}
 	// This step reads the host link, which makes the kernel notice the carrier at once.
-	steps = append(steps, Step{Kind: KindUp, Where: inHost, Link: ep.HostLink})
+	steps = append(steps, Step{Kind: upKind, Where: inHost, Link: ep.HostLink})
 	return h.objects(ep, ns, steps), nil
 }
 

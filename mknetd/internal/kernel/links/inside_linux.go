@@ -24,7 +24,8 @@ import (
 func (h *Host) Promised(ep endpoint.Endpoint, ns *netns.Namespace) []*Object {
 	p := PlanFor(ep)
 	return h.objects(ep, ns, slices.DeleteFunc(append(p.Devices, p.Live...), func(s Step) bool {
-		return s.Where != inNS || !s.InResult && !slices.Contains([]string{KindPeer, KindUp, KindAddress, KindQdisc}, s.Kind)
+		promised := s.InResult || slices.Contains([]*kind{peerKind, upKind, addressKind, qdiscKind}, s.Kind)
+		return s.Where != inNS || !promised
 	}))
 }
 

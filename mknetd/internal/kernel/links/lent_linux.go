@@ -100,5 +100,6 @@ func (h *Host) GiveBack(ctx context.Context, gen endpoint.Generation) (outcome s
 	case err != nil:
 		return "", err
 	}
-	return "closed", h.objects(borrower(gen), nil, []Step{{Kind: KindBorrowed, Where: inHost, Value: lentName(gen)}})[0].Remove(ctx)
+	device := Step{Kind: borrowedKind, Where: inHost, Value: lentName(gen)}
+	return "closed", h.objects(borrower(gen), nil, []Step{device})[0].Remove(ctx)
 }

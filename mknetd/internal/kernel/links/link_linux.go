@@ -108,20 +108,20 @@ func (o *Object) makeVeth(s nsHandle) error {
 	return err
 }
 
-// checkDevice compares type and alias. MTU and other properties have their own objects.
-func checkDevice(o *Object, s nsHandle, _ netlink.Link) ([]string, error) {
-	kind := "veth"
-	if o.Kind == KindTun || o.Kind == KindTAP {
-		kind = "tuntap"
-	}
+func checkVeth(o *Object, s nsHandle, _ netlink.Link) ([]string, error) {
+	return checkDevice(o, s, "veth")
+}
+
+// checkDevice compares type and alias. MTU and other attributes have their own objects.
+func checkDevice(o *Object, s nsHandle, linkType string) ([]string, error) {
 	l, err := o.read(s)
 	switch {
 	case err != nil:
 		return nil, err
 	case l == nil:
 		return []string{"missing"}, nil
-	case l.Type() != kind:
-		return []string{fmt.Sprintf("is a %s, want a %s", l.Type(), kind)}, nil
+	case l.Type() != linkType:
+		return []string{fmt.Sprintf("is a %s, want a %s", l.Type(), linkType)}, nil
 	}
 	if g, ok := markOf(l); !ok || g != o.ep.Generation {
 		return []string{fmt.Sprintf("alias is %q, want %q", l.Attrs().Alias, o.ep.Generation.Alias())}, nil

@@ -6,6 +6,8 @@
 // the devices, then the firewall rules, then the live objects; for a DEL it removes
 // them in reverse order.
 //
+// Read step.go, kinds_linux.go and plan.go first. Most other files have the operations of one kind.
+//
 // A link belongs to an endpoint if its alias has the full generation
 // ([endpoint.Generation.Alias]). Package links never changes other links, even if they
 // have our names.

@@ -122,7 +122,7 @@ func TestBuildCheckTearDown(t *testing.T) {
 			}
 		}
 		if f, err := o.Check(t.Context()); err != nil || len(f) != 0 {
-			t.Errorf("%s %s right after Ensure: %v, %v", o.Kind, o.Name(), f, err)
+			t.Errorf("%s %s right after Ensure: %v, %v", o.Kind.Name, o.Name(), f, err)
 		}
 	}
 	b.healthy(t, ep)
@@ -242,6 +242,30 @@ func TestEachFault(t *testing.T) {
 	}
 }
 
+func TestSysctlOutsideDevconf(t *testing.T) {
+	b := newBench(t)
+	ep := record(t, endpoint.NewGeneration(), 0, "eth0")
+	b.build(t, ep)
+	steps := []Step{
+		sysctlStep(inNS, "eth0", "ipv4", "arp_announce", "2"),
+		sysctlStep(inNS, "eth0", "ipv6", "hop_limit", "9"),
+	}
+	for _, o := range b.objects(ep, b.ns, steps) {
+		if faults, err := o.Check(t.Context()); err != nil || len(faults) != 1 {
+			t.Errorf("%s before Ensure: %v, %v; want one fault", o.Path, faults, err)
+		}
+		if err := o.Ensure(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if faults, err := o.Check(t.Context()); err != nil || len(faults) != 0 {
+			t.Errorf("%s after Ensure: %v, %v", o.Path, faults, err)
+		}
+		if got := strings.TrimSpace(b.lab.Run(t, "sysctl", "-n", o.Path)); got != o.Value {
+			t.Errorf("%s is %s, want %s", o.Path, got, o.Value)
+		}
+	}
+}
+
 // A missing device is one fault, without faults for its objects.
 func TestMissingDevices(t *testing.T) {
 	b := newBench(t)
@@ -353,9 +377,19 @@ func TestForeignObjects(t *testing.T) {
 		{"host link of a twin", true, []string{"ip", "link", "add", ep.HostLink, "type", "veth", "peer", "name", "x1", "alias", twin.Alias()}, []string{"ip", "link", "del", ep.HostLink}, KindVeth, ErrForeign},
 		{"host altname", true, []string{"ip", "link", "property", "add", "dev", "up0", "altname", ep.HostLink}, []string{"ip", "link", "property", "del", "dev", "up0", "altname", ep.HostLink}, KindVeth, ErrForeign},
 		{"peer", false, []string{"ip", "link", "add", "mkhost0", "type", "veth", "peer", "name", "x1"}, []string{"ip", "link", "del", "mkhost0"}, KindVeth, ErrForeign},
-		{"interface", false, []string{"ip", "link", "add", "eth0", "type", "veth", "peer", "name", "x1"}, []string{"ip", "link", "del", "eth0"}, KindTun, ErrExists},
-		{"interface altname", false, []string{"sh", "-c", "ip link add x0 type veth peer name x1 && ip link property add dev x0 altname eth0"}, []string{"ip", "link", "del", "x0"}, KindTun, ErrExists},
-		{"tun", false, []string{"ip", "tuntap", "add", "eth0", "mode", "tun", "multi_queue"}, []string{"ip", "link", "del", "eth0"}, KindTun, ErrExists},
+		{
+			"interface", false,
+			[]string{"ip", "link", "add", "eth0", "type", "veth", "peer", "name", "x1"},
+			[]string{"ip", "link", "del", "eth0"},
+			"tun", ErrExists,
+		},
+		{"interface altname", false, []string{"sh", "-c", "ip link add x0 type veth peer name x1 && ip link property add dev x0 altname eth0"}, []string{"ip", "link", "del", "x0"}, "tun", ErrExists},
+		{
+			"tun", false,
+			[]string{"ip", "tuntap", "add", "eth0", "mode", "tun", "multi_queue"},
+			[]string{"ip", "link", "del", "eth0"},
+			"tun", ErrExists,
+		},
 		{"main default", false, []string{"sh", "-c", "ip link add x0 type veth peer name x1 && ip addr add 192.0.2.1/24 dev x0 && ip link set x0 up && ip link set x1 up && ip route add default via 192.0.2.2"}, []string{"ip", "link", "del", "x0"}, KindRoute, ErrForeign},
 		{"host route", true, []string{"ip", "route", "add", "172.30.0.2", "dev", "up0"}, []string{"ip", "route", "del", "172.30.0.2", "dev", "up0"}, KindRoute, ErrForeign},
 	}
@@ -377,8 +411,8 @@ func TestForeignObjects(t *testing.T) {
 					}
 				}
 			}
-			if !errors.Is(err, tt.want) || last.Kind != tt.object {
-				t.Errorf("Ensure of %s %s = %v, want %v from a %s", last.Kind, last.Name(), err, tt.want, tt.object)
+			if !errors.Is(err, tt.want) || last.Kind.Name != tt.object {
+				t.Errorf("Ensure of %s %s = %v, want %v from a %s", last.Kind.Name, last.Name(), err, tt.want, tt.object)
 			}
 			b.tearDown(t, ep)
 			if after := b.state(t); after != before {
@@ -489,7 +523,7 @@ func TestNamespaceVanishes(t *testing.T) {
 			}
 			for _, o := range slices.Backward(append(b.Devices(ep, nil), b.Live(ep, nil)...)) {
 				if o.Where != endpoint.InHost {
-					t.Errorf("%s %s is no object of the host", o.Kind, o.Name())
+					t.Errorf("%s %s is no object of the host", o.Kind.Name, o.Name())
 				}
 				if err := o.Remove(t.Context()); err != nil {
 					t.Error(err)

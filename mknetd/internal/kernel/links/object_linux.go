@@ -3,45 +3,12 @@ package links
 import (
 	"context"
 	"fmt"
-	"net"
 
 	"github.com/vishvananda/netlink"
 
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/endpoint"
 )
-
-// operations are the functions for a kind of object. ensure and check get the device that
-// has the object. check returns one line for each difference. remove is nil if the kernel
-// removes the object with its device.
-type operations struct {
-	ensure func(*Object, nsHandle, netlink.Link) error
-	check  func(*Object, nsHandle, netlink.Link) ([]string, error)
-	remove func(context.Context, *Object, nsHandle) error
-}
-
-var kinds = map[string]operations{
-	KindVeth:    {ensureVeth, checkDevice, nil},
-	KindPeer:    {ensurePeer, checkDevice, nil},
-	KindTun:     {ensureTun, checkTun, nil},
-	KindMTU:     {ensureProperty, checkProperty, nil},
-	KindMAC:     {ensureProperty, checkProperty, nil},
-	KindGroup:   {ensureProperty, checkProperty, nil},
-	KindUp:      {ensureProperty, checkProperty, removeUp}, // no packet passes after the firewall rules
-	KindSysctl:  {ensureEitherSysctl, checkSysctl, nil},
-	KindAddress: {ensureAddress, checkAddress, nil},
-	KindLocal:   {awaitLocal, checkLocal, nil},
-	KindNeigh:   {ensureNeigh, checkNeigh, nil},
-	KindRule:    {ensureRule, checkRule, removeRule},
-	KindRoute:   {ensureRoute, checkRoute, removeRoute},
-	KindQdisc:   {ensureQdisc, checkQdisc, nil},
-
-	KindTAP:      {ensureTun, checkDevice, removeDevice},
-	KindBorrowed: {ensureBorrowed, checkBorrowed, removeBorrowed},
-	KindNoXDP:    {ensureNoXDP, checkNoXDP, nil},
-	KindARP:      {ensureARP, checkARP, nil},
-	KindFilter:   {ensureFilter, checkFilter, nil},
-}
 
 // Object is a kernel object of an endpoint. You may call its methods in any order and
 // repeatedly. Use the objects of one endpoint from one goroutine at a time.
@@ -84,7 +51,8 @@ func (h *Host) objects(ep endpoint.Endpoint, ns *netns.Namespace, steps []Step) 
 // Objects returns Devices and Live, which then read each device only once.
 func (h *Host) Objects(ep endpoint.Endpoint, ns *netns.Namespace) (devices, live []*Object) {
 	p := PlanFor(ep)
-	devices, live = h.objects(ep, ns, p.Devices), h.objects(ep, ns, p.Live)
+	devices = h.objects(ep, ns, p.Devices)
+	live = h.objects(ep, ns, p.Live)
 	for _, o := range live {
 		o.readings = devices[0].readings
 	}
@@ -110,20 +78,20 @@ func (o *Object) Ensure(ctx context.Context) error {
 	o.outdate()
 	defer o.outdate()
 	return o.run(ctx, func(s nsHandle) error {
-		var l netlink.Link
-		if o.isOnDevice() {
-			var err error
-			if l, err = o.required(s); err != nil {
-				return err
-			}
+		if !o.isOnDevice() {
+			return o.Kind.ensure(o, s, nil)
 		}
-		return kinds[o.Kind].ensure(o, s, l)
+		l, err := o.required(s)
+		if err != nil {
+			return err
+		}
+		return o.Kind.ensure(o, s, l)
 	})
 }
 
 // Remove deletes the object if it exists and is ours.
 func (o *Object) Remove(ctx context.Context) error {
-	remove := kinds[o.Kind].remove
+	remove := o.Kind.remove
 	if remove == nil {
 		return nil
 	}
@@ -138,16 +106,15 @@ func (o *Object) Check(ctx context.Context) ([]endpoint.Fault, error) {
 	}
 	var faults []endpoint.Fault
 	err := o.run(ctx, func(s nsHandle) error {
-		var l netlink.Link
-		if o.isOnDevice() {
-			var err error
-			if l, err = o.device(s); err != nil || l == nil {
-				return err
+		problems, err := o.problems(s)
+		for _, problem := range problems {
+			f := endpoint.Fault{
+				Kind:    o.Kind.Name,
+				Object:  o.Name(),
+				Where:   o.Where,
+				Problem: problem,
+				Inspect: s.inspect(o.showCommand()),
 			}
-		}
-		problems, err := kinds[o.Kind].check(o, s, l)
-		for _, p := range problems {
-			f := endpoint.Fault{Kind: o.Kind, Object: o.Name(), Where: o.Where, Problem: p, Inspect: s.inspect(o.Look())}
 			if o.InResult {
 				f.Route = o.Prefix
 			}
@@ -158,6 +125,17 @@ func (o *Object) Check(ctx context.Context) ([]endpoint.Fault, error) {
 	return faults, err
 }
 
+func (o *Object) problems(s nsHandle) ([]string, error) {
+	if !o.isOnDevice() {
+		return o.Kind.check(o, s, nil)
+	}
+	l, err := o.device(s)
+	if err != nil || l == nil {
+		return nil, err
+	}
+	return o.Kind.check(o, s, l)
+}
+
 // run calls f with the object's namespace. The caller adds the object's name to errors.
 func (o *Object) run(ctx context.Context, f func(nsHandle) error) error {
 	if err := ctx.Err(); err != nil {
@@ -165,9 +143,6 @@ func (o *Object) run(ctx context.Context, f func(nsHandle) error) error {
 	}
 	return f(o.host.at(o.Where, o.ns))
 }
-
-// isOnDevice returns true if the object needs a device, but is not one.
-func (s Step) isOnDevice() bool { return s.Link != "" && !s.IsDevice() }
 
 // device returns the object's device. It is nil if it does not exist, or if it must be ours
 // and is not.
@@ -186,14 +161,16 @@ func (o *Object) device(s nsHandle) (netlink.Link, error) {
 
 // read returns the object's device and caches its sysctls. It finds a borrowed device by its
 // alternative name. Others may belong to another program.
-func (o *Object) read(s nsHandle) (l netlink.Link, err error) {
-	var attributes []byte
+func (o *Object) read(s nsHandle) (netlink.Link, error) {
+	name := o.Link
 	if o.onBorrowed() {
-		l, attributes, err = s.describeName(lentName(o.ep.Generation))
-	} else if l, attributes, err = s.describeName(o.Link); l != nil && l.Attrs().Name != o.Link {
-		l = nil
+		name = lentName(o.ep.Generation)
 	}
+	l, attributes, err := s.describeName(name)
 	if l == nil {
+		return nil, err
+	}
+	if !o.onBorrowed() && l.Attrs().Name != o.Link { // it is only an alternative name of another link
 		return nil, err
 	}
 	o.settings[[2]string{o.Where, o.Link}] = attributes
@@ -235,78 +212,4 @@ func padded(mac []byte) []byte {
 	b := make([]byte, 6)
 	copy(b, mac)
 	return b
-}
-
-// property is a setting of a device.
-type property struct {
-	have func(*netlink.LinkAttrs) string
-	want func(Step) string
-	// set changes the device, and the cached attributes.
-	set func(*netlink.Handle, netlink.Link, Step) error
-}
-
-var properties = map[string]property{
-	KindMTU: {
-		func(a *netlink.LinkAttrs) string { return fmt.Sprint(a.MTU) },
-		func(s Step) string { return fmt.Sprint(s.MTUBytes) },
-		func(h *netlink.Handle, l netlink.Link, s Step) error {
-			l.Attrs().MTU = s.MTUBytes
-			return h.LinkSetMTU(l, s.MTUBytes)
-		},
-	},
-	KindMAC: {
-		func(a *netlink.LinkAttrs) string { return a.HardwareAddr.String() },
-		func(s Step) string { return s.MAC.String() },
-		func(h *netlink.Handle, l netlink.Link, s Step) error {
-			l.Attrs().HardwareAddr = s.MAC[:]
-			return h.LinkSetHardwareAddr(l, s.MAC[:])
-		},
-	},
-	KindGroup: {
-		func(a *netlink.LinkAttrs) string { return fmt.Sprintf("%#x", a.Group) },
-		func(s Step) string { return fmt.Sprintf("%#x", s.Group) },
-		func(h *netlink.Handle, l netlink.Link, s Step) error {
-			l.Attrs().Group = s.Group
-			return h.LinkSetGroup(l, int(s.Group))
-		},
-	},
-	// "up" is the administrative state, because a TUN without a shim has no carrier.
-	KindUp: {
-		func(a *netlink.LinkAttrs) string {
-			if a.Flags&net.FlagUp != 0 {
-				return "up"
-			}
-			return "down"
-		},
-		func(Step) string { return "up" },
-		func(h *netlink.Handle, l netlink.Link, _ Step) error {
-			l.Attrs().Flags |= net.FlagUp
-			return h.LinkSetUp(l)
-		},
-	},
-}
-
-func ensureProperty(o *Object, s nsHandle, l netlink.Link) error {
-	p := properties[o.Kind]
-	want := p.want(o.Step)
-	if p.have(l.Attrs()) == want {
-		return nil
-	}
-	if err := p.set(s.route.Handle, l, o.Step); err != nil {
-		return fmt.Errorf("set to %s: %w", want, err)
-	}
-	if o.Kind == KindUp && o.Where == endpoint.InNamespace {
-		// The host link has its carrier now, but drops packets until the kernel's linkwatch has
-		// run. From Linux 6.8, reading the link does that work at once, so the next step must.
-		delete(o.found, [2]string{endpoint.InHost, o.ep.HostLink})
-	}
-	return nil
-}
-
-func checkProperty(o *Object, _ nsHandle, l netlink.Link) ([]string, error) {
-	p := properties[o.Kind]
-	if have, want := p.have(l.Attrs()), p.want(o.Step); have != want {
-		return []string{"is " + have + ", want " + want}, nil
-	}
-	return nil, nil
 }

@@ -171,7 +171,7 @@ func (h *Host) Conflict(ep endpoint.Endpoint, ranges []Range) error {
 			if g, ours := markOf(l); ours && g == ep.Generation {
 				continue
 			}
-			// Each engine knows only its own networks. The fence would cut the host off that bridge.
+			// Each engine knows only its own networks. Our unreachable rule would cut the host off that bridge.
 			if OfContainerEngine(ep) && l.Type() == "bridge" {
 				return fmt.Errorf("address %s: the bridge %s has the subnet %s, so one of the two networks needs another: %w",
 					addr, l.Attrs().Name, PrefixOf(r.Dst), ErrForeign)

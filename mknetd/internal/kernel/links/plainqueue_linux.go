@@ -22,7 +22,7 @@ const queueWait = time.Second
 // chooses the header (tun_set_iff in drivers/net/tun.c).
 func (h *Host) OpenPlainQueue(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace) (file *os.File, err error) {
 	for end := time.Now().Add(queueWait); ; time.Sleep(queueWait / 20) {
-		o := h.tun(ep, ns, KindTun)
+		o := h.tun(ep, ns, tunKind)
 		err = o.run(ctx, func(s nsHandle) error {
 			l, err := o.required(s)
 			if err != nil {

@@ -3,6 +3,7 @@ package links
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
@@ -98,6 +99,8 @@ func TestPlanFor(t *testing.T) {
 		}},
 		{"clone", func(ep *endpoint.Endpoint) { *ep = guestRecord(t, g, endpoint.Tap) }},
 		{"netdev", func(ep *endpoint.Endpoint) { *ep = guestRecord(t, g, endpoint.Netdev) }},
+		{"pod-dual-stack", func(ep *endpoint.Endpoint) { *ep = dualStack(podRecord(t, g, "c1", "eth0")) }},
+		{"clone-dual-stack", func(ep *endpoint.Endpoint) { *ep = dualStack(guestRecord(t, g, endpoint.Tap)) }},
 		{"dotted", func(ep *endpoint.Endpoint) { ep.Egress, ep.IfName = "eth0.100", "a.b" }},
 	}
 	for _, tt := range tests {
@@ -112,7 +115,7 @@ func TestPlanFor(t *testing.T) {
 			}{{"devices", plan.Devices}, {"live", plan.Live}} {
 				b.WriteString(list.title + "\n")
 				for _, s := range list.steps {
-					b.WriteString("  " + line(s) + "\n    # " + s.Look() + "\n")
+					b.WriteString("  " + line(s) + "\n    # " + s.showCommand() + "\n")
 				}
 			}
 			golden.Check(t, "plan-"+tt.name, b.String())
@@ -120,22 +123,18 @@ func TestPlanFor(t *testing.T) {
 	}
 }
 
-func TestEveryKindOfAPlanHasOperations(t *testing.T) {
-	g := generation(t, "0123456789abcdef0123456789abcdef")
-	seen := map[string]bool{}
-	for _, ep := range []endpoint.Endpoint{record(t, g, 0, "eth0"), dualStack(podRecord(t, g, "c1", "eth0")), guestRecord(t, g, endpoint.Tap), guestRecord(t, g, endpoint.Netdev)} {
-		ep.Bandwidth = &endpoint.Bandwidth{IngressRate: 1, EgressRate: 1}
-		plan := PlanFor(ep)
-		for _, s := range append(plan.Devices, plan.Live...) {
-			seen[s.Kind] = true
-			if ops := kinds[s.Kind]; ops.ensure == nil || ops.check == nil {
-				t.Errorf("kind %q has no operations", s.Kind)
-			}
-		}
+// PlanFor takes an unknown wiring for a TUN.
+func TestEachModeHasItsDevice(t *testing.T) {
+	devices := map[endpoint.Wiring]*kind{
+		endpoint.ByVeth:   peerKind,
+		endpoint.ByTUN:    tunKind,
+		endpoint.ByTAP:    tapKind,
+		endpoint.ByDevice: borrowedKind,
 	}
-	for kind := range kinds {
-		if !seen[kind] {
-			t.Errorf("kind %q is in no plan", kind)
+	for _, mode := range endpoint.Modes() {
+		plan := PlanFor(guestRecord(t, endpoint.NewGeneration(), mode))
+		if !slices.ContainsFunc(plan.Devices, func(s Step) bool { return s.Kind == devices[mode.Wiring()] }) {
+			t.Errorf("mode %s: add its wiring to PlanFor in plan.go, and its device to this test", mode)
 		}
 	}
 }
@@ -173,27 +172,29 @@ func TestBurstHoldsPackets(t *testing.T) {
 
 // line formats a step for a golden file.
 func line(s Step) string {
-	line := s.Where + ": " + s.Kind + " " + s.Name()
+	line := s.Where + ": " + s.Kind.Name + " " + s.Name()
 	switch s.Kind {
-	case KindVeth:
+	case vethKind:
 		line += fmt.Sprintf(" peer %s mtu %d", s.Peer, s.MTUBytes)
-	case KindTun, KindMTU:
+	case mtuKind:
+		line += fmt.Sprintf(" mtu %d", s.Number)
+	case tunKind:
 		line += fmt.Sprintf(" mtu %d", s.MTUBytes)
-	case KindSysctl:
+	case sysctlKind:
 		line += " = " + s.Value
-	case KindMAC, KindNeigh:
+	case macKind, neighbourKind:
 		line += " " + s.MAC.String()
-	case KindGroup:
-		line += fmt.Sprintf(" %#x", s.Group)
-	case KindAddress:
+	case groupKind:
+		line += fmt.Sprintf(" %#x", s.Number)
+	case addressKind:
 		if s.NoPrefixRoute {
 			line += " noprefixroute"
 		}
-	case KindUp:
+	case upKind:
 		line += " up"
-	case KindRule:
+	case ruleKind:
 		line += fmt.Sprintf(" priority %d", s.Priority)
-	case KindRoute:
+	case routeKind:
 		if s.Priority != 0 {
 			line += fmt.Sprintf(" metric %d", s.Priority)
 		}
@@ -206,8 +207,12 @@ func line(s Step) string {
 		if s.MTUBytes != 0 {
 			line += fmt.Sprintf(" mtu %d", s.MTUBytes)
 		}
-	case KindQdisc:
+	case qdiscKind:
 		line += fmt.Sprintf(" rate %d bit/s burst %d bit", s.RateBits, s.burstBits())
+	default:
+		if s.Number != 0 {
+			line += fmt.Sprintf(" %d", s.Number)
+		}
 	}
 	if s.Optional {
 		line += " (if there is such a file)"

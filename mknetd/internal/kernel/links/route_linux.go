@@ -233,7 +233,7 @@ func (s nsHandle) describe(r netlink.Route) string {
 	if r.Table != unix.RT_TABLE_MAIN {
 		step.Table = uint32(r.Table)
 	}
-	text := routeTypes[r.Type] + step.route()
+	text := routeTypes[r.Type] + step.routeName()
 	if r.Src != nil {
 		text += " src " + r.Src.String()
 	}

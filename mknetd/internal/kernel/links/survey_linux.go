@@ -78,7 +78,9 @@ func (s nsHandle) tables() (used map[uint32]bool, routed map[endpoint.Family]boo
 // have MainDefault set, and ns must not be nil.
 func (h *Host) MainDefault(ep endpoint.Endpoint, f endpoint.Family, ns *netns.Namespace) *Object {
 	live := PlanFor(ep).Live
-	i := slices.IndexFunc(live, func(s Step) bool { return s.Kind == KindRoute && s.Prefix == f.Anywhere() && s.Table == 0 })
+	i := slices.IndexFunc(live, func(s Step) bool {
+		return s.Kind == routeKind && s.Prefix == f.Anywhere() && s.Table == 0
+	})
 	return h.objects(ep, ns, live[i:i+1])[0]
 }
 

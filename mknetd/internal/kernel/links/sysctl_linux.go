@@ -82,8 +82,8 @@ func setForwarding(value string, links []string) error {
 	return nil
 }
 
-// right returns true if the sysctl may keep this value.
-func (o *Object) right(value string) bool {
+// accepts returns true if the sysctl may keep this value.
+func (o *Object) accepts(value string) bool {
 	return value == o.Value || o.Shared && value != "0"
 }
 
@@ -98,7 +98,7 @@ func ensureSysctl(o *Object, s nsHandle, l netlink.Link) error {
 			return err
 		}
 	}
-	if !o.Shared && strings.HasPrefix(o.Path, "net/ipv4/conf/") {
+	if !o.Shared && strings.HasPrefix(o.Path, "net/ipv4/conf/") && o.inDevconf() {
 		return s.setIPv4Sysctl(l, filepath.Base(o.Path), o.Value)
 	}
 	write := writeSysctl
@@ -118,7 +118,7 @@ func checkSysctl(o *Object, s nsHandle, l netlink.Link) ([]string, error) {
 		return nil, err
 	case have == "":
 		return []string{"missing"}, nil
-	case !o.right(have):
+	case !o.accepts(have):
 		read := func() error { _, err := readSysctl(o.pathOn(l)); return err }
 		if o.Optional && errors.Is(s.do(read), fs.ErrNotExist) { // ensureSysctl cannot set it
 			return nil, nil

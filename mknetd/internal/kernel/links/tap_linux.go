@@ -10,6 +10,15 @@ import (
 	"mknet/spec/endpoint"
 )
 
+func ensureTAP(o *Object, s nsHandle, _ netlink.Link) error {
+	tap := o.ep.TAP
+	return ensureTuntap(o, s, tap.Queues > 1, func(mark func() error) error { return createTAP(tap, mark) })
+}
+
+func checkTAP(o *Object, s nsHandle, _ netlink.Link) ([]string, error) {
+	return checkDevice(o, s, "tuntap")
+}
+
 // createTAP is tun.Create for a TAP. The VMM sets the offloads when it opens the device.
 func createTAP(tap endpoint.TAP, mark func() error) error {
 	req, err := unix.NewIfreq(tap.Name)

@@ -14,8 +14,12 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// ensureTun creates the TUN or TAP with its alias.
 func ensureTun(o *Object, s nsHandle, _ netlink.Link) error {
+	return ensureTuntap(o, s, true, func(mark func() error) error { return tun.Create(o.Link, mark) })
+}
+
+// ensureTuntap creates a TUN or TAP with its alias. create must call mark before it makes the device persistent.
+func ensureTuntap(o *Object, s nsHandle, multiQueue bool, create func(mark func() error) error) error {
 	l, err := s.find(o.Link) // also by alternative names
 	switch {
 	case err != nil:
@@ -27,11 +31,10 @@ func ensureTun(o *Object, s nsHandle, _ netlink.Link) error {
 	}
 	var unmarked error
 	err = s.do(func() error {
-		mark := func() error { unmarked = o.markTun(s); return unmarked }
-		if o.Kind == KindTAP {
-			return createTAP(o.ep.TAP, mark)
-		}
-		return tun.Create(o.Link, mark)
+		return create(func() error {
+			unmarked = o.markTun(s, multiQueue)
+			return unmarked
+		})
 	})
 	if unmarked == nil && (errors.Is(err, unix.EBUSY) || errors.Is(err, unix.EEXIST)) {
 		return fmt.Errorf("%w: %w: %w", ErrExists, ErrForeign, err)
@@ -39,7 +42,7 @@ func ensureTun(o *Object, s nsHandle, _ netlink.Link) error {
 	return err
 }
 
-func (o *Object) markTun(s nsHandle) error {
+func (o *Object) markTun(s nsHandle, multiQueue bool) error {
 	l, err := s.link(o.Link)
 	if err != nil {
 		return err
@@ -53,7 +56,7 @@ func (o *Object) markTun(s nsHandle) error {
 	if err := s.route.LinkSetMTU(l, o.MTUBytes); err != nil {
 		return fmt.Errorf("set mtu %d: %w", o.MTUBytes, err)
 	}
-	if o.Kind == KindTAP && o.ep.TAP.Queues <= 1 {
+	if !multiQueue {
 		return nil
 	}
 	// The kernel would make a qdisc for each of 256 possible queues, 3 MiB in all. They
@@ -66,7 +69,7 @@ func (o *Object) markTun(s nsHandle) error {
 }
 
 func checkTun(o *Object, s nsHandle, _ netlink.Link) ([]string, error) {
-	problems, err := checkDevice(o, s, nil)
+	problems, err := checkDevice(o, s, "tuntap")
 	if err != nil || problems != nil {
 		return problems, err
 	}
@@ -85,14 +88,14 @@ func checkTun(o *Object, s nsHandle, _ netlink.Link) ([]string, error) {
 	return problems, nil
 }
 
-func (h *Host) tun(ep endpoint.Endpoint, ns *netns.Namespace, kind string) *Object {
-	return h.objects(ep, ns, []Step{{Kind: kind, Where: endpoint.InNamespace, Link: ep.IfName}})[0]
+func (h *Host) tun(ep endpoint.Endpoint, ns *netns.Namespace, k *kind) *Object {
+	return h.objects(ep, ns, []Step{{Kind: k, Where: endpoint.InNamespace, Link: ep.IfName}})[0]
 }
 
 // OpenQueues attaches n queues to the endpoint's TUN and returns all or none, index 0
 // first. Packets begin with a virtio-net header.
 func (h *Host) OpenQueues(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace, n int) (files []*os.File, err error) {
-	o := h.tun(ep, ns, KindTun)
+	o := h.tun(ep, ns, tunKind)
 	err = o.run(ctx, func(s nsHandle) error {
 		if _, err := o.required(s); err != nil {
 			return err
@@ -117,7 +120,7 @@ func (h *Host) OpenQueues(ctx context.Context, ep endpoint.Endpoint, ns *netns.N
 
 // HasTun returns true if the endpoint's TUN exists and is ours.
 func (h *Host) HasTun(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace) (found bool, err error) {
-	o := h.tun(ep, ns, KindTun)
+	o := h.tun(ep, ns, tunKind)
 	err = o.run(ctx, func(s nsHandle) error {
 		l, err := o.device(s)
 		found = l != nil
@@ -128,7 +131,7 @@ func (h *Host) HasTun(ctx context.Context, ep endpoint.Endpoint, ns *netns.Names
 
 // HasOpenQueue returns true if a process has a queue of the endpoint's TUN. A missing TUN has none.
 func (h *Host) HasOpenQueue(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace) (open bool, err error) {
-	o := h.tun(ep, ns, KindTun)
+	o := h.tun(ep, ns, tunKind)
 	err = o.run(ctx, func(s nsHandle) error {
 		l, err := o.device(s)
 		open = hasOpenQueue(l)
@@ -145,7 +148,7 @@ func hasOpenQueue(l netlink.Link) bool {
 // RecreateTun deletes the endpoint's TUN, if it exists, and makes a new one with its
 // routes and settings. Descriptors of the old TUN stop working in all processes.
 func (h *Host) RecreateTun(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace) error {
-	if err := h.tun(ep, ns, KindUp).Remove(ctx); err != nil { // KindUp's Remove deletes the device
+	if err := h.tun(ep, ns, upKind).Remove(ctx); err != nil { // upKind's Remove deletes the device
 		return fmt.Errorf("tun %s: %w", ep.IfName, err)
 	}
 	for _, o := range append(h.Devices(ep, ns), h.Live(ep, ns)...) {
@@ -153,7 +156,7 @@ func (h *Host) RecreateTun(ctx context.Context, ep endpoint.Endpoint, ns *netns.
 			continue // the TUN has no objects on the host
 		}
 		if err := o.Ensure(ctx); err != nil {
-			return fmt.Errorf("%s %s: %w", o.Kind, o.Name(), err)
+			return fmt.Errorf("%s %s: %w", o.Kind.Name, o.Name(), err)
 		}
 	}
 	return nil

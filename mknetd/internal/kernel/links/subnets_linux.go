@@ -11,36 +11,40 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// fencePriority comes right after the rule that finds the endpoints of a subnet.
-const fencePriority = PoolPriority + 1
+// unreachablePriority comes right after the rule that finds the endpoints of a subnet.
+const unreachablePriority = PoolPriority + 1
 
 // OfContainerEngine is true for an endpoint of the Docker driver or the podman plugin. Its subnet is
 // all this host's, whereas an IPAM plugin may share one with the LAN.
 func OfContainerEngine(ep endpoint.Endpoint) bool { return ep.IPAM == "docker" || ep.IPAM == "podman" }
 
-func fenceRule(subnet netip.Prefix) *netlink.Rule {
+func unreachableRule(subnet netip.Prefix) *netlink.Rule {
 	r := netlink.NewRule()
-	r.Family, r.Dst, r.Type, r.Priority, r.Protocol = familyNumber(subnet.Addr()), IPNet(subnet), unix.FR_ACT_UNREACHABLE, fencePriority, Protocol
+	r.Family = familyNumber(subnet.Addr())
+	r.Dst = IPNet(subnet)
+	r.Type = unix.FR_ACT_UNREACHABLE
+	r.Priority = unreachablePriority
+	r.Protocol = Protocol
 	return r
 }
 
-// FenceSubnets makes the unused addresses of these subnets unreachable, and removes our other such
+// CloseUnusedAddresses makes the unused addresses of these subnets unreachable, and removes our other such
 // rules. Else a policy that opens a container's subnet would also open machines behind the default route.
-func (h *Host) FenceSubnets(subnets []netip.Prefix) error {
+func (h *Host) CloseUnusedAddresses(subnets []netip.Prefix) error {
 	have, err := nsHandle{route: h.route}.rules()
 	missing := slices.Clone(subnets)
 	for _, r := range have {
-		if r.Protocol != Protocol || r.Priority != fencePriority {
+		if r.Protocol != Protocol || r.Priority != unreachablePriority {
 			continue
 		}
 		if i := slices.Index(missing, PrefixOf(r.Dst)); i >= 0 {
 			missing = slices.Delete(missing, i, i+1)
 		} else {
-			err = errors.Join(err, unless(unix.ENOENT, h.route.RuleDel(fenceRule(PrefixOf(r.Dst)))))
+			err = errors.Join(err, unless(unix.ENOENT, h.route.RuleDel(unreachableRule(PrefixOf(r.Dst)))))
 		}
 	}
 	for _, subnet := range missing {
-		err = errors.Join(err, unless(unix.EEXIST, h.route.RuleAdd(fenceRule(subnet))))
+		err = errors.Join(err, unless(unix.EEXIST, h.route.RuleAdd(unreachableRule(subnet))))
 	}
 	return err
 }
