@@ -28,27 +28,23 @@ type Config struct {
 	Name       string
 	Type       string
 
-	Daemon       Daemon
-	CacheDir     string
-	Mode         endpoint.Mode // empty: mknetd decides
-	MTUBytes     int           // 0: follow the egress
-	LogFile      string
-	Debug        bool
-	HostAccess   endpoint.Access
-	PodAccess    endpoint.Access
-	PublishPorts bool
-	DNS          endpoint.DNS
-	Pool         string          // empty: mknetd decides
-	IPAM         json.RawMessage // for the IPAM plugin, which reads it itself
-	IPAMType     string          // empty: addresses come from mknetd
-	IPAMLink     string          // see delegate.Plugin.OnLink
-	Masquerade   bool            // ipMasq
+	// Request has the keys that go to mknetd as they are. ADD fills in the rest.
+	Request api.CreateRequest
 
-	TAP    endpoint.TAP
-	Device string
-	Guest  endpoint.Guest
-	Policy endpoint.Policy
-	DHCP   *bool // nil: true
+	Daemon     Daemon
+	CacheDir   string
+	Mode       endpoint.Mode // empty: mknetd decides
+	LogFile    string
+	Debug      bool
+	DNS        endpoint.DNS
+	Pool       string          // empty: mknetd decides
+	IPAM       json.RawMessage // for the IPAM plugin, which reads it itself
+	IPAMType   string          // empty: addresses come from mknetd
+	IPAMLink   string          // see delegate.Plugin.OnLink
+	Masquerade bool            // ipMasq
+
+	TAP  endpoint.TAP
+	DHCP *bool // nil: true
 
 	Runtime Runtime
 
@@ -132,11 +128,10 @@ func problem(code uint, key string, raw any, reason string) Problem {
 // only ADD refuses them. The error means that the input is not a JSON object.
 func Parse(stdin []byte) (Config, []Problem, error) {
 	p := &parser{Config: Config{
-		Daemon:       Daemon{Network: "unix", Address: api.DefaultSocket},
-		CacheDir:     DefaultCacheDir,
-		PodAccess:    endpoint.Deny,
-		PublishPorts: true,
-		Masquerade:   true,
+		Daemon:     Daemon{Network: "unix", Address: api.DefaultSocket},
+		CacheDir:   DefaultCacheDir,
+		Request:    api.CreateRequest{PodAccess: endpoint.Deny, Publishes: true},
+		Masquerade: true,
 	}}
 	members, err := object(stdin)
 	if err != nil {

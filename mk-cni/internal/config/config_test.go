@@ -10,6 +10,7 @@ import (
 
 	"github.com/containernetworking/cni/pkg/types"
 
+	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/tests/node/docs"
 )
@@ -36,7 +37,7 @@ func TestDefaults(t *testing.T) {
 	want := Config{
 		CNIVersion: "1.1.0", Name: "mknet", Type: "mk-cni",
 		Daemon: Daemon{Network: "unix", Address: "/run/mknetd.sock"}, CacheDir: "/var/lib/cni/multikernel",
-		PodAccess: endpoint.Deny, PublishPorts: true, Masquerade: true,
+		Request: api.CreateRequest{PodAccess: endpoint.Deny, Publishes: true}, Masquerade: true,
 	}
 	if !reflect.DeepEqual(c, want) || len(problems) != 0 {
 		t.Errorf("Parse = %+v, %v\nwant %+v", c, problems, want)
@@ -58,14 +59,14 @@ func TestKeys(t *testing.T) {
 		},
 		{`"cacheDir":"/var/cache/x"`, func(c Config) any { return c.CacheDir }, "/var/cache/x"},
 		{`"mode":"veth"`, func(c Config) any { return c.Mode }, endpoint.Veth},
-		{`"mtu":1400`, func(c Config) any { return c.MTUBytes }, 1400},
-		{`"mtu":0`, func(c Config) any { return c.MTUBytes }, 0},
-		{`"mtu":null`, func(c Config) any { return c.MTUBytes }, 0},
+		{`"mtu":1400`, func(c Config) any { return c.Request.MTUBytes }, 1400},
+		{`"mtu":0`, func(c Config) any { return c.Request.MTUBytes }, 0},
+		{`"mtu":null`, func(c Config) any { return c.Request.MTUBytes }, 0},
 		{`"log-file":"/var/log/mk-cni.log"`, func(c Config) any { return c.LogFile }, "/var/log/mk-cni.log"},
 		{`"enable-debug":true`, func(c Config) any { return c.Debug }, true},
-		{`"hostAccess":"allow"`, func(c Config) any { return c.HostAccess }, endpoint.Allow},
-		{`"podAccess":"allow"`, func(c Config) any { return c.PodAccess }, endpoint.Allow},
-		{`"publishPorts":false`, func(c Config) any { return c.PublishPorts }, false},
+		{`"hostAccess":"allow"`, func(c Config) any { return c.Request.HostAccess }, endpoint.Allow},
+		{`"podAccess":"allow"`, func(c Config) any { return c.Request.PodAccess }, endpoint.Allow},
+		{`"publishPorts":false`, func(c Config) any { return c.Request.Publishes }, false},
 		{
 			`"dns":{"nameservers":["1.1.1.1"],"search":["x.local"]}`, func(c Config) any { return c.EffectiveDNS() },
 			endpoint.DNS{Nameservers: []string{"1.1.1.1"}, Search: []string{"x.local"}},
@@ -75,7 +76,7 @@ func TestKeys(t *testing.T) {
 		// keys that runtimes add
 		{
 			`"args":{"cni":{"labels":[]}},"capabilities":{"dns":true},"disableCheck":true,"_x":1,"cni.dev/new":{},"deviceID":"a","pciBusID":"b"`,
-			func(c Config) any { return c.MTUBytes }, 0,
+			func(c Config) any { return c.Request.MTUBytes }, 0,
 		},
 		// containerd writes Go field names, libcni lower case
 		{
@@ -177,7 +178,8 @@ func TestProblemsNameKeyValueAndReason(t *testing.T) {
 // A wrong value does not hide the other ones.
 func TestWrongValuesLeaveTheDefaults(t *testing.T) {
 	c, problems := parse(t, `"mtu":"x","socket":7,"cacheDir":"rel","mode":1,"unknown":1,"hostAccess":[],"log-file":"/l"`)
-	if len(problems) != 6 || c.MTUBytes != 0 || c.Daemon.Address != "/run/mknetd.sock" || c.CacheDir != DefaultCacheDir || c.Mode != "" || c.LogFile != "/l" {
+	if len(problems) != 6 || c.Request.MTUBytes != 0 || c.Daemon.Address != "/run/mknetd.sock" ||
+		c.CacheDir != DefaultCacheDir || c.Mode != "" || c.LogFile != "/l" {
 		t.Errorf("Parse = %+v with %d problems; want the defaults and 6", c, len(problems))
 	}
 	e := &Error{Problems: problems}
@@ -316,7 +318,7 @@ func FuzzParse(f *testing.F) {
 			}
 			return
 		}
-		if c.MTUBytes != 0 && endpoint.ValidateMTU(c.MTUBytes) != nil || len(c.Daemon.Address) > 300 || c.CacheDir[0] != '/' {
+		if endpoint.ValidateMTU(c.Request.MTUBytes) != nil || len(c.Daemon.Address) > 300 || c.CacheDir[0] != '/' {
 			t.Errorf("accepted %+v", c)
 		}
 		if err := c.EffectiveDNS().Validate(); err != nil {

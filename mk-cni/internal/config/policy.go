@@ -57,7 +57,7 @@ func (p *parser) checkConfinement(m member) {
 			switch key := "runtimeConfig." + clip(c.key); {
 			case policyKey.meant(c.key) == "":
 				p.findMisplaced(key, c, searchDepth)
-			case c.isNull() && p.Policy == "" && p.Runtime.Policy == "":
+			case c.isNull() && p.Request.BasePolicy == "" && p.Runtime.Policy == "":
 				p.add(types.ErrInvalidNetworkConfig, key, c.raw, unset)
 			}
 		}

@@ -105,37 +105,32 @@ func (c *call) checkIdentity() error {
 	return types.NewError(code, fmt.Sprintf("%s %.64q: %s", name, bad.Value, bad.Reason), "")
 }
 
+// createRequest completes the request with the values that depend on the call, or on several keys.
 func (c *call) createRequest() (api.CreateRequest, error) {
 	address, problems := config.Address(c.conf, c.args, endpoint.IPv4)
 	address6, problems6 := config.Address(c.conf, c.args, endpoint.IPv6)
 	tap, more := config.TAP(c.conf, c.args)
-	if problems = slices.Concat(problems, problems6, more); len(problems) > 0 {
+	problems = slices.Concat(problems, problems6, more)
+	if len(problems) > 0 {
 		return api.CreateRequest{}, &config.Error{Problems: problems}
 	}
-	req := api.CreateRequest{
-		Attachment: c.att,
-		RequestID:  fmt.Sprintf("%016x%016x", rand.Uint64(), rand.Uint64()), // unique, but no secret
-		Mode:       c.conf.Mode,
-		NetnsPath:  c.netnsPath,
-		MTUBytes:   c.conf.MTUBytes,
-		Address:    address,
-		Address6:   address6,
-		DNS:        c.conf.EffectiveDNS(),
-		HostAccess: c.conf.HostAccess,
-		PodAccess:  c.conf.PodAccess,
-		Publishes:  c.conf.PublishPorts,
-		Bandwidth:  c.conf.Runtime.Bandwidth,
-		Pod:        c.args.Pod,
-		Policy:     c.conf.Runtime.Policy,
-		BasePolicy: c.conf.Policy,
-		TAP:        tap,
-		Device:     c.conf.Device,
-		Guest:      c.conf.Guest,
-		NoDHCP:     c.conf.DHCP != nil && !*c.conf.DHCP,
-	}
+	req := c.conf.Request
+	req.Attachment = c.att
+	req.RequestID = fmt.Sprintf("%016x%016x", rand.Uint64(), rand.Uint64()) // unique, but no secret
+	req.Mode = c.conf.Mode
+	req.NetnsPath = c.netnsPath
+	req.Address = address
+	req.Address6 = address6
+	req.DNS = c.conf.EffectiveDNS()
+	req.Bandwidth = c.conf.Runtime.Bandwidth
+	req.Pod = c.args.Pod
+	req.Policy = c.conf.Runtime.Policy
+	req.TAP = tap
+	req.NoDHCP = c.conf.DHCP != nil && !*c.conf.DHCP
 	if !c.conf.Mode.IsChild() {
-		req.IPMasq, req.Pool = c.conf.Masquerade, c.conf.Pool
-		req.NoDNAT = req.IPMasq && !c.conf.PublishPorts
+		req.IPMasq = c.conf.Masquerade
+		req.Pool = c.conf.Pool
+		req.NoDNAT = req.IPMasq && !req.Publishes
 	}
 	if c.conf.Mode.Wiring() != endpoint.ByTUN {
 		mac := c.args.MAC

@@ -1,0 +1,38 @@
+package plugin
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+	"testing"
+
+	"mknet/mk-cni/internal/config"
+	"mknet/spec/api"
+)
+
+// localKeys are for mk-cni itself, so mknetd does not get them.
+var localKeys = []string{
+	"socket", "daemon-endpoint", "tls-ca-file", "tls-cert-file", "tls-key-file",
+	"ipam", "cacheDir", "log-file", "enable-debug",
+}
+
+func TestEachKeyReachesTheRequest(t *testing.T) {
+	requestFor := func(text string) api.CreateRequest {
+		conf, _, err := config.Parse([]byte(text)) // a key alone may lack its mode, which is no fault here
+		if err != nil {
+			t.Fatalf("%s: %v", text, err)
+		}
+		req, err := (&call{conf: conf}).createRequest()
+		if err != nil {
+			t.Fatalf("%s: %v", text, err)
+		}
+		req.RequestID = "" // it is random
+		return req
+	}
+	for _, key := range config.Keys() {
+		text := fmt.Sprintf("{%q: %s}", key.Name, key.Example)
+		if !slices.Contains(localKeys, key.Name) && reflect.DeepEqual(requestFor(text), requestFor("{}")) {
+			t.Errorf("%s does not change the request: in mk-cni/internal/config/keys.go, read it into p.Request, and give an example that is not the default", text)
+		}
+	}
+}
