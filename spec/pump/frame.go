@@ -48,24 +48,26 @@ const (
 	Sealed   Type = 7 // other frames, encrypted together; a sealed session has only these
 )
 
-// body limits the size of each type's body. Other types are refused. A version that adds a
+// frameTypes limits the size of each type's body. Other types are refused. A version that adds a
 // type has another version number in its hello.
-var body = [...]struct{ min, max int }{
-	Data:     {0, MaxPacketBytes},
-	DataVnet: {VnetHeaderBytes, VnetHeaderBytes + MaxPacketBytes},
-	Credits:  {creditBytes, creditBytes},
-	Ping:     {8, 8},
-	Pong:     {8, 8},
-	Close:    {2, 2 + MaxCloseTextBytes},
-	Sealed:   {HeaderBytes + SealOverheadBytes, MaxSealedBytes - HeaderBytes},
+var frameTypes = [...]struct {
+	name     string
+	min, max int
+}{
+	Data:     {"data", 0, MaxPacketBytes},
+	DataVnet: {"data-vnet", VnetHeaderBytes, VnetHeaderBytes + MaxPacketBytes},
+	Credits:  {"credit", creditBytes, creditBytes},
+	Ping:     {"ping", 8, 8},
+	Pong:     {"pong", 8, 8},
+	Close:    {"close", 2, 2 + MaxCloseTextBytes},
+	Sealed:   {"sealed", HeaderBytes + SealOverheadBytes, MaxSealedBytes - HeaderBytes},
 }
 
 func (t Type) String() string {
-	names := [...]string{"", "data", "data-vnet", "credit", "ping", "pong", "close", "sealed"}
-	if t == 0 || int(t) >= len(names) {
+	if t == 0 || int(t) >= len(frameTypes) {
 		return fmt.Sprintf("type %d", uint8(t))
 	}
-	return names[t]
+	return frameTypes[t].name
 }
 
 // FrameError is returned for a malformed frame. End the session, because you cannot know
@@ -105,14 +107,15 @@ func Next(b []byte, sealed bool) (Frame, error) {
 	switch {
 	case length == 0 || length > MaxSealedBytes-4:
 		return Frame{}, &FrameError{t, length, "length out of range"}
-	case t == 0 || int(t) >= len(body):
+	case t == 0 || int(t) >= len(frameTypes):
 		return Frame{}, &FrameError{t, length, "unknown type"}
 	case sealed != (t == Sealed):
 		return Frame{}, &FrameError{t, length, "plain frame in a sealed session or sealed frame in a plain one"}
 	}
 	n := int(length) - 1
-	if n < body[t].min || n > body[t].max {
-		return Frame{}, &FrameError{t, length, fmt.Sprintf("body must have %d to %d bytes", body[t].min, body[t].max)}
+	body := &frameTypes[t]
+	if n < body.min || n > body.max {
+		return Frame{}, &FrameError{t, length, fmt.Sprintf("body must have %d to %d bytes", body.min, body.max)}
 	}
 	if len(b) < HeaderBytes+n {
 		return Frame{}, nil

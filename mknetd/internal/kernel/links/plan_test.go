@@ -11,6 +11,7 @@ import (
 
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/golden"
+	"mknet/tests/lab/source"
 )
 
 // record returns a complete record. n is the slot and the attachment's number.
@@ -125,6 +126,12 @@ func TestPlanFor(t *testing.T) {
 
 // PlanFor takes an unknown wiring for a TUN.
 func TestEachModeHasItsDevice(t *testing.T) {
+	modes := source.Read(t, "../../../../spec/endpoint/mode.go")
+	for _, name := range modes.Constants("Mode") {
+		if !modes.Uses("modes", name) {
+			t.Errorf("mode %s: add a row to modes in spec/endpoint/mode.go", name)
+		}
+	}
 	devices := map[endpoint.Wiring]*kind{
 		endpoint.ByVeth:   peerKind,
 		endpoint.ByTUN:    tunKind,
