@@ -1,6 +1,7 @@
 package trace
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -207,12 +208,30 @@ func addressesOf(network, transport []byte) (from netip.Addr, to netip.AddrPort)
 	return from, netip.AddrPortFrom(destination, port)
 }
 
-// text returns the rule as iptables prints it, and a command that shows it.
-func (r *rules) text(ctx context.Context, v verdict) (text, look string) {
-	if v.family == "inet" || !strings.Contains(iptablesTables, " "+v.table+" ") {
-		return fmt.Sprintf("handle %d", v.handle), fmt.Sprintf("nft -a list chain %s %s %s", v.family, quote.Word(v.table), quote.Word(v.chain))
+// native reports whether the table is unknown to iptables.
+func (v verdict) native() bool {
+	return v.family == "inet" || !strings.Contains(iptablesTables, " "+v.table+" ")
+}
+
+// describeChain returns the name of a verdict's chain, and a command that shows it.
+func (r *rules) describeChain(v verdict) (name, command string) {
+	if v.native() {
+		name = fmt.Sprintf("nft %s %s %s", v.family, v.table, v.chain)
+		return name, fmt.Sprintf("nft -a list chain %s %s %s", v.family, quote.Word(v.table), quote.Word(v.chain))
 	}
-	look = r.family.iptables + " -t " + v.table + " -S " + quote.Word(v.chain)
+	name = fmt.Sprintf("%s %s %s", r.family.iptables, v.table, v.chain)
+	return name, fmt.Sprintf("%s -t %s -S %s", r.family.iptables, v.table, quote.Word(v.chain))
+}
+
+// text returns the rule as iptables prints it, or else its handle.
+func (r *rules) text(ctx context.Context, v verdict) string {
+	if v.handle == 0 {
+		return "policy"
+	}
+	handle := fmt.Sprintf("handle %d", v.handle)
+	if v.native() {
+		return handle
+	}
 	at := v.table + " " + v.chain
 	if r.texts[at][v.handle] == "" {
 		r.texts[at] = map[uint64]string{}
@@ -230,10 +249,7 @@ func (r *rules) text(ctx context.Context, v verdict) (text, look string) {
 			}
 		}
 	}
-	if text = r.texts[at][v.handle]; text == "" {
-		text = fmt.Sprintf("handle %d", v.handle)
-	}
-	return text, look
+	return cmp.Or(r.texts[at][v.handle], handle)
 }
 
 func run(ctx context.Context, argv ...string) ([]string, error) {

@@ -130,17 +130,16 @@ func (w *way) rule(ctx context.Context, m message) {
 	if guard && v.verdict != "drop" {
 		return // the programs report themselves
 	}
-	iptables := w.family().iptables
-	text, look := "policy", iptables+" -t "+quote.Word(v.table)+" -S "+quote.Word(v.chain)
-	if v.handle != 0 {
-		text, look = w.rules.text(ctx, v)
-	} else if v.verdict == "accept" {
+	if v.handle == 0 && v.verdict == "accept" {
 		return
 	}
-	s := api.TraceStation{Answer: v.answer, Outcome: api.Passes, Object: iptables + " " + v.table + " " + v.chain, Why: text + " (" + v.verdict + ")", Inspect: look}
-	if v.family == "inet" || strings.HasPrefix(look, "nft") {
-		s.Object = "nft " + v.family + " " + v.table + " " + v.chain
+	text := w.rules.text(ctx, v)
+	s := api.TraceStation{
+		Answer:  v.answer,
+		Outcome: api.Passes,
+		Why:     text + " (" + v.verdict + ")",
 	}
+	s.Object, s.Inspect = w.rules.describeChain(v)
 	if v.verdict == "drop" {
 		s.Outcome = api.Dropped
 		if why := refusals[v.chain]; why != "" && strings.HasSuffix(text, ": -j DROP") {
