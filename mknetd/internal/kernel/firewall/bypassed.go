@@ -8,7 +8,7 @@ import (
 )
 
 // Bypassed returns the denials below FORWARD that name a pod, and would match packets between
-// two of these pods. The direct path does not show them such packets, so counters tell nothing.
+// two of these pods. The direct path does not show them such packets, so counters and probes tell nothing.
 func Bypassed(ctx context.Context, pods []endpoint.Endpoint) (found []Denial) {
 	for _, f := range bothFamilies {
 		if senders := waysOf(pods, f, sending); len(senders) > 1 {

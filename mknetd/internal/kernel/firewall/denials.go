@@ -28,6 +28,9 @@ var (
 // in FORWARD or INPUT before we accept them. It leaves out rules about other addresses, rules
 // with matches other than addresses, links and ports, and chains that iptables cannot print.
 // It needs no Firewall and changes nothing. asksHost tells if the host is an endpoint's DNS server.
+//
+// A probe, as in package trace, cannot do this. Legacy iptables does not report the rule that drops it, and it misses
+// the rules for other ports and for incoming packets. The counters show what has happened to real traffic.
 func Denials(ctx context.Context, egress []string, eps []endpoint.Endpoint, asksHost func(endpoint.Endpoint, endpoint.Family) bool) (found []Denial) {
 	out, in := sending, receiving
 	out.peerLinks = append([]string{}, egress...)

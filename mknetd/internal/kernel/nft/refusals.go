@@ -32,6 +32,10 @@ type Refusal struct {
 
 // Refusals follows packets through all chains of a hook, whichever program wrote them.
 // If it does not understand a rule that may accept a packet, that packet passes.
+//
+// A probe, as in package trace, cannot do this. It must guess a destination and a port, so a chain that allows only
+// some of them looks like one that allows none. A probe also changes the firewall: a rule that bans scanners
+// (add @set { ip saddr }) then cuts the endpoint off.
 func Refusals(hook uint32, packets []Packet) (list []Refusal, err error) {
 	if len(packets) == 0 {
 		return nil, nil
