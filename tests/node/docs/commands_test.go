@@ -44,6 +44,7 @@ func commandRows(t *testing.T, program string, path []string, purpose string) st
 		return rows.String()
 	}
 
+	checkOneDefault(t, help)
 	usage, _, _ := strings.Cut(help, "\n")
 	usage = strings.ReplaceAll(usageOption.ReplaceAllString(usage, ""), "|", `\|`)
 	common := []string{"--help"}
@@ -57,4 +58,13 @@ func commandRows(t *testing.T, program string, path []string, purpose string) st
 		}
 	}
 	return fmt.Sprintf("| `%s` | %s | %s |\n", usage, purpose, strings.Join(flags, " "))
+}
+
+// checkOneDefault fails if a flag's description states a default, and pflag has appended another one.
+func checkOneDefault(t *testing.T, help string) {
+	for _, description := range helpFlag.Split(help, -1)[1:] {
+		if strings.Count(description, "(default") > 1 || strings.Contains(description, "[])") {
+			t.Errorf("a flag has two defaults, or an empty one:%s", description)
+		}
+	}
 }
