@@ -198,8 +198,11 @@ linters:
           files: ["**/mknetd/internal/cluster/**", "!$test"]
           deny: [{pkg: github.com/vishvananda, desc: kernel/tunnel makes the links and routes of a node}]
         callers:
-          files: ["**/mknetd/internal/**", "!$test"]
-          deny: [{pkg: mknet/mknetd/internal/engine, desc: only main knows the engine; callers declare the methods that they use}]
+          files: ["**/mknetd/**", "!**/mknetd/internal/daemon/**", "!$test"]
+          deny: [{pkg: mknet/mknetd/internal/engine, desc: only package daemon knows the engine; callers declare the methods that they use}]
+        daemon:
+          files: ["**/mknetd/**", "!**/mknetd/internal/cli/**", "!$test"]
+          deny: [{pkg: mknet/mknetd/internal/daemon, desc: only the command line starts the daemon}]
         shim:
           files: ["**/shim/**", "!$test"]
           deny:

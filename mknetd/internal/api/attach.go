@@ -20,14 +20,14 @@ var descriptorsSent = crash.New("api.descriptors-sent")
 
 // attach sends the queues instead of an HTTP reply: "101 Switching Protocols", then a
 // message with an AttachReply and the descriptors. Then it closes the connection.
-func attach(ctx context.Context, e Engine, c *call, req api.AttachRequest) (any, error) {
+func attach(ctx context.Context, p *Parts, c *call, req api.AttachRequest) (any, error) {
 	if c.r.Header.Get("Upgrade") != api.AttachProtocol || !strings.EqualFold(c.r.Header.Get("Connection"), "upgrade") {
 		return nil, api.Errorf(api.InvalidArgument, "attach answers by descriptor passing: send \"Connection: Upgrade\" and \"Upgrade: %s\"", api.AttachProtocol)
 	}
 	if c.peer.PID == 0 {
 		return nil, api.Errorf(api.FailedPrecondition, "the calling process cannot be identified (it has ended, or lives in another PID namespace): mknetd must know later whether it still runs")
 	}
-	rep, files, err := e.Attach(ctx, c.id, req, c.peer)
+	rep, files, err := p.Shims.Attach(ctx, c.id, req, c.peer)
 	if err == nil && (len(files) == 0 || len(files) > api.MaxQueues) {
 		err = fmt.Errorf("attach returned %d queues, want 1 to %d", len(files), api.MaxQueues)
 	}

@@ -131,7 +131,7 @@ func (c *call) run(w http.ResponseWriter) (value any, err error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, deadline)
 	defer cancel()
-	return c.route.do(ctx, c.s.cfg.Engine, c)
+	return c.route.do(ctx, &c.s.cfg.Parts, c)
 }
 
 // prepare reads the whole request and checks it.

@@ -14,13 +14,12 @@ import (
 
 // deprecatedRoutes are those of release 0.1 that openapi.yaml leaves out.
 var deprecatedRoutes = []route{
-	{pattern: "GET /v1/inventory", kind: survey, status: http.StatusOK, remote: true, do: func(ctx context.Context, _ Engine, c *call) (any, error) {
-		return compat.Inventory(ctx, c.s.cfg.Compat)
-	}},
+	{pattern: "GET /v1/inventory", kind: survey, status: http.StatusOK, remote: true, do: inventory},
 	{pattern: "GET /v1/explain", kind: trace, status: http.StatusOK, query: []string{"from", "to", "proto", "port", "sourcePort", "size"}, do: explain},
-	{pattern: "POST /v1/policy/explain", kind: survey, status: http.StatusOK, body: wantsBody, remote: true, quiet: true, do: with(func(_ context.Context, _ Engine, c *call, req api.ExplainRequest) (any, error) {
-		return compat.ExplainPolicy(c.s.cfg.Compat, req)
-	})},
+	{
+		pattern: "POST /v1/policy/explain", kind: survey, status: http.StatusOK,
+		body: wantsBody, remote: true, quiet: true, do: with(explainPolicy),
+	},
 	{pattern: "GET /v1/events", kind: read, status: http.StatusOK, remote: true, query: []string{"instance", "after"}, do: listEvents},
 	{pattern: "GET /v1/events/stream", status: http.StatusOK, remote: true, query: []string{"instance", "after"}, do: followEvents},
 }
@@ -34,7 +33,7 @@ func (c *call) number(name string, bits int) (uint64, error) {
 	return n, nil
 }
 
-func explain(ctx context.Context, _ Engine, c *call) (any, error) {
+func explain(ctx context.Context, p *Parts, c *call) (any, error) {
 	req := api.WayRequest{From: c.query.Get("from"), To: c.query.Get("to"), Protocol: c.query.Get("proto")}
 	for name, field := range map[string]*int{"port": &req.Port, "sourcePort": &req.SourcePort, "size": &req.SizeBytes} {
 		n, err := c.number(name, 16)
@@ -43,7 +42,7 @@ func explain(ctx context.Context, _ Engine, c *call) (any, error) {
 		}
 		*field = int(n)
 	}
-	return compat.Explain(ctx, c.s.cfg.Compat, req)
+	return compat.Explain(ctx, p.Compat, req)
 }
 
 func (c *call) eventsAfter() (after api.EventsAfter, err error) {
@@ -54,7 +53,7 @@ func (c *call) eventsAfter() (after api.EventsAfter, err error) {
 	return after, err
 }
 
-func listEvents(_ context.Context, _ Engine, c *call) (any, error) {
+func listEvents(_ context.Context, _ *Parts, c *call) (any, error) {
 	after, err := c.eventsAfter()
 	if err != nil {
 		return nil, err
@@ -63,15 +62,15 @@ func listEvents(_ context.Context, _ Engine, c *call) (any, error) {
 	return list, nil
 }
 
-func followEvents(_ context.Context, _ Engine, c *call) (any, error) {
+func followEvents(_ context.Context, _ *Parts, c *call) (any, error) {
 	after, err := c.eventsAfter()
 	c.answer = func(w http.ResponseWriter) error { return c.s.cfg.Events.Follow(c.r.Context(), after, c.lines(w)) }
 	return nil, err
 }
 
 // traceInLines answers a trace request of release 0.1.
-func traceInLines(ctx context.Context, c *call, req api.TraceRequest) (any, error) {
-	lines, err := compat.Trace(ctx, c.s.cfg.Compat, req)
+func traceInLines(ctx context.Context, p *Parts, c *call, req api.TraceRequest) (any, error) {
+	lines, err := compat.Trace(ctx, p.Compat.Tracer, req)
 	c.answer = func(w http.ResponseWriter) error {
 		send := c.lines(w)
 		for _, line := range lines {
@@ -92,4 +91,12 @@ func (c *call) lines(w http.ResponseWriter) func(any) error {
 	renew := func() error { return rc.SetWriteDeadline(time.Now().Add(c.s.limits.Reply)) }
 	_ = cmp.Or(renew(), rc.Flush()) // if the caller is gone, the first line fails too
 	return func(line any) error { return cmp.Or(renew(), json.NewEncoder(w).Encode(line), rc.Flush()) }
+}
+
+func inventory(ctx context.Context, p *Parts, _ *call) (any, error) {
+	return compat.Inventory(ctx, p.Compat.Engine)
+}
+
+func explainPolicy(_ context.Context, p *Parts, _ *call, req api.ExplainRequest) (any, error) {
+	return compat.ExplainPolicy(p.Compat, req)
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // flowPage ends a wait if mknetd stops. Otherwise a follower would delay each restart.
-func flowPage(ctx context.Context, e Engine, c *call, req api.FlowRequest) (any, error) {
+func flowPage(ctx context.Context, p *Parts, c *call, req api.FlowRequest) (any, error) {
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -20,5 +20,5 @@ func flowPage(ctx context.Context, e Engine, c *call, req api.FlowRequest) (any,
 		case <-ctx.Done():
 		}
 	})
-	return e.Flows(ctx, req)
+	return p.Flows.Flows(ctx, req)
 }

@@ -29,7 +29,10 @@ func (w *waiter) Flows(ctx context.Context, _ specapi.FlowRequest) (specapi.Flow
 
 func TestStopEndsTheWaitForFlows(t *testing.T) {
 	w := &waiter{entered: make(chan struct{})}
-	s := serve(t, &w.fake, func(c *api.Config) { c.Engine, c.Limits = w, api.Limits{Read: time.Hour, Drain: time.Hour} })
+	s := serve(t, &w.fake, func(c *api.Config) {
+		c.Parts.Flows = w
+		c.Limits = api.Limits{Read: time.Hour, Drain: time.Hour}
+	})
 	go func() { <-w.entered; s.stop() }()
 	if err := s.client(t).Flows(t.Context(), specapi.FlowRequest{Wait: true}, func(specapi.FlowPage) error { return nil }); err != nil {
 		t.Error(err)

@@ -60,6 +60,22 @@ type fake struct {
 	cleanup func() // runs after the server's end, before the search for leaks
 }
 
+func partsOf(f *fake) api.Parts {
+	return api.Parts{
+		Status:      f,
+		Creator:     f,
+		Endpoints:   f,
+		Shims:       f,
+		Runtimes:    f,
+		Leases:      f,
+		OwnPolicies: f,
+		Documents:   f,
+		Flows:       f,
+		Tracer:      f,
+		Containers:  f,
+	}
+}
+
 func (f *fake) Create(ctx context.Context, req specapi.CreateRequest, ns *os.File, peer endpoint.Process) (endpoint.Endpoint, error) {
 	if f.create == nil {
 		closeNS(ns)
@@ -227,7 +243,12 @@ func serve(t *testing.T, f *fake, change ...func(*api.Config)) *served {
 	checkLeaks(t)
 	dir := t.TempDir()
 	s := &served{socket: filepath.Join(dir, "mknetd.sock"), ended: make(chan error, 1), log: &lines{}}
-	cfg := api.Config{Engine: f, Log: slog.New(slog.NewTextHandler(s.log, &slog.HandlerOptions{Level: slog.LevelDebug})), Socket: s.socket, SocketGID: -1}
+	cfg := api.Config{
+		Parts:     partsOf(f),
+		Log:       slog.New(slog.NewTextHandler(s.log, &slog.HandlerOptions{Level: slog.LevelDebug})),
+		Socket:    s.socket,
+		SocketGID: -1,
+	}
 	for _, c := range change {
 		c(&cfg)
 	}

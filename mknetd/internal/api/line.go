@@ -94,7 +94,7 @@ func (s *Server) runLine(ctx context.Context, conn *passConn, call *lineapi.Call
 	defer l.leave()
 	ctx, cancel := context.WithTimeout(ctx, l.deadline)
 	defer cancel()
-	return call.Do(ctx, s.cfg.Engine, conn.peer)
+	return call.Do(ctx, s.cfg.Parts.Creator, s.cfg.Parts.Runtimes, conn.peer)
 }
 
 func (s *Server) readLine(conn *passConn, begin []byte) ([]byte, error) {

@@ -4,36 +4,28 @@ import (
 	"context"
 
 	"mknet/spec/api"
-	"mknet/spec/endpoint"
 )
 
-// NetworkLists is the part of an Engine that serves Docker and podman. A node of a cluster lacks it.
-type NetworkLists interface {
-	NetworkList(ctx context.Context, name string) (api.NetworkList, error)
-	ChangeNetworkList(ctx context.Context, req api.NetworkListRequest, peer endpoint.Process) (api.NetworkList, error)
-}
-
-func listsFor(e Engine, network string) (NetworkLists, error) {
-	lists, ok := e.(NetworkLists)
-	if !ok {
+func listsFor(p *Parts, network string) (Containers, error) {
+	if p.Containers == nil {
 		return nil, api.Errorf(api.FailedPrecondition, "a mknetd in Kubernetes has no networks of Docker or podman")
 	}
 	if network == "" {
 		return nil, api.Errorf(api.InvalidArgument, "the name of the network is empty")
 	}
-	return lists, nil
+	return p.Containers, nil
 }
 
-func networkList(ctx context.Context, e Engine, c *call) (any, error) {
+func networkList(ctx context.Context, p *Parts, c *call) (any, error) {
 	name := c.query.Get("name")
-	lists, err := listsFor(e, name)
+	lists, err := listsFor(p, name)
 	if err != nil {
 		return nil, err
 	}
 	return lists.NetworkList(ctx, name)
 }
 
-func changeNetworkList(ctx context.Context, e Engine, c *call, req api.NetworkListRequest) (any, error) {
+func changeNetworkList(ctx context.Context, p *Parts, c *call, req api.NetworkListRequest) (any, error) {
 	switch req.Action {
 	case api.ListSet:
 	case api.ListAllow, api.ListRevoke:
@@ -48,7 +40,7 @@ func changeNetworkList(ctx context.Context, e Engine, c *call, req api.NetworkLi
 		return nil, api.Errorf(api.InvalidArgument,
 			"action %.64q: want allow, revoke, set, remove, learn, audit or enforce", req.Action)
 	}
-	lists, err := listsFor(e, req.Network)
+	lists, err := listsFor(p, req.Network)
 	if err != nil {
 		return nil, err
 	}

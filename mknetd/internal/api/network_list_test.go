@@ -19,6 +19,8 @@ func (*fake) ChangeNetworkList(
 	return specapi.NetworkList{Mode: specapi.ListEnforce, Allow: req.Entries, Changed: true, Result: "changed"}, nil
 }
 
+func (*fake) ForgetOwnPolicy(context.Context, endpoint.Generation) error { return nil }
+
 func TestFaultyChangesOfANetwork(t *testing.T) {
 	s := serve(t, &fake{})
 	for _, request := range []string{

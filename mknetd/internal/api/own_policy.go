@@ -38,8 +38,8 @@ func checkFirstPolicy(body []byte, request any) error {
 	return nil
 }
 
-func ownPolicy(ctx context.Context, e Engine, c *call) (any, error) {
-	ep, err := e.Get(ctx, c.id)
+func ownPolicy(ctx context.Context, p *Parts, c *call) (any, error) {
+	ep, err := p.Endpoints.Get(ctx, c.id)
 	if err == nil && ep.Policy == "" {
 		err = api.Errorf(api.NotFound, "endpoint %s: has no policy of its own", ep.Attachment)
 	}
@@ -48,33 +48,29 @@ func ownPolicy(ctx context.Context, e Engine, c *call) (any, error) {
 
 // setOwnPolicy passes the body on as it is. It may be a file that a person wrote, and faults
 // must name its lines.
-func setOwnPolicy(ctx context.Context, e Engine, c *call) (any, error) {
-	return e.ChangeOwnPolicy(ctx, c.id, func(endpoint.Endpoint) (endpoint.Policy, error) { return endpoint.Policy(c.body), nil }, c.peer)
+func setOwnPolicy(ctx context.Context, p *Parts, c *call) (any, error) {
+	toBody := func(endpoint.Endpoint) (endpoint.Policy, error) { return endpoint.Policy(c.body), nil }
+	return p.OwnPolicies.ChangeOwnPolicy(ctx, c.id, toBody, c.peer)
 }
 
-// policyKeeper is an Engine that stores the policies of containers beyond their endpoints.
-type policyKeeper interface {
-	ForgetOwnPolicy(context.Context, endpoint.Generation) error
-}
-
-func removeOwnPolicy(ctx context.Context, e Engine, c *call) (any, error) {
+func removeOwnPolicy(ctx context.Context, p *Parts, c *call) (any, error) {
 	toBase := func(ep endpoint.Endpoint) (endpoint.Policy, error) { return ep.BasePolicy, nil }
-	change, err := e.ChangeOwnPolicy(ctx, c.id, toBase, c.peer)
-	if keeper, ok := e.(policyKeeper); ok && err == nil {
-		err = keeper.ForgetOwnPolicy(ctx, c.id)
+	change, err := p.OwnPolicies.ChangeOwnPolicy(ctx, c.id, toBase, c.peer)
+	if err != nil || p.Containers == nil {
+		return change, err
 	}
-	return change, err
+	return change, p.Containers.ForgetOwnPolicy(ctx, c.id)
 }
 
 // widenOwnPolicy adds egress rules. It edits the policy while the endpoint is locked, so that
 // two calls at once lose nothing.
-func widenOwnPolicy(ctx context.Context, e Engine, c *call) (any, error) {
+func widenOwnPolicy(ctx context.Context, p *Parts, c *call) (any, error) {
 	more, err := readEgress(c.body, "add")
 	if err != nil {
 		return nil, err
 	}
 	var wasOpen bool
-	change, err := e.ChangeOwnPolicy(ctx, c.id, func(ep endpoint.Endpoint) (endpoint.Policy, error) {
+	change, err := p.OwnPolicies.ChangeOwnPolicy(ctx, c.id, func(ep endpoint.Endpoint) (endpoint.Policy, error) {
 		spec, err := readOwn(ep.Policy)
 		if err != nil {
 			return "", err

@@ -10,8 +10,8 @@ import (
 	"mknet/spec/endpoint"
 )
 
-func localPorts(ctx context.Context, e Engine, c *call) (any, error) {
-	ep, err := e.Get(ctx, c.id)
+func localPorts(ctx context.Context, p *Parts, c *call) (any, error) {
+	ep, err := p.Endpoints.Get(ctx, c.id)
 	if err != nil {
 		return nil, err
 	}
@@ -21,19 +21,19 @@ func localPorts(ctx context.Context, e Engine, c *call) (any, error) {
 
 // changePorts passes a request on to the endpoint's job, and replies with the ports that have changed.
 func changePorts(action jobports.Action) handler {
-	return with(func(ctx context.Context, e Engine, c *call, req api.LocalPorts) (any, error) {
+	return with(func(ctx context.Context, p *Parts, c *call, req api.LocalPorts) (any, error) {
 		if jobports.IsEmpty(req) || len(req.Automatic) > 0 {
 			return nil, api.Errorf(api.InvalidArgument, "the request must have localhost or published, and nothing else")
 		}
 		if _, err := jobports.Parse(req); err != nil {
 			return nil, api.Errorf(api.InvalidArgument, "%v", err)
 		}
-		ep, err := e.Get(ctx, c.id)
+		ep, err := p.Endpoints.Get(ctx, c.id)
 		if err != nil {
 			return nil, err
 		}
 		if ep.Network == nodepolicy.ChildNetwork {
-			return changeChildPorts(ctx, e, c, action, req)
+			return changeChildPorts(ctx, p, c, action, req)
 		}
 		reply, err := jobports.Call(ep, action, req)
 		return reply.Changed, err
@@ -42,12 +42,12 @@ func changePorts(action jobports.Action) handler {
 
 // changeChildPorts changes the relay while the endpoint is locked, so that it agrees with the rules.
 func changeChildPorts(
-	ctx context.Context, e Engine, c *call, action jobports.Action, req api.LocalPorts,
+	ctx context.Context, p *Parts, c *call, action jobports.Action, req api.LocalPorts,
 ) (api.LocalPorts, error) {
 	var child endpoint.Endpoint
 	var reply jobports.Reply
 	var next endpoint.Policy
-	_, err := e.ChangeOwnPolicy(ctx, c.id, func(ep endpoint.Endpoint) (_ endpoint.Policy, err error) {
+	_, err := p.OwnPolicies.ChangeOwnPolicy(ctx, c.id, func(ep endpoint.Endpoint) (_ endpoint.Policy, err error) {
 		child = ep
 		reply, err = jobports.Call(ep, action, req)
 		if err == nil {

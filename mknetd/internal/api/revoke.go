@@ -12,17 +12,17 @@ import (
 )
 
 // narrowOwnPolicy is the inverse of widenOwnPolicy. It changes nothing unless each entry closes.
-func narrowOwnPolicy(ctx context.Context, e Engine, c *call) (any, error) {
+func narrowOwnPolicy(ctx context.Context, p *Parts, c *call) (any, error) {
 	rules, err := readEgress(c.body, "revoke")
 	if err != nil {
 		return nil, err
 	}
-	groups, err := e.Policies(ctx, policy.KindSecurityGroup, "")
+	groups, err := p.Documents.Policies(ctx, policy.KindSecurityGroup, "")
 	if err != nil {
 		return nil, err
 	}
 	var warnings []string
-	change, err := e.ChangeOwnPolicy(ctx, c.id, func(ep endpoint.Endpoint) (endpoint.Policy, error) {
+	change, err := p.OwnPolicies.ChangeOwnPolicy(ctx, c.id, func(ep endpoint.Endpoint) (endpoint.Policy, error) {
 		spec, err := readOwn(ep.Policy)
 		if err != nil {
 			return "", err

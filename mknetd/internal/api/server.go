@@ -1,6 +1,6 @@
 // Package api serves mknetd's HTTP API on a Unix socket and, if configured, over TCP
-// with mutual TLS. It checks access, limits and requests, and formats replies; an
-// [Engine] does the work.
+// with mutual TLS. It checks access, limits and requests, and formats replies; the
+// [Parts] do the work.
 //
 // It implements spec/api.md and spec/api/openapi.yaml. The Unix socket also serves the line
 // protocol of package lineapi.
@@ -30,7 +30,7 @@ import (
 const maxHeaderBytes = 16 << 10
 
 type Config struct {
-	Engine Engine
+	Parts  Parts
 	Log    *slog.Logger
 	Socket string // absolute path of the Unix socket
 	// SocketGID is a group with access to the API, beside root; below 0: none.
@@ -42,8 +42,7 @@ type Config struct {
 	Observe func(route, code string, took time.Duration)
 	// Metrics replies to GET /metrics; nil: no metrics.
 	Metrics http.Handler
-	// Compat and Events answer the deprecated routes.
-	Compat compat.Engine
+	// Events answers the deprecated routes for events.
 	Events *compat.Events
 }
 
@@ -54,7 +53,7 @@ type TCP struct {
 	TLS *tls.Config
 }
 
-// Server serves one engine. Call New, Listen and Serve.
+// Server serves one daemon. Call New, Listen and Serve.
 type Server struct {
 	cfg      Config
 	log      *slog.Logger

@@ -28,7 +28,12 @@ import (
 
 func listen(t *testing.T, socket string, gid int) (*api.Server, error) {
 	t.Helper()
-	srv, err := api.New(api.Config{Engine: &fake{}, Log: slog.New(slog.DiscardHandler), Socket: socket, SocketGID: gid})
+	srv, err := api.New(api.Config{
+		Parts:     partsOf(&fake{}),
+		Log:       slog.New(slog.DiscardHandler),
+		Socket:    socket,
+		SocketGID: gid,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -85,7 +85,7 @@ func TestTCP(t *testing.T) {
 		return sample(r.Attachment), nil
 	}}
 	srv, err := api.New(api.Config{
-		Engine: f, Log: slog.New(slog.DiscardHandler), Socket: filepath.Join(t.TempDir(), "s"), SocketGID: -1,
+		Parts: partsOf(f), Log: slog.New(slog.DiscardHandler), Socket: filepath.Join(t.TempDir(), "s"), SocketGID: -1,
 		TCP: &api.TCP{Address: "127.0.0.1:0", TLS: &tls.Config{Certificates: []tls.Certificate{ca.issue(t, "mknetd")}, ClientCAs: ca.pool}},
 	})
 	if err != nil {
@@ -171,7 +171,13 @@ func TestTCPNeedsMutualTLS(t *testing.T) {
 		"no CA":          {Certificates: []tls.Certificate{ca.issue(t, "m")}},
 		"no certificate": {ClientCAs: ca.pool},
 	} {
-		if _, err := api.New(api.Config{Engine: &fake{}, Log: slog.New(slog.DiscardHandler), Socket: "/s", TCP: &api.TCP{Address: "127.0.0.1:0", TLS: c}}); err == nil {
+		cfg := api.Config{
+			Parts:  partsOf(&fake{}),
+			Log:    slog.New(slog.DiscardHandler),
+			Socket: "/s",
+			TCP:    &api.TCP{Address: "127.0.0.1:0", TLS: c},
+		}
+		if _, err := api.New(cfg); err == nil {
 			t.Errorf("%s: accepted", name)
 		}
 	}

@@ -1,6 +1,5 @@
-// Package cli is mknetd's command line. `serve` runs the daemon; the other commands ask
-// a running daemon or read its configuration. main provides the functions that need the
-// kernel.
+// Package cli is mknetd's command line: it reads arguments, calls the package that does the work, and turns the
+// result into output and an exit status.
 package cli
 
 import (
@@ -12,12 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mknet/mknetd/internal/api"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/doctor"
-	"mknet/mknetd/internal/kernel/datapath"
-	"mknet/mknetd/internal/legacy/compat"
-	"mknet/mknetd/internal/metrics"
 	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/restart"
 	specapi "mknet/spec/api"
@@ -34,31 +29,10 @@ const (
 	ExitRefused     = 4 // mknetd answered with an error, or another mknetd uses the records
 )
 
-// Daemon is an engine with its metrics. Call Start first, and Close once at the end.
-type Daemon interface {
-	api.Engine
-	compat.Reader
-	metrics.Source
-	Start(ctx context.Context) error
-	Close() error
-}
-
-// Program has the functions that main provides.
+// Program runs commands.
 type Program struct {
-	Version string
-	// Open opens the records and makes the engine. It fails if another mknetd runs.
-	Open func(ctx context.Context, cfg config.Config, log *slog.Logger) (Daemon, error)
-	// Note stores the settings for the next start, see package restart. It may be nil.
-	Note func(config.Config, config.Source) error
-	// Purge removes mknet from the node, and calls say for each removed object. Without
-	// yes, it refuses if there are endpoints.
-	Purge func(ctx context.Context, cfg config.Config, log *slog.Logger, yes bool, say func(string)) error
-	// Verifier measures the cost of the eBPF programs.
-	Verifier func() ([]datapath.VerifierCost, error)
-
+	Version        string
 	Stdout, Stderr io.Writer
-
-	source config.Source // of serve
 }
 
 // exitError sets the exit status. Without err, the command has already printed the

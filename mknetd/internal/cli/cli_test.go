@@ -3,21 +3,15 @@ package cli
 import (
 	"bytes"
 	"context"
-	"errors"
 	"log/slog"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"mknet/mknetd/internal/api"
-	"mknet/mknetd/internal/config"
-	"mknet/mknetd/internal/legacy/compat"
-	"mknet/mknetd/internal/metrics"
 	specapi "mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/suite"
@@ -25,27 +19,22 @@ import (
 
 const patience = 60 * time.Second
 
-// daemon is an engine with only the methods that the commands need.
-type daemon struct {
-	api.Engine
-	compat.Reader
+// parts are those of api.Parts that the commands need.
+type parts interface {
+	api.Status
+	api.Endpoints
+	api.Documents
+	api.Flows
+}
+
+// fakeDaemon has only the methods that the tests call.
+type fakeDaemon struct {
+	parts
 	endpoints []endpoint.Endpoint
 	counters  *specapi.CountersReply // of the first endpoint
-
-	mu     sync.Mutex
-	closed int
 }
 
-func (d *daemon) Start(context.Context) error { return nil }
-
-func (d *daemon) Close() error {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.closed++
-	return nil
-}
-
-func (d *daemon) Get(_ context.Context, gen endpoint.Generation) (endpoint.Endpoint, error) {
+func (d *fakeDaemon) Get(_ context.Context, gen endpoint.Generation) (endpoint.Endpoint, error) {
 	for _, ep := range d.endpoints {
 		if ep.Generation == gen {
 			return ep, nil
@@ -54,7 +43,7 @@ func (d *daemon) Get(_ context.Context, gen endpoint.Generation) (endpoint.Endpo
 	return endpoint.Endpoint{}, specapi.Errorf(specapi.NotFound, "generation %s: no such endpoint", gen)
 }
 
-func (d *daemon) Counters(_ context.Context, gen endpoint.Generation) (specapi.CountersReply, error) {
+func (d *fakeDaemon) Counters(_ context.Context, gen endpoint.Generation) (specapi.CountersReply, error) {
 	if len(d.endpoints) > 2 && gen == d.endpoints[2].Generation && d.endpoints[2].Mode == endpoint.Veth {
 		return specapi.CountersReply{Generation: gen, Path: []specapi.PathCount{{Outcome: "peer", Packets: 5, Bytes: 490}, {Outcome: "stack"}}}, nil
 	}
@@ -64,15 +53,13 @@ func (d *daemon) Counters(_ context.Context, gen endpoint.Generation) (specapi.C
 	return *d.counters, nil
 }
 
-func (d *daemon) List(_ context.Context, f specapi.Filter) ([]endpoint.Endpoint, error) {
+func (d *fakeDaemon) List(_ context.Context, f specapi.Filter) ([]endpoint.Endpoint, error) {
 	return slices.DeleteFunc(slices.Clone(d.endpoints), func(ep endpoint.Endpoint) bool { return !f.Match(ep) }), nil
 }
 
-func (d *daemon) Collect(metrics.Scrape) {}
+func (d *fakeDaemon) Health(context.Context) specapi.Health { return specapi.Health{Ready: true} }
 
-func (d *daemon) Health(context.Context) specapi.Health { return specapi.Health{Ready: true} }
-
-func (d *daemon) Config(context.Context) specapi.DaemonConfig { return specapi.DaemonConfig{} }
+func (d *fakeDaemon) Config(context.Context) specapi.DaemonConfig { return specapi.DaemonConfig{} }
 
 func sample(gen string, state endpoint.State) endpoint.Endpoint {
 	g, err := endpoint.ParseGeneration(gen)
@@ -96,46 +83,29 @@ func run(t *testing.T, p Program, args ...string) (status int, stdout, stderr st
 	return status, out.String(), errs.String()
 }
 
-// started runs a daemon until the test ends.
-func started(t *testing.T, d *daemon) (flags []string) {
+// started serves the API until the test ends.
+func started(t *testing.T, d parts) (flags []string) {
 	t.Helper()
-	t.Cleanup(func() {
-		if d.closed != 1 {
-			t.Errorf("the engine was closed %d times", d.closed)
-		}
+	socket := filepath.Join(t.TempDir(), "s")
+	server, err := api.New(api.Config{
+		Parts:     api.Parts{Status: d, Endpoints: d, Documents: d, Flows: d},
+		Log:       slog.New(slog.DiscardHandler),
+		Socket:    socket,
+		SocketGID: -1,
 	})
-	return serving(t, d)
-}
-
-func serving(t *testing.T, d Daemon) (flags []string) {
-	t.Helper()
-	dir := t.TempDir()
-	notifications, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: filepath.Join(dir, "notify"), Net: "unixgram"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer notifications.Close()
-	t.Setenv("NOTIFY_SOCKET", filepath.Join(dir, "notify"))
-	socket := filepath.Join(dir, "s")
-	cfg := config.Config{Socket: socket, StateDir: dir}
-	p := Program{Version: "v1", Open: func(context.Context, config.Config, *slog.Logger) (Daemon, error) { return d, nil }}
-	ctx, stop := context.WithCancel(context.Background())
+	if err := server.Listen(t.Context()); err != nil {
+		t.Fatal(err)
+	}
 	ended := make(chan error, 1)
-	go func() { ended <- p.serve(ctx, cfg, slog.New(slog.DiscardHandler)) }()
+	go func() { ended <- server.Serve(t.Context()) }()
 	t.Cleanup(func() {
-		stop()
 		if err := <-ended; err != nil {
 			t.Errorf("serve: %v", err)
 		}
 	})
-	if err := notifications.SetReadDeadline(time.Now().Add(patience)); err != nil {
-		t.Fatal(err)
-	}
-	buf := make([]byte, 256)
-	n, err := notifications.Read(buf)
-	if err != nil || !strings.HasPrefix(string(buf[:n]), "READY=1\n") {
-		t.Fatalf("service manager was told %q, %v", buf[:n], err)
-	}
 	return []string{"--config", write(t, ""), "--socket", socket}
 }
 
@@ -150,7 +120,7 @@ func write(t *testing.T, text string) string {
 
 func TestEndpoints(t *testing.T) {
 	suite.Root(t)
-	d := &daemon{endpoints: []endpoint.Endpoint{
+	d := &fakeDaemon{endpoints: []endpoint.Endpoint{
 		sample("aa112233445566778899aabbccddeeff", endpoint.Ready),
 		sample("aa112233445566778899aabbccddee00", endpoint.Deleting),
 		sample("bb112233445566778899aabbccddeeff", endpoint.Ready),
@@ -227,19 +197,10 @@ func TestStatusOfFailures(t *testing.T) {
 		{"bad flag value", []string{"config", "check", "--config", cfg, "--child-pool", "8.8.8.0/24"}, ExitUsage, "private"},
 		{"unknown group", []string{"serve", "--config", cfg, "--socket-group", "no-such-group-here"}, ExitDiffers, "socketGroup"},
 		{"no certificate", []string{"serve", "--config", cfg, "--tcp-address", "h:1", "--tcp-certificate", "/no", "--tcp-key", "/no", "--tcp-client-ca", "/no"}, ExitDiffers, "tcp.certificate"},
-		{"engine that does not start", []string{"serve", "--config", cfg, "--socket", none}, ExitDiffers, "pool overlaps"},
-		{"purge that fails", []string{"purge", "--config", cfg, "--yes"}, ExitDiffers, "busy"},
+		{"an argument too many", []string{"verifier-check", "x"}, ExitUsage, "mknetd verifier-check"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := Program{
-				Open: func(context.Context, config.Config, *slog.Logger) (Daemon, error) {
-					return nil, errors.New("pool overlaps")
-				},
-				Purge: func(context.Context, config.Config, *slog.Logger, bool, func(string)) error {
-					return errors.New("busy")
-				},
-			}
-			status, out, errs := run(t, p, c.args...)
+			status, out, errs := run(t, Program{}, c.args...)
 			if status != c.status || !strings.Contains(errs, c.want) || !strings.HasPrefix(errs, "mknetd: ") {
 				t.Errorf("status %d, want %d: %q %q, want %q", status, c.status, out, errs, c.want)
 			}
@@ -248,75 +209,16 @@ func TestStatusOfFailures(t *testing.T) {
 }
 
 func TestGoodCommands(t *testing.T) {
-	p := Program{Purge: func(_ context.Context, _ config.Config, _ *slog.Logger, _ bool, say func(string)) error {
-		say("endpoint x")
-		return nil
-	}}
 	for _, c := range []struct {
 		args []string
 		want string
 	}{
 		{[]string{"--version"}, "mknetd version v1\n"},
 		{[]string{"config", "check", "--config", write(t, "mtu: 1400"), "--state-dir", t.TempDir() + "/state", "--log-level", "debug"}, "is valid"},
-		{[]string{"purge", "--yes", "--config", write(t, "")}, "removed endpoint x"},
 		{[]string{"serve", "--help"}, "--connection-limit"},
 	} {
-		if status, out, errs := run(t, p, c.args...); status != ExitOK || !strings.Contains(out, c.want) {
+		if status, out, errs := run(t, Program{}, c.args...); status != ExitOK || !strings.Contains(out, c.want) {
 			t.Errorf("%v: status %d: %s%s", c.args, status, out, errs)
 		}
-	}
-}
-
-// A second daemon fails before it touches the socket of the first.
-func TestSecondDaemonLeavesTheSocket(t *testing.T) {
-	flags := started(t, &daemon{})
-	before, err := os.Lstat(flags[3])
-	if err != nil {
-		t.Fatal(err)
-	}
-	for name, start := range map[string]func(context.Context, config.Config, *slog.Logger) (Daemon, error){
-		"refused by the store": func(context.Context, config.Config, *slog.Logger) (Daemon, error) {
-			return nil, errors.New("in use")
-		},
-		"refused by the socket": func(context.Context, config.Config, *slog.Logger) (Daemon, error) {
-			return &daemon{}, nil
-		},
-	} {
-		status, _, errs := run(t, Program{Open: start}, append([]string{"serve"}, flags...)...)
-		if status != ExitDiffers {
-			t.Errorf("%s: status %d: %s", name, status, errs)
-		}
-	}
-	if after, err := os.Lstat(flags[3]); err != nil || !os.SameFile(before, after) {
-		t.Errorf("the socket of the first is gone: %v", err)
-	}
-}
-
-func TestNotify(t *testing.T) {
-	for _, c := range []struct {
-		value string
-		ok    bool
-	}{{"", true}, {"relative", false}, {"/nowhere/notify", false}} {
-		t.Setenv("NOTIFY_SOCKET", c.value)
-		if err := notify("READY=1"); (err == nil) != c.ok {
-			t.Errorf("%q: %v", c.value, err)
-		}
-	}
-	name := "@mknet-test-" + filepath.Base(t.TempDir()) + filepath.Base(filepath.Dir(t.TempDir()))
-	l, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: name, Net: "unixgram"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	t.Setenv("NOTIFY_SOCKET", name)
-	if err := notify("STOPPING=1"); err != nil {
-		t.Fatal(err)
-	}
-	buf := make([]byte, 64)
-	if err := l.SetReadDeadline(time.Now().Add(patience)); err != nil {
-		t.Fatal(err)
-	}
-	if n, err := l.Read(buf); err != nil || string(buf[:n]) != "STOPPING=1" {
-		t.Errorf("got %q, %v", buf[:n], err)
 	}
 }

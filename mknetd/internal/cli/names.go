@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/daemon"
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/mknetd/internal/system/capability"
 )
@@ -44,7 +45,7 @@ func (p *Program) namesCommand() *cobra.Command {
 			log := newLogger(p.Stderr, cfg.Log)
 			err = resolver.Run(ctx, resolver.Config{
 				Settings: resolverSettings(cfg), Pins: cfg.PinDir(), Control: resolver.ControlSocket(cfg.Socket),
-				Origin: origin, Log: log, Ready: func() { tellSystemd(log, "READY=1") }, MayReload: wouldResolve,
+				Origin: origin, Log: log, Ready: func() { daemon.TellSystemd(log, "READY=1") }, MayReload: wouldResolve,
 			})
 			if err != nil {
 				return &exitError{status: ExitDiffers, err: capability.Explain(err, capability.NetAdmin, capability.BPF)}

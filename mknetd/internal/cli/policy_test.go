@@ -12,7 +12,9 @@ import (
 	"mknet/spec/policy"
 )
 
-func (d *daemon) ApplyPolicy(_ context.Context, req specapi.PolicyApplyRequest, _ endpoint.Process) (specapi.PolicyChange, error) {
+func (d *fakeDaemon) ApplyPolicy(
+	_ context.Context, req specapi.PolicyApplyRequest, _ endpoint.Process,
+) (specapi.PolicyChange, error) {
 	objects, err := policy.Parse([]byte(req.Manifest))
 	if err != nil {
 		return specapi.PolicyChange{}, err
@@ -28,7 +30,9 @@ func (d *daemon) ApplyPolicy(_ context.Context, req specapi.PolicyApplyRequest, 
 	return out, nil
 }
 
-func (d *daemon) DeletePolicy(_ context.Context, req specapi.PolicyDeleteRequest, _ endpoint.Process) (specapi.PolicyChange, error) {
+func (d *fakeDaemon) DeletePolicy(
+	_ context.Context, req specapi.PolicyDeleteRequest, _ endpoint.Process,
+) (specapi.PolicyChange, error) {
 	var out specapi.PolicyChange
 	for _, o := range req.Objects {
 		out.Results = append(out.Results, specapi.PolicyResult{PolicyName: o, Action: "deleted"})
@@ -36,7 +40,7 @@ func (d *daemon) DeletePolicy(_ context.Context, req specapi.PolicyDeleteRequest
 	return out, nil
 }
 
-func (d *daemon) Policies(_ context.Context, kind policy.Kind, name string) (specapi.PolicyList, error) {
+func (d *fakeDaemon) Policies(_ context.Context, kind policy.Kind, name string) (specapi.PolicyList, error) {
 	if name == "none" {
 		return specapi.PolicyList{}, nil
 	}
@@ -47,7 +51,7 @@ func (d *daemon) Policies(_ context.Context, kind policy.Kind, name string) (spe
 }
 
 func TestPolicyCommands(t *testing.T) {
-	flags := started(t, &daemon{})
+	flags := started(t, &fakeDaemon{})
 	file := func(text string) string {
 		path := filepath.Join(t.TempDir(), "p.yaml")
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {

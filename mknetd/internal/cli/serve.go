@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mknet/mknetd/internal/daemon"
 	"mknet/mknetd/internal/legacy/compat"
 	"mknet/mknetd/internal/system/capability"
 	"mknet/spec/usage"
@@ -31,7 +32,7 @@ func (p *Program) serveCommand() *cobra.Command {
 		Use: "serve", Short: "run the daemon", Args: cobra.NoArgs,
 		Long: serveHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			p.source = files.source(cmd)
+			source := files.source(cmd)
 			cfg, err := files.load(cmd)
 			if err != nil {
 				return err
@@ -48,7 +49,7 @@ func (p *Program) serveCommand() *cobra.Command {
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGTERM, os.Interrupt)
 			defer stop()
 			context.AfterFunc(ctx, stop) // a second signal ends mknetd at once
-			if err := p.serve(ctx, cfg, newLogger(p.Stderr, cfg.Log)); err != nil {
+			if err := daemon.Serve(ctx, cfg, source, newLogger(p.Stderr, cfg.Log)); err != nil {
 				return &exitError{status: ExitDiffers, err: capability.Explain(err, capability.NetRaw)}
 			}
 			return nil
@@ -79,7 +80,7 @@ func (p *Program) purgeCommand() *cobra.Command {
 				return err
 			}
 			say := func(what string) { fmt.Fprintln(p.Stdout, "removed", what) }
-			if err := p.Purge(cmd.Context(), cfg, newLogger(p.Stderr, cfg.Log), yes, say); err != nil {
+			if err := daemon.Purge(cmd.Context(), cfg, newLogger(p.Stderr, cfg.Log), yes, say); err != nil {
 				err = capability.Explain(err, capability.NetAdmin, capability.SysAdmin)
 				return &exitError{status: ExitDiffers, err: err}
 			}

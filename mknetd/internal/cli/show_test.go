@@ -29,7 +29,7 @@ func TestAllCommandsTakeTheSameForms(t *testing.T) {
 // oddDaemon has one text in each field that a user or a runtime chooses. For the domain names
 // of a sandbox, see tests/node/names.
 type oddDaemon struct {
-	daemon
+	fakeDaemon
 	text string
 }
 
@@ -40,7 +40,7 @@ func newOddDaemon(text string) *oddDaemon {
 	ep.Namespace.Path = text
 	ep.Ports = []string{text}
 	ep.Policy = `{"egressDefault":"reject"}`
-	return &oddDaemon{daemon: daemon{endpoints: []endpoint.Endpoint{ep}}, text: text}
+	return &oddDaemon{fakeDaemon: fakeDaemon{endpoints: []endpoint.Endpoint{ep}}, text: text}
 }
 
 func (d *oddDaemon) Activity(context.Context) (specapi.ActivityList, error) {
@@ -73,7 +73,7 @@ func TestOddNamesStayTextInEveryForm(t *testing.T) {
 	rand.New(rand.NewPCG(1, 2)).Shuffle(len(odd), func(i, j int) { odd[i], odd[j] = odd[j], odd[i] })
 	for some := range slices.Chunk(odd, 4) { // the short table would cut a longer name
 		text := "a" + string(some) + "z"
-		flags := serving(t, newOddDaemon(text))
+		flags := started(t, newOddDaemon(text))
 		for command, lines := range tableLines {
 			for _, form := range []string{"table", "wide", "json", "yaml"} {
 				status, out, errs := run(t, Program{}, append(strings.Fields(command+" -o "+form), flags...)...)

@@ -2,8 +2,8 @@ package cli
 
 import (
 	"bytes"
-	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -19,23 +19,27 @@ func TestVerifierCheck(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name     string
-		args     []string
+		form     output
 		costs    []datapath.VerifierCost
 		err      error
 		status   int
 		out, say string
 	}{
-		{"a small cost", nil, cost(5), nil, ExitOK, "to_container    50000         1000000  5.00", ""},
-		{"a large cost", nil, cost(99), nil, ExitOK, "99.00", ""},
-		{"a kernel that tells no cost", []string{"-o", "json"}, nil, datapath.ErrNoCosts, ExitOK, "[]", "The programs load"},
-		{"as JSON", []string{"-o", "json"}, cost(1), nil, ExitOK, `"percent": 0.1`, ""},
-		{"refused by the kernel", nil, nil, errors.New("invalid argument"), ExitDiffers, "", "invalid argument"},
-		{"with an argument", []string{"x"}, nil, nil, ExitUsage, "", "mknetd verifier-check"},
+		{"a small cost", "table", cost(5), nil, ExitOK, "to_container    50000         1000000  5.00", ""},
+		{"a large cost", "table", cost(99), nil, ExitOK, "99.00", ""},
+		{"a kernel that tells no cost", "json", nil, datapath.ErrNoCosts, ExitOK, "[]", "The programs load"},
+		{"as JSON", "json", cost(1), nil, ExitOK, `"percent": 0.1`, ""},
+		{"refused by the kernel", "table", nil, errors.New("invalid argument"), ExitDiffers, "", "invalid argument"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var out, say bytes.Buffer
-			p := &Program{Stdout: &out, Stderr: &say, Verifier: func() ([]datapath.VerifierCost, error) { return c.costs, c.err }}
-			if got := p.Run(context.Background(), append([]string{"verifier-check"}, c.args...)); got != c.status {
+			p := &Program{Stdout: &out, Stderr: &say}
+			got := ExitOK
+			if err := p.printCosts(c.form, c.costs, c.err); err != nil {
+				got = status(err)
+				fmt.Fprint(&say, err)
+			}
+			if got != c.status {
 				t.Errorf("status %d, want %d", got, c.status)
 			}
 			if !strings.Contains(out.String(), c.out) || !strings.Contains(say.String(), c.say) {

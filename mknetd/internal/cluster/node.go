@@ -21,7 +21,6 @@ import (
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/tunnel"
 	"mknet/spec/endpoint"
-	"mknet/spec/policy"
 	"mknet/spec/privdir"
 )
 
@@ -33,7 +32,7 @@ const (
 	callTimeout = 5 * time.Second
 )
 
-// Config has the settings of a node, and its calls to the daemon.
+// Config has the settings of a node.
 type Config struct {
 	Kubeconfig    string   // empty: the service account of mknetd's pod
 	Node          string   // this node's name in Kubernetes
@@ -52,24 +51,21 @@ type Config struct {
 
 	// Restart ends mknetd. The next one uses the new pod range.
 	Restart func()
-	// Reach tells the engine the pod ranges of other nodes, so that it neither
-	// masquerades packets to them nor lets a VPN take them.
-	Reach func(context.Context, []netip.Prefix) error
-	// Documents enforces the NetworkACLs, SecurityGroups and Attachments of the cluster,
-	// and reports faults of others.
-	Documents func(documents []policy.Object, faults []string)
 }
+
+// Reach tells the engine the pod ranges of other nodes, so that it neither masquerades packets to them nor lets a
+// VPN take them.
+type Reach func(context.Context, []netip.Prefix) error
 
 // routesIPv6 returns true if the node routes the IPv6 pod ranges.
 func (c Config) routesIPv6() bool { return c.IPv6 || c.HasIPv6 }
 
 // Node is this host in the cluster.
 type Node struct {
-	cfg      Config
-	log      *slog.Logger
-	dir      *privdir.Dir
-	client   *kubeapi.Client
-	policies *controller.Controller // from Enforce
+	cfg    Config
+	log    *slog.Logger
+	dir    *privdir.Dir
+	client *kubeapi.Client
 
 	nodes   nodeList
 	changed wakeup.Signal // asks for a reconcile
@@ -115,27 +111,35 @@ func Open(cfg Config, dir *privdir.Dir, log *slog.Logger) (*Node, error) {
 	return n, errors.Join(cfg.checkPorts(n.verdicts.path), n.loadVerdicts())
 }
 
-// Enforce activates the stored policies, see controller.Open. Call it before Start.
-func (n *Node) Enforce(to controller.Enforcer, endpoints controller.Endpoints) (*controller.Controller, error) {
-	var err error
-	n.policies, err = controller.Open(controller.Config{
-		Node: n.cfg.Node, ChildClasses: n.cfg.ChildClasses, Client: n.client, Dir: n.dir,
-		Enforcer: to, Endpoints: endpoints, Documents: n.cfg.Documents,
+// OpenController activates the stored policies, see controller.Open. Pass the result to Start, also after an error.
+func (n *Node) OpenController(core controller.Core) (*controller.Controller, error) {
+	return controller.Open(controller.Config{
+		Node:          n.cfg.Node,
+		ChildClasses:  n.cfg.ChildClasses,
 		ClusterDomain: n.cfg.ClusterDomain,
+		Client:        n.client,
+		Dir:           n.dir,
+		Core:          core,
 	}, n.log)
-	return n.policies, err
 }
 
 // Start watches the cluster. The node becomes Ready when it has routes to the others.
-func (n *Node) Start() {
+func (n *Node) Start(policies *controller.Controller, reach Reach) {
 	ctx, cancel := context.WithCancel(context.Background())
 	n.cancel = cancel
 	nodes := n.client.Follow(ctx, kubeapi.Watch{
 		Group: n.client.Core, Resource: "nodes", Kind: &corev1.Node{},
-		Set: n.setNode, Remove: n.removeNode,
+		Set: func(o metav1.Object) {
+			policies.Set(o)
+			n.setNode(o)
+		},
+		Remove: func(uid types.UID) {
+			policies.Remove(uid)
+			n.removeNode(uid)
+		},
 	})
-	n.work.Go(func() { n.policies.Run(ctx, nodes) })
-	n.work.Go(func() { n.reconcileLoop(ctx, nodes) })
+	n.work.Go(func() { policies.Run(ctx, nodes) })
+	n.work.Go(func() { n.reconcileLoop(ctx, nodes, reach) })
 	if n.cfg.encrypts() {
 		n.work.Go(func() { n.monitor.Run(ctx, n.log, n.changed.Send) })
 	}
@@ -144,7 +148,8 @@ func (n *Node) Start() {
 	})
 	n.work.Go(func() { // systemd-networkd deletes our routes when it starts
 		broken := func(err error) { n.log.Warn("subscribe again", "err", err) }
-		links.New().Watch(ctx, n.changed.Send, func(endpoint.Generation) {}, broken)
+		usesIPv6 := func() bool { return false }
+		links.New().Watch(ctx, usesIPv6, n.changed.Send, func(endpoint.Generation) {}, broken)
 	})
 }
 
@@ -158,7 +163,6 @@ func (n *Node) Close() {
 }
 
 func (n *Node) setNode(o metav1.Object) {
-	n.policies.Set(o)
 	object := o.(*corev1.Node)
 	node := describeNode(object)
 	if n.cfg.Encrypt == encryptRequire { // otherwise a change of it would cost a reconcile for nothing
@@ -174,7 +178,6 @@ func (n *Node) setNode(o metav1.Object) {
 }
 
 func (n *Node) removeNode(uid types.UID) {
-	n.policies.Remove(uid)
 	n.nodes.remove(uid)
 	n.changed.Send()
 }

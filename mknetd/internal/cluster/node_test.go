@@ -61,8 +61,7 @@ func TestNodeJoinsTheCluster(t *testing.T) {
 	k := kube.NewEnforcer()
 	cfg := Config{
 		Kubeconfig: s.kubeconfig(t), Node: "here", ChildClasses: []string{"child"},
-		Reach:   func(_ context.Context, r []netip.Prefix) error { ranges <- r; return nil },
-		Restart: func() { restart <- true }, Documents: func([]policy.Object, []string) {},
+		Restart: func() { restart <- true },
 	}
 	n, err := Open(cfg, dir, logger(t))
 	if err != nil {
@@ -82,10 +81,14 @@ func TestNodeJoinsTheCluster(t *testing.T) {
 	s.tell("ADDED", "networkpolicies", &networkingv1.NetworkPolicy{
 		TypeMeta: metav1.TypeMeta{APIVersion: "networking.k8s.io/v1", Kind: "NetworkPolicy"}, ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "closed", UID: "closed", ResourceVersion: "2"},
 	})
-	if _, err := n.Enforce(k, noEndpoints{}); err != nil {
+	policies, err := n.OpenController(coreWith(k))
+	if err != nil {
 		t.Fatal(err)
 	}
-	n.Start()
+	n.Start(policies, func(_ context.Context, r []netip.Prefix) error {
+		ranges <- r
+		return nil
+	})
 	t.Cleanup(n.Close)
 	if patch := <-s.patches; !strings.Contains(patch, `"type":"NetworkUnavailable","status":"False"`) || !strings.Contains(patch, "IPv4 only: set kubernetes.ipv6") {
 		t.Errorf("condition: %s", patch)
@@ -103,7 +106,7 @@ func TestNodeJoinsTheCluster(t *testing.T) {
 	t.Run("an ADD waits for its pod and the policies", func(t *testing.T) {
 		admitted := make(chan endpoint.Mode)
 		go func() {
-			mode, err := n.policies.Admit(t.Context(), endpoint.Pod{Namespace: "shop", Name: "web", UID: "uid-of-kubelet"})
+			mode, err := policies.Admit(t.Context(), endpoint.Pod{Namespace: "shop", Name: "web", UID: "uid-of-kubelet"})
 			if err != nil {
 				t.Error(err)
 			}
@@ -124,7 +127,7 @@ func TestNodeJoinsTheCluster(t *testing.T) {
 		eventually(t, "the pod is forgotten", func() bool {
 			ended, cancel := context.WithCancel(t.Context())
 			cancel()
-			_, err := n.policies.Admit(ended, endpoint.Pod{Namespace: "shop", Name: "web", UID: "uid-of-kubelet"})
+			_, err := policies.Admit(ended, endpoint.Pod{Namespace: "shop", Name: "web", UID: "uid-of-kubelet"})
 			return err != nil
 		})
 	})

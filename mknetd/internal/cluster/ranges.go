@@ -92,7 +92,7 @@ func hasTwins(range6, range4 netip.Prefix) bool {
 func (n *Node) ClearRange() error { return tunnel.ClearRanges(n.memory.ownRanges()) }
 
 // saveOtherRanges gives the pod ranges of the other nodes to the engine, and stores them.
-func (n *Node) saveOtherRanges(ctx context.Context, others []tunnel.Node) error {
+func (n *Node) saveOtherRanges(ctx context.Context, others []tunnel.Node, reach Reach) error {
 	var ranges, ranges6 []netip.Prefix
 	for _, m := range others {
 		ranges = append(ranges, m.Range)
@@ -106,7 +106,7 @@ func (n *Node) saveOtherRanges(ctx context.Context, others []tunnel.Node) error 
 	if unchanged && !forgetsSeen {
 		return nil
 	}
-	if err := n.cfg.Reach(ctx, slices.Concat(ranges, ranges6)); err != nil {
+	if err := reach(ctx, slices.Concat(ranges, ranges6)); err != nil {
 		return err
 	}
 	n.memory.Others = ranges

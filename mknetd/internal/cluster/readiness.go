@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"mknet/mknetd/internal/cluster/controller"
 	"mknet/mknetd/internal/kernel/tunnel"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -93,17 +94,17 @@ func (n *Node) repelPods(ctx context.Context) (done bool) {
 
 // Admit waits until a pod may start, and returns its mode. A node that has been isolated since its boot
 // takes no pods. One that has worked goes on, because its peers may be the ones that have failed.
-func (n *Node) Admit(ctx context.Context, pod endpoint.Pod) (endpoint.Mode, error) {
+func (n *Node) Admit(ctx context.Context, policies *controller.Controller, pod endpoint.Pod) (endpoint.Mode, error) {
 	if pod.UID != "" {
 		select {
 		case <-n.status.takesPods:
 		case <-time.After(isolationWait):
-			if err := n.Joined(); err != nil {
+			if err := n.Joined(policies); err != nil {
 				return "", api.Retryablef(api.Unavailable, "this node takes no pods yet: %v", err)
 			}
 		case <-ctx.Done():
 			return "", context.Cause(ctx)
 		}
 	}
-	return n.policies.Admit(ctx, pod)
+	return policies.Admit(ctx, pod)
 }

@@ -11,13 +11,13 @@ import (
 
 // reconcileLoop updates the routes to the other nodes until ctx ends. After the first success it
 // makes the node Ready.
-func (n *Node) reconcileLoop(ctx context.Context, listed <-chan struct{}) {
+func (n *Node) reconcileLoop(ctx context.Context, listed <-chan struct{}, reach Reach) {
 	n.repairUntilListed(ctx, listed)
 	var announced tunnel.Node
 	var repelled bool
 	for ctx.Err() == nil {
 		self, others := n.nodes.routable(n.cfg.routesIPv6())
-		err := n.reconcile(ctx, self, others)
+		err := n.reconcile(ctx, self, others, reach)
 		if err == nil {
 			err = n.ensureAnnounced(ctx, self, &announced)
 		} else if errors.Is(err, errIsolated) && !repelled {
@@ -90,7 +90,7 @@ func repairGuard(t tunnel.Topology) (err error) {
 }
 
 // reconcile updates firewall and routes for the current nodes.
-func (n *Node) reconcile(ctx context.Context, self tunnel.Node, others []tunnel.Node) error {
+func (n *Node) reconcile(ctx context.Context, self tunnel.Node, others []tunnel.Node, reach Reach) error {
 	if err := cmp.Or(checkSelf(self, n.cfg), n.checkOwnRanges(self)); err != nil {
 		return err
 	}
@@ -107,7 +107,7 @@ func (n *Node) reconcile(ctx context.Context, self tunnel.Node, others []tunnel.
 	if err != nil {
 		return err
 	}
-	if err := n.saveOtherRanges(ctx, others); err != nil {
+	if err := n.saveOtherRanges(ctx, others, reach); err != nil {
 		return err
 	}
 	underlay, err := tunnel.FindUnderlay(self.Addr)

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
+
+	"mknet/mknetd/internal/cluster/controller"
 )
 
 var errNotListed = errors.New("the API server has not listed all nodes, pods and policies yet")
@@ -28,10 +30,10 @@ func (s *status) init() {
 }
 
 // Joined returns nil if the node has its routes, its CNI list and the cluster's policies, and is not isolated.
-func (n *Node) Joined() error {
+func (n *Node) Joined(policies *controller.Controller) error {
 	n.status.mu.Lock()
 	defer n.status.mu.Unlock()
-	if n.status.err == nil && !n.policies.PodsListed() {
+	if n.status.err == nil && !policies.PodsListed() {
 		return errNotListed
 	}
 	return n.status.err

@@ -22,7 +22,7 @@ func TestListsOfTheRelease(t *testing.T) {
 	n, err := Open(Config{Kubeconfig: serve(t).kubeconfig(t), Node: "here"}, dir, logger(t))
 	netlab.Must(t, err)
 	k := kube.NewEnforcer()
-	_, err = n.Enforce(k, noEndpoints{})
+	_, err = n.OpenController(coreWith(k))
 	netlab.Must(t, err)
 	all, err := records.Peek(state)
 	if err != nil || len(all) != 2 {

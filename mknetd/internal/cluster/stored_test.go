@@ -8,6 +8,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"mknet/mknetd/internal/cluster/claims"
 	"mknet/mknetd/internal/cluster/controller"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
@@ -28,6 +29,16 @@ func (noEndpoints) Listed() []endpoint.Endpoint { return nil }
 func (noEndpoints) FollowLists(bool) error      { return nil }
 func (noEndpoints) ResolverIsGone() bool        { return false }
 
+// coreWith returns a core that has only an enforcer.
+func coreWith(enforcer controller.Enforcer) controller.Core {
+	return controller.Core{
+		Enforcer:  enforcer,
+		Endpoints: noEndpoints{},
+		Documents: func([]policy.Object, []string) {},
+		Claims:    claims.New(noEndpoints{}.Listed),
+	}
+}
+
 // The files are from the release's TestPodAndChildReachAnotherNode. They are in gob, which
 // silently skips a field that was renamed.
 func TestFilesOfTheRelease(t *testing.T) {
@@ -44,7 +55,7 @@ func TestFilesOfTheRelease(t *testing.T) {
 		t.Errorf("ranges %s and %s", own, others)
 	}
 	k := kube.NewEnforcer()
-	if _, err := n.Enforce(k, noEndpoints{}); err != nil {
+	if _, err := n.OpenController(coreWith(k)); err != nil {
 		t.Fatal(err)
 	}
 	client := strings.Join(k.Groups[netip.MustParseAddr(podThere)], " ")

@@ -279,7 +279,7 @@ func (e *Engine) allocate(ctx context.Context, ep endpoint.Endpoint, req api.Cre
 	if ep.Mode.IsPod() {
 		address = e.podAddress
 	}
-	prefer, err := e.cfg.Claims.Preference(ctx, ep.Pod)
+	prefer, err := e.claims.Preference(ctx, ep.Pod)
 	if err != nil {
 		return ep, err
 	}
@@ -333,7 +333,7 @@ func (e *Engine) writeFirstRecord(
 	if err != nil {
 		return ep, err
 	}
-	if err := e.cfg.Claims.Acquire(ctx, ep); err != nil {
+	if err := e.claims.Acquire(ctx, ep); err != nil {
 		return ep, err
 	}
 	if err := e.links.Conflict(ep, e.host.Ranges()); err != nil {

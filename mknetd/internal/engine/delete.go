@@ -33,7 +33,7 @@ func (e *Engine) Delete(ctx context.Context, req api.DeleteRequest, nsFile *os.F
 	ep, err := e.find(req.Selector, nsFile)
 	if api.CodeOf(err) == api.NotFound {
 		if e.store.Count() <= fewEndpoints {
-			e.auditSoon() // the namespace may belong to an endpoint with another name
+			e.queue.AddAll() // the namespace may belong to an endpoint with another name
 		}
 		return e.deleteDamaged(ctx, req.Selector)
 	}
@@ -139,7 +139,7 @@ func (e *Engine) removeRecord(ep endpoint.Endpoint) error {
 		}
 		namespaceRemoved.Here()
 	}
-	e.cfg.Claims.Release(ep)
+	e.claims.Release(ep)
 	if err := e.addresses.Release(ep.Address, func() error { return e.store.Finish(ep.Generation) }); err != nil {
 		return err
 	}

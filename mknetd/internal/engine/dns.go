@@ -157,7 +157,7 @@ func (e *Engine) updateDNSOf(ep endpoint.Endpoint, host hostDNS) error {
 func (e *Engine) closeOtherResolvers(ctx context.Context, ep endpoint.Endpoint) error {
 	err := e.firewall.SetResolvers(ctx, ep)
 	if err != nil {
-		e.queue.Add(node) // it repeats until the shared rules are right
+		e.queue.AddShared() // it repeats until the shared rules are right
 	}
 	return err
 }

@@ -6,9 +6,10 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sys/unix"
-
+	"mknet/internal/uptime"
+	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/ipam"
+	"mknet/mknetd/internal/records"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -29,27 +30,36 @@ func (c children) Twin(addr netip.Addr) netip.Addr {
 	return endpoint.Pool{Prefix: c.Child, Prefix6: c.Child6}.Twin(addr)
 }
 
-// openAddresses opens the address pools with the addresses in use.
-func (e *Engine) openAddresses() error {
-	dir, err := e.store.Dir("addresses")
+// OpenAddresses opens the address pools, with the addresses that the records use.
+func OpenAddresses(cfg config.Config, store *records.Store) (*ipam.Addresses, error) {
+	bootID, err := uptime.BootID()
 	if err != nil {
-		return err
+		return nil, err
 	}
-	pools := map[string]ipam.Range{ipam.Children: children{e.cfg.Pools()}}
-	for _, p := range e.cfg.PodPools {
+	dir, err := store.Dir("addresses")
+	if err != nil {
+		return nil, err
+	}
+	pools := map[string]ipam.Range{ipam.Children: children{cfg.Pools()}}
+	for _, p := range cfg.PodPools {
 		pools[p.Name] = p
 	}
-	later := slices.DeleteFunc(e.store.Unsupported(), func(ep endpoint.Endpoint) bool { return !ep.Address.Is4() })
-	e.addresses, err = ipam.Open(ipam.Options{Dir: dir, Pools: pools, Quarantine: e.cfg.Quarantine, Now: e.now, Endpoints: append(e.store.List(), later...)})
-	return err
+	lacksAddress := func(ep endpoint.Endpoint) bool { return !ep.Address.Is4() }
+	ofLaterRelease := slices.DeleteFunc(store.Unsupported(), lacksAddress)
+	return ipam.Open(ipam.Options{
+		Dir:        dir,
+		Pools:      pools,
+		Quarantine: cfg.Quarantine,
+		Now:        func() endpoint.Moment { return nowIn(bootID) },
+		Endpoints:  append(store.List(), ofLaterRelease...),
+	})
 }
 
 // now returns the time since boot. Changes of the system clock do not affect it.
-func (e *Engine) now() endpoint.Moment {
-	var ts unix.Timespec
-	// CLOCK_BOOTTIME exists since Linux 2.6.39 and cannot fail on a valid pointer.
-	_ = unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts)
-	return endpoint.Moment{BootID: e.bootID, SinceBoot: time.Duration(ts.Nano())}
+func (e *Engine) now() endpoint.Moment { return nowIn(e.bootID) }
+
+func nowIn(bootID string) endpoint.Moment {
+	return endpoint.Moment{BootID: bootID, SinceBoot: uptime.SinceBoot()}
 }
 
 // Allocate reserves an address of a pod pool for a later endpoint (POST

@@ -22,7 +22,7 @@ func (e *Engine) ChangeOwnPolicy(ctx context.Context, gen endpoint.Generation, e
 		return api.PolicyChange{}, err
 	}
 	// The link may lack the programs right after a start, or because of a fault.
-	_, starting := e.unchecked.Load(node)
+	_, starting := e.unchecked.Load(sharedObjects)
 	_, unchecked := e.unchecked.Load(gen)
 	changed, change, err := e.policy.SetOwn(ep, p, ep.BasePolicy, starting || unchecked || len(ep.Degraded) > 0)
 	if changed.Policy != ep.Policy {

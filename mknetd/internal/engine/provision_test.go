@@ -24,13 +24,13 @@ func (s slowProvision) Provision(ctx context.Context, req api.ProvisionRequest, 
 
 func TestAbandonedProvisionUndoesOnlyItsOwnWork(t *testing.T) {
 	e := kernelEngine(t, func(string, string) {})
-	call := func(ctx context.Context, on lineapi.Engine, method string) error {
+	call := func(ctx context.Context, on lineapi.Creator, method string) error {
 		var c lineapi.Call
 		if err := c.Parse([]byte(`{"version": 1, "request_id": "r", "method": "` + method + `", "endpoint": {"network_name": "n",
 			"container_id": "c", "if_name": "mktun0", "sandbox_id": "s", "sandbox_generation": "5d41402abc4b2a76b9719d911017c592"}}`)); err != nil {
 			return err
 		}
-		return c.Do(ctx, on, endpoint.Process{})
+		return c.Do(ctx, on, e, endpoint.Process{})
 	}
 	for retries := range 2 {
 		ctx, hangUp := context.WithCancel(t.Context())

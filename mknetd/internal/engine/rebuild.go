@@ -8,13 +8,10 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// rebuild makes the rules and programs of all endpoints during an upgrade, and returns when they
+// Rebuild makes the rules and programs of all endpoints during an upgrade, and returns when they
 // are in force. The caller drops the endpoints' packets meanwhile. So no forbidden flow can
 // begin, and open connections keep their conntrack entries, unlike in a repair.
-func (e *Engine) rebuild(ctx context.Context, open func() error) error {
-	if err := open(); err != nil {
-		return err
-	}
+func (e *Engine) Rebuild(ctx context.Context) error {
 	if err := e.policy.Unenforced(); err != nil {
 		return err
 	}

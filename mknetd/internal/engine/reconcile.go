@@ -7,8 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"k8s.io/client-go/util/workqueue"
-
 	"mknet/mknetd/internal/kernel/conntrack"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/endpoint"
@@ -30,12 +28,6 @@ const (
 	urgentPause = 50 * time.Millisecond
 )
 
-// newQueue returns a queue of generations. Each is in it only once, and only one worker
-// works on it.
-func newQueue() workqueue.TypedRateLimitingInterface[endpoint.Generation] {
-	return workqueue.NewTypedRateLimitingQueue(workqueue.NewTypedItemExponentialFailureRateLimiter[endpoint.Generation](firstRetry, maxRetry))
-}
-
 // reconcileQueue reconciles queued generations until Close.
 func (e *Engine) reconcileQueue() {
 	for {
@@ -43,7 +35,7 @@ func (e *Engine) reconcileQueue() {
 		if closed || e.ctx.Err() != nil {
 			return
 		}
-		if gen == node { // on a busy host, loading the programs can take the whole time of a repair
+		if gen == sharedObjects { // on a busy host, loading the programs can take the whole time of a repair
 			e.policy.OpenDatapath()
 		}
 		ctx, cancel := context.WithTimeout(e.ctx, deleteBudget)
@@ -55,7 +47,7 @@ func (e *Engine) reconcileQueue() {
 			e.log.Warn("cannot repair the endpoint yet, trying again", "generation", gen.String(), "err", err)
 			e.queue.AddRateLimited(gen)
 		}
-		if gen != node { // reconcileNode adds the endpoints first
+		if gen != sharedObjects { // reconcileShared adds the endpoints first
 			e.unchecked.Delete(gen)
 		}
 		e.queue.Done(gen)
@@ -65,8 +57,8 @@ func (e *Engine) reconcileQueue() {
 // reconcile repairs a READY endpoint, and finishes the deletion of all others. It is
 // safe to repeat.
 func (e *Engine) reconcile(ctx context.Context, gen endpoint.Generation) error {
-	if gen == node {
-		return e.reconcileNode(ctx)
+	if gen == sharedObjects {
+		return e.reconcileShared(ctx)
 	}
 	ep, err := e.store.Get(gen)
 	if err != nil {
@@ -149,7 +141,7 @@ func (e *Engine) repairObjectsLocked(ctx context.Context, ep endpoint.Endpoint, 
 	if moved { // MASQUERADE itself ends the connections by the old egress, and local ones must stay
 		ep.Egress, ep.EgressAddr = egress.Name, egress.Addr
 	}
-	// reconcileNode checks the firewall rules of all endpoints together, and marks
+	// reconcileShared checks the firewall rules of all endpoints together, and marks
 	// wrong ones.
 	_, wrongRules := e.wrongRules.LoadAndDelete(ep.Generation)
 	left, err := e.repair(ctx, ep, ns, wrongRules)
@@ -222,7 +214,7 @@ func (e *Engine) watchHost(broken func(error)) <-chan struct{} {
 	}
 	e.work.Go(func() {
 		defer begin()
-		e.links.Watch(e.ctx, changed, e.linkChanged, func(err error) { broken(err); begin() })
+		e.links.Watch(e.ctx, e.host.HasIPv6, changed, e.linkChanged, func(err error) { broken(err); begin() })
 	})
 	return watching
 }
@@ -231,17 +223,7 @@ func (e *Engine) watchHost(broken func(error)) <-chan struct{} {
 // not report that.
 func (e *Engine) hostChanged() {
 	e.host.Changed()
-	e.auditSoon()
-}
-
-func (e *Engine) auditSoon() {
-	e.queue.Add(node)
-	if e.cfg.AuditInterval == 0 {
-		return
-	}
-	for i, ep := range e.store.List() {
-		e.queue.AddAfter(ep.Generation, time.Duration(i)*urgentPause)
-	}
+	e.queue.AddAll()
 }
 
 // linkChanged reconciles an endpoint after its host link or a guest's namespace has lost something.

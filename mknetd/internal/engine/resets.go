@@ -70,7 +70,7 @@ func (e *Engine) restoreForwarding(f endpoint.Family) error {
 	var err error
 	if slices.ContainsFunc(e.host.Uplinks(f), off) {
 		err = e.repairSharedRules(ctx, e.store.List()) // an uplink forwards only behind them
-		defer e.queue.Add(node)                        // it closes the gaps of those rules
+		defer e.queue.AddShared()                      // it closes the gaps of those rules
 	}
 	for _, ep := range e.readyIn(f) {
 		if off(ep.HostLink) {

@@ -50,8 +50,6 @@ func (e *Engine) Collect(to metrics.Scrape) {
 	waiting, oldest := e.queuedDels()
 	to.Send("mknet_deferred_dels", float64(waiting))
 	to.Send("mknet_deferred_del_oldest_age_seconds", oldest.Seconds())
-	e.host.Metrics(to)
-	e.policy.Metrics(to)
 }
 
 // queuedDels counts the deferred DELs for this daemon.

@@ -11,9 +11,11 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/host"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/netns"
+	"mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -62,7 +64,13 @@ func kernelEngine(t *testing.T, told func(event, object string)) *Engine {
 	}
 	log := slog.New(witness{slog.DiscardHandler, told})
 	pools := config.Config{StateDir: config.DefaultStateDir, ChildPool: endpoint.DefaultPools.Child, TransitPool: endpoint.DefaultPools.Transit}
-	e, err := New(Config{Config: pools, DeferredDir: t.TempDir() + "/none"}, log, links.New(), fw, st)
+	parts := Parts{Records: st, Links: links.New(), Firewall: fw, Repairs: NewQueue(pools, st)}
+	parts.Host = host.New(host.Config{Config: pools}, log, parts.Links, fw, st)
+	parts.Addresses, err = OpenAddresses(pools, st)
+	netlab.Must(t, err)
+	parts.Policies, err = policy.New(pools, log, parts.Links, st, parts.Host, parts.Repairs)
+	netlab.Must(t, err)
+	e, err := New(Config{Config: pools, DeferredDir: t.TempDir() + "/none"}, log, parts)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,6 +78,8 @@ func kernelEngine(t *testing.T, told func(event, object string)) *Engine {
 
 	t.Cleanup(func() {
 		e.Close()
+		e.host.Close()
+		e.policy.Close()
 		st.Close()
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
 		defer cancel()

@@ -28,9 +28,9 @@ type Config struct {
 	ClusterMTU func(egressBytes int) int // lowers the MTU for the way to other nodes; nil outside a cluster
 }
 
-// Keeper knows the host, and repairs the objects that all endpoints share. Call
+// Shared knows the host, and repairs the objects that all endpoints share. Call
 // ReadIfOlder from one goroutine at a time; the other methods from any.
-type Keeper struct {
+type Shared struct {
 	cfg      Config
 	log      *slog.Logger
 	links    *links.Host
@@ -67,16 +67,16 @@ type Keeper struct {
 	cancel context.CancelFunc
 }
 
-// New makes a Keeper. It does not touch the kernel.
-func New(cfg Config, log *slog.Logger, l *links.Host, fw *firewall.Firewall, st *records.Store) *Keeper {
-	k := &Keeper{cfg: cfg, log: log, links: l, firewall: fw, store: st, subnets: newSubnets(st.List(), cfg.Config)}
+// New makes a Shared. It does not touch the kernel.
+func New(cfg Config, log *slog.Logger, l *links.Host, fw *firewall.Firewall, st *records.Store) *Shared {
+	k := &Shared{cfg: cfg, log: log, links: l, firewall: fw, store: st, subnets: newSubnets(st.List(), cfg.Config)}
 	k.ports = map[endpoint.Family]*ports{endpoint.IPv4: {file: "published.json"}, endpoint.IPv6: {file: "published6.json"}}
 	k.ctx, k.cancel = context.WithCancel(context.Background())
 	return k
 }
 
 // Open reads the host and the published ports. Call it before the first EnsureRules of a start.
-func (k *Keeper) Open(ctx context.Context) error {
+func (k *Shared) Open(ctx context.Context) error {
 	if err := k.Read(); err != nil {
 		return err
 	}
@@ -85,21 +85,21 @@ func (k *Keeper) Open(ctx context.Context) error {
 }
 
 // Start follows the published ports and divides conntrack, until Close.
-func (k *Keeper) Start() {
+func (k *Shared) Start() {
 	k.openSightings()
 	k.work.Go(k.followPorts)
 	k.work.Go(k.keepShares)
 }
 
 // Close stops the background work. The kernel objects stay.
-func (k *Keeper) Close() {
+func (k *Shared) Close() {
 	k.cancel()
 	k.work.Wait()
 	k.sightings.Close()
 }
 
 // Report adds the problems of the shared objects to the node's health.
-func (k *Keeper) Report(h *api.Health) {
+func (k *Shared) Report(h *api.Health) {
 	if err := k.refusedTables.Load(); err != nil {
 		h.Causes, h.LimitsExisting = append(h.Causes, api.HealthCause{Code: "table-refused", Message: err.Error()}), true
 	}

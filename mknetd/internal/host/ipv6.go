@@ -25,10 +25,10 @@ import (
 const ipv6Dir, ipv6File, maxIPv6Bytes = "ipv6", "forwarding.json", 16 << 20
 
 type ipv6 struct {
-	starting sync.Mutex            // held by EnsureIPv6; lock it before Keeper.turn
-	failed   atomic.Pointer[error] // the last error of KeepIPv6
+	starting sync.Mutex            // held by EnsureIPv6; lock it before Shared.turn
+	failed   atomic.Pointer[error] // the last error of ReconcileIPv6
 
-	// Keeper.turn protects these.
+	// Shared.turn protects these.
 	dir        *privdir.Dir
 	forwarding links.Forwarding6
 }
@@ -40,17 +40,17 @@ type Programs interface {
 }
 
 // HasIPv6 says whether IPv6 is on. Only EnsureIPv6 turns it on, and it stays on until mknetd ends.
-func (k *Keeper) HasIPv6() bool { return len(k.firewall.Families()) > 1 }
+func (k *Shared) HasIPv6() bool { return len(k.firewall.Families()) > 1 }
 
 // needsIPv6 returns true if a key or a record has IPv6.
-func (k *Keeper) needsIPv6() bool {
+func (k *Shared) needsIPv6() bool {
 	return k.cfg.ChildPool6.IsValid() ||
 		slices.ContainsFunc(k.cfg.PodPools, func(p endpoint.Pool) bool { return p.Prefix6.IsValid() }) ||
 		slices.ContainsFunc(k.store.List(), endpoint.Endpoint.DualStack)
 }
 
-// KeepIPv6 turns IPv6 on if the node needs it. IPv4 goes on after an error, which health reports.
-func (k *Keeper) KeepIPv6(ctx context.Context, p Programs) {
+// ReconcileIPv6 turns IPv6 on if the node needs it. IPv4 goes on after an error, which health reports.
+func (k *Shared) ReconcileIPv6(ctx context.Context, p Programs) {
 	if k.HasIPv6() || !k.needsIPv6() {
 		return
 	}
@@ -62,7 +62,7 @@ func (k *Keeper) KeepIPv6(ctx context.Context, p Programs) {
 }
 
 // EnsureIPv6 turns IPv6 on. Call it before a dual-stack endpoint gets a record.
-func (k *Keeper) EnsureIPv6(ctx context.Context, p Programs) error {
+func (k *Shared) EnsureIPv6(ctx context.Context, p Programs) error {
 	k.ipv6.starting.Lock()
 	defer k.ipv6.starting.Unlock()
 	if k.HasIPv6() {
@@ -82,7 +82,7 @@ func (k *Keeper) EnsureIPv6(ctx context.Context, p Programs) error {
 }
 
 // openIPv6 finds out if the host can have IPv6, and writes ipv6File. It changes nothing in the kernel.
-func (k *Keeper) openIPv6(ctx context.Context) (*firewall.Firewall, error) {
+func (k *Shared) openIPv6(ctx context.Context) (*firewall.Firewall, error) {
 	k.turn.Lock()
 	defer k.turn.Unlock()
 	if !links.HasIPv6() {
@@ -100,7 +100,7 @@ func (k *Keeper) openIPv6(ctx context.Context) (*firewall.Firewall, error) {
 
 // forwardIPv6 turns on forwarding last, so that no packet passes before each layer is there. It
 // outlasts its caller, because no audit would repair the rules if it stopped before Join.
-func (k *Keeper) forwardIPv6(ctx context.Context, six *firewall.Firewall, p Programs) error {
+func (k *Shared) forwardIPv6(ctx context.Context, six *firewall.Firewall, p Programs) error {
 	k.turn.Lock()
 	defer k.turn.Unlock()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), nft.AnswerTime)
@@ -116,13 +116,15 @@ func (k *Keeper) forwardIPv6(ctx context.Context, six *firewall.Firewall, p Prog
 }
 
 // Egress6 returns the egress for IPv6. It is zero while IPv6 is off.
-func (k *Keeper) Egress6() links.Egress {
+func (k *Shared) Egress6() links.Egress {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.egress6
 }
 
-func (k *Keeper) ensureRules6(ctx context.Context, six *firewall.Firewall, all []endpoint.Endpoint) ([]endpoint.Fault, error) {
+func (k *Shared) ensureRules6(
+	ctx context.Context, six *firewall.Firewall, all []endpoint.Endpoint,
+) ([]endpoint.Fault, error) {
 	// A router may advertise itself at any time, most likely on an egress of IPv4.
 	names := k.Egress6().Names()
 	for _, name := range k.Egress().Names() {
@@ -144,7 +146,7 @@ func (k *Keeper) ensureRules6(ctx context.Context, six *firewall.Firewall, all [
 	return k.ensureRulesOf(ctx, six, up, all, func() error { return forwarding.Forward(up.NotRouting, up.NoRouter) })
 }
 
-func (k *Keeper) readForwarding6() (err error) {
+func (k *Shared) readForwarding6() (err error) {
 	s := &k.ipv6
 	if s.dir == nil {
 		if s.dir, err = k.store.Dir(ipv6Dir); err != nil {
@@ -169,14 +171,14 @@ func (k *Keeper) readForwarding6() (err error) {
 }
 
 // hadIPv6 returns true if this or an earlier mknetd may have made objects for IPv6.
-func (k *Keeper) hadIPv6() bool {
+func (k *Shared) hadIPv6() bool {
 	_, err := os.Lstat(filepath.Join(k.cfg.StateDir, ipv6Dir, ipv6File))
 	return err == nil
 }
 
 // RemoveUnusedIPv6 removes the IPv6 of an earlier mknetd if the node no longer needs it, because no
 // audit would keep the host from becoming a router. Call it at the start.
-func (k *Keeper) RemoveUnusedIPv6(ctx context.Context) {
+func (k *Shared) RemoveUnusedIPv6(ctx context.Context) {
 	if k.hadIPv6() && !k.needsIPv6() && len(k.store.Damaged()) == 0 {
 		if err := k.RemoveIPv6(ctx, func(string) {}); err != nil {
 			k.log.Warn("cannot remove the rules for IPv6, which no endpoint needs", "err", err)
@@ -185,7 +187,7 @@ func (k *Keeper) RemoveUnusedIPv6(ctx context.Context) {
 }
 
 // RemoveIPv6 stops forwarding, and removes our rules for IPv6. Call it only while IPv6 is off.
-func (k *Keeper) RemoveIPv6(ctx context.Context, say func(what string)) error {
+func (k *Shared) RemoveIPv6(ctx context.Context, say func(what string)) error {
 	found, _ := datapath.RemoveTable(endpoint.IPv6) // fails if the kernel has no such tables
 	if !found && !k.hadIPv6() {
 		return nil

@@ -10,11 +10,11 @@ import (
 )
 
 // Ranges returns all pools.
-func (k *Keeper) Ranges() []links.Range { return links.Ranges(k.cfg.Pools(), k.cfg.PodPools) }
+func (k *Shared) Ranges() []links.Range { return links.Ranges(k.cfg.Pools(), k.cfg.PodPools) }
 
 // Usable returns an error if a foreign route or address overlaps one of the pools.
 // To ask about the child pool shows that this host wants children.
-func (k *Keeper) Usable(pools ...netip.Prefix) error {
+func (k *Shared) Usable(pools ...netip.Prefix) error {
 	if slices.Contains(pools, k.cfg.ChildPool) {
 		k.wantsChildren.Store(true)
 	}
@@ -23,11 +23,11 @@ func (k *Keeper) Usable(pools ...netip.Prefix) error {
 
 // ChildPoolsProblem is Usable for the node's health. Most users of Docker never start a child, so
 // a bridge in the default pool is no problem before the first one.
-func (k *Keeper) ChildPoolsProblem() error {
+func (k *Shared) ChildPoolsProblem() error {
 	return k.overlapOf(k.cfg.ChildPool, k.cfg.TransitPool, k.cfg.ChildPool6)
 }
 
-func (k *Keeper) overlapOf(pools ...netip.Prefix) error {
+func (k *Shared) overlapOf(pools ...netip.Prefix) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, o := range k.overlaps {
@@ -44,7 +44,7 @@ func (k *Keeper) overlapOf(pools ...netip.Prefix) error {
 }
 
 // openPools logs the overlaps that mknetd finds at its start.
-func (k *Keeper) openPools() {
+func (k *Shared) openPools() {
 	isChild := func(ep endpoint.Endpoint) bool { return ep.Mode.IsChild() }
 	hasChildren := slices.ContainsFunc(k.store.List(), isChild)
 	k.wantsChildren.Store(hasChildren)

@@ -14,10 +14,10 @@ import (
 const Repairing = " (repairing)"
 
 // PortRules shows portmap's rules of both families to one reader.
-type PortRules struct{ k *Keeper }
+type PortRules struct{ k *Shared }
 
 // PortRules is for the driver of Docker and podman, which calls portmap itself.
-func (k *Keeper) PortRules() PortRules { return PortRules{k} }
+func (k *Shared) PortRules() PortRules { return PortRules{k} }
 
 // Changed has a value if Last may have changed.
 func (r PortRules) Changed() <-chan struct{} { return r.k.ports[endpoint.IPv4].wasRead }
@@ -53,7 +53,7 @@ func (p *ports) share(published []firewall.Mapping) {
 }
 
 // portsInRepair returns a line for each container that still waits for its rules.
-func (k *Keeper) portsInRepair() (lines []string) {
+func (k *Shared) portsInRepair() (lines []string) {
 	isLost := func(port string) bool { return strings.HasSuffix(port, Repairing) }
 	for _, ep := range k.store.List() {
 		if slices.ContainsFunc(ep.Ports, isLost) {

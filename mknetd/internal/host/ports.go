@@ -51,7 +51,7 @@ type ports struct {
 }
 
 // openPorts gives the firewall the ports before it writes its first rules.
-func (k *Keeper) openPorts(ctx context.Context) (err error) {
+func (k *Shared) openPorts(ctx context.Context) (err error) {
 	if k.portsDir, err = k.store.Dir("ports"); err != nil {
 		return err
 	}
@@ -70,7 +70,7 @@ func (k *Keeper) openPorts(ctx context.Context) (err error) {
 	return nil
 }
 
-func (k *Keeper) followPorts() {
+func (k *Shared) followPorts() {
 	changed := make(chan struct{}, 1)
 	k.work.Go(func() {
 		datapath.FollowChains(k.ctx, k.log, func() {
@@ -109,7 +109,7 @@ func (k *Keeper) followPorts() {
 }
 
 // updatePorts tells the firewall which ports are taken. read: portmap's rules may have changed.
-func (k *Keeper) updatePorts(ctx context.Context, fw *firewall.Firewall, read bool) error {
+func (k *Shared) updatePorts(ctx context.Context, fw *firewall.Firewall, read bool) error {
 	p := k.ports[fw.Family()]
 	var errs []error
 	if read {
@@ -203,7 +203,7 @@ func (p *ports) remember(dir *privdir.Dir, published portsByEndpoint, endpoints 
 }
 
 // lostPorts returns a line for each endpoint whose published ports are gone.
-func (k *Keeper) lostPorts() (lines []string) {
+func (k *Shared) lostPorts() (lines []string) {
 	lost := portsByEndpoint{}
 	for _, f := range []endpoint.Family{endpoint.IPv6, endpoint.IPv4} {
 		if some := k.ports[f].lost.Load(); some != nil {

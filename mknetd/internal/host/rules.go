@@ -16,7 +16,7 @@ import (
 
 // EnsureRules repairs the shared firewall rules and updates their uplinks. It
 // returns the faults of the rules.
-func (k *Keeper) EnsureRules(ctx context.Context, all []endpoint.Endpoint) ([]endpoint.Fault, error) {
+func (k *Shared) EnsureRules(ctx context.Context, all []endpoint.Endpoint) ([]endpoint.Fault, error) {
 	k.turn.Lock()
 	defer k.turn.Unlock()
 	egress := k.Egress()
@@ -30,7 +30,9 @@ func (k *Keeper) EnsureRules(ctx context.Context, all []endpoint.Endpoint) ([]en
 }
 
 // ensureRulesOf repairs the rules of one family, and then turns on its forwarding.
-func (k *Keeper) ensureRulesOf(ctx context.Context, fw *firewall.Firewall, up firewall.Uplinks, all []endpoint.Endpoint, forward func() error) ([]endpoint.Fault, error) {
+func (k *Shared) ensureRulesOf(
+	ctx context.Context, fw *firewall.Firewall, up firewall.Uplinks, all []endpoint.Endpoint, forward func() error,
+) ([]endpoint.Fault, error) {
 	faults, err := fw.EnsureShared(ctx, up, all...)
 	k.gaps = append(k.gaps, faults...)
 	if err != nil {
@@ -45,7 +47,7 @@ func (k *Keeper) ensureRulesOf(ctx context.Context, fw *firewall.Firewall, up fi
 
 // CloseGaps deletes the conntrack entries of flows that began while shared rules were
 // missing. Otherwise a forbidden flow could go on, and one without NAT would never get it.
-func (k *Keeper) CloseGaps(ctx context.Context, all []endpoint.Endpoint, dataPath bool) error {
+func (k *Shared) CloseGaps(ctx context.Context, all []endpoint.Endpoint, dataPath bool) error {
 	k.turn.Lock()
 	defer k.turn.Unlock()
 	if len(k.gaps) == 0 {
@@ -73,7 +75,7 @@ func (k *Keeper) CloseGaps(ctx context.Context, all []endpoint.Endpoint, dataPat
 
 // Tolerate returns nil if mknetd can go on after this result of EnsureRules. That is so
 // if iptables only refuses some tables, and their missing rules open nothing.
-func (k *Keeper) Tolerate(err error, dataPath bool) error {
+func (k *Shared) Tolerate(err error, dataPath bool) error {
 	refused, ok := errors.AsType[*firewall.TableError](err)
 	k.refusedTables.Store(refused)
 	if ok && (!refused.Guards || dataPath) {
@@ -83,7 +85,7 @@ func (k *Keeper) Tolerate(err error, dataPath bool) error {
 }
 
 // ForgetGaps is for a caller that has dropped the endpoints' packets while rules were missing.
-func (k *Keeper) ForgetGaps() {
+func (k *Shared) ForgetGaps() {
 	k.turn.Lock()
 	defer k.turn.Unlock()
 	k.gaps = nil

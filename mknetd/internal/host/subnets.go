@@ -60,7 +60,7 @@ func (s *subnets) closedLocked() (list []netip.Prefix) {
 
 // SubnetRule returns the rules for an endpoint's subnets. Each goes with its subnet's
 // last endpoint, and RoutePools repairs it.
-func (k *Keeper) SubnetRule(ep endpoint.Endpoint) (rules []kernel.Object) {
+func (k *Shared) SubnetRule(ep endpoint.Endpoint) (rules []kernel.Object) {
 	s := k.subnets
 	closeUnusedLocked := func() error {
 		if !links.OfContainerEngine(ep) {
@@ -92,7 +92,7 @@ func (k *Keeper) SubnetRule(ep endpoint.Endpoint) (rules []kernel.Object) {
 }
 
 // RoutePools repairs the routing rules of all pools and subnets.
-func (k *Keeper) RoutePools(ctx context.Context) error {
+func (k *Shared) RoutePools(ctx context.Context) error {
 	remote, err := k.firewall.Remote(ctx)
 	if err != nil {
 		return err

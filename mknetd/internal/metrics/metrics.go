@@ -13,11 +13,10 @@ import (
 	"mknet/spec/api"
 )
 
-// Source provides the values. Its methods must not wait for kernel work.
+// Source describes the daemon as a whole. Its methods must not wait for kernel work.
 type Source interface {
 	Health(ctx context.Context) api.Health
 	Config(ctx context.Context) api.DaemonConfig
-	Collect(to Scrape)
 }
 
 type Set struct {
@@ -32,14 +31,14 @@ const (
 	callTime = "mknet_api_call_duration_seconds"
 )
 
-// New makes the metrics of a daemon. It reads no values before the first scrape. more
-// provides the values that the source does not know.
-func New(source Source, more ...func(Scrape)) *Set {
+// New makes the metrics of a daemon. It reads no values before the first scrape. Each of parts sends
+// the values of one part of the daemon, and must not wait for kernel work.
+func New(source Source, parts ...func(Scrape)) *Set {
 	s := &Set{source: source, registry: prometheus.NewPedanticRegistry(), calls: counter(calls)}
 	s.callTime = prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: callTime, Help: called(callTime).Help, Buckets: []float64{.005, .02, .1, .5, 2, 8, 20},
 	}, called(callTime).Labels)
-	s.registry.MustRegister(s.calls, s.callTime, collector{source, more},
+	s.registry.MustRegister(s.calls, s.callTime, collector{source, parts},
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return s
 }
@@ -103,7 +102,7 @@ func (to Scrape) Pump(c api.Counters) {
 // collector reads the values for each scrape.
 type collector struct {
 	Source
-	more []func(Scrape)
+	parts []func(Scrape)
 }
 
 func (c collector) Describe(to chan<- *prometheus.Desc) {
@@ -138,8 +137,7 @@ func (c collector) Collect(metrics chan<- prometheus.Metric) {
 	if conf.EgressAddr.IsValid() {
 		to.Send("mknet_egress_info", 1, conf.Egress, conf.EgressAddr.String())
 	}
-	c.Source.Collect(to)
-	for _, collect := range c.more {
+	for _, collect := range c.parts {
 		collect(to)
 	}
 }

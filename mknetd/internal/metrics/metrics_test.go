@@ -93,7 +93,7 @@ var units = []string{"_ratio", "_info", "_bool", "_seconds", "_bytes", "_total",
 
 // The table, its documentation and the exported metrics agree.
 func TestExportedIsTheTable(t *testing.T) {
-	s := New(full())
+	s := New(full(), full().Collect)
 	s.Call("GET /v1/endpoints", "", time.Second)
 	s.Call("other", "NOT_FOUND", -1)
 	found := gathered(t, s)
@@ -131,7 +131,7 @@ func TestExportedIsTheTable(t *testing.T) {
 }
 
 func TestFigures(t *testing.T) {
-	s := New(full())
+	s := New(full(), full().Collect)
 	s.Call("GET /v1/endpoints", "", 10*time.Millisecond)
 	recorded := gathered(t, s)
 	for _, c := range []struct {
@@ -174,7 +174,7 @@ func TestReasonsAreBounded(t *testing.T) {
 	for i := range 500 {
 		src.pump.Drops = append(src.pump.Drops, api.Drops{Reason: fmt.Sprintf("r%03d", i), Packets: 1})
 	}
-	series := gathered(t, New(src))["mknet_pump_dropped_packets_total"].GetMetric()
+	series := gathered(t, New(src, src.Collect))["mknet_pump_dropped_packets_total"].GetMetric()
 	if len(series) != maxReasons+1 {
 		t.Errorf("%d series, want %d", len(series), maxReasons+1)
 	}
@@ -192,12 +192,12 @@ func TestListener(t *testing.T) {
 	src := full()
 	log := slog.New(slog.DiscardHandler)
 	for _, address := range []string{"localhost:0", ":0", "127.0.0.1"} {
-		if l, err := New(src).Listen(context.Background(), address, log); err == nil {
+		if l, err := New(src, src.Collect).Listen(context.Background(), address, log); err == nil {
 			l.Close()
 			t.Errorf("%s: was accepted", address)
 		}
 	}
-	l, err := New(src).Listen(context.Background(), "127.0.0.1:0", log)
+	l, err := New(src, src.Collect).Listen(context.Background(), "127.0.0.1:0", log)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -233,7 +233,7 @@ func TestListener(t *testing.T) {
 	if err := l.Close(); err != nil {
 		t.Error(err)
 	}
-	again, err := New(src).Listen(context.Background(), l.String(), log)
+	again, err := New(src, src.Collect).Listen(context.Background(), l.String(), log)
 	if err != nil {
 		t.Fatalf("the port is not free after Close: %v", err)
 	}
@@ -245,7 +245,7 @@ func TestListener(t *testing.T) {
 // Users of the host cannot use up mknetd's descriptors with connections.
 func TestListenerTakesFewConnections(t *testing.T) {
 	suite.Attack(t)
-	l, err := New(full()).Listen(context.Background(), "127.0.0.1:0", slog.New(slog.DiscardHandler))
+	l, err := New(full(), full().Collect).Listen(context.Background(), "127.0.0.1:0", slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 // Traffic returns the totals of an endpoint, or nil if the data path does not count for it.
-func (n *Node) Traffic(address netip.Addr) (*api.Traffic, error) {
+func (n *Manager) Traffic(address netip.Addr) (*api.Traffic, error) {
 	dp := n.Datapath()
 	if dp == nil || !address.IsValid() {
 		return nil, nil
@@ -39,7 +39,7 @@ func (n *Node) Traffic(address netip.Addr) (*api.Traffic, error) {
 }
 
 // FlowCounts has an entry for each recorded endpoint.
-func (n *Node) FlowCounts() map[endpoint.Generation]*api.FlowCounts {
+func (n *Manager) FlowCounts() map[endpoint.Generation]*api.FlowCounts {
 	if log := n.ebpf.flows.Load(); log != nil {
 		return log.Counts()
 	}
@@ -47,7 +47,7 @@ func (n *Node) FlowCounts() map[endpoint.Generation]*api.FlowCounts {
 }
 
 // Opened lists the addresses that domain names have opened for these endpoints.
-func (n *Node) Opened(_ context.Context, of []endpoint.Endpoint) (list api.OpenedList, err error) {
+func (n *Manager) Opened(_ context.Context, of []endpoint.Endpoint) (list api.OpenedList, err error) {
 	m, err := learned.Open(datapath.MapsDir(n.cfg.PinDir()))
 	if errors.Is(err, fs.ErrNotExist) { // no rule has had a name
 		return list, nil

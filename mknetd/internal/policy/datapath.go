@@ -34,7 +34,7 @@ type ebpf struct {
 
 // OpenDatapath opens the data path, unless it is open. The next repair of each endpoint
 // attaches its programs. After an error the next audit tries again.
-func (n *Node) OpenDatapath() {
+func (n *Manager) OpenDatapath() {
 	n.changing.Lock() // so that no change of the rules is missed
 	defer n.changing.Unlock()
 	if n.Datapath() != nil {
@@ -71,7 +71,7 @@ func (n *Node) OpenDatapath() {
 	}
 }
 
-func (n *Node) closeDatapath() {
+func (n *Manager) closeDatapath() {
 	if dp := n.ebpf.opened.Swap(nil); dp != nil {
 		n.ebpf.flows.Load().Close()
 		if err := dp.Close(); err != nil {
@@ -81,7 +81,7 @@ func (n *Node) closeDatapath() {
 }
 
 // datapathTrouble returns the error of the last attempt to open the data path.
-func (n *Node) datapathTrouble() error {
+func (n *Manager) datapathTrouble() error {
 	if err := n.ebpf.err.Load(); err != nil {
 		return *err
 	}
@@ -89,18 +89,18 @@ func (n *Node) datapathTrouble() error {
 }
 
 // followShaping repairs an endpoint when its host link gets or loses a bandwidth limit.
-func (n *Node) followShaping(dp *datapath.Datapath) {
+func (n *Manager) followShaping(dp *datapath.Datapath) {
 	dp.FollowShaping(n.ctx, func(link string) {
 		for _, ep := range n.store.List() {
 			if ep.HostLink == link {
-				n.calls.Repair(ep.Generation)
+				n.repairs.Add(ep.Generation)
 			}
 		}
 	})
 }
 
 // PathCounters returns the counters of a pod's eBPF programs.
-func (n *Node) PathCounters(ep endpoint.Endpoint) (api.CountersReply, error) {
+func (n *Manager) PathCounters(ep endpoint.Endpoint) (api.CountersReply, error) {
 	dp := n.Datapath()
 	if dp == nil {
 		return api.CountersReply{}, api.Errorf(api.NotFound, "endpoint %s: the host stack forwards pods, without counters (see `causes` of GET /v1/daemon/health)", ep.Generation)
@@ -124,7 +124,7 @@ const kindPolicy = "policy"
 
 // ObjectsOf returns the endpoint's policy and its eBPF programs. The policy comes first, so
 // that it applies to the first packet.
-func (n *Node) ObjectsOf(ep endpoint.Endpoint) []kernel.Object {
+func (n *Manager) ObjectsOf(ep endpoint.Endpoint) []kernel.Object {
 	dp, name, entry := n.Datapath(), ep.Address.String(), n.enforcedEndpoint(ep)
 	if dp == nil {
 		unknown := n.policiesUnknown()
@@ -169,7 +169,7 @@ func (n *Node) ObjectsOf(ep endpoint.Endpoint) []kernel.Object {
 }
 
 // guard returns the settings for the part of the firewall that is in the data path.
-func (n *Node) guard() *datapath.Guard {
+func (n *Manager) guard() *datapath.Guard {
 	g := &datapath.Guard{Metadata: n.cfg.Metadata(), NAT64: n.cfg.NAT64Prefixes, TransitPool: n.cfg.TransitPool, RoutedFrom: n.cfg.RoutedFrom}
 	g.TrustsPods = n.cfg.NeighbourShare != "all"
 	if n.cfg.Kubernetes.Enabled() { // nodes and load balancers send to the addresses of pods
@@ -179,10 +179,10 @@ func (n *Node) guard() *datapath.Guard {
 }
 
 // Datapath returns the data path, or nil if it is not open.
-func (n *Node) Datapath() *datapath.Datapath { return n.ebpf.opened.Load() }
+func (n *Manager) Datapath() *datapath.Datapath { return n.ebpf.opened.Load() }
 
 // Repair repairs the data path's table in nf_tables.
-func (n *Node) Repair() error {
+func (n *Manager) Repair() error {
 	dp := n.Datapath()
 	if dp == nil {
 		return nil
@@ -195,17 +195,17 @@ func (n *Node) Repair() error {
 }
 
 // DescribeHost tells the data path the host's addresses and networks, after they may have changed.
-func (n *Node) DescribeHost() error {
+func (n *Manager) DescribeHost() error {
 	if dp := n.Datapath(); dp != nil {
 		return n.describeHostTo(dp)
 	}
 	return nil
 }
 
-func (n *Node) describeHostTo(dp *datapath.Datapath) error {
+func (n *Manager) describeHostTo(dp *datapath.Datapath) error {
 	n.ebpf.describing.Lock()
 	defer n.ebpf.describing.Unlock()
-	if err := dp.DescribeHost(n.calls.EgressAddrs()); err != nil {
+	if err := dp.DescribeHost(n.host.UplinkAddrs()); err != nil {
 		return err
 	}
 	reach, err := n.links.Reach(dp.HasIPv6())

@@ -8,7 +8,7 @@ import (
 )
 
 // World returns the endpoints with their policies.
-func (n *Node) World() (*spec.World, error) {
+func (n *Manager) World() (*spec.World, error) {
 	if n.cfg.Kubernetes.Enabled() {
 		return nil, api.Errorf(api.Unsupported, "explain does not know the policies of Kubernetes: use mknetd trace")
 	}

@@ -17,7 +17,7 @@ import (
 
 // SetDocuments activates the documents of the cluster, also those that do not fit together.
 // faults are about documents that are left out, one line each.
-func (n *Node) SetDocuments(objects []spec.Object, faults []string) {
+func (n *Manager) SetDocuments(objects []spec.Object, faults []string) {
 	n.changing.Lock()
 	defer n.changing.Unlock()
 	results, err := n.rules.Replace(objects)
@@ -33,7 +33,9 @@ func (n *Node) SetDocuments(objects []spec.Object, faults []string) {
 }
 
 // ApplyPolicy activates documents: all or none.
-func (n *Node) ApplyPolicy(_ context.Context, req api.PolicyApplyRequest, by endpoint.Process) (api.PolicyChange, error) {
+func (n *Manager) ApplyPolicy(
+	_ context.Context, req api.PolicyApplyRequest, by endpoint.Process,
+) (api.PolicyChange, error) {
 	objects, warnings, err := spec.Review([]byte(req.Manifest))
 	if err != nil {
 		return api.PolicyChange{}, policyError(err)
@@ -60,7 +62,7 @@ func (n *Node) ApplyPolicy(_ context.Context, req api.PolicyApplyRequest, by end
 
 // countSelected adds the number of selected endpoints to the result of each Attachment,
 // because a wrong name selects none.
-func (n *Node) countSelected(objects []spec.Object, results []api.PolicyResult) {
+func (n *Manager) countSelected(objects []spec.Object, results []api.PolicyResult) {
 	pools, all := n.pools(), n.store.List()
 	for _, o := range objects {
 		a, ok := o.(*spec.Attachment)
@@ -88,7 +90,9 @@ func (n *Node) countSelected(objects []spec.Object, results []api.PolicyResult) 
 }
 
 // DeletePolicy deactivates documents.
-func (n *Node) DeletePolicy(_ context.Context, req api.PolicyDeleteRequest, by endpoint.Process) (api.PolicyChange, error) {
+func (n *Manager) DeletePolicy(
+	_ context.Context, req api.PolicyDeleteRequest, by endpoint.Process,
+) (api.PolicyChange, error) {
 	keys := make([]spec.Key, len(req.Objects))
 	for i, o := range req.Objects {
 		keys[i] = spec.Key{Kind: spec.Kind(o.Kind), Name: o.Name}
@@ -108,7 +112,7 @@ func (n *Node) DeletePolicy(_ context.Context, req api.PolicyDeleteRequest, by e
 
 // policyChanged logs the changes and writes the rules to the kernel. If that fails,
 // warnings and health show it, and the audit tries again. Hold changing.
-func (n *Node) policyChanged(results []api.PolicyResult, cause string, by endpoint.Process) api.PolicyChange {
+func (n *Manager) policyChanged(results []api.PolicyResult, cause string, by endpoint.Process) api.PolicyChange {
 	for _, r := range results {
 		if r.Action != policydir.Unchanged {
 			n.log.Info("policy", "event", r.Action, "document", r.Kind+"/"+r.Name, "cause", cause, "peerPid", by.PID, "peerComm", by.Comm)
@@ -116,14 +120,14 @@ func (n *Node) policyChanged(results []api.PolicyResult, cause string, by endpoi
 	}
 	if err := n.enforceLocked(); err != nil {
 		n.log.Error("cannot write the policy to the kernel yet, trying again", "err", err)
-		n.calls.RepairNode()
+		n.repairs.AddShared()
 	}
 	return api.PolicyChange{Results: results, Warnings: n.policyTrouble()}
 }
 
 // policyTrouble returns the reasons why packets may not follow the active documents,
 // one line each.
-func (n *Node) policyTrouble() []string {
+func (n *Manager) policyTrouble() []string {
 	var out []string
 	if status, ok := n.policyStatus(); ok {
 		if status.Err != nil {
@@ -147,11 +151,11 @@ const policyDirEvery = time.Second
 
 // readPolicyDir activates the folder's documents. If one is wrong, the earlier
 // documents stay active and health shows the errors.
-func (n *Node) readPolicyDir() error {
+func (n *Manager) readPolicyDir() error {
 	n.changing.Lock()
 	results, err := n.rules.Reload()
 	if err == nil && n.Datapath() == nil {
-		n.calls.RepairAll() // the data path may have waited for the policies
+		n.repairs.AddAll() // the data path may have waited for the policies
 	}
 	if slices.ContainsFunc(results, func(r api.PolicyResult) bool { return r.Action != policydir.Unchanged }) {
 		n.policyChanged(results, n.cfg.PolicyDir, endpoint.Process{})
@@ -196,7 +200,7 @@ func policyError(err error) error {
 }
 
 // Policies lists active documents.
-func (n *Node) Policies(_ context.Context, kind spec.Kind, name string) (api.PolicyList, error) {
+func (n *Manager) Policies(_ context.Context, kind spec.Kind, name string) (api.PolicyList, error) {
 	out := api.PolicyList{Endpoints: n.documentsByEndpoint()}
 	for _, entry := range n.rules.Find(kind, name) {
 		out.Documents = append(out.Documents, api.PolicyDocument{PolicyName: policydir.NameOf(entry.Object.Key()), File: entry.File, Manifest: entry.JSON()})
@@ -205,7 +209,7 @@ func (n *Node) Policies(_ context.Context, kind spec.Kind, name string) (api.Pol
 }
 
 // documentsByEndpoint returns the NetworkACL and the SecurityGroups of each endpoint.
-func (n *Node) documentsByEndpoint() map[netip.Addr][]string {
+func (n *Manager) documentsByEndpoint() map[netip.Addr][]string {
 	all := map[netip.Addr][]string{}
 	for _, ep := range n.store.List() {
 		for _, tier := range []spec.Tier{spec.TierACL, spec.TierGroups} {

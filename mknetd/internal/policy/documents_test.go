@@ -18,6 +18,12 @@ import (
 	_ "mknet/tests/lab/suite" // sets the umask
 )
 
+type noRepairs struct{}
+
+func (noRepairs) Add(endpoint.Generation) {}
+func (noRepairs) AddShared()              {}
+func (noRepairs) AddAll()                 {}
+
 // Health shows an error in the policy folder until it is corrected, but the log has it
 // only once.
 func TestPolicyFolderIsTriedAgain(t *testing.T) {
@@ -28,13 +34,19 @@ func TestPolicyFolderIsTriedAgain(t *testing.T) {
 	}
 	defer state.Close()
 	dir := t.TempDir()
-	rules, err := policydir.Open(dir, state, spec.Pools{}, slog.New(slog.DiscardHandler))
+	rules, err := policydir.Open(dir, state, spec.Pools{}, nil, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
 	const group = "apiVersion: mknet.internal/v1\nkind: SecurityGroup\nmetadata: {name: web}\nspec: {}\n"
 	var log bytes.Buffer
-	n := &Node{cfg: config.Config{PolicyDir: dir}, calls: Calls{RepairNode: func() {}, RepairAll: func() {}}, log: slog.New(slog.NewTextHandler(&log, nil)), rules: rules, ctx: t.Context()}
+	n := &Manager{
+		cfg:     config.Config{PolicyDir: dir},
+		repairs: noRepairs{},
+		log:     slog.New(slog.NewTextHandler(&log, nil)),
+		rules:   rules,
+		ctx:     t.Context(),
+	}
 	for _, c := range []struct {
 		name, text string
 		logged     int // log lines about the folder so far
@@ -67,7 +79,7 @@ func TestPolicyFolderIsTriedAgain(t *testing.T) {
 // Without a data path, a pod that a NetworkPolicy selects would be open, so its ADD fails.
 func TestPodWithRulesNeedsDataPath(t *testing.T) {
 	t.Parallel()
-	n := &Node{rules: &policydir.Dir{}, enforcer: enforcer.New(spec.Pools{})}
+	n := &Manager{rules: &policydir.Dir{}, enforcer: enforcer.New(spec.Pools{})}
 	if err := n.enforcer.SetPod("selected", []spec.Rules{{Direction: spec.Ingress, Tier: spec.TierNetwork, Default: spec.Deny}}, nil); err != nil {
 		t.Fatal(err)
 	}

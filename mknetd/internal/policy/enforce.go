@@ -16,7 +16,7 @@ import (
 
 // openPolicy fills the policy maps and then switches all links to this process's
 // programs. Until then the earlier programs enforce the earlier rules.
-func (n *Node) openPolicy(dp *datapath.Datapath) error {
+func (n *Manager) openPolicy(dp *datapath.Datapath) error {
 	all := n.store.List() // with endpoints that are being deleted, because their link may still be up
 	var endpoints []enforcer.Endpoint
 	for _, ep := range all {
@@ -36,7 +36,7 @@ func (n *Node) openPolicy(dp *datapath.Datapath) error {
 }
 
 // enforcedEndpoint describes an endpoint for package enforcer.
-func (n *Node) enforcedEndpoint(ep endpoint.Endpoint) enforcer.Endpoint {
+func (n *Manager) enforcedEndpoint(ep endpoint.Endpoint) enforcer.Endpoint {
 	out := enforcer.Endpoint{Endpoint: policydir.Subject(ep), ID: datapath.Identity(ep.Generation), Generation: ep.Generation, Probes: n.cfg.NodeProbes == endpoint.Allow, Own: string(ep.Policy)}
 	if ep.IfName == "eth0" { // Kubernetes policies apply to a pod's first network
 		out.Pod, out.HadList = ep.Pod.UID, needsList(&ep)
@@ -46,7 +46,7 @@ func (n *Node) enforcedEndpoint(ep endpoint.Endpoint) enforcer.Endpoint {
 
 // policyStatus returns the enforcer's status. During a change it returns the last one
 // instead of waiting.
-func (n *Node) policyStatus() (enforcer.Status, bool) {
+func (n *Manager) policyStatus() (enforcer.Status, bool) {
 	if n.Datapath() == nil {
 		return enforcer.Status{}, false
 	}
@@ -60,7 +60,7 @@ func (n *Node) policyStatus() (enforcer.Status, bool) {
 }
 
 // canEnforce returns an error if this node cannot enforce policies.
-func (n *Node) canEnforce() error {
+func (n *Manager) canEnforce() error {
 	if n.Datapath() != nil {
 		return nil
 	}
@@ -71,7 +71,7 @@ func (n *Node) canEnforce() error {
 }
 
 // enforceLocked writes the documents' rules to the kernel. Hold changing.
-func (n *Node) enforceLocked() error {
+func (n *Manager) enforceLocked() error {
 	if n.Datapath() == nil && len(n.rules.Entries()) == 0 {
 		return nil // nothing to enforce
 	}
@@ -85,7 +85,7 @@ func (n *Node) enforceLocked() error {
 // (mknetd/internal/kernel/datapath/POLICY.md, "Shares").
 const collectEvery = 30 * time.Second
 
-func (n *Node) collectFlowsRegularly() {
+func (n *Manager) collectFlowsRegularly() {
 	for {
 		select {
 		case <-n.ctx.Done():
@@ -96,7 +96,7 @@ func (n *Node) collectFlowsRegularly() {
 	}
 }
 
-func (n *Node) collectFlows() {
+func (n *Manager) collectFlows() {
 	dp := n.Datapath()
 	if dp == nil {
 		return
@@ -111,7 +111,7 @@ func (n *Node) collectFlows() {
 
 // blockUnknown blocks the links without a usable record, because the new policy maps will
 // have no rules for them. It spares and returns those that can inherit their rules.
-func (n *Node) blockUnknown(dp *datapath.Datapath) (kept []uint64, err error) {
+func (n *Manager) blockUnknown(dp *datapath.Datapath) (kept []uint64, err error) {
 	owned, err := n.links.Owned()
 	if err != nil {
 		return nil, err
@@ -135,7 +135,7 @@ func (n *Node) blockUnknown(dp *datapath.Datapath) (kept []uint64, err error) {
 }
 
 // Retry writes the rules that an earlier change could not write to the kernel.
-func (n *Node) Retry() error {
+func (n *Manager) Retry() error {
 	if n.Datapath() == nil {
 		return nil
 	}
@@ -146,7 +146,7 @@ func (n *Node) Retry() error {
 }
 
 // Unenforced returns an error if there are documents, and this node cannot enforce them.
-func (n *Node) Unenforced() error {
+func (n *Manager) Unenforced() error {
 	if len(n.rules.Entries()) == 0 {
 		return nil
 	}

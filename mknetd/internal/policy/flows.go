@@ -16,7 +16,7 @@ import (
 )
 
 // newFlowLog makes the record of flows, and lets the enforcer tell it each endpoint's rules.
-func (n *Node) newFlowLog(dp *datapath.Datapath) *flowlog.Log {
+func (n *Manager) newFlowLog(dp *datapath.Datapath) *flowlog.Log {
 	log := flowlog.New(flowlog.Config{
 		Open: func() (flowlog.Kernel, error) { return dp.OpenRecords() }, Resume: dp.HasRecords(), SharedNames: dp.SharedNames,
 		HasTLSRule: dp.HasTLSRule,
@@ -43,7 +43,7 @@ func (n *Node) newFlowLog(dp *datapath.Datapath) *flowlog.Log {
 	return log
 }
 
-func (n *Node) isRecorded(ep enforcer.Endpoint, tiers []spec.Rules) bool {
+func (n *Manager) isRecorded(ep enforcer.Endpoint, tiers []spec.Rules) bool {
 	if n.cfg.Flows.Record != config.RecordSandboxes {
 		return n.cfg.Flows.Record == config.RecordAll
 	}
@@ -53,7 +53,7 @@ func (n *Node) isRecorded(ep enforcer.Endpoint, tiers []spec.Rules) bool {
 }
 
 // Flows returns a page of flow records.
-func (n *Node) Flows(ctx context.Context, req api.FlowRequest) (api.FlowPage, error) {
+func (n *Manager) Flows(ctx context.Context, req api.FlowRequest) (api.FlowPage, error) {
 	log, err := n.flowLog()
 	if err != nil {
 		return api.FlowPage{}, err
@@ -62,7 +62,7 @@ func (n *Node) Flows(ctx context.Context, req api.FlowRequest) (api.FlowPage, er
 }
 
 // NetworkFlows passes on the flow records of a network's containers, also of ended ones.
-func (n *Node) NetworkFlows(ctx context.Context, network string, since time.Time, use func([]api.Flow)) error {
+func (n *Manager) NetworkFlows(ctx context.Context, network string, since time.Time, use func([]api.Flow)) error {
 	log, err := n.flowLog()
 	if err != nil {
 		return err
@@ -70,7 +70,7 @@ func (n *Node) NetworkFlows(ctx context.Context, network string, since time.Time
 	return log.OfNetwork(ctx, network, since, use)
 }
 
-func (n *Node) flowLog() (*flowlog.Log, error) {
+func (n *Manager) flowLog() (*flowlog.Log, error) {
 	log := n.ebpf.flows.Load()
 	switch {
 	case n.cfg.Flows.Record == config.RecordNone:
@@ -81,7 +81,7 @@ func (n *Node) flowLog() (*flowlog.Log, error) {
 	return log, nil
 }
 
-func (n *Node) flowCauses() []api.HealthCause {
+func (n *Manager) flowCauses() []api.HealthCause {
 	if log := n.ebpf.flows.Load(); log != nil {
 		if err := log.Trouble(); err != nil {
 			return []api.HealthCause{{Code: "flow-records", Message: err.Error()}}

@@ -17,10 +17,10 @@ func needsList(ep *endpoint.Endpoint) bool {
 }
 
 // Listed returns the endpoints whose pods have an allow list.
-func (n *Node) Listed() []endpoint.Endpoint { return n.store.Select(needsList) }
+func (n *Manager) Listed() []endpoint.Endpoint { return n.store.Select(needsList) }
 
 // NoteList writes into a record whether its pod has an allow list.
-func (n *Node) NoteList(ep endpoint.Endpoint) (endpoint.Endpoint, error) {
+func (n *Manager) NoteList(ep endpoint.Endpoint) (endpoint.Endpoint, error) {
 	listed := n.enforcer.HasList(n.enforcedEndpoint(ep))
 	if listed == needsList(&ep) {
 		return ep, nil
@@ -34,7 +34,7 @@ func (n *Node) NoteList(ep endpoint.Endpoint) (endpoint.Endpoint, error) {
 }
 
 // FollowLists does the slow work after allow lists have changed. used: a pod has one.
-func (n *Node) FollowLists(used bool) (err error) {
+func (n *Manager) FollowLists(used bool) (err error) {
 	if dp := n.Datapath(); used && dp != nil {
 		resolver.Follow(resolver.ControlSocket(n.cfg.Socket))
 		_ = dp.EnableTLS() // now, so that a warm pod gets its first name sooner; the enforcer reports an error

@@ -8,6 +8,7 @@ import (
 
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/mknetd/internal/policy/policydir"
+	"mknet/mknetd/internal/records"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	spec "mknet/spec/policy"
@@ -17,7 +18,7 @@ import (
 // removes it. It writes the record first, so that a restart never takes back rules that packets
 // have met. unchecked: the endpoint's link may lack the programs. It returns the new record.
 // The same write stores base, so that a difference between the two is always an operator's.
-func (n *Node) SetOwn(
+func (n *Manager) SetOwn(
 	ep endpoint.Endpoint, p, base endpoint.Policy, unchecked bool,
 ) (endpoint.Endpoint, api.PolicyChange, error) {
 	var none api.PolicyChange
@@ -40,7 +41,7 @@ func (n *Node) SetOwn(
 		if undo != nil {
 			err = errors.Join(err, fmt.Errorf("undo (will be tried again): %w", undo))
 		}
-		n.calls.RepairNode()
+		n.repairs.AddShared()
 		return ep, none, api.Retryablef(api.Unavailable, "endpoint %s: the policy is not set: %v", ep.Attachment, err)
 	}
 	if ep.Policy != "" && p != "" { // a warm sandbox gets its narrow policy
@@ -51,7 +52,7 @@ func (n *Node) SetOwn(
 }
 
 // ensureJudged returns an error if rules would have no effect on the endpoint.
-func (n *Node) ensureJudged(ep endpoint.Endpoint, unchecked bool) error {
+func (n *Manager) ensureJudged(ep endpoint.Endpoint, unchecked bool) error {
 	dp := n.Datapath()
 	if dp == nil {
 		return n.canEnforce()
@@ -64,7 +65,7 @@ func (n *Node) ensureJudged(ep endpoint.Endpoint, unchecked bool) error {
 	return nil
 }
 
-func (n *Node) storePolicy(ep endpoint.Endpoint, p, base endpoint.Policy) (endpoint.Endpoint, error) {
+func (n *Manager) storePolicy(ep endpoint.Endpoint, p, base endpoint.Policy) (endpoint.Endpoint, error) {
 	if p == ep.Policy && base == ep.BasePolicy {
 		return ep, nil
 	}
@@ -87,13 +88,13 @@ func policyAction(before, after endpoint.Policy) string {
 }
 
 // CheckOwn returns the policy in the form for the record, if the endpoint can have it.
-func (n *Node) CheckOwn(ep endpoint.Endpoint, p endpoint.Policy) (endpoint.Policy, error) {
+func (n *Manager) CheckOwn(ep endpoint.Endpoint, p endpoint.Policy) (endpoint.Policy, error) {
 	p, _, err := n.checkedGroup(ep, p)
 	return p, err
 }
 
 // checkedGroup is CheckOwn that also returns the rules; nil without a policy.
-func (n *Node) checkedGroup(ep endpoint.Endpoint, p endpoint.Policy) (endpoint.Policy, *spec.SecurityGroup, error) {
+func (n *Manager) checkedGroup(ep endpoint.Endpoint, p endpoint.Policy) (endpoint.Policy, *spec.SecurityGroup, error) {
 	if p == "" {
 		return "", nil, nil
 	}
@@ -119,8 +120,8 @@ func (n *Node) checkedGroup(ep endpoint.Endpoint, p endpoint.Policy) (endpoint.P
 }
 
 // ownBytes adds up the own policies of all endpoints.
-func (n *Node) ownBytes() (sum int) {
-	n.store.Select(func(ep *endpoint.Endpoint) bool {
+func ownBytes(store *records.Store) (sum int) {
+	store.Select(func(ep *endpoint.Endpoint) bool {
 		sum += len(ep.Policy)
 		return false // no copy
 	})
@@ -131,7 +132,7 @@ func (n *Node) ownBytes() (sum int) {
 const sweepPause = 200 * time.Millisecond
 
 // sweepTables frees replaced tables, and makes lagging ones again, until Close.
-func (n *Node) sweepTables() {
+func (n *Manager) sweepTables() {
 	for {
 		select {
 		case <-n.ctx.Done():

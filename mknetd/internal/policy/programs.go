@@ -12,7 +12,7 @@ import (
 
 // EnableIPv6 lets the open data path and its table serve IPv6. Only they keep the neighbour
 // discovery of endpoints from the host, so there is no IPv6 without them.
-func (n *Node) EnableIPv6() error {
+func (n *Manager) EnableIPv6() error {
 	n.changing.Lock()
 	defer n.changing.Unlock()
 	dp := n.Datapath()

@@ -9,7 +9,7 @@ import (
 )
 
 // BeyondQueryRate returns the endpoints that have lost a DNS query to names.rate within this time, and that rate.
-func (n *Node) BeyondQueryRate(within time.Duration) (limited []endpoint.Endpoint, perSecond int) {
+func (n *Manager) BeyondQueryRate(within time.Duration) (limited []endpoint.Endpoint, perSecond int) {
 	addresses, _ := datapath.QueriesDropped(n.cfg.PinDir(), within) // without the map, nothing drops queries
 	if len(addresses) > 0 {
 		limited = n.store.Select(func(ep *endpoint.Endpoint) bool { return slices.Contains(addresses, ep.Address) })

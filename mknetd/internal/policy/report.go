@@ -12,7 +12,7 @@ import (
 
 // Report adds the problems of policy and data path to the node's health. It does not wait for
 // kernel work.
-func (n *Node) Report(h *api.Health) {
+func (n *Manager) Report(h *api.Health) {
 	add := func(limits bool, c api.HealthCause) {
 		h.Causes, h.LimitsExisting = append(h.Causes, c), h.LimitsExisting || limits
 	}
@@ -35,8 +35,8 @@ func (n *Node) Report(h *api.Health) {
 	h.Causes = append(h.Causes, n.flowCauses()...)
 }
 
-// Metrics exports the counters of the eBPF programs.
-func (n *Node) Metrics(to metrics.Scrape) {
+// Collect exports the counters of the eBPF programs.
+func (n *Manager) Collect(to metrics.Scrape) {
 	dp := n.Datapath()
 	if dp == nil {
 		return

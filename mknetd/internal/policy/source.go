@@ -74,7 +74,7 @@ func (s *hostSources) routed(ep endpoint.Endpoint) endpoint.Endpoint {
 
 // withSourcesLocked calls enforce with the active policies, and changes routes so that neither
 // the old rules nor the new ones see a wrong source. Hold changing.
-func (n *Node) withSourcesLocked(dp *datapath.Datapath, enforce func(*spec.Set) error) error {
+func (n *Manager) withSourcesLocked(dp *datapath.Datapath, enforce func(*spec.Set) error) error {
 	for _, e := range n.rules.Entries() {
 		loadProgramsFor(dp, e.Object)
 	}
@@ -103,7 +103,7 @@ func (n *Node) withSourcesLocked(dp *datapath.Datapath, enforce func(*spec.Set) 
 }
 
 // setOwnRules enforces the own policy that an endpoint has now, in the order of withSourcesLocked.
-func (n *Node) setOwnRules(was, now endpoint.Endpoint) error {
+func (n *Manager) setOwnRules(was, now endpoint.Endpoint) error {
 	s := n.ebpf.sources.Load()
 	before, after := s.needsEgress(was), s.needsEgress(now)
 	if after && !before {
@@ -118,16 +118,16 @@ func (n *Node) setOwnRules(was, now endpoint.Endpoint) error {
 
 // reroute writes the host's route to a pod at once. The repair that follows reports errors,
 // and corrects an ADD or a repair that has used the earlier policies.
-func (n *Node) reroute(s *hostSources, ep endpoint.Endpoint) {
+func (n *Manager) reroute(s *hostSources, ep endpoint.Endpoint) {
 	for _, o := range n.links.Live(s.routed(ep), nil) {
 		if o.Kind.Name == links.KindRoute && ep.State == endpoint.Ready {
 			_ = o.Ensure(n.ctx)
 		}
 	}
-	n.calls.Repair(ep.Generation)
+	n.repairs.Add(ep.Generation)
 }
 
 // Routed returns the record from which package links plans the endpoint's routes.
-func (n *Node) Routed(ep endpoint.Endpoint) endpoint.Endpoint {
+func (n *Manager) Routed(ep endpoint.Endpoint) endpoint.Endpoint {
 	return n.ebpf.sources.Load().routed(ep)
 }

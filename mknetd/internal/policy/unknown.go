@@ -4,7 +4,7 @@ import "time"
 
 // policiesUnknown returns an error while mknetd lacks policies that it must enforce. The data
 // path is not opened meanwhile, so the earlier programs go on with the earlier rules.
-func (n *Node) policiesUnknown() error {
+func (n *Manager) policiesUnknown() error {
 	if why := n.ebpf.awaited.Load(); why != nil {
 		return *why
 	}
@@ -15,7 +15,7 @@ const awaitEvery = 250 * time.Millisecond
 
 // AwaitPolicies treats the policies as unknown until arrived returns true. Call it before
 // Start.
-func (n *Node) AwaitPolicies(why error, arrived func() bool) {
+func (n *Manager) AwaitPolicies(why error, arrived func() bool) {
 	n.ebpf.awaited.Store(&why)
 	n.work.Go(func() {
 		for !arrived() {
@@ -26,6 +26,6 @@ func (n *Node) AwaitPolicies(why error, arrived func() bool) {
 			}
 		}
 		n.ebpf.awaited.Store(nil)
-		n.calls.RepairAll()
+		n.repairs.AddAll()
 	})
 }

@@ -23,7 +23,7 @@ import (
 // need only the text.
 
 // ownWarnings is for an endpoint's new policy, which may be nil.
-func (n *Node) ownWarnings(ep endpoint.Endpoint, own *spec.SecurityGroup) []string {
+func (n *Manager) ownWarnings(ep endpoint.Endpoint, own *spec.SecurityGroup) []string {
 	if own == nil {
 		return nil
 	}
@@ -54,7 +54,7 @@ func aboveCeiling(who string, g *spec.SecurityGroup, acl *spec.NetworkACL) []str
 }
 
 // ceilingWarnings is for the endpoints whose group or NetworkACL is touched. One stands for all that are alike.
-func (n *Node) ceilingWarnings(next *spec.Set, touched map[spec.Key]bool) (warnings []string) {
+func (n *Manager) ceilingWarnings(next *spec.Set, touched map[spec.Key]bool) (warnings []string) {
 	seen, pools := map[[2]any]bool{}, n.pools()
 	for _, ep := range n.store.List() {
 		p := next.For(policydir.Subject(ep), pools)
@@ -101,7 +101,7 @@ func opensAll(r spec.GroupEgress) bool {
 }
 
 // groupWarnings is for the groups that the objects have or attach. They need not be active yet.
-func (n *Node) groupWarnings(objects []spec.Object) (warnings []string) {
+func (n *Manager) groupWarnings(objects []spec.Object) (warnings []string) {
 	all := map[spec.Key]spec.Object{}
 	for _, entry := range n.rules.Entries() {
 		all[entry.Object.Key()] = entry.Object
@@ -153,7 +153,7 @@ func (n *Node) groupWarnings(objects []spec.Object) (warnings []string) {
 	return warnings
 }
 
-func (n *Node) missingResolver(egress ...spec.Rules) []string {
+func (n *Manager) missingResolver(egress ...spec.Rules) []string {
 	if !slices.ContainsFunc(egress, spec.Rules.NeedsResolver) || !n.ResolverIsGone() {
 		return nil
 	}
@@ -161,7 +161,7 @@ func (n *Node) missingResolver(egress ...spec.Rules) []string {
 }
 
 // ResolverIsGone returns true if no process has the resolver's control socket.
-func (n *Node) ResolverIsGone() bool {
+func (n *Manager) ResolverIsGone() bool {
 	// No request, so that a busy resolver does not delay the change.
 	conn, err := net.Dial("unix", resolver.ControlSocket(n.cfg.Socket))
 	if err == nil {
@@ -175,7 +175,7 @@ const narrowBits = 4
 
 // closedPeers warns of egress rules for addresses that the firewall closes whatever the policy
 // says. It names the first rule for each cause.
-func (n *Node) closedPeers(path string, g *spec.SecurityGroup, ep endpoint.Endpoint) (warnings []string) {
+func (n *Manager) closedPeers(path string, g *spec.SecurityGroup, ep endpoint.Endpoint) (warnings []string) {
 	said := map[string]bool{}
 	for i, rule := range g.Spec.Egress {
 		onlyDNS := len(rule.Ports) > 0 && !slices.ContainsFunc(rule.Ports, func(r spec.PortRange) bool { return r != spec.PortRange{From: 53, To: 53} })
@@ -198,7 +198,7 @@ const (
 	ChildNetwork = "child"
 )
 
-func (n *Node) whyClosed(p netip.Prefix, ep endpoint.Endpoint) string {
+func (n *Manager) whyClosed(p netip.Prefix, ep endpoint.Endpoint) string {
 	const cure = " in the network's CNI configuration, and start the endpoint again"
 	child, noHost := !ep.Mode.IsPod(), ep.HostAccess == endpoint.Deny
 	narrow := p.Addr().BitLen()-p.Bits() <= narrowBits
@@ -225,7 +225,7 @@ func (n *Node) whyClosed(p netip.Prefix, ep endpoint.Endpoint) string {
 	return ""
 }
 
-func (n *Node) hasHost(p netip.Prefix, ep endpoint.Endpoint) bool {
+func (n *Manager) hasHost(p netip.Prefix, ep endpoint.Endpoint) bool {
 	if p.Contains(ep.EgressAddr) || ep.Mode.IsPod() && (p.Contains(ep.Gateway) || p.Contains(ep.IPv6.Gateway)) {
 		return true
 	}

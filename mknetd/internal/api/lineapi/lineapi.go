@@ -17,12 +17,16 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// Engine does the work. Package engine describes the methods.
-type Engine interface {
+// Creator makes endpoints.
+type Creator interface {
 	Create(ctx context.Context, req api.CreateRequest, ns *os.File, peer endpoint.Process) (endpoint.Endpoint, error)
+	Provision(ctx context.Context, req api.ProvisionRequest, peer endpoint.Process) (api.BindReply, error)
+}
+
+// Engine does all other work. Package engine describes the methods.
+type Engine interface {
 	Check(ctx context.Context, gen endpoint.Generation, sel api.Selector) (api.CheckReply, error)
 	Delete(ctx context.Context, req api.DeleteRequest, ns *os.File, peer endpoint.Process) (api.DeleteReply, error)
-	Provision(ctx context.Context, req api.ProvisionRequest, peer endpoint.Process) (api.BindReply, error)
 	Unbind(ctx context.Context, gen endpoint.Generation, req api.UnbindRequest, peer endpoint.Process) error
 	Release(ctx context.Context, req api.ReleaseRequest, peer endpoint.Process) (api.DeleteReply, error)
 	List(ctx context.Context, filter api.Filter) ([]endpoint.Endpoint, error)
@@ -42,12 +46,13 @@ type Call struct {
 	// Queue is the TUN queue of a successful ATTACH. Send it with the reply, and close it.
 	Queue *os.File
 
-	method method
-	id     string
-	in     wireEndpoint
-	out    *wireEndpoint
-	engine Engine
-	peer   endpoint.Process
+	method  method
+	id      string
+	in      wireEndpoint
+	out     *wireEndpoint
+	creator Creator
+	engine  Engine
+	peer    endpoint.Process
 }
 
 // Parse reads and checks a request. It ignores unknown fields, because the runtime adds
@@ -100,7 +105,8 @@ func decode(text []byte, v any) error {
 }
 
 // Do runs the request for the calling process peer.
-func (c *Call) Do(ctx context.Context, e Engine, peer endpoint.Process) error {
+func (c *Call) Do(ctx context.Context, creator Creator, e Engine, peer endpoint.Process) error {
+	c.creator = creator
 	c.engine, c.peer = e, peer
 	return c.method.do(c, ctx)
 }

@@ -17,6 +17,7 @@ import (
 
 // engine has endpoints and notes the changes. A call of another method panics.
 type engine struct {
+	lineapi.Creator
 	lineapi.Engine
 	all     []endpoint.Endpoint
 	changes []string
@@ -94,7 +95,7 @@ func TestChangesHitOnlyWhatTheyName(t *testing.T) {
 		var call lineapi.Call
 		err := call.Parse(c.line)
 		if err == nil {
-			err = call.Do(t.Context(), e, endpoint.Process{})
+			err = call.Do(t.Context(), e, e, endpoint.Process{})
 		}
 		if got := strings.Join(e.changes, ", "); got != c.change || codeOf(err) != c.code {
 			t.Errorf("%s: got %q and %v, want %q and code %q", c.name, got, err, c.change, c.code)

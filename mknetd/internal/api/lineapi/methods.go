@@ -67,7 +67,8 @@ func (c *Call) provision(ctx context.Context) error {
 }
 
 func (c *Call) provisionNew(ctx context.Context) error {
-	made, err := c.engine.Provision(ctx, api.ProvisionRequest{CreateRequest: c.createRequest(), Sandbox: c.in.sandbox()}, c.peer)
+	req := api.ProvisionRequest{CreateRequest: c.createRequest(), Sandbox: c.in.sandbox()}
+	made, err := c.creator.Provision(ctx, req, c.peer)
 	if err != nil {
 		return err
 	}
@@ -141,7 +142,7 @@ func (c *Call) release(ctx context.Context) error {
 }
 
 func (c *Call) add(ctx context.Context) error {
-	ep, err := c.engine.Create(ctx, c.createRequest(), nil, c.peer)
+	ep, err := c.creator.Create(ctx, c.createRequest(), nil, c.peer)
 	if api.CodeOf(err) == api.AlreadyExists {
 		if old, other := c.byAttachment(); other == nil && old.Mode.HasShim() && !old.Namespace.Owned {
 			ep, err = old, nil

@@ -16,7 +16,7 @@ import (
 // Nodes come and go, take each other's ranges, and disown addresses of their own pods and of others.
 func TestWhichReportedAddressesCount(t *testing.T) {
 	kernel := kube.NewEnforcer()
-	c := New("here", NewIntake(), kernel, slog.New(slog.DiscardHandler))
+	c := New("here", "", NewIntake(), kernel, slog.New(slog.DiscardHandler))
 	c.Set(kube.AdminPolicy("all", "subject: {namespaces: {}}, ingress: [{action: Deny, from: [{namespaces: {}}]}]"))
 	c.DropRestored()
 	random := rand.New(rand.NewPCG(1, 1))

@@ -47,8 +47,8 @@ type allowState struct {
 	services serviceIndex
 }
 
-func newAllowState() allowState {
-	return allowState{hostPods: map[types.UID]Fault{}, changed: wakeup.NewSignal(), services: newServiceIndex()}
+func newAllowState(domain string) allowState {
+	return allowState{hostPods: map[types.UID]Fault{}, changed: wakeup.NewSignal(), services: newServiceIndex(domain)}
 }
 
 // AllowListsChanged is sent if a pod gets another list. Any goroutine may use it.

@@ -23,16 +23,13 @@ type serviceIndex struct {
 	complete bool
 }
 
-func newServiceIndex() serviceIndex {
+func newServiceIndex(domain string) serviceIndex {
 	return serviceIndex{
-		domain: "cluster.local",
+		domain: cmp.Or(domain, "cluster.local"),
 		byName: map[string]*allowlist.Service{},
 		names:  map[types.UID]string{},
 	}
 }
-
-// SetClusterDomain replaces cluster.local. Call it before the first pod is set.
-func (c *Compiler) SetClusterDomain(domain string) { c.allow.services.domain = domain }
 
 // TrimService removes the parts that SetService does not read.
 func TrimService(s *corev1.Service) {

@@ -74,7 +74,8 @@ type inventory struct {
 }
 
 // New returns a compiler without objects, for the node with this name.
-func New(node string, intake *Intake, to Enforcer, log *slog.Logger) *Compiler {
+// An empty clusterDomain means cluster.local.
+func New(node, clusterDomain string, intake *Intake, to Enforcer, log *slog.Logger) *Compiler {
 	return &Compiler{
 		node:   node,
 		intake: intake,
@@ -92,7 +93,7 @@ func New(node string, intake *Intake, to Enforcer, log *slog.Logger) *Compiler {
 		groups:    newGroupIndex(),
 		documents: documents{byUID: map[types.UID]document{}, enforced: &policy.Set{}},
 		dns:       newDNSState(),
-		allow:     newAllowState(),
+		allow:     newAllowState(clusterDomain),
 		slips:     newSlips(),
 		backlog:   newBacklog(),
 		restored:  map[string]bool{},

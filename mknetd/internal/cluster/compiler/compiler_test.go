@@ -37,7 +37,7 @@ type settled struct {
 func logger(t *testing.T) *slog.Logger { return slog.New(slog.NewTextHandler(t.Output(), nil)) }
 
 func newSettled(node string, to Enforcer, log *slog.Logger) *settled {
-	return &settled{Compiler: New(node, NewIntake(), to, log)}
+	return &settled{Compiler: New(node, "", NewIntake(), to, log)}
 }
 
 func (p *settled) Set(o metav1.Object) {

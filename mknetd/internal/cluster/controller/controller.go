@@ -32,10 +32,16 @@ type Config struct {
 	ChildClasses  []string // RuntimeClasses for pods that are child kernels
 	ClusterDomain string   // empty: cluster.local
 
-	Client    *kubeapi.Client
-	Dir       *privdir.Dir
+	Client *kubeapi.Client
+	Dir    *privdir.Dir
+	Core
+}
+
+// Core has the parts of the daemon that the controller calls.
+type Core struct {
 	Enforcer  Enforcer
 	Endpoints Endpoints
+	Claims    *claims.Ledger // the controller feeds and runs it, and the engine asks it
 	// Documents enforces the NetworkACLs, SecurityGroups and Attachments of the cluster,
 	// and reports faults of others.
 	Documents func(documents []policy.Object, faults []string)
@@ -55,7 +61,6 @@ type Controller struct {
 	events *events.Writer
 	intake *compiler.Intake
 	pods   pods
-	claims *claims.Ledger // see KeepClaims
 
 	mu       sync.Mutex // protects compiler and store
 	compiler *compiler.Compiler
@@ -76,7 +81,7 @@ func Open(cfg Config, log *slog.Logger) (*Controller, error) {
 		pods:   newPods(),
 		store:  store{dir: cfg.Dir, log: log},
 	}
-	c.compiler = compiler.New(cfg.Node, c.intake, cfg.Enforcer, log)
+	c.compiler = compiler.New(cfg.Node, cfg.ClusterDomain, c.intake, cfg.Enforcer, log)
 	pods, podsErr := c.store.readPods()
 	addresses, addressesErr := c.store.readAddresses()
 	pods.CloseLostLists(cfg.Endpoints.Listed())

@@ -13,9 +13,6 @@ import (
 
 // followServices is optional, because the ClusterRole of release 0.5 lacks the right.
 func (c *Controller) followServices(ctx context.Context) <-chan struct{} {
-	if c.cfg.ClusterDomain != "" {
-		c.change(func() { c.compiler.SetClusterDomain(c.cfg.ClusterDomain) })
-	}
 	return c.cfg.Client.FollowIfInstalled(ctx, kubeapi.Watch{
 		Group: c.cfg.Client.Core, Resource: "services", Kind: &corev1.Service{}, Optional: true,
 		Set:    func(o metav1.Object) { c.change(func() { c.compiler.SetService(o.(*corev1.Service)) }) },

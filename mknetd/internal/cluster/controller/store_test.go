@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"mknet/mknetd/internal/cluster/claims"
 	"mknet/mknetd/internal/cluster/compiler"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
@@ -33,7 +34,8 @@ func openDir(t *testing.T, state string) *privdir.Dir {
 }
 
 func tryOpen(dir *privdir.Dir, k *kube.Enforcer) (*Controller, error) {
-	return Open(Config{Node: "here", Dir: dir, Enforcer: k, Endpoints: noEndpoints{}}, slog.New(slog.DiscardHandler))
+	core := Core{Enforcer: k, Endpoints: noEndpoints{}, Claims: claims.New(noEndpoints{}.Listed)}
+	return Open(Config{Node: "here", Dir: dir, Core: core}, slog.New(slog.DiscardHandler))
 }
 
 // restart returns a controller without an API server, and what it has restored.

@@ -82,7 +82,7 @@ func TestWatchedHostReadsOnlyForeignLinks(t *testing.T) {
 	defer watching.Wait()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	watching.Go(func() { b.Watch(ctx, func() {}, func(endpoint.Generation) {}, func(error) {}) })
+	watching.Go(func() { b.Watch(ctx, onlyIPv4, func() {}, func(endpoint.Generation) {}, func(error) {}) })
 	allButOurs := func() {
 		t.Helper()
 		netlab.Eventually(t, time.Minute, func() error {

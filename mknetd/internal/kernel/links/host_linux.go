@@ -20,9 +20,6 @@ import (
 
 // Host is the host's network namespace. You may use it concurrently.
 type Host struct {
-	// UsesIPv6 tells Watch whether other programs' changes of IPv6 matter. nil: they do not.
-	UsesIPv6 func() bool
-
 	route     *netns.Route // for long lists and deletions, which must not delay an ADD
 	kept      *netns.Route // for other requests; nil without Open
 	deletions *batch.Queue[netlink.Link]

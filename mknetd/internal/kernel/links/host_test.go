@@ -106,12 +106,20 @@ func TestEgress(t *testing.T) {
 
 // watch runs Watch until the test ends, and drops the first report.
 func watch(t *testing.T, h *Host, own func(endpoint.Generation), broken func(error)) <-chan struct{} {
+	return watchFamilies(t, h, onlyIPv4, own, broken)
+}
+
+func onlyIPv4() bool { return false }
+
+func watchFamilies(
+	t *testing.T, h *Host, usesIPv6 func() bool, own func(endpoint.Generation), broken func(error),
+) <-chan struct{} {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	changed, ended := make(chan struct{}, 100), make(chan struct{})
 	go func() {
 		defer close(ended)
-		h.Watch(ctx, func() { changed <- struct{}{} }, own, broken)
+		h.Watch(ctx, usesIPv6, func() { changed <- struct{}{} }, own, broken)
 	}()
 	t.Cleanup(func() {
 		cancel()

@@ -22,9 +22,10 @@ func dualStack(ep endpoint.Endpoint) endpoint.Endpoint {
 // Each report starts an audit of all endpoints, and a router may advertise itself every few seconds.
 func TestRenewedAddressIsNoChange(t *testing.T) {
 	b := newBench(t)
-	b.UsesIPv6 = func() bool { return true }
+	usesIPv6 := func() bool { return true }
 	netlab.Shell(t, "sysctl -qw net.ipv6.conf.up0.accept_dad=0; ip -6 addr flush dev up0")
-	changed := watch(t, b.Host, func(endpoint.Generation) {}, func(err error) { t.Errorf("the watch broke: %v", err) })
+	broken := func(err error) { t.Errorf("the watch broke: %v", err) }
+	changed := watchFamilies(t, b.Host, usesIPv6, func(endpoint.Generation) {}, broken)
 	const renew = "ip addr replace 2001:db8:7::1/128 dev up0 nodad noprefixroute valid_lft 600 preferred_lft 600"
 	netlab.Shell(t, renew)
 	<-changed

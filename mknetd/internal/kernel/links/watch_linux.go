@@ -30,9 +30,11 @@ const (
 // own as soon as an endpoint's host link goes down, gets another MTU, group or
 // sysctl, or loses an address, a route, a neighbour, a qdisc or a filter, and if its
 // borrowed device loses a filter. If it loses messages, it calls broken, subscribes
-// again, and calls changed.
-func (h *Host) Watch(ctx context.Context, changed func(), own func(endpoint.Generation), broken func(error)) {
-	follow(ctx, judged, broken, func(r *nlio.Reports) error { return h.watch(r, changed, own) })
+// again, and calls changed. Other programs' changes of IPv6 count only while usesIPv6 returns true.
+func (h *Host) Watch(
+	ctx context.Context, usesIPv6 func() bool, changed func(), own func(endpoint.Generation), broken func(error),
+) {
+	follow(ctx, judged, broken, func(r *nlio.Reports) error { return h.watch(r, usesIPv6, changed, own) })
 }
 
 func follow(ctx context.Context, groups nlio.Groups, broken func(error), f func(*nlio.Reports) error) {
@@ -40,7 +42,7 @@ func follow(ctx context.Context, groups nlio.Groups, broken func(error), f func(
 }
 
 // watch reads one subscription until an error.
-func (h *Host) watch(r *nlio.Reports, changed func(), own func(endpoint.Generation)) error {
+func (h *Host) watch(r *nlio.Reports, usesIPv6 func() bool, changed func(), own func(endpoint.Generation)) error {
 	links, err := h.links() // after subscribing, so that no link is missed
 	if err != nil {
 		return err
@@ -70,7 +72,7 @@ func (h *Host) watch(r *nlio.Reports, changed func(), own func(endpoint.Generati
 	changed() // for the changes before the subscription
 	return r.Until(func(kind uint16, data []byte) bool {
 		foreign, loser := judge(kind, data, endpoints)
-		if foreign && h.isNews(kind, data, addresses6) {
+		if foreign && isNews(kind, data, addresses6, usesIPv6) {
 			noteForeign(others, kind, data)
 			report()
 		}
@@ -86,7 +88,7 @@ func (h *Host) watch(r *nlio.Reports, changed func(), own func(endpoint.Generati
 
 // isNews returns false for a foreign message about IPv6 that changes nothing for us. Each router
 // advertisement renews the host's addresses, so seen keeps their flags, by link and address.
-func (h *Host) isNews(kind uint16, data []byte, seen map[string]byte) bool {
+func isNews(kind uint16, data []byte, seen map[string]byte, usesIPv6 func() bool) bool {
 	if kind == unix.RTM_NEWLINK || kind == unix.RTM_DELLINK || data[0] != unix.AF_INET6 { // all headers begin with the family
 		return true
 	}
@@ -100,7 +102,7 @@ func (h *Host) isNews(kind uint16, data []byte, seen map[string]byte) bool {
 			return false
 		}
 	}
-	return h.UsesIPv6 != nil && h.UsesIPv6()
+	return usesIPv6()
 }
 
 // watched is an endpoint's host link, as the kernel last reported it.

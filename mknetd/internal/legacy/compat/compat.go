@@ -16,22 +16,32 @@ import (
 	"mknet/spec/policy"
 )
 
-// Engine is the part of the engine that the adapters call.
+// Parts are the parts of the daemon that the adapters call.
+type Parts struct {
+	Engine   Engine
+	Policies Policies
+	Tracer   Tracer
+}
+
+// Engine compares the kernel with the records.
 type Engine interface {
 	Differences(ctx context.Context) (api.Differences, error)
 	Check(ctx context.Context, gen endpoint.Generation, sel api.Selector) (api.CheckReply, error)
-	Trace(ctx context.Context, req api.TraceRequest) (api.TraceReply, error)
-	Reader
-}
-
-// Reader has the methods that the engine has only for the adapters.
-type Reader interface {
 	// Objects lists the kernel objects that the records ask for.
 	Objects(ctx context.Context) ([]api.InventoryItem, error)
-	// Resolve reads NAME[:PORT] as Trace does. The generation is zero for other hosts.
-	Resolve(name string) (netip.AddrPort, endpoint.Generation, error)
+}
+
+// Policies knows the policy documents.
+type Policies interface {
 	// World returns the endpoints with their policy documents.
 	World() (*policy.World, error)
+}
+
+// Tracer follows a packet.
+type Tracer interface {
+	Trace(ctx context.Context, req api.TraceRequest) (api.TraceReply, error)
+	// Resolve reads NAME[:PORT] as Trace does. The generation is zero for other hosts.
+	Resolve(name string) (netip.AddrPort, endpoint.Generation, error)
 }
 
 // Inventory lists the differences, and the endpoints' objects without one.

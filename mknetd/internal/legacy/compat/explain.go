@@ -21,11 +21,13 @@ type flow struct {
 }
 
 // resolve finds both ends. The destination's port may be part of to, or port.
-func resolve(e Engine, from, to string, port uint16) (f flow, err error) {
-	if f.from, f.sender, err = e.Resolve(from); err != nil {
+func resolve(tracer Tracer, from, to string, port uint16) (f flow, err error) {
+	f.from, f.sender, err = tracer.Resolve(from)
+	if err != nil {
 		return f, err
 	}
-	if f.to, f.receiver, err = e.Resolve(to); err != nil {
+	f.to, f.receiver, err = tracer.Resolve(to)
+	if err != nil {
 		return f, err
 	}
 	if f.to.Port() != 0 && port != 0 && f.to.Port() != port {
@@ -53,8 +55,8 @@ func (f flow) fromNode() bool {
 }
 
 // ExplainPolicy judges a flow by the policy documents. It sends no packet.
-func ExplainPolicy(e Engine, req api.ExplainRequest) (out api.PolicyExplanation, err error) {
-	f, err := resolve(e, req.From, req.To, req.Port)
+func ExplainPolicy(parts Parts, req api.ExplainRequest) (out api.PolicyExplanation, err error) {
+	f, err := resolve(parts.Tracer, req.From, req.To, req.Port)
 	if err != nil {
 		return out, err
 	}
@@ -62,7 +64,7 @@ func ExplainPolicy(e Engine, req api.ExplainRequest) (out api.PolicyExplanation,
 	if !ok || proto == policy.AnyProtocol {
 		return out, api.Errorf(api.InvalidArgument, "protocol %.64q: must be the name or number of one protocol", req.Protocol)
 	}
-	world, err := e.World()
+	world, err := parts.Policies.World()
 	if err != nil {
 		return out, err
 	}
@@ -82,12 +84,12 @@ func ExplainPolicy(e Engine, req api.ExplainRequest) (out api.PolicyExplanation,
 }
 
 // Explain traces one packet, and checks both endpoints.
-func Explain(ctx context.Context, e Engine, req api.WayRequest) (out api.Explanation, err error) {
-	f, err := resolve(e, req.From, req.To, uint16(req.Port))
+func Explain(ctx context.Context, parts Parts, req api.WayRequest) (out api.Explanation, err error) {
+	f, err := resolve(parts.Tracer, req.From, req.To, uint16(req.Port))
 	if err != nil {
 		return out, err
 	}
-	path, err := f.path(ctx, e, req.Protocol)
+	path, err := f.path(ctx, parts, req.Protocol)
 	if err != nil {
 		return out, err
 	}
@@ -109,7 +111,7 @@ func Explain(ctx context.Context, e Engine, req api.WayRequest) (out api.Explana
 		if gen.IsZero() {
 			continue
 		}
-		checked, err := e.Check(ctx, gen, api.Selector{})
+		checked, err := parts.Engine.Check(ctx, gen, api.Selector{})
 		if err != nil {
 			return out, err
 		}
@@ -122,16 +124,16 @@ func Explain(ctx context.Context, e Engine, req api.WayRequest) (out api.Explana
 }
 
 // path traces a packet. mknetd cannot send for another host, so then it asks the policies.
-func (f flow) path(ctx context.Context, e Engine, protocol string) (api.TraceReply, error) {
+func (f flow) path(ctx context.Context, parts Parts, protocol string) (api.TraceReply, error) {
 	req := f.traceRequest(protocol)
 	if !f.sender.IsZero() || f.receiver.IsZero() || f.fromNode() {
-		return e.Trace(ctx, req)
+		return parts.Tracer.Trace(ctx, req)
 	}
 	out := api.TraceReply{From: f.from.Addr(), To: f.to.Addr(), Port: f.to.Port(), Protocol: cmp.Or(protocol, "tcp")}
 	if out.Port == 0 {
 		out.Protocol = cmp.Or(protocol, "icmp")
 	}
-	judged, err := ExplainPolicy(e, api.ExplainRequest{From: req.From, To: req.To, Protocol: out.Protocol})
+	judged, err := ExplainPolicy(parts, api.ExplainRequest{From: req.From, To: req.To, Protocol: out.Protocol})
 	out.Verdict, out.Because = api.Dropped, "the policy of "+out.To.String()+" denies it"
 	if judged.Allowed {
 		out.Verdict, out.Because = api.Unknown, fmt.Sprintf("the policy allows it; for the firewall, run: mknetd trace --watch %s %s", quote.Word(req.From), quote.Word(req.To))

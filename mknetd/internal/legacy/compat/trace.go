@@ -21,8 +21,8 @@ func WantsLines(req api.TraceRequest) bool {
 }
 
 // Trace answers such a request.
-func Trace(ctx context.Context, e Engine, old api.TraceRequest) ([]api.TraceLine, error) {
-	f, err := resolve(e, old.From, old.To, old.Port)
+func Trace(ctx context.Context, tracer Tracer, old api.TraceRequest) ([]api.TraceLine, error) {
+	f, err := resolve(tracer, old.From, old.To, old.Port)
 	if err != nil {
 		return nil, err
 	}
@@ -31,7 +31,7 @@ func Trace(ctx context.Context, e Engine, old api.TraceRequest) ([]api.TraceLine
 		req.WatchSeconds = cmp.Or(old.TimeoutSeconds, defaultTraceSeconds)
 	}
 	begun := time.Now()
-	path, err := e.Trace(ctx, req)
+	path, err := tracer.Trace(ctx, req)
 	return TraceLines(path, begun), err
 }
 

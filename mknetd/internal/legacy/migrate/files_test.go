@@ -57,7 +57,8 @@ func start(t *testing.T, dir, bootID string) (*records.Store, *policydir.Dir) {
 	if err := Files(cfg, st, bootID, quiet); err != nil {
 		t.Fatal(err)
 	}
-	return st, must(policydir.Open(cfg.PolicyDir, must(st.Dir("policies")), policy.Pools{policy.ChildPool: cfg.ChildPool, "pods": cfg.PodPools[0].Prefix}, quiet))
+	pools := policy.Pools{policy.ChildPool: cfg.ChildPool, "pods": cfg.PodPools[0].Prefix}
+	return st, must(policydir.Open(cfg.PolicyDir, must(st.Dir("policies")), pools, nil, quiet))
 }
 
 func wantPolicies(t *testing.T, rules *policydir.Dir, want int) {

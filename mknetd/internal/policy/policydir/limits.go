@@ -19,10 +19,10 @@ func (s set) bytes() (sum int) {
 }
 
 func (d *Dir) ownBytes() int {
-	if d.OwnBytes == nil {
+	if d.countOwn == nil {
 		return 0
 	}
-	return d.OwnBytes()
+	return d.countOwn()
 }
 
 // room returns the largest size of the next set. A release may have left more than the limits

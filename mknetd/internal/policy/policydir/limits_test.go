@@ -37,7 +37,7 @@ func TestLimitsCountTheExpandedSet(t *testing.T) {
 		t.Fatalf("after a restart: %v, %d documents", err, len(l.Entries()))
 	}
 
-	l.OwnBytes = func() int { return MaxTotalBytes - l.current().bytes() - 100 }
+	l.countOwn = func() int { return MaxTotalBytes - l.current().bytes() - 100 }
 	if err := l.CheckOwn(50, 150); err != nil {
 		t.Errorf("an own policy that just fits: %v", err)
 	}

@@ -67,9 +67,7 @@ type Dir struct {
 	state *privdir.Dir
 	pools policy.Pools
 
-	// OwnBytes returns the size of the endpoints' own policies, see MaxTotalBytes. Set it, if at
-	// all, right after Open.
-	OwnBytes func() int
+	countOwn func() int // see Open; nil counts nothing
 
 	changing sync.Mutex        // held during a whole change
 	written  [sha256.Size]byte // hash of the file accepted
@@ -89,7 +87,18 @@ type set struct {
 // Open reads the last active set from state. If that file is unreadable, the folder
 // must be correct, because without policies all endpoints would be open. In a cluster
 // there is no folder (""), and Replace brings the documents.
-func Open(path string, state *privdir.Dir, pools policy.Pools, log *slog.Logger) (*Dir, error) {
+//
+// ownBytes returns the size of the endpoints' own policies, see MaxTotalBytes. It may be nil.
+func Open(path string, state *privdir.Dir, pools policy.Pools, ownBytes func() int, log *slog.Logger) (*Dir, error) {
+	d, err := load(path, state, pools, log)
+	if err != nil {
+		return nil, err
+	}
+	d.countOwn = ownBytes // after the first set, because large own policies must not fail a start
+	return d, nil
+}
+
+func load(path string, state *privdir.Dir, pools policy.Pools, log *slog.Logger) (*Dir, error) {
 	d := &Dir{path: path, state: state, pools: pools}
 	now, unread := readAccepted(state)
 	if unread == nil {

@@ -46,7 +46,7 @@ func (l *lab) open(t *testing.T) error {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = state.Close() })
-	l.Dir, err = Open(l.folder, state, pools, slog.New(slog.DiscardHandler))
+	l.Dir, err = Open(l.folder, state, pools, nil, slog.New(slog.DiscardHandler))
 	return err
 }
 

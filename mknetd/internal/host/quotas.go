@@ -13,7 +13,7 @@ import (
 )
 
 // keepShares divides conntrack and the NAT ports among the endpoints, until Close.
-func (k *Keeper) keepShares() {
+func (k *Shared) keepShares() {
 	k.shares.Run(k.ctx, shares.Config{Ports: firewall.NATPorts(), Log: k.log, Endpoints: func() (all [][]netip.Addr) {
 		for _, ep := range k.store.List() {
 			all = append(all, ep.Addresses())
@@ -23,7 +23,7 @@ func (k *Keeper) keepShares() {
 }
 
 // shareCauses names the endpoints that are beyond a share, or were a short while ago.
-func (k *Keeper) shareCauses() (causes []api.HealthCause) {
+func (k *Shared) shareCauses() (causes []api.HealthCause) {
 	status := k.shares.Status()
 	if status.Err != nil {
 		causes = append(causes, api.HealthCause{Code: "no-shares", Message: "one endpoint can use up the host's connections: " + status.Err.Error()})
@@ -53,8 +53,8 @@ func describeRestriction(r shares.Restriction) string {
 	return fmt.Sprintf("had used up its share of %s until %s ago, so its new connections failed", r.Resource, ago)
 }
 
-// Metrics exports the use of conntrack.
-func (k *Keeper) Metrics(to metrics.Scrape) {
+// Collect exports the use of conntrack.
+func (k *Shared) Collect(to metrics.Scrape) {
 	if limit := conntrack.Setting("max", 0); limit > 0 {
 		to.Send("mknet_conntrack_entries", float64(conntrack.Setting("count", 0)))
 		to.Send("mknet_conntrack_limit_entries", float64(limit))

@@ -17,11 +17,11 @@ func TestPendingUntilTheNodeIsRight(t *testing.T) {
 	cfg := e.cfg.Config
 	cfg.Egress = "a+b" // iptables cannot match this name
 	e.host = host.New(host.Config{Config: cfg}, e.log, e.links, e.firewall, e.store)
-	e.unchecked.Store(node, true)
-	e.queue.Add(node)
+	e.unchecked.Store(sharedObjects, true)
+	e.queue.AddShared()
 	e.work.Go(e.reconcileQueue)
 	netlab.Eventually(t, patience, func() error {
-		if e.queue.NumRequeues(node) < 2 {
+		if e.queue.NumRequeues(sharedObjects) < 2 {
 			return errors.New("the node was not tried twice")
 		}
 		return nil
@@ -30,6 +30,7 @@ func TestPendingUntilTheNodeIsRight(t *testing.T) {
 		t.Errorf("%d are pending, want 1", n)
 	}
 	e.Close()
+	e.policy.Close()
 	if err := e.Purge(t.Context(), func(string) {}); err != nil {
 		t.Error(err)
 	}

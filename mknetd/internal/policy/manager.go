@@ -6,7 +6,7 @@
 //  2. enforcer finds the rules of each endpoint, and writes them in an order that opens nothing.
 //  3. classifier compiles rules into the tables that the eBPF programs search.
 //
-// A change of documents holds Node.changing through all three steps.
+// A change of documents holds Manager.changing through all three steps.
 package policy
 
 import (
@@ -24,21 +24,27 @@ import (
 	spec "mknet/spec/policy"
 )
 
-// Calls are a Node's calls to its owner. None may block.
-type Calls struct {
-	EgressAddrs func() (ipv4, ipv6 netip.Addr)
-	Repair      func(endpoint.Generation) // queues the repair of an endpoint
-	RepairNode  func()                    // queues the repair of the shared objects
-	RepairAll   func()                    // queues both, for all endpoints
+// Host knows the uplink.
+type Host interface {
+	// UplinkAddrs must not wait for kernel work.
+	UplinkAddrs() (ipv4, ipv6 netip.Addr)
 }
 
-// Node has the policies of this node. You may use it concurrently.
-type Node struct {
-	cfg   config.Config
-	log   *slog.Logger
-	links *links.Host
-	store *records.Store
-	calls Calls
+// Repairs is the engine's queue. No method may block.
+type Repairs interface {
+	Add(endpoint.Generation)
+	AddShared() // the objects that all endpoints share
+	AddAll()    // these, and each endpoint
+}
+
+// Manager has the policies of this host. You may use it concurrently.
+type Manager struct {
+	cfg     config.Config
+	log     *slog.Logger
+	links   *links.Host
+	store   *records.Store
+	host    Host
+	repairs Repairs
 
 	changing sync.Mutex // held during a whole change of rules, until the kernel has it
 	rules    *policydir.Dir
@@ -54,22 +60,35 @@ type Node struct {
 }
 
 // New reads the stored policies. It does not touch the kernel.
-func New(cfg config.Config, log *slog.Logger, l *links.Host, st *records.Store, calls Calls) (*Node, error) {
-	n := &Node{cfg: cfg, log: log, links: l, store: st, calls: calls}
-	state, err := st.Dir("policies")
+func New(
+	cfg config.Config, log *slog.Logger, l *links.Host, store *records.Store, host Host, repairs Repairs,
+) (*Manager, error) {
+	state, err := store.Dir("policies")
 	if err != nil {
 		return nil, err
 	}
-	if n.rules, err = policydir.Open(cfg.PolicyDir, state, n.pools(), log); err != nil {
+	pools := policydir.Pools(cfg.PodPools, cfg.ChildPool)
+	rules, err := policydir.Open(cfg.PolicyDir, state, pools, func() int { return ownBytes(store) }, log)
+	if err != nil {
 		return nil, err
 	}
-	n.rules.OwnBytes, n.enforcer = n.ownBytes, enforcer.New(n.pools())
-	n.ctx, n.cancel = context.WithCancel(context.Background())
-	return n, nil
+	ctx, cancel := context.WithCancel(context.Background())
+	return &Manager{
+		cfg:      cfg,
+		log:      log,
+		links:    l,
+		store:    store,
+		host:     host,
+		repairs:  repairs,
+		rules:    rules,
+		enforcer: enforcer.New(pools),
+		ctx:      ctx,
+		cancel:   cancel,
+	}, nil
 }
 
 // Start follows the policy directory and frees old entries of the maps, until Close.
-func (n *Node) Start() {
+func (n *Manager) Start() {
 	if n.cfg.PolicyDir != "" {
 		n.work.Go(func() { policydir.Watch(n.ctx, n.cfg.PolicyDir, policyDirEvery, n.readPolicyDir) })
 	}
@@ -78,7 +97,7 @@ func (n *Node) Start() {
 }
 
 // Close stops the background work. The kernel goes on enforcing the policies.
-func (n *Node) Close() {
+func (n *Manager) Close() {
 	n.cancel()
 	n.work.Wait()
 	n.closeDatapath()
@@ -86,6 +105,6 @@ func (n *Node) Close() {
 
 // Enforcer returns the enforcer. Package cluster sends it the rules from Kubernetes, and package
 // trace asks it for the rule behind a verdict.
-func (n *Node) Enforcer() *enforcer.Enforcer { return n.enforcer }
+func (n *Manager) Enforcer() *enforcer.Enforcer { return n.enforcer }
 
-func (n *Node) pools() spec.Pools { return policydir.Pools(n.cfg.PodPools, n.cfg.ChildPool) }
+func (n *Manager) pools() spec.Pools { return policydir.Pools(n.cfg.PodPools, n.cfg.ChildPool) }

@@ -14,12 +14,9 @@ import (
 
 var reconciled = crash.New("engine.node-reconciled")
 
-// node stands in the queue for the objects that all endpoints share.
-var node endpoint.Generation
-
-// reconcileNode repairs the shared objects, and queues endpoints that need a repair. At
+// reconcileShared repairs the shared objects, and queues endpoints that need a repair. At
 // the start it queues all.
-func (e *Engine) reconcileNode(ctx context.Context) (err error) {
+func (e *Engine) reconcileShared(ctx context.Context) (err error) {
 	began := time.Now()
 	defer func() { e.counts.Audited(began, err) }()
 	if err := e.policy.Repair(); err != nil {
@@ -33,7 +30,7 @@ func (e *Engine) reconcileNode(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	e.host.KeepIPv6(ctx, e.policy)
+	e.host.ReconcileIPv6(ctx, e.policy)
 	egress, dataPath := e.host.Egress(), e.policy.Datapath() != nil
 	all := e.store.List()
 	err = e.repairSharedRules(ctx, all)
@@ -72,7 +69,7 @@ func (e *Engine) reconcileNode(ctx context.Context) (err error) {
 	}
 	e.auditGuests(all)
 	gaps := e.host.CloseGaps(ctx, all, dataPath) // before health says that nothing is pending
-	e.unchecked.Delete(node)
+	e.unchecked.Delete(sharedObjects)
 	if unread != nil { // only now, because the next try queues no endpoint for the start
 		return fmt.Errorf("read the endpoints' rules: %w", unread)
 	}
@@ -98,7 +95,7 @@ func (e *Engine) repairSharedRules(ctx context.Context, all []endpoint.Endpoint)
 
 // Reach tells the node the pod ranges of the other nodes in its cluster.
 func (e *Engine) Reach(ctx context.Context, others []netip.Prefix) error {
-	defer e.queue.Add(node) // for the routing rules
+	defer e.queue.AddShared() // for the routing rules
 	return e.firewall.SetRemote(ctx, others)
 }
 

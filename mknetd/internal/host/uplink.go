@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -15,13 +16,13 @@ import (
 
 // Read reads the egress, and addresses and routes that overlap our pools. A
 // missing egress is no error here.
-func (k *Keeper) Read() error {
+func (k *Shared) Read() error {
 	k.turn.Lock()
 	defer k.turn.Unlock()
 	return k.readLocked(k.HasIPv6())
 }
 
-func (k *Keeper) readLocked(ipv6 bool) error {
+func (k *Shared) readLocked(ipv6 bool) error {
 	var egress6 links.Egress
 	if ipv6 {
 		var err error
@@ -57,7 +58,7 @@ func (k *Keeper) readLocked(ipv6 bool) error {
 }
 
 // addPodUplinks adds the links that the key egress closes to children. Pods still use them.
-func (k *Keeper) addPodUplinks(outward map[endpoint.Family][]string) error {
+func (k *Shared) addPodUplinks(outward map[endpoint.Family][]string) error {
 	if k.cfg.Egress == "" {
 		return nil
 	}
@@ -72,21 +73,24 @@ func (k *Keeper) addPodUplinks(outward map[endpoint.Family][]string) error {
 }
 
 // Uplinks returns the links that must forward the replies to endpoints. Do not change the list.
-func (k *Keeper) Uplinks(f endpoint.Family) []string {
+func (k *Shared) Uplinks(f endpoint.Family) []string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.outward[f]
 }
 
-func (k *Keeper) Egress() links.Egress {
+func (k *Shared) Egress() links.Egress {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.egress
 }
 
-// ConfirmedEgress returns the egress, or none if its address is gone. The Keeper learns
+// UplinkAddrs returns the host's addresses on the uplinks of both families.
+func (k *Shared) UplinkAddrs() (ipv4, ipv6 netip.Addr) { return k.Egress().Addr, k.Egress6().Addr }
+
+// ConfirmedEgress returns the egress, or none if its address is gone. The Shared learns
 // that a little later, and a route with this source would fail meanwhile.
-func (k *Keeper) ConfirmedEgress() (links.Egress, error) {
+func (k *Shared) ConfirmedEgress() (links.Egress, error) {
 	egress := k.Egress()
 	if egress.Addr.IsValid() {
 		if there, err := k.links.HasAddress(egress.Addr); !there {
@@ -98,7 +102,7 @@ func (k *Keeper) ConfirmedEgress() (links.Egress, error) {
 
 // ForNewEndpoint returns egress and MTU for a new endpoint. The error says that the host is
 // offline; a pod can use the values all the same.
-func (k *Keeper) ForNewEndpoint() (links.Egress, int, error) {
+func (k *Shared) ForNewEndpoint() (links.Egress, int, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	mtu := cmp.Or(k.egress.MTUBytes, endpoint.DefaultMTU)
@@ -117,12 +121,12 @@ func (k *Keeper) ForNewEndpoint() (links.Egress, int, error) {
 }
 
 // Changed makes the next ReadIfOlder read the host.
-func (k *Keeper) Changed() { k.known.Store(false) }
+func (k *Shared) Changed() { k.known.Store(false) }
 
 // ReadIfOlder reads the host after a change, or if the last reading is older than age: its lists
 // of addresses and routes grow with every endpoint. then runs after a reading. If either fails,
 // the next call reads again.
-func (k *Keeper) ReadIfOlder(age time.Duration, then func() error) (read bool, err error) {
+func (k *Shared) ReadIfOlder(age time.Duration, then func() error) (read bool, err error) {
 	if k.known.Swap(true) && time.Since(k.readAt) < age {
 		return false, nil
 	}

@@ -1,0 +1,56 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"os"
+
+	"mknet/mknetd/internal/containers"
+	"mknet/mknetd/internal/dhcp"
+	"mknet/mknetd/internal/names/dockerdns"
+	"mknet/mknetd/internal/names/resolver"
+	"mknet/mknetd/internal/run/caller"
+	"mknet/mknetd/internal/run/enclosure"
+	"mknet/spec/version"
+)
+
+// workers are the processes that mknetd starts from its own program, by their argv[0].
+var workers = map[string]func() error{
+	dhcp.WorkerName:      func() error { return dhcp.Work(os.Stdin, os.Stdout) },
+	resolver.WorkerName:  resolver.Work,
+	caller.WorkerName:    caller.Work,
+	dockerdns.WorkerName: dockerdns.Work,
+}
+
+// Main runs the process and returns its exit status. argv[0] chooses the role: the init of a job, podman's network
+// plugin, a worker, or else the command line.
+func Main(argv []string) int {
+	name := argv[0]
+	args := argv[1:]
+	if name == enclosure.InitName {
+		status, err := enclosure.Init(args)
+		if err != nil {
+			fmt.Fprintln(os.Stderr, "mknetd:", err)
+		}
+		return status
+	}
+	if containers.IsPlugin(argv) {
+		return containers.Plugin(args, os.Stdin, os.Stdout)
+	}
+	if work := workers[name]; work != nil {
+		if err := work(); err != nil {
+			fmt.Fprintln(os.Stderr, name+":", err)
+			return 1
+		}
+		return 0
+	}
+	p := &Program{
+		Version: version.Version,
+		Stdout:  os.Stdout,
+		Stderr:  os.Stderr,
+	}
+	if len(args) > 0 && args[0] == ForCaller {
+		return p.RunForCaller(context.Background(), args[1:])
+	}
+	return p.Run(context.Background(), args)
+}

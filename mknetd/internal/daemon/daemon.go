@@ -1,0 +1,293 @@
+// Package daemon builds mknetd from its parts, runs it (serve.go) and purges it (purge.go).
+//
+// This file has all parts and their order. A start has three steps:
+//
+//  1. open builds the parts. Each gets only parts that exist already.
+//  2. listen opens the API's sockets. Callers can connect now, and wait for their answer.
+//  3. start makes the shared kernel objects, and begins the background work.
+//
+// Each step adds to one list of closers. After an error, and at the end, they run in reverse order. The kernel
+// objects and the records stay, so packets pass while no mknetd runs.
+package daemon
+
+import (
+	"context"
+	"log/slog"
+	"net/netip"
+	"sync"
+
+	"mknet/internal/uptime"
+	"mknet/mknetd/internal/api"
+	"mknet/mknetd/internal/cluster"
+	"mknet/mknetd/internal/cluster/claims"
+	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/engine"
+	"mknet/mknetd/internal/host"
+	"mknet/mknetd/internal/ipam"
+	"mknet/mknetd/internal/kernel/firewall"
+	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/legacy/compat"
+	"mknet/mknetd/internal/legacy/migrate"
+	"mknet/mknetd/internal/metrics"
+	"mknet/mknetd/internal/names/resolver"
+	"mknet/mknetd/internal/policy"
+	"mknet/mknetd/internal/records"
+	"mknet/mknetd/internal/trace"
+	"mknet/spec/delqueue"
+)
+
+// core has the parts that each mknetd needs, in the order in which they are built. None knows Docker or Kubernetes.
+type core struct {
+	cfg config.Config // with the pools in use, which a cluster or release 0.1 may have chosen
+	log *slog.Logger
+
+	records   *records.Store     // a file for each endpoint; its lock keeps a second mknetd out
+	links     *links.Host        // makes links, addresses and routes
+	firewall  *firewall.Firewall // makes the rules of iptables
+	host      *host.Shared       // the uplink, and the kernel objects that all endpoints share
+	repairs   *engine.Queue      // policies and engine fill it, and the engine empties it
+	addresses *ipam.Addresses    // the pools
+	policies  *policy.Manager    // policy documents, the eBPF data path and flow records
+	engine    *engine.Engine     // ADD, BIND, CHECK, repair and DEL of each endpoint
+	tracer    *trace.Tracer      // answers `mknetd trace`
+}
+
+// daemon is the core with one of its two optional callers. mk-cni and mk-shim call it through the API.
+type daemon struct {
+	core       *core
+	kubernetes *kubernetes // nil outside a cluster
+	docker     *docker     // nil in a cluster; also serves podman
+}
+
+// open builds the core and its optional caller.
+func open(ctx context.Context, cfg config.Config, log *slog.Logger, toClose *closers) (*daemon, error) {
+	if err := checkCapabilities(log); err != nil {
+		return nil, err
+	}
+	// A second mknetd fails here, before it changes anything.
+	store, err := openRecords(cfg, log, toClose)
+	if err != nil {
+		return nil, err
+	}
+	if err := convertOldFiles(cfg, store, log); err != nil {
+		return nil, err
+	}
+
+	if cfg.Kubernetes.Enabled() {
+		node, err := awaitPodRange(ctx, cfg, store, log)
+		if err != nil {
+			return nil, err
+		}
+		ledger := claims.New(store.List)
+		c, err := openCore(ctx, withPodRange(cfg, node), inputsOf(node, ledger), store, log, toClose)
+		if err != nil {
+			return nil, err
+		}
+		k := openKubernetes(c, node, ledger)
+		toClose.add("kubernetes", node.Close)
+		return &daemon{core: c, kubernetes: k}, nil
+	}
+
+	if err := cluster.Leave(cfg.Socket); err != nil {
+		log.Warn("STATUS may succeed although an ADD would fail", "err", err)
+	}
+	c, err := openCore(ctx, cfg, clusterInputs{}, store, log, toClose)
+	if err != nil {
+		return nil, err
+	}
+	driver := &docker{core: c}
+	toClose.add("docker", driver.close)
+	return &daemon{core: c, docker: driver}, nil
+}
+
+func openRecords(cfg config.Config, log *slog.Logger, toClose *closers) (*records.Store, error) {
+	bootID, err := uptime.BootID()
+	if err != nil {
+		return nil, err
+	}
+	store, released, err := records.Open(cfg.StateDir, bootID)
+	if released > 0 {
+		log.Info("released the endpoints of earlier boots", "endpoints", released)
+	}
+	if err != nil {
+		return nil, err
+	}
+	toClose.add("records", store.Close)
+	return store, nil
+}
+
+// clusterInputs is all that the core gets from a cluster. It is zero outside one.
+type clusterInputs struct {
+	otherRanges []netip.Prefix // the pod ranges of the other nodes
+	podMTU      func(uplinkBytes int) int
+	claims      engine.Claims
+}
+
+// openCore builds the core on the open records, and starts nothing.
+func openCore(
+	ctx context.Context, cfg config.Config, inCluster clusterInputs,
+	store *records.Store, log *slog.Logger, toClose *closers,
+) (*core, error) {
+	cfg.TransitPool = migrate.TransitPool(cfg.Pools(), store.List())
+	c := &core{
+		cfg:     cfg,
+		log:     log,
+		records: store,
+	}
+	var err error
+	c.links, err = links.Open()
+	if err != nil {
+		return nil, err
+	}
+	toClose.add("links", c.links.Close)
+
+	c.firewall, err = firewall.Open(ctx, firewallConfig(cfg, inCluster.otherRanges))
+	if err != nil {
+		return nil, err
+	}
+	c.host = host.New(host.Config{Config: cfg, ClusterMTU: inCluster.podMTU}, log, c.links, c.firewall, store)
+	c.repairs = engine.NewQueue(cfg, store)
+	toClose.add("repairs", c.repairs.ShutDown)
+
+	c.addresses, err = engine.OpenAddresses(cfg, store)
+	if err != nil {
+		return nil, err
+	}
+	c.policies, err = policy.New(cfg, log, c.links, store, c.host, c.repairs)
+	if err != nil {
+		return nil, err
+	}
+	toClose.add("policies", c.policies.Close)
+	toClose.add("host", c.host.Close) // it holds nothing before start
+
+	c.engine, err = engine.New(engine.Config{Config: cfg, DeferredDir: delqueue.DefaultDir}, log, engine.Parts{
+		Records:   store,
+		Links:     c.links,
+		Firewall:  c.firewall,
+		Host:      c.host,
+		Repairs:   c.repairs,
+		Addresses: c.addresses,
+		Policies:  c.policies,
+		Claims:    inCluster.claims,
+	})
+	if err != nil {
+		return nil, err
+	}
+	toClose.add("engine", c.engine.Close)
+
+	c.tracer = newTracer(cfg, c.engine.View(), log)
+	return c, nil
+}
+
+// frontend answers callers.
+type frontend struct {
+	resolver *resolver.Monitor // reads the state of `mknetd names`, which is another process
+	metrics  *metrics.Set
+	api      *api.Server
+}
+
+// listen builds the metrics and the API, and opens the API's sockets. access says who may call.
+func (d *daemon) listen(ctx context.Context, access api.Config, toClose *closers) (*frontend, error) {
+	names := &resolver.Monitor{Pins: d.core.cfg.PinDir(), Control: resolver.ControlSocket(d.core.cfg.Socket)}
+	parts := d.apiParts()
+	set := metrics.New(parts.Status, d.collectors(names)...)
+	access.Parts = parts
+	access.Observe = set.Call
+	access.Metrics = set.Handler()
+	server, err := api.New(access)
+	if err != nil {
+		return nil, err
+	}
+	toClose.addFallible("api", server.Close)
+	if err := server.Listen(ctx); err != nil {
+		return nil, err
+	}
+	return &frontend{
+		resolver: names,
+		metrics:  set,
+		api:      server,
+	}, nil
+}
+
+// apiParts says which part answers which routes.
+func (d *daemon) apiParts() api.Parts {
+	c := d.core
+	parts := api.Parts{
+		Status:      c.engine,
+		Creator:     c.engine,
+		Endpoints:   c.engine,
+		Shims:       c.engine,
+		Runtimes:    c.engine,
+		Leases:      c.engine,
+		OwnPolicies: c.engine,
+		Documents:   c.policies,
+		Flows:       c.policies,
+		Tracer:      c.tracer,
+		Compat: compat.Parts{
+			Engine:   c.engine,
+			Policies: c.policies,
+			Tracer:   c.tracer,
+		},
+	}
+	if d.kubernetes != nil {
+		parts.Creator = d.kubernetes // waits for the pod's policies, and then calls the engine
+		parts.Status = d.kubernetes  // adds the state of the cluster to the engine's
+	}
+	if d.docker != nil {
+		parts.OwnPolicies = d.docker // also stores a container's policy for its next start
+		parts.Containers = d.docker
+	}
+	return parts
+}
+
+// collectors lists the parts that export metrics.
+func (d *daemon) collectors(names *resolver.Monitor) []func(metrics.Scrape) {
+	all := []func(metrics.Scrape){
+		d.core.engine.Collect,
+		d.core.host.Collect,
+		d.core.policies.Collect,
+		names.Collect,
+	}
+	if d.kubernetes != nil {
+		all = append(all, d.kubernetes.Collect)
+	}
+	return all
+}
+
+// start returns when mknetd can answer calls. The engine repairs the endpoints in the background.
+func (d *daemon) start(ctx context.Context) error {
+	c := d.core
+	// An upgrade from release 0.1 needs the shared objects halfway through. Other starts make them afterwards.
+	ensureShared := sync.OnceValue(func() error { return c.ensureSharedObjects(ctx) })
+	if err := c.replaceOldRules(ctx, ensureShared); err != nil {
+		return err
+	}
+	rulesErr := ensureShared()
+	hasDatapath := c.policies.Datapath() != nil
+	if err := c.host.Tolerate(rulesErr, hasDatapath); err != nil {
+		return err
+	}
+	c.host.Start()
+	c.policies.Start()
+	c.engine.Start()
+	if d.kubernetes != nil {
+		d.kubernetes.start()
+	}
+	if d.docker != nil {
+		d.docker.start()
+	}
+	return nil
+}
+
+// ensureSharedObjects goes on after an error of the firewall rules, because the data path may make up for them.
+func (c *core) ensureSharedObjects(ctx context.Context) error {
+	if err := c.host.Open(ctx); err != nil {
+		return err
+	}
+	// The rules come first, because the data path demands the marks that they set.
+	_, rulesErr := c.host.EnsureRules(ctx, c.records.List())
+	c.host.RemoveUnusedIPv6(ctx)
+	c.policies.OpenDatapath()
+	c.host.ReconcileIPv6(ctx, c.policies)
+	return rulesErr
+}

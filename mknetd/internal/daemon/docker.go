@@ -1,0 +1,94 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"syscall"
+
+	"mknet/mknetd/internal/containers"
+	"mknet/mknetd/internal/kernel/links"
+	"mknet/spec/api"
+	"mknet/spec/endpoint"
+)
+
+var errNoDriver = api.Errorf(api.FailedPrecondition, "this mknetd does not serve Docker and podman; its log says why")
+
+// docker connects the network driver of Docker and podman to the core.
+type docker struct {
+	core   *core
+	driver *containers.Server // nil if it does not run
+}
+
+// start only logs an error, because all other callers work without the driver.
+func (d *docker) start() {
+	driver, err := containers.Start(d.core.engine, d.core.cfg, d.core.log)
+	switch {
+	case errors.Is(err, syscall.EADDRINUSE):
+		d.core.log.Info("another mknetd serves Docker and podman")
+	case err != nil:
+		d.core.log.Warn("Docker and podman 5 cannot use mknet", "err", err)
+	default:
+		d.driver = driver
+	}
+}
+
+// drain answers the running calls. Unlike mk-cni, dockerd cannot repeat one for the next mknetd.
+func (d *docker) drain() {
+	if d.driver != nil {
+		d.driver.Drain()
+	}
+}
+
+func (d *docker) close() {
+	if d.driver != nil {
+		d.driver.Close()
+	}
+}
+
+// container returns the endpoint's attachment, and true if the running driver serves it.
+func (d *docker) container(gen endpoint.Generation) (endpoint.Attachment, bool) {
+	ep, err := d.core.records.Get(gen)
+	return ep.Attachment, err == nil && d.driver != nil && links.OfContainerEngine(ep)
+}
+
+// ChangeOwnPolicy lets the driver store a container's policy, which must outlast the endpoint.
+func (d *docker) ChangeOwnPolicy(
+	ctx context.Context, gen endpoint.Generation, edit func(endpoint.Endpoint) (endpoint.Policy, error),
+	by endpoint.Process,
+) (api.PolicyChange, error) {
+	attachment, ok := d.container(gen)
+	if !ok {
+		return d.core.engine.ChangeOwnPolicy(ctx, gen, edit, by)
+	}
+	var result api.PolicyChange
+	err := d.driver.KeepPolicy(ctx, attachment, edit, func(edit containers.Edit) (err error) {
+		result, err = d.core.engine.ChangeOwnPolicy(ctx, gen, edit, by)
+		return err
+	})
+	return result, err
+}
+
+// ForgetOwnPolicy removes the policy that the driver has stored for a container.
+func (d *docker) ForgetOwnPolicy(ctx context.Context, gen endpoint.Generation) error {
+	attachment, ok := d.container(gen)
+	if !ok {
+		return nil
+	}
+	return d.driver.ForgetPolicy(ctx, attachment)
+}
+
+func (d *docker) NetworkList(ctx context.Context, name string) (api.NetworkList, error) {
+	if d.driver == nil {
+		return api.NetworkList{}, errNoDriver
+	}
+	return d.driver.NetworkList(ctx, name, d.core.policies.NetworkFlows)
+}
+
+func (d *docker) ChangeNetworkList(
+	ctx context.Context, req api.NetworkListRequest, by endpoint.Process,
+) (api.NetworkList, error) {
+	if d.driver == nil {
+		return api.NetworkList{}, errNoDriver
+	}
+	return d.driver.ChangeNetworkList(ctx, req, d.core.policies.NetworkFlows, by)
+}

@@ -1,0 +1,77 @@
+package daemon
+
+import (
+	"errors"
+	"log/slog"
+	"net/netip"
+
+	"mknet/mknetd/internal/api"
+	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/engine"
+	"mknet/mknetd/internal/kernel/firewall"
+	"mknet/mknetd/internal/legacy/compat"
+	"mknet/mknetd/internal/names/resolver"
+	"mknet/mknetd/internal/system/capability"
+	"mknet/mknetd/internal/trace"
+)
+
+func checkCapabilities(log *slog.Logger) error {
+	if err := capability.Check(capability.NetAdmin, capability.SysAdmin); err != nil {
+		return err
+	}
+	// Endpoints without a policy work all the same.
+	if missing, ok := errors.AsType[*capability.Error](capability.CheckOnHost()); ok {
+		log.Warn("no policy can be enforced", "err", missing.What, "fix", missing.Cure)
+	}
+	return nil
+}
+
+// apiConfig has the settings of the API that need no other part. It reads the socket's group and the certificates.
+func apiConfig(cfg config.Config, log *slog.Logger) (api.Config, error) {
+	gid, err := cfg.SocketGID()
+	if err != nil {
+		return api.Config{}, err
+	}
+	certificates, err := cfg.TCP.LoadTLS()
+	if err != nil {
+		return api.Config{}, err
+	}
+	var tcp *api.TCP
+	if certificates != nil {
+		tcp = &api.TCP{Address: cfg.TCP.Address, TLS: certificates}
+	}
+	return api.Config{
+		Log:       log,
+		Socket:    cfg.Socket,
+		SocketGID: gid,
+		TCP:       tcp,
+		Events:    compat.NewEvents(),
+	}, nil
+}
+
+func firewallConfig(cfg config.Config, otherRanges []netip.Prefix) firewall.Config {
+	return firewall.Config{
+		Program:     cfg.IPTables(),
+		ChildPool:   cfg.ChildPool,
+		TransitPool: cfg.TransitPool,
+		ChildPool6:  cfg.ChildPool6,
+		Routed6:     !cfg.Masquerade6,
+		Metadata:    cfg.Metadata(),
+		NAT64:       cfg.NAT64Prefixes,
+		ConnLimit:   cfg.ConnectionLimit,
+		Remote:      otherRanges,
+	}
+}
+
+func newTracer(cfg config.Config, view engine.View, log *slog.Logger) *trace.Tracer {
+	return &trace.Tracer{
+		Node:     view,
+		Pools:    cfg.PodPools,
+		Metadata: cfg.Metadata(),
+		Log:      log,
+		Resolver: func() error {
+			_, err := resolver.Problems(resolver.ControlSocket(cfg.Socket))
+			return err
+		},
+	}
+}

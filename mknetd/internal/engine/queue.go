@@ -1,0 +1,47 @@
+package engine
+
+import (
+	"time"
+
+	"k8s.io/client-go/util/workqueue"
+
+	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/records"
+	"mknet/spec/endpoint"
+)
+
+// sharedObjects stands in the queue for the objects that all endpoints share. No endpoint has this generation.
+var sharedObjects endpoint.Generation
+
+// Queue has the endpoints that the engine must reconcile. Each is in it only once, and only one worker works on it.
+// You may use it concurrently. Call ShutDown at the end; a second call does nothing.
+type Queue struct {
+	workqueue.TypedRateLimitingInterface[endpoint.Generation]
+
+	store            *records.Store
+	repairsEndpoints bool // false with auditInterval 0
+}
+
+// NewQueue returns an empty queue.
+func NewQueue(cfg config.Config, store *records.Store) *Queue {
+	backoff := workqueue.NewTypedItemExponentialFailureRateLimiter[endpoint.Generation](firstRetry, maxRetry)
+	return &Queue{
+		TypedRateLimitingInterface: workqueue.NewTypedRateLimitingQueue(backoff),
+		store:                      store,
+		repairsEndpoints:           cfg.AuditInterval != 0,
+	}
+}
+
+// AddShared queues the objects that all endpoints share.
+func (q *Queue) AddShared() { q.Add(sharedObjects) }
+
+// AddAll queues the shared objects now, and then one endpoint after the other.
+func (q *Queue) AddAll() {
+	q.AddShared()
+	if !q.repairsEndpoints {
+		return
+	}
+	for i, ep := range q.store.List() {
+		q.AddAfter(ep.Generation, time.Duration(i)*urgentPause)
+	}
+}
