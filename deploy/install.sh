@@ -21,7 +21,8 @@ install -D -m 644 -t "$to$prefix/share/doc/mknet" deploy/alerts.yaml
 rm -f "$to$prefix/share/doc/mknet/docs/"*.md # an earlier release may have had other pages
 # The pages keep their paths, so that their links work.
 for page in *.md docs/*.md docs/*.svg docs/pictures/*.svg spec/*.md spec/api/openapi.yaml \
-	deploy/*.yaml deploy/haproxy.cfg deploy/kernel.config; do
+	tests/bench/README.md tests/slow/multikernel/README.md \
+	deploy/*.yaml deploy/chart/values.yaml deploy/haproxy.cfg deploy/kernel.config; do
 	install -D -m 644 "$page" "$to$prefix/share/doc/mknet/$page"
 done
 install -D -m 644 -t "$to$prefix/lib/systemd/network" deploy/05-mknet.network

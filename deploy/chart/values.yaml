@@ -11,7 +11,7 @@ cni:
 routes: vxlan
 
 # WireGuard between the nodes, on UDP port 9109: never, prefer or require. In a running cluster,
-# go through prefer in both directions: docs/encryption.md.
+# go through prefer in both directions: docs/kubernetes.md.
 encrypt: never
 
 # The cluster's whole ranges for pods, such as [10.244.0.0/16]. Set them with require, or packets to
@@ -34,7 +34,7 @@ names:
     requests: {cpu: 100m, memory: 32Mi}
 
 # ValidatingAdmissionPolicies that warn of a pod's list in a wrong place, and demand a list in
-# namespaces with the label mknet.internal/require-list: docs/pod-lists.md.
+# namespaces with the label mknet.internal/require-list: docs/kubernetes.md.
 admission:
   enabled: true
 

@@ -11,7 +11,7 @@ func (d *demo) story() {
 	d.oneCommand()
 	d.childComes()
 	d.childGoes()
-	d.chapter("Next: run `make install`, and follow docs/child-kernels.md, or docs/multikernel.md on Multikernel Linux.")
+	d.chapter("Next: run `make install`, and follow docs/child-kernels.md.")
 }
 
 func (c *child) cni(verb string) string {

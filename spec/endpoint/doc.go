@@ -3,5 +3,5 @@
 //
 // An endpoint connects one CNI attachment (network, container ID, interface name) to mknet.
 // Every ADD makes a new endpoint with a new [Generation], so that programs can tell the
-// endpoints of one attachment apart. docs/how-it-works.md explains more.
+// endpoints of one attachment apart. ARCHITECTURE.md explains more.
 package endpoint

@@ -33,7 +33,7 @@ type Version struct {
 	QueueBytes int        // limits the unread bytes of all sockets together; 0: no limit
 }
 
-// The releases. docs/multikernel.md says which code stood in for each.
+// The releases. tests/slow/multikernel/README.md says which code stood in for each.
 var (
 	MK2 = Version{Name: "v7.0-mk2"}
 	MK3 = Version{Name: "v7.0-mk3", Resets: true, Stopped: unix.ESHUTDOWN}

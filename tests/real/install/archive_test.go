@@ -3,6 +3,7 @@ package install
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"testing"
 
 	"mknet/tests/lab/netlab"
@@ -33,5 +34,12 @@ func TestUpgradeReplacesTheManual(t *testing.T) {
 	put(t, manual+"sandboxes.md") // a page of release 0.5
 	run(t, "install.sh", true)
 	wantMissing(t, manual+"sandboxes.md")
-	netlab.Run(t, "ls", manual+"concepts.md", manual+"pictures/lifecycle.svg")
+
+	pages := netlab.Output(t, "sh", "-c", "cat "+manual+"*.md")
+	netlab.Contains(t, pages, "](pictures/")
+	for _, link := range regexp.MustCompile(`\]\(([^):#]+)[#)]`).FindAllStringSubmatch(pages, -1) {
+		if _, err := os.Stat(manual + link[1]); err != nil {
+			t.Errorf("a link of the installed manual leads nowhere: %v", err)
+		}
+	}
 }

@@ -15,7 +15,7 @@ import (
 	"mknet/tests/lab/node"
 )
 
-// The four checks after each crash, as docs/how-it-works.md promises them.
+// The four checks after each crash, as ARCHITECTURE.md promises them.
 const (
 	acknowledged = iota // acknowledged changes have survived
 	agree               // kernel and records agree

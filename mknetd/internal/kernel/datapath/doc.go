@@ -10,7 +10,7 @@
 // router: fragments, IP options, a TTL of 1, or over the MTU. A flow stays on its first
 // path, so that the host sees the replies of connections that it translated. The links
 // of child kernels run from_child and to_child, which never redirect. See
-// bpf/datapath.c and docs/how-it-works.md.
+// bpf/datapath.c and ARCHITECTURE.md.
 //
 // # Restart and update
 //

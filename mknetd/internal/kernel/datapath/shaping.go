@@ -17,7 +17,7 @@ import (
 
 // Redirected packets skip the queueing disciplines of host links. Then bandwidth limits
 // (CNI's bandwidth plugin, tc) would not hold between pods of one node. So packets of a
-// shaped link go through the host stack. See docs/how-it-works.md.
+// shaped link go through the host stack. See ARCHITECTURE.md.
 
 // isShaper returns true if the qdisc may delay packets: a root qdisc, except the
 // kernel's default, which has handle 0. An ingress qdisc may send them to such a queue.

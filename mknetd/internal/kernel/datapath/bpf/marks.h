@@ -4,7 +4,7 @@
 
 /*
  * All of mknet's values and bits of a packet's mark. Endpoints cannot set any, because a veth
- * clears the mark. marks.go has them for Go; docs/how-it-works.md shows their way.
+ * clears the mark. marks.go has them for Go; ARCHITECTURE.md shows their way.
  * Running programs and rules of an older release use them too, so never change a number.
  */
 

@@ -1,6 +1,6 @@
 // Package table plans the nf_tables table that runs the eBPF programs in the host stack, and ties
 // them to the rules of iptables. It never touches the kernel: package datapath writes the table.
-// testdata has all rules as text, and docs/how-it-works.md the way of a packet.
+// testdata has all rules as text, and ARCHITECTURE.md the way of a packet.
 package table
 
 import (
