@@ -27,7 +27,7 @@ const childMode = endpoint.Multikernel
 type childJob struct {
 	*childFlags
 	name   string
-	family *child.Family
+	reaper *child.Reaper
 
 	allowed runPolicy
 	ports   []loopback.Port
@@ -113,7 +113,7 @@ func (p *Program) superviseChild(ctx context.Context, j *childJob) (int, error) 
 	result.Status, err = child.Run(untilSignal, child.Config{
 		Endpoint:    ep,
 		Machine:     j.machine,
-		Family:      j.family,
+		Reaper:      j.reaper,
 		Client:      c,
 		Socket:      j.socket,
 		Shim:        j.shim,

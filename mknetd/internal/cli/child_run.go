@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mknet/mknetd/internal/run/child"
-	"mknet/mknetd/internal/run/enclosure"
+	"mknet/mknetd/internal/run/exitstatus"
 	"mknet/mknetd/internal/system/capability"
 	"mknet/spec/endpoint"
 )
@@ -60,14 +60,14 @@ func (p *Program) childRunCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			status, err := p.runChild(cmd, &f, args)
 			if err != nil {
-				return &exitError{status: enclosure.StatusFailed, err: err}
+				return &exitError{status: exitstatus.Failed, err: err}
 			}
 			return &exitError{status: status}
 		},
 	}
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
 		err = fmt.Errorf("%w (the launcher comes after --; see mknetd child run --help)", err)
-		return &exitError{status: enclosure.StatusFailed, err: err}
+		return &exitError{status: exitstatus.Failed, err: err}
 	})
 	f.files.register(cmd, false)
 	flags := cmd.Flags()
@@ -100,16 +100,16 @@ func (p *Program) runChild(cmd *cobra.Command, f *childFlags, args []string) (in
 	}
 	if !child.IsSupervisor() {
 		status, err := child.Front()
-		enclosure.RepeatInterrupt(status)
+		exitstatus.RepeatInterrupt(status)
 		return status, err
 	}
 
-	family, err := child.NewFamily()
+	reaper, err := child.NewReaper()
 	if err != nil {
 		return 0, err
 	}
-	defer family.Close()
-	job := &childJob{childFlags: f, name: name, family: family}
+	defer reaper.Close()
+	job := &childJob{childFlags: f, name: name, reaper: reaper}
 	if err := job.read(cmd, launcher); err != nil {
 		return 0, err
 	}
@@ -145,7 +145,7 @@ func (f *childFlags) check() error {
 // newMachine checks the launcher, and that no other child has its address.
 func (j *childJob) newMachine(ctx context.Context, args []string) (child.Machine, error) {
 	if j.kerf {
-		return child.NewKerf(j.family, j.name, args)
+		return child.NewKerf(j.reaper, j.name, args)
 	}
 	agent, err := child.ParseAgent(j.agent)
 	if err != nil {
@@ -155,7 +155,7 @@ func (j *childJob) newMachine(ctx context.Context, args []string) (child.Machine
 	if j.reach.learn {
 		console = os.Stderr
 	}
-	launcher, err := child.NewLauncher(j.family, agent, args, console)
+	launcher, err := child.NewLauncher(j.reaper, agent, args, console)
 	if err != nil {
 		return nil, err
 	}

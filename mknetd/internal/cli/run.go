@@ -14,6 +14,7 @@ import (
 	"mknet/mknetd/internal/loopback"
 	"mknet/mknetd/internal/run/caller"
 	"mknet/mknetd/internal/run/enclosure"
+	"mknet/mknetd/internal/run/exitstatus"
 	"mknet/mknetd/internal/system/capability"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
@@ -61,14 +62,14 @@ func (p *Program) runCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			status, err := p.run(cmd, &f, args)
 			if err != nil {
-				return &exitError{status: enclosure.StatusFailed, err: err}
+				return &exitError{status: exitstatus.Failed, err: err}
 			}
-			enclosure.RepeatInterrupt(status)
+			exitstatus.RepeatInterrupt(status)
 			return &exitError{status: status}
 		},
 	}
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
-		return &exitError{status: enclosure.StatusFailed, err: fmt.Errorf("%w (see mknetd run --help)", err)}
+		return &exitError{status: exitstatus.Failed, err: fmt.Errorf("%w (see mknetd run --help)", err)}
 	})
 	f.files.register(cmd, false)
 	flags := cmd.Flags()
@@ -142,8 +143,8 @@ func (p *Program) runAsRoot(cmd *cobra.Command, j *runJob) (int, error) {
 		p.awaitResolver(j.socket)
 	}
 	status, err := p.confine(cmd.Context(), c, j)
-	hasFailed := status != 0 && status != statusDenied && !j.signals.Seen()
-	if text := strayWord(j.command.Args); status == enclosure.StatusNotFound && text != "" {
+	hasFailed := status != 0 && status != exitstatus.Denied && !j.signals.Seen()
+	if text := strayWord(j.command.Args); status == exitstatus.NotFound && text != "" {
 		fmt.Fprintln(p.Stderr, "mknetd: note:", text)
 	} else if hasFailed && j.command.Strict != nil {
 		fmt.Fprintln(p.Stderr, "mknetd: note:", strictNote(j.command.Strict))

@@ -15,13 +15,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/flows/report"
+	"mknet/mknetd/internal/run/exitstatus"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
 )
-
-// statusDenied is the exit status for --fail-on-denial.
-const statusDenied = 123
 
 // noReport stands in the file until the report replaces it. It is no JSON, because a script would
 // find no denials in an empty file or in an object without them.
@@ -145,7 +143,7 @@ func (p *Program) reportJob(ctx context.Context, c *client.Client, g endpoint.Ge
 	}
 	r := report.Of(job)
 	if f.failOnDenial && job.Status == 0 && len(r.Denied) > 0 {
-		job.Status = statusDenied
+		job.Status = exitstatus.Denied
 		fmt.Fprintln(p.Stderr, "mknetd: the command has succeeded, but --fail-on-denial fails the job")
 	}
 	fmt.Fprint(p.Stderr, r.Text())

@@ -53,11 +53,11 @@ func (f strictFlags) mode(sockets []string, outputs ...string) (*enclosure.Stric
 
 // waysAround warns of the ways past the list that this command has.
 func waysAround(c enclosure.Command) []string {
-	if c.Strict != nil && c.Strict.Opens(c.Env.Get("HOME")) {
+	if c.Strict != nil && c.Strict.CanWrite(c.Env.Get("HOME")) {
 		return []string{"the command can write to its whole home, and a line in ~/.bashrc runs outside. " +
 			"Start it in the project's directory"}
 	}
-	if names := enclosure.Detours(c); len(names) > 0 {
+	if names := enclosure.Bypasses(c); len(names) > 0 {
 		return []string{"without --strict, the command can get around the list through " + strings.Join(names, ", ")}
 	}
 	return nil

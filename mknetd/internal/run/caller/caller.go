@@ -30,7 +30,11 @@ type Caller struct {
 // Self returns this process as a caller.
 func Self(args []string) (*Caller, error) {
 	files, err := enclosure.Inherited()
-	return &Caller{Args: args, Env: os.Environ(), Files: files}, err
+	return &Caller{
+		Args:  args,
+		Env:   os.Environ(),
+		Files: files,
+	}, err
 }
 
 // Finish tells the user's process the exit status, because sudo is not always its child.

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/run/enclosure"
+	"mknet/mknetd/internal/run/exitstatus"
 	"mknet/spec/fdpass"
 )
 
@@ -39,7 +40,13 @@ func address(name string) *net.UnixAddr {
 func (c *Caller) handover() handover {
 	umask := unix.Umask(0o077) // the only call that reads it
 	unix.Umask(umask)
-	return handover{Args: c.Args, Env: c.Env, Umask: umask, OpenFiles: openFilesOfChildren(), Personality: personality()}
+	return handover{
+		Args:        c.Args,
+		Env:         c.Env,
+		Umask:       umask,
+		OpenFiles:   openFilesOfChildren(),
+		Personality: personality(),
+	}
 }
 
 // sendFiles also starts the opener, which ends with root's process.
@@ -78,10 +85,13 @@ func Fetch(name string, forward func(syscall.Signal)) (*Caller, error) {
 		return nil, errors.Join(err, conn.Close())
 	}
 	go func() {
-		for s := syscall.Signal(0); messages.Decode(&s) == nil; {
+		for {
+			var s syscall.Signal
+			if err := messages.Decode(&s); err != nil {
+				os.Exit(exitstatus.Failed) // the user's process was killed
+			}
 			forward(s)
 		}
-		os.Exit(enclosure.StatusFailed) // the user's process was killed
 	}()
 	return c, nil
 }
@@ -156,7 +166,9 @@ func peerOf(conn *net.UnixConn) (peer *unix.Ucred, err error) {
 	if err != nil {
 		return nil, err
 	}
-	closed := raw.Control(func(fd uintptr) { peer, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })
+	closed := raw.Control(func(fd uintptr) {
+		peer, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
+	})
 	return peer, errors.Join(closed, err)
 }
 
@@ -176,7 +188,8 @@ func groupsOf(pid int32) (groups []uint32, _ error) {
 // takeTerminal gives the caller the terminal that sudo has made for this process (use_pty).
 // Otherwise the command could not open /dev/stderr.
 func (c *Caller) takeTerminal(callerPID int) {
-	own, callers := terminalOf(os.Getpid()), terminalOf(callerPID)
+	own := terminalOf(os.Getpid())
+	callers := terminalOf(callerPID)
 	if own == 0 || callers == 0 || own == callers {
 		return
 	}

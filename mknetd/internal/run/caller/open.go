@@ -49,11 +49,11 @@ func (c *Caller) Open(path string, flag int) (*os.File, error) {
 // openByRootsLinks follows no other user's symbolic link. An earlier command may have left one that
 // leads to root's files.
 func openByRootsLinks(path string, flag int) (*os.File, error) {
-	way, err := enclosure.WayTo(path)
+	resolution, err := enclosure.Resolve(path)
 	if err != nil {
 		return nil, err
 	}
-	for _, step := range way.Steps {
+	for _, step := range resolution.Steps {
 		if step.IsLink && step.Owner != 0 {
 			return nil, fmt.Errorf("root does not write through %q, a symbolic link of user %d", step.Path, step.Owner)
 		}
@@ -62,7 +62,7 @@ func openByRootsLinks(path string, flag int) (*os.File, error) {
 	if flag&os.O_CREATE != 0 {
 		how.Mode = newFileMode
 	}
-	fd, err := unix.Openat2(unix.AT_FDCWD, way.End, &how)
+	fd, err := unix.Openat2(unix.AT_FDCWD, resolution.End, &how)
 	if err != nil {
 		return nil, &os.PathError{Op: "open", Path: path, Err: err}
 	}

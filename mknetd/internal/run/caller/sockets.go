@@ -24,11 +24,12 @@ func As(user *syscall.Credential, f func() error) (err error) {
 		if err != nil {
 			return
 		}
+		defer func() { err = errors.Join(err, setOwner(os.Geteuid(), os.Getegid(), own)) }()
 		err = setOwner(int(user.Uid), int(user.Gid), groups)
-		if err == nil {
-			err = f()
+		if err != nil {
+			return
 		}
-		err = errors.Join(err, setOwner(os.Geteuid(), os.Getegid(), own))
+		err = f()
 	})
 	return err
 }

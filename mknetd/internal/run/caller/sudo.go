@@ -18,13 +18,15 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/run/enclosure"
+	"mknet/mknetd/internal/run/exitstatus"
 )
 
 // forSudo are the variables with which sudo asks for a password. It gets no others, because
 // sudoers may let them pass to root.
 var forSudo = []string{
 	"PATH", "HOME", "TERM", "LANG", "LANGUAGE", "LC_ALL", "LC_CTYPE", "LC_MESSAGES", "SUDO_ASKPASS", "SUDO_PROMPT",
-	"DISPLAY", "WAYLAND_DISPLAY", "XAUTHORITY", "XDG_RUNTIME_DIR", "DBUS_SESSION_BUS_ADDRESS", "SSH_AUTH_SOCK", "KRB5CCNAME",
+	"DISPLAY", "WAYLAND_DISPLAY", "XAUTHORITY", "XDG_RUNTIME_DIR", "DBUS_SESSION_BUS_ADDRESS",
+	"SSH_AUTH_SOCK", "KRB5CCNAME",
 	"TZ", // for the times of flows; sudo checks its value
 }
 
@@ -55,13 +57,13 @@ func (c *Caller) Sudo(args ...string) (int, error) {
 		h := c.handover() // while sudo starts
 		select {
 		case conn := <-connected:
-			return c.attend(sudo, conn, h, signals)
+			return c.serveRoot(sudo, conn, h, signals)
 		case s := <-signals:
 			interrupt(sudo.Process, s, sudo.ended)
-			return statusAfter(s), nil
+			return exitstatus.OfSignal(s), nil
 		case <-sudo.ended:
 			if status, known := sudo.status(); known && status.Signaled() {
-				return enclosure.StatusOf(status), nil
+				return exitstatus.Of(status), nil
 			}
 		}
 	}
@@ -127,30 +129,27 @@ func (s *sudoProcess) status() (_ syscall.WaitStatus, known bool) {
 	return s.ProcessState.Sys().(syscall.WaitStatus), true
 }
 
-func statusAfter(s os.Signal) int { return enclosure.StatusOf(syscall.WaitStatus(s.(syscall.Signal))) }
-
-// attend serves root's process until sudo ends. The user may not signal that process, so
+// serveRoot serves root's process until sudo ends. The user may not signal that process, so
 // signals go over the socket.
-func (c *Caller) attend(sudo *sudoProcess, conn *net.UnixConn, h handover, signals <-chan os.Signal) (int, error) {
+func (c *Caller) serveRoot(sudo *sudoProcess, conn *net.UnixConn, h handover, signals <-chan os.Signal) (int, error) {
 	defer conn.Close()
 	defer runtime.KeepAlive(c.Files) // the garbage collector would close them, but the opener needs /dev/fd/N
 	root := gob.NewEncoder(conn)
-	err := c.sendFiles(conn, sudo.quiet)
-	if err == nil {
-		err = root.Encode(h)
-	}
-	if err != nil {
+	if err := c.sendFiles(conn, sudo.quiet); err != nil {
 		return 0, fmt.Errorf("cannot hand the command to root: %w", err)
 	}
-	result := enclosure.StatusFailed
+	if err := root.Encode(h); err != nil {
+		return 0, fmt.Errorf("cannot hand the command to root: %w", err)
+	}
+	result := exitstatus.Failed
 	for {
 		select {
 		case s := <-signals:
 			_ = root.Encode(s) // fails only if it has ended
-			result = statusAfter(s)
+			result = exitstatus.OfSignal(s)
 		case <-sudo.ended:
 			if status, known := sudo.status(); known {
-				return enclosure.StatusOf(status), nil
+				return exitstatus.Of(status), nil
 			}
 			_ = conn.CloseRead()                     // root's process can outlive a killed sudo
 			_ = gob.NewDecoder(conn).Decode(&result) // fails if a signal has ended it before Finish

@@ -42,7 +42,11 @@ func surroundingsOf(user procfs.Proc, h handover) (*enclosure.Surroundings, erro
 		files.Cur = min(h.OpenFiles, files.Max)
 		limits[unix.RLIMIT_NOFILE] = files
 	}
-	return &enclosure.Surroundings{Limits: limits, Nice: stat.Nice, Personality: h.Personality}, nil
+	return &enclosure.Surroundings{
+		Limits:      limits,
+		Nice:        stat.Nice,
+		Personality: h.Personality,
+	}, nil
 }
 
 // limitRow matches a row of /proc/PID/limits, which has the resources in the order of their numbers.

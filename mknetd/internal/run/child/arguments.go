@@ -32,8 +32,8 @@ func newTemplate(args []string) (template, error) {
 	for _, arg := range args[1:] {
 		marked = marked || strings.Contains(arg, cmdlineMark)
 		for _, found := range fileMark.FindAllStringSubmatch(arg, -1) {
-			mark, path := found[0], found[1]
-			text, err := readSmallFile(path)
+			mark := found[0]
+			text, err := readSmallFile(found[1])
 			if err != nil {
 				return template{}, fmt.Errorf("%s: %w", mark, err)
 			}

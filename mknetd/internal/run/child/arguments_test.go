@@ -47,7 +47,10 @@ func TestFill(t *testing.T) {
 		{
 			"QEMU reads its command line from a file, and gets no NIC",
 			[]string{"/usr/bin/qemu-system-aarch64", "-m", "1G", "-append", "a=1,2 {cmdline} -- $HOME"},
-			[]string{"/usr/bin/qemu-system-aarch64", "-m", "1G", "-readconfig", "<[machine]\nappend = \"a=1,2 SECRET -- $HOME\"\n>", "-nic", "none"},
+			[]string{
+				"/usr/bin/qemu-system-aarch64", "-m", "1G",
+				"-readconfig", "<[machine]\nappend = \"a=1,2 SECRET -- $HOME\"\n>", "-nic", "none",
+			},
 		},
 		{
 			"that file cannot have a quote",

@@ -19,10 +19,10 @@ const (
 	slowBoot = 30 * time.Second
 	// outageTime is how long a child is offline before we tell the user. A new session usually takes less.
 	outageTime = 5 * time.Second
-	// lastWordsTime lets a shim read the status that the agent has sent just before its machine ended.
-	lastWordsTime = time.Second
-	// lastWordsTimeOnline is that time while the shim still has its session. It exceeds the shim's keepalive.
-	lastWordsTimeOnline = 10 * time.Second
+	// drainTime lets a shim read the status that the agent has sent just before its machine ended.
+	drainTime = time.Second
+	// drainTimeOnline is that time while the shim still has its session. It exceeds the shim's keepalive.
+	drainTimeOnline = 10 * time.Second
 )
 
 const bootHint = "\n  -> read the launcher's output and the child's console. " +
@@ -45,6 +45,15 @@ type boot struct {
 	exitStatus *int             // of the child's command
 }
 
+// run starts the machine, and returns when the boot is over.
+func (b *boot) run(ctx context.Context) (err error) {
+	b.machineEnded, err = b.Machine.start(ctx, b.id.cmdline)
+	if err != nil {
+		return err
+	}
+	return b.supervise(ctx)
+}
+
 // supervise keeps a shim running until the boot is over. It returns nil if the child's command or
 // its machine has ended, or ctx.
 func (b *boot) supervise(ctx context.Context) error {
@@ -60,7 +69,7 @@ func (b *boot) supervise(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-b.machineEnded:
-			b.awaitLastWords(ctx)
+			b.drainShim(ctx)
 			return nil
 		case <-nextShim:
 			started, err := startShim(b.Config, b.id)
@@ -71,7 +80,7 @@ func (b *boot) supervise(ctx context.Context) error {
 			events = started.events
 		case status, open := <-events:
 			if open {
-				b.note(status)
+				b.handleEvent(status)
 				continue
 			}
 			again, err := b.shimEnded(ctx)
@@ -95,8 +104,8 @@ func (b *boot) supervise(ctx context.Context) error {
 	}
 }
 
-// note takes an event of the shim, and tells the user of the changes that matter.
-func (b *boot) note(status shimStatus) {
+// handleEvent takes an event of the shim, and tells the user of the changes that matter.
+func (b *boot) handleEvent(status shimStatus) {
 	b.online = status.connected()
 	b.reason = cmp.Or(status.Offline.Text, status.LastError, b.reason)
 	if status.ExitStatus != nil {
@@ -107,7 +116,7 @@ func (b *boot) note(status shimStatus) {
 	}
 	switch {
 	case b.online:
-		b.noteOnline()
+		b.markOnline()
 	case status.Offline.Cause == offline.Link && !b.saidFault:
 		b.saidFault = true
 		b.sayOffline()
@@ -116,7 +125,7 @@ func (b *boot) note(status shimStatus) {
 	}
 }
 
-func (b *boot) noteOnline() {
+func (b *boot) markOnline() {
 	if !b.saidOnline {
 		b.say("is online with the address %s", b.Endpoint.Address)
 	}
@@ -138,7 +147,7 @@ func (b *boot) shimEnded(ctx context.Context) (again bool, err error) {
 	ended := b.shim
 	b.shim = nil
 	b.online = false
-	why := quote.Line(cmp.Or(ended.lastWords, fmt.Sprint("status ", ended.status)))
+	why := quote.Line(cmp.Or(ended.exitMessage, fmt.Sprint("status ", ended.status)))
 	switch ended.status {
 	case shimExited:
 		return false, nil
@@ -166,12 +175,12 @@ func (b *boot) shimEnded(ctx context.Context) (again bool, err error) {
 	return true, nil
 }
 
-// awaitLastWords gives the shim time to end by itself, after the machine has ended.
-func (b *boot) awaitLastWords(ctx context.Context) {
+// drainShim gives the shim time to end by itself, after the machine has ended.
+func (b *boot) drainShim(ctx context.Context) {
 	for b.shim != nil {
-		limit := lastWordsTime
+		limit := drainTime
 		if b.online {
-			limit = lastWordsTimeOnline
+			limit = drainTimeOnline
 		}
 		select {
 		case <-ctx.Done():
@@ -183,7 +192,7 @@ func (b *boot) awaitLastWords(ctx context.Context) {
 				b.shim = nil
 				return
 			}
-			b.note(status)
+			b.handleEvent(status)
 			if !b.online {
 				return
 			}
@@ -202,7 +211,7 @@ func (b *boot) stopShim() {
 		b.shim.stop()
 	}()
 	for status := range b.shim.events {
-		b.note(status)
+		b.handleEvent(status)
 	}
 	<-stopped
 	b.shim = nil

@@ -10,6 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 	"golang.org/x/term"
+
+	"mknet/mknetd/internal/run/exitstatus"
 )
 
 // supervisorName is argv[0] of the supervisor.
@@ -37,21 +39,21 @@ func followFront() error {
 // supervisor's exit status. Call it on the main thread: the supervisor gets SIGTERM when the
 // calling thread ends.
 func Front() (int, error) {
-	family, err := NewFamily()
+	reaper, err := NewReaper()
 	if err != nil {
 		return 0, err
 	}
-	defer family.Close()
+	defer reaper.Close()
 	defer signal.Stop(notifyStop()) // no signal may cut the cleanup short
 	signals := notifyStop()
 	defer signal.Stop(signals)
-	defer keepTerminalModes()()
+	defer saveTerminalModes()()
 
 	self, err := os.Executable() // with /proc/self/exe, ps and logs would call the supervisor "exe"
 	if err != nil {
 		return 0, err
 	}
-	supervisor, err := family.start(&exec.Cmd{
+	supervisor, err := reaper.start(&exec.Cmd{
 		Path:   self,
 		Args:   append([]string{supervisorName}, os.Args[1:]...),
 		Stdin:  os.Stdin,
@@ -65,14 +67,14 @@ func Front() (int, error) {
 	}
 	got := passSignals(signals, supervisor)
 	if supervisor.killed {
-		family.endAll()
-		if supervisor.status == signalStatus(unix.SIGKILL) {
+		reaper.endAll()
+		if supervisor.status == exitstatus.OfSignal(unix.SIGKILL) {
 			return 0, fmt.Errorf("the child's supervisor (pid %d) was killed", supervisor.pid)
 		}
 	}
 	// Ctrl-C also reaches the launcher, and QEMU then ends with 0. The supervisor may see that first.
-	if got != nil && (supervisor.status == 0 || supervisor.status == statusCrashed) {
-		return signalStatus(got.(syscall.Signal)), nil
+	if got != nil && (supervisor.status == 0 || supervisor.status == exitstatus.Crashed) {
+		return exitstatus.OfSignal(got), nil
 	}
 	return supervisor.status, nil
 }
@@ -94,8 +96,8 @@ func passSignals(signals chan os.Signal, supervisor *process) (last os.Signal) {
 	}
 }
 
-// keepTerminalModes returns a function that restores the terminal. A killed QEMU leaves it raw.
-func keepTerminalModes() (restore func()) {
+// saveTerminalModes returns a function that restores the terminal. A killed QEMU leaves it raw.
+func saveTerminalModes() (restore func()) {
 	modes, err := term.GetState(unix.Stdin)
 	if err != nil {
 		return func() {}

@@ -29,21 +29,21 @@ const (
 const (
 	// instancePoll is how often we read that file. Sysfs announces no change of it.
 	instancePoll = 200 * time.Millisecond
-	// kerfPatience limits each command of kerf that stops an instance.
-	kerfPatience = time.Minute
+	// kerfTimeout limits each command of kerf that stops an instance.
+	kerfTimeout = time.Minute
 )
 
 // Kerf is a Machine on Multikernel Linux: an instance that `kerf create` has made.
 type Kerf struct {
-	family   *Family
-	name     string
-	agent    Agent
-	loadArgs []string // with cmdlineMark
-	watching func()   // ends the watch of this boot
+	reaper    *Reaper
+	name      string
+	agent     Agent
+	loadArgs  []string // with cmdlineMark
+	stopWatch func()   // ends the watch of this boot
 }
 
 // NewKerf checks the instance. loadArgs are the user's arguments for `kerf load`.
-func NewKerf(family *Family, name string, loadArgs []string) (*Kerf, error) {
+func NewKerf(reaper *Reaper, name string, loadArgs []string) (*Kerf, error) {
 	if len(loadArgs) == 0 {
 		return nil, errors.New("give the arguments of kerf load after --, for example: " +
 			"-- --kernel=/boot/vmlinuz --initrd=child.cpio")
@@ -54,7 +54,12 @@ func NewKerf(family *Family, name string, loadArgs []string) (*Kerf, error) {
 	if _, err := exec.LookPath("kerf"); err != nil {
 		return nil, fmt.Errorf("--kerf: %w", err)
 	}
-	k := &Kerf{family: family, name: name, loadArgs: withCmdline(loadArgs), watching: func() {}}
+	k := &Kerf{
+		reaper:    reaper,
+		name:      name,
+		loadArgs:  withCmdline(loadArgs),
+		stopWatch: func() {},
+	}
 	id, err := k.read("id")
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("there is no instance %s in %s\n"+
@@ -139,7 +144,7 @@ func (k *Kerf) start(ctx context.Context, cmdline string) (<-chan struct{}, erro
 		defer close(ended)
 		k.awaitHalt(ctx)
 	}()
-	k.watching = func() {
+	k.stopWatch = func() {
 		cancel()
 		<-ended
 	}
@@ -160,8 +165,8 @@ func (k *Kerf) awaitHalt(ctx context.Context) {
 func (k *Kerf) result() (int, string) { return 0, "the instance has halted" }
 
 func (k *Kerf) stop(poweringOff bool) error {
-	defer k.family.endAll() // an interrupted kerf load can leave its helpers
-	k.watching()
+	defer k.reaper.endAll() // an interrupted kerf load can leave its helpers
+	k.stopWatch()
 	if poweringOff {
 		k.awaitHaltFor(powerOffTime)
 	}
@@ -172,7 +177,7 @@ func (k *Kerf) stop(poweringOff bool) error {
 		}
 		err := k.runToStop(kill...)
 		if err == nil {
-			k.awaitHaltFor(stopPatience)
+			k.awaitHaltFor(stopTimeout)
 		}
 		errs = append(errs, err)
 	}
@@ -195,7 +200,7 @@ func (k *Kerf) awaitHaltFor(limit time.Duration) {
 
 // runToStop runs a command of the cleanup, which no signal may end.
 func (k *Kerf) runToStop(args ...string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), kerfPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), kerfTimeout)
 	defer cancel()
 	return k.run(ctx, os.Stderr, args...)
 }
@@ -210,7 +215,7 @@ func (k *Kerf) run(ctx context.Context, output *os.File, args ...string) error {
 		cmd.Stdout = output
 		cmd.Stderr = output
 	}
-	p, err := k.family.start(cmd)
+	p, err := k.reaper.start(cmd)
 	if err != nil {
 		return fmt.Errorf("kerf %s: %w", args[0], err)
 	}

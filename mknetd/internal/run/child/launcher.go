@@ -18,7 +18,7 @@ const powerOffTime = 2 * time.Second
 
 // Launcher is a Machine that lives as long as a program, such as QEMU or Firecracker.
 type Launcher struct {
-	family   *Family
+	reaper   *Reaper
 	agent    Agent
 	template template
 	stdout   *os.File
@@ -26,7 +26,7 @@ type Launcher struct {
 }
 
 // NewLauncher checks a launcher's command. Its output goes to stdout.
-func NewLauncher(family *Family, agent Agent, args []string, stdout *os.File) (*Launcher, error) {
+func NewLauncher(reaper *Reaper, agent Agent, args []string, stdout *os.File) (*Launcher, error) {
 	if len(args) == 0 {
 		return nil, errors.New("name a launcher after --, for example: -- qemu-system-x86_64 ... -append '{cmdline}'")
 	}
@@ -37,7 +37,12 @@ func NewLauncher(family *Family, agent Agent, args []string, stdout *os.File) (*
 	if err != nil {
 		return nil, err
 	}
-	return &Launcher{family: family, agent: agent, template: t, stdout: stdout}, nil
+	return &Launcher{
+		reaper:   reaper,
+		agent:    agent,
+		template: t,
+		stdout:   stdout,
+	}, nil
 }
 
 // Warnings names the parts of the command that lead around mknet.
@@ -68,8 +73,12 @@ func (l *Launcher) start(_ context.Context, cmdline string) (<-chan struct{}, er
 	cmd.Stdin = os.Stdin
 	cmd.Stdout = l.stdout
 	cmd.Stderr = os.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pgid: userGroup, Pdeathsig: unix.SIGKILL}
-	l.process, err = l.family.start(cmd)
+	cmd.SysProcAttr = &syscall.SysProcAttr{
+		Setpgid:   true,
+		Pgid:      userGroup,
+		Pdeathsig: unix.SIGKILL,
+	}
+	l.process, err = l.reaper.start(cmd)
 	if err != nil {
 		return nil, fmt.Errorf("the launcher cannot start: %w", err)
 	}
@@ -84,7 +93,7 @@ func (l *Launcher) stop(poweringOff bool) error {
 	if poweringOff {
 		l.process.await(powerOffTime)
 	}
-	l.family.endAll()
+	l.reaper.endAll()
 	if l.agent.socket != "" {
 		_ = l.agent.removeStaleSocket() // if it still answers, it is not the launcher's
 	}

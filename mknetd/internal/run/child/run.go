@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/run/exitstatus"
 	"mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
@@ -30,7 +31,7 @@ type Machine interface {
 type Config struct {
 	Endpoint endpoint.Endpoint // its container ID is the child's name
 	Machine  Machine
-	Family   *Family
+	Reaper   *Reaper
 	Client   *client.Client
 	Socket   string // mknetd's
 	Shim     string // path of mk-shim
@@ -43,9 +44,6 @@ func (c Config) say(format string, args ...any) {
 	text := quote.Line(fmt.Sprintf(format, args...))
 	fmt.Fprintf(c.Messages, "mknetd: child %s %s\n", c.Endpoint.ContainerID, text)
 }
-
-// statusCrashed is the status of a child that has ended with no word from its agent.
-const statusCrashed = 122
 
 // errRebooted ends a boot after which the child has booted again with the same command line.
 var errRebooted = errors.New("the child has rebooted")
@@ -75,10 +73,7 @@ func runBoot(ctx context.Context, cfg Config) (int, error) {
 	defer id.tokenDir.Close()
 
 	b := &boot{Config: cfg, id: id}
-	b.machineEnded, err = cfg.Machine.start(ctx, id.cmdline)
-	if err == nil {
-		err = b.supervise(ctx)
-	}
+	err = b.run(ctx)
 	b.stopShim()
 	stopErr := cfg.Machine.stop(b.exitStatus != nil)
 	// A shim that was killed has left its binding. If this call fails, the next BIND or DEL says why.
@@ -88,7 +83,7 @@ func runBoot(ctx context.Context, cfg Config) (int, error) {
 		return 0, stopErr
 	}
 	if got, ok := errors.AsType[signalError](context.Cause(ctx)); ok {
-		return signalStatus(got.signal), nil
+		return exitstatus.OfSignal(got.signal), nil
 	}
 	if b.exitStatus != nil {
 		return *b.exitStatus, nil
@@ -106,5 +101,5 @@ func runBoot(ctx context.Context, cfg Config) (int, error) {
 	}
 	// QEMU, Firecracker and kerf report success also after a kernel panic.
 	cfg.say("has crashed, or was powered off without a shutdown: %s", text)
-	return cmp.Or(status, statusCrashed), nil
+	return cmp.Or(status, exitstatus.Crashed), nil
 }

@@ -44,8 +44,8 @@ func (s shimStatus) connected() bool { return s.State == "connected" }
 type shim struct {
 	*process
 	// events is closed when the shim has ended. Read it to its end.
-	events    chan shimStatus
-	lastWords string // its error; valid when events is closed
+	events      chan shimStatus
+	exitMessage string // its error; valid when events is closed
 }
 
 func startShim(cfg Config, id identity) (*shim, error) {
@@ -76,7 +76,7 @@ func startShim(cfg Config, id identity) (*shim, error) {
 	cmd.Stdout = eventsEnd
 	cmd.Stderr = logEnd
 	cmd.ExtraFiles = []*os.File{id.tokenDir}
-	p, err := cfg.Family.start(cmd)
+	p, err := cfg.Reaper.start(cmd)
 	if err != nil {
 		events.Close()
 		log.Close()
@@ -114,9 +114,9 @@ func (s *shim) readLog(pipe io.ReadCloser, warnings io.Writer) {
 		text, final := strings.CutPrefix(lines.Text(), "mk-shim: ")
 		switch {
 		case final:
-			s.lastWords = text
-		case s.lastWords != "":
-			s.lastWords += "; " + text
+			s.exitMessage = text
+		case s.exitMessage != "":
+			s.exitMessage += "; " + text
 		default:
 			fmt.Fprintln(warnings, "mk-shim:", text)
 		}

@@ -36,9 +36,6 @@ type signalError struct{ signal syscall.Signal }
 
 func (e signalError) Error() string { return fmt.Sprint("got the signal ", unix.SignalName(e.signal)) }
 
-// signalStatus is the exit status that a shell shows for a process that a signal has ended.
-func signalStatus(s syscall.Signal) int { return 128 + int(s) }
-
 // UntilSignal returns the supervisor's context, which ends with the first signal. Until release,
 // neither further signals nor a lost terminal can cut the cleanup short.
 func UntilSignal(parent context.Context) (ctx context.Context, release func()) {

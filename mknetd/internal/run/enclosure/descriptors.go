@@ -38,11 +38,15 @@ func survivesExec(fd int) bool {
 // memoryDevices is the major number of /dev/null, /dev/zero and /dev/urandom.
 const memoryDevices = 1
 
-// wayOut names the kind of an open file if it leads out of the enclosure. A socket stays in the
+// unsafeKind names the kind of an open file if it leads out of the enclosure. A socket stays in the
 // host's network, also after a new connect(2), and a directory stays among the host's mounts.
-func wayOut(fd int, standard bool) string {
+func unsafeKind(fd int, standard bool) string {
+	flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFL, 0)
+	if err != nil || flags&unix.O_PATH != 0 {
+		return "a path"
+	}
 	var s unix.Stat_t
-	if flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFL, 0); err != nil || flags&unix.O_PATH != 0 || unix.Fstat(fd, &s) != nil {
+	if err := unix.Fstat(fd, &s); err != nil {
 		return "a path"
 	}
 	switch s.Mode & unix.S_IFMT {
@@ -54,7 +58,10 @@ func wayOut(fd int, standard bool) string {
 		// A connected Unix stream keeps its peer. Node uses pairs as pipes, and systemd gives the journal as output.
 		kind, _ := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_TYPE) // no socket lacks it
 		peer, _ := unix.Getpeername(fd)                                  // nil without a peer
-		if local, ok := peer.(*unix.SockaddrUnix); ok && kind != unix.SOCK_DGRAM && (standard || local.Name == "@" || local.Name == "") {
+		local, isUnix := peer.(*unix.SockaddrUnix)
+		isStream := isUnix && kind != unix.SOCK_DGRAM
+		isPair := isUnix && (local.Name == "@" || local.Name == "")
+		if isStream && (standard || isPair) {
 			return ""
 		}
 		return "a socket"
@@ -69,7 +76,7 @@ func wayOut(fd int, standard bool) string {
 // extraFiles returns the descriptors from firstExtra on, without those that lead out.
 func extraFiles(inherited map[int]*os.File) (files []*os.File, warnings []string) {
 	for _, number := range slices.Sorted(maps.Keys(inherited)) {
-		if kind := wayOut(descriptor(inherited[number]), false); kind != "" {
+		if kind := unsafeKind(descriptor(inherited[number]), false); kind != "" {
 			warnings = append(warnings, fmt.Sprintf("the command does not get descriptor %d: %s of the host would lead around the policy", number, kind))
 			continue
 		}
@@ -81,7 +88,7 @@ func extraFiles(inherited map[int]*os.File) (files []*os.File, warnings []string
 
 // output returns a writer for exec.Cmd, which puts a pipe in front of all but an *os.File.
 func output(f *os.File) io.Writer {
-	if wayOut(descriptor(f), true) == "" {
+	if unsafeKind(descriptor(f), true) == "" {
 		return f
 	}
 	return struct{ io.Writer }{f}
@@ -89,7 +96,7 @@ func output(f *os.File) io.Writer {
 
 // input returns f, or a pipe with its bytes. exec.Cmd would wait for the end of the input.
 func input(f *os.File) (*os.File, error) {
-	if wayOut(descriptor(f), true) == "" {
+	if unsafeKind(descriptor(f), true) == "" {
 		return f, nil
 	}
 	r, w, err := os.Pipe()
@@ -108,8 +115,11 @@ func input(f *os.File) (*os.File, error) {
 func sharePipes() {
 	for fd, mode := range []uint32{0o044, 0o022, 0o022} {
 		var system unix.Statfs_t
+		if err := unix.Fstatfs(fd, &system); err != nil || system.Type != unix.PIPEFS_MAGIC {
+			continue
+		}
 		var file unix.Stat_t
-		if unix.Fstatfs(fd, &system) == nil && system.Type == unix.PIPEFS_MAGIC && unix.Fstat(fd, &file) == nil {
+		if err := unix.Fstat(fd, &file); err == nil {
 			_ = unix.Fchmod(fd, file.Mode&0o777|mode) // the descriptor works without it
 		}
 	}

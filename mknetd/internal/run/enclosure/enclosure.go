@@ -20,18 +20,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/netns"
+	"mknet/mknetd/internal/run/exitstatus"
 )
 
 // InitName is argv[0] of the first process, which must call Init.
 const InitName = "mknetd-run"
-
-// Exit statuses that are not the command's own, as in env(1).
-const (
-	StatusFailed      = 125
-	StatusCannotStart = 126
-	StatusNotFound    = 127
-	statusSignal      = 128 // plus the signal's number
-)
 
 // Command is what an enclosure runs. It reaches the first process as a message, so its variables
 // never act on a process of root. The message is gob, because JSON changes bytes that are not UTF-8.
@@ -76,8 +69,13 @@ func New(stdout *os.File, inherited map[int]*os.File) (*Enclosure, error) {
 	extra, warnings := extraFiles(inherited)
 	e := &Enclosure{control: os.NewFile(uintptr(pair[0]), "control"), Warnings: warnings}
 	e.init = &exec.Cmd{
-		Path: "/proc/self/exe", Args: []string{InitName, strconv.Itoa(firstExtra + len(extra))}, Env: []string{},
-		Stdin: stdin, Stdout: output(stdout), Stderr: output(os.Stderr), ExtraFiles: append(extra, inner),
+		Path:        "/proc/self/exe",
+		Args:        []string{InitName, strconv.Itoa(firstExtra + len(extra))},
+		Env:         []string{},
+		Stdin:       stdin,
+		Stdout:      output(stdout),
+		Stderr:      output(os.Stderr),
+		ExtraFiles:  append(extra, inner),
 		SysProcAttr: &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET | unix.CLONE_NEWNS | unix.CLONE_NEWPID},
 	}
 	if err := e.start(); err != nil {
@@ -92,13 +90,15 @@ func (e *Enclosure) start() (err error) {
 		return err
 	}
 	path := fmt.Sprintf("/proc/%d/ns/net", e.init.Process.Pid)
-	if e.NetFile, err = os.Open(path); err != nil {
+	e.NetFile, err = os.Open(path)
+	if err != nil {
 		return err
 	}
-	if e.Net, err = netns.Open(path); err != nil {
+	e.Net, err = netns.Open(path)
+	if err != nil {
 		return err
 	}
-	return e.Net.Do(raiseLoopback)
+	return os.NewSyscallError("set lo up", e.Net.LoopbackUp())
 }
 
 // Run starts the command, and returns its exit status when all its processes have ended.
@@ -112,7 +112,7 @@ func (e *Enclosure) Run(c Command, signals *Signals) (int, error) {
 	})
 	defer signals.route(nil)
 	if early != 0 {
-		return statusSignal + int(early), nil
+		return exitstatus.OfSignal(early), nil
 	}
 	signal.Notify(pending, unix.SIGCONT)
 	defer signal.Stop(pending)
@@ -122,20 +122,27 @@ func (e *Enclosure) Run(c Command, signals *Signals) (int, error) {
 	c.ParentPID = os.Getpid()
 	messages := gob.NewEncoder(e.control)
 	if err := messages.Encode(c); err != nil {
-		return StatusFailed, fmt.Errorf("start the command: %w", err)
+		return exitstatus.Failed, fmt.Errorf("start the command: %w", err)
 	}
 	e.whenMounted(e.Mounted, messages)
 	ended := make(chan error, 1)
-	go func() { e.followStops(); ended <- e.init.Wait() }()
+	go func() {
+		e.followStops()
+		ended <- e.init.Wait()
+	}()
 	for {
 		select {
 		case s := <-pending:
-			_ = messages.Encode(forJob{s.(syscall.Signal), inForeground()}) // fails only if the command has ended
+			message := signalMessage{
+				Signal:     s.(syscall.Signal),
+				Foreground: inForeground(),
+			}
+			_ = messages.Encode(message) // fails only if the command has ended
 		case err := <-ended:
 			if e.init.ProcessState == nil {
-				return StatusFailed, err
+				return exitstatus.Failed, err
 			}
-			return StatusOf(e.init.ProcessState.Sys().(syscall.WaitStatus)), nil
+			return exitstatus.Of(e.init.ProcessState.Sys().(syscall.WaitStatus)), nil
 		}
 	}
 }

@@ -20,6 +20,7 @@ func (e Environment) Get(name string) string {
 
 // With returns a copy in which a variable has this value.
 func (e Environment) With(name, value string) Environment {
-	others := slices.DeleteFunc(slices.Clone(e), func(variable string) bool { return strings.HasPrefix(variable, name+"=") })
+	hasName := func(variable string) bool { return strings.HasPrefix(variable, name+"=") }
+	others := slices.DeleteFunc(slices.Clone(e), hasName)
 	return append(others, name+"="+value)
 }

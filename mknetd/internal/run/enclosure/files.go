@@ -17,8 +17,8 @@ const (
 	// followPeriod is the time until the command sees a new entry of the host. inotify would be
 	// faster, but all of root's programs share 128 instances of it.
 	followPeriod = 100 * time.Millisecond
-	// carrierPeriod is longer, because a desktop's table has thousands of sockets.
-	carrierPeriod = 500 * time.Millisecond
+	// socketScanPeriod is longer, because a desktop's table has thousands of sockets.
+	socketScanPeriod = 500 * time.Millisecond
 )
 
 // files is the mount namespace of an enclosure. The host sees none of its mounts.
@@ -39,8 +39,14 @@ func mountFiles(c *Command) (*files, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &files{command: c, view: viewOf(*c), sockets: socketTable{table}, guards: newGuards()}
-	defer unix.Umask(unix.Umask(0o022))
+	f := &files{
+		command: c,
+		view:    viewOf(*c),
+		sockets: socketTable{table},
+		guards:  newGuards(),
+	}
+	umask := unix.Umask(0o022)
+	defer unix.Umask(umask)
 
 	// Without NOSUID, the kernel refuses to start a program with file capabilities, such as ping.
 	all := &unix.MountAttr{Propagation: unix.MS_SLAVE, Attr_set: unix.MOUNT_ATTR_NOSUID}
@@ -53,7 +59,7 @@ func mountFiles(c *Command) (*files, error) {
 	if c.Strict != nil {
 		err = f.mountStrict()
 	} else {
-		err = f.mountOpen()
+		err = f.mountDefault()
 	}
 	if err != nil {
 		return nil, err
@@ -67,8 +73,8 @@ func mountFiles(c *Command) (*files, error) {
 	return f, nil
 }
 
-func (f *files) mountOpen() error {
-	if err := f.view.mask(append(f.view.masked, f.sockets.carriers()...)); err != nil {
+func (f *files) mountDefault() error {
+	if err := f.view.mask(append(f.view.masked, f.sockets.movableServices()...)); err != nil {
 		return err
 	}
 	return f.mountSystem()
@@ -97,8 +103,8 @@ func (f *files) mountSystem() error {
 }
 
 func (f *files) addMirror(path, workingDir string) error {
-	place := resolved(path)
-	m, err := newMirror(f.view, path, unix.AT_FDCWD, unix.AT_FDCWD, place)
+	target := resolved(path)
+	m, err := newMirror(f.view, path, unix.AT_FDCWD, unix.AT_FDCWD, target)
 	if err != nil {
 		return err
 	}
@@ -106,15 +112,15 @@ func (f *files) addMirror(path, workingDir string) error {
 	if err := m.update(); err != nil {
 		return err
 	}
-	if within(workingDir, place) { // else relative paths would lead under the mirror
+	if within(workingDir, target) { // else relative paths would lead under the mirror
 		return os.Chdir(workingDir)
 	}
 	return nil
 }
 
-// follow keeps up with the host until this process ends. It prints nothing, because the terminal
+// followHost applies the host's changes until this process ends. It prints nothing, because the terminal
 // is the command's.
-func (f *files) follow() {
+func (f *files) followHost() {
 	masked := time.Now()
 	for now := range time.Tick(followPeriod) {
 		f.mu.Lock()
@@ -122,15 +128,15 @@ func (f *files) follow() {
 			_ = m.update() // the command only sees less
 		}
 		f.guards.restore()
-		if f.command.Strict == nil && now.Sub(masked) >= carrierPeriod {
+		if f.command.Strict == nil && now.Sub(masked) >= socketScanPeriod {
 			masked = now
-			_ = f.view.mask(f.sockets.carriers()) // the next round tries again
+			_ = f.view.mask(f.sockets.movableServices()) // the next round tries again
 		}
 		f.mu.Unlock()
 	}
 }
 
-// finish looks at what the command has left. All its processes must have ended.
+// finish warns of changed files, and copies new ones to the host. All processes of the command must have ended.
 func (f *files) finish() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()

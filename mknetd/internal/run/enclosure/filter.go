@@ -29,10 +29,18 @@ type rule struct {
 }
 
 // families stay inside a network namespace. Others, such as AF_VSOCK, pass beside its link.
-var families = []uint32{unix.AF_UNIX, unix.AF_INET, unix.AF_INET6, unix.AF_NETLINK} //nolint:forbidigo // opens no socket
+var families = []uint32{
+	unix.AF_UNIX,
+	unix.AF_INET,
+	unix.AF_INET6,
+	unix.AF_NETLINK, //nolint:forbidigo // opens no socket
+}
 
 // Operations of socketcall(2), from linux/net.h.
-const callSocket, callSocketpair = 1, 8
+const (
+	callSocket     = 1
+	callSocketpair = 8
+)
 
 var rules = []rule{
 	// These put input into a terminal. The user's shell would run it later, outside the enclosure.
@@ -46,10 +54,11 @@ var rules = []rule{
 	{call: "request_key", errno: unix.EPERM, argument: 2, pointer: true, except: []uint32{0}},
 }
 
-// verdict returns the instructions that judge the rule's call.
+// verdict returns the instructions that allow or deny the rule's call.
 func (r rule) verdict() ([]bpf.Instruction, error) {
 	p := seccomp.NewProgram()
-	deny, allow := p.NewLabel(), p.NewLabel()
+	deny := p.NewLabel()
+	allow := p.NewLabel()
 	if r.pointer {
 		p.LdHi(r.argument)
 		p.JmpIfTrue(bpf.JumpNotEqual, 0, deny)
@@ -75,7 +84,10 @@ func (r rule) verdict() ([]bpf.Instruction, error) {
 }
 
 // Offsets in struct seccomp_data.
-const callAt, archAt = 0, 4
+const (
+	callAt = 0
+	archAt = 4
+)
 
 // filter applies the rules to each ABI of a machine. A seccomp.Policy would not do: it lets all
 // 32-bit calls pass, and compares bits that the kernel ignores.
@@ -117,7 +129,9 @@ func filterCalls(rules []rule) error {
 		return err
 	}
 	loaded := unix.SockFprog{Len: uint16(len(raw)), Filter: (*unix.SockFilter)(unsafe.Pointer(&raw[0]))}
-	if _, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, unix.SECCOMP_FILTER_FLAG_SPEC_ALLOW, uintptr(unsafe.Pointer(&loaded))); errno != 0 {
+	_, _, errno := unix.Syscall(unix.SYS_SECCOMP,
+		unix.SECCOMP_SET_MODE_FILTER, unix.SECCOMP_FILTER_FLAG_SPEC_ALLOW, uintptr(unsafe.Pointer(&loaded)))
+	if errno != 0 {
 		return fmt.Errorf("filter system calls: %w (the kernel needs CONFIG_SECCOMP_FILTER)", errno)
 	}
 	return nil

@@ -21,7 +21,7 @@ func TestFilterCoversEachABI(t *testing.T) {
 		"aarch64": {"arm64", unix.AUDIT_ARCH_AARCH64, 29, 198, 199, 218, uring, 0},
 		"arm":     {"arm64", unix.AUDIT_ARCH_ARM, 54, 281, 288, 310, uring, 0},
 	} {
-		want := judge(t, name, abi.machine, abi.id, rules)
+		want := verdictChecker(t, name, abi.machine, abi.id, rules)
 		for _, upper := range []uint64{0, high} {
 			for family := range uint64(256) {
 				confined := family == unix.AF_UNIX || family == unix.AF_INET || family == unix.AF_INET6 || family == unix.AF_NETLINK
@@ -40,8 +40,10 @@ func TestFilterCoversEachABI(t *testing.T) {
 	}
 }
 
-// judge returns a function that checks the verdict of a filter on a call.
-func judge(t *testing.T, name, machine string, id uint32, rules []rule) func(allowed bool, call uint32, args ...uint64) {
+// verdictChecker returns a function that checks the verdict of a filter on a call.
+func verdictChecker(
+	t *testing.T, name, machine string, id uint32, rules []rule,
+) func(allowed bool, call uint32, args ...uint64) {
 	program, err := filter(machine, rules)
 	if err != nil {
 		t.Fatal(err)
@@ -54,7 +56,8 @@ func judge(t *testing.T, name, machine string, id uint32, rules []rule) func(all
 		t.Helper()
 		words := [16]uint32{call, id}
 		for i, a := range args {
-			words[4+2*i], words[5+2*i] = uint32(a), uint32(a>>32)
+			words[4+2*i] = uint32(a)
+			words[5+2*i] = uint32(a >> 32)
 		}
 		data, _ := binary.Append(nil, binary.BigEndian, words) // the VM reads words as in a packet
 		if got, err := vm.Run(data); err != nil || (got == unix.SECCOMP_RET_ALLOW) != allowed {
@@ -76,7 +79,7 @@ func TestStrictFilterCoversEachABI(t *testing.T) {
 		"arm":     {"arm64", unix.AUDIT_ARCH_ARM, 0, 281, 288, 120, 337, 375},
 	} {
 		for _, mode := range []Strict{{ABI: 8}, {ABI: 9}} {
-			want := judge(t, name, abi.machine, abi.id, mode.rules())
+			want := verdictChecker(t, name, abi.machine, abi.id, mode.rules())
 			for bit := range 32 {
 				flag := uint64(1) << bit
 				want(flag != unix.CLONE_NEWUSER, abi.base+abi.clone, flag|uint64(unix.SIGCHLD))
@@ -86,7 +89,12 @@ func TestStrictFilterCoversEachABI(t *testing.T) {
 			want(false, abi.base+abi.setns)
 			want(true, abi.base+abi.socket, unix.AF_INET)
 			want(mode.ABI == 9, abi.base+abi.socket, 1<<32|unix.AF_UNIX)
-			for kind, keepsPeer := range map[uint64]bool{unix.SOCK_STREAM: true, unix.SOCK_SEQPACKET: true, unix.SOCK_DGRAM: false, unix.SOCK_RAW: false} {
+			for kind, keepsPeer := range map[uint64]bool{
+				unix.SOCK_STREAM:    true,
+				unix.SOCK_SEQPACKET: true,
+				unix.SOCK_DGRAM:     false,
+				unix.SOCK_RAW:       false,
+			} {
 				want(keepsPeer || mode.ABI == 9, abi.base+abi.pair, unix.AF_UNIX, kind|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK)
 			}
 		}

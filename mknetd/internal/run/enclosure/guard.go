@@ -21,7 +21,11 @@ type guards struct {
 }
 
 func newGuards() guards {
-	return guards{files: map[string]version{}, absent: map[string]*absence{}, pinned: map[inode]bool{}}
+	return guards{
+		files:  map[string]version{},
+		absent: map[string]*absence{},
+		pinned: map[inode]bool{},
+	}
 }
 
 type inode struct{ device, number uint64 }
@@ -46,32 +50,32 @@ func (g *guards) add(path string) error {
 
 // addInside guards a path as far as it lies in some directories. It need not exist.
 func (g *guards) addInside(path string, dirs []string) error {
-	way, err := WayTo(path)
-	way.Steps = slices.DeleteFunc(way.Steps, func(s Step) bool { return !withinAny(s.Path, dirs) })
+	resolution, err := Resolve(path)
+	resolution.Steps = slices.DeleteFunc(resolution.Steps, func(s Step) bool { return !withinAny(s.Path, dirs) })
 	switch {
-	case err != nil || !withinAny(way.End, dirs):
-	case exists(way.End):
+	case err != nil || !withinAny(resolution.End, dirs):
+	case exists(resolution.End):
 		return g.add(path)
 	default:
-		g.absent[way.End] = &absence{path: way.End}
+		g.absent[resolution.End] = &absence{path: resolution.End}
 	}
-	return g.pinSteps(way)
+	return g.pinSteps(resolution)
 }
 
 func (g *guards) protect(path string) error {
-	way, err := WayTo(path)
+	resolution, err := Resolve(path)
 	if err != nil {
 		return err
 	}
-	if err := g.pinSteps(way); err != nil || isReadOnly(way.End) {
+	if err := g.pinSteps(resolution); err != nil || isReadOnly(resolution.End) {
 		return err
 	}
-	return makeReadOnly(way.End)
+	return makeReadOnly(resolution.End)
 }
 
-func (g *guards) pinSteps(way Way) error {
-	for _, step := range way.Steps {
-		if step.Path == way.End || onlyRootWrites(filepath.Dir(step.Path)) {
+func (g *guards) pinSteps(resolution Resolution) error {
+	for _, step := range resolution.Steps {
+		if step.Path == resolution.End || onlyRootWrites(filepath.Dir(step.Path)) {
 			continue
 		}
 		if err := g.pin(step); err != nil {
@@ -87,7 +91,11 @@ func (g *guards) pinSteps(way Way) error {
 func (g *guards) pin(step Step) error {
 	var s unix.Stat_t
 	if err := unix.Lstat(step.Path, &s); err != nil {
-		return &os.PathError{Op: "stat", Path: step.Path, Err: err}
+		return &os.PathError{
+			Op:   "stat",
+			Path: step.Path,
+			Err:  err,
+		}
 	}
 	id := inode{s.Dev, s.Ino}
 	if g.pinned[id] || isMountPoint(unix.AT_FDCWD, step.Path) {
@@ -125,7 +133,7 @@ func (g *guards) restore() {
 		}
 	}
 	for _, a := range g.absent {
-		a.enforce()
+		a.moveAside()
 	}
 }
 
@@ -138,7 +146,7 @@ func (g *guards) changes() (warnings []string) {
 	}
 	for _, path := range slices.Sorted(maps.Keys(g.absent)) {
 		a := g.absent[path]
-		a.enforce()
+		a.moveAside()
 		if a.warning != "" {
 			warnings = append(warnings, a.warning)
 		}

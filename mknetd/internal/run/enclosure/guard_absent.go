@@ -15,34 +15,38 @@ type absence struct {
 	warning string
 }
 
-func (a *absence) enforce() {
+func (a *absence) moveAside() {
 	path, found := firstObstacle(a.path)
 	if !found {
 		return
 	}
 	name := filepath.Base(path)
 	aside := name + ".refused-" + rand.Text()[:8]
-	dir, err := openPlace(filepath.Dir(path))
-	if err == nil {
-		err = unix.Renameat(descriptor(dir), name, descriptor(dir), aside)
-		dir.Close()
-	}
 	outcome := fmt.Sprintf("It is now %q; if it is yours, rename it back", aside)
-	if err != nil {
+	if err := renameIn(filepath.Dir(path), name, aside); err != nil {
 		outcome = fmt.Sprintf("Remove it, because run cannot (%v)", err)
 	}
 	a.warning = fmt.Sprintf("%q is new, and could make git start programs. %s", path, outcome)
 }
 
+func renameIn(dirPath, from, to string) error {
+	dir, err := openPath(dirPath)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	return unix.Renameat(descriptor(dir), from, descriptor(dir), to)
+}
+
 // firstObstacle returns the path if it exists, or a symbolic link on the way to it.
 func firstObstacle(path string) (_ string, found bool) {
-	place, err := openPlace(path)
+	handle, err := openPath(path)
 	if errors.Is(err, unix.ELOOP) {
 		return firstObstacle(filepath.Dir(path))
 	}
 	if err != nil {
 		return "", false
 	}
-	place.Close()
+	handle.Close()
 	return path, true
 }

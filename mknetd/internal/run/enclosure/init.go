@@ -14,6 +14,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/run/exitstatus"
 )
 
 // Init is the first process of an enclosure. It returns the exit status, and an error if the
@@ -21,50 +23,52 @@ import (
 // from the thread.
 func Init(args []string) (int, error) {
 	if len(args) != 1 || os.Getpid() != 1 {
-		return StatusFailed, errors.New("only `mknetd run` starts this process")
+		return exitstatus.Failed, errors.New("only `mknetd run` starts this process")
 	}
 	fd, err := strconv.Atoi(args[0])
 	if err != nil {
-		return StatusFailed, err
+		return exitstatus.Failed, err
 	}
 	unix.CloseOnExec(fd)
 	control := os.NewFile(uintptr(fd), "control")
-	direct, messages := Notify(), gob.NewDecoder(control)
+	direct := Notify()
+	messages := gob.NewDecoder(control)
 	var c Command
-	if messages.Decode(&c) != nil {
-		return StatusFailed, nil // the parent has ended, or tells why
+	if err := messages.Decode(&c); err != nil {
+		return exitstatus.Failed, nil // the parent has ended, or tells why
 	}
 	files, err := mountFiles(&c)
 	if err != nil {
-		return StatusFailed, err
+		return exitstatus.Failed, err
 	}
 	if err := c.confineThread(files.writable); err != nil {
-		return StatusFailed, err
+		return exitstatus.Failed, err
 	}
-	if awaitParent(control, messages) != nil {
-		return StatusFailed, nil
+	if err := awaitParent(control, messages); err != nil {
+		return exitstatus.Failed, nil
 	}
 	allowWithoutCapabilities(c.User.Gid)
 	sharePipes()
 	if c.Surroundings != nil {
 		c.Surroundings.restore()
 	}
-	j := job{parent: gob.NewEncoder(control)}
-	switch j.pid, err = c.start(); {
+	p := process{parent: gob.NewEncoder(control)}
+	p.pid, err = c.start()
+	switch {
 	case errors.Is(err, exec.ErrNotFound), errors.Is(err, fs.ErrNotExist):
-		return StatusNotFound, err
+		return exitstatus.NotFound, err
 	case err != nil:
-		return StatusCannotStart, fmt.Errorf("%w (the command runs as user %d, see --user)", err, c.User.Uid)
+		return exitstatus.CannotStart, fmt.Errorf("%w (the command runs as user %d, see --user)", err, c.User.Uid)
 	}
-	go files.follow()
+	go files.followHost()
 	go func() {
-		j.passSignals(messages, direct)
+		p.passSignals(messages, direct)
 		killAll() // the parent has ended
 	}()
-	status := j.wait()
+	status := p.wait()
 	reapAll()
 	if err := files.finish(); err != nil {
-		return cmp.Or(status, StatusFailed), err
+		return cmp.Or(status, exitstatus.Failed), err
 	}
 	return status, nil
 }
@@ -104,7 +108,8 @@ func (c Command) start() (pid int, failure error) {
 		if !exists && !errors.Is(err, fs.ErrPermission) { // a home on NFS refuses root
 			continue
 		}
-		if pid, err = c.startFile(path); err == nil {
+		pid, err = c.startFile(path)
+		if err == nil {
 			return pid, nil
 		}
 		if exists && failure == nil {
@@ -115,7 +120,11 @@ func (c Command) start() (pid int, failure error) {
 }
 
 func (c Command) startFile(path string) (int, error) {
-	attr := &syscall.ProcAttr{Env: c.Env, Files: []uintptr{0, 1, 2}, Sys: &syscall.SysProcAttr{Credential: &c.User}}
+	attr := &syscall.ProcAttr{
+		Env:   c.Env,
+		Files: []uintptr{0, 1, 2},
+		Sys:   &syscall.SysProcAttr{Credential: &c.User},
+	}
 	if c.Strict != nil {
 		attr.Sys.Cloneflags = unix.CLONE_NEWIPC // shared memory and message queues have no path
 	}

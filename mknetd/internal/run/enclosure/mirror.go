@@ -24,7 +24,7 @@ type mirror struct {
 	path      string
 	host, own *os.File
 	entries   map[string]entry
-	listed    unix.Timespec // the host directory's ctime, for which entries is complete
+	synced    unix.Timespec // the host directory's ctime, for which entries is complete
 }
 
 // entry is a file of the host that the mirror shows.
@@ -56,11 +56,18 @@ func newMirror(v *view, path string, hostDir, ownDir int, name string) (_ *mirro
 	if err != nil {
 		return nil, err
 	}
-	m := &mirror{view: v, path: path, host: os.NewFile(uintptr(host), path), entries: map[string]entry{}}
-	if m.own, err = tmpfsLike(host); err == nil {
-		err = unix.MoveMount(descriptor(m.own), "", ownDir, name, unix.MOVE_MOUNT_F_EMPTY_PATH)
+	m := &mirror{
+		view:    v,
+		path:    path,
+		host:    os.NewFile(uintptr(host), path),
+		entries: map[string]entry{},
 	}
+	m.own, err = tmpfsLike(host)
 	if err != nil {
+		m.close()
+		return nil, err
+	}
+	if err := unix.MoveMount(descriptor(m.own), "", ownDir, name, unix.MOVE_MOUNT_F_EMPTY_PATH); err != nil {
 		m.close()
 		return nil, err
 	}
@@ -85,12 +92,12 @@ func tmpfsLike(dir int) (*os.File, error) {
 func (m *mirror) update() error {
 	var s unix.Stat_t
 	err := unix.Fstat(descriptor(m.host), &s)
-	if err == nil && s.Ctim != m.listed {
+	if err == nil && s.Ctim != m.synced {
 		// Timestamps are coarse, so a later change can get the same fresh one.
 		if time.Since(time.Unix(s.Ctim.Unix())).Abs() > time.Second {
-			m.listed = s.Ctim
+			m.synced = s.Ctim
 		}
-		err = m.list()
+		err = m.syncEntries()
 	}
 	for _, e := range m.entries {
 		if e.inner != nil {
@@ -100,7 +107,7 @@ func (m *mirror) update() error {
 	return err
 }
 
-func (m *mirror) list() error {
+func (m *mirror) syncEntries() error {
 	if _, err := m.host.Seek(0, io.SeekStart); err != nil {
 		return err
 	}
@@ -119,8 +126,10 @@ func (m *mirror) list() error {
 		if _, own := m.view.own[path]; own || m.view.hides(path) {
 			continue
 		}
+		err := m.show(name)
 		// The host may have removed it. FUSE refuses root, and a mount can be unbindable.
-		if err := m.show(name); err != nil && !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.EACCES) && !errors.Is(err, unix.EINVAL) {
+		expected := errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EACCES) || errors.Is(err, unix.EINVAL)
+		if err != nil && !expected {
 			errs = append(errs, fmt.Errorf("%s: %w", path, err))
 		}
 	}
@@ -130,13 +139,16 @@ func (m *mirror) list() error {
 func (m *mirror) identify(name string) (id fileID, err error) {
 	var s unix.Statx_t
 	// DONT_SYNC: a network file system may not answer.
-	if err := unix.Statx(descriptor(m.host), name, unix.AT_SYMLINK_NOFOLLOW|unix.AT_NO_AUTOMOUNT|unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE|unix.STATX_INO, &s); err != nil {
+	const flags = unix.AT_SYMLINK_NOFOLLOW | unix.AT_NO_AUTOMOUNT | unix.AT_STATX_DONT_SYNC
+	if err := unix.Statx(descriptor(m.host), name, flags, unix.STATX_TYPE|unix.STATX_INO, &s); err != nil {
 		return id, err
 	}
-	if id.kind = uint32(s.Mode) & unix.S_IFMT; id.kind == unix.S_IFLNK {
+	id.kind = uint32(s.Mode) & unix.S_IFMT
+	if id.kind == unix.S_IFLNK {
 		id.target, err = os.Readlink(pathAt(descriptor(m.host), name))
 	} else {
-		id.device, id.inode = unix.Mkdev(s.Dev_major, s.Dev_minor), s.Ino
+		id.device = unix.Mkdev(s.Dev_major, s.Dev_minor)
+		id.inode = s.Ino
 	}
 	return id, err
 }
@@ -148,12 +160,14 @@ func (m *mirror) show(name string) error {
 	if err != nil || old.id == id {
 		return err
 	}
-	// A sandbox inside the enclosure would lose its own mount with the mount point.
+	// A container inside the enclosure would lose its own mount with the mount point.
 	reuse := known && id.kind == old.id.kind && id.kind != unix.S_IFLNK
 	if known {
 		m.remove(name, !reuse)
 	}
-	host, own, path := descriptor(m.host), descriptor(m.own), filepath.Join(m.path, name)
+	host := descriptor(m.host)
+	own := descriptor(m.own)
+	path := filepath.Join(m.path, name)
 	switch {
 	case reuse:
 	case id.kind == unix.S_IFLNK:
@@ -176,7 +190,8 @@ func (m *mirror) show(name string) error {
 	default:
 		err = bind(host, name, own, name)
 	}
-	if m.entries[name] = e; err != nil {
+	m.entries[name] = e
+	if err != nil {
 		m.remove(name, true)
 	}
 	return err
@@ -186,7 +201,8 @@ func (m *mirror) remove(name string, mountPoint bool) {
 	m.entries[name].inner.close()
 	delete(m.entries, name)
 	path := pathAt(descriptor(m.own), name)
-	for err := error(nil); err == nil; { // mounts of the host can lie on top of ours
+	var err error
+	for err == nil { // mounts of the host can lie on top of ours
 		err = unix.Unmount(path, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW)
 	}
 	if mountPoint {
@@ -207,7 +223,8 @@ func (m *mirror) close() {
 
 // bind mounts a file, or a directory with the mounts below it, at a second place.
 func bind(fromDir int, from string, toDir int, to string) error {
-	tree, err := unix.OpenTree(fromDir, from, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_RECURSIVE|unix.AT_SYMLINK_NOFOLLOW|unix.AT_NO_AUTOMOUNT)
+	const clone = unix.OPEN_TREE_CLONE | unix.OPEN_TREE_CLOEXEC | unix.AT_RECURSIVE
+	tree, err := unix.OpenTree(fromDir, from, clone|unix.AT_SYMLINK_NOFOLLOW|unix.AT_NO_AUTOMOUNT)
 	if err != nil {
 		return err
 	}

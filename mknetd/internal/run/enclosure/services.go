@@ -60,8 +60,8 @@ func (t socketTable) listeners() (paths []string) {
 // links it to its name (muxserver_listen in mux.c).
 var sshMaster = regexp.MustCompile(`^(.+)\.[[:alnum:]]{16}$`)
 
-// carriers returns the sockets of the services that have no fixed place.
-func (t socketTable) carriers() (paths []string) {
+// movableServices returns the sockets of the services that have no fixed place.
+func (t socketTable) movableServices() (paths []string) {
 	for _, path := range t.listeners() {
 		if match := sshMaster.FindStringSubmatch(path); match != nil {
 			paths = append(paths, match[1])
@@ -86,9 +86,9 @@ func sshSockets(env Environment) []string {
 	})
 }
 
-// detours are programs that can start a command outside. Jobs also use them for their work, so only
+// bypasses are programs that can start a command outside. Jobs also use them for their work, so only
 // strict mode closes them.
-var detours = []struct {
+var bypasses = []struct {
 	name      string
 	pathParts []string
 	variable  string // names its socket, perhaps before a comma
@@ -109,8 +109,8 @@ var detours = []struct {
 	{"Nix", []string{"/nix/daemon-socket/"}, ""},
 }
 
-// Detours names the running programs through which a command can get around its policy.
-func Detours(c Command) (names []string) {
+// Bypasses names the running programs through which a command can get around its policy.
+func Bypasses(c Command) (names []string) {
 	if c.Strict != nil {
 		return nil
 	}
@@ -120,7 +120,7 @@ func Detours(c Command) (names []string) {
 	}
 	defer table.Close()
 	paths := socketTable{table}.listeners()
-	for _, d := range detours {
+	for _, d := range bypasses {
 		named, _, _ := strings.Cut(strings.TrimPrefix(c.Env.Get(d.variable), "unix:"), ",")
 		isOpen := func(path string) bool {
 			hasPart := slices.ContainsFunc(d.pathParts, func(part string) bool { return strings.Contains(path, part) })

@@ -8,10 +8,14 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/run/exitstatus"
 )
 
 // passedOn are the signals that reach the command through its parent.
-var passedOn = []os.Signal{unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGUSR1, unix.SIGUSR2, unix.SIGALRM}
+var passedOn = []os.Signal{
+	unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGUSR1, unix.SIGUSR2, unix.SIGALRM,
+}
 
 const (
 	// groupDelay is the time in which a signal to a process group has reached all of our processes.
@@ -75,8 +79,8 @@ func (s *Signals) deliverLocked(got syscall.Signal) {
 		return
 	}
 	time.AfterFunc(grace, func() {
-		status := statusSignal + int(got)
-		RepeatInterrupt(status)
+		status := exitstatus.OfSignal(got)
+		exitstatus.RepeatInterrupt(status)
 		os.Exit(status)
 	})
 }
@@ -100,21 +104,4 @@ func (s *Signals) Seen() bool {
 func (s *Signals) Close() {
 	signal.Stop(s.caught)
 	close(s.caught)
-}
-
-// RepeatInterrupt ends this process by SIGINT if the status stands for that signal. Only then
-// does a shell end its script, too.
-func RepeatInterrupt(status int) {
-	if status == statusSignal+int(unix.SIGINT) {
-		signal.Reset(unix.SIGINT)
-		_ = unix.Tgkill(os.Getpid(), unix.Gettid(), unix.SIGINT) // the status serves if this fails
-	}
-}
-
-// StatusOf returns the exit status that a shell would show.
-func StatusOf(w syscall.WaitStatus) int {
-	if w.Signaled() {
-		return statusSignal + int(w.Signal())
-	}
-	return w.ExitStatus()
 }

@@ -29,11 +29,11 @@ func NewStrict(writable, sockets, outputs []string) (*Strict, error) {
 	}
 	s := &Strict{ABI: abi, Given: writable}
 	for _, path := range append([]string{"."}, writable...) {
-		place, err := writablePlace(path)
+		target, err := resolveWritable(path)
 		if err != nil {
 			return nil, err
 		}
-		s.Named = append(s.Named, place)
+		s.Named = append(s.Named, target)
 	}
 	s.WorkingDir = s.Named[0]
 	s.Writable = outermost(s.Named)
@@ -50,12 +50,12 @@ func NewStrict(writable, sockets, outputs []string) (*Strict, error) {
 	return s, nil
 }
 
-func writablePlace(path string) (string, error) {
-	way, err := WayTo(path)
+func resolveWritable(path string) (string, error) {
+	resolution, err := Resolve(path)
 	if err == nil {
-		_, err = os.Lstat(way.End)
+		_, err = os.Lstat(resolution.End)
 	}
-	if within(way.End, "/proc") {
+	if within(resolution.End, "/proc") {
 		return "", fmt.Errorf("%q leads into /proc; the command can write to its own outputs without a flag", path)
 	}
 	if os.IsNotExist(err) && path == "." {
@@ -67,23 +67,23 @@ func writablePlace(path string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	isSystem := slices.Contains([]string{"/", "/dev", "/etc", "/run", "/sys"}, way.End)
+	isSystem := slices.Contains([]string{"/", "/dev", "/etc", "/run", "/sys"}, resolution.End)
 	if isSystem && path == "." {
-		return "", fmt.Errorf("the working directory would be writable, and it is %s: go to the project's directory", way.End)
+		return "", fmt.Errorf("the working directory would be writable, and it is %s: go to the project's directory", resolution.End)
 	}
 	if isSystem {
-		return "", fmt.Errorf("%s cannot be writable as a whole", way.End)
+		return "", fmt.Errorf("%s cannot be writable as a whole", resolution.End)
 	}
-	return way.End, nil
+	return resolution.End, nil
 }
 
 // checkLinks refuses a symbolic link in a writable directory. The last job may have
 // left it there, to get more rights in this one.
 func (s *Strict) checkLinks(path string) error {
-	way, _ := WayTo(path) // whoever opens the path reports the error
-	for _, step := range way.Steps {
+	resolution, _ := Resolve(path) // whoever opens the path reports the error
+	for _, step := range resolution.Steps {
 		if step.IsLink && step.Owner != 0 && withinAny(step.Path, s.Writable) {
-			return fmt.Errorf("%q is a symbolic link that a command can change\n  -> if you mean %q, name that", step.Path, way.End)
+			return fmt.Errorf("%q is a symbolic link that a command can change\n  -> if you mean %q, name that", step.Path, resolution.End)
 		}
 	}
 	return nil
@@ -91,7 +91,7 @@ func (s *Strict) checkLinks(path string) error {
 
 // checkOutput also refuses a named pipe there, at which run would wait for ever.
 func (s *Strict) checkOutput(path string) error {
-	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() && s.Opens(path) {
+	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() && s.CanWrite(path) {
 		return fmt.Errorf("%q is not a regular file: remove it, or name another one", path)
 	}
 	return s.checkLinks(path)
@@ -111,5 +111,7 @@ func withinAny(path string, dirs []string) bool {
 	return slices.ContainsFunc(dirs, func(dir string) bool { return within(path, dir) })
 }
 
-// Opens reports whether the command can write to a path of the host.
-func (s *Strict) Opens(path string) bool { return path != "" && withinAny(resolved(path), s.Writable) }
+// CanWrite reports whether the command can write to a path of the host.
+func (s *Strict) CanWrite(path string) bool {
+	return path != "" && withinAny(resolved(path), s.Writable)
+}

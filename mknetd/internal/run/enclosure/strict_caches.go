@@ -50,7 +50,7 @@ func (f *files) addCaches() {
 			dir = filepath.Join(resolved(cmp.Or(c.Env.Get("HOME"), "/nonexistent")), cache.inHome)
 		}
 		path := resolved(filepath.Join(dir, cache.part))
-		if !filepath.IsAbs(dir) || c.Strict.Opens(path) {
+		if !filepath.IsAbs(dir) || c.Strict.CanWrite(path) {
 			continue
 		}
 		if err := f.addLayer(path, cache.hasPrograms); err == nil {
@@ -65,7 +65,7 @@ func (f *files) addCaches() {
 
 // addLayer covers a directory of the user with an overlay, whose changes stay in memory.
 func (f *files) addLayer(path string, hasPrograms bool) error {
-	lower, err := openPlace(path)
+	lower, err := openPath(path)
 	if err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func (f *files) addLayer(path string, hasPrograms bool) error {
 		if !within(other, path) {
 			continue
 		}
-		if err := inner.keep(other, other); err != nil {
+		if err := inner.clone(other, other); err != nil {
 			return err
 		}
 	}
@@ -109,11 +109,13 @@ func newLayer(lower *os.File, like unix.Stat_t, hasPrograms bool) (*os.File, err
 		os.Mkdir(upper, 0o700),
 		os.Chown(upper, int(like.Uid), int(like.Gid)),
 	)
-	if err == nil && hasPrograms {
-		err = os.Mkdir(upper+"/bin", 0o755) // now root's
-	}
 	if err != nil {
 		return nil, err
+	}
+	if hasPrograms {
+		if err := os.Mkdir(upper+"/bin", 0o755); err != nil { // now root's
+			return nil, err
+		}
 	}
 	return newTree("overlay", map[string]string{
 		"lowerdir":     pathAt(descriptor(lower), "."),

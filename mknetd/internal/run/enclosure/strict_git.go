@@ -14,18 +14,24 @@ import (
 // It also takes paths that do not exist. It trusts no other file of a repository, because the last
 // job may have changed that.
 type gitSearch struct {
-	home     string
-	global   []string // hooksPath of the user and of the host
-	lifted   []string // the user has named the config of such a repository
-	seen     map[string]bool
-	controls []string
+	home      string
+	global    []string // hooksPath of the user and of the host
+	exempt    []string // the user has named the config of such a repository
+	seenTrees map[string]bool
+	seenDirs  map[string]bool
+	controls  []string
 }
 
 // gitControls looks at the top of each writable directory and one level below, and at the
 // submodules and worktrees of these. A search of whole trees would delay each start.
 func gitControls(c *Command) []string {
 	home := c.Env.Get("HOME")
-	s := &gitSearch{home: home, lifted: c.Strict.Named, seen: map[string]bool{}}
+	s := &gitSearch{
+		home:      home,
+		exempt:    c.Strict.Named,
+		seenTrees: map[string]bool{},
+		seenDirs:  map[string]bool{},
+	}
 	userConfigs := cmp.Or(c.Env.Get("XDG_CONFIG_HOME"), home+"/.config")
 	for _, path := range []string{"/etc/gitconfig", home + "/.gitconfig", userConfigs + "/git/config"} {
 		s.global = append(s.global, readGitConfig(home, path).hooks...)
@@ -46,25 +52,22 @@ func isGitDir(dir string) bool {
 	return err == nil && !config.IsDir() || exists(dir+"/commondir")
 }
 
-// enter is true only once for each place.
-func (s *gitSearch) enter(kind, path string) bool {
-	key := kind + resolved(path)
-	isNew := !s.seen[key]
-	s.seen[key] = true
-	return isNew
-}
-
 func (s *gitSearch) addWorkTree(tree string) {
 	dir := tree + "/.git"
-	if !exists(dir) || !s.enter("tree", tree) {
+	if !exists(dir) {
 		return
 	}
+	key := resolved(tree)
+	if s.seenTrees[key] {
+		return
+	}
+	s.seenTrees[key] = true
 	target, isPointer := strings.CutPrefix(readSmall(dir), "gitdir: ")
 	if isPointer {
 		dir = gitPath(s.home, tree, target)
 	}
 	common := s.commonDir(dir)
-	if s.isLifted(common) {
+	if s.isExempt(common) {
 		return
 	}
 	if isPointer {
@@ -85,14 +88,16 @@ func (s *gitSearch) commonDir(dir string) string {
 	return gitPath(s.home, dir, readSmall(dir+"/commondir"))
 }
 
-func (s *gitSearch) isLifted(common string) bool {
-	return slices.Contains(s.lifted, resolved(common+"/config"))
+func (s *gitSearch) isExempt(common string) bool {
+	return slices.Contains(s.exempt, resolved(common+"/config"))
 }
 
 func (s *gitSearch) addGitDir(dir string) {
-	if s.isLifted(s.commonDir(dir)) || !s.enter("dir", dir) {
+	key := resolved(dir)
+	if s.isExempt(s.commonDir(dir)) || s.seenDirs[key] {
 		return
 	}
+	s.seenDirs[key] = true
 	config := readGitConfig(s.home, dir+"/config", dir+"/config.worktree")
 	s.controls = append(s.controls, dir+"/commondir")
 	s.controls = append(s.controls, config.files...)

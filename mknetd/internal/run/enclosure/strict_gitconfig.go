@@ -74,15 +74,15 @@ func gitPath(home, base, path string) string {
 // readSmall returns the beginning of a regular file. It opens no pipe, device or file of /proc, which
 // could block. Root reads here, so the text must reach no user.
 func readSmall(path string) string {
-	place, err := os.OpenFile(path, unix.O_PATH, 0)
+	handle, err := os.OpenFile(path, unix.O_PATH, 0)
 	if err != nil {
 		return ""
 	}
-	defer place.Close()
-	if info, err := place.Stat(); err != nil || !info.Mode().IsRegular() || info.Size() == 0 {
+	defer handle.Close()
+	if info, err := handle.Stat(); err != nil || !info.Mode().IsRegular() || info.Size() == 0 {
 		return ""
 	}
-	file, err := os.Open(fmt.Sprint("/proc/self/fd/", descriptor(place)))
+	file, err := os.Open(fmt.Sprint("/proc/self/fd/", descriptor(handle)))
 	if err != nil {
 		return ""
 	}

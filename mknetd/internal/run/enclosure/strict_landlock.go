@@ -74,16 +74,16 @@ func (s *Strict) restrict(writable, sockets []string) error {
 }
 
 func allowPath(ruleset int, path string, ofFile, ofDirectory uint64) error {
-	place, err := openPlace(path)
+	handle, err := openPath(path)
 	if err != nil {
 		return err
 	}
-	defer place.Close()
+	defer handle.Close()
 	rights := ofFile
-	if isDirectory(place) {
+	if isDirectory(handle) {
 		rights = ofDirectory
 	}
-	if err := allow(ruleset, descriptor(place), rights); err != nil {
+	if err := allow(ruleset, descriptor(handle), rights); err != nil {
 		return fmt.Errorf("add a rule of Landlock for %q: %w", path, err)
 	}
 	return nil

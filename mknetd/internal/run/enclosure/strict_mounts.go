@@ -30,7 +30,7 @@ const ownDir = "/dev/mknetd-run"
 // trees are copies of the host's mounts, by the path at which the command gets them.
 type trees map[string]*os.File
 
-func (t trees) keep(from, to string) (err error) {
+func (t trees) clone(from, to string) (err error) {
 	t[to], err = cloneTree(from, unix.AT_RECURSIVE)
 	return err
 }
@@ -43,9 +43,9 @@ func (t trees) keep(from, to string) (err error) {
 //  4. Add the caches, and guard the repositories.
 func (f *files) mountStrict() error {
 	c := f.command
-	kept := trees{}
+	copies := trees{}
 	for _, path := range c.Strict.Writable {
-		if err := kept.keep(path, path); err != nil {
+		if err := copies.clone(path, path); err != nil {
 			return err
 		}
 	}
@@ -58,14 +58,14 @@ func (f *files) mountStrict() error {
 	}
 
 	private := []string{"/dev", resolved("/tmp")}
-	if err := errors.Join(kept.keepDevices(), kept.keepNamed(c, private)); err != nil {
+	if err := errors.Join(copies.cloneDevices(), copies.cloneNamed(c, private)); err != nil {
 		return err
 	}
 	if err := mountPrivate(c.User.Uid); err != nil {
 		return err
 	}
 
-	if err := kept.attach(private); err != nil {
+	if err := copies.attach(private); err != nil {
 		return err
 	}
 	f.writable = slices.Concat(private, []string{"/proc"}, c.Strict.Writable)
@@ -83,38 +83,38 @@ func (f *files) mountStrict() error {
 	return nil
 }
 
-func (t trees) keepDevices() error {
+func (t trees) cloneDevices() error {
 	for _, path := range devices {
-		if err := t.keep(path, path); err != nil {
+		if err := t.clone(path, path); err != nil {
 			return err
 		}
 	}
 	for fd := range firstExtra { // ttyname(3) searches /dev for the command's own terminal
 		path, _ := os.Readlink(fmt.Sprint("/proc/self/fd/", fd))
 		if strings.HasPrefix(path, "/dev/pts/") && versionOf(path) == versionOf(fmt.Sprint("/proc/self/fd/", fd)) {
-			return t.keep(path, "/dev/console")
+			return t.clone(path, "/dev/console")
 		}
 	}
 	return nil
 }
 
-// keepNamed keeps what a private directory would hide: named sockets, such as an SSH agent's, and
+// cloneNamed copies what a private directory would hide: named sockets, such as an SSH agent's, and
 // the symbolic links on the way to each named path.
-func (t trees) keepNamed(c *Command, private []string) error {
-	var places []string
+func (t trees) cloneNamed(c *Command, private []string) error {
+	var links []string
 	for _, path := range slices.Concat(c.Sockets, c.Strict.Given, c.ReadOnly, []string{c.Env.Get("PWD")}) {
-		way, _ := WayTo(path) // only PWD can be wrong
-		for _, step := range way.Steps {
+		resolution, _ := Resolve(path) // only PWD can be wrong
+		for _, step := range resolution.Steps {
 			if step.IsLink && deviceLinks[step.Path] == "" {
-				places = append(places, step.Path)
+				links = append(links, step.Path)
 			}
 		}
 	}
-	for _, path := range append(places, c.resolvedSockets()...) {
+	for _, path := range append(links, c.resolvedSockets()...) {
 		if t[path] != nil || !withinAny(path, private) || withinAny(path, c.Strict.Writable) {
 			continue
 		}
-		if err := t.keep(path, path); err != nil {
+		if err := t.clone(path, path); err != nil {
 			return err
 		}
 	}
@@ -131,13 +131,13 @@ func (c Command) resolvedSockets() (paths []string) {
 // moveTemporaryDirs changes the variables that name a directory which is read-only now.
 func (c *Command) moveTemporaryDirs() {
 	for _, name := range []string{"TMPDIR", "TMP", "TEMP"} {
-		if dir := c.Env.Get(name); dir != "" && !c.Strict.Opens(dir) {
+		if dir := c.Env.Get(name); dir != "" && !c.Strict.CanWrite(dir) {
 			c.Env = c.Env.With(name, "/tmp")
 		}
 	}
 	dir := c.Env.Get("XDG_RUNTIME_DIR")
 	hasSocket := slices.ContainsFunc(c.resolvedSockets(), func(path string) bool { return within(path, resolved(dir)) })
-	if dir != "" && !c.Strict.Opens(dir) && !hasSocket { // clients find such a socket by the variable
+	if dir != "" && !c.Strict.CanWrite(dir) && !hasSocket { // clients find such a socket by the variable
 		c.Env = c.Env.With("XDG_RUNTIME_DIR", ownDir)
 	}
 }
@@ -192,7 +192,11 @@ func makeMountPoint(path string, isDir bool) error {
 		return err
 	}
 	if err := unix.Mknod(path, unix.S_IFREG, 0); err != nil && !errors.Is(err, unix.EEXIST) {
-		return &os.PathError{Op: "create", Path: path, Err: err}
+		return &os.PathError{
+			Op:   "create",
+			Path: path,
+			Err:  err,
+		}
 	}
 	return nil
 }

@@ -32,16 +32,16 @@ func mountSys() error {
 	if err := unix.Mount("sysfs", "/sys", "sysfs", noPrograms|uintptr(system.Flags&unix.ST_RDONLY), ""); err != nil {
 		return err
 	}
-	var kept []string
+	var bound []string
 	for _, m := range mounts {
 		name, inside := strings.CutPrefix(m.MountPoint, "/sys/")
-		if !inside || slices.ContainsFunc(kept, func(dir string) bool { return within(name, dir) }) {
+		if !inside || slices.ContainsFunc(bound, func(dir string) bool { return within(name, dir) }) {
 			continue
 		}
 		if err := bind(descriptor(host), name, unix.AT_FDCWD, m.MountPoint); err != nil && !errors.Is(err, unix.ENOENT) {
 			return fmt.Errorf("keep %s: %w", m.MountPoint, err)
 		}
-		kept = append(kept, name)
+		bound = append(bound, name)
 	}
 	return nil
 }

@@ -13,9 +13,10 @@ import (
 // followStops stops our process group with the command, until the enclosure ends. An editor reads
 // Ctrl-Z itself, and may not signal its parents, which are root's. The user's shell would wait on.
 func (e *Enclosure) followStops() {
-	for messages := gob.NewDecoder(e.control); ; {
-		var s stop
-		if messages.Decode(&s) != nil {
+	messages := gob.NewDecoder(e.control)
+	for {
+		var s stopMessage
+		if err := messages.Decode(&s); err != nil {
 			return
 		}
 		// If the terminal has stopped us too, we read the message only after `fg`.

@@ -12,13 +12,13 @@ import (
 
 // cloneTree copies the mount of a file or directory. With AT_RECURSIVE it takes the mounts below along.
 func cloneTree(path string, flags uint) (*os.File, error) {
-	place, err := openPlace(path)
+	handle, err := openPath(path)
 	if err != nil {
 		return nil, err
 	}
-	defer place.Close()
+	defer handle.Close()
 	flags |= unix.OPEN_TREE_CLONE | unix.OPEN_TREE_CLOEXEC | unix.AT_EMPTY_PATH
-	tree, err := unix.OpenTree(descriptor(place), "", flags)
+	tree, err := unix.OpenTree(descriptor(handle), "", flags)
 	if err != nil {
 		return nil, &os.PathError{Op: "bind", Path: path, Err: err}
 	}
@@ -50,14 +50,18 @@ func newTree(kind string, options map[string]string) (*os.File, error) {
 // attach mounts a tree. It takes ownership of tree, also on error.
 func attach(tree *os.File, path string) error {
 	defer tree.Close()
-	place, err := openPlace(path)
+	handle, err := openPath(path)
 	if err != nil {
 		return err
 	}
-	defer place.Close()
+	defer handle.Close()
 	const byDescriptors = unix.MOVE_MOUNT_F_EMPTY_PATH | unix.MOVE_MOUNT_T_EMPTY_PATH
-	if err := unix.MoveMount(descriptor(tree), "", descriptor(place), "", byDescriptors); err != nil {
-		return &os.PathError{Op: "mount", Path: path, Err: err}
+	if err := unix.MoveMount(descriptor(tree), "", descriptor(handle), "", byDescriptors); err != nil {
+		return &os.PathError{
+			Op:   "mount",
+			Path: path,
+			Err:  err,
+		}
 	}
 	return nil
 }
@@ -80,7 +84,11 @@ func makeReadOnly(path string) error {
 	readOnly := &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY}
 	if err := unix.MountSetattr(descriptor(tree), "", unix.AT_EMPTY_PATH|unix.AT_RECURSIVE, readOnly); err != nil {
 		tree.Close()
-		return &os.PathError{Op: "make read-only", Path: path, Err: err}
+		return &os.PathError{
+			Op:   "make read-only",
+			Path: path,
+			Err:  err,
+		}
 	}
 	return attach(tree, path)
 }

@@ -13,17 +13,17 @@ import (
 
 // view says how the command's files differ from the host's.
 type view struct {
-	own    map[string]string // texts, by path
-	hidden []string          // patterns in the mirrored directories
-	masked []string          // sockets in other places
-	given  []string          // exceptions from both
+	own     map[string]string // texts, by path
+	hidden  []string          // patterns in the mirrored directories
+	masked  []string          // sockets in other places
+	allowed []string          // exceptions from both
 }
 
 // viewOf looks at the host's files, so call it before they are covered.
 func viewOf(c Command) *view {
 	v := &view{own: c.Files}
 	for _, path := range c.Sockets {
-		v.given = append(v.given, filepath.Join(resolved(filepath.Dir(path)), filepath.Base(path)), resolved(path))
+		v.allowed = append(v.allowed, filepath.Join(resolved(filepath.Dir(path)), filepath.Base(path)), resolved(path))
 	}
 	v.hidden = slices.Concat(below("/run", systemServices), below(fmt.Sprint("/run/user/", c.User.Uid), userServices))
 	patterns := slices.Concat(v.hidden, otherServices, below("/var/run", systemServices),
@@ -56,7 +56,7 @@ func (v *view) mask(sockets []string) error {
 	for _, socket := range sockets {
 		path := resolved(socket)
 		info, err := os.Lstat(path)
-		if err != nil || info.Mode().Type() != fs.ModeSocket || slices.Contains(v.given, path) {
+		if err != nil || info.Mode().Type() != fs.ModeSocket || slices.Contains(v.allowed, path) {
 			continue
 		}
 		if err := bindAlone(os.DevNull, path); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -67,8 +67,12 @@ func (v *view) mask(sockets []string) error {
 }
 
 func (v *view) hideSocket(path string) {
-	switch info, err := os.Stat(path); {
-	case err != nil, info.Mode().Type() != fs.ModeSocket, v.hides(path), slices.Contains(v.given, path), slices.Contains(v.masked, path):
+	info, err := os.Stat(path)
+	if err != nil || info.Mode().Type() != fs.ModeSocket {
+		return
+	}
+	switch {
+	case v.hides(path), slices.Contains(v.allowed, path), slices.Contains(v.masked, path):
 	case filepath.Dir(path) == "/run":
 		v.hidden = append(v.hidden, literal(path))
 	default: // a mirror of its directory would keep the command's new files from the host
@@ -93,7 +97,7 @@ func socketsIn(address string) (paths []string) {
 
 // hides reports whether the command must not see a path.
 func (v *view) hides(path string) bool {
-	return v.inService(path) && !slices.ContainsFunc(v.given, func(given string) bool { return within(given, path) })
+	return v.inService(path) && !slices.ContainsFunc(v.allowed, func(allowed string) bool { return within(allowed, path) })
 }
 
 // inService reports whether a pattern matches the path, or a directory above it.
@@ -132,8 +136,8 @@ func below(dir string, names []string) (patterns []string) {
 
 // resolved follows the symbolic links in a path, as far as it exists.
 func resolved(path string) string {
-	if way, err := WayTo(path); err == nil && path != "" {
-		return way.End
+	if resolution, err := Resolve(path); err == nil && path != "" {
+		return resolution.End
 	}
 	return path
 }

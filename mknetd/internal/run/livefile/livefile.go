@@ -59,7 +59,13 @@ func Start(ctx context.Context, path, firstText string, makeText func(context.Co
 	if err != nil {
 		return nil, err
 	}
-	f := &File{dir: dir, name: filepath.Base(path), makeText: makeText, text: firstText, opens: make(chan os.Signal, 1)}
+	f := &File{
+		dir:      dir,
+		name:     filepath.Base(path),
+		makeText: makeText,
+		text:     firstText,
+		opens:    make(chan os.Signal, 1),
+	}
 	ctx, f.stop = context.WithCancel(ctx)
 	signal.Notify(f.opens, unix.SIGIO)
 	if err := f.replace(); err != nil {
@@ -141,10 +147,10 @@ func (f *File) replace() error {
 	}
 	hasLease := time.Now().After(f.pollUntil) && lease(next) == nil
 	err = errors.Join(overwrite(next, f.text), next.Chmod(0o644))
-	if err == nil {
-		err = f.dir.Rename(draft, f.name)
-	}
 	if err != nil {
+		return errors.Join(err, next.Close(), f.dir.Remove(draft))
+	}
+	if err := f.dir.Rename(draft, f.name); err != nil {
 		return errors.Join(err, next.Close(), f.dir.Remove(draft))
 	}
 	if !hasLease {

@@ -71,9 +71,10 @@ func (a *Archive) addFiles() error {
 	var programs []addition
 	for _, text := range a.options.Add {
 		add, err := parseAddition(text)
-		if err == nil {
-			add.target, err = a.addAddition(add)
+		if err != nil {
+			return fmt.Errorf("--add %q: %w", text, err)
 		}
+		add.target, err = a.addAddition(add)
 		if err != nil {
 			return fmt.Errorf("--add %q: %w", text, err)
 		}
@@ -113,7 +114,7 @@ func (a *Archive) addAddition(add addition) (string, error) {
 		add.target = filepath.Clean(add.source) // the host's links might replace the image's
 	}
 	if add.target != "" {
-		return add.target, a.place(add.source, add.target)
+		return add.target, a.addAt(add.source, add.target)
 	}
 	path, err := a.addHostPath(add.source)
 	if err != nil || !add.info.IsDir() {
@@ -122,8 +123,8 @@ func (a *Archive) addAddition(add addition) (string, error) {
 	return path, a.addContents(path, path, false)
 }
 
-// place adds a file or a directory at a path of the user's choice.
-func (a *Archive) place(source, target string) error {
+// addAt adds a file or a directory at a path of the user's choice.
+func (a *Archive) addAt(source, target string) error {
 	e, err := hostEntry(target, source)
 	if err != nil {
 		return err

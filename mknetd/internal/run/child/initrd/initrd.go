@@ -76,9 +76,17 @@ func (a *Archive) addAgent() error {
 	}
 	agent.mode = unix.S_IFREG | 0o755
 	// The kernel opens the console for the first process, before that can mount /dev.
-	console := &entry{path: "/dev/console", mode: unix.S_IFCHR | 0o600, device: unix.Mkdev(5, 1)}
+	console := &entry{
+		path:   "/dev/console",
+		mode:   unix.S_IFCHR | 0o600,
+		device: unix.Mkdev(5, 1),
+	}
 	// If the console's driver is a module, that fails. Go then opens /dev/null before main, or aborts.
-	null := &entry{path: "/dev/null", mode: unix.S_IFCHR | 0o666, device: unix.Mkdev(1, 3)}
+	null := &entry{
+		path:   "/dev/null",
+		mode:   unix.S_IFCHR | 0o666,
+		device: unix.Mkdev(1, 3),
+	}
 	entries := []*entry{console, null, agent}
 	if !a.options.Append || len(a.options.Command) > 0 {
 		entries = append(entries, linkEntry(childboot.Init, childboot.Agent))

@@ -187,7 +187,9 @@ func TestAppendLeavesTheImageItsFiles(t *testing.T) {
 
 func TestDirectoryWithOddFiles(t *testing.T) {
 	dir := t.TempDir()
-	odd := []string{"a b", "new\nline", "-x", "k=v", "\xff", "TRAILER!!!", "dir/" + strings.Repeat("n", 255), "1", "12", "123"}
+	odd := []string{
+		"a b", "new\nline", "-x", "k=v", "\xff", "TRAILER!!!", "dir/" + strings.Repeat("n", 255), "1", "12", "123",
+	}
 	for _, name := range odd {
 		writeFile(t, dir+"/"+name, name)
 	}

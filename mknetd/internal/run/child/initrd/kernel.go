@@ -64,7 +64,11 @@ func openKernel(name string) (*kernel, error) {
 	if err != nil {
 		return nil, err
 	}
-	k := &kernel{dir: dir, files: map[string]string{}, builtIn: map[string]bool{}}
+	k := &kernel{
+		dir:     dir,
+		files:   map[string]string{},
+		builtIn: map[string]bool{},
+	}
 	// "updates" sorts after "kernel", and so wins, as with depmod.
 	err = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 		if name, ok := moduleName(path); ok {

@@ -57,7 +57,12 @@ func readObject(source, target string) *object {
 		return nil
 	}
 	defer file.Close()
-	o := &object{source: source, target: target, machine: file.Machine, class: file.Class}
+	o := &object{
+		source:  source,
+		target:  target,
+		machine: file.Machine,
+		class:   file.Class,
+	}
 	for _, segment := range file.Progs {
 		if segment.Type == elf.PT_INTERP {
 			name, _ := io.ReadAll(io.LimitReader(segment.Open(), unix.PathMax)) // a cut name is not found later
@@ -169,7 +174,7 @@ func (a *Archive) addLibrary(user *object, name string, dirs []directory) (*obje
 		switch {
 		case added != nil:
 		case source != target:
-			err = a.place(source, filepath.Clean(target))
+			err = a.addAt(source, filepath.Clean(target))
 		default:
 			_, err = a.addHostPath(source)
 		}

@@ -18,7 +18,9 @@ func start(t *testing.T, root string) string {
 	check(t, err)
 	var command []string
 	check(t, json.Unmarshal(text, &command))
-	sandbox := []string{"bwrap", "--bind", root, "/", "--unshare-pid", "--proc", "/proc", "--chdir", "/", "--clearenv", "--"}
+	sandbox := []string{
+		"bwrap", "--bind", root, "/", "--unshare-pid", "--proc", "/proc", "--chdir", "/", "--clearenv", "--",
+	}
 	return run(t, "", nil, append(sandbox, command...)...)
 }
 
@@ -27,10 +29,12 @@ func application(t *testing.T, compiler string, flags ...string) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
 	compile := func(source string, words ...string) {
-		run(t, dir, []byte(source), append([]string{compiler, "-xc", "-", "-xnone", "-Llib", "-Wl,-rpath-link,lib"}, words...)...)
+		command := []string{compiler, "-xc", "-", "-xnone", "-Llib", "-Wl,-rpath-link,lib"}
+		run(t, dir, []byte(source), append(command, words...)...)
 	}
 	run(t, dir, nil, "mkdir", "bin", "lib")
-	compile(`char *inner(void) { return "hello"; }`, "-shared", "-fPIC", "-Wl,-soname,libinner.so.1", "-o", "lib/libinner.so.1.2")
+	compile(`char *inner(void) { return "hello"; }`,
+		"-shared", "-fPIC", "-Wl,-soname,libinner.so.1", "-o", "lib/libinner.so.1.2")
 	check(t, os.Symlink("libinner.so.1.2", dir+"/lib/libinner.so.1"))
 	compile(`char *inner(void); char *outer(void) { return inner(); }`,
 		"-shared", "-fPIC", "-l:libinner.so.1", "-o", "lib/libouter.so")
@@ -93,7 +97,10 @@ func TestMissingLibrary(t *testing.T) {
 	options := Options{Command: []string{dir + "/bin/app"}}
 	mustRefuse(t, options, `needs "libouter.so"`)
 
-	options.Add = []string{dir + "/lib/libouter.so=/usr/lib/libouter.so", dir + "/lib/libinner.so.1=/usr/lib/libinner.so.1"}
+	options.Add = []string{
+		dir + "/lib/libouter.so=/usr/lib/libouter.so",
+		dir + "/lib/libinner.so.1=/usr/lib/libinner.so.1",
+	}
 	if got := start(t, unpack(t, build(t, options))); got != "hello\n" {
 		t.Errorf("with the error's advice, the command printed %q", got)
 	}

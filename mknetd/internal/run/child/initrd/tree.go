@@ -30,11 +30,21 @@ func (e *entry) isDirectory() bool { return e.mode&unix.S_IFMT == unix.S_IFDIR }
 func (e *entry) isLink() bool      { return e.mode&unix.S_IFMT == unix.S_IFLNK }
 
 func dataEntry(path string, data []byte) *entry {
-	return &entry{path: path, mode: unix.S_IFREG | 0o644, size: int64(len(data)), data: data}
+	return &entry{
+		path: path,
+		mode: unix.S_IFREG | 0o644,
+		size: int64(len(data)),
+		data: data,
+	}
 }
 
 func linkEntry(path, target string) *entry {
-	return &entry{path: path, mode: unix.S_IFLNK | 0o777, size: int64(len(target)), data: []byte(target)}
+	return &entry{
+		path: path,
+		mode: unix.S_IFLNK | 0o777,
+		size: int64(len(target)),
+		data: []byte(target),
+	}
 }
 
 // hostEntry returns an entry with the type, mode and content of source. It follows links.
@@ -44,7 +54,11 @@ func hostEntry(path, source string) (*entry, error) {
 		return nil, err
 	}
 	stat := info.Sys().(*syscall.Stat_t)
-	e := &entry{path: path, mode: stat.Mode, device: stat.Rdev}
+	e := &entry{
+		path:   path,
+		mode:   stat.Mode,
+		device: stat.Rdev,
+	}
 	if !info.Mode().IsRegular() {
 		return e, nil
 	}

@@ -83,7 +83,12 @@ func writeNewc(out io.Writer, entries []*entry) error {
 	}
 	numbers := map[inode]int{}
 	for i, e := range entries {
-		h := header{entry: *e, name: archiveName(e), number: i + 1, links: 1}
+		h := header{
+			entry:  *e,
+			name:   archiveName(e),
+			number: i + 1,
+			links:  1,
+		}
 		if e.inode != (inode{}) {
 			h.links = links[e.inode]
 			if first, ok := numbers[e.inode]; ok {

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Way is how the kernel resolves a path. Whoever can replace one step decides where the path leads.
-type Way struct {
+// Resolution is how the kernel resolves a path. Whoever can replace one step decides where the path leads.
+type Resolution struct {
 	Steps []Step
 	End   string // absolute and without symbolic links; it need not exist
 }
@@ -25,21 +25,21 @@ type Step struct {
 // maxLinks is the limit of path_resolution(7).
 const maxLinks = 40
 
-// WayTo resolves a path.
-func WayTo(path string) (Way, error) {
-	way, err := walk(path)
+// Resolve resolves a path.
+func Resolve(path string) (Resolution, error) {
+	resolution, err := walk(path)
 	if err != nil {
-		return way, &os.PathError{Op: "open", Path: path, Err: err}
+		return resolution, &os.PathError{Op: "open", Path: path, Err: err}
 	}
-	return way, nil
+	return resolution, nil
 }
 
-func walk(path string) (Way, error) {
-	way := Way{End: "/"}
+func walk(path string) (Resolution, error) {
+	resolution := Resolution{End: "/"}
 	if !filepath.IsAbs(path) {
 		dir, err := unix.Getwd()
 		if err != nil {
-			return way, err
+			return resolution, err
 		}
 		path = dir + "/" + path // Join would take ".." away before the links are known
 	}
@@ -47,44 +47,48 @@ func walk(path string) (Way, error) {
 	for path != "" {
 		name, rest, _ := strings.Cut(path, "/")
 		path = rest
-		way.End = filepath.Join(way.End, name)
+		resolution.End = filepath.Join(resolution.End, name)
 		if name == "" || name == "." || name == ".." {
 			continue
 		}
 		var s unix.Stat_t
-		err := unix.Lstat(way.End, &s)
+		err := unix.Lstat(resolution.End, &s)
 		if errors.Is(err, unix.ENOENT) && !strings.Contains("/"+rest+"/", "/../") {
-			way.End = filepath.Join(way.End, rest)
+			resolution.End = filepath.Join(resolution.End, rest)
 			break
 		}
 		if err != nil {
-			return way, err
+			return resolution, err
 		}
-		step := Step{Path: way.End, IsLink: s.Mode&unix.S_IFMT == unix.S_IFLNK, Owner: s.Uid}
-		way.Steps = append(way.Steps, step)
+		step := Step{
+			Path:   resolution.End,
+			IsLink: s.Mode&unix.S_IFMT == unix.S_IFLNK,
+			Owner:  s.Uid,
+		}
+		resolution.Steps = append(resolution.Steps, step)
 		if !step.IsLink {
 			continue
 		}
 		links++
 		if links > maxLinks {
-			return way, unix.ELOOP
+			return resolution, unix.ELOOP
 		}
 		target, err := os.Readlink(step.Path)
 		if err != nil {
-			return way, errors.Unwrap(err)
+			return resolution, errors.Unwrap(err)
 		}
 		path = target + "/" + rest
-		way.End = filepath.Dir(step.Path)
+		resolution.End = filepath.Dir(step.Path)
 		if filepath.IsAbs(target) {
-			way.End = "/"
+			resolution.End = "/"
 		}
 	}
-	return way, nil
+	return resolution, nil
 }
 
-// openPlace opens a resolved path for calls that mount. It fails if a directory on the way has
+// openPath opens a resolved path for calls that mount. It fails if a directory on the way has
 // become a symbolic link meanwhile.
-func openPlace(path string) (*os.File, error) {
+func openPath(path string) (*os.File, error) {
 	how := unix.OpenHow{Flags: unix.O_PATH | unix.O_NOFOLLOW | unix.O_CLOEXEC, Resolve: unix.RESOLVE_NO_SYMLINKS}
 	fd, err := unix.Openat2(unix.AT_FDCWD, path, &how)
 	if err != nil {

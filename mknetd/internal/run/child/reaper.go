@@ -13,24 +13,26 @@ import (
 
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/run/exitstatus"
 )
 
-// stopPatience is the time between SIGTERM and SIGKILL. A VMM writes its disks out in it.
-const stopPatience = 10 * time.Second
+// stopTimeout is the time between SIGTERM and SIGKILL. A VMM writes its disks out in it.
+const stopTimeout = 10 * time.Second
 
-// Family has all descendants of this process. A launcher may be a script, so its VMM can outlive
-// it. The Family adopts and reaps such orphans, so start every process through it.
-type Family struct {
-	childEnded chan os.Signal
-	reaping    sync.WaitGroup
-	// strangers are older than the Family: a shell leaves its jobs to the program that it becomes.
-	strangers []int
+// Reaper has all descendants of this process. A launcher may be a script, so its VMM can outlive
+// it. The Reaper adopts and reaps such orphans, so start every process through it.
+type Reaper struct {
+	sigchld chan os.Signal
+	reaping sync.WaitGroup
+	// inherited processes are older than the Reaper: a shell leaves its jobs to the program that it becomes.
+	inherited []int
 
 	mu      sync.Mutex
 	started map[int]*process // by PID, until they have ended
 }
 
-// process is a program that the Family has started.
+// process is a program that the Reaper has started.
 type process struct {
 	pid    int
 	handle *os.Process
@@ -39,45 +41,49 @@ type process struct {
 	killed bool // by a signal; valid when ended is closed
 }
 
-// NewFamily makes this process a subreaper. Close the Family when done.
-func NewFamily() (*Family, error) {
+// NewReaper makes this process a subreaper. Close the Reaper when done.
+func NewReaper() (*Reaper, error) {
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return nil, fmt.Errorf("become a subreaper: %w", err)
 	}
-	f := &Family{childEnded: make(chan os.Signal, 1), started: map[int]*process{}}
-	f.strangers = f.descendants()
-	signal.Notify(f.childEnded, unix.SIGCHLD)
-	f.reaping.Go(func() {
-		for range f.childEnded {
-			f.reap()
+	r := &Reaper{sigchld: make(chan os.Signal, 1), started: map[int]*process{}}
+	r.inherited = r.descendants()
+	signal.Notify(r.sigchld, unix.SIGCHLD)
+	r.reaping.Go(func() {
+		for range r.sigchld {
+			r.reap()
 		}
 	})
-	return f, nil
+	return r, nil
 }
 
 // Close stops reaping.
-func (f *Family) Close() {
-	signal.Stop(f.childEnded)
-	close(f.childEnded)
-	f.reaping.Wait()
+func (r *Reaper) Close() {
+	signal.Stop(r.sigchld)
+	close(r.sigchld)
+	r.reaping.Wait()
 }
 
 // start starts a command whose streams are files or nil.
-func (f *Family) start(cmd *exec.Cmd) (*process, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (r *Reaper) start(cmd *exec.Cmd) (*process, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
-	p := &process{pid: cmd.Process.Pid, handle: cmd.Process, ended: make(chan struct{})}
-	f.started[p.pid] = p
+	p := &process{
+		pid:    cmd.Process.Pid,
+		handle: cmd.Process,
+		ended:  make(chan struct{}),
+	}
+	r.started[p.pid] = p
 	return p, nil
 }
 
-// reap collects all children that have ended, and reports whether others remain, also strangers.
-func (f *Family) reap() (remain bool) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+// reap collects all children that have ended, and reports whether others remain, also inherited ones.
+func (r *Reaper) reap() (remain bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	for {
 		var how syscall.WaitStatus
 		pid, err := syscall.Wait4(-1, &how, unix.WNOHANG, nil)
@@ -87,29 +93,26 @@ func (f *Family) reap() (remain bool) {
 		if pid <= 0 {
 			return err == nil
 		}
-		p := f.started[pid]
+		p := r.started[pid]
 		if p == nil {
 			continue
 		}
-		p.status = how.ExitStatus()
+		p.status = exitstatus.Of(how)
 		p.killed = how.Signaled()
-		if p.killed {
-			p.status = signalStatus(how.Signal())
-		}
-		delete(f.started, pid)
+		delete(r.started, pid)
 		close(p.ended)
 	}
 }
 
 // endAll ends all descendants, first by SIGTERM. It gives up on those that even SIGKILL does not
 // end, such as a process that waits for a dead disk.
-func (f *Family) endAll() {
+func (r *Reaper) endAll() {
 	began := time.Now()
 	asked := map[int]bool{}
-	for f.remain() && time.Since(began) < 2*stopPatience {
-		for _, pid := range f.descendants() {
+	for r.hasDescendants() && time.Since(began) < 2*stopTimeout {
+		for _, pid := range r.descendants() {
 			switch {
-			case time.Since(began) > stopPatience:
+			case time.Since(began) > stopTimeout:
 				_ = unix.Kill(pid, unix.SIGKILL) // it may have ended
 			case !asked[pid]:
 				asked[pid] = true
@@ -117,29 +120,29 @@ func (f *Family) endAll() {
 				_ = unix.Kill(pid, unix.SIGCONT) // after Ctrl-Z
 			}
 		}
-		f.awaitNone(time.Second)
+		r.awaitNone(time.Second)
 	}
 }
 
-// remain reports whether there are descendants. The kernel's answer is cheaper, but counts strangers.
-func (f *Family) remain() bool {
-	return f.reap() && (len(f.strangers) == 0 || len(f.descendants()) > 0)
+// hasDescendants reports whether there are descendants. The kernel's answer is cheaper, but counts inherited ones.
+func (r *Reaper) hasDescendants() bool {
+	return r.reap() && (len(r.inherited) == 0 || len(r.descendants()) > 0)
 }
 
 // awaitNone waits until all descendants have ended, at most for limit.
-func (f *Family) awaitNone(limit time.Duration) {
-	for end := time.Now().Add(limit); f.remain() && time.Now().Before(end); {
+func (r *Reaper) awaitNone(limit time.Duration) {
+	for end := time.Now().Add(limit); r.hasDescendants() && time.Now().Before(end); {
 		time.Sleep(10 * time.Millisecond)
 	}
 }
 
 // descendants returns the PIDs of all processes below this one, parents first. It leaves out the
-// strangers, and all below them.
-func (f *Family) descendants() []int {
+// inherited ones, and all below them.
+func (r *Reaper) descendants() []int {
 	all, _ := procfs.AllProcs() // without /proc, this process would not have started
 	children := map[int][]int{}
 	for _, p := range all {
-		if stat, err := p.Stat(); err == nil && !slices.Contains(f.strangers, p.PID) {
+		if stat, err := p.Stat(); err == nil && !slices.Contains(r.inherited, p.PID) {
 			children[stat.PPID] = append(children[stat.PPID], p.PID)
 		}
 	}
@@ -169,8 +172,8 @@ func (p *process) await(limit time.Duration) bool {
 func (p *process) stop() {
 	p.signal(unix.SIGTERM)
 	p.signal(unix.SIGCONT)
-	if !p.await(stopPatience) {
+	if !p.await(stopTimeout) {
 		p.signal(unix.SIGKILL)
-		p.await(stopPatience)
+		p.await(stopTimeout)
 	}
 }
