@@ -42,8 +42,8 @@ type listChange struct {
 
 // read returns the sum of some words and the flags.
 func (f listFlags) read(cmd *cobra.Command, words []string) (change listChange, _ error) {
-	var sum runPolicy
-	if err := sum.addList(f.options, words...); err != nil {
+	var sum allowlist.Sum
+	if err := sum.Parse(f.options, words...); err != nil {
 		return change, err
 	}
 	for _, path := range f.paths {
@@ -60,14 +60,14 @@ func (f listFlags) read(cmd *cobra.Command, words []string) (change listChange, 
 		if !allowlist.IsList(text) {
 			return change, fmt.Errorf("%s has no list of names; for a policy, use mknetd policy set", visible(path))
 		}
-		if err := sum.addList(f.options, string(text)); err != nil {
+		if err := sum.Parse(f.options, string(text)); err != nil {
 			return change, fmt.Errorf("%s: %w", visible(path), err)
 		}
 	}
 	change = listChange{
-		rules:    sum.spec.Egress,
-		ports:    specapi.LocalPorts{Localhost: sum.hostPorts, Published: f.publish},
-		warnings: sum.warnings,
+		rules:    sum.Spec.Egress,
+		ports:    specapi.LocalPorts{Localhost: sum.HostPorts, Published: f.publish},
+		warnings: sum.Warnings,
 	}
 	if len(change.rules) == 0 && !change.hasPorts() && !f.mayBeEmpty {
 		return change, fmt.Errorf("name what to %s: mknetd policy %[1]s NAME example.org", cmd.Name())

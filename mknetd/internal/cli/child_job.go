@@ -41,7 +41,7 @@ func (j *childJob) read(cmd *cobra.Command, launcher []string) (err error) {
 	if j.allowed, err = j.reach.policy(openForChild); err != nil {
 		return err
 	}
-	if j.ports, err = j.host.ports(j.allowed.hostPorts); err != nil {
+	if j.ports, err = j.host.ports(j.allowed.HostPorts); err != nil {
 		return err
 	}
 	if j.host.publishesAll() {
@@ -77,7 +77,7 @@ func (p *Program) superviseChild(ctx context.Context, j *childJob) (int, error) 
 	if err != nil {
 		return 0, err
 	}
-	if len(j.allowed.spec.Egress) > 0 {
+	if len(j.allowed.Spec.Egress) > 0 {
 		p.awaitResolver(j.socket)
 	}
 	ns, err := child.NewNamespace()
@@ -159,15 +159,15 @@ func (j *childJob) request(ctx context.Context, c *client.Client) (specapi.Creat
 	if slices.Contains(dns.Nameservers, anyServer) {
 		req.DNS = dns
 	}
-	text, err := json.Marshal(j.allowed.spec)
+	text, err := json.Marshal(j.allowed.Spec)
 	req.BasePolicy = endpoint.Policy(text)
 	return req, err
 }
 
 // explainReach says where a child's list differs from what its user may expect.
 func (p *Program) explainReach(j *childJob, ep endpoint.Endpoint) {
-	p.warn(j.allowed.warnings)
-	p.noteGateway(ep, j.allowed.hostPorts)
+	p.warn(j.allowed.Warnings)
+	p.noteGateway(ep, j.allowed.HostPorts)
 	if j.reach.opensNothing() {
 		fmt.Fprintln(p.Stderr, "mknetd: note: without --allow, -f or --learn, the child can connect to nothing")
 	}

@@ -22,7 +22,7 @@ func (j *childJob) openPorts(
 	}
 	if len(j.ports) > 0 {
 		// The policy also judges packets between child and gateway, whose address only the ADD tells.
-		text, err := json.Marshal(jobports.WithRules(j.allowed.spec, ep.Gateway, j.ports))
+		text, err := json.Marshal(jobports.WithRules(j.allowed.Spec, ep.Gateway, j.ports))
 		if err == nil {
 			_, err = c.SetEndpointPolicy(ctx, ep.Generation, endpoint.Policy(text))
 		}

@@ -159,6 +159,6 @@ func (j *childJob) newMachine(ctx context.Context, args []string) (child.Machine
 	if err != nil {
 		return nil, err
 	}
-	j.allowed.warnings = append(j.allowed.warnings, launcher.Warnings()...)
+	j.allowed.Warnings = append(j.allowed.Warnings, launcher.Warnings()...)
 	return launcher, agent.CheckFree(ctx)
 }

@@ -19,8 +19,8 @@ func TestJobWarnsOnceOfOtherSites(t *testing.T) {
 		"learning":          {policyFlags{learn: true}, 0},
 	} {
 		sum, err := c.flags.policy(func(path string, _ int) (*os.File, error) { return os.Open(path) })
-		if err != nil || strings.Count(strings.Join(sum.warnings, "\n"), " site") != c.want {
-			t.Errorf("%s: got %q, %v; want %d about sites", name, sum.warnings, err, c.want)
+		if err != nil || strings.Count(strings.Join(sum.Warnings, "\n"), " site") != c.want {
+			t.Errorf("%s: got %q, %v; want %d about sites", name, sum.Warnings, err, c.want)
 		}
 	}
 }

@@ -139,7 +139,7 @@ func (p *Program) runAsRoot(cmd *cobra.Command, j *runJob) (int, error) {
 	if err := j.fitToHost(cmd.Context(), c); err != nil {
 		return 0, err
 	}
-	if len(j.allowed.spec.Egress) > 0 {
+	if len(j.allowed.Spec.Egress) > 0 {
 		p.awaitResolver(j.socket)
 	}
 	status, err := p.confine(cmd.Context(), c, j)
@@ -163,7 +163,7 @@ func (f runFlags) checkEarly(args []string) error {
 	}
 	allowed, err := f.reach.policy(nil)
 	if err == nil {
-		_, err = f.host.ports(allowed.hostPorts)
+		_, err = f.host.ports(allowed.HostPorts)
 	}
 	return err
 }
@@ -180,10 +180,10 @@ func (j *runJob) read(cmd *cobra.Command) (err error) {
 	if j.allowed, err = j.reach.policy(openerFor(j.who)); err != nil {
 		return err
 	}
-	if j.ports, err = j.host.ports(j.allowed.hostPorts); err != nil {
+	if j.ports, err = j.host.ports(j.allowed.HostPorts); err != nil {
 		return err
 	}
-	if j.req, err = j.request(j.allowed.spec); err != nil {
+	if j.req, err = j.request(j.allowed.Spec); err != nil {
 		return err
 	}
 	if j.account, j.command.Env, err = accountFor(j.who, j.user); err != nil {
@@ -209,7 +209,7 @@ func (j *runJob) fitToHost(ctx context.Context, c *client.Client) (err error) {
 		return err
 	}
 	j.command.ReadOnly = regularFiles(openerFor(j.who), j.reach.listFiles())
-	j.allowed.warnings = append(j.allowed.warnings, waysAround(j.command)...)
+	j.allowed.Warnings = append(j.allowed.Warnings, waysAround(j.command)...)
 	return j.report.create(openerFor(j.who), j.reach.listFiles())
 }
 

@@ -26,7 +26,7 @@ func (p *Program) confine(ctx context.Context, c *client.Client, j *runJob) (int
 		return 0, err
 	}
 	defer box.Close()
-	p.warn(slices.Concat(j.allowed.warnings, box.Warnings, changedProgram(j.who, j.command.Args[0])))
+	p.warn(slices.Concat(j.allowed.Warnings, box.Warnings, changedProgram(j.who, j.command.Args[0])))
 	result := j.allowed.job(j.req.ContainerID, j.req.DNS)
 	result.Proxies = p.warnOfProxies(j.command.Env)
 	first := jobports.Set{Ports: j.ports, Auto: j.host.publishesAll()}

@@ -55,20 +55,16 @@ func (f policyFlags) opensNothing() bool {
 
 // runPolicy is the sum of all lists and files.
 type runPolicy struct {
-	spec      policy.SecurityGroupSpec
-	hostPorts []uint16
-	warnings  []string
-	deny      denylist.List
-	learning  report.Learning
-
-	toldOfSites bool // warnings has a list's OtherSites
+	allowlist.Sum
+	deny     denylist.List
+	learning report.Learning
 }
 
 // job returns all that a report needs to know before the command starts.
 func (s runPolicy) job(name string, dns endpoint.DNS) report.Job {
 	return report.Job{
 		Name:     name,
-		Spec:     s.spec,
+		Spec:     s.Spec,
 		Deny:     s.deny,
 		Learning: s.learning,
 		Search:   append(slices.Clone(dns.Search), dns.Domain),
@@ -105,40 +101,40 @@ func (f policyFlags) policy(open opener) (sum runPolicy, err error) {
 		return sum, fmt.Errorf("--deny %w", err)
 	}
 	if err := checkNoFile(f.allow); err != nil { // released scripts keep running
-		sum.warnings = append(sum.warnings, fmt.Sprint("--allow ", err, ", or use -f"))
+		sum.Warnings = append(sum.Warnings, fmt.Sprint("--allow ", err, ", or use -f"))
 	}
 	if open != nil {
 		if err := sum.addFiles(o, open, f); err != nil {
 			return sum, err
 		}
 	}
-	if err := sum.addList(o, f.allow...); err != nil {
+	if err := sum.Parse(o, f.allow...); err != nil {
 		return sum, fmt.Errorf("--allow %w", err)
 	}
 	if open == nil {
 		return sum, nil
 	}
-	sum.spec.EgressDefault = cmp.Or(sum.spec.EgressDefault, policy.Reject)
+	sum.Spec.EgressDefault = cmp.Or(sum.Spec.EgressDefault, policy.Reject)
 	if f.audit || f.learns() {
-		sum.spec.EgressDefault = policy.Audit
+		sum.Spec.EgressDefault = policy.Audit
 	}
 	if f.learns() {
 		sum.learning.Learns = true
-		sum.spec = sum.spec.Allowing(allowlist.EveryName())
+		sum.Spec = sum.Spec.Allowing(allowlist.EveryName())
 	}
-	sum.spec, err = sum.deny.CloseNames(sum.spec)
+	sum.Spec, err = sum.deny.CloseNames(sum.Spec)
 	if err != nil {
 		return sum, fmt.Errorf("--deny %w", err)
 	}
 	hosts, _ := os.ReadFile("/etc/hosts") // a host needs none
-	spec, warnings := allowlist.WithHosts(sum.spec, string(hosts))
-	sum.spec = spec
-	sum.warnings = append(sum.warnings, warnings...)
-	if err := cmp.Or(sum.deny.CheckServices(spec), sum.deny.CheckHostPorts(sum.hostPorts)); err != nil {
+	spec, warnings := allowlist.WithHosts(sum.Spec, string(hosts))
+	sum.Spec = spec
+	sum.Warnings = append(sum.Warnings, warnings...)
+	if err := cmp.Or(sum.deny.CheckServices(spec), sum.deny.CheckHostPorts(sum.HostPorts)); err != nil {
 		return sum, fmt.Errorf("--deny %w", err)
 	}
 	if f.audit {
-		sum.spec = allowlist.WithLookups(sum.spec, string(hosts))
+		sum.Spec = allowlist.WithLookups(sum.Spec, string(hosts))
 	}
 	return sum, nil
 }
@@ -162,8 +158,8 @@ func (s *runPolicy) addFiles(o allowlist.Options, open opener, f policyFlags) er
 			return fmt.Errorf("%s: %w", visible(path), err)
 		}
 	}
-	s.learning.Filed = s.spec
-	s.learning.FiledPorts = s.hostPorts
+	s.learning.Filed = s.Spec
+	s.learning.FiledPorts = slices.Clone(s.HostPorts)
 	if f.learnInto == "" {
 		return nil
 	}
@@ -174,7 +170,7 @@ func (s *runPolicy) addFiles(o allowlist.Options, open opener, f policyFlags) er
 	s.learning.LearnInto = &listfile.File{File: file, Path: f.learnInto}
 	text, err := s.learning.LearnInto.Text()
 	if err == nil {
-		err = s.addList(o, text)
+		err = s.Parse(o, text)
 	}
 	if err != nil {
 		return fmt.Errorf("--learn-into %s: %w", visible(f.learnInto), err)
@@ -182,24 +178,9 @@ func (s *runPolicy) addFiles(o allowlist.Options, open opener, f policyFlags) er
 	return nil
 }
 
-func (s *runPolicy) addList(o allowlist.Options, texts ...string) error {
-	list, err := allowlist.Parse(o, texts...)
-	for _, port := range s.hostPorts {
-		err = cmp.Or(err, list.OpenHost(policy.PortRange{From: port, To: port}))
-	}
-	s.spec = s.spec.Allowing(list.Rules...)
-	s.hostPorts = list.HostPorts
-	s.warnings = append(s.warnings, list.Warnings...)
-	if list.OtherSites != "" && !s.toldOfSites {
-		s.toldOfSites = true
-		s.warnings = append(s.warnings, list.OtherSites)
-	}
-	return err
-}
-
 func (s *runPolicy) addFile(o allowlist.Options, text []byte) error {
 	if allowlist.IsList(text) {
-		return s.addList(o, string(text))
+		return s.Parse(o, string(text))
 	}
 	if allowlist.IsEmpty(text) {
 		return errors.New("has no entry and no policy; to allow nothing, leave out -f")
@@ -213,14 +194,14 @@ func (s *runPolicy) addFile(o allowlist.Options, text []byte) error {
 		if err := s.addFile(o, []byte(document)); err != nil {
 			return err
 		}
-		return s.addList(o, entries)
+		return s.Parse(o, entries)
 	}
-	earlier, more := s.spec.EgressDefault, own.Spec
+	earlier, more := s.Spec.EgressDefault, own.Spec
 	if earlier != "" && more.EgressDefault != "" && earlier != more.EgressDefault {
 		return fmt.Errorf("egressDefault is %s, but %s in an earlier file", more.EgressDefault, earlier)
 	}
-	s.spec = policy.SecurityGroupSpec{
-		Ingress: append(s.spec.Ingress, more.Ingress...), Egress: append(s.spec.Egress, more.Egress...), EgressDefault: cmp.Or(earlier, more.EgressDefault),
+	s.Spec = policy.SecurityGroupSpec{
+		Ingress: append(s.Spec.Ingress, more.Ingress...), Egress: append(s.Spec.Egress, more.Egress...), EgressDefault: cmp.Or(earlier, more.EgressDefault),
 	}
 	return nil
 }

@@ -88,7 +88,7 @@ func (e *listEdit) edit(list allowlist.List, mode string) (_ allowlist.List, new
 		mode = e.Action
 	}
 	list.Rules = allowlist.Add(policy.SecurityGroupSpec{}.Allowing(list.Rules...), e.entries.Rules).Egress
-	err = addList(&list, allowlist.List{HostPorts: e.entries.HostPorts})
+	err = list.Add(allowlist.List{HostPorts: e.entries.HostPorts})
 	return list, mode, err
 }
 

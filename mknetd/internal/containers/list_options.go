@@ -1,7 +1,6 @@
 package containers
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -124,23 +123,11 @@ func (m *member) addLists(sum *allowlist.List, o allowlist.Options, options map[
 		if m.Net.Internal && len(list.Rules)+len(list.HostPorts) > 0 {
 			return nil, fmt.Errorf("option %s: %w", key, errInternal)
 		}
-		if err := addList(sum, list); err != nil {
+		if err := sum.Add(list); err != nil {
 			return nil, fmt.Errorf("option %s: %w", key, err)
 		}
 	}
 	return unread, nil
-}
-
-func addList(sum *allowlist.List, more allowlist.List) error {
-	for _, port := range more.HostPorts {
-		if err := sum.OpenHost(policy.PortRange{From: port, To: port}); err != nil {
-			return err
-		}
-	}
-	sum.Rules = append(sum.Rules, more.Rules...)
-	sum.Warnings = append(sum.Warnings, more.Warnings...)
-	sum.OtherSites = cmp.Or(sum.OtherSites, more.OtherSites)
-	return nil
 }
 
 // checkNotDenied refuses a new entry that the network's option deny would cancel.

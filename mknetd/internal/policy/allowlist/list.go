@@ -122,7 +122,7 @@ func (l *List) add(o Options, it item, e entry) error {
 	var idle error
 	for _, s := range e.services {
 		if o.Host && e.isHostPort(s) {
-			if err := l.OpenHost(s.ports); err != nil {
+			if err := l.openHost(s.ports); err != nil {
 				return err
 			}
 			continue
@@ -153,8 +153,8 @@ func (l *List) warn(format string, args ...any) {
 	l.Warnings = append(l.Warnings, fmt.Sprintf(format, args...))
 }
 
-// OpenHost adds to HostPorts.
-func (l *List) OpenHost(ports policy.PortRange) error {
+// openHost adds to HostPorts.
+func (l *List) openHost(ports policy.PortRange) error {
 	for port := int(ports.From); port <= int(ports.To); port++ {
 		if at, found := slices.BinarySearch(l.HostPorts, uint16(port)); !found {
 			l.HostPorts = slices.Insert(l.HostPorts, at, uint16(port))
