@@ -10,30 +10,17 @@ import (
 
 	"mknet/mknetd/internal/containers"
 	"mknet/mknetd/internal/kernel/links"
+	nodepolicy "mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/denylist"
 	"mknet/mknetd/internal/policy/jobports"
 	"mknet/mknetd/internal/policy/policydir"
+	"mknet/mknetd/internal/subcmd"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 )
-
-const targetHelp = `A LIST has entries, separated by commas, spaces or lines:
-
-  example.org              port 443; mknet checks the TLS server name
-  '*.example.org'          the same for all names below example.org
-  '*'                      the same for every name
-  example.org:22,8000-8099 TCP to the name's addresses, without that check
-  example.org:8443/tls     the protocol is tls, tcp, udp or icmp
-  db.example.org/private   the name may have a private address
-  https://example.org      the site and port of a URL
-  192.0.2.0/24:5432        an address or a network; IPv6 is '[2001:db8::1]:5432'
-  localhost:5432           this TCP port of the host, for run, child run and --network
-`
-
-const privateHelp = "the domains may have private addresses, too"
 
 const allowHelp = `Allow adds to the endpoint's own policy. Without one, the endpoint gets a policy that
 rejects all else. Several calls at once lose nothing. For a job of run or child run, it
@@ -52,20 +39,20 @@ func (p *Program) policyAllow() *cobra.Command {
 	cmd := asking(&cobra.Command{
 		Use:   "allow NAME LIST...",
 		Short: "let one endpoint or --network reach more domain names",
-		Long:  allowHelp + targetHelp + exitHelp,
+		Long:  allowHelp + subcmd.ListHelp + exitHelp,
 		Args:  cobra.MinimumNArgs(1),
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
 		if forNetwork(cmd) {
 			return p.editNetwork(cmd, c, f, args)
 		}
-		if err := checkNoFile(args[1:]); err != nil {
+		if err := subcmd.CheckNoFile(args[1:]); err != nil {
 			return fmt.Errorf("%w, or use -f", err)
 		}
 		change, err := f.read(cmd, args[1:])
 		if err != nil {
 			return err
 		}
-		p.warn(change.warnings)
+		p.Warn(change.warnings...)
 		return eachLink(cmd.Context(), c, args[0], func(ep endpoint.Endpoint) error {
 			out, err := p.allowLink(cmd.Context(), c, ep, change)
 			err = p.changed(args[0], out, err)
@@ -75,7 +62,7 @@ func (p *Program) policyAllow() *cobra.Command {
 			return err
 		})
 	})
-	cmd.Flags().BoolVar(&f.options.Private, "private", false, privateHelp)
+	cmd.Flags().BoolVar(&f.options.Private, "private", false, subcmd.PrivateHelp)
 	f.register(cmd.Flags(), "let the host's localhost reach this TCP `PORT` of a job, as for run; also auto")
 	return orNetwork(cmd)
 }
@@ -104,8 +91,8 @@ func (p *Program) allowLink(
 	if err != nil {
 		return out, errors.Join(err, c.RevokeLocalPorts(ctx, ep.Generation, opened))
 	}
-	if ep.Network != runNetwork {
-		p.noteGateway(ep, opened.Localhost)
+	if ep.Network != nodepolicy.RunNetwork {
+		p.NoteGateway(ep, opened.Localhost)
 	}
 	out.Results = ownResult(ep, policydir.Changed)
 	return out, nil
@@ -151,7 +138,7 @@ func (p *Program) rulesForJob(ep endpoint.Endpoint, rules []policy.GroupEgress) 
 			return rules, nil
 		}
 	}
-	p.warn(warnings)
+	p.Warn(warnings...)
 	return expanded, nil
 }
 
@@ -169,8 +156,8 @@ func firstDenied(spec policy.SecurityGroupSpec, wanted []policy.GroupEgress) str
 // noteEnd tells the operator if a restart would leave the endpoint without a policy.
 func (p *Program) noteEnd(ep endpoint.Endpoint) {
 	if ep.BasePolicy == "" && links.OfContainerEngine(ep) {
-		fmt.Fprintln(p.Stderr, "mknetd: note: this policy ends when the container is removed. To begin closed, make its network with -o allow=LIST")
+		p.Note("this policy ends when the container is removed. To begin closed, make its network with -o allow=LIST")
 	} else if ep.BasePolicy == "" {
-		fmt.Fprintln(p.Stderr, `mknetd: note: this policy ends with the endpoint, also at a restart. To begin closed, give the network's CNI configuration the key "policy"`)
+		p.Note(`this policy ends with the endpoint, also at a restart. To begin closed, give the network's CNI configuration the key "policy"`)
 	}
 }

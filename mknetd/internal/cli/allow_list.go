@@ -15,6 +15,7 @@ import (
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/jobports"
 	"mknet/mknetd/internal/policy/policydir"
+	"mknet/mknetd/internal/quote"
 	specapi "mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
@@ -55,13 +56,13 @@ func (f listFlags) read(cmd *cobra.Command, words []string) (change listChange, 
 			continue
 		}
 		if !allowlist.IsList(text) && forNetwork(cmd) {
-			return change, fmt.Errorf("%s has no list of names, and a network takes no policy", visible(path))
+			return change, fmt.Errorf("%s has no list of names, and a network takes no policy", quote.Visible(path))
 		}
 		if !allowlist.IsList(text) {
-			return change, fmt.Errorf("%s has no list of names; for a policy, use mknetd policy set", visible(path))
+			return change, fmt.Errorf("%s has no list of names; for a policy, use mknetd policy set", quote.Visible(path))
 		}
 		if err := sum.Parse(f.options, string(text)); err != nil {
-			return change, fmt.Errorf("%s: %w", visible(path), err)
+			return change, fmt.Errorf("%s: %w", quote.Visible(path), err)
 		}
 	}
 	change = listChange{
@@ -93,7 +94,7 @@ func (l listChange) allRules() []policy.GroupEgress {
 
 // isJob is true for an endpoint of `mknetd run` or `mknetd child run`.
 func isJob(ep endpoint.Endpoint) bool {
-	return ep.Network == runNetwork || ep.Network == nodepolicy.ChildNetwork
+	return ep.Network == nodepolicy.RunNetwork || ep.Network == nodepolicy.ChildNetwork
 }
 
 func errNoJob(ep endpoint.Endpoint) error {

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mknet/mknetd/internal/kernel/datapath"
+	"mknet/mknetd/internal/subcmd"
 	"mknet/mknetd/internal/system/capability"
 )
 
@@ -41,7 +42,7 @@ type dumped struct {
 
 func (p *Program) bpfCommand() *cobra.Command {
 	group := &cobra.Command{Use: "bpf", Short: "look into the maps of the eBPF programs", RunE: needCommand}
-	var files configFlags
+	var files subcmd.ConfigFlags
 	var o dumpOptions
 	dump := &cobra.Command{
 		Use: "dump [MAP]", Short: "show the entries of a map, or list the maps", Long: dumpHelp, Args: cobra.MaximumNArgs(1),
@@ -53,14 +54,14 @@ func (p *Program) bpfCommand() *cobra.Command {
 				names := datapath.MapNames()
 				return p.print(o.form, names, func(w io.Writer) { fmt.Fprintln(w, strings.Join(names, "\n")) })
 			}
-			cfg, err := files.load(cmd)
+			cfg, err := files.Load(cmd)
 			if err != nil {
 				return err
 			}
 			return p.dump(cfg.PinDir(), args[0], o)
 		},
 	}
-	files.register(dump, false)
+	files.Register(dump, false)
 	showOnlyKeys(dump)
 	dump.Flags().StringArrayVar(&o.filters, "filter", nil, "only entries with `FIELD=VALUE`; may be given again")
 	dump.Flags().UintVar(&o.limit, "limit", 0, "at most this many entries (0: all)")

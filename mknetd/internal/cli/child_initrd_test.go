@@ -6,6 +6,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"mknet/mknetd/internal/subcmd"
 )
 
 func TestChildInitrd(t *testing.T) {
@@ -28,16 +30,22 @@ func TestChildInitrd(t *testing.T) {
 		want             string
 	}{
 		{name: "command of an image", args: "--no-modules -- /app/server --help", path: dir, want: "warning"},
-		{name: "no agent", args: "--no-modules", path: t.TempDir(), status: ExitUsage, want: "mk-agent is neither"},
-		{name: "no dashes", args: "--no-modules child.cpio", path: dir, status: ExitUsage, want: "put -- before"},
-		{name: "no modules", args: "--kernel 0.0", path: dir, status: ExitUsage, want: "--no-modules"},
-		{name: "terminal", args: "--no-modules", path: dir, out: device("/dev/ptmx"), status: ExitUsage, want: "> child.cpio"},
-		{name: "full disk", args: "--no-modules", path: dir, out: device("/dev/full"), status: ExitDiffers, want: "free some space"},
+		{name: "no agent", args: "--no-modules", path: t.TempDir(), status: subcmd.ExitUsage, want: "mk-agent is neither"},
+		{name: "no dashes", args: "--no-modules child.cpio", path: dir, status: subcmd.ExitUsage, want: "put -- before"},
+		{name: "no modules", args: "--kernel 0.0", path: dir, status: subcmd.ExitUsage, want: "--no-modules"},
+		{
+			name: "terminal", args: "--no-modules", path: dir, out: device("/dev/ptmx"),
+			status: subcmd.ExitUsage, want: "> child.cpio",
+		},
+		{
+			name: "full disk", args: "--no-modules", path: dir, out: device("/dev/full"),
+			status: subcmd.ExitDiffers, want: "free some space",
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Setenv("PATH", c.path)
 			var archive, messages bytes.Buffer
-			p := &Program{Stdout: &archive, Stderr: &messages}
+			p := &Program{Output: subcmd.Output{Stdout: &archive, Stderr: &messages}}
 			if c.out != nil {
 				p.Stdout = c.out
 			}
@@ -45,7 +53,7 @@ func TestChildInitrd(t *testing.T) {
 			if status != c.status || !strings.Contains(messages.String(), c.want) {
 				t.Errorf("got status %d and %q, want %d and %q", status, &messages, c.status, c.want)
 			}
-			if (status == ExitOK) != (archive.Len() > 0) {
+			if (status == subcmd.ExitOK) != (archive.Len() > 0) {
 				t.Errorf("got status %d and %d bytes", status, archive.Len())
 			}
 		})

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 
 	"github.com/spf13/cobra"
@@ -15,42 +14,23 @@ import (
 	"mknet/mknetd/internal/doctor"
 	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/restart"
-	specapi "mknet/spec/api"
-	"mknet/spec/client"
+	"mknet/mknetd/internal/run"
+	"mknet/mknetd/internal/subcmd"
 	"mknet/spec/usage"
-)
-
-// Exit statuses of all commands.
-const (
-	ExitOK          = 0
-	ExitDiffers     = 1 // trace: the packet is dropped; doctor: a problem; verifier-check: a program does not load; serve: the daemon failed
-	ExitUsage       = 2 // wrong arguments or configuration
-	ExitUnreachable = 3 // mknetd does not answer
-	ExitRefused     = 4 // mknetd answered with an error, or another mknetd uses the records
 )
 
 // Program runs commands.
 type Program struct {
-	Version        string
-	Stdout, Stderr io.Writer
+	Version string
+	subcmd.Output
 }
-
-// exitError sets the exit status. Without err, the command has already printed the
-// reason.
-type exitError struct {
-	status int
-	err    error
-}
-
-func (e *exitError) Error() string { return fmt.Sprint(e.err) }
-func (e *exitError) Unwrap() error { return e.err }
 
 // commands returns the tree of all commands.
 func (p *Program) commands() *cobra.Command {
 	root := &cobra.Command{Use: "mknetd", Version: p.Version, SilenceUsage: true, SilenceErrors: true, RunE: needCommand}
 	root.SetOut(p.Stdout)
 	root.SetErr(p.Stderr)
-	root.AddCommand(p.serveCommand(), p.namesCommand(), p.runCommand(), p.childCommand(),
+	root.AddCommand(p.serveCommand(), p.namesCommand(), run.Command(p.Output), p.childCommand(),
 		p.endpointsCommand(), p.topCommand(), p.policyCommand(), p.flowsCommand(), p.addressesCommand(),
 		p.traceCommand(), p.doctorCommand(), p.readyCommand(), p.bpfCommand(), p.verifierCommand(), p.configCommand(), p.purgeCommand())
 	p.addDeprecated(root)
@@ -60,6 +40,12 @@ func (p *Program) commands() *cobra.Command {
 	return root
 }
 
+func (p *Program) childCommand() *cobra.Command {
+	group := &cobra.Command{Use: "child", Short: "start a child kernel with its network", RunE: needCommand}
+	group.AddCommand(run.ChildCommand(p.Output), run.InitrdCommand(p.Output))
+	return group
+}
+
 // Run runs a command and returns the exit status.
 func (p *Program) Run(ctx context.Context, args []string) int {
 	root := p.commands()
@@ -67,31 +53,13 @@ func (p *Program) Run(ctx context.Context, args []string) int {
 	addSuggestions(root, args)
 	err := root.ExecuteContext(ctx)
 	if err == nil {
-		return ExitOK
+		return subcmd.ExitOK
 	}
-	var exit *exitError
-	if !errors.As(err, &exit) || exit.err != nil {
-		fmt.Fprintln(withPriority(p.Stderr, slog.LevelError), "mknetd:", message(err))
+	var exit *subcmd.ExitError
+	if !errors.As(err, &exit) || exit.Err != nil {
+		fmt.Fprintln(withPriority(p.Stderr, slog.LevelError), "mknetd:", subcmd.Message(err))
 	}
-	return status(err)
-}
-
-// status converts an error into an exit status.
-func status(err error) int {
-	var (
-		exit    *exitError
-		refused *specapi.Error
-		bad     *client.ReplyError
-	)
-	switch {
-	case errors.As(err, &exit):
-		return exit.status
-	case errors.As(err, &refused), errors.As(err, &bad):
-		return ExitRefused
-	case errors.Is(err, client.ErrUnreachable):
-		return ExitUnreachable
-	}
-	return ExitUsage // errors of cobra, or a wrong configuration
+	return subcmd.Status(err)
 }
 
 const configCheckHelp = `Check reads the configuration as serve would, and changes nothing. It also
@@ -103,7 +71,7 @@ Exit status: 0 the configuration is valid; 2 it is not, or wrong arguments.`
 
 func (p *Program) configCommand() *cobra.Command {
 	group := &cobra.Command{Use: "config", Short: "look at the configuration", RunE: needCommand}
-	var files configFlags
+	var files subcmd.ConfigFlags
 	check := &cobra.Command{
 		Use: "check [FILE]", Short: "check the configuration, and name every fault", Args: cobra.MaximumNArgs(1),
 		Long: configCheckHelp,
@@ -114,15 +82,15 @@ func (p *Program) configCommand() *cobra.Command {
 				}
 				_ = cmd.Flags().Set("config", args[0]) // a string flag takes any text
 			}
-			cfg, err := files.load(cmd)
+			cfg, err := files.Load(cmd)
 			if err == nil {
 				err = checkStart(cfg)
 			}
 			if err == nil {
-				p.warn(cfg.Warnings())
-				p.warn(overlapWarnings(cfg))
+				p.Warn(cfg.Warnings()...)
+				p.Warn(overlapWarnings(cfg)...)
 				for _, f := range doctor.New().BadCNIKeys() {
-					p.warn([]string{quote.Line(f.What)})
+					p.Warn(quote.Line(f.What))
 				}
 				err = p.checkPolicyDir(cfg)
 			}
@@ -132,7 +100,7 @@ func (p *Program) configCommand() *cobra.Command {
 			return err
 		},
 	}
-	files.register(check, true)
+	files.Register(check, true)
 	showOnlyKeys(check)
 	group.AddCommand(check)
 	return group
@@ -144,39 +112,4 @@ func checkStart(cfg config.Config) error {
 		return err
 	}
 	return restart.Check(cfg)
-}
-
-// configFlags are the flag --config and the flags that override keys of the file.
-type configFlags struct{ path string }
-
-func flagKeys() []config.Key { return append(config.Keys(), config.DeprecatedKeys()...) }
-
-func (f *configFlags) register(cmd *cobra.Command, everyKey bool) {
-	cmd.Flags().StringVar(&f.path, "config", config.DefaultFile, "configuration file; the default one may be missing")
-	for _, k := range flagKeys() {
-		if everyKey || k.Name == "socket" {
-			cmd.Flags().String(k.Flag, "", k.Doc+" (key "+k.Name+")")
-			cmd.Flag(k.Flag).Hidden = k.Doc == ""
-		}
-	}
-}
-
-// load reads the file and applies the flags.
-func (f *configFlags) load(cmd *cobra.Command) (config.Config, error) {
-	return config.Load(f.path, cmd.Flags().Changed("config"), givenKeys(cmd))
-}
-
-// source comes before load, so that an edit between the two counts as a change.
-func (f *configFlags) source(cmd *cobra.Command) config.Source {
-	return config.ReadSource(f.path, givenKeys(cmd))
-}
-
-func givenKeys(cmd *cobra.Command) map[string]string {
-	given := map[string]string{}
-	for _, k := range flagKeys() {
-		if cmd.Flags().Changed(k.Flag) {
-			given[k.Name] = cmd.Flag(k.Flag).Value.String()
-		}
-	}
-	return given
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/api"
+	"mknet/mknetd/internal/subcmd"
 	specapi "mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/suite"
@@ -72,8 +73,8 @@ func sample(gen string, state endpoint.State) endpoint.Endpoint {
 	}
 }
 
-// run runs one command.
-func run(t *testing.T, p Program, args ...string) (status int, stdout, stderr string) {
+// execute runs one command.
+func execute(t *testing.T, p Program, args ...string) (status int, stdout, stderr string) {
 	t.Helper()
 	var out, errs bytes.Buffer
 	p.Version, p.Stdout, p.Stderr = "v1", &out, &errs
@@ -137,29 +138,70 @@ func TestEndpoints(t *testing.T) {
 		want   []string // parts of stdout, or of stderr if the status is not 0
 		lacks  string
 	}{
-		{"table", nil, ExitOK, []string{"GENERATION", "aa1122334455", "READY,degraded", "DELETING", "172.30.0.30", "cbb"}, ""},
-		{"filter", []string{"--state", "DELETING"}, ExitOK, []string{"caa"}, "cbb"},
-		{"json", []string{"-o", "json"}, ExitOK, []string{`"endpoints": [`}, ""},
-		{"json of none", []string{"-o", "json", "--network", "other"}, ExitOK, []string{`"endpoints": []`}, ""},
-		{"yaml", []string{"-o", "yaml"}, ExitOK, []string{"- address: 172.30.0.30"}, ""},
-		{"one", []string{"bb112233445566778899aabbccddeeff"}, ExitOK, []string{"hostLink: mkvbb112233445"}, "chain"},
-		{"a pod with its counters", []string{"bb112233445566778899aabbccddeeff"}, ExitOK, []string{"- bytes: 490\n  outcome: peer\n  packets: 5"}, "rxPackets"},
-		{"one with counters", []string{"aa112233445566778899aabbccddeeff"}, ExitOK, []string{"rxPackets: 7001", "reason: source_address"}, ""},
-		{"its counters as JSON", []string{"aa112233445566778899aabbccddeeff", "-o", "json"}, ExitOK, []string{`"rxPackets": 7001`, `"generation": "aa112233445566778899aabbccddeeff"`}, ""},
-		{"one, shortened", []string{"bb11"}, ExitOK, []string{"bb112233445566778899aabbccddeeff"}, ""},
-		{"by container", []string{"cbb"}, ExitOK, []string{"bb112233445566778899aabbccddeeff"}, ""},
-		{"one as JSON", []string{"bb1122334455", "-o", "json"}, ExitOK, []string{`"generation": "bb112233445566778899aabbccddeeff"`}, "endpoints"},
-		{"ambiguous", []string{"aa11"}, ExitUsage, []string{"names 2 endpoints", "aa112233445566778899aabbccddee99"}, ""},
-		{"absent", []string{"cc"}, ExitRefused, []string{"no endpoint has the name"}, ""},
-		{"absent, whole", []string{"cc112233445566778899aabbccddeeff"}, ExitRefused, []string{"see `mknetd endpoints`"}, ""},
-		{"two", []string{"a", "b"}, ExitUsage, []string{"mknetd endpoints [NAME]"}, ""},
-		{"unknown form", []string{"-o", "xml"}, ExitUsage, []string{"table, json or yaml"}, ""},
-		{"unknown state", []string{"--state", "GONE"}, ExitRefused, []string{"GONE"}, ""},
+		{
+			"table", nil,
+			subcmd.ExitOK,
+			[]string{"GENERATION", "aa1122334455", "READY,degraded", "DELETING", "172.30.0.30", "cbb"},
+			"",
+		},
+		{"filter", []string{"--state", "DELETING"}, subcmd.ExitOK, []string{"caa"}, "cbb"},
+		{"json", []string{"-o", "json"}, subcmd.ExitOK, []string{`"endpoints": [`}, ""},
+		{"json of none", []string{"-o", "json", "--network", "other"}, subcmd.ExitOK, []string{`"endpoints": []`}, ""},
+		{"yaml", []string{"-o", "yaml"}, subcmd.ExitOK, []string{"- address: 172.30.0.30"}, ""},
+		{"one", []string{"bb112233445566778899aabbccddeeff"}, subcmd.ExitOK, []string{"hostLink: mkvbb112233445"}, "chain"},
+		{
+			"a pod with its counters",
+			[]string{"bb112233445566778899aabbccddeeff"},
+			subcmd.ExitOK,
+			[]string{"- bytes: 490\n  outcome: peer\n  packets: 5"},
+			"rxPackets",
+		},
+		{
+			"one with counters",
+			[]string{"aa112233445566778899aabbccddeeff"},
+			subcmd.ExitOK,
+			[]string{"rxPackets: 7001", "reason: source_address"},
+			"",
+		},
+		{
+			"its counters as JSON",
+			[]string{"aa112233445566778899aabbccddeeff", "-o", "json"},
+			subcmd.ExitOK,
+			[]string{`"rxPackets": 7001`, `"generation": "aa112233445566778899aabbccddeeff"`},
+			"",
+		},
+		{"one, shortened", []string{"bb11"}, subcmd.ExitOK, []string{"bb112233445566778899aabbccddeeff"}, ""},
+		{"by container", []string{"cbb"}, subcmd.ExitOK, []string{"bb112233445566778899aabbccddeeff"}, ""},
+		{
+			"one as JSON",
+			[]string{"bb1122334455", "-o", "json"},
+			subcmd.ExitOK,
+			[]string{`"generation": "bb112233445566778899aabbccddeeff"`},
+			"endpoints",
+		},
+		{
+			"ambiguous",
+			[]string{"aa11"},
+			subcmd.ExitUsage,
+			[]string{"names 2 endpoints", "aa112233445566778899aabbccddee99"},
+			"",
+		},
+		{"absent", []string{"cc"}, subcmd.ExitRefused, []string{"no endpoint has the name"}, ""},
+		{
+			"absent, whole",
+			[]string{"cc112233445566778899aabbccddeeff"},
+			subcmd.ExitRefused,
+			[]string{"see `mknetd endpoints`"},
+			"",
+		},
+		{"two", []string{"a", "b"}, subcmd.ExitUsage, []string{"mknetd endpoints [NAME]"}, ""},
+		{"unknown form", []string{"-o", "xml"}, subcmd.ExitUsage, []string{"table, json or yaml"}, ""},
+		{"unknown state", []string{"--state", "GONE"}, subcmd.ExitRefused, []string{"GONE"}, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			status, out, errs := run(t, Program{}, append(append([]string{"endpoints"}, flags...), c.args...)...)
+			status, out, errs := execute(t, Program{}, append(append([]string{"endpoints"}, flags...), c.args...)...)
 			text := out
-			if c.status != ExitOK {
+			if c.status != subcmd.ExitOK {
 				text = errs
 			}
 			if status != c.status {
@@ -186,21 +228,44 @@ func TestStatusOfFailures(t *testing.T) {
 		status int
 		want   string
 	}{
-		{"no daemon", []string{"endpoints", "--config", cfg, "--socket", none}, ExitUnreachable, "mknetd does not run"},
-		{"no command", []string{"frobnicate"}, ExitUsage, "unknown command"},
-		{"no subcommand", []string{"config", "frobnicate"}, ExitUsage, "unknown command"},
-		{"no destination", []string{"trace", "web"}, ExitUsage, "mknetd trace FROM TO[:PORT]"},
-		{"no file", []string{"policy", "apply"}, ExitUsage, "-f FILE"},
-		{"unknown flag", []string{"doctor", "--frobnicate"}, ExitUsage, "unknown flag"},
-		{"bad configuration", []string{"config", "check", "--config", write(t, "sockett: /x")}, ExitUsage, "did you mean socket"},
-		{"missing configuration", []string{"serve", "--config", none}, ExitUsage, "no such file"},
-		{"bad flag value", []string{"config", "check", "--config", cfg, "--child-pool", "8.8.8.0/24"}, ExitUsage, "private"},
-		{"unknown group", []string{"serve", "--config", cfg, "--socket-group", "no-such-group-here"}, ExitDiffers, "socketGroup"},
-		{"no certificate", []string{"serve", "--config", cfg, "--tcp-address", "h:1", "--tcp-certificate", "/no", "--tcp-key", "/no", "--tcp-client-ca", "/no"}, ExitDiffers, "tcp.certificate"},
-		{"an argument too many", []string{"verifier-check", "x"}, ExitUsage, "mknetd verifier-check"},
+		{
+			"no daemon",
+			[]string{"endpoints", "--config", cfg, "--socket", none},
+			subcmd.ExitUnreachable, "mknetd does not run",
+		},
+		{"no command", []string{"frobnicate"}, subcmd.ExitUsage, "unknown command"},
+		{"no subcommand", []string{"config", "frobnicate"}, subcmd.ExitUsage, "unknown command"},
+		{"no destination", []string{"trace", "web"}, subcmd.ExitUsage, "mknetd trace FROM TO[:PORT]"},
+		{"no file", []string{"policy", "apply"}, subcmd.ExitUsage, "-f FILE"},
+		{"unknown flag", []string{"doctor", "--frobnicate"}, subcmd.ExitUsage, "unknown flag"},
+		{
+			"bad configuration",
+			[]string{"config", "check", "--config", write(t, "sockett: /x")},
+			subcmd.ExitUsage, "did you mean socket",
+		},
+		{"missing configuration", []string{"serve", "--config", none}, subcmd.ExitUsage, "no such file"},
+		{
+			"bad flag value",
+			[]string{"config", "check", "--config", cfg, "--child-pool", "8.8.8.0/24"},
+			subcmd.ExitUsage, "private",
+		},
+		{
+			"unknown group",
+			[]string{"serve", "--config", cfg, "--socket-group", "no-such-group-here"},
+			subcmd.ExitDiffers, "socketGroup",
+		},
+		{
+			"no certificate",
+			[]string{
+				"serve", "--config", cfg, "--tcp-address", "h:1",
+				"--tcp-certificate", "/no", "--tcp-key", "/no", "--tcp-client-ca", "/no",
+			},
+			subcmd.ExitDiffers, "tcp.certificate",
+		},
+		{"an argument too many", []string{"verifier-check", "x"}, subcmd.ExitUsage, "mknetd verifier-check"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			status, out, errs := run(t, Program{}, c.args...)
+			status, out, errs := execute(t, Program{}, c.args...)
 			if status != c.status || !strings.Contains(errs, c.want) || !strings.HasPrefix(errs, "mknetd: ") {
 				t.Errorf("status %d, want %d: %q %q, want %q", status, c.status, out, errs, c.want)
 			}
@@ -217,7 +282,7 @@ func TestGoodCommands(t *testing.T) {
 		{[]string{"config", "check", "--config", write(t, "mtu: 1400"), "--state-dir", t.TempDir() + "/state", "--log-level", "debug"}, "is valid"},
 		{[]string{"serve", "--help"}, "--connection-limit"},
 	} {
-		if status, out, errs := run(t, Program{}, c.args...); status != ExitOK || !strings.Contains(out, c.want) {
+		if status, out, errs := execute(t, Program{}, c.args...); status != subcmd.ExitOK || !strings.Contains(out, c.want) {
 			t.Errorf("%v: status %d: %s%s", c.args, status, out, errs)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"mknet/mknetd/internal/doctor"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/subcmd"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
@@ -150,8 +151,8 @@ func commaList(all []string) cobra.CompletionFunc {
 func askQuietly(cmd *cobra.Command, ask func(context.Context, *client.Client) error) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), completionWait)
 	defer cancel()
-	files := configFlags{path: cmd.Flag("config").Value.String()}
-	_ = files.connected(func(_ *cobra.Command, c *client.Client, _ []string) error { return ask(ctx, c) })(cmd, nil)
+	files := subcmd.ConfigFlags{Path: cmd.Flag("config").Value.String()}
+	_ = connected(&files, func(_ *cobra.Command, c *client.Client, _ []string) error { return ask(ctx, c) })(cmd, nil)
 }
 
 // ofEndpoints offers the words of the first function that has one which fits.

@@ -18,6 +18,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"mknet/mknetd/internal/kernel/datapath"
+	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/subcmd"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
@@ -47,7 +49,7 @@ func (p *Program) addDeprecated(root *cobra.Command) {
 
 // hiddenKeyFlags adds a flag for each key of the configuration.
 func hiddenKeyFlags(cmd *cobra.Command) {
-	for _, k := range flagKeys() {
+	for _, k := range subcmd.FlagKeys() {
 		if cmd.Flag(k.Flag) == nil {
 			cmd.Flags().String(k.Flag, "", k.Doc)
 			usage.Hide(cmd, k.Flag)
@@ -78,7 +80,7 @@ func (p *Program) bpfList() *cobra.Command {
 // statusOneUnless returns err, or else exit status 1 if the result is not good.
 func statusOneUnless(good bool, err error) error {
 	if err == nil && !good {
-		return &exitError{status: ExitDiffers}
+		return subcmd.Exit(subcmd.ExitDiffers, nil)
 	}
 	return err
 }
@@ -216,7 +218,7 @@ func eventLine(ev specapi.Event) string {
 		line += fmt.Sprintf(" %s %s", ev.Endpoint, ev.State)
 	}
 	if ev.Peer != nil {
-		line += fmt.Sprintf(" by %s (pid %d)", visible(ev.Peer.Comm), ev.Peer.PID)
+		line += fmt.Sprintf(" by %s (pid %d)", quote.Visible(ev.Peer.Comm), ev.Peer.PID)
 	}
 	for _, name := range slices.Sorted(maps.Keys(ev.Details)) {
 		line += " " + name + "=" + ev.Details[name]

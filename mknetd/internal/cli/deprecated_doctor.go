@@ -50,7 +50,7 @@ func (p *Program) oldDoctorFlags(cmd *cobra.Command) {
 		if report.Len() == 0 { // wrong arguments
 			return verdict
 		}
-		return filesOf(cmd).connected(func(cmd *cobra.Command, c *client.Client, _ []string) error {
+		return connected(filesOf(cmd), func(cmd *cobra.Command, c *client.Client, _ []string) error {
 			if err := compat.WriteBundle(cmd.Context(), *bundle, c, report.Bytes()); err != nil {
 				return err
 			}

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mknet/mknetd/internal/legacy/compat"
+	"mknet/mknetd/internal/subcmd"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/usage"
@@ -122,12 +123,12 @@ func (p *Program) oldTraceFlags(cmd *cobra.Command) {
 		if !slices.ContainsFunc(names, f.Changed) {
 			return positional(cmd, args)
 		}
-		cmd.RunE = filesOf(cmd).connected(run)
+		cmd.RunE = connected(filesOf(cmd), run)
 		return nil
 	}
 }
 
 // filesOf returns the flag --config of a command that has parsed its flags.
-func filesOf(cmd *cobra.Command) *configFlags {
-	return &configFlags{path: cmd.Flag("config").Value.String()}
+func filesOf(cmd *cobra.Command) *subcmd.ConfigFlags {
+	return &subcmd.ConfigFlags{Path: cmd.Flag("config").Value.String()}
 }

@@ -13,6 +13,7 @@ import (
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/legacy/migrate"
 	"mknet/mknetd/internal/records"
+	"mknet/mknetd/internal/subcmd"
 )
 
 // openState is the state of a stopped mknetd.
@@ -25,22 +26,23 @@ type openState struct {
 func (p *Program) stateCommand() *cobra.Command {
 	group := &cobra.Command{Use: "state", Short: "check, save or restore the state of a stopped mknetd; copy stateDir instead", RunE: needCommand}
 	add := func(use, short string, args cobra.PositionalArgs, do func(*cobra.Command, openState, []string) error) *cobra.Command {
-		var files configFlags
+		var files subcmd.ConfigFlags
 		cmd := &cobra.Command{Use: use, Short: short, Args: args, RunE: func(cmd *cobra.Command, args []string) (err error) {
 			var s openState
-			if s.cfg, err = files.load(cmd); err != nil {
+			s.cfg, err = files.Load(cmd)
+			if err != nil {
 				return err
 			}
 			if err = s.open(cmd.Name() == "import"); err == nil {
 				defer s.store.Close()
 				err = do(cmd, s, args)
 			}
-			if err != nil && status(err) != ExitDiffers {
-				return &exitError{status: ExitRefused, err: err}
+			if err != nil && subcmd.Status(err) != subcmd.ExitDiffers {
+				return subcmd.Exit(subcmd.ExitRefused, err)
 			}
 			return err
 		}}
-		files.register(cmd, true)
+		files.Register(cmd, true)
 		group.AddCommand(cmd)
 		return cmd
 	}

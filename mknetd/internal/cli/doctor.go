@@ -13,6 +13,7 @@ import (
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/doctor"
 	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/subcmd"
 )
 
 const doctorHelp = `Doctor finds what is wrong with this node and says what to do next. Each line is one
@@ -23,7 +24,7 @@ Exit status: 0 nothing is wrong; 1 something is; 2 wrong arguments, or sudo
 failed.`
 
 func (p *Program) doctorCommand() *cobra.Command {
-	var files configFlags
+	var files subcmd.ConfigFlags
 	form := output("table")
 	var only []string
 	n := doctor.New()
@@ -33,10 +34,11 @@ func (p *Program) doctorCommand() *cobra.Command {
 			if os.Geteuid() != 0 {
 				return doctorBySudo(cmd)
 			}
-			n.ConfigAt = files.path
-			if n.Config, n.ConfigErr = files.load(cmd); n.ConfigErr != nil {
+			n.ConfigAt = files.Path
+			n.Config, n.ConfigErr = files.Load(cmd)
+			if n.ConfigErr != nil {
 				n.Config, _ = config.Load("", false, nil) // the defaults are valid
-				n.Config.Socket, _ = files.socket(cmd)
+				n.Config.Socket, _ = files.Socket(cmd)
 			} else {
 				n.ConfigErr = n.Config.CheckHost()
 			}
@@ -49,10 +51,10 @@ func (p *Program) doctorCommand() *cobra.Command {
 			if err := p.print(form, found, func(w io.Writer) { showFindings(w, found) }); err != nil || len(found) == 0 {
 				return err
 			}
-			return &exitError{status: ExitDiffers}
+			return subcmd.Exit(subcmd.ExitDiffers, nil)
 		},
 	}
-	files.register(cmd, false)
+	files.Register(cmd, false)
 	form.register(cmd)
 	cmd.Flags().StringSliceVar(&only, "check", nil, "only these of "+strings.Join(doctor.Names(), ", "))
 	cmd.Flags().StringVar(&n.CNIConfDir, "cni-conf-dir", n.CNIConfDir, "folder of CNI networks")
@@ -72,8 +74,8 @@ func doctorBySudo(cmd *cobra.Command) error {
 		return fmt.Errorf("doctor looks into the kernel, and does not call sudo with --%s: run it as root", withPath)
 	}
 	err := repeatBySudo(cmd)
-	if exit, ok := errors.AsType[*exitError](err); ok && exit.err != nil {
-		exit.status = ExitUsage // as the releases end for a user
+	if exit, ok := errors.AsType[*subcmd.ExitError](err); ok && exit.Err != nil {
+		exit.Status = subcmd.ExitUsage // as the releases end for a user
 	}
 	return err
 }

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"mknet/mknetd/internal/subcmd"
 	"mknet/tests/lab/suite"
 )
 
@@ -11,11 +12,16 @@ import (
 func TestDoctor(t *testing.T) {
 	suite.Root(t)
 	flags := []string{"doctor", "--config", write(t, "egres: eth0\nsocket: /run/nobody.sock"), "--cni-conf-dir", t.TempDir()}
-	status, out, errs := run(t, Program{}, append(flags, "--check", "config,daemon")...)
-	if status != ExitDiffers || !strings.Contains(out, "* the configuration is wrong") || !strings.Contains(out, "/run/nobody.sock") || !strings.Contains(out, "-> ") || errs != "" {
+	status, out, errs := execute(t, Program{}, append(flags, "--check", "config,daemon")...)
+	if status != subcmd.ExitDiffers ||
+		!strings.Contains(out, "* the configuration is wrong") ||
+		!strings.Contains(out, "/run/nobody.sock") ||
+		!strings.Contains(out, "-> ") ||
+		errs != "" {
 		t.Errorf("status %d\n%s%s", status, out, errs)
 	}
-	if status, _, errs := run(t, Program{}, append(flags, "--check", "tea-leaves")...); status != ExitUsage || !strings.Contains(errs, "tea-leaves") {
+	status, _, errs = execute(t, Program{}, append(flags, "--check", "tea-leaves")...)
+	if status != subcmd.ExitUsage || !strings.Contains(errs, "tea-leaves") {
 		t.Errorf("an unknown check: status %d, %s", status, errs)
 	}
 }

@@ -16,7 +16,7 @@ func (d *fakeDaemon) Flows(_ context.Context, req specapi.FlowRequest) (specapi.
 func TestNoFlowsSaysIfRecordingEnded(t *testing.T) {
 	flags := started(t, &fakeDaemon{})
 	for name, want := range map[string]bool{"ended": true, "quiet": false} {
-		status, _, errs := run(t, Program{}, append([]string{"flows", name}, flags...)...)
+		status, _, errs := execute(t, Program{}, append([]string{"flows", name}, flags...)...)
 		if status != 0 || strings.Contains(errs, "no longer recorded") != want {
 			t.Errorf("%s: status %d, %q", name, status, errs)
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mknet/mknetd/internal/subcmd"
 	"mknet/spec/usage"
 )
 
@@ -104,7 +105,7 @@ func needCommand(cmd *cobra.Command, args []string) error {
 
 // showOnlyKeys hides the flags for all other keys of the configuration. They still work.
 func showOnlyKeys(cmd *cobra.Command, shown ...string) {
-	for _, k := range flagKeys() {
+	for _, k := range subcmd.FlagKeys() {
 		if cmd.Flag(k.Flag) != nil && !slices.Contains(shown, k.Name) {
 			usage.Hide(cmd, k.Flag)
 		}

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+
+	"mknet/mknetd/internal/subcmd"
 )
 
 // leaves returns the commands that help shows and that do work, by their words.
@@ -27,7 +29,7 @@ func leaves(group *cobra.Command) map[string]*cobra.Command {
 }
 
 func TestOverviewLeadsToEveryCommand(t *testing.T) {
-	_, help, _ := run(t, Program{}, "--help")
+	_, help, _ := execute(t, Program{}, "--help")
 	if !regexp.MustCompile(`(?s)  mknetd run --allow .*Common commands:\n  child run [^\n]*\n  run `).MatchString(help) {
 		t.Errorf("want an example, child run and run first:\n%s", help)
 	}
@@ -40,8 +42,8 @@ func TestOverviewLeadsToEveryCommand(t *testing.T) {
 	if line := regexp.MustCompile(`(?m)^(.{81,}|.* )$`).FindString(help); line != "" {
 		t.Errorf("%q is too wide, or names no command", line)
 	}
-	status, out, errs := run(t, Program{}, []string{}...)
-	if status != ExitUsage || out != "" || !strings.HasPrefix(errs, help) {
+	status, out, errs := execute(t, Program{}, []string{}...)
+	if status != subcmd.ExitUsage || out != "" || !strings.HasPrefix(errs, help) {
 		t.Errorf("without arguments: status %d, %q, %q", status, out, errs)
 	}
 }
@@ -51,8 +53,8 @@ func TestUnknownWordsLeadToACommand(t *testing.T) {
 		"ps": "endpoints", "ps -a": "endpoints", "status": "doctor", "dcotor": "doctor", "logs web": "flows",
 		"stats": "top", "exec": "run", "start": "serve", "policy ls": "policy show",
 	} {
-		status, _, errs := run(t, Program{}, strings.Fields(typed)...)
-		if status != ExitUsage || !strings.Contains(errs, want) || strings.Contains(errs, "bpf") {
+		status, _, errs := execute(t, Program{}, strings.Fields(typed)...)
+		if status != subcmd.ExitUsage || !strings.Contains(errs, want) || strings.Contains(errs, "bpf") {
 			t.Errorf("%s: status %d, want %s in %q", typed, status, want, errs)
 		}
 	}
@@ -60,7 +62,7 @@ func TestUnknownWordsLeadToACommand(t *testing.T) {
 
 func TestHelpHasOnlyOwnFlagsAndStatuses(t *testing.T) {
 	policy := write(t, "egressDefault: reject")
-	// With these arguments a command gets as far as the daemon. The others never end with ExitUnreachable.
+	// With these arguments a command gets as far as the daemon. The others never end with subcmd.ExitUnreachable.
 	asks := map[string]string{
 		"endpoints": "", "flows": "", "top": "", "ready": "", "addresses": "web", "trace": "web 192.0.2.1",
 		"policy get": "", "policy show": "web", "policy remove": "web", "policy delete": "sg/web",
@@ -69,24 +71,24 @@ func TestHelpHasOnlyOwnFlagsAndStatuses(t *testing.T) {
 		"policy apply": "-f " + policy, "policy set": "web -f " + policy,
 	}
 	for path := range leaves(new(Program).commands()) {
-		_, help, _ := run(t, Program{}, strings.Fields(path+" --help")...)
+		_, help, _ := execute(t, Program{}, strings.Fields(path+" --help")...)
 		if strings.Contains(help, "--kubernetes-wireguard-port") != (path == "serve") {
 			t.Errorf("%s: only serve shows all keys:\n%s", path, help)
 		}
 		statuses := regexp.MustCompile(`(?s)Exit status:.*?\n\n`).FindString(help)
 		lists := func(status int) bool { return regexp.MustCompile(fmt.Sprintf(`\s%d\s`, status)).MatchString(statuses) }
-		if status, _, _ := run(t, Program{}, strings.Fields(path+" --no-such-flag")...); !lists(status) {
+		if status, _, _ := execute(t, Program{}, strings.Fields(path+" --no-such-flag")...); !lists(status) {
 			t.Errorf("%s: a wrong flag gives %d, but the help says %q", path, status, statuses)
 		}
 		args, asksDaemon := asks[path]
-		if lists(ExitUnreachable) != asksDaemon || strings.Contains(statuses, "doctor") {
+		if lists(subcmd.ExitUnreachable) != asksDaemon || strings.Contains(statuses, "doctor") {
 			t.Errorf("%s has the statuses of another command: %q", path, statuses)
 		}
 		if !asksDaemon {
 			continue
 		}
 		line := path + " " + args + " --socket " + t.TempDir() + "/none"
-		if status, _, errs := run(t, Program{}, strings.Fields(line)...); status != ExitUnreachable {
+		if status, _, errs := execute(t, Program{}, strings.Fields(line)...); status != subcmd.ExitUnreachable {
 			t.Errorf("%s: status %d: %s", line, status, errs)
 		}
 	}
@@ -94,7 +96,7 @@ func TestHelpHasOnlyOwnFlagsAndStatuses(t *testing.T) {
 
 func TestHiddenKeysStillCount(t *testing.T) {
 	for _, command := range []string{"names --check", "config check"} {
-		_, _, errs := run(t, Program{}, strings.Fields(command+" --child-pool 8.8.8.0/24 --config "+write(t, ""))...)
+		_, _, errs := execute(t, Program{}, strings.Fields(command+" --child-pool 8.8.8.0/24 --config "+write(t, ""))...)
 		if !strings.Contains(errs, "private") {
 			t.Errorf("%s ignores a hidden flag: %q", command, errs)
 		}

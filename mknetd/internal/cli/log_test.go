@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/subcmd"
 )
 
 func TestJournalGetsPriorities(t *testing.T) {
@@ -28,7 +29,7 @@ func TestJournalGetsPriorities(t *testing.T) {
 		log.Debug("hidden")
 		log.Info("repaired", "err", nil)
 		log.With("pod", "a\n<0>b").Warn("degraded")
-		(&Program{Stderr: f}).Run(t.Context(), []string{"typo"})
+		(&Program{Output: subcmd.Output{Stderr: f}}).Run(t.Context(), []string{"typo"})
 		text, err := os.ReadFile(f.Name())
 		if err != nil {
 			t.Fatal(err)

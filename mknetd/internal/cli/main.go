@@ -11,6 +11,7 @@ import (
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/mknetd/internal/run/caller"
 	"mknet/mknetd/internal/run/enclosure"
+	"mknet/mknetd/internal/subcmd"
 	"mknet/spec/version"
 )
 
@@ -46,8 +47,7 @@ func Main(argv []string) int {
 	}
 	p := &Program{
 		Version: version.Version,
-		Stdout:  os.Stdout,
-		Stderr:  os.Stderr,
+		Output:  subcmd.Output{Stdout: os.Stdout, Stderr: os.Stderr},
 	}
 	if len(args) > 0 && args[0] == ForCaller {
 		return p.RunForCaller(context.Background(), args[1:])

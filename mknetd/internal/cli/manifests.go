@@ -7,6 +7,8 @@ import (
 	"io"
 	"strings"
 
+	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/subcmd"
 	specapi "mknet/spec/api"
 	"mknet/spec/policy"
 	"mknet/spec/textfile"
@@ -47,18 +49,9 @@ func holdsNothing(data []byte) bool {
 // readLimited reads a file, or in for the path "-".
 func readLimited(in io.Reader, path string) ([]byte, error) {
 	if path != "-" {
-		return readUsersFile(path)
+		return subcmd.ReadUsersFile(path)
 	}
-	return io.ReadAll(io.LimitReader(in, textfile.MaxBytes+1))
-}
-
-func readUsersFile(path string) ([]byte, error) {
-	f, err := openUsersFile(path)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	return readLimited(f, "-")
+	return subcmd.ReadLimited(in)
 }
 
 // joined returns one text, because mknetd must apply all files or none.
@@ -77,12 +70,12 @@ func (m manifests) locate(err error) error {
 		objects, err := policy.Parse([]byte(m.texts[i]))
 		if faults, ok := errors.AsType[*policy.Error](err); ok {
 			for _, line := range faults.Lines() {
-				details = append(details, visible(path)+": "+line)
+				details = append(details, quote.Visible(path)+": "+line)
 			}
 		}
 		for _, o := range objects {
 			if other, twice := from[o.Key()]; twice {
-				details = append(details, fmt.Sprintf("%s: %s is also in %s", visible(path), o.Key(), visible(other)))
+				details = append(details, fmt.Sprintf("%s: %s is also in %s", quote.Visible(path), o.Key(), quote.Visible(other)))
 			}
 			from[o.Key()] = path
 		}

@@ -14,6 +14,7 @@ import (
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/daemon"
 	"mknet/mknetd/internal/names/resolver"
+	"mknet/mknetd/internal/subcmd"
 	"mknet/mknetd/internal/system/capability"
 )
 
@@ -30,13 +31,13 @@ Exit status: 0 stopped, or --check found no fault; 1 the resolver failed; 2 wron
 arguments or configuration.`
 
 func (p *Program) namesCommand() *cobra.Command {
-	var files configFlags
+	var files subcmd.ConfigFlags
 	var check bool
 	cmd := &cobra.Command{
 		Use: "names", Short: "run the resolver for rules with domain names", Args: cobra.NoArgs, Long: namesHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			origin := resolver.Origin{Version: p.Version, Source: files.source(cmd)}
-			cfg, err := files.load(cmd)
+			origin := resolver.Origin{Version: p.Version, Source: files.Source(cmd)}
+			cfg, err := files.Load(cmd)
 			if err != nil || check {
 				return err
 			}
@@ -48,12 +49,12 @@ func (p *Program) namesCommand() *cobra.Command {
 				Origin: origin, Log: log, Ready: func() { daemon.TellSystemd(log, "READY=1") }, MayReload: wouldResolve,
 			})
 			if err != nil {
-				return &exitError{status: ExitDiffers, err: capability.Explain(err, capability.NetAdmin, capability.BPF)}
+				return subcmd.Exit(subcmd.ExitDiffers, capability.Explain(err, capability.NetAdmin, capability.BPF))
 			}
 			return nil
 		},
 	}
-	files.register(cmd, true)
+	files.Register(cmd, true)
 	showOnlyKeys(cmd, "socket", "names.keep", "names.rate", "log.level", "log.format")
 	cmd.Flags().BoolVar(&check, "check", false, "only check flags and configuration")
 	return cmd

@@ -9,6 +9,7 @@ import (
 
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/subcmd"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 )
@@ -65,7 +66,7 @@ func (p *Program) editNetwork(cmd *cobra.Command, c *client.Client, f listFlags,
 	if len(f.publish) > 0 {
 		return errors.New("-p does not go with --network: give it to `docker run` or `podman run`")
 	}
-	if err := checkNoFile(words); err != nil && cmd.Name() == specapi.ListAllow {
+	if err := subcmd.CheckNoFile(words); err != nil && cmd.Name() == specapi.ListAllow {
 		return fmt.Errorf("%w, or use -f", err)
 	}
 	change, err := f.read(cmd, words)
@@ -73,7 +74,7 @@ func (p *Program) editNetwork(cmd *cobra.Command, c *client.Client, f listFlags,
 		return err
 	}
 	if cmd.Name() != specapi.ListRevoke {
-		p.warn(change.warnings)
+		p.Warn(change.warnings...)
 	}
 	return p.changeNetwork(cmd, c, allowlist.List{Rules: change.rules, HostPorts: change.ports.Localhost}.Entries())
 }
@@ -85,11 +86,11 @@ func (p *Program) changeNetwork(cmd *cobra.Command, c *client.Client, entries []
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(p.Stdout, "network/%s %s\n", visible(req.Network), list.Result)
+	fmt.Fprintf(p.Stdout, "network/%s %s\n", quote.Visible(req.Network), list.Result)
 	if len(list.Needed) > 0 {
 		fmt.Fprintf(p.Stderr, "mknetd: added to the list:\n  %s\n", strings.Join(list.Needed, "\n  "))
 	}
-	p.warn(list.Warnings)
+	p.Warn(list.Warnings...)
 	if list.Mode == specapi.ListLearn || list.Mode == specapi.ListAudit {
 		fmt.Fprintln(p.Stderr, "mknetd: note: the containers reach every site until: mknetd policy enforce --network",
 			quote.Word(req.Network))
@@ -119,7 +120,7 @@ func (p *Program) showNetwork(cmd *cobra.Command, c *client.Client, form output)
 		lines = append(lines, "# changed: a new network with the same options would not have this list")
 	}
 	if list.Deny != "" {
-		lines = append(lines, "# deny: "+visible(list.Deny))
+		lines = append(lines, "# deny: "+quote.Visible(list.Deny))
 	}
 	lines = append(lines, list.Allow...)
 	for _, entry := range list.Needed {
@@ -129,7 +130,7 @@ func (p *Program) showNetwork(cmd *cobra.Command, c *client.Client, form output)
 			lines = append(lines, "# would be denied: "+entry)
 		}
 	}
-	p.warn(list.Warnings)
+	p.Warn(list.Warnings...)
 	_, err = fmt.Fprintln(p.Stdout, strings.Join(lines, "\n"))
 	return err
 }

@@ -11,8 +11,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	nodepolicy "mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/jobports"
+	"mknet/mknetd/internal/subcmd"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
@@ -135,7 +137,7 @@ func (p *Program) portsOf(ctx context.Context, c *client.Client, ep endpoint.End
 	}
 	ports, err := c.LocalPorts(ctx, ep.Generation)
 	if specapi.CodeOf(err) == specapi.Unavailable {
-		p.warn([]string{"cannot list the ports of localhost: " + message(err)})
+		p.Warn("cannot list the ports of localhost: " + subcmd.Message(err))
 	}
 	return ports
 }
@@ -157,7 +159,7 @@ func (p *Program) showPorts(ctx context.Context, c *client.Client, ep endpoint.E
 
 // notePortsStay is for a command's new policy. A child's ports need rules, so they close with them.
 func (p *Program) notePortsStay(ctx context.Context, c *client.Client, ep endpoint.Endpoint) {
-	if ep.Network != runNetwork {
+	if ep.Network != nodepolicy.RunNetwork {
 		return
 	}
 	if ports := p.portsOf(ctx, c, ep); !jobports.IsEmpty(ports) {

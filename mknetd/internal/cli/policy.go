@@ -16,6 +16,7 @@ import (
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/policy/policydir"
 	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/subcmd"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
@@ -47,7 +48,7 @@ func (p *Program) policyApply() *cobra.Command {
 			return err
 		}
 		for _, path := range files.empty { // no error, because the releases accept such a file
-			fmt.Fprintf(p.Stderr, "mknetd: warning: %s holds no document\n", visible(path))
+			fmt.Fprintf(p.Stderr, "mknetd: warning: %s holds no document\n", quote.Visible(path))
 		}
 		out, err := c.ApplyPolicy(cmd.Context(), specapi.PolicyApplyRequest{Manifest: files.joined(), DryRun: dry})
 		if dry {
@@ -67,8 +68,8 @@ func (p *Program) policyApply() *cobra.Command {
 func (p *Program) changed(what string, c specapi.PolicyChange, err error) error {
 	var refused *specapi.Error
 	if errors.As(err, &refused) && len(refused.Details) > 0 {
-		fmt.Fprintf(p.Stderr, "mknetd: %s: refused\n  %s\n", visible(what), strings.Join(refused.Details, "\n  "))
-		return &exitError{status: ExitRefused}
+		fmt.Fprintf(p.Stderr, "mknetd: %s: refused\n  %s\n", quote.Visible(what), strings.Join(refused.Details, "\n  "))
+		return subcmd.Exit(subcmd.ExitRefused, nil)
 	}
 	for _, r := range c.Results {
 		selects := ""
@@ -80,14 +81,8 @@ func (p *Program) changed(what string, c specapi.PolicyChange, err error) error 
 		}
 		fmt.Fprintf(p.Stdout, "%s/%s %s%s\n", strings.ToLower(r.Kind), r.Name, r.Action, selects)
 	}
-	p.warn(c.Warnings)
+	p.Warn(c.Warnings...)
 	return err
-}
-
-func (p *Program) warn(lines []string) {
-	for _, line := range lines {
-		fmt.Fprintln(p.Stderr, "mknetd: warning:", line)
-	}
 }
 
 // checkPolicyDir returns an error if mknetd would refuse the files in policyDir.
@@ -96,11 +91,11 @@ func (p *Program) checkPolicyDir(cfg config.Config) error {
 		return nil // a node of a cluster reads no files, and cfg.Warnings names the other case
 	}
 	if _, err := os.Stat(cfg.PolicyDir); os.Geteuid() != 0 && !errors.Is(err, fs.ErrNotExist) { // mknetd trusts only root's files
-		p.warn([]string{"policyDir is not checked: run this as root"})
+		p.Warn("policyDir is not checked: run this as root")
 		return nil
 	}
 	warnings, err := policydir.CheckFiles(cfg.PolicyDir, policydir.Pools(cfg.PodPools, cfg.ChildPool))
-	p.warn(warnings)
+	p.Warn(warnings...)
 	if err != nil {
 		return fmt.Errorf("policyDir: %w", err)
 	}
@@ -152,7 +147,7 @@ func (p *Program) policyGet() *cobra.Command {
 		return p.print(form, list, func(w io.Writer) {
 			fmt.Fprintln(w, "KIND\tNAME\tFILE")
 			for _, d := range docs {
-				fmt.Fprintf(w, "%s\t%s\t%s\n", d.Kind, d.Name, visible(d.File))
+				fmt.Fprintf(w, "%s\t%s\t%s\n", d.Kind, d.Name, quote.Visible(d.File))
 			}
 		})
 	})

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"mknet/mknetd/internal/subcmd"
 	specapi "mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
@@ -68,26 +69,39 @@ func TestPolicyCommands(t *testing.T) {
 		status         int
 		stdout, stderr string // parts
 	}{
-		{"apply two files", []string{"apply", "-f", file(group("web")), "-f", file(group("db"))}, ExitOK, "securitygroup/web created\nsecuritygroup/db created\n", "warning: not enforced yet"},
-		{"faults", []string{"apply", "-f", file(group("refuse"))}, ExitRefused, "", "  SecurityGroup/refuse: spec: fault one\n  fault two\n"},
-		{"no file", []string{"apply", "-f", "/nowhere"}, ExitUsage, "", "/nowhere"},
-		{"get", []string{"get", "sg"}, ExitOK, "SecurityGroup  web   applied.yaml", ""},
-		{"get yaml", []string{"get", "-o", "yaml"}, ExitOK, "kind: List", ""},
-		{"get none", []string{"get", "sg/none"}, ExitRefused, "", "no such document"},
-		{"get an unknown kind", []string{"get", "pods"}, ExitUsage, "", `kind "pods"`},
-		{"delete", []string{"delete", "acl/a", "attachment/t"}, ExitOK, "networkacl/a deleted\nattachment/t deleted\n", ""},
-		{"delete without a name", []string{"delete", "acl"}, ExitUsage, "", "give KIND/NAME"},
+		{
+			"apply two files",
+			[]string{"apply", "-f", file(group("web")), "-f", file(group("db"))},
+			subcmd.ExitOK, "securitygroup/web created\nsecuritygroup/db created\n", "warning: not enforced yet",
+		},
+		{
+			"faults",
+			[]string{"apply", "-f", file(group("refuse"))},
+			subcmd.ExitRefused, "", "  SecurityGroup/refuse: spec: fault one\n  fault two\n",
+		},
+		{"no file", []string{"apply", "-f", "/nowhere"}, subcmd.ExitUsage, "", "/nowhere"},
+		{"get", []string{"get", "sg"}, subcmd.ExitOK, "SecurityGroup  web   applied.yaml", ""},
+		{"get yaml", []string{"get", "-o", "yaml"}, subcmd.ExitOK, "kind: List", ""},
+		{"get none", []string{"get", "sg/none"}, subcmd.ExitRefused, "", "no such document"},
+		{"get an unknown kind", []string{"get", "pods"}, subcmd.ExitUsage, "", `kind "pods"`},
+		{
+			"delete",
+			[]string{"delete", "acl/a", "attachment/t"},
+			subcmd.ExitOK, "networkacl/a deleted\nattachment/t deleted\n", "",
+		},
+		{"delete without a name", []string{"delete", "acl"}, subcmd.ExitUsage, "", "give KIND/NAME"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			status, stdout, stderr := run(t, Program{}, append(append([]string{"policy"}, c.args...), flags...)...)
+			status, stdout, stderr := execute(t, Program{}, append(append([]string{"policy"}, c.args...), flags...)...)
 			if status != c.status || !strings.Contains(stdout, c.stdout) || !strings.Contains(stderr, c.stderr) {
 				t.Errorf("got %d\n%s\n%s\nwant %d\n%s\n%s", status, stdout, stderr, c.status, c.stdout, c.stderr)
 			}
 		})
 	}
 	// apply accepts the output of get.
-	_, text, _ := run(t, Program{}, append([]string{"policy", "get", "-o", "yaml"}, flags...)...)
-	if status, stdout, stderr := run(t, Program{}, append([]string{"policy", "apply", "-f", file(text)}, flags...)...); status != ExitOK || stdout != "securitygroup/web created\n" {
+	_, text, _ := execute(t, Program{}, append([]string{"policy", "get", "-o", "yaml"}, flags...)...)
+	status, stdout, stderr := execute(t, Program{}, append([]string{"policy", "apply", "-f", file(text)}, flags...)...)
+	if status != subcmd.ExitOK || stdout != "securitygroup/web created\n" {
 		t.Errorf("round trip: got %d %q %q", status, stdout, stderr)
 	}
 }

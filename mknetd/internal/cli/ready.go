@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mknet/mknetd/internal/subcmd"
 	"mknet/spec/api"
 	"mknet/spec/client"
 )
@@ -34,7 +35,7 @@ func (p *Program) readyCommand() *cobra.Command {
 			}
 		}
 		if len(reasons) > 0 {
-			return &exitError{status: ExitDiffers, err: errors.New("not ready: " + strings.Join(reasons, "; "))}
+			return subcmd.Exit(subcmd.ExitDiffers, errors.New("not ready: "+strings.Join(reasons, "; ")))
 		}
 		_, err = fmt.Fprintln(p.Stdout, "ready")
 		return err

@@ -17,17 +17,17 @@ import (
 // wholeName is like doctor.Name, but never shortens a container ID.
 func wholeName(ep endpoint.Endpoint) string {
 	if ep.Pod.Name == "" && ep.Pod.Namespace == "" {
-		return visible(ep.ContainerID)
+		return quote.Visible(ep.ContainerID)
 	}
 	ep.Pod.Name = ep.PodName()
-	return visible(doctor.Name(ep))
+	return quote.Visible(doctor.Name(ep))
 }
 
 // labels returns a short name for each endpoint, as NAME@ADDRESS if several share it.
 func labels(list []endpoint.Endpoint) []string {
 	names, users := make([]string, len(list)), map[string]int{}
 	for i, ep := range list {
-		names[i] = visible(doctor.Name(ep))
+		names[i] = quote.Visible(doctor.Name(ep))
 		users[names[i]]++
 	}
 	for i, ep := range list {

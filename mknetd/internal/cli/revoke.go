@@ -10,6 +10,7 @@ import (
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/policydir"
+	"mknet/mknetd/internal/subcmd"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
@@ -32,7 +33,7 @@ func (p *Program) policyRevoke() *cobra.Command {
 	cmd := asking(&cobra.Command{
 		Use:   "revoke NAME LIST...",
 		Short: "take names or ports away from one endpoint or --network",
-		Long:  revokeHelp + targetHelp + exitHelp,
+		Long:  revokeHelp + subcmd.ListHelp + exitHelp,
 		Args:  cobra.MinimumNArgs(1),
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
 		if forNetwork(cmd) {

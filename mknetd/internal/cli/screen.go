@@ -6,10 +6,8 @@ import (
 	"io"
 	"os"
 	"regexp"
-	"strconv"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"golang.org/x/term"
 )
@@ -19,15 +17,6 @@ var (
 	bad  = regexp.MustCompile(`(?m)(^|[ ,])(\*|DROP|DROPPED|degraded|dead|connecting)($|[ ,:])`)
 	good = regexp.MustCompile(`(?m)(^|[ ,])(ok|PASSES|connected|nothing is wrong)($|[ ,:])`)
 )
-
-// visible escapes what a terminal would obey. Letters of all languages stay.
-func visible(s string) string {
-	if utf8.ValidString(s) && !strings.ContainsFunc(s, func(c rune) bool { return !strconv.IsPrint(c) }) {
-		return s
-	}
-	quoted := strconv.Quote(s)
-	return quoted[1 : len(quoted)-1]
-}
 
 // size returns the size of the terminal, or 0 if w is not a terminal.
 func size(w io.Writer) (width, height int) {

@@ -11,6 +11,7 @@ import (
 
 	"mknet/mknetd/internal/daemon"
 	"mknet/mknetd/internal/legacy/compat"
+	"mknet/mknetd/internal/subcmd"
 	"mknet/mknetd/internal/system/capability"
 	"mknet/spec/usage"
 )
@@ -26,14 +27,14 @@ Exit status: 0 stopped by a signal; 1 the daemon failed, or cannot start on this
 host; 2 wrong arguments or configuration.`
 
 func (p *Program) serveCommand() *cobra.Command {
-	var files configFlags
+	var files subcmd.ConfigFlags
 	var takeover bool
 	cmd := &cobra.Command{
 		Use: "serve", Short: "run the daemon", Args: cobra.NoArgs,
 		Long: serveHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			source := files.source(cmd)
-			cfg, err := files.load(cmd)
+			source := files.Source(cmd)
+			cfg, err := files.Load(cmd)
 			if err != nil {
 				return err
 			}
@@ -42,7 +43,7 @@ func (p *Program) serveCommand() *cobra.Command {
 					return err
 				}
 				if err := compat.StopDaemon(cmd.Context(), cfg.Socket); err != nil {
-					return &exitError{status: ExitDiffers, err: err}
+					return subcmd.Exit(subcmd.ExitDiffers, err)
 				}
 			}
 			heedMemoryLimit()
@@ -50,12 +51,12 @@ func (p *Program) serveCommand() *cobra.Command {
 			defer stop()
 			context.AfterFunc(ctx, stop) // a second signal ends mknetd at once
 			if err := daemon.Serve(ctx, cfg, source, newLogger(p.Stderr, cfg.Log)); err != nil {
-				return &exitError{status: ExitDiffers, err: capability.Explain(err, capability.NetRaw)}
+				return subcmd.Exit(subcmd.ExitDiffers, capability.Explain(err, capability.NetRaw))
 			}
 			return nil
 		},
 	}
-	files.register(cmd, true)
+	files.Register(cmd, true)
 	cmd.Flags().BoolVar(&takeover, "takeover", false, "stop the running mknetd first")
 	usage.Hide(cmd, "takeover")
 	return cmd
@@ -69,25 +70,25 @@ Exit status: 0 all is removed; 1 purge refused or failed; 2 wrong arguments or
 configuration.`
 
 func (p *Program) purgeCommand() *cobra.Command {
-	var files configFlags
+	var files subcmd.ConfigFlags
 	var yes bool
 	cmd := &cobra.Command{
 		Use: "purge", Short: "remove everything of mknet from this node", Args: cobra.NoArgs,
 		Long: purgeHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg, err := files.load(cmd)
+			cfg, err := files.Load(cmd)
 			if err != nil {
 				return err
 			}
 			say := func(what string) { fmt.Fprintln(p.Stdout, "removed", what) }
 			if err := daemon.Purge(cmd.Context(), cfg, newLogger(p.Stderr, cfg.Log), yes, say); err != nil {
 				err = capability.Explain(err, capability.NetAdmin, capability.SysAdmin)
-				return &exitError{status: ExitDiffers, err: err}
+				return subcmd.Exit(subcmd.ExitDiffers, err)
 			}
 			return nil
 		},
 	}
-	files.register(cmd, false)
+	files.Register(cmd, false)
 	cmd.Flags().BoolVar(&yes, "yes", false, "also cut off containers and children that still run")
 	return cmd
 }

@@ -62,7 +62,7 @@ func (p *Program) print(o output, v any, table func(w io.Writer)) error {
 func writeRow(w io.Writer, cells ...any) {
 	texts := make([]string, len(cells))
 	for i, cell := range cells {
-		texts[i] = visible(fmt.Sprint(cell))
+		texts[i] = quote.Visible(fmt.Sprint(cell))
 	}
 	fmt.Fprintln(w, strings.Join(texts, "\t"))
 }

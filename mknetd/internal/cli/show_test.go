@@ -13,6 +13,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	"mknet/mknetd/internal/subcmd"
 	specapi "mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
@@ -76,14 +77,14 @@ func TestOddNamesStayTextInEveryForm(t *testing.T) {
 		flags := started(t, newOddDaemon(text))
 		for command, lines := range tableLines {
 			for _, form := range []string{"table", "wide", "json", "yaml"} {
-				status, out, errs := run(t, Program{}, append(strings.Fields(command+" -o "+form), flags...)...)
-				if status != ExitOK || !wellFormed(form, out, lines) {
+				status, out, errs := execute(t, Program{}, append(strings.Fields(command+" -o "+form), flags...)...)
+				if status != subcmd.ExitOK || !wellFormed(form, out, lines) {
 					t.Errorf("%s -o %s with %q: status %d, %q %s", command, form, text, status, out, errs)
 				}
 			}
 		}
 		for _, form := range []string{"json", "yaml"} {
-			_, out, _ := run(t, Program{}, append([]string{"top", "--pages", "1", "-o", form}, flags...)...)
+			_, out, _ := execute(t, Program{}, append([]string{"top", "--pages", "1", "-o", form}, flags...)...)
 			var page topData
 			if err := yaml.Unmarshal([]byte(out), &page); err != nil || page.Endpoints[0].Pod.Name != text {
 				t.Errorf("-o %s has changed %q: %v, %q", form, text, err, out)

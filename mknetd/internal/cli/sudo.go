@@ -14,32 +14,25 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/run/caller"
+	"mknet/mknetd/internal/subcmd"
 )
 
 // ForCaller is the first argument of a command that repeatBySudo has started. main must give the
 // other arguments to RunForCaller.
 const ForCaller = "for-caller"
 
-// openUsersFile opens a file of the command line for reading. In root's process behind sudo, it
-// asks the user's process.
-var openUsersFile = os.Open
-
-func openFilesBy(who *caller.Caller) {
-	openUsersFile = func(path string) (*os.File, error) { return who.Open(path, os.O_RDONLY) }
-}
-
 // needsSudo reports whether only root can find or open mknetd's socket.
-func (f *configFlags) needsSudo(cmd *cobra.Command) bool {
+func needsSudo(files *subcmd.ConfigFlags, cmd *cobra.Command) bool {
 	isForScripts := cmd.Name() == "ready" || !cmd.IsAvailableCommand()
 	if os.Geteuid() == 0 || isForScripts {
 		return false
 	}
-	socket, err := f.socket(cmd)
+	socket, err := files.Socket(cmd)
 	if err == nil {
 		err = unix.Access(socket, unix.W_OK)
 	}
 	if errors.Is(err, fs.ErrNotExist) && !cmd.Flags().Changed("socket") {
-		err = unix.Access(f.path, unix.R_OK) // root's configuration may name another socket
+		err = unix.Access(files.Path, unix.R_OK) // root's configuration may name another socket
 	}
 	return errors.Is(err, fs.ErrPermission)
 }
@@ -57,16 +50,16 @@ func repeatBySudo(cmd *cobra.Command) error {
 	names := strings.Fields(cmd.CommandPath())[1:]
 	status, err := self.Sudo(append([]string{ForCaller}, names...)...)
 	if err != nil {
-		return &exitError{status: ExitUnreachable, err: fmt.Errorf("%s needs root, and %w", strings.Join(names, " "), err)}
+		return subcmd.Exit(subcmd.ExitUnreachable, fmt.Errorf("%s needs root, and %w", strings.Join(names, " "), err))
 	}
-	return &exitError{status: status}
+	return subcmd.Exit(status, nil)
 }
 
 // RunForCaller is root's part of repeatBySudo, and returns the exit status.
 func (p *Program) RunForCaller(ctx context.Context, args []string) int {
 	if len(args) < 2 {
 		fmt.Fprintln(p.Stderr, "mknetd: only mknetd itself starts", ForCaller)
-		return ExitUsage
+		return subcmd.ExitUsage
 	}
 	last := len(args) - 1
 	who, err := caller.Fetch(args[last], func(s syscall.Signal) {
@@ -74,9 +67,9 @@ func (p *Program) RunForCaller(ctx context.Context, args []string) int {
 	})
 	if err != nil {
 		fmt.Fprintln(p.Stderr, "mknetd: get the command from the user's process:", err)
-		return ExitUsage
+		return subcmd.ExitUsage
 	}
-	openFilesBy(who)
+	subcmd.OpenFilesBy(who)
 	if who.Env.Get("NO_COLOR") != "" {
 		_ = os.Setenv("NO_COLOR", "1") // the name is valid
 	}

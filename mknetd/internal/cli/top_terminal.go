@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/term"
+
+	"mknet/mknetd/internal/quote"
 )
 
 // Control sequences of a terminal.
@@ -101,7 +103,7 @@ func (t *top) interact(ctx context.Context, in io.Reader, out io.Writer, reading
 			}
 		case s := <-readings:
 			if trouble = ""; s.err != nil {
-				trouble = "old figures: " + visible(s.err.Error())
+				trouble = "old figures: " + quote.Visible(s.err.Error())
 			} else {
 				t.update(s.list)
 			}

@@ -48,7 +48,7 @@ func TestTopAsksOnceForAPage(t *testing.T) {
 	activityCalls.Store(0)
 	flags := started(t, &fakeDaemon{})
 	args := []string{"top", "--pages", "2", "--interval", "100ms", "--limit", "1"}
-	_, out, errs := run(t, Program{}, append(args, flags...)...)
+	_, out, errs := execute(t, Program{}, append(args, flags...)...)
 	if activityCalls.Load() != 2 || strings.Count(out, "n/c4095/eth0") != 2 || strings.Count(out, " 4095000 ") != 2 || !strings.HasSuffix(out, "and 4095 more\n") {
 		t.Errorf("%d calls gave\n%s%s", activityCalls.Load(), out, errs)
 	}
@@ -79,7 +79,7 @@ func TestTopFitsEveryTerminal(t *testing.T) {
 
 func TestTopAsJSONHasAllEndpointsAndTheirRates(t *testing.T) {
 	flags := started(t, &fakeDaemon{})
-	_, out, errs := run(t, Program{}, append([]string{"top", "--pages", "1", "-o", "json"}, flags...)...)
+	_, out, errs := execute(t, Program{}, append([]string{"top", "--pages", "1", "-o", "json"}, flags...)...)
 	var page topData
 	if err := json.Unmarshal([]byte(out), &page); err != nil || len(page.Endpoints) != 4096 {
 		t.Fatalf("%d endpoints: %v %s", len(page.Endpoints), err, errs)

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/mknetd/internal/quote"
 	specapi "mknet/spec/api"
 	"mknet/spec/policy"
 )
@@ -94,7 +95,7 @@ func targetOf(rule policy.GroupEgress, proto string, hasPort bool) (traceTarget,
 	}
 	if rule.Protocol == policy.UDP || rule.Protocol == policy.ICMP {
 		if proto != "" && flagged != rule.Protocol {
-			return t, fmt.Errorf("TO has the protocol %s, but --proto has %s", rule.Protocol, visible(proto))
+			return t, fmt.Errorf("TO has the protocol %s, but --proto has %s", rule.Protocol, quote.Visible(proto))
 		}
 		t.protocol = rule.Protocol.String()
 	}

@@ -3,6 +3,8 @@ package cli
 import (
 	"strings"
 	"testing"
+
+	"mknet/mknetd/internal/subcmd"
 )
 
 func TestTraceTargets(t *testing.T) {
@@ -45,7 +47,7 @@ func TestTraceTargets(t *testing.T) {
 		for _, target := range targets {
 			got = append(got, strings.TrimSpace(target.String()+" "+target.protocol))
 		}
-		if err != nil && status(err) == ExitUsage {
+		if err != nil && subcmd.Status(err) == subcmd.ExitUsage {
 			got = []string{"refused"}
 		}
 		if strings.Join(got, ", ") != want {

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mknet/mknetd/internal/kernel/datapath"
+	"mknet/mknetd/internal/subcmd"
 	"mknet/mknetd/internal/system/capability"
 )
 
@@ -31,7 +32,7 @@ func (p *Program) printCosts(form output, costs []datapath.VerifierCost, err err
 		fmt.Fprintln(p.Stderr, "The programs load, but", err)
 		costs = []datapath.VerifierCost{}
 	} else if err != nil {
-		return &exitError{status: ExitDiffers, err: capability.Explain(err, capability.NetAdmin, capability.BPF)}
+		return subcmd.Exit(subcmd.ExitDiffers, capability.Explain(err, capability.NetAdmin, capability.BPF))
 	}
 	return p.print(form, costs, func(w io.Writer) {
 		fmt.Fprintln(w, "PROGRAM\tINSTRUCTIONS\tLIMIT\tPERCENT")

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"mknet/mknetd/internal/kernel/datapath"
+	"mknet/mknetd/internal/subcmd"
 )
 
 func TestVerifierCheck(t *testing.T) {
@@ -25,18 +26,18 @@ func TestVerifierCheck(t *testing.T) {
 		status   int
 		out, say string
 	}{
-		{"a small cost", "table", cost(5), nil, ExitOK, "to_container    50000         1000000  5.00", ""},
-		{"a large cost", "table", cost(99), nil, ExitOK, "99.00", ""},
-		{"a kernel that tells no cost", "json", nil, datapath.ErrNoCosts, ExitOK, "[]", "The programs load"},
-		{"as JSON", "json", cost(1), nil, ExitOK, `"percent": 0.1`, ""},
-		{"refused by the kernel", "table", nil, errors.New("invalid argument"), ExitDiffers, "", "invalid argument"},
+		{"a small cost", "table", cost(5), nil, subcmd.ExitOK, "to_container    50000         1000000  5.00", ""},
+		{"a large cost", "table", cost(99), nil, subcmd.ExitOK, "99.00", ""},
+		{"a kernel that tells no cost", "json", nil, datapath.ErrNoCosts, subcmd.ExitOK, "[]", "The programs load"},
+		{"as JSON", "json", cost(1), nil, subcmd.ExitOK, `"percent": 0.1`, ""},
+		{"refused by the kernel", "table", nil, errors.New("invalid argument"), subcmd.ExitDiffers, "", "invalid argument"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var out, say bytes.Buffer
-			p := &Program{Stdout: &out, Stderr: &say}
-			got := ExitOK
+			p := &Program{Output: subcmd.Output{Stdout: &out, Stderr: &say}}
+			got := subcmd.ExitOK
 			if err := p.printCosts(c.form, c.costs, c.err); err != nil {
-				got = status(err)
+				got = subcmd.Status(err)
 				fmt.Fprint(&say, err)
 			}
 			if got != c.status {

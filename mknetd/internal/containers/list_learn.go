@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"mknet/mknetd/internal/flows/report"
+	"mknet/mknetd/internal/flows/advice"
 	"mknet/mknetd/internal/flows/suggest"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/policy/allowlist"
@@ -29,7 +29,8 @@ func (n namedNetwork) needed(
 	needs := map[allowlist.Need]bool{}
 	err = history(ctx, n.attached, n.Since, func(flows []api.Flow) {
 		asked := namesAsked(flows)
-		found, doubts := suggest.Needs(report.Job{Deny: denied, Flows: slices.DeleteFunc(flows, needsNoEntry)})
+		workload := advice.Workload{Deny: denied, Flows: slices.DeleteFunc(flows, needsNoEntry)}
+		found, doubts := suggest.Needs(workload, policy.SecurityGroupSpec{})
 		warnings = append(warnings, doubts...)
 		for _, need := range found {
 			if need.IsLookup() && !asked[need.Peer.Domain] {

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"mknet/mknetd/internal/flows/advice"
 	"mknet/mknetd/internal/flows/flowlog"
-	"mknet/mknetd/internal/flows/report"
 	"mknet/mknetd/internal/flows/summary"
 	"mknet/spec/api"
 	"mknet/spec/policy"
@@ -57,7 +57,7 @@ func From(flows []api.Flow, o Options) Result {
 type reader struct {
 	Options
 	rules   Policy
-	adviser *report.Adviser // only for WithDenied
+	adviser *advice.Adviser // only for WithDenied
 	lost    uint64
 	asked   map[string]int // allowed queries, less those that found no such name
 	leftOut map[string]bool
@@ -66,7 +66,7 @@ type reader struct {
 func read(flows []api.Flow, o Options) *reader {
 	r := &reader{Options: o, rules: Policy{kept: o.Keep}, asked: map[string]int{}, leftOut: map[string]bool{}}
 	if o.WithDenied {
-		r.adviser = report.NewAdviser(flows)
+		r.adviser = advice.New(advice.Workload{Flows: flows})
 	}
 	var hellos summary.Hellos
 	r.add(append(hellos.Next(flows), hellos.Rest()...))

@@ -7,7 +7,8 @@ import (
 	"slices"
 	"testing"
 
-	"mknet/mknetd/internal/flows/report"
+	"mknet/mknetd/internal/flows/advice"
+	"mknet/mknetd/internal/run/report"
 	"mknet/spec/api"
 	"mknet/spec/policy"
 )
@@ -94,7 +95,8 @@ func TestDenialsGetTheCuresOfTheSummary(t *testing.T) {
 			got = append(got, need.Entry())
 		}
 		slices.Sort(got)
-		if summary := report.Of(report.Job{Flows: flows}); !slices.Equal(got, summary.Allow) {
+		summary := report.Of(report.Job{Workload: advice.Workload{Flows: flows}})
+		if !slices.Equal(got, summary.Allow) {
 			t.Fatalf("the suggestion has %q, and the summary is\n%s", got, summary.Text())
 		}
 	}

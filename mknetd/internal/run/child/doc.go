@@ -5,12 +5,12 @@
 //
 //  1. The user's process starts a supervisor, and only passes signals on (front.go). So the
 //     supervisor can clean up even after the user's process got SIGKILL.
-//  2. The caller makes the endpoint, in a namespace that only the supervisor holds (namespace.go).
+//  2. Package run makes the endpoint, in a namespace that only the supervisor holds (namespace.go).
 //     If the supervisor dies too, the namespace goes, and mknetd removes the endpoint by itself.
 //  3. Each boot gets a new token and sandbox generation (identity.go). The Machine starts with them
 //     on its kernel command line (launcher.go, kerf.go), and then the shim (shim.go).
 //  4. A boot ends in this order: shim, Machine, UNBIND (run.go). On Multikernel Linux, bytes of a
 //     shim that outlives its child can crash the next kernel.
-//  5. If the child has rebooted by itself, step 3 follows again. Otherwise the caller deletes the
+//  5. If the child has rebooted by itself, step 3 follows again. Otherwise package run deletes the
 //     endpoint.
 package child

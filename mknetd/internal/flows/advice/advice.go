@@ -1,0 +1,139 @@
+package advice
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"mknet/mknetd/internal/flows/flowlog"
+	"mknet/mknetd/internal/flows/summary"
+	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/api"
+	"mknet/spec/policy"
+	"mknet/spec/textfile"
+)
+
+// Adviser finds the cures for a report and for `flows --suggest`. It gives each kind of hint once.
+type Adviser struct {
+	classified
+	hints  []string
+	hinted map[string]bool
+	ports  map[string]uint16 // of the names whose records tell one; 0: they have flows of their own
+}
+
+// New returns the adviser for a workload.
+func New(w Workload) *Adviser {
+	a := &Adviser{
+		classified: classify(w),
+		hinted:     map[string]bool{},
+		ports:      map[string]uint16{},
+	}
+	for _, l := range summary.Group(a.Missed) {
+		if site, ok := strings.CutPrefix(l.Name, "_http._tcp."); ok {
+			a.ports[site] = 80
+		} else if l.Peer.IsValid() {
+			a.ports[l.Name] = 0
+		}
+	}
+	return a
+}
+
+// Hints explains the denials that Cure has seen.
+func (a *Adviser) Hints() []string { return a.hints }
+
+// HintUnknownName adds a hint if the DNS server does not know an allowed name.
+func (a *Adviser) HintUnknownName() {
+	for _, name := range slices.Sorted(maps.Keys(a.found)) {
+		if !a.found[name] && a.lists(name) {
+			a.hint("%s is allowed, but the DNS server does not know it. A command cannot use mDNS or other name services of the host", name)
+		}
+	}
+}
+
+// Subject returns the name of a peer, or else its address.
+func Subject(name string, peer netip.Addr) string { return cmp.Or(name, peer.String()) }
+
+func (a *Adviser) hint(format string, args ...any) {
+	if !a.hinted[format] {
+		a.hinted[format] = true
+		a.hints = append(a.hints, fmt.Sprintf(format, args...))
+	}
+}
+
+// Cure returns what a rule must allow for a denied flow or lookup. It returns false if no rule
+// would help, or none is needed.
+func (a *Adviser) Cure(l summary.Line) (allowlist.Need, bool) {
+	f := l.Flow
+	if !strings.Contains(f.Name, ".") && len(l.Searched) > 0 { // the host would find it with a search domain
+		f.Name += l.Searched[0]
+	}
+	who := Subject(f.Name, f.Peer)
+	switch proxy := slices.IndexFunc(a.Proxies, func(p Proxy) bool { return p.Gets(f) }); {
+	case f.Verdict == api.FlowsLost:
+		a.hint("some records were lost, so this list may lack denials")
+	case a.isHarmless(f), a.IsKnown(f):
+	case proxy >= 0:
+		a.hint("%s is the proxy in %s. Do not allow it, because it leads to every site", who, a.Proxies[proxy].Variable)
+	case f.Verdict == api.FlowDenied && strings.HasPrefix(f.Rule, "NetworkACL/"):
+		a.hint("%s has denied %s, and --allow cannot overrule a NetworkACL", textfile.Visible(f.Rule), who)
+	case f.Rule == flowlog.FirewallRule && a.Gateway.IsValid():
+		a.hint("the firewall closes %s to a child. For a server of this host, allow localhost:PORT and connect to the gateway", who)
+	case f.Rule == flowlog.FirewallRule:
+		a.hint("%s is this host or its metadata service, or a container of another network, which stay closed. "+
+			"For a server of this host, allow localhost:PORT and connect to localhost", who)
+	case f.Rule == flowlog.ScanRule:
+		a.hint("%s is allowed, but the command has sent to too many addresses of this network that no machine has", who)
+	case f.Note == api.FlowOtherAddress:
+		a.hint("%s is allowed only at the addresses that the command gets from DNS, and %s is none of them", who, f.Peer)
+	case f.Note == api.FlowAltered:
+		a.hint("mknet cannot check the TLS server name towards %s: the command has changed its hello, or this host redirects the connection", who)
+	case f.Protocol == api.FlowDNS:
+		return a.cureOfQuery(f)
+	case f.Port == 53 && f.Name == "" && a.Name != "": // a pod may well need its cluster's DNS
+		a.hint("the list has no name, so all lookups fail. Allow the name that the command needs: port 53 would let every query out")
+	default:
+		return a.cureOfFlow(f), true
+	}
+	return allowlist.Need{}, false
+}
+
+func (a *Adviser) cureOfQuery(f api.Flow) (allowlist.Need, bool) {
+	peer := policy.Peer{Domain: f.Name}
+	switch port, known := a.ports[f.Name]; {
+	case f.Name == "", known && port == 0, isService(f) && strings.HasPrefix(f.Name, "_http"):
+		return allowlist.Need{}, false
+	case known:
+		return allowlist.Need{Peer: peer, Protocol: policy.TCP, Port: port}, true
+	case isAddressQuery(f) || f.QueryType == "HTTPS": // a query tells no port
+		return allowlist.Need{Peer: peer, Protocol: policy.TLS, Port: 443}, true
+	}
+	return allowlist.Lookup(f.Name), true
+}
+
+func (a *Adviser) cureOfFlow(f api.Flow) allowlist.Need {
+	protocol, _ := policy.ParseProtocol(f.Protocol)
+	peer := policy.Peer{Domain: f.Name, Private: f.Private}
+	// The note of audit replaces the cause. If a tls rule has this name, the hello has lacked it.
+	checked := allowlist.Need{Peer: peer, Protocol: policy.TLS, Port: f.Port}
+	lacksName := f.Note == api.FlowAudited && protocol == policy.TCP && !a.Learns && checked.MetBy(a.Spec.Egress)
+	switch {
+	case f.Name == "":
+		peer = policy.Peer{CIDR: netip.PrefixFrom(f.Peer, f.Peer.BitLen())}
+		if f.Protocol == api.FlowTLS {
+			a.hint("the command has sent no TLS server name to %s. Allowing that address opens all its sites", f.Peer)
+			protocol = policy.TCP
+		}
+	case f.Note == api.FlowNotTLS || f.Note == api.FlowNoName || lacksName:
+		a.hint("the command has sent no TLS server name to %s. /tcp allows that, but also opens other sites at that address", f.Name)
+		protocol = policy.TCP
+	case f.Protocol == api.FlowTLS, summary.IsQUIC(f), protocol == policy.TCP && f.Port == 443:
+		protocol = policy.TLS
+	}
+	if peer.Private {
+		a.hint("%s has a private address, which only /private or --private opens", f.Name)
+	}
+	return allowlist.Need{Peer: peer, Protocol: protocol, Port: f.Port}
+}

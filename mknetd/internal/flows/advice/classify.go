@@ -1,0 +1,88 @@
+package advice
+
+import (
+	"slices"
+	"strings"
+
+	"mknet/mknetd/internal/flows/summary"
+	"mknet/spec/api"
+	"mknet/spec/policy"
+)
+
+// classified has a workload's records, apart from the denials that it has not missed.
+type classified struct {
+	Workload
+	Allowed []api.Flow
+	Missed  []api.Flow // denials that matter, and what only audit has allowed
+	Known   []api.Flow // denials of the Deny list
+
+	found   map[string]bool // allowed names, and whether they exist
+	reached map[string]bool // names with an allowed connection
+}
+
+func classify(w Workload) classified {
+	c := classified{
+		Workload: w,
+		found:    map[string]bool{},
+		reached:  map[string]bool{},
+	}
+	var hellos summary.Hellos
+	known, flows := w.splitKnown(append(hellos.Next(w.Flows), hellos.Rest()...))
+	c.Known = known
+	for _, f := range flows {
+		if f.Verdict == api.FlowAllowed && f.Protocol == api.FlowDNS {
+			c.found[f.Name] = f.Note != api.FlowNotFound
+		} else if f.Verdict == api.FlowAllowed && f.Name != "" {
+			c.reached[f.Name] = true
+		}
+	}
+	for _, f := range flows {
+		switch audited := !w.Learns && f.Note == api.FlowAudited; {
+		case c.isSearch(f):
+		case f.Verdict == api.FlowAllowed && c.isGateway(f.Peer): // the relay counts these
+		case f.Note == api.FlowNotFound: // no row of its own, but both tables need it to fold search domains
+			c.Allowed = append(c.Allowed, f)
+			c.Missed = append(c.Missed, f)
+		case f.Verdict == api.FlowAllowed && !audited:
+			c.Allowed = append(c.Allowed, f)
+		case !c.isHarmless(f):
+			c.Missed = append(c.Missed, f)
+		}
+	}
+	return c
+}
+
+// isSearch reports whether a query has only tried a search domain on an allowed name.
+// A single label means nothing without a search domain, so the program may need that query.
+func (c classified) isSearch(f api.Flow) bool {
+	return f.Protocol == api.FlowDNS && !c.found[f.Name] && slices.ContainsFunc(c.Search, func(domain string) bool {
+		name, cut := cutSearch(f.Name, domain)
+		return cut && c.found[name] && strings.Contains(name, ".")
+	})
+}
+
+// isHarmless is true for the denials that a program works without.
+func (c classified) isHarmless(f api.Flow) bool {
+	switch {
+	case f.Note == api.FlowMidstream, f.Direction == policy.Ingress.String(): // a late packet, or not the workload's
+		return true
+	case f.Protocol != api.FlowDNS:
+		return summary.IsQUIC(f) && c.reached[f.Name]
+	}
+	return f.QueryType == "PTR" && strings.HasSuffix(f.Name, ".arpa") || isService(f) && c.reached[siteOf(f.Name)]
+}
+
+// isService is true for a query such as apt's for _http._tcp.example.org.
+func isService(f api.Flow) bool {
+	return f.Protocol == api.FlowDNS && strings.HasPrefix(f.Name, "_") && !isAddressQuery(f)
+}
+
+func isAddressQuery(f api.Flow) bool { return f.QueryType == "A" || f.QueryType == "AAAA" }
+
+// siteOf removes the labels of a service from a name.
+func siteOf(name string) string {
+	for strings.HasPrefix(name, "_") {
+		_, name, _ = strings.Cut(name, ".")
+	}
+	return name
+}

@@ -1,0 +1,79 @@
+package advice
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/mknetd/internal/policy/denylist"
+	"mknet/spec/api"
+	"mknet/spec/policy"
+)
+
+// IsKnown reports whether a record is about an entry of --deny, whatever its verdict.
+func (w Workload) IsKnown(f api.Flow) bool {
+	if f.Direction != policy.Egress.String() || f.Verdict == api.FlowsLost {
+		return false
+	}
+	if f.Protocol == api.FlowDNS {
+		return slices.ContainsFunc(w.meantNames(f.Name), func(name string) bool {
+			return w.Deny.Has(allowlist.Lookup(name))
+		})
+	}
+	if w.IsToLocalhost(f) && w.Deny.HasHostPort(f.Port) {
+		return true
+	}
+	protocol, _ := policy.ParseProtocol(f.Protocol)
+	denies := func(peer policy.Peer) bool {
+		return w.Deny.Has(allowlist.Need{Peer: peer, Protocol: protocol, Port: f.Port})
+	}
+	return denies(policy.Peer{Domain: f.Name}) || denies(policy.Peer{CIDR: netip.PrefixFrom(f.Peer, f.Peer.BitLen())})
+}
+
+// meantNames returns the name of a query, also without the labels of a service and without a search domain.
+func (w Workload) meantNames(asked string) []string {
+	names := []string{asked, siteOf(asked)}
+	for _, domain := range w.Search {
+		if name, cut := cutSearch(siteOf(asked), domain); cut {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+func cutSearch(name, domain string) (string, bool) {
+	return strings.CutSuffix(name, "."+strings.ToLower(strings.TrimSuffix(domain, ".")))
+}
+
+// splitKnown takes the known denials out of the records. A connection that has reached a real
+// address stays, so that the report hides no traffic.
+func (w Workload) splitKnown(flows []api.Flow) (known, others []api.Flow) {
+	for _, f := range flows {
+		switch {
+		case !w.IsKnown(f):
+			others = append(others, f)
+		case f.Verdict == api.FlowDenied:
+			known = append(known, f)
+		case w.leadsNowhere(f):
+			f.Verdict = api.FlowDenied
+			f.Note = ""
+			known = append(known, f)
+		case f.Protocol == api.FlowDNS && f.Note == api.FlowAudited: // it only tries a search domain or a service
+			f.Note = ""
+			others = append(others, f)
+		default:
+			others = append(others, f)
+		}
+	}
+	return known, others
+}
+
+func (w Workload) leadsNowhere(f api.Flow) bool {
+	if f.Protocol == api.FlowDNS {
+		return w.Deny.HasName(f.Name) && w.lists(f.Name)
+	}
+	return f.Peer == denylist.Nowhere // the resolver of release 0.5 hands it out
+}
+
+func (w Workload) lists(name string) bool { return allowlist.Lookup(name).MetBy(w.Spec.Egress) }

@@ -1,0 +1,221 @@
+package run
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	nodepolicy "mknet/mknetd/internal/policy"
+	"mknet/mknetd/internal/policy/jobports"
+	"mknet/mknetd/internal/run/caller"
+	"mknet/mknetd/internal/run/child"
+	specapi "mknet/spec/api"
+	"mknet/spec/client"
+	"mknet/spec/endpoint"
+)
+
+const childMode = endpoint.Multikernel
+
+// childJob is one `mknetd child run` in its supervisor.
+type childJob struct {
+	job
+	flags  *childFlags
+	name   string
+	reaper *child.Reaper
+
+	machine child.Machine
+	shim    string // path of mk-shim
+}
+
+// execute goes through the stages of doc.go, and returns the job's exit status.
+func (j *childJob) execute(cmd *cobra.Command, launcher []string) (int, error) {
+	ctx := cmd.Context()
+	if err := j.readArguments(cmd, launcher); err != nil {
+		return 0, err
+	}
+	c, err := j.dialDaemon(startPatience)
+	if err != nil {
+		return 0, err
+	}
+	defer c.Close()
+	req, err := j.childRequest(ctx, c)
+	if err != nil {
+		return 0, err
+	}
+	j.awaitResolver()
+	ns, err := child.NewNamespace()
+	if err != nil {
+		return 0, err
+	}
+	defer ns.Close()
+	req.NetnsPath = ns.String()
+	return j.attachAndBoot(ctx, c, req, ns)
+}
+
+// readArguments checks the arguments and their files, before anything is made.
+func (j *childJob) readArguments(cmd *cobra.Command, launcher []string) (err error) {
+	if err := j.readLists(); err != nil {
+		return err
+	}
+	if j.publishesAll() {
+		return jobports.ErrAutoForChild
+	}
+	j.shim, err = child.Program("mk-shim")
+	if err != nil {
+		return err
+	}
+	j.socket, err = j.config.Socket(cmd)
+	if err != nil {
+		return err
+	}
+	j.machine, err = j.newMachine(cmd.Context(), launcher)
+	return err
+}
+
+// newMachine checks the launcher, and that no other child has its address.
+func (j *childJob) newMachine(ctx context.Context, args []string) (child.Machine, error) {
+	if j.flags.kerf {
+		return child.NewKerf(j.reaper, j.name, args)
+	}
+	agent, err := child.ParseAgent(j.flags.agent)
+	if err != nil {
+		return nil, fmt.Errorf("--agent: %w", err)
+	}
+	launcher, err := child.NewLauncher(j.reaper, agent, args, j.workloadOutput())
+	if err != nil {
+		return nil, err
+	}
+	j.allowed.Warnings = append(j.allowed.Warnings, launcher.Warnings()...)
+	return launcher, agent.CheckFree(ctx)
+}
+
+// openForChild opens a file as `mknetd run` does. But it leaves inherited descriptors where they
+// are, because the launcher may need them.
+func openForChild(path string, flag int) (*os.File, error) {
+	if strings.HasPrefix(path, "/dev/fd/") || strings.HasPrefix(path, "/proc/self/fd/") {
+		return os.OpenFile(path, flag, 0)
+	}
+	return openerFor(&caller.Caller{})(path, flag)
+}
+
+func errNameTaken(name string) error {
+	return fmt.Errorf("the name %s is taken: choose another one, or see mknetd endpoints %[1]s", name)
+}
+
+// childRequest returns the ADD for the child, without its namespace.
+func (j *childJob) childRequest(ctx context.Context, c *client.Client) (specapi.CreateRequest, error) {
+	req, err := j.newRequest(nodepolicy.ChildNetwork, j.name, childMode)
+	if err != nil {
+		return req, err
+	}
+	req.PodAccess = endpoint.Deny
+
+	// In our own network the ADD decides, because it replaces an endpoint whose namespace is gone.
+	namesakes, err := c.Endpoints(ctx, specapi.Filter{ContainerID: j.name})
+	if err != nil {
+		return req, err
+	}
+	if slices.ContainsFunc(namesakes, func(ep endpoint.Endpoint) bool { return ep.Network != req.Network }) {
+		return req, errNameTaken(j.name)
+	}
+	// Without DNS in the request, the child follows the host's servers.
+	dns, err := chooseDNS(ctx, c)
+	if err != nil {
+		return req, err
+	}
+	if slices.Contains(dns.Nameservers, anyServer) {
+		req.DNS = dns
+	}
+	return req, nil
+}
+
+// attachAndBoot has the stages 5 to 8.
+func (j *childJob) attachAndBoot(
+	ctx context.Context, c *client.Client, req specapi.CreateRequest, ns *child.Namespace,
+) (int, error) {
+	// Until here a signal may simply end this process, because there is nothing to clean up.
+	untilSignal, release := child.UntilSignal(ctx)
+	defer release()
+	err := j.createEndpoint(ctx, c, req, ns.File)
+	defer j.deleteEndpoint(ctx, c)
+	if specapi.CodeOf(err) == specapi.AlreadyExists {
+		return 0, errNameTaken(j.name)
+	}
+	if err != nil {
+		return 0, err
+	}
+	if err := j.openReport(); err != nil {
+		return 0, err
+	}
+	relay, err := j.startRelay(ctx, c, ns)
+	if err != nil {
+		return 0, err
+	}
+	j.acceptPortChanges(relay)
+	j.explainList()
+
+	outcome := j.newOutcome(j.name, j.endpoint.DNS)
+	outcome.Gateway = j.endpoint.Gateway
+	outcome.Status, err = child.Run(untilSignal, child.Config{
+		Endpoint:    j.endpoint,
+		Machine:     j.machine,
+		Reaper:      j.reaper,
+		Client:      c,
+		Socket:      j.socket,
+		Shim:        j.shim,
+		BootTimeout: j.flags.bootTimeout,
+		Messages:    j.Stderr,
+	})
+	outcome.Relayed = j.closeRelay(relay)
+	if err != nil {
+		return 0, err
+	}
+	if untilSignal.Err() == nil {
+		j.await("mknetd to start", j.socket, restartPatience)
+	}
+	return j.reportOutcome(ctx, c, outcome)
+}
+
+func (j *childJob) startRelay(ctx context.Context, c *client.Client, ns *child.Namespace) (*jobports.Job, error) {
+	user, err := findAccount("")
+	if err != nil {
+		return nil, err
+	}
+	if err := j.allowPorts(ctx, c); err != nil {
+		return nil, fmt.Errorf("allow the ports: %w", err)
+	}
+	sides := jobports.Config{
+		Host:    hostAs(user),
+		Inside:  ns,
+		Child:   j.endpoint.Address,
+		Gateway: j.endpoint.Gateway,
+	}
+	return jobports.Start(sides, jobports.Set{Ports: j.ports})
+}
+
+// allowPorts adds rules for the packets between child and gateway. Only the ADD tells the gateway's address.
+func (j *childJob) allowPorts(ctx context.Context, c *client.Client) error {
+	if len(j.ports) == 0 {
+		return nil
+	}
+	text, err := json.Marshal(jobports.WithRules(j.allowed.Spec, j.endpoint.Gateway, j.ports))
+	if err != nil {
+		return err
+	}
+	_, err = c.SetEndpointPolicy(ctx, j.endpoint.Generation, endpoint.Policy(text))
+	return err
+}
+
+// explainList says where a child's list differs from what its user may expect.
+func (j *childJob) explainList() {
+	j.Warn(j.allowed.Warnings...)
+	j.NoteGateway(j.endpoint, j.allowed.HostPorts)
+	if j.lists.opensNothing() {
+		j.Note("without --allow, -f or --learn, the child can connect to nothing")
+	}
+}

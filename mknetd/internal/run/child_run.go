@@ -1,0 +1,139 @@
+package run
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"mknet/mknetd/internal/run/child"
+	"mknet/mknetd/internal/run/exitstatus"
+	"mknet/mknetd/internal/subcmd"
+	"mknet/mknetd/internal/system/capability"
+	"mknet/spec/endpoint"
+)
+
+const childRunHelp = `Run gives a child kernel its network, starts it, and removes everything when it ends.
+The child reaches only the domains that you allow. Afterwards run lists what was denied.
+
+  mknetd child initrd -- /app/server > child.cpio
+  mknetd child run web --agent vsock://7:1023 --allow example.org -p 8080:80 -- \
+      qemu-system-x86_64 -m 256 -nographic -no-reboot -device vhost-vsock-pci,guest-cid=7 \
+      -kernel vmlinuz -initrd child.cpio -append 'console=ttyS0 quiet panic=-1 {cmdline}'
+  mknetd child run web --kerf --allow example.org -- \
+      --kernel=vmlinuz --initrd=child.cpio
+
+Run it as root. The LAUNCHER must stay in the foreground. In its arguments:
+
+  {cmdline}    stands for the child's name and token. Put it into the kernel's
+               command line
+  {file:PATH}  stands for a private copy of that file, with {cmdline} replaced
+
+With --kerf, NAME is an instance of kerf create, and the words after -- are options of
+kerf load. If the child reboots by itself, run starts it again with a new token.
+
+` + subcmd.ListHelp + `
+Exit status: that of the child's command, if mk-agent has started one, else that of the
+launcher; 122 the child has crashed, or was powered off without a shutdown; 123 with
+--fail-on-denial; 125 run failed, or the child was never online; 128 plus a signal that
+ended run.`
+
+// childFlags are the flags of `mknetd child run`.
+type childFlags struct {
+	jobFlags
+	agent       string
+	kerf        bool
+	bootTimeout time.Duration
+}
+
+// ChildCommand returns `mknetd child run`.
+func ChildCommand(out subcmd.Output) *cobra.Command {
+	var f childFlags
+	cmd := &cobra.Command{
+		Use:   "run NAME (--agent URL | --kerf) [--allow LIST]... [flags] -- LAUNCHER [ARGUMENT]...",
+		Short: "start a child kernel that reaches only some domain names",
+		Long:  childRunHelp,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return exit(f.start(cmd, out, args))
+		},
+	}
+	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
+		return exit(0, fmt.Errorf("%w (the launcher comes after --; see mknetd child run --help)", err))
+	})
+	f.register(cmd,
+		"let the host's localhost reach this TCP `PORT` of the child; also HOSTPORT:PORT or ADDRESS:HOSTPORT:PORT")
+	flags := cmd.Flags()
+	flags.StringVar(&f.agent, "agent", "",
+		"`URL` of the child's mk-agent: vsock://CID:1023 for QEMU, hvsock:///PATH:1023 for Firecracker and Cloud Hypervisor")
+	flags.BoolVar(&f.kerf, "kerf", false, "boot the instance NAME of Multikernel Linux with kerf")
+	flags.DurationVar(&f.bootTimeout, "boot-timeout", 2*time.Minute,
+		"stop a child that is not online after this time; 0 waits for ever")
+	return cmd
+}
+
+// start runs twice: in the user's process, and then in the supervisor.
+func (f *childFlags) start(cmd *cobra.Command, out subcmd.Output, args []string) (int, error) {
+	name, launcher, err := splitChildArgs(args, cmd.ArgsLenAtDash())
+	if err != nil {
+		return 0, err
+	}
+	if err := errors.Join(checkFlagValues(cmd.Flags()), f.check()); err != nil {
+		return 0, err
+	}
+	if os.Geteuid() != 0 {
+		return 0, errors.New("only root can start a child: run it with sudo")
+	}
+	if err := capability.Check(capability.SysAdmin); err != nil { // for the child's namespace
+		return 0, err
+	}
+	if !child.IsSupervisor() {
+		status, err := child.Front()
+		exitstatus.RepeatInterrupt(status)
+		return status, err
+	}
+
+	reaper, err := child.NewReaper()
+	if err != nil {
+		return 0, err
+	}
+	defer reaper.Close()
+	j := &childJob{
+		job: job{
+			Output:   out,
+			jobFlags: &f.jobFlags,
+			open:     openForChild,
+		},
+		flags:  f,
+		name:   name,
+		reaper: reaper,
+	}
+	return j.execute(cmd, launcher)
+}
+
+// splitChildArgs returns the word before "--", which stood at index dash, and those after it.
+func splitChildArgs(args []string, dash int) (name string, launcher []string, err error) {
+	if dash < 0 {
+		dash = len(args)
+	}
+	if dash == 0 {
+		return "", nil, errors.New("name the child: mknetd child run NAME --agent URL -- LAUNCHER")
+	}
+	if dash > 1 {
+		return "", nil, fmt.Errorf("%q: a child has one name, and its launcher comes after --", args[1])
+	}
+	return args[0], args[1:], endpoint.ValidateIdentifier("name", args[0])
+}
+
+func (f *childFlags) check() error {
+	switch {
+	case f.kerf && f.agent != "":
+		return errors.New("give --agent or --kerf, not both: kerf's instance has the address")
+	case !f.kerf && f.agent == "":
+		return errors.New("say where the child's agent listens, for example --agent vsock://7:1023, or give --kerf")
+	case f.bootTimeout < 0:
+		return errors.New("--boot-timeout must not be negative")
+	}
+	return nil
+}

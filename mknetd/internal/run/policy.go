@@ -1,0 +1,133 @@
+package run
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/mknetd/internal/policy/denylist"
+	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/run/listfile"
+	"mknet/mknetd/internal/subcmd"
+	"mknet/spec/policy"
+)
+
+// policyFlags say what a workload may reach.
+type policyFlags struct {
+	allow, deny, paths []string
+	private, audit     bool
+	learn              bool // the policy takes standard output
+	learnInto          string
+}
+
+func (f *policyFlags) register(flags *pflag.FlagSet) {
+	flags.StringArrayVar(&f.allow, "allow", nil, "allow the entries of this `LIST`; may be given again")
+	flags.BoolVar(&f.private, "private", false, subcmd.PrivateHelp)
+	flags.StringArrayVarP(&f.paths, "filename", "f", nil,
+		"allow what this `FILE` has: a LIST, or a policy as for policy set; may be given again")
+	flags.BoolVar(&f.learn, "learn", false,
+		"allow all, and print the policy that the command needed; its own output goes to standard error")
+	flags.StringVar(&f.learnInto, "learn-into", "",
+		"allow all, and add what the command needed to the list in this `FILE`")
+	flags.BoolVar(&f.audit, "audit", false, "only warn: allow all, and list what would have been denied")
+	flags.StringArrayVar(&f.deny, "deny", nil,
+		"keep the entries of this `LIST` closed, and leave them out of the summary, learning and --fail-on-denial")
+}
+
+// listFiles returns the files that decide what a later run may reach.
+func (f policyFlags) listFiles() []string {
+	// Scripts pass -f "$POLICY" with an empty variable.
+	files := append(slices.Clone(f.paths), f.learnInto)
+	return slices.DeleteFunc(files, func(path string) bool { return path == "" })
+}
+
+// opensNothing reports whether no flag allows a connection.
+func (f policyFlags) opensNothing() bool {
+	return len(f.allow) == 0 && len(f.listFiles()) == 0 && !f.learn && !f.audit
+}
+
+// jobPolicy is the sum of all lists and files.
+type jobPolicy struct {
+	allowlist.Sum
+	deny denylist.List
+
+	learnInto *listfile.File           // nil without --learn-into
+	fileSpec  policy.SecurityGroupSpec // the rules of -f, which a learned policy includes
+	filePorts []uint16                 // the ports of localhost in these files
+}
+
+func (f policyFlags) learns() bool { return f.learn || f.learnInto != "" }
+
+func (f policyFlags) check() error {
+	switch {
+	case slices.Contains(f.paths, "-"):
+		return errors.New("-f -: standard input is the command's, so name a file")
+	case strings.HasPrefix(f.learnInto, "-"), standardStream(f.learnInto) != nil:
+		return fmt.Errorf("--learn-into %s: name a file", quote.Visible(f.learnInto))
+	case f.learn && f.learnInto != "":
+		return errors.New("--learn prints a policy, and --learn-into adds to a list: choose one")
+	case f.audit && f.learns():
+		return errors.New("--audit does not go with --learn or --learn-into, which allow all too")
+	}
+	return nil
+}
+
+// addUp sums up the flags and their files. If open is nil, it leaves out the files.
+func (f policyFlags) addUp(open opener) (sum jobPolicy, err error) {
+	o := allowlist.Options{Private: f.private, Host: true}
+	if err := f.check(); err != nil {
+		return sum, err
+	}
+	sum.deny, err = denylist.Parse(f.deny...)
+	if err := cmp.Or(err, subcmd.CheckNoFile(f.deny)); err != nil {
+		return sum, fmt.Errorf("--deny %w", err)
+	}
+	if err := subcmd.CheckNoFile(f.allow); err != nil { // released scripts keep running
+		sum.Warnings = append(sum.Warnings, fmt.Sprint("--allow ", err, ", or use -f"))
+	}
+	if open != nil {
+		if err := sum.addFiles(o, open, f); err != nil {
+			return sum, err
+		}
+	}
+	if err := sum.Parse(o, f.allow...); err != nil {
+		return sum, fmt.Errorf("--allow %w", err)
+	}
+	return sum, nil
+}
+
+// read returns the job's policy: the sum, with the effects of --audit, --learn, --deny and /etc/hosts.
+func (f policyFlags) read(open opener) (jobPolicy, error) {
+	sum, err := f.addUp(open)
+	if err != nil {
+		return sum, err
+	}
+	sum.Spec.EgressDefault = cmp.Or(sum.Spec.EgressDefault, policy.Reject)
+	if f.audit || f.learns() {
+		sum.Spec.EgressDefault = policy.Audit
+	}
+	if f.learns() {
+		sum.Spec = sum.Spec.Allowing(allowlist.EveryName())
+	}
+	sum.Spec, err = sum.deny.CloseNames(sum.Spec)
+	if err != nil {
+		return sum, fmt.Errorf("--deny %w", err)
+	}
+	hosts, _ := os.ReadFile("/etc/hosts") // a host needs none
+	spec, warnings := allowlist.WithHosts(sum.Spec, string(hosts))
+	sum.Spec = spec
+	sum.Warnings = append(sum.Warnings, warnings...)
+	if err := cmp.Or(sum.deny.CheckServices(spec), sum.deny.CheckHostPorts(sum.HostPorts)); err != nil {
+		return sum, fmt.Errorf("--deny %w", err)
+	}
+	if f.audit {
+		sum.Spec = allowlist.WithLookups(sum.Spec, string(hosts))
+	}
+	return sum, nil
+}

@@ -1,0 +1,140 @@
+package run
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"mknet/mknetd/internal/run/enclosure"
+	"mknet/mknetd/internal/run/exitstatus"
+	"mknet/mknetd/internal/subcmd"
+)
+
+const runHelp = `Run gives a command a network of its own. The command reaches only the domains that
+you allow, and not this host. Afterwards run lists what was denied, and removes the
+network and all processes of the command.
+
+  mknetd run --allow example.org -- curl https://example.org
+  mknetd run --learn-into allowed.txt -- make deps
+  mknetd run --strict -f allowed.txt -- make deps
+  mknetd run --allow localhost:5432 -p 3000 -- npm run dev
+
+Start it as yourself: it calls sudo, and the command keeps your PATH and variables.
+The command cannot use sudo, mknetd, D-Bus or Docker. But without --strict it can
+change your files and use programs such as tmux, which lead around the list.
+It finds its denials in the file that MKNET_DENIALS names.
+
+` + subcmd.ListHelp + `
+Exit status: that of the command, or 128 plus the signal that ended it; 123 with
+--fail-on-denial; 125 run failed; 126 the command cannot start; 127 it does not exist.`
+
+// runFlags are the flags of `mknetd run`.
+type runFlags struct {
+	jobFlags
+	strict  strictFlags
+	sockets []string
+	user    string
+	name    string
+	pool    string
+	caller  string
+}
+
+// Command returns `mknetd run`.
+func Command(out subcmd.Output) *cobra.Command {
+	var f runFlags
+	cmd := &cobra.Command{
+		Use:   "run [--allow LIST]... [flags] -- COMMAND [ARGUMENT]...",
+		Short: "run a command that reaches only some domain names",
+		Long:  runHelp,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			status, err := f.start(cmd, out, args)
+			if err == nil {
+				exitstatus.RepeatInterrupt(status)
+			}
+			return exit(status, err)
+		},
+	}
+	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
+		return exit(0, fmt.Errorf("%w (see mknetd run --help)", err))
+	})
+	f.register(cmd, "let the host's localhost reach this TCP `PORT` of the command; "+
+		"also HOSTPORT:PORT, ADDRESS:HOSTPORT:PORT, or auto for each port on which it listens")
+	flags := cmd.Flags()
+	flags.SetInterspersed(false) // later flags are the command's
+	flags.StringArrayVar(&f.sockets, "allow-socket", nil,
+		"do not hide the Unix socket at this `PATH`; the command can then use its service to get around the list")
+	f.strict.register(flags)
+	flags.StringVar(&f.caller, callerFlag, "", "")
+	cmd.Flag(callerFlag).Hidden = true
+	flags.StringVarP(&f.user, "user", "u", "",
+		"run as USER or UID[:GID] (default: you, also under sudo; nobody if you are root)")
+	flags.StringVar(&f.name, "name", "",
+		"name of the endpoint, for other commands (default: run- and random letters)")
+	flags.StringVar(&f.pool, "pool", "", "pool that gives the address (default: that of pods)")
+	return cmd
+}
+
+var errNoCommand = errors.New("name a command: mknetd run --allow example.org -- curl https://example.org")
+
+// start runs twice for an ordinary user: in the user's process, and then in root's behind sudo.
+func (f *runFlags) start(cmd *cobra.Command, out subcmd.Output, args []string) (int, error) {
+	if err := checkFlagValues(cmd.Flags()); err != nil {
+		return 0, err
+	}
+	if os.Geteuid() != 0 {
+		if err := f.checkEarly(args); err != nil {
+			return 0, err
+		}
+		return runBySudo(cmd.Flags(), args)
+	}
+	signals := enclosure.CatchSignals()
+	defer signals.Close()
+	who, err := findCaller(cmd.Flags(), f.caller, signals)
+	if err != nil {
+		return 0, err
+	}
+	j := &runJob{
+		job: job{
+			Output:   out,
+			jobFlags: &f.jobFlags,
+			open:     openerFor(who),
+		},
+		flags:   f,
+		who:     who,
+		signals: signals,
+	}
+	status, err := j.execute(cmd)
+	if err != nil {
+		return status, err
+	}
+	who.Finish(status)
+	return status, nil
+}
+
+// checkEarly finds mistakes before sudo asks for a password. It reads no file, because a pipe
+// can be read only once.
+func (f *runFlags) checkEarly(args []string) error {
+	if len(args) == 0 {
+		return errNoCommand
+	}
+	if err := f.strict.check(); err != nil {
+		return err
+	}
+	allowed, err := f.lists.addUp(nil)
+	if err != nil {
+		return err
+	}
+	_, err = f.relayedPorts(allowed.HostPorts)
+	return err
+}
+
+// strayWord explains a command that was not found, if it stood before the "--".
+func strayWord(args []string) string {
+	if !slices.Contains(args, "--") {
+		return ""
+	}
+	return fmt.Sprintf("the command begins at %q, the first word that belongs to no flag. Put a list with spaces into quotes", args[0])
+}

@@ -1,0 +1,87 @@
+package run
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"mknet/mknetd/internal/loopback"
+	"mknet/mknetd/internal/run/enclosure"
+	"mknet/mknetd/internal/run/livefile"
+	"mknet/mknetd/internal/run/report"
+	specapi "mknet/spec/api"
+	"mknet/spec/client"
+)
+
+const (
+	denialsVariable = "MKNET_DENIALS"
+	denialsPath     = "/run/mknet-denials" // in the command's own /run
+	// denialsPatience is the longest wait of a reader. The next one goes on with the later records.
+	denialsPatience = 10 * time.Second
+)
+
+// denials is the file in which the command of `mknetd run` reads what it has missed.
+type denials struct {
+	socket string // mknetd's
+	next   specapi.FlowRequest
+	soFar  report.Running
+	// refusedPorts must not depend on the host's servers, or the file would be a port scanner.
+	refusedPorts func() []uint16
+}
+
+// runWithDenials runs the command, and serves its file meanwhile.
+func (j *runJob) runWithDenials(ctx context.Context, box *enclosure.Enclosure, d *denials) (int, error) {
+	j.command.Env = j.command.Env.With(denialsVariable, denialsPath)
+	j.command.Files[denialsPath] = "mknet confines the network of this command, but cannot list its denials here.\n"
+	var file *livefile.File
+	box.Mounted = func(root string) {
+		var err error
+		file, err = livefile.Start(ctx, root+denialsPath, d.soFar.Text(), d.text)
+		if err != nil {
+			j.Warn("the command cannot read its denials: " + err.Error())
+		}
+	}
+	status, err := box.Run(j.command, j.signals)
+	if file != nil {
+		file.Close()
+	}
+	return status, err
+}
+
+func (d *denials) text(ctx context.Context) string {
+	d.soFar.RefusedPorts = d.refusedPorts()
+	if err := d.fetch(ctx); err != nil {
+		return d.soFar.Text() + "\nThe latest denials may be missing, because mknetd does not answer now.\n"
+	}
+	return d.soFar.Text()
+}
+
+// fetch reads the new records. Their position stays valid if mknetd restarts.
+func (d *denials) fetch(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, denialsPatience)
+	defer cancel()
+	c, err := client.New("unix://" + d.socket)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	return c.Flows(ctx, d.next, func(page specapi.FlowPage) error {
+		d.soFar.Add(page.Flows)
+		d.next.After = page.Next
+		return nil
+	})
+}
+
+// portsToAdvise returns the refused ports at which the host has a server. If it has none, the
+// other ports may still explain a failure, but no list should learn them.
+func portsToAdvise(refused []uint16, outcome report.Job) []uint16 {
+	if len(refused) == 0 {
+		return nil
+	}
+	servers, _ := loopback.Servers(loopback.Here) // without them, only a failed job gets the hint
+	served := slices.DeleteFunc(servers, func(port uint16) bool { return !slices.Contains(refused, port) })
+	if len(served) == 0 && outcome.Status != 0 && !outcome.Learns {
+		return refused[:1]
+	}
+	return served
+}

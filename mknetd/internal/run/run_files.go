@@ -1,0 +1,99 @@
+package run
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/run/caller"
+	"mknet/spec/endpoint"
+)
+
+var hostsLine = regexp.MustCompile(`(?m)^\s*hosts\s*:.*$`)
+
+// nameFiles returns the files by which a command resolves all names by DNS. Only then does a
+// name open its addresses.
+func nameFiles(dns endpoint.DNS) map[string]string {
+	var text strings.Builder
+	for _, server := range dns.Nameservers {
+		text.WriteString("nameserver " + server + "\n")
+	}
+	if dns.Domain != "" {
+		text.WriteString("domain " + dns.Domain + "\n")
+	}
+	if len(dns.Search) > 0 {
+		text.WriteString("search " + strings.Join(dns.Search, " ") + "\n")
+	}
+	if len(dns.Options) > 0 {
+		text.WriteString("options " + strings.Join(dns.Options, " ") + "\n")
+	}
+	files := map[string]string{"/etc/resolv.conf": text.String()}
+	if hosts, err := os.ReadFile("/etc/nsswitch.conf"); err == nil {
+		files["/etc/nsswitch.conf"] = hostsLine.ReplaceAllString(string(hosts), "hosts: files dns")
+	}
+	if _, err := os.Lstat("/etc/hosts"); err == nil {
+		self, _ := os.Hostname() // some programs resolve it
+		files["/etc/hosts"] = "127.0.0.1 localhost " + self + "\n::1 localhost\n"
+	}
+	return files
+}
+
+// socketPaths returns the paths of --allow-socket.
+func (f *runFlags) socketPaths() (paths []string) {
+	for _, given := range f.sockets {
+		paths = append(paths, strings.TrimPrefix(given, "unix://"))
+	}
+	return paths
+}
+
+// allowedSockets checks socketPaths, and makes them absolute.
+func (j *runJob) allowedSockets() (paths []string, _ error) {
+	daemon, err := os.Stat(j.socket)
+	if err != nil {
+		return nil, err
+	}
+	for i, path := range j.flags.socketPaths() {
+		given := j.flags.sockets[i]
+		path, err := filepath.Abs(path)
+		if err != nil {
+			return nil, fmt.Errorf("--allow-socket: %w", err)
+		}
+		info, err := j.open.stat(path)
+		switch {
+		case err != nil:
+			return nil, fmt.Errorf("--allow-socket: %s", quote.Visible(err.Error()))
+		case info.Mode().Type() != fs.ModeSocket:
+			return nil, fmt.Errorf("--allow-socket %q: is not a socket", given)
+		case os.SameFile(info, daemon):
+			return nil, fmt.Errorf("--allow-socket %q: is mknetd's, so the command could change its own policy", given)
+		}
+		paths = append(paths, path)
+	}
+	return paths, nil
+}
+
+// regularFiles leaves out pipes, which the next run does not read again. It replaces the path of a
+// descriptor by that of its file.
+func regularFiles(open opener, paths []string) (files []string) {
+	for _, path := range paths {
+		handle, err := open(path, unix.O_PATH)
+		if err != nil {
+			continue // it has gone since it was read
+		}
+		info, err := handle.Stat()
+		if err == nil && caller.IsDescriptor(path) {
+			path, err = os.Readlink(fmt.Sprint("/proc/self/fd/", handle.Fd()))
+		}
+		handle.Close()
+		if err == nil && info.Mode().IsRegular() {
+			files = append(files, path)
+		}
+	}
+	return files
+}

@@ -1,0 +1,66 @@
+package subcmd
+
+import (
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"mknet/mknetd/internal/config"
+)
+
+// ConfigFlags are the flag --config and the flags that override keys of the file.
+type ConfigFlags struct{ Path string }
+
+// FlagKeys returns the keys of the configuration that a flag can override.
+func FlagKeys() []config.Key { return append(config.Keys(), config.DeprecatedKeys()...) }
+
+// Register adds --config and --socket, or the flags of all keys.
+func (f *ConfigFlags) Register(cmd *cobra.Command, everyKey bool) {
+	cmd.Flags().StringVar(&f.Path, "config", config.DefaultFile, "configuration file; the default one may be missing")
+	for _, k := range FlagKeys() {
+		if everyKey || k.Name == "socket" {
+			cmd.Flags().String(k.Flag, "", k.Doc+" (key "+k.Name+")")
+			cmd.Flag(k.Flag).Hidden = k.Doc == ""
+		}
+	}
+}
+
+// Load reads the file and applies the flags.
+func (f *ConfigFlags) Load(cmd *cobra.Command) (config.Config, error) {
+	return config.Load(f.Path, cmd.Flags().Changed("config"), givenKeys(cmd))
+}
+
+// Source comes before load, so that an edit between the two counts as a change.
+func (f *ConfigFlags) Source(cmd *cobra.Command) config.Source {
+	return config.ReadSource(f.Path, givenKeys(cmd))
+}
+
+func givenKeys(cmd *cobra.Command) map[string]string {
+	given := map[string]string{}
+	for _, k := range FlagKeys() {
+		if cmd.Flags().Changed(k.Flag) {
+			given[k.Name] = cmd.Flag(k.Flag).Value.String()
+		}
+	}
+	return given
+}
+
+// Socket returns the socket from the flag, or else from the file.
+func (f *ConfigFlags) Socket(cmd *cobra.Command) (string, error) {
+	if given := cmd.Flag("socket").Value.String(); given != "" {
+		return given, nil
+	}
+	text, err := f.read()
+	if err != nil && cmd.Flags().Changed("config") {
+		return "", err
+	}
+	return config.SocketOf(text), nil
+}
+
+// read takes each file but the host's own configuration for one of the user.
+func (f *ConfigFlags) read() ([]byte, error) {
+	if f.Path == config.DefaultFile {
+		return os.ReadFile(f.Path)
+	}
+	return ReadUsersFile(f.Path)
+}

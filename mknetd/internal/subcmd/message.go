@@ -1,0 +1,48 @@
+package subcmd
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"strings"
+
+	"mknet/mknetd/internal/doctor"
+	"mknet/mknetd/internal/quote"
+	specapi "mknet/spec/api"
+	"mknet/spec/client"
+)
+
+// Message returns the text of an error, with the next step if there is one for all commands.
+func Message(err error) string {
+	text := err.Error()
+	if refused, ok := errors.AsType[*specapi.Error](err); ok {
+		text = withDetails(text, refused)
+	} else if step := nextStep(err); step != "" {
+		text += "\n  -> " + step
+	}
+	return quote.Lines(text)
+}
+
+// withDetails takes a refusal's code out of a text, because that is for programs. It adds the
+// details that the text lacks, above any advice.
+func withDetails(text string, refused *specapi.Error) string {
+	var details strings.Builder
+	for _, detail := range refused.Details {
+		if !strings.Contains(text, detail) {
+			details.WriteString("\n  " + quote.Line(detail))
+		}
+	}
+	text = strings.Replace(text, string(refused.Code)+": ", "", 1)
+	cause, _, _ := strings.Cut(text, "\n  -> ")
+	return cause + details.String() + text[len(cause):]
+}
+
+func nextStep(err error) string {
+	if errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0 {
+		return "run it as root"
+	}
+	if errors.Is(err, client.ErrUnreachable) {
+		return doctor.CureFor(err)
+	}
+	return ""
+}

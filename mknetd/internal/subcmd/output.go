@@ -1,0 +1,21 @@
+// Package subcmd has what the commands in the packages cli and run share: exit statuses, the form of messages,
+// the flags that find the daemon, and the reading of the user's files.
+package subcmd
+
+import (
+	"fmt"
+	"io"
+)
+
+// Output has the streams of a command.
+type Output struct{ Stdout, Stderr io.Writer }
+
+// Warn prints each line as a warning.
+func (o Output) Warn(lines ...string) {
+	for _, line := range lines {
+		fmt.Fprintln(o.Stderr, "mknetd: warning:", line)
+	}
+}
+
+// Note prints a fact that the user may not expect.
+func (o Output) Note(text string) { fmt.Fprintln(o.Stderr, "mknetd: note:", text) }
