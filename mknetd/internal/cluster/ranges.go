@@ -7,10 +7,10 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/kernel/tunnel"
 )
 
@@ -43,9 +43,7 @@ func (n *Node) WaitForRange(ctx context.Context) error {
 			n.log.Info("waiting for the pod range of this node", "node", n.cfg.Node, "err", err)
 			last = err.Error()
 		}
-		select {
-		case <-time.After(firstRetry):
-		case <-ctx.Done():
+		if !wakeup.Sleep(ctx, firstRetry) {
 			return context.Cause(ctx)
 		}
 	}

@@ -9,14 +9,22 @@ import (
 
 // Activity returns the totals of all endpoints.
 func (e *Engine) Activity(ctx context.Context) (api.ActivityList, error) {
-	list, flows := api.ActivityList{Time: time.Now()}, e.policy.FlowCounts()
+	list := api.ActivityList{Time: time.Now()}
+	flows := e.policy.FlowCounts()
 	for _, ep := range e.store.List() {
 		a := api.Activity{
-			Generation: ep.Generation, Attachment: ep.Attachment, Pod: ep.Pod, Address: ep.Address, Mode: ep.Mode, Status: ep.Status(), CreatedAt: ep.CreatedAt,
-			Flows: flows[ep.Generation],
+			Generation: ep.Generation,
+			Attachment: ep.Attachment,
+			Pod:        ep.Pod,
+			Address:    ep.Address,
+			Mode:       ep.Mode,
+			Status:     ep.Status(),
+			CreatedAt:  ep.CreatedAt,
+			Flows:      flows[ep.Generation],
 		}
 		var err error
-		if a.Traffic, err = e.policy.Traffic(ep.Address); err != nil {
+		a.Traffic, err = e.policy.Traffic(ep.Address)
+		if err != nil {
 			return api.ActivityList{}, err
 		}
 		if ep.Mode.HasShim() {

@@ -21,27 +21,38 @@ func (e *Engine) Amend(ctx context.Context, want endpoint.Endpoint) error {
 	}
 	base := want.BasePolicy
 	if base != old.BasePolicy {
-		if base, err = e.policy.CheckOwn(old, base); err != nil {
+		base, err = e.policy.CheckOwn(old, base)
+		if err != nil {
 			return err
 		}
 	}
 	ep := old
 	if old.Pod != want.Pod || old.HostAccess != want.HostAccess || !slices.Equal(old.Ports, want.Ports) {
-		ep, err = e.store.Update(ep.Generation, func(ep *endpoint.Endpoint) { ep.Pod, ep.HostAccess, ep.Ports = want.Pod, want.HostAccess, want.Ports })
+		ep, err = e.store.Update(ep.Generation, func(ep *endpoint.Endpoint) {
+			ep.Pod = want.Pod
+			ep.HostAccess = want.HostAccess
+			ep.Ports = want.Ports
+		})
+		if err != nil {
+			return err
+		}
 	}
-	if err == nil && old.HostAccess != want.HostAccess {
-		_, err = e.repair(ctx, ep, nil, false)
+	if old.HostAccess != want.HostAccess {
+		if _, err := e.repair(ctx, ep, nil, false); err != nil {
+			return err
+		}
 	}
 	own := want.Policy
 	if own == want.BasePolicy {
 		own = base
 	}
-	if err != nil || (old.Pod == want.Pod && old.BasePolicy == base && old.Policy == own) {
-		return err
+	if old.Pod == want.Pod && old.BasePolicy == base && old.Policy == own {
+		return nil
 	}
 	ep, _, err = e.policy.SetOwn(ep, own, base, true) // also for a new name, which documents and flow records use
-	if err == nil {
-		e.event("amended", ep, endpoint.Process{})
+	if err != nil {
+		return err
 	}
-	return err
+	e.event("amended", ep, endpoint.Process{})
+	return nil
 }

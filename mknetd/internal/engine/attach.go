@@ -21,26 +21,17 @@ var (
 
 // Attach opens the TUN's queues for the shim of the bound sandbox. The nonce must be
 // from the last BIND. The queues of an earlier shim stop working first.
-func (e *Engine) Attach(ctx context.Context, gen endpoint.Generation, req api.AttachRequest, peer endpoint.Process) (api.AttachReply, []*os.File, error) {
+func (e *Engine) Attach(
+	ctx context.Context, gen endpoint.Generation, req api.AttachRequest, peer endpoint.Process,
+) (api.AttachReply, []*os.File, error) {
 	none := api.AttachReply{}
 	ep, unlock, err := e.lockEndpoint(ctx, gen)
 	if err != nil {
 		return none, nil, err
 	}
 	defer unlock()
-	switch {
-	case !ep.Mode.HasShim():
-		return none, nil, noTun(ep, "attach to")
-	case ep.State != endpoint.Ready || ep.Binding == nil:
-		return none, nil, api.Errorf(api.FailedPrecondition, "endpoint %s: is not bound", gen)
-	case ep.Binding.Sandbox != req.Sandbox:
-		return none, nil, api.Errorf(api.StaleGeneration, "endpoint %s: is bound to sandbox %s, not to %s", gen, ep.Binding.Sandbox, req.Sandbox)
-	case ep.Binding.Shim == nil && liveShim(ep) != nil:
-		return none, nil, api.Errorf(api.FailedPrecondition, "endpoint %s: %s carries its packets: UNBIND first", gen, processName(*ep.Binding.Carrier()))
-	case !mayAttach(*ep.Binding, req.Nonce, peer):
-		return none, nil, api.Errorf(api.StaleGeneration, "endpoint %s: the nonce is not the one of the last BIND, or another process has used it (BIND again)", gen)
-	case ep.DeleteRequested != nil:
-		return none, nil, api.Errorf(api.FailedPrecondition, "endpoint %s: is to be deleted", gen)
+	if err := checkAttach(ep, req, peer); err != nil {
+		return none, nil, err
 	}
 	ep, ns, unlockNS, err := e.lockNamespace(ctx, ep)
 	if err != nil {
@@ -48,7 +39,8 @@ func (e *Engine) Attach(ctx context.Context, gen endpoint.Generation, req api.At
 	}
 	defer unlockNS()
 	if ns == nil {
-		return none, nil, api.Errorf(api.FailedPrecondition, "endpoint %s: its namespace %s is gone (DEL it)", gen, ep.Namespace.Path)
+		return none, nil, api.Errorf(api.FailedPrecondition, "endpoint %s: its namespace %s is gone (DEL it)",
+			gen, ep.Namespace.Path)
 	}
 	if err := e.takeOverTun(ctx, ep, ns, peer); err != nil {
 		return none, nil, err
@@ -57,8 +49,11 @@ func (e *Engine) Attach(ctx context.Context, gen endpoint.Generation, req api.At
 	// one must assume that the shim has them.
 	ep, err = e.store.Update(gen, func(ep *endpoint.Endpoint) {
 		binding := *ep.Binding
-		binding.Shim, binding.NonceUsed, binding.Runtime = &peer, true, nil
-		ep.TunUsed, ep.Binding = true, &binding
+		binding.Shim = &peer
+		binding.NonceUsed = true
+		binding.Runtime = nil
+		ep.TunUsed = true
+		ep.Binding = &binding
 	})
 	if err != nil {
 		return none, nil, err
@@ -73,18 +68,45 @@ func (e *Engine) Attach(ctx context.Context, gen endpoint.Generation, req api.At
 	return api.AttachReply{Endpoint: ep, Queues: len(files), VnetHdr: true}, files, nil
 }
 
+// checkAttach returns an error if the process must not get the TUN.
+func checkAttach(ep endpoint.Endpoint, req api.AttachRequest, peer endpoint.Process) error {
+	gen := ep.Generation
+	switch {
+	case !ep.Mode.HasShim():
+		return noTun(ep, "attach to")
+	case ep.State != endpoint.Ready || ep.Binding == nil:
+		return api.Errorf(api.FailedPrecondition, "endpoint %s: is not bound", gen)
+	case ep.Binding.Sandbox != req.Sandbox:
+		return api.Errorf(api.StaleGeneration, "endpoint %s: is bound to sandbox %s, not to %s",
+			gen, ep.Binding.Sandbox, req.Sandbox)
+	case ep.Binding.Shim == nil && liveShim(ep) != nil:
+		return api.Errorf(api.FailedPrecondition, "endpoint %s: %s carries its packets: UNBIND first",
+			gen, processName(*ep.Binding.Carrier()))
+	case !mayAttach(*ep.Binding, req.Nonce, peer):
+		return api.Errorf(api.StaleGeneration,
+			"endpoint %s: the nonce is not the one of the last BIND, or another process has used it (BIND again)",
+			gen)
+	case ep.DeleteRequested != nil:
+		return api.Errorf(api.FailedPrecondition, "endpoint %s: is to be deleted", gen)
+	}
+	return nil
+}
+
 // mayAttach returns true if the nonce is from the last BIND and no other process has
 // used it. The same process may repeat a call after it has lost the answer.
 func mayAttach(b endpoint.Binding, nonce string, peer endpoint.Process) bool {
-	return subtle.ConstantTimeCompare([]byte(b.NonceHash), []byte(hashOf(nonce))) == 1 &&
-		(!b.NonceUsed || b.Shim != nil && same(*b.Shim, peer))
+	isLatest := subtle.ConstantTimeCompare([]byte(b.NonceHash), []byte(hashOf(nonce))) == 1
+	repeats := b.Shim != nil && sameProcess(*b.Shim, peer)
+	return isLatest && (!b.NonceUsed || repeats)
 }
 
 // takeOverTun leaves the endpoint with a TUN whose queues no earlier shim has. Lock the attachment
 // and the namespace first.
-func (e *Engine) takeOverTun(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace, successor endpoint.Process) error {
+func (e *Engine) takeOverTun(
+	ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace, successor endpoint.Process,
+) error {
 	previous := ep.Binding.Shim
-	if previous != nil && !same(*previous, successor) {
+	if previous != nil && !sameProcess(*previous, successor) {
 		e.killShimLocked(ep)
 	}
 	found, err := e.links.HasTun(ctx, ep, ns)
@@ -114,9 +136,9 @@ func (e *Engine) takeOverTun(ctx context.Context, ep endpoint.Endpoint, ns *netn
 	return e.replaceTun(ctx, ep, ns)
 }
 
-// freshTun replaces the TUN if a shim has had its descriptors: only deleting the device
+// replaceUsedTun replaces the TUN if a shim has had its descriptors: only deleting the device
 // closes them all.
-func (e *Engine) freshTun(ctx context.Context, ep endpoint.Endpoint) error {
+func (e *Engine) replaceUsedTun(ctx context.Context, ep endpoint.Endpoint) error {
 	if !ep.TunUsed {
 		return nil
 	}
@@ -138,6 +160,9 @@ func (e *Engine) replaceTun(ctx context.Context, ep endpoint.Endpoint, ns *netns
 	}
 	tunReplaced.Here()
 	e.queue.Add(ep.Generation) // repairs the rest
-	_, err := e.store.Update(ep.Generation, func(ep *endpoint.Endpoint) { ep.TunUsed, ep.Degraded = false, nil })
+	_, err := e.store.Update(ep.Generation, func(ep *endpoint.Endpoint) {
+		ep.TunUsed = false
+		ep.Degraded = nil
+	})
 	return err
 }

@@ -21,7 +21,9 @@ var (
 
 // Bind binds a READY endpoint to a sandbox. The same sandbox can call again and gets a
 // new nonce. Another sandbox is refused, unless the first one's shim has stopped carrying it.
-func (e *Engine) Bind(ctx context.Context, req api.BindRequest, nsFile *os.File, peer endpoint.Process) (api.BindReply, error) {
+func (e *Engine) Bind(
+	ctx context.Context, req api.BindRequest, nsFile *os.File, peer endpoint.Process,
+) (api.BindReply, error) {
 	found, err := e.find(req.Selector, nsFile)
 	if err != nil {
 		return api.BindReply{}, err
@@ -31,7 +33,8 @@ func (e *Engine) Bind(ctx context.Context, req api.BindRequest, nsFile *os.File,
 		return api.BindReply{}, err
 	}
 	defer unlock()
-	gen, sandbox := ep.Generation, req.Sandbox
+	gen := ep.Generation
+	sandbox := req.Sandbox
 	if err := bindable(ep); err != nil {
 		return api.BindReply{}, err
 	}
@@ -40,7 +43,7 @@ func (e *Engine) Bind(ctx context.Context, req api.BindRequest, nsFile *os.File,
 		if err := e.mayRebind(ctx, ep); err != nil {
 			return api.BindReply{}, err
 		}
-		if err := e.freshTun(ctx, ep); err != nil {
+		if err := e.replaceUsedTun(ctx, ep); err != nil {
 			return api.BindReply{}, err
 		}
 	}
@@ -50,7 +53,8 @@ func (e *Engine) Bind(ctx context.Context, req api.BindRequest, nsFile *os.File,
 		if !another {
 			binding = *ep.Binding
 		}
-		binding.NonceHash, binding.NonceUsed = hashOf(nonce), false
+		binding.NonceHash = hashOf(nonce)
+		binding.NonceUsed = false
 		ep.Binding = &binding
 	})
 	if err != nil {
@@ -69,9 +73,11 @@ func bindable(ep endpoint.Endpoint) error {
 	case !ep.Mode.HasShim():
 		return noTun(ep, "bind")
 	case ep.State != endpoint.Ready:
-		return api.Errorf(api.FailedPrecondition, "endpoint %s: is %s, only a READY one can be bound", ep.Generation, ep.State)
+		return api.Errorf(api.FailedPrecondition, "endpoint %s: is %s, only a READY one can be bound",
+			ep.Generation, ep.State)
 	case ep.DeleteRequested != nil:
-		return api.Errorf(api.FailedPrecondition, "endpoint %s: is to be deleted, its DEL came at %s", ep.Generation, ep.DeleteRequested.Format(time.RFC3339))
+		return api.Errorf(api.FailedPrecondition, "endpoint %s: is to be deleted, its DEL came at %s",
+			ep.Generation, ep.DeleteRequested.Format(time.RFC3339))
 	}
 	return nil
 }
@@ -95,13 +101,17 @@ func (e *Engine) mayRebind(ctx context.Context, ep endpoint.Endpoint) error {
 
 // Unbind ends a binding. It kills a mk-shim, unless that is the caller, and replaces the
 // TUN, because a process may still have it open. Then it runs a postponed DEL.
-func (e *Engine) Unbind(ctx context.Context, gen endpoint.Generation, req api.UnbindRequest, peer endpoint.Process) error {
+func (e *Engine) Unbind(
+	ctx context.Context, gen endpoint.Generation, req api.UnbindRequest, peer endpoint.Process,
+) error {
 	return e.unbind(ctx, gen, req, peer, false)
 }
 
 // unbind is Unbind. With release it marks the record DELETING in the same write, because after
 // a crash no caller would delete an endpoint that is only unbound.
-func (e *Engine) unbind(ctx context.Context, gen endpoint.Generation, req api.UnbindRequest, peer endpoint.Process, release bool) error {
+func (e *Engine) unbind(
+	ctx context.Context, gen endpoint.Generation, req api.UnbindRequest, peer endpoint.Process, release bool,
+) error {
 	// Finish even if the caller disconnects, so that the TUN is never half replaced.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), deleteBudget)
 	defer cancel()
@@ -112,11 +122,12 @@ func (e *Engine) unbind(ctx context.Context, gen endpoint.Generation, req api.Un
 	defer unlock()
 	switch {
 	case ep.Binding == nil:
-		return e.freshTun(ctx, ep) // an earlier UNBIND may have failed after its write
+		return e.replaceUsedTun(ctx, ep) // an earlier UNBIND may have failed after its write
 	case ep.Binding.Sandbox != req.Sandbox:
-		return api.Errorf(api.StaleGeneration, "endpoint %s: is bound to sandbox %s, not to %s", gen, ep.Binding.Sandbox, req.Sandbox)
+		return api.Errorf(api.StaleGeneration, "endpoint %s: is bound to sandbox %s, not to %s",
+			gen, ep.Binding.Sandbox, req.Sandbox)
 	}
-	if shim := liveShim(ep); shim != nil && !same(*shim, peer) {
+	if shim := liveShim(ep); shim != nil && !sameProcess(*shim, peer) {
 		e.killShimLocked(ep)
 	}
 	if release {
@@ -136,7 +147,7 @@ func (e *Engine) unbind(ctx context.Context, gen endpoint.Generation, req api.Un
 	}
 	unbindRecorded.Here()
 	e.event("unbound", unbound, peer, slog.String("sandbox", ep.Binding.Sandbox.String()))
-	if err := e.freshTun(ctx, unbound); err != nil {
+	if err := e.replaceUsedTun(ctx, unbound); err != nil {
 		e.queue.AddAfter(gen, firstRetry)
 		return err
 	}
@@ -163,4 +174,4 @@ func newNonce() string {
 	return hex.EncodeToString(b[:])
 }
 
-func same(a, b endpoint.Process) bool { return a.PID == b.PID && a.StartTime == b.StartTime }
+func sameProcess(a, b endpoint.Process) bool { return a.PID == b.PID && a.StartTime == b.StartTime }

@@ -32,7 +32,8 @@ func (e *Engine) holderOf(d endpoint.Device) (string, error) {
 		return "", err
 	}
 	for _, other := range all {
-		if slices.Contains(marks, other.Generation) || other.State == endpoint.Allocating && other.Device.Index == d.Index {
+		aboutToMark := other.State == endpoint.Allocating && other.Device.Index == d.Index
+		if slices.Contains(marks, other.Generation) || aboutToMark {
 			return other.Attachment.String(), nil
 		}
 	}

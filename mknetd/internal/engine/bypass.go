@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/kernel"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/spec/endpoint"
@@ -21,7 +22,10 @@ func (e *Engine) bypasses(ep endpoint.Endpoint) []kernel.Object {
 		return nil
 	}
 	return []kernel.Object{{
-		Kind: links.KindBypass, Name: "beside " + ep.IfName, Where: endpoint.InNamespace, Device: true,
+		Kind:   links.KindBypass,
+		Name:   "beside " + ep.IfName,
+		Where:  endpoint.InNamespace,
+		Device: true,
 		Check:  func(context.Context) ([]endpoint.Fault, error) { return e.links.Bypasses(ep) },
 		Ensure: kernel.NoChange,
 		Remove: kernel.NoChange,
@@ -31,19 +35,14 @@ func (e *Engine) bypasses(ep endpoint.Endpoint) []kernel.Object {
 // watchInside follows the links in all namespaces. The report of a foreign link names no endpoint,
 // so all confined containers are checked. The pauses limit the work that a pod can cause.
 func (e *Engine) watchInside(broken func(error)) {
-	changed := make(chan struct{}, 1)
+	changed := wakeup.NewSignal()
 	defer close(changed)
 	e.work.Go(func() {
 		for range changed {
 			e.checkConfined()
 		}
 	})
-	e.links.WatchInside(e.ctx, e.macSeen, func() {
-		select {
-		case changed <- struct{}{}:
-		default:
-		}
-	}, broken)
+	e.links.WatchInside(e.ctx, e.macSeen, changed.Send, broken)
 }
 
 func (e *Engine) checkConfined() {
@@ -54,8 +53,5 @@ func (e *Engine) checkConfined() {
 			wait += urgentPause
 		}
 	}
-	select {
-	case <-e.ctx.Done():
-	case <-time.After(wait + time.Second):
-	}
+	wakeup.Sleep(e.ctx, wait+time.Second)
 }

@@ -32,7 +32,8 @@ func (e *Engine) Check(ctx context.Context, gen endpoint.Generation, sel api.Sel
 	}
 	defer unlock()
 	if sel.Namespace != nil && !ep.Namespace.Same(*sel.Namespace) {
-		return api.CheckReply{}, api.Errorf(api.StaleIdentity, "endpoint %s: is in another namespace (%s) than the one given", gen, ep.Namespace.Path)
+		return api.CheckReply{}, api.Errorf(api.StaleIdentity, "endpoint %s: is in another namespace (%s) than the one given",
+			gen, ep.Namespace.Path)
 	}
 	if ep.State != endpoint.Ready {
 		return api.CheckReply{}, api.Errorf(api.FailedPrecondition, "endpoint %s: is %s", gen, ep.State)
@@ -46,13 +47,13 @@ func (e *Engine) Check(ctx context.Context, gen endpoint.Generation, sel api.Sel
 		return api.CheckReply{}, err
 	}
 	if wired {
-		inside, err := e.brokenPromises(ctx, ep)
+		inside, err := e.checkPodInside(ctx, ep)
 		if err != nil {
 			return api.CheckReply{}, err
 		}
 		faults = append(faults, inside...)
 	}
-	if len(faults) == 0 && len(ep.Degraded) > 0 { // fixed since the last audit
+	if len(faults) == 0 && len(ep.Degraded) > 0 { // fixed since the last reconcile
 		ep.Degraded = nil
 		e.queue.Add(gen)
 	}
@@ -65,12 +66,13 @@ func (e *Engine) Check(ctx context.Context, gen endpoint.Generation, sel api.Sel
 	return api.CheckReply{Endpoint: ep, Faults: faults}, nil
 }
 
-// faults checks the kept objects of an endpoint. rules: also its firewall rules.
+// faults checks the reconciled objects of an endpoint. rules: also its firewall rules.
 func (e *Engine) faults(ctx context.Context, ep endpoint.Endpoint, rules bool) (_ []endpoint.Fault, err error) {
 	faults := []endpoint.Fault{}
 	var ns *netns.Namespace
 	if !ep.Mode.IsPod() || e.links.LinkGone(ep) {
-		if ns, err = e.reopen(ctx, ep); err != nil {
+		ns, err = e.reopen(ctx, ep)
+		if err != nil {
 			return nil, err
 		}
 		if ns == nil {
@@ -79,7 +81,8 @@ func (e *Engine) faults(ctx context.Context, ep endpoint.Endpoint, rules bool) (
 			defer ns.Close()
 		}
 	}
-	found, err := checkAll(ctx, slices.DeleteFunc(e.keptObjects(ep, ns), func(o kernel.Object) bool { return o.Kind == kindRules && !rules }))
+	skip := func(o kernel.Object) bool { return o.Kind == kindRules && !rules }
+	found, err := checkAll(ctx, slices.DeleteFunc(e.reconciledObjects(ep, ns), skip))
 	return append(faults, found...), err
 }
 
@@ -95,7 +98,13 @@ func checkAll(ctx context.Context, all []kernel.Object) (faults []endpoint.Fault
 }
 
 func namespaceMissing(ep endpoint.Endpoint) endpoint.Fault {
-	return endpoint.Fault{Kind: "netns", Object: ep.Namespace.Path, Where: endpoint.InHost, Problem: "missing", Inspect: "ip netns list"}
+	return endpoint.Fault{
+		Kind:    "netns",
+		Object:  ep.Namespace.Path,
+		Where:   endpoint.InHost,
+		Problem: "missing",
+		Inspect: "ip netns list",
+	}
 }
 
 // degrade updates the list of faults in the record of a READY endpoint.
@@ -123,15 +132,24 @@ func (e *Engine) degrade(ep endpoint.Endpoint, faults []endpoint.Fault) error {
 // repair makes missing and wrong objects again, except devices, because a running shim
 // has them open. It returns the remaining faults, and an error if another try may help.
 // rules: also check the firewall rules.
-func (e *Engine) repair(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace, rules bool) (left []endpoint.Fault, err error) {
+func (e *Engine) repair(
+	ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace, rules bool,
+) (left []endpoint.Fault, err error) {
 	var errs []error
-	for i, o := range e.keptObjects(ep, ns) {
+	for i, o := range e.reconciledObjects(ep, ns) {
 		if o.Kind == kindRules && !rules {
 			continue
 		}
 		found, err := o.Check(ctx)
 		if err != nil {
-			return append(left, endpoint.Fault{Kind: o.Kind, Object: o.Name, Where: o.Where, Problem: err.Error()}), errors.Join(append(errs, fmt.Errorf("check %s: %w", o, err))...)
+			left = append(left, endpoint.Fault{
+				Kind:    o.Kind,
+				Object:  o.Name,
+				Where:   o.Where,
+				Problem: err.Error(),
+			})
+			errs = append(errs, fmt.Errorf("check %s: %w", o, err))
+			break
 		}
 		if len(found) == 0 {
 			continue
@@ -143,20 +161,22 @@ func (e *Engine) repair(ctx context.Context, ep endpoint.Endpoint, ns *netns.Nam
 		}
 		err = o.Ensure(ctx)
 		e.counts.Repaired(o.Kind, err)
-		repaired.At(place(i, o))
+		repaired.At(crashLabel(i, o))
 		if err != nil {
-			left, errs = append(left, found...), append(errs, fmt.Errorf("repair %s: %w", o, err))
+			left = append(left, found...)
+			errs = append(errs, fmt.Errorf("repair %s: %w", o, err))
 			continue
 		}
 		was := found[0].Problem
-		if found, err = o.Check(ctx); err != nil {
+		found, err = o.Check(ctx)
+		if err != nil {
 			errs = append(errs, fmt.Errorf("check %s again: %w", o, err))
 		}
 		left = append(left, found...)
 		if len(found) == 0 {
 			e.objectEvent(slog.LevelInfo, "repaired", ep, o, slog.String("was", was))
 		} else if slices.Contains(ep.Degraded, found[0].String()) {
-			continue // it has outlasted two repairs, so it waits for the audit
+			continue // it has outlasted two repairs, so it waits for the next round
 		}
 		// Check again soon: after deleting an address, the kernel also deletes routes
 		// with this source, but a little later and without a message.

@@ -41,7 +41,7 @@ func sameAttach(then, now *endpoint.Binding) bool {
 	}
 	// A runtime runs its next shim in the same process, but that one needs a new nonce.
 	attachedAgain := now.NonceUsed && now.NonceHash != then.NonceHash
-	return now.Sandbox == then.Sandbox && same(*now.Shim, *then.Shim) && !attachedAgain
+	return now.Sandbox == then.Sandbox && sameProcess(*now.Shim, *then.Shim) && !attachedAgain
 }
 
 // drop forgets a deleted endpoint, but keeps its counters in gone.
@@ -83,7 +83,9 @@ func (e *Engine) Counters(_ context.Context, gen endpoint.Generation) (api.Count
 	defer e.shimCounters.mu.Unlock()
 	rep, ok := e.shimCounters.of[gen]
 	if !ok {
-		return api.CountersReply{}, api.Errorf(api.NotFound, "endpoint %s: no shim has reported its counters to this mknetd (a running one does every few seconds)", gen)
+		return api.CountersReply{}, api.Errorf(api.NotFound,
+			"endpoint %s: no shim has reported its counters to this mknetd (a running one does every few seconds)",
+			gen)
 	}
 	return rep.replyFor(ep.Binding), nil
 }
@@ -97,7 +99,9 @@ func (f *shimCounters) offline(ep endpoint.Endpoint) api.Offline {
 
 // ReportCounters stores the totals from the attached shim. It does not lock the
 // endpoint, because a shim may report during a DEL.
-func (e *Engine) ReportCounters(_ context.Context, gen endpoint.Generation, req api.CountersReport, peer endpoint.Process) error {
+func (e *Engine) ReportCounters(
+	_ context.Context, gen endpoint.Generation, req api.CountersReport, peer endpoint.Process,
+) error {
 	// Read the record under this lock, which drop needs too. So no report is stored
 	// after the endpoint's deletion.
 	e.shimCounters.mu.Lock()
@@ -108,7 +112,7 @@ func (e *Engine) ReportCounters(_ context.Context, gen endpoint.Generation, req 
 		return err
 	case ep.Binding == nil || ep.Binding.Sandbox != req.Sandbox:
 		return api.Errorf(api.StaleGeneration, "endpoint %s: is not bound to sandbox %s", gen, req.Sandbox)
-	case ep.Binding.Shim == nil || !same(*ep.Binding.Shim, peer):
+	case ep.Binding.Shim == nil || !sameProcess(*ep.Binding.Shim, peer):
 		return api.Errorf(api.StaleGeneration, "endpoint %s: %s is not the shim that attached last", gen, processName(peer))
 	}
 	if err := e.shimCounters.setLocked(gen, req); err != nil {
@@ -132,13 +136,17 @@ func printableOffline(o api.Offline) api.Offline {
 func (f *shimCounters) setLocked(gen endpoint.Generation, report api.CountersReport) error {
 	totals := report.Counters
 	if below := totals.Below(f.of[gen].Counters); below != "" {
-		return api.Errorf(api.FailedPrecondition, "endpoint %s: %s: counters never go down (read them first and add to them)", gen, below)
+		return api.Errorf(api.FailedPrecondition, "endpoint %s: %s: counters never go down (read them first and add to them)",
+			gen, below)
 	}
 	if f.of == nil {
 		f.of = map[endpoint.Generation]shimReport{}
 	}
 	f.of[gen] = shimReport{CountersReply: api.CountersReply{
-		Generation: gen, ReportedAt: time.Now(), Counters: totals, NoIPv6: pump.Printable(report.NoIPv6),
+		Generation: gen,
+		ReportedAt: time.Now(),
+		Counters:   totals,
+		NoIPv6:     pump.Printable(report.NoIPv6),
 	}}
 	return nil
 }

@@ -31,7 +31,9 @@ var (
 // Create makes an endpoint (CNI ADD): it takes an address, records ALLOCATING, makes
 // all objects, and records READY. If a step fails or panics, it undoes the others before it
 // returns, even if the caller is gone.
-func (e *Engine) Create(ctx context.Context, req api.CreateRequest, nsFile *os.File, peer endpoint.Process) (endpoint.Endpoint, error) {
+func (e *Engine) Create(
+	ctx context.Context, req api.CreateRequest, nsFile *os.File, peer endpoint.Process,
+) (endpoint.Endpoint, error) {
 	ns, err := openNamespace(nsFile, req.NetnsPath)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, netns.ErrNotNamespace) {
 		err = api.Errorf(api.InvalidArgument, "%v (pass a network namespace as a descriptor or as netnsPath)", err)
@@ -70,7 +72,7 @@ func (e *Engine) createIn(
 		if req.RequestID != "" && req.RequestID == old.RequestID && old.State == endpoint.Ready {
 			return old, nil // the caller repeats a successful call
 		}
-		if err := e.replaceable(ctx, old); err != nil {
+		if err := e.finishPreviousDelete(ctx, old); err != nil {
 			return none, err
 		}
 	}
@@ -109,8 +111,8 @@ func (e *Engine) createIn(
 	if err != nil {
 		return none, err
 	}
-	if !leavesBy(ready, e.host.Egress()) {
-		e.queue.Add(ready.Generation) // the egress has changed during the ADD
+	if !usesUplink(ready, e.host.Uplink()) {
+		e.queue.Add(ready.Generation) // the uplink has changed during the ADD
 	}
 	e.logCreated(ready, peer)
 	return ready, nil
@@ -118,7 +120,8 @@ func (e *Engine) createIn(
 
 func (e *Engine) logCreated(ready endpoint.Endpoint, peer endpoint.Process) {
 	if ready.Mode.IsChild() && len(ready.DNS.Nameservers) == 0 {
-		e.log.Warn("the child gets no DNS server until the host names one that it can reach: set resolver.nameservers", "endpoint", ready.Attachment.String())
+		e.log.Warn("the child gets no DNS server until the host names one that it can reach: set resolver.nameservers",
+			"endpoint", ready.Attachment.String())
 	}
 	attrs := []slog.Attr{slog.String("netns", ready.Namespace.Path), slog.String("address", ready.Address.String())}
 	if ready.DualStack() {
@@ -150,7 +153,8 @@ func (e *Engine) finishDeletions(ctx context.Context, att endpoint.Attachment, n
 	if err := e.waitCleared(ctx); err != nil {
 		return err
 	}
-	if err := e.doDeferred(ctx, func(entry delqueue.Entry) bool { return entry.Attachment == att }); err != nil {
+	ofAttachment := func(entry delqueue.Entry) bool { return entry.Attachment == att }
+	if err := e.doDeferred(ctx, ofAttachment); err != nil {
 		return api.Retryablef(api.Unavailable, "attachment %s: its deferred DEL comes first: %v", att, err)
 	}
 	for _, other := range e.store.ByNamespace(ns) { // it may still use the new interface's name
@@ -174,9 +178,9 @@ func (e *Engine) waitCleared(ctx context.Context) error {
 	}
 }
 
-// replaceable finishes the deletion of the attachment's earlier endpoint. It returns an
+// finishPreviousDelete finishes the deletion of the attachment's earlier endpoint. It returns an
 // error if that endpoint is READY.
-func (e *Engine) replaceable(ctx context.Context, old endpoint.Endpoint) error {
+func (e *Engine) finishPreviousDelete(ctx context.Context, old endpoint.Endpoint) error {
 	switch {
 	case old.State != endpoint.Ready:
 		if err := e.removeLocked(ctx, old, endpoint.Process{}, "its ADD was not finished"); err != nil {
@@ -184,15 +188,20 @@ func (e *Engine) replaceable(ctx context.Context, old endpoint.Endpoint) error {
 		}
 		return nil
 	case old.DeleteRequested != nil:
-		return api.Retryablef(api.FailedPrecondition, "attachment %s: its endpoint %s is to be deleted and still has a shim", old.Attachment, old.Generation)
+		return api.Retryablef(api.FailedPrecondition, "attachment %s: its endpoint %s is to be deleted and still has a shim",
+			old.Attachment, old.Generation)
 	}
-	return api.Errorf(api.AlreadyExists, "attachment %s already has the endpoint %s (DEL comes first)", old.Attachment, old.Generation)
+	return api.Errorf(api.AlreadyExists, "attachment %s already has the endpoint %s (DEL comes first)",
+		old.Attachment, old.Generation)
 }
 
 func stillDeleted(old endpoint.Endpoint, err error) error {
 	return &api.Error{
-		Code: api.FailedPrecondition, Retryable: true,
-		Message: fmt.Sprintf("attachment %s: the earlier endpoint %s is still being deleted", old.Attachment, old.Generation), Details: strings.Split(err.Error(), "\n"),
+		Code:      api.FailedPrecondition,
+		Retryable: true,
+		Message: fmt.Sprintf("attachment %s: the earlier endpoint %s is still being deleted",
+			old.Attachment, old.Generation),
+		Details: strings.Split(err.Error(), "\n"),
 	}
 }
 
@@ -219,8 +228,10 @@ func copyRequest(req api.CreateRequest) endpoint.Endpoint {
 }
 
 // newRecord decides everything about a new endpoint except its addresses.
-func (e *Engine) newRecord(req api.CreateRequest, ns *netns.Namespace, gen endpoint.Generation, free links.FreeNames) (endpoint.Endpoint, error) {
-	egress, err := e.host.ConfirmedEgress()
+func (e *Engine) newRecord(
+	req api.CreateRequest, ns *netns.Namespace, gen endpoint.Generation, free links.FreeNames,
+) (endpoint.Endpoint, error) {
+	uplink, err := e.host.ConfirmedUplink()
 	if err != nil {
 		return endpoint.Endpoint{}, err
 	}
@@ -244,8 +255,8 @@ func (e *Engine) newRecord(req api.CreateRequest, ns *netns.Namespace, gen endpo
 	ep.RouteTable = free.RouteTable
 	ep.MainDefault = free.MainDefault
 	ep.MTUBytes = cmp.Or(ep.MTUBytes, mtu)
-	ep.Egress = egress.Name
-	ep.EgressAddr = egress.Addr
+	ep.Egress = uplink.Name
+	ep.EgressAddr = uplink.Addr
 	if req.Mode.IsChild() {
 		ep.DNS, ep.BaseDNS = e.childDNS(req)
 	}
@@ -274,7 +285,9 @@ func (e *Engine) newRecord(req api.CreateRequest, ns *netns.Namespace, gen endpo
 
 // allocate takes an address and records the endpoint as ALLOCATING. It skips addresses
 // that the host already has a route for, because something else uses them.
-func (e *Engine) allocate(ctx context.Context, ep endpoint.Endpoint, req api.CreateRequest, free links.FreeNames) (endpoint.Endpoint, error) {
+func (e *Engine) allocate(
+	ctx context.Context, ep endpoint.Endpoint, req api.CreateRequest, free links.FreeNames,
+) (endpoint.Endpoint, error) {
 	address := e.childAddress
 	if ep.Mode.IsPod() {
 		address = e.podAddress

@@ -24,10 +24,12 @@ func (e *Engine) damaged(ctx context.Context) (list []endpoint.Endpoint, err err
 		if later, ok := errors.AsType[*records.UnsupportedError](why); ok {
 			ep = later.Endpoint
 		}
-		ep.State, ep.Degraded = endpoint.Ready, []string{"its record cannot be read: " + why.Error()}
-		if i := slices.IndexFunc(objects, func(o orphan) bool {
+		ep.State = endpoint.Ready
+		ep.Degraded = []string{"its record cannot be read: " + why.Error()}
+		i := slices.IndexFunc(objects, func(o orphan) bool {
 			return o.generation == gen && links.Owned{Kind: o.kind, Name: o.name, Generation: gen}.IsHostLink()
-		}); i >= 0 {
+		})
+		if i >= 0 {
 			ep.HostLink = objects[i].name
 		}
 		list = append(list, ep)
@@ -35,8 +37,8 @@ func (e *Engine) damaged(ctx context.Context) (list []endpoint.Endpoint, err err
 	return list, err
 }
 
-// named returns true if the record of a damaged endpoint still tells its attachment.
-func named(ep endpoint.Endpoint) bool { return ep.Attachment != endpoint.Attachment{} }
+// hasAttachment returns true if the record of a damaged endpoint still tells its attachment.
+func hasAttachment(ep endpoint.Endpoint) bool { return ep.Attachment != endpoint.Attachment{} }
 
 // deleteDamaged deletes an endpoint with an unreadable record. If its attachment is
 // unknown, it finds a pod by the name of its host link, but a child only by its generation.
@@ -46,7 +48,7 @@ func (e *Engine) deleteDamaged(ctx context.Context, sel api.Selector) (reply api
 		switch {
 		case !sel.Generation.IsZero():
 			return ep.Generation == sel.Generation
-		case named(ep):
+		case hasAttachment(ep):
 			return ep.Attachment == sel.Attachment
 		}
 		return ep.HostLink == endpoint.PodHostLink(sel.ContainerID, sel.IfName)
@@ -58,7 +60,8 @@ func (e *Engine) deleteDamaged(ctx context.Context, sel api.Selector) (reply api
 	objects, err := e.orphans(ctx, e.store.List())
 	for _, o := range objects {
 		// If the link has gone with its namespace, only the address identifies the entry.
-		if o.generation == gen || o.generation.IsZero() && o.name == all[i].Address.String() {
+		hasItsAddress := o.generation.IsZero() && o.name == all[i].Address.String()
+		if o.generation == gen || hasItsAddress {
 			err = errors.Join(err, o.remove(ctx))
 		}
 	}
@@ -77,7 +80,7 @@ func (e *Engine) deleteDamaged(ctx context.Context, sel api.Selector) (reply api
 func (e *Engine) forgetDamaged(ctx context.Context) (left []endpoint.Endpoint, err error) {
 	all, err := e.damaged(ctx)
 	for _, ep := range all {
-		if ep.HostLink != "" || named(ep) { // an unknown mode may need no host link
+		if ep.HostLink != "" || hasAttachment(ep) { // an unknown mode may need no host link
 			left = append(left, ep)
 		} else if err == nil {
 			err = e.store.Forget(ep.Generation)

@@ -21,7 +21,7 @@ const (
 	deferredParallel = 8
 
 	// maxDeferred is how many DELs may wait. Above it, mknetd refuses new ADDs, so that
-	// an overloaded node can recover.
+	// an overloaded host can recover.
 	maxDeferred = 256
 )
 
@@ -38,12 +38,12 @@ func (e *Engine) doDeferred(ctx context.Context, match func(delqueue.Entry) bool
 	defer q.Close()
 	_ = q.Sweep() // unfinished files of a killed mk-cni
 	items, err := q.Take(func(entry delqueue.Entry) bool { return e.meantForUs(entry) && match(entry) })
-	e.waiting.Add(int64(len(items)))
+	e.deferredDels.Add(int64(len(items)))
 	var g errgroup.Group
 	g.SetLimit(deferredParallel)
 	for _, it := range items {
 		g.Go(func() error {
-			defer e.waiting.Add(-1)
+			defer e.deferredDels.Add(-1)
 			if err := e.deferredDel(ctx, it.Entry); err != nil {
 				return err
 			}
@@ -68,7 +68,8 @@ func (e *Engine) deferredDel(ctx context.Context, entry delqueue.Entry) error {
 	case "", api.NotFound, api.StaleGeneration, api.StaleIdentity:
 		return nil
 	}
-	if ep, findErr := e.find(req.Selector, nil); findErr == nil && (ep.State == endpoint.Deleting || ep.DeleteRequested != nil) {
+	ep, findErr := e.find(req.Selector, nil)
+	if findErr == nil && (ep.State == endpoint.Deleting || ep.DeleteRequested != nil) {
 		return nil // reconcile finishes it
 	}
 	return err
@@ -76,13 +77,15 @@ func (e *Engine) deferredDel(ctx context.Context, entry delqueue.Entry) error {
 
 // tooManyDeferred returns an error if too many DELs are waiting.
 func (e *Engine) tooManyDeferred() error {
-	if n := e.waiting.Load(); n > maxDeferred {
-		return api.Errorf(api.Unavailable, "%d deferred DELs wait, more than %d: they are done first (see mknet_deferred_dels; the queue is %s)", n, maxDeferred, e.cfg.DeferredDir)
+	if n := e.deferredDels.Load(); n > maxDeferred {
+		return api.Errorf(api.Unavailable,
+			"%d deferred DELs wait, more than %d: they are done first (see mknet_deferred_dels; the queue is %s)",
+			n, maxDeferred, e.cfg.DeferredDir)
 	}
 	return nil
 }
 
-// meantForUs returns true if the DEL is for this mknetd. For tests, a node may run
+// meantForUs returns true if the DEL is for this mknetd. For tests, a host may run
 // another one on a different socket.
 func (e *Engine) meantForUs(entry delqueue.Entry) bool {
 	return entry.MeantFor("unix://" + e.cfg.Socket)
@@ -105,7 +108,8 @@ func (e *Engine) finishDeletionOf(ctx context.Context, wanted netip.Addr) error 
 	if err != nil {
 		return unlessNotFound(err)
 	}
-	if err := e.doDeferred(ctx, func(entry delqueue.Entry) bool { return entry.Attachment == holder.Attachment }); err != nil {
+	ofAttachment := func(entry delqueue.Entry) bool { return entry.Attachment == holder.Attachment }
+	if err := e.doDeferred(ctx, ofAttachment); err != nil {
 		return stillDeleted(holder, err)
 	}
 	holder, unlock, err := e.lockEndpoint(ctx, holder.Generation) // waits for a running DEL
@@ -116,5 +120,5 @@ func (e *Engine) finishDeletionOf(ctx context.Context, wanted netip.Addr) error 
 	if holder.State == endpoint.Ready {
 		return nil // allocate refuses the address
 	}
-	return e.replaceable(ctx, holder)
+	return e.finishPreviousDelete(ctx, holder)
 }

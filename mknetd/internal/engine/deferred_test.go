@@ -16,19 +16,22 @@ import (
 // deferredEntry returns a queued DEL for the daemon on this socket.
 func deferredEntry(socket string) delqueue.Entry {
 	return delqueue.Entry{
-		Attachment: endpoint.Attachment{Network: "n", ContainerID: "c", IfName: "eth0"}, Generation: endpoint.NewGeneration(),
-		BootID: "00000000-0000-4000-8000-000000000000", Daemon: "unix://" + socket, QueuedAt: time.Now().Add(-time.Hour),
+		Attachment: endpoint.Attachment{Network: "n", ContainerID: "c", IfName: "eth0"},
+		Generation: endpoint.NewGeneration(),
+		BootID:     "00000000-0000-4000-8000-000000000000",
+		Daemon:     "unix://" + socket,
+		QueuedAt:   time.Now().Add(-time.Hour),
 	}
 }
 
 // While hundreds of DELs are waiting, mknetd refuses ADDs.
 func TestDeferredDelsGoFirst(t *testing.T) {
 	e := &Engine{}
-	e.waiting.Store(maxDeferred)
+	e.deferredDels.Store(maxDeferred)
 	if err := e.tooManyDeferred(); err != nil {
 		t.Error(err)
 	}
-	e.waiting.Add(1)
+	e.deferredDels.Add(1)
 	if err := e.tooManyDeferred(); api.CodeOf(err) != api.Unavailable {
 		t.Errorf("with %d waiting: %v", maxDeferred+1, err)
 	}
@@ -41,7 +44,8 @@ func TestDeferredDelFindsItsSocket(t *testing.T) {
 	if err := errors.Join(os.MkdirAll(dir+"/run/mknet", 0o755), os.Symlink("run", dir+"/varrun")); err != nil {
 		t.Fatal(err)
 	}
-	real, linked := dir+"/run/mknet/mknetd.sock", dir+"/varrun/mknet/mknetd.sock"
+	real := dir + "/run/mknet/mknetd.sock"
+	linked := dir + "/varrun/mknet/mknetd.sock"
 	for _, ours := range []string{real, linked} {
 		e := &Engine{cfg: Config{Config: config.Config{Socket: ours}}}
 		for _, theirs := range []string{real, linked} {
@@ -61,7 +65,8 @@ func TestHalfWrittenDeferredDelsAreSwept(t *testing.T) {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	old, fresh := filepath.Join(dir, ".tmp-OLD"), filepath.Join(dir, ".tmp-FRESH")
+	old := filepath.Join(dir, ".tmp-OLD")
+	fresh := filepath.Join(dir, ".tmp-FRESH")
 	for _, f := range []string{old, fresh} {
 		if err := os.WriteFile(f, []byte("{"), 0o600); err != nil {
 			t.Fatal(err)

@@ -23,13 +23,15 @@ var (
 	heirRecorded     = crash.New("engine.heir-recorded") // another endpoint gets the default route
 )
 
-// fewEndpoints limits the nodes on which a DEL of nothing starts an audit.
+// fewEndpoints limits the hosts on which a DEL of nothing reconciles all endpoints.
 // firecracker-go-sdk sends such a DEL before each ADD.
 const fewEndpoints = 16
 
 // Delete removes an endpoint, if it exists (CNI DEL). While a shim carries its packets, Delete
 // returns a retryable error, and mknetd deletes the endpoint later.
-func (e *Engine) Delete(ctx context.Context, req api.DeleteRequest, nsFile *os.File, peer endpoint.Process) (api.DeleteReply, error) {
+func (e *Engine) Delete(
+	ctx context.Context, req api.DeleteRequest, nsFile *os.File, peer endpoint.Process,
+) (api.DeleteReply, error) {
 	ep, err := e.find(req.Selector, nsFile)
 	if api.CodeOf(err) == api.NotFound {
 		if e.store.Count() <= fewEndpoints {
@@ -59,8 +61,10 @@ func (e *Engine) Delete(ctx context.Context, req api.DeleteRequest, nsFile *os.F
 	if err := e.removeLocked(ctx, ep, peer, ""); err != nil {
 		e.queue.AddAfter(ep.Generation, firstRetry)
 		return api.DeleteReply{}, &api.Error{
-			Code: api.Unavailable, Retryable: true,
-			Message: fmt.Sprintf("endpoint %s: not all of it could be removed, mknetd tries again", ep.Generation), Details: strings.Split(err.Error(), "\n"),
+			Code:      api.Unavailable,
+			Retryable: true,
+			Message:   fmt.Sprintf("endpoint %s: not all of it could be removed, mknetd tries again", ep.Generation),
+			Details:   strings.Split(err.Error(), "\n"),
 		}
 	}
 	return api.DeleteReply{Deleted: ep.Generation}, nil
@@ -72,7 +76,8 @@ func (e *Engine) postponeLocked(ep endpoint.Endpoint, shim, peer endpoint.Proces
 	if ep.DeleteRequested == nil {
 		now := time.Now()
 		updated, err := e.store.Update(ep.Generation, func(ep *endpoint.Endpoint) {
-			ep.DeleteRequested, ep.ShimKillAt = &now, e.now().SinceBoot+e.cfg.ShimGrace
+			ep.DeleteRequested = &now
+			ep.ShimKillAt = e.now().SinceBoot + e.cfg.ShimGrace
 		})
 		if err != nil {
 			return err
@@ -154,7 +159,9 @@ func (e *Engine) removeRecord(ep endpoint.Endpoint) error {
 // lockNamespace opens and locks the endpoint's namespace; call unlockNS at the end. ns
 // is nil if the namespace is gone. It returns the current record, because another
 // endpoint may have passed its default route to this one.
-func (e *Engine) lockNamespace(ctx context.Context, ep endpoint.Endpoint) (now endpoint.Endpoint, ns *netns.Namespace, unlockNS func(), err error) {
+func (e *Engine) lockNamespace(
+	ctx context.Context, ep endpoint.Endpoint,
+) (now endpoint.Endpoint, ns *netns.Namespace, unlockNS func(), err error) {
 	ns, err = e.reopen(ctx, ep)
 	if err != nil || ns == nil {
 		return ep, nil, func() {}, err
@@ -164,8 +171,12 @@ func (e *Engine) lockNamespace(ctx context.Context, ep endpoint.Endpoint) (now e
 		ns.Close()
 		return ep, nil, nil, busy("namespace "+ns.String(), err)
 	}
-	unlockNS = func() { unlock(); ns.Close() }
-	if now, err = e.store.Get(ep.Generation); err != nil {
+	unlockNS = func() {
+		unlock()
+		ns.Close()
+	}
+	now, err = e.store.Get(ep.Generation)
+	if err != nil {
 		unlockNS()
 	}
 	return now, ns, unlockNS, err

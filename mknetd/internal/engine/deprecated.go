@@ -16,7 +16,13 @@ func (e *Engine) Objects(ctx context.Context) (items []api.InventoryItem, err er
 			return nil, err
 		}
 		for _, o := range e.objects(ep, ns) {
-			items = append(items, api.InventoryItem{Kind: o.Kind, Object: o.Name, Where: o.Where, Generation: ep.Generation, Status: api.Recorded})
+			items = append(items, api.InventoryItem{
+				Kind:       o.Kind,
+				Object:     o.Name,
+				Where:      o.Where,
+				Generation: ep.Generation,
+				Status:     api.Recorded,
+			})
 		}
 		if ns != nil {
 			ns.Close()

@@ -25,7 +25,8 @@ func (e *Engine) Differences(ctx context.Context) (api.Differences, error) {
 	var orphans []orphan
 	var checks errgroup.Group
 	checks.Go(func() (err error) {
-		if view, err = e.firewall.Check(ctx, all...); err != nil {
+		view, err = e.firewall.Check(ctx, all...)
+		if err != nil {
 			return fmt.Errorf("read the endpoints' firewall rules: %w", err)
 		}
 		orphans, err = e.orphans(ctx, all)
@@ -63,14 +64,20 @@ func (e *Engine) Differences(ctx context.Context) (api.Differences, error) {
 			continue // a new ADD has made it meanwhile
 		}
 		out.Differences = append(out.Differences, api.Difference{
-			Fault:  endpoint.Fault{Kind: o.kind, Object: o.name, Where: endpoint.InHost, Problem: "no record has it"},
-			Orphan: true, Generation: o.generation,
+			Fault: endpoint.Fault{
+				Kind:    o.kind,
+				Object:  o.name,
+				Where:   endpoint.InHost,
+				Problem: "no record has it",
+			},
+			Orphan:     true,
+			Generation: o.generation,
 		})
 	}
 	return out, nil
 }
 
-// faultsUnlocked reads the record again, because the list of a full node is seconds old.
+// faultsUnlocked reads the record again, because the list of a full host is seconds old.
 func (e *Engine) faultsUnlocked(ctx context.Context, gen endpoint.Generation) ([]endpoint.Fault, error) {
 	ep, err := e.store.Get(gen)
 	if err != nil {
@@ -78,7 +85,8 @@ func (e *Engine) faultsUnlocked(ctx context.Context, gen endpoint.Generation) ([
 	}
 	faults, err := e.faults(ctx, ep, false)
 	if err != nil {
-		if now, gone := e.store.Get(gen); gone != nil || now.State != endpoint.Ready || ep.State != endpoint.Ready {
+		now, gone := e.store.Get(gen)
+		if gone != nil || now.State != endpoint.Ready || ep.State != endpoint.Ready {
 			return nil, nil // an ADD or a DEL has changed the objects during the check
 		}
 	}

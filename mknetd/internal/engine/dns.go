@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/system/hostdns"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -75,12 +76,7 @@ func sameDNS(a, b endpoint.DNS) bool {
 func (e *Engine) followDNS() {
 	var last hostDNS
 	pause := dnsEvery
-	for {
-		select {
-		case <-e.ctx.Done():
-			return
-		case <-time.After(pause):
-		}
+	for wakeup.Sleep(e.ctx, pause) {
 		pause = dnsEvery
 		if e.store.Count() == 0 {
 			continue
@@ -100,9 +96,9 @@ func (e *Engine) followDNS() {
 
 // updateDNS changes all records that differ from the host. It stops at the first error, because a
 // full disk or a broken iptables would fail for each child.
-func (e *Engine) updateDNS(host hostDNS) error {
+func (e *Engine) updateDNS(settings hostDNS) error {
 	outdated := e.store.Select(func(ep *endpoint.Endpoint) bool {
-		_, differs := host.next(ep)
+		_, differs := settings.next(ep)
 		return differs
 	})
 	updates, failed := errgroup.WithContext(e.ctx)
@@ -111,14 +107,14 @@ func (e *Engine) updateDNS(host hostDNS) error {
 		if failed.Err() != nil {
 			break
 		}
-		updates.Go(func() error { return e.updateDNSOf(ep, host) })
+		updates.Go(func() error { return e.updateDNSOf(ep, settings) })
 	}
 	return updates.Wait()
 }
 
 // updateDNSOf opens the new servers, changes the record, and closes the old servers. A crash in
 // between does no harm, because the next start opens exactly the servers of the records.
-func (e *Engine) updateDNSOf(ep endpoint.Endpoint, host hostDNS) error {
+func (e *Engine) updateDNSOf(ep endpoint.Endpoint, settings hostDNS) error {
 	unlock, held := e.attachments.tryLock(ep.Attachment)
 	if held != nil { // the next round finds it again
 		return nil
@@ -128,7 +124,7 @@ func (e *Engine) updateDNSOf(ep endpoint.Endpoint, host hostDNS) error {
 	if err != nil {
 		return unlessNotFound(err)
 	}
-	dns, differs := host.next(&old)
+	dns, differs := settings.next(&old)
 	if !differs {
 		return nil
 	}
@@ -141,20 +137,20 @@ func (e *Engine) updateDNSOf(ep endpoint.Endpoint, host hostDNS) error {
 
 	ctx, cancel := context.WithTimeout(e.ctx, deleteBudget)
 	defer cancel()
-	err = e.firewall.SetResolvers(ctx, old, next)
-	if err == nil {
-		next, err = e.store.Update(old.Generation, change)
+	if err := e.firewall.SetResolvers(ctx, old, next); err != nil {
+		return errors.Join(err, e.closeOtherDNSServers(ctx, old))
 	}
+	next, err = e.store.Update(old.Generation, change)
 	if err != nil {
-		return errors.Join(err, e.closeOtherResolvers(ctx, old))
+		return errors.Join(err, e.closeOtherDNSServers(ctx, old))
 	}
 	e.dhcp.SetDNS(next)
 	e.event("dns-changed", next, endpoint.Process{}, slog.Any("nameservers", dns.Nameservers))
-	return e.closeOtherResolvers(ctx, next)
+	return e.closeOtherDNSServers(ctx, next)
 }
 
-// closeOtherResolvers leaves the child only the servers of this record.
-func (e *Engine) closeOtherResolvers(ctx context.Context, ep endpoint.Endpoint) error {
+// closeOtherDNSServers leaves the child only the servers of this record.
+func (e *Engine) closeOtherDNSServers(ctx context.Context, ep endpoint.Endpoint) error {
 	err := e.firewall.SetResolvers(ctx, ep)
 	if err != nil {
 		e.queue.AddShared() // it repeats until the shared rules are right

@@ -11,14 +11,18 @@ import (
 	"mknet/tests/lab/suite"
 )
 
-// importChildren fills a store with the records of a full node.
+// importChildren fills a store with the records of a full host.
 func importChildren(t testing.TB, st *records.Store, dns endpoint.DNS) {
 	for slot := range uint32(4096) {
 		gen := endpoint.NewGeneration()
 		netlab.Must(t, st.Import(endpoint.Endpoint{
-			Generation: gen, Attachment: endpoint.Attachment{Network: "n", ContainerID: gen.String(), IfName: "eth0"},
-			Mode: endpoint.Multikernel, State: endpoint.Ready, DNS: dns, BaseDNS: &endpoint.DNS{},
-			Address: endpoint.DefaultPools.At(slot).Child,
+			Generation: gen,
+			Attachment: endpoint.Attachment{Network: "n", ContainerID: gen.String(), IfName: "eth0"},
+			Mode:       endpoint.Multikernel,
+			State:      endpoint.Ready,
+			DNS:        dns,
+			BaseDNS:    &endpoint.DNS{},
+			Address:    endpoint.DefaultPools.At(slot).Child,
 		}))
 	}
 }
@@ -42,7 +46,7 @@ func TestFullNodeFollowsTheHostInOneRound(t *testing.T) {
 	}
 }
 
-// BenchmarkIdleDNSRound is the work of each second on a full node whose DNS does not change.
+// BenchmarkIdleDNSRound is the work of each second on a full host whose DNS does not change.
 func BenchmarkIdleDNSRound(b *testing.B) {
 	st, _, err := records.Open(b.TempDir()+"/state", "boot")
 	if err != nil {

@@ -8,10 +8,11 @@
 //	dns.go        chooses a child's DNS servers, and changes them with the host's
 //	check.go      CHECK and repair
 //	delete.go     DEL; deferred.go and gc.go delete without a caller's DEL
-//	reconcile.go  the queue of repairs; shared.go fills it, orphans.go clears up at the start
+//	reconcile.go  works through queue.go; shared.go fills the queue, orphans.go clears up at the start
 //
-// Package policy offers an endpoint's rules as objects, and package host keeps the objects that
-// all endpoints share. Packages records and kernel/... do the single steps.
+// Package policy offers an endpoint's rules as objects, and package host repairs the objects that
+// all endpoints share. Packages records and kernel/... do the single steps. Package daemon
+// builds all of these, and hands them to New.
 //
 // Each change of an endpoint locks its attachment. Work on kernel objects also locks
 // the namespace, because several endpoints may share it.

@@ -12,19 +12,25 @@ import (
 
 // addIPv6 makes a new endpoint dual stack, if its pool or its IPAM plugin has IPv6. The endpoint
 // has its IPv4 address already.
-func (e *Engine) addIPv6(ctx context.Context, ep endpoint.Endpoint, req api.CreateRequest, free links.FreeNames) (endpoint.Endpoint, error) {
+func (e *Engine) addIPv6(
+	ctx context.Context, ep endpoint.Endpoint, req api.CreateRequest, free links.FreeNames,
+) (endpoint.Endpoint, error) {
 	ip, err := e.chooseIPv6(ep, req)
 	if err != nil || ip.IsZero() {
 		return ep, err
 	}
-	if req.MTUBytes == 0 && e.cfg.MTU == 0 { // an egress of IPv4 may be smaller, and path MTU discovery covers that
+	if req.MTUBytes == 0 && e.cfg.MTU == 0 { // an uplink of IPv4 may be smaller, and path MTU discovery covers that
 		ep.MTUBytes = max(ep.MTUBytes, endpoint.MinMTU6)
 	}
 	if ep.MTUBytes < endpoint.MinMTU6 {
-		return ep, api.Errorf(api.InvalidArgument, "mtu %d: is too small for IPv6, which needs %d (raise it, or use a network without IPv6)", ep.MTUBytes, endpoint.MinMTU6)
+		return ep, api.Errorf(api.InvalidArgument,
+			"mtu %d: is too small for IPv6, which needs %d (raise it, or use a network without IPv6)",
+			ep.MTUBytes, endpoint.MinMTU6)
 	}
 	if links.DisabledIPv6() {
-		return ep, api.Errorf(api.FailedPrecondition, "IPv6 is disabled on this host: set the sysctl net.ipv6.conf.all.disable_ipv6 to 0, or remove the IPv6 range %s", ip.Subnet)
+		return ep, api.Errorf(api.FailedPrecondition,
+			"IPv6 is disabled on this host: set the sysctl net.ipv6.conf.all.disable_ipv6 to 0, or remove the IPv6 range %s",
+			ip.Subnet)
 	}
 	if err := e.host.Usable(ip.Subnet); err != nil {
 		return ep, err
@@ -44,31 +50,45 @@ func (e *Engine) addIPv6(ctx context.Context, ep endpoint.Endpoint, req api.Crea
 // chooseIPv6 returns the IPv6 side of a new endpoint, or zero.
 func (e *Engine) chooseIPv6(ep endpoint.Endpoint, req api.CreateRequest) (ip endpoint.IP, _ error) {
 	if r := req.IPAM6; r != nil {
-		ip = endpoint.IP{Address: r.Address.Addr(), Subnet: r.Address.Masked(), Gateway: r.Router(), Routes: r.Routes, TunedRoutes: r.TunedRoutes}
+		ip = endpoint.IP{
+			Address:     r.Address.Addr(),
+			Subnet:      r.Address.Masked(),
+			Gateway:     r.Router(),
+			Routes:      r.Routes,
+			TunedRoutes: r.TunedRoutes,
+		}
 		return ip, e.checkDelegated(r, req.Address6)
 	}
-	lacks, host := "ipam "+ep.IPAM+" gave no IPv6 address", netip.Addr{}
+	lacks := "ipam " + ep.IPAM + " gave no IPv6 address"
+	hostAddr := netip.Addr{}
 	switch {
 	case ep.Guest.IsClone() && !ep.Guest.Address6.IsValid():
 		lacks = "a clone needs guest.address6 for IPv6"
 	case ep.Mode.IsChild():
-		lacks, host = "mknetd has no childPool6", endpoint.FirstAddress(e.cfg.ChildPool6)
-		ip = endpoint.IP{Address: children{e.cfg.Pools()}.Twin(ep.Address), Subnet: e.cfg.ChildPool6, Gateway: endpoint.ChildGateway6}
+		lacks = "mknetd has no childPool6"
+		hostAddr = endpoint.FirstAddress(e.cfg.ChildPool6)
+		ip = endpoint.IP{
+			Address: children{e.cfg.Pools()}.Twin(ep.Address),
+			Subnet:  e.cfg.ChildPool6,
+			Gateway: endpoint.ChildGateway6,
+		}
 	case ep.Pool != "":
 		p, err := e.podPool(ep.Pool, ep.Pod)
 		if err != nil {
 			return ip, err
 		}
-		lacks, host = "pool "+p.Name+" has no prefix6", p.Gateway6()
-		ip = endpoint.IP{Address: p.Twin(ep.Address), Subnet: p.Prefix6, Gateway: host}
+		lacks = "pool " + p.Name + " has no prefix6"
+		hostAddr = p.Gateway6()
+		ip = endpoint.IP{Address: p.Twin(ep.Address), Subnet: p.Prefix6, Gateway: hostAddr}
 	}
 	switch want := req.Address6; {
 	case ip.IsZero() && (want.IsValid() || ep.Guest.Address6.IsValid()):
-		return ip, api.Errorf(api.FailedPrecondition, "requested address %s: %s", cmp.Or(want, ep.Guest.Address6.Addr()), lacks)
+		return ip, api.Errorf(api.FailedPrecondition, "requested address %s: %s",
+			cmp.Or(want, ep.Guest.Address6.Addr()), lacks)
 	case !want.IsValid():
 	case !ip.Subnet.Contains(want):
 		return ip, api.Errorf(api.InvalidArgument, "requested address %s: is not in %s", want, ip.Subnet)
-	case want == host, want == ip.Subnet.Addr():
+	case want == hostAddr, want == ip.Subnet.Addr():
 		return ip, api.Errorf(api.InvalidArgument, "requested address %s: belongs to the gateway of %s", want, ip.Subnet)
 	default:
 		ip.Address = want

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"mknet/internal/uptime"
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/dhcp"
 	"mknet/mknetd/internal/host"
@@ -72,7 +73,7 @@ type Engine struct {
 
 	shimCounters shimCounters
 	counts       *metrics.Counts
-	waiting      atomic.Int64 // deferred DELs in progress
+	deferredDels atomic.Int64 // deferred DELs in progress
 
 	wrongRules sync.Map      // generations of endpoints that need their firewall rules repaired
 	unchecked  sync.Map      // generations that reconcile has not seen since the start
@@ -121,10 +122,10 @@ func (e *Engine) Start() {
 	e.work.Go(func() { e.links.WatchGuests(e.ctx, e.linkChanged, broken) })
 	if e.cfg.AuditInterval > 0 {
 		e.work.Go(func() { datapath.FollowRules(e.ctx, e.log, e.queue.AddShared) })
-		e.work.Go(e.auditLoop)
+		e.work.Go(e.reconcileInRounds)
 		e.followResets(endpoint.IPv4)
 		e.followResets(endpoint.IPv6)
-		e.every(max(e.cfg.AuditInterval, auditPause), e.queue.AddShared)
+		e.every(max(e.cfg.AuditInterval, roundPause), e.queue.AddShared)
 	}
 	e.unchecked.Store(sharedObjects, true)
 	e.queue.AddShared()
@@ -146,13 +147,8 @@ func (e *Engine) Start() {
 // every calls f regularly until Close.
 func (e *Engine) every(pause time.Duration, f func()) {
 	e.work.Go(func() {
-		for {
-			select {
-			case <-e.ctx.Done():
-				return
-			case <-time.After(pause):
-				f()
-			}
+		for wakeup.Sleep(e.ctx, pause) {
+			f()
 		}
 	})
 }

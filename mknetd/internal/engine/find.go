@@ -17,14 +17,15 @@ import (
 // namespace, in this order.
 func (e *Engine) find(sel api.Selector, nsFile *os.File) (endpoint.Endpoint, error) {
 	want := sel.Namespace
-	if nsFile != nil || want == nil && sel.NetnsPath != "" {
+	if nsFile != nil || (want == nil && sel.NetnsPath != "") {
 		ns, err := openNamespace(nsFile, sel.NetnsPath)
+		gone := errors.Is(err, fs.ErrNotExist) || errors.Is(err, netns.ErrNotNamespace)
 		switch {
 		case err == nil:
 			id := ns.ID()
 			want = &id
 			ns.Close()
-		case !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, netns.ErrNotNamespace): // for a DEL, the namespace may be gone
+		case !gone: // for a DEL, the namespace may be gone
 			return endpoint.Endpoint{}, err
 		}
 	}
@@ -32,26 +33,33 @@ func (e *Engine) find(sel api.Selector, nsFile *os.File) (endpoint.Endpoint, err
 	case !sel.Generation.IsZero():
 		ep, err := e.store.Get(sel.Generation)
 		if err == nil && sel.Attachment != (endpoint.Attachment{}) && ep.Attachment != sel.Attachment {
-			return ep, api.Errorf(api.StaleIdentity, "endpoint %s: belongs to attachment %s, not to %s", sel.Generation, ep.Attachment, sel.Attachment)
+			return ep, api.Errorf(api.StaleIdentity, "endpoint %s: belongs to attachment %s, not to %s",
+				sel.Generation, ep.Attachment, sel.Attachment)
 		}
 		return ep, err
 	case sel.Attachment != endpoint.Attachment{}:
 		ep, err := e.store.ByAttachment(sel.Attachment)
 		if err == nil && want != nil && !ep.Namespace.Same(*want) {
-			return ep, api.Errorf(api.StaleIdentity, "attachment %s: endpoint %s is in another namespace (%s) than the one given", sel.Attachment, ep.Generation, ep.Namespace.Path)
+			return ep, api.Errorf(api.StaleIdentity,
+				"attachment %s: endpoint %s is in another namespace (%s) than the one given",
+				sel.Attachment, ep.Generation, ep.Namespace.Path)
 		}
 		return ep, err
 	case want == nil:
-		return endpoint.Endpoint{}, api.Errorf(api.InvalidArgument, "name the endpoint: by generation, by network, containerID and ifName, or by namespace")
+		return endpoint.Endpoint{}, api.Errorf(api.InvalidArgument,
+			"name the endpoint: by generation, by network, containerID and ifName, or by namespace")
 	}
 	found := e.store.ByNamespace(*want)
 	switch len(found) {
 	case 0:
-		return endpoint.Endpoint{}, api.Errorf(api.NotFound, "namespace %s: has no endpoint (see `mknetd endpoints`)", want.Path)
+		return endpoint.Endpoint{}, api.Errorf(api.NotFound, "namespace %s: has no endpoint (see `mknetd endpoints`)",
+			want.Path)
 	case 1:
 		return found[0], nil
 	}
-	return endpoint.Endpoint{}, api.Errorf(api.InvalidArgument, "namespace %s: has %d endpoints, name one by its generation or attachment", want.Path, len(found))
+	return endpoint.Endpoint{}, api.Errorf(api.InvalidArgument,
+		"namespace %s: has %d endpoints, name one by its generation or attachment",
+		want.Path, len(found))
 }
 
 // openNamespace opens the namespace from a descriptor or, if f is nil, from a path.
@@ -69,19 +77,25 @@ func openNamespace(f *os.File, path string) (ns *netns.Namespace, err error) {
 
 // lockEndpoint locks the endpoint's attachment and returns the current record. Call
 // unlock at the end.
-func (e *Engine) lockEndpoint(ctx context.Context, gen endpoint.Generation) (ep endpoint.Endpoint, unlock func(), err error) {
-	if ep, err = e.store.Get(gen); err != nil {
+func (e *Engine) lockEndpoint(
+	ctx context.Context, gen endpoint.Generation,
+) (ep endpoint.Endpoint, unlock func(), err error) {
+	ep, err = e.store.Get(gen)
+	if err != nil {
 		return ep, nil, err
 	}
-	if unlock, err = e.attachments.lock(ctx, ep.Attachment); err != nil {
+	unlock, err = e.attachments.lock(ctx, ep.Attachment)
+	if err != nil {
 		return ep, nil, busy("attachment "+ep.Attachment.String(), err)
 	}
-	if ep, err = e.store.Get(gen); err != nil {
+	ep, err = e.store.Get(gen)
+	if err != nil {
 		unlock()
 	}
 	return ep, unlock, err
 }
 
+// Get returns the record of an endpoint.
 func (e *Engine) Get(_ context.Context, gen endpoint.Generation) (endpoint.Endpoint, error) {
 	return e.store.Get(gen)
 }

@@ -15,7 +15,8 @@ import (
 func (e *Engine) GC(ctx context.Context, req api.GCRequest, peer endpoint.Process) (api.GCReply, error) {
 	reply := api.GCReply{Deleted: []endpoint.Generation{}, Errors: []string{}}
 	for _, ep := range e.store.List() {
-		valid := req.Valid != nil && slices.Contains(*req.Valid, api.GCAttachment{ContainerID: ep.ContainerID, IfName: ep.IfName})
+		attachment := api.GCAttachment{ContainerID: ep.ContainerID, IfName: ep.IfName}
+		valid := req.Valid != nil && slices.Contains(*req.Valid, attachment)
 		// Skip ALLOCATING endpoints: an ADD is running, or reconcile removes them.
 		if ep.Network != req.Network || valid || ep.State == endpoint.Allocating {
 			continue
@@ -53,8 +54,10 @@ func (e *Engine) namespaceGone(ctx context.Context, ep endpoint.Endpoint) bool {
 		ns.Close()
 		return false
 	}
-	if e.releaseNamespace(ep.Namespace) {
-		for end := time.Now().Add(teardownWait); !e.links.LinkGone(ep) && ctx.Err() == nil && time.Now().Before(end); {
+	released := e.releaseNamespace(ep.Namespace)
+	if released {
+		end := time.Now().Add(teardownWait)
+		for !e.links.LinkGone(ep) && ctx.Err() == nil && time.Now().Before(end) {
 			time.Sleep(10 * time.Millisecond)
 		}
 	}

@@ -21,7 +21,8 @@ func (e *Engine) newGuestRecord(ep endpoint.Endpoint, req api.CreateRequest) (en
 		if err != nil {
 			return ep, api.Errorf(api.FailedPrecondition, "device %s: %v", req.Device, err)
 		}
-		ep.Device, ep.MTUBytes = device, min(ep.MTUBytes, device.MTUBytes)
+		ep.Device = device
+		ep.MTUBytes = min(ep.MTUBytes, device.MTUBytes)
 		ep.Guest = endpoint.Guest{MAC: cmp.Or(req.MAC, mac), GatewayMAC: mac} // both ends of mk_vnet have one address
 		return ep, nil
 	}
@@ -51,7 +52,12 @@ func (e *Engine) dhcpSocket(ep endpoint.Endpoint, ns *netns.Namespace) []kernel.
 	// No socket outlives mknetd. So a missing one is a fault only if it cannot be opened.
 	check := func(ctx context.Context) ([]endpoint.Fault, error) {
 		if err := ensure(ctx); err != nil {
-			return []endpoint.Fault{{Kind: kind, Object: ep.ChildLink(), Where: endpoint.InNamespace, Problem: err.Error()}}, nil
+			return []endpoint.Fault{{
+				Kind:    kind,
+				Object:  ep.ChildLink(),
+				Where:   endpoint.InNamespace,
+				Problem: err.Error(),
+			}}, nil
 		}
 		return nil, nil
 	}
@@ -72,7 +78,8 @@ func (e *Engine) dhcpSocket(ep endpoint.Endpoint, ns *netns.Namespace) []kernel.
 // that the kernel can delete it. It reports whether there were any.
 func (e *Engine) releaseNamespace(ns endpoint.Namespace) (released bool) {
 	for _, ep := range e.store.ByNamespace(ns) {
-		if e.dhcp.Remove(ep.Generation) {
+		hadSocket := e.dhcp.Remove(ep.Generation)
+		if hadSocket {
 			released = true
 			e.queue.AddAfter(ep.Generation, time.Second)
 		}
@@ -80,10 +87,10 @@ func (e *Engine) releaseNamespace(ns endpoint.Namespace) (released bool) {
 	return released
 }
 
-// auditGuests queues the guests that cannot wait for their turn in the audit. The kernel
+// queueGuests queues the guests that cannot wait for their turn in the round. The kernel
 // reports neither every XDP program of a borrowed device, nor the removal of a namespace that
 // has a DHCP socket.
-func (e *Engine) auditGuests(all []endpoint.Endpoint) {
+func (e *Engine) queueGuests(all []endpoint.Endpoint) {
 	if e.cfg.AuditInterval == 0 {
 		return
 	}

@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"mknet/mknetd/internal/ipam"
 	"mknet/spec/api"
@@ -13,33 +14,76 @@ import (
 // Health says if mknetd would accept an ADD now, and lists all problems. It does not
 // wait for kernel work.
 func (e *Engine) Health(context.Context) api.Health {
-	slots, degraded := e.addresses.Count(ipam.Children), len(e.store.Damaged())
 	h := api.Health{
-		Version: version.Version, Causes: []api.HealthCause{}, FreeSlots: slots.Free(),
-		Endpoints: map[string]int{string(endpoint.Allocating): 0, string(endpoint.Ready): 0, string(endpoint.Deleting): 0},
+		Version:   version.Version,
+		Causes:    []api.HealthCause{},
+		FreeSlots: e.addresses.Count(ipam.Children).Free(),
+		Pending:   e.countUnchecked(),
+		Endpoints: e.countByState(),
 	}
-	e.unchecked.Range(func(any, any) bool { h.Pending++; return true })
+	e.reportChildren(&h)
+	e.reportPodPools(&h)
+	e.policy.Report(&h)
+	e.host.Report(&h)
+	e.reportRecords(&h)
+	h.Ready = !slices.ContainsFunc(h.Causes, func(c api.HealthCause) bool { return c.Blocks })
+	return h
+}
+
+func (e *Engine) countUnchecked() (count int) {
+	for range e.unchecked.Range {
+		count++
+	}
+	return count
+}
+
+func (e *Engine) countByState() map[string]int {
+	counts := map[string]int{
+		string(endpoint.Allocating): 0,
+		string(endpoint.Ready):      0,
+		string(endpoint.Deleting):   0,
+		"degraded":                  len(e.store.Damaged()),
+	}
 	for _, ep := range e.store.List() {
-		h.Endpoints[string(ep.State)]++
+		counts[string(ep.State)]++
 		if len(ep.Degraded) > 0 {
-			degraded++
+			counts["degraded"]++
 		}
 	}
-	h.Endpoints["degraded"] = degraded
-	cause := func(code string, mode endpoint.Mode, blocks, limits bool, message string) {
-		h.Causes = append(h.Causes, api.HealthCause{Code: code, Message: message, Blocks: blocks, Mode: mode})
-		h.LimitsExisting = h.LimitsExisting || limits
+	return counts
+}
+
+// reportChildren adds the problems that block a new child.
+func (e *Engine) reportChildren(h *api.Health) {
+	const child = endpoint.Multikernel
+	block := func(code, text string) {
+		h.Causes = append(h.Causes, api.HealthCause{
+			Code:    code,
+			Message: text,
+			Blocks:  true,
+			Mode:    child,
+		})
 	}
-	const all, children, pods = endpoint.Mode(""), endpoint.Multikernel, endpoint.Veth
-	some := h.Endpoints[string(endpoint.Ready)] > 0
+	someRun := h.Endpoints[string(endpoint.Ready)] > 0
 	if _, _, err := e.host.ForNewEndpoint(); err != nil {
-		cause("egress-missing", children, true, some, message(err))
+		block("egress-missing", message(err))
+		h.LimitsExisting = h.LimitsExisting || someRun
 	}
 	if err := e.host.ChildPoolsProblem(); err != nil {
-		cause("pool-overlap", children, true, some, message(err))
+		block("pool-overlap", message(err))
+		h.LimitsExisting = h.LimitsExisting || someRun
 	}
-	if slots.Free() == 0 {
-		cause("pool-exhausted", children, true, false, fmt.Sprintf("all %d addresses of %s are in use", slots.Total, e.cfg.ChildPool))
+	if h.FreeSlots == 0 {
+		total := e.addresses.Count(ipam.Children).Total
+		block("pool-exhausted", fmt.Sprintf("all %d addresses of %s are in use", total, e.cfg.ChildPool))
+	}
+}
+
+// reportPodPools adds the problems of the pools for pods. None of them blocks.
+func (e *Engine) reportPodPools(h *api.Health) {
+	const pods = endpoint.Veth
+	warn := func(code, text string) {
+		h.Causes = append(h.Causes, api.HealthCause{Code: code, Message: text, Mode: pods})
 	}
 	usable := 0
 	for _, p := range e.cfg.PodPools {
@@ -47,35 +91,37 @@ func (e *Engine) Health(context.Context) api.Health {
 		c := e.addresses.Count(p.Name)
 		switch {
 		case err != nil:
-			cause("pod-pool-overlap", pods, false, true, message(err))
+			warn("pod-pool-overlap", message(err))
+			h.LimitsExisting = true
 		case c.Free() == 0:
-			cause("pod-pool-exhausted", pods, false, false, fmt.Sprintf("all %d addresses of pool %s (%s) are in use", c.Total, p.Name, p.Prefix))
+			warn("pod-pool-exhausted", fmt.Sprintf("all %d addresses of pool %s (%s) are in use", c.Total, p.Name, p.Prefix))
 		default:
 			usable++
 		}
 	}
 	if len(e.cfg.PodPools) > 0 && usable == 0 {
-		cause(api.CausePodPools, pods, false, false, "no pool has an address for an ordinary pod")
+		warn(api.CausePodPools, "no pool has an address for an ordinary pod")
 	}
-	e.policy.Report(&h)
-	e.host.Report(&h)
+}
+
+// reportRecords adds the problems that concern all modes.
+func (e *Engine) reportRecords(h *api.Health) {
 	if err := e.store.Writable(); err != nil {
-		cause("store-unwritable", all, true, false, message(err))
+		h.Causes = append(h.Causes, api.HealthCause{Code: "store-unwritable", Message: message(err), Blocks: true})
 	}
 	if err := e.tooManyDeferred(); err != nil {
-		cause("deferred-dels", all, true, false, message(err))
+		h.Causes = append(h.Causes, api.HealthCause{Code: "deferred-dels", Message: message(err), Blocks: true})
 	}
 	for _, why := range e.store.Damaged() {
-		cause("record-unusable", all, false, true, "the record of an endpoint cannot be used: "+why.Error())
+		text := "the record of an endpoint cannot be used: " + why.Error()
+		h.Causes = append(h.Causes, api.HealthCause{Code: "record-unusable", Message: text})
+		h.LimitsExisting = true
 	}
-	if degraded > 0 {
-		cause("degraded", all, false, true, fmt.Sprintf("%d endpoints are degraded (see `mknetd endpoints`)", degraded))
+	if degraded := h.Endpoints["degraded"]; degraded > 0 {
+		text := fmt.Sprintf("%d endpoints are degraded (see `mknetd endpoints`)", degraded)
+		h.Causes = append(h.Causes, api.HealthCause{Code: "degraded", Message: text})
+		h.LimitsExisting = true
 	}
-	h.Ready = true
-	for _, c := range h.Causes {
-		h.Ready = h.Ready && !c.Blocks
-	}
-	return h
 }
 
 // message returns an API error's text without its code.
@@ -89,16 +135,31 @@ func message(err error) string {
 // Config returns the active settings.
 func (e *Engine) Config(context.Context) api.DaemonConfig {
 	c := api.DaemonConfig{
-		Version: version.Version, ChildPool: e.cfg.ChildPool, ChildPool6: e.cfg.ChildPool6, TransitPool: e.cfg.TransitPool,
-		MTUBytes: e.cfg.MTU, Firewall: e.firewall.Flavour(), Resolver: e.cfg.Resolver,
-		StateDir: e.cfg.StateDir, DeferredDelDir: e.cfg.DeferredDir, Features: endpoint.Features(),
+		Version:        version.Version,
+		ChildPool:      e.cfg.ChildPool,
+		ChildPool6:     e.cfg.ChildPool6,
+		TransitPool:    e.cfg.TransitPool,
+		MTUBytes:       e.cfg.MTU,
+		Firewall:       e.firewall.Flavour(),
+		Resolver:       e.cfg.Resolver,
+		StateDir:       e.cfg.StateDir,
+		DeferredDelDir: e.cfg.DeferredDir,
+		Features:       endpoint.Features(),
 	}
 	c.Pools = []api.Pool{}
 	for _, p := range e.cfg.PodPools {
-		c.Pools = append(c.Pools, api.Pool{Name: p.Name, Prefix: p.Prefix, Prefix6: p.Prefix6, Gateway: p.Gateway, Namespaces: p.Namespaces, Free: e.addresses.Count(p.Name).Free()})
+		c.Pools = append(c.Pools, api.Pool{
+			Name:       p.Name,
+			Prefix:     p.Prefix,
+			Prefix6:    p.Prefix6,
+			Gateway:    p.Gateway,
+			Namespaces: p.Namespaces,
+			Free:       e.addresses.Count(p.Name).Free(),
+		})
 	}
-	egress := e.host.Egress()
-	c.Egress, c.EgressAddr = egress.Name, egress.Addr
+	uplink := e.host.Uplink()
+	c.Egress = uplink.Name
+	c.EgressAddr = uplink.Addr
 	if _, mtu, err := e.host.ForNewEndpoint(); err == nil {
 		c.MTUBytes = mtu
 	}

@@ -9,9 +9,9 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// keptObjects lists the objects that mknetd keeps in order after ADD. The inside of a pod's
+// reconciledObjects lists the objects that mknetd checks and repairs after ADD. The inside of a pod's
 // namespace belongs to its owner. A child's namespace is a part of the host's side.
-func (e *Engine) keptObjects(ep endpoint.Endpoint, ns *netns.Namespace) []kernel.Object {
+func (e *Engine) reconciledObjects(ep endpoint.Endpoint, ns *netns.Namespace) []kernel.Object {
 	if ep.Mode.IsPod() {
 		ns = nil
 	}
@@ -20,7 +20,9 @@ func (e *Engine) keptObjects(ep endpoint.Endpoint, ns *netns.Namespace) []kernel
 
 // followPodLocked adapts the host's side if the owner of a pod has changed its MAC address.
 // wired is true for a pod with a veth pair: its namespace exists, so mknetd need not open it.
-func (e *Engine) followPodLocked(ctx context.Context, ep endpoint.Endpoint) (now endpoint.Endpoint, wired bool, err error) {
+func (e *Engine) followPodLocked(
+	ctx context.Context, ep endpoint.Endpoint,
+) (now endpoint.Endpoint, wired bool, err error) {
 	if !ep.Mode.IsPod() {
 		return ep, false, nil
 	}
@@ -28,7 +30,8 @@ func (e *Engine) followPodLocked(ctx context.Context, ep endpoint.Endpoint) (now
 	if err != nil || mac.IsZero() || mac == ep.PodMAC() {
 		return ep, !mac.IsZero(), err
 	}
-	if now, err = e.store.Update(ep.Generation, func(ep *endpoint.Endpoint) { ep.MAC = mac }); err != nil {
+	now, err = e.store.Update(ep.Generation, func(ep *endpoint.Endpoint) { ep.MAC = mac })
+	if err != nil {
 		return ep, true, err
 	}
 	e.event("mac-changed", now, endpoint.Process{}, slog.String("mac", mac.String()))
@@ -48,8 +51,8 @@ func (e *Engine) macSeen(gen endpoint.Generation, mac endpoint.MAC) {
 	}
 }
 
-// brokenPromises checks the inside of a pod for CHECK.
-func (e *Engine) brokenPromises(ctx context.Context, ep endpoint.Endpoint) ([]endpoint.Fault, error) {
+// checkPodInside checks the inside of a pod for CHECK.
+func (e *Engine) checkPodInside(ctx context.Context, ep endpoint.Endpoint) ([]endpoint.Fault, error) {
 	ns, err := e.reopen(ctx, ep)
 	if err != nil {
 		return nil, err

@@ -70,7 +70,8 @@ func (e *Engine) Allocate(_ context.Context, req api.LeaseRequest, peer endpoint
 		ttl = time.Duration(req.TTLSeconds) * time.Second
 	}
 	if ttl <= 0 || ttl > maxLease {
-		return api.Lease{}, api.Errorf(api.InvalidArgument, "ttlSeconds %d: must be 1 to %d", req.TTLSeconds, int(maxLease/time.Second))
+		return api.Lease{}, api.Errorf(api.InvalidArgument, "ttlSeconds %d: must be 1 to %d",
+			req.TTLSeconds, int(maxLease/time.Second))
 	}
 	p, err := e.podPool(req.Pool, req.Pod)
 	if err != nil {
@@ -80,8 +81,18 @@ func (e *Engine) Allocate(_ context.Context, req api.LeaseRequest, peer endpoint
 	if err != nil {
 		return api.Lease{}, err
 	}
-	e.log.Info("lease", "event", "leased", "lease", l.Lease, "address", l.Address.String(), "owner", l.Owner, "peerPid", peer.PID)
-	return api.Lease{ID: l.Lease, Pool: p.Name, Address: l.Address, Address6: l.Address6, Subnet: p.Prefix, Gateway: p.Gateway, Owner: l.Owner, ExpiresAt: time.Now().Add(ttl).UTC()}, nil
+	e.log.Info("lease",
+		"event", "leased", "lease", l.Lease, "address", l.Address.String(), "owner", l.Owner, "peerPid", peer.PID)
+	return api.Lease{
+		ID:        l.Lease,
+		Pool:      p.Name,
+		Address:   l.Address,
+		Address6:  l.Address6,
+		Subnet:    p.Prefix,
+		Gateway:   p.Gateway,
+		Owner:     l.Owner,
+		ExpiresAt: time.Now().Add(ttl).UTC(),
+	}, nil
 }
 
 // podPool returns the pool for a pod.

@@ -10,11 +10,16 @@ import (
 // event logs an event of an endpoint, and the process that caused it.
 func (e *Engine) event(name string, ep endpoint.Endpoint, by endpoint.Process, more ...slog.Attr) {
 	attrs := append([]slog.Attr{
-		slog.String("event", name), slog.String("endpoint", ep.Attachment.String()),
-		slog.String("generation", ep.Generation.String()), slog.String("state", string(ep.State)),
+		slog.String("event", name),
+		slog.String("endpoint", ep.Attachment.String()),
+		slog.String("generation", ep.Generation.String()),
+		slog.String("state", string(ep.State)),
 	}, more...)
 	if by.PID != 0 || by.Comm != "" {
-		attrs = append(attrs, slog.Int("peerPid", by.PID), slog.Int("peerUid", int(by.UID)), slog.String("peerComm", by.Comm))
+		attrs = append(attrs,
+			slog.Int("peerPid", by.PID),
+			slog.Int("peerUid", int(by.UID)),
+			slog.String("peerComm", by.Comm))
 	}
 	e.log.LogAttrs(e.ctx, slog.LevelInfo, "endpoint", attrs...)
 }
@@ -23,6 +28,9 @@ func (e *Engine) event(name string, ep endpoint.Endpoint, by endpoint.Process, m
 // repairs have level info.
 func (e *Engine) objectEvent(level slog.Level, name string, ep endpoint.Endpoint, o kernel.Object, more ...slog.Attr) {
 	e.log.LogAttrs(e.ctx, level, "object", append([]slog.Attr{
-		slog.String("event", name), slog.String("generation", ep.Generation.String()), slog.String("object", o.Kind+" "+o.Name), slog.String("where", o.Where),
+		slog.String("event", name),
+		slog.String("generation", ep.Generation.String()),
+		slog.String("object", o.Kind+" "+o.Name),
+		slog.String("where", o.Where),
 	}, more...)...)
 }

@@ -50,7 +50,9 @@ func (e *Engine) objects(ep endpoint.Endpoint, ns *netns.Namespace) []kernel.Obj
 	all := append(ofLinks(devices), e.policy.ObjectsOf(ep)...)
 	if !ep.Mode.IsPod() { // pods need only the shared rules
 		all = append(all, kernel.Object{
-			Kind: kindRules, Name: ep.Generation.Chain(), Where: endpoint.InHost,
+			Kind:   kindRules,
+			Name:   ep.Generation.Chain(),
+			Where:  endpoint.InHost,
 			Ensure: func(ctx context.Context) error { return e.firewall.Add(ctx, ep) },
 			Remove: func(ctx context.Context) error { return e.firewall.Remove(ctx, ep.Generation) },
 			Check: func(ctx context.Context) ([]endpoint.Fault, error) {
@@ -68,13 +70,17 @@ const kindRules = "iptables"
 // ensureAll makes new objects in order, and stops at the first error. A lone ADD starts
 // iptables at once, and waits for it at the rules' place. Many ADDs gain more from sharing a call.
 func (e *Engine) ensureAll(ctx context.Context, ep endpoint.Endpoint, all []kernel.Object) error {
-	if i := slices.IndexFunc(all, func(o kernel.Object) bool { return o.Kind == kindRules }); i >= 0 && e.firewall.Alone() {
+	i := slices.IndexFunc(all, func(o kernel.Object) bool { return o.Kind == kindRules })
+	if i >= 0 && e.firewall.Alone() {
 		var early sync.WaitGroup
 		defer early.Wait() // an undo must come after it
 		var err error
 		rules := all[i]
 		early.Go(func() { err = e.recovered(ctx, rules.Make) })
-		all[i].Create = func(context.Context) error { early.Wait(); return err }
+		all[i].Create = func(context.Context) error {
+			early.Wait()
+			return err
+		}
 	}
 	for i, o := range all {
 		if err := context.Cause(ctx); err != nil {
@@ -84,13 +90,13 @@ func (e *Engine) ensureAll(ctx context.Context, ep endpoint.Endpoint, all []kern
 			return fmt.Errorf("make %s: %w", o, err)
 		}
 		e.objectEvent(slog.LevelDebug, "made", ep, o)
-		objectMade.At(place(i, o))
+		objectMade.At(crashLabel(i, o))
 	}
 	return nil
 }
 
-// place names an object's position in the list, for crash tests.
-func place(i int, o kernel.Object) string {
+// crashLabel names an object's position in the list, for crash tests.
+func crashLabel(i int, o kernel.Object) string {
 	if !crash.Enabled {
 		return ""
 	}
@@ -106,7 +112,7 @@ func (e *Engine) removeAll(ctx context.Context, ep endpoint.Endpoint, all []kern
 		} else {
 			e.objectEvent(slog.LevelDebug, "removed", ep, o)
 		}
-		objectRemoved.At(place(i, o))
+		objectRemoved.At(crashLabel(i, o))
 	}
 	return errors.Join(errs...)
 }

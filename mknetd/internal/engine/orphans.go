@@ -24,7 +24,8 @@ func (e *Engine) clearOrphans(ctx context.Context, all []endpoint.Endpoint) erro
 	if err != nil {
 		return err
 	}
-	orphans = slices.DeleteFunc(orphans, func(o orphan) bool { return o.kind == links.KindAltName }) // see giveBackStrays
+	// The marks of borrowed devices are for giveBackStrays.
+	orphans = slices.DeleteFunc(orphans, func(o orphan) bool { return o.kind == links.KindAltName })
 	return removeOrphans(ctx, orphans, func(what string) {
 		e.log.Warn("node", "event", "orphan-removed", "object", what)
 	})
@@ -49,9 +50,11 @@ type orphan struct {
 }
 
 func (e *Engine) orphans(ctx context.Context, records []endpoint.Endpoint) (list []orphan, err error) {
-	recorded, hostLinks := map[endpoint.Generation]bool{}, map[string]bool{}
+	recorded := map[endpoint.Generation]bool{}
+	hostLinks := map[string]bool{}
 	for _, ep := range records {
-		recorded[ep.Generation], hostLinks[ep.HostLink] = true, true
+		recorded[ep.Generation] = true
+		hostLinks[ep.HostLink] = true
 	}
 	owners, err := e.firewall.Owners(ctx)
 	if err != nil {
@@ -59,7 +62,12 @@ func (e *Engine) orphans(ctx context.Context, records []endpoint.Endpoint) (list
 	}
 	for _, g := range owners {
 		if !recorded[g] {
-			list = append(list, orphan{kindRules, g.Chain(), g, func(ctx context.Context) error { return e.firewall.Remove(ctx, g) }})
+			list = append(list, orphan{
+				kind:       kindRules,
+				name:       g.Chain(),
+				generation: g,
+				remove:     func(ctx context.Context) error { return e.firewall.Remove(ctx, g) },
+			})
 		}
 	}
 	objects, err := e.links.Owned()
@@ -70,7 +78,12 @@ func (e *Engine) orphans(ctx context.Context, records []endpoint.Endpoint) (list
 	for _, o := range objects {
 		generations[o.Name] = o.Generation
 		if !recorded[o.Generation] {
-			list = append(list, orphan{o.Kind, o.Name, o.Generation, func(ctx context.Context) error { return e.links.RemoveOwned(ctx, o) }})
+			list = append(list, orphan{
+				kind:       o.Kind,
+				name:       o.Name,
+				generation: o.Generation,
+				remove:     func(ctx context.Context) error { return e.links.RemoveOwned(ctx, o) },
+			})
 		}
 	}
 	dp := e.policy.Datapath()
@@ -79,7 +92,12 @@ func (e *Engine) orphans(ctx context.Context, records []endpoint.Endpoint) (list
 	}
 	entries, err := dp.Orphans(func(link string) bool { return hostLinks[link] })
 	for _, o := range entries {
-		list = append(list, orphan{datapath.KindEntry, o.Address.String(), generations[o.Link], func(context.Context) error { return o.Remove() }})
+		list = append(list, orphan{
+			kind:       datapath.KindEntry,
+			name:       o.Address.String(),
+			generation: generations[o.Link],
+			remove:     func(context.Context) error { return o.Remove() },
+		})
 	}
 	return list, err
 }

@@ -8,14 +8,18 @@ import (
 )
 
 // ChangeOwnPolicy replaces an endpoint's own policy by the result of edit; an empty one removes it.
-func (e *Engine) ChangeOwnPolicy(ctx context.Context, gen endpoint.Generation, edit func(endpoint.Endpoint) (endpoint.Policy, error), by endpoint.Process) (api.PolicyChange, error) {
+func (e *Engine) ChangeOwnPolicy(
+	ctx context.Context, gen endpoint.Generation, edit func(endpoint.Endpoint) (endpoint.Policy, error),
+	by endpoint.Process,
+) (api.PolicyChange, error) {
 	ep, unlock, err := e.lockEndpoint(ctx, gen)
 	if err != nil {
 		return api.PolicyChange{}, err
 	}
 	defer unlock()
 	if ep.State != endpoint.Ready {
-		return api.PolicyChange{}, api.Errorf(api.FailedPrecondition, "endpoint %s: is %s, only a READY one takes a policy", gen, ep.State)
+		return api.PolicyChange{}, api.Errorf(api.FailedPrecondition, "endpoint %s: is %s, only a READY one takes a policy",
+			gen, ep.State)
 	}
 	p, err := edit(ep)
 	if err != nil {

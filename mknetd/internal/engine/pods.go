@@ -12,19 +12,24 @@ import (
 )
 
 // newPodRecord sets the fields of a pod, except its address.
-func (e *Engine) newPodRecord(ep endpoint.Endpoint, req api.CreateRequest, free links.FreeNames) (endpoint.Endpoint, error) {
-	ep.HostLink, ep.PeerLink = endpoint.PodHostLink(ep.ContainerID, ep.IfName), ep.IfName
+func (e *Engine) newPodRecord(
+	ep endpoint.Endpoint, req api.CreateRequest, free links.FreeNames,
+) (endpoint.Endpoint, error) {
+	ep.HostLink = endpoint.PodHostLink(ep.ContainerID, ep.IfName)
+	ep.PeerLink = ep.IfName
 	if free.MainDefault { // no other interface would get its replies
 		ep.RouteTable = 0
 	}
 	ep.MAC = req.MAC
 	if r := req.IPAM; r != nil {
-		ep.Routes, ep.TunedRoutes = r.Routes, r.TunedRoutes
+		ep.Routes = r.Routes
+		ep.TunedRoutes = r.TunedRoutes
 		ep.MainDefault = free.MainDefault && ep.TakesDefaultRoute()
 	}
 	err := e.links.LinkTaken(ep)
 	if errors.Is(err, links.ErrForeign) {
-		return ep, api.Errorf(api.AlreadyExists, "host link %s of container %s and interface %s: %v", ep.HostLink, ep.ContainerID, ep.IfName, err)
+		return ep, api.Errorf(api.AlreadyExists, "host link %s of container %s and interface %s: %v",
+			ep.HostLink, ep.ContainerID, ep.IfName, err)
 	}
 	return ep, err
 }
@@ -34,7 +39,10 @@ func (e *Engine) podAddress(
 	ep endpoint.Endpoint, req api.CreateRequest, prefer ipam.Preference,
 ) (_ endpoint.Endpoint, err error) {
 	if r := req.IPAM; r != nil {
-		ep.IPAM, ep.Subnet, ep.Address, ep.Gateway = r.Type, r.Address.Masked(), r.Address.Addr(), r.Router()
+		ep.IPAM = r.Type
+		ep.Subnet = r.Address.Masked()
+		ep.Address = r.Address.Addr()
+		ep.Gateway = r.Router()
 		if err := e.checkDelegated(r, req.Address); err != nil {
 			return ep, err
 		}
@@ -42,17 +50,21 @@ func (e *Engine) podAddress(
 	}
 	var p endpoint.Pool
 	if req.Lease != "" {
-		if ep.Address, err = e.addresses.TakeLease(req.Lease, owner(ep.Pod), ep.Generation); err != nil {
+		ep.Address, err = e.addresses.TakeLease(req.Lease, owner(ep.Pod), ep.Generation)
+		if err != nil {
 			return ep, err
 		}
 		i := slices.IndexFunc(e.cfg.PodPools, func(p endpoint.Pool) bool { return p.Prefix.Contains(ep.Address) })
 		if i < 0 || e.cfg.PodPools[i].Gateway == ep.Address {
 			e.addresses.Cancel(ep.Address)
-			return ep, api.Errorf(api.FailedPrecondition, "lease %s: the pools have changed, and none has %s for a pod: allocate another address", req.Lease, ep.Address)
+			return ep, api.Errorf(api.FailedPrecondition,
+				"lease %s: the pools have changed, and none has %s for a pod: allocate another address",
+				req.Lease, ep.Address)
 		}
 		p = e.cfg.PodPools[i]
 	} else {
-		if p, err = e.podPool(req.Pool, ep.Pod); err != nil {
+		p, err = e.podPool(req.Pool, ep.Pod)
+		if err != nil {
 			return ep, err
 		}
 		ep.Address, err = e.addresses.TakePreferred(p.Name, req.Address, ep.Generation, prefer)
@@ -60,14 +72,17 @@ func (e *Engine) podAddress(
 			return ep, err
 		}
 	}
-	ep.Pool, ep.Subnet, ep.Gateway = p.Name, p.Prefix, p.Gateway
+	ep.Pool = p.Name
+	ep.Subnet = p.Prefix
+	ep.Gateway = p.Gateway
 	return ep, nil
 }
 
 // checkDelegated compares an address of an IPAM plugin with the requested one, and with our pools.
 func (e *Engine) checkDelegated(r *api.IPAMResult, requested netip.Addr) error {
 	if requested.IsValid() && requested != r.Address.Addr() {
-		return api.Errorf(api.FailedPrecondition, "requested address %s: ipam %s gave %s", requested, r.Type, r.Address.Addr())
+		return api.Errorf(api.FailedPrecondition, "requested address %s: ipam %s gave %s",
+			requested, r.Type, r.Address.Addr())
 	}
 	for _, our := range e.host.Ranges() {
 		if our.Prefix.Overlaps(r.Address) || our.Prefix.Contains(r.Router()) {
@@ -84,5 +99,6 @@ func noTun(ep endpoint.Endpoint, verb string) error {
 	if ep.Mode.HasNIC() {
 		what = "a guest with a NIC"
 	}
-	return api.Errorf(api.Unsupported, "endpoint %s: is %s (mode %s), it has no TUN to %s", ep.Generation, what, ep.Mode, verb)
+	return api.Errorf(api.Unsupported, "endpoint %s: is %s (mode %s), it has no TUN to %s",
+		ep.Generation, what, ep.Mode, verb)
 }

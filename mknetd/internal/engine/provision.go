@@ -13,7 +13,9 @@ var namespaceMade = crash.New("engine.namespace-made")
 
 // Provision does ADD and BIND for a runtime without own namespaces: mknetd makes one.
 // If BIND fails, it removes only the objects that this call has made.
-func (e *Engine) Provision(ctx context.Context, req api.ProvisionRequest, peer endpoint.Process) (api.BindReply, error) {
+func (e *Engine) Provision(
+	ctx context.Context, req api.ProvisionRequest, peer endpoint.Process,
+) (api.BindReply, error) {
 	if err := e.waitCleared(ctx); err != nil {
 		return api.BindReply{}, err
 	}
@@ -25,12 +27,13 @@ func (e *Engine) Provision(ctx context.Context, req api.ProvisionRequest, peer e
 	defer ns.Close()
 	namespaceMade.Here()
 	if netns.Hidden() {
-		e.log.Warn("mknetd has its own mount namespace, so the host cannot see this namespace and a restart deletes it: remove ProtectHome, PrivateTmp and the like from the unit", "netns", ns.String())
+		e.log.Warn("mknetd has its own mount namespace, so the host cannot see this namespace and a restart deletes it: remove ProtectHome, PrivateTmp and the like from the unit",
+			"netns", ns.String())
 	}
 	ep, err := e.createIn(ctx, req.CreateRequest, ns, gen, peer, e.objects)
 	if err != nil {
 		// If a record is left, mknetd removes the namespace with it later.
-		if _, kept := e.store.Get(gen); api.CodeOf(kept) == api.NotFound {
+		if _, getErr := e.store.Get(gen); api.CodeOf(getErr) == api.NotFound {
 			err = withUndo(err, netns.Remove(gen))
 		}
 		return api.BindReply{}, err
@@ -40,7 +43,8 @@ func (e *Engine) Provision(ctx context.Context, req api.ProvisionRequest, peer e
 			return api.BindReply{}, err
 		}
 	}
-	reply, err := e.Bind(ctx, api.BindRequest{Selector: api.Selector{Generation: ep.Generation}, Sandbox: req.Sandbox}, nil, peer)
+	bind := api.BindRequest{Selector: api.Selector{Generation: ep.Generation}, Sandbox: req.Sandbox}
+	reply, err := e.Bind(ctx, bind, nil, peer)
 	if err != nil {
 		return api.BindReply{}, withUndo(err, e.UndoProvision(ctx, gen, "", peer))
 	}
@@ -49,7 +53,9 @@ func (e *Engine) Provision(ctx context.Context, req api.ProvisionRequest, peer e
 
 // UndoProvision removes the endpoint gen if it exists, unless a concurrent call has bound it.
 // nonce is from the reply of Provision, or empty if that has failed.
-func (e *Engine) UndoProvision(ctx context.Context, gen endpoint.Generation, nonce string, peer endpoint.Process) error {
+func (e *Engine) UndoProvision(
+	ctx context.Context, gen endpoint.Generation, nonce string, peer endpoint.Process,
+) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackBudget)
 	defer cancel()
 	ep, unlock, err := e.lockEndpoint(ctx, gen)

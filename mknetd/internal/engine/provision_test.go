@@ -17,7 +17,9 @@ type slowProvision struct {
 	meanwhile func()
 }
 
-func (s slowProvision) Provision(ctx context.Context, req api.ProvisionRequest, peer endpoint.Process) (api.BindReply, error) {
+func (s slowProvision) Provision(
+	ctx context.Context, req api.ProvisionRequest, peer endpoint.Process,
+) (api.BindReply, error) {
 	defer s.meanwhile()
 	return s.Engine.Provision(ctx, req, peer)
 }

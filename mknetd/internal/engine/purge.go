@@ -16,7 +16,7 @@ var (
 	sharedRemoved  = crash.New("engine.shared-chains-removed")
 )
 
-// Purge removes mknet from the node: all endpoints, orphans and shared rules, in both
+// Purge removes mknet from the host: all endpoints, orphans and shared rules, in both
 // flavours of iptables. It calls say for each removed object. Do not start the engine
 // before. Endpoints keep their records if their removal fails.
 func (e *Engine) Purge(ctx context.Context, say func(what string)) error {

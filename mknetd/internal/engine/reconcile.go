@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/kernel/conntrack"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/endpoint"
@@ -19,10 +20,10 @@ const (
 	// error, up to maxRetry.
 	firstRetry = 250 * time.Millisecond
 	maxRetry   = 15 * time.Second
-	// auditPause is the shortest pause between the routine checks of two endpoints. It
+	// roundPause is the shortest pause between the routine checks of two endpoints. It
 	// keeps an idle mknetd below 2 % of a CPU.
-	auditPause = 200 * time.Millisecond
-	// pausePerEndpoint adds to it, because each check costs the kernel more on a full node.
+	roundPause = 200 * time.Millisecond
+	// pausePerEndpoint adds to it, because each check costs the kernel more on a full host.
 	pausePerEndpoint = 25 * time.Microsecond
 	// urgentPause is that pause after a change of the host.
 	urgentPause = 50 * time.Millisecond
@@ -81,9 +82,10 @@ func (e *Engine) reconcile(ctx context.Context, gen endpoint.Generation) error {
 	}
 	var unfinished error
 	if ep.Binding == nil { // an UNBIND may have failed after its write
-		unfinished = e.freshTun(ctx, ep)
+		unfinished = e.replaceUsedTun(ctx, ep)
 	}
-	if err = e.repairLocked(ctx, ep); err == nil {
+	err = e.repairLocked(ctx, ep)
+	if err == nil {
 		e.counts.Checked(gen)
 	}
 	return errors.Join(unfinished, err)
@@ -130,16 +132,18 @@ func (e *Engine) repairLocked(ctx context.Context, ep endpoint.Endpoint) error {
 	return e.repairObjectsLocked(ctx, ep, ns)
 }
 
-// repairObjectsLocked repairs the kept objects, for the egress of now, and records the
+// repairObjectsLocked repairs the objects for the present uplink, and records the
 // faults that remain.
 func (e *Engine) repairObjectsLocked(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace) error {
-	egress, err := e.host.ConfirmedEgress()
+	uplink, err := e.host.ConfirmedUplink()
 	if err != nil {
 		return err
 	}
-	was, moved := ep.Egress, !leavesBy(ep, egress)
-	if moved { // MASQUERADE itself ends the connections by the old egress, and local ones must stay
-		ep.Egress, ep.EgressAddr = egress.Name, egress.Addr
+	was := ep.Egress
+	moved := !usesUplink(ep, uplink)
+	if moved { // MASQUERADE itself ends the connections by the old uplink, and local ones must stay
+		ep.Egress = uplink.Name
+		ep.EgressAddr = uplink.Addr
 	}
 	// reconcileShared checks the firewall rules of all endpoints together, and marks
 	// wrong ones.
@@ -155,22 +159,25 @@ func (e *Engine) repairObjectsLocked(ctx context.Context, ep endpoint.Endpoint, 
 		return err
 	}
 	if err == nil && moved {
-		_, err = e.store.Update(ep.Generation, func(ep *endpoint.Endpoint) { ep.Egress, ep.EgressAddr = egress.Name, egress.Addr })
-		e.event("egress-changed", ep, endpoint.Process{}, slog.String("link", egress.Name), slog.String("was", was))
+		_, err = e.store.Update(ep.Generation, func(ep *endpoint.Endpoint) {
+			ep.Egress = uplink.Name
+			ep.EgressAddr = uplink.Addr
+		})
+		e.event("egress-changed", ep, endpoint.Process{}, slog.String("link", uplink.Name), slog.String("was", was))
 	}
 	return errors.Join(err, e.degrade(ep, left))
 }
 
-// auditPace returns the pause after each check of an audit, and the length of a whole round.
-func (e *Engine) auditPace(endpoints int) (pause, round time.Duration) {
+// roundPace returns the pause after each routine check, and the length of a whole round.
+func (e *Engine) roundPace(endpoints int) (pause, round time.Duration) {
 	steps := time.Duration(endpoints + 1)
-	pause = max(e.cfg.AuditInterval/steps, auditPause+time.Duration(endpoints)*pausePerEndpoint)
+	pause = max(e.cfg.AuditInterval/steps, roundPause+time.Duration(endpoints)*pausePerEndpoint)
 	return pause, pause * steps
 }
 
-// auditLoop reconciles one endpoint after the other. The kernel reports most changes at once,
+// reconcileInRounds reconciles one endpoint after the other. The kernel reports most changes at once,
 // but not those in eBPF maps or in a child's namespace.
-func (e *Engine) auditLoop() {
+func (e *Engine) reconcileInRounds() {
 	for {
 		eps := e.store.List()
 		e.counts.OldestCheck(eps) // forgets deleted endpoints, also if no one reads the metrics
@@ -179,14 +186,12 @@ func (e *Engine) auditLoop() {
 		for i := range eps {
 			all[i] = eps[i].Generation
 		}
-		pause, _ := e.auditPace(len(all))
+		pause, _ := e.roundPace(len(all))
 		together := min(1+len(all)/100, 10) // waking up costs about as much as a check
 		for i := range len(all) + 1 {
 			if i%together == 0 {
-				select {
-				case <-e.ctx.Done():
+				if !wakeup.Sleep(e.ctx, time.Duration(together)*pause) {
 					return
-				case <-time.After(time.Duration(together) * pause):
 				}
 			}
 			if i < len(all) {
@@ -197,7 +202,7 @@ func (e *Engine) auditLoop() {
 }
 
 // watchHost follows the host's changes. The channel is closed when the watch has begun or failed.
-// The first check of the node waits for the channel, so no change falls between check and watch.
+// The first reconcile waits for the channel, so no change falls between check and watch.
 func (e *Engine) watchHost(broken func(error)) <-chan struct{} {
 	watching := make(chan struct{})
 	begin := sync.OnceFunc(func() {
@@ -214,7 +219,10 @@ func (e *Engine) watchHost(broken func(error)) <-chan struct{} {
 	}
 	e.work.Go(func() {
 		defer begin()
-		e.links.Watch(e.ctx, e.host.HasIPv6, changed, e.linkChanged, func(err error) { broken(err); begin() })
+		e.links.Watch(e.ctx, e.host.HasIPv6, changed, e.linkChanged, func(err error) {
+			broken(err)
+			begin()
+		})
 	})
 	return watching
 }

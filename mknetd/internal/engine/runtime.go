@@ -22,7 +22,10 @@ func (e *Engine) Find(sel api.Selector) (endpoint.Endpoint, error) { return e.fi
 
 // BindRuntime binds an endpoint to a sandbox of such a runtime. The same sandbox can call
 // again. names are the runtime's names for the endpoint; zero: those of its ADD.
-func (e *Engine) BindRuntime(ctx context.Context, gen endpoint.Generation, sandbox endpoint.Sandbox, names endpoint.Attachment, peer endpoint.Process) (endpoint.Endpoint, error) {
+func (e *Engine) BindRuntime(
+	ctx context.Context, gen endpoint.Generation, sandbox endpoint.Sandbox, names endpoint.Attachment,
+	peer endpoint.Process,
+) (endpoint.Endpoint, error) {
 	ep, unlock, err := e.lockEndpoint(ctx, gen)
 	if err != nil {
 		return ep, err
@@ -34,15 +37,17 @@ func (e *Engine) BindRuntime(ctx context.Context, gen endpoint.Generation, sandb
 	switch b := ep.Binding; {
 	case b == nil:
 	case b.Sandbox != sandbox:
-		return ep, api.Errorf(api.AlreadyExists, "endpoint %s: is bound to sandbox %s: RELEASE that one first", gen, b.Sandbox)
+		return ep, api.Errorf(api.AlreadyExists, "endpoint %s: is bound to sandbox %s: RELEASE that one first",
+			gen, b.Sandbox)
 	case b.Runtime != nil && cmp.Or(names, b.Runtime.Attachment) != b.Runtime.Attachment:
 		return ep, api.Errorf(api.AlreadyExists, "endpoint %s: is bound as %s", gen, b.Runtime.Attachment)
 	case b.Runtime != nil:
 		return ep, ensureShortPath(ep)
 	case e.activeCarrier(ctx, ep) != nil:
-		return ep, api.Errorf(api.FailedPrecondition, "endpoint %s: %s carries its packets: stop it first", gen, processName(*b.Shim))
+		return ep, api.Errorf(api.FailedPrecondition, "endpoint %s: %s carries its packets: stop it first",
+			gen, processName(*b.Shim))
 	}
-	if err := e.freshTun(ctx, ep); err != nil { // mk-shim leaves offloads on
+	if err := e.replaceUsedTun(ctx, ep); err != nil { // mk-shim leaves offloads on
 		return ep, err
 	}
 	if err := ensureShortPath(ep); err != nil {
@@ -51,14 +56,17 @@ func (e *Engine) BindRuntime(ctx context.Context, gen endpoint.Generation, sandb
 	e.shimCounters.drop(gen) // the runtime counts from zero
 	ep, err = e.store.Update(gen, func(ep *endpoint.Endpoint) {
 		ep.Binding = &endpoint.Binding{
-			Sandbox: sandbox, BoundAt: time.Now(), By: peer,
+			Sandbox: sandbox,
+			BoundAt: time.Now(),
+			By:      peer,
 			Runtime: &endpoint.Runtime{Attachment: cmp.Or(names, ep.Attachment), State: endpoint.RuntimeReady},
 		}
 	})
-	if err == nil {
-		e.event("bound-to-runtime", ep, peer, slog.String("sandbox", sandbox.String()))
+	if err != nil {
+		return ep, err
 	}
-	return ep, err
+	e.event("bound-to-runtime", ep, peer, slog.String("sandbox", sandbox.String()))
+	return ep, nil
 }
 
 // ensureShortPath makes the path that the runtime gets for a namespace from PROVISION.
@@ -71,7 +79,9 @@ func ensureShortPath(ep endpoint.Endpoint) error {
 
 // AttachRuntime opens the only queue of the TUN, for bare IP packets. It refuses while an
 // earlier queue is open, because the runtime does not survive a replaced TUN.
-func (e *Engine) AttachRuntime(ctx context.Context, gen endpoint.Generation, sandbox endpoint.Sandbox, peer endpoint.Process) (*os.File, error) {
+func (e *Engine) AttachRuntime(
+	ctx context.Context, gen endpoint.Generation, sandbox endpoint.Sandbox, peer endpoint.Process,
+) (*os.File, error) {
 	ep, unlock, err := e.lockEndpoint(ctx, gen)
 	if err != nil {
 		return nil, err
@@ -86,7 +96,8 @@ func (e *Engine) AttachRuntime(ctx context.Context, gen endpoint.Generation, san
 	}
 	defer unlockNS()
 	if ns == nil {
-		return nil, api.Errorf(api.FailedPrecondition, "endpoint %s: its namespace %s is gone (RELEASE it)", gen, ep.Namespace.Path)
+		return nil, api.Errorf(api.FailedPrecondition, "endpoint %s: its namespace %s is gone (RELEASE it)",
+			gen, ep.Namespace.Path)
 	}
 	if found, err := e.links.HasTun(ctx, ep, ns); err == nil && !found {
 		if err := e.replaceTun(ctx, ep, ns); err != nil {
@@ -101,7 +112,8 @@ func (e *Engine) AttachRuntime(ctx context.Context, gen endpoint.Generation, san
 		return nil, err
 	}
 	ep, err = e.store.Update(gen, func(ep *endpoint.Endpoint) {
-		ep.TunUsed, copyRuntime(ep).Process = true, &peer
+		ep.TunUsed = true
+		copyRuntime(ep).Process = &peer
 	})
 	if err != nil {
 		return nil, errors.Join(err, queue.Close())
@@ -113,15 +125,7 @@ func (e *Engine) AttachRuntime(ctx context.Context, gen endpoint.Generation, san
 // ReportRuntime stores the runtime's totals and state. It writes to disk only if the state
 // has changed. A total that went down is FAILED_PRECONDITION.
 func (e *Engine) ReportRuntime(gen endpoint.Generation, report api.CountersReport, state string) error {
-	e.shimCounters.mu.Lock() // see ReportCounters
-	ep, err := e.store.Get(gen)
-	if err = cmp.Or(err, checkRuntime(ep, report.Sandbox)); err == nil {
-		if ep.DualStack() {
-			report.NoIPv6 = "its runtime uses the line protocol, which has no IPv6 address"
-		}
-		err = e.shimCounters.setLocked(gen, report)
-	}
-	e.shimCounters.mu.Unlock()
+	ep, err := e.storeRuntimeCounters(gen, report)
 	if err != nil || ep.Binding.Runtime.State == state {
 		return err
 	}
@@ -131,6 +135,22 @@ func (e *Engine) ReportRuntime(gen endpoint.Generation, report api.CountersRepor
 		}
 	})
 	return err
+}
+
+func (e *Engine) storeRuntimeCounters(gen endpoint.Generation, report api.CountersReport) (endpoint.Endpoint, error) {
+	e.shimCounters.mu.Lock() // see ReportCounters
+	defer e.shimCounters.mu.Unlock()
+	ep, err := e.store.Get(gen)
+	if err != nil {
+		return ep, err
+	}
+	if err := checkRuntime(ep, report.Sandbox); err != nil {
+		return ep, err
+	}
+	if ep.DualStack() {
+		report.NoIPv6 = "its runtime uses the line protocol, which has no IPv6 address"
+	}
+	return ep, e.shimCounters.setLocked(gen, report)
 }
 
 func checkRuntime(ep endpoint.Endpoint, sandbox endpoint.Sandbox) error {

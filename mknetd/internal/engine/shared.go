@@ -25,24 +25,21 @@ func (e *Engine) reconcileShared(ctx context.Context) (err error) {
 	if err := e.host.RoutePools(ctx); err != nil {
 		return err
 	}
-	_, round := e.auditPace(e.store.Count())
+	_, round := e.roundPace(e.store.Count())
 	read, err := e.host.ReadIfOlder(round/2, e.policy.DescribeHost)
 	if err != nil {
 		return err
 	}
 	e.host.ReconcileIPv6(ctx, e.policy)
-	egress, dataPath := e.host.Egress(), e.policy.Datapath() != nil
+	uplink := e.host.Uplink()
+	dataPath := e.policy.Datapath() != nil
 	all := e.store.List()
-	err = e.repairSharedRules(ctx, all)
-	if err := e.host.Tolerate(err, dataPath); err != nil {
+	rulesErr := e.repairSharedRules(ctx, all)
+	if err := e.host.Tolerate(rulesErr, dataPath); err != nil {
 		return err
 	}
-	unrepaired := err
-	starting := false
-	select {
-	case <-e.cleared:
-	default:
-		starting = true
+	starting := e.isStarting()
+	if starting {
 		if err := e.clearOrphans(ctx, all); err != nil {
 			return err
 		}
@@ -54,20 +51,8 @@ func (e *Engine) reconcileShared(ctx context.Context) (err error) {
 	if read && !starting {
 		e.queueUnrouted(all)
 	}
-	wrong, unread := e.firewall.Check(ctx, all...)
-	for _, ep := range all {
-		if starting {
-			e.unchecked.Store(ep.Generation, true)
-		}
-		rulesWrong := ep.State == endpoint.Ready && len(wrong[ep.Generation]) > 0
-		if rulesWrong {
-			e.wrongRules.Store(ep.Generation, true)
-		}
-		if starting || rulesWrong || ep.State == endpoint.Ready && !leavesBy(ep, egress) {
-			e.queue.Add(ep.Generation)
-		}
-	}
-	e.auditGuests(all)
+	unread := e.queueEndpoints(ctx, all, uplink, starting)
+	e.queueGuests(all)
 	gaps := e.host.CloseGaps(ctx, all, dataPath) // before health says that nothing is pending
 	e.unchecked.Delete(sharedObjects)
 	if unread != nil { // only now, because the next try queues no endpoint for the start
@@ -80,7 +65,39 @@ func (e *Engine) reconcileShared(ctx context.Context) (err error) {
 		return err
 	}
 	reconciled.Here()
-	return unrepaired
+	return rulesErr
+}
+
+// isStarting returns true until the start has removed all orphans.
+func (e *Engine) isStarting() bool {
+	select {
+	case <-e.cleared:
+		return false
+	default:
+		return true
+	}
+}
+
+// queueEndpoints queues the endpoints with wrong firewall rules or an old uplink, or all at the start. It does that
+// also if it cannot read the rules, and then returns the error.
+func (e *Engine) queueEndpoints(
+	ctx context.Context, all []endpoint.Endpoint, uplink links.Egress, starting bool,
+) error {
+	wrong, err := e.firewall.Check(ctx, all...)
+	for _, ep := range all {
+		if starting {
+			e.unchecked.Store(ep.Generation, true)
+		}
+		rulesWrong := ep.State == endpoint.Ready && len(wrong[ep.Generation]) > 0
+		if rulesWrong {
+			e.wrongRules.Store(ep.Generation, true)
+		}
+		uplinkChanged := ep.State == endpoint.Ready && !usesUplink(ep, uplink)
+		if starting || rulesWrong || uplinkChanged {
+			e.queue.Add(ep.Generation)
+		}
+	}
+	return err
 }
 
 func (e *Engine) repairSharedRules(ctx context.Context, all []endpoint.Endpoint) error {
@@ -88,7 +105,8 @@ func (e *Engine) repairSharedRules(ctx context.Context, all []endpoint.Endpoint)
 	if len(faults) > 0 {
 		e.counts.Found(metrics.ByAudit, faults)
 		e.counts.Repaired(faults[0].Kind, err)
-		e.log.Warn("repaired", "object", "shared firewall rules", "was", faults[0].String(), "faults", len(faults), "err", err)
+		e.log.Warn("repaired",
+			"object", "shared firewall rules", "was", faults[0].String(), "faults", len(faults), "err", err)
 	}
 	return err
 }
@@ -99,6 +117,6 @@ func (e *Engine) Reach(ctx context.Context, others []netip.Prefix) error {
 	return e.firewall.SetRemote(ctx, others)
 }
 
-func leavesBy(ep endpoint.Endpoint, egress links.Egress) bool {
-	return ep.Egress == egress.Name && ep.EgressAddr == egress.Addr
+func usesUplink(ep endpoint.Endpoint, uplink links.Egress) bool {
+	return ep.Egress == uplink.Name && ep.EgressAddr == uplink.Addr
 }

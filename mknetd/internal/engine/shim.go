@@ -96,7 +96,7 @@ func (e *Engine) killShimLocked(ep endpoint.Endpoint) {
 func (e *Engine) carriesAnother(p endpoint.Process, gen endpoint.Generation) bool {
 	others := e.store.Select(func(ep *endpoint.Endpoint) bool {
 		carrier := ep.Binding.Carrier()
-		return ep.Generation != gen && carrier != nil && same(*carrier, p)
+		return ep.Generation != gen && carrier != nil && sameProcess(*carrier, p)
 	})
 	return len(others) > 0
 }

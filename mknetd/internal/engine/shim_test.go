@@ -27,7 +27,10 @@ func sleeperAt(t *testing.T, program string) (*exec.Cmd, endpoint.Process) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
+	t.Cleanup(func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+	})
 	proc, err := procfs.NewProc(cmd.Process.Pid)
 	if err != nil {
 		t.Fatal(err)
@@ -40,7 +43,11 @@ func sleeperAt(t *testing.T, program string) (*exec.Cmd, endpoint.Process) {
 }
 
 func attached(shim endpoint.Process) endpoint.Endpoint {
-	return endpoint.Endpoint{Generation: endpoint.NewGeneration(), State: endpoint.Ready, Binding: &endpoint.Binding{Shim: &shim}}
+	return endpoint.Endpoint{
+		Generation: endpoint.NewGeneration(),
+		State:      endpoint.Ready,
+		Binding:    &endpoint.Binding{Shim: &shim},
+	}
 }
 
 // The name mk-shim does not make a process one.

@@ -12,11 +12,30 @@ import (
 func (e *Engine) Collect(to metrics.Scrape) {
 	e.counts.Collect(to)
 	to.Pump(e.shimCounters.total())
-	states, degraded, bound := map[endpoint.Mode]map[endpoint.State]int{}, map[endpoint.Mode]int{}, 0
+	e.collectEndpoints(to)
+	if link := e.host.Uplink6().Name; link != "" {
+		to.Send("mknet_ipv6_egress_info", 1, link)
+	}
+	for name := range e.addresses.Pools {
+		c := e.addresses.Count(name)
+		to.Send("mknet_pool_addresses", float64(c.Used), name, "used")
+		to.Send("mknet_pool_addresses", float64(c.Resting), name, "resting")
+		to.Send("mknet_pool_addresses", float64(c.Free()-c.Resting), name, "free")
+	}
+	waiting, oldest := e.queuedDels()
+	to.Send("mknet_deferred_dels", float64(waiting))
+	to.Send("mknet_deferred_del_oldest_age_seconds", oldest.Seconds())
+}
+
+func (e *Engine) collectEndpoints(to metrics.Scrape) {
+	states := map[endpoint.Mode]map[endpoint.State]int{}
+	degraded := map[endpoint.Mode]int{}
+	bound := 0
 	for _, mode := range endpoint.Modes() {
 		states[mode] = map[endpoint.State]int{}
 	}
-	all, dual := e.store.List(), 0
+	all := e.store.List()
+	dual := 0
 	to.Send("mknet_audit_oldest_check_age_seconds", e.counts.OldestCheck(all).Seconds())
 	for _, ep := range all {
 		states[ep.Mode][ep.State]++
@@ -38,18 +57,6 @@ func (e *Engine) Collect(to metrics.Scrape) {
 	}
 	to.Send("mknet_bound_endpoints", float64(bound))
 	to.Send("mknet_dual_stack_endpoints", float64(dual))
-	if link := e.host.Egress6().Name; link != "" {
-		to.Send("mknet_ipv6_egress_info", 1, link)
-	}
-	for name := range e.addresses.Pools {
-		c := e.addresses.Count(name)
-		to.Send("mknet_pool_addresses", float64(c.Used), name, "used")
-		to.Send("mknet_pool_addresses", float64(c.Resting), name, "resting")
-		to.Send("mknet_pool_addresses", float64(c.Free()-c.Resting), name, "free")
-	}
-	waiting, oldest := e.queuedDels()
-	to.Send("mknet_deferred_dels", float64(waiting))
-	to.Send("mknet_deferred_del_oldest_age_seconds", oldest.Seconds())
 }
 
 // queuedDels counts the deferred DELs for this daemon.

@@ -35,7 +35,10 @@ type witness struct {
 
 func (w witness) Handle(_ context.Context, r slog.Record) error {
 	said := map[string]string{}
-	r.Attrs(func(a slog.Attr) bool { said[a.Key] = a.Value.String(); return true })
+	r.Attrs(func(a slog.Attr) bool {
+		said[a.Key] = a.Value.String()
+		return true
+	})
 	if r.Message == "object" {
 		w.told(said["event"], said["where"]+" "+said["object"])
 	}
@@ -58,12 +61,19 @@ func kernelEngine(t *testing.T, told func(event, object string)) *Engine {
 	if err != nil {
 		t.Fatal(err)
 	}
-	fw, err := firewall.Open(t.Context(), firewall.Config{ChildPool: endpoint.DefaultPools.Child, TransitPool: endpoint.DefaultPools.Transit})
+	fw, err := firewall.Open(t.Context(), firewall.Config{
+		ChildPool:   endpoint.DefaultPools.Child,
+		TransitPool: endpoint.DefaultPools.Transit,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	log := slog.New(witness{slog.DiscardHandler, told})
-	pools := config.Config{StateDir: config.DefaultStateDir, ChildPool: endpoint.DefaultPools.Child, TransitPool: endpoint.DefaultPools.Transit}
+	pools := config.Config{
+		StateDir:    config.DefaultStateDir,
+		ChildPool:   endpoint.DefaultPools.Child,
+		TransitPool: endpoint.DefaultPools.Transit,
+	}
 	parts := Parts{Records: st, Links: links.New(), Firewall: fw, Repairs: NewQueue(pools, st)}
 	parts.Host = host.New(host.Config{Config: pools}, log, parts.Links, fw, st)
 	parts.Addresses, err = OpenAddresses(pools, st)
@@ -102,7 +112,8 @@ func TestRepairWaitsForUndo(t *testing.T) {
 	const half = 20 // most of an endpoint's objects are deleted with their link
 	ctx, callerGone := context.WithCancel(t.Context())
 	defer callerGone()
-	undoing, goOn := make(chan struct{}), make(chan struct{})
+	undoing := make(chan struct{})
+	goOn := make(chan struct{})
 	proceed := sync.OnceFunc(func() { close(goOn) })
 	defer proceed()
 	var mu sync.Mutex
@@ -111,7 +122,8 @@ func TestRepairWaitsForUndo(t *testing.T) {
 	e := kernelEngine(t, func(event, object string) {
 		mu.Lock()
 		if event == "made" {
-			if made++; made == half {
+			made++
+			if made == half {
 				callerGone()
 			}
 			mu.Unlock()
@@ -126,7 +138,10 @@ func TestRepairWaitsForUndo(t *testing.T) {
 		}
 	})
 	pod := netlab.New(t)
-	req := api.CreateRequest{Attachment: endpoint.Attachment{Network: "mknet", ContainerID: "c1", IfName: "eth0"}, NetnsPath: pod.Path()}
+	req := api.CreateRequest{
+		Attachment: endpoint.Attachment{Network: "mknet", ContainerID: "c1", IfName: "eth0"},
+		NetnsPath:  pod.Path(),
+	}
 	failed := make(chan error, 1)
 	go func() {
 		_, err := e.Create(ctx, req, nil, endpoint.Process{})

@@ -13,7 +13,7 @@ import (
 	"mknet/spec/policy"
 )
 
-// View lets package trace read the node.
+// View lets package trace read the host.
 type View struct{ e *Engine }
 
 func (e *Engine) View() View { return View{e} }
@@ -53,7 +53,8 @@ func (v View) LastHop(ctx context.Context, ep endpoint.Endpoint) (api.TraceStati
 	case ep.Binding.Runtime != nil && ep.Binding.Runtime.State != endpoint.RuntimeReady:
 		s.Why = processName(*ep.Binding.Carrier()) + " reports that the child's network is " + ep.Binding.Runtime.State
 	default:
-		s.Outcome, s.Why = api.Passes, processName(*ep.Binding.Carrier())+" runs; this command shows whether the child is connected to it"
+		s.Outcome = api.Passes
+		s.Why = processName(*ep.Binding.Carrier()) + " runs; this command shows whether the child is connected to it"
 	}
 	return s, nil
 }
@@ -78,8 +79,10 @@ func whyOffline(o api.Offline) string {
 
 func (v View) nic(ctx context.Context, ep endpoint.Endpoint) (api.TraceStation, error) {
 	s := api.TraceStation{
-		Outcome: api.Dropped, Object: "NIC " + cmp.Or(ep.Device.Name, ep.TAP.Name),
-		Why: "no carrier: no guest uses the device", Inspect: "mknetd endpoints " + ep.Generation.Short(),
+		Outcome: api.Dropped,
+		Object:  "NIC " + cmp.Or(ep.Device.Name, ep.TAP.Name),
+		Why:     "no carrier: no guest uses the device",
+		Inspect: "mknetd endpoints " + ep.Generation.Short(),
 	}
 	ns, err := v.e.reopen(ctx, ep)
 	if err != nil || ns == nil {
@@ -89,7 +92,8 @@ func (v View) nic(ctx context.Context, ep endpoint.Endpoint) (api.TraceStation, 
 	defer ns.Close()
 	up, err := v.e.links.HasCarrier(ep, ns)
 	if up {
-		s.Outcome, s.Why = api.Passes, fmt.Sprintf("a guest uses the device; it must have the address %s", ep.GuestView().Address)
+		s.Outcome = api.Passes
+		s.Why = fmt.Sprintf("a guest uses the device; it must have the address %s", ep.GuestView().Address)
 	}
 	return s, err
 }

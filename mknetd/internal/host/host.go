@@ -1,6 +1,10 @@
-// Package host keeps the host's state that all endpoints share: the egress (egress.go), the shared
-// firewall rules (rules.go), the routing rules of pools (subnets.go), its own ports (ports.go) and
-// the shares of conntrack (shares.go), also for IPv6 (ipv6.go). It changes no endpoint.
+// Package host makes and repairs the host's state that all endpoints share. It changes no endpoint.
+//
+//	uplink.go   finds the host's links to other machines, and the MTU for endpoints
+//	pools.go    finds foreign routes into the pools; subnets.go has the routing rules of pools
+//	rules.go    the shared firewall rules, and forwarding; ipv6.go adds IPv6
+//	ports.go    the ports that NAT must leave free, because the host serves or publishes them
+//	quotas.go   divides conntrack among the endpoints
 package host
 
 import (
@@ -10,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/kernel/conntrack"
 	"mknet/mknetd/internal/kernel/firewall"
@@ -25,7 +30,7 @@ import (
 type Config struct {
 	config.Config
 
-	ClusterMTU func(egressBytes int) int // lowers the MTU for the way to other nodes; nil outside a cluster
+	ClusterMTU func(uplinkBytes int) int // lowers the MTU for the way to other nodes; nil outside a cluster
 }
 
 // Shared knows the host, and repairs the objects that all endpoints share. Call
@@ -37,28 +42,29 @@ type Shared struct {
 	firewall *firewall.Firewall
 	store    *records.Store
 
-	turn sync.Mutex // held while the host is read, or shared rules change
-	ipv6 ipv6
+	changing sync.Mutex // held while the host is read, or shared rules change
+	ipv6     ipv6
 
-	mu       sync.Mutex
-	egress6  links.Egress
-	egress   links.Egress
-	noEgress error                        // the error, if there is no egress now
-	outward  map[endpoint.Family][]string // links to other machines, whatever the key egress says
-	overlaps []links.Overlap
+	mu         sync.Mutex
+	uplink6    links.Egress
+	uplink     links.Egress
+	noUplink   error                        // the error, if there is no uplink now
+	allUplinks map[endpoint.Family][]string // links to other machines, also those that `egress` excludes
+	overlaps   []links.Overlap
 
 	wantsChildren atomic.Bool // see ChildPoolsProblem
 
-	known  atomic.Bool // egress and overlaps are up to date
+	known  atomic.Bool // uplink and overlaps are up to date
 	readAt time.Time
 
 	gaps          []endpoint.Fault                    // of repaired shared rules, for CloseGaps
 	refusedTables atomic.Pointer[firewall.TableError] // by the last repair of the shared rules
 
-	subnets  *subnets
-	portsDir *privdir.Dir
-	ports    map[endpoint.Family]*ports
-	shares   shares.Keeper
+	subnets   *subnets
+	portsDir  *privdir.Dir
+	portsRead wakeup.Signal // see PortRules.Changed
+	ports     map[endpoint.Family]*ports
+	quotas    shares.Keeper
 
 	sightings *conntrack.Sightings // nil if the kernel is too old
 
@@ -67,47 +73,62 @@ type Shared struct {
 	cancel context.CancelFunc
 }
 
-// New makes a Shared. It does not touch the kernel.
-func New(cfg Config, log *slog.Logger, l *links.Host, fw *firewall.Firewall, st *records.Store) *Shared {
-	k := &Shared{cfg: cfg, log: log, links: l, firewall: fw, store: st, subnets: newSubnets(st.List(), cfg.Config)}
-	k.ports = map[endpoint.Family]*ports{endpoint.IPv4: {file: "published.json"}, endpoint.IPv6: {file: "published6.json"}}
-	k.ctx, k.cancel = context.WithCancel(context.Background())
-	return k
+// New only reads the records. It does not touch the kernel.
+func New(cfg Config, log *slog.Logger, l *links.Host, fw *firewall.Firewall, store *records.Store) *Shared {
+	ctx, cancel := context.WithCancel(context.Background())
+	s := &Shared{
+		cfg:       cfg,
+		log:       log,
+		links:     l,
+		firewall:  fw,
+		store:     store,
+		subnets:   newSubnets(store.List(), cfg.Config),
+		portsRead: wakeup.NewSignal(),
+		ports: map[endpoint.Family]*ports{
+			endpoint.IPv4: {file: "published.json"},
+			endpoint.IPv6: {file: "published6.json"},
+		},
+		ctx:    ctx,
+		cancel: cancel,
+	}
+	s.ipv6.forwarding.Save = s.ipv6.save
+	return s
 }
 
 // Open reads the host and the published ports. Call it before the first EnsureRules of a start.
-func (k *Shared) Open(ctx context.Context) error {
-	if err := k.Read(); err != nil {
+func (s *Shared) Open(ctx context.Context) error {
+	if err := s.Read(); err != nil {
 		return err
 	}
-	k.openPools()
-	return k.openPorts(ctx)
+	s.openPools()
+	return s.openPorts(ctx)
 }
 
 // Start follows the published ports and divides conntrack, until Close.
-func (k *Shared) Start() {
-	k.openSightings()
-	k.work.Go(k.followPorts)
-	k.work.Go(k.keepShares)
+func (s *Shared) Start() {
+	s.openSightings()
+	s.work.Go(s.followPorts)
+	s.work.Go(s.enforceQuotas)
 }
 
 // Close stops the background work. The kernel objects stay.
-func (k *Shared) Close() {
-	k.cancel()
-	k.work.Wait()
-	k.sightings.Close()
+func (s *Shared) Close() {
+	s.cancel()
+	s.work.Wait()
+	s.sightings.Close()
 }
 
-// Report adds the problems of the shared objects to the node's health.
-func (k *Shared) Report(h *api.Health) {
-	if err := k.refusedTables.Load(); err != nil {
-		h.Causes, h.LimitsExisting = append(h.Causes, api.HealthCause{Code: "table-refused", Message: err.Error()}), true
+// Report adds the problems of the shared objects to the host's health.
+func (s *Shared) Report(h *api.Health) {
+	if err := s.refusedTables.Load(); err != nil {
+		h.Causes = append(h.Causes, api.HealthCause{Code: "table-refused", Message: err.Error()})
+		h.LimitsExisting = true
 	}
-	for _, line := range k.lostPorts() {
+	for _, line := range s.lostPorts() {
 		h.Causes = append(h.Causes, api.HealthCause{Code: "ports-lost", Message: line})
 	}
-	if err := k.ipv6.failed.Load(); err != nil && !k.HasIPv6() {
+	if err := s.ipv6.failed.Load(); err != nil && !s.HasIPv6() {
 		h.Causes = append(h.Causes, api.HealthCause{Code: "no-ipv6", Message: (*err).Error()})
 	}
-	h.Causes = append(h.Causes, k.shareCauses()...)
+	h.Causes = append(h.Causes, s.quotaCauses()...)
 }

@@ -10,32 +10,32 @@ import (
 )
 
 // Ranges returns all pools.
-func (k *Shared) Ranges() []links.Range { return links.Ranges(k.cfg.Pools(), k.cfg.PodPools) }
+func (s *Shared) Ranges() []links.Range { return links.Ranges(s.cfg.Pools(), s.cfg.PodPools) }
 
 // Usable returns an error if a foreign route or address overlaps one of the pools.
 // To ask about the child pool shows that this host wants children.
-func (k *Shared) Usable(pools ...netip.Prefix) error {
-	if slices.Contains(pools, k.cfg.ChildPool) {
-		k.wantsChildren.Store(true)
+func (s *Shared) Usable(pools ...netip.Prefix) error {
+	if slices.Contains(pools, s.cfg.ChildPool) {
+		s.wantsChildren.Store(true)
 	}
-	return k.overlapOf(pools...)
+	return s.overlapOf(pools...)
 }
 
-// ChildPoolsProblem is Usable for the node's health. Most users of Docker never start a child, so
+// ChildPoolsProblem is Usable for the host's health. Most users of Docker never start a child, so
 // a bridge in the default pool is no problem before the first one.
-func (k *Shared) ChildPoolsProblem() error {
-	return k.overlapOf(k.cfg.ChildPool, k.cfg.TransitPool, k.cfg.ChildPool6)
+func (s *Shared) ChildPoolsProblem() error {
+	return s.overlapOf(s.cfg.ChildPool, s.cfg.TransitPool, s.cfg.ChildPool6)
 }
 
-func (k *Shared) overlapOf(pools ...netip.Prefix) error {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for _, o := range k.overlaps {
+func (s *Shared) overlapOf(pools ...netip.Prefix) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, o := range s.overlaps {
 		switch {
 		case !slices.Contains(pools, o.Prefix):
 		case !o.ByDefaults:
 			return api.Errorf(api.FailedPrecondition, "%s: remove it or configure another pool", o)
-		case k.wantsChildren.Load():
+		case s.wantsChildren.Load():
 			return api.Errorf(api.FailedPrecondition, "%s: remove that network of Docker, "+
 				"or write `childPool: %s` into mknetd's configuration and restart mknetd", o, o.Free)
 		}
@@ -44,13 +44,13 @@ func (k *Shared) overlapOf(pools ...netip.Prefix) error {
 }
 
 // openPools logs the overlaps that mknetd finds at its start.
-func (k *Shared) openPools() {
+func (s *Shared) openPools() {
 	isChild := func(ep endpoint.Endpoint) bool { return ep.Mode.IsChild() }
-	hasChildren := slices.ContainsFunc(k.store.List(), isChild)
-	k.wantsChildren.Store(hasChildren)
-	for _, o := range k.overlaps {
+	hasChildren := slices.ContainsFunc(s.store.List(), isChild)
+	s.wantsChildren.Store(hasChildren)
+	for _, o := range s.overlaps {
 		if hasChildren || !o.ByDefaults {
-			k.log.Warn("no new endpoint gets an address from this pool", "pool", o.String())
+			s.log.Warn("no new endpoint gets an address from this pool", "pool", o.String())
 		}
 	}
 }

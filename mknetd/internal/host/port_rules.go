@@ -7,24 +7,23 @@ import (
 	"strings"
 
 	"mknet/mknetd/internal/kernel/firewall"
-	"mknet/spec/endpoint"
 )
 
 // Repairing follows a port in Endpoint.Ports while its rules are not whole.
 const Repairing = " (repairing)"
 
 // PortRules shows portmap's rules of both families to one reader.
-type PortRules struct{ k *Shared }
+type PortRules struct{ host *Shared }
 
 // PortRules is for the driver of Docker and podman, which calls portmap itself.
-func (k *Shared) PortRules() PortRules { return PortRules{k} }
+func (s *Shared) PortRules() PortRules { return PortRules{s} }
 
 // Changed has a value if Last may have changed.
-func (r PortRules) Changed() <-chan struct{} { return r.k.ports[endpoint.IPv4].wasRead }
+func (r PortRules) Changed() <-chan struct{} { return r.host.portsRead }
 
 // Last returns the last reading. It runs no program.
 func (r PortRules) Last() (all []firewall.Mapping) {
-	for _, p := range r.k.ports {
+	for _, p := range r.host.ports {
 		if last := p.last.Load(); last != nil {
 			all = append(all, *last...)
 		}
@@ -34,7 +33,7 @@ func (r PortRules) Last() (all []firewall.Mapping) {
 
 // Read returns the present rules.
 func (r PortRules) Read(ctx context.Context) (all []firewall.Mapping, _ error) {
-	for _, fw := range r.k.firewall.Families() {
+	for _, fw := range r.host.firewall.Families() {
 		some, err := fw.Published(ctx)
 		if err != nil {
 			return nil, err
@@ -44,18 +43,10 @@ func (r PortRules) Read(ctx context.Context) (all []firewall.Mapping, _ error) {
 	return all, nil
 }
 
-func (p *ports) share(published []firewall.Mapping) {
-	p.last.Store(&published)
-	select {
-	case p.wasRead <- struct{}{}:
-	default:
-	}
-}
-
 // portsInRepair returns a line for each container that still waits for its rules.
-func (k *Shared) portsInRepair() (lines []string) {
+func (s *Shared) portsInRepair() (lines []string) {
 	isLost := func(port string) bool { return strings.HasSuffix(port, Repairing) }
-	for _, ep := range k.store.List() {
+	for _, ep := range s.store.List() {
 		if slices.ContainsFunc(ep.Ports, isLost) {
 			const text = "%s has lost its published ports: another program has removed portmap's rules, and mknetd is restoring them"
 			lines = append(lines, fmt.Sprintf(text, ep.PodName()))

@@ -2,10 +2,8 @@ package host
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"net/netip"
 	"slices"
@@ -14,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/kernel/conntrack"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/firewall"
@@ -30,14 +29,12 @@ const (
 	// Legacy iptables reports no changes. There mknetd reads portmap's rules at each turn
 	// while an endpoint is younger than this, and else once in this time.
 	publishedEvery = 15 * time.Second
-
-	maxPublishedBytes = 16 << 20
 )
 
 type portsByEndpoint = map[endpoint.Generation][]firewall.Port
 
 // ports follows the ports that portmap publishes, and those that the host serves, in one family.
-// After the first updatePorts, only followPorts uses the fields, except the last three.
+// After the first updatePorts, only followPorts uses the fields, except the last two.
 type ports struct {
 	file      string
 	known     portsByEndpoint // as last seen; in a file, because a flush may come while mknetd is down
@@ -47,123 +44,158 @@ type ports struct {
 	own       map[firewall.Mapping]bool // in the rules
 	lost      atomic.Pointer[portsByEndpoint]
 	last      atomic.Pointer[[]firewall.Mapping] // published, for PortRules
-	wasRead   chan struct{}                      // both families have the same
 }
 
 // openPorts gives the firewall the ports before it writes its first rules.
-func (k *Shared) openPorts(ctx context.Context) (err error) {
-	if k.portsDir, err = k.store.Dir("ports"); err != nil {
+func (s *Shared) openPorts(ctx context.Context) (err error) {
+	s.portsDir, err = s.store.Dir("ports")
+	if err != nil {
 		return err
 	}
-	wasRead := make(chan struct{}, 1)
-	for _, p := range k.ports {
-		p.wasRead = wasRead
-		text, err := k.portsDir.Read(p.file, maxPublishedBytes)
-		if err == nil {
-			err = json.Unmarshal(text, &p.known)
-		}
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			k.log.Warn("doctor will not name published ports that are lost by now", "file", p.file, "err", err)
+	for _, p := range s.ports {
+		if err := readJSON(s.portsDir, p.file, &p.known); err != nil {
+			s.log.Warn("doctor will not name published ports that are lost by now", "file", p.file, "err", err)
 		}
 	}
-	_ = k.updatePorts(ctx, k.firewall, true) // followPorts tries again, and logs the error
+	_ = s.updatePorts(ctx, s.firewall, true) // followPorts tries again, and logs the error
 	return nil
 }
 
-func (k *Shared) followPorts() {
-	changed := make(chan struct{}, 1)
-	k.work.Go(func() {
-		datapath.FollowChains(k.ctx, k.log, func() {
-			select {
-			case changed <- struct{}{}:
-			default:
-			}
-		}, func(added bool, table, chain string) bool {
-			return firewall.Publishes(table, chain) || (!added && firewall.Wires(table, chain))
-		})
-	})
-	young := func(ep endpoint.Endpoint) bool { return time.Since(ep.CreatedAt) < publishedEvery }
+// followPorts updates the ports of both families until Close.
+func (s *Shared) followPorts() {
+	changed := wakeup.NewSignal()
+	matters := func(added bool, table, chain string) bool {
+		return firewall.Publishes(table, chain) || (!added && firewall.Wires(table, chain))
+	}
+	s.work.Go(func() { datapath.FollowChains(s.ctx, s.log, changed.Send, matters) })
 	var last error
 	for {
 		reported := true
 		select {
-		case <-k.ctx.Done():
+		case <-s.ctx.Done():
 			return
 		case <-changed:
-			time.Sleep(publishedPause - time.Since(k.ports[endpoint.IPv4].readAt))
+			time.Sleep(publishedPause - time.Since(s.ports[endpoint.IPv4].readAt))
 		case <-time.After(portsEvery):
 			reported = false
 		}
 		var err error
-		for _, fw := range k.firewall.Families() {
-			readAt := k.ports[fw.Family()].readAt
-			read := reported || readAt.IsZero() ||
-				fw.Flavour() == "legacy" && (time.Since(readAt) > publishedEvery || slices.ContainsFunc(k.store.List(), young))
-			err = errors.Join(err, k.updatePorts(k.ctx, fw, read))
+		for _, fw := range s.firewall.Families() {
+			read := reported || s.mustPollPublished(fw)
+			err = errors.Join(err, s.updatePorts(s.ctx, fw, read))
 		}
-		if err != nil && last == nil && k.ctx.Err() == nil {
-			k.log.Warn("cannot follow the host's ports, trying again", "err", err)
+		if err != nil && last == nil && s.ctx.Err() == nil {
+			s.log.Warn("cannot follow the host's ports, trying again", "err", err)
 		}
 		last = err
 	}
 }
 
+// mustPollPublished returns true if portmap's rules need a reading although the kernel has reported no change.
+func (s *Shared) mustPollPublished(fw *firewall.Firewall) bool {
+	readAt := s.ports[fw.Family()].readAt
+	if readAt.IsZero() { // the last reading has failed
+		return true
+	}
+	if fw.Flavour() != "legacy" {
+		return false
+	}
+	isYoung := func(ep endpoint.Endpoint) bool { return time.Since(ep.CreatedAt) < publishedEvery }
+	return time.Since(readAt) > publishedEvery || slices.ContainsFunc(s.store.List(), isYoung)
+}
+
 // updatePorts tells the firewall which ports are taken. read: portmap's rules may have changed.
-func (k *Shared) updatePorts(ctx context.Context, fw *firewall.Firewall, read bool) error {
-	p := k.ports[fw.Family()]
-	var errs []error
+func (s *Shared) updatePorts(ctx context.Context, fw *firewall.Firewall, read bool) error {
+	p := s.ports[fw.Family()]
+	var readErr, saveErr error
 	if read {
-		published, err := fw.Published(ctx)
-		p.readAt = time.Time{}
-		if err == nil {
-			p.published, p.readAt = published, time.Now()
-			p.share(published)
-		}
-		errs = append(errs, err)
+		readErr = s.readPublished(ctx, fw)
 	}
-	owners, published, egress := map[netip.Addr]endpoint.Generation{}, portsByEndpoint{}, k.Egress().Addr
+	uplink := s.Uplink()
 	if fw.Family() == endpoint.IPv6 {
-		egress = k.Egress6().Addr
+		uplink = s.Uplink6()
 	}
+	var owners map[netip.Addr]endpoint.Generation
 	if len(p.published)+len(p.known) > 0 {
-		for _, ep := range k.store.List() {
-			if ip := ep.IP(fw.Family()); !ip.IsZero() {
-				owners[ip.Address] = ep.Generation
-			}
+		owners = s.endpointsByAddress(fw.Family())
+	}
+	served, servedErr := firewall.Served(fw.Family())
+	plan := p.plan(served, owners, uplink.Addr)
+	p.served = served
+	if !p.readAt.IsZero() {
+		saveErr = p.remember(s.portsDir, plan.byEndpoint, owners)
+	}
+	if err := fw.SetPorts(ctx, plan.rules); err != nil {
+		return errors.Join(readErr, servedErr, saveErr, err)
+	}
+	p.own = plan.own
+	return errors.Join(readErr, servedErr, saveErr, translateAgain(ctx, plan.newUDP))
+}
+
+// readPublished reads portmap's rules. After an error the last reading stays.
+func (s *Shared) readPublished(ctx context.Context, fw *firewall.Firewall) error {
+	p := s.ports[fw.Family()]
+	published, err := fw.Published(ctx)
+	if err != nil {
+		p.readAt = time.Time{}
+		return err
+	}
+	p.published = published
+	p.readAt = time.Now()
+	p.last.Store(&published)
+	s.portsRead.Send()
+	return nil
+}
+
+func (s *Shared) endpointsByAddress(f endpoint.Family) map[netip.Addr]endpoint.Generation {
+	owners := map[netip.Addr]endpoint.Generation{}
+	for _, ep := range s.store.List() {
+		if ip := ep.IP(f); !ip.IsZero() {
+			owners[ip.Address] = ep.Generation
 		}
 	}
-	var now firewall.Ports
-	served, err := firewall.Served(fw.Family())
+	return owners
+}
+
+// portsPlan is the next state of one family's ports.
+type portsPlan struct {
+	rules      firewall.Ports
+	own        map[firewall.Mapping]bool // rules.Own as a set
+	byEndpoint portsByEndpoint
+	newUDP     map[netip.AddrPort][]uint16 // see translateAgain
+}
+
+// plan changes nothing. served has the host's sockets of now, and uplink is the host's address on the uplink.
+func (p *ports) plan(served []firewall.Port, owners map[netip.Addr]endpoint.Generation, uplink netip.Addr) portsPlan {
+	next := portsPlan{
+		own:        map[firewall.Mapping]bool{},
+		byEndpoint: portsByEndpoint{},
+		newUDP:     map[netip.AddrPort][]uint16{},
+	}
+	isFirst := p.own == nil
 	for _, port := range served {
-		if p.own == nil || slices.Contains(p.served, port) { // seen twice, so not the socket of one query
-			now.Taken = append(now.Taken, port)
+		if isFirst || slices.Contains(p.served, port) { // seen twice, so not the socket of one query
+			next.rules.Taken = append(next.rules.Taken, port)
 		}
 	}
-	p.served, errs = served, append(errs, err)
-	own, fresh := map[firewall.Mapping]bool{}, map[netip.AddrPort][]uint16{}
 	for _, m := range p.published {
 		m.Wiring = firewall.Wiring{} // our own rules do not depend on it
-		now.Taken = append(now.Taken, m.Port)
+		next.rules.Taken = append(next.rules.Taken, m.Port)
 		gen, ours := owners[m.To.Addr()]
-		if ours {
-			published[gen] = append(published[gen], m.Port)
-		}
-		if !ours || m.Host.IsValid() && m.Host != egress {
+		if !ours {
 			continue
 		}
-		now.Own, own[m] = append(now.Own, m), true
-		if m.Protocol == "udp" && p.own != nil && !p.own[m] {
-			fresh[m.To] = append(fresh[m.To], m.Number)
+		next.byEndpoint[gen] = append(next.byEndpoint[gen], m.Port)
+		if m.Host.IsValid() && m.Host != uplink {
+			continue
+		}
+		next.rules.Own = append(next.rules.Own, m)
+		next.own[m] = true
+		if m.Protocol == "udp" && !isFirst && !p.own[m] {
+			next.newUDP[m.To] = append(next.newUDP[m.To], m.Number)
 		}
 	}
-	if !p.readAt.IsZero() {
-		errs = append(errs, p.remember(k.portsDir, published, owners))
-	}
-	if err = fw.SetPorts(ctx, now); err == nil {
-		p.own = own
-		err = translateAgain(ctx, fresh)
-	}
-	return errors.Join(append(errs, err)...)
+	return next
 }
 
 // translateAgain deletes UDP flows that a container has begun from a published port before
@@ -174,12 +206,16 @@ func translateAgain(ctx context.Context, hostPorts map[netip.AddrPort][]uint16) 
 	}
 	return conntrack.DeleteIf(ctx, func(e *conntrack.Entry) bool {
 		own := hostPorts[netip.AddrPortFrom(e.Original.From.Addr(), e.Original.FromPort)]
-		return own != nil && e.Original.Protocol == unix.IPPROTO_UDP && e.Reply.To != e.Original.From && !slices.Contains(own, e.Reply.ToPort)
+		fromPublished := own != nil && e.Original.Protocol == unix.IPPROTO_UDP
+		translated := e.Reply.To != e.Original.From
+		return fromPublished && translated && !slices.Contains(own, e.Reply.ToPort)
 	})
 }
 
 // remember notes the published ports. An endpoint that had some and has none has lost them.
-func (p *ports) remember(dir *privdir.Dir, published portsByEndpoint, endpoints map[netip.Addr]endpoint.Generation) error {
+func (p *ports) remember(
+	dir *privdir.Dir, published portsByEndpoint, endpoints map[netip.Addr]endpoint.Generation,
+) error {
 	lost := portsByEndpoint{}
 	for _, gen := range endpoints {
 		if had := p.known[gen]; had != nil && published[gen] == nil {
@@ -195,32 +231,30 @@ func (p *ports) remember(dir *privdir.Dir, published portsByEndpoint, endpoints 
 	if len(published) == 0 {
 		return dir.Remove(p.file)
 	}
-	text, err := json.Marshal(published)
-	if err != nil {
-		return err
-	}
-	return dir.Publish(p.file, text, privdir.Unsynced) // no endpoint outlives a boot
+	return writeJSON(dir, p.file, published)
 }
 
 // lostPorts returns a line for each endpoint whose published ports are gone.
-func (k *Shared) lostPorts() (lines []string) {
+func (s *Shared) lostPorts() (lines []string) {
 	lost := portsByEndpoint{}
 	for _, f := range []endpoint.Family{endpoint.IPv6, endpoint.IPv4} {
-		if some := k.ports[f].lost.Load(); some != nil {
+		if some := s.ports[f].lost.Load(); some != nil {
 			maps.Copy(lost, *some)
 		}
 	}
 	for gen, list := range lost {
-		ep, err := k.store.Get(gen)
-		if err == nil && ep.State == endpoint.Ready && ep.DeleteRequested == nil && !links.OfContainerEngine(ep) { // the driver knows its own ports
+		ep, err := s.store.Get(gen)
+		runs := err == nil && ep.State == endpoint.Ready && ep.DeleteRequested == nil
+		if runs && !links.OfContainerEngine(ep) { // the driver knows its own ports
 			named := list[0].String()
 			if len(list) > 1 {
 				named += fmt.Sprintf(" and %d more", len(list)-1)
 			}
-			lines = append(lines, fmt.Sprintf("%s has lost its published ports (%s): another program has removed portmap's rules", ep.PodName(), named))
+			lines = append(lines, fmt.Sprintf("%s has lost its published ports (%s): another program has removed portmap's rules",
+				ep.PodName(), named))
 		}
 	}
-	lines = append(lines, k.portsInRepair()...)
+	lines = append(lines, s.portsInRepair()...)
 	slices.Sort(lines)
 	return lines
 }

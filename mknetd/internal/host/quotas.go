@@ -12,26 +12,33 @@ import (
 	"mknet/spec/api"
 )
 
-// keepShares divides conntrack and the NAT ports among the endpoints, until Close.
-func (k *Shared) keepShares() {
-	k.shares.Run(k.ctx, shares.Config{Ports: firewall.NATPorts(), Log: k.log, Endpoints: func() (all [][]netip.Addr) {
-		for _, ep := range k.store.List() {
-			all = append(all, ep.Addresses())
-		}
-		return all
-	}})
+// enforceQuotas divides conntrack and the NAT ports among the endpoints, until Close.
+func (s *Shared) enforceQuotas() {
+	s.quotas.Run(s.ctx, shares.Config{
+		Ports: firewall.NATPorts(),
+		Log:   s.log,
+		Endpoints: func() (all [][]netip.Addr) {
+			for _, ep := range s.store.List() {
+				all = append(all, ep.Addresses())
+			}
+			return all
+		},
+	})
 }
 
-// shareCauses names the endpoints that are beyond a share, or were a short while ago.
-func (k *Shared) shareCauses() (causes []api.HealthCause) {
-	status := k.shares.Status()
+// quotaCauses names the endpoints that are beyond a quota, or were a short while ago.
+func (s *Shared) quotaCauses() (causes []api.HealthCause) {
+	status := s.quotas.Status()
 	if status.Err != nil {
-		causes = append(causes, api.HealthCause{Code: "no-shares", Message: "one endpoint can use up the host's connections: " + status.Err.Error()})
+		causes = append(causes, api.HealthCause{
+			Code:    "no-shares",
+			Message: "one endpoint can use up the host's connections: " + status.Err.Error(),
+		})
 	}
 	if len(status.Restrictions) == 0 {
 		return causes
 	}
-	for _, ep := range k.store.List() {
+	for _, ep := range s.store.List() {
 		for _, r := range status.Restrictions {
 			if r.Endpoint == ep.Address {
 				text := fmt.Sprintf("%s (%s) %s", ep.PodName(), ep.Address, describeRestriction(r))
@@ -54,13 +61,13 @@ func describeRestriction(r shares.Restriction) string {
 }
 
 // Collect exports the use of conntrack.
-func (k *Shared) Collect(to metrics.Scrape) {
+func (s *Shared) Collect(to metrics.Scrape) {
 	if limit := conntrack.Setting("max", 0); limit > 0 {
 		to.Send("mknet_conntrack_entries", float64(conntrack.Setting("count", 0)))
 		to.Send("mknet_conntrack_limit_entries", float64(limit))
 	}
-	status := k.shares.Status()
-	if limit := k.cfg.ConnectionLimit; limit > 0 {
+	status := s.quotas.Status()
+	if limit := s.cfg.ConnectionLimit; limit > 0 {
 		status.Largest = max(status.Largest, float64(status.Most)/float64(limit))
 	}
 	for _, r := range status.Restrictions {

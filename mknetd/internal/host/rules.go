@@ -16,25 +16,30 @@ import (
 
 // EnsureRules repairs the shared firewall rules and updates their uplinks. It
 // returns the faults of the rules.
-func (k *Shared) EnsureRules(ctx context.Context, all []endpoint.Endpoint) ([]endpoint.Fault, error) {
-	k.turn.Lock()
-	defer k.turn.Unlock()
-	egress := k.Egress()
-	up := firewall.Uplinks{Egress: egress.Names(), Address: egress.Addr, Sole: egress.Sole, NotRouting: links.NotRouting(k.Uplinks(endpoint.IPv4)...)}
-	faults, err := k.ensureRulesOf(ctx, k.firewall, up, all, func() error { return links.Forward(up.NotRouting...) })
-	if !k.HasIPv6() {
+func (s *Shared) EnsureRules(ctx context.Context, all []endpoint.Endpoint) ([]endpoint.Fault, error) {
+	s.changing.Lock()
+	defer s.changing.Unlock()
+	uplink := s.Uplink()
+	up := firewall.Uplinks{
+		Egress:     uplink.Names(),
+		Address:    uplink.Addr,
+		Sole:       uplink.Sole,
+		NotRouting: links.NotRouting(s.AllUplinks(endpoint.IPv4)...),
+	}
+	faults, err := s.ensureRulesOf(ctx, s.firewall, up, all, func() error { return links.Forward(up.NotRouting...) })
+	if !s.HasIPv6() {
 		return faults, err
 	}
-	faults6, err6 := k.ensureRules6(ctx, k.firewall.Families()[1], all)
+	faults6, err6 := s.ensureRules6(ctx, s.firewall.Families()[1], all)
 	return append(faults, faults6...), cmp.Or(err, err6)
 }
 
 // ensureRulesOf repairs the rules of one family, and then turns on its forwarding.
-func (k *Shared) ensureRulesOf(
+func (s *Shared) ensureRulesOf(
 	ctx context.Context, fw *firewall.Firewall, up firewall.Uplinks, all []endpoint.Endpoint, forward func() error,
 ) ([]endpoint.Fault, error) {
 	faults, err := fw.EnsureShared(ctx, up, all...)
-	k.gaps = append(k.gaps, faults...)
+	s.gaps = append(s.gaps, faults...)
 	if err != nil {
 		err = fmt.Errorf("shared firewall rules: %w", err)
 		// Without MKNET-ROUTE, forwarding would make the host a router.
@@ -47,14 +52,14 @@ func (k *Shared) ensureRulesOf(
 
 // CloseGaps deletes the conntrack entries of flows that began while shared rules were
 // missing. Otherwise a forbidden flow could go on, and one without NAT would never get it.
-func (k *Shared) CloseGaps(ctx context.Context, all []endpoint.Endpoint, dataPath bool) error {
-	k.turn.Lock()
-	defer k.turn.Unlock()
-	if len(k.gaps) == 0 {
+func (s *Shared) CloseGaps(ctx context.Context, all []endpoint.Endpoint, dataPath bool) error {
+	s.changing.Lock()
+	defer s.changing.Unlock()
+	if len(s.gaps) == 0 {
 		return nil
 	}
 	// With the data path, no forbidden flow can begin.
-	open := !dataPath && slices.ContainsFunc(k.gaps, func(f endpoint.Fault) bool { return k.firewall.Guards(f) })
+	open := !dataPath && slices.ContainsFunc(s.gaps, func(f endpoint.Fault) bool { return s.firewall.Guards(f) })
 	addresses := map[netip.Addr]bool{}
 	for _, ep := range all {
 		for _, a := range ep.Addresses() {
@@ -69,15 +74,15 @@ func (k *Shared) CloseGaps(ctx context.Context, all []endpoint.Endpoint, dataPat
 	if err := conntrack.FlushUnanswered(ctx, addresses); err != nil {
 		return err
 	}
-	k.gaps = nil
+	s.gaps = nil
 	return nil
 }
 
 // Tolerate returns nil if mknetd can go on after this result of EnsureRules. That is so
 // if iptables only refuses some tables, and their missing rules open nothing.
-func (k *Shared) Tolerate(err error, dataPath bool) error {
+func (s *Shared) Tolerate(err error, dataPath bool) error {
 	refused, ok := errors.AsType[*firewall.TableError](err)
-	k.refusedTables.Store(refused)
+	s.refusedTables.Store(refused)
 	if ok && (!refused.Guards || dataPath) {
 		return nil
 	}
@@ -85,8 +90,8 @@ func (k *Shared) Tolerate(err error, dataPath bool) error {
 }
 
 // ForgetGaps is for a caller that has dropped the endpoints' packets while rules were missing.
-func (k *Shared) ForgetGaps() {
-	k.turn.Lock()
-	defer k.turn.Unlock()
-	k.gaps = nil
+func (s *Shared) ForgetGaps() {
+	s.changing.Lock()
+	defer s.changing.Unlock()
+	s.gaps = nil
 }

@@ -24,8 +24,11 @@ type subnets struct {
 // outsidePools returns the endpoint's subnets that are no pool.
 func outsidePools(ep endpoint.Endpoint, cfg config.Config) (list []netip.Prefix) {
 	for _, ip := range ep.IPs() {
-		inPool := slices.ContainsFunc(cfg.PodPools, func(p endpoint.Pool) bool { return p.Prefix == ip.Subnet || p.Prefix6 == ip.Subnet })
-		if !inPool && ip.Subnet != cfg.ChildPool6 && (ep.Mode.IsPod() || ip.Family() == endpoint.IPv6) {
+		inPodPool := slices.ContainsFunc(cfg.PodPools, func(p endpoint.Pool) bool {
+			return p.Prefix == ip.Subnet || p.Prefix6 == ip.Subnet
+		})
+		inChildPool := ip.Subnet == cfg.ChildPool6 || (!ep.Mode.IsPod() && ip.Family() == endpoint.IPv4)
+		if !inPodPool && !inChildPool {
 			list = append(list, ip.Subnet)
 		}
 	}
@@ -60,31 +63,34 @@ func (s *subnets) closedLocked() (list []netip.Prefix) {
 
 // SubnetRule returns the rules for an endpoint's subnets. Each goes with its subnet's
 // last endpoint, and RoutePools repairs it.
-func (k *Shared) SubnetRule(ep endpoint.Endpoint) (rules []kernel.Object) {
-	s := k.subnets
+func (s *Shared) SubnetRule(ep endpoint.Endpoint) (rules []kernel.Object) {
 	closeUnusedLocked := func() error {
 		if !links.OfContainerEngine(ep) {
 			return nil
 		}
-		return k.links.CloseUnusedAddresses(s.closedLocked())
+		return s.links.CloseUnusedAddresses(s.subnets.closedLocked())
 	}
-	for _, subnet := range outsidePools(ep, k.cfg.Config) {
+	for _, subnet := range outsidePools(ep, s.cfg.Config) {
 		rules = append(rules, kernel.Object{
-			Kind: links.KindRule, Name: "to " + subnet.String(), Where: endpoint.InHost, Check: kernel.NoFaults,
+			Kind:  links.KindRule,
+			Name:  "to " + subnet.String(),
+			Where: endpoint.InHost,
+			Check: kernel.NoFaults,
 			Ensure: func(context.Context) error {
-				s.Lock()
-				defer s.Unlock()
-				s.addLocked(subnet, ep)
-				return errors.Join(k.links.EnsurePoolRule(subnet), closeUnusedLocked())
+				s.subnets.Lock()
+				defer s.subnets.Unlock()
+				s.subnets.addLocked(subnet, ep)
+				return errors.Join(s.links.EnsurePoolRule(subnet), closeUnusedLocked())
 			},
 			Remove: func(context.Context) error {
-				s.Lock()
-				defer s.Unlock()
-				if delete(s.users[subnet], ep.Generation); len(s.users[subnet]) > 0 {
+				s.subnets.Lock()
+				defer s.subnets.Unlock()
+				delete(s.subnets.users[subnet], ep.Generation)
+				if len(s.subnets.users[subnet]) > 0 {
 					return nil
 				}
-				delete(s.users, subnet)
-				return errors.Join(closeUnusedLocked(), k.links.RemovePoolRule(subnet))
+				delete(s.subnets.users, subnet)
+				return errors.Join(closeUnusedLocked(), s.links.RemovePoolRule(subnet))
 			},
 		})
 	}
@@ -92,16 +98,16 @@ func (k *Shared) SubnetRule(ep endpoint.Endpoint) (rules []kernel.Object) {
 }
 
 // RoutePools repairs the routing rules of all pools and subnets.
-func (k *Shared) RoutePools(ctx context.Context) error {
-	remote, err := k.firewall.Remote(ctx)
+func (s *Shared) RoutePools(ctx context.Context) error {
+	remote, err := s.firewall.Remote(ctx)
 	if err != nil {
 		return err
 	}
-	k.subnets.Lock()
-	defer k.subnets.Unlock()
-	all := k.Ranges()
-	for p := range k.subnets.users {
+	s.subnets.Lock()
+	defer s.subnets.Unlock()
+	all := s.Ranges()
+	for p := range s.subnets.users {
 		all = append(all, links.Range{Prefix: p})
 	}
-	return errors.Join(k.links.RoutePools(all, remote), k.links.CloseUnusedAddresses(k.subnets.closedLocked()))
+	return errors.Join(s.links.RoutePools(all, remote), s.links.CloseUnusedAddresses(s.subnets.closedLocked()))
 }

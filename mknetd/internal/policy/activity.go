@@ -14,8 +14,8 @@ import (
 )
 
 // Traffic returns the totals of an endpoint, or nil if the data path does not count for it.
-func (n *Manager) Traffic(address netip.Addr) (*api.Traffic, error) {
-	dp := n.Datapath()
+func (m *Manager) Traffic(address netip.Addr) (*api.Traffic, error) {
+	dp := m.Datapath()
 	if dp == nil || !address.IsValid() {
 		return nil, nil
 	}
@@ -29,7 +29,8 @@ func (n *Manager) Traffic(address netip.Addr) (*api.Traffic, error) {
 		case outcome.Dropped():
 			sum.Drops += c.Packets
 		case outcome == datapath.Delivered:
-			sum.ReceivedPackets, sum.ReceivedBytes = c.Packets, c.Bytes
+			sum.ReceivedPackets = c.Packets
+			sum.ReceivedBytes = c.Bytes
 		case outcome != datapath.ARP:
 			sum.SentPackets += c.Packets
 			sum.SentBytes += c.Bytes
@@ -39,31 +40,34 @@ func (n *Manager) Traffic(address netip.Addr) (*api.Traffic, error) {
 }
 
 // FlowCounts has an entry for each recorded endpoint.
-func (n *Manager) FlowCounts() map[endpoint.Generation]*api.FlowCounts {
-	if log := n.ebpf.flows.Load(); log != nil {
+func (m *Manager) FlowCounts() map[endpoint.Generation]*api.FlowCounts {
+	if log := m.ebpf.flows.Load(); log != nil {
 		return log.Counts()
 	}
 	return nil
 }
 
 // Opened lists the addresses that domain names have opened for these endpoints.
-func (n *Manager) Opened(_ context.Context, of []endpoint.Endpoint) (list api.OpenedList, err error) {
-	m, err := learned.Open(datapath.MapsDir(n.cfg.PinDir()))
+func (m *Manager) Opened(_ context.Context, of []endpoint.Endpoint) (list api.OpenedList, err error) {
+	opened, err := learned.Open(datapath.MapsDir(m.cfg.PinDir()))
 	if errors.Is(err, fs.ErrNotExist) { // no rule has had a name
 		return list, nil
 	} else if err != nil {
 		return list, err
 	}
-	defer m.Close()
+	defer opened.Close()
 	generations := map[uint64]endpoint.Generation{}
 	for _, ep := range of {
 		generations[datapath.Identity(ep.Generation)] = ep.Generation
 	}
-	found, err := m.List(func(id uint64) bool { return !generations[id].IsZero() })
+	found, err := opened.List(func(id uint64) bool { return !generations[id].IsZero() })
 	for _, a := range found {
 		list.Addresses = append(list.Addresses, api.Opened{
-			Generation: generations[a.Endpoint], Name: quote.Domain(a.Name),
-			Address: a.Address, Private: a.Private, ExpiresAt: a.Expires,
+			Generation: generations[a.Endpoint],
+			Name:       quote.Domain(a.Name),
+			Address:    a.Address,
+			Private:    a.Private,
+			ExpiresAt:  a.Expires,
 		})
 	}
 	return list, err

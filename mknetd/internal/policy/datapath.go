@@ -21,7 +21,7 @@ import (
 // ebpf is the data path. If the kernel cannot load it, the host stack forwards the packets of
 // pods, endpoints have no share of the memory for fragments, and there is no policy.
 type ebpf struct {
-	describing sync.Mutex // keeps an audit from writing its older view over that of the first dual-stack ADD
+	describing sync.Mutex // keeps a reconcile from writing its older view over that of the first dual-stack ADD
 
 	err       atomic.Pointer[error] // error of the last attempt to open it
 	awaited   atomic.Pointer[error] // see AwaitPolicies
@@ -33,77 +33,103 @@ type ebpf struct {
 }
 
 // OpenDatapath opens the data path, unless it is open. The next repair of each endpoint
-// attaches its programs. After an error the next audit tries again.
-func (n *Manager) OpenDatapath() {
-	n.changing.Lock() // so that no change of the rules is missed
-	defer n.changing.Unlock()
-	if n.Datapath() != nil {
+// attaches its programs. After an error the next reconcile tries again.
+func (m *Manager) OpenDatapath() {
+	m.changing.Lock() // so that no change of the rules is missed
+	defer m.changing.Unlock()
+	if m.Datapath() != nil {
 		return
 	}
-	if err := n.policiesUnknown(); err != nil {
-		n.ebpf.err.Store(&err)
+	if err := m.policiesUnknown(); err != nil {
+		m.ebpf.err.Store(&err)
 		return
 	}
-	before := n.datapathTrouble()
-	dualStack := slices.ContainsFunc(n.store.List(), endpoint.Endpoint.DualStack) // they would lose packets until EnableIPv6
-	dp, err := datapath.Open(datapath.Config{Dir: n.cfg.PinDir(), Log: n.log, Guard: n.guard(), IPv6: dualStack, TCX: n.cfg.UsesTCX, StackOnly: n.cfg.PodPath == "host", Limit: 8 * n.cfg.ConnectionLimit, QueryRate: n.cfg.Names.Rate})
+	before := m.datapathTrouble()
+	err := m.openDatapathLocked()
 	if err == nil {
-		flows := n.newFlowLog(dp)
-		if err = n.describeHostTo(dp); err == nil {
-			err = n.openPolicy(dp)
-		}
-		if err == nil {
-			dp.Serve(n.links)
-			n.work.Go(func() { n.followShaping(dp) })
-			n.work.Go(func() { dp.FollowNeighbours(n.ctx) })
-			n.work.Go(func() { flows.Run(n.ctx) })
-			n.ebpf.flows.Store(flows)
-			n.ebpf.opened.Store(dp)
-			n.ebpf.err.Store(nil)
-			return
-		}
-		flows.Close()
-		_ = dp.Close() // return the first error
+		m.ebpf.err.Store(nil)
+		return
 	}
-	n.ebpf.err.Store(&err)
+	m.ebpf.err.Store(&err)
 	if before == nil || before.Error() != err.Error() {
-		n.log.Warn("no eBPF data path: one endpoint can use up the memory for fragments, policy is not enforced", "err", err)
+		m.log.Warn("no eBPF data path: one endpoint can use up the memory for fragments, policy is not enforced", "err", err)
 	}
 }
 
-func (n *Manager) closeDatapath() {
-	if dp := n.ebpf.opened.Swap(nil); dp != nil {
-		n.ebpf.flows.Load().Close()
+func (m *Manager) openDatapathLocked() error {
+	// Without IPv6 from the start, dual-stack endpoints would lose packets until EnableIPv6.
+	dualStack := slices.ContainsFunc(m.store.List(), endpoint.Endpoint.DualStack)
+	dp, err := datapath.Open(datapath.Config{
+		Dir:       m.cfg.PinDir(),
+		Log:       m.log,
+		Guard:     m.guard(),
+		IPv6:      dualStack,
+		TCX:       m.cfg.UsesTCX,
+		StackOnly: m.cfg.PodPath == "host",
+		Limit:     8 * m.cfg.ConnectionLimit,
+		QueryRate: m.cfg.Names.Rate,
+	})
+	if err != nil {
+		return err
+	}
+	flows := m.newFlowLog(dp)
+	if err := m.fillDatapath(dp); err != nil {
+		flows.Close()
+		_ = dp.Close() // return the first error
+		return err
+	}
+	dp.Serve(m.links)
+	m.work.Go(func() { m.followShaping(dp) })
+	m.work.Go(func() { dp.FollowNeighbours(m.ctx) })
+	m.work.Go(func() { flows.Run(m.ctx) })
+	m.ebpf.flows.Store(flows)
+	m.ebpf.opened.Store(dp)
+	return nil
+}
+
+func (m *Manager) fillDatapath(dp *datapath.Datapath) error {
+	if err := m.describeHostTo(dp); err != nil {
+		return err
+	}
+	return m.openPolicy(dp)
+}
+
+func (m *Manager) closeDatapath() {
+	dp := m.ebpf.opened.Swap(nil)
+	if dp != nil {
+		m.ebpf.flows.Load().Close()
 		if err := dp.Close(); err != nil {
-			n.log.Error("close the data path", "err", err)
+			m.log.Error("close the data path", "err", err)
 		}
 	}
 }
 
 // datapathTrouble returns the error of the last attempt to open the data path.
-func (n *Manager) datapathTrouble() error {
-	if err := n.ebpf.err.Load(); err != nil {
+func (m *Manager) datapathTrouble() error {
+	if err := m.ebpf.err.Load(); err != nil {
 		return *err
 	}
 	return nil
 }
 
 // followShaping repairs an endpoint when its host link gets or loses a bandwidth limit.
-func (n *Manager) followShaping(dp *datapath.Datapath) {
-	dp.FollowShaping(n.ctx, func(link string) {
-		for _, ep := range n.store.List() {
+func (m *Manager) followShaping(dp *datapath.Datapath) {
+	dp.FollowShaping(m.ctx, func(link string) {
+		for _, ep := range m.store.List() {
 			if ep.HostLink == link {
-				n.repairs.Add(ep.Generation)
+				m.repairs.Add(ep.Generation)
 			}
 		}
 	})
 }
 
 // PathCounters returns the counters of a pod's eBPF programs.
-func (n *Manager) PathCounters(ep endpoint.Endpoint) (api.CountersReply, error) {
-	dp := n.Datapath()
+func (m *Manager) PathCounters(ep endpoint.Endpoint) (api.CountersReply, error) {
+	dp := m.Datapath()
 	if dp == nil {
-		return api.CountersReply{}, api.Errorf(api.NotFound, "endpoint %s: the host stack forwards pods, without counters (see `causes` of GET /v1/daemon/health)", ep.Generation)
+		return api.CountersReply{}, api.Errorf(api.NotFound,
+			"endpoint %s: the host stack forwards pods, without counters (see `causes` of GET /v1/daemon/health)",
+			ep.Generation)
 	}
 	counts, err := dp.Counters(ep.Address)
 	if errors.Is(err, datapath.ErrNoEndpoint) {
@@ -114,7 +140,11 @@ func (n *Manager) PathCounters(ep endpoint.Endpoint) (api.CountersReply, error) 
 	}
 	reply := api.CountersReply{Generation: ep.Generation, ReportedAt: time.Now()}
 	for i, c := range counts {
-		reply.Path = append(reply.Path, api.PathCount{Outcome: datapath.Outcome(i).String(), Packets: c.Packets, Bytes: c.Bytes})
+		reply.Path = append(reply.Path, api.PathCount{
+			Outcome: datapath.Outcome(i).String(),
+			Packets: c.Packets,
+			Bytes:   c.Bytes,
+		})
 	}
 	return reply, nil
 }
@@ -124,44 +154,60 @@ const kindPolicy = "policy"
 
 // ObjectsOf returns the endpoint's policy and its eBPF programs. The policy comes first, so
 // that it applies to the first packet.
-func (n *Manager) ObjectsOf(ep endpoint.Endpoint) []kernel.Object {
-	dp, name, entry := n.Datapath(), ep.Address.String(), n.enforcedEndpoint(ep)
+func (m *Manager) ObjectsOf(ep endpoint.Endpoint) []kernel.Object {
+	dp := m.Datapath()
+	name := ep.Address.String()
+	entry := m.enforcedEndpoint(ep)
 	if dp == nil {
-		unknown := n.policiesUnknown()
-		if unknown == nil && ep.Policy == "" && len(n.rules.Entries()) == 0 && !n.enforcer.HasRules(entry) {
+		unknown := m.policiesUnknown()
+		if unknown == nil && ep.Policy == "" && len(m.rules.Entries()) == 0 && !m.enforcer.HasRules(entry) {
 			return nil
 		}
 		return []kernel.Object{{
-			Kind: kindPolicy, Name: name, Where: endpoint.InHost,
+			Kind:  kindPolicy,
+			Name:  name,
+			Where: endpoint.InHost,
 			Ensure: func(context.Context) error {
 				if unknown != nil {
 					return api.Retryablef(api.Unavailable, "%v", unknown)
 				}
-				return fmt.Errorf("policy of %s: cannot be enforced without the eBPF data path (see mknetd's log, or delete the policy)", name)
+				return fmt.Errorf("policy of %s: cannot be enforced without the eBPF data path (see mknetd's log, or delete the policy)",
+					name)
 			},
-			Check: kernel.NoFaults, Remove: func(context.Context) error { return nil },
+			Check:  kernel.NoFaults,
+			Remove: func(context.Context) error { return nil },
 		}}
 	}
 	return []kernel.Object{{
-		Kind: kindPolicy, Name: name, Where: endpoint.InHost,
-		Ensure: func(context.Context) error { return n.enforcer.SetEndpoint(entry) },
+		Kind:   kindPolicy,
+		Name:   name,
+		Where:  endpoint.InHost,
+		Ensure: func(context.Context) error { return m.enforcer.SetEndpoint(entry) },
 		Remove: func(context.Context) error {
-			defer n.ebpf.flows.Load().Unwatch(entry.ID, true)
-			return n.enforcer.RemoveEndpoint(entry)
+			defer m.ebpf.flows.Load().Unwatch(entry.ID, true)
+			return m.enforcer.RemoveEndpoint(entry)
 		},
 		Check: func(context.Context) (faults []endpoint.Fault, err error) {
-			problems, err := n.enforcer.CheckEndpoint(ep.Address)
+			problems, err := m.enforcer.CheckEndpoint(ep.Address)
 			for _, problem := range problems {
-				faults = append(faults, endpoint.Fault{Kind: kindPolicy, Object: name, Where: endpoint.InHost, Problem: problem, Inspect: dp.Inspect("policy_points")})
+				faults = append(faults, endpoint.Fault{
+					Kind:    kindPolicy,
+					Object:  name,
+					Where:   endpoint.InHost,
+					Problem: problem,
+					Inspect: dp.Inspect("policy_points"),
+				})
 			}
 			return faults, err
 		},
 	}, {
-		Kind: "bpf", Name: name, Where: endpoint.InHost,
+		Kind:   "bpf",
+		Name:   name,
+		Where:  endpoint.InHost,
 		Ensure: func(context.Context) error { return dp.Ensure(ep) },
-		Create: func(context.Context) error { return dp.Attach(ep, n.links.IndexOf(ep)) },
+		Create: func(context.Context) error { return dp.Attach(ep, m.links.IndexOf(ep)) },
 		Remove: func(context.Context) error {
-			n.ebpf.flows.Load().Settle(entry.ID)
+			m.ebpf.flows.Load().Settle(entry.ID)
 			return dp.Remove(ep)
 		},
 		Check: func(context.Context) ([]endpoint.Fault, error) { return dp.Check(ep) },
@@ -169,58 +215,63 @@ func (n *Manager) ObjectsOf(ep endpoint.Endpoint) []kernel.Object {
 }
 
 // guard returns the settings for the part of the firewall that is in the data path.
-func (n *Manager) guard() *datapath.Guard {
-	g := &datapath.Guard{Metadata: n.cfg.Metadata(), NAT64: n.cfg.NAT64Prefixes, TransitPool: n.cfg.TransitPool, RoutedFrom: n.cfg.RoutedFrom}
-	g.TrustsPods = n.cfg.NeighbourShare != "all"
-	if n.cfg.Kubernetes.Enabled() { // nodes and load balancers send to the addresses of pods
+func (m *Manager) guard() *datapath.Guard {
+	g := &datapath.Guard{
+		Metadata:    m.cfg.Metadata(),
+		NAT64:       m.cfg.NAT64Prefixes,
+		TransitPool: m.cfg.TransitPool,
+		RoutedFrom:  m.cfg.RoutedFrom,
+	}
+	g.TrustsPods = m.cfg.NeighbourShare != "all"
+	if m.cfg.Kubernetes.Enabled() { // nodes and load balancers send to the addresses of pods
 		g.RoutedFrom = []netip.Prefix{endpoint.IPv4.Anywhere(), endpoint.IPv6.Anywhere()}
 	}
 	return g
 }
 
 // Datapath returns the data path, or nil if it is not open.
-func (n *Manager) Datapath() *datapath.Datapath { return n.ebpf.opened.Load() }
+func (m *Manager) Datapath() *datapath.Datapath { return m.ebpf.opened.Load() }
 
 // Repair repairs the data path's table in nf_tables.
-func (n *Manager) Repair() error {
-	dp := n.Datapath()
+func (m *Manager) Repair() error {
+	dp := m.Datapath()
 	if dp == nil {
 		return nil
 	}
 	mended, err := dp.EnsureTable()
 	if mended {
-		n.log.Warn("repaired", "object", "nf_tables table mknet", "err", err)
+		m.log.Warn("repaired", "object", "nf_tables table mknet", "err", err)
 	}
 	return err
 }
 
 // DescribeHost tells the data path the host's addresses and networks, after they may have changed.
-func (n *Manager) DescribeHost() error {
-	if dp := n.Datapath(); dp != nil {
-		return n.describeHostTo(dp)
+func (m *Manager) DescribeHost() error {
+	if dp := m.Datapath(); dp != nil {
+		return m.describeHostTo(dp)
 	}
 	return nil
 }
 
-func (n *Manager) describeHostTo(dp *datapath.Datapath) error {
-	n.ebpf.describing.Lock()
-	defer n.ebpf.describing.Unlock()
-	if err := dp.DescribeHost(n.host.UplinkAddrs()); err != nil {
+func (m *Manager) describeHostTo(dp *datapath.Datapath) error {
+	m.ebpf.describing.Lock()
+	defer m.ebpf.describing.Unlock()
+	if err := dp.DescribeHost(m.host.UplinkAddrs()); err != nil {
 		return err
 	}
-	reach, err := n.links.Reach(dp.HasIPv6())
+	reach, err := m.links.Reach(dp.HasIPv6())
 	if err == nil {
 		err = dp.DescribeReach(reach)
 	}
 	if err != nil {
-		n.log.Error("cannot follow the host's routes, trying again in the next audit", "err", err)
+		m.log.Error("cannot follow the host's routes, trying again in the next audit", "err", err)
 	}
-	networks, err := n.links.Networks()
+	networks, err := m.links.Networks()
 	if err == nil {
 		err = dp.DescribeNetworks(networks)
 	}
 	if err != nil { // it must not keep policies from working
-		n.log.Error("cannot limit scans of the host's networks, trying again in the next audit", "err", err)
+		m.log.Error("cannot limit scans of the host's networks, trying again in the next audit", "err", err)
 	}
 	return nil
 }

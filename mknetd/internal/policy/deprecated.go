@@ -8,17 +8,17 @@ import (
 )
 
 // World returns the endpoints with their policies.
-func (n *Manager) World() (*spec.World, error) {
-	if n.cfg.Kubernetes.Enabled() {
+func (m *Manager) World() (*spec.World, error) {
+	if m.cfg.Kubernetes.Enabled() {
 		return nil, api.Errorf(api.Unsupported, "explain does not know the policies of Kubernetes: use mknetd trace")
 	}
 	var endpoints []spec.Endpoint
-	all := n.store.List()
+	all := m.store.List()
 	for _, ep := range all {
 		endpoints = append(endpoints, policydir.Subject(ep))
 	}
-	world := spec.NewWorld(n.rules.Set(), n.pools(), endpoints...)
-	world.NodeProbes = n.cfg.NodeProbes == endpoint.Allow
+	world := spec.NewWorld(m.rules.Set(), m.pools(), endpoints...)
+	world.NodeProbes = m.cfg.NodeProbes == endpoint.Allow
 	for _, ep := range all {
 		if ep.Policy == "" {
 			continue

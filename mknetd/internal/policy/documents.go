@@ -17,53 +17,54 @@ import (
 
 // SetDocuments activates the documents of the cluster, also those that do not fit together.
 // faults are about documents that are left out, one line each.
-func (n *Manager) SetDocuments(objects []spec.Object, faults []string) {
-	n.changing.Lock()
-	defer n.changing.Unlock()
-	results, err := n.rules.Replace(objects)
+func (m *Manager) SetDocuments(objects []spec.Object, faults []string) {
+	m.changing.Lock()
+	defer m.changing.Unlock()
+	results, err := m.rules.Replace(objects)
 	if err != nil {
-		n.log.Error("cannot store the policies: a restart will need the API server", "err", err)
+		m.log.Error("cannot store the policies: a restart will need the API server", "err", err)
 	}
-	n.mu.Lock()
-	n.faults = faults
-	n.mu.Unlock()
-	for _, why := range n.policyChanged(results, policydir.Cluster, endpoint.Process{}).Warnings {
-		n.log.Warn("policy", "err", why)
+	m.mu.Lock()
+	m.faults = faults
+	m.mu.Unlock()
+	for _, why := range m.policyChanged(results, policydir.Cluster, endpoint.Process{}).Warnings {
+		m.log.Warn("policy", "err", why)
 	}
 }
 
 // ApplyPolicy activates documents: all or none.
-func (n *Manager) ApplyPolicy(
+func (m *Manager) ApplyPolicy(
 	_ context.Context, req api.PolicyApplyRequest, by endpoint.Process,
 ) (api.PolicyChange, error) {
 	objects, warnings, err := spec.Review([]byte(req.Manifest))
 	if err != nil {
 		return api.PolicyChange{}, policyError(err)
 	}
-	n.changing.Lock()
-	defer n.changing.Unlock()
+	m.changing.Lock()
+	defer m.changing.Unlock()
 	if !req.DryRun {
-		if err := n.canEnforce(); err != nil {
+		if err := m.canEnforce(); err != nil {
 			return api.PolicyChange{}, err
 		}
 	}
-	results, err := n.rules.Apply(objects, req.DryRun)
+	results, err := m.rules.Apply(objects, req.DryRun)
 	if err != nil {
 		return api.PolicyChange{}, policyError(err)
 	}
 	change := api.PolicyChange{Results: results}
 	if !req.DryRun {
-		change = n.policyChanged(results, "call", by)
+		change = m.policyChanged(results, "call", by)
 	}
-	n.countSelected(objects, change.Results)
-	change.Warnings = slices.Concat(change.Warnings, warnings, n.groupWarnings(objects))
+	m.countSelected(objects, change.Results)
+	change.Warnings = slices.Concat(change.Warnings, warnings, m.groupWarnings(objects))
 	return change, nil
 }
 
 // countSelected adds the number of selected endpoints to the result of each Attachment,
 // because a wrong name selects none.
-func (n *Manager) countSelected(objects []spec.Object, results []api.PolicyResult) {
-	pools, all := n.pools(), n.store.List()
+func (m *Manager) countSelected(objects []spec.Object, results []api.PolicyResult) {
+	pools := m.pools()
+	all := m.store.List()
 	for _, o := range objects {
 		a, ok := o.(*spec.Attachment)
 		if !ok {
@@ -76,8 +77,9 @@ func (n *Manager) countSelected(objects []spec.Object, results []api.PolicyResul
 		count := 0
 		for _, ep := range all {
 			known := policydir.Subject(ep)
-			if slices.ContainsFunc(a.Spec.Endpoints, func(s spec.Selector) bool { return s.Match(known) }) || slices.Contains(a.Spec.Pools, ep.Pool) ||
-				slices.ContainsFunc(prefixes, func(p netip.Prefix) bool { return p.Contains(ep.Address) }) {
+			selected := slices.ContainsFunc(a.Spec.Endpoints, func(s spec.Selector) bool { return s.Match(known) })
+			inSubnet := slices.ContainsFunc(prefixes, func(p netip.Prefix) bool { return p.Contains(ep.Address) })
+			if selected || inSubnet || slices.Contains(a.Spec.Pools, ep.Pool) {
 				count++
 			}
 		}
@@ -90,60 +92,65 @@ func (n *Manager) countSelected(objects []spec.Object, results []api.PolicyResul
 }
 
 // DeletePolicy deactivates documents.
-func (n *Manager) DeletePolicy(
+func (m *Manager) DeletePolicy(
 	_ context.Context, req api.PolicyDeleteRequest, by endpoint.Process,
 ) (api.PolicyChange, error) {
 	keys := make([]spec.Key, len(req.Objects))
 	for i, o := range req.Objects {
 		keys[i] = spec.Key{Kind: spec.Kind(o.Kind), Name: o.Name}
 	}
-	n.changing.Lock()
-	defer n.changing.Unlock()
-	results, err := n.rules.Delete(keys)
+	m.changing.Lock()
+	defer m.changing.Unlock()
+	results, err := m.rules.Delete(keys)
 	var faults *spec.Error
 	if errors.As(err, &faults) {
-		return api.PolicyChange{}, &api.Error{Code: api.FailedPrecondition, Message: "delete policies: others refer to them: delete these first, or together", Details: faults.Lines()}
+		return api.PolicyChange{}, &api.Error{
+			Code:    api.FailedPrecondition,
+			Message: "delete policies: others refer to them: delete these first, or together",
+			Details: faults.Lines(),
+		}
 	}
 	if err != nil {
 		return api.PolicyChange{}, policyError(err)
 	}
-	return n.policyChanged(results, "call", by), nil
+	return m.policyChanged(results, "call", by), nil
 }
 
 // policyChanged logs the changes and writes the rules to the kernel. If that fails,
-// warnings and health show it, and the audit tries again. Hold changing.
-func (n *Manager) policyChanged(results []api.PolicyResult, cause string, by endpoint.Process) api.PolicyChange {
+// warnings and health show it, and reconcile tries again. Hold changing.
+func (m *Manager) policyChanged(results []api.PolicyResult, cause string, by endpoint.Process) api.PolicyChange {
 	for _, r := range results {
 		if r.Action != policydir.Unchanged {
-			n.log.Info("policy", "event", r.Action, "document", r.Kind+"/"+r.Name, "cause", cause, "peerPid", by.PID, "peerComm", by.Comm)
+			m.log.Info("policy",
+				"event", r.Action, "document", r.Kind+"/"+r.Name, "cause", cause, "peerPid", by.PID, "peerComm", by.Comm)
 		}
 	}
-	if err := n.enforceLocked(); err != nil {
-		n.log.Error("cannot write the policy to the kernel yet, trying again", "err", err)
-		n.repairs.AddShared()
+	if err := m.enforceLocked(); err != nil {
+		m.log.Error("cannot write the policy to the kernel yet, trying again", "err", err)
+		m.repairs.AddShared()
 	}
-	return api.PolicyChange{Results: results, Warnings: n.policyTrouble()}
+	return api.PolicyChange{Results: results, Warnings: m.policyTrouble()}
 }
 
 // policyTrouble returns the reasons why packets may not follow the active documents,
 // one line each.
-func (n *Manager) policyTrouble() []string {
+func (m *Manager) policyTrouble() []string {
 	var out []string
-	if status, ok := n.policyStatus(); ok {
+	if status, ok := m.policyStatus(); ok {
 		if status.Err != nil {
 			out = append(out, fmt.Sprintf("cannot write the policy to the kernel yet, trying again: %v", status.Err))
 		}
 		out = append(out, status.Closed...)
-	} else if len(n.rules.Entries()) > 0 {
+	} else if len(m.rules.Entries()) > 0 {
 		out = append(out, "policies are kept, not enforced: there is no eBPF data path")
 	}
 	var faults *spec.Error
-	if err := n.rules.Check(); errors.As(err, &faults) {
+	if err := m.rules.Check(); errors.As(err, &faults) {
 		out = append(out, faults.Lines()...)
 	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return append(out, n.faults...)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return append(out, m.faults...)
 }
 
 // policyDirEvery is how often mknetd checks the policy folder.
@@ -151,35 +158,35 @@ const policyDirEvery = time.Second
 
 // readPolicyDir activates the folder's documents. If one is wrong, the earlier
 // documents stay active and health shows the errors.
-func (n *Manager) readPolicyDir() error {
-	n.changing.Lock()
-	results, err := n.rules.Reload()
-	if err == nil && n.Datapath() == nil {
-		n.repairs.AddAll() // the data path may have waited for the policies
+func (m *Manager) readPolicyDir() error {
+	m.changing.Lock()
+	results, err := m.rules.Reload()
+	if err == nil && m.Datapath() == nil {
+		m.repairs.AddAll() // the data path may have waited for the policies
 	}
 	if slices.ContainsFunc(results, func(r api.PolicyResult) bool { return r.Action != policydir.Unchanged }) {
-		n.policyChanged(results, n.cfg.PolicyDir, endpoint.Process{})
-		for _, line := range n.rules.Warnings() {
-			n.log.Warn("a policy may not do what you expect", "warning", line)
+		m.policyChanged(results, m.cfg.PolicyDir, endpoint.Process{})
+		for _, line := range m.rules.Warnings() {
+			m.log.Warn("a policy may not do what you expect", "warning", line)
 		}
 	}
-	n.changing.Unlock()
-	unread := policydir.Unread(n.cfg.PolicyDir)
+	m.changing.Unlock()
+	unread := policydir.Unread(m.cfg.PolicyDir)
 	faults := unread
 	if err != nil {
 		for line := range strings.Lines(err.Error()) {
 			faults = append(faults, "policy folder: "+strings.TrimSpace(line)+" (its earlier documents stay in force)")
 		}
 	}
-	n.mu.Lock()
-	known := slices.Equal(faults, n.faults)
-	n.faults = faults
-	n.mu.Unlock()
+	m.mu.Lock()
+	known := slices.Equal(faults, m.faults)
+	m.faults = faults
+	m.mu.Unlock()
 	if len(unread) > 0 && !known {
-		n.log.Warn("the policy directory has entries that are not read", "entries", unread)
+		m.log.Warn("the policy directory has entries that are not read", "entries", unread)
 	}
 	if err != nil && !known {
-		n.log.Error("the policy folder has errors, its earlier documents stay active", "err", err)
+		m.log.Error("the policy folder has errors, its earlier documents stay active", "err", err)
 	}
 	return err
 }
@@ -200,20 +207,24 @@ func policyError(err error) error {
 }
 
 // Policies lists active documents.
-func (n *Manager) Policies(_ context.Context, kind spec.Kind, name string) (api.PolicyList, error) {
-	out := api.PolicyList{Endpoints: n.documentsByEndpoint()}
-	for _, entry := range n.rules.Find(kind, name) {
-		out.Documents = append(out.Documents, api.PolicyDocument{PolicyName: policydir.NameOf(entry.Object.Key()), File: entry.File, Manifest: entry.JSON()})
+func (m *Manager) Policies(_ context.Context, kind spec.Kind, name string) (api.PolicyList, error) {
+	out := api.PolicyList{Endpoints: m.documentsByEndpoint()}
+	for _, entry := range m.rules.Find(kind, name) {
+		out.Documents = append(out.Documents, api.PolicyDocument{
+			PolicyName: policydir.NameOf(entry.Object.Key()),
+			File:       entry.File,
+			Manifest:   entry.JSON(),
+		})
 	}
 	return out, nil
 }
 
 // documentsByEndpoint returns the NetworkACL and the SecurityGroups of each endpoint.
-func (n *Manager) documentsByEndpoint() map[netip.Addr][]string {
+func (m *Manager) documentsByEndpoint() map[netip.Addr][]string {
 	all := map[netip.Addr][]string{}
-	for _, ep := range n.store.List() {
+	for _, ep := range m.store.List() {
 		for _, tier := range []spec.Tier{spec.TierACL, spec.TierGroups} {
-			for _, key := range n.enforcer.Documents(ep.Address, tier) {
+			for _, key := range m.enforcer.Documents(ep.Address, tier) {
 				all[ep.Address] = append(all[ep.Address], key.String())
 			}
 		}

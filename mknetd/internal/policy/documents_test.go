@@ -40,7 +40,7 @@ func TestPolicyFolderIsTriedAgain(t *testing.T) {
 	}
 	const group = "apiVersion: mknet.internal/v1\nkind: SecurityGroup\nmetadata: {name: web}\nspec: {}\n"
 	var log bytes.Buffer
-	n := &Manager{
+	m := &Manager{
 		cfg:     config.Config{PolicyDir: dir},
 		repairs: noRepairs{},
 		log:     slog.New(slog.NewTextHandler(&log, nil)),
@@ -60,10 +60,11 @@ func TestPolicyFolderIsTriedAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 		faulty := c.text != group
-		if err := n.readPolicyDir(); (err != nil) != faulty {
+		if err := m.readPolicyDir(); (err != nil) != faulty {
 			t.Errorf("%s: got %v, want an error: %t", c.name, err, faulty)
 		}
-		trouble, want := strings.Join(n.policyTrouble(), "\n"), "policy folder: "
+		trouble := strings.Join(m.policyTrouble(), "\n")
+		want := "policy folder: "
 		if got := strings.Contains(trouble, want); got != faulty {
 			t.Errorf("%s: health says %q; want %q in it: %t", c.name, trouble, want, faulty)
 		}
@@ -79,14 +80,15 @@ func TestPolicyFolderIsTriedAgain(t *testing.T) {
 // Without a data path, a pod that a NetworkPolicy selects would be open, so its ADD fails.
 func TestPodWithRulesNeedsDataPath(t *testing.T) {
 	t.Parallel()
-	n := &Manager{rules: &policydir.Dir{}, enforcer: enforcer.New(spec.Pools{})}
-	if err := n.enforcer.SetPod("selected", []spec.Rules{{Direction: spec.Ingress, Tier: spec.TierNetwork, Default: spec.Deny}}, nil); err != nil {
+	m := &Manager{rules: &policydir.Dir{}, enforcer: enforcer.New(spec.Pools{})}
+	closed := []spec.Rules{{Direction: spec.Ingress, Tier: spec.TierNetwork, Default: spec.Deny}}
+	if err := m.enforcer.SetPod("selected", closed, nil); err != nil {
 		t.Fatal(err)
 	}
 	for uid, fails := range map[string]bool{"selected": true, "other": false} {
 		ep := endpoint.Endpoint{Attachment: endpoint.Attachment{IfName: "eth0"}, Pod: endpoint.Pod{UID: uid}}
 		var err error
-		for _, o := range n.ObjectsOf(ep) {
+		for _, o := range m.ObjectsOf(ep) {
 			err = errors.Join(err, o.Make(t.Context()))
 		}
 		if (err != nil) != fails {

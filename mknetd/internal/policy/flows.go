@@ -16,25 +16,28 @@ import (
 )
 
 // newFlowLog makes the record of flows, and lets the enforcer tell it each endpoint's rules.
-func (n *Manager) newFlowLog(dp *datapath.Datapath) *flowlog.Log {
+func (m *Manager) newFlowLog(dp *datapath.Datapath) *flowlog.Log {
 	log := flowlog.New(flowlog.Config{
-		Open: func() (flowlog.Kernel, error) { return dp.OpenRecords() }, Resume: dp.HasRecords(), SharedNames: dp.SharedNames,
-		HasTLSRule: dp.HasTLSRule,
-		File:       n.cfg.Flows.File, FileBytes: int64(n.cfg.Flows.FileMiB) << 20,
+		Open:        func() (flowlog.Kernel, error) { return dp.OpenRecords() },
+		Resume:      dp.HasRecords(),
+		SharedNames: dp.SharedNames,
+		HasTLSRule:  dp.HasTLSRule,
+		File:        m.cfg.Flows.File,
+		FileBytes:   int64(m.cfg.Flows.FileMiB) << 20,
 		Existing: func() []endpoint.Generation {
-			all := slices.Collect(maps.Keys(n.store.Damaged()))
-			for _, ep := range n.store.List() {
+			all := slices.Collect(maps.Keys(m.store.Damaged()))
+			for _, ep := range m.store.List() {
 				all = append(all, ep.Generation)
 			}
 			return all
 		},
 	})
-	n.enforcer.Record(func(entry enforcer.Endpoint, rules []spec.Rules) (uint32, bool) {
-		if !n.isRecorded(entry, rules) {
+	m.enforcer.Record(func(entry enforcer.Endpoint, rules []spec.Rules) (uint32, bool) {
+		if !m.isRecorded(entry, rules) {
 			log.Unwatch(entry.ID, false)
 			return 0, true
 		}
-		ep, err := n.store.Get(entry.Generation)
+		ep, err := m.store.Get(entry.Generation)
 		if err != nil {
 			return 0, false
 		}
@@ -43,9 +46,9 @@ func (n *Manager) newFlowLog(dp *datapath.Datapath) *flowlog.Log {
 	return log
 }
 
-func (n *Manager) isRecorded(ep enforcer.Endpoint, tiers []spec.Rules) bool {
-	if n.cfg.Flows.Record != config.RecordSandboxes {
-		return n.cfg.Flows.Record == config.RecordAll
+func (m *Manager) isRecorded(ep enforcer.Endpoint, tiers []spec.Rules) bool {
+	if m.cfg.Flows.Record != config.RecordSandboxes {
+		return m.cfg.Flows.Record == config.RecordAll
 	}
 	return ep.Own != "" || slices.ContainsFunc(tiers, func(rules spec.Rules) bool {
 		return rules.Reject || rules.Audit || rules.HasDomains()
@@ -53,36 +56,37 @@ func (n *Manager) isRecorded(ep enforcer.Endpoint, tiers []spec.Rules) bool {
 }
 
 // Flows returns a page of flow records.
-func (n *Manager) Flows(ctx context.Context, req api.FlowRequest) (api.FlowPage, error) {
-	log, err := n.flowLog()
+func (m *Manager) Flows(ctx context.Context, req api.FlowRequest) (api.FlowPage, error) {
+	log, err := m.flowLog()
 	if err != nil {
 		return api.FlowPage{}, err
 	}
-	return log.Page(ctx, req, n.store.List)
+	return log.Page(ctx, req, m.store.List)
 }
 
 // NetworkFlows passes on the flow records of a network's containers, also of ended ones.
-func (n *Manager) NetworkFlows(ctx context.Context, network string, since time.Time, use func([]api.Flow)) error {
-	log, err := n.flowLog()
+func (m *Manager) NetworkFlows(ctx context.Context, network string, since time.Time, use func([]api.Flow)) error {
+	log, err := m.flowLog()
 	if err != nil {
 		return err
 	}
 	return log.OfNetwork(ctx, network, since, use)
 }
 
-func (n *Manager) flowLog() (*flowlog.Log, error) {
-	log := n.ebpf.flows.Load()
+func (m *Manager) flowLog() (*flowlog.Log, error) {
+	log := m.ebpf.flows.Load()
 	switch {
-	case n.cfg.Flows.Record == config.RecordNone:
-		return nil, api.Errorf(api.FailedPrecondition, "this node records no flows: remove `flows.record: none` from the configuration and restart mknetd")
+	case m.cfg.Flows.Record == config.RecordNone:
+		return nil, api.Errorf(api.FailedPrecondition,
+			"this node records no flows: remove `flows.record: none` from the configuration and restart mknetd")
 	case log == nil:
-		return nil, api.Retryablef(api.Unavailable, "flow records need the eBPF data path: %v", n.datapathTrouble())
+		return nil, api.Retryablef(api.Unavailable, "flow records need the eBPF data path: %v", m.datapathTrouble())
 	}
 	return log, nil
 }
 
-func (n *Manager) flowCauses() []api.HealthCause {
-	if log := n.ebpf.flows.Load(); log != nil {
+func (m *Manager) flowCauses() []api.HealthCause {
+	if log := m.ebpf.flows.Load(); log != nil {
 		if err := log.Trouble(); err != nil {
 			return []api.HealthCause{{Code: "flow-records", Message: err.Error()}}
 		}

@@ -17,16 +17,18 @@ func needsList(ep *endpoint.Endpoint) bool {
 }
 
 // Listed returns the endpoints whose pods have an allow list.
-func (n *Manager) Listed() []endpoint.Endpoint { return n.store.Select(needsList) }
+func (m *Manager) Listed() []endpoint.Endpoint { return m.store.Select(needsList) }
 
 // NoteList writes into a record whether its pod has an allow list.
-func (n *Manager) NoteList(ep endpoint.Endpoint) (endpoint.Endpoint, error) {
-	listed := n.enforcer.HasList(n.enforcedEndpoint(ep))
+func (m *Manager) NoteList(ep endpoint.Endpoint) (endpoint.Endpoint, error) {
+	listed := m.enforcer.HasList(m.enforcedEndpoint(ep))
 	if listed == needsList(&ep) {
 		return ep, nil
 	}
-	return n.store.Update(ep.Generation, func(ep *endpoint.Endpoint) {
-		ep.Needs = slices.DeleteFunc(slices.Clone(ep.Needs), func(name string) bool { return name == records.FeatureAllowList })
+	return m.store.Update(ep.Generation, func(ep *endpoint.Endpoint) {
+		ep.Needs = slices.DeleteFunc(slices.Clone(ep.Needs), func(name string) bool {
+			return name == records.FeatureAllowList
+		})
 		if listed {
 			ep.Needs = append(ep.Needs, records.FeatureAllowList)
 		}
@@ -34,13 +36,15 @@ func (n *Manager) NoteList(ep endpoint.Endpoint) (endpoint.Endpoint, error) {
 }
 
 // FollowLists does the slow work after allow lists have changed. used: a pod has one.
-func (n *Manager) FollowLists(used bool) (err error) {
-	if dp := n.Datapath(); used && dp != nil {
-		resolver.Follow(resolver.ControlSocket(n.cfg.Socket))
+func (m *Manager) FollowLists(used bool) (err error) {
+	if dp := m.Datapath(); used && dp != nil {
+		resolver.Follow(resolver.ControlSocket(m.cfg.Socket))
 		_ = dp.EnableTLS() // now, so that a warm pod gets its first name sooner; the enforcer reports an error
 	}
-	for _, ep := range n.store.Select(func(ep *endpoint.Endpoint) bool { return ep.State == endpoint.Ready && (used || needsList(ep)) }) {
-		_, failed := n.NoteList(ep)
+	for _, ep := range m.store.Select(func(ep *endpoint.Endpoint) bool {
+		return ep.State == endpoint.Ready && (used || needsList(ep))
+	}) {
+		_, failed := m.NoteList(ep)
 		err = errors.Join(err, failed)
 	}
 	return err

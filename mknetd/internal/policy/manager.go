@@ -88,23 +88,23 @@ func New(
 }
 
 // Start follows the policy directory and frees old entries of the maps, until Close.
-func (n *Manager) Start() {
-	if n.cfg.PolicyDir != "" {
-		n.work.Go(func() { policydir.Watch(n.ctx, n.cfg.PolicyDir, policyDirEvery, n.readPolicyDir) })
+func (m *Manager) Start() {
+	if m.cfg.PolicyDir != "" {
+		m.work.Go(func() { policydir.Watch(m.ctx, m.cfg.PolicyDir, policyDirEvery, m.readPolicyDir) })
 	}
-	n.work.Go(n.collectFlowsRegularly)
-	n.work.Go(n.sweepTables)
+	m.work.Go(m.collectFlowsRegularly)
+	m.work.Go(m.sweepTables)
 }
 
 // Close stops the background work. The kernel goes on enforcing the policies.
-func (n *Manager) Close() {
-	n.cancel()
-	n.work.Wait()
-	n.closeDatapath()
+func (m *Manager) Close() {
+	m.cancel()
+	m.work.Wait()
+	m.closeDatapath()
 }
 
 // Enforcer returns the enforcer. Package cluster sends it the rules from Kubernetes, and package
 // trace asks it for the rule behind a verdict.
-func (n *Manager) Enforcer() *enforcer.Enforcer { return n.enforcer }
+func (m *Manager) Enforcer() *enforcer.Enforcer { return m.enforcer }
 
-func (n *Manager) pools() spec.Pools { return policydir.Pools(n.cfg.PodPools, n.cfg.ChildPool) }
+func (m *Manager) pools() spec.Pools { return policydir.Pools(m.cfg.PodPools, m.cfg.ChildPool) }

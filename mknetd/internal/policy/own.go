@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/mknetd/internal/policy/policydir"
 	"mknet/mknetd/internal/records"
@@ -18,44 +19,47 @@ import (
 // removes it. It writes the record first, so that a restart never takes back rules that packets
 // have met. unchecked: the endpoint's link may lack the programs. It returns the new record.
 // The same write stores base, so that a difference between the two is always an operator's.
-func (n *Manager) SetOwn(
+func (m *Manager) SetOwn(
 	ep endpoint.Endpoint, p, base endpoint.Policy, unchecked bool,
 ) (endpoint.Endpoint, api.PolicyChange, error) {
 	var none api.PolicyChange
-	p, own, err := n.checkedGroup(ep, p)
-	if err == nil {
-		err = n.ensureJudged(ep, unchecked)
-	}
+	p, own, err := m.checkedGroup(ep, p)
 	if err != nil {
 		return ep, none, err
 	}
-	changed, err := n.storePolicy(ep, p, base)
+	if err := m.ensurePrograms(ep, unchecked); err != nil {
+		return ep, none, err
+	}
+	changed, err := m.storePolicy(ep, p, base)
 	if err != nil {
 		return ep, none, err
 	}
-	if err := n.setOwnRules(ep, changed); err != nil {
-		_, undo := n.storePolicy(changed, ep.Policy, ep.BasePolicy)
+	if err := m.setOwnRules(ep, changed); err != nil {
+		_, undo := m.storePolicy(changed, ep.Policy, ep.BasePolicy)
 		if undo == nil {
-			undo = n.enforcer.SetEndpoint(n.enforcedEndpoint(ep))
+			undo = m.enforcer.SetEndpoint(m.enforcedEndpoint(ep))
 		}
 		if undo != nil {
 			err = errors.Join(err, fmt.Errorf("undo (will be tried again): %w", undo))
 		}
-		n.repairs.AddShared()
+		m.repairs.AddShared()
 		return ep, none, api.Retryablef(api.Unavailable, "endpoint %s: the policy is not set: %v", ep.Attachment, err)
 	}
 	if ep.Policy != "" && p != "" { // a warm sandbox gets its narrow policy
-		resolver.Follow(resolver.ControlSocket(n.cfg.Socket))
+		resolver.Follow(resolver.ControlSocket(m.cfg.Socket))
 	}
-	result := api.PolicyResult{PolicyName: api.PolicyName{Kind: string(spec.OwnKey.Kind), Name: ep.PodName()}, Action: policyAction(ep.Policy, p)}
-	return changed, api.PolicyChange{Results: []api.PolicyResult{result}, Warnings: n.ownWarnings(ep, own)}, nil
+	result := api.PolicyResult{
+		PolicyName: api.PolicyName{Kind: string(spec.OwnKey.Kind), Name: ep.PodName()},
+		Action:     policyAction(ep.Policy, p),
+	}
+	return changed, api.PolicyChange{Results: []api.PolicyResult{result}, Warnings: m.ownWarnings(ep, own)}, nil
 }
 
-// ensureJudged returns an error if rules would have no effect on the endpoint.
-func (n *Manager) ensureJudged(ep endpoint.Endpoint, unchecked bool) error {
-	dp := n.Datapath()
+// ensurePrograms returns an error if rules would have no effect on the endpoint.
+func (m *Manager) ensurePrograms(ep endpoint.Endpoint, unchecked bool) error {
+	dp := m.Datapath()
 	if dp == nil {
-		return n.canEnforce()
+		return m.canEnforce()
 	}
 	if unchecked {
 		if err := dp.Ensure(ep); err != nil {
@@ -65,11 +69,11 @@ func (n *Manager) ensureJudged(ep endpoint.Endpoint, unchecked bool) error {
 	return nil
 }
 
-func (n *Manager) storePolicy(ep endpoint.Endpoint, p, base endpoint.Policy) (endpoint.Endpoint, error) {
+func (m *Manager) storePolicy(ep endpoint.Endpoint, p, base endpoint.Policy) (endpoint.Endpoint, error) {
 	if p == ep.Policy && base == ep.BasePolicy {
 		return ep, nil
 	}
-	return n.store.Update(ep.Generation, func(ep *endpoint.Endpoint) {
+	return m.store.Update(ep.Generation, func(ep *endpoint.Endpoint) {
 		ep.SetPolicy(p)
 		ep.BasePolicy = base
 	})
@@ -88,19 +92,19 @@ func policyAction(before, after endpoint.Policy) string {
 }
 
 // CheckOwn returns the policy in the form for the record, if the endpoint can have it.
-func (n *Manager) CheckOwn(ep endpoint.Endpoint, p endpoint.Policy) (endpoint.Policy, error) {
-	p, _, err := n.checkedGroup(ep, p)
+func (m *Manager) CheckOwn(ep endpoint.Endpoint, p endpoint.Policy) (endpoint.Policy, error) {
+	p, _, err := m.checkedGroup(ep, p)
 	return p, err
 }
 
 // checkedGroup is CheckOwn that also returns the rules; nil without a policy.
-func (n *Manager) checkedGroup(ep endpoint.Endpoint, p endpoint.Policy) (endpoint.Policy, *spec.SecurityGroup, error) {
+func (m *Manager) checkedGroup(ep endpoint.Endpoint, p endpoint.Policy) (endpoint.Policy, *spec.SecurityGroup, error) {
 	if p == "" {
 		return "", nil, nil
 	}
 	own, err := spec.ParseOwn([]byte(p))
 	if err == nil {
-		err = n.enforcer.CheckOwn(policydir.Subject(ep), own)
+		err = m.enforcer.CheckOwn(policydir.Subject(ep), own)
 	}
 	if faults, ok := errors.AsType[*spec.Error](err); ok {
 		return "", nil, &api.Error{Code: api.InvalidArgument, Message: "the policy is refused", Details: faults.Lines()}
@@ -110,12 +114,14 @@ func (n *Manager) checkedGroup(ep endpoint.Endpoint, p endpoint.Policy) (endpoin
 		return "", nil, fmt.Errorf("encode the policy: %w", err)
 	}
 	if len(text) > endpoint.MaxPolicyBytes {
-		return "", nil, api.Errorf(api.InvalidArgument, "the policy has %d bytes as JSON, at most %d fit: attach a SecurityGroup instead", len(text), endpoint.MaxPolicyBytes)
+		return "", nil, api.Errorf(api.InvalidArgument,
+			"the policy has %d bytes as JSON, at most %d fit: attach a SecurityGroup instead",
+			len(text), endpoint.MaxPolicyBytes)
 	}
-	if err := n.rules.CheckOwn(len(ep.Policy), len(text)); err != nil {
+	if err := m.rules.CheckOwn(len(ep.Policy), len(text)); err != nil {
 		return "", nil, err
 	}
-	loadProgramsFor(n.Datapath(), own)
+	loadProgramsFor(m.Datapath(), own)
 	return endpoint.Policy(text), own, nil
 }
 
@@ -132,19 +138,16 @@ func ownBytes(store *records.Store) (sum int) {
 const sweepPause = 200 * time.Millisecond
 
 // sweepTables frees replaced tables, and makes lagging ones again, until Close.
-func (n *Manager) sweepTables() {
+func (m *Manager) sweepTables() {
 	for {
 		select {
-		case <-n.ctx.Done():
+		case <-m.ctx.Done():
 			return
-		case <-n.enforcer.Retired():
+		case <-m.enforcer.Retired():
 		}
-		if err := n.enforcer.Sweep(); err != nil {
-			n.log.Error("delete old policy tables", "err", err)
+		if err := m.enforcer.Sweep(); err != nil {
+			m.log.Error("delete old policy tables", "err", err)
 		}
-		select {
-		case <-n.ctx.Done():
-		case <-time.After(sweepPause):
-		}
+		wakeup.Sleep(m.ctx, sweepPause)
 	}
 }

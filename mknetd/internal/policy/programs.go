@@ -12,12 +12,12 @@ import (
 
 // EnableIPv6 lets the open data path and its table serve IPv6. Only they keep the neighbour
 // discovery of endpoints from the host, so there is no IPv6 without them.
-func (n *Manager) EnableIPv6() error {
-	n.changing.Lock()
-	defer n.changing.Unlock()
-	dp := n.Datapath()
+func (m *Manager) EnableIPv6() error {
+	m.changing.Lock()
+	defer m.changing.Unlock()
+	dp := m.Datapath()
 	if dp == nil {
-		return fmt.Errorf("it needs the eBPF data path: %w", cmp.Or(n.datapathTrouble(), errors.New("not open yet")))
+		return fmt.Errorf("it needs the eBPF data path: %w", cmp.Or(m.datapathTrouble(), errors.New("not open yet")))
 	}
 	return dp.EnableIPv6()
 }
@@ -26,7 +26,9 @@ func (n *Manager) EnableIPv6() error {
 // ADD of its first endpoint would do that, with the enforcer locked for all other ADDs.
 func loadProgramsFor(dp *datapath.Datapath, document spec.Object) {
 	g, ok := document.(*spec.SecurityGroup)
-	if ok && dp != nil && slices.ContainsFunc(g.Spec.Egress, func(r spec.GroupEgress) bool { return r.Protocol == spec.TLS }) {
+	if ok && dp != nil && slices.ContainsFunc(g.Spec.Egress, func(r spec.GroupEgress) bool {
+		return r.Protocol == spec.TLS
+	}) {
 		_ = dp.EnableTLS() // the enforcer tries again, and reports the error
 	}
 }

@@ -9,10 +9,10 @@ import (
 )
 
 // BeyondQueryRate returns the endpoints that have lost a DNS query to names.rate within this time, and that rate.
-func (n *Manager) BeyondQueryRate(within time.Duration) (limited []endpoint.Endpoint, perSecond int) {
-	addresses, _ := datapath.QueriesDropped(n.cfg.PinDir(), within) // without the map, nothing drops queries
+func (m *Manager) BeyondQueryRate(within time.Duration) (limited []endpoint.Endpoint, perSecond int) {
+	addresses, _ := datapath.QueriesDropped(m.cfg.PinDir(), within) // without the map, nothing drops queries
 	if len(addresses) > 0 {
-		limited = n.store.Select(func(ep *endpoint.Endpoint) bool { return slices.Contains(addresses, ep.Address) })
+		limited = m.store.Select(func(ep *endpoint.Endpoint) bool { return slices.Contains(addresses, ep.Address) })
 	}
-	return limited, n.cfg.Names.Rate
+	return limited, m.cfg.Names.Rate
 }

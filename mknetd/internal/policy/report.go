@@ -12,38 +12,47 @@ import (
 
 // Report adds the problems of policy and data path to the node's health. It does not wait for
 // kernel work.
-func (n *Manager) Report(h *api.Health) {
+func (m *Manager) Report(h *api.Health) {
 	add := func(limits bool, c api.HealthCause) {
-		h.Causes, h.LimitsExisting = append(h.Causes, c), h.LimitsExisting || limits
+		h.Causes = append(h.Causes, c)
+		h.LimitsExisting = h.LimitsExisting || limits
 	}
-	if err := n.policiesUnknown(); err != nil {
-		add(false, api.HealthCause{Code: "policy-not-applied", Blocks: true, Message: "no endpoint can start, and running ones keep their rules: " + err.Error()})
-	} else if err := n.datapathTrouble(); err != nil {
-		add(false, api.HealthCause{Code: "no-data-path", Message: "there is no eBPF data path (tried again by every audit). Policies are not enforced, and one endpoint can use up the memory for fragments: " + err.Error()})
+	if err := m.policiesUnknown(); err != nil {
+		add(false, api.HealthCause{
+			Code:    "policy-not-applied",
+			Blocks:  true,
+			Message: "no endpoint can start, and running ones keep their rules: " + err.Error(),
+		})
+	} else if err := m.datapathTrouble(); err != nil {
+		add(false, api.HealthCause{
+			Code:    "no-data-path",
+			Message: "there is no eBPF data path (tried again by every audit). Policies are not enforced, and one endpoint can use up the memory for fragments: " + err.Error(),
+		})
 	}
-	for _, why := range n.policyTrouble() {
+	for _, why := range m.policyTrouble() {
 		add(true, api.HealthCause{Code: "policy-not-applied", Message: why})
 	}
-	if c := n.ebpf.collected.Load(); c != nil && len(c.Limited) > 0 {
-		for _, ep := range n.store.List() {
+	if c := m.ebpf.collected.Load(); c != nil && len(c.Limited) > 0 {
+		for _, ep := range m.store.List() {
 			if slices.Contains(c.Limited, ep.Address) {
-				text := fmt.Sprintf("%s (%s) has too many connections for its policy. Replies to new or idle ones may be dropped", ep.PodName(), ep.Address)
+				text := fmt.Sprintf("%s (%s) has too many connections for its policy. Replies to new or idle ones may be dropped",
+					ep.PodName(), ep.Address)
 				add(true, api.HealthCause{Code: "flow-limit", Mode: ep.Mode, Message: text})
 			}
 		}
 	}
-	h.Causes = append(h.Causes, n.flowCauses()...)
+	h.Causes = append(h.Causes, m.flowCauses()...)
 }
 
 // Collect exports the counters of the eBPF programs.
-func (n *Manager) Collect(to metrics.Scrape) {
-	dp := n.Datapath()
+func (m *Manager) Collect(to metrics.Scrape) {
+	dp := m.Datapath()
 	if dp == nil {
 		return
 	}
 	outcomes, err := dp.Total()
 	if err != nil {
-		n.log.Error("read the counts of the data path", "err", err)
+		m.log.Error("read the counts of the data path", "err", err)
 		return
 	}
 	for i, c := range outcomes {
@@ -52,17 +61,17 @@ func (n *Manager) Collect(to metrics.Scrape) {
 	}
 	reasons, err := dp.Policy().Reasons()
 	if err != nil {
-		n.log.Error("read the counts of policy", "err", err)
+		m.log.Error("read the counts of policy", "err", err)
 		return
 	}
 	to.Send("mknet_neighbour_drops_total", float64(reasons[flowring.Scan]))
 	delete(reasons, flowring.Scan)
-	for reason, n := range reasons {
-		to.Send("mknet_policy_packets_total", float64(n), reason.String())
+	for reason, packets := range reasons {
+		to.Send("mknet_policy_packets_total", float64(packets), reason.String())
 	}
-	to.Send("mknet_flow_records_lost_total", float64(n.ebpf.flows.Load().Lost()))
+	to.Send("mknet_flow_records_lost_total", float64(m.ebpf.flows.Load().Lost()))
 	var c datapath.Collected
-	if last := n.ebpf.collected.Load(); last != nil {
+	if last := m.ebpf.collected.Load(); last != nil {
 		c = *last
 	}
 	to.Send("mknet_policy_flow_entries", float64(c.Entries-c.Expired-c.Orphaned))

@@ -14,7 +14,7 @@ import (
 )
 
 // The host connects to a pod from the pod's gateway, which outlives the uplink's address. But
-// policies know the host by its address on the egress. So it uses that one if a rule of the
+// policies know the host by its address on the uplink. So it uses that one if a rule of the
 // pod tells the two apart, and in a cluster.
 
 // hostSources chooses between the two addresses for one set of policies.
@@ -24,8 +24,8 @@ type hostSources struct {
 	known sync.Map // results of tellsApart, because many pods share a long document
 }
 
-// needsEgress returns true if the choice may change a verdict, or if s is nil.
-func (s *hostSources) needsEgress(ep endpoint.Endpoint) bool {
+// needsUplink returns true if the choice may change a verdict, or if s is nil.
+func (s *hostSources) needsUplink(ep endpoint.Endpoint) bool {
 	if s == nil || !ep.Mode.IsPod() {
 		return true
 	}
@@ -66,7 +66,7 @@ func tellsApart(tiers []spec.Rules, a, b netip.Addr) bool {
 
 // routed returns the record from which package links plans the endpoint's routes.
 func (s *hostSources) routed(ep endpoint.Endpoint) endpoint.Endpoint {
-	if !s.needsEgress(ep) {
+	if !s.needsUplink(ep) {
 		ep.EgressAddr = netip.Addr{}
 	}
 	return ep
@@ -74,23 +74,23 @@ func (s *hostSources) routed(ep endpoint.Endpoint) endpoint.Endpoint {
 
 // withSourcesLocked calls enforce with the active policies, and changes routes so that neither
 // the old rules nor the new ones see a wrong source. Hold changing.
-func (n *Manager) withSourcesLocked(dp *datapath.Datapath, enforce func(*spec.Set) error) error {
-	for _, e := range n.rules.Entries() {
+func (m *Manager) withSourcesLocked(dp *datapath.Datapath, enforce func(*spec.Set) error) error {
+	for _, e := range m.rules.Entries() {
 		loadProgramsFor(dp, e.Object)
 	}
-	next := &hostSources{set: n.rules.Set(), pools: n.pools()}
-	if err := n.store.FenceWildcards(n.rules.HasNewWildcards()); err != nil { // policies must work on a full disk too
-		n.log.Warn("going back to an earlier release may open endpoints", "err", err)
+	next := &hostSources{set: m.rules.Set(), pools: m.pools()}
+	if err := m.store.FenceWildcards(m.rules.HasNewWildcards()); err != nil { // policies must work on a full disk too
+		m.log.Warn("going back to an earlier release may open endpoints", "err", err)
 	}
-	if n.cfg.Kubernetes.Enabled() {
+	if m.cfg.Kubernetes.Enabled() {
 		return enforce(next.set)
 	}
-	before := n.ebpf.sources.Swap(next)
-	move := func(toEgress bool) {
-		for _, ep := range n.store.List() {
+	before := m.ebpf.sources.Swap(next)
+	move := func(toUplink bool) {
+		for _, ep := range m.store.List() {
 			// At the start, the repair of all endpoints follows.
-			if before != nil && next.needsEgress(ep) == toEgress && before.needsEgress(ep) != toEgress {
-				n.reroute(next, ep)
+			if before != nil && next.needsUplink(ep) == toUplink && before.needsUplink(ep) != toUplink {
+				m.reroute(next, ep)
 			}
 		}
 	}
@@ -103,31 +103,32 @@ func (n *Manager) withSourcesLocked(dp *datapath.Datapath, enforce func(*spec.Se
 }
 
 // setOwnRules enforces the own policy that an endpoint has now, in the order of withSourcesLocked.
-func (n *Manager) setOwnRules(was, now endpoint.Endpoint) error {
-	s := n.ebpf.sources.Load()
-	before, after := s.needsEgress(was), s.needsEgress(now)
+func (m *Manager) setOwnRules(was, now endpoint.Endpoint) error {
+	s := m.ebpf.sources.Load()
+	before := s.needsUplink(was)
+	after := s.needsUplink(now)
 	if after && !before {
-		n.reroute(s, now)
+		m.reroute(s, now)
 	}
-	err := n.enforcer.SetEndpoint(n.enforcedEndpoint(now))
+	err := m.enforcer.SetEndpoint(m.enforcedEndpoint(now))
 	if err == nil && before && !after {
-		n.reroute(s, now)
+		m.reroute(s, now)
 	}
 	return err
 }
 
 // reroute writes the host's route to a pod at once. The repair that follows reports errors,
 // and corrects an ADD or a repair that has used the earlier policies.
-func (n *Manager) reroute(s *hostSources, ep endpoint.Endpoint) {
-	for _, o := range n.links.Live(s.routed(ep), nil) {
+func (m *Manager) reroute(s *hostSources, ep endpoint.Endpoint) {
+	for _, o := range m.links.Live(s.routed(ep), nil) {
 		if o.Kind.Name == links.KindRoute && ep.State == endpoint.Ready {
-			_ = o.Ensure(n.ctx)
+			_ = o.Ensure(m.ctx)
 		}
 	}
-	n.repairs.Add(ep.Generation)
+	m.repairs.Add(ep.Generation)
 }
 
 // Routed returns the record from which package links plans the endpoint's routes.
-func (n *Manager) Routed(ep endpoint.Endpoint) endpoint.Endpoint {
-	return n.ebpf.sources.Load().routed(ep)
+func (m *Manager) Routed(ep endpoint.Endpoint) endpoint.Endpoint {
+	return m.ebpf.sources.Load().routed(ep)
 }

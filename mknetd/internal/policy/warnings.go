@@ -23,15 +23,16 @@ import (
 // need only the text.
 
 // ownWarnings is for an endpoint's new policy, which may be nil.
-func (n *Manager) ownWarnings(ep endpoint.Endpoint, own *spec.SecurityGroup) []string {
+func (m *Manager) ownWarnings(ep endpoint.Endpoint, own *spec.SecurityGroup) []string {
 	if own == nil {
 		return nil
 	}
-	warnings := slices.Concat(spec.OwnWarnings(own), n.missingResolver(own.Rules(spec.Egress)), n.closedPeers("policy: egress", own, ep))
+	warnings := slices.Concat(spec.OwnWarnings(own), m.missingResolver(own.Rules(spec.Egress)),
+		m.closedPeers("policy: egress", own, ep))
 	if ep.DualStack() {
 		warnings = append(warnings, spec.FamilyWarnings(own)...)
 	}
-	attached := n.rules.Set().For(policydir.Subject(ep), n.pools())
+	attached := m.rules.Set().For(policydir.Subject(ep), m.pools())
 	for _, g := range attached.Groups {
 		warnings = append(warnings, besideGroup(own, g)...)
 	}
@@ -54,9 +55,10 @@ func aboveCeiling(who string, g *spec.SecurityGroup, acl *spec.NetworkACL) []str
 }
 
 // ceilingWarnings is for the endpoints whose group or NetworkACL is touched. One stands for all that are alike.
-func (n *Manager) ceilingWarnings(next *spec.Set, touched map[spec.Key]bool) (warnings []string) {
-	seen, pools := map[[2]any]bool{}, n.pools()
-	for _, ep := range n.store.List() {
+func (m *Manager) ceilingWarnings(next *spec.Set, touched map[spec.Key]bool) (warnings []string) {
+	seen := map[[2]any]bool{}
+	pools := m.pools()
+	for _, ep := range m.store.List() {
 		p := next.For(policydir.Subject(ep), pools)
 		if p.ACL == nil {
 			continue
@@ -67,7 +69,8 @@ func (n *Manager) ceilingWarnings(next *spec.Set, touched map[spec.Key]bool) (wa
 				warnings = append(warnings, aboveCeiling(g.Key().String(), g, p.ACL)...)
 			}
 		}
-		if like := [2]any{p.ACL, ep.Policy}; touched[p.ACL.Key()] && strings.Contains(string(ep.Policy), `"address"`) && !seen[like] {
+		like := [2]any{p.ACL, ep.Policy}
+		if touched[p.ACL.Key()] && strings.Contains(string(ep.Policy), `"address"`) && !seen[like] {
 			seen[like] = true
 			if own, err := spec.ParseOwn([]byte(ep.Policy)); err == nil {
 				warnings = append(warnings, aboveCeiling("the policy of "+ep.PodName(), own, p.ACL)...)
@@ -80,14 +83,17 @@ func (n *Manager) ceilingWarnings(next *spec.Set, touched map[spec.Key]bool) (wa
 // besideGroup warns if an attached group changes the meaning of an own policy.
 func besideGroup(own, g *spec.SecurityGroup) (warnings []string) {
 	if rules := g.Rules(spec.Egress); own.Spec.EgressDefault == spec.Audit && rules.Default == spec.Deny && !rules.Audit {
-		warnings = append(warnings, fmt.Sprintf("policy: egressDefault: audit has no effect, because %s closes the endpoint's egress", g.Key()))
+		warnings = append(warnings, fmt.Sprintf("policy: egressDefault: audit has no effect, because %s closes the endpoint's egress",
+			g.Key()))
 	}
 	if at := slices.IndexFunc(g.Spec.Egress, opensAll); at >= 0 && own.Rules(spec.Egress).Default == spec.Deny {
-		warnings = append(warnings, fmt.Sprintf("policy: the endpoint also reaches every other site, because %s is attached to it and allows that in spec.egress[%d]", g.Key(), at))
+		warnings = append(warnings, fmt.Sprintf("policy: the endpoint also reaches every other site, because %s is attached to it and allows that in spec.egress[%d]",
+			g.Key(), at))
 	}
 	for i, rule := range own.Spec.Egress {
 		if at := slices.IndexFunc(g.Spec.Egress, rule.IsUncheckedBy); at >= 0 {
-			return append(warnings, fmt.Sprintf("policy: egress[%d]: the server name is not checked at addresses that %s opens on the same port, in spec.egress[%d]", i, g.Key(), at))
+			return append(warnings, fmt.Sprintf("policy: egress[%d]: the server name is not checked at addresses that %s opens on the same port, in spec.egress[%d]",
+				i, g.Key(), at))
 		}
 	}
 	return warnings
@@ -95,20 +101,22 @@ func besideGroup(own, g *spec.SecurityGroup) (warnings []string) {
 
 // opensAll is true for a rule that allows HTTPS to every site.
 func opensAll(r spec.GroupEgress) bool {
+	hasHTTPS := func(p spec.PortRange) bool { return p.From <= 443 && 443 <= p.To }
+	isEverySite := func(p spec.Peer) bool { return p.Domain == "*" || p.CIDR.Bits() == 0 }
 	return slices.Contains([]spec.Protocol{spec.AnyProtocol, spec.TCP, spec.TLS}, r.Protocol) &&
-		(len(r.Ports) == 0 || slices.ContainsFunc(r.Ports, func(p spec.PortRange) bool { return p.From <= 443 && 443 <= p.To })) &&
-		(len(r.To) == 0 || slices.ContainsFunc(r.To, func(p spec.Peer) bool { return p.Domain == "*" || p.CIDR.Bits() == 0 }))
+		(len(r.Ports) == 0 || slices.ContainsFunc(r.Ports, hasHTTPS)) &&
+		(len(r.To) == 0 || slices.ContainsFunc(r.To, isEverySite))
 }
 
 // groupWarnings is for the groups that the objects have or attach. They need not be active yet.
-func (n *Manager) groupWarnings(objects []spec.Object) (warnings []string) {
+func (m *Manager) groupWarnings(objects []spec.Object) (warnings []string) {
 	all := map[spec.Key]spec.Object{}
-	for _, entry := range n.rules.Entries() {
+	for _, entry := range m.rules.Entries() {
 		all[entry.Object.Key()] = entry.Object
 	}
 	touched := map[spec.Key]bool{}
 	var egress []spec.Rules
-	dp := n.Datapath()
+	dp := m.Datapath()
 	for _, o := range objects {
 		if acl, ok := o.(*spec.NetworkACL); ok {
 			egress = append(egress, acl.Rules(spec.Egress))
@@ -116,7 +124,8 @@ func (n *Manager) groupWarnings(objects []spec.Object) (warnings []string) {
 		if dp != nil && dp.HasIPv6() {
 			warnings = append(warnings, spec.FamilyWarnings(o)...)
 		}
-		all[o.Key()], touched[o.Key()] = o, true
+		all[o.Key()] = o
+		touched[o.Key()] = true
 		if a, ok := o.(*spec.Attachment); ok {
 			for _, ref := range a.Spec.SecurityGroups {
 				touched[spec.Key{Kind: spec.KindSecurityGroup, Name: ref.Name}] = true
@@ -131,39 +140,41 @@ func (n *Manager) groupWarnings(objects []spec.Object) (warnings []string) {
 		if !ok {
 			continue
 		}
-		if egress = append(egress, g.Rules(spec.Egress)); len(g.Spec.Ingress) == 0 { // people write such a group as a mere label, or for egress only
+		egress = append(egress, g.Rules(spec.Egress))
+		if len(g.Spec.Ingress) == 0 { // people write such a group as a mere label, or for egress only
 			warnings = append(warnings, fmt.Sprintf("%s has no ingress rule, so its endpoints accept only connections that another of their groups allows. "+
 				"To accept all, add `ingress: [{protocol: all}]`", key))
 		}
 	}
-	warnings = append(warnings, n.missingResolver(egress...)...)
+	warnings = append(warnings, m.missingResolver(egress...)...)
 
 	next, _ := spec.NewSet(slices.Collect(maps.Values(all))...) // Apply has checked them
-	warnings = append(warnings, n.ceilingWarnings(next, touched)...)
+	warnings = append(warnings, m.ceilingWarnings(next, touched)...)
 	seen := map[[4]any]bool{}
-	for _, ep := range n.store.Select(func(ep *endpoint.Endpoint) bool { return ep.HostAccess == endpoint.Deny || !ep.Mode.IsPod() }) {
+	hasClosedPeers := func(ep *endpoint.Endpoint) bool { return ep.HostAccess == endpoint.Deny || !ep.Mode.IsPod() }
+	for _, ep := range m.store.Select(hasClosedPeers) {
 		for _, g := range next.Groups(policydir.Subject(ep)) {
 			// One endpoint stands for all with the same settings.
 			if like := [4]any{g, ep.Network, ep.HostAccess, ep.PodAccess}; touched[g.Key()] && !seen[like] {
 				seen[like] = true
-				warnings = append(warnings, n.closedPeers(g.Key().String()+": spec.egress", g, ep)...)
+				warnings = append(warnings, m.closedPeers(g.Key().String()+": spec.egress", g, ep)...)
 			}
 		}
 	}
 	return warnings
 }
 
-func (n *Manager) missingResolver(egress ...spec.Rules) []string {
-	if !slices.ContainsFunc(egress, spec.Rules.NeedsResolver) || !n.ResolverIsGone() {
+func (m *Manager) missingResolver(egress ...spec.Rules) []string {
+	if !slices.ContainsFunc(egress, spec.Rules.NeedsResolver) || !m.ResolverIsGone() {
 		return nil
 	}
 	return []string{"the resolver does not run, so no domain name resolves or opens: run `systemctl start mknetd-names`, or `mknetd names`, as root"}
 }
 
 // ResolverIsGone returns true if no process has the resolver's control socket.
-func (n *Manager) ResolverIsGone() bool {
+func (m *Manager) ResolverIsGone() bool {
 	// No request, so that a busy resolver does not delay the change.
-	conn, err := net.Dial("unix", resolver.ControlSocket(n.cfg.Socket))
+	conn, err := net.Dial("unix", resolver.ControlSocket(m.cfg.Socket))
 	if err == nil {
 		_ = conn.Close() // nothing was written
 	}
@@ -175,15 +186,17 @@ const narrowBits = 4
 
 // closedPeers warns of egress rules for addresses that the firewall closes whatever the policy
 // says. It names the first rule for each cause.
-func (n *Manager) closedPeers(path string, g *spec.SecurityGroup, ep endpoint.Endpoint) (warnings []string) {
+func (m *Manager) closedPeers(path string, g *spec.SecurityGroup, ep endpoint.Endpoint) (warnings []string) {
 	said := map[string]bool{}
 	for i, rule := range g.Spec.Egress {
-		onlyDNS := len(rule.Ports) > 0 && !slices.ContainsFunc(rule.Ports, func(r spec.PortRange) bool { return r != spec.PortRange{From: 53, To: 53} })
+		onlyDNS := len(rule.Ports) > 0 && !slices.ContainsFunc(rule.Ports, func(r spec.PortRange) bool {
+			return r != spec.PortRange{From: 53, To: 53}
+		})
 		if onlyDNS || rule.Protocol == spec.ICMP { // hostAccess has exceptions for these
 			continue
 		}
 		for _, peer := range rule.To {
-			if why := n.whyClosed(peer.CIDR, ep); why != "" && !said[why] {
+			if why := m.whyClosed(peer.CIDR, ep); why != "" && !said[why] {
 				said[why] = true
 				warnings = append(warnings, fmt.Sprintf("%s[%d]: %s stays closed to %s: %s", path, i, peer.CIDR, ep.PodName(), why))
 			}
@@ -198,24 +211,25 @@ const (
 	ChildNetwork = "child"
 )
 
-func (n *Manager) whyClosed(p netip.Prefix, ep endpoint.Endpoint) string {
+func (m *Manager) whyClosed(p netip.Prefix, ep endpoint.Endpoint) string {
 	const cure = " in the network's CNI configuration, and start the endpoint again"
-	child, noHost := !ep.Mode.IsPod(), ep.HostAccess == endpoint.Deny
+	child := !ep.Mode.IsPod()
+	noHost := ep.HostAccess == endpoint.Deny
 	narrow := p.Addr().BitLen()-p.Bits() <= narrowBits
-	inside := func(pool netip.Prefix) bool { return pool.Bits() <= p.Bits() && pool.Contains(p.Addr()) }
+	hasLocalhost := ep.Network == RunNetwork || links.OfContainerEngine(ep)
 	switch {
 	case !p.IsValid() || !child && !noHost:
 	case links.OfContainerEngine(ep) && (p == ep.Subnet || p == ep.IPv6.Subnet): // the rule for its siblings
 	case ep.Mode.HasShim() && p.IsSingleIP() && p.Addr() == ep.Gateway: // such packets never reach the host's firewall
-	case narrow && ep.Network == ChildNetwork && n.hasHost(p, ep):
+	case narrow && ep.Network == ChildNetwork && m.hasHost(p, ep):
 		return "it is this host. For a server of this host, start the child with --allow localhost:PORT, and connect to its gateway"
-	case narrow && (ep.Network == RunNetwork || links.OfContainerEngine(ep)) && (slices.ContainsFunc(n.cfg.Metadata(), p.Contains) || n.hasHost(p, ep)):
+	case narrow && hasLocalhost && (slices.ContainsFunc(m.cfg.Metadata(), p.Contains) || m.hasHost(p, ep)):
 		return "it is this host or its metadata service. For a server of this host, allow localhost:PORT and connect to localhost"
-	case narrow && slices.ContainsFunc(n.cfg.Metadata(), p.Contains):
+	case narrow && slices.ContainsFunc(m.cfg.Metadata(), p.Contains):
 		return "only pods with `hostAccess: allow` reach the metadata service (see the key metadataAddresses)"
-	case narrow && noHost && n.hasHost(p, ep):
+	case narrow && noHost && m.hasHost(p, ep):
 		return "it is this host, and the endpoint has `hostAccess: deny`. Set `hostAccess: allow`" + cure + ". Its policy then limits what it reaches on the host"
-	case child && ep.PodAccess != endpoint.Allow && (inside(n.cfg.ChildPool) || inside(n.cfg.ChildPool6) || slices.ContainsFunc(n.cfg.PodPools, func(pool endpoint.Pool) bool { return inside(pool.Prefix) || inside(pool.Prefix6) })):
+	case child && ep.PodAccess != endpoint.Allow && m.isInPool(p):
 		if ep.Network == ChildNetwork {
 			return "a child of `child run` reaches no other endpoint. Publish the other one's port on this host, " +
 				"start this child with --allow localhost:PORT, and connect to its gateway"
@@ -225,13 +239,19 @@ func (n *Manager) whyClosed(p netip.Prefix, ep endpoint.Endpoint) string {
 	return ""
 }
 
-func (n *Manager) hasHost(p netip.Prefix, ep endpoint.Endpoint) bool {
+func (m *Manager) hasHost(p netip.Prefix, ep endpoint.Endpoint) bool {
 	if p.Contains(ep.EgressAddr) || ep.Mode.IsPod() && (p.Contains(ep.Gateway) || p.Contains(ep.IPv6.Gateway)) {
 		return true
 	}
 	if !p.IsSingleIP() || p.Addr().IsLoopback() {
 		return false
 	}
-	local, _ := n.links.HasAddress(p.Addr()) // only a warning depends on it
+	local, _ := m.links.HasAddress(p.Addr()) // only a warning depends on it
 	return local
+}
+
+func (m *Manager) isInPool(p netip.Prefix) bool {
+	inside := func(pool netip.Prefix) bool { return pool.Bits() <= p.Bits() && pool.Contains(p.Addr()) }
+	inPodPool := func(pool endpoint.Pool) bool { return inside(pool.Prefix) || inside(pool.Prefix6) }
+	return inside(m.cfg.ChildPool) || inside(m.cfg.ChildPool6) || slices.ContainsFunc(m.cfg.PodPools, inPodPool)
 }
