@@ -17,6 +17,9 @@ const baseline = "07b2a2ba"
 // writtenOut has the directories in which the older lines follow the rules too.
 var writtenOut = []string{
 	"internal",
+	"mknetd/internal/daemon",
+	"mknetd/internal/engine",
+	"mknetd/internal/host",
 	"scripts/style",
 }
 

@@ -72,8 +72,8 @@ func TestFlushInEveryMode(t *testing.T) {
 			}
 		}
 		n.Stop(t)
-		netlab.Contains(t, n.Command("purge"), "still use mknet: veth. ", "exit status")
-		netlab.Run(t, n.Daemon, "purge", "--config", n.Config, "--yes")
+		netlab.Contains(t, n.Command("purge"), "still use mknet: veth. ", "exit status 1")
+		netlab.Contains(t, netlab.Run(t, n.Daemon, "purge", "--config", n.Config, "--yes"), "removed endpoint ")
 		if out, err := netlab.Try("nft", "list", "table", "ip", "mknet"); err == nil {
 			t.Errorf("left after purge: %s", out)
 		}
