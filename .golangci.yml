@@ -197,6 +197,11 @@ linters:
         cluster:
           files: ["**/mknetd/internal/cluster/**", "!$test"]
           deny: [{pkg: github.com/vishvananda, desc: kernel/tunnel makes the links and routes of a node}]
+        run:
+          files: ["**/mknetd/internal/**", "!**/mknetd/internal/cli/**", "!**/mknetd/internal/run/**", "!$test"]
+          deny:
+            - {pkg: mknet/mknetd/internal/run, desc: a job is a client of the daemon; only cli and main start one}
+            - {pkg: mknet/mknetd/internal/subcmd, desc: only cli and run have commands}
         callers:
           files: ["**/mknetd/**", "!**/mknetd/internal/daemon/**", "!$test"]
           deny: [{pkg: mknet/mknetd/internal/engine, desc: only package daemon knows the engine; callers declare the methods that they use}]

@@ -20,6 +20,9 @@ var writtenOut = []string{
 	"mknetd/internal/daemon",
 	"mknetd/internal/engine",
 	"mknetd/internal/host",
+	"mknetd/internal/flows/advice",
+	"mknetd/internal/run",
+	"mknetd/internal/subcmd",
 	"scripts/style",
 }
 
