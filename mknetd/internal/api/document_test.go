@@ -76,7 +76,7 @@ func TestDocumentHasEveryRoute(t *testing.T) {
 func TestDocumentHasTheGoTypes(t *testing.T) {
 	doc, _ := document(t)
 	for _, f := range doc.CompareTypes() {
-		t.Error(f)
+		t.Error("spec/api/openapi.yaml: " + f)
 	}
 }
 
@@ -94,12 +94,16 @@ func TestDocumentHasTheCodes(t *testing.T) {
 	if !slices.Equal(s.Enum, want) || len(s.Codes) != len(want) {
 		t.Errorf("codes: the document has %q, want %q", s.Enum, want)
 	}
+	var modes []string
+	for _, mode := range endpoint.Modes() {
+		modes = append(modes, string(mode))
+	}
 	for _, e := range []struct {
 		schema string
 		want   []string
 	}{
 		{"State", []string{string(endpoint.Allocating), string(endpoint.Ready), string(endpoint.Deleting)}},
-		{"Mode", []string{string(endpoint.Multikernel), string(endpoint.Netdev), string(endpoint.Tap), string(endpoint.Veth)}},
+		{"Mode", modes},
 		{"Access", []string{string(endpoint.Deny), string(endpoint.Allow), ""}},
 		{"Outcome", []string{string(specapi.Passes), string(specapi.Dropped), string(specapi.Unknown)}},
 	} {

@@ -2,41 +2,28 @@ package kernel
 
 import (
 	"go/ast"
-	"go/parser"
-	"go/token"
 	"go/types"
-	"io/fs"
-	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
+
+	"mknet/tests/lab/source"
 )
 
 // The test reads the source, because some objects exist only for rare endpoints.
 func TestEachObjectHasItsOperations(t *testing.T) {
-	positions := token.NewFileSet()
-	var objects []*ast.CompositeLit
-	err := filepath.WalkDir("../..", func(path string, _ fs.DirEntry, err error) error {
-		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
-			return err
-		}
-		file, err := parser.ParseFile(positions, path, nil, parser.SkipObjectResolution)
-		if err != nil {
-			return err
-		}
-		objects = append(objects, objectLiterals(file)...)
-		return nil
-	})
-	if err != nil || len(objects) == 0 {
-		t.Fatalf("found %d objects: %v", len(objects), err)
-	}
-	for _, object := range objects {
-		for _, operation := range []string{"Ensure", "Check", "Remove"} {
-			if !hasField(object, operation) {
-				t.Errorf("%s: the object has no %s; if there is nothing to do, give kernel.NoChange or kernel.NoFaults",
-					positions.Position(object.Pos()), operation)
+	count := 0
+	for _, file := range source.ReadAll(t, "..") {
+		for _, object := range objectLiterals(file.Tree) {
+			count++
+			for _, operation := range []string{"Ensure", "Check", "Remove"} {
+				if !hasField(object, operation) {
+					t.Errorf("%s: a kernel.Object has no %s; if there is nothing to do, give kernel.NoChange or kernel.NoFaults", file.Path, operation)
+				}
 			}
 		}
+	}
+	if count == 0 {
+		t.Error("the test finds no object")
 	}
 }
 

@@ -31,7 +31,7 @@ import (
 
 func TestMain(m *testing.M) { netlab.Main(m) }
 
-// source returns 3 for every metric.
+// source has the values for this package's own metrics.
 type source struct {
 	health api.Health
 	pump   api.Counters
@@ -45,17 +45,7 @@ func (s *source) Config(context.Context) api.DaemonConfig {
 
 func (s *source) Collect(to Scrape) {
 	s.counts.Collect(to)
-	to.Send("mknet_audit_oldest_check_age_seconds", s.counts.OldestCheck(nil).Seconds())
 	to.Pump(s.pump)
-	to.Histogram("mknet_resolver_query_duration_seconds", 3, 3, nil)
-	for _, name := range []string{
-		"mknet_endpoints", "mknet_degraded_endpoints", "mknet_bound_endpoints", "mknet_pool_addresses", "mknet_deferred_dels", "mknet_deferred_del_oldest_age_seconds",
-		"mknet_conntrack_entries", "mknet_conntrack_limit_entries", "mknet_connections_largest_share_ratio", "mknet_policy_packets_total", "mknet_flow_records_lost_total", "mknet_policy_flow_entries", "mknet_policy_flow_largest_share_ratio", "mknet_datapath_packets_total", "mknet_datapath_bytes_total",
-		"mknet_resolver_endpoints", "mknet_resolver_queries_total", "mknet_resolver_up_bool", "mknet_neighbour_drops_total", "mknet_encryption_peers",
-		"mknet_conntrack_evicted_entries_total", "mknet_policy_flow_overflow_entries", "mknet_dual_stack_endpoints", "mknet_ipv6_egress_info",
-	} {
-		to.Send(name, 3, called(name).Labels...)
-	}
 }
 
 func full() *source {
@@ -93,7 +83,7 @@ var units = []string{"_ratio", "_info", "_bool", "_seconds", "_bytes", "_total",
 
 // The table, its documentation and the exported metrics agree.
 func TestExportedIsTheTable(t *testing.T) {
-	s := New(full(), full().Collect)
+	s := New(full(), full().Collect, otherParts(t))
 	s.Call("GET /v1/endpoints", "", time.Second)
 	s.Call("other", "NOT_FOUND", -1)
 	found := gathered(t, s)
@@ -131,7 +121,7 @@ func TestExportedIsTheTable(t *testing.T) {
 }
 
 func TestFigures(t *testing.T) {
-	s := New(full(), full().Collect)
+	s := New(full(), full().Collect, otherParts(t))
 	s.Call("GET /v1/endpoints", "", 10*time.Millisecond)
 	recorded := gathered(t, s)
 	for _, c := range []struct {
@@ -214,7 +204,7 @@ func TestListener(t *testing.T) {
 		}
 		return resp.StatusCode, string(body)
 	}
-	if status, body := get("/metrics"); status != 200 || !strings.Contains(body, "mknet_bound_endpoints 3\n") {
+	if status, body := get("/metrics"); status != 200 || !strings.Contains(body, "mknet_pump_sessions_total 5\n") {
 		t.Errorf("/metrics: %d\n%s", status, body)
 	}
 	if status, body := get("/readyz"); status != 200 || !strings.Contains(body, "degraded: 1 endpoint\n") {

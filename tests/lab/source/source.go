@@ -7,14 +7,17 @@ import (
 	"go/parser"
 	"go/token"
 	"go/types"
+	"io/fs"
+	"path/filepath"
+	"strings"
 	"testing"
 )
 
 // File is a parsed Go file. Its methods end the test if they find nothing.
 type File struct {
 	t    testing.TB
-	path string
-	tree *ast.File
+	Path string
+	Tree *ast.File
 }
 
 // Read parses a file.
@@ -27,10 +30,25 @@ func Read(t testing.TB, path string) File {
 	return File{t, path, tree}
 }
 
+// ReadAll parses the files below a directory, without tests.
+func ReadAll(t testing.TB, dir string) (files []File) {
+	t.Helper()
+	err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+		if strings.HasSuffix(path, ".go") && !strings.HasSuffix(path, "_test.go") {
+			files = append(files, Read(t, path))
+		}
+		return err
+	})
+	if err != nil || len(files) == 0 {
+		t.Fatalf("%s has %d Go files: %v", dir, len(files), err)
+	}
+	return files
+}
+
 // Constants returns all names of the const blocks that begin with this type.
 func (f File) Constants(typeName string) (names []string) {
 	f.t.Helper()
-	for _, declaration := range f.tree.Decls {
+	for _, declaration := range f.Tree.Decls {
 		block, ok := declaration.(*ast.GenDecl)
 		if !ok || block.Tok != token.CONST {
 			continue
@@ -46,7 +64,7 @@ func (f File) Constants(typeName string) (names []string) {
 		}
 	}
 	if len(names) == 0 {
-		f.t.Fatalf("%s has no constants of type %s", f.path, typeName)
+		f.t.Fatalf("%s has no constants of type %s", f.Path, typeName)
 	}
 	return names
 }
@@ -64,7 +82,7 @@ func (f File) Uses(user, expression string) bool {
 
 func (f File) declaration(name string) ast.Node {
 	f.t.Helper()
-	for node := range ast.Preorder(f.tree) {
+	for node := range ast.Preorder(f.Tree) {
 		if function, ok := node.(*ast.FuncDecl); ok && function.Name.Name == name {
 			return node
 		}
@@ -72,6 +90,6 @@ func (f File) declaration(name string) ast.Node {
 			return node
 		}
 	}
-	f.t.Fatalf("%s does not declare %s", f.path, name)
+	f.t.Fatalf("%s does not declare %s", f.Path, name)
 	return nil
 }
