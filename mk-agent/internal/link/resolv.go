@@ -7,31 +7,17 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"mknet/internal/atomicfile"
+	"mknet/internal/resolvconf"
 	"mknet/spec/endpoint"
 )
 
 // ResolvConf is the text of resolv.conf(5) for d.
 func ResolvConf(d endpoint.DNS) []byte {
-	var b strings.Builder
-	b.WriteString("# written by mk-agent\n")
-	line := func(key string, words ...string) {
-		if len(words) > 0 && words[0] != "" {
-			fmt.Fprintf(&b, "%s %s\n", key, strings.Join(words, " "))
-		}
-	}
-	// The last of domain and search wins, and search is the more precise one.
-	line("domain", d.Domain)
-	line("search", d.Search...)
-	for _, s := range d.Nameservers {
-		line("nameserver", s)
-	}
-	line("options", d.Options...)
-	return []byte(b.String())
+	return []byte("# written by mk-agent\n" + resolvconf.Text(d))
 }
 
 // EnsureResolvConf writes d to the file at path and reports whether that changed it. An

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/term"
 
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/quote"
 )
 
@@ -60,9 +61,7 @@ func (t *top) watch(ctx context.Context, in io.Reader, out io.Writer) error {
 // poll asks in the background, so that keys work while mknetd is slow.
 func (t *top) poll(ctx context.Context, readings chan<- reading) {
 	for wait := min(firstPage, t.interval); ; wait = t.interval {
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+		if !wakeup.Sleep(ctx, wait) {
 			return
 		}
 		select {

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/resolvconf"
 	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/run/caller"
 	"mknet/spec/endpoint"
@@ -20,20 +21,7 @@ var hostsLine = regexp.MustCompile(`(?m)^\s*hosts\s*:.*$`)
 // nameFiles returns the files by which a command resolves all names by DNS. Only then does a
 // name open its addresses.
 func nameFiles(dns endpoint.DNS) map[string]string {
-	var text strings.Builder
-	for _, server := range dns.Nameservers {
-		text.WriteString("nameserver " + server + "\n")
-	}
-	if dns.Domain != "" {
-		text.WriteString("domain " + dns.Domain + "\n")
-	}
-	if len(dns.Search) > 0 {
-		text.WriteString("search " + strings.Join(dns.Search, " ") + "\n")
-	}
-	if len(dns.Options) > 0 {
-		text.WriteString("options " + strings.Join(dns.Options, " ") + "\n")
-	}
-	files := map[string]string{"/etc/resolv.conf": text.String()}
+	files := map[string]string{"/etc/resolv.conf": resolvconf.Text(dns)}
 	if hosts, err := os.ReadFile("/etc/nsswitch.conf"); err == nil {
 		files["/etc/nsswitch.conf"] = hostsLine.ReplaceAllString(string(hosts), "hosts: files dns")
 	}

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/quote"
 )
 
@@ -154,10 +155,8 @@ func (k *Kerf) start(ctx context.Context, cmdline string) (<-chan struct{}, erro
 // awaitHalt waits until the instance has halted, or ctx has ended.
 func (k *Kerf) awaitHalt(ctx context.Context) {
 	for k.status() == instanceActive {
-		select {
-		case <-ctx.Done():
+		if !wakeup.Sleep(ctx, instancePoll) {
 			return
-		case <-time.After(instancePoll):
 		}
 	}
 }

@@ -2,7 +2,8 @@ package enclosure
 
 import (
 	"fmt"
-	"os"
+
+	"mknet/internal/procsys"
 )
 
 // allowWithoutCapabilities lets the command ping and listen on any port, as in a container.
@@ -12,6 +13,6 @@ func allowWithoutCapabilities(group uint32) {
 		"ip_unprivileged_port_start": "0",
 	}
 	for name, value := range sysctls {
-		_ = os.WriteFile("/proc/sys/net/ipv4/"+name, []byte(value), 0) // most commands need neither
+		_ = procsys.Write("net/ipv4/"+name, value) // most commands need neither
 	}
 }

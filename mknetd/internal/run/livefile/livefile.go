@@ -21,6 +21,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/wakeup"
 	"mknet/spec/fdpass"
 )
 
@@ -99,9 +100,7 @@ func (f *File) serve(ctx context.Context) {
 		}
 		began := time.Now()
 		f.renew(ctx)
-		select {
-		case <-time.After(min(minPause+pauseFactor*time.Since(began), maxPause)):
-		case <-ctx.Done():
+		if !wakeup.Sleep(ctx, min(minPause+pauseFactor*time.Since(began), maxPause)) {
 			return
 		}
 	}
