@@ -23,7 +23,7 @@ import (
 )
 
 const allowHelp = `Allow adds to the endpoint's own policy. Without one, the endpoint gets a policy that
-rejects all else. Several calls at once lose nothing. For a job of run or child run, it
+rejects all else. Concurrent calls are safe. For a job of run or child run, it
 also opens ports of localhost, in both directions:
 
   mknetd policy allow agent example.org localhost:5432 -p 3000

@@ -41,7 +41,7 @@ type dumped struct {
 }
 
 func (p *Program) bpfCommand() *cobra.Command {
-	group := &cobra.Command{Use: "bpf", Short: "look into the maps of the eBPF programs", RunE: needCommand}
+	group := &cobra.Command{Use: "bpf", Short: "show the maps of the eBPF programs", RunE: needCommand}
 	var files subcmd.ConfigFlags
 	var o dumpOptions
 	dump := &cobra.Command{

@@ -65,12 +65,13 @@ func (p *Program) Run(ctx context.Context, args []string) int {
 const configCheckHelp = `Check reads the configuration as serve would, and changes nothing. It also
 checks the groups, files and addresses of this host that the configuration
 names, the policies in policyDir, and whether a changed key would harm running
-endpoints. It warns of bad keys in CNI lists. It takes serve's flags for keys.
+endpoints. It warns of bad keys in CNI configurations. It takes the same flags
+for keys as serve.
 
 Exit status: 0 the configuration is valid; 2 it is not, or wrong arguments.`
 
 func (p *Program) configCommand() *cobra.Command {
-	group := &cobra.Command{Use: "config", Short: "look at the configuration", RunE: needCommand}
+	group := &cobra.Command{Use: "config", Short: "check the configuration", RunE: needCommand}
 	var files subcmd.ConfigFlags
 	check := &cobra.Command{
 		Use: "check [FILE]", Short: "check the configuration, and name every fault", Args: cobra.MaximumNArgs(1),

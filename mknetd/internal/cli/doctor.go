@@ -16,8 +16,8 @@ import (
 	"mknet/mknetd/internal/subcmd"
 )
 
-const doctorHelp = `Doctor finds what is wrong with this node and says what to do next. Each line is one
-cause, however many containers it concerns. It changes nothing, and works if mknetd
+const doctorHelp = `Doctor finds what is wrong with this host and says what to do next. Each line is one
+cause, however many endpoints it concerns. It changes nothing, and works if mknetd
 does not run. It calls sudo if you are not root.
 
 Exit status: 0 nothing is wrong; 1 something is; 2 wrong arguments, or sudo
@@ -29,7 +29,7 @@ func (p *Program) doctorCommand() *cobra.Command {
 	var only []string
 	n := doctor.New()
 	cmd := &cobra.Command{
-		Use: "doctor", Short: "find what is wrong with this node, and say what to do", Args: cobra.NoArgs, Long: doctorHelp,
+		Use: "doctor", Short: "find what is wrong with this host, and say what to do", Args: cobra.NoArgs, Long: doctorHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if os.Geteuid() != 0 {
 				return doctorBySudo(cmd)
@@ -57,8 +57,8 @@ func (p *Program) doctorCommand() *cobra.Command {
 	files.Register(cmd, false)
 	form.register(cmd)
 	cmd.Flags().StringSliceVar(&only, "check", nil, "only these of "+strings.Join(doctor.Names(), ", "))
-	cmd.Flags().StringVar(&n.CNIConfDir, "cni-conf-dir", n.CNIConfDir, "folder of CNI networks")
-	cmd.Flags().StringSliceVar(&n.CNIBinDirs, "cni-bin-dir", n.CNIBinDirs, "folders of CNI plugins")
+	cmd.Flags().StringVar(&n.CNIConfDir, "cni-conf-dir", n.CNIConfDir, "directory of CNI configurations")
+	cmd.Flags().StringSliceVar(&n.CNIBinDirs, "cni-bin-dir", n.CNIBinDirs, "directories of CNI plugins")
 	return cmd
 }
 

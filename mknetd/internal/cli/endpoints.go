@@ -19,10 +19,12 @@ import (
 	"mknet/spec/usage"
 )
 
-const endpointsHelp = `Endpoints lists pods and child kernels by name. With a NAME you see one, with its
-policies and counters, and the commands of ip and iptables that show it; -o yaml has its
-whole record. NAME is a pod, a container ID, an address, or the beginning of a generation
-or hexadecimal ID. If replicas share the NAME, you see the wide table of them.
+const endpointsHelp = `Endpoints lists the child kernels, micro-VMs, pods, containers and jobs of this host.
+With a NAME you see one endpoint, with its policies, its counters, and the ip and
+iptables commands that show it. -o yaml prints its whole record.
+
+NAME is the name of a job or a pod, a container ID, an address, or the beginning of a
+generation or hexadecimal ID. If replicas share the NAME, you see them in a wide table.
 
 SHIM says whether mk-shim carries the packets of a child kernel:
   connected   packets pass
@@ -36,8 +38,9 @@ SHIM says whether mk-shim carries the packets of a child kernel:
 With a NAME, "offline" has the cause and the text that the shim has reported.
 
 With -o wide, GUEST is yes if a VMM has the TAP open, a borrowed device has a link, or
-the child answers mk-shim. It is ? if you are not root. POLICY lists "own" for the endpoint's
-own policy, and its documents, but not the policies of a cluster.
+the child answers mk-shim. It is ? if the command cannot tell, for example without root.
+POLICY lists the documents that apply, and "own" for the endpoint's own policy. It leaves
+out the policies of a cluster.
 
 PORTS appears if a container of Docker or podman 5 has published some.
 `
@@ -71,11 +74,11 @@ func (p *Program) endpointsCommand() *cobra.Command {
 	})
 	flags := cmd.Flags()
 	form.register(cmd)
-	flags.StringVar(&filter.name, "name", "", "only those whose name fits, such as 'web-*'")
+	flags.StringVar(&filter.name, "name", "", "only those with a name like 'web-*'")
 	flags.StringVar(&filter.namespace, "namespace", "", "only those of this Kubernetes or Nomad namespace")
 	flags.StringVar((*string)(&filter.mode), "mode", "", "only those in this mode")
 	flags.StringVar(&filter.policy, "policy", "", "only those with this document, or own, or none")
-	flags.StringVar(&filter.guest, "guest", "", "only children with (yes) or without (no) a guest")
+	flags.StringVar(&filter.guest, "guest", "", "only children and micro-VMs with this GUEST: yes or no")
 	flags.StringVar(&filter.Network, "network", "", "only those of this network")
 	flags.StringVar(&filter.SandboxID, "sandbox", "", "only those bound to this sandbox ID")
 	flags.StringVar((*string)(&filter.State), "state", "", "only those in this state")

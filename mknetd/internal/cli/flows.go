@@ -23,13 +23,14 @@ import (
 
 const flowsHelp = `Flows shows each allowed and denied flow and DNS lookup, with the domain name and the
 rule. The queries of one lookup share a line; "-o json" has a line for each.
-ENDPOINT is a pod, a container ID, an address or the beginning of a generation.
+ENDPOINT is a job, a pod, a container ID, an address or the beginning of a generation.
 It may be deleted already. Without it, flows shows all endpoints.
 Replicas that share a name appear as NAME@ADDRESS.
 
 mknetd records an endpoint if it has a policy of its own, a rule with a name, or
 egressDefault reject or audit. With the key "flows.record: all" it records all.
-A line "lost" counts missing records.
+A line "lost" counts missing records. If the policy of --suggest is too large for an
+endpoint, flows prints it and ends with status 1.
 
   mknetd flows vm1 --follow
   mknetd flows --verdict deny --since 10m -o json

@@ -18,10 +18,15 @@ const exitHelp = `
 Exit status: 0 success; 2 wrong arguments; 3 mknetd does not answer, or sudo
 failed; 4 the request was refused, or names something that does not exist.`
 
-const overviewStart = `mknetd gives child kernels, commands and containers their network, and confines
-them to the domain names that you allow.
+const overviewStart = `mknetd gives a child kernel a network without a NIC. Every packet crosses to
+this host, which decides where it may go.
 
+  mknetd child initrd -- /app/server > child.cpio
   mknetd child run web --agent vsock://7:1023 --allow example.org -- LAUNCHER
+
+It also serves micro-VMs, pods, containers and single commands. Each gets an
+endpoint, which you can confine to an allow list of domain names.
+
   mknetd run --allow example.org -- curl https://example.org
 
 Usage: mknetd COMMAND
@@ -32,7 +37,8 @@ var overview = []struct {
 	title string
 	paths []string
 }{
-	{"Common", []string{"child run", "run", "child initrd", "endpoints", "flows", "policy"}},
+	{"Child kernel", []string{"child run", "child initrd"}},
+	{"Common", []string{"run", "endpoints", "flows", "policy"}},
 	{"Troubleshooting", []string{"doctor", "top", "trace", "addresses", "bpf", "verifier-check"}},
 	{"Service and setup", []string{"serve", "names", "ready", "config", "completion", "purge"}},
 }

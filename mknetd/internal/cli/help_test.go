@@ -30,8 +30,9 @@ func leaves(group *cobra.Command) map[string]*cobra.Command {
 
 func TestOverviewLeadsToEveryCommand(t *testing.T) {
 	_, help, _ := execute(t, Program{}, "--help")
-	if !regexp.MustCompile(`(?s)  mknetd run --allow .*Common commands:\n  child run [^\n]*\n  run `).MatchString(help) {
-		t.Errorf("want an example, child run and run first:\n%s", help)
+	order := regexp.MustCompile(`(?s)  mknetd child run .*  mknetd run .*\n  child run .*\n  child initrd .*\n  run `)
+	if !order.MatchString(help) {
+		t.Errorf("want child kernels first, in examples and commands:\n%s", help)
 	}
 	for path := range leaves(new(Program).commands()) {
 		group, _, _ := strings.Cut(path, " ")

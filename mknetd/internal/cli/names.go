@@ -18,9 +18,10 @@ import (
 	"mknet/mknetd/internal/system/capability"
 )
 
-const namesHelp = `Names answers the DNS queries of endpoints whose policy has domain names, and opens
-the addresses in the answers. Without it no name opens. It runs beside serve, with
-the same configuration, and works while serve restarts.
+const namesHelp = `Names runs the resolver. If an endpoint's policy has domain names, the resolver
+answers its DNS queries, and opens the addresses in the replies. Without the resolver,
+no name opens. Run it beside serve, with the same configuration. It keeps working
+while serve restarts.
 
 SIGHUP loads the program and the configuration again. A second resolver takes over
 from a running one. Neither loses a query.

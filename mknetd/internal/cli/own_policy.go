@@ -112,8 +112,12 @@ func (p *Program) policyShow() *cobra.Command {
 func (p *Program) policyRemove() *cobra.Command {
 	cmd := asking(&cobra.Command{
 		Use: "remove NAME", Short: "remove an endpoint's own policy, or a --network's changes", Args: cobra.ExactArgs(1),
-		Long: "Remove returns to the key \"policy\" of the network's CNI configuration, as it was at the\nendpoint's start. Without that key it leaves only the documents that apply to the\nendpoint. Without any, it is open.\n" +
-			"\nWith --network it returns to the options with which that network was made.\n" + exitHelp,
+		Long: `Remove restores the policy with which the endpoint started: the list of a job or a
+container, or the key "policy" of its CNI configuration. If it started without one, only
+the policy documents remain. If none of them applies, the endpoint is open.
+
+With --network it restores the options with which that network was made.
+` + exitHelp,
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
 		if forNetwork(cmd) {
 			return p.changeNetwork(cmd, c, nil)

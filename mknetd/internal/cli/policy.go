@@ -24,11 +24,11 @@ import (
 )
 
 func (p *Program) policyCommand() *cobra.Command {
-	group := &cobra.Command{Use: "policy", Short: "allow and forbid connections", RunE: needCommand}
+	group := &cobra.Command{Use: "policy", Short: "show and change allow lists and policies", RunE: needCommand}
 	group.AddCommand(p.policyApply(), p.policyGet(), p.policyDelete(),
 		p.policySet(), p.policyAllow(), p.policyRevoke(), p.policyShow(), p.policyRemove(),
 		p.policyMode(specapi.ListLearn, "let a network of Docker or podman learn its list"),
-		p.policyMode(specapi.ListAudit, "let a network allow all, and note what its list lacks"),
+		p.policyMode(specapi.ListAudit, "let a network reach every site, to try its list"),
 		p.policyMode(specapi.ListEnforce, "end learn or audit, and enforce the network's list"))
 	return group
 }
@@ -38,7 +38,7 @@ func (p *Program) policyApply() *cobra.Command {
 	var dry bool
 	cmd := asking(&cobra.Command{
 		Use: "apply -f FILE", Short: "apply policy documents, all of them or none", Args: cobra.NoArgs,
-		Long: "Apply reads YAML or JSON documents (docs/policy.md); - is standard input. If one has a\nfault, you see its path, and nothing changes.\n" + exitHelp,
+		Long: "Apply reads YAML or JSON documents (docs/policy.md); - is standard input. If one has an\nerror, apply names the field, and changes nothing.\n" + exitHelp,
 	}, func(cmd *cobra.Command, c *client.Client, _ []string) error {
 		if len(paths) == 0 {
 			return errors.New("name the file with the documents: mknetd policy apply -f FILE")
@@ -123,7 +123,7 @@ func (p *Program) policyGet() *cobra.Command {
 	cmd := asking(&cobra.Command{
 		Aliases: []string{"list"},
 		Use:     "get [KIND [NAME]]", Short: "list the policy documents in force, or show some", Args: cobra.MaximumNArgs(2),
-		Long: "Get prints a table, or with -o yaml|json documents that apply takes again.\n" + exitHelp,
+		Long: "Get lists the policy documents. With -o yaml or json, it prints them for policy apply.\n" + exitHelp,
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
 		kind, name, err := kindAndName(args)
 		if err != nil {
@@ -170,7 +170,7 @@ func (p *Program) policyDelete() *cobra.Command {
 	var paths []string
 	cmd := asking(&cobra.Command{
 		Use: "delete KIND/NAME... | -f FILE", Short: "delete policy documents",
-		Long: "Delete removes all of them or none. A document that does not exist is no error.\n" + exitHelp,
+		Long: "Delete removes all the named documents, or none. A missing document is no error.\n" + exitHelp,
 	}, func(cmd *cobra.Command, c *client.Client, args []string) error {
 		names, err := namedDocuments(cmd.InOrStdin(), args, paths)
 		if err != nil {

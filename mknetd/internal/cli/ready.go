@@ -12,7 +12,7 @@ import (
 	"mknet/spec/client"
 )
 
-const readyHelp = `Ready succeeds if mknetd accepts containers, can enforce policies and, in Kubernetes,
+const readyHelp = `Ready succeeds if mknetd accepts new endpoints, can enforce policies and, in Kubernetes,
 has joined the cluster. It is the readiness probe of mknet's pods, so a rollout stops
 at the first node where it fails.
 

@@ -17,14 +17,14 @@ import (
 	"mknet/spec/policy"
 )
 
-const revokeHelp = `Revoke is the inverse of allow, and also takes the entries of a job's start:
+const revokeHelp = `Revoke is the inverse of allow. It also removes entries with which a job started:
 
   mknetd policy revoke agent example.org localhost:5432 -p 3000
 
 Open connections end, and the addresses that a name has opened close. Without its last
 entry, the endpoint reaches nothing. If an entry is not in the policy, or a wildcard or
-a SecurityGroup would keep it open, revoke fails and changes nothing. A job's
-wildcard takes the names of /etc/hosts that it matches with it.
+a SecurityGroup would keep it open, revoke fails and changes nothing. If you revoke a
+job's wildcard, the matching names of /etc/hosts close too.
 
 `
 

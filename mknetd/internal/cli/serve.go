@@ -16,12 +16,15 @@ import (
 	"mknet/spec/usage"
 )
 
-const serveHelp = `Serve answers on its socket until SIGTERM or SIGINT, and keeps kernel and records in
-agreement. It ends within 3 s. To upgrade mknetd, restart it: packets pass without
-it, and mk-cni and mk-shim wait for it. It tells systemd when it is ready
-(NOTIFY_SOCKET). Run it as root; mknetd.service lists the capabilities that it needs.
-Outside Kubernetes it also serves the network driver mknet of Docker and podman 5.
-Their running calls can delay its end, by at most 40 s.
+const serveHelp = `Serve answers on its socket until SIGTERM or SIGINT, and creates and deletes
+endpoints. It also reconciles: it compares the kernel with its records, and repairs
+the kernel. Outside Kubernetes it is the network driver mknet of Docker and podman 5.
+
+Run it as root; mknetd.service lists the capabilities that it needs. It tells systemd
+when it is ready (NOTIFY_SOCKET).
+
+To upgrade mknetd, restart it. Packets pass meanwhile, and mk-cni and mk-shim wait.
+It stops within 3 s. Running calls of Docker or podman can add at most 40 s.
 
 Exit status: 0 stopped by a signal; 1 the daemon failed, or cannot start on this
 host; 2 wrong arguments or configuration.`
@@ -62,9 +65,9 @@ func (p *Program) serveCommand() *cobra.Command {
 	return cmd
 }
 
-const purgeHelp = `Purge removes every endpoint, bound or not, every object without a record and the
-shared firewall chains, in both flavours of iptables. No mknetd may run.
-Without --yes, it refuses if containers still use mknet.
+const purgeHelp = `Purge removes all endpoints, mknet's kernel objects that have no record, and its
+firewall chains in both iptables-nft and iptables-legacy. Stop mknetd first.
+Without --yes, purge refuses if workloads still use mknet.
 
 Exit status: 0 all is removed; 1 purge refused or failed; 2 wrong arguments or
 configuration.`
@@ -73,7 +76,7 @@ func (p *Program) purgeCommand() *cobra.Command {
 	var files subcmd.ConfigFlags
 	var yes bool
 	cmd := &cobra.Command{
-		Use: "purge", Short: "remove everything of mknet from this node", Args: cobra.NoArgs,
+		Use: "purge", Short: "remove mknet's endpoints and rules from this host", Args: cobra.NoArgs,
 		Long: purgeHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg, err := files.Load(cmd)

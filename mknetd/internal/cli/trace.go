@@ -17,13 +17,13 @@ import (
 	"mknet/spec/client"
 )
 
-const traceHelp = `Trace sends a packet from FROM to TO and shows each station that it and its answer
-came by on this node: eBPF programs with the policy rule that decided, rules of
+const traceHelp = `Trace sends a packet from FROM to TO, and shows each station that it and its reply
+pass on this host: eBPF programs with the policy rule that decided, rules of
 iptables and nftables, and mk-shim for a child kernel. Below each station is the
-command that shows the rule. The first line is the answer, and the last line has the
+command that shows the rule. The first line has the result, and the last line has the
 verdict for scripts.
 
-FROM and TO are addresses or endpoints of this node: a pod (web, or shop/web), a
+FROM and TO are addresses or endpoints of this host: a job, a pod (web, or shop/web), a
 container ID, or the beginning of a generation. TO may also be an entry of a list: a
 domain name, which means port 443, a URL, NAME:PORT/udp, NAME/icmp or localhost:PORT.
 An address or an endpoint without a port gets a ping. If the rules of FROM list a name,
@@ -43,7 +43,7 @@ not show single packets: there, you see the rules of mknet that counted packets 
 flow meanwhile.
 
 Exit status: 0 the packet passes; 1 it is dropped, or its end is unknown; 2 wrong
-arguments; 3 mknetd does not answer; 4 mknetd refused, or cannot send.`
+arguments; 3 mknetd does not answer, or sudo failed; 4 mknetd refused, or cannot send.`
 
 func (p *Program) traceCommand() *cobra.Command {
 	form := output("table")

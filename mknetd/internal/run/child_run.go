@@ -25,7 +25,8 @@ The child reaches only the domains that you allow. Afterwards run lists what was
   mknetd child run web --kerf --allow example.org -- \
       --kernel=vmlinuz --initrd=child.cpio
 
-Run it as root. The LAUNCHER must stay in the foreground. In its arguments:
+Run it as root. LAUNCHER is the program that boots the child, such as QEMU. It must
+stay in the foreground. In its arguments:
 
   {cmdline}    stands for the child's name and token. Put it into the kernel's
                command line
@@ -36,9 +37,9 @@ kerf load. If the child reboots by itself, run starts it again with a new token.
 
 ` + subcmd.ListHelp + `
 Exit status: that of the child's command, if mk-agent has started one, else that of the
-launcher; 122 the child has crashed, or was powered off without a shutdown; 123 with
---fail-on-denial; 125 run failed, or the child was never online; 128 plus a signal that
-ended run.`
+launcher; 122 the child has crashed, or was powered off without a shutdown; 123 a denial
+under --fail-on-denial; 125 run failed, or the child was never online; 128 plus a signal
+that ended run.`
 
 // childFlags are the flags of `mknetd child run`.
 type childFlags struct {
@@ -53,7 +54,7 @@ func ChildCommand(out subcmd.Output) *cobra.Command {
 	var f childFlags
 	cmd := &cobra.Command{
 		Use:   "run NAME (--agent URL | --kerf) [--allow LIST]... [flags] -- LAUNCHER [ARGUMENT]...",
-		Short: "start a child kernel that reaches only some domain names",
+		Short: "start a child kernel that reaches only its allow list",
 		Long:  childRunHelp,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return exit(f.start(cmd, out, args))

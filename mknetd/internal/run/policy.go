@@ -30,12 +30,12 @@ func (f *policyFlags) register(flags *pflag.FlagSet) {
 	flags.StringArrayVar(&f.allow, "allow", nil, "allow the entries of this `LIST`; may be given again")
 	flags.BoolVar(&f.private, "private", false, subcmd.PrivateHelp)
 	flags.StringArrayVarP(&f.paths, "filename", "f", nil,
-		"allow what this `FILE` has: a LIST, or a policy as for policy set; may be given again")
+		"read a LIST, or a policy as for policy set, from this `FILE`; may be given again")
 	flags.BoolVar(&f.learn, "learn", false,
-		"allow all, and print the policy that the command needed; its own output goes to standard error")
+		"allow every site, and print the policy that the job needed; its own output goes to standard error")
 	flags.StringVar(&f.learnInto, "learn-into", "",
-		"allow all, and add what the command needed to the list in this `FILE`")
-	flags.BoolVar(&f.audit, "audit", false, "only warn: allow all, and list what would have been denied")
+		"allow every site, and add the entries that the job needed to the list in this `FILE`")
+	flags.BoolVar(&f.audit, "audit", false, "allow every site, and list what would have been denied")
 	flags.StringArrayVar(&f.deny, "deny", nil,
 		"keep the entries of this `LIST` closed, and leave them out of the summary, learning and --fail-on-denial")
 }

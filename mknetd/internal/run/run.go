@@ -25,11 +25,12 @@ network and all processes of the command.
 Start it as yourself: it calls sudo, and the command keeps your PATH and variables.
 The command cannot use sudo, mknetd, D-Bus or Docker. But without --strict it can
 change your files and use programs such as tmux, which lead around the list.
-It finds its denials in the file that MKNET_DENIALS names.
+The command finds its denials in the file that MKNET_DENIALS names.
 
 ` + subcmd.ListHelp + `
-Exit status: that of the command, or 128 plus the signal that ended it; 123 with
---fail-on-denial; 125 run failed; 126 the command cannot start; 127 it does not exist.`
+Exit status: that of the command, or 128 plus the signal that ended it; 123 a denial
+under --fail-on-denial; 125 run failed; 126 the command cannot start;
+127 it does not exist.`
 
 // runFlags are the flags of `mknetd run`.
 type runFlags struct {
@@ -47,7 +48,7 @@ func Command(out subcmd.Output) *cobra.Command {
 	var f runFlags
 	cmd := &cobra.Command{
 		Use:   "run [--allow LIST]... [flags] -- COMMAND [ARGUMENT]...",
-		Short: "run a command that reaches only some domain names",
+		Short: "run a command that reaches only its allow list",
 		Long:  runHelp,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			status, err := f.start(cmd, out, args)

@@ -10,7 +10,7 @@ import (
 )
 
 // ListHelp is part of the help of each command that takes an allow list.
-const ListHelp = `A LIST has entries, separated by commas, spaces or lines:
+const ListHelp = `A LIST (allow list) has entries, separated by commas, spaces or lines:
 
   example.org              port 443; mknet checks the TLS server name
   '*.example.org'          the same for all names below example.org
@@ -24,7 +24,7 @@ const ListHelp = `A LIST has entries, separated by commas, spaces or lines:
 `
 
 // PrivateHelp describes the flag --private.
-const PrivateHelp = "the domains may have private addresses, too"
+const PrivateHelp = "let the allowed names have private addresses, too"
 
 // fileName has only endings that are no top-level domains.
 var fileName = regexp.MustCompile(`^[\w.-]+\.(txt|list|lst|ya?ml|json|csv|conf)$`)
