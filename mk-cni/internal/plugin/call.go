@@ -13,6 +13,7 @@ import (
 	"github.com/containernetworking/cni/pkg/skel"
 	"github.com/containernetworking/cni/pkg/types"
 
+	"mknet/internal/uptime"
 	"mknet/mk-cni/internal/cache"
 	"mknet/mk-cni/internal/config"
 	"mknet/spec/delqueue"
@@ -76,7 +77,8 @@ func (c *call) begin(verb string, args *skel.CmdArgs) error {
 		}
 	}
 	c.warnOf(slices.Concat(problems, argProblems, conf.Warnings))
-	if c.bootID, err = bootID(); err != nil {
+	c.bootID, err = uptime.BootID()
+	if err != nil {
 		return types.NewError(types.ErrIOFailure, err.Error(), "")
 	}
 	if c.daemon, err = c.dial(conf.Daemon, c.trace); err != nil {
@@ -157,6 +159,6 @@ func (c *call) enqueue(g endpoint.Generation, cookie uint64) error {
 	defer func() { _ = q.Close() }()
 	return q.Enqueue(delqueue.Entry{
 		Attachment: c.att, Generation: g, BootID: c.bootID, Cookie: cookie,
-		Daemon: delqueue.Daemon(c.conf.Daemon.String()), QueuedAt: time.Now(), SinceBoot: sinceBoot(),
+		Daemon: delqueue.Daemon(c.conf.Daemon.String()), QueuedAt: time.Now(), SinceBoot: uptime.SinceBoot(),
 	})
 }

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"mknet/internal/uptime"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -232,7 +233,7 @@ func (f *fakeDaemon) create(req api.CreateRequest) (int, any) {
 	}
 	f.slot++
 	a := endpoint.DefaultPools.At(slot)
-	boot, err := bootID()
+	boot, err := uptime.BootID()
 	if err != nil {
 		f.t.Error(err)
 	}

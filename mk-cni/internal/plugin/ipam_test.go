@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"mknet/internal/uptime"
 	"mknet/mk-cni/internal/cache"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -209,7 +210,7 @@ func TestGCReleasesTheAddress(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer store.Close()
-	boot, err := bootID()
+	boot, err := uptime.BootID()
 	if err != nil {
 		t.Fatal(err)
 	}

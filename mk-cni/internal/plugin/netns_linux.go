@@ -4,13 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strings"
 	"syscall"
-	"time"
 
 	"github.com/containernetworking/cni/pkg/types"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/uptime"
 	"mknet/spec/endpoint"
 )
 
@@ -92,23 +91,9 @@ func (c *call) passed(n *netns) *os.File {
 	return n.file
 }
 
-// bootID identifies this boot of the host.
-func bootID() (string, error) {
-	data, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	return strings.TrimSpace(string(data)), err
-}
-
-// sinceBoot reads CLOCK_BOOTTIME.
-func sinceBoot() time.Duration {
-	var ts unix.Timespec
-	// The clock exists since Linux 2.6.39 and cannot fail on a valid pointer.
-	_ = unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts)
-	return time.Duration(ts.Nano())
-}
-
 // moment is the current time since boot, which a change of the wall clock does not affect.
 func (c *call) moment() endpoint.Moment {
-	return endpoint.Moment{BootID: c.bootID, SinceBoot: sinceBoot()}
+	return endpoint.Moment{BootID: c.bootID, SinceBoot: uptime.SinceBoot()}
 }
 
 func isErrno(err error) bool {

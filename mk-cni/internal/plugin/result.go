@@ -3,12 +3,12 @@ package plugin
 import (
 	"bytes"
 	"fmt"
-	"net"
 	"net/netip"
 
 	"github.com/containernetworking/cni/pkg/types"
 	types100 "github.com/containernetworking/cni/pkg/types/100"
 
+	"mknet/internal/ipnet"
 	"mknet/spec/endpoint"
 )
 
@@ -41,7 +41,11 @@ func result(cniVersion string, ep endpoint.Endpoint, sandbox string) *types100.R
 	var ips []*types100.IPConfig
 	var routes []*types.Route
 	for _, ip := range ep.IPs() {
-		ips = append(ips, &types100.IPConfig{Interface: types100.Int(own), Address: ipNet(ep.Prefix(ip.Family())), Gateway: ip.Gateway.AsSlice()})
+		ips = append(ips, &types100.IPConfig{
+			Interface: types100.Int(own),
+			Address:   *ipnet.From(ep.Prefix(ip.Family())),
+			Gateway:   ip.Gateway.AsSlice(),
+		})
 		routes = append(routes, routesOf(ep, ip)...)
 	}
 	if ep.Mode.HasNIC() {
@@ -55,7 +59,11 @@ func result(cniVersion string, ep endpoint.Endpoint, sandbox string) *types100.R
 		}
 		inside.Mac, routes[0].GW = ep.PodMAC().String(), g.Gateway.AsSlice()
 		interfaces = append(interfaces, device, &types100.Interface{Name: device.Name, Mac: g.MAC.String(), Sandbox: ep.ContainerID})
-		ips = append(ips, &types100.IPConfig{Interface: types100.Int(len(interfaces) - 1), Address: ipNet(g.Address), Gateway: g.Gateway.AsSlice()})
+		ips = append(ips, &types100.IPConfig{
+			Interface: types100.Int(len(interfaces) - 1),
+			Address:   *ipnet.From(g.Address),
+			Gateway:   g.Gateway.AsSlice(),
+		})
 	}
 	if cniVersion == "1.1.0" {
 		for _, i := range interfaces {
@@ -78,23 +86,24 @@ func result(cniVersion string, ep endpoint.Endpoint, sandbox string) *types100.R
 func routesOf(ep endpoint.Endpoint, ip endpoint.IP) []*types.Route {
 	gateway := ip.Gateway.AsSlice()
 	if !ep.Mode.IsPod() {
-		return []*types.Route{{Dst: ipNet(ip.Family().Anywhere()), GW: gateway}}
+		return []*types.Route{{Dst: *ipnet.From(ip.Family().Anywhere()), GW: gateway}}
 	}
-	routes := []*types.Route{{Dst: ipNet(netip.PrefixFrom(ip.Gateway, ip.Gateway.BitLen()))}}
+	routes := []*types.Route{{Dst: *ipnet.From(netip.PrefixFrom(ip.Gateway, ip.Gateway.BitLen()))}}
 	for _, dst := range ip.PodRoutes() {
-		routes = append(routes, &types.Route{Dst: ipNet(dst), GW: gateway, MTU: ep.MTUBytes})
+		routes = append(routes, &types.Route{Dst: *ipnet.From(dst), GW: gateway, MTU: ep.MTUBytes})
 	}
 	for _, r := range ip.TunedRoutes {
-		route := &types.Route{Dst: ipNet(r.Dst), GW: gateway, Priority: int(r.Priority), MTU: int(r.MTUBytes), AdvMSS: int(r.MSSBytes)}
+		route := &types.Route{
+			Dst:      *ipnet.From(r.Dst),
+			GW:       gateway,
+			Priority: int(r.Priority),
+			MTU:      int(r.MTUBytes),
+			AdvMSS:   int(r.MSSBytes),
+		}
 		if r.Table != 0 {
 			route.Table = new(int(r.Table))
 		}
 		routes = append(routes, route)
 	}
 	return routes
-}
-
-// ipNet is an address with its prefix length in the library's form.
-func ipNet(p netip.Prefix) net.IPNet {
-	return net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mknet/internal/uptime"
 	"mknet/mknetd/internal/config"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/legacy/migrate"
 	"mknet/mknetd/internal/records"
 	"mknet/mknetd/internal/subcmd"
@@ -56,7 +56,8 @@ func (s *openState) open(create bool) (err error) {
 	if _, err := os.Stat(s.cfg.StateDir); err != nil && !create {
 		return err
 	}
-	if s.bootID, err = netns.BootID(); err == nil {
+	s.bootID, err = uptime.BootID()
+	if err == nil {
 		s.store, _, err = records.Open(s.cfg.StateDir, s.bootID)
 	}
 	return err

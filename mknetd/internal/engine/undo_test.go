@@ -10,11 +10,11 @@ import (
 	"testing"
 	"time"
 
+	"mknet/internal/uptime"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/host"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/api"
@@ -53,7 +53,7 @@ func kernelEngine(t *testing.T, told func(event, object string)) *Engine {
 	t.Helper()
 	netlab.Clean(t)
 	netlab.Uplink(t, 1400)
-	bootID, err := netns.BootID()
+	bootID, err := uptime.BootID()
 	if err != nil {
 		t.Fatal(err)
 	}

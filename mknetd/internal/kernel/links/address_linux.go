@@ -8,6 +8,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"mknet/internal/ipnet"
 )
 
 // deviceAddress returns addr if the device has it, else the device's first address, or
@@ -55,7 +57,7 @@ func addressByIoctl(fd int, link string, addr netip.Addr) (netip.Prefix, error) 
 }
 
 func ensureAddress(o *Object, s nsHandle, l netlink.Link) error {
-	addr := &netlink.Addr{IPNet: IPNet(o.Prefix)}
+	addr := &netlink.Addr{IPNet: ipnet.From(o.Prefix)}
 	if o.NoPrefixRoute {
 		addr.Flags = unix.IFA_F_NOPREFIXROUTE
 	}
@@ -80,21 +82,6 @@ func checkAddress(o *Object, s nsHandle, l netlink.Link) (problems []string, err
 		problems = []string{"missing"}
 	}
 	return problems, err
-}
-
-// IPNet converts a prefix for the package netlink.
-func IPNet(p netip.Prefix) *net.IPNet {
-	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
-}
-
-// PrefixOf converts a network and keeps the host bits; nil gives the zero prefix.
-func PrefixOf(n *net.IPNet) netip.Prefix {
-	if n == nil {
-		return netip.Prefix{}
-	}
-	addr, _ := netip.AddrFromSlice(n.IP)
-	bits, _ := n.Mask.Size()
-	return netip.PrefixFrom(addr.Unmap(), bits)
 }
 
 func addrOf(ip net.IP) netip.Addr {

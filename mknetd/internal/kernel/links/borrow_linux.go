@@ -9,7 +9,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/internal/nldump"
 	"mknet/mknetd/internal/kernel/tc"
 	"mknet/spec/endpoint"
 )
@@ -54,7 +54,7 @@ func (h *Host) unused(l netlink.Link) error {
 	case hasXDP(l):
 		return errXDP
 	}
-	addrs, err := netns.Dump(func() ([]netlink.Addr, error) { return h.route.AddrList(l, netlink.FAMILY_ALL) })
+	addrs, err := nldump.Retry(func() ([]netlink.Addr, error) { return h.route.AddrList(l, netlink.FAMILY_ALL) })
 	if err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ func (h *Host) unused(l netlink.Link) error {
 	if err != nil {
 		return err
 	}
-	qdiscs, err := netns.Dump(func() ([]netlink.Qdisc, error) { return h.route.QdiscList(l) })
+	qdiscs, err := nldump.Retry(func() ([]netlink.Qdisc, error) { return h.route.QdiscList(l) })
 	if slices.ContainsFunc(qdiscs, func(q netlink.Qdisc) bool { return q.Type() == "ingress" }) {
 		return refusal("has an ingress qdisc of another program")
 	}
@@ -90,7 +90,7 @@ func (h *Host) unused(l netlink.Link) error {
 // unrouted returns an error if a route leads through the device. An uplink needs no address of
 // its own.
 func (h *Host) unrouted(index int) error {
-	routes, err := netns.Dump(func() ([]netlink.Route, error) {
+	routes, err := nldump.Retry(func() ([]netlink.Route, error) {
 		return h.route.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
 	})
 	for _, r := range routes {

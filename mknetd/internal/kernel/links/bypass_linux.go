@@ -8,7 +8,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/internal/nldump"
 	"mknet/spec/endpoint"
 )
 
@@ -21,7 +21,7 @@ func (h *Host) Bypasses(ep endpoint.Endpoint) (faults []endpoint.Fault, _ error)
 	if err != nil || outer == nil {
 		return nil, err
 	}
-	all, err := netns.Dump(func() ([]netlink.Link, error) { return linksIn(outer.Attrs().NetNsID, 0) })
+	all, err := nldump.Retry(func() ([]netlink.Link, error) { return linksIn(outer.Attrs().NetNsID, 0) })
 	if errors.Is(err, unix.EINVAL) { // the kernel is deleting the namespace
 		return nil, nil
 	}

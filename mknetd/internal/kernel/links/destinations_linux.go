@@ -5,6 +5,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"mknet/internal/ipnet"
 )
 
 // Destinations returns the networks to which the host has a route. It leaves out routes as wide as
@@ -12,7 +14,7 @@ import (
 func (h *Host) Destinations() (all []netip.Prefix, _ error) {
 	routes, err := nsHandle{route: h.route}.routesOf(netlink.FAMILY_ALL, unix.RT_TABLE_UNSPEC, func(netlink.Route) bool { return true })
 	for _, r := range routes {
-		if p := PrefixOf(r.Dst); p.Bits() > 8 && !isReservation(r) {
+		if p := ipnet.Prefix(r.Dst); p.Bits() > 8 && !isReservation(r) {
 			all = append(all, p)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/procsys"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/system/nlio"
 	"mknet/spec/endpoint"
@@ -46,7 +47,7 @@ var devconf = map[string]struct {
 func (o *Object) sysctlValue(s nsHandle, l netlink.Link) (value string, err error) {
 	if !o.inDevconf() {
 		err := s.do(func() (err error) {
-			value, err = readSysctl(o.pathOn(l))
+			value, err = procsys.Read(o.pathOn(l))
 			return err
 		})
 		return value, unless(fs.ErrNotExist, err)

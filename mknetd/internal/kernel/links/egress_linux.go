@@ -10,7 +10,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/internal/ipnet"
+	"mknet/internal/nldump"
 	"mknet/spec/endpoint"
 )
 
@@ -55,7 +56,7 @@ func (h *Host) EgressIn(f endpoint.Family, name string) (Egress, error) {
 		}
 		src = first.Addr()
 	}
-	addrs, err := netns.Dump(func() ([]netlink.Addr, error) { return h.route.AddrList(ways[0], family) })
+	addrs, err := nldump.Retry(func() ([]netlink.Addr, error) { return h.route.AddrList(ways[0], family) })
 	if err != nil {
 		return Egress{}, fmt.Errorf("egress: list its addresses: %w", err)
 	}
@@ -81,7 +82,7 @@ func (h *Host) outward(family int) (ways []netlink.Link, src netip.Addr, err err
 	if err != nil {
 		return nil, src, err
 	}
-	bits := func(r netlink.Route) int { return PrefixOf(r.Dst).Bits() }
+	bits := func(r netlink.Route) int { return ipnet.Prefix(r.Dst).Bits() }
 	routes, err := nsHandle{route: h.route}.routesOf(family, unix.RT_TABLE_MAIN, func(r netlink.Route) bool {
 		return r.Type == unix.RTN_UNICAST && r.Protocol != Protocol && r.Protocol != ClusterProtocol && (bits(r) <= 0 || r.Gw != nil || len(r.MultiPath) > 0)
 	})

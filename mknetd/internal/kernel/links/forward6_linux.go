@@ -10,7 +10,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/internal/procsys"
+	"mknet/internal/uptime"
 )
 
 const conf6 = "net/ipv6/conf/"
@@ -20,7 +21,7 @@ var forceSysctl = "force_forwarding"
 
 // HasIPv6 returns false if the kernel lacks IPv6, or was booted with ipv6.disable=1.
 func HasIPv6() bool {
-	_, err := readSysctl(conf6 + "all/forwarding")
+	_, err := procsys.Read(conf6 + "all/forwarding")
 	return err == nil
 }
 
@@ -42,7 +43,7 @@ type setting struct {
 
 // Resume finishes a change that a killed process has begun. Call it after reading the fields.
 func (f *Forwarding6) Resume() error {
-	boot, err := netns.BootID()
+	boot, err := uptime.BootID()
 	if err != nil {
 		return err
 	}
@@ -55,12 +56,12 @@ func (f *Forwarding6) Resume() error {
 // NotRouting returns those of the links, and of earlier ones, on which no other program has
 // turned on forwarding. all is true instead if that holds for every link of an older kernel.
 func (f *Forwarding6) NotRouting(links ...string) (names []string, all bool) {
-	global, _ := readSysctl(conf6 + "all/forwarding")
-	if _, err := readSysctl(conf6 + "all/" + forceSysctl); err != nil || global != "0" {
+	global, _ := procsys.Read(conf6 + "all/forwarding")
+	if _, err := procsys.Read(conf6 + "all/" + forceSysctl); err != nil || global != "0" {
 		return nil, global == "0" || global == forwardsForUs
 	}
 	for _, name := range links {
-		if v, _ := readSysctl(conf6 + name + "/" + forceSysctl); v == "0" {
+		if v, _ := procsys.Read(conf6 + name + "/" + forceSysctl); v == "0" {
 			names = append(names, name)
 		}
 	}
@@ -80,12 +81,12 @@ func (f *Forwarding6) forcedNames() (names []string) {
 
 // Forward turns on forwarding for a result of NotRouting.
 func (f *Forwarding6) Forward(names []string, all bool) error {
-	if v, _ := readSysctl(conf6 + "all/forwarding"); all && v == "0" {
+	if v, _ := procsys.Read(conf6 + "all/forwarding"); all && v == "0" {
 		return f.switchAll(forwardsForUs)
 	}
 	for _, name := range names {
 		path := conf6 + name + "/" + forceSysctl
-		if v, _ := readSysctl(path); v != "0" {
+		if v, _ := procsys.Read(path); v != "0" {
 			continue
 		}
 		l, err := netlink.LinkByName(name)
@@ -96,7 +97,7 @@ func (f *Forwarding6) Forward(names []string, all bool) error {
 			f.Forced = append(f.Forced, index)
 		}
 		if err = f.Save(); err == nil {
-			err = unless(fs.ErrNotExist, writeSysctl(path, "1"))
+			err = unless(fs.ErrNotExist, procsys.Write(path, "1"))
 		}
 		if err != nil {
 			return fmt.Errorf("forward IPv6 from %s: %w", name, err)
@@ -108,12 +109,12 @@ func (f *Forwarding6) Forward(names []string, all bool) error {
 // Stop turns forwarding off where Forward has turned it on.
 func (f *Forwarding6) Stop() error {
 	for _, name := range f.forcedNames() {
-		if err := unless(fs.ErrNotExist, writeSysctl(conf6+name+"/"+forceSysctl, "0")); err != nil {
+		if err := unless(fs.ErrNotExist, procsys.Write(conf6+name+"/"+forceSysctl, "0")); err != nil {
 			return fmt.Errorf("stop forwarding IPv6 from %s: %w", name, err)
 		}
 	}
 	f.Forced = nil
-	if v, _ := readSysctl(conf6 + "all/forwarding"); v == forwardsForUs {
+	if v, _ := procsys.Read(conf6 + "all/forwarding"); v == forwardsForUs {
 		return f.switchAll("0")
 	}
 	return nil
@@ -130,12 +131,12 @@ func (f *Forwarding6) switchAll(value string) error {
 	var roles, listeners, change []setting
 	for _, d := range dirs {
 		at := conf6 + d.Name()
-		role, err := readSysctl(at + "/forwarding")
+		role, err := procsys.Read(at + "/forwarding")
 		if err != nil || d.Name() == "all" {
 			continue
 		}
 		roles = append(roles, setting{at + "/forwarding", role})
-		if v, _ := readSysctl(at + "/accept_ra"); v == "1" && d.Name() != "default" {
+		if v, _ := procsys.Read(at + "/accept_ra"); v == "1" && d.Name() != "default" {
 			listeners, change = append(listeners, setting{at + "/accept_ra", v}), append(change, setting{at + "/accept_ra", "2"})
 		}
 	}
@@ -164,10 +165,10 @@ func (f *Forwarding6) restore() error {
 // writeAll skips right values, because each write to "forwarding" can delete routes.
 func writeAll(list []setting) error {
 	for _, s := range list {
-		if v, _ := readSysctl(s.Path); v == s.Value {
+		if v, _ := procsys.Read(s.Path); v == s.Value {
 			continue
 		}
-		if err := unless(fs.ErrNotExist, writeSysctl(s.Path, s.Value)); err != nil {
+		if err := unless(fs.ErrNotExist, procsys.Write(s.Path, s.Value)); err != nil {
 			return fmt.Errorf("change IPv6 forwarding: %w", err)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"mknet/internal/procsys"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
@@ -57,7 +58,7 @@ func TestSysctlsByNetlinkAreThoseOfTheFiles(t *testing.T) {
 			if err := SetSysctl(netns.SocketPerRequest(), l, name, want); err != nil {
 				t.Fatal(err)
 			}
-			file, _ := readSysctl("net/ipv4/conf/" + ep.HostLink + "/" + name)
+			file, _ := procsys.Read("net/ipv4/conf/" + ep.HostLink + "/" + name)
 			if _, got, err := HostLinkWithSysctl(ep, name); got != want || file != want {
 				t.Errorf("%s: netlink has %q (%v) and the file %q, want %s", name, got, err, file, want)
 			}

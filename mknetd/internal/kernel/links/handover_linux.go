@@ -8,6 +8,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/ipnet"
+	"mknet/internal/nldump"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/endpoint"
 )
@@ -43,7 +45,7 @@ func (o *Object) markWaitingPeer(s nsHandle) error {
 // It returns the objects to make inside the pod.
 func (h *Host) Receive(ep endpoint.Endpoint, ns *netns.Namespace) ([]*Object, error) {
 	inside := h.at(inNS, ns).route
-	all, err := netns.Dump(inside.LinkList)
+	all, err := nldump.Retry(inside.LinkList)
 	if err != nil {
 		return nil, err
 	}
@@ -63,7 +65,7 @@ func (h *Host) Receive(ep endpoint.Endpoint, ns *netns.Namespace) ([]*Object, er
 			continue
 		}
 		// The runtime's copy of the address has a route for its prefix, which leads past the gateway.
-		err := inside.AddrDel(link, &netlink.Addr{IPNet: IPNet(step.Prefix)})
+		err := inside.AddrDel(link, &netlink.Addr{IPNet: ipnet.From(step.Prefix)})
 		if err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
 			return nil, fmt.Errorf("replace the address %s: %w", step.Prefix, err)
 		}

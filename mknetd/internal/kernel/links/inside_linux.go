@@ -10,6 +10,8 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/ipnet"
+	"mknet/internal/nldump"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/system/nlio"
 	"mknet/spec/endpoint"
@@ -38,7 +40,7 @@ func checkPodRoute(o *Object, s nsHandle, link netlink.Link) ([]string, error) {
 	if err != nil || slices.ContainsFunc(routes, func(r netlink.Route) bool {
 		// IPv6 joins the routes of several interfaces if they have one metric.
 		hops := append(r.MultiPath, &netlink.NexthopInfo{LinkIndex: r.LinkIndex, Gw: r.Gw})
-		return PrefixOf(r.Dst) == o.Prefix && slices.ContainsFunc(hops, func(hop *netlink.NexthopInfo) bool {
+		return ipnet.Prefix(r.Dst) == o.Prefix && slices.ContainsFunc(hops, func(hop *netlink.NexthopInfo) bool {
 			return addrOf(hop.Gw) == o.Via && hop.LinkIndex == link.Attrs().Index
 		})
 	}) {
@@ -73,7 +75,7 @@ func (h *Host) PodMAC(ep endpoint.Endpoint) (endpoint.MAC, error) {
 	if macOf(inner[0]) == ep.PodMAC() || inner[0].Attrs().MasterIndex != 0 {
 		return ep.PodMAC(), nil
 	}
-	all, err := netns.Dump(func() ([]netlink.Link, error) { return linksIn(nsid, 0) })
+	all, err := nldump.Retry(func() ([]netlink.Link, error) { return linksIn(nsid, 0) })
 	if err != nil || slices.ContainsFunc(all, func(l netlink.Link) bool { return macOf(l) == ep.PodMAC() }) {
 		return ep.PodMAC(), err
 	}

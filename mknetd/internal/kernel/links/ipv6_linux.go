@@ -11,6 +11,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/procsys"
 	"mknet/spec/endpoint"
 )
 
@@ -19,9 +20,9 @@ import (
 // DisabledIPv6 returns true if the administrator has turned IPv6 off for the whole host, and not
 // on again for new links.
 func DisabledIPv6() bool {
-	off, err := readSysctl(conf6 + "all/disable_ipv6")
+	off, err := procsys.Read(conf6 + "all/disable_ipv6")
 	if err == nil && off != "0" {
-		off, err = readSysctl(conf6 + "default/disable_ipv6")
+		off, err = procsys.Read(conf6 + "default/disable_ipv6")
 	}
 	return err == nil && off != "0"
 }

@@ -11,6 +11,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/ipnet"
+	"mknet/internal/procsys"
 	"mknet/spec/endpoint"
 )
 
@@ -66,7 +68,7 @@ func (h *Host) Networks() (networks []Network, err error) {
 // searchTime is 0 if the link is gone. A router advertisement can change the time.
 func searchTime(link string, f endpoint.Family) time.Duration {
 	number := func(key string) time.Duration {
-		text, _ := readSysctl(fmt.Sprintf("net/ipv%d/neigh/%s/%s", f, link, key))
+		text, _ := procsys.Read(fmt.Sprintf("net/ipv%d/neigh/%s/%s", f, link, key))
 		n, _ := strconv.Atoi(text)
 		return time.Duration(n)
 	}
@@ -81,15 +83,15 @@ func (n Network) Equal(o Network) bool {
 // hops returns the ways of forwarded packets, without those to endpoints.
 func (h *Host) hops() (all []hop, err error) {
 	routes, err := nsHandle{route: h.route}.routesOf(netlink.FAMILY_ALL, unix.RT_TABLE_UNSPEC, func(r netlink.Route) bool {
-		to := PrefixOf(r.Dst) // not valid in ::ffff:0:0/96
+		to := ipnet.Prefix(r.Dst) // not valid in ::ffff:0:0/96
 		local := to.Addr().IsMulticast() || to.Addr().Is6() && to.Addr().IsLinkLocalUnicast()
 		return r.Type == unix.RTN_UNICAST && r.Protocol != Protocol && r.Via == nil && to.IsValid() && !local
 	})
 	for _, r := range routes {
-		all = append(all, hop{PrefixOf(r.Dst), r.LinkIndex, addrOf(r.Gw)})
+		all = append(all, hop{ipnet.Prefix(r.Dst), r.LinkIndex, addrOf(r.Gw)})
 		for _, way := range r.MultiPath {
 			if way.Via == nil {
-				all = append(all, hop{PrefixOf(r.Dst), way.LinkIndex, addrOf(way.Gw)})
+				all = append(all, hop{ipnet.Prefix(r.Dst), way.LinkIndex, addrOf(way.Gw)})
 			}
 		}
 	}

@@ -10,7 +10,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/internal/ipnet"
+	"mknet/internal/nldump"
 	"mknet/spec/endpoint"
 )
 
@@ -64,7 +65,7 @@ func (h *Host) Overlaps(ranges []Range) ([]Overlap, error) {
 	if slices.ContainsFunc(ranges, func(r Range) bool { return r.Prefix.Addr().Is6() }) {
 		family = netlink.FAMILY_ALL
 	}
-	addrs, err := netns.Dump(func() ([]netlink.Addr, error) { return h.route.AddrList(nil, family) })
+	addrs, err := nldump.Retry(func() ([]netlink.Addr, error) { return h.route.AddrList(nil, family) })
 	// On a full and busy node, ADDs interrupt every try. Conflict finds an address that the list misses.
 	if unless(netlink.ErrDumpInterrupted, err) != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
@@ -104,14 +105,14 @@ func (h *Host) Overlaps(ranges []Range) ([]Overlap, error) {
 	for _, a := range addrs {
 		if foreign(a.LinkIndex) {
 			what := fmt.Sprintf("address %s of %s", a.IPNet, s.linkName(a.LinkIndex))
-			network := PrefixOf(a.IPNet)
+			network := ipnet.Prefix(a.IPNet)
 			note(network, network, what, links[a.LinkIndex])
 			// The address may be in the range although its network is wider.
 			note(Single(addrOf(a.IP)), network, what, links[a.LinkIndex])
 		}
 	}
 	for _, r := range routes {
-		to := PrefixOf(r.Dst)
+		to := ipnet.Prefix(r.Dst)
 		// BGP daemons and DHCPv6 clients add such a route for a prefix that is routed to the host.
 		if discards(r) && slices.ContainsFunc(ranges, func(our Range) bool { return our.Prefix == to }) {
 			continue
@@ -164,7 +165,7 @@ func (h *Host) Conflict(ep endpoint.Endpoint, ranges []Range) error {
 			return err
 		}
 		from := slices.IndexFunc(ranges, func(r Range) bool { return r.Prefix.Contains(addr) })
-		if r == nil || PrefixOf(r.Dst).Bits() < ranges[from].Prefix.Bits() {
+		if r == nil || ipnet.Prefix(r.Dst).Bits() < ranges[from].Prefix.Bits() {
 			continue
 		}
 		if l, err := h.route.LinkByIndex(r.LinkIndex); err == nil {
@@ -174,11 +175,11 @@ func (h *Host) Conflict(ep endpoint.Endpoint, ranges []Range) error {
 			// Each engine knows only its own networks. Our unreachable rule would cut the host off that bridge.
 			if OfContainerEngine(ep) && l.Type() == "bridge" {
 				return fmt.Errorf("address %s: the bridge %s has the subnet %s, so one of the two networks needs another: %w",
-					addr, l.Attrs().Name, PrefixOf(r.Dst), ErrForeign)
+					addr, l.Attrs().Name, ipnet.Prefix(r.Dst), ErrForeign)
 			}
 		}
 		// An IPAM plugin may share its subnet with the LAN, or with the bridge of an earlier plugin.
-		if ep.IPAM != "" && r.Type == unix.RTN_UNICAST && !PrefixOf(r.Dst).IsSingleIP() {
+		if ep.IPAM != "" && r.Type == unix.RTN_UNICAST && !ipnet.Prefix(r.Dst).IsSingleIP() {
 			if err := h.hidesRouter(ep.IP(endpoint.FamilyOf(addr))); err != nil {
 				return err
 			}

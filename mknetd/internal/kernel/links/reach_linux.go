@@ -6,6 +6,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"mknet/internal/ipnet"
 )
 
 // Reach has the facts about the host's routes that decide how it refuses a connection.
@@ -32,7 +34,7 @@ func (h *Host) plainIPv4(mayHaveDefault bool) (bool, error) {
 	s := nsHandle{route: h.route}
 	ways, err := s.routesOf(unix.AF_INET, unix.RT_TABLE_UNSPEC, func(r netlink.Route) bool {
 		proxied := r.Type == unix.RTN_LOCAL && r.Table != unix.RT_TABLE_LOCAL
-		return proxied || !mayHaveDefault && r.Type == unix.RTN_UNICAST && PrefixOf(r.Dst).Bits() <= 1
+		return proxied || !mayHaveDefault && r.Type == unix.RTN_UNICAST && ipnet.Prefix(r.Dst).Bits() <= 1
 	})
 	if err != nil || len(ways) > 0 {
 		return false, err

@@ -7,6 +7,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"mknet/internal/ipnet"
 )
 
 // reservationMetric lets any other route to that address win.
@@ -14,7 +16,7 @@ const reservationMetric = 1<<31 - 1
 
 func reservation(first netip.Addr) *netlink.Route {
 	return &netlink.Route{
-		Dst: IPNet(Single(first)), Type: unix.RTN_UNREACHABLE, Scope: netlink.SCOPE_LINK,
+		Dst: ipnet.From(Single(first)), Type: unix.RTN_UNREACHABLE, Scope: netlink.SCOPE_LINK,
 		Protocol: Protocol, Priority: reservationMetric,
 	}
 }
@@ -30,7 +32,7 @@ func isReservation(r netlink.Route) bool {
 func (h *Host) Reserve(addresses []netip.Addr) error {
 	have, err := nsHandle{route: h.route}.routesOf(unix.AF_INET, unix.RT_TABLE_MAIN, isReservation)
 	for _, r := range have {
-		if a := PrefixOf(r.Dst).Addr(); !slices.Contains(addresses, a) {
+		if a := ipnet.Prefix(r.Dst).Addr(); !slices.Contains(addresses, a) {
 			err = errors.Join(err, unless(unix.ESRCH, h.route.RouteDel(reservation(a))))
 		}
 	}

@@ -8,6 +8,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/ipnet"
+	"mknet/internal/procsys"
 	"mknet/spec/endpoint"
 )
 
@@ -25,9 +27,9 @@ func ForwardingSysctl(f endpoint.Family, link string) string {
 // ForwardingOff returns true if a link has the family, and does not forward it. Each write of 0 to
 // IPv6's all/forwarding does that to all links (net/ipv6/addrconf.c, addrconf_forward_change).
 func ForwardingOff(f endpoint.Family, link string) bool {
-	v, _ := readSysctl(ForwardingSysctl(f, link))
+	v, _ := procsys.Read(ForwardingSysctl(f, link))
 	if v == "0" && f == endpoint.IPv6 {
-		v, _ = readSysctl(conf6 + "all/forwarding")
+		v, _ = procsys.Read(conf6 + "all/forwarding")
 	}
 	return v == "0"
 }
@@ -41,7 +43,7 @@ func (h *Host) ForwardAgain(f endpoint.Family, ep endpoint.Endpoint) error {
 	if f == endpoint.IPv4 { // a write to the file would be reported, and start a check of the endpoint
 		return unless(unix.ENODEV, h.brief().setIPv4Sysctl(l, "forwarding", "1"))
 	}
-	return unless(fs.ErrNotExist, writeSysctl(ForwardingSysctl(f, ep.HostLink), "1"))
+	return unless(fs.ErrNotExist, procsys.Write(ForwardingSysctl(f, ep.HostLink), "1"))
 }
 
 // Unrouted returns the endpoints to which the host has no IPv4 route. The kernel deletes routes
@@ -53,7 +55,7 @@ func (h *Host) Unrouted(all []endpoint.Endpoint) ([]endpoint.Endpoint, error) {
 	}
 	routed := map[netip.Addr]bool{}
 	for _, r := range routes {
-		routed[PrefixOf(r.Dst).Addr()] = true
+		routed[ipnet.Prefix(r.Dst).Addr()] = true
 	}
 	return slices.DeleteFunc(slices.Clone(all), func(ep endpoint.Endpoint) bool { return routed[ep.Address] }), nil
 }

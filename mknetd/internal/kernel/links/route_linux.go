@@ -10,14 +10,15 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/internal/ipnet"
+	"mknet/internal/nldump"
 	"mknet/spec/endpoint"
 )
 
 // message returns the route for netlink. link is nil for an unreachable route.
 func (o *Object) message(link netlink.Link) *netlink.Route {
 	r := &netlink.Route{
-		Dst:      IPNet(o.Prefix),
+		Dst:      ipnet.From(o.Prefix),
 		Table:    o.table(),
 		Priority: int(o.Priority),
 		Protocol: Protocol,
@@ -106,7 +107,8 @@ func (o *Object) current(s nsHandle) (*netlink.Route, error) {
 		o.routes, err = s.table(unix.RT_TABLE_UNSPEC)
 	}
 	for i := range o.routes {
-		if r := &o.routes[i]; r.Table == o.table() && PrefixOf(r.Dst) == o.Prefix && r.Priority == o.metric() && r.Tos == 0 {
+		r := &o.routes[i]
+		if r.Table == o.table() && ipnet.Prefix(r.Dst) == o.Prefix && r.Priority == o.metric() && r.Tos == 0 {
 			return r, nil
 		}
 	}
@@ -149,7 +151,7 @@ func (s nsHandle) table(table int) ([]netlink.Route, error) {
 
 // routesOf keeps only the wanted routes of a table. The host has four for each child.
 func (s nsHandle) routesOf(family, table int, wanted func(netlink.Route) bool) ([]netlink.Route, error) {
-	routes, err := netns.Dump(func() (kept []netlink.Route, err error) {
+	routes, err := nldump.Retry(func() (kept []netlink.Route, err error) {
 		err = s.route.RouteListFilteredIter(family, &netlink.Route{Table: table}, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
 			if wanted(r) {
 				kept = append(kept, r)
@@ -166,7 +168,7 @@ func (s nsHandle) routesOf(family, table int, wanted func(netlink.Route) bool) (
 
 func sameRoute(have, want netlink.Route) bool {
 	sameLink := have.LinkIndex == want.LinkIndex || want.Type == unix.RTN_UNREACHABLE // IPv6 puts that on lo
-	return PrefixOf(have.Dst) == PrefixOf(want.Dst) && sameLink && have.Type == want.Type &&
+	return ipnet.Prefix(have.Dst) == ipnet.Prefix(want.Dst) && sameLink && have.Type == want.Type &&
 		have.Gw.Equal(want.Gw) && have.Src.Equal(want.Src) && len(have.MultiPath) == 0 &&
 		(want.MTU == 0 || have.MTU == want.MTU)
 }
@@ -174,7 +176,7 @@ func sameRoute(have, want netlink.Route) bool {
 // ourRoute returns true if we may change the route: it uses our device or, without a
 // device, our protocol number.
 func (o *Object) ourRoute(have netlink.Route, link netlink.Link) bool {
-	if PrefixOf(have.Dst) != o.Prefix {
+	if ipnet.Prefix(have.Dst) != o.Prefix {
 		return false
 	}
 	if link == nil {
@@ -199,7 +201,7 @@ func checkRoute(o *Object, s nsHandle, link netlink.Link) ([]string, error) {
 		return nil, nil
 	case o.ourRoute(*have, link):
 		return []string{fmt.Sprintf("is %s, want %s", s.describe(*have), s.describe(*want))}, nil
-	case s.ns == nil && PrefixOf(have.Dst).Bits() <= o.Prefix.Bits() && PrefixOf(have.Dst) != o.Prefix:
+	case s.ns == nil && ipnet.Prefix(have.Dst).Bits() <= o.Prefix.Bits() && ipnet.Prefix(have.Dst) != o.Prefix:
 		return []string{"missing"}, nil // the kernel found a wider route instead
 	}
 	return []string{"hidden by a foreign route: " + s.describe(*have)}, nil
@@ -226,7 +228,7 @@ var routeTypes = map[int]string{
 
 // describe formats a route like `ip route`.
 func (s nsHandle) describe(r netlink.Route) string {
-	step := Step{Prefix: cmp.Or(PrefixOf(r.Dst), anywhere), Via: addrOf(r.Gw)}
+	step := Step{Prefix: cmp.Or(ipnet.Prefix(r.Dst), anywhere), Via: addrOf(r.Gw)}
 	if r.LinkIndex != 0 {
 		step.Link = s.linkName(r.LinkIndex)
 	}
@@ -248,7 +250,7 @@ func (o *Object) rule() *netlink.Rule {
 	r.Family = familyNumber(o.family().Anywhere().Addr())
 	r.IifName = o.Link
 	if o.Src.IsValid() {
-		r.Src = IPNet(Single(o.Src))
+		r.Src = ipnet.From(Single(o.Src))
 	}
 	r.Table = int(o.Table)
 	r.Priority = int(o.Priority)
@@ -266,7 +268,7 @@ func ensureRule(o *Object, s nsHandle, _ netlink.Link) error {
 
 // rules lists the namespace's routing rules, in all families.
 func (s nsHandle) rules() ([]netlink.Rule, error) {
-	rules, err := netns.Dump(func() ([]netlink.Rule, error) { return s.route.RuleList(netlink.FAMILY_ALL) })
+	rules, err := nldump.Retry(func() ([]netlink.Rule, error) { return s.route.RuleList(netlink.FAMILY_ALL) })
 	if err != nil {
 		return nil, fmt.Errorf("list rules: %w", err)
 	}
@@ -326,7 +328,7 @@ func (h *Host) RoutePools(pools []Range, remote []netip.Prefix) error {
 		if r.Protocol != Protocol || r.Priority != PoolPriority {
 			continue
 		}
-		to := PrefixOf(r.Dst)
+		to := ipnet.Prefix(r.Dst)
 		if longest, wanted := missing[to]; wanted && longest == r.SuppressPrefixlen {
 			delete(missing, to)
 		} else {
@@ -351,7 +353,11 @@ func singleAddresses(pool netip.Prefix) int { return pool.Addr().BitLen() - 1 }
 
 func poolRule(to netip.Prefix, suppress int) *netlink.Rule {
 	r := netlink.NewRule()
-	r.Family, r.Dst, r.Table, r.Priority, r.Protocol = familyNumber(to.Addr()), IPNet(to), unix.RT_TABLE_MAIN, PoolPriority, Protocol
+	r.Family = familyNumber(to.Addr())
+	r.Dst = ipnet.From(to)
+	r.Table = unix.RT_TABLE_MAIN
+	r.Priority = PoolPriority
+	r.Protocol = Protocol
 	r.SuppressPrefixlen = suppress
 	return r
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/ipnet"
 	"mknet/spec/endpoint"
 )
 
@@ -21,7 +22,7 @@ func OfContainerEngine(ep endpoint.Endpoint) bool { return ep.IPAM == "docker" |
 func unreachableRule(subnet netip.Prefix) *netlink.Rule {
 	r := netlink.NewRule()
 	r.Family = familyNumber(subnet.Addr())
-	r.Dst = IPNet(subnet)
+	r.Dst = ipnet.From(subnet)
 	r.Type = unix.FR_ACT_UNREACHABLE
 	r.Priority = unreachablePriority
 	r.Protocol = Protocol
@@ -37,10 +38,10 @@ func (h *Host) CloseUnusedAddresses(subnets []netip.Prefix) error {
 		if r.Protocol != Protocol || r.Priority != unreachablePriority {
 			continue
 		}
-		if i := slices.Index(missing, PrefixOf(r.Dst)); i >= 0 {
+		if i := slices.Index(missing, ipnet.Prefix(r.Dst)); i >= 0 {
 			missing = slices.Delete(missing, i, i+1)
 		} else {
-			err = errors.Join(err, unless(unix.ENOENT, h.route.RuleDel(unreachableRule(PrefixOf(r.Dst)))))
+			err = errors.Join(err, unless(unix.ENOENT, h.route.RuleDel(unreachableRule(ipnet.Prefix(r.Dst)))))
 		}
 	}
 	for _, subnet := range missing {

@@ -8,6 +8,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/ipnet"
+	"mknet/internal/nldump"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/endpoint"
 )
@@ -22,7 +24,7 @@ const MaxAttachments = 1024
 func (h *Host) Survey(ns *netns.Namespace, ifName string) (FreeNames, error) {
 	fail := func(err error) (FreeNames, error) { return FreeNames{}, fmt.Errorf("namespace %s: %w", ns, err) }
 	s := h.at(endpoint.InNamespace, ns)
-	links, err := netns.Dump(s.route.LinkList)
+	links, err := nldump.Retry(s.route.LinkList)
 	if err != nil {
 		return fail(fmt.Errorf("list links: %w", err))
 	}
@@ -64,7 +66,7 @@ func (s nsHandle) tables() (used map[uint32]bool, routed map[endpoint.Family]boo
 	used, routed = map[uint32]bool{}, map[endpoint.Family]bool{}
 	for _, r := range routes {
 		used[uint32(r.Table)] = true
-		if to := PrefixOf(r.Dst); r.Table == unix.RT_TABLE_MAIN && to.Bits() == 0 {
+		if to := ipnet.Prefix(r.Dst); r.Table == unix.RT_TABLE_MAIN && to.Bits() == 0 {
 			routed[endpoint.FamilyOf(to.Addr())] = true
 		}
 	}

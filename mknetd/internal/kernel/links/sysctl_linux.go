@@ -5,31 +5,14 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/vishvananda/netlink"
+
+	"mknet/internal/procsys"
 )
-
-// readSysctl reads a file below /proc/sys. Files of /proc/sys/net belong to the calling
-// thread's namespace.
-func readSysctl(path string) (string, error) {
-	b, err := os.ReadFile(filepath.Join("/proc/sys", path))
-	return strings.TrimSpace(string(b)), err
-}
-
-func writeSysctl(path, value string) error {
-	// Not os.WriteFile: it tries to create a missing file, and proc then returns EACCES
-	// instead of "not found".
-	f, err := os.OpenFile(filepath.Join("/proc/sys", path), os.O_WRONLY, 0)
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteString(value)
-	return errors.Join(err, f.Close())
-}
 
 // forwardsForUs is the value of the sysctl "forwarding" if only mknet has turned it on.
 // For the kernel every value except 0 is the same. If another program turns it on for the
@@ -41,7 +24,7 @@ func forwarding(link string) string { return "net/ipv4/conf/" + link + "/forward
 // NotRouting returns the links on which no other program has turned on forwarding.
 func NotRouting(links ...string) (names []string) {
 	for _, name := range links {
-		if v, err := readSysctl(forwarding(name)); err == nil && (v == "0" || v == forwardsForUs) {
+		if v, err := procsys.Read(forwarding(name)); err == nil && (v == "0" || v == forwardsForUs) {
 			names = append(names, name)
 		}
 	}
@@ -52,7 +35,7 @@ func NotRouting(links ...string) (names []string) {
 // dockerd may have turned it on since, and our value would make the firewall close its bridges.
 func Forward(links ...string) error {
 	isOn := func(name string) bool {
-		v, err := readSysctl(forwarding(name))
+		v, err := procsys.Read(forwarding(name))
 		return err == nil && v != "0"
 	}
 	return setForwarding(forwardsForUs, slices.DeleteFunc(slices.Clone(links), isOn))
@@ -66,7 +49,7 @@ func StopForwarding() error {
 	}
 	var ours []string
 	for _, l := range all {
-		if v, err := readSysctl(forwarding(l.Name)); err == nil && v == forwardsForUs {
+		if v, err := procsys.Read(forwarding(l.Name)); err == nil && v == forwardsForUs {
 			ours = append(ours, l.Name)
 		}
 	}
@@ -75,7 +58,7 @@ func StopForwarding() error {
 
 func setForwarding(value string, links []string) error {
 	for _, name := range links {
-		if err := writeSysctl(forwarding(name), value); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := procsys.Write(forwarding(name), value); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("forward packets from %s: %w", name, err)
 		}
 	}
@@ -101,7 +84,7 @@ func ensureSysctl(o *Object, s nsHandle, l netlink.Link) error {
 	if !o.Shared && strings.HasPrefix(o.Path, "net/ipv4/conf/") && o.inDevconf() {
 		return s.setIPv4Sysctl(l, filepath.Base(o.Path), o.Value)
 	}
-	write := writeSysctl
+	write := procsys.Write
 	if s.ns != nil {
 		write = s.ns.WriteSysctl
 	}
@@ -119,20 +102,11 @@ func checkSysctl(o *Object, s nsHandle, l netlink.Link) ([]string, error) {
 	case have == "":
 		return []string{"missing"}, nil
 	case !o.accepts(have):
-		read := func() error { _, err := readSysctl(o.pathOn(l)); return err }
+		read := func() error { _, err := procsys.Read(o.pathOn(l)); return err }
 		if o.Optional && errors.Is(s.do(read), fs.ErrNotExist) { // ensureSysctl cannot set it
 			return nil, nil
 		}
 		return []string{fmt.Sprintf("is %s, want %s", have, o.Value)}, nil
 	}
 	return nil, nil
-}
-
-// EnsureSysctl writes a file below /proc/sys if it has another value. A missing file is no error.
-func EnsureSysctl(path, value string) error {
-	have, err := readSysctl(path)
-	if err == nil && have != value {
-		err = writeSysctl(path, value)
-	}
-	return unless(fs.ErrNotExist, err)
 }

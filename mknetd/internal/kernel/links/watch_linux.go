@@ -13,7 +13,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/netns"
+	"mknet/internal/nldump"
 	"mknet/mknetd/internal/system/nlio"
 	"mknet/spec/endpoint"
 )
@@ -193,7 +193,7 @@ const (
 
 // links returns all host links by index.
 func (h *Host) links() (map[int]netlink.Link, error) {
-	list, err := netns.Dump(h.route.LinkList)
+	list, err := nldump.Retry(h.route.LinkList)
 	if err != nil {
 		return nil, fmt.Errorf("list links: %w", err)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/uptime"
 	"mknet/spec/endpoint"
 )
 
@@ -17,7 +18,7 @@ import (
 // namespaces, then the namespaces of all processes. Another namespace may have the path
 // or inode now, but never the cookie.
 func Find(ctx context.Context, want endpoint.Namespace) (*Namespace, error) {
-	boot, err := BootID()
+	boot, err := uptime.BootID()
 	if err != nil {
 		return nil, err
 	}

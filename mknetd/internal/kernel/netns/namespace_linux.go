@@ -9,11 +9,11 @@ import (
 	"runtime"
 	"runtime/debug"
 	"strings"
-	"sync/atomic"
 
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/uptime"
 	"mknet/spec/endpoint"
 	"mknet/spec/fdpass"
 )
@@ -111,7 +111,8 @@ func identify(f *os.File, path string) (*Namespace, error) {
 	if own.Dev == st.Dev && own.Ino == st.Ino {
 		return nil, ErrHostNamespace
 	}
-	if n.id.BootID, err = BootID(); err != nil {
+	n.id.BootID, err = uptime.BootID()
+	if err != nil {
 		return nil, err
 	}
 	if err = n.Do(n.openSockets); err != nil {
@@ -137,22 +138,6 @@ func cookieOf(fd int) (uint64, error) {
 		return 0, fmt.Errorf("getsockopt SO_NETNS_COOKIE (Linux 5.14 or later): %w", err)
 	}
 	return c, nil
-}
-
-var bootID atomic.Pointer[string]
-
-// BootID returns an ID that changes with each reboot.
-func BootID() (string, error) {
-	if id := bootID.Load(); id != nil {
-		return *id, nil
-	}
-	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	if err != nil {
-		return "", fmt.Errorf("boot ID: %w", err)
-	}
-	id := strings.TrimSpace(string(b))
-	bootID.Store(&id)
-	return id, nil
 }
 
 // ID returns the namespace for a record. Owned is true if Make made it.

@@ -1,7 +1,6 @@
 package netns
 
 import (
-	"errors"
 	"fmt"
 	"time"
 
@@ -58,18 +57,4 @@ func OpenRoute() (*Route, error) {
 func (r *Route) Close() {
 	r.Handle.Close()
 	r.Conn.Close()
-}
-
-// dumpAttempts is how often Dump tries. The kernel interrupts a dump if links change
-// meanwhile (NLM_F_DUMP_INTR), and on a busy node they often do.
-const dumpAttempts = 20
-
-// Dump repeats a netlink dump that the kernel has interrupted. Use it for every list.
-func Dump[T any](f func() (T, error)) (T, error) {
-	for attempt := 1; ; attempt++ {
-		v, err := f()
-		if attempt == dumpAttempts || !errors.Is(err, netlink.ErrDumpInterrupted) {
-			return v, err
-		}
-	}
 }
