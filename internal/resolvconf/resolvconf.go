@@ -3,10 +3,17 @@ package resolvconf
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"mknet/spec/endpoint"
 )
+
+// Equal reports whether two settings are the same. An empty list equals a missing one.
+func Equal(a, b endpoint.DNS) bool {
+	return slices.Equal(a.Nameservers, b.Nameservers) && a.Domain == b.Domain &&
+		slices.Equal(a.Search, b.Search) && slices.Equal(a.Options, b.Options)
+}
 
 // Text returns the lines for d.
 func Text(d endpoint.DNS) string {

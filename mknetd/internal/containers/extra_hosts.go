@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/net/dns/dnsmessage"
 
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/spec/endpoint"
@@ -62,7 +63,7 @@ func (s *Server) openExtraHostsLocked(c *container, all []*member) {
 	go func() {
 		err := sendAll(path, lookups)
 		first <- err
-		for sleep(ctx, s.lookupPause(err)) {
+		for wakeup.Sleep(ctx, s.lookupPause(err)) {
 			err = sendAll(path, lookups)
 		}
 	}()

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/kernel/firewall"
 )
 
@@ -57,7 +58,7 @@ func (p portmap) compare(have wirings) (lost []port, stale bool) {
 func (s *Server) keepPorts(ctx context.Context) {
 	rules := s.engine.PortRules()
 	for {
-		if s.portsLookLost() && sleep(ctx, repairPause) && s.portsLookLost() {
+		if s.portsLookLost() && wakeup.Sleep(ctx, repairPause) && s.portsLookLost() {
 			s.repairUntilWhole(ctx)
 		}
 		select {
@@ -65,16 +66,6 @@ func (s *Server) keepPorts(ctx context.Context) {
 			return
 		case <-rules.Changed():
 		}
-	}
-}
-
-// sleep returns false if ctx has ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
 	}
 }
 
@@ -105,7 +96,7 @@ func (s *Server) portsLookLost() bool {
 func (s *Server) repairUntilWhole(ctx context.Context) {
 	var logged bool
 	var pause time.Duration
-	for sleep(ctx, pause) {
+	for wakeup.Sleep(ctx, pause) {
 		damaged, err := s.findDamage(ctx)
 		if err == nil && len(damaged) == 0 {
 			return

@@ -5,8 +5,8 @@ import (
 	"net/netip"
 	"os"
 	"slices"
-	"time"
 
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/kernel/links"
 )
 
@@ -34,10 +34,8 @@ func (s *Server) keepReservations(ctx context.Context) {
 			}
 			failing = err != nil
 		}
-		select {
-		case <-ctx.Done():
+		if !wakeup.Sleep(ctx, sweepEvery) {
 			return
-		case <-time.After(sweepEvery):
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/spec/api"
@@ -76,12 +77,10 @@ func Start(engine Engine, cfg config.Config, log *slog.Logger) (*Server, error) 
 			_ = s.finishTeardowns(ctx) // until the next turn; a setup reports the error
 			s.followDocker(ctx)
 			s.removeLeftovers()
-			select {
-			case <-ctx.Done():
+			if !wakeup.Sleep(ctx, sweepEvery) {
 				return
-			case <-time.After(sweepEvery):
-				s.sweep(ctx)
 			}
+			s.sweep(ctx)
 		}
 	})
 	return s, nil

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"log/slog"
 	"os"
-	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"mknet/internal/resolvconf"
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/system/hostdns"
 	"mknet/spec/api"
@@ -62,12 +62,7 @@ func (h hostDNS) next(ep *endpoint.Endpoint) (endpoint.DNS, bool) {
 		requested.Nameservers = dns.Nameservers
 		dns = requested
 	}
-	return dns, !sameDNS(dns, ep.DNS)
-}
-
-func sameDNS(a, b endpoint.DNS) bool {
-	return slices.Equal(a.Nameservers, b.Nameservers) && a.Domain == b.Domain &&
-		slices.Equal(a.Search, b.Search) && slices.Equal(a.Options, b.Options)
+	return dns, !resolvconf.Equal(dns, ep.DNS)
 }
 
 // followDNS gives running children the host's DNS settings, until Close. It acts only if two
@@ -82,7 +77,7 @@ func (e *Engine) followDNS() {
 			continue
 		}
 		now := e.readHostDNS()
-		stable := sameDNS(now.ipv4, last.ipv4) && sameDNS(now.dualStack, last.dualStack)
+		stable := resolvconf.Equal(now.ipv4, last.ipv4) && resolvconf.Equal(now.dualStack, last.dualStack)
 		last = now
 		if !stable {
 			continue

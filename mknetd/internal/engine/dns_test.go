@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"mknet/internal/resolvconf"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
@@ -36,7 +37,7 @@ func TestFullNodeFollowsTheHostInOneRound(t *testing.T) {
 		began := time.Now()
 		netlab.Must(t, e.updateDNS(hostDNS{ipv4: want}))
 		t.Logf("the change to %s took %s", server, time.Since(began))
-		if left := e.store.Select(func(ep *endpoint.Endpoint) bool { return !sameDNS(ep.DNS, want) }); len(left) > 0 {
+		if left := e.store.Select(func(ep *endpoint.Endpoint) bool { return !resolvconf.Equal(ep.DNS, want) }); len(left) > 0 {
 			t.Errorf("%d children lack %s", len(left), server)
 		}
 	}

@@ -29,7 +29,9 @@ func (s *hostSources) needsUplink(ep endpoint.Endpoint) bool {
 	if s == nil || !ep.Mode.IsPod() {
 		return true
 	}
-	if strings.Contains(string(ep.Policy), `"from"`) { // most have only egress rules, and parsing is slow
+	// Most policies have only egress rules, and parsing would slow each ADD. The search misses nothing,
+	// because mknetd stores a policy as json.Marshal writes it.
+	if strings.Contains(string(ep.Policy), `"from"`) {
 		g, err := spec.ParseOwn([]byte(ep.Policy))
 		if err != nil || tellsApart([]spec.Rules{g.Rules(spec.Ingress)}, ep.Gateway, ep.EgressAddr) {
 			return true

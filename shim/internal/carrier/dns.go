@@ -3,11 +3,11 @@ package carrier
 import (
 	"context"
 	"errors"
-	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"mknet/internal/resolvconf"
 	"mknet/internal/wakeup"
 	"mknet/shim/internal/binding"
 	data "mknet/shim/pump"
@@ -46,7 +46,7 @@ func (c *Carrier) watchDNS(ctx context.Context, b *binding.Binding, offered endp
 			limited, release := context.WithTimeout(ctx, reportBudget)
 			ep, err := c.cfg.Daemon.GetEndpoint(limited, b.Endpoint.Generation)
 			release()
-			if err == nil && !sameDNS(c.dnsFor(ep), offered) {
+			if err == nil && !resolvconf.Equal(c.dnsFor(ep), offered) {
 				b.Endpoint.DNS = ep.DNS
 				cancel(&data.StopError{Reason: pump.Reconfigure, Text: "the DNS settings have changed"})
 			}
@@ -56,11 +56,6 @@ func (c *Carrier) watchDNS(ctx context.Context, b *binding.Binding, offered endp
 		cancel(nil)
 		watcher.Wait()
 	}
-}
-
-func sameDNS(a, b endpoint.DNS) bool {
-	return slices.Equal(a.Nameservers, b.Nameservers) && a.Domain == b.Domain &&
-		slices.Equal(a.Search, b.Search) && slices.Equal(a.Options, b.Options)
 }
 
 // dnsFor returns the DNS settings to offer to the agent.

@@ -9,6 +9,7 @@ import (
 	"os"
 	"time"
 
+	"mknet/internal/wakeup"
 	"mknet/spec/api"
 	"mknet/spec/privdir"
 )
@@ -55,10 +56,7 @@ func (l *Log) copyToFile(ctx context.Context) {
 			case <-v.added:
 			}
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(pause):
-		}
+		wakeup.Sleep(ctx, pause)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/kernel/datapath/flowring"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -269,12 +270,7 @@ func (l *Log) Run(ctx context.Context) {
 		defer l.startFile(ctx)()
 	}
 	swept := time.Now()
-	for {
-		select {
-		case <-time.After(drainEvery):
-		case <-ctx.Done():
-			return
-		}
+	for wakeup.Sleep(ctx, drainEvery) {
 		l.mu.Lock()
 		err := l.drainLocked()
 		if err == nil && time.Since(swept) > sweepEvery {

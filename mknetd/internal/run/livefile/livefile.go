@@ -137,6 +137,7 @@ func (f *File) renew(ctx context.Context) {
 }
 
 // replace gives the name to a new file. The caller closes the earlier f.leased.
+// Package atomicfile does not fit: the file gets its lease before its name, and stays open to hold it.
 func (f *File) replace() error {
 	f.leased = nil
 	draft := "." + f.name
