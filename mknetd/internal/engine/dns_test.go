@@ -37,7 +37,8 @@ func TestFullNodeFollowsTheHostInOneRound(t *testing.T) {
 		began := time.Now()
 		netlab.Must(t, e.updateDNS(hostDNS{ipv4: want}))
 		t.Logf("the change to %s took %s", server, time.Since(began))
-		if left := e.store.Select(func(ep *endpoint.Endpoint) bool { return !resolvconf.Equal(ep.DNS, want) }); len(left) > 0 {
+		left := e.store.Select(func(ep *endpoint.Endpoint) bool { return !resolvconf.Equal(ep.DNS, want) })
+		if len(left) > 0 {
 			t.Errorf("%d children lack %s", len(left), server)
 		}
 	}
