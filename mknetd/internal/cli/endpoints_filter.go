@@ -56,7 +56,7 @@ func (f endpointFilter) selects(ctx context.Context, ep endpoint.Endpoint, facts
 
 // endpointFacts knows about endpoints what their records do not say.
 type endpointFacts struct {
-	node      *doctor.Node
+	node      *doctor.Input
 	client    *client.Client
 	documents map[netip.Addr][]string
 }

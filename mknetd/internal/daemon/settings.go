@@ -65,7 +65,7 @@ func firewallConfig(cfg config.Config, otherRanges []netip.Prefix) firewall.Conf
 
 func newTracer(cfg config.Config, view engine.View, log *slog.Logger) *trace.Tracer {
 	return &trace.Tracer{
-		Node:     view,
+		View:     view,
 		Pools:    cfg.PodPools,
 		Metadata: cfg.Metadata(),
 		Log:      log,

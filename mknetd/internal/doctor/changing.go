@@ -14,7 +14,7 @@ import (
 const longestChange = 15 * time.Second
 
 // checkUnfinished finds endpoints that mknetd tries in vain to remove.
-func checkUnfinished(_ context.Context, n *Node) []Finding {
+func checkUnfinished(_ context.Context, n *Input) []Finding {
 	stuck := slices.DeleteFunc(slices.Clone(n.endpoints), func(ep endpoint.Endpoint) bool {
 		return ep.State == endpoint.Ready || ep.UpdatedAt.IsZero() || time.Since(ep.UpdatedAt) < longestChange
 	})
@@ -26,7 +26,7 @@ func checkUnfinished(_ context.Context, n *Node) []Finding {
 
 // settledDifferences leaves out the differences of ADDs and DELs that are at work: an
 // endpoint counts only if it is READY before and after the comparison.
-func (n *Node) settledDifferences(ctx context.Context) (api.Differences, error) {
+func (n *Input) settledDifferences(ctx context.Context) (api.Differences, error) {
 	all, err := n.client.Differences(ctx)
 	if err != nil || len(all.Differences) == 0 {
 		return all, err

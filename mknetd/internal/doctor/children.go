@@ -104,7 +104,7 @@ var reportedProblems = map[string]*childProblem{
 }
 
 // checkChildren makes one finding for all children with the same problem. It has the reason of the first.
-func checkChildren(ctx context.Context, n *Node) (found []Finding) {
+func checkChildren(ctx context.Context, n *Input) (found []Finding) {
 	statuses := make([]ShimStatus, len(n.endpoints))
 	var asking sync.WaitGroup
 	for i, ep := range n.endpoints { // all at once, so that hanging shims share one wait

@@ -9,7 +9,7 @@ import (
 )
 
 // checkCluster sends packets to the other nodes of a Kubernetes cluster.
-func checkCluster(ctx context.Context, n *Node) (found []Finding) {
+func checkCluster(ctx context.Context, n *Input) (found []Finding) {
 	if !n.Config.Kubernetes.Enabled() {
 		return nil
 	}
@@ -35,7 +35,7 @@ func adviceForPod(do string) string {
 }
 
 // checkLoopback looks for a plugin that containerd calls although no CNI list names it.
-func checkLoopback(_ context.Context, n *Node) []Finding {
+func checkLoopback(_ context.Context, n *Input) []Finding {
 	own, _ := n.installed("mk-cni")
 	if path, _ := n.installed("loopback"); path != "" || own == "" || !n.Config.Kubernetes.Enabled() {
 		return nil

@@ -45,7 +45,7 @@ func (w network) ours() bool {
 
 // checkCNI checks the network lists as runtimes use them: they take the first file by
 // name (libcni, conf.go), and call each plugin with the list's newest version.
-func checkCNI(ctx context.Context, n *Node) (found []Finding) {
+func checkCNI(ctx context.Context, n *Input) (found []Finding) {
 	found = n.BadCNIKeys()
 	var first *network
 	for _, file := range cniFiles(n.CNIConfDir) {
@@ -76,7 +76,7 @@ func checkCNI(ctx context.Context, n *Node) (found []Finding) {
 	return found
 }
 
-func (n *Node) plugins(ctx context.Context, w network) (found []Finding) {
+func (n *Input) plugins(ctx context.Context, w network) (found []Finding) {
 	version := w.Version
 	for _, v := range w.Versions {
 		version = max(version, v) // a text comparison works, because all numbers have one digit
@@ -113,7 +113,7 @@ func (n *Node) plugins(ctx context.Context, w network) (found []Finding) {
 }
 
 // settings finds keys of a plugin with which an ADD fails.
-func (n *Node) settings(ctx context.Context, w network, p plugin) []Finding {
+func (n *Input) settings(ctx context.Context, w network, p plugin) []Finding {
 	if p.LimitsEgress() {
 		what := "a container with an egress limit does not start: the plugin bandwidth of " + w.file + " needs the place of mknet's eBPF programs"
 		const replace = `remove that plugin, and give mk-cni "capabilities": {"bandwidth": true}`
@@ -139,7 +139,7 @@ func (n *Node) settings(ctx context.Context, w network, p plugin) []Finding {
 
 // installed returns the path of a plugin, and a folder that has mk-cni but not this plugin.
 // Most runtimes look into one folder only.
-func (n *Node) installed(name string) (path, lacking string) {
+func (n *Input) installed(name string) (path, lacking string) {
 	has := func(dir, name string) bool {
 		fi, err := os.Stat(filepath.Join(dir, name))
 		return err == nil && fi.Mode().IsRegular() && fi.Mode().Perm()&0o111 != 0

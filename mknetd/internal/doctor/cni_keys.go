@@ -23,7 +23,7 @@ func cniFiles(dir string) []string {
 
 // BadCNIKeys names the keys of CNI lists that this release refuses or ignores. Unless the user has
 // chosen a directory, it reads those of all runtimes.
-func (n *Node) BadCNIKeys() (found []Finding) {
+func (n *Input) BadCNIKeys() (found []Finding) {
 	dirs := config.CNIDirs()
 	if n.CNIConfDir != dirs[0] {
 		dirs = []string{n.CNIConfDir}

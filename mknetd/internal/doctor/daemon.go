@@ -15,7 +15,7 @@ import (
 	"mknet/spec/endpoint"
 )
 
-func checkConfig(_ context.Context, n *Node) []Finding {
+func checkConfig(_ context.Context, n *Input) []Finding {
 	if n.ConfigErr == nil && n.daemonErr != nil { // a running mknetd may have flags that doctor lacks
 		n.ConfigErr = restart.Check(n.Config)
 	}
@@ -25,7 +25,7 @@ func checkConfig(_ context.Context, n *Node) []Finding {
 	return one("the configuration is wrong, so mknetd does not start again: "+n.ConfigErr.Error(), "correct "+n.ConfigAt+", then run: mknetd config check")
 }
 
-func checkDaemon(_ context.Context, n *Node) []Finding {
+func checkDaemon(_ context.Context, n *Input) []Finding {
 	if n.daemonErr == nil {
 		return nil
 	}
@@ -51,7 +51,7 @@ var remedies = map[string]string{
 	"store-unwritable":   "make room, or mount the file system of /var/lib/mknet writable",
 }
 
-func checkHealth(_ context.Context, n *Node) (found []Finding) {
+func checkHealth(_ context.Context, n *Input) (found []Finding) {
 	for _, c := range n.health.Causes {
 		if c.Code == "degraded" {
 			continue // checkObjects reports these
@@ -65,7 +65,7 @@ func checkHealth(_ context.Context, n *Node) (found []Finding) {
 	return found
 }
 
-func checkDeferred(_ context.Context, n *Node) []Finding {
+func checkDeferred(_ context.Context, n *Input) []Finding {
 	q, err := delqueue.Open(delqueue.DefaultDir, false)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -99,7 +99,7 @@ func checkDeferred(_ context.Context, n *Node) []Finding {
 
 // checkObjects groups differences by cause. For example, flushed rules are one finding,
 // and so is a missing namespace with all its objects.
-func checkObjects(_ context.Context, n *Node) []Finding {
+func checkObjects(_ context.Context, n *Input) []Finding {
 	if n.daemonErr != nil {
 		return nil
 	}
@@ -164,7 +164,7 @@ func checkObjects(_ context.Context, n *Node) []Finding {
 }
 
 // name returns the name of an endpoint by its generation.
-func (n *Node) name(g endpoint.Generation) string {
+func (n *Input) name(g endpoint.Generation) string {
 	for _, ep := range n.endpoints {
 		if ep.Generation == g {
 			return Name(ep)

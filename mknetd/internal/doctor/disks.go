@@ -17,7 +17,7 @@ const defaultCacheDir = "/var/lib/cni/multikernel"
 
 // checkDisks finds paths that cannot be written. A running mknetd reports its own, and
 // checkCNI the cache of each network.
-func checkDisks(_ context.Context, n *Node) []Finding {
+func checkDisks(_ context.Context, n *Input) []Finding {
 	found := unwritable(delqueue.DefaultDir, "containers cannot be deleted while mknetd is away")
 	if n.daemonErr == nil {
 		return found

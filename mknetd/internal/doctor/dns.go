@@ -17,13 +17,13 @@ import (
 )
 
 // checkDNS says nothing on a host without children: a pod's runtime writes its resolv.conf.
-func checkDNS(_ context.Context, n *Node) []Finding {
+func checkDNS(_ context.Context, n *Input) []Finding {
 	return append(missingServers(n), closedServers(n)...)
 }
 
 // closedServers names children whose servers are all behind a link that the firewall closes to
 // them, such as a DNS container on Docker's bridge.
-func closedServers(n *Node) []Finding {
+func closedServers(n *Input) []Finding {
 	var cut []endpoint.Endpoint
 	closed := map[string]string{} // the link of each server; empty if it is open
 	for _, ep := range n.endpoints {
@@ -54,7 +54,7 @@ func closedServers(n *Node) []Finding {
 }
 
 // serverAdvice says how a child gets other DNS servers.
-func (n *Node) serverAdvice(ep endpoint.Endpoint) string {
+func (n *Input) serverAdvice(ep endpoint.Endpoint) string {
 	const reachable = " to an address of this host or of another machine"
 	setKey := "set resolver.nameservers in " + n.ConfigAt + reachable
 	switch {
@@ -70,7 +70,7 @@ func (n *Node) serverAdvice(ep endpoint.Endpoint) string {
 
 // closedLink returns the link that leads to a server, unless that is this host or an egress.
 // Other checks report a missing route or egress.
-func (n *Node) closedLink(server string) string {
+func (n *Input) closedLink(server string) string {
 	egress, err := n.egress()
 	routes, _ := netlink.RouteGet(net.ParseIP(server))
 	if err != nil || len(routes) == 0 || routes[0].Type == unix.RTN_LOCAL {
@@ -83,7 +83,7 @@ func (n *Node) closedLink(server string) string {
 	return link.Attrs().Name
 }
 
-func missingServers(n *Node) []Finding {
+func missingServers(n *Input) []Finding {
 	var without []endpoint.Endpoint
 	for _, ep := range n.endpoints {
 		if ep.Mode.IsChild() && len(hostdns.Usable(ep.DNS.Nameservers, ep.DualStack())) == 0 {

@@ -10,7 +10,7 @@ import (
 	"mknet/mknetd/internal/containers"
 )
 
-func checkDocker(ctx context.Context, n *Node) (found []Finding) {
+func checkDocker(ctx context.Context, n *Input) (found []Finding) {
 	failed := containers.FailedStarts(ctx)
 	for _, engine := range slices.Sorted(maps.Keys(failed)) {
 		names := failed[engine]

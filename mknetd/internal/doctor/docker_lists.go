@@ -9,7 +9,7 @@ import (
 	"mknet/mknetd/internal/quote"
 )
 
-func checkLists(n *Node) (found []Finding) {
+func checkLists(n *Input) (found []Finding) {
 	states := containers.ReadListStates(n.Config)
 	for _, name := range slices.Sorted(maps.Keys(states.Unenforced)) {
 		found = append(found, Finding{

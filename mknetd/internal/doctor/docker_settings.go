@@ -9,7 +9,7 @@ import (
 	"mknet/mknetd/internal/containers"
 )
 
-func unmetSettings(ctx context.Context, n *Node) (found []Finding) {
+func unmetSettings(ctx context.Context, n *Input) (found []Finding) {
 	unmet := containers.UnmetSettings(ctx, n.Config)
 	for _, name := range slices.Sorted(maps.Keys(unmet)) {
 		for _, u := range unmet[name] {

@@ -26,8 +26,8 @@ type Finding struct {
 	Do    string `json:"do"`
 }
 
-// Node is the input for the checks.
-type Node struct {
+// Input has all that the checks read.
+type Input struct {
 	Config    config.Config // the defaults, if the file is wrong
 	ConfigErr error
 	ConfigAt  string // path of the file
@@ -50,14 +50,20 @@ type Node struct {
 }
 
 // New returns a node with the usual folders.
-func New() *Node {
-	return &Node{CNIConfDir: "/etc/cni/net.d", CNIBinDirs: []string{"/opt/cni/bin", "/usr/lib/cni", "/usr/libexec/cni"}, Proc: "/proc", Dev: "/dev", Shims: "/run/mk-shim"}
+func New() *Input {
+	return &Input{
+		CNIConfDir: "/etc/cni/net.d",
+		CNIBinDirs: []string{"/opt/cni/bin", "/usr/lib/cni", "/usr/libexec/cni"},
+		Proc:       "/proc",
+		Dev:        "/dev",
+		Shims:      "/run/mk-shim",
+	}
 }
 
 // checks are in the order in which you should solve their problems.
 var checks = []struct {
 	name string
-	run  func(context.Context, *Node) []Finding
+	run  func(context.Context, *Input) []Finding
 }{
 	{"config", checkConfig},
 	{"daemon", checkDaemon},
@@ -110,7 +116,7 @@ var needDaemon = []string{"upgrade", "restart", "routes", "pods", "health", "con
 const replyWait = 10 * time.Second
 
 // Run runs all checks, or only the named ones.
-func (n *Node) Run(ctx context.Context, only ...string) ([]Finding, error) {
+func (n *Input) Run(ctx context.Context, only ...string) ([]Finding, error) {
 	for _, name := range only {
 		if !slices.Contains(Names(), name) {
 			return nil, fmt.Errorf("check %q does not exist, use one of %v", name, Names())
@@ -162,7 +168,7 @@ func (n *Node) Run(ctx context.Context, only ...string) ([]Finding, error) {
 }
 
 // ask gets data from mknetd that several checks need.
-func (n *Node) ask(ctx context.Context) {
+func (n *Input) ask(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, replyWait)
 	defer cancel()
 	n.client, n.daemonErr = client.New("unix://" + n.Config.Socket)

@@ -23,7 +23,7 @@ func TestMain(m *testing.M) { netlab.Main(m) }
 
 // lab is a healthy node with a fake daemon.
 type lab struct {
-	*Node
+	*Input
 	dir      string
 	causes   []api.HealthCause
 	eps      []endpoint.Endpoint
@@ -42,7 +42,7 @@ func healthy(t *testing.T) *lab {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	l := &lab{Node: New(), dir: dir}
+	l := &lab{Input: New(), dir: dir}
 	if l.Config, err = config.Load("", false, nil); err != nil {
 		t.Fatal(err)
 	}

@@ -20,7 +20,7 @@ const (
 
 // checkDenials names rules of the administrator that refuse packets of endpoints. They may be
 // meant, but nothing else tells why such a container has no network.
-func checkDenials(ctx context.Context, n *Node) (found []Finding) {
+func checkDenials(ctx context.Context, n *Input) (found []Finding) {
 	if len(n.endpoints) == 0 {
 		return nil
 	}
@@ -44,7 +44,7 @@ func checkDenials(ctx context.Context, n *Node) (found []Finding) {
 }
 
 // asksHost returns true if a DNS server of the endpoint is an address of the host in this family.
-func (n *Node) asksHost(ep endpoint.Endpoint, f endpoint.Family) bool {
+func (n *Input) asksHost(ep endpoint.Endpoint, f endpoint.Family) bool {
 	return slices.ContainsFunc(ep.DNS.Nameservers, func(server string) bool {
 		addr, err := netip.ParseAddr(server)
 		if err != nil || addr.IsLoopback() || endpoint.FamilyOf(addr) != f {

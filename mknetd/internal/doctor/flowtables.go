@@ -12,7 +12,7 @@ import (
 
 // checkFlowtables also names endpoints without a policy, because their first one would not end
 // their connections either.
-func checkFlowtables(_ context.Context, n *Node) (found []Finding) {
+func checkFlowtables(_ context.Context, n *Input) (found []Finding) {
 	all, err := nft.Flowtables()
 	if err != nil && !lacksNFTables(err) {
 		return one("the flowtables cannot be checked: "+err.Error(), "run doctor again")

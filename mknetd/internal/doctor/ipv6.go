@@ -16,19 +16,19 @@ import (
 const noIPv6Remedy = "mknetd doctor --check kernel,iptables names what is missing. Until then, new dual-stack endpoints do not start"
 
 // dualStack returns true if a key or an endpoint has IPv6. Otherwise doctor leaves IPv6 alone.
-func (n *Node) dualStack() bool {
+func (n *Input) dualStack() bool {
 	return n.Config.DualStack() || n.Config.Kubernetes.Enabled() && n.Config.Kubernetes.IPv6 || slices.ContainsFunc(n.endpoints, endpoint.Endpoint.DualStack)
 }
 
 // families returns the families that the node uses.
-func (n *Node) families() []endpoint.Family {
+func (n *Input) families() []endpoint.Family {
 	if n.dualStack() && links.HasIPv6() {
 		return []endpoint.Family{endpoint.IPv4, endpoint.IPv6}
 	}
 	return []endpoint.Family{endpoint.IPv4}
 }
 
-func checkIPv6(ctx context.Context, n *Node) []Finding {
+func checkIPv6(ctx context.Context, n *Input) []Finding {
 	switch {
 	case !n.dualStack():
 		return nil
@@ -50,7 +50,7 @@ func checkIPv6(ctx context.Context, n *Node) []Finding {
 }
 
 // uplink6 looks at the way to other machines.
-func (n *Node) uplink6() []Finding {
+func (n *Input) uplink6() []Finding {
 	egress, err := links.New().EgressIn(endpoint.IPv6, "") // the key egress does not bind pods
 	if err != nil {
 		egress, err = n.egress6()
@@ -78,7 +78,7 @@ func (n *Node) uplink6() []Finding {
 }
 
 // oldAgents names children that have an IPv6 address on the host, but not inside.
-func (n *Node) oldAgents(ctx context.Context, dual []endpoint.Endpoint) []Finding {
+func (n *Input) oldAgents(ctx context.Context, dual []endpoint.Endpoint) []Finding {
 	var without []endpoint.Endpoint
 	var why string
 	for _, ep := range dual {
@@ -99,7 +99,7 @@ func (n *Node) oldAgents(ctx context.Context, dual []endpoint.Endpoint) []Findin
 
 // openACLs names NetworkACLs of dual-stack endpoints that deny hosts in one family only. They
 // may be older than the endpoints' IPv6, so that no `apply` has warned.
-func (n *Node) openACLs(ctx context.Context, dual []endpoint.Endpoint) (found []Finding) {
+func (n *Input) openACLs(ctx context.Context, dual []endpoint.Endpoint) (found []Finding) {
 	documents, err := n.client.Policies(ctx, string(policy.KindNetworkACL), "")
 	if err != nil || len(documents) == 0 { // a node without a data path has no policies
 		return nil

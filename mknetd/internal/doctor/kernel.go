@@ -126,7 +126,7 @@ var extensions = []extension{
 }
 
 // checkKernel tries the features also while mknetd runs, because it starts without many of them.
-func checkKernel(ctx context.Context, n *Node) (found []Finding) {
+func checkKernel(ctx context.Context, n *Input) (found []Finding) {
 	if tun, err := os.Open(filepath.Join(n.Dev, "net/tun")); err != nil {
 		found = one("child kernels get no network: "+err.Error(), tunFix)
 	} else {

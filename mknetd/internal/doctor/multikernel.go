@@ -12,7 +12,7 @@ import (
 // children by other transports.
 const multikernelDir = "/sys/fs/multikernel"
 
-func checkMultikernel(context.Context, *Node) []Finding {
+func checkMultikernel(context.Context, *Input) []Finding {
 	if _, err := os.Stat(multikernelDir); err != nil {
 		return nil
 	}

@@ -19,7 +19,7 @@ import (
 )
 
 // checkNames says nothing on a node whose policies have no domain names.
-func checkNames(ctx context.Context, n *Node) (found []Finding) {
+func checkNames(ctx context.Context, n *Input) (found []Finding) {
 	users, _ := datapath.WithNames(n.Config.PinDir()) // other checks report a missing data path
 	if len(users) == 0 {
 		return nil
@@ -74,7 +74,7 @@ func checkNames(ctx context.Context, n *Node) (found []Finding) {
 
 // closedNames names endpoints that a rule for a name has failed, because the address is private.
 // The lookup alone proves nothing: a cidr may open the address.
-func closedNames(ctx context.Context, n *Node) []Finding {
+func closedNames(ctx context.Context, n *Input) []Finding {
 	if n.daemonErr != nil {
 		return nil
 	}
@@ -106,7 +106,7 @@ func closedNames(ctx context.Context, n *Node) []Finding {
 }
 
 // nameAll names the endpoint with the lowest of the addresses, and counts the others.
-func (n *Node) nameAll(addresses []netip.Addr) string {
+func (n *Input) nameAll(addresses []netip.Addr) string {
 	first := slices.MinFunc(addresses, netip.Addr.Compare)
 	for _, ep := range n.endpoints {
 		if ep.Address == first {

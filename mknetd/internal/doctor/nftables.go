@@ -27,7 +27,7 @@ type need struct {
 
 // checkNFTables names native chains that cut endpoints off. Our accept ends only the chain
 // that it is in.
-func checkNFTables(_ context.Context, n *Node) (found []Finding) {
+func checkNFTables(_ context.Context, n *Input) (found []Finding) {
 	named, _ := datapath.WithNames(n.Config.PinDir()) // other checks report a missing data path
 	for _, need := range []need{
 		{
@@ -73,7 +73,7 @@ func lacksNFTables(err error) bool {
 
 func isIPv6(address string) bool { return strings.Contains(address, ":") }
 
-func (n *Node) refusals(need need, f endpoint.Family) (found []Finding) {
+func (n *Input) refusals(need need, f endpoint.Family) (found []Finding) {
 	socket, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return one("the nftables chains cannot be checked: "+err.Error(), "run doctor again")
@@ -109,7 +109,7 @@ func (n *Node) refusals(need need, f endpoint.Family) (found []Finding) {
 	return found
 }
 
-func (n *Node) denied(ep endpoint.Endpoint, f endpoint.Family) bool {
+func (n *Input) denied(ep endpoint.Endpoint, f endpoint.Family) bool {
 	return slices.ContainsFunc(n.denials(), func(d firewall.Denial) bool {
 		return d.Program == firewall.Command(f) && slices.ContainsFunc(d.Endpoints, func(other endpoint.Endpoint) bool { return other.Generation == ep.Generation })
 	})

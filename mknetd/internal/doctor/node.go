@@ -21,13 +21,13 @@ import (
 )
 
 // sysctl returns a number below /proc/sys/net; 0 if the file does not exist.
-func (n *Node) sysctl(name string) int {
+func (n *Input) sysctl(name string) int {
 	text, _ := os.ReadFile(filepath.Join(n.Proc, "sys/net", name))
 	v, _ := strconv.Atoi(strings.TrimSpace(string(text)))
 	return v
 }
 
-func checkConntrack(_ context.Context, n *Node) []Finding {
+func checkConntrack(_ context.Context, n *Input) []Finding {
 	count, limit := n.sysctl("netfilter/nf_conntrack_count"), n.sysctl("netfilter/nf_conntrack_max")
 	if limit == 0 || count*10 < limit*9 {
 		return nil
@@ -35,7 +35,7 @@ func checkConntrack(_ context.Context, n *Node) []Finding {
 	return one(fmt.Sprintf("connection tracking is full, so new connections fail: %d of %d", count, limit), fmt.Sprintf("sysctl -w net.netfilter.nf_conntrack_max=%d", 2*limit))
 }
 
-func checkConnections(_ context.Context, n *Node) (found []Finding) {
+func checkConnections(_ context.Context, n *Input) (found []Finding) {
 	count, err := conntrack.Count()
 	if err != nil {
 		return one(err.Error(), "run mknetd doctor as root")
@@ -53,12 +53,12 @@ func checkConnections(_ context.Context, n *Node) (found []Finding) {
 	return found
 }
 
-func checkFragments(_ context.Context, n *Node) []Finding {
+func checkFragments(_ context.Context, n *Input) []Finding {
 	return append(n.fragmentFindings(endpoint.IPv4, "ipv4/ipfrag_high_thresh", "ip[6:2] & 0x3fff != 0"),
 		n.fragmentFindings(endpoint.IPv6, "netfilter/nf_conntrack_frag6_high_thresh", "ip6[6] = 44")...)
 }
 
-func (n *Node) fragmentFindings(f endpoint.Family, memory, filter string) (found []Finding) {
+func (n *Input) fragmentFindings(f endpoint.Family, memory, filter string) (found []Finding) {
 	used, err := datapath.FragmentMemory(n.Config.PinDir(), f)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // checkHealth reports a missing data path
@@ -79,7 +79,7 @@ func (n *Node) fragmentFindings(f endpoint.Family, memory, filter string) (found
 }
 
 // checkNeighbours names the endpoints that have used up their share of a table of neighbours.
-func checkNeighbours(_ context.Context, n *Node) (found []Finding) {
+func checkNeighbours(_ context.Context, n *Input) (found []Finding) {
 	for _, f := range n.families() {
 		dropped, err := datapath.ScansDropped(n.Config.PinDir(), f)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) { // checkHealth reports a missing data path
@@ -102,7 +102,7 @@ func checkNeighbours(_ context.Context, n *Node) (found []Finding) {
 	return found
 }
 
-func checkIPTables(ctx context.Context, n *Node) (found []Finding) {
+func checkIPTables(ctx context.Context, n *Input) (found []Finding) {
 	for _, f := range n.families() {
 		found = append(found, n.flavours(ctx, firewall.Command(f))...)
 	}
@@ -110,7 +110,7 @@ func checkIPTables(ctx context.Context, n *Node) (found []Finding) {
 }
 
 // flavours checks the programs of iptables or of ip6tables.
-func (n *Node) flavours(ctx context.Context, command string) (found []Finding) {
+func (n *Input) flavours(ctx context.Context, command string) (found []Finding) {
 	program := cmp.Or(strings.Replace(n.Config.IPTables(), "iptables", command, 1), command)
 	version, err := exec.CommandContext(ctx, program, "-V").Output()
 	if err != nil {
@@ -143,7 +143,7 @@ func (n *Node) flavours(ctx context.Context, command string) (found []Finding) {
 
 // checkPools finds address conflicts that stop mknetd from starting. A running mknetd
 // reports them itself.
-func checkPools(_ context.Context, n *Node) (found []Finding) {
+func checkPools(_ context.Context, n *Input) (found []Finding) {
 	if n.daemonErr == nil {
 		return nil
 	}

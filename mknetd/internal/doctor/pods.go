@@ -15,7 +15,7 @@ import (
 )
 
 // checkPods names pods that have cut themselves off. mknetd does not repair their side.
-func checkPods(ctx context.Context, n *Node) (found []Finding) {
+func checkPods(ctx context.Context, n *Input) (found []Finding) {
 	var faults []string
 	cut := map[string][]endpoint.Endpoint{}
 	for _, ep := range n.endpoints {

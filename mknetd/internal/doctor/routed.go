@@ -15,7 +15,7 @@ const namedClients = 8
 
 // checkRouted names machines and networks that have a route to the pods and were refused.
 // Their connections just time out, and earlier releases admitted them.
-func checkRouted(_ context.Context, n *Node) []Finding {
+func checkRouted(_ context.Context, n *Input) []Finding {
 	if n.Config.RoutedFrom != nil && len(n.Config.RoutedFrom) == 0 { // the administrator has decided
 		return nil
 	}

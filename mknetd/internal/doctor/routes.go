@@ -22,7 +22,7 @@ const neighbourWait = 4 * time.Second
 
 // checkRoutes finds out why endpoints are offline although the host has a default route. It sends
 // no packet.
-func checkRoutes(_ context.Context, n *Node) (found []Finding) {
+func checkRoutes(_ context.Context, n *Input) (found []Finding) {
 	for _, f := range n.families() {
 		far := anyHost4
 		if f == endpoint.IPv6 {
@@ -61,7 +61,7 @@ func deadUplink(r netlink.Route, f endpoint.Family) []Finding {
 }
 
 // misrouted names endpoints whose packets a routing rule refuses, as the kill switch of a VPN does.
-func (n *Node) misrouted(users []endpoint.Endpoint, f endpoint.Family, far net.IP) []Finding {
+func (n *Input) misrouted(users []endpoint.Endpoint, f endpoint.Family, far net.IP) []Finding {
 	const usualRules = 3                           // local, main and default; IPv6 lacks the last
 	rules, _ := netlink.RuleList(netlinkFamily(f)) // a kernel may have no rules
 	if len(rules) < usualRules || f == endpoint.IPv4 && len(rules) == usualRules {

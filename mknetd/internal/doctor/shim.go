@@ -31,12 +31,12 @@ type ShimStatus struct {
 
 // Shim returns the status of the endpoint's shim. It gives the shim only a second, so that a list of
 // endpoints appears soon.
-func (n *Node) Shim(ctx context.Context, c *client.Client, ep endpoint.Endpoint) ShimStatus {
+func (n *Input) Shim(ctx context.Context, c *client.Client, ep endpoint.Endpoint) ShimStatus {
 	return n.askShim(ctx, ep, time.Second).withReport(ctx, c, ep)
 }
 
 // askShim returns the status as the record, the list of processes and the shim's socket show it.
-func (n *Node) askShim(ctx context.Context, ep endpoint.Endpoint, wait time.Duration) ShimStatus {
+func (n *Input) askShim(ctx context.Context, ep endpoint.Endpoint, wait time.Duration) ShimStatus {
 	switch {
 	case !ep.Mode.HasShim():
 		return ShimStatus{State: "-"}

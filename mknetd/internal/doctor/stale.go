@@ -27,7 +27,7 @@ var (
 	sharedKeys   = []string{"names.rate", "resolver.nameservers", "metadataAddresses", "nat64Prefixes", "pools", "childPool", "childPool6", "transitPool", "stateDir", "kubernetes.kubeconfig", "kubernetes.clusterDomain"}
 )
 
-func checkRestart(_ context.Context, n *Node) (found []Finding) {
+func checkRestart(_ context.Context, n *Input) (found []Finding) {
 	const what = "%s has changed since %s has read it: %s"
 	source := restart.Source()
 	keys := slices.DeleteFunc(source.Changed(), func(key string) bool { return slices.Contains(resolverKeys, key) })
@@ -46,7 +46,7 @@ func checkRestart(_ context.Context, n *Node) (found []Finding) {
 
 // checkReleases leaves running shims and agents alone: they keep their version until the child
 // reboots, and checkIPv6 names the only loss.
-func checkReleases(ctx context.Context, n *Node) (found []Finding) {
+func checkReleases(ctx context.Context, n *Input) (found []Finding) {
 	differs := func(who, has, do string) {
 		if has != version.Version {
 			found = append(found, Finding{What: fmt.Sprintf("%s has version %s, but this program has %s, so features of the newer one can fail", who, has, version.Version), Do: do})

@@ -21,7 +21,7 @@ import (
 
 // checkUpgrade names setups of a running older mknetd that this release treats differently.
 // docs/upgrade.md and spec/old-releases.md have the same list.
-func checkUpgrade(ctx context.Context, n *Node) []Finding {
+func checkUpgrade(ctx context.Context, n *Input) []Finding {
 	if n.daemonErr != nil || n.health.Version == "" || n.health.Version == version.Version {
 		return nil
 	}
@@ -46,7 +46,7 @@ func isPublic(a netip.Addr) bool {
 }
 
 // about returns one finding for all matching endpoints, or none.
-func (n *Node) about(what, do string, matches func(endpoint.Endpoint) bool) []Finding {
+func (n *Input) about(what, do string, matches func(endpoint.Endpoint) bool) []Finding {
 	list := slices.DeleteFunc(slices.Clone(n.endpoints), func(ep endpoint.Endpoint) bool { return !matches(ep) })
 	if len(list) == 0 {
 		return nil
@@ -54,14 +54,14 @@ func (n *Node) about(what, do string, matches func(endpoint.Endpoint) bool) []Fi
 	return one("after the upgrade, "+what+": "+more(Name(list[0]), len(list)), do)
 }
 
-func (n *Node) publicPods(named []netip.Addr) []Finding {
+func (n *Input) publicPods(named []netip.Addr) []Finding {
 	return n.about("a domain name no longer opens a pod with a public address", addPrivate, func(ep endpoint.Endpoint) bool {
 		return len(named) > 0 && ep.Mode.IsPod() && isPublic(ep.Address) &&
 			!slices.ContainsFunc(n.Config.PodPools, func(p endpoint.Pool) bool { return p.Prefix.Contains(ep.Address) })
 	})
 }
 
-func (n *Node) ownNetworks6(named []netip.Addr) []Finding {
+func (n *Input) ownNetworks6(named []netip.Addr) []Finding {
 	networks, err := links.New().Networks()
 	if err != nil {
 		return one("the IPv6 routes cannot be read: "+err.Error(), "run mknetd doctor as root")
@@ -74,7 +74,7 @@ func (n *Node) ownNetworks6(named []netip.Addr) []Finding {
 		func(ep endpoint.Endpoint) bool { return ep.DualStack() && slices.Contains(named, ep.Address) })
 }
 
-func (n *Node) unmaskedInCluster() []Finding {
+func (n *Input) unmaskedInCluster() []Finding {
 	if k := n.Config.Kubernetes; !k.Enabled() || k.Routes == "direct" {
 		return nil
 	}
@@ -84,7 +84,7 @@ func (n *Node) unmaskedInCluster() []Finding {
 		})
 }
 
-func (n *Node) changedPolicies(ctx context.Context) (found []Finding) {
+func (n *Input) changedPolicies(ctx context.Context) (found []Finding) {
 	rejectsAll := func(s policy.SecurityGroupSpec) bool { return s.EgressDefault == policy.Reject && len(s.Egress) == 0 }
 	needsResolver := slices.ContainsFunc(n.endpoints, func(ep endpoint.Endpoint) bool {
 		own, err := policy.ParseOwn([]byte(ep.Policy))
@@ -116,7 +116,7 @@ func (n *Node) changedPolicies(ctx context.Context) (found []Finding) {
 	return found
 }
 
-func (n *Node) changedGuests() []Finding {
+func (n *Input) changedGuests() []Finding {
 	return slices.Concat(
 		n.about("a policy also closes the servers in the namespace of a VMM or shim", "nothing if the guest has no policy, or needs none of them. Otherwise write a rule for its gateway",
 			func(ep endpoint.Endpoint) bool { return ep.Mode.IsChild() && inNamespace(ep, hasServer) }),

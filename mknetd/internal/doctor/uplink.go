@@ -15,7 +15,7 @@ import (
 )
 
 // checkIPv4 names endpoints that have only IPv4 on a host without it, and uplinks that drop their replies.
-func checkIPv4(_ context.Context, n *Node) []Finding {
+func checkIPv4(_ context.Context, n *Input) []Finding {
 	host := links.New()
 	uplinks, none := host.Egress("")
 	for _, link := range uplinks.Names() {
@@ -62,7 +62,7 @@ func hasIPv6(link string) bool {
 }
 
 // replies6 finds out why IPv6 packets can leave, but no reply comes back.
-func (n *Node) replies6(dual []endpoint.Endpoint) []Finding {
+func (n *Input) replies6(dual []endpoint.Endpoint) []Finding {
 	routed := slices.DeleteFunc(slices.Clone(dual), func(ep endpoint.Endpoint) bool {
 		return n.Config.Masquerade6 && (ep.Mode.IsChild() || ep.IPMasq)
 	})
@@ -84,7 +84,7 @@ func (n *Node) replies6(dual []endpoint.Endpoint) []Finding {
 }
 
 // unproxied names endpoints without NAT for which the router asks on the uplink, and gets no answer.
-func (n *Node) unproxied(uplink *netlink.LinkAttrs, routed []endpoint.Endpoint) []Finding {
+func (n *Input) unproxied(uplink *netlink.LinkAttrs, routed []endpoint.Endpoint) []Finding {
 	networks, err := links.New().Networks()
 	if err != nil {
 		return one("the IPv6 routes cannot be read: "+err.Error(), "run mknetd doctor as root")

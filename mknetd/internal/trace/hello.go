@@ -33,7 +33,7 @@ func (w *way) admitsName() bool {
 	hasPort := func(p policy.PortRange) bool { return p.From <= w.Port && w.Port <= p.To }
 	hasName := func(d policy.Domain) bool { return policy.MatchDomain(d.Pattern, w.name) }
 	for place := range policy.MaxRules {
-		r, ok := w.node.Rule(w.sender.Address, policy.Egress, policy.TierGroups, place)
+		r, ok := w.view.Rule(w.sender.Address, policy.Egress, policy.TierGroups, place)
 		if !ok {
 			break
 		}

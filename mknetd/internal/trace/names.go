@@ -46,7 +46,7 @@ func (t *Tracer) lookUp(ctx context.Context, j *job, name string) (s api.TraceSt
 	s = api.TraceStation{Outcome: api.Passes, Object: "DNS " + name, Why: "no rule lists the name", Inspect: "mknetd endpoints " + j.sender.Generation.Short()}
 	var rules listed.Reply
 	var known []datapath.Resolved
-	dp := t.Node.Datapath()
+	dp := t.View.Datapath()
 	if dp != nil {
 		if rules, known, err = dp.Listed(j.sender.Address, name); err != nil {
 			return s, err
@@ -59,7 +59,7 @@ func (t *Tracer) lookUp(ctx context.Context, j *job, name string) (s api.TraceSt
 		j.mayAudit = unlisted.InGroups
 	}
 	isListed := rules.InGroups || rules.InCluster && !rules.Filtered
-	switch rule, known := t.Node.Rule(j.sender.Address, policy.Egress, rules.Tier, rules.Rule); {
+	switch rule, known := t.View.Rule(j.sender.Address, policy.Egress, rules.Tier, rules.Rule); {
 	case rules.Denied:
 		s.Why = "denied by " + rule.Policy.String() + " " + rule.Path
 	case rules.ByACL:
@@ -129,7 +129,7 @@ func (j *job) serverNameCheck() string {
 // askAsSender sends a query from the endpoint, so a trace opens only what the endpoint could open
 // itself. If no address comes, it makes the station say why.
 func (t *Tracer) askAsSender(ctx context.Context, j job, name string, isListed bool, s *api.TraceStation) ([]netip.Addr, error) {
-	server := cmp.Or(t.Node.Datapath().NameServer(), j.sender.Gateway)
+	server := cmp.Or(t.View.Datapath().NameServer(), j.sender.Gateway)
 	for _, text := range j.sender.DNS.Nameservers {
 		if a, err := netip.ParseAddr(text); err == nil && (a.Is4() || j.sender.DualStack() && a.IsGlobalUnicast()) {
 			server = a

@@ -14,7 +14,7 @@ const serviceZone = ".svc."
 func (t *Tracer) fullName(sender *endpoint.Endpoint, name string) string {
 	short := strings.TrimSuffix(name, ".svc")
 	for place := range policy.MaxRules {
-		r, ok := t.Node.Rule(sender.Address, policy.Egress, policy.TierGroups, place)
+		r, ok := t.View.Rule(sender.Address, policy.Egress, policy.TierGroups, place)
 		if !ok || r.Policy != kubepod.ListKey {
 			break
 		}

@@ -71,9 +71,9 @@ func (w *way) program(ev datapath.TraceEvent) {
 	case ev.Reason != policy.Entered && ev.Reason != policy.ConntrackMiss:
 		if tier, is := ev.Reason.Tier(); is {
 			p.look, p.point = "mknetd policy get", ev.Point
-			documents := w.node.Documents(ev.Endpoint, tier)
+			documents := w.view.Documents(ev.Endpoint, tier)
 			own := slices.Contains(documents, policy.OwnKey)
-			if rule, ok := w.node.Rule(ev.Endpoint, ev.Point, tier, ev.Rule); ok {
+			if rule, ok := w.view.Rule(ev.Endpoint, ev.Point, tier, ev.Rule); ok {
 				said += " by " + rule.Policy.String() + " " + rule.Path
 				if rule.TLS && !w.byOrigin {
 					said += w.serverNameCheck()
@@ -97,7 +97,7 @@ func (w *way) program(ev datapath.TraceEvent) {
 // inFamily returns the endpoint's address in the flow's family. The programs report its IPv4 address.
 func (w *way) inFamily(key netip.Addr) netip.Addr {
 	if w.From.Is6() {
-		if found := endpoint.Find(w.node.Endpoints(), key.String()); len(found) == 1 && found[0].DualStack() {
+		if found := endpoint.Find(w.view.Endpoints(), key.String()); len(found) == 1 && found[0].DualStack() {
 			return found[0].IPv6.Address
 		}
 	}

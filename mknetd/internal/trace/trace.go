@@ -26,8 +26,8 @@ import (
 // maxWatch is the longest time that a trace may wait for a packet.
 const maxWatch = 600 * time.Second
 
-// Node is what a trace reads of the node.
-type Node interface {
+// View is the part of the daemon that a trace reads.
+type View interface {
 	Endpoints() []endpoint.Endpoint
 	// Datapath returns nil if no eBPF program runs.
 	Datapath() *datapath.Datapath
@@ -41,7 +41,7 @@ type Node interface {
 
 // Tracer answers trace requests. It is safe for concurrent use.
 type Tracer struct {
-	Node  Node
+	View  View
 	Pools []endpoint.Pool
 	// Metadata are the addresses that no name opens.
 	Metadata []netip.Addr
@@ -80,7 +80,7 @@ type job struct {
 
 // Trace sends a packet, or waits for one, and returns its way through this node.
 func (t *Tracer) Trace(ctx context.Context, req api.TraceRequest) (reply api.TraceReply, err error) {
-	all := withOneLink(withOneLink(t.Node.Endpoints(), req.From, req.To), req.To, req.From)
+	all := withOneLink(withOneLink(t.View.Endpoints(), req.From, req.To), req.To, req.From)
 	from, err := endOf(req.From, req.Family(), all)
 	if err != nil {
 		return reply, err
@@ -162,7 +162,7 @@ func (t *Tracer) lastHops(ctx context.Context, sender, receiver *endpoint.Endpoi
 		case ep.State != endpoint.Ready:
 			return nil, api.Errorf(api.FailedPrecondition, "endpoint %s with %s: is %s, not READY (see `mknetd endpoints %s`)", ep.Generation, ep.Address, ep.State, ep.Generation.Short())
 		case ep.Mode.HasShim() || ep.Mode.HasNIC():
-			s, err := t.Node.LastHop(ctx, *ep)
+			s, err := t.View.LastHop(ctx, *ep)
 			if err != nil {
 				return nil, err
 			}
@@ -175,7 +175,7 @@ func (t *Tracer) lastHops(ctx context.Context, sender, receiver *endpoint.Endpoi
 
 // Resolve reads NAME[:PORT] as Trace does. The generation is zero for other hosts.
 func (t *Tracer) Resolve(name string) (_ netip.AddrPort, gen endpoint.Generation, err error) {
-	found, err := endOf(name, api.TraceRequest{From: name}.Family(), t.Node.Endpoints())
+	found, err := endOf(name, api.TraceRequest{From: name}.Family(), t.View.Endpoints())
 	if found.ep != nil {
 		gen = found.ep.Generation
 	}

@@ -50,7 +50,7 @@ func (l *leg) underWay() bool { return l.progress > unseen && l.progress < throu
 // way collects the stations of a packet and its answer.
 type way struct {
 	job
-	node     Node
+	view     View
 	programs *datapath.Trace // nil: no eBPF program sees the flow
 	rules    *rules          // nil: the kernel cannot trace nf_tables
 	legacy   bool            // iptables is not part of nf_tables
@@ -74,7 +74,7 @@ func (w *way) leg(answer bool) *leg {
 
 // run follows a packet and its answer.
 func (t *Tracer) run(ctx context.Context, j job) (reply api.TraceReply, err error) {
-	w := &way{job: j, node: t.Node, legacy: legacy(ctx), packets: map[time.Duration]*judged{}}
+	w := &way{job: j, view: t.View, legacy: legacy(ctx), packets: map[time.Duration]*judged{}}
 	if w.rules, err = openRules(j.flow); err == nil {
 		defer w.rules.close()
 	} else if !w.legacy {
@@ -86,7 +86,7 @@ func (t *Tracer) run(ctx context.Context, j job) (reply api.TraceReply, err erro
 			return reply, fmt.Errorf("trace the rules: %w", err)
 		}
 	}
-	if dp := t.Node.Datapath(); dp != nil {
+	if dp := t.View.Datapath(); dp != nil {
 		w.programs, err = dp.Trace(datapath.TraceFilter{From: j.From, To: j.To, Protocol: j.Protocol, Port: j.Port}, maxWatch+time.Minute)
 		if errors.Is(err, datapath.ErrTraces) {
 			err = api.Retryablef(api.ResourceExhausted, "%d traces are running already: end one, or wait", datapath.MaxTraces)
