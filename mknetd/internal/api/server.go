@@ -117,8 +117,8 @@ func (s *Server) TCPAddr() net.Addr {
 	return s.tcp.Addr()
 }
 
-// Close stops listening and removes our socket file. Call it only if you never call
-// Serve. You may call it twice.
+// Close stops listening and removes our socket file. Serve does that when it ends.
+// A second call does nothing.
 func (s *Server) Close() error {
 	var err error
 	s.closing.Do(func() {

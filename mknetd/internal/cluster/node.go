@@ -32,7 +32,7 @@ const (
 	callTimeout = 5 * time.Second
 )
 
-// Config has the settings of a node.
+// Config has the settings of a node, and a way to restart mknetd.
 type Config struct {
 	Kubeconfig    string   // empty: the service account of mknetd's pod
 	Node          string   // this node's name in Kubernetes

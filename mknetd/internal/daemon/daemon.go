@@ -158,7 +158,7 @@ func openCore(
 		return nil, err
 	}
 	toClose.add("policies", c.policies.Close)
-	toClose.add("host", c.host.Close) // it holds nothing before start
+	toClose.add("host", c.host.Close) // it holds nothing before start, and stops before the policies
 
 	c.engine, err = engine.New(engine.Config{Config: cfg, DeferredDir: delqueue.DefaultDir}, log, engine.Parts{
 		Records:   store,
@@ -254,7 +254,8 @@ func (d *daemon) collectors(names *resolver.Monitor) []func(metrics.Scrape) {
 	return all
 }
 
-// start returns when mknetd can answer calls. The engine repairs the endpoints in the background.
+// start returns when mknetd can answer calls. After an error it must not answer any. The engine repairs the
+// endpoints in the background.
 func (d *daemon) start(ctx context.Context) error {
 	c := d.core
 	// An upgrade from release 0.1 needs the shared objects halfway through. Other starts make them afterwards.

@@ -16,7 +16,7 @@ var errNoDriver = api.Errorf(api.FailedPrecondition, "this mknetd does not serve
 // docker connects the network driver of Docker and podman to the core.
 type docker struct {
 	core   *core
-	driver *containers.Server // nil if it does not run
+	driver *containers.Server // nil before start, and after a failed one
 }
 
 // start only logs an error, because all other callers work without the driver.

@@ -40,8 +40,8 @@ type Input struct {
 	daemonErr error // why mknetd does not answer
 	health    api.Health
 	endpoints []endpoint.Endpoint
-	egress    func() (links.Egress, error) // lists all links and routes, so only once
-	egress6   func() (links.Egress, error)
+	egress    func() (links.Uplink, error) // lists all links and routes, so only once
+	egress6   func() (links.Uplink, error)
 	denials   func() []firewall.Denial
 
 	resolverOrigin func() (resolver.Origin, error)
@@ -122,8 +122,10 @@ func (n *Input) Run(ctx context.Context, only ...string) ([]Finding, error) {
 			return nil, fmt.Errorf("check %q does not exist, use one of %v", name, Names())
 		}
 	}
-	n.egress = sync.OnceValues(func() (links.Egress, error) { return links.New().Egress(n.Config.Egress) })
-	n.egress6 = sync.OnceValues(func() (links.Egress, error) { return links.New().EgressIn(endpoint.IPv6, n.Config.Egress) })
+	n.egress = sync.OnceValues(func() (links.Uplink, error) { return links.New().Uplink(n.Config.Egress) })
+	n.egress6 = sync.OnceValues(func() (links.Uplink, error) {
+		return links.New().UplinkIn(endpoint.IPv6, n.Config.Egress)
+	})
 	n.denials = sync.OnceValue(func() []firewall.Denial {
 		egress, _ := n.egress() // checkHealth reports a missing egress
 		names := egress.Names()

@@ -51,11 +51,11 @@ func checkIPv6(ctx context.Context, n *Input) []Finding {
 
 // uplink6 looks at the way to other machines.
 func (n *Input) uplink6() []Finding {
-	egress, err := links.New().EgressIn(endpoint.IPv6, "") // the key egress does not bind pods
+	egress, err := links.New().UplinkIn(endpoint.IPv6, "") // the key egress does not bind pods
 	if err != nil {
 		egress, err = n.egress6()
 	}
-	if errors.Is(err, links.ErrNoEgress) {
+	if errors.Is(err, links.ErrNoUplink) {
 		if n.Config.Kubernetes.Enabled() {
 			return nil // many clusters use IPv6 only inside
 		}

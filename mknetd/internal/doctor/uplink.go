@@ -17,7 +17,7 @@ import (
 // checkIPv4 names endpoints that have only IPv4 on a host without it, and uplinks that drop their replies.
 func checkIPv4(_ context.Context, n *Input) []Finding {
 	host := links.New()
-	uplinks, none := host.Egress("")
+	uplinks, none := host.Uplink("")
 	for _, link := range uplinks.Names() {
 		if n.Config.Egress != "" && len(n.endpoints) > 0 && links.ForwardingOff(endpoint.IPv4, link) { // else checkObjects has the egress
 			return one("the host does not forward IPv4 from "+link+", so pods get no replies",
@@ -31,7 +31,7 @@ func checkIPv4(_ context.Context, n *Input) []Finding {
 	if !lacks {
 		return nil
 	}
-	_, none6 := host.EgressIn(endpoint.IPv6, "")
+	_, none6 := host.UplinkIn(endpoint.IPv6, "")
 	single := slices.DeleteFunc(slices.Clone(n.endpoints), endpoint.Endpoint.DualStack)
 	who := "endpoints"
 	switch {

@@ -35,7 +35,7 @@ func NewQueue(cfg config.Config, store *records.Store) *Queue {
 // AddShared queues the objects that all endpoints share.
 func (q *Queue) AddShared() { q.Add(sharedObjects) }
 
-// AddAll queues the shared objects now, and then one endpoint after the other.
+// AddAll queues the shared objects now. Unless auditInterval is 0, one endpoint after the other follows.
 func (q *Queue) AddAll() {
 	q.AddShared()
 	if !q.repairsEndpoints {

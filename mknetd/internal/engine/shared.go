@@ -81,7 +81,7 @@ func (e *Engine) isStarting() bool {
 // queueEndpoints queues the endpoints with wrong firewall rules or an old uplink, or all at the start. It does that
 // also if it cannot read the rules, and then returns the error.
 func (e *Engine) queueEndpoints(
-	ctx context.Context, all []endpoint.Endpoint, uplink links.Egress, starting bool,
+	ctx context.Context, all []endpoint.Endpoint, uplink links.Uplink, starting bool,
 ) error {
 	wrong, err := e.firewall.Check(ctx, all...)
 	for _, ep := range all {
@@ -111,12 +111,12 @@ func (e *Engine) repairSharedRules(ctx context.Context, all []endpoint.Endpoint)
 	return err
 }
 
-// Reach tells the node the pod ranges of the other nodes in its cluster.
+// Reach gives the firewall the pod ranges of the other nodes in the cluster.
 func (e *Engine) Reach(ctx context.Context, others []netip.Prefix) error {
 	defer e.queue.AddShared() // for the routing rules
 	return e.firewall.SetRemote(ctx, others)
 }
 
-func usesUplink(ep endpoint.Endpoint, uplink links.Egress) bool {
+func usesUplink(ep endpoint.Endpoint, uplink links.Uplink) bool {
 	return ep.Egress == uplink.Name && ep.EgressAddr == uplink.Addr
 }

@@ -46,8 +46,8 @@ type Shared struct {
 	ipv6     ipv6
 
 	mu         sync.Mutex
-	uplink6    links.Egress
-	uplink     links.Egress
+	uplink6    links.Uplink
+	uplink     links.Uplink
 	noUplink   error                        // the error, if there is no uplink now
 	allUplinks map[endpoint.Family][]string // links to other machines, also those that `egress` excludes
 	overlaps   []links.Overlap

@@ -30,13 +30,13 @@ func TestMTUOfANewEndpoint(t *testing.T) {
 	} {
 		s := &Shared{
 			cfg:    Config{Config: config.Config{MTU: c.key}, ClusterMTU: c.cluster},
-			uplink: links.Egress{MTUBytes: c.uplink},
+			uplink: links.Uplink{MTUBytes: c.uplink},
 		}
 		if _, got, err := s.ForNewEndpoint(); got != c.want || err != nil {
 			t.Errorf("%s: got %d and %v, want %d", c.name, got, err, c.want)
 		}
 	}
-	offline := &Shared{noUplink: links.ErrNoEgress}
+	offline := &Shared{noUplink: links.ErrNoUplink}
 	if _, got, err := offline.ForNewEndpoint(); got != endpoint.DefaultMTU || api.CodeOf(err) != api.Unavailable {
 		t.Errorf("offline: got %d and %v, want the default and UNAVAILABLE", got, err)
 	}

@@ -123,7 +123,7 @@ func (s *Shared) forwardIPv6(ctx context.Context, firewall6 *firewall.Firewall, 
 }
 
 // Uplink6 returns the uplink for IPv6. It is zero while IPv6 is off.
-func (s *Shared) Uplink6() links.Egress {
+func (s *Shared) Uplink6() links.Uplink {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.uplink6

@@ -23,20 +23,20 @@ func (s *Shared) Read() error {
 }
 
 func (s *Shared) readLocked(ipv6 bool) error {
-	var uplink6 links.Egress
+	var uplink6 links.Uplink
 	if ipv6 {
 		var err error
-		uplink6, err = s.links.EgressIn(endpoint.IPv6, s.cfg.Egress)
-		if err != nil && !errors.Is(err, links.ErrNoEgress) {
+		uplink6, err = s.links.UplinkIn(endpoint.IPv6, s.cfg.Egress)
+		if err != nil && !errors.Is(err, links.ErrNoUplink) {
 			return err
 		}
 		uplink6.Others = slices.DeleteFunc(uplink6.Others, firewall.Unmatched)
 	}
-	uplink, none := s.links.Egress(s.cfg.Egress)
-	if errors.Is(none, links.ErrNoEgress) && uplink6.Name != "" { // a host without IPv4
-		uplink, none = s.links.Egress(uplink6.Name)
+	uplink, none := s.links.Uplink(s.cfg.Egress)
+	if errors.Is(none, links.ErrNoUplink) && uplink6.Name != "" { // a host without IPv4
+		uplink, none = s.links.Uplink(uplink6.Name)
 	}
-	if none != nil && !errors.Is(none, links.ErrNoEgress) {
+	if none != nil && !errors.Is(none, links.ErrNoUplink) {
 		return none
 	}
 	uplink.Others = slices.DeleteFunc(uplink.Others, firewall.Unmatched) // children do without them
@@ -67,8 +67,8 @@ func (s *Shared) addPodUplinks(allUplinks map[endpoint.Family][]string) error {
 		return nil
 	}
 	for f, named := range allUplinks {
-		all, err := s.links.EgressIn(f, "")
-		if err != nil && !errors.Is(err, links.ErrNoEgress) {
+		all, err := s.links.UplinkIn(f, "")
+		if err != nil && !errors.Is(err, links.ErrNoUplink) {
 			return err
 		}
 		skip := func(name string) bool { return name == s.cfg.Egress || firewall.Unmatched(name) }
@@ -85,7 +85,7 @@ func (s *Shared) AllUplinks(f endpoint.Family) []string {
 }
 
 // Uplink returns the uplink for IPv4, as it was at the last reading.
-func (s *Shared) Uplink() links.Egress {
+func (s *Shared) Uplink() links.Uplink {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.uplink
@@ -96,11 +96,11 @@ func (s *Shared) UplinkAddrs() (ipv4, ipv6 netip.Addr) { return s.Uplink().Addr,
 
 // ConfirmedUplink returns the uplink, or none if its address is gone. Shared learns
 // that a little later, and a route with this source would fail meanwhile.
-func (s *Shared) ConfirmedUplink() (links.Egress, error) {
+func (s *Shared) ConfirmedUplink() (links.Uplink, error) {
 	uplink := s.Uplink()
 	if uplink.Addr.IsValid() {
 		if there, err := s.links.HasAddress(uplink.Addr); !there {
-			return links.Egress{}, err
+			return links.Uplink{}, err
 		}
 	}
 	return uplink, nil
@@ -108,7 +108,7 @@ func (s *Shared) ConfirmedUplink() (links.Egress, error) {
 
 // ForNewEndpoint returns uplink and MTU for a new endpoint. The error says that the host is
 // offline; a pod can use the values all the same.
-func (s *Shared) ForNewEndpoint() (links.Egress, int, error) {
+func (s *Shared) ForNewEndpoint() (links.Uplink, int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	mtu := cmp.Or(s.uplink.MTUBytes, endpoint.DefaultMTU)

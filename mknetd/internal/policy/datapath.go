@@ -19,7 +19,7 @@ import (
 )
 
 // ebpf is the data path. If the kernel cannot load it, the host stack forwards the packets of
-// pods, endpoints have no share of the memory for fragments, and there is no policy.
+// pods, endpoints have no quota of the memory for fragments, and there is no policy.
 type ebpf struct {
 	describing sync.Mutex // keeps a reconcile from writing its older view over that of the first dual-stack ADD
 
@@ -175,7 +175,7 @@ func (m *Manager) ObjectsOf(ep endpoint.Endpoint) []kernel.Object {
 					name)
 			},
 			Check:  kernel.NoFaults,
-			Remove: func(context.Context) error { return nil },
+			Remove: kernel.NoChange,
 		}}
 	}
 	return []kernel.Object{{

@@ -67,7 +67,7 @@ func (m *Manager) policyStatus() (enforcer.Status, bool) {
 	return enforcer.Status{}, true
 }
 
-// canEnforce returns an error if this node cannot enforce policies.
+// canEnforce returns an error if this host cannot enforce policies.
 func (m *Manager) canEnforce() error {
 	if m.Datapath() != nil {
 		return nil
@@ -149,7 +149,7 @@ func (m *Manager) Retry() error {
 	return nil
 }
 
-// Unenforced returns an error if there are documents, and this node cannot enforce them.
+// Unenforced returns an error if there are documents, and this host cannot enforce them.
 func (m *Manager) Unenforced() error {
 	if len(m.rules.Entries()) == 0 {
 		return nil

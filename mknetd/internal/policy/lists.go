@@ -41,9 +41,8 @@ func (m *Manager) FollowLists(used bool) (err error) {
 		resolver.Follow(resolver.ControlSocket(m.cfg.Socket))
 		_ = dp.EnableTLS() // now, so that a warm pod gets its first name sooner; the enforcer reports an error
 	}
-	for _, ep := range m.store.Select(func(ep *endpoint.Endpoint) bool {
-		return ep.State == endpoint.Ready && (used || needsList(ep))
-	}) {
+	mayChange := func(ep *endpoint.Endpoint) bool { return ep.State == endpoint.Ready && (used || needsList(ep)) }
+	for _, ep := range m.store.Select(mayChange) {
 		_, failed := m.NoteList(ep)
 		err = errors.Join(err, failed)
 	}

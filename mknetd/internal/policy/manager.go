@@ -1,4 +1,4 @@
-// Package policy keeps a node's policies in force. It opens the eBPF data path, and other packages
+// Package policy keeps a host's policies in force. It opens the eBPF data path, and other packages
 // get it from here. A change takes this way:
 //
 //  1. policydir reads, checks and stores the documents (documents.go). An endpoint's own policy

@@ -26,9 +26,8 @@ func (m *Manager) EnableIPv6() error {
 // ADD of its first endpoint would do that, with the enforcer locked for all other ADDs.
 func loadProgramsFor(dp *datapath.Datapath, document spec.Object) {
 	g, ok := document.(*spec.SecurityGroup)
-	if ok && dp != nil && slices.ContainsFunc(g.Spec.Egress, func(r spec.GroupEgress) bool {
-		return r.Protocol == spec.TLS
-	}) {
+	isTLS := func(r spec.GroupEgress) bool { return r.Protocol == spec.TLS }
+	if ok && dp != nil && slices.ContainsFunc(g.Spec.Egress, isTLS) {
 		_ = dp.EnableTLS() // the enforcer tries again, and reports the error
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"mknet/spec/api"
 )
 
-// Report adds the problems of policy and data path to the node's health. It does not wait for
+// Report adds the problems of policy and data path to the host's health. It does not wait for
 // kernel work.
 func (m *Manager) Report(h *api.Health) {
 	add := func(limits bool, c api.HealthCause) {

@@ -19,7 +19,7 @@ import (
 	spec "mknet/spec/policy"
 )
 
-// This file warns of rules that cannot work on this node. spec.Review has the warnings that
+// This file warns of rules that cannot work on this host. spec.Review has the warnings that
 // need only the text.
 
 // ownWarnings is for an endpoint's new policy, which may be nil.
@@ -188,10 +188,9 @@ const narrowBits = 4
 // says. It names the first rule for each cause.
 func (m *Manager) closedPeers(path string, g *spec.SecurityGroup, ep endpoint.Endpoint) (warnings []string) {
 	said := map[string]bool{}
+	isNotDNS := func(r spec.PortRange) bool { return r != spec.PortRange{From: 53, To: 53} }
 	for i, rule := range g.Spec.Egress {
-		onlyDNS := len(rule.Ports) > 0 && !slices.ContainsFunc(rule.Ports, func(r spec.PortRange) bool {
-			return r != spec.PortRange{From: 53, To: 53}
-		})
+		onlyDNS := len(rule.Ports) > 0 && !slices.ContainsFunc(rule.Ports, isNotDNS)
 		if onlyDNS || rule.Protocol == spec.ICMP { // hostAccess has exceptions for these
 			continue
 		}

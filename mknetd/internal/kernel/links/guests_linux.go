@@ -36,7 +36,7 @@ var losses = nlio.Groups{
 
 // WatchGuests calls lost if the namespace of a guest with a NIC loses an address, a route, a
 // rule, a neighbour or a filter, or changes its forwarding, until ctx ends. It waits for
-// watchSettle first, so that a script can finish. The audit finds what a flood of reports hides.
+// watchSettle first, so that a script can finish. Reconcile finds what a flood of reports hides.
 func (h *Host) WatchGuests(ctx context.Context, lost func(endpoint.Generation), broken func(error)) {
 	var mu sync.Mutex
 	changed := map[int32]bool{}

@@ -45,21 +45,21 @@ func TestOwned(t *testing.T) {
 	}
 }
 
-func TestEgress(t *testing.T) {
+func TestUplink(t *testing.T) {
 	netlab.Clean(t)
 	h := New()
-	if _, err := h.Egress(""); !errors.Is(err, ErrNoEgress) {
-		t.Errorf("Egress without a default route = %v, want %v", err, ErrNoEgress)
+	if _, err := h.Uplink(""); !errors.Is(err, ErrNoUplink) {
+		t.Errorf("Uplink without a default route = %v, want %v", err, ErrNoUplink)
 	}
-	if _, err := h.Egress("up0"); !errors.Is(err, ErrNoEgress) {
-		t.Errorf("Egress of a missing interface = %v, want %v", err, ErrNoEgress)
+	if _, err := h.Uplink("up0"); !errors.Is(err, ErrNoUplink) {
+		t.Errorf("Uplink of a missing interface = %v, want %v", err, ErrNoUplink)
 	}
 	netlab.Uplink(t, 1400)
 	hostAddr := netip.MustParseAddr(netlab.HostAddr)
 	for _, name := range []string{"", "up0"} {
-		e, err := h.Egress(name)
+		e, err := h.Uplink(name)
 		if err != nil || e.Name != "up0" || e.Addr != hostAddr || e.MTUBytes != 1400 || e.Index == 0 {
-			t.Errorf("Egress(%q) = %+v, %v", name, e, err)
+			t.Errorf("Uplink(%q) = %+v, %v", name, e, err)
 		}
 	}
 	// The route with the best metric wins, unless its interface is down. Its source
@@ -73,34 +73,35 @@ func TestEgress(t *testing.T) {
 	netlab.Run(t, "ip", "link", "set", "up1p", "up")
 	netlab.Run(t, "ip", "link", "set", "up1", "up")
 	netlab.Run(t, "ip", "route", "add", "default", "via", "192.0.2.1", "dev", "up1", "metric", "50", "src", "192.0.2.11")
-	if e, err := h.Egress(""); err != nil || e.Name != "up1" || e.Addr != netip.MustParseAddr("192.0.2.11") || e.MTUBytes != 1300 {
-		t.Errorf("Egress with two defaults = %+v, %v, want up1 with 192.0.2.11", e, err)
+	source := netip.MustParseAddr("192.0.2.11")
+	if e, err := h.Uplink(""); err != nil || e.Name != "up1" || e.Addr != source || e.MTUBytes != 1300 {
+		t.Errorf("Uplink with two defaults = %+v, %v, want up1 with 192.0.2.11", e, err)
 	}
 	netlab.Run(t, "ip", "route", "add", "default", "metric", "10", "nexthop", "via", netlab.InternetAddr, "dev", "up0", "nexthop", "via", "192.0.2.1", "dev", "up1")
-	if e, err := h.Egress(""); err != nil || !slices.Equal(e.Names(), []string{"up0", "up1"}) {
-		t.Errorf("Egress with a route of two hops = %+v, %v, want up0 and up1", e, err)
+	if e, err := h.Uplink(""); err != nil || !slices.Equal(e.Names(), []string{"up0", "up1"}) {
+		t.Errorf("Uplink with a route of two hops = %+v, %v, want up0 and up1", e, err)
 	}
 	for _, mode := range []string{"tun", "tap"} { // a VPN, and a link of a virtual machine
 		netlab.Run(t, "ip", "tuntap", "add", mode+"0", "mode", mode)
 		defer netlab.Run(t, "ip", "tuntap", "del", mode+"0", "mode", mode)
 		netlab.Run(t, "ip", "link", "set", mode+"0", "up")
 	}
-	if e, err := h.Egress(""); err != nil || !slices.Equal(e.Names(), []string{"up0", "up1", "tun0"}) {
-		t.Errorf("Egress beside a VPN = %+v, %v, want up0, up1 and tun0", e, err)
+	if e, err := h.Uplink(""); err != nil || !slices.Equal(e.Names(), []string{"up0", "up1", "tun0"}) {
+		t.Errorf("Uplink beside a VPN = %+v, %v, want up0, up1 and tun0", e, err)
 	}
 	netlab.Run(t, "ip", "link", "set", "up1", "down")
-	if e, err := h.Egress(""); err != nil || e.Name != "up0" {
-		t.Errorf("Egress with the better one down = %+v, %v, want up0", e, err)
+	if e, err := h.Uplink(""); err != nil || e.Name != "up0" {
+		t.Errorf("Uplink with the better one down = %+v, %v, want up0", e, err)
 	}
 	netlab.Run(t, "ip", "route", "add", "unreachable", "default", "metric", "1")
-	if e, err := h.Egress(""); err != nil || e.Name != "up0" {
-		t.Errorf("Egress beside an unreachable default = %+v, %v, want up0", e, err)
+	if e, err := h.Uplink(""); err != nil || e.Name != "up0" {
+		t.Errorf("Uplink beside an unreachable default = %+v, %v, want up0", e, err)
 	}
 	netlab.Run(t, "ip", "route", "del", "unreachable", "default", "metric", "1")
 	netlab.Run(t, "ip", "route", "flush", "exact", "0.0.0.0/0")
 	netlab.Run(t, "ip", "route", "add", "10.0.0.0/8", "via", netlab.InternetAddr)
-	if e, err := h.Egress(""); err != nil || e.Name != "up0" {
-		t.Errorf("Egress without a default route = %+v, %v, want up0", e, err)
+	if e, err := h.Uplink(""); err != nil || e.Name != "up0" {
+		t.Errorf("Uplink without a default route = %+v, %v, want up0", e, err)
 	}
 }
 

@@ -112,7 +112,7 @@ func linksIn(nsid, index int) (list []netlink.Link, err error) {
 func (h *Host) WatchInside(ctx context.Context, seen func(endpoint.Generation, endpoint.MAC), foreign func(), broken func(error)) {
 	groups := nlio.Groups{
 		Protocol: unix.NETLINK_ROUTE, Numbers: []uint32{unix.RTNLGRP_LINK}, Types: []uint16{unix.RTM_NEWLINK},
-		BufferBytes: watchBufferBytes, Everywhere: true, // the audit finds lost changes
+		BufferBytes: watchBufferBytes, Everywhere: true, // reconcile finds lost changes
 	}
 	follow(ctx, groups, broken, func(r *nlio.Reports) error {
 		return r.Until(func(_ uint16, data []byte) bool {

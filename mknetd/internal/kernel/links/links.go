@@ -27,13 +27,13 @@ var (
 	// ErrExists, together with ErrForeign: the namespace already has an interface with
 	// the requested name (CNI SPEC, ADD).
 	ErrExists = errors.New("interface already exists")
-	// ErrNoEgress: no interface leads to other machines, or none has the given name.
+	// ErrNoUplink: no interface leads to other machines, or none has the given name.
 	// Try again after Watch reports a change.
-	ErrNoEgress = errors.New("this host has no way to other hosts")
+	ErrNoUplink = errors.New("this host has no way to other hosts")
 )
 
-// Egress is the host's interface to other networks.
-type Egress struct {
+// Uplink is the host's interface to other networks.
+type Uplink struct {
 	Name     string
 	Index    int
 	Addr     netip.Addr // its address; invalid if it has none
@@ -43,11 +43,11 @@ type Egress struct {
 }
 
 // Names returns the names of all egress interfaces.
-func (e Egress) Names() []string {
-	if e.Name == "" {
+func (u Uplink) Names() []string {
+	if u.Name == "" {
 		return nil
 	}
-	return append([]string{e.Name}, e.Others...)
+	return append([]string{u.Name}, u.Others...)
 }
 
 // FreeNames are unused names and numbers for a new attachment in a namespace.

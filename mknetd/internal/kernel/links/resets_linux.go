@@ -14,7 +14,7 @@ import (
 )
 
 // One change of the host can make the kernel reset something on all links, without a report.
-// This file finds that at a fraction of the cost of an audit.
+// This file finds that at a fraction of the cost of reconciling all endpoints.
 
 // ForwardingSysctl returns the path of the sysctl that lets one link forward.
 func ForwardingSysctl(f endpoint.Family, link string) string {

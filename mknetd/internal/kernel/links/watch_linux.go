@@ -26,7 +26,7 @@ const (
 )
 
 // Watch reports changes until ctx ends. It calls changed at once, and after links, addresses or
-// routes of other programs have changed; then call Egress and Overlaps again. It calls
+// routes of other programs have changed; then call Uplink and Overlaps again. It calls
 // own as soon as an endpoint's host link goes down, gets another MTU, group or
 // sysctl, or loses an address, a route, a neighbour, a qdisc or a filter, and if its
 // borrowed device loses a filter. If it loses messages, it calls broken, subscribes
@@ -34,7 +34,7 @@ const (
 func (h *Host) Watch(
 	ctx context.Context, usesIPv6 func() bool, changed func(), own func(endpoint.Generation), broken func(error),
 ) {
-	follow(ctx, judged, broken, func(r *nlio.Reports) error { return h.watch(r, usesIPv6, changed, own) })
+	follow(ctx, hostReports, broken, func(r *nlio.Reports) error { return h.watch(r, usesIPv6, changed, own) })
 }
 
 func follow(ctx context.Context, groups nlio.Groups, broken func(error), f func(*nlio.Reports) error) {
@@ -71,13 +71,13 @@ func (h *Host) watch(r *nlio.Reports, usesIPv6 func() bool, changed func(), own 
 	addresses6 := map[string]byte{}
 	changed() // for the changes before the subscription
 	return r.Until(func(kind uint16, data []byte) bool {
-		foreign, loser := judge(kind, data, endpoints)
+		foreign, affected := classify(kind, data, endpoints)
 		if foreign && isNews(kind, data, addresses6, usesIPv6) {
 			noteForeign(others, kind, data)
 			report()
 		}
-		if !loser.IsZero() {
-			own(loser)
+		if !affected.IsZero() {
+			own(affected)
 		}
 		for _, gen := range h.opened(kind, data) {
 			own(gen)
@@ -113,8 +113,8 @@ type watched struct {
 	made     bool // it has been up; before that, each change is a step of its ADD
 }
 
-// judged are the reports that judge reads.
-var judged = nlio.Groups{
+// hostReports are the reports that classify reads.
+var hostReports = nlio.Groups{
 	Protocol: unix.NETLINK_ROUTE, BufferBytes: watchBufferBytes,
 	Numbers: []uint32{
 		unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV4_RULE, unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_NEIGH, unix.RTNLGRP_TC,
@@ -126,24 +126,24 @@ var judged = nlio.Groups{
 	},
 }
 
-// judge returns foreign if a message is not about an endpoint. loser is the endpoint
+// classify returns foreign if a message is not about an endpoint. affected is the endpoint
 // that has lost something, if any. endpoints has the endpoints by the index of their
-// host link; judge updates it.
-func judge(kind uint16, data []byte, endpoints map[int]watched) (foreign bool, loser endpoint.Generation) {
+// host link; classify updates it.
+func classify(kind uint16, data []byte, endpoints map[int]watched) (foreign bool, affected endpoint.Generation) {
 	var index int
 	switch kind {
 	case unix.RTM_NEWLINK, unix.RTM_DELLINK:
 		l := parseReport(data)
 		if l == nil {
-			return true, loser
+			return true, affected
 		}
 		a := l.Attrs()
 		if strings.HasPrefix(a.Name, waitingPrefix) { // it only passes through the host
-			return false, loser
+			return false, affected
 		}
 		gen, ours := markOf(l)
 		if !ours && a.Group&endpoint.AnyGroupMask != endpoint.AnyGroup { // a new link of ours gets its group before its alias
-			return true, loser
+			return true, affected
 		}
 		before, up := endpoints[a.Index], a.RawFlags&unix.IFF_UP != 0
 		now := watched{gen, a.MTU, a.Group, before.made || up}
@@ -151,7 +151,7 @@ func judge(kind uint16, data []byte, endpoints map[int]watched) (foreign bool, l
 		if kind == unix.RTM_DELLINK {
 			delete(endpoints, a.Index)
 		} else if !before.made || up && now == before {
-			return false, loser
+			return false, affected
 		}
 		return false, gen
 	case unix.RTM_NEWADDR, unix.RTM_DELADDR:
@@ -159,26 +159,26 @@ func judge(kind uint16, data []byte, endpoints map[int]watched) (foreign bool, l
 	case unix.RTM_NEWROUTE, unix.RTM_DELROUTE:
 		index = int(nlio.Behind(data, unix.SizeofRtMsg).Get(unix.RTA_OIF).Uint32())
 	case unix.RTM_DELRULE: // systemd-networkd deletes ours when it starts
-		return true, loser
+		return true, affected
 	case unix.RTM_NEWNETCONF:
 		index := int(int32(nlio.Behind(data, netconfBytes).Get(netconfIndex).Uint32()))
 		if link := endpoints[index]; link.made {
-			loser = link.gen
+			affected = link.gen
 		}
-		return index == allLinks, loser
+		return index == allLinks, affected
 	case unix.RTM_DELNEIGH, unix.RTM_DELQDISC, unix.RTM_DELTFILTER: // ndmsg and tcmsg have the index at the same place
 		return false, endpoints[int(binary.NativeEndian.Uint32(data[4:]))].gen
 	default:
-		return false, loser
+		return false, affected
 	}
 	link, known := endpoints[index]
 	// A write to all/disable_ipv6 or all/addr_gen_mode reaches every link. The only sign is an
 	// address that the kernel makes, and that lacks the flag of ours.
 	generated := kind == unix.RTM_NEWADDR && data[0] == unix.AF_INET6 && nl.DeserializeIfAddrmsg(data).Flags&unix.IFA_F_NODAD == 0
 	if kind == unix.RTM_DELADDR || kind == unix.RTM_DELROUTE || generated {
-		loser = link.gen
+		affected = link.gen
 	}
-	return !known, loser
+	return !known, affected
 }
 
 // allLinks is the index for a change of ip_forward (linux/netconf.h: NETCONFA_IFINDEX_ALL).

@@ -31,7 +31,7 @@ func FindUnderlay(own netip.Addr) (Underlay, error) {
 			return Underlay{local, link.Attrs().MTU}, nil
 		}
 	}
-	egress, err := links.New().Egress("")
+	egress, err := links.New().Uplink("")
 	if err != nil {
 		return Underlay{}, fmt.Errorf("no NIC has the node's address %s: %w", own, err)
 	}

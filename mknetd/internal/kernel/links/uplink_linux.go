@@ -15,50 +15,50 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// Egress returns the interface with the given name. If name is empty, it returns the
+// Uplink returns the interface with the given name. If name is empty, it returns the
 // one with the best IPv4 default route and, as Others, all that lead to other machines.
 // It reads the whole main table, which has a route for each endpoint. So call it only at
 // the start and after Watch reports a change.
-func (h *Host) Egress(name string) (Egress, error) { return h.EgressIn(endpoint.IPv4, name) }
+func (h *Host) Uplink(name string) (Uplink, error) { return h.UplinkIn(endpoint.IPv4, name) }
 
-// EgressIn is like Egress, for either family. Sole is false in IPv6, where the best source
+// UplinkIn is like Uplink, for either family. Sole is false in IPv6, where the best source
 // address depends on the destination.
-func (h *Host) EgressIn(f endpoint.Family, name string) (Egress, error) {
+func (h *Host) UplinkIn(f endpoint.Family, name string) (Uplink, error) {
 	family := familyNumber(f.Anywhere().Addr())
 	var ways []netlink.Link
 	var src netip.Addr
 	if name != "" {
 		l, err := nsHandle{route: h.route}.link(name)
 		if err != nil {
-			return Egress{}, fmt.Errorf("egress: %w", err)
+			return Uplink{}, fmt.Errorf("egress: %w", err)
 		}
 		if l == nil {
-			return Egress{}, fmt.Errorf("%w: the interface %s of the key egress does not exist", ErrNoEgress, name)
+			return Uplink{}, fmt.Errorf("%w: the interface %s of the key egress does not exist", ErrNoUplink, name)
 		}
 		if _, ours := markOf(l); ours {
-			return Egress{}, fmt.Errorf("%w: the interface %s of the key egress is the link of an endpoint", ErrNoEgress, name)
+			return Uplink{}, fmt.Errorf("%w: the interface %s of the key egress is the link of an endpoint", ErrNoUplink, name)
 		}
 		ways = []netlink.Link{l}
 	} else {
 		var err error
 		if ways, src, err = h.outward(family); err != nil {
-			return Egress{}, fmt.Errorf("egress: %w", err)
+			return Uplink{}, fmt.Errorf("egress: %w", err)
 		}
 		if len(ways) == 0 {
-			return Egress{}, fmt.Errorf("%w: set an interface up that leads there, or name one with the key egress", ErrNoEgress)
+			return Uplink{}, fmt.Errorf("%w: set an interface up that leads there, or name one with the key egress", ErrNoUplink)
 		}
 	}
 	a := ways[0].Attrs()
 	if !src.IsValid() && f == endpoint.IPv4 {
 		first, err := nsHandle{route: h.route}.deviceAddress(a.Name, netip.IPv4Unspecified())
 		if err != nil {
-			return Egress{}, fmt.Errorf("egress: %w", err)
+			return Uplink{}, fmt.Errorf("egress: %w", err)
 		}
 		src = first.Addr()
 	}
 	addrs, err := nldump.Retry(func() ([]netlink.Addr, error) { return h.route.AddrList(ways[0], family) })
 	if err != nil {
-		return Egress{}, fmt.Errorf("egress: list its addresses: %w", err)
+		return Uplink{}, fmt.Errorf("egress: list its addresses: %w", err)
 	}
 	for _, have := range addrs { // in IPv6 the flag "secondary" means a temporary address
 		if f == endpoint.IPv6 && !src.IsValid() && have.Scope == unix.RT_SCOPE_UNIVERSE && have.Flags&unix.IFA_F_SECONDARY == 0 {
@@ -66,11 +66,17 @@ func (h *Host) EgressIn(f endpoint.Family, name string) (Egress, error) {
 		}
 	}
 	addrs = slices.DeleteFunc(addrs, func(a netlink.Addr) bool { return a.Flags&unix.IFA_F_SECONDARY != 0 })
-	e := Egress{Name: a.Name, Index: a.Index, Addr: src, Sole: f == endpoint.IPv4 && len(addrs) == 1 && addrOf(addrs[0].IP) == src, MTUBytes: a.MTU}
-	for _, l := range ways[1:] {
-		e.Others = append(e.Others, l.Attrs().Name)
+	uplink := Uplink{
+		Name:     a.Name,
+		Index:    a.Index,
+		Addr:     src,
+		Sole:     f == endpoint.IPv4 && len(addrs) == 1 && addrOf(addrs[0].IP) == src,
+		MTUBytes: a.MTU,
 	}
-	return e, nil
+	for _, l := range ways[1:] {
+		uplink.Others = append(uplink.Others, l.Attrs().Name)
+	}
+	return uplink, nil
 }
 
 // outward returns the links that lead to other machines, and the source address of the
@@ -125,7 +131,7 @@ func (h *Host) outward(family int) (ways []netlink.Link, src netip.Addr, err err
 }
 
 // ClusterWireGuard is the device that encrypts the tunnel between nodes, see package tunnel.
-// It is never an egress.
+// It is never an uplink.
 const ClusterWireGuard = "mknet-wg"
 
 // leadsOut returns false for links that lead only to containers and virtual machines of
