@@ -18,7 +18,8 @@ import (
 func Write(path string, data []byte, mode fs.FileMode) error {
 	// One name, so that a killed writer leaves at most one file.
 	temp := filepath.Join(filepath.Dir(path), "."+filepath.Base(path)+".mknet-new")
-	if err := unix.Unlink(temp); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	err := retryInterrupted(func() error { return unix.Unlink(temp) })
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return pathError("create", temp, err)
 	}
 	return Replacement{
@@ -44,13 +45,18 @@ type Replacement struct {
 // Write replaces the file. After an error, the old file is unchanged and the unfinished one is gone.
 func (r Replacement) Write(data []byte) (err error) {
 	const flags = unix.O_WRONLY | unix.O_CREAT | unix.O_EXCL | unix.O_NOFOLLOW | unix.O_CLOEXEC
-	fd, err := unix.Openat(r.Dir, r.Temp, flags, uint32(r.Mode.Perm()))
+	var fd int
+	err = retryInterrupted(func() (err error) {
+		fd, err = unix.Openat(r.Dir, r.Temp, flags, uint32(r.Mode.Perm()))
+		return err
+	})
 	if err != nil {
 		return pathError("create", r.Temp, err)
 	}
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, pathError("remove", r.Temp, unix.Unlinkat(r.Dir, r.Temp, 0)))
+			removeErr := retryInterrupted(func() error { return unix.Unlinkat(r.Dir, r.Temp, 0) })
+			err = errors.Join(err, pathError("remove", r.Temp, removeErr))
 		}
 	}()
 	f := os.NewFile(uintptr(fd), r.Temp)
@@ -60,7 +66,8 @@ func (r Replacement) Write(data []byte) (err error) {
 	if r.BeforeRename != nil {
 		r.BeforeRename()
 	}
-	return pathError("replace", r.Name, unix.Renameat(r.Dir, r.Temp, r.Dir, r.Name))
+	err = retryInterrupted(func() error { return unix.Renameat(r.Dir, r.Temp, r.Dir, r.Name) })
+	return pathError("replace", r.Name, err)
 }
 
 func (r Replacement) fill(f *os.File, data []byte) error {
@@ -90,6 +97,16 @@ func SyncDir(path string) error {
 		err = nil // the file system has nothing to sync, for example ramfs in an initramfs
 	}
 	return errors.Join(err, dir.Close())
+}
+
+// retryInterrupted repeats a call after EINTR, as package os does. On FUSE and CIFS, any signal can cause that error.
+func retryInterrupted(call func() error) error {
+	for {
+		err := call()
+		if !errors.Is(err, unix.EINTR) {
+			return err
+		}
+	}
 }
 
 func pathError(op, path string, err error) error {

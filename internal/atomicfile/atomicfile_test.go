@@ -56,3 +56,15 @@ func TestFailedWriteLeavesNothing(t *testing.T) {
 	}
 	wantOneEntry(t, dir)
 }
+
+func TestOnlyInterruptedCallsAreRepeated(t *testing.T) {
+	results := []error{unix.EINTR, unix.EINTR, unix.ENOSPC, nil}
+	calls := 0
+	err := retryInterrupted(func() error {
+		calls++
+		return results[calls-1]
+	})
+	if calls != 3 || !errors.Is(err, unix.ENOSPC) {
+		t.Errorf("got %v after %d calls, want ENOSPC after 3", err, calls)
+	}
+}
