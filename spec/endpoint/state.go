@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// State is the state of an endpoint, see ARCHITECTURE.md.
+// State is the state of an endpoint, see docs/concepts.md.
 type State string
 
 // The states in their order. There is none for a deleted endpoint, because it has no

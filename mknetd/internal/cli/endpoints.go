@@ -141,7 +141,7 @@ func (p *Program) showEndpoint(ctx context.Context, c *client.Client, ep endpoin
 
 // listEndpoints sorts only tables. JSON and YAML have the order of the API.
 func (p *Program) listEndpoints(ctx context.Context, c *client.Client, list []endpoint.Endpoint, filter endpointFilter, form output) (err error) {
-	facts := endpointFacts{node: doctor.New(), client: c}
+	facts := endpointFacts{doctor: doctor.New(), client: c}
 	if form == "wide" || filter.policy != "" {
 		if facts.documents, err = c.PoliciesByAddress(ctx); err != nil {
 			return err

@@ -56,14 +56,14 @@ func (f endpointFilter) selects(ctx context.Context, ep endpoint.Endpoint, facts
 
 // endpointFacts knows about endpoints what their records do not say.
 type endpointFacts struct {
-	node      *doctor.Input
+	doctor    *doctor.Input
 	client    *client.Client
 	documents map[netip.Addr][]string
 }
 
 // shim returns the text of the column SHIM.
 func (f endpointFacts) shim(ctx context.Context, ep endpoint.Endpoint) string {
-	return f.node.Shim(ctx, f.client, ep).State
+	return f.doctor.Shim(ctx, f.client, ep).State
 }
 
 func (f endpointFacts) policies(ep endpoint.Endpoint) []string {

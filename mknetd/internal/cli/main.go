@@ -49,8 +49,8 @@ func Main(argv []string) int {
 		Version: version.Version,
 		Output:  subcmd.Output{Stdout: os.Stdout, Stderr: os.Stderr},
 	}
-	if len(args) > 0 && args[0] == ForCaller {
-		return p.RunForCaller(context.Background(), args[1:])
+	if len(args) > 0 && args[0] == forCaller {
+		return p.runForCaller(context.Background(), args[1:])
 	}
 	return p.Run(context.Background(), args)
 }

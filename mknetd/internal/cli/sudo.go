@@ -17,9 +17,9 @@ import (
 	"mknet/mknetd/internal/subcmd"
 )
 
-// ForCaller is the first argument of a command that repeatBySudo has started. main must give the
-// other arguments to RunForCaller.
-const ForCaller = "for-caller"
+// forCaller is the first argument of a command that repeatBySudo has started. Main gives the
+// other arguments to runForCaller.
+const forCaller = "for-caller"
 
 // needsSudo reports whether only root can find or open mknetd's socket.
 func needsSudo(files *subcmd.ConfigFlags, cmd *cobra.Command) bool {
@@ -48,17 +48,17 @@ func repeatBySudo(cmd *cobra.Command) error {
 		return err
 	}
 	names := strings.Fields(cmd.CommandPath())[1:]
-	status, err := self.Sudo(append([]string{ForCaller}, names...)...)
+	status, err := self.Sudo(append([]string{forCaller}, names...)...)
 	if err != nil {
 		return subcmd.Exit(subcmd.ExitUnreachable, fmt.Errorf("%s needs root, and %w", strings.Join(names, " "), err))
 	}
 	return subcmd.Exit(status, nil)
 }
 
-// RunForCaller is root's part of repeatBySudo, and returns the exit status.
-func (p *Program) RunForCaller(ctx context.Context, args []string) int {
+// runForCaller is root's part of repeatBySudo, and returns the exit status.
+func (p *Program) runForCaller(ctx context.Context, args []string) int {
 	if len(args) < 2 {
-		fmt.Fprintln(p.Stderr, "mknetd: only mknetd itself starts", ForCaller)
+		fmt.Fprintln(p.Stderr, "mknetd: only mknetd itself starts", forCaller)
 		return subcmd.ExitUsage
 	}
 	last := len(args) - 1

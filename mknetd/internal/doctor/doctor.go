@@ -1,4 +1,4 @@
-// Package doctor finds problems of a node and says how to solve them. It works without
+// Package doctor finds problems of a host and says how to solve them. It works without
 // mknetd too, and changes nothing.
 package doctor
 
@@ -49,7 +49,7 @@ type Input struct {
 	ofHost         map[netip.Addr]bool // see asksHost
 }
 
-// New returns a node with the usual folders.
+// New returns an Input with the usual directories.
 func New() *Input {
 	return &Input{
 		CNIConfDir: "/etc/cni/net.d",
@@ -147,7 +147,7 @@ func (n *Input) Run(ctx context.Context, only ...string) ([]Finding, error) {
 		defer cancel()
 		return n.settledDifferences(ctx)
 	})
-	if len(only) == 0 && n.daemonErr == nil { // this takes seconds on a full node, so it runs beside the other checks
+	if len(only) == 0 && n.daemonErr == nil { // this takes seconds on a full host, so it runs beside the other checks
 		go func() { _, _ = n.differences() }()
 	}
 	found := checkCapabilities(only)

@@ -134,7 +134,7 @@ func (j *childJob) childRequest(ctx context.Context, c *client.Client) (specapi.
 	return req, nil
 }
 
-// attachAndBoot has the stages 5 to 8.
+// attachAndBoot creates the endpoint, runs the child, reports on it, and deletes the endpoint.
 func (j *childJob) attachAndBoot(
 	ctx context.Context, c *client.Client, req specapi.CreateRequest, ns *child.Namespace,
 ) (int, error) {

@@ -121,7 +121,7 @@ func (j *runJob) prepareCommand(ctx context.Context, c *client.Client) (err erro
 	return nil
 }
 
-// runEnclosed has the stages 4 to 8.
+// runEnclosed makes the enclosure and its endpoint, runs the command, reports on it, and removes both.
 func (j *runJob) runEnclosed(ctx context.Context, c *client.Client) (int, error) {
 	box, err := enclosure.New(j.workloadOutput(), j.who.Files)
 	if err != nil {

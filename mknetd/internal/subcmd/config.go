@@ -30,7 +30,7 @@ func (f *ConfigFlags) Load(cmd *cobra.Command) (config.Config, error) {
 	return config.Load(f.Path, cmd.Flags().Changed("config"), givenKeys(cmd))
 }
 
-// Source comes before load, so that an edit between the two counts as a change.
+// Source records the file and the flags. Call it before Load, so that an edit between the two counts as a change.
 func (f *ConfigFlags) Source(cmd *cobra.Command) config.Source {
 	return config.ReadSource(f.Path, givenKeys(cmd))
 }
@@ -57,7 +57,7 @@ func (f *ConfigFlags) Socket(cmd *cobra.Command) (string, error) {
 	return config.SocketOf(text), nil
 }
 
-// read takes each file but the host's own configuration for one of the user.
+// read opens the default file with the rights of this process, and any other file with those of the user.
 func (f *ConfigFlags) read() ([]byte, error) {
 	if f.Path == config.DefaultFile {
 		return os.ReadFile(f.Path)

@@ -1,5 +1,5 @@
 // Package binding gets the TUN of an endpoint from mknetd and gives it back: BIND, ATTACH,
-// UNBIND. It compares all answers of mknetd with the request. It implements the shim's part of ARCHITECTURE.md.
+// UNBIND. It compares all answers of mknetd with the request. CONTRIBUTING.md walks through a session.
 package binding
 
 import (

@@ -9,7 +9,7 @@ import (
 	"mknet/spec/policy"
 )
 
-// classified has a workload's records, apart from the denials that it has not missed.
+// classified sorts a workload's records by their outcome. It leaves out harmless denials.
 type classified struct {
 	Workload
 	Allowed []api.Flow

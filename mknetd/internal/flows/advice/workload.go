@@ -16,7 +16,7 @@ type Workload struct {
 	Flows   []api.Flow
 	Spec    policy.SecurityGroupSpec
 	Deny    denylist.List
-	Learns  bool     // `egressDefault: audit` is not the user's
+	Learns  bool     // learning has set `egressDefault: audit`, so audited flows count as allowed
 	Search  []string // its search domains
 	Proxies []Proxy
 	Gateway netip.Addr // of a child kernel, where it reaches the host's localhost

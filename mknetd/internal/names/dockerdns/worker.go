@@ -19,7 +19,7 @@ import (
 	"mknet/mknetd/internal/system/confined"
 )
 
-// WorkerName is the argv[0] with which main must call Work.
+// WorkerName is the argv[0] with which cli.Main calls Work.
 const WorkerName = "mknetd-docker-dns"
 
 const (

@@ -25,7 +25,7 @@ type Step struct {
 // maxLinks is the limit of path_resolution(7).
 const maxLinks = 40
 
-// Resolve resolves a path.
+// Resolve follows a path as the kernel would, and records each step.
 func Resolve(path string) (Resolution, error) {
 	resolution, err := walk(path)
 	if err != nil {
