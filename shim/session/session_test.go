@@ -138,7 +138,7 @@ func TestOpenNamesVersion(t *testing.T) {
 			return
 		}
 		_, _, _ = pump.ReadHello(conn)
-		_, _ = conn.Write([]byte("MKNP\x00\x03\x00\x03\x00\x05???"))
+		_, _ = conn.Write([]byte("MKNP\x00\x03\x00\x1e\x00\x32???"))
 		_ = conn.Close()
 	}()
 	_, err := testClient(t, p.Dial).Open(t.Context(), testOffer())
@@ -156,7 +156,7 @@ func TestAgentAnswersLaterVersion(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = conn.Close() }()
-	if _, err := conn.Write([]byte("MKNP\x00\x03\x00\x03\x00\x05???")); err != nil {
+	if _, err := conn.Write([]byte("MKNP\x00\x03\x00\x1e\x00\x32???")); err != nil {
 		t.Fatal(err)
 	}
 	h, _, err := pump.ReadHello(conn)

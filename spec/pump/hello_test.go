@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"flag"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -158,11 +159,11 @@ func TestLaterVersionIsNamed(t *testing.T) {
 	// A later version may have any body of up to MaxHelloBodyBytes.
 	raw := binary.BigEndian.AppendUint32(nil, helloMagic)
 	raw = binary.BigEndian.AppendUint16(raw, 3)
-	raw = binary.BigEndian.AppendUint16(raw, 3)
-	raw = binary.BigEndian.AppendUint16(raw, 5)
+	raw = binary.BigEndian.AppendUint16(raw, 30)
+	raw = binary.BigEndian.AppendUint16(raw, 50)
 	raw = append(raw, "???"...)
 	_, got, err := ReadHello(bytes.NewReader(raw))
-	want := &MismatchError{Field: Version, Ours: "1 to 2", Theirs: "3 to 5"}
+	want := &MismatchError{Field: Version, Ours: fmt.Sprint("1 to ", VersionIPv6), Theirs: "30 to 50"}
 	var m *MismatchError
 	if !errors.As(err, &m) || *m != *want || !bytes.Equal(got, raw) {
 		t.Errorf("got %v, raw %x; want %v", err, got, want)
@@ -180,7 +181,11 @@ func TestMatch(t *testing.T) {
 		{"agent without a generation", func(h *Hello) { h.Endpoint = endpoint.Generation{} }, ""},
 		{"first version only", func(h *Hello) { h.MaxVersion = 1 }, ""},
 		{"later version too", func(h *Hello) { h.MaxVersion = 9 }, ""},
-		{"version", func(h *Hello) { h.MinVersion, h.MaxVersion, h.Sandbox.ID = 3, 4, "x" }, Version},
+		{"version", func(h *Hello) {
+			h.MinVersion = 30
+			h.MaxVersion = 50
+			h.Sandbox.ID = "x"
+		}, Version},
 		{"sandbox", func(h *Hello) { h.Sandbox = endpoint.Sandbox{ID: "x", Generation: "8"} }, Sandbox},
 		{"sandbox generation", func(h *Hello) { h.Sandbox.Generation, h.Endpoint = "8", other }, SandboxGeneration},
 		{"endpoint generation", func(h *Hello) { h.Endpoint, h.Lane = other, 1 }, EndpointGeneration},
