@@ -21,6 +21,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"os/signal"
 	"runtime"
 	"syscall"
 	"testing"
@@ -80,6 +81,10 @@ func Private(f func() int) {
 
 // runInside fails if a program that f has started reports a data race.
 func runInside(f func() int) int {
+	// Under nohup, the tests' programs would inherit an ignored SIGHUP. A caught signal has its default after exec.
+	if signal.Ignored(unix.SIGHUP) {
+		signal.Notify(make(chan os.Signal, 1), unix.SIGHUP)
+	}
 	var races func() []string
 	err := setUpHost()
 	if err == nil {
