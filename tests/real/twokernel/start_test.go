@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// startPage runs "Start a child" up to the published port.
+// startPage runs the page's first example up to the published port.
 func startPage(h *host) page {
 	h.t.Helper()
 	p := h.page()
