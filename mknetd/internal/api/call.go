@@ -239,8 +239,8 @@ func (s *Server) write(w http.ResponseWriter, status int, value any) {
 	h := w.Header()
 	h.Set("Cache-Control", "no-store")
 	h.Set("X-Content-Type-Options", "nosniff")
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(s.limits.Reply))
 	if value == nil {
+		limitWriting(w, s.limits.Reply)
 		w.WriteHeader(status)
 		return
 	}
@@ -252,8 +252,14 @@ func (s *Server) write(w http.ResponseWriter, status int, value any) {
 	}
 	h.Set("Content-Type", "application/json")
 	h.Set("Content-Length", fmt.Sprint(len(body)))
+	limitWriting(w, s.limits.Reply) // only now, because a busy node takes seconds to encode a long list
 	w.WriteHeader(status)
 	_, _ = w.Write(body) // the caller may be gone
+}
+
+// limitWriting disconnects a caller that has not read its reply after this time.
+func limitWriting(w http.ResponseWriter, limit time.Duration) {
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(limit)) // fails if the caller is gone
 }
 
 // withLists replaces null lists and maps in a reply by empty ones.

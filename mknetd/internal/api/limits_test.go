@@ -365,6 +365,21 @@ func TestAThousandCallsAtOnce(t *testing.T) {
 	})
 }
 
+func TestMetricsMayTakeLongerThanAReply(t *testing.T) {
+	const limit = 10 * time.Millisecond
+	s := serve(t, &fake{}, func(c *api.Config) {
+		c.Limits = api.Limits{Reply: limit}
+		c.Metrics = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			time.Sleep(5 * limit)
+			fmt.Fprint(w, "up 1")
+		})
+	})
+	status, _, body := s.ask(t, "GET /metrics HTTP/1.1\r\nHost: mknetd\r\n\r\n")
+	if status != http.StatusOK || string(body) != "up 1" {
+		t.Errorf("status %d, body %q", status, body)
+	}
+}
+
 // If a caller does not read its reply, the server disconnects after Limits.Reply.
 // Others get answers meanwhile.
 func TestSlowReader(t *testing.T) {

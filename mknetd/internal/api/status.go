@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"net/http"
-	"time"
 
 	"mknet/mknetd/internal/legacy/compat"
 	"mknet/spec/api"
@@ -34,7 +33,7 @@ func metrics(_ context.Context, _ *Parts, c *call) (any, error) {
 		return nil, api.Errorf(api.Unsupported, "this mknetd exports no metrics")
 	}
 	c.answer = func(w http.ResponseWriter) error {
-		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(c.s.limits.Reply))
+		limitWriting(w, c.s.limits.Read+c.s.limits.Reply) // the handler collects the metrics before it writes
 		c.s.cfg.Metrics.ServeHTTP(w, c.r)
 		return nil
 	}
