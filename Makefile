@@ -27,7 +27,7 @@ tests = MKNET_REQUIRE=all go test -json $(TESTFLAGS) $(3) -exec '"$(CURDIR)/bin/
 CHURN ?=
 SEED  ?=
 
-.PHONY: help alerts browsers daily load attack build build-demo build-crash build-tests build-slow-tests reference setup bpf-tools generate demo test test-slow fresh race race-unit race-node lint lint-ci vulncheck readme fuzz crash callers docker walk engines devcontainer compat conformance multikernel twokernel kernels bench bench-pump bench-pods bench-policy bench-node bench-sandbox install uninstall deb dist try-deb systemd image manifest pictures containerd2 kubernetes clean
+.PHONY: help alerts browsers daily load attack build build-demo build-crash build-tests build-slow-tests reference setup bpf-tools generate demo test test-slow sweep fresh race race-unit race-node lint lint-ci vulncheck readme fuzz crash callers docker walk engines devcontainer compat conformance multikernel twokernel kernels-child kernels bench bench-pump bench-pods bench-policy bench-node bench-sandbox install uninstall deb dist try-deb systemd image manifest pictures containerd2 kubernetes clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -80,8 +80,11 @@ test: build-tests ## the unit tests, tests/node, the data path's guards and five
 build-slow-tests: build-tests bin/other/mknetd
 	@scripts/setup.sh tests/node/cli/packages.txt
 
-test-slow: build-slow-tests ## the tests that are marked as slow: datapath, cluster, each crash point, conformance, short attack and load
+test-slow: build-slow-tests ## the tests that are marked as slow: datapath, cluster, kills, conformance, short attack and load
 	@$(call tests,test-slow,.) | bin/tools/summary
+
+sweep: build-tests ## restart mknetd for each crash point, failing netlink request, changed key and step of encryption
+	@$(call tests,sweep,.) | bin/tools/summary
 
 daily: build-tests ## play everyday situations on the plugin ptp and on each kind of mknet network
 	MKNET_REQUIRE=all go test -tags daily $(TESTFLAGS) ./tests/slow/daily
@@ -212,13 +215,15 @@ twokernel: setup build-demo ## run docs/child-kernels.md and the demo on real ke
 
 KERNELS ?= 6.1 6.12 newest
 
-kernels: setup build-demo ## run a pod, a guest and a child on Debian's kernels in QEMU; KERNELS=minimal builds one without BTF
+kernels-child: setup build-demo ## boot each of Debian's kernels in QEMU as the manual's first child
 	@scripts/setup.sh tests/real/twokernel/packages.txt $(if $(filter minimal,$(KERNELS)),tests/real/twokernel/build-packages.txt)
 	@go test -c -vet=off -ldflags='-s -w' -o bin/tools/hostile.test ./tests/node/hostile
 	@go test -c -vet=off -ldflags='-s -w' -o bin/tools/cluster.test ./mknetd/internal/cluster
 	@for kernel in $(KERNELS); do tests/real/twokernel/image.sh bin bin/kernels/$$kernel $$kernel; done
 	@for kernel in $(filter-out minimal,$(KERNELS)); do \
 		MKNET_REQUIRE=all go test -tags twokernel $(TESTFLAGS) -run TestStartAChild ./tests/real/twokernel -images kernels/$$kernel; done
+
+kernels: kernels-child ## run a pod, a guest and a child on Debian's kernels in QEMU; KERNELS=minimal builds one without BTF
 	@go test -c -tags twokernel -vet=off -ldflags='-s -w' -o bin/tools/kernels.test ./scripts/demo
 	@printf '%s\n' $(KERNELS) | xargs -P 2 -I {} bash -c \
 		'out=$$(bin/tools/kernels.test -test.run TestKernel -test.timeout 40m -images kernels/{} 2>&1); status=$$?; echo "kernel {}: $$out"; exit $$status'

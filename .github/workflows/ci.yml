@@ -22,7 +22,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [quick, slow, race, real]
+        part: [quick, slow, sweep, race, real]
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     env:

@@ -14,6 +14,7 @@ import (
 	"mknet/mknetd/internal/kernel/tunnel"
 	"mknet/mknetd/internal/kernel/tunnel/tunneltest"
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 // wakeDaemon saves the wait for the next check. The kernel does not report changes of WireGuard.
@@ -39,6 +40,7 @@ func sendTo(t *testing.T, from *netlab.Namespace, to ...netip.Addr) {
 }
 
 func TestEncryptionRollsOutAndBackWithoutLoss(t *testing.T) {
+	suite.Sweep(t)
 	r := newRack(t)
 	all := []*blade{r.plug(1), r.plug(2), r.plug(3)}
 	rollOut("never", all...)

@@ -6,7 +6,7 @@
 //		suite.Attack(t) // make attack runs it too
 //		suite.Root(t)   // an ordinary user skips it
 //
-// The program pick finds Slow, Quick, Attack and Package in the source. So call them in the
+// The program pick finds Slow, Sweep, Quick, Attack and Package in the source. So call them in the
 // test function itself, not in a helper or a subtest. Root and Missing work anywhere.
 package suite
 
@@ -23,6 +23,10 @@ func init() { syscall.Umask(0o022) }
 
 // Slow moves a test to `make test-slow`. Use it if the test takes more than about ten seconds.
 func Slow(testing.TB) {}
+
+// Sweep moves a test to `make sweep`. Use it if the test restarts mknetd for each of many cases, and so needs
+// minutes of CPU time.
+func Sweep(testing.TB) {}
 
 // Quick keeps a test in `make test`, although its Package has another target.
 func Quick(testing.TB) {}

@@ -32,7 +32,7 @@ func runCI(t *testing.T, parts ...string) (targets []string, status int) {
 func TestContributingListsTheTargetsOfCI(t *testing.T) {
 	t.Setenv("WITHOUT", "")
 	page := read(t, repository+"/CONTRIBUTING.md")
-	for _, part := range []string{"quick", "slow", "race", "real", "nightly"} {
+	for _, part := range []string{"quick", "slow", "sweep", "race", "real", "nightly"} {
 		row := regexp.MustCompile("(?m)^\\| `" + part + "` .*").FindString(page)
 		var listed []string
 		for _, found := range regexp.MustCompile("`make ([a-z-]+)").FindAllStringSubmatch(row, -1) {
@@ -43,6 +43,23 @@ func TestContributingListsTheTargetsOfCI(t *testing.T) {
 		slices.Sort(targets)
 		if status != 0 || !slices.Equal(listed, targets) {
 			t.Errorf("the part %s runs %v with status %d, but CONTRIBUTING.md lists %v", part, targets, status, listed)
+		}
+	}
+}
+
+// A plain .ci/run leaves parts out, so the workflow must name each.
+func TestWorkflowRunsEveryPart(t *testing.T) {
+	var parts []string
+	script := read(t, repository+"/.ci/run")
+	for _, found := range regexp.MustCompile(`(?m)^part_(\w+)\(`).FindAllStringSubmatch(script, -1) {
+		if found[1] != "nightly" {
+			parts = append(parts, found[1])
+		}
+	}
+	workflow := read(t, repository+"/.github/workflows/ci.yml")
+	for _, want := range []string{"part: [" + strings.Join(parts, ", ") + "]", "PART: nightly"} {
+		if !strings.Contains(workflow, want) {
+			t.Errorf("the workflow lacks %q", want)
 		}
 	}
 }

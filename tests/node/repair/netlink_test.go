@@ -99,7 +99,7 @@ func busyNetlink(t *testing.T, n *node.Node, s *supervisor, mode endpoint.Mode) 
 
 // Each request of a start fails once with EBUSY.
 func TestBusyNetlinkAtStart(t *testing.T) {
-	suite.Slow(t)
+	suite.Sweep(t)
 	n := node.New(t, "auditInterval: 10h")
 	ep := n.Add(t, "c1", netlab.New(t), "eth0")
 	n.Stop(t)

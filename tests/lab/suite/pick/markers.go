@@ -21,7 +21,7 @@ type targets map[string][]string
 
 var (
 	testName   = regexp.MustCompile(`^(Test|Fuzz|Example)($|[^a-z])`)
-	markerName = regexp.MustCompile(`^suite\.(Slow|Quick|Attack|Package)$`)
+	markerName = regexp.MustCompile(`^suite\.(Slow|Sweep|Quick|Attack|Package)$`)
 )
 
 // readTrees reads the packages that DIR/... matches, for each of the directories.
@@ -114,6 +114,8 @@ func named(marker string, args []ast.Expr) (names []string) {
 		return []string{"test"}
 	case "suite.Slow":
 		return []string{"test-slow"}
+	case "suite.Sweep":
+		return []string{"sweep"}
 	case "suite.Attack":
 		return []string{"attack"}
 	}

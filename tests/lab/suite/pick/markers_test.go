@@ -16,6 +16,7 @@ func TestMarkers(t *testing.T) {
 		`func TestA() { suite.Attack(t); suite.Slow(t) }`:                            "map[attack:[TestA] test-slow:[TestA]]",
 		`func TestMain() { suite.Package("load") }; func TestA() {}`:                 "map[load:[TestA]]",
 		`func TestMain() { suite.Package("load") }; func TestA() { suite.Quick(t) }`: "map[test:[TestA]]",
+		`func TestMain() { suite.Package("load") }; func TestA() { suite.Sweep(t) }`: "map[sweep:[TestA]]",
 		`func helper() { suite.Slow(t) }`:                                            "has no effect",
 		`func TestA() { t.Run("", func() { suite.Slow(t) }) }`:                       "has no effect",
 	} {
