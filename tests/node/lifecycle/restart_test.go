@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -26,52 +25,7 @@ import (
 const (
 	restartCallers = 4
 	restarts       = 4
-
-	// restartWait is how long mk-cni promises to wait for a restarting mknetd.
-	restartWait = 8 * time.Second
 )
-
-// restartJudge judges calls of mk-cni. On a busy machine a restart can outlast restartWait. Only a call that
-// has waited that long during one restart may fail.
-type restartJudge struct {
-	mu       sync.Mutex
-	failures []failedCall
-}
-
-type span struct{ from, to time.Time }
-
-type failedCall struct {
-	span
-	err error
-}
-
-func (j *restartJudge) call(what string, do func() error) {
-	began := time.Now()
-	err := do()
-	if err == nil {
-		return
-	}
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.failures = append(j.failures, failedCall{span{began, time.Now()}, fmt.Errorf("%s: %w", what, err)})
-}
-
-// judge needs all calls to have ended.
-func (j *restartJudge) judge(t *testing.T, outages []span) {
-	t.Helper()
-	for _, call := range j.failures {
-		var waited time.Duration
-		for _, outage := range outages {
-			from := slices.MaxFunc([]time.Time{call.from, outage.from}, time.Time.Compare)
-			to := slices.MinFunc([]time.Time{call.to, outage.to}, time.Time.Compare)
-			waited = max(waited, to.Sub(from))
-		}
-		t.Logf("after %s without mknetd: %v", waited, call.err)
-		if waited < restartWait {
-			t.Errorf("this call must wait %s", restartWait)
-		}
-	}
-}
 
 // mknetd restarts several times while runtimes call every verb and start shims. The calls
 // wait for it, and no packet is lost.
@@ -82,7 +36,7 @@ func TestRestartsUnderLoad(t *testing.T) {
 	pings := netlab.StartPings(t, child.Namespace)
 	pings.FirstAnswer(t, node.Patience)
 
-	var cni restartJudge
+	var judge restartJudge
 	var stop atomic.Bool
 	var calls atomic.Int64
 	var callers sync.WaitGroup
@@ -91,7 +45,7 @@ func TestRestartsUnderLoad(t *testing.T) {
 		callers.Go(func() {
 			for round := 0; !stop.Load() && !t.Failed(); round++ {
 				living.RLock()
-				calls.Add(int64(lifeOfAPod(t, n, &cni, fmt.Sprintf("caller%d-%d", i, round))))
+				calls.Add(int64(lifeOfAPod(t, n, &judge, fmt.Sprintf("caller%d-%d", i, round))))
 				living.RUnlock()
 			}
 		})
@@ -99,17 +53,15 @@ func TestRestartsUnderLoad(t *testing.T) {
 	callers.Go(func() {
 		ep := child.Endpoint
 		for round := 0; !stop.Load() && !t.Failed(); round++ {
-			cni.call("CHECK of the endpoint that stays", func() error { return n.Check(t, ep) })
+			judge.callCNI(t, "CHECK", ep.ContainerID, func() error { return n.Check(t, ep) })
 			calls.Add(1)
 		}
 	})
+	other := n.BootAlone(t, joined, "g1")
 	callers.Go(func() {
-		for other := n.Boot(t, joined, "g1"); !stop.Load() && !t.Failed(); calls.Add(2) {
-			if err := other.Shim.Stop(); err != nil {
-				t.Errorf("mk-shim: %v", err)
-			}
-			other.StartShim(t)
-			other.WaitLink(t)
+		for !stop.Load() && !t.Failed() {
+			judge.runShim(t, other)
+			calls.Add(2)
 		}
 	})
 	for i := range 2 {
@@ -141,7 +93,7 @@ func TestRestartsUnderLoad(t *testing.T) {
 	}
 	stop.Store(true)
 	callers.Wait()
-	cni.judge(t, outages)
+	judge.report(t, outages)
 	answered, lost := pings.Stop()
 	t.Logf("%d restarts under %d calls: %d echo requests answered, %d lost", restarts, calls.Load(), answered, lost)
 	if lost > 0 || answered < 10 {
@@ -151,7 +103,7 @@ func TestRestartsUnderLoad(t *testing.T) {
 }
 
 // lifeOfAPod calls every verb for one container and returns the number of calls.
-func lifeOfAPod(t *testing.T, n *node.Node, cni *restartJudge, id string) (calls int) {
+func lifeOfAPod(t *testing.T, n *node.Node, judge *restartJudge, id string) (calls int) {
 	pod := &netlab.Namespace{Name: id}
 	if _, err := netlab.Try("ip", "netns", "add", id); err != nil {
 		t.Errorf("make namespace %s: %v", id, err)
@@ -160,7 +112,7 @@ func lifeOfAPod(t *testing.T, n *node.Node, cni *restartJudge, id string) (calls
 	defer func() { _, _ = netlab.Try("ip", "netns", "del", id) }() // the host ends with the test
 	network := map[string]any{"name": "net-" + id, "cni.dev/valid-attachments": []any{map[string]any{"containerID": id, "ifname": "eth0"}}}
 	for _, verb := range []string{"STATUS", "ADD", "GC", "DEL"} {
-		cni.call(verb+" of "+id, func() error {
+		judge.callCNI(t, verb, id, func() error {
 			_, err := n.CNI(t, node.Call{Verb: verb, ContainerID: id, Netns: pod.Path(), IfName: "eth0", Config: network})
 			return err
 		})
