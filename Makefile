@@ -11,7 +11,7 @@ VERSION ?= $(shell scripts/version.sh)
 export VERSION := $(VERSION)
 LDFLAGS := -s -w -X mknet/spec/version.Version=$(VERSION)
 GOBUILD := go build -trimpath -ldflags '$(LDFLAGS)'
-# make race RACE_TESTS=test-slow takes the slow tests instead.
+# make race RACE_TESTS=test-slow (or sweep) takes the tests of that target instead.
 RACE_TESTS ?= test
 FUZZTIME ?= 30s
 BIN      ?= bin
@@ -74,13 +74,13 @@ demo: setup build-demo ## show mknet step by step in a private host
 	@bin/tools/demo
 
 test: build-tests ## the unit tests, tests/node, the data path's guards and five crash points
-	@slow=$$(bin/tools/pick count test-slow .); TIMEFORMAT='%U s of CPU time in programs, %S s in the kernel'; \
+	@slow=$$(( $$(bin/tools/pick count test-slow .) + $$(bin/tools/pick count sweep .) )); TIMEFORMAT='%U s of CPU time in programs, %S s in the kernel'; \
 	{ time $(call tests,test,.); } | bin/tools/summary -slow $$slow
 
 build-slow-tests: build-tests bin/other/mknetd
 	@scripts/setup.sh tests/node/cli/packages.txt
 
-test-slow: build-slow-tests ## the tests that are marked as slow: datapath, cluster, kills, conformance, short attack and load
+test-slow: build-slow-tests ## the tests that are marked as slow: datapath, cluster, crashes, conformance, short attack and load
 	@$(call tests,test-slow,.) | bin/tools/summary
 
 sweep: build-tests ## restart mknetd for each crash point, failing netlink request, changed key and step of encryption

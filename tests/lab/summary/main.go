@@ -23,7 +23,7 @@ type event struct {
 }
 
 func main() {
-	slow := flag.Int("slow", 0, "the number of tests that are left to make test-slow")
+	slow := flag.Int("slow", 0, "the number of tests that are left to make test-slow sweep")
 	flag.Parse()
 	if !summarize(os.Stdin, os.Stdout, *slow) {
 		os.Exit(1)
@@ -89,7 +89,7 @@ func summarize(events io.Reader, out io.Writer, slow int) bool {
 	fmt.Fprint(out, reasons.String())
 	fmt.Fprintf(out, "\n%d passed, %d failed, %d skipped in %s\n", count["pass"], count["fail"], count["skip"], time.Since(start).Round(time.Second))
 	if slow > 0 {
-		fmt.Fprintf(out, "make test-slow runs %d more tests\n", slow)
+		fmt.Fprintf(out, "make test-slow sweep runs %d more tests\n", slow)
 	}
 	return count["pass"] > 0 && count["fail"]+count["skip"] == 0
 }

@@ -16,7 +16,8 @@ func TestOnlyAWholeRunPasses(t *testing.T) {
 		"": false,
 	} {
 		var out strings.Builder
-		if got := summarize(strings.NewReader(events), &out, 7); got != want || !strings.Contains(out.String(), "make test-slow runs 7 more") {
+		got := summarize(strings.NewReader(events), &out, 7)
+		if got != want || !strings.Contains(out.String(), "make test-slow sweep runs 7 more") {
 			t.Errorf("%s: got %t, want %t, with:\n%s", events, got, want, &out)
 		}
 	}
