@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -105,7 +106,10 @@ var helloTricks = map[string]func(g *rawGuest){
 		sites.Carry(g.t, g.client, g.server, goodHello)
 		sites.Carry(g.t, g.server, g.client, sites.ServerHello)
 		g.settle()
-		netlab.Run(g.t, "conntrack", "-D", "-f", g.family.Pick("ipv4", "ipv6"), "-p", "tcp", "--dport", "443")
+		// Delete only this entry. conntrack 1.4.7 fails if another match expires while it deletes.
+		port := strconv.Itoa(g.client.LocalAddr().(*net.TCPAddr).Port)
+		netlab.Run(g.t, "conntrack", "-D", "-f", g.family.Pick("ipv4", "ipv6"),
+			"-p", "tcp", "--sport", port, "--dport", "443")
 		g.onWire = true
 		g.send(g.segment(len(goodHello), evilHello).acknowledging(len(sites.ServerHello)))
 	},
