@@ -60,9 +60,8 @@ func run(verb, target string, args []string) error {
 }
 
 // fewButLong are the packages with a test that takes as long as many others.
-var fewButLong = []string{
-	"mknetd/internal/cluster", "scripts/demo", "tests/node/repair", "tests/slow/conformance", "tests/slow/crash",
-}
+// The cluster's package is long too, but beside these an ADD on its nodes can miss its deadline on two cores.
+var fewButLong = []string{"scripts/demo", "tests/node/repair", "tests/slow/conformance", "tests/slow/crash"}
 
 // longestFirst orders packages so that no long one runs alone at the end.
 func longestFirst(counts map[string]int) []string {
