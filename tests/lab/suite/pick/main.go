@@ -60,7 +60,7 @@ func run(verb, target string, args []string) error {
 }
 
 // fewButLong are the packages with a test that takes as long as many others.
-// The cluster's package is long too, but beside these an ADD on its nodes can miss its deadline on two cores.
+// The cluster's package is left out: if it runs beside these on two cores, its ADDs can time out.
 var fewButLong = []string{"scripts/demo", "tests/node/repair", "tests/slow/conformance", "tests/slow/crash"}
 
 // longestFirst orders packages so that no long one runs alone at the end.
