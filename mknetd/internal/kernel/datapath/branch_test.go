@@ -165,7 +165,7 @@ func (b *bench) flowKey(k bpf.ProgramFlowKey) bpf.ProgramFlowKey {
 func (b *bench) path(t *testing.T, k bpf.ProgramFlowKey) (path uint8) {
 	t.Helper()
 	k = b.flowKey(k)
-	for i, m := range []*ebpf.Map{b.d.objects.Flows, b.d.objects.Delivered} {
+	for i, m := range []*ebpf.Map{b.d.pins.Held("flows"), b.d.pins.Held("delivered")} {
 		var f bpf.ProgramFlow
 		found, err := lookup(m, k, &f)
 		if err != nil {
@@ -186,7 +186,8 @@ func (b *bench) setPath(t *testing.T, k bpf.ProgramFlowKey, path uint8, age uint
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC_COARSE, &ts); err != nil {
 		t.Fatal(err)
 	}
-	flows, delivered := b.d.objects.Flows, b.d.objects.Delivered
+	flows := b.d.pins.Held("flows")
+	delivered := b.d.pins.Held("delivered")
 	if err := errors.Join(remove(flows, k), remove(delivered, k)); err != nil {
 		t.Fatal(err)
 	}

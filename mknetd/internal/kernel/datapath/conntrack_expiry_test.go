@@ -164,7 +164,7 @@ func TestCollectorSparesTheLiving(t *testing.T) {
 	if taken, err := p.take(k, v); taken || err != nil {
 		t.Errorf("take: %t, %v", taken, err)
 	}
-	if err := l.d.objects.PolicyConntrack.Lookup(k.raw(), &v); err != nil {
+	if err := l.d.pins.Held("policy_conntrack").Lookup(k.raw(), &v); err != nil {
 		t.Errorf("it is gone: %v", err)
 	}
 }

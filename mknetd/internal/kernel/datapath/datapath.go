@@ -1,6 +1,7 @@
 package datapath
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -237,10 +238,10 @@ func (d *Datapath) load() error {
 			return err
 		}
 	}
-	spec.Maps["policy_overflow"].MaxEntries = pins.Table["policy_overflow"].Entries(DefaultFlows, ebpf.MustPossibleCPU())
-	if d.cfg.Flows != 0 {
-		spec.Maps["policy_conntrack"].MaxEntries, spec.Maps["policy_overflow"].MaxEntries = d.cfg.Flows, d.cfg.Flows
-	}
+	defined := pins.Definitions(spec)
+	overflow := pins.Table["policy_overflow"].Entries(DefaultFlows, ebpf.MustPossibleCPU())
+	defined["policy_conntrack"].MaxEntries = cmp.Or(d.cfg.Flows, DefaultFlows)
+	defined["policy_overflow"].MaxEntries = cmp.Or(d.cfg.Flows, overflow)
 	if d.maps, err = d.pins.For(spec, endpoint.IPv4); err != nil {
 		return err
 	}
@@ -268,7 +269,7 @@ func (d *Datapath) setVariables(spec *ebpf.CollectionSpec, f endpoint.Family) er
 	for name, value := range map[string]any{
 		"use_peer":        !d.cfg.NoPeer,
 		"fragment_memory": memory,
-		"flow_entries":    int64(d.maps["policy_conntrack"].MaxEntries()),
+		"flow_entries":    int64(d.pins.Entries("policy_conntrack")),
 		"flow_limit":      int64(d.cfg.Limit),
 		"tcp_idle":        int64(tcpIdle()),
 		"query_interval":  d.queryInterval(),

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -35,7 +36,7 @@ var dumpable = sync.OnceValues(func() (map[string]*ebpf.MapSpec, error) {
 		if err != nil {
 			return nil, err
 		}
-		for name, m := range spec.Maps {
+		for name, m := range pins.Definitions(spec) {
 			if pins.Table[name].Lifetime > pins.Unpinned && m.Type != ebpf.RingBuf && m.Type != ebpf.ProgramArray {
 				all[m.Name] = m
 			}
@@ -53,6 +54,9 @@ func DumpMap(dir, name string, f func(Row) error) error {
 	m, err := ebpf.LoadPinnedMap(filepath.Join(dir, mapsDir, name), &ebpf.LoadPinOptions{ReadOnly: true})
 	if errors.Is(err, fs.ErrNotExist) && pins.OnlyIPv6(name) {
 		return nil // IPv6 is off
+	}
+	if errors.Is(err, fs.ErrNotExist) && pins.Table[name].User != pins.Always && hasStarted(dir) {
+		return nil // its first user has not come
 	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("map %s: is not in %s: mknetd makes it when it starts", name, dir)
@@ -100,6 +104,12 @@ func DumpMap(dir, name string, f func(Row) error) error {
 		}
 	}
 	return entries.Err()
+}
+
+// hasStarted returns true if a mknetd has pinned its maps in dir.
+func hasStarted(dir string) bool {
+	_, err := os.Stat(filepath.Join(MapsDir(dir), "endpoints"))
+	return err == nil
 }
 
 // sum adds up the counters of all CPUs.

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
+	"mknet/mknetd/internal/kernel/datapath/pins"
 	"mknet/spec/endpoint"
 )
 
@@ -50,6 +51,11 @@ func (e *entry) want(l netlink.Link) (key uint32, v bpf.ProgramEndpoint, at bpf.
 }
 
 func (e *entry) ensure(l netlink.Link) error {
+	if e.ep.Mode.IsPod() {
+		if err := e.d.pins.Need(pins.Pods); err != nil {
+			return err
+		}
+	}
 	key, v, at := e.want(l)
 	var have bpf.ProgramEndpoint
 	found, err := lookup(e.d.objects.Endpoints, key, &have)
@@ -176,8 +182,11 @@ func (d *Datapath) forget6(key uint32, a bpf.ProgramAddress) error {
 	return remove(d.objects.Endpoints6, a)
 }
 
-// lookup reads a value and returns false if the key does not exist.
+// lookup reads a value and returns false if the key or the map does not exist.
 func lookup(m *ebpf.Map, key, value any) (bool, error) {
+	if m == nil {
+		return false, nil
+	}
 	err := m.Lookup(key, value)
 	if errors.Is(err, ebpf.ErrKeyNotExist) {
 		return false, nil
@@ -185,8 +194,11 @@ func lookup(m *ebpf.Map, key, value any) (bool, error) {
 	return err == nil, err
 }
 
-// remove deletes a key, if it exists.
+// remove deletes a key, if it and the map exist.
 func remove(m *ebpf.Map, key any) error {
+	if m == nil {
+		return nil
+	}
 	if err := m.Delete(key); err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
 		return err
 	}

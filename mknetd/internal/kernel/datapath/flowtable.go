@@ -6,6 +6,7 @@ import (
 	"github.com/cilium/ebpf"
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
+	"mknet/mknetd/internal/kernel/datapath/pins"
 	"mknet/spec/endpoint"
 )
 
@@ -36,10 +37,14 @@ func widen(k bpf.ProgramCtKey) bpf.ProgramFlowId {
 	return bpf.ProgramFlowId{Saddr: k.Saddr, Daddr: k.Daddr, Sport: k.Sport, Dport: k.Dport, Proto: k.Proto, Hook: k.Hook, Scope: k.Scope, Zero: k.Zero}
 }
 
-func (d *Datapath) flowTables() []*flowTable {
-	tables := []*flowTable{{endpoint.IPv4, d.objects.PolicyConntrack, d.objects.PolicyOverflow}}
-	if six := d.six.Load(); six != nil {
-		tables = append(tables, &flowTable{endpoint.IPv6, six.maps["policy_conntrack"], six.maps["policy_overflow"]})
+// flowTables returns the tables that exist.
+func (d *Datapath) flowTables() (tables []*flowTable) {
+	for _, f := range d.families() {
+		conntrack := d.pins.Held(pins.Name("policy_conntrack", f))
+		overflow := d.pins.Held(pins.Name("policy_overflow", f))
+		if conntrack != nil && overflow != nil {
+			tables = append(tables, &flowTable{f, conntrack, overflow})
+		}
 	}
 	return tables
 }

@@ -37,7 +37,7 @@ func TestEndedHandshakesFreeTheirShare(t *testing.T) {
 		_, err := l.d.Policy().collectAt(now + uint64(later))
 		l.must(err)
 		var charged int64
-		_, err = lookup(l.d.objects.PolicyShares, bpf.ProgramPayer{Addr: self, Way: handshakes}, &charged)
+		_, err = lookup(l.d.pins.Held("policy_shares"), bpf.ProgramPayer{Addr: self, Way: handshakes}, &charged)
 		l.must(err)
 		if kept := m.Lookup(key(living), new(handshake)) == nil; charged != int64(2-i) || kept != (i < 2) {
 			t.Errorf("after %v the endpoint pays for %d handshakes, want %d; the living one is kept: %v", later, charged, 2-i, kept)

@@ -19,13 +19,10 @@ func specOf(f endpoint.Family) (*ebpf.CollectionSpec, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the objects: %w", err)
 	}
-	if f == endpoint.IPv4 {
-		return spec, nil
-	}
-	for name, m := range spec.Maps {
+	for name, m := range pins.Definitions(spec) {
 		m.Name = pins.Name(name, f)
 		key := pins.Table[name].Key6
-		if key == "" {
+		if key == "" || f == endpoint.IPv4 {
 			continue
 		}
 		var t *btf.Struct
@@ -34,7 +31,7 @@ func specOf(f endpoint.Family) (*ebpf.CollectionSpec, error) {
 		}
 		m.Key, m.KeySize = t, t.Size
 	}
-	return spec, spec.Variables["ipv6"].Set(true)
+	return spec, spec.Variables["ipv6"].Set(f == endpoint.IPv6)
 }
 
 // load6 is the second load of the programs, which sees only IPv6 packets.
@@ -85,9 +82,9 @@ func (l *load6) load(d *Datapath) error {
 	if err := d.setVariables(spec, endpoint.IPv6); err != nil {
 		return err
 	}
-	for name, m := range d.maps {
+	for name, m := range pins.Definitions(spec) {
 		if pins.Table[name].Configured {
-			spec.Maps[name].MaxEntries = m.MaxEntries()
+			m.MaxEntries = d.pins.Entries(name)
 		}
 	}
 	if l.maps, err = d.pins.For(spec, endpoint.IPv6); err != nil {

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"mknet/mknetd/internal/kernel/datapath/learned"
+	"mknet/mknetd/internal/kernel/datapath/pins"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/spec/endpoint"
@@ -31,6 +32,10 @@ func (d *Datapath) Learned() (*learned.Maps, error) {
 	defer r.mu.Unlock()
 	if r.maps != nil {
 		return r.maps, nil
+	}
+	// The resolver opens the maps of connections as soon as it finds those of names.
+	if err := d.pins.Need(pins.Points); err != nil {
+		return nil, err
 	}
 	m, err := learned.Ensure(filepath.Join(d.cfg.Dir, mapsDir))
 	if err != nil {

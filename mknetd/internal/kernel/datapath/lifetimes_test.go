@@ -12,6 +12,7 @@ import (
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/datapath/pins"
 	"mknet/spec/endpoint"
+	"mknet/tests/lab/netlab"
 )
 
 // eachPin calls f with the path of each pin and the lifetime of its row.
@@ -69,6 +70,12 @@ func poseAsOtherBuild(t *testing.T, d *Datapath) {
 // A dual-stack node starts after a build with other layouts, and keeps the maps that the table says.
 func TestLifetimesOfMaps(t *testing.T) {
 	b := newBench(t, Config{IPv6: true})
+	needAll := func() {
+		for _, row := range pins.Table {
+			netlab.Must(t, b.d.pins.Need(row.User))
+		}
+	}
+	needAll()
 	for _, c := range []struct {
 		name      string
 		keeps     pins.Lifetime
@@ -87,6 +94,7 @@ func TestLifetimesOfMaps(t *testing.T) {
 		if err := errors.Join(b.d.EnableIPv6(), b.d.Ensure(b.a)); err != nil {
 			t.Fatalf("%s: %v", c.name, err)
 		}
+		needAll()
 		after := pinnedIDs(t, b.d)
 		if len(after) != len(before) {
 			t.Errorf("%s: %d pins, before %d", c.name, len(after), len(before))

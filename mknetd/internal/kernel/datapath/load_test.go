@@ -8,6 +8,7 @@ import (
 	"github.com/cilium/ebpf/features"
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
+	"mknet/mknetd/internal/kernel/datapath/pins"
 	"mknet/tests/lab/suite"
 )
 
@@ -36,7 +37,7 @@ func TestProgramsLoadWithoutBTF(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, m := range spec.Maps {
+		for _, m := range pins.Definitions(spec) {
 			if m.Type != ebpf.RingBuf {
 				m.MaxEntries = min(m.MaxEntries, 1024)
 			}

@@ -2,7 +2,6 @@ package datapath
 
 import (
 	"errors"
-	"os"
 	"path/filepath"
 	"testing"
 
@@ -19,13 +18,20 @@ func TestMemoryOfEmptyMaps(t *testing.T) {
 	suite.Quick(t)
 	spec, err := specOf(endpoint.IPv4)
 	netlab.Must(t, err)
-	for cpus, wantMiB := range map[int]uint64{2: 95, 64: 136} {
+	for _, c := range []struct {
+		cpus     int
+		allUsers bool
+		wantMiB  uint64
+	}{{2, false, 17}, {64, false, 22}, {2, true, 95}, {64, true, 136}} {
 		var bytes uint64
-		for name, m := range spec.Maps {
+		for name, m := range pins.Definitions(spec) {
+			if !c.allUsers && pins.Table[name].User != pins.Always {
+				continue
+			}
 			entries, buckets := uint64(m.MaxEntries), uint64(1)
 			switch m.Type {
 			case ebpf.LRUHash:
-				entries = uint64(pins.Table[name].Entries(m.MaxEntries, cpus))
+				entries = uint64(pins.Table[name].Entries(m.MaxEntries, c.cpus))
 			case ebpf.Hash, ebpf.PerCPUHash, ebpf.HashOfMaps:
 			default:
 				continue
@@ -39,21 +45,23 @@ func TestMemoryOfEmptyMaps(t *testing.T) {
 				bytes += entries * uint64(headerBytes+(m.KeySize+7)&^7+(m.ValueSize+7)&^7)
 			}
 		}
-		if t.Logf("%d CPUs: %d MiB", cpus, bytes>>20); bytes>>20 > wantMiB {
-			t.Errorf("want at most %d MiB", wantMiB)
+		t.Logf("%+v: %d MiB", c, bytes>>20)
+		if bytes>>20 > c.wantMiB {
+			t.Errorf("want at most %d MiB", c.wantMiB)
 		}
 	}
 }
 
-// openWith lets a test's data path start again, after change has redefined one shared map.
+// openWith lets a test's data path start again, after change has redefined a map of connections.
+// The start finds only that one of these maps, as after a kill during the first policy.
 func (l *policyLab) openWith(name string, change func(*ebpf.MapSpec)) {
 	spec, err := specOf(endpoint.IPv4)
 	netlab.Must(l.t, err)
-	change(spec.Maps[name])
-	m, err := ebpf.NewMap(spec.Maps[name])
+	change(pins.Definitions(spec)[name])
+	m, err := ebpf.NewMap(pins.Definitions(spec)[name])
 	netlab.Must(l.t, err)
 	path := filepath.Join(MapsDir(l.d.cfg.Dir), name)
-	netlab.Must(l.t, errors.Join(os.Remove(path), m.Pin(path), m.Close()))
+	netlab.Must(l.t, errors.Join(m.Pin(path), m.Close()))
 	l.d = again(l.t.(*testing.T), l.d, l.eps...)
 	l.begin()
 	l.apply(documents(l.t, clientOnly))

@@ -54,10 +54,11 @@ func (d *Datapath) readNeighbours() error {
 	if len(d.limitedNetworks()) == 0 {
 		return nil
 	}
+	targets := d.pins.Held("scan_targets")
 	gone := map[bpf.ProgramAddress]bool{}
 	var key bpf.ProgramAddress
 	var target bpf.ProgramScanTarget
-	for known := d.objects.ScanTargets.Iterate(); known.Next(&key, &target); { // a scan may end it early
+	for known := targets.Iterate(); known.Next(&key, &target); { // a scan may end it early
 		if target.Payer == 0 {
 			gone[key] = true
 		}
@@ -74,7 +75,7 @@ func (d *Datapath) readNeighbours() error {
 		}
 	}
 	for key := range gone {
-		errs = append(errs, remove(d.objects.ScanTargets, key))
+		errs = append(errs, remove(targets, key))
 	}
 	return errors.Join(errs...)
 }
@@ -95,9 +96,10 @@ func (d *Datapath) noteNeighbour(addr netip.Addr, state int) error {
 		}
 		return nil
 	}
+	targets := d.pins.Held("scan_targets")
 	var target bpf.ProgramScanTarget
-	if known, err := lookup(d.objects.ScanTargets, bpf.WholeAddress(addr), &target); !known || target.Payer != 0 {
+	if known, err := lookup(targets, bpf.WholeAddress(addr), &target); !known || target.Payer != 0 {
 		return err // a charge ends by itself
 	}
-	return remove(d.objects.ScanTargets, bpf.WholeAddress(addr))
+	return remove(targets, bpf.WholeAddress(addr))
 }

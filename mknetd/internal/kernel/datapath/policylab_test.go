@@ -252,7 +252,7 @@ func (l *policyLab) put(first, n int, ended func(id int) bool) {
 			values[i].Seen = now - uint64(time.Hour)
 		}
 	}
-	if _, err := l.d.objects.PolicyConntrack.BatchUpdate(keys, values, &ebpf.BatchOptions{}); err != nil {
+	if _, err := l.d.pins.Held("policy_conntrack").BatchUpdate(keys, values, &ebpf.BatchOptions{}); err != nil {
 		l.t.Fatal(err)
 	}
 }

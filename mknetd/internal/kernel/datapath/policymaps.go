@@ -13,6 +13,7 @@ import (
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/datapath/classifier"
+	"mknet/mknetd/internal/kernel/datapath/pins"
 	"mknet/spec/crash"
 	"mknet/spec/policy"
 )
@@ -160,8 +161,11 @@ type points struct {
 	d *Datapath
 }
 
-// Put first loads the check of server names, if the point needs it.
+// Put first makes the maps of connections, and loads the check of server names, if the point needs it.
 func (p points) Put(a netip.Addr, v bpf.ProgramPoint) error {
+	if err := p.d.pins.Need(pins.Points); err != nil {
+		return err
+	}
 	if v.Flags&uint32(bpf.ProgramPointFlagPOINT_TLS) != 0 {
 		if err := p.d.EnableTLS(); err != nil {
 			return err
@@ -172,10 +176,7 @@ func (p points) Put(a netip.Addr, v bpf.ProgramPoint) error {
 
 // Identities are the classes of addresses.
 func (p *PolicyMaps) Identities() bpf.ByAddress[bpf.ProgramIdentity] {
-	return identities{
-		byAddress[bpf.ProgramIdentity]{p.d.objects.PolicyIdentity, "identity"},
-		byAddress[identity6]{p.d.objects.PolicyIdentity6, "identity"},
-	}
+	return identities{p.d.pins}
 }
 
 // identity6 is the struct of that name in bpf/policy_maps.h.
@@ -185,14 +186,19 @@ type identity6 struct {
 }
 
 // identities joins the maps of both families. For IPv6, only the Class of a value counts.
-type identities struct {
-	four byAddress[bpf.ProgramIdentity]
-	six  byAddress[identity6]
+type identities struct{ pins *pins.Set }
+
+func (m identities) four() byAddress[bpf.ProgramIdentity] {
+	return byAddress[bpf.ProgramIdentity]{m.pins.Held("policy_identity"), "identity"}
+}
+
+func (m identities) six() byAddress[identity6] {
+	return byAddress[identity6]{m.pins.Held("policy_identity6"), "identity"}
 }
 
 func (m identities) All() (map[netip.Addr]bpf.ProgramIdentity, error) {
-	all, err4 := m.four.All()
-	six, err6 := m.six.All()
+	all, err4 := m.four().All()
+	six, err6 := m.six().All()
 	for a, v := range six {
 		all[a] = bpf.ProgramIdentity{Class: v.Class}
 	}
@@ -201,9 +207,9 @@ func (m identities) All() (map[netip.Addr]bpf.ProgramIdentity, error) {
 
 func (m identities) Read(a netip.Addr) (*bpf.ProgramIdentity, error) {
 	if a.Is4() {
-		return m.four.Read(a)
+		return m.four().Read(a)
 	}
-	v, err := m.six.Read(a)
+	v, err := m.six().Read(a)
 	if v == nil {
 		return nil, err
 	}
@@ -212,25 +218,34 @@ func (m identities) Read(a netip.Addr) (*bpf.ProgramIdentity, error) {
 
 func (m identities) Put(a netip.Addr, v bpf.ProgramIdentity) error {
 	if a.Is4() {
-		return m.four.Put(a, v)
+		if err := m.pins.Need(pins.Classes); err != nil {
+			return err
+		}
+		return m.four().Put(a, v)
 	}
-	return m.six.Put(a, identity6{a.As16(), v.Class})
+	if err := m.pins.Need(pins.Classes6); err != nil {
+		return err
+	}
+	return m.six().Put(a, identity6{a.As16(), v.Class})
 }
 
 func (m identities) Delete(a netip.Addr) error {
 	if a.Is4() {
-		return m.four.Delete(a)
+		return m.four().Delete(a)
 	}
-	return m.six.Delete(a)
+	return m.six().Delete(a)
 }
 
 type byAddress[V any] struct {
-	m    *ebpf.Map
+	m    *ebpf.Map // nil: not made yet
 	name string
 }
 
 func (b byAddress[V]) All() (map[netip.Addr]V, error) {
 	out := map[netip.Addr]V{}
+	if b.m == nil {
+		return out, nil
+	}
 	var key []byte
 	var v V
 	it := b.m.Iterate()

@@ -14,6 +14,7 @@ import (
 
 	"mknet/internal/procsys"
 	"mknet/mknetd/internal/kernel/datapath/bpf"
+	"mknet/mknetd/internal/kernel/datapath/pins"
 	"mknet/mknetd/internal/kernel/datapath/table"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/spec/endpoint"
@@ -82,6 +83,10 @@ func (d *Datapath) DescribeNetworks(networks []links.Network) error {
 	before := d.limitedNetworks()
 	if slices.EqualFunc(before, limited, links.Network.Equal) {
 		return nil
+	}
+	// The lists differ, so this one or the last one has a network.
+	if err := d.pins.Need(pins.LargeNetworks); err != nil {
+		return err
 	}
 	d.limited.Store(&limited)
 	err := d.readNeighbours()

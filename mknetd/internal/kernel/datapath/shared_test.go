@@ -31,8 +31,11 @@ func allMaps(t *testing.T) (map[string]*ebpf.MapSpec, *btf.Spec) {
 	}
 	all := map[string]*ebpf.MapSpec{}
 	for _, object := range []*ebpf.CollectionSpec{clone, hello, four, six} {
-		for _, m := range object.Maps {
-			all[m.Name] = m
+		for name, m := range pins.Definitions(object) {
+			if object == six {
+				name = pins.Name(name, endpoint.IPv6)
+			}
+			all[name] = m
 		}
 	}
 	typeOf := func(name string, size uint32) btf.Type {

@@ -20,7 +20,7 @@ const datagrams = uint32(bpf.ProgramPayerFlagDATAGRAMS)
 func (p *PolicyMaps) connectionShare(used map[bpf.ProgramPayer]int) int {
 	tcp := maps.Clone(used)
 	maps.DeleteFunc(tcp, func(payer bpf.ProgramPayer, _ int) bool { return payer.Way&datagrams != 0 })
-	return conntrack.FairShare(tcp, int(p.d.objects.PolicyConntrack.MaxEntries())*13/16)
+	return conntrack.FairShare(tcp, int(p.d.pins.Entries("policy_conntrack"))*13/16)
 }
 
 // rate notes how much of their shares the endpoints use. Datagram flows beyond a share
@@ -97,7 +97,11 @@ func moveToOverflow(k flowKey) error {
 // settle writes how many entries each account has, and their sum. It may overwrite counts
 // that programs change meanwhile; the next run corrects them.
 func (p *PolicyMaps) settle(used map[bpf.ProgramPayer]int) error {
-	m, all := p.d.objects.PolicyShares, 0
+	m := p.d.pins.Held("policy_shares")
+	if m == nil {
+		return nil
+	}
+	all := 0
 	for payer, n := range used {
 		if payer.Way&(handshakes|cookies) == 0 {
 			all += n

@@ -70,7 +70,7 @@ func TestFinishedExchangesMakeRoom(t *testing.T) {
 		Saddr: bpf.Address(netip.MustParseAddr(peerAddr)), Daddr: bpf.Address(l.eps[0].Address),
 		Sport: bpf.Port(53), Dport: bpf.Port(last), Proto: protoUDP, Hook: uint8(policy.Ingress),
 	}
-	if err := l.d.objects.PolicyOverflow.Delete(reply); err != nil {
+	if err := l.d.pins.Held("policy_overflow").Delete(reply); err != nil {
 		t.Fatal(err)
 	}
 	if !l.out(peerAddr, protoUDP, udp(last, 53)) || !l.in(peerAddr, protoUDP, udp(53, last)) {

@@ -11,6 +11,7 @@ import (
 	"github.com/cilium/ebpf"
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
+	"mknet/mknetd/internal/kernel/datapath/pins"
 	"mknet/spec/endpoint"
 )
 
@@ -88,7 +89,7 @@ func loadSample[T any](spec *ebpf.CollectionSpec, err error) (*T, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, m := range spec.Maps {
+	for _, m := range pins.Definitions(spec) {
 		if m.Type != ebpf.RingBuf { // its size must be a number of pages
 			m.MaxEntries = min(m.MaxEntries, 1024)
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/cilium/ebpf/link"
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
+	"mknet/mknetd/internal/kernel/datapath/pins"
 )
 
 const (
@@ -26,8 +27,8 @@ func replacePins(dir string) error {
 	if !exists(dir, programsDir) {
 		return nil
 	}
-	pins, err := filepath.Glob(filepath.Join(dir, "links", "*"))
-	for _, pin := range pins {
+	links, err := filepath.Glob(filepath.Join(dir, "links", "*"))
+	for _, pin := range links {
 		err = errors.Join(err, detach(pin))
 	}
 	if err != nil {
@@ -84,7 +85,9 @@ func convertFlows(pin string) error {
 	if err != nil {
 		return err
 	}
-	next, err := ebpf.NewMap(spec.Maps[flowMap])
+	defined := pins.Definitions(spec)[flowMap]
+	defined.Name = flowMap
+	next, err := ebpf.NewMap(defined)
 	if err != nil {
 		return err
 	}

@@ -64,20 +64,20 @@ static __inline_always void ct_reverse(const struct flow_id *k, struct flow_id *
 
 static __noinline struct ct *ct_find_overflow(const struct flow_id *k, __u64 time)
 {
-	struct ct *c = map_lookup(&policy_overflow, k);
+	struct ct *c = held_lookup(&policy_overflow_holder, k);
 	struct flow_id r;
 
 	if (!ct_alive(k, c, time))
 		return NULL;
 	/* The kernel pushes out single entries. Half a flow would pass requests, but no replies. */
 	ct_reverse(k, &r);
-	return map_lookup(&policy_overflow, &r) ? c : NULL;
+	return held_lookup(&policy_overflow_holder, &r) ? c : NULL;
 }
 
 /* ct_find returns the entry of k, or NULL if there is none or it has expired. */
 static __inline_always struct ct *ct_find(const struct flow_id *k, __u64 time)
 {
-	struct ct *c = map_lookup(&policy_conntrack, k);
+	struct ct *c = held_lookup(&policy_conntrack_holder, k);
 
 	return likely(ct_alive(k, c, time)) ? c : ct_find_overflow(k, time);
 }
@@ -86,8 +86,8 @@ static __inline_always struct ct *ct_find(const struct flow_id *k, __u64 time)
 static __inline_always struct ct *ct_other(const struct ct *c, const struct flow_id *r)
 {
 	if (unlikely(c->flags & CT_OVERFLOW))
-		return map_lookup(&policy_overflow, r);
-	return map_lookup(&policy_conntrack, r);
+		return held_lookup(&policy_overflow_holder, r);
+	return held_lookup(&policy_conntrack_holder, r);
 }
 
 /* ct_opposite is like ct_other, but takes the key of c. */
@@ -107,15 +107,15 @@ static __noinline void ct_delete(const struct flow_id *k, const struct ct *c)
 
 	ct_reverse(k, r);
 	if (unlikely(c->flags & CT_OVERFLOW)) {
-		map_delete(&policy_overflow, k);
-		map_delete(&policy_overflow, r);
+		held_delete(&policy_overflow_holder, k);
+		held_delete(&policy_overflow_holder, r);
 		return;
 	}
-	if (!map_delete(&policy_conntrack, k)) {
+	if (!held_delete(&policy_conntrack_holder, k)) {
 		refund(&payer);
 		refund(&all);
 	}
-	map_delete(&policy_conntrack, r);
+	held_delete(&policy_conntrack_holder, r);
 }
 
 /* ct_answered notes the first reply. */
@@ -273,9 +273,11 @@ static __inline_always void ct_first_segment(struct ct *c, struct ct *reply, con
 }
 
 /* ct_write writes both entries, or none. */
-static __inline_always bool ct_write(void *map, const struct flow_id *k, const struct ct *c, const struct flow_id *r, const struct ct *reply)
+static __inline_always bool ct_write(void *holder, const struct flow_id *k, const struct ct *c, const struct flow_id *r, const struct ct *reply)
 {
-	if (map_update(map, r, reply, BPF_ANY))
+	void *map = held_map(holder);
+
+	if (!map || map_update(map, r, reply, BPF_ANY))
 		return false;
 	if (!map_update(map, k, c, BPF_ANY))
 		return true;
@@ -309,13 +311,13 @@ __noinline int ct_admit(const struct flow_id *flow, const struct segment *s, con
 	ct_reverse(k, &r);
 
 	/* The entries of an earlier flow with these ports are paid for. */
-	if (map_lookup(&policy_conntrack, k) && ct_write(&policy_conntrack, k, &c, &r, &reply))
+	if (held_lookup(&policy_conntrack_holder, k) && ct_write(&policy_conntrack_holder, k, &c, &r, &reply))
 		return 0;
 	struct payer everyone = {};
 	__s64 *all = account_of(&everyone), *used = account_of(&c.payer);
 	if (used && flow_limit && c.payer.addr && *used >= flow_limit)
 		return CT_LIMIT;
-	if (used && all && within_share(&c.payer, *used, *all) && ct_write(&policy_conntrack, k, &c, &r, &reply)) {
+	if (used && all && within_share(&c.payer, *used, *all) && ct_write(&policy_conntrack_holder, k, &c, &r, &reply)) {
 		__sync_fetch_and_add(used, 2);
 		__sync_fetch_and_add(all, 2);
 		return 0;
@@ -328,9 +330,9 @@ __noinline int ct_admit(const struct flow_id *flow, const struct segment *s, con
 	 * second entry of a flow could push out the first. ct_find ignores half a flow.
 	 */
 	for (int i = 0; i < 2; i++)
-		if (!map_update(&policy_overflow, &r, &reply, BPF_ANY) && map_lookup(&policy_overflow, &r) &&
-		    !map_update(&policy_overflow, k, &c, BPF_ANY) && map_lookup(&policy_overflow, k) &&
-		    map_lookup(&policy_overflow, &r))
+		if (!held_update(&policy_overflow_holder, &r, &reply, BPF_ANY) && held_lookup(&policy_overflow_holder, &r) &&
+		    !held_update(&policy_overflow_holder, k, &c, BPF_ANY) && held_lookup(&policy_overflow_holder, k) &&
+		    held_lookup(&policy_overflow_holder, &r))
 			return 0;
 	return CT_FULL;
 }

@@ -43,9 +43,9 @@ static __inline_always void flow_key(const struct tuple *t, struct flow_key *k)
 }
 
 /* flow_find returns true if the map has the flow and it has not expired. */
-static __inline_always bool flow_find(void *map, const struct flow_key *k)
+static __inline_always bool flow_find(void *holder, const struct flow_key *k)
 {
-	struct flow *f = map_lookup(map, k);
+	struct flow *f = held_lookup(holder, k);
 
 	if (!f)
 		return false;
@@ -58,11 +58,11 @@ static __inline_always bool flow_find(void *map, const struct flow_key *k)
 	return true;
 }
 
-static __inline_always bool flow_set(void *map, const struct flow_key *k)
+static __inline_always bool flow_set(void *holder, const struct flow_key *k)
 {
 	struct flow f = {.seen = now()};
 
-	return map_update(map, k, &f, BPF_ANY) == 0;
+	return held_update(holder, k, &f, BPF_ANY) == 0;
 }
 
 /*
@@ -83,12 +83,12 @@ static __inline_always bool flow_redirects(struct __sk_buff *skb, const struct t
 		if (!quoted(skb, t, &q))
 			return false;
 		flow_key(&q, &k);
-		return flow_find(&flows, &k);
+		return flow_find(&flows_holder, &k);
 	}
 	flow_key(t, &k);
-	if (likely(flow_find(&flows, &k)))
+	if (likely(flow_find(&flows_holder, &k)))
 		return true;
-	return t->begins && !flow_find(&delivered, &k) && flow_set(&flows, &k);
+	return t->begins && !flow_find(&delivered_holder, &k) && flow_set(&flows_holder, &k);
 }
 
 /*
@@ -104,10 +104,10 @@ static __inline_always void flow_delivered(const struct tuple *t)
 	if (!t->ports || t->icmp_error)
 		return;
 	flow_key(t, &k);
-	if (flow_find(&delivered, &k) || (t->proto == IPPROTO_TCP && !t->begins && flow_find(&flows, &k)))
+	if (flow_find(&delivered_holder, &k) || (t->proto == IPPROTO_TCP && !t->begins && flow_find(&flows_holder, &k)))
 		return;
-	map_delete(&flows, &k);
-	flow_set(&delivered, &k);
+	held_delete(&flows_holder, &k);
+	flow_set(&delivered_holder, &k);
 }
 
 #endif

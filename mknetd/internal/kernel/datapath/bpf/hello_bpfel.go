@@ -16,61 +16,69 @@ import (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	HelloMapAttachments     = "attachments"
-	HelloMapClearedFlows    = "cleared_flows"
-	HelloMapCounts          = "counts"
-	HelloMapDelivered       = "delivered"
-	HelloMapEndpoints       = "endpoints"
-	HelloMapEndpoints6      = "endpoints6"
-	HelloMapFlows           = "flows"
-	HelloMapHelloPrograms   = "hello_programs"
-	HelloMapHost            = "host"
-	HelloMapHost6           = "host6"
-	HelloMapHostBroadcasts  = "host_broadcasts"
-	HelloMapLearnedHolder   = "learned_holder"
-	HelloMapNamesHolder     = "names_holder"
-	HelloMapPolicyAnnex     = "policy_annex"
-	HelloMapPolicyConntrack = "policy_conntrack"
-	HelloMapPolicyFragments = "policy_fragments"
-	HelloMapPolicyIdentity  = "policy_identity"
-	HelloMapPolicyIdentity6 = "policy_identity6"
-	HelloMapPolicyLarge     = "policy_large"
-	HelloMapPolicyMedium    = "policy_medium"
-	HelloMapPolicyOrigins   = "policy_origins"
-	HelloMapPolicyOverflow  = "policy_overflow"
-	HelloMapPolicyPoints    = "policy_points"
-	HelloMapPolicyReasons   = "policy_reasons"
-	HelloMapPolicyRejecting = "policy_rejecting"
-	HelloMapPolicyShares    = "policy_shares"
-	HelloMapPolicySmall     = "policy_small"
-	HelloMapRingHolder      = "ring_holder"
-	HelloMapSeenHolder      = "seen_holder"
-	HelloMapShareHolder     = "share_holder"
-	HelloMapTlsChecks       = "tls_checks"
-	HelloMapTlsCookies      = "tls_cookies"
-	HelloMapTlsHandshakes   = "tls_handshakes"
-	HelloMapTlsHellos       = "tls_hellos"
-	HelloMapTlsSample       = "tls_sample"
-	HelloMapTraceEvents     = "trace_events"
-	HelloMapTracePackets    = "trace_packets"
-	HelloMapTraceSessions   = "trace_sessions"
-	HelloMapTraceUntil      = "trace_until"
-	HelloProgDecided        = "decided"
-	HelloProgHelloAtHop     = "hello_at_hop"
-	HelloProgHelloFlow      = "hello_flow"
-	HelloProgHelloReceived  = "hello_received"
-	HelloProgHelloReset     = "hello_reset"
-	HelloProgHelloSample    = "hello_sample"
-	HelloProgHelloSent      = "hello_sent"
-	HelloProgNoteOrigin     = "note_origin"
-	HelloProgPortServed     = "port_served"
-	HelloProgRefused        = "refused"
-	HelloVarDnsPod          = "dns_pod"
-	HelloVarFlowEntries     = "flow_entries"
-	HelloVarFlowLimit       = "flow_limit"
-	HelloVarHellosOn        = "hellos_on"
-	HelloVarIpv6            = "ipv6"
-	HelloVarTcpIdle         = "tcp_idle"
+	HelloMapAttachments           = "attachments"
+	HelloMapClearedFlows          = "cleared_flows"
+	HelloMapCounts                = "counts"
+	HelloMapDeliveredHolder       = "delivered_holder"
+	HelloMapEndpoints             = "endpoints"
+	HelloMapEndpoints6            = "endpoints6"
+	HelloMapFlowsHolder           = "flows_holder"
+	HelloMapHelloPrograms         = "hello_programs"
+	HelloMapHost                  = "host"
+	HelloMapHost6                 = "host6"
+	HelloMapHostBroadcasts        = "host_broadcasts"
+	HelloMapLearnedHolder         = "learned_holder"
+	HelloMapNamesHolder           = "names_holder"
+	HelloMapPolicyAnnex           = "policy_annex"
+	HelloMapPolicyConntrackHolder = "policy_conntrack_holder"
+	HelloMapPolicyFragments       = "policy_fragments"
+	HelloMapPolicyIdentity6Holder = "policy_identity6_holder"
+	HelloMapPolicyIdentityHolder  = "policy_identity_holder"
+	HelloMapPolicyLarge           = "policy_large"
+	HelloMapPolicyMedium          = "policy_medium"
+	HelloMapPolicyOrigins         = "policy_origins"
+	HelloMapPolicyOverflowHolder  = "policy_overflow_holder"
+	HelloMapPolicyPoints          = "policy_points"
+	HelloMapPolicyReasons         = "policy_reasons"
+	HelloMapPolicyRejecting       = "policy_rejecting"
+	HelloMapPolicySharesHolder    = "policy_shares_holder"
+	HelloMapPolicySmall           = "policy_small"
+	HelloMapRingHolder            = "ring_holder"
+	HelloMapSeenHolder            = "seen_holder"
+	HelloMapShareHolder           = "share_holder"
+	HelloMapTlsChecks             = "tls_checks"
+	HelloMapTlsCookies            = "tls_cookies"
+	HelloMapTlsHandshakes         = "tls_handshakes"
+	HelloMapTlsHellos             = "tls_hellos"
+	HelloMapTlsSample             = "tls_sample"
+	HelloMapTraceEvents           = "trace_events"
+	HelloMapTracePackets          = "trace_packets"
+	HelloMapTraceSessions         = "trace_sessions"
+	HelloMapTraceUntil            = "trace_until"
+	HelloProgDecided              = "decided"
+	HelloProgHelloAtHop           = "hello_at_hop"
+	HelloProgHelloFlow            = "hello_flow"
+	HelloProgHelloReceived        = "hello_received"
+	HelloProgHelloReset           = "hello_reset"
+	HelloProgHelloSample          = "hello_sample"
+	HelloProgHelloSent            = "hello_sent"
+	HelloProgNoteOrigin           = "note_origin"
+	HelloProgPortServed           = "port_served"
+	HelloProgRefused              = "refused"
+	HelloVarDeliveredEntry        = "delivered_entry"
+	HelloVarDnsPod                = "dns_pod"
+	HelloVarFlowEntries           = "flow_entries"
+	HelloVarFlowLimit             = "flow_limit"
+	HelloVarFlowsEntry            = "flows_entry"
+	HelloVarHellosOn              = "hellos_on"
+	HelloVarHolderKey             = "holder_key"
+	HelloVarIpv6                  = "ipv6"
+	HelloVarPolicyConntrackEntry  = "policy_conntrack_entry"
+	HelloVarPolicyIdentity6Entry  = "policy_identity6_entry"
+	HelloVarPolicyIdentityEntry   = "policy_identity_entry"
+	HelloVarPolicyOverflowEntry   = "policy_overflow_entry"
+	HelloVarPolicySharesEntry     = "policy_shares_entry"
+	HelloVarTcpIdle               = "tcp_idle"
 )
 
 // LoadHello returns the embedded CollectionSpec for Hello.
@@ -131,57 +139,65 @@ type HelloProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type HelloMapSpecs struct {
-	Attachments     *ebpf.MapSpec `ebpf:"attachments"`
-	ClearedFlows    *ebpf.MapSpec `ebpf:"cleared_flows"`
-	Counts          *ebpf.MapSpec `ebpf:"counts"`
-	Delivered       *ebpf.MapSpec `ebpf:"delivered"`
-	Endpoints       *ebpf.MapSpec `ebpf:"endpoints"`
-	Endpoints6      *ebpf.MapSpec `ebpf:"endpoints6"`
-	Flows           *ebpf.MapSpec `ebpf:"flows"`
-	HelloPrograms   *ebpf.MapSpec `ebpf:"hello_programs"`
-	Host            *ebpf.MapSpec `ebpf:"host"`
-	Host6           *ebpf.MapSpec `ebpf:"host6"`
-	HostBroadcasts  *ebpf.MapSpec `ebpf:"host_broadcasts"`
-	LearnedHolder   *ebpf.MapSpec `ebpf:"learned_holder"`
-	NamesHolder     *ebpf.MapSpec `ebpf:"names_holder"`
-	PolicyAnnex     *ebpf.MapSpec `ebpf:"policy_annex"`
-	PolicyConntrack *ebpf.MapSpec `ebpf:"policy_conntrack"`
-	PolicyFragments *ebpf.MapSpec `ebpf:"policy_fragments"`
-	PolicyIdentity  *ebpf.MapSpec `ebpf:"policy_identity"`
-	PolicyIdentity6 *ebpf.MapSpec `ebpf:"policy_identity6"`
-	PolicyLarge     *ebpf.MapSpec `ebpf:"policy_large"`
-	PolicyMedium    *ebpf.MapSpec `ebpf:"policy_medium"`
-	PolicyOrigins   *ebpf.MapSpec `ebpf:"policy_origins"`
-	PolicyOverflow  *ebpf.MapSpec `ebpf:"policy_overflow"`
-	PolicyPoints    *ebpf.MapSpec `ebpf:"policy_points"`
-	PolicyReasons   *ebpf.MapSpec `ebpf:"policy_reasons"`
-	PolicyRejecting *ebpf.MapSpec `ebpf:"policy_rejecting"`
-	PolicyShares    *ebpf.MapSpec `ebpf:"policy_shares"`
-	PolicySmall     *ebpf.MapSpec `ebpf:"policy_small"`
-	RingHolder      *ebpf.MapSpec `ebpf:"ring_holder"`
-	SeenHolder      *ebpf.MapSpec `ebpf:"seen_holder"`
-	ShareHolder     *ebpf.MapSpec `ebpf:"share_holder"`
-	TlsChecks       *ebpf.MapSpec `ebpf:"tls_checks"`
-	TlsCookies      *ebpf.MapSpec `ebpf:"tls_cookies"`
-	TlsHandshakes   *ebpf.MapSpec `ebpf:"tls_handshakes"`
-	TlsHellos       *ebpf.MapSpec `ebpf:"tls_hellos"`
-	TlsSample       *ebpf.MapSpec `ebpf:"tls_sample"`
-	TraceEvents     *ebpf.MapSpec `ebpf:"trace_events"`
-	TracePackets    *ebpf.MapSpec `ebpf:"trace_packets"`
-	TraceSessions   *ebpf.MapSpec `ebpf:"trace_sessions"`
-	TraceUntil      *ebpf.MapSpec `ebpf:"trace_until"`
+	Attachments           *ebpf.MapSpec `ebpf:"attachments"`
+	ClearedFlows          *ebpf.MapSpec `ebpf:"cleared_flows"`
+	Counts                *ebpf.MapSpec `ebpf:"counts"`
+	DeliveredHolder       *ebpf.MapSpec `ebpf:"delivered_holder"`
+	Endpoints             *ebpf.MapSpec `ebpf:"endpoints"`
+	Endpoints6            *ebpf.MapSpec `ebpf:"endpoints6"`
+	FlowsHolder           *ebpf.MapSpec `ebpf:"flows_holder"`
+	HelloPrograms         *ebpf.MapSpec `ebpf:"hello_programs"`
+	Host                  *ebpf.MapSpec `ebpf:"host"`
+	Host6                 *ebpf.MapSpec `ebpf:"host6"`
+	HostBroadcasts        *ebpf.MapSpec `ebpf:"host_broadcasts"`
+	LearnedHolder         *ebpf.MapSpec `ebpf:"learned_holder"`
+	NamesHolder           *ebpf.MapSpec `ebpf:"names_holder"`
+	PolicyAnnex           *ebpf.MapSpec `ebpf:"policy_annex"`
+	PolicyConntrackHolder *ebpf.MapSpec `ebpf:"policy_conntrack_holder"`
+	PolicyFragments       *ebpf.MapSpec `ebpf:"policy_fragments"`
+	PolicyIdentity6Holder *ebpf.MapSpec `ebpf:"policy_identity6_holder"`
+	PolicyIdentityHolder  *ebpf.MapSpec `ebpf:"policy_identity_holder"`
+	PolicyLarge           *ebpf.MapSpec `ebpf:"policy_large"`
+	PolicyMedium          *ebpf.MapSpec `ebpf:"policy_medium"`
+	PolicyOrigins         *ebpf.MapSpec `ebpf:"policy_origins"`
+	PolicyOverflowHolder  *ebpf.MapSpec `ebpf:"policy_overflow_holder"`
+	PolicyPoints          *ebpf.MapSpec `ebpf:"policy_points"`
+	PolicyReasons         *ebpf.MapSpec `ebpf:"policy_reasons"`
+	PolicyRejecting       *ebpf.MapSpec `ebpf:"policy_rejecting"`
+	PolicySharesHolder    *ebpf.MapSpec `ebpf:"policy_shares_holder"`
+	PolicySmall           *ebpf.MapSpec `ebpf:"policy_small"`
+	RingHolder            *ebpf.MapSpec `ebpf:"ring_holder"`
+	SeenHolder            *ebpf.MapSpec `ebpf:"seen_holder"`
+	ShareHolder           *ebpf.MapSpec `ebpf:"share_holder"`
+	TlsChecks             *ebpf.MapSpec `ebpf:"tls_checks"`
+	TlsCookies            *ebpf.MapSpec `ebpf:"tls_cookies"`
+	TlsHandshakes         *ebpf.MapSpec `ebpf:"tls_handshakes"`
+	TlsHellos             *ebpf.MapSpec `ebpf:"tls_hellos"`
+	TlsSample             *ebpf.MapSpec `ebpf:"tls_sample"`
+	TraceEvents           *ebpf.MapSpec `ebpf:"trace_events"`
+	TracePackets          *ebpf.MapSpec `ebpf:"trace_packets"`
+	TraceSessions         *ebpf.MapSpec `ebpf:"trace_sessions"`
+	TraceUntil            *ebpf.MapSpec `ebpf:"trace_until"`
 }
 
 // HelloVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type HelloVariableSpecs struct {
-	DnsPod      *ebpf.VariableSpec `ebpf:"dns_pod"`
-	FlowEntries *ebpf.VariableSpec `ebpf:"flow_entries"`
-	FlowLimit   *ebpf.VariableSpec `ebpf:"flow_limit"`
-	HellosOn    *ebpf.VariableSpec `ebpf:"hellos_on"`
-	Ipv6        *ebpf.VariableSpec `ebpf:"ipv6"`
-	TcpIdle     *ebpf.VariableSpec `ebpf:"tcp_idle"`
+	DeliveredEntry       *ebpf.VariableSpec `ebpf:"delivered_entry"`
+	DnsPod               *ebpf.VariableSpec `ebpf:"dns_pod"`
+	FlowEntries          *ebpf.VariableSpec `ebpf:"flow_entries"`
+	FlowLimit            *ebpf.VariableSpec `ebpf:"flow_limit"`
+	FlowsEntry           *ebpf.VariableSpec `ebpf:"flows_entry"`
+	HellosOn             *ebpf.VariableSpec `ebpf:"hellos_on"`
+	HolderKey            *ebpf.VariableSpec `ebpf:"holder_key"`
+	Ipv6                 *ebpf.VariableSpec `ebpf:"ipv6"`
+	PolicyConntrackEntry *ebpf.VariableSpec `ebpf:"policy_conntrack_entry"`
+	PolicyIdentity6Entry *ebpf.VariableSpec `ebpf:"policy_identity6_entry"`
+	PolicyIdentityEntry  *ebpf.VariableSpec `ebpf:"policy_identity_entry"`
+	PolicyOverflowEntry  *ebpf.VariableSpec `ebpf:"policy_overflow_entry"`
+	PolicySharesEntry    *ebpf.VariableSpec `ebpf:"policy_shares_entry"`
+	TcpIdle              *ebpf.VariableSpec `ebpf:"tcp_idle"`
 }
 
 // HelloObjects contains all objects after they have been loaded into the kernel.
@@ -204,45 +220,45 @@ func (o *HelloObjects) Close() error {
 //
 // It can be passed to LoadHelloObjects or ebpf.CollectionSpec.LoadAndAssign.
 type HelloMaps struct {
-	Attachments     *ebpf.Map `ebpf:"attachments"`
-	ClearedFlows    *ebpf.Map `ebpf:"cleared_flows"`
-	Counts          *ebpf.Map `ebpf:"counts"`
-	Delivered       *ebpf.Map `ebpf:"delivered"`
-	Endpoints       *ebpf.Map `ebpf:"endpoints"`
-	Endpoints6      *ebpf.Map `ebpf:"endpoints6"`
-	Flows           *ebpf.Map `ebpf:"flows"`
-	HelloPrograms   *ebpf.Map `ebpf:"hello_programs"`
-	Host            *ebpf.Map `ebpf:"host"`
-	Host6           *ebpf.Map `ebpf:"host6"`
-	HostBroadcasts  *ebpf.Map `ebpf:"host_broadcasts"`
-	LearnedHolder   *ebpf.Map `ebpf:"learned_holder"`
-	NamesHolder     *ebpf.Map `ebpf:"names_holder"`
-	PolicyAnnex     *ebpf.Map `ebpf:"policy_annex"`
-	PolicyConntrack *ebpf.Map `ebpf:"policy_conntrack"`
-	PolicyFragments *ebpf.Map `ebpf:"policy_fragments"`
-	PolicyIdentity  *ebpf.Map `ebpf:"policy_identity"`
-	PolicyIdentity6 *ebpf.Map `ebpf:"policy_identity6"`
-	PolicyLarge     *ebpf.Map `ebpf:"policy_large"`
-	PolicyMedium    *ebpf.Map `ebpf:"policy_medium"`
-	PolicyOrigins   *ebpf.Map `ebpf:"policy_origins"`
-	PolicyOverflow  *ebpf.Map `ebpf:"policy_overflow"`
-	PolicyPoints    *ebpf.Map `ebpf:"policy_points"`
-	PolicyReasons   *ebpf.Map `ebpf:"policy_reasons"`
-	PolicyRejecting *ebpf.Map `ebpf:"policy_rejecting"`
-	PolicyShares    *ebpf.Map `ebpf:"policy_shares"`
-	PolicySmall     *ebpf.Map `ebpf:"policy_small"`
-	RingHolder      *ebpf.Map `ebpf:"ring_holder"`
-	SeenHolder      *ebpf.Map `ebpf:"seen_holder"`
-	ShareHolder     *ebpf.Map `ebpf:"share_holder"`
-	TlsChecks       *ebpf.Map `ebpf:"tls_checks"`
-	TlsCookies      *ebpf.Map `ebpf:"tls_cookies"`
-	TlsHandshakes   *ebpf.Map `ebpf:"tls_handshakes"`
-	TlsHellos       *ebpf.Map `ebpf:"tls_hellos"`
-	TlsSample       *ebpf.Map `ebpf:"tls_sample"`
-	TraceEvents     *ebpf.Map `ebpf:"trace_events"`
-	TracePackets    *ebpf.Map `ebpf:"trace_packets"`
-	TraceSessions   *ebpf.Map `ebpf:"trace_sessions"`
-	TraceUntil      *ebpf.Map `ebpf:"trace_until"`
+	Attachments           *ebpf.Map `ebpf:"attachments"`
+	ClearedFlows          *ebpf.Map `ebpf:"cleared_flows"`
+	Counts                *ebpf.Map `ebpf:"counts"`
+	DeliveredHolder       *ebpf.Map `ebpf:"delivered_holder"`
+	Endpoints             *ebpf.Map `ebpf:"endpoints"`
+	Endpoints6            *ebpf.Map `ebpf:"endpoints6"`
+	FlowsHolder           *ebpf.Map `ebpf:"flows_holder"`
+	HelloPrograms         *ebpf.Map `ebpf:"hello_programs"`
+	Host                  *ebpf.Map `ebpf:"host"`
+	Host6                 *ebpf.Map `ebpf:"host6"`
+	HostBroadcasts        *ebpf.Map `ebpf:"host_broadcasts"`
+	LearnedHolder         *ebpf.Map `ebpf:"learned_holder"`
+	NamesHolder           *ebpf.Map `ebpf:"names_holder"`
+	PolicyAnnex           *ebpf.Map `ebpf:"policy_annex"`
+	PolicyConntrackHolder *ebpf.Map `ebpf:"policy_conntrack_holder"`
+	PolicyFragments       *ebpf.Map `ebpf:"policy_fragments"`
+	PolicyIdentity6Holder *ebpf.Map `ebpf:"policy_identity6_holder"`
+	PolicyIdentityHolder  *ebpf.Map `ebpf:"policy_identity_holder"`
+	PolicyLarge           *ebpf.Map `ebpf:"policy_large"`
+	PolicyMedium          *ebpf.Map `ebpf:"policy_medium"`
+	PolicyOrigins         *ebpf.Map `ebpf:"policy_origins"`
+	PolicyOverflowHolder  *ebpf.Map `ebpf:"policy_overflow_holder"`
+	PolicyPoints          *ebpf.Map `ebpf:"policy_points"`
+	PolicyReasons         *ebpf.Map `ebpf:"policy_reasons"`
+	PolicyRejecting       *ebpf.Map `ebpf:"policy_rejecting"`
+	PolicySharesHolder    *ebpf.Map `ebpf:"policy_shares_holder"`
+	PolicySmall           *ebpf.Map `ebpf:"policy_small"`
+	RingHolder            *ebpf.Map `ebpf:"ring_holder"`
+	SeenHolder            *ebpf.Map `ebpf:"seen_holder"`
+	ShareHolder           *ebpf.Map `ebpf:"share_holder"`
+	TlsChecks             *ebpf.Map `ebpf:"tls_checks"`
+	TlsCookies            *ebpf.Map `ebpf:"tls_cookies"`
+	TlsHandshakes         *ebpf.Map `ebpf:"tls_handshakes"`
+	TlsHellos             *ebpf.Map `ebpf:"tls_hellos"`
+	TlsSample             *ebpf.Map `ebpf:"tls_sample"`
+	TraceEvents           *ebpf.Map `ebpf:"trace_events"`
+	TracePackets          *ebpf.Map `ebpf:"trace_packets"`
+	TraceSessions         *ebpf.Map `ebpf:"trace_sessions"`
+	TraceUntil            *ebpf.Map `ebpf:"trace_until"`
 }
 
 func (m *HelloMaps) Close() error {
@@ -250,10 +266,10 @@ func (m *HelloMaps) Close() error {
 		m.Attachments,
 		m.ClearedFlows,
 		m.Counts,
-		m.Delivered,
+		m.DeliveredHolder,
 		m.Endpoints,
 		m.Endpoints6,
-		m.Flows,
+		m.FlowsHolder,
 		m.HelloPrograms,
 		m.Host,
 		m.Host6,
@@ -261,18 +277,18 @@ func (m *HelloMaps) Close() error {
 		m.LearnedHolder,
 		m.NamesHolder,
 		m.PolicyAnnex,
-		m.PolicyConntrack,
+		m.PolicyConntrackHolder,
 		m.PolicyFragments,
-		m.PolicyIdentity,
-		m.PolicyIdentity6,
+		m.PolicyIdentity6Holder,
+		m.PolicyIdentityHolder,
 		m.PolicyLarge,
 		m.PolicyMedium,
 		m.PolicyOrigins,
-		m.PolicyOverflow,
+		m.PolicyOverflowHolder,
 		m.PolicyPoints,
 		m.PolicyReasons,
 		m.PolicyRejecting,
-		m.PolicyShares,
+		m.PolicySharesHolder,
 		m.PolicySmall,
 		m.RingHolder,
 		m.SeenHolder,
@@ -293,12 +309,20 @@ func (m *HelloMaps) Close() error {
 //
 // It can be passed to LoadHelloObjects or ebpf.CollectionSpec.LoadAndAssign.
 type HelloVariables struct {
-	DnsPod      *ebpf.Variable `ebpf:"dns_pod"`
-	FlowEntries *ebpf.Variable `ebpf:"flow_entries"`
-	FlowLimit   *ebpf.Variable `ebpf:"flow_limit"`
-	HellosOn    *ebpf.Variable `ebpf:"hellos_on"`
-	Ipv6        *ebpf.Variable `ebpf:"ipv6"`
-	TcpIdle     *ebpf.Variable `ebpf:"tcp_idle"`
+	DeliveredEntry       *ebpf.Variable `ebpf:"delivered_entry"`
+	DnsPod               *ebpf.Variable `ebpf:"dns_pod"`
+	FlowEntries          *ebpf.Variable `ebpf:"flow_entries"`
+	FlowLimit            *ebpf.Variable `ebpf:"flow_limit"`
+	FlowsEntry           *ebpf.Variable `ebpf:"flows_entry"`
+	HellosOn             *ebpf.Variable `ebpf:"hellos_on"`
+	HolderKey            *ebpf.Variable `ebpf:"holder_key"`
+	Ipv6                 *ebpf.Variable `ebpf:"ipv6"`
+	PolicyConntrackEntry *ebpf.Variable `ebpf:"policy_conntrack_entry"`
+	PolicyIdentity6Entry *ebpf.Variable `ebpf:"policy_identity6_entry"`
+	PolicyIdentityEntry  *ebpf.Variable `ebpf:"policy_identity_entry"`
+	PolicyOverflowEntry  *ebpf.Variable `ebpf:"policy_overflow_entry"`
+	PolicySharesEntry    *ebpf.Variable `ebpf:"policy_shares_entry"`
+	TcpIdle              *ebpf.Variable `ebpf:"tcp_idle"`
 }
 
 // HelloPrograms contains all programs after they have been loaded into the kernel.

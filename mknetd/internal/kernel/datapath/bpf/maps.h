@@ -11,7 +11,7 @@
 #ifndef MKNET_MAPS_H
 #define MKNET_MAPS_H
 
-#include "kernel.h"
+#include "holders.h"
 
 /* Flags of an endpoint. */
 enum endpoint_flag {
@@ -129,15 +129,7 @@ struct flow {
  * them. Two maps, so that many flows between two pods cannot push out the flows of a
  * service.
  */
-#define FLOWS(name)                                                                                \
-	struct {                                                                                   \
-		__uint(type, BPF_MAP_TYPE_LRU_HASH);                                               \
-		__uint(max_entries, 131072);                                                       \
-		__type(key, struct flow_key);                                                      \
-		__type(value, struct flow);                                                        \
-	} name SEC(".maps");
-
-FLOWS(flows)
-FLOWS(delivered)
+HELD_HASH(flows, BPF_MAP_TYPE_LRU_HASH, 0, 131072, struct flow_key, struct flow)
+HELD_HASH(delivered, BPF_MAP_TYPE_LRU_HASH, 0, 131072, struct flow_key, struct flow)
 
 #endif

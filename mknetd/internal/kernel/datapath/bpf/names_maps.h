@@ -12,6 +12,7 @@
 #define MKNET_NAMES_MAPS_H
 
 #include "family.h"
+#include "holders.h"
 
 enum names {
 	NAME_HASHES = 16,
@@ -54,30 +55,12 @@ struct learned {
 
 /* The inner map exists only after the node's first rule with a name. */
 #define ON_DEMAND(map, key_type, value_type)                                                       \
-	struct {                                                                                   \
-		__uint(type, 12); /* BPF_MAP_TYPE_ARRAY_OF_MAPS */                                 \
-		__uint(max_entries, 1);                                                            \
-		__uint(key_size, sizeof(__u32));                                                   \
-		__uint(value_size, sizeof(__u32));                                                 \
-		__array(values, struct {                                                           \
-			__uint(type, BPF_MAP_TYPE_HASH);                                           \
-			__uint(max_entries, 1);                                                    \
-			__uint(map_flags, BPF_F_NO_PREALLOC);                                      \
-			__uint(key_size, sizeof(struct key_type));                                 \
-			__uint(value_size, sizeof(struct value_type));                             \
-		});                                                                                \
-	} map SEC(".maps");
+	HOLDER(map, __uint(type, BPF_MAP_TYPE_HASH); __uint(max_entries, 1);                       \
+	       __uint(map_flags, BPF_F_NO_PREALLOC); __uint(key_size, sizeof(struct key_type));    \
+	       __uint(value_size, sizeof(struct value_type));)
 
 ON_DEMAND(learned_holder, learned_key, learned)
 ON_DEMAND(names_holder, name_key, name)
-
-static __inline_always void *held_lookup(void *holder, const void *key)
-{
-	__u32 only = 0;
-	void *map = map_lookup(holder, &only);
-
-	return map ? map_lookup(map, key) : NULL;
-}
 
 static __inline_always struct learned *learned_find(__u64 endpoint, const struct address *a)
 {

@@ -61,11 +61,15 @@ static __inline_always bool point_read(__be32 self, struct attached *a)
 
 #define UNKNOWN_CLASS 0xffffffff
 
-/* class_of returns the class of an address, 0 if it has none. */
-static __inline_always __u32 class_of(__be32 peer)
+/* class_of returns the class of an address, 0 if it has none. Not inlined, to save stack. */
+static __noinline __u32 class_of(__be32 peer)
 {
+	void *classes = held_map(&policy_identity_holder);
+
+	if (!classes)
+		return 0;
 	for (int i = 0; i < 2; i++) {
-		__u64 *id = lookup_replaced(&policy_identity, &peer);
+		__u64 *id = lookup_replaced(classes, &peer);
 		if (!id)
 			return 0;
 		__u64 both = once(*id);
@@ -78,8 +82,12 @@ static __inline_always __u32 class_of(__be32 peer)
 /* class_of6 is like class_of. */
 static __noinline __u32 class_of6(const struct address *peer)
 {
+	void *classes = held_map(&policy_identity6_holder);
+
+	if (!classes)
+		return 0;
 	for (int i = 0; i < 2; i++) {
-		struct identity6 *id = lookup_replaced(&policy_identity6, peer);
+		struct identity6 *id = lookup_replaced(classes, peer);
 		if (!id)
 			return 0;
 		__u32 class = once(id->class);

@@ -11,6 +11,7 @@
 #define MKNET_POLICY_MAPS_H
 
 #include "family.h"
+#include "holders.h"
 
 /* Directions, as in the key of conntrack and in a point's flags. */
 enum {
@@ -90,13 +91,7 @@ struct identity {
 	__u32 class;
 };
 
-struct {
-	__uint(type, BPF_MAP_TYPE_HASH);
-	__uint(max_entries, 262144);
-	__uint(map_flags, BPF_F_NO_PREALLOC);
-	__type(key, __be32);
-	__type(value, struct identity);
-} policy_identity SEC(".maps");
+HELD_HASH(policy_identity, BPF_MAP_TYPE_HASH, BPF_F_NO_PREALLOC, 262144, __be32, struct identity)
 
 /* The same for IPv6. Endpoints of this node need no entry: they have the class of their key. */
 struct identity6 {
@@ -104,13 +99,7 @@ struct identity6 {
 	__u32 class;
 };
 
-struct {
-	__uint(type, BPF_MAP_TYPE_HASH);
-	__uint(max_entries, 262144);
-	__uint(map_flags, BPF_F_NO_PREALLOC);
-	__type(key, struct address);
-	__type(value, struct identity6);
-} policy_identity6 SEC(".maps");
+HELD_HASH(policy_identity6, BPF_MAP_TYPE_HASH, BPF_F_NO_PREALLOC, 262144, struct address, struct identity6)
 
 /* Verdict of a rule, or of a table if no rule matches. */
 enum {
@@ -292,35 +281,19 @@ struct ct {
 	__u64 spare; /* the name in struct question, so that the flow outlives the DNS reply */
 };
 
-struct {
-	__uint(type, BPF_MAP_TYPE_HASH);
-	__uint(max_entries, 262144);
-	__type(key, struct ct_key);
-	__type(value, struct ct);
-} policy_conntrack SEC(".maps");
+HELD_HASH(policy_conntrack, BPF_MAP_TYPE_HASH, 0, 262144, struct ct_key, struct ct)
 
 /*
  * Flows beyond their payer's share. A new one pushes out the one that was idle longest.
  * Builds share this map like policy_conntrack.
  */
-struct {
-	__uint(type, BPF_MAP_TYPE_LRU_HASH);
-	__uint(max_entries, 262144);
-	__type(key, struct ct_key);
-	__type(value, struct ct);
-} policy_overflow SEC(".maps");
+HELD_HASH(policy_overflow, BPF_MAP_TYPE_LRU_HASH, 0, 262144, struct ct_key, struct ct)
 
 /*
  * Payer -> number of its entries. The daemon corrects the numbers when it removes old
  * entries.
  */
-struct {
-	__uint(type, BPF_MAP_TYPE_HASH);
-	__uint(max_entries, 2 * 65536);
-	__uint(map_flags, BPF_F_NO_PREALLOC);
-	__type(key, struct payer);
-	__type(value, __s64);
-} policy_shares SEC(".maps");
+HELD_HASH(policy_shares, BPF_MAP_TYPE_HASH, BPF_F_NO_PREALLOC, 2 * 65536, struct payer, __s64)
 
 /*
  * The ports of a first fragment, for the later ones. Each sender has 256 places, so

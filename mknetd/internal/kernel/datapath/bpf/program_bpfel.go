@@ -213,12 +213,6 @@ type ProgramIdentity struct {
 	Class   uint32
 }
 
-type ProgramIdentity6 struct {
-	_       structs.HostLayout
-	Address ProgramAddress
-	Class   uint32
-}
-
 type ProgramIncomplete struct {
 	_      structs.HostLayout
 	Window uint64
@@ -518,94 +512,103 @@ const (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	ProgramMapAttachments        = "attachments"
-	ProgramMapClearedFlows       = "cleared_flows"
-	ProgramMapCounts             = "counts"
-	ProgramMapDelivered          = "delivered"
-	ProgramMapEndpoints          = "endpoints"
-	ProgramMapEndpoints6         = "endpoints6"
-	ProgramMapFamilyPrograms     = "family_programs"
-	ProgramMapFlows              = "flows"
-	ProgramMapFragmentDatagrams  = "fragment_datagrams"
-	ProgramMapFragmentShares     = "fragment_shares"
-	ProgramMapHelloPrograms      = "hello_programs"
-	ProgramMapHost               = "host"
-	ProgramMapHost6              = "host6"
-	ProgramMapHostBroadcasts     = "host_broadcasts"
-	ProgramMapHostPrograms       = "host_programs"
-	ProgramMapLearnedHolder      = "learned_holder"
-	ProgramMapNamesCaches        = "names_caches"
-	ProgramMapNamesHolder        = "names_holder"
-	ProgramMapNamesServers       = "names_servers"
-	ProgramMapPolicyAnnex        = "policy_annex"
-	ProgramMapPolicyConntrack    = "policy_conntrack"
-	ProgramMapPolicyFragments    = "policy_fragments"
-	ProgramMapPolicyIdentity     = "policy_identity"
-	ProgramMapPolicyIdentity6    = "policy_identity6"
-	ProgramMapPolicyLarge        = "policy_large"
-	ProgramMapPolicyMedium       = "policy_medium"
-	ProgramMapPolicyOrigins      = "policy_origins"
-	ProgramMapPolicyOverflow     = "policy_overflow"
-	ProgramMapPolicyPoints       = "policy_points"
-	ProgramMapPolicyReasons      = "policy_reasons"
-	ProgramMapPolicyRejecting    = "policy_rejecting"
-	ProgramMapPolicyShares       = "policy_shares"
-	ProgramMapPolicySmall        = "policy_small"
-	ProgramMapPrograms           = "programs"
-	ProgramMapQueryPaces         = "query_paces"
-	ProgramMapRingHolder         = "ring_holder"
-	ProgramMapScanPlaces         = "scan_places"
-	ProgramMapScanShares         = "scan_shares"
-	ProgramMapScanTargets        = "scan_targets"
-	ProgramMapSeenHolder         = "seen_holder"
-	ProgramMapShareHolder        = "share_holder"
-	ProgramMapTraceEvents        = "trace_events"
-	ProgramMapTracePackets       = "trace_packets"
-	ProgramMapTraceSessions      = "trace_sessions"
-	ProgramMapTraceUntil         = "trace_until"
-	ProgramProgBeyondScanShare   = "beyond_scan_share"
-	ProgramProgDecided           = "decided"
-	ProgramProgFirstHop          = "first_hop"
-	ProgramProgForResolver       = "for_resolver"
-	ProgramProgFromChild         = "from_child"
-	ProgramProgFromChildByFamily = "from_child_by_family"
-	ProgramProgFromChildStub     = "from_child_stub"
-	ProgramProgFromContainer     = "from_container"
-	ProgramProgFromPodByFamily   = "from_pod_by_family"
-	ProgramProgFromPodStub       = "from_pod_stub"
-	ProgramProgHopByFamily       = "hop_by_family"
-	ProgramProgHostEgress        = "host_egress"
-	ProgramProgHostEgressStub    = "host_egress_stub"
-	ProgramProgHostIngress       = "host_ingress"
-	ProgramProgHostIngressStub   = "host_ingress_stub"
-	ProgramProgHostToContainer   = "host_to_container"
-	ProgramProgListed            = "listed"
-	ProgramProgMayEnter          = "may_enter"
-	ProgramProgNeighbourFound    = "neighbour_found"
-	ProgramProgNoteOrigin        = "note_origin"
-	ProgramProgPortServed        = "port_served"
-	ProgramProgQueryTooSoon      = "query_too_soon"
-	ProgramProgReassembled       = "reassembled"
-	ProgramProgReassembledStub   = "reassembled_stub"
-	ProgramProgRefused           = "refused"
-	ProgramProgRejects           = "rejects"
-	ProgramProgRejectsStub       = "rejects_stub"
-	ProgramProgToChild           = "to_child"
-	ProgramProgToChildByFamily   = "to_child_by_family"
-	ProgramProgToChildStub       = "to_child_stub"
-	ProgramProgToContainer       = "to_container"
-	ProgramProgToPodByFamily     = "to_pod_by_family"
-	ProgramProgToPodStub         = "to_pod_stub"
-	ProgramVarDnsPod             = "dns_pod"
-	ProgramVarExportedEnums      = "exported_enums"
-	ProgramVarFlowEntries        = "flow_entries"
-	ProgramVarFlowLimit          = "flow_limit"
-	ProgramVarFragmentMemory     = "fragment_memory"
-	ProgramVarHellosOn           = "hellos_on"
-	ProgramVarIpv6               = "ipv6"
-	ProgramVarQueryInterval      = "query_interval"
-	ProgramVarTcpIdle            = "tcp_idle"
-	ProgramVarUsePeer            = "use_peer"
+	ProgramMapAttachments           = "attachments"
+	ProgramMapClearedFlows          = "cleared_flows"
+	ProgramMapCounts                = "counts"
+	ProgramMapDeliveredHolder       = "delivered_holder"
+	ProgramMapEndpoints             = "endpoints"
+	ProgramMapEndpoints6            = "endpoints6"
+	ProgramMapFamilyPrograms        = "family_programs"
+	ProgramMapFlowsHolder           = "flows_holder"
+	ProgramMapFragmentDatagrams     = "fragment_datagrams"
+	ProgramMapFragmentShares        = "fragment_shares"
+	ProgramMapHelloPrograms         = "hello_programs"
+	ProgramMapHost                  = "host"
+	ProgramMapHost6                 = "host6"
+	ProgramMapHostBroadcasts        = "host_broadcasts"
+	ProgramMapHostPrograms          = "host_programs"
+	ProgramMapLearnedHolder         = "learned_holder"
+	ProgramMapNamesCaches           = "names_caches"
+	ProgramMapNamesHolder           = "names_holder"
+	ProgramMapNamesServers          = "names_servers"
+	ProgramMapPolicyAnnex           = "policy_annex"
+	ProgramMapPolicyConntrackHolder = "policy_conntrack_holder"
+	ProgramMapPolicyFragments       = "policy_fragments"
+	ProgramMapPolicyIdentity6Holder = "policy_identity6_holder"
+	ProgramMapPolicyIdentityHolder  = "policy_identity_holder"
+	ProgramMapPolicyLarge           = "policy_large"
+	ProgramMapPolicyMedium          = "policy_medium"
+	ProgramMapPolicyOrigins         = "policy_origins"
+	ProgramMapPolicyOverflowHolder  = "policy_overflow_holder"
+	ProgramMapPolicyPoints          = "policy_points"
+	ProgramMapPolicyReasons         = "policy_reasons"
+	ProgramMapPolicyRejecting       = "policy_rejecting"
+	ProgramMapPolicySharesHolder    = "policy_shares_holder"
+	ProgramMapPolicySmall           = "policy_small"
+	ProgramMapPrograms              = "programs"
+	ProgramMapQueryPaces            = "query_paces"
+	ProgramMapRingHolder            = "ring_holder"
+	ProgramMapScanPlaces            = "scan_places"
+	ProgramMapScanShares            = "scan_shares"
+	ProgramMapScanTargetsHolder     = "scan_targets_holder"
+	ProgramMapSeenHolder            = "seen_holder"
+	ProgramMapShareHolder           = "share_holder"
+	ProgramMapTraceEvents           = "trace_events"
+	ProgramMapTracePackets          = "trace_packets"
+	ProgramMapTraceSessions         = "trace_sessions"
+	ProgramMapTraceUntil            = "trace_until"
+	ProgramProgBeyondScanShare      = "beyond_scan_share"
+	ProgramProgDecided              = "decided"
+	ProgramProgFirstHop             = "first_hop"
+	ProgramProgForResolver          = "for_resolver"
+	ProgramProgFromChild            = "from_child"
+	ProgramProgFromChildByFamily    = "from_child_by_family"
+	ProgramProgFromChildStub        = "from_child_stub"
+	ProgramProgFromContainer        = "from_container"
+	ProgramProgFromPodByFamily      = "from_pod_by_family"
+	ProgramProgFromPodStub          = "from_pod_stub"
+	ProgramProgHopByFamily          = "hop_by_family"
+	ProgramProgHostEgress           = "host_egress"
+	ProgramProgHostEgressStub       = "host_egress_stub"
+	ProgramProgHostIngress          = "host_ingress"
+	ProgramProgHostIngressStub      = "host_ingress_stub"
+	ProgramProgHostToContainer      = "host_to_container"
+	ProgramProgListed               = "listed"
+	ProgramProgMayEnter             = "may_enter"
+	ProgramProgNeighbourFound       = "neighbour_found"
+	ProgramProgNoteOrigin           = "note_origin"
+	ProgramProgPortServed           = "port_served"
+	ProgramProgQueryTooSoon         = "query_too_soon"
+	ProgramProgReassembled          = "reassembled"
+	ProgramProgReassembledStub      = "reassembled_stub"
+	ProgramProgRefused              = "refused"
+	ProgramProgRejects              = "rejects"
+	ProgramProgRejectsStub          = "rejects_stub"
+	ProgramProgToChild              = "to_child"
+	ProgramProgToChildByFamily      = "to_child_by_family"
+	ProgramProgToChildStub          = "to_child_stub"
+	ProgramProgToContainer          = "to_container"
+	ProgramProgToPodByFamily        = "to_pod_by_family"
+	ProgramProgToPodStub            = "to_pod_stub"
+	ProgramVarDeliveredEntry        = "delivered_entry"
+	ProgramVarDnsPod                = "dns_pod"
+	ProgramVarExportedEnums         = "exported_enums"
+	ProgramVarFlowEntries           = "flow_entries"
+	ProgramVarFlowLimit             = "flow_limit"
+	ProgramVarFlowsEntry            = "flows_entry"
+	ProgramVarFragmentMemory        = "fragment_memory"
+	ProgramVarHellosOn              = "hellos_on"
+	ProgramVarHolderKey             = "holder_key"
+	ProgramVarIpv6                  = "ipv6"
+	ProgramVarPolicyConntrackEntry  = "policy_conntrack_entry"
+	ProgramVarPolicyIdentity6Entry  = "policy_identity6_entry"
+	ProgramVarPolicyIdentityEntry   = "policy_identity_entry"
+	ProgramVarPolicyOverflowEntry   = "policy_overflow_entry"
+	ProgramVarPolicySharesEntry     = "policy_shares_entry"
+	ProgramVarQueryInterval         = "query_interval"
+	ProgramVarScanTargetsEntry      = "scan_targets_entry"
+	ProgramVarTcpIdle               = "tcp_idle"
+	ProgramVarUsePeer               = "use_peer"
 )
 
 // LoadProgram returns the embedded CollectionSpec for Program.
@@ -689,67 +692,76 @@ type ProgramProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type ProgramMapSpecs struct {
-	Attachments       *ebpf.MapSpec `ebpf:"attachments"`
-	ClearedFlows      *ebpf.MapSpec `ebpf:"cleared_flows"`
-	Counts            *ebpf.MapSpec `ebpf:"counts"`
-	Delivered         *ebpf.MapSpec `ebpf:"delivered"`
-	Endpoints         *ebpf.MapSpec `ebpf:"endpoints"`
-	Endpoints6        *ebpf.MapSpec `ebpf:"endpoints6"`
-	FamilyPrograms    *ebpf.MapSpec `ebpf:"family_programs"`
-	Flows             *ebpf.MapSpec `ebpf:"flows"`
-	FragmentDatagrams *ebpf.MapSpec `ebpf:"fragment_datagrams"`
-	FragmentShares    *ebpf.MapSpec `ebpf:"fragment_shares"`
-	HelloPrograms     *ebpf.MapSpec `ebpf:"hello_programs"`
-	Host              *ebpf.MapSpec `ebpf:"host"`
-	Host6             *ebpf.MapSpec `ebpf:"host6"`
-	HostBroadcasts    *ebpf.MapSpec `ebpf:"host_broadcasts"`
-	HostPrograms      *ebpf.MapSpec `ebpf:"host_programs"`
-	LearnedHolder     *ebpf.MapSpec `ebpf:"learned_holder"`
-	NamesCaches       *ebpf.MapSpec `ebpf:"names_caches"`
-	NamesHolder       *ebpf.MapSpec `ebpf:"names_holder"`
-	NamesServers      *ebpf.MapSpec `ebpf:"names_servers"`
-	PolicyAnnex       *ebpf.MapSpec `ebpf:"policy_annex"`
-	PolicyConntrack   *ebpf.MapSpec `ebpf:"policy_conntrack"`
-	PolicyFragments   *ebpf.MapSpec `ebpf:"policy_fragments"`
-	PolicyIdentity    *ebpf.MapSpec `ebpf:"policy_identity"`
-	PolicyIdentity6   *ebpf.MapSpec `ebpf:"policy_identity6"`
-	PolicyLarge       *ebpf.MapSpec `ebpf:"policy_large"`
-	PolicyMedium      *ebpf.MapSpec `ebpf:"policy_medium"`
-	PolicyOrigins     *ebpf.MapSpec `ebpf:"policy_origins"`
-	PolicyOverflow    *ebpf.MapSpec `ebpf:"policy_overflow"`
-	PolicyPoints      *ebpf.MapSpec `ebpf:"policy_points"`
-	PolicyReasons     *ebpf.MapSpec `ebpf:"policy_reasons"`
-	PolicyRejecting   *ebpf.MapSpec `ebpf:"policy_rejecting"`
-	PolicyShares      *ebpf.MapSpec `ebpf:"policy_shares"`
-	PolicySmall       *ebpf.MapSpec `ebpf:"policy_small"`
-	Programs          *ebpf.MapSpec `ebpf:"programs"`
-	QueryPaces        *ebpf.MapSpec `ebpf:"query_paces"`
-	RingHolder        *ebpf.MapSpec `ebpf:"ring_holder"`
-	ScanPlaces        *ebpf.MapSpec `ebpf:"scan_places"`
-	ScanShares        *ebpf.MapSpec `ebpf:"scan_shares"`
-	ScanTargets       *ebpf.MapSpec `ebpf:"scan_targets"`
-	SeenHolder        *ebpf.MapSpec `ebpf:"seen_holder"`
-	ShareHolder       *ebpf.MapSpec `ebpf:"share_holder"`
-	TraceEvents       *ebpf.MapSpec `ebpf:"trace_events"`
-	TracePackets      *ebpf.MapSpec `ebpf:"trace_packets"`
-	TraceSessions     *ebpf.MapSpec `ebpf:"trace_sessions"`
-	TraceUntil        *ebpf.MapSpec `ebpf:"trace_until"`
+	Attachments           *ebpf.MapSpec `ebpf:"attachments"`
+	ClearedFlows          *ebpf.MapSpec `ebpf:"cleared_flows"`
+	Counts                *ebpf.MapSpec `ebpf:"counts"`
+	DeliveredHolder       *ebpf.MapSpec `ebpf:"delivered_holder"`
+	Endpoints             *ebpf.MapSpec `ebpf:"endpoints"`
+	Endpoints6            *ebpf.MapSpec `ebpf:"endpoints6"`
+	FamilyPrograms        *ebpf.MapSpec `ebpf:"family_programs"`
+	FlowsHolder           *ebpf.MapSpec `ebpf:"flows_holder"`
+	FragmentDatagrams     *ebpf.MapSpec `ebpf:"fragment_datagrams"`
+	FragmentShares        *ebpf.MapSpec `ebpf:"fragment_shares"`
+	HelloPrograms         *ebpf.MapSpec `ebpf:"hello_programs"`
+	Host                  *ebpf.MapSpec `ebpf:"host"`
+	Host6                 *ebpf.MapSpec `ebpf:"host6"`
+	HostBroadcasts        *ebpf.MapSpec `ebpf:"host_broadcasts"`
+	HostPrograms          *ebpf.MapSpec `ebpf:"host_programs"`
+	LearnedHolder         *ebpf.MapSpec `ebpf:"learned_holder"`
+	NamesCaches           *ebpf.MapSpec `ebpf:"names_caches"`
+	NamesHolder           *ebpf.MapSpec `ebpf:"names_holder"`
+	NamesServers          *ebpf.MapSpec `ebpf:"names_servers"`
+	PolicyAnnex           *ebpf.MapSpec `ebpf:"policy_annex"`
+	PolicyConntrackHolder *ebpf.MapSpec `ebpf:"policy_conntrack_holder"`
+	PolicyFragments       *ebpf.MapSpec `ebpf:"policy_fragments"`
+	PolicyIdentity6Holder *ebpf.MapSpec `ebpf:"policy_identity6_holder"`
+	PolicyIdentityHolder  *ebpf.MapSpec `ebpf:"policy_identity_holder"`
+	PolicyLarge           *ebpf.MapSpec `ebpf:"policy_large"`
+	PolicyMedium          *ebpf.MapSpec `ebpf:"policy_medium"`
+	PolicyOrigins         *ebpf.MapSpec `ebpf:"policy_origins"`
+	PolicyOverflowHolder  *ebpf.MapSpec `ebpf:"policy_overflow_holder"`
+	PolicyPoints          *ebpf.MapSpec `ebpf:"policy_points"`
+	PolicyReasons         *ebpf.MapSpec `ebpf:"policy_reasons"`
+	PolicyRejecting       *ebpf.MapSpec `ebpf:"policy_rejecting"`
+	PolicySharesHolder    *ebpf.MapSpec `ebpf:"policy_shares_holder"`
+	PolicySmall           *ebpf.MapSpec `ebpf:"policy_small"`
+	Programs              *ebpf.MapSpec `ebpf:"programs"`
+	QueryPaces            *ebpf.MapSpec `ebpf:"query_paces"`
+	RingHolder            *ebpf.MapSpec `ebpf:"ring_holder"`
+	ScanPlaces            *ebpf.MapSpec `ebpf:"scan_places"`
+	ScanShares            *ebpf.MapSpec `ebpf:"scan_shares"`
+	ScanTargetsHolder     *ebpf.MapSpec `ebpf:"scan_targets_holder"`
+	SeenHolder            *ebpf.MapSpec `ebpf:"seen_holder"`
+	ShareHolder           *ebpf.MapSpec `ebpf:"share_holder"`
+	TraceEvents           *ebpf.MapSpec `ebpf:"trace_events"`
+	TracePackets          *ebpf.MapSpec `ebpf:"trace_packets"`
+	TraceSessions         *ebpf.MapSpec `ebpf:"trace_sessions"`
+	TraceUntil            *ebpf.MapSpec `ebpf:"trace_until"`
 }
 
 // ProgramVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type ProgramVariableSpecs struct {
-	DnsPod         *ebpf.VariableSpec `ebpf:"dns_pod"`
-	ExportedEnums  *ebpf.VariableSpec `ebpf:"exported_enums"`
-	FlowEntries    *ebpf.VariableSpec `ebpf:"flow_entries"`
-	FlowLimit      *ebpf.VariableSpec `ebpf:"flow_limit"`
-	FragmentMemory *ebpf.VariableSpec `ebpf:"fragment_memory"`
-	HellosOn       *ebpf.VariableSpec `ebpf:"hellos_on"`
-	Ipv6           *ebpf.VariableSpec `ebpf:"ipv6"`
-	QueryInterval  *ebpf.VariableSpec `ebpf:"query_interval"`
-	TcpIdle        *ebpf.VariableSpec `ebpf:"tcp_idle"`
-	UsePeer        *ebpf.VariableSpec `ebpf:"use_peer"`
+	DeliveredEntry       *ebpf.VariableSpec `ebpf:"delivered_entry"`
+	DnsPod               *ebpf.VariableSpec `ebpf:"dns_pod"`
+	ExportedEnums        *ebpf.VariableSpec `ebpf:"exported_enums"`
+	FlowEntries          *ebpf.VariableSpec `ebpf:"flow_entries"`
+	FlowLimit            *ebpf.VariableSpec `ebpf:"flow_limit"`
+	FlowsEntry           *ebpf.VariableSpec `ebpf:"flows_entry"`
+	FragmentMemory       *ebpf.VariableSpec `ebpf:"fragment_memory"`
+	HellosOn             *ebpf.VariableSpec `ebpf:"hellos_on"`
+	HolderKey            *ebpf.VariableSpec `ebpf:"holder_key"`
+	Ipv6                 *ebpf.VariableSpec `ebpf:"ipv6"`
+	PolicyConntrackEntry *ebpf.VariableSpec `ebpf:"policy_conntrack_entry"`
+	PolicyIdentity6Entry *ebpf.VariableSpec `ebpf:"policy_identity6_entry"`
+	PolicyIdentityEntry  *ebpf.VariableSpec `ebpf:"policy_identity_entry"`
+	PolicyOverflowEntry  *ebpf.VariableSpec `ebpf:"policy_overflow_entry"`
+	PolicySharesEntry    *ebpf.VariableSpec `ebpf:"policy_shares_entry"`
+	QueryInterval        *ebpf.VariableSpec `ebpf:"query_interval"`
+	ScanTargetsEntry     *ebpf.VariableSpec `ebpf:"scan_targets_entry"`
+	TcpIdle              *ebpf.VariableSpec `ebpf:"tcp_idle"`
+	UsePeer              *ebpf.VariableSpec `ebpf:"use_peer"`
 }
 
 // ProgramObjects contains all objects after they have been loaded into the kernel.
@@ -772,51 +784,51 @@ func (o *ProgramObjects) Close() error {
 //
 // It can be passed to LoadProgramObjects or ebpf.CollectionSpec.LoadAndAssign.
 type ProgramMaps struct {
-	Attachments       *ebpf.Map `ebpf:"attachments"`
-	ClearedFlows      *ebpf.Map `ebpf:"cleared_flows"`
-	Counts            *ebpf.Map `ebpf:"counts"`
-	Delivered         *ebpf.Map `ebpf:"delivered"`
-	Endpoints         *ebpf.Map `ebpf:"endpoints"`
-	Endpoints6        *ebpf.Map `ebpf:"endpoints6"`
-	FamilyPrograms    *ebpf.Map `ebpf:"family_programs"`
-	Flows             *ebpf.Map `ebpf:"flows"`
-	FragmentDatagrams *ebpf.Map `ebpf:"fragment_datagrams"`
-	FragmentShares    *ebpf.Map `ebpf:"fragment_shares"`
-	HelloPrograms     *ebpf.Map `ebpf:"hello_programs"`
-	Host              *ebpf.Map `ebpf:"host"`
-	Host6             *ebpf.Map `ebpf:"host6"`
-	HostBroadcasts    *ebpf.Map `ebpf:"host_broadcasts"`
-	HostPrograms      *ebpf.Map `ebpf:"host_programs"`
-	LearnedHolder     *ebpf.Map `ebpf:"learned_holder"`
-	NamesCaches       *ebpf.Map `ebpf:"names_caches"`
-	NamesHolder       *ebpf.Map `ebpf:"names_holder"`
-	NamesServers      *ebpf.Map `ebpf:"names_servers"`
-	PolicyAnnex       *ebpf.Map `ebpf:"policy_annex"`
-	PolicyConntrack   *ebpf.Map `ebpf:"policy_conntrack"`
-	PolicyFragments   *ebpf.Map `ebpf:"policy_fragments"`
-	PolicyIdentity    *ebpf.Map `ebpf:"policy_identity"`
-	PolicyIdentity6   *ebpf.Map `ebpf:"policy_identity6"`
-	PolicyLarge       *ebpf.Map `ebpf:"policy_large"`
-	PolicyMedium      *ebpf.Map `ebpf:"policy_medium"`
-	PolicyOrigins     *ebpf.Map `ebpf:"policy_origins"`
-	PolicyOverflow    *ebpf.Map `ebpf:"policy_overflow"`
-	PolicyPoints      *ebpf.Map `ebpf:"policy_points"`
-	PolicyReasons     *ebpf.Map `ebpf:"policy_reasons"`
-	PolicyRejecting   *ebpf.Map `ebpf:"policy_rejecting"`
-	PolicyShares      *ebpf.Map `ebpf:"policy_shares"`
-	PolicySmall       *ebpf.Map `ebpf:"policy_small"`
-	Programs          *ebpf.Map `ebpf:"programs"`
-	QueryPaces        *ebpf.Map `ebpf:"query_paces"`
-	RingHolder        *ebpf.Map `ebpf:"ring_holder"`
-	ScanPlaces        *ebpf.Map `ebpf:"scan_places"`
-	ScanShares        *ebpf.Map `ebpf:"scan_shares"`
-	ScanTargets       *ebpf.Map `ebpf:"scan_targets"`
-	SeenHolder        *ebpf.Map `ebpf:"seen_holder"`
-	ShareHolder       *ebpf.Map `ebpf:"share_holder"`
-	TraceEvents       *ebpf.Map `ebpf:"trace_events"`
-	TracePackets      *ebpf.Map `ebpf:"trace_packets"`
-	TraceSessions     *ebpf.Map `ebpf:"trace_sessions"`
-	TraceUntil        *ebpf.Map `ebpf:"trace_until"`
+	Attachments           *ebpf.Map `ebpf:"attachments"`
+	ClearedFlows          *ebpf.Map `ebpf:"cleared_flows"`
+	Counts                *ebpf.Map `ebpf:"counts"`
+	DeliveredHolder       *ebpf.Map `ebpf:"delivered_holder"`
+	Endpoints             *ebpf.Map `ebpf:"endpoints"`
+	Endpoints6            *ebpf.Map `ebpf:"endpoints6"`
+	FamilyPrograms        *ebpf.Map `ebpf:"family_programs"`
+	FlowsHolder           *ebpf.Map `ebpf:"flows_holder"`
+	FragmentDatagrams     *ebpf.Map `ebpf:"fragment_datagrams"`
+	FragmentShares        *ebpf.Map `ebpf:"fragment_shares"`
+	HelloPrograms         *ebpf.Map `ebpf:"hello_programs"`
+	Host                  *ebpf.Map `ebpf:"host"`
+	Host6                 *ebpf.Map `ebpf:"host6"`
+	HostBroadcasts        *ebpf.Map `ebpf:"host_broadcasts"`
+	HostPrograms          *ebpf.Map `ebpf:"host_programs"`
+	LearnedHolder         *ebpf.Map `ebpf:"learned_holder"`
+	NamesCaches           *ebpf.Map `ebpf:"names_caches"`
+	NamesHolder           *ebpf.Map `ebpf:"names_holder"`
+	NamesServers          *ebpf.Map `ebpf:"names_servers"`
+	PolicyAnnex           *ebpf.Map `ebpf:"policy_annex"`
+	PolicyConntrackHolder *ebpf.Map `ebpf:"policy_conntrack_holder"`
+	PolicyFragments       *ebpf.Map `ebpf:"policy_fragments"`
+	PolicyIdentity6Holder *ebpf.Map `ebpf:"policy_identity6_holder"`
+	PolicyIdentityHolder  *ebpf.Map `ebpf:"policy_identity_holder"`
+	PolicyLarge           *ebpf.Map `ebpf:"policy_large"`
+	PolicyMedium          *ebpf.Map `ebpf:"policy_medium"`
+	PolicyOrigins         *ebpf.Map `ebpf:"policy_origins"`
+	PolicyOverflowHolder  *ebpf.Map `ebpf:"policy_overflow_holder"`
+	PolicyPoints          *ebpf.Map `ebpf:"policy_points"`
+	PolicyReasons         *ebpf.Map `ebpf:"policy_reasons"`
+	PolicyRejecting       *ebpf.Map `ebpf:"policy_rejecting"`
+	PolicySharesHolder    *ebpf.Map `ebpf:"policy_shares_holder"`
+	PolicySmall           *ebpf.Map `ebpf:"policy_small"`
+	Programs              *ebpf.Map `ebpf:"programs"`
+	QueryPaces            *ebpf.Map `ebpf:"query_paces"`
+	RingHolder            *ebpf.Map `ebpf:"ring_holder"`
+	ScanPlaces            *ebpf.Map `ebpf:"scan_places"`
+	ScanShares            *ebpf.Map `ebpf:"scan_shares"`
+	ScanTargetsHolder     *ebpf.Map `ebpf:"scan_targets_holder"`
+	SeenHolder            *ebpf.Map `ebpf:"seen_holder"`
+	ShareHolder           *ebpf.Map `ebpf:"share_holder"`
+	TraceEvents           *ebpf.Map `ebpf:"trace_events"`
+	TracePackets          *ebpf.Map `ebpf:"trace_packets"`
+	TraceSessions         *ebpf.Map `ebpf:"trace_sessions"`
+	TraceUntil            *ebpf.Map `ebpf:"trace_until"`
 }
 
 func (m *ProgramMaps) Close() error {
@@ -824,11 +836,11 @@ func (m *ProgramMaps) Close() error {
 		m.Attachments,
 		m.ClearedFlows,
 		m.Counts,
-		m.Delivered,
+		m.DeliveredHolder,
 		m.Endpoints,
 		m.Endpoints6,
 		m.FamilyPrograms,
-		m.Flows,
+		m.FlowsHolder,
 		m.FragmentDatagrams,
 		m.FragmentShares,
 		m.HelloPrograms,
@@ -841,25 +853,25 @@ func (m *ProgramMaps) Close() error {
 		m.NamesHolder,
 		m.NamesServers,
 		m.PolicyAnnex,
-		m.PolicyConntrack,
+		m.PolicyConntrackHolder,
 		m.PolicyFragments,
-		m.PolicyIdentity,
-		m.PolicyIdentity6,
+		m.PolicyIdentity6Holder,
+		m.PolicyIdentityHolder,
 		m.PolicyLarge,
 		m.PolicyMedium,
 		m.PolicyOrigins,
-		m.PolicyOverflow,
+		m.PolicyOverflowHolder,
 		m.PolicyPoints,
 		m.PolicyReasons,
 		m.PolicyRejecting,
-		m.PolicyShares,
+		m.PolicySharesHolder,
 		m.PolicySmall,
 		m.Programs,
 		m.QueryPaces,
 		m.RingHolder,
 		m.ScanPlaces,
 		m.ScanShares,
-		m.ScanTargets,
+		m.ScanTargetsHolder,
 		m.SeenHolder,
 		m.ShareHolder,
 		m.TraceEvents,
@@ -873,16 +885,25 @@ func (m *ProgramMaps) Close() error {
 //
 // It can be passed to LoadProgramObjects or ebpf.CollectionSpec.LoadAndAssign.
 type ProgramVariables struct {
-	DnsPod         *ebpf.Variable `ebpf:"dns_pod"`
-	ExportedEnums  *ebpf.Variable `ebpf:"exported_enums"`
-	FlowEntries    *ebpf.Variable `ebpf:"flow_entries"`
-	FlowLimit      *ebpf.Variable `ebpf:"flow_limit"`
-	FragmentMemory *ebpf.Variable `ebpf:"fragment_memory"`
-	HellosOn       *ebpf.Variable `ebpf:"hellos_on"`
-	Ipv6           *ebpf.Variable `ebpf:"ipv6"`
-	QueryInterval  *ebpf.Variable `ebpf:"query_interval"`
-	TcpIdle        *ebpf.Variable `ebpf:"tcp_idle"`
-	UsePeer        *ebpf.Variable `ebpf:"use_peer"`
+	DeliveredEntry       *ebpf.Variable `ebpf:"delivered_entry"`
+	DnsPod               *ebpf.Variable `ebpf:"dns_pod"`
+	ExportedEnums        *ebpf.Variable `ebpf:"exported_enums"`
+	FlowEntries          *ebpf.Variable `ebpf:"flow_entries"`
+	FlowLimit            *ebpf.Variable `ebpf:"flow_limit"`
+	FlowsEntry           *ebpf.Variable `ebpf:"flows_entry"`
+	FragmentMemory       *ebpf.Variable `ebpf:"fragment_memory"`
+	HellosOn             *ebpf.Variable `ebpf:"hellos_on"`
+	HolderKey            *ebpf.Variable `ebpf:"holder_key"`
+	Ipv6                 *ebpf.Variable `ebpf:"ipv6"`
+	PolicyConntrackEntry *ebpf.Variable `ebpf:"policy_conntrack_entry"`
+	PolicyIdentity6Entry *ebpf.Variable `ebpf:"policy_identity6_entry"`
+	PolicyIdentityEntry  *ebpf.Variable `ebpf:"policy_identity_entry"`
+	PolicyOverflowEntry  *ebpf.Variable `ebpf:"policy_overflow_entry"`
+	PolicySharesEntry    *ebpf.Variable `ebpf:"policy_shares_entry"`
+	QueryInterval        *ebpf.Variable `ebpf:"query_interval"`
+	ScanTargetsEntry     *ebpf.Variable `ebpf:"scan_targets_entry"`
+	TcpIdle              *ebpf.Variable `ebpf:"tcp_idle"`
+	UsePeer              *ebpf.Variable `ebpf:"use_peer"`
 }
 
 // ProgramPrograms contains all programs after they have been loaded into the kernel.

@@ -69,20 +69,11 @@ struct record_share {
 };
 
 /* The inner maps exist only after the node's first recorded endpoint. */
-#define RECORD_HOLDER(map, ...)                                                                    \
-	struct {                                                                                   \
-		__uint(type, 12); /* BPF_MAP_TYPE_ARRAY_OF_MAPS */                                 \
-		__uint(max_entries, 1);                                                            \
-		__uint(key_size, sizeof(__u32));                                                   \
-		__uint(value_size, sizeof(__u32));                                                 \
-		__array(values, struct {__VA_ARGS__});                                             \
-	} map SEC(".maps");
-
-RECORD_HOLDER(ring_holder, __uint(type, BPF_MAP_TYPE_RINGBUF); __uint(max_entries, 65536);)
-RECORD_HOLDER(seen_holder, __uint(type, BPF_MAP_TYPE_LRU_HASH); __uint(max_entries, 1);
-	      __uint(key_size, sizeof(struct record_key)); __uint(value_size, sizeof(struct record_seen));)
-RECORD_HOLDER(share_holder, __uint(type, BPF_MAP_TYPE_HASH); __uint(max_entries, 1); __uint(map_flags, BPF_F_NO_PREALLOC);
-	      __uint(key_size, sizeof(__u64)); __uint(value_size, sizeof(struct record_share));)
+HOLDER(ring_holder, __uint(type, BPF_MAP_TYPE_RINGBUF); __uint(max_entries, 65536);)
+HOLDER(seen_holder, __uint(type, BPF_MAP_TYPE_LRU_HASH); __uint(max_entries, 1);
+       __uint(key_size, sizeof(struct record_key)); __uint(value_size, sizeof(struct record_seen));)
+HOLDER(share_holder, __uint(type, BPF_MAP_TYPE_HASH); __uint(max_entries, 1); __uint(map_flags, BPF_F_NO_PREALLOC);
+       __uint(key_size, sizeof(__u64)); __uint(value_size, sizeof(struct record_share));)
 
 /* Bytes of the ring that an endpoint gets beside any flood. The last quarter is kept for this. */
 #define SMALL_SHARE 2048
@@ -93,12 +84,11 @@ RECORD_HOLDER(share_holder, __uint(type, BPF_MAP_TYPE_HASH); __uint(max_entries,
  */
 static __inline_always struct record *record_reserve(__u64 endpoint, __u32 size)
 {
-	__u32 only = 0;
 	struct record_share *share = held_lookup(&share_holder, &endpoint);
 
 	if (!share)
 		return NULL;
-	void *ring = map_lookup(&ring_holder, &only);
+	void *ring = held_map(&ring_holder);
 	if (!ring)
 		return NULL;
 	__u64 read = ringbuf_query(ring, RB_CONS_POS);
@@ -133,8 +123,7 @@ static __inline_always struct record *record_reserve(__u64 endpoint, __u32 size)
 static __inline_always bool record_repeats(const struct record_key *k, __u32 seq, __u32 what)
 {
 	struct record_seen now = {name_clock(), seq, what & (RECORD_DENIED | RECORD_INGRESS)};
-	__u32 only = 0;
-	void *map = map_lookup(&seen_holder, &only);
+	void *map = held_map(&seen_holder);
 
 	if (!map)
 		return false;

@@ -42,12 +42,7 @@ struct scan_target {
 };
 
 /* A lost entry only costs a new charge. */
-struct {
-	__uint(type, BPF_MAP_TYPE_LRU_HASH);
-	__uint(max_entries, 32768);
-	__type(key, struct address);
-	__type(value, struct scan_target);
-} scan_targets SEC(".maps");
+HELD_HASH(scan_targets, BPF_MAP_TYPE_LRU_HASH, 0, 32768, struct address, struct scan_target)
 
 struct scanner {
 	__be32 endpoint; /* 0: the sum of all */
@@ -121,7 +116,7 @@ __noinline int lacks_place(struct __sk_buff *skb)
 	if (!address_at(skb, DESTINATION_AT, &to))
 		return 0;
 	__u64 time = ktime_get_coarse_ns(), window = time >> SCAN_WINDOW_BITS;
-	struct scan_target *known = map_lookup(&scan_targets, &to);
+	struct scan_target *known = held_lookup(&scan_targets_holder, &to);
 	if (known) {
 		was = *known;
 		if (!was.payer || was.window == window)
@@ -148,7 +143,7 @@ __noinline int lacks_place(struct __sk_buff *skb)
 	end_charge(&was, six, window);
 	charge(&own->silent, window, 1);
 	charge(&all->silent, window, 1);
-	map_update(&scan_targets, &to, &now, BPF_ANY);
+	held_update(&scan_targets_holder, &to, &now, BPF_ANY);
 	return 0;
 }
 
@@ -170,10 +165,10 @@ int neighbour_found(struct __sk_buff *skb)
 
 	if (skb_load_bytes(skb, 0, &a, sizeof(a)))
 		return 0;
-	struct scan_target *known = map_lookup(&scan_targets, &a);
+	struct scan_target *known = held_lookup(&scan_targets_holder, &a);
 	if (known)
 		was = *known;
-	map_update(&scan_targets, &a, &found, BPF_ANY);
+	held_update(&scan_targets_holder, &a, &found, BPF_ANY);
 	struct address four = mapped(a.w[3]);
 	end_charge(&was, !same_address(&a, &four), ktime_get_coarse_ns() >> SCAN_WINDOW_BITS);
 	return 0;

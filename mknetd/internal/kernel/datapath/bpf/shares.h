@@ -28,12 +28,12 @@ static __inline_always void payer_of(const struct flow_id *k, bool own, struct p
 /* account_of returns the number of a payer's entries, or NULL without memory. */
 static __inline_always __s64 *account_of(const struct payer *p)
 {
-	__s64 *used = map_lookup(&policy_shares, p), none = 0;
+	__s64 *used = held_lookup(&policy_shares_holder, p), none = 0;
 
 	if (likely(used))
 		return used;
-	map_update(&policy_shares, p, &none, BPF_NOEXIST);
-	return map_lookup(&policy_shares, p);
+	held_update(&policy_shares_holder, p, &none, BPF_NOEXIST);
+	return held_lookup(&policy_shares_holder, p);
 }
 
 /*
@@ -51,7 +51,7 @@ static __inline_always bool within_share(const struct payer *p, __s64 used, __s6
 /* refund gives back the two entries of a flow. */
 static __inline_always void refund(const struct payer *p)
 {
-	__s64 *used = map_lookup(&policy_shares, p);
+	__s64 *used = held_lookup(&policy_shares_holder, p);
 
 	if (used)
 		__sync_fetch_and_add(used, -2);

@@ -18,14 +18,22 @@ import (
 type Set struct {
 	dir string
 
-	mu    sync.Mutex
-	keeps Lifetime             // pins of this and longer lifetimes are valid for this process
-	maps  map[string]*ebpf.Map // by the name of the pin
+	mu      sync.Mutex
+	keeps   Lifetime             // pins of this and longer lifetimes are valid for this process
+	maps    map[string]*ebpf.Map // by the name of the pin
+	holders map[string]*holder   // by the name of the inner map's pin
+	needed  map[User]bool
 }
 
 // NewSet returns an empty set. sameBuild says whether this build has made the pins in dir.
 func NewSet(dir string, sameBuild bool) *Set {
-	s := &Set{dir: dir, keeps: Shared, maps: map[string]*ebpf.Map{}}
+	s := &Set{
+		dir:     dir,
+		keeps:   Shared,
+		maps:    map[string]*ebpf.Map{},
+		holders: map[string]*holder{},
+		needed:  map[User]bool{},
+	}
 	if sameBuild {
 		s.keeps = PerBuild
 	}
@@ -39,30 +47,45 @@ func (s *Set) For(object *ebpf.CollectionSpec, f endpoint.Family) (map[string]*e
 	defer s.mu.Unlock()
 	all := map[string]*ebpf.Map{}
 	for name, spec := range object.Maps {
-		row, known := Table[name]
+		rowName, defined := definition(name, spec)
+		row, known := Table[rowName]
 		if strings.HasPrefix(name, ".") || row.Lifetime == Unpinned { // a dot begins a section of variables
 			continue
 		}
 		if !known {
 			return nil, fmt.Errorf("map %s has no row in package pins", name)
 		}
-		spec.Name = Name(name, f)
-		m := s.maps[spec.Name]
-		var err error
-		switch {
-		case m != nil:
-			spec.KeySize = m.KeySize()
-		case row.Lifetime >= s.keeps:
-			m, err = openOrPin(s.dir, row.sized(spec))
-		default:
-			m, err = ebpf.NewMap(row.sized(spec))
+		defined.Name = Name(rowName, f)
+		open := s.mapLocked
+		if row.User != Always {
+			open = s.holderLocked
 		}
+		m, err := open(row, spec)
 		if err != nil {
-			return nil, fmt.Errorf("map %s: %w", spec.Name, err)
+			return nil, fmt.Errorf("map %s: %w", defined.Name, err)
 		}
-		s.maps[spec.Name], all[name], spec.MaxEntries = m, m, m.MaxEntries()
+		all[name] = m
+		spec.MaxEntries = m.MaxEntries()
 	}
-	return all, nil
+	return all, s.fillLocked(func(u User) bool { return s.needed[u] })
+}
+
+// mapLocked opens or makes a map, unless the set has it.
+func (s *Set) mapLocked(row Row, spec *ebpf.MapSpec) (m *ebpf.Map, err error) {
+	if known := s.maps[spec.Name]; known != nil {
+		spec.KeySize = known.KeySize()
+		return known, nil
+	}
+	if row.Lifetime >= s.keeps {
+		m, err = openOrPin(s.dir, row.sized(spec))
+	} else {
+		m, err = ebpf.NewMap(row.sized(spec))
+	}
+	if err != nil {
+		return nil, err
+	}
+	s.maps[spec.Name] = m
+	return m, nil
 }
 
 // Publish replaces the pins whose lifetime has ended. It also removes those that the set has no
@@ -97,6 +120,9 @@ func (s *Set) Close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	CloseAll(s.maps)
+	for _, h := range s.holders {
+		h.outer.Close()
+	}
 }
 
 // CloseAll closes and forgets maps.
@@ -107,7 +133,8 @@ func CloseAll(maps map[string]*ebpf.Map) {
 	clear(maps)
 }
 
-// OfLastProcess opens all PerProcess maps in dir, or none if one is missing. Close them.
+// OfLastProcess opens all PerProcess maps in dir, or none if one is missing that always exists.
+// Close them.
 func OfLastProcess(dir string) (map[string]*ebpf.Map, error) {
 	all := map[string]*ebpf.Map{}
 	for name, row := range Table {
@@ -115,6 +142,9 @@ func OfLastProcess(dir string) (map[string]*ebpf.Map, error) {
 			continue
 		}
 		m, err := ebpf.LoadPinnedMap(filepath.Join(dir, name), nil)
+		if errors.Is(err, os.ErrNotExist) && row.User != Always {
+			continue
+		}
 		if err != nil {
 			CloseAll(all)
 			if errors.Is(err, os.ErrNotExist) {

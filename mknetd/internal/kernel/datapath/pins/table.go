@@ -27,9 +27,23 @@ const (
 	Shared
 )
 
+// User says who needs a map. A large map exists only after the first Set.Need for its user.
+type User int
+
+// The users.
+const (
+	Always        User = iota
+	Pods               // endpoints that may bypass the host stack
+	Points             // endpoints with rules or flow records
+	Classes            // IPv4 addresses in groups
+	Classes6           // IPv6 addresses in groups
+	LargeNetworks      // networks of the host in which scans are limited
+)
+
 // Row describes a map.
 type Row struct {
 	Lifetime   Lifetime
+	User       User
 	PerFamily  bool   // IPv6 has a map of its own, whose name ends with 6
 	Key6       string // the C struct of that map's key, if it differs
 	Configured bool   // the configuration gives its exact size
@@ -61,8 +75,8 @@ var Table = map[string]Row{
 	"endpoints6":  {Lifetime: PerBuild},
 	"attachments": {Lifetime: PerBuild},
 	"counts":      {Lifetime: Shared},
-	"flows":       {Lifetime: Shared, Scaled: true},
-	"delivered":   {Lifetime: Shared, Scaled: true},
+	"flows":       {Lifetime: Shared, User: Pods, Scaled: true},
+	"delivered":   {Lifetime: Shared, User: Pods, Scaled: true},
 
 	// The guard, and shares of the host's resources.
 	"host":               {Lifetime: PerBuild},
@@ -73,12 +87,12 @@ var Table = map[string]Row{
 	"fragment_shares":    {Lifetime: PerBuild, PerFamily: true},
 	"scan_places":        {Lifetime: PerBuild},
 	"scan_shares":        {Lifetime: PerBuild},
-	"scan_targets":       {Lifetime: PerBuild},
+	"scan_targets":       {Lifetime: PerBuild, User: LargeNetworks},
 
 	// Rules.
 	"policy_points":    {Lifetime: PerProcess},
-	"policy_identity":  {Lifetime: PerProcess},
-	"policy_identity6": {Lifetime: PerProcess},
+	"policy_identity":  {Lifetime: PerProcess, User: Classes},
+	"policy_identity6": {Lifetime: PerProcess, User: Classes6},
 	"policy_small":     {Lifetime: PerProcess},
 	"policy_medium":    {Lifetime: PerProcess},
 	"policy_large":     {Lifetime: PerProcess},
@@ -87,11 +101,11 @@ var Table = map[string]Row{
 	"mk_annex":         {Lifetime: Unpinned},
 
 	// Verdicts.
-	"policy_conntrack": {Lifetime: Shared, PerFamily: true, Key6: "flow_id", Configured: true},
-	"policy_overflow":  {Lifetime: Shared, PerFamily: true, Key6: "flow_id", Configured: true, Scaled: true},
+	"policy_conntrack": {Lifetime: Shared, User: Points, PerFamily: true, Key6: "flow_id", Configured: true},
+	"policy_overflow":  {Lifetime: Shared, User: Points, PerFamily: true, Key6: "flow_id", Configured: true, Scaled: true},
 	"policy_fragments": {Lifetime: Shared},
 	"policy_origins":   {Lifetime: Shared},
-	"policy_shares":    {Lifetime: PerBuild},
+	"policy_shares":    {Lifetime: PerBuild, User: Points},
 	"policy_reasons":   {Lifetime: PerBuild},
 	"policy_rejecting": {Lifetime: PerBuild},
 
