@@ -95,8 +95,9 @@ func (n *node) memory(_ time.Duration, s report.Sample) error {
 	if err != nil {
 		return err
 	}
-	var mapped, resident int
-	_, err = fmt.Sscan(string(text), &mapped, &resident)
+	var mapped, resident, ofFiles int
+	_, err = fmt.Sscan(string(text), &mapped, &resident, &ofFiles)
+	s["private-memory"] = float64((resident-ofFiles)*os.Getpagesize()) / (1 << 20)
 	s["idle-memory"] = float64(resident*os.Getpagesize()) / (1 << 20)
 	return err
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"runtime/debug"
 	"time"
 
 	"mknet/internal/sdnotify"
@@ -44,6 +45,8 @@ func Serve(ctx context.Context, cfg config.Config, source config.Source, log *sl
 		return errors.Join(unlessStopped(ctx, err), toClose.closeAll())
 	}
 	front.listenForScrapes(ctx, cfg.MetricsAddress, log, toClose)
+	// The eBPF loader leaves much garbage, and Go's runtime keeps free memory for later use.
+	debug.FreeOSMemory()
 	log.Info("serving", "socket", cfg.Socket, "version", version.Version)
 	TellSystemd(log, "READY=1\nSTATUS=serving on "+cfg.Socket)
 

@@ -28,7 +28,7 @@ type Events struct {
 
 // NewEvents begins with the event "started".
 func NewEvents() *Events {
-	e := &Events{instance: endpoint.NewGeneration().Short(), ring: make([]slog.Record, 0, keptEvents)}
+	e := &Events{instance: endpoint.NewGeneration().Short()}
 	started := slog.NewRecord(time.Now(), slog.LevelInfo, "", 0)
 	started.AddAttrs(slog.String("event", "started"))
 	e.add(started)

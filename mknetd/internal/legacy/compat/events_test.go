@@ -35,3 +35,10 @@ func TestSlowFollowerLearnsWhatItLost(t *testing.T) {
 		}
 	}
 }
+
+// A full ring takes more than all other live data of an empty node.
+func TestRingGrowsWithItsEvents(t *testing.T) {
+	if room := cap(NewEvents().ring); room > 16 {
+		t.Errorf("the ring has room for %d events before the second one", room)
+	}
+}
