@@ -15,7 +15,7 @@ import (
 	"mknet/tests/lab/netlab"
 )
 
-// memoryEndpoints is the number of endpoints that benchMemory adds.
+// memoryEndpoints is the number of endpoints that benchMemory adds after the first.
 const memoryEndpoints = 256
 
 // benchMemory reads the figures of the whole machine, because the kernel has none for a namespace.
@@ -37,15 +37,25 @@ func benchMemory(o options) (figures report.Figures, err error) {
 	figures.Compare(report.Rounds{round}, "memory", "1", kinds, []report.Column{
 		{Measure: "maps-empty", Head: "empty node, MiB: maps", Format: "%.1f", Unit: "MiB"},
 		{Measure: "idle-memory", Head: "mknetd", Format: "%.1f", Unit: "MiB"},
+		{Measure: "private-memory", Head: "of that private", Format: "%.1f", Unit: "MiB"},
+		{Measure: "maps-first", Head: "maps with one endpoint", Format: "%.1f", Unit: "MiB"},
 		{Measure: "kernel-each", Head: "an endpoint, KiB: kernel", Format: "%.0f", Unit: "KiB"},
 		{Measure: "maps-each", Head: "of that in maps", Format: "%.1f", Unit: "KiB"},
 		{Measure: "namespace-each", Head: "its namespace", Format: "%.0f", Unit: "KiB"},
 	})
-	figures.Judge(map[string]report.Goal{"mknet.maps-empty": atMost(50)})
+	figures.Judge(map[string]report.Goal{"mknet.maps-empty": atMost(20)})
 	return figures, nil
 }
 
 func (n *node) kernelMemory(_ time.Duration, s report.Sample) error {
+	emptyMaps, _ := mapsKiB(n.earlierMap)
+	// The first pod brings maps that all pods share.
+	if err := netlab.MakeNamespace("first"); err != nil {
+		return err
+	}
+	if _, err := n.add("first"); err != nil {
+		return err
+	}
 	empty := settledKernelKiB()
 	maps, _ := mapsKiB(n.earlierMap)
 	_, err1 := each(memoryEndpoints, 1, func(i int) error { return netlab.MakeNamespace(fmt.Sprint("m", i)) })
@@ -53,7 +63,9 @@ func (n *node) kernelMemory(_ time.Duration, s report.Sample) error {
 	_, err2 := each(memoryEndpoints, 16, func(i int) error { _, err := n.add(fmt.Sprint("m", i)); return err })
 	full := settledKernelKiB()
 	fullMaps, _ := mapsKiB(n.earlierMap)
-	s["maps-empty"], s["maps-each"] = maps/1024, (fullMaps-maps)/memoryEndpoints
+	s["maps-empty"] = emptyMaps / 1024
+	s["maps-first"] = maps / 1024
+	s["maps-each"] = (fullMaps-maps)/memoryEndpoints
 	s["namespace-each"], s["kernel-each"] = (bare-empty)/memoryEndpoints, (full-bare)/memoryEndpoints
 	return errors.Join(err1, err2)
 }
