@@ -151,7 +151,7 @@ endif
 
 compat: setup build build-crash reference ## upgrade a live node from each release, go back, and compare flags, routes and Go API
 	@tests/slow/compat/build.sh
-	@go build -C tests/slow/compat/apidiff -o $(CURDIR)/bin/tools/ tool
+	@go build -C tests/slow/compat/apidiff -o $(CURDIR)/bin/tools/ .
 	@go build -o bin/tools/ ./tests/lab/summary
 	@MKNET_REQUIRE=all go test -tags compat -count 1 -json $(TESTFLAGS) ./tests/slow/compat | bin/tools/summary
 

@@ -19,10 +19,30 @@ var (
 	helpFlag     = regexp.MustCompile(`(?m)^  (?:(-\w), |    )(--[\w-]+)( \S)?`) // the last group: it takes a value
 )
 
+type answer struct {
+	out string
+	err error
+}
+
+// answers saves most calls of today's programs, because the releases share most flags.
+var answers = map[string]answer{}
+
+// askOnce is for a command with an output that depends only on its arguments.
+func askOnce(program string, args ...string) (string, error) {
+	cmd := exec.Command(program, args...)
+	a, known := answers[cmd.String()]
+	if !known {
+		out, err := cmd.CombinedOutput()
+		a = answer{string(out), err}
+		answers[cmd.String()] = a
+	}
+	return a.out, a.err
+}
+
 // helpOf returns the help, or the error about the arguments.
 func helpOf(program string, args ...string) string {
-	out, _ := exec.Command(program, append(slices.Clone(args), "--help")...).CombinedOutput()
-	return string(out)
+	out, _ := askOnce(program, append(slices.Clone(args), "--help")...)
+	return out
 }
 
 // Today's programs know every command and flag in the help of a release.
@@ -58,8 +78,8 @@ func compareCommand(t *testing.T, old, now string, command []string) (flags int)
 			if found[3] != "" {
 				args = append(args, "1")
 			}
-			out, err := exec.Command(now, args...).CombinedOutput()
-			if err != nil && !strings.Contains(string(out), `invalid argument "1"`) {
+			out, err := askOnce(now, args...)
+			if err != nil && !strings.Contains(out, `invalid argument "1"`) {
 				t.Errorf("%s %s (%s): %s", line, flag, old, out)
 			}
 		}
