@@ -14,6 +14,7 @@ import (
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/kernel/tc"
+	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 	"mknet/spec/version"
@@ -28,6 +29,9 @@ func checkUpgrade(ctx context.Context, n *Input) []Finding {
 	running, err := n.client.Config(ctx)
 	if err != nil {
 		return one("the running mknetd does not tell its features: "+err.Error(), "journalctl -u mknetd says why")
+	}
+	if slices.Contains(running.Features, records.FeatureAllowList) { // 0.5 or later has all changes below
+		return nil
 	}
 	named, _ := datapath.WithNames(n.Config.PinDir()) // 0.1 and 0.2 have no names
 	if slices.Contains(running.Features, "ipv6") {    // 0.4 or later
