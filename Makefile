@@ -27,7 +27,7 @@ tests = MKNET_REQUIRE=all go test -json $(TESTFLAGS) $(3) -exec '"$(CURDIR)/bin/
 CHURN ?=
 SEED  ?=
 
-.PHONY: help alerts browsers daily load attack build build-demo build-crash build-tests build-slow-tests reference setup bpf-tools generate demo test test-slow sweep fresh race race-unit race-node lint lint-ci vulncheck readme fuzz crash callers docker walk engines devcontainer compat conformance multikernel twokernel kernels-child kernels bench bench-pump bench-pods bench-policy bench-node bench-sandbox install uninstall deb dist try-deb systemd image manifest pictures containerd2 kubernetes clean
+.PHONY: help alerts browsers daily load attack build build-demo build-crash build-tests build-slow-tests reference setup bpf-tools generate demo test test-slow sweep fresh race race-unit race-node lint lint-ci vulncheck readme fuzz crash callers docker walk engines devcontainer releases compat conformance multikernel twokernel kernels-child kernels bench bench-pump bench-pods bench-policy bench-node bench-sandbox install uninstall deb dist try-deb systemd image manifest pictures containerd2 kubernetes clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -149,11 +149,16 @@ else
 	MKNET_CHURN=$(CHURN) MKNET_CHURN_SEED=$(SEED) MKNET_REQUIRE=all go test -v -count 1 -timeout 12h -run 'TestChurn$$' ./tests/slow/crash
 endif
 
-compat: setup build build-crash reference ## upgrade a live node from each release, go back, and compare flags, routes and Go API
+releases:
 	@tests/slow/compat/build.sh
+
+# The engines download while the releases compile.
+compat: setup build build-crash reference ## upgrade a live node from each release, go back, and compare flags, routes and Go API
+	@$(MAKE) -s -j2 engines releases
 	@go build -C tests/slow/compat/apidiff -o $(CURDIR)/bin/tools/ .
 	@go build -o bin/tools/ ./tests/lab/summary
 	@MKNET_REQUIRE=all go test -tags compat -count 1 -json $(TESTFLAGS) ./tests/slow/compat | bin/tools/summary
+	@MKNET_REQUIRE=all go test -tags compat -count 1 -json $(TESTFLAGS) -run '^TestUpgradeOf' ./mknetd/internal/cluster | bin/tools/summary
 
 # Neither Debian 12 nor conda-forge has containerd 2. With GOGC, the compiler trades memory for time.
 BUILD_CONTAINERD := GOGC=400 go build -C tests/real/callers/containerd2 -tags 'no_btrfs no_devmapper no_zfs' -ldflags '-s -w' -o $(CURDIR)/bin/containerd2/

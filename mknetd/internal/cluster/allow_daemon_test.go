@@ -24,6 +24,7 @@ import (
 	"mknet/tests/lab/kube"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/process"
 	"mknet/tests/lab/sites"
 	"mknet/tests/lab/suite"
 )
@@ -42,17 +43,28 @@ type sandbox struct {
 }
 
 func startSandboxes(t *testing.T) sandboxes {
+	c := prepareSandboxes(t)
+	c.start(t)
+	return c
+}
+
+func prepareSandboxes(t *testing.T) sandboxes {
 	s := serve(t)
 	s.objects["networkacls"] = map[string]metav1.Object{}
 	s.tell("ADDED", "nodes", nodeObject("here", movedTo(here, netlab.HostAddr)))
-	n := node.New(t, `kubernetes: {ipv6: true, node: here, kubeconfig: "`+s.kubeconfig(t)+`"}`, "names: {servers: ["+netlab.InternetAddr+"]}")
-	<-s.patches
-	n.AddUplink6(t)
-	sites.Around(t, n)
-	n.StartNames(t)
-	sites.Serve(t, n.Internet, 443, nil)
-	sites.Serve(t, n.Internet, 80, nil)
+	n := node.Prepare(t, `kubernetes: {ipv6: true, node: here, kubeconfig: "`+s.kubeconfig(t)+`"}`,
+		"names: {servers: ["+netlab.InternetAddr+"]}")
 	return sandboxes{n, s}
+}
+
+func (c sandboxes) start(t *testing.T) (resolver *process.Process) {
+	c.Start(t)
+	<-c.api.patches
+	c.AddUplink6(t)
+	sites.Around(t, c.Node)
+	sites.Serve(t, c.Internet, 443, nil)
+	sites.Serve(t, c.Internet, 80, nil)
+	return c.StartNames(t)
 }
 
 func (c sandboxes) add(t *testing.T, namespace, name string, keys node.Keys, annotations ...string) sandbox {

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -29,6 +30,7 @@ type server struct {
 	events   []string // bodies of the created Events
 	// plainLists refuses to list NetworkPolicies by a watch, as Kubernetes 1.30 does.
 	plainLists bool
+	down       atomic.Bool // refuses each new call
 }
 
 type event struct {
@@ -67,6 +69,8 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	objects := s.objects[path[0]]
 	switch {
+	case s.down.Load():
+		w.WriteHeader(http.StatusServiceUnavailable)
 	case r.Method == http.MethodPost && strings.HasSuffix(rest, "/events"):
 		body, _ := io.ReadAll(r.Body)
 		s.events = append(s.events, string(body))

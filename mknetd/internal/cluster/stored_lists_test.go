@@ -9,12 +9,14 @@ import (
 	"mknet/spec/privdir"
 	"mknet/tests/lab/kube"
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 	"mknet/tests/slow/compat/sample"
 )
 
 // The files are from the first part of release 0.5's TestAllowListOfAPod: the pod box has the list
 // "one.example", and the pod later has none.
 func TestListsOfTheRelease(t *testing.T) {
+	suite.Quick(t)
 	state := sample.Copy(t, "53b56f29-lists") + "/state"
 	dir, err := privdir.Open(state+"/kubernetes", false)
 	netlab.Must(t, err)

@@ -1,7 +1,9 @@
 package cluster
 
 import (
+	"fmt"
 	"net/netip"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -15,6 +17,7 @@ import (
 	"mknet/spec/privdir"
 	"mknet/tests/lab/kube"
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 	"mknet/tests/slow/compat/sample"
 )
 
@@ -42,6 +45,7 @@ func coreWith(enforcer controller.Enforcer) controller.Core {
 // The files are from the release's TestPodAndChildReachAnotherNode. They are in gob, which
 // silently skips a field that was renamed.
 func TestFilesOfTheRelease(t *testing.T) {
+	suite.Quick(t)
 	dir, err := privdir.Open(sample.Copy(t, "7b88051")+"/kubernetes", false)
 	if err != nil {
 		t.Fatal(err)
@@ -63,6 +67,21 @@ func TestFilesOfTheRelease(t *testing.T) {
 	if len(rules) != 1 || rules[0].Direction != policy.Ingress || rules[0].Default != policy.Deny || len(rules[0].List) != 1 || !strings.Contains(client, rules[0].List[0].Groups[0]) {
 		t.Errorf("got %+v, want ingress from the groups %s only", k.Pods, client)
 	}
+}
+
+func TestEncryptionOfEachRelease(t *testing.T) {
+	suite.Quick(t)
+	sample.EachWithEncryption(t, func(t *testing.T, top string) {
+		path := filepath.Join(top, "state", StateDir)
+		dir, err := privdir.Open(path, false)
+		netlab.Must(t, err)
+		defer dir.Close()
+		n, err := Open(Config{Kubeconfig: serve(t).kubeconfig(t), Node: "n1"}, dir, logger(t))
+		netlab.Must(t, err)
+		sample.WantWhole(t, filepath.Join(path, memoryFile), n.memory)
+		sample.WantWhole(t, filepath.Join(path, topologyFile), n.stored)
+		netlab.Contains(t, fmt.Sprint(n.stored.unencrypted()), "n1 and n3", "are dropped", "has published no key")
+	})
 }
 
 // Damaged copies of the policies open no pod, with or without the API server.

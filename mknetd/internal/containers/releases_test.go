@@ -38,3 +38,16 @@ func TestFilesOfEachRelease(t *testing.T) {
 		}
 	})
 }
+
+func TestMembersOfRealEngines(t *testing.T) {
+	sample.EachWithWorkloads(t, func(t *testing.T, dir string) {
+		s := newServer(nil, config.Config{StateDir: dir + "/state"}, slog.New(slog.DiscardHandler))
+		members := s.storedMembers()
+		if len(members) != 2 || members[0].ofDocker() == members[1].ofDocker() {
+			t.Fatalf("got %+v, want one member of each engine", members)
+		}
+		for _, m := range members {
+			sample.WantWhole(t, dir+"/state/containers/"+m.ID+memberSuffix, m)
+		}
+	})
+}

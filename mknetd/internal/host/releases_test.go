@@ -3,10 +3,12 @@ package host
 import (
 	"encoding/json"
 	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 
 	"mknet/mknetd/internal/kernel/firewall"
+	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/records"
 	"mknet/tests/slow/compat/sample"
 )
@@ -32,6 +34,24 @@ func TestPortsOfEachRelease(t *testing.T) {
 		}
 		if !slices.Equal(ep.Ports, []string{"8080:80/tcp"}) || ep.BasePolicy == "" {
 			t.Errorf("the record has the ports %q and the base policy %q", ep.Ports, ep.BasePolicy)
+		}
+	})
+}
+
+func TestFilesOfEachRelease(t *testing.T) {
+	sample.EachWithWorkloads(t, func(t *testing.T, dir string) {
+		for path, into := range map[string]any{
+			dir + "/state/ports/published.json":            new(portsByEndpoint),
+			filepath.Join(dir, "state", ipv6Dir, ipv6File): new(links.Forwarding6),
+		} {
+			text, err := os.ReadFile(path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := json.Unmarshal(text, into); err != nil {
+				t.Fatal(err)
+			}
+			sample.WantWhole(t, path, into)
 		}
 	})
 }

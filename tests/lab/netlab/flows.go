@@ -72,8 +72,14 @@ func socket[T io.Closer](f *Flows, ns *Namespace, open func(network, addr string
 // one socket, and UDP questions on ever new sockets.
 func (f *Flows) Allow(name string, from, to *Namespace, addr string) {
 	f.t.Helper()
-	f.download(name, from, to, addr)
-	server := socket(f, to, net.ListenPacket, networkOf("udp", addr), addr)
+	f.AllowPublished(name, from, to, addr, addr)
+}
+
+// AllowPublished is like Allow for a published port: addr leads to the address inner in to.
+func (f *Flows) AllowPublished(name string, from, to *Namespace, addr, inner string) {
+	f.t.Helper()
+	f.download(name, from, to, addr, inner)
+	server := socket(f, to, net.ListenPacket, networkOf("udp", inner), inner)
 	f.running.Go(func() {
 		for buf := make([]byte, 32); !f.stopped.Load(); {
 			if n, client, err := server.ReadFrom(buf); err == nil {
@@ -110,9 +116,9 @@ func (f *Flows) ask(c net.Conn) (bool, error) {
 	return err == nil, err
 }
 
-func (f *Flows) download(name string, from, to *Namespace, addr string) {
+func (f *Flows) download(name string, from, to *Namespace, addr, inner string) {
 	f.t.Helper()
-	l := socket(f, to, net.Listen, networkOf("tcp", addr), addr)
+	l := socket(f, to, net.Listen, networkOf("tcp", inner), inner)
 	// A keepalive would open the client's policy for the replies again.
 	client := socket(f, from, (&net.Dialer{Timeout: passes, KeepAlive: -1}).Dial, networkOf("tcp", addr), addr)
 	server, err := l.Accept()

@@ -11,6 +11,7 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/slow/compat/sample"
 )
 
 // callDriver makes a call of dockerd.
@@ -52,7 +53,7 @@ func TestUpgradeOfContainers(t *testing.T) {
 				return err
 			})
 			n.Stop(t)
-			saveSample(t, n, release+"-containers")
+			sample.Save(t, release+"-containers", n.Dir+"/state")
 			n.Daemon = today
 			n.Start(t)
 

@@ -12,6 +12,7 @@ import (
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/sites"
+	"mknet/tests/slow/compat/sample"
 )
 
 // Steady flows to the ports 80 to 89 show that no packet is lost.
@@ -58,7 +59,7 @@ func TestUpgradeOfHandshakes(t *testing.T) {
 			}
 			changed := c.BootWorkload(t, "veth", "changed", node.Keys{"policy": json.RawMessage(tlsBase)})
 			c.Confine(t, "changed", `{egressDefault: audit, egress: [{to: [{domain: db.test, address: "2001:db8:77::9"}]}]}`)
-			saveSample(t, c.Node, release+"-sandboxes", c.Dir+"/policy.d", c.Config)
+			sample.Save(t, release+"-sandboxes", c.Dir+"/state", c.Dir+"/policy.d", c.Config)
 			across := func(daemon string, begin ...beginner) {
 				var rest []func()
 				for _, w := range all {

@@ -72,7 +72,7 @@ func (s *site) waitForRecords(t *testing.T, name string, words ...string) (recor
 }
 
 // Sandboxes keep their policies, the addresses that they have resolved, and their records.
-// First mknetd is replaced and then the resolver, as the package does it.
+// First mknetd is replaced and then the resolver. TestUpgradeOfRunningWorkloads has the other order.
 func TestUpgradeOfSandboxes(t *testing.T) {
 	for _, release := range since(sandboxRelease) {
 		t.Run(release, func(t *testing.T) {

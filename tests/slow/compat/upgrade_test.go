@@ -12,6 +12,7 @@ import (
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/slow/compat/sample"
 )
 
 // No packet is lost on the way from a release to this build. Nothing opens on the way back.
@@ -215,7 +216,7 @@ func TestUnfinishedWork(t *testing.T) {
 			if err := s.Del(t, s.made["stranger"]); err != nil {
 				t.Fatal(err)
 			}
-			saveSample(t, s.Node, release, s.Dir+"/policy.d", s.Dir+"/cache", s.Config, s.DeferredDir)
+			sample.Save(t, release, s.Dir+"/state", s.Dir+"/policy.d", s.Dir+"/cache", s.Config, s.DeferredDir)
 			s.Programs = s.today
 			s.Start(t)
 
@@ -232,17 +233,4 @@ func TestUnfinishedWork(t *testing.T) {
 			}
 		})
 	}
-}
-
-// saveSample copies a release's state and other files to testdata, for the tests that need no git
-// history. It does so only with UPDATE_SAMPLES=1, and only for a new name.
-func saveSample(t *testing.T, n *node.Node, name string, more ...string) {
-	t.Helper()
-	to := "testdata/" + name
-	if _, err := os.Stat(to); err == nil || os.Getenv("UPDATE_SAMPLES") == "" {
-		return
-	}
-	netlab.Run(t, "mkdir", to)
-	netlab.Run(t, "cp", append([]string{"-r", "-t", to, n.Dir + "/state"}, more...)...)
-	netlab.Run(t, "find", to, "-name", "*lock", "-delete")
 }

@@ -1,14 +1,12 @@
 package migrate
 
 import (
-	"encoding/json"
-	"os"
-	"path/filepath"
 	"reflect"
 	"slices"
 	"testing"
 
 	"mknet/mknetd/internal/policy/policydir"
+	"mknet/mknetd/internal/records"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 	"mknet/tests/slow/compat/sample"
@@ -17,20 +15,12 @@ import (
 // Records with IPv6, base policies and tls rules open with every field.
 func TestSandboxesOfEachRelease(t *testing.T) {
 	sample.EachWithSandboxes(t, func(t *testing.T, dir string) {
-		stored, bootID := map[string]any{}, ""
-		for _, path := range must(filepath.Glob(dir + "/state/endpoints/*.json")) {
-			text := must(os.ReadFile(path))
-			ep := decode[endpoint.Endpoint](text)
-			stored[ep.ContainerID], bootID = decode[any](text), ep.Namespace.BootID
-		}
-		st, rules := start(t, dir, bootID)
+		st, rules := start(t, dir, bootOfRecords(dir))
 		var names []string
 		for _, ep := range st.List() {
 			name := ep.ContainerID
 			names = append(names, name)
-			if now := must(json.Marshal(ep)); !hasAll(decode[any](now), stored[name]) {
-				t.Errorf("%s was stored as %v, and is %s", name, stored[name], now)
-			}
+			sample.WantWhole(t, dir+"/state/endpoints/"+ep.Generation.String()+".json", ep)
 			base, own := must(policy.ParseOwn([]byte(ep.BasePolicy))), must(policy.ParseOwn([]byte(ep.Policy)))
 			if !ep.DualStack() || base.Spec.Egress[0].Protocol.String() != "tls" || reflect.DeepEqual(base, own) == (name == "changed") {
 				t.Errorf("%s has %v, the base policy %s and the policy %s", name, ep.IPv6, ep.BasePolicy, ep.Policy)
@@ -48,22 +38,23 @@ func TestSandboxesOfEachRelease(t *testing.T) {
 	})
 }
 
-func decode[T any](text []byte) (v T) {
-	must(0, json.Unmarshal(text, &v))
-	return v
+// So do the records of a confined child, a job and containers.
+func TestWorkloadsOfEachRelease(t *testing.T) {
+	sample.EachWithWorkloads(t, func(t *testing.T, dir string) {
+		st, _ := start(t, dir, bootOfRecords(dir))
+		for _, name := range []string{"kid", "job", "docker-box", "podman-box"} {
+			found := endpoint.Find(st.List(), name)
+			if len(found) != 1 {
+				t.Fatalf("%d endpoints have the name %s", len(found), name)
+			}
+			ep := found[0]
+			sample.WantWhole(t, dir+"/state/endpoints/"+ep.Generation.String()+".json", ep)
+			if own := must(policy.ParseOwn([]byte(ep.Policy))); own.Spec.EgressDefault != policy.Reject {
+				t.Errorf("%s has the policy %s", name, ep.Policy)
+			}
+		}
+	})
 }
 
-// hasAll compares two JSON values. The objects of got may have more keys.
-func hasAll(got, want any) bool {
-	object, is := want.(map[string]any)
-	if !is {
-		return reflect.DeepEqual(got, want)
-	}
-	have, _ := got.(map[string]any)
-	for key, value := range object {
-		if !hasAll(have[key], value) {
-			return false
-		}
-	}
-	return true
-}
+// bootOfRecords is like bootOf, for a sample without a queued DEL.
+func bootOfRecords(dir string) string { return must(records.Peek(dir + "/state"))[0].Namespace.BootID }

@@ -7,6 +7,7 @@ package sample
 import (
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -26,13 +27,45 @@ func EachWithSandboxes(t *testing.T, f func(t *testing.T, dir string)) { each(t,
 // only the directory state.
 func EachWithContainers(t *testing.T, f func(t *testing.T, dir string)) { each(t, 4, "-containers", f) }
 
+// EachWithWorkloads is like EachWithSandboxes for the host of TestUpgradeOfRunningWorkloads. It had the
+// child kid, the job job, and the containers docker-box and podman-box of the real engines, each with a list.
+func EachWithWorkloads(t *testing.T, f func(t *testing.T, dir string)) { each(t, 4, "-workloads", f) }
+
+// EachWithEncryption is like EachWithContainers for the node n1 of TestUpgradeOfEncryption in
+// mknetd/internal/cluster. It required encryption without clusterCIDRs. n2 had a key, and n3 had none.
+func EachWithEncryption(t *testing.T, f func(t *testing.T, dir string)) { each(t, 4, "-encrypted", f) }
+
 func each(t *testing.T, first int, suffix string, f func(t *testing.T, dir string)) {
+	for _, release := range releases(t)[first:] {
+		t.Run(release, func(t *testing.T) { f(t, Copy(t, release+suffix)) })
+	}
+}
+
+// LastRelease returns the commit of the newest release.
+func LastRelease(t *testing.T) string {
+	all := releases(t)
+	return all[len(all)-1]
+}
+
+func releases(t *testing.T) []string {
 	list, err := os.ReadFile(filepath.Join(home(t), "releases.txt"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, release := range strings.Fields(string(list))[first:] {
-		t.Run(release, func(t *testing.T) { f(t, Copy(t, release+suffix)) })
+	return strings.Fields(string(list))
+}
+
+// Save makes a sample of a release's files. It does so only with UPDATE_SAMPLES=1, and only for a new name.
+func Save(t *testing.T, name string, paths ...string) {
+	t.Helper()
+	to := filepath.Join(home(t), "testdata", name)
+	if _, err := os.Stat(to); err == nil || os.Getenv("UPDATE_SAMPLES") == "" {
+		return
+	}
+	const script = `mkdir "$0"; cp -r -t "$0" "$@"; find "$0" -name '*lock' -delete`
+	out, err := exec.Command("sh", append([]string{"-ec", script, to}, paths...)...).CombinedOutput()
+	if err != nil {
+		t.Fatalf("save the sample %s: %v\n%s", name, err, out)
 	}
 }
 
