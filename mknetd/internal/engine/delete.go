@@ -122,6 +122,7 @@ func (e *Engine) beginDelete(ep endpoint.Endpoint, by endpoint.Process, why stri
 // removeObjects removes the kernel objects and the record. Lock the attachment and the
 // namespace first.
 func (e *Engine) removeObjects(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace) error {
+	e.host.WatchFlows(ep)
 	if err := e.removeAll(ctx, ep, e.objects(ep, ns)); err != nil {
 		return err
 	}

@@ -16,16 +16,27 @@ func (s *Shared) openSightings() {
 	}
 }
 
+// WatchFlows prepares the removal of OldFlows, so that the addresses' next ADD needs no search. Call it
+// before the endpoint's links go, because their deletion drains the network stack.
+func (s *Shared) WatchFlows(ep endpoint.Endpoint) { s.sightings.Watch(ep.Addresses()...) }
+
 // OldFlows returns the step that deletes the conntrack entries of an endpoint's addresses.
 func (s *Shared) OldFlows(ep endpoint.Endpoint) kernel.Object {
-	flush := func(ctx context.Context) error { return conntrack.Flush(ctx, ep.Addresses()...) }
 	return kernel.Object{
 		Kind:   "conntrack",
 		Name:   ep.Address.String(),
 		Where:  endpoint.InHost,
-		Ensure: flush,
+		Ensure: func(ctx context.Context) error { return conntrack.Flush(ctx, ep.Addresses()...) },
 		Check:  kernel.NoFaults,
-		Remove: flush,
-		Create: func(ctx context.Context) error { return s.sightings.Flush(ctx, ep.Addresses()...) },
+		Remove: func(ctx context.Context) error {
+			return s.sightings.FlushWatched(ctx, s.links.Drained(), ep.Addresses()...)
+		},
+		Create: func(ctx context.Context) error {
+			walked, err := s.sightings.Flush(ctx, ep.Addresses()...)
+			if walked {
+				s.log.Debug("ADD searched all of conntrack", "generation", ep.Generation)
+			}
+			return err
+		},
 	}
 }

@@ -27,7 +27,15 @@ import (
 // forget ended flows. A survey costs as much as several walks.
 const walksPerSurvey = 16
 
-// Sightings knows addresses that have no entry, so that their Flush need not walk the table.
+// The values of a cell, as in bpf/sightings.c.
+const (
+	unseen byte = iota
+	seen
+	watched
+)
+
+// Sightings knows addresses that have no entry, or only those of their watch. Their Flush need not
+// walk the table.
 //
 // Each hash of an address has a cell. A survey of the table sets the cells of the existing entries,
 // and bpf/sightings.c those of later ones. The program hangs on netfilter's hooks by BPF links,
@@ -40,6 +48,7 @@ type Sightings struct {
 	conn    *nlio.Conn
 	walks   atomic.Uint32
 	surveys sync.WaitGroup
+	watches watches
 
 	mu       sync.RWMutex // a survey holds it
 	surveyed bool
@@ -48,11 +57,12 @@ type Sightings struct {
 
 // OpenSightings needs Linux 6.4 with BTF, and a loaded conntrack. Close the result.
 func OpenSightings() (_ *Sightings, err error) {
-	if err := checkBuiltIn(); err != nil {
+	types := btf.NewCache() // it has megabytes, so nothing may keep it
+	if err := checkBuiltIn(types); err != nil {
 		return nil, err
 	}
 	var objects bpf.SightingsObjects
-	if err := bpf.LoadSightingsObjects(&objects, nil); err != nil {
+	if err := bpf.LoadSightingsObjects(&objects, &ebpf.CollectionOptions{Cache: types}); err != nil {
 		return nil, err
 	}
 	defer objects.Close()
@@ -61,6 +71,12 @@ func OpenSightings() (_ *Sightings, err error) {
 		return nil, err
 	}
 	if s.conn, err = nlio.Netfilter.Open(); err != nil {
+		return nil, err
+	}
+	s.watches.byCell = map[int64]*watch{}
+	s.watches.reports, err = objects.SightedFlows.Clone()
+	if err != nil {
+		s.Close()
 		return nil, err
 	}
 	// The kernel adds an entry at the very end of these hooks. A link needs a priority of its own.
@@ -85,23 +101,39 @@ func (s *Sightings) Close() {
 		return
 	}
 	s.surveys.Wait()
-	s.conn.Close() // first, because lacks needs it to say yes
+	s.conn.Close() // first, because sawAllSince needs it to say yes
 	for _, l := range s.hooks {
 		_ = l.Close() // it only closes a descriptor
 	}
+	s.watches.Lock()
+	defer s.watches.Unlock()
+	_ = s.watches.reports.Close() // likewise
 }
 
-// Flush has the result of the function Flush.
-func (s *Sightings) Flush(ctx context.Context, addresses ...netip.Addr) error {
+// Flush has the result of the function Flush. It also returns whether it has walked the table.
+func (s *Sightings) Flush(ctx context.Context, addresses ...netip.Addr) (walked bool, _ error) {
 	if s == nil {
-		return Flush(ctx, addresses...)
+		return true, Flush(ctx, addresses...)
 	}
-	seen := slices.DeleteFunc(slices.Clone(addresses), s.lacks)
-	err := Flush(ctx, seen...)
-	if len(seen) > 0 && s.walks.Add(1)%walksPerSurvey == 0 && !tracksElsewhere() {
+	var inDoubt []netip.Addr
+	for _, a := range addresses {
+		if s.lacks(a) {
+			continue
+		}
+		deleted := s.deleteReported(ctx, a)
+		if !deleted {
+			inDoubt = append(inDoubt, a)
+		}
+	}
+	if len(inDoubt) == 0 {
+		return false, nil
+	}
+	err := Flush(ctx, inDoubt...)
+	walks := s.walks.Add(1)
+	if walks%walksPerSurvey == 0 && !tracksElsewhere() {
 		s.surveys.Go(s.survey)
 	}
-	return err
+	return true, err
 }
 
 // lacks returns true if the table has no entry with this source, in either direction.
@@ -110,12 +142,25 @@ func (s *Sightings) lacks(a netip.Addr) bool {
 		return false
 	}
 	defer s.mu.RUnlock()
-	var cell [1]byte
-	if _, err := s.cells.ReadAt(cell[:], s.cellOf(a)); err != nil || !s.surveyed || cell[0] != 0 {
-		return false
+	return s.surveyed && s.cell(a) == unseen && s.sawAllSince(s.inserted)
+}
+
+// sawAllSince returns true if all entries have passed the program since countInserted had this result.
+func (s *Sightings) sawAllSince(inserted uint32) bool {
+	now, err := s.countInserted()
+	return err == nil && now == inserted && !tracksElsewhere()
+}
+
+func (s *Sightings) cell(a netip.Addr) byte {
+	var value [1]byte
+	if _, err := s.cells.ReadAt(value[:], s.cellOf(a)); err != nil {
+		return seen
 	}
-	inserted, err := s.countInserted()
-	return err == nil && inserted == s.inserted && !tracksElsewhere()
+	return value[0]
+}
+
+func (s *Sightings) setCell(a netip.Addr, value byte) {
+	_, _ = s.cells.WriteAt([]byte{value}, s.cellOf(a)) // it is within the bounds
 }
 
 // cellOf is Fibonacci hashing, which gives the addresses of a pool different cells.
@@ -128,7 +173,8 @@ func (s *Sightings) cellOf(a netip.Addr) int64 {
 	return int64(cell)
 }
 
-// survey sets the cells anew. After an error, flushes walk the table until the next survey.
+// survey sets the cells anew, which spoils all watches. After an error, no cell counts as unseen until
+// the next survey.
 func (s *Sightings) survey() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -138,9 +184,8 @@ func (s *Sightings) survey() {
 	if err == nil {
 		_, err = nldump.Retry(func() (struct{}, error) {
 			return struct{}{}, each(unix.AF_UNSPEC, func(e *Entry) {
-				for _, a := range []Address{e.Original.From, e.Reply.From} {
-					_, _ = s.cells.WriteAt([]byte{1}, s.cellOf(a.Addr())) // it is within the bounds
-				}
+				s.setCell(e.Original.From.Addr(), seen)
+				s.setCell(e.Reply.From.Addr(), seen)
 			})
 		})
 	}
@@ -180,8 +225,8 @@ func tracksElsewhere() bool {
 }
 
 // checkBuiltIn looks for otherTrackers in the kernel itself, because /sys/module lacks most built-in modules.
-func checkBuiltIn() error {
-	types, err := btf.LoadKernelSpec()
+func checkBuiltIn(cache *btf.Cache) error {
+	types, err := cache.Kernel()
 	if err != nil {
 		return err
 	}

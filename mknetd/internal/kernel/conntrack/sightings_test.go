@@ -4,28 +4,73 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
+	"runtime"
 	"testing"
 
 	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/btf"
 	"github.com/cilium/ebpf/features"
 
 	"mknet/tests/lab/netlab"
 )
 
+// trackingHost gives the private host an uplink, and the nft table t, which turns conntrack on.
+func trackingHost(t *testing.T, f netlab.Family) (internet *netlab.Namespace) {
+	netlab.Clean(t)
+	internet = netlab.Uplink(t, 1500)
+	netlab.Must(t, netlab.AddUplink6(internet))
+	netlab.Run(t, "nft", `add table inet t
+		add chain inet t early { type filter hook output priority raw; }
+		add chain inet t out { type nat hook output priority 0; }
+		add chain inet t post { type nat hook postrouting priority 0; }
+		add rule inet t out ct state new`)
+	t.Cleanup(func() {
+		netlab.Run(t, "nft", "delete table inet t")
+		netlab.Run(t, "conntrack", "-F")
+	})
+	netlab.MustPing(t, internet, f.Host)
+	filtersIPv6() // it inserts an entry, once
+	return internet
+}
+
+// openSightings returns nil on an older kernel, which must work too.
+func openSightings(t *testing.T) *Sightings {
+	s, err := OpenSightings()
+	t.Cleanup(s.Close)
+	if checkBuiltIn(btf.NewCache()) == nil && features.HaveProgramType(ebpf.Netfilter) == nil {
+		netlab.Must(t, err)
+		s.surveys.Wait()
+	}
+	return s
+}
+
+func sendUDP(t *testing.T, from, to netip.Addr) {
+	c, err := net.DialUDP("udp", &net.UDPAddr{IP: from.AsSlice()}, &net.UDPAddr{IP: to.AsSlice(), Port: 9})
+	netlab.Must(t, err)
+	defer c.Close()
+	_, err = c.Write(nil)
+	netlab.Must(t, err)
+}
+
+func TestSightingsKeepNoKernelTypes(t *testing.T) {
+	netlab.Clean(t)
+	heapBytes := func() int {
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&stats)
+		return int(stats.HeapAlloc)
+	}
+	before := heapBytes()
+	openSightings(t)
+	if kept := heapBytes() - before; kept > 256<<10 {
+		t.Errorf("open Sightings keep %d bytes on the heap", kept)
+	}
+}
+
 func TestSightingsMissNoEntry(t *testing.T) {
 	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
-		netlab.Clean(t)
-		internet := netlab.Uplink(t, 1500)
-		netlab.Must(t, netlab.AddUplink6(internet))
-		netlab.Run(t, "nft", "add table inet t; add chain inet t out { type nat hook output priority 0; }; add rule inet t out ct state new")
-		defer netlab.Run(t, "nft", "delete table inet t")
-		send := func(from, to netip.Addr) {
-			c, err := net.DialUDP("udp", &net.UDPAddr{IP: from.AsSlice()}, &net.UDPAddr{IP: to.AsSlice(), Port: 9})
-			netlab.Must(t, err)
-			defer c.Close()
-			_, err = c.Write(nil)
-			netlab.Must(t, err)
-		}
+		internet := trackingHost(t, f)
+		send := func(from, to netip.Addr) { sendUDP(t, from, to) }
 		host, order := netip.MustParseAddr(f.Host), rand.Perm(250)
 		fresh := func() netip.Addr {
 			a := netip.MustParseAddr(f.Pick("203.0.113.0", "2001:db8:7:8:9:a:b:0")).AsSlice()
@@ -33,17 +78,10 @@ func TestSightingsMissNoEntry(t *testing.T) {
 			addr, _ := netip.AddrFromSlice(a)
 			return addr
 		}
-		netlab.MustPing(t, internet, f.Host)
-		filtersIPv6() // it inserts an entry, once
 		early := fresh()
 		send(host, early)
 
-		s, err := OpenSightings()
-		t.Cleanup(s.Close) // an older kernel gives nil, which must work too
-		if checkBuiltIn() == nil && features.HaveProgramType(ebpf.Netfilter) == nil {
-			netlab.Must(t, err)
-			s.surveys.Wait()
-		}
+		s := openSightings(t)
 		spared := func(a netip.Addr) {
 			t.Helper()
 			if s != nil && !tracksElsewhere() && !s.lacks(a) {
@@ -54,7 +92,8 @@ func TestSightingsMissNoEntry(t *testing.T) {
 			t.Helper()
 			netlab.Flush(t)
 			want(t, map[netip.Addr]int{a: 1})
-			netlab.Must(t, s.Flush(t.Context(), a))
+			_, err := s.Flush(t.Context(), a)
+			netlab.Must(t, err)
 			want(t, map[netip.Addr]int{a: 0})
 		}
 		flushed(early)
@@ -81,7 +120,8 @@ func TestSightingsMissNoEntry(t *testing.T) {
 		lasting := fresh()
 		send(host, lasting)
 		for range walksPerSurvey {
-			netlab.Must(t, s.Flush(t.Context(), early))
+			_, err := s.Flush(t.Context(), early)
+			netlab.Must(t, err)
 		}
 		if s != nil {
 			s.surveys.Wait()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
@@ -100,14 +101,35 @@ func (h *Host) renamed(own ownLink) (_ netlink.Link, err error) {
 // deleteLinks deletes host links together, as one device group: the kernel needs hardly
 // longer for a group than for one link.
 func (h *Host) deleteLinks(_ context.Context, links ...netlink.Link) error {
+	began := time.Now()
+	existed := false
 	for _, l := range links {
-		if err := h.route.LinkSetGroup(l, endpoint.GoingGroup); err != nil && !errors.Is(err, unix.ENODEV) {
+		err := h.route.LinkSetGroup(l, endpoint.GoingGroup)
+		if errors.Is(err, unix.ENODEV) {
+			continue
+		}
+		if err != nil {
 			return err
 		}
+		existed = true
 	}
 	req := linkMessage(unix.RTM_DELLINK, unix.NLM_F_ACK, 0)
 	req.AddData(nl.NewRtAttr(unix.IFLA_GROUP, nl.Uint32Attr(endpoint.GoingGroup)))
-	return nsHandle{route: h.route}.unregister(req, links...)
+	err := nsHandle{route: h.route}.unregister(req, links...)
+	if err == nil && existed {
+		h.drained.Store(&began)
+	}
+	return err
+}
+
+// Drained returns the start of the last deletion of a host link, or zero. All packets that were then within
+// a hook of netfilter have left it: the kernel unlists a link, waits for an RCU grace period, and only
+// then reports the deletion (net/core/dev.c, unregister_netdevice_many_notify).
+func (h *Host) Drained() time.Time {
+	if began := h.drained.Load(); began != nil {
+		return *began
+	}
+	return time.Time{}
 }
 
 // unregister sends a request that deletes the links, and returns when the kernel reports that

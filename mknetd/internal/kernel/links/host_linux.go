@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
@@ -29,6 +30,8 @@ type Host struct {
 	jumps     atomic.Pointer[jumps]    // nil without a data path
 	foreign   atomic.Pointer[sync.Map] // indexes of all other links; nil without Watch
 	nsIDs     namespaceIDs
+
+	drained atomic.Pointer[time.Time] // see Drained
 }
 
 // New returns the namespace of mknetd itself.

@@ -4,7 +4,7 @@
 
 /*
  * A netfilter program that notes the addresses of each new conntrack entry, just before the
- * kernel adds it to its table. It judges nothing. See conntrack/sightings.go.
+ * kernel adds it to its table. It judges nothing. See conntrack/sightings.go and watches.go.
  */
 
 #include "kernel.h"
@@ -12,23 +12,45 @@
 char _license[] SEC("license") = "Dual BSD/GPL";
 
 static long (*probe_read_kernel)(void *to, __u32 size, const void *from) = (void *)113;
+static long (*map_push)(void *map, const void *value, __u64 flags) = (void *)87;
+
+/* The packet holds its entry, so a read of that cannot fail. */
+#define READ(to, field) probe_read_kernel(&(to), sizeof(to), &(field))
+#define KERNEL_HAS(field) __builtin_preserve_field_info(field, 2) /* BPF_CORE_FIELD_EXISTS */
 
 /* Parts of the kernel's own types. The loader takes their offsets from the kernel's BTF. */
 #pragma clang attribute push(__attribute__((preserve_access_index)), apply_to = record)
 union nf_inet_addr {
 	__be32 all[4];
 };
+union nf_conntrack_man_proto {
+	__be16 all;
+};
 struct nf_conntrack_man {
 	union nf_inet_addr u3;
+	union nf_conntrack_man_proto u;
+	__u16 l3num;
 };
 struct nf_conntrack_tuple {
 	struct nf_conntrack_man src;
+	struct {
+		union nf_inet_addr u3;
+		union {
+			__be16 all;
+		} u;
+		__u8 protonum;
+	} dst;
 };
 struct nf_conntrack_tuple_hash {
 	struct nf_conntrack_tuple tuple;
 };
+struct nf_conntrack_zone {
+	__u16 id;
+};
 struct nf_conn {
+	struct nf_conntrack_zone zone; /* only with CONFIG_NF_CONNTRACK_ZONES */
 	struct nf_conntrack_tuple_hash tuplehash[2];
+	unsigned long status;
 };
 struct sk_buff {
 	unsigned long _nfct; /* the entry, with the packet's state in the low bits */
@@ -38,7 +60,11 @@ struct bpf_nf_ctx {
 };
 #pragma clang attribute pop
 
-enum { NF_ACCEPT = 1, IP_CT_RELATED = 1, IP_CT_NEW = 2, NFCT_INFOMASK = 7, MMAPABLE = 1 << 10 };
+enum { NF_ACCEPT = 1, IP_CT_RELATED = 1, IP_CT_NEW = 2, NFCT_INFOMASK = 7, IPS_CONFIRMED = 1 << 3 };
+enum { QUEUE = 22, MMAPABLE = 1 << 10 }; /* BPF_MAP_TYPE_QUEUE, BPF_F_MMAPABLE */
+
+/* The program writes only SEEN, so a race with another CPU or with mknetd can only cost a walk. */
+enum { UNSEEN, SEEN, WATCHED };
 
 #define CELL_BITS 20
 
@@ -51,15 +77,55 @@ struct {
 	__uint(value_size, 1 << CELL_BITS);
 } sightings SEC(".maps");
 
-/* note must agree with cellOf in Go. The kernel pads an IPv4 address with zeros. */
-static __inline_always void note(__u8 *cells, const union nf_inet_addr *address)
+/* The second tuple of an entry. The kernel pads an IPv4 address with zeros. */
+struct reply {
+	__u8 from[16], to[16];
+	__be16 from_port, to_port;
+	__u16 family;
+	__u8 protocol, pad;
+};
+
+/* The new flows to addresses with a WATCHED cell. */
+struct {
+	__uint(type, QUEUE);
+	__uint(max_entries, 1024);
+	__type(value, struct reply);
+} sighted_flows SEC(".maps");
+
+/* cell_of must agree with cellOf in Go. */
+static __inline_always __u32 cell_of(const struct nf_conntrack_tuple *tuple)
 {
 	__be32 w[4];
 
-	probe_read_kernel(w, sizeof(w), address); /* the packet holds the entry, so this cannot fail */
-	__u32 cell = __builtin_bswap32(w[0] ^ w[1] ^ w[2] ^ w[3]) * 2654435761U >> (32 - CELL_BITS);
-	if (!cells[cell]) /* a write would take the cache line from the other CPUs */
-		cells[cell] = 1;
+	READ(w, tuple->src.u3);
+	return __builtin_bswap32(w[0] ^ w[1] ^ w[2] ^ w[3]) * 2654435761U >> (32 - CELL_BITS);
+}
+
+/* report returns false if mknetd will need a walk to find the entry. */
+static __inline_always bool report(const struct nf_conn *ct)
+{
+	const struct nf_conntrack_tuple *tuple = &ct->tuplehash[1].tuple;
+	struct reply r = {};
+	unsigned long status;
+	__u16 zone = 0;
+
+	READ(status, ct->status);
+	if (status & IPS_CONFIRMED) /* its first packet was reported, or came before the walk of DEL */
+		return true;
+	if (KERNEL_HAS(ct->zone))
+		READ(zone, ct->zone.id);
+	READ(r.from, tuple->src.u3);
+	READ(r.to, tuple->dst.u3);
+	READ(r.from_port, tuple->src.u.all);
+	READ(r.to_port, tuple->dst.u.all);
+	READ(r.family, tuple->src.l3num);
+	READ(r.protocol, tuple->dst.protonum);
+
+	bool has_ports = r.protocol == IPPROTO_TCP || r.protocol == IPPROTO_UDP;
+	bool icmp = r.protocol == IPPROTO_ICMP || r.protocol == IPPROTO_ICMPV6;
+	if (zone || !(has_ports || icmp))
+		return false;
+	return map_push(&sighted_flows, &r, BPF_ANY) == 0;
 }
 
 SEC("netfilter")
@@ -72,9 +138,19 @@ int mknet_sight(struct bpf_nf_ctx *ctx)
 	if (state != IP_CT_NEW && state != IP_CT_RELATED)
 		return NF_ACCEPT;
 	__u8 *cells = map_lookup(&sightings, &first);
-	if (cells) {
-		note(cells, &ct->tuplehash[0].tuple.src.u3);
-		note(cells, &ct->tuplehash[1].tuple.src.u3);
-	}
+	if (!cells)
+		return NF_ACCEPT;
+
+	volatile __u8 *client = &cells[cell_of(&ct->tuplehash[0].tuple)];
+	if (*client != SEEN) /* a write would take the cache line from the other CPUs */
+		*client = SEEN;
+
+	volatile __u8 *server = &cells[cell_of(&ct->tuplehash[1].tuple)];
+	__u8 was = *server;
+	if (was == SEEN)
+		return NF_ACCEPT;
+	bool reported = was == WATCHED && report(ct);
+	if (!reported)
+		*server = SEEN;
 	return NF_ACCEPT;
 }

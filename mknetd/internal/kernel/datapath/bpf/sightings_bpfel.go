@@ -8,16 +8,29 @@ import (
 	_ "embed"
 	"fmt"
 	"io"
+	"structs"
 
 	"github.com/cilium/ebpf"
 )
+
+type SightingsReply struct {
+	_        structs.HostLayout
+	From     [16]uint8
+	To       [16]uint8
+	FromPort uint16
+	ToPort   uint16
+	Family   uint16
+	Protocol uint8
+	Pad      uint8
+}
 
 // Names of all BPF objects in the ELF.
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	SightingsMapSightings   = "sightings"
-	SightingsProgMknetSight = "mknet_sight"
+	SightingsMapSightedFlows = "sighted_flows"
+	SightingsMapSightings    = "sightings"
+	SightingsProgMknetSight  = "mknet_sight"
 )
 
 // LoadSightings returns the embedded CollectionSpec for Sightings.
@@ -69,7 +82,8 @@ type SightingsProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type SightingsMapSpecs struct {
-	Sightings *ebpf.MapSpec `ebpf:"sightings"`
+	SightedFlows *ebpf.MapSpec `ebpf:"sighted_flows"`
+	Sightings    *ebpf.MapSpec `ebpf:"sightings"`
 }
 
 // SightingsVariableSpecs contains global variables before they are loaded into the kernel.
@@ -98,11 +112,13 @@ func (o *SightingsObjects) Close() error {
 //
 // It can be passed to LoadSightingsObjects or ebpf.CollectionSpec.LoadAndAssign.
 type SightingsMaps struct {
-	Sightings *ebpf.Map `ebpf:"sightings"`
+	SightedFlows *ebpf.Map `ebpf:"sighted_flows"`
+	Sightings    *ebpf.Map `ebpf:"sightings"`
 }
 
 func (m *SightingsMaps) Close() error {
 	return _SightingsClose(
+		m.SightedFlows,
 		m.Sightings,
 	)
 }
