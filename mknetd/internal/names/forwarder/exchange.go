@@ -22,6 +22,7 @@ type conn struct {
 	opened  time.Time
 	expiry  *time.Timer
 	sent    time.Time // of the datagram that waits for its reply; zero: none
+	buffer  []byte    // for datagrams
 }
 
 // askBriefly asks by an idle UDP socket, if there is one. After tickTime without a reply it
@@ -157,12 +158,14 @@ func (c *conn) send(q *query, now time.Time) error {
 
 // await skips datagrams that do not answer q.
 func (c *conn) await(q *query, deadline time.Time) ([]byte, error) {
-	buffer := make([]byte, q.udpBytes+1) // one more shows that a reply is too long
+	size := q.udpBytes + 1 // one more shows that a reply is too long
+	c.buffer = slices.Grow(c.buffer[:0], size)[:size]
 	err := c.SetReadDeadline(deadline)
 	for err == nil {
 		var n int
-		if n, err = c.Read(buffer); q.answeredBy(buffer[:n]) {
-			return buffer[:n], nil
+		n, err = c.Read(c.buffer)
+		if q.answeredBy(c.buffer[:n]) {
+			return slices.Clone(c.buffer[:n]), nil
 		}
 	}
 	return nil, err

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"runtime/metrics"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -105,5 +106,24 @@ func TestSlowQueryHoldsUpNoOther(t *testing.T) {
 				t.Errorf("the slow query got %q, %v", last, err)
 			}
 		})
+	}
+}
+
+func goroutinesCreated() int {
+	sample := []metrics.Sample{{Name: "/sched/goroutines-created:goroutines"}}
+	metrics.Read(sample)
+	return int(sample[0].Value.Uint64())
+}
+
+func TestQuickQueryStartsNoGoroutine(t *testing.T) {
+	const count = 200
+	conn := connect(t, "udp", everyName)
+	before := goroutinesCreated()
+	for i := range count {
+		gets(t, conn, fmt.Sprint(i, ".test"), "192.0.2.1")
+	}
+	// The test's server starts one for each query, and the forwarder a few for each new socket.
+	if own := goroutinesCreated() - before - count; own >= count {
+		t.Errorf("%d queries have started %d goroutines", count, own)
 	}
 }
