@@ -60,7 +60,7 @@ func (g *gate) list(name *learned.Name) (learned.Listing, error) {
 
 func (g *gate) admit(client netip.Addr, text string, kind uint16) (pass forwarder.Pass, err error) {
 	name := g.writer.Secret.Name(client, text)
-	own, grants, err := g.grants(&name)
+	own, grants, err := g.grants(&name, kind)
 	g.problems.note(aboutPolicy, err)
 	switch {
 	case err != nil:
@@ -72,16 +72,21 @@ func (g *gate) admit(client netip.Addr, text string, kind uint16) (pass forwarde
 		return pass, forwarder.ErrDenied
 	}
 	// The record comes before the query leaves, so that no failure can lose it.
-	recorded, note := name, flowring.NoNote
+	recorded := &name
+	note := flowring.NoNote
 	if at := slices.IndexFunc(grants, inGroups); at >= 0 && !own.InGroups {
-		recorded.Hash, note = grants[at].name.Hash, flowring.Alias // the record gets that name's rule
+		recorded = new(name)
+		recorded.Hash = grants[at].name.Hash // the record gets that name's rule
+		note = flowring.Alias
 	}
 	if own.NoDNSPod && g.inCluster(text) { // the pod may ask only servers that do not know the name
-		g.record(recorded, kind, flowring.Hidden)
+		g.record(*recorded, kind, flowring.Hidden)
 		return pass, forwarder.ErrDenied
 	}
-	g.record(recorded, kind, note)
-	pass.NotFound = func() { g.record(recorded, kind, flowring.NotFound) }
+	if !own.Recorded {
+		g.record(*recorded, kind, note)
+	}
+	pass.NotFound = func() { g.record(*recorded, kind, flowring.NotFound) }
 	// With these records a browser would hide the server name, or try QUIC first.
 	pass.Own = slices.ContainsFunc(grants, checksTLS) && (dns.Type(kind) == dns.TypeHTTPS || dns.Type(kind) == dns.TypeSVCB)
 	if own.InGroups && own.HasAddress() {
@@ -158,10 +163,19 @@ func (g *gate) record(name learned.Name, kind uint16, note flowring.Note) {
 	_, _ = listed.Ask(g.stub, &name, max(kind, 1)) // the same call has just worked
 }
 
+// ask lets one run of the program also record an allowed query, unless repeats must choose the records.
+func (g *gate) ask(name *learned.Name, kind uint16) (listed.Reply, error) {
+	if g.Cluster {
+		return listed.Ask(g.stub, name, 0)
+	}
+	return listed.Admit(g.stub, name, kind)
+}
+
 // grants asks for the name, and for those whose CNAMEs have led the endpoint to it: a client
 // with a cache asks for the target alone when its addresses expire.
-func (g *gate) grants(name *learned.Name) (own listed.Reply, grants []grant, err error) {
-	if own, err = listed.Ask(g.stub, name, 0); err != nil {
+func (g *gate) grants(name *learned.Name, kind uint16) (own listed.Reply, grants []grant, err error) {
+	own, err = g.ask(name, kind)
+	if err != nil {
 		return own, nil, err
 	}
 	grants = []grant{{name, own}}

@@ -4,9 +4,9 @@
 
 /*
  * Tells the resolver whether an endpoint's rules list a name. It runs the program "listed"
- * with a struct name and the query's type (16 bits) as the packet; with type 0 the query
- * gets no record. The resolver may be of another build, so never change a number here.
- * Package listed mirrors them.
+ * with a struct name, the query's type (16 bits), an enum listed_ask (8 bits) and a second
+ * type as the packet; see listed_type. The resolver may be of another build, so never change
+ * a number here. Package listed mirrors them.
  */
 
 #ifndef MKNET_LISTED_H
@@ -31,6 +31,7 @@ enum listed_flag {
 	LISTED_BY_ACL = 1 << 9, /* the NetworkACL refuses the name, by a rule or by default */
 	LISTED_POD_LIST = 1 << 10,
 	LISTED_NO_DNS_POD = 1 << 11, /* with LISTED_POD_LIST: other policies deny the cluster's DNS */
+	LISTED_RECORDED = 1 << 12,   /* this run was the one for the record; releases before 0.6 never say so */
 	LISTED_DUAL_STACK = 1 << 15,
 };
 
@@ -277,18 +278,32 @@ __noinline __u32 listed_hidden(struct __sk_buff *skb, __u32 what)
 	return (cluster_dns_denial(listed_owner(skb)) ?: what) | RECORD_DENIED;
 }
 
+/*
+ * listed_type returns the type for the query's record, or 0 for no record. The first type always counts.
+ * The second one counts only if the name plainly resolves, so that the resolver has no note to add.
+ */
+__noinline __u32 listed_type(struct __sk_buff *skb, int result)
+{
+	__u16 type;
+
+	if (!skb_load_bytes(skb, sizeof(struct name), &type, sizeof(type)) && type)
+		return type;
+	if ((result & (LISTED_IN_GROUPS | LISTED_NO_DNS_POD)) != LISTED_IN_GROUPS)
+		return 0;
+	return skb_load_bytes(skb, sizeof(struct name) + 3, &type, sizeof(type)) ? 0 : type;
+}
+
 SEC("socket")
 int listed(struct __sk_buff *skb)
 {
 	int result = listed_for(skb, listed_owner(skb));
-	__u16 type;
+	__u32 type = listed_type(skb, result);
 
-	if (!result || skb_load_bytes(skb, sizeof(struct name), &type, sizeof(type)) || !type)
+	if (!result || !type || listed_ask(skb) == ASK_ADDRESS)
 		return result;
 	__u32 what = listed_hidden(skb, listed_what(result, once(skb->cb[CB_RULE])));
-	if (listed_ask(skb) != ASK_ADDRESS)
-		record_query(skb, (__u64)once(skb->cb[CB_ID_HIGH]) << 32 | once(skb->cb[CB_ID_LOW]), type, skb->cb[CB_LEGEND], what);
-	return result;
+	record_query(skb, (__u64)once(skb->cb[CB_ID_HIGH]) << 32 | once(skb->cb[CB_ID_LOW]), type, skb->cb[CB_LEGEND], what);
+	return result | LISTED_RECORDED;
 }
 
 #endif

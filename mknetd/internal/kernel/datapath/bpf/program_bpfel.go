@@ -250,6 +250,7 @@ const (
 	ProgramListedFlagLISTED_BY_ACL     ProgramListedFlag = 512
 	ProgramListedFlagLISTED_POD_LIST   ProgramListedFlag = 1024
 	ProgramListedFlagLISTED_NO_DNS_POD ProgramListedFlag = 2048
+	ProgramListedFlagLISTED_RECORDED   ProgramListedFlag = 4096
 	ProgramListedFlagLISTED_DUAL_STACK ProgramListedFlag = 32768
 )
 

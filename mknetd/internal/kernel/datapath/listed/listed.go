@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"sync"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/asm"
@@ -39,6 +40,8 @@ type Reply struct {
 	PodList  bool // a tenant's allow list stands in the place of groups
 	NoDNSPod bool // PodList, and other policies deny the cluster's DNS pods
 
+	Recorded bool // see Admit
+
 	// The resolver's own answers. If one is valid, the name opens no other address.
 	Address, Address6 netip.Addr
 }
@@ -50,7 +53,7 @@ func (r Reply) HasAddress() bool { return r.Address.IsValid() || r.Address6.IsVa
 // the name which has led to it.
 func (r Reply) Overrules(origin Reply) bool { return r.Denied && r.ACLRule < origin.ACLRule }
 
-// The last byte of a question. Older resolvers send none.
+// The byte between the types of a question. Older resolvers send none.
 const (
 	askRules   = byte(bpf.ProgramListedAskASK_RULES)
 	askAddress = byte(bpf.ProgramListedAskASK_ADDRESS)
@@ -71,6 +74,7 @@ const (
 	audited   = uint32(bpf.ProgramListedFlagLISTED_AUDITED)
 	podList   = uint32(bpf.ProgramListedFlagLISTED_POD_LIST)
 	noDNSPod  = uint32(bpf.ProgramListedFlagLISTED_NO_DNS_POD)
+	recorded  = uint32(bpf.ProgramListedFlagLISTED_RECORDED)
 )
 
 // Stub loads a program for Ask. It jumps into the map host_programs, so it follows restarts
@@ -95,7 +99,7 @@ const (
 	legend
 	rule
 	sum
-	skbWords = 128
+	skbWords = 64
 )
 
 // tries is for a point that mknetd replaces while the program reads it.
@@ -107,14 +111,47 @@ const tries = 8
 // A process must call it once before it gives up its privileges, because the eBPF library
 // loads a program as a probe.
 func Ask(stub *ebpf.Program, name *learned.Name, qtype uint16) (Reply, error) {
-	order, question := binary.NativeEndian, make([]byte, ethernetBytes, 512)
-	for _, hash := range name.Hash { // binary.Append would cost a tenth of a query's CPU
+	return ask(stub, name, types{always: qtype})
+}
+
+// Admit is like Ask, but records the query only if the name is InGroups without NoDNSPod. The
+// programs of releases before 0.6 never do. So unless the reply says Recorded, call Ask for the record.
+func Admit(stub *ebpf.Program, name *learned.Name, qtype uint16) (Reply, error) {
+	return ask(stub, name, types{ifAllowed: qtype})
+}
+
+// types has the type of a query for its record; 0: no record.
+type types struct{ always, ifAllowed uint16 }
+
+// buffers are reused, because new memory is not in the CPU's cache.
+type buffers struct {
+	question [512]byte
+	skb      [skbWords]uint32
+}
+
+var spareBuffers = sync.Pool{New: func() any { return new(buffers) }}
+
+// encode returns a question. binary.Append would cost a tenth of a query's CPU.
+func (b *buffers) encode(name *learned.Name, t types, about byte) []byte {
+	order := binary.NativeEndian
+	question := b.question[:ethernetBytes]
+	for _, hash := range name.Hash {
 		question = order.AppendUint64(question, hash)
 	}
-	question = order.AppendUint32(order.AppendUint32(append(question, name.Owner[:]...), name.Length), name.Spare)
-	question = order.AppendUint16(append(question, name.Text[:]...), qtype)
-	skb := make([]uint32, skbWords)
-	result, err := run(stub, append(question, askRules), skb)
+	question = append(question, name.Owner[:]...)
+	question = order.AppendUint32(question, name.Length)
+	question = order.AppendUint32(question, name.Spare)
+	question = append(question, name.Text[:]...)
+	question = order.AppendUint16(question, t.always)
+	question = append(question, about)
+	return order.AppendUint16(question, t.ifAllowed)
+}
+
+func ask(stub *ebpf.Program, name *learned.Name, t types) (Reply, error) {
+	b := spareBuffers.Get().(*buffers)
+	defer spareBuffers.Put(b)
+	skb := b.skb[:]
+	result, err := run(stub, b.encode(name, t, askRules), skb)
 	if err != nil {
 		return Reply{}, err
 	}
@@ -122,7 +159,8 @@ func Ask(stub *ebpf.Program, name *learned.Name, qtype uint16) (Reply, error) {
 	if result&addressed == 0 {
 		return reply, nil
 	}
-	if result, err = run(stub, append(question, askAddress), skb); err != nil || result&addressed == 0 {
+	result, err = run(stub, b.encode(name, types{}, askAddress), skb)
+	if err != nil || result&addressed == 0 {
 		return Reply{}, cmp.Or(err, errors.New("the rules have changed during the query"))
 	}
 	reply.Address, reply.Address6 = addressIn(skb[sum:sum+1]), addressIn(skb[idLow:sum])
@@ -152,6 +190,7 @@ func addressIn(words []uint32) netip.Addr {
 func replyOf(result uint32, skb []uint32) Reply {
 	r := Reply{
 		ID: uint64(skb[idHigh])<<32 | uint64(skb[idLow]), Tier: policy.TierGroups, Rule: -1, Legend: skb[legend], Sum: skb[sum],
+		Recorded:  result&recorded != 0,
 		DualStack: result&dualStack != 0,
 		Filtered:  result&filtered != 0, InGroups: result&inGroups != 0, InCluster: result&inCluster != 0, Private: result&private != 0,
 		TLS: result&checked != 0, PodList: result&podList != 0, NoDNSPod: result&noDNSPod != 0,
