@@ -53,7 +53,7 @@ func sendUDP(t *testing.T, from, to netip.Addr) {
 }
 
 func TestSightingsKeepNoKernelTypes(t *testing.T) {
-	netlab.Clean(t)
+	trackingHost(t, netlab.IPv4)
 	heapBytes := func() int {
 		var stats runtime.MemStats
 		runtime.GC()
