@@ -1,15 +1,11 @@
 package main
 
 import (
-	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
-	mathrand "math/rand/v2"
+	"math/rand/v2"
 	"net"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -18,10 +14,6 @@ import (
 	"golang.org/x/net/ipv4"
 	"golang.org/x/sys/unix"
 
-	"mknet/shim/session"
-	"mknet/spec/api"
-	"mknet/spec/client"
-	"mknet/spec/endpoint"
 	"mknet/tests/bench/report"
 	"mknet/tests/bench/side"
 	"mknet/tests/lab/netlab"
@@ -41,23 +33,14 @@ const (
 
 // benchFirstPacket measures the time from the start of mk-agent until its child has a reply from the internet.
 func benchFirstPacket(o options, boots int) (figures report.Figures, err error) {
-	dir, err := os.MkdirTemp("/run", "mknet-bench-")
+	host, err := startChildHost(o.bin)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	mknetd, err := process.StartDaemon(filepath.Join(o.bin, "mknetd"), dir, "")
-	if err != nil {
-		return nil, err
-	}
-	defer func() {
-		stopped := mknetd.Stop()
-		_, purged := netlab.Try(filepath.Join(o.bin, "mknetd"), "purge", "--config", dir+"/config.yaml", "--yes")
-		err = errors.Join(err, stopped, purged)
-	}()
+	defer func() { err = errors.Join(err, host.stop()) }()
 	var times []float64
 	for range boots {
-		took, err := timeBoot(o.bin, dir)
+		took, err := timeBoot(host)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", firstPacket, err)
 		}
@@ -74,47 +57,14 @@ func benchFirstPacket(o options, boots int) (figures report.Figures, err error) 
 }
 
 // timeBoot makes an endpoint and a shim, and later boots a child with its token on the command line.
-func timeBoot(bin, dir string) (took time.Duration, err error) {
-	socket := dir + "/mknetd.sock"
-	mknetd, err := client.New(socket)
+func timeBoot(host *childHost) (took time.Duration, err error) {
+	c, err := host.addChild(near)
 	if err != nil {
 		return 0, err
 	}
-	defer mknetd.Close()
-	sandbox := endpoint.Sandbox{ID: "bench", Generation: rand.Text()}
-	request := api.ProvisionRequest{Sandbox: sandbox}
-	request.Attachment = endpoint.Attachment{Network: "children", ContainerID: "bench", IfName: "eth0"}
-	made, err := mknetd.Provision(context.Background(), request)
-	if err != nil {
-		return 0, err
-	}
-	gen := made.Endpoint.Generation
-	defer func() {
-		_, released := mknetd.Release(context.Background(), api.ReleaseRequest{Generation: gen, Sandbox: sandbox})
-		err = errors.Join(err, released, netlab.RemoveNamespace(near))
-	}()
-	token := session.NewToken()
-	cmdline := fmt.Appendf(nil, "mknet.sandbox=%s mknet.generation=%s mknet.token=%x",
-		sandbox.ID, sandbox.Generation, token[:])
-	err = errors.Join(
-		netlab.MakeNamespace(near),
-		session.ReplaceTokenFile(dir+"/token", token),
-		os.WriteFile(dir+"/cmdline", cmdline, 0o600))
-	if err != nil {
-		return 0, err
-	}
-
-	agent := "unix://" + dir + "/agent.sock"
-	shim, err := process.Start(dir+"/shim.log", exec.Command(filepath.Join(bin, "mk-shim"), "run", "--socket", socket,
-		"--endpoint", gen.String(), "--sandbox-id", sandbox.ID, "--sandbox-generation", sandbox.Generation,
-		"--agent", agent, "--token", dir+"/token", "--stats-dir", dir+"/stats"))
-	if err != nil {
-		return 0, err
-	}
-	defer func() { err = errors.Join(err, shim.Stop()) }()
-	time.Sleep(shortestBoot + mathrand.N(longestBoot-shortestBoot))
-	out, err := inside(near, self, firstPacket, filepath.Join(bin, "mk-agent"), "run", "--listen", agent,
-		"--cmdline", dir+"/cmdline", "--state-dir", dir+"/agent", "--resolv-conf", dir+"/resolv.conf").CombinedOutput()
+	defer func() { err = errors.Join(err, host.removeChild(c)) }()
+	time.Sleep(shortestBoot + rand.N(longestBoot-shortestBoot))
+	out, err := inside(near, self, append([]string{firstPacket}, c.agentCommand...)...).CombinedOutput()
 	if err != nil {
 		return 0, fmt.Errorf("%w: %s", err, out)
 	}

@@ -1,17 +1,19 @@
 package main
 
 import (
+	"context"
 	"crypto/ecdh"
 	"crypto/rand"
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 
+	"mknet/shim/transport"
 	"mknet/tests/bench/side"
 	"mknet/tests/lab/netlab"
-	"mknet/tests/lab/process"
 )
 
 // link is a program that carries packets between two namespaces.
@@ -33,6 +35,10 @@ var links = []link{
 	{name: "gvisor-tap-vsock", title: "gvisor-tap-vsock", peer: true, start: gvisor},
 	{name: "socat", title: "socat", peer: true, start: socat},
 	{name: "veth", title: "a veth, without a program", start: func(l *lab) error { return l.veth(side.MTUBytes, nearIP, farIP) }},
+}
+
+func linkNamed(name string) link {
+	return links[slices.IndexFunc(links, func(k link) bool { return k.name == name })]
 }
 
 const nearIP, farIP = "10.9.0.1", "10.9.0.2"
@@ -58,12 +64,20 @@ func (l *lab) veth(mtuBytes int, nearAddr, farAddr string) error {
 	return errors.Join(l.configure(near, "v0", nearAddr, mtuBytes), l.configure(far, "v0", farAddr, mtuBytes))
 }
 
+// socket returns the URL at which the two ends of a link meet.
+func (l *lab) socket() string {
+	if l.vsock {
+		return "vsock://" + loopbackCID + ":" + vsockPort
+	}
+	return "unix://" + l.dir + "/link.sock"
+}
+
 // ours starts both ends of our pump.
 func ours(mode string) func(l *lab) error {
 	return func(l *lab) error {
 		for _, ns := range []string{far, near} {
 			err := l.start(ns, self, side.Command, "pump", "-mode", mode, "-tun", "mkn0",
-				"-socket", l.dir+"/pump.sock", fmt.Sprintf("-listen=%t", ns == far))
+				"-socket", l.socket(), fmt.Sprintf("-listen=%t", ns == far))
 			if err != nil {
 				return err
 			}
@@ -74,10 +88,16 @@ func ours(mode string) func(l *lab) error {
 
 func socat(l *lab) error {
 	tun := func(ip string) string { return "TUN:" + ip + "/24,tun-name=mkn0,iff-up,iff-no-pi" }
+	listen := "UNIX-LISTEN:" + l.dir + "/socat.sock"
+	connect := "UNIX-CONNECT:" + l.dir + "/socat.sock"
+	if l.vsock {
+		listen = "VSOCK-LISTEN:" + vsockPort
+		connect = "VSOCK-CONNECT:" + loopbackCID + ":" + vsockPort
+	}
 	// Type 5 is SOCK_SEQPACKET, which keeps the boundaries of packets.
 	return errors.Join(
-		l.start(far, "socat", "-b", "65536", "UNIX-LISTEN:"+l.dir+"/socat.sock,type=5", tun(farIP)),
-		l.start(near, "socat", "-b", "65536", tun(nearIP), "UNIX-CONNECT:"+l.dir+"/socat.sock,type=5,retry=100,interval=0.05"),
+		l.start(far, "socat", "-b", "65536", listen+",type=5", tun(farIP)),
+		l.start(near, "socat", "-b", "65536", tun(nearIP), connect+",type=5,retry=100,interval=0.05"),
 		l.tuns())
 }
 
@@ -104,15 +124,31 @@ func pasta(mtu string) func(l *lab) error {
 
 func gvisor(l *lab) error {
 	l.to, l.noPing = "192.168.127.254", true // the far namespace's loopback
-	socket := l.dir + "/gv.sock"
+	url := l.socket()
+	if l.vsock {
+		url += "/connect"
+	}
 	// Its DHCP server keeps this address for the MAC address.
 	return errors.Join(
-		l.start(far, l.bin+"/peers/gvproxy", "-mtu", mtu, "-listen", "unix://"+socket, "-ssh-port", "-1"),
-		l.wait(process.Listens(socket)),
+		l.start(far, l.bin+"/peers/gvproxy", "-mtu", mtu, "-listen", l.socket(), "-ssh-port", "-1"),
+		l.wait(l.listens),
 		l.in(near, "ip", "tuntap", "add", "tap0", "mode", "tap"),
 		l.in(near, "ip", "link", "set", "tap0", "address", "5a:94:ef:e4:0c:ee", "mtu", mtu),
-		l.start(near, l.bin+"/peers/vm", "-url", "unix://"+socket, "-mtu", mtu, "-iface", "tap0", "-preexisting"),
+		l.start(near, l.bin+"/peers/vm", "-url", url, "-mtu", mtu, "-iface", "tap0", "-preexisting"),
 		l.configure(near, "tap0", "192.168.127.2", side.MTUBytes))
+}
+
+// listens returns nil if the far end accepts connections.
+func (l *lab) listens() error {
+	address, err := transport.Parse(l.socket())
+	if err != nil {
+		return err
+	}
+	conn, err := transport.Dial(context.Background(), address)
+	if err != nil {
+		return err
+	}
+	return conn.Close()
 }
 
 // wireguard runs one end in each namespace, connected by a veth.

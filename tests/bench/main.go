@@ -1,19 +1,20 @@
 // Command bench measures mknet and other programs for the same work on this machine.
 //
-//	usage: go run ./tests/bench pump|pods|policy|node [-rounds N] [-seconds S] [-only NAME,...]
+//	usage: go run ./tests/bench pump|vsock|children|pods|policy|node [-rounds N] [-seconds S] [-only NAME,...]
 //	                            [-others N,...] [-bin FOLDER] [-older FOLDER] [-parts NAME,...] [-size N] [-idle 30s]
 //	                            [-disk FOLDER] [-fill-time 5m]
 //
 // pump measures the packet pump between two network namespaces, beside a veth and other
 // programs that carry packets in user space, and the time from the start of mk-agent to the
-// first packet (-only first-packet). pods measures the traffic between two ordinary
+// first packet (-only first-packet). vsock measures the pump over AF_VSOCK in a QEMU guest.
+// children measures the memory and idle CPU of connected children. pods measures the traffic between two ordinary
 // pods of a node, beside plain kernel routing and the reference plugins, with few and with
 // many other pods. policy measures the same traffic with 16 to 1,024 rules for each
 // direction, beside iptables and nft. node measures ADD and DEL of pods and children,
 // beside ptp with ipMasq, TCP through a TAP, and full nodes; README.md has its parts.
 //
 // It needs root and the programs that `make bench` builds into bin. With BENCH_OUT=FOLDER
-// it also writes pump.json with the chart pump.svg, pods.json, policy.json or node.json there.
+// it also writes its figures there, for example as pump.json with the chart pump.svg.
 //
 // exit: 0 measured, even if a goal is not met; 1 mknet could not be measured
 package main
@@ -43,8 +44,9 @@ type options struct {
 	others []int         // numbers of other pods
 	bin    string
 	older  string // folder with another build, to compare with
+	vsock  bool   // links use AF_VSOCK instead of a Unix socket; only inside the guest
 
-	// Only for node.
+	// Only for node; idle also for children.
 	parts  []string
 	size   int
 	idle   time.Duration
@@ -68,12 +70,19 @@ func main() {
 	fs.StringVar(&o.disk, "disk", "/var/tmp", "node: a folder on the disk for the part disk")
 	fs.DurationVar(&o.fillTime, "fill-time", 0, "node: stop filling a node after this time; 0: never")
 	fs.IntVar(&o.size, "size", 4096, "node: endpoints of a full node")
-	fs.DurationVar(&o.idle, "idle", 30*time.Second, "node: how long to watch the idle mknetd, whose work repeats every 30 s")
+	fs.DurationVar(&o.idle, "idle", 30*time.Second, "node, children: how long to watch the idle programs; the work of mknetd repeats every 30 s")
 	bin := fs.String("bin", "bin", "folder with the programs and plugins")
 	fs.StringVar(&o.older, "older", "", "pods, node: folder with mk-cni and mknetd of another build, to measure beside this one")
-	run := map[string]func(options) (report.Figures, error){"pump": benchPump, "pods": podTraffic.run, "policy": benchPolicy, "node": benchNode}[name]
+	run := map[string]func(options) (report.Figures, error){
+		"pump":     benchPump,
+		"vsock":    benchVsock,
+		"children": benchChildren,
+		"pods":     podTraffic.run,
+		"policy":   benchPolicy,
+		"node":     benchNode,
+	}[name]
 	if run == nil {
-		fmt.Fprintln(os.Stderr, "usage: bench pump|pods|policy|node [FLAGS]")
+		fmt.Fprintln(os.Stderr, "usage: bench pump|vsock|children|pods|policy|node [FLAGS]")
 		os.Exit(1)
 	}
 	_ = fs.Parse(os.Args[2:])
@@ -100,7 +109,7 @@ func main() {
 		}
 		return 0
 	}
-	if name == "pump" {
+	if name == "pump" || name == "children" {
 		netlab.Private(finish)
 	}
 	os.Exit(finish()) // nodes run in separate private hosts
@@ -112,8 +121,9 @@ func asOther() {
 	if len(os.Args) > 1 && os.Args[1] == side.Command {
 		os.Exit(side.Main(os.Args[2:]))
 	}
-	if len(os.Args) > 2 && os.Args[1] == firstPacket {
-		if err := printFirstPacket(os.Args[2:]); err != nil {
+	printers := map[string]func([]string) error{firstPacket: printFirstPacket, vsockSample: printVsockSample}
+	if len(os.Args) > 2 && printers[os.Args[1]] != nil {
+		if err := printers[os.Args[1]](os.Args[2:]); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}

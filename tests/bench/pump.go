@@ -50,11 +50,11 @@ func benchPump(o options) (figures report.Figures, err error) {
 	}
 	failed := map[string]bool{}
 	rounds, _ := o.measure(names, func(name string) (report.Sample, error) {
-		k := links[slices.IndexFunc(links, func(k link) bool { return k.name == name })]
+		k := linkNamed(name)
 		if failed[name] {
 			return nil, nil
 		}
-		s, e := k.measure(o)
+		s, e := k.measure(o, (*lab).idle, (*lab).streams, (*lab).datagrams, (*lab).loaded)
 		if e != nil {
 			failed[name] = len(s) == 0 // it did not start
 			fmt.Fprintf(os.Stderr, "%s is not measured in full: %v\n", name, e)
@@ -116,12 +116,13 @@ type lab struct {
 	dir      string // for sockets and logs
 	to       string // the far end's address for clients
 	noPing   bool   // the far end does not answer pings
+	plain    bool   // streams use the socket itself, instead of TCP
 	carriers []*process.Process
 }
 
 // measure makes the link between new namespaces, measures it and removes it. After an error
 // it returns the samples so far.
-func (k link) measure(o options) (s report.Sample, err error) {
+func (k link) measure(o options, steps ...func(*lab, report.Sample) error) (s report.Sample, err error) {
 	l := &lab{options: o, to: farIP}
 	s = report.Sample{}
 	if l.dir, err = os.MkdirTemp("", "mknet-bench-"); err != nil {
@@ -153,8 +154,8 @@ func (k link) measure(o options) (s report.Sample, err error) {
 	if _, err := l.stream(1, false, 20*time.Millisecond); err != nil { // wait until the link works
 		return s, err
 	}
-	for _, step := range []func(report.Sample) error{l.idle, l.streams, l.datagrams, l.loaded} {
-		if err := step(s); err != nil {
+	for _, step := range steps {
+		if err := step(l, s); err != nil {
 			return s, err
 		}
 	}
@@ -191,7 +192,11 @@ func (l *lab) stream(flows int, reverse bool, window time.Duration) (side.Result
 		client, server = server, client
 	}
 	more := fmt.Sprintf(" -flows %d -for %s", flows, window)
-	return l.pair("tcp -listen -as "+server+more, "tcp -as "+client+more)
+	program := "tcp"
+	if l.plain {
+		program = "plain -socket " + l.socket()
+	}
+	return l.pair(program+" -listen -as "+server+more, program+" -as "+client+more)
 }
 
 func (l *lab) streams(s report.Sample) error {

@@ -14,31 +14,26 @@ import (
 // pumpTables returns the results as Markdown for docs/benchmarks.md.
 func pumpTables(o options, figures report.Figures) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s; medians of %d rounds, %s for each measure.\n\n| link |", machine(), o.rounds, o.window)
-	for _, c := range pumpMeasures {
-		fmt.Fprintf(&b, " %s, %s |", c.Head, c.Unit)
-	}
-	b.WriteString("\n|" + strings.Repeat("---|", 1+len(pumpMeasures)))
-	for _, k := range links {
-		if !o.wants(k.name) {
-			continue
-		}
-		fmt.Fprintf(&b, "\n| %s |", k.title)
-		for _, c := range pumpMeasures {
-			if f, ok := figures.Find(k.name + "." + c.Measure); ok {
-				fmt.Fprintf(&b, " "+c.Format+" |", f.Value)
-			} else {
-				b.WriteString(" - |")
-			}
-		}
-	}
-	b.WriteString("\n\n| the sealed pump | measured | goal | |\n|---|---|---|---|\n")
+	fmt.Fprintf(&b, "%s; medians of %d rounds, %s for each measure.\n\n", machine(), o.rounds, o.window)
+	b.WriteString(markdownTable("link", o.linkRows(links), pumpMeasures, figures))
+	b.WriteString("\n| the sealed pump | measured | goal | |\n|---|---|---|---|\n")
 	for _, g := range pumpGoals {
 		if f, ok := figures.Find(g.name); ok {
 			fmt.Fprintf(&b, "| %s | %.2f | %s | %s |\n", g.title, f.Value, f.Goal, map[bool]string{true: "met", false: "not met"}[*f.Met])
 		}
 	}
 	return b.String()
+}
+
+// linkRows returns a row for each link that is to be measured.
+func (o options) linkRows(all []link) []tableRow {
+	var rows []tableRow
+	for _, k := range all {
+		if o.wants(k.name) {
+			rows = append(rows, tableRow{k.name, k.title})
+		}
+	}
+	return rows
 }
 
 // machine names CPUs and kernel.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"os/signal"
+	"strings"
 	"syscall"
 	"time"
 
@@ -67,15 +68,17 @@ func open(o options) ([]*tun.Queue, error) {
 func connect(ctx context.Context, o options, lanes int) (conns []net.Conn, err error) {
 	ctx, cancel := context.WithTimeout(ctx, Patience)
 	defer cancel()
-	address, err := transport.Parse("unix://" + o.socket)
+	address, err := transport.Parse(o.socket)
 	if err != nil {
 		return nil, err
 	}
 	next := func() (net.Conn, error) { return transport.Dial(ctx, address) }
-	listen := func() (net.Listener, error) { return transport.Listen(ctx, address, transport.Options{}) }
+	loopback := transport.Options{AllowedCIDs: []uint32{transport.CIDLoopback}}
+	listen := func() (net.Listener, error) { return transport.Listen(ctx, address, loopback) }
 	if o.mode == Messages {
-		next = func() (net.Conn, error) { return net.Dial("unixpacket", o.socket) }
-		listen = func() (net.Listener, error) { return net.Listen("unixpacket", o.socket) }
+		path := strings.TrimPrefix(o.socket, "unix://")
+		next = func() (net.Conn, error) { return net.Dial("unixpacket", path) }
+		listen = func() (net.Listener, error) { return net.Listen("unixpacket", path) }
 	}
 	if o.listen {
 		l, err := listen()
@@ -83,6 +86,7 @@ func connect(ctx context.Context, o options, lanes int) (conns []net.Conn, err e
 			return nil, err
 		}
 		defer l.Close()
+		ready()
 		next = l.Accept
 	}
 	for len(conns) < lanes {

@@ -47,7 +47,7 @@ type options struct {
 	flows  int           // in parallel; for datagrams one after the other
 	role   string        // of a TCP connection's end
 
-	tun, mode, socket string // of a pump
+	tun, mode, socket string // of a pump; socket is a URL
 	listen            bool
 }
 
@@ -76,7 +76,7 @@ func Main(args []string) int {
 	fs.BoolVar(&o.listen, "listen", false, "")
 	_ = fs.Parse(args[1:])
 	run := map[string]func(options) (Result, error){
-		"pump": carry, "tcp": tcp, "receive": receive, "send": send, "flows": flows, "vmm": vmm,
+		"pump": carry, "tcp": tcp, "receive": receive, "send": send, "flows": flows, "vmm": vmm, "plain": plain,
 	}[args[0]]
 	r, err := run(o)
 	if err == nil {

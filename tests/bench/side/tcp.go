@@ -17,7 +17,7 @@ import (
 
 // roles are the roles of one end of a TCP connection. Sink and source belong together, and
 // ask and echo.
-var roles = map[string]func(conn *net.TCPConn, window time.Duration) (Result, error){
+var roles = map[string]func(conn net.Conn, window time.Duration) (Result, error){
 	"sink": sink, "source": source, "ask": ask, "echo": echo,
 }
 
@@ -45,7 +45,7 @@ func tcp(o options) (r Result, err error) {
 			return r, err
 		}
 		wg.Go(func() {
-			results[i], errs[i] = roles[o.role](conn.(*net.TCPConn), o.window)
+			results[i], errs[i] = roles[o.role](conn, o.window)
 			_ = conn.Close()
 		})
 	}
@@ -69,7 +69,7 @@ func dial(address string) (conn net.Conn, err error) {
 // sink reads until the end. It measures the rate from the first byte on, so that full
 // buffers of a slow link do not count. A flow that stalls has a low rate and is no error,
 // because pasta sometimes loses the end of one.
-func sink(conn *net.TCPConn, window time.Duration) (r Result, err error) {
+func sink(conn net.Conn, window time.Duration) (r Result, err error) {
 	b := make([]byte, 256<<10)
 	var start time.Time
 	var past time.Duration
@@ -99,7 +99,7 @@ func sink(conn *net.TCPConn, window time.Duration) (r Result, err error) {
 	}
 }
 
-func source(conn *net.TCPConn, window time.Duration) (r Result, err error) {
+func source(conn net.Conn, window time.Duration) (r Result, err error) {
 	b := make([]byte, 128<<10)
 	if _, err = conn.Write(b[:1]); err == nil { // a busy machine may need longer than the window for this
 		err = conn.SetWriteDeadline(time.Now().Add(window))
@@ -113,13 +113,13 @@ func source(conn *net.TCPConn, window time.Duration) (r Result, err error) {
 	return r, err
 }
 
-// blocking returns the connection's descriptor in blocking mode, because Go's poller would
+// blocking returns a TCP connection's descriptor in blocking mode, because Go's poller would
 // cost more than the packets.
-func blocking(conn *net.TCPConn) (*os.File, error) {
+func blocking(conn net.Conn) (*os.File, error) {
 	// With one processor the Go scheduler would take it away at every waiting read. With a
 	// second, idle one it waits 10 ms (runtime.retake).
 	runtime.GOMAXPROCS(max(2, runtime.GOMAXPROCS(0)))
-	f, err := conn.File()
+	f, err := conn.(*net.TCPConn).File()
 	if err != nil {
 		return nil, err
 	}
@@ -128,7 +128,7 @@ func blocking(conn *net.TCPConn) (*os.File, error) {
 }
 
 // echo returns every byte until the end.
-func echo(conn *net.TCPConn, _ time.Duration) (r Result, err error) {
+func echo(conn net.Conn, _ time.Duration) (r Result, err error) {
 	f, err := blocking(conn)
 	if err != nil {
 		return r, err
@@ -147,7 +147,7 @@ func echo(conn *net.TCPConn, _ time.Duration) (r Result, err error) {
 }
 
 // ask sends requests of one byte, and waits for each answer.
-func ask(conn *net.TCPConn, window time.Duration) (r Result, err error) {
+func ask(conn net.Conn, window time.Duration) (r Result, err error) {
 	f, err := blocking(conn)
 	if err != nil {
 		return r, err

@@ -1,0 +1,112 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+
+	"mknet/shim/session"
+	"mknet/spec/api"
+	"mknet/spec/client"
+	"mknet/spec/endpoint"
+	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/process"
+)
+
+// childHost is an mknetd for children with real shims. A namespace plays each child's kernel.
+type childHost struct {
+	bin, dir string
+	mknetd   *process.Process
+	client   *client.Client
+}
+
+// hostedChild is an endpoint with its shim, which dials the agent's Unix socket.
+type hostedChild struct {
+	name         string // of its namespace
+	release      api.ReleaseRequest
+	shim         *process.Process
+	agentCommand []string         // to run in the namespace
+	agent        *process.Process // nil until the caller starts it
+}
+
+func startChildHost(bin string) (*childHost, error) {
+	dir, err := os.MkdirTemp("/run", "mknet-bench-")
+	if err != nil {
+		return nil, err
+	}
+	h := &childHost{bin: bin, dir: dir}
+	h.client, err = client.New(h.socket())
+	if err == nil {
+		h.mknetd, err = process.StartDaemon(filepath.Join(bin, "mknetd"), dir, "")
+	}
+	if err != nil {
+		return nil, errors.Join(err, os.RemoveAll(dir))
+	}
+	return h, nil
+}
+
+func (h *childHost) socket() string { return h.dir + "/mknetd.sock" }
+
+func (h *childHost) stop() error {
+	h.client.Close()
+	stopped := h.mknetd.Stop()
+	_, purged := netlab.Try(filepath.Join(h.bin, "mknetd"), "purge", "--config", h.dir+"/config.yaml", "--yes")
+	return errors.Join(stopped, purged, os.RemoveAll(h.dir))
+}
+
+func (h *childHost) addChild(name string) (*hostedChild, error) {
+	sandbox := endpoint.Sandbox{ID: name, Generation: rand.Text()}
+	request := api.ProvisionRequest{Sandbox: sandbox}
+	request.Attachment = endpoint.Attachment{Network: "children", ContainerID: name, IfName: "eth0"}
+	made, err := h.client.Provision(context.Background(), request)
+	if err != nil {
+		return nil, err
+	}
+	c := &hostedChild{name: name, release: api.ReleaseRequest{Generation: made.Endpoint.Generation, Sandbox: sandbox}}
+	if err := h.startShim(c); err != nil {
+		return nil, errors.Join(err, h.removeChild(c))
+	}
+	return c, nil
+}
+
+// startShim also prepares the child's boot, with the token on its command line.
+func (h *childHost) startShim(c *hostedChild) error {
+	dir := filepath.Join(h.dir, c.name)
+	sandbox := c.release.Sandbox
+	token := session.NewToken()
+	cmdline := fmt.Appendf(nil, "mknet.sandbox=%s mknet.generation=%s mknet.token=%x",
+		sandbox.ID, sandbox.Generation, token[:])
+	err := errors.Join(
+		netlab.MakeNamespace(c.name),
+		os.MkdirAll(dir, 0o700),
+		session.ReplaceTokenFile(dir+"/token", token),
+		os.WriteFile(dir+"/cmdline", cmdline, 0o600))
+	if err != nil {
+		return err
+	}
+	agent := "unix://" + dir + "/agent.sock"
+	c.agentCommand = []string{
+		filepath.Join(h.bin, "mk-agent"), "run", "--listen", agent,
+		"--cmdline", dir + "/cmdline", "--state-dir", dir + "/agent", "--resolv-conf", dir + "/resolv.conf",
+	}
+	c.shim, err = process.Start(dir+"/shim.log", exec.Command(filepath.Join(h.bin, "mk-shim"), "run",
+		"--socket", h.socket(), "--endpoint", c.release.Generation.String(),
+		"--sandbox-id", sandbox.ID, "--sandbox-generation", sandbox.Generation,
+		"--agent", agent, "--token", dir+"/token", "--stats-dir", h.dir+"/stats"))
+	return err
+}
+
+func (h *childHost) removeChild(c *hostedChild) error {
+	var stopped error
+	for _, p := range []*process.Process{c.shim, c.agent} {
+		if p != nil {
+			stopped = errors.Join(stopped, p.Stop())
+		}
+	}
+	_, released := h.client.Release(context.Background(), c.release)
+	return errors.Join(stopped, released, netlab.RemoveNamespace(c.name))
+}
