@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"mknet/tests/bench/report"
 	"mknet/tests/bench/side"
 	"mknet/tests/lab/netlab"
@@ -57,6 +59,25 @@ func TestFirstPacketIsMeasured(t *testing.T) {
 	p90, _ := figures.Find(firstPacket + ".p90")
 	if err != nil || median.Value <= 0 || p90.Value < median.Value || median.Met == nil {
 		t.Errorf("%+v, %v", figures, err)
+	}
+}
+
+// A signal's return has the number -1.
+func TestCallsAndCopiesOfAHistogram(t *testing.T) {
+	text := fmt.Sprintf(`# trigger info: hist:keys=id:vals=hitcount,ret:sort=hitcount:size=2048 if ret > 0 [active]
+{ id: %10[1]d } hitcount:          3  ret:     196608
+{ id: %10[2]d } hitcount:          1  ret: 140737488355328
+{ id: 18446744073709551615 } hitcount:          1  ret:          7
+Totals:
+    Hits: 5
+{ id: %10[1]d } hitcount:          2
+`, unix.SYS_READ, unix.SYS_MMAP)
+	got, err := sumHistograms(text)
+	if want := (callCounts{calls: 7, bytes: 196608}); got != want || err != nil {
+		t.Errorf("%+v, %v; want %+v", got, err, want)
+	}
+	if _, err := sumHistograms("another format"); err == nil {
+		t.Error("a text without calls is no error")
 	}
 }
 

@@ -13,10 +13,7 @@ import (
 	"mknet/tests/lab/process"
 )
 
-const (
-	idleChildren = 100
-	burst        = 100 * time.Millisecond // of TCP in each direction, which fills all buffers of the bulk lane
-)
+const burst = 100 * time.Millisecond // of TCP in each direction, to fill the buffers of the bulk lane
 
 var childPrograms = []string{"mk-shim", "mk-agent", "mknetd"}
 
@@ -28,15 +25,11 @@ var idleMeasures = []report.Column{
 	{Measure: "wakeups", Head: "wake-ups", Format: "%.0f", Unit: "1/s"},
 }
 
-func benchChildren(o options) (report.Figures, error) {
+// benchChildren measures the cost of connected, idle children: new ones, and again after traffic.
+func benchChildren(o options) (figures report.Figures, err error) {
 	if err := errors.Join(netlab.AddUplink(), internet.Settle()); err != nil {
 		return nil, err
 	}
-	return measureChildren(o, idleChildren)
-}
-
-// measureChildren measures the cost of connected, idle children: new ones, and again after traffic.
-func measureChildren(o options, count int) (figures report.Figures, err error) {
 	host, err := startChildHost(o.bin)
 	if err != nil {
 		return nil, err
@@ -49,7 +42,7 @@ func measureChildren(o options, count int) (figures report.Figures, err error) {
 		err = errors.Join(err, host.stop())
 	}()
 	programs := map[string][]*process.Process{"mknetd": {host.mknetd}}
-	for i := range count {
+	for i := range o.children {
 		c, err := host.addChild(fmt.Sprintf("child%d", i))
 		if err != nil {
 			return nil, err
@@ -85,7 +78,7 @@ func measureChildren(o options, count int) (figures report.Figures, err error) {
 		rows = append(rows, tableRow{name + ".new", name}, tableRow{name + ".used", name + ", after traffic"})
 	}
 	figures = tableFigures(report.Rounds{round}, rows, idleMeasures)
-	fmt.Printf("\n%s; sums for %d children, idle for %s.\n\n", machine(), count, o.idle)
+	fmt.Printf("\n%s; sums for %d children, idle for %s.\n\n", machine(), o.children, o.idle)
 	fmt.Print(markdownTable("program", rows, idleMeasures, figures))
 	return figures, nil
 }

@@ -2,7 +2,7 @@
 //
 //	usage: go run ./tests/bench pump|vsock|children|pods|policy|node [-rounds N] [-seconds S] [-only NAME,...]
 //	                            [-others N,...] [-bin FOLDER] [-older FOLDER] [-parts NAME,...] [-size N] [-idle 30s]
-//	                            [-disk FOLDER] [-fill-time 5m]
+//	                            [-disk FOLDER] [-fill-time 5m] [-children N]
 //
 // pump measures the packet pump between two network namespaces, beside a veth and other
 // programs that carry packets in user space, and the time from the start of mk-agent to the
@@ -46,6 +46,8 @@ type options struct {
 	older  string // folder with another build, to compare with
 	vsock  bool   // links use AF_VSOCK instead of a Unix socket; only inside the guest
 
+	children int
+
 	// Only for node; idle also for children.
 	parts  []string
 	size   int
@@ -69,6 +71,7 @@ func main() {
 	parts := fs.String("parts", usualParts, "node: only these parts, comma-separated; fill is the beginning of full")
 	fs.StringVar(&o.disk, "disk", "/var/tmp", "node: a folder on the disk for the part disk")
 	fs.DurationVar(&o.fillTime, "fill-time", 0, "node: stop filling a node after this time; 0: never")
+	fs.IntVar(&o.children, "children", 100, "children: how many")
 	fs.IntVar(&o.size, "size", 4096, "node: endpoints of a full node")
 	fs.DurationVar(&o.idle, "idle", 30*time.Second, "node, children: how long to watch the idle programs; the work of mknetd repeats every 30 s")
 	bin := fs.String("bin", "bin", "folder with the programs and plugins")

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"os/signal"
+	"runtime"
 	"strings"
 	"syscall"
 	"time"
@@ -34,6 +35,9 @@ func carry(o options) (r Result, err error) {
 	ctx, cancel := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer cancel()
 	pump.ReserveThreads() // as mk-shim and mk-agent do
+	if o.mode == Messages {
+		runtime.GOMAXPROCS(1) // as they do on the multikernel transport
+	}
 	queues, err := open(o)
 	if err != nil {
 		return r, err
