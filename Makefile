@@ -27,7 +27,7 @@ tests = MKNET_REQUIRE=all go test -json $(TESTFLAGS) $(3) -exec '"$(CURDIR)/bin/
 CHURN ?=
 SEED  ?=
 
-.PHONY: help alerts browsers daily load attack build build-demo build-crash build-tests build-slow-tests reference setup bpf-tools generate demo test test-slow sweep fresh race race-unit race-node lint lint-ci vulncheck readme fuzz crash callers docker walk engines devcontainer releases compat conformance multikernel twokernel kernels-child kernels bench bench-pump bench-pods bench-policy bench-node bench-sandbox install uninstall deb dist try-deb systemd image manifest pictures containerd2 kubernetes clean
+.PHONY: help alerts browsers daily load attack build build-demo build-crash build-tests build-slow-tests reference setup bpf-tools generate demo test test-slow sweep fresh race race-unit race-node lint lint-ci vulncheck readme fuzz crash callers docker walk engines devcontainer releases compat conformance multikernel twokernel kernels-child kernels bench bench-pump bench-vsock bench-children bench-pods bench-policy bench-node bench-sandbox install uninstall deb dist try-deb systemd image manifest pictures containerd2 kubernetes clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 14
@@ -119,7 +119,7 @@ lint: setup ## check formatting, style, vet, staticcheck and imports
 	go run ./scripts/style
 	scripts/golangci-lint.sh fmt --diff mk-cni mknetd mk-agent shim spec internal scripts tests
 	scripts/golangci-lint.sh run
-	for script in scripts/*.sh deploy/*.sh deploy/kubectl-mknet deploy/debian/p* tests/*/*/*.sh .ci/run; do bash -n $$script; done
+	for script in scripts/*.sh deploy/*.sh deploy/kubectl-mknet deploy/debian/p* tests/*/*.sh tests/*/*/*.sh .ci/run; do bash -n $$script; done
 
 lint-ci: ## check the workflow for GitHub Actions; needs micromamba
 	dir=$$(scripts/conda.sh actionlint=1.7.12); "$$dir/actionlint"
@@ -233,12 +233,22 @@ kernels: kernels-child ## run a pod, a guest and a child on Debian's kernels in 
 	@printf '%s\n' $(KERNELS) | xargs -P 2 -I {} bash -c \
 		'out=$$(bin/tools/kernels.test -test.run TestKernel -test.timeout 40m -images kernels/{} 2>&1); status=$$?; echo "kernel {}: $$out"; exit $$status'
 
-bench: bench-pump bench-pods bench-policy bench-node bench-sandbox ## every benchmark
+bench: bench-pump bench-vsock bench-children bench-pods bench-policy bench-node bench-sandbox ## every benchmark
 
 bench-pump: setup build ## measure the packet pump and other programs; BENCH_OUT=DIR writes pump.json
 	@scripts/setup.sh tests/bench/packages.txt
 	-go build -C tests/bench/peers -ldflags '-s -w' -o $(CURDIR)/bin/peers/ tool
 	go run ./tests/bench pump
+
+bench-vsock: setup build-demo ## measure the pump and other programs on AF_VSOCK, in QEMU; BENCH_OUT=DIR writes vsock.json
+	@scripts/setup.sh tests/real/twokernel/packages.txt
+	go build -C tests/bench/peers -ldflags '-s -w' -o $(CURDIR)/bin/peers/ tool
+	go build -ldflags '-s -w' -o bin/tools/ ./tests/bench
+	@tests/bench/vsock-image.sh bin 6.12
+	bin/tools/bench vsock -rounds 3 -seconds 0.2
+
+bench-children: setup build ## measure the memory and idle CPU of 100 connected children; BENCH_OUT=DIR writes children.json
+	go run ./tests/bench children
 
 bench-pods: setup build reference ## measure the traffic between two pods, with plain routing, ptp and bridge; BENCH_OUT=DIR writes pods.json
 	go run ./tests/bench pods
