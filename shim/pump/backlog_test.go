@@ -178,7 +178,7 @@ func TestOnlyTheLongestQueueLosesPackets(t *testing.T) {
 	}
 }
 
-// The peer gives no credit until bulk traffic and then a small packet wait in the TUN.
+// The peer gives no credit. The rest of the window is too small for bulk traffic, but not for a small packet.
 func TestSmallPacketOvertakesOnAMessageTransport(t *testing.T) {
 	suite.Root(t)
 	cfg := config()
@@ -208,10 +208,10 @@ func TestSmallPacketOvertakesOnAMessageTransport(t *testing.T) {
 		return nil
 	})
 	put(t, kernel, false, ofFlow(22, small, 0))
-	far.send(t, wire.AppendCredit(nil, read))
 	if p := next(); len(p) != small {
 		t.Fatalf("the small packet waits behind packet %d of the bulk flow", numberOf(p))
 	}
+	far.send(t, wire.AppendCredit(nil, read))
 	for i := uint32(inWindow); i < bulk; i++ {
 		if got := numberOf(next()); got != i {
 			t.Fatalf("packet %d of the bulk flow comes at place %d", got, i)

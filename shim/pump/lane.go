@@ -16,6 +16,7 @@ type lane struct {
 	conn   net.Conn
 	socket *socket // of conn
 	writer writer
+	fair   *fairSender // only on a message transport
 	credit credit
 	rtt    roundTrip
 	alive  atomic.Bool // the peer sent something since the last check
@@ -27,7 +28,7 @@ type lane struct {
 
 func newLane(s *session, index uint8, l Lane) *lane {
 	n := &lane{s: s, index: index, conn: l.Conn, granted: wire.NewReceiver(index, s.cfg.Grant[index]), opener: laneSealer(l.Open, l.Receive)}
-	n.socket = newSocket(l.Conn)
+	n.socket = newSocket(l.Conn, s.cfg.MaxMessageBytes)
 	n.writer.init(s, n.socket, laneSealer(l.Seal, l.Send))
 	n.credit.init(s.cfg.Granted[index])
 	return n
@@ -64,6 +65,14 @@ func (c *credit) reserve(leastBytes int) (bytes, messages int) {
 	c.reserved.bytes += bytes
 	c.reserved.messages += messages
 	return bytes, messages
+}
+
+// exhausted reports whether the window has no room for a packet of any size.
+func (c *credit) exhausted() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	bytes, messages := c.account.Room()
+	return bytes == 0 || messages == 0
 }
 
 // spend ends a reservation and counts the part that was used.

@@ -8,7 +8,7 @@
 //  5. Now and then the receiver reports how much it has read. A sender without credit stops reading its queue, and the kernel drops packets there.
 //
 // A message transport has only one lane. There step 2 empties the queue into a backlog, which
-// lets small flows go first.
+// lets small flows go first, and the receiver also does steps 2 and 3 (fairSender).
 //
 // The peer cannot make the pump use more memory than the buffers of the session. The frames are
 // described in spec/pump.md.
@@ -66,7 +66,7 @@ type Config struct {
 
 	// MaxMessageBytes limits a single write to a message transport, unless the connection has
 	// a method CutsWrites(). If the transport has no room (EAGAIN, ENOBUFS, ENOSPC), the pump
-	// waits and tries again. 0 means a stream.
+	// waits and tries again. 0 means a stream. Both ends must have the same value.
 	MaxMessageBytes int
 
 	Counters *Counters // they outlive the session

@@ -103,6 +103,9 @@ func (r *receiver) handleAll() error {
 	case err != nil:
 		return &QueueError{r.q.Name(), err}
 	}
+	if r.next != first {
+		r.reply()
+	}
 	// Make room for the rest of the largest frame.
 	switch {
 	case r.next == r.end:
@@ -112,6 +115,16 @@ func (r *receiver) handleAll() error {
 		r.next = headroom
 	}
 	return nil
+}
+
+// reply sends the packets that the last frames have caused or given credit for. On a single thread
+// they would otherwise wait until the peer pauses.
+func (r *receiver) reply() {
+	for _, l := range r.s.lanes {
+		if l.fair != nil {
+			l.fair.sendNow()
+		}
+	}
 }
 
 // account updates the counters and reports to the peer how much was read. A report after

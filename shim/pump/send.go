@@ -26,8 +26,6 @@ type sender struct {
 	header int // bytes of the virtio-net header
 	udp    coalescer
 
-	backlog *backlog // only on a message transport
-
 	// The batch that is being collected.
 	end      int // end of the frames in buf
 	frames   int
@@ -54,14 +52,14 @@ func (b *sender) reset() {
 // send carries packets from a queue to a lane until the session ends. Without credit it
 // waits, and the kernel drops packets when the queue is full.
 func (s *session) send(q device, l *lane) {
+	if l.fair != nil {
+		l.fair.watch(q)
+		return
+	}
 	b := newSender(s, l, q.VnetHeader())
 	raw, leave := l.reader(q.SyscallConn())
 	defer leave()
 	fill := b.fill
-	if s.cfg.MaxMessageBytes > 0 {
-		b.backlog, fill = new(backlog), b.fillFairly
-	}
-	c := s.cfg.Counters
 	for {
 		b.reset()
 		err := raw.Read(fill)
@@ -75,7 +73,7 @@ func (s *session) send(q device, l *lane) {
 			s.fail(&QueueError{q.Name(), b.err})
 			return
 		case b.noCredit:
-			c.creditWaits.Add(1)
+			s.cfg.Counters.creditWaits.Add(1)
 			select {
 			case <-l.credit.arrived:
 				continue
@@ -87,10 +85,16 @@ func (s *session) send(q device, l *lane) {
 			l.lost(err)
 			return
 		}
-		c.batches.Add(1)
-		c.txPackets.Add(uint64(b.frames))
-		c.txBytes.Add(uint64(b.ipBytes))
+		b.count()
 	}
+}
+
+// count adds the batch to the session's counters.
+func (b *sender) count() {
+	c := b.s.cfg.Counters
+	c.batches.Add(1)
+	c.txPackets.Add(uint64(b.frames))
+	c.txBytes.Add(uint64(b.ipBytes))
 }
 
 // fill reads the queue until it is empty or the batch is full. It returns false if it must

@@ -40,6 +40,11 @@ func newSession(cfg Config, queues []device, lanes []Lane) *session {
 	for i, l := range lanes {
 		s.lanes = append(s.lanes, newLane(s, uint8(i), l))
 	}
+	if cfg.MaxMessageBytes > 0 {
+		for i, q := range queues {
+			s.lanes[min(i, len(lanes)-1)].addFairQueue(q)
+		}
+	}
 	return s
 }
 

@@ -48,12 +48,12 @@ func (c *call) run(through func(func(uintptr) bool) error, b []byte, wait bool) 
 	return c.n, c.err
 }
 
-func newSocket(conn net.Conn) *socket {
+func newSocket(conn net.Conn, messageBytes int) *socket {
 	s := &socket{conn: conn}
 	if c, ok := conn.(syscall.Conn); ok {
 		if raw, err := c.SyscallConn(); err == nil {
 			s.raw = raw
-			s.in.init(new(fairReader).read)
+			s.in.init(newFairReader(messageBytes).read)
 			s.out.init(rawWrite)
 		}
 	}

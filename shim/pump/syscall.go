@@ -1,6 +1,7 @@
 package pump
 
 import (
+	"errors"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -21,6 +22,52 @@ func rawTransfer(call uintptr, fd int, b []byte) (int, error) {
 	return int(n), nil
 }
 
+// messagesPerRead covers a largest packet on the multikernel transport. More would delay the
+// credit for it.
+const messagesPerRead = 17
+
+// mmsghdr is the struct of that name in include/linux/socket.h.
+type mmsghdr struct {
+	header unix.Msghdr
+	bytes  uint32
+}
+
+// messageReader reads several messages with one call. A plain read returns only one
+// (mk_transport_stream_dequeue in net/vmw_vsock/mk_transport.c).
+type messageReader struct {
+	messageBytes int
+	unsupported  bool // the descriptor is no socket, or a seccomp filter refuses the call
+	headers      [messagesPerRead]mmsghdr
+	slots        [messagesPerRead]unix.Iovec
+}
+
+func (r *messageReader) read(fd int, b []byte) (int, error) {
+	slots := min(messagesPerRead, len(b)/r.messageBytes)
+	if slots == 0 || r.unsupported {
+		return rawRead(fd, b)
+	}
+	for i := range slots {
+		r.slots[i].Base = &b[i*r.messageBytes]
+		r.slots[i].SetLen(r.messageBytes)
+		r.headers[i].header = unix.Msghdr{Iov: &r.slots[i], Iovlen: 1}
+	}
+	messages, _, errno := unix.RawSyscall6(
+		unix.SYS_RECVMMSG, uintptr(fd), uintptr(unsafe.Pointer(&r.headers)), uintptr(slots), 0, 0, 0)
+	if errno != 0 {
+		r.unsupported = errors.Is(errno, unix.ENOTSOCK) || errors.Is(errno, unix.ENOSYS) || errors.Is(errno, unix.EPERM)
+		if r.unsupported {
+			return rawRead(fd, b)
+		}
+		return 0, errno
+	}
+	// Close the gaps behind short messages. At the end of the connection all messages are empty.
+	n := 0
+	for i, h := range r.headers[:messages] {
+		n += copy(b[n:], b[i*r.messageBytes:][:h.bytes])
+	}
+	return n, nil
+}
+
 // The monitor thread also preempts goroutines. With one CPU, a receiver that never waits would
 // stop all others while that thread sleeps. A sender does wait, for credit.
 const (
@@ -28,11 +75,23 @@ const (
 	readCostBytes = 4 << 10 // a call takes about as long as this many bytes
 )
 
-// fairReader is rawRead, with an ordinary call after a long run without a wait.
-type fairReader struct{ runBytes int }
+// fairReader reads with raw calls, and with an ordinary one after a long run without a wait.
+type fairReader struct {
+	raw      func(fd int, b []byte) (int, error)
+	runBytes int
+}
+
+// newFairReader returns the reader of a message transport, or of a stream if messageBytes is 0.
+func newFairReader(messageBytes int) *fairReader {
+	if messageBytes == 0 {
+		return &fairReader{raw: rawRead}
+	}
+	messages := &messageReader{messageBytes: messageBytes}
+	return &fairReader{raw: messages.read}
+}
 
 func (r *fairReader) read(fd int, b []byte) (int, error) {
-	read := rawRead
+	read := r.raw
 	if r.runBytes >= longRunBytes {
 		read, r.runBytes = unix.Read, 0
 	}

@@ -1,6 +1,7 @@
 package pump
 
 import (
+	"io"
 	"math"
 	"sync"
 	"time"
@@ -22,13 +23,13 @@ type writer struct {
 
 	mu     sync.Mutex // one batch at a time, in the order of its nonce
 	sealer *sealer
-	unsent []byte // control frames that writeNow could not write completely
+	unsent []byte // the rest of a batch that offerLocked could not write
 	broken error  // error of a write that stopped midway: nothing may follow it
 
 	control struct {
 		sync.Mutex
 		frames controlFrames
-		queued wakeup.Signal // there are control frames to write
+		queued wakeup.Signal // writeControl has work
 	}
 	buf []byte // for control frames
 }
@@ -148,30 +149,51 @@ func (w *writer) takeControl() []byte {
 // writeNow writes the control frames if it need not wait. This saves a switch of goroutines
 // for every report of credit.
 func (w *writer) writeNow() {
-	if w.socket.raw == nil || !w.mu.TryLock() {
-		w.control.queued.Send()
-		return
-	}
-	defer w.mu.Unlock()
-	if w.broken == nil && len(w.unsent) == 0 {
-		b := w.takeControl()
-		if len(b) == len(w.buf) {
-			return // another goroutine has written them
-		}
-		w.unsent = append(w.unsent, w.sealer.seal(b)...)
-		n, err := w.socket.tryWrite(w.unsent[:min(w.limit, len(w.unsent))])
-		if !noRoom(err) {
-			w.broken = err
-		}
-		w.unsent = w.unsent[:copy(w.unsent, w.unsent[n:])]
-	}
-	if w.broken != nil || len(w.unsent) > 0 {
-		w.control.queued.Send()
+	if w.lockOrDelegate() {
+		defer w.mu.Unlock()
+		_ = w.offerLocked(w.takeControl()) // writeControl handles a failure
 	}
 }
 
-// writeControl writes the control frames that writeNow could not write. At the end of the
-// session it sends the reason to the peer.
+// lockOrDelegate takes mu if the caller can write at once. If not, it wakes writeControl.
+func (w *writer) lockOrDelegate() bool {
+	if w.socket.raw != nil && w.mu.TryLock() {
+		if w.broken == nil && len(w.unsent) == 0 {
+			return true
+		}
+		w.mu.Unlock()
+	}
+	w.control.queued.Send()
+	return false
+}
+
+// offerLocked is flushLocked without a wait. After an error, writeControl sends the rest of the
+// batch or ends the session, and the caller must write no more.
+func (w *writer) offerLocked(b []byte) error {
+	if len(b) == wire.HeaderBytes {
+		return nil
+	}
+	b = w.sealer.seal(b)
+	w.s.fail(w.sealer.checkLimit())
+	for len(b) > 0 {
+		part := b[:min(w.limit, len(b))]
+		n, err := w.socket.tryWrite(part)
+		b = b[n:]
+		if n == len(part) {
+			continue
+		}
+		if !noRoom(err) {
+			w.broken = err
+		}
+		w.unsent = append(w.unsent, b...)
+		w.control.queued.Send()
+		return io.ErrShortWrite
+	}
+	return nil
+}
+
+// writeControl writes what other goroutines could not write at once. At the end of the session
+// it sends the reason to the peer.
 func (l *lane) writeControl() {
 	w := &l.writer
 	for {
@@ -179,6 +201,10 @@ func (l *lane) writeControl() {
 		case <-w.control.queued:
 			w.mu.Lock()
 			err := w.flushLocked(w.takeControl())
+			if l.fair != nil {
+				l.fair.sendLocked(w.flushLocked)
+				err = w.broken
+			}
 			w.mu.Unlock()
 			l.lost(err)
 		case <-l.s.done:

@@ -16,6 +16,7 @@ import (
 // open.
 var calls = []uint32{
 	unix.SYS_READ, unix.SYS_WRITE, unix.SYS_SCHED_YIELD, unix.SYS_FUTEX, unix.SYS_EPOLL_PWAIT, unix.SYS_NANOSLEEP, unix.SYS_CLOCK_GETTIME,
+	unix.SYS_RECVMMSG, // the multikernel transport
 	// the Go runtime
 	unix.SYS_EXIT, unix.SYS_EXIT_GROUP, unix.SYS_GETEUID, unix.SYS_GETPID, unix.SYS_GETTID, unix.SYS_GETRANDOM, unix.SYS_MADVISE, unix.SYS_MMAP,
 	unix.SYS_MPROTECT, unix.SYS_MUNMAP, unix.SYS_PREAD64, unix.SYS_RESTART_SYSCALL, unix.SYS_RT_SIGACTION, unix.SYS_RT_SIGPROCMASK, unix.SYS_RT_SIGRETURN,

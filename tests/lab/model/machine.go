@@ -123,6 +123,7 @@ type Counts struct {
 	QueueFull       int // data that was dropped at Version.QueueBytes
 	ListenerResets  int // resets that hit a listener
 	LateMessages    int // data that reached a listener
+	SavedReads      int // messages that a program read without a call of their own
 }
 
 // Boot adds a kernel that has run for a long time.

@@ -30,6 +30,7 @@ type descriptor struct {
 var socketCalls = []uint32{
 	unix.SYS_READ, unix.SYS_RECVFROM, unix.SYS_WRITE, unix.SYS_CLOSE, unix.SYS_SHUTDOWN, unix.SYS_BIND, unix.SYS_LISTEN, unix.SYS_ACCEPT4,
 	unix.SYS_CONNECT, unix.SYS_GETSOCKNAME, unix.SYS_GETPEERNAME, unix.SYS_GETSOCKOPT, unix.SYS_SETSOCKOPT,
+	unix.SYS_RECVMMSG,
 }
 
 func (p *program) answer() (int, error) {
@@ -52,6 +53,8 @@ func (p *program) callSocket(s *socket, arg [6]uintptr) (int, error) {
 	case unix.SYS_READ, unix.SYS_RECVFROM:
 		b, err := s.read(int(arg[2]))
 		return len(b), errors.Join(err, p.copy(unix.ProcessVMWritev, arg[1], b))
+	case unix.SYS_RECVMMSG:
+		return p.readMany(s, arg[1], int(arg[2]))
 	case unix.SYS_WRITE:
 		b := make([]byte, arg[2])
 		if err := p.copy(unix.ProcessVMReadv, arg[1], b); err != nil {
@@ -91,6 +94,34 @@ func (p *program) callSocket(s *socket, arg [6]uintptr) (int, error) {
 		}
 	}
 	return 0, unix.ENOPROTOOPT
+}
+
+// readMany is do_recvmmsg of net/socket.c, for headers with one buffer each.
+func (p *program) readMany(s *socket, headers uintptr, count int) (int, error) {
+	// Of struct mmsghdr and struct iovec, with 64 bits.
+	const headerBytes, iovAt, receivedAt, lengthAt = 64, 16, 56, 8
+	if err := s.takeError(); err != 0 {
+		return 0, err
+	}
+	for i := range count {
+		header := headers + uintptr(i)*headerBytes
+		iov := p.loadWord(header + iovAt)
+		b, err := s.read(int(p.loadWord(iov + lengthAt)))
+		if err != nil && i > 0 {
+			return i, nil // only EAGAIN, because the state cannot change under the machine's lock
+		}
+		if err != nil {
+			return 0, err
+		}
+		err = errors.Join(p.copy(unix.ProcessVMWritev, p.loadWord(iov), b), p.storeValue(header+receivedAt, uint32(len(b))))
+		if err != nil {
+			return 0, err
+		}
+		if i > 0 && len(b) > 0 {
+			p.k.counts.SavedReads++
+		}
+	}
+	return count, nil
 }
 
 // open gives the program a descriptor for s.
@@ -138,6 +169,12 @@ func (p *program) loadUint32(at uintptr) uint32 {
 	b := make([]byte, 4)
 	_ = p.copy(unix.ProcessVMReadv, at, b) // fails if the program was killed
 	return binary.NativeEndian.Uint32(b)
+}
+
+func (p *program) loadWord(at uintptr) uintptr {
+	b := make([]byte, 8)
+	_ = p.copy(unix.ProcessVMReadv, at, b) // fails if the program was killed
+	return uintptr(binary.NativeEndian.Uint64(b))
 }
 
 // loadAddr reads a struct sockaddr_vm.
