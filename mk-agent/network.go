@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"net"
+	"runtime"
 	"sync"
 	"time"
 
@@ -50,6 +51,9 @@ func newNetwork(o options, log *slog.Logger) (*network, error) {
 	n.address, err = transport.Parse(cmp.Or(o.listen, listen, fmt.Sprintf("vsock://any:%d", transport.DefaultPort)))
 	if err != nil {
 		return nil, &coded{exitUsage, err}
+	}
+	if n.address.Multikernel() {
+		runtime.GOMAXPROCS(1) // each message would wake a second thread, see "Threads" in spec/pump.md
 	}
 	if len(o.allowCIDs) > 0 {
 		n.options.AllowedCIDs = nil

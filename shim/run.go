@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -84,6 +85,9 @@ func run(o options) (err error) {
 	cfg, err := o.config()
 	if err != nil {
 		return err
+	}
+	if agent, err := transport.Parse(cfg.Agent); err == nil && agent.Multikernel() {
+		runtime.GOMAXPROCS(1) // each message would wake a second thread, see "Threads" in spec/pump.md
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), unix.SIGTERM, unix.SIGINT)
 	defer stop()

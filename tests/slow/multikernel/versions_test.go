@@ -14,6 +14,7 @@ func TestStatesOfTheKernel(t *testing.T) {
 	t.Run("restarts", func(t *testing.T) { on(t, n, restarts, model.MK5, model.PatchedMK2, model.OneQueue) })
 	t.Run("stopped instance", func(t *testing.T) { on(t, n, stoppedInstance, model.MK3, model.MK5) })
 	t.Run("failed sends", func(t *testing.T) { on(t, n, failedSends, model.MK5) })
+	t.Run("few calls", func(t *testing.T) { on(t, n, fewCalls, model.MK5) })
 }
 
 // A TCP connection survives a new shim and a new agent, also if connect succeeds at once.
@@ -27,6 +28,20 @@ func restarts(t *testing.T, l *lab) {
 	c.agent.Kill()
 	c.startAgent()
 	exchange(t, 256<<10, s)()
+}
+
+// The pump silently reads single messages if the shim's seccomp filter refuses recvmmsg.
+func fewCalls(t *testing.T, l *lab) {
+	t.Setenv("GODEBUG", "schedtrace=200")
+	c := l.boot(t, 1)
+	const messages = 128
+	exchange(t, messages*model.MessageBytes, c.connect())()
+	for name, k := range map[string]*model.Kernel{"shim": l.host, "agent": c.Kernel} {
+		if saved := k.Counts().SavedReads; saved < messages/4 {
+			t.Fatalf("the %s saved %d reads for %d messages, want a quarter or more", name, saved, messages)
+		}
+		c.logs(name, "gomaxprocs=1 ")
+	}
 }
 
 func stoppedInstance(t *testing.T, l *lab) {
