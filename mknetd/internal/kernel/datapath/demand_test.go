@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
@@ -90,4 +91,16 @@ func (l *policyLab) failFirstPolicy() {
 	_, err = l.d.Policy().Collect()
 	netlab.Must(l.t, err)
 	netlab.Must(l.t, os.Remove(obstacle))
+}
+
+// The enforcer writes classes after points. If it had to make a map in between, the new rules would
+// deny the members of allowed groups for that time, and reset their connections.
+func TestFirstClassWaitsForNoMap(t *testing.T) {
+	l := newPolicyLab(t, Config{IPv6: true}, endpoint.Multikernel, "10.9.0.10")
+	netlab.Must(t, l.d.Policy().Points().Put(l.eps[0].Address, bpf.ProgramPoint{}))
+	l.wantNewPins("", func() {
+		for _, peer := range []string{"192.0.2.1", "2001:db8::1"} {
+			netlab.Must(t, l.d.Policy().Identities().Put(netip.MustParseAddr(peer), bpf.ProgramIdentity{Class: 1}))
+		}
+	})
 }

@@ -161,9 +161,14 @@ type points struct {
 	d *Datapath
 }
 
-// Put first makes the maps of connections, and loads the check of server names, if the point needs it.
+// Put first makes the maps of connections and classes. It loads the check of server names if the point needs it.
 func (p points) Put(a netip.Addr, v bpf.ProgramPoint) error {
-	if err := p.d.pins.Need(pins.Points); err != nil {
+	// A rule for a group misses its members until their classes follow, so those must not wait for a map.
+	users := []pins.User{pins.Points, pins.Classes}
+	if p.d.HasIPv6() {
+		users = append(users, pins.Classes6)
+	}
+	if err := p.d.pins.Need(users...); err != nil {
 		return err
 	}
 	if v.Flags&uint32(bpf.ProgramPointFlagPOINT_TLS) != 0 {

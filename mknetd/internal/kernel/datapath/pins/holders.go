@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/cilium/ebpf"
@@ -38,12 +39,14 @@ func Definitions(object *ebpf.CollectionSpec) map[string]*ebpf.MapSpec {
 	return all
 }
 
-// Need gives the programs the maps of a user, also those of later loads. After an error, call it again.
-func (s *Set) Need(u User) error {
+// Need gives the programs the maps of users, also those of later loads. After an error, call it again.
+func (s *Set) Need(users ...User) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.needed[u] = true
-	return s.fillLocked(func(of User) bool { return of == u })
+	for _, u := range users {
+		s.needed[u] = true
+	}
+	return s.fillLocked(func(u User) bool { return slices.Contains(users, u) })
 }
 
 // Held returns the map of a row with a User by the name of its pin, or nil if it does not exist
