@@ -147,6 +147,12 @@ func (d *Datapath) open() error {
 // Activate makes all links run this process's programs. If the maps are new, it first
 // writes the endpoints into them. Write the policies before you call it.
 func (d *Datapath) Activate(endpoints []endpoint.Endpoint) error {
+	// The pins of these maps may have been deleted, and nothing writes a healthy pod again.
+	if slices.ContainsFunc(endpoints, func(ep endpoint.Endpoint) bool { return ep.Mode.IsPod() }) {
+		if err := d.pins.Need(pins.Pods); err != nil {
+			return fmt.Errorf("activate the data path: %w", err)
+		}
+	}
 	if d.fresh {
 		for _, ep := range endpoints {
 			l, err := links.HostLink(d.links.Handle, ep)

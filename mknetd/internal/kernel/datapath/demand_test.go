@@ -104,3 +104,16 @@ func TestFirstClassWaitsForNoMap(t *testing.T) {
 		}
 	})
 }
+
+func TestMapsComeAfterPinsAreDeleted(t *testing.T) {
+	l := newPolicyLab(t, Config{}, endpoint.Veth, "10.9.0.10")
+	for _, name := range []string{"delivered", "flows"} {
+		netlab.Must(t, os.Remove(filepath.Join(MapsDir(l.d.cfg.Dir), name)))
+	}
+	l.wantNewPins("delivered flows", func() { l.d = again(t, l.d, l.eps...) })
+
+	l.begin()
+	netlab.Must(t, os.RemoveAll(l.d.cfg.Dir))
+	l.apply(documents(t, clientOnly))
+	l.wantOnlyReplies(1000)
+}

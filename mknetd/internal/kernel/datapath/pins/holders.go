@@ -98,6 +98,10 @@ func (s *Set) fillLocked(wanted func(User) bool) error {
 		if h.filled || !wanted(h.row.User) {
 			continue
 		}
+		// The programs outlive a deleted folder of pins, so it must not stop a first policy.
+		if err := os.MkdirAll(s.dir, 0o700); err != nil {
+			return errors.Join(fmt.Errorf("make the folder of pins: %w", err), writes.Wait())
+		}
 		inner, err := s.mapLocked(h.row, h.inner)
 		if err != nil {
 			return errors.Join(fmt.Errorf("map %s: %w", pin, err), writes.Wait())
