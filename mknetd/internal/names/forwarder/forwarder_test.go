@@ -76,6 +76,7 @@ func TestLostQueryIsRepeated(t *testing.T) {
 
 func TestSlowQueryHoldsUpNoOther(t *testing.T) {
 	const count = 100
+	const slow = standingWorkers + 1
 	for _, network := range []string{"udp", "tcp"} {
 		t.Run(network, func(t *testing.T) {
 			release := make(chan struct{})
@@ -85,7 +86,9 @@ func TestSlowQueryHoldsUpNoOther(t *testing.T) {
 				}
 				return everyName(q, r)
 			})
-			must(t, netlab.WriteDNS(conn, message(t, unchanged)))
+			for range slow {
+				must(t, netlab.WriteDNS(conn, message(t, unchanged)))
+			}
 			queries := make([]*dns.Message, count)
 			for i := range queries {
 				queries[i] = netlab.DNSQuery(fmt.Sprint(i, ".test"), dns.TypeA)
@@ -93,7 +96,7 @@ func TestSlowQueryHoldsUpNoOther(t *testing.T) {
 			}
 			replies, err := netlab.AskDNS(conn, queries...)
 			if stream, ok := conn.(*net.TCPConn); ok {
-				_ = stream.CloseWrite() // the last reply must still come
+				_ = stream.CloseWrite() // the last replies must still come
 			}
 			close(release)
 			must(t, err)
@@ -102,8 +105,10 @@ func TestSlowQueryHoldsUpNoOther(t *testing.T) {
 					t.Fatalf("a query got %v", r)
 				}
 			}
-			if last, err := netlab.ReadDNS(conn); err != nil || len(answerOf(last).Addresses) != 1 {
-				t.Errorf("the slow query got %q, %v", last, err)
+			for range slow {
+				if last, err := netlab.ReadDNS(conn); err != nil || len(answerOf(last).Addresses) != 1 {
+					t.Fatalf("a slow query got %q, %v", last, err)
+				}
 			}
 		})
 	}
