@@ -136,6 +136,18 @@ var reuseStories = []struct {
 		r.address = r.twin()
 		r.del()
 	}},
+	{"a second DEL that ends before its walk", true, func(r reuse) {
+		r.del()
+		r.sendRaw(253, []byte("x"))
+		r.sightings.Watch(r.address)
+	}},
+	{"a survey", true, func(r reuse) {
+		r.del()
+		r.beginFlows(1)
+		if r.sightings != nil {
+			r.sightings.survey()
+		}
+	}},
 	{"no draining", true, func(r reuse) {
 		drained := time.Now()
 		r.sightings.Watch(r.address)
@@ -193,6 +205,34 @@ func TestWatchesMissNoEntry(t *testing.T) {
 			})
 		}
 	})
+}
+
+// A client's socket first leads to the watched address, and later to another server.
+func TestWatchesSpareAFlowThatHasMoved(t *testing.T) {
+	trackingHost(t, netlab.IPv4)
+	r := reuse{T: t, family: netlab.IPv4, sightings: openSightings(t), address: netip.MustParseAddr("203.0.113.1")}
+	other := r
+	other.address = r.address.Next()
+	client, err := net.ListenUDP("udp4", nil)
+	netlab.Must(t, err)
+	defer client.Close()
+	send := func() {
+		_, err := client.WriteToUDPAddrPort(nil, netip.AddrPortFrom(other.address, 9))
+		netlab.Must(t, err)
+	}
+
+	r.addRule("out", other.address, "dnat to "+r.address.String())
+	r.del()
+	send()
+	netlab.Run(t, "conntrack", "-D", "--reply-src", r.address.String())
+	netlab.Run(t, "nft", "flush chain inet t out; add rule inet t out ct state new")
+	send()
+
+	_, err = r.sightings.Flush(t.Context(), r.address)
+	netlab.Must(t, err)
+	if left := other.countEntries(); left != 1 {
+		t.Errorf("the other server has %d entries, want 1", left)
+	}
 }
 
 func TestWatchesDoubtQueuedPackets(t *testing.T) {
