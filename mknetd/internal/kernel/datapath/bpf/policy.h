@@ -61,8 +61,8 @@ static __inline_always bool point_read(__be32 self, struct attached *a)
 
 #define UNKNOWN_CLASS 0xffffffff
 
-/* class_of returns the class of an address, 0 if it has none. Not inlined, to save stack. */
-static __noinline __u32 class_of(__be32 peer)
+/* class_of returns the class of an address, 0 if it has none. It is global, so the verifier checks it once. */
+__noinline __u32 class_of(__be32 peer)
 {
 	void *classes = held_map(&policy_identity_holder);
 
