@@ -26,11 +26,13 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"runtime"
 
 	"github.com/spf13/cobra"
 
 	"mknet/shim/internal/exitcode"
 	data "mknet/shim/pump"
+	"mknet/spec/pump"
 	"mknet/spec/usage"
 	"mknet/spec/version"
 )
@@ -46,7 +48,17 @@ const exitHelp = `Exit codes of run:
   7 timed out                16 agent could not configure its link
   8 authentication failed    17 agent's command has ended`
 
+// packetThreads is how many goroutines carry packets: a sender and a receiver for each lane.
+const packetThreads = 2 * pump.MaxLanes
+
+// limitThreads keeps a shim small on a large host. Go has caches and a garbage collection worker for
+// each CPU that it may use.
+func limitThreads() {
+	runtime.GOMAXPROCS(min(runtime.GOMAXPROCS(0), packetThreads))
+}
+
 func main() {
+	limitThreads()
 	data.ReserveThreads()
 	root := &cobra.Command{
 		Use: "mk-shim", Short: "carry packets between an endpoint and its child kernel", Long: "mk-shim carries packets between an endpoint and its child kernel.\n\n" + exitHelp,

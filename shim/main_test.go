@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -11,6 +12,17 @@ import (
 	"mknet/shim/session"
 	"mknet/tests/lab/suite"
 )
+
+func TestThreadsDoNotGrowWithTheHost(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
+	for cpus, want := range map[int]int{1: 1, 2: 2, 64: 4} {
+		runtime.GOMAXPROCS(cpus)
+		limitThreads()
+		if got := runtime.GOMAXPROCS(0); got != want {
+			t.Errorf("%d CPUs: GOMAXPROCS %d, want %d", cpus, got, want)
+		}
+	}
+}
 
 func TestFlags(t *testing.T) {
 	suite.Root(t)
