@@ -30,6 +30,8 @@ type session struct {
 	queues []device
 	lanes  []*lane
 
+	trimmer trimmer
+
 	once  sync.Once
 	cause error         // valid after done is closed
 	done  chan struct{} // the session ends
