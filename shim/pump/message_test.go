@@ -4,10 +4,14 @@ import (
 	"bytes"
 	"errors"
 	"net"
+	"os"
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	wire "mknet/spec/pump"
+	"mknet/tests/lab/netlab"
 )
 
 // These tests give the pump connections without a descriptor. tests/slow/multikernel runs it on
@@ -53,5 +57,46 @@ func TestSessionEndsIfMessagesNeverHaveRoom(t *testing.T) {
 	}
 	if cfg.Counters.Snapshot().TransportRetries == 0 {
 		t.Error("no retry is counted")
+	}
+}
+
+// MaxMessageBytes limits only this end's writes. A short read would lose the rest of a message.
+func TestEndsMayHaveDifferentMessageLimits(t *testing.T) {
+	var kernels [2]*os.File
+	limits := [2]int{512, slotBytes}
+	for end, f := range socketpair(t, unix.SOCK_SEQPACKET) {
+		conn, err := net.FileConn(f)
+		netlab.Must(t, err)
+		f.Close()
+		q, kernel := newTun(t, false)
+		kernels[end] = kernel
+		cfg := ringConfig()
+		cfg.MaxMessageBytes = limits[end]
+		start(t, cfg, []device{q}, []Lane{{Conn: conn}})
+	}
+	for size := 32; size < wire.MaxPacketBytes; size *= 2 {
+		for end, kernel := range kernels {
+			want := packet(size, 2, uint32(size))
+			put(t, kernel, false, want)
+			if got := get(t, kernels[1-end], false); !bytes.Equal(got, want) {
+				t.Fatalf("the packet of %d bytes from end %d is damaged", size, end)
+			}
+		}
+	}
+}
+
+// The peer leaves bytes unread, so its close resets the connection. recvmmsg would report that first.
+func TestReasonComesBeforeAResetWithAMessageLimit(t *testing.T) {
+	q, _ := newTun(t, false)
+	a, b := stream(t)
+	near := &peer{Conn: a}
+	far := &peer{Conn: b}
+	near.send(t, wire.AppendPing(nil, wire.Ping, 1))
+	far.send(t, wire.AppendClose(nil, wire.Shutdown, ""))
+	far.Close()
+	s := newSession(ringConfig(), []device{q}, []Lane{{Conn: a}})
+	s.receive(s.lanes[0], q)
+	if !errors.As(s.cause, new(*PeerClosedError)) {
+		t.Errorf("got %v, want the peer's reason", s.cause)
 	}
 }

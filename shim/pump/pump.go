@@ -66,7 +66,10 @@ type Config struct {
 
 	// MaxMessageBytes limits a single write to a message transport, unless the connection has
 	// a method CutsWrites(). If the transport has no room (EAGAIN, ENOBUFS, ENOSPC), the pump
-	// waits and tries again. 0 means a stream. Both ends must have the same value.
+	// waits and tries again. 0 means a stream.
+	//
+	// A connection with a method BoundsMessages() promises that the peer's messages are no
+	// longer. The pump then reads several with one call.
 	MaxMessageBytes int
 
 	Counters *Counters // they outlive the session

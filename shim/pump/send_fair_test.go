@@ -75,7 +75,7 @@ func TestBothEndsFloodAFullTransport(t *testing.T) {
 			put(t, kernel, false, p)
 			want[1-end] = append(want[1-end], p)
 		}
-		start(t, cfg, []device{q}, []Lane{{Conn: conn, Send: new(Key), Receive: new(Key)}})
+		start(t, cfg, []device{q}, []Lane{{Conn: boundedConn{conn.(*net.UnixConn)}, Send: new(Key), Receive: new(Key)}})
 	}
 	for end, kernel := range kernels {
 		for i, p := range want[end] {

@@ -50,6 +50,10 @@ func (c *call) run(through func(func(uintptr) bool) error, b []byte, wait bool) 
 
 func newSocket(conn net.Conn, messageBytes int) *socket {
 	s := &socket{conn: conn}
+	// Only the transport knows whether the peer's messages fit the slots of a messageReader.
+	if _, bounded := conn.(interface{ BoundsMessages() }); !bounded {
+		messageBytes = 0
+	}
 	if c, ok := conn.(syscall.Conn); ok {
 		if raw, err := c.SyscallConn(); err == nil {
 			s.raw = raw

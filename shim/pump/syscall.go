@@ -81,7 +81,7 @@ type fairReader struct {
 	runBytes int
 }
 
-// newFairReader returns the reader of a message transport, or of a stream if messageBytes is 0.
+// newFairReader returns a reader of several messages at once, or a plain one if messageBytes is 0.
 func newFairReader(messageBytes int) *fairReader {
 	if messageBytes == 0 {
 		return &fairReader{raw: rawRead}

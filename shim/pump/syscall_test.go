@@ -14,12 +14,16 @@ import (
 	"mknet/tests/lab/netlab"
 )
 
+type boundedConn struct{ *net.UnixConn }
+
+func (boundedConn) BoundsMessages() {}
+
 func TestOneReadJoinsMessages(t *testing.T) {
 	ends := socketpair(t, unix.SOCK_SEQPACKET)
 	conn, err := net.FileConn(ends[0])
 	netlab.Must(t, err)
 	defer conn.Close()
-	s := newSocket(conn, slotBytes)
+	s := newSocket(boundedConn{conn.(*net.UnixConn)}, slotBytes)
 	source := rand.NewChaCha8([32]byte{})
 	random := rand.New(source)
 	got := make([]byte, messagesPerRead*slotBytes)
