@@ -17,7 +17,6 @@ func (s *session) keepalive() {
 	defer tick.Stop()
 	silent := make([]int, len(s.lanes))
 	for {
-		s.trimIfQuiet()
 		for i, l := range s.lanes {
 			if l.alive.Swap(false) {
 				silent[i] = 0

@@ -21,8 +21,6 @@ type lane struct {
 	rtt    roundTrip
 	alive  atomic.Bool // the peer sent something since the last check
 
-	trimDue atomic.Bool // the receiver shall free the pages of its buffer, once that is empty
-
 	// Only the receiver uses these.
 	granted *wire.Receiver // the peer's credit
 	opener  *sealer

@@ -110,10 +110,6 @@ func (r *receiver) handleAll() error {
 	switch {
 	case r.next == r.end:
 		r.next, r.end = headroom, headroom
-		if r.l.trimDue.Load() {
-			r.l.trimDue.Store(false)
-			dropPages(r.buf)
-		}
 	case len(r.buf)-r.next < r.largest || len(r.buf)-r.end < wire.MaxFrameBytes:
 		r.end = headroom + copy(r.buf[headroom:], r.buf[r.next:r.end])
 		r.next = headroom

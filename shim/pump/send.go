@@ -4,7 +4,6 @@ import (
 	"errors"
 	"io"
 	"os"
-	"sync"
 
 	"golang.org/x/sys/unix"
 
@@ -26,7 +25,6 @@ type sender struct {
 	packet wire.Type
 	header int // bytes of the virtio-net header
 	udp    coalescer
-	inUse  sync.Mutex // keeps the trimmer from buf; held from fill until the batch is written
 
 	// The batch that is being collected.
 	end      int // end of the frames in buf
@@ -59,7 +57,6 @@ func (s *session) send(q device, l *lane) {
 		return
 	}
 	b := newSender(s, l, q.VnetHeader())
-	s.trimmer.add(b)
 	raw, leave := l.reader(q.SyscallConn())
 	defer leave()
 	fill := b.fill
@@ -88,7 +85,6 @@ func (s *session) send(q device, l *lane) {
 			l.lost(err)
 			return
 		}
-		b.inUse.Unlock()
 		b.count()
 	}
 }
@@ -108,11 +104,7 @@ func (b *sender) fill(fd uintptr) bool {
 	if b.noCredit = room == 0; b.noCredit {
 		return true
 	}
-	b.inUse.Lock()
 	more := b.read(int(fd), room, messages)
-	if !more {
-		b.inUse.Unlock()
-	}
 	b.spend(room, messages)
 	return more
 }

@@ -30,8 +30,6 @@ type session struct {
 	queues []device
 	lanes  []*lane
 
-	trimmer trimmer
-
 	once  sync.Once
 	cause error         // valid after done is closed
 	done  chan struct{} // the session ends
