@@ -65,7 +65,7 @@ func (n *node) kernelMemory(_ time.Duration, s report.Sample) error {
 	fullMaps, _ := mapsKiB(n.earlierMap)
 	s["maps-empty"] = emptyMaps / 1024
 	s["maps-first"] = maps / 1024
-	s["maps-each"] = (fullMaps-maps)/memoryEndpoints
+	s["maps-each"] = (fullMaps - maps) / memoryEndpoints
 	s["namespace-each"], s["kernel-each"] = (bare-empty)/memoryEndpoints, (full-bare)/memoryEndpoints
 	return errors.Join(err1, err2)
 }
