@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bufio"
+	"context"
 	"encoding/pem"
 	"fmt"
 	"io"
@@ -48,7 +49,10 @@ func newRunner(t *testing.T, config ...string) runner {
 }
 
 func (r runner) command(t *testing.T, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(within(t), r.Daemon, append([]string{"run", "--config", r.Config}, args...)...)
+	// A job can outlive several waits of its test, such as a restart of mknetd.
+	ctx, cancel := context.WithTimeout(context.Background(), 3*node.Patience)
+	t.Cleanup(cancel)
+	cmd := exec.CommandContext(ctx, r.Daemon, append([]string{"run", "--config", r.Config}, args...)...)
 	cmd.Dir, cmd.Env = "/", []string{"PATH=" + os.Getenv("PATH"), "GORACE=" + os.Getenv("GORACE"), "CURL_CA_BUNDLE=" + r.Dir + "/site.crt"}
 	return cmd
 }
