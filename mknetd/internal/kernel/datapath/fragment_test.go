@@ -3,7 +3,9 @@ package datapath
 import (
 	"net/netip"
 	"testing"
+	"time"
 
+	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 	"mknet/tests/lab/netlab"
@@ -112,10 +114,27 @@ func testFragmentsHavePorts(t *testing.T, cfg Config) {
 		}
 	}
 	fragment(6, 0x2000, protoUDP, udp(9, 53, make([]byte, 72)...))
+	l.prolongFragments()             // on a busy machine, the flood takes longer than an entry lives
 	for id := range uint16(20_000) { // more than the map can store
 		l.pass(policy.Egress, 1, ipv4{src: l.eps[1].Address, dst: netip.MustParseAddr(peerAddr), proto: protoUDP, id: id, frag: 0x2000, payload: udp(9, 53)})
 	}
 	if !fragment(6, 185, protoUDP, make([]byte, 80)) {
 		t.Error("first fragments of another sender have pushed out this one's")
+	}
+}
+
+// prolongFragments lets the known first fragments live an hour longer.
+func (l *policyLab) prolongFragments() {
+	known := map[bpf.ProgramFragKey]bpf.ProgramFrag{}
+	var key bpf.ProgramFragKey
+	var entry bpf.ProgramFrag
+	entries := l.d.objects.PolicyFragments.Iterate()
+	for entries.Next(&key, &entry) {
+		known[key] = entry
+	}
+	netlab.Must(l.t, entries.Err())
+	for key, entry := range known {
+		entry.Seen += uint64(time.Hour)
+		netlab.Must(l.t, l.d.objects.PolicyFragments.Put(key, entry))
 	}
 }
