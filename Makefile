@@ -93,7 +93,7 @@ daily: build-tests ## play everyday situations on the plugin ptp and on each kin
 attack: build-tests ## attack a node from a pod, a child and a caller, and print the effect on others
 	@MKNET_ATTACK=1 $(call tests,attack,.,-p 1 -parallel 1) | bin/tools/summary
 
-load: setup build ## play heavy users: 50,000 connections, 5,000 queries a second, the cost of a new flow (about 6 minutes)
+load: setup build ## play heavy users: 50,000 connections, 5,000 queries a second, the cost of a new flow (about 8 minutes)
 	MKNET_LOAD=1 MKNET_REQUIRE=all go test -v -count 1 -parallel $(or $(LOAD_HOSTS),2) -timeout 2h ./tests/slow/load
 	go test -run '^$$' -bench NewFlow -benchtime 1x ./tests/slow/load
 

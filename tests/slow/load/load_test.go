@@ -69,6 +69,19 @@ func TestPodsShareAResolver(t *testing.T) {
 	l.DoctorSilent(t)
 }
 
+// One pod can take every ephemeral port towards a server, which is only half of NAT's ports.
+// Each flow of its neighbour then needs another port, and the kernel searches only briefly.
+func TestQuietPodBesideABusyOne(t *testing.T) {
+	l := newLab(t, false)
+	busy, quiet := l.outwards(t, "busy"), l.outwards(t, "quiet")
+	busy.answer(t)
+	// On a slow machine, the default of 30 s would free the ports before they are all taken.
+	netlab.Run(t, "sysctl", "-w", "net.netfilter.nf_conntrack_udp_timeout=300")
+	busy.ask(t, amount(1000, 30*perSecond), perSecond)
+	quiet.ask(t, amount(100, 3000), perSecond)
+	l.DoctorSilent(t)
+}
+
 // BenchmarkNewFlow compares the first packet of a flow beside 10 and beside 50,000 open
 // connections of the same pod. The rounds alternate. Each result is relative to a packet of
 // a known flow in the same moment, because the speed of a machine varies.

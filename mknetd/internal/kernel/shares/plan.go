@@ -10,13 +10,22 @@ import (
 
 // Marks of a resource, in percent of its size.
 const (
-	// The kernel tries only 248 NAT ports (net/netfilter/nf_nat_core.c), so it begins to
-	// miss the free ones at about 75 %. Eviction takes seconds and must begin earlier.
-	pressureAt = 60
-	relievedAt = 35 // eviction stops here
-	floodAt    = 75
-	refuseAt   = 92 // of open connections; 50,000 are 90 % of the ports
-	cutAt      = 95
+	floodAt  = 75
+	refuseAt = 92 // of open connections; 50,000 are 90 % of the ports
+	cutAt    = 95
+)
+
+// eviction has the marks at which the eviction of idle flows begins and stops. It takes
+// seconds, so it begins well before flows fail.
+type eviction struct{ pressureAt, relievedAt int }
+
+var (
+	tableEviction = eviction{pressureAt: 60, relievedAt: 35}
+
+	// If a flow's own port is taken, the kernel tries five short runs of ports and then drops the
+	// packet (net/netfilter/nf_nat_core.c). NAT keeps source ports, so they crowd in Linux's
+	// ephemeral range, which is 51 % of all. If that range is nearly full, all five runs can fail.
+	portEviction = eviction{pressureAt: 40, relievedAt: 20}
 )
 
 // Claim is an endpoint's use of a resource.
@@ -43,6 +52,7 @@ type plan struct {
 // usage is the use of one resource.
 type usage struct {
 	Resource
+	eviction
 	size  int
 	flows []*flow
 	// foreign counts entries of the host and of other machines, but only those that the
@@ -79,8 +89,8 @@ func (u *usage) evict(from, to stage, each map[conntrack.Address]int, share int)
 
 // decide makes the plan for a table with room for tableSize entries.
 func decide(entries []conntrack.Entry, endpoints owners, l lifetimes, tableSize, ports int) plan {
-	p := plan{headroom: ports * pressureAt / 100}
-	all := usage{size: tableSize}
+	p := plan{headroom: ports * portEviction.pressureAt / 100}
+	all := usage{eviction: tableEviction, size: tableSize}
 	flows := make([]flow, 0, len(entries))
 	servers, begun := map[Resource][]*flow{}, map[conntrack.Address]int{}
 	for i := range entries {
@@ -106,7 +116,7 @@ func decide(entries []conntrack.Entry, endpoints owners, l lifetimes, tableSize,
 	}
 	for r, flows := range servers {
 		if len(flows) > ports/100 { // a scan has many servers with one flow each
-			p.relieve(&usage{Resource: r, size: ports, flows: flows})
+			p.relieve(&usage{Resource: r, eviction: portEviction, size: ports, flows: flows})
 		}
 	}
 	p.relieve(&all)
@@ -125,7 +135,7 @@ func (p *plan) relieve(u *usage) {
 		}
 	}
 	_, used := u.count(finished, open)
-	if used > u.mark(pressureAt) {
+	if used > u.mark(u.pressureAt) {
 		slices.SortFunc(u.flows, func(a, b *flow) int {
 			return cmp.Or(cmp.Compare(a.stage, b.stage), cmp.Compare(b.idleSeconds, a.idleSeconds))
 		})
@@ -133,12 +143,12 @@ func (p *plan) relieve(u *usage) {
 			p.stopFloods(u)
 		}
 		each, _ := u.count(finished, open)
-		p.retire = append(p.retire, u.evict(finished, silent, each, conntrack.FairShare(each, u.mark(relievedAt)))...)
+		p.retire = append(p.retire, u.evict(finished, silent, each, conntrack.FairShare(each, u.mark(u.relievedAt)))...)
 		each, _ = u.count(open, open)
 		p.cut = append(p.cut, u.evict(open, open, each, conntrack.FairShare(each, u.mark(cutAt)))...)
 		_, used = u.count(finished, open)
 	}
-	p.headroom = min(p.headroom, max(u.mark(pressureAt)-used, u.mark(cutAt-refuseAt)))
+	p.headroom = min(p.headroom, max(u.mark(u.pressureAt)-used, u.mark(cutAt-refuseAt)))
 }
 
 // stopFloods finds endpoints with more new flows than they leave free, and takes the excess.

@@ -45,6 +45,7 @@ func TestDecide(t *testing.T) {
 		name              string
 		groups            []group
 		refused, flooding bool // heavy
+		nat               bool // all flows take ports towards one server
 	}{
 		{name: "no pressure", groups: []group{{heavy, 550, unanswered, 1, 0}, {light, 40, answered, 20, 0}}},
 		{name: "connections use what is free", groups: []group{{heavy, 900, connection, 9000, 0}}},
@@ -57,6 +58,12 @@ func TestDecide(t *testing.T) {
 		{name: "idle connections give way", groups: []group{{heavy, 400, sending, 1, 0}, {heavy, 400, connection, 900, 50}, {light, 200, connection, 9000, 0}}, refused: true},
 		{name: "flood from outside", groups: []group{{stranger, 800, unanswered, 1, 0}, {heavy, 200, unanswered, 1, 0}}},
 		{name: "the host fills the table", groups: []group{{stranger, 800, connection, 900, 0}, {heavy, 200, connection, 900, 0}}},
+		{name: "the table has room for old exchanges", groups: []group{{heavy, 590, answered, 9, 0}}},
+		{name: "the ports have room", nat: true, groups: []group{{heavy, 400, answered, 9, 0}}},
+		{name: "crowded ports lose the oldest exchanges", nat: true, groups: []group{{heavy, 180, answered, 3, 0}, {heavy, 210, answered, 9, 210}, {light, 20, answered, 20, 0}}},
+		{name: "crowded ports lose closed connections", nat: true, groups: []group{{heavy, 250, connection, 9000, 0}, {heavy, 250, closed, 5, 250}}},
+		{name: "queries from reused ports look like streams", nat: true, groups: []group{{heavy, 400, stream, 5, 300}, {heavy, 100, stream, 1, 0}}},
+		{name: "crowded ports keep busy streams and new flows", nat: true, groups: []group{{heavy, 400, stream, 1, 0}, {heavy, 190, unanswered, 5, 0}}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var entries []conntrack.Entry
@@ -64,11 +71,14 @@ func TestDecide(t *testing.T) {
 				e := g.like
 				e.Original.From, e.Reply.To, e.Original.FromPort = g.from, g.from, uint16(i)
 				e.SecondsLeft -= g.idle
+				if c.nat {
+					e.Reply = conntrack.Tuple{Protocol: e.Original.Protocol, From: stranger, FromPort: 53, To: address("192.0.2.2")}
+				}
 				for range g.n {
 					entries = append(entries, e)
 				}
 			}
-			p := decide(entries, both, l, 1000, 100)
+			p := decide(entries, both, l, 1000, 1000)
 			evicted := map[uint16]int{}
 			for _, e := range append(p.retire, p.cut...) {
 				evicted[e.Original.FromPort]++

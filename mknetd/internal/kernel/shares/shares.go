@@ -77,7 +77,8 @@ func (k *Keeper) Run(ctx context.Context, cfg Config) {
 		before := count
 		count = conntrack.Setting("count", 0)
 		headroom -= max(count-before, 0) // entries that left may belong to another resource
-		busy, pause := count > min(size, cfg.Ports)*pressureAt/100, quietPause
+		busy := count > min(size*tableEviction.pressureAt, cfg.Ports*portEviction.pressureAt)/100
+		pause := quietPause
 		if busy {
 			pause = busyPause
 		}
