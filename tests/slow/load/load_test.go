@@ -78,7 +78,11 @@ func TestQuietPodBesideABusyOne(t *testing.T) {
 	// On a slow machine, the default of 30 s would free the ports before they are all taken.
 	netlab.Run(t, "sysctl", "-w", "net.netfilter.nf_conntrack_udp_timeout=300")
 	busy.ask(t, amount(1000, 30*perSecond), perSecond)
-	quiet.ask(t, amount(100, 3000), perSecond)
+	seconds := amount(1, 20)
+	var both sync.WaitGroup
+	both.Go(func() { busy.ask(t, seconds*perSecond, perSecond) })
+	both.Go(func() { quiet.ask(t, seconds*100, 100) })
+	both.Wait()
 	l.DoctorSilent(t)
 }
 
