@@ -73,7 +73,8 @@ func TestPodsShareAResolver(t *testing.T) {
 // Each flow of its neighbour then needs another port, and the kernel searches only briefly.
 func TestQuietPodBesideABusyOne(t *testing.T) {
 	l := newLab(t, false)
-	busy, quiet := l.outwards(t, "busy"), l.outwards(t, "quiet")
+	busy := l.outwards(t, "busy")
+	quiet := l.outwards(t, "quiet")
 	busy.answer(t)
 	// On a slow machine, the default of 30 s would free the ports before they are all taken.
 	netlab.Run(t, "sysctl", "-w", "net.netfilter.nf_conntrack_udp_timeout=300")

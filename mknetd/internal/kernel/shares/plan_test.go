@@ -60,10 +60,18 @@ func TestDecide(t *testing.T) {
 		{name: "the host fills the table", groups: []group{{stranger, 800, connection, 900, 0}, {heavy, 200, connection, 900, 0}}},
 		{name: "the table has room for old exchanges", groups: []group{{heavy, 590, answered, 9, 0}}},
 		{name: "the ports have room", nat: true, groups: []group{{heavy, 400, answered, 9, 0}}},
-		{name: "crowded ports lose the oldest exchanges", nat: true, groups: []group{{heavy, 180, answered, 3, 0}, {heavy, 210, answered, 9, 210}, {light, 20, answered, 20, 0}}},
-		{name: "crowded ports lose closed connections", nat: true, groups: []group{{heavy, 250, connection, 9000, 0}, {heavy, 250, closed, 5, 250}}},
-		{name: "queries from reused ports look like streams", nat: true, groups: []group{{heavy, 400, stream, 5, 300}, {heavy, 100, stream, 1, 0}}},
-		{name: "crowded ports keep busy streams and new flows", nat: true, groups: []group{{heavy, 400, stream, 1, 0}, {heavy, 190, unanswered, 5, 0}}},
+		{name: "crowded ports lose the oldest exchanges", nat: true, groups: []group{
+			{heavy, 180, answered, 3, 0}, {heavy, 210, answered, 9, 210}, {light, 20, answered, 20, 0},
+		}},
+		{name: "crowded ports lose closed connections", nat: true, groups: []group{
+			{heavy, 250, connection, 9000, 0}, {heavy, 250, closed, 5, 250},
+		}},
+		{name: "queries from reused ports look like streams", nat: true, groups: []group{
+			{heavy, 400, stream, 5, 300}, {heavy, 100, stream, 1, 0},
+		}},
+		{name: "crowded ports keep busy streams and new flows", nat: true, groups: []group{
+			{heavy, 400, stream, 1, 0}, {heavy, 190, unanswered, 5, 0},
+		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var entries []conntrack.Entry
