@@ -11,8 +11,9 @@ resolvers() { k -n kube-system "$@" daemonset/mknet-names > /dev/null; }
 
 pod slips/one node2
 pod slips/two node2 '.metadata.annotations."mknet.io/egress" = ""' 2> /dev/null
-pod slips/box node1 '.metadata.annotations."mknet.internal/allow" = "one.slips.svc.cluster.local:8080/private"'
 for name in one two; do tenant expose pod $name --port 8080 > /dev/null; done
+# The Services come first, because a list that names a missing one gets an Event.
+pod slips/box node1 '.metadata.annotations."mknet.internal/allow" = "one.slips.svc.cluster.local:8080/private"'
 two=$(ip_of slips/two) box=$(ip_of slips/box)
 page "Try a list first" &> /dev/null
 resolvers rollout restart
