@@ -48,13 +48,21 @@ func Retire(ctx context.Context, entries []*Entry) error {
 	return evict(ctx, entries, func(c *conntrack.Conn, e *Entry) error {
 		f := e.flow()
 		if e.Original.Protocol == unix.IPPROTO_TCP { // a new connection may be silent for longer
-			if now, err := c.Get(f); err != nil || now.ProtoInfo.TCP == nil || now.ProtoInfo.TCP.State != e.TCPState {
+			now, err := c.Get(f)
+			if err != nil || !e.sameTCPStage(now) {
 				return err
 			}
 		}
 		f.Timeout = GraceSeconds
 		return c.Update(f)
 	})
+}
+
+// sameTCPStage reports whether a connection is still as e shows it. The state alone does not
+// tell: if a handshake ends during a dump, e can have the new state with the old status.
+func (e *Entry) sameTCPStage(now conntrack.Flow) bool {
+	tcp := now.ProtoInfo.TCP
+	return tcp != nil && tcp.State == e.TCPState && now.Status.Assured() == e.Assured
 }
 
 func evict(ctx context.Context, entries []*Entry, one func(*conntrack.Conn, *Entry) error) error {

@@ -1,6 +1,7 @@
 package conntrack
 
 import (
+	"net"
 	"net/netip"
 	"testing"
 
@@ -35,5 +36,37 @@ func TestDeleteTakesEveryProtocol(t *testing.T) {
 		if found != want {
 			t.Fatalf("found %d entries, want %d", found, want)
 		}
+	}
+}
+
+// A handshake can end while the kernel writes the entry into a dump. The reading then has the
+// old status and the new state, like a stray ACK that never got a reply.
+func TestRetireSparesAConnectionThatHasJustOpened(t *testing.T) {
+	netlab.Run(t, "iptables", "-A", "OUTPUT", "-m", "conntrack", "--ctstate", "NEW") // turns tracking on
+	defer netlab.Run(t, "iptables", "-F", "OUTPUT")
+	netlab.Run(t, "ip", "link", "set", "lo", "up")
+	server, err := net.Listen("tcp4", "127.0.0.1:0")
+	netlab.Must(t, err)
+	defer server.Close()
+	client, err := net.Dial("tcp4", server.Addr().String())
+	netlab.Must(t, err)
+	defer client.Close()
+	accepted, err := server.Accept()
+	netlab.Must(t, err)
+	defer accepted.Close()
+	read := func() *Entry {
+		all, err := Entries()
+		netlab.Must(t, err)
+		if len(all) != 1 {
+			t.Fatalf("conntrack has %v, want only the connection", all)
+		}
+		return &all[0]
+	}
+
+	torn := read()
+	torn.Assured = false
+	netlab.Must(t, Retire(t.Context(), []*Entry{torn}))
+	if left := read().SecondsLeft; left <= GraceSeconds {
+		t.Errorf("the open connection expires in %d s", left)
 	}
 }
