@@ -1,10 +1,12 @@
 package conntrack
 
 import (
+	"errors"
 	"net"
 	"net/netip"
 	"testing"
 
+	"github.com/ti-mo/conntrack"
 	"golang.org/x/sys/unix"
 
 	"mknet/tests/lab/netlab"
@@ -54,19 +56,51 @@ func TestRetireSparesAConnectionThatHasJustOpened(t *testing.T) {
 	accepted, err := server.Accept()
 	netlab.Must(t, err)
 	defer accepted.Close()
-	read := func() *Entry {
-		all, err := Entries()
-		netlab.Must(t, err)
-		if len(all) != 1 {
-			t.Fatalf("conntrack has %v, want only the connection", all)
-		}
-		return &all[0]
-	}
+	port := uint16(server.Addr().(*net.TCPAddr).Port)
 
-	torn := read()
+	torn := tcpEntryTo(t, port)
 	torn.Assured = false
 	netlab.Must(t, Retire(t.Context(), []*Entry{torn}))
-	if left := read().SecondsLeft; left <= GraceSeconds {
+	if left := tcpEntryTo(t, port).SecondsLeft; left <= GraceSeconds {
 		t.Errorf("the open connection expires in %d s", left)
 	}
+}
+
+// The entry of a real stray ACK would stay for minutes.
+func TestRetireTakesAStrayACK(t *testing.T) {
+	const port = 7
+	const established = 3
+	c, err := conntrack.Dial(nil)
+	netlab.Must(t, err)
+	defer c.Close()
+	from := netip.MustParseAddr("192.0.2.1")
+	to := netip.MustParseAddr("192.0.2.2")
+	stray := conntrack.NewFlow(unix.IPPROTO_TCP, 0, from, to, 40000, port, 300, 0)
+	stray.ProtoInfo.TCP = &conntrack.ProtoInfoTCP{State: established}
+	netlab.Must(t, c.Create(stray))
+	defer c.Delete(stray)
+
+	netlab.Must(t, Retire(t.Context(), []*Entry{tcpEntryTo(t, port)}))
+	now, err := c.Get(stray)
+	if errors.Is(err, unix.ENOENT) {
+		return // it has expired already
+	}
+	netlab.Must(t, err)
+	if now.Timeout > GraceSeconds {
+		t.Errorf("the stray ACK stays for %d s", now.Timeout)
+	}
+}
+
+// tcpEntryTo selects by the server's port, because earlier tests can leave entries.
+func tcpEntryTo(t *testing.T, port uint16) *Entry {
+	t.Helper()
+	all, err := Entries()
+	netlab.Must(t, err)
+	for _, e := range all {
+		if e.Original.Protocol == unix.IPPROTO_TCP && e.Original.ToPort == port && !e.Closed() {
+			return &e
+		}
+	}
+	t.Fatalf("conntrack has no connection to port %d: %v", port, all)
+	return nil
 }
