@@ -47,7 +47,7 @@ func (m *member) mayRoute(f endpoint.Family) bool {
 	return m.Bridge == ""
 }
 
-// routeDefault gives the default routes to the best member of a container. Among equals a route stays.
+// routeDefault gives the default routes to the best member of a container. Call choosePublisher first.
 func (s *Server) routeDefault(ctx context.Context, all []*member) error {
 	if slices.ContainsFunc(all, func(m *member) bool { return m.Arriving }) {
 		return nil
@@ -63,11 +63,11 @@ func (s *Server) routeDefault(ctx context.Context, all []*member) error {
 // routeReplies is for clients of a published port in the container's other networks. The main table would
 // answer them by that network's link, where the host drops the reply as forged.
 func (s *Server) routeReplies(ctx context.Context, all []*member) error {
-	i := slices.IndexFunc(all, (*member).isPublisher)
-	if i < 0 || len(all) == 1 {
+	publisher := publisherOf(all)
+	if publisher == nil || len(all) == 1 {
 		return nil
 	}
-	ep, err := s.endpointOf(all[i])
+	ep, err := s.endpointOf(publisher)
 	if err != nil || ep.RouteTable != 0 {
 		return err
 	}
@@ -76,8 +76,11 @@ func (s *Server) routeReplies(ctx context.Context, all []*member) error {
 
 func (s *Server) routeFamily(ctx context.Context, all []*member, f endpoint.Family) error {
 	holder := s.routeHolder(all, f)
+	// Among equals the first one wins. This order keeps the ports and both families on one link,
+	// also after a DEL has passed each route to the oldest link of its family.
+	preferred := []*member{publisherOf(all), s.routeHolder(all, endpoint.IPv4), holder}
 	var best *member
-	for _, m := range append([]*member{holder}, all...) {
+	for _, m := range slices.Concat(preferred, all) {
 		if m != nil && m.mayRoute(f) && (best == nil || m.outranks(best)) {
 			best = m
 		}

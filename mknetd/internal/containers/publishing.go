@@ -44,7 +44,16 @@ func (m *member) mayPublish() bool { return len(m.Ports) > 0 && !m.Net.Internal 
 // isPublisher is false if the member's rules must go, such as those of release 0.5 for an internal network.
 func (m *member) isPublisher() bool { return m.Publishes && m.mayPublish() && !m.outranked }
 
-// bestPublisher chooses as routeDefault does, because a UDP server replies by the default route.
+// publisherOf returns the member that a container's ports lead to, or nil.
+func publisherOf(all []*member) *member {
+	i := slices.IndexFunc(all, (*member).isPublisher)
+	if i < 0 {
+		return nil
+	}
+	return all[i]
+}
+
+// bestPublisher ranks as routeDefault does, because a UDP server replies by the default route.
 func bestPublisher(all []*member) (best *member) {
 	isAble := func(m *member) bool { return m.mayPublish() && m.checkPorts() == nil }
 	someAreAble := slices.ContainsFunc(all, isAble)
