@@ -54,14 +54,16 @@ func publisherOf(all []*member) *member {
 }
 
 // bestPublisher ranks as routeDefault does, because a UDP server replies by the default route.
-func bestPublisher(all []*member) (best *member) {
+// Among equals the ports follow the route's holder, whose link has the addresses that DNS has opened.
+func bestPublisher(all []*member, holder *member) (best *member) {
 	isAble := func(m *member) bool { return m.mayPublish() && m.checkPorts() == nil }
 	someAreAble := slices.ContainsFunc(all, isAble)
 	for _, m := range all {
 		if someAreAble && !isAble(m) {
 			continue
 		}
-		if m.mayPublish() && (best == nil || m.outranks(best) || (m.Publishes && !best.outranks(m))) {
+		winsTie := m == holder || (m.Publishes && best != holder)
+		if m.mayPublish() && (best == nil || m.outranks(best) || (winsTie && !best.outranks(m))) {
 			best = m
 		}
 	}
@@ -70,7 +72,7 @@ func bestPublisher(all []*member) (best *member) {
 
 // choosePublisher stores its choice before any rule exists, so that a crash leaves no rules behind.
 func (s *Server) choosePublisher(all []*member) error {
-	m := bestPublisher(all)
+	m := bestPublisher(all, s.routeHolder(all, endpoint.IPv4))
 	for _, other := range all {
 		other.outranked = other != m
 	}

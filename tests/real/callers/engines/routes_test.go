@@ -3,6 +3,7 @@
 package engines
 
 import (
+	"strings"
 	"testing"
 
 	"mknet/tests/lab/netlab"
@@ -47,6 +48,8 @@ func equalLinks(t *testing.T, engine string) {
 		shuffle(t, "echo")
 		wantEcho(t, h.Internet, netlab.HostAddr, 8007)
 		wantEcho(t, h.Internet, netlab.HostAddr6, 8007)
+		oldest := h.sh(t, "$E inspect -f '{{.NetworkSettings.Networks.third.IPAddress}}' echo")
+		h.sh(t, "$E exec echo ip route get 203.0.113.1", "src "+strings.TrimSpace(oldest)) // it has moved only once
 	})
 	t.Run("both families leave by the link of the queries", func(t *testing.T) {
 		h.sh(t, "$E run -d --name app --network first"+webServer)
