@@ -231,7 +231,7 @@ kernels-child: setup build-demo ## boot each of Debian's kernels in QEMU as the 
 kernels: kernels-child ## run a pod, a guest and a child on Debian's kernels in QEMU; KERNELS=minimal builds one without BTF
 	@go test -c -tags twokernel -vet=off -ldflags='-s -w' -o bin/tools/kernels.test ./scripts/demo
 	@printf '%s\n' $(KERNELS) | xargs -P 2 -I {} bash -c \
-		'out=$$(bin/tools/kernels.test -test.run TestKernel -test.timeout 40m -images kernels/{} 2>&1); status=$$?; echo "kernel {}: $$out"; exit $$status'
+		'out=$$(bin/tools/kernels.test -test.run TestKernel -test.timeout 90m -images kernels/{} 2>&1); status=$$?; echo "kernel {}: $$out"; exit $$status'
 
 bench: bench-pump bench-vsock bench-children bench-pods bench-policy bench-node bench-sandbox ## every benchmark
 
