@@ -84,6 +84,7 @@ func TestSubnetsOfBothEngines(t *testing.T) {
 	h.sh(t, "docker network create -d mknet first; docker network inspect first", "172.19.0.0/16")
 	h.fails(t, "podman network create -d mknet --subnet 172.19.7.0/24 clash", "network of Docker")
 	h.sh(t, "podman network rm idle; podman network create -d mknet --subnet 172.18.7.0/24 idle")
+	h.await(t, "ip route", "unreachable 172.18.7.0 ") // a sweep between the two commands removes it
 
 	h.sh(t, "for i in $(seq 11); do docker network create -d mknet n$i; done; docker network inspect n11", "172.31.0.0/16")
 
