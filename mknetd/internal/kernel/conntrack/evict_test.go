@@ -78,7 +78,7 @@ func TestRetireTakesAStrayACK(t *testing.T) {
 	stray := conntrack.NewFlow(unix.IPPROTO_TCP, 0, from, to, 40000, port, 300, 0)
 	stray.ProtoInfo.TCP = &conntrack.ProtoInfoTCP{State: established}
 	netlab.Must(t, c.Create(stray))
-	defer c.Delete(stray)
+	defer func() { _ = c.Delete(stray) }() // it may have expired
 
 	netlab.Must(t, Retire(t.Context(), []*Entry{tcpEntryTo(t, port)}))
 	now, err := c.Get(stray)
