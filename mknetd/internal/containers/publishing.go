@@ -54,7 +54,7 @@ func publisherOf(all []*member) *member {
 }
 
 // bestPublisher ranks as routeDefault does, because a UDP server replies by the default route.
-// Among equals the ports follow the route's holder, whose link has the addresses that DNS has opened.
+// In a tie the ports move to the route's link, because DNS answers have opened addresses only there.
 func bestPublisher(all []*member, holder *member) (best *member) {
 	isAble := func(m *member) bool { return m.mayPublish() && m.checkPorts() == nil }
 	someAreAble := slices.ContainsFunc(all, isAble)
