@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -170,9 +171,17 @@ func (c *console) lastWords() string {
 	if c.to != nil || len(lines) == 0 {
 		return ""
 	}
+	first := max(0, len(lines)-lastWordsLines)
+	shown := lines[first:]
+	if cause := slices.IndexFunc(lines[:first], isPanic); cause >= 0 { // its call trace can have any length
+		shown = append([]string{lines[cause], "..."}, shown...)
+	}
 	text := "\nThe launcher's last output:"
-	for _, line := range lines[max(0, len(lines)-lastWordsLines):] {
+	for _, line := range shown {
 		text += "\n  | " + quote.Line(line)
 	}
 	return text
 }
+
+// isPanic finds the line in which Linux names the cause of a panic (kernel/panic.c).
+func isPanic(line string) bool { return strings.Contains(line, "Kernel panic - not syncing") }
