@@ -28,7 +28,10 @@ type Jail struct {
 	UID, GID           int
 }
 
-var jailID = regexp.MustCompile(`^[\pL\pN-]{1,64}$`)
+const maxJailIDBytes = 64
+
+// jailID has no count, because {1,64} would cost each start of mknetd 2.5 MB.
+var jailID = regexp.MustCompile(`^[\pL\pN-]+$`)
 
 // Jail returns nil if the launcher is not the jailer.
 func (c Command) Jail() (*Jail, error) {
@@ -47,7 +50,7 @@ func (c Command) Jail() (*Jail, error) {
 			return nil, fmt.Errorf("the jailer needs --%s", name)
 		}
 	}
-	if !jailID.MatchString(values["id"]) {
+	if len(values["id"]) > maxJailIDBytes || !jailID.MatchString(values["id"]) {
 		return nil, fmt.Errorf("the jailer's --id %q: must have at most 64 letters, digits and hyphens", values["id"])
 	}
 	uid, uidErr := strconv.ParseUint(values["uid"], 10, 32)
