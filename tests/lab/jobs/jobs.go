@@ -123,6 +123,17 @@ var surroundings = []Job{
 		Want:   "is a terminal\nsize 31 101\nresized 40 120\ninterrupted 130\nstatus 3\nrestored True",
 	},
 	{
+		Name: "keys that are typed before the start",
+		Script: `/usr/bin/python3 -c 'import os, pty
+master, slave = pty.openpty()
+os.write(master, b"a\rb\x04\x04")
+if os.fork() == 0:
+    os.login_tty(slave)
+    os.execvp("job", ["job", "--", "sh", "-c", "od -An -c > got"])
+print(os.waitstatus_to_exitcode(os.wait()[1]))'; cat got`,
+		Want: "0\n   a  \\n   b",
+	},
+	{
 		Name: "words, variables, user, directory and time",
 		Script: `job -- sh -c 'printf "%s|" "$@" "$ODD" $(id -u) "$PWD" > /dev/stdout; date +%s > time' - '' "it's" $'\xfe $x' |
 	cmp - <(printf "%s|" '' "it's" $'\xfe $x' "$ODD" 65534 "$PWD") && echo equal

@@ -34,6 +34,7 @@ type Terminal struct {
 	online bool
 	closed bool
 	cooked *term.State // set while we keep the terminal raw
+	ahead  []byte      // keys from before that, for the job
 }
 
 // Attach describes the standard streams in c. owner is this process, or the one that stands for it in the user's
@@ -127,12 +128,36 @@ func (t *Terminal) updateLocked() bool {
 	case !t.interactive:
 		return active && (editsLines || !t.shared)
 	case active && (editsLines || t.cooked == nil):
+		if editsLines {
+			t.ahead = append(t.ahead, readTypedLines(modes.Cc[unix.VEOF])...)
+		}
 		t.cooked, _ = term.MakeRaw(unix.Stdin) // it fails only after a hangup
 	case !active && t.cooked != nil:
 		_ = term.Restore(unix.Stdin, t.cooked)
 		t.cooked = nil
 	}
 	return active
+}
+
+// readTypedLines returns the finished lines as the keys that made them. In raw mode the kernel would turn a waiting
+// Ctrl-D into a zero byte (drivers/tty/n_tty.c).
+func readTypedLines(endKey byte) (keys []byte) {
+	const maxLineBytes = 4096 // termios(3)
+	line := make([]byte, maxLineBytes)
+	waiting := []unix.PollFd{{Fd: int32(unix.Stdin), Events: unix.POLLIN}}
+	for {
+		if n, _ := unix.Poll(waiting, 0); n <= 0 || waiting[0].Revents != unix.POLLIN {
+			return keys
+		}
+		n, err := unix.Read(unix.Stdin, line)
+		if err != nil {
+			return keys
+		}
+		keys = append(keys, line[:n]...)
+		if n == 0 || line[n-1] != '\n' {
+			keys = append(keys, endKey)
+		}
+	}
 }
 
 // inForeground asks /proc, because a terminal tells only the processes of its session.
@@ -155,10 +180,14 @@ func (k keyboard) Read(b []byte) (int, error) {
 		k.mu.Lock()
 		ours := k.updateLocked()
 		closed := k.closed
+		early := copy(b, k.ahead)
+		k.ahead = k.ahead[early:]
 		k.mu.Unlock()
 		switch {
 		case closed:
 			return 0, io.EOF
+		case early > 0:
+			return early, nil
 		case n > 0 && ours:
 			return readKeys(b)
 		case n > 0:
