@@ -41,6 +41,15 @@ type device struct {
 	links map[address]*link
 	port  uint32 // the last one that a program of this machine got
 	ended bool
+
+	wasReset bool // the guest has used the device before
+}
+
+// isReset is true between a reset and the next start. Newer kernels reset their devices before they halt.
+func (d *device) isReset() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.wasReset && d.rings[1].kick == nil
 }
 
 // serve answers QEMU's requests until QEMU ends, or stops the device.

@@ -11,6 +11,7 @@ package vsock
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
 	"net"
@@ -102,8 +103,8 @@ func (g *Guest) serveQEMU(conn *net.UnixConn) error {
 		}
 		defer l.Close()
 	}
-	for {
-		d := &device{guest: g, links: map[address]*link{}}
+	for wasReset := false; ; wasReset = true {
+		d := &device{guest: g, links: map[address]*link{}, wasReset: wasReset}
 		g.mu.Lock()
 		g.device = d
 		g.mu.Unlock()
@@ -128,6 +129,10 @@ func (g *Guest) serveProgram(conn *net.UnixConn) error {
 	d := g.running()
 	if d == nil {
 		return errors.New("the guest does not run")
+	}
+	if d.isReset() { // a real VMM passes the request to a guest that never answers
+		_, err := io.Copy(io.Discard, conn)
+		return errors.Join(errors.New("the guest has reset its device"), err)
 	}
 	return d.connect(conn, port)
 }
