@@ -9,6 +9,9 @@ import (
 	"syscall"
 )
 
+// ErrCutShort is in the error of a job that has lost bytes of a standard stream.
+var ErrCutShort = errors.New("was cut short")
+
 // copyBytes fits into one frame, with the 12 bytes of yamux's header.
 const copyBytes = MaxFrameBytes - headerBytes - 12
 
@@ -74,7 +77,7 @@ func (h *Host) sendInput(ctx context.Context, stream *Stream, failed chan<- erro
 	// A write fails if the job has closed its input. nohup gives a descriptor that cannot be read.
 	readErr, _ := Copy(stream, h.cfg.Stdin)
 	if readErr != nil && !errors.Is(readErr, syscall.EBADF) {
-		failed <- fmt.Errorf("the job's input was cut short: %w", readErr)
+		failed <- fmt.Errorf("the job's input %w: %w", ErrCutShort, readErr)
 	}
 }
 
@@ -86,7 +89,7 @@ func receive(kind Kind, to io.Writer, stream *Stream) error {
 		return nil
 	}
 	if err := errors.Join(readErr, writeErr); err != nil {
-		return fmt.Errorf("the job's %s was cut short: %w", kind, err)
+		return fmt.Errorf("the job's %s %w: %w", kind, ErrCutShort, err)
 	}
 	return nil
 }

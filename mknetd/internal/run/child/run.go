@@ -123,6 +123,9 @@ func (b *boot) outcome(cut, err error, lastWords string) (int, error) {
 	if stop := b.Signals.Stop(); stop != 0 {
 		return exitstatus.OfSignal(stop), nil
 	}
+	if errors.Is(err, job.ErrCutShort) { // the child's console knows nothing of our files
+		return 0, err
+	}
 	lost, jobIsLost := errors.AsType[lostError](err)
 	if err != nil && !jobIsLost {
 		return 0, withLastWords(err, lastWords)

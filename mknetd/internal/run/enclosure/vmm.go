@@ -8,9 +8,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
-	"strings"
 	"syscall"
 	"time"
 
@@ -23,7 +21,7 @@ import (
 // SocketDir has the sockets of a VMM's servers. It is root's while the child runs: a server follows links there.
 const SocketDir = "/dev/mknetd-sockets"
 
-// VMM describes the programs beside a launcher. They all run as the command's user, and write to standard output.
+// VMM describes the programs beside a launcher. They all run as the command's user.
 type VMM struct {
 	Servers []Server
 	// Door is a socket in SocketDir, or empty. The first connection to it closes Running.Knocked.
@@ -184,50 +182,6 @@ func launcherFiles(control int) []uintptr {
 	return fds
 }
 
-// startServers returns the names of the servers by their PIDs.
-func (c Command) startServers() (map[int]string, error) {
-	raiseOpenFiles()
-	servers := map[int]string{}
-	for _, s := range c.VMM.Servers {
-		pid, err := c.startServer(s)
-		if err != nil {
-			return nil, err
-		}
-		servers[pid] = s.Args[0]
-	}
-	for _, s := range c.VMM.Servers {
-		for _, socket := range s.Sockets {
-			if err := awaitListener(socket, servers); err != nil {
-				return nil, err
-			}
-		}
-	}
-	return servers, sealSockets()
-}
-
-func (c Command) startServer(s Server) (int, error) {
-	attr := c.processAttributes(0, 1, 1)
-	attr.Sys.AmbientCaps = s.Capabilities
-	if s.Inherited != "" {
-		socket, err := listeningSocket(s.Inherited)
-		if err != nil {
-			return 0, err
-		}
-		defer socket.Close()
-		attr.Files = append(attr.Files, socket.Fd())
-	}
-	link := "/dev/" + filepath.Base(s.Args[0]) // gives the process its name
-	if err := os.Symlink(fmt.Sprint("/proc/self/fd/", s.program.Fd()), link); err != nil {
-		return 0, err
-	}
-	defer os.Remove(link)
-	pid, err := syscall.ForkExec(link, s.Args, attr)
-	if err != nil {
-		return 0, fmt.Errorf("start %s: %w", s.Args[0], err)
-	}
-	return pid, nil
-}
-
 // listeningSocket must run on the confined thread, or Landlock would keep the enclosure's programs from the socket.
 func listeningSocket(path string) (*os.File, error) {
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
@@ -254,40 +208,6 @@ func listen(path string) (net.Listener, error) {
 	return net.FileListener(socket)
 }
 
-// raiseOpenFiles serves virtiofsd, which keeps a descriptor for each file that the child has in its cache.
-func raiseOpenFiles() {
-	const wanted = 1 << 20 // the default of fs.nr_open
-	var limit unix.Rlimit
-	if unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) != nil {
-		return
-	}
-	most := max(limit.Max, wanted)
-	if unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: most, Max: most}) != nil { // root may not in many containers
-		_ = unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: limit.Max, Max: limit.Max})
-	}
-}
-
-// awaitListener does not connect, because such a server takes only one client.
-func awaitListener(socket string, servers map[int]string) error {
-	const listens = " 00010000 " // __SO_ACCEPTCON in the column Flags, see proc_pid_net(5)
-	for {
-		table, err := os.ReadFile("/proc/net/unix")
-		if err != nil {
-			return err
-		}
-		for line := range strings.Lines(string(table)) {
-			if strings.Contains(line, listens) && strings.HasSuffix(line, " "+socket+"\n") {
-				return nil
-			}
-		}
-		var how syscall.WaitStatus
-		if pid, _ := syscall.Wait4(-1, &how, unix.WNOHANG, nil); servers[pid] != "" {
-			return serverError(servers[pid], how)
-		}
-		time.Sleep(time.Millisecond)
-	}
-}
-
 // sealSockets keeps the child from adding a file. The sockets open to the shim, which has no capabilities.
 func sealSockets() error {
 	errs := []error{os.Chown(SocketDir, 0, -1)}
@@ -300,15 +220,11 @@ func sealSockets() error {
 	return errors.Join(append(errs, err)...)
 }
 
-func serverError(name string, how syscall.WaitStatus) error {
-	return fmt.Errorf("%s has ended with status %d", name, exitstatus.Of(how))
-}
-
 // serverGrace tells a server that fails from one that ends with its launcher.
 const serverGrace = 2 * time.Second
 
 // awaitLauncher ends the launcher if it has lost a server, because the child would wait for that for ever.
-func awaitLauncher(launcher int, servers map[int]string) (int, error) {
+func awaitLauncher(launcher int, servers map[int]*startedServer) (int, error) {
 	var lost error
 	var kill *time.Timer
 	for {
@@ -321,8 +237,8 @@ func awaitLauncher(launcher int, servers map[int]string) (int, error) {
 			return exitstatus.Failed, lost
 		case pid == launcher:
 			return exitstatus.Of(how), nil
-		case servers[pid] != "" && kill == nil:
-			lost = serverError(servers[pid], how)
+		case servers[pid] != nil && kill == nil:
+			lost = servers[pid].failure(how)
 			kill = time.AfterFunc(serverGrace, killAll)
 		}
 	}

@@ -1,0 +1,136 @@
+package enclosure
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/run/exitstatus"
+)
+
+const (
+	// maxServerOutputBytes limits the part of a server's output that we keep. A child can cause any amount.
+	maxServerOutputBytes = 4 << 10
+	// serverOutputTime is the wait for the output of an ended server, whose own children may keep the pipe.
+	serverOutputTime = time.Second
+)
+
+// startedServer keeps a server's output for its failure. Each server also complains if its launcher ends, and that
+// would hide the launcher's own words.
+type startedServer struct {
+	name   string
+	output chan []byte
+}
+
+func watchServer(name string, output *os.File) *startedServer {
+	s := &startedServer{name: name, output: make(chan []byte, 1)}
+	go func() {
+		defer output.Close()
+		first, _ := io.ReadAll(io.LimitReader(output, maxServerOutputBytes)) // a pipe only ends
+		s.output <- first
+		_, _ = io.Copy(io.Discard, output)
+	}()
+	return s
+}
+
+func (s *startedServer) failure(how syscall.WaitStatus) error {
+	var words strings.Builder
+	select {
+	case output := <-s.output:
+		for line := range strings.Lines(string(output)) {
+			words.WriteString("\n  | " + quote.Line(strings.TrimSpace(line)))
+		}
+	case <-time.After(serverOutputTime):
+	}
+	return fmt.Errorf("%s has ended with status %d%s", s.name, exitstatus.Of(how), words.String())
+}
+
+// startServers returns the servers by their PIDs.
+func (c Command) startServers() (map[int]*startedServer, error) {
+	raiseOpenFiles()
+	servers := map[int]*startedServer{}
+	for _, s := range c.VMM.Servers {
+		reader, output, err := os.Pipe()
+		if err != nil {
+			return nil, err
+		}
+		pid, err := c.startServer(s, output)
+		output.Close()
+		if err != nil {
+			return nil, err
+		}
+		servers[pid] = watchServer(s.Args[0], reader)
+	}
+	for _, s := range c.VMM.Servers {
+		for _, socket := range s.Sockets {
+			if err := awaitListener(socket, servers); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return servers, sealSockets()
+}
+
+func (c Command) startServer(s Server, output *os.File) (int, error) {
+	attr := c.processAttributes(0, output.Fd(), output.Fd())
+	attr.Sys.AmbientCaps = s.Capabilities
+	if s.Inherited != "" {
+		socket, err := listeningSocket(s.Inherited)
+		if err != nil {
+			return 0, err
+		}
+		defer socket.Close()
+		attr.Files = append(attr.Files, socket.Fd())
+	}
+	link := "/dev/" + filepath.Base(s.Args[0]) // gives the process its name
+	if err := os.Symlink(fmt.Sprint("/proc/self/fd/", s.program.Fd()), link); err != nil {
+		return 0, err
+	}
+	defer os.Remove(link)
+	pid, err := syscall.ForkExec(link, s.Args, attr)
+	if err != nil {
+		return 0, fmt.Errorf("start %s: %w", s.Args[0], err)
+	}
+	return pid, nil
+}
+
+// raiseOpenFiles serves virtiofsd, which keeps a descriptor for each file that the child has in its cache.
+func raiseOpenFiles() {
+	const wanted = 1 << 20 // the default of fs.nr_open
+	var limit unix.Rlimit
+	if unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) != nil {
+		return
+	}
+	most := max(limit.Max, wanted)
+	if unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: most, Max: most}) != nil { // root may not in many containers
+		_ = unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: limit.Max, Max: limit.Max})
+	}
+}
+
+// awaitListener does not connect, because such a server takes only one client.
+func awaitListener(socket string, servers map[int]*startedServer) error {
+	const listens = " 00010000 " // __SO_ACCEPTCON in the column Flags, see proc_pid_net(5)
+	for {
+		table, err := os.ReadFile("/proc/net/unix")
+		if err != nil {
+			return err
+		}
+		for line := range strings.Lines(string(table)) {
+			if strings.Contains(line, listens) && strings.HasSuffix(line, " "+socket+"\n") {
+				return nil
+			}
+		}
+		var how syscall.WaitStatus
+		if pid, _ := syscall.Wait4(-1, &how, unix.WNOHANG, nil); servers[pid] != nil {
+			return servers[pid].failure(how)
+		}
+		time.Sleep(time.Millisecond)
+	}
+}
