@@ -57,6 +57,7 @@ func (r *runner) answer(call jobserver.Call) error {
 	default:
 		r.started = true
 		r.isJob = true
+		warn(r.log, machine.SetHostname(call.Command.Hostname))
 		r.cause = r.network.jobs.Launch(call, r.network.agent.Gateway(), r.startProcess)
 	}
 	return nil

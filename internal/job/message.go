@@ -58,6 +58,9 @@ type Command struct {
 	Groups []uint32 `json:"groups,omitzero"` // nil takes those of the child's /etc/group
 	Umask  *uint32  `json:"umask,omitempty"`
 
+	// Hostname replaces that of the child, if the agent is its init.
+	Hostname string `json:"hostname,omitempty"`
+
 	Terminal *Terminal `json:"terminal,omitempty"`
 	// JoinOutputs sends standard error with standard output. Only then do they keep their order.
 	JoinOutputs bool `json:"joinOutputs,omitempty"`

@@ -102,6 +102,9 @@ func (s *Supervisor) Start(p Process) (err error) {
 	case errors.Is(err, fs.ErrNotExist) && exists(workload.From(p.Dir, failed.Name)):
 		return &StartError{statusNotFound, fmt.Errorf("%q needs an interpreter or a dynamic loader that the child lacks: "+
 			"add that, or link the program statically", p.Args[0])}
+	case errors.Is(err, fs.ErrNotExist) && p.Args[0] == "/bin/sh":
+		return &StartError{statusNotFound, errors.New("the command needs a shell, and the child has no /bin/sh: " +
+			"add one, as with `child initrd --add /bin/sh`")}
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, exec.ErrNotFound):
 		return &StartError{statusNotFound, fmt.Errorf("%q is not in the child's root file system or PATH", p.Args[0])}
 	case p.Sys.Credential != nil: // the kernel gives the same error for the directory

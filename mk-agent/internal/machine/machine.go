@@ -106,6 +106,14 @@ func loadModule(path, parameters string) error {
 // maxHostnameBytes is __NEW_UTS_LEN, linux/utsname.h.
 const maxHostnameBytes = 64
 
+// SetHostname does nothing for an empty name, or if this process is not the machine's init.
+func SetHostname(name string) error {
+	if name == "" || Role() != mounts.MachineInit {
+		return nil
+	}
+	return os.NewSyscallError("sethostname", unix.Sethostname([]byte(name)))
+}
+
 // DefaultHostname sets the host name if the kernel has none.
 func DefaultHostname(name string) error {
 	old, err := os.Hostname()

@@ -119,6 +119,7 @@ func (j *childJob) readStrictJob() error {
 	umask := uint32(unix.Umask(0))
 	unix.Umask(int(umask))
 	j.command.Umask = &umask
+	j.command.Hostname, _ = os.Hostname() // without one, the child keeps its own
 	j.command.Dir = jobs.Text(workload.From(strict.WorkingDir, f.dir))
 	if f.dir == "" {
 		j.command.Dir = jobs.Text(strict.WorkingDir)
@@ -159,8 +160,8 @@ func (j *childJob) bootFiles() (map[string]*os.File, error) {
 		return nil, err
 	}
 	defer image.Close()
-	if info, err := image.Stat(); err != nil || !info.Mode().IsRegular() {
-		return nil, fmt.Errorf("%q is not a regular file", path)
+	if err := preset.CheckImage(path, image); err != nil {
+		return nil, err
 	}
 	archive, err := j.planArchive(preset.FindModules(path, image))
 	if err != nil {

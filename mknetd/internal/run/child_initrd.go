@@ -1,6 +1,7 @@
 package run
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -52,7 +53,7 @@ func InitrdCommand(out subcmd.Output) *cobra.Command {
 	flags.BoolVar(&options.Jobs, "jobs", false,
 		"let the agent take a job from any runtime; child run --exec needs this only with --append")
 	flags.StringVar(&options.Kernel, "kernel", "",
-		"`RELEASE` of the child's kernel, or a directory with its modules (default: the running kernel)")
+		"`RELEASE` of the child's kernel, its file, or a directory with its modules (default: the running kernel)")
 	flags.StringSliceVar(&options.Modules, "module", nil, "also load the module `NAME`, such as virtio_blk or ext4")
 	flags.BoolVar(&options.NoModules, "no-modules", false, "the child's kernel has TUN and vsock built in")
 	return cmd
@@ -70,6 +71,7 @@ func writeInitrd(out subcmd.Output, options initrd.Options) error {
 	if err != nil {
 		return err
 	}
+	options.Kernel = cmp.Or(modulesOfFile(options.Kernel), options.Kernel)
 	archive, err := initrd.Plan(options)
 	if err != nil {
 		return err
@@ -85,4 +87,17 @@ func writeInitrd(out subcmd.Output, options initrd.Options) error {
 	out.Note(fmt.Sprintf("the child needs %d MiB of memory to boot this archive, and more for %s",
 		archive.MemoryMiB(), more))
 	return nil
+}
+
+// modulesOfFile returns "" unless path is the file of a kernel whose modules are found.
+func modulesOfFile(path string) string {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
+		return ""
+	}
+	image, err := os.Open(path)
+	if err != nil {
+		return ""
+	}
+	defer image.Close()
+	return preset.FindModules(path, image)
 }

@@ -1,11 +1,8 @@
 package preset
 
 import (
-	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -92,20 +89,6 @@ func belongsTo(dir string, image *os.File) bool {
 		return false
 	}
 	return found.Uid == 0 || found.Uid == kernel.Uid
-}
-
-// releaseOf reads the header of a bzImage (Documentation/arch/x86/boot.rst). Other kernels have only their name.
-func releaseOf(path string, image io.ReaderAt) string {
-	const setupAt, magicAt, versionPointerAt = 0x200, 0x202, 0x20e
-	head := make([]byte, setupAt+1<<16+unix.PathMax)
-	_, _ = image.ReadAt(head, 0) // a short file leaves zeros
-	if !bytes.HasPrefix(head[magicAt:], []byte("HdrS")) {
-		_, release, _ := strings.Cut(filepath.Base(path), "-")
-		return release
-	}
-	version := head[setupAt+int(binary.LittleEndian.Uint16(head[versionPointerAt:])):]
-	release, _, _ := bytes.Cut(version, []byte(" "))
-	return filepath.Base(string(release))
 }
 
 // glob treats no character of dir as a wildcard.

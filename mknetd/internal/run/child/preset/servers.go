@@ -39,7 +39,7 @@ func FileServer() (enclosure.Server, error) {
 	for _, name := range []string{"/usr/libexec/virtiofsd", "/usr/lib/virtiofsd", "virtiofsd"} {
 		if path, err := exec.LookPath(name); err == nil && !isOfQEMU(path) {
 			server.Args = []string{
-				path, "--fd=3", "--shared-dir", "/", "--sandbox", "none", "--announce-submounts",
+				path, "--fd=3", "--shared-dir", "/", "--sandbox", "none", "--announce-submounts", "--xattr",
 				"--rlimit-nofile", "0", "--inode-file-handles=never", "--log-level", "error",
 			}
 			return server, nil
@@ -51,7 +51,7 @@ func FileServer() (enclosure.Server, error) {
 	}
 	server.Args = []string{
 		qemuFileServer, "--fd=3", "--rlimit-nofile=0",
-		"-o", "source=/,sandbox=chroot,announce_submounts,log_level=err",
+		"-o", "source=/,sandbox=chroot,announce_submounts,xattr,log_level=err",
 		"-o", "modcaps=-chown:-dac_override:-fowner:-fsetid:-setgid:-setuid:-mknod:-setfcap",
 	}
 	server.Capabilities = []uintptr{unix.CAP_SETPCAP} // it ends if it cannot empty its bounding set
