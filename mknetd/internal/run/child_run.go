@@ -93,11 +93,17 @@ func (f *childFlags) registerAll(cmd *cobra.Command) {
 	flags.BoolVar(&f.kerf, "kerf", false, "boot the instance NAME of Multikernel Linux with kerf")
 	flags.BoolVar(&f.shareVsock, "share-vsock", false,
 		"leave the child on the host's vsock, where each can dial the other's listeners")
-	flags.DurationVar(&f.bootTimeout, "boot-timeout", 2*time.Minute,
-		"stop a child that is not online after this time; 0 waits for ever")
-	flags.DurationVar(&f.stopTimeout, "stop-timeout", 10*time.Second,
-		"cut the power if the command has not ended this long after a signal")
+	flags.DurationVar(&f.bootTimeout, "boot-timeout", defaultBootTimeout, bootTimeoutHelp)
+	flags.DurationVar(&f.stopTimeout, "stop-timeout", defaultStopTimeout, stopTimeoutHelp)
 }
+
+// The time limits of a child, also under `run --child`.
+const (
+	defaultBootTimeout = 2 * time.Minute
+	bootTimeoutHelp    = "stop a child that is not online after this time; 0 waits for ever"
+	defaultStopTimeout = 10 * time.Second
+	stopTimeoutHelp    = "cut the power if the command has not ended this long after a signal"
+)
 
 // start runs twice: in the user's process, and then in the supervisor.
 func (f *childFlags) start(cmd *cobra.Command, out subcmd.Output, args []string) (int, error) {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -16,6 +17,7 @@ import (
 	"mknet/mknetd/internal/run/child/preset"
 	"mknet/mknetd/internal/run/child/shellwords"
 	"mknet/mknetd/internal/run/enclosure"
+	"mknet/mknetd/internal/run/exitstatus"
 	"mknet/mknetd/internal/subcmd"
 	"mknet/mknetd/internal/system/capability"
 	"mknet/spec/endpoint"
@@ -26,7 +28,12 @@ type presetFlags struct {
 	on     bool
 	kernel string
 	print  bool
+
+	// These only pass to `child run`.
+	bootTimeout, stopTimeout time.Duration
 }
+
+const emulatedBootTimeout = "10m"
 
 // presetOnly are the flags of `run` that do not pass to `child run` as they are.
 var presetOnly = []string{"child", "kernel", "print-command", "name", "strict", callerFlag}
@@ -35,12 +42,18 @@ func (f *presetFlags) register(flags *pflag.FlagSet) {
 	flags.BoolVar(&f.on, "child", false, "run the command in a kernel of its own, with the files of --strict")
 	flags.StringVar(&f.kernel, "kernel", "", "with --child, "+kernelHelp+" (default: the host's)")
 	flags.BoolVar(&f.print, "print-command", false, "with --child, only print the mknetd child run that does the same")
+	flags.DurationVar(&f.bootTimeout, "boot-timeout", defaultBootTimeout,
+		"with --child, "+bootTimeoutHelp+"; without KVM the default is "+emulatedBootTimeout)
+	flags.DurationVar(&f.stopTimeout, "stop-timeout", defaultStopTimeout, "with --child, "+stopTimeoutHelp)
 }
 
 func (f *presetFlags) check(flags *pflag.FlagSet) error {
+	for _, name := range []string{"kernel", "print-command", "boot-timeout", "stop-timeout"} {
+		if flags.Changed(name) && !f.on {
+			return fmt.Errorf("--%s needs --child", name)
+		}
+	}
 	switch {
-	case !f.on && (flags.Changed("kernel") || f.print):
-		return errors.New("--kernel and --print-command need --child")
 	case f.on && flags.Changed("allow-socket"):
 		return errors.New("--allow-socket: no Unix socket leads into another kernel\n" +
 			"  -> reach the service by TCP, with --allow localhost:PORT")
@@ -69,7 +82,7 @@ func (f *runFlags) childArguments(flags *pflag.FlagSet) ([]string, error) {
 	}
 	args := []string{name, "--strict", "--kernel=" + kernel}
 	if launcher.Emulated {
-		args = append(args, "--boot-timeout=10m")
+		args = append(args, "--boot-timeout="+emulatedBootTimeout) // the user's own comes later, and wins
 	}
 	flags.Visit(func(given *pflag.Flag) {
 		if slices.Contains(presetOnly, given.Name) {
@@ -120,7 +133,9 @@ func (f *runFlags) runInChild(
 	}
 	defer signals.Route(nil)
 	status, err := j.execute(childRun, words[1:])
-	if text := accountNote(who, f.user); err == nil && status != 0 && text != "" && !signals.Seen() {
+	// In a terminal, Ctrl-C reaches only the job.
+	interrupted := signals.Seen() || status == exitstatus.OfSignal(syscall.SIGINT)
+	if text := accountNote(who, f.user); err == nil && status != 0 && text != "" && !interrupted {
 		out.Note(text)
 	}
 	return status, err

@@ -93,6 +93,28 @@ kill -KILL $!; wait $! 2> /dev/null; await '! mknetd endpoints | grep -q run- &&
 			"CapPrm: 0000000000000000 NoNewPrivs: 1 Uid: 65534 65534 65534 65534",
 		},
 		{
+			"the host's name and extended attributes",
+			`job -- /usr/bin/python3 -c 'import os
+open("file", "w").write(os.uname().nodename)
+os.setxattr("file", "user.a", b"b")'
+[ "$(cat file)" = "$(uname -n)" ] && /usr/bin/python3 -c 'import os; print(os.getxattr("file", "user.a"))'`,
+			"b'b'",
+		},
+		{
+			"a longer grace time",
+			`: > out
+job --stop-timeout 1h -- sh -c 'trap "sleep 12; exit 3" TERM; echo ready; while :; do sleep 0.2 & wait; done' > out 2> err &
+await 'grep -q ready out'; kill $!; wait $!; echo $?`,
+			"3",
+		},
+		{
+			"errors name their cause, and no server's complaint",
+			`job -- echo result 2>&1 > /dev/full | grep -c .
+head -c 1M "$(job --print-command -- true | grep -o 'kernel=[^ '\'']*' | cut -d = -f 2)" > cut
+job --kernel cut -- true 2>&1 | grep -o 'is cut short'`,
+			"1\nis cut short",
+		},
+		{
 			"the printed command does the same",
 			`job --print-command --allow example.org:80 -- sh -c 'curl -sS example.org; echo "it'\''s $(id -u)" > file' > command
 sh command 2> err; cat file`,
