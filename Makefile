@@ -220,7 +220,7 @@ twokernel: setup build-demo ## run docs/child-kernels.md and the demo on real ke
 	@tests/real/twokernel/image.sh bin bin/kernels/newest newest
 	@tests/real/twokernel/nested-image.sh bin/kernels/newest
 	@tests/real/twokernel/dialler-image.sh bin bin/kernels/newest
-	MKNET_REQUIRE=all go test -tags twokernel $(TESTFLAGS) -timeout 2h -run TestHostsVsockListeners ./tests/real/twokernel -images kernels/newest
+	MKNET_REQUIRE=all go test -tags twokernel $(TESTFLAGS) -timeout 2h -run 'TestHostsVsockListeners|TestOneLineOnVhostVsock' ./tests/real/twokernel -images kernels/newest
 	@for stage in kernels hvsock; do MKNET_REQUIRE=all go test $(TESTFLAGS) -count 1 -run TestChecks ./scripts/demo -stage $$stage; done
 	@tests/real/twokernel/guest-image.sh bin/twokernel
 	GUEST=$(CURDIR)/bin/twokernel MKNET_REQUIRE=all go test -tags twokernel $(TESTFLAGS) -count 1 -run 'TestQEMU|TestPages' ./tests/node/lifecycle ./tests/node/docs

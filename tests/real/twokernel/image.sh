@@ -31,7 +31,7 @@ openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -subj /CN=d
 
 if [ -d kernel ]; then
 	(cd kernel && find lib/modules -type f -regextype egrep \
-		-regex '.*/(modules\.[^/]*|kernel/((arch|crypto|lib|net|drivers/(vhost|virtio)|fs/overlayfs)/|drivers/net/(tun|veth|vxlan|wireguard)[./]).*)' \
+		-regex '.*/(modules\.[^/]*|kernel/((arch|crypto|lib|net|drivers/(vhost|virtio)|fs/(fuse|overlayfs))/|drivers/net/(tun|veth|vxlan|wireguard)[./]).*)' \
 		-exec cp --parents -t ../root {} +)
 	depmod -b root "$(ls kernel/lib/modules)"
 fi

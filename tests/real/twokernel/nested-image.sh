@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Makes the boot files of a host that starts children itself: the image of image.sh, with QEMU, the
+# Makes the boot files of a host that starts children itself: the image of image.sh, with QEMU, virtiofsd, the
 # kernel in /boot, and release 0.5 of mknetd in /old if it is given.
 #
 # usage: nested-image.sh IMAGE [OLD_MKNETD]    IMAGE is the OUT of image.sh; IMAGE/nested gets vmlinuz and initramfs
@@ -13,8 +13,11 @@ cp vmlinuz nested/
 cp vmlinuz "nested/root/boot/vmlinuz-$(ls kernel/lib/modules)"
 [ -z "$old" ] || cp "$old" nested/root/old/mknetd
 
-programs=("$(command -v qemu-system-x86_64)" /usr/lib/x86_64-linux-gnu/qemu/accel-tcg-x86_64.s[o])
-[ -e "${programs[1]}" ] || unset 'programs[1]' # some builds have the emulator built in
+programs=("$(command -v qemu-system-x86_64)")
+# Some builds have the emulator built in, and each release of Debian has another virtiofsd.
+for program in /usr/lib/x86_64-linux-gnu/qemu/accel-tcg-x86_64.so /usr/lib/qemu/virtiofsd /usr/libexec/virtiofsd; do
+	[ ! -e $program ] || programs+=("$program")
+done
 # shellcheck disable=SC2046 # a list of paths without spaces
 cp -L --parents $(ldd "${programs[@]}" | awk '/\(0x/ { print $(NF-1) }' | grep / | sort -u) "${programs[@]}" \
 	/usr/share/seabios/*.bin /usr/share/qemu/{kvmvapic,linuxboot_dma}.bin nested/root/

@@ -92,3 +92,13 @@ func stopDialler(h *host) {
 	h.do("kill -TERM $run")
 	h.wait(143)
 }
+
+// Most hosts have vhost_vsock, and before Linux 7.0 the child shares it with them.
+func TestOneLineOnVhostVsock(t *testing.T) {
+	h := virtualHost(t)
+	h.serve("mknetd")
+	h.do("modprobe vhost_vsock; mkdir -m 777 /srv/project; cd /srv/project")
+	const run = "mknetd run --child --boot-timeout 0 -u 65534 "
+	h.do(run+"--print-command -- true", "vhost-vsock-pci")
+	h.do("seq 1000 | "+run+"-- busybox wc -l", "1000")
+}

@@ -20,8 +20,12 @@ func (l *Launcher) isolateVsock(share bool) error {
 		}
 		return nil
 	}
-	args, canMark := l.template.command().WithVhostMark()
-	if marked || canMark {
+	// The launcher gets the device as a descriptor also for a shared vsock, because an enclosure has no such file.
+	if args, canMark := l.template.command().WithVhostMark(); canMark && !marked {
+		l.template.args = args
+		marked = true
+	}
+	if marked {
 		// This loads the modules, and only then does the kernel show whether it has private namespaces.
 		if err := hostvsock.CheckVhost(); err != nil {
 			return err
@@ -34,11 +38,9 @@ func (l *Launcher) isolateVsock(share bool) error {
 	case !hostvsock.CanBePrivate():
 		l.vsockCure = "use Linux 7.0 or newer, which has private vsock namespaces"
 		return nil
-	case !marked && !canMark:
+	case !marked:
 		l.vsockCure = "add vhostfd={vhostfd} to QEMU's vhost-vsock device"
 		return nil
-	case !marked:
-		l.template.args = args
 	}
 	private, err := netns.NewPrivateVsock()
 	if err != nil {
