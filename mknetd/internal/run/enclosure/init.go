@@ -97,11 +97,12 @@ func (c Command) confineThread(writable []string) error {
 	if err != nil || c.Strict == nil {
 		return err
 	}
-	more := c.Strict.rules()
 	if c.VMM != nil {
-		more = c.vmmRules()
+		err = c.confineVMM()
+	} else {
+		err = filterCalls(c.Strict.rules())
 	}
-	return errors.Join(filterCalls(more), c.Strict.restrict(writable, c.resolvedSockets()))
+	return errors.Join(err, c.Strict.restrict(writable, c.resolvedSockets()))
 }
 
 // killAll ends all other processes of the PID namespace.

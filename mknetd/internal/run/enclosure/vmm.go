@@ -108,20 +108,22 @@ func (v *VMM) capabilities() (all []uintptr) {
 	return all
 }
 
-// vmmRules allow Unix sockets on each kernel: the launcher needs them for its servers, and none reaches the child.
-func (c Command) vmmRules() []rule {
-	// QEMU's virtiofsd calls chroot("/"), which changes nothing. So it needs no capability for that.
-	all := append(slices.Clone(strictRules), rule{call: "chroot", errno: 0})
-	if len(c.User.Groups) == 0 { // the start of each program must really drop root's
-		return all
+// confineVMM is the strict filter for a launcher and its servers. It allows Unix sockets on each kernel: the launcher
+// needs them for its servers, and none reaches the child.
+func (c Command) confineVMM() error {
+	// The child needs all of the user's groups for its files, but each virtiofsd fails if it cannot change them. So
+	// this thread takes them for its children, and each later change is skipped.
+	var groups []int
+	for _, group := range c.User.Groups {
+		groups = append(groups, int(group))
 	}
-	// QEMU's virtiofsd ends if it cannot drop the user's groups, but the child needs them for its files.
-	keepGroups := rule{
-		call:  "setgroups",
-		errno: 0,
-		only:  []uint32{0},
+	if err := unix.Setgroups(groups); err != nil {
+		return os.NewSyscallError("setgroups", err)
 	}
-	return append(all, keepGroups)
+	return filterCalls(slices.Concat(strictRules, []rule{
+		{call: "setgroups", errno: 0},
+		{call: "chroot", errno: 0}, // QEMU's virtiofsd names "/", which changes nothing
+	}))
 }
 
 // addFiles completes the private /dev.
