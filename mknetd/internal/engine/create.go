@@ -399,7 +399,8 @@ func (e *Engine) build(ctx context.Context, ep endpoint.Endpoint, objects []kern
 	readyRecorded.Here()
 	if err := context.Cause(ctx); err != nil {
 		// The caller does not know the endpoint, so it would never delete it.
-		return ep, busy("endpoint "+ep.Attachment.String()+": its caller is gone", err)
+		return ep, api.Retryablef(api.Unavailable, "endpoint %s: its caller is gone, or has run out of time: %v",
+			ep.Attachment, err)
 	}
 	return ready, nil
 }
