@@ -90,6 +90,12 @@ func (r *runner) startProcess(p command.Process) error {
 	p.Env = p.Env.With(childboot.GatewayVariable, r.network.agent.Gateway().String())
 	if p.Sys.Credential != nil && machine.Role() == mounts.MachineInit {
 		workload.AllowWithoutCapabilities(p.Sys.Credential.Gid)
+		// The job inherits its directory, as a local command does, so its user need not be able to enter it.
+		if err := os.Chdir(p.Dir); err != nil {
+			return err
+		}
+		defer func() { warn(r.log, os.Chdir("/")) }()
+		p.Dir = ""
 	}
 	return r.supervisor.Start(p)
 }

@@ -107,6 +107,8 @@ func (s *Supervisor) Start(p Process) (err error) {
 			"add one, as with `child initrd --add /bin/sh`")}
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, exec.ErrNotFound):
 		return &StartError{statusNotFound, fmt.Errorf("%q is not in the child's root file system or PATH", p.Args[0])}
+	case p.Sys.Credential != nil && p.Dir == "":
+		err = fmt.Errorf("%w (the job runs as user %d)", err, p.Sys.Credential.Uid)
 	case p.Sys.Credential != nil: // the kernel gives the same error for the directory
 		err = fmt.Errorf("%w (the job runs as user %d in %q)", err, p.Sys.Credential.Uid, p.Dir)
 	}

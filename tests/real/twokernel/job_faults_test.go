@@ -78,8 +78,19 @@ ls ../open ../named /tmp/private 2> /dev/null | xargs`,
 		{
 			"the user's groups count",
 			`echo crew:x:4242:nobody >> /etc/group; echo for the crew > file; chown 0:4242 file; chmod 640 file
-job -- cat file`,
-			"for the crew",
+mkdir -m 770 crews; chown 0:4242 crews; echo for root > roots; chmod 640 roots
+job -- sh -c 'cat file; echo new > crews/file; cat crews/file; cat roots 2> /dev/null; true'`,
+			"for the crew\nnew",
+		},
+		{
+			"a directory that the user cannot reach by its path",
+			`mkdir -p -m 777 home/a/closed/tree home/a/closed/tree/project; chmod 700 home home/a/closed; chmod 755 home/a
+echo hidden | tee home/file home/a/file > home/a/closed/tree/beside; chmod -R a+r home/file home/a
+(cd home && seq 3 | job -- wc -l)
+top=$PWD; cd home/a/closed/tree/project
+job -- sh -c 'echo written > file; sed s/hidden/beside/ ../beside; touch ../new; cat $0/home/file $0/home/a/file' $top 2> /dev/null
+cat file; ls ..`,
+			"3\nbeside\nwritten\nbeside\nproject",
 		},
 		{
 			"no program beside the child has a power, and none outlives SIGKILL",

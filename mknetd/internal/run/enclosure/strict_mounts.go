@@ -72,7 +72,7 @@ func (f *files) mountStrict() error {
 	f.writable = slices.Concat(private, []string{ownDir}, c.Strict.Writable)
 	if c.VMM == nil { // through the file server, a child could write to /proc/PID/mem of its own launcher
 		f.writable = append(f.writable, "/proc")
-	} else if err := c.VMM.addFiles(c.User.Uid); err != nil {
+	} else if err := errors.Join(c.VMM.addFiles(c.User.Uid), f.openWayToWorkingDir()); err != nil {
 		return err
 	}
 	c.moveTemporaryDirs()
