@@ -135,7 +135,7 @@ func (j *childJob) completeEnclosure() error {
 	}
 	j.enclosure.Surroundings = j.who.Surroundings
 	j.enclosure.User = j.account.Credential
-	j.enclosure.Files = nameFiles(j.dns, j.name)
+	j.enclosure.Files = nameFiles(j.dns, j.command.Hostname)
 	j.command.User = fmt.Sprint(j.account.Uid, ":", j.account.Gid)
 	j.command.Groups = append([]uint32{}, j.account.Groups...)
 	return nil

@@ -31,7 +31,7 @@ func TestJobsOfTheManual(t *testing.T) {
 		return strings.NewReplacer(h.changes...).Replace(strings.Join(blocks, "\n"))
 	}
 	h.start(block("Example: run a command in a child"))
-	h.wait(0, "1000\nthe page of the site")
+	h.wait(0, "1000\n", "the page of the site")
 	h.start(block("Send a job"))
 	h.wait(0)
 	h.do("seq 1000 | cmp - <(zcat numbers.gz)")
