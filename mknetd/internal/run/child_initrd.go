@@ -89,7 +89,7 @@ func writeInitrd(out subcmd.Output, options initrd.Options) error {
 	return nil
 }
 
-// modulesOfFile returns "" unless path is the file of a kernel whose modules are found.
+// modulesOfFile returns the directory with the modules of a kernel's file, or "" if there is none.
 func modulesOfFile(path string) string {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 		return ""

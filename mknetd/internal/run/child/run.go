@@ -123,7 +123,7 @@ func (b *boot) outcome(cut, err error, lastWords string) (int, error) {
 	if stop := b.Signals.Stop(); stop != 0 {
 		return exitstatus.OfSignal(stop), nil
 	}
-	if errors.Is(err, job.ErrCutShort) { // the child's console knows nothing of our files
+	if errors.Is(err, job.ErrCutShort) { // the console cannot explain a fault of the host's streams
 		return 0, err
 	}
 	lost, jobIsLost := errors.AsType[lostError](err)

@@ -20,7 +20,7 @@ func (l *Launcher) isolateVsock(share bool) error {
 		}
 		return nil
 	}
-	// The launcher gets the device as a descriptor also for a shared vsock, because an enclosure has no such file.
+	// An enclosure has no /dev/vhost-vsock, so the launcher always gets the device as a descriptor.
 	if args, canMark := l.template.command().WithVhostMark(); canMark && !marked {
 		l.template.args = args
 		marked = true

@@ -111,8 +111,8 @@ func (v *VMM) capabilities() (all []uintptr) {
 // confineVMM is the strict filter for a launcher and its servers. It allows Unix sockets on each kernel: the launcher
 // needs them for its servers, and none reaches the child.
 func (c Command) confineVMM() error {
-	// The child needs all of the user's groups for its files, but each virtiofsd fails if it cannot change them. So
-	// this thread takes them for its children, and each later change is skipped.
+	// virtiofsd changes its groups, and fails if it cannot. But the child's files need all groups of the user. So the
+	// programs inherit them from this thread, and the filter skips each setgroups(2).
 	var groups []int
 	for _, group := range c.User.Groups {
 		groups = append(groups, int(group))

@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -18,12 +19,12 @@ import (
 const (
 	// maxServerOutputBytes limits the part of a server's output that we keep. A child can cause any amount.
 	maxServerOutputBytes = 4 << 10
-	// serverOutputTime is the wait for the output of an ended server, whose own children may keep the pipe.
+	// serverOutputTime limits the wait for an ended server's output. Its children may keep the pipe open.
 	serverOutputTime = time.Second
 )
 
-// startedServer keeps a server's output for its failure. Each server also complains if its launcher ends, and that
-// would hide the launcher's own words.
+// startedServer shows a server's output only if that server fails. Each server complains when the launcher ends,
+// and that would hide the launcher's error.
 type startedServer struct {
 	name   string
 	output chan []byte
@@ -116,21 +117,17 @@ func raiseOpenFiles() {
 
 // awaitListener does not connect, because such a server takes only one client.
 func awaitListener(socket string, servers map[int]*startedServer) error {
-	const listens = " 00010000 " // __SO_ACCEPTCON in the column Flags, see proc_pid_net(5)
-	for {
-		table, err := os.ReadFile("/proc/net/unix")
-		if err != nil {
-			return err
-		}
-		for line := range strings.Lines(string(table)) {
-			if strings.Contains(line, listens) && strings.HasSuffix(line, " "+socket+"\n") {
-				return nil
-			}
-		}
+	table, err := os.Open("/proc/net/unix")
+	if err != nil {
+		return err
+	}
+	defer table.Close()
+	for !slices.Contains(socketTable{table}.listeners(), socket) {
 		var how syscall.WaitStatus
 		if pid, _ := syscall.Wait4(-1, &how, unix.WNOHANG, nil); servers[pid] != nil {
 			return servers[pid].failure(how)
 		}
 		time.Sleep(time.Millisecond)
 	}
+	return nil
 }

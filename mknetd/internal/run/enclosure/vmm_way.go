@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// openWayToWorkingDir serves a user who may not pass a directory above the working directory, as nobody in /root.
-// A local command inherits its directory, but a child must find it by its path. So an empty directory covers the
-// closed one, and gets just the tree that a local command reaches by "..".
+// openWayToWorkingDir lets a child find its working directory below a closed one, such as /root. A local command
+// inherits its directory, but a child needs the path. So an empty tmpfs covers the closed directory. It shows only
+// the tree that a local command could reach by "..".
 func (f *files) openWayToWorkingDir() error {
 	var closed, reachable string
 	for dir := f.command.Strict.WorkingDir; filepath.Dir(dir) != "/"; dir = filepath.Dir(dir) {

@@ -34,7 +34,7 @@ func bzHeader(image io.ReaderAt) []byte {
 	return head
 }
 
-// CheckImage refuses a file that no launcher could boot. Their own messages would not say so.
+// CheckImage refuses a file that is no whole kernel. A launcher's own message would not name that cause.
 func CheckImage(path string, image *os.File) error {
 	info, err := image.Stat()
 	if err != nil || !info.Mode().IsRegular() {

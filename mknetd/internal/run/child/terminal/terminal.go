@@ -34,7 +34,7 @@ type Terminal struct {
 	online bool
 	closed bool
 	cooked *term.State // set while we keep the terminal raw
-	ahead  []byte      // keys from before that, for the job
+	ahead  []byte      // keys that were typed before raw mode
 }
 
 // Attach describes the standard streams in c. owner is this process, or the one that stands for it in the user's
