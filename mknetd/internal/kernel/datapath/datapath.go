@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -198,39 +197,6 @@ func (d *Datapath) activate() error {
 	return os.Mkdir(filepath.Join(d.cfg.Dir, buildMark+bpf.Build()), 0o700)
 }
 
-// swap makes the stubs jump to this process's programs. The host stack comes first: for a
-// moment two programs may judge a packet, but one always does.
-func (d *Datapath) swap() error {
-	if err := d.placeHellosLocked(); err != nil {
-		return err
-	}
-	six := d.six.Load()
-	for _, number := range slices.Backward(slices.Sorted(maps.Keys(traceHooks))) {
-		name, into := traceHooks[number], d.objects.Programs
-		program := d.names[name]
-		if program.Type() == ebpf.SocketFilter {
-			into = d.objects.HostPrograms
-		}
-		var err error
-		if six != nil {
-			program, err = six.place(number, program, d.objects.FamilyPrograms)
-		}
-		if err == nil {
-			err = into.Put(uint32(number), program)
-		}
-		if err != nil {
-			return fmt.Errorf("swap program %s: %w", name, err)
-		}
-		if name == "host_egress" {
-			if err := d.makeTable(); err != nil {
-				return err
-			}
-		}
-	}
-	d.placed = six
-	return nil
-}
-
 func (d *Datapath) load() error {
 	spec, err := bpf.LoadProgram()
 	if err != nil {
@@ -344,11 +310,11 @@ func (d *Datapath) Close() error {
 	return nil
 }
 
-// byName returns the programs of a struct by their names in the C sources, without stubs and dispatchers.
+// byName returns the programs of a struct by their names in the C sources, without stubs.
 func byName[T bpf.ProgramPrograms | helloPrograms](programs *T) map[string]*ebpf.Program {
 	all := map[string]*ebpf.Program{}
 	for field, p := range reflect.ValueOf(*programs).Fields() {
-		if name := field.Tag.Get("ebpf"); !strings.HasSuffix(name, "_stub") && !strings.HasSuffix(name, "_by_family") {
+		if name := field.Tag.Get("ebpf"); !strings.HasSuffix(name, "_stub") {
 			all[name] = p.Interface().(*ebpf.Program)
 		}
 	}

@@ -1,7 +1,6 @@
 package datapath
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 
@@ -93,25 +92,4 @@ func (l *load6) load(d *Datapath) error {
 	all := maps.Clone(l.maps)
 	maps.Copy(all, d.variables)
 	return loadPrograms(spec, &l.programs, &ebpf.CollectionOptions{MapReplacements: all})
-}
-
-// place stores the IPv6 program with this number. It returns the program that the stubs must
-// jump to: a dispatcher on links, and four in netfilter, where each family has its own stubs.
-func (l *load6) place(number bpf.ProgramSlot, four *ebpf.Program, byFamily *ebpf.Map) (*ebpf.Program, error) {
-	p := &l.programs
-	six := byName(p)[traceHooks[number]]
-	dispatcher := map[bpf.ProgramSlot]*ebpf.Program{
-		bpf.ProgramSlotFROM_CONTAINER: p.FromPodByFamily,
-		bpf.ProgramSlotTO_CONTAINER:   p.ToPodByFamily,
-		bpf.ProgramSlotFROM_CHILD:     p.FromChildByFamily,
-		bpf.ProgramSlotTO_CHILD:       p.ToChildByFamily,
-		bpf.ProgramSlotFIRST_HOP:      p.HopByFamily,
-	}[number]
-	if number == bpf.ProgramSlotLISTED { // the resolver has one stub, and only this load judges servers of both families
-		four = six
-	}
-	if dispatcher == nil {
-		return four, l.maps["host_programs"].Put(uint32(number), six)
-	}
-	return dispatcher, errors.Join(byFamily.Put(2*uint32(number), four), byFamily.Put(2*uint32(number)+1, six))
 }

@@ -39,7 +39,7 @@ func (d *Datapath) SharedNames(endpoint uint64, peer netip.Addr) (names []string
 }
 
 func (d *Datapath) lists(name *learned.Name) bool {
-	r, err := listed.Ask(d.objects.Listed, name, 0)
+	r, err := listed.Ask(d.objects.InStack, name, 0)
 	return err == nil && (r.InGroups || r.InCluster)
 }
 
@@ -51,6 +51,6 @@ func (d *Datapath) HasTLSRule(owner netip.Addr, text string) bool {
 	if m == nil {
 		return false
 	}
-	r, err := listed.Ask(d.objects.Listed, new(m.Secret.Name(owner, text)), 0)
+	r, err := listed.Ask(d.objects.InStack, new(m.Secret.Name(owner, text)), 0)
 	return err == nil && r.TLS && r.InGroups
 }

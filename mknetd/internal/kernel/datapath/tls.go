@@ -12,11 +12,9 @@ import (
 
 // helloPrograms are those of bpf/tls.c for one family.
 type helloPrograms struct {
-	Sent     *ebpf.Program `ebpf:"hello_sent"`
-	Received *ebpf.Program `ebpf:"hello_received"`
-	AtHop    *ebpf.Program `ebpf:"hello_at_hop"`
-	Flow     *ebpf.Program `ebpf:"hello_flow"`
-	Reset    *ebpf.Program `ebpf:"hello_reset"`
+	Check *ebpf.Program `ebpf:"hello_check"`
+	Flow  *ebpf.Program `ebpf:"hello_flow"`
+	Reset *ebpf.Program `ebpf:"hello_reset"`
 }
 
 // hellos is the check of TLS server names. It is empty until a policy has a tls rule.
@@ -99,10 +97,8 @@ func (d *Datapath) placeHellosLocked() error {
 		if p == nil {
 			continue
 		}
-		for slot, program := range []*ebpf.Program{p.Sent, p.Received, p.AtHop} { // enum hello_slot
-			if err := d.objects.HelloPrograms.Put(uint32(2*slot+family), program); err != nil {
-				return fmt.Errorf("map hello_programs: %w", err)
-			}
+		if err := d.objects.HelloPrograms.Put(helloPlace+uint32(family), p.Check); err != nil {
+			return fmt.Errorf("map hello_programs: %w", err)
 		}
 	}
 	return nil

@@ -18,11 +18,11 @@ func TestCheckOfHellosSharesTheIdleTime(t *testing.T) {
 	l.must(l.d.EnableTLS())
 	variables, err := l.d.variables[".data"].Info()
 	l.must(err)
-	program, err := l.d.hellos.four.Load().Sent.Info()
+	program, err := l.d.hellos.four.Load().Check.Info()
 	l.must(err)
 	id, _ := variables.ID()
 	if used, _ := program.MapIDs(); !slices.Contains(used, id) {
-		t.Errorf("hello_sent uses the maps %v, but tcp_idle is in %d", used, id)
+		t.Errorf("hello_check uses the maps %v, but tcp_idle is in %d", used, id)
 	}
 }
 

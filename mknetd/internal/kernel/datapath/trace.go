@@ -49,7 +49,7 @@ type TraceEvent struct {
 	ByOrigin bool // with Entered: an allow list judges the destination before DNAT
 }
 
-// traceHooks are the programs by their numbers in bpf/trace.h.
+// traceHooks are the programs by their numbers in bpf/hooks.h.
 var traceHooks = map[bpf.ProgramSlot]string{
 	bpf.ProgramSlotFROM_CONTAINER: "from_container",
 	bpf.ProgramSlotTO_CONTAINER:   "to_container",

@@ -20,6 +20,8 @@
  *   beyond_scan_share, neighbour_found: see scans.h
  *   listed          for the resolver, see listed.h
  *
+ * Most of these only jump to on_link or in_stack, see hooks.h. The function at_NAME does their work.
+ *
  * Netfilter runs host_egress and host_ingress after DNAT and before SNAT (see table.go),
  * where a packet has its real source and destination.
  *
@@ -28,6 +30,7 @@
  * to_container too; MARK_REDIRECTED tells to_container to let the packet pass.
  */
 
+#include "entries.h"
 #include "first_hop.h"
 #include "flow.h"
 #include "fragments.h"
@@ -398,8 +401,7 @@ static __inline_always int between_pods(struct __sk_buff *skb, const struct admi
 	return to_pod(skb, a->saddr, dst);
 }
 
-SEC("tc")
-int from_container(struct __sk_buff *skb)
+static __inline_always int at_from_container(struct __sk_buff *skb)
 {
 	struct admitted a = {};
 	struct endpoint *src;
@@ -459,8 +461,7 @@ static __noinline void note_delivery(struct __sk_buff *skb, __be32 saddr, __be32
 	flow_delivered(&t);
 }
 
-SEC("tc")
-int to_container(struct __sk_buff *skb)
+static __inline_always int at_to_container(struct __sk_buff *skb)
 {
 	if (skb->mark == MARK_REDIRECTED) {
 		skb->mark = 0;
@@ -558,14 +559,12 @@ static __inline_always int child(struct __sk_buff *skb, __u32 dir, __u32 outcome
 	return sent(skb, ep->flags, addr, daddr);
 }
 
-SEC("tc")
-int from_child(struct __sk_buff *skb)
+static __inline_always int at_from_child(struct __sk_buff *skb)
 {
 	return child(skb, EGRESS, STACK);
 }
 
-SEC("tc")
-int to_child(struct __sk_buff *skb)
+static __inline_always int at_to_child(struct __sk_buff *skb)
 {
 	if (ipv6 && skb->mark == MARK_REDIRECTED) { /* from unrouted */
 		skb->mark = 0;
@@ -578,8 +577,7 @@ int to_child(struct __sk_buff *skb)
 	return child(skb, INGRESS, DELIVERED);
 }
 
-SEC("tc")
-int first_hop(struct __sk_buff *skb)
+static __inline_always int at_first_hop(struct __sk_buff *skb)
 {
 	__be32 addr = skb->cb[HOP_ADDRESS];
 	__u32 dir = skb->cb[HOP_TO_CHILD] ? INGRESS : EGRESS | DIRECT;
@@ -648,8 +646,7 @@ static __inline_always int from_two_links(struct __sk_buff *skb)
 	return 1;
 }
 
-SEC("socket")
-int host_egress(struct __sk_buff *skb)
+static __inline_always int at_host_egress(struct __sk_buff *skb)
 {
 	__u32 ifindex = skb->ingress_ifindex;
 	struct attachment *a = map_lookup(&attachments, &ifindex);
@@ -657,8 +654,7 @@ int host_egress(struct __sk_buff *skb)
 	return a ? in_host(skb, a->addr, EGRESS) : from_two_links(skb);
 }
 
-SEC("socket")
-int host_ingress(struct __sk_buff *skb)
+static __inline_always int at_host_ingress(struct __sk_buff *skb)
 {
 	__be32 daddr = key_at(skb, DESTINATION_AT);
 
@@ -680,62 +676,42 @@ int reassembled(struct __sk_buff *skb)
 	return 1;
 }
 
-/*
- * The real programs, by their numbers in trace.h. Links run small stubs that never
- * change. So one write here replaces a program on all links.
- */
-PROGRAM_ARRAY(programs, 16);
-
-#define STUB(name, number)                                                                         \
-	SEC("tc")                                                                                  \
-	int name(struct __sk_buff *skb)                                                            \
-	{                                                                                          \
-		tail_call(skb, &programs, number);                                                 \
-		return NEXT;                                                                       \
+SEC("tc")
+int on_link(struct __sk_buff *skb)
+{
+	switch (skb->cb[CB_HOOK]) {
+	case FROM_CONTAINER:
+		return at_from_container(skb);
+	case TO_CONTAINER:
+		return at_to_container(skb);
+	case FROM_CHILD:
+		return at_from_child(skb);
+	case TO_CHILD:
+		return at_to_child(skb);
+	case FIRST_HOP:
+		return at_first_hop(skb);
 	}
+	return DROP;
+}
 
-STUB(from_pod_stub, FROM_CONTAINER)
-STUB(to_pod_stub, TO_CONTAINER)
-STUB(from_child_stub, FROM_CHILD)
-STUB(to_child_stub, TO_CHILD)
-
-/*
- * If IPv6 is on, map programs has these dispatchers, and the real programs are here: those of IPv4
- * at twice their number, and those of IPv6 behind them.
- */
-PROGRAM_ARRAY(family_programs, 32);
-
-#define DISPATCHER(name, number)                                                                   \
-	SEC("tc")                                                                                  \
-	int name(struct __sk_buff *skb)                                                            \
-	{                                                                                          \
-		if (skb->protocol != htons(ETH_P_IPV6)) {                                          \
-			tail_call(skb, &family_programs, 2 * number);                              \
-			asm volatile(""); /* two calls with constant numbers become direct jumps */ \
-			return DROP;                                                               \
-		}                                                                                  \
-		tail_call(skb, &family_programs, 2 * number + 1);                                  \
-		return DROP;                                                                       \
+/* Without a hook, in_stack is listed. So mknetd can ask its own rules before it swaps the programs. */
+SEC("socket")
+int in_stack(struct __sk_buff *skb)
+{
+	switch (skb->cb[CB_HOOK]) {
+	case HOST_EGRESS:
+		return at_host_egress(skb);
+	case HOST_INGRESS:
+		return at_host_ingress(skb);
+	case GUARD_REFUSED:
+		return at_refused(skb);
+	case FOR_RESOLVER:
+		return at_for_resolver(skb);
+	case MAY_ENTER:
+		return at_may_enter(skb);
+	case BEYOND_SCAN_SHARE:
+		return at_beyond_scan_share(skb);
 	}
-
-DISPATCHER(from_pod_by_family, FROM_CONTAINER)
-DISPATCHER(to_pod_by_family, TO_CONTAINER)
-DISPATCHER(from_child_by_family, FROM_CHILD)
-DISPATCHER(to_child_by_family, TO_CHILD)
-DISPATCHER(hop_by_family, FIRST_HOP)
-
-/* The same as map programs, for netfilter's programs: a map cannot hold both program types. */
-PROGRAM_ARRAY(host_programs, 16);
-
-#define HOST_STUB(name, number)                                                                    \
-	SEC("socket")                                                                              \
-	int name(struct __sk_buff *skb)                                                            \
-	{                                                                                          \
-		tail_call(skb, &host_programs, number);                                            \
-		return 0;                                                                          \
-	}
-
-HOST_STUB(host_egress_stub, HOST_EGRESS)
-HOST_STUB(host_ingress_stub, HOST_INGRESS)
-HOST_STUB(reassembled_stub, REASSEMBLED)
-HOST_STUB(rejects_stub, REJECTS)
+	skb->cb[CB_HOOK] = 0; /* it is a word of the result */
+	return at_listed(skb);
+}

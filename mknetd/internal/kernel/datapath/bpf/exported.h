@@ -15,6 +15,7 @@ const struct {
 	enum outcome outcome;
 	enum reason reason;
 	enum slot slot;
+	enum hello_slot hello_slot;
 	enum endpoint_flag endpoint_flag;
 	enum point_flag point_flag;
 	enum size size;

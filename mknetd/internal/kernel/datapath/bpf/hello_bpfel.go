@@ -56,15 +56,12 @@ const (
 	HelloMapTraceSessions         = "trace_sessions"
 	HelloMapTraceUntil            = "trace_until"
 	HelloProgDecided              = "decided"
-	HelloProgHelloAtHop           = "hello_at_hop"
+	HelloProgHelloCheck           = "hello_check"
 	HelloProgHelloFlow            = "hello_flow"
-	HelloProgHelloReceived        = "hello_received"
 	HelloProgHelloReset           = "hello_reset"
 	HelloProgHelloSample          = "hello_sample"
-	HelloProgHelloSent            = "hello_sent"
 	HelloProgNoteOrigin           = "note_origin"
 	HelloProgPortServed           = "port_served"
-	HelloProgRefused              = "refused"
 	HelloVarDeliveredEntry        = "delivered_entry"
 	HelloVarDnsPod                = "dns_pod"
 	HelloVarFlowEntries           = "flow_entries"
@@ -123,16 +120,13 @@ type HelloSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type HelloProgramSpecs struct {
-	Decided       *ebpf.ProgramSpec `ebpf:"decided"`
-	HelloAtHop    *ebpf.ProgramSpec `ebpf:"hello_at_hop"`
-	HelloFlow     *ebpf.ProgramSpec `ebpf:"hello_flow"`
-	HelloReceived *ebpf.ProgramSpec `ebpf:"hello_received"`
-	HelloReset    *ebpf.ProgramSpec `ebpf:"hello_reset"`
-	HelloSample   *ebpf.ProgramSpec `ebpf:"hello_sample"`
-	HelloSent     *ebpf.ProgramSpec `ebpf:"hello_sent"`
-	NoteOrigin    *ebpf.ProgramSpec `ebpf:"note_origin"`
-	PortServed    *ebpf.ProgramSpec `ebpf:"port_served"`
-	Refused       *ebpf.ProgramSpec `ebpf:"refused"`
+	Decided     *ebpf.ProgramSpec `ebpf:"decided"`
+	HelloCheck  *ebpf.ProgramSpec `ebpf:"hello_check"`
+	HelloFlow   *ebpf.ProgramSpec `ebpf:"hello_flow"`
+	HelloReset  *ebpf.ProgramSpec `ebpf:"hello_reset"`
+	HelloSample *ebpf.ProgramSpec `ebpf:"hello_sample"`
+	NoteOrigin  *ebpf.ProgramSpec `ebpf:"note_origin"`
+	PortServed  *ebpf.ProgramSpec `ebpf:"port_served"`
 }
 
 // HelloMapSpecs contains maps before they are loaded into the kernel.
@@ -329,30 +323,24 @@ type HelloVariables struct {
 //
 // It can be passed to LoadHelloObjects or ebpf.CollectionSpec.LoadAndAssign.
 type HelloPrograms struct {
-	Decided       *ebpf.Program `ebpf:"decided"`
-	HelloAtHop    *ebpf.Program `ebpf:"hello_at_hop"`
-	HelloFlow     *ebpf.Program `ebpf:"hello_flow"`
-	HelloReceived *ebpf.Program `ebpf:"hello_received"`
-	HelloReset    *ebpf.Program `ebpf:"hello_reset"`
-	HelloSample   *ebpf.Program `ebpf:"hello_sample"`
-	HelloSent     *ebpf.Program `ebpf:"hello_sent"`
-	NoteOrigin    *ebpf.Program `ebpf:"note_origin"`
-	PortServed    *ebpf.Program `ebpf:"port_served"`
-	Refused       *ebpf.Program `ebpf:"refused"`
+	Decided     *ebpf.Program `ebpf:"decided"`
+	HelloCheck  *ebpf.Program `ebpf:"hello_check"`
+	HelloFlow   *ebpf.Program `ebpf:"hello_flow"`
+	HelloReset  *ebpf.Program `ebpf:"hello_reset"`
+	HelloSample *ebpf.Program `ebpf:"hello_sample"`
+	NoteOrigin  *ebpf.Program `ebpf:"note_origin"`
+	PortServed  *ebpf.Program `ebpf:"port_served"`
 }
 
 func (p *HelloPrograms) Close() error {
 	return _HelloClose(
 		p.Decided,
-		p.HelloAtHop,
+		p.HelloCheck,
 		p.HelloFlow,
-		p.HelloReceived,
 		p.HelloReset,
 		p.HelloSample,
-		p.HelloSent,
 		p.NoteOrigin,
 		p.PortServed,
-		p.Refused,
 	)
 }
 

@@ -40,9 +40,8 @@ static __inline_always bool invited(struct __sk_buff *skb, __be32 self, __u32 fl
 	return for_all >= 0 && for_all != found;
 }
 
-/* may_enter matches a new flow between two endpoints, unless it crosses into a closed network. */
-SEC("socket")
-int may_enter(struct __sk_buff *skb)
+/* at_may_enter matches a new flow between two endpoints, unless it crosses into a closed network. */
+__noinline int at_may_enter(struct __sk_buff *skb)
 {
 	__be32 saddr = key_at(skb, SOURCE_AT), daddr = key_at(skb, DESTINATION_AT);
 	struct endpoint *src = map_lookup(&endpoints, &saddr);

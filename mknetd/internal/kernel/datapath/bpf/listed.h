@@ -208,7 +208,7 @@ __noinline __u32 cluster_dns_denial(__be32 self)
 }
 
 /* listed_pod_list returns the flags for a tenant's list. */
-__noinline int listed_pod_list(__be32 self, __u32 flags)
+static __inline_always int listed_pod_list(__be32 self, __u32 flags)
 {
 	if (!(flags & POINT_POD_LIST))
 		return 0;
@@ -269,7 +269,7 @@ __noinline __be32 listed_owner(struct __sk_buff *skb)
 }
 
 /* listed_hidden replaces the verdict of a record if the resolver has hidden a name of the cluster. */
-__noinline __u32 listed_hidden(struct __sk_buff *skb, __u32 what)
+static __inline_always __u32 listed_hidden(struct __sk_buff *skb, __u32 what)
 {
 	__u32 note;
 
@@ -293,8 +293,7 @@ __noinline __u32 listed_type(struct __sk_buff *skb, int result)
 	return skb_load_bytes(skb, sizeof(struct name) + 3, &type, sizeof(type)) ? 0 : type;
 }
 
-SEC("socket")
-int listed(struct __sk_buff *skb)
+__noinline int at_listed(struct __sk_buff *skb)
 {
 	int result = listed_for(skb, listed_owner(skb));
 	__u32 type = listed_type(skb, result);

@@ -191,6 +191,12 @@ const (
 	ProgramHeldHELD_BIT ProgramHeld = 128
 )
 
+type ProgramHelloSlot uint32
+
+const (
+	ProgramHelloSlotHELLO_CHECK ProgramHelloSlot = 6
+)
+
 type ProgramHop uint32
 
 const (
@@ -455,16 +461,21 @@ const (
 type ProgramSlot uint32
 
 const (
-	ProgramSlotFROM_CONTAINER ProgramSlot = 1
-	ProgramSlotTO_CONTAINER   ProgramSlot = 2
-	ProgramSlotFROM_CHILD     ProgramSlot = 3
-	ProgramSlotTO_CHILD       ProgramSlot = 4
-	ProgramSlotHOST_EGRESS    ProgramSlot = 5
-	ProgramSlotHOST_INGRESS   ProgramSlot = 6
-	ProgramSlotREASSEMBLED    ProgramSlot = 7
-	ProgramSlotLISTED         ProgramSlot = 8
-	ProgramSlotREJECTS        ProgramSlot = 9
-	ProgramSlotFIRST_HOP      ProgramSlot = 10
+	ProgramSlotJUDGE             ProgramSlot = 0
+	ProgramSlotFROM_CONTAINER    ProgramSlot = 1
+	ProgramSlotTO_CONTAINER      ProgramSlot = 2
+	ProgramSlotFROM_CHILD        ProgramSlot = 3
+	ProgramSlotTO_CHILD          ProgramSlot = 4
+	ProgramSlotHOST_EGRESS       ProgramSlot = 5
+	ProgramSlotHOST_INGRESS      ProgramSlot = 6
+	ProgramSlotREASSEMBLED       ProgramSlot = 7
+	ProgramSlotLISTED            ProgramSlot = 8
+	ProgramSlotREJECTS           ProgramSlot = 9
+	ProgramSlotFIRST_HOP         ProgramSlot = 10
+	ProgramSlotGUARD_REFUSED     ProgramSlot = 11
+	ProgramSlotFOR_RESOLVER      ProgramSlot = 12
+	ProgramSlotMAY_ENTER         ProgramSlot = 13
+	ProgramSlotBEYOND_SCAN_SHARE ProgramSlot = 14
 )
 
 type ProgramTraceEvent struct {
@@ -563,21 +574,20 @@ const (
 	ProgramProgFirstHop             = "first_hop"
 	ProgramProgForResolver          = "for_resolver"
 	ProgramProgFromChild            = "from_child"
-	ProgramProgFromChildByFamily    = "from_child_by_family"
 	ProgramProgFromChildStub        = "from_child_stub"
 	ProgramProgFromContainer        = "from_container"
-	ProgramProgFromPodByFamily      = "from_pod_by_family"
 	ProgramProgFromPodStub          = "from_pod_stub"
-	ProgramProgHopByFamily          = "hop_by_family"
 	ProgramProgHostEgress           = "host_egress"
 	ProgramProgHostEgressStub       = "host_egress_stub"
 	ProgramProgHostIngress          = "host_ingress"
 	ProgramProgHostIngressStub      = "host_ingress_stub"
 	ProgramProgHostToContainer      = "host_to_container"
+	ProgramProgInStack              = "in_stack"
 	ProgramProgListed               = "listed"
 	ProgramProgMayEnter             = "may_enter"
 	ProgramProgNeighbourFound       = "neighbour_found"
 	ProgramProgNoteOrigin           = "note_origin"
+	ProgramProgOnLink               = "on_link"
 	ProgramProgPortServed           = "port_served"
 	ProgramProgQueryTooSoon         = "query_too_soon"
 	ProgramProgReassembled          = "reassembled"
@@ -586,10 +596,8 @@ const (
 	ProgramProgRejects              = "rejects"
 	ProgramProgRejectsStub          = "rejects_stub"
 	ProgramProgToChild              = "to_child"
-	ProgramProgToChildByFamily      = "to_child_by_family"
 	ProgramProgToChildStub          = "to_child_stub"
 	ProgramProgToContainer          = "to_container"
-	ProgramProgToPodByFamily        = "to_pod_by_family"
 	ProgramProgToPodStub            = "to_pod_stub"
 	ProgramVarDeliveredEntry        = "delivered_entry"
 	ProgramVarDnsPod                = "dns_pod"
@@ -654,39 +662,36 @@ type ProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type ProgramProgramSpecs struct {
-	BeyondScanShare   *ebpf.ProgramSpec `ebpf:"beyond_scan_share"`
-	Decided           *ebpf.ProgramSpec `ebpf:"decided"`
-	FirstHop          *ebpf.ProgramSpec `ebpf:"first_hop"`
-	ForResolver       *ebpf.ProgramSpec `ebpf:"for_resolver"`
-	FromChild         *ebpf.ProgramSpec `ebpf:"from_child"`
-	FromChildByFamily *ebpf.ProgramSpec `ebpf:"from_child_by_family"`
-	FromChildStub     *ebpf.ProgramSpec `ebpf:"from_child_stub"`
-	FromContainer     *ebpf.ProgramSpec `ebpf:"from_container"`
-	FromPodByFamily   *ebpf.ProgramSpec `ebpf:"from_pod_by_family"`
-	FromPodStub       *ebpf.ProgramSpec `ebpf:"from_pod_stub"`
-	HopByFamily       *ebpf.ProgramSpec `ebpf:"hop_by_family"`
-	HostEgress        *ebpf.ProgramSpec `ebpf:"host_egress"`
-	HostEgressStub    *ebpf.ProgramSpec `ebpf:"host_egress_stub"`
-	HostIngress       *ebpf.ProgramSpec `ebpf:"host_ingress"`
-	HostIngressStub   *ebpf.ProgramSpec `ebpf:"host_ingress_stub"`
-	HostToContainer   *ebpf.ProgramSpec `ebpf:"host_to_container"`
-	Listed            *ebpf.ProgramSpec `ebpf:"listed"`
-	MayEnter          *ebpf.ProgramSpec `ebpf:"may_enter"`
-	NeighbourFound    *ebpf.ProgramSpec `ebpf:"neighbour_found"`
-	NoteOrigin        *ebpf.ProgramSpec `ebpf:"note_origin"`
-	PortServed        *ebpf.ProgramSpec `ebpf:"port_served"`
-	QueryTooSoon      *ebpf.ProgramSpec `ebpf:"query_too_soon"`
-	Reassembled       *ebpf.ProgramSpec `ebpf:"reassembled"`
-	ReassembledStub   *ebpf.ProgramSpec `ebpf:"reassembled_stub"`
-	Refused           *ebpf.ProgramSpec `ebpf:"refused"`
-	Rejects           *ebpf.ProgramSpec `ebpf:"rejects"`
-	RejectsStub       *ebpf.ProgramSpec `ebpf:"rejects_stub"`
-	ToChild           *ebpf.ProgramSpec `ebpf:"to_child"`
-	ToChildByFamily   *ebpf.ProgramSpec `ebpf:"to_child_by_family"`
-	ToChildStub       *ebpf.ProgramSpec `ebpf:"to_child_stub"`
-	ToContainer       *ebpf.ProgramSpec `ebpf:"to_container"`
-	ToPodByFamily     *ebpf.ProgramSpec `ebpf:"to_pod_by_family"`
-	ToPodStub         *ebpf.ProgramSpec `ebpf:"to_pod_stub"`
+	BeyondScanShare *ebpf.ProgramSpec `ebpf:"beyond_scan_share"`
+	Decided         *ebpf.ProgramSpec `ebpf:"decided"`
+	FirstHop        *ebpf.ProgramSpec `ebpf:"first_hop"`
+	ForResolver     *ebpf.ProgramSpec `ebpf:"for_resolver"`
+	FromChild       *ebpf.ProgramSpec `ebpf:"from_child"`
+	FromChildStub   *ebpf.ProgramSpec `ebpf:"from_child_stub"`
+	FromContainer   *ebpf.ProgramSpec `ebpf:"from_container"`
+	FromPodStub     *ebpf.ProgramSpec `ebpf:"from_pod_stub"`
+	HostEgress      *ebpf.ProgramSpec `ebpf:"host_egress"`
+	HostEgressStub  *ebpf.ProgramSpec `ebpf:"host_egress_stub"`
+	HostIngress     *ebpf.ProgramSpec `ebpf:"host_ingress"`
+	HostIngressStub *ebpf.ProgramSpec `ebpf:"host_ingress_stub"`
+	HostToContainer *ebpf.ProgramSpec `ebpf:"host_to_container"`
+	InStack         *ebpf.ProgramSpec `ebpf:"in_stack"`
+	Listed          *ebpf.ProgramSpec `ebpf:"listed"`
+	MayEnter        *ebpf.ProgramSpec `ebpf:"may_enter"`
+	NeighbourFound  *ebpf.ProgramSpec `ebpf:"neighbour_found"`
+	NoteOrigin      *ebpf.ProgramSpec `ebpf:"note_origin"`
+	OnLink          *ebpf.ProgramSpec `ebpf:"on_link"`
+	PortServed      *ebpf.ProgramSpec `ebpf:"port_served"`
+	QueryTooSoon    *ebpf.ProgramSpec `ebpf:"query_too_soon"`
+	Reassembled     *ebpf.ProgramSpec `ebpf:"reassembled"`
+	ReassembledStub *ebpf.ProgramSpec `ebpf:"reassembled_stub"`
+	Refused         *ebpf.ProgramSpec `ebpf:"refused"`
+	Rejects         *ebpf.ProgramSpec `ebpf:"rejects"`
+	RejectsStub     *ebpf.ProgramSpec `ebpf:"rejects_stub"`
+	ToChild         *ebpf.ProgramSpec `ebpf:"to_child"`
+	ToChildStub     *ebpf.ProgramSpec `ebpf:"to_child_stub"`
+	ToContainer     *ebpf.ProgramSpec `ebpf:"to_container"`
+	ToPodStub       *ebpf.ProgramSpec `ebpf:"to_pod_stub"`
 }
 
 // ProgramMapSpecs contains maps before they are loaded into the kernel.
@@ -911,39 +916,36 @@ type ProgramVariables struct {
 //
 // It can be passed to LoadProgramObjects or ebpf.CollectionSpec.LoadAndAssign.
 type ProgramPrograms struct {
-	BeyondScanShare   *ebpf.Program `ebpf:"beyond_scan_share"`
-	Decided           *ebpf.Program `ebpf:"decided"`
-	FirstHop          *ebpf.Program `ebpf:"first_hop"`
-	ForResolver       *ebpf.Program `ebpf:"for_resolver"`
-	FromChild         *ebpf.Program `ebpf:"from_child"`
-	FromChildByFamily *ebpf.Program `ebpf:"from_child_by_family"`
-	FromChildStub     *ebpf.Program `ebpf:"from_child_stub"`
-	FromContainer     *ebpf.Program `ebpf:"from_container"`
-	FromPodByFamily   *ebpf.Program `ebpf:"from_pod_by_family"`
-	FromPodStub       *ebpf.Program `ebpf:"from_pod_stub"`
-	HopByFamily       *ebpf.Program `ebpf:"hop_by_family"`
-	HostEgress        *ebpf.Program `ebpf:"host_egress"`
-	HostEgressStub    *ebpf.Program `ebpf:"host_egress_stub"`
-	HostIngress       *ebpf.Program `ebpf:"host_ingress"`
-	HostIngressStub   *ebpf.Program `ebpf:"host_ingress_stub"`
-	HostToContainer   *ebpf.Program `ebpf:"host_to_container"`
-	Listed            *ebpf.Program `ebpf:"listed"`
-	MayEnter          *ebpf.Program `ebpf:"may_enter"`
-	NeighbourFound    *ebpf.Program `ebpf:"neighbour_found"`
-	NoteOrigin        *ebpf.Program `ebpf:"note_origin"`
-	PortServed        *ebpf.Program `ebpf:"port_served"`
-	QueryTooSoon      *ebpf.Program `ebpf:"query_too_soon"`
-	Reassembled       *ebpf.Program `ebpf:"reassembled"`
-	ReassembledStub   *ebpf.Program `ebpf:"reassembled_stub"`
-	Refused           *ebpf.Program `ebpf:"refused"`
-	Rejects           *ebpf.Program `ebpf:"rejects"`
-	RejectsStub       *ebpf.Program `ebpf:"rejects_stub"`
-	ToChild           *ebpf.Program `ebpf:"to_child"`
-	ToChildByFamily   *ebpf.Program `ebpf:"to_child_by_family"`
-	ToChildStub       *ebpf.Program `ebpf:"to_child_stub"`
-	ToContainer       *ebpf.Program `ebpf:"to_container"`
-	ToPodByFamily     *ebpf.Program `ebpf:"to_pod_by_family"`
-	ToPodStub         *ebpf.Program `ebpf:"to_pod_stub"`
+	BeyondScanShare *ebpf.Program `ebpf:"beyond_scan_share"`
+	Decided         *ebpf.Program `ebpf:"decided"`
+	FirstHop        *ebpf.Program `ebpf:"first_hop"`
+	ForResolver     *ebpf.Program `ebpf:"for_resolver"`
+	FromChild       *ebpf.Program `ebpf:"from_child"`
+	FromChildStub   *ebpf.Program `ebpf:"from_child_stub"`
+	FromContainer   *ebpf.Program `ebpf:"from_container"`
+	FromPodStub     *ebpf.Program `ebpf:"from_pod_stub"`
+	HostEgress      *ebpf.Program `ebpf:"host_egress"`
+	HostEgressStub  *ebpf.Program `ebpf:"host_egress_stub"`
+	HostIngress     *ebpf.Program `ebpf:"host_ingress"`
+	HostIngressStub *ebpf.Program `ebpf:"host_ingress_stub"`
+	HostToContainer *ebpf.Program `ebpf:"host_to_container"`
+	InStack         *ebpf.Program `ebpf:"in_stack"`
+	Listed          *ebpf.Program `ebpf:"listed"`
+	MayEnter        *ebpf.Program `ebpf:"may_enter"`
+	NeighbourFound  *ebpf.Program `ebpf:"neighbour_found"`
+	NoteOrigin      *ebpf.Program `ebpf:"note_origin"`
+	OnLink          *ebpf.Program `ebpf:"on_link"`
+	PortServed      *ebpf.Program `ebpf:"port_served"`
+	QueryTooSoon    *ebpf.Program `ebpf:"query_too_soon"`
+	Reassembled     *ebpf.Program `ebpf:"reassembled"`
+	ReassembledStub *ebpf.Program `ebpf:"reassembled_stub"`
+	Refused         *ebpf.Program `ebpf:"refused"`
+	Rejects         *ebpf.Program `ebpf:"rejects"`
+	RejectsStub     *ebpf.Program `ebpf:"rejects_stub"`
+	ToChild         *ebpf.Program `ebpf:"to_child"`
+	ToChildStub     *ebpf.Program `ebpf:"to_child_stub"`
+	ToContainer     *ebpf.Program `ebpf:"to_container"`
+	ToPodStub       *ebpf.Program `ebpf:"to_pod_stub"`
 }
 
 func (p *ProgramPrograms) Close() error {
@@ -953,21 +955,20 @@ func (p *ProgramPrograms) Close() error {
 		p.FirstHop,
 		p.ForResolver,
 		p.FromChild,
-		p.FromChildByFamily,
 		p.FromChildStub,
 		p.FromContainer,
-		p.FromPodByFamily,
 		p.FromPodStub,
-		p.HopByFamily,
 		p.HostEgress,
 		p.HostEgressStub,
 		p.HostIngress,
 		p.HostIngressStub,
 		p.HostToContainer,
+		p.InStack,
 		p.Listed,
 		p.MayEnter,
 		p.NeighbourFound,
 		p.NoteOrigin,
+		p.OnLink,
 		p.PortServed,
 		p.QueryTooSoon,
 		p.Reassembled,
@@ -976,10 +977,8 @@ func (p *ProgramPrograms) Close() error {
 		p.Rejects,
 		p.RejectsStub,
 		p.ToChild,
-		p.ToChildByFamily,
 		p.ToChildStub,
 		p.ToContainer,
-		p.ToPodByFamily,
 		p.ToPodStub,
 	)
 }

@@ -32,9 +32,8 @@ static __noinline bool to_server(struct __sk_buff *skb)
 /* 8.8.8.8. A pod that may ask it can resolve all public names. It is only looked up in rules. */
 #define PUBLIC_DNS 0x08080808
 
-/* for_resolver returns 1 if a packet from an endpoint to port 53 goes to the resolver. */
-SEC("socket")
-int for_resolver(struct __sk_buff *skb)
+/* at_for_resolver returns 1 if a packet from an endpoint to port 53 goes to the resolver. */
+__noinline int at_for_resolver(struct __sk_buff *skb)
 {
 	__u32 ifindex = skb->ingress_ifindex;
 	struct attachment *a = map_lookup(&attachments, &ifindex);

@@ -278,11 +278,10 @@ static __inline_always int record_refusal(struct __sk_buff *skb, int why)
 }
 
 /*
- * refused records a packet that the guard drops before policy sees it, and notes whether it gets
+ * at_refused records a packet that the guard drops before policy sees it, and notes whether it gets
  * an error. As a match it is always true.
  */
-SEC("socket")
-int refused(struct __sk_buff *skb)
+__noinline int at_refused(struct __sk_buff *skb)
 {
 	return record_refusal(skb, RECORD_FIREWALL);
 }

@@ -147,8 +147,7 @@ __noinline int lacks_place(struct __sk_buff *skb)
 	return 0;
 }
 
-SEC("socket")
-int beyond_scan_share(struct __sk_buff *skb)
+__noinline int at_beyond_scan_share(struct __sk_buff *skb)
 {
 	if (!lacks_place(skb))
 		return false;

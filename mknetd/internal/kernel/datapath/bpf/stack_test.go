@@ -26,7 +26,7 @@ func TestStackFitsOlderKernels(t *testing.T) {
 			if limitBytes-bytes < marginBytes || frames > limitFrames {
 				t.Errorf("%s must leave %d bytes free, with at most %d frames", name, marginBytes, limitFrames)
 			}
-			if name == "from_container" && (frames < 4 || bytes <= 32*frames) {
+			if name == "on_link" && (frames < 4 || bytes <= 32*frames) {
 				t.Errorf("the test has missed the calls or the variables of %s", name)
 			}
 		}

@@ -6,9 +6,7 @@
  * Checks the server name of connections that a tls rule has admitted. See POLICY.md, "TLS server
  * names". The daemon loads this object at the node's first tls rule, once for each family.
  *
- *   hello_sent      ends from_container and from_child for an endpoint with tls rules
- *   hello_received  ends to_container and to_child
- *   hello_at_hop    ends first_hop
+ *   hello_check     ends on_link for an endpoint with tls rules
  *   hello_flow      netfilter: says if a packet belongs to a checked connection
  *   hello_reset     netfilter: the same for a rule that resets it, with a record
  *   hello_sample    runs only the reader, for its fuzz test
@@ -363,8 +361,7 @@ static __inline_always bool goes_on(struct __sk_buff *skb, __be32 self, __u32 di
 	return fate != DROPS && reset(skb);
 }
 
-SEC("tc")
-int hello_sent(struct __sk_buff *skb)
+static __inline_always int hello_sent(struct __sk_buff *skb)
 {
 	__be32 self = 0;
 	struct endpoint *ep = owner(skb, &self);
@@ -388,8 +385,7 @@ static __inline_always int own_packet(struct __sk_buff *skb)
 	return x->probing ? probe_payload(skb, x) : NEXT;
 }
 
-SEC("tc")
-int hello_received(struct __sk_buff *skb)
+static __inline_always int hello_received(struct __sk_buff *skb)
 {
 	__be32 self = 0;
 
@@ -398,8 +394,7 @@ int hello_received(struct __sk_buff *skb)
 	return owner(skb, &self) && server_sends(skb, self, INGRESS) == PASSES ? NEXT : DROP;
 }
 
-SEC("tc")
-int hello_at_hop(struct __sk_buff *skb)
+static __inline_always int hello_at_hop(struct __sk_buff *skb)
 {
 	__be32 self = skb->cb[HOP_ADDRESS];
 	__u32 framing = skb->cb[HOP_ETHERNET] ? 0 : IN_HOST;
@@ -410,6 +405,20 @@ int hello_at_hop(struct __sk_buff *skb)
 		return server_sends(skb, self, INGRESS | framing) == PASSES ? NEXT : DROP;
 	/* settle has not seen this packet. */
 	return !skb_pull_data(skb, skb->len) && goes_on(skb, self, EGRESS | framing, false) ? NEXT : DROP;
+}
+
+SEC("tc")
+int hello_check(struct __sk_buff *skb)
+{
+	switch (skb->cb[CB_HOOK]) {
+	case HELLO_SENT:
+		return hello_sent(skb);
+	case HELLO_RECEIVED:
+		return hello_received(skb);
+	case HELLO_AT_HOP:
+		return hello_at_hop(skb);
+	}
+	return DROP;
 }
 
 /* of_checked_flow is true if the client of a checked connection has sent the packet. */

@@ -7,6 +7,7 @@
 #ifndef MKNET_TLS_HOOKS_H
 #define MKNET_TLS_HOOKS_H
 
+#include "hooks.h"
 #include "packet.h"
 
 /* A table has its tls rules under these keys, which no packet has. See classifier/tls.go. */
@@ -55,8 +56,11 @@ static __inline_always bool is_bare_syn(const struct segment *s)
 	return s->flags == TCP_SYN && s->end == s->seq;
 }
 
-/* The programs of tls.c. Their places are twice these numbers, plus 1 for IPv6. */
-enum hello_slot { HELLO_SENT, HELLO_RECEIVED, HELLO_AT_HOP };
+/* The hooks of hello_check in tls.c, as in hooks.h. */
+enum hello_hook { HELLO_SENT, HELLO_RECEIVED, HELLO_AT_HOP };
+
+/* hello_check has this place, and that for IPv6 the next one. Releases up to 0.6 use the earlier places. */
+enum hello_slot { HELLO_CHECK = 6 };
 
 PROGRAM_ARRAY(hello_programs, 16);
 
@@ -73,10 +77,11 @@ static __noinline bool checks_hellos(__be32 self)
 
 #define needs_check(self) (unlikely(hellos_on) && checks_hellos(self))
 
-/* to_check lets a program of tls.c give the verdict. Call it only in a program's main function. */
-static __inline_always int to_check(struct __sk_buff *skb, __u32 slot)
+/* to_check lets hello_check give the verdict. Call it only in a program's main function. */
+static __inline_always int to_check(struct __sk_buff *skb, __u32 hook)
 {
-	tail_call(skb, &hello_programs, 2 * slot + ipv6);
+	skb->cb[CB_HOOK] = hook;
+	tail_call(skb, &hello_programs, HELLO_CHECK + ipv6);
 	return DROP;
 }
 

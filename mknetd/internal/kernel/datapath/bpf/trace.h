@@ -13,24 +13,11 @@
 #ifndef MKNET_TRACE_H
 #define MKNET_TRACE_H
 
+#include "hooks.h"
 #include "packet.h"
 #include "policy_maps.h"
 
 enum traces { TRACE_SESSIONS = 16 };
-
-/* The program that reports. */
-enum slot {
-	FROM_CONTAINER = 1,
-	TO_CONTAINER = 2,
-	FROM_CHILD = 3,
-	TO_CHILD = 4,
-	HOST_EGRESS = 5,
-	HOST_INGRESS = 6,
-	REASSEMBLED = 7, /* reports nothing, like the next ones */
-	LISTED = 8,
-	REJECTS = 9,
-	FIRST_HOP = 10,
-};
 
 /* End of the last session, CLOCK_MONOTONIC in ns; 0: no session. */
 struct {

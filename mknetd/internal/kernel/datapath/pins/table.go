@@ -64,7 +64,7 @@ const HistoryBlockBytes = 4000
 
 // Table has all maps by name. clone.c has none.
 var Table = map[string]Row{
-	// Stubs and dispatchers jump into these.
+	// Stubs and hooks jump into these.
 	"programs":        {Lifetime: Shared},
 	"family_programs": {Lifetime: Shared},
 	"hello_programs":  {Lifetime: Shared},

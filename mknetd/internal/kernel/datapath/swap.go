@@ -1,0 +1,111 @@
+package datapath
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/cilium/ebpf"
+
+	"mknet/mknetd/internal/kernel/datapath/bpf"
+)
+
+// The places of the programs that judge, see bpf/hooks.h. That for IPv6 is the next one.
+const (
+	judgePlace = uint32(bpf.ProgramSlotJUDGE)
+	helloPlace = uint32(bpf.ProgramHelloSlotHELLO_CHECK)
+)
+
+// swap makes the stubs jump to this process's programs. The host stack comes first: for a
+// moment two programs may judge a packet, but one always does.
+func (d *Datapath) swap() error {
+	six := d.six.Load()
+	if err := d.placeHellosLocked(); err != nil {
+		return err
+	}
+	if err := d.swapInStack(six); err != nil {
+		return fmt.Errorf("swap the programs of the host stack: %w", err)
+	}
+	if err := d.makeTable(); err != nil {
+		return err
+	}
+	if err := d.swapOnLinks(six); err != nil {
+		return fmt.Errorf("swap the programs of links: %w", err)
+	}
+	if err := d.releaseOldPlaces(); err != nil {
+		return fmt.Errorf("release the programs of an earlier mknetd: %w", err)
+	}
+	d.placed = six
+	return nil
+}
+
+func (d *Datapath) swapInStack(six *load6) error {
+	four := &d.objects.ProgramPrograms
+	listed := four.Listed
+	if six != nil {
+		if err := placeHostPrograms(six.maps["host_programs"], &six.programs); err != nil {
+			return err
+		}
+		listed = six.programs.Listed // the resolver has one stub, and only this load judges servers of both families
+	}
+	if err := placeHostPrograms(d.objects.HostPrograms, four); err != nil {
+		return err
+	}
+	return d.objects.HostPrograms.Put(uint32(bpf.ProgramSlotLISTED), listed)
+}
+
+func placeHostPrograms(into *ebpf.Map, p *bpf.ProgramPrograms) error {
+	if err := into.Put(judgePlace, p.InStack); err != nil {
+		return err
+	}
+	return placeHooks(into, map[bpf.ProgramSlot]*ebpf.Program{
+		bpf.ProgramSlotHOST_EGRESS:  p.HostEgress,
+		bpf.ProgramSlotHOST_INGRESS: p.HostIngress,
+		bpf.ProgramSlotREASSEMBLED:  p.Reassembled,
+		bpf.ProgramSlotREJECTS:      p.Rejects,
+	})
+}
+
+func (d *Datapath) swapOnLinks(six *load6) error {
+	o := &d.objects
+	err := o.FamilyPrograms.Put(judgePlace, o.OnLink)
+	if err != nil {
+		return err
+	}
+	if six != nil {
+		err = o.FamilyPrograms.Put(judgePlace+1, six.programs.OnLink)
+	} else {
+		err = remove(o.FamilyPrograms, judgePlace+1)
+	}
+	if err != nil {
+		return err
+	}
+	return placeHooks(o.Programs, map[bpf.ProgramSlot]*ebpf.Program{
+		bpf.ProgramSlotFROM_CONTAINER: o.FromContainer,
+		bpf.ProgramSlotTO_CONTAINER:   o.ToContainer,
+		bpf.ProgramSlotFROM_CHILD:     o.FromChild,
+		bpf.ProgramSlotTO_CHILD:       o.ToChild,
+		bpf.ProgramSlotFIRST_HOP:      o.FirstHop,
+	})
+}
+
+func placeHooks(into *ebpf.Map, hooks map[bpf.ProgramSlot]*ebpf.Program) error {
+	for number, program := range hooks {
+		if err := into.Put(uint32(number), program); err != nil {
+			return fmt.Errorf("%s: %w", traceHooks[number], err)
+		}
+	}
+	return nil
+}
+
+// releaseOldPlaces empties the places in which releases up to 0.6 have a program for each hook.
+// These programs would keep the maps of their process.
+func (d *Datapath) releaseOldPlaces() error {
+	var errs []error
+	for place := judgePlace + 2; place < d.objects.FamilyPrograms.MaxEntries(); place++ {
+		errs = append(errs, remove(d.objects.FamilyPrograms, place))
+	}
+	for place := range helloPlace {
+		errs = append(errs, remove(d.objects.HelloPrograms, place))
+	}
+	return errors.Join(errs...)
+}
