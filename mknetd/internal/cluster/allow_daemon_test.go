@@ -73,14 +73,7 @@ func (c sandboxes) add(t *testing.T, namespace, name string, keys node.Keys, ann
 	ns, config := netlab.New(t), map[string]any{"mode": "veth"}
 	maps.Copy(config, keys)
 	args := fmt.Sprintf("IgnoreUnknown=1;K8S_POD_NAMESPACE=%s;K8S_POD_NAME=%s;K8S_POD_UID=%s", namespace, name, pod.UID)
-	ep := c.AddCall(t, node.Call{
-		ContainerID: name,
-		Netns:       ns.Path(),
-		IfName:      "eth0",
-		Config:      config,
-		Args:        args,
-		Kubelet:     true, // the first list loads the programs for tls rules, which takes long on a busy machine
-	})
+	ep := c.AddCall(t, node.Call{ContainerID: name, Netns: ns.Path(), IfName: "eth0", Config: config, Args: args})
 	return sandbox{&node.Workload{Namespace: ns, Endpoint: ep}, pod}
 }
 

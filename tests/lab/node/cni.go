@@ -37,8 +37,6 @@ type Call struct {
 	Out         *os.File // replaces standard output, which is then not returned
 	// Started is called after the process has started, if it is set.
 	Started func(*os.Process)
-	// Kubelet repeats an ADD once if mknetd has run out of time, as kubelet would.
-	Kubelet bool
 }
 
 // CNI runs mk-cni and returns its standard output. An error object of CNI becomes a
@@ -110,10 +108,6 @@ func (n *Node) AddResult(t testing.TB, c Call) json.RawMessage {
 	t.Helper()
 	c.Verb = "ADD"
 	out, err := n.CNI(t, c)
-	if c.Kubelet && err != nil && strings.Contains(err.Error(), context.DeadlineExceeded.Error()) {
-		t.Logf("ADD %s/%s is repeated: %v", c.ContainerID, c.IfName, err)
-		out, err = n.CNI(t, c)
-	}
 	if err != nil {
 		t.Fatalf("ADD %s/%s: %v", c.ContainerID, c.IfName, err)
 	}
