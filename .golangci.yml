@@ -48,6 +48,8 @@ linters:
           msg: only mknetd/internal/system/nlio opens netlink sockets and reads attributes
         - pattern: ^endpoint\.(Veth|Multikernel|Tap|Netdev)$
           msg: do not compare modes, ask for a property in spec/endpoint/mode.go
+        - pattern: ^testing\.(T|B|F|TB|common)\.Skip(f|Now)?$
+          msg: only package suite skips a test, so that make fails if a tool is missing
         - pattern: ^fmt\.Print(f|ln)?$
           msg: write to an io.Writer that the caller gives
     depguard:
@@ -222,6 +224,9 @@ linters:
     rules:
       - path: mknetd/internal/kernel/netns/|tests/lab/netlab/
         linters: [forbidigo]
+      - path: tests/lab/suite/
+        linters: [forbidigo]
+        text: skips a test
       - path: _test\.go|tests/|scripts/demo/
         linters: [forbidigo]
         text: LockOSThread|fmt\.Print

@@ -89,8 +89,8 @@ func TestLineSharesLimitsAndEndsWithItsCaller(t *testing.T) {
 }
 
 func TestLineFromStrangers(t *testing.T) {
-	suite.Root(t)
 	suite.Attack(t)
+	suite.Root(t)
 	s := serve(t, &fake{}, func(cfg *api.Config) { cfg.Socket = filepath.Join("/run", t.Name()) })
 	if err := os.Chmod(s.socket, 0o666); err != nil {
 		t.Fatal(err)

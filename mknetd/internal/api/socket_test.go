@@ -236,8 +236,8 @@ func callAsMain(socket string) {
 
 // Connections of other users do not use up the places of root.
 func TestPlacesOfRoot(t *testing.T) {
-	suite.Root(t)
 	suite.Attack(t)
+	suite.Root(t)
 	const gid, conns = 4242, 3
 	base, err := os.MkdirTemp("/run", "places-")
 	if err != nil {

@@ -1,18 +1,23 @@
 // Package suite lets a test say what it needs, and which target of the Makefile runs it.
-// A test without a marker belongs to `make test`.
+// A test without a marker belongs to `make test`, and so to a plain `go test`.
 //
 //	func TestX(t *testing.T) {
-//		suite.Slow(t)   // make test-slow runs it, instead of make test
 //		suite.Attack(t) // make attack runs it too
-//		suite.Root(t)   // an ordinary user skips it
+//		suite.Slow(t)   // make test-slow runs it, instead of make test
+//		suite.Root(t)   // an ordinary user skips it, and so does go test -short
 //
-// The program pick finds Slow, Sweep, Quick, Attack and Package in the source. So call them in the
-// test function itself, not in a helper or a subtest. Root and Missing work anywhere.
+// The markers skip the test at run time, so call them first, and in this order. If you name a test with -run, it runs
+// whatever its target is.
 package suite
 
 import (
+	"cmp"
 	"errors"
+	"flag"
 	"os"
+	"slices"
+	"strings"
+	"sync"
 	"syscall"
 	"testing"
 )
@@ -21,26 +26,100 @@ import (
 // refuses such a directory for its sockets and records.
 func init() { syscall.Umask(0o022) }
 
+// Variable names the target whose tests run, or "all".
+const Variable = "MKNET_SUITE"
+
+const (
+	usual = "test"
+	every = "all"
+)
+
+// Selected returns the value of Variable, or what the flags of `go test` ask for.
+func Selected() string {
+	chosen := usual
+	for _, name := range []string{"test.run", "test.fuzz", "test.bench"} {
+		if f := flag.Lookup(name); f == nil || f.Value.String() != "" { // a program that is no test has no such flag
+			chosen = every
+		}
+	}
+	return cmp.Or(os.Getenv(Variable), chosen)
+}
+
+// homes are the targets of this package's tests without a marker.
+var homes = []string{usual}
+
+// admitted has the names of the top-level tests that a marker has given to the selected target.
+var admitted sync.Map
+
+// admit reports whether the test runs, now that it is known to belong to the targets.
+func admit(t testing.TB, targets ...string) bool {
+	name, _, _ := strings.Cut(t.Name(), "/")
+	if _, runs := admitted.Load(name); runs {
+		return true
+	}
+	if selected := Selected(); selected != every && !slices.Contains(targets, selected) {
+		return false
+	}
+	if name == t.Name() {
+		admitted.Store(name, true)
+		t.Cleanup(func() { admitted.Delete(name) }) // -count runs it again
+	}
+	return true
+}
+
+// only skips a test of other targets.
+func only(t testing.TB, targets ...string) {
+	t.Helper()
+	if !admit(t, targets...) {
+		t.Skipf("make %s runs this test, and so does go test -run", targets[0])
+	}
+}
+
+// long is like only, for a test that -short skips.
+func long(t testing.TB, targets ...string) {
+	t.Helper()
+	if testing.Testing() && testing.Short() {
+		t.Skip("this test is not short")
+	}
+	only(t, targets...)
+}
+
 // Slow moves a test to `make test-slow`. Use it if the test takes more than about ten seconds.
-func Slow(testing.TB) {}
+func Slow(t testing.TB) {
+	t.Helper()
+	long(t, "test-slow")
+}
 
 // Sweep moves a test to `make sweep`. Use it if the test restarts mknetd for each of many cases, and so needs
 // minutes of CPU time.
-func Sweep(testing.TB) {}
+func Sweep(t testing.TB) {
+	t.Helper()
+	long(t, "sweep")
+}
 
 // Quick keeps a test in `make test`, although its Package has another target.
-func Quick(testing.TB) {}
+func Quick(t testing.TB) {
+	t.Helper()
+	only(t, usual)
+}
 
 // Attack adds a test to `make attack`.
-func Attack(testing.TB) {}
+func Attack(t testing.TB) {
+	t.Helper()
+	if _, late := admitted.Load(t.Name()); late {
+		t.Fatal("call suite.Attack before the other markers, or they skip the test in make attack")
+	}
+	admit(t, "attack")
+}
 
-// Package moves all tests of a package from `make test` to the given targets. Call it in TestMain.
-func Package(...string) {}
+// Package moves the tests that need Root from `make test` to other targets. Call it in TestMain.
+func Package(targets ...string) { homes = targets }
 
 // Root ends the test with Missing unless root runs it. The constructors of netlab and node
-// call it.
+// call it. These tests are the costly ones, so Root also skips those of other targets.
 func Root(t testing.TB) {
 	t.Helper()
+	long(t, homes...)
 	if os.Geteuid() != 0 {
 		Missing(t, errors.New("this test needs root"), "run `sudo make test`")
 	}

@@ -12,7 +12,10 @@ import (
 	"mknet/tests/lab/netlab"
 )
 
-var jobLimit = flag.Duration("job-limit", 20*time.Minute, "time after which a job counts as hung")
+var (
+	jobLimit = flag.Duration("job-limit", 20*time.Minute, "time after which a job counts as hung")
+	fewJobs  = flag.Bool("few-jobs", false, "play only the rows of the table that are marked Short")
+)
 
 // project is the working directory of a job.
 const project = "/var/lib/project"
@@ -92,11 +95,11 @@ func (h *host) play(t *testing.T, script, want string) {
 	h.do(`! cat /proc/[0-9]*/cmdline 2> /dev/null | tr '\0' ' ' | grep -E 'qem[u]|virtiof[s]|vhost-devic[e]|mk-shi[m]'`)
 }
 
-// playTable plays the table of jobs. With -short it plays the part for CI.
+// playTable plays the table of jobs. 
 func playTable(t *testing.T, way string) {
 	h := withJob(t, way)
 	for _, job := range jobs.Table(100 << 20) {
-		if job.Short || !testing.Short() {
+		if job.Short || !*fewJobs {
 			t.Run(job.Name, func(t *testing.T) { h.play(t, job.Script, job.Want) })
 		}
 	}

@@ -1,0 +1,47 @@
+#!/usr/bin/env bash
+# The steps of `make bench-NAME`.
+#
+# usage: make.sh NAME
+. "$(dirname "$0")/../lab/rig.sh"
+
+build_peers() { go build -C tests/bench/peers -ldflags -s -o "$PWD/bin/peers/" tool; }
+
+# tables prints the tables of a package's benchmarks, without Go's own figures.
+tables() { go test -run '^$' -bench "$1" -benchtime 1x "$2" | grep -v ' ns/op'; }
+
+case $1 in
+job)
+	scripts/child-tools.sh 6.1
+	go run ./tests/bench job
+	;;
+pump)
+	scripts/setup.sh tests/bench/packages.txt
+	build_peers || true # the benchmark names the programs that are missing
+	go run ./tests/bench pump
+	;;
+vsock)
+	scripts/setup.sh tests/real/twokernel/packages.txt
+	build_peers
+	go build -ldflags -s -o bin/tools/ ./tests/bench
+	tests/bench/vsock-image.sh bin 6.12
+	bin/tools/bench vsock -rounds 3 -seconds 0.2
+	;;
+children | pods)
+	go run ./tests/bench "$1"
+	;;
+policy)
+	scripts/setup.sh tests/bench/packages.txt
+	tables '^Benchmark(Policy|Trace)$' ./mknetd/internal/kernel/datapath
+	tables '^BenchmarkPacket$' ./mknetd/internal/kernel/firewall
+	go run ./tests/bench policy -rounds 15
+	;;
+node)
+	scripts/setup.sh tests/bench/packages.txt
+	read -ra flags <<<"${BENCH_FLAGS:-}"
+	go run ./tests/bench node "${flags[@]}"
+	;;
+sandbox)
+	scripts/setup.sh tests/bench/sandbox/packages.txt
+	go run ./tests/bench/sandbox
+	;;
+esac

@@ -1,0 +1,22 @@
+# The common beginning of the scripts behind the Makefile's targets. Source it; it changes to the top of the clone.
+# Start such a script by its target, because make builds the programs and sets GOFLAGS.
+#
+# TESTFLAGS adds flags of `go test`, such as -v or -run NAME.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+export MKNET_REQUIRE=all # a missing tool fails a test, instead of skipping it
+
+# Each core tests one package, in three private hosts: a test waits for about half of its time.
+test_flags=(-count 1 -vet=off -ldflags=-s -p "$(nproc)" -parallel 3 -timeout 40m)
+read -ra users_flags <<<"${TESTFLAGS:-}"
+
+# go_test ARGUMENT... runs all tests of the given packages, whatever their markers are.
+go_test() { MKNET_SUITE=all go test "${test_flags[@]}" "${users_flags[@]}" "$@"; }
+
+# suite_test SUITE ARGUMENT... runs the tests that tests/lab/suite gives to SUITE, and sums them up.
+suite_test() {
+	local gotestsum=bin/tools/gotestsum-1.13.0
+	[ -x $gotestsum/gotestsum ] || CGO_ENABLED=0 GOBIN=$PWD/$gotestsum go install "gotest.tools/gotestsum@v${gotestsum#*-}"
+	MKNET_SUITE=$1 $gotestsum/gotestsum --format-hide-empty-pkg --hide-summary skipped --jsonfile "bin/$1.json" -- \
+		"${test_flags[@]}" "${users_flags[@]}" "${@:2}"
+}

@@ -1,0 +1,13 @@
+#!/usr/bin/env bash
+# The steps of `make race-node`. RACE_TESTS=test-slow (or sweep) takes the tests of that target.
+. "$(dirname "$0")/../lab/rig.sh"
+CGO_ENABLED=1 go_test -race -run TestRace ./tests/lab/netlab # proves that a report fails a test
+make build BIN=bin/race CGO_ENABLED=1 GOFLAGS="$GOFLAGS -race"
+# The detector needs glibc, and mk-agent must start in an empty root.
+CGO_ENABLED=1 go build -race -ldflags "-s -X mknet/spec/version.Version=$VERSION -linkmode external -extldflags -static" \
+	-o bin/race/ ./mk-agent
+for other in bin/*; do
+	[ "$other" = bin/race ] || [ -e "bin/race/${other#bin/}" ] || ln -sf "../${other#bin/}" bin/race/
+done
+# mk-shim's seccomp filter refuses rseq, and glibc would then end the program.
+MKNET_PROGRAMS=bin/race GLIBC_TUNABLES=glibc.pthread.rseq=0 tests/run.sh "${RACE_TESTS:-test}" tests/node

@@ -1,0 +1,60 @@
+#!/usr/bin/env bash
+# The steps of `make twokernel`, `jobs`, `kernels-child` and `kernels`.
+#
+# usage: make.sh TARGET
+. "$(dirname "$0")/../../lab/rig.sh"
+here=tests/real/twokernel
+read -ra kernels <<<"${KERNELS:-6.1 6.12 newest}"
+job_tests='^Test(JobsUnder|FaultsOfAJob|EnclosureOfAChild|CommandOnTheConsole)'
+
+# Each test has a virtual machine, which needs a core.
+in_guests() { go_test -tags twokernel -parallel "$(nproc)" -timeout 2h "./$here" "$@"; }
+
+twokernel() {
+	scripts/child-tools.sh 6.1
+	tests/slow/compat/build.sh
+	$here/image.sh bin bin/twokernel
+	$here/nested-image.sh bin/twokernel bin/releases/53b56f29/mknetd
+	$here/dialler-image.sh bin bin/twokernel
+	in_guests -skip "$job_tests"
+
+	$here/image.sh bin bin/kernels/newest newest
+	$here/nested-image.sh bin/kernels/newest
+	$here/dialler-image.sh bin bin/kernels/newest
+	in_guests -run 'TestHostsVsockListeners|TestOneLineOnVhostVsock' -images kernels/newest
+
+	for stage in kernels hvsock; do go_test -run TestChecks ./scripts/demo -stage $stage; done
+	$here/guest-image.sh bin/twokernel
+	GUEST=$PWD/bin/twokernel go_test -tags twokernel -run 'TestQEMU|TestPages' ./tests/node/lifecycle ./tests/node/docs
+	bin/tools/demo kernels
+}
+
+job_table() {
+	scripts/child-tools.sh 6.1 newest
+	for kernel in 6.1 newest; do in_guests -run "$job_tests" -images kernels/$kernel; done
+}
+
+children() {
+	for kernel in "${kernels[@]}"; do
+		[ "$kernel" != minimal ] || continue # it has no virtiofs
+		scripts/child-tools.sh "$kernel"
+		in_guests -run 'TestStartAChild|TestJobsUnderRunChild' -few-jobs -images "kernels/$kernel"
+	done
+}
+
+hosts() {
+	[[ " ${kernels[*]} " != *" minimal "* ]] || scripts/setup.sh $here/packages.txt $here/build-packages.txt
+	go test -c -vet=off -ldflags=-s -o bin/tools/hostile.test ./tests/node/hostile
+	go test -c -vet=off -ldflags=-s -o bin/tools/cluster.test ./mknetd/internal/cluster
+	go test -c -vet=off -ldflags=-s -tags twokernel -o bin/tools/kernels.test ./scripts/demo
+	for kernel in "${kernels[@]}"; do $here/image.sh bin "bin/kernels/$kernel" "$kernel"; done
+	printf '%s\n' "${kernels[@]}" | xargs -P "$(nproc)" -I {} bash -c \
+		'out=$(bin/tools/kernels.test -test.run TestKernel -test.timeout 90m -images kernels/{} 2>&1); status=$?; echo "kernel {}: $out"; exit $status'
+}
+
+case $1 in
+twokernel) twokernel ;;
+jobs) job_table ;;
+kernels-child) children ;;
+kernels) hosts ;;
+esac
