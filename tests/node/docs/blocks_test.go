@@ -151,6 +151,19 @@ func TestExamplesUseReservedNames(t *testing.T) {
 	})
 }
 
+// With -y alone, apt removes each package that conflicts. Debian's containerd would remove Docker.
+func TestExamplesRemoveNoPackage(t *testing.T) {
+	install := regexp.MustCompile(`apt(-get)? install.*`)
+	eachBlock(t, func(_ string, b block) error {
+		for _, command := range install.FindAllString(b.text, -1) {
+			if !strings.Contains(command, "--no-remove") {
+				return fmt.Errorf("%q lacks --no-remove", command)
+			}
+		}
+		return nil
+	})
+}
+
 func TestPagesNameRealTargets(t *testing.T) {
 	makefile := read(t, repository+"/Makefile")
 	call := regexp.MustCompile("(?m)`make ([a-z][a-z0-9-]*)|^make ([a-z][a-z0-9-]*)(?:$| +[#A-Z])")
