@@ -117,6 +117,37 @@ func TestPanicRollsAnAddBack(t *testing.T) {
 	}
 }
 
+// The caller goes during the last step, after which no step asks for it.
+func TestAddOfACallerThatIsGoneIsUndone(t *testing.T) {
+	e := kernelEngine(t, func(_, _ string) {})
+	child := netlab.New(t)
+	ns, err := netns.Open(child.Path())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ns.Close()
+	ctx, leave := context.WithCancel(t.Context())
+	defer leave()
+	objects := func(ep endpoint.Endpoint, ns *netns.Namespace) []kernel.Object {
+		all := e.objects(ep, ns)
+		last := all[len(all)-1]
+		all[len(all)-1].Create = func(ctx context.Context) error {
+			defer leave()
+			return last.Make(ctx)
+		}
+		return all
+	}
+	before := child.Run(t, "ip", "-br", "link")
+	req := api.CreateRequest{Attachment: endpoint.Attachment{Network: "mknet", ContainerID: "c1", IfName: "eth0"}}
+	_, err = e.createIn(ctx, req, ns, endpoint.NewGeneration(), endpoint.Process{}, objects)
+	if err == nil || !strings.Contains(err.Error(), "its caller is gone") {
+		t.Errorf("the ADD returns %v", err)
+	}
+	if after := child.Run(t, "ip", "-br", "link"); after != before || len(e.store.List()) != 0 {
+		t.Errorf("it leaves the records %v and the links\n%s", e.store.List(), after)
+	}
+}
+
 func TestPanicDoesNotStopARemoval(t *testing.T) {
 	e := &Engine{log: slog.New(slog.DiscardHandler)}
 	removed := false

@@ -126,26 +126,55 @@ func TestForeignSourceIsDropped(t *testing.T) {
 				netlab.MustNotPing(t, ns, f.Internet, "-I", foreign)
 				netlab.MustNotPing(t, ns, pod.AddrIn(f), "-I", foreign)
 			}
-			spoof(w.Namespace)
-			if !w.Endpoint.Mode.HasShim() {
-				return
+			// Each guard has another behind it, so only its own counter shows that it works.
+			spoofAt := func(guard string, ns *netlab.Namespace, drops func() uint64) {
+				before := drops()
+				spoof(ns)
+				netlab.Eventually(t, node.Patience, func() error {
+					if now := drops(); now < before+2 {
+						return fmt.Errorf("%s has dropped %d of 2 packets for their source", guard, now-before)
+					}
+					return nil
+				})
 			}
-			netlab.Eventually(t, node.Patience, func() error {
-				if stats := netlab.Run(t, n.Shim, "stats", "--endpoint", w.Endpoint.Generation.String()); !strings.Contains(stats, "source") {
-					return fmt.Errorf("mk-shim stats names no drop by source:\n%s", stats)
-				}
-				return nil
-			})
-			spoof(w.Sandbox) // behind the pump, so the host must drop them
-			netlab.Contains(t, n.Command("bpf", "dump", "counts"), "drop-address")
+			switch {
+			case w.Endpoint.Mode.HasShim():
+				spoofAt("the shim", w.Namespace, func() uint64 { return shimSourceDrops(t, n, w) })
+			case w.Namespace != w.Sandbox: // a guest's packets may end in its namespace
+				spoof(w.Namespace)
+			}
+			spoofAt("the host", w.Sandbox, func() uint64 { return linkDrops(t, n, w) })
 		}
-		var running sync.WaitGroup // each refusal takes a timeout
-		for _, f := range netlab.Families {
-			running.Go(func() { t.Run(kind+"/"+f.String(), func(t *testing.T) { check(t, f) }) })
+		for _, f := range netlab.Families { // in turn, because they share the counters
+			t.Run(kind+"/"+f.String(), func(t *testing.T) { check(t, f) })
 		}
-		running.Wait()
 	}
+	netlab.Contains(t, n.Command("bpf", "dump", "counts"), "drop-address")
 	n.DoctorSilent(t)
+}
+
+// linkDrops counts the packets that the eBPF programs have dropped. The firewall behind them has no part in that.
+func linkDrops(t *testing.T, n *node.Node, w *node.Workload) uint64 {
+	t.Helper()
+	all, err := n.Client(t).Activity(t.Context())
+	netlab.Must(t, err)
+	for _, a := range all.Endpoints {
+		if a.Generation == w.Endpoint.Generation && a.Traffic != nil {
+			return a.Traffic.Drops
+		}
+	}
+	t.Fatalf("mknetd has no counts of %s", w.Endpoint.Attachment)
+	return 0
+}
+
+func shimSourceDrops(t *testing.T, n *node.Node, w *node.Workload) (packets uint64) {
+	t.Helper()
+	stats := netlab.Run(t, n.Shim, "stats", "--endpoint", w.Endpoint.Generation.String())
+	if _, count, found := strings.Cut(stats, "dropped, source_address"); found {
+		_, err := fmt.Sscan(count, &packets)
+		netlab.Must(t, err)
+	}
+	return packets
 }
 
 func TestPodWithoutMasquerade(t *testing.T) {

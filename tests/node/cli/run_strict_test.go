@@ -62,6 +62,10 @@ func (d desk) testStrictWrites(t *testing.T) {
 		{"no silent loss", inProject + "strict touch ~/.cargo/bin/new", 1, "--allow-write"},
 		{"its own outputs", inProject + "strict sh -c 'echo one > /dev/stdout; echo two > /dev/fd/9' > ../out 9> ../ninth; cat ../out ../ninth", 0, "one\ntwo"},
 		{"its input", inProject + "strict sh -c 'echo more >> /dev/stdin' < ../.profile", 2, "Permission denied"},
+		// The host's writable mount is behind an inherited descriptor, so only Landlock guards that file.
+		{"the size of its input", inProject + `strict perl -e 'truncate "/dev/stdin", 0 or die "$!"' < ../.profile`, 13, "Permission denied"},
+		{"a new key", inProject + "mknetd run keyctl add user a b @u && strict keyctl add user a c @u", 1, "add_key: Function not implemented"},
+		{"the user's keys", inProject + "mknetd run keyctl clear @u && strict keyctl clear @u", 1, "Function not implemented"},
 		{"a named pipe", inProject + "mkfifo ../pipe; strict sh -c ': <> ../pipe'", 2, "Permission denied"},
 		{"a user namespace", inProject + "strict unshare -U true", 1, "not permitted"},
 		{"shared memory", inProject + "[ $(strict readlink /proc/self/ns/ipc) != $(readlink /proc/self/ns/ipc) ]", 0, ""},
