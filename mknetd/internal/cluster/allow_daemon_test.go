@@ -297,6 +297,15 @@ func TestNarrowedAllowListEndsOnlyEgress(t *testing.T) {
 // without one, and no more than a pod that has only the list.
 func TestAllowListOnlyNarrows(t *testing.T) {
 	suite.Slow(t)
+	listsOnlyNarrow(t, seedsAtOnce, 40)
+}
+
+func TestAllowListNarrows(t *testing.T) {
+	suite.Quick(t)
+	listsOnlyNarrow(t, 0, seedsAtOnce)
+}
+
+func listsOnlyNarrow(t *testing.T, firstSeed, endSeed uint64) {
 	c := startSandboxes(t)
 	lists := []string{"", "*", "*:*/private 0.0.0.0/0:* [::/0]:*", "one.example far.example:80", "two.example 203.0.113.2:80"}
 	alone := map[string][]string{}
@@ -305,7 +314,7 @@ func TestAllowListOnlyNarrows(t *testing.T) {
 			alone[list] = c.add(t, "alone", fmt.Sprint("alone", i), nil, allowKey, list).reach(t)
 		})
 	}
-	for first := uint64(0); first < 40; first += seedsAtOnce {
+	for first := firstSeed; first < endSeed; first += seedsAtOnce {
 		c.Run(t, fmt.Sprint("from seed ", first), func(t *testing.T) { c.onlyNarrows(t, first, lists, alone) })
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"strings"
 	"sync/atomic"
@@ -230,4 +231,17 @@ func Eventually(t testing.TB, limit time.Duration, f func() error) {
 	if !process.Until(limit, func() bool { err = f(); return err == nil }) {
 		t.Fatalf("not within %s: %v", limit, err)
 	}
+}
+
+// Await is Eventually for an effect of a process. It fails at once if that process has ended without the effect.
+func Await(t testing.TB, p *process.Process, limit time.Duration, f func() error) {
+	t.Helper()
+	Eventually(t, limit, func() error {
+		ended := p.Ended() // first, because it may have its effect and end during f
+		err := f()
+		if err != nil && ended {
+			t.Fatalf("%s has ended (%s): %v", filepath.Base(p.Path), p.ProcessState, err)
+		}
+		return err
+	})
 }

@@ -123,7 +123,7 @@ func (c *Child) StartShim(t testing.TB, more ...string) {
 // WaitLink waits until the child reaches its gateway.
 func (c *Child) WaitLink(t testing.TB) {
 	t.Helper()
-	netlab.Eventually(t, Patience, func() error {
+	netlab.Await(t, c.Agent, Patience, func() error {
 		_, err := c.Try("ping", "-c1", "-W1", c.Endpoint.Gateway.String())
 		return err
 	})

@@ -147,7 +147,11 @@ func (c *child) read(name string) string {
 // await waits until the file has text.
 func (c *child) await(t *testing.T, name, text string) {
 	t.Helper()
-	netlab.Eventually(t, node.Patience, func() error {
+	writer := c.shim
+	if name == "console" {
+		writer = c.first
+	}
+	netlab.Await(t, writer, node.Patience, func() error {
 		if !strings.Contains(c.read(name), text) {
 			return fmt.Errorf("%s lacks %q", name, text)
 		}
@@ -157,7 +161,7 @@ func (c *child) await(t *testing.T, name, text string) {
 
 func (c *child) awaitOnline(t *testing.T) {
 	t.Helper()
-	netlab.Eventually(t, node.Patience, func() error {
+	netlab.Await(t, c.first, node.Patience, func() error {
 		_, err := c.Try("ping", "-c1", "-W1", netlab.InternetAddr)
 		return err
 	})

@@ -97,7 +97,7 @@ func (v *vm) read(file string) string {
 // await waits until a file has the words so many times.
 func (v *vm) await(file, words string, times int) {
 	v.t.Helper()
-	netlab.Eventually(v.t, node.Patience, func() error {
+	netlab.Await(v.t, v.Process, node.Patience, func() error {
 		if strings.Count(v.read(file), words) < times {
 			return fmt.Errorf("%s lacks %q", file, words)
 		}
@@ -133,7 +133,7 @@ func (v *vm) pid(file string) int {
 // awaitPing waits until the running agent's kernel reaches its gateway.
 func (v *vm) awaitPing(ep endpoint.Endpoint) {
 	v.t.Helper()
-	netlab.Eventually(v.t, node.Patience, func() error {
+	netlab.Await(v.t, v.Process, node.Patience, func() error {
 		_, err := netlab.TryIn(fmt.Sprintf("/proc/%d/ns/net", v.pid("agent.pid")), "ping", "-c1", "-W1", ep.Gateway.String())
 		return err
 	})
