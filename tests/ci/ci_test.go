@@ -40,7 +40,7 @@ func TestPartsFollowTheChangedPaths(t *testing.T) {
 	const docker = "touch mknetd/internal/containers/new.go; "
 	for _, c := range []struct{ name, script, want string }{
 		{"no change", "", ""},
-		{"a page", "touch docs/new.md mknetd/internal/containers/README.md", ""},
+		{"a page", "touch docs/run.md mknetd/internal/containers/README.md", ""},
 		{"plain code", "echo // >> shim/plain.go", ""},
 		{"a lock", "echo // >> shim/locks.go; commit", "race"},
 		{"a removed lock", ": > shim/locks.go", "race"},

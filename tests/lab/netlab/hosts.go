@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"mknet/tests/lab/suite"
 )
 
 // choose returns the tests to run in separate hosts. It returns none if all must share one
@@ -61,7 +63,7 @@ func spread(tests []string) int {
 				if timeout > 0 {
 					left = max(timeout-time.Since(start), time.Second)
 				}
-				out, ok := RunAlone(test, left)
+				out, ok := RunAlone(test, left, suite.Variable+"="+suite.Selected()) // its -run is not the user's
 				printing.Lock() // do not mix the output of tests
 				_, _ = os.Stdout.Write(out)
 				if !ok {
@@ -85,12 +87,12 @@ func testFlag[T any](name string) T { return flag.Lookup(name).Value.(flag.Gette
 var lastLine = regexp.MustCompile(`(^|\n)\x16?(PASS|FAIL)\n$`)
 
 // RunAlone runs one test of this binary in a new private host, with additional variables.
-// It returns the output, and whether the test passed.
+// It does so whatever the test's markers say, and returns the output and whether the test passed.
 func RunAlone(test string, timeout time.Duration, env ...string) ([]byte, bool) {
 	own := []string{"-test.run=^" + test + "$", "-test.skip=", "-test.timeout=" + timeout.String(), "-test.testlogfile="}
 	args := slices.Concat(os.Args[1:len(os.Args)-flag.NArg()], own, flag.Args())
 	cmd := privateHost(args)
-	cmd.Env = append(cmd.Env, env...)
+	cmd.Env = slices.Concat(cmd.Env, []string{suite.Variable + "="}, env)
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	cmd.WaitDelay = 10 * time.Second // if the test has left a process

@@ -29,7 +29,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/tests/lab/process"
-	"mknet/tests/lab/suite"
 )
 
 // insideEnv is set in a private host.
@@ -106,7 +105,7 @@ func runInside(f func() int) int {
 // privateHost is this binary, in new network and mount namespaces.
 func privateHost(args []string) *exec.Cmd {
 	cmd := exec.Command("/proc/self/exe", args...)
-	cmd.Env = append(os.Environ(), insideEnv+"=1", suite.Variable+"="+suite.Selected()) // its -run is not the user's
+	cmd.Env = append(os.Environ(), insideEnv+"=1")
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS,
 		Pdeathsig:  syscall.SIGKILL, // if `go test` is killed, the private host ends too

@@ -163,7 +163,7 @@ func (v *vm) leftNothing() {
 			v.t.Errorf("the endpoint is left, %s", ep.Status())
 		}
 	}
-	if v.read("agent.pid") != "" && runs(v.pid("agent.pid")) {
+	if pid, err := strconv.Atoi(strings.TrimSpace(v.read("agent.pid"))); err == nil && runs(pid) {
 		v.t.Error("the child still runs")
 	}
 	if _, err := os.Stat(v.dir + "/agent.sock"); err == nil {

@@ -23,6 +23,7 @@ const script = `const [, family, host, port, servername] = process.argv
 require('https').get({family: +family, host, port, servername, rejectUnauthorized: false}, r => r.pipe(process.stdout)).on('error', e => console.log(e.code))`
 
 func TestBrowsers(t *testing.T) {
+	suite.Root(t)
 	for _, program := range []string{"node", "chromium"} {
 		if _, err := exec.LookPath(program); err != nil {
 			netlab.Missing(t, err, "make browsers")
