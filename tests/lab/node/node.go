@@ -21,6 +21,8 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"reflect"
+	"runtime"
 	"strings"
 	"syscall"
 	"testing"
@@ -122,6 +124,16 @@ func (n *Node) Run(t *testing.T, name string, f func(t *testing.T)) {
 		t.Cleanup(func() { n.empty(t) })
 		f(t)
 	})
+}
+
+// Share runs each function as a part with the function's name, without "test". A part must neither restart mknetd
+// nor change the host; such a test needs a node of its own.
+func (n *Node) Share(t *testing.T, parts ...func(*testing.T, *Node)) {
+	t.Helper()
+	for _, part := range parts {
+		_, name, _ := strings.Cut(runtime.FuncForPC(reflect.ValueOf(part).Pointer()).Name(), ".test")
+		n.Run(t, name, func(t *testing.T) { part(t, n) })
+	}
 }
 
 // empty deletes all endpoints, and compares kernel and records.

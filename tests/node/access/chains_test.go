@@ -35,8 +35,7 @@ func chained(t *testing.T, n *node.Node, verb, plugin string, c node.Call, prev 
 }
 
 // Runtimes run these plugins after mk-cni. The bandwidth capability replaces one of them.
-func TestChainedPlugins(t *testing.T) {
-	n := node.NewDual(t)
+func testChainedPlugins(t *testing.T, n *node.Node) {
 	portmapAndFirewall(t, n)
 	n.Run(t, "bandwidth", func(t *testing.T) { bandwidth(t, n) })
 	n.DoctorSilent(t)

@@ -10,8 +10,7 @@ import (
 )
 
 // A guest in a micro-VM has a route for its whole prefix, so it asks ARP for each peer.
-func TestRouteForTheWholePrefix(t *testing.T) {
-	n := node.NewDual(t)
+func testRouteForTheWholePrefix(t *testing.T, n *node.Node) {
 	guest, other := netlab.New(t), netlab.New(t)
 	a, b := n.AddPod(t, "guest", guest), n.AddPod(t, "other", other)
 	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {

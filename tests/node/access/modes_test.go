@@ -109,8 +109,7 @@ func TestWhoMayConnect(t *testing.T) {
 	n.DoctorSilent(t)
 }
 
-func TestForeignSourceIsDropped(t *testing.T) {
-	n := node.NewDual(t)
+func testForeignSourceIsDropped(t *testing.T, n *node.Node) {
 	open := node.Keys{"podAccess": "allow"}
 	pod, sibling := n.BootWorkload(t, "veth", "pod", open), n.BootWorkload(t, "multikernel", "sibling", open)
 	for _, kind := range node.Kinds() {

@@ -11,8 +11,7 @@ import (
 	"mknet/tests/lab/node"
 )
 
-func TestNATBesideTheSocketsOfTheHost(t *testing.T) {
-	n := node.NewDual(t)
+func testNATBesideTheSocketsOfTheHost(t *testing.T, n *node.Node) {
 	pod, clone := n.BootWorkload(t, "veth", "pod", nil), n.BootWorkload(t, "clone", "clone", nil)
 	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
 		netlab.MustPing(t, clone.Namespace, f.Internet)

@@ -81,8 +81,7 @@ func TestLargePacketsAndICMPErrors(t *testing.T) {
 }
 
 // The guest moves to a new endpoint with its sockets open, as a restored snapshot does.
-func TestCloneInheritsNoFlow(t *testing.T) {
-	n := node.NewDual(t)
+func testCloneInheritsNoFlow(t *testing.T, n *node.Node) {
 	parent := n.BootWorkload(t, "clone", "parent", nil)
 	var inheritsNone []func()
 	for _, f := range netlab.Families {

@@ -27,8 +27,7 @@ func arrivesFrom(t *testing.T, ns *netlab.Namespace, port int, server *net.UDPCo
 	return from.Port
 }
 
-func TestSourcePorts(t *testing.T) {
-	n := node.NewDual(t)
+func testSourcePorts(t *testing.T, n *node.Node) {
 	pod, other, child := netlab.New(t), netlab.New(t), n.Boot(t, n.Add(t, "child", netlab.New(t), "eth0"), "1").Namespace
 	n.AddPod(t, "pod", pod)
 	n.AddPod(t, "other", other)

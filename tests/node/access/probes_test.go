@@ -11,8 +11,7 @@ import (
 )
 
 // All tests of closed ways rely on this: the lab's probes take no open way for closed.
-func TestProbesFindEveryOpenWay(t *testing.T) {
-	n := node.NewDual(t)
+func testProbesFindEveryOpenWay(t *testing.T, n *node.Node) {
 	var all []*node.Workload
 	for _, kind := range node.Kinds() {
 		all = append(all, n.BootWorkload(t, kind, kind, node.Keys{"podAccess": "allow"}))

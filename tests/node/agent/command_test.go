@@ -28,8 +28,7 @@ cat /etc/resolv.conf
 echo "host=$(hostname) gateway=$MKNET_GATEWAY path=$PATH"
 `
 
-func TestFirstProcessCompletesAnyRoot(t *testing.T) {
-	n := node.New(t)
+func testFirstProcessCompletesAnyRoot(t *testing.T, n *node.Node) {
 	const readOnly = "; mount -n -o remount,bind,ro ."
 	const image = "mkdir -p proc sys dev run/app tmp etc; echo kept > etc/motd; "
 	const imageIsWhole = "grep kept /etc/motd; touch /run/app/pid"
@@ -55,8 +54,7 @@ func TestFirstProcessCompletesAnyRoot(t *testing.T) {
 	}
 }
 
-func TestStatusIsThatOfAShell(t *testing.T) {
-	n := node.New(t)
+func testStatusIsThatOfAShell(t *testing.T, n *node.Node) {
 	for _, tt := range []struct {
 		command string
 		want    int
@@ -111,8 +109,8 @@ func TestSignalsAndOrphans(t *testing.T) {
 	}
 }
 
-func TestSignalBeforeTheNetworkIsUp(t *testing.T) {
-	c := newChild(t, node.New(t))
+func testSignalBeforeTheNetworkIsUp(t *testing.T, n *node.Node) {
+	c := newChild(t, n)
 	c.boot(t, "start "+run+"-- sh -c 'echo started'")
 	c.await(t, "console", "listening")
 	c.first.Signal(syscall.SIGTERM)
@@ -122,8 +120,8 @@ func TestSignalBeforeTheNetworkIsUp(t *testing.T) {
 	}
 }
 
-func TestStatusWaitsForAShim(t *testing.T) {
-	c := newChild(t, node.New(t))
+func testStatusWaitsForAShim(t *testing.T, n *node.Node) {
+	c := newChild(t, n)
 	c.boot(t, "start "+run+"-- sh -c 'echo waiting; until [ -e /shared/go ]; do sleep 0.05; done; exit 3'")
 	c.startShim(t)
 	c.await(t, "console", "waiting\n")
@@ -136,8 +134,7 @@ func TestStatusWaitsForAShim(t *testing.T) {
 }
 
 // At Ctrl-C a runtime ends the shim, and then the child. The open connection has nobody to take its FIN.
-func TestStoppedAgentDoesNotWaitForAShim(t *testing.T) {
-	n := node.New(t)
+func testStoppedAgentDoesNotWaitForAShim(t *testing.T, n *node.Node) {
 	for name, job := range map[string]string{
 		"the command runs":      "exec nc " + netlab.InternetAddr + " 8080 -e /shared/client",
 		"the command has ended": "echo waiting; until [ -e /shared/go ]; do sleep 0.05; done; exit 143",
@@ -167,8 +164,8 @@ func TestStoppedAgentDoesNotWaitForAShim(t *testing.T) {
 }
 
 // As in `mk-agent run -- COMMAND 2>&1 | head`.
-func TestStatusOutlivesTheReaderOfTheLog(t *testing.T) {
-	c := newChild(t, node.New(t))
+func testStatusOutlivesTheReaderOfTheLog(t *testing.T, n *node.Node) {
+	c := newChild(t, n)
 	reader, log, err := os.Pipe()
 	netlab.Must(t, err)
 	defer log.Close()
@@ -181,8 +178,8 @@ func TestStatusOutlivesTheReaderOfTheLog(t *testing.T) {
 	c.await(t, "shim.log", "exited: 141")
 }
 
-func TestNoSignalCrashesTheFirstProcess(t *testing.T) {
-	c := newChild(t, node.New(t))
+func testNoSignalCrashesTheFirstProcess(t *testing.T, n *node.Node) {
+	c := newChild(t, n)
 	c.script(t, "job", "for signal in ILL TRAP ABRT BUS FPE SEGV STKFLT SYS; do kill -$signal 1; done; exit 9")
 	c.boot(t, "start "+run+"-- /shared/job")
 	c.startShim(t)
@@ -190,9 +187,8 @@ func TestNoSignalCrashesTheFirstProcess(t *testing.T) {
 }
 
 // The peer reads nothing until the command has ended, so most of the answer is still in the child.
-func TestLastAnswerArrives(t *testing.T) {
+func testLastAnswerArrives(t *testing.T, n *node.Node) {
 	const size = 300_000
-	n := node.New(t)
 	c := newChild(t, n)
 	c.Run(t, "sh", "-c", "echo 4096 4000000 4000000 > /proc/sys/net/ipv4/tcp_wmem")
 	var l net.Listener
@@ -214,8 +210,8 @@ func TestLastAnswerArrives(t *testing.T) {
 	c.wantReported(t, 0)
 }
 
-func TestCtrlCOnTheConsole(t *testing.T) {
-	c := newChild(t, node.New(t))
+func testCtrlCOnTheConsole(t *testing.T, n *node.Node) {
+	c := newChild(t, n)
 	keyboard, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
 	netlab.Must(t, err)
 	defer keyboard.Close()

@@ -9,8 +9,7 @@ import (
 	"mknet/tests/lab/node"
 )
 
-func TestStartedByTheKernel(t *testing.T) {
-	n := node.New(t)
+func testStartedByTheKernel(t *testing.T, n *node.Node) {
 	const archive = `echo '["sh", "-c", "exit 5"]' > mknet/command.json; `
 	const listen = "mknet.listen=unix:///shared/sock "
 	for _, tt := range []struct {
@@ -50,8 +49,7 @@ func TestStartedByTheKernel(t *testing.T) {
 	})
 }
 
-func TestBadBootIsExplained(t *testing.T) {
-	n := node.New(t)
+func testBadBootIsExplained(t *testing.T, n *node.Node) {
 	for _, tt := range []struct {
 		script string
 		want   int
@@ -84,8 +82,8 @@ mount -n -t tmpfs dev dev; mkdir dev/shared; mount -n --bind shared dev/shared
 // Like kerf's daxfs, an overlay has no device, and its rootflags say where the data is.
 const overlayRoot = "mknet.listen=unix:///dev/shared/sock rootfstype=overlay rootflags=lowerdir=/image"
 
-func TestCommandInTheRootOfTheCommandLine(t *testing.T) {
-	c := newChild(t, node.New(t))
+func testCommandInTheRootOfTheCommandLine(t *testing.T, n *node.Node) {
+	c := newChild(t, n)
 	c.script(t, "job", completeSystem+`test $PPID = 1 -a ! -e /mknet; touch /bin/x || exit 42`)
 	c.boot(t, image+"cmdline '"+overlayRoot+":/empty -- /sbin/init'; start /init /sbin/init")
 	c.startShim(t)
@@ -94,8 +92,8 @@ func TestCommandInTheRootOfTheCommandLine(t *testing.T) {
 }
 
 // The init does what systemd does with a root that is read-only at first.
-func TestInitOfAnUnchangedImage(t *testing.T) {
-	c := newChild(t, node.New(t))
+func testInitOfAnUnchangedImage(t *testing.T, n *node.Node) {
+	c := newChild(t, n)
 	c.script(t, "job", `
 test $$ = 1 -a "$1" = single
 ping -c1 -W60 `+netlab.InternetAddr+`
@@ -125,8 +123,7 @@ mount -t tmpfs new /new; cp -a /image/* /new; mkdir /new/tmp; mount -t tmpfs tmp
 umount /proc
 exec switch_root /new /sbin/init`
 
-func TestAnotherProgramSwitchesTheRoot(t *testing.T) {
-	n := node.New(t)
+func testAnotherProgramSwitchesTheRoot(t *testing.T, n *node.Node) {
 	for _, tt := range []struct{ name, prepare, flags string }{
 		{"command line", "", "--cmdline /shared/cmdline"},
 		{"identity files", "", "--identity /id --token /token"},

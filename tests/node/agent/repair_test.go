@@ -34,8 +34,7 @@ func (c *child) awaitOutput(t *testing.T, script, want string) {
 	})
 }
 
-func TestLinkIsRepairedWithinTheSession(t *testing.T) {
-	n := node.NewDual(t)
+func testLinkIsRepairedWithinTheSession(t *testing.T, n *node.Node) {
 	for _, damage := range []string{
 		"ip link set mkn0 down",
 		"ip link set mkn0 down; ip link set mkn0 up",
@@ -63,8 +62,8 @@ func TestLinkIsRepairedWithinTheSession(t *testing.T) {
 const otherLink = "ip link add vpn0 type veth peer name vpn1; ip link set vpn1 up; ip link set vpn0 up; "
 
 // A VPN, an own address and many routes survive a repair, a new session and a new agent.
-func TestChildKeepsItsOwnSettings(t *testing.T) {
-	c := onlineChild(t, node.New(t))
+func testChildKeepsItsOwnSettings(t *testing.T, n *node.Node) {
+	c := onlineChild(t, n)
 	gateway := c.ep.Gateway.String()
 	c.Run(t, "sh", "-ec", otherLink+`
 		ip addr add 203.0.113.9/32 dev mkn0
@@ -87,8 +86,7 @@ func TestChildKeepsItsOwnSettings(t *testing.T) {
 }
 
 // A VPN's kill switch lets only the VPN's own packets use the gateway.
-func TestDefaultRouteMayLeadNowhere(t *testing.T) {
-	n := node.New(t)
+func testDefaultRouteMayLeadNowhere(t *testing.T, n *node.Node) {
 	for _, kind := range []string{"unreachable", "blackhole"} {
 		t.Run(kind, func(t *testing.T) {
 			c := onlineChild(t, n)
@@ -103,8 +101,8 @@ func TestDefaultRouteMayLeadNowhere(t *testing.T) {
 	}
 }
 
-func TestHostLearnsWhatCannotBeRepaired(t *testing.T) {
-	c := onlineChild(t, node.New(t))
+func testHostLearnsWhatCannotBeRepaired(t *testing.T, n *node.Node) {
+	c := onlineChild(t, n)
 	c.Run(t, "sh", "-ec", otherLink+"ip route replace default dev vpn0")
 	c.await(t, "shim.log", "local-fault")
 	c.await(t, "console", "configure mkn0")
@@ -114,8 +112,7 @@ func TestHostLearnsWhatCannotBeRepaired(t *testing.T) {
 	c.awaitOnline(t)
 }
 
-func TestChildMayTurnIPv6Off(t *testing.T) {
-	n := node.NewDual(t)
+func testChildMayTurnIPv6Off(t *testing.T, n *node.Node) {
 	c := onlineChild(t, n)
 	c.Run(t, "sh", "-c", "echo 1 > /proc/sys/net/ipv6/conf/all/disable_ipv6")
 	c.await(t, "shim.log", "the child has turned IPv6 off")

@@ -71,8 +71,7 @@ func connectToGuest(host net.Conn, agent string) {
 	_, _ = io.Copy(host, guest)
 }
 
-func TestHybridVsockWithAConfigurationFile(t *testing.T) {
-	n := node.New(t)
+func testHybridVsockWithAConfigurationFile(t *testing.T, n *node.Node) {
 	v := newVM(t, n, "fire")
 	socket := v.dir + "/v.sock"
 	config := fmt.Sprintf(`{"boot-source": {"boot_args": "reboot=k {cmdline}"}, "vsock": {"uds_path": %q}}`, socket)

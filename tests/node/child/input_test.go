@@ -9,8 +9,7 @@ import (
 	"mknet/tests/lab/node"
 )
 
-func TestBadInputStartsNothing(t *testing.T) {
-	n := node.New(t)
+func testBadInputStartsNothing(t *testing.T, n *node.Node) {
 	running := newVM(t, n, "running").boot("")
 	ep := running.awaitOnline()
 	n.Add(t, "by-cni", netlab.New(t), "eth0")

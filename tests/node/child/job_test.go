@@ -60,8 +60,7 @@ func (v *vm) exec(command string, flags ...string) *vm {
 	return v.boot("", append(flags, "--exec", command)...)
 }
 
-func TestEndsOfAJob(t *testing.T) {
-	n := node.New(t)
+func testEndsOfAJob(t *testing.T, n *node.Node) {
 	n.StartNames(t)
 	const deaf = `trap "echo term" TERM; echo ready; while :; do sleep 0.1 & wait; done`
 	n.Run(t, "it replaces the agent's command", func(t *testing.T) {

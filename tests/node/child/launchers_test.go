@@ -18,8 +18,7 @@ func (v *vm) standIn(name string) string {
 	return path
 }
 
-func TestLaunchersAreChecked(t *testing.T) {
-	n := node.New(t)
+func testLaunchersAreChecked(t *testing.T, n *node.Node) {
 	nic := netlab.WriteFile(t, `{"boot-source": {"boot_args": "{cmdline}"}, "vsock": {"guest_cid": {cid}},
 		"network-interfaces": [{"iface_id": "eth0", "host_dev_name": "tap0"}]}`)
 	for _, c := range []struct {

@@ -20,8 +20,7 @@ func supervisor(t *testing.T, v *vm) int {
 	return pid
 }
 
-func TestSignalsLeaveNothing(t *testing.T) {
-	n := node.New(t)
+func testSignalsLeaveNothing(t *testing.T, n *node.Node) {
 	for _, c := range []struct {
 		name   string
 		signal syscall.Signal
@@ -73,8 +72,7 @@ func TestStubbornLauncherIsKilled(t *testing.T) {
 	}
 }
 
-func TestKilledSupervisorLeavesNothing(t *testing.T) {
-	n := node.New(t)
+func testKilledSupervisorLeavesNothing(t *testing.T, n *node.Node) {
 	v := newVM(t, n, "web").boot("")
 	ep := v.awaitOnline()
 	agent := v.pid("agent.pid")
@@ -119,8 +117,7 @@ func TestChildOutlivesShimAndDaemon(t *testing.T) {
 	}
 }
 
-func TestRebootInPlaceGetsANewToken(t *testing.T) {
-	n := node.New(t)
+func testRebootInPlaceGetsANewToken(t *testing.T, n *node.Node) {
 	v := newVM(t, n, "web").boot("")
 	ep := v.awaitOnline()
 	const boots = 3
@@ -142,8 +139,8 @@ func TestRebootInPlaceGetsANewToken(t *testing.T) {
 	}
 }
 
-func TestHangingChildIsReported(t *testing.T) {
-	v := newVM(t, node.New(t), "web").boot("")
+func testHangingChildIsReported(t *testing.T, n *node.Node) {
+	v := newVM(t, n, "web").boot("")
 	ep := v.awaitOnline()
 	agent := v.pid("agent.pid")
 	netlab.Must(t, syscall.Kill(agent, syscall.SIGSTOP))

@@ -63,8 +63,7 @@ func TestChildHasTheListsOfRun(t *testing.T) {
 	})
 }
 
-func TestChildHasThePortsOfRun(t *testing.T) {
-	n := node.New(t)
+func testChildHasThePortsOfRun(t *testing.T, n *node.Node) {
 	for _, port := range []int{5432, 5433} {
 		server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			fmt.Fprintln(w, "the host's port", port)

@@ -29,8 +29,7 @@ func TestInterruptedChildIsNoSuccess(t *testing.T) {
 }
 
 // A shell leaves its jobs to the program that it becomes, also the tee of `2> >(tee log)`.
-func TestJobsOfTheCallerRunOn(t *testing.T) {
-	n := node.New(t)
+func testJobsOfTheCallerRunOn(t *testing.T, n *node.Node) {
 	boot := func(t *testing.T, name string, command ...string) *vm {
 		v := newVM(t, n, name)
 		args := []string{"-c", `sleep 600 & echo $! >"$VM/job.pid"; exec "$0" "$@"`, n.Daemon}
@@ -61,8 +60,8 @@ func TestJobsOfTheCallerRunOn(t *testing.T) {
 	})
 }
 
-func TestFailedInstanceIsNoSuccess(t *testing.T) {
-	v := newInstance(t, node.New(t)).kerf("--kernel=" + netlab.WriteFile(t, "vmlinuz"))
+func testFailedInstanceIsNoSuccess(t *testing.T, n *node.Node) {
+	v := newInstance(t, n).kerf("--kernel=" + netlab.WriteFile(t, "vmlinuz"))
 	v.awaitOnline()
 	instance, err := syscall.Getpgid(v.pid("agent.pid")) // kerf.sh gives it a group of its own
 	netlab.Must(t, err)

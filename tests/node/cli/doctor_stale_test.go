@@ -65,8 +65,7 @@ func TestDoctorJudgesCNIKeysLikeADD(t *testing.T) {
 }
 
 // gVisor takes the address, and reads the frames from a packet socket.
-func TestDoctorSparesAPodWithItsOwnStack(t *testing.T) {
-	n := node.New(t, node.PodPool)
+func testDoctorSparesAPodWithItsOwnStack(t *testing.T, n *node.Node) {
 	pod := netlab.New(t)
 	n.AddPod(t, "web", pod)
 	pod.Run(t, "ip", "addr", "flush", "dev", "eth0")

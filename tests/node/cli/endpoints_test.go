@@ -36,8 +36,7 @@ func wantOutput(t *testing.T, n *node.Node, line, pattern string) {
 	}
 }
 
-func TestEndpointsAreSortedAndFiltered(t *testing.T) {
-	n := node.New(t, node.PodPool)
+func testEndpointsAreSortedAndFiltered(t *testing.T, n *node.Node) {
 	confineWeb(t, n)
 	const long = "a-name-that-is-longer-than-the-narrow-column"
 	n.AddWorkload(t, "tap", "vm-idle", nil)
@@ -70,8 +69,7 @@ func TestEndpointsAreSortedAndFiltered(t *testing.T) {
 	wantOutput(t, n, "endpoints --guest no --mode tap", only("vm-busy", "vm-idle"))
 }
 
-func TestReplicasShareAName(t *testing.T) {
-	n := node.New(t, node.PodPool)
+func testReplicasShareAName(t *testing.T, n *node.Node) {
 	confineWeb(t, n)
 	netlab.ServeDNS(t, n.Internet, netlab.InternetAddr+":53", netlab.DNSZone(300, func(string) []string { return []string{"203.0.113.1"} }))
 	server := netlab.ServeTCP(t, n.Internet, netlab.InternetAddr+":80")

@@ -135,8 +135,7 @@ func checkCommands(t *testing.T, n *node.Node, w *node.Workload) {
 	}
 }
 
-func TestPrintedCommandsShowEachKindOfEndpoint(t *testing.T) {
-	n := node.NewDual(t)
+func testPrintedCommandsShowEachKindOfEndpoint(t *testing.T, n *node.Node) {
 	for _, kind := range node.Kinds() {
 		n.Run(t, kind, func(t *testing.T) {
 			checkCommands(t, n, n.BootWorkload(t, kind, "web", node.Keys{"hostAccess": "deny"}))
@@ -145,8 +144,7 @@ func TestPrintedCommandsShowEachKindOfEndpoint(t *testing.T) {
 }
 
 // The chain of a child accepts a packet for its sibling. The printed commands show the rule that drops it.
-func TestPrintedCommandsShowTheVerdict(t *testing.T) {
-	n := node.NewDual(t)
+func testPrintedCommandsShowTheVerdict(t *testing.T, n *node.Node) {
 	web, db := n.BootWorkload(t, "multikernel", "web", nil), n.BootWorkload(t, "tap", "db", nil)
 	commands := printedCommands(t, n, "web")
 	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {

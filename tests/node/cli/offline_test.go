@@ -79,8 +79,7 @@ func childFindings(t *testing.T, n *node.Node) string {
 	return strings.Join(n.Doctor(t, "children"), "\n")
 }
 
-func TestEachCommandShowsWhyAChildIsOffline(t *testing.T) {
-	n := node.New(t, node.PodPool)
+func testEachCommandShowsWhyAChildIsOffline(t *testing.T, n *node.Node) {
 	s := newEmbedded(t, n, "web")
 	n.BootWorkload(t, "veth", "pod", nil)
 	for _, c := range []struct{ cause, shim, doctor, trace string }{
@@ -114,8 +113,7 @@ func TestEachCommandShowsWhyAChildIsOffline(t *testing.T) {
 	}
 }
 
-func TestTheCauseOfAnOfflineChild(t *testing.T) {
-	n := node.New(t)
+func testTheCauseOfAnOfflineChild(t *testing.T, n *node.Node) {
 	rebooted := api.Offline{Cause: offline.Rebooted, Text: "again"}
 	wantCause := func(t *testing.T, s *embedded, want api.Offline) {
 		t.Helper()
@@ -158,8 +156,7 @@ func TestTheCauseOfAnOfflineChild(t *testing.T) {
 }
 
 // The process of a runtime outlives its shim, so only the TUN shows the end.
-func TestAnEmbeddedShimEndsWithoutAReport(t *testing.T) {
-	n := node.New(t)
+func testAnEmbeddedShimEndsWithoutAReport(t *testing.T, n *node.Node) {
 	s := newEmbedded(t, n, "web")
 	wantOutput(t, n, "endpoints", ` READY +alive `)
 	s.closeQueues()

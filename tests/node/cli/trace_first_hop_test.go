@@ -9,8 +9,7 @@ import (
 )
 
 // A guest's packet to its namespace never reaches the host, so no way through the host is true.
-func TestTraceRefusesTheFirstHop(t *testing.T) {
-	n := node.New(t)
+func testTraceRefusesTheFirstHop(t *testing.T, n *node.Node) {
 	ep := n.BootWorkload(t, "tap", "vm", nil).Endpoint
 	for _, to := range []string{ep.Gateway.String(), ep.Gateway.String() + ":80", ep.TransitPeer.String() + ":80"} {
 		said := n.Command("trace", "vm", to)

@@ -26,8 +26,7 @@ func during(t *testing.T, ns *netlab.Namespace, argv ...string) (stop func()) {
 }
 
 // Each verdict names only what the kernel has shown.
-func TestTraceDoesNotGuess(t *testing.T) {
-	n := node.NewDual(t)
+func testTraceDoesNotGuess(t *testing.T, n *node.Node) {
 	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) { traceDoesNotGuess(t, n, f) })
 }
 

@@ -28,8 +28,7 @@ func allReplayed(t *testing.T, n *node.Node, within time.Duration) {
 }
 
 // mk-cni has queued these DELs while mknetd was stopped.
-func TestDeferredDels(t *testing.T) {
-	n := node.New(t)
+func testDeferredDels(t *testing.T, n *node.Node) {
 	n.Run(t, "hundreds", func(t *testing.T) { manyDeferred(t, n) })
 	n.Run(t, "before the endpoint's time", func(t *testing.T) { spareYounger(t, n) })
 	n.Run(t, "over a jump of the clock", func(t *testing.T) { clockJump(t, n) })

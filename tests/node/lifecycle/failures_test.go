@@ -22,8 +22,7 @@ import (
 
 // These faults of other CNI plugins and daemons are known from public reports. The comment
 // of each test names the fault.
-func TestKnownFailures(t *testing.T) {
-	n := node.New(t)
+func testKnownFailures(t *testing.T, n *node.Node) {
 	n.Run(t, "namespace gone before DEL", func(t *testing.T) { namespaceGone(t, n) })
 	n.Run(t, "rules flushed before DEL", func(t *testing.T) { rulesFlushed(t, n) })
 	n.Run(t, "network renamed before DEL", func(t *testing.T) { networkRenamed(t, n) })

@@ -16,8 +16,7 @@ import (
 )
 
 // Older generations of an endpoint or a sandbox must have no effect.
-func TestOlderGenerations(t *testing.T) {
-	n := node.New(t)
+func testOlderGenerations(t *testing.T, n *node.Node) {
 	n.Run(t, "cache entry", func(t *testing.T) { staleCache(t, n) })
 	n.Run(t, "shim", func(t *testing.T) { staleShim(t, n) })
 	n.Run(t, "descriptor of the TUN", func(t *testing.T) { staleDescriptor(t, n) })

@@ -40,8 +40,7 @@ func TestAuditFindsGuestsWithoutNamespace(t *testing.T) {
 	stays.DHCP(t)
 }
 
-func TestDeviceWithTheNameOfTheInterface(t *testing.T) {
-	n := node.New(t)
+func testDeviceWithTheNameOfTheInterface(t *testing.T, n *node.Node) {
 	node.Vnet(t, "eth0")
 	w := n.AddWorkload(t, "netdev", "web", node.Keys{"device": "eth0"})
 	netlab.Must(t, w.CNI(t, n, "CHECK"))
@@ -50,8 +49,7 @@ func TestDeviceWithTheNameOfTheInterface(t *testing.T) {
 }
 
 // All namespaces share one small table of neighbours, and the host needs it too.
-func TestGuestsAddNoNeighbours(t *testing.T) {
-	n := node.New(t)
+func testGuestsAddNoNeighbours(t *testing.T, n *node.Node) {
 	for _, kind := range []string{"tap", "clone", "netdev"} {
 		w := n.BootWorkload(t, kind, kind, nil)
 		gateway := w.Endpoint.GuestView().Gateway.String()

@@ -174,8 +174,7 @@ func playRouter(t *testing.T, w *node.Workload) {
 }
 
 // A snapshot without IPv6 would keep the address of its first endpoint.
-func TestCloneNeedsAddress6ForIPv6(t *testing.T) {
-	n := node.NewDual(t)
+func testCloneNeedsAddress6ForIPv6(t *testing.T, n *node.Node) {
 	w := n.BootWorkload(t, "clone", "old", node.Keys{"guest": node.Snapshot})
 	if w.Endpoint.DualStack() {
 		t.Errorf("the clone has %s", w.Endpoint.IPv6.Address)

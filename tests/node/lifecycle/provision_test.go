@@ -11,8 +11,7 @@ import (
 	"mknet/tests/lab/node"
 )
 
-func TestFailedProvisionKeepsTheEarlierEndpoint(t *testing.T) {
-	n := node.New(t)
+func testFailedProvisionKeepsTheEarlierEndpoint(t *testing.T, n *node.Node) {
 	req := api.ProvisionRequest{
 		Sandbox:       endpoint.Sandbox{ID: "s", Generation: "boot-1"},
 		CreateRequest: api.CreateRequest{RequestID: "first", Attachment: endpoint.Attachment{Network: node.Network, ContainerID: "c", IfName: "eth0"}},

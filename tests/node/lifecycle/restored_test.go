@@ -35,8 +35,7 @@ func TestRestoredGuestGetsItsRouter(t *testing.T) {
 	}
 }
 
-func TestConnectionsOfAParentEnd(t *testing.T) {
-	n := node.NewDual(t)
+func testConnectionsOfAParentEnd(t *testing.T, n *node.Node) {
 	w := n.BootWorkload(t, "clone", "clone", node.Keys{"hostAccess": "allow"})
 	for _, policy := range []string{
 		"egressDefault: deny", "egressDefault: reject", "egressDefault: audit", "egress: [{protocol: tcp}]",

@@ -51,8 +51,7 @@ func setOffloads(t *testing.T, n *node.Node, value string) {
 
 // Large transfers in both directions arrive unchanged with both offload settings, and no
 // receiver counts a bad checksum.
-func TestBulkTransfersKeepTheirHash(t *testing.T) {
-	n := node.New(t)
+func testBulkTransfersKeepTheirHash(t *testing.T, n *node.Node) {
 	pod := netlab.New(t)
 	ep := n.Add(t, "c1", pod, "eth0")
 	child := n.Boot(t, ep, "g1")
@@ -185,8 +184,7 @@ func csumErrors(t *testing.T, ns *netlab.Namespace) map[string]int {
 
 // A child sends several datagrams in one piece, and the kernel cuts them (USO). After
 // MASQUERADE they arrive as separate datagrams, and so do the answers.
-func TestSegmentedDatagramsKeepTheirBoundaries(t *testing.T) {
-	n := node.New(t)
+func testSegmentedDatagramsKeepTheirBoundaries(t *testing.T, n *node.Node) {
 	pod := netlab.New(t)
 	ep := n.Add(t, "c1", pod, "eth0")
 	child := n.Boot(t, ep, "g1")

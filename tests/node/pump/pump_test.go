@@ -21,8 +21,7 @@ import (
 
 // After a restart of the agent or of the shim, packets pass again. The device in the child
 // stays, and no counter goes down.
-func TestAgentAndShimRestart(t *testing.T) {
-	n := node.New(t)
+func testAgentAndShimRestart(t *testing.T, n *node.Node) {
 	pod := netlab.New(t)
 	ep := n.Add(t, "c1", pod, "eth0")
 	child := n.Boot(t, ep, "g1")
@@ -103,8 +102,7 @@ func TestDaemonRestartLosesNoPacket(t *testing.T) {
 // A restored snapshot or a clone is the same running child with another endpoint. The next
 // session has another address, gateway, MTU and resolver, and the agent changes them on the
 // same device.
-func TestNextSessionReconfigures(t *testing.T) {
-	n := node.New(t)
+func testNextSessionReconfigures(t *testing.T, n *node.Node) {
 	pods := []*netlab.Namespace{netlab.New(t), netlab.New(t)}
 	first := n.Add(t, "c1", pods[0], "eth0")
 	second := n.AddCall(t, node.Call{
@@ -203,8 +201,7 @@ func TestWrongPeerMovesNoPacket(t *testing.T) {
 }
 
 // An encrypted link works like a plain one, and both ends report that it is encrypted.
-func TestSealedLink(t *testing.T) {
-	n := node.New(t)
+func testSealedLink(t *testing.T, n *node.Node) {
 	pod := netlab.New(t)
 	ep := n.Add(t, "c1", pod, "eth0")
 	child := n.BootAlone(t, ep, "g1")
@@ -223,8 +220,7 @@ func TestSealedLink(t *testing.T) {
 }
 
 // If its runtime ends, the shim sends UNBIND and ends.
-func TestShimEndsWithItsRuntime(t *testing.T) {
-	n := node.New(t)
+func testShimEndsWithItsRuntime(t *testing.T, n *node.Node) {
 	pod := netlab.New(t)
 	ep := n.Add(t, "c1", pod, "eth0")
 	child := n.BootAlone(t, ep, "g1")
@@ -249,8 +245,7 @@ func TestShimEndsWithItsRuntime(t *testing.T) {
 
 // If the TUN is down, packets are lost, but the session stays. If the TUN is deleted, all
 // its queues fail: the shim closes them, and attaches to a new TUN.
-func TestShimAttachesAgainWhenItsTunIsGone(t *testing.T) {
-	n := node.New(t)
+func testShimAttachesAgainWhenItsTunIsGone(t *testing.T, n *node.Node) {
 	pod := netlab.New(t)
 	ep := n.Add(t, "c1", pod, "eth0")
 	child := n.Boot(t, ep, "g1")

@@ -15,8 +15,7 @@ import (
 
 // An attacker sends recorded data of a shim again. The current session does not end, and an
 // unconfigured child gets no interface.
-func TestReplayChangesNothing(t *testing.T) {
-	n := node.New(t)
+func testReplayChangesNothing(t *testing.T, n *node.Node) {
 	pod := netlab.New(t)
 	ep := n.Add(t, "c1", pod, "eth0")
 	child := n.BootAlone(t, ep, "g1")

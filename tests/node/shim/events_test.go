@@ -58,8 +58,7 @@ func TestEventsFollowTheState(t *testing.T) {
 	}
 }
 
-func TestRebootIsNoAuthenticationFailure(t *testing.T) {
-	n := node.New(t)
+func testRebootIsNoAuthenticationFailure(t *testing.T, n *node.Node) {
 	g := newGuest(t, n, "c1")
 	mustEnd := func(what string, s *shim, want int, last string) {
 		t.Helper()

@@ -53,7 +53,7 @@ func startConnected(t *testing.T, g *guest, flags ...string) *shim {
 }
 
 // A shim that runs ends by itself, in each state. SIGKILL is for one that cannot.
-func TestShimEndsWhenItsChildIsTakenAway(t *testing.T) {
+func testShimEndsWhenItsChildIsTakenAway(t *testing.T, n *node.Node) {
 	states := []struct {
 		name  string
 		code  int
@@ -87,7 +87,6 @@ func TestShimEndsWhenItsChildIsTakenAway(t *testing.T) {
 			return s
 		}},
 	}
-	n := node.New(t)
 	for _, state := range states {
 		for call, takeAway := range takeovers {
 			n.Run(t, call+" while "+state.name, func(t *testing.T) {
@@ -102,8 +101,7 @@ func TestShimEndsWhenItsChildIsTakenAway(t *testing.T) {
 }
 
 // This shim runs, but cannot notice anything: mknetd finds no way to a TUN whose namespace has no path.
-func TestShimThatDoesNotEndIsKilled(t *testing.T) {
-	n := node.New(t)
+func testShimThatDoesNotEndIsKilled(t *testing.T, n *node.Node) {
 	g := newGuest(t, n, "c1")
 	s := startConnected(t, g)
 	g.pod.Remove(t)
@@ -137,8 +135,7 @@ func TestShimsEndInAPurge(t *testing.T) {
 }
 
 // The shim sends an UNBIND of its own, while mknetd holds the endpoint's lock and waits for the shim's end.
-func TestShimIsStoppedDuringAnUnbind(t *testing.T) {
-	n := node.New(t)
+func testShimIsStoppedDuringAnUnbind(t *testing.T, n *node.Node) {
 	for round := range 5 { // the order of the two calls is chance
 		n.Run(t, strconv.Itoa(round), func(t *testing.T) {
 			g := newGuest(t, n, "c1")

@@ -12,8 +12,7 @@ import (
 	"mknet/tests/lab/node"
 )
 
-func TestJobOfARuntime(t *testing.T) {
-	n := node.New(t)
+func testJobOfARuntime(t *testing.T, n *node.Node) {
 	n.Run(t, "it outlasts a call of Run", func(t *testing.T) {
 		g := newGuest(t, n, "job")
 		g.boot(t, "--jobs")

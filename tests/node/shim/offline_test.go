@@ -67,8 +67,7 @@ func TestTheHostSeesAStoppedAgent(t *testing.T) {
 	wantOnTheHost(t, g, "connecting", "stopped", "was stopped")
 }
 
-func TestTheHostSeesARebootAndASilentAgent(t *testing.T) {
-	n := node.New(t)
+func testTheHostSeesARebootAndASilentAgent(t *testing.T, n *node.Node) {
 	g := newGuest(t, n, "web")
 	g.boot(t)
 	s := g.startShim(t)
@@ -91,16 +90,14 @@ func TestTheHostSeesARebootAndASilentAgent(t *testing.T) {
 	wantHealthy(t, g)
 }
 
-func TestTheHostSeesTheEndOfTheCommand(t *testing.T) {
-	n := node.New(t)
+func testTheHostSeesTheEndOfTheCommand(t *testing.T, n *node.Node) {
 	g := newGuest(t, n, "web")
 	g.boot(t, "--", "sh", "-c", "exit 3")
 	g.startShim(t).end(t)
 	netlab.Contains(t, wantOnTheHost(t, g, "dead", "exited", "status 3"), "has exited")
 }
 
-func TestTheHostSeesALinkThatTheAgentCannotRepair(t *testing.T) {
-	n := node.New(t)
+func testTheHostSeesALinkThatTheAgentCannotRepair(t *testing.T, n *node.Node) {
 	for _, c := range []struct{ name, damage, cure, reason string }{
 		{
 			name:   "another link has the default route",

@@ -9,7 +9,7 @@ var protections = []protection{
 			sound:  "AllowedSource: s.Config.Address.Addr(),",
 			faulty: "",
 			pkg:    node + "access",
-			test:   "TestForeignSourceIsDropped",
+			test:   "TestOnOneDualStackNode/ForeignSource",
 		},
 		{
 			name:   "the shim checks no IPv6 source",
@@ -17,7 +17,7 @@ var protections = []protection{
 			sound:  "c.AllowedSource6 = s.Config.Address6",
 			faulty: "c.AllowedSource6 = endpoint.IPv6.Anywhere()",
 			pkg:    node + "access",
-			test:   "TestForeignSourceIsDropped",
+			test:   "TestOnOneDualStackNode/ForeignSource",
 		},
 		{
 			name:   "eBPF: a child's link checks no IPv4 source",
@@ -25,7 +25,7 @@ var protections = []protection{
 			sound:  "if (unlikely(ip->saddr != addr))",
 			faulty: "if (0)",
 			pkg:    node + "access",
-			test:   "TestForeignSourceIsDropped",
+			test:   "TestOnOneDualStackNode/ForeignSource",
 		},
 		{
 			name:   "eBPF: a pod may send as its neighbour",
@@ -41,7 +41,7 @@ var protections = []protection{
 			sound:  "!src || src->ifindex != skb->ifindex || !routable",
 			faulty: "!src || !routable",
 			pkg:    node + "access",
-			test:   "TestForeignSourceIsDropped",
+			test:   "TestOnOneDualStackNode/ForeignSource",
 		},
 		{
 			name:   "a child may reach the host by default",

@@ -1,0 +1,23 @@
+package child
+
+import (
+	"testing"
+
+	"mknet/tests/lab/node"
+)
+
+func TestOnOneNode(t *testing.T) {
+	node.New(t).Share(t,
+		testHybridVsockWithAConfigurationFile,
+		testBadInputStartsNothing,
+		testEndsOfAJob,
+		testLaunchersAreChecked,
+		testSignalsLeaveNothing,
+		testKilledSupervisorLeavesNothing,
+		testRebootInPlaceGetsANewToken,
+		testHangingChildIsReported,
+		testChildHasThePortsOfRun,
+		testJobsOfTheCallerRunOn,
+		testFailedInstanceIsNoSuccess,
+	)
+}

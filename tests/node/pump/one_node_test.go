@@ -1,0 +1,20 @@
+package pump
+
+import (
+	"testing"
+
+	"mknet/tests/lab/node"
+)
+
+func TestOnOneNode(t *testing.T) {
+	node.New(t).Share(t,
+		testBulkTransfersKeepTheirHash,
+		testSegmentedDatagramsKeepTheirBoundaries,
+		testAgentAndShimRestart,
+		testNextSessionReconfigures,
+		testSealedLink,
+		testShimEndsWithItsRuntime,
+		testShimAttachesAgainWhenItsTunIsGone,
+		testReplayChangesNothing,
+	)
+}

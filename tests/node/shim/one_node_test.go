@@ -1,0 +1,20 @@
+package shim
+
+import (
+	"testing"
+
+	"mknet/tests/lab/node"
+)
+
+func TestOnOneNode(t *testing.T) {
+	node.New(t).Share(t,
+		testRebootIsNoAuthenticationFailure,
+		testShimEndsWhenItsChildIsTakenAway,
+		testShimThatDoesNotEndIsKilled,
+		testShimIsStoppedDuringAnUnbind,
+		testJobOfARuntime,
+		testTheHostSeesARebootAndASilentAgent,
+		testTheHostSeesTheEndOfTheCommand,
+		testTheHostSeesALinkThatTheAgentCannotRepair,
+	)
+}
