@@ -6,8 +6,8 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 export MKNET_REQUIRE=all # a missing tool fails a test, instead of skipping it
 
-# Each core tests one package, in three private hosts: a test waits for about half of its time.
-test_flags=(-count 1 -vet=off -ldflags=-s -p "$(nproc)" -parallel 3 -timeout 40m)
+# A test waits for most of its time. So each core tests one package in three private hosts, and one more package fills the gaps.
+test_flags=(-count 1 -vet=off -ldflags=-s -p $(($(nproc) + 1)) -parallel 3 -timeout 40m)
 read -ra users_flags <<<"${TESTFLAGS:-}"
 
 # go_test ARGUMENT... runs all tests of the given packages, whatever their markers are.

@@ -58,8 +58,9 @@ type Node struct {
 	// system.
 	DeferredDir string
 
-	daemon *process.Process
-	client *client.Client
+	daemon  *process.Process
+	client  *client.Client
+	applied []string // the texts of ApplyPolicy
 }
 
 // New makes a node and starts mknetd. config has additional lines for its configuration
@@ -133,6 +134,7 @@ func (n *Node) Share(t *testing.T, parts ...func(*testing.T, *Node)) {
 	for _, part := range parts {
 		_, name, _ := strings.Cut(runtime.FuncForPC(reflect.ValueOf(part).Pointer()).Name(), ".test")
 		n.Run(t, name, func(t *testing.T) { part(t, n) })
+		n.deletePolicies(t)
 	}
 }
 

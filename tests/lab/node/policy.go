@@ -26,7 +26,17 @@ func (n *Node) ApplyPolicy(t *testing.T, text string) (answer string) {
 	if notEnforced.MatchString(out) {
 		t.Fatalf("policy apply: %s", out)
 	}
+	n.applied = append(n.applied, text)
 	return out
+}
+
+// deletePolicies deletes the documents of ApplyPolicy.
+func (n *Node) deletePolicies(t *testing.T) {
+	t.Helper()
+	for _, text := range n.applied {
+		netlab.Run(t, n.Daemon, "policy", "delete", "-f", netlab.WriteFile(t, text), "--config", n.Config)
+	}
+	n.applied = nil
 }
 
 // Document returns one policy document.
