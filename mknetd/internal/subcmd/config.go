@@ -2,6 +2,7 @@ package subcmd
 
 import (
 	"os"
+	"sync"
 
 	"github.com/spf13/cobra"
 
@@ -11,8 +12,8 @@ import (
 // ConfigFlags are the flag --config and the flags that override keys of the file.
 type ConfigFlags struct{ Path string }
 
-// FlagKeys returns the keys of the configuration that a flag can override.
-func FlagKeys() []config.Key { return append(config.Keys(), config.DeprecatedKeys()...) }
+// FlagKeys returns the keys of the configuration that a flag can override. Each command asks for them at the start.
+var FlagKeys = sync.OnceValue(func() []config.Key { return append(config.Keys(), config.DeprecatedKeys()...) })
 
 // Register adds --config and --socket, or the flags of all keys.
 func (f *ConfigFlags) Register(cmd *cobra.Command, everyKey bool) {

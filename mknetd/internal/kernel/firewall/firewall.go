@@ -19,6 +19,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"mknet/mknetd/internal/batch"
+	"mknet/mknetd/internal/kernel/nft"
 	"mknet/mknetd/internal/nat64"
 	"mknet/spec/endpoint"
 )
@@ -385,6 +386,9 @@ func (f *Firewall) read(ctx context.Context, chains []place) (view, error) {
 		return v, err
 	}
 	for _, c := range chains {
+		if !f.legacy && nft.LacksChain(f.family, c.table, c.chain) {
+			continue // after a boot all are missing, and each call of iptables takes milliseconds
+		}
 		rules, err := f.lib.List(c.table, c.chain)
 		if err != nil && !f.unreadable(err) {
 			return nil, fmt.Errorf("read chain %s: %w", c.chain, err)

@@ -42,6 +42,12 @@ func Outlines(c *nlio.Conn, f endpoint.Family, table, chain string) ([]Outline, 
 	return list, nil
 }
 
+// LacksChain returns true if nf_tables says that there is no such chain.
+func LacksChain(f endpoint.Family, table, chain string) bool {
+	req := request(f, unix.NFT_MSG_GETCHAIN, 0, nlio.Text(unix.NFTA_CHAIN_TABLE, table), nlio.Text(unix.NFTA_CHAIN_NAME, chain))
+	return errors.Is(nlio.Netfilter.Each(req, func(nlio.Attrs) {}), unix.ENOENT)
+}
+
 // verdicts has NF_DROP, NF_ACCEPT and NFT_RETURN.
 var verdicts = map[int32]string{0: "DROP", 1: "ACCEPT", unix.NFT_RETURN: "RETURN"}
 
