@@ -25,7 +25,8 @@ func choose() []string {
 			run = f.Value.String()
 		case "test.skip":
 			skip = f.Value.String()
-		case "test.v", "test.count", "test.cpu", "test.parallel", "test.timeout", "test.fullpath", "test.paniconexit0", "test.testlogfile":
+		case "test.v", "test.count", "test.cpu", "test.parallel", "test.timeout",
+			"test.fullpath", "test.paniconexit0", "test.testlogfile":
 		default:
 			shared = shared || strings.HasPrefix(f.Name, "test.")
 		}

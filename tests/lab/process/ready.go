@@ -24,8 +24,8 @@ func Until(limit time.Duration, f func() bool) bool {
 	return true
 }
 
-// startPatience is longer than Patience, because the kernel's verifier needs seconds of CPU time
-// for each mknetd, and many tests start one at the same time.
+// startPatience is longer than Patience, because the kernel's verifier needs many seconds for a start of mknetd in
+// an emulated guest.
 const startPatience = 4 * Patience
 
 // StartReady is like Start, but waits until ready returns nil. If the program ends before,

@@ -26,7 +26,7 @@ const showLink = `ip -br addr show mkn0 scope global; ip link show mkn0 | grep -
 // awaitOutput waits until script prints want in the child.
 func (c *child) awaitOutput(t *testing.T, script, want string) {
 	t.Helper()
-	netlab.Eventually(t, node.Patience, func() error {
+	netlab.Await(t, c.first, node.Patience, func() error {
 		if got, _ := c.Try("sh", "-c", script); strings.TrimSpace(got) != strings.TrimSpace(want) {
 			return fmt.Errorf("got\n%s\nwant\n%s", got, want)
 		}

@@ -65,7 +65,10 @@ func (d desk) testStrictWrites(t *testing.T) {
 		// The host's writable mount is behind an inherited descriptor, so only Landlock guards that file.
 		{"the size of its input", inProject + `strict perl -e 'truncate "/dev/stdin", 0 or die "$!"' < ../.profile`, 13, "Permission denied"},
 		{"a new key", inProject + "mknetd run keyctl add user a b @u && strict keyctl add user a c @u", 1, "add_key: Function not implemented"},
-		{"the user's keys", inProject + "mknetd run keyctl clear @u && strict keyctl clear @u", 1, "Function not implemented"},
+		{
+			"the user's keys", inProject + "mknetd run keyctl clear @u && strict keyctl clear @u",
+			1, "Function not implemented",
+		},
 		{"a named pipe", inProject + "mkfifo ../pipe; strict sh -c ': <> ../pipe'", 2, "Permission denied"},
 		{"a user namespace", inProject + "strict unshare -U true", 1, "not permitted"},
 		{"shared memory", inProject + "[ $(strict readlink /proc/self/ns/ipc) != $(readlink /proc/self/ns/ipc) ]", 0, ""},

@@ -20,7 +20,8 @@ var fileCall = regexp.MustCompile(`(?m)^\d+ +(write|fsync|fdatasync|renameat2?)\
 // A killed process leaves the page cache whole, so only the system calls show that a record survives a power failure.
 func TestEachStateOfARecordIsSynced(t *testing.T) {
 	n := node.New(t)
-	trace, log := n.Dir+"/calls", n.Dir+"/strace.log"
+	trace := n.Dir + "/calls"
+	log := n.Dir + "/strace.log"
 	cmd := exec.Command("strace", "-f", "-y", "-s", "0", "-o", trace, "-p", fmt.Sprint(n.DaemonPID()),
 		"-e", "trace=write,fsync,fdatasync,/^renameat")
 	strace, err := process.StartReady(log, cmd, func() error {
@@ -40,7 +41,9 @@ func TestEachStateOfARecordIsSynced(t *testing.T) {
 	dir := n.Dir + "/state/endpoints"
 	var calls []string
 	for _, call := range fileCall.FindAllStringSubmatch(string(text), -1) {
-		switch name, path, target := call[1], call[2], call[3]; {
+		name := call[1]
+		path := call[2]
+		switch target := call[3]; {
 		case target == ep.Generation.String()+".json":
 			calls = append(calls, "rename")
 		case path == dir:

@@ -55,7 +55,7 @@ func TestOwnPolicyInEveryMode(t *testing.T) {
 		set(t, w, 81)
 		for _, c := range open {
 			if err := netlab.SendAndWait(c); !errors.Is(err, unix.ECONNRESET) {
-				t.Errorf("a revoked connection to %s: %v, want a reset", c.RemoteAddr(), err)
+				t.Fatalf("a revoked connection to %s: %v, want a reset", c.RemoteAddr(), err)
 			}
 		}
 	})

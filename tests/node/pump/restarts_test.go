@@ -156,7 +156,7 @@ func agentGoroutines(t *testing.T, c *node.Child) (goroutines int) {
 	}
 	before := len(read())
 	c.Agent.Signal(unix.SIGUSR1)
-	netlab.Eventually(t, node.Patience, func() error {
+	netlab.Await(t, c.Agent, node.Patience, func() error {
 		all := read()
 		if len(all) == before {
 			return errors.New("mk-agent does not log its counters")

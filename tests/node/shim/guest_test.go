@@ -105,7 +105,7 @@ func startWith(t *testing.T, launch launcher, log string, cmd *exec.Cmd) *proces
 // waitOnline waits until the child reaches the internet.
 func (g *guest) waitOnline(t *testing.T) {
 	t.Helper()
-	netlab.Eventually(t, node.Patience, func() error {
+	netlab.Await(t, g.agent, node.Patience, func() error {
 		_, err := g.Try("ping", "-c1", "-W1", netlab.InternetAddr)
 		return err
 	})

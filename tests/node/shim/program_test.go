@@ -79,7 +79,7 @@ func (s *shim) events(t *testing.T) []event {
 // waitFor waits until the newest event is the given one, and returns it.
 func (s *shim) waitFor(t *testing.T, want string) (newest event) {
 	t.Helper()
-	netlab.Eventually(t, node.Patience, func() error {
+	netlab.Await(t, s.Process, node.Patience, func() error {
 		newest = s.lastEvent(t)
 		if newest.String() != want {
 			return fmt.Errorf("the events are %v, want %s last", s.events(t), want)

@@ -102,7 +102,7 @@ func (f fault) runTestOnce() (string, error) {
 		return "", err
 	}
 	return run(copyDir, "env", "MKNET_SUITE=test", "MKNET_REQUIRE=all",
-		"go", "test", "-count", "1", "-vet=off", "-ldflags=-s", "-v", "-run", f.test, "./"+f.pkg)
+		"go", "test", "-count", "1", "-vet=off", "-ldflags=-s", "-failfast", "-v", "-run", f.test, "./"+f.pkg)
 }
 
 // write compiles the eBPF programs again after a change of their source.

@@ -25,7 +25,8 @@ func (d *Datapath) Listed(owner netip.Addr, text string) (reply listed.Reply, op
 		return reply, nil, nil
 	}
 	name := m.Secret.Name(owner, text)
-	if reply, err = listed.Ask(d.objects.InStack, &name, 0); err != nil || !reply.InGroups && !reply.InCluster {
+	reply, err = listed.Ask(d.objects.InStack, &name, 0)
+	if err != nil || !reply.InGroups && !reply.InCluster {
 		return reply, nil, err
 	}
 	live := func(s learned.Slot) bool { return s.ID == name.ID() && s.Expires >= learned.After(0) }

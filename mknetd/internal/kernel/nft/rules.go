@@ -44,7 +44,8 @@ func Outlines(c *nlio.Conn, f endpoint.Family, table, chain string) ([]Outline, 
 
 // LacksChain returns true if nf_tables says that there is no such chain.
 func LacksChain(f endpoint.Family, table, chain string) bool {
-	req := request(f, unix.NFT_MSG_GETCHAIN, 0, nlio.Text(unix.NFTA_CHAIN_TABLE, table), nlio.Text(unix.NFTA_CHAIN_NAME, chain))
+	req := request(f, unix.NFT_MSG_GETCHAIN, 0,
+		nlio.Text(unix.NFTA_CHAIN_TABLE, table), nlio.Text(unix.NFTA_CHAIN_NAME, chain))
 	return errors.Is(nlio.Netfilter.Each(req, func(nlio.Attrs) {}), unix.ENOENT)
 }
 
