@@ -88,4 +88,11 @@ func TestInternalNetworksStayClosed(t *testing.T) {
 		check(t, c.Namespace, site)
 		check(t, n.Internet, netlab.At(netlab.HostAddr, 8080+c.number))
 	}
+	// No DNAT rule leads to an internal network, so only its link shows the guard against a foreign one.
+	for _, ep := range n.List(t) {
+		c := all[ep.Address.As4()[2]]
+		if ep.NoDNAT != c.internal {
+			t.Errorf("%s: internal is %t, but noDNAT is %t", ep.Address, c.internal, ep.NoDNAT)
+		}
+	}
 }

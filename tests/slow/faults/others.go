@@ -96,7 +96,7 @@ var others = []fault{
 		sound:  "unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)",
 		faulty: "error(nil)",
 		pkg:    node + "cli",
-		test:   "TestRunOnADesktop/no_capabilities",
+		test:   "TestRunTakesPrivilegesAway",
 	},
 	{
 		name:   "strict mode's Landlock ignores truncate",

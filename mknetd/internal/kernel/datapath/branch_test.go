@@ -523,6 +523,7 @@ func TestPassOther(t *testing.T) {
 
 // A child's programs let all packets pass without policy, and never redirect.
 func TestChild(t *testing.T) {
+	suite.Quick(t)
 	b := newBench(t, Config{})
 	index := indexOf(t, b.d, b.child.HostLink)
 	for _, c := range []struct {

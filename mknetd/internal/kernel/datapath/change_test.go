@@ -11,6 +11,7 @@ import (
 	"mknet/mknetd/internal/policy/enforcer"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
+	"mknet/tests/lab/suite"
 )
 
 var errInjected = errors.New("injected")
@@ -158,6 +159,7 @@ func TestOverLimitClosesOneDirection(t *testing.T) {
 // A deleted table closes its direction. CHECK reports it, and the repair makes it
 // again.
 func TestDeletedTable(t *testing.T) {
+	suite.Quick(t)
 	l := newPolicyLab(t, Config{}, endpoint.Multikernel, "10.9.0.10")
 	l.apply(documents(t, "sg g {ingress: [{protocol: tcp, ports: [{port: 80}]}]}\nat g {securityGroupRefs: [{name: g}], endpoints: [{name: ep0}]}\n"))
 	asked := func() bool { l.forget(); return l.in(peerAddr, protoTCP, tcp(9, 80, synFlag)) }
@@ -190,6 +192,7 @@ func TestDeletedTable(t *testing.T) {
 
 // After a restart, an endpoint with an unreadable record keeps its rules and groups.
 func TestPolicyWithoutARecord(t *testing.T) {
+	suite.Quick(t)
 	l := newPolicyLab(t, Config{}, endpoint.Multikernel, "10.9.0.10", "10.9.0.20")
 	objects := documents(t, "sg g {ingress: [{from: [{securityGroupRef: {name: g}}], protocol: tcp, ports: [{port: 80}]}]}\nat g {securityGroupRefs: [{name: g}], endpoints: [{name: 'ep*'}]}")
 	l.apply(objects)

@@ -6,11 +6,15 @@ import (
 
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
+	"mknet/tests/lab/suite"
 )
 
 // After a change of rules, only affected flows are judged again, once, by the direction
 // in which they began.
-func TestOpenFlowsAreJudgedAgain(t *testing.T) { inEachFamily(t, testOpenFlowsAreJudgedAgain) }
+func TestOpenFlowsAreJudgedAgain(t *testing.T) {
+	suite.Quick(t)
+	inEachFamily(t, testOpenFlowsAreJudgedAgain)
+}
 
 func testOpenFlowsAreJudgedAgain(t *testing.T, cfg Config) {
 	l := newPolicyLab(t, cfg, endpoint.Multikernel, "10.9.0.10", "10.9.0.20", "10.9.0.30")
@@ -86,7 +90,10 @@ func testOpenFlowsAreJudgedAgain(t *testing.T, cfg Config) {
 }
 
 // A new endpoint with the same address does not inherit old entries.
-func TestAddressUsedAgain(t *testing.T) { inEachFamily(t, testAddressUsedAgain) }
+func TestAddressUsedAgain(t *testing.T) {
+	suite.Quick(t)
+	inEachFamily(t, testAddressUsedAgain)
+}
 
 func testAddressUsedAgain(t *testing.T, cfg Config) {
 	l := clientLabWith(t, cfg)

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"mknet/spec/policy"
+	"mknet/tests/lab/suite"
 )
 
 func TestICMPByIdentifier(t *testing.T) { inEachFamily(t, testICMPByIdentifier) }
@@ -56,7 +57,10 @@ func testErrorsByQuotedFlow(t *testing.T, cfg Config) {
 
 // The node's own errors need no known flow, but one that the rules allow. Errors of
 // routers about a known flow pass after a change of rules too, until a rule forbids it.
-func TestErrorsFollowTheRules(t *testing.T) { inEachFamily(t, testErrorsFollowTheRules) }
+func TestErrorsFollowTheRules(t *testing.T) {
+	suite.Quick(t)
+	inEachFamily(t, testErrorsFollowTheRules)
+}
 
 func testErrorsFollowTheRules(t *testing.T, cfg Config) {
 	l := clientLabWith(t, cfg)

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"mknet/spec/endpoint"
+	"mknet/tests/lab/suite"
 )
 
 const (
@@ -151,6 +152,7 @@ func testTCPConnection(t *testing.T, cfg Config) {
 // A RST outside the receiver's window does not end the flow, and neither does the
 // collector.
 func TestResetsOutOfTheWindow(t *testing.T) {
+	suite.Quick(t)
 	l := clientLab(t)
 	const c, s, w = 1000, 5000, 100
 	reset := func(seq uint32) []byte { return segment(80, 7, rstFlag, seq, 0, 0, 0) }

@@ -16,6 +16,7 @@ import (
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 	"mknet/tests/lab/policymodel"
+	"mknet/tests/lab/suite"
 )
 
 // domainLab plays the resolver for the two endpoints of a policyLab.
@@ -81,6 +82,7 @@ func (l *domainLab) connect(what string, want bool, address string, port uint16)
 }
 
 func TestDomains(t *testing.T) {
+	suite.Quick(t)
 	l := newDomainLab(t)
 	const site, inside = "203.0.113.7", "192.168.0.7"
 	const web = `{to: [{domain: example.org}, {domain: "*.example.com"}], protocol: tcp, ports: [{port: 443}]}`

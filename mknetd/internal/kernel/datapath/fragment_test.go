@@ -9,6 +9,7 @@ import (
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 // An endpoint pays for fragments only while the host stores them. If it has used up its
@@ -84,7 +85,10 @@ func TestFragmentShares(t *testing.T) {
 }
 
 // Later fragments have the ports of their datagram's first fragment, for 5 seconds.
-func TestFragmentsHavePorts(t *testing.T) { inEachFamily(t, testFragmentsHavePorts) }
+func TestFragmentsHavePorts(t *testing.T) {
+	suite.Quick(t)
+	inEachFamily(t, testFragmentsHavePorts)
+}
 
 func testFragmentsHavePorts(t *testing.T, cfg Config) {
 	l := newPolicyLab(t, cfg, endpoint.Multikernel, "10.9.0.10", "10.9.0.20")

@@ -11,10 +11,12 @@ import (
 
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
+	"mknet/tests/lab/suite"
 )
 
 // Frames that have no counterpart in IPv4.
 func TestIPv6Frames(t *testing.T) {
+	suite.Quick(t)
 	b := newBench(t, Config{IPv6: true})
 	plain := pod("10.9.0.40", 1500)
 	addLink(t, plain)
@@ -97,6 +99,7 @@ func TestIPv6Frames(t *testing.T) {
 
 // A flow opens the replies of exactly one address. The two families never share a flow.
 func TestFlowsHaveWholeAddresses(t *testing.T) {
+	suite.Quick(t)
 	l := clientLabWith(t, Config{IPv6: true})
 	self, peer := l.eps[0].IPv6.Address, twin(netip.MustParseAddr(peerAddr))
 	replies := func(from netip.Addr) bool {

@@ -11,6 +11,7 @@ import (
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/datapath/learned"
 	"mknet/spec/policy"
+	"mknet/tests/lab/suite"
 )
 
 const sharedSite = "203.0.113.7"
@@ -48,6 +49,7 @@ func bytesOf(name learned.Name) []byte {
 }
 
 func TestPlatformHasTheLastWordOnNames(t *testing.T) {
+	suite.Quick(t)
 	l := newDomainLab(t)
 	const anyName = `egress: [{to: [{domain: "*"}]}]`
 	const allBut = `{priority: 1, action: allow, domain: ok.bad.test}, {priority: 2, action: deny, domain: "*.bad.test"}, {priority: 9, action: allow}`
@@ -87,6 +89,7 @@ func TestPlatformHasTheLastWordOnNames(t *testing.T) {
 }
 
 func TestAuditWeakensNothingElse(t *testing.T) {
+	suite.Quick(t)
 	l := newDomainLab(t)
 	const acl = `{priority: 1, action: deny, domain: bad.test}, {priority: 2, action: deny, protocol: tcp, ports: [{port: 25}]}, {priority: 9, action: allow}`
 	for own, audited := range map[string]uint64{"egressDefault: audit": 2, "{egressDefault: audit, egress: [{protocol: tcp, ports: [{port: 80}]}]}": 1} {
@@ -119,6 +122,7 @@ func TestAuditWeakensNothingElse(t *testing.T) {
 }
 
 func TestNameWithAnAddressOpensNoOther(t *testing.T) {
+	suite.Quick(t)
 	l := newDomainLab(t)
 	const proxy, proxy6, wide = "192.0.2.9", "2001:db8::9", "192.0.2.10"
 	l.own(`{to: [{domain: "*"}, {cidr: "2001:db8:1::/48"}]}`)

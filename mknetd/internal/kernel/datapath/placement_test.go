@@ -16,6 +16,7 @@ import (
 // the model: with both redirect helpers, through the host stack, and between children.
 func TestPlacementNeverChangesAVerdict(t *testing.T) {
 	suite.Attack(t)
+	suite.Quick(t)
 	addresses := []string{"10.9.0.10", "10.9.0.20", "10.9.0.30", "10.8.0.40"}
 	labs := map[string]*policyLab{
 		"peer":     newPolicyLab(t, Config{Dir: DefaultMount + "/placepeer"}, endpoint.Veth, addresses...),
@@ -86,6 +87,7 @@ func TestPlacementNeverChangesAVerdict(t *testing.T) {
 // An entry of one endpoint does not let packets pass at another. Packets that the
 // destination refuses are counted there.
 func TestAdmissionsAreNotShared(t *testing.T) {
+	suite.Quick(t)
 	l := newPolicyLab(t, Config{}, endpoint.Veth, "10.9.0.10", "10.9.0.20")
 	l.apply(documents(t, "sg client {}\nsg closed {egressDefault: deny}\nat c {securityGroupRefs: [{name: client}], endpoints: [{name: ep0}]}\nat d {securityGroupRefs: [{name: closed}], endpoints: [{name: ep1}]}"))
 	a, b := l.eps[0].Address, l.eps[1].Address

@@ -13,6 +13,7 @@ import (
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 	"mknet/mknetd/internal/kernel/datapath/flowring"
 	"mknet/tests/lab/sites"
+	"mknet/tests/lab/suite"
 )
 
 // helloReader runs the reader of bpf/tls_reader.h alone.
@@ -117,6 +118,7 @@ func FuzzHelloReader(f *testing.F) {
 
 // The fuzz test would also accept a reader that passes nothing.
 func TestHelloReaderPassesEveryCut(t *testing.T) {
+	suite.Quick(t)
 	r := newHelloReader(t)
 	longest := strings.Repeat("a.", 126) + "a"
 	for _, name := range []string{"a.test", longest} {

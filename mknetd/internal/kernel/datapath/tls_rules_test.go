@@ -9,6 +9,7 @@ import (
 
 	"mknet/spec/policy"
 	"mknet/tests/lab/policymodel"
+	"mknet/tests/lab/suite"
 )
 
 // The daemon changes tcp_idle while it runs. With a copy of its own, the check would take
@@ -29,6 +30,7 @@ func TestCheckOfHellosSharesTheIdleTime(t *testing.T) {
 // The programs and the model agree about which connections only a tls rule allows. Such a rule
 // admits a SYN, but no segment in the middle of a connection.
 func TestTLSRulesDifferential(t *testing.T) {
+	suite.Quick(t)
 	l := newDomainLab(t)
 	self := l.wanted(l.eps[0])
 	self.Pod = "pod"

@@ -15,6 +15,7 @@ import (
 // rules.
 func TestTaggedAndOddFrames(t *testing.T) {
 	suite.Attack(t)
+	suite.Quick(t)
 	l := newPolicyLab(t, Config{}, endpoint.Multikernel, "10.9.0.10", "10.9.0.20")
 	for docs, want := range map[string][2]bool{ // passes: egress, ingress
 		"":         {true, true},
@@ -53,6 +54,7 @@ func TestTaggedAndOddFrames(t *testing.T) {
 
 // For a GSO packet the length in the IP header counts, not the length of its segments.
 func TestPolicyOnGSO(t *testing.T) {
+	suite.Quick(t)
 	l := clientLab(t)
 	p := ipv4{src: l.eps[0].Address, dst: netip.MustParseAddr(peerAddr), proto: protoTCP, payload: segment(5, 80, ackFlag, 1, 1, 9, 3000)}
 	if l.run(policy.Egress, 0, frame{ip: &p}, skb{GSOSegs: 3, GSOSize: 1448}) == retDrop {
@@ -64,7 +66,10 @@ func TestPolicyOnGSO(t *testing.T) {
 }
 
 // Unreadable packets are dropped if the direction has rules.
-func TestUnreadable(t *testing.T) { inEachFamily(t, testUnreadable) }
+func TestUnreadable(t *testing.T) {
+	suite.Quick(t)
+	inEachFamily(t, testUnreadable)
+}
 
 func testUnreadable(t *testing.T, cfg Config) {
 	l := newPolicyLab(t, cfg, endpoint.Multikernel, "10.9.0.10", "10.9.0.20")
