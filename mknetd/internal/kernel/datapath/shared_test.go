@@ -114,7 +114,10 @@ func sharedLayout(t *testing.T) (lines []string) {
 	for o := range outcomes {
 		lines = append(lines, fmt.Sprintf("counts has %s at %d", o, o))
 	}
-	for _, name := range []string{"ct_state", "ct_flag", "payer_flag", "record_flag", "names"} { // shared maps store them
+	// Shared maps store these numbers, or the programs of two builds exchange them.
+	for _, name := range []string{
+		"ct_state", "ct_flag", "payer_flag", "record_flag", "names", "slot", "hook_word", "hello_slot", "hello_hook",
+	} {
 		var e *btf.Enum
 		if err := types.TypeByName(name, &e); err != nil {
 			t.Fatal(err)

@@ -15,7 +15,9 @@ const struct {
 	enum outcome outcome;
 	enum reason reason;
 	enum slot slot;
+	enum hook_word hook_word;
 	enum hello_slot hello_slot;
+	enum hello_hook hello_hook;
 	enum endpoint_flag endpoint_flag;
 	enum point_flag point_flag;
 	enum size size;

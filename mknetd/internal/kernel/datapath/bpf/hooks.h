@@ -16,7 +16,7 @@
 #include "packet.h"
 
 /* The word of skb->cb that has the hook's number. enum hop has the others. */
-#define CB_HOOK 4
+enum hook_word { CB_HOOK = 4 };
 
 /* The numbers of the hooks. Those up to FIRST_HOP are also their places in programs or host_programs. */
 enum slot {
