@@ -15,8 +15,10 @@ go_test() { MKNET_SUITE=all go test "${test_flags[@]}" "${users_flags[@]}" "$@";
 
 # suite_test SUITE ARGUMENT... runs the tests that tests/lab/suite gives to SUITE, and sums them up.
 suite_test() {
-	local gotestsum=bin/tools/gotestsum-1.13.0
+	local gotestsum=bin/tools/gotestsum-1.13.0 suite=$1
+	[[ " ${TESTFLAGS:-}" != *" -run"* ]] || suite=all # a named test runs whatever its marker is
 	[ -x $gotestsum/gotestsum ] || CGO_ENABLED=0 GOBIN=$PWD/$gotestsum go install "gotest.tools/gotestsum@v${gotestsum#*-}"
-	MKNET_SUITE=$1 $gotestsum/gotestsum --format-hide-empty-pkg --hide-summary skipped --jsonfile "bin/$1.json" -- \
+	MKNET_SUITE=$suite $gotestsum/gotestsum --format-hide-empty-pkg --hide-summary skipped --jsonfile "bin/$1.json" -- \
 		"${test_flags[@]}" "${users_flags[@]}" "${@:2}"
+	grep -q '"Action":"pass",.*"Test":' "bin/$1.json" || { echo "no test has run" >&2; return 1; }
 }

@@ -64,7 +64,8 @@ func spread(tests []string) int {
 				if timeout > 0 {
 					left = max(timeout-time.Since(start), time.Second)
 				}
-				out, ok := RunAlone(test, left, suite.Variable+"="+suite.Selected()) // its -run is not the user's
+				// Its -run is not the user's.
+				out, ok := RunAlone(test, left, suite.Variable+"="+suite.Selected())
 				printing.Lock() // do not mix the output of tests
 				_, _ = os.Stdout.Write(out)
 				if !ok {

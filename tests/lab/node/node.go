@@ -127,8 +127,8 @@ func (n *Node) Run(t *testing.T, name string, f func(t *testing.T)) {
 	})
 }
 
-// Share runs each function as a part with the function's name, without "test". A part must neither restart mknetd
-// nor change the host; such a test needs a node of its own.
+// Share runs each function as a part with the function's name, without "test". A part must leave the host and
+// mknetd's configuration as they were, or else it needs a node of its own.
 func (n *Node) Share(t *testing.T, parts ...func(*testing.T, *Node)) {
 	t.Helper()
 	for _, part := range parts {

@@ -84,9 +84,18 @@ func long(t testing.TB, targets ...string) {
 	only(t, targets...)
 }
 
+// mustBeFirst fails if another marker has chosen the test's target already.
+func mustBeFirst(t testing.TB) {
+	t.Helper()
+	if _, late := admitted.Load(t.Name()); late && Selected() != "attack" {
+		t.Fatal("this marker comes too late to have an effect: see the order in package suite")
+	}
+}
+
 // Slow moves a test to `make test-slow`. Use it if the test takes more than about ten seconds.
 func Slow(t testing.TB) {
 	t.Helper()
+	mustBeFirst(t)
 	long(t, "test-slow")
 }
 
@@ -94,22 +103,24 @@ func Slow(t testing.TB) {
 // minutes of CPU time.
 func Sweep(t testing.TB) {
 	t.Helper()
+	mustBeFirst(t)
 	long(t, "sweep")
 }
 
 // Quick keeps a test in `make test`, although its Package has another target.
 func Quick(t testing.TB) {
 	t.Helper()
+	mustBeFirst(t)
 	only(t, usual)
 }
 
 // Attack adds a test to `make attack`.
 func Attack(t testing.TB) {
 	t.Helper()
-	if _, late := admitted.Load(t.Name()); late {
-		t.Fatal("call suite.Attack before the other markers, or they skip the test in make attack")
+	mustBeFirst(t)
+	if Selected() == "attack" {
+		admit(t, "attack")
 	}
-	admit(t, "attack")
 }
 
 // Package moves the tests that need Root from `make test` to other targets. Call it in TestMain.

@@ -28,8 +28,8 @@ func watchIP6Tables(t *testing.T) (calls func() string) {
 }
 
 func TestIPv6ComesAndGoes(t *testing.T) {
-	suite.Root(t)
 	suite.Slow(t)
+	suite.Root(t)
 	calls := watchIP6Tables(t)
 	n := node.Prepare(t, node.PodPool)
 	only4, err := os.ReadFile(n.Config)

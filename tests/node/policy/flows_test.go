@@ -153,8 +153,8 @@ func TestFlowsOfEveryMode(t *testing.T) {
 }
 
 func TestFlowsUnderStress(t *testing.T) {
-	suite.Root(t)
 	suite.Slow(t)
+	suite.Root(t)
 	disk := t.TempDir()
 	netlab.Must(t, unix.Mount("tmpfs", disk, "tmpfs", 0, "size=8k"))
 	t.Cleanup(func() { netlab.Must(t, unix.Unmount(disk, unix.MNT_DETACH)) })

@@ -95,7 +95,7 @@ func (h *host) play(t *testing.T, script, want string) {
 	h.do(`! cat /proc/[0-9]*/cmdline 2> /dev/null | tr '\0' ' ' | grep -E 'qem[u]|virtiof[s]|vhost-devic[e]|mk-shi[m]'`)
 }
 
-// playTable plays the table of jobs. 
+// playTable plays the table of jobs.
 func playTable(t *testing.T, way string) {
 	h := withJob(t, way)
 	for _, job := range jobs.Table(100 << 20) {

@@ -288,8 +288,8 @@ var protections = []protection{
 			file:   daemon + "engine/attach.go",
 			sound:  "(!b.NonceUsed || repeats)",
 			faulty: "(true || repeats)",
-			pkg:    daemon + "api",
-			test:   "Test",
+			pkg:    node + "shim",
+			test:   "TestExitCodesAndTheirAdvice/used_nonce",
 		},
 	}},
 	{"a caller of the CNI plugin", []fault{

@@ -22,6 +22,7 @@ func TestMain(m *testing.M) {
 // needBPF skips or fails the test if the machine has no BPF.
 func needBPF(t testing.TB) {
 	t.Helper()
+	suite.Root(t)
 	if err := features.HaveProgramType(ebpf.SchedCLS); err != nil {
 		netlab.Missing(t, fmt.Errorf("TC programs: %w", err), "run as root on a kernel with CONFIG_BPF_SYSCALL and CONFIG_NET_CLS_ACT")
 	}
