@@ -64,6 +64,9 @@ clean: ## remove all built files
 
 ##@ Long tests on this kernel
 
+build-tests: setup bpf-tools build-demo build-crash reference ## only install and build all that the tests need
+	@go tool -n bpf2go >/dev/null
+
 race: race-unit race-node ## both runs with the race detector
 
 race-core: build-tests ## the tests of engine, shim, agent and jobs with the race detector
@@ -229,9 +232,6 @@ build-crash:
 	@mkdir -p bin/crashpoints
 	$(GOBUILD) -tags crashpoints -o bin/crashpoints/ ./mk-cni ./mknetd ./mk-agent
 	$(GOBUILD) -tags crashpoints -o bin/crashpoints/mk-shim ./shim
-
-build-tests: setup bpf-tools build-demo build-crash reference
-	@go tool -n bpf2go >/dev/null
 
 build-slow-tests: build-tests bin/other/mknetd
 	@scripts/setup.sh tests/node/cli/packages.txt

@@ -47,6 +47,7 @@ func TestPartsFollowTheChangedPaths(t *testing.T) {
 		{"a crash point", "git rm -q shim/steps.go; commit", "sweep"},
 		{"Docker and a lock", docker + "echo // >> shim/locks.go", "race real"},
 		{"no upstream", docker + "git branch -q --unset-upstream", ""},
+		{"a new branch", docker + "git branch -q --unset-upstream; git update-ref refs/remotes/origin/HEAD main", "real"},
 		{"a named base", docker + "commit; git branch -q --unset-upstream; export CI_BASE=HEAD~", "real"},
 		{"no repository", docker + "rm -rf .git", ""},
 	} {

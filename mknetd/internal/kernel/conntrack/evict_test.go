@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 // A pod with a raw socket can send any protocol. One such entry must not stop an eviction.
@@ -68,6 +69,7 @@ func TestRetireSparesAConnectionThatHasJustOpened(t *testing.T) {
 
 // The entry of a real stray ACK would stay for minutes.
 func TestRetireTakesAStrayACK(t *testing.T) {
+	suite.Root(t)
 	const port = 7
 	const established = 3
 	c, err := conntrack.Dial(nil)
