@@ -41,6 +41,8 @@ func (d *Datapath) table(f endpoint.Family) nft.Table {
 
 // EnsureTable makes a table again if anything in it was changed, and reports whether it did.
 func (d *Datapath) EnsureTable() (mended bool, err error) {
+	d.swapMu.Lock() // new programs are loaded before the table names them, which would look like damage
+	defer d.swapMu.Unlock()
 	d.resolving.mu.Lock()
 	defer d.resolving.mu.Unlock()
 	for _, f := range d.families() {

@@ -1,6 +1,7 @@
 package datapath
 
 import (
+	"errors"
 	"math/rand/v2"
 	"net/netip"
 	"slices"
@@ -25,6 +26,20 @@ func TestCheckOfHellosSharesTheIdleTime(t *testing.T) {
 	if used, _ := program.MapIDs(); !slices.Contains(used, id) {
 		t.Errorf("hello_check uses the maps %v, but tcp_idle is in %d", used, id)
 	}
+}
+
+// A repair closes the table for a moment, and blames another program.
+func TestNewProgramsCauseNoRepair(t *testing.T) {
+	suite.Quick(t)
+	l := newDomainLab(t)
+	enabled := make(chan error, 1)
+	go func() { enabled <- errors.Join(l.d.EnableIPv6(), l.d.EnableTLS()) }()
+	for len(enabled) == 0 {
+		if mended, err := l.d.EnsureTable(); mended || err != nil {
+			t.Errorf("the table was mended: %t, %v", mended, err)
+		}
+	}
+	l.must(<-enabled)
 }
 
 // The programs and the model agree about which connections only a tls rule allows. Such a rule
