@@ -26,7 +26,7 @@ import (
 // refuses such a directory for its sockets and records.
 func init() { syscall.Umask(0o022) }
 
-// Variable names the target whose tests run, or "all".
+// Variable is the environment variable that selects tests. Its value is a target, or "all".
 const Variable = "MKNET_SUITE"
 
 const (
@@ -67,7 +67,7 @@ func admit(t testing.TB, targets ...string) bool {
 	return true
 }
 
-// only skips a test of other targets.
+// only skips the test unless one of its targets is selected.
 func only(t testing.TB, targets ...string) {
 	t.Helper()
 	if !admit(t, targets...) {

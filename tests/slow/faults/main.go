@@ -51,7 +51,7 @@ func main() {
 	}
 }
 
-// try returns nil if the fault's test passes without it, and fails with it.
+// try returns nil if the test passes on the sound source, and fails with the fault.
 func (f fault) try() (err error) {
 	if out, err := f.runTest(); err != nil {
 		return fmt.Errorf("its test fails without it: %w", err)

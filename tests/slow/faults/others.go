@@ -1,6 +1,6 @@
 package main
 
-// others break the promises of the manual.
+// others are the faults that break a promise of the manual.
 var others = []fault{
 	{
 		name:   "records are written without a sync",

@@ -9,7 +9,7 @@ import (
 	"mknet/mknetd/internal/kernel/datapath/bpf"
 )
 
-// The places of the programs that judge, see bpf/hooks.h. That for IPv6 is the next one.
+// These are the places of the programs that judge IPv4, see bpf/hooks.h. IPv6 has the next place.
 const (
 	judgePlace = uint32(bpf.ProgramSlotJUDGE)
 	helloPlace = uint32(bpf.ProgramHelloSlotHELLO_CHECK)

@@ -41,7 +41,7 @@ func (d *Datapath) table(f endpoint.Family) nft.Table {
 
 // EnsureTable makes a table again if anything in it was changed, and reports whether it did.
 func (d *Datapath) EnsureTable() (mended bool, err error) {
-	d.swapMu.Lock() // new programs are loaded before the table names them, which would look like damage
+	d.swapMu.Lock() // until a swap has written the new table, the old one would look damaged
 	defer d.swapMu.Unlock()
 	d.resolving.mu.Lock()
 	defer d.resolving.mu.Unlock()

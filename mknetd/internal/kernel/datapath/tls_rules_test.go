@@ -28,7 +28,7 @@ func TestCheckOfHellosSharesTheIdleTime(t *testing.T) {
 	}
 }
 
-// A repair closes the table for a moment, and blames another program.
+// A needless repair would drop packets for a moment, and blame another program.
 func TestNewProgramsCauseNoRepair(t *testing.T) {
 	suite.Quick(t)
 	l := newDomainLab(t)
