@@ -24,7 +24,7 @@ enum listed_flag {
 	LISTED_IN_GROUPS = 1 << 2,
 	LISTED_IN_CLUSTER = 1 << 3,
 	LISTED_PRIVATE = 1 << 4,
-	LISTED_DENIED = 1 << 5,	 /* by a rule of the NetworkACL */
+	LISTED_DENIED = 1 << 5,	 /* by a rule of the NetworkACL, or by a denial of a list */
 	LISTED_ADDRESS = 1 << 6, /* the resolver must answer itself, see ASK_ADDRESS */
 	LISTED_TLS = 1 << 7,
 	LISTED_AUDITED = 1 << 8,
@@ -35,7 +35,10 @@ enum listed_flag {
 	LISTED_DUAL_STACK = 1 << 15,
 };
 
-/* From this bit on, the result has MAX_RULES minus the NetworkACL's first rule for the name, or 0. */
+/*
+ * From this bit on, the result has MAX_RULES minus the NetworkACL's first rule for the name, or 0.
+ * A denial of a list comes before all of these rules.
+ */
 #define LISTED_ACL_RULE 16
 #define MAX_RULES 1024
 
@@ -64,10 +67,16 @@ __noinline int listed_pattern(struct __sk_buff *skb, __u32 table, __u32 tier, __
 	int r = look_pattern(table, pattern_key(hash, 0), ANY_PORT);
 	if (r == NO_MATCH || r == TABLE_MISSING)
 		return r == NO_MATCH ? 0 : r;
+	skb->cb[CB_SUM] += look_pattern(table, pattern_key(hash, 0), SUM_OF_RULES);
+	if (tier == TIER_GROUPS && is_denial(r))
+		r = look_pattern(table, pattern_key(hash, 0), ABOUT_NAME);
+	if (r == NO_MATCH || r == TABLE_MISSING)
+		return r == NO_MATCH ? 0 : r;
 	__u32 rule = tier << 16 | r >> 2;
 	if (rule < skb->cb[CB_RULE])
 		skb->cb[CB_RULE] = rule;
-	skb->cb[CB_SUM] += look_pattern(table, pattern_key(hash, 0), SUM_OF_RULES);
+	if (tier == TIER_GROUPS && is_denial(r))
+		return LISTED_DENIED;
 	bool private = look_pattern(table, pattern_key(hash, PRIVATE), ANY_PORT) != NO_MATCH;
 	bool tls = look_pattern(table, pattern_key(hash, 0), TLS_ANY) != NO_MATCH;
 	return (tier == TIER_GROUPS ? LISTED_IN_GROUPS : LISTED_IN_CLUSTER) | private * LISTED_PRIVATE | tls * LISTED_TLS;
@@ -159,6 +168,8 @@ __noinline int listed_last_word(struct __sk_buff *skb, __u32 acl, __u32 groups, 
 
 	if (result < 0)
 		return result;
+	if (result & LISTED_DENIED)
+		return (result & ~opens) | (MAX_RULES + 1) << LISTED_ACL_RULE;
 	if (flags & POINT_AUDIT && !(result & LISTED_IN_GROUPS)) {
 		result |= LISTED_IN_GROUPS | LISTED_AUDITED | LISTED_PRIVATE;
 		skb->cb[CB_RULE] = ~0;
@@ -250,7 +261,7 @@ __noinline int listed_what(int result, __u32 rule)
 	if (!(result & LISTED_FILTERED))
 		return rule >> 16 < TIERS ? (ACL_PASS + 2 * (rule >> 16)) | rule << 16 : NOT_ENFORCED;
 	if (result & LISTED_DENIED)
-		return ACL_DROP | RECORD_DENIED | rule << 16;
+		return (rule >> 16 == TIER_GROUPS ? GROUP_DROP : ACL_DROP) | RECORD_DENIED | rule << 16;
 	if (!(result & LISTED_IN_GROUPS))
 		return (result & LISTED_BY_ACL ? ACL_DROP : GROUP_DROP) | RECORD_DENIED | (__u32)NO_RULE << 16;
 	if (result & LISTED_AUDITED)

@@ -21,6 +21,15 @@
 #define ANY_PORT 0xffffffff
 #define SUM_OF_RULES 0xfffffffe
 
+/* In a table that denies names, each rule has this key, unless it denies only some ports. */
+#define ABOUT_NAME (258 << 16)
+
+/* is_denial is true for the result of a rule that denies, and false for that of a default. */
+static __inline_always bool is_denial(int r)
+{
+	return r >= 0 && r < NO_RULE << 2 && (r & 3) == DENY;
+}
+
 /* A pattern has a second entry in its table if it opens private addresses. */
 static __inline_always __u64 pattern_key(__u64 hash, __u64 private)
 {
@@ -98,8 +107,8 @@ static __noinline bool names_service(const struct question *q)
 	return n && n->spare == NAME_OF_SERVICE;
 }
 
-/* look_name returns the first rule for a name of the endpoint. id may have the bit PRIVATE. */
-__noinline int look_name(__u32 table, __u64 endpoint, __u64 id, __u32 key)
+/* first_rule returns the first rule for a name of the endpoint. id may have the bit PRIVATE. */
+static __inline_always int first_rule(__u32 table, __u64 endpoint, __u64 id, __u32 key)
 {
 	struct name *n = name_of(endpoint, id & ~PRIVATE);
 	int first = NO_MATCH;
@@ -112,6 +121,11 @@ __noinline int look_name(__u32 table, __u64 endpoint, __u64 id, __u32 key)
 			first = r;
 	}
 	return (once(n->hash[0]) ^ id) <= PRIVATE ? first : NO_MATCH;
+}
+
+__noinline int look_name(__u32 table, __u64 endpoint, __u64 id, __u32 key)
+{
+	return first_rule(table, endpoint, id, key);
 }
 
 /* A pattern with an address has one more entry. Its sum is the address's place in the annex. */
@@ -150,7 +164,7 @@ __noinline int look_answer(struct question *q, __u32 table, __u64 endpoint, __u6
 	return e && same_address(&e->address, &q->address) ? r : NO_MATCH;
 }
 
-/* In a rank: the NetworkACL denies the packet under this name. */
+/* In a rank: the NetworkACL denies the packet under this name, or a list denies the whole name. */
 #define RANK_DENIED (1 << 20)
 #define NO_RANK (1 << 21)
 
@@ -168,9 +182,23 @@ __noinline int rank_of(int r, int by_address, __u32 tier)
 	return (r & 3) == DENY ? r | RANK_DENIED : r;
 }
 
+/*
+ * If a list denies a whole name, the endpoint has looked it up before the denial. So rank_denial puts
+ * it behind the other names of its address, as if it had not. A denial of some ports stays before them.
+ * The call chain has no room for look_name here.
+ */
+__noinline int rank_denial(int r, __u32 table, __u64 endpoint, __u64 id, __u32 tier)
+{
+	if (tier != TIER_GROUPS || !is_denial(r))
+		return r;
+	return is_denial(first_rule(table, endpoint, id, ABOUT_NAME)) ? r | RANK_DENIED : r;
+}
+
 static __inline_always int rank_name(struct question *q, __u32 table, __u64 endpoint, __u64 id, int by_address, __u32 tier)
 {
-	return rank_of(look_answer(q, table, endpoint, id, look_name(table, endpoint, id, port_key(q))), by_address, tier);
+	int r = look_answer(q, table, endpoint, id, look_name(table, endpoint, id, port_key(q)));
+
+	return rank_of(rank_denial(r, table, endpoint, id, tier), by_address, tier);
 }
 
 enum { NO_MORE_NAMES, EXPIRED_NAME }; /* no id is so low */
@@ -187,6 +215,12 @@ static __noinline __u64 live_name(const struct learned *l, __u32 slot)
 
 #define REUSED -2
 
+/* with_address adds the rule for the address to a rank. The ranks of a NetworkACL have it already. */
+__noinline int with_address(int rank, int by_address, __u32 tier)
+{
+	return tier != TIER_ACL && by_address < rank ? by_address : rank;
+}
+
 /*
  * look_names tries the flow's own name and all names of the peer. first is the rule for the
  * address. It returns the rule that decides, and may set q->name. After REUSED, call it again.
@@ -196,16 +230,14 @@ __noinline int look_names(struct question *q, __u32 table, int first, __u32 tier
 	if (!q)
 		return first;
 	__u64 endpoint = id_of(q->self);
-	int best = tier == TIER_ACL ? NO_RANK : first;
-	if (q->kept) {
-		int r = rank_name(q, table, endpoint, q->kept, first, tier);
-		if (r < best)
-			best = r;
-	}
+	int best = q->kept ? rank_name(q, table, endpoint, q->kept, first, tier) : NO_RANK;
+	/* A new denial of a list ends the connections of its name, whichever other names the address has. */
+	if (tier != TIER_ACL && best > 0 && best & RANK_DENIED)
+		return best & ~RANK_DENIED;
 	/* The resolver's made-up addresses must match no packet. */
 	struct learned *l = q->only_kept || (asks_ipv6(q) && !routable(&q->address)) ? NULL : names_of(endpoint, &q->address);
 	/* Of names with the same rule, the last one is the newest: a program has probably meant it. */
-	int enough = q->name ? best - 1 : NO_RANK;
+	int enough = q->name ? with_address(best, first, tier) - 1 : NO_RANK;
 	for (int i = 0; l && i < NAME_SLOTS; i++) {
 		__u64 id = live_name(l, i);
 		if (id == NO_MORE_NAMES)
@@ -223,7 +255,7 @@ __noinline int look_names(struct question *q, __u32 table, int first, __u32 tier
 	}
 	if (l && !learned_intact(l, endpoint, &q->address))
 		return REUSED;
-	return best == NO_RANK ? first : best < 0 ? best : best & ~RANK_DENIED;
+	return best == NO_RANK ? first : best < 0 ? best : with_address(best & ~RANK_DENIED, first, tier);
 }
 
 #endif

@@ -143,7 +143,8 @@ static __inline_always int ask_tiers(struct point *p, __u32 dir, struct question
 		q->rule = r >> 2;
 		why = ACL_PASS + 2 * tier;
 		bool denies = (r & 3) == DENY;
-		if (unlikely(denies && tier == TIER_GROUPS && once(p->flags) & POINT_AUDIT) && way(dir) == EGRESS) {
+		bool unlisted = r == (NO_RULE << 2 | DENY) && tier == TIER_GROUPS;
+		if (unlikely(unlisted && once(p->flags) & POINT_AUDIT) && way(dir) == EGRESS) {
 			dir |= AUDITING;
 			continue;
 		}
@@ -432,9 +433,15 @@ static __noinline int join_verdicts(struct judged *j, int verdict, int others, _
 	return verdict;
 }
 
+/* by_denial is true if a denial of the list has given the last verdict. */
+static __inline_always bool by_denial(const struct question *q, int verdict)
+{
+	return verdict == -GROUP_DROP && q->rule != NO_RULE;
+}
+
 /*
  * judge_origin replaces the verdict on a flow with DNAT. The list must allow the backend or the origin,
- * and all other tiers the backend.
+ * and deny neither. All other tiers must allow the backend.
  */
 __noinline int judge_origin(struct __sk_buff *skb, struct judged *j, int verdict)
 {
@@ -449,11 +456,21 @@ __noinline int judge_origin(struct __sk_buff *skb, struct judged *j, int verdict
 	q->kept = 0; /* it is a name of the origin */
 	int others = layers(q, EGRESS | WITHOUT_LIST);
 	__u16 rule = q->rule;
-	bool lists_backend = layers(q, EGRESS | ONLY_LIST) == GROUP_PASS && !q->tls;
+	verdict = layers(q, EGRESS | ONLY_LIST);
+	if (q->tls)
+		verdict = UNDECIDED;
+	if (others >= 0) /* the stack has no room for both rules */
+		rule = q->rule;
 	if (!about_origin(j, o))
 		return UNDECIDED;
 	q->kept = kept;
-	verdict = lists_backend ? GROUP_PASS : layers(q, EGRESS | ONLY_LIST);
+	if (by_denial(q, verdict) || (verdict == GROUP_PASS && !(j->a.flags & POINT_DENIALS)))
+		return join_verdicts(j, verdict, others, rule);
+	int of_origin = layers(q, EGRESS | ONLY_LIST);
+	if (verdict != GROUP_PASS || by_denial(q, of_origin))
+		return join_verdicts(j, of_origin, others, rule);
+	q->rule = rule;
+	q->tls = false;
 	return join_verdicts(j, verdict, others, rule);
 }
 
@@ -466,7 +483,7 @@ static __inline_always int ask_flow(struct __sk_buff *skb, struct judged *j, __u
 	if (likely(!(j->a.flags & POINT_POD_LIST)) || (dir & (BY_TABLE | EGRESS)) != (BY_TABLE | EGRESS))
 		return verdict;
 	/* A kept name may be that of the origin, and a tls rule for a backend fails behind DNAT. */
-	bool doubtful = (q->kept | q->tls * q->name) & PRIVATE;
+	bool doubtful = ((q->kept | q->tls * q->name) & PRIVATE) | (j->a.flags & POINT_DENIALS);
 	return verdict < 0 || verdict == AUDITED || doubtful ? judge_origin(skb, j, verdict) : verdict;
 }
 

@@ -366,6 +366,7 @@ const (
 	ProgramPointFlagPOINT_ADMIN_NAMES    ProgramPointFlag = 1024
 	ProgramPointFlagPOINT_NETWORK_NAMES  ProgramPointFlag = 2048
 	ProgramPointFlagPOINT_BASELINE_NAMES ProgramPointFlag = 4096
+	ProgramPointFlagPOINT_DENIALS        ProgramPointFlag = 8192
 	ProgramPointFlagPOINT_NAMES          ProgramPointFlag = 768
 	ProgramPointFlagPOINT_CLUSTER_NAMES  ProgramPointFlag = 7168
 )

@@ -269,8 +269,17 @@ func portKey(proto uint8, port uint16) uint32 { return uint32(proto)<<16 | uint3
 // icmp6Key is ICMP6_KEY of datapath/bpf/classifier.h. Rules for ICMP cover it too.
 const icmp6Key = uint32(policy.ICMP)<<16 | 1
 
+// aboutName is ABOUT_NAME of datapath/bpf/patterns.h.
+const aboutName = 258 << 16
+
 func ports(rules policy.Rules) (out []span) {
+	deniesNames := slices.ContainsFunc(rules.List, func(r policy.Rule) bool {
+		return r.Action == policy.Deny && len(r.Domains) > 0
+	})
 	for i, r := range rules.List {
+		if deniesNames && (r.Action != policy.Deny || r.Protocol == policy.AnyProtocol) {
+			out = append(out, span{i, aboutName, aboutName})
+		}
 		if r.Protocol == policy.ICMPv6 {
 			out = append(out, span{i, icmp6Key, icmp6Key})
 		}

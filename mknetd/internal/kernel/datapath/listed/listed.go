@@ -33,9 +33,9 @@ type Reply struct {
 	Sum       uint32 // equal for names that open the same ports, until the rules change
 
 	Audited bool // InGroups only because of egressDefault: audit
-	Denied  bool // the NetworkACL's first rule for the name denies it
+	Denied  bool // by a denial of the list, or by the NetworkACL's first rule for the name
 	ByACL   bool // the NetworkACL refuses the name, by a rule or by default
-	ACLRule int  // the place of that first rule; above all places if there is none
+	ACLRule int  // the place of that first rule: -1 for a denial, and above all places if there is none
 
 	PodList  bool // a tenant's allow list stands in the place of groups
 	NoDNSPod bool // PodList, and other policies deny the cluster's DNS pods
