@@ -5,8 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
+	"strings"
 	"time"
 
+	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/restart"
@@ -19,10 +22,20 @@ func checkConfig(_ context.Context, n *Input) []Finding {
 	if n.ConfigErr == nil && n.daemonErr != nil { // a running mknetd may have flags that doctor lacks
 		n.ConfigErr = restart.Check(n.Config)
 	}
-	if n.ConfigErr == nil {
+	if n.ConfigErr == nil || n.isOnlyAboutTheDisk(n.ConfigErr) {
 		return nil
 	}
 	return one("the configuration is wrong, so mknetd does not start again: "+n.ConfigErr.Error(), "correct "+n.ConfigAt+", then run: mknetd config check")
+}
+
+// isOnlyAboutTheDisk is true for a fault of stateDir that checkHealth reports with its true cause.
+func (n *Input) isOnlyAboutTheDisk(err error) bool {
+	wrong, ok := errors.AsType[*config.Error](err)
+	return ok && len(wrong.Faults) == 1 && strings.HasPrefix(wrong.Faults[0], "stateDir") && n.hasCause("store-unwritable")
+}
+
+func (n *Input) hasCause(code string) bool {
+	return slices.ContainsFunc(n.health.Causes, func(c api.HealthCause) bool { return c.Code == code })
 }
 
 func checkDaemon(_ context.Context, n *Input) []Finding {
@@ -44,6 +57,7 @@ var remedies = map[string]string{
 	"flow-records":       "make room, or correct flows.file; mknetd then writes the records that its history still has",
 	"flow-limit":         "look where they go: mknetd bpf dump policy_conntrack",
 	api.CauseNotJoined:   "see mknetd's log: kubectl -n kube-system logs -l app=mknet --prefix",
+	"iptables-fails":     "install or repair the package iptables; mknetd then goes on by itself",
 	"no-ipv6":            noIPv6Remedy,
 	"ports-lost":         portsLostRemedy,
 	"table-refused":      tableRefusedRemedy,
@@ -100,7 +114,7 @@ func checkDeferred(_ context.Context, n *Input) []Finding {
 // checkObjects groups differences by cause. For example, flushed rules are one finding,
 // and so is a missing namespace with all its objects.
 func checkObjects(_ context.Context, n *Input) []Finding {
-	if n.daemonErr != nil {
+	if n.daemonErr != nil || n.hasCause("iptables-fails") {
 		return nil
 	}
 	all, err := n.differences()

@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 
+	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/api"
 	"mknet/spec/delqueue"
@@ -111,6 +112,11 @@ func (e *Engine) List(ctx context.Context, filter api.Filter) ([]endpoint.Endpoi
 		}
 	}
 	damaged, err := e.damaged(ctx)
+	for i, ep := range damaged {
+		if !ep.Address.IsValid() {
+			_, damaged[i].Address = links.Trail(ep.Generation)
+		}
+	}
 	found := e.store.Select(func(ep *endpoint.Endpoint) bool { return filter.Match(*ep) })
 	return slices.DeleteFunc(append(found, damaged...), func(ep endpoint.Endpoint) bool { return !filter.Match(ep) }), err
 }

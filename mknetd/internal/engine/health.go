@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"mknet/mknetd/internal/ipam"
+	"mknet/mknetd/internal/kernel/links"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/version"
@@ -73,6 +74,9 @@ func (e *Engine) reportChildren(h *api.Health) {
 		block("pool-overlap", message(err))
 		h.LimitsExisting = h.LimitsExisting || someRun
 	}
+	if err := e.firewall.Trouble(); err != nil {
+		block("iptables-fails", "iptables fails, so no child can start: "+err.Error())
+	}
 	if h.FreeSlots == 0 {
 		total := e.addresses.Count(ipam.Children).Total
 		block("pool-exhausted", fmt.Sprintf("all %d addresses of %s are in use", total, e.cfg.ChildPool))
@@ -112,8 +116,11 @@ func (e *Engine) reportRecords(h *api.Health) {
 	if err := e.tooManyDeferred(); err != nil {
 		h.Causes = append(h.Causes, api.HealthCause{Code: "deferred-dels", Message: message(err), Blocks: true})
 	}
-	for _, why := range e.store.Damaged() {
+	for gen, why := range e.store.Damaged() {
 		text := "the record of an endpoint cannot be used: " + why.Error()
+		if link, address := links.Trail(gen); address.IsValid() {
+			text += fmt.Sprintf("; its workload has the address %s, behind the link %s", address, link)
+		}
 		h.Causes = append(h.Causes, api.HealthCause{Code: "record-unusable", Message: text})
 		h.LimitsExisting = true
 	}

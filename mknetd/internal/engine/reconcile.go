@@ -80,9 +80,12 @@ func (e *Engine) reconcile(ctx context.Context, gen endpoint.Generation) error {
 	case ep.DeleteRequested != nil:
 		return e.finishRequestedDelete(ctx, ep)
 	}
-	var unfinished error
+	restored, unfinished := e.store.Restore(gen)
+	if restored {
+		e.log.Warn("wrote the record again, because its file was damaged or outdated", "endpoint", ep.Attachment.String())
+	}
 	if ep.Binding == nil { // an UNBIND may have failed after its write
-		unfinished = e.replaceUsedTun(ctx, ep)
+		unfinished = errors.Join(unfinished, e.replaceUsedTun(ctx, ep))
 	}
 	err = e.repairLocked(ctx, ep)
 	if err == nil {

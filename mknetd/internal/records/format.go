@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 
 	"mknet/spec/endpoint"
 )
@@ -55,7 +56,7 @@ func decode(gen endpoint.Generation, text []byte) (*record, error) {
 	if ip := ep.IPv6; ep.DualStack() && (!ip.Address.Is6() || !ip.Gateway.Is6() || !ip.Subnet.Contains(ip.Address)) {
 		return nil, errors.New("lacks its IPv6 address, subnet or gateway")
 	}
-	r := &record{ep: &ep}
+	r := &record{ep: &ep, sum: crc32.ChecksumIEEE(text)}
 	if ours, err := r.encode(ep); err != nil || !bytes.Equal(ours, text) {
 		r.foreign = text
 	}

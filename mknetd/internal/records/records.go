@@ -15,6 +15,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"maps"
 	"os"
 	"slices"
@@ -31,8 +32,8 @@ import (
 
 const (
 	suffix = ".json"
-	// maxBytes is far more than the longest record.
-	maxBytes = 1 << 20
+	// maxBytes is far more than the longest record, with its white space.
+	maxBytes = 16 << 20
 )
 
 // Store is the open folder. You may use it concurrently. Returned endpoints share
@@ -56,6 +57,7 @@ type Store struct {
 type record struct {
 	writing sync.Mutex
 	ep      *endpoint.Endpoint // nil: not written yet, or removed; Store.mu protects it
+	sum     uint32             // of the text that the file must have; 0: that of Remember
 	foreign []byte             // the file, if it may have fields that this build does not know
 }
 
@@ -249,6 +251,40 @@ func (s *Store) Update(gen endpoint.Generation, f func(*endpoint.Endpoint)) (end
 	return s.change(gen, "", f)
 }
 
+// Remember is Update in memory alone, for a change that must count although the file cannot be written.
+// Call Restore until it succeeds.
+func (s *Store) Remember(gen endpoint.Generation, f func(*endpoint.Endpoint)) (endpoint.Endpoint, error) {
+	r, unlock, err := s.hold(gen)
+	if err != nil {
+		return endpoint.Endpoint{}, err
+	}
+	defer unlock()
+	ep := *r.ep
+	f(&ep)
+	if r.foreign != nil { // encode applies only the next change to it
+		r.foreign, err = r.encode(ep)
+	}
+	r.sum = 0
+	return s.set(r, ep), err
+}
+
+// Restore writes a record again from memory, if its file is damaged, missing or outdated.
+func (s *Store) Restore(gen endpoint.Generation) (restored bool, _ error) {
+	r, unlock, err := s.hold(gen)
+	if err != nil {
+		return false, err
+	}
+	defer unlock()
+	text, err := s.files.Read(gen.String()+suffix, maxBytes)
+	if err == nil && crc32.ChecksumIEEE(text) == r.sum {
+		return false, nil
+	}
+	if _, err := s.write(r, *r.ep); err != nil {
+		return false, unwritable(err)
+	}
+	return true, nil
+}
+
 func (s *Store) change(gen endpoint.Generation, to endpoint.State, f func(*endpoint.Endpoint)) (endpoint.Endpoint, error) {
 	r, unlock, err := s.hold(gen)
 	if err != nil {
@@ -307,6 +343,7 @@ func (s *Store) write(r *record, ep endpoint.Endpoint) (endpoint.Endpoint, error
 	if r.foreign != nil {
 		r.foreign = text
 	}
+	r.sum = crc32.ChecksumIEEE(text)
 	return s.set(r, ep), nil
 }
 

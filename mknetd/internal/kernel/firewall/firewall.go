@@ -67,7 +67,8 @@ type Firewall struct {
 	cfg   Config
 	guard string // table for the rules that drop: security, or mangle if the kernel has no security
 
-	six atomic.Pointer[Firewall]
+	six     atomic.Pointer[Firewall]
+	trouble atomic.Pointer[error] // see Trouble
 
 	changes *batch.Queue[change]
 	// Holding turn protects the fields below, and the rules.
@@ -112,6 +113,25 @@ func open(ctx context.Context, cfg Config, program string) (*Firewall, error) {
 		return nil, fmt.Errorf("look for the table security: %w", err)
 	}
 	return f, nil
+}
+
+// Trouble says why iptables has failed at its last change. The engine repeats such a change until it succeeds.
+func (f *Firewall) Trouble() error {
+	for _, at := range f.Families() {
+		if err := at.trouble.Load(); err != nil {
+			return *err
+		}
+	}
+	return nil
+}
+
+// noteResult leaves out the errors that say nothing about the next call.
+func (f *Firewall) noteResult(ctx context.Context, err error) {
+	if err == nil {
+		f.trouble.Store(nil)
+	} else if ctx.Err() == nil && !errors.Is(err, ErrBusy) {
+		f.trouble.Store(&err)
+	}
 }
 
 // Flavour is "nft" or "legacy".
@@ -180,6 +200,9 @@ func (f *Firewall) EnsureShared(ctx context.Context, up Uplinks, eps ...endpoint
 		f.learnResolvers(eps...)
 	}
 	faults, err := f.ensureShared(ctx)
+	if _, someTables := errors.AsType[*TableError](err); !someTables {
+		f.noteResult(ctx, err)
+	}
 	if !f.ensured || !earlier.equal(f.up) {
 		// The rules were right for an earlier mknetd, or for the earlier uplinks.
 		faults = slices.DeleteFunc(faults, func(f endpoint.Fault) bool { return f.Problem == otherRules })
