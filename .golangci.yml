@@ -189,7 +189,10 @@ linters:
         compiler:
           files: ["**/mknetd/internal/cluster/compiler/**", "!$test"]
           list-mode: lax
-          allow: [mknet/mknetd/internal/policy/allowlist, mknet/mknetd/internal/policy/kubepod]
+          allow:
+            - mknet/mknetd/internal/policy/allowlist
+            - mknet/mknetd/internal/policy/kubepod
+            - mknet/mknetd/internal/policy/lists
           deny:
             - {pkg: mknet/mknetd, desc: the compiler calls no kernel}
             - {pkg: k8s.io/client-go, desc: the compiler calls no API server}

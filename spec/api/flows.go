@@ -69,7 +69,8 @@ type Flow struct {
 	HandedOver bool     `json:"handedOver,omitempty"` // Peer is the `address` of the name's rule
 	QueryType  string   `json:"queryType,omitempty"`  // "A", "TXT"
 
-	Rule  string `json:"rule,omitempty"` // "endpoint egress[0]", "NetworkACL/office default"
+	Rule  string `json:"rule,omitempty"`  // "endpoint egress[0]", "NetworkACL/office default"
+	Entry string `json:"entry,omitempty"` // the list's entry behind Rule, such as "!x.example.org"
 	Note  string `json:"note,omitempty"`
 	Count uint64 `json:"count,omitempty"` // of lost records
 }

@@ -10,7 +10,7 @@ import (
 // programs. That takes about half a second of CPU, which a busy host may give only slowly.
 func (r CreateRequest) LoadTime() time.Duration {
 	// A false match only makes the deadline later.
-	if r.IPAM6 != nil || strings.Contains(strings.ToLower(string(r.Policy+r.BasePolicy)), `"tls"`) {
+	if r.IPAM6 != nil || r.List != "" || strings.Contains(strings.ToLower(string(r.Policy+r.BasePolicy)), `"tls"`) {
 		return 40 * time.Second
 	}
 	return 0

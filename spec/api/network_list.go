@@ -1,11 +1,13 @@
 package api
 
-// Actions of a NetworkListRequest. The last three are also the modes of a NetworkList.
+import "mknet/spec/endpoint"
+
+// Actions of a ListRequest and a NetworkListRequest. The last three are also the modes of a List.
 const (
 	ListAllow   = "allow"
 	ListRevoke  = "revoke"
 	ListSet     = "set"     // replaces the list, and enforces it
-	ListRemove  = "remove"  // returns to the options with which the network was made
+	ListRemove  = "remove"  // returns to the list with which the endpoint or network was made
 	ListLearn   = "learn"   // allows every site; ListEnforce then adds those that were used
 	ListAudit   = "audit"   // allows every site; ListEnforce then adds nothing
 	ListEnforce = "enforce" // allows only the list
@@ -18,11 +20,35 @@ type NetworkListRequest struct {
 	Entries []string `json:"entries,omitempty"` // for ListAllow, ListRevoke and ListSet; see docs/lists.md
 }
 
+// ListRequest changes the list of an endpoint: POST /v1/endpoints/{generation}/list -> 200 List.
+type ListRequest struct {
+	Action    string          `json:"action"`
+	Entries   []string        `json:"entries,omitempty"`   // as in NetworkListRequest; a denial begins with '!'
+	Published []string        `json:"published,omitempty"` // the values of a job's -p
+	Policy    endpoint.Policy `json:"policy,omitempty"`    // only for ListSet: rules beside the entries
+}
+
+// List is the answer to GET /v1/endpoints/{generation}/list. The answer to a change leaves out the entries.
+type List = NetworkList
+
+// ListEntry is an entry of a List.
+type ListEntry struct {
+	Entry string `json:"entry"` // a denial begins with '!'
+	// Note names its writer: "start", "network NAME", "operator" or "learning". In Withheld it gives the reason.
+	Note string `json:"note"`
+}
+
 // NetworkList is the answer to GET /v1/policy/network?name=NAME, and to a change.
 type NetworkList struct {
 	Mode  string   `json:"mode,omitempty"` // empty: the network has no list, so it is open
 	Allow []string `json:"allow,omitempty"`
-	Deny  string   `json:"deny,omitempty"` // the network's option
+	Deny  string   `json:"deny,omitempty"` // the denials, as for the network's option
+	// Entries has both, with their writers.
+	Entries   []ListEntry     `json:"entries,omitempty"`
+	Published []string        `json:"published,omitempty"`
+	Policy    endpoint.Policy `json:"policy,omitempty"` // the rules beside the entries
+	// Withheld has entries that learning has found, but that only a person may add.
+	Withheld []ListEntry `json:"withheld,omitempty"`
 	// Needed has the entries that the list lacks while the network learns or audits. After ListEnforce
 	// it has those that were added.
 	Needed   []string `json:"needed,omitempty"`

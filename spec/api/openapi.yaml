@@ -463,6 +463,34 @@ paths:
             application/json:
               schema: {$ref: "#/components/schemas/PolicyChange"}
         default: {$ref: "#/components/responses/Error"}
+  /v1/endpoints/{generation}/list:
+    parameters: [{$ref: "#/components/parameters/generation"}]
+    get:
+      operationId: endpointList
+      summary: the endpoint's allow list, and what it has learned
+      x-remote: true
+      responses:
+        "200":
+          description: the list
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/NetworkList"}
+        default: {$ref: "#/components/responses/Error"}
+    post:
+      operationId: changeEndpointList
+      summary: change that list, also for open connections
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: "#/components/schemas/ListRequest"}
+      responses:
+        "200":
+          description: the result, without the entries
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/NetworkList"}
+        default: {$ref: "#/components/responses/Error"}
   /v1/endpoints/{generation}/ports:
     parameters: [{$ref: "#/components/parameters/generation"}]
     get:
@@ -655,6 +683,7 @@ components:
         guest: {$ref: "#/components/schemas/Guest"}
         policy: {$ref: "#/components/schemas/Policy"}
         basePolicy: {$ref: "#/components/schemas/Policy"}
+        list: {$ref: "#/components/schemas/List"}
         noDHCP: {type: boolean, description: "modes tap and netdev: mknetd does not reply to DHCP requests"}
         ipMasq: {type: boolean, description: "mode veth: packets to other hosts get the node's address. Absent means false; mk-cni sends true by default"}
         pool: {type: string, description: "mode veth: name of a pool; empty: chosen by the pod's namespace"}
@@ -945,6 +974,7 @@ components:
         guest: {$ref: "#/components/schemas/Guest"}
         policy: {$ref: "#/components/schemas/Policy"}
         basePolicy: {$ref: "#/components/schemas/Policy"}
+        list: {$ref: "#/components/schemas/List"}
         noDHCP: {type: boolean, description: "modes tap and netdev: mknetd does not reply to DHCP requests"}
         ipMasq: {type: boolean, description: "not for PROVISION"}
         pool: {type: string, description: "not for PROVISION"}
@@ -1035,6 +1065,7 @@ components:
         handedOver: {type: boolean, description: "the peer is the address in the name's rule"}
         queryType: {type: string}
         rule: {type: string}
+        entry: {type: string, description: "of the list, that has made this rule"}
         note: {type: string, description: "revoked, midstream, audit, cname or not-found; of a hello: not-listed, other-address, no-name, not-tls or altered; of a loss: overrun, expired or rate"}
         count: {type: integer, format: int64, description: of lost records}
     TraceRequest:
@@ -1252,6 +1283,8 @@ components:
         guest: {$ref: "#/components/schemas/Guest"}
         policy: {$ref: "#/components/schemas/Policy"}
         basePolicy: {$ref: "#/components/schemas/Policy"}
+        list: {$ref: "#/components/schemas/List"}
+        denied: {$ref: "#/components/schemas/Policy"}
         noDHCP: {type: boolean, description: "modes tap and netdev: mknetd does not reply to DHCP requests"}
         ipMasq: {type: boolean, description: "for a pod: packets to other hosts get the node's address"}
         ports: {type: array, items: {type: string}, description: "published by mknetd for Docker or podman, such as 8080:80/tcp"}
@@ -1374,6 +1407,26 @@ components:
         localhost: {type: array, items: {type: integer, minimum: 0, maximum: 65535}, description: "ports of the host that the job reaches"}
         published: {type: array, items: {type: string}, description: "values of -p, such as 3000, 8080:80 or auto"}
         automatic: {type: array, items: {type: integer, minimum: 0, maximum: 65535}, description: "ports that auto publishes now; only in the reply to GET"}
+    List:
+      description: "An allow list as mknetd stores it; see Lists in spec/api.md."
+      type: object
+    ListRequest:
+      description: "Changes the list of an endpoint."
+      type: object
+      additionalProperties: false
+      required: [action]
+      properties:
+        action: {type: string, enum: [allow, revoke, set, remove, learn, audit, enforce]}
+        entries: {type: array, items: {type: string}, description: "for allow, revoke and set; a denial begins with !"}
+        published: {type: array, items: {type: string}, description: "the values of a job's -p"}
+        policy: {$ref: "#/components/schemas/Policy"}
+    ListEntry:
+      description: "An entry of a list."
+      type: object
+      required: [entry, note]
+      properties:
+        entry: {type: string}
+        note: {type: string, description: "its writers, or the reason for which learning has withheld it"}
     NetworkListRequest:
       description: "Changes the list of a network of Docker or podman."
       type: object
@@ -1384,12 +1437,16 @@ components:
         action: {type: string, enum: [allow, revoke, set, remove, learn, audit, enforce]}
         entries: {type: array, items: {type: string}, description: "for allow, revoke and set; see docs/lists.md"}
     NetworkList:
-      description: "The list of a network of Docker or podman."
+      description: "The list of an endpoint, or of a network of Docker or podman."
       type: object
       properties:
         mode: {type: string, description: "enforce, learn or audit; absent: the network has no list, so it is open"}
         allow: {type: array, items: {type: string}}
-        deny: {type: string, description: "the network's option"}
+        deny: {type: string, description: "the denials, as for a network's option"}
+        entries: {type: array, items: {$ref: "#/components/schemas/ListEntry"}}
+        published: {type: array, items: {type: string}}
+        policy: {$ref: "#/components/schemas/Policy"}
+        withheld: {type: array, items: {$ref: "#/components/schemas/ListEntry"}}
         needed: {type: array, items: {type: string}, description: "entries that the list lacks; after enforce, those that were added"}
         changed: {type: boolean, description: "the engine shows other options"}
         result: {type: string, description: "of a change: changed or unchanged"}

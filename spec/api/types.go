@@ -42,6 +42,8 @@ type CreateRequest struct {
 	Policy     endpoint.Policy     `json:"policy,omitempty"` // applies from the first packet
 	// BasePolicy applies whenever the endpoint has no other policy of its own.
 	BasePolicy endpoint.Policy `json:"basePolicy,omitempty"`
+	// List adds to BasePolicy. Older releases of mknetd do not know it, so also send a BasePolicy that rejects.
+	List endpoint.List `json:"list,omitempty"`
 
 	// Only for guests with a NIC.
 	TAP    endpoint.TAP   `json:"tap,omitzero"`

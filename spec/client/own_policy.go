@@ -37,6 +37,18 @@ func (c *Client) RemoveEndpointPolicy(ctx context.Context, gen endpoint.Generati
 	return ask[api.PolicyChange](ctx, c, request{route: endpointRoute("DELETE", gen, "/policy")}, nil)
 }
 
+// EndpointList returns an endpoint's list. Its Mode is empty if nothing of its own limits the endpoint's egress.
+func (c *Client) EndpointList(ctx context.Context, gen endpoint.Generation) (api.List, error) {
+	return ask[api.List](ctx, c, request{route: endpointRoute("GET", gen, "/list"), limit: maxSurveyBytes}, nil)
+}
+
+// ChangeEndpointList changes that list. Without an error the change is in force. Several calls at once lose nothing.
+func (c *Client) ChangeEndpointList(
+	ctx context.Context, gen endpoint.Generation, req api.ListRequest,
+) (api.List, error) {
+	return ask[api.List](ctx, c, request{route: endpointRoute("POST", gen, "/list"), body: req}, nil)
+}
+
 // FindEndpoints runs endpoint.Find in mknetd, so that the reply has only the matches.
 func (c *Client) FindEndpoints(ctx context.Context, name string) ([]endpoint.Endpoint, error) {
 	out, err := ask[api.EndpointList](ctx, c, request{route: "GET /v1/endpoints", query: url.Values{"name": {name}}, limit: maxSurveyBytes}, nil)

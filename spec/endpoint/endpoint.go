@@ -135,6 +135,9 @@ type Endpoint struct {
 	Policy     Policy     `json:"policy,omitempty"` // see SetPolicy
 	// BasePolicy is the network's policy, which becomes Policy again if that is removed.
 	BasePolicy Policy `json:"basePolicy,omitempty"`
+	// List is the source of Policy, BasePolicy and Denied. It is empty if these two policies are all there is.
+	List   List   `json:"list,omitempty"`
+	Denied Policy `json:"denied,omitempty"` // see SetDenied
 	// BaseDNS is set if a child's DNS follows the host. It has the domain, search and options of
 	// the request, which stay. For a guest with a NIC it also has the nameservers of the ADD,
 	// which the guest may use for all its life.

@@ -16,7 +16,7 @@ func Features() (names []string) {
 	for _, m := range Modes() {
 		names = append(names, string(m))
 	}
-	return append(names, featurePolicy, featureIPv6, featureAllowList)
+	return append(names, featurePolicy, featureIPv6, featureAllowList, featureDenials)
 }
 
 // Supported returns an error if only another build of mknetd can look after the endpoint.

@@ -105,6 +105,12 @@ var keys = []Key{
 		read:    func(p *parser, raw json.RawMessage) error { return readPolicy(raw, &p.Request.BasePolicy) },
 	},
 	{
+		Name:    "list",
+		Example: `{"entries": ["*.example.org", "!x.example.org"]}`,
+		Doc:     "the [first allow list](lists.md#give-a-workload-a-list) of each endpoint. `mode` may be `audit` or `learn`",
+		read:    func(p *parser, raw json.RawMessage) error { return json.Unmarshal(raw, &p.Request.List) },
+	},
+	{
 		Name:    "publishPorts",
 		Default: "true",
 		Example: `false`,

@@ -8,6 +8,7 @@ import (
 
 	"mknet/mk-cni/internal/config"
 	"mknet/spec/api"
+	"mknet/spec/endpoint"
 )
 
 // localKeys are for mk-cni itself, so mknetd does not get them.
@@ -33,6 +34,23 @@ func TestEachKeyReachesTheRequest(t *testing.T) {
 		text := fmt.Sprintf("{%q: %s}", key.Name, key.Example)
 		if !slices.Contains(localKeys, key.Name) && reflect.DeepEqual(requestFor(text), requestFor("{}")) {
 			t.Errorf("%s does not change the request: in mk-cni/internal/config/keys.go, read it into p.Request, and give an example that is not the default", text)
+		}
+	}
+}
+
+// A mknetd from before the key ignores it.
+func TestListComesWithAClosedPolicy(t *testing.T) {
+	for beside, want := range map[string]endpoint.Policy{
+		``: `{"egressDefault":"reject"}`,
+		`, "policy": {"ingress": [{"protocol": "icmp"}]}`: `{"egressDefault":"reject","ingress":[{"protocol":"icmp"}]}`,
+		`, "policy": {"egressDefault": "deny"}`:           `{"egressDefault":"deny"}`,
+	} {
+		conf, _, err := config.Parse([]byte(`{"list": {"entries": ["example.org"]}` + beside + `}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if req, err := (&call{conf: conf}).createRequest(); err != nil || req.BasePolicy != want {
+			t.Errorf("with %q: got %s, %v; want %s", beside, req.BasePolicy, err, want)
 		}
 	}
 }

@@ -154,6 +154,7 @@ func TestRepliesMatchTheDocument(t *testing.T) {
 	requests["narrowEndpointPolicy"] = requests["widenEndpointPolicy"]
 	requests["openLocalPorts"] = `{"published":["auto"]}`
 	requests["revokeLocalPorts"] = requests["openLocalPorts"]
+	requests["changeEndpointList"] = `{"action":"allow","entries":["example.org"]}`
 	requests["changeNetworkList"] = `{"network":"jobs","action":"allow","entries":["example.org"]}`
 	requests["flows"] = `{"endpoint":"a","wait":true}`
 	requests["trace"] = `{"from":"a","to":"b","protocol":"tcp","watchSeconds":3}`

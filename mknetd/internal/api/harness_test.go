@@ -62,17 +62,18 @@ type fake struct {
 
 func partsOf(f *fake) api.Parts {
 	return api.Parts{
-		Status:      f,
-		Creator:     f,
-		Endpoints:   f,
-		Shims:       f,
-		Runtimes:    f,
-		Leases:      f,
-		OwnPolicies: f,
-		Documents:   f,
-		Flows:       f,
-		Tracer:      f,
-		Containers:  f,
+		Status:     f,
+		Creator:    f,
+		Endpoints:  f,
+		Shims:      f,
+		Runtimes:   f,
+		Leases:     f,
+		OwnLists:   f,
+		Lists:      f,
+		Documents:  f,
+		Flows:      f,
+		Tracer:     f,
+		Containers: f,
 	}
 }
 

@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"testing"
 
+	"mknet/mknetd/internal/flows/suggest"
+	"mknet/mknetd/internal/policy/lists"
 	specapi "mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -19,7 +21,13 @@ func (*fake) ChangeNetworkList(
 	return specapi.NetworkList{Mode: specapi.ListEnforce, Allow: req.Entries, Changed: true, Result: "changed"}, nil
 }
 
-func (*fake) ForgetOwnPolicy(context.Context, endpoint.Generation) error { return nil }
+func (*fake) CheckChange(endpoint.Endpoint, lists.Change) error { return nil }
+
+func (*fake) Warnings(endpoint.Endpoint, lists.List) []string { return nil }
+
+func (*fake) Lacking(context.Context, endpoint.Endpoint, lists.List) (suggest.Lacking, error) {
+	return suggest.Lacking{}, nil
+}
 
 func TestFaultyChangesOfANetwork(t *testing.T) {
 	s := serve(t, &fake{})

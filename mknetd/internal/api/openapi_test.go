@@ -253,6 +253,8 @@ var bodies = []any{
 	api.PolicyName{},
 	api.PolicyDeleteRequest{},
 	api.PolicyChange{},
+	api.ListEntry{},
+	api.ListRequest{},
 	api.LocalPorts{},
 	api.NetworkList{},
 	api.NetworkListRequest{},
@@ -281,7 +283,10 @@ var attachmentOptional = []string{"Selector", "BindRequest", "DeleteRequest"}
 // CompareTypes lists every difference between the schemas and the Go types.
 func (d *Document) CompareTypes() []string {
 	var faults []string
-	seen := map[string]bool{"Generation": true, "MAC": true, "State": true, "Mode": true, "Access": true, "Outcome": true, "Address": true, "Prefix": true, "Code": true, "Policy": true}
+	seen := map[string]bool{
+		"Generation": true, "MAC": true, "State": true, "Mode": true, "Access": true, "Outcome": true,
+		"Address": true, "Prefix": true, "Code": true, "Policy": true, "List": true,
+	}
 	for _, b := range bodies {
 		t := reflect.TypeOf(b)
 		seen[t.Name()] = true
@@ -355,6 +360,9 @@ func (d *Document) compareType(s Schema, t reflect.Type, opts, at string) []stri
 		want, wantName = "string", "Prefix"
 	case reflect.TypeFor[endpoint.Policy]():
 		want, wantName = "object", "Policy"
+	case reflect.TypeFor[endpoint.List]():
+		want = "object"
+		wantName = "List"
 	case reflect.TypeFor[time.Time]():
 		want = "string"
 	case reflect.TypeFor[time.Duration](): // in nanoseconds

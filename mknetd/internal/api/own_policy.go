@@ -3,12 +3,12 @@ package api
 import (
 	"context"
 	"encoding/json"
-	"errors"
 
+	nodepolicy "mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
-	"mknet/spec/policy"
 )
 
 // checkFirstPolicy refuses the values that an unset variable leaves in the request for an
@@ -27,11 +27,14 @@ func checkFirstPolicy(body []byte, request any) error {
 	if err := json.Unmarshal(body, &fields); err != nil {
 		return err
 	}
-	for key, value := range map[string]endpoint.Policy{"policy": req.Policy, "basePolicy": req.BasePolicy} {
+	given := map[string]endpoint.Policy{
+		"policy": req.Policy, "basePolicy": req.BasePolicy, "list": endpoint.Policy(req.List),
+	}
+	for key, value := range given {
 		switch {
-		case value == "{}":
+		case value == "{}" && key != "list":
 			return api.Errorf(api.InvalidArgument, "%s is empty, which would allow all egress: add egressDefault with reject, deny or allow", key)
-		case fields[key] != nil && req.Policy == "" && req.BasePolicy == "":
+		case fields[key] != nil && req.Policy == "" && req.BasePolicy == "" && req.List == "":
 			return api.Errorf(api.InvalidArgument, "%s is null, which would leave the endpoint open: give it a value, or leave it out", key)
 		}
 	}
@@ -46,71 +49,50 @@ func ownPolicy(ctx context.Context, p *Parts, c *call) (any, error) {
 	return ep.Policy, err
 }
 
-// setOwnPolicy passes the body on as it is. It may be a file that a person wrote, and faults
-// must name its lines.
+// setOwnPolicy reads the body as it is. It may be a file that a person wrote, and faults must name its lines.
 func setOwnPolicy(ctx context.Context, p *Parts, c *call) (any, error) {
-	toBody := func(endpoint.Endpoint) (endpoint.Policy, error) { return endpoint.Policy(c.body), nil }
-	return p.OwnPolicies.ChangeOwnPolicy(ctx, c.id, toBody, c.peer)
+	document, err := readPolicy(c.body)
+	if err != nil {
+		return nil, err
+	}
+	result, _, err := editList(ctx, p, c, lists.Change{Action: api.ListSet, Policy: document})
+	return result, err
 }
 
 func removeOwnPolicy(ctx context.Context, p *Parts, c *call) (any, error) {
-	toBase := func(ep endpoint.Endpoint) (endpoint.Policy, error) { return ep.BasePolicy, nil }
-	change, err := p.OwnPolicies.ChangeOwnPolicy(ctx, c.id, toBase, c.peer)
-	if err != nil || p.Containers == nil {
-		return change, err
-	}
-	return change, p.Containers.ForgetOwnPolicy(ctx, c.id)
+	result, _, err := editList(ctx, p, c, lists.Change{Action: api.ListRemove})
+	return result, err
 }
 
-// widenOwnPolicy adds egress rules. It edits the policy while the endpoint is locked, so that
-// two calls at once lose nothing.
-func widenOwnPolicy(ctx context.Context, p *Parts, c *call) (any, error) {
-	more, err := readEgress(c.body, "add")
-	if err != nil {
-		return nil, err
-	}
-	var wasOpen bool
-	change, err := p.OwnPolicies.ChangeOwnPolicy(ctx, c.id, func(ep endpoint.Endpoint) (endpoint.Policy, error) {
-		spec, err := readOwn(ep.Policy)
+// editRules allows or revokes the egress rules of the body.
+func editRules(action string) handler {
+	return func(ctx context.Context, p *Parts, c *call) (any, error) {
+		rules, err := readEgress(c.body, action)
 		if err != nil {
-			return "", err
+			return nil, err
 		}
-		wasOpen = allowlist.AllowsAll(spec)
-		if wasOpen {
-			spec.EgressDefault = policy.Reject
+		change := lists.Change{Action: action}
+		change.Entries, rules.Egress = allowlist.Split(rules.Egress)
+		if len(rules.Egress) > 0 {
+			change.Policy = rules
 		}
-		return writeOwn(allowlist.Add(spec, more))
-	}, c.peer)
-	if err == nil && wasOpen {
-		change.Warnings = append(change.Warnings, "no policy of its own had limited the endpoint's egress: now it reaches only what you add, and what its SecurityGroups allow")
+		result, _, err := editList(ctx, p, c, change)
+		return result, err
 	}
-	return change, err
 }
 
-// readEgress reads the body of a request to add or revoke rules.
-func readEgress(body []byte, verb string) ([]policy.GroupEgress, error) {
-	spec, err := readOwn(endpoint.Policy(body))
-	if err != nil {
-		return nil, err
+func readEgress(body []byte, action string) (*lists.Document, error) {
+	rules, err := readPolicy(body)
+	if err == nil && (len(rules.Egress) == 0 || len(rules.Ingress) > 0 || rules.EgressDefault != "") {
+		err = api.Errorf(api.InvalidArgument, "the rules to %s must be a policy with only egress", action)
 	}
-	if len(spec.Egress) == 0 || len(spec.Ingress) > 0 || spec.EgressDefault != "" {
-		return nil, api.Errorf(api.InvalidArgument, "the rules to %s must be a policy with only egress", verb)
-	}
-	return spec.Egress, nil
+	return rules, err
 }
 
-func writeOwn(spec policy.SecurityGroupSpec) (endpoint.Policy, error) {
-	text, err := json.Marshal(spec)
-	return endpoint.Policy(text), err
-}
-
-func readOwn(p endpoint.Policy) (policy.SecurityGroupSpec, error) {
-	if p == "" {
-		return policy.SecurityGroupSpec{}, nil
+func readPolicy(text []byte) (*lists.Document, error) {
+	document := new(lists.Document)
+	if err := document.UnmarshalJSON(text); err != nil {
+		return nil, nodepolicy.Refusal(err)
 	}
-	own, err := policy.ParseOwn([]byte(p))
-	if faults, ok := errors.AsType[*policy.Error](err); ok {
-		return policy.SecurityGroupSpec{}, &api.Error{Code: api.InvalidArgument, Message: "the policy is refused", Details: faults.Lines()}
-	}
-	return own.Spec, err
+	return document, nil
 }

@@ -5,7 +5,9 @@ import (
 	"os"
 
 	"mknet/mknetd/internal/api/lineapi"
+	"mknet/mknetd/internal/flows/suggest"
 	"mknet/mknetd/internal/legacy/compat"
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
@@ -26,18 +28,19 @@ import (
 // peer is the calling process. Over TCP and from another PID namespace its PID is 0.
 // Over TCP, Comm is "tls:<common name>".
 type Parts struct {
-	Status      Status
-	Creator     lineapi.Creator // for both protocols
-	Endpoints   Endpoints
-	Shims       Shims
-	Runtimes    lineapi.Engine // the rest of the line protocol
-	Leases      Leases
-	OwnPolicies OwnPolicies
-	Documents   Documents
-	Flows       Flows
-	Tracer      Tracer
-	Containers  Containers   // nil in a cluster
-	Compat      compat.Parts // the deprecated routes
+	Status     Status
+	Creator    lineapi.Creator // for both protocols
+	Endpoints  Endpoints
+	Shims      Shims
+	Runtimes   lineapi.Engine // the rest of the line protocol
+	Leases     Leases
+	OwnLists   OwnLists
+	Lists      Lists
+	Documents  Documents
+	Flows      Flows
+	Tracer     Tracer
+	Containers Containers   // nil in a cluster
+	Compat     compat.Parts // the deprecated routes
 }
 
 // Status describes the daemon.
@@ -81,10 +84,17 @@ type Leases interface {
 	ReleaseLease(ctx context.Context, id string, peer endpoint.Process) error
 }
 
-// OwnPolicies changes the policy of one endpoint.
-type OwnPolicies interface {
-	// ChangeOwnPolicy calls edit while the endpoint is locked, and checks its result. An empty one removes the policy.
-	ChangeOwnPolicy(ctx context.Context, gen endpoint.Generation, edit func(endpoint.Endpoint) (endpoint.Policy, error), peer endpoint.Process) (api.PolicyChange, error)
+// OwnLists changes the list and the own policy of one endpoint.
+type OwnLists interface {
+	// ChangeList applies the edit while the endpoint is locked, and checks its result.
+	ChangeList(context.Context, endpoint.Generation, lists.Edit, endpoint.Process) (api.PolicyChange, error)
+}
+
+// Lists compares a list with the node and with the endpoint's flows.
+type Lists interface {
+	CheckChange(endpoint.Endpoint, lists.Change) error
+	Warnings(endpoint.Endpoint, lists.List) []string
+	Lacking(context.Context, endpoint.Endpoint, lists.List) (suggest.Lacking, error)
 }
 
 // Documents has the policy documents.
@@ -110,6 +120,4 @@ type Tracer interface {
 type Containers interface {
 	NetworkList(ctx context.Context, name string) (api.NetworkList, error)
 	ChangeNetworkList(ctx context.Context, req api.NetworkListRequest, peer endpoint.Process) (api.NetworkList, error)
-	// ForgetOwnPolicy does nothing for an endpoint of another runtime.
-	ForgetOwnPolicy(context.Context, endpoint.Generation) error
 }

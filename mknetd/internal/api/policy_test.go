@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"mknet/mknetd/internal/policy/lists"
 	specapi "mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
@@ -17,7 +18,9 @@ func (f *fake) ApplyPolicy(_ context.Context, req specapi.PolicyApplyRequest, _ 
 	return specapi.PolicyChange{Results: []specapi.PolicyResult{{PolicyName: specapi.PolicyName{Kind: "SecurityGroup", Name: "web"}, Action: "created"}}, Warnings: []string{"w"}}, nil
 }
 
-func (f *fake) ChangeOwnPolicy(context.Context, endpoint.Generation, func(endpoint.Endpoint) (endpoint.Policy, error), endpoint.Process) (specapi.PolicyChange, error) {
+func (f *fake) ChangeList(
+	context.Context, endpoint.Generation, lists.Edit, endpoint.Process,
+) (specapi.PolicyChange, error) {
 	return specapi.PolicyChange{Results: []specapi.PolicyResult{{PolicyName: specapi.PolicyName{Kind: "endpoint", Name: "web"}, Action: "changed"}}}, nil
 }
 

@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"time"
 
-	"mknet/mknetd/internal/policy/jobports"
+	"mknet/spec/api"
 )
 
 // route describes a path of the API. The server, the OpenAPI document and its test use
@@ -108,20 +108,28 @@ var routes = []route{
 	},
 	{pattern: "GET /v1/endpoints/{generation}/policy", kind: read, status: http.StatusOK, remote: true, do: ownPolicy},
 	{pattern: "PUT /v1/endpoints/{generation}/policy", kind: change, status: http.StatusOK, body: wantsBody, do: setOwnPolicy},
-	{pattern: "POST /v1/endpoints/{generation}/policy", kind: change, status: http.StatusOK, body: wantsBody, do: widenOwnPolicy},
+	{
+		pattern: "POST /v1/endpoints/{generation}/policy", kind: change, status: http.StatusOK, body: wantsBody,
+		do: editRules(api.ListAllow),
+	},
 	{pattern: "DELETE /v1/endpoints/{generation}/policy", kind: change, status: http.StatusOK, do: removeOwnPolicy},
 	{
 		pattern: "POST /v1/endpoints/{generation}/policy/revoke", kind: change, status: http.StatusOK,
-		body: wantsBody, do: narrowOwnPolicy,
+		body: wantsBody, do: editRules(api.ListRevoke),
+	},
+	{pattern: "GET /v1/endpoints/{generation}/list", kind: survey, status: http.StatusOK, remote: true, do: showList},
+	{
+		pattern: "POST /v1/endpoints/{generation}/list", kind: change, status: http.StatusOK,
+		body: wantsBody, do: with(changeList),
 	},
 	{pattern: "GET /v1/endpoints/{generation}/ports", kind: read, status: http.StatusOK, do: localPorts},
 	{
 		pattern: "POST /v1/endpoints/{generation}/ports", kind: change, status: http.StatusOK,
-		body: wantsBody, do: changePorts(jobports.Open),
+		body: wantsBody, do: changePorts(api.ListAllow),
 	},
 	{
 		pattern: "POST /v1/endpoints/{generation}/ports/revoke", kind: change, status: http.StatusOK,
-		body: wantsBody, do: changePorts(jobports.Revoke),
+		body: wantsBody, do: changePorts(api.ListRevoke),
 	},
 	{pattern: "GET /v1/activity", kind: read, status: http.StatusOK, remote: true, quiet: true, do: activity},
 	{pattern: "GET /v1/addresses", kind: read, status: http.StatusOK, remote: true, query: []string{"name"}, do: opened},

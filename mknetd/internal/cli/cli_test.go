@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/api"
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/subcmd"
 	specapi "mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -22,6 +23,7 @@ const patience = 60 * time.Second
 
 // parts are those of api.Parts that the commands need.
 type parts interface {
+	api.Lists
 	api.Status
 	api.Endpoints
 	api.Documents
@@ -58,6 +60,8 @@ func (d *fakeDaemon) List(_ context.Context, f specapi.Filter) ([]endpoint.Endpo
 	return slices.DeleteFunc(slices.Clone(d.endpoints), func(ep endpoint.Endpoint) bool { return !f.Match(ep) }), nil
 }
 
+func (d *fakeDaemon) Warnings(endpoint.Endpoint, lists.List) []string { return nil }
+
 func (d *fakeDaemon) Health(context.Context) specapi.Health { return specapi.Health{Ready: true} }
 
 func (d *fakeDaemon) Config(context.Context) specapi.DaemonConfig { return specapi.DaemonConfig{} }
@@ -89,7 +93,7 @@ func started(t *testing.T, d parts) (flags []string) {
 	t.Helper()
 	socket := filepath.Join(t.TempDir(), "s")
 	server, err := api.New(api.Config{
-		Parts:     api.Parts{Status: d, Endpoints: d, Documents: d, Flows: d},
+		Parts:     api.Parts{Status: d, Endpoints: d, Documents: d, Flows: d, Lists: d},
 		Log:       slog.New(slog.DiscardHandler),
 		Socket:    socket,
 		SocketGID: -1,

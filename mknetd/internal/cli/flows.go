@@ -205,7 +205,8 @@ func flowLine(f summary.Line, form output, withEndpoint bool) string {
 		}
 		return line + fmt.Sprintf("lost  %d records: %s", f.Count, why)
 	}
-	line += fmt.Sprintf("%-5s %-4s %-21s %-20s %s", f.Verdict, f.Protocol, summary.Target(f.Flow), cmp.Or(f.Name, "-"), textfile.Visible(f.Rule))
+	line += fmt.Sprintf("%-5s %-4s %-21s %-20s %s", f.Verdict, f.Protocol, summary.Target(f.Flow), cmp.Or(f.Name, "-"),
+		textfile.Visible(strings.TrimSpace(f.Rule+" "+f.Entry)))
 	line += summary.Remarks(f.Note, f.Searched)
 	if len(f.OtherNames) > 0 {
 		line += " (same address: " + strings.Join(f.OtherNames, " ") + ")"

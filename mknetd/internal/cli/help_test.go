@@ -67,7 +67,7 @@ func TestHelpHasOnlyOwnFlagsAndStatuses(t *testing.T) {
 	asks := map[string]string{
 		"endpoints": "", "flows": "", "top": "", "ready": "", "addresses": "web", "trace": "web 192.0.2.1",
 		"policy get": "", "policy show": "web", "policy remove": "web", "policy delete": "sg/web",
-		"policy allow": "web example.org", "policy revoke": "web example.org",
+		"policy allow": "web example.org", "policy revoke": "web example.org", "policy deny": "web example.org",
 		"policy learn": "--network jobs", "policy audit": "--network jobs", "policy enforce": "--network jobs",
 		"policy apply": "-f " + policy, "policy set": "web -f " + policy,
 	}

@@ -26,10 +26,10 @@ import (
 func (p *Program) policyCommand() *cobra.Command {
 	group := &cobra.Command{Use: "policy", Short: "show and change allow lists and policies", RunE: needCommand}
 	group.AddCommand(p.policyApply(), p.policyGet(), p.policyDelete(),
-		p.policySet(), p.policyAllow(), p.policyRevoke(), p.policyShow(), p.policyRemove(),
-		p.policyMode(specapi.ListLearn, "let a network of Docker or podman learn its list"),
-		p.policyMode(specapi.ListAudit, "let a network reach every site, to try its list"),
-		p.policyMode(specapi.ListEnforce, "end learn or audit, and enforce the network's list"))
+		p.policySet(), p.policyAllow(), p.policyDeny(), p.policyRevoke(), p.policyShow(), p.policyRemove(),
+		p.policyMode(specapi.ListLearn, "let one endpoint or --network reach every site, to learn its list"),
+		p.policyMode(specapi.ListAudit, "let one endpoint or --network reach every site, to try its list"),
+		p.policyMode(specapi.ListEnforce, "end learn or audit, and enforce the list"))
 	return group
 }
 

@@ -21,7 +21,8 @@ import (
 
 func TestAllCommandsTakeTheSameForms(t *testing.T) {
 	for path, cmd := range leaves(new(Program).commands()) {
-		if flag := cmd.Flags().ShorthandLookup("o"); flag != nil && flag.Value.Type() != "table|wide|json|yaml" {
+		flag := cmd.Flags().ShorthandLookup("o")
+		if flag != nil && !strings.HasPrefix(flag.Value.Type(), "table|wide|json|yaml") {
 			t.Errorf("%s -o takes %s", path, flag.Value.Type())
 		}
 	}

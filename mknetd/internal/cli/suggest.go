@@ -5,7 +5,7 @@ import (
 
 	"mknet/mknetd/internal/flows/advice"
 	"mknet/mknetd/internal/flows/suggest"
-	"mknet/mknetd/internal/policy/denylist"
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/subcmd"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
@@ -20,8 +20,8 @@ func (p *Program) suggestPolicy(
 	}
 	found, _ := c.FindEndpoints(ctx, req.Endpoint) // its records outlast it
 	if len(found) == 1 {
-		spec, _ := ownSpec(found[0]) // mknetd has checked it
-		o.Ignore = advice.Workload{Deny: denylist.In(spec)}.IsKnown
+		list, _ := lists.Of(found[0]) // mknetd has checked it
+		o.Ignore = advice.Workload{Deny: list.Held().Denials}.IsKnown
 	}
 	return p.PrintSuggestion(ctx, c, flows, o)
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/quote"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
@@ -29,20 +30,24 @@ func traceLocalhost(ctx context.Context, c *client.Client, from string, to trace
 		return specapi.TraceReply{}, fmt.Errorf("--proto %q: must be icmp, tcp or udp", to.protocol)
 	case protocol != policy.TCP:
 		s.Why = "only TCP can reach it"
-	case links.OfContainerEngine(ep):
-		s.Outcome = specapi.Unknown
-		s.Why = fmt.Sprintf("it is open if a network of the container allows localhost:%d, which trace cannot see", to.port)
-	case !isJob(ep):
+	case !lists.IsJob(ep) && !links.OfContainerEngine(ep):
 		s.Why = "this endpoint has a localhost of its own, and no way to that of the host"
 	default:
-		open, err := c.LocalPorts(ctx, ep.Generation)
+		list, err := lists.Of(ep)
+		open := list.Ports()
+		if lists.IsJob(ep) { // that of an older release has no list
+			open, err = c.LocalPorts(ctx, ep.Generation)
+		}
 		if err != nil {
 			return specapi.TraceReply{}, err
 		}
 		s.Why = fmt.Sprintf("the port is closed; to open it: mknetd policy allow %s localhost:%d", quote.Word(from), to.port)
+		if list.Held().Denials.HasHostPort(to.port) {
+			s.Why = "a denial of the list closes the port"
+		}
 		if slices.Contains(open.Localhost, to.port) {
 			s.Outcome = specapi.Passes
-			s.Why = "the job's relay has this port; trace has not tried the server"
+			s.Why = "the relay has this port; trace has not tried the server"
 		}
 	}
 	return specapi.TraceReply{

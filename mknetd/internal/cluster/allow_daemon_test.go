@@ -29,7 +29,10 @@ import (
 	"mknet/tests/lab/suite"
 )
 
-const allowKey = "mknet.internal/allow"
+const (
+	allowKey = "mknet.internal/allow"
+	denyKey  = "mknet.internal/deny"
+)
 
 // sandboxes is a dual-stack node with a resolver. Its internet serves all names on the ports 80 and 443.
 type sandboxes struct {
@@ -215,6 +218,18 @@ func TestEventOfDenialsIsKeptUpToDate(t *testing.T) {
 	netlab.Must(t, c.Del(t, box.Endpoint))
 	c.api.tell("DELETED", "pods", box.pod)
 	c.api.waitForEvent(t, "j.example, next.example")
+}
+
+func TestEventNamesHostAliases(t *testing.T) {
+	suite.Slow(t)
+	c := startSandboxes(t)
+	box := c.add(t, "shop", "box", nil, allowKey, "")
+	address := sites.Address(netlab.IPv4, "one.example")
+	box.pod.Spec.HostAliases = []corev1.HostAlias{{IP: address, Hostnames: []string{"one.example"}}}
+	c.annotate(box, allowKey, "one.example far.example")
+	eventually(t, "the list is in force", func() bool { return box.answered(t, "far.example") })
+	netlab.MustNotConnect(t, box.Namespace, netlab.At(address, 443))
+	c.api.waitForEvent(t, "one.example:443/tcp (hostAliases bypass DNS")
 }
 
 // Kubernetes lets every pod reach itself. That must not lead to the resolver.

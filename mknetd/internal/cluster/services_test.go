@@ -115,6 +115,8 @@ func (s *shop) serveZone(t *testing.T) {
 		"two.set.shop" + inCluster: both(s.two.AddrIn),
 		"ext.shop" + inCluster:     {"www.example.org"},
 		"www.example.org":          {"cdn.example.org"},
+		srvOf("web.shop"):          {"web.shop" + inCluster},
+		srvOf("twin.shop"):         {"twin.shop" + inCluster},
 	}
 	for _, p := range s.ports {
 		p.translate(t)
@@ -196,6 +198,8 @@ func TestListedServices(t *testing.T) {
 	t.Run("server names", s.serverNames)
 	t.Run("open connections", s.openConnections)
 	t.Run("changes", s.changes)
+	t.Run("SRV records", s.srvRecords)
+	t.Run("denials", s.denials)
 	t.Run("claimed address", s.claimedAddress)
 	t.Run("own clients", s.ownClients)
 	t.Run("audit", s.audit)
@@ -316,6 +320,45 @@ func (s *shop) changes(t *testing.T) {
 	s.list(t, "web.shop"+inCluster+":8080/private", "10.0.0.0/8:8080")
 	if !s.box.connects("10.96.0.80:80") || !s.box.connects(netlab.At(s.two.Addr(), 8080)) {
 		t.Error("a listed network must open its pods, also behind a Service")
+	}
+}
+
+func srvOf(service string) string { return "_http._tcp." + service + inCluster }
+
+func (s *shop) srvRecords(t *testing.T) {
+	s.list(t, "web:80")
+	conn := s.box.Dial(t, "udp", node.DNSServer)
+	defer conn.Close()
+	netlab.Must(t, conn.SetDeadline(time.Now().Add(node.Patience)))
+	for service, want := range map[string]dns.RCode{"web.shop": dns.RCodeSuccess, "twin.shop": dns.RCodeNameError} {
+		replies, err := netlab.AskDNS(conn, netlab.DNSQuery(srvOf(service), dns.TypeSRV))
+		netlab.Must(t, err)
+		if replies[0].RCode != want {
+			t.Errorf("SRV of %s: %v, want %v", service, replies[0].RCode, want)
+		}
+	}
+}
+
+// web and twin have the same backend.
+func (s *shop) denials(t *testing.T) {
+	web := s.ports[0]
+	twin := s.ports[3]
+	for _, f := range bothFamilies {
+		backend := netlab.At(s.one.AddrIn(f), 8080)
+		for _, c := range []struct {
+			list      string
+			web, twin bool
+		}{
+			{"web:80 twin:8080 !twin", true, false},
+			{"web:80 twin:8080 !" + backend, false, false},
+			{backend + " !web:80", false, true},
+			{backend + " !example.org", true, true},
+		} {
+			s.list(t, c.list)
+			if s.box.connects(web.at(f)) != c.web || s.box.connects(twin.at(f)) != c.twin {
+				t.Errorf("%s: want %+v", f, c)
+			}
+		}
 	}
 }
 

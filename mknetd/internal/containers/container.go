@@ -9,6 +9,7 @@ import (
 	"mknet/internal/loopback"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/names/dockerdns"
+	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/spec/endpoint"
 )
 
@@ -52,7 +53,8 @@ func (s *Server) settleLocked(ctx context.Context, path string) (err error) {
 	}
 	var o override
 	defer func() { c.settled = err == nil && !o.unknown }()
-	if err := errors.Join(s.followLists(all), s.markListed(all)); err != nil {
+	s.followLists(all)
+	if err := s.markListed(all); err != nil {
 		return err
 	}
 	o, err = s.overrideLocked(ctx, all)
@@ -62,6 +64,7 @@ func (s *Server) settleLocked(ctx context.Context, path string) (err error) {
 	// No error of these steps may keep a changed list from the container.
 	err = errors.Join(s.choosePublisher(all), s.startRelay(path, c), s.routeDefault(ctx, all))
 	var r rights
+	var toHost allowlist.Set
 	for _, m := range all {
 		var wrong error
 		r, wrong = o.rightsOf(m, all)
@@ -69,13 +72,17 @@ func (s *Server) settleLocked(ctx context.Context, path string) (err error) {
 			return wrong
 		}
 		err = errors.Join(err, s.settleMember(ctx, m, r))
+		toHost = toHost.Plus(allowlist.Set{HostPorts: r.list.Ports().Localhost})
 	}
 	if len(r.warnings) > 0 && !slices.Equal(r.warnings, c.warnings) {
 		s.log.Warn("option allow of a container may mislead", "endpoint", all[0].String(), "warnings", r.warnings)
 	}
 	c.warnings = r.warnings
+	if o.isOld() && err == nil { // the records have its changes now
+		_, err = s.overrideLocked(ctx, all)
+	}
 	s.openExtraHostsLocked(c, all)
-	return errors.Join(err, c.openHost(path, r.hostPorts))
+	return errors.Join(err, c.openHost(path, toHost.HostPorts))
 }
 
 // openHost lets these ports of the container's localhost lead to the host's. It resets only the connections
@@ -127,11 +134,9 @@ func (s *Server) settleMember(ctx context.Context, m *member, r rights) error {
 		return err
 	}
 	ep.Pod = endpoint.Pod{Name: m.Name, UID: m.LateID}
-	ep.BasePolicy = r.policy
-	ep.Policy = r.own
 	ep.HostAccess = r.hostAccess
 	ep.Ports = m.shownPorts()
-	if err := s.engine.Amend(ctx, ep); err != nil {
+	if err := s.engine.Amend(ctx, ep, r.list); err != nil {
 		return err
 	}
 	return s.settlePorts(ctx, m, ep)

@@ -13,16 +13,16 @@ func (s *Server) createLocked(ctx context.Context, m *member) (endpoint.Endpoint
 	if err != nil {
 		return endpoint.Endpoint{}, err
 	}
-	ep, err := s.create(ctx, m, api.CreateRequest{
+	ep, err := s.create(ctx, m, r.list.AddTo(api.CreateRequest{
 		Attachment: m.Attachment, Mode: endpoint.Veth, NetnsPath: m.Netns, Pod: endpoint.Pod{Name: m.Name},
 		MAC: m.MAC, IPAM: m.IPAM, IPAM6: m.IPAM6, IPMasq: true, NoDNAT: !m.mayPublish(),
-		MTUBytes: m.Net.MTUBytes, HostAccess: r.hostAccess, BasePolicy: r.policy, Policy: r.own,
-	})
+		MTUBytes: m.Net.MTUBytes, HostAccess: r.hostAccess,
+	}))
 	if err != nil {
 		return ep, err
 	}
 	s.logUnmet(m)
-	if r.policy == "" {
+	if ep.BasePolicy == "" {
 		return ep, nil
 	}
 	return ep, s.refuseBridge(m, all)

@@ -2,7 +2,6 @@ package containers
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net"
 	"net/netip"
@@ -13,7 +12,6 @@ import (
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/policy/allowlist"
-	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 )
 
@@ -86,23 +84,6 @@ func (c *container) endLookups() {
 	if c.cancelLookups != nil {
 		c.cancelLookups()
 	}
-}
-
-// withExtraHosts gives the names of an operator's policy the addresses of --add-host.
-func (m *member) withExtraHosts(p endpoint.Policy) endpoint.Policy {
-	if m.ExtraHosts == "" {
-		return p
-	}
-	own, err := policy.ParseOwn([]byte(p))
-	if err != nil { // the engine names the faulty line
-		return p
-	}
-	spec, _ := allowlist.WithHosts(own.Spec, m.ExtraHosts) // its warnings are about names that DNS resolves
-	text, err := json.Marshal(spec)
-	if err != nil || len(allowlist.FromHosts(spec, m.ExtraHosts)) == 0 {
-		return p
-	}
-	return endpoint.Policy(text)
 }
 
 func sendAll(path string, lookups []lookup) error {

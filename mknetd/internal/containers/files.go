@@ -26,10 +26,19 @@ func (s *Server) save(name string, value any, durable privdir.Durability) error 
 	if err != nil {
 		return err
 	}
-	return s.inDir(true, func(dir *privdir.Dir) error { return dir.Publish(name, text, durable) })
+	err = s.inDir(true, func(dir *privdir.Dir) error { return dir.Publish(name, text, durable) })
+	if err == nil {
+		s.unsaved.set(name, unsavedFile{})
+	}
+	return err
 }
 
 func (s *Server) load(name string, value any) error {
+	if file, found := s.unsaved.get(name); found && file.text == nil {
+		return fs.ErrNotExist
+	} else if found {
+		return json.Unmarshal(file.text, value)
+	}
 	return s.inDir(false, func(dir *privdir.Dir) error {
 		text, err := dir.Read(name, maxJSONBytes)
 		if err != nil {

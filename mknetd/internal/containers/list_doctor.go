@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/policy/lists"
 )
 
 // ListStates are the states of running containers that may surprise their user.
@@ -24,7 +25,7 @@ func ReadListStates(cfg config.Config) ListStates {
 	}
 	states := ListStates{Unenforced: map[string]string{}, Lost: map[string]string{}}
 	for _, m := range s.members {
-		if mode := modeOf(m.Net.Options); allowsAll(mode) {
+		if mode := modeOf(m.Net.Options); lists.AllowsAll(mode) {
 			states.Unenforced[cmp.Or(m.NetworkName, m.Network)] = mode
 		}
 		if all := s.membersLocked(m.Netns); lostList(all) {

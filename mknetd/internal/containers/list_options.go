@@ -8,9 +8,8 @@ import (
 	"strconv"
 
 	"mknet/mknetd/internal/policy/allowlist"
-	"mknet/mknetd/internal/policy/denylist"
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/spec/api"
-	"mknet/spec/policy"
 )
 
 // The options about lists. Release 0.5 starts no container with one of the last three.
@@ -42,10 +41,8 @@ func modeOf(options map[string]string) string {
 	return ""
 }
 
-func allowsAll(mode string) bool { return mode == api.ListLearn || mode == api.ListAudit }
-
 func (m *member) enforces() bool {
-	return m.hasList() && !allowsAll(modeOf(m.Net.Options)) && !m.Net.Internal
+	return m.hasList() && !lists.AllowsAll(modeOf(m.Net.Options)) && !m.Net.Internal
 }
 
 // containerMode prefers an enforced list, so that a shared network which learns opens no confined container.
@@ -55,7 +52,7 @@ func containerMode(all []*member) (mode string) {
 		if m.enforces() || m.enforced {
 			return api.ListEnforce
 		}
-		if allowsAll(ofNetwork) && mode != api.ListLearn {
+		if lists.AllowsAll(ofNetwork) && mode != api.ListLearn {
 			mode = ofNetwork
 		}
 	}
@@ -65,12 +62,12 @@ func containerMode(all []*member) (mode string) {
 // checkModes checks the options of a member that are no allow lists.
 func (m *member) checkModes() error {
 	options := m.Net.Options
-	for _, key := range []string{optionLearn, optionAudit, optionDeny} {
+	for _, key := range []string{optionLearn, optionAudit} {
 		if _, given := m.Options[key]; given {
 			return fmt.Errorf("option %s: works only for a whole network, so give it to `network create`", key)
 		}
 		value, given := options[key]
-		if _, err := strconv.ParseBool(value); given && key != optionDeny && err != nil {
+		if _, err := strconv.ParseBool(value); given && err != nil {
 			return fmt.Errorf("option %s=%.40q: want true or false", key, value)
 		}
 	}
@@ -78,7 +75,7 @@ func (m *member) checkModes() error {
 	switch {
 	case isOn(options[optionLearn]) && isOn(options[optionAudit]):
 		return errors.New("option audit does not go with learn, which allows all too")
-	case m.Net.Internal && allowsAll(modeOf(options)):
+	case m.Net.Internal && lists.AllowsAll(modeOf(options)):
 		return fmt.Errorf("option %s: %w", modeOf(options), errInternal)
 	case denies && len(options) == 1:
 		return errors.New("option deny makes exceptions to a list: add allow='*', another list, audit or learn")
@@ -88,55 +85,29 @@ func (m *member) checkModes() error {
 
 var errInternal = errors.New("an internal network allows nothing, so leave out one of the two")
 
-// deniedBy returns the sum of the option deny of some members' networks.
-func deniedBy(all ...*member) (denylist.List, error) {
-	var texts []string
-	for _, m := range all {
-		if text := m.Net.Options[optionDeny]; text != "" {
-			texts = append(texts, text)
-		}
-	}
-	denied, err := denylist.ParseNames(texts...)
-	if err != nil {
-		return denied, fmt.Errorf("option deny: %w", err)
-	}
-	return denied, nil
-}
-
-// addLists leaves out a faulty list, and returns its fault as unread.
-func (m *member) addLists(sum *allowlist.List, o allowlist.Options, options map[string]string) (unread, _ error) {
+// readOptions leaves out a faulty list, and returns its fault as unread. A faulty denial is an error.
+func (m *member) readOptions(o allowlist.Options, options map[string]string) (in lists.Input, unread, _ error) {
 	o.Host = true
 	for _, key := range slices.Sorted(maps.Keys(options)) {
 		switch key {
-		case optionAllow, optionPrivate:
-		case optionDeny, optionLearn, optionAudit:
+		case optionAllow, optionPrivate, optionDeny:
+		case optionLearn, optionAudit:
 			continue
 		default:
-			return nil, fmt.Errorf("option %.80q: want allow or allow-private, or deny, learn or audit", key)
+			return in, nil, fmt.Errorf("option %.80q: want allow or allow-private, or deny, learn or audit", key)
 		}
 		o.Private = key == optionPrivate
-		list, err := allowlist.Parse(o, options[key])
+		o.Deny = key == optionDeny
+		err := in.Add(o, options[key])
+		if err == nil && m.Net.Internal && in.Entries.Allows() {
+			return in, nil, fmt.Errorf("option %s: %w", key, errInternal)
+		}
+		if err != nil && o.Deny {
+			return in, nil, fmt.Errorf("option %s: %w", key, err)
+		}
 		if err != nil {
 			unread = fmt.Errorf("option %s: %w", key, err)
-			continue
-		}
-		if m.Net.Internal && len(list.Rules)+len(list.HostPorts) > 0 {
-			return nil, fmt.Errorf("option %s: %w", key, errInternal)
-		}
-		if err := sum.Add(list); err != nil {
-			return nil, fmt.Errorf("option %s: %w", key, err)
 		}
 	}
-	return unread, nil
-}
-
-// checkNotDenied refuses a new entry that the network's option deny would cancel.
-func (m *member) checkNotDenied(rules []policy.GroupEgress) error {
-	denied, err := deniedBy(m)
-	for _, g := range allowlist.Grants(rules...) {
-		if denied.HasName(g.Peer.Domain) {
-			return fmt.Errorf("%s: the network's option deny keeps it closed, so remove one of the two", g.Peer.Domain)
-		}
-	}
-	return err
+	return in, unread, nil
 }

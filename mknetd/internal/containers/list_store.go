@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/spec/api"
 	"mknet/spec/privdir"
 )
@@ -26,8 +27,9 @@ type changedList struct {
 	lifetime
 	Name     string
 	Original map[string]string // the options of `network create`
-	Options  map[string]string
-	Since    time.Time // earlier flows do not count for learning
+	Edits    lists.Edits       `json:",omitzero"`
+	Options  map[string]string // the sum of both, which members and older releases read
+	Since    time.Time         // earlier flows do not count for learning
 }
 
 func (l changedList) isChanged() bool { return !maps.Equal(l.Original, l.Options) }
@@ -72,16 +74,15 @@ func (s *Server) loadList(key string, l *changedList) {
 
 // followLists gives members the present options of their networks. It saves them, so that release 0.5
 // would not open a revoked entry again.
-func (s *Server) followLists(all []*member) (err error) {
+func (s *Server) followLists(all []*member) {
 	for _, m := range all {
 		l := changedList{Options: m.Net.Options}
 		s.loadList(m.networkKey(), &l)
 		if !maps.Equal(l.Options, m.Net.Options) {
 			m.Net.Options = l.Options
-			err = errors.Join(err, s.save(m.ID+memberSuffix, m, privdir.Unsynced))
+			_ = s.save(m.ID+memberSuffix, m, privdir.Unsynced) // this release reads the network's file again
 		}
 	}
-	return err
 }
 
 // namedNetwork is a network that an operator has named.
@@ -106,8 +107,13 @@ func (n namedNetwork) member() *member {
 }
 
 // saveList also changes the file from which release 0.5 starts the containers of Docker.
-func (s *Server) saveList(n namedNetwork) error {
-	if err := s.save(n.key+listSuffix, n.changedList, privdir.Synced); err != nil || !isDockerKey(n.key) {
+func (s *Server) saveList(n namedNetwork, onlyCloses bool) error {
+	err := s.save(n.key+listSuffix, n.changedList, privdir.Synced)
+	if err != nil && onlyCloses {
+		s.keep(n.key+listSuffix, n.changedList)
+		return nil
+	}
+	if err != nil || !isDockerKey(n.key) {
 		return err
 	}
 	var d dockerNetwork

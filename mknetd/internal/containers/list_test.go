@@ -6,8 +6,10 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/privdir"
@@ -41,11 +43,21 @@ func ofContainer(id string) *member {
 	return &m
 }
 
+// recordOf returns the policies that the engine would make of some rights.
+func recordOf(r rights) (ep endpoint.Endpoint) {
+	if !r.list.IsZero() {
+		ep.Policy = lists.Text(lists.Compile(r.list, lists.Place{}).Spec)
+		ep.BasePolicy = lists.Text(lists.Compile(r.list.Base(), lists.Place{}).Spec)
+		ep.List = r.list.Encode(ep.Policy)
+	}
+	return ep
+}
+
 func wantFirstPolicy(t *testing.T, s *Server, m *member, reaches bool) rights {
 	t.Helper()
 	r, err := s.rightsLocked(t.Context(), m, []*member{m})
-	if err != nil || r.own == "" || strings.Contains(string(r.own), "example.org") != reaches {
-		t.Fatalf("%s: got %s, %v; want example.org: %v", m.ContainerID, r.own, err, reaches)
+	if own := recordOf(r).Policy; err != nil || own == "" || strings.Contains(string(own), "example.org") != reaches {
+		t.Fatalf("%s: got %s, %v; want example.org: %v", m.ContainerID, own, err, reaches)
 	}
 	return r
 }
@@ -53,14 +65,15 @@ func wantFirstPolicy(t *testing.T, s *Server, m *member, reaches bool) rights {
 func TestCutOffContainerStartsClosed(t *testing.T) {
 	s, records := serverWithRecords(t)
 	cut, unknown := ofContainer("cut"), ofContainer("e1")
-	base := wantFirstPolicy(t, s, unknown, true).policy
+	changed := wantFirstPolicy(t, s, unknown, true)
+	changed.list.Operator = lists.Edits{Part: closedPart, Replaces: true}
 
 	t.Log("only the record has the change, as after a crash")
 	unchanged := override{lifetime: lifetime{t.TempDir()}}
 	if err := s.save(overrideFile([]*member{cut}), unchanged, privdir.Unsynced); err != nil {
 		t.Fatal(err)
 	}
-	records[cut.Attachment] = endpoint.Endpoint{Policy: closed, BasePolicy: base}
+	records[cut.Attachment] = recordOf(changed)
 	wantFirstPolicy(t, s, cut, false)
 	clear(records)
 	s.removeLeftovers()
@@ -69,7 +82,7 @@ func TestCutOffContainerStartsClosed(t *testing.T) {
 
 	t.Log("dockerd tells the ID late")
 	waiting := wantFirstPolicy(t, s, unknown, false)
-	records[unknown.Attachment] = endpoint.Endpoint{Policy: waiting.own, BasePolicy: waiting.policy}
+	records[unknown.Attachment] = recordOf(waiting)
 	for _, id := range []string{"", "cut", "other"} {
 		unknown.LateID = id
 		wantFirstPolicy(t, s, unknown, id == "other")
@@ -105,8 +118,7 @@ func TestFaultyListOptions(t *testing.T) {
 		"does not go":      {Options: map[string]string{"learn": "true", "audit": "1"}},
 		"internal":         {Options: map[string]string{"audit": "true"}, Internal: true},
 		"makes exceptions": {Options: map[string]string{"deny": "example.org"}},
-		"without a port":   {Options: map[string]string{"deny": "example.org:80", "allow": "*"}},
-		"keeps it closed":  {Options: map[string]string{"deny": "*.example.org", "allow": "a.example.org"}},
+		"option deny":      {Options: map[string]string{"deny": "example.org:http", "allow": "*"}},
 	} {
 		if err := s.checkList(n, nil); err == nil || !strings.Contains(err.Error(), words) {
 			t.Errorf("%v: got %v, want %q", n.Options, err, words)
@@ -117,17 +129,80 @@ func TestFaultyListOptions(t *testing.T) {
 func TestListGrowsToItsLimit(t *testing.T) {
 	n := newNamedNetwork("jobs", "docker-n1", "docker-n1", allowing("").Net)
 	for round := range 3 {
-		edit := listEdit{NetworkListRequest: api.NetworkListRequest{Action: api.ListAllow}}
+		edit := api.ListRequest{Action: api.ListAllow}
 		for i := range 1000 {
 			edit.Entries = append(edit.Entries, fmt.Sprintf("n%d.r%d.example.org", i, round))
 		}
-		next, err := edit.apply(n)
+		change, err := lists.ReadChange(edit, time.Now())
+		if err != nil {
+			t.Fatal(err)
+		}
+		next, _, err := n.edit(change)
 		if (err == nil) != (round < 2) {
 			t.Fatalf("round %d: %v", round, err)
 		}
 		n = next
 	}
-	if got := len(n.describe().Allow); got != 2000 {
+	l, _ := n.list()
+	if got := len(n.describe(l).Allow); got != 2000 {
 		t.Errorf("the list has %d entries, want 2000", got)
+	}
+}
+
+// The old policies are those of a network with a.test and b.test. Meanwhile it has lost b.test, and got c.test.
+func TestChangesOfOlderReleases(t *testing.T) {
+	policyOf := func(list string) endpoint.Policy {
+		m := allowing(list)
+		r, err := rightsOf(&m, []*member{&m})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return recordOf(r).Policy
+	}
+	for own, want := range map[string]string{
+		"a.test b.test":        "a.test c.test localhost:80",
+		"a.test b.test x.test": "a.test c.test localhost:80 x.test",
+		"b.test x.test":        "c.test localhost:80 x.test",
+		"":                     "c.test localhost:80",
+	} {
+		s, _ := serverWithRecords(t)
+		m := ofContainer("c1")
+		m.Net.Options = allowing("a.test c.test localhost:80").Net.Options
+		old := override{Links: []linkPolicy{{m.Network, policyOf(own), policyOf("a.test b.test")}}}
+		if err := s.save(overrideFile([]*member{m}), old, privdir.Unsynced); err != nil {
+			t.Fatal(err)
+		}
+		r, err := s.rightsLocked(t.Context(), m, []*member{m})
+		if got := r.list.Describe(); err != nil || strings.Join(got.Allow, " ") != want || got.Mode != api.ListEnforce {
+			t.Errorf("with %q: got %v, %v; want %s", own, got, err, want)
+		}
+	}
+}
+
+// A container joins its networks one after the other.
+func TestOldChangesOfTwoNetworks(t *testing.T) {
+	s, records := serverWithRecords(t)
+	first := ofContainer("c1")
+	second := ofContainer("c1")
+	second.Network = "docker-n2"
+	own := func(name string) endpoint.Policy {
+		return endpoint.Policy(`{"egress":[{"to":[{"domain":"` + name + `"}],"protocol":"tcp"}]}`)
+	}
+	old := override{Links: []linkPolicy{{first.Network, own("one.test"), ""}, {second.Network, own("two.test"), ""}}}
+	old.EndsWith = t.TempDir()
+	if err := s.save(overrideFile([]*member{first}), old, privdir.Unsynced); err != nil {
+		t.Fatal(err)
+	}
+	all := []*member{first, second}
+	for range 2 { // the second start finds only the converted file
+		clear(records)
+		for i, want := range []string{"one.test", "two.test", "one.test"} {
+			m := all[i%2]
+			r, err := s.rightsLocked(t.Context(), m, all)
+			records[m.Attachment] = recordOf(r)
+			if got := records[m.Attachment].Policy; err != nil || !strings.Contains(string(got), want) {
+				t.Fatalf("%s: got %s, %v; want %s", m.Network, got, err, want)
+			}
+		}
 	}
 }

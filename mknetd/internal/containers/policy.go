@@ -3,13 +3,14 @@ package containers
 import (
 	"cmp"
 	"context"
-	"encoding/json"
+	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 	"slices"
 
+	nodepolicy "mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
@@ -25,41 +26,46 @@ func (s *Server) checkList(n network, gateways []netip.Addr) error {
 	if err := s.checkOptions(m, allowlist.Options{}, n.Options, gateways...); err != nil {
 		return err
 	}
-	r, err := checkedRights(m)
-	for _, warning := range r.warnings {
+	warnings, err := m.checkLimits()
+	for _, warning := range warnings {
 		s.log.Warn("option allow of a new network may mislead", "warning", warning)
 	}
 	return err
 }
 
-// checkedRights returns the rights of a container's only member, if an endpoint can have them.
-func checkedRights(m *member) (rights, error) {
-	r, err := policyOf(m, []*member{m})
+// checkOptions is only for new options: an address that the host gets later must not stop a container.
+// It logs its warnings, because an engine shows its user only errors.
+func (s *Server) checkOptions(m *member, o allowlist.Options, options map[string]string, gateways ...netip.Addr) error {
+	in, unread, err := m.readOptions(o, options)
+	if err := errors.Join(unread, err, m.checkModes()); err != nil {
+		return err
+	}
+	for _, warning := range append(in.Warnings, lists.StayClosed(in.Entries, in.Entries.Denials)...) {
+		s.log.Warn("option allow may mislead", "warning", warning)
+	}
+	return nodepolicy.RefuseHost(in.Entries.Rules, gateways...)
+}
+
+// checkLimits fails if a container with only this member could not get its list.
+func (m *member) checkLimits() (warnings []string, _ error) {
+	r, err := rightsOf(m, []*member{m})
 	if err != nil {
-		return rights{}, err
+		return nil, err
 	}
-	if len(r.policy) > endpoint.MaxPolicyBytes {
-		const format = "the list is too long: its policy has %d bytes, and %d fit"
-		return rights{}, fmt.Errorf(format, len(r.policy), endpoint.MaxPolicyBytes)
-	}
-	_, err = asRecorded(r.policy)
-	return r, err
+	compiled := nodepolicy.Compile(endpoint.Endpoint{}, r.list)
+	return compiled.Warnings, cmp.Or(compiled.CheckLimits(), allowlist.CheckHostPorts(compiled.Ports.Localhost))
 }
 
 // rights are what one member may do.
 type rights struct {
-	policy     endpoint.Policy // of the lists; empty: all
-	own        endpoint.Policy // the same with an operator's changes; policyOf leaves it empty
+	list       lists.List
 	hostAccess endpoint.Access
-	hostPorts  []uint16
 	warnings   []string
 }
 
 // rightsLocked returns the rights of a member that has no endpoint yet.
 func (s *Server) rightsLocked(ctx context.Context, m *member, all []*member) (rights, error) {
-	if err := s.followLists(all); err != nil {
-		return rights{}, err
-	}
+	s.followLists(all)
 	earlier, _ := s.loadListed(all) // a Join that fails must not confine the container, so nothing is saved yet
 	m.enforced = earlier.enforces()
 	joining := *m
@@ -71,74 +77,54 @@ func (s *Server) rightsLocked(ctx context.Context, m *member, all []*member) (ri
 	return o.rightsOf(&joining, all)
 }
 
-// policyOf returns the rights of m, which is one of all the members of its container.
+// rightsOf returns the rights of m without an operator's changes. m is one of all the members of its container.
 //
 // Any link may get the default route, so each link gets the lists of all.
 // For the same reason one list also confines the container's links to ordinary networks.
-func policyOf(m *member, all []*member) (rights, error) {
+func rightsOf(m *member, all []*member) (rights, error) {
+	r := rights{hostAccess: endpoint.Deny}
+	r.list.Container.Hosts = m.ExtraHosts
 	hasWayOut := slices.ContainsFunc(all, func(other *member) bool { return !other.Net.Internal })
 	if hasWayOut && !m.Listed && !slices.ContainsFunc(all, (*member).hasList) {
-		if m.Net.Internal {
-			return rights{hostAccess: endpoint.Deny}, nil
+		if !m.Net.Internal {
+			r.hostAccess = endpoint.Allow
 		}
-		return rights{hostAccess: endpoint.Allow}, nil
+		return r, nil
 	}
-	sum, errLists := sumOfLists(all)
-	denied, errDeny := deniedBy(all...)
-	if err := cmp.Or(errLists, errDeny); err != nil {
-		return rights{}, err
+	r.list.Mode = cmp.Or(containerMode(all), api.ListEnforce)
+	r.list.Container.Neighbours = m.neighbours()
+	for _, other := range all {
+		ofNetwork, errNetwork := r.read(other, other.Net.Options)
+		own, errOwn := r.read(other, other.Options)
+		if err := cmp.Or(errNetwork, errOwn); err != nil {
+			return rights{}, err
+		}
+		r.list.Entries = r.list.Entries.Plus(own)
+		if !ofNetwork.IsZero() {
+			name := cmp.Or(other.NetworkName, other.Network)
+			r.list.Networks = append(r.list.Networks, lists.Part{Name: name, Entries: ofNetwork})
+		}
 	}
-	spec := policy.SecurityGroupSpec{EgressDefault: policy.Reject, Ingress: m.ingress()}
+	return r, nil
+}
+
+// read returns the entries of some options, and notes their warnings.
+func (r *rights) read(m *member, options map[string]string) (allowlist.Set, error) {
+	in, unread, err := m.readOptions(stored, options)
+	r.warnings = append(r.warnings, in.Warnings...)
+	if unread != nil { // after an error, a running container would keep all that an earlier release has opened
+		r.warnings = append(r.warnings, fmt.Sprint("a list allows nothing: ", unread))
+	}
+	return in.Entries, err
+}
+
+// neighbours returns the rules for a member's siblings and published ports.
+func (m *member) neighbours() *lists.Document {
+	rules := &lists.Document{Ingress: m.ingress()}
 	for _, subnet := range m.Net.Subnets {
 		siblings := []policy.Peer{{CIDR: subnet}}
-		spec.Ingress = append(spec.Ingress, policy.GroupIngress{From: siblings, Protocol: policy.AnyProtocol})
-		spec.Egress = append(spec.Egress, policy.GroupEgress{To: siblings, Protocol: policy.AnyProtocol})
+		rules.Ingress = append(rules.Ingress, policy.GroupIngress{From: siblings, Protocol: policy.AnyProtocol})
+		rules.Egress = append(rules.Egress, policy.GroupEgress{To: siblings, Protocol: policy.AnyProtocol})
 	}
-	mode := containerMode(all)
-	if allowsAll(mode) {
-		spec.EgressDefault = policy.Audit
-	}
-	if mode == api.ListLearn {
-		sum.Rules = append(sum.Rules, allowlist.EveryName())
-	}
-	spec, err := denied.Overrule(spec, sum.Rules)
-	if err != nil {
-		return rights{}, fmt.Errorf("option deny: %w", err)
-	}
-	spec, warnings := m.withHosts(spec, mode)
-	text, err := json.Marshal(spec)
-	return rights{
-		policy:     endpoint.Policy(text),
-		hostAccess: endpoint.Deny,
-		hostPorts:  sum.HostPorts,
-		warnings:   append(sum.Warnings, warnings...),
-	}, err
-}
-
-// withHosts gives allowed names the addresses of --add-host, or else those of the host's /etc/hosts.
-func (m *member) withHosts(spec policy.SecurityGroupSpec, mode string) (_ policy.SecurityGroupSpec, warnings []string) {
-	if m.ExtraHosts != "" {
-		spec, _ = allowlist.WithHosts(spec, m.ExtraHosts) // its warnings are about names that DNS resolves
-	}
-	hosts, _ := os.ReadFile("/etc/hosts") // a host needs none
-	spec, warnings = allowlist.WithHosts(spec, string(hosts))
-	if mode == api.ListAudit {
-		spec = allowlist.WithLookups(spec, m.ExtraHosts+"\n"+string(hosts))
-	}
-	return spec, warnings
-}
-
-func sumOfLists(all []*member) (sum allowlist.List, _ error) {
-	for _, m := range all {
-		for _, options := range []map[string]string{m.Net.Options, m.Options} {
-			unread, err := m.addLists(&sum, stored, options)
-			if err != nil {
-				return allowlist.List{}, err
-			}
-			if unread != nil { // after an error, a running container would keep all that an earlier release has opened
-				sum.Warnings = append(sum.Warnings, "a list allows nothing: "+unread.Error())
-			}
-		}
-	}
-	return sum, nil
+	return rules
 }

@@ -30,15 +30,21 @@ func TestRightsOfAContainer(t *testing.T) {
 		{name: "internal and ordinary", members: []member{internal, {}}, open: true},
 		{name: "empty list", members: []member{allowing("")}},
 		{name: "list and ordinary", members: []member{allowing("example.org"), {}}, domains: "example.org"},
-		{name: "bullets", members: []member{allowing("* example.org * example.net")}, domains: "example.org example.net"},
+		{name: "bullets", members: []member{allowing("* example.org * example.net")}, domains: "example.net example.org"},
 		{name: "stored with prose", members: []member{allowing("example.org not example.net")}, domains: "example.org"},
-		{name: "stored with an idle entry", members: []member{allowing("localhost:53/udp example.org")}, domains: "localhost example.org"},
-		{name: "stored and unreadable", members: []member{allowing("*,!example.org"), allowing("example.net")}, domains: "example.net"},
+		{
+			name: "stored with an idle entry", members: []member{allowing("localhost:53/udp example.org")},
+			domains: "example.org localhost",
+		},
+		{
+			name: "stored and unreadable", members: []member{allowing("*,~example.org"), allowing("example.net")},
+			domains: "example.net",
+		},
 		{name: "lost list", members: []member{{Listed: true}}},
 		{name: "own list", members: []member{{Options: map[string]string{"allow-private": "example.org"}}}, domains: "example.org"},
 		{
 			name: "two lists", members: []member{allowing("example.org localhost:81"), internal, allowing("https://example.net, localhost:80,81")},
-			domains: "example.org example.net", hostPorts: []uint16{80, 81},
+			domains: "example.net example.org", hostPorts: []uint16{80, 81},
 		},
 	} {
 		var all []*member
@@ -46,15 +52,16 @@ func TestRightsOfAContainer(t *testing.T) {
 			all = append(all, &c.members[i])
 		}
 		for i, m := range all {
-			r, err := policyOf(m, all)
+			r, err := rightsOf(m, all)
 			wrongAccess := (r.hostAccess == endpoint.Allow) != (c.open && !m.Net.Internal)
-			if err != nil || (r.policy == "") != c.open || wrongAccess || !slices.Equal(r.hostPorts, c.hostPorts) {
+			if err != nil || (recordOf(r).Policy == "") != c.open || wrongAccess ||
+				!slices.Equal(r.list.Ports().Localhost, c.hostPorts) {
 				t.Fatalf("%s, link %d: got %+v, %v", c.name, i, r, err)
 			}
 			if c.open {
 				continue
 			}
-			own, err := policy.ParseOwn([]byte(r.policy))
+			own, err := policy.ParseOwn([]byte(recordOf(r).Policy))
 			if err != nil {
 				t.Fatalf("%s: %v", c.name, err)
 			}
@@ -65,7 +72,7 @@ func TestRightsOfAContainer(t *testing.T) {
 				}
 			}
 			if strings.Join(domains, " ") != c.domains || own.Spec.EgressDefault != policy.Reject {
-				t.Errorf("%s, link %d: got %s, want only %q", c.name, i, r.policy, c.domains)
+				t.Errorf("%s, link %d: got %s, want only %q", c.name, i, recordOf(r).Policy, c.domains)
 			}
 		}
 	}
@@ -74,7 +81,7 @@ func TestRightsOfAContainer(t *testing.T) {
 func TestListOfANewNetwork(t *testing.T) {
 	var log strings.Builder
 	s := newServer(nil, config.Config{}, slog.New(slog.NewTextHandler(&log, nil)))
-	for _, list := range []string{"example.org not example.net", "224.0.0.251:5353/udp", "!example.org"} {
+	for _, list := range []string{"example.org not example.net", "224.0.0.251:5353/udp", "~example.org"} {
 		if s.checkNetwork(allowing(list).Net, nil) == nil {
 			t.Errorf("%q is accepted", list)
 		}
@@ -91,11 +98,11 @@ func TestRangeOfPublishedPortsFitsAPolicy(t *testing.T) {
 	for i := range uint16(1000) {
 		m.Ports = append(m.Ports, port{HostPort: 9000 + i, ContainerPort: 9000 + i, Protocol: "udp"})
 	}
-	r, err := policyOf(&m, []*member{&m})
+	r, err := rightsOf(&m, []*member{&m})
 	if err == nil {
-		_, err = policy.ParseOwn([]byte(r.policy))
+		_, err = policy.ParseOwn([]byte(recordOf(r).Policy))
 	}
-	if err != nil || len(r.policy) > endpoint.MaxPolicyBytes {
-		t.Errorf("%d bytes, %v", len(r.policy), err)
+	if err != nil || len(recordOf(r).Policy) > endpoint.MaxPolicyBytes {
+		t.Errorf("%d bytes, %v", len(recordOf(r).Policy), err)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -31,7 +32,7 @@ type Engine interface {
 	FinishInside(context.Context, endpoint.Generation) error
 	Delete(context.Context, api.DeleteRequest, *os.File, endpoint.Process) (api.DeleteReply, error)
 	Find(api.Selector) (endpoint.Endpoint, error)
-	Amend(context.Context, endpoint.Endpoint) error
+	Amend(context.Context, endpoint.Endpoint, lists.List) error
 }
 
 // Server answers the container engines.
@@ -43,6 +44,8 @@ type Server struct {
 	drain  sync.Once
 	stop   func()
 	work   sync.WaitGroup
+
+	unsaved unsaved
 
 	mu         sync.Mutex // held for a whole join or leave
 	members    map[string]*member

@@ -45,6 +45,7 @@ func (s *Server) sweep(ctx context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.sweepLocked(ctx)
+	s.saveAgainLocked()
 	for path, c := range s.containers {
 		err := s.receiveLateLocked(ctx, path)
 		if !c.settled {

@@ -5,10 +5,13 @@ import (
 	"encoding/json"
 	"log/slog"
 	"os/exec"
+	"reflect"
 	"slices"
 	"time"
 
 	"mknet/mknetd/internal/config"
+	nodepolicy "mknet/mknetd/internal/policy"
+	"mknet/spec/endpoint"
 )
 
 // UnmetSettings returns the settings that have no effect, by the names of the running containers.
@@ -68,9 +71,10 @@ func (m *member) ignorePodmanFlags(flags podmanFlags) {
 	}
 	told := *m
 	told.ExtraHosts = hostsFile(flags.ExtraHosts)
-	have, _ := policyOf(m, []*member{m}) // a faulty list gives the same result twice
-	want, _ := policyOf(&told, []*member{&told})
-	if have.policy != want.policy {
+	have, _ := rightsOf(m, []*member{m}) // a faulty list gives the same result twice
+	want, _ := rightsOf(&told, []*member{&told})
+	var anyLink endpoint.Endpoint
+	if !reflect.DeepEqual(nodepolicy.Compile(anyLink, have.list), nodepolicy.Compile(anyLink, want.list)) {
 		m.ignore("--add-host for a listed name", "put the line into the host's /etc/hosts, which podman copies")
 	}
 }

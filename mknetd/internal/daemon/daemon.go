@@ -213,16 +213,17 @@ func (d *daemon) listen(ctx context.Context, access api.Config, toClose *closers
 func (d *daemon) apiParts() api.Parts {
 	c := d.core
 	parts := api.Parts{
-		Status:      c.engine,
-		Creator:     c.engine,
-		Endpoints:   c.engine,
-		Shims:       c.engine,
-		Runtimes:    c.engine,
-		Leases:      c.engine,
-		OwnPolicies: c.engine,
-		Documents:   c.policies,
-		Flows:       c.policies,
-		Tracer:      c.tracer,
+		Status:    c.engine,
+		Creator:   c.engine,
+		Endpoints: c.engine,
+		Shims:     c.engine,
+		Runtimes:  c.engine,
+		Leases:    c.engine,
+		OwnLists:  c.engine,
+		Lists:     c.policies,
+		Documents: c.policies,
+		Flows:     c.policies,
+		Tracer:    c.tracer,
 		Compat: compat.Parts{
 			Engine:   c.engine,
 			Policies: c.policies,
@@ -234,7 +235,7 @@ func (d *daemon) apiParts() api.Parts {
 		parts.Status = d.kubernetes  // adds the state of the cluster to the engine's
 	}
 	if d.docker != nil {
-		parts.OwnPolicies = d.docker // also stores a container's policy for its next start
+		parts.OwnLists = d.docker // also stores a container's policy for its next start
 		parts.Containers = d.docker
 	}
 	return parts

@@ -7,6 +7,7 @@ import (
 
 	"mknet/mknetd/internal/containers"
 	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -51,30 +52,16 @@ func (d *docker) container(gen endpoint.Generation) (endpoint.Attachment, bool) 
 	return ep.Attachment, err == nil && d.driver != nil && links.OfContainerEngine(ep)
 }
 
-// ChangeOwnPolicy lets the driver store a container's policy, which must outlast the endpoint.
-func (d *docker) ChangeOwnPolicy(
-	ctx context.Context, gen endpoint.Generation, edit func(endpoint.Endpoint) (endpoint.Policy, error),
-	by endpoint.Process,
+// ChangeList lets the driver store a container's changes, which must outlast the endpoint.
+func (d *docker) ChangeList(
+	ctx context.Context, gen endpoint.Generation, edit lists.Edit, by endpoint.Process,
 ) (api.PolicyChange, error) {
+	change := func() (api.PolicyChange, error) { return d.core.engine.ChangeList(ctx, gen, edit, by) }
 	attachment, ok := d.container(gen)
 	if !ok {
-		return d.core.engine.ChangeOwnPolicy(ctx, gen, edit, by)
+		return change()
 	}
-	var result api.PolicyChange
-	err := d.driver.KeepPolicy(ctx, attachment, edit, func(edit containers.Edit) (err error) {
-		result, err = d.core.engine.ChangeOwnPolicy(ctx, gen, edit, by)
-		return err
-	})
-	return result, err
-}
-
-// ForgetOwnPolicy removes the policy that the driver has stored for a container.
-func (d *docker) ForgetOwnPolicy(ctx context.Context, gen endpoint.Generation) error {
-	attachment, ok := d.container(gen)
-	if !ok {
-		return nil
-	}
-	return d.driver.ForgetPolicy(ctx, attachment)
+	return d.driver.KeepEdits(ctx, attachment, change)
 }
 
 func (d *docker) NetworkList(ctx context.Context, name string) (api.NetworkList, error) {

@@ -4,13 +4,15 @@ import (
 	"context"
 	"slices"
 
+	"mknet/mknetd/internal/policy"
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
 
-// Amend gives a pod the Pod, Ports, HostAccess, BasePolicy and Policy of want, because Docker and podman
-// tell some facts only after the ADD.
-func (e *Engine) Amend(ctx context.Context, want endpoint.Endpoint) error {
+// Amend gives a pod a list, and the Pod, Ports and HostAccess of want, because Docker and podman tell some facts
+// only after the ADD.
+func (e *Engine) Amend(ctx context.Context, want endpoint.Endpoint, list lists.List) error {
 	old, unlock, err := e.lockEndpoint(ctx, want.Generation)
 	if err != nil {
 		return err
@@ -18,13 +20,6 @@ func (e *Engine) Amend(ctx context.Context, want endpoint.Endpoint) error {
 	defer unlock()
 	if old.State != endpoint.Ready {
 		return api.Errorf(api.FailedPrecondition, "endpoint %s: is %s", old.Attachment, old.State)
-	}
-	base := want.BasePolicy
-	if base != old.BasePolicy {
-		base, err = e.policy.CheckOwn(old, base)
-		if err != nil {
-			return err
-		}
 	}
 	ep := old
 	if old.Pod != want.Pod || old.HostAccess != want.HostAccess || !slices.Equal(old.Ports, want.Ports) {
@@ -42,15 +37,14 @@ func (e *Engine) Amend(ctx context.Context, want endpoint.Endpoint) error {
 			return err
 		}
 	}
-	own := want.Policy
-	if own == want.BasePolicy {
-		own = base
-	}
-	if old.Pod == want.Pod && old.BasePolicy == base && old.Policy == own {
-		return nil
-	}
-	ep, _, err = e.policy.SetOwn(ep, own, base, true) // also for a new name, which documents and flow records use
-	if err != nil {
+	ep, change, err := e.policy.SetList(ep, policy.ListUpdate{
+		List:       list,
+		NewBase:    true,
+		OnlyCloses: true,                // the driver has stored its source
+		IfChanged:  old.Pod == want.Pod, // documents and flow records use the name
+		Unchecked:  true,
+	})
+	if err != nil || len(change.Results) == 0 {
 		return err
 	}
 	e.event("amended", ep, endpoint.Process{})

@@ -17,6 +17,7 @@ import (
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/netns"
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/spec/api"
 	"mknet/spec/crash"
 	"mknet/spec/delqueue"
@@ -265,15 +266,10 @@ func (e *Engine) newRecord(
 			return ep, api.Errorf(api.InvalidArgument, "%v", err)
 		}
 	}
-	ep.BasePolicy, err = e.policy.CheckOwn(ep, req.BasePolicy)
+	ep, err = e.policy.WithFirstList(ep, req)
 	if err != nil {
 		return ep, err
 	}
-	own, err := e.policy.CheckOwn(ep, req.Policy)
-	if err != nil {
-		return ep, err
-	}
-	ep.SetPolicy(cmp.Or(own, ep.BasePolicy))
 	if req.Mode.IsPod() {
 		return e.newPodRecord(ep, req, free)
 	}
@@ -335,6 +331,13 @@ func (e *Engine) childAddress(
 	ep.Address = a.Child
 	ep.TransitHost = a.TransitHost
 	ep.TransitPeer = a.TransitPeer
+	if err != nil || req.List == "" || !lists.IsJob(ep) {
+		return ep, err
+	}
+	ep, err = e.policy.WithFirstList(ep, req) // once more, because the rules for its ports have the gateway
+	if err != nil {
+		e.addresses.Cancel(addr)
+	}
 	return ep, err
 }
 

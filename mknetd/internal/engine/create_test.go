@@ -18,7 +18,8 @@ import (
 
 // resolvedFields are the fields of a request that the record does not get as they are.
 var resolvedFields = []string{
-	"NetnsPath", "Address", "Address6", "Policy", "BasePolicy", "Device", "MAC", "Pool", "Lease", "IPAM", "IPAM6",
+	"NetnsPath", "Address", "Address6", "Policy", "BasePolicy", "List",
+	"Device", "MAC", "Pool", "Lease", "IPAM", "IPAM6",
 }
 
 func TestEachFieldOfARequestReachesTheRecord(t *testing.T) {

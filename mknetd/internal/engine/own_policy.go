@@ -3,14 +3,15 @@ package engine
 import (
 	"context"
 
+	"mknet/mknetd/internal/policy"
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
 
-// ChangeOwnPolicy replaces an endpoint's own policy by the result of edit; an empty one removes it.
-func (e *Engine) ChangeOwnPolicy(
-	ctx context.Context, gen endpoint.Generation, edit func(endpoint.Endpoint) (endpoint.Policy, error),
-	by endpoint.Process,
+// ChangeList replaces an endpoint's list and own policy by the result of an edit.
+func (e *Engine) ChangeList(
+	ctx context.Context, gen endpoint.Generation, edit lists.Edit, by endpoint.Process,
 ) (api.PolicyChange, error) {
 	ep, unlock, err := e.lockEndpoint(ctx, gen)
 	if err != nil {
@@ -21,16 +22,23 @@ func (e *Engine) ChangeOwnPolicy(
 		return api.PolicyChange{}, api.Errorf(api.FailedPrecondition, "endpoint %s: is %s, only a READY one takes a policy",
 			gen, ep.State)
 	}
-	p, err := edit(ep)
+	l, err := edit.Apply(ep)
 	if err != nil {
-		return api.PolicyChange{}, err
+		return api.PolicyChange{}, edit.Failed(err)
 	}
 	// The link may lack the programs right after a start, or because of a fault.
 	_, starting := e.unchecked.Load(sharedObjects)
 	_, unchecked := e.unchecked.Load(gen)
-	changed, change, err := e.policy.SetOwn(ep, p, ep.BasePolicy, starting || unchecked || len(ep.Degraded) > 0)
-	if changed.Policy != ep.Policy {
+	changed, change, err := e.policy.SetList(ep, policy.ListUpdate{
+		List:       l,
+		OnlyCloses: edit.OnlyCloses,
+		Unchecked:  starting || unchecked || len(ep.Degraded) > 0,
+	})
+	if err != nil {
+		return change, edit.Failed(err)
+	}
+	if changed.Policy != ep.Policy || changed.Denied != ep.Denied {
 		e.event("policy-"+change.Results[0].Action, changed, by)
 	}
-	return change, err
+	return change, nil
 }

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"mknet/mknetd/internal/policy/policydir"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -173,7 +175,8 @@ func (m *Manager) readPolicyDir() error {
 	m.changing.Unlock()
 	unread := policydir.Unread(m.cfg.PolicyDir)
 	faults := unread
-	if err != nil {
+	isOfDisk := errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) || errors.Is(err, unix.EROFS)
+	if err != nil && !isOfDisk { // health names the disk, and the watch tries again
 		for line := range strings.Lines(err.Error()) {
 			faults = append(faults, "policy folder: "+strings.TrimSpace(line)+" (its earlier documents stay in force)")
 		}

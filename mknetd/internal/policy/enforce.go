@@ -44,6 +44,7 @@ func (m *Manager) enforcedEndpoint(ep endpoint.Endpoint) enforcer.Endpoint {
 		Generation: ep.Generation,
 		Probes:     m.cfg.NodeProbes == endpoint.Allow,
 		Own:        string(ep.Policy),
+		Denied:     string(ep.Denied),
 	}
 	if ep.IfName == "eth0" { // Kubernetes policies apply to a pod's first network
 		out.Pod = ep.Pod.UID

@@ -1,13 +1,16 @@
 package policy
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
+	"strings"
 	"time"
 
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/names/resolver"
+	"mknet/mknetd/internal/policy/jobports"
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/policy/policydir"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/api"
@@ -15,44 +18,77 @@ import (
 	spec "mknet/spec/policy"
 )
 
-// SetOwn replaces the own policy of a READY endpoint, which the caller has locked; an empty one
-// removes it. It writes the record first, so that a restart never takes back rules that packets
-// have met. unchecked: the endpoint's link may lack the programs. It returns the new record.
-// The same write stores base, so that a difference between the two is always an operator's.
-func (m *Manager) SetOwn(
-	ep endpoint.Endpoint, p, base endpoint.Policy, unchecked bool,
-) (endpoint.Endpoint, api.PolicyChange, error) {
+// ListUpdate gives a READY endpoint another list.
+type ListUpdate struct {
+	List       lists.List
+	NewBase    bool // more than the operator's part may differ
+	OnlyCloses bool // see lists.Edit
+	IfChanged  bool // do nothing if the record would stay the same
+	Unchecked  bool // the endpoint's link may lack the programs
+}
+
+// SetList changes an endpoint that the caller has locked, and returns its new record. It writes the record
+// first, so that a restart never takes back rules that packets have met.
+func (m *Manager) SetList(ep endpoint.Endpoint, u ListUpdate) (endpoint.Endpoint, api.PolicyChange, error) {
 	var none api.PolicyChange
-	p, own, err := m.checkedGroup(ep, p)
-	if err != nil {
+	next, rights, err := m.withList(ep, u.List, u.NewBase)
+	if err != nil || (u.IfChanged && isSameList(ep, next)) {
 		return ep, none, err
 	}
-	if err := m.ensurePrograms(ep, unchecked); err != nil {
+	if err := m.ensurePrograms(ep, u.Unchecked); err != nil {
 		return ep, none, err
 	}
-	changed, err := m.storePolicy(ep, p, base)
+	warnings := rights.Warnings
+	update := m.store.Update
+	changed, err := m.storeList(ep, next, update)
+	if err == nil && u.OnlyCloses && isSameList(ep, next) { // the same change may have failed to reach the disk
+		_, err = m.store.Restore(ep.Generation)
+	}
+	if err != nil && u.OnlyCloses {
+		warnings = append(warnings, NotStored(err))
+		update = m.store.Remember
+		changed, err = m.storeList(ep, next, update)
+		m.repairs.Add(ep.Generation)
+	}
 	if err != nil {
 		return ep, none, err
 	}
 	if err := m.setOwnRules(ep, changed); err != nil {
-		_, undo := m.storePolicy(changed, ep.Policy, ep.BasePolicy)
-		if undo == nil {
-			undo = m.enforcer.SetEndpoint(m.enforcedEndpoint(ep))
-		}
-		if undo != nil {
-			err = errors.Join(err, fmt.Errorf("undo (will be tried again): %w", undo))
-		}
-		m.repairs.AddShared()
-		return ep, none, api.Retryablef(api.Unavailable, "endpoint %s: the policy is not set: %v", ep.Attachment, err)
+		return ep, none, m.undoList(changed, ep, update, err)
 	}
-	if ep.Policy != "" && p != "" { // a warm sandbox gets its narrow policy
+	if ep.Policy != "" && next.Policy != "" { // a warm sandbox gets its narrow policy
 		resolver.Follow(resolver.ControlSocket(m.cfg.Socket))
+	}
+	if next.Policy != "" {
+		warnings = append(warnings, m.ownWarnings(ep, spec.Own(rights.Spec))...)
 	}
 	result := api.PolicyResult{
 		PolicyName: api.PolicyName{Kind: string(spec.OwnKey.Kind), Name: ep.PodName()},
-		Action:     policyAction(ep.Policy, p),
+		Action:     listAction(ep, next),
 	}
-	return changed, api.PolicyChange{Results: []api.PolicyResult{result}, Warnings: m.ownWarnings(ep, own)}, nil
+	return changed, api.PolicyChange{Results: []api.PolicyResult{result}, Warnings: warnings}, nil
+}
+
+// NotStored returns the warning for a change that closes something, and that only memory has.
+func NotStored(cause error) string {
+	return notStored + cause.Error()
+}
+
+// SaysNotStored reports whether a warning is that of NotStored.
+func SaysNotStored(warning string) bool { return strings.HasPrefix(warning, notStored) }
+
+const notStored = "the change is in force, but NOT STORED, so a restart of mknetd would undo it. mknetd tries again: "
+
+func (m *Manager) undoList(changed, before endpoint.Endpoint, update recordUpdate, cause error) error {
+	_, undo := m.storeList(changed, before, update)
+	if undo == nil {
+		undo = m.enforcer.SetEndpoint(m.enforcedEndpoint(before))
+	}
+	if undo != nil {
+		cause = errors.Join(cause, fmt.Errorf("undo (will be tried again): %w", undo))
+	}
+	m.repairs.AddShared()
+	return api.Retryablef(api.Unavailable, "endpoint %s: the policy is not set: %v", before.Attachment, cause)
 }
 
 // ensurePrograms returns an error if rules would have no effect on the endpoint.
@@ -69,60 +105,118 @@ func (m *Manager) ensurePrograms(ep endpoint.Endpoint, unchecked bool) error {
 	return nil
 }
 
-func (m *Manager) storePolicy(ep endpoint.Endpoint, p, base endpoint.Policy) (endpoint.Endpoint, error) {
-	if p == ep.Policy && base == ep.BasePolicy {
+// recordUpdate is Update or Remember of the records.
+type recordUpdate func(endpoint.Generation, func(*endpoint.Endpoint)) (endpoint.Endpoint, error)
+
+func (m *Manager) storeList(ep, next endpoint.Endpoint, update recordUpdate) (endpoint.Endpoint, error) {
+	if isSameList(ep, next) {
 		return ep, nil
 	}
-	return m.store.Update(ep.Generation, func(ep *endpoint.Endpoint) {
-		ep.SetPolicy(p)
-		ep.BasePolicy = base
+	return update(ep.Generation, func(ep *endpoint.Endpoint) {
+		ep.List = next.List
+		ep.BasePolicy = next.BasePolicy
+		ep.SetPolicy(next.Policy)
+		ep.SetDenied(next.Denied)
 	})
 }
 
-func policyAction(before, after endpoint.Policy) string {
+func isSameList(a, b endpoint.Endpoint) bool {
+	return a.List == b.List && a.Policy == b.Policy && a.BasePolicy == b.BasePolicy && a.Denied == b.Denied
+}
+
+func listAction(before, after endpoint.Endpoint) string {
 	switch {
-	case before == after:
+	case before.Policy == after.Policy && before.Denied == after.Denied:
 		return policydir.Unchanged
-	case before == "":
+	case before.Policy == "":
 		return policydir.Created
-	case after == "":
+	case after.Policy == "":
 		return policydir.Deleted
 	}
 	return policydir.Changed
 }
 
-// CheckOwn returns the policy in the form for the record, if the endpoint can have it.
-func (m *Manager) CheckOwn(ep endpoint.Endpoint, p endpoint.Policy) (endpoint.Policy, error) {
-	p, _, err := m.checkedGroup(ep, p)
-	return p, err
+// WithFirstList returns the record of a new endpoint with the list and the policies of its request.
+func (m *Manager) WithFirstList(ep endpoint.Endpoint, req api.CreateRequest) (endpoint.Endpoint, error) {
+	l, err := lists.OfRequest(req)
+	if err != nil {
+		return ep, Refusal(err)
+	}
+	if !jobports.IsEmpty(l.Ports()) && !lists.IsJob(ep) && l.Container.Neighbours == nil && l.Operator.IsZero() {
+		return ep, api.Errorf(api.InvalidArgument, "list: only a job or a container of Docker or podman has ports of localhost")
+	}
+	ep, _, err = m.withList(ep, l, true)
+	return ep, err
 }
 
-// checkedGroup is CheckOwn that also returns the rules; nil without a policy.
-func (m *Manager) checkedGroup(ep endpoint.Endpoint, p endpoint.Policy) (endpoint.Policy, *spec.SecurityGroup, error) {
-	if p == "" {
-		return "", nil, nil
-	}
-	own, err := spec.ParseOwn([]byte(p))
-	if err == nil {
-		err = m.enforcer.CheckOwn(policydir.Subject(ep), own)
-	}
+// Refusal returns the reply to a faulty list or policy.
+func Refusal(err error) error {
 	if faults, ok := errors.AsType[*spec.Error](err); ok {
-		return "", nil, &api.Error{Code: api.InvalidArgument, Message: "the policy is refused", Details: faults.Lines()}
+		return &api.Error{Code: api.InvalidArgument, Message: "the policy is refused", Details: faults.Lines()}
 	}
-	text, err := json.Marshal(own.Spec)
+	return api.Errorf(api.InvalidArgument, "%v", err)
+}
+
+// withList returns the record with a list and all that derives from it, if the endpoint can have that.
+func (m *Manager) withList(
+	ep endpoint.Endpoint, l lists.List, newBase bool,
+) (_ endpoint.Endpoint, r lists.Rights, err error) {
+	var p endpoint.Policy
+	if !l.IsZero() {
+		r = Compile(ep, l)
+		p, err = m.checked(ep, r)
+	}
+	if err == nil && newBase {
+		ep.BasePolicy, err = m.basePolicy(ep, l, p)
+	}
+	ep.List = l.Encode(p)
+	if err == nil && len(ep.List) > maxListBytes {
+		err = api.Errorf(api.InvalidArgument, "the list has %d bytes as JSON, at most %d fit", len(ep.List), maxListBytes)
+	}
+	ep.SetPolicy(p)
+	ep.SetDenied(r.DenialText())
+	return ep, r, err
+}
+
+// maxListBytes keeps a record with its three policies below 1 MiB.
+const maxListBytes = 3 * endpoint.MaxPolicyBytes
+
+func (m *Manager) basePolicy(ep endpoint.Endpoint, l lists.List, whole endpoint.Policy) (endpoint.Policy, error) {
+	switch {
+	case l.Operator.IsZero():
+		return whole, nil
+	case l.Base().IsZero():
+		return "", nil
+	}
+	return m.checked(ep, Compile(ep, l.Base()))
+}
+
+// Compile reads the facts about this host that lists.Compile needs.
+func Compile(ep endpoint.Endpoint, l lists.List) lists.Rights {
+	hosts, _ := os.ReadFile("/etc/hosts") // a host needs none
+	return lists.Compile(l, lists.Place{Hosts: string(hosts), Gateway: lists.RelayAddress(ep)})
+}
+
+// checked returns the policy in the form for the record, if the endpoint can have these rights.
+func (m *Manager) checked(ep endpoint.Endpoint, r lists.Rights) (endpoint.Policy, error) {
+	text := lists.Text(r.Spec)
+	denied := r.DenialText()
+	if size := max(len(text), len(denied)); size > endpoint.MaxPolicyBytes {
+		return "", api.Errorf(api.InvalidArgument,
+			"the policy has %d bytes as JSON, at most %d fit: attach a SecurityGroup instead", size, endpoint.MaxPolicyBytes)
+	}
+	own, err := spec.ParseOwn([]byte(text)) // as the enforcer will
+	if err == nil {
+		err = m.enforcer.CheckOwn(policydir.Subject(ep), own, string(denied))
+	}
 	if err != nil {
-		return "", nil, fmt.Errorf("encode the policy: %w", err)
-	}
-	if len(text) > endpoint.MaxPolicyBytes {
-		return "", nil, api.Errorf(api.InvalidArgument,
-			"the policy has %d bytes as JSON, at most %d fit: attach a SecurityGroup instead",
-			len(text), endpoint.MaxPolicyBytes)
+		return "", Refusal(err)
 	}
 	if err := m.rules.CheckOwn(len(ep.Policy), len(text)); err != nil {
-		return "", nil, err
+		return "", err
 	}
 	loadProgramsFor(m.Datapath(), own)
-	return endpoint.Policy(text), own, nil
+	return text, nil
 }
 
 // ownBytes adds up the own policies of all endpoints.

@@ -14,6 +14,7 @@ import (
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/mknetd/internal/policy/enforcer"
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/policy/policydir"
 	"mknet/spec/endpoint"
 	spec "mknet/spec/policy"
@@ -204,23 +205,17 @@ func (m *Manager) closedPeers(path string, g *spec.SecurityGroup, ep endpoint.En
 	return warnings
 }
 
-// The networks of `mknetd run` and `mknetd child run`. They have no CNI configuration.
-const (
-	RunNetwork   = "run"
-	ChildNetwork = "child"
-)
-
 func (m *Manager) whyClosed(p netip.Prefix, ep endpoint.Endpoint) string {
 	const cure = " in the network's CNI configuration, and start the endpoint again"
 	child := !ep.Mode.IsPod()
 	noHost := ep.HostAccess == endpoint.Deny
 	narrow := p.Addr().BitLen()-p.Bits() <= narrowBits
-	hasLocalhost := ep.Network == RunNetwork || links.OfContainerEngine(ep)
+	hasLocalhost := ep.Network == lists.RunNetwork || links.OfContainerEngine(ep)
 	switch {
 	case !p.IsValid() || !child && !noHost:
 	case links.OfContainerEngine(ep) && (p == ep.Subnet || p == ep.IPv6.Subnet): // the rule for its siblings
 	case ep.Mode.HasShim() && p.IsSingleIP() && p.Addr() == ep.Gateway: // such packets never reach the host's firewall
-	case narrow && ep.Network == ChildNetwork && m.hasHost(p, ep):
+	case narrow && ep.Network == lists.ChildNetwork && m.hasHost(p, ep):
 		return "it is this host. For a server of this host, start the child with --allow localhost:PORT, and connect to its gateway"
 	case narrow && hasLocalhost && (slices.ContainsFunc(m.cfg.Metadata(), p.Contains) || m.hasHost(p, ep)):
 		return "it is this host or its metadata service. For a server of this host, allow localhost:PORT and connect to localhost"
@@ -229,7 +224,7 @@ func (m *Manager) whyClosed(p netip.Prefix, ep endpoint.Endpoint) string {
 	case narrow && noHost && m.hasHost(p, ep):
 		return "it is this host, and the endpoint has `hostAccess: deny`. Set `hostAccess: allow`" + cure + ". Its policy then limits what it reaches on the host"
 	case child && ep.PodAccess != endpoint.Allow && m.isInPool(p):
-		if ep.Network == ChildNetwork {
+		if ep.Network == lists.ChildNetwork {
 			return "a child of `child run` reaches no other endpoint. Publish the other one's port on this host, " +
 				"start this child with --allow localhost:PORT, and connect to its gateway"
 		}

@@ -2,7 +2,6 @@ package run
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"os"
 	"slices"
@@ -12,8 +11,8 @@ import (
 
 	jobs "mknet/internal/job"
 	"mknet/mknetd/internal/flows/advice"
-	nodepolicy "mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/policy/jobports"
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/run/caller"
 	"mknet/mknetd/internal/run/child"
 	"mknet/mknetd/internal/run/child/preset"
@@ -153,10 +152,7 @@ func errNameTaken(name string) error {
 
 // childRequest returns the ADD for the child, without its namespace.
 func (j *childJob) childRequest(ctx context.Context, c *client.Client) (specapi.CreateRequest, error) {
-	req, err := j.newRequest(nodepolicy.ChildNetwork, j.name, childMode)
-	if err != nil {
-		return req, err
-	}
+	req := j.newRequest(lists.ChildNetwork, j.name, childMode)
 	req.PodAccess = endpoint.Deny
 
 	// In our own network the ADD decides, because it replaces an endpoint whose namespace is gone.
@@ -212,9 +208,6 @@ func (j *childJob) boot(
 ) (outcome report.Job, err error) {
 	outcome = j.newOutcome(j.name, j.endpoint.DNS)
 	outcome.Gateway = j.endpoint.Gateway
-	if err := j.allowPorts(ctx, c); err != nil {
-		return outcome, fmt.Errorf("allow the ports: %w", err)
-	}
 	sides := jobports.Config{
 		Host:    hostAs(j.account),
 		Inside:  ns,
@@ -266,26 +259,13 @@ func (j *childJob) boot(
 	return outcome, err
 }
 
-// allowPorts adds rules for the packets between child and gateway. Only the ADD tells the gateway's address.
-func (j *childJob) allowPorts(ctx context.Context, c *client.Client) error {
-	if len(j.ports) == 0 {
-		return nil
-	}
-	text, err := json.Marshal(jobports.WithRules(j.allowed.Spec, j.endpoint.Gateway, j.ports))
-	if err != nil {
-		return err
-	}
-	_, err = c.SetEndpointPolicy(ctx, j.endpoint.Generation, endpoint.Policy(text))
-	return err
-}
-
 // explainList says where a child's list differs from what its user may expect.
 func (j *childJob) explainList() {
 	j.Warn(j.allowed.Warnings...)
 	if j.command != nil { // it has the ports at its localhost, and is as quiet as `mknetd run`
 		return
 	}
-	j.NoteGateway(j.endpoint, j.allowed.HostPorts)
+	j.NoteGateway(j.endpoint, j.allowed.rights.Ports.Localhost)
 	if j.lists.opensNothing() {
 		j.Note("without --allow, -f or --learn, the child can connect to nothing")
 	}

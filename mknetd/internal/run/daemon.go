@@ -55,7 +55,7 @@ func (j *job) dialDaemon(patience time.Duration) (*client.Client, error) {
 // awaitResolver waits only if mknetd is new, too. mknetd warns of a resolver that stays away.
 func (j *job) awaitResolver() {
 	info, err := os.Stat(j.socket)
-	if err != nil || len(j.allowed.Spec.Egress) == 0 {
+	if err != nil || len(j.allowed.rights.Spec.Egress) == 0 {
 		return
 	}
 	daemonAge := time.Since(info.ModTime()).Abs()

@@ -1,21 +1,26 @@
 package run
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
-	"encoding/json"
 	"os"
 	"strings"
 
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/subcmd"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
+	"mknet/spec/policy"
 )
 
 // newRequest returns the part of the ADD that all jobs share. With it, the policy holds from the first packet.
-func (j *job) newRequest(network, name string, mode endpoint.Mode) (specapi.CreateRequest, error) {
-	text, err := json.Marshal(j.allowed.Spec)
+func (j *job) newRequest(network, name string, mode endpoint.Mode) specapi.CreateRequest {
+	list := j.allowed.list
+	document := list.Policy.Spec()
+	document.EgressDefault = cmp.Or(document.EgressDefault, policy.Reject) // an older mknetd ignores the list
+	list.Policy = nil
 	return specapi.CreateRequest{
 		Attachment: endpoint.Attachment{
 			Network:     network,
@@ -25,8 +30,9 @@ func (j *job) newRequest(network, name string, mode endpoint.Mode) (specapi.Crea
 		RequestID:  strings.ToLower(rand.Text()),
 		Mode:       mode,
 		HostAccess: endpoint.Deny,
-		BasePolicy: endpoint.Policy(text),
-	}, err
+		BasePolicy: lists.Text(document),
+		List:       list.Encode(""),
+	}
 }
 
 // createEndpoint sets j.endpoint. Call deleteEndpoint also after an error.
@@ -36,8 +42,8 @@ func (j *job) createEndpoint(ctx context.Context, c *client.Client, req specapi.
 	if err != nil {
 		return err
 	}
-	same, err := c.SetEndpointPolicy(ctx, ep.Generation, ep.Policy) // only this call returns warnings
-	j.Warn(same.Warnings...)
+	list, err := c.EndpointList(ctx, ep.Generation) // the reply to an ADD has no warnings
+	j.Warn(list.Warnings...)
 	return err
 }
 

@@ -24,11 +24,11 @@ type job struct {
 
 // readLists finds out what the workload may reach.
 func (j *job) readLists() (err error) {
-	j.allowed, err = j.lists.read(j.open)
+	j.allowed, err = j.lists.read(j.open, j.publish)
 	if err != nil {
 		return err
 	}
-	j.ports, err = j.relayedPorts(j.allowed.HostPorts)
+	j.ports, err = j.relayedPorts(j.allowed.rights.Ports.Localhost)
 	return err
 }
 

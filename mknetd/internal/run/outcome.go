@@ -18,8 +18,8 @@ import (
 func (j *job) newOutcome(name string, dns endpoint.DNS) report.Job {
 	return report.Job{Workload: advice.Workload{
 		Name:   name,
-		Spec:   j.allowed.Spec,
-		Deny:   j.allowed.deny,
+		Spec:   j.allowed.rights.Spec,
+		Deny:   j.allowed.rights.Denials,
 		Learns: j.lists.learns(),
 		Search: append(slices.Clone(dns.Search), dns.Domain),
 	}}

@@ -11,10 +11,11 @@ import (
 	"github.com/spf13/pflag"
 
 	"mknet/mknetd/internal/policy/allowlist"
-	"mknet/mknetd/internal/policy/denylist"
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/run/listfile"
 	"mknet/mknetd/internal/subcmd"
+	"mknet/spec/api"
 	"mknet/spec/policy"
 )
 
@@ -37,7 +38,7 @@ func (f *policyFlags) register(flags *pflag.FlagSet) {
 		"allow every site, and add the entries that the job needed to the list in this `FILE`")
 	flags.BoolVar(&f.audit, "audit", false, "allow every site, and list what would have been denied")
 	flags.StringArrayVar(&f.deny, "deny", nil,
-		"keep the entries of this `LIST` closed, and leave them out of the summary, learning and --fail-on-denial")
+		"keep the entries of this `LIST` closed, whatever allows them, and leave them out of the summary, learning and --fail-on-denial")
 }
 
 // listFiles returns the files that decide what a later run may reach.
@@ -54,8 +55,9 @@ func (f policyFlags) opensNothing() bool {
 
 // jobPolicy is the sum of all lists and files.
 type jobPolicy struct {
-	allowlist.Sum
-	deny denylist.List
+	lists.Input
+	list   lists.List   // for mknetd
+	rights lists.Rights // without the effects of /etc/hosts
 
 	learnInto *listfile.File           // nil without --learn-into
 	fileSpec  policy.SecurityGroupSpec // the rules of -f, which a learned policy includes
@@ -84,7 +86,7 @@ func (f policyFlags) addUp(open opener) (sum jobPolicy, err error) {
 	if err := f.check(); err != nil {
 		return sum, err
 	}
-	sum.deny, err = denylist.Parse(f.deny...)
+	err = sum.Add(allowlist.Options{Deny: true}, f.deny...)
 	if err := cmp.Or(err, subcmd.CheckNoFile(f.deny)); err != nil {
 		return sum, fmt.Errorf("--deny %w", err)
 	}
@@ -96,38 +98,38 @@ func (f policyFlags) addUp(open opener) (sum jobPolicy, err error) {
 			return sum, err
 		}
 	}
-	if err := sum.Parse(o, f.allow...); err != nil {
+	if err := sum.Add(o, f.allow...); err != nil {
 		return sum, fmt.Errorf("--allow %w", err)
 	}
 	return sum, nil
 }
 
-// read returns the job's policy: the sum, with the effects of --audit, --learn, --deny and /etc/hosts.
-func (f policyFlags) read(open opener) (jobPolicy, error) {
+// read returns the job's list.
+func (f policyFlags) read(open opener, published []string) (jobPolicy, error) {
 	sum, err := f.addUp(open)
 	if err != nil {
 		return sum, err
 	}
-	sum.Spec.EgressDefault = cmp.Or(sum.Spec.EgressDefault, policy.Reject)
-	if f.audit || f.learns() {
-		sum.Spec.EgressDefault = policy.Audit
+	start := lists.Part{Entries: sum.Entries, Policy: sum.Policy}
+	if len(published) > 0 {
+		start.Published = published
 	}
-	if f.learns() {
-		sum.Spec = sum.Spec.Allowing(allowlist.EveryName())
+	switch {
+	case f.learns():
+		start.Mode = api.ListLearn
+	case f.audit:
+		start.Mode = api.ListAudit
+	case sum.Policy.Spec().EgressDefault == "":
+		start.Mode = api.ListEnforce
 	}
-	sum.Spec, err = sum.deny.CloseNames(sum.Spec)
-	if err != nil {
-		return sum, fmt.Errorf("--deny %w", err)
+	if start.Policy != nil { // mknetd applies /etc/hosts only to entries, and keeps a policy as it is
+		hosts, _ := os.ReadFile("/etc/hosts") // a host needs none
+		rules, warnings := allowlist.WithHosts(start.Policy.Egress, string(hosts), nil)
+		start.Policy.Egress = rules
+		sum.Warnings = append(sum.Warnings, warnings...)
 	}
-	hosts, _ := os.ReadFile("/etc/hosts") // a host needs none
-	spec, warnings := allowlist.WithHosts(sum.Spec, string(hosts))
-	sum.Spec = spec
-	sum.Warnings = append(sum.Warnings, warnings...)
-	if err := cmp.Or(sum.deny.CheckServices(spec), sum.deny.CheckHostPorts(sum.HostPorts)); err != nil {
-		return sum, fmt.Errorf("--deny %w", err)
-	}
-	if f.audit {
-		sum.Spec = allowlist.WithLookups(sum.Spec, string(hosts))
-	}
+	sum.list = lists.List{Part: start}
+	sum.rights = lists.Compile(sum.list, lists.Place{})
+	sum.Warnings = append(sum.Warnings, lists.StayClosed(sum.Entries, sum.rights.Denials)...)
 	return sum, nil
 }

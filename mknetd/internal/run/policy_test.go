@@ -18,7 +18,7 @@ func TestJobWarnsOnceOfOtherSites(t *testing.T) {
 		"other ports":       {policyFlags{allow: []string{"a.test:22,443,5432"}}, 0},
 		"learning":          {policyFlags{learn: true}, 0},
 	} {
-		sum, err := c.flags.read(func(path string, _ int) (*os.File, error) { return os.Open(path) })
+		sum, err := c.flags.read(func(path string, _ int) (*os.File, error) { return os.Open(path) }, nil)
 		if err != nil || strings.Count(strings.Join(sum.Warnings, "\n"), " site") != c.want {
 			t.Errorf("%s: got %q, %v; want %d about sites", name, sum.Warnings, err, c.want)
 		}

@@ -147,7 +147,7 @@ func (f *runFlags) checkEarly(args []string) error {
 	if err != nil {
 		return err
 	}
-	_, err = f.relayedPorts(allowed.HostPorts)
+	_, err = f.relayedPorts(allowed.Entries.HostPorts)
 	return err
 }
 

@@ -10,8 +10,8 @@ import (
 
 	"mknet/internal/loopback"
 	"mknet/mknetd/internal/flows/advice"
-	nodepolicy "mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/policy/jobports"
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/run/caller"
 	"mknet/mknetd/internal/run/enclosure"
 	"mknet/mknetd/internal/run/exitstatus"
@@ -88,10 +88,7 @@ func (j *runJob) readArguments(cmd *cobra.Command) (err error) {
 
 // commandRequest returns the ADD for the command, without its DNS settings and its namespace.
 func (j *runJob) commandRequest() (specapi.CreateRequest, error) {
-	req, err := j.newRequest(nodepolicy.RunNetwork, j.flags.name, commandMode)
-	if err != nil {
-		return req, err
-	}
+	req := j.newRequest(lists.RunNetwork, j.flags.name, commandMode)
 	req.Pool = j.flags.pool
 	req.IPMasq = true
 	req.NoDNAT = true

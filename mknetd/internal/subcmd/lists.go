@@ -20,7 +20,8 @@ const ListHelp = `A LIST (allow list) has entries, separated by commas, spaces o
   db.example.org/private   the name may have a private address
   https://example.org      the site and port of a URL
   192.0.2.0/24:5432        an address or a network; IPv6 is '[2001:db8::1]:5432'
-  localhost:5432           this TCP port of the host, for run, child run and --network
+  localhost:5432           this TCP port of the host, for a job or a container
+  '!x.example.org'         a denial: it wins over all other entries
 `
 
 // PrivateHelp describes the flag --private.

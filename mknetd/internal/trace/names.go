@@ -15,7 +15,9 @@ import (
 
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/datapath/listed"
-	"mknet/mknetd/internal/policy/denylist"
+	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/mknetd/internal/policy/kubepod"
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
@@ -61,22 +63,18 @@ func (t *Tracer) lookUp(ctx context.Context, j *job, name string) (s api.TraceSt
 	isListed := rules.InGroups || rules.InCluster && !rules.Filtered
 	switch rule, known := t.View.Rule(j.sender.Address, policy.Egress, rules.Tier, rules.Rule); {
 	case rules.Denied:
-		s.Why = "denied by " + rule.Policy.String() + " " + rule.Path
+		s.Why = "denied by " + j.nameOf(rule, name, netip.Addr{})
 	case rules.ByACL:
 		s.Why = "the NetworkACL allows only other names"
 	case rules.Audited:
 		s.Why = "no rule lists the name, but egressDefault is audit"
 	case isListed && known:
-		s.Why = "listed by " + rule.Policy.String() + " " + rule.Path
+		s.Why = "listed by " + j.nameOf(rule, name, netip.Addr{})
 	case isListed:
 		s.Why = "no rule denies the name"
 	}
 	var found []netip.Addr
 	switch {
-	case isListed && rules.Address6 == denylist.Nowhere && !rules.Address.IsValid():
-		s.Outcome = api.Dropped
-		s.Why = "--deny closes the name, so it has no address"
-		return s, nil
 	case !isListed && !rules.Filtered:
 		if found, err = net.DefaultResolver.LookupNetIP(ctx, j.family().network, name+"."); err != nil {
 			return s, api.Errorf(api.NotFound, "%q: is no endpoint (see `mknetd endpoints`), and has no %s address: %v", name, j.family(), err)
@@ -112,6 +110,22 @@ func (t *Tracer) lookUp(ctx context.Context, j *job, name string) (s api.TraceSt
 		s.Outcome, s.Why = api.Dropped, s.Why+", but packets to that address never leave the endpoint. A DNS server may block a name that way"
 	}
 	return s, nil
+}
+
+// nameOf returns the place of a rule. For a list it adds the entry that matches the name or the address.
+func (j *job) nameOf(rule policy.Rule, name string, peer netip.Addr) string {
+	place := rule.Policy.String() + " " + rule.Path
+	ofList := rule.Policy == kubepod.ListKey || (rule.Policy == policy.OwnKey && j.sender != nil && j.sender.List != "")
+	entry := allowlist.EntryOf(rule, name, peer)
+	if !ofList || entry == "" {
+		return place
+	}
+	if entry == allowlist.EveryNameEntry && j.sender != nil {
+		if l, err := lists.Of(*j.sender); err == nil && l.ActiveMode() == api.ListLearn {
+			entry = "while it learns"
+		}
+	}
+	return place + " (" + entry + ")"
 }
 
 // serverNameCheck says what a tls rule does after the SYN. A trace sends no hello.
@@ -164,6 +178,8 @@ func (t *Tracer) askAsSender(ctx context.Context, j job, name string, isListed b
 	case !isListed && reply.RCode == dns.RCodeNameError:
 		s.Outcome, s.Why = api.Dropped, s.Why+", so the resolver replies NXDOMAIN"
 		return nil, nil
+	case reply.RCode == dns.RCodeNameError && j.sender.Denied != "":
+		why += ". If a CNAME leads to a denied name, mknetd flows has that denial"
 	}
 	s.Outcome, s.Why = api.Dropped, s.Why+map[bool]string{true: ", but", false: ", and"}[isListed]+" a query has opened no address: "+why
 	return nil, nil

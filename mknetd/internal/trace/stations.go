@@ -74,7 +74,11 @@ func (w *way) program(ev datapath.TraceEvent) {
 			documents := w.view.Documents(ev.Endpoint, tier)
 			own := slices.Contains(documents, policy.OwnKey)
 			if rule, ok := w.view.Rule(ev.Endpoint, ev.Point, tier, ev.Rule); ok {
-				said += " by " + rule.Policy.String() + " " + rule.Path
+				if ev.Point == policy.Egress {
+					said += " by " + w.nameOf(rule, w.name, w.To)
+				} else {
+					said += " by " + rule.Policy.String() + " " + rule.Path
+				}
 				if rule.TLS && !w.byOrigin {
 					said += w.serverNameCheck()
 					w.checksHello = tier == policy.TierGroups

@@ -36,7 +36,10 @@ func changePortsLater(t *testing.T, n *node.Node) {
 	ask("the host's port 5433")
 
 	policy("remove later", "later changed")
-	policy("allow later localhost:5433 -p 8081:80", "later changed")
+	netlab.MustNotConnect(t, nil, "127.0.0.1:8081")
+	policy("allow later localhost:5433 -p 8081:80,8082:80", "later changed")
+	shown := netlab.Output(t, n.Daemon, "policy", "show", "later", "--config", n.Config)
+	policy("set later -f "+netlab.WriteFile(t, shown), "unchanged")
 	ask("the host's port 5433")
 
 	policy("revoke later localhost:5433 -p 8082:80", "later changed")

@@ -42,7 +42,6 @@ func testLearning(t *testing.T, r runner) {
 			"has a policy":    {"--learn-into", netlab.WriteFile(t, "egressDefault: reject\n")},
 			"would overwrite": {"--learn-into", list, "--report", list},
 			"choose one":      {"--learn-into", list, "--learn"},
-			"is also allowed": {"-f", list, "--deny", "*.example.com"},
 			"line 3":          {"-f", netlab.WriteFile(t, "egressDefault: reject\na.example.com\nb.example.com:0\n")},
 		} {
 			out, messages := r.want(t, 125, append(flags, "echo", "ran")...)

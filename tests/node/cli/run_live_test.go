@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http/httptest"
 	"os/exec"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -69,6 +70,7 @@ func TestRunChangesWhileItRuns(t *testing.T) {
 	t.Run("revoke", r.testRevoke)
 	t.Run("revoke ends a connection", r.testRevokeEndsAConnection)
 	t.Run("a denied name", r.testDeniedNameStays)
+	t.Run("learning", r.testLearnLater)
 	t.Run("calls at once", r.testCallsAtOnce)
 	t.Run("names of the hosts file", r.testHostsFileLater)
 	t.Run("a port of the host", r.testHostPortLater)
@@ -96,7 +98,7 @@ func (r runner) testRevoke(t *testing.T) {
 	a := r.startAgent(t, "--allow", "a.example.com,b.example.com")
 	a.policy("get", 0, "mknetd policy show agent")
 	a.policy("revoke agent a.example.com c.example.com", 4, "c.example.com is not in the policy")
-	a.policy("revoke agent a.example.com localhost:1", 4, "localhost:1 is not open")
+	a.policy("revoke agent a.example.com localhost:1", 4, "localhost:1 is not in the list")
 	a.policy("allow agent *.example.com", 0)
 	a.policy("revoke agent a.example.com", 4, "stays open", "*.example.com")
 	a.policy("revoke agent *.example.com", 0, "still allows a.example.com, b.example.com")
@@ -145,10 +147,57 @@ func (r runner) testRevokeEndsAConnection(t *testing.T) {
 }
 
 func (r runner) testDeniedNameStays(t *testing.T) {
-	a := r.startAgent(t, "--allow", "*.example.com", "--deny", "b.example.com")
-	a.policy("allow agent b.example.com", 2, "--deny b.example.com")
-	a.policy("revoke agent b.example.com:53/udp", 4, "would open the real site")
+	ide := listenAt(t, nil, "127.0.0.1:4124")
+	a := r.startAgent(t, "--allow", "a.example.com,localhost:4124", "--deny", "b.example.com,localhost")
+	a.policy("allow agent *.example.com b.example.com", 0, "b.example.com stays closed", "!b.example.com")
 	a.do("curl -sS https://b.example.com", "Could not resolve")
+	// a.example.com opens the address of both.
+	a.do("curl -sS https://a.example.com; "+
+		"curl -s --connect-to ::"+netlab.InternetAddr+": https://b.example.com || echo closed",
+		"this is a.example.com", "closed")
+	a.do("exec 3<> /dev/tcp/127.0.0.1/4124", "refused")
+	flows := r.Command("flows", "agent")
+	if !regexp.MustCompile(`deny +dns .* b.example.com +endpoint deny\[0\] !b.example.com`).MatchString(flows) {
+		t.Errorf("flows does not name the denial:\n%s", flows)
+	}
+
+	for _, form := range []string{"yaml", "list"} {
+		shown := a.policy("show agent -o "+form, 0, "!b.example.com", "# start", "# operator")
+		if strings.Contains(shown, "100::1") {
+			t.Errorf("the policy has a made-up rule:\n%s", shown)
+		}
+		out, _ := r.want(t, 6, "-f", netlab.WriteFile(t, shown), "curl", "-sS", "https://{c,b}.example.com")
+		netlab.Contains(t, out, "this is c.example.com")
+	}
+
+	shown := netlab.Output(t, r.Daemon, "policy", "show", "agent", "-o", "json", "--config", r.Config)
+	out, _ := r.want(t, 6, "-f", netlab.WriteFile(t, shown), "curl", "-sS", "https://{c,b}.example.com")
+	netlab.Contains(t, out, "this is c.example.com")
+	a.policy("deny agent localhost:4126", 0, "agent changed")
+
+	a.policy("revoke agent --deny b.example.com,localhost", 0, "agent changed")
+	a.do("curl -sS https://b.example.com; exec 3<> /dev/tcp/127.0.0.1/4124", "this is b.example.com")
+	acceptAt(t, ide)
+	a.policy("deny agent localhost:4124", 0, "agent changed")
+	a.do("cat <&3", "reset")
+}
+
+func (r runner) testLearnLater(t *testing.T) {
+	listenAt(t, r.Internet, ":4125")
+	a := r.startAgent(t, "--deny", "c.example.com")
+	address := netlab.At(netlab.InternetAddr, 4125)
+	connect := "(: < /dev/tcp/" + strings.Replace(address, ":", "/", 1) + ") 2>&1 && echo open"
+	a.policy("learn agent", 0, "agent changed")
+	a.do(connect+"; curl -sS https://a.example.com https://c.example.com",
+		"open", "this is a.example.com", "Could not resolve")
+	a.policy("show agent -o list", 0, "\na.example.com # learned\n", "\n# "+address+" # opens all servers")
+	shown := a.policy("show agent", 0, "egressDefault: audit") + r.Command("flows", "agent")
+	if strings.Contains(shown, "*") {
+		t.Errorf("no user has written this entry, which would open every site for good:\n%s", shown)
+	}
+	a.policy("enforce agent", 0, "added to the list:\n  a.example.com\n", "left out "+address)
+	a.policy("show agent -o list", 0, "a.example.com  # learning")
+	a.do(connect+"; curl -sS https://a.example.com", "refused", "this is a.example.com")
 }
 
 func (r runner) testCallsAtOnce(t *testing.T) {
@@ -160,7 +209,7 @@ func (r runner) testCallsAtOnce(t *testing.T) {
 		all.Go(func() { a.policy(fmt.Sprintf("allow agent new%d.test localhost:800%[1]d", i), 0) })
 	}
 	all.Wait()
-	shown := a.policy("show agent", 0)
+	shown, _, _ := strings.Cut(a.policy("show agent -o list", 0), "# ports of")
 	for word, want := range map[string]int{"old": 0, "localhost:700": 0, "new": calls, "localhost:800": calls} {
 		if strings.Count(shown, word) != want {
 			t.Errorf("want %s %d times in\n%s", word, want, shown)

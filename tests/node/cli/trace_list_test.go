@@ -22,7 +22,7 @@ func testTraceOfEntries(t *testing.T, r runner) {
 		{"time.example.com:123/udp", 0, "yes: agent may reach time.example.com:123/udp"},
 		{"a.example.com/icmp", 1, "no: agent cannot ping a.example.com"},
 		{"b.example.com", 1, "no rule lists the name"},
-		{"t.w.example.com", 1, "--deny"},
+		{"t.w.example.com", 1, "!t.w.example.com"},
 		{"git.example.com", 1, "a hello for git.example.com gets a reset"},
 		{"localhost:5432", 0, "yes: agent may reach localhost:5432"},
 		{"127.0.0.1:5433", 1, "mknetd policy allow agent localhost:5433"},

@@ -24,10 +24,10 @@ func TestListHoldsFromTheFirstPacket(t *testing.T) {
 	n.StartNames(t)
 
 	box := netlab.New(t)
-	callDriver(t, "CreateNetwork", withOptions(`"allow": "listed.example.org:80"`))
-	callDriver(t, "CreateEndpoint", driverMember)
-	defer callDriver(t, "DeleteEndpoint", driverMember)
-	joinDriver(t, box, driverMember)
+	node.CallDriver(t, "CreateNetwork", withOptions(`"allow": "listed.example.org:80"`))
+	node.CallDriver(t, "CreateEndpoint", driverMember)
+	defer node.CallDriver(t, "DeleteEndpoint", driverMember)
+	node.JoinDriver(t, box, driverMember)
 	box.Run(t, "ip", "route", "replace", "default", "via", "172.25.0.1")
 	netlab.MustNotConnect(t, box, site+":80")
 

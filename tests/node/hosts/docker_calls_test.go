@@ -15,12 +15,12 @@ import (
 func TestDriverAnswersAllWhoConnectDuringStop(t *testing.T) {
 	suite.Slow(t)
 	n := node.New(t)
-	callDriver(t, "DeleteEndpoint", "", "run the command again")
+	node.CallDriver(t, "DeleteEndpoint", "", "run the command again")
 
 	const callers = 8
 	results := make(chan error)
 	for range callers {
-		conn, err := net.Dial("unix", driverSocket)
+		conn, err := net.Dial("unix", node.DriverSocket)
 		netlab.Must(t, err)
 		go func() { results <- callUntilRefused(conn) }()
 	}
@@ -44,7 +44,7 @@ func callUntilRefused(conn net.Conn) error {
 		if err != nil || len(reply) == 0 {
 			return fmt.Errorf("a call got no reply: %w", err)
 		}
-		conn, _ = net.Dial("unix", driverSocket) // nil after the stop
+		conn, _ = net.Dial("unix", node.DriverSocket) // nil after the stop
 	}
 	return nil
 }

@@ -1,10 +1,7 @@
 package hosts
 
 import (
-	"context"
-	"encoding/json"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -24,37 +21,9 @@ import (
 // These tests make the calls of dockerd. tests/real/callers/engines has the real one.
 
 const (
-	driverSocket = "/run/docker/plugins/mknet.sock"
 	driverSubnet = `"NetworkID": "n1", "IPv4Data": [{"Pool": "172.25.0.0/24", "Gateway": "172.25.0.1/24"}]`
 	driverMember = `"NetworkID": "n1", "EndpointID": "e1", "Interface": {"Address": "172.25.0.2/24"}`
 )
-
-// callDriver wants an error with the words, or else success.
-func callDriver(t *testing.T, method, fields string, words ...string) []byte {
-	t.Helper()
-	dial := func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", driverSocket) }
-	c := http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: dial}}
-	r, err := c.Post("http://plugin/NetworkDriver."+method, "application/json", strings.NewReader("{"+fields+"}"))
-	netlab.Must(t, err)
-	defer r.Body.Close()
-	reply, err := io.ReadAll(r.Body)
-	if err != nil || r.StatusCode != http.StatusOK || strings.Contains(string(reply), `"Err"`) != (len(words) > 0) {
-		t.Fatalf("%s %.200s: got %s, %v; want %q", method, fields, reply, err, words)
-	}
-	netlab.Contains(t, string(reply), words...)
-	return reply
-}
-
-// joinDriver calls Join, and moves the link into the namespace as dockerd does.
-func joinDriver(t *testing.T, ns *netlab.Namespace, fields string) {
-	t.Helper()
-	var reply struct {
-		InterfaceName struct{ SrcName string }
-	}
-	netlab.Must(t, json.Unmarshal(callDriver(t, "Join", fmt.Sprintf(`%s, "SandboxKey": %q`, fields, ns.Path())), &reply))
-	netlab.Run(t, "ip", "link", "set", reply.InterfaceName.SrcName, "netns", ns.Path(), "up")
-	callDriver(t, "EndpointOperInfo", fields)
-}
 
 func withOptions(options string) string {
 	return driverSubnet + `, "Options": {"com.docker.network.generic": {` + options + `}}`
@@ -78,18 +47,18 @@ func TestDockerDriverRefuses(t *testing.T) {
 		strings.ReplaceAll(driverSubnet, ".25.", ".30."): "child pool",
 		withOptions(`"allow": "example.org"`) + `, "Options": {"com.docker.network.internal": true}`: "internal network",
 	} {
-		callDriver(t, "CreateNetwork", fields, words)
+		node.CallDriver(t, "CreateNetwork", fields, words)
 	}
-	callDriver(t, "CreateEndpoint", driverMember, "create it again")
-	callDriver(t, "CreateNetwork", driverSubnet)
-	callDriver(t, "CreateEndpoint", driverMember)
-	callDriver(t, "Join", driverMember+`, "SandboxKey": "/run/docker/netns/later"`, "Docker 28")
+	node.CallDriver(t, "CreateEndpoint", driverMember, "create it again")
+	node.CallDriver(t, "CreateNetwork", driverSubnet)
+	node.CallDriver(t, "CreateEndpoint", driverMember)
+	node.CallDriver(t, "Join", driverMember+`, "SandboxKey": "/run/docker/netns/later"`, "Docker 28")
 	join := driverMember + fmt.Sprintf(`, "SandboxKey": %q`, netlab.New(t).Path())
 	for binding, words := range map[string]string{
 		`"Proto": 6`:                   "-p 8080:80",
 		`"Proto": 132, "HostPort": 80`: "only TCP and UDP",
 	} {
-		callDriver(t, "Join", join+`, "Options": {"com.docker.network.portmap": [{"Port": 80, `+binding+`}]}`, words)
+		node.CallDriver(t, "Join", join+`, "Options": {"com.docker.network.portmap": [{"Port": 80, `+binding+`}]}`, words)
 	}
 
 	listener, err := net.Listen("unix", "/run/docker.sock")
@@ -99,8 +68,8 @@ func TestDockerDriverRefuses(t *testing.T) {
 	})}}
 	old.Start()
 	defer old.Close()
-	callDriver(t, "CreateNetwork", driverSubnet, "Docker 26.1.5", "Docker 28")
-	callDriver(t, "Join", join, "Docker 26.1.5")
+	node.CallDriver(t, "CreateNetwork", driverSubnet, "Docker 26.1.5", "Docker 28")
+	node.CallDriver(t, "Join", join, "Docker 26.1.5")
 	if left := n.List(t); len(left) > 0 {
 		t.Errorf("a refused Join has left %v", left)
 	}
@@ -109,11 +78,11 @@ func TestDockerDriverRefuses(t *testing.T) {
 func TestDaemonStartsWithoutTheDriver(t *testing.T) {
 	suite.Slow(t)
 	n := node.Prepare(t)
-	netlab.Must(t, os.MkdirAll(driverSocket, 0o700))
+	netlab.Must(t, os.MkdirAll(node.DriverSocket, 0o700))
 	n.Start(t)
 	n.Stop(t)
-	netlab.Must(t, os.Remove(driverSocket))
-	other, err := net.Listen("unix", driverSocket)
+	netlab.Must(t, os.Remove(node.DriverSocket))
+	other, err := net.Listen("unix", node.DriverSocket)
 	netlab.Must(t, err)
 	defer other.Close()
 	n.Start(t)
@@ -127,10 +96,10 @@ func TestDockerRelayAndSweep(t *testing.T) {
 	sites.UseDNS(t)
 	ns := netlab.New(t)
 	ownServer := netlab.ListenUDP(t, ns, 53)
-	callDriver(t, "CreateNetwork", driverSubnet)
-	callDriver(t, "CreateEndpoint", driverMember)
+	node.CallDriver(t, "CreateNetwork", driverSubnet)
+	node.CallDriver(t, "CreateEndpoint", driverMember)
 	for range 2 { // dockerd joins an endpoint again if it removes a legacy link
-		joinDriver(t, ns, driverMember)
+		node.JoinDriver(t, ns, driverMember)
 	}
 	dial := func(network string) (conn net.Conn) {
 		netlab.Must(t, ns.Enter(func() (err error) { conn, err = net.Dial(network, "127.0.0.11:53"); return err }))
@@ -152,7 +121,7 @@ func TestDockerRelayAndSweep(t *testing.T) {
 	_, err := udp.Write([]byte("lost")) // an ICMP error would fail the socket's next call
 	netlab.Must(t, err)
 	n.Start(t)
-	callDriver(t, "GetCapabilities", "") // waits for the relays
+	node.CallDriver(t, "GetCapabilities", "") // waits for the relays
 	for _, conn := range []net.Conn{dial("tcp"), udp} {
 		node.WantRCode(t, conn, "example.org", dns.RCodeSuccess)
 		conn.Close()

@@ -23,13 +23,14 @@ type container struct {
 func (c container) dockerCalls(t *testing.T, _ *node.Node) (start func()) {
 	subnet := fmt.Sprintf(`"NetworkID": "n%d", "IPv4Data": [{"Pool": "172.25.%[1]d.0/24", "Gateway": "172.25.%[1]d.1/24"}]`,
 		c.number)
-	callDriver(t, "CreateNetwork", fmt.Sprintf(`%s, "Options": {"com.docker.network.internal": %t}`, subnet, c.internal))
+	node.CallDriver(t, "CreateNetwork",
+		fmt.Sprintf(`%s, "Options": {"com.docker.network.internal": %t}`, subnet, c.internal))
 	member := fmt.Sprintf(`"NetworkID": "n%d", "EndpointID": "e%[1]d", "Interface": {"Address": "172.25.%[1]d.2/24"},
 		"Options": {"com.docker.network.portmap": [{"Proto": 6, "Port": 80, "HostPort": 808%[1]d}]}`, c.number)
 	return func() {
-		callDriver(t, "CreateEndpoint", member)
-		t.Cleanup(func() { callDriver(t, "DeleteEndpoint", member) })
-		joinDriver(t, c.Namespace, member)
+		node.CallDriver(t, "CreateEndpoint", member)
+		t.Cleanup(func() { node.CallDriver(t, "DeleteEndpoint", member) })
+		node.JoinDriver(t, c.Namespace, member)
 	}
 }
 

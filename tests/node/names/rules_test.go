@@ -150,6 +150,7 @@ func testWhatAnAnswerOpens(t *testing.T, l *lab) {
 		late.isRefused(80, "203.0.113.6")
 		netlab.Contains(t, words(late.flows("--verdict", "deny")), "paste.bad.test NetworkACL/platform spec.egress[0]")
 	})
+	l.Run(t, "denials of a list", func(t *testing.T) { testDenials(t, l) })
 	l.Run(t, "a tls rule hides HTTPS records", func(t *testing.T) {
 		l.set("*.ech.test", "203.0.113.1")
 		b := l.box(t, to("plain.ech.test", 443), "{to: [{domain: checked.ech.test}], protocol: tls, ports: [{port: 443}]}")

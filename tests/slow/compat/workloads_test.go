@@ -24,6 +24,9 @@ const (
 	// steadyList has the ports 80 to 89 for steady flows.
 	steadyList   = netlab.InternetAddr + ":80-89," + netlab.InternetAddr + ":80-89/udp"
 	workloadList = "old.test," + steadyList
+	// editedList is for editRights, and deniedName is below its wildcard.
+	editedList = "*.wild.test,gone.test"
+	deniedName = "x.wild.test"
 )
 
 // workload runs under workloadList.
@@ -47,9 +50,13 @@ func TestUpgradeOfRunningWorkloads(t *testing.T) {
 		h.startContainer(t, "docker", 8080),
 		h.startContainer(t, "podman", 8081),
 	}
+	for _, w := range all {
+		h.editRights(t, w)
+	}
 	eachReaches := func(site string) {
 		for _, w := range all {
 			w.reachesOnly(t, site)
+			w.hasEditedRights(t)
 		}
 	}
 	eachReaches("old.test")
@@ -64,6 +71,9 @@ func TestUpgradeOfRunningWorkloads(t *testing.T) {
 	t.Log("change the lists")
 	for _, target := range []string{"kid", "job", "--network=docker-net", "podman-box"} {
 		netlab.Run(t, h.Daemon, "policy", "allow", target, "new.test")
+		if target != "kid" {
+			netlab.Run(t, h.Daemon, "policy", "allow", target, deniedName)
+		}
 		netlab.Run(t, h.Daemon, "policy", "revoke", target, "old.test")
 	}
 	eachReaches("new.test")
@@ -80,7 +90,7 @@ func TestUpgradeOfRunningWorkloads(t *testing.T) {
 
 func (h *installed) startChild(t *testing.T) workload {
 	child := h.Boot(t, h.Add(t, "kid", netlab.New(t), "eth0"), "boot-1")
-	netlab.Run(t, h.Daemon, "policy", "allow", "kid", workloadList)
+	netlab.Run(t, h.Daemon, "policy", "allow", "kid", workloadList, editedList)
 	return workload{
 		name: "kid",
 		ns:   child.Namespace,
@@ -103,7 +113,8 @@ func (h *installed) startJob(t *testing.T) workload {
 	sites.Serve(t, nil, 5432, nil)
 	log := h.Dir + "/job.log"
 	cmd := exec.Command(h.Daemon, "run", "--name", "job", "--user", "nobody",
-		"--allow", workloadList, "--allow", "localhost:5432", "--", "bash")
+		"--allow", workloadList, "--allow", "localhost:5432", "--allow", editedList, "--deny", deniedName,
+		"--", "bash")
 	cmd.Dir = "/"
 	shell, err := process.StartShell(log, cmd)
 	netlab.Must(t, err)
@@ -140,7 +151,8 @@ func (h *installed) startContainer(t *testing.T, engine string, hostPort int) wo
 	network := engine + "-net"
 	ports := fmt.Sprint(hostPort, ":80")
 	netlab.Must(t, engines.Import(engine))
-	netlab.Run(t, engine, "network", "create", "-d", "mknet", "-o", "allow="+steadyList, network)
+	netlab.Run(t, engine, "network", "create", "-d", "mknet", "-o", "allow="+steadyList+","+editedList,
+		"-o", "deny="+deniedName, network)
 	// The engine does not learn of this change, so only the release's files have it.
 	netlab.Run(t, h.Daemon, "policy", "allow", "--network="+network, "old.test")
 	t.Cleanup(func() { netlab.Run(t, engine, "rm", "-f", name) }) // it would outlive a failed test
@@ -206,6 +218,24 @@ func (w workload) reachesOnly(t *testing.T, site string) {
 	out := w.sh("exec 2>&1; curl -ksS" + both + "; curl -ksS --connect-to ::" + site + both + "; true")
 	if strings.Count(out, "site "+site) != 2 || strings.Count(out, "site ") != 2 {
 		t.Fatalf("%s must reach %s twice, and no other site:\n%s", w.name, site, out)
+	}
+}
+
+// editRights changes one workload, so that only its record and the driver's file have the change.
+func (h *installed) editRights(t *testing.T, w workload) {
+	netlab.Run(t, h.Daemon, "policy", "allow", w.name, "own.test")
+	netlab.Run(t, h.Daemon, "policy", "revoke", w.name, "gone.test")
+}
+
+func (w workload) hasEditedRights(t *testing.T) {
+	t.Helper()
+	out := w.sh("exec 2>&1; for name in own gone x.wild y.wild; do curl -ksS https://$name.test; done; true")
+	canDeny := w.name != "kid" // a runtime's child had no denials
+	open := map[string]bool{"own.test": true, "gone.test": false, "y.wild.test": true, deniedName: !canDeny}
+	for name, want := range open {
+		if strings.Contains(out, "site "+name) != want {
+			t.Fatalf("%s reaches %s: want %t, got\n%s", w.name, name, want, out)
+		}
 	}
 }
 

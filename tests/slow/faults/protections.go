@@ -128,8 +128,8 @@ var protections = []protection{
 		{
 			name:   "a job without a list is open",
 			file:   daemon + "run/policy.go",
-			sound:  "sum.Spec.EgressDefault = cmp.Or(sum.Spec.EgressDefault, policy.Reject)",
-			faulty: "_ = cmp.Or(sum.Spec.EgressDefault, policy.Reject)",
+			sound:  "start.Mode = api.ListEnforce",
+			faulty: "start.Mode = api.ListAudit",
 			pkg:    node + "child",
 			test:   "TestChildHasTheListsOfRun",
 		},

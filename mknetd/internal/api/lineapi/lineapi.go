@@ -90,10 +90,10 @@ func (c *Call) Parse(line []byte) error {
 	return m.validate(c.in)
 }
 
-// hasPolicy finds the one unknown field that mknetd must not ignore.
+// hasPolicy finds the unknown fields that mknetd must not ignore.
 func hasPolicy(object []byte) bool {
-	var fields struct{ Policy map[string]any }
-	return stdjson.Unmarshal(object, &fields) == nil && fields.Policy != nil
+	var fields struct{ Policy, List map[string]any }
+	return stdjson.Unmarshal(object, &fields) == nil && (fields.Policy != nil || fields.List != nil)
 }
 
 func decode(text []byte, v any) error {

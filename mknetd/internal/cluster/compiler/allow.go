@@ -15,6 +15,7 @@ import (
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/kubepod"
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 )
@@ -31,9 +32,10 @@ const (
 
 var (
 	allowKey = kubepod.ListKey.Name
+	denyKey  = "mknet.internal/deny" // release 0.6 takes it for a typo, and closes the pod
 	// likeAllowKey also matches typos, which must not leave a pod open.
-	likeAllowKey = regexp.MustCompile(`(?i)^(mknet\.internal/|mk-?net.*al+ow|m[-knet]{3,5}\.internal/allow)`)
-	emptyList    = newRuleList(kubepod.ListRules())
+	likeAllowKey = regexp.MustCompile(`(?i)^(mknet\.internal/|mk-?net.*(al+ow|deny)|m[-knet]{3,5}\.internal/(allow|deny))`)
+	emptyList    = newRuleList(kubepod.EmptyList())
 )
 
 type allowEnforcer interface {
@@ -107,6 +109,9 @@ func (c *Compiler) allowListOf(pod *corev1.Pod) *allowList {
 // read sets the other fields from texts. A faulty list allows nothing.
 func (a *allowList) read(cluster *allowlist.Cluster) {
 	mode, err := readListMode(a.texts)
+	mode.denies = slices.ContainsFunc(listKeys(a.texts), func(key string) bool {
+		return hasKind(key, denyKey) || allowlist.MayDeny(a.texts[key])
+	})
 	a.mode = mode
 	if err == nil {
 		err = checkAllowKeys(a.texts)
@@ -122,7 +127,7 @@ func (a *allowList) read(cluster *allowlist.Cluster) {
 func checkAllowKeys(texts map[string]string) error {
 	size := 0
 	for _, key := range listKeys(texts) {
-		if key != allowKey && !strings.HasPrefix(key, allowKey+".") {
+		if !hasKind(key, allowKey) && !hasKind(key, denyKey) {
 			return fmt.Errorf("mknet does not know %s: write the annotation %s or %[2]s.SUFFIX", key, allowKey)
 		}
 		size += len(key) + len(texts[key])
@@ -133,15 +138,17 @@ func checkAllowKeys(texts map[string]string) error {
 	return nil
 }
 
+func hasKind(key, kind string) bool { return key == kind || strings.HasPrefix(key, kind+".") }
+
 func listKeys(texts map[string]string) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(texts)), func(key string) bool { return key == auditKey })
 }
 
 // parseOrSimplify keeps a list in force that fits only as it is written. It may be one of release 0.5,
-// or another tenant may have added ports to its Services.
+// or another tenant may have added ports to its Services. The denial of a Service needs its addresses.
 func (a *allowList) parseOrSimplify(cluster *allowlist.Cluster) error {
 	withServices := a.parse(cluster)
-	if withServices == nil || len(a.services) == 0 {
+	if withServices == nil || len(a.services) == 0 || a.mode.denies {
 		return withServices
 	}
 	err := a.parse(nil)
@@ -153,9 +160,11 @@ func (a *allowList) parse(cluster *allowlist.Cluster) error {
 	// A pod may have run with its list since an earlier release.
 	options := allowlist.Options{Stored: true, MaxEntries: maxAllowEntries, Cluster: cluster}
 	parsed := parsedList{spellings: map[string]string{}}
-	var egress []policy.GroupEgress
+	sum := lists.Part{Mode: a.mode.name()}
+	clusterIPs := map[string][]netip.Addr{}
 	entries := 0
 	for _, key := range listKeys(a.texts) {
+		options.Deny = hasKind(key, denyKey)
 		list, err := allowlist.Parse(options, a.texts[key])
 		if err != nil {
 			return fmt.Errorf("%s: %w", key, err)
@@ -166,17 +175,28 @@ func (a *allowList) parse(cluster *allowlist.Cluster) error {
 		parsed.otherSites = cmp.Or(parsed.otherSites, list.OtherSites)
 		parsed.networks = append(parsed.networks, list.NetworksBesideServices()...)
 		maps.Copy(parsed.spellings, list.Spellings)
-		egress = append(egress, list.Rules...)
+		maps.Copy(clusterIPs, list.ClusterIPs)
+		sum.Entries = sum.Entries.Plus(list.Set)
 		entries += list.Size
 		if entries > maxAllowEntries {
 			return fmt.Errorf("the allow list has at least %d entries, at most %d entries fit",
 				entries, maxAllowEntries)
 		}
-		if len(egress) > allowlist.MaxClusterRules {
+		if len(sum.Entries.Rules)+len(sum.Entries.Denials) > allowlist.MaxClusterRules {
 			return allowlist.ErrTooManyServices
 		}
 	}
-	rules := kubepod.ListRules(egress...)
+	sum.Entries = sum.Entries.Plus(allowlist.Set{Denials: sum.Entries.Denials.At(clusterIPs)})
+	doubts := lists.StayClosed(sum.Entries, sum.Entries.Denials)
+	if !sum.Entries.Allows() && len(sum.Entries.Denials) > 0 && !a.mode.audits {
+		doubts = []string{"it allows nothing: " + denyKey + " only makes exceptions"}
+	}
+	if parsed.fault == "" && len(doubts) > 0 {
+		parsed.fault = a.mode.doubted(doubts[0])
+	}
+	// The node's /etc/hosts is not the tenant's.
+	rights := lists.Compile(lists.List{Part: sum}, lists.Place{})
+	rules := kubepod.ListRules(rights.Spec, rights.Denials.Rules())
 	if over := rules.Over(); over != nil {
 		return fmt.Errorf("the allow list %s", over[0])
 	}

@@ -2,6 +2,7 @@ package compiler
 
 import (
 	"cmp"
+	"maps"
 	"net/netip"
 	"reflect"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/mknetd/internal/policy/kubepod"
 	"mknet/spec/policy"
 )
 
@@ -122,11 +124,22 @@ func (c *Compiler) clusterFor(a *allowList, namespace string) *allowlist.Cluster
 	}
 }
 
-// Spellings returns how the list of a pod names its Services, see allowlist.List. The map never changes.
+// Spellings returns how the list of a pod names its Services, see allowlist.List. It also has the pod's
+// hostAliases, see kubepod.AliasKey. The map never changes.
 func (c *Compiler) Spellings(pod types.UID) map[string]string {
 	m := c.members[pod]
 	if m == nil || m.allow == nil {
 		return nil
 	}
-	return m.allow.spellings
+	if len(m.aliases) == 0 {
+		return m.allow.spellings
+	}
+	all := map[string]string{}
+	maps.Copy(all, m.allow.spellings)
+	for _, alias := range m.aliases {
+		if address, err := netip.ParseAddr(alias.IP); err == nil && len(alias.Hostnames) > 0 {
+			all[kubepod.AliasKey(address)] = alias.Hostnames[0]
+		}
+	}
+	return all
 }

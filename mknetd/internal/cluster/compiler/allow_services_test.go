@@ -105,6 +105,31 @@ func TestNamesOfServices(t *testing.T) {
 	}
 }
 
+func TestDenialsOfServices(t *testing.T) {
+	const db = "10.96.0.3"
+	for _, c := range []struct {
+		allowed, denied string
+		closed          bool
+		fault           string
+	}{
+		{"10.96.0.0/12:*", "db.shop.svc", true, ""},
+		{"db.shop.svc", "*.shop.svc", true, "stays closed"},
+		{"db.shop.svc", "*.cluster.local", true, "stays closed"},
+		{"alias:5432", "*.shop.svc", true, "stays closed"},
+		{"db.shop.svc", "*.tenant.svc", false, ""},
+		{"db.shop.svc", "dbb", false, "dbb names no Service"},
+	} {
+		p, k := serviceCluster()
+		p.Set(kube.Annotated(kube.LocalPod(0), allowKey, c.allowed, denyKey, c.denied))
+		closed := slices.ContainsFunc(k.Pods[string(kube.LocalPod(0).UID)].Rules[0].List, func(r policy.Rule) bool {
+			return r.Action == policy.Deny && strings.Contains(fmt.Sprint(r.CIDRs), db+"/32")
+		})
+		if faults := fmt.Sprint(p.Faults()); closed != c.closed || !strings.Contains(faults, c.fault) {
+			t.Errorf("%+v: closed %t, with the faults %s", c, closed, faults)
+		}
+	}
+}
+
 func TestOwnNamespaceIsNoTopLevelDomain(t *testing.T) {
 	p, k := serviceCluster()
 	pod := kube.Annotated(kube.LocalPod(0), allowKey, "db.shop")

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"mknet/mknetd/internal/policy/kubepod"
+	"mknet/spec/api"
 	"mknet/spec/policy"
 )
 
@@ -13,9 +14,15 @@ import (
 const auditKey = "mknet.internal/audit"
 
 // listMode says what happens to the packets that a list lacks. The zero value rejects them.
-type listMode struct{ audits bool }
+type listMode struct {
+	audits bool
+	denies bool // the list has denials, which no stand-in for a faulty list would have
+}
 
-var emptyAuditedList = listMode{audits: true}.newList(kubepod.ListRules())
+// staysOpen reports whether a faulty list only reports. A trial must not cut a pod off, but a denial must hold.
+func (m listMode) staysOpen() bool { return m.audits && !m.denies }
+
+var emptyAuditedList = listMode{audits: true}.newList(kubepod.EmptyList())
 
 // readListMode takes the same values as the option audit of a Docker network.
 func readListMode(annotations map[string]string) (listMode, error) {
@@ -33,15 +40,22 @@ func readListMode(annotations map[string]string) (listMode, error) {
 	return listMode{audits: audits}, nil
 }
 
+func (m listMode) name() string {
+	if m.audits {
+		return api.ListAudit
+	}
+	return api.ListEnforce
+}
+
 func (m listMode) newList(rules policy.Rules) *ruleList {
 	rules.Audit = m.audits
-	rules.Reject = !m.audits
+	rules.Reject = !m.audits || (len(rules.List) > 0 && rules.List[0].Action == policy.Deny)
 	return newRuleList(rules)
 }
 
-// emptyList stands in for a faulty list. A trial must not cut a pod off, so it still only reports.
+// emptyList stands in for a faulty list.
 func (m listMode) emptyList() *ruleList {
-	if m.audits {
+	if m.staysOpen() {
 		return emptyAuditedList
 	}
 	return emptyList
@@ -49,7 +63,7 @@ func (m listMode) emptyList() *ruleList {
 
 // closed returns the message for a pod that has got emptyList.
 func (m listMode) closed(cause string) string {
-	if m.audits {
+	if m.staysOpen() {
 		return "egress would be closed: " + cause
 	}
 	return "egress is closed: " + cause

@@ -40,9 +40,10 @@ type facts struct {
 	ending    bool
 
 	// Only a pod on this node has these.
-	podKey string
-	allow  *allowList              // nil: none
-	object *corev1.ObjectReference // for Events
+	podKey  string
+	allow   *allowList              // nil: none
+	object  *corev1.ObjectReference // for Events
+	aliases []corev1.HostAlias
 }
 
 type memberSet map[*member]bool
@@ -63,6 +64,7 @@ func TrimPod(pod *corev1.Pod, node string) {
 	pod.Spec = corev1.PodSpec{
 		NodeName:         pod.Spec.NodeName,
 		HostNetwork:      pod.Spec.HostNetwork,
+		HostAliases:      pod.Spec.HostAliases,
 		RuntimeClassName: pod.Spec.RuntimeClassName,
 		InitContainers:   trimContainers(pod.Spec.InitContainers),
 		Containers:       trimContainers(pod.Spec.Containers),
@@ -70,6 +72,7 @@ func TrimPod(pod *corev1.Pod, node string) {
 	pod.Status = corev1.PodStatus{Phase: pod.Status.Phase, PodIPs: pod.Status.PodIPs}
 	if pod.Spec.NodeName != node {
 		pod.Annotations = nil
+		pod.Spec.HostAliases = nil
 	}
 }
 
@@ -114,6 +117,7 @@ func (c *Compiler) setPod(pod *corev1.Pod) {
 	if local {
 		now.podKey = PodKey(pod)
 		now.allow = c.allowListOf(pod)
+		now.aliases = pod.Spec.HostAliases
 		now.object = new(reference("v1", "Pod", pod))
 	}
 	c.setMember(pod.UID, now)

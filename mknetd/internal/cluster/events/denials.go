@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -13,6 +14,7 @@ import (
 
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/flows/summary"
+	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
@@ -157,6 +159,9 @@ func (r *denialReporter) noteRefusals(pod *listedPod, flows []api.Flow) {
 		pod.spellings = present
 	}
 	for _, f := range flows {
+		if strings.HasPrefix(f.Entry, allowlist.DenialMark) { // the tenant expects it
+			continue
+		}
 		f = asListed(f, pod.spellings)
 		if f.Verdict == api.FlowDenied {
 			pod.denied.note(f)

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"mknet/mknetd/internal/policy/kubepod"
 	"mknet/spec/api"
 )
 
@@ -73,6 +74,9 @@ func (t *tally) add(f api.Flow) bool {
 
 func (t *tally) message() string { return t.opening + strings.Join(t.shown, ", ") }
 
+// byHostAliases is the note for a connection to an address that no lookup has opened.
+const byHostAliases = "hostAliases bypass DNS, so no name opens this address"
+
 // asListed gives a connection to a Service the name that the tenant has written.
 func asListed(f api.Flow, spellings map[string]string) api.Flow {
 	if f.Protocol == api.FlowDNS {
@@ -81,6 +85,11 @@ func asListed(f api.Flow, spellings map[string]string) api.Flow {
 	ofClusterIP := spellings[f.Peer.String()]
 	f.Name = cmp.Or(spellings[f.Name], ofClusterIP, f.Name)
 	f.Private = f.Private && ofClusterIP == "" // its entry needs no /private
+	if alias := spellings[kubepod.AliasKey(f.Peer)]; f.Name == "" && alias != "" {
+		f.Name = alias
+		f.Private = false
+		f.Note = byHostAliases
+	}
 	return f
 }
 
@@ -98,6 +107,8 @@ func targetOf(f api.Flow) string {
 	}
 	if kind := otherPolicy.FindString(f.Rule); kind != "" {
 		text += " (by " + kind + ")"
+	} else if f.Note == byHostAliases {
+		text += " (" + byHostAliases + ")"
 	}
 	return text
 }

@@ -6,15 +6,17 @@ import (
 	"strings"
 
 	"mknet/mknetd/internal/policy/allowlist"
-	"mknet/mknetd/internal/policy/denylist"
 	"mknet/spec/api"
 	"mknet/spec/policy"
 )
 
-// IsKnown reports whether a record is about an entry of --deny, whatever its verdict.
+// IsKnown reports whether a record is about a denial of the list, whatever its verdict.
 func (w Workload) IsKnown(f api.Flow) bool {
 	if f.Direction != policy.Egress.String() || f.Verdict == api.FlowsLost {
 		return false
+	}
+	if strings.HasPrefix(f.Entry, allowlist.DenialMark) { // it may be younger than w.Deny
+		return true
 	}
 	if f.Protocol == api.FlowDNS {
 		return slices.ContainsFunc(w.meantNames(f.Name), func(name string) bool {
@@ -55,10 +57,6 @@ func (w Workload) splitKnown(flows []api.Flow) (known, others []api.Flow) {
 			others = append(others, f)
 		case f.Verdict == api.FlowDenied:
 			known = append(known, f)
-		case w.leadsNowhere(f):
-			f.Verdict = api.FlowDenied
-			f.Note = ""
-			known = append(known, f)
 		case f.Protocol == api.FlowDNS && f.Note == api.FlowAudited: // it only tries a search domain or a service
 			f.Note = ""
 			others = append(others, f)
@@ -67,13 +65,6 @@ func (w Workload) splitKnown(flows []api.Flow) (known, others []api.Flow) {
 		}
 	}
 	return known, others
-}
-
-func (w Workload) leadsNowhere(f api.Flow) bool {
-	if f.Protocol == api.FlowDNS {
-		return w.Deny.HasName(f.Name) && w.lists(f.Name)
-	}
-	return f.Peer == denylist.Nowhere // the resolver of release 0.5 hands it out
 }
 
 func (w Workload) lists(name string) bool { return allowlist.Lookup(name).MetBy(w.Spec.Egress) }

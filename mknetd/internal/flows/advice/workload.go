@@ -5,7 +5,7 @@ package advice
 import (
 	"net/netip"
 
-	"mknet/mknetd/internal/policy/denylist"
+	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/spec/api"
 	"mknet/spec/policy"
 )
@@ -15,7 +15,7 @@ type Workload struct {
 	Name    string // only a job has one
 	Flows   []api.Flow
 	Spec    policy.SecurityGroupSpec
-	Deny    denylist.List
+	Deny    allowlist.Denials
 	Learns  bool     // learning has set `egressDefault: audit`, so audited flows count as allowed
 	Search  []string // its search domains
 	Proxies []Proxy

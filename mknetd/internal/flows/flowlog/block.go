@@ -183,7 +183,9 @@ func (s stored) flow(o *owner) api.Flow {
 	}
 	rule, rest := cutText(s[storedBytes:])
 	name, rest := cutText(rest)
-	f.Rule, f.Name, f.Direction = rule, quote.Domain(name), policy.Egress.String()
+	f.Rule, f.Entry, _ = strings.Cut(rule, entrySeparator)
+	f.Name = quote.Domain(name)
+	f.Direction = policy.Egress.String()
 	for range s[storedBytes-1] {
 		name, rest = cutText(rest)
 		f.OtherNames = append(f.OtherNames, quote.Domain(name))

@@ -119,7 +119,9 @@ func (l *Log) Watch(ep *endpoint.Endpoint, rules []policy.Rules) (legend uint32,
 	l.unwatched.Delete(o.id())
 	l.settleLocked(o.id())
 	log := l.logLocked(o.id())
-	log.owner, log.exists, log.legend = o, true, l.legends.add(rules)
+	log.owner = o
+	log.exists = true
+	log.legend = l.legends.add(rules, ep.List != "")
 	return log.legend, true
 }
 
@@ -206,7 +208,7 @@ func (l *Log) drainLocked() error {
 			r.Hello = flowring.HelloNotListed
 		}
 		l.legends.describe(r)
-		h.add(log, r, l.legends.rule(r), others)
+		h.add(log, r, l.legends.rule(r)+l.legends.entry(r), others)
 	})
 	for id, count := range tooSoon {
 		h.add(l.logLocked(id), lossRecord(count, flowring.TooSoon), "", nil)

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"mknet/mknetd/internal/kernel/datapath/flowring"
+	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/mknetd/internal/policy/kubepod"
 	"mknet/spec/policy"
 )
 
@@ -16,6 +18,8 @@ type legend struct {
 	text    string                    // all labels
 	labels  [2][policy.Tiers][]string // egress, ingress; the default is last
 	special map[uint16]policy.Rule    // the rules with tls or an address, by number
+	ofList  []policy.Rule             // the egress rules of the groups, if the endpoint has a list
+	audits  bool                      // that list
 	unused  bool                      // at the last sweep
 }
 
@@ -30,7 +34,8 @@ const ScanRule = "neighbour-share"
 
 var tierNames = [policy.Tiers]string{"NetworkACL", "SecurityGroup", "ClusterNetworkPolicy(Admin)", "NetworkPolicy", "ClusterNetworkPolicy(Baseline)"}
 
-func (all legends) add(tiers []policy.Rules) uint32 {
+// add needs hasList because the rules of a policy alone have no entries.
+func (all legends) add(tiers []policy.Rules, hasList bool) uint32 {
 	l := &legend{special: map[uint16]policy.Rule{}}
 	for _, rules := range tiers {
 		var labels []string
@@ -40,6 +45,12 @@ func (all legends) add(tiers []policy.Rules) uint32 {
 				l.text += fmt.Sprintln(i, r.TLS, r.Domains, r.Ports)
 			}
 			labels = append(labels, r.Policy.String()+" "+r.Path)
+		}
+		isListed := hasList || rules.Policy == kubepod.ListKey
+		if rules.Tier == policy.TierGroups && rules.Direction == policy.Egress && isListed {
+			l.ofList = rules.List
+			l.audits = rules.Audit
+			l.text += fmt.Sprintln(sumOf(rules.List), rules.Audit)
 		}
 		document := tierNames[rules.Tier]
 		if rules.Policy != (policy.Key{}) {
@@ -55,6 +66,38 @@ func (all legends) add(tiers []policy.Rules) uint32 {
 	}
 	all[number] = l
 	return number
+}
+
+func isOwn(r policy.Rule) bool { return r.Policy == policy.OwnKey || r.Policy == kubepod.ListKey }
+
+// sumOf tells lists apart that have the same labels.
+func sumOf(rules []policy.Rule) uint32 {
+	sum := crc32.NewIEEE()
+	for _, r := range rules {
+		fmt.Fprintln(sum, r.Protocol, r.Ports, r.CIDRs, r.CIDRs6)
+		for _, d := range r.Domains {
+			fmt.Fprintln(sum, d.Pattern, d.Private)
+		}
+	}
+	return sum.Sum32()
+}
+
+// entrySeparator stands between a stored record's rule and its entry.
+const entrySeparator = "\t"
+
+// entry returns the entry that decided behind entrySeparator, or nothing.
+func (all legends) entry(r *flowring.Record) string {
+	l := all[r.Legend]
+	tier, ok := r.Reason.Tier()
+	if l == nil || !ok || tier != policy.TierGroups || r.Flags&flowring.Ingress != 0 || int(r.Rule) >= len(l.ofList) {
+		return ""
+	}
+	rule := l.ofList[r.Rule]
+	entry := allowlist.EntryOf(rule, string(r.Name), r.Peer)
+	if !isOwn(rule) || (l.audits && entry == allowlist.EveryNameEntry) { // no user has written learning's rule
+		return ""
+	}
+	return entrySeparator + entry
 }
 
 // rule names the rule that decided.

@@ -18,13 +18,21 @@ func (l *Log) OfNetwork(ctx context.Context, network string, since time.Time, us
 	if err != nil {
 		return err
 	}
-	recent := func(f *api.Flow) bool { return !f.Time.Before(since) }
 	for _, id := range ids {
-		if err := l.inBatches(ctx, id, recent, use); err != nil && api.CodeOf(err) != api.NotFound {
+		if err := l.OfEndpoint(ctx, id, since, use); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// OfEndpoint passes on the records of one endpoint, if it has any.
+func (l *Log) OfEndpoint(ctx context.Context, id uint64, since time.Time, use func([]api.Flow)) error {
+	err := l.inBatches(ctx, id, func(f *api.Flow) bool { return !f.Time.Before(since) }, use)
+	if api.CodeOf(err) == api.NotFound {
+		return nil
+	}
+	return err
 }
 
 func (l *Log) inBatches(ctx context.Context, id uint64, wanted func(*api.Flow) bool, use func([]api.Flow)) error {

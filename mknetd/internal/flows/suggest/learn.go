@@ -12,7 +12,7 @@ import (
 
 // OptionsFor returns the options for a workload that learns. granted has the rules of its files.
 func OptionsFor(w advice.Workload, granted policy.SecurityGroupSpec) Options {
-	return Options{ChecksNames: true, Gateway: w.Gateway, Keep: granted, Ignore: w.IsKnown}
+	return Options{ChecksNames: true, Learns: true, Gateway: w.Gateway, Keep: granted, Ignore: w.IsKnown}
 }
 
 // Needs returns what a list must allow for a workload, and warnings about the rest.

@@ -22,6 +22,8 @@ type Options struct {
 	WithDenied bool
 	// ChecksNames gives QUIC a tls rule for its fallback, because a udp rule would open all sites of the address.
 	ChecksNames bool
+	// Learns makes comments of the egress rules with a risk, see allowlist.Need.Risk.
+	Learns bool
 	// Host leads from the gateways of pods to the host's address on the egress. If a rule admits
 	// only the gateway, the host connects from that address, so a rule needs both.
 	Host map[netip.Addr]netip.Addr
@@ -42,6 +44,7 @@ type Result struct {
 // From suggests a policy for the records of an endpoint.
 func From(flows []api.Flow, o Options) Result {
 	r := read(flows, o)
+	r.rules.withholds = o.Learns
 	warnings := r.rules.doubts()
 	if o.WithDenied {
 		warnings = append(warnings, r.adviser.Hints()...)

@@ -21,6 +21,8 @@ type Policy struct {
 	ports   map[target]map[uint16]bool // 0 for a protocol without ports
 	lookups map[string]bool
 	sharers map[string]string // from a name to another one that has had its address in a flow
+
+	withholds bool // see Options.Learns
 }
 
 // lookupRule lets names resolve. It opens nothing, because the resolver gets all of port 53.
@@ -136,15 +138,41 @@ func (p *Policy) section(direction, key string) string {
 		b.WriteString(keptYAML(key, rule))
 	}
 	rules := p.newRules(direction)
+	var withheld strings.Builder
 	for _, text := range slices.Sorted(maps.Keys(rules)) {
-		for peers := range slices.Chunk(peerLines(rules[text]), policy.MaxItems) {
-			fmt.Fprintf(&b, "- %s:\n%s%s", key, strings.Join(peers, ""), text)
+		byRisk := p.byRisk(direction, rules[text])
+		for _, risk := range slices.Sorted(maps.Keys(byRisk)) {
+			for peers := range slices.Chunk(peerLines(byRisk[risk]), policy.MaxItems) {
+				rule := fmt.Sprintf("- %s:\n%s%s", key, strings.Join(peers, ""), text)
+				if risk == "" {
+					b.WriteString(rule)
+				} else {
+					fmt.Fprintf(&withheld, "# left out, because each peer %s:\n#%s\n", risk,
+						strings.ReplaceAll(strings.TrimSuffix(rule, "\n"), "\n", "\n#"))
+				}
+			}
 		}
+	}
+	if b.Len() == 0 && withheld.Len() > 0 { // the key alone would be refused
+		return "#" + direction + ":\n" + withheld.String()
 	}
 	if b.Len() == 0 {
 		return ""
 	}
-	return direction + ":\n" + b.String()
+	return direction + ":\n" + b.String() + withheld.String()
+}
+
+// byRisk sorts peers by the reason for which only a person may allow them.
+func (p *Policy) byRisk(direction string, peers []policy.Peer) map[string][]policy.Peer {
+	if !p.withholds || direction != policy.Egress.String() {
+		return map[string][]policy.Peer{"": peers}
+	}
+	all := map[string][]policy.Peer{}
+	for _, peer := range peers {
+		risk := allowlist.Need{Peer: peer}.Risk()
+		all[risk] = append(all[risk], peer)
+	}
+	return all
 }
 
 // newRules returns the peers that the kept rules lack, by the text of their protocol and ports.

@@ -21,10 +21,11 @@ const (
 	maxHostBytes = 1024
 )
 
-// entry is HOST[:PORTS][/PROTOCOL][/private].
+// entry is [!]HOST[:PORTS][/PROTOCOL][/private].
 type entry struct {
 	peer        policy.Peer
 	services    []service
+	denies      bool
 	defaultPort bool
 	absolute    bool // the name ends with a dot
 	warning     string
@@ -51,7 +52,9 @@ var hostPart = regexp.MustCompile(`^(\[[^\]]*\]|[[:xdigit:]]*:[[:xdigit:]]*:[[:x
 
 // parseEntry reads a word, and the further ports that have followed it.
 func parseEntry(word string, more []string) (e entry, err error) {
-	if word, e.warning, err = fromURL(word); err != nil {
+	word, e.denies = strings.CutPrefix(word, DenialMark)
+	word, e.warning, err = fromURL(word)
+	if err != nil {
 		return e, err
 	}
 	host := hostPart.FindString(word)
@@ -171,9 +174,7 @@ func (e entry) isLoneLabel() bool {
 	return name != "" && name != "*" && !strings.Contains(name, ".") && !e.isHost()
 }
 
-func (e entry) isHost() bool {
-	return e.peer.Domain == "localhost" || slices.Contains([]string{"127.0.0.1/32", "::1/128"}, e.peer.CIDR.String())
-}
+func (e entry) isHost() bool { return slices.Contains(hostPeers, Grant{Peer: e.peer}.site()) }
 
 // Entry returns the shortest entry for one name or address. It is empty if the short form cannot say that.
 func Entry(peer policy.Peer, protocol policy.Protocol, port uint16) string {

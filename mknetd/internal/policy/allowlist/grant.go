@@ -36,8 +36,18 @@ func Grants(rules ...policy.GroupEgress) (grants []Grant) {
 	return grants
 }
 
-// String returns the grant as a list would spell it, for messages.
-func (g Grant) String() string {
+func (g Grant) rule() policy.GroupEgress {
+	rule := policy.GroupEgress{Protocol: g.Protocol}
+	if g.Peer != (policy.Peer{}) {
+		rule.To = []policy.Peer{g.Peer}
+	}
+	if g.hasPorts() {
+		rule.Ports = g.Ports
+	}
+	return rule
+}
+
+func (g Grant) peerText() string {
 	text := cmp.Or(g.Peer.Domain, "every address")
 	if network := g.Peer.CIDR; network.IsValid() {
 		text = network.String()
@@ -48,6 +58,12 @@ func (g Grant) String() string {
 			text = "[" + text + "]"
 		}
 	}
+	return text
+}
+
+// String returns the grant as a list would spell it, for messages.
+func (g Grant) String() string {
+	text := g.peerText()
 	var ports []string
 	for _, r := range g.Ports {
 		ports = append(ports, strings.TrimSuffix(fmt.Sprint(r.From, "-", r.To), fmt.Sprint("-", r.From)))
@@ -76,10 +92,8 @@ func (g Grant) transport() policy.Protocol {
 	return g.Protocol
 }
 
-// samePeer ignores `private` and `address`, which only say how a name resolves.
-func (g Grant) samePeer(other Grant) bool {
-	return g.isNamed() && g.Peer.Domain == other.Peer.Domain && g.Peer.CIDR == other.Peer.CIDR
-}
+// site leaves out `private` and `address`, which only say how a name resolves.
+func (g Grant) site() policy.Peer { return policy.Peer{Domain: g.Peer.Domain, CIDR: g.Peer.CIDR} }
 
 func (g Grant) isNamed() bool { return g.Peer.Domain != "" || g.Peer.CIDR.IsValid() }
 
@@ -92,7 +106,7 @@ func (g Grant) includesPeer(other Grant) bool {
 	if suffix, isWildcard := strings.CutPrefix(wide.Domain, "*"); isWildcard {
 		return narrow.Domain != "" && strings.HasSuffix(narrow.Domain, suffix)
 	}
-	return wide == policy.Peer{} || wide.CIDR.Bits() == 0 || g.samePeer(other)
+	return wide == policy.Peer{} || wide.CIDR.Bits() == 0 || (g.isNamed() && g.site() == other.site())
 }
 
 func (g Grant) sharesPorts(other Grant) bool {

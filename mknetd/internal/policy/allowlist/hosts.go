@@ -15,18 +15,24 @@ const maxHosts = 256
 
 // WithHosts makes allowed names resolve as the host's /etc/hosts says. The sandbox cannot get that
 // file, because only an answer of the resolver opens an address.
-func WithHosts(spec policy.SecurityGroupSpec, file string) (_ policy.SecurityGroupSpec, warnings []string) {
+// others are the further rules of the same policy.
+func WithHosts(
+	rules []policy.GroupEgress, file string, others []policy.GroupEgress,
+) (_ []policy.GroupEgress, warnings []string) {
 	hosts := readHosts(file)
-	dropChosen(hosts, spec)
+	if len(hosts) == 0 {
+		return rules, nil
+	}
+	dropChosen(hosts, slices.Concat(rules, others))
 	reachable, blocked := byWildcard(hosts)
 	var more []policy.GroupEgress
-	spec.Egress = slices.Clone(spec.Egress)
-	for i, rule := range spec.Egress {
-		spec.Egress[i].To = slices.Clone(rule.To)
+	rules = slices.Clone(rules)
+	for i, rule := range rules {
+		rules[i].To = slices.Clone(rule.To)
 		for j, peer := range rule.To {
 			switch a, listed := hosts[peer.Domain]; {
 			case a.IsGlobalUnicast(): // root has chosen this address, and not the name's owner
-				spec.Egress[i].To[j] = policy.Peer{Domain: peer.Domain, Address: a, Private: true}
+				rules[i].To[j] = policy.Peer{Domain: peer.Domain, Address: a, Private: true}
 			case listed && peer.Domain != "localhost":
 				warnings = append(warnings, fmt.Sprintf("/etc/hosts gives %s the address %s, which a name never opens, so DNS resolves it. For a server of this host, allow localhost:PORT", peer.Domain, a))
 			case strings.HasPrefix(peer.Domain, "*"):
@@ -45,15 +51,15 @@ func WithHosts(spec policy.SecurityGroupSpec, file string) (_ policy.SecurityGro
 		}
 	}
 	if len(more) > maxHosts {
-		return spec, append(fewWarnings(warnings), "wildcards match too many names of /etc/hosts, so DNS resolves these. Allow a name itself to get its address from that file")
+		return rules, append(fewWarnings(warnings), "wildcards match too many names of /etc/hosts, so DNS resolves these. Allow a name itself to get its address from that file")
 	}
-	return spec.Allowing(more...), fewWarnings(warnings)
+	return policy.SecurityGroupSpec{Egress: rules}.Allowing(more...).Egress, fewWarnings(warnings)
 }
 
 // WithLookups makes the other names of a hosts file resolve too, for a policy that only audits.
 func WithLookups(spec policy.SecurityGroupSpec, file string) policy.SecurityGroupSpec {
 	hosts := readHosts(file)
-	dropChosen(hosts, spec)
+	dropChosen(hosts, spec.Egress)
 	reachable, _ := byWildcard(hosts)
 	names := reachable["*"]
 	var lookups []policy.GroupEgress
@@ -81,9 +87,9 @@ func FromHosts(spec policy.SecurityGroupSpec, file string) (peers []policy.Peer)
 }
 
 // dropChosen removes the names for which the policy has an address, because the user's own choice counts more.
-func dropChosen(hosts map[string]netip.Addr, spec policy.SecurityGroupSpec) {
+func dropChosen(hosts map[string]netip.Addr, rules []policy.GroupEgress) {
 	chosen := map[string]bool{}
-	for _, rule := range spec.Egress {
+	for _, rule := range rules {
 		for _, peer := range rule.To {
 			if peer.Address.IsValid() {
 				chosen[peer.Domain] = true

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -18,6 +19,7 @@ import (
 // Options say where a list is used.
 type Options struct {
 	Private bool // all names may have private addresses
+	Deny    bool // all entries are denials
 	Host    bool // the caller can open List.HostPorts
 	Running bool // the list changes a running endpoint, so even a bare localhost is an error
 	Idle    bool // entries that open nothing are ordinary rules, because the caller does not allow them
@@ -32,12 +34,14 @@ type Options struct {
 
 // List is the meaning of some entries.
 type List struct {
-	Rules      []policy.GroupEgress // one for each peer and range of ports; SecurityGroupSpec.Allowing joins them
-	HostPorts  []uint16             // TCP ports of the host's loopback
-	Warnings   []string             // entries that may not mean what their writer thinks
-	OtherSites string               // one warning for all entries that open sites which they do not name
-	Size       int                  // entries; each port counts
-	Spellings  map[string]string    // how the list names a Service, by its full name and by each ClusterIP
+	Set
+	Cleaned    bool              // the text has bullets, quotes or other marks, so its writer should check the result
+	Warnings   []string          // entries that may not mean what their writer thinks
+	OtherSites string            // one warning for all entries that open sites which they do not name
+	Size       int               // entries; each port counts
+	Spellings  map[string]string // how the list names a Service, by its full name and by each ClusterIP
+
+	ClusterIPs map[string][]netip.Addr // that the rules open, by the full name of their Service
 
 	hasClusterIP bool
 }
@@ -56,11 +60,15 @@ func Parse(o Options, texts ...string) (List, error) {
 	if slices.ContainsFunc(texts, func(text string) bool { return len(text) > textfile.MaxBytes }) {
 		return List{}, fmt.Errorf("a list has at most %d bytes", textfile.MaxBytes)
 	}
-	items, err := scan(texts, cmp.Or(o.MaxEntries, maxEntries))
+	items, cleaned, err := scan(texts, cmp.Or(o.MaxEntries, maxEntries))
 	if err != nil {
 		return List{}, err
 	}
 	l, err := read(o, items)
+	l.Cleaned = cleaned
+	if err == nil {
+		err = CheckHostPorts(l.HostPorts)
+	}
 	if err == nil && !o.Stored {
 		err = checkLimits(l.Rules)
 	}
@@ -76,14 +84,22 @@ func read(o Options, items []item) (List, error) {
 	closedLine := 0
 	for _, it := range items {
 		e, err := parseEntry(it.words[0], it.words[1:])
+		e.denies = e.denies || o.Deny
+		if errors.Is(it.doubt, errColumn) && (o.Stored || o.Cluster != nil) { // there bare words are usual
+			it.doubt = nil
+		}
 		doubt := cmp.Or(it.doubt, e.doubt)
+		if o.Stored && (errors.Is(doubt, errQuote) || e.denies) && doubt != nil { // closing the line would change its rights
+			leftOut = append(leftOut, it.explain(doubt).Error())
+			doubt = nil
+		}
 		if errors.Is(doubt, errProse) && o.Cluster != nil {
 			doubt = o.Cluster.doubtOfWord(e)
 		}
 		switch {
 		case err != nil:
 			err = cmp.Or(foreignCause(it.words[0]), e.doubt, err)
-		case it.line == closedLine:
+		case it.line == closedLine && !e.denies:
 		case doubt == nil:
 			err = l.add(o, it, e)
 		case o.Stored:
@@ -106,6 +122,13 @@ func read(o Options, items []item) (List, error) {
 
 func (l *List) add(o Options, it item, e entry) error {
 	l.Size += len(e.services)
+	if e.denies {
+		l.Denials = append(l.Denials, e.denials()...)
+		if o.Cluster != nil {
+			l.denyInCluster(o.Cluster, e)
+		}
+		return nil
+	}
 	if e.isLoneLabel() && o.Cluster == nil {
 		l.warn("%s is taken as a whole domain name: it gets no search domain, and stands for no set of sites",
 			e.peer.Domain)
@@ -159,9 +182,17 @@ func (l *List) openHost(ports policy.PortRange) error {
 		if at, found := slices.BinarySearch(l.HostPorts, uint16(port)); !found {
 			l.HostPorts = slices.Insert(l.HostPorts, at, uint16(port))
 		}
-		if len(l.HostPorts) > maxHostPorts {
-			return fmt.Errorf("at most %d ports of the host can be opened", maxHostPorts)
+		if len(l.HostPorts) > maxEntries {
+			return CheckHostPorts(l.HostPorts)
 		}
+	}
+	return nil
+}
+
+// CheckHostPorts returns an error if one command or option names too many ports of the host.
+func CheckHostPorts(ports []uint16) error {
+	if len(ports) > maxHostPorts {
+		return fmt.Errorf("at most %d ports of the host can be opened", maxHostPorts)
 	}
 	return nil
 }

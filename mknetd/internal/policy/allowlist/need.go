@@ -22,6 +22,25 @@ func (n Need) IsLookup() bool { return n.Peer.Domain != "" && n == Lookup(n.Peer
 // Entry returns the entry for the need. It is empty if a list cannot say that.
 func (n Need) Entry() string { return Entry(n.Peer, n.Protocol, n.Port) }
 
+// Rule returns the rule for the need.
+func (n Need) Rule() policy.GroupEgress {
+	return service{n.Protocol, policy.PortRange{From: n.Port, To: n.Port}}.rule(n.Peer)
+}
+
+// RiskOfLocalhost is the Risk of localhost:PORT.
+const RiskOfLocalhost = "opens a server of this host"
+
+// Risk says why only a person may allow the need. It is empty for a site of the internet.
+func (n Need) Risk() string {
+	switch {
+	case n.Peer.Private:
+		return "opens an address of your own network"
+	case n.Peer.Domain == "":
+		return "opens all servers at this address, now and later"
+	}
+	return ""
+}
+
 // MetBy reports whether one of the rules allows the need.
 func (n Need) MetBy(rules []policy.GroupEgress) bool {
 	patterns := policy.Patterns(n.Peer.Domain)
@@ -43,6 +62,9 @@ func (n Need) hasService(r policy.GroupEgress) bool {
 	hasPort := func(p policy.PortRange) bool { return p.From <= n.Port && n.Port <= p.To }
 	return (wider || r.Protocol == n.Protocol) && (len(r.Ports) == 0 || slices.ContainsFunc(r.Ports, hasPort))
 }
+
+// EveryNameEntry is the entry for EveryName.
+const EveryNameEntry = "*:443/private"
 
 // EveryName returns the rule with which the records of a sandbox that learns have the server name of each connection.
 func EveryName() policy.GroupEgress {

@@ -15,12 +15,19 @@ var (
 	errStar    = errors.New("may be a bullet or a footnote, but would open every site: remove it, or write *:443")
 	errComment = errors.New("may be part of a comment: begin a comment with '#', and separate entries by commas")
 	errProse   = errors.New("looks like prose: put '#' before a comment, or give a name without a dot its port, as in db:443")
-	errMark    = errors.New("has punctuation around or in place of a name: a list only allows, and '#' begins a comment")
-	errHosts   = errors.New("blocks the next name in a hosts file, but a list would allow that name: remove the line")
+	errMark    = errors.New("has punctuation around or in place of a name: '!' begins a denial, and '#' a comment")
+	errQuote   = errors.New("has a quote without its partner, which may begin a comment: remove it, or use '#'")
+	errVerdict = errors.New("stands beside a word that may say whether it is allowed: " +
+		"keep only the entries, and write a denial as !name")
+	errColumn = errors.New("stands in a table whose other column may say whether it is allowed: write one entry a line")
+	errHosts  = errors.New("blocks the next name in a hosts file, but a list would allow that name: remove the line")
 
 	// commentGap also matches a quote between spaces, which begins a comment in Vim and Basic.
 	commentGap = regexp.MustCompile(` ["']?;|[,;]; | ["'] `)
 	plainWord  = regexp.MustCompile(`^[\pL\pM\pN_-]+\.?$`)
+	// verdict matches the words of a table's column. On a line of its own, such a word is a name.
+	verdict = regexp.MustCompile(`(?i)^(((dis)?allow|den[yi]|(un)?block|reject|drop|ban+|forbid+|permit+|exclud|` +
+		`disabl|revok|remov|expir|inactiv)(e|e?d|en)?|true|false|yes|no|off)\.?$`)
 	// marked matches "-name", "_name_", and words such as "--", "::" and "*/".
 	marked = regexp.MustCompile(`^-|^_.*_$|^[_:]+$|^\*/+$`)
 )
@@ -46,6 +53,45 @@ func doubtOf(words, rest []word, afterEntry bool) error {
 	}
 	return nil
 }
+
+// doubtLine marks the first item of a line that may mean something else as a whole.
+func doubtLine(line string, items []item) {
+	isVerdict := func(it item) bool { return verdict.MatchString(it.words[0]) }
+	switch {
+	case len(items) == 0 || items[0].doubt != nil:
+	case len(items) > 1 && slices.ContainsFunc(items, isVerdict):
+		items[0].doubt = errVerdict
+	case hasLoneQuote(line):
+		items[0].doubt = errQuote
+	}
+}
+
+func (it item) isBareWord() bool {
+	return len(it.words) == 1 && plainWord.MatchString(it.words[0]) && !strings.EqualFold(it.words[0], "localhost")
+}
+
+// doubtTable marks the rows of a text in which several lines have a bare word beside other entries.
+func doubtTable(items []item) {
+	var rows [][]item
+	for len(items) > 0 {
+		end := slices.IndexFunc(items, func(it item) bool { return it.line != items[0].line })
+		if end < 0 {
+			end = len(items)
+		}
+		if end > 1 && slices.ContainsFunc(items[:end], item.isBareWord) {
+			rows = append(rows, items[:end])
+		}
+		items = items[end:]
+	}
+	for _, row := range rows {
+		name := slices.IndexFunc(row, func(it item) bool { return !it.isBareWord() })
+		if len(rows) > 1 && name >= 0 && row[name].doubt == nil {
+			row[name].doubt = errColumn
+		}
+	}
+}
+
+func hasLoneQuote(line string) bool { return strings.Count(line, `"`)%2+strings.Count(line, "'")%2 > 0 }
 
 // doubtStars finds bullets that stand alone: an empty one, or those of a list that was split into its words.
 func doubtStars(items []item, hasBullets bool) {
@@ -100,7 +146,8 @@ var foreignForms = []struct {
 }{
 	{regexp.MustCompile(`^(/\*|<!--|%)|-->$`), "a list has no such comments: put '#' before each line"},
 	{regexp.MustCompile(`^[^/]*#|^//`), "a comment needs a line of its own, or a space and '#' before it"},
-	{regexp.MustCompile(`^(!|~|\^|-\*|<(s|del)>)`), "a list cannot exclude or strike out an entry: remove it"},
+	{regexp.MustCompile(`^(~|\^|-\*|<(s|del)>)`), "a list cannot strike out an entry: remove it, or write a denial as !name"},
+	{regexp.MustCompile(`^!$`), "a denial has no space behind its '!'"},
 	{regexp.MustCompile(`\|`), "a list has no table: keep only the column with the entries"},
 	{regexp.MustCompile(`^\[[xX]?\]?$`), "is a check box, or an array that is not the whole list: keep only the entries"},
 	{regexp.MustCompile(`\]\(`), "is a link of Markdown: keep only the name"},

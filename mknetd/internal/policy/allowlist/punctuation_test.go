@@ -64,7 +64,8 @@ func TestPastedListsEqualCleanOnes(t *testing.T) {
 		texts = append(texts, decorate(form, "\n"), decorate(form, "\r\n\r\n"))
 	}
 	for _, text := range texts {
-		if got := mustParse(t, Options{}, text); !reflect.DeepEqual(got, want) || !IsList([]byte(text)) {
+		got := mustParse(t, Options{}, text)
+		if !reflect.DeepEqual(got.Set, want.Set) || got.Warnings != nil || !IsList([]byte(text)) {
 			t.Errorf("%q means %s, want %s", text, describe(got), describe(want))
 		}
 	}
@@ -115,7 +116,7 @@ func TestRefusalsNameTheTrueCause(t *testing.T) {
 		"heading or a key":      {"Postgres:\na.test", "a.test\nTODO: more", "allowed-endpoints: >\n a.test:443", `{"allowed": ["a.test"]}`},
 		"comment":               {"a.test ; b.test", "/* a.test */", "<!-- a.test -->", "a.test#x", "a.test (old)", "a.test - b.test"},
 		"prose":                 {"a.test for packages", "Allowed sites\na.test"},
-		"cannot exclude":        {"!a.test", "~~a.test~~"},
+		"cannot strike out":     {"~a.test", "~~a.test~~"},
 		"check box":             {"- [ ] a.test", "[x] a.test"},
 		"no table":              {"| a.test | yes |"},
 		"link of Markdown":      {"* [a.test](https://a.test)"},

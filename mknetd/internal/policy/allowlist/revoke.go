@@ -1,115 +1,71 @@
 package allowlist
 
 import (
-	"cmp"
-	"errors"
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 
 	"mknet/spec/policy"
 )
 
-// Add is SecurityGroupSpec.Allowing, without the peers that already have these ports in other rules.
-// A name below a wildcard is added, so that it stays if the wildcard is revoked.
-func Add(spec policy.SecurityGroupSpec, rules []policy.GroupEgress) policy.SecurityGroupSpec {
-	held := map[policy.Peer][]Grant{}
-	for _, g := range Grants(spec.Egress...) {
-		held[g.Peer] = append(held[g.Peer], g)
+// Subtract takes the ports of some rules from the same peers in others.
+func Subtract(rules, gone []policy.GroupEgress) (rest []policy.GroupEgress) {
+	cuts := map[policy.Peer][]Grant{}
+	for _, g := range Grants(gone...) {
+		if g.isNamed() {
+			cuts[g.site()] = append(cuts[g.site()], g)
+		}
 	}
-	var more []policy.GroupEgress
 	for _, rule := range rules {
-		forAll := len(rule.To) == 0
-		wanted := Grants(rule)[0].Ports
-		rule.To = slices.DeleteFunc(slices.Clone(rule.To), func(peer policy.Peer) bool {
-			missing := wanted
-			for _, g := range held[peer] {
-				if g.Protocol == rule.Protocol {
-					missing = subtractPorts(missing, g.Ports)
-				}
-			}
-			return len(missing) == 0
-		})
-		if forAll || len(rule.To) > 0 {
-			more = append(more, rule)
-		}
-	}
-	return spec.Allowing(more...)
-}
-
-// Subtract takes the ports of some rules from the same peers in spec. It never leaves egress open.
-func Subtract(spec policy.SecurityGroupSpec, rules []policy.GroupEgress) policy.SecurityGroupSpec {
-	entries := Grants(rules...)
-	rest := spec
-	rest.Egress = nil
-	var narrowed []policy.GroupEgress
-	for _, rule := range spec.Egress {
-		if len(rule.To) == 0 {
-			rest.Egress = append(rest.Egress, rule)
-			continue
-		}
 		var untouched []policy.Peer
+		var narrowed []policy.GroupEgress
 		for _, g := range Grants(rule) {
-			if ports := g.portsWithout(entries); slices.Equal(ports, g.Ports) {
+			ports := g.portsWithout(cuts[g.site()])
+			if slices.Equal(ports, g.Ports) {
 				untouched = append(untouched, g.Peer)
 			} else if len(ports) > 0 {
-				part := policy.GroupEgress{To: []policy.Peer{g.Peer}, Protocol: g.Protocol, Ports: ports}
-				narrowed = append(narrowed, part)
+				narrowed = append(narrowed, Grant{g.Peer, g.Protocol, ports}.rule())
 			}
 		}
-		if len(untouched) > 0 { // a rule without peers would match all
+		if len(rule.To) == 0 {
+			rest = append(rest, rule)
+		} else if len(untouched) > 0 { // a rule without peers would match all
 			rule.To = untouched
-			rest.Egress = append(rest.Egress, rule)
+			rest = append(rest, rule)
 		}
-	}
-	rest = rest.Allowing(narrowed...)
-	if AllowsAll(rest) && !AllowsAll(spec) {
-		rest.EgressDefault = policy.Reject
+		rest = append(rest, narrowed...)
 	}
 	return rest
 }
 
-func (g Grant) portsWithout(entries []Grant) []policy.PortRange {
+func (g Grant) portsWithout(cuts []Grant) []policy.PortRange {
 	ports := g.Ports
-	for _, entry := range entries {
-		if g.samePeer(entry) && g.transport() == entry.transport() {
-			ports = subtractPorts(ports, entry.Ports)
+	for _, cut := range cuts {
+		if g.transport() == cut.transport() {
+			ports = subtractPorts(ports, cut.Ports)
 		}
 	}
 	return ports
 }
 
-// AllowsAll reports whether a policy leaves egress open, until it gets its first rule.
-func AllowsAll(spec policy.SecurityGroupSpec) bool {
-	return len(spec.Egress) == 0 && cmp.Or(spec.EgressDefault, policy.Allow) == policy.Allow
-}
-
-// Revoke is Subtract, but it fails if an entry would close nothing. Its warnings name what stays open.
-// siblings are the subnets of a container's network, which are open whatever its list says.
-func Revoke(
-	spec policy.SecurityGroupSpec, rules []policy.GroupEgress, siblings ...netip.Prefix,
-) (rest policy.SecurityGroupSpec, warnings []string, _ error) {
-	if AllowsAll(spec) || spec.EgressDefault == policy.Audit {
-		return spec, nil, errors.New("no policy of its own closes the endpoint's egress, so there is nothing to revoke")
-	}
-	rest = Subtract(spec, rules)
-	before := Grants(spec.Egress...)
-	after := Grants(rest.Egress...)
-	entries := Grants(rules...)
+// CheckRevoked fails if a revoked rule has closed nothing, or has opened something. Its warning names what stays
+// open. neighbours are the rules for a container's network, which are open whatever its list says.
+func CheckRevoked(revoked, before []policy.GroupEgress, after Set, neighbours []policy.GroupEgress) (string, error) {
+	was := Grants(before...)
+	now := Grants(after.Rules...)
+	entries := Grants(revoked...)
 	for _, entry := range entries {
-		if err := checkClosed(entry, before, after); err != nil {
-			return spec, nil, err
+		if err := checkClosed(entry, was, now, after.Denials); err != nil {
+			return "", err
 		}
 	}
-	isSibling := func(g Grant) bool { return slices.Contains(siblings, g.Peer.CIDR) }
-	if err := checkLookups(before, slices.DeleteFunc(slices.Clone(after), isSibling)); err != nil {
-		return spec, nil, err
+	if err := checkLookups(was, Grants(Subtract(after.Rules, neighbours)...)); err != nil {
+		return "", err
 	}
-	if near := within(after, entries...); near != "" {
-		warnings = append(warnings, "the policy still allows "+near)
+	if near := within(now, entries...); near != "" {
+		return "the policy still allows " + near, nil
 	}
-	return rest, warnings, nil
+	return "", nil
 }
 
 // checkLookups fails if fewer rules would let more names resolve.
@@ -130,21 +86,25 @@ func checkLookups(before, after []Grant) error {
 	dns := Grant{Protocol: policy.UDP, Ports: []policy.PortRange{{From: 53, To: 53}}}
 	if i := slices.IndexFunc(after, dns.sharesPorts); lostLastName && i >= 0 {
 		return fmt.Errorf("without a name in the policy, mknet filters no lookups, "+
-			"so a DNS server at %s would resolve every name: revoke that too, or use mknetd policy set", after[i])
+			"so a DNS server at %s would resolve every name: revoke that too, or deny the name", after[i])
 	}
 	return nil
 }
 
-func checkClosed(entry Grant, before, after []Grant) error {
+func checkClosed(entry Grant, before, after []Grant, denials Denials) error {
 	opens := func(g Grant) bool { return g.Opens(entry) }
-	if i := slices.IndexFunc(after, opens); i >= 0 {
-		return fmt.Errorf("%s stays open, because the policy allows %s: revoke that, or use mknetd policy set",
-			entry, after[i])
-	}
-	if slices.ContainsFunc(before, opens) {
+	isEntry := func(g Grant) bool { return g.site() == entry.site() && g.sharesPorts(entry) }
+	denial := denials.Covering(entry)
+	wider := slices.IndexFunc(after, opens)
+	switch near := within(before, entry); {
+	case wider >= 0 && denial == "":
+		return fmt.Errorf("%s stays open, because the policy allows %s: revoke that, or use mknetd policy deny",
+			entry, after[wider])
+	case slices.ContainsFunc(before, isEntry), wider < 0 && slices.ContainsFunc(before, opens):
 		return nil
-	}
-	if near := within(before, entry); near != "" {
+	case denial != "":
+		return fmt.Errorf("%s is not allowed, but denied. To open it, use revoke --deny %s", entry, denial[len(DenialMark):])
+	case near != "":
 		return fmt.Errorf("%s is not in the policy, which has %s", entry, near)
 	}
 	return fmt.Errorf("%s is not in the policy (see mknetd policy show)", entry)

@@ -1,6 +1,7 @@
 package allowlist
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"regexp"
@@ -58,23 +59,28 @@ type scanner struct {
 	lines, entries int
 	maxEntries     int
 	bullets        map[string]bool
+	loneQuote      bool // an earlier line has had nothing else
+	cleaned        bool // see List.Cleaned
 }
 
-func scan(texts []string, maxEntries int) ([]item, error) {
+func scan(texts []string, maxEntries int) (_ []item, cleaned bool, _ error) {
 	s := scanner{maxEntries: maxEntries, bullets: map[string]bool{}}
 	for i, text := range texts {
 		if i+1 < len(texts) && slices.Contains([]string{"#", ";", "//"}, text) {
-			return nil, fmt.Errorf("%q: the shell has split a comment into words: pass the list with -f", text)
+			return nil, false, fmt.Errorf("%q: the shell has split a comment into words: pass the list with -f", text)
 		}
+		s.cleaned = s.cleaned || hasMarks(text)
+		first := len(s.items)
 		if err := s.scanText(plainText(text)); err != nil {
-			return nil, err
+			return nil, false, err
 		}
+		doubtTable(s.items[first:])
 	}
 	if s.bullets["+"] && s.bullets["-"] {
-		return nil, errors.New("lines begin with both '+' and '-', as in a diff: keep only the entries to allow")
+		return nil, false, errors.New("lines begin with both '+' and '-', as in a diff: keep only the entries to allow")
 	}
 	doubtStars(s.items, s.bullets["*"] || (len(s.bullets) > 0 && len(s.items) > 1))
-	return s.items, nil
+	return s.items, s.cleaned || len(s.bullets) > 0, nil
 }
 
 func (s *scanner) scanText(text string) error {
@@ -92,7 +98,15 @@ func (s *scanner) scanText(text string) error {
 		if err != nil {
 			return atLine(place, err)
 		}
+		if len(words) == 0 && hasLoneQuote(line) { // as around a comment of Python
+			s.loneQuote = true
+		}
+		first := len(s.items)
 		s.addItems(words, place)
+		doubtLine(line, s.items[first:])
+		if s.loneQuote && len(s.items) > first {
+			s.items[first].doubt = cmp.Or(s.items[first].doubt, errQuote)
+		}
 		if s.entries > s.maxEntries {
 			return s.tooLong(s.entries)
 		}

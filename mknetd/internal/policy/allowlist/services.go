@@ -87,6 +87,17 @@ func (l *List) addInCluster(c *Cluster, e entry) (replaced bool) {
 	return isFull
 }
 
+// denyInCluster adds the denials for the Service that an entry names. They cover all that it would allow.
+func (l *List) denyInCluster(c *Cluster, e entry) {
+	var allowed List
+	allowed.addInCluster(c, e)
+	l.Warnings = append(l.Warnings, allowed.Warnings...)
+	for _, g := range Grants(allowed.Rules...) {
+		e.peer = g.site()
+		l.Denials = append(l.Denials, e.denials()...)
+	}
+}
+
 // addAmbiguous is addInCluster for a name that may also be a whole domain name.
 func (l *List) addAmbiguous(c *Cluster, e entry) (replaced bool) {
 	written := e.peer.Domain
@@ -128,8 +139,13 @@ func (l *List) addService(c *Cluster, e entry, name serviceName, s *Service, hop
 		l.warnOfUDP(e, s)
 		l.addByName(c, name, e.servicesByName(s))
 	default:
+		if l.ClusterIPs == nil {
+			l.ClusterIPs = map[string][]netip.Addr{}
+		}
+		l.ClusterIPs[c.fullName(name)] = s.ClusterIPs
 		l.addClusterIPs(e, s)
 		l.addLookup(c.fullName(name))
+		l.addLookup("*." + c.fullName(name)) // its SRV records
 	}
 }
 
@@ -160,8 +176,7 @@ func (l *List) addByName(c *Cluster, name serviceName, services []service) {
 
 // addLookup lets a name resolve. Its answers open nothing, so a former ClusterIP closes with its Service.
 func (l *List) addLookup(name string) {
-	need := Lookup(name)
-	l.addRules(need.Peer, ServicePort{need.Protocol, need.Port}.service())
+	l.Rules = append(l.Rules, Lookup(name).Rule())
 }
 
 // addExternalName leaves /private to the tenant, because the target's owner chooses its addresses.

@@ -36,7 +36,7 @@ func TestEntriesKeepTheirMeaning(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, separator := range []string{", ", ",\n", " # learned\n"} {
-			text := strings.Join(want.Entries(), separator)
+			text := strings.Join(want.Words(), separator)
 			if got, err := Parse(o, text); err != nil || meaning(got) != meaning(want) {
 				t.Fatalf("%q: got %s, %v; want %s", text, meaning(got), err, meaning(want))
 			}

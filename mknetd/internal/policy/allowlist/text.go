@@ -30,6 +30,27 @@ func IsEmpty(file []byte) bool {
 	return strings.TrimSpace(withoutComments(textfile.Decode(file))) == ""
 }
 
+// marks matches quotes, emphasis, fences, dividers, headings of Markdown, and the comments of other languages.
+var marks = regexp.MustCompile("(?m)^[^#\n]*([\"'`]|\\*\\*|(^|\\s)//)|^\\s*(;|##+ \\S|[-*_=]{3})")
+
+// hasMarks reports whether a text needs more cleaning than that of '#' comments. An array of JSON leaves no doubt.
+func hasMarks(text string) bool {
+	text = textfile.Decode([]byte(text))
+	return marks.MatchString(text) && !json.Valid([]byte(text))
+}
+
+// ModeLine begins a list that mknetd prints.
+const ModeLine = "# mode: "
+
+// IsEmptyList reports whether a file is a list without entries. A failed command in a pipe prints nothing, so
+// that is none. Unless any comments count, it must be one that mknetd has printed.
+func IsEmptyList(file []byte, anyComments bool) bool {
+	return IsEmpty(file) && len(file) > 0 && (anyComments || strings.HasPrefix(textfile.Decode(file), ModeLine))
+}
+
+// Withheld returns the comment for an entry that only a person may add; see Need.Risk.
+func Withheld(entry, risk string) string { return "# " + entry + " # " + risk }
+
 // plainText returns a list without its comments, and without the brackets of an array.
 func plainText(text string) string {
 	text = fenceLine.ReplaceAllString(textfile.Decode([]byte(text)), "")

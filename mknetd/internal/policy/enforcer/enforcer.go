@@ -33,6 +33,7 @@ type Endpoint struct {
 	Pod        string   // UID of its pod in Kubernetes, if any
 	Probes     bool     // probes from the node pass
 	Own        string   // its own policy as JSON, if any
+	Denied     string   // the denials of its list, in the same form
 	HadList    bool     // its record says that its pod has an allow list
 }
 
@@ -122,7 +123,8 @@ func New(pools policy.Pools) *Enforcer {
 func (e *Enforcer) Open(k Kernel, kept ...uint64) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.kernel, e.emptyList = k, &table{rules: kubepod.ListRules(), domains: true}
+	e.kernel = k
+	e.emptyList = &table{rules: kubepod.EmptyList(), domains: true}
 	e.points, e.identities, e.kept = map[netip.Addr]point{}, map[netip.Addr]uint32{}, map[netip.Addr]bool{}
 	e.classes, e.members, e.inserted = map[uint32][]string{}, map[uint32]int{}, map[uint32]*inserted{}
 	e.unused = map[uint32]bool{}
@@ -276,7 +278,7 @@ func (e *Enforcer) setLocked(ep Endpoint) {
 	documents := e.documents[names]
 	own, unreadable := e.ownLocked(ep)
 	if own != nil {
-		documents = e.withOwnLocked(attached, own, groups)
+		documents = e.withOwnLocked(attached, own, ep.Denied, groups)
 	} else if documents == nil {
 		documents = e.layersLocked(e.rulesLocked(attached), groups)
 		e.documents[names] = documents

@@ -44,6 +44,7 @@ const (
 	pointReject     = uint32(bpf.ProgramPointFlagPOINT_REJECT)
 	pointAudit      = uint32(bpf.ProgramPointFlagPOINT_AUDIT)
 	pointOnlyListed = uint32(bpf.ProgramPointFlagPOINT_ONLY_LISTED)
+	pointDenials    = uint32(bpf.ProgramPointFlagPOINT_DENIALS)
 	pointPodList    = uint32(bpf.ProgramPointFlagPOINT_POD_LIST)
 	pointTLS        = uint32(bpf.ProgramPointFlagPOINT_TLS)
 	pointNames      = uint32(bpf.ProgramPointFlagPOINT_ACL_NAMES) // shifted by the tier

@@ -130,6 +130,9 @@ func (t *table) flags(tier int) (flags uint32) {
 	if t.rules.Policy == kubepod.ListKey {
 		flags |= pointPodList
 	}
+	if tier == int(policy.TierGroups) && len(t.rules.List) > 0 && t.rules.List[0].Action == policy.Deny {
+		flags |= pointDenials
+	}
 	if t.tls {
 		flags |= pointTLS
 	}

@@ -63,7 +63,7 @@ func (ep *endpoint) rules() []policy.Rules {
 	}
 	all = append(all, ep.pod.rules...)
 	if ep.listCloses() {
-		return append(slices.DeleteFunc(all, isGroupEgress), kubepod.ListRules())
+		return append(slices.DeleteFunc(all, isGroupEgress), kubepod.EmptyList())
 	}
 	return all
 }

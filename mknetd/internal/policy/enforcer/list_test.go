@@ -61,7 +61,10 @@ func TestListOnlyNarrows(t *testing.T) {
 			}
 		}
 		listed, protocol := cidr(), oneOf(r, policy.TCP, policy.UDP)
-		withList := append(slices.Clone(cluster), kubepod.ListRules(policy.GroupEgress{To: []policy.Peer{{CIDR: listed}}, Protocol: protocol}))
+		withList := append(slices.Clone(cluster), kubepod.ListRules(policy.SecurityGroupSpec{
+			EgressDefault: policy.Reject,
+			Egress:        []policy.GroupEgress{{To: []policy.Peer{{CIDR: listed}}, Protocol: protocol}},
+		}, nil))
 
 		f, e := open(t, s)
 		err := e.SetPod("uid0", cluster, nil)
@@ -108,7 +111,7 @@ func TestListOfAnUnknownPodAllowsNothing(t *testing.T) {
 func TestUnwrittenListHasAFault(t *testing.T) {
 	f, e := open(t, parse(t, endpoints(0), "acl a {}"))
 	for _, f.stuck = range []string{"point", ""} {
-		if err := e.SetPod("uid0", []policy.Rules{kubepod.ListRules()}, nil); (e.ListFault("uid0") != "") != (f.stuck != "") {
+		if err := e.SetPod("uid0", []policy.Rules{kubepod.EmptyList()}, nil); (e.ListFault("uid0") != "") != (f.stuck != "") {
 			t.Errorf("the fault is %q after the error %v", e.ListFault("uid0"), err)
 		}
 	}
@@ -116,7 +119,7 @@ func TestUnwrittenListHasAFault(t *testing.T) {
 
 func TestListWithoutADataPathHasAFault(t *testing.T) {
 	e := New(pools)
-	if err := e.SetPod("uid0", []policy.Rules{kubepod.ListRules()}, nil); err != nil || e.ListFault("uid0") == "" {
+	if err := e.SetPod("uid0", []policy.Rules{kubepod.EmptyList()}, nil); err != nil || e.ListFault("uid0") == "" {
 		t.Errorf("no fault: %v", err)
 	}
 }

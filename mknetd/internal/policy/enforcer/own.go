@@ -1,7 +1,10 @@
 package enforcer
 
 import (
+	"slices"
+
 	"mknet/mknetd/internal/kernel/datapath/classifier"
+	"mknet/mknetd/internal/policy/kubepod"
 	"mknet/spec/policy"
 )
 
@@ -26,24 +29,41 @@ func (e *Enforcer) ownLocked(ep Endpoint) (*policy.SecurityGroup, error) {
 }
 
 // withOwnLocked returns the layers for documents together with an own group.
-func (e *Enforcer) withOwnLocked(documents policy.Policies, own *policy.SecurityGroup, groups []string) *layers {
+func (e *Enforcer) withOwnLocked(
+	documents policy.Policies, own *policy.SecurityGroup, denied string, groups []string,
+) *layers {
 	documents.Groups = append(documents.Groups, own)
-	l := e.layersLocked(e.rulesLocked(documents), groups)
+	l := e.layersLocked(withDenials(e.rulesLocked(documents), denied), groups)
 	for i := range policy.Directions {
 		l.tables[i][policy.TierGroups].own = true
 	}
 	return l
 }
 
-// CheckOwn returns a *policy.Error if the endpoint cannot have this policy beside its groups.
-func (e *Enforcer) CheckOwn(ep policy.Endpoint, own *policy.SecurityGroup) error {
+// withDenials puts denials before the egress rules of all groups. Those that this build cannot read deny everything.
+func withDenials(tiers []policy.Rules, denied string) []policy.Rules {
+	at := slices.IndexFunc(tiers, isGroupEgress)
+	if denied == "" || at < 0 {
+		return tiers
+	}
+	denials := []policy.GroupEgress{{Protocol: policy.AnyProtocol}}
+	if group, err := policy.ParseOwn([]byte(denied)); err == nil {
+		denials = group.Spec.Egress
+	}
+	tiers[at].Reject = tiers[at].Reject || tiers[at].Audit // a client must not wait for a timeout
+	tiers[at].List = slices.Concat(kubepod.DenialRules(denials), tiers[at].List)
+	return tiers
+}
+
+// CheckOwn returns a *policy.Error if the endpoint cannot have this policy and these denials beside its groups.
+func (e *Enforcer) CheckOwn(ep policy.Endpoint, own *policy.SecurityGroup, denied string) error {
 	e.mu.Lock()
 	set := e.set
 	e.mu.Unlock()
 	if err := set.CheckOwn(own); err != nil {
 		return err
 	}
-	for _, rules := range (policy.Policies{Groups: append(set.Groups(ep), own)}).Rules() {
+	for _, rules := range withDenials(policy.Policies{Groups: append(set.Groups(ep), own)}.Rules(), denied) {
 		if over := classifier.Over(rules); over != nil {
 			return &policy.Error{Faults: []policy.Fault{{Document: "policy", Path: rules.Direction.String(), Problem: "with the endpoint's SecurityGroups it " + over[0]}}}
 		}

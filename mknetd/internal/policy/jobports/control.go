@@ -94,7 +94,7 @@ func (j *Job) answer(conn *net.UnixConn) error {
 		return err
 	}
 	changed, err := j.do(req)
-	reply := Reply{Changed: changed.text(), Now: j.list()}
+	reply := Reply{Changed: changed.Text(), Now: j.list()}
 	if err != nil {
 		reply = Reply{Refusal: err.Error()}
 	}
@@ -130,6 +130,26 @@ func exchange(conn net.Conn, send, receive any) error {
 		err = json.NewDecoder(conn).Decode(receive)
 	}
 	return err
+}
+
+// Follow makes the job of an endpoint relay exactly these ports, and returns the ports that it had before.
+func Follow(ep endpoint.Endpoint, ports api.LocalPorts) (before api.LocalPorts, _ error) {
+	reply, err := Call(ep, List, api.LocalPorts{})
+	if err != nil {
+		return before, err
+	}
+	have, errHave := Parse(reply.Now)
+	want, errWant := Parse(ports)
+	if err := errors.Join(errHave, errWant); err != nil {
+		return reply.Now, err
+	}
+	if gone := have.Without(want).Text(); !IsEmpty(gone) {
+		_, err = Call(ep, Revoke, gone)
+	}
+	if more := want.Without(have).Text(); err == nil && !IsEmpty(more) {
+		_, err = Call(ep, Open, more)
+	}
+	return reply.Now, err
 }
 
 // Call asks the job of an endpoint. The error is UNSUPPORTED if no job takes requests for it.

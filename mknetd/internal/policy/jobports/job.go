@@ -84,7 +84,7 @@ func (j *Job) list() api.LocalPorts {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	named, automatic := j.relay.Ports()
-	text := Set{Ports: named, Auto: j.publisher.runs()}.text()
+	text := Set{Ports: named, Auto: j.publisher.runs()}.Text()
 	for _, port := range automatic {
 		text.Automatic = append(text.Automatic, port.Host)
 	}
@@ -179,7 +179,7 @@ func (j *Job) revoke(s Set) error {
 	named, automatic := j.relay.Ports()
 	ports := j.withAddresses(s.Ports)
 	for _, port := range ports {
-		word := Words(Set{Ports: []loopback.Port{port}}.text())
+		word := Words(Set{Ports: []loopback.Port{port}}.Text())
 		if !slices.Contains(named, port) && !slices.Contains(automatic, port) {
 			return fmt.Errorf("%s is not open (see mknetd policy show)", word)
 		}

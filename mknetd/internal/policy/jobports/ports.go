@@ -7,6 +7,7 @@ package jobports
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"mknet/internal/loopback"
@@ -64,7 +65,35 @@ func Parse(text api.LocalPorts) (s Set, _ error) {
 	return s, nil
 }
 
-func (s Set) text() (text api.LocalPorts) {
+// Plus returns the ports of both sets.
+func (s Set) Plus(more Set) (Set, error) {
+	return Set{Ports: slices.Concat(s.Ports, more.Without(s).Ports), Auto: s.Auto || more.Auto}, nil
+}
+
+// Minus fails if s lacks one of the ports.
+func (s Set) Minus(gone Set) (Set, error) {
+	absent := gone.Without(s).Text()
+	switch {
+	case !IsEmpty(absent) && s.Auto && !gone.Auto:
+		return s, fmt.Errorf("%s is not in the list. If -p auto has opened it, revoke that", Words(absent))
+	case !IsEmpty(absent):
+		return s, fmt.Errorf("%s is not open (see mknetd policy show)", Words(absent))
+	}
+	return s.Without(gone), nil
+}
+
+// Without is Minus without its check.
+func (s Set) Without(gone Set) Set {
+	isGone := map[loopback.Port]bool{}
+	for _, port := range gone.Ports {
+		isGone[port] = true
+	}
+	ports := slices.DeleteFunc(slices.Clone(s.Ports), func(port loopback.Port) bool { return isGone[port] })
+	return Set{Ports: ports, Auto: s.Auto && !gone.Auto}
+}
+
+// Text is the inverse of Parse.
+func (s Set) Text() (text api.LocalPorts) {
 	for _, port := range s.Ports {
 		if port.Published {
 			text.Published = append(text.Published, loopback.FormatPublished(port))
@@ -76,6 +105,13 @@ func (s Set) text() (text api.LocalPorts) {
 		text.Published = append(text.Published, Auto)
 	}
 	return text
+}
+
+// Equal reports whether two valid texts name the same ports.
+func Equal(a, b api.LocalPorts) bool {
+	one, _ := Parse(a)
+	other, _ := Parse(b)
+	return IsEmpty(one.Without(other).Text()) && IsEmpty(other.Without(one).Text())
 }
 
 // IsEmpty reports whether a text names no port.

@@ -3,22 +3,44 @@
 package kubepod
 
 import (
+	"fmt"
+	"net/netip"
+
 	"mknet/spec/policy"
 )
 
 // ListKey stands for a pod's allow list in flow records and traces.
 var ListKey = policy.Key{Kind: "annotation", Name: "mknet.internal/allow"}
 
-// ListRules returns an allow list in the form for Enforcer.SetPod.
-func ListRules(entries ...policy.GroupEgress) policy.Rules {
-	group := policy.Own(policy.SecurityGroupSpec{EgressDefault: policy.Reject}.Allowing(entries...))
-	rules := policy.Policies{Groups: []*policy.SecurityGroup{group}}.Rules()[0]
+// DenialRules returns the rules that deny what these would allow. They belong before all rules of the groups.
+func DenialRules(denials []policy.GroupEgress) []policy.Rule {
+	rules := policy.Own(policy.SecurityGroupSpec{Egress: denials}).Rules(policy.Egress).List
+	for i := range rules {
+		rules[i].Action = policy.Deny
+		rules[i].Allow = false
+		rules[i].Path = fmt.Sprintf("deny[%d]", i)
+	}
+	return rules
+}
+
+// EmptyList returns a list that allows nothing.
+func EmptyList() policy.Rules {
+	return ListRules(policy.SecurityGroupSpec{EgressDefault: policy.Reject}, nil)
+}
+
+// ListRules returns a compiled list in the form for Enforcer.SetPod.
+func ListRules(allowed policy.SecurityGroupSpec, denials []policy.GroupEgress) policy.Rules {
+	rules := policy.Policies{Groups: []*policy.SecurityGroup{policy.Own(allowed)}}.Rules()[0]
+	rules.List = append(DenialRules(denials), rules.List...)
 	rules.Policy = ListKey
 	for i := range rules.List {
 		rules.List[i].Policy = ListKey
 	}
 	return rules
 }
+
+// AliasKey is the key for an address of a pod's hostAliases, among the spellings of its list.
+func AliasKey(address netip.Addr) string { return "hostAliases " + address.Unmap().String() }
 
 // StaticKey returns the key of a static pod for Enforcer.SetPod. Its UID comes from an annotation
 // that any tenant can write, so it counts only together with namespace and name.

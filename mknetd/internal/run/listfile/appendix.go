@@ -45,7 +45,14 @@ var array = regexp.MustCompile(`(?m)^\s*\[[[:xdigit:]]*[^[:xdigit:]:]`)
 func appendix(old []byte, entries []string) ([]byte, error) {
 	text := textfile.Decode(old)
 	item := bullet.FindString(text)
-	lines := item + strings.Join(entries, "\n"+item) + "\n"
+	var added strings.Builder
+	for _, entry := range entries {
+		if !strings.HasPrefix(entry, "#") {
+			added.WriteString(item)
+		}
+		added.WriteString(entry + "\n")
+	}
+	lines := added.String()
 	if text != "" && !strings.HasSuffix(text, "\n") {
 		lines = "\n" + lines
 	}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -41,13 +42,14 @@ func (f File) Text() (string, error) {
 	return textfile.Decode(old), err
 }
 
-// Add appends the entries for those needs and ports of localhost that the list lacks, and returns them.
+// Add appends the entries for those needs and ports of localhost that the list lacks, and returns these lines.
+// An entry with a risk becomes a comment.
 // After an error the file is as it was, and the result has the entries that may be missing.
 func (f File) Add(needs []allowlist.Need, hostPorts []uint16) ([]string, error) {
 	defer f.lock()()
 	old, err := f.read() // again, because another run may have added to it
 	list, fault := parse(old)
-	entries := lacking(list, needs, hostPorts)
+	entries := lacking(list, textfile.Decode(old), needs, hostPorts)
 	if err := errors.Join(err, fault); err != nil || len(entries) == 0 {
 		return entries, err
 	}
@@ -90,15 +92,22 @@ func parse(data []byte) (allowlist.List, error) {
 	return allowlist.Parse(allowlist.Options{Host: true}, string(data))
 }
 
-func lacking(list allowlist.List, needs []allowlist.Need, hostPorts []uint16) (entries []string) {
+func lacking(list allowlist.List, text string, needs []allowlist.Need, hostPorts []uint16) (entries []string) {
+	add := func(entry, risk string) {
+		if risk == "" {
+			entries = append(entries, entry)
+		} else if !strings.Contains(text, allowlist.Withheld(entry, "")) {
+			entries = append(entries, allowlist.Withheld(entry, risk))
+		}
+	}
 	for _, need := range needs {
 		if entry := need.Entry(); entry != "" && !need.MetBy(list.Rules) {
-			entries = append(entries, entry)
+			add(entry, need.Risk())
 		}
 	}
 	for _, port := range hostPorts {
 		if !slices.Contains(list.HostPorts, port) {
-			entries = append(entries, fmt.Sprint("localhost:", port))
+			add(fmt.Sprint("localhost:", port), allowlist.RiskOfLocalhost)
 		}
 	}
 	slices.Sort(entries)

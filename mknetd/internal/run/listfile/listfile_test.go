@@ -44,6 +44,7 @@ func sites(names ...string) (needs []allowlist.Need) {
 }
 
 func TestAddKeepsTheForm(t *testing.T) {
+	const withheld = "# localhost:81 # opens a server of this host\n"
 	for _, e := range []textencoding.Encoding{
 		unicode.UTF8, unicode.UTF8BOM, charmap.Windows1252,
 		unicode.UTF16(unicode.LittleEndian, unicode.UseBOM), unicode.UTF16(unicode.BigEndian, unicode.IgnoreBOM),
@@ -51,9 +52,10 @@ func TestAddKeepsTheForm(t *testing.T) {
 	} {
 		for _, end := range []string{"\n", "\r\n", "\r"} {
 			for old, more := range map[string]string{
-				"# Bücher\n":                          "b.test\nlocalhost:81\nx.a.test\n",
+				"# Bücher\n":                          withheld + "b.test\nx.a.test\n",
 				"*.A.test\nlocalhost:80-81 # café":    "\nb.test\n",
-				"- x.a.test:*\n- b.test:80\n":         "- b.test\n- localhost:81\n",
+				"- x.a.test:*\n- b.test:80\n":         withheld + "- b.test\n",
+				withheld + "*.test\n":                 "",
 				"x.a.test, b.test\n127.0.0.1:81 # ok": "",
 			} {
 				saved := func(text string) string {

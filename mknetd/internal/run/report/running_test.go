@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"mknet/mknetd/internal/flows/advice"
-	"mknet/mknetd/internal/policy/denylist"
+	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/spec/api"
 )
 
@@ -39,11 +39,11 @@ func TestRunningUnderAFlood(t *testing.T) {
 }
 
 func TestRunningAsksOnlyForWhatIsMissing(t *testing.T) {
-	deny, err := denylist.Parse("known.example.org")
+	deny, err := allowlist.ReadWords([]string{"!known.example.org"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := Running{Job: Job{Workload: advice.Workload{Name: "agent", Deny: deny}}}
+	r := Running{Job: Job{Workload: advice.Workload{Name: "agent", Deny: deny.Denials}}}
 	for _, step := range [][2]string{
 		{api.FlowDenied, "cured"},
 		{api.FlowAllowed, "cured"},

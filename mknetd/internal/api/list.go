@@ -1,0 +1,183 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"mknet/mknetd/internal/flows/suggest"
+	nodepolicy "mknet/mknetd/internal/policy"
+	"mknet/mknetd/internal/policy/jobports"
+	"mknet/mknetd/internal/policy/lists"
+	"mknet/mknetd/internal/policy/policydir"
+	"mknet/spec/api"
+	"mknet/spec/endpoint"
+)
+
+// showList adds what a workload that learns or audits has needed beyond its list.
+func showList(ctx context.Context, p *Parts, c *call) (any, error) {
+	ep, err := p.Endpoints.Get(ctx, c.id)
+	if err != nil {
+		return nil, err
+	}
+	l, err := listOf(ep)
+	if err != nil {
+		return nil, err
+	}
+	reply := l.Describe()
+	reply.Warnings = p.Lists.Warnings(ep, l)
+	if lists.AllowsAll(reply.Mode) {
+		found, err := p.Lists.Lacking(ctx, ep, l)
+		found.AddTo(&reply)
+		if err != nil {
+			reply.Warnings = append(reply.Warnings, "cannot tell which entries the list lacks: "+err.Error())
+		}
+	}
+	return reply, nil
+}
+
+func changeList(ctx context.Context, p *Parts, c *call, req api.ListRequest) (any, error) {
+	change, err := lists.ReadChange(req, time.Now())
+	if err != nil {
+		return nil, nodepolicy.Refusal(err)
+	}
+	var learned suggest.Lacking
+	if req.Action == api.ListEnforce { // may take seconds, so without the endpoint's lock
+		learned, err = learnedBy(ctx, p, c.id)
+		if err != nil {
+			return nil, err
+		}
+		change.Entries = learned.Entries
+	}
+	result, next, err := editList(ctx, p, c, change)
+	if err != nil {
+		return nil, err
+	}
+	reply := api.List{Mode: next.ActiveMode(), Result: result.Results[0].Action, Warnings: result.Warnings}
+	learned.AddTo(&reply)
+	return reply, nil
+}
+
+func learnedBy(ctx context.Context, p *Parts, gen endpoint.Generation) (none suggest.Lacking, _ error) {
+	ep, err := p.Endpoints.Get(ctx, gen)
+	if err != nil {
+		return none, err
+	}
+	l, err := lists.Of(ep)
+	if err != nil || l.ActiveMode() != api.ListLearn {
+		return none, err
+	}
+	return p.Lists.Lacking(ctx, ep, l)
+}
+
+// listOf asks a job for its ports if no list has them, as for a job of an older release.
+func listOf(ep endpoint.Endpoint) (lists.List, error) {
+	l, err := lists.Of(ep)
+	if err != nil || ep.List != "" || !lists.IsJob(ep) {
+		return l, err
+	}
+	reply, _ := jobports.Call(ep, jobports.List, api.LocalPorts{}) // then the next change of ports closes the others
+	l.Entries.HostPorts = slices.Sorted(slices.Values(reply.Now.Localhost))
+	l.Published = reply.Now.Published
+	return l, nil
+}
+
+// editList is behind each route that changes a list, an own policy or the ports of a job. It edits while
+// the endpoint is locked, so that two calls at once lose nothing.
+func editList(ctx context.Context, p *Parts, c *call, change lists.Change) (api.PolicyChange, lists.List, error) {
+	e := listEdit{Change: change}
+	result, err := p.OwnLists.ChangeList(ctx, c.id, lists.Edit{
+		OnlyCloses: change.OnlyCloses(),
+		Apply:      func(ep endpoint.Endpoint) (lists.List, error) { return e.apply(p.Lists, ep) },
+		Failed:     e.failed,
+	}, c.peer)
+	if err == nil && (e.portsDiffer || e.denialsDiffer) && result.Results[0].Action == policydir.Unchanged {
+		result.Results[0].Action = policydir.Changed
+	}
+	result.Warnings = append(result.Warnings, e.warnings...)
+	return result, e.next, err
+}
+
+// listEdit is one change of one endpoint's list.
+type listEdit struct {
+	lists.Change
+	next          lists.List
+	warnings      []string
+	portsDiffer   bool
+	denialsDiffer bool // no policy shows those of localhost
+	undoPorts     func() error
+}
+
+func (e *listEdit) failed(err error) error {
+	if e.undoPorts == nil {
+		return err
+	}
+	return errors.Join(err, e.undoPorts())
+}
+
+func (e *listEdit) apply(node Lists, ep endpoint.Endpoint) (lists.List, error) {
+	l, err := listOf(ep)
+	if err != nil && e.Action != api.ListSet {
+		return l, err
+	}
+	if err := node.CheckChange(ep, e.Change); err != nil {
+		return l, err
+	}
+	e.Gateway = lists.RelayAddress(ep)
+	e.next, e.warnings, err = l.Edit(e.Change)
+	if err != nil {
+		return l, api.Errorf(api.FailedPrecondition, "%v", err)
+	}
+	if e.Action == api.ListAllow && l.ActiveMode() == "" {
+		e.warnings = append(e.warnings, "no policy of its own had limited the endpoint's egress: "+
+			"now it reaches only what you add, and what its SecurityGroups allow")
+	}
+	if l.IsZero() && e.next.ActiveMode() != "" && e.Action != api.ListSet {
+		e.warnings = append(e.warnings, "the endpoint now accepts a connection only if an ingress rule allows it")
+	}
+	e.portsDiffer = !jobports.Equal(l.Ports(), e.next.Ports())
+	e.denialsDiffer = len(l.Held().Denials) != len(e.next.Held().Denials)
+	if e.Action == api.ListSet {
+		e.warnOfKeptPorts()
+	}
+	return e.next, e.followPorts(ep)
+}
+
+func (e *listEdit) warnOfKeptPorts() {
+	kept := e.next.Ports()
+	if !e.next.Operator.KeepsPorts { // then the file has named those of localhost
+		kept.Localhost = nil
+	}
+	if !jobports.IsEmpty(kept) && len(e.Published) == 0 {
+		e.warnings = append(e.warnings, "these ports stay open until mknetd policy revoke: "+jobports.Words(kept))
+	}
+	if e.next.Operator.KeepsNeighbours {
+		e.warnings = append(e.warnings, "the container keeps its neighbours and published ports; a policy would close them")
+	}
+}
+
+// followPorts changes the relay of a job. The driver of Docker and podman has the relays of containers.
+func (e *listEdit) followPorts(ep endpoint.Endpoint) error {
+	// A job that was stopped may have missed an earlier change.
+	cutsOff := e.Action == api.ListSet || e.Action == api.ListRemove || (e.Action == api.ListAllow && e.OnlyCloses())
+	if !lists.IsJob(ep) || (!cutsOff && !e.portsDiffer) {
+		return nil
+	}
+	had, err := jobports.Follow(ep, e.next.Ports())
+	e.undoPorts = func() error {
+		_, err := jobports.Follow(ep, had)
+		return err
+	}
+	if code := api.CodeOf(err); code == api.Unsupported || code == api.Unavailable {
+		e.undoPorts = nil
+	}
+	if err == nil || !cutsOff {
+		return err
+	}
+	if api.CodeOf(err) != api.Unsupported {
+		e.warnings = append(e.warnings, fmt.Sprintf("the ports of localhost have not changed, so repeat this command: %v", err))
+	}
+	return nil
+}

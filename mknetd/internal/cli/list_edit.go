@@ -1,0 +1,328 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/mknetd/internal/policy/jobports"
+	"mknet/mknetd/internal/policy/lists"
+	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/subcmd"
+	specapi "mknet/spec/api"
+	"mknet/spec/client"
+	"mknet/spec/endpoint"
+	"mknet/spec/policy"
+)
+
+const allowHelp = `Allow adds to the endpoint's list. Without one, the endpoint gets a list that
+rejects all else. Concurrent calls are safe. For a job of run or child run, it
+also publishes ports:
+
+  mknetd policy allow agent example.org localhost:5432 -p 3000
+
+With --network it adds to the list of a network of Docker or podman, for all its containers:
+
+  mknetd policy allow --network jobs example.org
+
+`
+
+const denyHelp = `Deny keeps entries closed, whichever wildcard, SecurityGroup or later entry allows
+them. Open connections end. An entry without a port stands for all ports:
+
+  mknetd policy deny agent telemetry.example.org 192.0.2.0/24:25
+  mknetd policy revoke agent --deny telemetry.example.org
+
+`
+
+const revokeHelp = `Revoke is the inverse of allow. With --deny LIST or '!ENTRY' it ends denials. It also
+removes entries with which the workload started:
+
+  mknetd policy revoke agent example.org localhost:5432 -p 3000
+
+Open connections end, and the addresses that a name has opened close. Without its last
+entry, the endpoint reaches nothing. If an entry is not in the list, or a wildcard or
+a SecurityGroup would keep it open, revoke fails and changes nothing.
+
+`
+
+const setHelp = `Set replaces the list and the policy of one endpoint. Its denials stay.
+If ports stay open that the file does not name, set warns of them. If set succeeds, the
+change is stored and enforced, also for open connections. The file has a LIST as for
+allow, or the spec of a SecurityGroup:
+
+  egressDefault: reject
+  egress:
+  - {to: [{domain: example.org}], protocol: tls, ports: [{port: 443}]}
+
+The rules add to the endpoint's SecurityGroups. Without an ingress rule in any of them,
+the endpoint accepts no connection. NetworkACLs and cluster policies still apply.
+
+With --network the file must have a LIST.
+`
+
+const removeHelp = `Remove drops all changes of allow, deny, revoke, set, learn, audit and enforce. The
+endpoint or --network has its first list and policy again. If it started without them, only
+the policy documents remain. If none of them applies, the endpoint is open.
+`
+
+const modesHelp = `A list is in one of three modes. A change holds at once, and denials hold in each mode:
+
+  mknetd policy learn NAME          allow every site
+  mknetd policy audit NAME          the same, but only to try the list
+  mknetd policy show NAME -o list   print the list, and the entries that it lacks
+  mknetd policy enforce NAME        allow only the list; after learn, add these entries
+
+For all containers of a network of Docker or podman, write --network NETWORK in place of NAME.
+`
+
+// listCommand is a command that changes a list.
+type listCommand struct {
+	*Program
+	action         string
+	options        allowlist.Options
+	paths, publish []string
+	denials        []string // of revoke
+}
+
+func (l *listCommand) command(use, short, long string, args cobra.PositionalArgs) *cobra.Command {
+	l.options.Host = true
+	return orNetwork(asking(&cobra.Command{Use: use, Short: short, Long: long + exitHelp, Args: args}, l.run))
+}
+
+func (l *listCommand) takeFiles(cmd *cobra.Command) {
+	cmd.Flags().StringArrayVarP(&l.paths, "filename", "f", nil,
+		"read a LIST from this `FILE`, or - for standard input; may be given again")
+}
+
+func (p *Program) policyAllow() *cobra.Command {
+	l := &listCommand{Program: p, action: specapi.ListAllow, options: allowlist.Options{Running: true}}
+	cmd := l.command("allow NAME LIST...", "let one endpoint or --network reach more domain names",
+		allowHelp+subcmd.ListHelp, cobra.MinimumNArgs(1))
+	l.takeFiles(cmd)
+	cmd.Flags().BoolVar(&l.options.Private, "private", false, subcmd.PrivateHelp)
+	cmd.Flags().StringSliceVarP(&l.publish, "publish", "p", nil,
+		"let the host's localhost reach this TCP `PORT` of a job, as for run; also auto")
+	return cmd
+}
+
+func (p *Program) policyDeny() *cobra.Command {
+	l := &listCommand{Program: p, action: specapi.ListAllow, options: allowlist.Options{Deny: true}}
+	cmd := l.command("deny NAME LIST...", "keep names or addresses closed for one endpoint or --network",
+		denyHelp+subcmd.ListHelp, cobra.MinimumNArgs(1))
+	l.takeFiles(cmd)
+	return cmd
+}
+
+func (p *Program) policyRevoke() *cobra.Command {
+	l := &listCommand{Program: p, action: specapi.ListRevoke, options: allowlist.Options{Idle: true}}
+	cmd := l.command("revoke NAME LIST...", "take entries or ports out of the list of one endpoint or --network",
+		revokeHelp+subcmd.ListHelp, cobra.MinimumNArgs(1))
+	l.takeFiles(cmd)
+	cmd.Flags().StringSliceVarP(&l.publish, "publish", "p", nil, "stop publishing this `PORT` of a job, written as for allow")
+	cmd.Flags().StringArrayVar(&l.denials, "deny", nil, "end the denials of this `LIST`; may be given again")
+	return cmd
+}
+
+func (p *Program) policySet() *cobra.Command {
+	l := &listCommand{Program: p, action: specapi.ListSet}
+	cmd := l.command("set NAME -f FILE", "replace the list or policy of one endpoint or --network",
+		setHelp, cobra.ExactArgs(1))
+	cmd.Flags().StringArrayVarP(&l.paths, "filename", "f", nil, "file with the list or policy, - for standard input")
+	return cmd
+}
+
+func (p *Program) policyRemove() *cobra.Command {
+	l := &listCommand{Program: p, action: specapi.ListRemove}
+	return l.command("remove NAME", "drop your changes of an endpoint's or --network's list and policy",
+		removeHelp, cobra.ExactArgs(1))
+}
+
+func (p *Program) policyMode(mode, short string) *cobra.Command {
+	l := &listCommand{Program: p, action: mode}
+	return l.command(mode+" NAME", short, modesHelp, cobra.ExactArgs(1))
+}
+
+func (l *listCommand) run(cmd *cobra.Command, c *client.Client, args []string) error {
+	name := ""
+	if !forNetwork(cmd) {
+		name = args[0]
+		args = args[1:]
+	}
+	in, err := l.read(cmd, args)
+	if err != nil {
+		return err
+	}
+	if l.action != specapi.ListRevoke {
+		l.Warn(in.Warnings...)
+	}
+	req := specapi.ListRequest{Action: l.action, Entries: in.Entries.Words(), Published: l.publish}
+	if in.Policy != nil {
+		req.Policy = lists.Text(in.Policy.Spec())
+	}
+	if forNetwork(cmd) {
+		return l.changeNetwork(cmd, c, req)
+	}
+	return eachLink(cmd.Context(), c, name, func(ep endpoint.Endpoint) error {
+		what := name
+		if l.action == specapi.ListSet {
+			what = l.paths[0]
+		}
+		err := l.changeLink(cmd.Context(), c, ep, req, in.Entries.HostPorts)
+		return l.changed(what, specapi.PolicyChange{}, err)
+	})
+}
+
+// read returns the sum of some words and the flags.
+func (l *listCommand) read(cmd *cobra.Command, words []string) (in lists.Input, _ error) {
+	if l.action == specapi.ListSet && len(l.paths) != 1 {
+		return in, errors.New("name one file with the policy: mknetd policy set NAME -f FILE")
+	}
+	if err := subcmd.CheckNoFile(words); err != nil && l.action == specapi.ListAllow {
+		return in, fmt.Errorf("%w, or use -f", err)
+	}
+	if err := errors.Join(in.Add(l.options, words...), in.Add(allowlist.Options{Deny: true}, l.denials...)); err != nil {
+		return in, err
+	}
+	for _, path := range l.paths {
+		if err := l.readFile(cmd, &in, path); err != nil {
+			return in, err
+		}
+	}
+	needsEntries := l.action == specapi.ListAllow || l.action == specapi.ListRevoke
+	if needsEntries && in.Entries.IsZero() && len(l.publish) == 0 {
+		return in, fmt.Errorf("name what to %s: mknetd policy %[1]s NAME example.org", cmd.Name())
+	}
+	_, err := jobports.Parse(specapi.LocalPorts{Published: l.publish})
+	return in, err
+}
+
+func (l *listCommand) readFile(cmd *cobra.Command, in *lists.Input, path string) error {
+	text, err := readLimited(cmd.InOrStdin(), path)
+	if err != nil {
+		return err
+	}
+	name := quote.Visible(path)
+	takesPolicy := l.action == specapi.ListSet && !forNetwork(cmd)
+	switch {
+	case l.action == specapi.ListSet && allowlist.IsEmptyList(text, forNetwork(cmd)):
+		return nil
+	case takesPolicy, allowlist.IsList(text):
+	case forNetwork(cmd):
+		return fmt.Errorf("%s has no list of names, and a network takes no policy", name)
+	default:
+		return fmt.Errorf("%s has no list of names; for a policy, use mknetd policy set", name)
+	}
+	err = in.AddFile(l.options, name, text)
+	if err == nil || !takesPolicy {
+		return wrapUnlessNil(name, err)
+	}
+	details := []string{err.Error()}
+	if faults, ok := errors.AsType[*policy.Error](err); ok {
+		details = faults.Lines()
+	}
+	return l.changed(path, specapi.PolicyChange{}, &specapi.Error{Code: specapi.InvalidArgument, Details: details})
+}
+
+func wrapUnlessNil(name string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%s: %w", name, err)
+}
+
+func (l *listCommand) changeLink(
+	ctx context.Context, c *client.Client, ep endpoint.Endpoint, req specapi.ListRequest, hostPorts []uint16,
+) error {
+	list, err := sendChange(ctx, c, ep.Generation, req)
+	if refused, ok := errors.AsType[*specapi.Error](err); ok && l.action != specapi.ListSet && len(refused.Details) == 0 &&
+		refused.Code == specapi.InvalidArgument {
+		return errors.New(refused.Message) // with the status for wrong arguments
+	}
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(l.Stdout, "%s/%s %s\n", policy.OwnKey.Kind, ep.PodName(), list.Result)
+	l.noteLearned(list, quote.Word(ep.PodName()))
+	switch {
+	case l.action == specapi.ListRemove && ep.BasePolicy != "" && !lists.IsJob(ep):
+		l.Note("the endpoint has the policy of its network " + ep.Network + " again")
+	case l.action == specapi.ListSet, l.action == specapi.ListAllow && ep.Policy == "":
+		l.noteEnd(ep)
+	case l.action == specapi.ListAllow && ep.Network == lists.ChildNetwork:
+		l.NoteGateway(ep, hostPorts)
+	}
+	return nil
+}
+
+// sendChange takes the older route for a policy alone, so that an operator can cut a workload off while
+// the mknetd of an older release still runs.
+func sendChange(
+	ctx context.Context, c *client.Client, gen endpoint.Generation, req specapi.ListRequest,
+) (list specapi.List, _ error) {
+	if req.Policy == "" || len(req.Entries) > 0 {
+		return c.ChangeEndpointList(ctx, gen, req)
+	}
+	change, err := c.SetEndpointPolicy(ctx, gen, req.Policy)
+	if err != nil {
+		return list, err
+	}
+	part, err := lists.PartOf(req.Policy)
+	list.Mode = lists.List{Part: part}.ActiveMode()
+	list.Result = change.Results[0].Action
+	list.Warnings = change.Warnings
+	return list, err
+}
+
+// noteLearned prints the rest of a reply. who names the list in a command.
+func (l *listCommand) noteLearned(list specapi.List, who string) {
+	if len(list.Needed) > 0 {
+		fmt.Fprintf(l.Stderr, "mknetd: added to the list:\n  %s\n", strings.Join(list.Needed, "\n  "))
+	}
+	for _, e := range list.Withheld {
+		l.Note(fmt.Sprintf("left out %s, because it %s. If you agree: mknetd policy allow %s %s",
+			e.Entry, e.Note, who, quote.Word(e.Entry)))
+	}
+	l.Warn(list.Warnings...)
+	if lists.AllowsAll(list.Mode) {
+		l.Note("every site that is not denied stays open until: mknetd policy enforce " + who)
+	}
+}
+
+// noteEnd tells the operator if a restart would leave the endpoint without a policy.
+func (p *Program) noteEnd(ep endpoint.Endpoint) {
+	if ep.BasePolicy == "" && links.OfContainerEngine(ep) {
+		p.Note("this policy ends when the container is removed. To begin closed, make its network with -o allow=LIST")
+	} else if ep.BasePolicy == "" {
+		p.Note(`this policy ends with the endpoint, also at a restart. ` +
+			`To begin closed, give the network's CNI configuration the key "list" or "policy"`)
+	}
+}
+
+func (l *listCommand) changeNetwork(cmd *cobra.Command, c *client.Client, change specapi.ListRequest) error {
+	if len(change.Published) > 0 {
+		return errors.New("-p does not go with --network: give it to `docker run` or `podman run`")
+	}
+	req := specapi.NetworkListRequest{Network: networkOf(cmd), Action: change.Action, Entries: change.Entries}
+	list, err := c.ChangeNetworkList(cmd.Context(), req)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(l.Stdout, "network/%s %s\n", quote.Visible(req.Network), list.Result)
+	l.noteLearned(list, "--network "+quote.Word(req.Network))
+	if list.Changed && !lists.AllowsAll(list.Mode) {
+		options := fmt.Sprintf("  allow: %q\n", strings.Join(list.Allow, ", "))
+		if list.Deny != "" {
+			options += fmt.Sprintf("  deny: %q\n", list.Deny)
+		}
+		l.Note("the change ends with the network, as at `compose down`. To keep it, put this into driver_opts or -o, " +
+			"in place of allow, allow-private, deny, learn and audit:\n" + options +
+			"After that edit, give `compose up` the flag --force-recreate.")
+	}
+	return nil
+}

@@ -1,0 +1,103 @@
+package policy
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+
+	"mknet/mknetd/internal/flows/suggest"
+	"mknet/mknetd/internal/kernel/datapath"
+	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/mknetd/internal/policy/lists"
+	"mknet/mknetd/internal/policy/policydir"
+	"mknet/spec/api"
+	"mknet/spec/endpoint"
+	spec "mknet/spec/policy"
+)
+
+// CheckChange returns an error if a part of a change would have no effect on this endpoint.
+func (m *Manager) CheckChange(ep endpoint.Endpoint, c lists.Change) error {
+	const forJobs = "%s works only for a job of mknetd run or child run%s, and %s is none"
+	switch {
+	case len(c.Published) > 0 && !lists.IsJob(ep):
+		return api.Errorf(api.InvalidArgument, forJobs, "-p", "", ep.Attachment)
+	case c.Action == api.ListRevoke:
+		return m.checkGroups(ep, allowlist.Grants(c.Rules()...))
+	case len(c.Entries.HostPorts) > 0 && !hasRelay(ep):
+		return api.Errorf(api.InvalidArgument, forJobs, "localhost:PORT", " or for Docker and podman", ep.Attachment)
+	}
+	if err := RefuseHost(c.Entries.Rules); err != nil && hasRelay(ep) {
+		return Refusal(err)
+	}
+	return nil
+}
+
+// hasRelay reports whether localhost:PORT is the only way from an endpoint to its host.
+func hasRelay(ep endpoint.Endpoint) bool { return lists.IsJob(ep) || links.OfContainerEngine(ep) }
+
+// checkGroups fails if a SecurityGroup of the endpoint keeps one of the entries open.
+func (m *Manager) checkGroups(ep endpoint.Endpoint, entries []allowlist.Grant) error {
+	for _, group := range m.rules.Set().Groups(policydir.Subject(ep)) {
+		for _, g := range allowlist.Grants(group.Spec.Egress...) {
+			if i := slices.IndexFunc(entries, g.Opens); i >= 0 {
+				return api.Errorf(api.FailedPrecondition, "%s stays open, because %s allows %s: use mknetd policy deny",
+					entries[i], group.Key(), g)
+			}
+		}
+	}
+	return nil
+}
+
+// hostNames are what users of Docker and podman call the host.
+var hostNames = []string{"host.docker.internal", "gateway.docker.internal", "host.containers.internal"}
+
+// RefuseHost returns an error for a rule that names the host, because no rule opens it to a job or a container.
+func RefuseHost(rules []spec.GroupEgress, gateways ...netip.Addr) error {
+	if len(rules) == 0 { // as for most containers
+		return nil
+	}
+	addresses, err := net.InterfaceAddrs()
+	for _, a := range addresses {
+		if p, err := netip.ParsePrefix(a.String()); err == nil {
+			gateways = append(gateways, p.Addr())
+		}
+	}
+	for _, g := range allowlist.Grants(rules...) {
+		if !g.Protocol.HasPorts() || g.Ports[0].To == 53 { // the firewall has exceptions for ICMP and DNS
+			continue
+		}
+		a := g.Peer.CIDR.Addr()
+		isAddress := g.Peer.CIDR.IsSingleIP() && (a.IsLoopback() || slices.Contains(gateways, a))
+		isLocalhost := g.Peer.Domain == "localhost" && g.Protocol != spec.TLS // many lists have a bare localhost
+		if isAddress || isLocalhost || slices.Contains(hostNames, g.Peer.Domain) {
+			return fmt.Errorf("%s is this host, which stays closed. For a TCP port of it, allow localhost:PORT, "+
+				"as in allow=localhost:%d, and connect to localhost", g, g.Ports[0].From)
+		}
+	}
+	return err
+}
+
+// Lacking returns the entries that an endpoint has used since it learns or audits, and that its list lacks.
+func (m *Manager) Lacking(ctx context.Context, ep endpoint.Endpoint, l lists.List) (suggest.Lacking, error) {
+	log, err := m.flowLog()
+	if err != nil {
+		return suggest.Lacking{}, err
+	}
+	learner := suggest.Learner{List: l, Gateway: lists.RelayAddress(ep), Refuse: func(need allowlist.Need) error {
+		return m.CheckChange(ep, lists.Change{Entries: allowlist.Set{Rules: []spec.GroupEgress{need.Rule()}}})
+	}}
+	err = log.OfEndpoint(ctx, datapath.Identity(ep.Generation), l.Operator.Since, learner.Add)
+	return learner.Lacking(), err
+}
+
+// Warnings returns those that a change to this list would get.
+func (m *Manager) Warnings(ep endpoint.Endpoint, l lists.List) []string {
+	if l.IsZero() {
+		return nil
+	}
+	rights := Compile(ep, l)
+	return append(rights.Warnings, m.ownWarnings(ep, spec.Own(rights.Spec))...)
+}

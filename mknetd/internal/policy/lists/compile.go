@@ -1,0 +1,134 @@
+package lists
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/spec/api"
+	"mknet/spec/endpoint"
+	"mknet/spec/policy"
+)
+
+// Place has the facts about the host that rights depend on.
+type Place struct {
+	Hosts   string     // the host's /etc/hosts
+	Gateway netip.Addr // of a child, if its job relays ports there
+}
+
+// Rights are the meaning of a list.
+type Rights struct {
+	Mode     string // empty: the policy leaves egress open
+	Spec     policy.SecurityGroupSpec
+	Denials  allowlist.Denials // they win over Spec, and over each SecurityGroup
+	Ports    api.LocalPorts    // that a relay must open
+	Warnings []string
+}
+
+// AllowsAll reports whether a mode lets the workload reach every site that is not denied.
+func AllowsAll(mode string) bool { return mode == api.ListLearn || mode == api.ListAudit }
+
+// Compile returns the rights of a list. They depend neither on the order of its entries, nor on its history.
+func Compile(l List, at Place) Rights {
+	sum := l.sum()
+	r := Rights{Mode: sum.mode(), Denials: sum.Entries.Denials, Ports: sum.ports()}
+	r.Spec = l.withNeighbours(sum.Policy.Spec())
+	switch {
+	case AllowsAll(r.Mode):
+		r.Spec.EgressDefault = policy.Audit
+	case sum.Mode == api.ListEnforce && r.Spec.EgressDefault != policy.Deny:
+		r.Spec.EgressDefault = policy.Reject
+	}
+	entries := sum.Entries.Rules
+	if r.Mode == api.ListLearn {
+		entries = append(entries, allowlist.EveryName())
+	}
+	// The warnings about --add-host are about names that DNS resolves.
+	r.Spec.Egress, _ = allowlist.WithHosts(r.Spec.Egress, l.Container.Hosts, nil)
+	entries, _ = allowlist.WithHosts(allowlist.Joined(entries), l.Container.Hosts, r.Spec.Egress)
+	entries, r.Warnings = allowlist.WithHosts(entries, at.Hosts, r.Spec.Egress)
+	r.Spec = r.Spec.Allowing(entries...)
+	if sum.Mode == api.ListAudit {
+		r.Spec = allowlist.WithLookups(r.Spec, l.Container.Hosts+"\n"+at.Hosts)
+	}
+	if at.Gateway.IsValid() {
+		r.Spec = withRelay(r.Spec, r.Ports, at.Gateway)
+	}
+	if at.Gateway.IsValid() && len(r.Ports.Localhost) > 0 { // it stands for localhost, and not for its own address
+		r.Denials = r.Denials.Around(at.Gateway)
+	}
+	return r
+}
+
+// CheckLimits returns an error if no record could have the rights.
+func (r Rights) CheckLimits() error {
+	if size := max(len(Text(r.Spec)), len(r.DenialText())); size > endpoint.MaxPolicyBytes {
+		return fmt.Errorf("the list is too long: its policy has %d bytes as JSON, at most %d fit", size, endpoint.MaxPolicyBytes)
+	}
+	all := policy.SecurityGroupSpec{Egress: slices.Concat(r.Spec.Egress, r.Denials.Rules())}
+	if over := policy.Own(all).Rules(policy.Egress).Over(); over != nil {
+		return fmt.Errorf("the list is too long: it %s", strings.Join(over, "; it "))
+	}
+	return nil
+}
+
+// sum adds up all parts.
+func (l List) sum() Part {
+	var sum Part
+	for _, p := range l.parts() {
+		sum.Mode = cmp.Or(p.Mode, sum.Mode)
+		sum.Entries = sum.Entries.Plus(p.Entries)
+		sum.Policy = sum.Policy.plus(p.Policy)
+		if p.Published != nil {
+			sum.Published = p.Published
+		}
+	}
+	return sum
+}
+
+func (d *Document) plus(more *Document) *Document {
+	if d == nil || more == nil {
+		return cmp.Or(d, more)
+	}
+	return &Document{
+		Ingress:       slices.Concat(d.Ingress, more.Ingress),
+		Egress:        slices.Concat(d.Egress, more.Egress),
+		EgressDefault: cmp.Or(more.EgressDefault, d.EgressDefault),
+	}
+}
+
+func (l List) withNeighbours(spec policy.SecurityGroupSpec) policy.SecurityGroupSpec {
+	if !l.Operator.hasNeighbours() {
+		return spec
+	}
+	neighbours := Part{Policy: l.Container.Neighbours}.minus(l.Operator.Revoked)
+	return neighbours.Policy.plus((*Document)(&spec)).Spec()
+}
+
+// mode returns the mode of a sum. If no part has one, the policy decides.
+func (p Part) mode() string {
+	spec := p.Policy.Spec()
+	switch {
+	case p.Mode != "":
+		return p.Mode
+	case spec.EgressDefault == policy.Audit:
+		return api.ListAudit
+	case len(spec.Egress)+len(p.Entries.Rules) == 0 && cmp.Or(spec.EgressDefault, policy.Allow) == policy.Allow:
+		return ""
+	}
+	return api.ListEnforce
+}
+
+func (p Part) ports() api.LocalPorts {
+	open := slices.DeleteFunc(slices.Clone(p.Entries.HostPorts), p.Entries.Denials.HasHostPort)
+	return api.LocalPorts{Localhost: open, Published: p.Published}
+}
+
+// ActiveMode returns the Mode of Compile.
+func (l List) ActiveMode() string { return l.sum().mode() }
+
+// Ports returns those of Compile.
+func (l List) Ports() api.LocalPorts { return l.sum().ports() }

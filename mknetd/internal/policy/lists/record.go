@@ -1,0 +1,186 @@
+package lists
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/mknetd/internal/policy/jobports"
+	"mknet/spec/api"
+	"mknet/spec/endpoint"
+	"mknet/spec/policy"
+)
+
+// The networks of the endpoints of `mknetd run` and `mknetd child run`.
+const (
+	RunNetwork   = "run"
+	ChildNetwork = "child"
+)
+
+// IsJob reports whether an endpoint is in one of these networks.
+func IsJob(ep endpoint.Endpoint) bool { return ep.Network == RunNetwork || ep.Network == ChildNetwork }
+
+// RelayAddress returns the Gateway of a Place.
+func RelayAddress(ep endpoint.Endpoint) netip.Addr {
+	if ep.Network != ChildNetwork {
+		return netip.Addr{}
+	}
+	return ep.Gateway
+}
+
+// recorded is a List in a record.
+type recorded struct {
+	List
+	// PolicySum shows if an older release has changed the record's Policy, and kept its List.
+	PolicySum uint32 `json:"policySum"`
+}
+
+func sumOf(p endpoint.Policy) uint32 { return crc32.ChecksumIEEE([]byte(p)) }
+
+// Encode returns the List of a record or a request. p is the list's compiled policy.
+func (l List) Encode(p endpoint.Policy) endpoint.List {
+	hasEdits := !l.Operator.IsZero() && (!l.Operator.Replaces || l.Operator.isList())
+	if !l.isList() && !hasEdits && len(l.Networks) == 0 && l.Container == (Container{}) {
+		return "" // the record has both policies anyway
+	}
+	text, _ := json.Marshal(recorded{l, sumOf(p)}) // it has no value that JSON lacks
+	return endpoint.List(text)
+}
+
+// AddTo returns a request for an endpoint with this list. OfRequest is its inverse.
+func (l List) AddTo(req api.CreateRequest) api.CreateRequest {
+	if l.IsZero() {
+		return req
+	}
+	req.List = l.Encode("")
+	if req.List == "" && l.Policy != nil {
+		req.BasePolicy = Text(l.Policy.Spec())
+	}
+	if req.List == "" && l.Operator.Policy != nil {
+		req.Policy = Text(l.Operator.Policy.Spec())
+	}
+	return req
+}
+
+// Equal reports whether two changes are stored alike.
+func (e Edits) Equal(other Edits) bool {
+	a, errA := json.Marshal(e)
+	b, errB := json.Marshal(other)
+	return errA == nil && errB == nil && bytes.Equal(a, b)
+}
+
+// Of returns the list of an endpoint.
+func Of(ep endpoint.Endpoint) (List, error) {
+	var r recorded
+	if ep.List != "" {
+		if err := json.Unmarshal([]byte(ep.List), &r); err != nil {
+			return List{}, fmt.Errorf("read the endpoint's list: %w", err)
+		}
+		if r.PolicySum == sumOf(ep.Policy) {
+			return r.List, nil
+		}
+	}
+	l, err := ofPolicies(ep.BasePolicy, ep.Policy)
+	l.Operator.Entries = l.Operator.Entries.Plus(allowlist.Set{Denials: r.sum().Entries.Denials})
+	return l, err
+}
+
+// OfRequest returns the first list of an endpoint.
+func OfRequest(req api.CreateRequest) (List, error) {
+	l, err := ofPolicies(req.BasePolicy, req.Policy)
+	if err != nil || req.List == "" {
+		return l, err
+	}
+	var r recorded
+	if err := decodeStrictly(req.List, &r); err != nil {
+		return l, fmt.Errorf("list: %w", err)
+	}
+	r.Policy = l.Policy.plus(r.Policy)
+	r.Entries = r.Entries.Plus(l.Entries)
+	if r.Policy.Spec().EgressDefault == "" && r.Mode == "" && r.Operator.IsZero() {
+		r.Mode = api.ListEnforce
+	}
+	if req.Policy != "" {
+		r.Operator = l.Operator
+	}
+	return r.List, r.check()
+}
+
+func (l List) check() error {
+	for _, p := range append(l.parts(), l.Part) {
+		if p.Mode != "" && p.Mode != api.ListEnforce && !AllowsAll(p.Mode) {
+			return fmt.Errorf("list: the mode is %.40q: want enforce, audit or learn", p.Mode)
+		}
+		_, err := jobports.Parse(p.ports())
+		if err := errors.Join(err, allowlist.CheckHostPorts(p.Entries.HostPorts)); err != nil {
+			return fmt.Errorf("list: %w", err)
+		}
+	}
+	_, _, err := l.Edit(Change{Action: api.ListAllow})
+	return err
+}
+
+// ofPolicies keeps the policies of a record or a request as documents.
+func ofPolicies(base, own endpoint.Policy) (l List, _ error) {
+	var errBase, errOwn error
+	l.Part, errBase = PartOf(base)
+	if own != "" && own != base {
+		l.Operator.Part, errOwn = PartOf(own)
+		l.Operator.Replaces = true
+		l.Operator.KeepsPorts = true
+		l.Operator.Revoked = allowlist.Set{Denials: l.Entries.Denials}.Minus(l.Operator.Entries) // they would outlast it
+	}
+	return l, errors.Join(errBase, errOwn)
+}
+
+// deadAddress is how release 0.6 has denied a name. No machine has it (RFC 6666).
+var deadAddress = netip.MustParseAddr("100::1")
+
+// PartOf returns a part with a policy, which may be empty.
+func PartOf(p endpoint.Policy) (part Part, _ error) {
+	if p == "" {
+		return part, nil
+	}
+	own, err := policy.ParseOwn([]byte(p))
+	if err != nil {
+		return part, err
+	}
+	part.Policy = (*Document)(&own.Spec)
+	var dead allowlist.Set
+	for _, g := range allowlist.Grants(own.Spec.Egress...) {
+		if g.Peer.Address == deadAddress {
+			dead.Rules = append(dead.Rules, allowlist.Lookup(g.Peer.Domain).Rule())
+			dead.Denials = append(dead.Denials, allowlist.DenialOf(g.Peer.Domain))
+		}
+	}
+	part = part.minus(dead)
+	part.Entries.Denials = slices.Clip(dead.Denials)
+	return part, nil
+}
+
+// DenialText returns the Denied of a record.
+func (r Rights) DenialText() endpoint.Policy {
+	rules := r.Denials.Rules()
+	if len(rules) == 0 {
+		return ""
+	}
+	return Text(policy.SecurityGroupSpec{Egress: rules})
+}
+
+// decodeStrictly refuses unknown keys, because a misspelled one could hold denials.
+func decodeStrictly(text endpoint.List, into *recorded) error {
+	decoder := json.NewDecoder(strings.NewReader(string(text)))
+	decoder.DisallowUnknownFields()
+	err := decoder.Decode(into)
+	if key, isUnknown := strings.CutPrefix(fmt.Sprint(err), "json: unknown field "); isUnknown {
+		// A client takes the decoder's words for a sign of an older mknetd.
+		return fmt.Errorf(`has no key %s: want "entries" and "mode", and write a denial as "!NAME"`, key)
+	}
+	return err
+}
