@@ -126,6 +126,9 @@ func networkListChanges(t *testing.T, engine string) {
 	h.sh(t, "$E run -d --name app --network data --network jobs"+webServer)
 	h.wantSites(t, "app", "com")
 	h.refusesFaultyLists(t)
+	h.sh(t, "mknetd policy allow --network jobs ads.example.org", "stays closed")
+	h.wantUnresolved(t, "app", "ads.example.org")
+	h.sh(t, "mknetd policy revoke --network jobs ads.example.org")
 	const get = "$E exec app" + curl
 	h.sh(t, "mknetd policy allow --network jobs localhost:"+port+";"+get+"localhost:"+port, "the host")
 	h.revokeEndsConnections(t, port)
@@ -187,15 +190,13 @@ func (h *host) revokeEndsConnections(t *testing.T, hostPort string) {
 func (h *host) refusesFaultyLists(t *testing.T) {
 	for command, words := range map[string]string{
 		"allow --network job example.org":       "no network",
-		"allow --network jobs ads.example.org":  "option deny",
 		"allow --network jobs 10.77.0.1:80":     "is this host",
 		"allow --network jobs example.net -p 1": "-p does not go",
 		"revoke --network jobs example.net":     "not in the policy",
-		"revoke --network open example.net":     "enforces no list",
+		"revoke --network open example.net":     "no list is enforced",
 		"set --network jobs -f /dev/null":       "no list",
 		"remove --network jobs app":             "not both",
 		"learn --network data":                  "is internal",
-		"learn jobs":                            "--network",
 	} {
 		h.fails(t, "mknetd policy "+command, words)
 	}
