@@ -123,8 +123,10 @@ func (p Part) held() allowlist.Set {
 
 // confine gives a mode to a list that may have left egress open.
 func (l *List) confine(mode string) {
-	// A container's networks may get lists later. These must not widen the operator's.
-	l.Operator.Replaces = l.Operator.Replaces || l.IsZero()
+	if l.IsZero() { // if a container's networks get lists later, these add only their ports of localhost
+		l.Operator.Replaces = true
+		l.Operator.KeepsPorts = true
+	}
 	l.Operator.Mode = mode
 }
 

@@ -241,6 +241,14 @@ func TestEditsOutlastTheSameOnesOfANetwork(t *testing.T) {
 	}
 }
 
+func TestFirstListOfAContainerMeetsALaterNetwork(t *testing.T) {
+	l, _, _ := edited(t, List{}, "allow a.test")
+	l.Networks = []Part{{Name: "shop", Entries: started(t, "b.test localhost:80").Entries}}
+	if got := words(l); got != "a.test localhost:80" {
+		t.Errorf("got %s", got)
+	}
+}
+
 func TestRecordsOfOlderReleases(t *testing.T) {
 	const wildcard = `{"to":[{"domain":"*.a.test"}],"protocol":"tls","ports":[{"port":443}]}`
 	const dead = `{"to":[{"domain":"x.a.test","address":"100::1"}],"protocol":"udp","ports":[{"port":53}]}`
