@@ -101,5 +101,5 @@ func (l linkPolicy) edits(now lists.List) lists.Edits {
 	if endsAudit || (hadRules && len(own.Egress) == 0 && own.EgressDefault != policy.Audit) {
 		own.EgressDefault = policy.Reject
 	}
-	return lists.Edits{Part: lists.Part{Policy: (*lists.Document)(&own)}, Replaces: true, KeepsPorts: true}
+	return lists.Replacing(basePart, lists.Part{Policy: (*lists.Document)(&own)})
 }

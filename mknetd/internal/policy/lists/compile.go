@@ -101,10 +101,13 @@ func (d *Document) plus(more *Document) *Document {
 }
 
 func (l List) withNeighbours(spec policy.SecurityGroupSpec) policy.SecurityGroupSpec {
-	if !l.Operator.hasNeighbours() {
-		return spec
-	}
 	neighbours := Part{Policy: l.Container.Neighbours}.minus(l.Operator.Revoked)
+	if !l.Operator.hasNeighbours() {
+		if !l.Operator.KeepsEgress {
+			return spec
+		}
+		neighbours.Policy = &Document{Egress: neighbours.Policy.Spec().Egress}
+	}
 	return neighbours.Policy.plus((*Document)(&spec)).Spec()
 }
 

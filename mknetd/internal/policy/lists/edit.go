@@ -228,6 +228,7 @@ func (l *List) set(c Change, before Part) {
 	if !onlyPolicy && c.Policy.Spec().EgressDefault == "" {
 		own.Mode = api.ListEnforce
 	}
+	own.KeepsEgress = Replacing(l.Base().sum(), own.Part).KeepsEgress
 	l.Operator = own
 }
 

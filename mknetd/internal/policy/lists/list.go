@@ -41,10 +41,11 @@ type Edits struct {
 	Revoked allowlist.Set `json:"revoked,omitzero"` // from the other parts, also if these get an entry later
 	Since   time.Time     `json:"since,omitzero"`   // earlier flows do not count for learning
 
-	// With Replaces, only the denials of the other parts count, and what the two other fields keep.
+	// With Replaces, only the denials of the other parts count, and what the other fields keep.
 	Replaces        bool `json:"replaces,omitempty"`
 	KeepsPorts      bool `json:"keepsPorts,omitempty"`
 	KeepsNeighbours bool `json:"keepsNeighbours,omitempty"`
+	KeepsEgress     bool `json:"keepsEgress,omitempty"` // see Replacing
 }
 
 // Container are the facts about a container that its rules depend on.
@@ -114,10 +115,21 @@ func (l List) parts() []Part {
 
 // over returns what the edits leave of another part.
 func (e Edits) over(p Part) Part {
-	if e.Replaces {
-		p = p.outlasting(e.KeepsPorts)
+	if !e.Replaces {
+		return p.minus(e.Revoked)
 	}
-	return p.minus(e.Revoked)
+	rest := p.outlasting(e.KeepsPorts)
+	if e.KeepsEgress {
+		rest.Mode = p.Mode
+		rest.Entries.Rules = p.Entries.Rules
+	}
+	return rest.minus(e.Revoked)
+}
+
+// Replacing returns the edits by which a policy stands in for the other parts. If both leave egress open, the policy
+// has lifted no list, so the first list of a container's networks still confines it.
+func Replacing(others, own Part) Edits {
+	return Edits{Part: own, Replaces: true, KeepsPorts: true, KeepsEgress: others.mode() == "" && own.mode() == ""}
 }
 
 // outlasting returns what `policy set` leaves of a part.

@@ -249,6 +249,19 @@ func TestFirstListOfAContainerMeetsALaterNetwork(t *testing.T) {
 	}
 }
 
+func TestAPolicyLiftsOnlyAListThatWasThere(t *testing.T) {
+	ingress := started(t, "ingress: [{from: [{cidr: 10.9.9.0/24}], protocol: all}]").Policy
+	listed := started(t, "a.test")
+	for want, before := range map[string]List{"a.test enforce": {}, " ": listed} {
+		l, _, err := before.Edit(Change{Action: api.ListSet, Policy: ingress})
+		l = throughRecord(t, l)
+		l.Part = listed.Part
+		if got := words(l) + " " + l.ActiveMode(); err != nil || got != want {
+			t.Errorf("got %q, %v, want %q", got, err, want)
+		}
+	}
+}
+
 func TestRecordsOfOlderReleases(t *testing.T) {
 	const wildcard = `{"to":[{"domain":"*.a.test"}],"protocol":"tls","ports":[{"port":443}]}`
 	const dead = `{"to":[{"domain":"x.a.test","address":"100::1"}],"protocol":"udp","ports":[{"port":53}]}`

@@ -131,9 +131,9 @@ func ofPolicies(base, own endpoint.Policy) (l List, _ error) {
 	var errBase, errOwn error
 	l.Part, errBase = PartOf(base)
 	if own != "" && own != base {
-		l.Operator.Part, errOwn = PartOf(own)
-		l.Operator.Replaces = true
-		l.Operator.KeepsPorts = true
+		var part Part
+		part, errOwn = PartOf(own)
+		l.Operator = Replacing(l.Part, part)
 		l.Operator.Revoked = allowlist.Set{Denials: l.Entries.Denials}.Minus(l.Operator.Entries) // they would outlast it
 	}
 	return l, errors.Join(errBase, errOwn)

@@ -46,7 +46,7 @@ func mixedLists(t *testing.T, engine string) {
 		h.sh(t, "mknetd policy revoke job example.org; $E network connect own job; $E network disconnect org job")
 		h.sh(t, "$E run --rm --network own box"+curl+"http://job", "sibling")
 		h.wantPublished(t, netlab.HostAddr)
-		h.wantSites(t, "job", "")
+		h.wantSites(t, "job", "com")
 	})
 	run("no container's address is learned", "-o learn=true", "--network org -p 8080:80", func(t *testing.T) {
 		h.await(t, "$E run --rm --network own box"+curl+netlab.HostAddr+":8080", "sibling")

@@ -40,7 +40,8 @@ func (h *host) awaitNoLists(t *testing.T) {
 // wantSites tries example.com, .net and .org, and wants only those with these endings to answer.
 func (h *host) wantSites(t *testing.T, container, endings string) {
 	t.Helper()
-	out, _ := h.try("$E exec " + container + curl + "https://example.{com,net,org}")
+	// The errors go to stdout, because an engine can cut a line of one stream with the other.
+	out, _ := h.try("$E exec " + container + curl + "--stderr - https://example.{com,net,org}")
 	if strings.Count(out, "site ")+strings.Count(out, "curl: (") != 3 {
 		t.Fatalf("curl has not run: %s", out)
 	}

@@ -38,8 +38,8 @@ func namesOfTheHost(t *testing.T, engine, withOption string) {
 	}
 	h.fails(t, "$E network create -d mknet --subnet 172.26.0.0/24 -o allow-private=172.26.0.1:8443 wrong", cure)
 	h.fails(t, "$E run --rm --network "+withOption+"allow=host.docker.internal:8443 box true", cure)
-	h.fails(t, "mknetd policy allow job localhost:8443", cure)
-	h.fails(t, "mknetd policy allow job 127.0.0.1:8443", cure)
+	h.sh(t, "mknetd policy allow job localhost:8443", "unchanged")
+	h.sh(t, "mknetd policy allow job 127.0.0.1:8443", "unchanged")
 	h.sh(t, "mknetd policy allow job example.org 2>&1 | (! grep 'stays closed')")
 }
 
