@@ -49,7 +49,7 @@ func (o override) isUnedited(edits map[string]lists.Edits) bool {
 
 func hasOldRecord(ep endpoint.Endpoint) bool { return ep.List == "" && ep.BasePolicy != "" }
 
-// withRecords is for a container whose changes only its old records have, as with release 0.5.
+// withRecords reads the changes from a container's records. Release 0.5 has stored them only there.
 func (o override) withRecords(eps []endpoint.Endpoint) override {
 	if o.Edits == nil && len(o.Links) == 0 {
 		for _, ep := range eps {

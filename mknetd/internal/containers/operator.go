@@ -32,7 +32,8 @@ type override struct {
 	unknown bool // see waitsForID
 }
 
-// link returns the changes for a network. A new network follows a changed link, and first one with a policy of its own.
+// link returns the changes for a network. A new network takes those of another link.
+// It prefers a link whose list was replaced.
 func (o override) link(network string) (found lists.Edits) {
 	if edits, known := o.Edits[network]; known {
 		return edits
@@ -152,7 +153,7 @@ func (s *Server) containerOfLocked(link endpoint.Attachment) []*member {
 	return nil
 }
 
-// KeepEdits lets change edit the list of a container's link, and stores the result for the container's life.
+// KeepEdits calls change for a container's link. It stores the edited list for the container's life.
 func (s *Server) KeepEdits(
 	ctx context.Context, link endpoint.Attachment, change func() (api.PolicyChange, error),
 ) (result api.PolicyChange, err error) {

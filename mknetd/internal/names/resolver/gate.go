@@ -133,7 +133,7 @@ func (g *gate) handOver(client netip.Addr, o grant, kind dns.Type) (forwarder.Pa
 	return pass, g.open(client, o.name.String(), []grant{o}, forwarder.Answer{Addresses: []netip.Addr{pass.Address}, TTL: forwarder.OwnTTL})
 }
 
-// checkAliases refuses an answer whose CNAMEs lead through a name that the NetworkACL or the list denies.
+// checkAliases refuses an answer if the NetworkACL or the list denies one of its CNAMEs.
 func (g *gate) checkAliases(client netip.Addr, kind uint16, grants []grant, aliases []string) error {
 	for _, alias := range aliases {
 		name := g.writer.Secret.Name(client, alias)

@@ -19,7 +19,7 @@ var (
 	errQuote   = errors.New("has a quote without its partner, which may begin a comment: remove it, or use '#'")
 	errVerdict = errors.New("stands beside a word that may say whether it is allowed: " +
 		"keep only the entries, and write a denial as !name")
-	errColumn = errors.New("stands in a table whose other column may say whether it is allowed: write one entry a line")
+	errColumn = errors.New("stands in a table, and another column may forbid it: write one entry a line")
 	errHosts  = errors.New("blocks the next name in a hosts file, but a list would allow that name: remove the line")
 
 	// commentGap also matches a quote between spaces, which begins a comment in Vim and Basic.

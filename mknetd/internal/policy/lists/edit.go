@@ -200,8 +200,8 @@ func (l *List) remove(c Change, before Part) {
 	own.Revoked = own.Revoked.Plus(c.Entries.Common(rest))
 }
 
-// set keeps the denials, because only revoke ends them. It also keeps what its file cannot say. A list cannot say
-// -p or a container's neighbours. A policy cannot say ports of localhost, but in a child it can drop their packets.
+// set keeps the denials, because only revoke ends them. A file with a list also keeps -p and a container's neighbours.
+// A file with a policy keeps the ports of localhost, unless it drops their packets in a child.
 func (l *List) set(c Change, before Part) {
 	old := l.Operator
 	onlyPolicy := c.Policy != nil && !c.Entries.Allows() && len(c.Published) == 0
