@@ -48,6 +48,8 @@ linters:
           msg: only mknetd/internal/system/nlio opens netlink sockets and reads attributes
         - pattern: ^endpoint\.(Veth|Multikernel|Tap|Netdev)$
           msg: do not compare modes, ask for a property in spec/endpoint/mode.go
+        - pattern: ^traits\.(Docker|Podman)$
+          msg: do not ask for the engine, ask for a property in internal/traits
         - pattern: ^testing\.(T|B|F|TB|common)\.Skip(f|Now)?$
           msg: only package suite skips a test, so that make fails if a tool is missing
         - pattern: ^fmt\.Print(f|ln)?$
@@ -204,6 +206,15 @@ linters:
           deny:
             - {pkg: mknet/mknetd/internal/run, desc: a job is a client of the daemon; only cli and main start one}
             - {pkg: mknet/mknetd/internal/subcmd, desc: only cli and run have commands}
+        jobs:
+          files: ["**/mknetd/internal/run/**", "**/mknetd/internal/subcmd/**", "!$test"]
+          deny:
+            - {pkg: mknet/mknetd/internal/doctor, desc: a job needs none of the daemon's callers}
+            - {pkg: mknet/mknetd/internal/cluster, desc: a job needs none of the daemon's callers}
+            - {pkg: mknet/mknetd/internal/containers, desc: a job needs none of the daemon's callers}
+        policy:
+          files: ["**/mknetd/internal/policy/**", "!$test"]
+          deny: [{pkg: mknet/mknetd/internal/flows, desc: flows imports policy and not the other way}]
         callers:
           files: ["**/mknetd/**", "!**/mknetd/internal/daemon/**", "!$test"]
           deny: [{pkg: mknet/mknetd/internal/engine, desc: only package daemon knows the engine; callers declare the methods that they use}]
@@ -239,6 +250,9 @@ linters:
       - path: _test\.go|tests/|scripts/demo/|/nlio/
         linters: [forbidigo]
         text: opens netlink sockets
+      - path: _test\.go|mknetd/internal/containers/
+        linters: [forbidigo]
+        text: do not ask for the engine
       # These choose a mode.
       - source: '(return|Mode:|cmp\.Or\(req\.Mode,|const .* =) endpoint\.'
         linters: [forbidigo]

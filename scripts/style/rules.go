@@ -5,6 +5,7 @@ import (
 	"go/parser"
 	"go/token"
 	"go/types"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -21,6 +22,7 @@ const (
 	hiddenWrite = "the first clause of this condition changes state: give it a line of its own"
 	parallel    = "this line assigns several values: write one assignment a line"
 	boolMap     = "this map literal hides a branch: write an if"
+	engineName  = "this line asks for a container engine: ask for a property in internal/traits"
 	tooLong     = "this line has more than 120 columns"
 )
 
@@ -41,10 +43,27 @@ func check(path string, source []byte) ([]finding, error) {
 		if advice := adviceFor(node, parents); advice != "" {
 			findings = append(findings, finding{positions.Position(node.Pos()).Line, advice})
 		}
+		if isCore(path) && namesEngine(node) {
+			findings = append(findings, finding{positions.Position(node.Pos()).Line, engineName})
+		}
 		return true
 	})
 	slices.SortStableFunc(findings, func(a, b finding) int { return a.line - b.line })
 	return findings, nil
+}
+
+var corePackages = regexp.MustCompile(`^mknetd/internal/(api|engine|flows|host|ipam|kernel|policy|records|trace)/`)
+
+// isCore reports whether a file must work alike for all callers.
+func isCore(path string) bool {
+	return corePackages.MatchString(path) && !strings.HasSuffix(path, "_test.go")
+}
+
+var engineLiteral = regexp.MustCompile(`^"(docker|podman)-?"$`)
+
+func namesEngine(node ast.Node) bool {
+	literal, ok := node.(*ast.BasicLit)
+	return ok && engineLiteral.MatchString(literal.Value)
 }
 
 // adviceFor returns "" if the node follows the rules.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mknet/mknetd/internal/kernel/links"
+	"mknet/internal/traits"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/jobports"
 	"mknet/mknetd/internal/policy/lists"
@@ -296,7 +296,7 @@ func (l *listCommand) noteLearned(list specapi.List, who string) {
 
 // noteEnd tells the operator if a restart would leave the endpoint without a policy.
 func (p *Program) noteEnd(ep endpoint.Endpoint) {
-	if ep.BasePolicy == "" && links.OfContainerEngine(ep) {
+	if ep.BasePolicy == "" && traits.Of(ep).SharesList {
 		p.Note("this policy ends when the container is removed. To begin closed, make its network with -o allow=LIST")
 	} else if ep.BasePolicy == "" {
 		p.Note(`this policy ends with the endpoint, also at a restart. ` +

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
+	"mknet/internal/traits"
 	"mknet/mknetd/internal/doctor"
-	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/quote"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
@@ -79,7 +79,7 @@ func onlyOne(name string, found []endpoint.Endpoint) (endpoint.Endpoint, error) 
 // oneContainer tells the networks of a container of Docker or podman from replicas.
 func oneContainer(found []endpoint.Endpoint) bool {
 	return !slices.ContainsFunc(found, func(ep endpoint.Endpoint) bool {
-		return !links.OfContainerEngine(ep) || !ep.Namespace.Same(found[0].Namespace)
+		return !traits.Of(ep).SharesList || !ep.Namespace.Same(found[0].Namespace)
 	})
 }
 

@@ -7,7 +7,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"mknet/mknetd/internal/kernel/links"
+	"mknet/internal/traits"
 	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/quote"
 	specapi "mknet/spec/api"
@@ -30,7 +30,7 @@ func traceLocalhost(ctx context.Context, c *client.Client, from string, to trace
 		return specapi.TraceReply{}, fmt.Errorf("--proto %q: must be icmp, tcp or udp", to.protocol)
 	case protocol != policy.TCP:
 		s.Why = "only TCP can reach it"
-	case !lists.IsJob(ep) && !links.OfContainerEngine(ep):
+	case !lists.IsJob(ep) && !traits.Of(ep).RelaysLocalhost:
 		s.Why = "this endpoint has a localhost of its own, and no way to that of the host"
 	default:
 		list, err := lists.Of(ep)

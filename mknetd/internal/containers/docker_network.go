@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"mknet/internal/traits"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/privdir"
@@ -51,7 +52,7 @@ func (n dockerNetwork) ipam(address netip.Prefix) *api.IPAMResult {
 	if i < 0 || i >= len(n.Gateways) {
 		return nil
 	}
-	return &api.IPAMResult{Type: "docker", Address: address, Gateway: n.Gateways[i]}
+	return &api.IPAMResult{Type: traits.Docker, Address: address, Gateway: n.Gateways[i]}
 }
 
 func (s *Server) dockerCreateEndpoint(_ context.Context, c dockerCall) (reply any, _ error) {

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"mknet/internal/traits"
 	"mknet/mknetd/internal/names/dockerdns"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -60,7 +61,7 @@ func (c podmanContainer) ports() (ports []port) {
 func (c podmanContainer) ipam(inFamily func(netip.Addr) bool) *api.IPAMResult {
 	for _, s := range c.Network.Subnets {
 		if i := slices.IndexFunc(c.Own.Addresses, s.Subnet.Contains); i >= 0 && inFamily(s.Subnet.Addr()) {
-			return &api.IPAMResult{Type: "podman", Address: netip.PrefixFrom(c.Own.Addresses[i], s.Subnet.Bits()), Gateway: s.Gateway}
+			return &api.IPAMResult{Type: traits.Podman, Address: netip.PrefixFrom(c.Own.Addresses[i], s.Subnet.Bits()), Gateway: s.Gateway}
 		}
 	}
 	return nil

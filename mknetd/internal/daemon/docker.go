@@ -5,8 +5,8 @@ import (
 	"errors"
 	"syscall"
 
+	"mknet/internal/traits"
 	"mknet/mknetd/internal/containers"
-	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/policy/lists"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -49,7 +49,7 @@ func (d *docker) close() {
 // container returns the endpoint's attachment, and true if the running driver serves it.
 func (d *docker) container(gen endpoint.Generation) (endpoint.Attachment, bool) {
 	ep, err := d.core.records.Get(gen)
-	return ep.Attachment, err == nil && d.driver != nil && links.OfContainerEngine(ep)
+	return ep.Attachment, err == nil && d.driver != nil && traits.Of(ep).SharesList
 }
 
 // ChangeList lets the driver store a container's changes, which must outlast the endpoint.

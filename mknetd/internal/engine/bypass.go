@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"mknet/internal/traits"
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/kernel"
 	"mknet/mknetd/internal/kernel/links"
@@ -13,7 +14,7 @@ import (
 // confinedContainer reports whether a second network would defeat the endpoint's purpose. Docker
 // and podman add one without asking mknet. With CNI, a pod's list of networks is the operator's.
 func confinedContainer(ep endpoint.Endpoint) bool {
-	return links.OfContainerEngine(ep) && ep.Policy != ""
+	return traits.Of(ep).SharesList && ep.Policy != ""
 }
 
 // bypasses is only checked, because such a link is not mknet's to remove.

@@ -12,11 +12,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/traits"
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/kernel/conntrack"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/firewall"
-	"mknet/mknetd/internal/kernel/links"
 	"mknet/spec/endpoint"
 	"mknet/spec/privdir"
 )
@@ -245,7 +245,7 @@ func (s *Shared) lostPorts() (lines []string) {
 	for gen, list := range lost {
 		ep, err := s.store.Get(gen)
 		runs := err == nil && ep.State == endpoint.Ready && ep.DeleteRequested == nil
-		if runs && !links.OfContainerEngine(ep) { // the driver knows its own ports
+		if runs && !traits.Of(ep).OwnsSubnet { // the driver knows its own ports
 			named := list[0].String()
 			if len(list) > 1 {
 				named += fmt.Sprintf(" and %d more", len(list)-1)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 
+	"mknet/internal/traits"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/kernel"
 	"mknet/mknetd/internal/kernel/links"
@@ -49,7 +50,7 @@ func (s *subnets) addLocked(subnet netip.Prefix, user endpoint.Endpoint) {
 	if s.users[subnet] == nil {
 		s.users[subnet] = map[endpoint.Generation]bool{}
 	}
-	s.users[subnet][user.Generation] = links.OfContainerEngine(user)
+	s.users[subnet][user.Generation] = traits.Of(user).OwnsSubnet
 }
 
 func (s *subnets) closedLocked() (list []netip.Prefix) {
@@ -65,7 +66,7 @@ func (s *subnets) closedLocked() (list []netip.Prefix) {
 // last endpoint, and RoutePools repairs it.
 func (s *Shared) SubnetRule(ep endpoint.Endpoint) (rules []kernel.Object) {
 	closeUnusedLocked := func() error {
-		if !links.OfContainerEngine(ep) {
+		if !traits.Of(ep).OwnsSubnet {
 			return nil
 		}
 		return s.links.CloseUnusedAddresses(s.subnets.closedLocked())

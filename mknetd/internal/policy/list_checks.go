@@ -7,9 +7,9 @@ import (
 	"net/netip"
 	"slices"
 
+	"mknet/internal/traits"
 	"mknet/mknetd/internal/flows/suggest"
 	"mknet/mknetd/internal/kernel/datapath"
-	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/policy/policydir"
@@ -36,7 +36,7 @@ func (m *Manager) CheckChange(ep endpoint.Endpoint, c lists.Change) error {
 }
 
 // hasRelay reports whether localhost:PORT is the only way from an endpoint to its host.
-func hasRelay(ep endpoint.Endpoint) bool { return lists.IsJob(ep) || links.OfContainerEngine(ep) }
+func hasRelay(ep endpoint.Endpoint) bool { return lists.IsJob(ep) || traits.Of(ep).RelaysLocalhost }
 
 // checkGroups fails if a SecurityGroup of the endpoint keeps one of the entries open.
 func (m *Manager) checkGroups(ep endpoint.Endpoint, entries []allowlist.Grant) error {

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mknet/mknetd/internal/kernel/links"
+	"mknet/internal/traits"
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/mknetd/internal/policy/enforcer"
 	"mknet/mknetd/internal/policy/lists"
@@ -210,10 +210,10 @@ func (m *Manager) whyClosed(p netip.Prefix, ep endpoint.Endpoint) string {
 	child := !ep.Mode.IsPod()
 	noHost := ep.HostAccess == endpoint.Deny
 	narrow := p.Addr().BitLen()-p.Bits() <= narrowBits
-	hasLocalhost := ep.Network == lists.RunNetwork || links.OfContainerEngine(ep)
+	hasLocalhost := ep.Network == lists.RunNetwork || traits.Of(ep).RelaysLocalhost
 	switch {
 	case !p.IsValid() || !child && !noHost:
-	case links.OfContainerEngine(ep) && (p == ep.Subnet || p == ep.IPv6.Subnet): // the rule for its siblings
+	case traits.Of(ep).OwnsSubnet && (p == ep.Subnet || p == ep.IPv6.Subnet): // the rule for its siblings
 	case ep.Mode.HasShim() && p.IsSingleIP() && p.Addr() == ep.Gateway: // such packets never reach the host's firewall
 	case narrow && ep.Network == lists.ChildNetwork && m.hasHost(p, ep):
 		return "it is this host. For a server of this host, start the child with --allow localhost:PORT, and connect to its gateway"

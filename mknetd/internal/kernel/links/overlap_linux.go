@@ -12,6 +12,7 @@ import (
 
 	"mknet/internal/ipnet"
 	"mknet/internal/nldump"
+	"mknet/internal/traits"
 	"mknet/spec/endpoint"
 )
 
@@ -173,7 +174,7 @@ func (h *Host) Conflict(ep endpoint.Endpoint, ranges []Range) error {
 				continue
 			}
 			// Each engine knows only its own networks. Our unreachable rule would cut the host off that bridge.
-			if OfContainerEngine(ep) && l.Type() == "bridge" {
+			if traits.Of(ep).OwnsSubnet && l.Type() == "bridge" {
 				return fmt.Errorf("address %s: the bridge %s has the subnet %s, so one of the two networks needs another: %w",
 					addr, l.Attrs().Name, ipnet.Prefix(r.Dst), ErrForeign)
 			}

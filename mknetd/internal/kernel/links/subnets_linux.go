@@ -9,15 +9,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/internal/ipnet"
-	"mknet/spec/endpoint"
 )
 
 // unreachablePriority comes right after the rule that finds the endpoints of a subnet.
 const unreachablePriority = PoolPriority + 1
-
-// OfContainerEngine is true for an endpoint of the Docker driver or the podman plugin. Its subnet is
-// all this host's, whereas an IPAM plugin may share one with the LAN.
-func OfContainerEngine(ep endpoint.Endpoint) bool { return ep.IPAM == "docker" || ep.IPAM == "podman" }
 
 func unreachableRule(subnet netip.Prefix) *netlink.Rule {
 	r := netlink.NewRule()
@@ -48,15 +43,4 @@ func (h *Host) CloseUnusedAddresses(subnets []netip.Prefix) error {
 		err = errors.Join(err, unless(unix.EEXIST, h.route.RuleAdd(unreachableRule(subnet))))
 	}
 	return err
-}
-
-// Siblings returns the subnets of a container of Docker or podman, and none for other endpoints.
-func Siblings(ep endpoint.Endpoint) (subnets []netip.Prefix) {
-	if !OfContainerEngine(ep) {
-		return nil
-	}
-	for _, ip := range ep.IPs() {
-		subnets = append(subnets, ip.Subnet)
-	}
-	return subnets
 }

@@ -1,0 +1,34 @@
+// Package traits has the properties that an endpoint gets from the source of its address. They follow from a field
+// that each release has recorded, so they also hold for the endpoints from before an upgrade.
+package traits
+
+import "mknet/spec/endpoint"
+
+// The values of a record's IPAM that have traits. Only package containers may name them; others ask for a trait.
+const (
+	Docker = "docker"
+	Podman = "podman"
+)
+
+// Traits are all false for an endpoint of a CNI runtime or a job.
+type Traits struct {
+	// OwnsSubnet: all of the subnet is this host's, and is isolated from other networks. An IPAM plugin, in
+	// contrast, may share its subnet with the LAN.
+	OwnsSubnet bool
+	// OpenToNetworks: other networks reach the endpoint, unless it has no access to the host.
+	OpenToNetworks bool
+	// SharesList: all links of the namespace have one list, which outlasts them. A foreign link there is a fault.
+	SharesList bool
+	// RelaysLocalhost: mknetd opens the list's ports of localhost in the namespace.
+	RelaysLocalhost bool
+	// HoldsPorts: mknetd listens on the published ports, and relays the clients that DNAT cannot serve.
+	HoldsPorts bool
+}
+
+var bySource = map[string]Traits{
+	Docker: {OwnsSubnet: true, SharesList: true, RelaysLocalhost: true, HoldsPorts: true},
+	Podman: {OwnsSubnet: true, SharesList: true, RelaysLocalhost: true, OpenToNetworks: true},
+}
+
+// Of returns the traits of an endpoint.
+func Of(ep endpoint.Endpoint) Traits { return bySource[ep.IPAM] }
