@@ -30,6 +30,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mknet/internal/shimexit"
 	"mknet/shim/internal/exitcode"
 	data "mknet/shim/pump"
 	"mknet/spec/pump"
@@ -74,7 +75,7 @@ func main() {
 	}
 	fmt.Fprintln(os.Stderr, "mk-shim:", err)
 	if !errors.As(err, new(*failure)) {
-		os.Exit(exitcode.Usage) // cobra's own errors are about the command line
+		os.Exit(shimexit.Usage) // cobra's own errors are about the command line
 	}
 	os.Exit(exitcode.Of(err))
 }

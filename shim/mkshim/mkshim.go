@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"mknet/internal/shimexit"
 	"mknet/shim/internal/carrier"
 	"mknet/shim/internal/exitcode"
 	"mknet/shim/internal/stats"
@@ -114,9 +115,9 @@ func (s *shim) notifyRegularly() (stop func()) {
 
 // The results of [ExitCode] that belong to the ordinary life of a child.
 const (
-	ExitRebooted     = exitcode.SandboxGeneration // 11: the child has booted again
-	ExitGone         = exitcode.Gone              // 13: the endpoint was deleted or unbound, or another shim has it
-	ExitCommandEnded = exitcode.CommandEnded      // 17: the agent's command has ended; see Status.ExitStatus
+	ExitRebooted     = shimexit.SandboxGeneration // 11: the child has booted again
+	ExitGone         = shimexit.Gone              // 13: the endpoint was deleted or unbound, or another shim has it
+	ExitCommandEnded = shimexit.CommandEnded      // 17: the agent's command has ended; see Status.ExitStatus
 )
 
 // ExitCode returns the code with which mk-shim would end after an error of [Run], and 0 for nil.

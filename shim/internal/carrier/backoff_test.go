@@ -41,7 +41,8 @@ func TestDialsWhileTheAgentIsAway(t *testing.T) {
 			})
 			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 			defer cancel()
-			if err := c.carry(ctx, &b); err != nil || dials < want[0] || dials > want[1] {
+			c.binding = b
+			if err := c.carry(ctx); err != nil || dials < want[0] || dials > want[1] {
 				t.Errorf("%s: %d dials in an hour (%v), want %d to %d", url, dials, err, want[0], want[1])
 			}
 		})

@@ -73,8 +73,9 @@ type Carrier struct {
 	revoked atomic.Bool
 
 	// Only Run uses these.
-	withoutDNS bool      // the agent has refused it
-	dnsRead    time.Time // when a new session last asked mknetd for the servers
+	binding    *binding.Binding // attachAgain replaces it
+	withoutDNS bool             // the agent has refused it
+	dnsRead    time.Time        // when a new session last asked mknetd for the servers
 
 	mu     sync.Mutex
 	status Status
@@ -103,7 +104,9 @@ func (c *Carrier) Run(ctx context.Context, joined func(endpoint.Endpoint)) error
 	}
 	joined(b.Endpoint)
 	stopReports := c.startReports(b.Endpoint.Generation)
-	err = c.carry(ctx, &b)
+	c.binding = b
+	err = c.carry(ctx)
+	b = c.binding
 	c.setEnded(err)
 	stopReports(err) // before UNBIND: mknetd accepts reports only from a bound shim
 	mustLeave := ctx.Err() != nil && c.mustLeave(ctx, b)
@@ -119,7 +122,9 @@ func (c *Carrier) Run(ctx context.Context, joined func(endpoint.Endpoint)) error
 
 func (c *Carrier) note(b *binding.Binding) {
 	c.mu.Lock()
-	c.status.Generation, c.status.Address, c.status.MTUBytes = b.Endpoint.Generation, b.Address().String(), b.Endpoint.MTUBytes
+	c.status.Generation = b.Endpoint.Generation
+	c.status.Address = b.Address().String()
+	c.status.MTUBytes = b.Endpoint.MTUBytes
 	if b.Endpoint.DualStack() {
 		c.status.Address6 = b.Address6().String()
 	}
@@ -128,20 +133,24 @@ func (c *Carrier) note(b *binding.Binding) {
 		"mtu", b.Endpoint.MTUBytes, "queues", len(b.Queues), "offloads", b.Offloads.String())
 }
 
-// carry runs one session after the other. It replaces b if the shim has to attach again.
-func (c *Carrier) carry(ctx context.Context, b **binding.Binding) error {
+// carry runs one session after the other.
+func (c *Carrier) carry(ctx context.Context) error {
 	wait := backoff{leaky: c.cfg.Agent.Multikernel()}
 	wrongPeers := 0 // handshakes since the last session
-	lost, ever, checked := time.Now(), false, time.Time{}
+	limit := c.cfg.ConnectTimeout
+	lost := time.Now()
+	var checked time.Time
 	c.setConnecting(nil)
 	for attempt := 0; ; attempt++ {
-		connected, err := c.session(ctx, *b)
-		c.revoked.Store((*b).Revoked())
+		connected, err := c.session(ctx, c.binding)
+		c.revoked.Store(c.binding.Revoked())
 		if ctx.Err() != nil {
 			return nil
 		}
 		if connected > 0 {
-			lost, ever, wrongPeers = time.Now(), true, 0
+			limit = c.cfg.ReconnectTimeout
+			lost = time.Now()
+			wrongPeers = 0
 			if connected > time.Second {
 				wait.reset() // a session that ended at once does not reset the delay
 			}
@@ -153,26 +162,22 @@ func (c *Carrier) carry(ctx context.Context, b **binding.Binding) error {
 		if fatal(err) || wrongPeers == c.wrongPeerLimit() {
 			return err
 		}
-		limit := c.cfg.ConnectTimeout
-		if ever {
-			limit = c.cfg.ReconnectTimeout
-		}
 		if limit > 0 && time.Since(lost) > limit {
 			return fmt.Errorf("agent not reached for %s: %w", limit, err)
 		}
 		c.setConnecting(err)
 		if errors.As(err, new(*data.QueueError)) {
-			if err := c.attachAgain(ctx, b); err != nil {
+			if err := c.attachAgain(ctx); err != nil {
 				return err
 			}
 			c.revoked.Store(false)
 		} else if time.Since(lost) > checkAfter && time.Since(checked) > checkEvery {
 			checked = time.Now()
-			if err := c.stillBound(ctx, (*b).Endpoint); err != nil {
+			if err := c.stillBound(ctx, c.binding.Endpoint); err != nil {
 				return err
 			}
 		}
-		if !sleepUnlessRevoked(ctx, *b, wait.beforeDial(err, connected, time.Since(lost))) {
+		if !sleepUnlessRevoked(ctx, c.binding, wait.beforeDial(err, connected, time.Since(lost))) {
 			return nil
 		}
 	}

@@ -73,8 +73,8 @@ func (c *Carrier) stillBound(ctx context.Context, attached endpoint.Endpoint) er
 
 // attachAgain opens all queues again after one has failed, because that moves the indices of the
 // others. A queue also fails if mknetd takes the child away: then the error is binding.ErrGone.
-func (c *Carrier) attachAgain(ctx context.Context, b **binding.Binding) error {
-	old := *b
+func (c *Carrier) attachAgain(ctx context.Context) error {
+	old := c.binding
 	_ = old.Close() // may fail if the link is gone
 	err := c.confirm(ctx, old)
 	if ctx.Err() != nil {
@@ -87,7 +87,7 @@ func (c *Carrier) attachAgain(ctx context.Context, b **binding.Binding) error {
 	if fresh == nil {
 		return binding.AsGone(err)
 	}
-	*b = fresh
+	c.binding = fresh
 	return nil
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"mknet/internal/shimexit"
 	"mknet/shim/internal/binding"
 	"mknet/shim/internal/carrier"
 	data "mknet/shim/pump"
@@ -13,28 +14,6 @@ import (
 	"mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/pump"
-)
-
-// Exit codes of run; a runtime may act on them. mk-shim tries again after 5, 6, 7 and 16 for as
-// long as --connect-timeout and --reconnect-timeout allow. All others end it at once.
-const (
-	Failed             = 1 // none of the others
-	Usage              = 2
-	Daemon             = 3 // mknetd refused, or cannot be reached
-	Stale              = 4 // another sandbox generation has the endpoint, or the nonce is used
-	NoDevice           = 5 // no vsock in this kernel, no child with that CID, no VMM
-	Refused            = 6 // the child runs, but has no listener on the port
-	TimedOut           = 7 // no answer from the child
-	Authentication     = 8 // the two ends hold different tokens
-	Version            = 9 // of the protocol
-	Sandbox            = 10
-	SandboxGeneration  = 11
-	EndpointGeneration = 12
-	Gone               = 13 // endpoint deleted, bound to another sandbox, or taken over by another shim
-	Unsupported        = 14 // this kernel lacks the transport of the address (transport=multikernel)
-	Token              = 15 // token file not usable
-	AgentRefused       = 16 // the agent could not configure its link
-	CommandEnded       = 17 // the command that the agent started has ended
 )
 
 // Errors that have no type elsewhere.
@@ -64,57 +43,57 @@ func Of(err error) int {
 	case err == nil:
 		return 0
 	case errors.As(err, new(*UsageError)), errors.As(err, new(*transport.AddressError)):
-		return Usage
+		return shimexit.Usage
 	case errors.As(err, new(*session.TokenFileError)), errors.Is(err, ErrTokenFile), errors.Is(err, session.ErrNextToken):
-		return Token
+		return shimexit.Token
 	case errors.As(err, &mismatch):
 		switch mismatch.Field {
 		case pump.Version:
-			return Version
+			return shimexit.Version
 		case pump.Sandbox:
-			return Sandbox
+			return shimexit.Sandbox
 		case pump.SandboxGeneration:
-			return SandboxGeneration
+			return shimexit.SandboxGeneration
 		case pump.EndpointGeneration:
-			return EndpointGeneration
+			return shimexit.EndpointGeneration
 		}
-		return Failed
+		return shimexit.Failed
 	case errors.Is(err, carrier.ErrRebooted):
-		return SandboxGeneration
+		return shimexit.SandboxGeneration
 	case errors.As(err, &closed) && closed.Reason == pump.Exited:
-		return CommandEnded
+		return shimexit.CommandEnded
 	case errors.Is(err, session.ErrAuthentication):
-		return Authentication
+		return shimexit.Authentication
 	case errors.Is(err, binding.ErrGone),
 		errors.As(err, &closed) && (closed.Reason == pump.Displaced || closed.Reason == pump.Unbound):
-		return Gone
+		return shimexit.Gone
 	case errors.Is(err, carrier.ErrStale):
-		return Stale
+		return shimexit.Stale
 	case errors.As(err, &refusal):
 		if refusal.Code == api.StaleGeneration || refusal.Code == api.StaleIdentity {
-			return Stale
+			return shimexit.Stale
 		}
-		return Daemon
+		return shimexit.Daemon
 	case errors.Is(err, client.ErrUnreachable), errors.As(err, new(*client.ReplyError)),
 		errors.As(err, new(*binding.MismatchError)), errors.Is(err, ErrDaemon):
-		return Daemon
+		return shimexit.Daemon
 	case errors.As(err, new(*session.RefusedError)):
-		return AgentRefused
+		return shimexit.AgentRefused
 	case errors.Is(err, session.ErrTimeout), errors.As(err, new(*data.DeadPeerError)):
-		return TimedOut
+		return shimexit.TimedOut
 	case errors.Is(err, session.ErrClosed):
-		return Refused // some VMMs accept before they ask their guest
+		return shimexit.Refused // some VMMs accept before they ask their guest
 	case errors.As(err, &dial):
 		switch dial.Kind {
 		case transport.NoDevice:
-			return NoDevice
+			return shimexit.NoDevice
 		case transport.Refused:
-			return Refused
+			return shimexit.Refused
 		case transport.TimedOut:
-			return TimedOut
+			return shimexit.TimedOut
 		case transport.Unsupported:
-			return Unsupported
+			return shimexit.Unsupported
 		}
 	}
-	return Failed
+	return shimexit.Failed
 }

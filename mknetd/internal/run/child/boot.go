@@ -14,6 +14,7 @@ import (
 
 	"mknet/internal/job"
 	"mknet/internal/offline"
+	"mknet/internal/shimexit"
 	"mknet/mknetd/internal/quote"
 	"mknet/shim/transport"
 	"mknet/spec/api"
@@ -234,9 +235,9 @@ func (b *boot) shimEnded(ctx context.Context) (again bool, err error) {
 	b.handleEvent(shimStatus{})
 	why := quote.Line(cmp.Or(ended.exitMessage, fmt.Sprint("status ", ended.status)))
 	switch ended.status {
-	case shimExited:
+	case shimexit.CommandEnded:
 		return false, nil
-	case shimRebooted:
+	case shimexit.SandboxGeneration:
 		if b.wasOnline && b.Job != nil {
 			return false, lostError("it has rebooted")
 		}
@@ -244,9 +245,9 @@ func (b *boot) shimEnded(ctx context.Context) (again bool, err error) {
 			return false, errRebooted
 		}
 		return false, fmt.Errorf("a child of another boot answers at %s: %s", b.Machine.Agent(), why)
-	case shimSandbox, shimEndpointGeneration:
+	case shimexit.Sandbox, shimexit.EndpointGeneration:
 		return false, fmt.Errorf("another child answers at %s: %s", b.Machine.Agent(), why)
-	case shimUsage, shimAuthentication, shimVersion, shimUnsupported, shimToken:
+	case shimexit.Usage, shimexit.Authentication, shimexit.Version, shimexit.Unsupported, shimexit.Token:
 		return false, fmt.Errorf("mk-shim: %s", why)
 	}
 	// After a DEL, a shim ends by itself or is killed.
@@ -254,7 +255,7 @@ func (b *boot) shimEnded(ctx context.Context) (again bool, err error) {
 	if api.CodeOf(err) == api.NotFound || ep.DeleteRequested != nil {
 		return false, errors.New("the child has lost its endpoint to a DEL, so it was stopped")
 	}
-	if ended.status == shimStale || ended.status == shimGone {
+	if ended.status == shimexit.Stale || ended.status == shimexit.Gone {
 		return false, fmt.Errorf("the child has lost its endpoint, so it was stopped: %s", why)
 	}
 	if why != b.reason { // a shim that fails again and again is told once

@@ -1,5 +1,5 @@
-// Package child is the runtime behind `mknetd child run`. It uses only mknetd's public API and the
-// program mk-shim, so it is also the reference for other runtimes.
+// Package child is the runtime behind `mknetd child run`. It calls mknetd's public API and the
+// program mk-shim, so other runtimes can follow its steps. Only its job (internal/job) has no public protocol.
 //
 // The life of a child:
 //

@@ -17,21 +17,6 @@ import (
 	"mknet/spec/api"
 )
 
-// Exit codes of `mk-shim run`, from spec/runtime.md.
-const (
-	shimUsage              = 2
-	shimStale              = 4
-	shimAuthentication     = 8
-	shimVersion            = 9
-	shimSandbox            = 10
-	shimRebooted           = 11
-	shimEndpointGeneration = 12
-	shimGone               = 13
-	shimUnsupported        = 14
-	shimToken              = 15
-	shimExited             = 17
-)
-
 // The descriptors that a shim inherits.
 const (
 	shimTokenFD = firstInherited + iota
