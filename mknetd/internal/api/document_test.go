@@ -14,7 +14,8 @@ import (
 
 	"mknet/internal/loopback"
 	"mknet/mknetd/internal/api"
-	"mknet/mknetd/internal/policy/jobports"
+	"mknet/mknetd/internal/policy/localports"
+	"mknet/mknetd/internal/run/jobports"
 	specapi "mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -266,7 +267,7 @@ func TestRepliesMatchTheDocument(t *testing.T) {
 // serveJob plays a job with -p auto that has no sockets.
 func serveJob(t *testing.T, gen endpoint.Generation) {
 	empty := loopback.NamespaceFunc(func(func() error) error { return nil })
-	job, err := jobports.Start(jobports.Config{Host: empty, Inside: empty}, jobports.Set{Auto: true})
+	job, err := jobports.Start(jobports.Config{Host: empty, Inside: empty}, localports.Set{Auto: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,11 +9,13 @@ import (
 
 	"mknet/mknetd/internal/flows/suggest"
 	nodepolicy "mknet/mknetd/internal/policy"
-	"mknet/mknetd/internal/policy/jobports"
+	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/mknetd/internal/policy/localports"
 	"mknet/mknetd/internal/policy/policydir"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
+	"mknet/spec/policy"
 )
 
 // showList adds what a workload that learns or audits has needed beyond its list.
@@ -29,7 +31,7 @@ func showList(ctx context.Context, p *Parts, c *call) (any, error) {
 	reply := l.Describe()
 	reply.Warnings = p.Lists.Warnings(ep, l)
 	if lists.AllowsAll(reply.Mode) {
-		found, err := p.Lists.Lacking(ctx, ep, l)
+		found, err := lacking(ctx, p, ep, l)
 		found.AddTo(&reply)
 		if err != nil {
 			reply.Warnings = append(reply.Warnings, "cannot tell which entries the list lacks: "+err.Error())
@@ -69,7 +71,16 @@ func learnedBy(ctx context.Context, p *Parts, gen endpoint.Generation) (none sug
 	if err != nil || l.ActiveMode() != api.ListLearn {
 		return none, err
 	}
-	return p.Lists.Lacking(ctx, ep, l)
+	return lacking(ctx, p, ep, l)
+}
+
+// lacking returns the entries that an endpoint has used since it learns or audits, and that its list lacks.
+func lacking(ctx context.Context, p *Parts, ep endpoint.Endpoint, l lists.List) (suggest.Lacking, error) {
+	learner := suggest.Learner{List: l, Gateway: lists.RelayAddress(ep), Refuse: func(need allowlist.Need) error {
+		return p.Lists.CheckChange(ep, lists.Change{Entries: allowlist.Set{Rules: []policy.GroupEgress{need.Rule()}}})
+	}}
+	err := p.Flows.OfEndpoint(ctx, ep.Generation, l.Operator.Since, learner.Add)
+	return learner.Lacking(), err
 }
 
 // listOf asks a job for its ports if no list has them, as for a job of an older release.
@@ -78,7 +89,7 @@ func listOf(ep endpoint.Endpoint) (lists.List, error) {
 	if err != nil || ep.List != "" || !lists.IsJob(ep) {
 		return l, err
 	}
-	reply, _ := jobports.Call(ep, jobports.List, api.LocalPorts{}) // then the next change of ports closes the others
+	reply, _ := localports.Call(ep, localports.List, api.LocalPorts{}) // then the next change of ports closes the others
 	l.Entries.HostPorts = slices.Sorted(slices.Values(reply.Now.Localhost))
 	l.Published = reply.Now.Published
 	return l, nil
@@ -137,7 +148,7 @@ func (e *listEdit) apply(node Lists, ep endpoint.Endpoint) (lists.List, error) {
 	if l.IsZero() && e.next.ActiveMode() != "" && e.Action != api.ListSet {
 		e.warnings = append(e.warnings, "the endpoint now accepts a connection only if an ingress rule allows it")
 	}
-	e.portsDiffer = !jobports.Equal(l.Ports(), e.next.Ports())
+	e.portsDiffer = !localports.Equal(l.Ports(), e.next.Ports())
 	e.denialsDiffer = len(l.Held().Denials) != len(e.next.Held().Denials)
 	if e.Action == api.ListSet {
 		e.warnOfKeptPorts()
@@ -150,8 +161,8 @@ func (e *listEdit) warnOfKeptPorts() {
 	if !e.next.Operator.KeepsPorts { // then the file has named those of localhost
 		kept.Localhost = nil
 	}
-	if !jobports.IsEmpty(kept) && len(e.Published) == 0 {
-		e.warnings = append(e.warnings, "these ports stay open until mknetd policy revoke: "+jobports.Words(kept))
+	if !localports.IsEmpty(kept) && len(e.Published) == 0 {
+		e.warnings = append(e.warnings, "these ports stay open until mknetd policy revoke: "+localports.Words(kept))
 	}
 	if e.next.Operator.KeepsNeighbours {
 		e.warnings = append(e.warnings, "the container keeps its neighbours and published ports; a policy would close them")
@@ -165,9 +176,9 @@ func (e *listEdit) followPorts(ep endpoint.Endpoint) error {
 	if !lists.IsJob(ep) || (!cutsOff && !e.portsDiffer) {
 		return nil
 	}
-	had, err := jobports.Follow(ep, e.next.Ports())
+	had, err := localports.Follow(ep, e.next.Ports())
 	e.undoPorts = func() error {
-		_, err := jobports.Follow(ep, had)
+		_, err := localports.Follow(ep, had)
 		return err
 	}
 	if code := api.CodeOf(err); code == api.Unsupported || code == api.Unavailable {

@@ -4,8 +4,8 @@ import (
 	"context"
 	"net/http"
 	"testing"
+	"time"
 
-	"mknet/mknetd/internal/flows/suggest"
 	"mknet/mknetd/internal/policy/lists"
 	specapi "mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -25,8 +25,8 @@ func (*fake) CheckChange(endpoint.Endpoint, lists.Change) error { return nil }
 
 func (*fake) Warnings(endpoint.Endpoint, lists.List) []string { return nil }
 
-func (*fake) Lacking(context.Context, endpoint.Endpoint, lists.List) (suggest.Lacking, error) {
-	return suggest.Lacking{}, nil
+func (*fake) OfEndpoint(context.Context, endpoint.Generation, time.Time, func([]specapi.Flow)) error {
+	return nil
 }
 
 func TestFaultyChangesOfANetwork(t *testing.T) {

@@ -3,9 +3,9 @@ package api
 import (
 	"context"
 	"os"
+	"time"
 
 	"mknet/mknetd/internal/api/lineapi"
-	"mknet/mknetd/internal/flows/suggest"
 	"mknet/mknetd/internal/legacy/compat"
 	"mknet/mknetd/internal/policy/lists"
 	"mknet/spec/api"
@@ -90,11 +90,10 @@ type OwnLists interface {
 	ChangeList(context.Context, endpoint.Generation, lists.Edit, endpoint.Process) (api.PolicyChange, error)
 }
 
-// Lists compares a list with the node and with the endpoint's flows.
+// Lists compares a list with the node.
 type Lists interface {
 	CheckChange(endpoint.Endpoint, lists.Change) error
 	Warnings(endpoint.Endpoint, lists.List) []string
-	Lacking(context.Context, endpoint.Endpoint, lists.List) (suggest.Lacking, error)
 }
 
 // Documents has the policy documents.
@@ -108,6 +107,7 @@ type Documents interface {
 // Flows knows where endpoints have connected, and which addresses their names have opened.
 type Flows interface {
 	Flows(ctx context.Context, req api.FlowRequest) (api.FlowPage, error)
+	OfEndpoint(ctx context.Context, gen endpoint.Generation, since time.Time, use func([]api.Flow)) error
 	Opened(ctx context.Context, of []endpoint.Endpoint) (api.OpenedList, error)
 }
 

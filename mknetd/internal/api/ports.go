@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"mknet/mknetd/internal/policy/allowlist"
-	"mknet/mknetd/internal/policy/jobports"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/mknetd/internal/policy/localports"
 	"mknet/spec/api"
 )
 
@@ -14,17 +14,17 @@ func localPorts(ctx context.Context, p *Parts, c *call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	reply, err := jobports.Call(ep, jobports.List, api.LocalPorts{})
+	reply, err := localports.Call(ep, localports.List, api.LocalPorts{})
 	return reply.Now, err
 }
 
 // changePorts edits the ports in a job's list, and replies with those that have changed.
 func changePorts(action string) handler {
 	return with(func(ctx context.Context, p *Parts, c *call, req api.LocalPorts) (any, error) {
-		if jobports.IsEmpty(req) || len(req.Automatic) > 0 {
+		if localports.IsEmpty(req) || len(req.Automatic) > 0 {
 			return nil, api.Errorf(api.InvalidArgument, "the request must have localhost or published, and nothing else")
 		}
-		changed, err := jobports.Parse(req)
+		changed, err := localports.Parse(req)
 		if err != nil {
 			return nil, api.Errorf(api.InvalidArgument, "%v", err)
 		}
@@ -33,7 +33,7 @@ func changePorts(action string) handler {
 			return nil, err
 		}
 		if action == api.ListAllow {
-			open, _ := jobports.Parse(before.(api.LocalPorts)) // the job has written them
+			open, _ := localports.Parse(before.(api.LocalPorts)) // the job has written them
 			changed = changed.Without(open)
 		}
 		entries := allowlist.Set{}.Plus(allowlist.Set{HostPorts: req.Localhost})

@@ -10,8 +10,8 @@ import (
 
 	"mknet/internal/traits"
 	"mknet/mknetd/internal/policy/allowlist"
-	"mknet/mknetd/internal/policy/jobports"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/mknetd/internal/policy/localports"
 	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/subcmd"
 	specapi "mknet/spec/api"
@@ -198,7 +198,7 @@ func (l *listCommand) read(cmd *cobra.Command, words []string) (in lists.Input, 
 	if needsEntries && in.Entries.IsZero() && len(l.publish) == 0 {
 		return in, fmt.Errorf("name what to %s: mknetd policy %[1]s NAME example.org", cmd.Name())
 	}
-	_, err := jobports.Parse(specapi.LocalPorts{Published: l.publish})
+	_, err := localports.Parse(specapi.LocalPorts{Published: l.publish})
 	return in, err
 }
 

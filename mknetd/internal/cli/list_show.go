@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"mknet/mknetd/internal/policy/allowlist"
-	"mknet/mknetd/internal/policy/jobports"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/mknetd/internal/policy/localports"
 	"mknet/mknetd/internal/subcmd"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
@@ -159,8 +159,8 @@ func (p *Program) portLines(ctx context.Context, c *client.Client, ep endpoint.E
 	if specapi.CodeOf(err) == specapi.Unavailable {
 		p.Warn("cannot list the ports of localhost: " + subcmd.Message(err))
 	}
-	if !jobports.IsEmpty(ports) {
-		lines = append(lines, "ports of localhost: "+jobports.Words(ports))
+	if !localports.IsEmpty(ports) {
+		lines = append(lines, "ports of localhost: "+localports.Words(ports))
 	}
 	if len(ports.Automatic) > 0 {
 		lines = append(lines, "-p auto publishes now: "+strings.Trim(fmt.Sprint(ports.Automatic), "[]"))

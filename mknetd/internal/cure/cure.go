@@ -1,20 +1,23 @@
-package doctor
+// Package cure tells a user how to bring mknetd back on this kind of machine.
+package cure
 
 import (
 	"errors"
 	"os"
+	"strings"
 
+	"mknet/mknetd/internal/system/capability"
 	"mknet/spec/client"
 )
 
-// CureFor says what to do after a call that mknetd has not answered.
-func CureFor(err error) string {
+// For says what to do after a call that mknetd has not answered.
+func For(err error) string {
 	silent, ok := errors.AsType[*client.UnreachableError](err)
 	if ok && (silent.Reason == client.NotThere || silent.Reason == client.Refused) {
 		return howToStart()
 	}
 	if hasUnit() || inOwnPod() {
-		return adviceForPod("try again, or read its log: journalctl -u mknetd")
+		return InPod("try again, or read its log: journalctl -u mknetd")
 	}
 	return "try again, or read the output of mknetd serve"
 }
@@ -24,13 +27,13 @@ func inOwnPod() bool { return os.Getenv("KUBERNETES_SERVICE_HOST") != "" && exis
 
 // howToStart says how the caller starts mknetd on this machine.
 func howToStart() string {
-	if missing := missingCapabilities(); missing != nil && os.Geteuid() == 0 {
+	if missing := capability.MissingForDaemon(); missing != nil && os.Geteuid() == 0 {
 		return "mknetd cannot work, because " + missing.What + ": " + missing.Cure
 	}
 	rootsShell := os.Geteuid() == 0 && os.Getenv("SUDO_UID") == ""
 	switch {
 	case inOwnPod():
-		return adviceForPod("see why it has ended: journalctl -u mknetd")
+		return InPod("see why it has ended: journalctl -u mknetd")
 	case hasUnit() && rootsShell:
 		return "start it: systemctl start mknetd"
 	case hasUnit():
@@ -54,4 +57,21 @@ func hasUnit() bool {
 func exists(path string) bool {
 	_, err := os.Lstat(path)
 	return err == nil
+}
+
+// The commands that InPod replaces.
+const (
+	RestartDaemon  = "systemctl restart mknetd"
+	ReloadResolver = "systemctl reload mknetd-names, or send it SIGHUP"
+)
+
+// InPod replaces the commands of systemd, if mknetd runs as a pod.
+func InPod(do string) string {
+	if os.Getenv("KUBERNETES_SERVICE_HOST") == "" {
+		return do
+	}
+	const logs = "kubectl -n kube-system logs -l app=mknet --prefix"
+	const rollout = "kubectl -n kube-system rollout restart daemonset mknet"
+	return strings.NewReplacer("journalctl -u mknetd", logs,
+		"mknetd config check && "+RestartDaemon, rollout, RestartDaemon, rollout, ReloadResolver, rollout+"-names").Replace(do)
 }

@@ -22,6 +22,7 @@ import (
 	"mknet/mknetd/internal/cluster/claims"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/engine"
+	"mknet/mknetd/internal/flows"
 	"mknet/mknetd/internal/host"
 	"mknet/mknetd/internal/ipam"
 	"mknet/mknetd/internal/kernel/firewall"
@@ -47,7 +48,8 @@ type core struct {
 	host      *host.Shared       // the uplink, and the kernel objects that all endpoints share
 	repairs   *engine.Queue      // policies and engine fill it, and the engine empties it
 	addresses *ipam.Addresses    // the pools
-	policies  *policy.Manager    // policy documents, the eBPF data path and flow records
+	flows     *flows.Recorder    // where endpoints have connected
+	policies  *policy.Manager    // policy documents and the eBPF data path
 	engine    *engine.Engine     // ADD, BIND, CHECK, repair and DEL of each endpoint
 	tracer    *trace.Tracer      // answers `mknetd trace`
 }
@@ -153,10 +155,12 @@ func openCore(
 	if err != nil {
 		return nil, err
 	}
-	c.policies, err = policy.New(cfg, log, c.links, store, c.host, c.repairs)
+	c.flows = &flows.Recorder{Config: cfg, Store: store}
+	c.policies, err = policy.New(cfg, log, c.links, store, c.host, c.repairs, c.flows)
 	if err != nil {
 		return nil, err
 	}
+	c.flows.Trouble = c.policies.DatapathTrouble
 	toClose.add("policies", c.policies.Close)
 	toClose.add("host", c.host.Close) // it holds nothing before start, and stops before the policies
 
@@ -168,6 +172,7 @@ func openCore(
 		Repairs:   c.repairs,
 		Addresses: c.addresses,
 		Policies:  c.policies,
+		Flows:     c.flows,
 		Claims:    inCluster.claims,
 	})
 	if err != nil {
@@ -222,7 +227,7 @@ func (d *daemon) apiParts() api.Parts {
 		OwnLists:  c.engine,
 		Lists:     c.policies,
 		Documents: c.policies,
-		Flows:     c.policies,
+		Flows:     c.flows,
 		Tracer:    c.tracer,
 		Compat: compat.Parts{
 			Engine:   c.engine,
@@ -247,6 +252,7 @@ func (d *daemon) collectors(names *resolver.Monitor) []func(metrics.Scrape) {
 		d.core.engine.Collect,
 		d.core.host.Collect,
 		d.core.policies.Collect,
+		d.core.flows.Collect,
 		names.Collect,
 	}
 	if d.kubernetes != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"syscall"
+	"time"
 
 	"mknet/internal/traits"
 	"mknet/mknetd/internal/containers"
@@ -68,7 +69,7 @@ func (d *docker) NetworkList(ctx context.Context, name string) (api.NetworkList,
 	if d.driver == nil {
 		return api.NetworkList{}, errNoDriver
 	}
-	return d.driver.NetworkList(ctx, name, d.core.policies.NetworkFlows)
+	return d.driver.NetworkList(ctx, name, d.networkFlows)
 }
 
 func (d *docker) ChangeNetworkList(
@@ -77,5 +78,13 @@ func (d *docker) ChangeNetworkList(
 	if d.driver == nil {
 		return api.NetworkList{}, errNoDriver
 	}
-	return d.driver.ChangeNetworkList(ctx, req, d.core.policies.NetworkFlows, by)
+	return d.driver.ChangeNetworkList(ctx, req, d.networkFlows, by)
+}
+
+func (d *docker) networkFlows(ctx context.Context, network string, since time.Time, use func([]api.Flow)) error {
+	log, err := d.core.flows.Log()
+	if err != nil {
+		return err
+	}
+	return log.OfNetwork(ctx, network, since, use)
 }

@@ -13,7 +13,9 @@ import (
 	"mknet/mknetd/internal/cluster/claims"
 	"mknet/mknetd/internal/cluster/controller"
 	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/flows"
 	"mknet/mknetd/internal/metrics"
+	"mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -96,11 +98,17 @@ func inputsOf(node *cluster.Node, ledger *claims.Ledger) clusterInputs {
 	}
 }
 
+// podReports has all that the Events of pods need.
+type podReports struct {
+	*policy.Manager
+	*flows.Recorder
+}
+
 // openKubernetes gives the core the stored policies of the cluster.
 func openKubernetes(c *core, node *cluster.Node, ledger *claims.Ledger) *kubernetes {
 	opened, err := node.OpenController(controller.Core{
 		Enforcer:  c.policies.Enforcer(),
-		Endpoints: c.policies,
+		Endpoints: podReports{c.policies, c.flows},
 		Documents: c.policies.SetDocuments,
 		Claims:    ledger,
 	})

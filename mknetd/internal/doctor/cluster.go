@@ -2,8 +2,6 @@ package doctor
 
 import (
 	"context"
-	"os"
-	"strings"
 
 	"mknet/mknetd/internal/cluster"
 )
@@ -21,17 +19,6 @@ func checkCluster(ctx context.Context, n *Input) (found []Finding) {
 		found = append(found, Finding{What: o.What, Do: o.Do})
 	}
 	return found
-}
-
-// adviceForPod replaces the commands of systemd, if mknetd runs as a pod.
-func adviceForPod(do string) string {
-	if os.Getenv("KUBERNETES_SERVICE_HOST") == "" {
-		return do
-	}
-	const logs = "kubectl -n kube-system logs -l app=mknet --prefix"
-	const rollout = "kubectl -n kube-system rollout restart daemonset mknet"
-	return strings.NewReplacer("journalctl -u mknetd", logs,
-		"mknetd config check && "+restartDaemon, rollout, restartDaemon, rollout, reloadResolver, rollout+"-names").Replace(do)
 }
 
 // checkLoopback looks for a plugin that containerd calls although no CNI list names it.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/restart"
@@ -42,7 +43,7 @@ func checkDaemon(_ context.Context, n *Input) []Finding {
 	if n.daemonErr == nil {
 		return nil
 	}
-	return one(n.daemonErr.Error()+". No container can start, running ones go on", CureFor(n.daemonErr))
+	return one(n.daemonErr.Error()+". No container can start, running ones go on", cure.For(n.daemonErr))
 }
 
 // remedies are solutions for the causes in GET /v1/daemon/health.

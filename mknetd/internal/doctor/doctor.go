@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/hostvsock"
 	"mknet/mknetd/internal/kernel/links"
@@ -170,7 +171,7 @@ func (n *Input) Run(ctx context.Context, only ...string) ([]Finding, error) {
 		}
 		checking, cancel := context.WithTimeout(ctx, checkLimit)
 		for _, f := range c.run(checking, n) {
-			f.Check, f.Do = c.name, adviceForPod(f.Do)
+			f.Check, f.Do = c.name, cure.InPod(f.Do)
 			found = append(found, f)
 		}
 		cancel()

@@ -12,13 +12,9 @@ import (
 	"slices"
 	"strings"
 
+	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/restart"
 	"mknet/spec/version"
-)
-
-const (
-	restartDaemon  = "systemctl restart mknetd"
-	reloadResolver = "systemctl reload mknetd-names, or send it SIGHUP"
 )
 
 // The keys that the resolver reads: alone, or like mknetd.
@@ -32,14 +28,14 @@ func checkRestart(_ context.Context, n *Input) (found []Finding) {
 	source := restart.Source()
 	keys := slices.DeleteFunc(source.Changed(), func(key string) bool { return slices.Contains(resolverKeys, key) })
 	if len(keys) > 0 && n.daemonErr == nil {
-		found = one(fmt.Sprintf(what, source.Path, "mknetd", strings.Join(keys, ", ")), "mknetd config check && "+restartDaemon)
+		found = one(fmt.Sprintf(what, source.Path, "mknetd", strings.Join(keys, ", ")), "mknetd config check && "+cure.RestartDaemon)
 	}
 	origin, _ := n.resolverOrigin() // checkNames reports a missing resolver
 	keys = slices.DeleteFunc(origin.Source.Changed(), func(key string) bool {
 		return !slices.Contains(resolverKeys, key) && !slices.Contains(sharedKeys, key)
 	})
 	if len(keys) > 0 {
-		found = append(found, Finding{What: fmt.Sprintf(what, origin.Source.Path, "the resolver", strings.Join(keys, ", ")), Do: reloadResolver})
+		found = append(found, Finding{What: fmt.Sprintf(what, origin.Source.Path, "the resolver", strings.Join(keys, ", ")), Do: cure.ReloadResolver})
 	}
 	return found
 }
@@ -53,10 +49,10 @@ func checkReleases(ctx context.Context, n *Input) (found []Finding) {
 		}
 	}
 	if n.health.Version != "" {
-		differs("the running mknetd", n.health.Version, "finish the upgrade: "+restartDaemon)
+		differs("the running mknetd", n.health.Version, "finish the upgrade: "+cure.RestartDaemon)
 	}
 	if origin, err := n.resolverOrigin(); err == nil {
-		differs("the running resolver", cmp.Or(origin.Version, "0.4 or earlier"), "reload the resolver: "+reloadResolver)
+		differs("the running resolver", cmp.Or(origin.Version, "0.4 or earlier"), "reload the resolver: "+cure.ReloadResolver)
 	}
 	stale := func(path string, args ...string) bool {
 		has := programVersion(ctx, path, args...)

@@ -10,7 +10,7 @@ import (
 // Activity returns the totals of all endpoints.
 func (e *Engine) Activity(ctx context.Context) (api.ActivityList, error) {
 	list := api.ActivityList{Time: time.Now()}
-	flows := e.policy.FlowCounts()
+	flows := e.flows.Counts()
 	for _, ep := range e.store.List() {
 		a := api.Activity{
 			Generation: ep.Generation,

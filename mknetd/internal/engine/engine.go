@@ -11,6 +11,7 @@ import (
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/dhcp"
+	"mknet/mknetd/internal/flows"
 	"mknet/mknetd/internal/host"
 	"mknet/mknetd/internal/ipam"
 	"mknet/mknetd/internal/kernel/datapath"
@@ -46,6 +47,7 @@ type Parts struct {
 	Repairs   *Queue
 	Addresses *ipam.Addresses
 	Policies  *policy.Manager
+	Flows     *flows.Recorder
 	Claims    Claims // nil outside a cluster
 }
 
@@ -63,6 +65,7 @@ type Engine struct {
 	queue     *Queue
 	addresses *ipam.Addresses
 	policy    *policy.Manager
+	flows     *flows.Recorder
 	claims    Claims
 
 	dhcp *dhcp.Server
@@ -105,6 +108,7 @@ func New(cfg Config, log *slog.Logger, parts Parts) (*Engine, error) {
 		queue:     parts.Repairs,
 		addresses: parts.Addresses,
 		policy:    parts.Policies,
+		flows:     parts.Flows,
 		claims:    parts.Claims,
 		dhcp:      dhcp.New(log),
 		counts:    metrics.NewCounts(),

@@ -25,6 +25,7 @@ func (e *Engine) Health(context.Context) api.Health {
 	e.reportChildren(&h)
 	e.reportPodPools(&h)
 	e.policy.Report(&h)
+	e.flows.Report(&h)
 	e.host.Report(&h)
 	e.reportRecords(&h)
 	h.Ready = !slices.ContainsFunc(h.Causes, func(c api.HealthCause) bool { return c.Blocks })

@@ -70,23 +70,26 @@ const kindRules = "iptables"
 // ensureAll makes new objects in order, and stops at the first error. A lone ADD starts
 // iptables at once, and waits for it at the rules' place. Many ADDs gain more from sharing a call.
 func (e *Engine) ensureAll(ctx context.Context, ep endpoint.Endpoint, all []kernel.Object) error {
-	i := slices.IndexFunc(all, func(o kernel.Object) bool { return o.Kind == kindRules })
-	if i >= 0 && e.firewall.Alone() {
-		var early sync.WaitGroup
-		defer early.Wait() // an undo must come after it
-		var err error
-		rules := all[i]
-		early.Go(func() { err = e.recovered(ctx, rules.Make) })
-		all[i].Create = func(context.Context) error {
-			early.Wait()
-			return err
-		}
+	var early sync.WaitGroup
+	defer early.Wait() // an undo must come after it
+	var earlyErr error
+	rulesAt := slices.IndexFunc(all, func(o kernel.Object) bool { return o.Kind == kindRules })
+	startsEarly := rulesAt >= 0 && e.firewall.Alone()
+	if startsEarly {
+		early.Go(func() { earlyErr = e.recovered(ctx, all[rulesAt].Make) })
 	}
 	for i, o := range all {
 		if err := context.Cause(ctx); err != nil {
 			return fmt.Errorf("before %s: %w", o, err)
 		}
-		if err := e.recovered(ctx, o.Make); err != nil {
+		var err error
+		if startsEarly && i == rulesAt {
+			early.Wait()
+			err = earlyErr
+		} else {
+			err = e.recovered(ctx, o.Make)
+		}
+		if err != nil {
 			return fmt.Errorf("make %s: %w", o, err)
 		}
 		e.objectEvent(slog.LevelDebug, "made", ep, o)

@@ -12,6 +12,7 @@ import (
 
 	"mknet/internal/uptime"
 	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/flows"
 	"mknet/mknetd/internal/host"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/links"
@@ -78,7 +79,8 @@ func kernelEngine(t *testing.T, told func(event, object string)) *Engine {
 	parts.Host = host.New(host.Config{Config: pools}, log, parts.Links, fw, st)
 	parts.Addresses, err = OpenAddresses(pools, st)
 	netlab.Must(t, err)
-	parts.Policies, err = policy.New(pools, log, parts.Links, st, parts.Host, parts.Repairs)
+	parts.Flows = &flows.Recorder{Config: pools, Store: st}
+	parts.Policies, err = policy.New(pools, log, parts.Links, st, parts.Host, parts.Repairs, parts.Flows)
 	netlab.Must(t, err)
 	e, err := New(Config{Config: pools, DeferredDir: t.TempDir() + "/none"}, log, parts)
 	if err != nil {

@@ -1,95 +1,168 @@
-package policy
+// Package flows records where endpoints connect. Package flowlog keeps the records, and the other packages below
+// this one make sense of them.
+package flows
 
 import (
 	"context"
+	"errors"
+	"io/fs"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/flows/flowlog"
 	"mknet/mknetd/internal/kernel/datapath"
+	"mknet/mknetd/internal/kernel/datapath/learned"
+	"mknet/mknetd/internal/metrics"
 	"mknet/mknetd/internal/policy/enforcer"
+	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/records"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	spec "mknet/spec/policy"
 )
 
-// newFlowLog makes the record of flows, and lets the enforcer tell it each endpoint's rules.
-func (m *Manager) newFlowLog(dp *datapath.Datapath) *flowlog.Log {
+// Recorder has the records of this host while its data path is open. You may use it concurrently.
+type Recorder struct {
+	Config config.Config
+	Store  *records.Store
+	// Trouble says why the data path is not open. Set it before the first call.
+	Trouble func() error
+
+	log atomic.Pointer[flowlog.Log]
+}
+
+// Open makes the log, and lets the enforcer tell it each endpoint's rules.
+func (r *Recorder) Open(dp *datapath.Datapath, rulesFrom *enforcer.Enforcer) {
 	log := flowlog.New(flowlog.Config{
 		Open:        func() (flowlog.Kernel, error) { return dp.OpenRecords() },
 		Resume:      dp.HasRecords(),
 		SharedNames: dp.SharedNames,
 		HasTLSRule:  dp.HasTLSRule,
-		File:        m.cfg.Flows.File,
-		FileBytes:   int64(m.cfg.Flows.FileMiB) << 20,
+		File:        r.Config.Flows.File,
+		FileBytes:   int64(r.Config.Flows.FileMiB) << 20,
 		Existing: func() []endpoint.Generation {
-			all := slices.Collect(maps.Keys(m.store.Damaged()))
-			for _, ep := range m.store.List() {
+			all := slices.Collect(maps.Keys(r.Store.Damaged()))
+			for _, ep := range r.Store.List() {
 				all = append(all, ep.Generation)
 			}
 			return all
 		},
 	})
-	m.enforcer.Record(func(entry enforcer.Endpoint, rules []spec.Rules) (uint32, bool) {
-		if !m.isRecorded(entry, rules) {
+	rulesFrom.Record(func(entry enforcer.Endpoint, rules []spec.Rules) (uint32, bool) {
+		if !r.isRecorded(entry, rules) {
 			log.Unwatch(entry.ID, false)
 			return 0, true
 		}
-		ep, err := m.store.Get(entry.Generation)
+		ep, err := r.Store.Get(entry.Generation)
 		if err != nil {
 			return 0, false
 		}
 		return log.Watch(&ep, rules)
 	})
-	return log
+	r.log.Store(log)
 }
 
-func (m *Manager) isRecorded(ep enforcer.Endpoint, tiers []spec.Rules) bool {
-	if m.cfg.Flows.Record != config.RecordSandboxes {
-		return m.cfg.Flows.Record == config.RecordAll
+// Run reads the kernel's records until ctx ends.
+func (r *Recorder) Run(ctx context.Context) { r.log.Load().Run(ctx) }
+
+// Close undoes Open.
+func (r *Recorder) Close() { r.log.Swap(nil).Close() }
+
+// Settle reads the last records of an endpoint whose programs go.
+func (r *Recorder) Settle(id uint64) { r.log.Load().Settle(id) }
+
+// End notes that an endpoint is deleted. Its records stay.
+func (r *Recorder) End(id uint64) { r.log.Load().Unwatch(id, true) }
+
+func (r *Recorder) isRecorded(ep enforcer.Endpoint, tiers []spec.Rules) bool {
+	if r.Config.Flows.Record != config.RecordSandboxes {
+		return r.Config.Flows.Record == config.RecordAll
 	}
 	return ep.Own != "" || slices.ContainsFunc(tiers, func(rules spec.Rules) bool {
 		return rules.Reject || rules.Audit || rules.HasDomains()
 	})
 }
 
-// Flows returns a page of flow records.
-func (m *Manager) Flows(ctx context.Context, req api.FlowRequest) (api.FlowPage, error) {
-	log, err := m.flowLog()
-	if err != nil {
-		return api.FlowPage{}, err
-	}
-	return log.Page(ctx, req, m.store.List)
-}
-
-// NetworkFlows passes on the flow records of a network's containers, also of ended ones.
-func (m *Manager) NetworkFlows(ctx context.Context, network string, since time.Time, use func([]api.Flow)) error {
-	log, err := m.flowLog()
-	if err != nil {
-		return err
-	}
-	return log.OfNetwork(ctx, network, since, use)
-}
-
-func (m *Manager) flowLog() (*flowlog.Log, error) {
-	log := m.ebpf.flows.Load()
+// Log returns the records, or the reason why there are none.
+func (r *Recorder) Log() (*flowlog.Log, error) {
+	log := r.log.Load()
 	switch {
-	case m.cfg.Flows.Record == config.RecordNone:
+	case r.Config.Flows.Record == config.RecordNone:
 		return nil, api.Errorf(api.FailedPrecondition,
 			"this node records no flows: remove `flows.record: none` from the configuration and restart mknetd")
 	case log == nil:
-		return nil, api.Retryablef(api.Unavailable, "flow records need the eBPF data path: %v", m.datapathTrouble())
+		return nil, api.Retryablef(api.Unavailable, "flow records need the eBPF data path: %v", r.Trouble())
 	}
 	return log, nil
 }
 
-func (m *Manager) flowCauses() []api.HealthCause {
-	if log := m.ebpf.flows.Load(); log != nil {
-		if err := log.Trouble(); err != nil {
-			return []api.HealthCause{{Code: "flow-records", Message: err.Error()}}
-		}
+// Flows returns a page of flow records.
+func (r *Recorder) Flows(ctx context.Context, req api.FlowRequest) (api.FlowPage, error) {
+	log, err := r.Log()
+	if err != nil {
+		return api.FlowPage{}, err
+	}
+	return log.Page(ctx, req, r.Store.List)
+}
+
+// OfEndpoint passes on the records of one endpoint in batches.
+func (r *Recorder) OfEndpoint(ctx context.Context, gen endpoint.Generation, since time.Time, use func([]api.Flow)) error {
+	log, err := r.Log()
+	if err != nil {
+		return err
+	}
+	return log.OfEndpoint(ctx, datapath.Identity(gen), since, use)
+}
+
+// Counts has an entry for each recorded endpoint.
+func (r *Recorder) Counts() map[endpoint.Generation]*api.FlowCounts {
+	if log := r.log.Load(); log != nil {
+		return log.Counts()
 	}
 	return nil
+}
+
+// Report adds a problem of the records to the host's health.
+func (r *Recorder) Report(h *api.Health) {
+	if log := r.log.Load(); log != nil {
+		if err := log.Trouble(); err != nil {
+			h.Causes = append(h.Causes, api.HealthCause{Code: "flow-records", Message: err.Error()})
+		}
+	}
+}
+
+// Collect exports the number of lost records.
+func (r *Recorder) Collect(to metrics.Scrape) {
+	if log := r.log.Load(); log != nil {
+		to.Send("mknet_flow_records_lost_total", float64(log.Lost()))
+	}
+}
+
+// Opened lists the addresses that domain names have opened for these endpoints.
+func (r *Recorder) Opened(_ context.Context, of []endpoint.Endpoint) (list api.OpenedList, err error) {
+	opened, err := learned.Open(datapath.MapsDir(r.Config.PinDir()))
+	if errors.Is(err, fs.ErrNotExist) { // no rule has had a name
+		return list, nil
+	} else if err != nil {
+		return list, err
+	}
+	defer opened.Close()
+	generations := map[uint64]endpoint.Generation{}
+	for _, ep := range of {
+		generations[datapath.Identity(ep.Generation)] = ep.Generation
+	}
+	found, err := opened.List(func(id uint64) bool { return !generations[id].IsZero() })
+	for _, a := range found {
+		list.Addresses = append(list.Addresses, api.Opened{
+			Generation: generations[a.Endpoint],
+			Name:       quote.Domain(a.Name),
+			Address:    a.Address,
+			Private:    a.Private,
+			ExpiresAt:  a.Expires,
+		})
+	}
+	return list, err
 }

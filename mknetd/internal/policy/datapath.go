@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"mknet/mknetd/internal/flows/flowlog"
 	"mknet/mknetd/internal/kernel"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/policy/enforcer"
@@ -26,7 +25,6 @@ type ebpf struct {
 	err       atomic.Pointer[error] // error of the last attempt to open it
 	awaited   atomic.Pointer[error] // see AwaitPolicies
 	opened    atomic.Pointer[datapath.Datapath]
-	flows     atomic.Pointer[flowlog.Log]        // set before opened
 	status    atomic.Pointer[enforcer.Status]    // last known status of policy
 	collected atomic.Pointer[datapath.Collected] // result of the last flow collection
 	sources   atomic.Pointer[hostSources]        // for the enforced policies; nil in a cluster
@@ -44,7 +42,7 @@ func (m *Manager) OpenDatapath() {
 		m.ebpf.err.Store(&err)
 		return
 	}
-	before := m.datapathTrouble()
+	before := m.DatapathTrouble()
 	err := m.openDatapathLocked()
 	if err == nil {
 		m.ebpf.err.Store(nil)
@@ -72,17 +70,16 @@ func (m *Manager) openDatapathLocked() error {
 	if err != nil {
 		return err
 	}
-	flows := m.newFlowLog(dp)
+	m.flows.Open(dp, m.enforcer)
 	if err := m.fillDatapath(dp); err != nil {
-		flows.Close()
+		m.flows.Close()
 		_ = dp.Close() // return the first error
 		return err
 	}
 	dp.Serve(m.links)
 	m.work.Go(func() { m.followShaping(dp) })
 	m.work.Go(func() { dp.FollowNeighbours(m.ctx) })
-	m.work.Go(func() { flows.Run(m.ctx) })
-	m.ebpf.flows.Store(flows)
+	m.work.Go(func() { m.flows.Run(m.ctx) })
 	m.ebpf.opened.Store(dp)
 	return nil
 }
@@ -97,15 +94,15 @@ func (m *Manager) fillDatapath(dp *datapath.Datapath) error {
 func (m *Manager) closeDatapath() {
 	dp := m.ebpf.opened.Swap(nil)
 	if dp != nil {
-		m.ebpf.flows.Load().Close()
+		m.flows.Close()
 		if err := dp.Close(); err != nil {
 			m.log.Error("close the data path", "err", err)
 		}
 	}
 }
 
-// datapathTrouble returns the error of the last attempt to open the data path.
-func (m *Manager) datapathTrouble() error {
+// DatapathTrouble returns the error of the last attempt to open the data path.
+func (m *Manager) DatapathTrouble() error {
 	if err := m.ebpf.err.Load(); err != nil {
 		return *err
 	}
@@ -184,7 +181,7 @@ func (m *Manager) ObjectsOf(ep endpoint.Endpoint) []kernel.Object {
 		Where:  endpoint.InHost,
 		Ensure: func(context.Context) error { return m.enforcer.SetEndpoint(entry) },
 		Remove: func(context.Context) error {
-			defer m.ebpf.flows.Load().Unwatch(entry.ID, true)
+			defer m.flows.End(entry.ID)
 			return m.enforcer.RemoveEndpoint(entry)
 		},
 		Check: func(context.Context) (faults []endpoint.Fault, err error) {
@@ -207,7 +204,7 @@ func (m *Manager) ObjectsOf(ep endpoint.Endpoint) []kernel.Object {
 		Ensure: func(context.Context) error { return dp.Ensure(ep) },
 		Create: func(context.Context) error { return dp.Attach(ep, m.links.IndexOf(ep)) },
 		Remove: func(context.Context) error {
-			m.ebpf.flows.Load().Settle(entry.ID)
+			m.flows.Settle(entry.ID)
 			return dp.Remove(ep)
 		},
 		Check: func(context.Context) ([]endpoint.Fault, error) { return dp.Check(ep) },

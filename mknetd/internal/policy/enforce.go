@@ -76,7 +76,7 @@ func (m *Manager) canEnforce() error {
 	if err := m.policiesUnknown(); err != nil {
 		return api.Errorf(api.FailedPrecondition, "%v", err)
 	}
-	return api.Errorf(api.FailedPrecondition, "policy cannot be enforced here: no eBPF data path: %v", m.datapathTrouble())
+	return api.Errorf(api.FailedPrecondition, "policy cannot be enforced here: no eBPF data path: %v", m.DatapathTrouble())
 }
 
 // enforceLocked writes the documents' rules to the kernel. Hold changing.

@@ -1,15 +1,12 @@
 package policy
 
 import (
-	"context"
 	"fmt"
 	"net"
 	"net/netip"
 	"slices"
 
 	"mknet/internal/traits"
-	"mknet/mknetd/internal/flows/suggest"
-	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/policy/policydir"
@@ -78,19 +75,6 @@ func RefuseHost(rules []spec.GroupEgress, gateways ...netip.Addr) error {
 		}
 	}
 	return err
-}
-
-// Lacking returns the entries that an endpoint has used since it learns or audits, and that its list lacks.
-func (m *Manager) Lacking(ctx context.Context, ep endpoint.Endpoint, l lists.List) (suggest.Lacking, error) {
-	log, err := m.flowLog()
-	if err != nil {
-		return suggest.Lacking{}, err
-	}
-	learner := suggest.Learner{List: l, Gateway: lists.RelayAddress(ep), Refuse: func(need allowlist.Need) error {
-		return m.CheckChange(ep, lists.Change{Entries: allowlist.Set{Rules: []spec.GroupEgress{need.Rule()}}})
-	}}
-	err = log.OfEndpoint(ctx, datapath.Identity(ep.Generation), l.Operator.Since, learner.Add)
-	return learner.Lacking(), err
 }
 
 // Warnings returns those that a change to this list would get.

@@ -16,6 +16,7 @@ import (
 	"sync"
 
 	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/policy/enforcer"
 	"mknet/mknetd/internal/policy/policydir"
@@ -37,6 +38,15 @@ type Repairs interface {
 	AddAll()    // these, and each endpoint
 }
 
+// Recorder keeps the flow records while the data path is open.
+type Recorder interface {
+	Open(*datapath.Datapath, *enforcer.Enforcer)
+	Run(context.Context)
+	Close()
+	Settle(id uint64) // before an endpoint's programs go
+	End(id uint64)    // after its policy has gone
+}
+
 // Manager has the policies of this host. You may use it concurrently.
 type Manager struct {
 	cfg     config.Config
@@ -45,6 +55,7 @@ type Manager struct {
 	store   *records.Store
 	host    Host
 	repairs Repairs
+	flows   Recorder
 
 	changing sync.Mutex // held during a whole change of rules, until the kernel has it
 	rules    *policydir.Dir
@@ -61,7 +72,7 @@ type Manager struct {
 
 // New reads the stored policies. It does not touch the kernel.
 func New(
-	cfg config.Config, log *slog.Logger, l *links.Host, store *records.Store, host Host, repairs Repairs,
+	cfg config.Config, log *slog.Logger, l *links.Host, store *records.Store, host Host, repairs Repairs, flows Recorder,
 ) (*Manager, error) {
 	state, err := store.Dir("policies")
 	if err != nil {
@@ -80,6 +91,7 @@ func New(
 		store:    store,
 		host:     host,
 		repairs:  repairs,
+		flows:    flows,
 		rules:    rules,
 		enforcer: enforcer.New(pools),
 		ctx:      ctx,

@@ -9,8 +9,8 @@ import (
 
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/names/resolver"
-	"mknet/mknetd/internal/policy/jobports"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/mknetd/internal/policy/localports"
 	"mknet/mknetd/internal/policy/policydir"
 	"mknet/mknetd/internal/records"
 	"mknet/spec/api"
@@ -142,7 +142,7 @@ func (m *Manager) WithFirstList(ep endpoint.Endpoint, req api.CreateRequest) (en
 	if err != nil {
 		return ep, Refusal(err)
 	}
-	if !jobports.IsEmpty(l.Ports()) && !lists.IsJob(ep) && l.Container.Neighbours == nil && l.Operator.IsZero() {
+	if !localports.IsEmpty(l.Ports()) && !lists.IsJob(ep) && l.Container.Neighbours == nil && l.Operator.IsZero() {
 		return ep, api.Errorf(api.InvalidArgument, "list: only a job or a container of Docker or podman has ports of localhost")
 	}
 	ep, _, err = m.withList(ep, l, true)

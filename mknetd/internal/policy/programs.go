@@ -17,7 +17,7 @@ func (m *Manager) EnableIPv6() error {
 	defer m.changing.Unlock()
 	dp := m.Datapath()
 	if dp == nil {
-		return fmt.Errorf("it needs the eBPF data path: %w", cmp.Or(m.datapathTrouble(), errors.New("not open yet")))
+		return fmt.Errorf("it needs the eBPF data path: %w", cmp.Or(m.DatapathTrouble(), errors.New("not open yet")))
 	}
 	return dp.EnableIPv6()
 }

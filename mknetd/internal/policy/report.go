@@ -23,7 +23,7 @@ func (m *Manager) Report(h *api.Health) {
 			Blocks:  true,
 			Message: "no endpoint can start, and running ones keep their rules: " + err.Error(),
 		})
-	} else if err := m.datapathTrouble(); err != nil {
+	} else if err := m.DatapathTrouble(); err != nil {
 		add(false, api.HealthCause{
 			Code:    "no-data-path",
 			Message: "there is no eBPF data path (tried again by every audit). Policies are not enforced, and one endpoint can use up the memory for fragments: " + err.Error(),
@@ -41,7 +41,6 @@ func (m *Manager) Report(h *api.Health) {
 			}
 		}
 	}
-	h.Causes = append(h.Causes, m.flowCauses()...)
 }
 
 // Collect exports the counters of the eBPF programs.
@@ -69,7 +68,6 @@ func (m *Manager) Collect(to metrics.Scrape) {
 	for reason, packets := range reasons {
 		to.Send("mknet_policy_packets_total", float64(packets), reason.String())
 	}
-	to.Send("mknet_flow_records_lost_total", float64(m.ebpf.flows.Load().Lost()))
 	var c datapath.Collected
 	if last := m.ebpf.collected.Load(); last != nil {
 		c = *last

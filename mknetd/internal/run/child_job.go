@@ -11,12 +11,13 @@ import (
 
 	jobs "mknet/internal/job"
 	"mknet/mknetd/internal/flows/advice"
-	"mknet/mknetd/internal/policy/jobports"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/mknetd/internal/policy/localports"
 	"mknet/mknetd/internal/run/caller"
 	"mknet/mknetd/internal/run/child"
 	"mknet/mknetd/internal/run/child/preset"
 	"mknet/mknetd/internal/run/enclosure"
+	"mknet/mknetd/internal/run/jobports"
 	"mknet/mknetd/internal/run/report"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
@@ -227,7 +228,7 @@ func (j *childJob) boot(
 		defer sent.Close()
 		sides.Agent = sent.Host
 	}
-	relay, err = jobports.Start(sides, jobports.Set{Ports: j.ports, Auto: j.publishesAll()})
+	relay, err = jobports.Start(sides, localports.Set{Ports: j.ports, Auto: j.publishesAll()})
 	if err != nil {
 		return outcome, err
 	}

@@ -6,7 +6,7 @@ import (
 	"os"
 	"time"
 
-	"mknet/mknetd/internal/doctor"
+	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/spec/client"
 )
@@ -34,8 +34,8 @@ func (j *job) await(name, socket string, patience time.Duration, cures ...string
 		}
 		if !told && time.Since(began) > time.Second {
 			fmt.Fprintf(j.Stderr, "mknetd: waiting up to %v for %s\n", patience.Round(time.Second), name)
-			for _, cure := range cures {
-				fmt.Fprintln(j.Stderr, "  ->", cure)
+			for _, step := range cures {
+				fmt.Fprintln(j.Stderr, "  ->", step)
 			}
 			told = true
 		}
@@ -45,8 +45,8 @@ func (j *job) await(name, socket string, patience time.Duration, cures ...string
 
 // dialDaemon returns a client once mknetd listens. If mknetd stays away, its calls fail at once.
 func (j *job) dialDaemon(patience time.Duration) (*client.Client, error) {
-	cure := doctor.CureFor(&client.UnreachableError{Reason: client.NotThere})
-	if !j.await("mknetd to start", j.socket, patience, cure) {
+	howToStart := cure.For(&client.UnreachableError{Reason: client.NotThere})
+	if !j.await("mknetd to start", j.socket, patience, howToStart) {
 		return client.New("unix://" + j.socket)
 	}
 	return client.New("unix://"+j.socket, client.WithPatience(callPatience))

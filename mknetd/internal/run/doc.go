@@ -35,6 +35,7 @@
 //	enclosure   the namespaces, mounts and filters of a command
 //	child       the boots of a child, with launcher, shim and job; child/initrd writes its initramfs,
 //	            and child/preset has the choices of `run --child`
+//	jobports    the relay of a job's ports of localhost
 //	report      the texts about a job's denials
 //	listfile    the file of --learn-into
 //	exitstatus  the exit statuses of a job

@@ -5,8 +5,9 @@ import (
 	"slices"
 
 	"mknet/internal/loopback"
-	"mknet/mknetd/internal/policy/jobports"
+	"mknet/mknetd/internal/policy/localports"
 	"mknet/mknetd/internal/run/caller"
+	"mknet/mknetd/internal/run/jobports"
 	"mknet/mknetd/internal/run/report"
 	specapi "mknet/spec/api"
 	"mknet/spec/policy"
@@ -14,14 +15,14 @@ import (
 
 // relayedPorts returns the published ports, and the allowed ones of the host.
 func (f *jobFlags) relayedPorts(ofHost []uint16) ([]loopback.Port, error) {
-	set, err := jobports.Parse(specapi.LocalPorts{Localhost: ofHost, Published: f.publish})
+	set, err := localports.Parse(specapi.LocalPorts{Localhost: ofHost, Published: f.publish})
 	if err != nil {
 		return nil, err
 	}
 	return set.Ports, loopback.Check(set.Ports)
 }
 
-func (f *jobFlags) publishesAll() bool { return slices.ContainsFunc(f.publish, jobports.IsAuto) }
+func (f *jobFlags) publishesAll() bool { return slices.ContainsFunc(f.publish, localports.IsAuto) }
 
 // hostAs makes the relay's sockets on the host as the job's user, because a firewall or a
 // server may trust those of root.

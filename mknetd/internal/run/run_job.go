@@ -10,11 +10,12 @@ import (
 
 	"mknet/internal/loopback"
 	"mknet/mknetd/internal/flows/advice"
-	"mknet/mknetd/internal/policy/jobports"
 	"mknet/mknetd/internal/policy/lists"
+	"mknet/mknetd/internal/policy/localports"
 	"mknet/mknetd/internal/run/caller"
 	"mknet/mknetd/internal/run/enclosure"
 	"mknet/mknetd/internal/run/exitstatus"
+	"mknet/mknetd/internal/run/jobports"
 	"mknet/mknetd/internal/run/report"
 	"mknet/mknetd/internal/system/capability"
 	specapi "mknet/spec/api"
@@ -135,7 +136,7 @@ func (j *runJob) runEnclosed(ctx context.Context, c *client.Client) (int, error)
 	}
 
 	sides := jobports.Config{Host: hostAs(j.account), Inside: box.Net}
-	relay, err := jobports.Start(sides, jobports.Set{Ports: j.ports, Auto: j.publishesAll()})
+	relay, err := jobports.Start(sides, localports.Set{Ports: j.ports, Auto: j.publishesAll()})
 	if err != nil {
 		return 0, err
 	}

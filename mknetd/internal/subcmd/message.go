@@ -6,7 +6,7 @@ import (
 	"os"
 	"strings"
 
-	"mknet/mknetd/internal/doctor"
+	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/quote"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
@@ -42,7 +42,7 @@ func nextStep(err error) string {
 		return "run it as root"
 	}
 	if errors.Is(err, client.ErrUnreachable) {
-		return doctor.CureFor(err)
+		return cure.For(err)
 	}
 	return ""
 }

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/policy/allowlist"
-	"mknet/mknetd/internal/policy/jobports"
+	"mknet/mknetd/internal/policy/localports"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
@@ -38,7 +38,7 @@ func ReadChange(req api.ListRequest, now time.Time) (Change, error) {
 	o := allowlist.Options{Host: true, Running: req.Action == api.ListAllow, Idle: req.Action == api.ListRevoke}
 	parsed, errEntries := allowlist.Parse(o, strings.Join(req.Entries, ",\n"))
 	c.Entries = parsed.Set
-	_, errPorts := jobports.Parse(api.LocalPorts{Published: req.Published})
+	_, errPorts := localports.Parse(api.LocalPorts{Published: req.Published})
 	if err := errors.Join(errEntries, errPorts); err != nil || req.Policy == "" {
 		return c, err
 	}
@@ -140,15 +140,15 @@ func (l *List) allow(c Change, before Part) error {
 	if rules := (allowlist.Set{Rules: c.Policy.Spec().Egress}).Beyond(before.held()).Rules; len(rules) > 0 {
 		own.Policy = new(Document(own.Policy.Spec().Allowing(rules...)))
 	}
-	return l.publish(c, before, jobports.Set.Plus)
+	return l.publish(c, before, localports.Set.Plus)
 }
 
-func (l *List) publish(c Change, before Part, edit func(held, named jobports.Set) (jobports.Set, error)) error {
+func (l *List) publish(c Change, before Part, edit func(held, named localports.Set) (localports.Set, error)) error {
 	if len(c.Published) == 0 {
 		return nil
 	}
-	held, errHeld := jobports.Parse(api.LocalPorts{Published: before.Published})
-	named, errNamed := jobports.Parse(api.LocalPorts{Published: c.Published})
+	held, errHeld := localports.Parse(api.LocalPorts{Published: before.Published})
+	named, errNamed := localports.Parse(api.LocalPorts{Published: c.Published})
 	if err := errors.Join(errHeld, errNamed); err != nil {
 		return err
 	}
@@ -181,7 +181,7 @@ func (l *List) revoke(c Change, before Part) (warnings []string, _ error) {
 	if warning != "" {
 		warnings = append(warnings, warning)
 	}
-	return warnings, l.publish(c, before, jobports.Set.Minus)
+	return warnings, l.publish(c, before, localports.Set.Minus)
 }
 
 // remove takes entries out of the operator's part, and notes those of the other parts.

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"mknet/mknetd/internal/policy/allowlist"
-	"mknet/mknetd/internal/policy/jobports"
+	"mknet/mknetd/internal/policy/localports"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
@@ -117,7 +117,7 @@ func (l List) check() error {
 		if p.Mode != "" && p.Mode != api.ListEnforce && !AllowsAll(p.Mode) {
 			return fmt.Errorf("list: the mode is %.40q: want enforce, audit or learn", p.Mode)
 		}
-		_, err := jobports.Parse(p.ports())
+		_, err := localports.Parse(p.ports())
 		if err := errors.Join(err, allowlist.CheckHostPorts(p.Entries.HostPorts)); err != nil {
 			return fmt.Errorf("list: %w", err)
 		}

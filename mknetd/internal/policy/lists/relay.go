@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"mknet/mknetd/internal/policy/allowlist"
-	"mknet/mknetd/internal/policy/jobports"
+	"mknet/mknetd/internal/policy/localports"
 	"mknet/spec/api"
 	"mknet/spec/policy"
 )
@@ -15,7 +15,7 @@ import (
 
 // withRelay admits the packets between a child and the relay at its gateway.
 func withRelay(spec policy.SecurityGroupSpec, ports api.LocalPorts, gateway netip.Addr) policy.SecurityGroupSpec {
-	relayed, _ := jobports.Parse(ports) // the ADD and each edit have checked them
+	relayed, _ := localports.Parse(ports) // the ADD and each edit have checked them
 	var published []uint16
 	for _, port := range relayed.Ports {
 		if port.Published {

@@ -1,8 +1,7 @@
-// Package jobports opens and closes ports of localhost while `mknetd run` or `mknetd child run` runs.
+// Package localports has the ports of localhost in a job's list, and the calls by which mknetd changes them.
 //
-// The job's own process has the relay, so that connections outlast a restart of mknetd. mknetd passes
-// its callers' requests on to that process (control.go).
-package jobports
+// The job's own process has the relay (package run/jobports), so that connections outlast a restart of mknetd.
+package localports
 
 import (
 	"errors"
@@ -19,12 +18,6 @@ const Auto = "auto"
 
 // IsAuto reports whether a value of -p is Auto.
 func IsAuto(word string) bool { return strings.EqualFold(strings.TrimSpace(word), Auto) }
-
-// maxPorts bounds the listeners that requests can give a job.
-const maxPorts = 1024
-
-// ErrAutoForChild is the reply to Auto for a child kernel without a job.
-var ErrAutoForChild = errors.New("-p auto: mknet cannot see the sockets of another kernel, so name the port, or use --exec")
 
 // Set is the meaning of an api.LocalPorts.
 type Set struct {

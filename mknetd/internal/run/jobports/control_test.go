@@ -5,6 +5,7 @@ import (
 	"net"
 	"testing"
 
+	"mknet/mknetd/internal/policy/localports"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
@@ -13,16 +14,16 @@ import (
 func TestAJobThatTakesNoRequests(t *testing.T) {
 	ep := endpoint.Endpoint{Generation: endpoint.NewGeneration()}
 	ports := api.LocalPorts{Localhost: []uint16{5432}}
-	_, err := Call(ep, Open, ports)
+	_, err := localports.Call(ep, localports.Open, ports)
 	if api.CodeOf(err) != api.Unsupported {
 		t.Fatalf("a job of an older release: %v", err)
 	}
 	netlab.Contains(t, err.Error(), "Start an older job again")
 
-	stopped, err := net.ListenUnix("unix", address(ep.Generation))
+	stopped, err := net.ListenUnix("unix", localports.Address(ep.Generation))
 	netlab.Must(t, err)
 	defer stopped.Close()
-	if _, err := Call(ep, Open, ports); api.CodeOf(err) != api.Unavailable {
+	if _, err := localports.Call(ep, localports.Open, ports); api.CodeOf(err) != api.Unavailable {
 		t.Errorf("a stopped job: %v", err)
 	}
 	conn, err := stopped.Accept()

@@ -1,3 +1,4 @@
+// Package jobports relays the ports of localhost while `mknetd run` or `mknetd child run` runs.
 package jobports
 
 import (
@@ -12,8 +13,15 @@ import (
 
 	"mknet/internal/job"
 	"mknet/internal/loopback"
+	"mknet/mknetd/internal/policy/localports"
 	"mknet/spec/api"
 )
+
+// maxPorts bounds the listeners that requests can give a job.
+const maxPorts = 1024
+
+// ErrAutoForChild is the reply to Auto for a child kernel without a job.
+var ErrAutoForChild = errors.New("-p auto: mknet cannot see the sockets of another kernel, so name the port, or use --exec")
 
 // Config says where a job's ports lead.
 type Config struct {
@@ -37,7 +45,7 @@ type Job struct {
 }
 
 // Start opens the first ports. Close the Job when done.
-func Start(config Config, first Set) (*Job, error) {
+func Start(config Config, first localports.Set) (*Job, error) {
 	relay, err := loopback.Start(config.Host, config.Inside, nil)
 	if err != nil {
 		return nil, err
@@ -84,7 +92,7 @@ func (j *Job) list() api.LocalPorts {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	named, automatic := j.relay.Ports()
-	text := Set{Ports: named, Auto: j.publisher.runs()}.Text()
+	text := localports.Set{Ports: named, Auto: j.publisher.runs()}.Text()
 	for _, port := range automatic {
 		text.Automatic = append(text.Automatic, port.Host)
 	}
@@ -105,7 +113,7 @@ func (j *Job) withAddresses(ports []loopback.Port) (placed []loopback.Port) {
 }
 
 // open opens all ports or none, and returns the new ones.
-func (j *Job) open(s Set) (opened Set, err error) {
+func (j *Job) open(s localports.Set) (opened localports.Set, err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if s.Auto && j.config.Child.IsValid() && j.config.Agent == nil {
@@ -123,7 +131,7 @@ func (j *Job) open(s Set) (opened Set, err error) {
 	if err != nil {
 		j.relay.Remove(opened.Ports)
 		_ = j.tellAgent() // a port of the child that stays open leads nowhere
-		return Set{}, err
+		return localports.Set{}, err
 	}
 	return opened, nil
 }
@@ -147,7 +155,7 @@ func (j *Job) tellAgent() error {
 }
 
 // checkRoom is only for requests, because the flags of a job's start have no such limit.
-func (j *Job) checkRoom(s Set) error {
+func (j *Job) checkRoom(s localports.Set) error {
 	named, _ := j.relay.Ports()
 	isOpen := func(p loopback.Port) bool { return slices.Contains(named, p) }
 	fresh := slices.DeleteFunc(j.withAddresses(s.Ports), isOpen)
@@ -169,7 +177,7 @@ func withCure(err error) error {
 }
 
 // revoke closes all ports or none. It fails if one is not open, or would not stay closed.
-func (j *Job) revoke(s Set) error {
+func (j *Job) revoke(s localports.Set) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if s.Auto && !j.publisher.runs() {
@@ -179,7 +187,7 @@ func (j *Job) revoke(s Set) error {
 	named, automatic := j.relay.Ports()
 	ports := j.withAddresses(s.Ports)
 	for _, port := range ports {
-		word := Words(Set{Ports: []loopback.Port{port}}.Text())
+		word := localports.Words(localports.Set{Ports: []loopback.Port{port}}.Text())
 		if !slices.Contains(named, port) && !slices.Contains(automatic, port) {
 			return fmt.Errorf("%s is not open (see mknetd policy show)", word)
 		}

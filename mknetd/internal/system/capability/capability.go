@@ -82,3 +82,9 @@ func Explain(failure error, needed ...Capability) error {
 	}
 	return failure
 }
+
+// MissingForDaemon returns nil if this process could be the daemon.
+func MissingForDaemon() *Error {
+	missing, _ := errors.AsType[*Error](CheckOnHost(NetAdmin, SysAdmin))
+	return missing
+}
