@@ -51,6 +51,7 @@ type core struct {
 	flows     *flows.Recorder    // where endpoints have connected
 	policies  *policy.Manager    // policy documents and the eBPF data path
 	engine    *engine.Engine     // ADD, BIND, CHECK, repair and DEL of each endpoint
+	status    engine.Status      // health, metrics and differences
 	tracer    *trace.Tracer      // answers `mknetd trace`
 }
 
@@ -180,6 +181,7 @@ func openCore(
 	}
 	toClose.add("engine", c.engine.Close)
 
+	c.status = engine.Status{Engine: c.engine}
 	c.tracer = newTracer(cfg, c.engine.View(), log)
 	return c, nil
 }
@@ -218,19 +220,19 @@ func (d *daemon) listen(ctx context.Context, access api.Config, toClose *closers
 func (d *daemon) apiParts() api.Parts {
 	c := d.core
 	parts := api.Parts{
-		Status:    c.engine,
+		Status:    c.status,
 		Creator:   c.engine,
-		Endpoints: c.engine,
+		Endpoints: c.status,
 		Shims:     c.engine,
-		Runtimes:  c.engine,
-		Leases:    c.engine,
+		Runtimes:  engine.Runtimes{Engine: c.engine},
+		Leases:    engine.Allocator{Engine: c.engine},
 		OwnLists:  c.engine,
 		Lists:     c.policies,
 		Documents: c.policies,
 		Flows:     c.flows,
 		Tracer:    c.tracer,
 		Compat: compat.Parts{
-			Engine:   c.engine,
+			Engine:   c.status,
 			Policies: c.policies,
 			Tracer:   c.tracer,
 		},
@@ -249,7 +251,7 @@ func (d *daemon) apiParts() api.Parts {
 // collectors lists the parts that export metrics.
 func (d *daemon) collectors(names *resolver.Monitor) []func(metrics.Scrape) {
 	all := []func(metrics.Scrape){
-		d.core.engine.Collect,
+		d.core.status.Collect,
 		d.core.host.Collect,
 		d.core.policies.Collect,
 		d.core.flows.Collect,

@@ -161,11 +161,11 @@ func (k *kubernetes) Provision(
 }
 
 // Config returns the engine's settings unchanged.
-func (k *kubernetes) Config(ctx context.Context) api.DaemonConfig { return k.core.engine.Config(ctx) }
+func (k *kubernetes) Config(ctx context.Context) api.DaemonConfig { return k.core.status.Config(ctx) }
 
 // Health adds the state of the cluster to the engine's health.
 func (k *kubernetes) Health(ctx context.Context) api.Health {
-	h := k.core.engine.Health(ctx)
+	h := k.core.status.Health(ctx)
 	k.tolerateFullChildPool(&h)
 	if err := k.node.Joined(k.controller); err != nil {
 		h.Causes = append(h.Causes, api.HealthCause{

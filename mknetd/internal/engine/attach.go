@@ -104,8 +104,8 @@ func mayAttach(b endpoint.Binding, nonce string, peer endpoint.Process) bool {
 func (e *Engine) takeOverTun(
 	ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace, successor endpoint.Process,
 ) error {
-	evicted := e.beginEviction(ep, successor)
-	defer e.finishEviction(evicted, endWait)
+	evicted := e.evictor.beginEviction(ep, successor)
+	defer e.evictor.finishEviction(evicted, endWait)
 	if evicted != nil {
 		return e.displaceShim(ctx, ep, ns, successor)
 	}

@@ -134,8 +134,8 @@ func (e *Engine) Unbind(
 	if liveShim(ep) != nil && e.namespaceUnreachable(ctx, ep) { // mknetd cannot replace the TUN there
 		return e.removeLocked(ctx, ep, peer, "its namespace is gone")
 	}
-	evicted := e.beginEviction(ep, peer)
-	defer e.finishEviction(evicted, endWait)
+	evicted := e.evictor.beginEviction(ep, peer)
+	defer e.evictor.finishEviction(evicted, endWait)
 	// Update the record first. The shim reads it when its queue fails, and binds again if the
 	// record still names it. After a crash, TunUsed makes reconcile replace the TUN.
 	unbound, err := e.store.Update(gen, func(ep *endpoint.Endpoint) { ep.Binding = nil })

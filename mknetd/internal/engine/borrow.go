@@ -11,7 +11,7 @@ import (
 )
 
 // beginBorrower writes the first record of an endpoint, unless another one has its device.
-func (e *Engine) beginBorrower(ep endpoint.Endpoint) (endpoint.Endpoint, error) {
+func (e Allocator) beginBorrower(ep endpoint.Endpoint) (endpoint.Endpoint, error) {
 	e.borrowMu.Lock()
 	defer e.borrowMu.Unlock()
 	holder, err := e.holderOf(ep.Device)
@@ -25,7 +25,7 @@ func (e *Engine) beginBorrower(ep endpoint.Endpoint) (endpoint.Endpoint, error) 
 }
 
 // holderOf names the endpoint that has borrowed a device, if any. Hold borrowMu.
-func (e *Engine) holderOf(d endpoint.Device) (string, error) {
+func (e Allocator) holderOf(d endpoint.Device) (string, error) {
 	all := e.store.List() // first: an ADD that has ended by then has marked its device
 	marks, err := e.links.Borrowers(d)
 	if err != nil {
@@ -47,7 +47,7 @@ func (e *Engine) holderOf(d endpoint.Device) (string, error) {
 
 // giveBackStrays closes marked devices that have no endpoint. A DEL leaves the mark if the device
 // is in another namespace. Errors are only logged, because they concern no other endpoint.
-func (e *Engine) giveBackStrays(ctx context.Context) {
+func (e Janitor) giveBackStrays(ctx context.Context) {
 	devices, err := e.links.Lent()
 	for gen, d := range devices {
 		if _, unknown := e.store.Get(gen); unknown != nil {
@@ -59,10 +59,10 @@ func (e *Engine) giveBackStrays(ctx context.Context) {
 	}
 }
 
-func (e *Engine) giveBack(ctx context.Context, gen endpoint.Generation, d endpoint.Device) error {
+func (e Janitor) giveBack(ctx context.Context, gen endpoint.Generation, d endpoint.Device) error {
 	e.borrowMu.Lock()
 	defer e.borrowMu.Unlock()
-	if holder, err := e.holderOf(d); holder != "" || err != nil { // a new ADD removes old marks itself
+	if holder, err := e.allocator.holderOf(d); holder != "" || err != nil { // a new ADD removes old marks itself
 		return err
 	}
 	outcome, err := e.links.GiveBack(ctx, gen)

@@ -69,27 +69,6 @@ func (f *shimCounters) total() api.Counters {
 	return sum
 }
 
-// Counters returns the last report of the endpoint's shim. For a pod it returns the
-// counters of its eBPF programs.
-func (e *Engine) Counters(_ context.Context, gen endpoint.Generation) (api.CountersReply, error) {
-	ep, err := e.store.Get(gen)
-	if err != nil {
-		return api.CountersReply{}, err
-	}
-	if !ep.Mode.HasShim() {
-		return e.policy.PathCounters(ep)
-	}
-	e.shimCounters.mu.Lock()
-	defer e.shimCounters.mu.Unlock()
-	rep, ok := e.shimCounters.of[gen]
-	if !ok {
-		return api.CountersReply{}, api.Errorf(api.NotFound,
-			"endpoint %s: no shim has reported its counters to this mknetd (a running one does every few seconds)",
-			gen)
-	}
-	return rep.replyFor(ep.Binding), nil
-}
-
 // offline returns the cause in the last report of the endpoint's shim, if that has one.
 func (f *shimCounters) offline(ep endpoint.Endpoint) api.Offline {
 	f.mu.Lock()
@@ -149,4 +128,25 @@ func (f *shimCounters) setLocked(gen endpoint.Generation, report api.CountersRep
 		NoIPv6:     pump.Printable(report.NoIPv6),
 	}}
 	return nil
+}
+
+// Counters returns the last report of the endpoint's shim. For a pod it returns the
+// counters of its eBPF programs.
+func (e *Engine) Counters(_ context.Context, gen endpoint.Generation) (api.CountersReply, error) {
+	ep, err := e.store.Get(gen)
+	if err != nil {
+		return api.CountersReply{}, err
+	}
+	if !ep.Mode.HasShim() {
+		return e.policy.PathCounters(ep)
+	}
+	e.shimCounters.mu.Lock()
+	defer e.shimCounters.mu.Unlock()
+	rep, ok := e.shimCounters.of[gen]
+	if !ok {
+		return api.CountersReply{}, api.Errorf(api.NotFound,
+			"endpoint %s: no shim has reported its counters to this mknetd (a running one does every few seconds)",
+			gen)
+	}
+	return rep.replyFor(ep.Binding), nil
 }

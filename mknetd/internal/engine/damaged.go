@@ -13,7 +13,7 @@ import (
 
 // damaged returns the endpoints with unreadable records. Their objects stay until their
 // DEL. Their links still have generation and name.
-func (e *Engine) damaged(ctx context.Context) (list []endpoint.Endpoint, err error) {
+func (e Janitor) damaged(ctx context.Context) (list []endpoint.Endpoint, err error) {
 	faults := e.store.Damaged()
 	if len(faults) == 0 {
 		return nil, nil
@@ -42,7 +42,7 @@ func hasAttachment(ep endpoint.Endpoint) bool { return ep.Attachment != endpoint
 
 // deleteDamaged deletes an endpoint with an unreadable record. If its attachment is
 // unknown, it finds a pod by the name of its host link, but a child only by its generation.
-func (e *Engine) deleteDamaged(ctx context.Context, sel api.Selector) (reply api.DeleteReply, err error) {
+func (e Janitor) deleteDamaged(ctx context.Context, sel api.Selector) (reply api.DeleteReply, err error) {
 	all, err := e.damaged(ctx)
 	i := slices.IndexFunc(all, func(ep endpoint.Endpoint) bool {
 		switch {
@@ -77,7 +77,7 @@ func (e *Engine) deleteDamaged(ctx context.Context, sel api.Selector) (reply api
 
 // forgetDamaged removes unreadable records without a host link, for example after a
 // reboot. It returns the others.
-func (e *Engine) forgetDamaged(ctx context.Context) (left []endpoint.Endpoint, err error) {
+func (e Janitor) forgetDamaged(ctx context.Context) (left []endpoint.Endpoint, err error) {
 	all, err := e.damaged(ctx)
 	for _, ep := range all {
 		if ep.HostLink != "" || hasAttachment(ep) { // an unknown mode may need no host link

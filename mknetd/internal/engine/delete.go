@@ -37,7 +37,7 @@ func (e *Engine) Delete(
 		if e.store.Count() <= fewEndpoints {
 			e.queue.AddAll() // the namespace may belong to an endpoint with another name
 		}
-		return e.deleteDamaged(ctx, req.Selector)
+		return e.janitor.deleteDamaged(ctx, req.Selector)
 	}
 	// The caller's namespace differs from the recorded one. Delete only if the recorded
 	// one is gone.
@@ -100,8 +100,8 @@ func (e *Engine) postponeLocked(ep endpoint.Endpoint, shim, peer endpoint.Proces
 
 // removeLocked removes an endpoint, and waits for the end of its mk-shim. Lock the attachment first.
 func (e *Engine) removeLocked(ctx context.Context, ep endpoint.Endpoint, by endpoint.Process, why string) error {
-	evicted := e.beginEviction(ep, by)
-	defer e.finishEviction(evicted, endWait)
+	evicted := e.evictor.beginEviction(ep, by)
+	defer e.evictor.finishEviction(evicted, endWait)
 	return e.markAndRemoveLocked(ctx, ep, by, why)
 }
 

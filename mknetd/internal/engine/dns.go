@@ -12,7 +12,6 @@ import (
 	"mknet/internal/resolvconf"
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/system/hostdns"
-	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
 
@@ -20,24 +19,13 @@ import (
 // inotify misses a file that is mounted over, and a link whose target's directory comes later.
 const dnsEvery = time.Second
 
-// childDNS returns DNS and BaseDNS for the record of a new child.
-func (e *Engine) childDNS(req api.CreateRequest) (dns endpoint.DNS, base *endpoint.DNS) {
-	dualStack := e.cfg.ChildPool6.IsValid() && (!req.Guest.IsClone() || req.Guest.Address6.IsValid())
-	dns = hostdns.ForChild(req.DNS, e.cfg.Resolver, dualStack, os.DirFS("/"))
-	if len(hostdns.Usable(req.DNS.Nameservers, dualStack)) > 0 {
-		return dns, nil
-	}
-	base = &endpoint.DNS{Domain: req.DNS.Domain, Search: req.DNS.Search, Options: req.DNS.Options}
-	if req.Mode.HasNIC() {
-		base.Nameservers = dns.Nameservers
-	}
-	return dns, base
-}
+// dnsFollower gives running children the host's DNS servers.
+type dnsFollower struct{ *Engine }
 
 // hostDNS has the settings for a child that asks for none.
 type hostDNS struct{ ipv4, dualStack endpoint.DNS }
 
-func (e *Engine) readHostDNS() hostDNS {
+func (e dnsFollower) readHostDNS() hostDNS {
 	return hostDNS{
 		ipv4:      hostdns.ForChild(endpoint.DNS{}, e.cfg.Resolver, false, os.DirFS("/")),
 		dualStack: hostdns.ForChild(endpoint.DNS{}, e.cfg.Resolver, true, os.DirFS("/")),
@@ -68,7 +56,7 @@ func (h hostDNS) next(ep *endpoint.Endpoint) (endpoint.DNS, bool) {
 // followDNS gives running children the host's DNS settings, until Close. It acts only if two
 // readings agree, so that no child gets a half-written file. It also runs with auditInterval 0,
 // because it repairs nothing that an operator has changed.
-func (e *Engine) followDNS() {
+func (e dnsFollower) followDNS() {
 	var last hostDNS
 	pause := dnsEvery
 	for wakeup.Sleep(e.ctx, pause) {
@@ -91,7 +79,7 @@ func (e *Engine) followDNS() {
 
 // updateDNS changes all records that differ from the host. It stops at the first error, because a
 // full disk or a broken iptables would fail for each child.
-func (e *Engine) updateDNS(settings hostDNS) error {
+func (e dnsFollower) updateDNS(settings hostDNS) error {
 	outdated := e.store.Select(func(ep *endpoint.Endpoint) bool {
 		_, differs := settings.next(ep)
 		return differs
@@ -109,7 +97,7 @@ func (e *Engine) updateDNS(settings hostDNS) error {
 
 // updateDNSOf opens the new servers, changes the record, and closes the old servers. A crash in
 // between does no harm, because the next start opens exactly the servers of the records.
-func (e *Engine) updateDNSOf(ep endpoint.Endpoint, settings hostDNS) error {
+func (e dnsFollower) updateDNSOf(ep endpoint.Endpoint, settings hostDNS) error {
 	unlock, held := e.attachments.tryLock(ep.Attachment)
 	if held != nil { // the next round finds it again
 		return nil
@@ -145,7 +133,7 @@ func (e *Engine) updateDNSOf(ep endpoint.Endpoint, settings hostDNS) error {
 }
 
 // closeOtherDNSServers leaves the child only the servers of this record.
-func (e *Engine) closeOtherDNSServers(ctx context.Context, ep endpoint.Endpoint) error {
+func (e dnsFollower) closeOtherDNSServers(ctx context.Context, ep endpoint.Endpoint) error {
 	err := e.firewall.SetResolvers(ctx, ep)
 	if err != nil {
 		e.queue.AddShared() // it repeats until the shared rules are right

@@ -35,7 +35,7 @@ func TestFullNodeFollowsTheHostInOneRound(t *testing.T) {
 	for _, server := range []string{"192.0.2.53", "192.0.2.54"} {
 		want := endpoint.DNS{Nameservers: []string{server}}
 		began := time.Now()
-		netlab.Must(t, e.updateDNS(hostDNS{ipv4: want}))
+		netlab.Must(t, (dnsFollower{e}).updateDNS(hostDNS{ipv4: want}))
 		t.Logf("the change to %s took %s", server, time.Since(began))
 		left := e.store.Select(func(ep *endpoint.Endpoint) bool { return !resolvconf.Equal(ep.DNS, want) })
 		if len(left) > 0 {
@@ -56,9 +56,9 @@ func BenchmarkIdleDNSRound(b *testing.B) {
 	}
 	defer st.Close()
 	e := &Engine{store: st, ctx: b.Context()}
-	importChildren(b, st, e.readHostDNS().ipv4)
+	importChildren(b, st, (dnsFollower{e}).readHostDNS().ipv4)
 	for b.Loop() {
-		if err := e.updateDNS(e.readHostDNS()); err != nil {
+		if err := (dnsFollower{e}).updateDNS((dnsFollower{e}).readHostDNS()); err != nil {
 			b.Fatal(err)
 		}
 	}

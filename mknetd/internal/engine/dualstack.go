@@ -12,7 +12,7 @@ import (
 
 // addIPv6 makes a new endpoint dual stack, if its pool or its IPAM plugin has IPv6. The endpoint
 // has its IPv4 address already.
-func (e *Engine) addIPv6(
+func (e Allocator) addIPv6(
 	ctx context.Context, ep endpoint.Endpoint, req api.CreateRequest, free links.FreeNames,
 ) (endpoint.Endpoint, error) {
 	ip, err := e.chooseIPv6(ep, req)
@@ -48,7 +48,7 @@ func (e *Engine) addIPv6(
 }
 
 // chooseIPv6 returns the IPv6 side of a new endpoint, or zero.
-func (e *Engine) chooseIPv6(ep endpoint.Endpoint, req api.CreateRequest) (ip endpoint.IP, _ error) {
+func (e Allocator) chooseIPv6(ep endpoint.Endpoint, req api.CreateRequest) (ip endpoint.IP, _ error) {
 	if r := req.IPAM6; r != nil {
 		ip = endpoint.IP{
 			Address:     r.Address.Addr(),

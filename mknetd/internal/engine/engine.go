@@ -70,6 +70,13 @@ type Engine struct {
 
 	dhcp *dhcp.Server
 
+	// See doc.go.
+	allocator Allocator
+	evictor   evictor
+	watcher   watcher
+	shared    sharedRepair
+	janitor   Janitor
+
 	attachments keyedLocks[endpoint.Attachment] // held during each change of an endpoint
 	namespaces  keyedLocks[uint64]              // by cookie; lock the attachment first
 	borrowMu    sync.Mutex                      // see beginBorrower
@@ -97,7 +104,7 @@ func New(cfg Config, log *slog.Logger, parts Parts) (*Engine, error) {
 		parts.Claims = noClaims{}
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	return &Engine{
+	e := &Engine{
 		cfg:       cfg,
 		log:       log,
 		bootID:    bootID,
@@ -115,20 +122,26 @@ func New(cfg Config, log *slog.Logger, parts Parts) (*Engine, error) {
 		cleared:   make(chan struct{}),
 		ctx:       ctx,
 		cancel:    cancel,
-	}, nil
+	}
+	e.allocator = Allocator{e}
+	e.evictor = evictor{e}
+	e.watcher = watcher{e}
+	e.shared = sharedRepair{e}
+	e.janitor = Janitor{e}
+	return e, nil
 }
 
 // Start begins to watch the kernel and to reconcile all endpoints, until Close. The shared objects must exist.
 func (e *Engine) Start() {
 	broken := func(err error) { e.log.Warn("subscribe again", "err", err) }
-	watching := e.watchHost(broken)
-	e.work.Go(func() { e.watchInside(broken) })
-	e.work.Go(func() { e.links.WatchGuests(e.ctx, e.linkChanged, broken) })
+	watching := e.watcher.watchHost(broken)
+	e.work.Go(func() { e.watcher.watchInside(broken) })
+	e.work.Go(func() { e.links.WatchGuests(e.ctx, e.watcher.linkChanged, broken) })
 	if e.cfg.AuditInterval > 0 {
 		e.work.Go(func() { datapath.FollowRules(e.ctx, e.log, e.queue.AddShared) })
-		e.work.Go(e.reconcileInRounds)
-		e.followResets(endpoint.IPv4)
-		e.followResets(endpoint.IPv6)
+		e.work.Go(e.watcher.reconcileInRounds)
+		e.watcher.followResets(endpoint.IPv4)
+		e.watcher.followResets(endpoint.IPv6)
 		e.every(max(e.cfg.AuditInterval, roundPause), e.queue.AddShared)
 	}
 	e.unchecked.Store(sharedObjects, true)
@@ -139,7 +152,7 @@ func (e *Engine) Start() {
 			e.reconcileQueue()
 		})
 	}
-	e.work.Go(e.followDNS)
+	e.work.Go(dnsFollower{e}.followDNS)
 	e.every(deferredEvery, func() {
 		err := e.doDeferred(e.ctx, func(delqueue.Entry) bool { return true })
 		if err != nil && e.ctx.Err() == nil {
@@ -163,4 +176,11 @@ func (e *Engine) Close() {
 	e.queue.ShutDown() // wakes the workers
 	e.work.Wait()
 	e.dhcp.Close()
+}
+
+// now returns the time since boot. Changes of the system clock do not affect it.
+func (e *Engine) now() endpoint.Moment { return nowIn(e.bootID) }
+
+func nowIn(bootID string) endpoint.Moment {
+	return endpoint.Moment{BootID: bootID, SinceBoot: uptime.SinceBoot()}
 }

@@ -37,6 +37,9 @@ const (
 	evictedEvery = 20 * time.Millisecond
 )
 
+// evictor takes these steps.
+type evictor struct{ *Engine }
+
 // eviction is a running mk-shim that must end.
 type eviction struct {
 	ep   endpoint.Endpoint // before the change
@@ -45,7 +48,7 @@ type eviction struct {
 
 // beginEviction returns nil if there is nothing to wait for: the process that attached last has ended,
 // is the caller, or is no mk-shim of this endpoint alone. Lock the attachment first.
-func (e *Engine) beginEviction(ep endpoint.Endpoint, caller endpoint.Process) *eviction {
+func (e evictor) beginEviction(ep endpoint.Endpoint, caller endpoint.Process) *eviction {
 	if ep.Binding == nil || ep.Binding.Shim == nil {
 		return nil
 	}
@@ -67,7 +70,7 @@ func (e *Engine) beginEviction(ep endpoint.Endpoint, caller endpoint.Process) *e
 
 // finishEviction kills the shim unless it ends in time. Call it also if the change has failed.
 // evicted may be nil.
-func (e *Engine) finishEviction(evicted *eviction, wait time.Duration) {
+func (e evictor) finishEviction(evicted *eviction, wait time.Duration) {
 	if evicted == nil {
 		return
 	}

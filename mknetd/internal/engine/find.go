@@ -111,7 +111,7 @@ func (e *Engine) List(ctx context.Context, filter api.Filter) ([]endpoint.Endpoi
 			return nil, err
 		}
 	}
-	damaged, err := e.damaged(ctx)
+	damaged, err := e.janitor.damaged(ctx)
 	for i, ep := range damaged {
 		if !ep.Address.IsValid() {
 			_, damaged[i].Address = links.Trail(ep.Generation)
@@ -132,3 +132,6 @@ func unlessNotFound(err error) error {
 func busy(what string, err error) error {
 	return api.Retryablef(api.Unavailable, "%s: another call is working on it: %v", what, err)
 }
+
+// Find returns the endpoint of a selector.
+func (e *Engine) Find(sel api.Selector) (endpoint.Endpoint, error) { return e.find(sel, nil) }

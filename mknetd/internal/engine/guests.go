@@ -1,41 +1,13 @@
 package engine
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 	"time"
 
 	"mknet/mknetd/internal/kernel"
-	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/netns"
-	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
-
-// newGuestRecord sets the fields of a child with a NIC.
-func (e *Engine) newGuestRecord(ep endpoint.Endpoint, req api.CreateRequest) (endpoint.Endpoint, error) {
-	ep.PeerLink = ep.IfName
-	if ep.Mode.Wiring() == endpoint.ByDevice {
-		device, mac, err := e.links.Borrowable(req.Device)
-		if err != nil {
-			return ep, api.Errorf(api.FailedPrecondition, "device %s: %v", req.Device, err)
-		}
-		ep.Device = device
-		ep.MTUBytes = min(ep.MTUBytes, device.MTUBytes)
-		ep.Guest = endpoint.Guest{MAC: cmp.Or(req.MAC, mac), GatewayMAC: mac} // both ends of mk_vnet have one address
-		return ep, nil
-	}
-	if ep.TAP.Name == "" {
-		ep.TAP.Name = fmt.Sprintf("tap%d", ep.RouteTable-links.RouteTableBase)
-		if ep.TAP.Name == ep.IfName {
-			ep.TAP.Name = "vm" + ep.TAP.Name
-		}
-	}
-	ep.Guest.MAC = cmp.Or(ep.Guest.MAC, req.MAC, ep.Generation.PeerMAC())
-	ep.Guest.GatewayMAC = cmp.Or(ep.Guest.GatewayMAC, ep.Generation.HostMAC())
-	return ep, nil
-}
 
 // dhcpSocket returns the object that replies to the guest's DHCP requests.
 func (e *Engine) dhcpSocket(ep endpoint.Endpoint, ns *netns.Namespace) []kernel.Object {
@@ -85,21 +57,4 @@ func (e *Engine) releaseNamespace(ns endpoint.Namespace) (released bool) {
 		}
 	}
 	return released
-}
-
-// queueGuests queues the guests that cannot wait for their turn in the round. The kernel
-// reports neither every XDP program of a borrowed device, nor the removal of a namespace that
-// has a DHCP socket.
-func (e *Engine) queueGuests(all []endpoint.Endpoint) {
-	if e.cfg.AuditInterval == 0 {
-		return
-	}
-	for _, gen := range e.dhcp.Displaced() {
-		e.queue.Add(gen)
-	}
-	for _, ep := range all {
-		if ep.State == endpoint.Ready && ep.Mode.Wiring() == endpoint.ByDevice {
-			e.queue.Add(ep.Generation)
-		}
-	}
 }

@@ -12,9 +12,12 @@ import (
 	"mknet/spec/version"
 )
 
+// Status reads the state of the host and its endpoints. It changes nothing.
+type Status struct{ *Engine }
+
 // Health says if mknetd would accept an ADD now, and lists all problems. It does not
 // wait for kernel work.
-func (e *Engine) Health(context.Context) api.Health {
+func (e Status) Health(context.Context) api.Health {
 	h := api.Health{
 		Version:   version.Version,
 		Causes:    []api.HealthCause{},
@@ -32,14 +35,14 @@ func (e *Engine) Health(context.Context) api.Health {
 	return h
 }
 
-func (e *Engine) countUnchecked() (count int) {
+func (e Status) countUnchecked() (count int) {
 	for range e.unchecked.Range {
 		count++
 	}
 	return count
 }
 
-func (e *Engine) countByState() map[string]int {
+func (e Status) countByState() map[string]int {
 	counts := map[string]int{
 		string(endpoint.Allocating): 0,
 		string(endpoint.Ready):      0,
@@ -56,7 +59,7 @@ func (e *Engine) countByState() map[string]int {
 }
 
 // reportChildren adds the problems that block a new child.
-func (e *Engine) reportChildren(h *api.Health) {
+func (e Status) reportChildren(h *api.Health) {
 	const child = endpoint.Multikernel
 	block := func(code, text string) {
 		h.Causes = append(h.Causes, api.HealthCause{
@@ -85,7 +88,7 @@ func (e *Engine) reportChildren(h *api.Health) {
 }
 
 // reportPodPools adds the problems of the pools for pods. None of them blocks.
-func (e *Engine) reportPodPools(h *api.Health) {
+func (e Status) reportPodPools(h *api.Health) {
 	const pods = endpoint.Veth
 	warn := func(code, text string) {
 		h.Causes = append(h.Causes, api.HealthCause{Code: code, Message: text, Mode: pods})
@@ -110,7 +113,7 @@ func (e *Engine) reportPodPools(h *api.Health) {
 }
 
 // reportRecords adds the problems that concern all modes.
-func (e *Engine) reportRecords(h *api.Health) {
+func (e Status) reportRecords(h *api.Health) {
 	if err := e.store.Writable(); err != nil {
 		h.Causes = append(h.Causes, api.HealthCause{Code: "store-unwritable", Message: message(err), Blocks: true})
 	}
@@ -141,7 +144,7 @@ func message(err error) string {
 }
 
 // Config returns the active settings.
-func (e *Engine) Config(context.Context) api.DaemonConfig {
+func (e Status) Config(context.Context) api.DaemonConfig {
 	c := api.DaemonConfig{
 		Version:        version.Version,
 		ChildPool:      e.cfg.ChildPool,

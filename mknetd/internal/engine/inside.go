@@ -4,7 +4,9 @@ import (
 	"context"
 	"log/slog"
 
+	"mknet/internal/traits"
 	"mknet/mknetd/internal/kernel"
+	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/endpoint"
 )
@@ -39,18 +41,6 @@ func (e *Engine) followPodLocked(
 	return now, true, err
 }
 
-// macSeen reconciles a pod that reports a new MAC address. The delay lets a runtime finish
-// its wiring, and limits how often a pod can make mknetd write its record.
-func (e *Engine) macSeen(gen endpoint.Generation, mac endpoint.MAC) {
-	e.dhcp.Wake(gen) // the report may be that of a TAP's carrier
-	if mac == gen.HostMAC() {
-		return
-	}
-	if ep, err := e.store.Get(gen); err == nil && ep.Mode.IsPod() && mac != ep.PodMAC() {
-		e.queue.AddAfter(gen, firstRetry)
-	}
-}
-
 // checkPodInside checks the inside of a pod for CHECK.
 func (e *Engine) checkPodInside(ctx context.Context, ep endpoint.Endpoint) ([]endpoint.Fault, error) {
 	ns, err := e.reopen(ctx, ep)
@@ -62,4 +52,26 @@ func (e *Engine) checkPodInside(ctx context.Context, ep endpoint.Endpoint) ([]en
 	}
 	defer ns.Close()
 	return checkAll(ctx, ofLinks(e.links.Promised(ep, ns)))
+}
+
+// confinedContainer reports whether a second network would defeat the endpoint's purpose. Docker
+// and podman add one without asking mknet. With CNI, a pod's list of networks is the operator's.
+func confinedContainer(ep endpoint.Endpoint) bool {
+	return traits.Of(ep).SharesList && ep.Policy != ""
+}
+
+// bypasses is only checked, because such a link is not mknet's to remove.
+func (e *Engine) bypasses(ep endpoint.Endpoint) []kernel.Object {
+	if !confinedContainer(ep) {
+		return nil
+	}
+	return []kernel.Object{{
+		Kind:   links.KindBypass,
+		Name:   "beside " + ep.IfName,
+		Where:  endpoint.InNamespace,
+		Device: true,
+		Check:  func(context.Context) ([]endpoint.Fault, error) { return e.links.Bypasses(ep) },
+		Ensure: kernel.NoChange,
+		Remove: kernel.NoChange,
+	}}
 }

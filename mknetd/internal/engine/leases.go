@@ -55,16 +55,9 @@ func OpenAddresses(cfg config.Config, store *records.Store) (*ipam.Addresses, er
 	})
 }
 
-// now returns the time since boot. Changes of the system clock do not affect it.
-func (e *Engine) now() endpoint.Moment { return nowIn(e.bootID) }
-
-func nowIn(bootID string) endpoint.Moment {
-	return endpoint.Moment{BootID: bootID, SinceBoot: uptime.SinceBoot()}
-}
-
 // Allocate reserves an address of a pod pool for a later endpoint (POST
 // /v1/ipam/allocate).
-func (e *Engine) Allocate(_ context.Context, req api.LeaseRequest, peer endpoint.Process) (api.Lease, error) {
+func (e Allocator) Allocate(_ context.Context, req api.LeaseRequest, peer endpoint.Process) (api.Lease, error) {
 	ttl := defaultLease
 	if req.TTLSeconds != 0 {
 		ttl = time.Duration(req.TTLSeconds) * time.Second
@@ -96,7 +89,7 @@ func (e *Engine) Allocate(_ context.Context, req api.LeaseRequest, peer endpoint
 }
 
 // podPool returns the pool for a pod.
-func (e *Engine) podPool(name string, pod endpoint.Pod) (endpoint.Pool, error) {
+func (e Allocator) podPool(name string, pod endpoint.Pod) (endpoint.Pool, error) {
 	i, err := endpoint.PoolFor(e.cfg.PodPools, name, pod.Namespace)
 	if err != nil {
 		return endpoint.Pool{}, api.Errorf(api.FailedPrecondition, "%v", err)
@@ -114,6 +107,6 @@ func owner(p endpoint.Pod) string {
 }
 
 // ReleaseLease ends a lease early, if it exists.
-func (e *Engine) ReleaseLease(_ context.Context, id string, _ endpoint.Process) error {
+func (e Allocator) ReleaseLease(_ context.Context, id string, _ endpoint.Process) error {
 	return e.addresses.EndLease(id)
 }

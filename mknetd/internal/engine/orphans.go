@@ -13,9 +13,12 @@ import (
 
 var orphanRemoved = crash.New("engine.orphan-removed")
 
+// Janitor removes the kernel objects that have no usable record, or all at a purge.
+type Janitor struct{ *Engine }
+
 // clearOrphans removes objects without a record. It runs before the first ADD, because
 // an old rule may block a new endpoint with the same address.
-func (e *Engine) clearOrphans(ctx context.Context, all []endpoint.Endpoint) error {
+func (e Janitor) clearOrphans(ctx context.Context, all []endpoint.Endpoint) error {
 	damaged, err := e.forgetDamaged(ctx)
 	if err != nil {
 		return err
@@ -49,7 +52,7 @@ type orphan struct {
 	remove     func(context.Context) error
 }
 
-func (e *Engine) orphans(ctx context.Context, records []endpoint.Endpoint) (list []orphan, err error) {
+func (e Janitor) orphans(ctx context.Context, records []endpoint.Endpoint) (list []orphan, err error) {
 	recorded := map[endpoint.Generation]bool{}
 	hostLinks := map[string]bool{}
 	for _, ep := range records {

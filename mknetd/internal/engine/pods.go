@@ -12,7 +12,7 @@ import (
 )
 
 // newPodRecord sets the fields of a pod, except its address.
-func (e *Engine) newPodRecord(
+func (e Allocator) newPodRecord(
 	ep endpoint.Endpoint, req api.CreateRequest, free links.FreeNames,
 ) (endpoint.Endpoint, error) {
 	ep.HostLink = endpoint.PodHostLink(ep.ContainerID, ep.IfName)
@@ -35,7 +35,7 @@ func (e *Engine) newPodRecord(
 }
 
 // podAddress sets the address: from an IPAM plugin, a lease or a pool.
-func (e *Engine) podAddress(
+func (e Allocator) podAddress(
 	ep endpoint.Endpoint, req api.CreateRequest, prefer ipam.Preference,
 ) (_ endpoint.Endpoint, err error) {
 	if r := req.IPAM; r != nil {
@@ -79,7 +79,7 @@ func (e *Engine) podAddress(
 }
 
 // checkDelegated compares an address of an IPAM plugin with the requested one, and with our pools.
-func (e *Engine) checkDelegated(r *api.IPAMResult, requested netip.Addr) error {
+func (e Allocator) checkDelegated(r *api.IPAMResult, requested netip.Addr) error {
 	if requested.IsValid() && requested != r.Address.Addr() {
 		return api.Errorf(api.FailedPrecondition, "requested address %s: ipam %s gave %s",
 			requested, r.Type, r.Address.Addr())
@@ -91,14 +91,4 @@ func (e *Engine) checkDelegated(r *api.IPAMResult, requested netip.Addr) error {
 		}
 	}
 	return nil
-}
-
-// noTun is the error for calls that work only with child kernels.
-func noTun(ep endpoint.Endpoint, verb string) error {
-	what := "an ordinary pod"
-	if ep.Mode.HasNIC() {
-		what = "a guest with a NIC"
-	}
-	return api.Errorf(api.Unsupported, "endpoint %s: is %s (mode %s), it has no TUN to %s",
-		ep.Generation, what, ep.Mode, verb)
 }

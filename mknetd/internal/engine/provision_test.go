@@ -32,7 +32,7 @@ func TestAbandonedProvisionUndoesOnlyItsOwnWork(t *testing.T) {
 			"container_id": "c", "if_name": "mktun0", "sandbox_id": "s", "sandbox_generation": "5d41402abc4b2a76b9719d911017c592"}}`)); err != nil {
 			return err
 		}
-		return c.Do(ctx, on, e, endpoint.Process{})
+		return c.Do(ctx, on, Runtimes{e}, endpoint.Process{})
 	}
 	for retries := range 2 {
 		ctx, hangUp := context.WithCancel(t.Context())

@@ -23,7 +23,7 @@ const purgeEndWait = 2*time.Second + endWait
 // Purge removes mknet from the host: all endpoints, orphans and shared rules, in both
 // flavours of iptables. It calls say for each removed object. Do not start the engine
 // before. Endpoints keep their records if their removal fails.
-func (e *Engine) Purge(ctx context.Context, say func(what string)) error {
+func (e Janitor) Purge(ctx context.Context, say func(what string)) error {
 	errs := e.purgeEndpoints(ctx, say)
 	orphans, unread := e.orphans(ctx, e.store.List())
 	errs = append(errs, unread, removeOrphans(ctx, orphans, say))
@@ -59,10 +59,10 @@ func (e *Engine) Purge(ctx context.Context, say func(what string)) error {
 }
 
 // purgeEndpoints waits for all shims together, because each needs seconds to give up on mknetd.
-func (e *Engine) purgeEndpoints(ctx context.Context, say func(what string)) (errs []error) {
+func (e Janitor) purgeEndpoints(ctx context.Context, say func(what string)) (errs []error) {
 	var evictions []*eviction
 	for _, ep := range e.store.List() {
-		evictions = append(evictions, e.beginEviction(ep, endpoint.Process{})) // no other call runs
+		evictions = append(evictions, e.evictor.beginEviction(ep, endpoint.Process{})) // no other call runs
 		if err := e.purgeOne(ctx, ep); err != nil {
 			errs = append(errs, fmt.Errorf("endpoint %s: %w", ep.Generation, err))
 			continue
@@ -72,12 +72,12 @@ func (e *Engine) purgeEndpoints(ctx context.Context, say func(what string)) (err
 	}
 	deadline := time.Now().Add(purgeEndWait)
 	for _, evicted := range evictions {
-		e.finishEviction(evicted, time.Until(deadline))
+		e.evictor.finishEviction(evicted, time.Until(deadline))
 	}
 	return errs
 }
 
-func (e *Engine) purgeOne(ctx context.Context, ep endpoint.Endpoint) error {
+func (e Janitor) purgeOne(ctx context.Context, ep endpoint.Endpoint) error {
 	ctx, cancel := context.WithTimeout(ctx, deleteBudget)
 	defer cancel()
 	ep, unlock, err := e.lockEndpoint(ctx, ep.Generation)

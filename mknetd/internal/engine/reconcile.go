@@ -4,10 +4,8 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"sync"
 	"time"
 
-	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/kernel/conntrack"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/endpoint"
@@ -59,7 +57,7 @@ func (e *Engine) reconcileQueue() {
 // safe to repeat.
 func (e *Engine) reconcile(ctx context.Context, gen endpoint.Generation) error {
 	if gen == sharedObjects {
-		return e.reconcileShared(ctx)
+		return e.shared.reconcileShared(ctx)
 	}
 	ep, err := e.store.Get(gen)
 	if err != nil {
@@ -167,77 +165,4 @@ func (e *Engine) repairObjectsLocked(ctx context.Context, ep endpoint.Endpoint, 
 		e.event("egress-changed", ep, endpoint.Process{}, slog.String("link", uplink.Name), slog.String("was", was))
 	}
 	return errors.Join(err, e.degrade(ep, left))
-}
-
-// roundPace returns the pause after each routine check, and the length of a whole round.
-func (e *Engine) roundPace(endpoints int) (pause, round time.Duration) {
-	steps := time.Duration(endpoints + 1)
-	pause = max(e.cfg.AuditInterval/steps, roundPause+time.Duration(endpoints)*pausePerEndpoint)
-	return pause, pause * steps
-}
-
-// reconcileInRounds reconciles one endpoint after the other. The kernel reports most changes at once,
-// but not those in eBPF maps or in a child's namespace.
-func (e *Engine) reconcileInRounds() {
-	for {
-		eps := e.store.List()
-		e.counts.OldestCheck(eps) // forgets deleted endpoints, also if no one reads the metrics
-
-		all := make([]endpoint.Generation, len(eps)) // a round is long, and records are large
-		for i := range eps {
-			all[i] = eps[i].Generation
-		}
-		pause, _ := e.roundPace(len(all))
-		together := min(1+len(all)/100, 10) // waking up costs about as much as a check
-		for i := range len(all) + 1 {
-			if i%together == 0 {
-				if !wakeup.Sleep(e.ctx, time.Duration(together)*pause) {
-					return
-				}
-			}
-			if i < len(all) {
-				e.queue.Add(all[i])
-			}
-		}
-	}
-}
-
-// watchHost follows the host's changes. The channel is closed when the watch has begun or failed.
-// The first reconcile waits for the channel, so no change falls between check and watch.
-func (e *Engine) watchHost(broken func(error)) <-chan struct{} {
-	watching := make(chan struct{})
-	begin := sync.OnceFunc(func() {
-		e.host.Changed()
-		close(watching)
-	})
-	changed := func() {
-		select {
-		case <-watching:
-			e.hostChanged()
-		default:
-			begin()
-		}
-	}
-	e.work.Go(func() {
-		defer begin()
-		e.links.Watch(e.ctx, e.host.HasIPv6, changed, e.linkChanged, func(err error) {
-			broken(err)
-			begin()
-		})
-	})
-	return watching
-}
-
-// hostChanged reconciles everything: with an address the kernel may delete our routes, and
-// not report that.
-func (e *Engine) hostChanged() {
-	e.host.Changed()
-	e.queue.AddAll()
-}
-
-// linkChanged reconciles an endpoint after its host link or a guest's namespace has lost something.
-func (e *Engine) linkChanged(gen endpoint.Generation) {
-	if ep, err := e.store.Get(gen); err == nil && ep.State == endpoint.Ready && e.cfg.AuditInterval > 0 {
-		e.queue.Add(gen)
-	}
 }

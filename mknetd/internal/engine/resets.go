@@ -25,7 +25,7 @@ const (
 
 // followResets turns forwarding on again for all endpoints at once. It does not use the queue,
 // where a full host's checks take many seconds.
-func (e *Engine) followResets(f endpoint.Family) {
+func (e watcher) followResets(f endpoint.Family) {
 	var sample []string
 	var turn int
 	var retryAt time.Time
@@ -54,13 +54,13 @@ func (e *Engine) followResets(f endpoint.Family) {
 }
 
 // readyIn returns the READY endpoints that have the family.
-func (e *Engine) readyIn(f endpoint.Family) []endpoint.Endpoint {
+func (e watcher) readyIn(f endpoint.Family) []endpoint.Endpoint {
 	return slices.DeleteFunc(e.store.List(), func(ep endpoint.Endpoint) bool {
 		return ep.State != endpoint.Ready || ep.IP(f).IsZero()
 	})
 }
 
-func (e *Engine) restoreForwarding(f endpoint.Family) error {
+func (e watcher) restoreForwarding(f endpoint.Family) error {
 	ctx, cancel := context.WithTimeout(e.ctx, deleteBudget)
 	defer cancel()
 	var faults []endpoint.Fault
@@ -77,8 +77,8 @@ func (e *Engine) restoreForwarding(f endpoint.Family) error {
 	uplinks := e.host.AllUplinks(f)
 	if i := slices.IndexFunc(uplinks, off); i >= 0 {
 		noteFault(uplinks[i])
-		err = e.repairSharedRules(ctx, e.store.List()) // an uplink forwards only behind them
-		defer e.queue.AddShared()                      // it closes the gaps of those rules
+		err = e.shared.repairSharedRules(ctx, e.store.List()) // an uplink forwards only behind them
+		defer e.queue.AddShared()                             // it closes the gaps of those rules
 	}
 	for _, ep := range e.readyIn(f) {
 		if off(ep.HostLink) {
@@ -93,12 +93,4 @@ func (e *Engine) restoreForwarding(f endpoint.Family) error {
 			"object", f.String()+" forwarding", "was", faults[0].String(), "faults", len(faults), "err", err)
 	}
 	return err
-}
-
-// queueUnrouted repairs the endpoints that a change of the host has cut off, ahead of their turn.
-func (e *Engine) queueUnrouted(all []endpoint.Endpoint) {
-	lost, _ := e.links.Unrouted(all) // after an error the next round finds them
-	for _, ep := range lost {
-		e.linkChanged(ep.Generation)
-	}
 }

@@ -14,15 +14,13 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// This file serves runtimes that carry a child's packets themselves. Their process is never
+// Runtimes serves those that carry a child's packets themselves. Their process is never
 // in Binding.Shim, so no mknetd kills it, not even an older release.
-
-// Find returns the endpoint of a selector.
-func (e *Engine) Find(sel api.Selector) (endpoint.Endpoint, error) { return e.find(sel, nil) }
+type Runtimes struct{ *Engine }
 
 // BindRuntime binds an endpoint to a sandbox of such a runtime. The same sandbox can call
 // again. names are the runtime's names for the endpoint; zero: those of its ADD.
-func (e *Engine) BindRuntime(
+func (e Runtimes) BindRuntime(
 	ctx context.Context, gen endpoint.Generation, sandbox endpoint.Sandbox, names endpoint.Attachment,
 	peer endpoint.Process,
 ) (endpoint.Endpoint, error) {
@@ -79,7 +77,7 @@ func ensureShortPath(ep endpoint.Endpoint) error {
 
 // AttachRuntime opens the only queue of the TUN, for bare IP packets. It refuses while an
 // earlier queue is open, because the runtime does not survive a replaced TUN.
-func (e *Engine) AttachRuntime(
+func (e Runtimes) AttachRuntime(
 	ctx context.Context, gen endpoint.Generation, sandbox endpoint.Sandbox, peer endpoint.Process,
 ) (*os.File, error) {
 	ep, unlock, err := e.lockEndpoint(ctx, gen)
@@ -124,7 +122,7 @@ func (e *Engine) AttachRuntime(
 
 // ReportRuntime stores the runtime's totals and state. It writes to disk only if the state
 // has changed. A total that went down is FAILED_PRECONDITION.
-func (e *Engine) ReportRuntime(gen endpoint.Generation, report api.CountersReport, state string) error {
+func (e Runtimes) ReportRuntime(gen endpoint.Generation, report api.CountersReport, state string) error {
 	ep, err := e.storeRuntimeCounters(gen, report)
 	if err != nil || ep.Binding.Runtime.State == state {
 		return err
@@ -137,7 +135,7 @@ func (e *Engine) ReportRuntime(gen endpoint.Generation, report api.CountersRepor
 	return err
 }
 
-func (e *Engine) storeRuntimeCounters(gen endpoint.Generation, report api.CountersReport) (endpoint.Endpoint, error) {
+func (e Runtimes) storeRuntimeCounters(gen endpoint.Generation, report api.CountersReport) (endpoint.Endpoint, error) {
 	e.shimCounters.mu.Lock() // see ReportCounters
 	defer e.shimCounters.mu.Unlock()
 	ep, err := e.store.Get(gen)

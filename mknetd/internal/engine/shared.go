@@ -14,9 +14,12 @@ import (
 
 var reconciled = crash.New("engine.node-reconciled")
 
+// sharedRepair repairs the objects that all endpoints share.
+type sharedRepair struct{ *Engine }
+
 // reconcileShared repairs the shared objects, and queues endpoints that need a repair. At
 // the start it queues all.
-func (e *Engine) reconcileShared(ctx context.Context) (err error) {
+func (e sharedRepair) reconcileShared(ctx context.Context) (err error) {
 	began := time.Now()
 	defer func() { e.counts.Audited(began, err) }()
 	if err := e.policy.Repair(); err != nil {
@@ -25,7 +28,7 @@ func (e *Engine) reconcileShared(ctx context.Context) (err error) {
 	if err := e.host.RoutePools(ctx); err != nil {
 		return err
 	}
-	_, round := e.roundPace(e.store.Count())
+	_, round := e.watcher.roundPace(e.store.Count())
 	read, err := e.host.ReadIfOlder(round/2, e.policy.DescribeHost)
 	if err != nil {
 		return err
@@ -40,13 +43,13 @@ func (e *Engine) reconcileShared(ctx context.Context) (err error) {
 	}
 	starting := e.isStarting()
 	if starting {
-		if err := e.clearOrphans(ctx, all); err != nil {
+		if err := e.janitor.clearOrphans(ctx, all); err != nil {
 			return err
 		}
 		close(e.cleared)
 	}
 	if starting || read {
-		e.giveBackStrays(ctx)
+		e.janitor.giveBackStrays(ctx)
 	}
 	if read && !starting {
 		e.queueUnrouted(all)
@@ -69,7 +72,7 @@ func (e *Engine) reconcileShared(ctx context.Context) (err error) {
 }
 
 // isStarting returns true until the start has removed all orphans.
-func (e *Engine) isStarting() bool {
+func (e sharedRepair) isStarting() bool {
 	select {
 	case <-e.cleared:
 		return false
@@ -80,7 +83,7 @@ func (e *Engine) isStarting() bool {
 
 // queueEndpoints queues the endpoints with wrong firewall rules or an old uplink, or all at the start. It does that
 // also if it cannot read the rules, and then returns the error.
-func (e *Engine) queueEndpoints(
+func (e sharedRepair) queueEndpoints(
 	ctx context.Context, all []endpoint.Endpoint, uplink links.Uplink, starting bool,
 ) error {
 	wrong, err := e.firewall.Check(ctx, all...)
@@ -100,7 +103,7 @@ func (e *Engine) queueEndpoints(
 	return err
 }
 
-func (e *Engine) repairSharedRules(ctx context.Context, all []endpoint.Endpoint) error {
+func (e sharedRepair) repairSharedRules(ctx context.Context, all []endpoint.Endpoint) error {
 	faults, err := e.host.EnsureRules(ctx, all)
 	if len(faults) > 0 {
 		e.counts.Found(metrics.ByAudit, faults)
@@ -119,4 +122,29 @@ func (e *Engine) Reach(ctx context.Context, others []netip.Prefix) error {
 
 func usesUplink(ep endpoint.Endpoint, uplink links.Uplink) bool {
 	return ep.Egress == uplink.Name && ep.EgressAddr == uplink.Addr
+}
+
+// queueGuests queues the guests that cannot wait for their turn in the round. The kernel
+// reports neither every XDP program of a borrowed device, nor the removal of a namespace that
+// has a DHCP socket.
+func (e sharedRepair) queueGuests(all []endpoint.Endpoint) {
+	if e.cfg.AuditInterval == 0 {
+		return
+	}
+	for _, gen := range e.dhcp.Displaced() {
+		e.queue.Add(gen)
+	}
+	for _, ep := range all {
+		if ep.State == endpoint.Ready && ep.Mode.Wiring() == endpoint.ByDevice {
+			e.queue.Add(ep.Generation)
+		}
+	}
+}
+
+// queueUnrouted repairs the endpoints that a change of the host has cut off, ahead of their turn.
+func (e sharedRepair) queueUnrouted(all []endpoint.Endpoint) {
+	lost, _ := e.links.Unrouted(all) // after an error the next round finds them
+	for _, ep := range lost {
+		e.watcher.linkChanged(ep.Generation)
+	}
 }

@@ -26,12 +26,12 @@ func TestPendingUntilTheNodeIsRight(t *testing.T) {
 		}
 		return nil
 	})
-	if n := e.Health(t.Context()).Pending; n != 1 {
+	if n := (Status{e}).Health(t.Context()).Pending; n != 1 {
 		t.Errorf("%d are pending, want 1", n)
 	}
 	e.Close()
 	e.policy.Close()
-	if err := e.Purge(t.Context(), func(string) {}); err != nil {
+	if err := (Janitor{e}).Purge(t.Context(), func(string) {}); err != nil {
 		t.Error(err)
 	}
 }

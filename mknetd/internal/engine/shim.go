@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"mknet/mknetd/internal/system/process"
+	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
 
@@ -49,7 +50,7 @@ func (e *Engine) mayHaveOpenQueue(ctx context.Context, ep endpoint.Endpoint) boo
 }
 
 // carriesAnother returns true if the process has attached to an endpoint other than gen.
-func (e *Engine) carriesAnother(p endpoint.Process, gen endpoint.Generation) bool {
+func (e evictor) carriesAnother(p endpoint.Process, gen endpoint.Generation) bool {
 	others := e.store.Select(func(ep *endpoint.Endpoint) bool {
 		carrier := ep.Binding.Carrier()
 		return ep.Generation != gen && carrier != nil && sameProcess(*carrier, p)
@@ -62,4 +63,14 @@ func processName(p endpoint.Process) string {
 		return fmt.Sprintf("process (pid %d)", p.PID)
 	}
 	return fmt.Sprintf("%s (pid %d)", p.Comm, p.PID)
+}
+
+// noTun is the error for calls that work only with child kernels.
+func noTun(ep endpoint.Endpoint, verb string) error {
+	what := "an ordinary pod"
+	if ep.Mode.HasNIC() {
+		what = "a guest with a NIC"
+	}
+	return api.Errorf(api.Unsupported, "endpoint %s: is %s (mode %s), it has no TUN to %s",
+		ep.Generation, what, ep.Mode, verb)
 }

@@ -58,7 +58,7 @@ func TestOtherProgramIsNotKilled(t *testing.T) {
 	cmd, who := sleeperAt(t, named)
 	ep := attached(who)
 	e := &Engine{log: slog.New(slog.DiscardHandler), ctx: t.Context()}
-	e.finishEviction(e.beginEviction(ep, endpoint.Process{}), 0)
+	(evictor{e}).finishEviction((evictor{e}).beginEviction(ep, endpoint.Process{}), 0)
 	if liveShim(ep) == nil {
 		t.Fatal("the process was killed")
 	}
@@ -77,7 +77,7 @@ func TestProcessOfAnotherStartTimeIsGone(t *testing.T) {
 		t.Error("another process has the ID, and the first one counts as running")
 	}
 	e := &Engine{log: slog.New(slog.DiscardHandler), ctx: t.Context()}
-	e.finishEviction(&eviction{ep: attached(reused), shim: reused}, 0)
+	(evictor{e}).finishEviction(&eviction{ep: attached(reused), shim: reused}, 0)
 	if !process.Lives(who) {
 		t.Error("the other process was killed")
 	}

@@ -1,15 +1,17 @@
 package engine
 
 import (
+	"context"
 	"time"
 
 	"mknet/mknetd/internal/metrics"
+	"mknet/spec/api"
 	"mknet/spec/delqueue"
 	"mknet/spec/endpoint"
 )
 
 // Collect exports the engine's metrics. It does not wait for kernel work.
-func (e *Engine) Collect(to metrics.Scrape) {
+func (e Status) Collect(to metrics.Scrape) {
 	e.counts.Collect(to)
 	to.Pump(e.shimCounters.total())
 	e.collectEndpoints(to)
@@ -27,7 +29,7 @@ func (e *Engine) Collect(to metrics.Scrape) {
 	to.Send("mknet_deferred_del_oldest_age_seconds", oldest.Seconds())
 }
 
-func (e *Engine) collectEndpoints(to metrics.Scrape) {
+func (e Status) collectEndpoints(to metrics.Scrape) {
 	states := map[endpoint.Mode]map[endpoint.State]int{}
 	degraded := map[endpoint.Mode]int{}
 	bound := 0
@@ -60,7 +62,7 @@ func (e *Engine) collectEndpoints(to metrics.Scrape) {
 }
 
 // queuedDels counts the deferred DELs for this daemon.
-func (e *Engine) queuedDels() (n int, oldest time.Duration) {
+func (e Status) queuedDels() (n int, oldest time.Duration) {
 	q, err := delqueue.Open(e.cfg.DeferredDir, false)
 	if err != nil {
 		return 0, 0 // doDeferred logs the error
@@ -74,4 +76,34 @@ func (e *Engine) queuedDels() (n int, oldest time.Duration) {
 		}
 	}
 	return n, oldest
+}
+
+// Activity returns the totals of all endpoints.
+func (e Status) Activity(ctx context.Context) (api.ActivityList, error) {
+	list := api.ActivityList{Time: time.Now()}
+	flows := e.flows.Counts()
+	for _, ep := range e.store.List() {
+		a := api.Activity{
+			Generation: ep.Generation,
+			Attachment: ep.Attachment,
+			Pod:        ep.Pod,
+			Address:    ep.Address,
+			Mode:       ep.Mode,
+			Status:     ep.Status(),
+			CreatedAt:  ep.CreatedAt,
+			Flows:      flows[ep.Generation],
+		}
+		var err error
+		a.Traffic, err = e.policy.Traffic(ep.Address)
+		if err != nil {
+			return api.ActivityList{}, err
+		}
+		if ep.Mode.HasShim() {
+			if report, err := e.Counters(ctx, ep.Generation); err == nil { // else no shim has reported
+				a.Shim = &report
+			}
+		}
+		list.Endpoints = append(list.Endpoints, a)
+	}
+	return list, nil
 }

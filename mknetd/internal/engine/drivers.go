@@ -1,0 +1,177 @@
+package engine
+
+import (
+	"context"
+	"slices"
+
+	"mknet/mknetd/internal/host"
+	"mknet/mknetd/internal/kernel"
+	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/kernel/netns"
+	"mknet/mknetd/internal/policy"
+	"mknet/mknetd/internal/policy/enforcer"
+	"mknet/mknetd/internal/policy/lists"
+	"mknet/spec/api"
+	"mknet/spec/endpoint"
+)
+
+// Drivers has the calls for a runtime that makes several endpoints in one namespace, and tells some facts only after
+// their ADD.
+type Drivers struct{ *Engine }
+
+// Amend gives a pod a list, and the Pod, Ports and HostAccess of want, because Docker and podman tell some facts
+// only after the ADD.
+func (e Drivers) Amend(ctx context.Context, want endpoint.Endpoint, list lists.List) error {
+	old, unlock, err := e.lockEndpoint(ctx, want.Generation)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	if old.State != endpoint.Ready {
+		return api.Errorf(api.FailedPrecondition, "endpoint %s: is %s", old.Attachment, old.State)
+	}
+	ep := old
+	if old.Pod != want.Pod || old.HostAccess != want.HostAccess || !slices.Equal(old.Ports, want.Ports) {
+		ep, err = e.store.Update(ep.Generation, func(ep *endpoint.Endpoint) {
+			ep.Pod = want.Pod
+			ep.HostAccess = want.HostAccess
+			ep.Ports = want.Ports
+		})
+		if err != nil {
+			return err
+		}
+	}
+	if old.HostAccess != want.HostAccess {
+		if _, err := e.repair(ctx, ep, nil, false); err != nil {
+			return err
+		}
+	}
+	ep, change, err := e.policy.SetList(ep, policy.ListUpdate{
+		List:       list,
+		NewBase:    true,
+		OnlyCloses: true,                // the driver has stored its source
+		IfChanged:  old.Pod == want.Pod, // documents and flow records use the name
+		Unchecked:  true,
+	})
+	if err != nil || len(change.Results) == 0 {
+		return err
+	}
+	e.event("amended", ep, endpoint.Process{})
+	return nil
+}
+
+// CreateOutside is Create for a runtime that moves a pod's link into the namespace itself, as dockerd does.
+// The link waits on the host as links.WaitingName, and its policy holds already. Call FinishInside after the move.
+func (e Drivers) CreateOutside(ctx context.Context, req api.CreateRequest) (endpoint.Endpoint, error) {
+	ns, err := openNamespace(nil, req.NetnsPath)
+	if err != nil {
+		return endpoint.Endpoint{}, err
+	}
+	defer ns.Close()
+	return e.createIn(ctx, req, ns, endpoint.NewGeneration(), endpoint.Process{}, e.objectsOutside)
+}
+
+func (e Drivers) objectsOutside(ep endpoint.Endpoint, ns *netns.Namespace) []kernel.Object {
+	veth := ofLinks([]*links.Object{e.links.WaitingVeth(ep, ns)})
+	others := slices.DeleteFunc(e.objects(ep, nil), func(o kernel.Object) bool { return o.Kind == links.KindVeth })
+	return append(veth, others...)
+}
+
+// FinishInside makes what CreateOutside has left out. You may repeat it after an error.
+func (e Drivers) FinishInside(ctx context.Context, gen endpoint.Generation) error {
+	ep, unlock, err := e.lockEndpoint(ctx, gen)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	ep, ns, unlockNS, err := e.lockNamespace(ctx, ep)
+	if err != nil {
+		return err
+	}
+	defer unlockNS()
+	if ns == nil {
+		return api.Errorf(api.FailedPrecondition, "endpoint %s: its namespace is gone", ep.Attachment)
+	}
+	inside, err := e.links.Receive(ep, ns)
+	if err != nil {
+		return err
+	}
+	return e.ensureAll(ctx, ep, ofLinks(inside))
+}
+
+// PortRules lets a caller that publishes ports itself follow portmap's rules.
+func (e Drivers) PortRules() host.PortRules { return e.host.PortRules() }
+
+// Admits returns true if the endpoint's policies allow a flow that mknetd relays for it.
+func (e Drivers) Admits(gen endpoint.Generation, f enforcer.Flow) bool {
+	ep, err := e.store.Get(gen)
+	if err != nil {
+		return false
+	}
+	if e.policy.Datapath() == nil {
+		return len(e.policy.ObjectsOf(ep)) == 0 // so it has no policy
+	}
+	return e.policy.Enforcer().Admits(ep.Address, f)
+}
+
+// UsesResolver returns true if the endpoint's DNS queries are redirected to the resolver.
+func (e Drivers) UsesResolver(gen endpoint.Generation) bool {
+	ep, err := e.store.Get(gen)
+	return err == nil && e.policy.Enforcer().UsesResolver(ep.Address)
+}
+
+// TakeDefaultRoute gives a pod's link the default route of a family, unless the namespace has one.
+func (e Drivers) TakeDefaultRoute(ctx context.Context, ep endpoint.Endpoint, f endpoint.Family) error {
+	ep, ns, unlockNS, err := e.lockNamespace(ctx, ep)
+	if err != nil || ns == nil {
+		return err
+	}
+	defer unlockNS()
+	return e.assignDefaultRoute(ctx, ep, f, ns)
+}
+
+// YieldDefaultRoute takes that route away from a pod's link. Its connections go on, because it first
+// gets a route table for its own addresses.
+func (e Drivers) YieldDefaultRoute(ctx context.Context, ep endpoint.Endpoint, f endpoint.Family) error {
+	ep, ns, unlockNS, err := e.lockNamespace(ctx, ep)
+	if err != nil || ns == nil {
+		return err
+	}
+	defer unlockNS()
+	if !ep.IP(f).MainDefault {
+		return nil
+	}
+	if err := e.routeBySource(ctx, ep, ns); err != nil {
+		return err
+	}
+	if err := e.links.RemoveMainDefault(ctx, ep, f, ns); err != nil {
+		return err
+	}
+	_, err = e.recordDefaultRoute(ep, f, false)
+	return err
+}
+
+// RouteBySource makes a pod's replies leave by the link that has their source address. An ADD does that for
+// each link but the first.
+func (e Drivers) RouteBySource(ctx context.Context, ep endpoint.Endpoint) error {
+	ep, ns, unlockNS, err := e.lockNamespace(ctx, ep)
+	if err != nil || ns == nil {
+		return err
+	}
+	defer unlockNS()
+	return e.routeBySource(ctx, ep, ns)
+}
+
+func (e Drivers) routeBySource(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace) error {
+	if ep.RouteTable == 0 {
+		free, err := e.links.Survey(ns, "")
+		if err != nil {
+			return err
+		}
+		ep, err = e.store.Update(ep.Generation, func(ep *endpoint.Endpoint) { ep.RouteTable = free.RouteTable })
+		if err != nil {
+			return err
+		}
+	}
+	return e.ensureAll(ctx, ep, ofLinks(e.links.SourceRouting(ep, ns)))
+}
