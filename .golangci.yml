@@ -250,7 +250,7 @@ linters:
       - path: _test\.go|tests/|scripts/demo/|/nlio/
         linters: [forbidigo]
         text: opens netlink sockets
-      - path: _test\.go|mknetd/internal/containers/
+      - path: _test\.go|mknetd/internal/containers/|internal/traits/
         linters: [forbidigo]
         text: do not ask for the engine
       # These choose a mode.

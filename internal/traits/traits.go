@@ -21,13 +21,15 @@ type Traits struct {
 	SharesList bool
 	// RelaysLocalhost: mknetd opens the list's ports of localhost in the namespace.
 	RelaysLocalhost bool
+	// PublishesPorts: mknetd has the rules for the published ports, so they need no portmap.
+	PublishesPorts bool
 	// HoldsPorts: mknetd listens on the published ports, and relays the clients that DNAT cannot serve.
 	HoldsPorts bool
 }
 
 var bySource = map[string]Traits{
-	Docker: {OwnsSubnet: true, SharesList: true, RelaysLocalhost: true, HoldsPorts: true},
-	Podman: {OwnsSubnet: true, SharesList: true, RelaysLocalhost: true, OpenToNetworks: true},
+	Docker: {OwnsSubnet: true, SharesList: true, RelaysLocalhost: true, PublishesPorts: true, HoldsPorts: true},
+	Podman: {OwnsSubnet: true, SharesList: true, RelaysLocalhost: true, PublishesPorts: true, OpenToNetworks: true},
 }
 
 // Of returns the traits of an endpoint.

@@ -51,8 +51,13 @@ type NetworkList struct {
 	Withheld []ListEntry `json:"withheld,omitempty"`
 	// Needed has the entries that the list lacks while the network learns or audits. After ListEnforce
 	// it has those that were added.
-	Needed   []string `json:"needed,omitempty"`
-	Changed  bool     `json:"changed,omitempty"` // the engine shows other options
-	Result   string   `json:"result,omitempty"`  // of a change: "changed" or "unchanged"
-	Warnings []string `json:"warnings,omitempty"`
+	Needed  []string `json:"needed,omitempty"`
+	Changed bool     `json:"changed,omitempty"` // the engine shows other options
+	// Uses says in its notes which containers have needed an entry, and which others it would open for.
+	Uses []ListEntry `json:"uses,omitempty"`
+	File string      `json:"file,omitempty"` // of the network's option list
+
+	FileDiffers bool     `json:"fileDiffers,omitempty"` // File has other entries than the list, also before a change
+	Result      string   `json:"result,omitempty"`      // of a change: "changed" or "unchanged"
+	Warnings    []string `json:"warnings,omitempty"`
 }

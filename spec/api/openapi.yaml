@@ -1449,6 +1449,9 @@ components:
         withheld: {type: array, items: {$ref: "#/components/schemas/ListEntry"}}
         needed: {type: array, items: {type: string}, description: "entries that the list lacks; after enforce, those that were added"}
         changed: {type: boolean, description: "the engine shows other options"}
+        uses: {type: array, items: {$ref: "#/components/schemas/ListEntry"}, description: "which containers have needed an entry, and which others it opens for"}
+        file: {type: string, description: "the path in the network's option list"}
+        fileDiffers: {type: boolean, description: "the file has other entries than the list, also before a change"}
         result: {type: string, description: "of a change: changed or unchanged"}
         warnings: {type: array, items: {type: string}}
     PolicyChange:

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"mknet/tests/bench/report"
@@ -17,6 +18,8 @@ import (
 // dockerCommand is the first argument of a private host with dockerd and mknetd.
 const dockerCommand = "docker-host"
 
+const portsSuffix = "-ports"
+
 // benchDocker compares a network of mknet that has a list with a bridge network, in one dockerd.
 func benchDocker(o options) (figures report.Figures, err error) {
 	w, err := netlab.StartWorker(dockerCommand, o.bin)
@@ -24,15 +27,22 @@ func benchDocker(o options) (figures report.Figures, err error) {
 		return nil, err
 	}
 	networks := []string{"docker-mknet", "docker-bridge"}
-	rounds, err := o.finer().measure(networks, func(network string) (s report.Sample, err error) {
-		return s, w.Ask(network, &s)
-	})
+	many := []string{networks[0] + portsSuffix, networks[1] + portsSuffix}
+	ask := func(variant string) (s report.Sample, err error) { return s, w.Ask(variant, &s) }
+	rounds, errPlain := o.finer().measure(networks, ask)
+	withPorts, errPorts := o.measure(many, ask)
 	figures.Compare(rounds, "A container of Docker", networks[1], networks, []report.Column{
 		{Measure: "start", Head: "start ms", Format: "%.0f", Unit: "ms", Compare: true},
 		{Measure: "remove", Head: "rm -f ms", Format: "%.0f", Unit: "ms", Compare: true},
 	})
-	figures.Judge(map[string]report.Goal{"docker-mknet.start/docker-bridge": atMost(1)})
-	return figures, errors.Join(err, w.Close())
+	figures.Compare(withPorts, "The same with 1,000 published ports", many[1], many, []report.Column{
+		{Measure: "start", Head: "start ms", Format: "%.0f", Unit: "ms", Compare: true},
+	})
+	figures.Judge(map[string]report.Goal{
+		"docker-mknet.start/docker-bridge":             atMost(1),
+		"docker-mknet-ports.start/docker-bridge-ports": atMost(1),
+	})
+	return figures, errors.Join(errPlain, errPorts, w.Close())
 }
 
 func serveDocker(bin string) int {
@@ -66,7 +76,12 @@ func runDocker(bin string) error {
 	return errors.Join(err, dockerd.Stop())
 }
 
-func timeContainer(network string) (report.Sample, error) {
+func timeContainer(variant string) (report.Sample, error) {
+	network, withPorts := strings.CutSuffix(variant, portsSuffix)
+	run := []string{"run", "-d", "--name", "job", "--network", network}
+	if withPorts {
+		run = append(run, "-p", "9000-9999:9000-9999/udp")
+	}
 	s := report.Sample{}
 	timed := func(measure string, args ...string) error {
 		begin := time.Now()
@@ -74,5 +89,5 @@ func timeContainer(network string) (report.Sample, error) {
 		s[measure] = float64(time.Since(begin).Microseconds()) / 1000
 		return err
 	}
-	return s, errors.Join(timed("start", "run", "-d", "--name", "job", "--network", network, engines.Image, "sleep", "60"), timed("remove", "rm", "-f", "job"))
+	return s, errors.Join(timed("start", append(run, engines.Image, "sleep", "60")...), timed("remove", "rm", "-f", "job"))
 }

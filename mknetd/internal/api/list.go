@@ -7,7 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"mknet/internal/traits"
 	"mknet/mknetd/internal/flows/suggest"
+	"mknet/mknetd/internal/kernel/links"
 	nodepolicy "mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
@@ -79,8 +81,12 @@ func lacking(ctx context.Context, p *Parts, ep endpoint.Endpoint, l lists.List) 
 	learner := suggest.Learner{List: l, Gateway: lists.RelayAddress(ep), Refuse: func(need allowlist.Need) error {
 		return p.Lists.CheckChange(ep, lists.Change{Entries: allowlist.Set{Rules: []policy.GroupEgress{need.Rule()}}})
 	}}
+	if traits.Of(ep).RelaysLocalhost {
+		learner.Host, _ = links.HostAddresses() // without them, only the advice about localhost is missing
+	}
 	err := p.Flows.OfEndpoint(ctx, ep.Generation, l.Operator.Since, learner.Add)
-	return learner.Lacking(), err
+	needs, warnings := learner.Needs()
+	return suggest.LackingOf(needs, warnings, l.ActiveMode()), err
 }
 
 // listOf asks a job for its ports if no list has them, as for a job of an older release.

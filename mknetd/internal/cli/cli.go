@@ -15,6 +15,7 @@ import (
 	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/restart"
 	"mknet/mknetd/internal/run"
+	"mknet/mknetd/internal/run/caller"
 	"mknet/mknetd/internal/subcmd"
 	"mknet/spec/usage"
 )
@@ -23,6 +24,8 @@ import (
 type Program struct {
 	Version string
 	subcmd.Output
+
+	user *caller.Caller // the process in front of sudo; may be nil
 }
 
 // commands returns the tree of all commands.

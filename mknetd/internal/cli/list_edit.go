@@ -284,6 +284,9 @@ func (l *listCommand) noteLearned(list specapi.List, who string) {
 	if len(list.Needed) > 0 {
 		fmt.Fprintf(l.Stderr, "mknetd: added to the list:\n  %s\n", strings.Join(list.Needed, "\n  "))
 	}
+	for _, e := range list.Uses {
+		fmt.Fprintln(l.Stderr, "  "+useLine(e))
+	}
 	for _, e := range list.Withheld {
 		l.Note(fmt.Sprintf("left out %s, because it %s. If you agree: mknetd policy allow %s %s",
 			e.Entry, e.Note, who, quote.Word(e.Entry)))
@@ -302,27 +305,4 @@ func (p *Program) noteEnd(ep endpoint.Endpoint) {
 		p.Note(`this policy ends with the endpoint, also at a restart. ` +
 			`To begin closed, give the network's CNI configuration the key "list" or "policy"`)
 	}
-}
-
-func (l *listCommand) changeNetwork(cmd *cobra.Command, c *client.Client, change specapi.ListRequest) error {
-	if len(change.Published) > 0 {
-		return errors.New("-p does not go with --network: give it to `docker run` or `podman run`")
-	}
-	req := specapi.NetworkListRequest{Network: networkOf(cmd), Action: change.Action, Entries: change.Entries}
-	list, err := c.ChangeNetworkList(cmd.Context(), req)
-	if err != nil {
-		return err
-	}
-	fmt.Fprintf(l.Stdout, "network/%s %s\n", quote.Visible(req.Network), list.Result)
-	l.noteLearned(list, "--network "+quote.Word(req.Network))
-	if list.Changed && !lists.AllowsAll(list.Mode) {
-		options := fmt.Sprintf("  allow: %q\n", strings.Join(list.Allow, ", "))
-		if list.Deny != "" {
-			options += fmt.Sprintf("  deny: %q\n", list.Deny)
-		}
-		l.Note("the change ends with the network, as at `compose down`. To keep it, put this into driver_opts or -o, " +
-			"in place of allow, allow-private, deny, learn and audit:\n" + options +
-			"After that edit, give `compose up` the flag --force-recreate.")
-	}
-	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/policy/localports"
+	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/subcmd"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
@@ -147,8 +148,13 @@ func lackingLines(list specapi.List) (lines []string) {
 	for _, e := range list.Withheld {
 		lines = append(lines, allowlist.Withheld(e.Entry, e.Note))
 	}
+	for _, e := range list.Uses {
+		lines = append(lines, useLine(e))
+	}
 	return lines
 }
+
+func useLine(e specapi.ListEntry) string { return "# " + e.Entry + ": " + quote.Line(e.Note) }
 
 // portLines has nothing for an endpoint that cannot tell its ports, such as a job of an older release.
 func (p *Program) portLines(ctx context.Context, c *client.Client, ep endpoint.Endpoint) (lines []string) {
@@ -227,7 +233,7 @@ func (p *Program) showNetwork(cmd *cobra.Command, c *client.Client, form output)
 	}
 	lines := []string{allowlist.ModeLine + list.Mode}
 	if list.Changed {
-		lines = append(lines, "# changed: a new network with the same options would not have this list")
+		lines = append(lines, "# changed: the network's options have another list")
 	}
 	for _, e := range list.Entries {
 		lines = append(lines, e.Entry)

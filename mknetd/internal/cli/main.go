@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"os"
 
-	"mknet/mknetd/internal/containers"
+	"mknet/mknetd/internal/containers/podman"
 	"mknet/mknetd/internal/dhcp"
 	"mknet/mknetd/internal/names/dockerdns"
 	"mknet/mknetd/internal/names/resolver"
@@ -35,8 +35,8 @@ func Main(argv []string) int {
 		}
 		return status
 	}
-	if containers.IsPlugin(argv) {
-		return containers.Plugin(args, os.Stdin, os.Stdout)
+	if podman.IsPlugin(argv) {
+		return podman.Plugin(args, os.Stdin, os.Stdout)
 	}
 	if work := workers[name]; work != nil {
 		if err := work(); err != nil {

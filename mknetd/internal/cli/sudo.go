@@ -70,6 +70,7 @@ func (p *Program) runForCaller(ctx context.Context, args []string) int {
 		return subcmd.ExitUsage
 	}
 	subcmd.OpenFilesBy(who)
+	p.user = who
 	if who.Env.Get("NO_COLOR") != "" {
 		_ = os.Setenv("NO_COLOR", "1") // the name is valid
 	}

@@ -4,20 +4,19 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"net/url"
 	"os"
 	"path/filepath"
-	"regexp"
+	"slices"
 	"strings"
+
+	"mknet/mknetd/internal/containers/docker"
+	"mknet/mknetd/internal/containers/podman"
+	"mknet/mknetd/internal/containers/store"
+	"mknet/mknetd/internal/containers/wanted"
 )
 
-// lifetime ties a file to a path of the engine, because no engine tells a driver that it removes a container.
-type lifetime struct {
-	EndsWith string // empty: unknown, so the file stays
-}
-
 // isOver is false if the path's directory is missing too, as on a disk that is not mounted yet.
-func (l lifetime) isOver() bool {
+func isOver(l wanted.Lifetime) bool {
 	return l.EndsWith != "" && isMissing(l.EndsWith) && !isMissing(filepath.Dir(l.EndsWith))
 }
 
@@ -27,14 +26,19 @@ func isMissing(path string) bool {
 }
 
 // containerPath returns a path that exists until the container is removed, or nothing.
-func containerPath(ctx context.Context, all []*member) string {
-	id := containerID(all)
+func containerPath(ctx context.Context, all []*wanted.Member) string {
+	id := wanted.ContainerID(all)
 	if id == "" {
 		return all[0].Netns
 	}
-	pattern := filepath.Join(podmanStorage(), "*-containers", id)
-	if all[0].ofDocker() {
-		pattern = dockerContainerDir(ctx, id)
+	return containerDir(ctx, id, all[0].OfDocker())
+}
+
+// containerDir returns the engine's directory of a container, or nothing.
+func containerDir(ctx context.Context, id string, ofDocker bool) string {
+	pattern := filepath.Join(podman.Storage(), "*-containers", id)
+	if ofDocker {
+		pattern = docker.ContainerDir(ctx, id)
 	}
 	if found, _ := filepath.Glob(pattern); len(found) == 1 && filepath.Base(found[0]) == id {
 		return found[0]
@@ -42,58 +46,29 @@ func containerPath(ctx context.Context, all []*member) string {
 	return ""
 }
 
-func dockerContainerDir(ctx context.Context, id string) string {
-	if usual := filepath.Join("/var/lib/docker/containers", id); !isMissing(usual) {
-		return usual
-	}
-	var reply struct{ HostnamePath string }
-	_, _ = askDocker(ctx, "/containers/"+url.PathEscape(id)+"/json", &reply) // the caller checks the path
-	return filepath.Dir(reply.HostnamePath)
-}
-
-// podmanStorage returns the graphroot of containers-storage.conf(5).
-func podmanStorage() string {
-	text, _ := os.ReadFile("/etc/containers/storage.conf") // a host needs none
-	if match := regexp.MustCompile(`(?m)^\s*graphroot\s*=\s*["']([^"']+)`).FindSubmatch(text); match != nil {
-		return string(match[1])
-	}
-	return "/var/lib/containers/storage"
-}
-
-// removeLeftovers removes the policies and lists of containers and networks that no longer exist.
-func (s *Server) removeLeftovers() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	inUse := map[string]bool{}
-	for _, m := range s.members {
-		inUse[m.runKey()+listedSuffix] = true
-		inUse[m.networkKey()+listSuffix] = true
-		inUse[overrideFile([]*member{m})] = true
-	}
-	for _, name := range s.files("") {
-		if !inUse[name] && s.isLeftover(name) {
-			_ = s.remove(name) // until the next turn
-		}
-	}
-}
-
 func (s *Server) isLeftover(name string) bool {
-	var l lifetime
+	var l wanted.Lifetime
 	switch filepath.Ext(name) {
-	case overrideSuffix:
-		return s.load(name, &l) == nil && l.isOver()
-	case listedSuffix:
-		return s.load(name, &l) != nil || isMissing(l.EndsWith)
-	case listSuffix:
-		var list changedList
-		if s.load(name, &list) != nil || !list.isOver(strings.TrimSuffix(name, listSuffix)) {
+	case store.OverrideSuffix:
+		return s.store.Load(name, &l) == nil && isOver(l)
+	case store.ListedSuffix:
+		return s.store.Load(name, &l) != nil || isMissing(l.EndsWith)
+	case store.ListSuffix:
+		var list wanted.ChangedList
+		if s.store.Load(name, &list) != nil || !networkIsGone(list, strings.TrimSuffix(name, store.ListSuffix)) {
 			return false
 		}
-		if list.isChanged() {
-			s.log.Warn("a removed network had a changed list, which a new network does not get",
+		if list.IsChanged() {
+			s.log.Warn("a removed network had a changed list",
 				"network", list.Name, "options", list.Options)
 		}
 		return true
 	}
 	return false
+}
+
+// networkIsGone also knows that podman gives a new network of the same name the same file.
+func networkIsGone(l wanted.ChangedList, key string) bool {
+	succeeds := func(n wanted.NamedNetwork) bool { return n.EndsWith == l.EndsWith && n.Key != key }
+	return isOver(l.Lifetime) || (!wanted.IsDockerKey(key) && slices.ContainsFunc(podman.Networks(), succeeds))
 }

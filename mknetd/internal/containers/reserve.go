@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"mknet/internal/wakeup"
+	"mknet/mknetd/internal/containers/members"
+	"mknet/mknetd/internal/containers/podman"
 	"mknet/mknetd/internal/kernel/links"
 )
 
@@ -34,7 +36,7 @@ func (s *Server) keepReservations(ctx context.Context) {
 			}
 			failing = err != nil
 		}
-		if !wakeup.Sleep(ctx, sweepEvery) {
+		if !wakeup.Sleep(ctx, members.SweepEvery) {
 			return
 		}
 	}
@@ -44,7 +46,7 @@ func (s *Server) keepReservations(ctx context.Context) {
 func (s *Server) reservations() []netip.Addr {
 	firsts := []netip.Addr{}
 	var earlier []netip.Prefix
-	for _, r := range append(s.pools(), podmanSubnets()...) {
+	for _, r := range append(s.pools(), podman.Subnets()...) {
 		first := r.Prefix.Addr()
 		covers := func(p netip.Prefix) bool { return p.Contains(first) }
 		// A route in the middle of a pool would make that pool unusable.

@@ -2,6 +2,13 @@
 //
 // It runs in `mknetd serve`, turns the calls of these engines into ADDs and DELs, and stores what they
 // tell only once. An endpoint's policy is in its record, so no fault here opens a container.
+//
+//	docker/, podman/  the two protocols; calls/ has their socket
+//	members/          brings each running container to its wanted state
+//	wanted/           that state, as a pure function of networks and members
+//	store/            the files
+//
+// This package joins them, and has what concerns the networks of both engines.
 package containers
 
 import (
@@ -11,117 +18,113 @@ import (
 	"net/http"
 	"os"
 	"sync"
-	"time"
 
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/containers/calls"
+	"mknet/mknetd/internal/containers/docker"
+	"mknet/mknetd/internal/containers/members"
+	"mknet/mknetd/internal/containers/podman"
+	"mknet/mknetd/internal/containers/store"
+	"mknet/mknetd/internal/flows"
 	"mknet/mknetd/internal/kernel/links"
-	"mknet/mknetd/internal/policy/lists"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
 
-const sweepEvery = 2 * time.Second
-
-// Engine makes the endpoints.
-type Engine interface {
-	portsEngine
-	router
-	Create(context.Context, api.CreateRequest, *os.File, endpoint.Process) (endpoint.Endpoint, error)
-	CreateOutside(context.Context, api.CreateRequest) (endpoint.Endpoint, error)
-	FinishInside(context.Context, endpoint.Generation) error
-	Delete(context.Context, api.DeleteRequest, *os.File, endpoint.Process) (api.DeleteReply, error)
-	Find(api.Selector) (endpoint.Endpoint, error)
-	Amend(context.Context, endpoint.Endpoint, lists.List) error
-}
-
 // Server answers the container engines.
 type Server struct {
-	engine Engine
-	cfg    config.Config
-	log    *slog.Logger
-	calls  *calls
-	drain  sync.Once
-	stop   func()
-	work   sync.WaitGroup
+	cfg     config.Config
+	log     *slog.Logger
+	flows   *flows.Recorder
+	store   *store.Store
+	members *members.Keeper
+	docker  *docker.Protocol
+	podman  *podman.Protocol
 
-	unsaved unsaved
-
-	mu         sync.Mutex // held for a whole join or leave
-	members    map[string]*member
-	containers map[string]*container // by the path of their namespace
-
-	lookupFailed time.Time // see lookupRest
-	portsClosed  time.Time // see releaseTime
+	calls *calls.Server
+	drain sync.Once
+	stop  func()
+	work  sync.WaitGroup
 }
 
-func newServer(engine Engine, cfg config.Config, log *slog.Logger) *Server {
-	return &Server{engine: engine, cfg: cfg, log: log, members: map[string]*member{}, containers: map[string]*container{}}
+func newServer(engine members.Engine, recorder *flows.Recorder, cfg config.Config, log *slog.Logger) *Server {
+	s := &Server{cfg: cfg, log: log, flows: recorder, store: store.New(cfg.StateDir, log)}
+	s.members = members.New(engine, s.store, cfg, log)
+	s.members.PathOf = containerPath
+	s.docker = &docker.Protocol{Members: s.members, Store: s.store, Log: log, Check: s.checkNetwork}
+	s.podman = &podman.Protocol{Members: s.members, Check: s.checkNetwork}
+	s.podman.Taken = func() []links.Range { return append(s.pools(), s.containerSubnets()...) }
+	return s
 }
 
-// Start serves Socket until Close.
-func Start(engine Engine, cfg config.Config, log *slog.Logger) (*Server, error) {
-	listener, err := listen(context.Background())
+// Start serves the engines until Close.
+func Start(engine members.Engine, recorder *flows.Recorder, cfg config.Config, log *slog.Logger) (*Server, error) {
+	socket, err := calls.Listen(context.Background())
 	if err != nil {
 		return nil, err
 	}
-	s := newServer(engine, cfg, log)
-	s.calls = newCalls(listener, s.routes())
+	s := newServer(engine, recorder, cfg, log)
+	mux := http.NewServeMux()
+	s.docker.Routes(mux)
+	s.podman.Routes(mux)
+	s.calls = calls.NewServer(socket, mux)
 	ctx, cancel := context.WithCancel(context.Background())
 	s.stop = cancel
-	s.loadMembers()
 	s.work.Go(func() { s.keepReservations(ctx) })
 	s.work.Go(func() {
-		s.restoreRelays() // first, because the ports of many containers take seconds
-		s.sweep(ctx)
-		s.work.Go(s.calls.serve)
-		s.work.Go(func() { s.keepPorts(ctx) })
+		s.members.Resume() // first, because the ports of many containers take a while
+		s.members.Sweep(ctx)
+		s.work.Go(s.calls.Serve)
 		for {
-			_ = s.finishTeardowns(ctx) // until the next turn; a setup reports the error
-			s.followDocker(ctx)
-			s.removeLeftovers()
-			if !wakeup.Sleep(ctx, sweepEvery) {
+			_ = s.podman.FinishTeardowns(ctx) // until the next turn; a setup reports the error
+			s.docker.Follow(ctx)
+			s.members.RemoveLeftovers(s.isLeftover)
+			if !wakeup.Sleep(ctx, members.SweepEvery) {
 				return
 			}
-			s.sweep(ctx)
+			s.members.Sweep(ctx)
 		}
 	})
 	return s, nil
 }
 
+// KeepEdits calls change for a container's link. It stores the edited list for the container's life.
+func (s *Server) KeepEdits(
+	ctx context.Context, link endpoint.Attachment, change func() (api.PolicyChange, error),
+) (api.PolicyChange, error) {
+	return s.members.KeepEdits(ctx, link, change)
+}
+
 // Drain answers the calls that are under way, and takes no more.
 func (s *Server) Drain() {
 	s.drain.Do(func() {
-		if err := s.calls.drain(); err != nil {
+		if err := s.calls.Drain(); err != nil {
 			s.log.Warn("the stop may have failed a call of Docker or podman", "err", err)
 		}
 	})
 }
 
-// Close drains the calls. The relays work until the process ends.
+// Close drains the calls, and ends the background work.
 func (s *Server) Close() {
 	s.Drain()
 	s.stop()
 	s.work.Wait()
-	s.mu.Lock() // for ever, so that no late call meets a closed engine
+	s.members.Close()
 }
 
-// Purge removes the published ports of all containers. The networks stay, as they do in Docker.
-func Purge(ctx context.Context, cfg config.Config, log *slog.Logger) (err error) {
-	s := newServer(nil, cfg, log)
-	for _, m := range s.storedMembers() {
-		err = errors.Join(err, s.unpublish(ctx, m), s.remove(m.ID+memberSuffix))
+// Purge removes the files of all containers, after their endpoints. The networks stay, as they do in Docker.
+func Purge(ctx context.Context, engine members.Engine, cfg config.Config, log *slog.Logger) (err error) {
+	s := newServer(engine, nil, cfg, log)
+	for _, m := range s.members.Members() {
+		if m.Publishes {
+			err = errors.Join(err, engine.RemovePortmap(ctx, m.Attachment))
+		}
+		err = errors.Join(err, s.store.Remove(m.ID+store.MemberSuffix))
 	}
-	s.removeLeftovers()
-	if listener, busy := listen(ctx); busy == nil { // so it is not the socket of another mknetd
-		err = errors.Join(err, listener.refuse(), listener.Close(), os.RemoveAll(teardownDir), links.New().Reserve(nil))
+	members.New(engine, s.store, cfg, log).RemoveLeftovers(s.isLeftover)
+	if socket, busy := calls.Listen(ctx); busy == nil { // so it is not the socket of another mknetd
+		err = errors.Join(err, socket.Refuse(), socket.Close(), os.RemoveAll(podman.TeardownDir), links.New().Reserve(nil))
 	}
 	return err
-}
-
-func (s *Server) routes() *http.ServeMux {
-	mux := http.NewServeMux()
-	s.dockerRoutes(mux)
-	s.podmanRoutes(mux)
-	return mux
 }

@@ -73,5 +73,6 @@ func InPod(do string) string {
 	const logs = "kubectl -n kube-system logs -l app=mknet --prefix"
 	const rollout = "kubectl -n kube-system rollout restart daemonset mknet"
 	return strings.NewReplacer("journalctl -u mknetd", logs,
-		"mknetd config check && "+RestartDaemon, rollout, RestartDaemon, rollout, ReloadResolver, rollout+"-names").Replace(do)
+		"mknetd config check && "+RestartDaemon, rollout, RestartDaemon, rollout,
+		ReloadResolver, rollout+"-names").Replace(do)
 }

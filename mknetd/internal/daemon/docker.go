@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"syscall"
-	"time"
 
 	"mknet/internal/traits"
 	"mknet/mknetd/internal/containers"
@@ -24,7 +23,7 @@ type docker struct {
 
 // start only logs an error, because all other callers work without the driver.
 func (d *docker) start() {
-	driver, err := containers.Start(engine.Drivers{Engine: d.core.engine}, d.core.cfg, d.core.log)
+	driver, err := containers.Start(engine.Drivers{Engine: d.core.engine}, d.core.flows, d.core.cfg, d.core.log)
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
 		d.core.log.Info("another mknetd serves Docker and podman")
@@ -70,7 +69,7 @@ func (d *docker) NetworkList(ctx context.Context, name string) (api.NetworkList,
 	if d.driver == nil {
 		return api.NetworkList{}, errNoDriver
 	}
-	return d.driver.NetworkList(ctx, name, d.networkFlows)
+	return d.driver.NetworkList(ctx, name)
 }
 
 func (d *docker) ChangeNetworkList(
@@ -79,13 +78,5 @@ func (d *docker) ChangeNetworkList(
 	if d.driver == nil {
 		return api.NetworkList{}, errNoDriver
 	}
-	return d.driver.ChangeNetworkList(ctx, req, d.networkFlows, by)
-}
-
-func (d *docker) networkFlows(ctx context.Context, network string, since time.Time, use func([]api.Flow)) error {
-	log, err := d.core.flows.Log()
-	if err != nil {
-		return err
-	}
-	return log.OfNetwork(ctx, network, since, use)
+	return d.driver.ChangeNetworkList(ctx, req, by)
 }

@@ -49,7 +49,7 @@ func Purge(ctx context.Context, cfg config.Config, log *slog.Logger, force bool,
 	}
 	return errors.Join(
 		c.purge(ctx, say),
-		containers.Purge(ctx, cfg, log),
+		containers.Purge(ctx, engine.Drivers{Engine: c.engine}, cfg, log),
 		cluster.Purge(),
 		cluster.Leave(cfg.Socket),
 		restart.Forget(),

@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"mknet/mknetd/internal/containers"
+	"mknet/mknetd/internal/containers/docker"
+	"mknet/mknetd/internal/quote"
 )
 
 func checkDocker(ctx context.Context, n *Input) (found []Finding) {
@@ -19,7 +21,8 @@ func checkDocker(ctx context.Context, n *Input) (found []Finding) {
 			Do:   "when mknetd runs: " + engine + " start " + strings.Join(names, " "),
 		})
 	}
-	if names := containers.UnsafeToRestore(ctx, n.Config); len(names) > 0 {
+	report := containers.ReadReport(ctx, n.Config)
+	if names := report.UnsafeToRestore; len(names) > 0 {
 		found = append(found, Finding{
 			What: "a container has several links of release 0.5, so its end after a live restore crashes Docker 28: " +
 				more(names[0], len(names)),
@@ -27,11 +30,34 @@ func checkDocker(ctx context.Context, n *Input) (found []Finding) {
 				"Otherwise: docker restart " + strings.Join(names, " "),
 		})
 	}
-	for _, name := range containers.IgnoredLists(ctx) {
+	for _, name := range docker.IgnoredLists(ctx) {
 		found = append(found, Finding{
 			What: fmt.Sprintf("Docker's network %q has a list, but not the driver mknet, so its containers are not confined", name),
 			Do:   "make the network again with `-d mknet`, or in Compose with `driver: mknet`",
 		})
 	}
-	return slices.Concat(found, checkLists(n), unmetSettings(ctx, n))
+	return append(found, checkRunning(report)...)
+}
+
+func checkRunning(report containers.Report) (found []Finding) {
+	for _, name := range slices.Sorted(maps.Keys(report.Unenforced)) {
+		found = append(found, Finding{
+			What: fmt.Sprintf("network %q only %ss, so its containers reach every site", name, report.Unenforced[name]),
+			Do: fmt.Sprintf("read `mknetd policy show --network %s`, then run `mknetd policy enforce --network %[1]s`",
+				quote.Word(name)),
+		})
+	}
+	for _, name := range slices.Sorted(maps.Keys(report.Lost)) {
+		found = append(found, Finding{
+			What: fmt.Sprintf("container %q has left the network %q and its list, but stays confined",
+				name, report.Lost[name]),
+			Do: "to open the container, restart it; or connect it to a network with a list",
+		})
+	}
+	for _, name := range slices.Sorted(maps.Keys(report.Unmet)) {
+		for _, u := range report.Unmet[name] {
+			found = append(found, Finding{What: fmt.Sprintf("container %q: %s has no effect", name, u.Setting), Do: u.Advice})
+		}
+	}
+	return found
 }

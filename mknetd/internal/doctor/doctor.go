@@ -171,7 +171,8 @@ func (n *Input) Run(ctx context.Context, only ...string) ([]Finding, error) {
 		}
 		checking, cancel := context.WithTimeout(ctx, checkLimit)
 		for _, f := range c.run(checking, n) {
-			f.Check, f.Do = c.name, cure.InPod(f.Do)
+			f.Check = c.name
+			f.Do = cure.InPod(f.Do)
 			found = append(found, f)
 		}
 		cancel()

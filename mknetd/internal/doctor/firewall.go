@@ -14,7 +14,7 @@ import (
 
 // Solutions for the firewall's causes in GET /v1/daemon/health.
 const (
-	portsLostRemedy    = "with Docker or podman 5, wait a few seconds; if the ports stay lost, see journalctl -u mknetd. With CNI, have the runtime make its network again. With containerd: restart the container; with podman 4: podman network reload --all; with Kubernetes: delete the pod; with Nomad: nomad alloc stop"
+	portsLostRemedy    = "have the runtime make its network again. With containerd: restart the container; with podman 4: podman network reload --all; with Kubernetes: delete the pod; with Nomad: nomad alloc stop"
 	tableRefusedRemedy = "look for a table that has a name of iptables but other hooks or priorities, and rename it: nft list chains"
 )
 

@@ -28,14 +28,18 @@ func checkRestart(_ context.Context, n *Input) (found []Finding) {
 	source := restart.Source()
 	keys := slices.DeleteFunc(source.Changed(), func(key string) bool { return slices.Contains(resolverKeys, key) })
 	if len(keys) > 0 && n.daemonErr == nil {
-		found = one(fmt.Sprintf(what, source.Path, "mknetd", strings.Join(keys, ", ")), "mknetd config check && "+cure.RestartDaemon)
+		found = one(fmt.Sprintf(what, source.Path, "mknetd", strings.Join(keys, ", ")),
+			"mknetd config check && "+cure.RestartDaemon)
 	}
 	origin, _ := n.resolverOrigin() // checkNames reports a missing resolver
 	keys = slices.DeleteFunc(origin.Source.Changed(), func(key string) bool {
 		return !slices.Contains(resolverKeys, key) && !slices.Contains(sharedKeys, key)
 	})
 	if len(keys) > 0 {
-		found = append(found, Finding{What: fmt.Sprintf(what, origin.Source.Path, "the resolver", strings.Join(keys, ", ")), Do: cure.ReloadResolver})
+		found = append(found, Finding{
+			What: fmt.Sprintf(what, origin.Source.Path, "the resolver", strings.Join(keys, ", ")),
+			Do:   cure.ReloadResolver,
+		})
 	}
 	return found
 }

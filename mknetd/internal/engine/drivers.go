@@ -2,9 +2,11 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"slices"
 
-	"mknet/mknetd/internal/host"
+	"mknet/internal/procsys"
+	"mknet/internal/published"
 	"mknet/mknetd/internal/kernel"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/netns"
@@ -19,8 +21,7 @@ import (
 // their ADD.
 type Drivers struct{ *Engine }
 
-// Amend gives a pod a list, and the Pod, Ports and HostAccess of want, because Docker and podman tell some facts
-// only after the ADD.
+// Amend gives a pod a list, and the Pod and HostAccess of want.
 func (e Drivers) Amend(ctx context.Context, want endpoint.Endpoint, list lists.List) error {
 	old, unlock, err := e.lockEndpoint(ctx, want.Generation)
 	if err != nil {
@@ -31,11 +32,10 @@ func (e Drivers) Amend(ctx context.Context, want endpoint.Endpoint, list lists.L
 		return api.Errorf(api.FailedPrecondition, "endpoint %s: is %s", old.Attachment, old.State)
 	}
 	ep := old
-	if old.Pod != want.Pod || old.HostAccess != want.HostAccess || !slices.Equal(old.Ports, want.Ports) {
+	if old.Pod != want.Pod || old.HostAccess != want.HostAccess {
 		ep, err = e.store.Update(ep.Generation, func(ep *endpoint.Endpoint) {
 			ep.Pod = want.Pod
 			ep.HostAccess = want.HostAccess
-			ep.Ports = want.Ports
 		})
 		if err != nil {
 			return err
@@ -99,8 +99,46 @@ func (e Drivers) FinishInside(ctx context.Context, gen endpoint.Generation) erro
 	return e.ensureAll(ctx, ep, ofLinks(inside))
 }
 
-// PortRules lets a caller that publishes ports itself follow portmap's rules.
-func (e Drivers) PortRules() host.PortRules { return e.host.PortRules() }
+// Publish replaces the published ports of a pod. It does not lock the endpoint while iptables runs, so a busy
+// iptables delays no change of the pod's list.
+func (e Drivers) Publish(ctx context.Context, gen endpoint.Generation, ports []published.Port) error {
+	old, err := e.store.Get(gen)
+	if err != nil {
+		return err
+	}
+	ep, err := e.recordPorts(ctx, gen, published.Texts(ports))
+	if err != nil {
+		return err
+	}
+	err = e.host.Publish(ctx, ep)
+	if err != nil && len(ports) == 0 { // the rules are still there, and a DEL must remove them
+		_, failed := e.recordPorts(context.WithoutCancel(ctx), gen, old.Ports)
+		return errors.Join(err, failed)
+	}
+	return err
+}
+
+func (e Drivers) recordPorts(ctx context.Context, gen endpoint.Generation, ports []string) (endpoint.Endpoint, error) {
+	ep, unlock, err := e.lockEndpoint(ctx, gen)
+	if err != nil {
+		return ep, err
+	}
+	defer unlock()
+	if slices.Equal(ep.Ports, ports) {
+		return ep, nil
+	}
+	if step := links.LocalnetStep(ep); len(ports) > 0 {
+		if err := procsys.Write(step.Path, step.Value); err != nil {
+			return ep, err
+		}
+	}
+	return e.store.Update(gen, func(ep *endpoint.Endpoint) { ep.Ports = ports })
+}
+
+// RemovePortmap removes the rules by which an older release has published a pod's ports.
+func (e Drivers) RemovePortmap(ctx context.Context, of endpoint.Attachment) error {
+	return e.firewall.RemovePortmap(ctx, of)
+}
 
 // Admits returns true if the endpoint's policies allow a flow that mknetd relays for it.
 func (e Drivers) Admits(gen endpoint.Generation, f enforcer.Flow) bool {

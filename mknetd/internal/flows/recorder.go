@@ -109,7 +109,9 @@ func (r *Recorder) Flows(ctx context.Context, req api.FlowRequest) (api.FlowPage
 }
 
 // OfEndpoint passes on the records of one endpoint in batches.
-func (r *Recorder) OfEndpoint(ctx context.Context, gen endpoint.Generation, since time.Time, use func([]api.Flow)) error {
+func (r *Recorder) OfEndpoint(
+	ctx context.Context, gen endpoint.Generation, since time.Time, use func([]api.Flow),
+) error {
 	log, err := r.Log()
 	if err != nil {
 		return err

@@ -4,6 +4,7 @@
 //	pools.go    finds foreign routes into the pools; subnets.go has the routing rules of pools
 //	rules.go    the shared firewall rules, and forwarding; ipv6.go adds IPv6
 //	ports.go    the ports that NAT must leave free, because the host serves or publishes them
+//	forwards.go the ports that mknetd publishes itself
 //	quotas.go   divides conntrack among the endpoints
 package host
 
@@ -14,7 +15,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/kernel/conntrack"
 	"mknet/mknetd/internal/kernel/firewall"
@@ -60,11 +60,11 @@ type Shared struct {
 	gaps          []endpoint.Fault                    // of repaired shared rules, for CloseGaps
 	refusedTables atomic.Pointer[firewall.TableError] // by the last repair of the shared rules
 
-	subnets   *subnets
-	portsDir  *privdir.Dir
-	portsRead wakeup.Signal // see PortRules.Changed
-	ports     map[endpoint.Family]*ports
-	quotas    shares.Keeper
+	subnets  *subnets
+	portsDir *privdir.Dir
+	portsMu  sync.Mutex // lock it after changing
+	ports    map[endpoint.Family]*ports
+	quotas   shares.Keeper
 
 	sightings *conntrack.Sightings // nil if the kernel is too old
 
@@ -77,13 +77,12 @@ type Shared struct {
 func New(cfg Config, log *slog.Logger, l *links.Host, fw *firewall.Firewall, store *records.Store) *Shared {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &Shared{
-		cfg:       cfg,
-		log:       log,
-		links:     l,
-		firewall:  fw,
-		store:     store,
-		subnets:   newSubnets(store.List(), cfg.Config),
-		portsRead: wakeup.NewSignal(),
+		cfg:      cfg,
+		log:      log,
+		links:    l,
+		firewall: fw,
+		store:    store,
+		subnets:  newSubnets(store.List(), cfg.Config),
 		ports: map[endpoint.Family]*ports{
 			endpoint.IPv4: {file: "published.json"},
 			endpoint.IPv6: {file: "published6.json"},

@@ -33,17 +33,17 @@ const (
 
 type portsByEndpoint = map[endpoint.Generation][]firewall.Port
 
-// ports follows the ports that portmap publishes, and those that the host serves, in one family.
-// After the first updatePorts, only followPorts uses the fields, except the last two.
+// ports follows the ports that are published, and those that the host serves, in one family.
+// Shared.portsMu protects the fields. Only followPorts changes readAt after the start.
 type ports struct {
 	file      string
-	known     portsByEndpoint // as last seen; in a file, because a flush may come while mknetd is down
-	published []firewall.Mapping
+	known     portsByEndpoint           // as last seen; in a file, because a flush may come while mknetd is down
+	published []firewall.Mapping        // by portmap
+	forwards  []firewall.Mapping        // by mknetd
 	readAt    time.Time                 // of published
 	served    []firewall.Port           // at the last turn
 	own       map[firewall.Mapping]bool // in the rules
 	lost      atomic.Pointer[portsByEndpoint]
-	last      atomic.Pointer[[]firewall.Mapping] // published, for PortRules
 }
 
 // openPorts gives the firewall the ports before it writes its first rules.
@@ -64,10 +64,7 @@ func (s *Shared) openPorts(ctx context.Context) (err error) {
 // followPorts updates the ports of both families until Close.
 func (s *Shared) followPorts() {
 	changed := wakeup.NewSignal()
-	matters := func(added bool, table, chain string) bool {
-		return firewall.Publishes(table, chain) || (!added && firewall.Wires(table, chain))
-	}
-	s.work.Go(func() { datapath.FollowChains(s.ctx, s.log, changed.Send, matters) })
+	s.work.Go(func() { datapath.FollowChains(s.ctx, s.log, changed.Send, firewall.Publishes) })
 	var last error
 	for {
 		reported := true
@@ -106,30 +103,38 @@ func (s *Shared) mustPollPublished(fw *firewall.Firewall) bool {
 
 // updatePorts tells the firewall which ports are taken. read: portmap's rules may have changed.
 func (s *Shared) updatePorts(ctx context.Context, fw *firewall.Firewall, read bool) error {
-	p := s.ports[fw.Family()]
-	var readErr, saveErr error
+	s.portsMu.Lock()
+	defer s.portsMu.Unlock()
+	var readErr error
 	if read {
 		readErr = s.readPublished(ctx, fw)
 	}
+	served, servedErr := firewall.Served(fw.Family())
+	return errors.Join(readErr, servedErr, s.setPortsLocked(ctx, fw, served))
+}
+
+func (s *Shared) setPortsLocked(ctx context.Context, fw *firewall.Firewall, served []firewall.Port) error {
+	p := s.ports[fw.Family()]
+	p.forwards = s.forwards(fw.Family())
 	uplink := s.Uplink()
 	if fw.Family() == endpoint.IPv6 {
 		uplink = s.Uplink6()
 	}
 	var owners map[netip.Addr]endpoint.Generation
-	if len(p.published)+len(p.known) > 0 {
+	if len(p.published)+len(p.forwards)+len(p.known) > 0 {
 		owners = s.endpointsByAddress(fw.Family())
 	}
-	served, servedErr := firewall.Served(fw.Family())
 	plan := p.plan(served, owners, uplink.Addr)
 	p.served = served
+	var saveErr error
 	if !p.readAt.IsZero() {
 		saveErr = p.remember(s.portsDir, plan.byEndpoint, owners)
 	}
 	if err := fw.SetPorts(ctx, plan.rules); err != nil {
-		return errors.Join(readErr, servedErr, saveErr, err)
+		return errors.Join(saveErr, err)
 	}
 	p.own = plan.own
-	return errors.Join(readErr, servedErr, saveErr, translateAgain(ctx, plan.newUDP))
+	return errors.Join(saveErr, translateAgain(ctx, plan.newUDP))
 }
 
 // readPublished reads portmap's rules. After an error the last reading stays.
@@ -142,8 +147,6 @@ func (s *Shared) readPublished(ctx context.Context, fw *firewall.Firewall) error
 	}
 	p.published = published
 	p.readAt = time.Now()
-	p.last.Store(&published)
-	s.portsRead.Send()
 	return nil
 }
 
@@ -178,14 +181,16 @@ func (p *ports) plan(served []firewall.Port, owners map[netip.Addr]endpoint.Gene
 			next.rules.Taken = append(next.rules.Taken, port)
 		}
 	}
-	for _, m := range p.published {
-		m.Wiring = firewall.Wiring{} // our own rules do not depend on it
+	next.rules.Forwards = p.forwards
+	for i, m := range slices.Concat(p.published, p.forwards) {
 		next.rules.Taken = append(next.rules.Taken, m.Port)
 		gen, ours := owners[m.To.Addr()]
 		if !ours {
 			continue
 		}
-		next.byEndpoint[gen] = append(next.byEndpoint[gen], m.Port)
+		if i < len(p.published) { // only these can be lost
+			next.byEndpoint[gen] = append(next.byEndpoint[gen], m.Port)
+		}
 		if m.Host.IsValid() && m.Host != uplink {
 			continue
 		}
@@ -245,7 +250,7 @@ func (s *Shared) lostPorts() (lines []string) {
 	for gen, list := range lost {
 		ep, err := s.store.Get(gen)
 		runs := err == nil && ep.State == endpoint.Ready && ep.DeleteRequested == nil
-		if runs && !traits.Of(ep).OwnsSubnet { // the driver knows its own ports
+		if runs && !traits.Of(ep).PublishesPorts { // an upgrade removes these rules
 			named := list[0].String()
 			if len(list) > 1 {
 				named += fmt.Sprintf(" and %d more", len(list)-1)
@@ -254,7 +259,6 @@ func (s *Shared) lostPorts() (lines []string) {
 				ep.PodName(), named))
 		}
 	}
-	lines = append(lines, s.portsInRepair()...)
 	slices.Sort(lines)
 	return lines
 }

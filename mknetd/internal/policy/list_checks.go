@@ -2,11 +2,11 @@ package policy
 
 import (
 	"fmt"
-	"net"
 	"net/netip"
 	"slices"
 
 	"mknet/internal/traits"
+	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/policy/policydir"
@@ -56,12 +56,8 @@ func RefuseHost(rules []spec.GroupEgress, gateways ...netip.Addr) error {
 	if len(rules) == 0 { // as for most containers
 		return nil
 	}
-	addresses, err := net.InterfaceAddrs()
-	for _, a := range addresses {
-		if p, err := netip.ParsePrefix(a.String()); err == nil {
-			gateways = append(gateways, p.Addr())
-		}
-	}
+	addresses, err := links.HostAddresses()
+	gateways = append(addresses, gateways...)
 	for _, g := range allowlist.Grants(rules...) {
 		if !g.Protocol.HasPorts() || g.Ports[0].To == 53 { // the firewall has exceptions for ICMP and DNS
 			continue

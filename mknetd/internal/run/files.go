@@ -30,6 +30,11 @@ func openerFor(who *caller.Caller) opener {
 	}
 }
 
+// OpenFor opens a file as a job would for this caller.
+func OpenFor(who *caller.Caller, path string, flag int) (*os.File, error) {
+	return openerFor(who)(path, flag)
+}
+
 func (open opener) stat(path string) (fs.FileInfo, error) {
 	handle, err := open(path, unix.O_PATH)
 	if err != nil {

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -58,7 +57,6 @@ func (c container) podmanCalls(t *testing.T, n *node.Node) (start func()) {
 
 // The open network of each engine shows that the closed ways would work.
 func TestInternalNetworksStayClosed(t *testing.T) {
-	t.Setenv("CNI_PATH", filepath.Dir(netlab.Program(t, "portmap")))
 	n := node.New(t)
 	t.Cleanup(func() {
 		node.PurgeReference(t)

@@ -3,13 +3,19 @@
 package compat
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
+	"golang.org/x/sync/errgroup"
+
+	"mknet/internal/wakeup"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/slow/compat/sample"
@@ -70,11 +76,17 @@ func TestUpgradeOfContainers(t *testing.T) {
 			})
 			n.Stop(t)
 			sample.Save(t, release+"-containers", n.Dir+"/state")
-			n.Daemon = today
-			n.Start(t)
-
 			netlab.ServeTCP(t, box, "172.25.0.2:80")
 			published := netlab.HostAddr + ":8080"
+			wantNoGap := watchPort(t, n.Internet, published)
+			n.Daemon = today
+			n.Start(t)
+			netlab.Eventually(t, node.Patience, func() error {
+				_, err := netlab.Try("sh", "-c", "! iptables-save -t nat | grep CNI-DN-")
+				return err
+			})
+			wantNoGap()
+
 			netlab.MustConnect(t, n.Internet, published)
 			netlab.MustConnect(t, box, netlab.ServeTCP(t, n.Internet, netlab.InternetAddr+":80"))
 			netlab.MustNotConnect(t, box, netlab.ServeTCP(t, n.Internet, netlab.InternetAddr+":81"))
@@ -83,6 +95,32 @@ func TestUpgradeOfContainers(t *testing.T) {
 			n.WaitGone(t, ep)
 			netlab.MustNotConnect(t, n.Internet, published)
 		})
+	}
+}
+
+// watchPort connects again and again until wantNoGap. A rule in the table filter refuses the clients that no DNAT
+// has taken, because mknetd's own socket would hide a gap.
+func watchPort(t *testing.T, from *netlab.Namespace, address string) (wantNoGap func()) {
+	const rule = " INPUT -p tcp --dport 8080 -j REJECT --reject-with tcp-reset"
+	netlab.Shell(t, "iptables -I"+rule)
+	ctx, stop := context.WithCancel(t.Context())
+	var client errgroup.Group
+	client.Go(func() error {
+		return from.Enter(func() error {
+			for wakeup.Sleep(ctx, time.Millisecond) {
+				conn, err := net.DialTimeout("tcp", address, node.Patience)
+				if err != nil {
+					return err
+				}
+				conn.Close()
+			}
+			return nil
+		})
+	})
+	return func() {
+		stop()
+		netlab.Must(t, client.Wait())
+		netlab.Shell(t, "iptables -D"+rule)
 	}
 }
 

@@ -43,7 +43,7 @@ func TestUpgradeCorrectsPublishedPorts(t *testing.T) {
 	n.Daemon = today
 	n.Start(t)
 	netlab.Eventually(t, node.Patience, func() error {
-		_, err := netlab.Try("sh", "-c", "ip6tables -t nat -S CNI-HOSTPORT-DNAT | grep ::1/128")
+		_, err := netlab.Try("sh", "-c", "! { iptables-save -t nat; ip6tables-save -t nat; } | grep CNI-DN-")
 		return err
 	})
 	netlab.MustNotConnect(t, n.Internet, netlab.HostAddr+":8080")

@@ -45,7 +45,7 @@ var protections = []protection{
 		},
 		{
 			name:   "a child may reach the host by default",
-			file:   daemon + "engine/create.go",
+			file:   daemon + "engine/record.go",
 			sound:  "hostAccess := e.cfg.HostAccess",
 			faulty: "hostAccess := endpoint.Allow",
 			pkg:    node + "access",
@@ -205,8 +205,8 @@ var protections = []protection{
 	{"a container of Docker or podman with a list", []fault{
 		{
 			name:   "a container's list is ignored",
-			file:   daemon + "containers/policy.go",
-			sound:  "if hasWayOut && !m.Listed && !slices.ContainsFunc(all, (*member).hasList) {",
+			file:   daemon + "containers/wanted/rights.go",
+			sound:  "if hasWayOut && !m.Listed && !slices.ContainsFunc(all, (*Member).HasList) {",
 			faulty: "if hasWayOut {",
 			pkg:    node + "hosts",
 			test:   "TestListHoldsFromTheFirstPacket",

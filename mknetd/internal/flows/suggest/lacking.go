@@ -16,6 +16,7 @@ import (
 type Lacking struct {
 	Entries  allowlist.Set
 	Withheld []api.ListEntry // with the reason; see allowlist.Need.Risk
+	Uses     []api.ListEntry // as in the reply
 	Warnings []string
 }
 
@@ -23,6 +24,7 @@ type Lacking struct {
 func (l Lacking) AddTo(reply *api.List) {
 	reply.Needed = l.Entries.Words()
 	reply.Withheld = l.Withheld
+	reply.Uses = l.Uses
 	reply.Warnings = append(reply.Warnings, l.Warnings...)
 }
 
@@ -30,6 +32,7 @@ func (l Lacking) AddTo(reply *api.List) {
 type Learner struct {
 	List    lists.List
 	Gateway netip.Addr                 // see advice.Workload
+	Host    []netip.Addr               // its addresses, if localhost:PORT would open the workload's connections to them
 	Refuse  func(allowlist.Need) error // says why no list may have an entry
 
 	needs    map[allowlist.Need]bool
@@ -40,6 +43,12 @@ type Learner struct {
 func (l *Learner) Add(flows []api.Flow) {
 	if l.needs == nil {
 		l.needs = map[allowlist.Need]bool{}
+	}
+	for _, f := range flows {
+		isTCP := f.Direction == policy.Egress.String() && f.Protocol == policy.TCP.String()
+		if isTCP && f.Verdict == api.FlowDenied && slices.Contains(l.Host, f.Peer) {
+			l.needs[allowlist.Localhost(f.Port)] = true
+		}
 	}
 	asked := namesAsked(flows)
 	audits := l.List.ActiveMode() == api.ListAudit
@@ -74,33 +83,54 @@ func needsNoEntry(f api.Flow) bool {
 	return f.Verdict == api.FlowAllowed && f.Name == "" && f.Note != api.FlowAudited && !f.TLS
 }
 
-// Lacking returns the result. Only learning withholds entries, because audit adds none.
-func (l *Learner) Lacking() Lacking {
-	connected := map[string]bool{} // one container may only look up a name to which another connects
+// Needs returns what the list lacks and may have, and warnings about the rest.
+func (l *Learner) Needs() (needs []allowlist.Need, warnings []string) {
+	held := l.List.Held()
+	rules := allowlist.Joined(held.Rules)
+	warnings = l.warnings
 	for need := range l.needs {
-		connected[need.Peer.Domain] = connected[need.Peer.Domain] || !need.IsLookup()
-	}
-	held := allowlist.Joined(l.List.Held().Rules)
-	learns := l.List.ActiveMode() == api.ListLearn
-	found := Lacking{Warnings: l.warnings}
-	for need := range l.needs {
-		if need.MetBy(held) || (need.IsLookup() && connected[need.Peer.Domain]) {
+		if need.IsLocalhost() {
+			if !slices.Contains(held.HostPorts, need.Port) && !held.Denials.HasHostPort(need.Port) {
+				needs = append(needs, need)
+			}
+			continue
+		}
+		if need.MetBy(rules) {
 			continue
 		}
 		_, err := allowlist.Parse(allowlist.Options{}, need.Entry())
 		if err == nil {
 			err = l.Refuse(need)
 		}
-		switch {
-		case err != nil:
-			found.Warnings = append(found.Warnings, "left out "+need.Entry()+": "+err.Error())
-		case learns && need.Risk() != "":
+		if err != nil {
+			warnings = append(warnings, "left out "+need.Entry()+": "+err.Error())
+		} else {
+			needs = append(needs, need)
+		}
+	}
+	return needs, warnings
+}
+
+// LackingOf turns needs into entries for a list in this mode. Only learning withholds some, because audit adds none.
+func LackingOf(needs []allowlist.Need, warnings []string, mode string) Lacking {
+	found := Lacking{Warnings: slices.Compact(slices.Sorted(slices.Values(warnings)))}
+	for _, need := range WithoutIdleLookups(needs) {
+		if mode == api.ListLearn && need.Risk() != "" {
 			found.Withheld = append(found.Withheld, api.ListEntry{Entry: need.Entry(), Note: need.Risk()})
-		default:
+		} else {
 			found.Entries.Rules = append(found.Entries.Rules, need.Rule())
 		}
 	}
 	slices.SortFunc(found.Withheld, func(a, b api.ListEntry) int { return strings.Compare(a.Entry, b.Entry) })
-	found.Warnings = slices.Compact(slices.Sorted(slices.Values(found.Warnings)))
 	return found
+}
+
+// WithoutIdleLookups leaves out the lookups of names that another need has. A workload may look a name up on one
+// link, and connect on another.
+func WithoutIdleLookups(needs []allowlist.Need) []allowlist.Need {
+	connected := map[string]bool{}
+	for _, need := range needs {
+		connected[need.Peer.Domain] = connected[need.Peer.Domain] || !need.IsLookup()
+	}
+	return slices.DeleteFunc(needs, func(n allowlist.Need) bool { return n.IsLookup() && connected[n.Peer.Domain] })
 }

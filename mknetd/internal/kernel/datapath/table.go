@@ -161,9 +161,9 @@ func FollowRules(ctx context.Context, log *slog.Logger, changed func()) {
 
 // FollowChains calls changed at once, and until ctx ends if a wanted rule is added or
 // removed. The kernel reports each rule, also if a whole table is removed.
-func FollowChains(ctx context.Context, log *slog.Logger, changed func(), wanted func(added bool, table, chain string) bool) {
+func FollowChains(ctx context.Context, log *slog.Logger, changed func(), wanted func(table, chain string) bool) {
 	followTables(ctx, log, changed, func(kind uint16, table, chain string) bool {
-		return (kind == ruleAdded || kind == ruleRemoved) && wanted(kind == ruleAdded, table, chain)
+		return (kind == ruleAdded || kind == ruleRemoved) && wanted(table, chain)
 	})
 }
 

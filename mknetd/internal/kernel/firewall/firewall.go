@@ -78,6 +78,7 @@ type Firewall struct {
 	snat      netip.Addr      // the address that flows of randomChain may have
 	bridges   map[string]bool // of up.NotRouting
 	inCluster bool            // the node has or had Config.Remote
+	forwards  bool            // the host has or had Ports.Forwards
 	ensured   bool            // EnsureShared has run
 	resolvers []netip.Addr    // addresses in dnsUsers, sorted
 	unclosed  bool            // the rules may still have an address that left resolvers
@@ -316,6 +317,9 @@ func (f *Firewall) compareShared(ctx context.Context) ([]endpoint.Fault, []step,
 		return nil, nil, err
 	}
 	f.inCluster = len(f.remote()) > 0 || slices.ContainsFunc(entries[place{"filter", "FORWARD"}], func(e entry) bool { return e.Target == nodesChain })
+	leadsToPorts := func(e entry) bool { return e.Target == portsChain }
+	natJumps := slices.Concat(entries[place{"nat", "PREROUTING"}], entries[place{"nat", "OUTPUT"}])
+	f.forwards = len(f.ports.Forwards) > 0 || slices.ContainsFunc(natJumps, leadsToPorts)
 	want := f.shared()
 	have, err := f.read(ctx, want.places())
 	if err != nil {
@@ -333,7 +337,7 @@ func (f *Firewall) compareShared(ctx context.Context) ([]endpoint.Fault, []step,
 		changes := f.differences(c, rules)
 		switch {
 		case !exists || len(changes) == 0:
-		case len(rules) == 0 && c.chain != "MKNET-ROUTE": // empty on a router
+		case len(rules) == 0 && !slices.Contains([]string{"MKNET-ROUTE", portsChain, hairpinChain}, c.chain): // may be empty
 			faults = append(faults, f.fault(c.place, "all rules are missing"))
 		default:
 			faults = append(faults, f.fault(c.place, otherRules))

@@ -1,8 +1,8 @@
 package firewall
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -45,19 +45,36 @@ func (s span) masquerade() string { return "-j MASQUERADE --to-ports " + s.text(
 type Ports struct {
 	Taken []Port    // NAT gives them to no flow
 	Own   []Mapping // except to flows from these ports of endpoints
+
+	Forwards []Mapping // mknet has their DNAT rules
 }
 
-// SetPorts changes the rules for source ports, and no others.
+// SetPorts changes the rules for ports in one transaction, and no others.
 func (f *Firewall) SetPorts(ctx context.Context, p Ports) error {
 	if err := f.lock(ctx); err != nil {
 		return err
 	}
 	defer f.unlock()
+	old := f.ports
+	err := f.writePorts(ctx, p)
+	if err != nil {
+		f.ports = old // so that the next call tries again
+	}
+	return err
+}
+
+func (f *Firewall) writePorts(ctx context.Context, p Ports) error {
 	before := f.portChains()
 	f.ports = p
+	if !f.ensured {
+		return nil
+	}
+	if len(p.Forwards) > 0 && !f.forwards {
+		return f.ensureNAT(ctx)
+	}
 	lines := script{}
 	for i, c := range f.portChains() {
-		if f.ensured && !slices.Equal(c.rules, before[i].rules) {
+		if !slices.Equal(c.rules, before[i].rules) {
 			lines.add(c.table, "-F "+c.chain)
 			lines.add(c.table, each(c.rules, "-A "+c.chain+" %s")...)
 		}
@@ -65,12 +82,23 @@ func (f *Firewall) SetPorts(ctx context.Context, p Ports) error {
 	if len(lines) == 0 {
 		return nil
 	}
-	if err := f.write(ctx, lines); refused(err) {
+	if err := f.write(ctx, lines); refused(err) && len(p.Forwards) > 0 {
+		return f.ensureNAT(ctx) // a container must not start with dead ports
+	} else if refused(err) {
 		return nil // the chains are gone, and their repair has the new ports
 	} else if err != nil {
 		return err
 	}
 	return f.learnForm(ctx, f.portChains())
+}
+
+// ensureNAT repairs the shared rules. It ignores refusals of other tables than nat.
+func (f *Firewall) ensureNAT(ctx context.Context) error {
+	_, err := f.ensureShared(ctx)
+	if failed, ok := errors.AsType[*TableError](err); ok && !slices.Contains(failed.Tables, "nat") {
+		return nil
+	}
+	return err
 }
 
 // portChains translate a flow. It keeps its source port, unless the port is the host's or a
@@ -87,7 +115,8 @@ func (f *Firewall) portChains() []chain {
 			natPorts.match(protocol)+natPorts.masquerade())
 		draw = append(draw, f.drawRules(protocol)...)
 	}
-	return []chain{{place{"nat", randomChain}, draw}, {place{"nat", "MKNET-MASQUERADE"}, append(keep, "-j MASQUERADE")}}
+	chains := []chain{{place{"nat", randomChain}, draw}, {place{"nat", "MKNET-MASQUERADE"}, append(keep, "-j MASQUERADE")}}
+	return append(chains, f.forwardChains()...)
 }
 
 // taken returns the taken ports in order, joined to spans.
@@ -112,21 +141,12 @@ func (f *Firewall) taken(protocol string) (joined []span) {
 	return joined
 }
 
-// ownPortRules let a flow from a published port leave by the host's port that leads back to
-// it. A range of ports that are the same on both sides needs one rule.
+// ownPortRules let a flow from a published port leave by the host's port that leads back to it.
 func ownPortRules(own []Mapping) (rules []string) {
-	own = slices.SortedFunc(slices.Values(own), func(a, b Mapping) int {
-		return cmp.Or(cmp.Compare(a.Protocol, b.Protocol), a.To.Compare(b.To), cmp.Compare(a.Number, b.Number))
-	})
-	same := func(m Mapping) bool { return m.Number == m.To.Port() }
-	for len(own) > 0 {
-		m, n := own[0], 1
-		for n < len(own) && same(m) && same(own[n]) && own[n].To.Addr() == m.To.Addr() && own[n].Port == (Port{m.Protocol, m.Number + uint16(n)}) {
-			n++
-		}
-		inside, outside := int(m.To.Port()), int(m.Number)
-		rules = append(rules, "-s "+only(m.To.Addr())+" "+span{inside, inside + n - 1}.match(m.Protocol)+span{outside, outside + n - 1}.masquerade())
-		own = own[n:]
+	for m, count := range runs(own) {
+		inside := span{int(m.To.Port()), int(m.To.Port()) + count - 1}
+		outside := span{int(m.Number), int(m.Number) + count - 1}
+		rules = append(rules, "-s "+only(m.To.Addr())+" "+inside.match(m.Protocol)+outside.masquerade())
 	}
 	return rules
 }

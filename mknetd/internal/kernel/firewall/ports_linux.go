@@ -22,12 +22,13 @@ type Port struct {
 
 func (p Port) String() string { return fmt.Sprintf("%d/%s", p.Number, p.Protocol) }
 
-// Mapping is a port that the plugin portmap has published.
+// Mapping is a port that mknetd or the plugin portmap has published.
 type Mapping struct {
 	Port
 	Host netip.Addr // zero: all addresses of the host
 	To   netip.AddrPort
-	Wiring
+	// Held: a socket of mknetd serves the clients at ::1 and fe80::/10, to which the kernel would route no reply.
+	Held bool
 }
 
 var protocolNames = map[byte]string{unix.IPPROTO_TCP: "tcp", unix.IPPROTO_UDP: "udp"}

@@ -13,7 +13,7 @@ import (
 	"mknet/spec/endpoint"
 )
 
-var ourChain = regexp.MustCompile(`^(MKNET-.*|` + nodesChain + `|` + endpoint.ChainPrefix + `[0-9a-f]{12})$`)
+var ourChain = regexp.MustCompile(`^(MKNET[-_].*|` + endpoint.ChainPrefix + `[0-9a-f]{12})$`)
 
 // Purge removes mknet from the tables of its family, in both flavours, because an administrator may
 // have switched. It returns the flavours that had rules of mknet.
@@ -52,6 +52,7 @@ func (f *Firewall) removeAll(ctx context.Context) (found bool, err error) {
 	defer f.unlock()
 	f.trees = nil
 	f.inCluster = true
+	f.forwards = true
 	want := f.shared()
 	entries, err := f.readBuiltins(ctx, want.builtins)
 	if err != nil {

@@ -111,6 +111,8 @@ func (f *Firewall) shared() shared {
 			fromOthers + "! " + toAny + "-m conntrack ! --ctstate RELATED,ESTABLISHED -j MKNET-ROUTE",
 		}},
 		{place{f.guard, "INPUT"}, []string{fromAny + "-m conntrack ! --ctstate RELATED,ESTABLISHED -j MKNET-IN"}},
+		{place{"nat", "PREROUTING"}, f.forwardJumps()},
+		{place{"nat", "OUTPUT"}, f.forwardJumps()},
 		{place{"nat", "POSTROUTING"}, []string{"-j " + natRoot}},
 		{place{"filter", "FORWARD"}, accepts},
 		{place{"filter", "INPUT"}, []string{fromChild + "-j MKNET-PASS", fromPod + toResolver + "-j MKNET-PASS"}},
@@ -210,11 +212,15 @@ func (f *Firewall) routerRules() []string {
 	return rules
 }
 
-func (f *Firewall) leavingRules() []string {
-	if f.family == endpoint.IPv6 && f.cfg.Routed6 {
-		return []string{"-j RETURN"}
+func (f *Firewall) leavingRules() (rules []string) {
+	if f.forwards {
+		rules = append(rules, "-m conntrack --ctstate DNAT -j "+hairpinChain)
 	}
-	return append(each(f.remote(), "-d %s -j RETURN"),
+	if f.family == endpoint.IPv6 && f.cfg.Routed6 {
+		return append(rules, "-j RETURN")
+	}
+	rules = append(rules, each(f.remote(), "-d %s -j RETURN")...)
+	return append(rules,
 		"! -d "+f.multicast+" -m mark --mark "+masqMark+" -m addrtype ! --src-type LOCAL -j MKNET-MASQUERADE",
 		devgroup+toAny+"-j RETURN")
 }

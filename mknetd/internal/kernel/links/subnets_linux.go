@@ -2,6 +2,7 @@ package links
 
 import (
 	"errors"
+	"net"
 	"net/netip"
 	"slices"
 
@@ -43,4 +44,16 @@ func (h *Host) CloseUnusedAddresses(subnets []netip.Prefix) error {
 		err = errors.Join(err, unless(unix.EEXIST, h.route.RuleAdd(unreachableRule(subnet))))
 	}
 	return err
+}
+
+// HostAddresses returns those of all links, sorted and each once.
+func HostAddresses() (all []netip.Addr, _ error) {
+	addresses, err := net.InterfaceAddrs()
+	for _, a := range addresses {
+		if p, err := netip.ParsePrefix(a.String()); err == nil {
+			all = append(all, p.Addr())
+		}
+	}
+	slices.SortFunc(all, netip.Addr.Compare)
+	return slices.Compact(all), err
 }

@@ -1,6 +1,7 @@
 package allowlist
 
 import (
+	"fmt"
 	"slices"
 
 	"mknet/spec/policy"
@@ -19,8 +20,19 @@ func Lookup(name string) Need { return Need{policy.Peer{Domain: name}, policy.UD
 // IsLookup reports whether each rule with the name meets the need.
 func (n Need) IsLookup() bool { return n.Peer.Domain != "" && n == Lookup(n.Peer.Domain) }
 
+// Localhost returns the need for a port of the host.
+func Localhost(port uint16) Need { return Need{policy.Peer{Domain: "localhost"}, policy.TCP, port} }
+
+// IsLocalhost reports whether the need is one of Localhost.
+func (n Need) IsLocalhost() bool { return n == Localhost(n.Port) }
+
 // Entry returns the entry for the need. It is empty if a list cannot say that.
-func (n Need) Entry() string { return Entry(n.Peer, n.Protocol, n.Port) }
+func (n Need) Entry() string {
+	if n.IsLocalhost() {
+		return fmt.Sprint("localhost:", n.Port)
+	}
+	return Entry(n.Peer, n.Protocol, n.Port)
+}
 
 // Rule returns the rule for the need.
 func (n Need) Rule() policy.GroupEgress {
@@ -33,6 +45,8 @@ const RiskOfLocalhost = "opens a server of this host"
 // Risk says why only a person may allow the need. It is empty for a site of the internet.
 func (n Need) Risk() string {
 	switch {
+	case n.IsLocalhost():
+		return RiskOfLocalhost
 	case n.Peer.Private:
 		return "opens an address of your own network"
 	case n.Peer.Domain == "":

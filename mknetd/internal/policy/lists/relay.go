@@ -23,7 +23,7 @@ func withRelay(spec policy.SecurityGroupSpec, ports api.LocalPorts, gateway neti
 		}
 	}
 	peers := []policy.Peer{{CIDR: netip.PrefixFrom(gateway, gateway.BitLen())}}
-	for some := range slices.Chunk(portRanges(published), policy.MaxItems) {
+	for some := range slices.Chunk(PortRanges(published), policy.MaxItems) {
 		rule := policy.GroupIngress{From: peers, Protocol: policy.TCP, Ports: some}
 		if !hasRule(spec.Ingress, rule) {
 			spec.Ingress = append(slices.Clip(spec.Ingress), rule)
@@ -32,7 +32,7 @@ func withRelay(spec policy.SecurityGroupSpec, ports api.LocalPorts, gateway neti
 	if (Part{Policy: (*Document)(&spec)}).mode() == "" { // a first rule would close all else
 		return spec
 	}
-	for some := range slices.Chunk(portRanges(ports.Localhost), policy.MaxItems) {
+	for some := range slices.Chunk(PortRanges(ports.Localhost), policy.MaxItems) {
 		rule := allowlist.Set{Rules: []policy.GroupEgress{{To: peers, Protocol: policy.TCP, Ports: some}}}
 		spec = spec.Allowing(rule.Beyond(allowlist.Set{Rules: spec.Egress}).Rules...)
 	}
@@ -56,8 +56,8 @@ func admitsRelay(spec policy.SecurityGroupSpec, ports api.LocalPorts, gateway ne
 	return Text(withRelay(spec, ports, gateway)) == Text(spec)
 }
 
-// portRanges joins neighbouring ports, because a rule has room for few ranges.
-func portRanges(ports []uint16) (ranges []policy.PortRange) {
+// PortRanges joins neighbouring ports, because a rule has room for few ranges.
+func PortRanges(ports []uint16) (ranges []policy.PortRange) {
 	for _, port := range slices.Sorted(slices.Values(ports)) {
 		last := len(ranges) - 1
 		if last >= 0 && port-ranges[last].To <= 1 {

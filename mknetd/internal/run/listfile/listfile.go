@@ -1,5 +1,5 @@
-// Package listfile adds entries to a user's file with a list. It only appends, so the file keeps
-// its bytes, its owner and its links.
+// Package listfile writes entries into a user's file with a list. It writes in place, so the file keeps
+// its owner and its links.
 package listfile
 
 import (
@@ -61,6 +61,39 @@ func (f File) Add(needs []allowlist.Need, hostPorts []uint16) ([]string, error) 
 		return entries, errors.Join(err, f.Truncate(int64(len(old))))
 	}
 	return entries, f.Sync()
+}
+
+// Replace gives the file exactly these entries. A line with another entry becomes a comment, so no text is lost.
+// A new file is readable for all, as a network's option list demands.
+func (f File) Replace(entries []string) error {
+	defer f.lock()()
+	old, errRead := f.read()
+	want, errWords := allowlist.ReadWords(entries)
+	if err := errors.Join(errRead, errWords); err != nil {
+		return err
+	}
+	var text strings.Builder
+	var have allowlist.Set
+	for line := range strings.Lines(textfile.Decode(old)) {
+		list, err := allowlist.Parse(allowlist.Options{Host: true}, line)
+		if err == nil && list.Beyond(want).IsZero() {
+			have = have.Plus(list.Set)
+		} else {
+			text.WriteString("# ")
+		}
+		text.WriteString(strings.TrimSuffix(line, "\n") + "\n")
+	}
+	for _, entry := range want.Beyond(have).Words() {
+		text.WriteString(entry + "\n")
+	}
+	if len(old) == 0 {
+		_ = f.Chmod(0o644) // only the owner may, and mknetd names a wrong mode
+	}
+	if _, err := f.WriteAt([]byte(text.String()), 0); err != nil { // half an entry would be another name
+		_, undo := f.WriteAt(old, 0)
+		return errors.Join(err, undo, f.Truncate(int64(len(old))))
+	}
+	return errors.Join(f.Truncate(int64(text.Len())), f.Sync())
 }
 
 func (f File) read() ([]byte, error) {

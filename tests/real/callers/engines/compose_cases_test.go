@@ -108,7 +108,10 @@ var composeCases = []composeCase{
 		script: "app curl -sS -w '%{remote_ip}' https://example.org", want: []string{"203.0.113.88"}, onlyMknet: appIsConfined,
 	},
 	{name: "dns", service: "dns: [" + ownDNS + "]", script: "app getent hosts example.org", want: []string{ownAnswer}},
-	{name: "dns and list", options: composeList, service: "dns: [" + ownDNS + "]", reported: "resolver.nameservers"},
+	{
+		name: "dns and list", options: composeList, service: "dns: [" + ownDNS + "]", reported: "resolver.nameservers",
+		onlyMknet: "docker logs p-app-1 2>&1 | grep 'dns has no effect under a list'",
+	},
 	{
 		name: "resolv.conf", options: "allow: www.example.org",
 		service: "dns_search: [example.org], dns_opt: ['ndots:2'], hostname: one, domainname: lab.example, sysctls: {net.core.somaxconn: 777}",

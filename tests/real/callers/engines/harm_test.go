@@ -4,7 +4,6 @@ package engines
 
 import (
 	"fmt"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -89,19 +88,14 @@ func TestAbsentMknetdDelaysNoOtherUser(t *testing.T) {
 	h.sh(t, "docker network create -d mknet jobs; docker run --rm --network jobs box true; docker network rm jobs")
 }
 
-// slowPortmap makes a call last longer than the rest of mknetd's stop may.
-const slowPortmap = `#!/bin/sh
-if mkdir /opt/called 2>/dev/null; then sleep 4; fi
-exec /usr/lib/cni/portmap
-`
-
 func TestDockerCallsOutlastRestart(t *testing.T) { callsOutlastRestart(t, "docker") }
 func TestPodmanCallsOutlastRestart(t *testing.T) { callsOutlastRestart(t, "podman") }
 
 func callsOutlastRestart(t *testing.T, engine string) {
 	h := newHost(t, engine)
-	h.sh(t, "$E network create -d mknet -o allow=example.org jobs; mkdir -p /opt/cni/bin")
-	netlab.Must(t, os.WriteFile("/opt/cni/bin/portmap", []byte(slowPortmap), 0o755))
+	h.sh(t, "$E network create -d mknet -o allow=example.org jobs")
+	// So one call lasts longer than the rest of mknetd's stop may.
+	h.delayPorts(t, "if mkdir /opt/called 2>/dev/null; then sleep 4; fi")
 	const job = `$E network create -d mknet $NAME
 		$E run --rm --network $NAME box ip route | grep default
 		$E network rm $NAME`

@@ -37,6 +37,7 @@ func newHostOfRelease(t *testing.T, commit, engine string, config ...string) *ho
 	h := &host{Node: node.Beside(t, append(config, node.DualPodPool)...), engine: engine}
 	if commit != "" {
 		h.Daemon = netlab.Program(t, "releases/"+commit+"/mknetd")
+		t.Setenv("CNI_PATH", filepath.Dir(netlab.Program(t, "portmap")))
 	}
 	h.serveInternet(t)
 	netlab.Must(t, Prepare(filepath.Dir(netlab.Program(t, "engines/bin/"+engine))))
@@ -78,7 +79,6 @@ func (h *host) install(t *testing.T) {
 	for link, target := range map[string]string{
 		"/usr/local/sbin/mknetd":  h.Daemon,
 		"/usr/lib/netavark/mknet": h.Daemon,
-		"/usr/lib/cni/portmap":    netlab.Program(t, "portmap"),
 		"/etc/mknetd/config.yaml": h.Config,
 	} {
 		netlab.Must(t, netlab.EmptyDirectory(filepath.Dir(link), 0o755))

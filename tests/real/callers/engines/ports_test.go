@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 )
@@ -222,16 +224,26 @@ func (h *host) proxyObeysPolicy(t *testing.T) {
 	wantEcho(t, nil, "::1", 7200)
 }
 
-const portmapRules = `for p in iptables ip6tables; do $p -t nat -S | sed -n "/CNI-/s/^-A/$p -t nat -D/p"; done | sort`
+const portRules = `for p in iptables ip6tables; do
+	$p -t nat -S | sed -n "/MKNET_\(PORTS\|HAIRPIN\)/s/^-A/$p -t nat -D/p"; done | sort`
+
+// delayPorts restarts mknetd with an iptables that runs a script before it writes the rules of published ports.
+func (h *host) delayPorts(t *testing.T, script string) {
+	real := h.sh(t, "command -v iptables-restore")
+	wrapper := "#!/bin/sh\nrules=$(cat)\ncase $rules in *'-j DNAT'*)\n" + script + "\nesac\n" +
+		`printf '%s\n' "$rules" | ` + real + ` "$@"`
+	netlab.Must(t, os.WriteFile("/usr/local/sbin/iptables-restore", []byte(wrapper), 0o755))
+	h.Stop(t)
+	h.Start(t)
+}
 
 func (h *host) portsComeBack(t *testing.T, eachRule bool) {
 	h.sh(t, "$E network create -d mknet --ipv6 -o allow=example.org back")
 	h.runEcho(t, "back", "--network back"+echoPorts("7300"))
-	before := h.sh(t, portmapRules)
+	before := h.sh(t, portRules)
 	wantWhole := func() {
 		t.Helper()
-		h.await(t, portmapRules, before)
-		h.await(t, "! mknetd endpoints | grep repairing", "")
+		h.await(t, portRules, before)
 		h.AwaitRepair(t)
 		wantEcho(t, h.Internet, netlab.HostAddr, 7300, netlab.InternetAddr+":")
 		wantEcho(t, h.Internet, netlab.HostAddr6, 7300, netlab.InternetAddr6+"]")
@@ -245,18 +257,66 @@ func (h *host) portsComeBack(t *testing.T, eachRule bool) {
 		}
 	}
 
-	const slowPortmap = "#!/bin/sh\nuntil [ -e /opt/go ]; do sleep 0.1; done\nexec /usr/lib/cni/portmap\n"
-	netlab.Must(t, os.MkdirAll("/opt/cni/bin", 0o755))
-	netlab.Must(t, os.WriteFile("/opt/cni/bin/portmap", []byte(slowPortmap), 0o755))
-	defer h.sh(t, "touch /opt/go")
 	h.sh(t, "nft flush ruleset")
-	h.await(t, "mknetd endpoints", "7300:7/tcp (repairing)")
-	h.DoctorNames(t, "back has lost its published ports", "with Docker or podman 5")
-	h.sh(t, "$E run --rm --network back box true")
+	wantWhole()
+
+	t.Log("while the rules are missing, mknetd relays the clients of Docker")
+	h.sh(t, "touch /opt/go")
+	h.delayPorts(t, "until [ -e /opt/go ]; do sleep 0.1; done")
+	h.AwaitRepair(t)
+	defer h.sh(t, "touch /opt/go")
+	h.sh(t, "rm /opt/go; iptables -t nat -F MKNET_PORTS")
 	if h.engine == "docker" {
+		h.await(t, "ss -Hltn sport 7300", "7300")
 		wantEcho(t, h.Internet, netlab.HostAddr, 7300)
 		wantEcho(t, nil, "127.0.0.2", 7300)
 	}
 	h.sh(t, "touch /opt/go")
 	wantWhole()
+}
+
+func TestManyPortsOfDocker(t *testing.T) { manyPorts(t, "docker") }
+func TestManyPortsOfPodman(t *testing.T) { manyPorts(t, "podman") }
+
+func manyPorts(t *testing.T, engine string) {
+	h := newHost(t, engine)
+	h.delayPorts(t, "touch /opt/waits; until [ -e /opt/go ]; do sleep 0.1; done")
+	defer h.sh(t, "touch /opt/go")
+	h.sh(t, `$E network create -d mknet --ipv6 -o allow=example.org,example.net jobs
+		$E run -d --name app --network jobs`+webServer)
+
+	t.Log("a start that waits for iptables holds up no revoke")
+	var start errgroup.Group
+	start.Go(func() error {
+		_, err := h.try("$E run -d --name media --network jobs -p 9000-9499:9000-9499/udp -p 7000-7499:1-500" + webServer)
+		return err
+	})
+	h.await(t, "test -e /opt/waits", "")
+	h.sh(t, "timeout 5 mknetd policy revoke --network jobs example.net")
+	h.wantSites(t, "app", "org")
+	h.sh(t, "touch /opt/go")
+	netlab.Must(t, start.Wait())
+	h.wantSites(t, "media", "org")
+
+	h.sh(t, "mknetd endpoints", "7000-7499:1-500/tcp,9000-9499:9000-9499/udp")
+	h.await(t, curl+"http://127.0.0.1:7079", "sibling")
+	h.sh(t, "ip netns attach media $($E inspect -f '{{.State.Pid}}' media)")
+	media := &netlab.Namespace{Name: "media"}
+	media.Do(t, func() {
+		server, err := net.ListenPacket("udp", ":9499")
+		netlab.Must(t, err)
+		t.Cleanup(func() { server.Close() })
+		go echoDatagrams(server)
+	})
+	for host, client := range map[string]string{
+		netlab.HostAddr:  netlab.InternetAddr,
+		netlab.HostAddr6: netlab.InternetAddr6,
+	} {
+		conn, seen, err := callEcho(h.Internet, "udp", netlab.At(host, 9499))
+		netlab.Must(t, err)
+		conn.Close()
+		netlab.Contains(t, seen, client)
+	}
+	h.sh(t, "ip netns del media; $E rm -f media app")
+	h.fails(t, portRules+" | grep 'j DNAT'")
 }

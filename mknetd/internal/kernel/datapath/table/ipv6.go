@@ -19,7 +19,7 @@ func restore() []rule {
 	return []rule{join(fromEndpoint, multicastFrame, loadByte(write.Base, bpf.HeldAt, 0xff, bpf.HeldBit), rule{write})}
 }
 
-// loopback rejects the host's flows that portmap has translated from [::1] or a link-local address,
+// loopback rejects the host's flows that DNAT has translated from [::1] or a link-local address,
 // because no reply can come back. A client then tries 127.0.0.1.
 func loopback() []rule {
 	return append(rejectTranslated(netip.PrefixFrom(netip.IPv6Loopback(), 128)), rejectTranslated(linkLocalRange)...)

@@ -21,12 +21,26 @@ func (m *model) command(s step, at side) string {
 		return fmt.Sprintf("%s %s %s", m.engine, s.kind, at.name(c.name))
 	case Connect, Disconnect:
 		return fmt.Sprintf("%s %s %s %s", m.engine, s.kind, at.name(s.network.name), at.name(c.name))
+	case DownAndUp:
+		var names []string
+		for _, c := range s.removed {
+			names = append(names, at.name(c.name))
+		}
+		return fmt.Sprintf("%s rm -f %s; %[1]s network rm %[3]s; %s",
+			m.engine, strings.Join(names, " "), at.name(s.network.name), m.createCommand(s.network, at))
 	}
 	if at == onBridge {
 		return ""
 	}
 	entries := strings.Join(s.sites, " ")
 	switch s.kind {
+	case Learn:
+		var learn, enforce string
+		for _, n := range those(c.networks, (*network).listed) {
+			learn += "mknetd policy learn --network " + n.name + "; "
+			enforce += "; mknetd policy enforce --network " + n.name
+		}
+		return fmt.Sprintf("%s%s exec %s curl -sS https://%s%s", learn, m.engine, c.name, entries, enforce)
 	case SetPolicy:
 		return fmt.Sprintf("echo '%s' | mknetd policy set %s -f -", policyFor(s.sites), c.name)
 	case Allow, RemovePolicy:
@@ -83,7 +97,9 @@ func (m *model) createCommand(n *network, at side) string {
 	if at == onMknet {
 		command += " -d mknet"
 	}
-	if at == onMknet && n.listed() {
+	if at == onMknet && n.bornLearning {
+		command += " -o learn=true"
+	} else if at == onMknet && n.listed() {
 		command += " -o allow=" + strings.Join(n.option, ",")
 	}
 	return command + " " + at.name(n.name)

@@ -35,6 +35,8 @@ type network struct {
 	internal bool
 	option   []string // the list at its creation
 	list     []string
+	// bornLearning: its option is learn, and an operator has given it its list. So that list outlives it.
+	bornLearning bool
 }
 
 func (n *network) listed() bool { return len(n.option) > 0 }
@@ -53,6 +55,7 @@ type life struct {
 	published binding
 	networks  []*network
 	wasListed bool // it has had a network with a list since its start
+	leftList  bool // it has left one since its start, so it may be unable to learn
 	operator  operator
 }
 
@@ -80,13 +83,13 @@ type model struct {
 	containers []*container
 }
 
-func newModel(engine string, dualStack bool) *model {
+func newModel(engine string, dualStack, learns bool) *model {
 	return &model{
 		engine:    engine,
 		dualStack: dualStack,
 		networks: []*network{
 			{name: "jobs", number: 1, option: networkEntries[:2], list: networkEntries[:2]},
-			{name: "more", number: 2, option: networkSites[1:2], list: networkSites[1:2]},
+			{name: "more", number: 2, option: networkSites[1:2], list: networkSites[1:2], bornLearning: learns},
 			{name: "open", number: 3},
 			{name: "wide", number: 4},
 			{name: "back", number: 5, internal: true},
@@ -112,6 +115,7 @@ func (m *model) apply(s step) {
 		c.networks = append(c.networks, s.network)
 	case Disconnect:
 		c.networks = except(c.networks, s.network)
+		c.leftList = c.leftList || s.network.listed()
 	case SetPolicy:
 		c.operator = operator{replaced: true, sites: s.sites}
 	case Allow:
@@ -121,7 +125,7 @@ func (m *model) apply(s step) {
 		c.operator.sites = slices.Concat(c.operator.sites, s.sites)
 	case RemovePolicy:
 		c.operator = operator{}
-	case AddToList:
+	case AddToList, Learn:
 		s.network.list = slices.Concat(s.network.list, s.sites)
 	case TakeFromList:
 		s.network.list = except(s.network.list, s.sites...)
@@ -129,6 +133,13 @@ func (m *model) apply(s step) {
 		s.network.list = s.sites
 	case ResetList:
 		s.network.list = s.network.option
+	case DownAndUp:
+		for _, c := range s.removed {
+			c.life = life{}
+		}
+		if !s.network.bornLearning {
+			s.network.list = s.network.option
+		}
 	case RestartDockerd:
 		for _, c := range m.containers {
 			c.endRun(c.running && c.comesBack)
@@ -143,9 +154,14 @@ func (m *model) running() []*container {
 	return those(m.containers, func(c *container) bool { return c.running })
 }
 
+func (m *model) on(n *network) []*container {
+	return those(m.containers, func(c *container) bool { return c.on(n) })
+}
+
 func (c *container) endRun(startsAgain bool) {
 	c.running = startsAgain
 	c.wasListed = false
+	c.leftList = false
 }
 
 func (c *container) linked() bool       { return c.running && len(c.networks) > 0 }

@@ -21,11 +21,10 @@ type Plan struct {
 	Wanted func(Fault) bool
 }
 
-// Short returns the walk for each change. It has each kind of step, and its seeds also lead through
-// the faults of release 0.5.
+// Short returns the walk for each change. It has each kind of step.
 func Short(engine string) Plan {
-	seeds := map[string]uint64{"docker": 4749, "podman": 858}
-	return Plan{Engine: engine, Seed: seeds[engine], Steps: 30}
+	seeds := map[string]uint64{"docker": 29, "podman": 28}
+	return Plan{Engine: engine, Seed: seeds[engine], Steps: 33}
 }
 
 // Host is a private host with mknetd, an engine, the image box, and the HTTPS server of package sites.
@@ -67,6 +66,9 @@ func Play(t *testing.T, host Host, plan Plan) (faults []Fault) {
 	}
 	if len(faults) == 0 {
 		for _, n := range p.networks {
+			if n.bornLearning {
+				p.must("mknetd policy remove --network " + n.name)
+			}
 			p.must(p.engine + " network rm " + n.name)
 		}
 	}
@@ -83,6 +85,9 @@ func (p *player) setUp() {
 	for _, n := range p.networks {
 		p.t.Log(p.createCommand(n, onMknet))
 		netlab.Must(p.t, p.onBothSides(func(at side) string { return p.createCommand(n, at) }))
+		if n.bornLearning {
+			p.must(p.command(step{kind: SetList, network: n, sites: n.list}, onMknet))
+		}
 	}
 	p.must(p.createCommand(strangersBridge, onBridge))
 	bridge := onBridge.name(strangersBridge.name)

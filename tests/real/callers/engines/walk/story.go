@@ -25,6 +25,8 @@ const (
 	TakeFromList   Kind = "policy revoke --network"
 	SetList        Kind = "policy set --network"
 	ResetList      Kind = "policy remove --network"
+	Learn          Kind = "learn a site on all lists of a container, and enforce them"
+	DownAndUp      Kind = "remove a network with its containers, and make it again"
 	HangUp         Kind = "send SIGHUP to the resolver and any dockerd"
 	Flush          Kind = "flush the firewall"
 	FlushUnseen    Kind = "stop mknetd, flush the firewall, start mknetd"
@@ -35,7 +37,7 @@ const (
 )
 
 // ListChanges are the kinds that release 0.5 lacks.
-var ListChanges = []Kind{AddToList, TakeFromList, SetList, ResetList}
+var ListChanges = []Kind{AddToList, TakeFromList, SetList, ResetList, Learn, DownAndUp}
 
 // deck has the kinds of steps for an engine. The cheap ones that make new states are in it several times.
 func deck(engine string) []Kind {
@@ -43,7 +45,7 @@ func deck(engine string) []Kind {
 		Run, Run, Start, Start, Stop, Restart, Remove,
 		Connect, Connect, Connect, Connect, Disconnect, Disconnect, Disconnect, Disconnect,
 		SetPolicy, Allow, Allow, RemovePolicy, RemovePolicy,
-		AddToList, TakeFromList, SetList, ResetList,
+		AddToList, TakeFromList, SetList, ResetList, Learn, Learn, DownAndUp,
 		HangUp, Flush, FlushUnseen, RestartMknetd, KillMknetd,
 	}
 	if engine == "podman" {
@@ -57,7 +59,8 @@ type step struct {
 	container *container
 	network   *network
 	sites     []string
-	born      life // for Run
+	born      life         // for Run
+	removed   []*container // for DownAndUp
 }
 
 // story deals steps from a shuffled deck, so that a short walk has each kind too. The steps depend
@@ -71,7 +74,7 @@ type story struct {
 
 func newStory(plan Plan) *story {
 	return &story{
-		model:  newModel(plan.Engine, plan.Seed%2 == 1),
+		model:  newModel(plan.Engine, plan.Seed%2 == 1, !slices.Contains(plan.Without, Learn)),
 		random: rand.New(rand.NewPCG(plan.Seed, 0)),
 		deck:   except(deck(plan.Engine), plan.Without...),
 		hand:   []Kind{Run, Run},
@@ -106,10 +109,37 @@ func (s *story) possible(kind Kind) (steps []step) {
 			}
 		}
 		return steps
+	case DownAndUp:
+		for _, n := range those(s.networks, s.hasListInUse) {
+			steps = append(steps, step{kind: kind, network: n, removed: s.on(n)})
+		}
+		return steps
+	case Learn:
+		return s.lessons()
 	}
 	for _, c := range s.containers {
 		if c.takes(kind) {
 			steps = append(steps, s.stepFor(c, kind))
+		}
+	}
+	return steps
+}
+
+// lessons leaves out a tie between two networks, because the manual promises nothing for that.
+func (s *story) lessons() (steps []step) {
+	for _, c := range s.running() {
+		learners := those(c.networks, (*network).listed)
+		if len(learners) == 0 || c.operator.replaced || c.leftList {
+			continue
+		}
+		for _, site := range those(networkSites, func(site string) bool { return !c.hasEntry(site) }) {
+			gainers := func(n *network) int {
+				return len(those(s.running(), func(other *container) bool { return other.on(n) && !other.hasEntry(site) }))
+			}
+			slices.SortFunc(learners, func(a, b *network) int { return gainers(a) - gainers(b) })
+			if len(learners) == 1 || gainers(learners[0]) < gainers(learners[1]) {
+				steps = append(steps, step{kind: Learn, container: c, network: learners[0], sites: []string{site}})
+			}
 		}
 	}
 	return steps
@@ -128,7 +158,7 @@ func (s *story) entriesFor(n *network, kind Kind) [][]string {
 		return slices.Collect(slices.Chunk(n.list, 1))
 	case kind == SetList:
 		return slices.Collect(slices.Chunk(shuffled(s.random, networkEntries), 2))
-	case slices.Equal(n.list, n.option):
+	case slices.Equal(n.list, n.option), n.bornLearning:
 		return nil
 	}
 	return [][]string{nil}

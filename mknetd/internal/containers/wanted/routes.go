@@ -1,0 +1,67 @@
+package wanted
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"mknet/spec/endpoint"
+)
+
+// routing decides which link of a container has the default route.
+type routing struct {
+	GatewayPriority int `json:",omitempty"` // the highest wins
+
+	// Bridge names a network of another driver that has a gateway, and Bridge6 one with an IPv6 gateway.
+	// dockerd cannot start the container if it finds a default route in the place of theirs.
+	Bridge, Bridge6 string `json:",omitempty"`
+
+	HasOuterNetwork bool `json:"-"` // a mknet network of the container is not internal; it may join later
+}
+
+// outranks reports whether m has a better claim to the default route. An internal bridge has no
+// gateway, so no priority helps an internal network.
+func (m *Member) outranks(other *Member) bool {
+	if m.Net.Internal != other.Net.Internal {
+		return other.Net.Internal
+	}
+	if m.GatewayPriority != other.GatewayPriority {
+		return m.GatewayPriority > other.GatewayPriority
+	}
+	// Both families should leave by one link, because an answer opens addresses only on the link of its query.
+	return m.IPAM6 != nil && other.IPAM6 == nil
+}
+
+func (m *Member) mayRoute(f endpoint.Family) bool {
+	if f == endpoint.IPv6 {
+		return m.IPAM6 != nil && m.Bridge6 == ""
+	}
+	return m.Bridge == ""
+}
+
+// bestRouter returns the member for the default route, or nil. Among equals the first one wins.
+func bestRouter(candidates []*Member, f endpoint.Family) (best *Member) {
+	for _, m := range candidates {
+		if m != nil && m.mayRoute(f) && (best == nil || m.outranks(best)) {
+			best = m
+		}
+	}
+	return best
+}
+
+// RefuseBridge is for a new member with a policy. It returns an error if another driver has a default
+// route in the container, or is about to get one. hasDefaultRoute: one of all has that route.
+func (m *Member) RefuseBridge(all []*Member, hasDefaultRoute bool) error {
+	if m.HasOuterNetwork && !slices.ContainsFunc(all, (*Member).isListed) { // that network will open the container
+		return nil
+	}
+	which := "a network"
+	if name := cmp.Or(m.Bridge, m.Bridge6); name != "" {
+		which = fmt.Sprintf("the network %q", name)
+	} else if hasDefaultRoute {
+		return nil
+	}
+	return fmt.Errorf("the container has %s of another driver, which would lead around the list: "+
+		"give it only networks of mknet. If it needs that network, as for a shared proxy, "+
+		"make it again with the driver mknet and without a list", which)
+}
