@@ -162,7 +162,7 @@ func (m *Manager) withList(
 	ep endpoint.Endpoint, l lists.List, newBase bool,
 ) (_ endpoint.Endpoint, r lists.Rights, err error) {
 	var p endpoint.Policy
-	if !l.IsZero() {
+	if !l.AddsToNothing() {
 		r = Compile(ep, l)
 		p, err = m.checked(ep, r)
 	}

@@ -86,7 +86,16 @@ func (l List) sum() Part {
 			sum.Published = p.Published
 		}
 	}
+	if l.AddsToNothing() {
+		sum.Entries.Rules = nil
+	}
 	return sum
+}
+
+// AddsToNothing is true without a list, also if an operator has added entries to one that is gone. That follows the
+// restart of a container that has left its network. The entries count again with the next list.
+func (l List) AddsToNothing() bool {
+	return l.Base().IsZero() && l.Operator.Mode == "" && l.Operator.Policy == nil && !l.Operator.Replaces
 }
 
 func (d *Document) plus(more *Document) *Document {

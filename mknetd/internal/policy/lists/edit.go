@@ -123,7 +123,8 @@ func (p Part) held() allowlist.Set {
 
 // confine gives a mode to a list that may have left egress open.
 func (l *List) confine(mode string) {
-	if l.IsZero() { // if a container's networks get lists later, these add only their ports of localhost
+	if l.AddsToNothing() { // if a container's networks get lists later, these add only their ports of localhost
+		l.Operator.Entries.Rules = nil
 		l.Operator.Replaces = true
 		l.Operator.KeepsPorts = true
 	}

@@ -341,3 +341,14 @@ func TestDoubtfulFiles(t *testing.T) {
 		}
 	}
 }
+
+func TestAdditionsConfineNothingWithoutAList(t *testing.T) {
+	l, _, err := edited(t, started(t, "a.test"), "allow b.test")
+	if err != nil {
+		t.Fatal(err)
+	}
+	l.Part = Part{}
+	if r := Compile(l, Place{}); r.Mode != "" || len(r.Spec.Egress) > 0 {
+		t.Errorf("the rights are %+v", r)
+	}
+}
