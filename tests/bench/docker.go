@@ -30,6 +30,7 @@ func benchDocker(o options) (figures report.Figures, err error) {
 	many := []string{networks[0] + portsSuffix, networks[1] + portsSuffix}
 	ask := func(variant string) (s report.Sample, err error) { return s, w.Ask(variant, &s) }
 	rounds, errPlain := o.finer().measure(networks, ask)
+	o.rounds = 1 // the bridge takes minutes
 	withPorts, errPorts := o.measure(many, ask)
 	figures.Compare(rounds, "A container of Docker", networks[1], networks, []report.Column{
 		{Measure: "start", Head: "start ms", Format: "%.0f", Unit: "ms", Compare: true},
@@ -85,9 +86,12 @@ func timeContainer(variant string) (report.Sample, error) {
 	s := report.Sample{}
 	timed := func(measure string, args ...string) error {
 		begin := time.Now()
-		_, err := netlab.Try("docker", args...)
+		said, err := exec.Command("docker", args...).CombinedOutput()
 		s[measure] = float64(time.Since(begin).Microseconds()) / 1000
-		return err
+		if err != nil {
+			return fmt.Errorf("docker %s: %w: %s", args[0], err, said)
+		}
+		return nil
 	}
 	return s, errors.Join(timed("start", append(run, engines.Image, "sleep", "60")...), timed("remove", "rm", "-f", "job"))
 }
