@@ -38,7 +38,7 @@ type recorded struct {
 	members []wanted.Member // none if it has ended
 }
 
-// oneOff matches the names of `compose run`, whose containers never start again.
+// oneOff matches the name that `compose run` gives a container. Such a container never starts again.
 var oneOff = regexp.MustCompile(`[-_]run[-_][0-9a-f]{12}$`)
 
 // isOver is false for a container that runs, or is only stopped.

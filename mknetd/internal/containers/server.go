@@ -8,7 +8,7 @@
 //	wanted/           that state, as a pure function of networks and members
 //	store/            the files
 //
-// This package joins them, and has what concerns the networks of both engines.
+// This package joins them. It also checks new networks, and changes their lists.
 package containers
 
 import (

@@ -22,7 +22,7 @@ func NetworkOf(m *wanted.Member) wanted.NamedNetwork {
 	return wanted.NewNamedNetwork(m.NetworkName, m.NetworkKey(), m.Network, m.Net)
 }
 
-// noteNetworkLocked takes a joining member, whose options still are those of the engine.
+// noteNetworkLocked stores an enforced list for the next network of that name. m must still have the engine's options.
 func (k *Keeper) noteNetworkLocked(m *wanted.Member) {
 	n, inherited := k.store.WithList(NetworkOf(m))
 	if inherited {

@@ -9,8 +9,8 @@ import (
 	"mknet/spec/privdir"
 )
 
-// TeardownDir has an empty file for each member whose teardown mknetd has missed, so that `podman stop`
-// works without mknetd. mk-cni's queue would need mknetd's configuration, which the plugin lacks.
+// TeardownDir lets `podman stop` work while mknetd is down. The plugin leaves an empty file there for each
+// teardown. mk-cni's queue would need mknetd's configuration, which the plugin lacks.
 const TeardownDir = "/run/mknet-teardown"
 
 func deferTeardown(input []byte) error {

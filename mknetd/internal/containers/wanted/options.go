@@ -114,8 +114,7 @@ func (m *Member) readOptions(o allowlist.Options, options map[string]string) (in
 	return in, unread, nil
 }
 
-// checkListPath keeps mknetd and its commands away from all files that nobody has made as a list. The engines do not
-// tell which user makes a network.
+// checkListPath demands a list's suffix, so that the option cannot lead root to any other file.
 func checkListPath(path string) error {
 	if !filepath.IsAbs(path) || filepath.Ext(path) != ".allowlist" {
 		return errors.New("want an absolute path that ends with .allowlist, such as ${PWD}/web.allowlist")

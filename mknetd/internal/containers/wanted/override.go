@@ -24,7 +24,7 @@ type Override struct {
 }
 
 // Link returns the changes for a network. A new network takes those of another link.
-// It prefers a link whose list was replaced.
+// If an operator has replaced the list of one link, that link wins.
 func (o Override) Link(network string) (found lists.Edits) {
 	if edits, known := o.Edits[network]; known {
 		return edits

@@ -12,7 +12,7 @@ import (
 type User struct {
 	Name     string
 	Networks []string                    // their keys
-	Needs    map[allowlist.Need][]string // with the networks whose learning has seen each
+	Needs    map[allowlist.Need][]string // for each need, the networks that have learned it
 	Held     []policy.GroupEgress        // by the lists of all its networks
 	// Passive: it has begun no connection and publishes no port, like a database.
 	Passive bool
