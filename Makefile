@@ -150,6 +150,12 @@ kernels-child: setup build ## boot each of Debian's kernels as a child, with a f
 kernels: kernels-child build-demo ## run a pod, a guest and a child on Debian's kernels; KERNELS=minimal builds one without BTF
 	@tests/real/twokernel/make.sh $@
 
+strict-short: setup build ## test the sockets and hidden files of run --strict on Linux 6.1
+	@tests/real/twokernel/make.sh $@
+
+strict: setup build ## run all tests of run --strict, and ten real tools, on Debian's kernels; run a coding agent
+	@tests/real/twokernel/make.sh $@
+
 SUITE ?= trixie
 
 systemd: setup dist-amd64 ## try the package in a guest with systemd; SUITE=bookworm takes Debian 12

@@ -102,20 +102,17 @@ func (j *childJob) readJob() error {
 // readStrictJob makes the job that `mknetd run --strict` would run on the host. The enclosure adds its variables.
 func (j *childJob) readStrictJob() error {
 	f := &j.flags.exec
-	strict, err := f.strict.mode(nil, j.report.path, j.lists.learnInto)
+	user, env, err := accountFor(j.who, f.user)
 	if err != nil {
 		return err
 	}
-	var env workload.Environment
-	j.account, env, err = accountFor(j.who, f.user)
-	if err != nil {
+	j.account = user
+	j.enclosure = &enclosure.Command{Env: env, ReadOnly: regularFiles(j.open, j.lists.listFiles())}
+	if err := f.strict.apply(j.enclosure, nil, j.report.path, j.lists.learnInto); err != nil {
 		return err
 	}
-	j.enclosure = &enclosure.Command{
-		Env:      f.addVariables(env, j.who.Env),
-		Strict:   strict,
-		ReadOnly: regularFiles(j.open, j.lists.listFiles()),
-	}
+	j.enclosure.Env = f.addVariables(j.enclosure.Env, j.who.Env)
+	strict := j.enclosure.Strict
 	umask := uint32(unix.Umask(0))
 	unix.Umask(int(umask))
 	j.command.Umask = &umask

@@ -164,11 +164,15 @@ func (j *childJob) childRequest(ctx context.Context, c *client.Client) (specapi.
 	if slices.ContainsFunc(namesakes, func(ep endpoint.Endpoint) bool { return ep.Network != req.Network }) {
 		return req, errNameTaken(j.name)
 	}
-	// Without DNS in the request, the child follows the host's servers.
-	j.dns, err = chooseDNS(ctx, c)
+	cfg, err := c.Config(ctx)
 	if err != nil {
 		return req, err
 	}
+	if j.enclosure != nil {
+		j.enclosure.Strict.StateDir = cfg.StateDir
+	}
+	// Without DNS in the request, the child follows the host's servers.
+	j.dns = chooseDNS(cfg)
 	if slices.Contains(j.dns.Nameservers, anyServer) {
 		req.DNS = j.dns
 	}
@@ -214,6 +218,7 @@ func (j *childJob) boot(
 		Inside:  ns,
 		Child:   j.endpoint.Address,
 		Gateway: j.endpoint.Gateway,
+		Note:    j.Note,
 	}
 	var relay *jobports.Job
 	var sent *child.Job
@@ -221,7 +226,7 @@ func (j *childJob) boot(
 		outcome.Proxies = advice.Proxies(j.enclosure.Env)
 	}
 	if j.command != nil {
-		d := j.newDenials(outcome)
+		d := j.newDenials(outcome, j.enclosure, func() specapi.LocalPorts { return relay.List() })
 		sent = child.NewJob(j.command, j.workloadOutput(), func(ctx context.Context, refused []uint16) string {
 			return d.text(ctx, relay.WithoutRelayed(refused))
 		})

@@ -1,11 +1,10 @@
 package run
 
 import (
-	"context"
 	"os"
 
 	"mknet/mknetd/internal/system/hostdns"
-	"mknet/spec/client"
+	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
 
@@ -13,11 +12,10 @@ import (
 const anyServer = "192.0.2.53"
 
 // chooseDNS returns the DNS settings of a workload, which cannot reach a cache on the host's loopback.
-func chooseDNS(ctx context.Context, c *client.Client) (endpoint.DNS, error) {
-	cfg, err := c.Config(ctx)
+func chooseDNS(cfg api.DaemonConfig) endpoint.DNS {
 	dns := hostdns.ForChild(endpoint.DNS{}, cfg.Resolver, false, os.DirFS("/"))
 	if len(dns.Nameservers) == 0 {
 		dns.Nameservers = []string{anyServer}
 	}
-	return dns, err
+	return dns
 }

@@ -20,7 +20,7 @@ network and all processes of the command.
 
   mknetd run --allow example.org -- curl https://example.org
   mknetd run --learn-into allowed.txt -- make deps
-  mknetd run --strict -f allowed.txt -- make deps
+  mknetd run --strict --hide-secrets -f allowed.txt -- make deps
   mknetd run --child -f allowed.txt -- make deps
   mknetd run --allow localhost:5432 -p 3000 -- npm run dev
 
@@ -28,7 +28,7 @@ Start it as yourself: it calls sudo, and the command keeps your PATH and variabl
 The command cannot use sudo, mknetd, D-Bus or Docker. But without --strict it can
 change your files and use programs such as tmux, which lead around the list.
 --child is --strict in a kernel of its own, which QEMU boots.
-The command finds its denials in the file that MKNET_DENIALS names.
+The command finds its denials and bounds in the file that MKNET_DENIALS names.
 
 ` + subcmd.ListHelp + `
 Exit status: that of the command, or 128 plus the signal that ended it; 122 the kernel of
@@ -72,7 +72,7 @@ func Command(out subcmd.Output) *cobra.Command {
 	flags.StringArrayVar(&f.sockets, "allow-socket", nil,
 		"do not hide the Unix socket at this `PATH`; the command can then use its service to get around the list")
 	f.strict.register(flags,
-		"let the command write only to the working directory and a private /tmp, and reach no Unix socket of the host")
+		"keep only the command's changes to the working directory, and let it reach no Unix socket of the host")
 	f.child.register(flags)
 	flags.StringVar(&f.caller, callerFlag, "", "")
 	cmd.Flag(callerFlag).Hidden = true
@@ -140,7 +140,9 @@ func (f *runFlags) checkEarly(args []string) error {
 	if len(args) == 0 {
 		return errNoCommand
 	}
-	if err := f.strict.check(); err != nil && !f.child.on {
+	strict := f.strict
+	strict.on = strict.on || f.child.on
+	if err := strict.check(); err != nil {
 		return err
 	}
 	allowed, err := f.lists.addUp(nil)

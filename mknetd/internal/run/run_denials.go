@@ -26,13 +26,17 @@ type denials struct {
 	socket string // mknetd's
 	next   specapi.FlowRequest
 	soFar  report.Running
+	files  string // see fileBounds
+	ports  func() specapi.LocalPorts
 }
 
-func (j *job) newDenials(outcome report.Job) *denials {
+func (j *job) newDenials(outcome report.Job, c *enclosure.Command, ports func() specapi.LocalPorts) *denials {
 	return &denials{
 		socket: j.socket,
 		next:   j.flowRequest(),
 		soFar:  report.Running{Job: outcome},
+		files:  fileBounds(c),
+		ports:  ports,
 	}
 }
 
@@ -45,7 +49,7 @@ func (j *runJob) runWithDenials(
 	var file *livefile.File
 	box.Mounted = func(root string) {
 		var err error
-		file, err = livefile.Start(ctx, root+denialsPath, d.soFar.Text(), func(ctx context.Context) string {
+		file, err = livefile.Start(ctx, root+denialsPath, d.knownText(), func(ctx context.Context) string {
 			return d.text(ctx, refusedPorts())
 		})
 		if err != nil {
@@ -63,10 +67,12 @@ func (j *runJob) runWithDenials(
 func (d *denials) text(ctx context.Context, refusedPorts []uint16) string {
 	d.soFar.RefusedPorts = refusedPorts
 	if err := d.fetch(ctx); err != nil {
-		return d.soFar.Text() + "\nThe latest denials may be missing, because mknetd does not answer now.\n"
+		return d.knownText() + "\nThe latest denials may be missing, because mknetd does not answer now.\n"
 	}
-	return d.soFar.Text()
+	return d.knownText()
 }
+
+func (d *denials) knownText() string { return d.soFar.Text() + d.files + portBounds(d.ports()) }
 
 // fetch reads the new records. Their position stays valid if mknetd restarts.
 func (d *denials) fetch(ctx context.Context) error {

@@ -68,18 +68,17 @@ func (j *runJob) readArguments(cmd *cobra.Command) (err error) {
 	if len(j.command.Args) == 0 {
 		return errNoCommand
 	}
-	j.command.Strict, err = j.flags.strict.mode(j.flags.socketPaths(), j.report.path, j.lists.learnInto)
+	j.account, j.command.Env, err = accountFor(j.who, j.flags.user)
 	if err != nil {
+		return err
+	}
+	if err := j.flags.strict.apply(&j.command, j.flags.socketPaths(), j.report.path, j.lists.learnInto); err != nil {
 		return err
 	}
 	if err := j.readLists(); err != nil {
 		return err
 	}
 	j.request, err = j.commandRequest()
-	if err != nil {
-		return err
-	}
-	j.account, j.command.Env, err = accountFor(j.who, j.flags.user)
 	if err != nil {
 		return err
 	}
@@ -100,10 +99,14 @@ func (j *runJob) commandRequest() (specapi.CreateRequest, error) {
 }
 
 // prepareCommand adds the settings that depend on a running mknetd.
-func (j *runJob) prepareCommand(ctx context.Context, c *client.Client) (err error) {
-	j.request.DNS, err = chooseDNS(ctx, c)
+func (j *runJob) prepareCommand(ctx context.Context, c *client.Client) error {
+	cfg, err := c.Config(ctx)
 	if err != nil {
 		return err
+	}
+	j.request.DNS = chooseDNS(cfg)
+	if j.command.Strict != nil {
+		j.command.Strict.StateDir = cfg.StateDir
 	}
 	if err := j.account.denySocket(j.socket); err != nil {
 		return err
@@ -135,7 +138,7 @@ func (j *runJob) runEnclosed(ctx context.Context, c *client.Client) (int, error)
 		j.Warn(proxy.Warning())
 	}
 
-	sides := jobports.Config{Host: hostAs(j.account), Inside: box.Net}
+	sides := jobports.Config{Host: hostAs(j.account), Inside: box.Net, Note: j.Note}
 	relay, err := jobports.Start(sides, localports.Set{Ports: j.ports, Auto: j.publishesAll()})
 	if err != nil {
 		return 0, err
@@ -166,7 +169,7 @@ func (j *runJob) attachAndRun(
 	refusals, _ := loopback.WatchRefusals(box.Net) // without CAP_NET_RAW, only a hint is missing
 	defer refusals.Close()
 	refusedPorts := func() []uint16 { return relay.WithoutRelayed(refusals.Ports()) }
-	outcome.Status, err = j.runWithDenials(ctx, box, j.newDenials(*outcome), refusedPorts)
+	outcome.Status, err = j.runWithDenials(ctx, box, j.newDenials(*outcome, &j.command, relay.List), refusedPorts)
 	if outcome.Learns || !j.signals.Seen() {
 		outcome.RefusedPorts = portsToAdvise(refusedPorts(), *outcome)
 	}
@@ -196,6 +199,8 @@ func (j *runJob) explainFailure(status int) {
 	if text := strayWord(j.command.Args); status == exitstatus.NotFound && text != "" {
 		j.Note(text)
 	} else if hasFailed && j.command.Strict != nil {
-		j.Note(strictNote(j.command.Strict))
+		if text := j.strictNote(); text != "" {
+			j.Note(text)
+		}
 	}
 }

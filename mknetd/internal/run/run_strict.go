@@ -5,45 +5,81 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/spf13/pflag"
 
 	"mknet/mknetd/internal/run/caller"
 	"mknet/mknetd/internal/run/enclosure"
+	"mknet/mknetd/internal/run/secrets"
 )
 
 // strictFlags confine the files and sockets of the command of `mknetd run`.
 type strictFlags struct {
-	on       bool
-	writable []string
+	on          bool
+	writable    []string
+	hidden      []string
+	hideSecrets bool
+	allowedEnv  []string
 }
 
 func (f *strictFlags) register(flags *pflag.FlagSet, help string) {
 	flags.BoolVar(&f.on, "strict", false, help)
 	flags.StringArrayVar(&f.writable, "allow-write", nil,
-		"with --strict, let the command also write to this `PATH`; may be given again")
+		"with --strict, keep the command's changes to this `PATH` too; may be given again")
+	flags.StringArrayVar(&f.hidden, "hide", nil,
+		"with --strict, show the command an empty file or directory at this `PATH`; may be given again")
+	flags.BoolVar(&f.hideSecrets, "hide-secrets", false,
+		"with --strict, hide the usual keys and passwords in files and variables")
+	flags.StringSliceVar(&f.allowedEnv, "allow-env", nil, "with --hide-secrets, keep the variable with this `NAME`")
 }
 
 func (f strictFlags) check() error {
-	if !f.on && len(f.writable) > 0 {
+	switch {
+	case !f.on && len(f.writable) > 0:
 		return errors.New("--allow-write needs --strict; without it, the command can write to all files of its user")
-	}
-	if slices.Contains(f.writable, "") {
+	case !f.on && (len(f.hidden) > 0 || f.hideSecrets):
+		return errors.New("--hide and --hide-secrets need --strict; without it, the command has other ways to its user's files")
+	case !f.hideSecrets && len(f.allowedEnv) > 0:
+		return errors.New("--allow-env needs --hide-secrets; without it, the command has all variables")
+	case slices.Contains(f.writable, ""):
 		return errors.New("--allow-write needs a path")
+	case slices.Contains(f.hidden, ""):
+		return errors.New("--hide needs a path")
 	}
 	return nil
 }
 
-// mode returns nil without --strict. outputs are the files that run itself writes.
-func (f strictFlags) mode(sockets []string, outputs ...string) (*enclosure.Strict, error) {
+// apply sets c.Strict, and can take variables out of c.Env. outputs are the files that run itself writes.
+func (f strictFlags) apply(c *enclosure.Command, sockets []string, outputs ...string) (err error) {
 	if err := f.check(); err != nil || !f.on {
-		return nil, err
+		return err
 	}
-	strict, err := enclosure.NewStrict(f.writable, sockets, slices.DeleteFunc(outputs, caller.IsDescriptor))
+	home := c.Env.Get("HOME")
+	c.Strict, err = enclosure.NewStrict(home, f.writable, sockets, slices.DeleteFunc(outputs, caller.IsDescriptor))
 	if err != nil {
-		return nil, fmt.Errorf("--strict: %w", err)
+		return fmt.Errorf("--strict: %w", err)
 	}
-	return strict, nil
+	for _, path := range f.hidden {
+		if err := c.Strict.Hide(path); err != nil {
+			return fmt.Errorf("--hide: %w", err)
+		}
+	}
+	if !f.hideSecrets {
+		return nil
+	}
+	for _, path := range secrets.Beside(home) {
+		c.Strict.Show(path)
+	}
+	for _, path := range secrets.Files(c.Env) {
+		err := c.Strict.Hide(path)
+		isMissing := errors.Is(err, syscall.ENOENT) || errors.Is(err, syscall.ENOTDIR)
+		if err != nil && !isMissing && !errors.Is(err, enclosure.ErrNotToHide) {
+			return fmt.Errorf("--hide-secrets: %w", err)
+		}
+	}
+	c.Env = secrets.Without(c.Env, f.allowedEnv)
+	return nil
 }
 
 // bypassWarnings warns of the ways past the list that this command has.
@@ -56,12 +92,4 @@ func bypassWarnings(c enclosure.Command) []string {
 		return []string{"without --strict, the command can get around the list through " + strings.Join(names, ", ")}
 	}
 	return nil
-}
-
-// strictNote says why a command may have failed.
-func strictNote(s *enclosure.Strict) string {
-	if s.HasUnixSockets() {
-		return "if --strict has stopped the command, add --allow-write PATH or --allow-socket PATH"
-	}
-	return "if --strict has stopped a write, add --allow-write PATH. Before Linux 7.1, it also forbids the command's own Unix sockets"
 }

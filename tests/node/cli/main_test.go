@@ -4,6 +4,7 @@ package cli
 
 import (
 	"context"
+	"flag"
 	"testing"
 
 	"mknet/tests/lab/netlab"
@@ -15,7 +16,9 @@ func TestMain(m *testing.M) { netlab.Main(m) }
 // within returns a context for the calls of one test.
 func within(t testing.TB) context.Context {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), node.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), *patience)
 	t.Cleanup(cancel)
 	return ctx
 }
+
+var patience = flag.Duration("patience", node.Patience, "time for one command; an emulated machine needs more")

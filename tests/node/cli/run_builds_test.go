@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"flag"
+	"maps"
 	"net/http"
 	"testing"
 
@@ -27,7 +29,11 @@ echo 'module example.com/dep' | tee $module/go.mod > $proxy.mod; echo '{"Version
 
 git init -q dep; mkdir dep/src; echo 'pub const WORD: &str = "built";' > dep/src/lib.rs
 printf '[package]\nname = "dep"\nversion = "1.0.0"\n' > dep/Cargo.toml
-git -C dep add .; git -C dep commit -qm built; git clone -q --bare dep ../www/dep.git; git -C ../www/dep.git update-server-info`
+git -C dep add .; git -C dep commit -qm built; git clone -q --bare dep ../www/dep.git; git -C ../www/dep.git update-server-info
+
+mkdir -p ../www/com/example/parent/1; echo '<project><modelVersion>4.0.0</modelVersion><groupId>com.example</groupId>
+<artifactId>parent</artifactId><version>1</version><packaging>pom</packaging></project>' > ../www/com/example/parent/1/parent-1.pom
+echo '<script>document.write("bui" + "lt\\n")</script>' > ../www/page.html`
 
 var builds = map[string]string{
 	"npm": `echo '{"scripts": {"build": "node -r dep -e 0"}}' > package.json
@@ -39,6 +45,21 @@ var builds = map[string]string{
 	"cargo": `cargo init -q --name app; echo "dep = {git = '$SITE/dep.git'}" >> Cargo.toml
 		echo 'fn main() { println!("{}", dep::WORD) }' > src/main.rs; CARGO_NET_GIT_FETCH_WITH_CLI=true cargo run -q`,
 	"git": `git clone -q $SITE/dep.git .; git commit -q --allow-empty -m more; git pull -q --rebase; git log --format=%s`,
+	"a Python pool": `printf '%s\n' 'import multiprocessing' 'if __name__ == "__main__":' \
+		'    with multiprocessing.get_context("forkserver").Pool(1) as p: print(*p.map(str.lower, ["BUILT"]))' > pool.py; python3 pool.py`,
+	"tmux": `tmux new-session -d 'echo built > out; tmux wait-for -S done; sleep 1000'; tmux wait-for done; cat out`,
+}
+
+var allTools = flag.Bool("all-tools", false, "also test the large programs of tests/real/twokernel/tool-packages.txt")
+
+var largeTools = map[string]string{
+	"Maven": `echo "<settings><mirrors><mirror><id>site</id><mirrorOf>*</mirrorOf><url>$SITE</url></mirror></mirrors></settings>" > s.xml
+		echo '<project><modelVersion>4.0.0</modelVersion><artifactId>app</artifactId><parent><groupId>com.example</groupId>
+		<artifactId>parent</artifactId><version>1</version></parent></project>' > pom.xml
+		mvn -q -s s.xml validate; test -s ~/.m2/repository/com/example/parent/1/parent-1.pom; echo built`,
+	"PostgreSQL": `PATH=$(echo /usr/lib/postgresql/*/bin | tr ' ' :):$PATH; initdb --no-sync -A peer data > /dev/null
+		pg_ctl -t 3000 -D data -o '-k /tmp' -l log start; psql -h /tmp -d postgres -Atc "select 'built'"`,
+	"Chromium": `chromium --headless --no-sandbox --disable-gpu --dump-dom $SITE/page.html 2> /dev/null`,
 }
 
 func TestBuildsInStrictMode(t *testing.T) {
@@ -51,8 +72,12 @@ func TestBuildsInStrictMode(t *testing.T) {
 	l := d.listenOutside(t, 80)
 	go func() { _ = http.Serve(l, http.FileServer(http.Dir(d.home+"/www"))) }()
 
+	tools := maps.Clone(builds)
+	if *allTools {
+		maps.Copy(tools, largeTools)
+	}
 	buildAll := func(t *testing.T) {
-		for tool, script := range builds {
+		for tool, script := range tools {
 			t.Run(tool, func(t *testing.T) {
 				const run = `cd $(mktemp -d -p .); SITE=http://a.example.com mknetd run --strict --allow a.example.com:80 sh -ec "$0"`
 				out, _ := wantStatus(t, d.shell(t, "-c", run, script), 0)

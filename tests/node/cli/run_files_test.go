@@ -25,7 +25,12 @@ func TestRunOnADesktop(t *testing.T) {
 	t.Run("other daemons", d.testOtherDaemons)
 	t.Run("strict writes", d.testStrictWrites)
 	t.Run("strict sockets", d.testStrictSockets)
+	t.Run("strict own sockets", d.testStrictOwnSockets)
+	t.Run("strict home", d.testStrictHome)
+	t.Run("strict hiding", d.testStrictHiding)
+	t.Run("strict bounds", d.testStrictBounds)
 	t.Run("strict git", d.testStrictGit)
+	t.Run("strict everyday git", d.testStrictEverydayGit)
 	t.Run("strict hooks", d.testStrictHooks)
 	t.Run("strict refusals", d.testStrictRefusals)
 	t.Run("no capabilities", func(t *testing.T) {

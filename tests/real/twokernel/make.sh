@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The steps of `make twokernel`, `jobs`, `kernels-child` and `kernels`.
+# The steps of `make twokernel`, `jobs`, `kernels-child`, `kernels`, `strict-short` and `strict`.
 #
 # usage: make.sh TARGET
 . "$(dirname "$0")/../../lab/rig.sh"
@@ -52,7 +52,26 @@ hosts() {
 		'out=$(bin/tools/kernels.test -test.run TestKernel -test.timeout 90m -images kernels/{} 2>&1); status=$?; echo "kernel {}: $out"; exit $status'
 }
 
+# strict_tests KERNEL FLAG... runs tests of tests/node/cli in a guest.
+strict_tests() {
+	scripts/child-tools.sh "$1"
+	go test -c -vet=off -ldflags=-s -tags twokernel -o bin/tools/cli.test ./tests/node/cli
+	(cd tests/node/cli && ../../../$here/on-kernel.sh "$1" ../../../bin/tools/cli.test -test.timeout 4h -patience 30m "${@:2}")
+}
+
+strict() {
+	scripts/setup.sh tests/node/cli/packages.txt $here/tool-packages.txt
+	npm install --silent --global --prefix bin/codex @openai/codex@0.177.4
+	go_test -tags twokernel -run TestRecipeOfTheCodingAgent ./tests/node/cli -codex "$PWD/bin/codex"
+	for kernel in "${kernels[@]}"; do
+		strict_tests "$kernel" -test.run TestRunOnADesktop/strict
+		strict_tests "$kernel" -test.run TestBuildsInStrictMode/without_caches -all-tools
+	done
+}
+
 case $1 in
+strict) strict ;;
+strict-short) strict_tests 6.1 -test.run 'TestRunOnADesktop/strict.*(sockets|hiding)' ;;
 twokernel) twokernel ;;
 jobs) job_table ;;
 kernels-child) children ;;

@@ -17,6 +17,7 @@ import (
 	"mknet/mknetd/internal/run/child/launchers"
 	"mknet/mknetd/internal/run/child/preset"
 	"mknet/mknetd/internal/run/enclosure"
+	"mknet/mknetd/internal/run/exitstatus"
 )
 
 // powerOffTime is how long a child may take to power off after its command has ended. Firecracker
@@ -221,21 +222,25 @@ func (l *Launcher) result() (int, string) {
 	return l.process.status, fmt.Sprint("the launcher has ended with status ", l.process.status)
 }
 
-func (l *Launcher) stop(poweringOff bool) error {
+func (l *Launcher) stop(poweringOff bool) (err error) {
 	if poweringOff {
 		l.process.await(powerOffTime)
+	}
+	if l.enclosed != nil {
+		l.enclosed.Close()
+		l.agent.handle.Close()
+		<-l.process.ended // it still copies the job's files to the host
+		if poweringOff && l.process.status == exitstatus.Failed {
+			err = errors.New("the job's enclosure has failed at its end")
+		}
 	}
 	l.reaper.endAll()
 	if l.jail != nil {
 		l.jail.close()
 		l.jail = nil
 	}
-	if l.enclosed != nil {
-		l.enclosed.Close()
-		l.agent.handle.Close()
-	}
 	if l.agent.socket != "" && !l.agent.enclosed {
 		_ = l.agent.removeStaleSocket() // if it still answers, it is not the launcher's
 	}
-	return nil
+	return err
 }

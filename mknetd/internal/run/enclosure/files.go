@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -27,14 +28,21 @@ type files struct {
 	view    *view
 	sockets socketTable // the host's
 
-	mu       sync.Mutex
-	mirrors  []*mirror
-	guards   guards
-	writable []string // in strict mode, also the private directories
+	mu      sync.Mutex
+	mirrors []*mirror
+	guards  guards
+
+	// Only in strict mode:
+	mounts   []*procfs.MountInfo // the host's
+	shields  bool                // see shieldSockets
+	writable []string            // with the private directories
+	home     home
+	hidden   []*hidden
+	git      *repositories
 }
 
 // mountFiles gives the command its view of the files. It can change the command's variables.
-func mountFiles(c *Command) (*files, error) {
+func mountFiles(c *Command, shields bool) (*files, error) {
 	table, err := os.Open(fmt.Sprintf("/proc/%d/net/unix", c.ParentPID))
 	if err != nil {
 		return nil, err
@@ -44,6 +52,7 @@ func mountFiles(c *Command) (*files, error) {
 		view:    viewOf(*c),
 		sockets: socketTable{table},
 		guards:  newGuards(),
+		shields: shields,
 	}
 	umask := unix.Umask(0o022)
 	defer unix.Umask(umask)
@@ -62,6 +71,7 @@ func mountFiles(c *Command) (*files, error) {
 		err = f.mountDefault()
 	}
 	if err != nil {
+		f.home.remove()
 		return nil, err
 	}
 	for _, path := range c.ReadOnly {
@@ -128,7 +138,9 @@ func (f *files) followHost() {
 			_ = m.update() // the command only sees less
 		}
 		f.guards.restore()
-		if f.command.Strict == nil && now.Sub(masked) >= socketScanPeriod {
+		if f.command.Strict != nil {
+			f.followStrict()
+		} else if now.Sub(masked) >= socketScanPeriod {
 			masked = now
 			_ = f.view.mask(f.sockets.movableServices()) // the next round tries again
 		}
@@ -136,12 +148,24 @@ func (f *files) followHost() {
 	}
 }
 
+func (f *files) followStrict() {
+	f.hideAgain()
+	f.git.restore()
+	if f.shields {
+		_ = f.view.mask(f.sockets.bound()) // the next round tries again
+	}
+}
+
 // finish warns of changed files, and copies new ones to the host. All processes of the command must have ended.
 func (f *files) finish() error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	f.mu.Lock() // for good, so that no guard comes back
 	warn(f.guards.changes()...)
 	var errs []error
+	if f.command.Strict != nil {
+		warn(append(f.hiddenWarnings(), f.git.finish()...)...)
+		errs = append(errs, f.home.finish(f.command))
+		f.home.remove()
+	}
 	for _, m := range f.mirrors {
 		errs = append(errs, m.copyToHost(&f.command.User))
 	}

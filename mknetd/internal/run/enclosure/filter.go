@@ -21,6 +21,8 @@ var abis = map[string][]*arch.Info{
 type rule struct {
 	call     string
 	errno    unix.Errno // 0 skips the call, and reports success
+	asks     bool       // the filter's listener answers in place of the error
+	onlyUnix bool       // the rule holds only if the first argument is AF_UNIX
 	argument uint32
 	pointer  bool     // the kernel ignores the upper 32 bits of all other arguments here
 	only     []uint32 // if set, only these values fail
@@ -39,6 +41,7 @@ var families = []uint32{
 // Operations of socketcall(2), from linux/net.h.
 const (
 	callSocket     = 1
+	callConnect    = 3
 	callSocketpair = 8
 )
 
@@ -59,6 +62,10 @@ func (r rule) verdict() ([]bpf.Instruction, error) {
 	p := seccomp.NewProgram()
 	deny := p.NewLabel()
 	allow := p.NewLabel()
+	if r.onlyUnix {
+		p.LdLo(0)
+		p.JmpIfTrue(bpf.JumpNotEqual, unix.AF_UNIX, allow)
+	}
 	if r.pointer {
 		p.LdHi(r.argument)
 		p.JmpIfTrue(bpf.JumpNotEqual, 0, deny)
@@ -81,8 +88,12 @@ func (r rule) verdict() ([]bpf.Instruction, error) {
 	p.SetLabel(allow)
 	p.Ret(seccomp.ActionAllow)
 	program, err := p.Assemble()
+	action := uint32(seccomp.ActionErrno) | uint32(r.errno)
+	if r.asks {
+		action = unix.SECCOMP_RET_USER_NOTIF
+	}
 	if err == nil { // the library turns an errno of 0 into EPERM
-		program[len(program)-2] = bpf.RetConstant{Val: uint32(seccomp.ActionErrno) | uint32(r.errno)}
+		program[len(program)-2] = bpf.RetConstant{Val: action}
 	}
 	return program, err
 }
@@ -124,19 +135,27 @@ func filter(machine string, rules []rule) (program []bpf.Instruction, _ error) {
 
 // filterCalls applies the rules to this thread and its children. Each call may have one rule.
 func filterCalls(rules []rule) error {
+	if _, err := loadFilter(rules, 0); err != nil {
+		return fmt.Errorf("filter system calls: %w (the kernel needs CONFIG_SECCOMP_FILTER)", err)
+	}
+	return nil
+}
+
+// loadFilter returns the filter's listener, if the flags ask for one.
+func loadFilter(rules []rule, flags uintptr) (listener int, _ error) {
 	program, err := filter(runtime.GOARCH, rules)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	raw, err := bpf.Assemble(program)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	loaded := unix.SockFprog{Len: uint16(len(raw)), Filter: (*unix.SockFilter)(unsafe.Pointer(&raw[0]))}
-	_, _, errno := unix.Syscall(unix.SYS_SECCOMP,
-		unix.SECCOMP_SET_MODE_FILTER, unix.SECCOMP_FILTER_FLAG_SPEC_ALLOW, uintptr(unsafe.Pointer(&loaded)))
+	fd, _, errno := unix.Syscall(unix.SYS_SECCOMP,
+		unix.SECCOMP_SET_MODE_FILTER, flags|unix.SECCOMP_FILTER_FLAG_SPEC_ALLOW, uintptr(unsafe.Pointer(&loaded)))
 	if errno != 0 {
-		return fmt.Errorf("filter system calls: %w (the kernel needs CONFIG_SECCOMP_FILTER)", errno)
+		return 0, errno
 	}
-	return nil
+	return int(fd), nil
 }

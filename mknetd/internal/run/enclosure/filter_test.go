@@ -2,6 +2,7 @@ package enclosure
 
 import (
 	"encoding/binary"
+	"runtime"
 	"testing"
 
 	"golang.org/x/net/bpf"
@@ -69,34 +70,40 @@ func verdictChecker(
 func TestStrictFilterCoversEachABI(t *testing.T) {
 	const x32, clone3 = 0x40000000, 435
 	for name, abi := range map[string]struct {
-		machine                                       string
-		id, base, socket, pair, clone, unshare, setns uint32
+		machine                                                string
+		id, base, socket, pair, clone, unshare, setns, connect uint32
 	}{
-		"x86_64":  {"amd64", unix.AUDIT_ARCH_X86_64, 0, 41, 53, 56, 272, 308},
-		"x32":     {"amd64", unix.AUDIT_ARCH_X86_64, x32, 41, 53, 56, 272, 308},
-		"i386":    {"amd64", unix.AUDIT_ARCH_I386, 0, 359, 360, 120, 310, 346},
-		"aarch64": {"arm64", unix.AUDIT_ARCH_AARCH64, 0, 198, 199, 220, 97, 268},
-		"arm":     {"arm64", unix.AUDIT_ARCH_ARM, 0, 281, 288, 120, 337, 375},
+		"x86_64":  {"amd64", unix.AUDIT_ARCH_X86_64, 0, 41, 53, 56, 272, 308, 42},
+		"x32":     {"amd64", unix.AUDIT_ARCH_X86_64, x32, 41, 53, 56, 272, 308, 42},
+		"i386":    {"amd64", unix.AUDIT_ARCH_I386, 0, 359, 360, 120, 310, 346, 362},
+		"aarch64": {"arm64", unix.AUDIT_ARCH_AARCH64, 0, 198, 199, 220, 97, 268, 203},
+		"arm":     {"arm64", unix.AUDIT_ARCH_ARM, 0, 281, 288, 120, 337, 375, 283},
 	} {
-		for _, mode := range []Strict{{ABI: 8}, {ABI: 9}} {
-			want := verdictChecker(t, name, abi.machine, abi.id, mode.rules())
-			for bit := range 32 {
-				flag := uint64(1) << bit
-				want(flag != unix.CLONE_NEWUSER, abi.base+abi.clone, flag|uint64(unix.SIGCHLD))
-				want(flag != unix.CLONE_NEWUSER, abi.base+abi.unshare, flag)
-			}
-			want(false, abi.base+clone3)
-			want(false, abi.base+abi.setns)
-			want(true, abi.base+abi.socket, unix.AF_INET)
-			want(mode.ABI == 9, abi.base+abi.socket, 1<<32|unix.AF_UNIX)
-			for kind, keepsPeer := range map[uint64]bool{
-				unix.SOCK_STREAM:    true,
-				unix.SOCK_SEQPACKET: true,
-				unix.SOCK_DGRAM:     false,
-				unix.SOCK_RAW:       false,
-			} {
-				want(keepsPeer || mode.ABI == 9, abi.base+abi.pair, unix.AF_UNIX, kind|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK)
-			}
+		want := verdictChecker(t, name, abi.machine, abi.id, strictRules)
+		for bit := range 32 {
+			flag := uint64(1) << bit
+			want(flag != unix.CLONE_NEWUSER, abi.base+abi.clone, flag|uint64(unix.SIGCHLD))
+			want(flag != unix.CLONE_NEWUSER, abi.base+abi.unshare, flag)
+		}
+		want(false, abi.base+clone3)
+		want(false, abi.base+abi.setns)
+
+		want = verdictChecker(t, name, abi.machine, abi.id, connectorRules)
+		want(false, abi.base+abi.connect)
+		for kind, keepsPeer := range map[uint64]bool{
+			unix.SOCK_STREAM:    true,
+			unix.SOCK_SEQPACKET: true,
+			unix.SOCK_DGRAM:     false,
+			unix.SOCK_RAW:       false,
+		} {
+			kind |= unix.SOCK_CLOEXEC | unix.SOCK_NONBLOCK
+			want(true, abi.base+abi.socket, unix.AF_INET, kind)
+			want(keepsPeer, abi.base+abi.socket, 1<<32|unix.AF_UNIX, kind)
+			want(keepsPeer, abi.base+abi.pair, unix.AF_UNIX, kind)
+		}
+		if got := (&call{abi: abi.id, number: int32(abi.base + abi.connect)}).name(); abi.machine == runtime.GOARCH &&
+			got != "connect" {
+			t.Errorf("%s: the connector takes connect for %q", name, got)
 		}
 	}
 }

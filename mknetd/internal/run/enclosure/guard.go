@@ -51,7 +51,6 @@ func (g *guards) add(path string) error {
 // addInside guards a path as far as it lies in some directories. It need not exist.
 func (g *guards) addInside(path string, dirs []string) error {
 	resolution, err := Resolve(path)
-	resolution.Steps = slices.DeleteFunc(resolution.Steps, func(s Step) bool { return !withinAny(s.Path, dirs) })
 	switch {
 	case err != nil || !withinAny(resolution.End, dirs):
 	case exists(resolution.End):
@@ -59,6 +58,13 @@ func (g *guards) addInside(path string, dirs []string) error {
 	default:
 		g.absent[resolution.End] = &absence{path: resolution.End}
 	}
+	return g.pinInside(path, dirs)
+}
+
+// pinInside keeps a path from leading elsewhere, as far as it lies in some directories.
+func (g *guards) pinInside(path string, dirs []string) error {
+	resolution, _ := Resolve(path) // the steps before an error count
+	resolution.Steps = slices.DeleteFunc(resolution.Steps, func(s Step) bool { return !withinAny(s.Path, dirs) })
 	return g.pinSteps(resolution)
 }
 
@@ -141,7 +147,7 @@ func (g *guards) restore() {
 func (g *guards) changes() (warnings []string) {
 	for _, path := range slices.Sorted(maps.Keys(g.files)) {
 		if versionOf(path) != g.files[path] {
-			warnings = append(warnings, fmt.Sprintf("%q has changed while the command ran. Read it before you use it again", path))
+			warnings = append(warnings, hasChanged(path))
 		}
 	}
 	for _, path := range slices.Sorted(maps.Keys(g.absent)) {
@@ -152,4 +158,8 @@ func (g *guards) changes() (warnings []string) {
 		}
 	}
 	return warnings
+}
+
+func hasChanged(path string) string {
+	return fmt.Sprintf("%q has changed while the command ran. Read it before you use it again", path)
 }

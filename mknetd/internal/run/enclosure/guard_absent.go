@@ -17,16 +17,20 @@ type absence struct {
 
 func (a *absence) moveAside() {
 	path, found := firstObstacle(a.path)
-	if !found {
-		return
+	if found {
+		a.warning = moveAside(path)
 	}
+}
+
+// moveAside renames a file of the command that could make git start programs. It returns a warning.
+func moveAside(path string) string {
 	name := filepath.Base(path)
 	aside := name + ".refused-" + rand.Text()[:8]
 	outcome := fmt.Sprintf("It is now %q; if it is yours, rename it back", aside)
 	if err := renameIn(filepath.Dir(path), name, aside); err != nil {
 		outcome = fmt.Sprintf("Remove it, because run cannot (%v)", err)
 	}
-	a.warning = fmt.Sprintf("%q is new, and could make git start programs. %s", path, outcome)
+	return fmt.Sprintf("%q is new, and could make git start programs. %s", path, outcome)
 }
 
 func renameIn(dirPath, from, to string) error {

@@ -39,11 +39,8 @@ func Init(args []string) (int, error) {
 	if err := c.VMM.openPrograms(); err != nil {
 		return exitstatus.Failed, err
 	}
-	files, err := mountFiles(&c)
+	files, err := c.enclose()
 	if err != nil {
-		return exitstatus.Failed, err
-	}
-	if err := c.confineThread(files.writable); err != nil {
 		return exitstatus.Failed, err
 	}
 	run := c.runCommand
@@ -52,10 +49,37 @@ func Init(args []string) (int, error) {
 	}
 	status, err := run(parent{control, messages, direct}, files)
 	reapAll()
-	if finishErr := files.finish(); finishErr != nil {
+	finished := make(chan error)
+	go func() { finished <- files.finish() }() // Landlock has confined this thread
+	finishErr := <-finished
+	if finishErr != nil && c.VMM != nil { // the launcher's status is not that of the job
+		status = 0
+	}
+	if finishErr != nil {
 		return cmp.Or(status, exitstatus.Failed), errors.Join(err, finishErr)
 	}
 	return status, err
+}
+
+// enclose makes the command's files, and confines this thread.
+func (c *Command) enclose() (*files, error) {
+	var sockets *connector
+	var cause error
+	if c.Strict != nil && c.VMM == nil && !c.Strict.landlockHasSockets() { // no socket leads out of a child
+		sockets, cause = newConnector(&c.User)
+	}
+	if cause != nil {
+		warn(fmt.Sprintf("%v, so before Linux 7.1 the command may reach a Unix socket of the host in a writable path, "+
+			"or on a mount that takes no overlay", cause))
+	}
+	files, err := mountFiles(c, cause != nil)
+	if err == nil && sockets != nil {
+		err = sockets.start(c.resolvedSockets())
+	}
+	if err != nil {
+		return nil, err
+	}
+	return files, c.confineThread(files.writable)
 }
 
 // parent is the process of root that has made the enclosure.
@@ -83,6 +107,7 @@ func (c Command) runCommand(parent parent, files *files) (status int, err error)
 	case err != nil:
 		return exitstatus.CannotStart, fmt.Errorf("%w (the command runs as user %d, see --user)", err, c.User.Uid)
 	}
+	raiseOpenFiles()
 	go files.followHost()
 	go func() {
 		p.passSignals(parent.messages, parent.direct)
@@ -100,7 +125,7 @@ func (c Command) confineThread(writable []string) error {
 	if c.VMM != nil {
 		err = c.confineVMM()
 	} else {
-		err = filterCalls(c.Strict.rules())
+		err = filterCalls(strictRules)
 	}
 	return errors.Join(err, c.Strict.restrict(writable, c.resolvedSockets()))
 }

@@ -45,7 +45,10 @@ func (m *mirror) copyToHost(user *syscall.Credential) error {
 	}
 	const namesPerCall = 256 // far below the limit of execve(2)
 	for names := range slices.Chunk(made, namesPerCall) {
-		errs = append(errs, m.copyAs(user, names))
+		args := slices.Concat([]string{"--"}, names, []string{pathAt(firstExtra, "")})
+		if err := copyAs(user, m.path, m.host, args...); err != nil {
+			errs = append(errs, fmt.Errorf("some new files of the command in %s are lost: %w", m.path, err))
+		}
 	}
 	return errors.Join(errs...)
 }
@@ -67,15 +70,14 @@ func removeSockets(top string) (hasData bool) {
 	return hasData
 }
 
-// copyAs leaves the work to a process of the user, who controls both directories.
-func (m *mirror) copyAs(user *syscall.Credential, names []string) error {
-	target := pathAt(firstExtra, "")
-	cp := exec.Command("/bin/cp", slices.Concat([]string{"-a", "--remove-destination", "--"}, names, []string{target})...)
-	cp.Dir = m.path
-	cp.ExtraFiles = []*os.File{m.host}
+// copyAs leaves the work to a process of the user, who controls both sides. cp gets target as descriptor 3.
+func copyAs(user *syscall.Credential, workingDir string, target *os.File, args ...string) error {
+	cp := exec.Command("/bin/cp", append([]string{"-a", "--remove-destination"}, args...)...)
+	cp.Dir = workingDir
+	cp.ExtraFiles = []*os.File{target}
 	cp.SysProcAttr = &syscall.SysProcAttr{Credential: user}
 	if said, err := cp.CombinedOutput(); err != nil {
-		return fmt.Errorf("some new files of the command in %s are lost: %w: %.300q", m.path, err, bytes.TrimSpace(said))
+		return fmt.Errorf("%w: %.300q", err, bytes.TrimSpace(said))
 	}
 	return nil
 }

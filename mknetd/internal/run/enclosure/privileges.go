@@ -5,8 +5,11 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/kernel/netns"
 )
 
 // dropPrivileges keeps the children of this thread from gaining capabilities, also by sudo. This thread can still
@@ -36,4 +39,36 @@ func leaveKeyring() error {
 		return nil // the kernel has no keys, or a container's filter denies them to the command, too
 	}
 	return os.NewSyscallError("make a session keyring", err)
+}
+
+// asUser calls f with the rights of a user. The thread's real user stays root, so the command cannot trace it.
+func asUser(user *syscall.Credential, f func() error) (err error) {
+	var groups []int
+	for _, id := range user.Groups {
+		groups = append(groups, int(id))
+	}
+	netns.Pinned(func() {
+		defer func() {
+			if err := errors.Join(setEffective(unix.SYS_SETRESUID, 0), setEffective(unix.SYS_SETRESGID, 0)); err != nil {
+				panic(err) // other work would go on as the user
+			}
+		}()
+		err = errors.Join(unix.Setgroups(groups), setEffective(unix.SYS_SETRESGID, user.Gid))
+		if err == nil {
+			err = setEffective(unix.SYS_SETRESUID, user.Uid)
+		}
+		if err == nil {
+			err = f()
+		}
+	})
+	return err
+}
+
+// setEffective changes only this thread, unlike the library's calls.
+func setEffective(call uintptr, id uint32) error {
+	const unchanged = ^uintptr(0)
+	if _, _, errno := unix.RawSyscall(call, unchanged, uintptr(id), unchanged); errno != 0 {
+		return errno
+	}
+	return nil
 }

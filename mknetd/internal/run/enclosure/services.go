@@ -45,13 +45,22 @@ var (
 // socketTable is an open /proc/net/unix. It keeps showing the network namespace for which it was opened.
 type socketTable struct{ *os.File }
 
-// listeners returns the absolute paths to which listening sockets were bound. procfs.NetUNIX would
-// cut a path at its first space.
-func (t socketTable) listeners() (paths []string) {
+// listeners returns the absolute paths to which listening sockets were bound.
+func (t socketTable) listeners() []string {
 	const listens = " 00010000 " // __SO_ACCEPTCON, in the column Flags
+	return t.paths(listens)
+}
+
+// bound returns those of all sockets.
+func (t socketTable) bound() []string {
+	return slices.Compact(slices.Sorted(slices.Values(t.paths(""))))
+}
+
+// paths takes the rows with a text. procfs.NetUNIX would cut a path at its first space.
+func (t socketTable) paths(with string) (paths []string) {
 	text, _ := io.ReadAll(io.NewSectionReader(t, 0, math.MaxInt64))
 	for line := range strings.SplitSeq(string(text), "\n") {
-		if numbers, path, ok := strings.Cut(line, " /"); ok && strings.Contains(numbers, listens) {
+		if numbers, path, ok := strings.Cut(line, " /"); ok && strings.Contains(numbers, with) {
 			paths = append(paths, "/"+path)
 		}
 	}
@@ -126,7 +135,7 @@ func Bypasses(c Command) (names []string) {
 		named, _, _ := strings.Cut(strings.TrimPrefix(c.Env.Get(d.variable), "unix:"), ",")
 		isOpen := func(path string) bool {
 			hasPart := slices.ContainsFunc(d.pathParts, func(part string) bool { return strings.Contains(path, part) })
-			return (hasPart || path == named) && !slices.Contains(c.Sockets, path) && c.mayConnect(path)
+			return (hasPart || path == named) && !slices.Contains(c.Sockets, path) && c.mayWrite(path)
 		}
 		if slices.ContainsFunc(paths, isOpen) {
 			names = append(names, d.name)
@@ -135,10 +144,10 @@ func Bypasses(c Command) (names []string) {
 	return names
 }
 
-// mayConnect looks only at modes, because it serves a warning.
-func (c Command) mayConnect(socket string) bool {
+// mayWrite looks only at modes, because it serves a warning.
+func (c Command) mayWrite(file string) bool {
 	need := uint32(unix.W_OK)
-	for path := socket; path != "/"; path = filepath.Dir(path) {
+	for path := file; path != "/"; path = filepath.Dir(path) {
 		var s unix.Stat_t
 		if unix.Stat(path, &s) != nil {
 			return false
@@ -154,5 +163,5 @@ func (c Command) mayConnect(socket string) bool {
 		}
 		need = unix.X_OK
 	}
-	return true
+	return file != "/"
 }

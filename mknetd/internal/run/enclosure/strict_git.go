@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/run/gitconfig"
 )
 
 // gitSearch collects the paths that decide which programs git starts, see gitrepository-layout(5).
@@ -20,11 +22,14 @@ type gitSearch struct {
 	seenTrees map[string]bool
 	seenDirs  map[string]bool
 	controls  []string
+	configs   []string // of the repositories
+	pointers  []string // files with the name .git
+	modules   []string // where submodules belong
 }
 
-// gitControls looks at the top of each writable directory and one level below, and at the
+// searchGit looks at the top of each writable directory and one level below, and at the
 // submodules and worktrees of these. A search of whole trees would delay each start.
-func gitControls(c *Command) []string {
+func searchGit(c *Command) *gitSearch {
 	home := c.Env.Get("HOME")
 	s := &gitSearch{
 		home:      home,
@@ -44,7 +49,7 @@ func gitControls(c *Command) []string {
 			}
 		}
 	}
-	return s.controls
+	return s
 }
 
 func isGitDir(dir string) bool {
@@ -71,7 +76,12 @@ func (s *gitSearch) addWorkTree(tree string) {
 		return
 	}
 	if isPointer {
-		s.controls = append(s.controls, tree+"/.git")
+		s.pointers = append(s.pointers, tree+"/.git")
+	}
+	for _, line := range gitconfig.Parse(readSmall(tree + "/.gitmodules")) {
+		if line.Key == "path" {
+			s.modules = append(s.modules, resolved(filepath.Join(tree, line.Value)))
+		}
 	}
 	// With a HEAD beside a broken .git, the work tree itself would pass for a repository.
 	s.controls = append(s.controls, tree+"/HEAD")
@@ -100,7 +110,8 @@ func (s *gitSearch) addGitDir(dir string) {
 	s.seenDirs[key] = true
 	config := readGitConfig(s.home, dir+"/config", dir+"/config.worktree")
 	s.controls = append(s.controls, dir+"/commondir")
-	s.controls = append(s.controls, config.files...)
+	s.configs = append(s.configs, config.files[0])
+	s.controls = append(s.controls, config.files[1:]...)
 	s.addHooks(dir + "/hooks")
 	for _, tree := range config.workTrees { // of a submodule
 		s.addWorkTree(gitPath(s.home, dir, tree))
@@ -125,7 +136,7 @@ func (s *gitSearch) addHooks(dir string) {
 
 // addBelow searches at each depth, because the name of a submodule can have slashes.
 func (s *gitSearch) addBelow(dir string) {
-	found := isGitDir(dir)
+	found := isGitDir(dir) || exists(dir+"/HEAD")
 	if found {
 		s.addGitDir(dir)
 	}
@@ -135,6 +146,22 @@ func (s *gitSearch) addBelow(dir string) {
 			s.addBelow(path)
 		}
 	}
+}
+
+// mainGitDir returns the Git directory that a linked worktree shares, or nothing. A job can write any pointer, so the
+// other side must point back.
+func mainGitDir(tree string) string {
+	target, isPointer := strings.CutPrefix(readSmall(tree+"/.git"), "gitdir: ")
+	dir := resolved(gitPath("", tree, target))
+	if !isPointer || filepath.Base(filepath.Dir(dir)) != "worktrees" {
+		return ""
+	}
+	common := filepath.Dir(filepath.Dir(dir))
+	pointsBack := resolved(gitPath("", dir, readSmall(dir+"/gitdir"))) == tree+"/.git"
+	if !pointsBack || !isGitDir(common) || !exists(common+"/objects") {
+		return ""
+	}
+	return common
 }
 
 func exists(path string) bool { return unix.Access(path, unix.F_OK) == nil }

@@ -5,23 +5,20 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/run/gitconfig"
 )
 
-// gitConfig has the paths in a configuration of git. git itself would name only those includes whose
-// condition holds now, and would cost a process for each repository.
+// gitConfig has the paths in a configuration of git.
 type gitConfig struct {
 	files     []string // with all includes, also missing ones
 	hooks     []string // core.hooksPath
 	workTrees []string // core.worktree
 }
-
-// gitConfigLine matches a section, a setting, or both. The value ends before a comment.
-var gitConfigLine = regexp.MustCompile(`^\s*(?:\[([\w.-]+)(?:\s+".*?")?\])?\s*(?:([\w-]+)\s*=((?:\\.|"(?:\\.|[^"\\])*"|[^"#;\\])*))?`)
 
 // maxGitConfigs bounds a circle of includes through symbolic links.
 const maxGitConfigs = 256
@@ -35,18 +32,12 @@ func readGitConfig(home string, paths ...string) gitConfig {
 }
 
 func (c *gitConfig) read(home, path string) {
-	unquote := strings.NewReplacer(`\\`, `\`, `\"`, `"`, `"`, "")
-	var section string
-	for line := range strings.Lines(strings.ReplaceAll(readSmall(path), "\\\n", "")) {
-		match := gitConfigLine.FindStringSubmatch(line)
-		if match[1] != "" {
-			section = match[1]
-		}
-		value := unquote.Replace(strings.TrimSpace(match[3]))
+	for _, line := range gitconfig.Parse(readSmall(path)) {
+		value := line.Value
 		if value == "" {
 			continue
 		}
-		switch strings.ToLower(section + "." + match[2]) {
+		switch line.Section + "." + line.Key {
 		case "core.hookspath":
 			c.hooks = append(c.hooks, value)
 		case "core.worktree":
@@ -71,6 +62,8 @@ func gitPath(home, base, path string) string {
 	return filepath.Join(resolved(base), path)
 }
 
+const maxSmallBytes = 1 << 20
+
 // readSmall returns the beginning of a regular file. It opens no pipe, device or file of /proc, which
 // could block. Root reads here, so the text must reach no user.
 func readSmall(path string) string {
@@ -87,6 +80,6 @@ func readSmall(path string) string {
 		return ""
 	}
 	defer file.Close()
-	text, _ := io.ReadAll(io.LimitReader(file, 1<<20)) // a part serves too
+	text, _ := io.ReadAll(io.LimitReader(file, maxSmallBytes)) // a part serves too
 	return string(text)
 }

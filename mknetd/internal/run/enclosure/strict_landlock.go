@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"strconv"
 
 	landlock "github.com/landlock-lsm/go-landlock/landlock/syscall"
@@ -22,23 +21,19 @@ const directoryWrites = landlock.AccessFSRemoveDir | landlock.AccessFSRemoveFile
 	landlock.AccessFSMakeDir | landlock.AccessFSMakeReg | landlock.AccessFSMakeSym | landlock.AccessFSMakeFifo |
 	landlock.AccessFSMakeSock | landlock.AccessFSMakeChar | landlock.AccessFSMakeBlock
 
-func landlockABI(namesSockets bool) (int, error) {
+func landlockABI() (int, error) {
 	abi, err := landlock.LandlockGetABIVersion()
 	switch {
 	case errors.Is(err, unix.EOPNOTSUPP):
 		return 0, errors.New("the kernel's Landlock is off\n  -> add landlock to lsm= on the kernel command line")
 	case err != nil || abi < abiRefer:
 		return 0, errors.New("the kernel lacks Landlock of Linux 5.19 or newer (CONFIG_SECURITY_LANDLOCK)")
-	case namesSockets && abi < abiSockets:
-		return 0, errors.New("before Linux 7.1, Landlock cannot open one Unix socket alone\n" +
-			"  -> leave out --allow-socket, and reach the service by TCP, with --allow localhost:PORT")
 	}
 	return abi, nil
 }
 
-// HasUnixSockets is false if Landlock cannot tell the command's own sockets from others. The command
-// can then make only connected pairs.
-func (s *Strict) HasUnixSockets() bool { return s.ABI >= abiSockets }
+// landlockHasSockets is false if Landlock cannot tell the command's own Unix sockets from others.
+func (s *Strict) landlockHasSockets() bool { return s.ABI >= abiSockets }
 
 // restrict confines this thread and its children. The library's upper layer would confine all
 // threads, but the others must still mount.
@@ -48,8 +43,10 @@ func (s *Strict) restrict(writable, sockets []string) error {
 		fileWrites |= landlock.AccessFSTruncate
 	}
 	handled := landlock.RulesetAttr{HandledAccessFS: fileWrites | directoryWrites}
-	if s.HasUnixSockets() {
+	if s.landlockHasSockets() {
 		handled.HandledAccessFS |= landlock.AccessFSResolveUnix
+	} else {
+		sockets = nil
 	}
 	ruleset, err := landlock.LandlockCreateRuleset(&handled, 0)
 	if err != nil {
@@ -122,17 +119,4 @@ var strictRules = []rule{
 	// The user's keyring outlasts the command.
 	{call: "add_key", errno: unix.ENOSYS},
 	{call: "keyctl", errno: unix.ENOSYS},
-}
-
-// noUnixSockets leaves pairs of streams, which keep their peer. Datagrams can go to any path.
-var noUnixSockets = []rule{
-	{call: "socket", errno: unix.EACCES, only: []uint32{unix.AF_UNIX}},
-	{call: "socketpair", errno: unix.EACCES, argument: 1, bits: unix.SOCK_DGRAM}, // SOCK_RAW has this bit, too
-}
-
-func (s *Strict) rules() []rule {
-	if s.HasUnixSockets() {
-		return strictRules
-	}
-	return slices.Concat(strictRules, noUnixSockets)
 }

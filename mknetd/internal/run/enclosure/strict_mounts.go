@@ -24,7 +24,8 @@ var deviceLinks = map[string]string{
 	"/dev/ptmx":   "pts/ptmx",
 }
 
-// ownDir has the command's runtime files and new caches. It is not in /tmp, which --allow-write can share,
+// ownDir has the command's runtime files, and its home if the user has none. It is not in /tmp, which --allow-write
+// can share,
 // nor in /dev, of which a child kernel has its own.
 const ownDir = "/run/mknetd-run"
 
@@ -38,53 +39,83 @@ func (t trees) clone(from, to string) (err error) {
 
 // mountStrict has these stages:
 //
-//  1. Copy the mounts of the writable paths, and make all others read-only.
+//  1. Copy the mounts of the writable paths, make the layers, and make all other mounts read-only.
 //  2. Copy what the command needs from the host's /dev and /tmp, and cover these.
-//  3. Attach the copies.
-//  4. Add the caches, and guard the repositories.
-func (f *files) mountStrict() error {
+//  3. Attach the copies and the layers.
+//  4. Hide files, and guard the repositories.
+func (f *files) mountStrict() (err error) {
 	c := f.command
+	f.mounts, err = mountTable()
+	if err != nil {
+		return err
+	}
+	f.hidden = f.findHidden()
 	copies := trees{}
 	for _, path := range c.Strict.Writable {
 		if err := copies.clone(path, path); err != nil {
 			return err
 		}
 	}
+	if err := f.addHome(copies); err != nil {
+		return fmt.Errorf("give the command its own home: %w", err)
+	}
 	readOnly := &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY}
 	if err := unix.MountSetattr(unix.AT_FDCWD, "/", unix.AT_RECURSIVE, readOnly); err != nil {
 		return fmt.Errorf("make the host's files read-only: %w", err)
 	}
-	if err := f.mountSystem(); err != nil {
-		return err
-	}
 
-	private := []string{"/dev", resolved("/tmp")}
+	private := []string{"/dev", resolved("/tmp"), ownDir}
 	if err := errors.Join(copies.cloneDevices(), copies.cloneNamed(c, private)); err != nil {
 		return err
 	}
-	if err := mountPrivate(c.User.Uid); err != nil {
+	if f.shields {
+		if err := f.shieldSockets(); err != nil {
+			return fmt.Errorf("hide the host's sockets: %w", err)
+		}
+	}
+	if err := errors.Join(f.mountSystem(), mountPrivate(c.User.Uid)); err != nil {
 		return err
 	}
 
 	if err := copies.attach(private); err != nil {
 		return err
 	}
-	f.writable = slices.Concat(private, []string{ownDir}, c.Strict.Writable)
+	f.writable = slices.Concat(private, c.Strict.Writable, f.home.dirs())
 	if c.VMM == nil { // through the file server, a child could write to /proc/PID/mem of its own launcher
 		f.writable = append(f.writable, "/proc")
 	} else if err := errors.Join(c.VMM.addFiles(c.User.Uid), f.openWayToWorkingDir()); err != nil {
 		return err
 	}
 	c.moveTemporaryDirs()
+	return f.protect()
+}
 
-	f.addCaches()
-	if err := os.Chdir(c.Strict.WorkingDir); err != nil { // the old one is read-only
+// protect is the last stage of mountStrict.
+func (f *files) protect() error {
+	c := f.command
+	for _, k := range f.home.kept {
+		if err := k.start(&c.User); err != nil {
+			return err
+		}
+	}
+	if withinAny(c.Strict.WorkingDir, f.home.dirs()) && !exists(c.Strict.WorkingDir+"/.git") {
+		c.Env = c.Env.With("GIT_DISCOVERY_ACROSS_FILESYSTEM", "1") // the directory above is in the layer
+	}
+	repositories := searchGit(c) // first, because a hidden file can name hooks
+	for _, h := range f.hidden {
+		if err := f.hide(h); err != nil {
+			return fmt.Errorf("hide %q: %w", h.path, err)
+		}
+	}
+	f.writable = slices.DeleteFunc(f.writable, func(path string) bool { return !exists(path) }) // a cover has it
+	if err := os.Chdir(c.Strict.WorkingDir); err != nil {                                       // the old one is read-only
 		return err
 	}
-	for _, path := range gitControls(c) {
-		if err := f.guards.addInside(path, c.Strict.Writable); err != nil {
-			return fmt.Errorf("guard a repository: %w", err)
-		}
+	if err := f.guardRepositories(repositories); err != nil {
+		return fmt.Errorf("guard a repository: %w", err)
+	}
+	if f.shields {
+		return f.view.mask(f.sockets.bound())
 	}
 	return nil
 }
@@ -104,20 +135,21 @@ func (t trees) cloneDevices() error {
 	return nil
 }
 
-// cloneNamed copies what a private directory would hide: named sockets, such as an SSH agent's, and
+// cloneNamed copies what a private directory or an overlay would hide: named sockets, such as an SSH agent's, and
 // the symbolic links on the way to each named path.
 func (t trees) cloneNamed(c *Command, private []string) error {
 	var links []string
-	for _, path := range slices.Concat(c.Sockets, c.Strict.Given, c.ReadOnly, []string{c.Env.Get("PWD")}) {
-		resolution, _ := Resolve(path) // only PWD can be wrong
+	for _, path := range slices.Concat(c.Sockets, c.Strict.Given, c.ReadOnly,
+		[]string{c.Env.Get("PWD"), c.Env.Get("HOME")}) {
+		resolution, _ := Resolve(path) // only a variable can be wrong
 		for _, step := range resolution.Steps {
-			if step.IsLink && deviceLinks[step.Path] == "" {
+			if step.IsLink && deviceLinks[step.Path] == "" && withinAny(step.Path, private) {
 				links = append(links, step.Path)
 			}
 		}
 	}
 	for _, path := range append(links, c.resolvedSockets()...) {
-		if t[path] != nil || !withinAny(path, private) || withinAny(path, c.Strict.Writable) {
+		if t[path] != nil || withinAny(path, c.Strict.Writable) {
 			continue
 		}
 		if err := t.clone(path, path); err != nil {

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -25,7 +24,7 @@ func mountSys() error {
 		return err
 	}
 	defer host.Close()
-	mounts, err := procfs.GetMounts()
+	mounts, err := mountTable()
 	if err != nil {
 		return err
 	}

@@ -25,7 +25,7 @@ func cloneTree(path string, flags uint) (*os.File, error) {
 	return os.NewFile(uintptr(tree), path), nil
 }
 
-// newTree makes a file system.
+// newTree makes a file system. An option without a value is a flag.
 func newTree(kind string, options map[string]string) (*os.File, error) {
 	system, err := unix.Fsopen(kind, unix.FSOPEN_CLOEXEC)
 	if err != nil {
@@ -33,7 +33,12 @@ func newTree(kind string, options map[string]string) (*os.File, error) {
 	}
 	defer unix.Close(system)
 	for key, value := range options {
-		if err := unix.FsconfigSetString(system, key, value); err != nil {
+		if value == "" {
+			err = unix.FsconfigSetFlag(system, key)
+		} else {
+			err = unix.FsconfigSetString(system, key, value)
+		}
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -75,20 +80,29 @@ func bindAlone(from, to string) error {
 	return attach(tree, to)
 }
 
-// makeReadOnly covers a file or directory with itself.
-func makeReadOnly(path string) error {
-	tree, err := cloneTree(path, unix.AT_RECURSIVE)
+// readOnlyTree is cloneTree for a mount that nobody can write to.
+func readOnlyTree(path string, flags uint) (*os.File, error) {
+	tree, err := cloneTree(path, flags)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	readOnly := &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY}
-	if err := unix.MountSetattr(descriptor(tree), "", unix.AT_EMPTY_PATH|unix.AT_RECURSIVE, readOnly); err != nil {
+	if err := unix.MountSetattr(descriptor(tree), "", unix.AT_EMPTY_PATH|flags, readOnly); err != nil {
 		tree.Close()
-		return &os.PathError{
+		return nil, &os.PathError{
 			Op:   "make read-only",
 			Path: path,
 			Err:  err,
 		}
+	}
+	return tree, nil
+}
+
+// makeReadOnly covers a file or directory with itself.
+func makeReadOnly(path string) error {
+	tree, err := readOnlyTree(path, unix.AT_RECURSIVE)
+	if err != nil {
+		return err
 	}
 	return attach(tree, path)
 }

@@ -108,8 +108,7 @@ func (v *VMM) capabilities() (all []uintptr) {
 	return all
 }
 
-// confineVMM is the strict filter for a launcher and its servers. It allows Unix sockets on each kernel: the launcher
-// needs them for its servers, and none reaches the child.
+// confineVMM is the strict filter for a launcher and its servers.
 func (c Command) confineVMM() error {
 	// virtiofsd changes its groups, and fails if it cannot. But the child's files need all groups of the user. So the
 	// programs inherit them from this thread, and the filter skips each setgroups(2).

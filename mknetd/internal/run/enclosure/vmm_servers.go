@@ -102,7 +102,8 @@ func (c Command) startServer(s Server, output *os.File) (int, error) {
 	return pid, nil
 }
 
-// raiseOpenFiles serves virtiofsd, which keeps a descriptor for each file that the child has in its cache.
+// raiseOpenFiles serves virtiofsd, which keeps a descriptor for each file in the child's cache, and a connector, which
+// keeps one for each socket.
 func raiseOpenFiles() {
 	const wanted = 1 << 20 // the default of fs.nr_open
 	var limit unix.Rlimit

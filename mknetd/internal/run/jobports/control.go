@@ -45,7 +45,7 @@ func (j *Job) answer(conn *net.UnixConn) error {
 		return err
 	}
 	changed, err := j.do(req)
-	reply := localports.Reply{Changed: changed.Text(), Now: j.list()}
+	reply := localports.Reply{Changed: changed.Text(), Now: j.List()}
 	if err != nil {
 		reply = localports.Reply{Refusal: err.Error()}
 	}

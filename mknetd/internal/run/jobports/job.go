@@ -31,6 +31,7 @@ type Config struct {
 	Child, Gateway netip.Addr
 	// Agent joins these ports to the localhost of a child's job. It is nil for all other workloads.
 	Agent *job.Host
+	Note  func(string) // tells the user of a port that Auto has opened; may be nil
 }
 
 // Job has the ports of one running job. Its methods are safe for concurrent use, except Listen and Close.
@@ -60,6 +61,8 @@ func Start(config Config, first localports.Set) (*Job, error) {
 		relay:   relay,
 		servers: config.servers,
 		skipped: map[uint16]error{},
+		note:    config.Note,
+		named:   map[uint16]bool{},
 	}
 	if _, err := j.open(first); err != nil {
 		j.Close()
@@ -88,7 +91,8 @@ func (j *Job) WithoutRelayed(ports []uint16) []uint16 {
 	return slices.DeleteFunc(ports, func(port uint16) bool { return relayed[port] })
 }
 
-func (j *Job) list() api.LocalPorts {
+// List returns the open ports.
+func (j *Job) List() api.LocalPorts {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	named, automatic := j.relay.Ports()

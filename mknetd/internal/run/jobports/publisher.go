@@ -23,7 +23,9 @@ type publisher struct {
 	relay    *loopback.Relay
 	servers  func() ([]uint16, error)
 	skipped  map[uint16]error
-	stopping chan struct{} // nil unless it runs
+	note     func(string)
+	named    map[uint16]bool // by a note
+	stopping chan struct{}   // nil unless it runs
 	work     sync.WaitGroup
 }
 
@@ -31,7 +33,7 @@ func (p *publisher) runs() bool { return p.stopping != nil }
 
 // start returns when the present servers are published.
 func (p *publisher) start() error {
-	if err := p.relay.PublishServers(p.servers, p.noteSkipped); err != nil {
+	if err := p.publish(); err != nil {
 		return fmt.Errorf("-p auto: %w", err)
 	}
 	p.stopping = make(chan struct{})
@@ -48,9 +50,21 @@ func (p *publisher) follow() {
 			return
 		}
 		began := time.Now()
-		_ = p.relay.PublishServers(p.servers, p.noteSkipped) // it has worked once, so the next round may work again
+		_ = p.publish() // it has worked once, so the next round may work again
 		pause = max(publishPeriod, pauseFactor*time.Since(began))
 	}
+}
+
+func (p *publisher) publish() error {
+	err := p.relay.PublishServers(p.servers, p.noteSkipped)
+	_, automatic := p.relay.Ports()
+	for _, port := range automatic {
+		if p.note != nil && !p.named[port.Host] {
+			p.named[port.Host] = true
+			p.note(fmt.Sprintf("-p auto has opened localhost:%d. All users of this host can reach it", port.Host))
+		}
+	}
+	return err
 }
 
 func (p *publisher) stop() {

@@ -19,10 +19,11 @@ type Capability struct {
 
 // The capabilities that mknetd asks for.
 var (
-	NetAdmin = Capability{"CAP_NET_ADMIN", 1 << unix.CAP_NET_ADMIN}
-	NetRaw   = Capability{"CAP_NET_RAW", 1 << unix.CAP_NET_RAW}
-	SysAdmin = Capability{"CAP_SYS_ADMIN", 1 << unix.CAP_SYS_ADMIN}
-	BPF      = Capability{"CAP_BPF", 1<<unix.CAP_BPF | 1<<unix.CAP_SYS_ADMIN}
+	NetAdmin  = Capability{"CAP_NET_ADMIN", 1 << unix.CAP_NET_ADMIN}
+	NetRaw    = Capability{"CAP_NET_RAW", 1 << unix.CAP_NET_RAW}
+	SysAdmin  = Capability{"CAP_SYS_ADMIN", 1 << unix.CAP_SYS_ADMIN}
+	SysPtrace = Capability{"CAP_SYS_PTRACE", 1 << unix.CAP_SYS_PTRACE}
+	BPF       = Capability{"CAP_BPF", 1<<unix.CAP_BPF | 1<<unix.CAP_SYS_ADMIN}
 )
 
 // Error says what is missing, and how to get it.
