@@ -35,7 +35,7 @@ import (
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/records"
-	"mknet/mknetd/internal/run/layers"
+	"mknet/mknetd/internal/system/layers"
 	"mknet/mknetd/internal/trace"
 	"mknet/spec/delqueue"
 )

@@ -33,7 +33,6 @@
 //
 //	caller      the user's process in front of sudo; other commands of mknetd use it too
 //	enclosure   the namespaces, mounts and filters of a command
-//	layers      the private files of a strict command, on disk
 //	gitconfig   which of git's settings such a command may leave
 //	secrets     the lists of --hide-secrets
 //	child       the boots of a child, with launcher, shim and job; child/initrd writes its initramfs,

@@ -51,7 +51,7 @@ func (l callListener) serve(handle func(*call) answer) {
 			<-running
 			continue
 		} else if err != nil {
-			unix.Close(int(l)) // then the calls fail
+			_ = unix.Close(int(l)) // then the calls fail
 			return
 		}
 		go func() {

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/quote"
-	"mknet/mknetd/internal/run/layers"
+	"mknet/mknetd/internal/system/layers"
 )
 
 // layered are the directories that get a private layer, by their variables and their usual places in the home. The

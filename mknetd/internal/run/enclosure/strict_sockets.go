@@ -106,7 +106,7 @@ func (k *connector) admit(file int) {
 	}
 	id, isLinked := inodeOf(file)
 	if _, isKnown := k.open[id]; isKnown || !isLinked {
-		unix.Close(file)
+		_ = unix.Close(file)
 		return
 	}
 	k.open[id] = file
@@ -115,7 +115,7 @@ func (k *connector) admit(file int) {
 func (k *connector) pruneLocked() {
 	for id, file := range k.open {
 		if _, isLinked := inodeOf(file); !isLinked {
-			unix.Close(file)
+			_ = unix.Close(file)
 			delete(k.open, id)
 		}
 	}
