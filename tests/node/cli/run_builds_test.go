@@ -33,7 +33,7 @@ git -C dep add .; git -C dep commit -qm built; git clone -q --bare dep ../www/de
 
 mkdir -p ../www/com/example/parent/1; echo '<project><modelVersion>4.0.0</modelVersion><groupId>com.example</groupId>
 <artifactId>parent</artifactId><version>1</version><packaging>pom</packaging></project>' > ../www/com/example/parent/1/parent-1.pom
-echo '<script>document.write("bui" + "lt\\n")</script>' > ../www/page.html`
+echo '<script>document.write("bui" + "lt\n")</script>' > ../www/page.html`
 
 var builds = map[string]string{
 	"npm": `echo '{"scripts": {"build": "node -r dep -e 0"}}' > package.json
