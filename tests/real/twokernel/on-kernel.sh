@@ -9,7 +9,7 @@ images=$(cd "$(dirname "$0")/../../../bin/kernels/$1" && pwd)
 shift
 work=$(mktemp -d)
 server=
-trap '[ -z "$server" ] || kill "$server" 2>/dev/null; rm -rf "$work"' EXIT
+trap '[ -z "$server" ] || kill "$server" 2>/dev/null || true; rm -rf "$work"' EXIT
 
 release=$(ls "$images/kernel/lib/modules")
 [ -e "$images/kernel/lib/modules/$release/modules.dep" ] || depmod -b "$images/kernel" "$release"
