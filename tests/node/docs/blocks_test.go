@@ -141,9 +141,10 @@ func TestExamplesGuessNoAddress(t *testing.T) {
 // A pasted example must not open a stranger's site. RFC 2606 reserves names for examples.
 func TestExamplesUseReservedNames(t *testing.T) {
 	public := regexp.MustCompile(`([a-z0-9-]+)\.(com|net|org)\b`)
-	eachBlock(t, func(_ string, b block) error {
+	eachBlock(t, func(page string, b block) error {
 		for _, name := range public.FindAllStringSubmatch(b.text, -1) {
-			if name[1] != "example" {
+			agentsAPI := page == "docs/coding-agent.md" && name[0] == "openai.com" // its reader wants that site
+			if name[1] != "example" && !agentsAPI {
 				return fmt.Errorf("%s is not reserved: use example.%s", name[0], name[2])
 			}
 		}
