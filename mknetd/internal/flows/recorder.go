@@ -71,7 +71,7 @@ func (r *Recorder) Run(ctx context.Context) { r.log.Load().Run(ctx) }
 // Close undoes Open.
 func (r *Recorder) Close() { r.log.Swap(nil).Close() }
 
-// Settle reads the last records of an endpoint whose programs go.
+// Settle reads the last records of an endpoint. Call it when its eBPF programs are removed.
 func (r *Recorder) Settle(id uint64) { r.log.Load().Settle(id) }
 
 // End notes that an endpoint is deleted. Its records stay.

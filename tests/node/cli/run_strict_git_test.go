@@ -82,8 +82,8 @@ func (d desk) testStrictEverydayGit(t *testing.T) {
 	d.do(t, `git config --global user.name dev; git config --global user.email dev@example.com; git config --global protocol.file.allow always
 		git init -q part; git -C part commit -q --allow-empty -m part
 		git init -q -b main first; cd first; git submodule -q add ~/part deep/part; git commit -qm first; git branch theirs; cd ..
-		git clone -q --bare first origin.git; git clone -q origin.git work; git -C work worktree add -q ../linked`)
-	const strict = `strict() { mknetd run --strict --allow-write ~/origin.git "$@" 2> ~/said; }; set -e; cd work; `
+		git clone -q --bare first origin.git; git clone -q origin.git clone; git -C clone worktree add -q ../linked`)
+	const strict = `strict() { mknetd run --strict --allow-write ~/origin.git "$@" 2> ~/said; }; set -e; cd clone; `
 	const silent = "; ! grep mknetd: ~/said"
 	d.play(t, []scene{
 		{"push -u", strict + "strict sh -ec 'git switch -qc a#1; git push -qu origin a#1'; git rev-parse --abbrev-ref @{u}" + silent, 0, "origin/a#1"},
@@ -96,7 +96,7 @@ func (d desk) testStrictEverydayGit(t *testing.T) {
 		{"another work tree", strict + "mkdir x; strict git config core.worktree ../x; git config core.worktree", 1, ""},
 		{"a new remote", strict + "strict sh -c 'git remote add fork ~/origin.git; git push -qu fork HEAD:fork'; git config branch.main.merge", 0, "heads/main"},
 		{"a linked worktree", "cd linked; mknetd run --strict git commit -q --allow-empty -m linked; git log -1 --format=%s", 0, "linked"},
-		{"a forged worktree", "mkdir forged; cd forged; cp ../linked/.git .; mknetd run --strict touch ../work/.git/new; ls ../work/.git/new", 2, "dropped"},
+		{"a forged worktree", "mkdir forged; cd forged; cp ../linked/.git .; mknetd run --strict touch ../clone/.git/new; ls ../clone/.git/new", 2, "dropped"},
 		{"a refused key", strict + "strict git config core.pager job; cat ~/said; git config core.pager", 1, "changes to core.pager"},
 		{"a path as the remote", strict + "strict git config branch.main.remote deep; git config branch.main.remote", 0, "origin"},
 		{"a rebase", strict + "! strict git rebase -q --root -x false -x 'touch ~/planted'; cat ~/said", 0, `git-rebase-todo" is new`},

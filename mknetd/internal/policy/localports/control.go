@@ -49,7 +49,7 @@ func Address(g endpoint.Generation) *net.UnixAddr {
 	return &net.UnixAddr{Net: "unix", Name: "@mknet/ports/" + g.String()}
 }
 
-// IsOwnUser admits only root, as whom both mknetd and the job run.
+// IsOwnUser admits only root, because both mknetd and the job run as root.
 func IsOwnUser(conn *net.UnixConn) bool {
 	var peer *unix.Ucred
 	err := fdpass.Control(conn, func(fd int) (err error) {

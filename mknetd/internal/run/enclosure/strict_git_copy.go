@@ -29,7 +29,7 @@ type repositories struct {
 // follows that link, also with its lock and its rename. A file .git is written in place, so its copy is mounted itself.
 type configCopy struct {
 	path, private string
-	cover         string // what is mounted on path
+	cover         string // the file that is mounted on path
 	text          string
 	version       version // of the user's file, at the start
 }

@@ -55,7 +55,7 @@ func (r *repositories) disarmNew() (warnings []string) {
 	return d.warnings
 }
 
-// searchBelow adds the repositories at each depth whose settings have changed.
+// searchBelow adds each repository below dir if its settings have changed.
 func (d *disarming) searchBelow(dir string, found *gitSearch) {
 	for _, e := range entriesOf(dir) {
 		path := dir + "/" + e.Name()

@@ -58,7 +58,8 @@ func (f *files) addHome(t trees) (err error) {
 	}
 	var system unix.Statfs_t
 	if unix.Fstatfs(descriptor(f.home.store), &system) == nil && system.Type == unix.OVERLAYFS_SUPER_MAGIC {
-		if err := f.home.moveToMemory(); err != nil { // as in a container, whose files take no further overlay
+		// In a container the disk is an overlay itself, and cannot hold a layer.
+		if err := f.home.moveToMemory(); err != nil {
 			return err
 		}
 	}
@@ -162,7 +163,7 @@ func (h *home) dirs() (all []string) {
 	return all
 }
 
-// dropped returns the paths whose changes end with the command.
+// dropped returns the changed paths that will not last.
 func (h *home) dropped() (paths []string) {
 	store := cmp.Or(h.memory, h.store)
 	for _, l := range h.layers {

@@ -155,7 +155,7 @@ func (k *connector) connect(c *call, socket int) error {
 	if !k.listener.waits(c) {
 		return unix.ESRCH
 	}
-	err := asUser(k.user, func() error { // a server can ask who has connected
+	err := asUser(k.user, func() error { // the server must see the user's ID, not root's
 		if path != "" {
 			return k.connectToFile(socket, dir, path)
 		}

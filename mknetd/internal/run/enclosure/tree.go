@@ -80,7 +80,7 @@ func bindAlone(from, to string) error {
 	return attach(tree, to)
 }
 
-// readOnlyTree is cloneTree for a mount that nobody can write to.
+// readOnlyTree is like cloneTree, but the copy is read-only.
 func readOnlyTree(path string, flags uint) (*os.File, error) {
 	tree, err := cloneTree(path, flags)
 	if err != nil {
