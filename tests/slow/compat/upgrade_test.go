@@ -28,6 +28,29 @@ func TestUpgradeAndBack(t *testing.T) {
 	}
 }
 
+// The hooks change one by one, and a busy machine can stop mknetd between two of them. A kill
+// makes that moment last, so no mix of old and new hooks can lose a packet unseen.
+func TestUpgradeStopsBetweenHooks(t *testing.T) {
+	for _, release := range releases[1:] {
+		t.Run(release, func(t *testing.T) {
+			s := newSite(t, release)
+			s.startFlows(t)
+			s.Stop(t)
+			s.Daemon = netlab.Program(t, "crashpoints/mknetd")
+			placed := 1
+			for s.TryStart(t, fmt.Sprint("MKNET_CRASH=datapath.hook-placed#", placed)) != nil && !t.Failed() {
+				s.childFlows.Wait()
+				s.flows.Wait()
+				placed++
+			}
+			if placed < 9 {
+				t.Errorf("mknetd was killed only %d times", placed-1)
+			}
+			s.stopFlows()
+		})
+	}
+}
+
 // Packets may pause on the way from the first release. No connection ends, and nothing opens.
 func TestUpgradeFromFirstRelease(t *testing.T) {
 	s := newSite(t, firstRelease)

@@ -3,10 +3,13 @@ package datapath
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/cilium/ebpf"
 
 	"mknet/mknetd/internal/kernel/datapath/bpf"
+	"mknet/spec/crash"
 )
 
 // These are the places of the programs that judge IPv4, see bpf/hooks.h. IPv6 has the next place.
@@ -14,6 +17,8 @@ const (
 	judgePlace = uint32(bpf.ProgramSlotJUDGE)
 	helloPlace = uint32(bpf.ProgramHelloSlotHELLO_CHECK)
 )
+
+var hookPlaced = crash.New("datapath.hook-placed")
 
 // swap makes the stubs jump to this process's programs. The host stack comes first: for a
 // moment two programs may judge a packet, but one always does.
@@ -88,11 +93,15 @@ func (d *Datapath) swapOnLinks(six *load6) error {
 	})
 }
 
+// placeHooks begins with the highest number, so a link's hook for packets to the endpoint changes
+// before the one for packets from it. The latter relies on the former for its checksum probes (see
+// bpf/settle.h), and would drop the endpoint's packets beside a hook of release 0.3.
 func placeHooks(into *ebpf.Map, hooks map[bpf.ProgramSlot]*ebpf.Program) error {
-	for number, program := range hooks {
-		if err := into.Put(uint32(number), program); err != nil {
+	for _, number := range slices.Backward(slices.Sorted(maps.Keys(hooks))) {
+		if err := into.Put(uint32(number), hooks[number]); err != nil {
 			return fmt.Errorf("%s: %w", traceHooks[number], err)
 		}
+		hookPlaced.Here()
 	}
 	return nil
 }
