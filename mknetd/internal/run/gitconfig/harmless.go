@@ -104,7 +104,8 @@ func (j Judge) Merge(users, first, last string) (_ string, refused []string) {
 	names := slices.AppendSeq(slices.Collect(maps.Keys(before)), maps.Keys(after))
 	slices.Sort(names)
 	var added []Line
-	var hasLostOne bool // as after `git remote remove`, whose other changes make no sense alone
+	// If a removal is refused, no change comes back. Half of a `git remote remove` would break the remote.
+	var refusedRemoval bool
 	changed := map[string]bool{}
 	spoilt := map[string]bool{} // by header; half of a branch's settings would break it
 	for _, name := range slices.Compact(names) {
@@ -117,7 +118,7 @@ func (j Judge) Merge(users, first, last string) (_ string, refused []string) {
 		}
 		if slices.ContainsFunc(judged, func(l Line) bool { return !j.allows(l, everyday, lines) }) {
 			refused = append(refused, name)
-			hasLostOne = hasLostOne || len(after[name]) == 0
+			refusedRemoval = refusedRemoval || len(after[name]) == 0
 			if judged[0].Subsection != "" {
 				spoilt[judged[0].header()] = true
 			}
@@ -126,7 +127,7 @@ func (j Judge) Merge(users, first, last string) (_ string, refused []string) {
 		changed[name] = true
 		added = append(added, after[name]...)
 	}
-	if len(changed) == 0 || hasLostOne {
+	if len(changed) == 0 || refusedRemoval {
 		return users, refused
 	}
 	isSpoilt := func(l Line) bool { return spoilt[l.header()] }

@@ -1,5 +1,5 @@
-// Package gitconfig reads and edits git's configuration, see git-config(1). git itself would name only those includes
-// whose condition holds now, and a job may have replaced that program.
+// Package gitconfig reads and edits git's configuration, see git-config(1). It does not call git, for two
+// reasons: git skips an include if its condition is false, and a job may have replaced the program git.
 package gitconfig
 
 import (

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// caches are those whose name does not tell. They only keep the note about dropped changes short.
+// caches lists cache directories without "cache" in their name. The note about dropped changes leaves them out.
 var caches = []string{
 	".npm", ".cargo/registry", ".cargo/git", "go/pkg", ".config/go/telemetry", ".m2/repository", ".gradle",
 	".local/share/pnpm/store",
@@ -20,7 +20,7 @@ var shared = []string{".config", ".local", ".local/share", ".local/state"}
 // Layer is an overlay over a directory of the host.
 type Layer struct {
 	Upper, Lower string
-	Kept         []string // relative paths whose changes are not dropped
+	Kept         []string // relative paths; their changes last
 }
 
 // Changes returns the relative paths that a job has changed, without caches. A program's own directory, such as
