@@ -8,6 +8,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"syscall"
 )
 
 const root = "/proc/sys/"
@@ -49,4 +50,36 @@ func Ensure(path, value string) (differed bool, err error) {
 		return false, nil
 	}
 	return differed, err
+}
+
+// Gauge reads one number often, with one system call each time.
+type Gauge struct {
+	Path string
+	file *os.File
+}
+
+// Read opens the file if necessary, because it may appear only with its module.
+func (g *Gauge) Read() (int, error) {
+	if g.file == nil {
+		file, err := os.Open(root + g.Path)
+		if err != nil {
+			return 0, err
+		}
+		g.file = file
+	}
+	var text [32]byte
+	n, err := syscall.Pread(int(g.file.Fd()), text[:], 0)
+	if err != nil {
+		g.Close()
+		return 0, err
+	}
+	return strconv.Atoi(strings.TrimSpace(string(text[:n])))
+}
+
+// Close closes the file.
+func (g *Gauge) Close() {
+	if g.file != nil {
+		_ = g.file.Close()
+		g.file = nil
+	}
 }

@@ -41,3 +41,11 @@ func Sleep(ctx context.Context, pause time.Duration) bool {
 		return false
 	}
 }
+
+var began = time.Now()
+
+// Tick is Sleep until the next multiple of period. So all loops of a process wake together, which costs less than
+// each by itself.
+func Tick(ctx context.Context, period time.Duration) bool {
+	return Sleep(ctx, period-time.Since(began)%period)
+}

@@ -80,7 +80,7 @@ func Start(engine members.Engine, recorder *flows.Recorder, cfg config.Config, l
 			_ = s.podman.FinishTeardowns(ctx) // until the next turn; a setup reports the error
 			s.docker.Follow(ctx)
 			s.members.RemoveLeftovers(s.isLeftover)
-			if !wakeup.Sleep(ctx, members.SweepEvery) {
+			if !wakeup.Tick(ctx, members.SweepEvery) {
 				return
 			}
 			s.members.Sweep(ctx)

@@ -113,7 +113,7 @@ func sweepLayers(stateDir string) (stop func()) {
 	const every = 2 * time.Second
 	ctx, stop := context.WithCancel(context.Background())
 	go func() {
-		for wakeup.Sleep(ctx, every) {
+		for wakeup.Tick(ctx, every) {
 			layers.Sweep(stateDir)
 		}
 	}()

@@ -272,7 +272,7 @@ func (l *Log) Run(ctx context.Context) {
 		defer l.startFile(ctx)()
 	}
 	swept := time.Now()
-	for wakeup.Sleep(ctx, drainEvery) {
+	for wakeup.Tick(ctx, drainEvery) {
 		l.mu.Lock()
 		err := l.drainLocked()
 		if err == nil && time.Since(swept) > sweepEvery {

@@ -23,6 +23,9 @@ func Setting(name string, otherwise int) int {
 	return otherwise
 }
 
+// NewGauge returns a gauge of the number of entries. Close it.
+func NewGauge() *procsys.Gauge { return &procsys.Gauge{Path: settings + "count"} }
+
 // Address is an address of either family, as netip.Addr.As16 gives it. It has no pointer,
 // because a table can have millions of them.
 type Address [16]byte

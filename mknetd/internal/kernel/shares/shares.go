@@ -71,11 +71,13 @@ func (k *Keeper) Status() Status { return *cmp.Or(k.status.Load(), &Status{}) }
 // Run keeps the shares until ctx ends, and then lifts all restrictions.
 func (k *Keeper) Run(ctx context.Context, cfg Config) {
 	defer k.brakes.release()
+	entries := conntrack.NewGauge()
+	defer entries.Close()
 	var last, rested time.Time
 	count, headroom, size, acted := 0, 0, tableSize(), false
-	for wakeup.Sleep(ctx, pollEvery) {
+	for wakeup.Tick(ctx, pollEvery) {
 		before := count
-		count = conntrack.Setting("count", 0)
+		count, _ = entries.Read()        // 0 without the module
 		headroom -= max(count-before, 0) // entries that left may belong to another resource
 		busy := count > min(size*tableEviction.pressureAt, cfg.Ports*portEviction.pressureAt)/100
 		pause := quietPause
