@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+
+	"mknet/internal/lazyre"
 )
 
 // This file finds text that is valid as an entry, but that its writer has hardly meant as one.
@@ -24,7 +26,7 @@ var (
 
 	// commentGap also matches a quote between spaces, which begins a comment in Vim and Basic.
 	commentGap = regexp.MustCompile(` ["']?;|[,;]; | ["'] `)
-	plainWord  = regexp.MustCompile(`^[\pL\pM\pN_-]+\.?$`)
+	plainWord  = lazyre.Matcher(`^[\pL\pM\pN_-]+\.?$`)
 	// verdict matches the words of a table's column. On a line of its own, such a word is a name.
 	verdict = regexp.MustCompile(`(?i)^(((dis)?allow|den[yi]|(un)?block|reject|drop|ban+|forbid+|permit+|exclud|` +
 		`disabl|revok|remov|expir|inactiv)(e|e?d|en)?|true|false|yes|no|off)\.?$`)
@@ -38,7 +40,7 @@ func doubtOf(words, rest []word, afterEntry bool) error {
 	beforeWord := len(rest) > 0
 	beginsItalics := beforeWord && strings.HasPrefix(w.text, "_") && strings.HasSuffix(rest[0].text, "_")
 	inSentence := (afterEntry && !hasComma(w.before)) || (beforeWord && !hasComma(w.after))
-	isPlain := len(words) == 1 && plainWord.MatchString(w.text) && !strings.EqualFold(w.text, "localhost")
+	isPlain := len(words) == 1 && plainWord(w.text) && !strings.EqualFold(w.text, "localhost")
 	switch {
 	case slices.ContainsFunc(words, word.mayBeComment):
 		return errComment
@@ -67,7 +69,7 @@ func doubtLine(line string, items []item) {
 }
 
 func (it item) isBareWord() bool {
-	return len(it.words) == 1 && plainWord.MatchString(it.words[0]) && !strings.EqualFold(it.words[0], "localhost")
+	return len(it.words) == 1 && plainWord(it.words[0]) && !strings.EqualFold(it.words[0], "localhost")
 }
 
 // doubtTable marks the rows of a text in which several lines have a bare word beside other entries.

@@ -5,6 +5,8 @@ package gitconfig
 import (
 	"regexp"
 	"strings"
+
+	"mknet/internal/lazyre"
 )
 
 // Line is a line of a file, with its continuations.
@@ -21,8 +23,8 @@ var (
 	// anyLine matches a header, a setting, or both. The value ends before a comment.
 	anyLine = regexp.MustCompile(`^\s*(?:\[([\w.-]+)(?:\s+"(.*?)")?\])?\s*` +
 		`(?:([\w-]+)\s*=?((?:\\.|"(?:\\.|[^"\\])*"|[^"#;\\])*))?`)
-	plainHeader  = regexp.MustCompile(`^\[[\w-]+( "[^"\\\pC]+")?\]\n?$`)
-	plainSetting = regexp.MustCompile(`^[\t ]*[\w-]+ = ("[^"\\\pC]*"|[^"\\#;\pC]*)\n?$`)
+	plainHeader  = lazyre.Matcher(`^\[[\w-]+( "[^"\\\pC]+")?\]\n?$`)
+	plainSetting = lazyre.Matcher(`^[\t ]*[\w-]+ = ("[^"\\\pC]*"|[^"\\#;\pC]*)\n?$`)
 	comment      = regexp.MustCompile(`^[\t ]*([#;].*)?\n?$`)
 
 	unquote = strings.NewReplacer(`\\`, `\`, `\"`, `"`, `"`, "")
@@ -58,12 +60,12 @@ func parseLine(text string, header Line) Line {
 		Key:        strings.ToLower(match[3]),
 		Value:      unquote.Replace(strings.TrimSpace(match[4])),
 		text:       text,
-		plain:      header.plain && plainSetting.MatchString(text),
+		plain:      header.plain && plainSetting(text),
 	}
 	if line.isHeader() {
 		line.Section = strings.ToLower(match[1])
 		line.Subsection = match[2]
-		line.plain = plainHeader.MatchString(text)
+		line.plain = plainHeader(text)
 	}
 	return line
 }

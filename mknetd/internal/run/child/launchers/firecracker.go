@@ -3,9 +3,10 @@ package launchers
 import (
 	"encoding/json"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
+
+	"mknet/internal/lazyre"
 )
 
 // firecrackerConfig has the parts of Firecracker's --config-file that matter to us.
@@ -30,8 +31,7 @@ type Jail struct {
 
 const maxJailIDBytes = 64
 
-// jailID has no count, because {1,64} would cost each start of mknetd 2.5 MB.
-var jailID = regexp.MustCompile(`^[\pL\pN-]+$`)
+var jailID = lazyre.Matcher(`^[\pL\pN-]+$`)
 
 // Jail returns nil if the launcher is not the jailer.
 func (c Command) Jail() (*Jail, error) {
@@ -50,7 +50,7 @@ func (c Command) Jail() (*Jail, error) {
 			return nil, fmt.Errorf("the jailer needs --%s", name)
 		}
 	}
-	if len(values["id"]) > maxJailIDBytes || !jailID.MatchString(values["id"]) {
+	if len(values["id"]) > maxJailIDBytes || !jailID(values["id"]) {
 		return nil, fmt.Errorf("the jailer's --id %q: must have at most 64 letters, digits and hyphens", values["id"])
 	}
 	uid, uidErr := strconv.ParseUint(values["uid"], 10, 32)
