@@ -159,6 +159,15 @@ paths:
         "101":
           description: one message follows, an AttachReply as JSON with the descriptors (SCM_RIGHTS), and then the end of the connection
         default: {$ref: "#/components/responses/Error"}
+  /v1/endpoints/{generation}/watch:
+    parameters: [{$ref: "#/components/parameters/generation"}]
+    get:
+      operationId: watch
+      summary: wait for news about an endpoint; only for the process of the bound shim
+      responses:
+        "101":
+          description: one byte follows for each notice, c if the endpoint may have changed, a if somebody asks for the child's state
+        default: {$ref: "#/components/responses/Error"}
   /v1/endpoints/{generation}/counters:
     parameters: [{$ref: "#/components/parameters/generation"}]
     get:

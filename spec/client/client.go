@@ -94,6 +94,8 @@ func New(addr string, opts ...Option) (*Client, error) {
 			return nil, fmt.Errorf("mknetd address %q: the socket must be an absolute path", addr)
 		}
 		c.socket, c.base = rest, "http://mknetd"
+		// A new connection is cheap. Idle ones of a thousand shims would use up mknetd's limit.
+		c.transport.IdleConnTimeout = 100 * time.Millisecond
 		c.transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) { return c.dialUnix(ctx) }
 	case scheme == "tcp":
 		host, _, err := net.SplitHostPort(rest)

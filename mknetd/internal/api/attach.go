@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"mknet/internal/watch"
 	"mknet/spec/api"
 	"mknet/spec/crash"
 	"mknet/spec/fdpass"
@@ -21,7 +22,7 @@ var descriptorsSent = crash.New("api.descriptors-sent")
 // attach sends the queues instead of an HTTP reply: "101 Switching Protocols", then a
 // message with an AttachReply and the descriptors. Then it closes the connection.
 func attach(ctx context.Context, p *Parts, c *call, req api.AttachRequest) (any, error) {
-	if c.r.Header.Get("Upgrade") != api.AttachProtocol || !strings.EqualFold(c.r.Header.Get("Connection"), "upgrade") {
+	if !c.wantsUpgrade(api.AttachProtocol) {
 		return nil, api.Errorf(api.InvalidArgument, "attach answers by descriptor passing: send \"Connection: Upgrade\" and \"Upgrade: %s\"", api.AttachProtocol)
 	}
 	if c.peer.PID == 0 {
@@ -48,13 +49,7 @@ func (c *call) sendQueues(w http.ResponseWriter, rep api.AttachReply, files []*o
 	if err != nil {
 		return err
 	}
-	if _, _, err := http.NewResponseController(w).Hijack(); err != nil {
-		return fmt.Errorf("take the connection over: %w", err)
-	}
-	err = c.conn.SetWriteDeadline(time.Now().Add(c.s.limits.Reply))
-	if err == nil {
-		_, err = io.WriteString(c.conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: "+api.AttachProtocol+"\r\n\r\n")
-	}
+	err = c.upgrade(w, api.AttachProtocol)
 	if err == nil {
 		var n int
 		if n, err = fdpass.Send(c.conn.UnixConn, body, files...); err == nil {
@@ -62,5 +57,40 @@ func (c *call) sendQueues(w http.ResponseWriter, rep api.AttachReply, files []*o
 		}
 		descriptorsSent.Here()
 	}
+	return err
+}
+
+// watchEndpoint hands the connection to the engine. It then no longer counts against Limits.Conns.
+func watchEndpoint(_ context.Context, p *Parts, c *call) (any, error) {
+	if !c.wantsUpgrade(watch.Protocol) {
+		return nil, api.Errorf(api.InvalidArgument, "send \"Connection: Upgrade\" and \"Upgrade: %s\"", watch.Protocol)
+	}
+	keep, err := p.Shims.Watch(c.id, c.peer)
+	if err != nil {
+		return nil, err
+	}
+	c.answer = func(w http.ResponseWriter) error {
+		if err := c.upgrade(w, watch.Protocol); err != nil {
+			return errors.Join(err, c.conn.Close())
+		}
+		keep(c.conn.UnixConn)
+		return nil
+	}
+	return nil, nil
+}
+
+func (c *call) wantsUpgrade(protocol string) bool {
+	return c.r.Header.Get("Upgrade") == protocol && strings.EqualFold(c.r.Header.Get("Connection"), "upgrade")
+}
+
+// upgrade takes the connection from the HTTP server, and sends status 101.
+func (c *call) upgrade(w http.ResponseWriter, protocol string) error {
+	if _, _, err := http.NewResponseController(w).Hijack(); err != nil {
+		return fmt.Errorf("take the connection over: %w", err)
+	}
+	if err := c.conn.SetWriteDeadline(time.Now().Add(c.s.limits.Reply)); err != nil {
+		return err
+	}
+	_, err := io.WriteString(c.conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: "+protocol+"\r\n\r\n")
 	return err
 }

@@ -8,10 +8,13 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/watch"
+	"mknet/mknetd/internal/api"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
@@ -217,5 +220,23 @@ func TestAttachHostileServer(t *testing.T) {
 				t.Errorf("accepted: %v, %d files", err, len(files))
 			}
 		})
+	}
+}
+
+func TestWaitingShimsLeaveConnectionsToOthers(t *testing.T) {
+	f := new(fake)
+	s := serve(t, f, func(c *api.Config) { c.Limits = api.Limits{Conns: 3} })
+	var shims sync.WaitGroup
+	defer shims.Wait()
+	defer f.watching.Close()
+	for range 20 {
+		result := make(chan error, 2)
+		shims.Go(func() { result <- watch.Follow(t.Context(), s.socket, sampleGen, func(watch.Notice) { result <- nil }) })
+		if err := <-result; err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := s.client(t).Health(t.Context()); err != nil {
+		t.Error(err)
 	}
 }

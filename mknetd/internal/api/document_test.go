@@ -195,8 +195,8 @@ func TestRepliesMatchTheDocument(t *testing.T) {
 				if o.ID == "networkList" {
 					path += "?name=jobs"
 				}
-				if o.ID == "attach" {
-					continue // its reply has no body, see below
+				if o.ID == "attach" || o.ID == "watch" {
+					continue // these replies have no body, see below and attach_test.go
 				}
 				status, _, body := s.do(t, method, path, requests[o.ID])
 				response, ok := o.Responses[fmt.Sprint(status)]

@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"mknet/internal/watch"
 	"mknet/mknetd/internal/api"
 	"mknet/mknetd/internal/api/lineapi"
 	specapi "mknet/spec/api"
@@ -41,6 +42,7 @@ func TestMain(m *testing.M) {
 
 // fake is an engine with answers from the test. A nil function returns an empty answer.
 type fake struct {
+	watching       watch.Shims
 	lineapi.Engine // nil: tests/node/lifecycle tests the methods for runtimes with the real engine
 
 	create    func(context.Context, specapi.CreateRequest, *os.File, endpoint.Process) (endpoint.Endpoint, error)
@@ -417,4 +419,8 @@ func countFDs(t *testing.T) int {
 		}
 	}
 	return n
+}
+
+func (f *fake) Watch(endpoint.Generation, endpoint.Process) (func(*net.UnixConn), error) {
+	return func(conn *net.UnixConn) { f.watching.Add(endpoint.NewGeneration(), conn) }, nil
 }

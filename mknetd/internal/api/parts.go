@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"net"
 	"os"
 	"time"
 
@@ -74,6 +75,8 @@ type Shims interface {
 	Attach(ctx context.Context, gen endpoint.Generation, req api.AttachRequest, peer endpoint.Process) (api.AttachReply, []*os.File, error)
 	// ReportCounters must not wait for kernel work.
 	ReportCounters(ctx context.Context, gen endpoint.Generation, req api.CountersReport, peer endpoint.Process) error
+	// Watch returns the function that takes over the connection of a waiting shim.
+	Watch(gen endpoint.Generation, peer endpoint.Process) (keep func(*net.UnixConn), err error)
 }
 
 // Leases reserves addresses.

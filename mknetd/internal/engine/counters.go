@@ -2,9 +2,11 @@ package engine
 
 import (
 	"context"
+	"net"
 	"sync"
 	"time"
 
+	"mknet/internal/watch"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/pump"
@@ -91,8 +93,9 @@ func (e *Engine) ReportCounters(
 		return err
 	case ep.Binding == nil || ep.Binding.Sandbox != req.Sandbox:
 		return api.Errorf(api.StaleGeneration, "endpoint %s: is not bound to sandbox %s", gen, req.Sandbox)
-	case ep.Binding.Shim == nil || !sameProcess(*ep.Binding.Shim, peer):
-		return api.Errorf(api.StaleGeneration, "endpoint %s: %s is not the shim that attached last", gen, processName(peer))
+	}
+	if err := checkAttached(ep, peer); err != nil {
+		return err
 	}
 	if err := e.shimCounters.setLocked(gen, req); err != nil {
 		return err
@@ -140,13 +143,43 @@ func (e *Engine) Counters(_ context.Context, gen endpoint.Generation) (api.Count
 	if !ep.Mode.HasShim() {
 		return e.policy.PathCounters(ep)
 	}
+	e.watching.Notify(gen, watch.Asked)
 	e.shimCounters.mu.Lock()
 	defer e.shimCounters.mu.Unlock()
 	rep, ok := e.shimCounters.of[gen]
 	if !ok {
 		return api.CountersReply{}, api.Errorf(api.NotFound,
-			"endpoint %s: no shim has reported its counters to this mknetd (a running one does every few seconds)",
+			"endpoint %s: no shim has reported its counters to this mknetd (a running one does within a few seconds)",
 			gen)
 	}
 	return rep.replyFor(ep.Binding), nil
+}
+
+// Watch checks that the caller is the endpoint's shim. keep takes its connection.
+func (e *Engine) Watch(gen endpoint.Generation, peer endpoint.Process) (keep func(*net.UnixConn), err error) {
+	check := func() error {
+		ep, err := e.store.Get(gen)
+		if err != nil {
+			return err
+		}
+		return checkAttached(ep, peer)
+	}
+	keep = func(conn *net.UnixConn) {
+		e.shimCounters.mu.Lock() // see ReportCounters
+		defer e.shimCounters.mu.Unlock()
+		if check() != nil {
+			_ = conn.Close()
+			return
+		}
+		e.watching.Add(gen, conn)
+	}
+	return keep, check()
+}
+
+func checkAttached(ep endpoint.Endpoint, peer endpoint.Process) error {
+	if ep.Binding == nil || ep.Binding.Shim == nil || !sameProcess(*ep.Binding.Shim, peer) {
+		return api.Errorf(api.StaleGeneration, "endpoint %s: %s is not the shim that attached last",
+			ep.Generation, processName(peer))
+	}
+	return nil
 }

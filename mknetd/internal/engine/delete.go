@@ -165,6 +165,7 @@ func (e *Engine) removeRecord(ep endpoint.Endpoint) error {
 	}
 	recordRemoved.Here()
 	e.shimCounters.drop(ep.Generation)
+	e.watching.Remove(ep.Generation)
 	e.wrongRules.Delete(ep.Generation)
 	ep.State = endpoint.Deleting // after a failed ADD, ep still has the old state
 	e.event("deleted", ep, endpoint.Process{})

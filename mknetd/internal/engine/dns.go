@@ -11,6 +11,7 @@ import (
 
 	"mknet/internal/resolvconf"
 	"mknet/internal/wakeup"
+	"mknet/internal/watch"
 	"mknet/mknetd/internal/system/hostdns"
 	"mknet/spec/endpoint"
 )
@@ -128,6 +129,7 @@ func (e dnsFollower) updateDNSOf(ep endpoint.Endpoint, settings hostDNS) error {
 		return errors.Join(err, e.closeOtherDNSServers(ctx, old))
 	}
 	e.dhcp.SetDNS(next)
+	e.watching.Notify(next.Generation, watch.Changed)
 	e.event("dns-changed", next, endpoint.Process{}, slog.Any("nameservers", dns.Nameservers))
 	return e.closeOtherDNSServers(ctx, next)
 }

@@ -9,6 +9,7 @@ import (
 
 	"mknet/internal/uptime"
 	"mknet/internal/wakeup"
+	"mknet/internal/watch"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/dhcp"
 	"mknet/mknetd/internal/flows"
@@ -82,6 +83,7 @@ type Engine struct {
 	borrowMu    sync.Mutex                      // see beginBorrower
 
 	shimCounters shimCounters
+	watching     watch.Shims
 	counts       *metrics.Counts
 	deferredDels atomic.Int64 // deferred DELs in progress
 
@@ -162,9 +164,9 @@ func (e *Engine) Start() {
 }
 
 // every calls f regularly until Close.
-func (e *Engine) every(pause time.Duration, f func()) {
+func (e *Engine) every(period time.Duration, f func()) {
 	e.work.Go(func() {
-		for wakeup.Sleep(e.ctx, pause) {
+		for wakeup.Tick(e.ctx, period) {
 			f()
 		}
 	})
@@ -176,6 +178,7 @@ func (e *Engine) Close() {
 	e.queue.ShutDown() // wakes the workers
 	e.work.Wait()
 	e.dhcp.Close()
+	e.watching.Close()
 }
 
 // now returns the time since boot. Changes of the system clock do not affect it.

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 
 	"mknet/internal/offline"
+	"mknet/internal/watch"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -36,6 +37,7 @@ func (v View) LastHop(ctx context.Context, ep endpoint.Endpoint) (api.TraceStati
 		return v.nic(ctx, ep)
 	}
 	s := api.TraceStation{Outcome: api.Dropped, Object: "mk-shim", Inspect: "mknetd endpoints " + ep.Generation.Short()}
+	v.e.watching.Notify(ep.Generation, watch.Asked)
 	reported := v.e.shimCounters.offline(ep)
 	switch {
 	case ep.Binding == nil:
