@@ -64,7 +64,8 @@ func runCommand() *cobra.Command {
 	f.StringVar(&o.nonceFile, "nonce-file", "", "file with the nonce of a BIND that the runtime has made; the runtime then makes the UNBIND, too; needs --endpoint")
 	f.BoolVar(&o.sealed, "sealed", false, "encrypt the packets, not only the handshake (see spec/pump.md); always on with transport=multikernel")
 	f.IntVar(&o.lanes, "lanes", pump.MaxLanes, "connections to the agent, 1 or 2. With 2, bulk traffic does not delay other packets; transport=multikernel has 1")
-	f.DurationVar(&o.keepalive, "keepalive", data.DefaultDeadAfter, "a child that is silent for this time counts as dead")
+	f.DurationVar(&o.keepalive, "keepalive", data.DefaultDeadAfter,
+		"a child that answers no ping for this time counts as dead; an idle one is pinged after three times as long")
 	f.DurationVar(&o.connectTimeout, "connect-timeout", time.Minute, "time limit for the first connection to the agent; 0: none")
 	f.DurationVar(&o.reconnectTimeout, "reconnect-timeout", 0, "time limit for connecting again after the agent was lost; 0: none")
 	f.StringVar(&o.childLink, "child-link", endpoint.ChildLink+"0", "name of the interface in the child; another one for every attachment")

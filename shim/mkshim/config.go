@@ -42,7 +42,8 @@ type Config struct {
 	Sealed bool
 	// Lanes is the number of connections, 1 or 2; default 2, so that bulk traffic does not delay other packets.
 	Lanes int
-	// Keepalive is how long a child may be silent before Run dials again; default 5 s.
+	// Keepalive is how long a child may leave pings unanswered before Run dials again; default 5 s.
+	// An idle child is pinged after three times as long.
 	Keepalive time.Duration
 	// ConnectTimeout limits the wait for the first session, and ReconnectTimeout that for a later one.
 	// By default Run waits as long as ctx and the binding last.

@@ -10,10 +10,12 @@ package mkshim
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
 	"mknet/internal/shimexit"
+	"mknet/internal/watch"
 	"mknet/shim/internal/carrier"
 	"mknet/shim/internal/exitcode"
 	"mknet/shim/internal/stats"
@@ -51,6 +53,9 @@ func Run(ctx context.Context, cfg Config) error {
 	defer daemon.Close()
 	settings.Daemon = daemon
 	settings.Figures = daemon
+	settings.Watch = func(ctx context.Context, gen endpoint.Generation, got func(watch.Notice)) error {
+		return watch.Follow(ctx, strings.TrimPrefix(cfg.Socket, "unix://"), gen, got)
+	}
 
 	s := &shim{cfg: cfg}
 	settings.Changed = s.notify
@@ -70,7 +75,10 @@ func (s *shim) run(ctx context.Context) error {
 	stopStats := func() {}
 	defer func() { stopStats() }()
 	return s.carrier.Run(ctx, func(ep endpoint.Endpoint) {
-		stop, err := stats.Serve(ctx, s.cfg.StatsDir, ep.Generation, func() any { return s.status() })
+		stop, err := stats.Serve(ctx, s.cfg.StatsDir, ep.Generation, func() any {
+			s.carrier.Probe()
+			return s.status()
+		})
 		if err != nil {
 			s.cfg.Log.Warn("mk-shim stats will not show this shim", "err", err)
 			return

@@ -44,3 +44,8 @@ func (c *Counters) Snapshot() api.Counters {
 	slices.SortFunc(s.Drops, func(a, b api.Drops) int { return strings.Compare(a.Reason, b.Reason) })
 	return s
 }
+
+func (s *session) countDrop(reason wire.Drop) {
+	s.cfg.Counters.drops[reason].Add(1)
+	s.idle.Report.Send()
+}

@@ -2,6 +2,7 @@ package pump
 
 import (
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 )
@@ -33,7 +34,32 @@ func (s *session) keepalive() {
 		case <-s.done:
 			return
 		}
+		if s.mayRest() {
+			tick.Stop()
+			select {
+			case <-s.idle.Ping:
+			case <-time.After(time.Duration(s.idle.Rest) * s.cfg.DeadAfter):
+			case <-s.done:
+				return
+			}
+			tick.Reset(every)
+		}
 	}
+}
+
+// mayRest returns true if the peer has answered the last pings. An end that rests still answers, so that a peer
+// of any release is content. A message transport gets no rest: only pings show that a message or the peer is lost.
+func (s *session) mayRest() bool {
+	if s.idle.Rest == 0 || s.cfg.MaxMessageBytes > 0 {
+		return false
+	}
+	return !slices.ContainsFunc(s.lanes, (*lane).awaitsPong)
+}
+
+func (l *lane) awaitsPong() bool {
+	l.rtt.Lock()
+	defer l.rtt.Unlock()
+	return l.rtt.waiting
 }
 
 // roundTrip measures the time from a ping to its answer.

@@ -134,6 +134,7 @@ func (r *receiver) account() {
 		r.s.cfg.Counters.rxPackets.Add(r.packets)
 		r.s.cfg.Counters.rxBytes.Add(r.bytes)
 		r.packets, r.bytes = 0, 0
+		r.s.idle.Report.Send()
 	}
 	if c, due := r.l.granted.Due(); due {
 		r.l.writer.sendCredit(c) // on its own lane, so that bulk traffic does not wake the peer's urgentReader
@@ -183,7 +184,7 @@ func (r *receiver) failed(err error) {
 	case errors.Is(err, unix.ENOBUFS), errors.Is(err, unix.ENOMEM):
 		drop = wire.DropTunMemory
 	}
-	r.s.cfg.Counters.drops[drop].Add(1)
+	r.s.countDrop(drop)
 }
 
 // nextFrame handles the next frame. It returns false if there is no whole frame, or the
@@ -235,7 +236,7 @@ func (r *receiver) handle(f wire.Frame) error {
 			return err
 		}
 		if d := r.take(f, at+wire.HeaderBytes); d != wire.DropNone {
-			r.s.cfg.Counters.drops[d].Add(1)
+			r.s.countDrop(d)
 		}
 	case wire.Credits:
 		c := wire.CreditOf(f.Body)

@@ -95,6 +95,7 @@ func (b *sender) count() {
 	c.batches.Add(1)
 	c.txPackets.Add(uint64(b.frames))
 	c.txBytes.Add(uint64(b.ipBytes))
+	b.s.idle.Report.Send()
 }
 
 // fill reads the queue until it is empty or the batch is full. It returns false if it must

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"mknet/internal/idle"
 	wire "mknet/spec/pump"
 )
 
@@ -29,6 +30,7 @@ type session struct {
 	cfg    Config
 	queues []device
 	lanes  []*lane
+	idle   idle.Link
 	// deliverJob takes the body of a job frame. It is nil if the session has no job.
 	deliverJob func(body []byte) error
 
@@ -72,7 +74,9 @@ func (s *session) ended() bool {
 }
 
 func (s *session) run(ctx context.Context) error {
+	s.idle = idle.From(ctx)
 	s.cfg.Counters.sessions.Add(1)
+	s.idle.Report.Send()
 	if err := s.prepare(); err != nil {
 		return errors.Join(err, s.closeLanes())
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"mknet/internal/idle"
 	"mknet/spec/api"
 	wire "mknet/spec/pump"
 	"mknet/tests/lab/netlab"
@@ -475,5 +476,19 @@ func TestQueuesAndLanesDiffer(t *testing.T) {
 		for _, r := range runs {
 			_ = r.wait(t) // canceled, or closed by the other side
 		}
+	}
+}
+
+func TestOnlyAnAnswerAllowsARest(t *testing.T) {
+	s := &session{idle: idle.NewLink(idle.ShimRest), lanes: []*lane{{}, {}}}
+	if !s.mayRest() {
+		t.Error("a link without open pings may not rest")
+	}
+	// These bytes may be from before the ping, and the peer may hang since.
+	s.lanes[0].alive.Store(true)
+	s.lanes[1].alive.Store(true)
+	s.lanes[1].rtt.waiting = true
+	if s.mayRest() {
+		t.Error("a link may rest with an open ping")
 	}
 }

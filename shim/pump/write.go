@@ -56,6 +56,7 @@ func (w *writer) init(s *session, socket *socket, sealer *sealer) {
 // flush writes a batch: room for the header of a sealed frame, whole frames, and room for a
 // tag.
 func (w *writer) flush(b []byte) error {
+	w.s.idle.Ping.Send() // before the write, which waits for ever if the peer hangs
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.flushLocked(b)

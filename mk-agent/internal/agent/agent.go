@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"mknet/internal/idle"
 	"mknet/mk-agent/internal/link"
 	data "mknet/shim/pump"
 	"mknet/shim/session"
@@ -182,7 +183,8 @@ func (a *Agent) Run(ctx context.Context, s *session.Session) error {
 	}
 	var repairs sync.WaitGroup
 	repairs.Go(func() { cancel(a.keepLink(ctx, at, dev, cfg)) })
-	err := s.Carry(ctx, dev.Queues, transport.MessageBytes(a.multikernel), at.counters)
+	resting := idle.With(ctx, idle.NewLink(idle.AgentRest))
+	err := s.Carry(resting, dev.Queues, transport.MessageBytes(a.multikernel), at.counters)
 	cancel(nil)
 	repairs.Wait()
 	a.end(at, err)

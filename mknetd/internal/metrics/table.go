@@ -63,7 +63,7 @@ var Table = []Metric{
 	{"mknet_pump_bytes_total", Counter, []string{"direction"}, "Bytes of the packets in mknet_pump_packets_total.", "2"},
 	{"mknet_pump_dropped_packets_total", Counter, []string{"reason"}, "Packets from children that shims did not deliver. The reason backlog_full counts packets to children.", "reason: at most 65"},
 	{"mknet_pump_packets_total", Counter, []string{"direction"}, "Packets that shims have reported to this mknetd, from children and to them.", "2"},
-	{"mknet_pump_round_trip_max_seconds", Gauge, nil, "Longest current round trip to a child.", ""},
+	{"mknet_pump_round_trip_max_seconds", Gauge, nil, "Longest round trip in the last reports of the shims.", ""},
 	{"mknet_pump_sessions_total", Counter, nil, "Started sessions between shims and agents.", ""},
 	{"mknet_ready_bool", Gauge, nil, "1 if mknetd would accept the ADD of a child now, else 0.", ""},
 	{"mknet_repairs_total", Counter, []string{"kind", "result"}, "Repairs of kernel objects while mknetd reconciles: ok or failed.", "kind: about 25, result: 2"},

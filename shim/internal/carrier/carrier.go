@@ -13,8 +13,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"mknet/internal/idle"
 	"mknet/internal/job"
 	"mknet/internal/wakeup"
+	"mknet/internal/watch"
 	"mknet/shim/internal/binding"
 	data "mknet/shim/pump"
 	"mknet/shim/session"
@@ -55,7 +57,9 @@ type Config struct {
 	// that has lost it; 0: never.
 	ConnectTimeout, ReconnectTimeout time.Duration
 	Figures                          Figures // nil: report no counters
-	Log                              *slog.Logger
+	// Watch is watch.Follow on mknetd's socket. If it is nil or fails, the shim polls.
+	Watch func(context.Context, endpoint.Generation, func(watch.Notice)) error
+	Log   *slog.Logger
 	// Run calls Changed after each change of state or of the cause for being offline, and at its end.
 	// It may be nil.
 	Changed func()
@@ -66,6 +70,8 @@ type Carrier struct {
 	cfg      Config
 	counters data.Counters
 
+	idle      idle.Link
+	changed   wakeup.Signal // the endpoint's record may have changed
 	reportNow wakeup.Signal // asks for an early report
 	sessions  session.LogLimit
 	// revoked stops the reports while a successor may have the endpoint. mknetd would take them for
@@ -86,7 +92,7 @@ type Carrier struct {
 func New(cfg Config) *Carrier {
 	// That transport can lose messages and mix connections. Only a seal notices it.
 	cfg.Sealed = cfg.Sealed || cfg.Agent.Multikernel()
-	c := &Carrier{cfg: cfg, reportNow: wakeup.NewSignal()}
+	c := &Carrier{cfg: cfg, idle: idle.NewLink(idle.ShimRest), changed: wakeup.NewSignal(), reportNow: wakeup.NewSignal()}
 	c.status = Status{Sandbox: cfg.Request.Sandbox, Agent: cfg.Agent.String(), State: Joining, Since: time.Now(), Sealed: cfg.Sealed}
 	return c
 }
@@ -105,7 +111,9 @@ func (c *Carrier) Run(ctx context.Context, joined func(endpoint.Endpoint)) error
 	joined(b.Endpoint)
 	stopReports := c.startReports(b.Endpoint.Generation)
 	c.binding = b
-	err = c.carry(ctx)
+	stopFollowing := c.followDaemon(ctx, b.Endpoint.Generation)
+	err = c.carry(idle.With(ctx, c.idle))
+	stopFollowing()
 	b = c.binding
 	c.setEnded(err)
 	stopReports(err) // before UNBIND: mknetd accepts reports only from a bound shim

@@ -42,11 +42,14 @@ func (c *Carrier) watchDNS(ctx context.Context, b *binding.Binding, offered endp
 	ctx, cancel := context.WithCancelCause(ctx)
 	var watcher sync.WaitGroup
 	watcher.Go(func() {
-		for wakeup.Sleep(ctx, reportEvery) {
+		for wakeup.Wait(ctx, c.changed) {
 			limited, release := context.WithTimeout(ctx, reportBudget)
 			ep, err := c.cfg.Daemon.GetEndpoint(limited, b.Endpoint.Generation)
 			release()
-			if err == nil && !resolvconf.Equal(c.dnsFor(ep), offered) {
+			if err != nil {
+				c.changed.Send()
+				wakeup.Sleep(ctx, reportAgain)
+			} else if !resolvconf.Equal(c.dnsFor(ep), offered) {
 				b.Endpoint.DNS = ep.DNS
 				cancel(&data.StopError{Reason: pump.Reconfigure, Text: "the DNS settings have changed"})
 			}

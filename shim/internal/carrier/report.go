@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"mknet/internal/wakeup"
 	"mknet/shim/internal/binding"
 	"mknet/spec/api"
 	"mknet/spec/crash"
@@ -76,15 +77,28 @@ func (r *reporter) run(ctx context.Context, stopping <-chan struct{}) {
 		if err := r.report(ctx); err != nil {
 			r.c.cfg.Log.Debug("counters not reported", "generation", r.gen.String(), "err", err)
 			wait = reportAgain
+			r.c.idle.Report.Send()
 		}
-		t := time.NewTimer(wait)
+		if !r.awaitNews(wait, stopping) {
+			return
+		}
+	}
+}
+
+// awaitNews returns true at once after a change of the status. New counters must wait for the pause.
+func (r *reporter) awaitNews(pause time.Duration, stopping <-chan struct{}) bool {
+	paused := time.After(pause)
+	var counted wakeup.Signal
+	for {
 		select {
 		case <-stopping:
-			t.Stop()
-			return
-		case <-t.C:
+			return false
 		case <-r.c.reportNow:
-			t.Stop()
+			return true
+		case <-paused:
+			counted = r.c.idle.Report
+		case <-counted:
+			return true
 		}
 	}
 }

@@ -110,7 +110,8 @@ func sweep(ctx context.Context, dir string, ours endpoint.Generation) {
 		if gen == ours {
 			continue
 		}
-		conn, err := dial(ctx, dir, gen)
+		// A live socket refuses the wrong type with EPROTOTYPE, and its shim sleeps on.
+		conn, err := new(net.Dialer).DialContext(ctx, "unixgram", path(dir, gen))
 		if err == nil {
 			_ = conn.Close()
 		} else if errors.Is(err, syscall.ECONNREFUSED) {

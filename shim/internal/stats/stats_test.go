@@ -123,3 +123,19 @@ func TestServesAgainAfterExhaustion(t *testing.T) {
 		t.Errorf("with descriptors again: %s, %v", b, err)
 	}
 }
+
+func TestNewShimDoesNotWakeOthers(t *testing.T) {
+	dir := t.TempDir() + "/mk-shim"
+	gen := endpoint.NewGeneration()
+	asked := 0
+	for _, g := range []endpoint.Generation{gen, endpoint.NewGeneration()} {
+		stop, err := Serve(t.Context(), dir, g, func() any { asked++; return asked })
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer stop()
+	}
+	if got, err := Read(t.Context(), dir, gen); err != nil || strings.TrimSpace(string(got)) != "1" {
+		t.Errorf("the first shim has answered %s times, want once (%v)", got, err)
+	}
+}

@@ -132,6 +132,9 @@ func (c *Child) WaitLink(t testing.TB) {
 // AgentLog returns the log file of all agents of this child.
 func (c *Child) AgentLog() string { return c.dir + "/agent.log" }
 
+// ShimLog returns the log file of all shims of this child.
+func (c *Child) ShimLog() string { return c.dir + "/shim.log" }
+
 // Halt ends shim and agent if they run.
 func (c *Child) Halt(t testing.TB) {
 	t.Helper()

@@ -31,7 +31,7 @@ const (
 	haltTime = 5 * time.Second
 	// drainTime lets a shim read the status that the agent has sent just before its machine ended.
 	drainTime = time.Second
-	// drainTimeOnline is that time while the shim still has its session. It exceeds the shim's keepalive.
+	// drainTimeOnline is that time while the shim still has its session. It lets the shim notice the end.
 	drainTimeOnline = 10 * time.Second
 )
 

@@ -1,0 +1,47 @@
+// Package idle lets the timers of shim and agent rest while their link has no traffic.
+package idle
+
+import (
+	"context"
+
+	"mknet/internal/wakeup"
+)
+
+// Rest is the pause between the pings of an idle link, as a multiple of its keepalive time.
+type Rest int
+
+const (
+	// ShimRest is short, because only a write shows that a child has rebooted under a VMM that keeps its connections.
+	ShimRest Rest = 3
+	// AgentRest can be long, because a new shim replaces the session of a dead one.
+	AgentRest Rest = 12
+)
+
+// Link wakes the timers of one link. It outlives the link's sessions. The zero value wakes nobody.
+type Link struct {
+	Rest   Rest
+	Ping   wakeup.Signal // the pump must find out whether the peer lives
+	Report wakeup.Signal // mknetd needs the counters
+}
+
+// NewLink returns a link whose timers may rest.
+func NewLink(rest Rest) Link {
+	return Link{Rest: rest, Ping: wakeup.NewSignal(), Report: wakeup.NewSignal()}
+}
+
+// Wake is for a packet on its way to the peer, and for an operator's question.
+func (l Link) Wake() {
+	l.Ping.Send()
+	l.Report.Send()
+}
+
+type key struct{}
+
+// With gives the link to the pump that runs with the returned context.
+func With(ctx context.Context, l Link) context.Context { return context.WithValue(ctx, key{}, l) }
+
+// From returns the link of With, or the zero Link.
+func From(ctx context.Context) Link {
+	l, _ := ctx.Value(key{}).(Link)
+	return l
+}
