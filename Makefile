@@ -10,7 +10,7 @@ export PATH := $(PATH):/usr/sbin:/sbin:/usr/local/go/bin
 VERSION ?= $(shell scripts/version.sh)
 export VERSION := $(VERSION)
 GOBUILD := go build -trimpath -ldflags '-s -w -X mknet/spec/version.Version=$(VERSION)'
-BIN     ?= bin
+BIN     := bin
 
 # No target is a file, except bin/other/mknetd.
 .PHONY: $(shell sed -nE 's/^([a-z][a-z0-9-]*):.*/\1/p' Makefile)
@@ -47,6 +47,7 @@ generate: bpf-tools ## compile the eBPF programs; their objects are committed
 
 install: build ## install and start mknet; you can set DESTDIR and PREFIX
 	deploy/install.sh
+	@scripts/go-faults.sh
 
 uninstall: ## remove mknet from this machine, with its configuration
 	deploy/uninstall.sh
@@ -56,8 +57,9 @@ deb: dist-$(shell go env GOARCH) ## make the Debian package for this machine, in
 image: build reference ## make mknetd's image for Kubernetes, bin/mknet.tar (OCI)
 	@scripts/setup.sh
 	scripts/image.sh bin/mknet.tar
+	@scripts/go-faults.sh
 
-bench: bench-pump bench-vsock bench-children bench-pods bench-policy bench-node bench-sandbox bench-job ## run every benchmark
+bench: bench-pump bench-vsock bench-vm bench-children bench-pods bench-policy bench-node bench-sandbox bench-job ## run every benchmark
 
 clean: ## remove all built files
 	rm -rf bin
@@ -174,7 +176,10 @@ bench-pump: setup build ## the packet pump and other programs
 bench-vsock: setup build-demo ## the pump and other programs on AF_VSOCK, in QEMU
 	@tests/bench/make.sh vsock
 
-bench-children: setup build ## the memory and idle CPU of 100 connected children
+bench-vm: setup build ## the work of one QEMU guest on a TAP, on passt, and as a child
+	@tests/bench/make.sh vm
+
+bench-children: setup build ## the memory and idle CPU of 100 and of 1,000 connected children
 	@tests/bench/make.sh children
 
 bench-pods: setup build reference ## the traffic between two pods, with plain routing, ptp and bridge
@@ -260,3 +265,4 @@ dist-%:
 	scripts/archive.sh bin/$(tree)
 	tar -C bin --owner=0 --group=0 -czf bin/dist/$(tree).tar.gz $(tree)
 	scripts/deb.sh bin/$(tree) $(VERSION) $* bin/dist/$(tree).deb
+	@scripts/go-faults.sh

@@ -13,11 +13,26 @@ import (
 	"mknet/tests/lab/process"
 )
 
-func TestPagesNameTheGoVersion(t *testing.T) {
-	version := regexp.MustCompile(`(?m)^go (\S+)`).FindStringSubmatch(netlab.Output(t, "cat", "../../../go.mod"))[1]
-	for _, page := range []string{"README.md", "spec/go.md"} {
-		if !strings.Contains(netlab.Output(t, "cat", "../../../"+page), "Go "+version) {
-			t.Errorf("%s does not name Go %s", page, version)
+func TestPagesNameOneGoVersion(t *testing.T) {
+	const script = repository + "/scripts/go-faults.sh"
+	version := regexp.MustCompile(`wanted=(\S+)`).FindStringSubmatch(read(t, script))[1]
+	netlab.Contains(t, read(t, repository+"/README.md"), "Go "+version)
+	for _, page := range sources(t, ".md") {
+		for _, named := range regexp.MustCompile(`Go 1\.\d+\.\d+`).FindAllString(read(t, page), -1) {
+			if named != "Go "+version {
+				t.Errorf("%s names %s, want Go %s", page, named, version)
+			}
+		}
+	}
+	dir := t.TempDir()
+	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
+	for installed, warns := range map[string]bool{
+		"1.26.8": true, version: false, "1.26.11": false, "1.27.0 X:aliases": false,
+	} {
+		netlab.Must(t, os.WriteFile(dir+"/go", []byte("#!/bin/sh\necho go"+installed), 0o755))
+		out, err := exec.Command(script).CombinedOutput()
+		if err != nil || strings.Contains(string(out), "known faults") != warns {
+			t.Errorf("Go %s: %q, %v", installed, out, err)
 		}
 	}
 }
