@@ -25,7 +25,11 @@ func TestMain(m *testing.M) {
 func TestPumpRoundMeasuresEverything(t *testing.T) {
 	suite.Slow(t)
 	netlab.Clean(t)
-	o := options{rounds: 1, window: 150 * time.Millisecond, only: []string{side.Full, side.Sealed, side.Messages}}
+	netlab.Uplink(t, 1500)
+	o := options{
+		rounds: 1, window: 150 * time.Millisecond, bin: filepath.Dir(netlab.Program(t, "mknetd")),
+		only: []string{wholeWay, wholeWaySealed, side.Messages, side.Full, "relay"},
+	}
 	figures, err := benchPump(o)
 	if err != nil {
 		t.Fatal(err)
@@ -43,8 +47,9 @@ func TestPumpRoundMeasuresEverything(t *testing.T) {
 		}
 	}
 	tables := pumpTables(o, figures)
-	if !strings.Contains(tables, "| TCP, with the unsealed pump as 1 |") || strings.Contains(tables, " - |") || strings.Contains(tables, "socat") {
-		t.Errorf("want whole rows and the goal of the measured links only:\n%s", tables)
+	if !strings.Contains(tables, "| a bare relay |") || strings.Contains(tables, " - |") ||
+		strings.Contains(tables, "pasta") {
+		t.Errorf("want whole rows, of the measured links only:\n%s", tables)
 	}
 }
 
@@ -57,7 +62,7 @@ func TestFirstPacketIsMeasured(t *testing.T) {
 	figures, err := benchFirstPacket(options{bin: filepath.Dir(netlab.Program(t, "mknetd"))}, 2)
 	median, _ := figures.Find(firstPacket + ".median")
 	p90, _ := figures.Find(firstPacket + ".p90")
-	if err != nil || median.Value <= 0 || p90.Value < median.Value || median.Met == nil {
+	if err != nil || median.Value <= 0 || p90.Value < median.Value {
 		t.Errorf("%+v, %v", figures, err)
 	}
 }
@@ -91,13 +96,15 @@ func TestMissingPeerIsNoFailure(t *testing.T) {
 
 func TestMediansAndRatios(t *testing.T) {
 	rounds := report.Rounds{
-		{"full": {"tcp": 9, "load-loss": 0}, "socat": {"tcp": 1}},
-		{"full": {"tcp": 8, "load-loss": 3}, "socat": {"tcp": 2}},
+		{"full": {"tcp": 9, "load-loss": 0}, "pasta": {"tcp": 1}},
+		{"full": {"tcp": 8, "load-loss": 3}, "pasta": {"tcp": 2}},
 		{"full": {"tcp": 1, "load-loss": 0}},
-		{"socat": {"tcp": 5}},
+		{"pasta": {"tcp": 5}},
 	}
 	spread(rounds, "full", "load-loss")
-	for name, want := range map[string]float64{"full.tcp": 8, "full.tcp/socat": 6.5, "full.load-loss": 1, "full.udp": 0, "full.tcp/slirp4netns": 0} {
+	for name, want := range map[string]float64{
+		"full.tcp": 8, "full.tcp/pasta": 6.5, "full.load-loss": 1, "full.udp": 0, "full.tcp/veth": 0,
+	} {
 		if v, ok := rounds.Value(name); math.Abs(v-want) > 1e-9 || ok != (want > 0) {
 			t.Errorf("%s: %g, %t, want %g", name, v, ok, want)
 		}

@@ -24,7 +24,7 @@ func pumpChart(figures report.Figures) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="sans-serif" font-size="13">
 <rect width="100%%" height="100%%" fill="white"/>
-<text x="%d" y="24" font-weight="bold">TCP between two network namespaces, Gbit/s</text>
+<text x="%d" y="24" font-weight="bold">TCP from a network namespace to a server, Gbit/s</text>
 `, width, top+row*len(bars)+10, left)
 	for i, bar := range bars {
 		y, length, color := top+row*i, longest*bar.Value/bars[0].Value, "#adb5bd"

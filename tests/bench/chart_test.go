@@ -18,12 +18,17 @@ func TestChartIsToScale(t *testing.T) {
 			Width string `xml:"width,attr"`
 		} `xml:"rect"`
 	}
-	chart := pumpChart(report.Figures{{Name: "socat.tcp", Value: 1}, {Name: "socat.cpu", Value: 9}, {Name: "pasta.tcp", Value: 4}})
+	chart := pumpChart(report.Figures{
+		{Name: "gvisor-tap-vsock.tcp", Value: 1},
+		{Name: "gvisor-tap-vsock.cpu", Value: 9},
+		{Name: "pasta.tcp", Value: 4},
+	})
 	if err := xml.Unmarshal([]byte(chart), &svg); err != nil {
 		t.Fatal(err)
 	}
-	if len(svg.Bars) != 3 || svg.Bars[1].Width != "380" || svg.Bars[2].Width != "95" || !slices.Equal(svg.Texts[1:], []string{"pasta", "4.00", "socat", "1.00"}) {
-		t.Errorf("want pasta first, with four times the bar of socat:\n%s", chart)
+	if len(svg.Bars) != 3 || svg.Bars[1].Width != "380" || svg.Bars[2].Width != "95" ||
+		!slices.Equal(svg.Texts[1:], []string{"pasta", "4.00", "gvisor-tap-vsock", "1.00"}) {
+		t.Errorf("want pasta first, with four times the other bar:\n%s", chart)
 	}
 }
 

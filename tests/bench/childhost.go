@@ -13,6 +13,7 @@ import (
 	"mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
+	"mknet/tests/bench/side"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/process"
 )
@@ -27,6 +28,7 @@ type childHost struct {
 // hostedChild is an endpoint with its shim, which dials the agent's Unix socket.
 type hostedChild struct {
 	name         string // of its namespace
+	endpoint     endpoint.Endpoint
 	release      api.ReleaseRequest
 	shim         *process.Process
 	agentCommand []string         // to run in the namespace
@@ -58,30 +60,45 @@ func (h *childHost) stop() error {
 	return errors.Join(stopped, purged, os.RemoveAll(h.dir))
 }
 
-func (h *childHost) addChild(name string) (*hostedChild, error) {
+// listOfInternet confines a child to the rig's one server.
+var listOfInternet = endpoint.List(
+	fmt.Sprintf(`{"entries": ["%[1]s:*", "%[1]s:*/udp", "%[1]s/icmp"]}`, netlab.InternetAddr))
+
+// provision makes only the endpoint, with an allow list.
+func (h *childHost) provision(name string) (*hostedChild, error) {
 	sandbox := endpoint.Sandbox{ID: name, Generation: rand.Text()}
 	request := api.ProvisionRequest{Sandbox: sandbox}
 	request.Attachment = endpoint.Attachment{Network: "children", ContainerID: name, IfName: "eth0"}
+	request.MTUBytes = side.MTUBytes
+	request.List = listOfInternet
 	made, err := h.client.Provision(context.Background(), request)
 	if err != nil {
 		return nil, err
 	}
-	c := &hostedChild{name: name, release: api.ReleaseRequest{Generation: made.Endpoint.Generation, Sandbox: sandbox}}
-	if err := h.startShim(c); err != nil {
+	release := api.ReleaseRequest{Generation: made.Endpoint.Generation, Sandbox: sandbox}
+	return &hostedChild{name: name, endpoint: made.Endpoint, release: release}, nil
+}
+
+// addChild makes an endpoint, its shim, and the child's namespace.
+func (h *childHost) addChild(name string) (*hostedChild, error) {
+	c, err := h.provision(name)
+	if err != nil {
+		return nil, err
+	}
+	if err := errors.Join(netlab.MakeNamespace(name), h.startShim(c)); err != nil {
 		return nil, errors.Join(err, h.removeChild(c))
 	}
 	return c, nil
 }
 
-// startShim also prepares the child's boot, with the token on its command line.
-func (h *childHost) startShim(c *hostedChild) error {
+// startShim also prepares the child's boot, with the token on its command line. The flags override the usual ones.
+func (h *childHost) startShim(c *hostedChild, flags ...string) error {
 	dir := filepath.Join(h.dir, c.name)
 	sandbox := c.release.Sandbox
 	token := session.NewToken()
 	cmdline := fmt.Appendf(nil, "mknet.sandbox=%s mknet.generation=%s mknet.token=%x",
 		sandbox.ID, sandbox.Generation, token[:])
 	err := errors.Join(
-		netlab.MakeNamespace(c.name),
 		os.MkdirAll(dir, 0o700),
 		session.ReplaceTokenFile(dir+"/token", token),
 		os.WriteFile(dir+"/cmdline", cmdline, 0o600))
@@ -93,14 +110,21 @@ func (h *childHost) startShim(c *hostedChild) error {
 		filepath.Join(h.bin, "mk-agent"), "run", "--listen", agent,
 		"--cmdline", dir + "/cmdline", "--state-dir", dir + "/agent", "--resolv-conf", dir + "/resolv.conf",
 	}
-	c.shim, err = process.Start(dir+"/shim.log", exec.Command(filepath.Join(h.bin, "mk-shim"), "run",
+	args := []string{
+		"run",
 		"--socket", h.socket(), "--endpoint", c.release.Generation.String(),
 		"--sandbox-id", sandbox.ID, "--sandbox-generation", sandbox.Generation,
-		"--agent", agent, "--token", dir+"/token", "--stats-dir", h.dir+"/stats"))
+		"--agent", agent, "--token", dir + "/token", "--stats-dir", h.dir + "/stats",
+	}
+	c.shim, err = process.Start(dir+"/shim.log", exec.Command(filepath.Join(h.bin, "mk-shim"), append(args, flags...)...))
 	return err
 }
 
 func (h *childHost) removeChild(c *hostedChild) error {
+	return errors.Join(h.release(c), netlab.RemoveNamespace(c.name))
+}
+
+func (h *childHost) release(c *hostedChild) error {
 	var stopped error
 	for _, p := range []*process.Process{c.shim, c.agent} {
 		if p != nil {
@@ -108,5 +132,5 @@ func (h *childHost) removeChild(c *hostedChild) error {
 		}
 	}
 	_, released := h.client.Release(context.Background(), c.release)
-	return errors.Join(stopped, released, netlab.RemoveNamespace(c.name))
+	return errors.Join(stopped, released)
 }

@@ -3,9 +3,15 @@ package main
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"slices"
+	"strconv"
 	"time"
 
 	"github.com/prometheus/procfs"
+	"golang.org/x/sync/errgroup"
 
 	"mknet/tests/bench/report"
 	"mknet/tests/bench/side"
@@ -13,74 +19,167 @@ import (
 	"mknet/tests/lab/process"
 )
 
-const burst = 100 * time.Millisecond // of TCP in each direction, to fill the buffers of the bulk lane
+const (
+	burst = 100 * time.Millisecond // of TCP in each direction, to fill the buffers of the bulk lane
+	// settleTime is for the last reports and pings after traffic.
+	settleTime = 15 * time.Second
+	// mostBursts is the largest host whose children all get a burst, one after the other.
+	mostBursts = 100
+	// supervised is how many more children `mknetd child run` starts.
+	supervised = 5
+)
 
-var childPrograms = []string{"mk-shim", "mk-agent", "mknetd"}
-
-// idleMeasures are sums over all processes of a program.
+// idleMeasures are means over the processes of a program.
 var idleMeasures = []report.Column{
-	{Measure: "pss", Head: "PSS", Format: "%.0f", Unit: "MiB"},
-	{Measure: "private", Head: "private", Format: "%.0f", Unit: "MiB"},
-	{Measure: "cpu", Head: "CPU", Format: "%.2f", Unit: "% of a core"},
-	{Measure: "wakeups", Head: "wake-ups", Format: "%.0f", Unit: "1/s"},
+	{Measure: "own", Head: "own memory", Format: "%.1f", Unit: "MiB"},
+	{Measure: "threads", Head: "threads", Format: "%.0f", Unit: "number"},
+	{Measure: "cpu", Head: "CPU", Format: "%.0f", Unit: "us/s"},
+	{Measure: "wakeups", Head: "wake-ups", Format: "%.1f", Unit: "1/s"},
 }
 
-// benchChildren measures the cost of connected, idle children: new ones, and again after traffic.
+// crowd is a host with connected children.
+type crowd struct {
+	*childHost
+	children []*hostedChild
+	runs     []*process.Process // of `mknetd child run`
+	window   time.Duration
+	samples  map[string]report.Sample
+	rows     []tableRow
+}
+
+// benchChildren measures the cost of connected children: idle, beside busy ones, and after traffic.
 func benchChildren(o options) (figures report.Figures, err error) {
-	if err := errors.Join(netlab.AddUplink(), internet.Settle()); err != nil {
-		return nil, err
-	}
 	host, err := startChildHost(o.bin)
 	if err != nil {
 		return nil, err
 	}
-	var children []*hostedChild
-	defer func() {
-		for _, c := range children {
-			err = errors.Join(err, host.removeChild(c))
-		}
-		err = errors.Join(err, host.stop())
-	}()
-	programs := map[string][]*process.Process{"mknetd": {host.mknetd}}
-	for i := range o.children {
-		c, err := host.addChild(fmt.Sprintf("child%d", i))
-		if err != nil {
-			return nil, err
-		}
-		children = append(children, c)
-		agent := inside(c.name, c.agentCommand[0], c.agentCommand[1:]...)
-		c.agent, err = process.StartReady(host.dir+"/agents.log", agent, c.ping)
-		if err != nil {
-			return nil, err
-		}
-		programs["mk-shim"] = append(programs["mk-shim"], c.shim)
-		programs["mk-agent"] = append(programs["mk-agent"], c.agent)
-	}
-	fresh, err := watchIdle(programs, o.idle)
+	c := &crowd{childHost: host, window: o.idle, samples: map[string]report.Sample{}}
+	defer func() { err = errors.Join(err, c.close()) }()
+	before, err := availableMiB()
 	if err != nil {
 		return nil, err
 	}
-	for _, c := range children {
-		if err := errors.Join(c.stream("source", "sink"), c.stream("sink", "source")); err != nil {
-			return nil, err
-		}
+	if err := c.connect(o.children); err != nil {
+		return nil, err
 	}
-	used, err := watchIdle(programs, o.idle)
+	if err := c.watch("idle", c.programs(0)); err != nil {
+		return nil, err
+	}
+	after, err := availableMiB()
 	if err != nil {
 		return nil, err
 	}
-
-	round := map[string]report.Sample{}
-	var rows []tableRow
-	for _, name := range childPrograms {
-		round[name+".new"] = fresh[name]
-		round[name+".used"] = used[name]
-		rows = append(rows, tableRow{name + ".new", name}, tableRow{name + ".used", name + ", after traffic"})
+	speed, err := c.watchBesideTraffic(max(o.children/100, 1))
+	if err != nil {
+		return nil, err
 	}
-	figures = tableFigures(report.Rounds{round}, rows, idleMeasures)
-	fmt.Printf("\n%s; sums for %d children, idle for %s.\n\n", machine(), o.children, o.idle)
-	fmt.Print(markdownTable("program", rows, idleMeasures, figures))
+	if o.children <= mostBursts {
+		if err := errors.Join(c.watchAfterTraffic(), c.watchSupervised()); err != nil {
+			return nil, err
+		}
+	}
+	figures = append(tableFigures(report.Rounds{c.samples}, c.rows, idleMeasures),
+		report.Figure{Name: "host.memory", Value: (before - after) / float64(o.children), Unit: "MiB"},
+		report.Figure{Name: "busy.tcp", Value: speed / 1e9, Unit: "Gbit/s"})
+	fmt.Printf("\n%s; each process of %d children, watched for %s.\n\n", machine(), o.children, o.idle)
+	fmt.Print(markdownTable("program", c.rows, idleMeasures, figures))
+	fmt.Printf("\nEach child takes %.1f MiB of the host, with its agent and the kernel's share. The busy ones carry %.2f Gbit/s.\n",
+		(before-after)/float64(o.children), speed/1e9)
 	return figures, nil
+}
+
+func (c *crowd) connect(children int) error {
+	for i := range children {
+		child, err := c.addChild(fmt.Sprintf("child%d", i))
+		if err != nil {
+			return err
+		}
+		c.children = append(c.children, child)
+		agent := inside(child.name, child.agentCommand[0], child.agentCommand[1:]...)
+		child.agent, err = process.StartReady(c.dir+"/agents.log", agent, child.ping)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *crowd) close() error {
+	var all errgroup.Group
+	all.SetLimit(16)
+	for _, run := range c.runs {
+		_ = run.Stop() // its status is that of the signal
+	}
+	for _, child := range c.children {
+		all.Go(func() error { return c.removeChild(child) })
+	}
+	return errors.Join(all.Wait(), c.stop())
+}
+
+// programs returns the PIDs of mknetd, and those of the children from this index on.
+func (c *crowd) programs(from int) map[string][]int {
+	pids := map[string][]int{"mknetd": {c.mknetd.Process.Pid}}
+	for _, child := range c.children[from:] {
+		pids["mk-shim"] = append(pids["mk-shim"], child.shim.Process.Pid)
+		pids["mk-agent"] = append(pids["mk-agent"], child.agent.Process.Pid)
+	}
+	return pids
+}
+
+// watchBesideTraffic watches the other children while the first ones send all they can. It returns their bits a second.
+func (c *crowd) watchBesideTraffic(busy int) (speed float64, err error) {
+	results := make([]side.Result, busy)
+	var streams errgroup.Group
+	for i, child := range c.children[:busy] {
+		streams.Go(func() (err error) {
+			results[i], err = child.stream("source", "sink", 6000+i, settleTime+c.window)
+			return err
+		})
+	}
+	err = errors.Join(c.watch("beside busy ones", c.programs(busy)), streams.Wait())
+	for _, r := range results {
+		speed += r.BitsPerSecond
+	}
+	return speed, err
+}
+
+func (c *crowd) watchAfterTraffic() error {
+	for _, child := range c.children {
+		_, errOut := child.stream("source", "sink", 6000, burst)
+		_, errIn := child.stream("sink", "source", 6000, burst)
+		if err := errors.Join(errOut, errIn); err != nil {
+			return err
+		}
+	}
+	return c.watch("after traffic", c.programs(0))
+}
+
+// watchSupervised measures the two processes that `mknetd child run` adds to a shim.
+func (c *crowd) watchSupervised() error {
+	const launcher = `echo "$0" > $1.cmdline; exec unshare --net mk-agent run --listen unix://$1 \
+		--cmdline $1.cmdline --state-dir $1.state --resolv-conf none`
+	for i := range supervised {
+		name := fmt.Sprintf("run%d", i)
+		socket := c.dir + "/" + name
+		cmd := exec.Command(c.bin+"/mknetd", "child", "run", name, "--config", c.dir+"/config.yaml",
+			"--allow", netlab.InternetAddr, "--agent", "unix://"+socket, "--", "sh", "-c", launcher, "{cmdline}", socket)
+		cmd.Env = append(os.Environ(), "PATH="+c.bin+":"+os.Getenv("PATH"))
+		run, err := process.StartReady(c.dir+"/runs.log", cmd, process.Listens(socket))
+		if err != nil {
+			return err
+		}
+		c.runs = append(c.runs, run)
+	}
+	pids := map[string][]int{}
+	all, err := procfs.AllProcs()
+	for _, p := range all {
+		stat, _ := p.Stat() // it may have ended
+		if slices.ContainsFunc(c.runs, func(run *process.Process) bool { return run.Process.Pid == stat.PPID }) {
+			pids["child run, its front"] = append(pids["child run, its front"], stat.PPID)
+			pids["child run, its supervisor"] = append(pids["child run, its supervisor"], p.PID)
+		}
+	}
+	return errors.Join(err, c.watch("idle", pids))
 }
 
 func (c *hostedChild) ping() error {
@@ -88,46 +187,55 @@ func (c *hostedChild) ping() error {
 	return err
 }
 
-func (c *hostedChild) stream(client, server string) error {
-	_, err := side.Pair(
-		inside(internet.Name, self, side.Command, "tcp", "-listen", "-as", server, "-for", burst.String()),
-		inside(c.name, self, side.Command, "tcp", "-to", netlab.InternetAddr, "-as", client, "-for", burst.String()))
+func (c *hostedChild) stream(client, server string, port int, window time.Duration) (side.Result, error) {
+	both := []string{side.Command, "tcp", "-port", strconv.Itoa(port), "-for", window.String(), "-as"}
+	return side.Pair(
+		inside(internet.Name, self, append(both, server, "-listen")...),
+		inside(c.name, self, append(both, client, "-to", netlab.InternetAddr)...))
+}
+
+// watch adds a row for each program: its work during the window, and its memory at the end.
+func (c *crowd) watch(state string, programs map[string][]int) error {
+	time.Sleep(settleTime)
+	begin := time.Now()
+	before, err := programMeans(programs)
+	if err != nil {
+		return err
+	}
+	time.Sleep(c.window - time.Since(begin))
+	seconds := time.Since(begin).Seconds()
+	after, err := programMeans(programs)
+	for _, name := range slices.Sorted(maps.Keys(after)) {
+		s := after[name]
+		s["cpu"] = (s["cpu"] - before[name]["cpu"]) / seconds
+		s["wakeups"] = (s["wakeups"] - before[name]["wakeups"]) / seconds
+		title := name + ", " + state
+		c.samples[title] = s
+		c.rows = append(c.rows, tableRow{title, title})
+	}
 	return err
 }
 
-// watchIdle returns each program's work during the window, and its memory at the end.
-func watchIdle(programs map[string][]*process.Process, window time.Duration) (map[string]report.Sample, error) {
-	begin := time.Now()
-	before, err := programTotals(programs)
-	if err != nil {
-		return nil, err
-	}
-	time.Sleep(window)
-	seconds := time.Since(begin).Seconds()
-	after, err := programTotals(programs)
-	for name, s := range after {
-		s["cpu"] = 100 * (s["cpu"] - before[name]["cpu"]) / seconds
-		s["wakeups"] = (s["wakeups"] - before[name]["wakeups"]) / seconds
-	}
-	return after, err
-}
-
-// programTotals returns idleMeasures, but with the CPU seconds and wake-ups since the start.
-func programTotals(programs map[string][]*process.Process) (map[string]report.Sample, error) {
-	totals := map[string]report.Sample{}
-	for _, name := range childPrograms {
-		totals[name] = report.Sample{}
-		for _, p := range programs[name] {
-			if err := addProcess(totals[name], p); err != nil {
+// programMeans returns idleMeasures, but with the CPU time and wake-ups since the start.
+func programMeans(programs map[string][]int) (map[string]report.Sample, error) {
+	means := map[string]report.Sample{}
+	for _, name := range slices.Sorted(maps.Keys(programs)) {
+		s := report.Sample{}
+		for _, pid := range programs[name] {
+			if err := addProcess(s, pid); err != nil {
 				return nil, fmt.Errorf("%s: %w", name, err)
 			}
 		}
+		for measure := range s {
+			s[measure] /= float64(len(programs[name]))
+		}
+		means[name] = s
 	}
-	return totals, nil
+	return means, nil
 }
 
-func addProcess(s report.Sample, p *process.Process) error {
-	threads, err := procfs.AllThreads(p.Process.Pid)
+func addProcess(s report.Sample, pid int) error {
+	threads, err := procfs.AllThreads(pid)
 	if err != nil {
 		return err
 	}
@@ -136,11 +244,24 @@ func addProcess(s report.Sample, p *process.Process) error {
 		if err != nil {
 			return err
 		}
+		s["threads"]++
 		s["wakeups"] += float64(status.VoluntaryCtxtSwitches)
+		if thread.PID == pid {
+			s["own"] += float64(status.RssAnon) / (1 << 20)
+		}
 	}
-	memory, err := threads[0].ProcSMapsRollup()
-	s["pss"] += float64(memory.Pss) / (1 << 20)
-	s["private"] += float64(memory.PrivateClean+memory.PrivateDirty) / (1 << 20)
-	s["cpu"] += ownTime(p).Seconds()
-	return err
+	s["cpu"] += float64(timeOfPID(pid).Microseconds())
+	return nil
+}
+
+func availableMiB() (float64, error) {
+	proc, err := procfs.NewDefaultFS()
+	if err != nil {
+		return 0, err
+	}
+	info, err := proc.Meminfo()
+	if err != nil {
+		return 0, err
+	}
+	return float64(*info.MemAvailableBytes) / (1 << 20), nil
 }

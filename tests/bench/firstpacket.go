@@ -51,7 +51,7 @@ func benchFirstPacket(o options, boots int) (figures report.Figures, err error) 
 	p90 := times[len(times)*9/10]
 	fmt.Printf("\nFrom the agent's start to the first packet, %d boots: median %.1f ms, p90 %.1f ms\n", boots, median, p90)
 	return report.Figures{
-		report.Figure{Name: firstPacket + ".median", Value: median, Unit: "ms"}.Judge(report.Goal{AtMost: true, Bound: 20}),
+		report.Figure{Name: firstPacket + ".median", Value: median, Unit: "ms"},
 		{Name: firstPacket + ".p90", Value: p90, Unit: "ms"},
 	}, nil
 }

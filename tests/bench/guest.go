@@ -122,9 +122,14 @@ func (n *node) streams(window time.Duration, s report.Sample) error {
 
 // ownTime is processorTime without children and without rounding; 0 without a process.
 func ownTime(p *process.Process) time.Duration {
-	var t unix.Timespec
-	if p != nil {
-		_ = unix.ClockGettime(int32(^p.Process.Pid<<3|2), &t) // clock_getcpuclockid(3)
+	if p == nil {
+		return 0
 	}
+	return timeOfPID(p.Process.Pid)
+}
+
+func timeOfPID(pid int) time.Duration {
+	var t unix.Timespec
+	_ = unix.ClockGettime(int32(^pid<<3|2), &t) // clock_getcpuclockid(3)
 	return time.Duration(t.Nano())
 }

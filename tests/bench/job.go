@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"mknet/tests/bench/report"
-	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/process"
 )
 
@@ -22,9 +21,6 @@ const streamMB = 100
 
 // benchJob measures the start of `mknetd run --child`, and the streams of a job.
 func benchJob(o options) (figures report.Figures, err error) {
-	if err := errors.Join(netlab.AddUplink(), internet.Settle()); err != nil {
-		return nil, err
-	}
 	cmd := exec.Command("unshare", "--pid", "--fork", "--kill-child", "--mount-proc", "bash", "-o", "pipefail")
 	cmd.Env = append(os.Environ(), "PATH="+o.bin+":"+os.Getenv("PATH"), "KERNEL="+o.bin+"/kernels/"+o.kernel)
 	shell, err := process.StartShell("/run/bench.log", cmd)

@@ -25,15 +25,16 @@ type link struct {
 }
 
 var links = []link{
-	{name: side.Sealed, title: "mknet, sealed", start: ours(side.Sealed)},
-	{name: side.Messages, title: "mknet, sealed, messages of 4,028 bytes", start: ours(side.Messages)},
-	{name: "wireguard-go", title: "wireguard-go (encrypts)", peer: true, start: wireguard},
-	{name: side.Full, title: "mknet, unsealed", start: ours(side.Full)},
+	{name: wholeWay, title: "mknet", start: realChild()},
 	{name: "pasta", title: "pasta", peer: true, start: pasta(mtu)},
 	{name: "pasta-65520", title: "pasta, its default MTU of 65,520", peer: true, start: pasta("65520")},
-	{name: "slirp4netns", title: "slirp4netns", peer: true, start: slirp},
-	{name: "gvisor-tap-vsock", title: "gvisor-tap-vsock", peer: true, start: gvisor},
-	{name: "socat", title: "socat", peer: true, start: socat},
+	{name: "gvisor-tap-vsock", title: "gvisor-tap-vsock", peer: true, start: gvisor(side.MTUBytes)},
+	{name: "gvisor-4000", title: "gvisor-tap-vsock, its own MTU of 4,000", peer: true, start: gvisor(4000)},
+	{name: wholeWaySealed, title: "mknet, sealed", start: realChild("--sealed")},
+	{name: side.Messages, title: "mknet, sealed, as on Multikernel Linux", start: childOnMessages},
+	{name: "wireguard-go", title: "wireguard-go (encrypts)", peer: true, start: wireguard},
+	{name: side.Full, title: "the pump alone", start: ours("pump", side.Full)},
+	{name: "relay", title: "a bare relay", start: ours("relay", "")},
 	{name: "veth", title: "a veth, without a program", start: func(l *lab) error { return l.veth(side.MTUBytes, nearIP, farIP) }},
 }
 
@@ -72,11 +73,11 @@ func (l *lab) socket() string {
 	return "unix://" + l.dir + "/link.sock"
 }
 
-// ours starts both ends of our pump.
-func ours(mode string) func(l *lab) error {
+// ours starts both ends of a program of package side, from TUN to TUN.
+func ours(program, mode string) func(l *lab) error {
 	return func(l *lab) error {
 		for _, ns := range []string{far, near} {
-			err := l.start(ns, self, side.Command, "pump", "-mode", mode, "-tun", "mkn0",
+			err := l.start(ns, self, side.Command, program, "-mode", mode, "-tun", "mkn0",
 				"-socket", l.socket(), fmt.Sprintf("-listen=%t", ns == far))
 			if err != nil {
 				return err
@@ -84,26 +85,6 @@ func ours(mode string) func(l *lab) error {
 		}
 		return l.tuns()
 	}
-}
-
-func socat(l *lab) error {
-	tun := func(ip string) string { return "TUN:" + ip + "/24,tun-name=mkn0,iff-up,iff-no-pi" }
-	listen := "UNIX-LISTEN:" + l.dir + "/socat.sock"
-	connect := "UNIX-CONNECT:" + l.dir + "/socat.sock"
-	if l.vsock {
-		listen = "VSOCK-LISTEN:" + vsockPort
-		connect = "VSOCK-CONNECT:" + loopbackCID + ":" + vsockPort
-	}
-	// Type 5 is SOCK_SEQPACKET, which keeps the boundaries of packets.
-	return errors.Join(
-		l.start(far, "socat", "-b", "65536", listen+",type=5", tun(farIP)),
-		l.start(near, "socat", "-b", "65536", tun(nearIP), connect+",type=5,retry=100,interval=0.05"),
-		l.tuns())
-}
-
-func slirp(l *lab) error {
-	l.to = "10.0.2.2" // the far namespace's loopback, slirp4netns(1)
-	return l.start(far, "slirp4netns", "--configure", "--mtu="+mtu, "--netns-type=path", "/run/netns/"+near, "tap0")
 }
 
 // pasta needs a default route in the far namespace, which it copies, and the right to open
@@ -122,20 +103,24 @@ func pasta(mtu string) func(l *lab) error {
 	}
 }
 
-func gvisor(l *lab) error {
-	l.to, l.noPing = "192.168.127.254", true // the far namespace's loopback
-	url := l.socket()
-	if l.vsock {
-		url += "/connect"
+func gvisor(mtuBytes int) func(l *lab) error {
+	mtu := strconv.Itoa(mtuBytes)
+	return func(l *lab) error {
+		l.to = "192.168.127.254" // the far namespace's loopback
+		l.noPing = true
+		url := l.socket()
+		if l.vsock {
+			url += "/connect"
+		}
+		// Its DHCP server keeps this address for the MAC address.
+		return errors.Join(
+			l.start(far, l.bin+"/peers/gvproxy", "-mtu", mtu, "-listen", l.socket(), "-ssh-port", "-1"),
+			l.wait(l.listens),
+			l.in(near, "ip", "tuntap", "add", "tap0", "mode", "tap"),
+			l.in(near, "ip", "link", "set", "tap0", "address", "5a:94:ef:e4:0c:ee", "mtu", mtu),
+			l.start(near, l.bin+"/peers/vm", "-url", url, "-mtu", mtu, "-iface", "tap0", "-preexisting"),
+			l.configure(near, "tap0", "192.168.127.2", mtuBytes))
 	}
-	// Its DHCP server keeps this address for the MAC address.
-	return errors.Join(
-		l.start(far, l.bin+"/peers/gvproxy", "-mtu", mtu, "-listen", l.socket(), "-ssh-port", "-1"),
-		l.wait(l.listens),
-		l.in(near, "ip", "tuntap", "add", "tap0", "mode", "tap"),
-		l.in(near, "ip", "link", "set", "tap0", "address", "5a:94:ef:e4:0c:ee", "mtu", mtu),
-		l.start(near, l.bin+"/peers/vm", "-url", url, "-mtu", mtu, "-iface", "tap0", "-preexisting"),
-		l.configure(near, "tap0", "192.168.127.2", side.MTUBytes))
 }
 
 // listens returns nil if the far end accepts connections.

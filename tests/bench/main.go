@@ -1,12 +1,13 @@
 // Command bench measures mknet and other programs for the same work on this machine.
 //
-//	usage: go run ./tests/bench pump|vsock|children|pods|policy|node|job [-rounds N] [-seconds S] [-only NAME,...]
+//	usage: go run ./tests/bench pump|vsock|vm|children|pods|policy|node|job [-rounds N] [-seconds S] [-only NAME,...]
 //	                            [-others N,...] [-bin FOLDER] [-older FOLDER] [-parts NAME,...] [-size N] [-idle 30s]
 //	                            [-disk FOLDER] [-fill-time 5m] [-children N] [-kernel 6.1]
 //
 // pump measures the packet pump between two network namespaces, beside a veth and other
 // programs that carry packets in user space, and the time from the start of mk-agent to the
 // first packet (-only first-packet). vsock measures the pump over AF_VSOCK in a QEMU guest.
+// vm counts the work of one QEMU guest with a TAP, with passt, and as a child.
 // children measures the memory and idle CPU of connected children. pods measures the traffic between two ordinary
 // pods of a node, beside plain kernel routing and the reference plugins, with few and with
 // many other pods. policy measures the same traffic with 16 to 1,024 rules for each
@@ -74,7 +75,7 @@ func main() {
 	fs.StringVar(&o.disk, "disk", "/var/tmp", "node: a folder on the disk for the part disk")
 	fs.DurationVar(&o.fillTime, "fill-time", 0, "node: stop filling a node after this time; 0: never")
 	fs.IntVar(&o.children, "children", 100, "children: how many")
-	fs.StringVar(&o.kernel, "kernel", "6.1", "job: the child's kernel, in bin/kernels")
+	fs.StringVar(&o.kernel, "kernel", "6.1", "job, vm: the guest's kernel, in bin/kernels")
 	fs.IntVar(&o.size, "size", 4096, "node: endpoints of a full node")
 	fs.DurationVar(&o.idle, "idle", 30*time.Second, "node, children: how long to watch the idle programs; the work of mknetd repeats every 30 s")
 	bin := fs.String("bin", "bin", "folder with the programs and plugins")
@@ -82,6 +83,7 @@ func main() {
 	run := map[string]func(options) (report.Figures, error){
 		"pump":     benchPump,
 		"vsock":    benchVsock,
+		"vm":       benchVM,
 		"children": benchChildren,
 		"pods":     podTraffic.run,
 		"policy":   benchPolicy,
@@ -89,7 +91,7 @@ func main() {
 		"job":      benchJob,
 	}[name]
 	if run == nil {
-		fmt.Fprintln(os.Stderr, "usage: bench pump|vsock|children|pods|policy|node|job [FLAGS]")
+		fmt.Fprintln(os.Stderr, "usage: bench pump|vsock|vm|children|pods|policy|node|job [FLAGS]")
 		os.Exit(1)
 	}
 	_ = fs.Parse(os.Args[2:])
@@ -116,8 +118,14 @@ func main() {
 		}
 		return 0
 	}
-	if name == "pump" || name == "children" || name == "job" {
-		netlab.Private(finish)
+	if slices.Contains([]string{"pump", "children", "job", "vm"}, name) {
+		netlab.Private(func() int {
+			if err := errors.Join(netlab.AddUplink(), internet.Settle()); err != nil {
+				fmt.Fprintf(os.Stderr, "bench %s: %v\n", name, err)
+				return 1
+			}
+			return finish()
+		})
 	}
 	os.Exit(finish()) // nodes run in separate private hosts
 }
@@ -128,7 +136,9 @@ func asOther() {
 	if len(os.Args) > 1 && os.Args[1] == side.Command {
 		os.Exit(side.Main(os.Args[2:]))
 	}
-	printers := map[string]func([]string) error{firstPacket: printFirstPacket, vsockSample: printVsockSample}
+	printers := map[string]func([]string) error{
+		firstPacket: printFirstPacket, vsockSample: printVsockSample, vmSample: printVMSample,
+	}
 	if len(os.Args) > 2 && printers[os.Args[1]] != nil {
 		if err := printers[os.Args[1]](os.Args[2:]); err != nil {
 			fmt.Fprintln(os.Stderr, err)

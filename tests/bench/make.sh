@@ -26,8 +26,18 @@ vsock)
 	tests/bench/vsock-image.sh bin 6.12
 	bin/tools/bench vsock -rounds 3 -seconds 0.2
 	;;
-children | pods)
-	go run ./tests/bench "$1"
+vm)
+	scripts/setup.sh tests/bench/packages.txt
+	scripts/child-tools.sh 6.12
+	go build -ldflags -s -o bin/tools/ ./tests/bench
+	bin/tools/bench vm -rounds 3 -kernel 6.12
+	;;
+children)
+	go run ./tests/bench children -idle 2m
+	go run ./tests/bench children -idle 2m -children 1000
+	;;
+pods)
+	go run ./tests/bench pods
 	;;
 policy)
 	scripts/setup.sh tests/bench/packages.txt

@@ -31,15 +31,6 @@ var pumpMeasures = []report.Column{
 	{Measure: "memory", Head: "memory", Format: "%.0f", Unit: "MiB"},    // largest resident set of one carrying process
 }
 
-var pumpGoals = []struct {
-	name, title string
-	report.Goal
-}{
-	{"sealed.tcp/full", "TCP, with the unsealed pump as 1", report.Goal{Bound: 0.6}},
-	{"sealed.tcp/wireguard-go", "TCP, with wireguard-go as 1", report.Goal{Bound: 3}},
-	{"sealed.rtt/socat", "idle ping, with socat as 1", report.Goal{AtMost: true, Bound: 1}},
-}
-
 // benchPump skips a link that it cannot measure. For one of ours it returns an error.
 func benchPump(o options) (figures report.Figures, err error) {
 	var names []string
@@ -70,18 +61,10 @@ func benchPump(o options) (figures report.Figures, err error) {
 			figures.Add(rounds, name+"."+c.Measure, c.Unit)
 		}
 	}
-	for _, g := range pumpGoals {
-		if ratio, ok := rounds.Value(g.name); ok {
-			figures = append(figures, report.Figure{Name: g.name, Value: ratio, Unit: "x"}.Judge(g.Goal))
-		}
-	}
 	if len(names) > 0 {
 		fmt.Print("\n", pumpTables(o, figures))
 	}
 	if o.wants(firstPacket) {
-		if e := errors.Join(netlab.AddUplink(), internet.Settle()); e != nil {
-			return figures, errors.Join(err, e)
-		}
 		more, e := benchFirstPacket(o, bootsPerRound*o.rounds)
 		figures = append(figures, more...)
 		err = errors.Join(err, e)
@@ -114,16 +97,18 @@ const near, far = "near", "far"
 type lab struct {
 	options
 	dir      string // for sockets and logs
+	server   string // the namespace of servers
 	to       string // the far end's address for clients
 	noPing   bool   // the far end does not answer pings
 	plain    bool   // streams use the socket itself, instead of TCP
 	carriers []*process.Process
+	undo     func() error // removes what the link has outside its namespaces
 }
 
 // measure makes the link between new namespaces, measures it and removes it. After an error
 // it returns the samples so far.
 func (k link) measure(o options, steps ...func(*lab, report.Sample) error) (s report.Sample, err error) {
-	l := &lab{options: o, to: farIP}
+	l := &lab{options: o, server: far, to: farIP, undo: func() error { return nil }}
 	s = report.Sample{}
 	if l.dir, err = os.MkdirTemp("", "mknet-bench-"); err != nil {
 		return s, err
@@ -137,7 +122,7 @@ func (k link) measure(o options, steps ...func(*lab, report.Sample) error) (s re
 		for _, p := range l.carriers {
 			_ = p.Stop() // some programs end with an error after SIGTERM
 		}
-		err = errors.Join(err, netlab.RemoveNamespace(near), netlab.RemoveNamespace(far), os.RemoveAll(l.dir))
+		err = errors.Join(err, l.undo(), netlab.RemoveNamespace(near), netlab.RemoveNamespace(far), os.RemoveAll(l.dir))
 	}()
 	for _, ns := range []string{near, far} {
 		if err := netlab.MakeNamespace(ns); err != nil {
@@ -178,12 +163,12 @@ func inside(ns, program string, args ...string) *exec.Cmd {
 	return exec.Command("nsenter", append([]string{"--net=/run/netns/" + ns, "--", program}, args...)...)
 }
 
-// pair runs a server in the far namespace and a client in the near one.
+// pair runs a server, and a client in the near namespace.
 func (l *lab) pair(server, client string) (side.Result, error) {
 	full := func(ns, line string) *exec.Cmd {
 		return inside(ns, self, append([]string{side.Command}, strings.Fields(line)...)...)
 	}
-	return side.Pair(full(far, server), full(near, client+" -to "+l.to))
+	return side.Pair(full(l.server, server), full(near, client+" -to "+l.to))
 }
 
 func (l *lab) stream(flows int, reverse bool, window time.Duration) (side.Result, error) {

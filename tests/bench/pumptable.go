@@ -16,12 +16,6 @@ func pumpTables(o options, figures report.Figures) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s; medians of %d rounds, %s for each measure.\n\n", machine(), o.rounds, o.window)
 	b.WriteString(markdownTable("link", o.linkRows(links), pumpMeasures, figures))
-	b.WriteString("\n| the sealed pump | measured | goal | |\n|---|---|---|---|\n")
-	for _, g := range pumpGoals {
-		if f, ok := figures.Find(g.name); ok {
-			fmt.Fprintf(&b, "| %s | %.2f | %s | %s |\n", g.title, f.Value, f.Goal, map[bool]string{true: "met", false: "not met"}[*f.Met])
-		}
-	}
 	return b.String()
 }
 

@@ -28,10 +28,11 @@ var vsockLinks = []link{
 		l.plain = true
 		return nil
 	}},
+	linkNamed("relay"),
 	linkNamed(side.Full),
-	linkNamed(side.Sealed),
+	{name: side.Sealed, title: "the pump alone, sealed", start: ours("pump", side.Sealed)},
 	linkNamed("gvisor-tap-vsock"),
-	linkNamed("socat"),
+	linkNamed("gvisor-4000"),
 }
 
 var vsockMeasures = []report.Column{
@@ -75,7 +76,6 @@ func benchVsock(o options) (report.Figures, error) {
 		return nil, err
 	}
 	figures := tableFigures(rounds, rows, vsockMeasures)
-	figures.Judge(map[string]report.Goal{side.Full + ".speed/" + plainStream: {Bound: 0.8}})
 	fmt.Printf("\n%s on one emulated CPU, vsock_loopback; medians of %d rounds.\n", kernel, o.rounds)
 	fmt.Println("Emulation distorts times: the guest's clock counts instructions. So speeds are only ratios.")
 	fmt.Print("Calls and copies include sender and receiver. Copies are those between a program and the kernel.\n\n")

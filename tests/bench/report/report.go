@@ -142,6 +142,9 @@ func (f Figures) Judge(goals map[string]Goal) {
 
 // Goals prints the results that have a goal.
 func (f Figures) Goals() {
+	if !slices.ContainsFunc(f, func(f Figure) bool { return f.Met != nil }) {
+		return
+	}
 	w := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "\ngoal\tmeasured\tbound\t")
 	for _, f := range f {

@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # Runs a command as root on another kernel, in QEMU. The guest has this machine's files and the working directory,
-# but its changes stay in its memory. It has no network.
+# but its changes stay in its memory. It has no network, unless QEMU_FLAGS adds devices.
 #
 # usage: on-kernel.sh KERNEL COMMAND...    KERNEL is a name in bin/kernels, see scripts/child-tools.sh
 # exit:  that of the command
 set -euo pipefail
 images=$(cd "$(dirname "$0")/../../../bin/kernels/$1" && pwd)
 shift
+read -rd "" -a more <<<"${QEMU_FLAGS:-}" || true
 work=$(mktemp -d)
 server=
 trap '[ -z "$server" ] || kill "$server" 2>/dev/null || true; rm -rf "$work"' EXIT
@@ -60,7 +61,7 @@ done
 qemu-system-x86_64 -accel tcg -cpu max -m 3G -nodefaults -display none -serial stdio -no-reboot \
 	-M memory-backend=memory -object memory-backend-memfd,id=memory,size=3G,share=on \
 	-chardev socket,id=files,path="$work/socket" -device vhost-user-fs-pci,chardev=files,tag=host \
-	-kernel "$images/vmlinuz" -initrd "$work/initramfs" \
+	"${more[@]}" -kernel "$images/vmlinuz" -initrd "$work/initramfs" \
 	-append 'console=ttyS0 quiet panic=-1 mitigations=off no_timer_check audit=0 nowatchdog' </dev/null | tee "$work/console"
 status=$(sed -n 's/^guest status \([0-9]*\).*/\1/p' "$work/console")
 exit "${status:-1}"
