@@ -371,7 +371,7 @@ items:
                         - rule: self.matches(r'^[!-.0->@-Z\]-~]+$')
                           message: want the name of a pod, with '*' for any text
 ---
-# Warns of a pod's list that has no effect: docs/kubernetes.md. It refuses nothing.
+# Warns of a pod's list that has no effect: docs/pods.md. It refuses nothing.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata: {name: mknet-lists}

@@ -3,7 +3,7 @@
 {{- $off := `0|f|F|false|False|FALSE` -}}
 {{- /* A test compares this with mknetd's patterns. */ -}}
 {{- $similarKey := `r'(?i)\bmknet\.internal\b|^mk-?net.*al+ow|^m[-knet]{3,5}\.internal/allow|^[^/]*(mk[-_.]?net|\b[-mknet]{4,6}\.int).*(al+ow|egress|audit|deny|whitelist)'` -}}
-# Warns of a pod's list that has no effect: docs/kubernetes.md. It refuses nothing.
+# Warns of a pod's list that has no effect: docs/pods.md. It refuses nothing.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata: {name: mknet-lists}

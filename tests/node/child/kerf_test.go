@@ -61,7 +61,7 @@ func TestKerf(t *testing.T) {
 	kernel := "--kernel=" + netlab.WriteFile(t, "vmlinuz")
 
 	t.Run("the manual's commands", func(t *testing.T) {
-		page, err := os.ReadFile("../../../docs/child-kernels.md")
+		page, err := os.ReadFile("../../../docs/multikernel.md")
 		netlab.Must(t, err)
 		lines := regexp.MustCompile(`(?m)^mknetd child run (.* --kerf .*)$`).FindAllStringSubmatch(string(page), -1)
 		loads := []string{"load --initrd=child.cpio", "load --initrd=child.cpio --image=nginx:latest"}

@@ -23,11 +23,13 @@ var runElsewhere = map[string]string{
 	"docs/containers.md hcl": "tests/real/callers/nomad_test.go",
 	"docs/install.md sh":     "tests/real/callers/readme_test.go", // and tests/node/hosts, for IPv6 and the VPN
 	"docs/kubernetes.md sh":  withCluster,
+	"docs/pods.md sh":        withCluster,
 	"spec/go.md go":          "tests/node/docs/go_test.go",
 	"spec/runtime.md go":     "tests/node/docs/go_test.go",
 	"spec/go.md gomod":       "tests/node/docs/go_test.go",
 
 	"docs/troubleshooting.md sh": "tests/node/docs/troubleshooting_test.go",
+	"spec/article.md sh":         "tests/node/docs/troubleshooting_test.go",
 
 	"docs/docker.md sh": withEngines,
 }

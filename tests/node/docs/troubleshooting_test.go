@@ -9,10 +9,10 @@ import (
 	"mknet/tests/lab/netlab"
 )
 
-// TestTroubleshooting runs the blocks of the page, and each command of its table for ip and iptables,
+// TestTroubleshooting runs the blocks of the page, and each command of the table for ip and iptables,
 // on a host with the child "web".
 func TestTroubleshooting(t *testing.T) {
-	const page = "../../../docs/troubleshooting.md"
+	const page, article = "../../../docs/troubleshooting.md", "../../../spec/article.md"
 	netlab.Clean(t)
 	netlab.Uplink(t, 1500)
 	install(t)
@@ -44,15 +44,14 @@ func TestTroubleshooting(t *testing.T) {
 		`(?s)169\.254\.169\.254 .*-j REJECT.*not the verdict.*-j ACCEPT`,
 		`-o ` + netlab.UplinkName + ` -j RETURN\n.*verdict: .*-j DROP`,
 	}
-	text, err := os.ReadFile(page)
+	text, err := os.ReadFile(article)
 	netlab.Must(t, err)
 	_, table, _ := strings.Cut(string(text), "| the article runs |")
-	table, _, _ = strings.Cut(table, "\n\n")
-	rows := strings.Split(table, "\n")[2:]
+	rows := strings.Split(strings.TrimSpace(table), "\n")[2:]
 	if len(rows) != len(shows) {
 		t.Fatalf("the table has %d rows, and the test knows %d", len(rows), len(shows))
 	}
-	variables := Blocks(t, page, "set these variables", "sh")
+	variables := Blocks(t, article, "set these variables", "sh")
 	for i, row := range rows {
 		command := strings.Trim(strings.Split(row, "|")[2], " `")
 		out := netlab.Output(t, "bash", "-euc", variables+command)

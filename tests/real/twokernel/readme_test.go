@@ -20,7 +20,14 @@ func TestChildOfTheReadme(t *testing.T) {
 		t.Fatalf("the README has %d blocks, want one for the packages and one for the child", len(blocks))
 	}
 	h.start(strings.NewReplacer(h.changes...).Replace(blocks[1]))
-	h.wait(0, "Could not resolve host: example.com", "the page of the site", "--allow example.com")
+	h.wait(0, "1000\n")
+
+	h.do("echo '<head><title>Example Domain</title></head>' > site/index.html")
+	const unresolved = 6 // curl's status
+	first := docs.NotRun(t, "../../../README.md", "")[0]
+	h.start(strings.NewReplacer(h.changes...).Replace(first))
+	_, shown, _ := strings.Cut(docs.Blocks(t, "../../../README.md", "", "text"), "<title>")
+	h.wait(unresolved, "<title>"+shown)
 }
 
 func TestJobsOfTheManual(t *testing.T) {

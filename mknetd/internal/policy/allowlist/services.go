@@ -21,7 +21,7 @@ var ErrTooManyServices = fmt.Errorf("the allow list has more than %d pairs of pe
 // maxExternalNames ends a loop of ExternalNames.
 const maxExternalNames = 4
 
-// Cluster lets the list of a pod name Services, as docs/kubernetes.md describes.
+// Cluster lets the list of a pod name Services, as docs/pods.md describes.
 type Cluster struct {
 	Namespace string // of the pod
 	Domain    string // such as cluster.local
