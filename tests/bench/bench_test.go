@@ -25,7 +25,7 @@ func TestMain(m *testing.M) {
 func TestPumpRoundMeasuresEverything(t *testing.T) {
 	suite.Slow(t)
 	netlab.Clean(t)
-	netlab.Uplink(t, 1500)
+	netlab.Must(t, netlab.AddUplink())
 	o := options{
 		rounds: 1, window: 150 * time.Millisecond, bin: filepath.Dir(netlab.Program(t, "mknetd")),
 		only: []string{wholeWay, wholeWaySealed, side.Messages, side.Full, "relay"},
