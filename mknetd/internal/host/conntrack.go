@@ -12,7 +12,7 @@ func (s *Shared) openSightings() {
 	var err error
 	s.sightings, err = conntrack.OpenSightings()
 	if err != nil {
-		s.log.Info("each ADD searches all of conntrack on this kernel", "err", err)
+		s.log.Info("each ADD searches all of conntrack, which is normal before Linux 6.4", "cause", err)
 	}
 }
 

@@ -75,7 +75,8 @@ func refusal() error {
 		cure = "sudo cannot work in a sandbox, such as that of mknetd run: start it outside"
 	} else if !hasTerminal() {
 		cure = "sudo has no terminal to ask for a password. Set SUDO_ASKPASS, or call `sudo -S -v` earlier " +
-			"in the same shell script. A subshell or a wrapper such as timeout does not get that ticket"
+			"in the same shell script. A subshell or a wrapper such as timeout does not get that ticket\n" +
+			"  -> " + cure
 	}
 	return fmt.Errorf("sudo has not started it\n  -> %s", cure)
 }
