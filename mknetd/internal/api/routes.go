@@ -78,7 +78,10 @@ var routes = []route{
 		body: wantsBody, do: with(unbind),
 	},
 	{pattern: "POST /v1/endpoints/{generation}/attach", kind: change, status: http.StatusSwitchingProtocols, body: wantsBody, do: with(attach)},
-	{pattern: "GET /v1/endpoints/{generation}/watch", kind: read, status: http.StatusSwitchingProtocols, do: watchEndpoint},
+	{
+		pattern: "GET /v1/endpoints/{generation}/watch", kind: read, status: http.StatusSwitchingProtocols,
+		do: watchEndpoint,
+	},
 	{pattern: "GET /v1/endpoints/{generation}/counters", kind: read, status: http.StatusOK, remote: true, do: counters},
 	{
 		pattern: "POST /v1/endpoints/{generation}/counters", kind: read, status: http.StatusNoContent,
