@@ -29,3 +29,14 @@ touch ../open/new && echo writes outside; cat ../open/roots; ip -br link | cut -
 		t.Errorf("the launcher reports %q, %v; want %q", got, err, want)
 	}
 }
+
+// The launcher of `run --child` has no vsock server if it uses vhost_vsock.
+func TestPowerCutEndsAnEnclosedLauncher(t *testing.T) {
+	n := node.New(t)
+	netlab.Must(t, netlab.EmptyDirectory("/var/lib/project", 0o777))
+	v := newVM(t, n, "web")
+	cmd := exec.Command(n.Daemon, v.arguments("--strict", "--exec", "true", "--boot-timeout", "1s",
+		"--agent", v.agentURL(), "--", "sh", "-c", "sleep 600", "{cmdline}")...)
+	cmd.Dir = "/var/lib/project"
+	v.startCommand(cmd).ends(125, "is not online after 1s")
+}

@@ -96,7 +96,11 @@ func StartVMM(c Command, output *os.File, files []*os.File, start func(*exec.Cmd
 }
 
 // Close kills the programs of the enclosure.
-func (r *Running) Close() { r.control.Close() }
+func (r *Running) Close() {
+	// Without a Door, a read still waits for the knock. It would keep the closed socket open.
+	_ = unix.Shutdown(int(r.control.Fd()), unix.SHUT_RDWR) // it fails only after Close
+	r.control.Close()
+}
 
 func (v *VMM) capabilities() (all []uintptr) {
 	if v == nil {
