@@ -25,7 +25,9 @@ func TestMain(m *testing.M) {
 func TestPumpRoundMeasuresEverything(t *testing.T) {
 	suite.Slow(t)
 	netlab.Clean(t)
-	netlab.Must(t, netlab.AddUplink())
+	usual := internet
+	internet = netlab.Uplink(t, 1500)
+	defer func() { internet = usual }()
 	o := options{
 		rounds: 1, window: 150 * time.Millisecond, bin: filepath.Dir(netlab.Program(t, "mknetd")),
 		only: []string{wholeWay, wholeWaySealed, side.Messages, side.Full, "relay"},
