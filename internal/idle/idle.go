@@ -17,14 +17,15 @@ const (
 	AgentRest Rest = 12
 )
 
-// Link wakes the timers of one link. It outlives the link's sessions. The zero value wakes nobody.
+// Link has the signals that restart the timers of a link. All its sessions share them. With the zero value, the
+// timers always run.
 type Link struct {
 	Rest   Rest
 	Ping   wakeup.Signal // the pump must find out whether the peer lives
 	Report wakeup.Signal // mknetd needs the counters
 }
 
-// NewLink returns a link whose timers may rest.
+// NewLink returns a Link whose pings pause while it is idle.
 func NewLink(rest Rest) Link {
 	return Link{Rest: rest, Ping: wakeup.NewSignal(), Report: wakeup.NewSignal()}
 }

@@ -19,7 +19,7 @@ type Notice byte
 
 const (
 	Changed Notice = 'c' // read the endpoint again
-	Asked   Notice = 'a' // somebody wants the child's state
+	Asked   Notice = 'a' // a client has read the endpoint's counters, or traced a packet to it
 )
 
 // Follow calls got for each notice. It returns an error when ctx or the connection ends, or if mknetd refuses.

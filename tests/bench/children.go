@@ -23,7 +23,7 @@ const (
 	burst = 100 * time.Millisecond // of TCP in each direction, to fill the buffers of the bulk lane
 	// settleTime is for the last reports and pings after traffic.
 	settleTime = 15 * time.Second
-	// mostBursts is the largest host whose children all get a burst, one after the other.
+	// With more than mostBursts children, the bursts would take too long and are left out.
 	mostBursts = 100
 	// supervised is how many more children `mknetd child run` starts.
 	supervised = 5
