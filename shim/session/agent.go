@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -59,6 +60,8 @@ type Server struct {
 
 	Timeout       time.Duration // of one handshake; default DefaultTimeout
 	MaxHandshakes int           // for privileged peers, and as many for others; default DefaultMaxHandshakes
+
+	arrivals atomic.Uint64
 
 	keeping sync.Mutex // held during KeepToken
 	mu      sync.Mutex
@@ -122,6 +125,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 // more.
 func (s *Server) serve(ctx context.Context, conn net.Conn, free func()) {
 	l := &link{conn: conn, release: guard(ctx, conn, cmp.Or(s.Timeout, DefaultTimeout))}
+	l.arrival = s.arrivals.Add(1)
 	waiting, err := s.shake(l)
 	switch {
 	case err != nil:

@@ -13,8 +13,9 @@ import (
 
 // tenure is the use of a link by one session.
 type tenure struct {
-	cancel context.CancelCauseFunc
-	done   chan struct{} // closed when the session has left the link
+	cancel  context.CancelCauseFunc
+	done    chan struct{} // closed when the session has left the link
+	arrival uint64        // of its first connection
 }
 
 // latencyWaiting is a confirmed session that waits for its latency lane.
@@ -60,7 +61,7 @@ func (s *Server) bulk(ctx context.Context, l *link) error {
 	rotated := cfg.NextToken != nil
 	cfg.NextToken = nil
 
-	ctx, t, err := s.claim(ctx, cfg.Link)
+	ctx, t, err := s.claim(ctx, cfg.Link, l.arrival)
 	if err != nil {
 		return errors.Join(err, s.answer(l, pump.Ack{Refused: pump.Printable(err.Error())}))
 	}
@@ -190,23 +191,28 @@ func (s *Server) forget(g endpoint.Generation, w *latencyWaiting) error {
 
 // claim gives the link to the caller. It ends an older session and waits for its end. The
 // returned context ends when a newer session claims the link.
-func (s *Server) claim(ctx context.Context, name string) (context.Context, *tenure, error) {
+func (s *Server) claim(ctx context.Context, name string, arrival uint64) (context.Context, *tenure, error) {
 	s.mu.Lock()
 	if s.running == nil {
 		s.running = make(map[string]*tenure)
 	}
-	older := s.running[name]
-	if older == nil && len(s.running) >= maxLinks {
+	holder := s.running[name]
+	if holder == nil && len(s.running) >= maxLinks {
 		s.mu.Unlock()
 		return nil, nil, fmt.Errorf("link %s: %d links have sessions, no more are allowed", name, maxLinks)
 	}
+	// A slow child can finish a handshake after its shim has given up and dialled again. A displaced shim would end.
+	if holder != nil && holder.arrival > arrival {
+		s.mu.Unlock()
+		return nil, nil, fmt.Errorf("link %s: a later connection has it", name)
+	}
 	ctx, cancel := context.WithCancelCause(ctx)
-	t := &tenure{cancel: cancel, done: make(chan struct{})}
+	t := &tenure{cancel: cancel, done: make(chan struct{}), arrival: arrival}
 	s.running[name] = t
 	s.mu.Unlock()
-	if older != nil {
-		older.cancel(ErrDisplaced)
-		<-older.done // now the older session has left the link
+	if holder != nil {
+		holder.cancel(ErrDisplaced)
+		<-holder.done // now the older session has left the link
 	}
 	return ctx, t, nil
 }

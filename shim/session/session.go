@@ -72,6 +72,7 @@ type link struct {
 	ch           *channel // nil until the peer has proven the token
 	ours, theirs pump.Hello
 	release      func() error
+	arrival      uint64 // the agent numbers its connections
 }
 
 // close removes the deadline and closes the connection. It may be called more than once.

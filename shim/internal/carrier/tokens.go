@@ -50,10 +50,11 @@ func LoadTokens(path string) (*Tokens, error) {
 	return t, nil
 }
 
-// candidates returns the tokens that the agent may hold, the likelier one first.
+// candidates returns the tokens to try, the likelier one first. That one also comes last, because a slow agent can
+// take it between two tries, from a handshake that has timed out.
 func (t *Tokens) candidates() []pump.Token {
 	if t.next != nil {
-		return []pump.Token{*t.next, t.current}
+		return []pump.Token{*t.next, t.current, *t.next}
 	}
 	return []pump.Token{t.current}
 }
