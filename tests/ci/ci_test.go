@@ -89,6 +89,29 @@ func TestResults(t *testing.T) {
 	}
 }
 
+func TestResumeRunsOnlyTheMissingSteps(t *testing.T) {
+	const whole = "alerts kernels kubernetes docker"
+	for _, c := range []struct{ name, before, want string }{
+		{"no run", "true", whole},
+		{"all have passed", ".ci/run real", ""},
+		{"another part has passed", ".ci/run slow", whole},
+		{"a later run has failed", ".ci/run real; BROKEN=alerts .ci/run real", "alerts"},
+		{"a step was left out", "WITHOUT=alerts .ci/run real", "alerts"},
+		{"one target of a step was left out", "WITHOUT=docker .ci/run real", "kernels kubernetes docker"},
+		{"the code has changed", ".ci/run real; touch new; commit", whole},
+		{"the files differ from their commit", "touch new; .ci/run real", whole},
+	} {
+		out, _ := run(t, "("+c.before+") > /dev/null; .ci/run --resume real")
+		var targets []string
+		for _, found := range regexp.MustCompile(`(?m)^target (\w+)`).FindAllStringSubmatch(out, -1) {
+			targets = append(targets, found[1])
+		}
+		if !slices.Equal(targets, strings.Fields(c.want)) || !strings.Contains(out, "part real: passed") {
+			t.Errorf("%s: ran %v, want %q and a passed part\n%s", c.name, targets, c.want, out)
+		}
+	}
+}
+
 // A plain .ci/run can leave parts out, so the workflow must run each.
 func TestWorkflowRunsEveryPart(t *testing.T) {
 	const script = `. .ci/records.sh
