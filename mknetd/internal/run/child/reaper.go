@@ -47,7 +47,10 @@ func NewReaper() (*Reaper, error) {
 		return nil, fmt.Errorf("become a subreaper: %w", err)
 	}
 	r := &Reaper{sigchld: make(chan os.Signal, 1), started: map[int]*process{}}
-	r.inherited = r.descendants()
+	hasChildren := r.reap()
+	if hasChildren { // the search reads every process of the host, and Go keeps that memory
+		r.inherited = r.descendants()
+	}
 	signal.Notify(r.sigchld, unix.SIGCHLD)
 	r.reaping.Go(func() {
 		for range r.sigchld {
