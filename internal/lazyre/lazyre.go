@@ -1,14 +1,24 @@
-// Package lazyre compiles a regular expression at its first use. One with a class of Unicode takes over 100 KB, which
-// each process of mknetd would otherwise keep from its start.
+// Package lazyre compiles a regular expression at its first use. Each process of mknetd would otherwise keep the memory
+// of all patterns from its start, and two such processes wait beside each child.
 package lazyre
 
 import (
 	"regexp"
 	"sync"
+	"testing"
 )
 
-// Matcher returns MatchString of the pattern.
-func Matcher(pattern string) func(string) bool {
+// Regexp returns the compiled pattern.
+type Regexp func() *regexp.Regexp
+
+// New takes a constant pattern. A test compiles it at once, so that a wrong one cannot reach a user.
+func New(pattern string) Regexp {
 	compiled := sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(pattern) })
-	return func(text string) bool { return compiled().MatchString(text) }
+	if testing.Testing() {
+		compiled()
+	}
+	return compiled
 }
+
+// MatchString is that of [regexp.Regexp].
+func (r Regexp) MatchString(text string) bool { return r().MatchString(text) }

@@ -5,17 +5,18 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"regexp"
 	"strings"
 	"time"
 
 	"golang.org/x/term"
+
+	"mknet/internal/lazyre"
 )
 
 // layout colours these words.
 var (
-	bad  = regexp.MustCompile(`(?m)(^|[ ,])(\*|DROP|DROPPED|degraded|dead|connecting)($|[ ,:])`)
-	good = regexp.MustCompile(`(?m)(^|[ ,])(ok|PASSES|connected|nothing is wrong)($|[ ,:])`)
+	bad  = lazyre.New(`(?m)(^|[ ,])(\*|DROP|DROPPED|degraded|dead|connecting)($|[ ,:])`)
+	good = lazyre.New(`(?m)(^|[ ,])(ok|PASSES|connected|nothing is wrong)($|[ ,:])`)
 )
 
 // size returns the size of the terminal, or 0 if w is not a terminal.
@@ -50,7 +51,7 @@ func layout(w io.Writer, text string) string {
 	if os.Getenv("NO_COLOR") != "" {
 		return out.String()
 	}
-	return good.ReplaceAllString(bad.ReplaceAllString(out.String(), "$1\x1b[31m$2\x1b[0m$3"), "$1\x1b[32m$2\x1b[0m$3")
+	return good().ReplaceAllString(bad().ReplaceAllString(out.String(), "$1\x1b[31m$2\x1b[0m$3"), "$1\x1b[32m$2\x1b[0m$3")
 }
 
 // wrap breaks a line between words, but never a command, so that you can copy it.

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"regexp"
 	"strings"
 
+	"mknet/internal/lazyre"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/quote"
 	specapi "mknet/spec/api"
@@ -31,7 +31,7 @@ func (t traceTarget) String() string {
 }
 
 // likeEndpoint matches names that trace never takes for a domain, such as web and shop/web.
-var likeEndpoint = regexp.MustCompile(`^\w[\w-]*((/[\w.-]+){0,2}|(/[\w.-]+)?@[\d.]+)$`)
+var likeEndpoint = lazyre.New(`^\w[\w-]*((/[\w.-]+){0,2}|(/[\w.-]+)?@[\d.]+)$`)
 
 // standIn takes the place of an endpoint's name for the parser of lists.
 const standIn = "endpoint.invalid"

@@ -9,7 +9,6 @@ import (
 	"maps"
 	"net/netip"
 	"reflect"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/agnivade/levenshtein"
 
+	"mknet/internal/lazyre"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/textfile"
@@ -105,14 +105,14 @@ func (f *faults) fill(c *Config, text []byte) textfile.Document {
 	return doc
 }
 
-var socketLine = regexp.MustCompile(`(?m)^socket *:.*`)
+var socketLine = lazyre.New(`(?m)^socket *:.*`)
 
 // SocketOf reads only the key socket, so that commands reach mknetd even if the rest of the
 // file is wrong.
 func SocketOf(text []byte) string {
 	doc, err := textfile.ReadOne(text)
 	if err != nil {
-		doc, _ = textfile.ReadOne([]byte(socketLine.FindString(textfile.Decode(text))))
+		doc, _ = textfile.ReadOne([]byte(socketLine().FindString(textfile.Decode(text))))
 	}
 	keys, _ := doc.Value.(map[string]any)
 	socket, _ := keys["socket"].(string)
@@ -205,7 +205,7 @@ func (f *faults) setGroup(key string, v reflect.Value, values map[string]any) {
 }
 
 // turnsOnIPv6 matches the keys by which other programs turn IPv6 on.
-var turnsOnIPv6 = regexp.MustCompile(`(?i)v6|6$|dual.?stack`)
+var turnsOnIPv6 = lazyre.New(`(?i)v6|6$|dual.?stack`)
 
 // suggest returns a hint with the most similar key, if there is one.
 func suggest(key string) string {

@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
 
+	"mknet/internal/lazyre"
 	"mknet/mknetd/internal/containers/wanted"
 	"mknet/mknetd/internal/flows/flowlog"
 	"mknet/mknetd/internal/flows/suggest"
@@ -39,7 +39,7 @@ type recorded struct {
 }
 
 // oneOff matches the name that `compose run` gives a container. Such a container never starts again.
-var oneOff = regexp.MustCompile(`[-_]run[-_][0-9a-f]{12}$`)
+var oneOff = lazyre.New(`[-_]run[-_][0-9a-f]{12}$`)
 
 // isOver is false for a container that runs, or is only stopped.
 func (c recorded) isOver(ctx context.Context, ofDocker bool) bool {

@@ -8,10 +8,10 @@ import (
 	"fmt"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
+	"mknet/internal/lazyre"
 	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/restart"
 	"mknet/spec/version"
@@ -78,7 +78,7 @@ func checkReleases(ctx context.Context, n *Input) (found []Finding) {
 	return found
 }
 
-var greeting = regexp.MustCompile(`^(?:CNI plugin mk-cni|mk-\w+ version) (\S+)`)
+var greeting = lazyre.New(`^(?:CNI plugin mk-cni|mk-\w+ version) (\S+)`)
 
 // programVersion returns nothing if the file is no program of mknet.
 func programVersion(ctx context.Context, path string, args ...string) string {
@@ -87,7 +87,7 @@ func programVersion(ctx context.Context, path string, args ...string) string {
 	cmd := exec.CommandContext(ctx, path, args...)
 	cmd.Env = []string{}
 	out, _ := cmd.CombinedOutput() // checkCNI reports a missing plugin
-	if match := greeting.FindSubmatch(out); match != nil {
+	if match := greeting().FindSubmatch(out); match != nil {
 		return string(match[1])
 	}
 	return ""

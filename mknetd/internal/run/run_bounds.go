@@ -5,12 +5,12 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/lazyre"
 	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/run/enclosure"
 	specapi "mknet/spec/api"
@@ -61,7 +61,7 @@ func words(paths []string) string {
 }
 
 // namedPath matches a path that leaves the working directory.
-var namedPath = regexp.MustCompile(`(?:^|[\s=:'"<>(])((?:\.\.)?/[^\s:'"<>();|&$]+)`)
+var namedPath = lazyre.New(`(?:^|[\s=:'"<>(])((?:\.\.)?/[^\s:'"<>();|&$]+)`)
 
 // strictNote names a path that strict mode may have kept from a failed command. The kernel does not tell which calls it
 // has refused. So the note needs a path in the command's words or in its script that only strict mode has closed.
@@ -71,7 +71,7 @@ func (j *runJob) strictNote() string {
 	for _, arg := range j.command.Args[:min(len(j.command.Args), 2)] {
 		text += " " + readScript(j.open, arg)
 	}
-	for _, match := range namedPath.FindAllStringSubmatch(text, mostPaths) {
+	for _, match := range namedPath().FindAllStringSubmatch(text, mostPaths) {
 		path, isSocket := j.command.Withholds(match[1])
 		if isSocket {
 			return "if --strict has stopped the command, add --allow-socket " + quote.Word(path)

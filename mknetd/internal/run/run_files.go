@@ -5,25 +5,25 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/lazyre"
 	"mknet/internal/resolvconf"
 	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/run/caller"
 	"mknet/spec/endpoint"
 )
 
-var hostsLine = regexp.MustCompile(`(?m)^\s*hosts\s*:.*$`)
+var hostsLine = lazyre.New(`(?m)^\s*hosts\s*:.*$`)
 
 // nameFiles returns the files by which a command resolves all names by DNS. Only then does a
 // name open its addresses. Some programs also resolve their host's name.
 func nameFiles(dns endpoint.DNS, hostName string) map[string]string {
 	files := map[string]string{"/etc/resolv.conf": resolvconf.Text(dns)}
 	if hosts, err := os.ReadFile("/etc/nsswitch.conf"); err == nil {
-		files["/etc/nsswitch.conf"] = hostsLine.ReplaceAllString(string(hosts), "hosts: files dns")
+		files["/etc/nsswitch.conf"] = hostsLine().ReplaceAllString(string(hosts), "hosts: files dns")
 	}
 	if _, err := os.Lstat("/etc/hosts"); err == nil {
 		files["/etc/hosts"] = "127.0.0.1 localhost " + hostName + "\n::1 localhost\n"

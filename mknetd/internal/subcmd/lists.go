@@ -3,9 +3,9 @@ package subcmd
 import (
 	"fmt"
 	"net/netip"
-	"regexp"
 	"slices"
 
+	"mknet/internal/lazyre"
 	"mknet/spec/endpoint"
 )
 
@@ -28,7 +28,7 @@ const ListHelp = `A LIST (allow list) has entries, separated by commas, spaces o
 const PrivateHelp = "let the allowed names have private addresses, too"
 
 // fileName has only endings that are no top-level domains.
-var fileName = regexp.MustCompile(`^[\w.-]+\.(txt|list|lst|ya?ml|json|csv|conf)$`)
+var fileName = lazyre.New(`^[\w.-]+\.(txt|list|lst|ya?ml|json|csv|conf)$`)
 
 // CheckNoFile refuses the name of a file in place of a list.
 func CheckNoFile(lists []string) error {

@@ -10,7 +10,6 @@ import (
 	"net"
 	"net/netip"
 	"os/exec"
-	"regexp"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -18,6 +17,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/lazyre"
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/mknetd/internal/quote"
@@ -45,7 +45,7 @@ type verdict struct {
 }
 
 // ownComment matches the comments of mknet's rules. The output leaves them out.
-var ownComment = regexp.MustCompile(`-m comment --comment "mknet[^"]*" `)
+var ownComment = lazyre.New(`-m comment --comment "mknet[^"]*" `)
 
 // iptables-nft uses these tables of the families ip and ip6.
 const iptablesTables = " raw mangle nat filter security "
@@ -240,7 +240,7 @@ func (r *rules) text(ctx context.Context, v verdict) string {
 		var found []string
 		for _, l := range lines {
 			if rule, is := strings.CutPrefix(l, "-A "+v.chain+" "); is {
-				found = append(found, ownComment.ReplaceAllString(rule, ""))
+				found = append(found, ownComment().ReplaceAllString(rule, ""))
 			}
 		}
 		if err == nil && err2 == nil && len(found) == len(list) {
@@ -274,7 +274,7 @@ func counters(ctx context.Context, f family) (map[string]uint64, error) {
 		var packets, bytes uint64
 		if n, _ := fmt.Sscanf(l, "[%d:%d]", &packets, &bytes); n == 2 && strings.Contains(l, "] -A MK") {
 			_, rule, _ := strings.Cut(l, "] -A ")
-			out[table+" "+ownComment.ReplaceAllString(rule, "")] = packets
+			out[table+" "+ownComment().ReplaceAllString(rule, "")] = packets
 		}
 	}
 	return out, err

@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"mknet/internal/lazyre"
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/kubepod"
@@ -34,7 +34,7 @@ var (
 	allowKey = kubepod.ListKey.Name
 	denyKey  = "mknet.internal/deny" // release 0.6 takes it for a typo, and closes the pod
 	// likeAllowKey also matches typos, which must not leave a pod open.
-	likeAllowKey = regexp.MustCompile(`(?i)^(mknet\.internal/|mk-?net.*(al+ow|deny)|m[-knet]{3,5}\.internal/(allow|deny))`)
+	likeAllowKey = lazyre.New(`(?i)^(mknet\.internal/|mk-?net.*(al+ow|deny)|m[-knet]{3,5}\.internal/(allow|deny))`)
 	emptyList    = newRuleList(kubepod.EmptyList())
 )
 

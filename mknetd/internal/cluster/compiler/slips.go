@@ -4,13 +4,14 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"mknet/internal/lazyre"
 )
 
 const (
@@ -21,7 +22,7 @@ const (
 )
 
 // similarKey matches the keys that were probably meant for mknet. The chart has the same pattern.
-var similarKey = regexp.MustCompile(`(?i)\bmknet\.internal\b|^mk-?net.*al+ow|^m[-knet]{3,5}\.internal/allow|` +
+var similarKey = lazyre.New(`(?i)\bmknet\.internal\b|^mk-?net.*al+ow|^m[-knet]{3,5}\.internal/allow|` +
 	`^[^/]*(mk[-_.]?net|\b[-mknet]{4,6}\.int).*(al+ow|egress|audit|deny|whitelist)`)
 
 // slips finds the pods that are probably open by mistake. They only get an Event: such pods

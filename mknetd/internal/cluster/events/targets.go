@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"math"
 	"net"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
+	"mknet/internal/lazyre"
 	"mknet/mknetd/internal/policy/kubepod"
 	"mknet/spec/api"
 )
@@ -23,7 +23,7 @@ const (
 )
 
 // otherPolicy matches the rules of flow records that no allow list can overrule.
-var otherPolicy = regexp.MustCompile(`^(NetworkACL|(Cluster)?NetworkPolicy|firewall)`)
+var otherPolicy = lazyre.New(`^(NetworkACL|(Cluster)?NetworkPolicy|firewall)`)
 
 // wording describes a kind of Event that lists targets.
 type wording struct {
@@ -105,7 +105,7 @@ func targetOf(f api.Flow) string {
 	} else {
 		text = connectionTo(cmp.Or(text, f.Peer.String()), f)
 	}
-	if kind := otherPolicy.FindString(f.Rule); kind != "" {
+	if kind := otherPolicy().FindString(f.Rule); kind != "" {
 		text += " (by " + kind + ")"
 	} else if f.Note == byHostAliases {
 		text += " (" + byHostAliases + ")"

@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"net/netip"
 	"net/url"
-	"regexp"
 	"slices"
 	"strings"
 
+	"mknet/internal/lazyre"
 	"mknet/spec/api"
 	"mknet/spec/textfile"
 )
@@ -17,15 +17,15 @@ type Proxy struct{ Variable, Host string }
 
 var (
 	// proxyVariable also matches npm_config_https_proxy and PIP_PROXY, but not GOPROXY, which is a mirror.
-	proxyVariable = regexp.MustCompile(`(?i)^(\w+_)?(https?|ftp|all|socks|grpc|pip|npm_config|yarn)_proxy$`)
-	javaProxy     = regexp.MustCompile(`-D(?:https?\.p|socksP)roxyHost=(\S+)`)
+	proxyVariable = lazyre.New(`(?i)^(\w+_)?(https?|ftp|all|socks|grpc|pip|npm_config|yarn)_proxy$`)
+	javaProxy     = lazyre.New(`-D(?:https?\.p|socksP)roxyHost=(\S+)`)
 )
 
 // Proxies returns each proxy of an environment once, without its user and password.
 func Proxies(environment []string) (all []Proxy) {
 	for _, pair := range environment {
 		name, value, _ := strings.Cut(pair, "=")
-		if java := javaProxy.FindStringSubmatch(value); java != nil {
+		if java := javaProxy().FindStringSubmatch(value); java != nil {
 			value = java[1]
 		} else if !proxyVariable.MatchString(name) || value == "" {
 			continue

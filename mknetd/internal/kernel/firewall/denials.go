@@ -3,10 +3,10 @@ package firewall
 import (
 	"context"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
 
+	"mknet/internal/lazyre"
 	"mknet/spec/endpoint"
 )
 
@@ -20,8 +20,8 @@ type Denial struct {
 
 var (
 	// managed matches chains in which programs protect their own networks, and ours.
-	managed = regexp.MustCompile(`^(DOCKER(-[^U].*)?|(KUBE-|LIBVIRT_|NETAVARK|CNI-ISOLATION|MKNET|MK-).*)$`)
-	counter = regexp.MustCompile(` ?-c (\d+) \d+`)
+	managed = lazyre.New(`^(DOCKER(-[^U].*)?|(KUBE-|LIBVIRT_|NETAVARK|CNI-ISOLATION|MKNET|MK-).*)$`)
+	counter = lazyre.New(` ?-c (\d+) \d+`)
 )
 
 // Denials returns the denials that have refused packets, and that packets of endpoints meet
@@ -95,8 +95,8 @@ func foreignRules(ctx context.Context, program, chain string) (list []foreignRul
 	v := view{}
 	v.parse(strings.Split(out, "\n"))
 	for _, text := range v[chain] {
-		packets := counter.FindStringSubmatch(text)
-		text = strings.TrimSpace(counter.ReplaceAllString(text, ""))
+		packets := counter().FindStringSubmatch(text)
+		text = strings.TrimSpace(counter().ReplaceAllString(text, ""))
 		r := parseRule(text)
 		if r.target == filterRoot {
 			break

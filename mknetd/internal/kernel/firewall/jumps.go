@@ -3,10 +3,10 @@ package firewall
 import (
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
+	"mknet/internal/lazyre"
 	"mknet/mknetd/internal/kernel/nft"
 	"mknet/mknetd/internal/system/nlio"
 	"mknet/spec/endpoint"
@@ -42,7 +42,7 @@ func (e entry) closesChain() bool {
 }
 
 // harmless matches targets that deny nothing, and the chains with ufw's default policy.
-var harmless = regexp.MustCompile(`^(ACCEPT|LOG|NFLOG|ufw6?-(after-logging|reject|track)-.*)$`)
+var harmless = lazyre.New(`^(ACCEPT|LOG|NFLOG|ufw6?-(after-logging|reject|track)-.*)$`)
 
 // acceptFrom returns the first index at which we may accept packets: behind each foreign
 // rule that can deny some, but before the chain's default. A rule that refuses all

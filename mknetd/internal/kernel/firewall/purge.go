@@ -6,14 +6,14 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"regexp"
 	"slices"
 	"strings"
 
+	"mknet/internal/lazyre"
 	"mknet/spec/endpoint"
 )
 
-var ourChain = regexp.MustCompile(`^(MKNET[-_].*|` + endpoint.ChainPrefix + `[0-9a-f]{12})$`)
+var ourChain = lazyre.New(`^(MKNET[-_].*|` + endpoint.ChainPrefix + `[0-9a-f]{12})$`)
 
 // Purge removes mknet from the tables of its family, in both flavours, because an administrator may
 // have switched. It returns the flavours that had rules of mknet.

@@ -1,8 +1,9 @@
 package firewall
 
 import (
-	"regexp"
 	"strings"
+
+	"mknet/internal/lazyre"
 )
 
 // rule is a rule as `iptables -S` prints it.
@@ -13,13 +14,13 @@ type rule struct {
 	options map[string]string // of the target
 }
 
-var word = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|\S+`)
+var word = lazyre.New(`"(?:[^"\\]|\\.)*"|\S+`)
 
 // parseRule reads the text behind "-A CHAIN". It keeps the first value of each option.
 func parseRule(text string) rule {
 	r := rule{matches: map[string]string{}, options: map[string]string{}}
 	into, not := r.matches, ""
-	for words := word.FindAllString(text, -1); len(words) > 0; words = words[1:] {
+	for words := word().FindAllString(text, -1); len(words) > 0; words = words[1:] {
 		key, value := words[0], ""
 		if key == "!" {
 			not = "! "

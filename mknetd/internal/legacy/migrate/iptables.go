@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"regexp"
 	"slices"
 	"strings"
 
+	"mknet/internal/lazyre"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/spec/endpoint"
 )
@@ -47,7 +47,7 @@ func readFlavours(ctx context.Context) (all []flavour, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if hidden := incompatible.FindStringSubmatch(saved); hidden != nil && strings.Contains(saved, oldMark) {
+		if hidden := incompatible().FindStringSubmatch(saved); hidden != nil && strings.Contains(saved, oldMark) {
 			return nil, fmt.Errorf("%s cannot list table %s: move its native nft rules into a table of their own", program, hidden[1])
 		}
 		all = append(all, flavour{program, saved})
@@ -58,7 +58,7 @@ func readFlavours(ctx context.Context) (all []flavour, err error) {
 	return all, nil
 }
 
-var incompatible = regexp.MustCompile("(?m)^# Table `(raw|mangle|security|nat|filter)' is incompatible")
+var incompatible = lazyre.New("(?m)^# Table `(raw|mangle|security|nat|filter)' is incompatible")
 
 // used returns true if the flavour has old rules, or the fence of an unfinished migration.
 func (f flavour) used() bool {
@@ -100,8 +100,8 @@ func (f flavour) removeOldRules(ctx context.Context) error {
 }
 
 var (
-	endpointChain = regexp.MustCompile(`^MK-[0-9a-f]{12}(-OUT|-IN)?$`)
-	target        = regexp.MustCompile(` -[jg] (\S+)$`)
+	endpointChain = lazyre.New(`^MK-[0-9a-f]{12}(-OUT|-IN)?$`)
+	target        = lazyre.New(` -[jg] (\S+)$`)
 )
 
 // removal returns the lines that remove mknet from one saved table. A chain with the name of
@@ -124,7 +124,8 @@ func removal(table string) []string {
 	}
 	for _, rule := range rules {
 		chain, _, _ := strings.Cut(rule, " ")
-		if to := target.FindStringSubmatch(rule); !ours[chain] && (strings.Contains(rule, oldMark) || to != nil && ours[to[1]]) {
+		to := target().FindStringSubmatch(rule)
+		if !ours[chain] && (strings.Contains(rule, oldMark) || to != nil && ours[to[1]]) {
 			jumps = append(jumps, "-D "+rule)
 		}
 	}

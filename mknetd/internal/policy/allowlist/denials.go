@@ -3,9 +3,9 @@ package allowlist
 import (
 	"maps"
 	"net/netip"
-	"regexp"
 	"slices"
 
+	"mknet/internal/lazyre"
 	"mknet/spec/policy"
 )
 
@@ -13,7 +13,7 @@ import (
 const DenialMark = "!"
 
 // MayDeny reports whether a text, which may be faulty, has a word that begins like a denial.
-var MayDeny = regexp.MustCompile(`(^|[\s,"'\[])` + DenialMark + `\S`).MatchString
+var MayDeny = lazyre.New(`(^|[\s,"'\[])` + DenialMark + `\S`).MatchString
 
 // Denials keep names and addresses closed, whatever allows them. Each has one range of ports, or every protocol.
 type Denials []Grant

@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"golang.org/x/net/idna"
 
+	"mknet/internal/lazyre"
 	"mknet/spec/policy"
 )
 
@@ -48,7 +48,7 @@ func (s service) rule(to policy.Peer) policy.GroupEgress {
 var protocols = map[string]policy.Protocol{"tls": policy.TLS, "tcp": policy.TCP, "udp": policy.UDP, "icmp": policy.ICMP}
 
 // hostPart matches an address in brackets, a bare IPv6 address, or any other host; each with a prefix length.
-var hostPart = regexp.MustCompile(`^(\[[^\]]*\]|[[:xdigit:]]*:[[:xdigit:]]*:[[:xdigit:]:.]*|[^:/]*)(/\d+)?`)
+var hostPart = lazyre.New(`^(\[[^\]]*\]|[[:xdigit:]]*:[[:xdigit:]]*:[[:xdigit:]:.]*|[^:/]*)(/\d+)?`)
 
 // parseEntry reads a word, and the further ports that have followed it.
 func parseEntry(word string, more []string) (e entry, err error) {
@@ -57,7 +57,7 @@ func parseEntry(word string, more []string) (e entry, err error) {
 	if err != nil {
 		return e, err
 	}
-	host := hostPart.FindString(word)
+	host := hostPart().FindString(word)
 	if host == "" || morePorts.MatchString(word) && !strings.Contains(host, "-") { // "10-1" is a valid name
 		return e, errors.New("a port needs a name before it, as in example.org:80,443")
 	}
@@ -133,7 +133,7 @@ func parsePorts(text string) (policy.PortRange, error) {
 
 var (
 	// likeAddress matches what its writer has meant as an address.
-	likeAddress = regexp.MustCompile(`^[\d.]+(/\d+)?$|[:\[]`)
+	likeAddress = lazyre.New(`^[\d.]+(/\d+)?$|[:\[]`)
 	// toASCII maps a name as browsers do. ParseDomain judges the result, with its '*' and '_'.
 	toASCII = idna.New(idna.MapForLookup(), idna.StrictDomainName(false), idna.CheckHyphens(false), idna.BidiRule())
 )

@@ -3,7 +3,6 @@ package allowlist
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode"
@@ -25,13 +24,13 @@ var (
 	errHosts  = errors.New("blocks the next name in a hosts file, but a list would allow that name: remove the line")
 
 	// commentGap also matches a quote between spaces, which begins a comment in Vim and Basic.
-	commentGap = regexp.MustCompile(` ["']?;|[,;]; | ["'] `)
-	plainWord  = lazyre.Matcher(`^[\pL\pM\pN_-]+\.?$`)
+	commentGap = lazyre.New(` ["']?;|[,;]; | ["'] `)
+	plainWord  = lazyre.New(`^[\pL\pM\pN_-]+\.?$`)
 	// verdict matches the words of a table's column. On a line of its own, such a word is a name.
-	verdict = regexp.MustCompile(`(?i)^(((dis)?allow|den[yi]|(un)?block|reject|drop|ban+|forbid+|permit+|exclud|` +
+	verdict = lazyre.New(`(?i)^(((dis)?allow|den[yi]|(un)?block|reject|drop|ban+|forbid+|permit+|exclud|` +
 		`disabl|revok|remov|expir|inactiv)(e|e?d|en)?|true|false|yes|no|off)\.?$`)
 	// marked matches "-name", "_name_", and words such as "--", "::" and "*/".
-	marked = regexp.MustCompile(`^-|^_.*_$|^[_:]+$|^\*/+$`)
+	marked = lazyre.New(`^-|^_.*_$|^[_:]+$|^\*/+$`)
 )
 
 // doubtOf judges the words of one item. rest is the remainder of its line.
@@ -40,7 +39,7 @@ func doubtOf(words, rest []word, afterEntry bool) error {
 	beforeWord := len(rest) > 0
 	beginsItalics := beforeWord && strings.HasPrefix(w.text, "_") && strings.HasSuffix(rest[0].text, "_")
 	inSentence := (afterEntry && !hasComma(w.before)) || (beforeWord && !hasComma(w.after))
-	isPlain := len(words) == 1 && plainWord(w.text) && !strings.EqualFold(w.text, "localhost")
+	isPlain := len(words) == 1 && plainWord.MatchString(w.text) && !strings.EqualFold(w.text, "localhost")
 	switch {
 	case slices.ContainsFunc(words, word.mayBeComment):
 		return errComment
@@ -69,7 +68,7 @@ func doubtLine(line string, items []item) {
 }
 
 func (it item) isBareWord() bool {
-	return len(it.words) == 1 && plainWord(it.words[0]) && !strings.EqualFold(it.words[0], "localhost")
+	return len(it.words) == 1 && plainWord.MatchString(it.words[0]) && !strings.EqualFold(it.words[0], "localhost")
 }
 
 // doubtTable marks the rows of a text in which several lines have a bare word beside other entries.
@@ -143,20 +142,20 @@ func doubtOfSymbols(host string) error {
 
 // foreignForms explain a word that is no entry by the format from which it comes.
 var foreignForms = []struct {
-	pattern *regexp.Regexp
+	pattern lazyre.Regexp
 	cause   string
 }{
-	{regexp.MustCompile(`^(/\*|<!--|%)|-->$`), "a list has no such comments: put '#' before each line"},
-	{regexp.MustCompile(`^[^/]*#|^//`), "a comment needs a line of its own, or a space and '#' before it"},
-	{regexp.MustCompile(`^(~|\^|-\*|<(s|del)>)`), "a list cannot strike out an entry: remove it, or write a denial as !name"},
-	{regexp.MustCompile(`^!$`), "a denial has no space behind its '!'"},
-	{regexp.MustCompile(`\|`), "a list has no table: keep only the column with the entries"},
-	{regexp.MustCompile(`^\[[xX]?\]?$`), "is a check box, or an array that is not the whole list: keep only the entries"},
-	{regexp.MustCompile(`\]\(`), "is a link of Markdown: keep only the name"},
-	{regexp.MustCompile(`^\$`), "is a variable that nothing has replaced"},
-	{regexp.MustCompile(`^[^.:]*:$|^[{}]|^[\w-]*=`), "is a heading or a key: a list has only entries and '#' comments, and a policy has the keys egress and ingress"},
-	{regexp.MustCompile(`^\(|\)$`), "looks like a remark: put '#' before a comment"},
-	{regexp.MustCompile(`^(\d+\.){3}\d+-[\d.]+(:|$)`), "a list has no ranges of addresses: write a network, such as 192.0.2.0/28"},
+	{lazyre.New(`^(/\*|<!--|%)|-->$`), "a list has no such comments: put '#' before each line"},
+	{lazyre.New(`^[^/]*#|^//`), "a comment needs a line of its own, or a space and '#' before it"},
+	{lazyre.New(`^(~|\^|-\*|<(s|del)>)`), "a list cannot strike out an entry: remove it, or write a denial as !name"},
+	{lazyre.New(`^!$`), "a denial has no space behind its '!'"},
+	{lazyre.New(`\|`), "a list has no table: keep only the column with the entries"},
+	{lazyre.New(`^\[[xX]?\]?$`), "is a check box, or an array that is not the whole list: keep only the entries"},
+	{lazyre.New(`\]\(`), "is a link of Markdown: keep only the name"},
+	{lazyre.New(`^\$`), "is a variable that nothing has replaced"},
+	{lazyre.New(`^[^.:]*:$|^[{}]|^[\w-]*=`), "is a heading or a key: a list has only entries and '#' comments, and a policy has the keys egress and ingress"},
+	{lazyre.New(`^\(|\)$`), "looks like a remark: put '#' before a comment"},
+	{lazyre.New(`^(\d+\.){3}\d+-[\d.]+(:|$)`), "a list has no ranges of addresses: write a network, such as 192.0.2.0/28"},
 }
 
 // foreignCause returns nil if the word has no known form.

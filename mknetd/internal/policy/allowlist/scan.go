@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
+	"mknet/internal/lazyre"
 	"mknet/spec/policy"
 )
 
@@ -18,13 +18,13 @@ const (
 )
 
 var (
-	commaInURL = regexp.MustCompile(`://(\S*\?\S*[,;]\S|[^\s/@,;]*:\d*[^\s\d/@,;\]][^\s/@]*[,;][^\s/]*@)`)
+	commaInURL = lazyre.New(`://(\S*\?\S*[,;]\S|[^\s/@,;]*:\d*[^\s\d/@,;\]][^\s/@]*[,;][^\s/]*@)`)
 	// morePorts matches the word behind the comma in "example.org:80,443".
-	morePorts = regexp.MustCompile(`^:?\d+(-\d+)?(/[A-Za-z]+)*$`)
+	morePorts = lazyre.New(`^:?\d+(-\d+)?(/[A-Za-z]+)*$`)
 	// divider matches a line that only parts others in Markdown or YAML.
-	divider = regexp.MustCompile("^(([-*_=] *){3,}|```\\w*)$")
+	divider = lazyre.New("^(([-*_=] *){3,}|```\\w*)$")
 	// bullet has no check mark and no cross, because these may exclude an entry. Word writes U+F0B7.
-	bullet = regexp.MustCompile(`^([-*+•◦‣⁃∙·▪●■–—\x{f0b7}]|\d+[.)])$`)
+	bullet = lazyre.New(`^([-*+•◦‣⁃∙·▪●■–—\x{f0b7}]|\d+[.)])$`)
 )
 
 // word is a part of a line, with the separators on both of its sides.

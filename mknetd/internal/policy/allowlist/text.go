@@ -2,20 +2,20 @@ package allowlist
 
 import (
 	"encoding/json"
-	"regexp"
 	"strings"
 	"unicode"
 
+	"mknet/internal/lazyre"
 	"mknet/spec/textfile"
 )
 
 var (
 	// policyKey matches a key of a policy in YAML or JSON, or an empty object. "ingress:80" is an entry.
-	policyKey = regexp.MustCompile(`(?i)(^|[\s{,"'])((e|in)gres\w*|kind|apiVersion)["']?\s*:([^\d*]|$)|^\s*\{\s*\}`)
+	policyKey = lazyre.New(`(?i)(^|[\s{,"'])((e|in)gres\w*|kind|apiVersion)["']?\s*:([^\d*]|$)|^\s*\{\s*\}`)
 	// fenceLine matches the lines around an array that was copied from Markdown.
-	fenceLine = regexp.MustCompile("(?m)^```(json|yaml)?$")
+	fenceLine = lazyre.New("(?m)^```(json|yaml)?$")
 	// bracketedAddress matches a text that begins with an IPv6 address, and so is no array.
-	bracketedAddress = regexp.MustCompile(`^\[([[:xdigit:]]*:[[:xdigit:]]*:|[\d./]+\])`)
+	bracketedAddress = lazyre.New(`^\[([[:xdigit:]]*:[[:xdigit:]]*:|[\d./]+\])`)
 )
 
 // IsList tells a file with a list from one with a policy. A file without an entry is no list.
@@ -31,7 +31,7 @@ func IsEmpty(file []byte) bool {
 }
 
 // marks matches quotes, emphasis, fences, dividers, headings of Markdown, and the comments of other languages.
-var marks = regexp.MustCompile("(?m)^[^#\n]*([\"'`]|\\*\\*|(^|\\s)//)|^\\s*(;|##+ \\S|[-*_=]{3})")
+var marks = lazyre.New("(?m)^[^#\n]*([\"'`]|\\*\\*|(^|\\s)//)|^\\s*(;|##+ \\S|[-*_=]{3})")
 
 // hasMarks reports whether a text needs more cleaning than that of '#' comments. An array of JSON leaves no doubt.
 func hasMarks(text string) bool {
@@ -53,7 +53,7 @@ func Withheld(entry, risk string) string { return "# " + entry + " # " + risk }
 
 // plainText returns a list without its comments, and without the brackets of an array.
 func plainText(text string) string {
-	text = fenceLine.ReplaceAllString(textfile.Decode([]byte(text)), "")
+	text = fenceLine().ReplaceAllString(textfile.Decode([]byte(text)), "")
 	var array []string // programs and templates write JSON into annotations and labels
 	if json.Unmarshal([]byte(text), &array) == nil && array != nil {
 		return withoutComments(strings.Join(array, "\n"))

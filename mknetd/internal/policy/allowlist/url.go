@@ -6,8 +6,9 @@ import (
 	"net"
 	"net/netip"
 	"net/url"
-	"regexp"
 	"strings"
+
+	"mknet/internal/lazyre"
 )
 
 // schemes have a port, and a protocol if that is not tcp.
@@ -19,16 +20,17 @@ var schemes = map[string]struct{ port, protocol string }{
 
 var (
 	// gitRemote matches git@example.org:team/project.git.
-	gitRemote = regexp.MustCompile(`^([\w.-]+@[^:/@]+):(.*\D.*)$`)
-	secrets   = regexp.MustCompile(`(://|^)[^/]*@|(://).*@|\?.*`)
+	gitRemote = lazyre.New(`^([\w.-]+@[^:/@]+):(.*\D.*)$`)
+	secrets   = lazyre.New(`(://|^)[^/]*@|(://).*@|\?.*`)
 )
 
 // withoutSecrets removes the parts of a URL that must not appear in a log.
-func withoutSecrets(word string) string { return secrets.ReplaceAllString(word, "$1$2") }
+func withoutSecrets(word string) string { return secrets().ReplaceAllString(word, "$1$2") }
 
 // fromURL turns a URL into an entry. It returns other words unchanged.
 func fromURL(word string) (entry, warning string, _ error) {
-	if word = gitRemote.ReplaceAllString(word, "ssh://$1/$2"); !strings.Contains(word, "://") {
+	word = gitRemote().ReplaceAllString(word, "ssh://$1/$2")
+	if !strings.Contains(word, "://") {
 		if strings.HasPrefix(word, "@") {
 			return "", "", errors.New("mknet has no named sets of sites: list the names, or let mknetd run --learn find them")
 		}

@@ -4,10 +4,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
+	"mknet/internal/lazyre"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/spec/policy"
 	"mknet/spec/textfile"
@@ -97,18 +97,18 @@ func cutDenials(document string) (rest string, denials []string) {
 		text, _ := json.Marshal(keys) // the values are JSON already
 		return string(text), denials
 	}
-	for _, line := range denyKey.FindAllStringSubmatch(document, -1) {
+	for _, line := range denyKey().FindAllStringSubmatch(document, -1) {
 		denials = append(denials, line[1])
 	}
-	return denyKey.ReplaceAllString(document, ""), denials
+	return denyKey().ReplaceAllString(document, ""), denials
 }
 
 var (
 	// denyKey matches the line by which `policy show` adds denials to a policy, so that it stays YAML.
-	denyKey = regexp.MustCompile(`(?m)^deny: (\[.*\])\r?$`)
+	denyKey = lazyre.New(`(?m)^deny: (\[.*\])\r?$`)
 	// policyLine matches a line that is indented, continues a list of rules, has a brace or a key, or may
 	// be a key that lacks its colon.
-	policyLine = regexp.MustCompile(`^-?\s|[{}]|:(\s|$)|^[^.:!]*$`)
+	policyLine = lazyre.New(`^-?\s|[{}]|:(\s|$)|^[^.:!]*$`)
 )
 
 // cutEntries separates a policy from the entries behind it. They keep their line numbers.

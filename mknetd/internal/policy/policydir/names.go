@@ -3,9 +3,9 @@ package policydir
 import (
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 
+	"mknet/internal/lazyre"
 	"mknet/spec/textfile"
 )
 
@@ -18,7 +18,7 @@ func wanted(name string) bool {
 }
 
 // noPolicy matches hidden files, notes, and the backups of editors and package managers.
-var noPolicy = regexp.MustCompile(`(?i)^([.#]|readme|lost\+found$)|(~|\.(bak|old|orig|save|swp|tmp|disabled|md|dpkg-\w+|ucf-\w+|rpm\w+))$`)
+var noPolicy = lazyre.New(`(?i)^([.#]|readme|lost\+found$)|(~|\.(bak|old|orig|save|swp|tmp|disabled|md|dpkg-\w+|ucf-\w+|rpm\w+))$`)
 
 // Unread returns one line for each entry of the directory that may hold policies but is not
 // read. These entries do not stop the other files.

@@ -8,7 +8,6 @@ import (
 	"net"
 	"os"
 	"os/signal"
-	"regexp"
 	"strconv"
 	"strings"
 	"syscall"
@@ -16,6 +15,7 @@ import (
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/lazyre"
 	"mknet/mknetd/internal/run/enclosure"
 	"mknet/mknetd/internal/run/exitstatus"
 	"mknet/spec/fdpass"
@@ -172,12 +172,12 @@ func peerOf(conn *net.UnixConn) (peer *unix.Ucred, err error) {
 	return peer, errors.Join(closed, err)
 }
 
-var groupsLine = regexp.MustCompile(`(?m)^Groups:.*`)
+var groupsLine = lazyre.New(`(?m)^Groups:.*`)
 
 // groupsOf asks the kernel, because /etc/group lacks the groups of a directory service.
 func groupsOf(pid int32) (groups []uint32, _ error) {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	for word := range strings.FieldsSeq(string(groupsLine.Find(status))) {
+	for word := range strings.FieldsSeq(string(groupsLine().Find(status))) {
 		if id, err := strconv.ParseUint(word, 10, 32); err == nil {
 			groups = append(groups, uint32(id))
 		}

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"regexp"
 	"strconv"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/lazyre"
 	"mknet/mknetd/internal/run/enclosure"
 )
 
@@ -19,8 +19,8 @@ const newFileMode = 0o666
 
 var (
 	// ownDescriptor matches what <(...) gives in bash and zsh.
-	ownDescriptor = regexp.MustCompile(`^/(?:dev|proc/self)/fd/(\d+)$`)
-	anyDescriptor = regexp.MustCompile(`^/((dev|proc/\w+)/fd/\d+|dev/std(in|out|err))$`)
+	ownDescriptor = lazyre.New(`^/(?:dev|proc/self)/fd/(\d+)$`)
+	anyDescriptor = lazyre.New(`^/((dev|proc/\w+)/fd/\d+|dev/std(in|out|err))$`)
 )
 
 // IsDescriptor reports whether a path names an open file of a process.
@@ -34,7 +34,7 @@ func (c *Caller) Open(path string, flag int) (*os.File, error) {
 	if c.opener != nil {
 		return c.opener.open(path, flag)
 	}
-	if match := ownDescriptor.FindStringSubmatch(path); match != nil {
+	if match := ownDescriptor().FindStringSubmatch(path); match != nil {
 		number, _ := strconv.Atoi(match[1]) // a huge one is not in Files
 		if number > unix.Stderr && c.Files[number] == nil {
 			return nil, fmt.Errorf("open %s: %w (sudo closes descriptors, so start mknetd run without it)", path, unix.ENOENT)

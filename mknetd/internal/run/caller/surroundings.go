@@ -5,13 +5,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/lazyre"
 	"mknet/mknetd/internal/run/enclosure"
 )
 
@@ -50,7 +50,7 @@ func surroundingsOf(user procfs.Proc, h handover) (*enclosure.Surroundings, erro
 }
 
 // limitRow matches a row of /proc/PID/limits, which has the resources in the order of their numbers.
-var limitRow = regexp.MustCompile(`(?m)^Max .*? (\d+|unlimited) +(\d+|unlimited)`)
+var limitRow = lazyre.New(`(?m)^Max .*? (\d+|unlimited) +(\d+|unlimited)`)
 
 // limitsOf does not call prlimit(2). That needs CAP_SYS_RESOURCE, which root lacks in many containers.
 func limitsOf(pid int) (map[int]unix.Rlimit, error) {
@@ -62,7 +62,7 @@ func limitsOf(pid int) (map[int]unix.Rlimit, error) {
 	}
 	table, err := os.ReadFile(fmt.Sprintf("/proc/%d/limits", pid))
 	limits := map[int]unix.Rlimit{}
-	for resource, row := range limitRow.FindAllStringSubmatch(string(table), -1) {
+	for resource, row := range limitRow().FindAllStringSubmatch(string(table), -1) {
 		limits[resource] = unix.Rlimit{Cur: value(row[1]), Max: value(row[2])}
 	}
 	return limits, err

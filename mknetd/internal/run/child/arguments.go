@@ -5,15 +5,15 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 
+	"mknet/internal/lazyre"
 	"mknet/mknetd/internal/run/child/launchers"
 )
 
 // fileMark stands for a private copy of a file, in which the other marks are replaced.
-var fileMark = regexp.MustCompile(`\{file:([^{}]+)\}`)
+var fileMark = lazyre.New(`\{file:([^{}]+)\}`)
 
 const maxFileBytes = 1 << 20
 
@@ -29,7 +29,7 @@ type markedFile struct{ mark, text string }
 func newTemplate(args []string) (template, error) {
 	t := template{args: args}
 	for _, arg := range args[1:] {
-		for _, found := range fileMark.FindAllStringSubmatch(arg, -1) {
+		for _, found := range fileMark().FindAllStringSubmatch(arg, -1) {
 			mark := found[0]
 			if slices.ContainsFunc(t.files, func(f markedFile) bool { return f.mark == mark }) {
 				continue

@@ -8,12 +8,13 @@ import (
 	"time"
 
 	"mknet/internal/childboot"
+	"mknet/internal/lazyre"
 )
 
 // outputGrace is how long a helper of kerf may keep its output open after kerf has ended.
 const outputGrace = time.Second
 
-var tokenWord = regexp.MustCompile(regexp.QuoteMeta(childboot.KeyToken) + `=[0-9a-f]+`)
+var tokenWord = lazyre.New(regexp.QuoteMeta(childboot.KeyToken) + `=[0-9a-f]+`)
 
 // withoutToken calls run with a pipe, and copies that to out without the token. `kerf load -v` prints
 // the kernel command line, and the output often goes to a log.
@@ -29,7 +30,7 @@ func withoutToken(out io.Writer, run func(pipe *os.File) error) error {
 		lines := bufio.NewReader(pipe)
 		for {
 			line, err := lines.ReadString('\n')
-			_, _ = io.WriteString(out, tokenWord.ReplaceAllString(line, childboot.KeyToken+"=HIDDEN")) // kerf must not block
+			_, _ = io.WriteString(out, tokenWord().ReplaceAllString(line, childboot.KeyToken+"=HIDDEN")) // kerf must not block
 			if err != nil {
 				return
 			}

@@ -5,12 +5,12 @@ import (
 	"math"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/lazyre"
 	"mknet/internal/workload"
 )
 
@@ -69,12 +69,12 @@ func (t socketTable) paths(with string) (paths []string) {
 
 // sshMaster finds a master at any ControlPath. OpenSSH binds it with 16 random characters, and then
 // links it to its name (muxserver_listen in mux.c).
-var sshMaster = regexp.MustCompile(`^(.+)\.[[:alnum:]]{16}$`)
+var sshMaster = lazyre.New(`^(.+)\.[[:alnum:]]{16}$`)
 
 // movableServices returns the sockets of the services that have no fixed place.
 func (t socketTable) movableServices() (paths []string) {
 	for _, path := range t.listeners() {
-		if match := sshMaster.FindStringSubmatch(path); match != nil {
+		if match := sshMaster().FindStringSubmatch(path); match != nil {
 			paths = append(paths, match[1])
 		} else if filepath.Base(path) == "S.dirmngr" {
 			paths = append(paths, path)

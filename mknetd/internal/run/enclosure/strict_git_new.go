@@ -6,13 +6,13 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/lazyre"
 	"mknet/mknetd/internal/quote"
 )
 
@@ -158,7 +158,7 @@ func (d *disarming) disarmConfig(path string) {
 	}
 }
 
-var rebaseCommand = regexp.MustCompile(`(?m)^\s*(x|exec)\s`)
+var rebaseCommand = lazyre.New(`(?m)^\s*(x|exec)\s`)
 
 // checkRebase refuses the commands that `git rebase --continue` would run.
 func (d *disarming) checkRebase(todo string) {

@@ -2,27 +2,28 @@ package gitconfig
 
 import (
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
+
+	"mknet/internal/lazyre"
 )
 
 var (
-	anything = regexp.MustCompile(``)
+	anything = lazyre.New(``)
 	// noProgram is a URL or a path that names neither an option of ssh nor a helper, as ext::COMMAND does.
-	noProgram = regexp.MustCompile(`^((https?|ssh|git|file)://[^-]|[\w./][^:]*(:[^:/]|:/[^/]|$))`)
+	noProgram = lazyre.New(`^((https?|ssh|git|file)://[^-]|[\w./][^:]*(:[^:/]|:/[^/]|$))`)
 )
 
 // everyday are the settings that a job may change in a repository of the user, with their values. The star is a
 // subsection.
-var everyday = map[string]*regexp.Regexp{
+var everyday = map[string]lazyre.Regexp{
 	"branch.*.merge":              anything,
 	"branch.*.rebase":             anything,
 	"branch.*.remote":             anything, // see allows
 	"branch.*.pushremote":         anything,
 	"submodule.*.url":             noProgram,
 	"submodule.*.active":          anything,
-	"submodule.*.update":          regexp.MustCompile(`^(checkout|merge|rebase|none)$`),
+	"submodule.*.update":          lazyre.New(`^(checkout|merge|rebase|none)$`),
 	"submodule.active":            anything,
 	"core.worktree":               anything, // see allows
 	"user.name":                   anything,
@@ -31,7 +32,7 @@ var everyday = map[string]*regexp.Regexp{
 }
 
 // ofClones are the further settings of `git init` and `git clone`.
-var ofClones = map[string]*regexp.Regexp{
+var ofClones = map[string]lazyre.Regexp{
 	"core.repositoryformatversion": anything,
 	"core.filemode":                anything,
 	"core.bare":                    anything,
@@ -60,7 +61,7 @@ type Judge struct {
 }
 
 // allows takes the lines that define the remotes. Without a definition, git takes a remote's name for a path.
-func (j Judge) allows(l Line, table map[string]*regexp.Regexp, remotes []Line) bool {
+func (j Judge) allows(l Line, table map[string]lazyre.Regexp, remotes []Line) bool {
 	pattern := l
 	if l.Subsection != "" {
 		pattern.Subsection = "*"

@@ -3,7 +3,6 @@
 package gitconfig
 
 import (
-	"regexp"
 	"strings"
 
 	"mknet/internal/lazyre"
@@ -21,11 +20,11 @@ type Line struct {
 
 var (
 	// anyLine matches a header, a setting, or both. The value ends before a comment.
-	anyLine = regexp.MustCompile(`^\s*(?:\[([\w.-]+)(?:\s+"(.*?)")?\])?\s*` +
+	anyLine = lazyre.New(`^\s*(?:\[([\w.-]+)(?:\s+"(.*?)")?\])?\s*` +
 		`(?:([\w-]+)\s*=?((?:\\.|"(?:\\.|[^"\\])*"|[^"#;\\])*))?`)
-	plainHeader  = lazyre.Matcher(`^\[[\w-]+( "[^"\\\pC]+")?\]\n?$`)
-	plainSetting = lazyre.Matcher(`^[\t ]*[\w-]+ = ("[^"\\\pC]*"|[^"\\#;\pC]*)\n?$`)
-	comment      = regexp.MustCompile(`^[\t ]*([#;].*)?\n?$`)
+	plainHeader  = lazyre.New(`^\[[\w-]+( "[^"\\\pC]+")?\]\n?$`)
+	plainSetting = lazyre.New(`^[\t ]*[\w-]+ = ("[^"\\\pC]*"|[^"\\#;\pC]*)\n?$`)
+	comment      = lazyre.New(`^[\t ]*([#;].*)?\n?$`)
 
 	unquote = strings.NewReplacer(`\\`, `\`, `\"`, `"`, `"`, "")
 )
@@ -53,19 +52,19 @@ func Parse(text string) (lines []Line) {
 }
 
 func parseLine(text string, header Line) Line {
-	match := anyLine.FindStringSubmatch(strings.ReplaceAll(text, "\\\n", ""))
+	match := anyLine().FindStringSubmatch(strings.ReplaceAll(text, "\\\n", ""))
 	line := Line{
 		Section:    header.Section,
 		Subsection: header.Subsection,
 		Key:        strings.ToLower(match[3]),
 		Value:      unquote.Replace(strings.TrimSpace(match[4])),
 		text:       text,
-		plain:      header.plain && plainSetting(text),
+		plain:      header.plain && plainSetting.MatchString(text),
 	}
 	if line.isHeader() {
 		line.Section = strings.ToLower(match[1])
 		line.Subsection = match[2]
-		line.plain = plainHeader(text)
+		line.plain = plainHeader.MatchString(text)
 	}
 	return line
 }

@@ -4,10 +4,10 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
+	"mknet/internal/lazyre"
 	"mknet/spec/textfile"
 )
 
@@ -35,16 +35,16 @@ func (e encoding) lineEnd(data []byte) string {
 }
 
 // bullet matches the beginning of an item. Other programs may read such a list as YAML or Markdown.
-var bullet = regexp.MustCompile(`(?m)^ *- `)
+var bullet = lazyre.New(`(?m)^ *- `)
 
 // array matches an opening bracket that begins no IPv6 address.
-var array = regexp.MustCompile(`(?m)^\s*\[[[:xdigit:]]*[^[:xdigit:]:]`)
+var array = lazyre.New(`(?m)^\s*\[[[:xdigit:]]*[^[:xdigit:]:]`)
 
 // appendix returns the bytes that continue a file with a line for each entry. It fails if the
 // next run would refuse the result.
 func appendix(old []byte, entries []string) ([]byte, error) {
 	text := textfile.Decode(old)
-	item := bullet.FindString(text)
+	item := bullet().FindString(text)
 	var added strings.Builder
 	for _, entry := range entries {
 		if !strings.HasPrefix(entry, "#") {

@@ -5,10 +5,10 @@ import (
 	"cmp"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
+	"mknet/internal/lazyre"
 	"mknet/internal/workload"
 )
 
@@ -58,10 +58,10 @@ func Beside(home string) []string {
 }
 
 var (
-	secretName = regexp.MustCompile(`(?i)TOKEN($|_)|SECRET|PASSWORD|PASSWD|PASSPHRASE|CREDENTIAL|APIKEY|` +
+	secretName = lazyre.New(`(?i)TOKEN($|_)|SECRET|PASSWORD|PASSWD|PASSPHRASE|CREDENTIAL|APIKEY|` +
 		`(^|_)(KEY|PASS|PAT)($|_)|_(AUTH|PWD)$|` +
 		`^GIT_CONFIG_(COUNT|VALUE_)`) // git fails if only its KEY variables are missing
-	urlPassword = regexp.MustCompile(`://[^/@\s]*:[^/@\s]+@`)
+	urlPassword = lazyre.New(`://[^/@\s]*:[^/@\s]+@`)
 )
 
 // Without returns the variables that look like no secret, and the allowed ones.

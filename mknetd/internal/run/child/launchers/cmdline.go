@@ -3,9 +3,10 @@ package launchers
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
+
+	"mknet/internal/lazyre"
 )
 
 const (
@@ -17,14 +18,14 @@ const (
 
 // The kernel splits its command line at white space outside of double quotes (next_arg, lib/cmdline.c).
 var (
-	kernelWord   = regexp.MustCompile(`(?:"[^"]*"|\S)+`)
-	doubleQuoted = regexp.MustCompile(`"[^"]*"`)
+	kernelWord   = lazyre.New(`(?:"[^"]*"|\S)+`)
+	doubleQuoted = lazyre.New(`"[^"]*"`)
 )
 
 // checkCmdline refuses only a text that is certainly the kernel command line. Of others it warns.
 func (c Command) checkCmdline(words string) (warnings []string, err error) {
 	line, certain := c.cmdline()
-	parameters, initWords := splitAtDashes(kernelWord.FindAllString(line, -1))
+	parameters, initWords := splitAtDashes(kernelWord().FindAllString(line, -1))
 	bytes := len(strings.ReplaceAll(line, CmdlineMark, words))
 	// The kernel gives init nothing behind a second "--".
 	passed, _ := splitAtDashes(initWords)
@@ -92,5 +93,5 @@ func splitAtDashes(words []string) (before, behind []string) {
 func hasCmdlineMark(text string) bool { return strings.Contains(text, CmdlineMark) }
 
 func hasSingleQuote(word string) bool {
-	return strings.Contains(doubleQuoted.ReplaceAllString(word, ""), "'")
+	return strings.Contains(doubleQuoted().ReplaceAllString(word, ""), "'")
 }

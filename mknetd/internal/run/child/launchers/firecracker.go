@@ -31,7 +31,7 @@ type Jail struct {
 
 const maxJailIDBytes = 64
 
-var jailID = lazyre.Matcher(`^[\pL\pN-]+$`)
+var jailID = lazyre.New(`^[\pL\pN-]+$`)
 
 // Jail returns nil if the launcher is not the jailer.
 func (c Command) Jail() (*Jail, error) {
@@ -50,7 +50,7 @@ func (c Command) Jail() (*Jail, error) {
 			return nil, fmt.Errorf("the jailer needs --%s", name)
 		}
 	}
-	if len(values["id"]) > maxJailIDBytes || !jailID(values["id"]) {
+	if len(values["id"]) > maxJailIDBytes || !jailID.MatchString(values["id"]) {
 		return nil, fmt.Errorf("the jailer's --id %q: must have at most 64 letters, digits and hyphens", values["id"])
 	}
 	uid, uidErr := strconv.ParseUint(values["uid"], 10, 32)

@@ -1,9 +1,10 @@
 package launchers
 
 import (
-	"regexp"
 	"slices"
 	"strings"
+
+	"mknet/internal/lazyre"
 )
 
 // KerfLoad returns the command for the user's options of `kerf load`.
@@ -12,12 +13,12 @@ func KerfLoad(options []string) Command {
 }
 
 // kerfCmdlineOption matches the option --cmdline of `kerf load`, up to its value.
-var kerfCmdlineOption = regexp.MustCompile(`^(--cmdline(=|$)|-v*c)`)
+var kerfCmdlineOption = lazyre.New(`^(--cmdline(=|$)|-v*c)`)
 
 // kerfCmdline returns the index of the word with the kernel command line, or -1, and its offset in that word.
 func kerfCmdline(args []string) (at, start int) {
 	for i, arg := range slices.Backward(args) { // kerf takes the last one
-		option := kerfCmdlineOption.FindString(arg)
+		option := kerfCmdlineOption().FindString(arg)
 		switch {
 		case option == "":
 		case option != arg || option == "--cmdline=":

@@ -5,9 +5,10 @@ package launchers
 import (
 	"fmt"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
+
+	"mknet/internal/lazyre"
 )
 
 // Marks in a launcher's arguments and files.
@@ -20,7 +21,7 @@ const (
 // program describes one known launcher. Options are written without their dashes.
 type program struct {
 	name string
-	file *regexp.Regexp // matches its file name
+	file lazyre.Regexp // matches its file name
 	// proof must follow if another program comes first, because the file name may then be the value
 	// of a script's option.
 	proof      string
@@ -33,7 +34,7 @@ type program struct {
 var (
 	qemu = &program{
 		name:       "QEMU",
-		file:       regexp.MustCompile(`^(qemu-system-.*|qemu-kvm|kvm)$`),
+		file:       lazyre.New(`^(qemu-system-.*|qemu-kvm|kvm)$`),
 		proof:      "append",
 		cmdline:    "append",
 		nics:       []string{"nic", "net", "netdev"},
@@ -41,20 +42,20 @@ var (
 	}
 	firecracker = &program{
 		name:   "Firecracker",
-		file:   regexp.MustCompile(`^firecracker(-v\d.*)?$`),
+		file:   lazyre.New(`^firecracker(-v\d.*)?$`),
 		proof:  "config-file",
 		hybrid: true,
 	}
 	jailer = &program{
 		name:       "the jailer",
-		file:       regexp.MustCompile(`^jailer(-v\d.*)?$`),
+		file:       lazyre.New(`^jailer(-v\d.*)?$`),
 		proof:      "exec-file",
 		background: []string{"daemonize", "new-pid-ns"},
 		hybrid:     true,
 	}
 	cloudHypervisor = &program{
 		name:    "Cloud Hypervisor",
-		file:    regexp.MustCompile(`^cloud-hypervisor(-static.*|-v\d.*)?$`),
+		file:    lazyre.New(`^cloud-hypervisor(-static.*|-v\d.*)?$`),
 		proof:   "cmdline",
 		cmdline: "cmdline",
 		nics:    []string{"net"},
@@ -156,7 +157,7 @@ func (c Command) nic() string {
 		if len(parseFirecrackerConfig(text).NICs) > 0 {
 			return `"network-interfaces" in Firecracker's configuration`
 		}
-		if section := qemuNICSection.FindString(text); section != "" {
+		if section := qemuNICSection().FindString(text); section != "" {
 			return strings.TrimSpace(section) + " in QEMU's configuration"
 		}
 	}

@@ -1,9 +1,10 @@
 package launchers
 
 import (
-	"regexp"
 	"slices"
 	"strings"
+
+	"mknet/internal/lazyre"
 )
 
 // maxQEMUValueBytes limits -append in a file for -readconfig. QEMU cuts a line after 1023 bytes
@@ -11,9 +12,9 @@ import (
 const maxQEMUValueBytes = 1023 - len(`append = ""`)
 
 var (
-	qemuNICSection = regexp.MustCompile(`(?m)^\[(nic|net|netdev)( ".*")?\]`)
+	qemuNICSection = lazyre.New(`(?m)^\[(nic|net|netdev)( ".*")?\]`)
 	// vhostDevice matches a value of -device, also in JSON. It leaves out vhost-user-vsock.
-	vhostDevice = regexp.MustCompile(`(^|(^|,)driver=|"driver"\s*:\s*")vhost-vsock-`)
+	vhostDevice = lazyre.New(`(^|(^|,)driver=|"driver"\s*:\s*")vhost-vsock-`)
 )
 
 // inheritsFiles reports whether QEMU is named directly. A program before it, such as sudo, may close our files.
