@@ -38,14 +38,15 @@ type workload struct {
 	end      func()                     // ends it as its user would
 }
 
-// A release starts a child, a job of run, and a container each of Docker and podman. They lose no packet
-// in the upgrade, and their lists hold. Then this build changes their lists, and removes them.
+// A release starts a runtime's child, one of child run, a job of run, and a container each of Docker and podman. They
+// lose no packet in the upgrade, and their lists hold. Then this build changes their lists, and removes them.
 func TestUpgradeOfRunningWorkloads(t *testing.T) {
 	// dockerd leaves its rules, so this host serves only one release.
 	release := releases[len(releases)-1]
 	h := newInstalled(t, release)
 	all := []workload{
 		h.startChild(t),
+		h.startChildRun(t),
 		h.startJob(t),
 		h.startContainer(t, "docker", 8080),
 		h.startContainer(t, "podman", 8081),
@@ -69,7 +70,7 @@ func TestUpgradeOfRunningWorkloads(t *testing.T) {
 	})
 
 	t.Log("change the lists")
-	for _, target := range []string{"kid", "job", "--network=docker-net", "podman-box"} {
+	for _, target := range []string{"kid", "web", "job", "--network=docker-net", "podman-box"} {
 		netlab.Run(t, h.Daemon, "policy", "allow", target, "new.test")
 		if target != "kid" {
 			netlab.Run(t, h.Daemon, "policy", "allow", target, deniedName)
@@ -94,9 +95,7 @@ func (h *installed) startChild(t *testing.T) workload {
 	return workload{
 		name: "kid",
 		ns:   child.Namespace,
-		sh: func(script string) string {
-			return child.Run(t, "unshare", "-m", "sh", "-c", `mount --bind "$0" /etc/resolv.conf;`+script, child.ResolvConf)
-		},
+		sh:   shellIn(t, child.Namespace, child.ResolvConf),
 		end: func() {
 			if child.Shim.Ended() || child.Agent.Ended() {
 				t.Error("the release's shim or agent has ended")
@@ -105,6 +104,43 @@ func (h *installed) startChild(t *testing.T) workload {
 			child.Halt(t)
 			netlab.Must(t, h.Del(t, child.Endpoint))
 		},
+	}
+}
+
+// startChildRun leaves the release's supervisor running, with a denial and a published port.
+func (h *installed) startChildRun(t *testing.T) workload {
+	const launcher = `echo "$0" > "$1/cmdline"
+exec nsenter --net="$2" "$3" run --cmdline "$1/cmdline" --state-dir "$1/state" --resolv-conf "$1/resolv.conf" -- \
+	sh -c 'touch "$0/online"; until [ -e "$0/end" ]; do sleep 0.2; done; exit 42' "$1"`
+	ns := netlab.New(t)
+	dir := h.Dir + "/web"
+	netlab.Must(t, os.Mkdir(dir, 0o755))
+	cmd := exec.Command(h.Daemon, "child", "run", "web", "--agent", "unix://"+dir+"/agent.sock", "-p", "8443:443",
+		"--allow", workloadList, "--allow", editedList, "--deny", deniedName,
+		"--", "sh", "-c", launcher, "{cmdline}", dir, ns.Path(), h.Agent)
+	run, err := process.StartReady(dir+"/log", cmd, func() error { return unix.Access(dir+"/online", unix.F_OK) })
+	netlab.Must(t, err)
+	t.Cleanup(run.Kill)
+	sites.Serve(t, ns, 443, nil)
+	return workload{
+		name: "web",
+		ns:   ns,
+		sh:   shellIn(t, ns, dir+"/resolv.conf"),
+		end: func() {
+			netlab.Contains(t, netlab.Run(t, "curl", "-ksS", "https://localhost:8443"), "site localhost")
+			netlab.Must(t, os.WriteFile(dir+"/end", nil, 0o600))
+			if err := run.Wait(); run.ProcessState.ExitCode() != 42 {
+				t.Errorf("child run ends with %v, want the status 42 of its command", err)
+			}
+			netlab.Contains(t, netlab.Run(t, "cat", dir+"/log"), "gone.test") // it reads today's records
+		},
+	}
+}
+
+// shellIn runs scripts in a namespace that plays a child.
+func shellIn(t *testing.T, ns *netlab.Namespace, resolvConf string) func(string) string {
+	return func(script string) string {
+		return ns.Run(t, "unshare", "-m", "sh", "-c", `mount --bind "$0" /etc/resolv.conf;`+script, resolvConf)
 	}
 }
 
