@@ -71,6 +71,7 @@ func TestResults(t *testing.T) {
 		{"it goes on after a failure", "BROKEN=test .ci/run", "(?s)make test: FAILED.*target compat", 1},
 		{"a target is left out", "BROKEN=compat WITHOUT=compat .ci/run", "make compat: LEFT OUT", 0},
 		{"an unknown part", ".ci/run slow quik", "^there is no part quik", 2},
+		{"nothing to resume", ".ci/run --resume", "^--resume needs a part", 2},
 		{"no time", "echo // >> shim/locks.go; CI_MINUTES=0 .ci/run", "part race: NOT RUN", 0},
 
 		{"all have passed", all + ".ci/status", "nightly: passed", 0},
@@ -96,6 +97,7 @@ func TestResumeRunsOnlyTheMissingSteps(t *testing.T) {
 		{"all have passed", ".ci/run real", ""},
 		{"another part has passed", ".ci/run slow", whole},
 		{"a later run has failed", ".ci/run real; BROKEN=alerts .ci/run real", "alerts"},
+		{"a later run was killed", ".ci/run real; make() { kill -KILL $$; }; export -f make; .ci/run real", "alerts"},
 		{"a step was left out", "WITHOUT=alerts .ci/run real", "alerts"},
 		{"one target of a step was left out", "WITHOUT=docker .ci/run real", "kernels kubernetes docker"},
 		{"the code has changed", ".ci/run real; touch new; commit", whole},
