@@ -75,7 +75,7 @@ func TestSlipOfANamespaceReachesItsOpenPods(t *testing.T) {
 func TestChartWarnsOfTheSameKeys(t *testing.T) {
 	manifest, err := os.ReadFile("../../../../deploy/mknet.yaml")
 	netlab.Must(t, err)
-	netlab.Contains(t, string(manifest), "r'"+similarKey.String()+"'", requireListLabel, auditKey)
+	netlab.Contains(t, string(manifest), "r'"+similarKey().String()+"'", requireListLabel, auditKey)
 }
 
 func TestModeOfAList(t *testing.T) {
