@@ -79,6 +79,7 @@ type Carrier struct {
 	revoked atomic.Bool
 
 	// Only Run uses these.
+	dialer     dialer
 	binding    *binding.Binding // attachAgain replaces it
 	withoutDNS bool             // the agent has refused it
 	dnsRead    time.Time        // when a new session last asked mknetd for the servers
@@ -93,6 +94,7 @@ func New(cfg Config) *Carrier {
 	// That transport can lose messages and mix connections. Only a seal notices it.
 	cfg.Sealed = cfg.Sealed || cfg.Agent.Multikernel()
 	c := &Carrier{cfg: cfg, idle: idle.NewLink(idle.ShimRest), changed: wakeup.NewSignal(), reportNow: wakeup.NewSignal()}
+	c.dialer = dialer{agent: cfg.Agent, connect: cfg.Dial}
 	c.status = Status{Sandbox: cfg.Request.Sandbox, Agent: cfg.Agent.String(), State: Joining, Since: time.Now(), Sealed: cfg.Sealed}
 	return c
 }
@@ -149,7 +151,12 @@ func (c *Carrier) carry(ctx context.Context) error {
 	lost := time.Now()
 	var checked time.Time
 	c.setConnecting(nil)
+	defer c.dialer.reset()
 	for attempt := 0; ; attempt++ {
+		c.dialer.giveUp = time.Time{}
+		if limit > 0 {
+			c.dialer.giveUp = lost.Add(limit)
+		}
 		connected, err := c.session(ctx, c.binding)
 		c.revoked.Store(c.binding.Revoked())
 		if ctx.Err() != nil {
@@ -223,6 +230,7 @@ func (c *Carrier) session(ctx context.Context, b *binding.Binding) (time.Duratio
 		c.noteRefusedDNS(err)
 		return 0, err
 	}
+	c.dialer.reset()
 	first := c.Status().NoIPv6 == ""
 	c.setConnected(s)
 	if first && s.Ack.NoIPv6 != "" {

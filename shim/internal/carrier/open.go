@@ -31,7 +31,7 @@ func (c *Carrier) open(ctx context.Context, b *binding.Binding) (*session.Sessio
 
 // openWith makes a session with one token, and commits the next token if the agent holds it.
 func (c *Carrier) openWith(ctx context.Context, b *binding.Binding, token pump.Token) (*session.Session, error) {
-	conn, err := c.dial(ctx)
+	conn, err := c.dialer.dial(ctx)
 	if b.Revoked() { // a session would displace that of a successor
 		if err == nil {
 			_ = conn.Close() // nothing was sent
@@ -87,17 +87,11 @@ func (c *Carrier) offer(b *binding.Binding) pump.LinkConfig {
 	return offer
 }
 
-func (c *Carrier) dial(ctx context.Context) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
-	defer cancel()
-	return c.cfg.Dial(ctx, c.cfg.Agent)
-}
-
 // dialAfter returns a function that gives out first, and dials for each further lane.
 func (c *Carrier) dialAfter(first net.Conn) func(context.Context) (net.Conn, error) {
 	return func(ctx context.Context) (net.Conn, error) {
 		if first == nil {
-			return c.dial(ctx)
+			return c.dialer.dial(ctx)
 		}
 		conn := first
 		first = nil

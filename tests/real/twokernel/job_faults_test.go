@@ -112,6 +112,13 @@ os.setxattr("file", "user.a", b"b")'
 			"b'b'",
 		},
 		{
+			"a paused child goes on after unanswered dials",
+			`: > out; job -- sh -c 'echo ready; until [ -e end ]; do sleep 0.2; done; echo done' > out 2> err &
+await 'grep -q ready out'; vmm=$(busybox pidof qemu-system-x86_64); kill -STOP $vmm
+await 'mk-shim stats | grep -q "dial .*timed out"'; kill -CONT $vmm; touch end; wait $!; echo $?; cat out`,
+			"0\nready\ndone",
+		},
+		{
 			"a longer grace time",
 			`: > out
 job --stop-timeout 1h -- sh -c 'trap "sleep 12; exit 3" TERM; echo ready; while :; do sleep 0.2 & wait; done' > out 2> err &
