@@ -34,7 +34,6 @@ type host struct {
 	t       *testing.T
 	shell   *process.Shell
 	changes []string // pairs of a text of the page and its replacement
-	oldBin  string   // has mknetd 0.5
 	kernel  string   // directory of the child's modules; only on a private host
 }
 
@@ -59,7 +58,7 @@ func privateHost(t *testing.T) *host {
 	netlab.Must(t, err)
 
 	kernel := bin + "/" + *images
-	h := &host{t: t, shell: shell, oldBin: bin + "/releases/53b56f29", kernel: kernel + "/kernel"}
+	h := &host{t: t, shell: shell, kernel: kernel + "/kernel"}
 	h.changes = []string{
 		"modprobe vhost_vsock\n", "",
 		"mknetd child run web ", "mknetd child run web --boot-timeout 0 --agent hvsock:///run/vsock:1023 ",
@@ -84,7 +83,7 @@ func virtualHost(t *testing.T) *host {
 	machine := Machine{Images: binDir(t) + "/" + *images + "/nested", OwnClock: true, MemoryMiB: 1536}
 	shell, _, err := machine.Boot("/run/vsock.qemu", t.TempDir()+"/console.log")
 	netlab.Must(t, err)
-	h := &host{t: t, shell: shell, oldBin: "/old", changes: withoutBootTimeout}
+	h := &host{t: t, shell: shell, changes: withoutBootTimeout}
 	h.do("cd /srv")
 	h.prepare()
 	return h

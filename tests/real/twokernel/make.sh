@@ -14,7 +14,7 @@ twokernel() {
 	scripts/child-tools.sh 6.1
 	tests/slow/compat/build.sh
 	$here/image.sh bin bin/twokernel
-	$here/nested-image.sh bin/twokernel bin/releases/53b56f29/mknetd
+	$here/nested-image.sh bin/twokernel
 	$here/dialler-image.sh bin bin/twokernel
 	in_guests -skip "$job_tests"
 

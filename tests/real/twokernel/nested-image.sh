@@ -1,17 +1,15 @@
 #!/usr/bin/env bash
-# Makes the boot files of a host that starts children itself: the image of image.sh, with QEMU, virtiofsd, the
-# kernel in /boot, and release 0.5 of mknetd in /old if it is given.
+# Makes the boot files of a host that starts children itself: the image of image.sh, with QEMU, virtiofsd, and the
+# kernel in /boot.
 #
-# usage: nested-image.sh IMAGE [OLD_MKNETD]    IMAGE is the OUT of image.sh; IMAGE/nested gets vmlinuz and initramfs
+# usage: nested-image.sh IMAGE    IMAGE is the OUT of image.sh; IMAGE/nested gets vmlinuz and initramfs
 set -euo pipefail
-old=${2:+$(realpath "$2")}
 cd "$1"
 
 rm -rf nested
-mkdir -p nested/root/{boot,old}
+mkdir -p nested/root/boot
 cp vmlinuz nested/
 cp vmlinuz "nested/root/boot/vmlinuz-$(ls kernel/lib/modules)"
-[ -z "$old" ] || cp "$old" nested/root/old/mknetd
 
 programs=("$(command -v qemu-system-x86_64)")
 # Some builds have the emulator built in, and each release of Debian has another virtiofsd.

@@ -20,7 +20,8 @@ func TestChildOfTheReadme(t *testing.T) {
 		t.Fatalf("the README has %d blocks, want one for the packages and one for the child", len(blocks))
 	}
 	h.start(strings.NewReplacer(h.changes...).Replace(blocks[1]))
-	h.wait(0, "1000\n")
+	h.wait(0)
+	h.do("grep -x 1000 child.log")
 
 	h.do("echo '<head><title>Example Domain</title></head>' > site/index.html")
 	const unresolved = 6 // curl's status

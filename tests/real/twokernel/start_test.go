@@ -42,7 +42,7 @@ func TestStartAChild(t *testing.T) {
 // TestVhostVsock has AF_VSOCK at both ends, and a real vhost_vsock between them.
 func TestVhostVsock(t *testing.T) {
 	h := virtualHost(t)
-	h.serve(h.oldBin + "/mknetd")
+	h.serve("mknetd")
 	h.changes = []string{"mknetd child run web ", "mknetd child run web --boot-timeout 0 --agent vsock://7:1023 "}
 	p := startPage(h)
 
@@ -109,10 +109,12 @@ wait $! && echo ended > /tmp/end`
 
 func TestUpgradeUnderTraffic(t *testing.T) {
 	h := privateHost(t)
-	h.serve(h.oldBin + "/mknetd")
+	old := binDir(t) + "/releases/60a13d6f/mknetd"
+	h.serve(old)
+	run := h.edit(h.page().run, "mknetd child run", old+" child run")
 	h.write("site/cgi-bin/stream", stream)
 	h.write("files/app/traffic", traffic)
-	startServer(h, h.edit(h.page().run, "-p 8080:80", "-p 8080:80 --allow "+internetAddr+"/icmp"))
+	startServer(h, h.edit(run, "-p 8080:80", "-p 8080:80 --allow "+internetAddr+"/icmp"))
 	h.do(inChild("setsid sh /app/traffic > /dev/null 2>&1 &"))
 	flows := func() {
 		h.await(inChild(`p=$(wc -l < /tmp/pings) s=$(wc -l < /tmp/stream); sleep 1
