@@ -151,12 +151,8 @@ func (c *Carrier) carry(ctx context.Context) error {
 	lost := time.Now()
 	var checked time.Time
 	c.setConnecting(nil)
-	defer c.dialer.reset()
+	defer c.dialer.closeOpen()
 	for attempt := 0; ; attempt++ {
-		c.dialer.giveUp = time.Time{}
-		if limit > 0 {
-			c.dialer.giveUp = lost.Add(limit)
-		}
 		connected, err := c.session(ctx, c.binding)
 		c.revoked.Store(c.binding.Revoked())
 		if ctx.Err() != nil {
@@ -230,7 +226,7 @@ func (c *Carrier) session(ctx context.Context, b *binding.Binding) (time.Duratio
 		c.noteRefusedDNS(err)
 		return 0, err
 	}
-	c.dialer.reset()
+	c.dialer.closeOpen()
 	first := c.Status().NoIPv6 == ""
 	c.setConnected(s)
 	if first && s.Ack.NoIPv6 != "" {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -11,20 +12,26 @@ import (
 	"mknet/shim/transport"
 )
 
-var errNoAnswer = errors.New("the VMM does not answer")
+var errNoAnswer = errors.New("the child or its VMM does not answer")
+
+// openDialShare spaces the dials to a silent child by a tenth of its silence. A day then costs about 100 sockets.
+const openDialShare = 10
 
 // dialer connects to the agent. It keeps a dial through a VMM's socket open until the VMM answers, because
 // vhost-device-vsock 0.3 stops working if it cannot write that answer. A slow or paused child would stay offline.
 type dialer struct {
 	agent   transport.Address
 	connect func(context.Context, transport.Address) (net.Conn, error)
-	// giveUp is the end of the shim's own time limit, if it has one.
-	giveUp time.Time
 
-	// patience grows with each unanswered dial, so that a child which is silent for a day costs under 50 sockets.
-	patience   time.Duration
-	unanswered []context.CancelFunc
-	running    sync.WaitGroup
+	open    []openDial // the oldest first
+	running sync.WaitGroup
+}
+
+// openDial has timed out, and still waits for its answer.
+type openDial struct {
+	began  time.Time
+	ended  func() bool
+	hangUp func()
 }
 
 type dialResult struct {
@@ -33,55 +40,63 @@ type dialResult struct {
 }
 
 func (d *dialer) dial(ctx context.Context) (net.Conn, error) {
-	if strings.HasPrefix(d.agent.String(), "hvsock:") {
-		return d.dialVMM(ctx)
-	}
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	limited, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	return d.connect(ctx, d.agent)
-}
-
-func (d *dialer) dialVMM(ctx context.Context) (net.Conn, error) {
-	limit := d.patience
-	if !d.giveUp.IsZero() {
-		limit = min(limit, time.Until(d.giveUp))
+	if !strings.HasPrefix(d.agent.String(), "hvsock:") {
+		return d.connect(limited, d.agent)
 	}
-	limit = max(limit, dialTimeout)
-	waiting, stopWaiting := context.WithTimeout(ctx, limit)
-	defer stopWaiting()
-
-	open, hangUp := context.WithCancel(context.WithoutCancel(ctx))
-	answer := make(chan dialResult)
-	d.running.Go(func() {
-		defer hangUp()
-		conn, err := d.connect(open, d.agent)
+	d.open = slices.DeleteFunc(d.open, func(o openDial) bool { return o.ended() })
+	if d.isDue() {
+		answer := make(chan dialResult)
+		attempt := d.start(limited, answer)
 		select {
-		case answer <- dialResult{conn, err}:
-		case <-waiting.Done():
-			if err == nil {
-				_ = conn.Close() // nothing was sent
-			}
+		case result := <-answer:
+			return result.conn, result.err
+		case <-limited.Done():
+			d.open = append(d.open, attempt)
 		}
-	})
-	select {
-	case result := <-answer:
-		return result.conn, result.err
-	case <-waiting.Done():
 	}
-	d.unanswered = append(d.unanswered, hangUp)
-	d.patience = limit + limit/4
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
 	return nil, &transport.DialError{Address: d.agent, Kind: transport.TimedOut, Err: errNoAnswer}
 }
 
-// reset closes the unanswered dials. If a later one has led to a session, the VMM has lost them.
-func (d *dialer) reset() {
-	for _, hangUp := range d.unanswered {
-		hangUp()
+// isDue reports whether it is time for another dial. The open ones are not enough, because a VMM can lose them.
+func (d *dialer) isDue() bool {
+	if len(d.open) == 0 {
+		return true
+	}
+	last := d.open[len(d.open)-1].began
+	return time.Since(last) >= last.Sub(d.open[0].began)/openDialShare
+}
+
+// start begins a dial that outlives ctx. An answer after the end of ctx is dropped.
+func (d *dialer) start(ctx context.Context, answer chan<- dialResult) openDial {
+	dialling, hangUp := context.WithCancel(context.WithoutCancel(ctx))
+	d.running.Go(func() {
+		defer hangUp()
+		conn, err := d.connect(dialling, d.agent)
+		select {
+		case answer <- dialResult{conn, err}:
+		case <-ctx.Done():
+			if err == nil {
+				_ = conn.Close() // nothing was sent
+			}
+		}
+	})
+	return openDial{
+		began:  time.Now(),
+		ended:  func() bool { return dialling.Err() != nil },
+		hangUp: hangUp,
+	}
+}
+
+// closeOpen ends the open dials. If a later one has led to a session, the VMM has lost them.
+func (d *dialer) closeOpen() {
+	for _, o := range d.open {
+		o.hangUp()
 	}
 	d.running.Wait()
-	d.unanswered = nil
-	d.patience = 0
+	d.open = nil
 }

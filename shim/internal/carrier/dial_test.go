@@ -12,9 +12,10 @@ import (
 	"mknet/shim/transport"
 )
 
-// pausedVMM answers all dials when its child goes on.
+// pausedVMM answers all dials when its child goes on, unless it loses those of the pause.
 type pausedVMM struct {
 	goesOn        time.Time
+	loses         bool
 	open, hangUps atomic.Int32
 }
 
@@ -30,8 +31,12 @@ func (c vmmConn) Close() error {
 
 func (v *pausedVMM) connect(ctx context.Context, _ transport.Address) (net.Conn, error) {
 	v.open.Add(1)
+	answer := time.After(time.Until(v.goesOn))
+	if v.loses && time.Now().Before(v.goesOn) {
+		answer = nil
+	}
 	select {
-	case <-time.After(time.Until(v.goesOn)):
+	case <-answer:
 		return vmmConn{vmm: v}, nil
 	case <-ctx.Done():
 		v.open.Add(-1)
@@ -40,46 +45,36 @@ func (v *pausedVMM) connect(ctx context.Context, _ transport.Address) (net.Conn,
 	}
 }
 
-func pausedForADay(t *testing.T) (*dialer, *pausedVMM) {
+func TestDialsToAChildThatPausesForADay(t *testing.T) {
+	const day = 24 * time.Hour
 	agent, err := transport.Parse("hvsock:///run/vm.sock:1023")
 	if err != nil {
 		t.Fatal(err)
 	}
-	vmm := &pausedVMM{goesOn: time.Now().Add(24 * time.Hour)}
-	return &dialer{agent: agent, connect: vmm.connect}, vmm
-}
-
-func TestDialsWaitForAPausedChild(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		d, vmm := pausedForADay(t)
-		for {
-			_, err := d.dial(t.Context())
-			if err == nil {
-				break
+	for _, c := range []struct {
+		loses bool
+		limit time.Duration
+	}{{false, time.Second}, {true, day / 10}} {
+		synctest.Test(t, func(t *testing.T) {
+			vmm := &pausedVMM{goesOn: time.Now().Add(day), loses: c.loses}
+			d := &dialer{agent: agent, connect: vmm.connect}
+			for {
+				_, err := d.dial(t.Context())
+				if err == nil {
+					break
+				}
+				if !errors.Is(err, &transport.DialError{Kind: transport.TimedOut}) || vmm.open.Load() > 110 {
+					t.Fatalf("%+v: %v, with %d open sockets", c, err, vmm.open.Load())
+				}
+				time.Sleep(maxDelay)
 			}
-			if !errors.Is(err, &transport.DialError{Kind: transport.TimedOut}) || vmm.open.Load() >= 50 {
-				t.Fatalf("%v, with %d open sockets", err, vmm.open.Load())
+			if late := time.Since(vmm.goesOn); late > c.limit || vmm.hangUps.Load() != 0 {
+				t.Errorf("%+v: connected %s late, after %d hang-ups", c, late, vmm.hangUps.Load())
 			}
-		}
-		synctest.Wait()
-		if late := time.Since(vmm.goesOn); late != 0 || vmm.hangUps.Load() != 0 || vmm.open.Load() != 1 {
-			t.Errorf("connected %s late, with %d hang-ups and %d open sockets", late, vmm.hangUps.Load(), vmm.open.Load())
-		}
-	})
-}
-
-func TestDialsEndWithTheShimsTimeLimit(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		d, vmm := pausedForADay(t)
-		d.giveUp = time.Now().Add(time.Hour)
-		for time.Now().Before(d.giveUp) {
-			if _, err := d.dial(t.Context()); err == nil {
-				t.Fatal("a paused child has answered")
+			d.closeOpen()
+			if open := vmm.open.Load(); open != 1 {
+				t.Errorf("%+v: %d sockets are open, want only the session's", c, open)
 			}
-		}
-		d.reset()
-		if late := time.Since(d.giveUp); late > dialTimeout || vmm.open.Load() != 0 {
-			t.Errorf("ended %s late, with %d open sockets", late, vmm.open.Load())
-		}
-	})
+		})
+	}
 }
