@@ -6,6 +6,7 @@ kind: Job
 metadata: {name: start-FRIEND}
 spec:
   completions: PODS
+  completionMode: Indexed # else a busy Job controller can count a pod twice, and start one too few
   parallelism: 20
   template:
     metadata: {labels: {friend: "FRIEND"}}
