@@ -3,13 +3,13 @@ package process
 import (
 	"errors"
 	"fmt"
-	"syscall"
 	"time"
 	"unsafe"
 
 	"github.com/landlock-lsm/go-landlock/landlock"
 	ll "github.com/landlock-lsm/go-landlock/landlock/syscall"
 	"golang.org/x/sys/unix"
+	"kernel.org/pub/linux/libs/security/libcap/psx"
 )
 
 // Confine takes the powers of root from all threads of this process for good, except the
@@ -32,8 +32,9 @@ func keepPriority() error {
 	return nil
 }
 
+// keepCapabilities uses psx, because Go itself cannot reach all threads in a build with cgo.
 func keepCapabilities(capabilities []int) error {
-	if _, _, errno := syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_SET_NO_NEW_PRIVS, 1, 0); errno != 0 {
+	if _, _, errno := psx.Syscall6(unix.SYS_PRCTL, unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0, 0); errno != 0 {
 		return fmt.Errorf("set no_new_privs: %w", errno)
 	}
 	header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
@@ -42,7 +43,8 @@ func keepCapabilities(capabilities []int) error {
 		sets[c/32].Effective |= 1 << (c % 32)
 		sets[c/32].Permitted |= 1 << (c % 32)
 	}
-	if _, _, errno := syscall.AllThreadsSyscall(unix.SYS_CAPSET, uintptr(unsafe.Pointer(&header)), uintptr(unsafe.Pointer(&sets)), 0); errno != 0 {
+	_, _, errno := psx.Syscall3(unix.SYS_CAPSET, uintptr(unsafe.Pointer(&header)), uintptr(unsafe.Pointer(&sets)), 0)
+	if errno != 0 {
 		return fmt.Errorf("drop capabilities: %w", errno)
 	}
 	return nil

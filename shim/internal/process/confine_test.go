@@ -15,8 +15,7 @@ import (
 	"mknet/tests/lab/suite"
 )
 
-// Confine changes all threads, which Go cannot do in a program with cgo, for example with
-// the race detector.
+// With cgo, glibc ends the program at its next thread, because the filter refuses rseq.
 
 // ownProcess runs the test again in a process with its own network namespace, because Confine
 // cannot be undone. There it returns two directories; others has a file and an empty directory.

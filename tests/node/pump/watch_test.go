@@ -2,7 +2,6 @@ package pump
 
 import (
 	"context"
-	"debug/buildinfo"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -55,13 +54,7 @@ func mustBeConfined(t *testing.T, pid int) {
 	if err != nil || len(threads) == 0 {
 		t.Fatalf("threads of process %d: %v, %v", pid, threads, err)
 	}
-	wanted := []string{"Seccomp:\t2\n"}
-	// The race detector needs cgo, and with cgo Go cannot change the capabilities of all threads.
-	build, err := buildinfo.ReadFile(netlab.Program(t, "mk-shim"))
-	netlab.Must(t, err)
-	if !strings.Contains(build.String(), "-race=true") {
-		wanted = append(wanted, "CapPrm:\t0000008000001002\n", "CapEff:\t0000008000001002\n", "NoNewPrivs:\t1\n")
-	}
+	wanted := []string{"Seccomp:\t2\n", "CapPrm:\t0000008000001002\n", "CapEff:\t0000008000001002\n", "NoNewPrivs:\t1\n"}
 	for _, path := range threads {
 		status, err := os.ReadFile(path)
 		if err != nil {
