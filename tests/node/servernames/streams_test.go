@@ -112,6 +112,9 @@ func TestNeighbourEndsNoHandshake(t *testing.T) {
 	}
 	hello := sites.Hello("ok.test")
 	for _, ends := range waiting {
+		for _, end := range ends { // on a busy machine, the neighbour takes longer than the deadline of Connect
+			netlab.Must(t, end.SetDeadline(time.Now().Add(node.Patience)))
+		}
 		sites.Carry(t, ends[0], ends[1], hello)
 	}
 	client, _ := sites.Connect(t, noisy, sites.Address(netlab.IPv4, ""), other)
