@@ -25,7 +25,7 @@ type Link struct {
 	Report wakeup.Signal // mknetd needs the counters
 }
 
-// NewLink returns a Link whose pings pause while it is idle.
+// NewLink returns a Link that pauses its pings while it is idle.
 func NewLink(rest Rest) Link {
 	return Link{Rest: rest, Ping: wakeup.NewSignal(), Report: wakeup.NewSignal()}
 }
