@@ -7,8 +7,10 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"mknet/shim/session"
 	"mknet/shim/transport"
 )
 
@@ -25,6 +27,7 @@ type dialer struct {
 
 	open    []openDial // the oldest first
 	running sync.WaitGroup
+	slow    atomic.Bool // the child has accepted a dial too late
 }
 
 // openDial has timed out, and still waits for its answer.
@@ -40,7 +43,7 @@ type dialResult struct {
 }
 
 func (d *dialer) dial(ctx context.Context) (net.Conn, error) {
-	limited, cancel := context.WithTimeout(ctx, dialTimeout)
+	limited, cancel := context.WithTimeout(ctx, d.timeout())
 	defer cancel()
 	if !strings.HasPrefix(d.agent.String(), "hvsock:") {
 		return d.connect(limited, d.agent)
@@ -62,6 +65,14 @@ func (d *dialer) dial(ctx context.Context) (net.Conn, error) {
 	return nil, &transport.DialError{Address: d.agent, Kind: transport.TimedOut, Err: errNoAnswer}
 }
 
+// timeout is short, because a VMM can lose a dial. A child that is only slow gets as long as for a handshake.
+func (d *dialer) timeout() time.Duration {
+	if d.slow.Load() {
+		return session.DefaultTimeout
+	}
+	return dialTimeout
+}
+
 // isDue reports whether it is time for another dial. The open ones are not enough, because a VMM can lose them.
 func (d *dialer) isDue() bool {
 	if len(d.open) == 0 {
@@ -81,6 +92,7 @@ func (d *dialer) start(ctx context.Context, answer chan<- dialResult) openDial {
 		case answer <- dialResult{conn, err}:
 		case <-ctx.Done():
 			if err == nil {
+				d.slow.Store(true)
 				_ = conn.Close() // nothing was sent
 			}
 		}
@@ -99,4 +111,5 @@ func (d *dialer) closeOpen() {
 	}
 	d.running.Wait()
 	d.open = nil
+	d.slow.Store(false)
 }

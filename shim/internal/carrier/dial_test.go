@@ -78,3 +78,28 @@ func TestDialsToAChildThatPausesForADay(t *testing.T) {
 		})
 	}
 }
+
+// A session needs two dials in a row, one for each lane.
+func TestDialsToAChildThatAlwaysAnswersLate(t *testing.T) {
+	agent, err := transport.Parse("hvsock:///run/vm.sock:1023")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, delay := range []time.Duration{1200 * time.Millisecond, 3 * time.Second, 9 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			d := &dialer{agent: agent, connect: func(ctx context.Context, a transport.Address) (net.Conn, error) {
+				vmm := &pausedVMM{goesOn: time.Now().Add(delay)}
+				return vmm.connect(ctx, a)
+			}}
+			defer d.closeOpen()
+			for began := time.Now(); time.Since(began) <= delay; time.Sleep(maxDelay) {
+				_, _ = d.dial(t.Context()) // the first answer has not come yet
+			}
+			for lane := range 2 {
+				if _, err := d.dial(t.Context()); err != nil {
+					t.Errorf("with answers after %s, lane %d: %v", delay, lane, err)
+				}
+			}
+		})
+	}
+}
