@@ -38,10 +38,14 @@ func keepCapabilities(capabilities []int) error {
 		return fmt.Errorf("set no_new_privs: %w", errno)
 	}
 	header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
-	var sets [2]unix.CapUserData // 32 capabilities each
+	var held, sets [2]unix.CapUserData // 32 capabilities each
+	if err := unix.Capget(&header, &held[0]); err != nil {
+		return fmt.Errorf("read the capabilities: %w", err)
+	}
 	for _, c := range capabilities {
-		sets[c/32].Effective |= 1 << (c % 32)
-		sets[c/32].Permitted |= 1 << (c % 32)
+		bit := held[c/32].Permitted & (1 << (c % 32)) // if it is asked for a missing one, capset drops none
+		sets[c/32].Effective |= bit
+		sets[c/32].Permitted |= bit
 	}
 	_, _, errno := psx.Syscall3(unix.SYS_CAPSET, uintptr(unsafe.Pointer(&header)), uintptr(unsafe.Pointer(&sets)), 0)
 	if errno != 0 {

@@ -133,6 +133,24 @@ func TestConfine(t *testing.T) {
 	}
 }
 
+// A container or a unit may have taken a capability that the shim would keep.
+func TestConfineWithoutAWantedCapability(t *testing.T) {
+	suite.Attack(t)
+	if _, _, inside := ownProcess(t); !inside {
+		return
+	}
+	if err := keepCapabilities([]int{unix.CAP_SYS_ADMIN, unix.CAP_NET_ADMIN}); err != nil {
+		t.Fatal(err)
+	}
+	if err := Confine(nil, unix.CAP_NET_ADMIN, unix.CAP_BPF); err != nil {
+		t.Error(err)
+	}
+	status, err := os.ReadFile("/proc/self/status")
+	if !strings.Contains(string(status), "CapPrm:\t0000000000001000\nCapEff:\t0000000000001000\n") {
+		t.Errorf("want only CAP_NET_ADMIN: %v\n%s", err, status)
+	}
+}
+
 func TestConfineKeepsThePriority(t *testing.T) {
 	suite.Attack(t)
 	if _, _, inside := ownProcess(t); !inside {
