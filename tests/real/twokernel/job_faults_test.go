@@ -70,10 +70,17 @@ func TestEnclosureOfAChild(t *testing.T) {
 		{
 			"the files of strict mode",
 			`mkdir -m 777 ../open ../named; echo secret > ../roots; chmod 600 ../roots; git init -q .; chmod -R a+rwX .git
-job --allow-write ../named -- sh -c 'for file in here ../named/file /tmp/private ../open/file .git/config; do
+job --allow-write ../named -- sh -c 'for file in here ../named/file /tmp/private ../open/file .git/hooks/pre-commit; do
 	(echo >> $file) 2> /dev/null && echo writes $file; done; cat ../roots 2> /dev/null' 2> /dev/null
 ls ../open ../named /tmp/private 2> /dev/null | xargs`,
 			"writes here\nwrites ../named/file\nwrites /tmp/private\n../named: file ../open:",
+		},
+		{
+			"only harmless settings of git reach the host",
+			`git init -q .; chown -R 65534:65534 .
+job -- sh -c 'git config user.name Job && git config core.fsmonitor program && git config core.fsmonitor' 2> err
+git config -f .git/config --get-regexp 'user|fsmonitor'; grep -o core.fsmonitor err`,
+			"program\nuser.name Job\ncore.fsmonitor",
 		},
 		{
 			"the user's groups count",
