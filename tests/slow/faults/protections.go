@@ -298,8 +298,8 @@ var protections = []protection{
 			file:   daemon + "engine/gc.go",
 			sound:  "ep.Network != req.Network || valid",
 			faulty: "valid",
-			pkg:    daemon + "engine",
-			test:   "Test",
+			pkg:    node + "lifecycle",
+			test:   "TestGCKeeps",
 		},
 	}},
 }
