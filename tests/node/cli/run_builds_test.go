@@ -59,7 +59,7 @@ var largeTools = map[string]string{
 		mvn -q -s s.xml validate; test -s ~/.m2/repository/com/example/parent/1/parent-1.pom; echo built`,
 	"PostgreSQL": `PATH=$(echo /usr/lib/postgresql/*/bin | tr ' ' :):$PATH; initdb --no-sync -A peer data > /dev/null
 		pg_ctl -t 3000 -D data -o '-k /tmp' -l log start; psql -h /tmp -d postgres -Atc "select 'built'"`,
-	"Chromium": `chromium --headless --no-sandbox --disable-gpu --dump-dom $SITE/page.html 2> /dev/null`,
+	"Chromium": `chromium --headless --no-sandbox --disable-gpu --dump-dom $SITE/page.html`,
 }
 
 func TestBuildsInStrictMode(t *testing.T) {
@@ -80,7 +80,8 @@ func TestBuildsInStrictMode(t *testing.T) {
 		for tool, script := range tools {
 			t.Run(tool, func(t *testing.T) {
 				const run = `cd $(mktemp -d -p .); SITE=http://a.example.com mknetd run --strict --allow a.example.com:80 sh -ec "$0"`
-				out, _ := wantStatus(t, d.shell(t, "-c", run, script), 0)
+				out, complaints := wantStatus(t, d.shell(t, "-c", run, script), 0)
+				t.Log(complaints) // Chromium ends with 0 also if it fails
 				netlab.Contains(t, out, "built\n")
 			})
 		}
