@@ -59,7 +59,7 @@ image: build reference ## make mknetd's image for Kubernetes, bin/mknet.tar (OCI
 	scripts/image.sh bin/mknet.tar
 	@scripts/go-faults.sh
 
-bench: bench-pump bench-vsock bench-vm bench-children bench-pods bench-policy bench-node bench-sandbox bench-job ## run every benchmark
+bench: bench-pump bench-vsock bench-vm bench-children bench-pods bench-policy bench-node bench-sandbox bench-job bench-cluster ## run every benchmark
 
 clean: ## remove all built files
 	rm -rf bin
@@ -193,6 +193,9 @@ bench-node: setup build reference engines ## ADD, DEL and a TAP beside ptp, a co
 
 bench-sandbox: setup bpf-tools build bin/other/mknetd ## rules by name, tls beside proxies, policy set and flow records
 	@tests/bench/make.sh sandbox
+
+bench-cluster: setup build ## the memory and CPU of mknetd in a model of a large cluster
+	@tests/bench/make.sh cluster
 
 ##@ Releases and generated files
 

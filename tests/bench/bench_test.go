@@ -69,6 +69,23 @@ func TestFirstPacketIsMeasured(t *testing.T) {
 	}
 }
 
+func TestStartIsMeasured(t *testing.T) {
+	suite.Slow(t)
+	netlab.Clean(t)
+	figures, err := benchStart(options{rounds: 1, bin: filepath.Dir(netlab.Program(t, "mknetd"))})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, kind := range []string{mknet, mknet6} {
+		for _, measure := range []string{"ready-cpu", "first-list-cpu", "later-list-cpu"} {
+			f, ok := figures.Find(kind + "." + measure)
+			if !ok || f.Value <= 0 {
+				t.Errorf("%s.%s: %+v, want some CPU time", kind, measure, f)
+			}
+		}
+	}
+}
+
 // A signal's return has the number -1.
 func TestCallsAndCopiesOfAHistogram(t *testing.T) {
 	text := fmt.Sprintf(`# trigger info: hist:keys=id:vals=hitcount,ret:sort=hitcount:size=2048 if ret > 0 [active]

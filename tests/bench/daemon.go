@@ -20,7 +20,7 @@ var nodeMeasures = map[string]func(*node, time.Duration, report.Sample) error{
 	"parallel-calls": (*node).parallelCalls, "single-calls": (*node).singleCalls, "requests": (*node).requests, "streams": (*node).streams,
 	"doctor": (*node).doctor, "top": (*node).top, "idle-cpu": (*node).idleCPU, "idle-memory": (*node).memory,
 	"busy-calls": (*node).busyCalls, "first-calls": (*node).firstCalls, "kernel-memory": (*node).kernelMemory,
-	"mknetd-run": runsTrue(), "mknetd-run-strict": runsTrue("--strict"),
+	"mknetd-run": runsTrue(), "mknetd-run-strict": runsTrue("--strict"), "start-cpu": (*node).startCPU,
 	"pasta": startsTrue("pasta", "--config-net", "--quiet", "--runas", "0"), "unshare": startsTrue("unshare", "--net"),
 }
 

@@ -14,13 +14,13 @@ import (
 
 func atMost(bound float64) report.Goal { return report.Goal{AtMost: true, Bound: bound} }
 
-const usualParts = "memory,calls,parallel,dual,disk,busy,first,run,docker,gbit,full"
+const usualParts = "start,memory,calls,parallel,dual,disk,busy,first,run,docker,gbit,full"
 
 // benchNode runs the parts of `make bench-node`. It goes on after an error, because the
 // other parts take minutes.
 func benchNode(o options) (all report.Figures, err error) {
 	parts := map[string]func(options) (report.Figures, error){
-		"memory": benchMemory, "calls": benchCalls, "parallel": parallelCalls.run, "dual": benchDual, "disk": benchDisk, "busy": benchBusy,
+		"start": benchStart, "memory": benchMemory, "calls": benchCalls, "parallel": parallelCalls.run, "dual": benchDual, "disk": benchDisk, "busy": benchBusy,
 		"first": benchFirst, "run": benchRun, "docker": benchDocker, "gbit": benchTAP, "fill": onFullNodes((*fullNode).fill), "full": onFullNodes((*fullNode).fill, (*fullNode).use),
 	}
 	if slices.ContainsFunc(o.parts, func(name string) bool { return parts[name] == nil }) || o.size < fillSteps {

@@ -54,4 +54,8 @@ sandbox)
 	scripts/setup.sh tests/bench/sandbox/packages.txt
 	go run ./tests/bench/sandbox
 	;;
+cluster)
+	go test -run '^$' -bench '^BenchmarkCluster$' -benchtime 1x -count 3 -timeout 30m ./mknetd/internal/cluster
+	go_test -v -run '^TestAllowListChangesSoon$' ./mknetd/internal/cluster
+	;;
 esac

@@ -121,7 +121,7 @@ func measureCluster(b *testing.B, nodes, services int) {
 	}
 	for line := range strings.Lines(string(status)) {
 		var kB float64
-		for name, unit := range map[string]string{"VmHWM:": "MB-peak", "VmRSS:": "MB"} {
+		for name, unit := range map[string]string{"VmHWM:": "MiB-peak", "VmRSS:": "MiB"} {
 			if _, err := fmt.Sscanf(line, name+" %f kB", &kB); err == nil {
 				b.ReportMetric(kB/1024, unit)
 			}
