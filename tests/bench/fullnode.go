@@ -20,7 +20,8 @@ const usualParts = "start,memory,calls,parallel,dual,disk,busy,first,run,docker,
 // other parts take minutes.
 func benchNode(o options) (all report.Figures, err error) {
 	parts := map[string]func(options) (report.Figures, error){
-		"start": benchStart, "memory": benchMemory, "calls": benchCalls, "parallel": parallelCalls.run, "dual": benchDual, "disk": benchDisk, "busy": benchBusy,
+		"start": benchStart, "memory": benchMemory, "calls": benchCalls, "parallel": parallelCalls.run,
+		"dual": benchDual, "disk": benchDisk, "busy": benchBusy,
 		"first": benchFirst, "run": benchRun, "docker": benchDocker, "gbit": benchTAP, "fill": onFullNodes((*fullNode).fill), "full": onFullNodes((*fullNode).fill, (*fullNode).use),
 	}
 	if slices.ContainsFunc(o.parts, func(name string) bool { return parts[name] == nil }) || o.size < fillSteps {

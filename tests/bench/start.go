@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"mknet/tests/bench/report"
@@ -13,13 +14,13 @@ const laterRuns = 10
 // benchStart measures mknetd's CPU time for its start, and for its first jobs with an allow list.
 func benchStart(o options) (report.Figures, error) {
 	o.policy = false
-	kinds := []string{mknet, mknet6}
+	kinds := slices.DeleteFunc([]string{mknet, mknet6}, func(kind string) bool { return !o.wants(kind) })
 	rounds, err := o.measure(kinds, o.sampleStart)
 	var figures report.Figures
 	figures.Compare(rounds, "start", mknet, kinds, []report.Column{
-		{Measure: "ready-cpu", Head: "cpu s: until ready", Format: "%.2f", Unit: "s"},
-		{Measure: "first-list-cpu", Head: "first run --allow", Format: "%.2f", Unit: "s"},
-		{Measure: "later-list-cpu", Head: "each later one", Format: "%.2f", Unit: "s"},
+		{Measure: "ready-cpu", Head: "cpu s: until ready", Format: "%.2f", Unit: "s", Compare: true},
+		{Measure: "first-list-cpu", Head: "first run --allow", Format: "%.2f", Unit: "s", Compare: true},
+		{Measure: "later-list-cpu", Head: "each later one", Format: "%.2f", Unit: "s", Compare: true},
 	})
 	return figures, err
 }
