@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"strings"
+	"sync"
 	"time"
 
 	"mknet/spec/crash"
@@ -114,9 +115,15 @@ func (q *Queue) read(name string) (Entry, error) {
 	return e, nil
 }
 
+// taking lets one Take of this process run at a time, because a listing misses a file that
+// is renamed meanwhile. It is not in Queue, because each caller opens its own.
+var taking sync.Mutex
+
 // Take returns the entries that match. Call Done for each. A DEL that mk-cni queues
 // meanwhile makes a new file. Damaged files stay, and `mknetd doctor` names them.
 func (q *Queue) Take(match func(Entry) bool) ([]Item, error) {
+	taking.Lock()
+	defer taking.Unlock()
 	items, err := q.List()
 	if err != nil {
 		return nil, err

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -278,4 +279,31 @@ func FuzzParse(f *testing.F) {
 			t.Errorf("parse accepted %q but encodes %q, %v", data, again, err)
 		}
 	})
+}
+
+// mknetd takes entries once a second, and before each ADD. The ADD must see its DEL, whoever renames the file.
+func TestConcurrentTakesMissNothing(t *testing.T) {
+	const entries, takers = 200, 8
+	q, dir := newQueue(t)
+	for i := range entries {
+		if err := q.Enqueue(entry(i)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var running sync.WaitGroup
+	for range takers {
+		running.Go(func() {
+			own, err := Open(dir, false)
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			defer own.Close()
+			items, err := own.Take(all)
+			if err != nil || len(items) != entries {
+				t.Errorf("Take = %d items, %v; want %d", len(items), err, entries)
+			}
+		})
+	}
+	running.Wait()
 }
