@@ -17,8 +17,8 @@ import (
 	"github.com/containernetworking/cni/pkg/types"
 	types100 "github.com/containernetworking/cni/pkg/types/100"
 
-	"mknet/spec/delqueue"
 	"mknet/spec/endpoint"
+	"mknet/spec/privdir"
 	"mknet/tests/lab/netlab"
 )
 
@@ -192,7 +192,7 @@ func Rules(t testing.TB, text string) []string {
 // Queued counts the deferred DELs in the fixed folder.
 func (n *Node) Queued(t *testing.T) int {
 	t.Helper()
-	q, err := delqueue.Open(n.DeferredDir, false)
+	q, err := privdir.Open(n.DeferredDir, false)
 	if errors.Is(err, os.ErrNotExist) {
 		return 0
 	}
@@ -200,11 +200,11 @@ func (n *Node) Queued(t *testing.T) int {
 		t.Fatal(err)
 	}
 	defer q.Close()
-	items, err := q.List()
+	names, err := q.Names() // reading the files would miss one that mknetd renames meanwhile
 	if err != nil {
 		t.Fatal(err)
 	}
-	return len(items)
+	return len(names)
 }
 
 // AskForAudit makes mknetd compare kernel and records soon, because it does so after a DEL

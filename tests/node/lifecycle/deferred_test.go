@@ -170,7 +170,7 @@ func killedAddElsewhere(t *testing.T, n *node.Node) {
 
 // cacheSays returns an error unless an entry of the generation cache contains the text.
 func cacheSays(n *node.Node, text string) error {
-	entries, err := filepath.Glob(n.Dir + "/cache/*")
+	entries, err := filepath.Glob(n.Dir + "/cache/[^.]*") // an unfinished file has a dot, and is no entry yet
 	if err != nil {
 		return err
 	}
