@@ -281,7 +281,7 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// mknetd takes entries once a second, and before each ADD. The ADD must see its DEL, whoever renames the file.
+// mknetd takes entries once a second, and before each ADD. If both happen at once, each must get all entries.
 func TestConcurrentTakesMissNothing(t *testing.T) {
 	const entries, takers = 200, 8
 	q, dir := newQueue(t)
