@@ -34,6 +34,7 @@ prepare() {
 		mknetd child initrd --kernel "$KERNEL/kernel" --module virtiofs 2> /dev/null | busybox cpio -id 2> /dev/null
 		rm -f init mknet/mk-agent mknet/modules/*{tun,vsock,console}*
 		cp "$(command -v busybox)" .
+		for library in $(ldd "$(command -v busybox)" 2>/dev/null | grep -o '/[^ ]*'); do install -D "$library" ".$library"; done
 		printf '%s\n' '#!/busybox sh' 'for m in /mknet/modules/*; do /busybox insmod $m; done 2> /dev/null' \
 			'/busybox mount -t virtiofs host /new && /busybox chroot /new /bin/true && echo has-run' '/busybox poweroff -f' > init
 		chmod +x init

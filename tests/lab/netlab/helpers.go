@@ -57,6 +57,14 @@ func Shell(t *testing.T, script string, args ...string) string {
 	return Run(t, "sh", append([]string{"-ec", script}, args...)...)
 }
 
+// CopyBusybox returns a shell command that puts bin/busybox below root, which is a word of the shell. It also copies
+// the libraries, because the machine's busybox may be linked dynamically.
+func CopyBusybox(root string) string {
+	return `install -D "$(command -v busybox)" ` + root + `/bin/busybox && ` +
+		`for library in $(ldd "$(command -v busybox)" 2>/dev/null | grep -o '/[^ ]*'); do ` +
+		`install -D "$library" ` + root + `"$library"; done`
+}
+
 // SendAndWait sends a byte, and waits for a reply or an error.
 func SendAndWait(c net.Conn) error {
 	_ = c.SetDeadline(time.Now().Add(20 * time.Second))

@@ -29,6 +29,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/tests/lab/process"
+	"mknet/tests/lab/suite"
 )
 
 // insideEnv is set in a private host.
@@ -41,13 +42,13 @@ const labDir = "/run/netlab"
 func init() { runtime.LockOSThread() }
 
 // Main runs each test of m in a separate private host, several in parallel, and exits with
-// their status. An ordinary user gets no private host, and skips the tests that call suite.Root.
+// their status. Without privileges it makes no private host, and the tests that call suite.Root are skipped.
 func Main(m *testing.M) {
 	flag.Parse()
 	if testFlag[bool]("test.fuzzworker") || testFlag[string]("test.list") != "" {
 		os.Exit(m.Run()) // a worker of a fuzzing run is inside already, and a list needs no host
 	}
-	if os.Geteuid() != 0 {
+	if suite.CheckPrivileges() != nil {
 		os.Exit(m.Run())
 	}
 	if !Inside() && !testing.Short() {
@@ -65,8 +66,8 @@ func Private(f func() int) {
 		_ = os.Unsetenv(insideEnv) // programs started from here need their own hosts
 		os.Exit(runInside(f))
 	}
-	if os.Geteuid() != 0 {
-		fmt.Fprintln(os.Stderr, "netlab: this makes network namespaces: run it as root")
+	if err := suite.CheckPrivileges(); err != nil {
+		fmt.Fprintf(os.Stderr, "netlab: %v: run this as root, on a machine or in a container with --privileged\n", err)
 		os.Exit(1)
 	}
 	// A namespace belongs to a thread, and only the thread that calls exec continues.
@@ -164,13 +165,16 @@ func setUpHost() error {
 	if err := unix.Mount("", namespaceDir, "", unix.MS_SHARED|unix.MS_REC, ""); err != nil {
 		return fmt.Errorf("share %s: %w", namespaceDir, err)
 	}
-	return errors.Join(End{Link: "lo"}.raise(), openLoop(), hideKVM())
+	return errors.Join(resetSysctls(), End{Link: "lo"}.raise(), openLoop(), hideKVM())
 }
+
+// KeepKVM lets the private host use KVM. Set it before Private.
+var KeepKVM bool
 
 // hideKVM makes QEMU emulate on each machine, so that results do not depend on the machine's hypervisor.
 func hideKVM() error {
 	const device = "/dev/kvm"
-	if unix.Access(device, unix.F_OK) != nil {
+	if KeepKVM || unix.Access(device, unix.F_OK) != nil {
 		return nil
 	}
 	if err := unix.Mount(device, device, "", unix.MS_BIND, ""); err != nil {

@@ -60,7 +60,7 @@ func MakeNamespace(name string) error {
 		if err := unix.Mount(threadNamespace, path, "", unix.MS_BIND, ""); err != nil {
 			return fmt.Errorf("mount %s: %w", path, err)
 		}
-		return End{Link: "lo"}.raise()
+		return errors.Join(resetSysctls(), End{Link: "lo"}.raise())
 	})
 	if err != nil {
 		return errors.Join(fmt.Errorf("make namespace %s: %w", name, err), RemoveNamespace(name))

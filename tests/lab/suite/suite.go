@@ -15,6 +15,7 @@ import (
 	"errors"
 	"flag"
 	"os"
+	"os/exec"
 	"slices"
 	"strings"
 	"sync"
@@ -26,7 +27,7 @@ import (
 // refuses such a directory for its sockets and records.
 func init() { syscall.Umask(0o022) }
 
-// Variable is the environment variable that selects tests. Its value is a target, or "all".
+// Variable is the environment variable that selects tests. Its value is "all", or targets with commas.
 const Variable = "MKNET_SUITE"
 
 const (
@@ -57,7 +58,8 @@ func admit(t testing.TB, targets ...string) bool {
 	if _, runs := admitted.Load(name); runs {
 		return true
 	}
-	if selected := Selected(); selected != every && !slices.Contains(targets, selected) {
+	isWanted := func(selected string) bool { return selected == every || slices.Contains(targets, selected) }
+	if !slices.ContainsFunc(strings.Split(Selected(), ","), isWanted) {
 		return false
 	}
 	if name == t.Name() {
@@ -67,11 +69,14 @@ func admit(t testing.TB, targets ...string) bool {
 	return true
 }
 
+// RunsElsewhere ends the message of a test that is skipped because it belongs to another target.
+const RunsElsewhere = "runs this test, and so does go test -run"
+
 // only skips the test unless one of its targets is selected.
 func only(t testing.TB, targets ...string) {
 	t.Helper()
 	if !admit(t, targets...) {
-		t.Skipf("make %s runs this test, and so does go test -run", targets[0])
+		t.Skipf("make %s %s", targets[0], RunsElsewhere)
 	}
 }
 
@@ -90,6 +95,14 @@ func mustBeFirst(t testing.TB) {
 	if _, late := admitted.Load(t.Name()); late && Selected() != "attack" {
 		t.Fatal("this marker comes too late to have an effect: see the order in package suite")
 	}
+}
+
+// Node moves a test to `make test-node`. Use it if the test needs seconds of CPU time, or a program that `make test`
+// does not install.
+func Node(t testing.TB) {
+	t.Helper()
+	mustBeFirst(t)
+	long(t, "test-node")
 }
 
 // Slow moves a test to `make test-slow`. Use it if the test takes more than about ten seconds.
@@ -126,18 +139,28 @@ func Attack(t testing.TB) {
 // Package moves the tests that need Root from `make test` to other targets. Call it in TestMain.
 func Package(targets ...string) { homes = targets }
 
-// Root ends the test with Missing unless root runs it. The constructors of netlab and node
+// Root ends the test with Missing unless CheckPrivileges passes. The constructors of netlab and node
 // call it. These tests are the costly ones, so Root also skips those of other targets.
 func Root(t testing.TB) {
 	t.Helper()
 	long(t, homes...)
-	if os.Geteuid() != 0 {
-		Missing(t, errors.New("this test needs root"), "run `sudo make test`")
+	if err := CheckPrivileges(); err != nil {
+		Missing(t, err, "run the tests as root, on a machine or in a container with --privileged")
+	}
+}
+
+// Needs ends the test with Missing unless all these programs are installed.
+func Needs(t testing.TB, programs ...string) {
+	t.Helper()
+	for _, program := range programs {
+		if _, err := exec.LookPath(program); err != nil {
+			Missing(t, errors.New(program+" is missing"), "install it, or run `make setup` as root")
+		}
 	}
 }
 
 // Required reports whether MKNET_REQUIRE is set. The Makefile sets it after it has installed
-// and built all that the tests use.
+// and built all that the tests use. Only `make test` without privileges and outside CI does not.
 func Required() bool { return os.Getenv("MKNET_REQUIRE") != "" }
 
 // Missing skips a test that this machine cannot run, and names the fix. If the test is

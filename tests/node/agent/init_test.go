@@ -75,7 +75,7 @@ func testBadBootIsExplained(t *testing.T, n *node.Node) {
 // below /dev, which goes along to a new root.
 const image = `
 mkdir -p image/sbin image/etc image/proc image/sys image/dev image/run empty upper work dev
-cp -a bin image; cp shared/job image/sbin/init
+cp -a bin $(ls -d lib* usr 2>/dev/null) image; cp shared/job image/sbin/init
 mount -n -t tmpfs dev dev; mkdir dev/shared; mount -n --bind shared dev/shared
 `
 

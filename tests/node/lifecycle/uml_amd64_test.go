@@ -47,7 +47,7 @@ func TestUserModeLinux(t *testing.T) {
 	data := make([]byte, 4<<20)
 	_, _ = rand.Read(data)
 	netlab.Must(t, os.WriteFile(dir+"/data", data, 0o644))
-	netlab.Shell(t, `mkdir $0/root; cd $0/root; mkdir bin dev etc proc srv; cp $(command -v busybox) bin/; cp $1 init
+	netlab.Shell(t, `mkdir $0/root; cd $0/root; mkdir bin dev etc proc srv; `+netlab.CopyBusybox(".")+`; cp $1 init
 		find . | busybox cpio -o -H newc >../initrd`, dir, netlab.WriteFile(t, umlInit))
 
 	zone := map[string][]string{"site.test": {"203.0.113.1"}, "other.test": {"203.0.113.2"}}

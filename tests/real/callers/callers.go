@@ -224,7 +224,7 @@ const (
 func (s *session) rootfs() (string, error) {
 	dir := s.dir + "/rootfs"
 	err := s.run("sh", "-ec", `mkdir -p "$0"/bin "$0"/etc "$0"/proc "$0"/sys "$0"/dev "$0"/tmp "$0"/run
-cp "$(command -v busybox)" "$0"/bin/
+`+netlab.CopyBusybox(`"$0"`)+`
 for name in sh sleep ip cat touch ping nc echo httpd wget; do ln -sf busybox "$0"/bin/$name; done`, dir)
 	return dir, err
 }

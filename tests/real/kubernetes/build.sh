@@ -62,6 +62,7 @@ mkdir -p "$root"/{bin,etc,proc,sys,dev,tmp,run,root,uploads}
 chmod 1777 "$root/tmp"
 for name in $(busybox --list); do ln -s busybox "$root/bin/$name"; done
 cp --remove-destination "$(command -v busybox)" "$root/bin/busybox"
+for library in $(ldd "$(command -v busybox)" 2>/dev/null | grep -o '/[^ ]*'); do install -D "$library" "$root$library"; done
 image busybox /bin/sleep 2147483647
 
 tools=$(command -v bash curl dig getent nc ss socat)

@@ -7,6 +7,7 @@ cd "$1"
 rm -rf guest
 mkdir -p guest/{bin,dev,etc,proc,srv}
 cp "$(command -v busybox)" guest/bin/
+for library in $(ldd "$(command -v busybox)" 2>/dev/null | grep -o '/[^ ]*'); do install -D "$library" "guest$library"; done
 (cd kernel && find lib/modules \( -name 'virtio*.ko' -o -name '*failover.ko' -o -name 'modules.*' \) -exec cp --parents -t ../guest {} +)
 depmod -b guest "$(ls guest/lib/modules)"
 echo 'hello from the guest' >guest/srv/index.html

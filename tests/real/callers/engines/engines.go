@@ -34,7 +34,7 @@ END
 cd /opt/image
 cp $(which busybox curl getent) bin/
 for name in $(busybox --list); do [ -e "bin/$name" ] || ln -s busybox "bin/$name"; done
-cp -L --parents $(ldd bin/curl | grep -o '/[^ ]*') .
+cp -L --parents $({ ldd bin/curl; ldd bin/busybox || true; } 2>/dev/null | grep -o '/[^ ]*' | sort -u) .
 echo insecure >etc/.curlrc
 echo sibling >www/index.html
 tar -cf ../image.tar .
