@@ -5,19 +5,6 @@
 # usage: scripts/child-tools.sh KERNEL...    names of tests/real/twokernel/kernel.sh
 set -euo pipefail
 cd "$(dirname "$0")/.."
-[ "$(uname -m)" = x86_64 ] || { echo "child-tools.sh: the children of the demo and the tests need x86-64" >&2; exit 1; }
-
-scripts/setup.sh tests/real/twokernel/packages.txt
-# QEMU had its own up to Debian 12.
-[ -x /usr/lib/qemu/virtiofsd ] || scripts/setup.sh <(echo virtiofsd /usr/libexec/virtiofsd)
+scripts/setup.sh scripts/{demo/,child-,debian-}packages.txt tests/real/twokernel/packages.txt
 for kernel; do tests/real/twokernel/kernel.sh "$kernel" "bin/kernels/$kernel"; done
-
-[ ! -x bin/vhost-device-vsock ] || exit 0
-# Only Debian's unstable has it. It runs on Debian 12 too.
-state=$PWD/bin/kernels/apt arch=amd64
-. scripts/debian.sh
-[ -e "$state/sources.list" ] || update sid
-cd bin/kernels
-unpack vhost-device-vsock
-mv packages/usr/bin/vhost-device-vsock ..
-rm -r packages
+scripts/vsock-device.sh

@@ -1,0 +1,44 @@
+# Source this file to ask what this machine has and allows. Its functions change nothing.
+PATH=$PATH:/usr/sbin:/sbin
+
+has() { command -v "$1" >/dev/null; }
+
+fail() { # PROBLEM FIX
+	printf '%s\n  -> %s\n' "$1" "$2" >&2
+	exit 1
+}
+
+# host_arch prints the architecture, as Debian and Go name it.
+host_arch() { uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/'; }
+
+is_at_least() { printf '%s\n' "$2" "$1" | sort -C -V; } # VERSION MINIMUM
+
+# mirror_settings prints the settings by which this machine's apt reaches its mirror, such as a proxy or a snapshot.
+mirror_settings() { apt-config dump Acquire::{http,https,ForceIPv4,Check-Valid-Until,Check-Date}; }
+
+# check_build fails if Go cannot build the clone in the working directory.
+check_build() {
+	local needed found foreign
+	needed=$(sed -n 's/^go //p' go.mod)
+	[ "$(uname -s)" = Linux ] || fail "mknet needs Linux" "run this in a Linux VM or container"
+	has go || fail "go is not in PATH" \
+		"install Go $needed or newer (https://go.dev/doc/install); if sudo hides yours, use: sudo env \"PATH=\$PATH\" make ..."
+	found=$(go env GOVERSION) || true # Go has said why
+	is_at_least "${found#go}" "$needed" ||
+		fail "mknet needs Go $needed or newer${found:+, and this is $found}" "install it: https://go.dev/doc/install"
+	mkdir -p bin 2>/dev/null || fail "you cannot write to $PWD" "copy it to a directory of your own, and go on there"
+	foreign=$(find bin/ -maxdepth 2 ! -type l ! -writable ! -user "$(id -u)" -print -quit)
+	[ -z "$foreign" ] || fail "$foreign belongs to another user, as after sudo make" "sudo chown -R $(id -u) ${PWD@Q}/bin"
+}
+
+# why_no_private_host prints nothing if this process can make a private host, and run mknetd in it. Root alone is not
+# enough: root in a container or in a user namespace cannot load eBPF programs.
+why_no_private_host() {
+	local probe='mount -n -t bpf bpf /sys/fs/bpf; echo 0 >/proc/sys/net/ipv4/ip_forward' net_admin=$((1 << 12)) capabilities
+	capabilities=0x$(sed -n 's/^CapEff:\s*//p' /proc/self/status)
+	if [ "$(id -u)" != 0 ]; then
+		echo "you are not root"
+	elif ((!(capabilities & net_admin))) || ! unshare --net --mount sh -ec "$probe" 2>/dev/null; then
+		echo "root may not make namespaces and load eBPF programs here, as in a container without --privileged"
+	fi
+}
