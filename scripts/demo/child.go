@@ -40,6 +40,15 @@ func (d *demo) bootNamespace(c *child) error {
 	return nil
 }
 
+// powerOff ends a child that bootKernel or bootNamespace has started.
+func (c *child) powerOff() {
+	if c.enter == "" {
+		c.Kill()
+		return
+	}
+	_, _, _ = c.Run("kill $"+c.name+"; wait $"+c.name, stepLimit) // the next step reports a dead shell
+}
+
 // endpoint finds the record of a network namespace.
 func (d *demo) endpoint(netns string) endpoint.Endpoint {
 	var list api.EndpointList

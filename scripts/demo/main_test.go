@@ -8,13 +8,22 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/suite"
+	"mknet/tests/real/twokernel"
 )
 
 var stage = flag.String("stage", "namespaces", "see main.go; the other stages need the files of `make twokernel`")
 
-func TestMain(m *testing.M) { netlab.Main(m) }
+func TestMain(m *testing.M) {
+	suite.Package("test-node")
+	netlab.Main(m)
+}
+
+func play(s *show, bin, stage string, story func(*demo)) error {
+	return playWith(twokernel.Machine{Images: bin + "/twokernel"}, s, bin, stage, story)
+}
 
 func TestStory(t *testing.T) {
+	suite.Quick(t)
 	suite.Root(t)
 	var out strings.Builder
 	s := &show{out: &out}

@@ -1,59 +1,97 @@
 package main
 
 import (
+	"errors"
 	"fmt"
-	"os"
+
+	landlock "github.com/landlock-lsm/go-landlock/landlock/syscall"
 )
 
-// bootNamespaceScript is the demo's launcher. Where QEMU would boot a kernel, it starts mk-agent
-// in new namespaces, with a private /etc and /run/mk-agent.
-const bootNamespaceScript = `#!/bin/bash
-exec unshare --net --mount bash -ec '
-mount -t tmpfs tmpfs /mnt && mkdir /mnt/up /mnt/work && echo "$0" >/mnt/cmdline
-mount -t overlay overlay -o lowerdir=/etc,upperdir=/mnt/up,workdir=/mnt/work /etc && rm -f /etc/resolv.conf
-exec mk-agent run --cmdline /mnt/cmdline --state-dir /mnt/state --log-level error' "$@"
-`
+// job is the command that the child runs. Only its first site is allowed.
+const job = "sh -c 'uname -r; curl -sS " + site + "/cgi-bin/hello " + otherSite + "'"
+
+// errUnfit means that this machine's kernel cannot be the host. A virtual machine can.
+var errUnfit = errors.New("this kernel cannot be the host of a child")
+
+// checkHost ends the demo with errUnfit if this machine cannot run mknetd, or `mknetd run --child`.
+func (d *demo) checkHost() {
+	if _, err := landlock.LandlockGetABIVersion(); err != nil {
+		panic(fmt.Errorf("%w: it has no Landlock: %w", errUnfit, err))
+	}
+	out, status, err := d.primary.run("mknetd run --child --kernel " + quoted(d.childKernel) +
+		" --print-command -- true >/dev/null && mknetd doctor --check kernel")
+	if err != nil {
+		panic(err)
+	}
+	if status != 0 {
+		panic(fmt.Errorf("%w:\n%s", errUnfit, out))
+	}
+}
 
 // oneCommand shows a child's whole life under one command.
 func (d *demo) oneCommand() {
 	host := d.primary
 	d.start(host, "names", "mknetd names")
-	d.await(host, "grep resolving /run/log/names")
+	d.awaitProgram(host, "names", "grep resolving /run/log/names")
 
 	const notResolved = 6 // curl(1)
-	const fetch = "curl -sS " + site + "/cgi-bin/hello " + otherSite
 	want := expect{
 		status: notResolved,
 		has:    []string{"hello, " + hostAddr, "mknetd: denied", "--allow " + otherSite},
 	}
-	if whyNot := d.whyNoKernel(); whyNot != "" {
-		d.chapter("2. One command boots a child that may reach one name, and cleans up. A namespace plays the kernel,")
-		fmt.Fprintln(d.out, "   because", whyNot)
-		d.do(host, "mkdir -p /run/bin && PATH=$PATH:/run/bin && cat >/run/bin/boot-child <<'END'\n"+bootNamespaceScript+"END")
-		d.do(host, "chmod +x /run/bin/boot-child")
-		d.step("child run", host, "mknetd child run web --agent unix:///run/web.sock --allow "+site+":80 \\\n"+
-			"        --exec '"+fetch+"' -- boot-child '{cmdline}'", want)
+	d.chapter("2. One command runs a job in a second kernel that may reach one name, and cleans up.")
+	if d.childKernel != "" {
+		d.jobBelowHost(want)
 	} else {
-		d.chapter("2. One command runs a job in a second kernel that may reach one name, and cleans up.")
-		d.do(host, "mkdir /run/project && cd /run/project && ln -s '"+d.childKernel+"' debian-6.1")
-		want.has = append(want.has, "cloud-amd64")
-		d.step("run --child", host, "mknetd run --child --kernel debian-6.1 --user nobody --allow "+site+":80 -- \\\n"+
-			"        sh -c 'uname -r; "+fetch+"'", want)
-		d.do(host, "cd /")
+		d.jobBesideHost(want)
 	}
 	d.do(host, "kill $names; wait $names; ! mknetd endpoints | grep -E 'web|run-'")
 }
 
-// whyNoKernel returns "" if this host can boot a child by `mknetd run --child`.
-func (d *demo) whyNoKernel() string {
-	if d.childKernel == "" {
-		return "this stage has no kernel for it."
+// jobBelowHost lets mknetd start QEMU, as in the README.
+func (d *demo) jobBelowHost(want expect) {
+	host := d.primary
+	d.do(host, "mkdir /run/project && cd /run/project && ln -s "+quoted(d.childKernel)+" linux")
+	want.has = append(want.has, d.do(host, "ls linux/kernel/lib/modules"))
+	d.step("run --child", host,
+		"mknetd run --child --kernel linux --user nobody --allow "+site+":80 -- \\\n        "+job, want)
+	d.do(host, "cd /")
+}
+
+// launcherScript hands the child's kernel command line to the demo, and lives as long as the child.
+const launcherScript = `#!/bin/sh
+echo "$1" >/run/boot-child.cmdline
+read -r _ </run/boot-child.ended
+`
+
+// jobBesideHost boots the child outside the host, because QEMU inside an emulated host would take many minutes.
+func (d *demo) jobBesideHost(want expect) {
+	host := d.primary
+	web := *d.children[0]
+	d.do(host, "mkdir -p /run/bin && PATH=$PATH:/run/bin && cat >/run/bin/boot-child <<'END'\n"+launcherScript+"END")
+	d.do(host, "chmod +x /run/bin/boot-child && mkfifo /run/boot-child.cmdline /run/boot-child.ended")
+
+	command := "mknetd child run web --agent " + web.dial + " --allow " + site + ":80 --boot-timeout 10m \\\n" +
+		`        --exec "` + job + `" -- boot-child '{cmdline}'`
+	d.verdict("child run", host.name+"# "+command, "")
+	// If the command fails before it starts the launcher, the empty line ends the wait below.
+	d.do(host, "exec 7<>/run/boot-child.cmdline 8<>/run/boot-child.ended\n"+
+		"{ "+command+"; status=$?; echo >&7; exit $status; } >/run/log/job 2>&1 & job=$!")
+	cmdline := d.do(host, `read -r line <&7 && [ -n "$line" ] && echo "$line"`)
+
+	if err := web.boot(&web); err != nil {
+		panic(err)
 	}
-	if _, err := os.Stat(d.childKernel + "/vmlinuz"); err != nil {
-		return "scripts/child-tools.sh could not get Debian's kernel."
+	defer web.powerOff()
+	want.has = append(want.has, d.do(web.machine, "uname -r"))
+	d.do(web.machine, "echo "+quoted(cmdline)+" >/mnt/cmdline")
+	// The agent exits with the job's status, which the host must report too.
+	d.do(web.machine, "mk-agent run --cmdline /mnt/cmdline --state-dir /mnt/state --log-level error; "+
+		fmt.Sprintf("[ $? = %d ]", want.status))
+
+	out, status, err := host.run("echo >&8; wait $job; status=$?; exec 7<&- 8<&-; cat /run/log/job; (exit $status)")
+	if err != nil {
+		panic(err)
 	}
-	// The first command looks for QEMU and vsock, and the second one for Landlock.
-	output, _, _ := d.primary.run("mknetd run --child --kernel '" + d.childKernel + "' --print-command -- true" +
-		" > /dev/null && (cd /run/log && mknetd run --strict -- true) 2>&1 | grep Landlock")
-	return output
+	d.verdict("the job", indented(out), want.fault(out, status))
 }

@@ -34,10 +34,15 @@ type machine struct {
 
 func (m *machine) run(line string) (output string, status int, err error) {
 	if m.enter != "" {
-		line = m.enter + " bash -o pipefail -c '" + strings.ReplaceAll(line, "'", `'\''`) + "'"
+		line = m.enter + " bash -o pipefail -c " + quoted(line)
 	}
 	return m.Run(line, stepLimit)
 }
+
+// quoted returns text as one word of the shell.
+func quoted(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
+
+func indented(output string) string { return "  " + strings.ReplaceAll(output, "\n", "\n  ") }
 
 // show prints the steps and counts those that fail.
 type show struct {
@@ -70,7 +75,7 @@ func (s *show) step(title string, m *machine, line string, want expect) string {
 	})
 	text := m.name + "# " + line
 	if out != "" {
-		text += "\n  " + strings.ReplaceAll(out, "\n", "\n  ")
+		text += "\n" + indented(out)
 	}
 	s.verdict(title, text, fault)
 	if fault != "" && (want.await || !s.brief) { // each step of the story needs those before it
@@ -123,6 +128,12 @@ func (s *show) await(m *machine, line string) {
 	if failed {
 		s.do(m, line) // for its error
 	}
+}
+
+// awaitProgram is like await, but ends the demo at once if the background program with that name has exited.
+func (s *show) awaitProgram(m *machine, name, line string) {
+	s.await(m, "! kill -0 $"+name+" || { "+line+"; }")
+	s.do(m, "kill -0 $"+name+" 2>/dev/null || { echo it has exited, see its log above; false; }")
 }
 
 // do runs a command without showing it. If it fails, the demo ends.

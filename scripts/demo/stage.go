@@ -29,13 +29,13 @@ type demo struct {
 	childKernel string
 }
 
-// play runs a story on a stage.
-func play(s *show, bin, stage string, story func(*demo)) error {
-	return playWith(twokernel.Machine{Images: bin + "/twokernel"}, s, bin, stage, story)
-}
-
+// playWith runs a story on a stage. vm describes its virtual machines.
 func playWith(vm twokernel.Machine, s *show, bin, stage string, story func(*demo)) (err error) {
-	dir, err := os.MkdirTemp("/run", "demo-")
+	parent := "/run" // that of the private host
+	if stage == "kernels" {
+		parent = os.TempDir()
+	}
+	dir, err := os.MkdirTemp(parent, "demo-")
 	if err != nil {
 		return err
 	}
@@ -50,7 +50,7 @@ func playWith(vm twokernel.Machine, s *show, bin, stage string, story func(*demo
 			}
 			err = e
 		}
-		d.close(err != nil || s.failed > failed)
+		d.close((err != nil && !errors.Is(err, errUnfit)) || s.failed > failed)
 	}()
 	for i := range d.children {
 		name := fmt.Sprintf("child%d", i+1)

@@ -26,7 +26,8 @@ func (d *demo) hostStarts() {
 	d.chapter("1. The host runs mknetd.")
 	d.start(host, "mknetd", "mknetd serve")
 	// A runtime repeats an ADD that comes during a slow start. cnitool does not.
-	d.await(host, `curl -sS --unix-socket /run/mknetd.sock http://mknetd/v1/daemon/health | grep '"pending":0'`)
+	d.awaitProgram(host, "mknetd", "[ -S /run/mknetd.sock ] && "+
+		`curl -sS --unix-socket /run/mknetd.sock http://mknetd/v1/daemon/health | grep '"pending":0'`)
 }
 
 func (d *demo) childComes() {
@@ -40,6 +41,9 @@ func (d *demo) childComes() {
 	address := c.Address.String()
 
 	d.chapter("4. The child boots with an identity and a token. It has no NIC.")
+	if len(d.vsock) == 0 {
+		fmt.Fprintln(d.out, "   (namespaces play this child, which saves a second boot)")
+	}
 	d.bootAgent(c)
 
 	d.chapter("5. BIND: mk-shim joins the network to this boot of the child, and carries its packets.")

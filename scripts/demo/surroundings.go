@@ -33,7 +33,8 @@ printf '#!/bin/sh\nprintf "Content-Type: text/plain\\n\\nhello, $REMOTE_ADDR\\n"
 	d.background(d.primary, "web", "ip netns exec internet busybox httpd -f -p 0.0.0.0:80 -h /run/internet")
 	// With another user or group, dnsmasq would lose the signal that ends it with its shell.
 	d.background(d.primary, "dns", "ip netns exec internet dnsmasq --keep-in-foreground --conf-file=/dev/null --user=root --group=root --no-resolv --no-hosts --local=/test/ --host-record="+site+","+otherSite+","+internetAddr+" --host-record="+site6+","+internetAddr6)
-	d.await(d.primary, "curl -sS http://"+site+"/cgi-bin/hello")
+	d.awaitProgram(d.primary, "web", "curl -sS http://"+internetAddr+"/cgi-bin/hello")
+	d.awaitProgram(d.primary, "dns", "curl -sS http://"+site+"/cgi-bin/hello")
 
 	// The plugin gets the same two names as from `make install`.
 	d.do(d.primary, `export CNI_PATH=/run/plugins && mkdir -p $CNI_PATH /etc/cni/net.d &&

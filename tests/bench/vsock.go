@@ -57,8 +57,8 @@ func benchVsock(o options) (report.Figures, error) {
 		}
 	}
 	images := filepath.Join(o.bin, "bench-vsock")
-	// With these two features Linux copies by "rep movsb", and QEMU counts each byte as an instruction.
-	guest := twokernel.Machine{Images: images, OwnClock: true, MemoryMiB: 1024, CPU: "max,-erms,-fsrm"}
+	// Its CPU has no erms. With that, Linux would copy by "rep movsb", and QEMU count each byte as an instruction.
+	guest := twokernel.Machine{Images: images, OwnClock: true, MemoryMiB: 1024}
 	shell, kernel, err := guest.Boot("", images+"/console.log")
 	if err != nil {
 		return nil, fmt.Errorf("boot the image of make bench-vsock: %w", err)

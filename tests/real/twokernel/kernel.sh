@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Gets a kernel for the guests from Debian.
+# Gets a kernel for the guests.
 #
 # usage: kernel.sh NAME OUT    OUT gets vmlinuz, and the modules in kernel/lib/modules
 #
@@ -7,6 +7,7 @@
 #   newest                the newest of them, also from backports and unstable
 #   minimal               built from Debian's source of 6.12: tinyconfig, deploy/kernel.config
 #                         and guest.config. It has no BTF and no modules.
+#   host                  an installed kernel of this machine, for a machine without apt
 #
 # MIRROR names another Debian mirror.
 set -euo pipefail
@@ -15,13 +16,15 @@ name=$1
 mkdir -p "$2"
 cd "$2"
 state=$(dirname "$PWD")/apt # shared by the kernels beside OUT
-arch=amd64 suites=(bookworm trixie trixie-backports sid)
+. "$here/../../../scripts/host.sh"
+arch=$(host_arch) suites=(trixie trixie-backports sid)
+[ "$name" != 6.1 ] || suites=(bookworm)
 . "$here/../../../scripts/debian.sh"
 
 download() {
 	local series=${name/newest/} release
 	update "${suites[@]}"
-	release=$(apt cache pkgnames "linux-image-${series:+$series.}" | sed -n 's/^linux-image-\([0-9].*-cloud-amd64\)$/\1/p' | sort -V | tail -n 1)
+	release=$(apt cache pkgnames "linux-image-${series:+$series.}" | sed -n 's/^linux-image-\([0-9].*-cloud-'"$arch"'\)$/\1/p' | sort -V | tail -n 1)
 	if [ -z "$release" ]; then
 		echo "kernel.sh: Debian has no kernel \"$name\"; name a series such as 6.12, or newest, or minimal" >&2
 		exit 1
@@ -32,8 +35,26 @@ download() {
 	rm -rf kernel
 	mkdir -p kernel/lib/modules
 	mv "$(find packages -type d -path "*/lib/modules/$release")" kernel/lib/modules/
-	cp "$(find packages kernel -type f -name 'vmlinuz*' -print -quit)" vmlinuz
+	mv "$(find packages kernel -type f -name 'vmlinuz*' -print -quit)" vmlinuz
 	rm -r packages
+}
+
+# copy_installed prefers the running kernel. An upgrade may have removed its files.
+copy_installed() {
+	local release image
+	for release in "$(uname -r)" $(ls -rv /lib/modules 2>/dev/null); do
+		for image in "/boot/vmlinuz-$release" "/lib/modules/$release/vmlinuz"; do
+			[ -r "$image" ] && [ -d "/lib/modules/$release" ] || continue
+			rm -rf kernel
+			mkdir -p "kernel/lib/modules/$release"
+			cp -r "/lib/modules/$release"/{kernel,modules.*} "kernel/lib/modules/$release"
+			cp "$image" kernel/vmlinuz
+			mv kernel/vmlinuz . # last, because it marks the directory as complete
+			return
+		done
+	done
+	fail "a kernel for the child is missing: /boot and /lib/modules have none that you can read" \
+		"install your distribution's kernel with its modules; it need not run"
 }
 
 # build compiles only what a change of the options needs.
@@ -64,6 +85,10 @@ build() {
 
 if [ "$name" = minimal ]; then
 	build
-elif [ ! -e vmlinuz ]; then
+elif [ -e vmlinuz ]; then
+	exit 0
+elif [ "$name" = host ]; then
+	copy_installed
+else
 	download
 fi

@@ -1,12 +1,15 @@
-// Package twokernel boots virtual machines without KVM, and connects them by vsock.
+// Package twokernel boots virtual machines, and connects them by vsock.
 // scripts/demo runs its story on them, and the package's tests the commands of docs/child-kernels.md.
 package twokernel
 
 import (
 	"cmp"
+	_ "embed"
 	"fmt"
 	"os"
 	"os/exec"
+	"runtime"
+	"strings"
 	"time"
 
 	"mknet/tests/lab/process"
@@ -16,37 +19,44 @@ import (
 // of 15 s.
 const bootLimit = 15 * time.Minute
 
+// x86CPU is the model that `mknetd run --child` emulates. on-kernel.sh reads the same file.
+//
+//go:embed cpu.txt
+var x86CPU string
+
+// boards has QEMU's options for each architecture. The shell gets a serial line beside the kernel's console.
+var boards = map[string]struct{ qemu, machine, cpu, serial, ttys string }{
+	"amd64": {
+		qemu:    "qemu-system-x86_64",
+		machine: "pc,usb=off,vmport=off",
+		cpu:     strings.TrimSpace(x86CPU),
+		serial:  "isa-serial",
+		ttys:    "console=ttyS0 shell_tty=ttyS1",
+	},
+	"arm64": {
+		qemu:    "qemu-system-aarch64",
+		machine: "virt,gic-version=max",
+		cpu:     "cortex-a57",
+		serial:  "pci-serial",
+		ttys:    "console=ttyAMA0 shell_tty=ttyS0",
+	},
+}
+
 // Machine describes a virtual machine.
 type Machine struct {
 	Images string // folder with the files from image.sh
 	// OwnClock makes the clock count instructions. Then a busy host breaks no time limit in the
 	// machine, but the emulation is slower.
 	OwnClock  bool
-	MemoryMiB int    // 0 is 640
-	CPU       string // for QEMU's -cpu; empty is "max"
+	MemoryMiB int  // 0 is 640
+	KVM       bool // otherwise QEMU emulates the CPU
 }
 
 // Boot starts the machine, and returns its shell and kernel name.
 // vsock is the Unix socket of the machine's vsock device. If it is empty, the machine has only loopback.
 // The console goes to the file log.
 func (m Machine) Boot(vsock, log string) (shell *process.Shell, kernel string, err error) {
-	memory := fmt.Sprintf("%dM", cmp.Or(m.MemoryMiB, 640))
-	qemu := exec.Command("qemu-system-x86_64",
-		"-accel", "tcg,thread=single", "-cpu", cmp.Or(m.CPU, "max"), "-m", memory,
-		"-M", "pc,usb=off,vmport=off,memory-backend=memory", "-object", "memory-backend-memfd,id=memory,share=on,size="+memory,
-		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot",
-		"-chardev", "file,id=console,append=on,path="+log, "-serial", "chardev:console", "-serial", "stdio",
-		"-kernel", m.Images+"/vmlinuz", "-initrd", m.Images+"/initramfs",
-		// Without full preemption the vsock driver may wait for a busy program.
-		"-append", "console=ttyS0 quiet panic=-1 mitigations=off nokaslr no_timer_check audit=0 preempt=full nowatchdog")
-	if vsock != "" {
-		qemu.Args = append(qemu.Args,
-			"-chardev", "socket,id=vsock,path="+vsock, "-device", "vhost-user-vsock-pci,chardev=vsock")
-	}
-	if m.OwnClock {
-		qemu.Args = append(qemu.Args, "-icount", "shift=1,sleep=on")
-	}
-	shell, err = process.StartShell(log, qemu)
+	shell, err = process.StartShell(log, m.command(vsock, log))
 	if err != nil {
 		return nil, "", err
 	}
@@ -57,4 +67,34 @@ func (m Machine) Boot(vsock, log string) (shell *process.Shell, kernel string, e
 		return nil, "", fmt.Errorf("the machine does not boot: %w\n%s", err, console)
 	}
 	return shell, kernel, nil
+}
+
+func (m Machine) command(vsock, log string) *exec.Cmd {
+	board := boards[runtime.GOARCH]
+	if rhel, err := exec.LookPath("/usr/libexec/qemu-kvm"); err == nil {
+		board.qemu = rhel
+	}
+	accelerator := "tcg,thread=single"
+	if m.KVM {
+		accelerator = "kvm"
+		board.cpu = "host"
+	}
+	memory := fmt.Sprintf("%dM", cmp.Or(m.MemoryMiB, 640))
+	qemu := exec.Command(board.qemu,
+		"-accel", accelerator, "-cpu", board.cpu, "-m", memory,
+		"-M", board.machine+",memory-backend=memory", "-object", "memory-backend-memfd,id=memory,share=on,size="+memory,
+		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot",
+		"-chardev", "file,id=console,append=on,path="+log, "-serial", "chardev:console",
+		"-chardev", "stdio,id=shell", "-device", board.serial+",chardev=shell",
+		"-kernel", m.Images+"/vmlinuz", "-initrd", m.Images+"/initramfs",
+		// Without full preemption the vsock driver may wait for a busy program.
+		"-append", board.ttys+" quiet panic=-1 mitigations=off nokaslr no_timer_check audit=0 preempt=full nowatchdog")
+	if vsock != "" {
+		qemu.Args = append(qemu.Args,
+			"-chardev", "socket,id=vsock,path="+vsock, "-device", "vhost-user-vsock-pci,chardev=vsock")
+	}
+	if m.OwnClock {
+		qemu.Args = append(qemu.Args, "-icount", "shift=1,sleep=on")
+	}
+	return qemu
 }

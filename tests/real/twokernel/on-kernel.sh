@@ -50,7 +50,7 @@ chmod +x "$work/root/init"
 
 # shellcheck disable=SC2016 # for the inner shell
 unshare --mount bash -ec 'mkdir "$0/shared"; mount --rbind / "$0/shared"; mount -o remount,bind,ro "$0/shared"
-	[ ! -x /usr/libexec/virtiofsd ] || exec /usr/libexec/virtiofsd --socket-path "$0/socket" --shared-dir "$0/shared" --sandbox chroot --cache always
+	[ ! -x /usr/libexec/virtiofsd ] || exec /usr/libexec/virtiofsd --socket-path "$0/socket" --shared-dir "$0/shared" --sandbox chroot --cache always --no-announce-submounts
 	exec /usr/lib/qemu/virtiofsd --socket-path="$0/socket" -o source="$0/shared",sandbox=chroot,cache=always --rlimit-nofile=0' \
 	"$work" 2>"$work/server.log" &
 server=$!
@@ -58,7 +58,7 @@ until [ -S "$work/socket" ]; do
 	kill -0 "$server" || { cat "$work/server.log" >&2; exit 1; }
 	sleep 0.05
 done
-qemu-system-x86_64 -accel tcg -cpu max -m 3G -nodefaults -display none -serial stdio -no-reboot \
+qemu-system-x86_64 -accel tcg -cpu "$(cat "$(dirname "$0")/cpu.txt")" -m 3G -nodefaults -display none -serial stdio -no-reboot \
 	-M memory-backend=memory -object memory-backend-memfd,id=memory,size=3G,share=on \
 	-chardev socket,id=files,path="$work/socket" -device vhost-user-fs-pci,chardev=files,tag=host \
 	"${more[@]}" -kernel "$images/vmlinuz" -initrd "$work/initramfs" \
