@@ -3,9 +3,22 @@
 SHELL       := bash
 .SHELLFLAGS := -euo pipefail -c
 export CGO_ENABLED := 0
+export PATH := $(PATH):/usr/sbin:/sbin:/usr/local/go/bin:$(CURDIR)/bin/clang
+export GO111MODULE := on
+export GOWORK := off
+go_env = $(shell cd / && PATH=$$PATH:/usr/local/go/bin go env $(1) 2>/dev/null)
 # With equal flags, programs, tests and tools share their compiled packages. The linker would only strip their DWARF.
-export GOFLAGS := $(shell PATH=$$PATH:/usr/local/go/bin go env GOFLAGS) -trimpath -gcflags=all=-dwarf=false
-export PATH := $(PATH):/usr/sbin:/sbin:/usr/local/go/bin
+# Go's stamp of the commit fails in another user's clone, and VERSION has the commit.
+OWN_GOFLAGS := -buildvcs=false -trimpath -gcflags=all=-dwarf=false
+export GOFLAGS := $(call go_env,GOFLAGS) $(OWN_GOFLAGS)
+
+# These targets run their programs on this machine, so Go's settings for other projects must not apply.
+# The compiler trades memory for time. A plain GOGC would also change the programs under test.
+NATIVE := demo test test-node test-slow
+$(NATIVE): export GOFLAGS := $(OWN_GOFLAGS) "-toolexec=env GOGC=400 GOMEMLIMIT=1GiB"
+$(NATIVE): export GOOS := linux
+$(NATIVE): export GOARCH := $(call go_env,GOHOSTARCH)
+$(NATIVE): export GOAMD64 := v1
 
 VERSION ?= $(shell scripts/version.sh)
 export VERSION := $(VERSION)
@@ -25,12 +38,14 @@ build: ## build the four programs into bin/
 	$(GOBUILD) -o $(BIN)/ ./mk-cni ./mknetd ./mk-agent
 	$(GOBUILD) -o $(BIN)/mk-shim ./shim
 
-demo: setup build-demo ## run a job in a second kernel, and show the steps behind it, in a private host
-	@scripts/child-tools.sh 6.1 || true # without them, the demo says what is missing
-	@bin/tools/demo
+demo: ## run a job in a second kernel, and show the steps behind it; KVM=no emulates
+	@scripts/demo/make.sh
 
-test: build-tests ## run the unit tests, tests/node, the data path's guards and five crash points
-	@tests/run.sh test
+test: ## run the tests beside the packages, the data path's guards, and one real pass through each part
+	@tests/test.sh
+
+test-node: build-tests ## test each feature and failure of a whole node, the manual's pages and the installation
+	@tests/run.sh test-node
 
 test-slow: build-slow-tests ## run the tests that are marked as slow: datapath, cluster, crashes, conformance
 	@tests/run.sh test-slow
@@ -39,7 +54,7 @@ lint: setup ## check formatting, style, vet, staticcheck and imports
 	go run ./scripts/style
 	scripts/golangci-lint.sh fmt --diff mk-cni mknetd mk-agent shim spec internal scripts tests
 	scripts/golangci-lint.sh run
-	for script in {scripts,deploy,tests,tests/*,tests/*/*,tests/*/*/*}/*.sh deploy/kubectl-mknet deploy/debian/p* .ci/*; do \
+	for script in {scripts,scripts/demo,deploy,tests,tests/*,tests/*/*,tests/*/*/*}/*.sh deploy/kubectl-mknet deploy/debian/p* .ci/*; do \
 		[ ! -e $$script ] || bash -n $$script; done
 
 generate: bpf-tools ## compile the eBPF programs; their objects are committed
@@ -52,7 +67,7 @@ install: build ## install and start mknet; you can set DESTDIR and PREFIX
 uninstall: ## remove mknet from this machine, with its configuration
 	deploy/uninstall.sh
 
-deb: dist-$(shell go env GOARCH) ## make the Debian package for this machine, in bin/dist
+deb: dist-$(call go_env,GOARCH) ## make the Debian package for this machine, in bin/dist
 
 image: build reference ## make mknetd's image for Kubernetes, bin/mknet.tar (OCI)
 	@scripts/setup.sh
@@ -72,10 +87,10 @@ build-tests: setup bpf-tools build-demo build-crash reference ## only install an
 race: race-unit race-node ## both runs with the race detector
 
 race-core: build-tests ## the tests of engine, shim, agent and jobs with the race detector
-	@CGO_ENABLED=1 tests/run.sh test mknetd/internal/{engine,records,ipam,batch} shim mk-agent internal -- -race
+	@CGO_ENABLED=1 tests/run.sh test,test-node mknetd/internal/{engine,records,ipam,batch} shim mk-agent internal -- -race
 
 race-unit: build-tests ## the tests beside all programs' packages with the race detector
-	@CGO_ENABLED=1 tests/run.sh $(or $(RACE_TESTS),test) mk-cni mknetd mk-agent shim spec internal -- -race
+	@CGO_ENABLED=1 tests/run.sh $${RACE_TESTS:-test,test-node} mk-cni mknetd mk-agent shim spec internal -- -race
 
 race-node: build-tests $(if $(filter test-slow,$(RACE_TESTS)),build-slow-tests) ## tests/node against programs that have the race detector
 	@tests/node/race.sh
@@ -112,11 +127,14 @@ fuzz: setup ## run every fuzz target for FUZZTIME
 readme: setup build ## follow the README from the installation to its end, in a private host
 	@tests/real/callers/make.sh $@
 
-fresh: ## run the README's first commands on a Debian with only Go, make and git
+fresh: ## run the README's first commands on a new Debian 12 and 13: as root, in a container and as a user
 	@scripts/fresh.sh
 
+fresh-demo: ## run only the demo, as root on a new Debian 13
+	@SUITES=trixie AS=root scripts/fresh.sh 'make demo KVM=no'
+
 try-deb: deb ## install, upgrade, remove and purge the package on a minimal Debian while a pod runs
-	scripts/fresh.sh scripts/try-deb.sh
+	SUITES=bookworm AS=root scripts/fresh.sh scripts/try-deb.sh
 
 docker: build reference engines ## confine a container of Docker 28, Compose and podman 5, and take a short walk
 	@tests/real/callers/make.sh $@
@@ -228,7 +246,7 @@ setup:
 	@scripts/setup.sh
 
 bpf-tools:
-	@scripts/setup.sh scripts/bpf-packages.txt
+	@scripts/clang.sh
 
 engines: setup
 	@tests/real/callers/engines/fetch.sh
@@ -237,7 +255,7 @@ containerd2:
 	@tests/real/callers/make.sh $@
 
 reference:
-	go build -C tests/real/callers/reference -trimpath -o $(CURDIR)/bin/ tool
+	go build -C tests/real/callers/reference -trimpath -o ../../../../bin/ $(or $(PLUGINS),tool)
 
 build-demo: build
 	@go build -trimpath -ldflags '-s -w' -o bin/tools/ github.com/containernetworking/cni/cnitool ./scripts/demo
@@ -251,7 +269,7 @@ build-slow-tests: build-tests bin/other/mknetd
 	@scripts/setup.sh tests/node/cli/packages.txt
 
 # A build with another layout of the policy maps, for the test that changes between builds.
-bin/other/mknetd: $(shell find internal mknetd mk-cni spec shim/tun go.mod -type f)
+bin/other/mknetd: $(shell find internal mknetd mk-cni spec shim/tun go.mod -type f) | bpf-tools
 	@rm -rf bin/other && mkdir -p bin/other/src
 	@cp -r go.mod go.sum internal spec mknetd mk-cni shim bin/other/src
 	@sed -i 's/^\t__u32 back;/\t__u32 other[2];\n&/' bin/other/src/mknetd/internal/kernel/datapath/bpf/policy_maps.h

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# Runs the tests of one suite of tests/lab/suite. bin/SUITE.json gets the time and the output of each.
+# Runs the tests of suites of tests/lab/suite. bin/SUITE.json gets the time and the output of each.
 #
-# usage: tests/run.sh test|test-slow|sweep|attack [DIRECTORY... [-- FLAG...]]    default: all directories
+# usage: tests/run.sh SUITE[,SUITE] [DIRECTORY... [-- FLAG...]]    default: all directories
+#        SUITE is test, test-node, test-slow, sweep or attack
 . "$(dirname "$0")/lab/rig.sh"
 suite=$1
 shift
@@ -14,16 +15,28 @@ done
 # The long packages come first, so that none of them runs alone at the end.
 [ ${#directories[@]} -gt 0 ] || directories=(tests/slow tests/node scripts tests mknetd mk-cni mk-agent shim spec internal)
 
-case $suite in
-test) marker='^func (Test|Fuzz|Example)' ;;
-test-slow) marker='^	suite\.(Slow\(|Package\(.*"test-slow")' ;;
-sweep) marker='^	suite\.Sweep\(' ;;
-attack) marker='^	suite\.(Attack\(|Package\(.*"attack")' ;;
-*) echo "run.sh: there is no suite $suite; use test, test-slow, sweep or attack" >&2; exit 2 ;;
-esac
+has_marker() { grep -qE "^	suite\.($2)" "$1"/*_test.go; } # DIRECTORY PATTERN
+
+# belongs_to is true if a package has tests of a suite. The others are not even compiled.
+belongs_to() { # SUITE DIRECTORY
+	case $1 in
+	test) ! has_marker "$2" 'Package\(' || has_marker "$2" 'Quick\(' ;;
+	test-node) has_marker "$2" 'Node\(|Package\(.*"test-node"' ;;
+	test-slow) has_marker "$2" 'Slow\(|Package\(.*"test-slow"' ;;
+	sweep) has_marker "$2" 'Sweep\(' ;;
+	attack) has_marker "$2" 'Attack\(|Package\(.*"attack"' ;;
+	*) echo "run.sh: there is no suite $1; use test, test-node, test-slow, sweep or attack" >&2; exit 2 ;;
+	esac
+}
+
 packages=()
 for package in $(go list -e -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' $(printf './%s/... ' "${directories[@]}")); do
-	if grep -qE "$marker" "${package#mknet/}"/*_test.go; then packages+=("$package"); fi
+	for one in ${suite//,/ }; do
+		if belongs_to "$one" "${package#mknet/}"; then
+			packages+=("$package")
+			break
+		fi
+	done
 done
 
 TIMEFORMAT='%R s, with %U s of CPU time in programs and %S s in the kernel'

@@ -18,6 +18,7 @@ import (
 
 func TestMain(m *testing.M) {
 	asOther()
+	suite.Package("test-node")
 	netlab.Main(m)
 }
 

@@ -1,4 +1,5 @@
-// Package ci tests the scripts of .ci, in a small repository with a make that only prints its targets.
+// Package ci tests the scripts of .ci and of the README's two commands,
+// in a small repository with a make that only prints its targets.
 package ci
 
 import (
@@ -8,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"mknet/tests/lab/suite"
 )
 
 // prelude makes that repository. Its branch is equal to its upstream. make fails for the target $BROKEN.
@@ -22,6 +25,7 @@ set +e
 
 func run(t *testing.T, script string) (output string, status int) {
 	t.Helper()
+	suite.Needs(t, "git", "make")
 	here, err := os.Getwd()
 	if err != nil {
 		t.Fatal(err)

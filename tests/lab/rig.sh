@@ -4,7 +4,7 @@
 # TESTFLAGS adds flags of `go test`, such as -v or -run NAME.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
-export MKNET_REQUIRE=all # a missing tool fails a test, instead of skipping it
+export MKNET_REQUIRE=${MKNET_REQUIRE-all} # a missing tool fails a test, instead of skipping it
 
 # A test waits for most of its time. So each core tests one package in three private hosts, and one more package fills the gaps.
 test_flags=(-count 1 -vet=off -ldflags=-s -p $(($(nproc) + 1)) -parallel 3 -timeout 40m)
@@ -15,10 +15,8 @@ go_test() { MKNET_SUITE=all go test "${test_flags[@]}" "${users_flags[@]}" "$@";
 
 # suite_test SUITE ARGUMENT... runs the tests that tests/lab/suite gives to SUITE, and sums them up.
 suite_test() {
-	local gotestsum=bin/tools/gotestsum-1.13.0 suite=$1
+	local suite=$1
 	[[ " ${TESTFLAGS:-}" != *" -run"* ]] || suite=all # a named test runs whatever its marker is
-	[ -x $gotestsum/gotestsum ] || CGO_ENABLED=0 GOBIN=$PWD/$gotestsum go install "gotest.tools/gotestsum@v${gotestsum#*-}"
-	MKNET_SUITE=$suite $gotestsum/gotestsum --format-hide-empty-pkg --hide-summary skipped --jsonfile "bin/$1.json" -- \
-		"${test_flags[@]}" "${users_flags[@]}" "${@:2}"
-	grep -q '"Action":"pass",.*"Test":' "bin/$1.json" || { echo "no test has run" >&2; return 1; }
+	CGO_ENABLED=0 go build -ldflags=-s -o bin/tools/ ./tests/lab/tally || return
+	MKNET_SUITE=$suite go test -json "${test_flags[@]}" "${users_flags[@]}" "${@:2}" | tee "bin/$1.json" | bin/tools/tally
 }

@@ -316,7 +316,7 @@ func TestAllowListOnlyNarrows(t *testing.T) {
 }
 
 func TestAllowListNarrows(t *testing.T) {
-	suite.Quick(t)
+	suite.Node(t)
 	listsOnlyNarrow(t, 0, seedsAtOnce)
 }
 

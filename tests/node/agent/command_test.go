@@ -15,6 +15,7 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
 // completeSystem fails unless the child has all that a workload expects.
@@ -84,6 +85,7 @@ echo waiting
 while :; do sleep 0.05; done`
 
 func TestSignalsAndOrphans(t *testing.T) {
+	suite.Quick(t)
 	n := node.New(t)
 	for name, start := range map[string]func(*testing.T, *child){
 		"PID 1":            func(t *testing.T, c *child) { c.boot(t, "start "+run+"-- /shared/job /shared") },

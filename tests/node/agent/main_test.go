@@ -18,9 +18,13 @@ import (
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/process"
+	"mknet/tests/lab/suite"
 )
 
-func TestMain(m *testing.M) { netlab.Main(m) }
+func TestMain(m *testing.M) {
+	suite.Package("test-node")
+	netlab.Main(m)
+}
 
 // child is one boot of a child with its token on the kernel command line.
 type child struct {
@@ -66,11 +70,11 @@ func newChild(t *testing.T, n *node.Node) *child {
 
 // prelude makes a root in memory with only the agent, busybox and /shared, and enters its directory.
 // The function cmdline gives the child a /proc with that kernel command line.
-const prelude = `
+var prelude = `
 shared=$PWD
 mount -n -t tmpfs -o mode=755 root root; cd root
-mkdir mknet bin shared; touch mknet/mk-agent bin/busybox
-mount -n --bind "$0" mknet/mk-agent; mount -n --bind "$1" bin/busybox; mount -n --bind "$shared" shared
+mkdir mknet shared; touch mknet/mk-agent; ` + netlab.CopyBusybox(".") + `
+mount -n --bind "$0" mknet/mk-agent; mount -n --bind "$shared" shared
 chroot . /bin/busybox --install -s /bin; ln -s mknet/mk-agent init
 echo "(none)" > /proc/sys/kernel/hostname
 cmdline() {
@@ -86,11 +90,7 @@ const run = "/mknet/mk-agent run --cmdline /shared/cmdline --listen unix:///shar
 // command returns PID 1 of the child: a shell that runs prelude and script, which must call start.
 func (c *child) command(t *testing.T, script string) *exec.Cmd {
 	t.Helper()
-	busybox, err := exec.LookPath("busybox")
-	if err != nil {
-		netlab.Missing(t, err, "apt install busybox-static")
-	}
-	cmd := exec.Command("nsenter", "--net="+c.Path(), "sh", "-ec", prelude+script, c.n.Programs.Agent, busybox)
+	cmd := exec.Command("nsenter", "--net="+c.Path(), "sh", "-ec", prelude+script, c.n.Programs.Agent)
 	cmd.Dir = c.dir
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWNS | syscall.CLONE_NEWUTS}
 	return cmd

@@ -16,12 +16,14 @@ import (
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/process"
+	"mknet/tests/lab/suite"
 )
 
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "--config-file" {
 		playFirecracker(os.Args[2])
 	}
+	suite.Package("test-node")
 	netlab.Main(m)
 }
 

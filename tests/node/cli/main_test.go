@@ -9,9 +9,13 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
-func TestMain(m *testing.M) { netlab.Main(m) }
+func TestMain(m *testing.M) {
+	suite.Package("test-node")
+	netlab.Main(m)
+}
 
 // within returns a context for the calls of one test.
 func within(t testing.TB) context.Context {

@@ -21,6 +21,7 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
 // runner is a node whose internet has the sites a.example.com and b.example.com at one address.
@@ -98,6 +99,7 @@ func rest(t *testing.T, out io.Reader) string {
 }
 
 func TestRunConfinesTheNetwork(t *testing.T) {
+	suite.Quick(t)
 	r := newRunner(t, "resolver: {search: [corp.test, lan.test]}")
 	const refused, unresolved, reset = 7, 6, 35 // statuses of curl
 	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {

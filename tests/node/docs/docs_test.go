@@ -16,9 +16,13 @@ import (
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/process"
 	"mknet/tests/lab/sites"
+	"mknet/tests/lab/suite"
 )
 
-func TestMain(m *testing.M) { netlab.Main(m) }
+func TestMain(m *testing.M) {
+	suite.Package("test-node")
+	netlab.Main(m)
+}
 
 // TestPages runs all sh blocks of each page, in order and in one shell, on a host
 // with an installed mknet.

@@ -48,6 +48,7 @@ const storiesOfGuest = 500
 
 func TestHostileGuest(t *testing.T) {
 	suite.Attack(t)
+	suite.Quick(t)
 	first, count := firstSeed(t), setting(t, "MKNET_STORIES", 2500, 10_000)
 	t.Logf("%d stories from seed %d", count, first)
 	l, kinds := newLab(t), node.Kinds()

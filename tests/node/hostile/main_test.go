@@ -8,6 +8,7 @@ import (
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/sites"
+	"mknet/tests/lab/suite"
 )
 
 // On an emulated processor, the verifier would need minutes for a second mknetd.
@@ -17,6 +18,7 @@ func TestMain(m *testing.M) {
 	if flag.Parse(); *inDemo {
 		os.Exit(m.Run())
 	}
+	suite.Package("test-node")
 	netlab.Main(m)
 }
 

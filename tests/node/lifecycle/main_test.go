@@ -6,6 +6,10 @@ import (
 	"testing"
 
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
-func TestMain(m *testing.M) { netlab.Main(m) }
+func TestMain(m *testing.M) {
+	suite.Package("test-node")
+	netlab.Main(m)
+}

@@ -5,9 +5,11 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
 func TestEveryMode(t *testing.T) {
+	suite.Quick(t)
 	n := node.NewDual(t)
 	open := node.Keys{"podAccess": "allow"}
 	pod := n.BootWorkload(t, "veth", "pod", open)

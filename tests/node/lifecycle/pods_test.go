@@ -11,11 +11,13 @@ import (
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
 // The test checks the result of ADD, the pod's interface and routes, connections to the
 // node and to another pod, CHECK and DEL.
 func TestPod(t *testing.T) {
+	suite.Quick(t)
 	n := node.New(t, node.PodPools)
 	one, two := netlab.New(t), netlab.New(t)
 	out, err := n.CNI(t, node.Call{Verb: "ADD", ContainerID: "c1", Netns: one.Path(), IfName: "eth0", Config: map[string]any{"mode": "veth"}, Args: "K8S_POD_NAMESPACE=default;K8S_POD_NAME=web"})

@@ -25,9 +25,13 @@ import (
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/process"
+	"mknet/tests/lab/suite"
 )
 
-func TestMain(m *testing.M) { netlab.Main(m) }
+func TestMain(m *testing.M) {
+	suite.Package("test-node")
+	netlab.Main(m)
+}
 
 const (
 	server   = netlab.InternetAddr + ":53"

@@ -10,6 +10,7 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
 // told returns a command's output, its messages and its status.
@@ -69,6 +70,7 @@ func TestNetworkGivesTheFirstPolicy(t *testing.T) {
 }
 
 func TestPolicyAllow(t *testing.T) {
+	suite.Quick(t)
 	n := node.New(t, node.PodPool)
 	w := n.BootWorkload(t, "veth", "box", nil)
 	server := netlab.ServeTCP(t, n.Internet, netlab.InternetAddr+":80")

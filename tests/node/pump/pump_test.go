@@ -17,6 +17,7 @@ import (
 	"mknet/spec/pump"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
 // After a restart of the agent or of the shim, packets pass again. The device in the child
@@ -64,6 +65,7 @@ func testAgentAndShimRestart(t *testing.T, n *node.Node) {
 // mknetd is killed and started again. No packet is lost, because it carries none. The shim
 // continues, reports to the new mknetd, and can send UNBIND.
 func TestDaemonRestartLosesNoPacket(t *testing.T) {
+	suite.Quick(t)
 	n := node.New(t)
 	pod := netlab.New(t)
 	ep := n.Add(t, "c1", pod, "eth0")

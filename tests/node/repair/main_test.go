@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 func TestMain(m *testing.M) {
@@ -15,5 +16,6 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, "become the supervised mknetd:", becomeSupervised())
 		os.Exit(1)
 	}
+	suite.Package("test-node")
 	netlab.Main(m)
 }

@@ -16,7 +16,10 @@ import (
 	"mknet/tests/lab/suite"
 )
 
-func TestMain(m *testing.M) { netlab.Main(m) }
+func TestMain(m *testing.M) {
+	suite.Package("test-node")
+	netlab.Main(m)
+}
 
 const (
 	prefix = "/run/prefix"

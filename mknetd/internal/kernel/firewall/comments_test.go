@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 var explanation = regexp.MustCompile(`-m comment --comment "(mknet: [^"]*)" `)
@@ -34,6 +35,7 @@ func TestEachAcceptNamesTheTableThatDecides(t *testing.T) {
 
 // An upgrade adds the comments. It reports no fault, and moves no rule past one of the administrator.
 func TestRulesOfAnOlderReleaseGetComments(t *testing.T) {
+	suite.Node(t)
 	allFlavours(t, func(t *testing.T, flavour string) {
 		l := newLab(t, flavour)
 		c := l.child(1)

@@ -66,6 +66,7 @@ func TestNumberOfRules(t *testing.T) {
 
 // CHECK finds each missing rule, and Add and EnsureShared repair it.
 func TestRepair(t *testing.T) {
+	suite.Node(t)
 	allFlavours(t, func(t *testing.T, flavour string) {
 		l := newLab(t, flavour)
 		ep, other := testEndpoint(endpoint.NewGeneration(), 1), testEndpoint(endpoint.NewGeneration(), 2)

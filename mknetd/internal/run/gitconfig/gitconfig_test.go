@@ -6,6 +6,8 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"mknet/tests/lab/suite"
 )
 
 var pieces = []string{
@@ -18,6 +20,7 @@ var pieces = []string{
 
 // git itself judges the results, for all that a job can put together from some pieces.
 func TestNoProgramGetsThrough(t *testing.T) {
+	suite.Needs(t, "git")
 	const users = "[core]\n\tbare = false\n[branch \"a\"]\n\tmerge = old\n"
 	judge := Judge{MayCheckOut: func(string) bool { return false }}
 	path := t.TempDir() + "/config"

@@ -30,9 +30,7 @@ func check(t *testing.T, err error) {
 // run runs a tool in dir, and returns its standard output.
 func run(t *testing.T, dir string, input []byte, words ...string) string {
 	t.Helper()
-	if _, err := exec.LookPath(words[0]); err != nil {
-		suite.Missing(t, err, "run make setup")
-	}
+	suite.Needs(t, words[0])
 	var complaints bytes.Buffer
 	cmd := exec.Command(words[0], words[1:]...)
 	cmd.Dir = dir
