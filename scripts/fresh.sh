@@ -1,53 +1,97 @@
 #!/usr/bin/env bash
-# Runs the first commands of README.md on a Debian with only Go, make and git, like on a
-# new user's machine. It tests the last commit. This machine provides the kernel, Go with its caches,
-# the certificates and the access to a Debian mirror. Packages that you have built in
-# bin/dist are copied too.
+# Runs the first commands of README.md on new Debian systems with only Go, make and git. It tests the last commit.
+# This machine provides the kernel, Go, its certificates and its way to the mirrors, and no other setting.
+# Packages that you have built in bin/dist are copied too.
 #
 # usage: scripts/fresh.sh [COMMAND]   default: the README's commands
+#
+#   SUITES="bookworm trixie"    the releases; sid is Debian's unstable
+#   AS="root container user"    root: with all capabilities, in a clone that a user has made
+#                               container: root with Docker's default capabilities, in a copy without .git
+#                               user: no root; an administrator runs the line that the first `make demo` prints
+#   COLD=1                      without this machine's Go caches, for the times of a first run
+#   MIRROR=URL                  another Debian mirror
 set -euo pipefail
 cd "$(dirname "$0")/.."
-scripts/setup.sh <(echo debootstrap debootstrap)
+. scripts/host.sh
+umask 022
+why=$(why_no_private_host)
+[ -z "$why" ] || fail "fresh: $why" "run it as root, on a machine or in a privileged container"
+read -ra suites <<<"${SUITES:-bookworm trixie}"
+read -ra roles <<<"${AS:-root container user}"
+for role in "${roles[@]}"; do
+	[[ $role == @(root|container|user) ]] || fail "fresh: AS has \"$role\"" "use root, container or user"
+done
+scripts/setup.sh <(echo debootstrap debootstrap) scripts/debian-packages.txt
 
 # The first block of commands with `make demo`.
 readme=$(awk '/^```/ { if (found) exit; block = ""; next } { block = block $0 "\n" } /^make demo/ { found = 1 } END { if (found) printf "%s", block }' README.md)
 commands=${1:-$readme}
 [ -n "$commands" ] || { echo "fresh: README.md has no block with 'make demo'" >&2; exit 1; }
 
-root=$(mktemp -d /var/tmp/mknet-fresh.XXXXXX)
-trap 'rm -rf --one-file-system "$root" "$root.log"' EXIT
+work=$(mktemp -d /var/tmp/mknet-fresh.XXXXXX)
+trap 'rm -rf --one-file-system "$work"' EXIT
 trap 'exit 130' INT TERM HUP
-chmod 755 "$root" # some tests run as other users
-mirror=$(grep -rhoE 'https?://[^ ]+/debian/?( |$)' /etc/apt/sources.list /etc/apt/sources.list.d 2>/dev/null | grep -v snapshot | head -n 1 || true)
-# shellcheck disable=SC2086 # without a mirror debootstrap uses its default
-debootstrap --variant=minbase --include=ca-certificates,git,make "$(. /etc/os-release && echo "$VERSION_CODENAME")" "$root" $mirror >"$root.log" 2>&1 ||
-	{ tail "$root.log"; exit 1; }
-cp /etc/resolv.conf /etc/hosts "$root/etc/"
-cp /etc/apt/apt.conf.d/* "$root/etc/apt/apt.conf.d/" # for example a proxy
-git clone -q . "$root/root/mknet"
-[ ! -d bin/dist ] || cp -r --parents bin/dist "$root/root/mknet"
-go=$(go env GOROOT)
-# Go finds compiled packages by their content, so its cache can hide no missing file.
-cache=$(go env GOCACHE)
-modules=$(go env GOMODCACHE) # go.sum must still list each module
-mkdir -p "$modules" "$root/root/go/pkg/mod" "$cache" "$root/root/.cache/go-build" "$root/usr/local/go" "$root/old"
+base=$work/base root=$work/run/root
+git -c safe.directory="$PWD" bundle create -q "$work/commits" HEAD
 
-# Use pivot_root, because in a chroot mounts cannot be made private, and programs do not
-# find their own file. All processes end with the first one.
-unshare --mount --pid --fork --kill-child --propagation private bash -euc '
-	mount --bind "$0" "$0"
-	cd "$0"
-	mount --bind "$1" usr/local/go
-	mount --bind "$3" root/.cache/go-build
-	mount --bind "$4" root/go/pkg/mod
-	mount --bind /etc/ssl/certs etc/ssl/certs
-	mount -t proc proc proc
-	mount --rbind /sys sys
-	mount --rbind /dev dev
-	mount -t tmpfs -o mode=755 run run
-	mount -t tmpfs tmp tmp
-	pivot_root . old
-	cd /root/mknet
-	umount -l /old
-	exec env -i HOME=/root TERM=dumb PATH=/usr/local/go/bin:/usr/sbin:/usr/bin:/sbin:/bin bash -euxc "$2"
-' "$root" "$go" "$commands" "$cache" "$modules" </dev/null
+make_base() { # SUITE
+	local packages=ca-certificates,git,make
+	# Debian's installer adds the dynamic busybox, and the demo would take the static one. Both must do.
+	[ "$1" != bookworm ] || packages+=,busybox
+	rm -rf --one-file-system "$base"
+	unshare --mount debootstrap --variant=minbase --include=$packages "$1" "$base" ${MIRROR:+"$MIRROR"} >"$work/log" 2>&1 ||
+		{ tail "$work/log"; exit 1; }
+	cp --parents /etc/resolv.conf /etc/hosts /etc/ssl/certs/ca-certificates.crt "$base"
+	mirror_settings >"$base/etc/apt/apt.conf.d/mirror"
+	echo user:x:1000:1000::/home/user:/bin/bash >>"$base/etc/passwd"
+	echo user:x:1000: >>"$base/etc/group"
+	install -d -m 700 "$base/home/user"
+}
+
+make_root() { # ROLE
+	local clone=$root/home/user/mknet
+	rm -rf --one-file-system "$work/run"
+	mkdir "$work/run"
+	cp -a "$base" "$root"
+	git -c advice.detachedHead=false -c init.defaultBranch=main clone -q "$work/commits" "$clone"
+	[ "$1" != container ] || rm -rf "$clone/.git"
+	[ ! -d bin/dist ] || cp -r --parents bin/dist "$clone"
+	chown -R 1000:1000 "$root/home/user"
+}
+
+# All processes of a command end with it.
+enter() { unshare --mount --pid --fork --kill-child scripts/fresh-enter.sh "$root" "$@" </dev/null; } # ROLE COMMAND
+
+# ask_administrator installs the packages that `make demo` names to a user. It must name them before it compiles.
+ask_administrator() {
+	local line
+	enter user 'make demo' 2>&1 | tee "$work/log"
+	line=$(grep -o 'apt-get update && .*' "$work/log") || return 1
+	[ ! -e "$root/home/user/mknet/bin/mknetd" ] && enter root "DEBIAN_FRONTEND=noninteractive sh -c '$line' >/dev/null"
+}
+
+enabled_services() { find "$root/etc" -path '*/systemd/*.wants/*' -o -path '*/rc?.d/S*' | sort; }
+
+play() { # ROLE
+	local before
+	[ "$1" != user ] || ask_administrator || return 1
+	before=$(enabled_services)
+	enter "$1" "$commands" || return 1
+	[[ $commands == make* ]] || return 0 # another command may install mknet
+	diff <(echo "$before") <(enabled_services) || { echo "fresh: the commands have enabled a service" >&2; return 1; }
+}
+
+status=0 summary=()
+for suite in "${suites[@]}"; do
+	make_base "$suite"
+	for role in "${roles[@]}"; do
+		echo "== $suite, as $role"
+		make_root "$role"
+		start=$SECONDS result=passed
+		play "$role" || { result=FAILED status=1; }
+		summary+=("fresh: $suite, as $role: $result, took $((SECONDS - start)) s")
+	done
+done
+printf '%s\n' "${summary[@]}"
+exit $status

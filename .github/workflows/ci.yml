@@ -1,4 +1,5 @@
-# Runs each part of .ci/run as a job. actionlint checks this file, but it has not run on GitHub.
+# Runs each part of .ci/run as a job, and the README's two commands on the bare runner.
+# actionlint checks this file, but it has not run on GitHub.
 name: CI
 
 on:
@@ -24,7 +25,7 @@ jobs:
       matrix:
         part: [quick, slow, sweep, race, real]
     runs-on: ubuntu-24.04
-    timeout-minutes: 45
+    timeout-minutes: 60
     env:
       PART: ${{ matrix.part }}
     # The targets install Debian's packages. Tests make namespaces, load eBPF programs and mount
@@ -56,6 +57,30 @@ jobs:
           setting=/proc/sys/kernel/apparmor_restrict_unprivileged_userns
           if [ -e "$setting" ]; then echo 0 > "$setting"; fi
       - run: .ci/run "$PART"
+
+  # The runner is a VM with sudo. Its /dev/kvm is closed to the user, and its Go is older than that of go.mod.
+  readme:
+    if: github.event_name != 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    defaults:
+      run:
+        shell: bash # adds pipefail
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          check-latest: true
+          cache: false
+      - run: sudo env "PATH=$PATH" make demo | tee "$RUNNER_TEMP/demo.log"
+      - name: Demand that run --child has used KVM
+        run: |
+          grep -q 'host# mknetd run --child' "$RUNNER_TEMP/demo.log"
+          if grep emulate "$RUNNER_TEMP/demo.log"; then exit 1; fi
+      - run: sudo env "PATH=$PATH" CI=true make test
 
   nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
