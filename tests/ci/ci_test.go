@@ -41,6 +41,7 @@ func run(t *testing.T, script string) (output string, status int) {
 }
 
 func TestPartsFollowTheChangedPaths(t *testing.T) {
+	suite.Node(t)
 	const docker = "touch mknetd/internal/containers/new.go; "
 	for _, c := range []struct{ name, script, want string }{
 		{"no change", "", ""},
@@ -67,6 +68,7 @@ func TestPartsFollowTheChangedPaths(t *testing.T) {
 }
 
 func TestResults(t *testing.T) {
+	suite.Node(t)
 	const all = ".ci/run quick slow sweep race real nightly > /dev/null; "
 	for _, c := range []struct {
 		name, script, want string
@@ -95,6 +97,7 @@ func TestResults(t *testing.T) {
 }
 
 func TestResumeRunsOnlyTheMissingSteps(t *testing.T) {
+	suite.Node(t)
 	const whole = "alerts kernels kubernetes docker"
 	for _, c := range []struct{ name, before, want string }{
 		{"no run", "true", whole},

@@ -155,7 +155,6 @@ func TestThreadCanExit(t *testing.T) {
 }
 
 func TestUnreadableProgramGetsAWarning(t *testing.T) {
-	suite.Node(t)
 	t.Parallel()
 	program, err := os.ReadFile("/bin/sh")
 	check(t, err)
