@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"mknet/mknetd/internal/records"
+	"mknet/spec/endpoint"
 	"mknet/spec/privdir"
 	"mknet/tests/lab/kube"
 	"mknet/tests/lab/netlab"
@@ -18,14 +19,7 @@ import (
 func TestListsOfTheRelease(t *testing.T) {
 	suite.Quick(t)
 	state := sample.Copy(t, "53b56f29-lists") + "/state"
-	dir, err := privdir.Open(state+"/kubernetes", false)
-	netlab.Must(t, err)
-	defer dir.Close()
-	n, err := Open(Config{Kubeconfig: serve(t).kubeconfig(t), Node: "here"}, dir, logger(t))
-	netlab.Must(t, err)
-	k := kube.NewEnforcer()
-	_, err = n.OpenController(coreWith(k))
-	netlab.Must(t, err)
+	k := openStoredPods(t, state)
 	all, err := records.Peek(state)
 	if err != nil || len(all) != 2 {
 		t.Fatalf("got %d records and %v, want two", len(all), err)
@@ -40,4 +34,33 @@ func TestListsOfTheRelease(t *testing.T) {
 			netlab.Contains(t, fmt.Sprintf("%+v", rules), "one.example", "443", "deny")
 		}
 	}
+}
+
+func TestPodDenialsOfEachRelease(t *testing.T) {
+	suite.Quick(t)
+	sample.EachWithPodDenials(t, func(t *testing.T, dir string) {
+		k := openStoredPods(t, dir+"/state")
+		all, err := records.Peek(dir + "/state")
+		netlab.Must(t, err)
+		box := endpoint.Find(all, "shop/box")
+		if len(box) != 1 {
+			t.Fatalf("%d endpoints have the name box", len(box))
+		}
+		pod := k.Pods[box[0].Pod.UID]
+		netlab.Contains(t, fmt.Sprintf("%+v", pod.Rules), "one.example")
+		netlab.Contains(t, fmt.Sprintf("%+v", pod.Rules[0].List[0]), "Action:deny", "two.example")
+	})
+}
+
+// openStoredPods returns an enforcer with the pods of a state directory.
+func openStoredPods(t *testing.T, state string) *kube.Enforcer {
+	dir, err := privdir.Open(state+"/kubernetes", false)
+	netlab.Must(t, err)
+	t.Cleanup(func() { dir.Close() })
+	n, err := Open(Config{Kubeconfig: serve(t).kubeconfig(t), Node: "here"}, dir, logger(t))
+	netlab.Must(t, err)
+	k := kube.NewEnforcer()
+	_, err = n.OpenController(coreWith(k))
+	netlab.Must(t, err)
+	return k
 }

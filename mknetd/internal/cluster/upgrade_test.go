@@ -13,9 +13,17 @@ import (
 	"mknet/tests/slow/compat/sample"
 )
 
-func useLastRelease(t *testing.T, n *node.Node) (today node.Programs) {
+// beforeDenials is release 0.6.
+const beforeDenials = "60a13d6f"
+
+func TestUpgradeOfPodLists(t *testing.T)         { upgradePodLists(t, sample.LastRelease(t)) }
+func TestUpgradeOfPodListsFrom06(t *testing.T)   { upgradePodLists(t, beforeDenials) }
+func TestUpgradeOfEncryption(t *testing.T)       { upgradeEncryption(t, sample.LastRelease(t)) }
+func TestUpgradeOfEncryptionFrom06(t *testing.T) { upgradeEncryption(t, beforeDenials) }
+
+func useRelease(t *testing.T, release string, n *node.Node) (today node.Programs) {
 	today = n.Programs
-	dir := "releases/" + sample.LastRelease(t)
+	dir := "releases/" + release
 	n.Daemon = netlab.Program(t, dir+"/mknetd")
 	n.Programs.CNI = netlab.Program(t, dir+"/mk-cni")
 	return today
@@ -23,15 +31,19 @@ func useLastRelease(t *testing.T, n *node.Node) (today node.Programs) {
 
 // A pod loses no packet in an upgrade, and its list holds: first from the release's files alone, and then
 // from the API server. This build then changes the list, and removes the pod.
-func TestUpgradeOfPodLists(t *testing.T) {
+func upgradePodLists(t *testing.T, release string) {
 	c := prepareSandboxes(t)
-	today := useLastRelease(t, c.Node)
+	today := useRelease(t, release, c.Node)
 	oldResolver := c.start(t)
 	var steady string
 	for _, f := range netlab.Families {
 		steady += fmt.Sprintf(" %s %[1]s/udp", netlab.At(f.Internet, 81))
 	}
-	box := c.add(t, "shop", "box", nil, allowKey, "one.example"+steady)
+	list := "one.example"
+	if release != beforeDenials {
+		list += " two.example !two.example"
+	}
+	box := c.add(t, "shop", "box", nil, allowKey, list+steady)
 	free := c.add(t, "other", "free", nil)
 	routed := c.add(t, "other", "routed", node.Keys{"ipMasq": false}) // only an upgrade from 0.4 affects it
 	flows := netlab.NewFlows(t)
@@ -43,6 +55,9 @@ func TestUpgradeOfPodLists(t *testing.T) {
 	}
 	box.reachesOnly(t, "one.example")
 	flows.Wait()
+	if release != beforeDenials {
+		sample.Save(t, release+"-lists", c.Dir+"/state")
+	}
 	c.Programs = today
 	if found := c.Doctor(t, "upgrade"); len(found) > 0 {
 		t.Errorf("the upgrade changes nothing here, but doctor finds %q", found)
@@ -75,19 +90,19 @@ func TestUpgradeOfPodLists(t *testing.T) {
 
 // Two nodes under `encrypt: require` are upgraded in turn. The first must become ready beside the old one.
 // They keep their keys, lose no packet, and send none in clear.
-func TestUpgradeOfEncryption(t *testing.T) {
+func upgradeEncryption(t *testing.T, release string) {
 	const keys = "require"
 	r := newRack(t)
 	one := r.plug(1)
 	two := r.plug(2)
 	r.plug(3) // it never gets a key, so the stored topology has an obstacle
-	today := useLastRelease(t, &one.cni)
-	useLastRelease(t, &two.cni)
+	today := useRelease(t, release, &one.cni)
+	useRelease(t, release, &two.cni)
 	rollOut(keys, one, two)
 	a := one.pod("a")
 	b := two.pod("b")
 	a.reaches(t, b)
-	sample.Save(t, sample.LastRelease(t)+"-encrypted", one.cni.Dir+"/state")
+	sample.Save(t, release+"-encrypted", one.cni.Dir+"/state")
 
 	captured := r.capture()
 	flows := netlab.NewFlows(t)

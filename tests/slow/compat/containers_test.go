@@ -70,10 +70,12 @@ func TestUpgradeOfContainers(t *testing.T) {
 			callDriver(t, "CreateNetwork", network)
 			callDriver(t, "CreateEndpoint", member)
 			joinDriver(t, box, member+", "+ports)
-			netlab.Eventually(t, node.Patience, func() error {
-				_, err := os.Stat(n.Dir + "/state/ports/published.json")
-				return err
-			})
+			if sample.UsedPortmap(t) {
+				netlab.Eventually(t, node.Patience, func() error {
+					_, err := os.Stat(n.Dir + "/state/ports/published.json")
+					return err
+				})
+			}
 			n.Stop(t)
 			sample.Save(t, release+"-containers", n.Dir+"/state")
 			netlab.ServeTCP(t, box, "172.25.0.2:80")

@@ -28,6 +28,9 @@ const tlsRelease = "a92351a3"
 // dockerRelease is the first with containers of Docker and podman, and with allow lists of pods.
 const dockerRelease = "53b56f29"
 
+// lastWithCompiledLists is release 0.6. Later ones store a list's entries and denials, and have policy deny.
+const lastWithCompiledLists = "60a13d6f"
+
 // before returns the releases that are older than one.
 func before(release string) []string { return releases[:slices.Index(releases, release)] }
 

@@ -27,7 +27,12 @@ const (
 	// editedList is for editRights, and deniedName is below its wildcard.
 	editedList = "*.wild.test,gone.test"
 	deniedName = "x.wild.test"
+	// laterDenied is an operator's denial.
+	laterDenied = "z.wild.test"
 )
+
+// listTargets name the list of each workload.
+var listTargets = []string{"kid", "web", "job", "--network=docker-net", "podman-box"}
 
 // workload runs under workloadList.
 type workload struct {
@@ -38,11 +43,16 @@ type workload struct {
 	end      func()                     // ends it as its user would
 }
 
+// dockerd leaves its rules, so each release needs a test with a host of its own.
+func TestUpgradeOfRunningWorkloads(t *testing.T) { upgradeWorkloads(t, releases[len(releases)-1]) }
+
+func TestUpgradeOfWorkloadsWithCompiledLists(t *testing.T) {
+	upgradeWorkloads(t, lastWithCompiledLists)
+}
+
 // A release starts a runtime's child, one of child run, a job of run, and a container each of Docker and podman. They
 // lose no packet in the upgrade, and their lists hold. Then this build changes their lists, and removes them.
-func TestUpgradeOfRunningWorkloads(t *testing.T) {
-	// dockerd leaves its rules, so this host serves only one release.
-	release := releases[len(releases)-1]
+func upgradeWorkloads(t *testing.T, release string) {
 	h := newInstalled(t, release)
 	all := []workload{
 		h.startChild(t),
@@ -54,10 +64,16 @@ func TestUpgradeOfRunningWorkloads(t *testing.T) {
 	for _, w := range all {
 		h.editRights(t, w)
 	}
+	hasDenyCommand := release != lastWithCompiledLists
+	if hasDenyCommand {
+		for _, target := range listTargets {
+			netlab.Run(t, h.Daemon, "policy", "deny", target, laterDenied)
+		}
+	}
 	eachReaches := func(site string) {
 		for _, w := range all {
 			w.reachesOnly(t, site)
-			w.hasEditedRights(t)
+			w.hasEditedRights(t, hasDenyCommand)
 		}
 	}
 	eachReaches("old.test")
@@ -70,7 +86,7 @@ func TestUpgradeOfRunningWorkloads(t *testing.T) {
 	})
 
 	t.Log("change the lists")
-	for _, target := range []string{"kid", "web", "job", "--network=docker-net", "podman-box"} {
+	for _, target := range listTargets {
 		netlab.Run(t, h.Daemon, "policy", "allow", target, "new.test")
 		if target != "kid" {
 			netlab.Run(t, h.Daemon, "policy", "allow", target, deniedName)
@@ -263,11 +279,12 @@ func (h *installed) editRights(t *testing.T, w workload) {
 	netlab.Run(t, h.Daemon, "policy", "revoke", w.name, "gone.test")
 }
 
-func (w workload) hasEditedRights(t *testing.T) {
+func (w workload) hasEditedRights(t *testing.T, hasLaterDenial bool) {
 	t.Helper()
-	out := w.sh("exec 2>&1; for name in own gone x.wild y.wild; do curl -ksS https://$name.test; done; true")
+	out := w.sh("exec 2>&1; for name in own gone x.wild y.wild z.wild; do curl -ksS https://$name.test; done; true")
 	canDeny := w.name != "kid" // a runtime's child had no denials
 	open := map[string]bool{"own.test": true, "gone.test": false, "y.wild.test": true, deniedName: !canDeny}
+	open[laterDenied] = !hasLaterDenial
 	for name, want := range open {
 		if strings.Contains(out, "site "+name) != want {
 			t.Fatalf("%s reaches %s: want %t, got\n%s", w.name, name, want, out)

@@ -33,7 +33,8 @@ func TestFilesOfEachRelease(t *testing.T) {
 				fmt.Sprintln(m.Attachment, m.DockerNetwork, m.IPAM.Address, m.IPAM.Gateway),
 				"docker-n1/e1/mk0 n1 172.25.0.2/24 172.25.0.1\n",
 			},
-			{fmt.Sprintln(m.Ports, m.Publishes, m.HasList(), m.Netns != ""), "[8080:80/tcp] true true true\n"},
+			{fmt.Sprintln(m.Ports, m.HasList(), m.Netns != ""), "[8080:80/tcp] true true\n"},
+			{fmt.Sprint(m.Publishes), fmt.Sprint(sample.UsedPortmap(t))},
 			{fmt.Sprintln(m.Net.Subnets, m.Net.Options), "[172.25.0.0/24] map[allow:198.51.100.1:80]\n"},
 			{fmt.Sprintln(created.ID, created.IPAM.Address, created.MAC == m.MAC), "e1 172.25.0.2/24 true\n"},
 			{fmt.Sprintln(n.Subnets, n.Gateways, n.Options), "[172.25.0.0/24] [172.25.0.1] map[allow:198.51.100.1:80]\n"},
@@ -80,6 +81,23 @@ func TestChangedListsOfEachRelease(t *testing.T) {
 			if confined.Networks[m.NetworkKey()] == "" || !confined.Enforces() {
 				t.Errorf("%s has %+v, want its network's list enforced", m.ID, confined)
 			}
+		}
+	})
+}
+
+func TestOverridesOfEachRelease(t *testing.T) {
+	sample.EachWithDenials(t, func(t *testing.T, dir string) {
+		s := store.New(dir+"/state", slog.New(slog.DiscardHandler))
+		names := s.Files(store.OverrideSuffix)
+		if len(names) != 2 {
+			t.Fatalf("got %q, want the changes of two containers", names)
+		}
+		for _, name := range names {
+			var changes wanted.Override
+			if err := s.Load(name, &changes); err != nil {
+				t.Fatal(err)
+			}
+			sample.WantWhole(t, dir+"/state/containers/"+name, changes)
 		}
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -40,6 +41,19 @@ func EachWithChangedLists(t *testing.T, f func(t *testing.T, dir string)) {
 // EachWithEncryption is like EachWithContainers for the node n1 of TestUpgradeOfEncryption in
 // mknetd/internal/cluster. It required encryption without clusterCIDRs. n2 had a key, and n3 had none.
 func EachWithEncryption(t *testing.T, f func(t *testing.T, dir string)) { each(t, 4, "-encrypted", f) }
+
+// EachWithDenials is EachWithChangedLists from release 0.7 on, which stores the entries of lists. It also had the
+// child web. For each workload, an operator had allowed own.test, revoked gone.test and denied z.wild.test. All but
+// kid had started with a denial of x.wild.test.
+func EachWithDenials(t *testing.T, f func(t *testing.T, dir string)) { each(t, 6, "-workloads", f) }
+
+// EachWithPodDenials is like EachWithContainers for the node of TestUpgradeOfPodLists, from release 0.7 on. The list
+// of its pod box allowed one.example and two.example, and denied the latter.
+func EachWithPodDenials(t *testing.T, f func(t *testing.T, dir string)) { each(t, 6, "-lists", f) }
+
+// UsedPortmap reports whether the release that names a subtest has published the ports of containers by portmap.
+// Only then has it stored ports/published.json for them. Release 0.7 has its own rules.
+func UsedPortmap(t *testing.T) bool { return slices.Contains(releases(t)[:6], filepath.Base(t.Name())) }
 
 func each(t *testing.T, first int, suffix string, f func(t *testing.T, dir string)) {
 	for _, release := range releases(t)[first:] {

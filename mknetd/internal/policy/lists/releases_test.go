@@ -1,0 +1,41 @@
+package lists
+
+import (
+	"os"
+	"slices"
+	"testing"
+
+	"mknet/mknetd/internal/records"
+	"mknet/tests/slow/compat/sample"
+)
+
+func TestStoredListsOfEachRelease(t *testing.T) {
+	sample.EachWithDenials(t, func(t *testing.T, dir string) {
+		all, err := records.Peek(dir + "/state")
+		if err != nil || len(all) != 5 {
+			t.Fatalf("got %d records and %v, want five", len(all), err)
+		}
+		for _, ep := range all {
+			list, err := Of(ep)
+			if err != nil {
+				t.Fatal(err)
+			}
+			stored := dir + "/list.json"
+			if err := os.WriteFile(stored, []byte(ep.List), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			sample.WantWhole(t, stored, recorded{list, sumOf(ep.Policy)})
+			words := list.sum().Entries.Words()
+			for word, want := range map[string]bool{
+				"own.test":     true,
+				"gone.test":    false,
+				"!z.wild.test": true,
+				"!x.wild.test": ep.ContainerID != "kid",
+			} {
+				if slices.Contains(words, word) != want {
+					t.Errorf("%s has %s: want %t, got %q", ep.PodName(), word, want, words)
+				}
+			}
+		}
+	})
+}
