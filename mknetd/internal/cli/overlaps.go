@@ -7,7 +7,7 @@ import (
 
 // overlapWarnings names the pools that this host's own addresses or routes overlap.
 func overlapWarnings(cfg config.Config) (lines []string) {
-	overlaps, err := links.New().Overlaps(links.Ranges(cfg.Pools(), cfg.PodPools))
+	overlaps, err := links.New().Overlaps(cfg.Ranges())
 	if err != nil {
 		return []string{"cannot compare the pools with this host's routes: " + err.Error()}
 	}

@@ -37,10 +37,10 @@ type Config struct {
 	TCP               TCP             `json:"tcp"`
 	StateDir          string          `json:"stateDir" example:"/srv/mknet" doc:"directory of the endpoint records"`
 	PolicyDir         string          `json:"policyDir" example:"/srv/mknet-policy" doc:"directory of the policy documents"`
-	ChildPool         netip.Prefix    `json:"childPool" example:"172.28.0.0/16" doc:"addresses of child kernels: a private IPv4 range from /12 to /30. Each child takes a /30"`
+	ChildPool         netip.Prefix    `json:"childPool" example:"172.28.0.0/16" doc:"addresses of child kernels: a private IPv4 range from /12 to /30. Each child takes a /30. Unless you set it, mknetd skips the parts that the host uses"`
 	ChildPool6        netip.Prefix    `json:"childPool6" example:"fd6d:6b00:0:30::/64" doc:"IPv6 addresses of child kernels, with at least as many addresses as childPool (default: children have no IPv6)"`
 	TransitPool       netip.Prefix    `json:"transitPool" example:"198.18.0.0/16" doc:"addresses between the host and the namespaces of child kernels, as large as childPool"`
-	PodPools          []endpoint.Pool `json:"pools" example:"[{name: pods, prefix: 10.66.0.0/16}]" doc:"address ranges of ordinary pods. Each has a name and a prefix; prefix6 (for IPv6 too), gateway and namespaces (of Kubernetes) are optional"`
+	PodPools          []endpoint.Pool `json:"pools" example:"[{name: pods, prefix: 10.66.0.0/16}]" doc:"address ranges of ordinary pods. Each has a name and a prefix; prefix6 (for IPv6 too), gateway and namespaces (of Kubernetes) are optional. Without a pool, a job of mknetd run takes a /30 of childPool"`
 	Masquerade6       bool            `json:"masquerade6" example:"false" doc:"whether IPv6 packets of endpoints leave with this host's address. Set it to false if your network routes the prefixes to this host"`
 	Egress            string          `json:"egress" example:"eth1" doc:"name of the only uplink that children and micro-VMs may use (default: all uplinks). Pods always use all"`
 	MTU               int             `json:"mtu" example:"1400" doc:"MTU of new endpoints in bytes (0: that of the uplink)"`
@@ -68,6 +68,8 @@ type Config struct {
 	// See DeprecatedKeys.
 	Firewall       string `json:"firewall"`
 	DeferredDelDir string `json:"deferredDelDir"`
+
+	childPoolGiven bool // no key; see Ranges
 }
 
 // Kubernetes configures this host as a node of a cluster.
@@ -184,6 +186,7 @@ func parse(path string, data []byte, flags map[string]string) (Config, error) {
 	var faults faults
 	doc := faults.fill(&c, data)
 	faults.override(&c, flags)
+	c.childPoolGiven = isGiven("childPool", doc.Value, flags)
 	c.applyDeprecated(&faults, doc.Value, flags)
 	c.applyClusterRate(doc.Value, flags)
 	c.check(&faults)

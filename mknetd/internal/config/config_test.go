@@ -72,6 +72,8 @@ log:
 	want := Config{
 		Socket: "/run/a/b.sock", SocketGroup: "adm", TCP: TCP{"10.0.0.1:7443", "/c.pem", "/k.pem", "/ca.pem"},
 		StateDir: "/s", PolicyDir: "/etc/mknetd/policy.d",
+		childPoolGiven: true,
+
 		ChildPool: netip.MustParsePrefix("10.64.0.0/12"), TransitPool: netip.MustParsePrefix("100.64.0.0/10"),
 		Egress: "ens4", MTU: 9000, Masquerade6: true, PodPath: "direct", TCX: "auto", NeighbourShare: "sandboxes",
 		Resolver:          endpoint.DNS{Nameservers: []string{"169.254.169.254"}, Search: []string{"a.example"}},

@@ -39,7 +39,7 @@ func (c *Config) applyDeprecated(f *faults, file any, flags map[string]string) {
 	if c.IPTables() == "" && c.Firewall != "" && c.Firewall != "auto" {
 		f.add("firewall", "%q must be auto, nft or legacy", c.Firewall)
 	}
-	if keys, _ := file.(map[string]any); keys["transitPool"] != nil || flags["transitPool"] != "" {
+	if isGiven("transitPool", file, flags) {
 		return
 	}
 	overlaps := func(p endpoint.Pool) bool { return p.Prefix.Overlaps(c.TransitPool) }

@@ -59,6 +59,9 @@ func kebab(name string) string {
 func walk(v reflect.Value, prefix string, visit func(name string, tag reflect.StructTag, v reflect.Value)) {
 	for i := range v.NumField() {
 		f := v.Type().Field(i)
+		if !f.IsExported() {
+			continue
+		}
 		name := prefix + keyOf(f)
 		visit(name, f.Tag, v.Field(i))
 		if isGroup(v.Field(i)) {
@@ -185,10 +188,12 @@ func (f *faults) setGroup(key string, v reflect.Value, values map[string]any) {
 	}
 	var known []string
 	for field := range v.Type().Fields() {
-		known = append(known, keyOf(field))
+		if field.IsExported() {
+			known = append(known, keyOf(field))
+		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(values)) {
-		if at := slices.Index(known, name); at >= 0 {
+		if at := slices.Index(known, name); at >= 0 { // unexported fields come last
 			f.set(prefix+name, v.Field(at), values[name])
 		} else if len(*f) < maxFaults {
 			hint := suggest(textfile.Visible(prefix + name))

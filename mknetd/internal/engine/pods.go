@@ -7,6 +7,7 @@ import (
 
 	"mknet/mknetd/internal/ipam"
 	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -48,6 +49,10 @@ func (e Allocator) podAddress(
 		}
 		return ep, e.addresses.TakeForeign(ep.Address, ep.Generation)
 	}
+	hasNoPool := len(e.cfg.PodPools) == 0 && req.Pool == "" && req.Lease == ""
+	if hasNoPool && lists.IsJob(ep) {
+		return e.jobAddress(ep, req, prefer)
+	}
 	var p endpoint.Pool
 	if req.Lease != "" {
 		ep.Address, err = e.addresses.TakeLease(req.Lease, owner(ep.Pod), ep.Generation)
@@ -76,6 +81,21 @@ func (e Allocator) podAddress(
 	ep.Subnet = p.Prefix
 	ep.Gateway = p.Gateway
 	return ep, nil
+}
+
+// jobAddress gives a job of `mknetd run` a /30 of the child pool. A default pool for pods would take a range from
+// the IPAM plugins and Docker networks of hosts that never run a job.
+func (e Allocator) jobAddress(
+	ep endpoint.Endpoint, req api.CreateRequest, prefer ipam.Preference,
+) (endpoint.Endpoint, error) {
+	if err := e.host.Usable(e.cfg.ChildPool); err != nil {
+		return ep, err
+	}
+	child, err := e.childAddress(ep, req, prefer)
+	ep.Subnet = child.Subnet
+	ep.Gateway = child.Gateway
+	ep.Address = child.Address
+	return ep, err
 }
 
 // checkDelegated compares an address of an IPAM plugin with the requested one, and with our pools.

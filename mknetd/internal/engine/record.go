@@ -161,13 +161,6 @@ func (e Allocator) childAddress(
 	ep.Address = a.Child
 	ep.TransitHost = a.TransitHost
 	ep.TransitPeer = a.TransitPeer
-	if err != nil || req.List == "" || !lists.IsJob(ep) {
-		return ep, err
-	}
-	ep, err = e.policy.WithFirstList(ep, req) // once more, because the rules for its ports have the gateway
-	if err != nil {
-		e.addresses.Cancel(addr)
-	}
 	return ep, err
 }
 
@@ -184,6 +177,12 @@ func (e Allocator) writeFirstRecord(
 	}
 	if err := e.links.Conflict(ep, e.host.Ranges()); err != nil {
 		return ep, err
+	}
+	if ep.Mode.IsChild() && req.List != "" && lists.IsJob(ep) {
+		ep, err = e.policy.WithFirstList(ep, req) // once more, because the rules for its ports have the gateway
+		if err != nil {
+			return ep, err
+		}
 	}
 	ep.CreatedSinceBoot = e.now().SinceBoot
 	if ep.Mode.Wiring() == endpoint.ByDevice {

@@ -4,13 +4,14 @@ import (
 	"net/netip"
 	"slices"
 
+	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
 
 // Ranges returns all pools.
-func (s *Shared) Ranges() []links.Range { return links.Ranges(s.cfg.Pools(), s.cfg.PodPools) }
+func (s *Shared) Ranges() []links.Range { return s.cfg.Ranges() }
 
 // Usable returns an error if a foreign route or address overlaps one of the pools.
 // To ask about the child pool shows that this host wants children.
@@ -33,6 +34,9 @@ func (s *Shared) overlapOf(pools ...netip.Prefix) error {
 	for _, o := range s.overlaps {
 		switch {
 		case !slices.Contains(pools, o.Prefix):
+		case o.SkipsSlots && !o.ByDefaults:
+			return api.Errorf(api.FailedPrecondition, "%s: write `childPool: %s` into mknetd's configuration (%s) "+
+				"and restart mknetd", o, o.Free, config.DefaultFile)
 		case !o.ByDefaults:
 			return api.Errorf(api.FailedPrecondition, "%s: remove it or configure another pool", o)
 		case s.wantsChildren.Load():

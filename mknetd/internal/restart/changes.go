@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"slices"
 
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/policy/policydir"
 	"mknet/spec/endpoint"
 	"mknet/spec/privdir"
@@ -81,7 +82,8 @@ func (s settings) flavour() string {
 func (s settings) fitsChildPools(ep endpoint.Endpoint) bool {
 	switch {
 	case ep.Mode.IsPod():
-		return !s.Children.Transit.Overlaps(ep.Subnet) && (s.Cluster || !s.Children.Child.Overlaps(ep.Subnet))
+		mayShare := s.Cluster || (ep.Pool == "" && lists.IsJob(ep)) // such a job has a /30, like a child
+		return !s.Children.Transit.Overlaps(ep.Subnet) && (mayShare || !s.Children.Child.Overlaps(ep.Subnet))
 	case s.Cluster:
 		return s.Children.Transit.Contains(ep.TransitHost)
 	}

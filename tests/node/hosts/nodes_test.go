@@ -13,7 +13,8 @@ import (
 // If another program has a route into a pool, only that pool gives no addresses. The error
 // names a free range. It does not matter whether the route (IPv4 here) or mknetd was first.
 func TestForeignRouteIntoAPool(t *testing.T) {
-	n := node.Prepare(t, node.ChildPool6, `pools: [{name: pods, prefix: 10.91.0.0/24, prefix6: "fd00:91::/64"},
+	const chosen = "childPool: 172.30.0.0/16" // the default would skip the route
+	n := node.Prepare(t, chosen, node.ChildPool6, `pools: [{name: pods, prefix: 10.91.0.0/24, prefix6: "fd00:91::/64"},
 		{name: more, prefix: 10.92.0.0/24, prefix6: "fd00:92::/64", namespaces: [more]}]`)
 	n.AddUplink6(t)
 	const inChildren, inPods = "172.30.7.0/24", "10.91.0.0/25"

@@ -21,18 +21,24 @@ type Range struct {
 	Name    string // "child pool"
 	Prefix  netip.Prefix
 	Gateway netip.Addr // only of a pool of pods
+
+	// SkipsSlots lets a child pool work without each /30 of which the host uses an address.
+	SkipsSlots bool
 }
 
 // skips returns true if the pool works without this part: ADD passes over its addresses.
 func (r Range) skips(part netip.Prefix) bool {
-	return r.Gateway.IsValid() && part.Bits() > r.Prefix.Bits() && !part.Contains(r.Gateway)
+	keepsGateway := r.Gateway.IsValid() && !part.Contains(r.Gateway)
+	return part.Bits() > r.Prefix.Bits() && (r.SkipsSlots || keepsGateway)
 }
 
 // Ranges returns all address ranges of mknetd.
 func Ranges(children endpoint.Pools, pods []endpoint.Pool) []Range {
 	all := []Range{{Name: "child pool", Prefix: children.Child}, {Name: "transit pool", Prefix: children.Transit}, {Name: "child pool", Prefix: children.Child6}}
 	for _, p := range pods {
-		all = append(all, Range{"pool " + p.Name, p.Prefix, p.Gateway}, Range{"pool " + p.Name, p.Prefix6, p.Gateway6()})
+		all = append(all,
+			Range{Name: "pool " + p.Name, Prefix: p.Prefix, Gateway: p.Gateway},
+			Range{Name: "pool " + p.Name, Prefix: p.Prefix6, Gateway: p.Gateway6()})
 	}
 	return slices.DeleteFunc(all, func(r Range) bool { return r.Prefix == netip.Prefix{} })
 }
@@ -157,7 +163,7 @@ func free(like netip.Prefix, taken []netip.Prefix) netip.Prefix {
 func (h *Host) Conflict(ep endpoint.Endpoint, ranges []Range) error {
 	ranges = append(slices.Clone(ranges), Range{Prefix: ep.Subnet}, Range{Prefix: ep.IPv6.Subnet}) // the subnets of an IPAM plugin
 	s := h.brief()
-	for _, addr := range append(ep.Addresses(), ep.TransitPeer) {
+	for _, addr := range claimedAddresses(ep, ranges) {
 		if !addr.IsValid() { // pods have no transit address
 			continue
 		}
@@ -189,6 +195,22 @@ func (h *Host) Conflict(ep endpoint.Endpoint, ranges []Range) error {
 		return fmt.Errorf("address %s: already reached by route %s: %w", addr, s.describe(*r), ErrForeign)
 	}
 	return nil
+}
+
+// claimedAddresses returns the addresses that no foreign route may lead to. In a range that skips slots, that is
+// the whole /30, because Overlaps does not report a route to its gateway.
+func claimedAddresses(ep endpoint.Endpoint, ranges []Range) []netip.Addr {
+	all := append(ep.Addresses(), ep.TransitPeer)
+	i := slices.IndexFunc(ranges, func(r Range) bool { return r.SkipsSlots && r.Prefix.Contains(ep.Address) })
+	if i < 0 {
+		return all
+	}
+	for _, addr := range endpoint.SlotAddresses(ep.Address) {
+		if addr != ep.Address && addr != ranges[i].Prefix.Addr() { // the host may have the first address
+			all = append(all, addr)
+		}
+	}
+	return all
 }
 
 // hidesRouter returns an error if the pod or its gateway would take the address of a router of the host.
