@@ -7,6 +7,12 @@ cd "$(dirname "$0")/.."
 to=${DESTDIR:-}
 prefix=${PREFIX:-/usr/local}
 
+if [ -z "$to" ] && [ "$(id -u)" != 0 ]; then
+	quote() { printf "'%s'" "$(printf %s "$1" | sed "s/'/'\\\\''/g")"; }
+	printf '%s\n' "mknet was not installed, because that needs root" \
+		"  -> run it as root: sudo ${PREFIX:+env PREFIX=$(quote "$prefix") }$(quote "$PWD/deploy/install.sh")" >&2
+	exit 1
+fi
 deploy/debian/preinst check "$prefix" "$to"
 old=$(ls "$to$prefix/sbin/mknetd" 2>/dev/null || true)
 install -D -m 755 -t "$to$prefix/sbin" bin/mknetd bin/mk-shim bin/mk-agent

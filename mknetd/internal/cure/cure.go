@@ -30,18 +30,15 @@ func howToStart() string {
 	if missing := capability.MissingForDaemon(); missing != nil && os.Geteuid() == 0 {
 		return "mknetd cannot work, because " + missing.What + ": " + missing.Cure
 	}
-	rootsShell := os.Geteuid() == 0 && os.Getenv("SUDO_UID") == ""
 	switch {
 	case inOwnPod():
 		return InPod("see why it has ended: journalctl -u mknetd")
-	case hasUnit() && rootsShell:
-		return "start it: systemctl start mknetd"
 	case hasUnit():
-		return "start it: sudo systemctl start mknetd"
-	case rootsShell:
-		return "start it: mknetd serve & mknetd names &"
+		return "start it: " + asRoot("systemctl start mknetd")
+	case inRootsShell():
+		return "start it: " + inBackground("serve") + " " + inBackground("names")
 	}
-	return "start it: sudo -b mknetd serve && sudo -b mknetd names" // with &, sudo could not ask for a password
+	return "start it: " + inBackground("serve") + " && " + inBackground("names")
 }
 
 // hasUnit is true if systemd runs (sd_booted(3)), and mknet is installed.

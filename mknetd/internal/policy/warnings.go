@@ -169,7 +169,7 @@ func (m *Manager) missingResolver(egress ...spec.Rules) []string {
 	if !slices.ContainsFunc(egress, spec.Rules.NeedsResolver) || !m.ResolverIsGone() {
 		return nil
 	}
-	return []string{"the resolver does not run, so no domain name resolves or opens: run `systemctl start mknetd-names`, or `mknetd names`, as root"}
+	return []string{"the resolver does not run, so no domain name resolves or opens" + resolver.StartHint}
 }
 
 // ResolverIsGone returns true if no process has the resolver's control socket.

@@ -59,5 +59,5 @@ func (j *job) awaitResolver() {
 		return
 	}
 	daemonAge := time.Since(info.ModTime()).Abs()
-	j.await("the resolver to start", resolver.ControlSocket(j.socket), startPatience-daemonAge)
+	j.await("the resolver to start", resolver.ControlSocket(j.socket), startPatience-daemonAge, cure.StartResolver())
 }

@@ -2,11 +2,13 @@ package subcmd
 
 import (
 	"os"
+	"path/filepath"
 	"sync"
 
 	"github.com/spf13/cobra"
 
 	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/cure"
 )
 
 // ConfigFlags are the flag --config and the flags that override keys of the file.
@@ -28,6 +30,7 @@ func (f *ConfigFlags) Register(cmd *cobra.Command, everyKey bool) {
 
 // Load reads the file and applies the flags.
 func (f *ConfigFlags) Load(cmd *cobra.Command) (config.Config, error) {
+	noteDaemonFlags(cmd)
 	return config.Load(f.Path, cmd.Flags().Changed("config"), givenKeys(cmd))
 }
 
@@ -46,8 +49,21 @@ func givenKeys(cmd *cobra.Command) map[string]string {
 	return given
 }
 
+// noteDaemonFlags makes the advice of package cure start the mknetd that this command looks for.
+func noteDaemonFlags(cmd *cobra.Command) {
+	var words []string
+	for _, name := range []string{"config", "socket"} {
+		if cmd.Flags().Changed(name) {
+			path, _ := filepath.Abs(cmd.Flag(name).Value.String()) // it fails only without a working directory
+			words = append(words, "--"+name, path)
+		}
+	}
+	cure.SetDaemonFlags(words)
+}
+
 // Socket returns the socket from the flag, or else from the file.
 func (f *ConfigFlags) Socket(cmd *cobra.Command) (string, error) {
+	noteDaemonFlags(cmd)
 	if given := cmd.Flag("socket").Value.String(); given != "" {
 		return given, nil
 	}

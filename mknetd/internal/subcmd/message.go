@@ -4,10 +4,12 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"os/exec"
 	"strings"
 
 	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/system/capability"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 )
@@ -17,6 +19,8 @@ func Message(err error) string {
 	text := err.Error()
 	if refused, ok := errors.AsType[*specapi.Error](err); ok {
 		text = withDetails(text, refused)
+	} else if _, ok := errors.AsType[*capability.Error](err); ok && os.Geteuid() != 0 {
+		text = strings.Replace(text, capability.AsRoot, RunAsRoot(), 1)
 	} else if step := nextStep(err); step != "" {
 		text += "\n  -> " + step
 	}
@@ -37,9 +41,15 @@ func withDetails(text string, refused *specapi.Error) string {
 	return cause + details.String() + text[len(cause):]
 }
 
+// RunAsRoot is the step for an ordinary user whose command needs root.
+func RunAsRoot() string { return capability.AsRoot + ": " + cure.RepeatAsRoot() }
+
 func nextStep(err error) string {
 	if errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0 {
-		return "run it as root"
+		return RunAsRoot()
+	}
+	if missing, ok := errors.AsType[*exec.Error](err); ok && strings.HasPrefix(missing.Name, "iptables") {
+		return cure.GetIPTables()
 	}
 	if errors.Is(err, client.ErrUnreachable) {
 		return cure.For(err)

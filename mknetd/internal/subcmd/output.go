@@ -5,6 +5,10 @@ package subcmd
 import (
 	"fmt"
 	"io"
+	"strings"
+
+	"mknet/mknetd/internal/cure"
+	"mknet/mknetd/internal/names/resolver"
 )
 
 // Output has the streams of a command.
@@ -13,6 +17,10 @@ type Output struct{ Stdout, Stderr io.Writer }
 // Warn prints each line as a warning.
 func (o Output) Warn(lines ...string) {
 	for _, line := range lines {
+		// The daemon cannot know whether the reader needs sudo, or has mknetd in PATH.
+		if cause, found := strings.CutSuffix(line, resolver.StartHint); found {
+			line = cause + "\n  -> " + cure.StartResolver()
+		}
 		fmt.Fprintln(o.Stderr, "mknetd: warning:", line)
 	}
 }

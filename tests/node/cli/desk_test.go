@@ -27,6 +27,11 @@ func newDesk(t *testing.T) desk {
 	d := desk{r, r.Dir + "/home"}
 	privateEtc(t)
 	d.install(t)
+	d.addUser(t)
+	return d
+}
+
+func (d desk) addUser(t *testing.T) {
 	netlab.Shell(t, fmt.Sprintf(`set -e; home=%s; id=%d; mkdir -p $home/bin
 		echo dev:x:$id:$id::$home:/bin/bash >> /etc/passwd; echo dev:x:$id: >> /etc/group; echo 'dev:*:19000:0:99999:7:::' >> /etc/shadow
 		echo 127.0.0.1 localhost $(uname -n) > /etc/hosts
@@ -34,7 +39,6 @@ func newDesk(t *testing.T) desk {
 		echo 'PATH=~/bin:$PATH PS1=outer:' > $home/.profile
 		printf '#!/bin/sh\necho my own\n' | tee $home/bin/tool > $home/bin/uname; chmod +x $home/bin/*; chown -R $id:$id $home`, d.home, devID))
 	d.sudoers(t, "use_pty", "NOPASSWD:")
-	return d
 }
 
 // install runs deploy/install.sh on the programs under test, and shows its two directories of

@@ -3,6 +3,7 @@ package cli
 import (
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -42,7 +43,8 @@ func TestAdviceStartsTheDaemonOfThisMachine(t *testing.T) {
 			netlab.Contains(t, string(out), "-> start it: "+want)
 		}
 	}
-	wantAdvice("mknetd serve & mknetd names &")
+	t.Setenv("PATH", filepath.Dir(n.Daemon)+":"+os.Getenv("PATH"))
+	wantAdvice("mknetd serve --config " + n.Config + " & mknetd names --config " + n.Config + " &")
 	netlab.Must(t, os.MkdirAll("/run/systemd/system", 0o755))
 	defer os.RemoveAll("/run/systemd")
 	netlab.Must(t, os.WriteFile("/run/systemd/system/mknetd.service", nil, 0o644))
@@ -54,12 +56,12 @@ func TestUserGetsTheCure(t *testing.T) {
 	d.play(t, []scene{
 		{"doctor", "mknetd doctor --check daemon", 0, "nothing is wrong"},
 		{"a path", "mknetd doctor --cni-bin-dir ~/bin", 2, "run it as root"},
-		{"no daemon", "mknetd endpoints --socket /run/none", 3, "start it: sudo -b mknetd serve"},
+		{"no daemon", "mknetd endpoints --socket /run/none", 3, "start it: sudo -b /usr/local/sbin/mknetd serve"},
 	})
 	d.Stop(t)
 	d.play(t, []scene{
-		{"doctor behind sudo", "mknetd doctor --check daemon", 1, "start it: sudo -b mknetd serve"},
-		{"flows behind sudo", "mknetd flows", 3, "start it: sudo -b mknetd serve"},
+		{"doctor behind sudo", "mknetd doctor --check daemon", 1, "start it: sudo -b /usr/local/sbin/mknetd serve"},
+		{"flows behind sudo", "mknetd flows", 3, "start it: sudo -b /usr/local/sbin/mknetd serve"},
 	})
 	d.sudoers(t, "use_pty", "")
 	d.play(t, []scene{{"sudo fails", "mknetd doctor", 2, "doctor needs root"}})

@@ -26,6 +26,9 @@ const (
 
 const controlTime = 10 * time.Second
 
+// StartHint ends the API's warning of a missing resolver.
+const StartHint = ": run `systemctl start mknetd-names`, or `mknetd names`, as root"
+
 // ControlSocket returns the path of the resolver's socket, which lies beside mknetd's.
 func ControlSocket(daemonSocket string) string { return daemonSocket + ".names" }
 

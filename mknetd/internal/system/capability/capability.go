@@ -26,6 +26,9 @@ var (
 	BPF       = Capability{"CAP_BPF", 1<<unix.CAP_BPF | 1<<unix.CAP_SYS_ADMIN}
 )
 
+// AsRoot is the Cure for an ordinary user.
+const AsRoot = "run it as root"
+
 // Error says what is missing, and how to get it.
 type Error struct{ What, Cure string }
 
@@ -49,7 +52,7 @@ func Check(needed ...Capability) error {
 	}
 	names := strings.Join(missing, " and ")
 	if os.Geteuid() != 0 {
-		return &Error{What: "this needs " + names, Cure: "run it as root"}
+		return &Error{What: "this needs " + names, Cure: AsRoot}
 	}
 	return &Error{
 		What: "root lacks " + names + " here, as in a container without privileges",
