@@ -119,8 +119,12 @@ func New(addr string, opts ...Option) (*Client, error) {
 
 func (c *Client) Addr() string { return c.addr }
 
-// Close ends idle connections. The client may be used again.
-func (c *Client) Close() { c.transport.CloseIdleConnections() }
+// Close ends idle connections. The client may be used again. It does nothing for the nil of a failed New.
+func (c *Client) Close() {
+	if c != nil {
+		c.transport.CloseIdleConnections()
+	}
+}
 
 func (c *Client) dialUnix(ctx context.Context) (*net.UnixConn, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", c.socket)

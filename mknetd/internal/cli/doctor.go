@@ -38,7 +38,9 @@ func (p *Program) doctorCommand() *cobra.Command {
 			n.Config, n.ConfigErr = files.Load(cmd)
 			if n.ConfigErr != nil {
 				n.Config, _ = config.Load("", false, nil) // the defaults are valid
-				n.Config.Socket, _ = files.Socket(cmd)
+				if socket, err := files.Socket(cmd); err == nil {
+					n.Config.Socket = socket
+				}
 			} else {
 				n.ConfigErr = n.Config.CheckHost()
 			}
@@ -71,7 +73,8 @@ func doctorBySudo(cmd *cobra.Command) error {
 		}
 	})
 	if withPath != "" {
-		return fmt.Errorf("doctor looks into the kernel, and does not call sudo with --%s: run it as root", withPath)
+		return fmt.Errorf("doctor looks into the kernel, and does not call sudo with --%s\n  -> %s",
+			withPath, subcmd.RunAsRoot())
 	}
 	err := repeatBySudo(cmd)
 	if exit, ok := errors.AsType[*subcmd.ExitError](err); ok && exit.Err != nil {
