@@ -108,7 +108,7 @@ func (j *childJob) readStrictJob() error {
 	}
 	j.account = user
 	j.enclosure = &enclosure.Command{Env: env, ReadOnly: regularFiles(j.open, j.lists.listFiles())}
-	if err := f.strict.apply(j.enclosure, nil, j.report.path, j.lists.learnInto); err != nil {
+	if err := f.strict.apply(j.enclosure, j.who, nil, j.report.path, j.lists.learnInto); err != nil {
 		return err
 	}
 	j.enclosure.Env = f.addVariables(j.enclosure.Env, j.who.Env)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/run/caller"
 	"mknet/mknetd/internal/run/child"
 	"mknet/mknetd/internal/run/exitstatus"
@@ -115,12 +116,13 @@ func (f *childFlags) start(cmd *cobra.Command, out subcmd.Output, args []string)
 		return 0, err
 	}
 	if os.Geteuid() != 0 {
-		return 0, errors.New("only root can start a child: run it with sudo")
+		return 0, errors.New("only root can start a child: run it with sudo\n  -> " + cure.RepeatAsRoot())
 	}
 	if err := capability.Check(capability.SysAdmin); err != nil { // for the child's namespace
 		return 0, err
 	}
 	if !child.IsSupervisor() {
+		caller.PassProgramOn()
 		status, err := child.Front(f.exec.command != "")
 		exitstatus.RepeatInterrupt(status)
 		return status, err
@@ -134,7 +136,7 @@ func (f *childFlags) start(cmd *cobra.Command, out subcmd.Output, args []string)
 		},
 		flags: f,
 		name:  name,
-		who:   &caller.Caller{Env: os.Environ()},
+		who:   caller.OfSupervisor(),
 		catch: child.Notify,
 	}
 	return j.execute(cmd, launcher)

@@ -72,7 +72,8 @@ func (j *runJob) readArguments(cmd *cobra.Command) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := j.flags.strict.apply(&j.command, j.flags.socketPaths(), j.report.path, j.lists.learnInto); err != nil {
+	err = j.flags.strict.apply(&j.command, j.who, j.flags.socketPaths(), j.report.path, j.lists.learnInto)
+	if err != nil {
 		return err
 	}
 	if err := j.readLists(); err != nil {

@@ -51,7 +51,7 @@ func (f strictFlags) check() error {
 }
 
 // apply sets c.Strict, and can take variables out of c.Env. outputs are the files that run itself writes.
-func (f strictFlags) apply(c *enclosure.Command, sockets []string, outputs ...string) (err error) {
+func (f strictFlags) apply(c *enclosure.Command, who *caller.Caller, sockets []string, outputs ...string) (err error) {
 	if err := f.check(); err != nil || !f.on {
 		return err
 	}
@@ -59,6 +59,10 @@ func (f strictFlags) apply(c *enclosure.Command, sockets []string, outputs ...st
 	c.Strict, err = enclosure.NewStrict(home, f.writable, sockets, slices.DeleteFunc(outputs, caller.IsDescriptor))
 	if err != nil {
 		return fmt.Errorf("--strict: %w", err)
+	}
+	c.Strict.Programs, err = programPaths(who)
+	if err != nil {
+		return fmt.Errorf("--strict: find mknet's programs: %w", err)
 	}
 	for _, path := range f.hidden {
 		if err := c.Strict.Hide(path); err != nil {

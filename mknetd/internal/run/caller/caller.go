@@ -21,6 +21,9 @@ type Caller struct {
 	Env   workload.Environment
 	Files map[int]*os.File // descriptors above 2, by the caller's numbers
 
+	// Program is the path by which the user has started mknetd, with its symbolic links.
+	Program string
+
 	// These are nil if root has started this process, or the user has typed sudo.
 	User         *syscall.Credential
 	Surroundings *enclosure.Surroundings
@@ -32,9 +35,10 @@ type Caller struct {
 func Self(args []string) (*Caller, error) {
 	files, err := enclosure.Inherited()
 	return &Caller{
-		Args:  args,
-		Env:   os.Environ(),
-		Files: files,
+		Args:    args,
+		Env:     os.Environ(),
+		Files:   files,
+		Program: typedProgram(),
 	}, err
 }
 

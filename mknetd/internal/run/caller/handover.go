@@ -25,6 +25,7 @@ import (
 // the number 0. A handover follows, and then each signal that the process gets.
 type handover struct {
 	Args, Env   []string
+	Program     string
 	OpenFiles   uint64 // the soft limit; 0 if it is not known
 	Umask       int
 	Personality uintptr
@@ -43,6 +44,7 @@ func (c *Caller) handover() handover {
 	return handover{
 		Args:        c.Args,
 		Env:         c.Env,
+		Program:     c.Program,
 		Umask:       umask,
 		OpenFiles:   openFilesOfChildren(),
 		Personality: personality(),
@@ -114,6 +116,7 @@ func receive(conn *net.UnixConn, messages *gob.Decoder) (*Caller, error) {
 	}
 	c.Args = h.Args
 	c.Env = h.Env
+	c.Program = h.Program
 	c.User.Groups, err = groupsOf(peer.Pid)
 	if err != nil {
 		return nil, err

@@ -49,14 +49,14 @@ func (g *guards) add(path string) error {
 }
 
 // addInside guards a path as far as it lies in some directories. It need not exist.
-func (g *guards) addInside(path string, dirs []string) error {
+func (g *guards) addInside(path string, dirs []string, ifNew danger) error {
 	resolution, err := Resolve(path)
 	switch {
 	case err != nil || !withinAny(resolution.End, dirs):
 	case exists(resolution.End):
 		return g.add(path)
 	default:
-		g.absent[resolution.End] = &absence{path: resolution.End}
+		g.absent[resolution.End] = &absence{path: resolution.End, danger: ifNew}
 	}
 	return g.pinInside(path, dirs)
 }

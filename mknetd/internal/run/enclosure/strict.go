@@ -17,6 +17,7 @@ import (
 //	strict_home.go      the private layer; strict_keep.go copies some files out of it
 //	strict_hide.go      hidden files
 //	strict_git*.go      the files that make git start programs
+//	strict_programs.go  mknet's own programs
 type Strict struct {
 	WorkingDir string
 	Given      []string // as the user has spelt the writable paths
@@ -25,6 +26,7 @@ type Strict struct {
 	Missing    []string // the others, which must be in the home
 	Hidden     []string // resolved
 	Shown      []string // read-only paths in Hidden ones
+	Programs   []string // paths from which root may start a program next
 	StateDir   string   // mknetd's
 	ABI        int      // of Landlock
 }

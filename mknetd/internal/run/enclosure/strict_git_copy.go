@@ -52,7 +52,7 @@ func (f *files) guardRepositories(known *gitSearch) error {
 		f.git.indexes[dir] = versionOf(dir + "/index")
 	}
 	for _, path := range known.controls {
-		if err := f.guards.addInside(path, c.Strict.Writable); err != nil {
+		if err := f.guards.addInside(path, c.Strict.Writable, readByGit); err != nil {
 			return err
 		}
 	}
@@ -73,7 +73,7 @@ func (f *files) giveCopy(path string) error {
 	})
 	isWhole := config.text != "" && int64(len(config.text)) == config.version.size
 	if !isWhole || !withinAny(config.path, writable) || isReadOnly(config.path) {
-		return f.guards.addInside(path, writable)
+		return f.guards.addInside(path, writable, readByGit)
 	}
 	if err := f.guards.pinInside(path, writable); err != nil {
 		return err

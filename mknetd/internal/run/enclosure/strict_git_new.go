@@ -168,4 +168,4 @@ func (d *disarming) checkRebase(todo string) {
 	}
 }
 
-func (d *disarming) refuse(path string) { d.warnings = append(d.warnings, moveAside(path)) }
+func (d *disarming) refuse(path string) { d.warnings = append(d.warnings, moveAside(path, readByGit)) }

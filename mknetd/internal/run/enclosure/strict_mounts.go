@@ -42,7 +42,7 @@ func (t trees) clone(from, to string) (err error) {
 //  1. Copy the mounts of the writable paths, make the layers, and make all other mounts read-only.
 //  2. Copy what the command needs from the host's /dev and /tmp, and cover these.
 //  3. Attach the copies and the layers.
-//  4. Hide files, and guard the repositories.
+//  4. Hide files, and guard the repositories and mknet's programs.
 func (f *files) mountStrict() (err error) {
 	c := f.command
 	f.mounts, err = mountTable()
@@ -113,6 +113,9 @@ func (f *files) protect() error {
 	}
 	if err := f.guardRepositories(repositories); err != nil {
 		return fmt.Errorf("guard a repository: %w", err)
+	}
+	if err := f.guardPrograms(); err != nil {
+		return err
 	}
 	if f.shields {
 		return f.view.mask(f.sockets.bound())
