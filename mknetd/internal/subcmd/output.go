@@ -19,7 +19,7 @@ func (o Output) Warn(lines ...string) {
 	for _, line := range lines {
 		// The daemon cannot know whether the reader needs sudo, or has mknetd in PATH.
 		if cause, found := strings.CutSuffix(line, resolver.StartHint); found {
-			line = cause + "\n  -> " + cure.StartResolver()
+			line = cause + "; " + cure.StartResolver()
 		}
 		fmt.Fprintln(o.Stderr, "mknetd: warning:", line)
 	}

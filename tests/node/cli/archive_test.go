@@ -92,7 +92,7 @@ func (c newcomer) enter(t *testing.T, line string) string {
 	return out
 }
 
-var printedStep = regexp.MustCompile(`(?m)^  -> [^:\n]*: (.*)`)
+var printedStep = regexp.MustCompile(`(?m)(?:^  -> [^:\n]*|; start it): (.*)`)
 
 // stepIn returns the command of the first step in some messages.
 func stepIn(t *testing.T, messages string) string {
