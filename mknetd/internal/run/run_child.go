@@ -63,25 +63,25 @@ func (f *presetFlags) check(flags *pflag.FlagSet) error {
 	return nil
 }
 
-// childArguments returns the words after `mknetd child run`.
-func (f *runFlags) childArguments(flags *pflag.FlagSet) ([]string, error) {
+// childArguments returns the words after `mknetd child run`, and the launcher among them.
+func (f *runFlags) childArguments(flags *pflag.FlagSet) (args []string, launcher preset.Launcher, err error) {
 	if flags.NArg() == 0 {
-		return nil, errNoCommand
+		return nil, launcher, errNoCommand
 	}
 	name := f.name
 	if name == "" {
 		name = "run-" + strings.ToLower(rand.Text()[:8])
 	}
 	if err := endpoint.ValidateIdentifier("--name", name); err != nil {
-		return nil, err
+		return nil, launcher, err
 	}
 	launcher, launcherErr := preset.QEMU()
 	kernel, kernelErr := preset.FindKernel(f.child.kernel)
 	if err := errors.Join(launcherErr, kernelErr); err != nil {
-		return nil, err
+		return nil, launcher, err
 	}
-	args := []string{name, "--strict", "--kernel=" + kernel}
-	if launcher.Emulated {
+	args = []string{name, "--strict", "--kernel=" + kernel}
+	if launcher.NoKVM != nil {
 		args = append(args, "--boot-timeout="+emulatedBootTimeout) // the user's own comes later, and wins
 	}
 	flags.Visit(func(given *pflag.Flag) {
@@ -93,7 +93,7 @@ func (f *runFlags) childArguments(flags *pflag.FlagSet) ([]string, error) {
 		}
 	})
 	args = append(args, "--exec", shellwords.Join(flags.Args()), "--")
-	return append(args, launcher.Args...), nil
+	return append(args, launcher.Args...), launcher, nil
 }
 
 // runInChild does the work of `child run` in this process, which has the user's variables and files. It needs no
@@ -101,7 +101,7 @@ func (f *runFlags) childArguments(flags *pflag.FlagSet) ([]string, error) {
 func (f *runFlags) runInChild(
 	cmd *cobra.Command, out subcmd.Output, who *caller.Caller, signals *enclosure.Signals,
 ) (int, error) {
-	args, err := f.childArguments(cmd.Flags())
+	args, launcher, err := f.childArguments(cmd.Flags())
 	if err != nil {
 		return 0, err
 	}
@@ -118,6 +118,9 @@ func (f *runFlags) runInChild(
 	flags.registerAll(childRun)
 	if err := childRun.ParseFlags(args); err != nil {
 		return 0, err
+	}
+	if launcher.NoKVM != nil {
+		out.Note(fmt.Sprintf("the child is emulated, and so is slow (%v)", launcher.NoKVM))
 	}
 	words := childRun.Flags().Args()
 	j := &childJob{

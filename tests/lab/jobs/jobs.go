@@ -18,9 +18,11 @@ type Job struct {
 	Slow  bool // its reader pauses for longer than each time limit of the agent
 }
 
-// Prelude comes before each script. await gives up only with the test.
+// Prelude comes before each script. await gives up only with the test. without_note drops the first line of
+// stderr if that says that the child is emulated.
 const Prelude = `export ODD=$'a b\n\xff'; umask 027
 await() { until eval "$1"; do sleep 0.1; done 2> /dev/null; }
+without_note() { LC_ALL=C sed '1{/^mknetd: note: the child is emulated/d}'; }
 `
 
 // ExecWords is a bash function for a script `job`. It sets flags, and command to the value for --exec.
@@ -55,7 +57,7 @@ echo $?; od -An -c out; grep -v '^mknetd: ' err`,
 		{
 			Name: "random bytes each way",
 			Script: fmt.Sprintf(`head -c %d /dev/urandom > in
-{ cat in | job -- tee /dev/stderr 2>&3 | cmp - in && touch equal; } 3>&1 | cmp - in && ls equal`, bytes),
+{ cat in | job -- tee /dev/stderr 2>&3 | cmp - in && touch equal; } 3>&1 | without_note | cmp - in && ls equal`, bytes),
 			Want: "equal",
 		},
 		{
@@ -63,7 +65,7 @@ echo $?; od -An -c out; grep -v '^mknetd: ' err`,
 			Script: `mkfifo in; : > err
 job -- sh -c 'head -c 8000000 /dev/zero & echo asks >&2; read word; echo "got $word" >&2; wait' < in 2> err |
 	{ exec 3> in; await 'grep -q asks err'; sleep 1; echo it >&3; await 'grep -q got err'; wc -c; }
-cat err`,
+without_note < err`,
 			Want: "8000000\nasks\ngot it",
 		},
 		{

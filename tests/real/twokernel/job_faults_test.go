@@ -134,10 +134,23 @@ await 'grep -q ready out'; kill $!; wait $!; echo $?`,
 		},
 		{
 			"errors name their cause, and no server's complaint",
-			`job -- echo result 2>&1 > /dev/full | grep -c .
+			`job -- echo result 2>&1 > /dev/full | without_note | grep -c .
 head -c 1M "$(job --print-command -- true | grep -o 'kernel=[^ '\'']*' | cut -d = -f 2)" > cut
 job --kernel cut -- true 2>&1 | grep -o 'is cut short'`,
 			"1\nis cut short",
+		},
+		{
+			"one line says that the child is emulated",
+			`job -- echo result 2> err; wc -l < err; grep -c 'is emulated.*/dev/kvm' err
+job --print-command -- true 2>&1 > /dev/null | wc -l`,
+			"result\n1\n1\n0",
+		},
+		{
+			"the emulated CPU has x86-64-v3, and QEMU does not warn of it",
+			`job -- /lib64/ld-linux-x86-64.so.2 --help | grep -o 'x86-64-v3 (supported'
+cpu=$(job --print-command -- true | grep -o -e '-cpu [^ ]*' | tr -d "'")
+echo quit | qemu-system-x86_64 -accel tcg $cpu -S -nodefaults -display none -monitor stdio > /dev/null; echo $?`,
+			"x86-64-v3 (supported\n0",
 		},
 		{
 			"the printed command does the same",

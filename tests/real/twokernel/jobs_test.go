@@ -5,6 +5,7 @@ package twokernel
 import (
 	"flag"
 	"fmt"
+	"regexp"
 	"testing"
 	"time"
 
@@ -78,6 +79,9 @@ func withJob(t *testing.T, way string) *host {
 	return h
 }
 
+// emulationNote is the one line by which `run --child` differs from the other ways.
+var emulationNote = regexp.MustCompile(`(?m)^mknetd: note: the child is emulated.*\n`)
+
 // play runs a script of the table, and compares its output.
 func (h *host) play(t *testing.T, script, want string) {
 	t.Helper()
@@ -88,7 +92,7 @@ func (h *host) play(t *testing.T, script, want string) {
 	h.do("dir=$(mktemp -d " + project + "/XXXXXX); chmod 777 $dir; install -m 644 $home/ca.pem $dir")
 	output, _ := h.try(fmt.Sprintf("(cd $dir && timeout %.0f bash /run/case || [ $? != 124 ] || tail out err); rm -rf $dir",
 		jobLimit.Seconds()))
-	if output != want {
+	if emulationNote.ReplaceAllString(output, "") != want {
 		t.Errorf("got\n%s\nwant\n%s", output, want)
 	}
 	h.do(`! mknetd endpoints | grep -E 'run-|web'`)

@@ -33,7 +33,7 @@ type LauncherConfig struct {
 
 	Job       *job.Command        // may be nil
 	Enclosure *enclosure.Command  // for the launcher, which then needs a Job; may be nil
-	BootFiles map[string]*os.File // by their marks
+	BootFiles map[string]*os.File // private copies, by their marks
 }
 
 // Launcher is a Machine that lives as long as a program, such as QEMU or Firecracker.
@@ -78,6 +78,11 @@ func NewLauncher(reaper *Reaper, cfg LauncherConfig) (*Launcher, error) {
 	for _, mark := range []string{preset.KernelMark, preset.InitrdMark} {
 		if t.has(mark) && cfg.BootFiles[mark] == nil {
 			return nil, fmt.Errorf("%s needs --kernel", mark)
+		}
+	}
+	if kernel := cfg.BootFiles[preset.KernelMark]; kernel != nil {
+		if err := preset.UnpackImage(kernel); err != nil {
+			return nil, err
 		}
 	}
 	l := &Launcher{

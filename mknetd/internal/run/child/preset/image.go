@@ -1,69 +1,90 @@
 package preset
 
 import (
-	"bytes"
+	"cmp"
 	"debug/elf"
-	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 	"runtime"
 	"strings"
-
-	"golang.org/x/sys/unix"
 )
 
-// The header of a bzImage, see Documentation/arch/x86/boot.rst.
-const (
-	sectorBytes      = 512
-	paragraphBytes   = 16
-	setupSectorsAt   = 0x1f1
-	paragraphsAt     = 0x1f4
-	magicAt          = 0x202
-	versionPointerAt = 0x20e
-)
+// kernelImage is the result of reading a kernel's file.
+type kernelImage struct {
+	release  string // empty if the format does not tell it
+	unpacked []byte // nil if launchers take the file as it is
+}
 
-// bzHeader returns the start of a bzImage up to the end of its version, or nil for another file.
-func bzHeader(image io.ReaderAt) []byte {
-	head := make([]byte, sectorBytes+1<<16+unix.PathMax)
-	_, _ = image.ReadAt(head, 0) // a short file leaves zeros
-	if !bytes.HasPrefix(head[magicAt:], []byte("HdrS")) {
-		return nil
+var errNoKernel = errors.New("unknown format")
+
+// CheckImage refuses a file that is no whole kernel. A launcher's own message would not name that cause.
+func CheckImage(path string, file *os.File) error {
+	_, err := platforms[runtime.GOARCH].inspect(path, file)
+	return err
+}
+
+// UnpackImage rewrites a private copy of a kernel in the format that each launcher boots.
+func UnpackImage(private *os.File) error { return platforms[runtime.GOARCH].unpack(private) }
+
+func (p platform) unpack(private *os.File) error {
+	image, err := p.inspect(private.Name(), private)
+	if err != nil || image.unpacked == nil {
+		return err
 	}
+	if _, err := private.WriteAt(image.unpacked, 0); err != nil {
+		return err
+	}
+	return private.Truncate(int64(len(image.unpacked)))
+}
+
+// inspect reads a kernel's file. The zero platform takes any file, because `child run` works on all architectures.
+func (p platform) inspect(path string, file *os.File) (kernelImage, error) {
+	info, err := file.Stat()
+	if err != nil || !info.Mode().IsRegular() {
+		return kernelImage{}, fmt.Errorf("%q is not a regular file", path)
+	}
+	if p.readImage == nil {
+		return kernelImage{}, nil
+	}
+	image, err := p.readImage(io.NewSectionReader(file, 0, info.Size()))
+	if errors.Is(err, errNoKernel) {
+		return image, fmt.Errorf("%q is no kernel for %s\n  -> name %s", path, p.name, p.formats)
+	}
+	if err != nil {
+		return image, fmt.Errorf("the kernel %q %w", path, err)
+	}
+	return image, nil
+}
+
+// releaseOf returns the release that a kernel's file contains, or else the one in its name.
+func (p platform) releaseOf(path string, file *os.File) string {
+	image, _ := p.inspect(path, file) // CheckImage reports a bad file
+	_, named, _ := strings.Cut(filepath.Base(path), "-")
+	_, release := filepath.Split(cmp.Or(image.release, named))
+	return release
+}
+
+// readHead returns the start of a file, with zeros behind the end of a short one.
+func readHead(file io.ReaderAt, bytes int) []byte {
+	head := make([]byte, bytes)
+	_, _ = file.ReadAt(head, 0) // zeros match no format
 	return head
 }
 
-// CheckImage refuses a file that is no whole kernel. A launcher's own message would not name that cause.
-func CheckImage(path string, image *os.File) error {
-	info, err := image.Stat()
-	if err != nil || !info.Mode().IsRegular() {
-		return fmt.Errorf("%q is not a regular file", path)
-	}
-	if head := bzHeader(image); head != nil {
-		setup := (1 + int64(head[setupSectorsAt])) * sectorBytes
-		// The header rounds its size up.
-		least := setup + (int64(binary.LittleEndian.Uint32(head[paragraphsAt:]))-1)*paragraphBytes
-		if info.Size() < least {
-			return fmt.Errorf("the kernel %q is cut short: it has %d of %d bytes", path, info.Size(), least)
-		}
-		return nil
-	}
-	vmlinux, err := elf.NewFile(image)
-	if runtime.GOARCH == "amd64" && (err != nil || vmlinux.Type != elf.ET_EXEC) {
-		return fmt.Errorf("%q is no kernel for x86-64\n  -> name a vmlinuz, a bzImage or a vmlinux", path)
+func checkVmlinux(file io.ReaderAt, machine elf.Machine) error {
+	vmlinux, err := elf.NewFile(file)
+	if err != nil || vmlinux.Type != elf.ET_EXEC || vmlinux.Machine != machine {
+		return errNoKernel
 	}
 	return nil
 }
 
-// releaseOf reads the release of a bzImage. Other kernels have only their name.
-func releaseOf(path string, image io.ReaderAt) string {
-	head := bzHeader(image)
-	if head == nil {
-		_, release, _ := strings.Cut(filepath.Base(path), "-")
-		return release
+func checkSize(file *io.SectionReader, least int64) error {
+	if file.Size() < least {
+		return fmt.Errorf("is cut short: it has %d of %d bytes", file.Size(), least)
 	}
-	version := head[sectorBytes+int(binary.LittleEndian.Uint16(head[versionPointerAt:])):]
-	release, _, _ := bytes.Cut(version, []byte(" "))
-	return filepath.Base(string(release))
+	return nil
 }

@@ -29,7 +29,7 @@ func openImage(t *testing.T, path string, content []byte) *os.File {
 	if err := os.WriteFile(path, content, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	image, err := os.Open(path)
+	image, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,10 +42,7 @@ func TestCheckImage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	other := "<nil>" // arm64 has other formats
-	if runtime.GOARCH == "amd64" {
-		other = "is no kernel"
-	}
+	const other = "is no kernel for x86-64"
 	whole := bzImage("6.1.0")
 	for name, c := range map[string]struct {
 		content []byte
@@ -57,10 +54,12 @@ func TestCheckImage(t *testing.T) {
 		"cut":       {whole[:len(whole)-100], "is cut short"},
 		"empty":     {nil, other},
 		"a page":    {[]byte("<html>Not found</html>"), other},
+		"for arm64": {armImage("6.1.0"), other},
 		"a program": {program, other},
 	} {
 		path := t.TempDir() + "/vmlinuz"
-		if got := fmt.Sprint(CheckImage(path, openImage(t, path, c.content))); !strings.Contains(got, c.want) {
+		_, err := platforms["amd64"].inspect(path, openImage(t, path, c.content))
+		if got := fmt.Sprint(err); !strings.Contains(got, c.want) {
 			t.Errorf("%s: got %s, want %s", name, got, c.want)
 		}
 	}
@@ -73,7 +72,8 @@ func TestModulesAreFoundByTheImagesRelease(t *testing.T) {
 		t.Fatal(err)
 	}
 	path := root + "/boot/renamed"
-	if got := FindModules(path, openImage(t, path, bzImage("6.1.0-own"))); got != modules {
+	images := map[string][]byte{"amd64": bzImage("6.1.0-own"), "arm64": armImage("6.1.0-own")}
+	if got := FindModules(path, openImage(t, path, images[runtime.GOARCH])); got != modules {
 		t.Errorf("got %q, want %q", got, modules)
 	}
 }

@@ -1,17 +1,16 @@
 package preset
 
 import (
-	"errors"
+	"cmp"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 
 	"golang.org/x/sys/unix"
 )
-
-const kernelCure = "\n  -> install one (Debian: apt-get install linux-image-cloud-amd64), or name its file with --kernel"
 
 // FindKernel returns the file of a kernel. name is that file, the directory of an unpacked package, a release in
 // /boot, or empty for the host's own.
@@ -57,13 +56,15 @@ func hostKernel() (string, error) {
 	if others := glob("/boot", "vmlinuz-*"); len(others) > 0 {
 		return newest(others), nil
 	}
-	return "", errors.New("there is no kernel in /boot for the child" + kernelCure)
+	return "", fmt.Errorf("there is no kernel in /boot for the child\n"+
+		"  -> install one (Debian: apt-get install %s), or name its file with --kernel",
+		cmp.Or(platforms[runtime.GOARCH].kernelPackage, "linux-image-generic"))
 }
 
 // FindModules returns the directory with the modules of a kernel, or "" if there is none. It looks around the
 // kernel's file first, because a host can have another build of the same release.
 func FindModules(path string, image *os.File) string {
-	release := releaseOf(path, image)
+	release := platforms[runtime.GOARCH].releaseOf(path, image)
 	if release == "" {
 		return ""
 	}

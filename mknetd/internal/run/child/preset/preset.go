@@ -4,9 +4,8 @@ package preset
 import (
 	"errors"
 	"fmt"
-	"os"
-	"os/exec"
 	"runtime"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
@@ -21,10 +20,6 @@ const (
 )
 
 const (
-	qemu = "qemu-system-x86_64"
-	// KVM is the device that makes a child fast.
-	KVM = "/dev/kvm"
-
 	// The child takes its memory only when it uses it, but never gives it back.
 	maxMemoryMiB = 4096
 	// Each further CPU makes the boot longer.
@@ -33,36 +28,39 @@ const (
 
 // Launcher is QEMU's command, with the marks of `child run --strict`.
 type Launcher struct {
-	Args     []string
-	Emulated bool // the host has no KVM
+	Args  []string
+	NoKVM error // why the child is emulated; nil with KVM
 }
 
-// QEMU looks for the kernel, programs and devices on this host. Call it as root.
+// QEMU returns the command for this host's programs and devices, or an error for each missing one. Call it as root.
 func QEMU() (Launcher, error) {
-	if runtime.GOARCH != "amd64" {
-		return Launcher{}, errors.New("--child knows QEMU only for x86-64\n  -> name your launcher with mknetd child run")
-	}
-	if _, err := exec.LookPath(qemu); err != nil {
-		return Launcher{}, errors.New(qemu + " is missing\n  -> install it (Debian: apt-get install qemu-system-x86)")
-	}
-	vsock, err := vsockOptions()
+	p, err := hostPlatform()
 	if err != nil {
 		return Launcher{}, err
 	}
-	l := Launcher{Emulated: !opens(KVM)}
-	cmdline := "console=ttyS0 quiet panic=-1 no_timer_check root=host rootfstype=virtiofs rw " + launchers.CmdlineMark
-	l.Args = []string{qemu, "-accel", "kvm", "-cpu", "max", "-smp", fmt.Sprint(min(runtime.NumCPU(), maxCPUs))}
-	if l.Emulated { // emulated CPUs wait for each other, and la57 and erms are slow
-		l.Args = []string{qemu, "-accel", "tcg", "-cpu", "max,la57=off,erms=off", "-smp", "1"}
+	program, programErr := p.findQEMU()
+	vsock, vsockErr := vsockOptions()
+	if err := errors.Join(programErr, vsockErr); err != nil {
+		return Launcher{}, err
 	}
-	l.Args = append(l.Args,
+	noKVM := CheckKVM()
+	return Launcher{Args: p.command(program, noKVM == nil, vsock), NoKVM: noKVM}, nil
+}
+
+func (p platform) command(program qemuProgram, hasKVM bool, vsock []string) []string {
+	cpus := []string{"-accel", "tcg", "-cpu", program.emulatedCPU, "-smp", "1"} // emulated CPUs wait for each other
+	if hasKVM {
+		cpus = []string{"-accel", "kvm", "-cpu", "max", "-smp", fmt.Sprint(min(runtime.NumCPU(), maxCPUs))}
+	}
+	machine := []string{
 		"-object", fmt.Sprintf("memory-backend-memfd,id=memory,share=on,size=%dM", memoryMiB()),
-		"-machine", "pc,memory-backend=memory",
+		"-machine", p.machine + ",memory-backend=memory",
 		"-nodefaults", "-no-user-config", "-no-reboot", "-display", "none", "-serial", "stdio",
-		"-chardev", "socket,id=files,path="+FilesMark, "-device", "vhost-user-fs-pci,chardev=files,tag=host")
-	l.Args = append(l.Args, vsock...)
-	l.Args = append(l.Args, "-kernel", KernelMark, "-initrd", InitrdMark, "-append", cmdline)
-	return l, nil
+		"-chardev", "socket,id=files,path=" + FilesMark, "-device", "vhost-user-fs-pci,chardev=files,tag=host",
+	}
+	cmdline := p.cmdline + " quiet panic=-1 root=host rootfstype=virtiofs rw " + launchers.CmdlineMark
+	boot := []string{"-kernel", KernelMark, "-initrd", InitrdMark, "-append", cmdline}
+	return slices.Concat([]string{program.path}, cpus, machine, vsock, boot)
 }
 
 // vsockOptions prefers a device by which the child reaches no listener of the host.
@@ -80,12 +78,4 @@ func memoryMiB() uint64 {
 	var info unix.Sysinfo_t
 	_ = unix.Sysinfo(&info) // it fails only for a wrong address
 	return min(info.Totalram*uint64(info.Unit)>>20/2, maxMemoryMiB)
-}
-
-func opens(device string) bool {
-	file, err := os.OpenFile(device, os.O_RDWR, 0)
-	if err == nil {
-		file.Close()
-	}
-	return err == nil
 }

@@ -47,7 +47,8 @@ func FileServer() (enclosure.Server, error) {
 	}
 	if !exists(qemuFileServer) {
 		return server, errors.New("virtiofsd is missing, which gives the child this host's files\n" +
-			"  -> install it (Debian 13: apt-get install virtiofsd; Debian 12 has it in qemu-system-common)")
+			"  -> install it (Debian 13: apt-get install virtiofsd; Debian 12 has it in qemu-system-common; " +
+			"RHEL: dnf install virtiofsd)")
 	}
 	server.Args = []string{
 		qemuFileServer, "--fd=3", "--rlimit-nofile=0",
