@@ -203,6 +203,8 @@ linters:
           deny: [{pkg: github.com/vishvananda, desc: kernel/tunnel makes the links and routes of a node}]
         run:
           files: ["**/mknetd/internal/**", "!**/mknetd/internal/cli/**", "!**/mknetd/internal/run/**", "!$test"]
+          list-mode: lax
+          allow: [mknet/mknetd/internal/run/child/preset] # doctor asks it for the needs of a child
           deny:
             - {pkg: mknet/mknetd/internal/run, desc: a job is a client of the daemon; only cli and main start one}
             - {pkg: mknet/mknetd/internal/subcmd, desc: only cli and run have commands}

@@ -105,7 +105,12 @@ var checks = []struct {
 	{"cni", checkCNI},
 	{"loopback", checkLoopback},
 	{"cluster", checkCluster},
+	{"run-child", checkRunChild},
+	{"kvm", checkKVM},
 }
+
+// onRequest are the checks that run only if they are named. A host that never starts a child is healthy without QEMU.
+var onRequest = []string{"run-child", "kvm"}
 
 func Names() (names []string) {
 	for _, c := range checks {
@@ -125,7 +130,7 @@ var needDaemon = []string{
 // replyWait is how long doctor waits for mknetd or a shim. A busy host can delay them for seconds.
 const replyWait = 10 * time.Second
 
-// Run runs all checks, or only the named ones.
+// Run runs the named checks, or else all but those of onRequest.
 func (n *Input) Run(ctx context.Context, only ...string) ([]Finding, error) {
 	for _, name := range only {
 		if !slices.Contains(Names(), name) {
@@ -163,7 +168,8 @@ func (n *Input) Run(ctx context.Context, only ...string) ([]Finding, error) {
 	found := checkCapabilities(only)
 	unprivileged := len(found) > 0
 	for _, c := range checks {
-		if len(only) > 0 && !slices.Contains(only, c.name) {
+		byDefault := len(only) == 0 && !slices.Contains(onRequest, c.name)
+		if !byDefault && !slices.Contains(only, c.name) {
 			continue
 		}
 		if unprivileged && slices.Contains(needCapabilities, c.name) {

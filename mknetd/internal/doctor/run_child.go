@@ -1,0 +1,32 @@
+package doctor
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	"mknet/mknetd/internal/run/child/preset"
+)
+
+// checkRunChild names each part that `mknetd run --child` would miss.
+func checkRunChild(context.Context, *Input) (found []Finding) {
+	for _, err := range preset.CheckHost() {
+		what, hint, _ := strings.Cut(err.Error(), "\n  -> ")
+		found = append(found, Finding{
+			What: "run --child cannot start: " + what,
+			Do:   cmp.Or(hint, "install that part; docs/child-kernels.md lists the needs of a child"),
+		})
+	}
+	return found
+}
+
+// checkKVM reports that children are emulated. It is a check of its own, because such children still work.
+func checkKVM(context.Context, *Input) []Finding {
+	err := preset.CheckKVM()
+	if err == nil {
+		return nil
+	}
+	return one("run --child must emulate its child, which is many times slower than KVM: "+err.Error(),
+		"turn on virtualization in the firmware, and stop other hypervisors. A virtual machine needs nested "+
+			"virtualization, and a container needs the device "+preset.KVM)
+}

@@ -1,0 +1,59 @@
+package doctor
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/tests/lab/netlab"
+)
+
+// cover hides the content of a directory until the test ends.
+func cover(t *testing.T, dir string) {
+	t.Helper()
+	if _, err := os.Stat(dir); err != nil {
+		return
+	}
+	netlab.Must(t, unix.Mount("tmpfs", dir, "tmpfs", 0, ""))
+	t.Cleanup(func() { netlab.Must(t, unix.Unmount(dir, unix.MNT_DETACH)) })
+}
+
+func TestNeedsOfAChild(t *testing.T) {
+	l := healthy(t)
+	findings := func(only ...string) string {
+		found, err := l.Run(t.Context(), only...)
+		netlab.Must(t, err)
+		return fmt.Sprint(found)
+	}
+	cover(t, "/boot")
+	if got := findings(); strings.Contains(got, "run --child") {
+		t.Errorf("nobody has asked for children, but doctor says %s", got)
+	}
+
+	for _, dir := range []string{"/usr/libexec", "/usr/lib/qemu", "/usr/lib/modules", "/dev"} {
+		cover(t, dir)
+	}
+	t.Setenv("PATH", l.dir+"/bin")
+	netlab.Contains(t, findings("run-child"),
+		"install qemu-system-", "install linux-image-cloud-", "modprobe vhost_vsock", "mk-shim is", "mk-agent is")
+
+	for name := range strings.FieldsSeq("qemu-system-x86_64 qemu-system-aarch64 virtiofsd vhost-device-vsock mk-shim mk-agent") {
+		l.write(t, "bin/"+name, "#!/bin/sh\n")
+	}
+	const kernel = "/boot/vmlinuz-1"
+	image := make([]byte, 1024)
+	netlab.Must(t, os.WriteFile(kernel, image, 0o600))
+	netlab.Contains(t, findings("run-child"), "is no kernel for")
+
+	copy(image[0x202:], "HdrS")
+	copy(image[56:], "ARM\x64")
+	netlab.Must(t, os.WriteFile(kernel, image, 0o600))
+	if got := findings("run-child"); got != "[]" {
+		t.Errorf("the host lacks only KVM, but doctor says %s", got)
+	}
+	netlab.Must(t, os.WriteFile("/dev/kvm", nil, 0o600))
+	netlab.Contains(t, findings("kvm"), "must emulate", "is no KVM device")
+}

@@ -1,0 +1,46 @@
+package preset
+
+import (
+	"os"
+	"slices"
+
+	"mknet/mknetd/internal/run/child/initrd"
+	"mknet/mknetd/internal/run/enclosure"
+)
+
+// CheckHost returns an error for each part that `run --child` needs and this host lacks. KVM is no such part. As a run
+// does, the check can make the kernel load vhost_vsock. Call it as root.
+func CheckHost() []error {
+	p, err := hostPlatform()
+	if err != nil {
+		return []error{err}
+	}
+	_, qemuErr := p.findQEMU()
+	_, filesErr := FileServer()
+	_, vsockErr := vsockOptions()
+	_, shimErr := Program("mk-shim")
+	agent, agentErr := Program("mk-agent")
+	modules, kernelErr := hostModules()
+	if agentErr == nil && modules != "" { // a kernel without modules may have all drivers built in
+		_, kernelErr = initrd.Plan(initrd.Options{Agent: agent, Kernel: modules, Modules: []string{"virtiofs"}})
+	}
+	all := []error{qemuErr, filesErr, kernelErr, vsockErr, enclosure.CheckLandlock(), shimErr, agentErr}
+	return slices.DeleteFunc(all, func(err error) bool { return err == nil })
+}
+
+// hostModules checks the default kernel, and returns the directory of its modules as FindModules does.
+func hostModules() (string, error) {
+	path, err := hostKernel()
+	if err != nil {
+		return "", err
+	}
+	image, err := os.Open(path)
+	if err != nil {
+		return "", err
+	}
+	defer image.Close()
+	if err := CheckImage(path, image); err != nil {
+		return "", err
+	}
+	return FindModules(path, image), nil
+}
