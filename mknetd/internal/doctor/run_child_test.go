@@ -48,9 +48,18 @@ func TestNeedsOfAChild(t *testing.T) {
 	netlab.Must(t, os.WriteFile(kernel, image, 0o600))
 	netlab.Contains(t, findings("run-child"), "is no kernel for")
 
-	copy(image[0x202:], "HdrS")
+	// These are the headers of both architectures, with the release "1".
+	copy(image[0x200:], "1 HdrS")
 	copy(image[56:], "ARM\x64")
 	netlab.Must(t, os.WriteFile(kernel, image, 0o600))
+	netlab.Contains(t, findings("run-child"), "the modules of")
+
+	const modules, drivers = "/boot/lib/modules/1", "tun.ko\nvmw_vsock_virtio_transport.ko\n"
+	netlab.Must(t, os.MkdirAll(modules, 0o755))
+	netlab.Must(t, os.WriteFile(modules+"/modules.builtin", []byte(drivers), 0o644))
+	netlab.Contains(t, findings("run-child"), `no module "virtiofs"`)
+
+	netlab.Must(t, os.WriteFile(modules+"/modules.builtin", []byte(drivers+"virtiofs.ko\n"), 0o644))
 	if got := findings("run-child"); got != "[]" {
 		t.Errorf("the host lacks only KVM, but doctor says %s", got)
 	}

@@ -1,6 +1,7 @@
 package preset
 
 import (
+	"fmt"
 	"os"
 	"slices"
 
@@ -21,14 +22,14 @@ func CheckHost() []error {
 	_, shimErr := Program("mk-shim")
 	agent, agentErr := Program("mk-agent")
 	modules, kernelErr := hostModules()
-	if agentErr == nil && modules != "" { // a kernel without modules may have all drivers built in
+	if agentErr == nil && kernelErr == nil {
 		_, kernelErr = initrd.Plan(initrd.Options{Agent: agent, Kernel: modules, Modules: []string{"virtiofs"}})
 	}
 	all := []error{qemuErr, filesErr, kernelErr, vsockErr, enclosure.CheckLandlock(), shimErr, agentErr}
 	return slices.DeleteFunc(all, func(err error) bool { return err == nil })
 }
 
-// hostModules checks the default kernel, and returns the directory of its modules as FindModules does.
+// hostModules checks the default kernel, and returns the directory of its modules.
 func hostModules() (string, error) {
 	path, err := hostKernel()
 	if err != nil {
@@ -42,5 +43,10 @@ func hostModules() (string, error) {
 	if err := CheckImage(path, image); err != nil {
 		return "", err
 	}
-	return FindModules(path, image), nil
+	modules := FindModules(path, image)
+	if modules == "" {
+		return "", fmt.Errorf("the modules of %q are missing\n"+
+			"  -> install them, unless that kernel has TUN, vsock and virtiofs built in", path)
+	}
+	return modules, nil
 }
