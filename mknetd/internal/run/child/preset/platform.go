@@ -14,6 +14,8 @@ type platform struct {
 	programs []qemuProgram // the first one that the host has wins
 	machine  string
 	cmdline  string // the console, and other words for this machine's kernel
+	// needsRAMSize is set if the machine does not take the size from its memory backend, as "virt" of QEMU 7.2.
+	needsRAMSize bool
 
 	qemuPackage, kernelPackage string // Debian's
 
@@ -58,6 +60,7 @@ var platforms = map[string]platform{
 		programs:      []qemuProgram{{"qemu-system-aarch64", "neoverse-n1"}, {rhelQEMU, "cortex-a57"}},
 		machine:       "virt,gic-version=max", // with KVM, that is the host's version
 		cmdline:       "console=ttyAMA0",
+		needsRAMSize:  true,
 		qemuPackage:   "qemu-system-arm",
 		kernelPackage: "linux-image-cloud-arm64",
 		formats:       "a vmlinuz, an Image or an Image.gz",

@@ -52,11 +52,15 @@ func (p platform) command(program qemuProgram, hasKVM bool, vsock []string) []st
 	if hasKVM {
 		cpus = []string{"-accel", "kvm", "-cpu", "max", "-smp", fmt.Sprint(min(runtime.NumCPU(), maxCPUs))}
 	}
+	size := fmt.Sprintf("%dM", memoryMiB())
 	machine := []string{
-		"-object", fmt.Sprintf("memory-backend-memfd,id=memory,share=on,size=%dM", memoryMiB()),
+		"-object", "memory-backend-memfd,id=memory,share=on,size=" + size,
 		"-machine", p.machine + ",memory-backend=memory",
 		"-nodefaults", "-no-user-config", "-no-reboot", "-display", "none", "-serial", "stdio",
 		"-chardev", "socket,id=files,path=" + FilesMark, "-device", "vhost-user-fs-pci,chardev=files,tag=host",
+	}
+	if p.needsRAMSize {
+		machine = append(machine, "-m", size)
 	}
 	cmdline := p.cmdline + " quiet panic=-1 root=host rootfstype=virtiofs rw " + launchers.CmdlineMark
 	boot := []string{"-kernel", KernelMark, "-initrd", InitrdMark, "-append", cmdline}
