@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/spec/api"
@@ -24,7 +25,8 @@ func checkNames(ctx context.Context, n *Input) (found []Finding) {
 	if len(users) == 0 {
 		return nil
 	}
-	start, log := "systemctl start mknetd-names, or run: mknetd names", "read its log: journalctl --unit mknetd-names"
+	start := cure.StartResolver()
+	log := "read its log: journalctl --unit mknetd-names"
 	if os.Getenv("KUBERNETES_SERVICE_HOST") != "" {
 		start = "kubectl -n kube-system describe daemonset mknet-names"
 		log = "kubectl -n kube-system logs -l app=mknet-names --prefix"

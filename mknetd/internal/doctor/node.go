@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/kernel/conntrack"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/firewall"
@@ -114,11 +115,11 @@ func (n *Input) flavours(ctx context.Context, command string) (found []Finding) 
 	program := cmp.Or(strings.Replace(n.Config.IPTables(), "iptables", command, 1), command)
 	version, err := exec.CommandContext(ctx, program, "-V").Output()
 	if err != nil {
-		return one(program+" does not run: "+err.Error(), "apt install iptables")
+		return one(program+" does not run: "+err.Error(), cure.GetIPTables())
 	}
 	for _, dir := range []string{"restore", "save"} {
 		if _, err := exec.LookPath(program + "-" + dir); err != nil {
-			found = append(found, Finding{What: err.Error(), Do: "apt install iptables"})
+			found = append(found, Finding{What: err.Error(), Do: cure.GetIPTables()})
 		}
 	}
 	other, nft := command+"-nft", strings.Contains(string(version), "nf_tables")
@@ -147,7 +148,7 @@ func checkPools(_ context.Context, n *Input) (found []Finding) {
 	if n.daemonErr == nil {
 		return nil
 	}
-	overlaps, err := links.New().Overlaps(links.Ranges(n.Config.Pools(), n.Config.PodPools))
+	overlaps, err := links.New().Overlaps(n.Config.Ranges())
 	if err != nil {
 		return one("routes cannot be read: "+err.Error(), "run mknetd doctor as root")
 	}

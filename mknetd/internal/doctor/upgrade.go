@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/procfs"
 	"github.com/vishvananda/netlink"
 
+	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/netns"
@@ -114,7 +115,7 @@ func (n *Input) changedPolicies(ctx context.Context) (found []Finding) {
 	if _, err := n.resolverOrigin(); needsResolver && err != nil {
 		found = append(found, Finding{
 			What: "after the upgrade, lookups under `egressDefault: reject` without an egress rule time out, because the resolver does not run",
-			Do:   "systemctl start mknetd-names, or run: mknetd names",
+			Do:   cure.StartResolver(),
 		})
 	}
 	return found
