@@ -50,7 +50,7 @@ disable_services() { # PACKAGE...
 		/etc/init.d/*) update-rc.d "${file##*/}" disable &>/dev/null || true ;; # it fails for a script without links
 		*) find /etc/systemd -lname "*/${file##*/}" -delete ;;
 		esac
-	done < <(dpkg -L "$@" 2>/dev/null | grep -E '^/etc/init.d/.|/systemd/(system|user)/[^/]+\.(service|socket|timer|path)$')
+	done < <(dpkg -L "$@" 2>/dev/null | grep -E '^/etc/init.d/.|/systemd/(system|user)/[^/]+\.(service|socket|timer|path|target)$')
 }
 
 missing=() programs=()

@@ -10,10 +10,12 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
 // The first ADD with a range of each family turns IPv6 on. mknetd needs no key for it.
 func TestRangesOfCRIO(t *testing.T) {
+	suite.Root(t)
 	routes := []node.Keys{{"dst": "0.0.0.0/0"}, {"dst": "::/0"}}
 	range4, range6 := []node.Keys{{"subnet": "10.85.0.0/16"}}, []node.Keys{{"subnet": "1100:200::/24"}}
 	d := newDelegated(t, "host-local", node.Keys{"ranges": [][]node.Keys{range4, range6}, "routes": routes})

@@ -14,6 +14,7 @@ import (
 	"mknet/spec/endpoint"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
 )
 
 // delegated is a network of ordinary pods with a reference IPAM plugin.
@@ -96,6 +97,7 @@ func (d *delegated) wantAddresses(when string, want ...string) {
 
 // The test uses host-local with every verb. No fault may leave an address reserved.
 func TestHostLocalGivesPodsAddresses(t *testing.T) {
+	suite.Root(t)
 	d := newDelegated(t, "host-local", map[string]any{"subnet": "10.45.0.0/29", "routes": []any{map[string]any{"dst": "0.0.0.0/0"}}})
 	if _, err := d.call("STATUS", "", ""); err != nil {
 		t.Errorf("STATUS: %v", err)
