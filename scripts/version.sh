@@ -7,9 +7,12 @@ cd "$(dirname "$0")/.."
 # `git archive` fills this in (export-subst in .gitattributes).
 commit='$Format:%ct.g%h$'
 
+# Root may build a user's clone. It runs that user's Makefile, and so trusts the clone already.
+git() { command git -c safe.directory="$(pwd -P)" --no-optional-locks "$@"; }
+
 if [ -e .git ] && head=$(git log -1 --no-show-signature --format=%ct.g%h 2>/dev/null); then
 	commit=$head
-	git diff --quiet HEAD || commit=$commit.dirty
+	[ -z "$(git status --porcelain --untracked-files=no)" ] || commit=$commit.dirty
 fi
 case $commit in
 [0-9]*) echo "$(cat VERSION)+$commit" ;;

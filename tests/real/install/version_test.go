@@ -30,6 +30,7 @@ sed 's/^commit=.*/commit='\''$Format:%ct.g%h$'\''/' "$0/scripts/version.sh" >scr
 git init -q -b main && git add .
 for m in first second; do git -c user.name=test -c user.email=test@localhost commit --allow-empty -qm $m; done
 git clone -q --depth 1 "file://$PWD" shallow
+[ "$(id -u)" != 0 ] || chown -R 65534 shallow # root builds a user's clone
 git archive HEAD | tar -xC archive
 cp -r scripts VERSION plain
 for tree in . shallow archive plain; do sh $tree/scripts/version.sh; done`, root)
