@@ -4,6 +4,9 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/host.sh
+mkdir -p bin/clang
+exec 8<bin/clang
+flock 8 # a second run would remove the files of the first
 if has clang-14 && has llvm-strip-14; then exit 0; fi
 has apt-get || fail "clang-14 or llvm-strip-14 is missing" "install LLVM 14 with your package manager"
 

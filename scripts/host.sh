@@ -1,4 +1,4 @@
-# Source this file to ask what this machine has and allows. Its functions change nothing.
+# Source this file to ask what this machine has and allows.
 PATH=$PATH:/usr/sbin:/sbin
 
 has() { command -v "$1" >/dev/null; }
@@ -38,6 +38,8 @@ why_no_private_host() {
 	capabilities=0x$(sed -n 's/^CapEff:\s*//p' /proc/self/status)
 	if [ "$(id -u)" != 0 ]; then
 		echo "you are not root"
+	elif ! is_at_least "$(uname -r)" 6.1; then
+		echo "mknet needs Linux 6.1 or newer, and this is $(uname -r)"
 	elif ((!(capabilities & net_admin))) || ! unshare --net --mount sh -ec "$probe" 2>/dev/null; then
 		echo "root may not make namespaces and load eBPF programs here, as in a container without --privileged"
 	fi

@@ -3,6 +3,9 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/host.sh
+mkdir -p bin/kernels
+exec 8<bin/kernels
+flock 8 # as kernel.sh does
 [ ! -x bin/vhost-device-vsock ] || exit 0
 
 # Only Debian's unstable has it.

@@ -8,6 +8,10 @@ umask 022 # some tests run the programs as other users
 
 check_build
 why=$(why_no_private_host)
+if [[ -z $why && " ${TESTFLAGS:-}" == *" -run"* ]]; then # a named test can be of either target
+	make -s build-tests
+	MKNET_REQUIRE=all exec tests/run.sh test,test-node
+fi
 [ "${CI:-false}" = false ] || MKNET_REQUIRE=all
 if [ -z "$why" ]; then
 	export MKNET_REQUIRE=all

@@ -11,7 +11,6 @@ host_is_unfit=3 # an exit status of the demo
 check_build
 [[ $(host_arch) == @(amd64|arm64) ]] || fail "the demo has no kernel for $(uname -m)" "use a machine with x86-64 or arm64"
 why_virtual=$(why_no_private_host)
-is_at_least "$(uname -r)" 6.1 || why_virtual="mknet needs Linux 6.1, and this is $(uname -r)"
 lists=(scripts/demo/packages.txt)
 kernel=host
 if has apt-get; then
@@ -28,7 +27,7 @@ else
 	echo "demo: The host will have private namespaces on this kernel. The child will run in QEMU."
 fi
 if $kvm; then
-	echo "demo: QEMU will use KVM. If that fails, try: make demo KVM=no"
+	echo "demo: QEMU will use KVM if that works. To do without it: make demo KVM=no"
 else
 	echo "demo: QEMU will emulate the CPU, without KVM."
 fi

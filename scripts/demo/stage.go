@@ -95,6 +95,11 @@ func (d *demo) private() (*machine, error) {
 // kernel boots a virtual machine.
 func (d *demo) kernel(name string) (*machine, error) {
 	shell, kernel, err := d.vm.Boot(d.dir+"/"+name+".qemu", d.dir+"/"+name+".log")
+	if err != nil && d.vm.KVM { // the device also opens if another hypervisor holds the CPU
+		fmt.Fprintf(d.out, "   (QEMU will emulate the CPU, because with KVM %v)\n", err)
+		d.vm.KVM = false
+		return d.kernel(name)
+	}
 	if err != nil {
 		return nil, err
 	}

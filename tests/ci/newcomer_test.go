@@ -12,7 +12,7 @@ const bareMachine = `set -e
 rm bin/make; mkdir -p path tests/real spec internal mk-cni shim/tun
 cp -r "$0"/{Makefile,VERSION,scripts} .; cp "$0"/tests/{test.sh,packages.txt} tests; cp -r "$0"/tests/real/twokernel tests/real
 printf 'module mknet\ngo 1.22.3\n' > go.mod
-for tool in bash sh make env sed grep sort cat find mkdir dirname uname paste ls rm chmod touch; do ln -s $(command -v $tool) path; done
+for tool in bash sh make env sed grep sort cat find mkdir dirname uname paste ls rm chmod touch flock; do ln -s $(command -v $tool) path; done
 program() { printf '#!/bin/sh\n%s\n' "$2" > path/$1; chmod +x path/$1; }
 program go "[ \$1 != env ] || exec $(go env GOROOT)/bin/go \"\$@\"
 echo COMPILES \$($(go env GOROOT)/bin/go env GOOS GOWORK GOFLAGS); exit 1"

@@ -18,5 +18,5 @@ suite_test() {
 	local suite=$1
 	[[ " ${TESTFLAGS:-}" != *" -run"* ]] || suite=all # a named test runs whatever its marker is
 	CGO_ENABLED=0 go build -ldflags=-s -o bin/tools/ ./tests/lab/tally || return
-	MKNET_SUITE=$suite go test -json "${test_flags[@]}" "${users_flags[@]}" "${@:2}" | tee "bin/$1.json" | bin/tools/tally
+	MKNET_SUITE=$suite go test -json "${test_flags[@]}" "${users_flags[@]}" "${@:2}" | tee "bin/${1%%,*}.json" | bin/tools/tally
 }

@@ -209,7 +209,7 @@ func TestDamagedKeyOfNodeLosesNoPacket(t *testing.T) {
 }
 
 func TestRequireTakesOnlyEncryptedPacketsOfKernels(t *testing.T) {
-	suite.Quick(t)
+	suite.Node(t)
 	r := newRack(t)
 	one, two := r.plug(1), r.plug(2)
 	rollOut("require", one, two)

@@ -3,6 +3,7 @@ package netlab_test
 import (
 	"os"
 	"os/exec"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -26,6 +27,7 @@ func TestWithoutPrivileges(t *testing.T) {
 		"a user":              "setpriv --reuid 65534 --regid 65534 --clear-groups",
 		"no CAP_SYS_ADMIN":    "setpriv --bounding-set -sys_admin --inh-caps -all",
 		"no CAP_NET_ADMIN":    "setpriv --bounding-set -net_admin --inh-caps -all",
+		"an old kernel":       "setarch --uname-2.6",
 		"a user namespace":    "unshare --map-root-user --mount --net",
 		"read-only /proc/sys": `unshare --mount sh -c 'mount --bind -o ro /proc/sys /proc/sys && exec "$@"' -`,
 	} {
@@ -41,7 +43,8 @@ func TestWithoutPrivileges(t *testing.T) {
 				t.Errorf("%s, MKNET_REQUIRE=%s: want %s with the fix:\n%s", name, required, want, out)
 			}
 		}
-		if why := run("bash", "-c", string(host)+"why_no_private_host"); !strings.Contains(why, "root") {
+		why := run("bash", "-c", string(host)+"why_no_private_host")
+		if !regexp.MustCompile("root|Linux 6.1").MatchString(why) {
 			t.Errorf("%s: host.sh says %q", name, why)
 		}
 	}

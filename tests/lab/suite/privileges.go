@@ -2,7 +2,9 @@ package suite
 
 import (
 	"errors"
+	"fmt"
 	"os"
+	"slices"
 	"sync"
 
 	"golang.org/x/sys/unix"
@@ -14,11 +16,22 @@ var CheckPrivileges = sync.OnceValue(func() error {
 	if os.Geteuid() != 0 {
 		return errors.New("you are not root")
 	}
+	if isOldKernel() {
+		return errors.New("this kernel is older than Linux 6.1")
+	}
 	if !canMountBPF() || !canChangeNetwork() {
 		return errors.New("root may not make namespaces and load eBPF programs here")
 	}
 	return nil
 })
+
+func isOldKernel() bool {
+	var system unix.Utsname
+	var major, minor int
+	_ = unix.Uname(&system) // it fails only for a wrong address
+	_, err := fmt.Sscanf(unix.ByteSliceToString(system.Release[:]), "%d.%d", &major, &minor)
+	return err == nil && slices.Compare([]int{major, minor}, []int{6, 1}) < 0
+}
 
 // canMountBPF makes a bpffs, and attaches it nowhere. That needs CAP_SYS_ADMIN in the initial user namespace.
 func canMountBPF() bool {

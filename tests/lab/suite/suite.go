@@ -145,7 +145,7 @@ func Root(t testing.TB) {
 	t.Helper()
 	long(t, homes...)
 	if err := CheckPrivileges(); err != nil {
-		Missing(t, err, "run the tests as root, on a machine or in a container with --privileged")
+		Missing(t, err, "these tests need root on Linux 6.1 or newer; a container needs --privileged")
 	}
 }
 

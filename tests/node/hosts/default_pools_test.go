@@ -39,6 +39,21 @@ func TestDefaultChildPoolSkipsTheHostsRanges(t *testing.T) {
 	netlab.Run(t, n.Daemon, "ready", "--config", n.Config)
 }
 
+// The router of WSL2 can be its DNS server too.
+func TestDNSServerInASkippedRange(t *testing.T) {
+	n := node.Prepare(t)
+	netlab.Run(t, "ip", "addr", "add", "172.30.5.9/20", "dev", "up0")
+	n.Internet.Run(t, "ip", "addr", "add", "172.30.0.1/20", "dev", "inet0")
+	netlab.Shell(t, "ip route replace default via 172.30.0.1; echo nameserver 172.30.0.1 > /etc/resolv.conf")
+	site := func(string) []string { return []string{netlab.InternetAddr} }
+	netlab.ServeDNS(t, n.Internet, "172.30.0.1:53", netlab.DNSZone(60, site))
+	netlab.ServeTCP(t, n.Internet, netlab.InternetAddr+":80")
+	n.Start(t)
+	n.StartNames(t)
+	netlab.Run(t, n.Daemon, "run", "--config", n.Config, "--allow", "example.org:80",
+		"bash", "-c", ": > /dev/tcp/example.org/80")
+}
+
 func TestDefaultChildPoolWithoutAFreePart(t *testing.T) {
 	n := node.Prepare(t)
 	netlab.Run(t, "ip", "addr", "add", "172.30.5.9/16", "dev", "up0")

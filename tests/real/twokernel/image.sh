@@ -31,14 +31,18 @@ fi
 
 # A tool in the user's own PATH can be a wrapper, or need files beside it.
 PATH=/usr/sbin:/usr/bin:/sbin:/bin:$PATH
-for tool in "${tools[@]}"; do cp "$(command -v "$tool")" root/usr/bin/; done
-cp "$(command -v modprobe)" "$(dirname "$(command -v iptables)")"/ip{,6}tables* root/usr/sbin/
+programs=()
+for tool in "${tools[@]}"; do programs+=("$(command -v "$tool")"); done
+cp "${programs[@]}" root/usr/bin/
+system_programs=("$(command -v modprobe)" "$(dirname "$(command -v iptables)")"/ip{,6}tables*)
+cp "${system_programs[@]}" root/usr/sbin/
 ln -s bash root/usr/bin/sh
 ln -s busybox root/usr/bin/uname # a job has only the usual PATH
 # ldd does not know the libraries that iptables and modprobe load on demand.
 shopt -s nullglob
 on_demand=(/usr/{lib,lib64,lib/"$(uname -m)"-linux-gnu}/{xtables/*.so,lib{lzma,zstd,z}.so.?})
-mapfile -t libraries < <(ldd root/usr/{bin,sbin}/* "${on_demand[@]}" 2>/dev/null | grep '(0x' | grep -o '/[^ ]*' | sort -u)
+mapfile -t libraries < <(ldd "${programs[@]}" "${system_programs[@]}" "${on_demand[@]}" 2>/dev/null |
+	grep '(0x' | grep -o '/[^ ]*' | sort -u)
 # cp --parents would copy the modes of directories too, and Fedora's have no write permission.
 for library in "${libraries[@]}" "${on_demand[@]}"; do install -D "$library" "root$library"; done
 

@@ -16,6 +16,8 @@ name=$1
 mkdir -p "$2"
 cd "$2"
 state=$(dirname "$PWD")/apt # shared by the kernels beside OUT
+exec 8<..
+flock 8 # a second run would remove the files of the first
 . "$here/../../../scripts/host.sh"
 arch=$(host_arch) suites=(trixie trixie-backports sid)
 [ "$name" != 6.1 ] || suites=(bookworm)
