@@ -22,6 +22,7 @@ import (
 	"mknet/spec/endpoint"
 	"mknet/spec/pump"
 	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 func TestMain(m *testing.M) { netlab.Main(m) }
@@ -30,7 +31,10 @@ func TestMain(m *testing.M) { netlab.Main(m) }
 // other program, no library.
 func initramfs(t *testing.T) string {
 	t.Helper()
-	root := t.TempDir()
+	suite.Root(t)
+	root, err := os.MkdirTemp("/run", "initramfs") // Debian 13 mounts /tmp with nodev
+	netlab.Must(t, err)
+	t.Cleanup(func() { netlab.Must(t, os.RemoveAll(root)) })
 	binary, err := os.ReadFile(netlab.Program(t, "mk-agent"))
 	if err != nil {
 		t.Fatal(err)

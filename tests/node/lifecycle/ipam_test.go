@@ -181,6 +181,7 @@ func TestHostLocalGivesPodsAddresses(t *testing.T) {
 // static gives one address, with routes and dns of the configuration. A second pod with the
 // same address is refused and leaves nothing.
 func TestStaticAddress(t *testing.T) {
+	suite.Root(t)
 	d := newDelegated(t, "static", map[string]any{
 		"addresses": []any{map[string]any{"address": "10.46.0.5/24", "gateway": "10.46.0.1"}},
 		"routes":    []any{map[string]any{"dst": "10.47.0.0/16"}, map[string]any{"dst": "0.0.0.0/0"}},

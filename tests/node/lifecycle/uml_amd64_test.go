@@ -14,6 +14,7 @@ import (
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/process"
+	"mknet/tests/lab/suite"
 )
 
 // umlInit ignores the MTU of its lease, and then serves what it has downloaded.
@@ -40,6 +41,7 @@ exec httpd -f -h /srv
 // TestUserModeLinux runs a real second kernel on a TAP, with virtio headers, offloads and a MAC
 // address of its own choice. Debian has it only for x86.
 func TestUserModeLinux(t *testing.T) {
+	suite.Root(t)
 	if _, err := exec.LookPath("linux.uml"); err != nil {
 		netlab.Missing(t, err, "make setup")
 	}

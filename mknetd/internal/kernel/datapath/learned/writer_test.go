@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/kernel/datapath/pins"
-	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/suite"
 )
 
 func must(t *testing.T, err error) {
@@ -28,10 +28,9 @@ func address(n int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, byte(n >>
 
 // writers share small maps. Endpoint n has address(n).
 func writers(t *testing.T, count int) (list []*Writer) {
+	suite.Root(t)
 	names, err := ebpf.NewMap(smallSpec("names"))
-	if err != nil {
-		netlab.Missing(t, err, "run as root")
-	}
+	must(t, err)
 	learned, err := ebpf.NewMap(smallSpec("learned"))
 	must(t, err)
 	m, lock := &Maps{Names: names, Learned: learned}, t.TempDir()+"/lock"
