@@ -100,8 +100,7 @@ func (h *host) play(t *testing.T, script, want string) {
 }
 
 // playTable plays the table of jobs.
-func playTable(t *testing.T, way string) {
-	h := withJob(t, way)
+func playTable(t *testing.T, h *host) {
 	for _, job := range jobs.Table(100 << 20) {
 		if job.Short || !*fewJobs {
 			t.Run(job.Name, func(t *testing.T) { h.play(t, job.Script, job.Want) })
@@ -109,6 +108,16 @@ func playTable(t *testing.T, way string) {
 	}
 }
 
-func TestJobsUnderRun(t *testing.T)       { playTable(t, "run") }
-func TestJobsUnderRunChild(t *testing.T)  { playTable(t, "run --child") }
-func TestJobsUnderChildExec(t *testing.T) { playTable(t, "child run --exec") }
+func TestJobsUnderRun(t *testing.T)       { playTable(t, withJob(t, "run")) }
+func TestJobsUnderRunChild(t *testing.T)  { playTable(t, withJob(t, "run --child")) }
+func TestJobsUnderChildExec(t *testing.T) { playTable(t, withJob(t, "child run --exec")) }
+
+// With KVM a child has several CPUs, so the agent, the job and the drivers run at the same time.
+func TestJobsOnTwoCPUs(t *testing.T) {
+	h := withJob(t, "run --child")
+	qemu := h.do("command -v qemu-system-x86_64")
+	h.write(project+"/bin/qemu-system-x86_64", "#!/bin/sh\nexec "+qemu+` "$@" -smp 2`) // the last -smp wins
+	h.do("PATH=" + project + "/bin:$PATH")
+	h.play(t, "job -- nproc", "2")
+	playTable(t, h)
+}
