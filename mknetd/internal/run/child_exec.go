@@ -157,7 +157,10 @@ func (j *childJob) bootFiles() (map[string]*os.File, error) {
 		return nil, err
 	}
 	defer image.Close()
-	if err := preset.CheckImage(path, image); err != nil {
+	err = preset.CheckImage(path, image)
+	if errors.Is(err, preset.ErrUnknownFormat) {
+		j.Warn(err.Error() + ". If the child does not boot, name the uncompressed Image")
+	} else if err != nil {
 		return nil, err
 	}
 	archive, err := j.planArchive(preset.FindModules(path, image))

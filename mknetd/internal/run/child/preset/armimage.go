@@ -74,7 +74,10 @@ func unwrapImage(file *io.SectionReader) ([]byte, error) {
 		size := int64(binary.LittleEndian.Uint32(head[zbootSizeAt:]))
 		return decompress(unix.ByteSliceToString(head[zbootMethodAt:armMagicAt]), io.NewSectionReader(file, offset, size))
 	}
-	return nil, errNoKernel
+	if _, err := readX86Image(file); err == nil || file.Size() == 0 {
+		return nil, errNoKernel
+	}
+	return nil, ErrUnknownFormat
 }
 
 // kernelOfEFIProgram returns the section .linux of a unified kernel image, and any other file as it is. Most Images
@@ -114,7 +117,7 @@ func decompress(method string, packed io.Reader) ([]byte, error) {
 		defer reader.Close()
 		return readLimited(reader)
 	}
-	return nil, fmt.Errorf("is compressed with %q, and mknetd knows only gzip and zstd\n  -> name its uncompressed Image", method)
+	return nil, fmt.Errorf("%w: it is compressed with %q", ErrUnknownFormat, method)
 }
 
 func readLimited(image io.Reader) ([]byte, error) {

@@ -5,6 +5,7 @@ import (
 	"compress/gzip"
 	"debug/pe"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -96,6 +97,23 @@ func TestBadARMImages(t *testing.T) {
 		_, err := platforms["arm64"].inspect(path, openImage(t, path, c.content))
 		if !strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("%s: got %v, want %s", name, err, c.want)
+		}
+	}
+}
+
+func TestLauncherGetsAnUnknownFormatAsItIs(t *testing.T) {
+	image := armImage("6.1.0")
+	for name, content := range map[string][]byte{
+		"lzo":    zboot("lzo", image),
+		"uImage": append([]byte("\x27\x05\x19\x56"), image...),
+	} {
+		path := t.TempDir() + "/vmlinuz"
+		file := openImage(t, path, content) // read-only, so a change would fail
+		if _, err := platforms["arm64"].inspect(path, file); !errors.Is(err, ErrUnknownFormat) {
+			t.Errorf("%s: got %v, want %v", name, err, ErrUnknownFormat)
+		}
+		if err := platforms["arm64"].unpack(file); err != nil {
+			t.Errorf("%s: %v", name, err)
 		}
 	}
 }

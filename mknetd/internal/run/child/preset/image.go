@@ -18,7 +18,11 @@ type kernelImage struct {
 	unpacked []byte // nil if launchers take the file as it is
 }
 
-var errNoKernel = errors.New("unknown format")
+var errNoKernel = errors.New("no kernel")
+
+// ErrUnknownFormat means that CheckImage cannot read a kernel for arm64. A launcher or its firmware may still boot
+// it, so warn and go on.
+var ErrUnknownFormat = errors.New("has a format that mknetd cannot unpack")
 
 // CheckImage refuses a file that is no whole kernel. A launcher's own message would not name that cause.
 func CheckImage(path string, file *os.File) error {
@@ -31,6 +35,9 @@ func UnpackImage(private *os.File) error { return platforms[runtime.GOARCH].unpa
 
 func (p platform) unpack(private *os.File) error {
 	image, err := p.inspect(private.Name(), private)
+	if errors.Is(err, ErrUnknownFormat) {
+		return nil
+	}
 	if err != nil || image.unpacked == nil {
 		return err
 	}

@@ -48,7 +48,7 @@ var platforms = map[string]platform{
 	"amd64": {
 		name:          "x86-64",
 		programs:      []qemuProgram{{"qemu-system-x86_64", haswell}, {rhelQEMU, haswell}},
-		machine:       "q35,sata=off,smbus=off", // RHEL deprecates "pc"
+		machine:       "q35,smbus=off", // RHEL deprecates "pc"
 		cmdline:       "console=ttyS0 no_timer_check",
 		qemuPackage:   "qemu-system-x86",
 		kernelPackage: "linux-image-cloud-amd64",
