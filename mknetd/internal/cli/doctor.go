@@ -20,6 +20,9 @@ const doctorHelp = `Doctor finds what is wrong with this host and says what to d
 cause, however many endpoints it concerns. It changes nothing, and works if mknetd
 does not run. It calls sudo if you are not root.
 
+The checks run-child and kvm run only if --check names them. They say whether this
+host can start a child, and whether it must emulate it.
+
 Exit status: 0 nothing is wrong; 1 something is; 2 wrong arguments, or sudo
 failed.`
 
