@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"mknet/tests/lab/netlab"
 )
 
 // pack makes child.cpio, and returns the memory that `child initrd` names, in MiB.
@@ -122,7 +124,7 @@ func addToImage(h *host) (flags string) {
 	h.do("mkdir links && ln -s new links/link")
 	h.write("root/etc/inittab", "::once:/probe")
 	h.do(`mkdir -p root/{bin,dev,proc,run,sbin,srv,sys,tmp,usr/lib} lib/sub srv && ln -s /usr/lib root/lib &&
-cp $(command -v busybox) root/bin/ && ln -s /bin/busybox root/sbin/init && ln -s nowhere root/etc/link &&
+` + netlab.CopyBusybox("root") + ` && ln -s /bin/busybox root/sbin/init && ln -s nowhere root/etc/link &&
 echo image | tee root/etc/{old,kept} root/usr/lib/old && echo added | tee new lib/sub/new srv/new && ` + packImage)
 	flags = "--module virtio_blk --module ext4 --add probe=/probe --add lib=/lib --add srv=/srv --add /bin/dash"
 	for _, target := range strings.Fields("/etc/old /etc/new /etc/link /opt/a/b/ /run/ /tmp/") {

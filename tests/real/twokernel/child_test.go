@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"strings"
 
+	"mknet/tests/lab/netlab"
 	"mknet/tests/node/docs"
 )
 
@@ -85,7 +86,7 @@ func (h *host) writeServer(root string) {
 	h.t.Helper()
 	h.write(root+"/app/server", server)
 	h.write(root+"/app/cgi-bin/sh", serverCGI)
-	h.do("mkdir -p " + root + "/bin && cp $(command -v busybox) " + root + "/bin/")
+	h.do(netlab.CopyBusybox(root))
 }
 
 // inChild returns a command of the host that runs a script in the child.

@@ -2,7 +2,11 @@
 
 package twokernel
 
-import "testing"
+import (
+	"testing"
+
+	"mknet/tests/lab/netlab"
+)
 
 const packImage = "mke2fs -q -t ext4 -d root root.img 16M"
 
@@ -65,7 +69,7 @@ mount -t ext4 -o ro /dev/vda /new
 mount --move /dev /new/dev
 mount --move /proc /new/proc
 exec switch_root /new /sbin/init`)
-	h.do(`mkdir base/{bin,dev,lib,new,proc} && cp $(command -v busybox) base/bin/ &&
+	h.do(`mkdir base/{bin,dev,lib,new,proc} && ` + netlab.CopyBusybox("base") + ` &&
 find ` + h.kernel + ` -name 'virtio*.ko' -exec cp -t base/lib {} + &&
 (cd base && find . | cpio --quiet -o -H newc) | gzip > initramfs.img &&
 { [ $(($(stat -c %s initramfs.img) % 4)) != 0 ] || truncate -s +1 initramfs.img; }`)

@@ -2,7 +2,11 @@
 
 package twokernel
 
-import "testing"
+import (
+	"testing"
+
+	"mknet/tests/lab/netlab"
+)
 
 // cases have no counterpart on the host. Their scripts are those of package jobs.
 type cases []struct{ name, script, want string }
@@ -198,7 +202,7 @@ grep -o interrupted out`,
 		{
 			// Firecracker on x86 cannot power off either. An agent without a command ends at SIGTERM, as in a shutdown.
 			"a shutdown under a launcher that stays",
-			`mkdir -p root/{sbin,bin,etc,proc,sys,dev,run,tmp}; cp $(command -v busybox) root/bin
+			`mkdir -p root/{sbin,bin,etc,proc,sys,dev,run,tmp}; ` + netlab.CopyBusybox("root") + `
 printf '%s\n' '#!/bin/busybox sh' 'busybox sleep 1; kill -TERM -1; busybox sleep 3; busybox poweroff -f' > root/sbin/init
 chmod +x root/sbin/init; mke2fs -q -t ext4 -d root root.img 16M > /dev/null
 mknetd child initrd --kernel ` + h.kernel + ` --module virtio_blk --module ext4 > child.cpio 2> /dev/null
