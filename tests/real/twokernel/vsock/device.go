@@ -31,7 +31,8 @@ var errReset = errors.New("the guest has reset the device")
 // device is the vsock device of one boot of a guest.
 type device struct {
 	guest  *Guest
-	memory []byte // memory of the guest, from its address 0
+	memory []byte // memory of the guest
+	origin uint64 // address of that memory in the guest: 0 on x86, 1 GiB on arm64
 	base   uint64 // address of that memory in QEMU
 	rings  [2]ring
 
@@ -136,7 +137,7 @@ func (d *device) handle(request uint32, body []byte, files []*os.File) (reply []
 	return nil, nil
 }
 
-// mapMemory maps the guest's memory. It is one file, and its offsets are the guest's
+// mapMemory maps the guest's memory. It is one file, and one range of the guest's
 // addresses, because the guest has less than 3 GiB. It is never unmapped, because this
 // program ends soon after QEMU.
 func (d *device) mapMemory(body []byte, files []*os.File) error {
@@ -144,6 +145,7 @@ func (d *device) mapMemory(body []byte, files []*os.File) error {
 		return nil
 	}
 	region := body[8:] // guest address, size, address in QEMU, offset in the file: 8 bytes each
+	d.origin = le.Uint64(region) - le.Uint64(region[24:])
 	d.base = le.Uint64(region[16:]) - le.Uint64(region[24:])
 	info, err := files[0].Stat()
 	if err != nil {
@@ -156,7 +158,7 @@ func (d *device) mapMemory(body []byte, files []*os.File) error {
 // receive reads the guest's packets until QEMU has ended and the ring is empty.
 func (d *device) receive() {
 	for {
-		head, buffers, err := d.rings[1].pop(d.memory)
+		head, buffers, err := d.rings[1].pop(d.memory, d.origin)
 		if err != nil {
 			break
 		}
@@ -184,7 +186,7 @@ func (d *device) send(p packet, payload []byte) error {
 	d.sending.Lock()
 	defer d.sending.Unlock()
 	for {
-		head, buffers, err := d.rings[0].pop(d.memory)
+		head, buffers, err := d.rings[0].pop(d.memory, d.origin)
 		if err != nil {
 			return fmt.Errorf("the guest has ended: %w", err)
 		}

@@ -23,8 +23,8 @@ type ring struct {
 }
 
 // pop waits for the guest's next chain and returns its buffers. After stop it returns the
-// remaining chains, and then an error.
-func (r *ring) pop(memory []byte) (head uint16, buffers [][]byte, err error) {
+// remaining chains, and then an error. origin is the guest's address of memory[0].
+func (r *ring) pop(memory []byte, origin uint64) (head uint16, buffers [][]byte, err error) {
 	for le.Uint16(r.avail[2:]) == r.next {
 		if _, err := r.kick.Read(make([]byte, 8)); err != nil && le.Uint16(r.avail[2:]) == r.next {
 			return 0, nil, err
@@ -38,7 +38,7 @@ func (r *ring) pop(memory []byte) (head uint16, buffers [][]byte, err error) {
 	r.next++
 	for i := head; ; {
 		d := r.desc[16*int(i):]
-		start := le.Uint64(d)
+		start := le.Uint64(d) - origin
 		buffers = append(buffers, memory[start:start+uint64(le.Uint32(d[8:]))])
 		if le.Uint16(d[12:])&1 == 0 { // VIRTQ_DESC_F_NEXT
 			return head, buffers, nil
