@@ -22,7 +22,7 @@ else
 	export MKNET_REQUIRE=
 	echo "test: The tests on the real kernel will be skipped, because $why."
 fi
-echo "test: This takes about 6 minutes on two slow cores, and 3 more if nothing is compiled yet."
+echo "test: This takes about 5 minutes on two slow cores, and 3 more if nothing is compiled yet."
 
 if ! scripts/setup.sh tests/packages.txt; then
 	[ -z "$MKNET_REQUIRE" ] || exit 1

@@ -23,8 +23,10 @@ if [ "${KVM:-}" != no ] && [ -c /dev/kvm ] && (: <>/dev/kvm) 2>/dev/null; then k
 
 if [ -n "$why_virtual" ]; then
 	echo "demo: The host and the child will both run in QEMU, because $why_virtual."
+	duration="up to 2 more"
 else
 	echo "demo: The host will have private namespaces on this kernel. The child will run in QEMU."
+	duration="20 seconds"
 fi
 if $kvm; then
 	echo "demo: QEMU will use KVM if that works. To do without it: make demo KVM=no"
@@ -32,7 +34,7 @@ else
 	echo "demo: QEMU will emulate the CPU, without KVM."
 fi
 [ $kernel = host ] || echo "demo: Debian's Linux $kernel goes into bin/kernels. Your network stays as it is, and no service starts."
-echo "demo: The first run takes about 5 minutes on two slow cores, mostly to compile. Later runs take one or less."
+echo "demo: On two slow cores, the first run needs 3 minutes to install and compile. The demo itself takes $duration."
 
 scripts/setup.sh "${lists[@]}"
 for applet in httpd cpio; do
