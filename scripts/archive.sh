@@ -10,3 +10,4 @@ cp --parents spec/*.md spec/api/openapi.yaml tests/bench/README.md tests/slow/mu
 # The README says `make install`.
 printf '%s\n' '# The programs in bin are built already. Without make, run the scripts yourself.' \
 	'install uninstall:' '	deploy/$@.sh' '.PHONY: install uninstall' >"$tree/Makefile"
+chmod -R u=rwX,go=rX "$tree" # whatever the umask of the clone and of the build was
