@@ -172,6 +172,11 @@ func TestNoCommandPanicsOverAMissingFile(t *testing.T) {
 	}
 }
 
+func TestDoctorNamesAMistypedPath(t *testing.T) {
+	out, _ := exec.Command(node.Prepare(t).Daemon, "doctor", "--config", "/run/confg.yaml").CombinedOutput()
+	netlab.Contains(t, string(out), "/run/confg.yaml", "correct the path of --config")
+}
+
 // mk-cni has keys in place of flags. The reference is generated from their table.
 func TestNoCNIVerbPanicsOverAMissingFile(t *testing.T) {
 	n := node.New(t)
