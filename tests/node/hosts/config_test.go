@@ -16,7 +16,8 @@ import (
 // affected.
 func TestRefusedStart(t *testing.T) {
 	const foreign = "172.30.0.0/24" // overlaps the pool
-	n := node.New(t)
+	// The default pool would skip that range.
+	n := node.New(t, "childPool: 172.30.0.0/16")
 	ep := n.Add(t, "c1", netlab.New(t), "eth0")
 	refused := func(why ...string) {
 		t.Helper()
