@@ -5,7 +5,7 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// Ranges returns all pools. If nobody has chosen childPool, it skips the ranges that the host uses.
+// Ranges returns all pools. The default childPool skips the ranges that the host uses.
 func (c Config) Ranges() []links.Range {
 	all := links.Ranges(c.Pools(), c.PodPools)
 	isDefault := !c.childPoolGiven && !c.Kubernetes.Enabled()

@@ -41,7 +41,7 @@ func withDetails(text string, refused *specapi.Error) string {
 	return cause + details.String() + text[len(cause):]
 }
 
-// RunAsRoot is the step for an ordinary user whose command needs root.
+// RunAsRoot tells an ordinary user how to repeat the command as root.
 func RunAsRoot() string { return capability.AsRoot + ": " + cure.RepeatAsRoot() }
 
 func nextStep(err error) string {

@@ -16,7 +16,7 @@ func typedProgram() string {
 	return dir + "/" + path // Join would take ".." away before the links are known
 }
 
-// programVariable carries Caller.Program to the supervisor of `child run`, whose argv[0] names its role.
+// programVariable carries Caller.Program to the supervisor of `child run`. There, argv[0] names only the role.
 const programVariable = "MKNET_TYPED_PROGRAM"
 
 // PassProgramOn prepares the environment for a supervisor that calls OfSupervisor.
