@@ -91,7 +91,7 @@ linters:
             - {pkg: mknet/shim/session, desc: mknetd carries no packets}
             - {pkg: mknet/shim/mkshim, desc: mknetd carries no packets}
         mknetd-transport: # child run only checks the address of an agent
-          files: ["**/mknetd/**", "!**/mknetd/internal/run/child/*.go", "!$test"]
+          files: ["**/mknetd/**", "!**/mknetd/internal/child/*.go", "!$test"]
           deny: [{pkg: mknet/shim/transport, desc: mknetd carries no packets}]
         # Inside mknetd: callers -> engine and its peers -> subjects -> kernel. A new package gets its folder's rule.
         leaves:
@@ -203,13 +203,26 @@ linters:
           deny: [{pkg: github.com/vishvananda, desc: kernel/tunnel makes the links and routes of a node}]
         run:
           files: ["**/mknetd/internal/**", "!**/mknetd/internal/cli/**", "!**/mknetd/internal/run/**", "!$test"]
-          list-mode: lax
-          allow: [mknet/mknetd/internal/run/child/preset] # doctor asks it for the needs of a child
           deny:
             - {pkg: mknet/mknetd/internal/run, desc: a job is a client of the daemon; only cli and main start one}
             - {pkg: mknet/mknetd/internal/subcmd, desc: only cli and run have commands}
+        workloads:
+          files:
+            - "**/mknetd/internal/**"
+            - "!**/mknetd/internal/{cli,run,child,sandbox}/**"
+            - "!$test"
+          list-mode: lax
+          allow: [mknet/mknetd/internal/child/preset] # doctor asks it for the needs of a child
+          deny:
+            - {pkg: mknet/mknetd/internal/child, desc: the daemon starts no workload}
+            - {pkg: mknet/mknetd/internal/sandbox, desc: the daemon starts no workload}
+        sandbox-plan:
+          files: ["**/mknetd/internal/sandbox/plan/**", "!$test"]
+          deny:
+            - {pkg: os, desc: the plan reads no file}
+            - {pkg: golang.org/x/sys, desc: the plan reads no file}
         jobs:
-          files: ["**/mknetd/internal/run/**", "**/mknetd/internal/subcmd/**", "!$test"]
+          files: ["**/mknetd/internal/{run,child,sandbox,subcmd}/**", "!$test"]
           deny:
             - {pkg: mknet/mknetd/internal/doctor, desc: a job needs none of the daemon's callers}
             - {pkg: mknet/mknetd/internal/cluster, desc: a job needs none of the daemon's callers}

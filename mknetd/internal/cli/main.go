@@ -10,7 +10,7 @@ import (
 	"mknet/mknetd/internal/names/dockerdns"
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/mknetd/internal/run/caller"
-	"mknet/mknetd/internal/run/enclosure"
+	"mknet/mknetd/internal/sandbox"
 	"mknet/mknetd/internal/subcmd"
 	"mknet/spec/version"
 )
@@ -28,8 +28,8 @@ var workers = map[string]func() error{
 func Main(argv []string) int {
 	name := argv[0]
 	args := argv[1:]
-	if name == enclosure.InitName {
-		status, err := enclosure.Init(args)
+	if name == sandbox.InitName {
+		status, err := sandbox.Init(args)
 		if err != nil {
 			fmt.Fprintln(os.Stderr, "mknetd:", err)
 		}

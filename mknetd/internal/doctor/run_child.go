@@ -5,7 +5,7 @@ import (
 	"context"
 	"strings"
 
-	"mknet/mknetd/internal/run/child/preset"
+	"mknet/mknetd/internal/child/preset"
 )
 
 // checkRunChild names each part that `mknetd run --child` would miss.

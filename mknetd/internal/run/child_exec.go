@@ -12,10 +12,10 @@ import (
 
 	jobs "mknet/internal/job"
 	"mknet/internal/workload"
-	"mknet/mknetd/internal/run/child/initrd"
-	"mknet/mknetd/internal/run/child/preset"
-	"mknet/mknetd/internal/run/child/shellwords"
-	"mknet/mknetd/internal/run/enclosure"
+	"mknet/mknetd/internal/child/initrd"
+	"mknet/mknetd/internal/child/preset"
+	"mknet/mknetd/internal/child/shellwords"
+	"mknet/mknetd/internal/sandbox"
 )
 
 // execFlags describe the job of `mknetd child run`, and the machine that it gets from this host.
@@ -36,7 +36,7 @@ func (f *execFlags) register(flags *pflag.FlagSet) {
 		"run the job as USER or UID[:GID] (default: root; with --strict as for mknetd run)")
 	flags.StringVarP(&f.dir, "workdir", "w", "", "start the job in this `DIRECTORY` (default: /; with --strict ours)")
 	f.strict.register(flags,
-		"give the job the files, variables and user of mknetd run --strict, and run the launcher in that enclosure")
+		"give the job the files, variables and user of mknetd run --strict, and run the launcher in that sandbox")
 	flags.StringVar(&f.kernel, "kernel", "", kernelHelp+", for {kernel} and {initrd}")
 }
 
@@ -73,7 +73,7 @@ func (f *execFlags) addVariables(env, ours workload.Environment) workload.Enviro
 	return env
 }
 
-// readJob sets j.command, and with --strict also j.enclosure. Both stay nil without --exec.
+// readJob sets j.command, and with --strict also j.sandbox. Both stay nil without --exec.
 func (j *childJob) readJob() error {
 	f := &j.flags.exec
 	if f.command == "" {
@@ -99,7 +99,7 @@ func (j *childJob) readJob() error {
 	return nil
 }
 
-// readStrictJob makes the job that `mknetd run --strict` would run on the host. The enclosure adds its variables.
+// readStrictJob makes the job that `mknetd run --strict` would run on the host. The sandbox adds its variables.
 func (j *childJob) readStrictJob() error {
 	f := &j.flags.exec
 	user, env, err := accountFor(j.who, f.user)
@@ -107,12 +107,12 @@ func (j *childJob) readStrictJob() error {
 		return err
 	}
 	j.account = user
-	j.enclosure = &enclosure.Command{Env: env, ReadOnly: regularFiles(j.open, j.lists.listFiles())}
-	if err := f.strict.apply(j.enclosure, j.who, nil, j.report.path, j.lists.learnInto); err != nil {
+	j.sandbox = &sandbox.Command{Env: env, ReadOnly: regularFiles(j.open, j.lists.listFiles())}
+	if err := f.strict.apply(j.sandbox, j.who, nil, j.report.path, j.lists.learnInto); err != nil {
 		return err
 	}
-	j.enclosure.Env = f.addVariables(j.enclosure.Env, j.who.Env)
-	strict := j.enclosure.Strict
+	j.sandbox.Env = f.addVariables(j.sandbox.Env, j.who.Env)
+	strict := j.sandbox.Strict
 	umask := uint32(unix.Umask(0))
 	unix.Umask(int(umask))
 	j.command.Umask = &umask
@@ -121,18 +121,18 @@ func (j *childJob) readStrictJob() error {
 	if f.dir == "" {
 		j.command.Dir = jobs.Text(strict.WorkingDir)
 	}
-	j.allowed.Warnings = append(j.allowed.Warnings, bypassWarnings(*j.enclosure)...)
+	j.allowed.Warnings = append(j.allowed.Warnings, bypassWarnings(*j.sandbox)...)
 	return nil
 }
 
-// completeEnclosure adds the settings that depend on a running mknetd.
-func (j *childJob) completeEnclosure() error {
+// completeSandbox adds the settings that depend on a running mknetd.
+func (j *childJob) completeSandbox() error {
 	if err := j.account.denySocket(j.socket); err != nil {
 		return err
 	}
-	j.enclosure.Surroundings = j.who.Surroundings
-	j.enclosure.User = j.account.Credential
-	j.enclosure.Files = nameFiles(j.dns, j.command.Hostname)
+	j.sandbox.Surroundings = j.who.Surroundings
+	j.sandbox.User = j.account.Credential
+	j.sandbox.Files = nameFiles(j.dns, j.command.Hostname)
 	j.command.User = fmt.Sprint(j.account.Uid, ":", j.account.Gid)
 	j.command.Groups = append([]uint32{}, j.account.Groups...)
 	return nil
@@ -190,7 +190,7 @@ func (j *childJob) planArchive(modules string) (*initrd.Archive, error) {
 	if options.NoModules {
 		j.Warn("the kernel's modules are neither beside its file nor in /lib/modules, " +
 			"so it must have TUN, vsock and virtiofs built in")
-	} else if j.enclosure != nil {
+	} else if j.sandbox != nil {
 		options.Modules = []string{"virtiofs"}
 	}
 	return initrd.Plan(options)

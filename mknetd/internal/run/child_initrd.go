@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
-	"mknet/mknetd/internal/run/child/initrd"
-	"mknet/mknetd/internal/run/child/preset"
+	"mknet/mknetd/internal/child/initrd"
+	"mknet/mknetd/internal/child/preset"
 	"mknet/mknetd/internal/subcmd"
 )
 

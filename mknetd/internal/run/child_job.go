@@ -10,15 +10,15 @@ import (
 	"github.com/spf13/cobra"
 
 	jobs "mknet/internal/job"
+	"mknet/mknetd/internal/child"
+	"mknet/mknetd/internal/child/preset"
 	"mknet/mknetd/internal/flows/advice"
 	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/policy/localports"
 	"mknet/mknetd/internal/run/caller"
-	"mknet/mknetd/internal/run/child"
-	"mknet/mknetd/internal/run/child/preset"
-	"mknet/mknetd/internal/run/enclosure"
 	"mknet/mknetd/internal/run/jobports"
 	"mknet/mknetd/internal/run/report"
+	"mknet/mknetd/internal/sandbox"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
@@ -35,10 +35,10 @@ type childJob struct {
 	catch  func() chan os.Signal // begins to catch the signals for the child
 	reaper *child.Reaper
 
-	command   *jobs.Command      // nil without --exec
-	enclosure *enclosure.Command // nil without --strict
-	account   account            // of the enclosure and of the relay
-	dns       endpoint.DNS
+	command *jobs.Command    // nil without --exec
+	sandbox *sandbox.Command // nil without --strict
+	account account          // of the sandbox and of the relay
+	dns     endpoint.DNS
 
 	machine child.Machine
 	shim    string // path of mk-shim
@@ -65,8 +65,8 @@ func (j *childJob) execute(cmd *cobra.Command, launcher []string) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	if j.enclosure != nil {
-		if err := j.completeEnclosure(); err != nil {
+	if j.sandbox != nil {
+		if err := j.completeSandbox(); err != nil {
 			return 0, err
 		}
 	}
@@ -88,7 +88,7 @@ func (j *childJob) readArguments(cmd *cobra.Command, launcher []string) (err err
 	if err := j.readJob(); err != nil {
 		return err
 	}
-	if j.enclosure == nil {
+	if j.sandbox == nil {
 		j.account, err = findAccount("")
 		if err != nil {
 			return err
@@ -129,7 +129,7 @@ func (j *childJob) newMachine(ctx context.Context, args []string) (child.Machine
 		ShareVsock: j.flags.shareVsock,
 		Stdout:     j.workloadOutput(),
 		Job:        j.command,
-		Enclosure:  j.enclosure,
+		Sandbox:    j.sandbox,
 		BootFiles:  bootFiles,
 	})
 	if err != nil {
@@ -168,8 +168,8 @@ func (j *childJob) childRequest(ctx context.Context, c *client.Client) (specapi.
 	if err != nil {
 		return req, err
 	}
-	if j.enclosure != nil {
-		j.enclosure.Strict.StateDir = cfg.StateDir
+	if j.sandbox != nil {
+		j.sandbox.Strict.StateDir = cfg.StateDir
 	}
 	// Without DNS in the request, the child follows the host's servers.
 	j.dns = chooseDNS(cfg)
@@ -222,11 +222,11 @@ func (j *childJob) boot(
 	}
 	var relay *jobports.Job
 	var sent *child.Job
-	if j.enclosure != nil {
-		outcome.Proxies = advice.Proxies(j.enclosure.Env)
+	if j.sandbox != nil {
+		outcome.Proxies = advice.Proxies(j.sandbox.Env)
 	}
 	if j.command != nil {
-		d := j.newDenials(outcome, j.enclosure, func() specapi.LocalPorts { return relay.List() })
+		d := j.newDenials(outcome, j.sandbox, func() specapi.LocalPorts { return relay.List() })
 		sent = child.NewJob(j.command, j.workloadOutput(), func(ctx context.Context, refused []uint16) string {
 			return d.text(ctx, relay.WithoutRelayed(refused))
 		})

@@ -8,12 +8,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mknet/mknetd/internal/child"
 	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/run/caller"
-	"mknet/mknetd/internal/run/child"
-	"mknet/mknetd/internal/run/exitstatus"
 	"mknet/mknetd/internal/subcmd"
 	"mknet/mknetd/internal/system/capability"
+	"mknet/mknetd/internal/system/exitstatus"
 	"mknet/spec/endpoint"
 )
 

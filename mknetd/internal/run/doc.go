@@ -14,10 +14,10 @@
 //	2. Sum up lists and files to a policy. policy.go       run_strict.go
 //	3. Wait for mknetd and its resolver,   daemon.go
 //	   and choose DNS servers.             dns.go          run_files.go
-//	4. Make a network namespace.                           enclosure/      child/namespace.go
+//	4. Make a network namespace.                           sandbox/      child/namespace.go
 //	5. Create the endpoint, and relay      endpoint.go     run_job.go      child_job.go
 //	   the ports of localhost.             ports.go
-//	6. Run the workload to its end.                        enclosure/      child/
+//	6. Run the workload to its end.                        sandbox/      child/
 //	                                                       run_denials.go
 //	7. Report denials, and learn.          outcome.go
 //	                                       learn.go
@@ -32,7 +32,7 @@
 // The packages below know no flags:
 //
 //	caller      the user's process in front of sudo; other commands of mknetd use it too
-//	enclosure   the namespaces, mounts and filters of a command
+//	sandbox   the namespaces, mounts and filters of a command
 //	gitconfig   which of git's settings such a command may leave
 //	secrets     the lists of --hide-secrets
 //	child       the boots of a child, with launcher, shim and job; child/initrd writes its initramfs,

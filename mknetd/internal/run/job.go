@@ -4,8 +4,8 @@ import (
 	"os"
 
 	"mknet/internal/loopback"
-	"mknet/mknetd/internal/run/exitstatus"
 	"mknet/mknetd/internal/subcmd"
+	"mknet/mknetd/internal/system/exitstatus"
 	"mknet/spec/endpoint"
 )
 

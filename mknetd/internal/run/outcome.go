@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	"mknet/mknetd/internal/flows/advice"
-	"mknet/mknetd/internal/run/exitstatus"
 	"mknet/mknetd/internal/run/report"
 	"mknet/mknetd/internal/subcmd"
+	"mknet/mknetd/internal/system/exitstatus"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
 )

@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"mknet/mknetd/internal/run/caller"
-	"mknet/mknetd/internal/run/enclosure"
-	"mknet/mknetd/internal/run/exitstatus"
+	"mknet/mknetd/internal/sandbox"
 	"mknet/mknetd/internal/subcmd"
+	"mknet/mknetd/internal/system/exitstatus"
 )
 
 const runHelp = `Run gives a command a network of its own. The command reaches only the domains that
@@ -97,7 +97,7 @@ func (f *runFlags) start(cmd *cobra.Command, out subcmd.Output, args []string) (
 		}
 		return runBySudo(cmd.Flags(), args)
 	}
-	signals := enclosure.CatchSignals()
+	signals := sandbox.CatchSignals()
 	defer signals.Close()
 	who, err := findCaller(cmd.Flags(), f.caller, signals)
 	if err != nil {
@@ -113,7 +113,7 @@ func (f *runFlags) start(cmd *cobra.Command, out subcmd.Output, args []string) (
 
 // execute runs the command on the host, or in a child.
 func (f *runFlags) execute(
-	cmd *cobra.Command, out subcmd.Output, who *caller.Caller, signals *enclosure.Signals,
+	cmd *cobra.Command, out subcmd.Output, who *caller.Caller, signals *sandbox.Signals,
 ) (int, error) {
 	if err := f.child.check(cmd.Flags()); err != nil {
 		return 0, err

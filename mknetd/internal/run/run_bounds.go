@@ -12,12 +12,12 @@ import (
 
 	"mknet/internal/lazyre"
 	"mknet/mknetd/internal/quote"
-	"mknet/mknetd/internal/run/enclosure"
+	"mknet/mknetd/internal/sandbox"
 	specapi "mknet/spec/api"
 )
 
 // fileBounds tells a strict command where it can write.
-func fileBounds(c *enclosure.Command) string {
+func fileBounds(c *sandbox.Command) string {
 	if c == nil || c.Strict == nil {
 		return ""
 	}

@@ -13,13 +13,13 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"mknet/mknetd/internal/child/preset"
+	"mknet/mknetd/internal/child/shellwords"
 	"mknet/mknetd/internal/run/caller"
-	"mknet/mknetd/internal/run/child/preset"
-	"mknet/mknetd/internal/run/child/shellwords"
-	"mknet/mknetd/internal/run/enclosure"
-	"mknet/mknetd/internal/run/exitstatus"
+	"mknet/mknetd/internal/sandbox"
 	"mknet/mknetd/internal/subcmd"
 	"mknet/mknetd/internal/system/capability"
+	"mknet/mknetd/internal/system/exitstatus"
 	"mknet/spec/endpoint"
 )
 
@@ -97,9 +97,9 @@ func (f *runFlags) childArguments(flags *pflag.FlagSet) (args []string, launcher
 }
 
 // runInChild does the work of `child run` in this process, which has the user's variables and files. It needs no
-// supervisor, because the kernel ends the enclosure with this process.
+// supervisor, because the kernel ends the sandbox with this process.
 func (f *runFlags) runInChild(
-	cmd *cobra.Command, out subcmd.Output, who *caller.Caller, signals *enclosure.Signals,
+	cmd *cobra.Command, out subcmd.Output, who *caller.Caller, signals *sandbox.Signals,
 ) (int, error) {
 	args, launcher, err := f.childArguments(cmd.Flags())
 	if err != nil {
@@ -145,7 +145,7 @@ func (f *runFlags) runInChild(
 }
 
 // routeSignals returns the signals of the user's process and of this one.
-func routeSignals(signals *enclosure.Signals) chan os.Signal {
+func routeSignals(signals *sandbox.Signals) chan os.Signal {
 	caught := make(chan os.Signal, 16)
 	send := func(s syscall.Signal) {
 		select {

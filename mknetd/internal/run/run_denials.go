@@ -8,9 +8,9 @@ import (
 	"mknet/internal/livefile"
 	"mknet/internal/loopback"
 	"mknet/internal/workload"
-	"mknet/mknetd/internal/run/enclosure"
 	"mknet/mknetd/internal/run/jobports"
 	"mknet/mknetd/internal/run/report"
+	"mknet/mknetd/internal/sandbox"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 )
@@ -30,7 +30,7 @@ type denials struct {
 	ports  func() specapi.LocalPorts
 }
 
-func (j *job) newDenials(outcome report.Job, c *enclosure.Command, ports func() specapi.LocalPorts) *denials {
+func (j *job) newDenials(outcome report.Job, c *sandbox.Command, ports func() specapi.LocalPorts) *denials {
 	return &denials{
 		socket: j.socket,
 		next:   j.flowRequest(),
@@ -42,7 +42,7 @@ func (j *job) newDenials(outcome report.Job, c *enclosure.Command, ports func() 
 
 // runWithDenials runs the command, and serves its file meanwhile.
 func (j *runJob) runWithDenials(
-	ctx context.Context, box *enclosure.Enclosure, d *denials, refusedPorts func() []uint16,
+	ctx context.Context, box *sandbox.Sandbox, d *denials, refusedPorts func() []uint16,
 ) (int, error) {
 	j.command.Env = j.command.Env.With(workload.DenialsVariable, denialsPath)
 	j.command.Files[denialsPath] = "mknet confines the network of this command, but cannot list its denials here.\n"

@@ -13,11 +13,11 @@ import (
 	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/policy/localports"
 	"mknet/mknetd/internal/run/caller"
-	"mknet/mknetd/internal/run/enclosure"
-	"mknet/mknetd/internal/run/exitstatus"
 	"mknet/mknetd/internal/run/jobports"
 	"mknet/mknetd/internal/run/report"
+	"mknet/mknetd/internal/sandbox"
 	"mknet/mknetd/internal/system/capability"
+	"mknet/mknetd/internal/system/exitstatus"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
@@ -30,11 +30,11 @@ type runJob struct {
 	job
 	flags   *runFlags
 	who     *caller.Caller
-	signals *enclosure.Signals
+	signals *sandbox.Signals
 
 	request specapi.CreateRequest
 	account account
-	command enclosure.Command
+	command sandbox.Command
 }
 
 // execute goes through the stages of doc.go, and returns the job's exit status.
@@ -57,7 +57,7 @@ func (j *runJob) execute(cmd *cobra.Command) (int, error) {
 		return 0, err
 	}
 	j.awaitResolver()
-	status, err := j.runEnclosed(cmd.Context(), c)
+	status, err := j.runSandboxed(cmd.Context(), c)
 	j.explainFailure(status)
 	return status, err
 }
@@ -125,9 +125,9 @@ func (j *runJob) prepareCommand(ctx context.Context, c *client.Client) error {
 	return nil
 }
 
-// runEnclosed makes the enclosure and its endpoint, runs the command, reports on it, and removes both.
-func (j *runJob) runEnclosed(ctx context.Context, c *client.Client) (int, error) {
-	box, err := enclosure.New(j.workloadOutput(), j.who.Files)
+// runSandboxed makes the sandbox and its endpoint, runs the command, reports on it, and removes both.
+func (j *runJob) runSandboxed(ctx context.Context, c *client.Client) (int, error) {
+	box, err := sandbox.New(j.workloadOutput(), j.who.Files)
 	if err != nil {
 		return 0, err
 	}
@@ -155,7 +155,7 @@ func (j *runJob) runEnclosed(ctx context.Context, c *client.Client) (int, error)
 
 // attachAndRun creates the endpoint and runs the command. It adds the status and the refused ports to outcome.
 func (j *runJob) attachAndRun(
-	ctx context.Context, c *client.Client, box *enclosure.Enclosure, relay *jobports.Job, outcome *report.Job,
+	ctx context.Context, c *client.Client, box *sandbox.Sandbox, relay *jobports.Job, outcome *report.Job,
 ) error {
 	j.request.NetnsPath = box.NetFile.Name()
 	err := j.createEndpoint(ctx, c, j.request, box.NetFile)

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"mknet/mknetd/internal/run/caller"
-	"mknet/mknetd/internal/run/enclosure"
-	"mknet/mknetd/internal/run/secrets"
+	"mknet/mknetd/internal/sandbox"
+	"mknet/mknetd/internal/sandbox/secrets"
 )
 
 // strictFlags confine the files and sockets of the command of `mknetd run`.
@@ -51,12 +51,12 @@ func (f strictFlags) check() error {
 }
 
 // apply sets c.Strict, and can take variables out of c.Env. outputs are the files that run itself writes.
-func (f strictFlags) apply(c *enclosure.Command, who *caller.Caller, sockets []string, outputs ...string) (err error) {
+func (f strictFlags) apply(c *sandbox.Command, who *caller.Caller, sockets []string, outputs ...string) (err error) {
 	if err := f.check(); err != nil || !f.on {
 		return err
 	}
 	home := c.Env.Get("HOME")
-	c.Strict, err = enclosure.NewStrict(home, f.writable, sockets, slices.DeleteFunc(outputs, caller.IsDescriptor))
+	c.Strict, err = sandbox.NewStrict(home, f.writable, sockets, slices.DeleteFunc(outputs, caller.IsDescriptor))
 	if err != nil {
 		return fmt.Errorf("--strict: %w", err)
 	}
@@ -78,7 +78,7 @@ func (f strictFlags) apply(c *enclosure.Command, who *caller.Caller, sockets []s
 	for _, path := range secrets.Files(c.Env) {
 		err := c.Strict.Hide(path)
 		isMissing := errors.Is(err, syscall.ENOENT) || errors.Is(err, syscall.ENOTDIR)
-		if err != nil && !isMissing && !errors.Is(err, enclosure.ErrNotToHide) {
+		if err != nil && !isMissing && !errors.Is(err, sandbox.ErrNotToHide) {
 			return fmt.Errorf("--hide-secrets: %w", err)
 		}
 	}
@@ -87,12 +87,12 @@ func (f strictFlags) apply(c *enclosure.Command, who *caller.Caller, sockets []s
 }
 
 // bypassWarnings warns of the ways past the list that this command has.
-func bypassWarnings(c enclosure.Command) []string {
+func bypassWarnings(c sandbox.Command) []string {
 	if c.Strict != nil && c.Strict.CanWrite(c.Env.Get("HOME")) {
 		return []string{"the command can write to its whole home, and a line in ~/.bashrc runs outside. " +
 			"Start it in the project's directory"}
 	}
-	if names := enclosure.Bypasses(c); len(names) > 0 {
+	if names := sandbox.Bypasses(c); len(names) > 0 {
 		return []string{"without --strict, the command can get around the list through " + strings.Join(names, ", ")}
 	}
 	return nil

@@ -11,7 +11,7 @@ import (
 	"mknet/internal/workload"
 	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/run/caller"
-	"mknet/mknetd/internal/run/enclosure"
+	"mknet/mknetd/internal/sandbox"
 	"mknet/mknetd/internal/subcmd"
 )
 
@@ -39,7 +39,7 @@ func runBySudo(flags *pflag.FlagSet, command []string) (int, error) {
 }
 
 // findCaller returns the user who has typed `mknetd run`, and puts that user's arguments into flags.
-func findCaller(flags *pflag.FlagSet, name string, signals *enclosure.Signals) (*caller.Caller, error) {
+func findCaller(flags *pflag.FlagSet, name string, signals *sandbox.Signals) (*caller.Caller, error) {
 	if name == "" {
 		return caller.Self(flags.Args())
 	}

@@ -68,7 +68,7 @@ grep -c 'second signal' err`,
 }
 
 // The child's root must get no more from its file server than the job's user has in strict mode.
-func TestEnclosureOfAChild(t *testing.T) {
+func TestSandboxOfAChild(t *testing.T) {
 	h := withJob(t, "run --child")
 	cases{
 		{

@@ -5,7 +5,7 @@
 . "$(dirname "$0")/../../lab/rig.sh"
 here=tests/real/twokernel
 read -ra kernels <<<"${KERNELS:-6.1 6.12 newest}"
-job_tests='^Test(JobsUnder|JobsOnTwoCPUs|FaultsOfAJob|EnclosureOfAChild|CommandOnTheConsole)'
+job_tests='^Test(JobsUnder|JobsOnTwoCPUs|FaultsOfAJob|SandboxOfAChild|CommandOnTheConsole)'
 
 # Each test has a virtual machine, which needs a core.
 in_guests() { go_test -tags twokernel -parallel "$(nproc)" -timeout 2h "./$here" "$@"; }

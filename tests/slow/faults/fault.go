@@ -37,9 +37,9 @@ func all() []fault {
 
 // Directories that many faults name.
 const (
-	daemon    = "mknetd/internal/"
-	datapath  = daemon + "kernel/datapath"
-	bpf       = datapath + "/bpf/"
-	enclosure = daemon + "run/enclosure/"
-	node      = "tests/node/"
+	daemon   = "mknetd/internal/"
+	datapath = daemon + "kernel/datapath"
+	bpf      = datapath + "/bpf/"
+	sandbox  = daemon + "sandbox/"
+	node     = "tests/node/"
 )

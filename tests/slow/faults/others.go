@@ -108,7 +108,7 @@ var others = []fault{
 	},
 	{
 		name:   "a crashed child ends with 0",
-		file:   daemon + "run/child/run.go",
+		file:   daemon + "child/run.go",
 		sound:  "return cmp.Or(status, exitstatus.Crashed), nil",
 		faulty: "return status, nil",
 		pkg:    node + "child",
@@ -116,7 +116,7 @@ var others = []fault{
 	},
 	{
 		name:   "run sets no no_new_privs",
-		file:   enclosure + "privileges.go",
+		file:   sandbox + "privileges.go",
 		sound:  "unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)",
 		faulty: "error(nil)",
 		pkg:    node + "cli",
@@ -124,7 +124,7 @@ var others = []fault{
 	},
 	{
 		name:   "strict mode's Landlock ignores truncate",
-		file:   enclosure + "strict_landlock.go",
+		file:   sandbox + "landlock.go",
 		sound:  "if s.ABI >= abiTruncate {",
 		faulty: "if false {",
 		pkg:    node + "cli",
@@ -132,7 +132,7 @@ var others = []fault{
 	},
 	{
 		name:   "strict mode allows add_key",
-		file:   enclosure + "strict_landlock.go",
+		file:   sandbox + "landlock.go",
 		sound:  `{call: "add_key", errno: unix.ENOSYS},`,
 		faulty: "",
 		pkg:    node + "cli",
@@ -140,7 +140,7 @@ var others = []fault{
 	},
 	{
 		name:   "strict mode allows keyctl",
-		file:   enclosure + "strict_landlock.go",
+		file:   sandbox + "landlock.go",
 		sound:  `{call: "keyctl", errno: unix.ENOSYS},`,
 		faulty: "",
 		pkg:    node + "cli",
@@ -148,7 +148,7 @@ var others = []fault{
 	},
 	{
 		name:   "strict mode leaves .git/hooks writable",
-		file:   enclosure + "strict_git.go",
+		file:   sandbox + "strict_git.go",
 		sound:  `	s.addHooks(dir + "/hooks")`,
 		faulty: "",
 		pkg:    node + "cli",

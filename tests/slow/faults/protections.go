@@ -153,7 +153,7 @@ var protections = []protection{
 	{"the command of `mknetd run`", []fault{
 		{
 			name:   "run hides no socket of Docker",
-			file:   enclosure + "services.go",
+			file:   sandbox + "services.go",
 			sound:  `"docker", "docker*.sock", "cri-dockerd.sock",`,
 			faulty: `"cri-dockerd.sock",`,
 			pkg:    node + "cli",
@@ -161,7 +161,7 @@ var protections = []protection{
 		},
 		{
 			name:   "run passes a network socket on",
-			file:   enclosure + "descriptors.go",
+			file:   sandbox + "descriptors.go",
 			sound:  `unsafeKind(descriptor(inherited[number]), false); kind != ""`,
 			faulty: "unsafeKind(descriptor(inherited[number]), false); false",
 			pkg:    node + "cli",
@@ -169,15 +169,15 @@ var protections = []protection{
 		},
 		{
 			name:   "run allows vsock",
-			file:   enclosure + "filter.go",
+			file:   sandbox + "filter.go",
 			sound:  "\tunix.AF_INET6,\n",
 			faulty: "\tunix.AF_INET6,\n\tunix.AF_VSOCK,\n",
-			pkg:    daemon + "run/enclosure",
+			pkg:    daemon + "sandbox",
 			test:   "TestFilterCoversEachABI",
 		},
 		{
 			name:   "run allows the kernel's DNS upcall",
-			file:   enclosure + "filter.go",
+			file:   sandbox + "filter.go",
 			sound:  `{call: "request_key", errno: unix.EPERM, argument: 2, pointer: true, except: []uint32{0}},`,
 			faulty: "",
 			pkg:    node + "cli",
@@ -185,7 +185,7 @@ var protections = []protection{
 		},
 		{
 			name:   "run keeps root's keyring",
-			file:   enclosure + "privileges.go",
+			file:   sandbox + "privileges.go",
 			sound:  "unix.KeyctlInt(unix.KEYCTL_JOIN_SESSION_KEYRING, 0, 0, 0, 0)",
 			faulty: "0, error(nil)",
 			pkg:    node + "cli",
@@ -195,11 +195,11 @@ var protections = []protection{
 	{"the child of `mknetd run --child`", []fault{
 		{
 			name:   "the launcher of a strict child is not strict",
-			file:   daemon + "run/child/enclosed.go",
+			file:   daemon + "child/sandboxed.go",
 			sound:  "\tc.Args = args\n",
 			faulty: "\tc.Args = args\n\tc.Strict.Writable = append(c.Strict.Writable, \"/var/lib\")\n",
 			pkg:    node + "child",
-			test:   "TestLauncherIsEnclosed",
+			test:   "TestLauncherIsSandboxed",
 		},
 	}},
 	{"a container of Docker or podman with a list", []fault{

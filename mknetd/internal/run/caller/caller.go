@@ -12,7 +12,7 @@ import (
 	"syscall"
 
 	"mknet/internal/workload"
-	"mknet/mknetd/internal/run/enclosure"
+	"mknet/mknetd/internal/sandbox"
 )
 
 // Caller has what the command inherits.
@@ -26,14 +26,14 @@ type Caller struct {
 
 	// These are nil if root has started this process, or the user has typed sudo.
 	User         *syscall.Credential
-	Surroundings *enclosure.Surroundings
+	Surroundings *sandbox.Surroundings
 	opener       *remoteOpener
 	replies      *gob.Encoder
 }
 
 // Self returns this process as a caller.
 func Self(args []string) (*Caller, error) {
-	files, err := enclosure.Inherited()
+	files, err := sandbox.Inherited()
 	return &Caller{
 		Args:    args,
 		Env:     os.Environ(),

@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/internal/lazyre"
-	"mknet/mknetd/internal/run/enclosure"
-	"mknet/mknetd/internal/run/exitstatus"
+	"mknet/mknetd/internal/sandbox"
+	"mknet/mknetd/internal/system/exitstatus"
 	"mknet/spec/fdpass"
 )
 
@@ -74,7 +74,7 @@ func (c *Caller) sendFiles(conn *net.UnixConn, withStderr bool) error {
 // Fetch returns the user whose call of Sudo has started this process. From then on this process
 // has that user's umask, forward gets the signals of the user's process, and both end together.
 func Fetch(name string, forward func(syscall.Signal)) (*Caller, error) {
-	if _, err := enclosure.Inherited(); err != nil { // those of sudo are not for the command
+	if _, err := sandbox.Inherited(); err != nil { // those of sudo are not for the command
 		return nil, err
 	}
 	conn, err := net.DialUnix("unix", nil, address(name))

@@ -18,8 +18,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/internal/workload"
-	"mknet/mknetd/internal/run/enclosure"
-	"mknet/mknetd/internal/run/exitstatus"
+	"mknet/mknetd/internal/sandbox"
+	"mknet/mknetd/internal/system/exitstatus"
 )
 
 // forSudo are the variables with which sudo asks for a password. It gets no others, because
@@ -46,7 +46,7 @@ func (c *Caller) Sudo(args ...string) (int, error) {
 	defer listener.Close()
 	connected := make(chan *net.UnixConn, 1)
 	go acceptRoot(listener, connected)
-	signals := enclosure.Notify()
+	signals := sandbox.Notify()
 	defer signal.Stop(signals)
 
 	command := slices.Concat([]string{"--", program}, args, []string{name})

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/internal/lazyre"
-	"mknet/mknetd/internal/run/enclosure"
+	"mknet/mknetd/internal/sandbox"
 )
 
 // openFilesOfChildren asks a child, because Go has raised the limit of this process.
@@ -29,7 +29,7 @@ func personality() uintptr {
 }
 
 // surroundingsOf takes from the kernel what a user may not choose freely.
-func surroundingsOf(user procfs.Proc, h handover) (*enclosure.Surroundings, error) {
+func surroundingsOf(user procfs.Proc, h handover) (*sandbox.Surroundings, error) {
 	stat, err := user.Stat()
 	if err != nil {
 		return nil, err
@@ -42,7 +42,7 @@ func surroundingsOf(user procfs.Proc, h handover) (*enclosure.Surroundings, erro
 		files.Cur = min(h.OpenFiles, files.Max)
 		limits[unix.RLIMIT_NOFILE] = files
 	}
-	return &enclosure.Surroundings{
+	return &sandbox.Surroundings{
 		Limits:      limits,
 		Nice:        stat.Nice,
 		Personality: h.Personality,

@@ -1,0 +1,157 @@
+package sandbox
+
+import (
+	"cmp"
+	"encoding/gob"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"strconv"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/internal/workload"
+	"mknet/mknetd/internal/system/exitstatus"
+)
+
+// Init is the first process of a sandbox. It returns the exit status, and an error if the
+// command has not run, or has lost files. Call it on a locked thread, because the command inherits
+// from the thread.
+func Init(args []string) (int, error) {
+	if len(args) != 1 || os.Getpid() != 1 {
+		return exitstatus.Failed, errors.New("only `mknetd run` starts this process")
+	}
+	fd, err := strconv.Atoi(args[0])
+	if err != nil {
+		return exitstatus.Failed, err
+	}
+	unix.CloseOnExec(fd)
+	control := os.NewFile(uintptr(fd), "control")
+	direct := Notify()
+	messages := gob.NewDecoder(control)
+	var c Command
+	if err := messages.Decode(&c); err != nil {
+		return exitstatus.Failed, nil // the parent has ended, or tells why
+	}
+	if err := c.VMM.openPrograms(); err != nil {
+		return exitstatus.Failed, err
+	}
+	files, err := c.enclose()
+	if err != nil {
+		return exitstatus.Failed, err
+	}
+	run := c.runCommand
+	if c.VMM != nil {
+		run = c.runVMM
+	}
+	status, err := run(parent{control, messages, direct}, files)
+	reapAll()
+	finished := make(chan error)
+	go func() { finished <- files.finish() }() // Landlock has confined this thread
+	finishErr := <-finished
+	if finishErr != nil && c.VMM != nil { // the launcher's status is not that of the job
+		status = 0
+	}
+	if finishErr != nil {
+		return cmp.Or(status, exitstatus.Failed), errors.Join(err, finishErr)
+	}
+	return status, err
+}
+
+// enclose makes the command's files, and confines this thread.
+func (c *Command) enclose() (*files, error) {
+	var sockets *connector
+	var cause error
+	if c.Strict != nil && c.VMM == nil && !c.Strict.landlockHasSockets() { // no socket leads out of a child
+		sockets, cause = newConnector(&c.User)
+	}
+	if cause != nil {
+		warn(fmt.Sprintf("%v, so before Linux 7.1 the command may reach a Unix socket of the host in a writable path, "+
+			"or on a mount that takes no overlay", cause))
+	}
+	files, err := mountFiles(c, cause != nil)
+	if err == nil && sockets != nil {
+		err = sockets.start(c.resolvedSockets())
+	}
+	if err != nil {
+		return nil, err
+	}
+	return files, c.confineThread(files.writable)
+}
+
+// parent is the process of root that has made the sandbox.
+type parent struct {
+	control  *os.File
+	messages *gob.Decoder     // from control
+	direct   <-chan os.Signal // the signals that have come without it
+}
+
+// runCommand returns when the command's first process has ended.
+func (c Command) runCommand(parent parent, files *files) (status int, err error) {
+	if err := awaitParent(parent.control, parent.messages); err != nil {
+		return exitstatus.Failed, nil
+	}
+	workload.AllowWithoutCapabilities(c.User.Gid)
+	sharePipes()
+	if c.Surroundings != nil {
+		c.Surroundings.restore()
+	}
+	p := process{parent: gob.NewEncoder(parent.control)}
+	p.pid, err = workload.Start(c.Args, c.processAttributes(0, 1, 2))
+	switch {
+	case errors.Is(err, exec.ErrNotFound), errors.Is(err, fs.ErrNotExist):
+		return exitstatus.NotFound, err
+	case err != nil:
+		return exitstatus.CannotStart, fmt.Errorf("%w (the command runs as user %d, see --user)", err, c.User.Uid)
+	}
+	raiseOpenFiles()
+	go files.followHost()
+	go func() {
+		p.passSignals(parent.messages, parent.direct)
+		killAll() // the parent has ended
+	}()
+	return p.wait(), nil
+}
+
+// confineThread limits what the children of this thread can do.
+func (c Command) confineThread(writable []string) error {
+	err := errors.Join(leaveKeyring(), dropPrivileges(c.VMM.capabilities()), filterCalls(rules))
+	if err != nil || c.Strict == nil {
+		return err
+	}
+	if c.VMM != nil {
+		err = c.confineVMM()
+	} else {
+		err = filterCalls(strictRules)
+	}
+	return errors.Join(err, c.Strict.restrict(writable, c.resolvedSockets()))
+}
+
+// killAll ends all other processes of the PID namespace.
+func killAll() { _ = unix.Kill(-1, unix.SIGKILL) } // fails if there is none
+
+// reapAll returns when no process of the command can change a file any more.
+func reapAll() {
+	killAll()
+	for {
+		if _, err := unix.Wait4(-1, nil, unix.WALL, nil); errors.Is(err, unix.ECHILD) {
+			return
+		}
+	}
+}
+
+// processAttributes are those of a program of the command's user.
+func (c Command) processAttributes(files ...uintptr) *syscall.ProcAttr {
+	attr := &syscall.ProcAttr{
+		Env:   c.Env,
+		Files: files,
+		Sys:   &syscall.SysProcAttr{Credential: &c.User},
+	}
+	if c.Strict != nil {
+		attr.Sys.Cloneflags = unix.CLONE_NEWIPC // shared memory and message queues have no path
+	}
+	return attr
+}

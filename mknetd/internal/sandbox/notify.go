@@ -1,0 +1,127 @@
+package sandbox
+
+import (
+	"errors"
+	"runtime"
+	"unsafe"
+
+	"github.com/elastic/go-seccomp-bpf/arch"
+	"github.com/prometheus/procfs"
+	"golang.org/x/sys/unix"
+)
+
+// call is a system call that waits for the listener of a filter. It is struct seccomp_notif, see seccomp_unotify(2).
+type call struct {
+	id     uint64
+	thread uint32
+	_      uint32
+	number int32
+	abi    uint32
+	_      uint64
+	args   [6]uint64
+}
+
+// answer is struct seccomp_notif_resp.
+type answer struct {
+	id    uint64
+	_     int64
+	errno int32 // negative
+	flags uint32
+}
+
+// callListener is the descriptor of a filter with rules that ask.
+type callListener int
+
+func (l callListener) control(request uintptr, argument unsafe.Pointer) error {
+	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(l), request, uintptr(argument)); errno != 0 {
+		return errno
+	}
+	return nil
+}
+
+// serve handles each call in a goroutine of its own, until this process ends.
+func (l callListener) serve(handle func(*call) answer) {
+	const mostCalls = 4096 // each may block a thread, and Go ends a process with 10,000
+	running := make(chan struct{}, mostCalls)
+	for {
+		running <- struct{}{}
+		c := new(call)
+		err := l.control(unix.SECCOMP_IOCTL_NOTIF_RECV, unsafe.Pointer(c))
+		if errors.Is(err, unix.EINTR) || errors.Is(err, unix.ENOENT) { // a signal has come here, or there
+			<-running
+			continue
+		} else if err != nil {
+			_ = unix.Close(int(l)) // then the calls fail
+			return
+		}
+		go func() {
+			defer func() { <-running }()
+			a := handle(c)
+			a.id = c.id
+			_ = l.control(unix.SECCOMP_IOCTL_NOTIF_SEND, unsafe.Pointer(&a)) // a signal may have ended the call
+		}()
+	}
+}
+
+// waits is false if the call has ended. Then its thread's number may belong to another one.
+func (l callListener) waits(c *call) bool {
+	return l.control(unix.SECCOMP_IOCTL_NOTIF_ID_VALID, unsafe.Pointer(&c.id)) == nil
+}
+
+// failure returns the answer for the result of a system call.
+func failure(err error) answer {
+	errno, isErrno := errors.AsType[unix.Errno](err)
+	if err != nil && !isErrno {
+		errno = unix.EPERM
+	}
+	return answer{errno: -int32(errno)}
+}
+
+func (c *call) name() string {
+	for _, abi := range abis[runtime.GOARCH] {
+		if uint32(abi.ID) == c.abi {
+			return abi.SyscallNumbers[int(c.number)&^arch.X32.SeccompMask]
+		}
+	}
+	return ""
+}
+
+// takeDescriptor returns a copy of the descriptor in the first argument.
+func (c *call) takeDescriptor() (int, error) {
+	process, err := unix.PidfdOpen(int(c.thread), 0)
+	if err != nil { // before Linux 6.9, only the first thread of a process has one
+		process, err = c.openFirstThread()
+	}
+	if err != nil {
+		return 0, err
+	}
+	defer unix.Close(process)
+	return unix.PidfdGetfd(process, int(int32(c.args[0])), 0)
+}
+
+func (c *call) openFirstThread() (int, error) {
+	thread, err := procfs.NewProc(int(c.thread))
+	if err != nil {
+		return 0, err
+	}
+	status, err := thread.NewStatus()
+	if err != nil {
+		return 0, err
+	}
+	return unix.PidfdOpen(status.TGID, 0)
+}
+
+// read copies the caller's memory.
+func (c *call) read(from uint64, to []byte) error {
+	if len(to) == 0 {
+		return nil
+	}
+	local := unix.Iovec{Base: &to[0]}
+	local.SetLen(len(to))
+	remote := unix.RemoteIovec{Base: uintptr(from), Len: len(to)}
+	n, err := unix.ProcessVMReadv(int(c.thread), []unix.Iovec{local}, []unix.RemoteIovec{remote}, 0)
+	if err == nil && n < len(to) {
+		return unix.EFAULT
+	}
+	return err
+}

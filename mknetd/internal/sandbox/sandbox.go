@@ -1,0 +1,176 @@
+// Package sandbox runs a command in a network namespace of its own, for `mknetd run`.
+//
+// The first process of the sandbox is this program again (init.go). It has a PID namespace,
+// so the kernel ends all processes of the command with it. It ends if its parent does.
+//
+// A network namespace leaves three kinds of ways out: services of the host behind Unix sockets
+// (services.go), system calls (filter.go), and inherited descriptors (descriptors.go). Strict mode
+// also closes the fourth: files that the user runs later (strict.go). The command can also be the launcher
+// of a child kernel, which then gets these files (vmm.go).
+package sandbox
+
+import (
+	"encoding/gob"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"slices"
+	"strconv"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/internal/workload"
+	"mknet/mknetd/internal/kernel/netns"
+	"mknet/mknetd/internal/system/exitstatus"
+)
+
+// InitName is argv[0] of the first process, which must call Init.
+const InitName = "mknetd-run"
+
+// Command is what a sandbox runs. It reaches the first process as a message, so its variables
+// never act on a process of root. The message is gob, because JSON changes bytes that are not UTF-8.
+type Command struct {
+	Args    []string
+	Env     workload.Environment
+	User    syscall.Credential
+	Files   map[string]string // new texts for files directly in /etc, by path
+	Sockets []string          // absolute paths of sockets that are not hidden
+
+	ReadOnly     []string      // files that the command must not change
+	Strict       *Strict       // nil leaves the command its user's files and sockets
+	Surroundings *Surroundings // nil keeps those of this process
+	VMM          *VMM          // set if the command is the launcher of a child kernel; it needs Strict
+
+	ParentPID int // set by Run
+}
+
+// Sandbox has namespaces, and waits for its command.
+type Sandbox struct {
+	Net      *netns.Namespace // its loopback is up
+	NetFile  *os.File         // the same namespace, to pass it to mknetd
+	Warnings []string
+	Mounted  func(root string) // if set, Run calls it after the mounts, and before the command starts
+
+	init    *exec.Cmd
+	control *os.File
+}
+
+// New makes the namespaces for a command. The command gets the inherited files at their numbers,
+// unless they lead out of the sandbox.
+func New(stdout *os.File, inherited map[int]*os.File) (*Sandbox, error) {
+	stdin, err := input(os.Stdin)
+	if err != nil {
+		return nil, err
+	}
+	control, inner, err := controlPair()
+	if err != nil {
+		return nil, err
+	}
+	defer inner.Close()
+	extra, warnings := extraFiles(inherited)
+	e := &Sandbox{control: control, Warnings: warnings}
+	e.init = initCommand(extra, inner)
+	e.init.Stdin = stdin
+	e.init.Stdout = output(stdout)
+	e.init.Stderr = output(os.Stderr)
+	if err := e.start(); err != nil {
+		e.Close()
+		return nil, fmt.Errorf("make the command's namespaces: %w", err)
+	}
+	return e, nil
+}
+
+func controlPair() (outer, inner *os.File, _ error) {
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return nil, nil, err
+	}
+	return os.NewFile(uintptr(pair[0]), "control"), os.NewFile(uintptr(pair[1]), "control"), nil
+}
+
+// initCommand returns the first process, without its standard streams.
+func initCommand(extra []*os.File, control *os.File) *exec.Cmd {
+	return &exec.Cmd{
+		Path:        "/proc/self/exe",
+		Args:        []string{InitName, strconv.Itoa(firstExtra + len(extra))},
+		Env:         []string{},
+		ExtraFiles:  append(slices.Clone(extra), control),
+		SysProcAttr: &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET | unix.CLONE_NEWNS | unix.CLONE_NEWPID},
+	}
+}
+
+func (e *Sandbox) start() (err error) {
+	if err := e.init.Start(); err != nil {
+		return err
+	}
+	path := fmt.Sprintf("/proc/%d/ns/net", e.init.Process.Pid)
+	e.NetFile, err = os.Open(path)
+	if err != nil {
+		return err
+	}
+	e.Net, err = netns.Open(path)
+	if err != nil {
+		return err
+	}
+	return os.NewSyscallError("set lo up", e.Net.LoopbackUp())
+}
+
+// Run starts the command, and returns its exit status when all its processes have ended.
+func (e *Sandbox) Run(c Command, signals *Signals) (int, error) {
+	pending := make(chan os.Signal, 2*len(passedOn))
+	early := signals.Route(func(s syscall.Signal) {
+		select {
+		case pending <- s:
+		default: // the kernel merges a flood of signals, too
+		}
+	})
+	defer signals.Route(nil)
+	if early != 0 {
+		return exitstatus.OfSignal(early), nil
+	}
+	signal.Notify(pending, unix.SIGCONT)
+	defer signal.Stop(pending)
+	if inForeground() {
+		defer reclaimTerminal()
+	}
+	c.ParentPID = os.Getpid()
+	messages := gob.NewEncoder(e.control)
+	if err := messages.Encode(c); err != nil {
+		return exitstatus.Failed, fmt.Errorf("start the command: %w", err)
+	}
+	e.whenMounted(e.Mounted, messages)
+	ended := make(chan error, 1)
+	go func() {
+		e.followStops()
+		ended <- e.init.Wait()
+	}()
+	for {
+		select {
+		case s := <-pending:
+			message := signalMessage{
+				Signal:     s.(syscall.Signal),
+				Foreground: inForeground(),
+			}
+			_ = messages.Encode(message) // fails only if the command has ended
+		case err := <-ended:
+			if e.init.ProcessState == nil {
+				return exitstatus.Failed, err
+			}
+			return exitstatus.Of(e.init.ProcessState.Sys().(syscall.WaitStatus)), nil
+		}
+	}
+}
+
+// Close ends the sandbox.
+func (e *Sandbox) Close() {
+	e.control.Close()
+	if e.init.Process != nil && e.init.ProcessState == nil {
+		_ = e.init.Wait() // it has run no command
+	}
+	e.NetFile.Close()
+	if e.Net != nil {
+		_ = e.Net.Close() // nothing was written
+	}
+}
