@@ -15,10 +15,8 @@ import (
 	"log/slog"
 	"net/netip"
 	"sync"
-	"time"
 
 	"mknet/internal/uptime"
-	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/api"
 	"mknet/mknetd/internal/cluster"
 	"mknet/mknetd/internal/cluster/claims"
@@ -35,7 +33,6 @@ import (
 	"mknet/mknetd/internal/names/resolver"
 	"mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/records"
-	"mknet/mknetd/internal/system/layers"
 	"mknet/mknetd/internal/trace"
 	"mknet/spec/delqueue"
 )
@@ -79,8 +76,6 @@ func open(ctx context.Context, cfg config.Config, log *slog.Logger, toClose *clo
 		return nil, err
 	}
 
-	toClose.add("layers", sweepLayers(cfg.StateDir))
-
 	if cfg.Kubernetes.Enabled() {
 		node, err := awaitPodRange(ctx, cfg, store, log)
 		if err != nil {
@@ -106,18 +101,6 @@ func open(ctx context.Context, cfg config.Config, log *slog.Logger, toClose *clo
 	driver := &docker{core: c}
 	toClose.add("docker", driver.close)
 	return &daemon{core: c, docker: driver}, nil
-}
-
-// sweepLayers removes the private files of strict jobs that were killed, until stop.
-func sweepLayers(stateDir string) (stop func()) {
-	const every = 2 * time.Second
-	ctx, stop := context.WithCancel(context.Background())
-	go func() {
-		for wakeup.Tick(ctx, every) {
-			layers.Sweep(stateDir)
-		}
-	}()
-	return stop
 }
 
 func openRecords(cfg config.Config, log *slog.Logger, toClose *closers) (*records.Store, error) {

@@ -66,3 +66,16 @@ func Visible(s string) string {
 	quoted := strconv.Quote(s)
 	return quoted[1 : len(quoted)-1]
 }
+
+// Some lists the first of many names as Words, so that a message stays on one line.
+func Some(names []string) string {
+	const most = 8
+	var words []string
+	for _, name := range names[:min(len(names), most)] {
+		words = append(words, Word(name))
+	}
+	if len(names) > most {
+		return fmt.Sprintf("%s and %d more", strings.Join(words, ", "), len(names)-most)
+	}
+	return strings.Join(words, ", ")
+}

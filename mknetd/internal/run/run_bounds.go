@@ -24,8 +24,8 @@ func fileBounds(c *sandbox.Command) string {
 	text := "\nWrites last only in: " + words(slices.Concat(c.Strict.Writable, c.Strict.Missing)) + "\n" +
 		"Other changes to the home, and /tmp, end with this command. The rest is read-only. " +
 		"If you need more, ask your user for --allow-write PATH.\n"
-	if len(c.Strict.Hidden) > 0 {
-		text += "Your user has hidden: " + words(c.Strict.Hidden) + "\n"
+	if hidden := c.Strict.HiddenPaths(); len(hidden) > 0 {
+		text += "Your user has hidden: " + words(hidden) + "\n"
 	}
 	if len(c.Sockets) > 0 {
 		text += "Open Unix sockets of the host: " + words(c.Sockets) + "\n"

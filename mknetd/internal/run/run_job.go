@@ -106,9 +106,6 @@ func (j *runJob) prepareCommand(ctx context.Context, c *client.Client) error {
 		return err
 	}
 	j.request.DNS = chooseDNS(cfg)
-	if j.command.Strict != nil {
-		j.command.Strict.StateDir = cfg.StateDir
-	}
 	if err := j.account.denySocket(j.socket); err != nil {
 		return err
 	}
@@ -122,7 +119,7 @@ func (j *runJob) prepareCommand(ctx context.Context, c *client.Client) error {
 	}
 	j.command.ReadOnly = regularFiles(j.open, j.lists.listFiles())
 	j.allowed.Warnings = append(j.allowed.Warnings, bypassWarnings(j.command)...)
-	return nil
+	return j.command.ChooseStore()
 }
 
 // runSandboxed makes the sandbox and its endpoint, runs the command, reports on it, and removes both.

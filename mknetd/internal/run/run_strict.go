@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"syscall"
 
 	"github.com/spf13/pflag"
 
@@ -72,15 +71,8 @@ func (f strictFlags) apply(c *sandbox.Command, who *caller.Caller, sockets []str
 	if !f.hideSecrets {
 		return nil
 	}
-	for _, path := range secrets.Beside(home) {
-		c.Strict.Show(path)
-	}
-	for _, path := range secrets.Files(c.Env) {
-		err := c.Strict.Hide(path)
-		isMissing := errors.Is(err, syscall.ENOENT) || errors.Is(err, syscall.ENOTDIR)
-		if err != nil && !isMissing && !errors.Is(err, sandbox.ErrNotToHide) {
-			return fmt.Errorf("--hide-secrets: %w", err)
-		}
+	if err := c.Strict.HideSecrets(c.Env); err != nil {
+		return fmt.Errorf("--hide-secrets: %w", err)
 	}
 	c.Env = secrets.Without(c.Env, f.allowedEnv)
 	return nil

@@ -4,59 +4,53 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"sync"
-	"time"
 
-	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/sandbox/fspath"
+	"mknet/mknetd/internal/sandbox/gitguard"
+	"mknet/mknetd/internal/sandbox/layers"
+	"mknet/mknetd/internal/sandbox/plan"
 )
 
 // mirrored are the directories in which the command's files differ from the host's.
 var mirrored = []string{"/etc", "/run"}
 
-const (
-	// followPeriod is the time until the command sees a new entry of the host. inotify would be
-	// faster, but all of root's programs share 128 instances of it.
-	followPeriod = 100 * time.Millisecond
-	// socketScanPeriod is longer, because a desktop's table has thousands of sockets.
-	socketScanPeriod = 500 * time.Millisecond
-)
-
-// files is the mount namespace of a sandbox. The host sees none of its mounts.
+// files is the mount namespace of a sandbox. The host sees none of its mounts. Its life has these stages:
+//
+//  1. Gather the facts, and turn them into rows (facts.go, package plan).
+//  2. Take from the host what each row needs, while its mounts are still writable (prepare.go).
+//  3. Make the host's mounts read-only, mount the private directories (private.go), and apply each row (apply.go).
+//  4. After each event in a directory on the way to a row, apply the rows again (follow.go).
+//  5. Copy back what lasts, and name what does not (finish.go).
 type files struct {
 	command *Command
 	view    *view
 	sockets socketTable // the host's
+	facts   plan.Facts
 
-	mu      sync.Mutex
+	mu      sync.Mutex // from stage 4 on
 	mirrors []*mirror
-	guards  guards
+	mounts  []*row
+	guards  []*row
+	pinned  map[inode]string // see pin
 
 	// Only in strict mode:
-	mounts   []*procfs.MountInfo // the host's
-	shields  bool                // see shieldSockets
-	writable []string            // with the private directories
-	home     home
-	hidden   []*hidden
-	git      *repositories
+	host    *os.File // a copy of the host's mounts as they were, which no path of the command reaches
+	store   *layers.Store
+	git     *gitguard.Guard
+	shields bool // see shieldSockets
 }
 
-// mountFiles gives the command its view of the files. It can change the command's variables.
-func mountFiles(c *Command, shields bool) (*files, error) {
+// newFiles is stage 1.
+func newFiles(c *Command) (*files, error) {
 	table, err := os.Open(fmt.Sprintf("/proc/%d/net/unix", c.ParentPID))
 	if err != nil {
 		return nil, err
 	}
-	f := &files{
-		command: c,
-		view:    viewOf(*c),
-		sockets: socketTable{table},
-		guards:  newGuards(),
-		shields: shields,
-	}
-	umask := unix.Umask(0o022)
-	defer unix.Umask(umask)
-
+	f := &files{command: c, view: viewOf(*c), sockets: socketTable{table}, pinned: map[inode]string{}}
 	// Without NOSUID, the kernel refuses to start a program with file capabilities, such as ping.
 	all := &unix.MountAttr{Propagation: unix.MS_SLAVE, Attr_set: unix.MOUNT_ATTR_NOSUID}
 	if c.Strict != nil {
@@ -65,30 +59,93 @@ func mountFiles(c *Command, shields bool) (*files, error) {
 	if err := unix.MountSetattr(unix.AT_FDCWD, "/", unix.AT_RECURSIVE, all); err != nil {
 		return nil, fmt.Errorf("keep mounts from the host: %w", err)
 	}
-	if c.Strict != nil {
-		err = f.mountStrict()
-	} else {
-		err = f.mountDefault()
+	for _, path := range c.ReadOnly {
+		f.facts.Lists = append(f.facts.Lists, plan.Row{Path: fspath.Resolved(path), Kind: plan.ReadOnly, By: plan.Guard, Via: path})
 	}
+	if c.Strict == nil {
+		return f, nil
+	}
+	mounts, err := mountTable()
 	if err != nil {
-		f.home.remove()
 		return nil, err
 	}
-	for _, path := range c.ReadOnly {
-		err := f.guards.add(path)
-		if err != nil && !errors.Is(err, unix.ENOENT) { // a private /tmp can hide it
-			warn(fmt.Sprintf("the command can change %q: %v", path, err)) // a home on NFS refuses root
-		}
+	if err := f.openStore(); err != nil {
+		return nil, fmt.Errorf("make a directory for the command's private files: %w", err)
 	}
+	f.gatherFacts(mounts)
 	return f, nil
 }
 
+func (f *files) openStore() (err error) {
+	c := f.command
+	f.host, err = cloneTree("/", unix.AT_RECURSIVE)
+	if err != nil {
+		return err
+	}
+	return f.asUser(func() (err error) {
+		for _, root := range layers.Roots(c.Env.Get("HOME"), c.User.Uid) {
+			layers.Sweep(root, os.Stderr)
+		}
+		f.store, err = layers.New(f.onHost(""), c.Strict.StoreRoot)
+		return err
+	})
+}
+
+// mount is stages 2 and 3. It can change the command's variables.
+func (f *files) mount() error {
+	umask := unix.Umask(0o022)
+	defer unix.Umask(umask)
+	if err := f.prepare(); err != nil {
+		return err
+	}
+	mountBase := f.mountDefault
+	if f.command.Strict != nil {
+		mountBase = f.mountStrict
+	}
+	if err := mountBase(); err != nil {
+		return err
+	}
+	for _, r := range f.guards {
+		err := f.apply(r)
+		if err != nil && slices.Contains(f.command.ReadOnly, r.Via) { // a home on NFS refuses root
+			warn(fmt.Sprintf("the command can change %q: %v", r.Via, err))
+		} else if err != nil {
+			return err
+		}
+	}
+	if f.command.Strict == nil {
+		return nil
+	}
+	return errors.Join(f.maskSockets(), os.Chdir(f.command.Strict.WorkingDir)) // the old one lies below the mounts
+}
+
 func (f *files) mountDefault() error {
-	if err := f.view.mask(append(f.view.masked, f.sockets.movableServices()...)); err != nil {
+	if err := errors.Join(f.view.mask(f.view.masked), f.maskSockets()); err != nil {
 		return err
 	}
 	return f.mountSystem()
 }
+
+// maskSockets covers the sockets of the host that nothing else keeps from the command.
+func (f *files) maskSockets() error {
+	switch {
+	case f.command.Strict == nil:
+		return f.view.mask(f.sockets.movableServices())
+	case f.shields:
+		return f.view.mask(f.sockets.bound())
+	}
+	return nil
+}
+
+// onHost returns a path that leads to the host's file, whatever the command has at a resolved path.
+func (f *files) onHost(path string) string {
+	if f.host == nil {
+		return path
+	}
+	return fspath.Of(f.host) + path
+}
+
+func (f *files) asUser(do func() error) error { return asUser(&f.command.User, do) }
 
 // mountSystem mounts /proc, /sys, /etc and /run.
 func (f *files) mountSystem() error {
@@ -113,63 +170,19 @@ func (f *files) mountSystem() error {
 }
 
 func (f *files) addMirror(path, workingDir string) error {
-	target := resolved(path)
+	target := fspath.Resolved(path)
 	m, err := newMirror(f.view, path, unix.AT_FDCWD, unix.AT_FDCWD, target)
 	if err != nil {
 		return err
 	}
 	f.mirrors = append(f.mirrors, m)
-	if err := m.update(); err != nil {
+	if err := m.update(nil); err != nil {
 		return err
 	}
-	if within(workingDir, target) { // else relative paths would lead under the mirror
+	if fspath.Within(workingDir, target) { // else relative paths would lead under the mirror
 		return os.Chdir(workingDir)
 	}
 	return nil
-}
-
-// followHost applies the host's changes until this process ends. It prints nothing, because the terminal
-// is the command's.
-func (f *files) followHost() {
-	masked := time.Now()
-	for now := range time.Tick(followPeriod) {
-		f.mu.Lock()
-		for _, m := range f.mirrors {
-			_ = m.update() // the command only sees less
-		}
-		f.guards.restore()
-		if f.command.Strict != nil {
-			f.followStrict()
-		} else if now.Sub(masked) >= socketScanPeriod {
-			masked = now
-			_ = f.view.mask(f.sockets.movableServices()) // the next round tries again
-		}
-		f.mu.Unlock()
-	}
-}
-
-func (f *files) followStrict() {
-	f.hideAgain()
-	f.git.restore()
-	if f.shields {
-		_ = f.view.mask(f.sockets.bound()) // the next round tries again
-	}
-}
-
-// finish warns of changed files, and copies new ones to the host. All processes of the command must have ended.
-func (f *files) finish() error {
-	f.mu.Lock() // for good, so that no guard comes back
-	warn(f.guards.changes()...)
-	var errs []error
-	if f.command.Strict != nil {
-		warn(append(f.hiddenWarnings(), f.git.finish()...)...)
-		errs = append(errs, f.home.finish(f.command))
-		f.home.remove()
-	}
-	for _, m := range f.mirrors {
-		errs = append(errs, m.copyToHost(&f.command.User))
-	}
-	return errors.Join(errs...)
 }
 
 func warn(warnings ...string) {

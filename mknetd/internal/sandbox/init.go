@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
+	"os/signal"
 	"strconv"
 	"syscall"
 
@@ -18,7 +19,7 @@ import (
 )
 
 // Init is the first process of a sandbox. It returns the exit status, and an error if the
-// command has not run, or has lost files. Call it on a locked thread, because the command inherits
+// command has not run, or if a file could not be copied back. Call it on a locked thread, because the command inherits
 // from the thread.
 func Init(args []string) (int, error) {
 	if len(args) != 1 || os.Getpid() != 1 {
@@ -31,6 +32,7 @@ func Init(args []string) (int, error) {
 	unix.CloseOnExec(fd)
 	control := os.NewFile(uintptr(fd), "control")
 	direct := Notify()
+	signal.Notify(make(chan os.Signal, 1), unix.SIGPIPE) // a closed standard error must not end the work on files
 	messages := gob.NewDecoder(control)
 	var c Command
 	if err := messages.Decode(&c); err != nil {
@@ -63,6 +65,10 @@ func Init(args []string) (int, error) {
 
 // enclose makes the command's files, and confines this thread.
 func (c *Command) enclose() (*files, error) {
+	files, err := newFiles(c) // it starts git, whose calls no connector would answer yet
+	if err != nil {
+		return nil, err
+	}
 	var sockets *connector
 	var cause error
 	if c.Strict != nil && c.VMM == nil && !c.Strict.landlockHasSockets() { // no socket leads out of a child
@@ -72,14 +78,16 @@ func (c *Command) enclose() (*files, error) {
 		warn(fmt.Sprintf("%v, so before Linux 7.1 the command may reach a Unix socket of the host in a writable path, "+
 			"or on a mount that takes no overlay", cause))
 	}
-	files, err := mountFiles(c, cause != nil)
+	files.shields = cause != nil
+	err = files.mount()
 	if err == nil && sockets != nil {
 		err = sockets.start(c.resolvedSockets())
 	}
 	if err != nil {
+		files.release(nil)
 		return nil, err
 	}
-	return files, c.confineThread(files.writable)
+	return files, c.confineThread(files.writable())
 }
 
 // parent is the process of root that has made the sandbox.

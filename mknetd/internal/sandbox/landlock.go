@@ -21,6 +21,12 @@ const directoryWrites = landlock.AccessFSRemoveDir | landlock.AccessFSRemoveFile
 	landlock.AccessFSMakeDir | landlock.AccessFSMakeReg | landlock.AccessFSMakeSym | landlock.AccessFSMakeFifo |
 	landlock.AccessFSMakeSock | landlock.AccessFSMakeChar | landlock.AccessFSMakeBlock
 
+// CheckLandlock returns the error that NewStrict gives on a kernel without a usable Landlock.
+func CheckLandlock() error {
+	_, err := landlockABI()
+	return err
+}
+
 func landlockABI() (int, error) {
 	abi, err := landlock.LandlockGetABIVersion()
 	switch {

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/sandbox/fspath"
 )
 
 // mirror is a tmpfs in place of a directory of the host, with a bind mount of each entry that the
@@ -88,8 +90,11 @@ func tmpfsLike(dir int) (*os.File, error) {
 	})
 }
 
-// update follows the host. An entry with an error stays hidden.
-func (m *mirror) update() error {
+// update follows the host. An entry with an error stays hidden. w, which may be nil, gets the host's directories.
+func (m *mirror) update(w *watches) error {
+	if w != nil {
+		w.add(fspath.Of(m.host), entryEvents)
+	}
 	var s unix.Stat_t
 	err := unix.Fstat(descriptor(m.host), &s)
 	if err == nil && s.Ctim != m.synced {
@@ -101,7 +106,7 @@ func (m *mirror) update() error {
 	}
 	for _, e := range m.entries {
 		if e.inner != nil {
-			err = errors.Join(err, e.inner.update())
+			err = errors.Join(err, e.inner.update(w))
 		}
 	}
 	return err
@@ -201,10 +206,7 @@ func (m *mirror) remove(name string, mountPoint bool) {
 	m.entries[name].inner.close()
 	delete(m.entries, name)
 	path := pathAt(descriptor(m.own), name)
-	var err error
-	for err == nil { // mounts of the host can lie on top of ours
-		err = unix.Unmount(path, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW)
-	}
+	unmount(path)
 	if mountPoint {
 		_ = os.Remove(path) // the command may have removed it
 	}

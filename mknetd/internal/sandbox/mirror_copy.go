@@ -1,17 +1,17 @@
 package sandbox
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"slices"
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/sandbox/copyback"
+	"mknet/mknetd/internal/sandbox/fspath"
 )
 
 // copyToHost keeps the files that the command has made in a mirror, such as /run/user/UID.
@@ -35,22 +35,45 @@ func (m *mirror) copyToHost(user *syscall.Credential) error {
 			continue
 		}
 		hasData := removeSockets(pathAt(own, e.Name()))
-		path := filepath.Join(m.path, e.Name())
-		switch {
-		case m.view.hides(path) && hasData:
-			errs = append(errs, fmt.Errorf("the command's files in %q are lost, because that place belongs to a hidden service", path))
-		case !m.view.hides(path) && e.Type() != fs.ModeSocket:
+		if hasData || e.Type() != fs.ModeSocket && !m.view.hides(filepath.Join(m.path, e.Name())) {
 			made = append(made, e.Name())
 		}
 	}
-	const namesPerCall = 256 // far below the limit of execve(2)
-	for names := range slices.Chunk(made, namesPerCall) {
-		args := slices.Concat([]string{"--"}, names, []string{pathAt(firstExtra, "")})
-		if err := copyAs(user, m.path, m.host, args...); err != nil {
-			errs = append(errs, fmt.Errorf("some new files of the command in %s are lost: %w", m.path, err))
+	if len(made) == 0 {
+		return errors.Join(errs...)
+	}
+	staged, err := stage(user, m.path, made, m.host)
+	if err != nil {
+		rest := filepath.Join(m.path, filepath.Base(staged))
+		return errors.Join(append(errs, fmt.Errorf("only some new files of the command have reached %s: %w", rest, err))...)
+	}
+	return errors.Join(append(errs, asUser(user, func() error { return m.merge(staged, made) }))...)
+}
+
+// merge moves staged entries to their places. Those that cannot move stay in staged.
+func (m *mirror) merge(staged string, names []string) (all error) {
+	for _, name := range names {
+		path := filepath.Join(m.path, name)
+		from := filepath.Join(staged, name)
+		to := pathAt(descriptor(m.host), name)
+		id, err := m.identify(name)
+		switch {
+		case m.view.hides(path):
+			err = errors.New("that place belongs to a hidden service")
+		case err == nil && id.kind == unix.S_IFLNK && id == m.entries[name].id: // the command has replaced this link
+			err = os.Rename(from, to)
+		default:
+			err = copyback.Merge(from, to)
+		}
+		if err != nil {
+			rest := filepath.Join(m.path, filepath.Base(staged))
+			all = errors.Join(all, fmt.Errorf("cannot keep the command's %q: %w. It stays in %s", path, err, rest))
 		}
 	}
-	return errors.Join(errs...)
+	if all == nil {
+		fspath.RemoveAll(staged)
+	}
+	return all
 }
 
 // removeSockets cleans a file or directory, because a dead socket must not replace a living one of
@@ -68,16 +91,4 @@ func removeSockets(top string) (hasData bool) {
 		return nil
 	})
 	return hasData
-}
-
-// copyAs leaves the work to a process of the user, who controls both sides. cp gets target as descriptor 3.
-func copyAs(user *syscall.Credential, workingDir string, target *os.File, args ...string) error {
-	cp := exec.Command("/bin/cp", append([]string{"-a", "--remove-destination"}, args...)...)
-	cp.Dir = workingDir
-	cp.ExtraFiles = []*os.File{target}
-	cp.SysProcAttr = &syscall.SysProcAttr{Credential: user}
-	if said, err := cp.CombinedOutput(); err != nil {
-		return fmt.Errorf("%w: %.300q", err, bytes.TrimSpace(said))
-	}
-	return nil
 }

@@ -1,85 +1,123 @@
 package sandbox
 
 import (
+	"cmp"
+	"errors"
 	"os"
+	"path/filepath"
 	"strings"
 
-	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/sandbox/fspath"
+	"mknet/mknetd/internal/sandbox/plan"
 )
 
-// mountTable returns the mounts of this namespace.
-func mountTable() ([]*procfs.MountInfo, error) {
-	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
-	mounts, err := procfs.GetMounts()
-	for _, m := range mounts {
-		m.MountPoint = unescape.Replace(m.MountPoint)
-		m.Root = unescape.Replace(m.Root)
+// newFresh returns the mount of a layer that begins empty.
+func (f *files) newFresh(r plan.Row) (*os.File, error) {
+	dir, err := f.newInStore(func() (string, error) { return f.store.AddLayer(r.Layer, r.Path, false) })
+	if err != nil {
+		return nil, err
 	}
-	return mounts, err
+	defer dir.Close()
+	if r.Path == f.facts.Tmp {
+		if err := errors.Join(dir.Chown(0, 0), dir.Chmod(os.ModePerm|os.ModeSticky)); err != nil {
+			return nil, err
+		}
+	}
+	tree, err := cloneTree(dir.Name(), 0)
+	if err == nil {
+		clearAttribute(tree, unix.MOUNT_ATTR_NOEXEC) // `go test` runs its programs there
+	}
+	return tree, err
 }
 
-// overlayFunc makes an overlay over one directory, without the mounts below it.
-type overlayFunc func(lower *os.File) (*os.File, error)
-
-// cover adds an overlay over a directory, and over each mount below it. A mount that takes none is read-only.
-func (f *files) cover(t trees, top string, overlay overlayFunc) error {
-	if err := t.addOverlay(top, overlay); err != nil {
+// newInStore lets the user make a directory, and opens it. The user could put another one in its place.
+func (f *files) newInStore(create func() (string, error)) (dir *os.File, _ error) {
+	err := f.asUser(func() error {
+		path, err := create()
+		if err != nil {
+			return err
+		}
+		dir, err = fspath.Open(unix.AT_FDCWD, path, unix.O_DIRECTORY|unix.O_NOATIME) // only the owner may set NOATIME
 		return err
+	})
+	return dir, err
+}
+
+// newOverlay returns an overlay over a directory of the host, without the mounts below it.
+func (f *files) newOverlay(r plan.Row) (*os.File, error) {
+	if err := unix.Access(r.Path, unix.W_OK); err != nil && !errors.Is(err, unix.EROFS) {
+		return nil, err // NFS and FUSE can refuse root, which must mount there
 	}
-	for _, m := range f.mounts {
-		path := m.MountPoint
-		if !within(path, top) || t[path] != nil || withinAny(path, f.command.Strict.Writable) {
-			continue
+	lower, lowerErr := openPath(r.Path)
+	defer lower.Close()
+	upper, upperErr := f.newInStore(func() (string, error) { return f.store.AddLayer(r.Layer, r.Path, true) })
+	defer upper.Close()
+	work, workErr := f.newInStore(f.store.AddWork)
+	defer work.Close()
+	if err := cmp.Or(lowerErr, upperErr, workErr); err != nil {
+		return nil, err
+	}
+	if err := makeLike(fspath.Of(upper), fspath.Of(lower)+"/."); err != nil {
+		return nil, err
+	}
+	options := map[string]string{
+		"lowerdir":     fspath.Of(lower),
+		"upperdir":     fspath.Of(upper),
+		"workdir":      fspath.Of(work),
+		"redirect_dir": "on",  // else rename(2) fails for the user's directories
+		"metacopy":     "off", // else a file in the layer could lack its data
+		"index":        "off",
+		"volatile":     "", // else the end would wait for a sync of the whole disk
+	}
+	if len(r.Whiteouts) > 0 {
+		if err := unix.Mount("tmpfs", whiteoutsDir, "tmpfs", 0, ""); err != nil {
+			return nil, err
 		}
-		if t.addOverlay(path, overlay) == nil {
-			continue
+		defer func() { _ = unix.Unmount(whiteoutsDir, unix.MNT_DETACH) }() // the command gets another /dev
+		if err := makeWhiteouts(r); err != nil {
+			return nil, err
 		}
-		if tree, err := readOnlyTree(path, 0); err == nil { // another mount may hide it
-			t[path] = tree
+		options["lowerdir"] = whiteoutsDir + ":" + options["lowerdir"]
+	}
+	var tree *os.File
+	// An overlay writes as the one who has mounted it. As root it would use up the blocks that ext4 reserves.
+	err := withFileOwner(f.command.User.Uid, func() (err error) {
+		tree, err = newTree("overlay", options)
+		return err
+	})
+	return tree, err
+}
+
+// whiteoutsDir holds a layer for a moment. Before Linux 6.15, overlayfs takes only attached mounts.
+const whiteoutsDir = "/dev"
+
+// makeWhiteouts fills a layer between the command's and the host's. In its own layer, the command could replace a
+// whiteout by a file, and delete that.
+func makeWhiteouts(r plan.Row) error {
+	for _, path := range r.Whiteouts {
+		rel := strings.TrimPrefix(path, r.Path)
+		if err := os.MkdirAll(whiteoutsDir+filepath.Dir(rel), 0o700); err != nil {
+			return err
+		}
+		for _, dir := range fspath.Upwards(filepath.Dir(rel)) {
+			if err := makeLike(whiteoutsDir+dir, r.Path+dir); err != nil {
+				return err
+			}
+		}
+		if err := unix.Mknod(whiteoutsDir+rel, unix.S_IFCHR, 0); err != nil {
+			return os.NewSyscallError("mknod", err)
 		}
 	}
 	return nil
 }
 
-func (t trees) addOverlay(path string, overlay overlayFunc) error {
-	lower, err := openPath(path)
+// makeLike gives a directory the owner and the mode of another one, because an overlay shows those of its top layer.
+func makeLike(dir, model string) error {
+	s, err := statOf(model)
 	if err != nil {
 		return err
 	}
-	defer lower.Close()
-	tree, err := overlay(lower)
-	if err == nil {
-		t[path] = tree
-	}
-	return err
-}
-
-// shieldSockets stands in for a connector. A socket refuses connections through an overlay, so the read-only
-// directories get one. followHost covers the other sockets that the host's table names.
-func (f *files) shieldSockets() error {
-	const empty = "/dev/shm" // the command gets another one later
-	if err := unix.Mount("tmpfs", empty, "tmpfs", unix.MS_RDONLY, ""); err != nil {
-		return err
-	}
-	shields := trees{}
-	for _, dir := range subdirectories("/") {
-		dir = dir[1:]
-		if withinAny(dir, []string{"/proc", "/sys", "/dev", "/tmp"}) {
-			continue
-		}
-		// Without an upper directory, an overlay needs two lower ones.
-		_ = f.cover(shields, dir, func(lower *os.File) (*os.File, error) { // the warning names what stays open
-			return newTree("overlay", map[string]string{"lowerdir": pathAt(descriptor(lower), ".") + ":" + empty})
-		})
-	}
-	return shields.attach(nil)
-}
-
-// ownerOf asks no file server, which may not answer.
-func ownerOf(f *os.File) (unix.Statx_t, error) {
-	var s unix.Statx_t
-	const wanted = unix.STATX_TYPE | unix.STATX_MODE | unix.STATX_UID | unix.STATX_GID
-	err := unix.Statx(descriptor(f), "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, wanted, &s)
-	return s, err
+	return errors.Join(os.Chown(dir, int(s.Uid), int(s.Gid)), unix.Chmod(dir, uint32(s.Mode)&0o7777))
 }

@@ -64,6 +64,24 @@ func asUser(user *syscall.Credential, f func() error) (err error) {
 	return err
 }
 
+// withFileOwner calls f with the fsuid of a user, but with all capabilities of root.
+func withFileOwner(user uint32, f func() error) (err error) {
+	netns.Pinned(func() {
+		header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
+		var capabilities [2]unix.CapUserData
+		err = unix.Capget(&header, &capabilities[0])
+		if err != nil {
+			return
+		}
+		defer func() { err = errors.Join(err, unix.Setfsuid(0)) }()
+		err = errors.Join(unix.Setfsuid(int(user)), unix.Capset(&header, &capabilities[0])) // the first drops some
+		if err == nil {
+			err = f()
+		}
+	})
+	return err
+}
+
 // setEffective changes only this thread, unlike the library's calls.
 func setEffective(call uintptr, id uint32) error {
 	const unchanged = ^uintptr(0)

@@ -12,6 +12,7 @@ import (
 
 	"mknet/internal/lazyre"
 	"mknet/internal/workload"
+	"mknet/mknetd/internal/sandbox/fspath"
 )
 
 // Services that use the host's network for their callers, or start programs there.
@@ -87,23 +88,31 @@ func (t socketTable) movableServices() (paths []string) {
 // of other jobs, and does not tell a forwarded port.
 func sshSockets(env workload.Environment) []string {
 	home := env.Get("HOME")
-	agent := resolved(env.Get("SSH_AUTH_SOCK"))
+	agent := fspath.Resolved(env.Get("SSH_AUTH_SOCK"))
 	return slices.DeleteFunc(matches(below(home, []string{".ssh/*"})), func(path string) bool {
 		info, err := os.Lstat(path)
 		if err != nil || info.Mode().Type() != os.ModeSocket {
 			return true
 		}
-		return resolved(path) == agent || strings.Contains(strings.TrimPrefix(path, home), "agent")
+		return fspath.Resolved(path) == agent || strings.Contains(strings.TrimPrefix(path, home), "agent")
 	})
 }
 
-// bypasses are programs that can start a command outside. Jobs also use them for their work, so only
-// strict mode closes them.
-var bypasses = []struct {
+// bypass is a program that can start a command outside. Jobs also use it for their work, so only
+// strict mode closes it.
+type bypass struct {
 	name      string
 	pathParts []string
 	variable  string // names its socket, perhaps before a comma
-}{
+}
+
+func (b bypass) owns(socket string, env workload.Environment) bool {
+	named, _, _ := strings.Cut(strings.TrimPrefix(env.Get(b.variable), "unix:"), ",")
+	hasPart := slices.ContainsFunc(b.pathParts, func(part string) bool { return strings.Contains(socket, part) })
+	return hasPart || socket == named
+}
+
+var bypasses = []bypass{
 	{"tmux", []string{"/tmux-", "/tmux/"}, "TMUX"},
 	{"screen", []string{"/screen/S-", "/screens/S-", "/.screen/"}, ""},
 	{"Zellij", []string{"/zellij"}, ""},
@@ -132,10 +141,8 @@ func Bypasses(c Command) (names []string) {
 	defer table.Close()
 	paths := socketTable{table}.listeners()
 	for _, d := range bypasses {
-		named, _, _ := strings.Cut(strings.TrimPrefix(c.Env.Get(d.variable), "unix:"), ",")
 		isOpen := func(path string) bool {
-			hasPart := slices.ContainsFunc(d.pathParts, func(part string) bool { return strings.Contains(path, part) })
-			return (hasPart || path == named) && !slices.Contains(c.Sockets, path) && c.mayWrite(path)
+			return d.owns(path, c.Env) && !slices.Contains(c.Sockets, path) && c.mayWrite(path)
 		}
 		if slices.ContainsFunc(paths, isOpen) {
 			names = append(names, d.name)

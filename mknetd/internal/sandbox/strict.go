@@ -6,29 +6,34 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/internal/workload"
+	"mknet/mknetd/internal/sandbox/fspath"
+	"mknet/mknetd/internal/sandbox/gitguard"
+	"mknet/mknetd/internal/sandbox/layers"
+	"mknet/mknetd/internal/sandbox/plan"
+	"mknet/mknetd/internal/sandbox/secrets"
 )
 
 // Strict turns the list of hidden things around: the command writes only to some paths, and reaches
 // only the named Unix sockets of the host.
 //
-//	strict_mounts.go    read-only mounts protect files and their attributes
-//	landlock.go  Landlock protects sockets, named pipes and inherited files
-//	strict_sockets.go   stands in for Landlock's sockets before Linux 7.1
-//	strict_home.go      the private layer; strict_keep.go copies some files out of it
-//	strict_hide.go      hidden files
-//	strict_git*.go      the files that make git start programs
-//	strict_programs.go  mknet's own programs
+// Mounts protect files and their attributes (files.go). Landlock protects sockets, named pipes and inherited files
+// (landlock.go). Before Linux 7.1, a supervisor stands in for its sockets (connector.go).
 type Strict struct {
 	WorkingDir string
 	Given      []string // as the user has spelt the writable paths
 	Named      []string // those that exist, resolved, and the working directory
 	Writable   []string // the outermost of these
 	Missing    []string // the others, which must be in the home
-	Hidden     []string // resolved
+	Hidden     []plan.Row
 	Shown      []string // read-only paths in Hidden ones
 	Programs   []string // paths from which root may start a program next
-	StateDir   string   // mknetd's
-	ABI        int      // of Landlock
+	StateDir   string
+	StoreRoot  string // see package layers
+	ABI        int    // of Landlock
 }
 
 // NewStrict checks that the kernel and the paths allow strict mode. writable and sockets are for the
@@ -44,22 +49,22 @@ func NewStrict(home string, writable, sockets, outputs []string) (*Strict, error
 		switch {
 		case err != nil:
 			return nil, err
-		case exists(target):
+		case fspath.Exists(target):
 			s.Named = append(s.Named, target)
-		case filepath.IsAbs(home) && within(target, resolved(home)):
+		case filepath.IsAbs(home) && fspath.Within(target, fspath.Resolved(home)):
 			s.Missing = append(s.Missing, target)
 		default:
-			return nil, errMissing(path)
+			return nil, plan.ErrMissing(path)
 		}
 	}
 	s.WorkingDir = s.Named[0]
-	if shared := mainGitDir(s.WorkingDir); shared != "" {
+	if shared := gitguard.MainGitDir(s.WorkingDir); shared != "" {
 		s.Named = append(s.Named, shared)
 	}
-	s.Writable = outermost(s.Named)
-	s.Missing = outermost(s.Missing)
+	s.Writable = fspath.Outermost(s.Named)
+	s.Missing = fspath.Outermost(s.Missing)
 	if i := slices.IndexFunc(s.Missing, s.CanWrite); i >= 0 { // perhaps a ~ that the shell has left
-		return nil, errMissing(s.Missing[i])
+		return nil, plan.ErrMissing(s.Missing[i])
 	}
 	for _, path := range slices.Concat(writable, sockets) {
 		if err := s.checkLinks(path); err != nil {
@@ -74,44 +79,78 @@ func NewStrict(home string, writable, sockets, outputs []string) (*Strict, error
 	return s, nil
 }
 
-func errMissing(path string) error { return fmt.Errorf("%q does not exist: make it first", path) }
-
-// ErrNotToHide is the error for a path that the command needs.
-var ErrNotToHide = errors.New("the command needs it")
-
 // Hide adds a path to Hidden. It must exist, so that a typo leaves no secret open.
 func (s *Strict) Hide(path string) error {
-	target := resolved(path)
+	target := fspath.Resolved(path)
 	_, err := os.Lstat(target)
 	switch {
 	case err != nil:
 		return err
 	case slices.Contains(s.Named, target):
-		return fmt.Errorf("%q is a writable path, so %w", path, ErrNotToHide)
-	case slices.Contains(wholeSystem, target) || withinAny(target, []string{"/proc", "/dev"}) &&
-		!within(target, "/dev/shm"):
-		return fmt.Errorf("%q: %w", path, ErrNotToHide)
+		return fmt.Errorf("%q is a writable path, so the command needs it", path)
+	case isOfSystem(target):
+		return fmt.Errorf("%q: the command needs it", path)
 	}
-	s.Hidden = append(s.Hidden, target)
+	s.Hidden = append(s.Hidden, plan.Row{Path: target, Kind: plan.Hidden, By: plan.Cover})
 	return nil
 }
 
-// Show keeps a path readable in a directory that a later call hides.
-func (s *Strict) Show(path string) {
-	target := resolved(path)
-	isPlain := target == filepath.Join(resolved(filepath.Dir(path)), filepath.Base(path)) // a link could lead to a key
-	if isPlain && !withinAny(target, s.Hidden) {
-		s.Shown = append(s.Shown, target)
+// HideSecrets adds the usual places of secrets to Hidden, also the missing ones.
+func (s *Strict) HideSecrets(env workload.Environment) error {
+	for _, path := range secrets.Beside(env.Get("HOME")) {
+		target := fspath.Resolved(path)
+		isPlain := target == filepath.Join(fspath.Resolved(filepath.Dir(path)), filepath.Base(path)) // a link could lead to a key
+		if isPlain && !fspath.WithinAny(target, s.HiddenPaths()) {
+			s.Shown = append(s.Shown, target)
+		}
 	}
+	for _, r := range secrets.Rows(env, s.WorkingDir) {
+		resolution, err := fspath.Resolve(r.Path)
+		if errors.Is(err, unix.EACCES) {
+			return err
+		}
+		r.Path = resolution.End
+		if err == nil && !isOfSystem(r.Path) && !slices.Contains(s.Named, r.Path) {
+			s.Hidden = append(s.Hidden, r)
+		}
+	}
+	return nil
+}
+
+// HiddenPaths returns the paths of Hidden that exist.
+func (s *Strict) HiddenPaths() (paths []string) {
+	for _, r := range s.Hidden {
+		if isSecret(r) {
+			paths = append(paths, r.Path)
+		}
+	}
+	return paths
+}
+
+func isOfSystem(path string) bool {
+	return slices.Contains(wholeSystem, path) || fspath.WithinAny(path, []string{"/proc", "/dev"}) && !fspath.Within(path, "/dev/shm")
+}
+
+// ChooseStore sets Strict.StoreRoot. Call it before the sandbox gets its copy of the host's mounts.
+func (c Command) ChooseStore() (err error) {
+	if c.Strict == nil {
+		return nil
+	}
+	s := c.Strict
+	s.StoreRoot, err = layers.ChooseRoot(c.Env.Get("HOME"), c.User, slices.Concat(s.Writable, s.Missing))
+	if err != nil {
+		return fmt.Errorf("make a directory for the command's private files: %w", err)
+	}
+	return nil
 }
 
 var wholeSystem = []string{"/", "/dev", "/etc", "/run", "/sys"}
 
 func resolveWritable(path string) (string, error) {
-	resolution, err := Resolve(path)
+	resolution, err := fspath.Resolve(path)
 	isSystem := slices.Contains(wholeSystem, resolution.End)
 	switch {
-	case within(resolution.End, "/proc"):
+	case fspath.Within(resolution.End, "/proc"):
 		return "", fmt.Errorf("%q leads into /proc; the command can write to its own outputs without a flag", path)
 	case os.IsNotExist(err) && path == ".":
 		return "", errors.New("the working directory has been removed")
@@ -128,9 +167,9 @@ func resolveWritable(path string) (string, error) {
 // checkLinks refuses a symbolic link in a writable directory. The last job may have
 // left it there, to get more rights in this one.
 func (s *Strict) checkLinks(path string) error {
-	resolution, _ := Resolve(path) // whoever opens the path reports the error
+	resolution, _ := fspath.Resolve(path) // whoever opens the path reports the error
 	for _, step := range resolution.Steps {
-		if step.IsLink && step.Owner != 0 && withinAny(step.Path, s.Writable) {
+		if step.IsLink && step.Owner != 0 && fspath.WithinAny(step.Path, s.Writable) {
 			return fmt.Errorf("%q is a symbolic link that a command can change\n  -> if you mean %q, name that", step.Path, resolution.End)
 		}
 	}
@@ -145,46 +184,7 @@ func (s *Strict) checkOutput(path string) error {
 	return s.checkLinks(path)
 }
 
-// outermost drops the paths that lie in others. Their own mounts would stop rename(2) and rmdir(2).
-func outermost(paths []string) (outer []string) {
-	for _, path := range slices.Sorted(slices.Values(paths)) {
-		if !withinAny(path, outer) {
-			outer = append(outer, path)
-		}
-	}
-	return outer
-}
-
-func withinAny(path string, dirs []string) bool {
-	return slices.ContainsFunc(dirs, func(dir string) bool { return within(path, dir) })
-}
-
 // CanWrite reports whether the command can write to a path of the host.
 func (s *Strict) CanWrite(path string) bool {
-	return path != "" && withinAny(resolved(path), s.Writable)
-}
-
-// Withholds returns the socket or the writable place at a path of the host, if only strict mode keeps it from the
-// command.
-func (c Command) Withholds(given string) (path string, isSocket bool) {
-	path = resolved(given)
-	if c.Strict == nil || !filepath.IsAbs(path) {
-		return "", false
-	}
-	for !exists(path) {
-		path = filepath.Dir(path)
-	}
-	info, err := os.Stat(path)
-	if err != nil || !c.mayWrite(path) {
-		return "", false
-	}
-	if info.Mode().Type() == os.ModeSocket && !slices.Contains(c.resolvedSockets(), path) {
-		return path, true
-	}
-	open := slices.Concat(c.Strict.Writable, devices,
-		[]string{"/tmp", "/proc", "/dev/shm", "/dev/pts", resolved(c.Env.Get("HOME"))})
-	if withinAny(path, open) || info.Mode().Type() == os.ModeSocket {
-		return "", false
-	}
-	return path, false
+	return path != "" && fspath.WithinAny(fspath.Resolved(path), s.Writable)
 }

@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/sandbox/fspath"
 )
 
 const noPrograms = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC
@@ -34,7 +36,7 @@ func mountSys() error {
 	var bound []string
 	for _, m := range mounts {
 		name, inside := strings.CutPrefix(m.MountPoint, "/sys/")
-		if !inside || slices.ContainsFunc(bound, func(dir string) bool { return within(name, dir) }) {
+		if !inside || slices.ContainsFunc(bound, func(dir string) bool { return fspath.Within(name, dir) }) {
 			continue
 		}
 		if err := bind(descriptor(host), name, unix.AT_FDCWD, m.MountPoint); err != nil && !errors.Is(err, unix.ENOENT) {

@@ -1,14 +1,34 @@
 package sandbox
 
 import (
+	"errors"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/sandbox/fspath"
 )
 
 // A tree is a mount that is not attached yet, see open_tree(2). The functions here take resolved
 // paths, and follow no symbolic link, because users can change these paths while root works on them.
+
+func openPath(path string) (*os.File, error) { return fspath.Open(unix.AT_FDCWD, path, unix.O_PATH) }
+
+// mountTable returns the mounts of this namespace.
+func mountTable() ([]*procfs.MountInfo, error) {
+	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
+	mounts, err := procfs.GetMounts()
+	for _, m := range mounts {
+		m.MountPoint = unescape.Replace(m.MountPoint)
+		m.Root = unescape.Replace(m.Root)
+	}
+	return mounts, err
+}
 
 // cloneTree copies the mount of a file or directory. With AT_RECURSIVE it takes the mounts below along.
 func cloneTree(path string, flags uint) (*os.File, error) {
@@ -98,13 +118,33 @@ func readOnlyTree(path string, flags uint) (*os.File, error) {
 	return tree, nil
 }
 
-// makeReadOnly covers a file or directory with itself.
-func makeReadOnly(path string) error {
-	tree, err := readOnlyTree(path, unix.AT_RECURSIVE)
-	if err != nil {
-		return err
+// clearAttribute takes a flag such as MOUNT_ATTR_NODEV from a tree, unless a container has locked it.
+func clearAttribute(tree *os.File, attribute uint64) {
+	_ = unix.MountSetattr(descriptor(tree), "", unix.AT_EMPTY_PATH, &unix.MountAttr{Attr_clr: attribute}) // see above
+}
+
+// unmount removes all mounts from a path.
+func unmount(path string) {
+	var err error
+	for err == nil {
+		err = unix.Unmount(path, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW)
 	}
-	return attach(tree, path)
+}
+
+// trees are mounts, by the path at which the command gets them.
+type trees map[string]*os.File
+
+func (t trees) clone(from, to string) (err error) {
+	t[to], err = cloneTree(from, unix.AT_RECURSIVE)
+	return err
+}
+
+// attach mounts all trees, the outer ones first.
+func (t trees) attach() (err error) {
+	for _, path := range slices.Sorted(maps.Keys(t)) {
+		err = errors.Join(err, attach(t[path], path))
+	}
+	return err
 }
 
 // isMountPoint is false after an error.
@@ -119,7 +159,7 @@ const scratchDir = "/run/.mknetd-run"
 
 // newScratch makes a directory that the command cannot reach.
 func newScratch() (string, error) {
-	parent := filepath.Join(resolved(filepath.Dir(scratchDir)), filepath.Base(scratchDir))
+	parent := filepath.Join(fspath.Resolved(filepath.Dir(scratchDir)), filepath.Base(scratchDir))
 	if err := os.MkdirAll(parent, 0o700); err != nil {
 		return "", err
 	}

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"mknet/mknetd/internal/sandbox/fspath"
 )
 
 // view says how the command's files differ from the host's.
@@ -23,7 +25,7 @@ type view struct {
 func viewOf(c Command) *view {
 	v := &view{own: c.Files}
 	for _, path := range c.Sockets {
-		v.allowed = append(v.allowed, filepath.Join(resolved(filepath.Dir(path)), filepath.Base(path)), resolved(path))
+		v.allowed = append(v.allowed, filepath.Join(fspath.Resolved(filepath.Dir(path)), filepath.Base(path)), fspath.Resolved(path))
 	}
 	v.hidden = slices.Concat(below("/run", systemServices), below(fmt.Sprint("/run/user/", c.User.Uid), userServices))
 	patterns := slices.Concat(v.hidden, otherServices, below("/var/run", systemServices),
@@ -34,7 +36,7 @@ func viewOf(c Command) *view {
 		}
 	}
 	for _, path := range append(matches(patterns), sshSockets(c.Env)...) {
-		v.hideSocket(resolved(path))
+		v.hideSocket(fspath.Resolved(path))
 	}
 	return v
 }
@@ -54,7 +56,7 @@ func matches(patterns []string) (paths []string) {
 func (v *view) mask(sockets []string) error {
 	var errs []error
 	for _, socket := range sockets {
-		path := resolved(socket)
+		path := fspath.Resolved(socket)
 		info, err := os.Lstat(path)
 		if err != nil || info.Mode().Type() != fs.ModeSocket || slices.Contains(v.allowed, path) {
 			continue
@@ -97,7 +99,7 @@ func socketsIn(address string) (paths []string) {
 
 // hides reports whether the command must not see a path.
 func (v *view) hides(path string) bool {
-	return v.inService(path) && !slices.ContainsFunc(v.allowed, func(allowed string) bool { return within(allowed, path) })
+	return v.inService(path) && !slices.ContainsFunc(v.allowed, func(allowed string) bool { return fspath.Within(allowed, path) })
 }
 
 // inService reports whether a pattern matches the path, or a directory above it.
@@ -114,10 +116,8 @@ func (v *view) inService(path string) bool {
 
 // filters reports whether a visible directory can have hidden entries.
 func (v *view) filters(dir string) bool {
-	return v.inService(dir) || slices.ContainsFunc(v.hidden, func(pattern string) bool { return within(pattern, dir) })
+	return v.inService(dir) || slices.ContainsFunc(v.hidden, func(pattern string) bool { return fspath.Within(pattern, dir) })
 }
-
-func within(path, dir string) bool { return strings.HasPrefix(path+"/", dir+"/") }
 
 // literal returns the pattern that matches only this path.
 func literal(path string) string {
@@ -132,12 +132,4 @@ func below(dir string, names []string) (patterns []string) {
 		patterns = append(patterns, filepath.Join(literal(dir), name))
 	}
 	return patterns
-}
-
-// resolved follows the symbolic links in a path, as far as it exists.
-func resolved(path string) string {
-	if resolution, err := Resolve(path); err == nil && path != "" {
-		return resolution.End
-	}
-	return path
 }

@@ -65,6 +65,9 @@ type Running struct {
 // StartVMM returns when the servers listen. The launcher gets files from descriptor 3 on. start must start the first
 // process, and reap it: its status is that of the launcher.
 func StartVMM(c Command, output *os.File, files []*os.File, start func(*exec.Cmd) error) (*Running, error) {
+	if err := c.ChooseStore(); err != nil {
+		return nil, err
+	}
 	control, inner, err := controlPair()
 	if err != nil {
 		return nil, err

@@ -8,6 +8,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/sandbox/fspath"
 )
 
 // openWayToWorkingDir lets a child find its working directory below a closed one, such as /root. A local command
@@ -37,7 +39,7 @@ func (f *files) openWayToWorkingDir() error {
 	if err := os.MkdirAll(reachable, 0o755); err != nil {
 		return err
 	}
-	isCovered := func(path string) bool { return within(path, closed) && !within(path, reachable) }
+	isCovered := func(path string) bool { return fspath.Within(path, closed) && !fspath.Within(path, reachable) }
 	if slices.ContainsFunc(f.command.Strict.Writable, isCovered) {
 		return fmt.Errorf("--allow-write: user %d may not enter %q\n  -> name another user with --user",
 			f.command.User.Uid, closed)

@@ -44,8 +44,12 @@ func overlay(dir string) error {
 		return err
 	}
 	defer before.Close()
+	info, err := before.Stat()
+	if err != nil {
+		return err
+	}
 	upper, work := labDir+"/upper"+dir, labDir+"/work"+dir
-	err = errors.Join(os.MkdirAll(upper, 0o755), os.Chmod(upper, 0o755), os.MkdirAll(work, 0o700),
+	err = errors.Join(os.MkdirAll(upper, 0o755), os.Chmod(upper, info.Mode()), os.MkdirAll(work, 0o700),
 		unix.Mount("overlay", dir, "overlay", 0, "lowerdir="+dir+",upperdir="+upper+",workdir="+work))
 	// An overlay hides the mounts below it, such as /etc/ssl/certs or a CI's workspace.
 	for line := range strings.Lines(string(mounts)) {

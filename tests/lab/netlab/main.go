@@ -145,7 +145,9 @@ func setUpHost() error {
 	if err := errors.Join(overlay("/etc"), overlay("/var/lib")); err != nil && !errors.Is(err, unix.ENODEV) {
 		return fmt.Errorf("mount overlays on /etc and /var/lib: %w", err)
 	}
-	for dir, mode := range map[string]os.FileMode{"/var/lib/cni": 0o755, "/etc/cni": 0o755, "/var/lib/mknet": 0o700, "/etc/mknetd": 0o755} {
+	for dir, mode := range map[string]os.FileMode{
+		"/var/lib/cni": 0o755, "/etc/cni": 0o755, "/var/lib/mknet": 0o700, "/etc/mknetd": 0o755, "/var/tmp/mknet": 0o711,
+	} {
 		if err := EmptyDirectory(dir, mode); err != nil {
 			return err
 		}

@@ -32,6 +32,15 @@ func TestRunOnADesktop(t *testing.T) {
 	t.Run("strict git", d.testStrictGit)
 	t.Run("strict everyday git", d.testStrictEverydayGit)
 	t.Run("strict hooks", d.testStrictHooks)
+	t.Run("strict only copies", d.testOnlyCopiesStay)
+	t.Run("strict store", d.testStore)
+	t.Run("strict whole repositories", d.testWholeRepositories)
+	t.Run("strict second writer", d.testSecondWriter)
+	t.Run("strict user's git", d.testUsersGit)
+	t.Run("strict hidden data", d.testHiddenIsNoData)
+	t.Run("strict late secrets", d.testLateSecrets)
+	t.Run("strict tools with hooks", d.testToolsWithHooks)
+	t.Run("strict advice", d.testAdvice)
 	t.Run("strict refusals", d.testStrictRefusals)
 	t.Run("no capabilities", func(t *testing.T) {
 		_, messages := wantStatus(t, exec.Command("setpriv", "--bounding-set", "-sys_admin", d.Daemon, "run", "true"), 125)
@@ -92,7 +101,9 @@ func (d desk) testRuntimeDirectory(t *testing.T) {
 		{"new files stay", "cd " + dir + `; ln -s old link
 			mknetd run sh -c 'echo one > -file; mkdir -m 700 dir; echo two > dir/file; ln -sf dir/file link; touch $(seq 600)'
 			cat ./-file link; stat -c '%U %a' dir; rm $(seq 600)`, 0, "one\ntwo\ndev 700"},
-		{"a loss is a failure", "cd " + dir + "; mknetd run sh -c 'mkdir systemd; echo unit > systemd/x'", 125, "are lost"},
+		{"a service's place", "cd " + dir + "; mknetd run sh -c 'mkdir systemd; echo unit > systemd/x'; echo $?; cat .mknet-*/systemd/x", 0, "125\nunit"},
+		{"a second writer", "cd " + dir + `; mknetd run sh -c 'echo job > both; : > ~/wrote; until [ -e ~/too ]; do sleep 0.02; done' &
+			until [ -e ~/wrote ]; do sleep 0.02; done; echo user > both; : > ~/too; wait $!; echo $?; cat both .mknet-*/both`, 0, "125\nuser\njob"},
 		{"nothing reaches a service", "test -e " + dir + "/systemd", 1, ""},
 	})
 }

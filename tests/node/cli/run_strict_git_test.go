@@ -1,8 +1,11 @@
 package cli
 
 import (
+	"slices"
 	"strings"
 	"testing"
+
+	"mknet/tests/lab/netlab"
 )
 
 func (d desk) testStrictGit(t *testing.T) {
@@ -41,18 +44,27 @@ config() { hook own/pre-commit; printf '[core]\nhooksPath = own\n' >> $1; }
 
 // The user's own git judges each case. Without --strict, each must start the job's program.
 func (d desk) testStrictHooks(t *testing.T) {
+	// The user could have made these repositories, so run may only name them.
+	onlyNamed := []string{"a new repository", "a closed directory", "a moved parent"}
 	for name, c := range map[string]struct{ prepare, job string }{
 		"no hooks yet": {"rm -r .git/hooks", "hook .git/hooks/pre-commit"},
 		"a missing hooksPath": {
 			"git config core.hooksPath .husky/_",
 			"hook own/_/pre-commit; ln -s /proc/self/cwd/own .husky",
 		},
-		"a missing include":   {"git config includeIf.onbranch:*.path ../local", "config local"},
-		"an included setting": {`git config include.path ../a; echo '[Core] hooksPath = "h #k" # ours' > a; mkdir 'h #k'`, "hook 'h #k/pre-commit'"},
-		"the user's setting":  {"export XDG_CONFIG_HOME=$PWD.xdg; mkdir -p $PWD.xdg/git; git config -f $PWD.xdg/git/config core.hooksPath h", "hook h/pre-commit"},
-		"a linked hook":       {"git config core.hooksPath h; mkdir h; touch s; ln -s ../s h/pre-commit", "hook s"},
-		"a worktree":          {"git config core.hooksPath h; git worktree add -q $PWD.tree -b new; cd $PWD.tree", "hook h/pre-commit"},
-		"a new submodule": {"", `git init -q a/b/sub; git -C a/b/sub commit -q --allow-empty -m x; git add a 2> /dev/null
+		"a missing include":          {"git config includeIf.onbranch:*.path ../local", "config local"},
+		"an included setting":        {`git config include.path ../a; echo '[Core] hooksPath = "h #k" # ours' > a; mkdir 'h #k'`, "hook 'h #k/pre-commit'"},
+		"the user's setting":         {"export XDG_CONFIG_HOME=$PWD.xdg; mkdir -p $PWD.xdg/git; git config -f $PWD.xdg/git/config core.hooksPath h", "hook h/pre-commit"},
+		"a linked hook":              {"git config core.hooksPath h; mkdir h; touch s; ln -s ../s h/pre-commit", "hook s"},
+		"a worktree":                 {"git config core.hooksPath h; git worktree add -q $PWD.tree -b new; cd $PWD.tree", "hook h/pre-commit"},
+		"a setting by ~USER":         {"git config core.hooksPath '~dev'/${PWD##*/}/h", "hook h/pre-commit"},
+		"GIT_CONFIG_GLOBAL":          {"export GIT_CONFIG_GLOBAL=$PWD.global; git config --global core.hooksPath h", "hook h/pre-commit"},
+		"a worktree's settings":      {"git config extensions.worktreeConfig true", "config .git/config.worktree"},
+		"new settings of a worktree": {"", "git config extensions.worktreeConfig true; config .git/config.worktree"},
+		"a removed copy":             {"", "for i in $(seq 50); do rm -f .git/hooks/.config; config .git/config; done"},
+		"a new submodule": {"", `git -c protocol.file.allow=always submodule -q add $PWD a/b/sub
+			hook monitor; git -C a/b/sub config core.fsmonitor $PWD/monitor`},
+		"a new repository": {"", `git init -q a/b/sub; git -C a/b/sub commit -q --allow-empty -m x; git add a 2> /dev/null
 			hook monitor; git -C a/b/sub config core.fsmonitor $PWD/monitor`},
 		"a closed directory": {"", `git init -q a/b/sub; git -C a/b/sub commit -q --allow-empty -m x; git add a 2> /dev/null
 			hook monitor; git -C a/b/sub config core.fsmonitor $PWD/monitor; chmod 111 a`},
@@ -72,7 +84,11 @@ func (d desk) testStrictHooks(t *testing.T) {
 				$start sh -c "$0; echo ran"; git status > /dev/null; git commit -q --allow-empty -m second; rm ~/planted && echo planted; done; true`
 			cmd := d.shell(t, "-c", script, plant+c.job)
 			cmd.Env = append(cmd.Env, "GIT_AUTHOR_NAME=dev", "GIT_COMMITTER_NAME=dev", "EMAIL=dev@example.com")
-			out, _ := wantStatus(t, cmd, 0)
+			out, messages := wantStatus(t, cmd, 0)
+			if slices.Contains(onlyNamed, name) {
+				netlab.Contains(t, messages, `sub/.git/config" could make git start programs`)
+				return
+			}
 			wantText(t, out, "ran", "planted", "ran")
 		})
 	}
@@ -96,9 +112,9 @@ func (d desk) testStrictEverydayGit(t *testing.T) {
 		{"another work tree", strict + "mkdir x; strict git config core.worktree ../x; git config core.worktree", 1, ""},
 		{"a new remote", strict + "strict sh -c 'git remote add fork ~/origin.git; git push -qu fork HEAD:fork'; git config branch.main.merge", 0, "heads/main"},
 		{"a linked worktree", "cd linked; mknetd run --strict git commit -q --allow-empty -m linked; git log -1 --format=%s", 0, "linked"},
-		{"a forged worktree", "mkdir forged; cd forged; cp ../linked/.git .; mknetd run --strict touch ../clone/.git/new; ls ../clone/.git/new", 2, "dropped"},
+		{"a forged worktree", "mkdir forged; cd forged; cp ../linked/.git .; mknetd run --strict touch ../clone/.git/new; ls ../clone/.git/new", 2, "Read-only"},
 		{"a refused key", strict + "strict git config core.pager job; cat ~/said; git config core.pager", 1, "changes to core.pager"},
 		{"a path as the remote", strict + "strict git config branch.main.remote deep; git config branch.main.remote", 0, "origin"},
-		{"a rebase", strict + "! strict git rebase -q --root -x false -x 'touch ~/planted'; cat ~/said", 0, `git-rebase-todo" is new`},
+		{"a rebase", strict + "! strict git rebase -q --root -x false -x 'touch ~/planted'; cat ~/said", 0, `git-rebase-todo" could make git start`},
 	})
 }

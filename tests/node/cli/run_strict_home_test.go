@@ -2,13 +2,9 @@ package cli
 
 import (
 	"fmt"
-	"os/exec"
 	"regexp"
 	"slices"
-	"syscall"
 	"testing"
-
-	"golang.org/x/sys/unix"
 
 	"mknet/tests/lab/netlab"
 )
@@ -16,38 +12,25 @@ import (
 func (d desk) testStrictHome(t *testing.T) {
 	d.do(t, "mkdir -p project .tool .cache; echo old > .tool.json; echo host > log")
 	const save = `sh -ec 'cd; mkdir .tool.json.lock; echo new > .tool.json.new; mv .tool.json.new .tool.json; rmdir .tool.json.lock'`
-	dropped := fmt.Sprintf("old\nmknetd: note: dropped the command's changes to %s. To keep them, add --allow-write %[1]s\n", d.home+"/.tool.json")
+	dropped := fmt.Sprintf("old\nmknetd: note: dropped the command's changes to %s/.tool.json. They stay in %[1]s/.local/state/mknet/", d.home)
 	d.play(t, []scene{
 		{"dropped", inProject + "strict " + save + "; cat ~/.tool.json", 0, dropped},
 		{"lock and rename", inProject + "strict --allow-write ~/.tool.json " + save + " 2>&1; cat ~/.tool.json", 0, "new\n"},
 		{"caches do not count", inProject + `echo "<$(strict sh -ec 'cd; mkdir -p .m2/repository/a .cache/b; : <> log' 2>&1)>"`, 0, "<>"},
 		{"a new path", inProject + `strict --allow-write ~/.new/tool sh -ec 'mkdir -p ~/.new/tool; umask 077; : > ~/.new/tool/key'
 			stat -c %a ~/.new/tool/key`, 0, "600"},
-		{"a link in its place", inProject + "strict --allow-write ~/.link ln -s .profile ~/.link", 125, "are lost"},
+		{"a link in its place", inProject + "strict --allow-write ~/.link ln -s .profile ~/.link", 125, "cannot keep"},
 		{"a shared log", inProject + `strict --allow-write ~/log sh -c 'echo one >> ~/log; until [ -e go ]; do sleep 0.02; done; echo two >> ~/log' &
-			until grep -q one ~/log; do sleep 0.02; done; echo outside >> ~/log; touch go; wait; cat ~/log`, 0, "host\none\noutside\ntwo\n"},
+			until grep -q one ~/log; do sleep 0.02; done; echo outside >> ~/log; touch go; wait $!; echo $?
+			cat ~/log ~/.local/state/mknet/*/home/log`, 0, "125\nhost\none\noutside\nhost\none\ntwo\n"},
 		{"only the host appends", inProject + `echo host > ~/log; strict --allow-write ~/log sh -c 'touch begun; until [ -e over ]; do sleep 0.02; done' &
 			until [ -e begun ]; do sleep 0.02; done; echo more >> ~/log; touch over; wait; wc -l < ~/log`, 0, "2\n"},
 		{"a cache on another disk", inProject + "sudo install -d -o dev /run/disk; ln -s /run/disk ~/.npm; strict touch ~/.npm/a; ls -A ~/.npm/ | wc -l", 0, "0\n"},
-		{"no home", "cd project; sudo env -u SUDO_UID mknetd run --strict sh -c 'touch ~/file'", 0, "write to the working directory"},
+		{"no home", "cd project; sudo env -u SUDO_UID mknetd run --strict sh -c 'touch ~/file'", 0, "stay in /var/tmp/mknet/65534/"},
 	})
 	netlab.Shell(t, fmt.Sprintf("cd %s; mkdir 'a mount'; mount -t tmpfs -o uid=%d test 'a mount'; echo below > 'a mount/file'", d.home, devID))
 	defer netlab.Run(t, "umount", d.home+"/a mount")
 	d.play(t, []scene{{"a mount in the home", inProject + `strict sh -ec 'cd ~/a?mount; cat file; rm file'; cat ~/a?mount/file`, 0, "below\nbelow\n"}})
-
-	t.Log("the layer is in stateDir, and is gone after SIGKILL to all processes")
-	onDisk := func() string { return netlab.Shell(t, "find "+d.Dir+"/state/layers -mindepth 1 -printf '%f\\n'") }
-	job := exec.CommandContext(within(t), d.Daemon, "run", "-u", "dev", "--strict", "sh", "-c",
-		"touch ~/private; echo started; read x")
-	job.Dir = d.home + "/project"
-	job.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	in, await := watch(t, job)
-	defer in.Close()
-	await("started")
-	netlab.Contains(t, onDisk(), "private")
-	netlab.Must(t, unix.Kill(-job.Process.Pid, unix.SIGKILL))
-	_ = job.Wait()
-	netlab.Shell(t, "timeout 120 sh -c 'while [ -n \"$(ls "+d.Dir+"/state/layers)\" ]; do sleep 0.1; done'")
 }
 
 // readEveryWay prints the files below its arguments, by each way that a command has to them.
@@ -58,11 +41,11 @@ const readEveryWay = `sh -c 'exec 2> /dev/null; for p; do p=$(realpath $p)
 
 func (d desk) testStrictHiding(t *testing.T) {
 	d.do(t, `mkdir -p project .keys .aws .ssh; echo SECRET1 > .keys/one; echo SECRET2 > project/.env; echo SECRET3 > .aws/credentials
-		echo SECRET4 > .ssh/id; echo known > .ssh/known_hosts; ln .keys/one project/copy; ln -s .keys keys`)
+		echo SECRET4 > .ssh/id; echo known > .ssh/known_hosts; ln -s .keys keys`)
 	netlab.Shell(t, "mkdir /run/second; mount --bind "+d.home+" /run/second")
 	defer netlab.Run(t, "umount", "/run/second")
 	const variables = inProject + "export GH_TOKEN=SECRET5 DATABASE_URL=postgres://a:SECRET6@db MY_API_KEY=kept; "
-	const paths = "~/.keys ~/keys/one .env copy ~/.aws ~/.ssh /run/second/.keys /run/second/project/.env"
+	const paths = "~/.keys ~/keys/one .env ~/.aws ~/.ssh /run/second/.keys /run/second/project/.env"
 	out := d.do(t, variables+"strict --hide ~/keys --hide-secrets --allow-env MY_API_KEY "+readEveryWay+paths)
 	if found := regexp.MustCompile(`SECRET\d`).FindAllString(out, -1); found != nil {
 		t.Errorf("the command has read %v", slices.Compact(found))
@@ -74,6 +57,7 @@ func (d desk) testStrictHiding(t *testing.T) {
 		{"the whole home", inProject + "strict --hide ~ sh -c 'ls -A ~; echo end; touch new'", 0, "project\nend"},
 		{"a replaced file", inProject + `strict --hide .env sh -c 'touch up; until [ -e replaced -a ! -s .env ]; do sleep 0.02; done' &
 			until [ -e up ]; do sleep 0.02; done; sed -i s/2/7/ .env; touch replaced; wait`, 0, "could read it for a moment"},
+		{"a hard link", inProject + "ln ~/.keys/one copy; strict --hide ~/keys true; rm copy", 0, ".keys/one: the command can read this by a hard link"},
 		{"a typo", inProject + "strict --hide ~/.kyes true", 125, "no such file"},
 		{"the project", inProject + "strict --hide . true", 125, "is a writable path"},
 		{"without --strict", "mknetd run --hide .keys true", 125, "need --strict"},

@@ -58,7 +58,7 @@ func (d desk) testStrictWrites(t *testing.T) {
 		{"named paths", inProject + `mkdir ~/.cache/tool; strict --allow-write ../other/file --allow-write ~/.cache/tool \
 			sh -c 'echo kept | tee ../other/file > ~/.cache/tool/f'; cat ../other/file ~/.cache/tool/f`, 0, "kept\nkept"},
 		{"private places", inProject + "TMPDIR=~ strict sh -ec 'mktemp; touch /dev/shm/x; ls /tmp | wc -l; echo b >> ~/.cache/file; cat ~/.cache/file'", 0, "\n1\na\nb\n"},
-		{"no silent loss", inProject + "strict touch ~/.cargo/bin/new", 0, "--allow-write " + d.home + "/.cargo"},
+		{"no silent loss", inProject + "strict touch ~/.cargo/bin/new", 0, "changes to " + d.home + "/.cargo. They stay in"},
 		{"its own outputs", inProject + "strict sh -c 'echo one > /dev/stdout; echo two > /dev/fd/9' > ../out 9> ../ninth; cat ../out ../ninth", 0, "one\ntwo"},
 		{"its input", inProject + "strict sh -c 'echo more >> /dev/stdin' < ../.profile", 2, "Permission denied"},
 		{"a new key", inProject + "mknetd run keyctl add user a b @u && strict keyctl add user a c @u", 1, "add_key: Function not implemented"},

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/internal/lazyre"
-	"mknet/mknetd/internal/sandbox"
+	"mknet/mknetd/internal/sandbox/fspath"
 )
 
 // newFileMode is that of a shell's redirection. The umask takes its bits away.
@@ -49,7 +49,7 @@ func (c *Caller) Open(path string, flag int) (*os.File, error) {
 // openByRootsLinks follows no other user's symbolic link. An earlier command may have left one that
 // leads to root's files.
 func openByRootsLinks(path string, flag int) (*os.File, error) {
-	resolution, err := sandbox.Resolve(path)
+	resolution, err := fspath.Resolve(path)
 	if err != nil {
 		return nil, err
 	}

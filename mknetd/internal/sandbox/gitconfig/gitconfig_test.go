@@ -31,7 +31,7 @@ func TestNoProgramGetsThrough(t *testing.T) {
 			text += pieces[random.IntN(len(pieces))]
 		}
 		disarmed, _ := judge.Disarm(text)
-		merged, _ := judge.Merge(users, users, text)
+		merged := judge.Merge(users, users, text).Text
 		for _, result := range []string{disarmed, merged} {
 			if err := os.WriteFile(path, []byte(result), 0o600); err != nil {
 				t.Fatal(err)
@@ -47,9 +47,9 @@ func TestNoProgramGetsThrough(t *testing.T) {
 func TestMergeKeepsTheUsersChanges(t *testing.T) {
 	const first = "[remote \"o\"]\n\turl = u\n[branch \"old\"]\n\tremote = o\n"
 	const last = "[remote \"o\"]\n\turl = other\n[branch \"new\"]\n\tremote = o\n"
-	got, refused := Judge{}.Merge("# mine\n"+first+"[alias]\n\ts = status", first, last)
+	got := Judge{}.Merge("# mine\n"+first+"[alias]\n\ts = status", first, last)
 	const want = "# mine\n[remote \"o\"]\n\turl = u\n[alias]\n\ts = status\n[branch \"new\"]\n\tremote = o\n"
-	if got != want || strings.Join(refused, " ") != "remote.o.url" {
-		t.Errorf("got %q, refused %v", got, refused)
+	if got.Text != want || strings.Join(got.Refused, " ") != "remote.o.url" {
+		t.Errorf("got %+v", got)
 	}
 }

@@ -74,8 +74,8 @@ func (l Line) isHeader() bool { return strings.HasPrefix(strings.TrimSpace(l.tex
 // isStructure is true for a line that sets nothing.
 func (l Line) isStructure() bool { return l.isHeader() && l.plain || comment.MatchString(l.text) }
 
-// name is that of `git config`.
-func (l Line) name() string {
+// Name returns the name of a setting, as `git config` spells it.
+func (l Line) Name() string {
 	if l.Subsection == "" {
 		return l.Section + "." + l.Key
 	}

@@ -3,13 +3,14 @@ package secrets
 
 import (
 	"cmp"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"mknet/internal/lazyre"
 	"mknet/internal/workload"
+	"mknet/mknetd/internal/sandbox/fspath"
+	"mknet/mknetd/internal/sandbox/plan"
 )
 
 var (
@@ -32,8 +33,24 @@ var (
 	}
 )
 
-// Files returns the paths of the secrets. Most of them do not exist.
-func Files(env workload.Environment) (paths []string) {
+// Rows returns a row for each place of a secret. Their paths are not resolved, and most of them do not exist.
+func Rows(env workload.Environment, workingDir string) (rows []plan.Row) {
+	row := plan.Row{Kind: plan.Hidden, By: plan.Cover, Preset: true}
+	for _, path := range ofUser(env) {
+		row.Path = path
+		rows = append(rows, row)
+	}
+	row.OnlyFile = true // .env is also a usual name of Python's venv
+	for _, dir := range fspath.Upwards(workingDir) {
+		for _, name := range inProject {
+			row.Path = filepath.Join(dir, name)
+			rows = append(rows, row)
+		}
+	}
+	return rows
+}
+
+func ofUser(env workload.Environment) (paths []string) {
 	home := cmp.Or(env.Get("HOME"), "/nonexistent")
 	for _, name := range inHome {
 		paths = append(paths, filepath.Join(home, name))
@@ -44,17 +61,19 @@ func Files(env workload.Environment) (paths []string) {
 	for _, name := range pathVariables {
 		paths = append(paths, filepath.SplitList(env.Get(name))...)
 	}
-	for _, name := range inProject {
-		if info, err := os.Stat(name); err == nil && !info.IsDir() { // .env is also a usual name of Python's venv
-			paths = append(paths, name)
-		}
-	}
 	return paths
 }
 
-// Beside returns the files among the secrets that have none, and that ssh needs with an agent.
-func Beside(home string) []string {
-	return []string{filepath.Join(home, ".ssh/known_hosts"), filepath.Join(home, ".ssh/config")}
+// Beside returns the files among the secrets that have none, and that ssh and git need with an agent.
+func Beside(home string) (paths []string) {
+	dir := filepath.Join(home, ".ssh")
+	for _, e := range fspath.Entries(fspath.Resolved(dir)) {
+		isPublic := strings.HasSuffix(e.Name(), ".pub") && e.Type().IsRegular()
+		if isPublic || slices.Contains([]string{"known_hosts", "config", "allowed_signers"}, e.Name()) {
+			paths = append(paths, filepath.Join(dir, e.Name()))
+		}
+	}
+	return paths
 }
 
 var (

@@ -1,7 +1,8 @@
-package sandbox
+package fspath
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -86,13 +87,23 @@ func walk(path string) (Resolution, error) {
 	return resolution, nil
 }
 
-// openPath opens a resolved path for calls that mount. It fails if a directory on the way has
-// become a symbolic link meanwhile.
-func openPath(path string) (*os.File, error) {
-	how := unix.OpenHow{Flags: unix.O_PATH | unix.O_NOFOLLOW | unix.O_CLOEXEC, Resolve: unix.RESOLVE_NO_SYMLINKS}
-	fd, err := unix.Openat2(unix.AT_FDCWD, path, &how)
+// Resolved follows the symbolic links in a path, as far as it exists.
+func Resolved(path string) string {
+	if resolution, err := Resolve(path); err == nil && path != "" {
+		return resolution.End
+	}
+	return path
+}
+
+// Open opens a resolved path. It fails if a directory on the way has become a symbolic link meanwhile.
+func Open(dir int, path string, flags uint64) (*os.File, error) {
+	how := unix.OpenHow{Flags: flags | unix.O_NOFOLLOW | unix.O_CLOEXEC, Resolve: unix.RESOLVE_NO_SYMLINKS}
+	fd, err := unix.Openat2(dir, path, &how)
 	if err != nil {
 		return nil, &os.PathError{Op: "open", Path: path, Err: err}
 	}
 	return os.NewFile(uintptr(fd), path), nil
 }
+
+// Of returns a path that leads to an open file, even if a mount has covered it.
+func Of(file *os.File) string { return fmt.Sprint("/proc/self/fd/", file.Fd()) }

@@ -1,15 +1,12 @@
-package sandbox
+package gitguard
 
 import (
-	"fmt"
-	"io"
-	"os"
+	"os/user"
 	"path/filepath"
 	"slices"
 	"strings"
 
-	"golang.org/x/sys/unix"
-
+	"mknet/mknetd/internal/sandbox/fspath"
 	"mknet/mknetd/internal/sandbox/gitconfig"
 )
 
@@ -18,6 +15,7 @@ type gitConfig struct {
 	files     []string // with all includes, also missing ones
 	hooks     []string // core.hooksPath
 	workTrees []string // core.worktree
+	remotes   []string // the URLs
 }
 
 // maxGitConfigs bounds a circle of includes through symbolic links.
@@ -32,7 +30,7 @@ func readGitConfig(home string, paths ...string) gitConfig {
 }
 
 func (c *gitConfig) read(home, path string) {
-	for _, line := range gitconfig.Parse(readSmall(path)) {
+	for _, line := range gitconfig.Parse(fspath.ReadSmall(path)) {
 		value := line.Value
 		if value == "" {
 			continue
@@ -42,6 +40,8 @@ func (c *gitConfig) read(home, path string) {
 			c.hooks = append(c.hooks, value)
 		case "core.worktree":
 			c.workTrees = append(c.workTrees, value)
+		case "remote.url", "remote.pushurl":
+			c.remotes = append(c.remotes, strings.TrimPrefix(value, "file://"))
 		case "include.path", "includeif.path":
 			if included := gitPath(home, filepath.Dir(path), value); !slices.Contains(c.files, included) {
 				c.files = append(c.files, included)
@@ -53,33 +53,32 @@ func (c *gitConfig) read(home, path string) {
 // gitPath completes a path from one of git's files.
 func gitPath(home, base, path string) string {
 	path = strings.TrimSpace(path)
-	if rest, ok := strings.CutPrefix(path, "~/"); ok {
+	if rest, ok := strings.CutPrefix(path, "~"); ok {
+		name, rest, _ := strings.Cut(rest, "/")
+		if other, err := user.Lookup(name); err == nil {
+			home = other.HomeDir
+		} // else it may be the command's own user, from a directory service
 		return filepath.Join(home, rest)
 	}
 	if filepath.IsAbs(path) {
 		return path
 	}
-	return filepath.Join(resolved(base), path)
+	return filepath.Join(fspath.Resolved(base), path)
 }
 
-const maxSmallBytes = 1 << 20
+// settingOf returns the last value of a setting in one file.
+func settingOf(path, name string) (value string, isSet bool) {
+	for _, line := range gitconfig.Parse(fspath.ReadSmall(path)) {
+		if line.Name() == name {
+			value = line.Value
+			isSet = true
+		}
+	}
+	return value, isSet
+}
 
-// readSmall returns the beginning of a regular file. It opens no pipe, device or file of /proc, which
-// could block. Root reads here, so the text must reach no user.
-func readSmall(path string) string {
-	handle, err := os.OpenFile(path, unix.O_PATH, 0)
-	if err != nil {
-		return ""
-	}
-	defer handle.Close()
-	if info, err := handle.Stat(); err != nil || !info.Mode().IsRegular() || info.Size() == 0 {
-		return ""
-	}
-	file, err := os.Open(fmt.Sprint("/proc/self/fd/", descriptor(handle)))
-	if err != nil {
-		return ""
-	}
-	defer file.Close()
-	text, _ := io.ReadAll(io.LimitReader(file, maxSmallBytes)) // a part serves too
-	return string(text)
+// readsWorktreeConfig reports whether git reads the file config.worktree of a Git directory.
+func readsWorktreeConfig(dir string) bool {
+	value, isSet := settingOf(commonDir(dir)+"/config", "extensions.worktreeconfig")
+	return isSet && value != "false"
 }

@@ -1,0 +1,92 @@
+package sandbox
+
+import (
+	"io/fs"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/prometheus/procfs"
+	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/sandbox/fspath"
+	"mknet/mknetd/internal/sandbox/plan"
+)
+
+// withAliases adds a row for each other place at which the host's mounts show a hidden path.
+func withAliases(hidden []plan.Row, mounts []*procfs.MountInfo) []plan.Row {
+	for _, r := range hidden {
+		for _, alias := range aliasesOf(r.Path, mounts) {
+			r.Path = alias
+			hidden = append(hidden, r)
+		}
+	}
+	return hidden
+}
+
+// aliasesOf returns the other places of a path, or of a part of it. The path need not exist.
+func aliasesOf(path string, mounts []*procfs.MountInfo) (aliases []string) {
+	for _, own := range mounts {
+		if !fspath.Within(path, own.MountPoint) {
+			continue
+		}
+		inSystem := filepath.Join(own.Root, strings.TrimPrefix(path, own.MountPoint))
+		for _, m := range mounts {
+			alias := m.MountPoint
+			same := path
+			switch {
+			case m.MajorMinorVer != own.MajorMinorVer || m == own:
+				continue
+			case fspath.Within(inSystem, m.Root):
+				alias = filepath.Join(alias, strings.TrimPrefix(inSystem, m.Root))
+			case fspath.Within(m.Root, inSystem):
+				same = filepath.Join(same, strings.TrimPrefix(m.Root, inSystem))
+			default:
+				continue
+			}
+			if fspath.VersionOf(fspath.Nearest(alias)).Inode == fspath.VersionOf(fspath.Nearest(same)).Inode { // no mount covers either
+				aliases = append(aliases, alias)
+			}
+		}
+	}
+	return aliases
+}
+
+// mostLinkChecks bounds the delay of a start, for each hidden directory.
+const mostLinkChecks = 2000
+
+// warnOfHardLinks names the hidden files that have a name elsewhere. That name stays visible: pnpm and a local clone
+// share a project's own files in this way.
+func warnOfHardLinks(hidden []string) {
+	found := map[inode]uint64{}
+	open := map[inode]string{}
+	for _, top := range fspath.Outermost(hidden) {
+		left := mostLinkChecks
+		_ = filepath.WalkDir(top, func(path string, _ fs.DirEntry, _ error) error { // it goes on after errors
+			left--
+			if left < 0 {
+				return filepath.SkipAll
+			}
+			if s, err := statOf(path); err == nil && s.Mode&unix.S_IFMT == unix.S_IFREG {
+				id := inodeIn(s)
+				found[id]++
+				open[id] = path
+				if found[id] >= uint64(s.Nlink) {
+					delete(open, id)
+				}
+			}
+			return nil
+		})
+	}
+	if len(open) > 0 {
+		warn(quote.Some(slices.Sorted(maps.Values(open))) + ": the command can read this by a hard link elsewhere")
+	}
+}
+
+func inodeIn(s unix.Statx_t) inode {
+	return inode{Device: unix.Mkdev(s.Dev_major, s.Dev_minor), Number: s.Ino}
+}
+
+type inode = fspath.Inode

@@ -1,0 +1,150 @@
+package sandbox
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/sandbox/fspath"
+	"mknet/mknetd/internal/sandbox/plan"
+)
+
+// row is a row of the plan, with its state.
+type row struct {
+	plan.Row
+	tree      *os.File // from prepare, until it is attached
+	isApplied bool
+	first     map[string]fspath.Version // see versionsOf
+	warning   string                    // for the end, because the terminal is the command's
+
+	cover inode     // of a hidden path
+	kept  *keptFile // of a file that is copied back
+	made  []string  // the placeholder, after the new directories above it
+	lock  *os.File  // of the placeholder
+}
+
+func (r *row) wrap(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("make %q %s: %w", r.Path, r.Kind, err)
+}
+
+// apply makes a row hold, and does nothing if it does. It runs at the start, and after each event: the kernel drops a
+// mount if another mount namespace replaces its file, as the user's editor does.
+func (f *files) apply(r *row) (err error) {
+	if r.Via != "" && r.By != plan.Warn {
+		err = f.pinWay(r.Via)
+	}
+	switch r.By {
+	case plan.Bind, plan.Fresh, plan.Overlay:
+		err = errors.Join(err, f.attachRow(r))
+	case plan.Guard:
+		err = errors.Join(err, protect(r.Via))
+	case plan.Copy:
+		err = errors.Join(err, f.lendCopy(r))
+	case plan.Cover, plan.Seal:
+		err = errors.Join(err, hide(r))
+	case plan.CopyBack:
+		err = errors.Join(err, f.keep(r))
+	case plan.Rename:
+		if path, found := firstObstacle(r.Path); found {
+			r.warning = fspath.MoveAside(path, r.Danger)
+		}
+	case plan.Warn:
+		if r.Kind == plan.Hidden && isSecret(r.Row) && f.hasChanged(r) {
+			r.warning = fmt.Sprintf("%q was written while the command ran, and was not hidden from it", r.Path)
+		}
+	case plan.Pin, plan.Whiteout: // a whiteout is part of its overlay
+	}
+	r.isApplied = true
+	return r.wrap(err)
+}
+
+// attachRow mounts the prepared tree. If the host has replaced a directory of hooks, the new one gets a guard.
+func (f *files) attachRow(r *row) error {
+	if r.isApplied && isMountPoint(unix.AT_FDCWD, r.Path) {
+		return nil
+	}
+	if r.isApplied {
+		r.By = plan.Guard
+		return protect(r.Via)
+	}
+	var err error
+	create := func() error { return makeMountPoint(r.Path, isDirectory(r.tree)) }
+	switch {
+	case fspath.Exists(r.Path):
+	case fspath.Within(r.Path, f.facts.Tmp): // the user's layer must have no files of root
+		err = f.asUser(create)
+	case fspath.WithinAny(r.Path, []string{"/dev", plan.OwnDir}):
+		err = create()
+	}
+	if r.By == plan.Fresh && r.Variable != "" {
+		_, rest := splitHome(f.command.Env, r.Variable)
+		f.command.Env = f.command.Env.With(r.Variable, r.Path+rest)
+	}
+	return errors.Join(err, attach(r.tree, r.Path))
+}
+
+// lendCopy mounts a symbolic link to the copy on the user's file. git follows that link, also with its lock and its
+// rename. A file .git is written in place, so its copy is mounted itself.
+func (f *files) lendCopy(r *row) error {
+	isCovered := r.isApplied && isMountPoint(unix.AT_FDCWD, r.Path)
+	if isCovered && fspath.Exists(r.CopyAt) || !isCovered && !fspath.Exists(r.Path) {
+		return nil
+	}
+	err := f.git.Lend(r.Row)
+	hasLostLayer := errors.Is(err, unix.EROFS) || errors.Is(err, unix.ENOENT) // only the host can cause that
+	if err != nil && (!r.isApplied || hasLostLayer) {
+		if isCovered {
+			unmount(r.Path)
+		}
+		r.By = plan.Guard
+		return protect(r.Via)
+	}
+	if isCovered {
+		return err
+	}
+	if filepath.Base(r.Path) == ".git" {
+		return bindAlone(r.CopyAt, r.Path)
+	}
+	scratch, err := newScratch()
+	if err != nil {
+		return err
+	}
+	target := strings.TrimPrefix(r.CopyAt, filepath.Dir(r.Path)+"/") // so that a copy of the repository has its own
+	return errors.Join(os.Symlink(target, scratch+"/link"), bindAlone(scratch+"/link", r.Path))
+}
+
+// firstObstacle returns the path if it exists, or a symbolic link on the way to it.
+func firstObstacle(path string) (_ string, found bool) {
+	handle, err := openPath(path)
+	if errors.Is(err, unix.ELOOP) {
+		return firstObstacle(filepath.Dir(path))
+	}
+	if err != nil {
+		return "", false
+	}
+	handle.Close()
+	return path, true
+}
+
+// versionsOf describes the host's file of a row, or its directory with the entries.
+func (f *files) versionsOf(r *row) map[string]fspath.Version {
+	if r.Kind == plan.Hidden {
+		return map[string]fspath.Version{".": fspath.VersionOf(f.onHost(r.Path))}
+	}
+	path := f.onHost(fspath.Resolved(r.Via))
+	versions := map[string]fspath.Version{".": fspath.VersionOf(path)}
+	for _, e := range fspath.Entries(path) {
+		versions[e.Name()] = fspath.VersionOf(path + "/" + e.Name())
+	}
+	return versions
+}
+
+func (f *files) hasChanged(r *row) bool { return !maps.Equal(f.versionsOf(r), r.first) }

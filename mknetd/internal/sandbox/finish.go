@@ -1,0 +1,95 @@
+package sandbox
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"mknet/mknetd/internal/sandbox/fspath"
+	"mknet/mknetd/internal/sandbox/plan"
+)
+
+// finish copies back what lasts, and names what does not. All processes of the command must have ended. It prints only
+// after the last copy, because standard error can be closed or full.
+func (f *files) finish() error {
+	f.mu.Lock() // for good, so that no guard comes back
+	warnings := f.finishGuards()
+	var errs []error
+	if f.git != nil {
+		more, err := f.git.Finish()
+		warnings = append(warnings, more...)
+		errs = append(errs, err)
+	}
+	needed := f.namedCaches()
+	for _, r := range f.mounts {
+		if r.By != plan.CopyBack {
+			continue
+		}
+		err := f.copyBack(r)
+		needed[r.Path] = err != nil
+		if err != nil {
+			errs = append(errs, fmt.Errorf("cannot keep the command's changes to %q: %w", r.Path, err))
+		}
+	}
+	for _, m := range f.mirrors {
+		errs = append(errs, m.copyToHost(&f.command.User))
+	}
+	warn(warnings...)
+	f.release(needed)
+	return errors.Join(errs...)
+}
+
+// finishGuards applies the guards for the last time, takes the copies away, and returns the warnings.
+func (f *files) finishGuards() (warnings []string) {
+	for _, r := range f.guards {
+		if r.Kind == plan.Hidden || r.Kind == plan.Absent {
+			_ = f.apply(r) // only its warning still counts
+		}
+		isWatched := r.Kind != plan.Hidden && (r.By == plan.Guard || r.By == plan.Warn)
+		if isWatched && f.hasChanged(r) {
+			r.warning = plan.HasChanged(r.Via)
+		}
+		if r.warning != "" && !slices.Contains(warnings, r.warning) {
+			warnings = append(warnings, r.warning)
+		}
+		if r.By == plan.Copy {
+			unmount(r.Path)
+		}
+	}
+	return warnings
+}
+
+// namedCaches marks the caches that a variable has moved within the home as not needed.
+func (f *files) namedCaches() (needed map[string]bool) {
+	needed = map[string]bool{}
+	for _, r := range f.facts.Homes {
+		isCache := strings.Contains(strings.ToUpper(r.Variable), "CACHE")
+		if isCache && r.Path != f.facts.Homes[0].Path && r.Path != f.facts.Tmp {
+			needed[r.Path] = false
+		}
+	}
+	return needed
+}
+
+// release removes the placeholders, and ends the store. It also follows a failed start.
+func (f *files) release(needed map[string]bool) {
+	if f.store == nil {
+		return
+	}
+	for _, r := range slices.Backward(f.guards) {
+		f.removePlaceholder(r)
+	}
+	if slices.ContainsFunc(f.mounts, func(r *row) bool { return fspath.Within(filepath.Dir(r.Path), f.facts.Tmp) }) {
+		for _, path := range append(slices.Collect(maps.Values(f.pinned)), f.facts.Tmp) {
+			unmount(path) // the layer of /tmp has mount points, which nobody could delete
+		}
+	}
+	_ = f.asUser(func() error { // else the next command's sweep does it
+		f.store.Finish(needed, os.Stderr)
+		return nil
+	})
+}

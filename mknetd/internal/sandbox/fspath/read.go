@@ -1,0 +1,94 @@
+package fspath
+
+import (
+	"io"
+	"os"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// Exists reports whether a path leads to a file.
+func Exists(path string) bool { return unix.Access(path, unix.F_OK) == nil }
+
+// Nearest returns an absolute path if it exists, or else the nearest directory above it that does.
+func Nearest(path string) string {
+	for len(path) > 1 && !Exists(path) {
+		path = filepath.Dir(path)
+	}
+	return path
+}
+
+// Entries lists a directory. It lists nothing for a symbolic link, which could lead to the whole disk.
+func Entries(dir string) []os.DirEntry {
+	opened, err := os.OpenFile(dir, unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
+	if err != nil {
+		return nil
+	}
+	defer opened.Close()
+	entries, _ := opened.ReadDir(0) // a part serves too
+	return entries
+}
+
+// Subdirectories returns the paths of the directories among the Entries.
+func Subdirectories(dir string) (paths []string) {
+	for _, e := range Entries(dir) {
+		if e.IsDir() {
+			paths = append(paths, filepath.Join(dir, e.Name()))
+		}
+	}
+	return paths
+}
+
+const maxSmallBytes = 1 << 20
+
+// ReadWhole returns the text of a small regular file. It opens no pipe, device or file of /proc, which could block.
+// Of a large file it returns the beginning, and false.
+func ReadWhole(path string) (text string, isWhole bool) {
+	handle, err := os.OpenFile(path, unix.O_PATH, 0)
+	if err != nil {
+		return "", false
+	}
+	defer handle.Close()
+	info, err := handle.Stat()
+	if err != nil || !info.Mode().IsRegular() {
+		return "", false
+	}
+	if info.Size() == 0 {
+		return "", true
+	}
+	file, err := os.Open(Of(handle))
+	if err != nil {
+		return "", false
+	}
+	defer file.Close()
+	read, err := io.ReadAll(io.LimitReader(file, maxSmallBytes))
+	return string(read), err == nil && len(read) < maxSmallBytes
+}
+
+// ReadSmall is ReadWhole for a caller that can use a part.
+func ReadSmall(path string) string {
+	text, _ := ReadWhole(path)
+	return text
+}
+
+// Tick bounds the step of the clock for files. Two writes within it can leave the same Version.
+const Tick = 20 * time.Millisecond
+
+// Inode identifies a file.
+type Inode struct{ Device, Number uint64 }
+
+// Version changes with each write. A user cannot set the ctime back.
+type Version struct {
+	Inode
+	Size    int64
+	Changed unix.Timespec
+}
+
+// VersionOf returns the zero Version for a missing file.
+func VersionOf(path string) Version {
+	var s unix.Stat_t
+	_ = unix.Stat(path, &s) // s stays zero
+	return Version{Inode{s.Dev, s.Ino}, s.Size, s.Ctim}
+}

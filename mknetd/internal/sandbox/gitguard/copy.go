@@ -1,0 +1,132 @@
+package gitguard
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/sandbox/fspath"
+	"mknet/mknetd/internal/sandbox/gitconfig"
+	"mknet/mknetd/internal/sandbox/plan"
+)
+
+// configCopy is the command's copy of a repository's configuration, or of a pointer to a repository.
+type configCopy struct {
+	private string
+	first   string // the user's text at the start
+	lent    string // the text that the command has got last
+}
+
+// Lend writes the copy of a row, or writes it again if the command has deleted it. If the command has not changed the
+// copy, it gets the user's latest text.
+func (g *Guard) Lend(row plan.Row) error {
+	return g.job.AsUser(func() error {
+		users, isWhole := fspath.ReadWhole(g.job.Host + row.Path)
+		if !isWhole {
+			return fs.ErrInvalid
+		}
+		c := cmp.Or(g.copies[row.Path], &configCopy{private: row.CopyAt, first: users})
+		lent := c.lent
+		err := editLocked(c.private, 0, func(text string) string {
+			if text != "" && text != c.lent && g.copies[row.Path] != nil {
+				return text
+			}
+			lent = users
+			return users
+		})
+		if err == nil {
+			c.lent = lent
+			g.copies[row.Path] = c
+		}
+		return err
+	})
+}
+
+// carryBack merges a copy into the user's file. It leaves the copy in its layer unless all changes have arrived.
+func (g *Guard) carryBack(path string, c *configCopy) error {
+	judge := g.judge(filepath.Dir(path))
+	users, isWhole := fspath.ReadWhole(g.job.Host + path)
+	if !isWhole || users != c.first && len(judge.Merge(users, c.first, users).Refused) > 0 {
+		g.warn("%s", plan.HasChanged(path)) // the command could write to it until the mount was back
+	}
+	last, isWhole := fspath.ReadWhole(c.private)
+	if !isWhole {
+		return nil
+	}
+	if last != c.lent && filepath.Base(path) == ".git" {
+		g.warn("dropped the command's change to %s", quote.Word(path))
+		return nil
+	}
+	var merged gitconfig.Merged
+	var err error
+	if last != c.lent {
+		judge.HasUnsafeWorktree = g.hasUnsafeWorktree(filepath.Dir(path))
+		merged = judge.Merge(users, c.lent, last)
+	}
+	if last != c.lent && merged.Text != users {
+		err = editLocked(g.job.Host+path, lockPatience, func(users string) string {
+			merged = judge.Merge(users, c.lent, last)
+			return merged.Text
+		})
+	}
+	if len(merged.Refused) > 0 {
+		g.warn("dropped the command's changes to %s in %s. If you want them, repeat them outside",
+			quote.Some(merged.Refused), quote.Word(path))
+	}
+	switch {
+	case err != nil:
+		return fmt.Errorf("cannot keep the command's changes to %q: %w", path, err)
+	case len(merged.Conflicts) > 0:
+		return fmt.Errorf("%s in %q has also changed outside", quote.Some(merged.Conflicts), path)
+	case len(merged.Refused) == 0:
+		_ = os.Remove(c.private) // else it only stays in the layer
+	}
+	return nil
+}
+
+// lockPatience outlasts another writer of a configuration, but not the lock of a killed git.
+const lockPatience = 2 * time.Second
+
+// editLocked changes a file under git's lock. A missing file has no text.
+func editLocked(path string, patience time.Duration, edit func(text string) string) error {
+	lock, err := takeLock(path+".lock", patience)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	text, isWhole := fspath.ReadWhole(path)
+	if info, statErr := os.Stat(path); statErr == nil && isWhole {
+		err = lock.Chmod(info.Mode().Perm())
+	} else if statErr == nil {
+		err = errors.New("it is too large, or no regular file")
+	}
+	if err == nil {
+		_, err = lock.WriteString(edit(text))
+	}
+	if err == nil {
+		err = os.Rename(lock.Name(), path)
+	}
+	if err != nil {
+		return errors.Join(cmp.Or(errors.Unwrap(err), err), os.Remove(lock.Name()))
+	}
+	return nil
+}
+
+func takeLock(path string, patience time.Duration) (*os.File, error) {
+	deadline := time.Now().Add(patience)
+	for {
+		lock, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+		if err == nil {
+			return lock, nil
+		}
+		if !errors.Is(err, fs.ErrExist) || time.Now().After(deadline) {
+			return nil, fmt.Errorf("make %s: %w", filepath.Base(path), errors.Unwrap(err))
+		}
+		time.Sleep(fspath.Tick)
+	}
+}

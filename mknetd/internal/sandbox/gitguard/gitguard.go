@@ -1,0 +1,73 @@
+// Package gitguard keeps a strict command from planting a program that the user's git would start later. It also keeps
+// the command from writing half of a repository into a layer.
+//
+// It mounts nothing. It supplies rows for the plan (rows.go), and a last step (Guard.Finish).
+package gitguard
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"syscall"
+	"time"
+
+	"mknet/internal/workload"
+	"mknet/mknetd/internal/sandbox/fspath"
+)
+
+// Job describes the command.
+type Job struct {
+	Env      workload.Environment
+	User     *syscall.Credential
+	Named    []string // the writable paths; the name of a repository's config ends its protection
+	Writable []string // the outermost of these, also missing ones
+	Host     string   // the prefix that leads to the host's paths, below all mounts of the command
+	AsUser   func(func() error) error
+}
+
+func (j Job) canWrite(path string) bool { return fspath.WithinAny(fspath.Resolved(path), j.Writable) }
+
+// Guard knows the repositories of a command.
+type Guard struct {
+	job     Job
+	began   time.Time
+	known   *search
+	indexes map[string]fspath.Version // by Git directory
+	copies  map[string]*configCopy    // by the path of the user's file
+	ignored []string                  // hidden files that git has ignored at the start
+
+	warnings []string
+}
+
+// New searches for the repositories. Call it before the command's mounts.
+func New(job Job) *Guard {
+	g := &Guard{
+		job:     job,
+		began:   time.Now().Add(-fspath.Tick),
+		known:   newSearch(job),
+		indexes: map[string]fspath.Version{},
+		copies:  map[string]*configCopy{},
+	}
+	for dir := range g.known.dirs {
+		g.indexes[dir] = fspath.VersionOf(dir + "/index")
+	}
+	return g
+}
+
+// Finish looks at what had no guard, and brings the harmless settings back. All processes of the command must have
+// ended, and the mounts of the copies must be gone.
+func (g *Guard) Finish() (warnings []string, err error) {
+	g.review() // first, because it asks what the user's own settings are
+	err = g.job.AsUser(func() (err error) {
+		for _, path := range slices.Sorted(maps.Keys(g.copies)) {
+			err = errors.Join(err, g.carryBack(path, g.copies[path]))
+		}
+		return err
+	})
+	return g.warnings, err
+}
+
+func (g *Guard) warn(format string, args ...any) {
+	g.warnings = append(g.warnings, fmt.Sprintf(format, args...))
+}

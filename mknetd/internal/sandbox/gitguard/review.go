@@ -1,0 +1,141 @@
+package gitguard
+
+import (
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/internal/lazyre"
+	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/sandbox/fspath"
+)
+
+var rebaseCommand = lazyre.New(`(?m)^\s*(x|exec)\s`)
+
+// review looks at the files that had no guard. The kernel does not tell who wrote a file, and the user may have worked
+// beside the command. So review only warns, unless the user's git cannot have made a file.
+func (g *Guard) review() {
+	now := newSearch(g.job)
+	maps.Copy(now.modules, g.known.modules)
+	for tree := range maps.Clone(now.modules) {
+		now.addWorkTree(tree)
+	}
+	for tree, dir := range maps.Clone(now.trees) {
+		if g.job.canWrite(dir) && fspath.VersionOf(dir+"/index") != g.indexes[fspath.Resolved(dir)] {
+			for _, inner := range g.reviewIndex(tree) {
+				now.addWorkTree(inner)
+			}
+		}
+	}
+	for _, tree := range slices.Sorted(maps.Keys(now.trees)) {
+		if g.known.trees[tree] == "" && g.job.canWrite(tree) {
+			g.reviewNewTree(tree, now)
+		}
+	}
+	for _, dir := range slices.Sorted(maps.Keys(now.dirs)) {
+		if g.job.canWrite(dir) && !now.isExempt(dir) {
+			g.reviewGitDir(dir)
+		}
+	}
+}
+
+// reviewNewTree disarms a submodule that the command has made. The user's `git submodule` would have registered it in
+// the real configuration, of which the command has only a copy.
+func (g *Guard) reviewNewTree(tree string, now *search) {
+	dir, isOurs := g.follow(tree, now.trees[tree])
+	if !isOurs {
+		g.warnIfChanged(tree + "/.git")
+		return
+	}
+	m := now.modules[tree]
+	config := fspath.Resolved(m.super + "/config")
+	_, isRegistered := settingOf(config, "submodule."+m.name+".url")
+	if g.copies[config] == nil || isRegistered || !g.isNew(dir) {
+		return
+	}
+	for _, path := range g.unsafeFiles(dir) {
+		g.disarm(path)
+	}
+}
+
+func (g *Guard) reviewGitDir(dir string) {
+	todo := dir + "/rebase-merge/git-rebase-todo"
+	if text, isWhole := fspath.ReadWhole(todo); !isWhole || rebaseCommand.MatchString(text) {
+		g.warnIfChanged(todo)
+	}
+	if g.known.dirs[dir] != "" {
+		g.reviewWorktreeConfig(dir)
+		return
+	}
+	for _, path := range g.unsafeFiles(dir) {
+		if g.hasChanged(path) || g.isNew(dir) {
+			g.warnOf(path)
+		}
+	}
+}
+
+// reviewWorktreeConfig looks at a new config.worktree. The user's git writes one only if it also reads it.
+func (g *Guard) reviewWorktreeConfig(dir string) {
+	path := dir + "/config.worktree"
+	switch {
+	case g.copies[path] != nil, !g.hasChanged(path), !g.isUnsafeConfig(path):
+	case readsWorktreeConfig(dir):
+		g.warnOf(path)
+	default:
+		g.warn("%s", fspath.MoveAside(path, danger))
+	}
+}
+
+func (g *Guard) warnOf(path string) {
+	g.warn("%q %s, and the command may have written it. Read it before you use git there", path, danger)
+}
+
+func (g *Guard) warnIfChanged(path string) {
+	if g.hasChanged(path) {
+		g.warnOf(path)
+	}
+}
+
+// disarm turns the unsafe settings of a file into comments, or else renames it.
+func (g *Guard) disarm(path string) {
+	var refused []string
+	err := fs.ErrInvalid
+	if info, statErr := os.Lstat(path); statErr == nil && info.Mode().IsRegular() {
+		err = g.job.AsUser(func() error {
+			return editLocked(path, 0, func(text string) string {
+				text, refused = g.judge(filepath.Dir(path)).Disarm(text)
+				return text
+			})
+		})
+	}
+	if err != nil {
+		g.warn("%s", fspath.MoveAside(path, danger))
+		return
+	}
+	g.warn("turned %s in %s into a comment, because the command has made that submodule",
+		quote.Some(refused), quote.Word(path))
+}
+
+// hasChanged reports whether a file, or a directory or one of its entries, has changed since the start.
+func (g *Guard) hasChanged(path string) bool {
+	paths := []string{path}
+	for _, e := range fspath.Entries(path) {
+		paths = append(paths, path+"/"+e.Name())
+	}
+	return slices.ContainsFunc(paths, func(path string) bool {
+		var s unix.Stat_t
+		return unix.Lstat(path, &s) == nil && time.Unix(s.Ctim.Unix()).After(g.began)
+	})
+}
+
+// isNew reports whether a directory was made since the start. It is false if the file system does not tell.
+func (g *Guard) isNew(dir string) bool {
+	var s unix.Statx_t
+	err := unix.Statx(unix.AT_FDCWD, dir, 0, unix.STATX_BTIME, &s)
+	return err == nil && time.Unix(s.Btime.Sec, int64(s.Btime.Nsec)).After(g.began)
+}

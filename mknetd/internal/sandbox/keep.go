@@ -1,0 +1,140 @@
+package sandbox
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/sandbox/copyback"
+	"mknet/mknetd/internal/sandbox/fspath"
+	"mknet/mknetd/internal/sandbox/plan"
+)
+
+const (
+	// saveTime lets a program complete its save before the file is copied.
+	saveTime = 50 * time.Millisecond
+	// busyPatience is the last wait for a program outside that has the file open.
+	busyPatience = 2 * time.Second
+)
+
+// keptFile is a file of --allow-write in an overlay. It has its own goroutine, so that a large one delays no guard.
+type keptFile struct {
+	copyback.File
+	mu     sync.Mutex
+	events chan struct{}
+}
+
+// keep begins to copy a file back, or tells of an event beside it. A missing path waits for the end.
+func (f *files) keep(r *row) error {
+	if r.kept != nil {
+		select {
+		case r.kept.events <- struct{}{}:
+		default: // one waits already
+		}
+		return nil
+	}
+	if f.facts.Files[r.Path].Type == plan.Missing {
+		return nil
+	}
+	r.kept = &keptFile{
+		File:   copyback.File{Path: r.Path, Host: f.host, Store: f.store.Path},
+		events: make(chan struct{}, 1),
+	}
+	go f.followFile(r.kept)
+	return f.asUser(r.kept.Start)
+}
+
+// followFile copies a file after each change, until this process ends.
+func (f *files) followFile(k *keptFile) {
+	const restFactor = 3 // keeps a large file from using up a CPU
+	for range k.events {
+		time.Sleep(saveTime)
+		k.mu.Lock()
+		began := time.Now()
+		if k.HasChanged() {
+			_ = f.asUser(k.Sync) // the last copy reports the error
+		}
+		k.mu.Unlock()
+		time.Sleep(restFactor * time.Since(began))
+	}
+}
+
+// copyBack brings the last state of a row to the host. All processes of the command must have ended.
+func (f *files) copyBack(r *row) error {
+	if r.kept == nil {
+		return f.copyNew(r.Path)
+	}
+	r.kept.mu.Lock() // for good
+	deadline := time.Now().Add(busyPatience)
+	for {
+		err := f.asUser(r.kept.Sync)
+		if !errors.Is(err, copyback.ErrBusy) || time.Now().After(deadline) {
+			return err
+		}
+		time.Sleep(saveTime)
+	}
+}
+
+// copyNew copies a path that was missing at the start. It appears on the host at once, and whole.
+func (f *files) copyNew(path string) error {
+	source, err := openPath(path)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer source.Close()
+	if info, err := source.Stat(); err != nil || !info.IsDir() && !info.Mode().IsRegular() {
+		return errors.New("it is neither a file nor a directory") // a link would open its target to the next command
+	}
+	dir, name := filepath.Split(path)
+	if err := f.asUser(func() error { return os.MkdirAll(f.onHost(dir), 0o700) }); err != nil {
+		return errors.Unwrap(err)
+	}
+	target, err := fspath.Open(descriptor(f.host), "."+dir, unix.O_PATH|unix.O_DIRECTORY)
+	if err != nil {
+		return err
+	}
+	defer target.Close()
+	staged, err := stage(&f.command.User, dir, []string{name}, target)
+	return f.asUser(func() error {
+		defer fspath.RemoveAll(staged)
+		if err != nil {
+			return err
+		}
+		return copyback.Merge(filepath.Join(staged, name), filepath.Join(fspath.Of(target), name))
+	})
+}
+
+// stage copies some entries of dir into a new directory in target, and returns that. It leaves the work to a process of
+// the user, who controls both sides.
+func stage(user *syscall.Credential, dir string, names []string, target *os.File) (staged string, _ error) {
+	err := asUser(user, func() (err error) {
+		staged, err = os.MkdirTemp(fspath.Of(target), ".mknet-")
+		return errors.Unwrap(err)
+	})
+	if err != nil {
+		return "", err
+	}
+	const namesPerCall = 256 // far below the limit of execve(2)
+	for some := range slices.Chunk(names, namesPerCall) {
+		args := slices.Concat([]string{"-a", "--"}, some, []string{pathAt(firstExtra, filepath.Base(staged))})
+		cp := exec.Command("/bin/cp", args...)
+		cp.Dir = dir
+		cp.ExtraFiles = []*os.File{target}
+		cp.SysProcAttr = &syscall.SysProcAttr{Credential: user, Setsid: true}
+		if said, cpErr := cp.CombinedOutput(); cpErr != nil {
+			err = fmt.Errorf("%w: %.300q", cpErr, bytes.TrimSpace(said))
+		}
+	}
+	return staged, err
+}

@@ -1,0 +1,96 @@
+package layers
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/sandbox/fspath"
+)
+
+// The places of the stores. The last two have a directory for each user whose home cannot hold one.
+const (
+	inHome   = ".local/state/mknet"
+	onDisk   = "/var/tmp/mknet"
+	inMemory = "/run/mknet-layers"
+)
+
+const zfsMagic = 0x2fc12fc1
+
+// upperSystems can hold the upper directory of an overlay. NFS, FUSE and a container's own overlay cannot.
+var upperSystems = []int64{
+	unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC, unix.F2FS_SUPER_MAGIC,
+	unix.BCACHEFS_SUPER_MAGIC, unix.TMPFS_MAGIC, zfsMagic,
+}
+
+// Roots returns the existing directories that can have stores of a user.
+func Roots(home string, user uint32) (roots []string) {
+	id := fmt.Sprint("/", user)
+	for _, path := range []string{filepath.Join(home, inHome), onDisk + id, inMemory + id} {
+		if filepath.IsAbs(path) && isDirectoryOf(user, path) {
+			roots = append(roots, fspath.Resolved(path))
+		}
+	}
+	return roots
+}
+
+// ChooseRoot returns the directory for the store of a command with some writable paths. Call it as root in the host's
+// mount namespace, because the store must outlast the command's.
+func ChooseRoot(home string, user syscall.Credential, writable []string) (string, error) {
+	root := fspath.Resolved(filepath.Join(home, inHome))
+	nearest := fspath.Nearest(root)
+	isHome := filepath.IsAbs(home) && fspath.Exists(home) && isDirectoryOf(user.Uid, nearest)
+	if isHome && holdsLayers(nearest) && !fspath.WithinAny(root, writable) {
+		return root, nil
+	}
+	shared := onDisk
+	if !holdsLayers(fspath.Nearest(onDisk)) || ensureShared(onDisk) != nil {
+		shared = inMemory
+		if err := ensureMemory(); err != nil {
+			return "", err
+		}
+	}
+	root = fmt.Sprint(fspath.Resolved(shared), "/", user.Uid)
+	return root, errors.Join(os.MkdirAll(root, 0o700), os.Lchown(root, int(user.Uid), int(user.Gid)))
+}
+
+// isDirectoryOf reports whether a user owns a directory, and may write to it.
+func isDirectoryOf(user uint32, path string) bool {
+	var s unix.Stat_t
+	return unix.Lstat(path, &s) == nil && s.Uid == user && s.Mode&(unix.S_IFMT|unix.S_IRWXU) == unix.S_IFDIR|unix.S_IRWXU
+}
+
+func holdsLayers(dir string) bool {
+	var s unix.Statfs_t
+	return unix.Statfs(dir, &s) == nil && slices.Contains(upperSystems, s.Type) && s.Flags&unix.ST_RDONLY == 0
+}
+
+// ensureShared makes a directory of root that all users can pass. In /var/tmp, another user can take its name first.
+func ensureShared(dir string) error {
+	err := os.Mkdir(dir, 0o711)
+	if !isDirectoryOf(0, dir) {
+		return errors.Join(err, fmt.Errorf("%s is not a directory of root", dir))
+	}
+	return os.Chmod(dir, 0o711)
+}
+
+// ensureMemory mounts a tmpfs, once for all commands. /run itself is small, and has mknetd's sockets.
+func ensureMemory() error {
+	if err := ensureShared(inMemory); err != nil {
+		return err
+	}
+	dir, err := lock(inMemory, unix.LOCK_EX)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	if fspath.VersionOf(inMemory).Device != fspath.VersionOf(filepath.Dir(inMemory)).Device {
+		return nil
+	}
+	return os.NewSyscallError("mount", unix.Mount("tmpfs", inMemory, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, "mode=711"))
+}

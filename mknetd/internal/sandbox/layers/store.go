@@ -1,0 +1,157 @@
+// Package layers keeps the files that a strict command writes outside its writable paths.
+//
+// Each command has a Store with one directory for each layer. The command writes there, and the files stay there
+// afterwards. So neither SIGKILL nor a full disk can lose them. The user owns the store: call all but ChooseRoot with
+// that user's rights.
+package layers
+
+import (
+	"crypto/rand"
+	"fmt"
+	"io"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/internal/lazyre"
+	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/sandbox/fspath"
+)
+
+const (
+	// lifetimeDays count from the note that names a store.
+	lifetimeDays = 14
+	// workName is the store's directory for overlayfs. It exists until the user has got the note.
+	workName = ".work"
+)
+
+var storeName = lazyre.New(`^\d{8}-\d{6}-[a-z2-7]{6}$`)
+
+// Store is the directory of one command.
+type Store struct {
+	Path string
+
+	host   string   // the prefix that leads to the host's paths
+	lock   *os.File // keeps Sweep away
+	layers []layer
+}
+
+// New makes a store below root. host is a path to the host's root directory that no later mount covers.
+func New(host, root string) (_ *Store, err error) {
+	name := time.Now().Format("20060102-150405-") + strings.ToLower(rand.Text()[:6])
+	s := &Store{Path: filepath.Join(root, name), host: host}
+	if err := os.MkdirAll(s.Path, 0o700); err != nil {
+		return nil, err
+	}
+	s.lock, err = lock(s.Path, unix.LOCK_EX)
+	if err != nil {
+		return nil, err
+	}
+	if err := os.Mkdir(filepath.Join(s.Path, workName), 0o700); err != nil {
+		fspath.RemoveAll(s.Path)
+		return nil, err
+	}
+	return s, nil
+}
+
+// AddLayer makes the directory of a layer, which the command sees at path. If isOverlay, the host's files lie below it.
+func (s *Store) AddLayer(name, path string, isOverlay bool) (string, error) {
+	escaped := url.PathEscape(name)
+	dir := filepath.Join(s.Path, escaped[max(0, len(escaped)-unix.NAME_MAX):])
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return "", err
+	}
+	l := layer{name: name, path: path, upper: s.host + dir}
+	if isOverlay {
+		l.lower = s.host + path
+	}
+	s.layers = append(s.layers, l)
+	return dir, nil
+}
+
+// AddWork makes a directory that ends with the command.
+func (s *Store) AddWork() (string, error) { return os.MkdirTemp(filepath.Join(s.Path, workName), "") }
+
+// Finish deletes what nobody needs, and then writes a note about the rest. needed overrides the list of caches for some
+// paths of the command.
+func (s *Store) Finish(needed map[string]bool, notes io.Writer) {
+	changed, hasFiles := s.prune(needed)
+	note := "dropped the command's changes to " + quote.Some(changed)
+	if hasFiles {
+		s.announce(notes, note+". They")
+	} else if len(changed) > 0 {
+		fmt.Fprintln(notes, "mknetd: note:", note)
+	}
+	s.lock.Close()
+}
+
+// prune prunes each layer, and deletes the store if no file is left.
+func (s *Store) prune(needed map[string]bool) (changed []string, hasFiles bool) {
+	others := len(fspath.Entries(s.host+s.Path)) - len(s.layers) - 1 // such as another version of a file in conflict
+	hasFiles = others > 0
+	for _, l := range s.layers {
+		l.needed = needed
+		changed = append(changed, l.prune(".")...)
+		hasFiles = hasFiles || l.hasFiles
+	}
+	if !hasFiles {
+		fspath.RemoveAll(s.host + s.Path)
+	}
+	return changed, hasFiles
+}
+
+// announce names the store, and starts its lifetime. If the note is lost, the next Sweep writes one.
+func (s *Store) announce(notes io.Writer, subject string) {
+	_, err := fmt.Fprintf(notes, "mknetd: note: %s stay in %s for %d days\n", subject, quote.Word(s.Path), lifetimeDays)
+	if err == nil {
+		fspath.RemoveAll(filepath.Join(s.host+s.Path, workName))
+	}
+}
+
+// Sweep finishes the stores of killed commands below root, and deletes those whose lifetime is over.
+func Sweep(root string, notes io.Writer) {
+	for _, path := range fspath.Subdirectories(root) {
+		if !storeName.MatchString(filepath.Base(path)) {
+			continue
+		}
+		if dir, err := lock(path, unix.LOCK_EX|unix.LOCK_NB); err == nil {
+			s := Store{Path: path, lock: dir}
+			s.sweep(notes)
+			dir.Close()
+		}
+	}
+}
+
+func (s *Store) sweep(notes io.Writer) {
+	if !fspath.Exists(filepath.Join(s.Path, workName)) {
+		if info, err := s.lock.Stat(); err == nil && time.Since(info.ModTime()) > lifetimeDays*24*time.Hour {
+			fspath.RemoveAll(s.Path)
+		}
+		return
+	}
+	for _, dir := range fspath.Subdirectories(s.Path) {
+		name, _ := url.PathUnescape(filepath.Base(dir)) // a layer without a name only has no caches
+		if name != workName {
+			s.layers = append(s.layers, layer{name: name, upper: dir})
+		}
+	}
+	if _, hasFiles := s.prune(nil); hasFiles {
+		s.announce(notes, "the changes of an earlier command")
+	}
+}
+
+func lock(path string, how int) (*os.File, error) {
+	dir, err := os.OpenFile(path, unix.O_DIRECTORY, 0)
+	if err != nil {
+		return nil, err
+	}
+	if err := unix.Flock(int(dir.Fd()), how); err != nil {
+		dir.Close()
+		return nil, os.NewSyscallError("flock", err)
+	}
+	return dir, nil
+}

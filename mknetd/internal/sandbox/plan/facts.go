@@ -1,0 +1,52 @@
+package plan
+
+// OwnDir has the command's runtime files, and its home if the user has none. It is not in /tmp, which --allow-write
+// can share, nor in /dev, of which a child kernel has its own.
+const OwnDir = "/run/mknetd-run"
+
+// Facts are the flags of a command, and all that For must know of the host. All paths are resolved.
+type Facts struct {
+	Lists  []Row // the files of -f and --learn-into
+	Strict bool  // without it, nothing below counts
+
+	Writable []string // the working directory, and --allow-write
+	Passed   []string // the sockets of --allow-socket, and symbolic links that a private directory would cover
+	Shown    []string // they stay visible in a hidden directory
+	Homes    []Row    // the home first, and then the directories of tools; Path is empty if a variable is unusable
+	Wanted   []Row    // from git, secrets and mknet's programs; For adapts each to its place
+
+	Tmp    string
+	Mounts []string
+	Files  map[string]File // for each path above
+}
+
+// Type is the type of a file.
+type Type string
+
+// The types of a file.
+const (
+	Missing   Type = ""
+	Regular   Type = "file"
+	Directory Type = "directory"
+	Special   Type = "special"
+)
+
+// Tracking tells whether the command's git would record a hidden path.
+type Tracking string
+
+// The answers of git.
+const (
+	Unrelated Tracking = ""          // the path is in no repository that the command can write to
+	Ignored   Tracking = "ignored"   // git leaves it out
+	Recorded  Tracking = "recorded"  // `git add -A` would take it
+	Committed Tracking = "committed" // git has this very text, so the command can read it there
+)
+
+// File describes a path of the host.
+type File struct {
+	Type    Type
+	IsUsers bool     // the command's user owns it
+	Gap     string   // the first name on the way that does not exist
+	Git     Tracking // only for hidden paths
+	Refuses bool     // an overlay or a placeholder has failed here
+}

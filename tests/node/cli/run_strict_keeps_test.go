@@ -1,0 +1,149 @@
+package cli
+
+import (
+	"fmt"
+	"os/exec"
+	"strings"
+	"syscall"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/tests/lab/netlab"
+)
+
+// inNewHome begins a script in ~/project, a repository in a new home. It defines these functions:
+//
+//	strict ARGUMENT...   runs a strict job, and prints its status. Its messages are in $said.
+//	begin ARGUMENT...    starts one in the background, and returns when it has called $pause.
+//	finish               lets that job go on, and waits for it.
+//	kept PATH            prints a file from the directory that run has named.
+//	says TEXT, silent    check run's messages.
+const inNewHome = `set -e; top=$(mktemp -d -p ~); said=$top/said; export HOME=${own_home:-$top/home} sync=$top/sync
+mkdir -p ~ $sync; cd; : > $said; trap ': > $sync/go; cat $said >&2' EXIT
+printf '[user]\nname = dev\nemail = dev@example.com\n[init]\ndefaultBranch = main\n[protocol "file"]\nallow = always\n' > .gitconfig
+git init -q project; cd project; mkdir web; echo one | tee a > web/f; git add .; git commit -qm one
+export pause='eval : > $sync/paused; until [ -e $sync/go ]; do sleep 0.02; done'
+strict() { local status=0; mknetd run --strict "$@" 2>> $said || status=$?; echo $status; }
+begin() { strict --allow-write $sync "$@" & job=$!; until [ -e $sync/paused ]; do kill -0 $job; sleep 0.02; done; }
+finish() { : > $sync/go; wait $job; }
+kept() { cat $(sed -n 's/.* stay in \(.*\) for 14 days$/\1/p' $said | tail -1)/$1; }
+says() { grep -q "^mknetd: .*$1" $said; }
+silent() { ! says ''; }
+`
+
+// story is a script that follows inNewHome and must succeed, with all words of its output.
+type story struct{ name, script, words string }
+
+func (d desk) tell(t *testing.T, stories []story, env ...string) {
+	for _, s := range stories {
+		t.Run(s.name, func(t *testing.T) {
+			cmd := d.shell(t, "-c", inNewHome+s.script)
+			cmd.Env = append(cmd.Env, env...)
+			out, messages := wantStatus(t, cmd, 0)
+			if got := strings.Join(strings.Fields(out), " "); got != s.words {
+				t.Errorf("got %q, want %q\n%s", got, s.words, messages)
+			}
+		})
+	}
+}
+
+func (d desk) testOnlyCopiesStay(t *testing.T) {
+	d.tell(t, []story{
+		{"a move to a sibling", "mkdir ~/archive; strict mv a ../archive/; kept home/archive/a; ls ~/archive", "0 one"},
+		{"a move to /tmp", "strict mv web /tmp/; kept tmp/web/f", "0 one"},
+		{"a move to the hooks", "strict mv a .git/hooks/pre-push; kept '*hooks/pre-push'; [ ! -e .git/hooks/pre-push ]", "0 one"},
+		{"a new worktree", "strict sh -ec 'git worktree add -q ../new; echo work > ../new/a'; kept home/new/a", "0 work"},
+		{"a refused setting", "strict git config alias.mine status; kept '*hooks/.config' | grep mine", "0 mine = status"},
+		{"a closed directory", "strict sh -ec 'mv web ~; chmod 0 ~/web'; kept home/web/f", "0 one"},
+		{"the same size and time", `echo old > ~/f; strict sh -ec 'cp -p ~/f t; echo new > ~/f; touch -r t ~/f'; kept home/f`, "0 new"},
+		{"names like caches", `paths='.gradle/gradle.properties .notes/cache.md .cache-notes go/src/a .npmrc'
+			strict sh -ec "cd; mkdir -p .gradle .notes go/src; echo x | tee $paths > /dev/null"
+			for path in $paths; do kept home/$path; done`, "0 x x x x x"},
+		{"caches", `export GOCACHE=~/own; strict sh -ec 'cd; for d in .cache go/pkg own; do mkdir -p $d/a; echo > $d/a/b; chmod 555 $d/a; done'
+			silent; ls -A ~/.local/state/mknet`, "0"},
+		{"a conflict in a cache", `mkdir ~/.cache; echo old > ~/.cache/f; begin --allow-write ~/.cache/f sh -c '$pause; echo job > ~/.cache/f'
+			echo user > ~/.cache/f; finish; kept home/.cache/f`, "125 job"},
+		{"a closed pipe", `mknetd run --strict --allow-write ~/new sh -c 'until [ -e closed ]; do sleep 0.02; done
+			git config alias.a b; cp a ~/new; mv a ~' 2>&1 | { exec <&-; : > closed; }
+			strict true; kept home/a; cat ~/new`, "0 one one"},
+	})
+}
+
+func (d desk) testStore(t *testing.T) {
+	d.tell(t, []story{
+		{"it is private", "strict mv a ~; stat -c '%a %U' ~/.local/state/mknet/*", "0 700 dev"},
+		{"no job reaches it", `strict mv a ~; export store=~/.local/state/mknet; strict sh -c 'ls -A $store'
+			cd; strict sh -c 'rm -rf $store; mv .local moved; true'; cat $store/*/home/a`, "0 0 0 one"},
+		{"nothing in it is active", `strict sh -ec 'git clone -q . ~/c; cd ~/c; git config core.fsmonitor "touch $sync/ran;"; chmod 6755 a; mkfifo p'
+			cd ~/.local/state/mknet/*/home/c; git status > /dev/null; ls $sync; find . -type p -o -perm /6000; git log --format=%s`, "0 one"},
+		{"its lifetime", `strict mv a ~; cd ~/.local/state/mknet; store=$(echo $PWD/*); mkdir mine; touch -d '1 year ago' mine; cd ~/project
+			touch -d '13 days ago' $store; strict true; kept home/a
+			touch -d '15 days ago' $store; strict true; ls ${store%/*}`, "0 0 one 0 mine"},
+		{"a running job keeps its own", `begin sh -c 'mkdir ~/.cache; mv a ~/.cache; $pause; cat ~/.cache/a'
+			touch -d '1 year ago' ~/.local/state/mknet/*; strict true; finish`, "0 one 0"},
+	})
+	t.Run("SIGKILL to all processes", func(t *testing.T) {
+		d.do(t, "mkdir -p project; echo only > project/killed")
+		job := exec.CommandContext(within(t), d.Daemon, "run", "-u", "dev", "--strict", "sh", "-c",
+			"mkdir -p ~/.cache; cp killed ~/.cache; mv killed ~; echo started; read x")
+		job.Dir = d.home + "/project"
+		job.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+		in, await := watch(t, job)
+		defer in.Close()
+		await("started")
+		netlab.Must(t, unix.Kill(-job.Process.Pid, unix.SIGKILL))
+		_ = job.Wait()
+		const next = `store=$(echo ~/.local/state/mknet/*/home/killed); store=${store%/home/killed}; flock $store true
+			strict true 2>&1 | grep -c "earlier command stay in $store"; cd $store; grep -r only .`
+		wantText(t, d.do(t, inProject+next), "1", "./home/killed:only")
+	})
+}
+
+func (d desk) testSecondWriter(t *testing.T) {
+	const conflict = `echo old > ~/f; begin --allow-write ~/f sh -c '$pause; echo job > ~/f'; `
+	const both = "; finish; cat ~/f; kept home/f"
+	d.tell(t, []story{
+		{"in place", conflict + "echo user > ~/f" + both, "125 user job"},
+		{"by a rename", conflict + "sed -i s/old/user/ ~/f" + both, "125 user job"},
+		{"with the old size and time", conflict + "cp -p ~/f t; echo new > ~/f; touch -r t ~/f" + both, "125 new job"},
+		{"a new mode", conflict + "chmod 600 ~/f" + both, "125 old job"},
+		{"a second job", conflict + "strict --allow-write ~/f sh -c 'echo second > ~/f'" + both, "0 125 second job"},
+		{"an open file", conflict + "exec 5>> ~/f; finish; echo later >&5; cat ~/f; kept home/f", "125 old later job"},
+		{"a removed file", conflict + "rm ~/f; finish; kept home/f; [ ! -e ~/f ]", "125 job"},
+		{"only a new time", conflict + "touch ~/f; finish; cat ~/f; silent", "0 job"},
+		{"the same text", conflict + "echo job > ~/f; finish; silent", "0"},
+		{"the mode", "echo > ~/f; strict --allow-write ~/f sh -c 'chmod 600 ~/f; echo key > ~/f'; stat -c %a ~/f", "0 600"},
+		{"a backup by a hard link", "echo old > ~/f; ln ~/f ~/b; strict --allow-write ~/f sh -c 'echo job > ~/f'; cat ~/f ~/b", "0 job old"},
+		{"a new file", `begin --allow-write ~/f sh -c '$pause; echo job > ~/f'; echo user > ~/f` + both, "125 user job"},
+		{"a new directory", `begin --allow-write ~/d/e sh -c '$pause; mkdir -p ~/d/e/f; echo job > ~/d/e/f/1'
+			mkdir -p ~/d/e/f; echo user > ~/d/e/f/2; finish; cat ~/d/e/f/*; ls -A ~/d; silent`, "0 job user e"},
+		{"one name in it", `begin --allow-write ~/d sh -c 'mkdir ~/d; echo job | tee ~/d/1 > ~/d/2; $pause'
+			mkdir ~/d; echo user > ~/d/2; finish; cat ~/d/*; kept 'home/d/*'`, "125 user job job"},
+	})
+}
+
+// TestStrictJobOnOtherDisks gives the home a file system of its own.
+func TestStrictJobOnOtherDisks(t *testing.T) {
+	d := newDesk(t)
+	disk := d.Dir + "/disk"
+	on := func(mount string, s story) {
+		netlab.Shell(t, fmt.Sprintf("cd %s; mkdir -p disk; %s disk; chown dev: disk", d.Dir, mount))
+		defer netlab.Run(t, "umount", disk)
+		d.tell(t, []story{s}, "own_home="+disk)
+	}
+	const small = "mount -t tmpfs -o size=4m,noexec test"
+	on(small, story{"programs in /tmp", "strict sh -c 'cp /bin/echo /tmp; /tmp/echo ran'", "ran 0"})
+	on(small, story{"the layer is on that disk", "strict sh -c 'mkdir ~/.cache; head -c 5M /dev/zero > ~/.cache/big'", "1"})
+	on(small, story{"no room for the copy", `echo old > ~/f
+		strict --allow-write ~/f --allow-write ~/new sh -c 'mv a ~/new; seq 99999 > ~/t; cat /dev/zero > fill; mv ~/t ~/f; cat /dev/zero >> fill; true'
+		cat ~/f; kept home/f | wc -l; cat ~/new || kept home/new`, "125 old 99999 one"})
+	on("truncate -s 32M image; mkfs.ext4 -q -m 20 image; mount -o loop image", story{"root keeps its reserve", `
+		begin sh -c 'cat /dev/zero > ~/big; $pause'; sudo sh -c "head -c 2M /dev/zero > $HOME/record"; finish`, "0"})
+
+	t.Log("in a container, no disk can hold a layer")
+	netlab.Run(t, "mount", "-t", "ramfs", "test", "/var/tmp/mknet")
+	defer netlab.Shell(t, "umount /var/tmp/mknet /run/mknet-layers; rmdir /run/mknet-layers")
+	on("mkdir l u w; mount -t overlay -o lowerdir=l,upperdir=u,workdir=w test",
+		story{"memory", "strict mv a ~; strict true; says /run/mknet-layers/; kept home/a", "0 0 one"})
+}
