@@ -7,7 +7,6 @@ import (
 
 	"mknet/internal/livefile"
 	"mknet/internal/loopback"
-	"mknet/internal/workload"
 	"mknet/mknetd/internal/run/jobports"
 	"mknet/mknetd/internal/run/report"
 	"mknet/mknetd/internal/sandbox"
@@ -44,8 +43,6 @@ func (j *job) newDenials(outcome report.Job, c *sandbox.Command, ports func() sp
 func (j *runJob) runWithDenials(
 	ctx context.Context, box *sandbox.Sandbox, d *denials, refusedPorts func() []uint16,
 ) (int, error) {
-	j.command.Env = j.command.Env.With(workload.DenialsVariable, denialsPath)
-	j.command.Files[denialsPath] = "mknet confines the network of this command, but cannot list its denials here.\n"
 	var file *livefile.File
 	box.Mounted = func(root string) {
 		var err error
@@ -56,7 +53,7 @@ func (j *runJob) runWithDenials(
 			j.Warn("the command cannot read its denials: " + err.Error())
 		}
 	}
-	status, err := box.Run(j.command, j.signals)
+	status, err := box.Run(j.signals)
 	if file != nil {
 		file.Close()
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mknet/internal/loopback"
+	"mknet/internal/workload"
 	"mknet/mknetd/internal/flows/advice"
 	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/policy/localports"
@@ -112,6 +113,8 @@ func (j *runJob) prepareCommand(ctx context.Context, c *client.Client) error {
 	j.command.User = j.account.Credential
 	hostName, _ := os.Hostname() // without it, only a name is missing
 	j.command.Files = nameFiles(j.request.DNS, hostName)
+	j.command.Env = j.command.Env.With(workload.DenialsVariable, denialsPath)
+	j.command.Files[denialsPath] = "mknet confines the network of this command, but cannot list its denials here.\n"
 	j.command.Surroundings = j.who.Surroundings
 	j.command.Sockets, err = j.allowedSockets()
 	if err != nil {
@@ -134,6 +137,9 @@ func (j *runJob) runSandboxed(ctx context.Context, c *client.Client) (int, error
 	outcome.Proxies = advice.Proxies(j.command.Env)
 	for _, proxy := range outcome.Proxies {
 		j.Warn(proxy.Warning())
+	}
+	if err := box.Prepare(j.command); err != nil {
+		return 0, err
 	}
 
 	sides := jobports.Config{Host: hostAs(j.account), Inside: box.Net, Note: j.Note}

@@ -45,11 +45,12 @@ func Init(args []string) (int, error) {
 	if err != nil {
 		return exitstatus.Failed, err
 	}
+	go files.followHost()
 	run := c.runCommand
 	if c.VMM != nil {
 		run = c.runVMM
 	}
-	status, err := run(parent{control, messages, direct}, files)
+	status, err := run(parent{control, messages, direct})
 	reapAll()
 	finished := make(chan error)
 	go func() { finished <- files.finish() }() // Landlock has confined this thread
@@ -98,7 +99,7 @@ type parent struct {
 }
 
 // runCommand returns when the command's first process has ended.
-func (c Command) runCommand(parent parent, files *files) (status int, err error) {
+func (c Command) runCommand(parent parent) (status int, err error) {
 	if err := awaitParent(parent.control, parent.messages); err != nil {
 		return exitstatus.Failed, nil
 	}
@@ -116,7 +117,6 @@ func (c Command) runCommand(parent parent, files *files) (status int, err error)
 		return exitstatus.CannotStart, fmt.Errorf("%w (the command runs as user %d, see --user)", err, c.User.Uid)
 	}
 	raiseOpenFiles()
-	go files.followHost()
 	go func() {
 		p.passSignals(parent.messages, parent.direct)
 		killAll() // the parent has ended

@@ -43,7 +43,7 @@ type Command struct {
 	Surroundings *Surroundings // nil keeps those of this process
 	VMM          *VMM          // set if the command is the launcher of a child kernel; it needs Strict
 
-	ParentPID int // set by Run
+	ParentPID int // set by Prepare
 }
 
 // Sandbox has namespaces, and waits for its command.
@@ -53,8 +53,9 @@ type Sandbox struct {
 	Warnings []string
 	Mounted  func(root string) // if set, Run calls it after the mounts, and before the command starts
 
-	init    *exec.Cmd
-	control *os.File
+	init     *exec.Cmd
+	control  *os.File
+	messages *gob.Encoder // to control
 }
 
 // New makes the namespaces for a command. The command gets the inherited files at their numbers,
@@ -70,7 +71,7 @@ func New(stdout *os.File, inherited map[int]*os.File) (*Sandbox, error) {
 	}
 	defer inner.Close()
 	extra, warnings := extraFiles(inherited)
-	e := &Sandbox{control: control, Warnings: warnings}
+	e := &Sandbox{control: control, messages: gob.NewEncoder(control), Warnings: warnings}
 	e.init = initCommand(extra, inner)
 	e.init.Stdin = stdin
 	e.init.Stdout = output(stdout)
@@ -117,8 +118,17 @@ func (e *Sandbox) start() (err error) {
 	return os.NewSyscallError("set lo up", e.Net.LoopbackUp())
 }
 
-// Run starts the command, and returns its exit status when all its processes have ended.
-func (e *Sandbox) Run(c Command, signals *Signals) (int, error) {
+// Prepare lets the first process mount the command's files, while the caller makes its network.
+func (e *Sandbox) Prepare(c Command) error {
+	c.ParentPID = os.Getpid()
+	if err := e.messages.Encode(c); err != nil {
+		return fmt.Errorf("start the command: %w", err)
+	}
+	return nil
+}
+
+// Run starts the prepared command, and returns its exit status when all its processes have ended.
+func (e *Sandbox) Run(signals *Signals) (int, error) {
 	pending := make(chan os.Signal, 2*len(passedOn))
 	early := signals.Route(func(s syscall.Signal) {
 		select {
@@ -135,12 +145,7 @@ func (e *Sandbox) Run(c Command, signals *Signals) (int, error) {
 	if inForeground() {
 		defer reclaimTerminal()
 	}
-	c.ParentPID = os.Getpid()
-	messages := gob.NewEncoder(e.control)
-	if err := messages.Encode(c); err != nil {
-		return exitstatus.Failed, fmt.Errorf("start the command: %w", err)
-	}
-	e.whenMounted(e.Mounted, messages)
+	e.whenMounted(e.Mounted, e.messages)
 	ended := make(chan error, 1)
 	go func() {
 		e.followStops()
@@ -153,7 +158,7 @@ func (e *Sandbox) Run(c Command, signals *Signals) (int, error) {
 				Signal:     s.(syscall.Signal),
 				Foreground: inForeground(),
 			}
-			_ = messages.Encode(message) // fails only if the command has ended
+			_ = e.messages.Encode(message) // fails only if the command has ended
 		case err := <-ended:
 			if e.init.ProcessState == nil {
 				return exitstatus.Failed, err

@@ -142,7 +142,7 @@ func (v *VMM) addFiles(user uint32) error {
 }
 
 // runVMM returns when the launcher has ended, or a server that it needs.
-func (c Command) runVMM(parent parent, files *files) (int, error) {
+func (c Command) runVMM(parent parent) (int, error) {
 	go func() {
 		_, _ = io.Copy(io.Discard, parent.control) // it sends no more
 		killAll()
@@ -176,7 +176,6 @@ func (c Command) runVMM(parent parent, files *files) (int, error) {
 			}
 		}()
 	}
-	go files.followHost()
 	return awaitLauncher(launcher, servers)
 }
 
