@@ -20,16 +20,16 @@ import (
 
 // execFlags describe the job of `mknetd child run`, and the machine that it gets from this host.
 type execFlags struct {
-	command string
-	env     []string
-	user    string
-	dir     string
-	strict  strictFlags
-	kernel  string
+	args   []string // the words of --exec; empty without a job
+	env    []string
+	user   string
+	dir    string
+	strict strictFlags
+	kernel string
 }
 
 func (f *execFlags) register(flags *pflag.FlagSet) {
-	flags.StringVar(&f.command, "exec", "", "run this `COMMAND` in the child, with our input, output and signals")
+	flags.String("exec", "", "run this `COMMAND` in the child, with our input, output and signals")
 	flags.StringArrayVarP(&f.env, "env", "e", nil,
 		"give the job the variable `NAME[=VALUE]`; without a value it gets ours, which ps does not show")
 	flags.StringVarP(&f.user, "user", "u", "",
@@ -42,12 +42,19 @@ func (f *execFlags) register(flags *pflag.FlagSet) {
 
 const kernelHelp = "boot this `KERNEL`: its file, its unpacked package, or a release in /boot"
 
-func (f *execFlags) check(flags *pflag.FlagSet) error {
-	if flags.Changed("exec") && strings.TrimSpace(f.command) == "" {
-		return errors.New("--exec needs a command")
+// read splits the command of --exec into words, and checks the other flags.
+func (f *execFlags) read(flags *pflag.FlagSet) (err error) {
+	if command := flags.Lookup("exec"); command.Changed {
+		if strings.TrimSpace(command.Value.String()) == "" {
+			return errors.New("--exec needs a command")
+		}
+		f.args, err = shellwords.Command(command.Value.String())
+		if err != nil {
+			return fmt.Errorf("--exec: %w", err)
+		}
 	}
 	for _, name := range []string{"env", "user", "workdir", "strict"} {
-		if flags.Changed(name) && f.command == "" {
+		if flags.Changed(name) && len(f.args) == 0 {
 			return fmt.Errorf("--%s is for a job: name its command with --exec", name)
 		}
 	}
@@ -75,16 +82,12 @@ func (f *execFlags) addVariables(env, ours workload.Environment) workload.Enviro
 
 // readJob sets j.command, and with --strict also j.sandbox. Both stay nil without --exec.
 func (j *childJob) readJob() error {
-	f := &j.flags.exec
-	if f.command == "" {
+	f := &j.options.exec
+	if len(f.args) == 0 {
 		return nil
 	}
-	args, err := shellwords.Command(f.command)
-	if err != nil {
-		return fmt.Errorf("--exec: %w", err)
-	}
 	j.command = &jobs.Command{
-		Args: jobs.Texts(args),
+		Args: jobs.Texts(f.args),
 		Dir:  jobs.Text(f.dir),
 		User: f.user,
 	}
@@ -101,7 +104,7 @@ func (j *childJob) readJob() error {
 
 // readStrictJob makes the job that `mknetd run --strict` would run on the host. The sandbox adds its variables.
 func (j *childJob) readStrictJob() error {
-	f := &j.flags.exec
+	f := &j.options.exec
 	user, env, err := accountFor(j.who, f.user)
 	if err != nil {
 		return err
@@ -141,10 +144,10 @@ func (j *childJob) completeSandbox() error {
 // bootFiles returns the kernel of --kernel and an archive for it, by their marks. Both are in memory, where the
 // launcher's user can read them.
 func (j *childJob) bootFiles() (map[string]*os.File, error) {
-	if j.flags.exec.kernel == "" {
+	if j.options.exec.kernel == "" {
 		return nil, nil
 	}
-	path, err := preset.FindKernel(j.flags.exec.kernel)
+	path, err := preset.FindKernel(j.options.exec.kernel)
 	if err != nil {
 		return nil, err
 	}

@@ -29,11 +29,10 @@ const childMode = endpoint.Multikernel
 // childJob is one `mknetd child run` in its supervisor, or one `mknetd run --child` in root's process.
 type childJob struct {
 	job
-	flags  *childFlags
-	name   string
-	who    *caller.Caller
-	catch  func() chan os.Signal // begins to catch the signals for the child
-	reaper *child.Reaper
+	options *childOptions
+	who     *caller.Caller
+	catch   func() chan os.Signal // begins to catch the signals for the child
+	reaper  *child.Reaper
 
 	command *jobs.Command    // nil without --exec
 	sandbox *sandbox.Command // nil without --strict
@@ -45,7 +44,7 @@ type childJob struct {
 }
 
 // execute goes through the stages of doc.go, and returns the job's exit status.
-func (j *childJob) execute(cmd *cobra.Command, launcher []string) (int, error) {
+func (j *childJob) execute(cmd *cobra.Command) (int, error) {
 	ctx := cmd.Context()
 	reaper, err := child.NewReaper()
 	if err != nil {
@@ -53,7 +52,7 @@ func (j *childJob) execute(cmd *cobra.Command, launcher []string) (int, error) {
 	}
 	defer reaper.Close()
 	j.reaper = reaper
-	if err := j.readArguments(cmd, launcher); err != nil {
+	if err := j.readArguments(cmd); err != nil {
 		return 0, err
 	}
 	c, err := j.dialDaemon(startPatience)
@@ -81,7 +80,7 @@ func (j *childJob) execute(cmd *cobra.Command, launcher []string) (int, error) {
 }
 
 // readArguments checks the arguments and their files, before anything is made.
-func (j *childJob) readArguments(cmd *cobra.Command, launcher []string) (err error) {
+func (j *childJob) readArguments(cmd *cobra.Command) (err error) {
 	if err := j.readLists(); err != nil {
 		return err
 	}
@@ -105,28 +104,28 @@ func (j *childJob) readArguments(cmd *cobra.Command, launcher []string) (err err
 	if err != nil {
 		return err
 	}
-	j.machine, err = j.newMachine(cmd.Context(), launcher)
+	j.machine, err = j.newMachine(cmd.Context())
 	if err != nil {
 		return err
 	}
-	warnings, err := child.Check(j.name, j.machine, j.command != nil)
+	warnings, err := child.Check(j.options.name, j.machine, j.command != nil)
 	j.allowed.Warnings = append(j.allowed.Warnings, warnings...)
 	return err
 }
 
 // newMachine checks the launcher, and that no other child has its address.
-func (j *childJob) newMachine(ctx context.Context, args []string) (child.Machine, error) {
-	if j.flags.kerf {
-		return child.NewKerf(j.reaper, j.name, args)
+func (j *childJob) newMachine(ctx context.Context) (child.Machine, error) {
+	if j.options.kerf {
+		return child.NewKerf(j.reaper, j.options.name, j.options.launcher)
 	}
 	bootFiles, err := j.bootFiles()
 	if err != nil {
 		return nil, fmt.Errorf("--kernel: %w", err)
 	}
 	launcher, err := child.NewLauncher(j.reaper, child.LauncherConfig{
-		Args:       args,
-		Agent:      j.flags.agent,
-		ShareVsock: j.flags.shareVsock,
+		Args:       j.options.launcher,
+		Agent:      j.options.agent,
+		ShareVsock: j.options.shareVsock,
 		Stdout:     j.workloadOutput(),
 		Job:        j.command,
 		Sandbox:    j.sandbox,
@@ -153,23 +152,20 @@ func errNameTaken(name string) error {
 
 // childRequest returns the ADD for the child, without its namespace.
 func (j *childJob) childRequest(ctx context.Context, c *client.Client) (specapi.CreateRequest, error) {
-	req := j.newRequest(lists.ChildNetwork, j.name, childMode)
+	req := j.newRequest(lists.ChildNetwork, j.options.name, childMode)
 	req.PodAccess = endpoint.Deny
 
 	// In our own network the ADD decides, because it replaces an endpoint whose namespace is gone.
-	namesakes, err := c.Endpoints(ctx, specapi.Filter{ContainerID: j.name})
+	namesakes, err := c.Endpoints(ctx, specapi.Filter{ContainerID: j.options.name})
 	if err != nil {
 		return req, err
 	}
 	if slices.ContainsFunc(namesakes, func(ep endpoint.Endpoint) bool { return ep.Network != req.Network }) {
-		return req, errNameTaken(j.name)
+		return req, errNameTaken(j.options.name)
 	}
 	cfg, err := c.Config(ctx)
 	if err != nil {
 		return req, err
-	}
-	if j.sandbox != nil {
-		j.sandbox.Strict.StateDir = cfg.StateDir
 	}
 	// Without DNS in the request, the child follows the host's servers.
 	j.dns = chooseDNS(cfg)
@@ -184,12 +180,12 @@ func (j *childJob) attachAndBoot(
 	ctx context.Context, c *client.Client, req specapi.CreateRequest, ns *child.Namespace,
 ) (int, error) {
 	// Until here a signal may simply end this process, because there is nothing to clean up.
-	signals := child.WatchSignals(ctx, j.catch(), j.flags.stopTimeout)
+	signals := child.WatchSignals(ctx, j.catch(), j.options.stopTimeout)
 	defer signals.Close()
 	err := j.createEndpoint(ctx, c, req, ns.File)
 	defer j.deleteEndpoint(ctx, c)
 	if specapi.CodeOf(err) == specapi.AlreadyExists {
-		return 0, errNameTaken(j.name)
+		return 0, errNameTaken(j.options.name)
 	}
 	if err != nil {
 		return 0, err
@@ -211,7 +207,7 @@ func (j *childJob) attachAndBoot(
 func (j *childJob) boot(
 	ctx context.Context, c *client.Client, ns *child.Namespace, signals *child.Signals,
 ) (outcome report.Job, err error) {
-	outcome = j.newOutcome(j.name, j.endpoint.DNS)
+	outcome = j.newOutcome(j.options.name, j.endpoint.DNS)
 	outcome.Gateway = j.endpoint.Gateway
 	sides := jobports.Config{
 		Host:    hostAs(j.account),
@@ -252,7 +248,7 @@ func (j *childJob) boot(
 		Shim:        j.shim,
 		Job:         sent,
 		Signals:     signals,
-		BootTimeout: j.flags.bootTimeout,
+		BootTimeout: j.options.bootTimeout,
 		Messages:    j.Stderr,
 	})
 	if sent != nil {

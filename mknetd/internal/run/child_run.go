@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"mknet/mknetd/internal/child"
 	"mknet/mknetd/internal/cure"
@@ -55,9 +56,11 @@ launcher; 122 the child has crashed, or was powered off without a shutdown; 123 
 under --fail-on-denial; 125 run failed, or the child was never online; 128 plus a signal
 that has cut the power.`
 
-// childFlags are the flags of `mknetd child run`.
-type childFlags struct {
+// childOptions describe a child. `mknetd child run` reads them from its arguments, and `run --child` fills them in.
+type childOptions struct {
 	jobFlags
+	name        string
+	launcher    []string // with kerf, the options of kerf load
 	agent       string
 	kerf        bool
 	shareVsock  bool
@@ -68,13 +71,13 @@ type childFlags struct {
 
 // ChildCommand returns `mknetd child run`.
 func ChildCommand(out subcmd.Output) *cobra.Command {
-	var f childFlags
+	var f childOptions
 	cmd := &cobra.Command{
 		Use:   "run NAME [--agent URL | --kerf] [--allow LIST]... [flags] -- LAUNCHER [ARGUMENT]...",
 		Short: "start a child kernel that reaches only its allow list",
 		Long:  childRunHelp,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return exit(f.start(cmd, out, args))
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return exit(f.start(cmd, out))
 		},
 	}
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
@@ -84,7 +87,7 @@ func ChildCommand(out subcmd.Output) *cobra.Command {
 	return cmd
 }
 
-func (f *childFlags) registerAll(cmd *cobra.Command) {
+func (f *childOptions) registerAll(cmd *cobra.Command) {
 	f.register(cmd, "let the host's localhost reach this TCP `PORT` of the child; "+
 		"also HOSTPORT:PORT, ADDRESS:HOSTPORT:PORT, or with --exec auto")
 	flags := cmd.Flags()
@@ -107,12 +110,8 @@ const (
 )
 
 // start runs twice: in the user's process, and then in the supervisor.
-func (f *childFlags) start(cmd *cobra.Command, out subcmd.Output, args []string) (int, error) {
-	name, launcher, err := splitChildArgs(args, cmd.ArgsLenAtDash())
-	if err != nil {
-		return 0, err
-	}
-	if err := errors.Join(checkFlagValues(cmd.Flags()), f.check(), f.exec.check(cmd.Flags())); err != nil {
+func (f *childOptions) start(cmd *cobra.Command, out subcmd.Output) (int, error) {
+	if err := f.read(cmd.Flags()); err != nil {
 		return 0, err
 	}
 	if os.Geteuid() != 0 {
@@ -123,7 +122,7 @@ func (f *childFlags) start(cmd *cobra.Command, out subcmd.Output, args []string)
 	}
 	if !child.IsSupervisor() {
 		caller.PassProgramOn()
-		status, err := child.Front(f.exec.command != "")
+		status, err := child.Front(len(f.exec.args) > 0)
 		exitstatus.RepeatInterrupt(status)
 		return status, err
 	}
@@ -134,12 +133,20 @@ func (f *childFlags) start(cmd *cobra.Command, out subcmd.Output, args []string)
 			jobFlags: &f.jobFlags,
 			open:     openForChild,
 		},
-		flags: f,
-		name:  name,
-		who:   caller.OfSupervisor(),
-		catch: child.Notify,
+		options: f,
+		who:     caller.OfSupervisor(),
+		catch:   child.Notify,
 	}
-	return j.execute(cmd, launcher)
+	return j.execute(cmd)
+}
+
+// read completes the options from a parsed command line, and checks them.
+func (f *childOptions) read(flags *pflag.FlagSet) (err error) {
+	f.name, f.launcher, err = splitChildArgs(flags.Args(), flags.ArgsLenAtDash())
+	if err != nil {
+		return err
+	}
+	return errors.Join(checkFlagValues(flags), f.check(), f.exec.read(flags))
 }
 
 // splitChildArgs returns the word before "--", which stood at index dash, and those after it.
@@ -156,7 +163,7 @@ func splitChildArgs(args []string, dash int) (name string, launcher []string, er
 	return args[0], args[1:], endpoint.ValidateIdentifier("name", args[0])
 }
 
-func (f *childFlags) check() error {
+func (f *childOptions) check() error {
 	switch {
 	case f.kerf && f.agent != "":
 		return errors.New("give --agent or --kerf, not both: kerf's instance has the address")

@@ -65,6 +65,11 @@ func Command(out subcmd.Output) *cobra.Command {
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
 		return exit(0, fmt.Errorf("%w (see mknetd run --help)", err))
 	})
+	f.registerAll(cmd)
+	return cmd
+}
+
+func (f *runFlags) registerAll(cmd *cobra.Command) {
 	f.register(cmd, "let the host's localhost reach this TCP `PORT` of the command; "+
 		"also HOSTPORT:PORT, ADDRESS:HOSTPORT:PORT, or auto for each port on which it listens")
 	flags := cmd.Flags()
@@ -81,7 +86,6 @@ func Command(out subcmd.Output) *cobra.Command {
 	flags.StringVar(&f.name, "name", "",
 		"name of the endpoint, for other commands (default: run- and random letters)")
 	flags.StringVar(&f.pool, "pool", "", "pool that gives the address (default: that of pods)")
-	return cmd
 }
 
 var errNoCommand = errors.New("name a command: mknetd run --allow example.org -- curl https://example.org")

@@ -1,6 +1,7 @@
 package run
 
 import (
+	"cmp"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -33,7 +34,11 @@ type presetFlags struct {
 	bootTimeout, stopTimeout time.Duration
 }
 
-const emulatedBootTimeout = "10m"
+// The default of --boot-timeout without KVM, and its text in the help and in a printed command.
+const (
+	emulatedBootTimeout     = 10 * time.Minute
+	emulatedBootTimeoutText = "10m"
+)
 
 // presetOnly are the flags of `run` that do not pass to `child run` as they are.
 var presetOnly = []string{"child", "kernel", "print-command", "name", "strict", callerFlag}
@@ -43,7 +48,7 @@ func (f *presetFlags) register(flags *pflag.FlagSet) {
 	flags.StringVar(&f.kernel, "kernel", "", "with --child, "+kernelHelp+" (default: the host's)")
 	flags.BoolVar(&f.print, "print-command", false, "with --child, only print the mknetd child run that does the same")
 	flags.DurationVar(&f.bootTimeout, "boot-timeout", defaultBootTimeout,
-		"with --child, "+bootTimeoutHelp+"; without KVM the default is "+emulatedBootTimeout)
+		"with --child, "+bootTimeoutHelp+"; without KVM the default is "+emulatedBootTimeoutText)
 	flags.DurationVar(&f.stopTimeout, "stop-timeout", defaultStopTimeout, "with --child, "+stopTimeoutHelp)
 }
 
@@ -63,26 +68,51 @@ func (f *presetFlags) check(flags *pflag.FlagSet) error {
 	return nil
 }
 
-// childArguments returns the words after `mknetd child run`, and the launcher among them.
-func (f *runFlags) childArguments(flags *pflag.FlagSet) (args []string, launcher preset.Launcher, err error) {
-	if flags.NArg() == 0 {
-		return nil, launcher, errNoCommand
-	}
-	name := f.name
-	if name == "" {
-		name = "run-" + strings.ToLower(rand.Text()[:8])
-	}
+// childPreset has the choices that `run --child` makes for its user.
+type childPreset struct {
+	name     string
+	kernel   string
+	launcher preset.Launcher
+}
+
+// findPreset names the child, and finds QEMU and the kernel on this host.
+func (f *runFlags) findPreset() (childPreset, error) {
+	name := cmp.Or(f.name, "run-"+strings.ToLower(rand.Text()[:8]))
 	if err := endpoint.ValidateIdentifier("--name", name); err != nil {
-		return nil, launcher, err
+		return childPreset{}, err
 	}
 	launcher, launcherErr := preset.QEMU()
 	kernel, kernelErr := preset.FindKernel(f.child.kernel)
-	if err := errors.Join(launcherErr, kernelErr); err != nil {
-		return nil, launcher, err
+	return childPreset{name: name, kernel: kernel, launcher: launcher}, errors.Join(launcherErr, kernelErr)
+}
+
+// options returns the child that runs the command of `run --child`. flags has filled f.
+func (p childPreset) options(f *runFlags, flags *pflag.FlagSet) *childOptions {
+	o := &childOptions{
+		jobFlags:    f.jobFlags,
+		name:        p.name,
+		launcher:    p.launcher.Args,
+		bootTimeout: f.child.bootTimeout,
+		stopTimeout: f.child.stopTimeout,
+		exec: execFlags{
+			args:   flags.Args(),
+			user:   f.user,
+			strict: f.strict,
+			kernel: p.kernel,
+		},
 	}
-	args = []string{name, "--strict", "--kernel=" + kernel}
-	if launcher.NoKVM != nil {
-		args = append(args, "--boot-timeout="+emulatedBootTimeout) // the user's own comes later, and wins
+	o.exec.strict.on = true
+	if p.launcher.NoKVM != nil && !flags.Changed("boot-timeout") {
+		o.bootTimeout = emulatedBootTimeout
+	}
+	return o
+}
+
+// commandLine returns the text of --print-command: the `mknetd child run` that has the same options.
+func (p childPreset) commandLine(flags *pflag.FlagSet) string {
+	args := []string{"mknetd", "child", "run", p.name, "--strict", "--kernel=" + p.kernel}
+	if p.launcher.NoKVM != nil {
+		args = append(args, "--boot-timeout="+emulatedBootTimeoutText) // the user's own comes later, and wins
 	}
 	flags.Visit(func(given *pflag.Flag) {
 		if slices.Contains(presetOnly, given.Name) {
@@ -93,7 +123,7 @@ func (f *runFlags) childArguments(flags *pflag.FlagSet) (args []string, launcher
 		}
 	})
 	args = append(args, "--exec", shellwords.Join(flags.Args()), "--")
-	return append(args, launcher.Args...), launcher, nil
+	return shellwords.Join(append(args, p.launcher.Args...))
 }
 
 // runInChild does the work of `child run` in this process, which has the user's variables and files. It needs no
@@ -101,41 +131,36 @@ func (f *runFlags) childArguments(flags *pflag.FlagSet) (args []string, launcher
 func (f *runFlags) runInChild(
 	cmd *cobra.Command, out subcmd.Output, who *caller.Caller, signals *sandbox.Signals,
 ) (int, error) {
-	args, launcher, err := f.childArguments(cmd.Flags())
+	if cmd.Flags().NArg() == 0 {
+		return 0, errNoCommand
+	}
+	p, err := f.findPreset()
 	if err != nil {
 		return 0, err
 	}
 	if f.child.print {
-		_, err := fmt.Fprintln(out.Stdout, shellwords.Join(append([]string{"mknetd", "child", "run"}, args...)))
+		_, err := fmt.Fprintln(out.Stdout, p.commandLine(cmd.Flags()))
 		return 0, err
 	}
 	if err := capability.Check(capability.NetAdmin, capability.SysAdmin); err != nil {
 		return 0, err
 	}
-	var flags childFlags
-	childRun := &cobra.Command{}
-	childRun.SetContext(cmd.Context())
-	flags.registerAll(childRun)
-	if err := childRun.ParseFlags(args); err != nil {
-		return 0, err
+	if p.launcher.NoKVM != nil {
+		out.Note(fmt.Sprintf("the child is emulated, and so is slow (%v)", p.launcher.NoKVM))
 	}
-	if launcher.NoKVM != nil {
-		out.Note(fmt.Sprintf("the child is emulated, and so is slow (%v)", launcher.NoKVM))
-	}
-	words := childRun.Flags().Args()
+	options := p.options(f, cmd.Flags())
 	j := &childJob{
 		job: job{
 			Output:   out,
-			jobFlags: &flags.jobFlags,
+			jobFlags: &options.jobFlags,
 			open:     openerFor(who),
 		},
-		flags: &flags,
-		name:  words[0],
-		who:   who,
-		catch: func() chan os.Signal { return routeSignals(signals) },
+		options: options,
+		who:     who,
+		catch:   func() chan os.Signal { return routeSignals(signals) },
 	}
 	defer signals.Route(nil)
-	status, err := j.execute(childRun, words[1:])
+	status, err := j.execute(cmd)
 	// In a terminal, Ctrl-C reaches only the job.
 	interrupted := signals.Seen() || status == exitstatus.OfSignal(syscall.SIGINT)
 	if text := accountNote(who, f.user); err == nil && status != 0 && text != "" && !interrupted {
