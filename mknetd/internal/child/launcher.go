@@ -24,6 +24,10 @@ import (
 // on x86 cannot power off, so it always takes this long.
 const powerOffTime = 2 * time.Second
 
+// errSandboxFailed says that the sandbox's first process has failed or was killed. The job's files may then be missing
+// on the host.
+var errSandboxFailed = errors.New("the job's sandbox has failed at its end")
+
 // LauncherConfig has the user's settings for a Launcher.
 type LauncherConfig struct {
 	Args       []string // the command, with its marks
@@ -235,8 +239,8 @@ func (l *Launcher) stop(poweringOff bool) (err error) {
 		l.sandboxed.Close()
 		l.agent.handle.Close()
 		<-l.process.ended // it still copies the job's files to the host
-		if poweringOff && l.process.status == exitstatus.Failed {
-			err = errors.New("the job's sandbox has failed at its end")
+		if l.process.status == exitstatus.Failed || l.process.killed {
+			err = errSandboxFailed
 		}
 	}
 	l.reaper.endAll()

@@ -90,7 +90,7 @@ func runBoot(ctx context.Context, cfg Config) (int, error) {
 
 	err = b.run(ctx)
 	cut := context.Cause(ctx)
-	stopErr := cfg.Machine.stop(b.exitStatus != nil)
+	stopErr := b.stopMachine()
 	// A shim that was killed has left its binding. If this call fails, the next BIND or DEL says why.
 	_ = cfg.Client.Unbind(context.WithoutCancel(ctx), cfg.Endpoint.Generation, api.UnbindRequest{Sandbox: id.sandbox})
 	lastWords, outputErr := cfg.Machine.output(ctx)
@@ -104,6 +104,16 @@ func runBoot(ctx context.Context, cfg Config) (int, error) {
 		return 0, err
 	}
 	return b.outcome(cut, err, lastWords)
+}
+
+// stopMachine stops the machine, and returns an error that overrides the job's status. That status comes in two
+// messages, and either can be missing. Without both, the run fails anyway, and outcome knows more about the cause.
+func (b *boot) stopMachine() error {
+	err := b.Machine.stop(b.exitStatus != nil)
+	if errors.Is(err, errSandboxFailed) && b.exitStatus == nil && b.result == nil {
+		return nil
+	}
+	return err
 }
 
 // outcome returns the status of a boot that is over. cut is nil unless the power was cut.
