@@ -76,7 +76,8 @@ func TestPrintedCommandHasTheSameOptions(t *testing.T) {
 		for _, p := range []childPreset{samplePreset(nil), samplePreset(errors.New("no KVM"))} {
 			f, flags := parseRun(t, args...)
 			line := p.commandLine(flags)
-			if printed, used := parseChildRun(t, line), p.options(f, flags); !reflect.DeepEqual(printed, used) {
+			used := p.options(f, flags)
+			if printed := parseChildRun(t, line); !reflect.DeepEqual(printed, used) {
 				t.Errorf("run --child %q uses\n%+v\nbut prints %s, which is\n%+v", args, used, line, printed)
 			}
 		}
