@@ -4,7 +4,7 @@
 // A job is one `mknetd run` or `mknetd child run`. Its workload is the user's command or a child kernel. Files
 // named run*.go serve only the first, child*.go only the second, and all others both (type job, in job.go).
 //
-// `mknetd run --child` is a `child run` with prepared arguments (run_child.go).
+// `mknetd run --child` is a `child run` with prepared settings (run_child.go).
 //
 // runJob.execute and childJob.execute go through these stages, from the second on:
 //
@@ -14,10 +14,10 @@
 //	2. Sum up lists and files to a policy. policy.go       run_strict.go
 //	3. Wait for mknetd and its resolver,   daemon.go
 //	   and choose DNS servers.             dns.go          run_files.go
-//	4. Make a network namespace.                           sandbox/      child/namespace.go
+//	4. Make a network namespace.                           sandbox/        child/namespace.go
 //	5. Create the endpoint, and relay      endpoint.go     run_job.go      child_job.go
 //	   the ports of localhost.             ports.go
-//	6. Run the workload to its end.                        sandbox/      child/
+//	6. Run the workload to its end.                        sandbox/        child/
 //	                                                       run_denials.go
 //	7. Report denials, and learn.          outcome.go
 //	                                       learn.go
@@ -29,16 +29,10 @@
 // Root's process opens the user's lists and report only through an opener (files.go), which chooses whose rights
 // apply.
 //
-// The packages below know no flags:
+// The sibling packages sandbox and child run the workload. They know no flags, and neither do those below:
 //
 //	caller      the user's process in front of sudo; other commands of mknetd use it too
-//	sandbox   the namespaces, mounts and filters of a command
-//	gitconfig   which of git's settings such a command may leave
-//	secrets     the lists of --hide-secrets
-//	child       the boots of a child, with launcher, shim and job; child/initrd writes its initramfs,
-//	            and child/preset has the choices of `run --child`
 //	jobports    the relay of a job's ports of localhost
 //	report      the texts about a job's denials
 //	listfile    the file of --learn-into
-//	exitstatus  the exit statuses of a job
 package run

@@ -31,9 +31,8 @@ type Strict struct {
 	Hidden     []plan.Row
 	Shown      []string // read-only paths in Hidden ones
 	Programs   []string // paths from which root may start a program next
-	StateDir   string
-	StoreRoot  string // see package layers
-	ABI        int    // of Landlock
+	StoreRoot  string   // see package layers
+	ABI        int      // of Landlock
 }
 
 // NewStrict checks that the kernel and the paths allow strict mode. writable and sockets are for the

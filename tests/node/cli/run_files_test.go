@@ -41,6 +41,7 @@ func TestRunOnADesktop(t *testing.T) {
 	t.Run("strict late secrets", d.testLateSecrets)
 	t.Run("strict tools with hooks", d.testToolsWithHooks)
 	t.Run("strict advice", d.testAdvice)
+	t.Run("strict idle", d.testIdleSandbox)
 	t.Run("strict refusals", d.testStrictRefusals)
 	t.Run("no capabilities", func(t *testing.T) {
 		_, messages := wantStatus(t, exec.Command("setpriv", "--bounding-set", "-sys_admin", d.Daemon, "run", "true"), 125)

@@ -147,3 +147,10 @@ func TestStrictJobOnOtherDisks(t *testing.T) {
 	on("mkdir l u w; mount -t overlay -o lowerdir=l,upperdir=u,workdir=w test",
 		story{"memory", "strict mv a ~; strict true; says /run/mknet-layers/; kept home/a", "0 0 one"})
 }
+
+// testIdleSandbox counts the switches of the first process. A timer of 0.1 s leaves no quiet second.
+func (d desk) testIdleSandbox(t *testing.T) {
+	d.tell(t, []story{{"it does not wake", `for i in $(seq 20); do git init -q $i; done; cp a ~/f
+		strict --hide-secrets --allow-write ~/f sh -c 'count() { grep -h ctxt /proc/1/task/*/status; }
+			for second in $(seq 30); do before=$(count); sleep 1; [ "${before:?}" = "$(count)" ] && exit; done; false'`, "0"}})
+}

@@ -148,8 +148,8 @@ var others = []fault{
 	},
 	{
 		name:   "strict mode leaves .git/hooks writable",
-		file:   sandbox + "strict_git.go",
-		sound:  `	s.addHooks(dir + "/hooks")`,
+		file:   sandbox + "gitguard/rows.go",
+		sound:  `rows = append(rows, g.rowsOfHooks(dir+"/hooks")...)`,
 		faulty: "",
 		pkg:    node + "cli",
 		test:   "TestRunOnADesktop/strict_hooks",

@@ -116,7 +116,7 @@ func (p *planner) addWritable() error {
 		file := p.facts.Files[path]
 		isPlain := file.Type == Regular && file.IsUsers && !slices.Contains(p.facts.Mounts, path)
 		isCovered := slices.ContainsFunc(p.facts.Wanted, func(other Row) bool {
-			return other.Kind == Hidden && fspath.Within(path, other.Path)
+			return other.Kind == Hidden && other.Path != path && fspath.Within(path, other.Path)
 		})
 		switch {
 		case file.Type == Missing && area.By != Overlay:
