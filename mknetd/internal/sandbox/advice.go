@@ -39,7 +39,8 @@ func (c Command) isSensitive(path string) bool {
 		}
 	}
 	homes := []string{fspath.Resolved(c.Env.Get("HOME")), fmt.Sprint("/run/user/", c.User.Uid)}
-	return fspath.WithinAny(path, closed) || fspath.HoldsAny(path, slices.Concat(closed, homes)) || strings.Contains(path, ".git/")
+	isInGit := strings.Contains(path, ".git/")
+	return isInGit || fspath.WithinAny(path, closed) || fspath.HoldsAny(path, slices.Concat(closed, homes))
 }
 
 // leadsOutside reports whether the service behind a socket is known to start programs, or to use the host's network.

@@ -46,7 +46,8 @@ func aliasesOf(path string, mounts []*procfs.MountInfo) (aliases []string) {
 			default:
 				continue
 			}
-			if fspath.VersionOf(fspath.Nearest(alias)).Inode == fspath.VersionOf(fspath.Nearest(same)).Inode { // no mount covers either
+			// Another mount may cover either place.
+			if fspath.VersionOf(fspath.Nearest(alias)).Inode == fspath.VersionOf(fspath.Nearest(same)).Inode {
 				aliases = append(aliases, alias)
 			}
 		}

@@ -48,7 +48,7 @@ func (f *files) gatherFacts(mounts []*procfs.MountInfo) {
 	})
 	warnOfHardLinks(s.HiddenPaths())
 	hidden := slices.Clone(s.Hidden)
-	for _, root := range layers.Roots(c.Env.Get("HOME"), c.User.Uid) { // other commands' files, and the only copies of some
+	for _, root := range layers.Roots(c.Env.Get("HOME"), c.User.Uid) { // they have the only copies of some files
 		hidden = append(hidden, plan.Row{Path: root, Kind: plan.Hidden, By: plan.Cover})
 	}
 	f.facts = plan.Facts{
@@ -149,11 +149,12 @@ func programRows(programs []string) (rows []plan.Row) {
 
 // coveredLinks returns the symbolic links in a private directory that lead to a path which the user has named.
 func (c *Command) coveredLinks() (links []string) {
+	private := []string{"/dev", fspath.Resolved("/tmp")}
 	named := slices.Concat(c.Sockets, c.Strict.Given, c.ReadOnly, []string{c.Env.Get("PWD"), c.Env.Get("HOME")})
 	for _, path := range named {
 		resolution, _ := fspath.Resolve(path) // only a variable can be wrong
 		for _, step := range resolution.Steps {
-			if step.IsLink && deviceLinks[step.Path] == "" && fspath.WithinAny(step.Path, []string{"/dev", fspath.Resolved("/tmp")}) {
+			if step.IsLink && deviceLinks[step.Path] == "" && fspath.WithinAny(step.Path, private) {
 				links = append(links, step.Path)
 			}
 		}

@@ -60,7 +60,8 @@ func newFiles(c *Command) (*files, error) {
 		return nil, fmt.Errorf("keep mounts from the host: %w", err)
 	}
 	for _, path := range c.ReadOnly {
-		f.facts.Lists = append(f.facts.Lists, plan.Row{Path: fspath.Resolved(path), Kind: plan.ReadOnly, By: plan.Guard, Via: path})
+		list := plan.Row{Path: fspath.Resolved(path), Kind: plan.ReadOnly, By: plan.Guard, Via: path}
+		f.facts.Lists = append(f.facts.Lists, list)
 	}
 	if c.Strict == nil {
 		return f, nil

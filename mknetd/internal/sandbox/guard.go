@@ -27,9 +27,10 @@ func protect(path string) error {
 
 // pinWay keeps a path from leading elsewhere. In strict mode only the steps in and above a writable path matter.
 func (f *files) pinWay(path string) error {
+	writable := f.facts.Writable
 	resolution, _ := fspath.Resolve(path) // the steps before an error count
 	for _, step := range resolution.Steps {
-		matters := !f.facts.Strict || fspath.WithinAny(step.Path, f.facts.Writable) || fspath.HoldsAny(step.Path, f.facts.Writable)
+		matters := !f.facts.Strict || fspath.WithinAny(step.Path, writable) || fspath.HoldsAny(step.Path, writable)
 		if !matters || step.Path == resolution.End || onlyRootWrites(filepath.Dir(step.Path)) {
 			continue
 		}

@@ -59,7 +59,9 @@ func (f *files) prepareRows() (failed *row, err error) {
 		if err := f.holdPlaceholder(r); err != nil {
 			return r, err
 		}
-		r.first = f.versionsOf(r)
+		if r.By == plan.Guard || r.By == plan.Warn || r.By == plan.Copy {
+			r.first = f.versionsOf(r)
+		}
 	}
 	for _, r := range slices.Concat(f.mounts, f.guards) {
 		switch {

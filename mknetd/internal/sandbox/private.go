@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -83,8 +82,9 @@ func (t trees) cloneDevices() error {
 		}
 	}
 	for fd := range firstExtra { // ttyname(3) searches /dev for the command's own terminal
-		path, _ := os.Readlink(fmt.Sprint("/proc/self/fd/", fd))
-		if strings.HasPrefix(path, "/dev/pts/") && fspath.VersionOf(path) == fspath.VersionOf(fmt.Sprint("/proc/self/fd/", fd)) {
+		link := fmt.Sprint("/proc/self/fd/", fd)
+		path, _ := os.Readlink(link)
+		if strings.HasPrefix(path, "/dev/pts/") && fspath.VersionOf(path) == fspath.VersionOf(link) {
 			return t.clone(path, "/dev/console")
 		}
 	}
@@ -106,7 +106,7 @@ func (c *Command) moveTemporaryDirs() {
 		}
 	}
 	dir := c.Env.Get("XDG_RUNTIME_DIR")
-	hasSocket := slices.ContainsFunc(c.resolvedSockets(), func(path string) bool { return fspath.Within(path, fspath.Resolved(dir)) })
+	hasSocket := fspath.HoldsAny(fspath.Resolved(dir), c.resolvedSockets())
 	if dir != "" && !c.Strict.CanWrite(dir) && !hasSocket { // clients find such a socket by the variable
 		c.Env = c.Env.With("XDG_RUNTIME_DIR", plan.OwnDir)
 	}

@@ -98,7 +98,7 @@ func (s *Strict) Hide(path string) error {
 func (s *Strict) HideSecrets(env workload.Environment) error {
 	for _, path := range secrets.Beside(env.Get("HOME")) {
 		target := fspath.Resolved(path)
-		isPlain := target == filepath.Join(fspath.Resolved(filepath.Dir(path)), filepath.Base(path)) // a link could lead to a key
+		isPlain := target == fspath.ResolvedDir(path) // a link could lead to a key
 		if isPlain && !fspath.WithinAny(target, s.HiddenPaths()) {
 			s.Shown = append(s.Shown, target)
 		}
@@ -127,7 +127,8 @@ func (s *Strict) HiddenPaths() (paths []string) {
 }
 
 func isOfSystem(path string) bool {
-	return slices.Contains(wholeSystem, path) || fspath.WithinAny(path, []string{"/proc", "/dev"}) && !fspath.Within(path, "/dev/shm")
+	isDevice := fspath.Within(path, "/dev") && !fspath.Within(path, "/dev/shm")
+	return isDevice || fspath.Within(path, "/proc") || slices.Contains(wholeSystem, path)
 }
 
 // ChooseStore sets Strict.StoreRoot. Call it before the sandbox gets its copy of the host's mounts.

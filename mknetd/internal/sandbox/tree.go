@@ -4,7 +4,6 @@ import (
 	"errors"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -159,7 +158,7 @@ const scratchDir = "/run/.mknetd-run"
 
 // newScratch makes a directory that the command cannot reach.
 func newScratch() (string, error) {
-	parent := filepath.Join(fspath.Resolved(filepath.Dir(scratchDir)), filepath.Base(scratchDir))
+	parent := fspath.ResolvedDir(scratchDir)
 	if err := os.MkdirAll(parent, 0o700); err != nil {
 		return "", err
 	}

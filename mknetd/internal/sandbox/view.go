@@ -16,7 +16,7 @@ import (
 // view says how the command's files differ from the host's.
 type view struct {
 	own     map[string]string // texts, by path
-	hidden  []string          // patterns in the mirrored directories
+	hidden  []string          // patterns below /run
 	masked  []string          // sockets in other places
 	allowed []string          // exceptions from both
 }
@@ -25,7 +25,7 @@ type view struct {
 func viewOf(c Command) *view {
 	v := &view{own: c.Files}
 	for _, path := range c.Sockets {
-		v.allowed = append(v.allowed, filepath.Join(fspath.Resolved(filepath.Dir(path)), filepath.Base(path)), fspath.Resolved(path))
+		v.allowed = append(v.allowed, fspath.ResolvedDir(path), fspath.Resolved(path))
 	}
 	v.hidden = slices.Concat(below("/run", systemServices), below(fmt.Sprint("/run/user/", c.User.Uid), userServices))
 	patterns := slices.Concat(v.hidden, otherServices, below("/var/run", systemServices),
@@ -99,12 +99,12 @@ func socketsIn(address string) (paths []string) {
 
 // hides reports whether the command must not see a path.
 func (v *view) hides(path string) bool {
-	return v.inService(path) && !slices.ContainsFunc(v.allowed, func(allowed string) bool { return fspath.Within(allowed, path) })
+	return v.inService(path) && !fspath.HoldsAny(path, v.allowed)
 }
 
 // inService reports whether a pattern matches the path, or a directory above it.
 func (v *view) inService(path string) bool {
-	for ; len(path) > 1; path = filepath.Dir(path) {
+	for ; strings.HasPrefix(path, "/run/"); path = filepath.Dir(path) {
 		for _, pattern := range v.hidden {
 			if ok, _ := filepath.Match(pattern, path); ok {
 				return true
@@ -116,7 +116,7 @@ func (v *view) inService(path string) bool {
 
 // filters reports whether a visible directory can have hidden entries.
 func (v *view) filters(dir string) bool {
-	return v.inService(dir) || slices.ContainsFunc(v.hidden, func(pattern string) bool { return fspath.Within(pattern, dir) })
+	return v.inService(dir) || fspath.HoldsAny(dir, v.hidden)
 }
 
 // literal returns the pattern that matches only this path.

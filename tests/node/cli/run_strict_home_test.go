@@ -57,7 +57,11 @@ func (d desk) testStrictHiding(t *testing.T) {
 		{"the whole home", inProject + "strict --hide ~ sh -c 'ls -A ~; echo end; touch new'", 0, "project\nend"},
 		{"a replaced file", inProject + `strict --hide .env sh -c 'touch up; until [ -e replaced -a ! -s .env ]; do sleep 0.02; done' &
 			until [ -e up ]; do sleep 0.02; done; sed -i s/2/7/ .env; touch replaced; wait`, 0, "could read it for a moment"},
-		{"a hard link", inProject + "ln ~/.keys/one copy; strict --hide ~/keys true; rm copy", 0, ".keys/one: the command can read this by a hard link"},
+		{
+			"a hard link",
+			inProject + "ln ~/.keys/one copy; strict --hide ~/keys true; rm copy",
+			0, ".keys/one: the command can read this by a hard link",
+		},
 		{"a typo", inProject + "strict --hide ~/.kyes true", 125, "no such file"},
 		{"the project", inProject + "strict --hide . true", 125, "is a writable path"},
 		{"without --strict", "mknetd run --hide .keys true", 125, "need --strict"},

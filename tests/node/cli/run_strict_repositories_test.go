@@ -6,7 +6,11 @@ func (d desk) testWholeRepositories(t *testing.T) {
 	const fails = " | grep -vx 0 > /dev/null"
 	d.tell(t, []story{
 		{"a stash from a subdirectory", "cd web; echo work > f; strict git stash -q" + fails + "; cat f", "work"},
-		{"a commit from there", "cd web; echo work > f; strict git commit -qam two" + fails + "; strict git log --format=%s", "one 0"},
+		{
+			"a commit from there",
+			"cd web; echo work > f; strict git commit -qam two" + fails + "; strict git log --format=%s",
+			"one 0",
+		},
 		{"with the whole tree", "cd web; echo work > f; strict --allow-write .. git stash -q; git show stash:web/f", "0 work"},
 		{"other writes above succeed", "cd web; strict cp f ../built; kept home/project/built", "0 one"},
 		{"a named subdirectory", "echo work > web/f; mkdir ~/x; cd ~/x; strict --allow-write ~/project/web git -C ~/project stash -q" + fails + "; cat ~/project/web/f", "work"},
@@ -34,7 +38,11 @@ func (d desk) testUsersGit(t *testing.T) {
 		{"the job's repository", adds + "sub=.; " + filter + encrypts + "; says 'has changed'", "0 KEY"},
 		{"a sparse checkout", adds + "git sparse-checkout set web; finish; git sparse-checkout list; silent", "0 web"},
 		{"a rebase", `begin sh -c '$pause'; ! git rebase -q --root -x false -x 'echo on' > /dev/null; finish; git rebase --continue 2> /dev/null`, "0 on"},
-		{"a missing include", "git config include.path local; " + adds + "git config -f .git/local a.b mine; finish; git config a.b", "0 mine"},
+		{
+			"a missing include",
+			"git config include.path local; " + adds + "git config -f .git/local a.b mine; finish; git config a.b",
+			"0 mine",
+		},
 		{"missing hooks", "h=.husky/_; git config core.hooksPath $h; " + adds + "mkdir -p $h; " + hook, "0 hook"},
 		{"replaced hooks", `h=.git/hooks; begin sh -c '$pause; until [ ! -w .git/hooks ] && git config core.bare; do sleep 0.02; done; git rm -q a'
 			mkdir h; rm $h/*; mv -T h $h; ` + hook, "false 0 hook"},

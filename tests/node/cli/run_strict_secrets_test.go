@@ -8,8 +8,16 @@ func (d desk) testHiddenIsNoData(t *testing.T) {
 		commit  = ` sh -c 'cat .env web/f; echo two > a; git add -A; git commit -qam two; true'; `
 	)
 	d.tell(t, []story{
-		{"a tracked .env", tracked + "strict --hide-secrets" + commit + "git show @:.env @:a; says 'stays visible'", "public one 0 public two"},
-		{"with a local secret", tracked + "echo SECRET > .env; strict --hide-secrets" + commit + "git show @:.env; cat .env", "one 0 public SECRET"},
+		{
+			"a tracked .env",
+			tracked + "strict --hide-secrets" + commit + "git show @:.env @:a; says 'stays visible'",
+			"public one 0 public two",
+		},
+		{
+			"with a local secret",
+			tracked + "echo SECRET > .env; strict --hide-secrets" + commit + "git show @:.env; cat .env",
+			"one 0 public SECRET",
+		},
 		{"a named file", tracked + "strict --hide .env" + commit + "git show @:.env; says 'does not ignore'", "one 0 public"},
 		{"a named directory", "strict --hide web" + commit + "git show @:web/f @:a", "0 one two"},
 		{"an untracked .env", "echo SECRET > .env; strict --hide-secrets" + commit + "git ls-files .env", "one 0"},

@@ -39,7 +39,8 @@ func (f *File) Start() (err error) {
 	if err := unix.Lstat(f.Path, &s); err != nil {
 		return err
 	}
-	if err := unix.UtimesNanoAt(unix.AT_FDCWD, f.Path, []unix.Timespec{s.Atim, s.Mtim}, unix.AT_SYMLINK_NOFOLLOW); err != nil {
+	same := []unix.Timespec{s.Atim, s.Mtim}
+	if err := unix.UtimesNanoAt(unix.AT_FDCWD, f.Path, same, unix.AT_SYMLINK_NOFOLLOW); err != nil {
 		return err
 	}
 	f.known, err = contentAt(f.Path)
@@ -49,7 +50,7 @@ func (f *File) Start() (err error) {
 // HasChanged reports cheaply whether Sync may have work. It can miss a write through mmap(2).
 func (f *File) HasChanged() bool { return fspath.VersionOf(f.Path) != f.seen }
 
-// Sync replaces the host's file by the command's, if only that has changed. After an error the host's file is as before.
+// Sync replaces the host's file by the command's, if only that has changed. An error leaves both as they are.
 func (f *File) Sync() error {
 	version := fspath.VersionOf(f.Path)
 	if time.Since(time.Unix(version.Changed.Unix())) < fspath.Tick {

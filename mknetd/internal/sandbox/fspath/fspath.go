@@ -9,7 +9,8 @@ import (
 
 // Within reports whether path is dir, or lies below it.
 func Within(path, dir string) bool {
-	return strings.HasPrefix(path+"/", strings.TrimSuffix(dir, "/")+"/")
+	rest, hasPrefix := strings.CutPrefix(path, strings.TrimSuffix(dir, "/"))
+	return hasPrefix && (rest == "" || rest[0] == '/')
 }
 
 // WithinAny reports whether path is Within one of dirs.

@@ -89,10 +89,28 @@ func walk(path string) (Resolution, error) {
 
 // Resolved follows the symbolic links in a path, as far as it exists.
 func Resolved(path string) string {
+	if filepath.IsAbs(path) && !strings.Contains(path, "..") && hasNoLink(path) {
+		return filepath.Clean(path)
+	}
 	if resolution, err := Resolve(path); err == nil && path != "" {
 		return resolution.End
 	}
 	return path
+}
+
+// hasNoLink checks a whole path in one system call, where Resolve needs one for each step.
+func hasNoLink(path string) bool {
+	how := unix.OpenHow{Flags: unix.O_PATH | unix.O_CLOEXEC, Resolve: unix.RESOLVE_NO_SYMLINKS}
+	fd, err := unix.Openat2(unix.AT_FDCWD, path, &how)
+	if err != nil {
+		return errors.Is(err, unix.ENOENT)
+	}
+	return unix.Close(fd) == nil
+}
+
+// ResolvedDir is like Resolved, but does not follow the last name.
+func ResolvedDir(path string) string {
+	return filepath.Join(Resolved(filepath.Dir(path)), filepath.Base(path))
 }
 
 // Open opens a resolved path. It fails if a directory on the way has become a symbolic link meanwhile.

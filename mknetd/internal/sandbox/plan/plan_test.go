@@ -77,7 +77,8 @@ var cases = map[string]func(h *host){
 	},
 	"allow-write": func(h *host) {
 		h.Writable = append(h.Writable, h.dir(project+"/inner"), h.dir("/home/dev/project2"), h.file("/home/dev/.tool"),
-			h.has("/home/dev/of-root", File{Type: Regular}), h.missing("/home/dev/.new", "/a"), h.file("/srv/log"), h.dir("/tmp"))
+			h.has("/home/dev/of-root", File{Type: Regular}), h.missing("/home/dev/.new", "/a"),
+			h.file("/srv/log"), h.dir("/tmp"))
 	},
 	"missing-outside": func(h *host) { h.Writable = append(h.Writable, h.missing("/srv/new", "")) },
 	"secrets": func(h *host) {
@@ -94,7 +95,8 @@ var cases = map[string]func(h *host){
 		}
 	},
 	"other-disks": func(h *host) {
-		h.Mounts = []string{"/home/dev", h.dir("/home/dev/own"), h.has("/home/dev/nfs", File{Type: Directory}), h.dir(project + "/m")}
+		nfs := h.has("/home/dev/nfs", File{Type: Directory})
+		h.Mounts = []string{"/home/dev", h.dir("/home/dev/own"), nfs, h.dir(project + "/m")}
 		h.home("GOPATH", "home/go", h.dir("/data/go"))
 		h.home("CARGO_HOME", "home/.cargo", h.has("/opt/cargo", File{Type: Directory}))
 		h.home("XDG_CACHE_HOME", "home/.cache", h.dir("/home/dev/.cache"))
