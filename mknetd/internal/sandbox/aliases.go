@@ -1,7 +1,6 @@
 package sandbox
 
 import (
-	"io/fs"
 	"maps"
 	"path/filepath"
 	"slices"
@@ -55,21 +54,13 @@ func aliasesOf(path string, mounts []*procfs.MountInfo) (aliases []string) {
 	return aliases
 }
 
-// mostLinkChecks bounds the delay of a start, for each hidden directory.
-const mostLinkChecks = 2000
-
 // warnOfHardLinks names the hidden files that have a name elsewhere. That name stays visible: pnpm and a local clone
 // share a project's own files in this way.
 func warnOfHardLinks(hidden []string) {
 	found := map[inode]uint64{}
 	open := map[inode]string{}
 	for _, top := range fspath.Outermost(hidden) {
-		left := mostLinkChecks
-		_ = filepath.WalkDir(top, func(path string, _ fs.DirEntry, _ error) error { // it goes on after errors
-			left--
-			if left < 0 {
-				return filepath.SkipAll
-			}
+		for _, path := range fspath.FirstPaths(top) {
 			if s, err := statOf(path); err == nil && s.Mode&unix.S_IFMT == unix.S_IFREG {
 				id := inodeIn(s)
 				found[id]++
@@ -78,8 +69,7 @@ func warnOfHardLinks(hidden []string) {
 					delete(open, id)
 				}
 			}
-			return nil
-		})
+		}
 	}
 	if len(open) > 0 {
 		warn(quote.Some(slices.Sorted(maps.Values(open))) + ": the command can read this by a hard link elsewhere")

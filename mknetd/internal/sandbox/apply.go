@@ -92,14 +92,15 @@ func (f *files) attachRow(r *row) error {
 }
 
 // lendCopy mounts a symbolic link to the copy on the user's file. git follows that link, also with its lock and its
-// rename. A file .git is written in place, so its copy is mounted itself.
+// rename. If a file is written in place, its copy is mounted itself.
 func (f *files) lendCopy(r *row) error {
 	isCovered := r.isApplied && isMountPoint(unix.AT_FDCWD, r.Path)
 	if isCovered && fspath.Exists(r.CopyAt) || !isCovered && !fspath.Exists(r.Path) {
 		return nil
 	}
 	err := f.git.Lend(r.Row)
-	hasLostLayer := errors.Is(err, unix.EROFS) || errors.Is(err, unix.ENOENT) // only the host can cause that
+	// Only the host can take the layer away. The command must have no way to cause the unmount below.
+	hasLostLayer := errors.Is(err, unix.EROFS) || !isMountPoint(unix.AT_FDCWD, filepath.Dir(r.CopyAt))
 	if err != nil && (!r.isApplied || hasLostLayer) {
 		if isCovered {
 			unmount(r.Path)
@@ -110,7 +111,7 @@ func (f *files) lendCopy(r *row) error {
 	if isCovered {
 		return err
 	}
-	if filepath.Base(r.Path) == ".git" {
+	if r.InPlace {
 		return bindAlone(r.CopyAt, r.Path)
 	}
 	scratch, err := newScratch()
@@ -134,15 +135,14 @@ func firstObstacle(path string) (_ string, found bool) {
 	return path, true
 }
 
-// versionsOf describes the host's file of a row, or its directory with the entries.
+// versionsOf describes the host's file of a row, or its tree.
 func (f *files) versionsOf(r *row) map[string]fspath.Version {
 	if r.Kind == plan.Hidden {
 		return map[string]fspath.Version{".": fspath.VersionOf(f.onHost(r.Path))}
 	}
-	path := f.onHost(fspath.Resolved(r.Via))
-	versions := map[string]fspath.Version{".": fspath.VersionOf(path)}
-	for _, e := range fspath.Entries(path) {
-		versions[e.Name()] = fspath.VersionOf(path + "/" + e.Name())
+	versions := map[string]fspath.Version{}
+	for _, path := range fspath.FirstPaths(f.onHost(fspath.Resolved(r.Via))) {
+		versions[path] = fspath.VersionOf(path)
 	}
 	return versions
 }

@@ -43,7 +43,7 @@ func (f *files) gatherFacts(mounts []*procfs.MountInfo) {
 		User:     &c.User,
 		Named:    s.Named,
 		Writable: slices.Concat(s.Writable, s.Missing),
-		Host:     f.onHost(""),
+		Host:     descriptor(f.host),
 		AsUser:   f.asUser,
 	})
 	warnOfHardLinks(s.HiddenPaths())
@@ -85,6 +85,15 @@ func (f *files) describeFiles() {
 			file.Git = f.git.Tracking(r.Path, file.Type == plan.Directory)
 			facts.Files[r.Path] = file
 		}
+	}
+	for _, r := range f.git.ExcludeRows() {
+		facts.Wanted = append(facts.Wanted, r)
+		facts.Files[r.Path] = describe(r.Path, f.command.User.Uid)
+	}
+	for _, path := range facts.Writable {
+		file := facts.Files[path]
+		file.Refuses = file.Type == plan.Regular && !f.command.mayWrite(filepath.Dir(path))
+		facts.Files[path] = file
 	}
 }
 

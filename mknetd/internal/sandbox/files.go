@@ -85,7 +85,7 @@ func (f *files) openStore() (err error) {
 	}
 	return f.asUser(func() (err error) {
 		for _, root := range layers.Roots(c.Env.Get("HOME"), c.User.Uid) {
-			layers.Sweep(root, os.Stderr)
+			layers.Sweep(root, c.Strict.Writable, os.Stderr)
 		}
 		f.store, err = layers.New(f.onHost(""), c.Strict.StoreRoot)
 		return err

@@ -24,22 +24,22 @@ func (f *files) finish() error {
 		warnings = append(warnings, more...)
 		errs = append(errs, err)
 	}
-	needed := f.namedCaches()
+	unneeded := f.namedCaches()
 	for _, r := range f.mounts {
 		if r.By != plan.CopyBack {
 			continue
 		}
-		err := f.copyBack(r)
-		needed[r.Path] = err != nil
-		if err != nil {
+		if err := f.copyBack(r); err != nil {
 			errs = append(errs, fmt.Errorf("cannot keep the command's changes to %q: %w", r.Path, err))
+		} else {
+			unneeded = append(unneeded, r.Path)
 		}
 	}
 	for _, m := range f.mirrors {
 		errs = append(errs, m.copyToHost(&f.command.User))
 	}
 	warn(warnings...)
-	f.release(needed)
+	f.release(unneeded)
 	return errors.Join(errs...)
 }
 
@@ -63,20 +63,19 @@ func (f *files) finishGuards() (warnings []string) {
 	return warnings
 }
 
-// namedCaches marks the caches that a variable has moved within the home as not needed.
-func (f *files) namedCaches() (needed map[string]bool) {
-	needed = map[string]bool{}
+// namedCaches returns the caches that a variable names, unless they hold more than a cache.
+func (f *files) namedCaches() (paths []string) {
 	for _, r := range f.facts.Homes {
-		isCache := strings.Contains(strings.ToUpper(r.Variable), "CACHE")
-		if isCache && r.Path != f.facts.Homes[0].Path && r.Path != f.facts.Tmp {
-			needed[r.Path] = false
+		others := slices.Concat(f.facts.Writable, []string{f.facts.Homes[0].Path, f.facts.Tmp})
+		if strings.Contains(strings.ToUpper(r.Variable), "CACHE") && !fspath.HoldsAny(r.Path, others) {
+			paths = append(paths, r.Path)
 		}
 	}
-	return needed
+	return paths
 }
 
 // release removes the placeholders, and ends the store. It also follows a failed start.
-func (f *files) release(needed map[string]bool) {
+func (f *files) release(unneeded []string) {
 	if f.store == nil {
 		return
 	}
@@ -89,7 +88,7 @@ func (f *files) release(needed map[string]bool) {
 		}
 	}
 	_ = f.asUser(func() error { // else the next command's sweep does it
-		f.store.Finish(needed, os.Stderr)
+		f.store.Finish(unneeded, os.Stderr)
 		return nil
 	})
 }

@@ -22,6 +22,8 @@ import (
 const (
 	// saveTime lets a program complete its save before the file is copied.
 	saveTime = 50 * time.Millisecond
+	// busyPause is the time between two tries while a program outside has the file open.
+	busyPause = 500 * time.Millisecond
 	// busyPatience is the last wait for a program outside that has the file open.
 	busyPatience = 2 * time.Second
 )
@@ -33,13 +35,17 @@ type keptFile struct {
 	events chan struct{}
 }
 
+func (k *keptFile) wake() {
+	select {
+	case k.events <- struct{}{}:
+	default: // one waits already
+	}
+}
+
 // keep begins to copy a file back, or tells of an event beside it. A missing path waits for the end.
 func (f *files) keep(r *row) error {
 	if r.kept != nil {
-		select {
-		case r.kept.events <- struct{}{}:
-		default: // one waits already
-		}
+		r.kept.wake()
 		return nil
 	}
 	if f.facts.Files[r.Path].Type == plan.Missing {
@@ -56,12 +62,15 @@ func (f *files) keep(r *row) error {
 // followFile copies a file after each change, until this process ends.
 func (f *files) followFile(k *keptFile) {
 	const restFactor = 3 // keeps a large file from using up a CPU
+	retry := time.AfterFunc(0, k.wake)
 	for range k.events {
 		time.Sleep(saveTime)
 		k.mu.Lock()
 		began := time.Now()
 		if k.HasChanged() {
-			_ = f.asUser(k.Sync) // the last copy reports the error
+			if err := f.asUser(k.Sync); errors.Is(err, copyback.ErrBusy) { // the last copy reports other errors
+				retry.Reset(busyPause)
+			}
 		}
 		k.mu.Unlock()
 		time.Sleep(restFactor * time.Since(began))

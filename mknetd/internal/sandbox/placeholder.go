@@ -19,7 +19,7 @@ func (f *files) holdPlaceholder(r *row) error {
 			return err
 		}
 	}
-	if r.Danger == "" || r.lock != nil || !isEmpty(r.Path) {
+	if r.Danger == "" || r.lock != nil || !fspath.IsEmpty(r.Path) {
 		return nil
 	}
 	if lock, err := fspath.Open(unix.AT_FDCWD, r.Path, unix.O_RDONLY|unix.O_NONBLOCK); err == nil {
@@ -54,13 +54,8 @@ func (f *files) removePlaceholder(r *row) {
 	for _, path := range slices.Backward(r.made) {
 		unmount(path)
 		f.unpin(path)
-		if isEmpty(f.onHost(path)) {
+		if fspath.IsEmpty(f.onHost(path)) {
 			_ = f.asUser(func() error { return os.Remove(f.onHost(path)) }) // an empty one does no harm
 		}
 	}
-}
-
-func isEmpty(path string) bool {
-	info, err := os.Lstat(path)
-	return err == nil && (info.Mode().IsRegular() && info.Size() == 0 || info.IsDir() && len(fspath.Entries(path)) == 0)
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -28,6 +29,10 @@ var deviceLinks = map[string]string{
 // mountStrict makes the host's files read-only, and mounts the private directories and the plan's Mounts over them.
 func (f *files) mountStrict() error {
 	c := f.command
+	work := slices.Concat(f.facts.Writable, []string{filepath.Dir(c.Strict.WorkingDir)}) // a project can lie in ~/.cache
+	if err := f.asUser(func() error { return f.store.Spare(work) }); err != nil {
+		return err
+	}
 	readOnly := &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY}
 	if err := unix.MountSetattr(unix.AT_FDCWD, "/", unix.AT_RECURSIVE, readOnly); err != nil {
 		return fmt.Errorf("make the host's files read-only: %w", err)

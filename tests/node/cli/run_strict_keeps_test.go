@@ -53,7 +53,7 @@ func (d desk) testOnlyCopiesStay(t *testing.T) {
 		{"a move to a sibling", "mkdir ~/archive; strict mv a ../archive/; kept home/archive/a; ls ~/archive", "0 one"},
 		{"a move to /tmp", "strict mv web /tmp/; kept tmp/web/f", "0 one"},
 		{"a move to the hooks", "strict mv a .git/hooks/pre-push; kept '*hooks/pre-push'; [ ! -e .git/hooks/pre-push ]", "0 one"},
-		{"a new worktree", "strict sh -ec 'git worktree add -q ../new; echo work > ../new/a'; kept home/new/a", "0 work"},
+		{"a new worktree", "strict sh -ec 'git worktree add -q ../new; echo work > ../new/a'; kept home/new/a; says prune", "0 work"},
 		{"a refused setting", "strict git config alias.mine status; kept '*hooks/.config' | grep mine", "0 mine = status"},
 		{"a closed directory", "strict sh -ec 'mv web ~; chmod 0 ~/web'; kept home/web/f", "0 one"},
 		{"the same size and time", `echo old > ~/f; strict sh -ec 'cp -p ~/f t; echo new > ~/f; touch -r t ~/f'; kept home/f`, "0 new"},
@@ -64,6 +64,7 @@ func (d desk) testOnlyCopiesStay(t *testing.T) {
 			silent; ls -A ~/.local/state/mknet`, "0"},
 		{"a conflict in a cache", `mkdir ~/.cache; echo old > ~/.cache/f; begin --allow-write ~/.cache/f sh -c '$pause; echo job > ~/.cache/f'
 			echo user > ~/.cache/f; finish; kept home/.cache/f`, "125 job"},
+		{"a project in a cache", "mkdir ~/.cache; mv web ~/.cache; cd ~/.cache/web; strict mv f ..; kept home/.cache/f", "0 one"},
 		{"a closed pipe", `mknetd run --strict --allow-write ~/new sh -c 'until [ -e closed ]; do sleep 0.02; done
 			git config alias.a b; cp a ~/new; mv a ~' 2>&1 | { exec <&-; : > closed; }
 			strict true; kept home/a; cat ~/new`, "0 one one"},
@@ -78,15 +79,18 @@ func (d desk) testStore(t *testing.T) {
 		{"nothing in it is active", `strict sh -ec 'git clone -q . ~/c; cd ~/c; git config core.fsmonitor "touch $sync/ran;"; chmod 6755 a; mkfifo p'
 			cd ~/.local/state/mknet/*/home/c; git status > /dev/null; ls $sync; find . -type p -o -perm /6000; git log --format=%s`, "0 one"},
 		{"its lifetime", `strict mv a ~; cd ~/.local/state/mknet; store=$(echo $PWD/*); mkdir mine; touch -d '1 year ago' mine; cd ~/project
-			touch -d '13 days ago' $store; strict true; kept home/a
-			touch -d '15 days ago' $store; strict true; ls ${store%/*}`, "0 0 one 0 mine"},
+			touch -d '15 days ago' $store $store/home; touch -d '13 days ago' $store/home/a; strict true; kept home/a
+			touch -d '15 days ago' $store/home/a; (cd $store/home; strict cat a); strict true; ls ${store%/*}`, "0 0 one one 0 0 mine"},
+		{"behind a link", `mkdir -p ~/.local/state $top/disk; ln -s $top/disk ~/.local/state/mknet
+			strict mv a ~; strict ls $top/disk; cat $top/disk/*/home/a`, "0 0 one"},
 		{"a running job keeps its own", `begin sh -c 'mkdir ~/.cache; mv a ~/.cache; $pause; cat ~/.cache/a'
 			touch -d '1 year ago' ~/.local/state/mknet/*; strict true; finish`, "0 one 0"},
 	})
 	t.Run("SIGKILL to all processes", func(t *testing.T) {
 		d.do(t, "mkdir -p project; echo only > project/killed")
-		job := exec.CommandContext(within(t), d.Daemon, "run", "-u", "dev", "--strict", "sh", "-c",
-			"mkdir -p ~/.cache; cp killed ~/.cache; mv killed ~; echo started; read x")
+		job := exec.CommandContext(within(t), d.Daemon, "run", "-u", "dev", "--strict",
+			"--allow-write", d.home+"/.cache/named", "sh", "-c",
+			"mkdir -p ~/.cache; cp killed ~/.cache; cp killed ~/.cache/named; mv killed ~; echo started; read x")
 		job.Dir = d.home + "/project"
 		job.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 		in, await := watch(t, job)
@@ -95,8 +99,8 @@ func (d desk) testStore(t *testing.T) {
 		netlab.Must(t, unix.Kill(-job.Process.Pid, unix.SIGKILL))
 		_ = job.Wait()
 		const next = `store=$(echo ~/.local/state/mknet/*/home/killed); store=${store%/home/killed}; flock $store true
-			strict true 2>&1 | grep -c "earlier command stay in $store"; cd $store; grep -r only .`
-		wantText(t, d.do(t, inProject+next), "1", "./home/killed:only")
+			strict true 2>&1 | grep -c "earlier command stay in $store"; cd $store; grep -r only . | sort`
+		wantText(t, d.do(t, inProject+next), "1", "./home/.cache/named:only", "./home/killed:only")
 	})
 }
 
@@ -110,6 +114,9 @@ func (d desk) testSecondWriter(t *testing.T) {
 		{"a new mode", conflict + "chmod 600 ~/f" + both, "125 old job"},
 		{"a second job", conflict + "strict --allow-write ~/f sh -c 'echo second > ~/f'" + both, "0 125 second job"},
 		{"an open file", conflict + "exec 5>> ~/f; finish; echo later >&5; cat ~/f; kept home/f", "125 old later job"},
+		{"after it is closed", `echo old > ~/f; begin --allow-write ~/f sh -c '$pause; echo job > ~/f; until [ -e end ]; do sleep 0.02; done'
+			{ : > $sync/go; sleep 0.5; } >> ~/f; until grep job ~/f; do sleep 0.02; done; : > end; finish`, "job 0"},
+		{"a read-only directory", "mv web ~; chmod 555 ~/web; strict --allow-write ~/web/f sh -c 'echo job > ~/web/f'; cat ~/web/f", "0 job"},
 		{"a removed file", conflict + "rm ~/f; finish; kept home/f; [ ! -e ~/f ]", "125 job"},
 		{"only a new time", conflict + "touch ~/f; finish; cat ~/f; silent", "0 job"},
 		{"the same text", conflict + "echo job > ~/f; finish; silent", "0"},
@@ -140,6 +147,7 @@ func TestStrictJobOnOtherDisks(t *testing.T) {
 		cat ~/f; kept home/f | wc -l; cat ~/new || kept home/new`, "125 old 99999 one"})
 	on("truncate -s 32M image; mkfs.ext4 -q -m 20 image; mount -o loop image", story{"root keeps its reserve", `
 		begin sh -c 'cat /dev/zero > ~/big; $pause'; sudo sh -c "head -c 2M /dev/zero > $HOME/record"; finish`, "0"})
+	on(small, story{"full from the start", "cat /dev/zero > fill || strict sh -ec 'mv a ~; rm fill'; kept home/a", "0 one"})
 
 	t.Log("in a container, no disk can hold a layer")
 	netlab.Run(t, "mount", "-t", "ramfs", "test", "/var/tmp/mknet")

@@ -35,6 +35,11 @@ func (d desk) testUsersGit(t *testing.T) {
 		{"an old repository", "sub=x/y; git clone -q . $sub; " + adds + filter + encrypts, "0 KEY"},
 		{"a new clone", adds + "sub=x; git clone -q . $sub; " + filter + encrypts + "; says x/.git/config", "0 KEY"},
 		{"a new submodule", adds + "sub=x; git submodule -q add $PWD x; " + filter + encrypts, "0 KEY"},
+		{
+			"a submodule by hand",
+			"git config -f .gitmodules submodule.x.path x; " + adds + "sub=x; git clone -q . x; " + filter + encrypts,
+			"0 KEY",
+		},
 		{"the job's repository", adds + "sub=.; " + filter + encrypts + "; says 'has changed'", "0 KEY"},
 		{"a sparse checkout", adds + "git sparse-checkout set web; finish; git sparse-checkout list; silent", "0 web"},
 		{"a rebase", `begin sh -c '$pause'; ! git rebase -q --root -x false -x 'echo on' > /dev/null; finish; git rebase --continue 2> /dev/null`, "0 on"},
@@ -46,7 +51,7 @@ func (d desk) testUsersGit(t *testing.T) {
 		{"missing hooks", "h=.husky/_; git config core.hooksPath $h; " + adds + "mkdir -p $h; " + hook, "0 hook"},
 		{"replaced hooks", `h=.git/hooks; begin sh -c '$pause; until [ ! -w .git/hooks ] && git config core.bare; do sleep 0.02; done; git rm -q a'
 			mkdir h; rm $h/*; mv -T h $h; ` + hook, "false 0 hook"},
-		{"no placeholder stays", "git config core.hooksPath .husky/_; git config include.path ../x/y; strict true; ls -A; silent", "0 .git a web"},
+		{"no placeholder stays", "git config core.hooksPath .husky/_; git config include.path ../x/y; strict sh -ec 'git add -A; git clean -fd'; git status -s; ls -A; silent", "0 .git a web"},
 		{"two jobs share a placeholder", `git config core.hooksPath h; begin sh -c '$pause'
 			strict sh -c ': > up; until [ -e on ]; do sleep 0.02; done; mkdir -p h; cp a h/pre-commit' &
 			until [ -e up ]; do sleep 0.02; done; finish; : > on; wait; [ ! -e h/pre-commit ]`, "0 0"},
@@ -70,6 +75,12 @@ func (d desk) testToolsWithHooks(t *testing.T) {
 		{"tracked hooks and settings", `mkdir h; echo '#1' | tee h/pre-push > shared; git add .; git commit -qm 1; git switch -qc team
 			echo '#2' | tee h/pre-push > shared; git commit -qam 2; git switch -q main; git config core.hooksPath h; git config include.path ../shared
 			strict sh -ec 'git switch -q team; echo > a; git commit -qam mine'; git show @:h/pre-push @:shared; says '/h" has changed'`, "0 #2 #2"},
+		{"a script below tracked hooks", "git config core.hooksPath web; mkdir web/_; cp a web/_; strict sh -c 'echo >> web/_/a'; says 'has changed'", "0"},
+		{"a branch that brings hooks", `git switch -qc team; git mv web h; git commit -qm h; git switch -q main; git config core.hooksPath h
+			strict git switch -q team; says 'now tracks.*h/f'`, "125"},
+		{"a repository in a repository", `strict sh -ec 'git clone -q . x/y; git clone -q . x/y/z/z; git -C x/y add z; git add x
+			git -C x/y/z/z config core.pager job'; says z/z/.git/config`, "0"},
+		{"one from an earlier job", "git clone -q . x/y; git -C x/y config core.pager job; sleep 0.1; strict mv x/y lib; says lib/.git/config", "0"},
 		{"an editor's settings", origin + `for b in old moved; do git branch $b; git config branch.$b.vscode-merge-base main; done
 			strict sh -ec 'git branch -qd old; git branch -m moved new; git push -qu origin new'
 			git config branch.new.remote; git config branch.new.vscode-merge-base; silent`, "0 origin main"},

@@ -18,13 +18,21 @@ func (d desk) testHiddenIsNoData(t *testing.T) {
 			tracked + "echo SECRET > .env; strict --hide-secrets" + commit + "git show @:.env; cat .env",
 			"one 0 public SECRET",
 		},
-		{"a named file", tracked + "strict --hide .env" + commit + "git show @:.env; says 'does not ignore'", "one 0 public"},
+		{"a named file", tracked + "strict --hide .env" + commit + "git show @:.env; says 'git tracks it'", "one 0 public"},
 		{"a named directory", "strict --hide web" + commit + "git show @:web/f @:a", "0 one two"},
-		{"an untracked .env", "echo SECRET > .env; strict --hide-secrets" + commit + "git ls-files .env", "one 0"},
+		{
+			"an untracked .env",
+			"echo SECRET > .env; strict --hide-secrets" + commit + "git ls-files .env; git show @:a",
+			"one 0 two",
+		},
 		{"a stash", "echo SECRET > .env; strict --hide-secrets git stash -qu > /dev/null; git stash list; cat .env", "SECRET"},
 		{"an ignored .env", "echo SECRET > .env; echo .env > .gitignore; strict --hide-secrets" + commit + "git show @:a; silent", "one 0 two"},
 		{"added by force", `echo SECRET > .env; echo .env > .gitignore; strict --hide-secrets git add -f .env; says 'now tracks'
-			strict --hide-secrets cat .env`, "0 0"},
+			strict --hide-secrets cat .env`, "125 0"},
+		{"a link in place of git's copy", `echo SECRET > ~/.netrc; export n; for n in $(seq 4 12); do rm -f $sync/*
+			begin --hide-secrets sh -c 'ln -sf /proc/self/fd/$n$HOME/.netrc .git/hooks/.config; $pause
+				until [ -L .git/config ]; do sleep 0.02; done; cat .git/config' >> $said; git config user.name $n; finish
+			done; grep -ci secret $said || true`, "0"},
 		{"a writable path in it", "strict --hide web --allow-write web/f true; says 'as deleted'", "125"},
 		{"a hidden configuration", "git config a.b SECRET; strict --hide .git/config grep -r SECRET . /run/mknetd-run", "1"},
 		{"a local clone", "git clone -q . ~/clone; strict --hide ~/clone git show @:a", "one 0"},

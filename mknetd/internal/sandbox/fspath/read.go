@@ -2,6 +2,7 @@ package fspath
 
 import (
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"time"
@@ -41,6 +42,27 @@ func Subdirectories(dir string) (paths []string) {
 	return paths
 }
 
+// mostEntries bounds the delay of a start, for each tree.
+const mostEntries = 2000
+
+// FirstPaths returns top, and the first paths below it. It follows no symbolic link.
+func FirstPaths(top string) (paths []string) {
+	_ = filepath.WalkDir(top, func(path string, _ fs.DirEntry, _ error) error { // it goes on after errors
+		if len(paths) == mostEntries {
+			return filepath.SkipAll
+		}
+		paths = append(paths, path)
+		return nil
+	})
+	return paths
+}
+
+// IsEmpty reports whether a path is an empty file or an empty directory.
+func IsEmpty(path string) bool {
+	info, err := os.Lstat(path)
+	return err == nil && (info.Mode().IsRegular() && info.Size() == 0 || info.IsDir() && len(Entries(path)) == 0)
+}
+
 const maxSmallBytes = 1 << 20
 
 // ReadWhole returns the text of a small regular file. It opens no pipe, device or file of /proc, which could block.
@@ -50,6 +72,19 @@ func ReadWhole(path string) (text string, isWhole bool) {
 	if err != nil {
 		return "", false
 	}
+	return readAndClose(handle)
+}
+
+// ReadPlain is like ReadWhole, but follows no symbolic link. Use it if the command gets to see the text.
+func ReadPlain(dir int, path string) (text string, isWhole bool) {
+	handle, err := Open(dir, path, unix.O_PATH)
+	if err != nil {
+		return "", false
+	}
+	return readAndClose(handle)
+}
+
+func readAndClose(handle *os.File) (text string, isWhole bool) {
 	defer handle.Close()
 	info, err := handle.Stat()
 	if err != nil || !info.Mode().IsRegular() {

@@ -9,35 +9,38 @@ import (
 	"path/filepath"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/sandbox/fspath"
 	"mknet/mknetd/internal/sandbox/gitconfig"
 	"mknet/mknetd/internal/sandbox/plan"
 )
 
-// configCopy is the command's copy of a repository's configuration, or of a pointer to a repository.
+// configCopy is the command's copy of a repository's configuration, or of another file of git.
 type configCopy struct {
-	private string
-	first   string // the user's text at the start
-	lent    string // the text that the command has got last
+	private  string
+	isConfig bool
+	first    string // the user's text at the start
+	lent     string // the text that the command has got last
 }
 
 // Lend writes the copy of a row, or writes it again if the command has deleted it. If the command has not changed the
 // copy, it gets the user's latest text.
 func (g *Guard) Lend(row plan.Row) error {
 	return g.job.AsUser(func() error {
-		users, isWhole := fspath.ReadWhole(g.job.Host + row.Path)
+		users, isWhole := fspath.ReadPlain(g.job.Host, "."+row.Path)
 		if !isWhole {
 			return fs.ErrInvalid
 		}
-		c := cmp.Or(g.copies[row.Path], &configCopy{private: row.CopyAt, first: users})
+		c := cmp.Or(g.copies[row.Path], &configCopy{private: row.CopyAt, isConfig: !row.InPlace, first: users})
 		lent := c.lent
-		err := editLocked(c.private, 0, func(text string) string {
+		err := editLocked(unix.AT_FDCWD, c.private, 0, func(text string) string {
 			if text != "" && text != c.lent && g.copies[row.Path] != nil {
 				return text
 			}
-			lent = users
-			return users
+			lent = users + g.excludes[row.Path]
+			return lent
 		})
 		if err == nil {
 			c.lent = lent
@@ -50,15 +53,15 @@ func (g *Guard) Lend(row plan.Row) error {
 // carryBack merges a copy into the user's file. It leaves the copy in its layer unless all changes have arrived.
 func (g *Guard) carryBack(path string, c *configCopy) error {
 	judge := g.judge(filepath.Dir(path))
-	users, isWhole := fspath.ReadWhole(g.job.Host + path)
+	users, isWhole := fspath.ReadPlain(g.job.Host, "."+path)
 	if !isWhole || users != c.first && len(judge.Merge(users, c.first, users).Refused) > 0 {
 		g.warn("%s", plan.HasChanged(path)) // the command could write to it until the mount was back
 	}
-	last, isWhole := fspath.ReadWhole(c.private)
+	last, isWhole := fspath.ReadPlain(unix.AT_FDCWD, c.private)
 	if !isWhole {
 		return nil
 	}
-	if last != c.lent && filepath.Base(path) == ".git" {
+	if last != c.lent && !c.isConfig {
 		g.warn("dropped the command's change to %s", quote.Word(path))
 		return nil
 	}
@@ -69,7 +72,7 @@ func (g *Guard) carryBack(path string, c *configCopy) error {
 		merged = judge.Merge(users, c.lent, last)
 	}
 	if last != c.lent && merged.Text != users {
-		err = editLocked(g.job.Host+path, lockPatience, func(users string) string {
+		err = editLocked(g.job.Host, "."+path, lockPatience, func(users string) string {
 			merged = judge.Merge(users, c.lent, last)
 			return merged.Text
 		})
@@ -92,15 +95,23 @@ func (g *Guard) carryBack(path string, c *configCopy) error {
 // lockPatience outlasts another writer of a configuration, but not the lock of a killed git.
 const lockPatience = 2 * time.Second
 
-// editLocked changes a file under git's lock. A missing file has no text.
-func editLocked(path string, patience time.Duration, edit func(text string) string) error {
+// editLocked changes a file under git's lock. A missing file has no text. It follows no symbolic link, which could lead
+// to a hidden file.
+func editLocked(start int, path string, patience time.Duration, edit func(text string) string) error {
+	dir, err := fspath.Open(start, filepath.Dir(path), unix.O_PATH|unix.O_DIRECTORY)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	name := filepath.Base(path)
+	path = filepath.Join(fspath.Of(dir), name)
 	lock, err := takeLock(path+".lock", patience)
 	if err != nil {
 		return err
 	}
 	defer lock.Close()
-	text, isWhole := fspath.ReadWhole(path)
-	if info, statErr := os.Stat(path); statErr == nil && isWhole {
+	text, isWhole := fspath.ReadPlain(int(dir.Fd()), name)
+	if info, statErr := os.Lstat(path); statErr == nil && isWhole {
 		err = lock.Chmod(info.Mode().Perm())
 	} else if statErr == nil {
 		err = errors.New("it is too large, or no regular file")

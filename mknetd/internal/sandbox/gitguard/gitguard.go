@@ -22,7 +22,7 @@ type Job struct {
 	User     *syscall.Credential
 	Named    []string // the writable paths; the name of a repository's config ends its protection
 	Writable []string // the outermost of these, also missing ones
-	Host     string   // the prefix that leads to the host's paths, below all mounts of the command
+	Host     int      // the descriptor of the host's root directory, without the command's mounts
 	AsUser   func(func() error) error
 }
 
@@ -35,19 +35,23 @@ type Guard struct {
 	known   *search
 	indexes map[string]fspath.Version // by Git directory
 	copies  map[string]*configCopy    // by the path of the user's file
-	ignored []string                  // hidden files that git has ignored at the start
+
+	standIns []string          // untracked paths at which the command does not have the host's file
+	excludes map[string]string // more lines for a file info/exclude, by its path
 
 	warnings []string
+	errs     []error
 }
 
 // New searches for the repositories. Call it before the command's mounts.
 func New(job Job) *Guard {
 	g := &Guard{
-		job:     job,
-		began:   time.Now().Add(-fspath.Tick),
-		known:   newSearch(job),
-		indexes: map[string]fspath.Version{},
-		copies:  map[string]*configCopy{},
+		job:      job,
+		began:    time.Now().Add(-fspath.Tick),
+		known:    newSearch(job),
+		indexes:  map[string]fspath.Version{},
+		excludes: map[string]string{},
+		copies:   map[string]*configCopy{},
 	}
 	for dir := range g.known.dirs {
 		g.indexes[dir] = fspath.VersionOf(dir + "/index")
@@ -65,7 +69,7 @@ func (g *Guard) Finish() (warnings []string, err error) {
 		}
 		return err
 	})
-	return g.warnings, err
+	return g.warnings, errors.Join(append(g.errs, err)...)
 }
 
 func (g *Guard) warn(format string, args ...any) {

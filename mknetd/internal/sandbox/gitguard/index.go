@@ -2,6 +2,9 @@ package gitguard
 
 import (
 	"context"
+	"crypto/sha1"
+	"crypto/sha256"
+	"fmt"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -9,7 +12,6 @@ import (
 	"syscall"
 	"time"
 
-	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/sandbox/fspath"
 	"mknet/mknetd/internal/sandbox/plan"
 )
@@ -50,28 +52,26 @@ func (g *Guard) Tracking(path string, isDir bool) plan.Tracking {
 	if !g.isInWorkTree(path) || !g.job.canWrite(gitDirOf(enclosingTree(path))) {
 		return plan.Unrelated
 	}
-	flags := []string{"--stage"}
+	flags := []string{"-t", "--stage"}
 	if !isDir { // git records no empty directory
 		flags = append(flags, "--others", "--exclude-standard")
 	}
 	listed, err := g.list(path, flags...)
 	switch {
 	case err == nil && listed == "":
-		g.ignored = append(g.ignored, path)
+		g.standIns = append(g.standIns, path)
 		return plan.Ignored
-	case err != nil || isDir:
-		return plan.Recorded
-	}
-	// A name in the index is not enough. The last command could have added it, or the file may have local secrets.
-	sum, err := g.git(enclosingTree(path), "hash-object", "--no-filters", "--", path)
-	if err == nil && strings.Contains(listed, " "+strings.TrimSpace(sum)+" 0\t") {
+	case strings.HasPrefix(listed, "? "):
+		g.exclude(path)
+		return plan.Untracked
+	case g.isOnHost(path, listed): // the name is not enough, because the file may have local secrets
 		return plan.Committed
 	}
 	return plan.Recorded
 }
 
-// reviewIndex returns the repositories that a work tree's index names, because `git status` enters these. It warns if
-// the index has got a hidden file, as by `git add --force`.
+// reviewIndex returns the repositories that a work tree's index names, because `git status` enters these. It fails the run
+// if the index has got a stand-in, as by `git add --force`, or by a switch to a branch that has hooks.
 func (g *Guard) reviewIndex(tree string) (inner []string) {
 	listed, _ := g.git(tree, "ls-files", "-z", "--stage") // the user's git would fail too
 	for entry := range strings.SplitSeq(listed, "\x00") {
@@ -79,9 +79,24 @@ func (g *Guard) reviewIndex(tree string) (inner []string) {
 		path := filepath.Join(tree, name)
 		if strings.HasPrefix(entry, "160000 ") {
 			inner = append(inner, path)
-		} else if slices.Contains(g.ignored, path) {
-			g.warn("git now tracks %s. If the command has added that hidden file, git has it as empty", quote.Word(path))
+		} else if fspath.WithinAny(path, g.standIns) && !g.isOnHost(path, entry) {
+			g.errs = append(g.errs, fmt.Errorf("git now tracks %q, but the command had only a stand-in for that file\n"+
+				"  -> look at git status before you commit", path))
 		}
 	}
 	return inner
+}
+
+// isOnHost reports whether the host's file has the text of its entry in the index.
+func (g *Guard) isOnHost(path, entry string) bool {
+	text, isWhole := fspath.ReadPlain(g.job.Host, "."+path)
+	return isWhole && isBlobOf(entry, text)
+}
+
+// isBlobOf reports whether a line of `git ls-files --stage` has the object name of a text, in either format.
+func isBlobOf(entry, text string) bool {
+	blob := fmt.Appendf(nil, "blob %d\x00%s", len(text), text)
+	head, _, _ := strings.Cut(entry, "\t")
+	return strings.HasSuffix(head, fmt.Sprintf(" %x 0", sha1.Sum(blob))) ||
+		strings.HasSuffix(head, fmt.Sprintf(" %x 0", sha256.Sum256(blob)))
 }

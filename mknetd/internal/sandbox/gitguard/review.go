@@ -25,13 +25,7 @@ func (g *Guard) review() {
 	for tree := range maps.Clone(now.modules) {
 		now.addWorkTree(tree)
 	}
-	for tree, dir := range maps.Clone(now.trees) {
-		if g.job.canWrite(dir) && fspath.VersionOf(dir+"/index") != g.indexes[fspath.Resolved(dir)] {
-			for _, inner := range g.reviewIndex(tree) {
-				now.addWorkTree(inner)
-			}
-		}
-	}
+	g.followIndexes(now)
 	for _, tree := range slices.Sorted(maps.Keys(now.trees)) {
 		if g.known.trees[tree] == "" && g.job.canWrite(tree) {
 			g.reviewNewTree(tree, now)
@@ -44,18 +38,38 @@ func (g *Guard) review() {
 	}
 }
 
+// followIndexes adds the repositories that a changed index names, and those that their indexes name.
+func (g *Guard) followIndexes(now *search) {
+	done := map[string]bool{}
+	for len(done) < len(now.trees) {
+		for tree, dir := range maps.Clone(now.trees) {
+			hasChanged := fspath.VersionOf(dir+"/index") != g.indexes[fspath.Resolved(dir)]
+			if !done[tree] && hasChanged && g.job.canWrite(dir) {
+				for _, inner := range g.reviewIndex(tree) {
+					now.addWorkTree(inner)
+				}
+			}
+			done[tree] = true
+		}
+	}
+}
+
 // reviewNewTree disarms a submodule that the command has made. The user's `git submodule` would have registered it in
 // the real configuration, of which the command has only a copy.
 func (g *Guard) reviewNewTree(tree string, now *search) {
 	dir, isOurs := g.follow(tree, now.trees[tree])
 	if !isOurs {
-		g.warnIfChanged(tree + "/.git")
+		g.warnOf(tree + "/.git")
 		return
 	}
 	m := now.modules[tree]
 	config := fspath.Resolved(m.super + "/config")
 	_, isRegistered := settingOf(config, "submodule."+m.name+".url")
 	if g.copies[config] == nil || isRegistered || !g.isNew(dir) {
+		return
+	}
+	_, isInCopy := settingOf(g.copies[config].private, "submodule."+m.name+".url")
+	if !isInCopy && len(now.configOf(dir).remotes) > 0 { // the user may have cloned it by hand
 		return
 	}
 	for _, path := range g.unsafeFiles(dir) {
@@ -65,16 +79,20 @@ func (g *Guard) reviewNewTree(tree string, now *search) {
 
 func (g *Guard) reviewGitDir(dir string) {
 	todo := dir + "/rebase-merge/git-rebase-todo"
-	if text, isWhole := fspath.ReadWhole(todo); !isWhole || rebaseCommand.MatchString(text) {
-		g.warnIfChanged(todo)
+	if text, isWhole := fspath.ReadWhole(todo); g.hasChanged(todo) && (!isWhole || rebaseCommand.MatchString(text)) {
+		g.warnOf(todo)
 	}
 	if g.known.dirs[dir] != "" {
 		g.reviewWorktreeConfig(dir)
 		return
 	}
 	for _, path := range g.unsafeFiles(dir) {
-		if g.hasChanged(path) || g.isNew(dir) {
-			g.warnOf(path)
+		g.warnOf(path)
+	}
+	if pointer := fspath.ReadSmall(dir + "/gitdir"); pointer != "" {
+		if _, isOnHost := fspath.ReadPlain(g.job.Host, "."+fspath.Resolved(pointedAt(dir, pointer))); !isOnHost {
+			g.warn("the new worktree %s was in no writable path. Its commits stay; free its branch with git worktree prune",
+				quote.Word(filepath.Base(dir)))
 		}
 	}
 }
@@ -95,19 +113,13 @@ func (g *Guard) warnOf(path string) {
 	g.warn("%q %s, and the command may have written it. Read it before you use git there", path, danger)
 }
 
-func (g *Guard) warnIfChanged(path string) {
-	if g.hasChanged(path) {
-		g.warnOf(path)
-	}
-}
-
 // disarm turns the unsafe settings of a file into comments, or else renames it.
 func (g *Guard) disarm(path string) {
 	var refused []string
 	err := fs.ErrInvalid
 	if info, statErr := os.Lstat(path); statErr == nil && info.Mode().IsRegular() {
 		err = g.job.AsUser(func() error {
-			return editLocked(path, 0, func(text string) string {
+			return editLocked(unix.AT_FDCWD, path, 0, func(text string) string {
 				text, refused = g.judge(filepath.Dir(path)).Disarm(text)
 				return text
 			})
@@ -121,16 +133,10 @@ func (g *Guard) disarm(path string) {
 		quote.Some(refused), quote.Word(path))
 }
 
-// hasChanged reports whether a file, or a directory or one of its entries, has changed since the start.
+// hasChanged reports whether a file has changed since the start.
 func (g *Guard) hasChanged(path string) bool {
-	paths := []string{path}
-	for _, e := range fspath.Entries(path) {
-		paths = append(paths, path+"/"+e.Name())
-	}
-	return slices.ContainsFunc(paths, func(path string) bool {
-		var s unix.Stat_t
-		return unix.Lstat(path, &s) == nil && time.Unix(s.Ctim.Unix()).After(g.began)
-	})
+	var s unix.Stat_t
+	return unix.Lstat(path, &s) == nil && time.Unix(s.Ctim.Unix()).After(g.began)
 }
 
 // isNew reports whether a directory was made since the start. It is false if the file system does not tell.

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"mknet/mknetd/internal/sandbox/fspath"
 	"mknet/mknetd/internal/sandbox/plan"
@@ -35,7 +36,7 @@ func (g *Guard) Rows() (rows []plan.Row) {
 			continue
 		}
 		if dir != tree+"/.git" { // git writes this pointer again, with the same text
-			rows = append(rows, newRow(tree+"/.git", plan.Layered, plan.Copy, plan.Missing))
+			rows = append(rows, copyInPlace(tree+"/.git"))
 		}
 		// With a HEAD beside a broken .git, the work tree itself would pass for a repository.
 		rows = append(rows, newRow(tree+"/HEAD", plan.ReadOnly, plan.Guard, plan.Missing))
@@ -48,6 +49,12 @@ func (g *Guard) Rows() (rows []plan.Row) {
 
 func newRow(path string, kind plan.Kind, by plan.Method, placeholder plan.Type) plan.Row {
 	return plan.Row{Path: fspath.Resolved(path), Kind: kind, By: by, Via: path, Placeholder: placeholder, Danger: danger}
+}
+
+func copyInPlace(path string) plan.Row {
+	row := newRow(path, plan.Layered, plan.Copy, plan.Regular)
+	row.InPlace = true
+	return row
 }
 
 // outOfLayer makes git's writes to a part of a repository fail, if they would not last while those to another part do.
@@ -127,7 +134,30 @@ func (g *Guard) unlessTracked(row plan.Row) plan.Row {
 		return row
 	}
 	if tracked, _ := g.list(row.Path, "--cached"); tracked == "" { // after an error the guard stays
+		g.standIns = append(g.standIns, row.Path)
+		if !fspath.Exists(row.Path) || fspath.IsEmpty(row.Path) { // our placeholder, or that of another command
+			g.exclude(row.Path)
+		}
 		return row
 	}
 	return newRow(row.Via, plan.Writable, plan.Warn, plan.Missing)
+}
+
+// exclude makes the command's git ignore a path, so that `git add -A` and `git clean` pass it by.
+func (g *Guard) exclude(path string) {
+	tree := enclosingTree(path)
+	literal := strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`, " ", `\ `, "\n", "?")
+	if dir := fspath.Resolved(commonDir(gitDirOf(tree))); isGitDir(dir) {
+		g.excludes[dir+"/info/exclude"] += "\n" + literal.Replace(strings.TrimPrefix(path, tree)) + "\n"
+	}
+}
+
+// ExcludeRows returns the rows that keep placeholders and hidden files out of commits. Call it after Rows and Tracking.
+func (g *Guard) ExcludeRows() (rows []plan.Row) {
+	for _, path := range slices.Sorted(maps.Keys(g.excludes)) {
+		if row := copyInPlace(path); row.Path == path { // the last command may have left a link there
+			rows = append(rows, row)
+		}
+	}
+	return rows
 }

@@ -94,7 +94,11 @@ func (s *search) addWorkTree(tree string) {
 	s.trees[fspath.Resolved(tree)] = dir
 	for _, line := range gitconfig.Parse(fspath.ReadSmall(tree + "/.gitmodules")) {
 		if line.Key == "path" {
-			s.modules[fspath.Resolved(filepath.Join(tree, line.Value))] = module{line.Subsection, commonDir(dir)}
+			inner := fspath.Resolved(filepath.Join(tree, line.Value))
+			s.modules[inner] = module{line.Subsection, commonDir(dir)}
+			if s.job.canWrite(inner) {
+				s.addWorkTree(inner)
+			}
 		}
 	}
 	s.addGitDir(dir)

@@ -22,9 +22,6 @@ var caches = []string{
 	"tmp/node-compile-cache", "tmp/v8-compile-cache-*", "tmp/go-build[0-9]*", "tmp/hsperfdata_*", "tmp/pytest-of-*",
 }
 
-// cacheTag begins a file CACHEDIR.TAG, by the Cache Directory Tagging Specification.
-const cacheTag = "Signature: 8a477f597d28d172789f06886806bc55"
-
 // shared are the directories in which each program has an entry of its own.
 var shared = []string{".", ".config", ".local", ".local/share", ".local/state"}
 
@@ -37,8 +34,9 @@ type layer struct {
 	path         string // as the command has seen it
 	upper, lower string // lower is empty if the layer began empty, or if its command was killed
 
-	needed   map[string]bool
-	hasFiles bool // set by prune
+	unneeded []string // paths, see Store.Finish
+	spared   []string // names, see Store.Spare
+	hasFiles bool     // set by prune
 }
 
 // prune deletes caches, special files and unchanged copies at a relative path. It returns the changed paths.
@@ -91,22 +89,16 @@ func (l *layer) pruneDirectory(rel string, info fs.FileInfo) (changed []string) 
 }
 
 func (l *layer) isNeeded(rel string) bool {
-	path := filepath.Join(l.path, rel)
-	for other, isNeeded := range l.needed {
-		if isNeeded && (fspath.Within(other, path) || fspath.Within(path, other)) {
-			return true
-		}
-	}
-	if _, isNamed := l.needed[path]; isNamed {
-		return false
-	}
 	name := filepath.Join(l.name, rel)
-	isCache := slices.ContainsFunc(caches, func(pattern string) bool {
+	isSpared := fspath.WithinAny(name, l.spared) || fspath.HoldsAny(name, l.spared)
+	return !slices.Contains(l.unneeded, filepath.Join(l.path, rel)) && (isSpared || !isInCache(name))
+}
+
+func isInCache(name string) bool {
+	return slices.ContainsFunc(caches, func(pattern string) bool {
 		matches, _ := filepath.Match(pattern, name) // the patterns are valid
 		return matches || fspath.Within(name, pattern)
 	})
-	hasTag := rel != "." && strings.HasPrefix(fspath.ReadSmall(filepath.Join(l.upper, rel, "CACHEDIR.TAG")), cacheTag)
-	return !isCache && !hasTag
 }
 
 // isCopy reports whether the host has the same file. overlayfs copies each file that is opened for writing.

@@ -32,8 +32,8 @@ var upperSystems = []int64{
 func Roots(home string, user uint32) (roots []string) {
 	id := fmt.Sprint("/", user)
 	for _, path := range []string{filepath.Join(home, inHome), onDisk + id, inMemory + id} {
-		if filepath.IsAbs(path) && isDirectoryOf(user, path) {
-			roots = append(roots, fspath.Resolved(path))
+		if root := fspath.Resolved(path); filepath.IsAbs(path) && isDirectoryOf(user, root) {
+			roots = append(roots, root)
 		}
 	}
 	return roots
@@ -45,11 +45,13 @@ func ChooseRoot(home string, user syscall.Credential, writable []string) (string
 	root := fspath.Resolved(filepath.Join(home, inHome))
 	nearest := fspath.Nearest(root)
 	isHome := filepath.IsAbs(home) && fspath.Exists(home) && isDirectoryOf(user.Uid, nearest)
-	if isHome && holdsLayers(nearest) && !fspath.WithinAny(root, writable) {
+	hasFullHome := isHome && isFull(nearest) // a command may clean it up, but must not fill the next disk
+	if isHome && !hasFullHome && holdsLayers(nearest) && !fspath.WithinAny(root, writable) {
 		return root, nil
 	}
 	shared := onDisk
-	if !holdsLayers(fspath.Nearest(onDisk)) || ensureShared(onDisk) != nil {
+	disk := fspath.Nearest(onDisk)
+	if hasFullHome || !holdsLayers(disk) || isFull(disk) || ensureShared(onDisk) != nil {
 		shared = inMemory
 		if err := ensureMemory(); err != nil {
 			return "", err
@@ -68,6 +70,13 @@ func isDirectoryOf(user uint32, path string) bool {
 func holdsLayers(dir string) bool {
 	var s unix.Statfs_t
 	return unix.Statfs(dir, &s) == nil && slices.Contains(upperSystems, s.Type) && s.Flags&unix.ST_RDONLY == 0
+}
+
+// isFull reports whether a disk lacks room for the directories of a store. Some file systems count no inodes.
+func isFull(dir string) bool {
+	const needed = 64
+	var s unix.Statfs_t
+	return unix.Statfs(dir, &s) == nil && (s.Blocks > 0 && s.Bavail < needed || s.Files > 0 && s.Ffree < needed)
 }
 
 // ensureShared makes a directory of root that all users can pass. In /var/tmp, another user can take its name first.

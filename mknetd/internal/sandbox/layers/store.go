@@ -7,8 +7,10 @@ package layers
 
 import (
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -23,7 +25,7 @@ import (
 )
 
 const (
-	// lifetimeDays count from the note that names a store.
+	// lifetimeDays count from the note that names a store, or from the user's last write to it.
 	lifetimeDays = 14
 	// workName is the store's directory for overlayfs. It exists until the user has got the note.
 	workName = ".work"
@@ -62,10 +64,12 @@ func New(host, root string) (_ *Store, err error) {
 func (s *Store) AddLayer(name, path string, isOverlay bool) (string, error) {
 	escaped := url.PathEscape(name)
 	dir := filepath.Join(s.Path, escaped[max(0, len(escaped)-unix.NAME_MAX):])
-	if err := os.Mkdir(dir, 0o700); err != nil {
+	if err := os.Mkdir(dir, 0o700); errors.Is(err, fs.ErrExist) { // a failed overlay has the name
+		return s.AddLayer(name+"/", path, isOverlay)
+	} else if err != nil {
 		return "", err
 	}
-	l := layer{name: name, path: path, upper: s.host + dir}
+	l := layer{name: filepath.Clean(name), path: path, upper: s.host + dir}
 	if isOverlay {
 		l.lower = s.host + path
 	}
@@ -76,10 +80,28 @@ func (s *Store) AddLayer(name, path string, isOverlay bool) (string, error) {
 // AddWork makes a directory that ends with the command.
 func (s *Store) AddWork() (string, error) { return os.MkdirTemp(filepath.Join(s.Path, workName), "") }
 
-// Finish deletes what nobody needs, and then writes a note about the rest. needed overrides the list of caches for some
-// paths of the command.
-func (s *Store) Finish(needed map[string]bool, notes io.Writer) {
-	changed, hasFiles := s.prune(needed)
+// Spare keeps some paths of the command although they lie in a cache. It writes them down for the Sweep after a kill.
+func (s *Store) Spare(paths []string) error {
+	var names []string
+	for _, l := range s.layers {
+		for _, path := range paths {
+			if name := l.name + strings.TrimPrefix(path, l.path); fspath.Within(path, l.path) && isInCache(name) {
+				names = append(names, name)
+			}
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return os.WriteFile(s.sparedFile(), []byte(strings.Join(names, "\x00")), 0o600)
+}
+
+func (s *Store) sparedFile() string { return filepath.Join(s.host+s.Path, workName, "spared") }
+
+// Finish deletes what nobody needs, and then writes a note about the rest. unneeded are paths of the command that
+// go with the caches.
+func (s *Store) Finish(unneeded []string, notes io.Writer) {
+	changed, hasFiles := s.prune(unneeded)
 	note := "dropped the command's changes to " + quote.Some(changed)
 	if hasFiles {
 		s.announce(notes, note+". They")
@@ -90,11 +112,13 @@ func (s *Store) Finish(needed map[string]bool, notes io.Writer) {
 }
 
 // prune prunes each layer, and deletes the store if no file is left.
-func (s *Store) prune(needed map[string]bool) (changed []string, hasFiles bool) {
+func (s *Store) prune(unneeded []string) (changed []string, hasFiles bool) {
 	others := len(fspath.Entries(s.host+s.Path)) - len(s.layers) - 1 // such as another version of a file in conflict
 	hasFiles = others > 0
+	spared := strings.FieldsFunc(fspath.ReadSmall(s.sparedFile()), func(r rune) bool { return r == 0 })
 	for _, l := range s.layers {
-		l.needed = needed
+		l.unneeded = unneeded
+		l.spared = spared
 		changed = append(changed, l.prune(".")...)
 		hasFiles = hasFiles || l.hasFiles
 	}
@@ -113,9 +137,9 @@ func (s *Store) announce(notes io.Writer, subject string) {
 }
 
 // Sweep finishes the stores of killed commands below root, and deletes those whose lifetime is over.
-func Sweep(root string, notes io.Writer) {
+func Sweep(root string, inUse []string, notes io.Writer) {
 	for _, path := range fspath.Subdirectories(root) {
-		if !storeName.MatchString(filepath.Base(path)) {
+		if !storeName.MatchString(filepath.Base(path)) || fspath.HoldsAny(path, inUse) {
 			continue
 		}
 		if dir, err := lock(path, unix.LOCK_EX|unix.LOCK_NB); err == nil {
@@ -128,7 +152,7 @@ func Sweep(root string, notes io.Writer) {
 
 func (s *Store) sweep(notes io.Writer) {
 	if !fspath.Exists(filepath.Join(s.Path, workName)) {
-		if info, err := s.lock.Stat(); err == nil && time.Since(info.ModTime()) > lifetimeDays*24*time.Hour {
+		if !hasRecentFile(s.Path) {
 			fspath.RemoveAll(s.Path)
 		}
 		return
@@ -142,6 +166,17 @@ func (s *Store) sweep(notes io.Writer) {
 	if _, hasFiles := s.prune(nil); hasFiles {
 		s.announce(notes, "the changes of an earlier command")
 	}
+}
+
+func hasRecentFile(top string) (found bool) {
+	_ = filepath.Walk(top, func(_ string, info fs.FileInfo, err error) error { // it goes on after errors
+		if err == nil && time.Since(info.ModTime()).Abs() < lifetimeDays*24*time.Hour {
+			found = true
+			return filepath.SkipAll
+		}
+		return nil
+	})
+	return found
 }
 
 func lock(path string, how int) (*os.File, error) {

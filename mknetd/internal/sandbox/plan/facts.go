@@ -38,6 +38,7 @@ type Tracking string
 const (
 	Unrelated Tracking = ""          // the path is in no repository that the command can write to
 	Ignored   Tracking = "ignored"   // git leaves it out
+	Untracked Tracking = "untracked" // only the command's git leaves it out
 	Recorded  Tracking = "recorded"  // `git add -A` would take it
 	Committed Tracking = "committed" // git has this very text, so the command can read it there
 )
@@ -48,5 +49,5 @@ type File struct {
 	IsUsers bool     // the command's user owns it
 	Gap     string   // the first name on the way that does not exist
 	Git     Tracking // only for hidden paths
-	Refuses bool     // an overlay or a placeholder has failed here
+	Refuses bool     // it takes no overlay or placeholder, or the user cannot replace it
 }

@@ -33,7 +33,9 @@ func (p *planner) addHidden() error {
 				return fmt.Errorf("hide %q: git would record its files as deleted\n  -> name no writable path in it", row.Path)
 			}
 			row.By = Seal
-			p.note("%s is hidden, but git does not ignore it. So git fails if it needs that path", row.Path)
+			p.note("%s is hidden, but git tracks it. So git fails if it needs that path", row.Path)
+		case file.Git == Untracked: // a rule in .gitignore could take it in again
+			row.By = Seal
 		default:
 			row.Shown = p.shownIn(row.Path)
 		}

@@ -114,7 +114,7 @@ func (p *planner) addWritable() error {
 		row := Row{Path: path, Kind: Writable, By: Bind, Via: path}
 		area := p.area(path)
 		file := p.facts.Files[path]
-		isPlain := file.Type == Regular && file.IsUsers && !slices.Contains(p.facts.Mounts, path)
+		isPlain := file.Type == Regular && file.IsUsers && !file.Refuses && !slices.Contains(p.facts.Mounts, path)
 		isCovered := slices.ContainsFunc(p.facts.Wanted, func(other Row) bool {
 			return other.Kind == Hidden && other.Path != path && fspath.Within(path, other.Path)
 		})

@@ -89,7 +89,7 @@ var cases = map[string]func(h *host){
 			h.missing(project+"/.env", ""), h.missing("/srv/kube", ""), h.file("/tmp/key"))
 	},
 	"secrets-in-git": func(h *host) {
-		for _, git := range []Tracking{Ignored, Recorded, Committed} {
+		for _, git := range []Tracking{Ignored, Untracked, Recorded, Committed} {
 			h.hide(true, h.has(project+"/preset-"+string(git), File{Type: Regular, Git: git}))
 			h.hide(false, h.has(project+"/named-"+string(git), File{Type: Regular, Git: git}))
 		}

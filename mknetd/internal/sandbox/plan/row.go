@@ -50,6 +50,7 @@ type Row struct {
 	Variable  string   // for Overlay and Fresh, the variable that names the directory
 	Whiteouts []string // for Overlay, the paths that it leaves out
 	CopyAt    string   // for Copy, the path of the copy
+	InPlace   bool     // for Copy: programs do not replace the file by a rename
 	Shown     []string // for Cover, the paths below it that stay visible
 	Danger    string   // for Rename, what a new file could do
 
