@@ -71,6 +71,9 @@ func (j *runJob) strictNote() string {
 	for _, arg := range j.command.Args[:min(len(j.command.Args), 2)] {
 		text += " " + readScript(j.open, arg)
 	}
+	if top := j.command.WithheldRepository(); top != "" && slices.Contains(strings.Fields(text), "git") {
+		return "git cannot write from a subdirectory. If it should, add --allow-write " + quote.Word(top)
+	}
 	for _, match := range namedPath().FindAllStringSubmatch(text, mostPaths) {
 		path, isSocket := j.command.Withholds(match[1])
 		if isSocket {

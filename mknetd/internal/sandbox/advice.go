@@ -49,3 +49,19 @@ func (c Command) leadsOutside(socket string) bool {
 	isBypass := slices.ContainsFunc(bypasses, func(b bypass) bool { return b.owns(socket, c.Env) })
 	return isBypass || v.hides(socket) || slices.Contains(v.masked, socket)
 }
+
+// WithheldRepository returns the top of the repository above the working directory, if git cannot write there.
+func (c Command) WithheldRepository() string {
+	for _, dir := range fspath.Upwards(c.Strict.WorkingDir) {
+		if fspath.Within(fspath.Resolved(c.Env.Get("HOME")), dir) {
+			return ""
+		}
+		if fspath.Exists(dir + "/.git") {
+			if c.Strict.CanWrite(dir) || slices.Contains(c.Strict.HiddenPaths(), dir) {
+				return ""
+			}
+			return dir
+		}
+	}
+	return ""
+}

@@ -3,6 +3,7 @@ package sandbox
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -22,6 +23,7 @@ type row struct {
 	first     map[string]fspath.Version // see versionsOf
 	warning   string                    // for the end, because the terminal is the command's
 
+	lower *os.File  // of an overlay, in the read-only mounts of the host
 	cover inode     // of a hidden path
 	kept  *keptFile // of a file that is copied back
 	made  []string  // the placeholder, after the new directories above it
@@ -66,14 +68,10 @@ func (f *files) apply(r *row) (err error) {
 	return r.wrap(err)
 }
 
-// attachRow mounts the prepared tree. If the host has replaced a directory of hooks, the new one gets a guard.
+// attachRow mounts the prepared tree.
 func (f *files) attachRow(r *row) error {
-	if r.isApplied && isMountPoint(unix.AT_FDCWD, r.Path) {
-		return nil
-	}
 	if r.isApplied {
-		r.By = plan.Guard
-		return protect(r.Via)
+		return f.followHooks(r)
 	}
 	var err error
 	create := func() error { return makeMountPoint(r.Path, isDirectory(r.tree)) }
@@ -91,6 +89,23 @@ func (f *files) attachRow(r *row) error {
 	return errors.Join(err, attach(r.tree, r.Path))
 }
 
+// followHooks gives the command the host's directory, read-only, once the user has added or removed a hook. The overlay
+// would go on showing the old entries.
+func (f *files) followHooks(r *row) error {
+	if r.By != plan.Overlay || !f.hasChanged(r) {
+		return nil
+	}
+	r.By = plan.Guard
+	if !isMountPoint(unix.AT_FDCWD, r.Path) {
+		return protect(r.Via)
+	}
+	tree, err := cloneOpened(r.lower, 0)
+	if err != nil {
+		return err
+	}
+	return attach(tree, r.Path)
+}
+
 // lendCopy mounts a symbolic link to the copy on the user's file. git follows that link, also with its lock and its
 // rename. If a file is written in place, its copy is mounted itself.
 func (f *files) lendCopy(r *row) error {
@@ -98,9 +113,12 @@ func (f *files) lendCopy(r *row) error {
 	if isCovered && fspath.Exists(r.CopyAt) || !isCovered && !fspath.Exists(r.Path) {
 		return nil
 	}
-	err := f.git.Lend(r.Row)
 	// Only the host can take the layer away. The command must have no way to cause the unmount below.
-	hasLostLayer := errors.Is(err, unix.EROFS) || !isMountPoint(unix.AT_FDCWD, filepath.Dir(r.CopyAt))
+	hasLostLayer := !isMountPoint(unix.AT_FDCWD, filepath.Dir(r.CopyAt))
+	err := fs.ErrNotExist
+	if !hasLostLayer {
+		err = f.git.Lend(r.Row)
+	}
 	if err != nil && (!r.isApplied || hasLostLayer) {
 		if isCovered {
 			unmount(r.Path)
@@ -135,10 +153,10 @@ func firstObstacle(path string) (_ string, found bool) {
 	return path, true
 }
 
-// versionsOf describes the host's file of a row, or its tree.
+// versionsOf describes the host's file of a row, and the tree below a guard.
 func (f *files) versionsOf(r *row) map[string]fspath.Version {
-	if r.Kind == plan.Hidden {
-		return map[string]fspath.Version{".": fspath.VersionOf(f.onHost(r.Path))}
+	if r.Kind == plan.Hidden || r.Kind == plan.Layered {
+		return map[string]fspath.Version{f.onHost(r.Path): fspath.VersionOf(f.onHost(r.Path))}
 	}
 	versions := map[string]fspath.Version{}
 	for _, path := range fspath.FirstPaths(f.onHost(fspath.Resolved(r.Via))) {

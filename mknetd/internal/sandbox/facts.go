@@ -55,7 +55,7 @@ func (f *files) gatherFacts(mounts []*procfs.MountInfo) {
 		Lists:    f.facts.Lists,
 		Strict:   true,
 		Writable: slices.Concat(s.Named, s.Missing),
-		Passed:   append(c.resolvedSockets(), c.coveredLinks()...),
+		Passed:   slices.Concat(c.resolvedSockets(), c.coveredLinks(), f.git.Pointers()),
 		Shown:    s.Shown,
 		Homes:    homeRows(c.Env),
 		Wanted:   slices.Concat(withAliases(hidden, mounts), f.git.Rows(), programRows(s.Programs)),
@@ -81,10 +81,14 @@ func (f *files) describeFiles() {
 		facts.Files[path] = describe(path, f.command.User.Uid)
 	}
 	for _, r := range facts.Wanted {
-		if file := facts.Files[r.Path]; r.Kind == plan.Hidden && file.Type != plan.Missing {
+		file := facts.Files[r.Path]
+		if r.Kind == plan.Hidden && file.Type != plan.Missing {
 			file.Git = f.git.Tracking(r.Path, file.Type == plan.Directory)
-			facts.Files[r.Path] = file
 		}
+		if r.Placeholder != plan.Missing {
+			file.IsEmpty = fspath.IsEmpty(r.Path)
+		}
+		facts.Files[r.Path] = file
 	}
 	for _, r := range f.git.ExcludeRows() {
 		facts.Wanted = append(facts.Wanted, r)

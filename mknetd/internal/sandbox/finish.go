@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
 	"mknet/mknetd/internal/sandbox/fspath"
 	"mknet/mknetd/internal/sandbox/plan"
 )
@@ -22,7 +24,7 @@ func (f *files) finish() error {
 	if f.git != nil {
 		more, err := f.git.Finish()
 		warnings = append(warnings, more...)
-		errs = append(errs, err)
+		errs = append(errs, err, f.saveMemory("shm", "/dev/shm"), f.saveMemory("runtime", plan.OwnDir))
 	}
 	unneeded := f.namedCaches()
 	for _, r := range f.mounts {
@@ -53,6 +55,9 @@ func (f *files) finishGuards() (warnings []string) {
 		if isWatched && f.hasChanged(r) {
 			r.warning = plan.HasChanged(r.Via)
 		}
+		if r.By == plan.Overlay && len(fspath.Entries(r.Path)) > len(fspath.Entries(f.onHost(r.Path))) {
+			r.warning = fmt.Sprintf("your git lacks the hooks that the command has put into %q. If you need them, install them outside", r.Path)
+		}
 		if r.warning != "" && !slices.Contains(warnings, r.warning) {
 			warnings = append(warnings, r.warning)
 		}
@@ -61,6 +66,36 @@ func (f *files) finishGuards() (warnings []string) {
 		}
 	}
 	return warnings
+}
+
+// saveMemory copies the command's files from a private tmpfs to a layer of the store.
+func (f *files) saveMemory(layer, dir string) error {
+	var names []string
+	for _, e := range fspath.Entries(dir) {
+		path := filepath.Join(dir, e.Name())
+		if describe(path, f.command.User.Uid).IsUsers && !isMountPoint(unix.AT_FDCWD, path) {
+			names = append(names, e.Name())
+		}
+	}
+	if len(names) == 0 || f.command.Strict.CanWrite(dir) {
+		return nil
+	}
+	var target *os.File
+	err := f.asUser(func() error {
+		path, err := f.store.AddLayer(layer, dir, false)
+		if err == nil {
+			target, err = os.Open(f.onHost(path))
+		}
+		return err
+	})
+	defer target.Close()
+	if err == nil {
+		err = copyAs(&f.command.User, dir, names, target, ".")
+	}
+	if err != nil {
+		return fmt.Errorf("the command's files in %s are lost: %w", dir, err)
+	}
+	return nil
 }
 
 // namedCaches returns the caches that a variable names, unless they hold more than a cache.

@@ -102,6 +102,9 @@ func (f *files) watchAndApply() *watches {
 		for _, path := range []string{r.Path, r.Via, r.CopyAt} {
 			w.addWay(cmp.Or(path, r.Path))
 		}
+		if r.By == plan.Overlay {
+			w.add(f.onHost(r.Path), entryEvents)
+		}
 		_ = f.apply(r) // the file has changed, so the user gets a warning
 	}
 	for _, r := range f.mounts {

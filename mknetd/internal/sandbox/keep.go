@@ -124,8 +124,7 @@ func (f *files) copyNew(path string) error {
 	})
 }
 
-// stage copies some entries of dir into a new directory in target, and returns that. It leaves the work to a process of
-// the user, who controls both sides.
+// stage copies some entries of dir into a new directory in target, and returns that.
 func stage(user *syscall.Credential, dir string, names []string, target *os.File) (staged string, _ error) {
 	err := asUser(user, func() (err error) {
 		staged, err = os.MkdirTemp(fspath.Of(target), ".mknet-")
@@ -134,9 +133,15 @@ func stage(user *syscall.Credential, dir string, names []string, target *os.File
 	if err != nil {
 		return "", err
 	}
+	return staged, copyAs(user, dir, names, target, filepath.Base(staged))
+}
+
+// copyAs copies some entries of dir to a directory below target. It leaves the work to a process of the user, who
+// controls both sides.
+func copyAs(user *syscall.Credential, dir string, names []string, target *os.File, below string) (err error) {
 	const namesPerCall = 256 // far below the limit of execve(2)
 	for some := range slices.Chunk(names, namesPerCall) {
-		args := slices.Concat([]string{"-a", "--"}, some, []string{pathAt(firstExtra, filepath.Base(staged))})
+		args := slices.Concat([]string{"-a", "--"}, some, []string{pathAt(firstExtra, below)})
 		cp := exec.Command("/bin/cp", args...)
 		cp.Dir = dir
 		cp.ExtraFiles = []*os.File{target}
@@ -145,5 +150,5 @@ func stage(user *syscall.Credential, dir string, names []string, target *os.File
 			err = fmt.Errorf("%w: %.300q", cpErr, bytes.TrimSpace(said))
 		}
 	}
-	return staged, err
+	return err
 }

@@ -46,12 +46,12 @@ func (f *files) newInStore(create func() (string, error)) (dir *os.File, _ error
 }
 
 // newOverlay returns an overlay over a directory of the host, without the mounts below it.
-func (f *files) newOverlay(r plan.Row) (*os.File, error) {
+func (f *files) newOverlay(r *row) (*os.File, error) {
 	if err := unix.Access(r.Path, unix.W_OK); err != nil && !errors.Is(err, unix.EROFS) {
 		return nil, err // NFS and FUSE can refuse root, which must mount there
 	}
 	lower, lowerErr := openPath(r.Path)
-	defer lower.Close()
+	r.lower = lower
 	upper, upperErr := f.newInStore(func() (string, error) { return f.store.AddLayer(r.Layer, r.Path, true) })
 	defer upper.Close()
 	work, workErr := f.newInStore(f.store.AddWork)
@@ -76,7 +76,7 @@ func (f *files) newOverlay(r plan.Row) (*os.File, error) {
 			return nil, err
 		}
 		defer func() { _ = unix.Unmount(whiteoutsDir, unix.MNT_DETACH) }() // the command gets another /dev
-		if err := makeWhiteouts(r); err != nil {
+		if err := makeWhiteouts(r.Row); err != nil {
 			return nil, err
 		}
 		options["lowerdir"] = whiteoutsDir + ":" + options["lowerdir"]

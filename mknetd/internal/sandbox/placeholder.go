@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"slices"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -12,25 +13,43 @@ import (
 )
 
 // holdPlaceholder makes the placeholder of a row, if it needs one. The user can fill it, but the command cannot.
-// A second command takes it for the user's own. So each command locks it, and it stays while another one runs.
+// Each command that relies on it holds a shared lock, so that no other one removes it.
 func (f *files) holdPlaceholder(r *row) error {
-	if r.Placeholder != plan.Missing && r.made == nil {
+	const tries = 100 // another command may be removing it just now
+	for range tries {
+		if r.lock != nil || r.Placeholder == plan.Missing {
+			return nil
+		}
 		if err := f.asUser(r.makePlaceholder); err != nil {
 			return err
 		}
+		r.lock = lockShared(r.Path)
+		if r.lock == nil {
+			time.Sleep(fspath.Tick)
+		}
 	}
-	if r.Danger == "" || r.lock != nil || !fspath.IsEmpty(r.Path) {
+	return unix.EBUSY
+}
+
+// lockShared returns nil unless it has locked a file that still has its name.
+func lockShared(path string) *os.File {
+	lock, err := fspath.Open(unix.AT_FDCWD, path, unix.O_RDONLY|unix.O_NONBLOCK)
+	if err != nil {
 		return nil
 	}
-	if lock, err := fspath.Open(unix.AT_FDCWD, r.Path, unix.O_RDONLY|unix.O_NONBLOCK); err == nil {
-		_ = unix.Flock(descriptor(lock), unix.LOCK_SH|unix.LOCK_NB) // without it, a warning may replace the guard
-		r.lock = lock
+	err = unix.Flock(descriptor(lock), unix.LOCK_SH|unix.LOCK_NB) // some file systems have no locks
+	if errors.Is(err, unix.EAGAIN) || fspath.VersionOf(fspath.Of(lock)).Inode != fspath.VersionOf(path).Inode {
+		lock.Close()
+		return nil
 	}
-	return nil
+	return lock
 }
 
 func (r *row) makePlaceholder() (err error) {
 	for _, path := range slices.Backward(fspath.Upwards(r.Path)) {
+		if path != r.Path && fspath.Exists(path) {
+			continue
+		}
 		if path == r.Path && r.Placeholder == plan.Regular {
 			err = unix.Mknod(path, unix.S_IFREG|0o666, 0)
 		} else {
@@ -50,6 +69,10 @@ func (r *row) makePlaceholder() (err error) {
 func (f *files) removePlaceholder(r *row) {
 	if r.lock == nil || unix.Flock(descriptor(r.lock), unix.LOCK_EX|unix.LOCK_NB) != nil {
 		return
+	}
+	defer r.lock.Close()
+	if r.By == plan.Fresh { // its name is ours, so the last command removes it
+		r.made = []string{r.Path}
 	}
 	for _, path := range slices.Backward(r.made) {
 		unmount(path)

@@ -1,7 +1,6 @@
 package sandbox
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -28,7 +27,7 @@ func (f *files) prepare() error {
 			}
 			return nil
 		}
-		if failed.By != plan.Overlay && failed.Placeholder == plan.Missing || errors.Is(err, unix.ENOSPC) {
+		if failed.By != plan.Overlay && failed.Placeholder == plan.Missing {
 			return failed.wrap(err)
 		}
 		if failed.Variable == "HOME" {
@@ -59,15 +58,13 @@ func (f *files) prepareRows() (failed *row, err error) {
 		if err := f.holdPlaceholder(r); err != nil {
 			return r, err
 		}
-		if r.By == plan.Guard || r.By == plan.Warn || r.By == plan.Copy {
-			r.first = f.versionsOf(r)
-		}
+		r.first = f.versionsOf(r)
 	}
 	for _, r := range slices.Concat(f.mounts, f.guards) {
 		switch {
 		case r.tree != nil:
 		case r.By == plan.Overlay:
-			r.tree, err = f.newOverlay(r.Row)
+			r.tree, err = f.newOverlay(r)
 		case r.By == plan.Fresh:
 			r.tree, err = f.newFresh(r.Row)
 		case r.By == plan.Bind && r.Kind == plan.Writable:

@@ -36,6 +36,12 @@ func cloneTree(path string, flags uint) (*os.File, error) {
 		return nil, err
 	}
 	defer handle.Close()
+	return cloneOpened(handle, flags)
+}
+
+// cloneOpened is cloneTree for an open file, which other mounts may have covered.
+func cloneOpened(handle *os.File, flags uint) (*os.File, error) {
+	path := handle.Name()
 	flags |= unix.OPEN_TREE_CLONE | unix.OPEN_TREE_CLOEXEC | unix.AT_EMPTY_PATH
 	tree, err := unix.OpenTree(descriptor(handle), "", flags)
 	if err != nil {

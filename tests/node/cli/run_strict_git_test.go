@@ -61,7 +61,7 @@ func (d desk) testStrictHooks(t *testing.T) {
 		"GIT_CONFIG_GLOBAL":          {"export GIT_CONFIG_GLOBAL=$PWD.global; git config --global core.hooksPath h", "hook h/pre-commit"},
 		"a worktree's settings":      {"git config extensions.worktreeConfig true", "config .git/config.worktree"},
 		"new settings of a worktree": {"", "git config extensions.worktreeConfig true; config .git/config.worktree"},
-		"a removed copy":             {"", "for i in $(seq 50); do rm -f .git/hooks/.config; config .git/config; done"},
+		"a removed copy":             {"", "for i in $(seq 50); do rm -f .git/mknet/config; config .git/config; done"},
 		"a new submodule": {"", `git -c protocol.file.allow=always submodule -q add $PWD a/b/sub
 			hook monitor; git -C a/b/sub config core.fsmonitor $PWD/monitor`},
 		"a new repository": {"", `git init -q a/b/sub; git -C a/b/sub commit -q --allow-empty -m x; git add a 2> /dev/null

@@ -52,9 +52,10 @@ func (d desk) testOnlyCopiesStay(t *testing.T) {
 	d.tell(t, []story{
 		{"a move to a sibling", "mkdir ~/archive; strict mv a ../archive/; kept home/archive/a; ls ~/archive", "0 one"},
 		{"a move to /tmp", "strict mv web /tmp/; kept tmp/web/f", "0 one"},
+		{"a move to memory", "XDG_RUNTIME_DIR=/run strict sh -c 'mv a /dev/shm; mv web $XDG_RUNTIME_DIR'; kept shm/a; kept runtime/web/f", "0 one one"},
 		{"a move to the hooks", "strict mv a .git/hooks/pre-push; kept '*hooks/pre-push'; [ ! -e .git/hooks/pre-push ]", "0 one"},
 		{"a new worktree", "strict sh -ec 'git worktree add -q ../new; echo work > ../new/a'; kept home/new/a; says prune", "0 work"},
-		{"a refused setting", "strict git config alias.mine status; kept '*hooks/.config' | grep mine", "0 mine = status"},
+		{"a refused setting", "strict git config alias.mine status; kept '*mknet/config' | grep mine", "0 mine = status"},
 		{"a closed directory", "strict sh -ec 'mv web ~; chmod 0 ~/web'; kept home/web/f", "0 one"},
 		{"the same size and time", `echo old > ~/f; strict sh -ec 'cp -p ~/f t; echo new > ~/f; touch -r t ~/f'; kept home/f`, "0 new"},
 		{"names like caches", `paths='.gradle/gradle.properties .notes/cache.md .cache-notes go/src/a .npmrc'

@@ -5,7 +5,11 @@ import "testing"
 func (d desk) testWholeRepositories(t *testing.T) {
 	const fails = " | grep -vx 0 > /dev/null"
 	d.tell(t, []story{
-		{"a stash from a subdirectory", "cd web; echo work > f; strict git stash -q" + fails + "; cat f", "work"},
+		{
+			"a stash from a subdirectory",
+			"cd web; echo work > f; strict git stash -q" + fails + "; cat f; says allow-write",
+			"work",
+		},
 		{
 			"a commit from there",
 			"cd web; echo work > f; strict git commit -qam two" + fails + "; strict git log --format=%s",
@@ -55,11 +59,16 @@ func (d desk) testUsersGit(t *testing.T) {
 		{"two jobs share a placeholder", `git config core.hooksPath h; begin sh -c '$pause'
 			strict sh -c ': > up; until [ -e on ]; do sleep 0.02; done; mkdir -p h; cp a h/pre-commit' &
 			until [ -e up ]; do sleep 0.02; done; finish; : > on; wait; [ ! -e h/pre-commit ]`, "0 0"},
+		{"a new hook", `begin sh -c 'ls .git/hooks/pre-commit; $pause; until cat .git/hooks/pre-commit; do sleep 0.02; done; rm .git/hooks/pre-commit'
+			ln a .git/hooks/pre-commit; finish`, "one 1"},
+		{"a hidden worktree", "git worktree add -q ~/t; strict --hide ~/t git worktree prune; git -C ~/t status -s", "0"},
+		{"jobs that come and go", `for j in 1 2 3; do for i in 1 2 3 4; do strict git config branch.$j$i.merge x; done & done | sort -u
+			grep -c merge .git/config; silent; [ ! -e .git/mknet ]`, "0 12"},
 		{"one setting", `begin sh -c 'git config user.name job; git config user.email job@; $pause'; git config user.name user; finish
-			git config user.name; git config user.email; kept '*hooks/.config' | grep name`, "125 user job@ name = job"},
+			git config user.name; git config user.email; kept '*mknet/config' | grep name`, "125 user job@ name = job"},
 		{"the job sees a new setting", `begin sh -c '$pause; until [ -L .git/config ]; do sleep 0.02; done; git config user.name'
 			git config user.name new; finish; silent`, "new 0"},
-		{"a held lock", `: > .git/config.lock; strict git config user.name job; kept '*hooks/.config' | grep name`, "125 name = job"},
+		{"a held lock", `: > .git/config.lock; strict git config user.name job; kept '*mknet/config' | grep name`, "125 name = job"},
 	})
 }
 
@@ -71,20 +80,23 @@ func (d desk) testToolsWithHooks(t *testing.T) {
 			echo \* > .gitignore; echo 1 | tee h husky.sh > pre-commit'; sh -ec "$install"; strict sh -ec "$install"; silent`, "0"},
 		{"the first push with LFS", origin + `git lfs install --skip-repo > /dev/null
 			strict sh -ec 'git lfs track "*.bin"; echo big > x.bin; git add .; git commit -qm big; git push -q' | tail -1
-			cat .git/origin/lfs/objects/*/*/*; says hooks/pre-push`, "0 big"},
+			cat .git/origin/lfs/objects/*/*/*; says 'lacks the hooks'`, "0 big"},
 		{"tracked hooks and settings", `mkdir h; echo '#1' | tee h/pre-push > shared; git add .; git commit -qm 1; git switch -qc team
 			echo '#2' | tee h/pre-push > shared; git commit -qam 2; git switch -q main; git config core.hooksPath h; git config include.path ../shared
 			strict sh -ec 'git switch -q team; echo > a; git commit -qam mine'; git show @:h/pre-push @:shared; says '/h" has changed'`, "0 #2 #2"},
 		{"a script below tracked hooks", "git config core.hooksPath web; mkdir web/_; cp a web/_; strict sh -c 'echo >> web/_/a'; says 'has changed'", "0"},
 		{"a branch that brings hooks", `git switch -qc team; git mv web h; git commit -qm h; git switch -q main; git config core.hooksPath h
-			strict git switch -q team; says 'now tracks.*h/f'`, "125"},
+			strict git switch -q team; says 'has recorded.*h/f'`, "125"},
 		{"a repository in a repository", `strict sh -ec 'git clone -q . x/y; git clone -q . x/y/z/z; git -C x/y add z; git add x
 			git -C x/y/z/z config core.pager job'; says z/z/.git/config`, "0"},
 		{"one from an earlier job", "git clone -q . x/y; git -C x/y config core.pager job; sleep 0.1; strict mv x/y lib; says lib/.git/config", "0"},
 		{"an editor's settings", origin + `for b in old moved; do git branch $b; git config branch.$b.vscode-merge-base main; done
 			strict sh -ec 'git branch -qd old; git branch -m moved new; git push -qu origin new'
 			git config branch.new.remote; git config branch.new.vscode-merge-base; silent`, "0 origin main"},
-		{"a removed remote", origin + "strict git remote remove origin; git config branch.main.merge; says branch.main.merge", "0 refs/heads/main"},
+		{"a removed remote", origin + "strict git remote remove origin; git config branch.main.merge; says branch.main.merge", "125 refs/heads/main"},
+		{"cleared hooks", "git config a.b mine; strict sh -c 'find .git/hooks -type f -delete; git config a.b'", "mine 0"},
+		{"a new filter", "strict git config filter.crypt.clean cat; says 'depends on'", "125"},
+		{"a copy that lasts", "git config a.b mine; mkdir c; strict cp -a .git c; cd c; strict git config user.name job; git config a.b; git config user.name", "0 0 mine job"},
 		{"a scratch copy", "strict sh -ec 'cp -r . /tmp/c; git -C /tmp/c config user.name scratch'; git config user.name", "0 dev"},
 		{"an archive", "git config a.b mine; strict tar cf t .git; tar xf t -C web; git -C web config a.b", "0 mine"},
 		{"a sparse checkout", `strict git sparse-checkout set none; git sparse-checkout list; ls

@@ -25,12 +25,13 @@ func (d desk) testHiddenIsNoData(t *testing.T) {
 			"echo SECRET > .env; strict --hide-secrets" + commit + "git ls-files .env; git show @:a",
 			"one 0 two",
 		},
+		{"a commit of a directory", "strict --hide web git commit -qm two .; says 'has recorded.*web/f'", "125"},
 		{"a stash", "echo SECRET > .env; strict --hide-secrets git stash -qu > /dev/null; git stash list; cat .env", "SECRET"},
-		{"an ignored .env", "echo SECRET > .env; echo .env > .gitignore; strict --hide-secrets" + commit + "git show @:a; silent", "one 0 two"},
-		{"added by force", `echo SECRET > .env; echo .env > .gitignore; strict --hide-secrets git add -f .env; says 'now tracks'
+		{"an ignored .env", "echo SECRET > .env; echo .env > .gitignore; strict --hide-secrets" + commit + "git show @:a; says 'as empty'", "one 0 two"},
+		{"added by force", `echo SECRET > .env; echo .env > .gitignore; strict --hide-secrets git add -f .env; says 'has recorded'
 			strict --hide-secrets cat .env`, "125 0"},
 		{"a link in place of git's copy", `echo SECRET > ~/.netrc; export n; for n in $(seq 4 12); do rm -f $sync/*
-			begin --hide-secrets sh -c 'ln -sf /proc/self/fd/$n$HOME/.netrc .git/hooks/.config; $pause
+			begin --hide-secrets sh -c 'ln -sf /proc/self/fd/$n$HOME/.netrc .git/mknet/config; $pause
 				until [ -L .git/config ]; do sleep 0.02; done; cat .git/config' >> $said; git config user.name $n; finish
 			done; grep -ci secret $said || true`, "0"},
 		{"a writable path in it", "strict --hide web --allow-write web/f true; says 'as deleted'", "125"},

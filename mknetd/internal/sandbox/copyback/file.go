@@ -57,6 +57,9 @@ func (f *File) Sync() error {
 		version = fspath.Version{} // the next write could leave the same
 	}
 	source, err := fspath.Open(unix.AT_FDCWD, f.Path, unix.O_RDONLY|unix.O_NONBLOCK) // a link could lead anywhere
+	if errors.Is(err, unix.ENOENT) {
+		return errors.New("the command has removed it, and run deletes no file of the host")
+	}
 	if err != nil {
 		return err
 	}

@@ -17,6 +17,7 @@ var (
 // subsection.
 var everyday = map[string]lazyre.Regexp{
 	"branch.*.merge":              anything,
+	"branch.*.description":        anything,
 	"branch.*.rebase":             anything,
 	"branch.*.remote":             anything, // see allows
 	"branch.*.pushremote":         anything,

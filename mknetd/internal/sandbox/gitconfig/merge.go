@@ -11,6 +11,7 @@ type Merged struct {
 	Text      string
 	Refused   []string // the names of the job's changes that Text lacks
 	Conflicts []string // those among them that the user has changed too
+	Needed    []string // those among them on which files or references of the repository now depend
 }
 
 // Merge applies the harmless differences between a job's first and last copy to the user's text. A section with a name,
@@ -39,6 +40,9 @@ func (j Judge) Merge(users, first, last string) Merged {
 	for _, name := range names {
 		if refused[unitOf(name)] {
 			merged.Refused = append(merged.Refused, name)
+			if !isWiped && isNeeded(name, len(after[name]) == 0) {
+				merged.Needed = append(merged.Needed, name)
+			}
 			continue
 		}
 		lines = slices.DeleteFunc(lines, func(l Line) bool { return l.Name() == name && !l.isHeader() })
@@ -48,6 +52,13 @@ func (j Judge) Merge(users, first, last string) Merged {
 		merged.Text = format(lines, added)
 	}
 	return merged
+}
+
+// isNeeded reports whether a tool has done only half of its work without a change: git-crypt has converted files, and
+// git has moved the references of a remote. The filter of LFS is usually a global setting too.
+func isNeeded(name string, isRemoved bool) bool {
+	isFilter := strings.HasPrefix(name, "filter.") && !strings.HasPrefix(name, "filter.lfs.")
+	return isFilter || isRemoved && strings.HasPrefix(name, "remote.") && strings.HasSuffix(name, ".url")
 }
 
 // allowsChange judges the change of one setting.

@@ -86,6 +86,9 @@ func (g *Guard) carryBack(path string, c *configCopy) error {
 		return fmt.Errorf("cannot keep the command's changes to %q: %w", path, err)
 	case len(merged.Conflicts) > 0:
 		return fmt.Errorf("%s in %q has also changed outside", quote.Some(merged.Conflicts), path)
+	case len(merged.Needed) > 0:
+		return fmt.Errorf("the repository depends on the dropped %s\n  -> repeat that step outside before you commit",
+			quote.Some(merged.Needed))
 	case len(merged.Refused) == 0:
 		_ = os.Remove(c.private) // else it only stays in the layer
 	}

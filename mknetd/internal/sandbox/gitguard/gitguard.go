@@ -37,6 +37,7 @@ type Guard struct {
 	copies  map[string]*configCopy    // by the path of the user's file
 
 	standIns []string          // untracked paths at which the command does not have the host's file
+	sealed   []string          // hidden files that git has tracked at the start
 	excludes map[string]string // more lines for a file info/exclude, by its path
 
 	warnings []string

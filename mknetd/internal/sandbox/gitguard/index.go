@@ -5,6 +5,7 @@ import (
 	"crypto/sha1"
 	"crypto/sha256"
 	"fmt"
+	"maps"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -12,6 +13,9 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/sandbox/fspath"
 	"mknet/mknetd/internal/sandbox/plan"
 )
@@ -63,26 +67,52 @@ func (g *Guard) Tracking(path string, isDir bool) plan.Tracking {
 		return plan.Ignored
 	case strings.HasPrefix(listed, "? "):
 		g.exclude(path)
-		return plan.Untracked
+		g.standIns = append(g.standIns, path)
+		return plan.Ignored
 	case g.isOnHost(path, listed): // the name is not enough, because the file may have local secrets
 		return plan.Committed
 	}
+	g.sealed = slices.AppendSeq(g.sealed, maps.Keys(entriesOf(enclosingTree(path), listed)))
 	return plan.Recorded
 }
 
-// reviewIndex returns the repositories that a work tree's index names, because `git status` enters these. It fails the run
-// if the index has got a stand-in, as by `git add --force`, or by a switch to a branch that has hooks.
-func (g *Guard) reviewIndex(tree string) (inner []string) {
-	listed, _ := g.git(tree, "ls-files", "-z", "--stage") // the user's git would fail too
+// entriesOf returns the lines of `git ls-files --stage` by their paths.
+func entriesOf(tree, listed string) map[string]string {
+	entries := map[string]string{}
 	for entry := range strings.SplitSeq(listed, "\x00") {
-		_, name, _ := strings.Cut(entry, "\t")
-		path := filepath.Join(tree, name)
+		if _, name, found := strings.Cut(entry, "\t"); found {
+			entries[filepath.Join(tree, name)] = entry
+		}
+	}
+	return entries
+}
+
+// reviewIndex returns the repositories that a work tree's index names, because `git status` enters these. It fails
+// the run if git has taken a stand-in for the host's file, as `git add --force` and `git commit DIRECTORY` can.
+func (g *Guard) reviewIndex(tree string) (inner []string) {
+	listed, err := g.git(tree, "ls-files", "-z", "--stage")
+	if err != nil {
+		g.warn("git cannot read the index of %q (%v), so run has not looked for new repositories there", tree, err)
+		return nil
+	}
+	entries := entriesOf(tree, listed)
+	var wrong []string
+	for path, entry := range entries {
 		if strings.HasPrefix(entry, "160000 ") {
 			inner = append(inner, path)
 		} else if fspath.WithinAny(path, g.standIns) && !g.isOnHost(path, entry) {
-			g.errs = append(g.errs, fmt.Errorf("git now tracks %q, but the command had only a stand-in for that file\n"+
-				"  -> look at git status before you commit", path))
+			wrong = append(wrong, path)
 		}
+	}
+	for _, path := range g.sealed {
+		if entries[path] == "" && enclosingTree(path) == tree && unix.Faccessat(g.job.Host, "."+path, unix.F_OK, 0) == nil {
+			wrong = append(wrong, path)
+		}
+	}
+	if len(wrong) > 0 {
+		slices.Sort(wrong)
+		g.errs = append(g.errs, fmt.Errorf("git has recorded a change to %s, of which the command had only a stand-in\n"+
+			"  -> look at git status before you commit or push", quote.Some(wrong)))
 	}
 	return inner
 }

@@ -94,10 +94,10 @@ func (g *Guard) rowsOfGitDir(dir string) []plan.Row {
 		rows = append(rows, newRow(dir+"/gitdir", plan.ReadOnly, plan.Guard, plan.Missing))
 	} else {
 		rows = append(rows, g.rowsOfHooks(dir+"/hooks")...)
-		rows = append(rows, rowOfConfig(dir, "config"))
+		rows = append(rows, rowsOfConfig(dir, "config")...)
 	}
 	if fspath.Exists(dir+"/config.worktree") || readsWorktreeConfig(dir) { // else see reviewWorktreeConfig
-		rows = append(rows, rowOfConfig(dir, "config.worktree"))
+		rows = append(rows, rowsOfConfig(dir, "config.worktree")...)
 	}
 	for _, included := range g.known.configOf(dir).files[2:] {
 		rows = append(rows, g.unlessTracked(newRow(included, plan.ReadOnly, plan.Guard, plan.Regular)))
@@ -105,11 +105,26 @@ func (g *Guard) rowsOfGitDir(dir string) []plan.Row {
 	return rows
 }
 
-// rowOfConfig puts the copy into the layer of the hooks. There it is part of each archive or copy of the repository.
-func rowOfConfig(dir, name string) plan.Row {
-	row := newRow(dir+"/"+name, plan.Layered, plan.Copy, plan.Regular)
-	row.CopyAt = filepath.Dir(row.Path) + "/hooks/." + name
-	return row
+// rowsOfConfig keep the copy in the Git directory, so that it is part of each archive or copy of the repository.
+func rowsOfConfig(dir, name string) []plan.Row {
+	config := newRow(dir+"/"+name, plan.Layered, plan.Copy, plan.Regular)
+	place := filepath.Join(fspath.Resolved(dir), copiesName)
+	if _, err := os.Lstat(place); err == nil && !fspath.IsEmpty(place) { // this is such a copy
+		return []plan.Row{config}
+	}
+	config.CopyAt = place + "/" + name
+	return []plan.Row{newRow(place, plan.Layered, plan.Fresh, plan.Directory), config}
+}
+
+// Pointers returns the files .git of the linked worktrees. If the command missed one, `git worktree prune` would delete
+// the index of that worktree.
+func (g *Guard) Pointers() (paths []string) {
+	for _, tree := range slices.Sorted(maps.Keys(g.known.trees)) {
+		if g.job.canWrite(g.known.trees[tree]) && MainGitDir(tree) != "" {
+			paths = append(paths, tree+"/.git")
+		}
+	}
+	return paths
 }
 
 // rowsOfHooks gives hooks a layer, because husky and LFS install theirs in passing. It also guards the scripts to which

@@ -123,6 +123,12 @@ func (s *search) addGitDir(dir string) {
 	s.addBelow(dir + "/worktrees")
 }
 
+// copiesName is the entry of a Git directory that has the command's copies of the configuration.
+const copiesName = "mknet"
+
+// ownEntries of a Git directory are no part of a submodule's name.
+var ownEntries = []string{"objects", "refs", "logs", "lfs", "modules", "worktrees", copiesName}
+
 // addBelow searches at each depth, because the name of a submodule can have slashes.
 func (s *search) addBelow(dir string) {
 	found := isGitDir(dir) || fspath.Exists(dir+"/HEAD")
@@ -130,8 +136,7 @@ func (s *search) addBelow(dir string) {
 		s.addGitDir(dir)
 	}
 	for _, path := range fspath.Subdirectories(dir) {
-		hasData := slices.Contains([]string{"objects", "refs", "logs", "lfs", "modules", "worktrees"}, filepath.Base(path))
-		if !found || !hasData {
+		if !found || !slices.Contains(ownEntries, filepath.Base(path)) {
 			s.addBelow(path)
 		}
 	}

@@ -54,7 +54,7 @@ func (l *layer) prune(rel string) []string {
 		return changed
 	case info.IsDir():
 		return l.pruneDirectory(rel, info)
-	case l.name == "tmp" && info.Size() == 0: // a lock, or a mount point
+	case info.Size() == 0 && l.isScratch(rel, info):
 		return nil
 	case info.Mode()&(fs.ModeSetuid|fs.ModeSetgid) != 0:
 		_ = os.Chmod(upper, info.Mode().Perm()) // no other user can enter the store
@@ -86,6 +86,11 @@ func (l *layer) pruneDirectory(rel string, info fs.FileInfo) (changed []string) 
 		return whole
 	}
 	return changed
+}
+
+// isScratch reports whether an empty file is only a lock or a mount point.
+func (l *layer) isScratch(rel string, info fs.FileInfo) bool {
+	return slices.Contains([]string{"tmp", "shm", "runtime"}, l.name) && (filepath.Dir(rel) == "." || info.Mode() == 0)
 }
 
 func (l *layer) isNeeded(rel string) bool {

@@ -64,7 +64,7 @@ func New(host, root string) (_ *Store, err error) {
 func (s *Store) AddLayer(name, path string, isOverlay bool) (string, error) {
 	escaped := url.PathEscape(name)
 	dir := filepath.Join(s.Path, escaped[max(0, len(escaped)-unix.NAME_MAX):])
-	if err := os.Mkdir(dir, 0o700); errors.Is(err, fs.ErrExist) { // a failed overlay has the name
+	if err := os.Mkdir(s.host+dir, 0o700); errors.Is(err, fs.ErrExist) { // a failed overlay has the name
 		return s.AddLayer(name+"/", path, isOverlay)
 	} else if err != nil {
 		return "", err

@@ -10,7 +10,7 @@ type Facts struct {
 	Strict bool  // without it, nothing below counts
 
 	Writable []string // the working directory, and --allow-write
-	Passed   []string // the sockets of --allow-socket, and symbolic links that a private directory would cover
+	Passed   []string // small files that no private directory may cover, such as the sockets of --allow-socket
 	Shown    []string // they stay visible in a hidden directory
 	Homes    []Row    // the home first, and then the directories of tools; Path is empty if a variable is unusable
 	Wanted   []Row    // from git, secrets and mknet's programs; For adapts each to its place
@@ -37,8 +37,7 @@ type Tracking string
 // The answers of git.
 const (
 	Unrelated Tracking = ""          // the path is in no repository that the command can write to
-	Ignored   Tracking = "ignored"   // git leaves it out
-	Untracked Tracking = "untracked" // only the command's git leaves it out
+	Ignored   Tracking = "ignored"   // the command's git leaves it out
 	Recorded  Tracking = "recorded"  // `git add -A` would take it
 	Committed Tracking = "committed" // git has this very text, so the command can read it there
 )
@@ -47,6 +46,7 @@ const (
 type File struct {
 	Type    Type
 	IsUsers bool     // the command's user owns it
+	IsEmpty bool     // only for rows with a Placeholder
 	Gap     string   // the first name on the way that does not exist
 	Git     Tracking // only for hidden paths
 	Refuses bool     // it takes no overlay or placeholder, or the user cannot replace it

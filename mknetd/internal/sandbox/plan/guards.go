@@ -29,7 +29,15 @@ func (p *planner) addGuard(row Row) {
 	file := p.facts.Files[row.Path]
 	area := p.area(row.Path)
 	isOpen := area.Kind == Writable && p.facts.Files[area.Path].Type != Missing && !p.isUnseen(row.Path)
-	if file.Type != Missing || file.Refuses {
+	if row.By == Fresh { // a place for copies; without it they go to copiesDir
+		isFree := file.Type == Missing && !file.Refuses || file.takesOverlay()
+		if isOpen && isFree && !p.hasGuardIn(row.Path) {
+			row.Layer = row.Path[1:]
+			p.Guards = append(p.Guards, row)
+		}
+		return
+	}
+	if file.Type != Missing && !file.IsEmpty || file.Refuses { // an empty one may be that of another command
 		row.Placeholder = Missing
 	}
 	switch {

@@ -34,8 +34,8 @@ func (p *planner) addHidden() error {
 			}
 			row.By = Seal
 			p.note("%s is hidden, but git tracks it. So git fails if it needs that path", row.Path)
-		case file.Git == Untracked: // a rule in .gitignore could take it in again
-			row.By = Seal
+		case file.Type == Regular && area.Kind == Writable && row.Preset:
+			p.note("%s is hidden, so the command reads and copies it as empty", row.Path)
 		default:
 			row.Shown = p.shownIn(row.Path)
 		}

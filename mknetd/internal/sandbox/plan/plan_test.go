@@ -47,8 +47,9 @@ func (h *host) repository(dir string) {
 	h.want(h.dir(dir), ReadOnly, Bind, Missing)
 	h.want(h.missing(dir+"/commondir", ""), ReadOnly, Guard, Missing)
 	h.want(h.dir(dir+"/hooks"), Layered, Overlay, Directory)
+	h.want(h.missing(dir+"/mknet", ""), Layered, Fresh, Directory)
 	h.want(h.file(dir+"/config"), Layered, Copy, Regular)
-	h.Wanted[len(h.Wanted)-1].CopyAt = dir + "/hooks/.config"
+	h.Wanted[len(h.Wanted)-1].CopyAt = dir + "/mknet/config"
 }
 
 const project = "/home/dev/project"
@@ -89,7 +90,7 @@ var cases = map[string]func(h *host){
 			h.missing(project+"/.env", ""), h.missing("/srv/kube", ""), h.file("/tmp/key"))
 	},
 	"secrets-in-git": func(h *host) {
-		for _, git := range []Tracking{Ignored, Untracked, Recorded, Committed} {
+		for _, git := range []Tracking{Ignored, Recorded, Committed} {
 			h.hide(true, h.has(project+"/preset-"+string(git), File{Type: Regular, Git: git}))
 			h.hide(false, h.has(project+"/named-"+string(git), File{Type: Regular, Git: git}))
 		}
