@@ -10,8 +10,10 @@ import (
 	"mknet/tests/lab/workday"
 )
 
-// workdays is the default number of stories. Together they have each kind of step.
-const workdays = 6
+const (
+	workdays     = 4  // the first seeds, which together have each kind of step
+	manyWorkdays = 20 // so many have each kind from any first seed
+)
 
 func TestStrictJobsLoseNoWork(t *testing.T) { newDesk(t).playWorkdays(t, "--strict") }
 
@@ -38,7 +40,7 @@ func (d desk) playWorkdays(t *testing.T, sandbox string) {
 			t.Logf("To play it again: MKNET_SEED=%d MKNET_STORIES=1 go test -run %s ./tests/node/cli", seed, t.Name())
 		}
 	}
-	if stories >= workdays {
+	if stories >= manyWorkdays || (first == 0 && stories >= workdays) {
 		tally.Check(t)
 	}
 }
