@@ -18,15 +18,16 @@ type findings struct {
 
 func (p *player) search() *findings {
 	f := &findings{desk: p.Desk, files: map[string][]string{}, commits: map[string]string{}, ask: p.must}
+	roots := []string{p.Home + "/.local/state/mknet", fmt.Sprint(inMemory, "/", p.UID)}
 	for _, note := range notePattern.FindAllStringSubmatch(p.messages, -1) {
 		dir := note[1]
 		f.named = append(f.named, dir)
 		private := p.must("find " + dir + " -maxdepth 0 -perm 700 -uid $UID || true")
-		if private != dir || filepath.Dir(dir) != p.Home+"/.local/state/mknet" {
-			p.t.Errorf("run has named %s, want a private directory in ~/.local/state/mknet. %s", dir, private)
+		if private != dir || !slices.Contains(roots, filepath.Dir(dir)) {
+			p.t.Errorf("run has named %s, want a private directory in %v. %s", dir, roots, private)
 		}
 	}
-	for line := range strings.Lines(p.must(`grep -rsIoE 'token[0-9]{4}' ~ $SCRATCH || true`)) {
+	for line := range strings.Lines(p.must(`grep -rsIoE 'token[0-9]{4}' ~ $SCRATCH ` + roots[1] + " || true")) {
 		file, token, _ := strings.Cut(strings.TrimSpace(line), ":")
 		f.files[token] = append(f.files[token], file)
 	}

@@ -19,7 +19,8 @@ import (
 
 const (
 	diskBytes = 16 << 20
-	runFailed = 125 // the status of run for its own errors
+	inMemory  = "/run/mknet-layers" // run mounts it for a job that starts on a full disk
+	runFailed = 125                 // the status of run for its own errors
 )
 
 // Desk is a user of a private host, who may start `mknetd run`.
@@ -80,6 +81,9 @@ func (p *player) close() {
 		p.t.Logf("the story:\n%s", &p.log)
 	}
 	netlab.Must(p.t, unix.Unmount(p.Home, unix.MNT_DETACH))
+	if err := unix.Unmount(inMemory, unix.MNT_DETACH); !errors.Is(err, unix.ENOENT) {
+		netlab.Must(p.t, errors.Join(err, os.Remove(inMemory)))
+	}
 }
 
 // prepare starts the user's shell, and makes the files that are older than the story.

@@ -131,6 +131,9 @@ func (s *Store) prune(unneeded []string) (changed []string, hasFiles bool) {
 // announce names the store, and starts its lifetime. If the note is lost, the next Sweep writes one.
 func (s *Store) announce(notes io.Writer, subject string) {
 	_, err := fmt.Fprintf(notes, "mknetd: note: %s stay in %s for %d days\n", subject, quote.Word(s.Path), lifetimeDays)
+	if fspath.Within(s.Path, inMemory) {
+		fmt.Fprintln(notes, "mknetd: warning: no disk could hold that directory, so a reboot deletes it")
+	}
 	if err == nil {
 		fspath.RemoveAll(filepath.Join(s.host+s.Path, workName))
 	}
