@@ -43,7 +43,10 @@ func newConnector(user *syscall.Credential) (*connector, error) {
 	if capability.Check(capability.SysPtrace) != nil || strings.TrimSpace(string(scope)) == "3" {
 		return nil, errors.New("root may not trace processes here")
 	}
-	listener, err := loadFilter(connectorRules, unix.SECCOMP_FILTER_FLAG_NEW_LISTENER)
+	// With the second flag, a signal cannot abort a call that the connector has received. Before that it still can.
+	// The flag is as old as the Landlock that strict mode needs.
+	listener, err := loadFilter(connectorRules,
+		unix.SECCOMP_FILTER_FLAG_NEW_LISTENER|unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV)
 	if errors.Is(err, unix.EBUSY) {
 		return nil, errors.New("another program already supervises system calls here")
 	} else if err != nil {
@@ -58,6 +61,9 @@ func newConnector(user *syscall.Credential) (*connector, error) {
 
 // start opens the named sockets of the host, and begins to answer.
 func (k *connector) start(named []string) error {
+	if err := allowInterrupts(); err != nil {
+		return err
+	}
 	for _, path := range named {
 		file, err := unix.Open(path, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 		if err != nil {
@@ -156,16 +162,22 @@ func (k *connector) connect(c *call, socket int) error {
 		return unix.ESRCH
 	}
 	err := asUser(k.user, func() error { // the server must see the user's ID, not root's
-		if path != "" {
-			return k.connectToFile(socket, dir, path)
-		}
-		return connectRaw(socket, address)
+		return k.listener.interruptibly(c, func() error {
+			if path != "" {
+				return k.connectToFile(socket, dir, path)
+			}
+			return connectRaw(socket, address)
+		})
 	})
-	// After a signal the kernel repeats the call, although its first attempt has gone on here.
-	if errors.Is(err, unix.EISCONN) {
-		return nil
+	if errors.Is(err, unix.EINTR) && !hasSendTimeout(socket) { // as sock_intr_errno of the kernel decides
+		return errRestart
 	}
 	return err
+}
+
+func hasSendTimeout(socket int) bool {
+	timeout, err := unix.GetsockoptTimeval(socket, unix.SOL_SOCKET, unix.SO_SNDTIMEO)
+	return err == nil && timeout.Nano() != 0
 }
 
 // pathIn returns nothing for an address that is in the command's network namespace.

@@ -32,22 +32,30 @@ type answer struct {
 // callListener is the descriptor of a filter with rules that ask.
 type callListener int
 
+// control makes a request, and repeats it after a signal. A lost answer would leave its caller waiting for ever.
 func (l callListener) control(request uintptr, argument unsafe.Pointer) error {
-	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(l), request, uintptr(argument)); errno != 0 {
-		return errno
+	for {
+		_, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(l), request, uintptr(argument))
+		if errno == 0 {
+			return nil
+		}
+		if !errors.Is(errno, unix.EINTR) {
+			return errno
+		}
 	}
-	return nil
 }
 
 // serve handles each call in a goroutine of its own, until this process ends.
 func (l callListener) serve(handle func(*call) answer) {
+	// Since Linux 6.6 a caller can hand its CPU to this thread. A signal then has less time to abort the call.
+	_ = unix.IoctlSetInt(int(l), unix.SECCOMP_IOCTL_NOTIF_SET_FLAGS, unix.SECCOMP_USER_NOTIF_FD_SYNC_WAKE_UP)
 	const mostCalls = 4096 // each may block a thread, and Go ends a process with 10,000
 	running := make(chan struct{}, mostCalls)
 	for {
 		running <- struct{}{}
 		c := new(call)
 		err := l.control(unix.SECCOMP_IOCTL_NOTIF_RECV, unsafe.Pointer(c))
-		if errors.Is(err, unix.EINTR) || errors.Is(err, unix.ENOENT) { // a signal has come here, or there
+		if errors.Is(err, unix.ENOENT) { // a signal has aborted the call
 			<-running
 			continue
 		} else if err != nil {
@@ -58,7 +66,7 @@ func (l callListener) serve(handle func(*call) answer) {
 			defer func() { <-running }()
 			a := handle(c)
 			a.id = c.id
-			_ = l.control(unix.SECCOMP_IOCTL_NOTIF_SEND, unsafe.Pointer(&a)) // a signal may have ended the call
+			_ = l.control(unix.SECCOMP_IOCTL_NOTIF_SEND, unsafe.Pointer(&a)) // the caller may have been killed
 		}()
 	}
 }

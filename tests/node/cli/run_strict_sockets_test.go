@@ -122,13 +122,14 @@ signal.alarm(1)
 socket.create_connection(full.getsockname())`
 
 // withListener runs its arguments under another supervisor of seccomp, which reports the Landlock of Linux 6.12 at
-// most.
-const withListener = `import ctypes, fcntl, struct, subprocess, sys, threading
+// most. With LEAVE set, it leaves after its first answer, and then gives that text to the command as input.
+const withListener = `import ctypes, fcntl, os, struct, subprocess, sys, threading
 libc = ctypes.CDLL(None)
 version = min(6, libc.syscall(444, 0, 0, 1))
 code = [(0x20, 0, 0, 0), (0x15, 0, 3, 444), (0x20, 0, 0, 32), (0x15, 0, 1, 1), (6, 0, 0, 0x7fc00000), (6, 0, 0, 0x7fff0000)]
 rules = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *c) for c in code))
 fd = libc.syscall(int(sys.argv[1]), 1, 8, struct.pack("HP", len(code), ctypes.addressof(rules)))
+reader, writer = os.pipe()
 def answer():
     while True:
         call = bytearray(80)
@@ -136,11 +137,95 @@ def answer():
             fcntl.ioctl(fd, 0xc0502100, call)
             fcntl.ioctl(fd, 0xc0182101, call[:8] + struct.pack("qiI", version, 0, 0))
         except OSError:
-            pass
+            continue
+        if "LEAVE" in os.environ:
+            os.close(fd)
+            os.write(writer, os.environb[b"LEAVE"])
+            os.close(writer)
+            return
 threading.Thread(target=answer, daemon=True).start()
-sys.exit(subprocess.call(sys.argv[2:]))`
+sys.exit(subprocess.call(sys.argv[2:], stdin=reader))`
+
+// signalledConnects prints the results of connect(2), without Python's handling of EINTR. Each signal comes when the
+// socket has got its own address, which shows that the call has begun.
+const signalledConnects = `import ctypes, errno, os, select, signal, struct, threading, time
+from socket import *
+libc = ctypes.CDLL(None, use_errno=True)
+handled, wakeup = os.pipe()
+os.set_blocking(wakeup, False)
+signal.set_wakeup_fd(wakeup)
+signal.signal(signal.SIGALRM, lambda *_: None)
+def until(condition):
+    end = time.monotonic() + 60  # TCP gives up by itself after 127 s
+    while not condition():
+        assert time.monotonic() < end
+        time.sleep(0.01)
+def connect(s):
+    return errno.errorcode.get(ctypes.get_errno()) if libc.connect(s.fileno(), address, len(address)) else "ok"
+def signalled(restart=False, timeout=0, blocked=False, then=lambda: None):
+    signal.siginterrupt(signal.SIGALRM, not restart)
+    with socket(family) as s:
+        s.setsockopt(SOL_SOCKET, SO_SNDTIMEO, struct.pack("qq", timeout, 0))
+        if family == AF_UNIX:
+            s.setsockopt(SOL_SOCKET, SO_PASSCRED, 1)
+        unbound = s.getsockname()
+        def send():
+            until(lambda: s.getsockname() != unbound)
+            os.kill(os.getpid(), signal.SIGALRM)
+            os.read(handled, 1)
+            then()
+        signal.pthread_sigmask(signal.SIG_SETMASK, [] if blocked else [signal.SIGALRM])
+        sender = threading.Thread(target=send)
+        sender.start()
+        signal.pthread_sigmask(signal.SIG_SETMASK, [signal.SIGALRM] if blocked else [])
+        result = connect(s)
+        sender.join()
+        return result
+for family, name, rest in (AF_UNIX, "/tmp/full", b"/tmp/full"), (AF_INET, ("127.0.0.1", 8000), struct.pack("!HI8x", 8000, INADDR_LOOPBACK)):
+    address = struct.pack("H", family) + rest
+    full = create_server(name, family=family, backlog=0)
+    first = socket(family)
+    once = connect(first)
+    accepted = full.accept()
+    print("twice:", once, connect(first))
+    queued = socket(family)
+    queued.connect(name)
+    assert select.select([full], [], [])[0]
+    print("handler:", signalled())
+    print("timeout:", signalled(restart=True, timeout=1000))
+    print("for another thread:", signalled(blocked=True, timeout=1))
+    print("restart:", signalled(restart=True, then=full.accept))
+def sends_syn():
+    return any(line.split()[3] == "02" for line in open("/proc/net/tcp"))
+until(lambda: not sends_syn())
+victim = os.fork() or os._exit(socket().connect_ex(name))
+until(sends_syn)
+os.kill(victim, signal.SIGKILL)
+until(lambda: not sends_syn())
+own = create_server("/tmp/own", family=AF_UNIX)
+socket(AF_UNIX).connect("/tmp/own")
+print("supervised:", own.accept()[0].getsockopt(SOL_SOCKET, SO_PEERCRED) == 1)`
+
+// testSignalledConnects wants the same results from the supervisor as from a kernel that needs none.
+func (d desk) testSignalledConnects(t *testing.T) {
+	const results = "twice: ok EISCONN\nhandler: EINTR\ntimeout: EINTR\nfor another thread: %s\nrestart: ok\n"
+	want := fmt.Sprintf(results+results, "EAGAIN", "EINPROGRESS")
+	out, _ := wantStatus(t, d.shell(t, "-c", inProject+`strict python3 -uc "$0"`, signalledConnects), 0)
+	netlab.Contains(t, out, want)
+
+	// run reads --config after Landlock's version, so it waits there until the other supervisor has left.
+	cmd := exec.CommandContext(within(t), "python3", "-c", withListener, fmt.Sprint(unix.SYS_SECCOMP),
+		d.Daemon, "run", "--config", "/dev/stdin", "-u", "dev", "--strict", "python3", "-uc", signalledConnects)
+	cmd.Env = append(os.Environ(), "LEAVE=socket: "+d.Socket)
+	cmd.SysProcAttr = &unix.SysProcAttr{Setsid: true}
+	cmd.Cancel = func() error { return unix.Kill(-cmd.Process.Pid, unix.SIGKILL) } // run holds the output
+	cmd.Dir = d.home + "/project"
+	out, _ = wantStatus(t, cmd, 0)
+	netlab.Contains(t, out, want+"supervised: True")
+}
 
 func (d desk) testStrictOwnSockets(t *testing.T) {
+	t.Run("signals", d.testSignalledConnects)
 	out, _ := wantStatus(t, d.shell(t, "-c", inProject+`strict python3 -c "$0"`, ownSockets), 0)
 	wantText(t, out, "a signal ends a waiting connect")
 
