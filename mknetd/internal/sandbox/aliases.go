@@ -57,8 +57,8 @@ func aliasesOf(path string, mounts []*procfs.MountInfo) (aliases []string) {
 // warnOfHardLinks names the hidden files that have a name elsewhere. That name stays visible: pnpm and a local clone
 // share a project's own files in this way.
 func warnOfHardLinks(hidden []string) {
-	found := map[inode]uint64{}
-	open := map[inode]string{}
+	found := map[fspath.Inode]uint64{}
+	open := map[fspath.Inode]string{}
 	for _, top := range fspath.Outermost(hidden) {
 		for _, path := range fspath.FirstPaths(top) {
 			if s, err := statOf(path); err == nil && s.Mode&unix.S_IFMT == unix.S_IFREG {
@@ -76,8 +76,6 @@ func warnOfHardLinks(hidden []string) {
 	}
 }
 
-func inodeIn(s unix.Statx_t) inode {
-	return inode{Device: unix.Mkdev(s.Dev_major, s.Dev_minor), Number: s.Ino}
+func inodeIn(s unix.Statx_t) fspath.Inode {
+	return fspath.Inode{Device: unix.Mkdev(s.Dev_major, s.Dev_minor), Number: s.Ino}
 }
-
-type inode = fspath.Inode

@@ -23,11 +23,11 @@ type row struct {
 	first     map[string]fspath.Version // see versionsOf
 	warning   string                    // for the end, because the terminal is the command's
 
-	lower *os.File  // of an overlay, in the read-only mounts of the host
-	cover inode     // of a hidden path
-	kept  *keptFile // of a file that is copied back
-	made  []string  // the placeholder, after the new directories above it
-	lock  *os.File  // of the placeholder
+	lower *os.File     // of an overlay, in the read-only mounts of the host
+	cover fspath.Inode // of a hidden path
+	kept  *keptFile    // of a file that is copied back
+	made  []string     // the placeholder, after the new directories above it
+	lock  *os.File     // of the placeholder
 }
 
 func (r *row) wrap(err error) error {

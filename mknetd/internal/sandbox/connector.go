@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mknet/mknetd/internal/sandbox/fspath"
 	"mknet/mknetd/internal/system/capability"
 )
 
@@ -24,7 +25,7 @@ type connector struct {
 	user     *syscall.Credential
 
 	mu      sync.Mutex
-	open    map[inode]int // the descriptor keeps the inode's number from being used again
+	open    map[fspath.Inode]int // the descriptor keeps the inode's number from being used again
 	pruneAt int
 }
 
@@ -55,7 +56,7 @@ func newConnector(user *syscall.Credential) (*connector, error) {
 	return &connector{
 		listener: callListener(listener),
 		user:     user,
-		open:     map[inode]int{},
+		open:     map[fspath.Inode]int{},
 	}, nil
 }
 
@@ -97,10 +98,10 @@ func (k *connector) handle(c *call) answer {
 	return answer{flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
 }
 
-func inodeOf(fd int) (id inode, isLinked bool) {
+func inodeOf(fd int) (id fspath.Inode, isLinked bool) {
 	var s unix.Stat_t
 	err := unix.Fstat(fd, &s)
-	return inode{s.Dev, s.Ino}, err == nil && s.Nlink > 0
+	return fspath.Inode{Device: s.Dev, Number: s.Ino}, err == nil && s.Nlink > 0
 }
 
 // admit takes ownership of a socket's file.

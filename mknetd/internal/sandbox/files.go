@@ -35,7 +35,7 @@ type files struct {
 	mirrors []*mirror
 	mounts  []*row
 	guards  []*row
-	pinned  map[inode]string // see pin
+	pinned  map[fspath.Inode]string // see pin
 
 	// Only in strict mode:
 	host    *os.File // a copy of the host's mounts as they were, which no path of the command reaches
@@ -50,7 +50,7 @@ func newFiles(c *Command) (*files, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &files{command: c, view: viewOf(*c), sockets: socketTable{table}, pinned: map[inode]string{}}
+	f := &files{command: c, view: viewOf(*c), sockets: socketTable{table}, pinned: map[fspath.Inode]string{}}
 	// Without NOSUID, the kernel refuses to start a program with file capabilities, such as ping.
 	all := &unix.MountAttr{Propagation: unix.MS_SLAVE, Attr_set: unix.MOUNT_ATTR_NOSUID}
 	if c.Strict != nil {
