@@ -1,7 +1,6 @@
 package sandbox
 
 import (
-	"cmp"
 	"errors"
 	"os"
 	"path/filepath"
@@ -50,15 +49,21 @@ func (f *files) newOverlay(r *row) (*os.File, error) {
 	if err := unix.Access(r.Path, unix.W_OK); err != nil && !errors.Is(err, unix.EROFS) {
 		return nil, err // NFS and FUSE can refuse root, which must mount there
 	}
-	lower, lowerErr := openPath(r.Path)
-	r.lower = lower
-	upper, upperErr := f.newInStore(func() (string, error) { return f.store.AddLayer(r.Layer, r.Path, true) })
-	defer upper.Close()
-	work, workErr := f.newInStore(f.store.AddWork)
-	defer work.Close()
-	if err := cmp.Or(lowerErr, upperErr, workErr); err != nil {
+	lower, err := openPath(r.Path)
+	if err != nil {
 		return nil, err
 	}
+	r.lower = lower
+	upper, err := f.newInStore(func() (string, error) { return f.store.AddLayer(r.Layer, r.Path, true) })
+	if err != nil {
+		return nil, err
+	}
+	defer upper.Close()
+	work, err := f.newInStore(f.store.AddWork)
+	if err != nil {
+		return nil, err
+	}
+	defer work.Close()
 	if err := makeLike(fspath.Of(upper), fspath.Of(lower)+"/."); err != nil {
 		return nil, err
 	}
@@ -83,7 +88,7 @@ func (f *files) newOverlay(r *row) (*os.File, error) {
 	}
 	var tree *os.File
 	// An overlay writes as the one who has mounted it. As root it would use up the blocks that ext4 reserves.
-	err := withFileOwner(f.command.User.Uid, func() (err error) {
+	err = withFileOwner(f.command.User.Uid, func() (err error) {
 		tree, err = newTree("overlay", options)
 		return err
 	})
