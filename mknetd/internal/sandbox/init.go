@@ -41,7 +41,7 @@ func Init(args []string) (int, error) {
 	if err := c.VMM.openPrograms(); err != nil {
 		return exitstatus.Failed, err
 	}
-	files, err := c.enclose()
+	files, err := c.confine()
 	if err != nil {
 		return exitstatus.Failed, err
 	}
@@ -64,8 +64,8 @@ func Init(args []string) (int, error) {
 	return status, err
 }
 
-// enclose makes the command's files, and confines this thread.
-func (c *Command) enclose() (*files, error) {
+// confine makes the command's files, and confines this thread.
+func (c *Command) confine() (*files, error) {
 	files, err := newFiles(c) // it starts git, whose calls no connector would answer yet
 	if err != nil {
 		return nil, err
