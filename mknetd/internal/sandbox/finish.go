@@ -119,7 +119,7 @@ func (f *files) release(unneeded []string) {
 	}
 	if slices.ContainsFunc(f.mounts, func(r *row) bool { return fspath.Within(filepath.Dir(r.Path), f.facts.Tmp) }) {
 		for _, path := range append(slices.Collect(maps.Values(f.pinned)), f.facts.Tmp) {
-			unmount(path) // the layer of /tmp has mount points, which nobody could delete
+			unmount(path) // else the mount points in the layer of /tmp cannot be deleted
 		}
 	}
 	_ = f.asUser(func() error { // else the next command's sweep does it

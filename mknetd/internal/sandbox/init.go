@@ -66,7 +66,7 @@ func Init(args []string) (int, error) {
 
 // confine makes the command's files, and confines this thread.
 func (c *Command) confine() (*files, error) {
-	files, err := newFiles(c) // it starts git, whose calls no connector would answer yet
+	files, err := newFiles(c) // first, because it starts git, and the connector does not answer yet
 	if err != nil {
 		return nil, err
 	}

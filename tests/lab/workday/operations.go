@@ -4,8 +4,8 @@ import "strings"
 
 // The paths in the home.
 const (
-	shop = "work/shop" // a repository that tracks its .env
-	blog = "work/blog" // a repository with an untracked .env, and with hooks in its tree, as husky has them
+	shop = "code/shop" // a repository that tracks its .env
+	blog = "code/blog" // a repository with an untracked .env, and with hooks in its tree, as husky has them
 
 	settings  = ".tool.json" // all actors replace it
 	history   = ".history"   // all actors append to it
@@ -16,12 +16,12 @@ const (
 const firstToken = "token0000"
 
 // furnish fills the empty home.
-const furnish = `mkdir -p work/archive inbox .config templates/hooks
+const furnish = `mkdir -p code/archive inbox .config templates/hooks
 	git config --global user.name dev; git config --global user.email dev@example.org
 	git config --global init.templateDir ~/templates; git config --global init.defaultBranch main
 	git config --global maintenance.auto false; git config --global receive.autogc false
 	touch .tool.json .own-0 .own-1 .own-2; echo $T | tee .history > server.log
-	for repo in ~/work/shop ~/work/blog; do
+	for repo in ~/code/shop ~/code/blog; do
 		git init -q --bare $repo.git; git init -q $repo; cd $repo; git remote add origin $repo.git
 		mkdir web; echo page > web/page; echo $T > .env; git add web
 		case $repo in
@@ -79,7 +79,7 @@ var operations = []operation{
 	}},
 	{"git worktree add", func(r *run, token string) step {
 		s := gitStep(r, "git worktree add -q $REPO/../$T; echo $T >> $REPO/../$T/web/page")
-		s.to = []place{{inFile, "work/" + token + "/web/page"}}
+		s.to = []place{{inFile, "code/" + token + "/web/page"}}
 		s.promise = rescued
 		return s
 	}},
@@ -116,10 +116,10 @@ var operations = []operation{
 	}},
 	{"write at the top", func(r *run, token string) step { return fileStep(r.repo+"/"+token, rescued, "echo $T > $F") }},
 	{"cp to a sibling", func(_ *run, token string) step {
-		return fileStep("work/archive/"+token, rescued, "echo $T > $T; cp -p $T $F; rm $T")
+		return fileStep("code/archive/"+token, rescued, "echo $T > $T; cp -p $T $F; rm $T")
 	}},
 	{"mv to a sibling", func(r *run, token string) step {
-		return moveStep(r.dir+"/"+token, place{inFile, "work/archive/" + token}, rescued, "mv $T $REPO/../archive/")
+		return moveStep(r.dir+"/"+token, place{inFile, "code/archive/" + token}, rescued, "mv $T $REPO/../archive/")
 	}},
 	{"mv a directory", func(r *run, token string) step {
 		file := "/" + token + "/drafts/note"

@@ -151,7 +151,7 @@ func checkDisplaced(path string, want content) error {
 	return check(path, want)
 }
 
-// check returns nil if a file has some content, and nobody is about to change it.
+// check returns nil if a file has the wanted content, and no writer or lock.
 func check(path string, want content) error {
 	file, err := openRegular(path)
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 	"mknet/mknetd/internal/sandbox/fspath"
 )
 
-// The places of the stores. The last two have a directory for each user whose home cannot hold one.
+// The places of the stores. If a home cannot hold a store, its user gets a directory in one of the last two.
 const (
 	inHome   = ".local/state/mknet"
 	onDisk   = "/var/tmp/mknet"

@@ -98,8 +98,7 @@ func (s *Store) Spare(paths []string) error {
 
 func (s *Store) sparedFile() string { return filepath.Join(s.host+s.Path, workName, "spared") }
 
-// Finish deletes what nobody needs, and then writes a note about the rest. unneeded are paths of the command that
-// go with the caches.
+// Finish deletes the caches and the unneeded paths, and then writes a note about the rest.
 func (s *Store) Finish(unneeded []string, notes io.Writer) {
 	changed, hasFiles := s.prune(unneeded)
 	note := "dropped the command's changes to " + quote.Some(changed)
@@ -139,7 +138,7 @@ func (s *Store) announce(notes io.Writer, subject string) {
 	}
 }
 
-// Sweep finishes the stores of killed commands below root, and deletes those whose lifetime is over.
+// Sweep finishes the stores of killed commands below root, and deletes the expired ones.
 func Sweep(root string, inUse []string, notes io.Writer) {
 	for _, path := range fspath.Subdirectories(root) {
 		if !storeName.MatchString(filepath.Base(path)) || fspath.HoldsAny(path, inUse) {
