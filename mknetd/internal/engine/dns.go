@@ -54,16 +54,21 @@ func (h hostDNS) next(ep *endpoint.Endpoint) (endpoint.DNS, bool) {
 	return dns, !resolvconf.Equal(dns, ep.DNS)
 }
 
-// followDNS gives running children the host's DNS settings, until Close. It acts only if two
-// readings agree, so that no child gets a half-written file. It also runs with auditInterval 0,
-// because it repairs nothing that an operator has changed.
+// followDNS gives running children the host's DNS settings, and running lists its /etc/hosts, until Close.
+// It acts only if two readings agree, so that no child gets a half-written file. It also runs with
+// auditInterval 0, because it repairs nothing that an operator has changed.
 func (e dnsFollower) followDNS() {
 	var last hostDNS
+	var hosts hostsProgress
 	pause := dnsEvery
 	for wakeup.Sleep(e.ctx, pause) {
 		pause = dnsEvery
 		if e.store.Count() == 0 {
 			continue
+		}
+		if err := e.followHosts(&hosts); err != nil && e.ctx.Err() == nil {
+			e.log.Warn("cannot give a list the host's /etc/hosts yet, trying again", "err", err)
+			pause = maxRetry
 		}
 		now := e.readHostDNS()
 		stable := resolvconf.Equal(now.ipv4, last.ipv4) && resolvconf.Equal(now.dualStack, last.dualStack)

@@ -3,7 +3,6 @@ package policy
 import (
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"time"
 
@@ -193,8 +192,7 @@ func (m *Manager) basePolicy(ep endpoint.Endpoint, l lists.List, whole endpoint.
 
 // Compile reads the facts about this host that lists.Compile needs.
 func Compile(ep endpoint.Endpoint, l lists.List) lists.Rights {
-	hosts, _ := os.ReadFile("/etc/hosts") // a host needs none
-	return lists.Compile(l, lists.Place{Hosts: string(hosts), Gateway: lists.RelayAddress(ep)})
+	return lists.Compile(l, lists.Place{Hosts: Hosts(), Gateway: lists.RelayAddress(ep)})
 }
 
 // checked returns the policy in the form for the record, if the endpoint can have these rights.

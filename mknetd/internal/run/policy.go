@@ -124,7 +124,7 @@ func (f policyFlags) read(open opener, published []string) (jobPolicy, error) {
 	}
 	if start.Policy != nil { // mknetd applies /etc/hosts only to entries, and keeps a policy as it is
 		hosts, _ := os.ReadFile("/etc/hosts") // a host needs none
-		rules, warnings := allowlist.WithHosts(start.Policy.Egress, string(hosts), nil)
+		rules, warnings := allowlist.WithHosts(start.Policy.Egress, allowlist.NewHosts(string(hosts)), nil)
 		start.Policy.Egress = rules
 		sum.Warnings = append(sum.Warnings, warnings...)
 	}

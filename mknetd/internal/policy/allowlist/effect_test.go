@@ -42,7 +42,7 @@ func TestOtherSites(t *testing.T) {
 
 func TestWildcardsAndTheHostsFile(t *testing.T) {
 	spec := policy.SecurityGroupSpec{}.Allowing(mustParse(t, Options{}, "*.a.test:80,443 *:22").Rules...)
-	rules, warnings := WithHosts(spec.Egress, "0.0.0.0 ads.a.test ads.b.test\n192.0.2.1 www.a.test www.b.test\n10.0.0.1 db.a.test", nil)
+	rules, warnings := WithHosts(spec.Egress, NewHosts("0.0.0.0 ads.a.test ads.b.test\n192.0.2.1 www.a.test www.b.test\n10.0.0.1 db.a.test"), nil)
 	spec.Egress = rules
 	if want := []string{"*.a.test also opens ads.a.test, although /etc/hosts blocks it"}; !slices.Equal(warnings, want) {
 		t.Errorf("got %q, want %q", warnings, want)

@@ -15,8 +15,8 @@ import (
 
 // Place has the facts about the host that rights depend on.
 type Place struct {
-	Hosts   string     // the host's /etc/hosts
-	Gateway netip.Addr // of a child, if its job relays ports there
+	Hosts   *allowlist.Hosts // the host's /etc/hosts
+	Gateway netip.Addr       // of a child, if its job relays ports there
 }
 
 // Rights are the meaning of a list.
@@ -46,13 +46,14 @@ func Compile(l List, at Place) Rights {
 	if r.Mode == api.ListLearn {
 		entries = append(entries, allowlist.EveryName())
 	}
+	extra := allowlist.NewHosts(l.Container.Hosts)
 	// The warnings about --add-host are about names that DNS resolves.
-	r.Spec.Egress, _ = allowlist.WithHosts(r.Spec.Egress, l.Container.Hosts, nil)
-	entries, _ = allowlist.WithHosts(allowlist.Joined(entries), l.Container.Hosts, r.Spec.Egress)
+	r.Spec.Egress, _ = allowlist.WithHosts(r.Spec.Egress, extra, nil)
+	entries, _ = allowlist.WithHosts(allowlist.Joined(entries), extra, r.Spec.Egress)
 	entries, r.Warnings = allowlist.WithHosts(entries, at.Hosts, r.Spec.Egress)
 	r.Spec = r.Spec.Allowing(entries...)
 	if sum.Mode == api.ListAudit {
-		r.Spec = allowlist.WithLookups(r.Spec, l.Container.Hosts+"\n"+at.Hosts)
+		r.Spec = allowlist.WithLookups(allowlist.WithLookups(r.Spec, extra), at.Hosts)
 	}
 	if at.Gateway.IsValid() {
 		r.Spec = withRelay(r.Spec, r.Ports, at.Gateway)

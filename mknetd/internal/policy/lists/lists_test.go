@@ -157,7 +157,7 @@ func openPairs(rules []policy.GroupEgress) map[string]bool {
 
 func TestEachOrderGivesTheSamePolicy(t *testing.T) {
 	entries := strings.Fields("*.a.test x.a.test:80 x.a.test/private !y.a.test !192.0.2.1 192.0.2.0/24:22 localhost:80,81 !localhost:81")
-	at := Place{Hosts: "192.0.2.7 h.a.test", Gateway: netip.MustParseAddr("172.30.0.1")}
+	at := Place{Hosts: allowlist.NewHosts("192.0.2.7 h.a.test"), Gateway: netip.MustParseAddr("172.30.0.1")}
 	spell := func(r Rights) string { return fmt.Sprint(Text(r.Spec), r.DenialText(), r.Ports) }
 	want := spell(Compile(started(t, strings.Join(entries, "\n")), at))
 	random := rand.New(rand.NewPCG(3, 4))
