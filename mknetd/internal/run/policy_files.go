@@ -45,7 +45,7 @@ func (s *jobPolicy) addFiles(o allowlist.Options, open opener, f policyFlags) er
 	if err != nil {
 		return fmt.Errorf("--learn-into: %w", err)
 	}
-	s.learnInto = &listfile.File{File: file, Path: f.learnInto}
+	s.learnInto = &listfile.File{File: file, Path: f.learnInto, Private: f.private}
 	text, err := s.learnInto.Text()
 	if err == nil && !allowlist.IsEmpty([]byte(text)) {
 		err = s.AddFile(o, quote.Visible(f.learnInto), []byte(text))

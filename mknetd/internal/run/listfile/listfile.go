@@ -27,6 +27,8 @@ const lockPatience = 5 * time.Second
 type File struct {
 	*os.File
 	Path string // as the user has written it
+
+	Private bool // the user has agreed to names with private addresses
 }
 
 // Text returns the list, or an error if no entry could be added to it.
@@ -49,7 +51,7 @@ func (f File) Add(needs []allowlist.Need, hostPorts []uint16) ([]string, error) 
 	defer f.lock()()
 	old, err := f.read() // again, because another run may have added to it
 	list, fault := parse(old)
-	entries := lacking(list, textfile.Decode(old), needs, hostPorts)
+	entries := f.lacking(list, textfile.Decode(old), needs, hostPorts)
 	if err := errors.Join(err, fault); err != nil || len(entries) == 0 {
 		return entries, err
 	}
@@ -125,7 +127,7 @@ func parse(data []byte) (allowlist.List, error) {
 	return allowlist.Parse(allowlist.Options{Host: true}, string(data))
 }
 
-func lacking(list allowlist.List, text string, needs []allowlist.Need, hostPorts []uint16) (entries []string) {
+func (f File) lacking(list allowlist.List, text string, needs []allowlist.Need, hostPorts []uint16) (entries []string) {
 	add := func(entry, risk string) {
 		if risk == "" {
 			entries = append(entries, entry)
@@ -134,7 +136,11 @@ func lacking(list allowlist.List, text string, needs []allowlist.Need, hostPorts
 		}
 	}
 	for _, need := range needs {
-		if entry := need.Entry(); entry != "" && !need.MetBy(list.Rules) {
+		switch entry := need.Entry(); {
+		case entry == "", need.MetBy(list.Rules):
+		case f.Private && need.Peer.Private:
+			add(entry, "")
+		default:
 			add(entry, need.Risk())
 		}
 	}
