@@ -127,6 +127,9 @@ type SecurityGroupSpec struct {
 	// EgressDefault is for packets that leave an endpoint if none of its groups has an
 	// egress rule. Empty means Allow. Reject and Audit also apply to packets that match no rule.
 	EgressDefault Action `json:"egressDefault,omitempty"`
+	// Deny has entries of an allow list that stay closed, such as "x.example.org". Only an endpoint's own
+	// policy can have it. mknetd checks and enforces the entries, so Rules leaves them out.
+	Deny []string `json:"deny,omitempty"`
 }
 
 // GroupIngress allows packets from any of its peers.

@@ -1,6 +1,10 @@
 package policy
 
-import "mknet/spec/textfile"
+import (
+	"strings"
+
+	"mknet/spec/textfile"
+)
 
 // OwnKey is the key of every endpoint's own policy. No document can have it.
 var OwnKey = Key{Kind: "endpoint"}
@@ -31,7 +35,39 @@ func ParseOwn(text []byte) (*SecurityGroup, error) {
 	return Own(spec), nil
 }
 
-func (r *reader) own(tree any) (spec SecurityGroupSpec) {
+func (r *reader) own(tree any) SecurityGroupSpec {
+	m, _ := tree.(map[string]any)
+	denials, denies := m["deny"]
+	delete(m, "deny")
+	spec := r.ownRules(tree)
+	if !denies {
+		return spec
+	}
+	spec.Deny = r.denials(denials)
+	hasRules := len(spec.Ingress)+len(spec.Egress) > 0 || spec.EgressDefault != ""
+	if !hasRules && (len(m) > 0 || len(spec.Deny) == 0) && len(r.Faults) == 0 {
+		r.fault("deny", "goes with an empty list, which would allow everything: add egressDefault with reject, deny or allow")
+	}
+	return spec
+}
+
+// denials reads the key deny: a list of texts, or one text.
+func (r *reader) denials(value any) (entries []string) {
+	items, isList := value.([]any)
+	if !isList {
+		items = []any{value}
+	}
+	for i, item := range items {
+		text, _ := item.(string)
+		if strings.TrimSpace(text) == "" {
+			r.fault(index("deny", i), "is %s, want an entry such as x.example.org", describe(item))
+		}
+		entries = append(entries, text)
+	}
+	return entries
+}
+
+func (r *reader) ownRules(tree any) (spec SecurityGroupSpec) {
 	m, _ := tree.(map[string]any)
 	if m["kind"] == nil {
 		spec = r.groupSpec("", tree)

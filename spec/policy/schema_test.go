@@ -44,7 +44,9 @@ func fields(t reflect.Type) schema {
 		out := schema{Type: "object", Properties: map[string]schema{}}
 		for i := range t.NumField() {
 			name, _, _ := strings.Cut(t.Field(i).Tag.Get("json"), ",")
-			out.Properties[name] = fields(t.Field(i).Type)
+			if name != "deny" { // no document can have it
+				out.Properties[name] = fields(t.Field(i).Type)
+			}
 		}
 		return out
 	case reflect.Bool:

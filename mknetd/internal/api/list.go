@@ -110,7 +110,7 @@ func editList(ctx context.Context, p *Parts, c *call, change lists.Change) (api.
 		Apply:      func(ep endpoint.Endpoint) (lists.List, error) { return e.apply(p.Lists, ep) },
 		Failed:     e.failed,
 	}, c.peer)
-	if err == nil && (e.portsDiffer || e.denialsDiffer) && result.Results[0].Action == policydir.Unchanged {
+	if err == nil && e.portsDiffer && result.Results[0].Action == policydir.Unchanged {
 		result.Results[0].Action = policydir.Changed
 	}
 	result.Warnings = append(result.Warnings, e.warnings...)
@@ -120,11 +120,10 @@ func editList(ctx context.Context, p *Parts, c *call, change lists.Change) (api.
 // listEdit is one change of one endpoint's list.
 type listEdit struct {
 	lists.Change
-	next          lists.List
-	warnings      []string
-	portsDiffer   bool
-	denialsDiffer bool // no policy shows those of localhost
-	undoPorts     func() error
+	next        lists.List
+	warnings    []string
+	portsDiffer bool
+	undoPorts   func() error
 }
 
 func (e *listEdit) failed(err error) error {
@@ -147,15 +146,14 @@ func (e *listEdit) apply(node Lists, ep endpoint.Endpoint) (lists.List, error) {
 	if err != nil {
 		return l, api.Errorf(api.FailedPrecondition, "%v", err)
 	}
-	if e.Action == api.ListAllow && l.ActiveMode() == "" {
+	if e.Action == api.ListAllow && l.ActiveMode() == "" && !e.OnlyCloses() {
 		e.warnings = append(e.warnings, "no policy of its own had limited the endpoint's egress: "+
 			"now it reaches only what you add, and what its SecurityGroups allow")
 	}
-	if l.IsZero() && e.next.ActiveMode() != "" && e.Action != api.ListSet {
+	if l.AddsToNothing() && e.next.ActiveMode() != "" && e.Action != api.ListSet {
 		e.warnings = append(e.warnings, "the endpoint now accepts a connection only if an ingress rule allows it")
 	}
 	e.portsDiffer = !localports.Equal(l.Ports(), e.next.Ports())
-	e.denialsDiffer = len(l.Held().Denials) != len(e.next.Held().Denials)
 	if e.Action == api.ListSet {
 		e.warnOfKeptPorts()
 	}
@@ -169,6 +167,9 @@ func (e *listEdit) warnOfKeptPorts() {
 	}
 	if !localports.IsEmpty(kept) && len(e.Published) == 0 {
 		e.warnings = append(e.warnings, "these ports stay open until mknetd policy revoke: "+localports.Words(kept))
+	}
+	if e.Policy == nil && len(e.next.Operator.Policy.Spec().Ingress) > 0 {
+		e.warnings = append(e.warnings, "the endpoint keeps its ingress rules; a policy would replace them")
 	}
 	if e.next.Operator.KeepsNeighbours {
 		e.warnings = append(e.warnings, "the container keeps its neighbours and published ports; a policy would close them")

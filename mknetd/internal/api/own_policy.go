@@ -46,16 +46,20 @@ func ownPolicy(ctx context.Context, p *Parts, c *call) (any, error) {
 	if err == nil && ep.Policy == "" {
 		err = api.Errorf(api.NotFound, "endpoint %s: has no policy of its own", ep.Attachment)
 	}
-	return ep.Policy, err
+	if err != nil {
+		return nil, err
+	}
+	return lists.PolicyOf(ep), nil
 }
 
 // setOwnPolicy reads the body as it is. It may be a file that a person wrote, and faults must name its lines.
 func setOwnPolicy(ctx context.Context, p *Parts, c *call) (any, error) {
-	document, err := readPolicy(c.body)
+	in, err := lists.ReadBody(c.body)
 	if err != nil {
-		return nil, err
+		return nil, nodepolicy.Refusal(err)
 	}
-	result, _, err := editList(ctx, p, c, lists.Change{Action: api.ListSet, Policy: document})
+	result, _, err := editList(ctx, p, c, lists.Change{Action: api.ListSet, Entries: in.Entries, Policy: in.Policy})
+	result.Warnings = append(result.Warnings, in.ModeWarnings(c.body)...)
 	return result, err
 }
 
@@ -82,17 +86,12 @@ func editRules(action string) handler {
 }
 
 func readEgress(body []byte, action string) (*lists.Document, error) {
-	rules, err := readPolicy(body)
-	if err == nil && (len(rules.Egress) == 0 || len(rules.Ingress) > 0 || rules.EgressDefault != "") {
-		err = api.Errorf(api.InvalidArgument, "the rules to %s must be a policy with only egress", action)
-	}
-	return rules, err
-}
-
-func readPolicy(text []byte) (*lists.Document, error) {
-	document := new(lists.Document)
-	if err := document.UnmarshalJSON(text); err != nil {
+	rules := new(lists.Document)
+	if err := rules.UnmarshalJSON(body); err != nil {
 		return nil, nodepolicy.Refusal(err)
 	}
-	return document, nil
+	if len(rules.Egress) == 0 || len(rules.Ingress) > 0 || rules.EgressDefault != "" {
+		return nil, api.Errorf(api.InvalidArgument, "the rules to %s must be a policy with only egress", action)
+	}
+	return rules, nil
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -11,7 +13,6 @@ import (
 	"mknet/internal/traits"
 	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/mknetd/internal/policy/lists"
-	"mknet/mknetd/internal/policy/localports"
 	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/subcmd"
 	specapi "mknet/spec/api"
@@ -33,7 +34,8 @@ With --network it adds to the list of a network of Docker or podman, for all its
 `
 
 const denyHelp = `Deny keeps entries closed, whichever wildcard, SecurityGroup or later entry allows
-them. Open connections end. An entry without a port stands for all ports:
+them. All else stays as it is, also without a list. Open connections end; deny warns if
+it knows of exceptions. An entry without a port stands for all ports:
 
   mknetd policy deny agent telemetry.example.org 192.0.2.0/24:25
   mknetd policy revoke agent --deny telemetry.example.org
@@ -51,10 +53,10 @@ a SecurityGroup would keep it open, revoke fails and changes nothing.
 
 `
 
-const setHelp = `Set replaces the list and the policy of one endpoint. Its denials stay.
-If ports stay open that the file does not name, set warns of them. If set succeeds, the
-change is stored and enforced, also for open connections. The file has a LIST as for
-allow, or the spec of a SecurityGroup:
+const setHelp = `Set replaces the list and the policy of one endpoint. Its denials stay. If the file has
+only a list, the ingress rules stay too. Set warns of all that stays. If set succeeds, the
+change is stored and enforced, also for open connections. The file has any output of
+show, a LIST as for allow, or the spec of a SecurityGroup:
 
   egressDefault: reject
   egress:
@@ -154,91 +156,62 @@ func (l *listCommand) run(cmd *cobra.Command, c *client.Client, args []string) e
 		name = args[0]
 		args = args[1:]
 	}
-	in, err := l.read(cmd, args)
+	files, err := l.readFiles(cmd)
 	if err != nil {
 		return err
 	}
-	if l.action != specapi.ListRevoke {
-		l.Warn(in.Warnings...)
+	if l.action == specapi.ListSet && !forNetwork(cmd) {
+		if byLink := splitReplicas(files[0]); len(byLink) > 1 {
+			return l.setEach(cmd, c, name, byLink)
+		}
 	}
-	req := specapi.ListRequest{Action: l.action, Entries: in.Entries.Words(), Published: l.publish}
-	if in.Policy != nil {
-		req.Policy = lists.Text(in.Policy.Spec())
+	in, err := l.read(cmd, args, files)
+	if err != nil {
+		return err
 	}
 	if forNetwork(cmd) {
-		return l.changeNetwork(cmd, c, req)
+		return l.changeNetwork(cmd, c, in)
 	}
 	return eachLink(cmd.Context(), c, name, func(ep endpoint.Endpoint) error {
 		what := name
 		if l.action == specapi.ListSet {
 			what = l.paths[0]
 		}
-		err := l.changeLink(cmd.Context(), c, ep, req, in.Entries.HostPorts)
-		return l.changed(what, specapi.PolicyChange{}, err)
+		return l.changed(what, specapi.PolicyChange{}, l.changeLink(cmd.Context(), c, ep, in))
 	})
 }
 
-// read returns the sum of some words and the flags.
-func (l *listCommand) read(cmd *cobra.Command, words []string) (in lists.Input, _ error) {
-	if l.action == specapi.ListSet && len(l.paths) != 1 {
-		return in, errors.New("name one file with the policy: mknetd policy set NAME -f FILE")
-	}
-	if err := subcmd.CheckNoFile(words); err != nil && l.action == specapi.ListAllow {
-		return in, fmt.Errorf("%w, or use -f", err)
-	}
-	if err := errors.Join(in.Add(l.options, words...), in.Add(allowlist.Options{Deny: true}, l.denials...)); err != nil {
-		return in, err
-	}
-	for _, path := range l.paths {
-		if err := l.readFile(cmd, &in, path); err != nil {
-			return in, err
-		}
-	}
-	needsEntries := l.action == specapi.ListAllow || l.action == specapi.ListRevoke
-	if needsEntries && in.Entries.IsZero() && len(l.publish) == 0 {
-		return in, fmt.Errorf("name what to %s: mknetd policy %[1]s NAME example.org", cmd.Name())
-	}
-	_, err := localports.Parse(specapi.LocalPorts{Published: l.publish})
-	return in, err
-}
-
-func (l *listCommand) readFile(cmd *cobra.Command, in *lists.Input, path string) error {
-	text, err := readLimited(cmd.InOrStdin(), path)
+// setEach gives each endpoint with this name its own part of a file, after it has checked all parts.
+func (l *listCommand) setEach(cmd *cobra.Command, c *client.Client, name string, byLink map[string][]byte) error {
+	found, err := findAll(cmd.Context(), c, name)
 	if err != nil {
 		return err
 	}
-	name := quote.Visible(path)
-	takesPolicy := l.action == specapi.ListSet && !forNetwork(cmd)
-	switch {
-	case l.action == specapi.ListSet && allowlist.IsEmptyList(text, forNetwork(cmd)):
-		return nil
-	case takesPolicy, allowlist.IsList(text):
-	case forNetwork(cmd):
-		return fmt.Errorf("%s has no list of names, and a network takes no policy", name)
-	default:
-		return fmt.Errorf("%s has no list of names; for a policy, use mknetd policy set", name)
+	inFile := slices.Sorted(maps.Keys(byLink))
+	if !slices.Equal(inFile, slices.Sorted(slices.Values(labels(found)))) {
+		return l.refuseFile(l.paths[0], fmt.Errorf("has the policies of %.80q, but the name means %.80q: keep one policy",
+			inFile, labels(found)))
 	}
-	err = in.AddFile(l.options, name, text)
-	if err == nil || !takesPolicy {
-		return wrapUnlessNil(name, err)
+	inputs := make([]lists.Input, len(found))
+	for i, label := range labels(found) {
+		inputs[i], err = l.read(cmd, nil, [][]byte{byLink[label]})
+		if err != nil {
+			return err
+		}
 	}
-	details := []string{err.Error()}
-	if faults, ok := errors.AsType[*policy.Error](err); ok {
-		details = faults.Lines()
+	for i, ep := range found {
+		if err := l.changeLink(cmd.Context(), c, ep, inputs[i]); err != nil {
+			return l.changed(l.paths[0], specapi.PolicyChange{}, err)
+		}
 	}
-	return l.changed(path, specapi.PolicyChange{}, &specapi.Error{Code: specapi.InvalidArgument, Details: details})
+	return nil
 }
 
-func wrapUnlessNil(name string, err error) error {
-	if err == nil {
-		return nil
+func (l *listCommand) changeLink(ctx context.Context, c *client.Client, ep endpoint.Endpoint, in lists.Input) error {
+	req := specapi.ListRequest{Action: l.action, Entries: in.Entries.Words(), Published: l.publish}
+	if in.Policy != nil {
+		req.Policy = lists.Text(in.Policy.Spec())
 	}
-	return fmt.Errorf("%s: %w", name, err)
-}
-
-func (l *listCommand) changeLink(
-	ctx context.Context, c *client.Client, ep endpoint.Endpoint, req specapi.ListRequest, hostPorts []uint16,
-) error {
 	list, err := sendChange(ctx, c, ep.Generation, req)
 	if refused, ok := errors.AsType[*specapi.Error](err); ok && l.action != specapi.ListSet && len(refused.Details) == 0 &&
 		refused.Code == specapi.InvalidArgument {
@@ -255,7 +228,7 @@ func (l *listCommand) changeLink(
 	case l.action == specapi.ListSet, l.action == specapi.ListAllow && ep.Policy == "":
 		l.noteEnd(ep)
 	case l.action == specapi.ListAllow && ep.Network == lists.ChildNetwork:
-		l.NoteGateway(ep, hostPorts)
+		l.NoteGateway(ep, in.Entries.HostPorts)
 	}
 	return nil
 }

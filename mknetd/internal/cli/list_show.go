@@ -74,7 +74,7 @@ func (p *Program) showOwn(ctx context.Context, c *client.Client, ep endpoint.End
 		return err
 	}
 	ports := p.portLines(ctx, c, ep)
-	own := lists.WithoutLearning(ep.Policy, list)
+	own := lists.WithoutLearning(lists.PolicyOf(ep), list)
 	switch form {
 	case asList:
 		return p.printList(list, ports)
@@ -82,35 +82,35 @@ func (p *Program) showOwn(ctx context.Context, c *client.Client, ep endpoint.End
 		for _, line := range ports {
 			p.Note(line)
 		}
-		return p.print(form, withDenials(own, list.Deny), nil)
+		return p.print(form, own, nil)
 	}
 	if ep.List != "" && len(list.Entries)+len(list.Needed)+len(list.Withheld) > 0 {
 		p.printLines("# ", listLines(list))
 	}
-	if list.Deny != "" {
-		denied, _ := json.Marshal(strings.Split(list.Deny, ", ")) // strings always fit
-		fmt.Fprintf(p.Stdout, "deny: %s\n", denied)
-	}
-	err = p.print("yaml", own, nil)
+	err = p.printPolicy(own)
 	p.printLines("# ", ports)
 	return err
 }
 
-// withDenials adds the key deny, if a list has denials.
-func withDenials(own endpoint.Policy, denials string) endpoint.Policy {
-	if denials == "" {
-		return own
+// printPolicy prints a policy as YAML. The denials stand on one line, which scripts read.
+func (p *Program) printPolicy(own endpoint.Policy) error {
+	var keys map[string]json.RawMessage
+	_ = json.Unmarshal([]byte(own), &keys) // a policy is an object
+	if keys["deny"] == nil {
+		return p.print("yaml", own, nil)
 	}
-	keys := map[string]any{"deny": strings.Split(denials, ", ")}
-	_ = json.Unmarshal([]byte(own), &keys) // a record's policy is an object
-	text, _ := json.Marshal(keys)          // the values have come from JSON
-	return endpoint.Policy(text)
+	fmt.Fprintf(p.Stdout, "deny: %s\n", keys["deny"])
+	delete(keys, "deny")
+	if len(keys) == 0 {
+		return nil
+	}
+	return p.print("yaml", keys, nil)
 }
 
 // printList prints a file for -f.
 func (p *Program) printList(list specapi.List, comments []string) error {
 	if list.Policy != "" {
-		if err := p.print("yaml", list.Policy, nil); err != nil {
+		if err := p.printPolicy(lists.RulesOf(list)); err != nil {
 			return err
 		}
 	}
@@ -174,6 +174,9 @@ func (p *Program) portLines(ctx context.Context, c *client.Client, ep endpoint.E
 	return lines
 }
 
+// replicaMark begins the YAML document of one replica.
+const replicaMark = "--- # "
+
 // replicaPolicy is the own policy of one of several endpoints with the same name.
 type replicaPolicy struct {
 	Endpoint string          `json:"endpoint"`
@@ -198,7 +201,7 @@ func (p *Program) showReplicas(
 			if err != nil {
 				return err
 			}
-			list[i].Policy = withDenials(lists.WithoutLearning(ep.Policy, described), described.Deny)
+			list[i].Policy = lists.WithoutLearning(lists.PolicyOf(ep), described)
 		}
 		return p.print(form, list, nil)
 	}
@@ -207,7 +210,7 @@ func (p *Program) showReplicas(
 			fmt.Fprintf(p.Stdout, "# %s has no policy of its own\n", r.Endpoint)
 			continue
 		}
-		fmt.Fprintf(p.Stdout, "--- # %s\n", r.Endpoint)
+		fmt.Fprintln(p.Stdout, replicaMark+r.Endpoint)
 		if err := p.showOwn(ctx, c, replicas[i], form); err != nil {
 			return err
 		}
@@ -224,16 +227,19 @@ func (p *Program) showNetwork(cmd *cobra.Command, c *client.Client, form output)
 	if cmd.Flags().Changed("output") && form.isData() {
 		return p.print(form, list, nil)
 	}
-	if list.Mode == "" {
+	if list.Mode == "" && list.Deny == "" {
 		return specapi.Errorf(specapi.NotFound, "network %q has no list, so it is open", networkOf(cmd))
 	}
 	p.Warn(list.Warnings...)
-	if form == asList {
+	if form == asList || list.Mode == "" {
 		return p.printList(list, nil)
 	}
 	lines := []string{allowlist.ModeLine + list.Mode}
 	if list.Changed {
 		lines = append(lines, "# changed: the network's options have another list")
+	}
+	if list.Deny != "" { // scripts for release 0.6 read this line
+		lines = append(lines, "# deny: "+list.Deny)
 	}
 	for _, e := range list.Entries {
 		lines = append(lines, e.Entry)

@@ -11,6 +11,9 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
+	"mknet/mknetd/internal/containers/networkfile"
+	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/run"
 	"mknet/mknetd/internal/run/caller"
@@ -43,22 +46,32 @@ func forNetwork(cmd *cobra.Command) bool { return cmd.Flags().Changed("network")
 
 func networkOf(cmd *cobra.Command) string { return cmd.Flag("network").Value.String() }
 
-func (l *listCommand) changeNetwork(cmd *cobra.Command, c *client.Client, change specapi.ListRequest) error {
-	if len(change.Published) > 0 {
+func (l *listCommand) changeNetwork(cmd *cobra.Command, c *client.Client, in lists.Input) error {
+	if len(l.publish) > 0 {
 		return errors.New("-p does not go with --network: give it to `docker run` or `podman run`")
 	}
-	req := specapi.NetworkListRequest{Network: networkOf(cmd), Action: change.Action, Entries: change.Entries}
+	req := specapi.NetworkListRequest{Network: networkOf(cmd), Action: l.action, Entries: in.Entries.Words()}
+	if in.OnlyDenies() { // as show prints a network without a list
+		if now, err := c.NetworkList(cmd.Context(), req.Network); err != nil || now.Mode != "" {
+			return cmp.Or(err, lists.ErrOnlyDenies)
+		}
+		req.Action = specapi.ListAllow
+	}
 	list, err := c.ChangeNetworkList(cmd.Context(), req)
 	if err != nil {
 		return err
 	}
 	fmt.Fprintf(l.Stdout, "network/%s %s\n", quote.Visible(req.Network), list.Result)
 	l.noteLearned(list, "--network "+quote.Word(req.Network))
+	enforces := list.Mode == specapi.ListEnforce
+	_, missing := os.Lstat(list.File)
+	// Before enforce, a first file would keep the next network from learning, and remove would empty the file.
+	writesFile := enforces || (missing == nil && l.action != specapi.ListRemove)
 	switch {
-	case list.Mode != specapi.ListEnforce, list.FileDiffers:
-	case list.File != "":
+	case list.FileDiffers:
+	case list.File != "" && writesFile:
 		return l.writeListFile(list, req.Network)
-	case list.Changed:
+	case list.Changed && enforces:
 		options := fmt.Sprintf("  allow: %q\n", strings.Join(list.Allow, ", "))
 		if list.Deny != "" {
 			options += fmt.Sprintf("  deny: %q\n", list.Deny)
@@ -73,6 +86,13 @@ func (l *listCommand) changeNetwork(cmd *cobra.Command, c *client.Client, change
 // writeListFile writes with the caller's rights, and only in the working directory. Another user may have chosen
 // the path.
 func (l *listCommand) writeListFile(list specapi.List, network string) error {
+	var entries []string
+	for _, e := range list.Entries {
+		entries = append(entries, e.Entry)
+	}
+	if held, err := allowlist.ReadWords(entries); err == nil && networkfile.Compare(list.File, held) == nil {
+		return nil
+	}
 	dir, name := filepath.Split(list.File)
 	here, _ := os.Stat(".")
 	there, _ := os.Stat(dir)
@@ -80,10 +100,6 @@ func (l *listCommand) writeListFile(list specapi.List, network string) error {
 		l.Warn(fmt.Sprintf("the list holds, but its file is NOT updated, because it is outside the working directory. "+
 			"Before `compose down`, run: mknetd policy show --network %s > %s", quote.Word(network), quote.Word(list.File)))
 		return nil
-	}
-	var entries []string
-	for _, e := range list.Entries {
-		entries = append(entries, e.Entry)
 	}
 	file, err := run.OpenFor(cmp.Or(l.user, new(caller.Caller)), name, os.O_RDWR|os.O_CREATE|unix.O_NOFOLLOW)
 	if err == nil {

@@ -25,8 +25,8 @@ func (s *Server) NetworkList(ctx context.Context, name string) (api.List, error)
 	reply := n.Describe(l)
 	reply.Warnings = warnings
 	if inherited {
-		reply.Warnings = append(reply.Warnings, "this is the list of an earlier network with the same name, "+
-			"which was enforced. To open every site again, run `mknetd policy learn --network "+quote.Word(n.Name)+"`")
+		reply.Warnings = append(reply.Warnings, "this list is enforced, because that of an earlier network with the same name was. "+
+			"To open every site again, run `mknetd policy learn --network "+quote.Word(n.Name)+"`")
 	}
 	noteFileConflict(&reply, n)
 	if !lists.AllowsAll(reply.Mode) {

@@ -70,8 +70,13 @@ func (s *Server) containerSubnets() []links.Range {
 
 // networks returns those of both engines, without an operator's changes. Only the wanted name is sure to be there.
 func (s *Server) networks(ctx context.Context, wantedName string) []wanted.NamedNetwork {
-	all := append(s.docker.NamedNetworks(ctx, wantedName), podman.Networks()...)
-	for _, m := range s.members.Members() { // podman may have its files elsewhere
+	running := s.members.Members()
+	return append(s.docker.NamedNetworks(ctx, wantedName, running), podmanNetworks(running)...)
+}
+
+func podmanNetworks(running []wanted.Member) []wanted.NamedNetwork {
+	all := podman.Networks()
+	for _, m := range running { // podman may have its files elsewhere
 		isKnown := slices.ContainsFunc(all, func(n wanted.NamedNetwork) bool { return n.Attached == m.Network })
 		if !isKnown && !m.OfDocker() {
 			all = append(all, members.NetworkOf(&m))

@@ -40,11 +40,10 @@ func TestListOfANewNetwork(t *testing.T) {
 func TestFaultyListOptions(t *testing.T) {
 	s := testServer(t, io.Discard)
 	for words, n := range map[string]wanted.Network{
-		"true or false":    {Options: map[string]string{"learn": "yes please"}},
-		"does not go":      {Options: map[string]string{"learn": "true", "audit": "1"}},
-		"internal":         {Options: map[string]string{"audit": "true"}, Internal: true},
-		"makes exceptions": {Options: map[string]string{"deny": "example.org"}},
-		"option deny":      {Options: map[string]string{"deny": "example.org:http", "allow": "*"}},
+		"true or false": {Options: map[string]string{"learn": "yes please"}},
+		"does not go":   {Options: map[string]string{"learn": "true", "audit": "1"}},
+		"internal":      {Options: map[string]string{"audit": "true"}, Internal: true},
+		"option deny":   {Options: map[string]string{"deny": "example.org:http", "allow": "*"}},
 	} {
 		if err := s.checkNetwork(&n, nil); err == nil || !strings.Contains(err.Error(), words) {
 			t.Errorf("%v: got %v, want %q", n.Options, err, words)

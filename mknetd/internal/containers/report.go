@@ -11,6 +11,7 @@ import (
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/containers/calls"
 	"mknet/mknetd/internal/containers/docker"
+	"mknet/mknetd/internal/containers/networkfile"
 	"mknet/mknetd/internal/containers/podman"
 	"mknet/mknetd/internal/containers/store"
 	"mknet/mknetd/internal/containers/wanted"
@@ -23,6 +24,7 @@ type Report struct {
 	Lost            map[string]string         // the networks with a list that a container has left, if it has no other
 	Unmet           map[string][]wanted.Unmet // the settings that have no effect, by container
 	UnsafeToRestore []string
+	Drifts          []networkfile.Drift // also of networks without a container
 }
 
 // ReadReport reads mknetd's files, so it finds nothing unless the caller is root.
@@ -32,6 +34,7 @@ func ReadReport(ctx context.Context, cfg config.Config) Report {
 	r := Report{Unenforced: map[string]string{}, Lost: map[string]string{}, Unmet: map[string][]wanted.Unmet{}}
 	r.UnsafeToRestore = docker.UnsafeToRestore(ctx, all)
 	addPodmanFlags(ctx, all)
+	r.Drifts = drifts(ctx, files, all)
 	for _, m := range all {
 		if mode := wanted.ModeOf(m.Net.Options); lists.AllowsAll(mode) {
 			r.Unenforced[cmp.Or(m.NetworkName, m.Network)] = mode

@@ -36,6 +36,13 @@ func checkDocker(ctx context.Context, n *Input) (found []Finding) {
 			Do:   "make the network again with `-d mknet`, or in Compose with `driver: mknet`",
 		})
 	}
+	for _, drift := range report.Drifts {
+		do := "write the file with `" + drift.Replace + "`"
+		if !drift.Missing {
+			do = "apply the file with `" + drift.Apply + "`, or " + do
+		}
+		found = append(found, Finding{What: drift.What, Do: do})
+	}
 	return append(found, checkRunning(report)...)
 }
 

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/policy/policydir"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -27,7 +28,9 @@ func (m *Manager) World() (*spec.World, error) {
 		if err != nil { // as in package enforcer
 			own = spec.Own(spec.SecurityGroupSpec{EgressDefault: spec.Deny})
 		}
-		world.AddOwn(ep.Address, own)
+		if !lists.OnlyDenies(own.Spec) {
+			world.AddOwn(ep.Address, own)
+		}
 	}
 	return world, nil
 }

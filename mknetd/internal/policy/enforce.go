@@ -46,6 +46,9 @@ func (m *Manager) enforcedEndpoint(ep endpoint.Endpoint) enforcer.Endpoint {
 		Own:        string(ep.Policy),
 		Denied:     string(ep.Denied),
 	}
+	if ep.Denied != "" {
+		out.Servers = m.dnsServers(ep)
+	}
 	if ep.IfName == "eth0" { // Kubernetes policies apply to a pod's first network
 		out.Pod = ep.Pod.UID
 		out.HadList = needsList(&ep)

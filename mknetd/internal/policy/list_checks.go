@@ -23,6 +23,8 @@ func (m *Manager) CheckChange(ep endpoint.Endpoint, c lists.Change) error {
 		return api.Errorf(api.InvalidArgument, forJobs, "-p", "", ep.Attachment)
 	case c.Action == api.ListRevoke:
 		return m.checkGroups(ep, allowlist.Grants(c.Rules()...))
+	case len(c.Entries.Denials) > 0 && c.OnlyCloses() && ep.Policy == "" && m.enforcer.HasList(m.enforcedEndpoint(ep)):
+		return api.Errorf(api.FailedPrecondition, "the pod has a list, so put the denial into its annotation mknet.internal/deny")
 	case len(c.Entries.HostPorts) > 0 && !hasRelay(ep):
 		return api.Errorf(api.InvalidArgument, forJobs, "localhost:PORT", " or for Docker and podman", ep.Attachment)
 	}
@@ -75,7 +77,7 @@ func RefuseHost(rules []spec.GroupEgress, gateways ...netip.Addr) error {
 
 // Warnings returns those that a change to this list would get.
 func (m *Manager) Warnings(ep endpoint.Endpoint, l lists.List) []string {
-	if l.IsZero() {
+	if l.AddsToNothing() {
 		return nil
 	}
 	rights := Compile(ep, l)

@@ -38,6 +38,7 @@ func (m *Manager) SetList(ep endpoint.Endpoint, u ListUpdate) (endpoint.Endpoint
 		return ep, none, err
 	}
 	warnings := rights.Warnings
+	sawLookups := m.enforcer.UsesResolver(ep.Address)
 	update := m.store.Update
 	changed, err := m.storeList(ep, next, update)
 	if err == nil && u.OnlyCloses && isSameList(ep, next) { // the same change may have failed to reach the disk
@@ -58,8 +59,11 @@ func (m *Manager) SetList(ep endpoint.Endpoint, u ListUpdate) (endpoint.Endpoint
 	if ep.Policy != "" && next.Policy != "" { // a warm sandbox gets its narrow policy
 		resolver.Follow(resolver.ControlSocket(m.cfg.Socket))
 	}
-	if next.Policy != "" {
+	if !u.List.AddsToNothing() {
 		warnings = append(warnings, m.ownWarnings(ep, spec.Own(rights.Spec))...)
+	}
+	if ep.Denied != next.Denied {
+		warnings = append(warnings, m.denialWarnings(ep, rights.Denials, sawLookups)...)
 	}
 	result := api.PolicyResult{
 		PolicyName: api.PolicyName{Kind: string(spec.OwnKey.Kind), Name: ep.PodName()},
@@ -160,11 +164,10 @@ func Refusal(err error) error {
 func (m *Manager) withList(
 	ep endpoint.Endpoint, l lists.List, newBase bool,
 ) (_ endpoint.Endpoint, r lists.Rights, err error) {
-	var p endpoint.Policy
-	if !l.AddsToNothing() {
+	if !l.IsZero() {
 		r = Compile(ep, l)
-		p, err = m.checked(ep, r)
 	}
+	p, err := m.checked(ep, r)
 	if err == nil && newBase {
 		ep.BasePolicy, err = m.basePolicy(ep, l, p)
 	}
@@ -197,9 +200,12 @@ func Compile(ep endpoint.Endpoint, l lists.List) lists.Rights {
 
 // checked returns the policy in the form for the record, if the endpoint can have these rights.
 func (m *Manager) checked(ep endpoint.Endpoint, r lists.Rights) (endpoint.Policy, error) {
-	text := lists.Text(r.Spec)
+	text := r.PolicyText()
+	if text == "" {
+		return "", nil
+	}
 	denied := r.DenialText()
-	if size := max(len(text), len(denied)); size > endpoint.MaxPolicyBytes {
+	if size := max(len(lists.Text(r.Spec)), len(denied)); size > endpoint.MaxPolicyBytes {
 		return "", api.Errorf(api.InvalidArgument,
 			"the policy has %d bytes as JSON, at most %d fit: attach a SecurityGroup instead", size, endpoint.MaxPolicyBytes)
 	}

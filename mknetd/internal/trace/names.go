@@ -29,6 +29,10 @@ const (
 	queryPause = time.Second
 )
 
+// stillOpen is the truth about a name after the late denial of its CNAME's target.
+const stillOpen = "A new lookup gets NXDOMAIN, as it does if a CNAME leads to a denied name. " +
+	"But the address of an earlier lookup stays open until it expires, or you deny this name too"
+
 // destinationOf is endOf, but also takes a domain name from an endpoint. The name needs a
 // dot, so that a mistyped endpoint is not sent to DNS servers.
 func destinationOf(text string, from end, all []endpoint.Endpoint) (to end, domain string, err error) {
@@ -68,7 +72,7 @@ func (t *Tracer) lookUp(ctx context.Context, j *job, name string) (s api.TraceSt
 		s.Why = "the NetworkACL allows only other names"
 	case rules.Audited:
 		s.Why = "no rule lists the name, but egressDefault is audit"
-	case isListed && known:
+	case isListed && known && rule.Path != kubepod.LookupPath:
 		s.Why = "listed by " + j.nameOf(rule, name, netip.Addr{})
 	case isListed:
 		s.Why = "no rule denies the name"
@@ -86,7 +90,8 @@ func (t *Tracer) lookUp(ctx context.Context, j *job, name string) (s api.TraceSt
 	case j.watch > 0:
 		found, s.Why = []netip.Addr{known[0].Addr}, s.Why+", and resolved earlier"
 	default:
-		if found, err = t.askAsSender(ctx, *j, name, isListed, &s); err != nil || len(found) == 0 {
+		found, err = t.askAsSender(ctx, *j, name, isListed, known, &s)
+		if err != nil || len(found) == 0 {
 			return s, err
 		}
 		if _, known, err = dp.Listed(j.sender.Address, name); err != nil {
@@ -141,8 +146,10 @@ func (j *job) serverNameCheck() string {
 }
 
 // askAsSender sends a query from the endpoint, so a trace opens only what the endpoint could open
-// itself. If no address comes, it makes the station say why.
-func (t *Tracer) askAsSender(ctx context.Context, j job, name string, isListed bool, s *api.TraceStation) ([]netip.Addr, error) {
+// itself. If no address comes, it makes the station say why. open has the name's addresses from earlier lookups.
+func (t *Tracer) askAsSender(
+	ctx context.Context, j job, name string, isListed bool, open []datapath.Resolved, s *api.TraceStation,
+) ([]netip.Addr, error) {
 	server := cmp.Or(t.View.Datapath().NameServer(), j.sender.Gateway)
 	for _, text := range j.sender.DNS.Nameservers {
 		if a, err := netip.ParseAddr(text); err == nil && (a.Is4() || j.sender.DualStack() && a.IsGlobalUnicast()) {
@@ -178,6 +185,12 @@ func (t *Tracer) askAsSender(ctx context.Context, j job, name string, isListed b
 	case !isListed && reply.RCode == dns.RCodeNameError:
 		s.Outcome, s.Why = api.Dropped, s.Why+", so the resolver replies NXDOMAIN"
 		return nil, nil
+	case reply.RCode == dns.RCodeNameError && len(open) > 0:
+		s.Why += ". " + stillOpen
+		for _, r := range open {
+			found = append(found, r.Addr)
+		}
+		return found, nil
 	case reply.RCode == dns.RCodeNameError && j.sender.Denied != "":
 		why += ". If a CNAME leads to a denied name, mknetd flows has that denial"
 	}

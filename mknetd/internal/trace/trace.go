@@ -14,6 +14,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"mknet/mknetd/internal/kernel/datapath"
@@ -117,6 +118,9 @@ func (t *Tracer) Trace(ctx context.Context, req api.TraceRequest) (reply api.Tra
 		reply, err = t.run(ctx, j)
 	} else {
 		reply = api.TraceReply{From: j.From, Protocol: j.Protocol.String(), Port: j.Port, Verdict: lookup.Outcome, Because: lookup.Object + ": " + lookup.Why}
+	}
+	if reply.Verdict == api.Passes && strings.Contains(lookup.Why, stillOpen) {
+		reply.Because += ". " + stillOpen
 	}
 	reply.Stations = slices.Insert(reply.Stations, 0, lookup)
 	return reply, err

@@ -2,6 +2,7 @@ package names
 
 import (
 	"fmt"
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -10,10 +11,10 @@ import (
 	"mknet/tests/lab/netlab"
 )
 
-func (b *box) edit(action string, words ...string) {
+func (b *box) edit(action string, words ...string) (output string) {
 	b.t.Helper()
 	args := []string{"policy", action, "--config", b.lab.Config, b.ep.Generation.String()}
-	netlab.Run(b.t, b.lab.Daemon, append(args, words...)...)
+	return netlab.Run(b.t, b.lab.Daemon, append(args, words...)...)
 }
 
 func testDenials(t *testing.T, l *lab) {
@@ -54,4 +55,77 @@ func testDenials(t *testing.T, l *lab) {
 	b.resolves("n1999.shop.test", "more.shop.test")
 	b.reaches(80, shared)
 	b.reaches(81, shared)
+}
+
+func testEverythingButOneSite(t *testing.T, l *lab) {
+	const good, bad, mail, bare = "203.0.113.31", "203.0.113.32", "203.0.113.33", "203.0.113.34"
+	l.set("good.but.test", good)
+	l.set("bad.but.test", bad)
+	l.set("mail.but.test", mail)
+	const sites = `{cidr: 203.0.113.0/24}, {cidr: "2001:db8:113::/64"}`
+	dnsServer := netip.MustParseAddr(l.family.Internet)
+	for _, own := range []string{
+		"",
+		"ingress: [{protocol: all}]",
+		"{ingress: [{protocol: all}], egressDefault: reject, egress: [{protocol: all}]}",
+		fmt.Sprintf("{ingress: [{protocol: all}], egressDefault: reject, egress: [{to: [%s, {cidr: %q}]}]}",
+			sites, netip.PrefixFrom(dnsServer, dnsServer.BitLen())),
+	} {
+		t.Log("the policy is", own)
+		b := l.box(t)
+		if own != "" {
+			b.edit("set", "-f", netlab.WriteFile(t, own))
+		}
+		netlab.ServeTCP(t, b.Namespace, ":22")
+		held := b.dial("tcp", netlab.At(good, 80))
+		netlab.Contains(t, b.edit("deny", ".bad.but.test", "mail.but.test:81", l.twin(bare)), "earlier lookups")
+		netlab.Must(t, echoes(held))
+		b.gets(dns.RCodeNameError, "bad.but.test", "www.bad.but.test")
+		b.resolves("good.but.test", "mail.but.test")
+		b.reaches(80, good, mail)
+		b.isRefused(81, mail)
+		b.isRefused(80, bare)
+		netlab.MustConnect(t, l.box(t).Namespace, netlab.At(l.family.Of(b.ep), 22))
+		b.edit("revoke", "--deny", ".bad.but.test, mail.but.test:81, "+l.twin(bare))
+		b.resolves("bad.but.test")
+		b.reaches(81, bad, mail, bare)
+		if got := l.Endpoint(t, b.ep.Generation).Policy; own == "" && got != "" {
+			t.Errorf("the last denial has left the policy %s", got)
+		}
+	}
+
+	t.Log("a denial gives no DNS to an endpoint that had none")
+	l.set("secret.but.test", good)
+	b := l.box(t, "{to: ["+sites+"]}")
+	netlab.Contains(t, b.edit("deny", "bad.but.test"), "other names resolve only if")
+	b.gets(dns.RCodeNameError, "secret.but.test")
+	if sent := l.queries("secret.but.test"); len(sent) > 0 {
+		t.Errorf("the DNS server got %v", sent)
+	}
+}
+
+func testLateDenialOfATarget(t *testing.T, l *lab) {
+	const address = "203.0.113.35"
+	l.set("alias.late.test", "target.late.test")
+	l.set("target.late.test", address)
+	trace := func(b *box) string { return l.Command("trace", l.family.Of(b.ep), "alias.late.test:80") }
+	b := l.box(t, to("*.late.test", 80))
+	b.resolves("alias.late.test")
+	held := b.dial("tcp", netlab.At(address, 80))
+	netlab.Contains(t, b.edit("deny", "target.late.test"), "until you also deny alias.late.test")
+	b.gets(dns.RCodeNameError, "alias.late.test")
+	b.reaches(80, address)
+	netlab.Contains(t, trace(b), "yes: ", "an earlier lookup stays open")
+
+	b.edit("deny", "alias.late.test")
+	b.isRefused(80, address)
+	netlab.Contains(t, trace(b), "no: ")
+	if echoes(held) == nil {
+		t.Error("the connection outlives the advice")
+	}
+
+	early := l.box(t, to("*.late.test", 80))
+	early.edit("deny", "target.late.test")
+	netlab.Contains(t, trace(early), "no: ")
+	early.isRefused(80, address)
 }

@@ -151,6 +151,8 @@ func testWhatAnAnswerOpens(t *testing.T, l *lab) {
 		netlab.Contains(t, words(late.flows("--verdict", "deny")), "paste.bad.test NetworkACL/platform spec.egress[0]")
 	})
 	l.Run(t, "denials of a list", func(t *testing.T) { testDenials(t, l) })
+	l.Run(t, "denials without names", func(t *testing.T) { testEverythingButOneSite(t, l) })
+	l.Run(t, "a late denial and its aliases", func(t *testing.T) { testLateDenialOfATarget(t, l) })
 	l.Run(t, "a tls rule hides HTTPS records", func(t *testing.T) {
 		l.set("*.ech.test", "203.0.113.1")
 		b := l.box(t, to("plain.ech.test", 443), "{to: [{domain: checked.ech.test}], protocol: tls, ports: [{port: 443}]}")

@@ -52,9 +52,9 @@ var others = []fault{
 	},
 	{
 		name:   "the enforcer puts denials behind the entries",
-		file:   daemon + "policy/enforcer/own.go",
-		sound:  "slices.Concat(kubepod.DenialRules(denials), tiers[at].List)",
-		faulty: "slices.Concat(tiers[at].List, kubepod.DenialRules(denials))",
+		file:   daemon + "policy/kubepod/denials.go",
+		sound:  "slices.Concat(denied.List, tier.List)",
+		faulty: "slices.Concat(tier.List, denied.List)",
 		pkg:    daemon + "cluster",
 		test:   "TestListsFollowTheirModel$",
 	},

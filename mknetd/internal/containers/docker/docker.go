@@ -143,6 +143,9 @@ func (s *Protocol) dockerJoin(ctx context.Context, c dockerCall) (_ any, err err
 	if files != nil && !m.Connecting {
 		s.warnOfDNS(m, files)
 	}
+	if warning := s.Members.StartWarning(m); warning != "" && files != nil && !m.Connecting {
+		files.say(warning)
+	}
 	return joinReply(m, ep), nil
 }
 

@@ -106,11 +106,13 @@ func (s *Protocol) Networks() (all []wanted.NamedNetwork) {
 }
 
 // NamedNetworks adds the names. It asks no dockerd if a running container has the wanted name.
-func (s *Protocol) NamedNetworks(ctx context.Context, wantedName string) []wanted.NamedNetwork {
+func (s *Protocol) NamedNetworks(
+	ctx context.Context, wantedName string, running []wanted.Member,
+) []wanted.NamedNetwork {
 	all := s.Networks()
 	names := map[string]string{}
 	isKnown := len(all) == 0
-	for _, m := range s.Members.Members() {
+	for _, m := range running {
 		if m.OfDocker() && m.NetworkName != "" {
 			names[m.DockerNetwork] = m.NetworkName
 			isKnown = isKnown || m.NetworkName == wantedName

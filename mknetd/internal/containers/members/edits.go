@@ -2,12 +2,14 @@ package members
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
 	"mknet/mknetd/internal/containers/store"
 	"mknet/mknetd/internal/containers/wanted"
 	nodepolicy "mknet/mknetd/internal/policy"
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
@@ -49,6 +51,34 @@ func (k *Keeper) overrideLocked(ctx context.Context, all []*wanted.Member) (want
 	}
 	k.store.Keep(store.OverrideFile(all), now)
 	return now, nil
+}
+
+// withdrawLocked prepares the edits of a network's containers, running or stopped, for its next list.
+// It comes before that list is stored, so that a crash leaves no revoked entry open.
+func (k *Keeper) withdrawLocked(ctx context.Context, n, next wanted.NamedNetwork) (failed error) {
+	before, _ := n.List()
+	after, _ := next.List()
+	for _, file := range k.store.Files(store.OverrideSuffix) {
+		var o wanted.Override
+		_ = k.store.Load(file, &o) // with a damaged file, the container starts closed
+		if following, differs := o.Following(n.Attached, before, after); differs {
+			k.store.Keep(file, following)
+		}
+	}
+	for _, m := range k.members {
+		if m.NetworkKey() != n.Key || k.isGone(m) {
+			continue
+		}
+		for _, ep := range k.links(k.membersLocked(m.Netns)) {
+			l, err := lists.Of(ep)
+			edits := l.Operator.Following(before, after)
+			if err == nil && !wanted.HasOldRecord(ep) && !edits.Equal(l.Operator) {
+				l.Operator = edits
+				failed = errors.Join(failed, k.engine.Amend(ctx, ep, l))
+			}
+		}
+	}
+	return failed
 }
 
 // containerOfLocked returns all members of the container that has this link.

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 
+	"mknet/mknetd/internal/containers/networkfile"
 	"mknet/mknetd/internal/containers/store"
 	"mknet/mknetd/internal/containers/wanted"
 	nodepolicy "mknet/mknetd/internal/policy"
@@ -26,10 +27,20 @@ func NetworkOf(m *wanted.Member) wanted.NamedNetwork {
 func (k *Keeper) noteNetworkLocked(m *wanted.Member) {
 	n, inherited := k.store.WithList(NetworkOf(m))
 	if inherited {
-		k.log.Info("a network has the enforced list of an earlier one with its name", "network", n.Name)
+		k.log.Info("a network is enforced, because an earlier one with its name was", "network", n.Name)
 	} else if n.Name != "" && wanted.ModeOf(n.Options) == api.ListEnforce {
 		k.store.Bequeath(n)
 	}
+}
+
+// StartWarning logs and returns the lines for a starting member if its network differs from its list file.
+func (k *Keeper) StartWarning(m wanted.Member) string {
+	drift := networkfile.Check(NetworkOf(&m))
+	if drift == nil {
+		return ""
+	}
+	k.log.Warn("a list file is not in force", "container", m.Name, "cause", drift.What)
+	return "mknet: " + drift.What + "\n" + drift.Advice()
 }
 
 // followLists gives members the present options of their networks. It saves them, so that release 0.5
@@ -102,7 +113,8 @@ func (k *Keeper) ChangeList(ctx context.Context, n wanted.NamedNetwork, change l
 	reply.Result = policydir.Unchanged
 	if !maps.Equal(n.Options, next.Options) {
 		reply.Result = policydir.Changed
-		err = k.store.SaveList(next, change.OnlyCloses())
+		err = k.withdrawLocked(ctx, n, next)
+		err = errors.Join(err, k.store.SaveList(next, change.OnlyCloses()))
 	}
 	if cause := k.store.NotStored(n.Key + store.ListSuffix); cause != nil {
 		reply.Warnings = append(reply.Warnings, nodepolicy.NotStored(cause))

@@ -49,12 +49,27 @@ func runPlugin(args []string, in io.Reader) (any, error) {
 	case len(args) == 1 && args[0] == "create":
 		return forward("Create", "", in)
 	case len(args) == 2 && args[0] == "setup":
-		return forward("Setup", args[1], in)
+		return setUp(args[1], in)
 	case len(args) == 2 && args[0] == "teardown":
 		_, err := forward("Teardown", args[1], in)
 		return nil, err
 	}
 	return nil, errors.New("this is mknet's plugin for podman, which calls it with: info | create | setup NETNS | teardown NETNS")
+}
+
+// setUp forwards a setup. It moves mknetd's warning to standard error, which netavark and podman pass on.
+func setUp(netns string, in io.Reader) (any, error) {
+	reply, err := forward("Setup", netns, in)
+	if err != nil {
+		return nil, err
+	}
+	var status map[string]any
+	err = json.Unmarshal(reply, &status)
+	if warning, warns := status["warning"]; warns {
+		fmt.Fprintln(os.Stderr, warning)
+		delete(status, "warning")
+	}
+	return status, err
 }
 
 // pluginCall is the argument and the standard input of the plugin.

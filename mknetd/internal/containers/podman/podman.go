@@ -132,7 +132,7 @@ func (s *Protocol) podmanSetup(ctx context.Context, call pluginCall[podmanContai
 	if err := s.FinishTeardowns(ctx); err != nil {
 		return nil, err
 	}
-	ep, _, err := s.Members.Join(ctx, m)
+	ep, m, err := s.Members.Join(ctx, m)
 	if err != nil {
 		return nil, err
 	}
@@ -147,6 +147,9 @@ func (s *Protocol) podmanSetup(ctx context.Context, call pluginCall[podmanContai
 	if c.Network.DNS {
 		status["dns_server_ips"] = []netip.Addr{dockerdns.ServerFor(c.Network.ID)}
 		status["dns_search_domains"] = []string{dockerdns.SearchDomain}
+	}
+	if warning := s.Members.StartWarning(m); warning != "" {
+		status["warning"] = warning
 	}
 	return status, nil
 }

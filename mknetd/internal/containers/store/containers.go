@@ -54,8 +54,8 @@ func (s *Store) LoadOverride(all []*wanted.Member) (o wanted.Override) {
 	return o
 }
 
-// WithList returns a network with an operator's changes. If it has none, and its options leave it open, it gets the
-// list of an enforced network that had its name.
+// WithList returns a network with an operator's changes. If it has none, and its options leave it open, it inherits
+// from an enforced network that had its name.
 func (s *Store) WithList(n wanted.NamedNetwork) (_ wanted.NamedNetwork, inherited bool) {
 	var found wanted.ChangedList
 	err := s.Load(n.Key+ListSuffix, &found)
@@ -70,7 +70,8 @@ func (s *Store) WithList(n wanted.NamedNetwork) (_ wanted.NamedNetwork, inherite
 			"network", n.Key, "err", err)
 		n.Options = map[string]string{wanted.OptionAllow: ""}
 	case wanted.ModeOf(n.Options) != api.ListEnforce && !n.Net.Internal:
-		bequest := lists.Edits{Part: lists.Part{Mode: api.ListEnforce}} // for a damaged file
+		var bequest wanted.Bequest
+		bequest.Mode = api.ListEnforce // for a damaged file
 		if err := s.Load(namesakeFile(n), &bequest); !errors.Is(err, fs.ErrNotExist) {
 			return n.Inheriting(bequest), true
 		}
@@ -85,14 +86,29 @@ func namesakeFile(n wanted.NamedNetwork) string {
 
 // Bequeath stores what a later network of the same name must know about this one.
 func (s *Store) Bequeath(n wanted.NamedNetwork) {
-	var old lists.Edits
+	var old wanted.Bequest
 	err := s.Load(namesakeFile(n), &old)
 	bequest, needed := n.Bequest()
 	switch {
-	case needed && !bequest.Equal(old):
+	case needed && !bequest.Equal(old.Edits):
 		s.Keep(namesakeFile(n), bequest)
 	case !needed && !errors.Is(err, fs.ErrNotExist):
 		s.Keep(namesakeFile(n), nil)
+	}
+}
+
+// NameHeirs limits the bequests of release 0.7 to the networks that exist now.
+func (s *Store) NameHeirs(present []wanted.NamedNetwork) {
+	keys := []string{}
+	for _, n := range present {
+		keys = append(keys, n.Key)
+	}
+	for _, file := range s.Files(namesakeSuffix) {
+		var bequest wanted.Bequest
+		if s.Load(file, &bequest) == nil && bequest.Heirs == nil {
+			bequest.Heirs = keys
+			s.Keep(file, bequest)
+		}
 	}
 }
 

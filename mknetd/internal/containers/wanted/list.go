@@ -105,10 +105,10 @@ func (n NamedNetwork) Edit(change lists.Change) (next NamedNetwork, reply api.Li
 // optionsOf returns the options of `network create` that make an equal list.
 func optionsOf(l lists.List) map[string]string {
 	described := l.Describe()
-	if described.Mode == "" {
-		return nil
+	options := map[string]string{}
+	if described.Mode != "" {
+		options[OptionAllow] = strings.Join(described.Allow, ", ")
 	}
-	options := map[string]string{OptionAllow: strings.Join(described.Allow, ", ")}
 	if described.Deny != "" {
 		options[OptionDeny] = described.Deny
 	}
@@ -116,22 +116,6 @@ func optionsOf(l lists.List) map[string]string {
 		options[described.Mode] = "true"
 	}
 	return options
-}
-
-// Bequest returns the whole list for a later network of this name, if the options alone could leave that one open.
-func (n NamedNetwork) Bequest() (_ lists.Edits, needed bool) {
-	mayReopen := ModeOf(n.Original) != api.ListEnforce || n.Net.ListFile != "" // a file can get lost
-	l, _ := n.List()
-	whole := lists.Edits{Part: lists.Part{Mode: api.ListEnforce, Entries: l.Held()}, Replaces: true}
-	return whole, mayReopen && ModeOf(n.Options) == api.ListEnforce
-}
-
-// Inheriting returns the network with an earlier one's bequest.
-func (n NamedNetwork) Inheriting(bequest lists.Edits) NamedNetwork {
-	n.Edits = bequest
-	l, _ := n.List()
-	n.Options = optionsOf(l)
-	return n
 }
 
 // Exception says how a container differs from what the operator expects after a change.

@@ -15,7 +15,7 @@ type Listed struct {
 	Lenient  map[string]bool   `json:",omitempty"` // those of them that have not enforced it
 }
 
-func (m *Member) HasList() bool { return hasList(m.Net.Options) || hasList(m.Options) }
+func (m *Member) HasList() bool { return hasList(m.Net.Options) || len(m.Options) > 0 }
 
 func (m *Member) isListed() bool { return m.Listed || m.HasList() }
 

@@ -23,8 +23,11 @@ const (
 	optionList    = "list"
 )
 
-// HasList is also true for learn=false, which a user writes to enforce the list.
-func hasList(options map[string]string) bool { return len(options) > 0 }
+// hasList reports whether a network's options confine it. All do but deny, also learn=false.
+func hasList(options map[string]string) bool {
+	_, denies := options[OptionDeny]
+	return len(options) > 1 || (len(options) == 1 && !denies)
+}
 
 func isOn(value string) bool {
 	on, _ := strconv.ParseBool(value) // checkModes refuses a faulty value
@@ -73,14 +76,11 @@ func (m *Member) checkModes() error {
 			return fmt.Errorf("option %s=%.40q: want true or false", key, value)
 		}
 	}
-	_, denies := options[OptionDeny]
 	switch {
 	case isOn(options[OptionLearn]) && isOn(options[optionAudit]):
 		return errors.New("option audit does not go with learn, which allows all too")
 	case m.Net.Internal && lists.AllowsAll(ModeOf(options)):
 		return fmt.Errorf("option %s: %w", ModeOf(options), errInternal)
-	case denies && len(options) == 1:
-		return errors.New("option deny makes exceptions to a list: add allow='*', another list, audit or learn")
 	}
 	return nil
 }
@@ -117,7 +117,7 @@ func (m *Member) readOptions(o allowlist.Options, options map[string]string) (in
 // checkListPath demands a list's suffix, so that the option cannot lead root to any other file.
 func checkListPath(path string) error {
 	if !filepath.IsAbs(path) || filepath.Ext(path) != ".allowlist" {
-		return errors.New("want an absolute path that ends with .allowlist, such as ${PWD}/web.allowlist")
+		return errors.New("want an absolute path that ends with .allowlist, such as /srv/shop/web.allowlist")
 	}
 	return nil
 }

@@ -51,6 +51,19 @@ func (o Override) RightsOf(m *Member, all []*Member) (Rights, error) {
 	return r, err
 }
 
+// Following returns the edits after a change of a network's list, if the container has that network.
+func (o Override) Following(network string, before, after lists.List) (_ Override, differs bool) {
+	if _, isMember := o.Edits[network]; !isMember {
+		return o, false
+	}
+	o.Edits = maps.Clone(o.Edits)
+	for link, edits := range o.Edits {
+		o.Edits[link] = edits.Following(before, after)
+		differs = differs || !edits.Equal(o.Edits[link])
+	}
+	return o, differs
+}
+
 // Updated takes in the changes that only the records have, as after an edit or a crash. If the result
 // differs, the caller must store it.
 func (o Override) Updated(eps []endpoint.Endpoint) (now Override, differs bool, _ error) {

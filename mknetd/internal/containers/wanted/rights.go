@@ -56,10 +56,10 @@ func rightsOf(m *Member, all []*Member) (Rights, error) {
 		if !m.Net.Internal {
 			r.HostAccess = endpoint.Allow
 		}
-		return r, nil
+	} else {
+		r.List.Mode = cmp.Or(containerMode(all), api.ListEnforce)
+		r.List.Container.Neighbours = m.neighbours()
 	}
-	r.List.Mode = cmp.Or(containerMode(all), api.ListEnforce)
-	r.List.Container.Neighbours = m.neighbours()
 	for _, other := range all {
 		ofNetwork, errNetwork := r.read(other, other.Net.Options)
 		own, errOwn := r.read(other, other.Options)

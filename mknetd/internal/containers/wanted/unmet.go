@@ -52,7 +52,9 @@ const AboutDNS = "leave it out, and name the servers in mknetd's resolver.namese
 
 // IgnoresDNS is true for a container with servers of its own under a list. These could point a listed name at any
 // address, so the resolver asks only the host's.
-func (m *Member) IgnoresDNS() bool { return len(m.DNS) > 0 && m.isListed() }
+func (m *Member) IgnoresDNS() bool {
+	return len(m.DNS) > 0 && (m.isListed() || m.Net.Options[OptionDeny] != "")
+}
 
 func (m *Member) IgnorePodmanFlags(servers, extraHosts []string) {
 	if len(servers) > 0 && (m.isListed() || !m.OwnResolvConf) {

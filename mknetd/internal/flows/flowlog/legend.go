@@ -94,7 +94,8 @@ func (all legends) entry(r *flowring.Record) string {
 	}
 	rule := l.ofList[r.Rule]
 	entry := allowlist.EntryOf(rule, string(r.Name), r.Peer)
-	if !isOwn(rule) || (l.audits && entry == allowlist.EveryNameEntry) { // no user has written learning's rule
+	isUnwritten := rule.Path == kubepod.LookupPath || (l.audits && entry == allowlist.EveryNameEntry)
+	if !isOwn(rule) || isUnwritten {
 		return ""
 	}
 	return entrySeparator + entry

@@ -7,6 +7,7 @@ import (
 
 	"mknet/mknetd/internal/kernel/datapath/learned"
 	"mknet/mknetd/internal/kernel/datapath/listed"
+	"mknet/spec/endpoint"
 )
 
 // Resolved is an address that an endpoint has got for a name.
@@ -43,6 +44,24 @@ func (d *Datapath) Listed(owner netip.Addr, text string) (reply listed.Reply, op
 	}
 	slices.SortFunc(open, func(a, b Resolved) int { return a.Addr.Compare(b.Addr) })
 	return reply, open, nil
+}
+
+// Aliases returns the sorted names that have led an endpoint to one of the targets by a CNAME, and have not expired.
+func (d *Datapath) Aliases(gen endpoint.Generation, targets []string) (aliases []string) {
+	d.resolving.mu.Lock()
+	m := d.resolving.maps
+	d.resolving.mu.Unlock()
+	if m == nil {
+		return nil
+	}
+	for _, target := range targets {
+		origins, _ := m.Origins(Identity(gen), new(m.Secret.Name(netip.Addr{}, target))) // only a warning depends on it
+		for _, origin := range origins {
+			aliases = append(aliases, origin.String())
+		}
+	}
+	slices.Sort(aliases)
+	return slices.Compact(aliases)
 }
 
 // NameServer returns a server of the resolver that an endpoint can send to, if there is one.

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"mknet/internal/lazyre"
 	"mknet/spec/policy"
@@ -48,6 +49,15 @@ func (g Grant) denialWord() string {
 		return DenialMark + g.peerText()
 	}
 	return DenialMark + g.String()
+}
+
+// Entries returns the sorted entries without DenialMark, as the key deny of a policy has them.
+func (d Denials) Entries() []string {
+	words := Set{Denials: d}.Words()
+	for i, word := range words {
+		words[i] = strings.TrimPrefix(word, DenialMark)
+	}
+	return words
 }
 
 func (d Denials) without(gone Denials) Denials {

@@ -21,13 +21,14 @@ const (
 	maxHostBytes = 1024
 )
 
-// entry is [!]HOST[:PORTS][/PROTOCOL][/private].
+// entry is [!][.]HOST[:PORTS][/PROTOCOL][/private].
 type entry struct {
 	peer        policy.Peer
 	services    []service
 	denies      bool
 	defaultPort bool
 	absolute    bool // the name ends with a dot
+	andBelow    bool // the name begins with a dot, so it stands for its wildcard too
 	warning     string
 	doubt       error // see item
 }
@@ -66,7 +67,12 @@ func parseEntry(word string, more []string) (e entry, err error) {
 	}
 	e.doubt = doubtOfSymbols(host)
 	e.absolute = strings.HasSuffix(host, ".")
-	e.peer, err = parsePeer(host)
+	e.andBelow = len(host) > 1 && host[0] == '.' && !likeAddress.MatchString(host)
+	if e.andBelow {
+		e.peer, err = parsePeer("*" + host)
+	} else {
+		e.peer, err = parsePeer(host)
+	}
 	if err != nil {
 		return e, err
 	}

@@ -120,7 +120,19 @@ func read(o Options, items []item) (List, error) {
 	return l, nil
 }
 
+// add adds an entry, or the two for which a name with a leading dot stands.
 func (l *List) add(o Options, it item, e entry) error {
+	if err := l.addOne(o, it, e); err != nil || !e.andBelow {
+		return err
+	}
+	e.peer.Domain = strings.TrimPrefix(e.peer.Domain, "*.")
+	if e.isHost() && !e.denies { // only its own entry opens a port of the host
+		return nil
+	}
+	return l.addOne(o, it, e)
+}
+
+func (l *List) addOne(o Options, it item, e entry) error {
 	l.Size += len(e.services)
 	if e.denies {
 		l.Denials = append(l.Denials, e.denials()...)
@@ -129,7 +141,7 @@ func (l *List) add(o Options, it item, e entry) error {
 		}
 		return nil
 	}
-	if e.isLoneLabel() && o.Cluster == nil {
+	if e.isLoneLabel() && !e.andBelow && o.Cluster == nil {
 		l.warn("%s is taken as a whole domain name: it gets no search domain, and stands for no set of sites",
 			e.peer.Domain)
 	} else if e.warning != "" {

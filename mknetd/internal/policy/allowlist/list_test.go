@@ -83,7 +83,7 @@ func TestRefusals(t *testing.T) {
 		"192.0.2.1/24": "192.0.2.0/24 for the network", "192.0.2.256": "want an address", "[fe80::1%a]": "want an address",
 		"ftp://u:secret@a.test/?secret": "needs a port", "https://u:secret/x@a.test": "no valid URL", "u:secret@a.test": "needs a URL",
 		"https://a.test/?x=1,b.test": "a comma", "https://u:secret,x@a.test": "a comma", "127.0.0.1": "localhost:PORT", "0.0.0.0:80": "localhost:PORT",
-		"localhost:*": "at most 256", ".a.test": `"*.a.test"`, "＊.test": "international", "a\x1b.test": `\x1b`,
+		"localhost:*": "at most 256", "..a.test": "label", "＊.test": "international", "a\x1b.test": `\x1b`,
 		strings.Repeat("a.test ", 40000): "at most",
 	} {
 		if _, err := Parse(Options{Host: true}, text); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {

@@ -20,7 +20,8 @@ var (
 	errQuote   = errors.New("has a quote without its partner, which may begin a comment: remove it, or use '#'")
 	errVerdict = errors.New("stands beside a word that may say whether it is allowed: " +
 		"keep only the entries, and write a denial as !name")
-	errColumn = errors.New("stands in a table, and another column may forbid it: write one entry a line")
+	errColumn = errors.New("is the heading of a table, and another column may forbid a row: write one entry a line")
+	errDot    = errors.New("may be the end of the word before it: remove the space, or let it begin a line")
 	errHosts  = errors.New("blocks the next name in a hosts file, but a list would allow that name: remove the line")
 
 	// commentGap also matches a quote between spaces, which begins a comment in Vim and Basic.
@@ -29,6 +30,8 @@ var (
 	// verdict matches the words of a table's column. On a line of its own, such a word is a name.
 	verdict = lazyre.New(`(?i)^(((dis)?allow|den[yi]|(un)?block|reject|drop|ban+|forbid+|permit+|exclud|` +
 		`disabl|revok|remov|expir|inactiv)(e|e?d|en)?|true|false|yes|no|off)\.?$`)
+	// tableHeading matches a line that names several columns, among them one with names.
+	tableHeading = lazyre.New(`(?i)^([\w "]+[,;])*[ "]*(domain|fqdn|hostname|url)s?[ "]*([,;][\w "]+)*$`)
 	// marked matches "-name", "_name_", and words such as "--", "::" and "*/".
 	marked = lazyre.New(`^-|^_.*_$|^[_:]+$|^\*/+$`)
 )
@@ -49,6 +52,8 @@ func doubtOf(words, rest []word, afterEntry bool) error {
 		return errMark
 	case isPlain && (inSentence || strings.HasSuffix(w.before, "; ")):
 		return errProse
+	case afterEntry && !hasComma(w.before) && strings.LastIndex(w.text, ".") == 0:
+		return errDot
 	case w.text == "0.0.0.0" && beforeWord && !hasComma(w.after):
 		return errHosts
 	}
@@ -62,37 +67,21 @@ func doubtLine(line string, items []item) {
 	case len(items) == 0 || items[0].doubt != nil:
 	case len(items) > 1 && slices.ContainsFunc(items, isVerdict):
 		items[0].doubt = errVerdict
+	case len(items) > 1 && tableHeading.MatchString(line):
+		items[0].doubt = errColumn
 	case hasLoneQuote(line):
 		items[0].doubt = errQuote
 	}
 }
 
-func (it item) isBareWord() bool {
-	return len(it.words) == 1 && plainWord.MatchString(it.words[0]) && !strings.EqualFold(it.words[0], "localhost")
+// hasLoneQuote reports whether a quote without its partner may begin a comment. One behind the last entry cannot.
+func hasLoneQuote(line string) bool {
+	entries := strings.TrimRight(line, separators)
+	isOpen := func(text, quote string) bool { return strings.Count(text, quote)%2 == 1 }
+	return slices.ContainsFunc([]string{`"`, "'"}, func(quote string) bool {
+		return isOpen(line, quote) && (entries == "" || isOpen(entries, quote))
+	})
 }
-
-// doubtTable marks the rows of a text in which several lines have a bare word beside other entries.
-func doubtTable(items []item) {
-	var rows [][]item
-	for len(items) > 0 {
-		end := slices.IndexFunc(items, func(it item) bool { return it.line != items[0].line })
-		if end < 0 {
-			end = len(items)
-		}
-		if end > 1 && slices.ContainsFunc(items[:end], item.isBareWord) {
-			rows = append(rows, items[:end])
-		}
-		items = items[end:]
-	}
-	for _, row := range rows {
-		name := slices.IndexFunc(row, func(it item) bool { return !it.isBareWord() })
-		if len(rows) > 1 && name >= 0 && row[name].doubt == nil {
-			row[name].doubt = errColumn
-		}
-	}
-}
-
-func hasLoneQuote(line string) bool { return strings.Count(line, `"`)%2+strings.Count(line, "'")%2 > 0 }
 
 // doubtStars finds bullets that stand alone: an empty one, or those of a list that was split into its words.
 func doubtStars(items []item, hasBullets bool) {

@@ -10,12 +10,7 @@ import (
 
 // Subtract takes the ports of some rules from the same peers in others.
 func Subtract(rules, gone []policy.GroupEgress) (rest []policy.GroupEgress) {
-	cuts := map[policy.Peer][]Grant{}
-	for _, g := range Grants(gone...) {
-		if g.isNamed() {
-			cuts[g.site()] = append(cuts[g.site()], g)
-		}
-	}
+	cuts := bySite(gone)
 	for _, rule := range rules {
 		var untouched []policy.Peer
 		var narrowed []policy.GroupEgress
@@ -36,6 +31,17 @@ func Subtract(rules, gone []policy.GroupEgress) (rest []policy.GroupEgress) {
 		rest = append(rest, narrowed...)
 	}
 	return rest
+}
+
+// bySite returns the grants for each name and range of addresses.
+func bySite(rules []policy.GroupEgress) map[policy.Peer][]Grant {
+	sites := map[policy.Peer][]Grant{}
+	for _, g := range Grants(rules...) {
+		if g.isNamed() {
+			sites[g.site()] = append(sites[g.site()], g)
+		}
+	}
+	return sites
 }
 
 func (g Grant) portsWithout(cuts []Grant) []policy.PortRange {

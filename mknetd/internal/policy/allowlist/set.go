@@ -45,16 +45,26 @@ func (s Set) Minus(gone Set) Set {
 func (s Set) Common(held Set) Set {
 	common := s.Minus(Set{HostPorts: s.HostPorts, Denials: s.Denials}.Beyond(held))
 	common.Rules = nil
-	bySite := map[policy.Peer][]Grant{}
-	for _, g := range Grants(held.Rules...) {
-		bySite[g.site()] = append(bySite[g.site()], g)
-	}
+	sites := bySite(held.Rules)
 	for _, g := range Grants(s.Rules...) {
-		if slices.ContainsFunc(bySite[g.site()], g.sharesPorts) {
+		if slices.ContainsFunc(sites[g.site()], g.sharesPorts) {
 			common.Rules = append(common.Rules, g.rule())
 		}
 	}
 	return common
+}
+
+// Within returns the rules and ports of localhost that Minus would take from the set.
+func (s Set) Within(other Set) Set {
+	shared := Set{HostPorts: withoutPorts(s.HostPorts, withoutPorts(s.HostPorts, other.HostPorts))}
+	cuts := bySite(other.Rules)
+	for _, g := range Grants(s.Rules...) {
+		g.Ports = subtractPorts(g.Ports, g.portsWithout(cuts[g.site()]))
+		if len(g.Ports) > 0 {
+			shared.Rules = append(shared.Rules, g.rule())
+		}
+	}
+	return shared
 }
 
 // Beyond returns the entries that held lacks. A name below a wildcard counts, so that it outlasts the wildcard.

@@ -13,8 +13,8 @@ import (
 // isEntry reports whether a list can say the grant.
 func (g Grant) isEntry() bool {
 	_, known := protocols[g.Protocol.String()]
-	isHost := slices.Contains(hostPeers, g.site()) // its entry opens more
-	return known && g.isNamed() && !g.Peer.Address.IsValid() && !isHost
+	isIdle := entry{peer: g.Peer}.whyIdle(service{}) != nil // its entry is refused, or opens a port of the host
+	return known && g.isNamed() && !g.Peer.Address.IsValid() && !isIdle
 }
 
 // word returns the entry for a grant with one range of ports. It is empty for a rule that opens nothing, if its entry

@@ -11,9 +11,11 @@ import (
 
 var (
 	// policyKey matches a key of a policy in YAML or JSON, or an empty object. "ingress:80" is an entry.
-	policyKey = lazyre.New(`(?i)(^|[\s{,"'])((e|in)gres\w*|kind|apiVersion)["']?\s*:([^\d*]|$)|^\s*\{\s*\}`)
+	policyKey = lazyre.New(`(?i)(^|[\s{,"'])((e|in)gres\w*|deny|kind|apiVersion)["']?\s*:([^\d*]|$)|^\s*\{\s*\}`)
 	// fenceLine matches the lines around an array that was copied from Markdown.
 	fenceLine = lazyre.New("(?m)^```(json|yaml)?$")
+	// quotedLines matches several lines inside one pair of quotes, as from a file of variables.
+	quotedLines = lazyre.New(`^("[^"']*\n[^"']*"|'[^"']*\n[^"']*')$`)
 	// bracketedAddress matches a text that begins with an IPv6 address, and so is no array.
 	bracketedAddress = lazyre.New(`^\[([[:xdigit:]]*:[[:xdigit:]]*:|[\d./]+\])`)
 )
@@ -62,6 +64,9 @@ func plainText(text string) string {
 	body := strings.TrimLeft(text, "\n")
 	if strings.HasPrefix(body, "[") && strings.HasSuffix(body, "]") && !bracketedAddress.MatchString(body) {
 		return strings.Replace(strings.TrimSuffix(text, "]"), "[", "", 1) // as in YAML, TOML or Python
+	}
+	if quotedLines.MatchString(body) {
+		return strings.ReplaceAll(text, body[:1], "")
 	}
 	return text
 }

@@ -35,6 +35,8 @@ type Endpoint struct {
 	Own        string   // its own policy as JSON, if any
 	Denied     string   // the denials of its list, in the same form
 	HadList    bool     // its record says that its pod has an allow list
+
+	Servers []netip.Addr // of DNS; only needed with Denied
 }
 
 // Enforcer knows the wanted policies and the content of the maps. You may use it from
@@ -278,7 +280,7 @@ func (e *Enforcer) setLocked(ep Endpoint) {
 	documents := e.documents[names]
 	own, unreadable := e.ownLocked(ep)
 	if own != nil {
-		documents = e.withOwnLocked(attached, own, ep.Denied, groups)
+		documents = e.withOwnLocked(attached, own, ep, groups)
 	} else if documents == nil {
 		documents = e.layersLocked(e.rulesLocked(attached), groups)
 		e.documents[names] = documents

@@ -34,7 +34,7 @@ func (ep *endpoint) listYields() bool {
 
 func (ep *endpoint) listMeetsGroups() bool {
 	groups := ep.documents.groupEgress()
-	return ep.pod.groupEgress() != nil && groups != nil && groups.rules.Default != policy.Pass
+	return ep.pod.groupEgress() != nil && groups != nil && (groups.rules.Default != policy.Pass || len(groups.rules.List) > 0)
 }
 
 func (ep *endpoint) hasList() bool { return ep.pod.groupEgress() != nil || ep.listCloses() }

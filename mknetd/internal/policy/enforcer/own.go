@@ -1,10 +1,12 @@
 package enforcer
 
 import (
+	"net/netip"
 	"slices"
 
 	"mknet/mknetd/internal/kernel/datapath/classifier"
 	"mknet/mknetd/internal/policy/kubepod"
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/spec/policy"
 )
 
@@ -30,28 +32,37 @@ func (e *Enforcer) ownLocked(ep Endpoint) (*policy.SecurityGroup, error) {
 
 // withOwnLocked returns the layers for documents together with an own group.
 func (e *Enforcer) withOwnLocked(
-	documents policy.Policies, own *policy.SecurityGroup, denied string, groups []string,
+	documents policy.Policies, own *policy.SecurityGroup, ep Endpoint, groups []string,
 ) *layers {
-	documents.Groups = append(documents.Groups, own)
-	l := e.layersLocked(withDenials(e.rulesLocked(documents), denied), groups)
+	if !lists.OnlyDenies(own.Spec) {
+		documents.Groups = append(documents.Groups, own)
+	}
+	l := e.layersLocked(withDenials(e.rulesLocked(documents), ep.Denied, ep.Servers), groups)
 	for i := range policy.Directions {
-		l.tables[i][policy.TierGroups].own = true
+		if t := l.tables[i][policy.TierGroups]; t != nil {
+			t.own = true
+		}
 	}
 	return l
 }
 
 // withDenials puts denials before the egress rules of all groups. Those that this build cannot read deny everything.
-func withDenials(tiers []policy.Rules, denied string) []policy.Rules {
-	at := slices.IndexFunc(tiers, isGroupEgress)
-	if denied == "" || at < 0 {
+func withDenials(tiers []policy.Rules, denied string, servers []netip.Addr) []policy.Rules {
+	if denied == "" {
 		return tiers
+	}
+	if !slices.ContainsFunc(tiers, isGroupEgress) {
+		tiers = append(tiers, policy.Own(policy.SecurityGroupSpec{}).Rules(policy.Egress))
 	}
 	denials := []policy.GroupEgress{{Protocol: policy.AnyProtocol}}
 	if group, err := policy.ParseOwn([]byte(denied)); err == nil {
 		denials = group.Spec.Egress
 	}
-	tiers[at].Reject = tiers[at].Reject || tiers[at].Audit // a client must not wait for a timeout
-	tiers[at].List = slices.Concat(kubepod.DenialRules(denials), tiers[at].List)
+	at := slices.IndexFunc(tiers, isGroupEgress)
+	tiers[at] = kubepod.WithDenials(tiers[at], denials, servers)
+	if tiers[at].Audit || tiers[at].Default == policy.Pass { // a client must not wait for a timeout
+		tiers[at].Reject = true
+	}
 	return tiers
 }
 
@@ -63,7 +74,7 @@ func (e *Enforcer) CheckOwn(ep policy.Endpoint, own *policy.SecurityGroup, denie
 	if err := set.CheckOwn(own); err != nil {
 		return err
 	}
-	for _, rules := range withDenials(policy.Policies{Groups: append(set.Groups(ep), own)}.Rules(), denied) {
+	for _, rules := range withDenials(policy.Policies{Groups: append(set.Groups(ep), own)}.Rules(), denied, nil) {
 		if over := classifier.Over(rules); over != nil {
 			return &policy.Error{Faults: []policy.Fault{{Document: "policy", Path: rules.Direction.String(), Problem: "with the endpoint's SecurityGroups it " + over[0]}}}
 		}

@@ -3,7 +3,6 @@
 package kubepod
 
 import (
-	"fmt"
 	"net/netip"
 
 	"mknet/spec/policy"
@@ -11,17 +10,6 @@ import (
 
 // ListKey stands for a pod's allow list in flow records and traces.
 var ListKey = policy.Key{Kind: "annotation", Name: "mknet.internal/allow"}
-
-// DenialRules returns the rules that deny what these would allow. They belong before all rules of the groups.
-func DenialRules(denials []policy.GroupEgress) []policy.Rule {
-	rules := policy.Own(policy.SecurityGroupSpec{Egress: denials}).Rules(policy.Egress).List
-	for i := range rules {
-		rules[i].Action = policy.Deny
-		rules[i].Allow = false
-		rules[i].Path = fmt.Sprintf("deny[%d]", i)
-	}
-	return rules
-}
 
 // EmptyList returns a list that allows nothing.
 func EmptyList() policy.Rules {
@@ -31,7 +19,7 @@ func EmptyList() policy.Rules {
 // ListRules returns a compiled list in the form for Enforcer.SetPod.
 func ListRules(allowed policy.SecurityGroupSpec, denials []policy.GroupEgress) policy.Rules {
 	rules := policy.Policies{Groups: []*policy.SecurityGroup{policy.Own(allowed)}}.Rules()[0]
-	rules.List = append(DenialRules(denials), rules.List...)
+	rules = WithDenials(rules, denials, nil)
 	rules.Policy = ListKey
 	for i := range rules.List {
 		rules.List[i].Policy = ListKey

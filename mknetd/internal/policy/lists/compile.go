@@ -26,6 +26,8 @@ type Rights struct {
 	Denials  allowlist.Denials // they win over Spec, and over each SecurityGroup
 	Ports    api.LocalPorts    // that a relay must open
 	Warnings []string
+
+	written allowlist.Denials // without the exception for a child's gateway
 }
 
 // AllowsAll reports whether a mode lets the workload reach every site that is not denied.
@@ -34,7 +36,10 @@ func AllowsAll(mode string) bool { return mode == api.ListLearn || mode == api.L
 // Compile returns the rights of a list. They depend neither on the order of its entries, nor on its history.
 func Compile(l List, at Place) Rights {
 	sum := l.sum()
-	r := Rights{Mode: sum.mode(), Denials: sum.Entries.Denials, Ports: sum.ports()}
+	r := Rights{Mode: sum.mode(), Denials: sum.Entries.Denials, Ports: sum.ports(), written: sum.Entries.Denials}
+	if l.AddsToNothing() {
+		return r
+	}
 	r.Spec = l.withNeighbours(sum.Policy.Spec())
 	switch {
 	case AllowsAll(r.Mode):
@@ -61,7 +66,19 @@ func Compile(l List, at Place) Rights {
 	if at.Gateway.IsValid() && len(r.Ports.Localhost) > 0 { // it stands for localhost, and not for its own address
 		r.Denials = r.Denials.Around(at.Gateway)
 	}
+	if isBlank(r.Spec) { // it closes ingress, so it must not look like no policy
+		r.Spec.EgressDefault = policy.Allow
+	}
 	return r
+}
+
+// PolicyText returns the Policy of a record. It has the denials too, so that a copy of it gives equal rights.
+func (r Rights) PolicyText() endpoint.Policy {
+	r.Spec.Deny = r.written.Entries()
+	if isBlank(r.Spec) && len(r.Spec.Deny) == 0 {
+		return ""
+	}
+	return Text(r.Spec)
 }
 
 // CheckLimits returns an error if no record could have the rights.
@@ -81,8 +98,7 @@ func (l List) sum() Part {
 	var sum Part
 	for _, p := range l.parts() {
 		sum.Mode = cmp.Or(p.Mode, sum.Mode)
-		sum.Entries = sum.Entries.Plus(p.Entries)
-		sum.Policy = sum.Policy.plus(p.Policy)
+		sum = sum.plus(p)
 		if p.Published != nil {
 			sum.Published = p.Published
 		}
@@ -94,20 +110,11 @@ func (l List) sum() Part {
 }
 
 // AddsToNothing is true without a list, also if an operator has added entries to one that is gone. That follows the
-// restart of a container that has left its network. The entries count again with the next list.
+// restart of a container that has left its network. The entries count again with the next list. Denials need no list.
 func (l List) AddsToNothing() bool {
-	return l.Base().IsZero() && l.Operator.Mode == "" && l.Operator.Policy == nil && !l.Operator.Replaces
-}
-
-func (d *Document) plus(more *Document) *Document {
-	if d == nil || more == nil {
-		return cmp.Or(d, more)
-	}
-	return &Document{
-		Ingress:       slices.Concat(d.Ingress, more.Ingress),
-		Egress:        slices.Concat(d.Egress, more.Egress),
-		EgressDefault: cmp.Or(more.EgressDefault, d.EgressDefault),
-	}
+	confines := func(p Part) bool { return p.Mode != "" || p.Policy != nil || p.Entries.Allows() || p.Published != nil }
+	hasBase := confines(l.Part) || slices.ContainsFunc(l.Networks, confines)
+	return !hasBase && l.Operator.Mode == "" && l.Operator.Policy == nil && !l.Operator.Replaces
 }
 
 func (l List) withNeighbours(spec policy.SecurityGroupSpec) policy.SecurityGroupSpec {

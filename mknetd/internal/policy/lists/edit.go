@@ -42,8 +42,10 @@ func ReadChange(req api.ListRequest, now time.Time) (Change, error) {
 	if err := errors.Join(errEntries, errPorts); err != nil || req.Policy == "" {
 		return c, err
 	}
-	c.Policy = new(Document)
-	return c, c.Policy.UnmarshalJSON([]byte(req.Policy))
+	part, err := readPolicy([]byte(req.Policy))
+	c.Policy = part.Policy
+	c.Entries = c.Entries.Plus(part.Entries)
+	return c, err
 }
 
 // Edit changes the list of an endpoint while that is locked.
@@ -78,7 +80,8 @@ func (l List) Edit(c Change) (_ List, warnings []string, err error) {
 	case api.ListRevoke:
 		warnings, err = l.revoke(c, before)
 	case api.ListSet:
-		l.set(c, before)
+		err = l.set(c, before)
+		warnings = keptDenials(before.Entries.Beyond(c.Entries).Denials)
 	case api.ListRemove:
 		l.Operator = Edits{}
 	case api.ListEnforce, api.ListAudit, api.ListLearn:
@@ -86,13 +89,8 @@ func (l List) Edit(c Change) (_ List, warnings []string, err error) {
 	default:
 		err = fmt.Errorf("the action is %.40q: want allow, revoke, set, remove, enforce, audit or learn", c.Action)
 	}
-	after := l.sum()
-	if err == nil && after.mode() == "" && len(after.Entries.Denials) > 0 {
-		err = errors.New("a denial makes an exception to a list, but egress would be open without one: " +
-			"allow '*' or another entry, or use audit")
-	}
 	if c.Action != api.ListRevoke {
-		warnings = append(warnings, StayClosed(c.Entries, after.Entries.Denials)...)
+		warnings = append(warnings, StayClosed(c.Entries, l.Held().Denials)...)
 	}
 	return l, warnings, err
 }
@@ -196,41 +194,10 @@ func (l *List) remove(c Change, before Part) {
 	gone := c.Entries.Plus(allowlist.Set{Rules: c.Policy.Spec().Egress})
 	own.Part = own.minus(gone)
 	own.Learned = own.Learned.Minus(gone)
+	own.Withdrawn = own.Withdrawn.minus(gone)
 	rest := l.Held()
 	rest.Rules = l.withNeighbours(policy.SecurityGroupSpec{Egress: rest.Rules}).Egress
 	own.Revoked = own.Revoked.Plus(c.Entries.Common(rest))
-}
-
-// set keeps the denials, because only revoke ends them. A file with a list also keeps -p and a container's neighbours.
-// A file with a policy keeps the ports of localhost, unless it drops their packets in a child.
-func (l *List) set(c Change, before Part) {
-	old := l.Operator
-	onlyPolicy := c.Policy != nil && !c.Entries.Allows() && len(c.Published) == 0
-	keepsPorts := onlyPolicy && (!c.Gateway.IsValid() || admitsRelay(c.Policy.Spec(), before.ports(), c.Gateway))
-	own := Edits{
-		Part:       old.outlasting(keepsPorts),
-		Revoked:    Part{Entries: old.Revoked}.outlasting(keepsPorts).Entries,
-		Replaces:   true,
-		KeepsPorts: keepsPorts && (old.KeepsPorts || !old.Replaces),
-	}
-	own.Entries = own.Entries.Plus(c.Entries)
-	own.Policy = c.Policy
-	if keepsPorts && c.Gateway.IsValid() && c.Policy.EgressDefault != "" { // Compile adds them while needed
-		own.Policy = new(Document(withoutRelay(c.Policy.Spec(), before.ports(), c.Gateway)))
-	}
-	if !onlyPolicy {
-		own.Published = before.Published
-		own.KeepsNeighbours = old.hasNeighbours() && l.Container.Neighbours != nil
-		own.Revoked = own.Revoked.Plus(old.Revoked.Common(allowlist.Set{Rules: l.Container.Neighbours.Spec().Egress}))
-	}
-	if len(c.Published) > 0 {
-		own.Published = c.Published
-	}
-	if !onlyPolicy && c.Policy.Spec().EgressDefault == "" {
-		own.Mode = api.ListEnforce
-	}
-	own.KeepsEgress = Replacing(l.Base().sum(), own.Part).KeepsEgress
-	l.Operator = own
 }
 
 // setMode takes the entries of the change as learned ones.

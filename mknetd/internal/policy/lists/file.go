@@ -1,6 +1,7 @@
 package lists
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -53,6 +54,12 @@ func (in *Input) AddFile(o allowlist.Options, name string, file []byte) error {
 	if allowlist.IsEmpty(file) {
 		return ErrEmpty
 	}
+	if isDescribed(file) {
+		return in.addDescribed(o, file)
+	}
+	if string(bytes.TrimSpace(file)) == "null" {
+		return errors.New("has only null, which jq prints for a missing key")
+	}
 	document := ""
 	entries := string(file)
 	if !allowlist.IsList(file) {
@@ -72,44 +79,29 @@ func (in *Input) AddFile(o allowlist.Options, name string, file []byte) error {
 }
 
 func (in *Input) addPolicy(document string) error {
-	document, denials := cutDenials(document)
-	if err := in.Add(allowlist.Options{Deny: true}, denials...); err != nil {
-		return fmt.Errorf("deny: %w", err)
-	}
-	own, err := policy.ParseOwn([]byte(document))
+	part, err := readPolicy([]byte(document))
 	if err != nil {
 		return err
 	}
+	return in.addPart(part)
+}
+
+func (in *Input) addPart(p Part) error {
 	earlier := in.Policy.Spec().EgressDefault
-	if later := own.Spec.EgressDefault; earlier != "" && later != "" && earlier != later {
+	if later := p.Policy.Spec().EgressDefault; earlier != "" && later != "" && earlier != later {
 		return fmt.Errorf("egressDefault is %s, but %s in an earlier file", later, earlier)
 	}
-	in.Policy = in.Policy.plus((*Document)(&own.Spec))
+	in.Entries = in.Entries.Plus(p.Entries)
+	in.Policy = in.Policy.plus(p.Policy)
 	return nil
 }
 
-// cutDenials takes the key deny out of a policy that `policy show` has printed.
-func cutDenials(document string) (rest string, denials []string) {
-	var keys map[string]json.RawMessage
-	if json.Unmarshal([]byte(document), &keys) == nil && keys["deny"] != nil {
-		denials = append(denials, string(keys["deny"]))
-		delete(keys, "deny")
-		text, _ := json.Marshal(keys) // the values are JSON already
-		return string(text), denials
-	}
-	for _, line := range denyKey().FindAllStringSubmatch(document, -1) {
-		denials = append(denials, line[1])
-	}
-	return denyKey().ReplaceAllString(document, ""), denials
-}
+// OnlyDenies reports whether the input is a policy with only the key deny.
+func (in *Input) OnlyDenies() bool { return Part{Entries: in.Entries, Policy: in.Policy}.OnlyDenies() }
 
-var (
-	// denyKey matches the line by which `policy show` adds denials to a policy, so that it stays YAML.
-	denyKey = lazyre.New(`(?m)^deny: (\[.*\])\r?$`)
-	// policyLine matches a line that is indented, continues a list of rules, has a brace or a key, or may
-	// be a key that lacks its colon.
-	policyLine = lazyre.New(`^-?\s|[{}]|:(\s|$)|^[^.:!]*$`)
-)
+// policyLine matches a line that is indented, continues a list of rules, has a brace or a key, or may
+// be a key that lacks its colon.
+var policyLine = lazyre.New(`^-?\s|[{}]|:(\s|$)|^[^.:!]*$`)
 
 // cutEntries separates a policy from the entries behind it. They keep their line numbers.
 func cutEntries(file []byte) (document, entries string) {

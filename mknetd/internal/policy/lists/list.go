@@ -2,9 +2,11 @@
 //
 //	list.go     what mknetd stores
 //	compile.go  the one function from a list to rights
-//	edit.go     allow, deny, revoke, set, remove and the modes
+//	edit.go     allow, deny, revoke, remove and the modes; set.go has set
+//	follow.go   the effect of a network's change on the edits of its containers
 //	show.go     the entries with their writers
 //	file.go     the files of -f
+//	printed.go  the forms that only mknetd writes
 //	record.go   the list of an endpoint's record, also of one from before lists were stored
 //
 // No function here reads a file or asks the kernel. Package allowlist reads and spells the entries.
@@ -14,7 +16,6 @@ import (
 	"time"
 
 	"mknet/mknetd/internal/policy/allowlist"
-	"mknet/spec/policy"
 )
 
 // List is the source of a workload's own policy. Its JSON is a stored format, and a part of the API.
@@ -41,6 +42,8 @@ type Edits struct {
 	Revoked allowlist.Set `json:"revoked,omitzero"` // from the other parts, also if these get an entry later
 	Since   time.Time     `json:"since,omitzero"`   // earlier flows do not count for learning
 
+	Withdrawn Part `json:"withdrawn,omitzero"` // counts only while another part allows it too; see Following
+
 	// With Replaces, only the denials of the other parts count, and what the other fields keep.
 	Replaces        bool `json:"replaces,omitempty"`
 	KeepsPorts      bool `json:"keepsPorts,omitempty"`
@@ -54,26 +57,6 @@ type Container struct {
 	Hosts      string    `json:"hosts,omitempty"`      // of --add-host, in the form of /etc/hosts
 }
 
-// Document is a policy that mknetd keeps as it is written.
-type Document policy.SecurityGroupSpec
-
-// UnmarshalJSON checks the rules.
-func (d *Document) UnmarshalJSON(text []byte) error {
-	own, err := policy.ParseOwn(text)
-	if err == nil {
-		*d = Document(own.Spec)
-	}
-	return err
-}
-
-// Spec returns no rules for nil.
-func (d *Document) Spec() policy.SecurityGroupSpec {
-	if d == nil {
-		return policy.SecurityGroupSpec{}
-	}
-	return policy.SecurityGroupSpec(*d)
-}
-
 // IsZero reports whether the part has no effect.
 func (p Part) IsZero() bool { return p.Policy == nil && !p.isList() }
 
@@ -85,7 +68,9 @@ func (e Edits) IsZero() bool { return e.Policy == nil && !e.Replaces && !e.isLis
 
 func (e Edits) hasNeighbours() bool { return !e.Replaces || e.KeepsNeighbours }
 
-func (e Edits) isList() bool { return e.Part.isList() || !e.Learned.IsZero() || !e.Revoked.IsZero() }
+func (e Edits) isList() bool {
+	return e.Part.isList() || !e.Learned.IsZero() || !e.Revoked.IsZero() || !e.Withdrawn.IsZero()
+}
 
 // IsZero reports whether the workload has no policy of its own.
 func (l List) IsZero() bool { return l.Part.IsZero() && len(l.Networks) == 0 && l.Operator.IsZero() }
@@ -109,6 +94,9 @@ func (l List) parts() []Part {
 		all[i] = l.Operator.over(p)
 	}
 	own := l.Operator.Part
+	if !l.Operator.Withdrawn.IsZero() {
+		own = own.plus(l.Operator.Withdrawn.within(l.Base().Held()))
+	}
 	own.Name = "operator"
 	return append(all, own, Part{Name: "learning", Entries: l.Operator.Learned})
 }
@@ -140,6 +128,13 @@ func (p Part) outlasting(withPorts bool) Part {
 		rest.Published = p.Published
 	}
 	return rest
+}
+
+// plus adds the entries and rules of another part.
+func (p Part) plus(more Part) Part {
+	p.Entries = p.Entries.Plus(more.Entries)
+	p.Policy = p.Policy.plus(more.Policy)
+	return p
 }
 
 func (p Part) minus(gone allowlist.Set) Part {

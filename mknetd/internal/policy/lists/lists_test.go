@@ -46,10 +46,10 @@ func throughRecord(t *testing.T, l List) List {
 	t.Helper()
 	var ep endpoint.Endpoint
 	if !l.IsZero() {
-		ep.Policy = Text(Compile(l, Place{}).Spec)
+		ep.Policy = Compile(l, Place{}).PolicyText()
 	}
 	if !l.Base().IsZero() {
-		ep.BasePolicy = Text(Compile(l.Base(), Place{}).Spec)
+		ep.BasePolicy = Compile(l.Base(), Place{}).PolicyText()
 	}
 	ep.List = l.Encode(ep.Policy)
 	again, err := Of(ep)
@@ -96,10 +96,12 @@ func TestEdits(t *testing.T) {
 		{"*.a.test !x.a.test", "revoke !x.a.test", "*.a.test []"},
 		{"*.a.test !x.a.test", "revoke !y.a.test", "!y.a.test is not in the list"},
 		{"*.a.test !x.a.test", "revoke !x.a.test; allow !x.a.test", "!x.a.test *.a.test []"},
-		{"a.test !b.test", "allow !c.test:25 d.test; set e.test", "!b.test !c.test:25 e.test []"},
+		{"a.test !b.test", "allow !c.test:25 d.test; set e.test", "!b.test !c.test:25 e.test [denials stay"},
 		{"a.test !b.test", "allow !c.test; revoke a.test !b.test; remove", "!b.test a.test []"},
 		{"a.test !b.test", "learn", "!b.test a.test [] audit"},
-		{"ingress: [{protocol: icmp}]", "allow !a.test", "a denial makes an exception to a list"},
+		{"ingress: [{protocol: icmp}]", "allow !a.test", "!a.test [] \n"},
+		{".a.test:80 !.x.a.test", "revoke a.test:80", "!*.x.a.test !x.a.test *.a.test:80 []"},
+		{".a.test, .bücher.test/private", "revoke .a.test", "*.xn--bcher-kva.test/private xn--bcher-kva.test/private []"},
 		{"ingress: [{protocol: icmp}]", "allow a.test", "a.test [] reject"},
 	} {
 		l := started(t, c.held)
@@ -297,7 +299,10 @@ func TestFaultyListsOfARequest(t *testing.T) {
 		`{"entries": ["localhost:1-300"]}`: "at most 256",
 		`{"published": ["x"]}`:             "-p",
 
-		`{"policy": {"egressDefault": "allow"}, "entries": ["!a.test"]}`: "exception to a list",
+		`{"deny": ["a.test"]}`: `has no key "deny"`,
+
+		`{"entries": [{"entry": "a.test"}], "allow": ["b.test"]}`: "differs from allow",
+		`{"policy": {"deny": ["a.test"]}, "entries": ["b.test"]}`: "deny does not work here",
 
 		`{"policy": {"egress": [{"to": "all"}]}}`: "egress[0]",
 	} {
@@ -324,8 +329,14 @@ func TestDoubtfulFiles(t *testing.T) {
 		"db\nok.test, cache\ndeny\n":                 "cache:443 db:443 deny:443 ok.test",
 		"## Blocked\n- bad.test\n":                   "read as: bad.test",
 		"\"a.test\",\n'b.test'\n":                    "read as: a.test, b.test",
-		"Domain,Status\nok.test\nbad.test,malware\n": "line 3",
-		"1st;ok.test\nx;bad.test\n":                  "line 1",
+		"Domain,Status\nok.test\nbad.test,malware\n": "line 1",
+		"db, ok.test\ncache, other.test\n":           "cache:443 db:443 ok.test other.test",
+		"\"a.test,\nb.test\"\n":                      "read as: a.test, b.test",
+		"a.test\"\nb.test\n":                         "read as: a.test, b.test",
+		"ok.test\nwww.example .org\n":                "line 2",
+		"ok.test\n.*.org\n":                          "line 2",
+		"ok.test\n.\n":                               "line 2",
+		"deny:\n- a.test\negressDefault: audit\n":    "!a.test []",
 		"# mode: enforce\n":                          " []",
 		"{\n \"deny\": [\n  \"a.test\"\n ],\n \"egressDefault\": \"audit\"\n}\n": "!a.test []",
 		"a.test # it's ours\n[::2]:80\n!b.test":                                  "!b.test [::2]:80 a.test []",

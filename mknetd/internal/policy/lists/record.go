@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"net/netip"
-	"slices"
 	"strings"
 
 	"mknet/mknetd/internal/policy/allowlist"
@@ -87,6 +86,9 @@ func Of(ep endpoint.Endpoint) (List, error) {
 		}
 	}
 	l, err := ofPolicies(ep.BasePolicy, ep.Policy)
+	if l.Operator.Replaces { // the denials of the base would outlast it
+		l.Operator.Revoked = allowlist.Set{Denials: l.Entries.Denials}.Minus(l.Operator.Entries)
+	}
 	l.Operator.Entries = l.Operator.Entries.Plus(allowlist.Set{Denials: r.sum().Entries.Denials})
 	return l, err
 }
@@ -97,19 +99,36 @@ func OfRequest(req api.CreateRequest) (List, error) {
 	if err != nil || req.List == "" {
 		return l, err
 	}
-	var r recorded
-	if err := decodeStrictly(req.List, &r); err != nil {
+	r, err := readRequested(req.List)
+	if err != nil {
 		return l, fmt.Errorf("list: %w", err)
 	}
 	r.Policy = l.Policy.plus(r.Policy)
 	r.Entries = r.Entries.Plus(l.Entries)
-	if r.Policy.Spec().EgressDefault == "" && r.Mode == "" && r.Operator.IsZero() {
+	if r.Policy.Spec().EgressDefault == "" && r.Mode == "" && r.Operator.IsZero() && len(r.Networks) == 0 {
 		r.Mode = api.ListEnforce
 	}
 	if req.Policy != "" {
 		r.Operator = l.Operator
 	}
-	return r.List, r.check()
+	return r, r.check()
+}
+
+// readRequested reads the list of an ADD: as a record has it, or as a GET has returned it.
+func readRequested(text endpoint.List) (List, error) {
+	var r recorded
+	err := decodeStrictly(text, &r)
+	if err == nil {
+		return r.List, nil
+	}
+	if _, other := decodeDescribed([]byte(text)); other != nil || !isDescribed([]byte(text)) {
+		return List{}, err
+	}
+	part, err := readDescribed([]byte(text))
+	if err == nil && part.OnlyDenies() {
+		err = errors.New(`has only denials, but a list would close all else: give its "policy" as the endpoint's policy`)
+	}
+	return List{Part: part}, err
 }
 
 func (l List) check() error {
@@ -122,8 +141,7 @@ func (l List) check() error {
 			return fmt.Errorf("list: %w", err)
 		}
 	}
-	_, _, err := l.Edit(Change{Action: api.ListAllow})
-	return err
+	return nil
 }
 
 // ofPolicies keeps the policies of a record or a request as documents.
@@ -134,7 +152,9 @@ func ofPolicies(base, own endpoint.Policy) (l List, _ error) {
 		var part Part
 		part, errOwn = PartOf(own)
 		l.Operator = Replacing(l.Part, part)
-		l.Operator.Revoked = allowlist.Set{Denials: l.Entries.Denials}.Minus(l.Operator.Entries) // they would outlast it
+		if part.Policy == nil { // denials replace nothing
+			l.Operator = Edits{Part: part}
+		}
 	}
 	return l, errors.Join(errBase, errOwn)
 }
@@ -147,20 +167,19 @@ func PartOf(p endpoint.Policy) (part Part, _ error) {
 	if p == "" {
 		return part, nil
 	}
-	own, err := policy.ParseOwn([]byte(p))
-	if err != nil {
-		return part, err
+	part, err := readPolicy([]byte(p))
+	if err != nil || part.OnlyDenies() {
+		return Part{Entries: part.Entries}, err
 	}
-	part.Policy = (*Document)(&own.Spec)
 	var dead allowlist.Set
-	for _, g := range allowlist.Grants(own.Spec.Egress...) {
+	for _, g := range allowlist.Grants(part.Policy.Egress...) {
 		if g.Peer.Address == deadAddress {
 			dead.Rules = append(dead.Rules, allowlist.Lookup(g.Peer.Domain).Rule())
 			dead.Denials = append(dead.Denials, allowlist.DenialOf(g.Peer.Domain))
 		}
 	}
 	part = part.minus(dead)
-	part.Entries.Denials = slices.Clip(dead.Denials)
+	part.Entries = part.Entries.Plus(allowlist.Set{Denials: dead.Denials})
 	return part, nil
 }
 

@@ -17,6 +17,9 @@ func (l List) Describe() api.List {
 	writers := map[string][]string{}
 	var rest Document
 	for _, p := range l.parts() {
+		if l.AddsToNothing() {
+			p.Entries.Rules = nil
+		}
 		spec := p.Policy.Spec()
 		entries, others := allowlist.Split(spec.Egress)
 		rest.Ingress = append(rest.Ingress, spec.Ingress...)
@@ -37,10 +40,40 @@ func (l List) Describe() api.List {
 		}
 	}
 	reply.Deny = strings.Join(denied, ", ")
-	if len(rest.Ingress)+len(rest.Egress) > 0 {
-		reply.Policy = Text(policy.SecurityGroupSpec{Ingress: rest.Ingress}.Allowing(rest.Egress...))
+	others := policy.SecurityGroupSpec{Ingress: rest.Ingress}.Allowing(rest.Egress...)
+	switch { // entries alone would close all else
+	case l.AddsToNothing():
+		others.Deny = denied
+	case reply.Mode == "":
+		others.EgressDefault = policy.Allow
+	}
+	if !isBlank(others) || OnlyDenies(others) {
+		reply.Policy = Text(others)
 	}
 	return reply
+}
+
+// PolicyOf returns the own policy of a record with its denials, which a record of release 0.7 has only in its list.
+func PolicyOf(ep endpoint.Endpoint) endpoint.Policy {
+	l, err := Of(ep)
+	if err != nil || ep.Policy == "" || len(l.Held().Denials) == 0 {
+		return ep.Policy
+	}
+	own, err := policy.ParseOwn([]byte(ep.Policy))
+	if err != nil {
+		return ep.Policy
+	}
+	return Rights{Spec: own.Spec, written: l.Held().Denials}.PolicyText()
+}
+
+// RulesOf returns the policy that must stand above the entries in a file, if any. It has a default,
+// because a file without entries would leave egress open.
+func RulesOf(described api.List) endpoint.Policy {
+	part, err := readPolicy([]byte(described.Policy))
+	if err != nil || described.Mode == "" {
+		return described.Policy
+	}
+	return Text(part.Policy.rejecting().Spec())
 }
 
 // WithoutLearning returns the policy of a list without the rule that Compile adds for learning. A file with

@@ -2,6 +2,7 @@ package listfile
 
 import (
 	"fmt"
+	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -28,7 +29,7 @@ func open(t *testing.T, path, text string) File {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { file.Close() })
-	return File{file, path}
+	return File{File: file, Path: path}
 }
 
 func content(f File) string {
@@ -68,6 +69,21 @@ func TestAddKeepsTheForm(t *testing.T) {
 					t.Errorf("%v: got %q (%v), want %q", e, content(f), err, saved(old+more))
 				}
 			}
+		}
+	}
+}
+
+func TestPrivateAgreesOnlyToNames(t *testing.T) {
+	needs := sites("db.test", "")
+	needs[0].Peer.Private = true
+	needs[1] = allowlist.Need{Peer: policy.Peer{CIDR: netip.MustParsePrefix("192.0.2.1/32")}, Protocol: policy.TCP, Port: 22}
+	f := open(t, t.TempDir()+"/list", "")
+	for _, want := range []string{"", "db.test/private"} {
+		f.Private = want != ""
+		_, errAdd := f.Add(needs, []uint16{81})
+		list, errParse := parse([]byte(content(f)))
+		if got := strings.Join(list.Words(), " "); errAdd != nil || errParse != nil || got != want {
+			t.Errorf("got %q, %v, %v; want %q", got, errAdd, errParse, want)
 		}
 	}
 }
