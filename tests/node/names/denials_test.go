@@ -3,6 +3,7 @@ package names
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
@@ -14,7 +15,7 @@ import (
 func (b *box) edit(action string, words ...string) (output string) {
 	b.t.Helper()
 	args := []string{"policy", action, "--config", b.lab.Config, b.ep.Generation.String()}
-	return netlab.Run(b.t, b.lab.Daemon, append(args, words...)...)
+	return netlab.Run(b.t, "sh", slices.Concat([]string{"-c", `exec "$0" "$@" 2>&1`, b.lab.Daemon}, args, words)...)
 }
 
 func testDenials(t *testing.T, l *lab) {
@@ -76,7 +77,8 @@ func testEverythingButOneSite(t *testing.T, l *lab) {
 		if own != "" {
 			b.edit("set", "-f", netlab.WriteFile(t, own))
 		}
-		netlab.ServeTCP(t, b.Namespace, ":22")
+		ssh := netlab.At(l.family.Of(b.ep), 22)
+		netlab.ServeTCP(t, b.Namespace, ssh)
 		held := b.dial("tcp", netlab.At(good, 80))
 		netlab.Contains(t, b.edit("deny", ".bad.but.test", "mail.but.test:81", l.twin(bare)), "earlier lookups")
 		netlab.Must(t, echoes(held))
@@ -85,7 +87,7 @@ func testEverythingButOneSite(t *testing.T, l *lab) {
 		b.reaches(80, good, mail)
 		b.isRefused(81, mail)
 		b.isRefused(80, bare)
-		netlab.MustConnect(t, l.box(t).Namespace, netlab.At(l.family.Of(b.ep), 22))
+		netlab.MustConnect(t, l.box(t).Namespace, ssh)
 		b.edit("revoke", "--deny", ".bad.but.test, mail.but.test:81, "+l.twin(bare))
 		b.resolves("bad.but.test")
 		b.reaches(81, bad, mail, bare)

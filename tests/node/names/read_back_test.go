@@ -11,7 +11,6 @@ import (
 	"testing"
 
 	"mknet/spec/api"
-	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
@@ -168,10 +167,11 @@ func (b *box) wantEqualCopies() {
 			_, err := l.Client(t).RemoveEndpointPolicy(t.Context(), other.ep.Generation)
 			netlab.Must(t, err)
 		}
-		compare("set", target, target.edit("set", "-f", netlab.WriteFile(t, form.text)))
-		change, err := l.Client(t).SetEndpointPolicy(t.Context(), target.ep.Generation, endpoint.Policy(form.text))
-		netlab.Must(t, err)
-		compare("PUT", target, strings.Join(change.Warnings, "\n"))
+		file := netlab.WriteFile(t, form.text)
+		compare("set", target, target.edit("set", "-f", file))
+		compare("PUT", target, netlab.Run(t, "curl", "-sS", "--fail-with-body", "--unix-socket", l.Socket, "-X", "PUT",
+			"-H", "Content-Type: application/json", "--data-binary", "@"+file,
+			"http://mknetd/v1/endpoints/"+target.ep.Generation.String()+"/policy"))
 		if form.key != "" {
 			fresh := &box{Namespace: netlab.New(t), t: t, lab: l}
 			fresh.ep = l.AddPod(t, fresh.Name, fresh.Namespace, node.Keys{form.key: json.RawMessage(form.text)})

@@ -11,6 +11,8 @@ import (
 func TestShortThreeTiersByThePage(t *testing.T) {
 	h := newHost(t, "docker")
 	commands := h.pageCommands(t, "Learn the lists of a project")
+	const upElsewhere = "mkdir -p src; (cd src; docker compose up -d; cd /; docker compose -f /opt/shop/compose.yaml up -d)\n"
+	commands = strings.ReplaceAll(commands, "mknetd policy enforce", upElsewhere+"mknetd policy enforce")
 	h.sh(t, "$E tag box node:24; $E tag box nginx; $E tag box postgres:17\n"+strings.ReplaceAll(commands, "docker compose down", ": "),
 		"example.org: used by shop-backend-1; also opens for shop-web-1", "the database reaches no site")
 	const compose = "cd /opt/shop; docker compose "
@@ -19,6 +21,8 @@ func TestShortThreeTiersByThePage(t *testing.T) {
 		h.wantSites(t, "shop-backend-1", sites)
 		h.wantSites(t, "shop-db-1", "")
 	}
+	h.sh(t, `cd /opt/shop; started() { docker inspect -f '{{.State.StartedAt}}' shop-{web,backend,db}-1; }
+		before=$(started); `+upElsewhere+`test "$before" = "$(started)"; docker exec shop-backend-1 getent hosts db`)
 	wantLearned("org")
 	h.sh(t, "cat /opt/shop/public.allowlist; test ! -s /opt/shop/private.allowlist", "example.org")
 
@@ -40,7 +44,7 @@ func TestShortThreeTiersByThePage(t *testing.T) {
 	t.Log("a lost file opens nothing")
 	h.sh(t, compose+"down -t 0; rm *.allowlist")
 	h.fails(t, compose+"up -d", "the file is missing")
-	h.sh(t, "export LEARN=true; "+compose+"up -d")
+	h.sh(t, `sed -i 's/{list:/{learn: "true", list:/' /opt/shop/compose.yaml; `+compose+"up -d")
 	wantLearned("com net")
 	h.sh(t, "mknetd policy show --network shop_public", "an earlier network with the same name")
 	h.sh(t, compose+"down -t 0")
@@ -84,11 +88,13 @@ func enforcedNetworkComesBack(t *testing.T, engine string) {
 	}
 	downAndUp("-o learn=true")
 	h.sh(t, "$E exec app"+curl+"https://example.org; mknetd policy enforce --network jobs")
-	for _, options := range []string{"-o learn=true", "-o audit=true", ""} {
+	for options, sites := range map[string]string{
+		"-o learn=true": "org", "-o audit=true -o allow=example.com": "com", "": "",
+	} {
 		h.Kill(t)
 		h.Start(t)
 		downAndUp(options)
-		h.wantSites(t, "app", "org")
+		h.wantSites(t, "app", sites)
 	}
 	h.sh(t, "mknetd policy remove --network jobs")
 	downAndUp("")
