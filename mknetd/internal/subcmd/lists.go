@@ -14,6 +14,7 @@ const ListHelp = `A LIST (allow list) has entries, separated by commas, spaces o
 
   example.org              port 443; mknet checks the TLS server name
   '*.example.org'          the same for all names below example.org
+  .example.org             both of these
   '*'                      the same for every name
   example.org:22,8000-8099 TCP to the name's addresses, without that check
   example.org:8443/tls     the protocol is tls, tcp, udp or icmp
