@@ -150,7 +150,7 @@ func (e *listEdit) apply(node Lists, ep endpoint.Endpoint) (lists.List, error) {
 		e.warnings = append(e.warnings, "no policy of its own had limited the endpoint's egress: "+
 			"now it reaches only what you add, and what its SecurityGroups allow")
 	}
-	if l.AddsToNothing() && e.next.ActiveMode() != "" && e.Action != api.ListSet {
+	if l.AddsToNothing() && e.next.ActiveMode() != "" && (e.Action != api.ListSet || e.Policy == nil) {
 		e.warnings = append(e.warnings, "the endpoint now accepts a connection only if an ingress rule allows it")
 	}
 	e.portsDiffer = !localports.Equal(l.Ports(), e.next.Ports())

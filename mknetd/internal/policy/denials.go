@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"mknet/mknetd/internal/policy/allowlist"
+	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/quote"
 	"mknet/mknetd/internal/system/hostdns"
 	"mknet/spec/endpoint"
@@ -25,18 +26,18 @@ func (m *Manager) dnsServers(ep endpoint.Endpoint) (all []netip.Addr) {
 
 // denialWarnings says what the changed denials of names leave open, or close beside these names.
 // sawLookups is true if the endpoint's queries have gone to the resolver before.
-func (m *Manager) denialWarnings(ep endpoint.Endpoint, denials allowlist.Denials, sawLookups bool) (warnings []string) {
-	if !allowlist.HasNames(denials.Rules()) {
+func (m *Manager) denialWarnings(ep endpoint.Endpoint, r lists.Rights, sawLookups bool) (warnings []string) {
+	if !allowlist.HasNames(r.Denials.Rules()) {
 		return nil
 	}
-	if sawLookups {
-		return m.aliasWarnings(ep, denials)
+	if sawLookups || allowlist.HasNames(r.Spec.Egress) {
+		return m.aliasWarnings(ep, r.Denials)
 	}
 	warnings = append(warnings, "mknet has not seen the endpoint's earlier lookups, so addresses that it knows already "+
 		"stay open. From now on, the host's DNS servers answer its queries")
 	other, _, err := m.Datapath().Listed(ep.Address, "invalid") // RFC 6761: no rule has this name
 	if err == nil && !other.InGroups {
-		warnings = append(warnings, "other names resolve only if a rule lists them, or allows port 53 of a DNS server")
+		warnings = append(warnings, "other names resolve only if a rule lists them, or allows the host's DNS server")
 	}
 	return warnings
 }

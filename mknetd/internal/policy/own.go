@@ -63,7 +63,7 @@ func (m *Manager) SetList(ep endpoint.Endpoint, u ListUpdate) (endpoint.Endpoint
 		warnings = append(warnings, m.ownWarnings(ep, spec.Own(rights.Spec))...)
 	}
 	if ep.Denied != next.Denied {
-		warnings = append(warnings, m.denialWarnings(ep, rights.Denials, sawLookups)...)
+		warnings = append(warnings, m.denialWarnings(ep, rights, sawLookups)...)
 	}
 	result := api.PolicyResult{
 		PolicyName: api.PolicyName{Kind: string(spec.OwnKey.Kind), Name: ep.PodName()},

@@ -98,7 +98,7 @@ func testEverythingButOneSite(t *testing.T, l *lab) {
 
 	t.Log("a denial gives no DNS to an endpoint that had none")
 	l.set("secret.but.test", good)
-	b := l.box(t, "{to: ["+sites+"]}")
+	b := l.box(t, "{to: ["+sites+"]}", "{to: [{cidr: 10.200.0.53/32}], protocol: udp, ports: [{port: 53}]}")
 	netlab.Contains(t, b.edit("deny", "bad.but.test"), "other names resolve only if")
 	b.gets(dns.RCodeNameError, "secret.but.test")
 	if sent := l.queries("secret.but.test"); len(sent) > 0 {

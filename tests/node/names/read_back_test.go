@@ -18,7 +18,7 @@ import (
 
 var (
 	someEntries = strings.Fields("a.test:80 .b.test:80-81 *.b.test c.test:81/private a.test/icmp 203.0.113.9:80 db:80")
-	someDenials = strings.Fields("a.test x.b.test b.test:81 203.0.113.9 *.b.test:443/tcp localhost [2001:db8::]/32:25")
+	someDenials = strings.Fields("a.test x.b.test b.test:81 203.0.113.9 *.b.test:443/tcp [2001:db8::]/32:25")
 	someIngress = []string{"{protocol: tcp, ports: [{port: 22}]}", "{from: [{cidr: 192.0.2.0/24}]}"}
 	someEgress  = []string{
 		"{protocol: all}",

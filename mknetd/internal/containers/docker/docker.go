@@ -136,6 +136,7 @@ func (s *Protocol) dockerJoin(ctx context.Context, c dockerCall) (_ any, err err
 			return nil, err
 		}
 	}
+	warning := s.Members.StartWarning(m)
 	ep, m, err := s.Members.Join(ctx, m)
 	if err != nil {
 		return nil, err
@@ -143,7 +144,7 @@ func (s *Protocol) dockerJoin(ctx context.Context, c dockerCall) (_ any, err err
 	if files != nil && !m.Connecting {
 		s.warnOfDNS(m, files)
 	}
-	if warning := s.Members.StartWarning(m); warning != "" && files != nil && !m.Connecting {
+	if warning != "" && files != nil && !m.Connecting {
 		files.say(warning)
 	}
 	return joinReply(m, ep), nil

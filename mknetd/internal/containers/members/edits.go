@@ -1,6 +1,7 @@
 package members
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,13 +56,16 @@ func (k *Keeper) overrideLocked(ctx context.Context, all []*wanted.Member) (want
 
 // withdrawLocked prepares the edits of a network's containers, running or stopped, for its next list.
 // It comes before that list is stored, so that a crash leaves no revoked entry open.
-func (k *Keeper) withdrawLocked(ctx context.Context, n, next wanted.NamedNetwork) (failed error) {
-	before, _ := n.List()
-	after, _ := next.List()
+func (k *Keeper) withdrawLocked(
+	ctx context.Context, n, next wanted.NamedNetwork, revokes bool,
+) (warnings []string, failed error) {
+	change := lists.NetworkChange{Revokes: revokes}
+	change.Before, _ = n.List()
+	change.After, _ = next.List()
 	for _, file := range k.store.Files(store.OverrideSuffix) {
 		var o wanted.Override
 		_ = k.store.Load(file, &o) // with a damaged file, the container starts closed
-		if following, differs := o.Following(n.Attached, before, after); differs {
+		if following, differs := o.Following(n.Attached, change); differs {
 			k.store.Keep(file, following)
 		}
 	}
@@ -71,14 +75,16 @@ func (k *Keeper) withdrawLocked(ctx context.Context, n, next wanted.NamedNetwork
 		}
 		for _, ep := range k.links(k.membersLocked(m.Netns)) {
 			l, err := lists.Of(ep)
-			edits := l.Operator.Following(before, after)
+			edits := l.Operator.Following(change)
 			if err == nil && !wanted.HasOldRecord(ep) && !edits.Equal(l.Operator) {
 				l.Operator = edits
 				failed = errors.Join(failed, k.engine.Amend(ctx, ep, l))
+				warnings = append(warnings, "the change also applies to what you have set or allowed for "+cmp.Or(m.Name, m.ContainerID))
 			}
 		}
 	}
-	return failed
+	slices.Sort(warnings)
+	return slices.Compact(warnings), failed
 }
 
 // containerOfLocked returns all members of the container that has this link.
@@ -114,6 +120,11 @@ func (k *Keeper) KeepEdits(
 	}
 	if err := k.applyLocked(ctx, all[0].Netns); err != nil {
 		result.Warnings = append(result.Warnings, fmt.Sprint("mknetd is still trying to complete the container's network: ", err))
+	}
+	hasPolicy := slices.ContainsFunc(k.links(all), func(ep endpoint.Endpoint) bool { return ep.Policy != "" })
+	hasBridge := slices.ContainsFunc(all, func(m *wanted.Member) bool { return m.Bridge != "" || m.Bridge6 != "" })
+	if hasPolicy && (hasBridge || k.routers(all)[endpoint.IPv4] == nil) {
+		result.Warnings = append(result.Warnings, "the container is NOT confined, because it has a network of another driver")
 	}
 	unsaved := k.store.NotStored(store.OverrideFile(all))
 	if unsaved != nil && !slices.ContainsFunc(result.Warnings, nodepolicy.SaysNotStored) {

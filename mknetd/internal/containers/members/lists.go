@@ -14,6 +14,7 @@ import (
 	nodepolicy "mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/policy/lists"
 	"mknet/mknetd/internal/policy/policydir"
+	"mknet/mknetd/internal/quote"
 	"mknet/spec/api"
 	"mknet/spec/privdir"
 )
@@ -33,9 +34,15 @@ func (k *Keeper) noteNetworkLocked(m *wanted.Member) {
 	}
 }
 
-// StartWarning logs and returns the lines for a starting member if its network differs from its list file.
+// StartWarning returns the lines for a starting member if its network has another list than its user may expect.
+// m must still have the engine's options.
 func (k *Keeper) StartWarning(m wanted.Member) string {
-	drift := networkfile.Check(NetworkOf(&m))
+	n, inherited := k.store.WithList(NetworkOf(&m))
+	if inherited && n.Options[wanted.OptionAllow] == "" {
+		return fmt.Sprintf("mknet: the network %[1]s allows no site, because an earlier one with its name had a list. "+
+			"To end that: mknetd policy remove --network %[1]s", quote.Word(n.Name))
+	}
+	drift := networkfile.Check(n)
 	if drift == nil {
 		return ""
 	}
@@ -113,8 +120,9 @@ func (k *Keeper) ChangeList(ctx context.Context, n wanted.NamedNetwork, change l
 	reply.Result = policydir.Unchanged
 	if !maps.Equal(n.Options, next.Options) {
 		reply.Result = policydir.Changed
-		err = k.withdrawLocked(ctx, n, next)
-		err = errors.Join(err, k.store.SaveList(next, change.OnlyCloses()))
+		warnings, failed := k.withdrawLocked(ctx, n, next, change.Action == api.ListRevoke)
+		reply.Warnings = append(reply.Warnings, warnings...)
+		err = errors.Join(failed, k.store.SaveList(next, change.OnlyCloses()))
 	}
 	if cause := k.store.NotStored(n.Key + store.ListSuffix); cause != nil {
 		reply.Warnings = append(reply.Warnings, nodepolicy.NotStored(cause))

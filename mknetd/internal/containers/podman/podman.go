@@ -132,7 +132,7 @@ func (s *Protocol) podmanSetup(ctx context.Context, call pluginCall[podmanContai
 	if err := s.FinishTeardowns(ctx); err != nil {
 		return nil, err
 	}
-	ep, m, err := s.Members.Join(ctx, m)
+	ep, _, err := s.Members.Join(ctx, m)
 	if err != nil {
 		return nil, err
 	}

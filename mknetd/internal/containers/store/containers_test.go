@@ -26,7 +26,10 @@ func TestWhatANewNetworkInherits(t *testing.T) {
 	s.Bequeath(first)
 	want(named("docker-2", nil), closed)
 	want(named("docker-2", map[string]string{"learn": "true"}), whole)
-	want(named("docker-2", map[string]string{"audit": "true", "allow": "own.test"}), "map[allow:own.test deny:x.test]")
+	want(named("docker-2", map[string]string{"audit": "true", "allow": "db.test, revoked.test"}), whole)
+	withFile := named("docker-2", map[string]string{"audit": "true", "allow": "own.test"})
+	withFile.Net.ListFile = "/srv/ci.allowlist"
+	want(withFile, "map[allow:own.test deny:x.test]")
 	want(named("docker-2", map[string]string{"allow": "own.test"}), "map[allow:own.test]")
 
 	t.Log("a network that has inherited under release 0.7 keeps its entries")

@@ -30,6 +30,10 @@ func (n NamedNetwork) Inheriting(b Bequest) NamedNetwork {
 	n.Edits = b.Edits
 	if ModeOf(n.Original) != api.ListLearn && b.Heirs != nil && !slices.Contains(b.Heirs, n.Key) {
 		n.Edits = lists.Edits{Part: lists.Part{Mode: api.ListEnforce, Entries: allowlist.Set{Denials: b.Entries.Denials}}}
+		if own, _ := n.List(); n.Net.ListFile == "" { // an entry of its options may have been revoked
+			n.Edits.Revoked = own.Entries.Minus(own.Entries.CoveredBy(b.Entries))
+			n.Edits.Revoked.Denials = nil
+		}
 	}
 	l, _ := n.List()
 	n.Options = optionsOf(l)

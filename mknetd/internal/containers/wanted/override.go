@@ -52,13 +52,13 @@ func (o Override) RightsOf(m *Member, all []*Member) (Rights, error) {
 }
 
 // Following returns the edits after a change of a network's list, if the container has that network.
-func (o Override) Following(network string, before, after lists.List) (_ Override, differs bool) {
+func (o Override) Following(network string, c lists.NetworkChange) (_ Override, differs bool) {
 	if _, isMember := o.Edits[network]; !isMember {
 		return o, false
 	}
 	o.Edits = maps.Clone(o.Edits)
 	for link, edits := range o.Edits {
-		o.Edits[link] = edits.Following(before, after)
+		o.Edits[link] = edits.Following(c)
 		differs = differs || !edits.Equal(o.Edits[link])
 	}
 	return o, differs

@@ -24,6 +24,9 @@ func (m *Member) CheckOptions(
 ) (_ allowlist.Set, warnings []string, _ error) {
 	in, unread, err := m.readOptions(o, options)
 	warnings = append(in.Warnings, lists.StayClosed(in.Entries, in.Entries.Denials)...)
+	if !m.HasList() && !m.Net.Internal && in.Entries.Denials.NameHost() {
+		err = lists.ErrOpenHost
+	}
 	return in.Entries, warnings, errors.Join(unread, err, m.checkModes())
 }
 

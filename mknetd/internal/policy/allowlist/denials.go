@@ -131,6 +131,11 @@ func (d Denials) HasHostPort(port uint16) bool {
 	return slices.ContainsFunc(hostPeers, func(peer policy.Peer) bool { return d.Has(Need{peer, policy.TCP, port}) })
 }
 
+// NameHost reports whether a denial is for localhost.
+func (d Denials) NameHost() bool {
+	return slices.ContainsFunc(d, func(g Grant) bool { return slices.Contains(hostPeers, g.Peer) })
+}
+
 var hostPeers = []policy.Peer{
 	{Domain: "localhost"},
 	{CIDR: netip.MustParsePrefix("127.0.0.1/32")},

@@ -54,6 +54,7 @@ var hostPart = lazyre.New(`^(\[[^\]]*\]|[[:xdigit:]]*:[[:xdigit:]]*:[[:xdigit:]:
 // parseEntry reads a word, and the further ports that have followed it.
 func parseEntry(word string, more []string) (e entry, err error) {
 	word, e.denies = strings.CutPrefix(word, DenialMark)
+	beginsWithDot := strings.HasPrefix(word, ".")
 	word, e.warning, err = fromURL(word)
 	if err != nil {
 		return e, err
@@ -67,7 +68,7 @@ func parseEntry(word string, more []string) (e entry, err error) {
 	}
 	e.doubt = doubtOfSymbols(host)
 	e.absolute = strings.HasSuffix(host, ".")
-	e.andBelow = len(host) > 1 && host[0] == '.' && !likeAddress.MatchString(host)
+	e.andBelow = beginsWithDot && len(host) > 1 && host[0] == '.' && !likeAddress.MatchString(host)
 	if e.andBelow {
 		e.peer, err = parsePeer("*" + host)
 	} else {

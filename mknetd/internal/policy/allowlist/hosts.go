@@ -2,6 +2,8 @@ package allowlist
 
 import (
 	"fmt"
+	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -73,6 +75,32 @@ func WithLookups(spec policy.SecurityGroupSpec, hosts *Hosts) policy.SecurityGro
 		}
 	}
 	return spec.Allowing(lookups...)
+}
+
+// InHosts returns the same denials for the addresses that a hosts file gives to denied names, because a program
+// that reads the file needs no lookup. If another site has such an address too, it only warns.
+func (d Denials) InHosts(hosts *Hosts) (_ Denials, warnings []string) {
+	if hosts == nil || !HasNames(d.Rules()) {
+		return nil, nil
+	}
+	file := hosts.index()
+	denied := map[string][]netip.Addr{}
+	ofOthers := map[netip.Addr]bool{}
+	for _, name := range file.reachable["*"] {
+		isDenied := func(g Grant) bool { return g.Peer.Domain != "" && g.includesPeer(DenialOf(name)) }
+		if slices.ContainsFunc(d, isDenied) {
+			denied[name] = []netip.Addr{file.addresses[name]}
+		} else if strings.Contains(name, ".") { // else it is a short name for the same site
+			ofOthers[file.addresses[name]] = true
+		}
+	}
+	for i, name := range slices.Sorted(maps.Keys(denied)) {
+		if a := file.addresses[name]; ofOthers[a] || i >= maxHosts {
+			delete(denied, name)
+			warnings = append(warnings, fmt.Sprintf("a hosts file gives %s the address %s, which stays open until you deny it", name, a))
+		}
+	}
+	return d.At(denied), fewWarnings(warnings)
 }
 
 // FromHosts returns the names to which a policy gives the same address as a hosts file.

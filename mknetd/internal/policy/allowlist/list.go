@@ -141,7 +141,9 @@ func (l *List) addOne(o Options, it item, e entry) error {
 		}
 		return nil
 	}
-	if e.isLoneLabel() && !e.andBelow && o.Cluster == nil {
+	if e.isLoneLabel() && e.andBelow {
+		l.warn(".%s opens every name of that top-level domain", e.peer.Domain)
+	} else if e.isLoneLabel() && o.Cluster == nil {
 		l.warn("%s is taken as a whole domain name: it gets no search domain, and stands for no set of sites",
 			e.peer.Domain)
 	} else if e.warning != "" {

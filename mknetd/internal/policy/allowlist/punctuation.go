@@ -1,6 +1,7 @@
 package allowlist
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -30,8 +31,8 @@ var (
 	// verdict matches the words of a table's column. On a line of its own, such a word is a name.
 	verdict = lazyre.New(`(?i)^(((dis)?allow|den[yi]|(un)?block|reject|drop|ban+|forbid+|permit+|exclud|` +
 		`disabl|revok|remov|expir|inactiv)(e|e?d|en)?|true|false|yes|no|off)\.?$`)
-	// tableHeading matches a line that names several columns, among them one with names.
-	tableHeading = lazyre.New(`(?i)^([\w "]+[,;])*[ "]*(domain|fqdn|hostname|url)s?[ "]*([,;][\w "]+)*$`)
+	// nameColumn matches the heading of a table's column with names.
+	nameColumn = lazyre.New(`(?i)^(domain|fqdn|host|site|url|destination|name)[_-]?(name)?s?$`)
 	// marked matches "-name", "_name_", and words such as "--", "::" and "*/".
 	marked = lazyre.New(`^-|^_.*_$|^[_:]+$|^\*/+$`)
 )
@@ -67,10 +68,23 @@ func doubtLine(line string, items []item) {
 	case len(items) == 0 || items[0].doubt != nil:
 	case len(items) > 1 && slices.ContainsFunc(items, isVerdict):
 		items[0].doubt = errVerdict
-	case len(items) > 1 && tableHeading.MatchString(line):
-		items[0].doubt = errColumn
 	case hasLoneQuote(line):
 		items[0].doubt = errQuote
+	}
+}
+
+// doubtHeading marks the first line of a text if it names the columns of a table.
+func doubtHeading(items []item) {
+	end := slices.IndexFunc(items, func(it item) bool { return it.line != items[0].line })
+	isName := func(it item) bool { return !plainWord.MatchString(it.words[0]) }
+	isHeading := func(it item) bool { return nameColumn.MatchString(it.words[0]) }
+	if end < 2 || slices.ContainsFunc(items[:end], isName) || !slices.ContainsFunc(items[:end], isHeading) {
+		return
+	}
+	for i := end + 1; i < len(items); i++ {
+		if items[i].line == items[i-1].line && isName(items[i]) != isName(items[i-1]) {
+			items[0].doubt = cmp.Or(items[0].doubt, errColumn)
+		}
 	}
 }
 

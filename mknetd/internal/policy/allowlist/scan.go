@@ -70,9 +70,11 @@ func scan(texts []string, maxEntries int) (_ []item, cleaned bool, _ error) {
 			return nil, false, fmt.Errorf("%q: the shell has split a comment into words: pass the list with -f", text)
 		}
 		s.cleaned = s.cleaned || hasMarks(text)
+		first := len(s.items)
 		if err := s.scanText(plainText(text)); err != nil {
 			return nil, false, err
 		}
+		doubtHeading(s.items[first:])
 	}
 	if s.bullets["+"] && s.bullets["-"] {
 		return nil, false, errors.New("lines begin with both '+' and '-', as in a diff: keep only the entries to allow")

@@ -54,19 +54,6 @@ func (s Set) Common(held Set) Set {
 	return common
 }
 
-// Within returns the rules and ports of localhost that Minus would take from the set.
-func (s Set) Within(other Set) Set {
-	shared := Set{HostPorts: withoutPorts(s.HostPorts, withoutPorts(s.HostPorts, other.HostPorts))}
-	cuts := bySite(other.Rules)
-	for _, g := range Grants(s.Rules...) {
-		g.Ports = subtractPorts(g.Ports, g.portsWithout(cuts[g.site()]))
-		if len(g.Ports) > 0 {
-			shared.Rules = append(shared.Rules, g.rule())
-		}
-	}
-	return shared
-}
-
 // Beyond returns the entries that held lacks. A name below a wildcard counts, so that it outlasts the wildcard.
 func (s Set) Beyond(held Set) Set {
 	byPeer := map[policy.Peer][]Grant{}

@@ -48,14 +48,16 @@ func WithDenials(tier policy.Rules, denials []policy.GroupEgress, servers []neti
 // LookupPath names the last rule of WithDenials in flow records and traces.
 const LookupPath = "lookups"
 
-// reachesDNS reports whether the rules allow a known DNS server, or name port 53 itself. All ports of just any
-// peer are no right to DNS: the denial would then open a way out.
+// reachesDNS reports whether the rules allow a known DNS server, or name port 53 of a public address.
+// Any other peer is no right to DNS: the denial would then open a way out.
 func reachesDNS(tier policy.Rules, servers []netip.Addr) bool {
+	isGlobal := func(p netip.Prefix) bool { return p.Addr().IsGlobalUnicast() && !p.Addr().IsPrivate() }
 	hasDNS := func(p policy.PortRange) bool { return p.From <= dnsPort.From && dnsPort.To <= p.To }
 	return tier.Default == policy.Pass || slices.ContainsFunc(tier.List, func(r policy.Rule) bool {
 		hasProtocol := r.Protocol == policy.AnyProtocol || r.Protocol == policy.UDP
 		hasPort := len(r.Ports) == 0 || slices.ContainsFunc(r.Ports, hasDNS)
-		isServer := slices.Contains(r.Ports, dnsPort) || r.HasAddress(publicDNS) || slices.ContainsFunc(servers, r.HasAddress)
+		isPublic := slices.Contains(r.Ports, dnsPort) && slices.ContainsFunc(slices.Concat(r.CIDRs, r.CIDRs6), isGlobal)
+		isServer := isPublic || r.HasAddress(publicDNS) || slices.ContainsFunc(servers, r.HasAddress)
 		return hasProtocol && hasPort && isServer
 	})
 }

@@ -27,7 +27,7 @@ type Rights struct {
 	Ports    api.LocalPorts    // that a relay must open
 	Warnings []string
 
-	written allowlist.Denials // without the exception for a child's gateway
+	written allowlist.Denials // as the list has them
 }
 
 // AllowsAll reports whether a mode lets the workload reach every site that is not denied.
@@ -37,6 +37,11 @@ func AllowsAll(mode string) bool { return mode == api.ListLearn || mode == api.L
 func Compile(l List, at Place) Rights {
 	sum := l.sum()
 	r := Rights{Mode: sum.mode(), Denials: sum.Entries.Denials, Ports: sum.ports(), written: sum.Entries.Denials}
+	extra := allowlist.NewHosts(l.Container.Hosts)
+	if r.Mode == "" {
+		r.denyAddresses(extra)
+		r.denyAddresses(at.Hosts)
+	}
 	if l.AddsToNothing() {
 		return r
 	}
@@ -51,11 +56,11 @@ func Compile(l List, at Place) Rights {
 	if r.Mode == api.ListLearn {
 		entries = append(entries, allowlist.EveryName())
 	}
-	extra := allowlist.NewHosts(l.Container.Hosts)
 	// The warnings about --add-host are about names that DNS resolves.
 	r.Spec.Egress, _ = allowlist.WithHosts(r.Spec.Egress, extra, nil)
 	entries, _ = allowlist.WithHosts(allowlist.Joined(entries), extra, r.Spec.Egress)
-	entries, r.Warnings = allowlist.WithHosts(entries, at.Hosts, r.Spec.Egress)
+	entries, warnings := allowlist.WithHosts(entries, at.Hosts, r.Spec.Egress)
+	r.Warnings = append(r.Warnings, warnings...)
 	r.Spec = r.Spec.Allowing(entries...)
 	if sum.Mode == api.ListAudit {
 		r.Spec = allowlist.WithLookups(allowlist.WithLookups(r.Spec, extra), at.Hosts)
@@ -70,6 +75,13 @@ func Compile(l List, at Place) Rights {
 		r.Spec.EgressDefault = policy.Allow
 	}
 	return r
+}
+
+// denyAddresses closes the addresses that a hosts file has for denied names.
+func (r *Rights) denyAddresses(hosts *allowlist.Hosts) {
+	more, warnings := r.written.InHosts(hosts)
+	r.Denials = slices.Concat(r.Denials, more)
+	r.Warnings = append(r.Warnings, warnings...)
 }
 
 // PolicyText returns the Policy of a record. It has the denials too, so that a copy of it gives equal rights.
@@ -105,6 +117,10 @@ func (l List) sum() Part {
 	}
 	if l.AddsToNothing() {
 		sum.Entries.Rules = nil
+	}
+	networkLearns := l.Mode == api.ListLearn && l.Container.Neighbours != nil
+	if networkLearns && sum.Mode == "" && sum.mode() == api.ListAudit { // else it would learn no server names here
+		sum.Mode = api.ListLearn
 	}
 	return sum
 }

@@ -129,13 +129,24 @@ func (l *List) confine(mode string) {
 	l.Operator.Mode = mode
 }
 
+// ErrOpenHost is the error for a denial of localhost without a list.
+var ErrOpenHost = errors.New("a denial of localhost closes only entries localhost:PORT. " +
+	"Without a list the host is open at its own addresses, so deny these")
+
 func (l *List) allow(c Change, before Part) error {
+	if before.mode() == "" && !c.Entries.Allows() && len(before.Entries.HostPorts) == 0 && c.Entries.Denials.NameHost() {
+		return ErrOpenHost
+	}
 	if before.mode() == "" && (c.Entries.Allows() || c.Policy != nil) {
 		l.confine(api.ListEnforce)
 	}
 	own := &l.Operator
-	lasting := List{Part: l.Part, Operator: *own} // a network may lose its entries
-	own.Entries = own.Entries.Plus(c.Entries.Beyond(lasting.Held()))
+	lasting := List{Part: l.Part, Operator: *own} // a network may lose its denials
+	added := c.Entries.Beyond(lasting.Held())
+	ofNetworks := added.Minus(added.Beyond(List{Networks: l.Networks}.Held()))
+	ofNetworks.Denials = nil
+	own.Entries = own.Entries.Plus(added.Minus(ofNetworks))
+	own.Shared.Entries = own.Shared.Entries.Plus(ofNetworks)
 	if rules := (allowlist.Set{Rules: c.Policy.Spec().Egress}).Beyond(before.held()).Rules; len(rules) > 0 {
 		own.Policy = new(Document(own.Policy.Spec().Allowing(rules...)))
 	}
@@ -194,7 +205,7 @@ func (l *List) remove(c Change, before Part) {
 	gone := c.Entries.Plus(allowlist.Set{Rules: c.Policy.Spec().Egress})
 	own.Part = own.minus(gone)
 	own.Learned = own.Learned.Minus(gone)
-	own.Withdrawn = own.Withdrawn.minus(gone)
+	own.Shared = own.Shared.minus(gone)
 	rest := l.Held()
 	rest.Rules = l.withNeighbours(policy.SecurityGroupSpec{Egress: rest.Rules}).Egress
 	own.Revoked = own.Revoked.Plus(c.Entries.Common(rest))

@@ -6,45 +6,64 @@ import (
 	"mknet/spec/policy"
 )
 
-// Following returns a container's edits after a change of its network's list. The edits may have copies of the
-// network's entries and mode, as after `policy show | policy set`. These must keep nothing open that the network closes.
-func (e Edits) Following(before, after List) Edits {
-	was := before.sum()
-	now := after.sum()
-	if now.mode() == "" {
+// NetworkChange is an edit of the list of a container's network.
+type NetworkChange struct {
+	Before, After List
+	Revokes       bool
+}
+
+// Following returns a container's edits after a change of its network. After `policy set`, they may have copies of
+// the network's entries and mode, which must keep nothing open. A revoke also closes the entries of `policy allow`.
+func (e Edits) Following(c NetworkChange) Edits {
+	was := c.Before.sum()
+	now := c.After.sum()
+	if now.mode() == "" || (!e.Replaces && !c.Revokes) {
 		return e
 	}
 	if AllowsAll(was.mode()) && !AllowsAll(now.mode()) && e.Policy.Spec().EgressDefault == policy.Audit {
 		e.Part = e.minus(allowlist.Set{Rules: []policy.GroupEgress{allowlist.EveryName()}})
 		e.Policy = e.Policy.plus(&Document{EgressDefault: policy.Reject})
-		e.Withdrawn.Entries = e.Withdrawn.Entries.Plus(allowlist.Set{Rules: now.Entries.Beyond(was.Entries).Rules})
+		e = e.sharing(e.held().Fixed()) // both modes bring all names from /etc/hosts
+		e.Shared.Entries = e.Shared.Entries.Plus(allowlist.Set{Rules: now.Entries.Beyond(was.Entries).Rules})
 	}
-	lost := was.Entries.Minus(now.Entries)
+	lost := was.Entries.Beyond(now.Entries)
 	lost.Denials = nil
-	return e.withdrawing(lost)
+	return e.sharing(lost.Plus(e.held().Fixed().CoveredBy(lost))) // a wildcard has brought names from /etc/hosts
 }
 
-// withdrawing moves some entries to Withdrawn.
-func (e Edits) withdrawing(lost allowlist.Set) Edits {
-	taken := e.plus(Part{Entries: e.Learned}).within(lost)
-	if taken.IsZero() {
+// sharing moves some entries to Shared.
+func (e Edits) sharing(entries allowlist.Set) Edits {
+	moved := e.plus(Part{Entries: e.Learned}).narrowed(allowlist.Set.Within, entries)
+	if moved.IsZero() {
 		return e
 	}
 	wasConfined := e.Replaces && !e.KeepsEgress && e.mode() != ""
-	e.Part = e.minus(lost)
-	e.Learned = e.Learned.Minus(lost)
-	e.Withdrawn = e.Withdrawn.minus(taken.held()).plus(taken)
+	e.Part = e.minus(entries)
+	e.Learned = e.Learned.Minus(entries)
+	e.Shared = e.Shared.minus(moved.held()).plus(moved)
 	if wasConfined && e.mode() == "" { // without its last rule, a policy allows all
 		e.Mode = api.ListEnforce
 	}
 	return e
 }
 
-// within returns the entries and egress rules that minus would take.
-func (p Part) within(other allowlist.Set) Part {
-	shared := Part{Entries: p.Entries.Within(other)}
-	if rules := (allowlist.Set{Rules: p.Policy.Spec().Egress}).Within(other).Rules; len(rules) > 0 {
-		shared.Policy = new(Document(policy.SecurityGroupSpec{}.Allowing(rules...)))
+// shared returns what both Shared and the other parts allow. Either side may have the narrower entry.
+func (l List) shared() Part {
+	own := l.Operator.Shared
+	if own.IsZero() || l.Base().AddsToNothing() {
+		return own
 	}
-	return shared
+	others := l.Base().Held()
+	both := own.narrowed(allowlist.Set.CoveredBy, others)
+	narrower := others.CoveredBy(own.held()).Minus(both.held().Plus(own.held().Fixed()).Plus(l.Operator.Revoked))
+	return both.plus(Part{Entries: narrower})
+}
+
+// narrowed applies a method of Set to the entries and to the egress rules.
+func (p Part) narrowed(method func(s, other allowlist.Set) allowlist.Set, other allowlist.Set) Part {
+	rest := Part{Entries: method(p.Entries, other)}
+	if rules := method(allowlist.Set{Rules: p.Policy.Spec().Egress}, other).Rules; len(rules) > 0 {
+		rest.Policy = new(Document(policy.SecurityGroupSpec{}.Allowing(rules...)))
+	}
+	return rest
 }

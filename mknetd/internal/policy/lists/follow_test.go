@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/spec/api"
 )
 
@@ -24,8 +25,21 @@ func TestEditsFollowTheirNetwork(t *testing.T) {
 		"set a.test !x.test; net allow !x.test; net remove":  "!x.test a.test enforce",
 		"net set a.test; net learn; copy; net enforce":       "a.test enforce",
 		"net set a.test; net audit; audit; net enforce":      "a.test audit",
+
+		"copy; net set *.test":                                       "a.test enforce",
+		"copy; net set *.test; net set c.test":                       " enforce",
+		"net set a.test/private; copy; net set a.test":               "a.test enforce",
+		"net set a.test/tcp; copy; net set a.test":                   "a.test enforce",
+		"net set *.corp.test; copy; net set x.corp.test":             "x.corp.test enforce",
+		"net set; allow c.test; net allow c.test; net set":           "c.test enforce",
+		"net set; allow c.test; net allow c.test; net revoke c.test": " enforce",
+		"net set; net learn; copy; net audit; net enforce":           " enforce",
+		"allow a.test; net set":                                      " enforce",
+		"net set *; allow c.test; net revoke *":                      "c.test enforce",
+		"net set *.test; copy; net set a.test; revoke a.test":        " enforce",
 	} {
 		network := started(t, "a.test b.test:80-82 localhost:80")
+		at := Place{Hosts: allowlist.NewHosts("192.0.2.7 h.corp.test")}
 		var l List
 		for step := range strings.SplitSeq(steps, "; ") {
 			l = joined(l, network)
@@ -33,9 +47,9 @@ func TestEditsFollowTheirNetwork(t *testing.T) {
 			if edit, ofNetwork := strings.CutPrefix(step, "net "); ofNetwork {
 				before := network
 				network, _, err = edited(t, network, edit)
-				l.Operator = l.Operator.Following(before, network)
+				l.Operator = l.Operator.Following(NetworkChange{before, network, strings.HasPrefix(edit, "revoke")})
 			} else if step == "copy" {
-				l, _, err = l.Edit(Change{Action: api.ListSet, Policy: new(Document(Compile(l, Place{}).Spec))})
+				l, _, err = l.Edit(Change{Action: api.ListSet, Policy: new(Document(Compile(l, at).Spec))})
 			} else {
 				l, _, err = edited(t, l, step)
 			}
@@ -44,7 +58,7 @@ func TestEditsFollowTheirNetwork(t *testing.T) {
 			}
 		}
 		l = throughRecord(t, joined(l, network))
-		if got := words(l) + " " + l.ActiveMode(); got != want {
+		if got := words(l) + " " + l.ActiveMode() + string(l.Describe().Policy); got != want {
 			t.Errorf("%s: got %q, want %q", steps, got, want)
 		}
 	}
@@ -53,7 +67,16 @@ func TestEditsFollowTheirNetwork(t *testing.T) {
 func joined(container, network List) List {
 	container.Mode = network.ActiveMode()
 	container.Networks = []Part{{Name: "shop", Entries: network.Held()}}
+	container.Container.Neighbours = &Document{}
 	return container
+}
+
+func TestCopiedPolicyGoesOnLearning(t *testing.T) {
+	l := joined(List{}, List{Part: Part{Mode: api.ListLearn}})
+	l, _, err := l.Edit(Change{Action: api.ListSet, Policy: started(t, "egressDefault: audit").Policy})
+	if err != nil || l.ActiveMode() != api.ListLearn {
+		t.Errorf("got the mode %q, %v", l.ActiveMode(), err)
+	}
 }
 
 func TestWithdrawingTheLastRuleOpensNothing(t *testing.T) {
@@ -61,7 +84,7 @@ func TestWithdrawingTheLastRuleOpensNothing(t *testing.T) {
 	after := started(t, "b.test")
 	own := started(t, "egress: [{to: [{domain: a.test}], protocol: tls, ports: [{port: 443}]}]").Policy
 	l, _, err := joined(List{}, before).Edit(Change{Action: api.ListSet, Policy: own})
-	l.Operator = l.Operator.Following(before, after)
+	l.Operator = l.Operator.Following(NetworkChange{Before: before, After: after})
 	if got := Compile(joined(l, after), Place{}).PolicyText(); err != nil || got != `{"egressDefault":"reject"}` {
 		t.Errorf("got %s, %v", got, err)
 	}

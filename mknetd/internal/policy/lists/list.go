@@ -42,7 +42,7 @@ type Edits struct {
 	Revoked allowlist.Set `json:"revoked,omitzero"` // from the other parts, also if these get an entry later
 	Since   time.Time     `json:"since,omitzero"`   // earlier flows do not count for learning
 
-	Withdrawn Part `json:"withdrawn,omitzero"` // counts only while another part allows it too; see Following
+	Shared Part `json:"shared,omitzero"` // counts only while another part allows it too; see Following
 
 	// With Replaces, only the denials of the other parts count, and what the other fields keep.
 	Replaces        bool `json:"replaces,omitempty"`
@@ -69,7 +69,7 @@ func (e Edits) IsZero() bool { return e.Policy == nil && !e.Replaces && !e.isLis
 func (e Edits) hasNeighbours() bool { return !e.Replaces || e.KeepsNeighbours }
 
 func (e Edits) isList() bool {
-	return e.Part.isList() || !e.Learned.IsZero() || !e.Revoked.IsZero() || !e.Withdrawn.IsZero()
+	return e.Part.isList() || !e.Learned.IsZero() || !e.Revoked.IsZero() || !e.Shared.IsZero()
 }
 
 // IsZero reports whether the workload has no policy of its own.
@@ -93,10 +93,7 @@ func (l List) parts() []Part {
 	for i, p := range all {
 		all[i] = l.Operator.over(p)
 	}
-	own := l.Operator.Part
-	if !l.Operator.Withdrawn.IsZero() {
-		own = own.plus(l.Operator.Withdrawn.within(l.Base().Held()))
-	}
+	own := l.Operator.plus(l.shared())
 	own.Name = "operator"
 	return append(all, own, Part{Name: "learning", Entries: l.Operator.Learned})
 }

@@ -188,6 +188,16 @@ func TestDenialsOfLocalhost(t *testing.T) {
 	}
 }
 
+func TestDenialsWithoutAListCloseTheAddressesOfHostsFiles(t *testing.T) {
+	l, _, err := edited(t, List{}, "allow !.a.test !b.test:25 !c.test")
+	l.Container.Hosts = "192.0.2.1 x.a.test"
+	r := Compile(l, Place{Hosts: allowlist.NewHosts("192.0.2.2 b.test b\n192.0.2.3 c.test other.test")})
+	const want = "[*.a.test 192.0.2.1 192.0.2.2:25 a.test b.test:25 c.test] [a hosts file gives c.test"
+	if got := fmt.Sprint(r.Denials.Entries(), r.Warnings); err != nil || !strings.HasPrefix(got, want) {
+		t.Errorf("got %s, %v", got, err)
+	}
+}
+
 func TestDeniedRangeSparesTheRelayOfAChild(t *testing.T) {
 	gateway := netip.MustParseAddr("172.30.0.1")
 	denials := Compile(started(t, "localhost:80 !172.30.0.0/24"), Place{Gateway: gateway}).Denials
@@ -233,12 +243,12 @@ func TestWritersOfEntries(t *testing.T) {
 	}
 }
 
-func TestEditsOutlastTheSameOnesOfANetwork(t *testing.T) {
+func TestOnlyClosingEditsOutlastTheSameOnesOfANetwork(t *testing.T) {
 	l := List{Networks: []Part{{Name: "shop", Mode: api.ListEnforce, Entries: started(t, "a.test !b.test").Entries}}}
 	l, _, _ = edited(t, l, "allow a.test !b.test")
 	l, _, _ = edited(t, l, "enforce")
 	l.Networks = []Part{{Name: "shop", Mode: api.ListAudit}}
-	if got := words(l) + " " + l.ActiveMode(); got != "!b.test a.test enforce" {
+	if got := words(l) + " " + l.ActiveMode(); got != "!b.test enforce" {
 		t.Errorf("got %s", got)
 	}
 }
@@ -334,6 +344,10 @@ func TestDoubtfulFiles(t *testing.T) {
 		"\"a.test,\nb.test\"\n":                      "read as: a.test, b.test",
 		"a.test\"\nb.test\n":                         "read as: a.test, b.test",
 		"ok.test\nwww.example .org\n":                "line 2",
+		"host,last-seen\nbad.test,never\n":           "line 1",
+		"db, url\nok.test\n":                         "db:443 ok.test url:443",
+		"ok.test\nhttps://.a.test\n":                 "line 2",
+		"example\n.com\n":                            "top-level domain",
 		"ok.test\n.*.org\n":                          "line 2",
 		"ok.test\n.\n":                               "line 2",
 		"deny:\n- a.test\negressDefault: audit\n":    "!a.test []",

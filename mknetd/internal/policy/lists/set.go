@@ -63,7 +63,7 @@ func (e Edits) replacedBy(c Change, keepsPorts bool) Edits {
 	return Edits{
 		Part:       e.outlasting(keepsPorts).plus(Part{Entries: c.Entries, Policy: c.Policy}),
 		Revoked:    Part{Entries: e.Revoked}.outlasting(keepsPorts).Entries,
-		Withdrawn:  e.Withdrawn.outlasting(keepsPorts),
+		Shared:     e.Shared.outlasting(keepsPorts),
 		Replaces:   true,
 		KeepsPorts: keepsPorts && (e.KeepsPorts || !e.Replaces),
 	}

@@ -89,7 +89,7 @@ func enforcedNetworkComesBack(t *testing.T, engine string) {
 	downAndUp("-o learn=true")
 	h.sh(t, "$E exec app"+curl+"https://example.org; mknetd policy enforce --network jobs")
 	for options, sites := range map[string]string{
-		"-o learn=true": "org", "-o audit=true -o allow=example.com": "com", "": "",
+		"-o learn=true": "org", "-o audit=true": "", "": "",
 	} {
 		h.Kill(t)
 		h.Start(t)

@@ -37,25 +37,30 @@ func denialWithoutAList(t *testing.T, engine string) {
 	h := newHost(t, engine)
 	port := serveHostPort(t)
 	h.sh(t, `$E network create -d mknet -o deny=example.com first; $E network create -d mknet second
-		$E run -d --name a --network first -p 8080:80 --add-host host.docker.internal:host-gateway`+webServer+`
-		$E run -d --name b --network second`+webServer+`
-		$E run -d --name c --network second`+webServer)
-	h.wantSites(t, "a", "net org")
-	h.sh(t, "$E exec a"+curl+"http://host.docker.internal:"+port, "the host")
+		$E run -d --name box-a --network first -p 8080:80 --add-host host.docker.internal:host-gateway`+webServer+`
+		$E run -d --name box-b --network second`+webServer+`
+		$E run -d --name box-c --network second`+webServer)
+	h.wantSites(t, "box-a", "net org")
+	h.sh(t, "$E exec box-a"+curl+"http://host.docker.internal:"+port, "the host")
 	h.sh(t, curl+"--retry 9 --retry-all-errors http://127.0.0.1:8080")
+	h.fails(t, "$E network create -d mknet -o deny=localhost third", "the host is open")
+	h.fails(t, "mknetd policy deny box-a localhost:"+port, "the host is open")
+	h.sh(t, "$E network create bridged; $E run -d --name both --network bridged"+webServer+`
+		$E network connect second both; mknetd policy deny both example.com`, "NOT confined")
+	h.sh(t, "$E rm -f both")
 	for _, form := range []string{"", "-o list", "-o json", "-o yaml"} {
 		h.sh(t, "mknetd policy show --network first "+form+" | mknetd policy set --network second -f -")
-		h.wantSites(t, "b", "net org")
+		h.wantSites(t, "box-b", "net org")
 		h.sh(t, "mknetd policy revoke --network second --deny example.com")
 	}
-	h.sh(t, "mknetd policy deny b example.org; $E restart -t 0 b; $E exec c"+curl+"--retry 9 --retry-all-errors http://b")
-	h.wantSites(t, "b", "com net")
-	h.wantSites(t, "c", "com net org")
+	h.sh(t, "mknetd policy deny box-b example.org; $E restart -t 0 box-b; $E exec box-c"+curl+"--retry 9 --retry-all-errors http://box-b")
+	h.wantSites(t, "box-b", "com net")
+	h.wantSites(t, "box-c", "com net org")
 	h.sh(t, "mknetd policy allow --network second example.org example.net")
-	h.wantSites(t, "b", "net")
+	h.wantSites(t, "box-b", "net")
 	h.fails(t, "mknetd policy show --network first | mknetd policy set --network second -f -", "would open all else")
 	h.sh(t, "mknetd policy show --network second -o json | mknetd policy set --network first -f -", "denials stay")
-	h.wantSites(t, "a", "net org")
+	h.wantSites(t, "box-a", "net org")
 }
 
 func TestDriftOfAListFileInDocker(t *testing.T) { driftOfAListFile(t, "docker") }
@@ -68,7 +73,7 @@ func driftOfAListFile(t *testing.T, engine string) {
 	h.sh(t, `cd /opt; echo example.org >jobs.allowlist; $E network create -d mknet -o list=$PWD/jobs.allowlist jobs
 		mknetd policy learn --network jobs; $E run --rm --network jobs box`+curl+`https://example.net
 		mknetd policy deny --network jobs example.com; mknetd policy enforce --network jobs
-		cat jobs.allowlist`, "example.org\n!example.com\nexample.net\n")
+		cat jobs.allowlist`, "example.org\n!example.com\nexample.net")
 	const silent = "mknetd doctor --check docker; ! " + start + " 2>&1 | grep allowlist"
 	h.sh(t, silent)
 
