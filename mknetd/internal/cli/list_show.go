@@ -74,7 +74,7 @@ func (p *Program) showOwn(ctx context.Context, c *client.Client, ep endpoint.End
 		return err
 	}
 	ports := p.portLines(ctx, c, ep)
-	own := lists.WithoutLearning(lists.PolicyOf(ep), list)
+	own := lists.Shown(ep.Policy, list)
 	switch form {
 	case asList:
 		return p.printList(list, ports)
@@ -201,7 +201,7 @@ func (p *Program) showReplicas(
 			if err != nil {
 				return err
 			}
-			list[i].Policy = lists.WithoutLearning(lists.PolicyOf(ep), described)
+			list[i].Policy = lists.Shown(ep.Policy, described)
 		}
 		return p.print(form, list, nil)
 	}

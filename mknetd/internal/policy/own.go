@@ -211,6 +211,7 @@ func (m *Manager) checked(ep endpoint.Endpoint, r lists.Rights) (endpoint.Policy
 	}
 	own, err := spec.ParseOwn([]byte(text)) // as the enforcer will
 	if err == nil {
+		own.Spec, _ = lists.CutDeniedNames(own.Spec)
 		err = m.enforcer.CheckOwn(policydir.Subject(ep), own, string(denied))
 	}
 	if err != nil {

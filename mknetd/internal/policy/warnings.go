@@ -74,6 +74,7 @@ func (m *Manager) ceilingWarnings(next *spec.Set, touched map[spec.Key]bool) (wa
 		if touched[p.ACL.Key()] && strings.Contains(string(ep.Policy), `"address"`) && !seen[like] {
 			seen[like] = true
 			if own, err := spec.ParseOwn([]byte(ep.Policy)); err == nil {
+				own.Spec, _ = lists.CutDeniedNames(own.Spec)
 				warnings = append(warnings, aboveCeiling("the policy of "+ep.PodName(), own, p.ACL)...)
 			}
 		}

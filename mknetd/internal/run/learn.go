@@ -2,6 +2,7 @@ package run
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -20,7 +21,13 @@ func (j *job) printLearned(ctx context.Context, c *client.Client, outcome report
 	for _, port := range outcome.NeededPorts(j.allowed.filePorts...) {
 		fmt.Fprintf(j.Stdout, "# left out: a policy opens no port of the host, so keep --allow localhost:%d\n", port)
 	}
-	return j.PrintSuggestion(ctx, c, outcome.Flows, suggest.OptionsFor(outcome.Workload, j.allowed.fileSpec))
+	if denials := j.allowed.fileDenials.Entries(); len(denials) > 0 {
+		text, _ := json.Marshal(denials) // strings always fit
+		fmt.Fprintf(j.Stdout, "deny: %s\n", text)
+	}
+	options := suggest.OptionsFor(outcome.Workload, j.allowed.fileSpec)
+	options.Private = j.allowed.private
+	return j.PrintSuggestion(ctx, c, outcome.Flows, options)
 }
 
 // addLearned adds to the file of --learn-into. It also prints the entries if that fails, so that

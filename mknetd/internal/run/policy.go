@@ -59,9 +59,11 @@ type jobPolicy struct {
 	list   lists.List   // for mknetd
 	rights lists.Rights // without the effects of /etc/hosts
 
-	learnInto *listfile.File           // nil without --learn-into
-	fileSpec  policy.SecurityGroupSpec // the rules of -f, which a learned policy includes
-	filePorts []uint16                 // the ports of localhost in these files
+	learnInto   *listfile.File           // nil without --learn-into
+	fileSpec    policy.SecurityGroupSpec // the rules of -f, which a learned policy includes
+	filePorts   []uint16                 // the ports of localhost in these files
+	fileDenials allowlist.Denials        // and their denials
+	private     bool                     // --private
 }
 
 func (f policyFlags) learns() bool { return f.learn || f.learnInto != "" }
@@ -86,6 +88,7 @@ func (f policyFlags) addUp(open opener) (sum jobPolicy, err error) {
 	if err := f.check(); err != nil {
 		return sum, err
 	}
+	sum.private = f.private
 	err = sum.Add(allowlist.Options{Deny: true}, f.deny...)
 	if err := cmp.Or(err, subcmd.CheckNoFile(f.deny)); err != nil {
 		return sum, fmt.Errorf("--deny %w", err)

@@ -15,6 +15,7 @@ import (
 
 // addFiles reads the files of -f and --learn-into.
 func (s *jobPolicy) addFiles(o allowlist.Options, open opener, f policyFlags) error {
+	ofFlags := s.Entries
 	for _, path := range f.paths {
 		learnsInto := f.learnInto != "" && filepath.Clean(path) == filepath.Clean(f.learnInto) // so it may be missing
 		if path == "" || learnsInto {
@@ -37,6 +38,7 @@ func (s *jobPolicy) addFiles(o allowlist.Options, open opener, f policyFlags) er
 		}
 	}
 	s.fileSpec = s.Policy.Spec().Allowing(s.Entries.Rules...)
+	s.fileDenials = s.Entries.Beyond(ofFlags).Denials
 	s.filePorts = s.Entries.HostPorts
 	if f.learnInto == "" {
 		return nil

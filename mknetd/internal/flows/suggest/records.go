@@ -24,6 +24,8 @@ type Options struct {
 	ChecksNames bool
 	// Learns makes comments of the egress rules with a risk, see allowlist.Need.Risk.
 	Learns bool
+	// Private spares names with private addresses from that, because the user has agreed to them.
+	Private bool
 	// Host leads from the gateways of pods to the host's address on the egress. If a rule admits
 	// only the gateway, the host connects from that address, so a rule needs both.
 	Host map[netip.Addr]netip.Addr
@@ -45,6 +47,7 @@ type Result struct {
 func From(flows []api.Flow, o Options) Result {
 	r := read(flows, o)
 	r.rules.withholds = o.Learns
+	r.rules.private = o.Private
 	warnings := r.rules.doubts()
 	if o.WithDenied {
 		warnings = append(warnings, r.adviser.Hints()...)

@@ -23,6 +23,7 @@ type Policy struct {
 	sharers map[string]string // from a name to another one that has had its address in a flow
 
 	withholds bool // see Options.Learns
+	private   bool // see Options.Private
 }
 
 // lookupRule lets names resolve. It opens nothing, because the resolver gets all of port 53.
@@ -170,6 +171,9 @@ func (p *Policy) byRisk(direction string, peers []policy.Peer) map[string][]poli
 	all := map[string][]policy.Peer{}
 	for _, peer := range peers {
 		risk := allowlist.Need{Peer: peer}.Risk()
+		if p.private && peer.Private {
+			risk = ""
+		}
 		all[risk] = append(all[risk], peer)
 	}
 	return all

@@ -3,6 +3,7 @@ package enforcer
 import (
 	"net/netip"
 	"slices"
+	"strings"
 
 	"mknet/mknetd/internal/kernel/datapath/classifier"
 	"mknet/mknetd/internal/policy/kubepod"
@@ -34,6 +35,9 @@ func (e *Enforcer) ownLocked(ep Endpoint) (*policy.SecurityGroup, error) {
 func (e *Enforcer) withOwnLocked(
 	documents policy.Policies, own *policy.SecurityGroup, ep Endpoint, groups []string,
 ) *layers {
+	if ep.Denied != "" {
+		own = withoutNamesOf(own, ep.Denied)
+	}
 	if !lists.OnlyDenies(own.Spec) {
 		documents.Groups = append(documents.Groups, own)
 	}
@@ -44,6 +48,17 @@ func (e *Enforcer) withOwnLocked(
 		}
 	}
 	return l
+}
+
+// withoutNamesOf leaves out the rules by which a record's policy repeats its denied names.
+func withoutNamesOf(own *policy.SecurityGroup, denied string) *policy.SecurityGroup {
+	rest, names := lists.CutDeniedNames(own.Spec)
+	for _, name := range names {
+		if !strings.Contains(denied, `"`+name.Peer.Domain+`"`) { // a user of release 0.7 has written that rule
+			return own
+		}
+	}
+	return policy.Own(rest)
 }
 
 // withDenials puts denials before the egress rules of all groups. Those that this build cannot read deny everything.

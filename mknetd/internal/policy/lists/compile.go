@@ -84,15 +84,6 @@ func (r *Rights) denyAddresses(hosts *allowlist.Hosts) {
 	r.Warnings = append(r.Warnings, warnings...)
 }
 
-// PolicyText returns the Policy of a record. It has the denials too, so that a copy of it gives equal rights.
-func (r Rights) PolicyText() endpoint.Policy {
-	r.Spec.Deny = r.written.Entries()
-	if isBlank(r.Spec) && len(r.Spec.Deny) == 0 {
-		return ""
-	}
-	return Text(r.Spec)
-}
-
 // CheckLimits returns an error if no record could have the rights.
 func (r Rights) CheckLimits() error {
 	if size := max(len(Text(r.Spec)), len(r.DenialText())); size > endpoint.MaxPolicyBytes {

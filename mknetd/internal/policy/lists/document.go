@@ -3,40 +3,24 @@ package lists
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"slices"
 
-	"mknet/mknetd/internal/policy/allowlist"
 	"mknet/spec/policy"
 )
 
 // Document has the rules of a policy, which mknetd keeps as they are written. Its denials are entries of the list.
 type Document policy.SecurityGroupSpec
 
-// readPolicy returns the rules and the denials of an own policy.
-func readPolicy(text []byte) (Part, error) {
-	own, err := policy.ParseOwn(text)
-	if err != nil {
-		return Part{}, err
-	}
-	denied, err := allowlist.Parse(allowlist.Options{Deny: true}, own.Spec.Deny...)
-	if err != nil {
-		return Part{}, fmt.Errorf("deny: %w", err)
-	}
-	own.Spec.Deny = nil
-	return Part{Entries: denied.Set, Policy: (*Document)(&own.Spec)}, nil
-}
-
 // UnmarshalJSON checks the rules.
 func (d *Document) UnmarshalJSON(text []byte) error {
-	part, err := readPolicy(text)
+	own, err := policy.ParseOwn(text)
 	if err != nil {
 		return err
 	}
-	if !part.Entries.IsZero() {
+	if len(own.Spec.Deny) > 0 {
 		return errors.New(`the key deny does not work here: write a denial as the entry "!NAME" of the list`)
 	}
-	*d = *part.Policy
+	*d = Document(own.Spec)
 	return nil
 }
 

@@ -6,6 +6,7 @@
 //	follow.go   the effect of a network's change on the edits of its containers
 //	show.go     the entries with their writers
 //	file.go     the files of -f
+//	denials.go  how the text of a policy spells denials
 //	printed.go  the forms that only mknetd writes
 //	record.go   the list of an endpoint's record, also of one from before lists were stored
 //

@@ -198,6 +198,14 @@ func TestDenialsWithoutAListCloseTheAddressesOfHostsFiles(t *testing.T) {
 	}
 }
 
+// policy.ParseOwn of these releases refuses the key deny.
+func TestDeniedNamesStayReadableForOlderPrograms(t *testing.T) {
+	text := Compile(started(t, "*.a.test !.x.a.test"), Place{}).PolicyText()
+	if got := words(started(t, string(text))); strings.Contains(string(text), "deny") || got != "!*.x.a.test !x.a.test *.a.test" {
+		t.Errorf("%s is read as %s", text, got)
+	}
+}
+
 func TestDeniedRangeSparesTheRelayOfAChild(t *testing.T) {
 	gateway := netip.MustParseAddr("172.30.0.1")
 	denials := Compile(started(t, "localhost:80 !172.30.0.0/24"), Place{Gateway: gateway}).Denials

@@ -72,7 +72,7 @@ func describedEntries(d api.List) (allowlist.Set, error) {
 	}
 	entries, errEntries := allowlist.ReadWords(words)
 	allowed, errAllowed := allowlist.ReadWords(d.Allow)
-	denied, errDenied := allowlist.Parse(allowlist.Options{Deny: true}, d.Deny)
+	denied, errDenied := allowlist.Parse(allowlist.Options{Deny: true}, strings.ReplaceAll(d.Deny, ", ", "\n"))
 	learned, errLearned := allowlist.ReadWords(d.Needed)
 	if err := errors.Join(errEntries, errAllowed, errDenied, errLearned); err != nil {
 		return entries, err

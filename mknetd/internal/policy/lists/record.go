@@ -159,28 +159,16 @@ func ofPolicies(base, own endpoint.Policy) (l List, _ error) {
 	return l, errors.Join(errBase, errOwn)
 }
 
-// deadAddress is how release 0.6 has denied a name. No machine has it (RFC 6666).
-var deadAddress = netip.MustParseAddr("100::1")
-
 // PartOf returns a part with a policy, which may be empty.
-func PartOf(p endpoint.Policy) (part Part, _ error) {
+func PartOf(p endpoint.Policy) (Part, error) {
 	if p == "" {
-		return part, nil
+		return Part{}, nil
 	}
 	part, err := readPolicy([]byte(p))
-	if err != nil || part.OnlyDenies() {
-		return Part{Entries: part.Entries}, err
+	if part.OnlyDenies() {
+		part.Policy = nil
 	}
-	var dead allowlist.Set
-	for _, g := range allowlist.Grants(part.Policy.Egress...) {
-		if g.Peer.Address == deadAddress {
-			dead.Rules = append(dead.Rules, allowlist.Lookup(g.Peer.Domain).Rule())
-			dead.Denials = append(dead.Denials, allowlist.DenialOf(g.Peer.Domain))
-		}
-	}
-	part = part.minus(dead)
-	part.Entries = part.Entries.Plus(allowlist.Set{Denials: dead.Denials})
-	return part, nil
+	return part, err
 }
 
 // DenialText returns the Denied of a record.

@@ -53,19 +53,6 @@ func (l List) Describe() api.List {
 	return reply
 }
 
-// PolicyOf returns the own policy of a record with its denials, which a record of release 0.7 has only in its list.
-func PolicyOf(ep endpoint.Endpoint) endpoint.Policy {
-	l, err := Of(ep)
-	if err != nil || ep.Policy == "" || len(l.Held().Denials) == 0 {
-		return ep.Policy
-	}
-	own, err := policy.ParseOwn([]byte(ep.Policy))
-	if err != nil {
-		return ep.Policy
-	}
-	return Rights{Spec: own.Spec, written: l.Held().Denials}.PolicyText()
-}
-
 // RulesOf returns the policy that must stand above the entries in a file, if any. It has a default,
 // because a file without entries would leave egress open.
 func RulesOf(described api.List) endpoint.Policy {
@@ -76,16 +63,22 @@ func RulesOf(described api.List) endpoint.Policy {
 	return Text(part.Policy.rejecting().Spec())
 }
 
-// WithoutLearning returns the policy of a list without the rule that Compile adds for learning. A file with
-// that rule would open every site for good.
-func WithoutLearning(compiled endpoint.Policy, described api.List) endpoint.Policy {
+// Shown returns the Policy of a record for people, with all denials in the key deny. It leaves out the rule that
+// Compile adds for learning, because a file with that rule would open every site for good.
+func Shown(compiled endpoint.Policy, described api.List) endpoint.Policy {
 	own, err := policy.ParseOwn([]byte(compiled))
-	if err != nil || described.Mode != api.ListLearn {
+	if err != nil {
 		return compiled
 	}
-	entries, _ := allowlist.ReadWords(described.Allow) // Describe has written them
-	own.Spec.Egress = allowlist.Subtract(own.Spec.Egress, []policy.GroupEgress{allowlist.EveryName()})
-	return Text(own.Spec.Allowing(entries.Beyond(allowlist.Set{Rules: own.Spec.Egress}).Rules...))
+	spec, names := CutDeniedNames(own.Spec)
+	denied := strings.Fields(strings.ReplaceAll(described.Deny, ", ", " "))
+	spec.Deny = slices.Compact(slices.Sorted(slices.Values(append(denied, names.Entries()...))))
+	if described.Mode == api.ListLearn {
+		entries, _ := allowlist.ReadWords(described.Allow) // Describe has written them
+		spec.Egress = allowlist.Subtract(spec.Egress, []policy.GroupEgress{allowlist.EveryName()})
+		spec = spec.Allowing(entries.Beyond(allowlist.Set{Rules: spec.Egress}).Rules...)
+	}
+	return Text(spec)
 }
 
 // Text returns a policy as a record has it.
