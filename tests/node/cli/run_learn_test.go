@@ -32,8 +32,9 @@ func testLearning(t *testing.T, r runner) {
 	})
 	t.Run("a policy grows", func(t *testing.T) {
 		first, _ := r.want(t, 0, "--learn", "curl", "-sS", "https://n1.example.com")
-		edited := netlab.WriteFile(t, first+"n2.example.com # by hand\n")
+		edited := netlab.WriteFile(t, first+"n2.example.com # by hand\n!n4.example.com\n")
 		second, _ := r.want(t, 0, "--learn", "-f", edited, "curl", "-sS", "https://n3.example.com")
+		netlab.Contains(t, second, `deny: ["n4.example.com"]`)
 		r.want(t, 0, "--fail-on-denial", "-f", netlab.WriteFile(t, second), "curl", "-sS", "https://n[1-3].example.com")
 	})
 	t.Run("mistakes cost no job", func(t *testing.T) {
