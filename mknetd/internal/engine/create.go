@@ -210,7 +210,10 @@ func (e *Engine) buildOrUndo(
 
 // build makes all objects of the endpoint and records READY.
 func (e *Engine) build(ctx context.Context, ep endpoint.Endpoint, objects []kernel.Object) (endpoint.Endpoint, error) {
-	err := e.ensureAll(ctx, ep, objects)
+	err := e.host.UnpublishInherited(ctx, ep)
+	if err == nil {
+		err = e.ensureAll(ctx, ep, objects)
+	}
 	switch {
 	case errors.Is(err, links.ErrExists):
 		return ep, api.Errorf(api.AlreadyExists, "endpoint %s: %v", ep.Attachment, err)
@@ -240,6 +243,9 @@ func (e *Engine) undo(ctx context.Context, ep endpoint.Endpoint, ns *netns.Names
 	err := e.beginDelete(ep, endpoint.Process{}, "its ADD failed")
 	if err == nil {
 		err = e.removeObjects(ctx, ep, ns)
+	}
+	if err == nil {
+		err = e.removeRecord(ep)
 	}
 	if err != nil {
 		e.queue.AddAfter(ep.Generation, firstRetry)

@@ -20,6 +20,9 @@ const (
 	deferredEvery    = time.Second
 	deferredParallel = 8
 
+	// deferredCaller stands for the mk-cni that has queued a DEL.
+	deferredCaller = "deferred DEL"
+
 	// maxDeferred is how many DELs may wait. Above it, mknetd refuses new ADDs, so that
 	// an overloaded host can recover.
 	maxDeferred = 256
@@ -63,7 +66,7 @@ func (e *Engine) deferredDel(ctx context.Context, entry delqueue.Entry) error {
 		return err
 	}
 	req := entry.DeleteRequest()
-	_, err := e.Delete(ctx, req, nil, endpoint.Process{Comm: "deferred DEL"})
+	_, err := e.Delete(ctx, req, nil, endpoint.Process{Comm: deferredCaller})
 	switch api.CodeOf(err) {
 	case "", api.NotFound, api.StaleGeneration, api.StaleIdentity:
 		return nil

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"mknet/internal/traits"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/api"
 	"mknet/spec/crash"
@@ -31,6 +32,13 @@ const fewEndpoints = 16
 // returns a retryable error, and mknetd deletes the endpoint later.
 func (e *Engine) Delete(
 	ctx context.Context, req api.DeleteRequest, nsFile *os.File, peer endpoint.Process,
+) (api.DeleteReply, error) {
+	return e.deleteFor(ctx, req, nsFile, peer, "")
+}
+
+// deleteFor is Delete with a reason, which is empty for a DEL.
+func (e *Engine) deleteFor(
+	ctx context.Context, req api.DeleteRequest, nsFile *os.File, peer endpoint.Process, why string,
 ) (api.DeleteReply, error) {
 	ep, err := e.find(req.Selector, nsFile)
 	if api.CodeOf(err) == api.NotFound {
@@ -58,7 +66,7 @@ func (e *Engine) Delete(
 	if shim := e.activeCarrier(ctx, ep); ep.State == endpoint.Ready && shim != nil {
 		return api.DeleteReply{}, e.postponeLocked(ep, *shim, peer)
 	}
-	return e.deleteLocked(ctx, ep, peer, "")
+	return e.deleteLocked(ctx, ep, peer, why)
 }
 
 // deleteLocked is removeLocked for a caller that waits for a reply. After an error, reconcile tries again.
@@ -116,7 +124,23 @@ func (e *Engine) markAndRemoveLocked(ctx context.Context, ep endpoint.Endpoint, 
 		return err
 	}
 	defer unlockNS()
-	return e.removeObjects(ctx, ep, ns)
+	if err := e.removeObjects(ctx, ep, ns); err != nil {
+		return err
+	}
+	if mayLeavePorts(ep, by, why) {
+		if err := e.host.Unpublish(ctx, ep); err != nil {
+			return err
+		}
+	}
+	return e.removeRecord(ep)
+}
+
+// mayLeavePorts reports whether portmap may still have rules for an endpoint that this process deletes. A runtime
+// calls portmap's DEL before mk-cni's, and to read the rules can take longer than the rest of a DEL.
+func mayLeavePorts(ep endpoint.Endpoint, by endpoint.Process, why string) bool {
+	isRuntimesDel := (by.Comm == "mk-cni" || by.Comm == deferredCaller) && why == ""
+	needsNoPortmap := ep.NoDNAT || ep.Namespace.Owned || traits.Of(ep).PublishesPorts
+	return !needsNoPortmap && !isRuntimesDel
 }
 
 // beginDelete marks the record as DELETING, if it is not yet.
@@ -133,8 +157,7 @@ func (e *Engine) beginDelete(ep endpoint.Endpoint, by endpoint.Process, why stri
 	return nil
 }
 
-// removeObjects removes the kernel objects and the record. Lock the attachment and the
-// namespace first.
+// removeObjects removes the kernel objects. Lock the attachment and the namespace first.
 func (e *Engine) removeObjects(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace) error {
 	e.host.WatchFlows(ep)
 	if err := e.removeAll(ctx, ep, e.objects(ep, ns)); err != nil {
@@ -148,7 +171,7 @@ func (e *Engine) removeObjects(ctx context.Context, ep endpoint.Endpoint, ns *ne
 			return err
 		}
 	}
-	return e.removeRecord(ep)
+	return nil
 }
 
 // removeRecord ends an endpoint that has no objects. It frees the address, and a namespace that mknetd made.

@@ -28,7 +28,8 @@ func (e *Engine) GC(ctx context.Context, req api.GCRequest, peer endpoint.Proces
 			reply.Errors = append(reply.Errors, "some endpoints were not checked: "+err.Error())
 			break
 		}
-		done, err := e.Delete(ctx, api.DeleteRequest{Selector: api.Selector{Generation: ep.Generation}}, nil, peer)
+		del := api.DeleteRequest{Selector: api.Selector{Generation: ep.Generation}}
+		done, err := e.deleteFor(ctx, del, nil, peer, "GC")
 		switch {
 		case err != nil:
 			reply.Errors = append(reply.Errors, err.Error())

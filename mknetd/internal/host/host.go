@@ -4,7 +4,7 @@
 //	pools.go    finds foreign routes into the pools; subnets.go has the routing rules of pools
 //	rules.go    the shared firewall rules, and forwarding; ipv6.go adds IPv6
 //	ports.go    the ports that NAT must leave free, because the host serves or publishes them
-//	forwards.go the ports that mknetd publishes itself
+//	forwards.go the ports that mknetd publishes itself; stale_ports.go removes those that portmap has left
 //	quotas.go   divides conntrack among the endpoints
 package host
 

@@ -47,6 +47,13 @@ func (s *Shared) overlapOf(pools ...netip.Prefix) error {
 	return nil
 }
 
+// isOverlapped reports whether another network of the host uses a part of a pool.
+func (s *Shared) isOverlapped(pool netip.Prefix) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.ContainsFunc(s.overlaps, func(o links.Overlap) bool { return o.Prefix == pool })
+}
+
 // openPools logs the overlaps that mknetd finds at its start.
 func (s *Shared) openPools() {
 	isChild := func(ep endpoint.Endpoint) bool { return ep.Mode.IsChild() }

@@ -44,6 +44,16 @@ type ports struct {
 	served    []firewall.Port           // at the last turn
 	own       map[firewall.Mapping]bool // in the rules
 	lost      atomic.Pointer[portsByEndpoint]
+
+	reading atomic.Pointer[[]firewall.Mapping] // see lastReading
+}
+
+// lastReading returns all of portmap's ports, also stale ones. It needs no lock, so it never waits for iptables.
+func (p *ports) lastReading() []firewall.Mapping {
+	if all := p.reading.Load(); all != nil {
+		return *all
+	}
+	return nil
 }
 
 // openPorts gives the firewall the ports before it writes its first rules.
@@ -79,7 +89,7 @@ func (s *Shared) followPorts() {
 		var err error
 		for _, fw := range s.firewall.Families() {
 			read := reported || s.mustPollPublished(fw)
-			err = errors.Join(err, s.updatePorts(s.ctx, fw, read))
+			err = errors.Join(err, s.updatePorts(s.ctx, fw, read), s.unpublishStrays(s.ctx, fw))
 		}
 		if err != nil && last == nil && s.ctx.Err() == nil {
 			s.log.Warn("cannot follow the host's ports, trying again", "err", err)
@@ -124,6 +134,7 @@ func (s *Shared) setPortsLocked(ctx context.Context, fw *firewall.Firewall, serv
 	if len(p.published)+len(p.forwards)+len(p.known) > 0 {
 		owners = s.endpointsByAddress(fw.Family())
 	}
+	s.forgetStraysLocked(p, owners)
 	plan := p.plan(served, owners, uplink.Addr)
 	p.served = served
 	var saveErr error
@@ -145,7 +156,8 @@ func (s *Shared) readPublished(ctx context.Context, fw *firewall.Firewall) error
 		p.readAt = time.Time{}
 		return err
 	}
-	p.published = published
+	p.reading.Store(&published)
+	p.published = slices.DeleteFunc(slices.Clone(published), func(m firewall.Mapping) bool { return !m.IsTCPOrUDP() })
 	p.readAt = time.Now()
 	return nil
 }

@@ -14,6 +14,7 @@ func TestOnOneDualStackNode(t *testing.T) {
 		testNATBesideTheSocketsOfTheHost,
 		testCloneInheritsNoFlow,
 		testSourcePorts,
+		testNoPortOutlivesItsEndpoint,
 		testProbesFindEveryOpenWay,
 	)
 }

@@ -8,33 +8,105 @@ import (
 	"slices"
 	"strconv"
 
+	"mknet/internal/lazyre"
 	"mknet/spec/endpoint"
 )
 
-// publishedInIPTables returns the ports of portmap's backend iptables. Rules of other kinds give zero values.
-func (f *Firewall) publishedInIPTables(ctx context.Context) (all []Mapping, _ error) {
+// containerChain has the rules of portmap's backend iptables for all attachments of a container to one network.
+type containerChain struct {
+	name         string
+	containerID  string
+	jumps, rules []string
+}
+
+// containerInComment matches the end of a jump's comment, as iptables prints it. portmap cuts a long comment.
+var containerInComment = lazyre.New(` id: \\"([^"\\]+)\\""$`)
+
+func (f *Firewall) readContainerChains(ctx context.Context) (all []*containerChain, _ error) {
 	jumps, err := f.jumpsOfPortmap(ctx)
 	if err != nil || len(jumps) == 0 {
 		return nil, err
 	}
-	var containers []place
+	var places []place
+	byName := map[string]*containerChain{}
 	for _, text := range jumps {
-		at := place{"nat", parseRule(text).target}
-		if Publishes(at.table, at.chain) && !slices.Contains(containers, at) {
-			containers = append(containers, at)
+		jump := parseRule(text)
+		if !Publishes("nat", jump.target) {
+			continue
+		}
+		c := byName[jump.target]
+		if c == nil {
+			c = &containerChain{name: jump.target}
+			byName[c.name] = c
+			all = append(all, c)
+			places = append(places, place{"nat", c.name})
+		}
+		c.jumps = append(c.jumps, text)
+		if found := containerInComment().FindStringSubmatch(jump.comment); found != nil {
+			c.containerID = found[1]
 		}
 	}
-	chains, err := f.read(ctx, containers)
-	for _, rules := range chains {
-		for _, text := range rules {
-			r := parseRule(text)
-			number, _ := strconv.ParseUint(r.matches["--dport"], 10, 16)
-			host, _ := netip.ParsePrefix(r.matches["-d"])
-			to, _ := netip.ParseAddrPort(r.options["--to-destination"])
-			all = append(all, Mapping{Port: Port{r.matches["-p"], uint16(number)}, Host: host.Addr(), To: to})
+	rules, err := f.read(ctx, places)
+	for _, c := range all {
+		c.rules = rules[c.name]
+	}
+	return all, err
+}
+
+// mapping reads a rule of the chain. Only a DNAT rule has a target.
+func (c *containerChain) mapping(text string) Mapping {
+	r := parseRule(text)
+	number, _ := strconv.ParseUint(r.matches["--dport"], 10, 16)
+	host, _ := netip.ParsePrefix(r.matches["-d"])
+	to, _ := netip.ParseAddrPort(r.options["--to-destination"])
+	return Mapping{Port: Port{r.matches["-p"], uint16(number)}, Host: host.Addr(), To: to, ContainerID: c.containerID}
+}
+
+// removal returns the stale ports, and the lines that remove them. The chain goes with its last port.
+func (c *containerChain) removal(isStale func(Mapping) bool) (stale []Mapping, lines []string) {
+	inUse := false
+	for _, text := range c.rules {
+		if m := c.mapping(text); isStale(m) {
+			stale = append(stale, m)
+			lines = append(lines, "-D "+c.name+" "+text)
+		} else if m.To.IsValid() {
+			inUse = true
+		}
+	}
+	if inUse || len(stale) == 0 {
+		return stale, lines
+	}
+	lines = append(each(c.jumps, "-D "+portmapChain+" %s"), each(c.rules, "-D "+c.name+" %s")...)
+	return stale, append(lines, "-X "+c.name)
+}
+
+// publishedInIPTables returns the ports of portmap's backend iptables. Rules of other kinds have no target.
+func (f *Firewall) publishedInIPTables(ctx context.Context) (all []Mapping, _ error) {
+	chains, err := f.readContainerChains(ctx)
+	for _, c := range chains {
+		for _, text := range c.rules {
+			all = append(all, c.mapping(text))
 		}
 	}
 	return all, err
+}
+
+// unpublishInIPTables is Unpublish for the backend iptables.
+func (f *Firewall) unpublishInIPTables(ctx context.Context, isStale func(Mapping) bool) (removed []Mapping, _ error) {
+	chains, err := f.readContainerChains(ctx)
+	if err != nil {
+		return nil, err
+	}
+	changes := script{}
+	for _, c := range chains {
+		stale, lines := c.removal(isStale)
+		removed = append(removed, stale...)
+		changes.add("nat", lines...)
+	}
+	if err := f.write(ctx, changes); err != nil {
+		return nil, err
+	}
+	return removed, nil
 }
 
 // jumpsOfPortmap returns the rules that lead to the containers' chains.

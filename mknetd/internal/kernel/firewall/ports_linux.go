@@ -2,16 +2,11 @@ package firewall
 
 import (
 	"context"
-	"encoding/binary"
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
-
-	"github.com/google/nftables/expr"
-	"golang.org/x/sys/unix"
-
-	"mknet/mknetd/internal/kernel/nft"
 )
 
 // Port is a port of the host.
@@ -22,6 +17,9 @@ type Port struct {
 
 func (p Port) String() string { return fmt.Sprintf("%d/%s", p.Number, p.Protocol) }
 
+// IsTCPOrUDP reports whether mknet's NAT has rules for such a port. portmap also publishes SCTP.
+func (p Port) IsTCPOrUDP() bool { return p.Number != 0 && slices.Contains(protocols, p.Protocol) }
+
 // Mapping is a port that mknetd or the plugin portmap has published.
 type Mapping struct {
 	Port
@@ -29,9 +27,9 @@ type Mapping struct {
 	To   netip.AddrPort
 	// Held: a socket of mknetd serves the clients at ::1 and fe80::/10, to which the kernel would route no reply.
 	Held bool
-}
 
-var protocolNames = map[byte]string{unix.IPPROTO_TCP: "tcp", unix.IPPROTO_UDP: "udp"}
+	ContainerID string // for which portmap has made the rule; empty: unknown
+}
 
 // Names that portmap uses with its backends iptables and nftables.
 const portmapChain, portmapTable = "CNI-HOSTPORT-DNAT", "cni_hostport"
@@ -44,46 +42,29 @@ func Publishes(table, chain string) bool {
 // Published returns portmap's ports in the family, also those of other networks. Runtimes tell them only
 // to portmap, so its rules are the one source.
 func (f *Firewall) Published(ctx context.Context) ([]Mapping, error) {
-	all, err := f.publishedInIPTables(ctx)
-	for _, chain := range []string{"hostports", "hostip_hostports"} {
-		rules, failed := nft.Rules(f.family, portmapTable, chain)
-		if failed != nil && !f.legacy { // a legacy host may have no nf_tables
-			err = failed
-		}
-		for _, r := range rules {
-			all = append(all, mappingOf(r.Exprs))
-		}
-	}
-	if err != nil {
+	inIPTables, errIPTables := f.publishedInIPTables(ctx)
+	inNFTables, errNFTables := f.publishedInNFTables()
+	if err := errors.Join(errIPTables, errNFTables); err != nil {
 		return nil, fmt.Errorf("read the published ports: %w", err)
 	}
-	return slices.DeleteFunc(all, func(m Mapping) bool {
-		return !m.To.IsValid() || m.Number == 0 || !slices.Contains(protocols, m.Protocol)
-	}), nil
+	return slices.DeleteFunc(append(inIPTables, inNFTables...), func(m Mapping) bool { return !m.To.IsValid() }), nil
 }
 
-// mappingOf reads a rule like "ip daddr 192.0.2.1 tcp dport 8080 dnat to 10.66.0.2:80". The
-// sizes of the values tell them apart.
-func mappingOf(rule []nft.Expression) (m Mapping) {
-	var to netip.Addr
-	for _, e := range rule {
-		switch e := e.(type) {
-		case *expr.Cmp:
-			switch len(e.Data) {
-			case 1:
-				m.Protocol = protocolNames[e.Data[0]]
-			case 2:
-				m.Number = binary.BigEndian.Uint16(e.Data)
-			case 4, 16:
-				m.Host, _ = netip.AddrFromSlice(e.Data)
-			}
-		case *expr.Immediate:
-			if len(e.Data) == 2 {
-				m.To = netip.AddrPortFrom(to, binary.BigEndian.Uint16(e.Data))
-			} else {
-				to, _ = netip.AddrFromSlice(e.Data)
-			}
+// Unpublish removes the stale ones of portmap's ports in the family, and returns them, also after an error. It calls
+// isStale after it has read the port's rule.
+func (f *Firewall) Unpublish(ctx context.Context, isStale func(Mapping) bool) (removed []Mapping, err error) {
+	isStalePort := func(m Mapping) bool { return m.To.IsValid() && isStale(m) }
+	for range 3 { // portmap may change a chain between the reading and the removal
+		inIPTables, errIPTables := f.unpublishInIPTables(ctx, isStalePort)
+		inNFTables, errNFTables := f.unpublishInNFTables(isStalePort)
+		removed = slices.Concat(removed, inIPTables, inNFTables)
+		err = errors.Join(errIPTables, errNFTables)
+		if err == nil {
+			return removed, nil
+		}
+		if errors.Is(err, ErrBusy) {
+			break
 		}
 	}
-	return m
+	return removed, fmt.Errorf("remove portmap's rules: %w", err)
 }
