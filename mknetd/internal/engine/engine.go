@@ -141,6 +141,7 @@ func (e *Engine) Start() {
 	e.work.Go(func() { e.links.WatchGuests(e.ctx, e.watcher.linkChanged, broken) })
 	if e.cfg.AuditInterval > 0 {
 		e.work.Go(func() { datapath.FollowRules(e.ctx, e.log, e.queue.AddShared) })
+		e.work.Go(func() { datapath.FollowChains(e.ctx, e.log, e.queue.AddShared, firewall.LeadsToPorts) })
 		e.work.Go(e.watcher.reconcileInRounds)
 		e.watcher.followResets(endpoint.IPv4)
 		e.watcher.followResets(endpoint.IPv6)

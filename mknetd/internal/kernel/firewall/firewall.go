@@ -87,6 +87,8 @@ type Firewall struct {
 	sound     soundRules
 	// printed says how iptables prints a shared rule, if it differs from ours.
 	printed map[string]string
+
+	loopbackGuarded bool // see loopback_guard.go
 }
 
 // Open finds the host's iptables programs. It changes no rule.
@@ -188,6 +190,7 @@ func (f *Firewall) EnsureShared(ctx context.Context, up Uplinks, eps ...endpoint
 	}
 	defer f.unlock()
 	earlier := f.up
+	wasGuarded := f.loopbackGuarded
 	if len(up.Egress)+len(up.NotRouting) > 0 || f.family == endpoint.IPv6 { // there also links that were an egress forward
 		if f.up, f.bridges = up, map[string]bool{}; len(up.Egress) == 0 {
 			f.up.Egress = earlier.Egress
@@ -204,8 +207,8 @@ func (f *Firewall) EnsureShared(ctx context.Context, up Uplinks, eps ...endpoint
 	if _, someTables := errors.AsType[*TableError](err); !someTables {
 		f.noteResult(ctx, err)
 	}
-	if !f.ensured || !earlier.equal(f.up) {
-		// The rules were right for an earlier mknetd, or for the earlier uplinks.
+	if !f.ensured || !earlier.equal(f.up) || wasGuarded != f.loopbackGuarded {
+		// The rules were right for an earlier mknetd, or for the host as it was.
 		faults = slices.DeleteFunc(faults, func(f endpoint.Fault) bool { return f.Problem == otherRules })
 	}
 	f.ensured = true
@@ -320,6 +323,11 @@ func (f *Firewall) compareShared(ctx context.Context) ([]endpoint.Fault, []step,
 	leadsToPorts := func(e entry) bool { return e.Target == portsChain }
 	natJumps := slices.Concat(entries[place{"nat", "PREROUTING"}], entries[place{"nat", "OUTPUT"}])
 	f.forwards = len(f.ports.Forwards) > 0 || slices.ContainsFunc(natJumps, leadsToPorts)
+	guarded, err := f.findLoopbackGuard(ctx, entries[place{"filter", "INPUT"}])
+	if err != nil {
+		return nil, nil, err
+	}
+	f.loopbackGuarded = guarded
 	want := f.shared()
 	have, err := f.read(ctx, want.places())
 	if err != nil {

@@ -27,22 +27,29 @@ func (f *Firewall) forwardChains() []chain {
 		hairpins = append(hairpins, "-s 127.0.0.0/8 "+devgroup+toPod+"-j MASQUERADE")
 	}
 	for m, count := range runs(f.ports.Forwards) {
-		ports = append(ports, forwardRule(m, count))
+		if m.Host.IsLoopback() && f.relaysLoopback(m) {
+			continue
+		}
+		ports = append(ports, f.forwardRule(m, count))
 		hairpins = append(hairpins, fmt.Sprintf("-s %s -d %[1]s -j MASQUERADE", only(m.To.Addr())))
 	}
 	return []chain{{place{"nat", portsChain}, ports}, {place{"nat", hairpinChain}, slices.Compact(hairpins)}}
 }
 
-func forwardRule(m Mapping, count int) string {
+// relaysLoopback reports whether the clients at the host's loopback are left to mknetd's socket.
+func (f *Firewall) relaysLoopback(m Mapping) bool {
+	return m.Held && (f.family == endpoint.IPv6 || f.loopbackGuarded)
+}
+
+func (f *Firewall) forwardRule(m Mapping, count int) string {
 	var rule string
-	spares := m.Held && m.To.Addr().Is6()
-	if spares {
+	if m.Held && f.family == endpoint.IPv6 {
 		rule += "! -s fe80::/10 "
 	}
 	if m.Host.IsValid() {
 		rule += "-d " + only(m.Host) + " "
-	} else if spares {
-		rule += "! -d ::1/128 "
+	} else if f.relaysLoopback(m) {
+		rule += "! -d " + f.loopback + " "
 	}
 	target := m.To.String()
 	if count > 1 { // each port keeps its number

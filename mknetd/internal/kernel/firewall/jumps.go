@@ -60,6 +60,34 @@ func (b builtin) acceptFrom(have []entry) (at int) {
 	return at
 }
 
+// publishFrom returns the first index at which we may translate published ports: behind the foreign rules, because
+// Docker and portmap append their jumps (moby, libnetwork: addNATJumpRules). A rule behind such a jump stays behind
+// ours if it takes the remaining packets, as a DNAT of all ports to a VM does.
+func (b builtin) publishFrom(have []entry) (at int) {
+	behindPublisher := false
+	for i, e := range have {
+		isFallback := behindPublisher && e.takesTheRest()
+		if !b.owns(e) && !isFallback {
+			at = i + 1
+		}
+		if e.Target == "DOCKER" || e.Target == portmapChain {
+			behindPublisher = true
+		}
+	}
+	return at
+}
+
+// takesTheRest is true for a rule of the table nat that translates packets, or ends the chain for all.
+func (e entry) takesTheRest() bool {
+	endsChain := !e.Conditional && (e.Target == "RETURN" || e.Target == "ACCEPT")
+	return endsChain || slices.Contains([]string{"DNAT", "REDIRECT", "NETMAP"}, e.Target)
+}
+
+// LeadsToPorts returns true for the chains with a jump to published ports. A new rule there can move that jump.
+func LeadsToPorts(table, chain string) bool {
+	return table == "nat" && (chain == "PREROUTING" || chain == "OUTPUT")
+}
+
 // step is a change of one table that works without the steps after it.
 type step struct {
 	place          // the chain is that of stale
@@ -109,6 +137,8 @@ func (b builtin) placeJumps(d dialect, have []entry) (s step, faults []endpoint.
 	at := 0
 	if b.table == "filter" {
 		at = b.acceptFrom(have)
+	} else if LeadsToPorts(b.table, b.chain) {
+		at = b.publishFrom(have)
 	}
 	before := have[:at]
 	if faults == nil && !slices.ContainsFunc(before, b.owns) {
