@@ -40,7 +40,7 @@ func dockerdRuns() bool {
 		return true
 	}
 	// The file may be elsewhere. Each dockerd also has this socket, which systemd does not know.
-	conn, err := net.DialTimeout("unix", "/run/docker/metrics.sock", time.Second)
+	conn, err := net.DialTimeout("unix", usualExecRoot+"/metrics.sock", time.Second)
 	return err == nil && conn.Close() == nil
 }
 

@@ -14,6 +14,7 @@ import (
 func (s *Protocol) identify(ctx context.Context, m *wanted.Member, files *dockerFiles) error {
 	if files == nil {
 		identifyByAPI(ctx, m)
+		checkIPTables(m)
 		return ctx.Err()
 	}
 	m.ContainerID = files.ID
@@ -22,12 +23,13 @@ func (s *Protocol) identify(ctx context.Context, m *wanted.Member, files *docker
 	if err := s.learnNetworks(ctx, m, files); err != nil {
 		return err
 	}
+	checkIPTables(m)
 	// dockerd stores the priority of `network connect` only after the Join.
 	m.Confirmed = !m.Connecting && m.NetworkName != ""
 	if files.HasBeenStartedBefore && !m.Connecting {
 		return nil
 	}
-	return m.Refusals()
+	return s.refusals(*m)
 }
 
 func learnContainer(m *wanted.Member, files *dockerFiles) {

@@ -45,7 +45,7 @@ func readDockerFiles(netns string) (*dockerFiles, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, bundle := range dockerBundles(filepath.Dir(filepath.Dir(netns))) {
+	for _, bundle := range dockerBundles(execRootOf(netns)) {
 		text, _ := os.ReadFile(bundle + "/init.pid") // missing while the runtime makes the container
 		pid, err := strconv.Atoi(string(bytes.TrimSpace(text)))
 		if err != nil || !runsIn(bundle, pid, namespace) {
@@ -59,6 +59,9 @@ func readDockerFiles(netns string) (*dockerFiles, error) {
 	}
 	return nil, errNoBundle
 }
+
+// execRootOf returns the --exec-root of the dockerd that has made a namespace.
+func execRootOf(netns string) string { return filepath.Dir(filepath.Dir(netns)) }
 
 // dockerBundles looks at the host's containerd, and at one that dockerd has started.
 func dockerBundles(execRoot string) (all []string) {

@@ -56,6 +56,7 @@ func (s *Protocol) confirm(ctx context.Context, m wanted.Member, c dockerContain
 		if c.id != m.ContainerID {
 			m.LateID = c.id
 		}
+		checkIPTables(m)
 		if files != nil {
 			confirmByFiles(m, files)
 		}

@@ -43,7 +43,7 @@ func (s *Protocol) dockerCreateNetwork(ctx context.Context, c dockerCall) (any, 
 	if err := n.SetOptions(given, true); err != nil {
 		return nil, err
 	}
-	if err := n.SetOptions(withBridgeDefaults(given, bridgeDefaults(dockerdArgs())), true); err != nil {
+	if err := n.SetOptions(withBridgeDefaults(given, readSettings(usualExecRoot).Defaults.Bridge), true); err != nil {
 		return nil, fmt.Errorf("dockerd has a default for bridges, which you must overrule for this network: %w", err)
 	}
 	if err := s.Check(&n.Network, n.Gateways); err != nil {
