@@ -29,6 +29,7 @@ type lesson struct {
 	networks map[string]wanted.NamedNetwork // by the Network of their endpoints
 	subnets  []links.Range                  // of all containers
 	host     []netip.Addr
+	running  []wanted.Member
 	warnings map[string][]string // by network
 }
 
@@ -65,11 +66,12 @@ func (s *Server) lacking(ctx context.Context, n wanted.NamedNetwork) (suggest.La
 	if err != nil {
 		return suggest.Lacking{}, err
 	}
-	users, err := l.users(ctx, s.members.Members())
+	l.running = s.members.Members()
+	users, err := l.users(ctx)
 	return l.place(n.Attached, users), err
 }
 
-func (l *lesson) users(ctx context.Context, running []wanted.Member) (users []*wanted.User, _ error) {
+func (l *lesson) users(ctx context.Context) (users []*wanted.User, _ error) {
 	all, err := l.log.Links()
 	if err != nil {
 		return nil, err
@@ -80,7 +82,7 @@ func (l *lesson) users(ctx context.Context, running []wanted.Member) (users []*w
 		c.links = append(c.links, link)
 		byID[link.Container] = c
 	}
-	for _, m := range running {
+	for _, m := range l.running {
 		id := cmp.Or(m.LateID, m.ContainerID)
 		if c, found := byID[id]; found {
 			c.members = append(c.members, m)
@@ -163,9 +165,31 @@ func beginsConnection(f api.Flow) bool {
 
 func (l *lesson) refuse(need allowlist.Need) error {
 	if slices.ContainsFunc(l.subnets, func(r links.Range) bool { return r.Prefix.Overlaps(need.Peer.CIDR) }) {
-		return errors.New("another container may get this address later. Connect both to one network")
+		return errors.New("another container may get this address later. " + l.waysTo(need))
 	}
 	return nodepolicy.RefuseHost([]policy.GroupEgress{need.Rule()}, l.host...)
+}
+
+// waysTo says how a confined container reaches the container behind a need. A flow record has the address after DNAT,
+// so the call may have gone to a published port at the host's address.
+func (l *lesson) waysTo(need allowlist.Need) string {
+	const byName = "Connect both to one network, if they share none, and call it by its name"
+	isPeer := func(a *api.IPAMResult) bool { return need.Peer.CIDR.Contains(a.Address.Addr()) }
+	i := slices.IndexFunc(l.running, func(m wanted.Member) bool { return slices.ContainsFunc(m.Addresses(), isPeer) })
+	if i < 0 || need.Protocol == policy.UDP { // localhost:PORT has only TCP
+		return byName
+	}
+	var entries []string
+	for _, p := range l.running[i].Ports {
+		atLocalhost := p.HostIP == "" || p.Address() == netip.IPv4Unspecified()
+		if p.Protocol == "tcp" && p.ContainerPort == need.Port && atLocalhost {
+			entries = append(entries, allowlist.Localhost(p.HostPort).Entry())
+		}
+	}
+	if len(entries) == 0 {
+		return byName
+	}
+	return byName + ". To call its published port at the host's address, allow " + strings.Join(entries, " or ")
 }
 
 // place returns the entries for one network.

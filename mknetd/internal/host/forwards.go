@@ -17,17 +17,25 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// PublishedPorts returns the object for the Ports of a record. Its rules are shared ones, so EnsureRules checks and
-// repairs them.
+// PublishedPorts returns the object for the ports that lead to an endpoint: its own, or those of another link of its
+// container. Its rules are shared ones, so EnsureRules checks and repairs them.
 func (s *Shared) PublishedPorts(ep endpoint.Endpoint) []kernel.Object {
-	if len(ep.Ports) == 0 {
+	ensure := func(ctx context.Context) error { return s.Publish(ctx, ep) }
+	ports := ep.Ports
+	if len(ports) == 0 && servesSiblings(ep) {
+		ensure = kernel.NoChange // the driver calls Publish after the ADD
+		for _, other := range s.store.ByNamespace(ep.Namespace) {
+			ports = slices.Concat(ports, other.Ports)
+		}
+	}
+	if len(ports) == 0 {
 		return nil
 	}
 	return []kernel.Object{{
 		Kind:   "ports",
-		Name:   ep.Ports[0],
+		Name:   ports[0],
 		Where:  endpoint.InHost,
-		Ensure: func(ctx context.Context) error { return s.Publish(ctx, ep) },
+		Ensure: ensure,
 		Check:  kernel.NoFaults,
 		Remove: s.syncForwards,
 	}}
@@ -38,7 +46,7 @@ func (s *Shared) Publish(ctx context.Context, changed endpoint.Endpoint) error {
 	if err := s.syncForwards(ctx); err != nil {
 		return err
 	}
-	return redirectUDP(ctx, changed)
+	return s.redirectUDP(ctx, changed)
 }
 
 func (s *Shared) syncForwards(ctx context.Context) (err error) {
@@ -56,34 +64,87 @@ func (s *Shared) forwards(f endpoint.Family) (all []firewall.Mapping) {
 		return len(ep.Ports) > 0 && ep.State == endpoint.Ready && !ep.IP(f).IsZero()
 	}
 	for _, ep := range s.store.Select(publishes) {
-		for _, p := range published.Parse(ep.Ports) {
-			m := firewall.Mapping{
-				Port: firewall.Port{Protocol: p.Protocol, Number: p.HostPort},
-				Host: p.Address(),
-				To:   netip.AddrPortFrom(ep.IP(f).Address, p.ContainerPort),
-				Held: traits.Of(ep).HoldsPorts,
-			}
-			ofOtherFamily := m.Host.IsValid() && endpoint.FamilyOf(m.Host) != f
-			if ofOtherFamily || (m.Held && m.Host == netip.IPv6Loopback()) {
-				continue
-			}
-			if m.Host.IsUnspecified() {
-				m.Host = netip.Addr{}
-			}
+		own := mappingsOf(ep, f)
+		all = append(all, own...)
+		for _, link := range s.otherLinks(ep) {
+			all = append(all, forSiblings(own, link)...)
+		}
+	}
+	return all
+}
+
+// mappingsOf returns the ports of a record that need DNAT in one family.
+func mappingsOf(ep endpoint.Endpoint, f endpoint.Family) (all []firewall.Mapping) {
+	for _, p := range published.Parse(ep.Ports) {
+		m := firewall.Mapping{
+			Port: firewall.Port{Protocol: p.Protocol, Number: p.HostPort},
+			Host: p.Address(),
+			To:   netip.AddrPortFrom(ep.IP(f).Address, p.ContainerPort),
+			Held: traits.Of(ep).HoldsPorts,
+		}
+		ofOtherFamily := m.Host.IsValid() && endpoint.FamilyOf(m.Host) != f
+		if ofOtherFamily || (m.Held && m.Host == netip.IPv6Loopback()) {
+			continue
+		}
+		if m.Host.IsUnspecified() {
+			m.Host = netip.Addr{}
+		}
+		all = append(all, m)
+	}
+	return all
+}
+
+// servesSiblings is true for a link that takes its own subnet's calls to the container's published ports. The
+// container replies to that subnet by this link, and a sibling's list allows only this link's address.
+func servesSiblings(ep endpoint.Endpoint) bool { return traits.Of(ep).PublishesPorts && !ep.NoDNAT }
+
+// otherLinks returns the addresses of the container's other links that serve their siblings.
+func (s *Shared) otherLinks(publisher endpoint.Endpoint) (all []endpoint.IP) {
+	for _, ep := range s.store.ByNamespace(publisher.Namespace) {
+		if ep.Generation != publisher.Generation && ep.State == endpoint.Ready && servesSiblings(ep) {
+			all = append(all, ep.IPs()...)
+		}
+	}
+	return all
+}
+
+// forSiblings returns copies of the ports that lead a link's subnet to that link.
+func forSiblings(ports []firewall.Mapping, link endpoint.IP) (all []firewall.Mapping) {
+	for _, m := range ports {
+		if link.Family() == endpoint.FamilyOf(m.To.Addr()) && !m.Host.IsLoopback() {
+			m.From = link.Subnet.Masked()
+			m.To = netip.AddrPortFrom(link.Address, m.To.Port())
 			all = append(all, m)
 		}
 	}
 	return all
 }
 
+// server has the addresses of a container with published ports.
+type server struct {
+	publisher  []netip.Addr
+	otherLinks []endpoint.IP
+}
+
+// serves reports whether a flow leads to the right link for its client.
+func (s server) serves(e *conntrack.Entry) bool {
+	for _, link := range s.otherLinks {
+		if link.Subnet.Contains(e.Original.From.Addr()) {
+			return link.Address == e.Reply.From.Addr()
+		}
+	}
+	return slices.Contains(s.publisher, e.Reply.From.Addr())
+}
+
 // redirectUDP deletes the flows to published ports that have begun without their rule. They would miss the
 // endpoint for as long as they send.
-func redirectUDP(ctx context.Context, eps ...endpoint.Endpoint) error {
-	servers := map[uint16][]netip.Addr{}
+func (s *Shared) redirectUDP(ctx context.Context, eps ...endpoint.Endpoint) error {
+	servers := map[uint16][]server{}
 	for _, ep := range eps {
+		container := server{ep.Addresses(), s.otherLinks(ep)}
 		for _, p := range published.Parse(ep.Ports) {
 			if p.Protocol == "udp" {
-				servers[p.HostPort] = append(servers[p.HostPort], ep.Addresses()...)
+				servers[p.HostPort] = append(servers[p.HostPort], container)
 			}
 		}
 	}
@@ -96,7 +157,8 @@ func redirectUDP(ctx context.Context, eps ...endpoint.Endpoint) error {
 	}
 	return conntrack.DeleteIf(ctx, func(e *conntrack.Entry) bool {
 		right := servers[e.Original.ToPort]
-		if right == nil || e.Original.Protocol != unix.IPPROTO_UDP || slices.Contains(right, e.Reply.From.Addr()) {
+		servesIt := func(container server) bool { return container.serves(e) }
+		if right == nil || e.Original.Protocol != unix.IPPROTO_UDP || slices.ContainsFunc(right, servesIt) {
 			return false
 		}
 		return e.Original.To.Addr().IsLoopback() || slices.Contains(own, e.Original.To.Addr())

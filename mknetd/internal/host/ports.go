@@ -203,7 +203,7 @@ func (p *ports) plan(served []firewall.Port, owners map[netip.Addr]endpoint.Gene
 		if i < len(p.published) { // only these can be lost
 			next.byEndpoint[gen] = append(next.byEndpoint[gen], m.Port)
 		}
-		if m.Host.IsValid() && m.Host != uplink {
+		if m.From.IsValid() || (m.Host.IsValid() && m.Host != uplink) {
 			continue
 		}
 		next.rules.Own = append(next.rules.Own, m)

@@ -71,7 +71,7 @@ func (s *Shared) CloseGaps(ctx context.Context, all []endpoint.Endpoint, dataPat
 			}
 		}
 	}
-	if err := errors.Join(conntrack.FlushUnanswered(ctx, addresses), redirectUDP(ctx, all...)); err != nil {
+	if err := errors.Join(conntrack.FlushUnanswered(ctx, addresses), s.redirectUDP(ctx, all...)); err != nil {
 		return err
 	}
 	s.gaps = nil

@@ -26,6 +26,9 @@ func (s *Protocol) identify(ctx context.Context, m *wanted.Member, files *docker
 	checkIPTables(m)
 	// dockerd stores the priority of `network connect` only after the Join.
 	m.Confirmed = !m.Connecting && m.NetworkName != ""
+	if m.Confirmed {
+		m.JoinedWith = "start"
+	}
 	if files.HasBeenStartedBefore && !m.Connecting {
 		return nil
 	}

@@ -56,6 +56,7 @@ func (k *Keeper) admit(ctx context.Context, m *wanted.Member) (ep endpoint.Endpo
 	ep, err = k.createLocked(ctx, m)
 	if err == nil {
 		err = k.applyLocked(ctx, m.Netns)
+		k.containers[m.Netns].published = false // the new link serves the ports to its siblings
 	}
 	return ep, unlist, err
 }

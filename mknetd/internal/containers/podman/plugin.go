@@ -76,6 +76,8 @@ func setUp(netns string, in io.Reader) (any, error) {
 type pluginCall[T any] struct {
 	Netns string
 	Input T
+	// Caller is the PID of netavark, which runs once for all networks of a starting container.
+	Caller string `json:",omitempty"`
 }
 
 func forward(verb, netns string, in io.Reader) (json.RawMessage, error) {
@@ -83,7 +85,7 @@ func forward(verb, netns string, in io.Reader) (json.RawMessage, error) {
 	if err != nil {
 		return nil, err
 	}
-	body, err := json.Marshal(pluginCall[json.RawMessage]{netns, input})
+	body, err := json.Marshal(pluginCall[json.RawMessage]{netns, input, fmt.Sprint(os.Getppid())})
 	if err != nil {
 		return nil, errors.New("the standard input is not JSON")
 	}

@@ -123,6 +123,7 @@ func (s *Protocol) podmanSetup(ctx context.Context, call pluginCall[podmanContai
 		NetworkName: c.Network.Name,
 		MAC:         c.Own.MAC, IPAM: c.ipam(netip.Addr.Is4), IPAM6: c.ipam(netip.Addr.Is6), Ports: c.ports(),
 	}
+	m.JoinedWith = call.Caller
 	if m.IPAM == nil {
 		return nil, errors.New("the container has no IPv4 address in the network's subnet")
 	}

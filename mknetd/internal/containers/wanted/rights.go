@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 
 	nodepolicy "mknet/mknetd/internal/policy"
@@ -61,7 +62,7 @@ func rightsOf(m *Member, all []*Member) (Rights, error) {
 		}
 	} else {
 		r.List.Mode = cmp.Or(containerMode(all), api.ListEnforce)
-		r.List.Container.Neighbours = m.neighbours()
+		r.List.Container.Neighbours = m.neighbours(all)
 	}
 	for _, other := range all {
 		ofNetwork, errNetwork := r.read(other, other.Net.Options)
@@ -89,12 +90,30 @@ func (r *Rights) read(m *Member, options map[string]string) (allowlist.Set, erro
 }
 
 // neighbours returns the rules for a member's siblings and published ports.
-func (m *Member) neighbours() *lists.Document {
+func (m *Member) neighbours(all []*Member) *lists.Document {
 	rules := &lists.Document{Ingress: m.ingress()}
 	for _, subnet := range m.Net.Subnets {
 		siblings := []policy.Peer{{CIDR: subnet}}
 		rules.Ingress = append(rules.Ingress, policy.GroupIngress{From: siblings, Protocol: policy.AnyProtocol})
 		rules.Egress = append(rules.Egress, policy.GroupEgress{To: siblings, Protocol: policy.AnyProtocol})
 	}
+	// A call to a sibling's published port leaves by the default route, which any link may get. The isolation of
+	// networks still closes all other ways from this link into these subnets.
+	for _, subnet := range m.otherSubnets(all) {
+		siblings := []policy.Peer{{CIDR: subnet}}
+		rules.Egress = append(rules.Egress, policy.GroupEgress{To: siblings, Protocol: policy.AnyProtocol})
+	}
 	return rules
+}
+
+// otherSubnets returns those of the container's other networks, sorted. Internal networks take no part, because they
+// have neither published ports nor a claim to the default route.
+func (m *Member) otherSubnets(all []*Member) (subnets []netip.Prefix) {
+	for _, other := range all {
+		if other.ID != m.ID && !other.Net.Internal && !m.Net.Internal {
+			subnets = append(subnets, other.Net.Subnets...)
+		}
+	}
+	slices.SortFunc(subnets, netip.Prefix.Compare)
+	return subnets
 }

@@ -17,6 +17,10 @@ type routing struct {
 	Bridge, Bridge6 string `json:",omitempty"`
 
 	HasOuterNetwork bool `json:"-"` // a mknet network of the container is not internal; it may join later
+
+	// JoinedWith is equal for the members that an engine connects in one step, as at the container's start. Their
+	// order is random. It is empty if that is unknown.
+	JoinedWith string `json:"-"`
 }
 
 // outranks reports whether m has a better claim to the default route. An internal bridge has no
@@ -29,7 +33,13 @@ func (m *Member) outranks(other *Member) bool {
 		return m.GatewayPriority > other.GatewayPriority
 	}
 	// Both families should leave by one link, because an answer opens addresses only on the link of its query.
-	return m.IPAM6 != nil && other.IPAM6 == nil
+	if (m.IPAM6 == nil) != (other.IPAM6 == nil) {
+		return m.IPAM6 != nil
+	}
+	// Docker's bridges break each tie by name (moby, libnetwork: Endpoint.Less). Here a later link wins none, because
+	// the running container would lose the addresses that its lookups have opened.
+	joinedTogether := m.JoinedWith != "" && m.JoinedWith == other.JoinedWith
+	return joinedTogether && m.NetworkName < other.NetworkName
 }
 
 func (m *Member) mayRoute(f endpoint.Family) bool {

@@ -22,7 +22,7 @@ func (f *Firewall) forwardChains() []chain {
 	if !f.forwards {
 		return nil
 	}
-	var ports, hairpins []string
+	var limited, ports, hairpins []string
 	if f.family == endpoint.IPv4 { // an endpoint would reply to its own loopback
 		hairpins = append(hairpins, "-s 127.0.0.0/8 "+devgroup+toPod+"-j MASQUERADE")
 	}
@@ -30,10 +30,17 @@ func (f *Firewall) forwardChains() []chain {
 		if m.Host.IsLoopback() && f.relaysLoopback(m) {
 			continue
 		}
-		ports = append(ports, f.forwardRule(m, count))
+		if m.From.IsValid() {
+			limited = append(limited, f.forwardRule(m, count))
+		} else {
+			ports = append(ports, f.forwardRule(m, count))
+		}
 		hairpins = append(hairpins, fmt.Sprintf("-s %s -d %[1]s -j MASQUERADE", only(m.To.Addr())))
 	}
-	return []chain{{place{"nat", portsChain}, ports}, {place{"nat", hairpinChain}, slices.Compact(hairpins)}}
+	return []chain{
+		{place{"nat", portsChain}, append(limited, ports...)},
+		{place{"nat", hairpinChain}, slices.Compact(hairpins)},
+	}
 }
 
 // relaysLoopback reports whether the clients at the host's loopback are left to mknetd's socket.
@@ -43,7 +50,9 @@ func (f *Firewall) relaysLoopback(m Mapping) bool {
 
 func (f *Firewall) forwardRule(m Mapping, count int) string {
 	var rule string
-	if m.Held && f.family == endpoint.IPv6 {
+	if m.From.IsValid() {
+		rule += "-s " + m.From.String() + " "
+	} else if m.Held && f.family == endpoint.IPv6 {
 		rule += "! -s fe80::/10 "
 	}
 	if m.Host.IsValid() {

@@ -27,6 +27,8 @@ type Mapping struct {
 	To   netip.AddrPort
 	// Held: a socket of mknetd serves the clients at ::1 and fe80::/10, to which the kernel would route no reply.
 	Held bool
+	// From limits a port of mknetd to the clients of one subnet. It wins over the same port without a limit.
+	From netip.Prefix
 
 	ContainerID string // for which portmap has made the rule; empty: unknown
 }

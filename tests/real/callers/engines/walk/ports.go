@@ -25,6 +25,9 @@ func (m *model) throughPorts(c *container, f netlab.Family) []way {
 		if slices.ContainsFunc(c.networks, from.on) { // after DNAT, it may be a connection between siblings
 			want = max(want, min(from.usual(), asBridge))
 		}
+		if sharesAWayOut(from, c) {
+			want = max(want, from.usual())
+		}
 		w := throughPort(from.name, c, hostAddress(f), min(want, public))
 		w.uncompared = from == c // podman's bridges may drop this, but a container gains nothing by reaching itself
 		ways = append(ways, w)
@@ -41,6 +44,15 @@ func (m *model) throughPorts(c *container, f netlab.Family) []way {
 		loopback6.want = min(public, asBridge)
 	}
 	return append(ways, loopback6, throughPort(theHost, c, "127.0.0.1", c.serves(onLoopback)))
+}
+
+// sharesAWayOut reports whether DNAT must lead a client to a network that it shares with the server. That is so if
+// one of the two has all networks of the other, apart from internal ones.
+func sharesAWayOut(client, server *container) bool {
+	covers := func(a, b *container) bool {
+		return b.hasWayOut() && !slices.ContainsFunc(b.networks, func(n *network) bool { return !n.internal && !a.on(n) })
+	}
+	return covers(server, client) || covers(client, server)
 }
 
 func throughPort(from string, c *container, address string, want verdict) way {
