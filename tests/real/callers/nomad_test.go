@@ -15,11 +15,12 @@ import (
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
+	"mknet/tests/lab/process"
 	"mknet/tests/node/docs"
 )
 
 // startNomad starts an agent that has the network of deploy/.
-func startNomad(t *testing.T, n *node.Node, client string) {
+func startNomad(t *testing.T, n *node.Node, client string) *process.Process {
 	netlab.Must(t, os.WriteFile("/run/client.hcl", []byte(strings.ReplaceAll(client, "/usr/lib/cni", "/run/plugins")), 0o600))
 	bin := filepath.Dir(netlab.Program(t, "portmap"))
 	t.Setenv("PATH", bin+"/callers:"+os.Getenv("PATH"))
@@ -35,7 +36,11 @@ cd /sys/fs/cgroup
 mkdir freezer cpuset
 echo 0 >cpuset/cpuset.mems
 cat /sys/devices/system/cpu/online >cpuset/cpuset.cpus`, bin, n.Socket)
-	start(t, n, func() error {
+	return startAgent(t, n)
+}
+
+func startAgent(t *testing.T, n *node.Node) *process.Process {
+	return start(t, n, func() error {
 		if out, err := netlab.Try("nomad", "node", "status"); !strings.Contains(out, "ready") {
 			return errors.Join(errors.New(out), err)
 		}
@@ -104,5 +109,57 @@ func TestNomad(t *testing.T) {
 		netlab.Contains(t, n.Command("flows", "web", "--verdict", "deny", "--name", "example.net"), replica)
 		netlab.Contains(t, n.Command("addresses", "web"), replica, "example.org", site)
 		netlab.Contains(t, n.Command("endpoints", ep.ContainerID[:8]), "address: "+ep.Address.String())
+	}
+}
+
+// fragileJob serves port 8080 until the file /run/crash exists. It then ends its executor, which holds the namespace.
+const fragileJob = `job "web" {
+  group "web" {
+    network {
+      mode = "cni/mknet"
+      port "http" {
+        static = 8080
+        to     = 80
+      }
+    }
+    restart { delay = "1s" }
+    task "server" {
+      driver = "raw_exec"
+      config {
+        command = "/bin/busybox"
+        args    = ["sh", "-c", "echo hi >index.html; httpd -f & until rm /run/crash; do sleep 0.1; done; kill -9 $! $PPID"]
+      }
+    }
+  }
+}`
+
+// If an allocation loses its namespace while the agent is down, Nomad repeats the ADD without a DEL.
+func TestNomadAddsAgain(t *testing.T) {
+	n := node.Beside(t, node.PodPool)
+	n.Start(t)
+	client, _, _ := strings.Cut(docs.Blocks(t, "../../../docs/containers.md", "## Nomad", "hcl"), "\njob ")
+	agent := startNomad(t, n, client)
+	answers := func() error {
+		_, err := n.Internet.Try("timeout", "2", "busybox", "wget", "-qO-", "http://"+netlab.HostAddr+":8080")
+		return err
+	}
+	netlab.Run(t, "nomad", "job", "run", "-detach", netlab.WriteFile(t, fragileJob))
+	defer func() {
+		netlab.Run(t, "nomad", "job", "stop", "-detach", "web")
+		n.WaitEmpty(t)
+	}()
+	netlab.Eventually(t, node.Patience, answers)
+	old := n.List(t)[0]
+
+	_ = agent.Stop() // after SIGTERM, Nomad exits with status 1
+	netlab.Shell(t, "touch /run/crash; ip netns delete "+old.ContainerID)
+	n.WaitDeleted(t, old)
+	startAgent(t, n)
+	netlab.Eventually(t, node.Patience, answers)
+	if now := n.List(t)[0]; now.ContainerID != old.ContainerID || now.Address == old.Address {
+		t.Errorf("%s has %s; want %s with a new address", now.ContainerID, now.Address, old.ContainerID)
+	}
+	if left := node.Rules(t, old.Address.String()+":80"); len(left) > 0 {
+		t.Errorf("a port leads to the old address: %q", left)
 	}
 }
