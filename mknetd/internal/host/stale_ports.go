@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"mknet/mknetd/internal/kernel/conntrack"
 	"mknet/mknetd/internal/kernel/firewall"
@@ -90,10 +91,17 @@ func (h holders) contradict(m firewall.Mapping) bool {
 		return false
 	}
 	if holder, isUsed := h.byAddress[m.To.Addr()]; isUsed {
-		return holder != m.ContainerID
+		return !isFor(m, holder)
 	}
 	inPool := slices.ContainsFunc(h.pools, func(r links.Range) bool { return r.Prefix.Contains(m.To.Addr()) })
 	return inPool && h.containers[m.ContainerID]
+}
+
+// isFor reports whether portmap has made a port for a container. A script may call portmap with an ID such as
+// "vm-http" for the container "vm", so that it can remove that port alone.
+func isFor(m firewall.Mapping, containerID string) bool {
+	words := strings.NewReplacer("_", "-", ".", "-")
+	return strings.Contains("-"+words.Replace(m.ContainerID)+"-", "-"+words.Replace(containerID)+"-")
 }
 
 // unpublish removes stale rules, and then their flows. A flow keeps its translation for as long as it sends.
@@ -120,7 +128,7 @@ func (s *Shared) forgetStraysLocked(p *ports, owners map[netip.Addr]endpoint.Gen
 	var rest []firewall.Mapping
 	for _, m := range p.published {
 		owner, err := s.store.Get(owners[m.To.Addr()])
-		if err != nil || m.ContainerID == "" || m.ContainerID == owner.ContainerID {
+		if err != nil || m.ContainerID == "" || isFor(m, owner.ContainerID) {
 			rest = append(rest, m)
 		} else if p.known[owner.Generation] != nil { // an older release has noted them
 			p.known[owner.Generation] = nil // the key stays, so that remember writes the file

@@ -82,6 +82,18 @@ func testNoPortOutlivesItsEndpoint(t *testing.T, n *node.Node) {
 		t.Run(backend+" without a DEL", l.endsWithoutDel)
 		t.Run(backend+" with leftovers", l.removesLeftovers)
 	}
+	t.Run("an operator's own jumps", portmapLab{n, "iptables"}.endsBehindOwnJumps)
+}
+
+func (l portmapLab) endsBehindOwnJumps(t *testing.T) {
+	c := l.add(t, node.Call{ContainerID: "job", Netns: netlab.New(t).Path(), IfName: "eth0"})
+	l.publish(t, c, 8080)
+	netlab.Shell(t, `nat() { iptables -t nat "$@"; }
+		nat -N OWN; nat -A OWN -j CNI-HOSTPORT-DNAT; nat -A OWN -j $(nat -S | grep -om1 'CNI-DN-.*')
+		nat -D PREROUTING -m addrtype --dst-type LOCAL -j CNI-HOSTPORT-DNAT; nat -A PREROUTING -j OWN`)
+	defer netlab.Shell(t, "iptables -t nat -D PREROUTING -j OWN; iptables -t nat -F OWN; iptables -t nat -X OWN")
+	l.deleteAsOperator(t, c)
+	netlab.Must(t, leadsNowhere(t, c.Endpoint))
 }
 
 func (l portmapLab) endsWithoutDel(t *testing.T) {
@@ -130,6 +142,10 @@ func (l portmapLab) removesLeftovers(t *testing.T) {
 		old = append(old, c)
 	}
 	running := []*podChain{add("stranger", "IP="+old[0].Address.String()), add("moved", "")}
+	script := add("vm", "")
+	script.call.ContainerID = "vm-http"
+	l.publish(t, script, 8090)
+	defer l.deleteAsOperator(t, script)
 	l.Kill(t)
 	for i, c := range old {
 		l.publish(t, c, 8080+i)
@@ -139,8 +155,8 @@ func (l portmapLab) removesLeftovers(t *testing.T) {
 	for _, c := range old[:2] {
 		netlab.Eventually(t, node.Patience, func() error { return leadsNowhere(t, c.Endpoint) })
 	}
-	if leadsNowhere(t, old[2].Endpoint) == nil {
-		t.Error("mknetd has removed a rule that may be another plugin's")
+	if leadsNowhere(t, old[2].Endpoint) == nil || leadsNowhere(t, script.Endpoint) == nil {
+		t.Error("mknetd has removed a rule that may be another plugin's, or a script's")
 	}
 	running = append(running, add("next", "IP="+old[2].Address.String()))
 	netlab.Must(t, leadsNowhere(t, old[2].Endpoint))

@@ -142,8 +142,9 @@ func (m *Member) Exception(l lists.List, change lists.Change) string {
 			return fmt.Sprint("does not get ", entry, cause)
 		}
 	}
-	if kept := change.Entries.Common(held); revokes && len(kept.HostPorts) > 0 {
-		return fmt.Sprint("still reaches localhost:", kept.HostPorts[0], cause)
+	ofNetwork, _ := new(Rights).read(m, m.Net.Options) // the change has checked them
+	if below := held.CoveredBy(change.Entries).Beyond(ofNetwork).Words(); revokes && len(below) > 0 {
+		return fmt.Sprint("still reaches ", below[0], cause)
 	}
 	return ""
 }

@@ -73,7 +73,7 @@ func (f *Firewall) forwardJumps() []string {
 	if !f.forwards {
 		return nil
 	}
-	return []string{"-m addrtype --dst-type LOCAL -j " + portsChain}
+	return []string{"-m addrtype --dst-type LOCAL -m comment --comment " + portsComment + " -j " + portsChain}
 }
 
 // runs yields the first of each row of ports that are the same on both sides, and its length. A row needs one rule.

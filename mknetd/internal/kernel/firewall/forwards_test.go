@@ -12,6 +12,7 @@ import (
 func TestPlaceOfThePortJumps(t *testing.T) {
 	const (
 		ours   = "-m addrtype --dst-type LOCAL -j " + portsChain
+		placed = "-m addrtype --dst-type LOCAL -m comment --comment " + portsComment + " -j " + portsChain
 		keep   = "-p tcp --dport 8080 -j RETURN"
 		divert = "-p tcp -j REDIRECT"
 	)
@@ -31,6 +32,11 @@ func TestPlaceOfThePortJumps(t *testing.T) {
 			{"of release 0.7", []string{ours, divert, "-j DOCKER"}, "REDIRECT DOCKER MKNET_PORTS"},
 			{"restored twice", []string{ours, keep, ours}, "RETURN MKNET_PORTS"},
 			{"a fallback", []string{"-j DOCKER", ours, keep, divert}, "DOCKER RETURN MKNET_PORTS REDIRECT"},
+			{"a rule behind the fallback", []string{"-j DOCKER", placed, divert, keep}, "DOCKER MKNET_PORTS REDIRECT RETURN"},
+			{"a fallback at the upgrade", []string{ours, "-j DOCKER", divert}, "DOCKER MKNET_PORTS REDIRECT"},
+			{"a fallback without Docker", []string{placed, divert}, "MKNET_PORTS REDIRECT"},
+			{"of release 0.7 without Docker", []string{ours, divert}, "REDIRECT MKNET_PORTS"},
+			{"Docker has started again", []string{placed, divert, "-j DOCKER"}, "REDIRECT DOCKER MKNET_PORTS"},
 		} {
 			lines := script{}
 			for _, chain := range chains {

@@ -60,28 +60,33 @@ func (b builtin) acceptFrom(have []entry) (at int) {
 	return at
 }
 
-// publishFrom returns the first index at which we may translate published ports: behind the foreign rules, because
-// Docker and portmap append their jumps (moby, libnetwork: addNATJumpRules). A rule behind such a jump stays behind
-// ours if it takes the remaining packets, as a DNAT of all ports to a VM does.
-func (b builtin) publishFrom(have []entry) (at int) {
-	behindPublisher := false
+// portsComment marks a jump to published ports that has its place. Release 0.7 has put one without it at the top.
+const portsComment = "mknet-ports"
+
+// publishFrom returns the first index at which we may translate published ports. Docker appends its jump at its
+// start (moby, libnetwork: addNATJumpRules), so ours follows that one, or is appended once too. Later rules stay
+// behind it, such as a DNAT of all other ports to a VM. Only those that exempt packets from NAT come first.
+func (b builtin) publishFrom(have []entry) int {
+	placed := slices.IndexFunc(have, func(e entry) bool { return b.owns(e) && e.Comment == portsComment })
+	at := placed
 	for i, e := range have {
-		isFallback := behindPublisher && e.takesTheRest()
-		if !b.owns(e) && !isFallback {
-			at = i + 1
+		if e.Target == "DOCKER" || (placed < 0 && e.Target == portmapChain) {
+			at = max(at, i+1)
 		}
-		if e.Target == "DOCKER" || e.Target == portmapChain {
-			behindPublisher = true
+	}
+	if at < 0 {
+		return len(have)
+	}
+	for i := at; i < len(have) && (b.owns(have[i]) || have[i].exempts()); i++ {
+		if have[i].exempts() {
+			at = i + 1
 		}
 	}
 	return at
 }
 
-// takesTheRest is true for a rule of the table nat that translates packets, or ends the chain for all.
-func (e entry) takesTheRest() bool {
-	endsChain := !e.Conditional && (e.Target == "RETURN" || e.Target == "ACCEPT")
-	return endsChain || slices.Contains([]string{"DNAT", "REDIRECT", "NETMAP"}, e.Target)
-}
+// exempts is true for a rule of the table nat that keeps some packets from the later rules.
+func (e entry) exempts() bool { return e.Conditional && (e.Target == "RETURN" || e.Target == "ACCEPT") }
 
 // LeadsToPorts returns true for the chains with a jump to published ports. A new rule there can move that jump.
 func LeadsToPorts(table, chain string) bool {

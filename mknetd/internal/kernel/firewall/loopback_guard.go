@@ -20,7 +20,18 @@ func (f *Firewall) findLoopbackGuard(ctx context.Context, input []entry) (bool, 
 		return false, nil
 	}
 	chains, err := f.read(ctx, []place{{"filter", "INPUT"}})
-	return guardsLoopback(chains["INPUT"]), err
+	if err != nil || !guardsLoopback(chains["INPUT"]) {
+		return false, err
+	}
+	var rules []string // with those of the chains that see all packets, because one may accept the replies first
+	for _, text := range chains["INPUT"] {
+		rules = append(rules, text)
+		if r := parseRule(text); len(r.matches) == 0 && len(r.options) == 0 && r.target != "" && !r.refuses() {
+			called, _ := f.read(ctx, []place{{"filter", r.target}}) // the target may be no chain
+			rules = append(rules, called[r.target]...)
+		}
+	}
+	return guardsLoopback(rules), nil
 }
 
 // guardsLoopback reports whether a rule refuses packets to 127.0.0.1, before any rule accepts all replies.

@@ -9,6 +9,7 @@ import (
 	"strconv"
 
 	"mknet/internal/lazyre"
+	"mknet/mknetd/internal/kernel/nft"
 	"mknet/spec/endpoint"
 )
 
@@ -23,7 +24,8 @@ type containerChain struct {
 var containerInComment = lazyre.New(` id: \\"([^"\\]+)\\""$`)
 
 func (f *Firewall) readContainerChains(ctx context.Context) (all []*containerChain, _ error) {
-	jumps, err := f.jumpsOfPortmap(ctx)
+	top, err := f.read(ctx, []place{{"nat", portmapChain}})
+	jumps := top[portmapChain]
 	if err != nil || len(jumps) == 0 {
 		return nil, err
 	}
@@ -62,9 +64,8 @@ func (c *containerChain) mapping(text string) Mapping {
 	return Mapping{Port: Port{r.matches["-p"], uint16(number)}, Host: host.Addr(), To: to, ContainerID: c.containerID}
 }
 
-// removal returns the stale ports, and the lines that remove them. The chain goes with its last port.
-func (c *containerChain) removal(isStale func(Mapping) bool) (stale []Mapping, lines []string) {
-	inUse := false
+// removal returns the stale ports, and the lines that remove them. The last port takes all rules with it.
+func (c *containerChain) removal(isStale func(Mapping) bool) (stale []Mapping, lines []string, inUse bool) {
 	for _, text := range c.rules {
 		if m := c.mapping(text); isStale(m) {
 			stale = append(stale, m)
@@ -74,14 +75,19 @@ func (c *containerChain) removal(isStale func(Mapping) bool) (stale []Mapping, l
 		}
 	}
 	if inUse || len(stale) == 0 {
-		return stale, lines
+		return stale, lines, true
 	}
 	lines = append(each(c.jumps, "-D "+portmapChain+" %s"), each(c.rules, "-D "+c.name+" %s")...)
-	return stale, append(lines, "-X "+c.name)
+	return stale, lines, false
 }
 
 // publishedInIPTables returns the ports of portmap's backend iptables. Rules of other kinds have no target.
 func (f *Firewall) publishedInIPTables(ctx context.Context) (all []Mapping, _ error) {
+	in := place{"nat", "PREROUTING"}
+	entries, err := f.readBuiltins(ctx, []builtin{{place: in}})
+	if err != nil || !slices.ContainsFunc(entries[in], func(e entry) bool { return e.Target == portmapChain }) {
+		return nil, err
+	}
 	chains, err := f.readContainerChains(ctx)
 	for _, c := range chains {
 		for _, text := range c.rules {
@@ -91,33 +97,30 @@ func (f *Firewall) publishedInIPTables(ctx context.Context) (all []Mapping, _ er
 	return all, err
 }
 
-// unpublishInIPTables is Unpublish for the backend iptables.
+// unpublishInIPTables is Unpublish for the backend iptables. It does not ask which rule leads to portmap's chain.
 func (f *Firewall) unpublishInIPTables(ctx context.Context, isStale func(Mapping) bool) (removed []Mapping, _ error) {
+	if !f.legacy && nft.LacksChain(f.family, "nat", portmapChain) { // saves a run of iptables
+		return nil, nil
+	}
 	chains, err := f.readContainerChains(ctx)
 	if err != nil {
 		return nil, err
 	}
 	changes := script{}
+	emptied := script{}
 	for _, c := range chains {
-		stale, lines := c.removal(isStale)
+		stale, lines, inUse := c.removal(isStale)
 		removed = append(removed, stale...)
 		changes.add("nat", lines...)
+		if !inUse {
+			emptied.add("nat", "-X "+c.name)
+		}
 	}
 	if err := f.write(ctx, changes); err != nil {
 		return nil, err
 	}
+	_ = f.write(ctx, emptied) // a foreign rule may jump to such a chain, which then stays empty
 	return removed, nil
-}
-
-// jumpsOfPortmap returns the rules that lead to the containers' chains.
-func (f *Firewall) jumpsOfPortmap(ctx context.Context) ([]string, error) {
-	in := place{"nat", "PREROUTING"}
-	entries, err := f.readBuiltins(ctx, []builtin{{place: in}})
-	if err != nil || !slices.ContainsFunc(entries[in], func(e entry) bool { return e.Target == portmapChain }) {
-		return nil, err
-	}
-	chains, err := f.read(ctx, []place{{"nat", portmapChain}})
-	return chains[portmapChain], err
 }
 
 // RemovePortmap removes the rules that portmap has made for a container of release 0.5 or 0.6.

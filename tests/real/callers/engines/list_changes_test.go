@@ -28,6 +28,8 @@ func revokeForAllMembers(t *testing.T, engine string) {
 	h.sh(t, "$E restart -t 0 two; echo example.net | mknetd policy set --network jobs -f -")
 	wantAll("net")
 	h.sh(t, "$E exec two"+curl+"http://json")
+	h.sh(t, `mknetd policy allow --network jobs '*.example.org'; mknetd policy allow list www.example.org
+		mknetd policy revoke --network jobs '*.example.org'`, "list still reaches www.example.org")
 }
 
 func TestDenialWithoutAListInDocker(t *testing.T) { denialWithoutAList(t, "docker") }
