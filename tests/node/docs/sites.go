@@ -33,11 +33,12 @@ func ServeExamples(t *testing.T, internet *netlab.Namespace) {
 	web := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}
 	go func() { _ = web.Serve(l) }()
 	t.Cleanup(func() { web.Close() })
-	sites.Serve(t, internet, 443, &tls.Config{Certificates: []tls.Certificate{trustedCertificate(t, "example.org", "example.com")}})
+	certificate := TrustedCertificate(t, "example.org", "example.com")
+	sites.Serve(t, internet, 443, &tls.Config{Certificates: []tls.Certificate{certificate}})
 }
 
-// trustedCertificate returns a certificate for the names, which curl trusts for each user.
-func trustedCertificate(t *testing.T, names ...string) tls.Certificate {
+// TrustedCertificate returns a certificate for the names, which curl trusts for each user.
+func TrustedCertificate(t *testing.T, names ...string) tls.Certificate {
 	public, key, err := ed25519.GenerateKey(nil)
 	netlab.Must(t, err)
 	template := &x509.Certificate{Subject: pkix.Name{CommonName: names[0]}, DNSNames: names, NotAfter: time.Now().Add(time.Hour)}

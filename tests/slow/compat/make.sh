@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # The steps of `make compat`.
 . "$(dirname "$0")/../../lab/rig.sh"
+scripts/setup.sh <(printf '%s\n' 'jq jq' 'containerd ctr')
 tests/real/callers/engines/fetch.sh & # the engines download while the releases compile
 fetch=$!
 tests/slow/compat/build.sh
 wait $fetch
 go build -C tests/slow/compat/apidiff -o "$PWD/bin/tools/" .
-suite_test all -tags compat ./tests/slow/compat
+suite_test all -tags compat ./tests/slow/compat/behaviour ./tests/slow/compat
 suite_test all -tags compat -run '^TestUpgradeOf' ./mknetd/internal/cluster

@@ -1,0 +1,117 @@
+//go:build compat
+
+package behaviour
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"sigs.k8s.io/yaml"
+)
+
+// result is all that a host has seen of one step.
+type result struct {
+	Status   int
+	Output   string
+	Messages string   // standard error is for people, so it may change
+	Reached  []string // the requests that the servers got, and the lookups that worked
+}
+
+func stateDifferences(was, now result) []string {
+	if was.Status != now.Status {
+		return []string{fmt.Sprintf("status %d, was %d", now.Status, was.Status)}
+	}
+	return append(onlyIn(now.Reached, was.Reached, "opens "), onlyIn(was.Reached, now.Reached, "closes ")...)
+}
+
+// outputDifferences ignores order, comments and new keys. The manual's blocks mix the text of many
+// commands, so they may also print new lines.
+func outputDifferences(was, now result, manual bool) (found []string) {
+	if was.Status != 0 || now.Status != 0 {
+		return nil
+	}
+	before, after := readOutput(was.Output), readOutput(now.Output)
+	for _, key := range slices.Sorted(maps.Keys(before)) {
+		found = append(found, onlyIn(before[key], after[key], "lacks "+key+" ")...)
+		if key != "line" || !manual {
+			found = append(found, onlyIn(after[key], before[key], "adds "+key+" ")...)
+		}
+	}
+	return found
+}
+
+func onlyIn(these, others []string, prefix string) (found []string) {
+	for _, item := range these {
+		if !slices.Contains(others, item) {
+			found = append(found, prefix+item)
+		}
+	}
+	slices.Sort(found)
+	return slices.Compact(found)
+}
+
+// varying matches the text that differs between two runs of one release.
+var varying = regexp.MustCompile(strings.Join([]string{
+	`\d{4}-\d\d-\d\dT[\d:.]+(Z|[+-][\d:]+)`, `(\w{3} +\d+ )?\b\d\d:\d\d:\d\d\b`, `\b[\d.]+ ?[mµ]?s\b`, // times
+	`([0-9a-f]{2}:){5}[0-9a-f]{2}`, `[0-9a-f]{11,}`, `\brun-\w+`, `\bnet\d+\b`, `/proc/\d+`, // names
+	`\b(10\.66|172\.\d+|198\.19)\.\d+\.\d+`, // addresses from pools
+}, "|"))
+
+// values has an output's values by their JSON path, without indexes. Plain text has the path "line".
+type values map[string][]string
+
+func readOutput(text string) values {
+	v := values{"line": nil, ".egress": nil, ".ingress": nil, ".allow": nil} // these keys are not new, but may be empty
+	var document any
+	structured := matches(`^(#.*\n)*([{\[]|\w+:\s)`, text) && yaml.Unmarshal([]byte(text), &document) == nil
+	if structured {
+		v.add("", document)
+		return v
+	}
+	for line := range strings.Lines(text) {
+		line, _, _ = strings.Cut(line, "#")
+		if words := strings.Fields(line); len(words) > 0 {
+			v.add("line", strings.Join(words, " "))
+		}
+	}
+	return v
+}
+
+func (v values) add(path string, value any) {
+	switch value := value.(type) {
+	case []any:
+		for _, item := range value {
+			v.add(path, item)
+		}
+	case map[string]any:
+		if strings.HasSuffix(path, ".egress") || strings.HasSuffix(path, ".ingress") {
+			v.addRule(path, value)
+			return
+		}
+		for key, item := range value {
+			v.add(path+"."+key, item)
+		}
+	default:
+		v[path] = append(v[path], varying.ReplaceAllString(fmt.Sprint(value), "_"))
+	}
+}
+
+// addRule adds one value for each peer and port of a policy's rule, because their grouping has no meaning.
+func (v values) addRule(path string, rule map[string]any) {
+	for key, field := range rule {
+		if items, _ := field.([]any); len(items) > 0 {
+			for _, item := range items {
+				part := maps.Clone(rule)
+				part[key] = item
+				v.addRule(path, part)
+			}
+			return
+		}
+	}
+	text, _ := json.Marshal(rule) // it came from JSON
+	v.add(path, strings.ReplaceAll(string(text), `"`, ""))
+}

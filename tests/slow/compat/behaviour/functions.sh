@@ -1,0 +1,111 @@
+# The functions of the scripts and of their private host.
+
+install_mknet() { # DIRECTORY PORTMAP
+	mkdir -p /opt/bin /opt/cni/bin /etc/cni/net.d
+	ln -s "$1"/{mknetd,mk-shim,mk-agent} /opt/bin
+	ln -s "$1/mk-cni" "$2" /opt/cni/bin
+	echo 'pools: [{name: pods, prefix: 10.66.0.0/16}]' >/etc/mknetd/config.yaml
+	echo '{"cniVersion": "1.0.0", "name": "mknet", "plugins": [{"type": "mk-cni", "mode": "veth"}]}' >/etc/cni/net.d/10-mknet.conflist
+	# The operator's rule is older than the daemons. It matches only packets that admit_only_partner marks.
+	iptables -t nat -A PREROUTING -m mark --mark 0x20/0x20 -j RETURN
+	iptables -A INPUT -m mark --mark 0x20/0x20 -j DROP
+}
+
+# name_images gives the local image the names in the manual, because a private host has no registry.
+name_images() {
+	for name in fedora busybox node:24 nginx; do docker tag box $name; done
+	docker import --change 'CMD ["/bin/sleep", "600"]' /opt/image.tar postgres:17
+}
+
+# mknetd remembers the names of networks, so each script has its own in $net.
+begin_script() { # NETWORK
+	net=$1
+	set -o pipefail
+	install -d -o nobody /opt/work && cd /opt/work
+}
+
+end_script() {
+	local pid generation
+	for pid in $(jobs -p); do kill $pid; done
+	wait
+	docker ps -aq | xargs -r docker rm -f && docker network prune -f || return
+	for generation in $(api GET endpoints | jq -r '.endpoints[]?.generation'); do api DELETE endpoints/$generation; done
+	for name in /run/netns/*; do [ $name = "$INTERNET" ] || { [ -L $name ] || umount $name; rm $name; }; done
+	iptables -t mangle -F PREROUTING && rm -r /opt/work
+}
+
+start_company_proxy() {
+	echo 'Port 3128' >company.conf
+	nsenter --net="$INTERNET" tinyproxy -d -c company.conf >company.log &
+	until grep -qs Accepting company.log; do kill -0 $! || return; sleep 0.1; done
+}
+
+start_containerd() {
+	containerd --root /opt/containerd &>containerd.log &
+	until [ -S /run/containerd/containerd.sock ]; do kill -0 $! || return; sleep 0.1; done
+	# All hosts share the machine's cgroups, and their containers have the same names.
+	ctr() { if [ $1 = run ]; then command ctr run --cgroup /mknet-callers/$$-$RANDOM "${@:2}"; else command ctr "$@"; fi; }
+}
+
+# watch adds a workload to the probes that follow each step.
+watch() { ln -sfn "$2" /run/netns/watched-$1; } # NAME NAMESPACE
+
+cni() { # VERB NAME
+	CNI_COMMAND=$1 CNI_CONTAINERID=$2 CNI_NETNS=/run/netns/$2 CNI_IFNAME=eth0 CNI_PATH=/opt/cni/bin /opt/cni/bin/mk-cni <<<"$CONF"
+}
+
+pod() { # NAME [CNI KEYS]
+	[ -e /run/netns/$1 ] || { ip netns add $1 && ip -n $1 link set lo up; }
+	CONF='{"cniVersion": "1.0.0", "name": "vms", "type": "mk-cni", "mode": "veth"'${2:+, $2}'}' cni ADD $1 && watch $1 /run/netns/$1
+}
+
+# job starts a command that waits under `mknetd run`.
+job() { # NAME FLAG...
+	rm -f started && mkfifo started
+	mknetd run --name "$@" -- sh -c 'echo; exec sleep 3600' >started &
+	read -r <started || { wait $!; return; }
+	watch $1 "$(mknetd endpoints $1 -o json | jq -r .namespace.path)"
+}
+
+# visit runs a job that tries the sites, and succeeds whatever it reaches.
+visit() { # FLAG...
+	mknetd run "$@" -- sh -c 'curl -4s https://ok.test https://b.ok.test http://other.test https://other.test https://db.corp.test; true'
+}
+
+network() { docker network create -d mknet "$@" $net; }
+
+container() { # NAME FLAG...
+	docker run -d --network $net --stop-timeout 0 --name "$@" box sleep 3600 || return
+	watch $1 "$(docker inspect -f '{{.NetworkSettings.SandboxKey}}' $1)"
+	until mknetd endpoints $1 &>/dev/null; do sleep 0.05; done # mknetd asks dockerd for the name after the start
+}
+
+remove_network() { # CONTAINER...
+	local name
+	for name; do rm -f /run/netns/watched-$name; done
+	docker rm -f "$@" >/dev/null && docker network rm $net
+}
+
+# admit_only_partner keeps all other clients out of the DNAT of the port 8080.
+admit_only_partner() { iptables -t mangle -A PREROUTING -i up0 ! -s 203.0.113.1 -p tcp --dport 8080 -j MARK --or-mark 0x20; }
+
+policy() { mknetd policy "$@"; }
+
+# api calls a route. Its exit status for an error is the HTTP status minus 390, so that these are compared too.
+api() { # METHOD PATH [BODY]
+	local status
+	status=$(curl -sS -o reply -w '%{http_code}' --unix-socket /run/mknetd.sock -X $1 \
+		${3:+-H Content-Type:application/json -d "$3"} "http://mknetd/v1/$2") || return
+	if [ $status -lt 400 ]; then cat reply; else cat reply >&2; return $((status - 390)); fi
+}
+
+# route calls a route of an endpoint.
+route() { # METHOD NAME PATH [BODY]
+	api $1 "endpoints/$(mknetd endpoints $2 | sed -n 's/^generation: //p')/$3" "${@:4}"
+}
+
+# add_ssh is a filter that adds an ingress rule to a policy.
+add_ssh() { jq '.ingress += [{protocol: "tcp", ports: [{port: 22}]}]'; }
+
+# block_style is a filter that writes top-level lists of strings as a YAML library does.
+block_style() { sed -E '/^\w+: \[".*"\]$/ { s/ \["|, ?"/\n- "/g; s/\]$//; }'; }
