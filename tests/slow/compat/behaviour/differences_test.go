@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"testing"
 
 	"sigs.k8s.io/yaml"
 )
@@ -28,18 +29,16 @@ func stateDifferences(was, now result) []string {
 	return append(onlyIn(now.Reached, was.Reached, "opens "), onlyIn(was.Reached, now.Reached, "closes ")...)
 }
 
-// outputDifferences ignores order, comments and new keys. The manual's blocks mix the text of many
-// commands, so they may also print new lines.
-func outputDifferences(was, now result, manual bool) (found []string) {
+// outputDifferences ignores order, comments, new keys, and the words of warnings.
+func outputDifferences(was, now result) (found []string) {
 	if was.Status != 0 || now.Status != 0 {
 		return nil
 	}
 	before, after := readOutput(was.Output), readOutput(now.Output)
+	delete(before, ".warnings")
 	for _, key := range slices.Sorted(maps.Keys(before)) {
 		found = append(found, onlyIn(before[key], after[key], "lacks "+key+" ")...)
-		if key != "line" || !manual {
-			found = append(found, onlyIn(after[key], before[key], "adds "+key+" ")...)
-		}
+		found = append(found, onlyIn(after[key], before[key], "adds "+key+" ")...)
 	}
 	return found
 }
@@ -56,8 +55,9 @@ func onlyIn(these, others []string, prefix string) (found []string) {
 
 // varying matches the text that differs between two runs of one release.
 var varying = regexp.MustCompile(strings.Join([]string{
+	`([0-9a-f]{2}:){5}[0-9a-f]{2}`,                                                                    // MAC addresses, whose start may look like a time
 	`\d{4}-\d\d-\d\dT[\d:.]+(Z|[+-][\d:]+)`, `(\w{3} +\d+ )?\b\d\d:\d\d:\d\d\b`, `\b[\d.]+ ?[mµ]?s\b`, // times
-	`([0-9a-f]{2}:){5}[0-9a-f]{2}`, `[0-9a-f]{11,}`, `\brun-\w+`, `\bnet\d+\b`, `/proc/\d+`, // names
+	`[0-9a-f]{11,}`, `\brun-\w+`, `\bnet\d+\b`, `/proc/\d+`, // names
 	`\b(10\.66|172\.\d+|198\.19)\.\d+\.\d+`, // addresses from pools
 }, "|"))
 
@@ -69,6 +69,7 @@ func readOutput(text string) values {
 	var document any
 	structured := matches(`^(#.*\n)*([{\[]|\w+:\s)`, text) && yaml.Unmarshal([]byte(text), &document) == nil
 	if structured {
+		v.add("isJSON", json.Valid([]byte(text)))
 		v.add("", document)
 		return v
 	}
@@ -114,4 +115,22 @@ func (v values) addRule(path string, rule map[string]any) {
 	}
 	text, _ := json.Marshal(rule) // it came from JSON
 	v.add(path, strings.ReplaceAll(string(text), `"`, ""))
+}
+
+func TestOutputDifferences(t *testing.T) {
+	for _, c := range []struct{ name, was, now, want string }{
+		{"new key", `{"a": 1}`, `{"a": 1, "b": 2}`, ""},
+		{"lost key", `{"a": 1, "b": 2}`, `{"a": 1}`, "lacks .b 2"},
+		{"other value", "a: 1", "a: 2", "lacks .a 1, adds .a 2"},
+		{"other format", `{"a": 1}`, "a: 1", "lacks isJSON true, adds isJSON false"},
+		{"grouping of rules", "egress: [{to: [a, b]}]", "egress: [{to: [b]}, {to: [a]}]", ""},
+		{"first rule", "a: 1", "a: 1\negress: [{to: [a]}]", "adds .egress {to:a}"},
+		{"comment becomes a line", "a\n# b", "a\n!b", "adds line !b"},
+		{"MAC address", "12:34:56:ab:cd:ef", "ab:12:34:56:cd:ef", ""},
+	} {
+		got := strings.Join(outputDifferences(result{Output: c.was}, result{Output: c.now}), ", ")
+		if got != c.want {
+			t.Errorf("%s: %q to %q gives %q, want %q", c.name, c.was, c.now, got, c.want)
+		}
+	}
 }

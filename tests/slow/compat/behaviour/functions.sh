@@ -9,6 +9,8 @@ install_mknet() { # DIRECTORY PORTMAP
 	# The operator's rule is older than the daemons. It matches only packets that admit_only_partner marks.
 	iptables -t nat -A PREROUTING -m mark --mark 0x20/0x20 -j RETURN
 	iptables -A INPUT -m mark --mark 0x20/0x20 -j DROP
+	iptables -N OPERATOR
+	iptables -A INPUT -j OPERATOR
 }
 
 # name_images gives the local image the names in the manual, because a private host has no registry.
@@ -25,13 +27,17 @@ begin_script() { # NETWORK
 }
 
 end_script() {
-	local pid generation
+	local pid generation name
 	for pid in $(jobs -p); do kill $pid; done
 	wait
-	docker ps -aq | xargs -r docker rm -f && docker network prune -f || return
-	for generation in $(api GET endpoints | jq -r '.endpoints[]?.generation'); do api DELETE endpoints/$generation; done
+	if hash -t docker; then # the script has called it
+		docker ps -aq | xargs -r docker rm -f && docker network prune -f || return
+	fi
+	for generation in $(api GET endpoints | grep -oP '"generation": ?"\K\w+'); do
+		api DELETE endpoints/$generation || return
+	done
 	for name in /run/netns/*; do [ $name = "$INTERNET" ] || { [ -L $name ] || umount $name; rm $name; }; done
-	iptables -t mangle -F PREROUTING && rm -r /opt/work
+	iptables -t mangle -F PREROUTING && iptables -F OPERATOR && rm -r /opt/work
 }
 
 start_company_proxy() {
@@ -64,7 +70,7 @@ job() { # NAME FLAG...
 	rm -f started && mkfifo started
 	mknetd run --name "$@" -- sh -c 'echo; exec sleep 3600' >started &
 	read -r <started || { wait $!; return; }
-	watch $1 "$(mknetd endpoints $1 -o json | jq -r .namespace.path)"
+	watch $1 "$(mknetd endpoints $1 | sed -n 's/^  path: //p')"
 }
 
 # visit runs a job that tries the sites, and succeeds whatever it reaches.
@@ -88,6 +94,8 @@ remove_network() { # CONTAINER...
 
 # admit_only_partner keeps all other clients out of the DNAT of the port 8080.
 admit_only_partner() { iptables -t mangle -A PREROUTING -i up0 ! -s 203.0.113.1 -p tcp --dport 8080 -j MARK --or-mark 0x20; }
+
+guard_loopback() { iptables -A OPERATOR ! -i lo -d 127.0.0.0/8 -j REJECT; }
 
 policy() { mknetd policy "$@"; }
 

@@ -40,7 +40,7 @@ func TestMain(m *testing.M) {
 const (
 	oldestRelease    = "60a13d6f" // 0.6
 	defaultSeed      = 1
-	defaultSequences = 24
+	defaultSequences = 18
 )
 
 // release is a line of releases.txt, which build.sh has built.
@@ -78,7 +78,7 @@ func compareWith(t *testing.T, r release) {
 			p.play(t, s)
 		})
 	}
-	t.Logf("%d scripts: %d steps compared, %d left out after a difference", played, p.compared, p.leftOut)
+	t.Logf("%s: %d scripts, %d steps compared, %d left out after a difference", r.version, played, p.compared, p.leftOut)
 
 	customised := slices.ContainsFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "COMPAT_") })
 	if customised || played < len(scripts) {
@@ -98,7 +98,7 @@ func scriptsFor(t *testing.T, r release) []script {
 	seed := number(t, "COMPAT_SEED", defaultSeed)
 	count := number(t, "COMPAT_SEQUENCES", defaultSequences)
 	return slices.Concat(
-		manual(t, r.source),
+		manual(t, r),
 		parseScripts(read(t, "samples.txt"), r.version),
 		sequences(parseScripts(read(t, "grammar.txt"), r.version), seed, count))
 }

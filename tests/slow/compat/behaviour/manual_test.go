@@ -5,7 +5,10 @@ package behaviour
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -33,19 +36,20 @@ var assumed = map[string]string{
 }
 
 // manual returns a script for each page of a release. It logs each block that it leaves out.
-func manual(t *testing.T, source string) (all []script) {
-	pages, err := filepath.Glob(source + "/docs/*.md")
+func manual(t *testing.T, r release) (all []script) {
+	pages, err := filepath.Glob(r.source + "/docs/*.md")
 	netlab.Must(t, err)
-	var left []string
-	total := 0
-	for _, path := range append(pages, source+"/README.md") {
+	left := map[string][]string{} // by reason
+	var total, played int
+	for _, path := range append(pages, r.source+"/README.md") {
 		page := filepath.Base(path)
 		s := script{name: "manual-" + page, manual: true, steps: []string{cmp.Or(assumed[page], ":")}}
 		for _, block := range docs.Examples(read(t, path)) {
 			total++
 			if reason := whyNotPlayed(block); reason != "" {
-				left = append(left, fmt.Sprintf("%s:%d: %s", page, block.Line, reason))
+				left[reason] = append(left[reason], fmt.Sprintf("%s:%d", page, block.Line))
 			} else {
+				played++
 				s.steps = append(s.steps, block.Text)
 			}
 		}
@@ -53,7 +57,11 @@ func manual(t *testing.T, source string) (all []script) {
 			all = append(all, s)
 		}
 	}
-	t.Logf("%d of the manual's %d blocks are not played:\n%s", len(left), total, strings.Join(left, "\n"))
+	var lines []string
+	for _, reason := range slices.Sorted(maps.Keys(left)) {
+		lines = append(lines, reason+": "+strings.Join(left[reason], " "))
+	}
+	t.Logf("%s: %d of the manual's %d blocks are not played:\n%s", r.version, total-played, total, strings.Join(lines, "\n"))
 	return all
 }
 
@@ -64,4 +72,20 @@ func whyNotPlayed(block docs.Example) string {
 		}
 	}
 	return block.NotRun
+}
+
+// unsteady matches the commands that print counters, times or prose. TestOutputOfCommands compares their form.
+const unsteady = `--help|/metrics|mknetd (flows|trace|top|doctor|endpoints)|docker build| ping `
+
+// steadyPart returns a step's output. If that is unsteady, it returns only the step's own words, as of
+// `curl ... || echo closed`, because these show the statuses of its commands.
+func steadyPart(step, output string) string {
+	if !matches(unsteady, step) {
+		return output
+	}
+	var echoed []string
+	for _, echo := range regexp.MustCompile(`echo ['"]([^'"]+)`).FindAllStringSubmatch(step, -1) {
+		echoed = append(echoed, fmt.Sprintln(strings.Count(output, echo[1]), "times", echo[1]))
+	}
+	return strings.Join(echoed, "")
 }

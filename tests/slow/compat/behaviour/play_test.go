@@ -18,6 +18,11 @@ type pair struct {
 	compared, leftOut int // steps
 }
 
+// setUp matches the steps without which a script would compare only refusals.
+const setUp = `^(network|container|job|pod one|remove_network)\b`
+
+const commandNotFound = 127
+
 // play plays a script on both hosts, step by step.
 //
 // This build may take a step that the release refuses, and the hosts would then differ for good. So the
@@ -34,7 +39,8 @@ func (p *pair) play(t *testing.T, s script) {
 		step := queue[i]
 		was := ask(t, p.old, step)
 		refused := was.Status != 0
-		if was.Status == 127 || (refused && s.manual) {
+		mustWork := s.manual || matches(setUp, step)
+		if was.Status == commandNotFound || (refused && mustWork) {
 			t.Fatalf("%s cannot play its own script: status %d of\n%s\n%s", p.version, was.Status, step, was.Messages)
 		}
 		if refused && i < len(s.steps) {
@@ -49,7 +55,7 @@ func (p *pair) play(t *testing.T, s script) {
 		}
 		p.compared++
 		state := stateDifferences(was, now)
-		found := slices.Concat(state, outputDifferences(was, now, s.manual))
+		found := slices.Concat(state, outputDifferences(was, now))
 		found = slices.DeleteFunc(found, func(d string) bool { return p.accepted.accepts(history, step, d) })
 		history = append(history, step)
 		if len(found) > 0 {
@@ -77,5 +83,6 @@ func ask(t *testing.T, host *netlab.Worker, step string) (r result) {
 	if err := host.Ask(step, &r); err != nil {
 		t.Fatalf("%s: %v", step, err)
 	}
+	r.Output = steadyPart(step, r.Output)
 	return r
 }
