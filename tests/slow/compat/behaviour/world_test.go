@@ -44,6 +44,8 @@ type world struct {
 func newWorld(t *testing.T) *world {
 	w := &world{t: t, internet: netlab.Uplink(t, 1500)}
 	w.internet.Run(t, "sh", "-ec", "ip link set lo up; ip route add local 203.0.113.0/24 dev lo; ip addr add 10.200.0.5 dev lo")
+	// NAT may give a new workload the port of a removed one. TIME_WAIT would delay its SYN, and the way would look closed.
+	w.internet.Run(t, "sysctl", "-w", "net.ipv4.tcp_max_tw_buckets=0")
 	netlab.ServeDNS(t, w.internet, node.DNSServer, netlab.DNSZone(3600, func(name string) []string { return zone[name] }))
 	sites.UseDNS(t)
 	w.server = &http.Server{Handler: w, ErrorLog: log.New(io.Discard, "", 0)}
