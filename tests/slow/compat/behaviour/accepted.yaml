@@ -41,3 +41,73 @@
   after: '(learn|audit)(=true| --network)'
   step: '--network|policy/network'
   differs: '(lacks (line|\.needed|\.allow)|closes \w+ >) (db\.corp\.test\S*|203\.0\.113\.50:80)'
+
+- release: "0.6"
+  corrects: The printed policy of a workload that learns allowed every name, and so did a copy of it.
+  after: 'learn|audit'
+  step: '^(policy show one|route GET one policy)'
+  differs: 'lacks \.egress \{ports:\{port:443\},protocol:tls,to:\{domain:\*,private:true\}\}'
+
+- release: "0.6"
+  corrects: A new policy dropped the denials of its job or network without a word.
+  after: 'deny[ =]'
+  step: '^(echo .* policy set one|route PUT one policy)'
+  differs: 'closes one > (a\.ok|b\.ok|alias|other)\.test:(443|80|dns)'
+
+- release: "0.6"
+  corrects: After `compose down` and `up`, a network that the operator had enforced reached every site again.
+  after: '(?s)(policy (allow|set|enforce) --network|POST policy/network).*\nremove_network one\nnetwork( --label no-list| -o (learn|audit)=true[^\n]*)?\ncontainer one$'
+  step: '^container one$'
+  differs: 'closes (one > \S+|host > one:22)'
+
+- release: "0.6"
+  corrects: A network's new entry widened a container whose policy the operator had replaced. 0.7 opens less.
+  after: 'policy set one|PUT one policy'
+  step: 'policy (allow|set|remove) --network|POST policy/network'
+  differs: 'closes one > \S+'
+
+- release: "0.7"
+  corrects: A new network got the sites of a removed one with the same name.
+  after: '(?s)(policy (allow|set|enforce) --network|POST policy/network).*\nremove_network one\nnetwork( --label no-list| -o audit=true[^\n]*)?\n(policy allow[^\n]*\n)?container one$'
+  step: '^container one$'
+  differs: 'closes one > \S+'
+
+- release: "0.7"
+  corrects: An entry that left a network's list stayed open in a container with edits of its own.
+  after: 'policy (set|allow) one|(PUT|POST) one '
+  step: 'policy (revoke|set|remove) --network|POST policy/network.*"(revoke|set)"'
+  differs: 'closes one > \S+'
+
+- release: "0.7"
+  corrects: GET left out the denials, so a copy of the policy opened the denied names.
+  after: 'deny[ =]|!'
+  step: '^route GET one policy \| route PUT two|^pod three .*route GET'
+  differs: 'closes (two|three) > ((a\.ok|b\.ok|alias|other)\.test|203\.0\.113\.50):(443|80|dns)'
+
+- release: "0.7"
+  corrects: A job could not use the list that it had learned with --private.
+  after: 'visit --private --learn'
+  step: '^(cat|visit( --private)? -f) private\.(txt|yaml)$'
+  differs: 'adds (line|\.egress) \S*db\.corp\.test\S*|opens command > db\.corp\.test:443'
+
+- release: "0.7"
+  corrects: A new list dropped the ingress rules without a word.
+  after: 'ingress|add_ssh'
+  step: '^(printf .*|echo [a-z.]+|policy show one -o list) \| policy set (one|two)|POST one list .*"set"'
+  differs: 'opens host > (one|two):22'
+
+- release: "0.7"
+  corrects: One denied name stopped all lookups of a policy that has only addresses.
+  after: '(?s)("all"|"cidr").*deny|(deny|!).*("all"|"cidr")'
+  step: 'deny|"all"|"cidr"'
+  differs: 'opens (one > \S+:dns|command > (ok|b\.ok|db\.corp)\.test:443)'
+
+- release: "0.7"
+  corrects: A printed list did not say what happens to other sites, so a copy could have other rights.
+  step: '^policy show one -o list$'
+  differs: 'adds line egressDefault: \w+'
+
+- release: "0.7"
+  corrects: A published port went before the operator's rule, and admitted the clients that this rule keeps out.
+  step: '^admit_only_partner$'
+  differs: 'closes stranger > published'

@@ -99,6 +99,8 @@ guard_loopback() { iptables -A OPERATOR ! -i lo -d 127.0.0.0/8 -j REJECT; }
 
 policy() { mknetd policy "$@"; }
 
+verdict() { { mknetd trace "$@" || [ $? = 1 ]; } | sed -n '1s/:.*//p'; } # FROM TO
+
 # api calls a route. Its exit status for an error is the HTTP status minus 390, so that these are compared too.
 api() { # METHOD PATH [BODY]
 	local status
