@@ -115,21 +115,19 @@ func namesIn(t *testing.T, release, dir, pattern string) (names []string) {
 // Each key that a release accepts in mknetd's file is accepted today. Keys in groups have
 // flags, which TestCommandsAndFlags compares.
 func TestConfigurationKeys(t *testing.T) {
-	file := t.TempDir() + "/config.yaml"
-	check := func(program string) ([]byte, error) {
-		return exec.Command(program, "config", "check", "--config", file).CombinedOutput()
-	}
+	dir := t.TempDir()
 	for _, release := range releases {
 		known := 0
 		for _, key := range namesIn(t, release, "mknetd/internal/config", `json:"(\w+)"`) {
+			file := filepath.Join(dir, key+".yaml")
 			if err := os.WriteFile(file, []byte(key+":\n"), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := check(programs(t, release).Daemon); err != nil {
+			if _, err := askOnce(programs(t, release).Daemon, "config", "check", "--config", file); err != nil {
 				continue
 			}
 			known++
-			if out, err := check(netlab.Program(t, "mknetd")); err != nil {
+			if out, err := askOnce(netlab.Program(t, "mknetd"), "config", "check", "--config", file); err != nil {
 				t.Errorf("%s: %s", release, out)
 			}
 		}
