@@ -111,3 +111,21 @@
   corrects: A published port went before the operator's rule, and admitted the clients that this rule keeps out.
   step: '^admit_only_partner$'
   differs: 'closes stranger > published'
+
+- release: "0.7"
+  corrects: After a late denial, trace said no for an alias whose address still took connections.
+  after: 'policy deny one b\.ok\.test'
+  step: '^verdict one alias\.test$'
+  differs: 'lacks line no|adds line yes'
+
+- release: "0.7"
+  corrects: A container with an edited policy learned HTTPS sites without the check of the server name.
+  after: '(?s)(learn|audit).*(policy set one|PUT one policy)'
+  step: '^(policy show --network|api \w+ "?policy/network)'
+  differs: 'lacks (line|\.needed|\.uses\.entry) \S+:443/tcp'
+
+- release: "0.7"
+  corrects: A container whose policy was edited while it learned still reached every site after enforce.
+  after: '(?s)(learn|audit).*(policy set one|PUT one policy)'
+  step: '^policy enforce --network'
+  differs: 'closes one > \S+'
