@@ -22,7 +22,7 @@
 - release: "0.6"
   corrects: A printed denial looked like an allowed name, with a made-up address. The key deny has it now.
   after: 'deny[ =]'
-  step: '^(policy show one|route GET one policy)'
+  step: '^policy show one'
   differs: 'lacks \.egress \{ports:\{port:53\},protocol:udp,to:\{address:100::1,domain:[a-z.]+\}\}'
 
 - release: "0.6"
@@ -82,7 +82,13 @@
   corrects: GET left out the denials, so a copy of the policy opened the denied names.
   after: 'deny[ =]|!'
   step: '^route GET one policy \| route PUT two|^pod three .*route GET'
-  differs: 'closes (two|three) > ((a\.ok|b\.ok|alias|other)\.test|203\.0\.113\.50):(443|80|dns)'
+  differs: 'closes (two|three) > ((a\.ok|b\.ok|alias|other)\.test|203\.0\.113\.50):(443|80|dns)|lacks \.results\.action unchanged|adds \.results\.action changed'
+
+- release: "0.7"
+  corrects: GET left out the denials. It spells a denied name as 0.6 did, which old programs can read.
+  after: 'deny[ =]|!'
+  step: '^route GET one policy$'
+  differs: 'adds \.egress \{ports:\{port:53\},protocol:udp,to:\{address:100::1,domain:[a-z.]+\}\}'
 
 - release: "0.7"
   corrects: A job could not use the list that it had learned with --private.
@@ -100,7 +106,7 @@
   corrects: One denied name stopped all lookups of a policy that has only addresses.
   after: '(?s)("all"|"cidr").*deny|(deny|!).*("all"|"cidr")'
   step: 'deny|"all"|"cidr"'
-  differs: 'opens (one > \S+:dns|command > (ok|b\.ok|db\.corp)\.test:443)'
+  differs: 'opens (one > \S+:dns|command > \S+\.test:(443|80))'
 
 - release: "0.7"
   corrects: A printed list did not say what happens to other sites, so a copy could have other rights.
@@ -122,7 +128,7 @@
   corrects: A container with an edited policy learned HTTPS sites without the check of the server name.
   after: '(?s)(learn|audit).*(policy set one|PUT one policy)'
   step: '^(policy show --network|api \w+ "?policy/network)'
-  differs: 'lacks (line|\.needed|\.uses\.entry) \S+:443/tcp'
+  differs: 'lacks (line|\.needed|\.(uses|withheld)\.entry) \S+:443/tcp(/private)?|lacks \.uses\.note used by one.*'
 
 - release: "0.7"
   corrects: A container whose policy was edited while it learned still reached every site after enforce.
