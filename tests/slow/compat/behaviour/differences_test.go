@@ -34,7 +34,8 @@ func outputDifferences(was, now result) (found []string) {
 	if was.Status != 0 || now.Status != 0 {
 		return nil
 	}
-	before, after := readOutput(was.Output), readOutput(now.Output)
+	before := readOutput(was.Output)
+	after := readOutput(now.Output)
 	delete(before, ".warnings")
 	for _, key := range slices.Sorted(maps.Keys(before)) {
 		found = append(found, onlyIn(before[key], after[key], "lacks "+key+" ")...)
@@ -55,8 +56,9 @@ func onlyIn(these, others []string, prefix string) (found []string) {
 
 // varying matches the text that differs between two runs of one release.
 var varying = regexp.MustCompile(strings.Join([]string{
-	`([0-9a-f]{2}:){5}[0-9a-f]{2}`,                                                                    // MAC addresses, whose start may look like a time
-	`\d{4}-\d\d-\d\dT[\d:.]+(Z|[+-][\d:]+)`, `(\w{3} +\d+ )?\b\d\d:\d\d:\d\d\b`, `\b[\d.]+ ?[mµ]?s\b`, // times
+	`([0-9a-f]{2}:){5}[0-9a-f]{2}`,                                              // before the times, which look alike
+	`\d{4}-\d\d-\d\dT[\d:.]+(Z|[+-][\d:]+)`, `(\w{3} +\d+ )?\b\d\d:\d\d:\d\d\b`, // times
+	`\b[\d.]+ ?[mµ]?s\b`,                                    // durations
 	`[0-9a-f]{11,}`, `\brun-\w+`, `\bnet\d+\b`, `/proc/\d+`, // names
 	`\b(10\.66|172\.\d+|198\.19)\.\d+\.\d+`, // addresses from pools
 }, "|"))

@@ -72,7 +72,8 @@ func serveHost(t *testing.T, programs string) {
 }
 
 func (h *host) startDaemon() (err error) {
-	h.daemon, err = process.StartReady("/run/mknetd.log", exec.Command("mknetd", "serve"), process.Answers(api.DefaultSocket))
+	serve := exec.Command("mknetd", "serve")
+	h.daemon, err = process.StartReady("/run/mknetd.log", serve, process.Answers(api.DefaultSocket))
 	return err
 }
 
@@ -106,7 +107,8 @@ func (h *host) run(step string) (result, error) {
 	_, status, err := h.shell.Run(fmt.Sprintf(line, step, files), stepLimit)
 	output, outputErr := os.ReadFile(files + ".out")
 	messages, messagesErr := os.ReadFile(files + ".err")
-	return result{Status: status, Output: string(output), Messages: string(messages)}, errors.Join(err, outputErr, messagesErr)
+	r := result{Status: status, Output: string(output), Messages: string(messages)}
+	return r, errors.Join(err, outputErr, messagesErr)
 }
 
 func (h *host) mustRun(step string) error {

@@ -5,7 +5,8 @@
 // have reached the servers. Run it with `make compat`.
 //
 // The scripts are the examples of the release's own manual, samples.txt, and sequences that a seed draws
-// from grammar.txt. A difference fails the test, unless accepted.yaml has a row for it.
+// from grammar.txt. A difference fails the test, unless accepted.yaml has a row for it. The rows are narrow,
+// so another seed may show an accepted cause in a form that its row lacks.
 //
 //	COMPAT_SEED=7          draws other sequences
 //	COMPAT_SEQUENCES=500   draws so many for each release

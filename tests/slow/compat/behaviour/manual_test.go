@@ -61,7 +61,8 @@ func manual(t *testing.T, r release) (all []script) {
 	for _, reason := range slices.Sorted(maps.Keys(left)) {
 		lines = append(lines, reason+": "+strings.Join(left[reason], " "))
 	}
-	t.Logf("%s: %d of the manual's %d blocks are not played:\n%s", r.version, total-played, total, strings.Join(lines, "\n"))
+	t.Logf("%s: %d of the manual's %d blocks are not played:\n%s",
+		r.version, total-played, total, strings.Join(lines, "\n"))
 	return all
 }
 

@@ -59,7 +59,8 @@ func (p *pair) play(t *testing.T, s script) {
 		found = slices.DeleteFunc(found, func(d string) bool { return p.accepted.accepts(history, step, d) })
 		history = append(history, step)
 		if len(found) > 0 {
-			t.Errorf(failure, p.version, strings.Join(history, "\n"), strings.Join(found, "\n"), was.Messages, now.Messages)
+			steps := strings.Join(history, "\n")
+			t.Errorf(failure, p.version, steps, strings.Join(found, "\n"), was.Messages, now.Messages, t.Name())
 		}
 		if len(state) > 0 && !s.manual {
 			p.leftOut += max(0, len(s.steps)-i-1)
@@ -76,7 +77,8 @@ const failure = `the last step differs from %[1]s:
 
 stderr of %[1]s: %[4]s
 stderr now: %[5]s
-To replay, save the steps and run: make compat COMPAT_SCRIPT=$PWD/FILE TESTFLAGS='-run Behaviour/%[1]s'`
+To replay, keep your COMPAT_ variables and run: make compat TESTFLAGS='-run %[6]s$$'
+Or save steps of one line each, and run: make compat COMPAT_SCRIPT=$PWD/FILE TESTFLAGS='-run Behaviour/%[1]s'`
 
 func ask(t *testing.T, host *netlab.Worker, step string) (r result) {
 	t.Helper()
