@@ -104,7 +104,7 @@ sweep: build-tests ## restart mknetd for each crash point, failing netlink reque
 crash: build-tests ## kill the programs at every crash point; with CHURN=10000 or 1h at random
 	@tests/slow/crash/make.sh
 
-compat: setup build build-crash reference ## upgrade a live node from each release, go back, and compare flags, routes and Go API
+compat: setup build build-crash reference ## upgrade a live node from each release, go back, and compare behaviour, flags, routes and Go API
 	@tests/slow/compat/make.sh
 
 daily: build-tests ## play everyday situations on the plugin ptp and on each kind of mknet network

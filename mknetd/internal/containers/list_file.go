@@ -50,7 +50,8 @@ func noteFileConflict(reply *api.List, states ...wanted.NamedNetwork) {
 		}
 	}
 	reply.FileDiffers = true
-	reply.Warnings = append(reply.Warnings, drift.What+". The next `compose up` after `down` takes the file\n"+drift.Advice())
+	reply.Warnings = append(reply.Warnings,
+		drift.What+". The next `compose up` after `down` takes the file\n"+drift.Advice())
 }
 
 // drifts returns the list files that differ from their networks.

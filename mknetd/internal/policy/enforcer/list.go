@@ -34,7 +34,8 @@ func (ep *endpoint) listYields() bool {
 
 func (ep *endpoint) listMeetsGroups() bool {
 	groups := ep.documents.groupEgress()
-	return ep.pod.groupEgress() != nil && groups != nil && (groups.rules.Default != policy.Pass || len(groups.rules.List) > 0)
+	limits := groups != nil && (groups.rules.Default != policy.Pass || len(groups.rules.List) > 0)
+	return ep.pod.groupEgress() != nil && limits
 }
 
 func (ep *endpoint) hasList() bool { return ep.pod.groupEgress() != nil || ep.listCloses() }

@@ -201,7 +201,8 @@ func TestDenialsWithoutAListCloseTheAddressesOfHostsFiles(t *testing.T) {
 // policy.ParseOwn of these releases refuses the key deny.
 func TestDeniedNamesStayReadableForOlderPrograms(t *testing.T) {
 	text := Compile(started(t, "*.a.test !.x.a.test"), Place{}).PolicyText()
-	if got := words(started(t, string(text))); strings.Contains(string(text), "deny") || got != "!*.x.a.test !x.a.test *.a.test" {
+	got := words(started(t, string(text)))
+	if strings.Contains(string(text), "deny") || got != "!*.x.a.test !x.a.test *.a.test" {
 		t.Errorf("%s is read as %s", text, got)
 	}
 }

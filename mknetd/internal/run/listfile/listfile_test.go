@@ -76,7 +76,8 @@ func TestAddKeepsTheForm(t *testing.T) {
 func TestPrivateAgreesOnlyToNames(t *testing.T) {
 	needs := sites("db.test", "")
 	needs[0].Peer.Private = true
-	needs[1] = allowlist.Need{Peer: policy.Peer{CIDR: netip.MustParsePrefix("192.0.2.1/32")}, Protocol: policy.TCP, Port: 22}
+	needs[1].Peer.CIDR = netip.MustParsePrefix("192.0.2.1/32")
+	needs[1].Protocol = policy.TCP
 	f := open(t, t.TempDir()+"/list", "")
 	for _, want := range []string{"", "db.test/private"} {
 		f.Private = want != ""
