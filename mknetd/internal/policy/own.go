@@ -164,9 +164,7 @@ func Refusal(err error) error {
 func (m *Manager) withList(
 	ep endpoint.Endpoint, l lists.List, newBase bool,
 ) (_ endpoint.Endpoint, r lists.Rights, err error) {
-	if !l.IsZero() {
-		r = Compile(ep, l)
-	}
+	r = Compile(ep, l)
 	p, err := m.checked(ep, r)
 	if err == nil && newBase {
 		ep.BasePolicy, err = m.basePolicy(ep, l, p)
@@ -195,7 +193,11 @@ func (m *Manager) basePolicy(ep endpoint.Endpoint, l lists.List, whole endpoint.
 
 // Compile reads the facts about this host that lists.Compile needs.
 func Compile(ep endpoint.Endpoint, l lists.List) lists.Rights {
-	return lists.Compile(l, lists.Place{Hosts: Hosts(), Gateway: lists.RelayAddress(ep)})
+	at := lists.Place{Gateway: lists.RelayAddress(ep)}
+	if !l.IsZero() {
+		at.Hosts = Hosts()
+	}
+	return lists.Compile(l, at)
 }
 
 // checked returns the policy in the form for the record, if the endpoint can have these rights.

@@ -28,6 +28,7 @@ type Rights struct {
 	Warnings []string
 
 	written allowlist.Denials // as the list has them
+	noGroup bool              // only the denials count
 }
 
 // AllowsAll reports whether a mode lets the workload reach every site that is not denied.
@@ -43,6 +44,7 @@ func Compile(l List, at Place) Rights {
 		r.denyAddresses(at.Hosts)
 	}
 	if l.AddsToNothing() {
+		r.noGroup = true
 		return r
 	}
 	r.Spec = l.withNeighbours(sum.Policy.Spec())
@@ -70,9 +72,6 @@ func Compile(l List, at Place) Rights {
 	}
 	if at.Gateway.IsValid() && len(r.Ports.Localhost) > 0 { // it stands for localhost, and not for its own address
 		r.Denials = r.Denials.Around(at.Gateway)
-	}
-	if isBlank(r.Spec) { // it closes ingress, so it must not look like no policy
-		r.Spec.EgressDefault = policy.Allow
 	}
 	return r
 }

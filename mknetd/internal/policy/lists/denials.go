@@ -34,8 +34,11 @@ func (r Rights) PolicyText() endpoint.Policy {
 	}
 	r.Spec.Egress = slices.Concat(r.Spec.Egress, allowlist.Joined(dead))
 	r.Spec.Deny = others.Entries()
-	if isBlank(r.Spec) && len(others) == 0 {
+	if r.noGroup && len(others) == 0 {
 		return ""
+	}
+	if !r.noGroup && isBlank(r.Spec) { // it closes ingress, so it must not look like no policy
+		r.Spec.EgressDefault = policy.Allow
 	}
 	return Text(r.Spec)
 }
