@@ -77,7 +77,7 @@ func listenIn(ns *netlab.Namespace) (l net.Listener, address string, err error) 
 	return l, address, err
 }
 
-// probesOf also has the sites whose lookup fails, because a program may remember an address.
+// probesOf also has the sites that do not resolve, because a program may remember an address.
 func probesOf(name string, ns *netlab.Namespace, address string) []probe {
 	all := []probe{
 		{label: "host > " + name + ":22", to: address + ":22"},
