@@ -146,7 +146,7 @@ func commands(status *int) *cobra.Command {
 	f.Lookup(besideInitFlag).Hidden = true
 	f.StringVar(&o.bootError, bootErrorFlag, "", "")
 	f.Lookup(bootErrorFlag).Hidden = true
-	root.AddCommand(run)
+	root.AddCommand(run, probeCommand(status))
 	root.SetOut(os.Stdout)
 	usage.AddVersion(root, version.Version)
 	usage.Set(root)

@@ -26,9 +26,9 @@ var frontPID = os.Getppid()
 
 func frontHasEnded() bool { return IsSupervisor() && os.Getppid() != frontPID }
 
-// followFront asks again for SIGTERM at the end of the user's process. The kernel forgets that
+// FollowFront asks again for SIGTERM at the end of the user's process. The kernel forgets that
 // request if the main thread acts as another user, as it does to open ports or a report.
-func followFront() error {
+func FollowFront() error {
 	if !IsSupervisor() {
 		return nil
 	}

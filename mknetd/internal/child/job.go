@@ -3,6 +3,7 @@ package child
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"os"
 	"sync"
@@ -13,13 +14,13 @@ import (
 	"mknet/mknetd/internal/child/terminal"
 )
 
-// Job is a command that we send to the child. Its streams are our own standard ones.
+// Job is a command that we send to the child.
 type Job struct {
 	*job.Host
 	terminal *terminal.Terminal
 }
 
-// NewJob prepares a job for the first boot. denials makes the text of $MKNET_DENIALS. Close the Job.
+// NewJob prepares a job with our own standard streams. denials makes the text of $MKNET_DENIALS. Close the Job.
 func NewJob(c *job.Command, stdout *os.File, denials func(context.Context, []uint16) string) *Job {
 	owner := os.Getpid()
 	if IsSupervisor() {
@@ -35,6 +36,17 @@ func NewJob(c *job.Command, stdout *os.File, denials func(context.Context, []uin
 		Denials: denials,
 	})
 	return &Job{Host: host, terminal: t}
+}
+
+// NewPipedJob prepares a job that talks to this process, and leaves the user's terminal alone. Close the Job.
+func NewPipedJob(c *job.Command, stdio io.ReadWriter, stderr io.Writer) *Job {
+	host := job.NewHost(job.Config{
+		Command: c,
+		Stdin:   stdio,
+		Stdout:  stdio,
+		Stderr:  stderr,
+	})
+	return &Job{Host: host, terminal: &terminal.Terminal{}}
 }
 
 // RefusedPorts returns the closed ports that the job has tried on its localhost. Call it after Close.

@@ -59,7 +59,7 @@ var errRebooted = errors.New("the child has rebooted")
 // the agent reports one, else that of a signal or of the Machine. It is 0 only if the agent has ended
 // in order. Call Run on the main thread.
 func Run(cfg Config) (status int, err error) {
-	if err := followFront(); err != nil {
+	if err := FollowFront(); err != nil {
 		return 0, err
 	}
 	for {

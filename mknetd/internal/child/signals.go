@@ -90,6 +90,15 @@ func (s *Signals) Close() {
 	signal.Stop(s.brokenPipes)
 }
 
+// Context ends when the power is cut. If no child has these Signals, that is at the first signal that asks for the end.
+func (s *Signals) Context() context.Context { return s.power }
+
+// CutPower stops the child at once. Run then returns the status of SIGKILL, and reports no crash.
+func (s *Signals) CutPower() {
+	s.first.CompareAndSwap(0, int32(unix.SIGKILL))
+	s.cut(nil)
+}
+
 // Stop returns the signal that has asked for the end, or 0.
 func (s *Signals) Stop() syscall.Signal { return syscall.Signal(s.first.Load()) }
 

@@ -92,13 +92,18 @@ func (f *childOptions) registerAll(cmd *cobra.Command) {
 		"also HOSTPORT:PORT, ADDRESS:HOSTPORT:PORT, or with --exec auto")
 	flags := cmd.Flags()
 	f.exec.register(flags)
+	f.registerMachine(flags)
+	flags.DurationVar(&f.stopTimeout, "stop-timeout", defaultStopTimeout, stopTimeoutHelp)
+}
+
+// registerMachine adds the flags that `child run` shares with `child check`.
+func (f *childOptions) registerMachine(flags *pflag.FlagSet) {
 	flags.StringVar(&f.agent, "agent", "",
 		"`URL` of the child's mk-agent: hvsock:///PATH:1023 for Firecracker and Cloud Hypervisor, vsock://CID:1023 for QEMU without {cid}")
 	flags.BoolVar(&f.kerf, "kerf", false, "boot the instance NAME of Multikernel Linux with kerf")
 	flags.BoolVar(&f.shareVsock, "share-vsock", false,
 		"leave the child on the host's vsock, where each can dial the other's listeners")
 	flags.DurationVar(&f.bootTimeout, "boot-timeout", defaultBootTimeout, bootTimeoutHelp)
-	flags.DurationVar(&f.stopTimeout, "stop-timeout", defaultStopTimeout, stopTimeoutHelp)
 }
 
 // The time limits of a child, also under `run --child`.
@@ -114,17 +119,11 @@ func (f *childOptions) start(cmd *cobra.Command, out subcmd.Output) (int, error)
 	if err := f.read(cmd.Flags()); err != nil {
 		return 0, err
 	}
-	if os.Geteuid() != 0 {
-		return 0, errors.New("only root can start a child: run it with sudo\n  -> " + cure.RepeatAsRoot())
-	}
-	if err := capability.Check(capability.SysAdmin); err != nil { // for the child's namespace
+	if err := checkRoot(); err != nil {
 		return 0, err
 	}
 	if !child.IsSupervisor() {
-		caller.PassProgramOn()
-		status, err := child.Front(len(f.exec.args) > 0)
-		exitstatus.RepeatInterrupt(status)
-		return status, err
+		return startSupervisor(len(f.exec.args) > 0)
 	}
 
 	j := &childJob{
@@ -138,6 +137,22 @@ func (f *childOptions) start(cmd *cobra.Command, out subcmd.Output) (int, error)
 		catch:   child.Notify,
 	}
 	return j.execute(cmd)
+}
+
+// checkRoot returns an error if this process may not start a child.
+func checkRoot() error {
+	if os.Geteuid() != 0 {
+		return errors.New("only root can start a child: run it with sudo\n  -> " + cure.RepeatAsRoot())
+	}
+	return capability.Check(capability.SysAdmin) // for the child's namespace
+}
+
+// startSupervisor repeats the command in a supervisor, and returns its exit status.
+func startSupervisor(hasJob bool) (int, error) {
+	caller.PassProgramOn()
+	status, err := child.Front(hasJob)
+	exitstatus.RepeatInterrupt(status)
+	return status, err
 }
 
 // read completes the options from a parsed command line, and checks them.

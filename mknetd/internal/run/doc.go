@@ -1,10 +1,11 @@
-// Package run has the commands `mknetd run`, `mknetd child run` and `mknetd child initrd`. They are clients of
+// Package run has the commands `mknetd run`, `child run`, `child check` and `child initrd`. They are clients of
 // the daemon's API.
 //
 // A job is one `mknetd run` or `mknetd child run`. Its workload is the user's command or a child kernel. Files
 // named run*.go serve only the first, child*.go only the second, and all others both (type job, in job.go).
 //
-// `mknetd run --child` is a `child run` with prepared settings (run_child.go).
+// `mknetd run --child` is a `child run` with prepared settings (run_child.go). `child check` uses only the
+// launchers of `child run`, and leaves its steps to package child/check.
 //
 // runJob.execute and childJob.execute go through these stages, from the second on:
 //

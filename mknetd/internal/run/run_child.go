@@ -146,7 +146,7 @@ func (f *runFlags) runInChild(
 		return 0, err
 	}
 	if p.launcher.NoKVM != nil {
-		out.Note(fmt.Sprintf("the child is emulated, and so is slow (%v)", p.launcher.NoKVM))
+		out.Note(emulationNote(p.launcher))
 	}
 	options := p.options(f, cmd.Flags())
 	j := &childJob{
@@ -167,6 +167,10 @@ func (f *runFlags) runInChild(
 		out.Note(text)
 	}
 	return status, err
+}
+
+func emulationNote(l preset.Launcher) string {
+	return fmt.Sprintf("the child is emulated, and so is slow (%v)", l.NoKVM)
 }
 
 // routeSignals returns the signals of the user's process and of this one.

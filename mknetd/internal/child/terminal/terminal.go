@@ -23,7 +23,7 @@ import (
 // pollTime is how long a change of the foreground can go unnoticed. No signal tells a running job of `fg`.
 const pollTime = 200 * time.Millisecond
 
-// Terminal has the standard streams of this process. They need not be a terminal.
+// Terminal has the standard streams of this process. They need not be a terminal. The zero value changes nothing.
 type Terminal struct {
 	owner       int // the process in the user's job
 	screen      *os.File

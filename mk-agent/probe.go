@@ -1,0 +1,26 @@
+package main
+
+import (
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"mknet/internal/probe"
+	"mknet/mk-agent/internal/probeserver"
+)
+
+// probeCommand returns the job of `mknetd child check`. It is no command for users. It sets status.
+func probeCommand(status *int) *cobra.Command {
+	return &cobra.Command{
+		Use:    probe.Command,
+		Hidden: true,
+		Args:   cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error {
+			if err := probeserver.Serve(os.Stdin, os.Stdout); err != nil {
+				return &coded{exitFailed, err}
+			}
+			*status = probe.ExitStatus
+			return nil
+		},
+	}
+}

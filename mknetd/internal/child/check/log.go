@@ -1,0 +1,164 @@
+package check
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/internal/childboot"
+	"mknet/internal/lazyre"
+	"mknet/mknetd/internal/child/shellwords"
+	"mknet/mknetd/internal/quote"
+)
+
+// maxMessageBytes limits the messages of one step, because a child can write without end.
+const maxMessageBytes = 64 << 10
+
+// File is the report's file.
+type File interface {
+	io.Writer
+	Sync() error
+}
+
+// log writes to the screen and to the report. Only Write is safe for concurrent use.
+type log struct {
+	screen io.Writer
+	report File       // may be nil
+	kernel *kernelLog // nil without a report
+	err    error      // of the first write that has failed
+
+	mu       sync.Mutex
+	messages []byte
+}
+
+func newLog(screen io.Writer, report File) *log {
+	l := &log{screen: screen, report: report}
+	if report != nil {
+		l.kernel = openKernelLog("/dev/kmsg")
+	}
+	return l
+}
+
+// Write collects the messages of the child, its launcher and its shims.
+func (l *log) Write(text []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	room := maxMessageBytes - len(l.messages)
+	l.messages = append(l.messages, text[:min(len(text), room)]...)
+	return len(text), nil
+}
+
+// takeMessages returns the messages since its last call.
+func (l *log) takeMessages() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	text := string(l.messages)
+	l.messages = nil
+	return text
+}
+
+func (l *log) header(launcher []string) {
+	l.record("", "mknetd child check, "+time.Now().UTC().Format(time.RFC3339))
+	l.record("launcher: ", shellwords.Join(launcher))
+}
+
+// begin names a step in the report, and syncs that. So the last line names a step that resets the host.
+func (l *log) begin(name string) {
+	l.recordNews()
+	l.record("started  ", name)
+	l.sync()
+}
+
+func (l *log) verdict(s Step) {
+	const row = "%-8s %-16s %s"
+	switch s.Verdict {
+	case Passed:
+		l.print("", fmt.Sprintf(row+" (%.1f s)", s.Verdict, s.Name, s.Title, s.Seconds))
+	case NotRun:
+		l.print("", fmt.Sprintf(row, s.Verdict, s.Name, s.Detail))
+	case Failed:
+		l.print("", fmt.Sprintf(row, "FAILED", s.Name, "expected: "+s.Title))
+		l.print("    ", s.Detail)
+	}
+}
+
+func (l *log) summary(r Result, cleanupErr error) {
+	l.recordNews()
+	l.print("", "\n")
+	l.figure("boot:        ", "%.1f s", r.BootSeconds)
+	l.figure("speed:       ", "%.1f Mbit/s, in each direction at once", r.MegabitsPerSecond)
+	l.figure("round trip:  ", "%.3f ms", r.RoundTripMilliseconds)
+	l.print("", fmt.Sprintf("%d passed, %d failed, %d not run", r.count(Passed), r.count(Failed), r.count(NotRun)))
+	if cleanupErr != nil {
+		l.record("", cleanupErr.Error())
+	}
+}
+
+func (l *log) figure(label, format string, value float64) {
+	if value == 0 {
+		l.print(label, "not measured")
+		return
+	}
+	l.print(label, fmt.Sprintf(format, value))
+}
+
+// close syncs the report, and returns the first error of any output.
+func (l *log) close() error {
+	l.sync()
+	if l.kernel != nil {
+		l.kernel.close()
+	}
+	return l.err
+}
+
+// recordNews adds the new messages, and the new lines of the kernel's log, to the report.
+func (l *log) recordNews() {
+	l.record("    ", l.takeMessages())
+	if l.kernel != nil {
+		l.record("    kernel: ", l.kernel.news())
+	}
+}
+
+// print writes to the report and to the screen.
+func (l *log) print(prefix, text string) {
+	l.record(prefix, text)
+	l.err = cmp.Or(l.err, writeLines(l.screen, prefix, text))
+}
+
+// record writes only to the report.
+func (l *log) record(prefix, text string) {
+	if l.report != nil {
+		l.err = cmp.Or(l.err, writeLines(l.report, prefix, text))
+	}
+}
+
+func (l *log) sync() {
+	if l.report == nil {
+		return
+	}
+	if err := l.report.Sync(); !errors.Is(err, unix.EINVAL) { // a pipe or a terminal has nothing to sync
+		l.err = cmp.Or(l.err, err)
+	}
+}
+
+// writeLines writes each line of text behind a prefix, so that no child's text can pass for a verdict.
+func writeLines(w io.Writer, prefix, text string) error {
+	for line := range strings.Lines(printable(text)) {
+		if _, err := fmt.Fprintln(w, prefix+strings.TrimSuffix(line, "\n")); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// token matches a token behind its key, or without it. A generation has only 32 digits, and stays.
+var token = lazyre.New(`(` + childboot.KeyToken + `=)[[:xdigit:]]+|[[:xdigit:]]{33,}`)
+
+// printable hides the tokens in text, and escapes its control characters.
+func printable(text string) string { return quote.Lines(token().ReplaceAllString(text, "${1}HIDDEN")) }

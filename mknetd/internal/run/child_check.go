@@ -1,0 +1,236 @@
+package run
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/child"
+	"mknet/mknetd/internal/child/check"
+	"mknet/mknetd/internal/child/preset"
+	"mknet/mknetd/internal/run/caller"
+	"mknet/mknetd/internal/subcmd"
+	"mknet/mknetd/internal/system/exitstatus"
+)
+
+const childCheckHelp = `Check proves that this host and a launcher can give child kernels their network. It
+makes endpoints with mk-cni, and boots three children, one after the other. It tests
+traffic, a paused and a killed shim, a power cut, isolation and the cleanup. It prints
+each verdict at once, and then the boot time, the speed and the round trip.
+
+  mknetd child check
+  mknetd child check web --kerf --report check.txt
+  mknetd child check --kernel "$(uname -r)" -- \
+      qemu-system-x86_64 -m 256 -nographic -no-reboot -device vhost-vsock-pci,guest-cid={cid} \
+      -kernel {kernel} -initrd {initrd} -append 'console=ttyS0 quiet panic=-1 {cmdline}'
+
+Run it as root, beside a running mknetd. It sends nothing off the host, changes no
+other endpoint, and restarts no daemon.
+
+LAUNCHER and its placeholders are those of mknetd child run. Without a launcher, check
+takes that of mknetd run --child. The child needs only an mk-agent of this release.
+It loses power without a shutdown, so give it no writable disk that you need.
+
+With --kerf, NAME is an idle instance of kerf create, and the words after -- are options
+of kerf load. Without such words, check boots the host's kernel with a new initramfs.
+
+The file of --report also has versions and the kernel's log, but no tokens. It is
+synced before each step, so its last line names a step that has reset the host.
+
+Exit status: 0 all steps have passed; 1 a step has failed or has not run; 2 wrong
+arguments, or a program is missing; 128 plus a signal that has interrupted the check.`
+
+// checkOptions are the arguments of `mknetd child check`.
+type checkOptions struct {
+	child        childOptions
+	output       string
+	report       string
+	stepTimeout  time.Duration
+	transferTime time.Duration
+}
+
+// CheckCommand returns `mknetd child check`.
+func CheckCommand(out subcmd.Output) *cobra.Command {
+	var o checkOptions
+	cmd := &cobra.Command{
+		Use:   "check [NAME] [--agent URL | --kerf] [flags] [-- LAUNCHER [ARGUMENT]...]",
+		Short: "test this host and a launcher with real children",
+		Long:  childCheckHelp,
+		RunE:  func(cmd *cobra.Command, _ []string) error { return o.start(cmd, out) },
+	}
+	o.child.config.Register(cmd, false)
+	flags := cmd.Flags()
+	o.child.registerMachine(flags)
+	flags.StringVar(&o.child.exec.kernel, "kernel", "", kernelHelp+" (default without a launcher: the host's)")
+	flags.BoolVar(&o.child.exec.strict.on, "strict", false, "run the launcher in the sandbox of mknetd run --strict")
+	flags.StringVarP(&o.output, "output", "o", "", "print the result as `json`, and the verdicts to standard error")
+	flags.StringVar(&o.report, "report", "", "write the verdicts, versions and the kernel's log to this `FILE`")
+	flags.DurationVar(&o.stepTimeout, "step-timeout", 2*time.Minute, "fail a step that takes longer, apart from its boot")
+	flags.DurationVar(&o.transferTime, "transfer-time", 10*time.Second, "length of the long transfer")
+	return cmd
+}
+
+// start runs twice, as that of `child run` does: in the user's process, and then in the supervisor.
+func (o *checkOptions) start(cmd *cobra.Command, out subcmd.Output) error {
+	if err := o.read(cmd.Flags()); err != nil {
+		return err
+	}
+	if err := checkRoot(); err != nil {
+		return err
+	}
+	if !child.IsSupervisor() {
+		status, err := startSupervisor(true)
+		if err != nil {
+			status = subcmd.ExitDiffers
+		}
+		return subcmd.Exit(status, err)
+	}
+	signals := child.WatchSignals(cmd.Context(), child.Notify(), 0)
+	defer signals.Close()
+	err := o.supervise(signals.Context(), cmd, out)
+	if exit, ok := errors.AsType[*subcmd.ExitError](err); ok && signals.Stop() != 0 {
+		exit.Status = exitstatus.OfSignal(signals.Stop())
+	}
+	return err
+}
+
+// read completes the options from a parsed command line, and checks them.
+func (o *checkOptions) read(flags *pflag.FlagSet) (err error) {
+	f := &o.child
+	f.exec.args = check.ProbeArgs
+	f.launcher = flags.Args()
+	if flags.NArg() > 0 && flags.ArgsLenAtDash() != 0 {
+		f.name, f.launcher, err = splitChildArgs(flags.Args(), flags.ArgsLenAtDash())
+	}
+	if err := errors.Join(err, checkFlagValues(flags)); err != nil {
+		return err
+	}
+	switch {
+	case f.kerf && f.name == "":
+		return errors.New("name the instance of kerf create: mknetd child check NAME --kerf")
+	case !f.kerf && len(f.launcher) == 0 && (f.name != "" || f.agent != "" || flags.ArgsLenAtDash() >= 0):
+		return errors.New("give --kerf, or name a launcher after --\n" +
+			"  -> to test the launcher of mknetd run --child, leave out NAME, --agent and --")
+	case o.output != "" && o.output != "json":
+		return fmt.Errorf("-o %q: must be json", o.output)
+	case flags.Changed("report") && (o.report == "" || o.report == "-"):
+		return errors.New("--report needs a file")
+	case o.stepTimeout <= 0 || o.transferTime <= 0:
+		return errors.New("--step-timeout and --transfer-time must be above 0")
+	}
+	return nil
+}
+
+// supervise prepares the launcher and the report, and runs the check.
+func (o *checkOptions) supervise(ctx context.Context, cmd *cobra.Command, out subcmd.Output) error {
+	j := &childJob{
+		job: job{
+			Output:   out,
+			jobFlags: &o.child.jobFlags,
+			open:     openForChild,
+		},
+		options: &o.child,
+		who:     caller.OfSupervisor(),
+	}
+	cfg, err := o.findPrograms(cmd)
+	if err != nil {
+		return err
+	}
+	j.socket = cfg.Socket
+	reportPath, err := filepath.Abs(o.report) // the launcher may change the directory
+	if err != nil {
+		return err
+	}
+	launcher, err := newCheckLauncher(ctx, j, cmd.Flags())
+	if err != nil {
+		return err
+	}
+	defer launcher.close()
+	cfg.Launcher = launcher.command()
+	cfg.NewMachine = launcher.newMachine
+	cfg.BootTimeout = o.child.bootTimeout
+	if o.report != "" {
+		file, err := openCheckReport(reportPath, out)
+		if err != nil {
+			return fmt.Errorf("--report: %w", err)
+		}
+		cfg.Report = file // it is synced at the end, and may be a standard stream
+	}
+	if err := child.FollowFront(); err != nil {
+		return err
+	}
+	cfg.Client, err = j.dialDaemon(0)
+	if err != nil {
+		return err
+	}
+	defer cfg.Client.Close()
+	return o.run(ctx, cfg, out)
+}
+
+// findPrograms returns the part of a check's configuration that does not depend on the launcher.
+func (o *checkOptions) findPrograms(cmd *cobra.Command) (check.Config, error) {
+	socket, err := o.child.config.Socket(cmd)
+	if err != nil {
+		return check.Config{}, err
+	}
+	socket, socketErr := filepath.Abs(socket)
+	shim, shimErr := preset.Program("mk-shim")
+	plugin, pluginErr := preset.Program("mk-cni", "/usr/lib/cni", "/opt/cni/bin")
+	return check.Config{
+		Socket:       socket,
+		CNI:          plugin,
+		Shim:         shim,
+		StepTimeout:  o.stepTimeout,
+		TransferTime: o.transferTime,
+	}, errors.Join(socketErr, shimErr, pluginErr)
+}
+
+func (o *checkOptions) run(ctx context.Context, cfg check.Config, out subcmd.Output) error {
+	cfg.Screen = out.Stdout
+	document := io.Discard
+	if o.output == "json" {
+		cfg.Screen = out.Stderr
+		document = out.Stdout
+	}
+	result, err := check.Run(ctx, cfg)
+	encoder := json.NewEncoder(document)
+	encoder.SetIndent("", "  ")
+	encoder.SetEscapeHTML(false)
+	err = errors.Join(err, encoder.Encode(result))
+	if err != nil || !result.Passed {
+		return subcmd.Exit(subcmd.ExitDiffers, err)
+	}
+	return nil
+}
+
+// openCheckReport makes an empty report, and syncs its directory, so that the name survives a reset of the host.
+func openCheckReport(path string, out subcmd.Output) (*os.File, error) {
+	if stream := standardStream(path); stream != nil {
+		return stream, nil
+	}
+	file, err := openForChild(path, os.O_WRONLY|os.O_CREATE)
+	if err != nil {
+		return nil, err
+	}
+	if info, err := file.Stat(); err != nil || !info.Mode().IsRegular() {
+		return file, err
+	}
+	var system unix.Statfs_t
+	if unix.Statfs(path, &system) == nil && system.Type == unix.TMPFS_MAGIC {
+		out.Warn("the report is on a tmpfs, so it would not survive a reset of the host")
+	}
+	if dir, err := os.Open(filepath.Dir(path)); err == nil {
+		defer dir.Close()
+		_ = dir.Sync() // some file systems cannot, and need not
+	}
+	return file, truncate(file)
+}
