@@ -7,7 +7,7 @@ import (
 	"mknet/spec/endpoint"
 )
 
-func activity(ctx context.Context, p *Parts, _ *call) (any, error) { return p.Endpoints.Activity(ctx) }
+func activity(ctx context.Context, p *Parts, _ *call) (any, error) { return p.Activity.Activity(ctx) }
 
 func opened(ctx context.Context, p *Parts, c *call) (any, error) {
 	all, err := p.Endpoints.List(ctx, api.Filter{})

@@ -65,7 +65,7 @@ func watchEndpoint(_ context.Context, p *Parts, c *call) (any, error) {
 	if !c.wantsUpgrade(watch.Protocol) {
 		return nil, api.Errorf(api.InvalidArgument, "send \"Connection: Upgrade\" and \"Upgrade: %s\"", watch.Protocol)
 	}
-	keep, err := p.Shims.Watch(c.id, c.peer)
+	keep, err := p.Reports.Watch(c.id, c.peer)
 	if err != nil {
 		return nil, err
 	}

@@ -32,7 +32,9 @@ type Parts struct {
 	Status     Status
 	Creator    lineapi.Creator // for both protocols
 	Endpoints  Endpoints
+	Activity   Activity
 	Shims      Shims
+	Reports    Reports
 	Runtimes   lineapi.Engine // the rest of the line protocol
 	Leases     Leases
 	OwnLists   OwnLists
@@ -56,7 +58,6 @@ type Endpoints interface {
 	Get(ctx context.Context, gen endpoint.Generation) (endpoint.Endpoint, error)
 	List(ctx context.Context, filter api.Filter) ([]endpoint.Endpoint, error)
 	Counters(ctx context.Context, gen endpoint.Generation) (api.CountersReply, error)
-	Activity(ctx context.Context) (api.ActivityList, error)
 	// Check: sel has the same generation, or is zero if the request had no body.
 	Check(ctx context.Context, gen endpoint.Generation, sel api.Selector) (api.CheckReply, error)
 	Differences(ctx context.Context) (api.Differences, error)
@@ -66,6 +67,11 @@ type Endpoints interface {
 	GC(ctx context.Context, req api.GCRequest, peer endpoint.Process) (api.GCReply, error)
 }
 
+// Activity has the totals of all endpoints.
+type Activity interface {
+	Activity(ctx context.Context) (api.ActivityList, error)
+}
+
 // Shims gives a child's endpoint to its shim.
 type Shims interface {
 	Bind(ctx context.Context, req api.BindRequest, ns *os.File, peer endpoint.Process) (api.BindReply, error)
@@ -73,6 +79,10 @@ type Shims interface {
 	// Attach returns an open descriptor for each queue. This package closes them after
 	// it has sent them.
 	Attach(ctx context.Context, gen endpoint.Generation, req api.AttachRequest, peer endpoint.Process) (api.AttachReply, []*os.File, error)
+}
+
+// Reports takes the counters and the idle connections of attached shims.
+type Reports interface {
 	// ReportCounters must not wait for kernel work.
 	ReportCounters(ctx context.Context, gen endpoint.Generation, req api.CountersReport, peer endpoint.Process) error
 	// Watch returns the function that takes over the connection of a waiting shim.

@@ -26,7 +26,7 @@ func counters(ctx context.Context, p *Parts, c *call) (any, error) {
 }
 
 func reportCounters(ctx context.Context, p *Parts, c *call, req api.CountersReport) (any, error) {
-	return nil, p.Shims.ReportCounters(ctx, c.id, req, c.peer)
+	return nil, p.Reports.ReportCounters(ctx, c.id, req, c.peer)
 }
 
 func provision(ctx context.Context, p *Parts, c *call, req api.ProvisionRequest) (any, error) {

@@ -26,6 +26,7 @@ type parts interface {
 	api.Lists
 	api.Status
 	api.Endpoints
+	api.Activity
 	api.Documents
 	api.Flows
 }
@@ -93,7 +94,7 @@ func started(t *testing.T, d parts) (flags []string) {
 	t.Helper()
 	socket := filepath.Join(t.TempDir(), "s")
 	server, err := api.New(api.Config{
-		Parts:     api.Parts{Status: d, Endpoints: d, Documents: d, Flows: d, Lists: d},
+		Parts:     api.Parts{Status: d, Endpoints: d, Activity: d, Documents: d, Flows: d, Lists: d},
 		Log:       slog.New(slog.DiscardHandler),
 		Socket:    socket,
 		SocketGID: -1,

@@ -51,7 +51,7 @@ type core struct {
 	flows     *flows.Recorder    // where endpoints have connected
 	policies  *policy.Manager    // policy documents and the eBPF data path
 	engine    *engine.Engine     // ADD, BIND, CHECK, repair and DEL of each endpoint
-	status    engine.Status      // health, metrics and differences
+	status    *engine.Status     // health and metrics
 	tracer    *trace.Tracer      // answers `mknetd trace`
 }
 
@@ -165,7 +165,7 @@ func openCore(
 	toClose.add("policies", c.policies.Close)
 	toClose.add("host", c.host.Close) // it holds nothing before start, and stops before the policies
 
-	c.engine, err = engine.New(engine.Config{Config: cfg, DeferredDir: delqueue.DefaultDir}, log, engine.Parts{
+	c.engine, err = engine.New(engine.Config{Config: cfg, DeferredDir: delqueue.DefaultDir}, log, engine.Deps{
 		Records:   store,
 		Links:     c.links,
 		Firewall:  c.firewall,
@@ -173,7 +173,6 @@ func openCore(
 		Repairs:   c.repairs,
 		Addresses: c.addresses,
 		Policies:  c.policies,
-		Flows:     c.flows,
 		Claims:    inCluster.claims,
 	})
 	if err != nil {
@@ -181,7 +180,7 @@ func openCore(
 	}
 	toClose.add("engine", c.engine.Close)
 
-	c.status = engine.Status{Engine: c.engine}
+	c.status = c.engine.Status(c.flows)
 	c.tracer = newTracer(cfg, c.engine.View(), log)
 	return c, nil
 }
@@ -222,17 +221,19 @@ func (d *daemon) apiParts() api.Parts {
 	parts := api.Parts{
 		Status:    c.status,
 		Creator:   c.engine,
-		Endpoints: c.status,
+		Endpoints: c.engine,
+		Activity:  c.status,
 		Shims:     c.engine,
-		Runtimes:  engine.Runtimes{Engine: c.engine},
-		Leases:    engine.Allocator{Engine: c.engine},
+		Reports:   c.engine.ShimReports(),
+		Runtimes:  c.engine,
+		Leases:    c.engine.Allocator(),
 		OwnLists:  c.engine,
 		Lists:     c.policies,
 		Documents: c.policies,
 		Flows:     c.flows,
 		Tracer:    c.tracer,
 		Compat: compat.Parts{
-			Engine:   c.status,
+			Engine:   c.engine,
 			Policies: c.policies,
 			Tracer:   c.tracer,
 		},

@@ -19,6 +19,7 @@ import (
 
 	"mknet/mknetd/internal/api"
 	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/engine"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/suite"
 )
@@ -200,7 +201,7 @@ func TestOrderOfClosing(t *testing.T) {
 
 // A missing part would compile, and panic at the first call of its route.
 func TestEachPartOfTheAPIIsSet(t *testing.T) {
-	d := &daemon{core: &core{}, docker: &docker{}}
+	d := &daemon{core: &core{engine: new(engine.Engine)}, docker: &docker{}}
 	parts := d.apiParts()
 	for _, group := range []any{parts, parts.Compat} {
 		for field, value := range reflect.ValueOf(group).Fields() {

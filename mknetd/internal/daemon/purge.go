@@ -11,7 +11,6 @@ import (
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/containers"
 	"mknet/mknetd/internal/doctor"
-	"mknet/mknetd/internal/engine"
 	"mknet/mknetd/internal/legacy/migrate"
 	"mknet/mknetd/internal/restart"
 	"mknet/spec/endpoint"
@@ -49,7 +48,7 @@ func Purge(ctx context.Context, cfg config.Config, log *slog.Logger, force bool,
 	}
 	return errors.Join(
 		c.purge(ctx, say),
-		containers.Purge(ctx, engine.Drivers{Engine: c.engine}, cfg, log),
+		containers.Purge(ctx, c.engine, cfg, log),
 		cluster.Purge(),
 		cluster.Leave(cfg.Socket),
 		restart.Forget(),
@@ -77,7 +76,7 @@ func checkUnused(users []endpoint.Endpoint, damaged int) error {
 // purge also removes the rules and programs of release 0.1. That release's endpoints go while migrate drops their
 // packets, so that none is open in between.
 func (c *core) purge(ctx context.Context, say func(string)) error {
-	removeAll := func(ctx context.Context) error { return engine.Janitor{Engine: c.engine}.Purge(ctx, say) }
+	removeAll := func(ctx context.Context) error { return c.engine.Purge(ctx, say) }
 	if err := migrate.Kernel(ctx, c.cfg, c.records, c.log, removeAll); err != nil {
 		return err
 	}

@@ -64,7 +64,8 @@ func (e *Engine) Attach(
 		return none, nil, err
 	}
 	queuesOpened.Here()
-	e.event("attached", ep, peer, slog.String("sandbox", ep.Binding.Sandbox.String()), slog.Int("queues", len(files)))
+	logEvent(e.log, "attached", ep, peer,
+		slog.String("sandbox", ep.Binding.Sandbox.String()), slog.Int("queues", len(files)))
 	return api.AttachReply{Endpoint: ep, Queues: len(files), VnetHdr: true}, files, nil
 }
 

@@ -69,7 +69,7 @@ func (e *Engine) Bind(
 	}
 	bindRecorded.Here()
 	if another {
-		e.event("bound", bound, peer, slog.String("sandbox", sandbox.String()))
+		logEvent(e.log, "bound", bound, peer, slog.String("sandbox", sandbox.String()))
 	}
 	return api.BindReply{Endpoint: bound, Nonce: nonce}, nil
 }
@@ -99,7 +99,7 @@ func (e *Engine) mayRebind(ctx context.Context, ep endpoint.Endpoint) error {
 		return api.Errorf(api.FailedPrecondition, "endpoint %s: is bound to sandbox %s (since %s, by %s): UNBIND that one first",
 			ep.Generation, b.Sandbox, b.BoundAt.Format(time.RFC3339), processName(b.By))
 	}
-	if shim := e.activeCarrier(ctx, ep); shim != nil {
+	if shim := e.liveness.activeCarrier(ctx, ep); shim != nil {
 		return api.Errorf(api.FailedPrecondition, "endpoint %s: is bound to sandbox %s and its %s is alive: stop it or UNBIND first",
 			ep.Generation, b.Sandbox, processName(*shim))
 	}
@@ -131,7 +131,7 @@ func (e *Engine) Unbind(
 	if ep.DeleteRequested != nil {
 		return e.removeLocked(ctx, ep, peer, "deleteRequested")
 	}
-	if liveShim(ep) != nil && e.namespaceUnreachable(ctx, ep) { // mknetd cannot replace the TUN there
+	if liveShim(ep) != nil && namespaceUnreachable(ctx, ep) { // mknetd cannot replace the TUN there
 		return e.removeLocked(ctx, ep, peer, "its namespace is gone")
 	}
 	evicted := e.evictor.beginEviction(ep, peer)
@@ -143,7 +143,7 @@ func (e *Engine) Unbind(
 		return err
 	}
 	unbindRecorded.Here()
-	e.event("unbound", unbound, peer, slog.String("sandbox", ep.Binding.Sandbox.String()))
+	logEvent(e.log, "unbound", unbound, peer, slog.String("sandbox", ep.Binding.Sandbox.String()))
 	if err := e.replaceUsedTun(ctx, unbound); err != nil {
 		e.queue.AddAfter(gen, firstRetry)
 		return err
@@ -155,15 +155,6 @@ func (e *Engine) Unbind(
 func boundToAnother(ep endpoint.Endpoint, callers endpoint.Sandbox) error {
 	return api.Errorf(api.StaleGeneration, "endpoint %s: is bound to sandbox %s, not to %s",
 		ep.Generation, ep.Binding.Sandbox, callers)
-}
-
-// namespaceUnreachable returns true if no path and no process leads to the endpoint's namespace.
-func (e *Engine) namespaceUnreachable(ctx context.Context, ep endpoint.Endpoint) bool {
-	ns, err := e.reopen(ctx, ep)
-	if ns != nil {
-		ns.Close()
-	}
-	return ns == nil && err == nil
 }
 
 func hashOf(nonce string) string {
@@ -178,3 +169,36 @@ func newNonce() string {
 }
 
 func sameProcess(a, b endpoint.Process) bool { return a.PID == b.PID && a.StartTime == b.StartTime }
+
+// evictedEvery is how often a waiting UNBIND of a mk-shim reads the record.
+const evictedEvery = 20 * time.Millisecond
+
+// errEvicted means that the endpoint was taken from the caller while that waited for the lock.
+var errEvicted = errors.New("the caller is not the endpoint's shim any more")
+
+// lockUnlessEvicted is lockEndpoint for an UNBIND. A mk-shim that got SIGTERM may send that during its
+// eviction, and then the holder of the lock waits for the shim's end.
+func (e *Engine) lockUnlessEvicted(
+	ctx context.Context, gen endpoint.Generation, caller endpoint.Process,
+) (endpoint.Endpoint, func(), error) {
+	for {
+		attempt, cancel := context.WithTimeout(ctx, evictedEvery)
+		ep, unlock, err := e.lockEndpoint(attempt, gen)
+		timedOut := attempt.Err() != nil && ctx.Err() == nil
+		cancel()
+		if err == nil || !timedOut {
+			return ep, unlock, err
+		}
+		if !mayBeShimOf(ep, caller) && process.IsShim(caller) {
+			return ep, nil, errEvicted
+		}
+	}
+}
+
+// mayBeShimOf returns false if the endpoint is unbound, being deleted, or has another shim.
+func mayBeShimOf(ep endpoint.Endpoint, p endpoint.Process) bool {
+	if ep.State != endpoint.Ready || ep.Binding == nil {
+		return false
+	}
+	return ep.Binding.Shim == nil || sameProcess(*ep.Binding.Shim, p)
+}

@@ -4,30 +4,49 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
+	"sync"
 
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 )
 
+// lender gives each device of the host to at most one endpoint. It holds mu from the search for a device's holder until
+// it has recorded the next one, or has given the device back.
+type lender struct {
+	log   *slog.Logger
+	store interface {
+		recordReader
+		Begin(endpoint.Endpoint) (endpoint.Endpoint, error)
+	}
+	links interface {
+		Borrowers(endpoint.Device) ([]endpoint.Generation, error)
+		Lent() (map[endpoint.Generation]endpoint.Device, error)
+		GiveBack(context.Context, endpoint.Generation) (outcome string, err error)
+	}
+
+	mu sync.Mutex
+}
+
 // beginBorrower writes the first record of an endpoint, unless another one has its device.
-func (e Allocator) beginBorrower(ep endpoint.Endpoint) (endpoint.Endpoint, error) {
-	e.borrowMu.Lock()
-	defer e.borrowMu.Unlock()
-	holder, err := e.holderOf(ep.Device)
+func (l *lender) beginBorrower(ep endpoint.Endpoint) (endpoint.Endpoint, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	holder, err := l.holderOf(ep.Device)
 	if err != nil {
 		return ep, err
 	}
 	if holder != "" {
 		return ep, api.Errorf(api.AlreadyExists, "device %s: %s has borrowed it (DEL comes first)", ep.Device.Name, holder)
 	}
-	return e.store.Begin(ep)
+	return l.store.Begin(ep)
 }
 
-// holderOf names the endpoint that has borrowed a device, if any. Hold borrowMu.
-func (e Allocator) holderOf(d endpoint.Device) (string, error) {
-	all := e.store.List() // first: an ADD that has ended by then has marked its device
-	marks, err := e.links.Borrowers(d)
+// holderOf names the endpoint that has borrowed a device, if any. Hold mu.
+func (l *lender) holderOf(d endpoint.Device) (string, error) {
+	all := l.store.List() // first: an ADD that has ended by then has marked its device
+	marks, err := l.links.Borrowers(d)
 	if err != nil {
 		return "", err
 	}
@@ -37,7 +56,7 @@ func (e Allocator) holderOf(d endpoint.Device) (string, error) {
 			return other.Attachment.String(), nil
 		}
 	}
-	for gen := range e.store.Damaged() {
+	for gen := range l.store.Damaged() {
 		if slices.Contains(marks, gen) {
 			return fmt.Sprintf("endpoint %s (its record is unusable)", gen), nil
 		}
@@ -47,30 +66,30 @@ func (e Allocator) holderOf(d endpoint.Device) (string, error) {
 
 // giveBackStrays closes marked devices that have no endpoint. A DEL leaves the mark if the device
 // is in another namespace. Errors are only logged, because they concern no other endpoint.
-func (e Janitor) giveBackStrays(ctx context.Context) {
-	devices, err := e.links.Lent()
+func (l *lender) giveBackStrays(ctx context.Context) {
+	devices, err := l.links.Lent()
 	for gen, d := range devices {
-		if _, unknown := e.store.Get(gen); unknown != nil {
-			err = errors.Join(err, e.giveBack(ctx, gen, d))
+		if _, unknown := l.store.Get(gen); unknown != nil {
+			err = errors.Join(err, l.giveBack(ctx, gen, d))
 		}
 	}
 	if err != nil {
-		e.log.Error("give back devices without an endpoint", "err", err)
+		l.log.Error("give back devices without an endpoint", "err", err)
 	}
 }
 
-func (e Janitor) giveBack(ctx context.Context, gen endpoint.Generation, d endpoint.Device) error {
-	e.borrowMu.Lock()
-	defer e.borrowMu.Unlock()
-	if holder, err := e.allocator.holderOf(d); holder != "" || err != nil { // a new ADD removes old marks itself
+func (l *lender) giveBack(ctx context.Context, gen endpoint.Generation, d endpoint.Device) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if holder, err := l.holderOf(d); holder != "" || err != nil { // a new ADD removes old marks itself
 		return err
 	}
-	outcome, err := e.links.GiveBack(ctx, gen)
+	outcome, err := l.links.GiveBack(ctx, gen)
 	if err != nil {
 		return fmt.Errorf("device %s: %w", d.Name, err)
 	}
 	if outcome != "" {
-		e.log.Warn("node", "event", "orphan-removed", "object", "the mark of device "+d.Name, "device", outcome)
+		l.log.Warn("node", "event", "orphan-removed", "object", "the mark of device "+d.Name, "device", outcome)
 	}
 	return nil
 }

@@ -71,7 +71,7 @@ func (e *Engine) faults(ctx context.Context, ep endpoint.Endpoint, rules bool) (
 	faults := []endpoint.Fault{}
 	var ns *netns.Namespace
 	if !ep.Mode.IsPod() || e.links.LinkGone(ep) {
-		ns, err = e.reopen(ctx, ep)
+		ns, err = reopen(ctx, ep)
 		if err != nil {
 			return nil, err
 		}
@@ -124,7 +124,7 @@ func (e *Engine) degrade(ep endpoint.Endpoint, faults []endpoint.Fault) error {
 	if len(reasons) > 0 {
 		e.log.Warn("endpoint is degraded", "generation", ep.Generation.String(), "faults", reasons)
 	} else {
-		e.event("healthy", updated, endpoint.Process{})
+		logEvent(e.log, "healthy", updated, endpoint.Process{})
 	}
 	return nil
 }

@@ -12,12 +12,18 @@ import (
 	"mknet/spec/pump"
 )
 
-// shimCounters has the last report of each shim. It is only in memory, because shims
-// report their totals to the next mknetd too.
-type shimCounters struct {
-	mu   sync.Mutex
-	of   map[endpoint.Generation]shimReport // nil before the first report
-	gone api.Counters                       // totals of deleted endpoints, so that sums never go down
+// ShimReports has the last report of each shim, and the connection on which the shim waits for news. Reports are only
+// in memory, because shims report their totals to the next mknetd too.
+//
+// It locks no endpoint, because a shim may report during a DEL. It reads the record under mu, which remove needs too.
+// So it stores nothing after the endpoint's deletion.
+type ShimReports struct {
+	store recordReader
+
+	watching watch.Shims
+	mu       sync.Mutex
+	of       map[endpoint.Generation]shimReport // nil before the first report
+	gone     api.Counters                       // totals of deleted endpoints, so that sums never go down
 }
 
 // shimReport is a report, and the binding under which it came.
@@ -46,24 +52,38 @@ func sameAttach(then, now *endpoint.Binding) bool {
 	return now.Sandbox == then.Sandbox && sameProcess(*now.Shim, *then.Shim) && !attachedAgain
 }
 
-// drop forgets a deleted endpoint, but keeps its counters in gone.
-func (f *shimCounters) drop(gen endpoint.Generation) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if rep, ok := f.of[gen]; ok {
-		f.gone = rep.Counters.Plus(f.gone)
-		f.gone.RTTNanoseconds = 0
+// notify sends a notice to the endpoint's shim, if that waits for news.
+func (s *ShimReports) notify(gen endpoint.Generation, notice watch.Notice) {
+	s.watching.Notify(gen, notice)
+}
+
+// close closes the connections of all shims.
+func (s *ShimReports) close() { s.watching.Close() }
+
+// remove forgets the report and the connection of an endpoint. Remove its record first.
+func (s *ShimReports) remove(gen endpoint.Generation) {
+	s.drop(gen)
+	s.watching.Remove(gen)
+}
+
+// drop forgets an endpoint's report, but keeps its counters in gone.
+func (s *ShimReports) drop(gen endpoint.Generation) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if rep, ok := s.of[gen]; ok {
+		s.gone = rep.Counters.Plus(s.gone)
+		s.gone.RTTNanoseconds = 0
 	}
-	delete(f.of, gen)
+	delete(s.of, gen)
 }
 
 // total returns the sum of all endpoints, with the longest round trip.
-func (f *shimCounters) total() api.Counters {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	sum := f.gone
+func (s *ShimReports) total() api.Counters {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	sum := s.gone
 	longest := int64(0)
-	for _, rep := range f.of {
+	for _, rep := range s.of {
 		sum = rep.Counters.Plus(sum)
 		longest = max(longest, rep.Counters.RTTNanoseconds)
 	}
@@ -72,22 +92,19 @@ func (f *shimCounters) total() api.Counters {
 }
 
 // offline returns the cause in the last report of the endpoint's shim, if that has one.
-func (f *shimCounters) offline(ep endpoint.Endpoint) api.Offline {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.of[ep.Generation].replyFor(ep.Binding).Offline
+func (s *ShimReports) offline(ep endpoint.Endpoint) api.Offline {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.of[ep.Generation].replyFor(ep.Binding).Offline
 }
 
-// ReportCounters stores the totals from the attached shim. It does not lock the
-// endpoint, because a shim may report during a DEL.
-func (e *Engine) ReportCounters(
+// ReportCounters stores the totals from the attached shim.
+func (s *ShimReports) ReportCounters(
 	_ context.Context, gen endpoint.Generation, req api.CountersReport, peer endpoint.Process,
 ) error {
-	// Read the record under this lock, which drop needs too. So no report is stored
-	// after the endpoint's deletion.
-	e.shimCounters.mu.Lock()
-	defer e.shimCounters.mu.Unlock()
-	ep, err := e.store.Get(gen)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	ep, err := s.store.Get(gen)
 	switch {
 	case err != nil:
 		return err
@@ -97,14 +114,31 @@ func (e *Engine) ReportCounters(
 	if err := checkAttached(ep, peer); err != nil {
 		return err
 	}
-	if err := e.shimCounters.setLocked(gen, req); err != nil {
+	if err := s.setLocked(gen, req); err != nil {
 		return err
 	}
-	stored := e.shimCounters.of[gen]
+	stored := s.of[gen]
 	stored.binding = ep.Binding
 	stored.Offline = printableOffline(req.Offline)
-	e.shimCounters.of[gen] = stored
+	s.of[gen] = stored
 	return nil
+}
+
+// reportRuntime stores the totals from a runtime of the line protocol, and returns the record.
+func (s *ShimReports) reportRuntime(gen endpoint.Generation, report api.CountersReport) (endpoint.Endpoint, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	ep, err := s.store.Get(gen)
+	if err != nil {
+		return ep, err
+	}
+	if err := checkRuntime(ep, report.Sandbox); err != nil {
+		return ep, err
+	}
+	if ep.DualStack() {
+		report.NoIPv6 = "its runtime uses the line protocol, which has no IPv6 address"
+	}
+	return ep, s.setLocked(gen, report)
 }
 
 // printableOffline cuts and cleans a cause, because the child may have chosen its text.
@@ -115,16 +149,16 @@ func printableOffline(o api.Offline) api.Offline {
 	return api.Offline{Cause: pump.Printable(o.Cause), Text: pump.Printable(o.Text)}
 }
 
-func (f *shimCounters) setLocked(gen endpoint.Generation, report api.CountersReport) error {
+func (s *ShimReports) setLocked(gen endpoint.Generation, report api.CountersReport) error {
 	totals := report.Counters
-	if below := totals.Below(f.of[gen].Counters); below != "" {
+	if below := totals.Below(s.of[gen].Counters); below != "" {
 		return api.Errorf(api.FailedPrecondition, "endpoint %s: %s: counters never go down (read them first and add to them)",
 			gen, below)
 	}
-	if f.of == nil {
-		f.of = map[endpoint.Generation]shimReport{}
+	if s.of == nil {
+		s.of = map[endpoint.Generation]shimReport{}
 	}
-	f.of[gen] = shimReport{CountersReply: api.CountersReply{
+	s.of[gen] = shimReport{CountersReply: api.CountersReply{
 		Generation: gen,
 		ReportedAt: time.Now(),
 		Counters:   totals,
@@ -133,20 +167,13 @@ func (f *shimCounters) setLocked(gen endpoint.Generation, report api.CountersRep
 	return nil
 }
 
-// Counters returns the last report of the endpoint's shim. For a pod it returns the
-// counters of its eBPF programs.
-func (e *Engine) Counters(_ context.Context, gen endpoint.Generation) (api.CountersReply, error) {
-	ep, err := e.store.Get(gen)
-	if err != nil {
-		return api.CountersReply{}, err
-	}
-	if !ep.Mode.HasShim() {
-		return e.policy.PathCounters(ep)
-	}
-	e.watching.Notify(gen, watch.Asked)
-	e.shimCounters.mu.Lock()
-	defer e.shimCounters.mu.Unlock()
-	rep, ok := e.shimCounters.of[gen]
+// last returns the last report of the endpoint's shim, and asks the shim for a new one.
+func (s *ShimReports) last(ep endpoint.Endpoint) (api.CountersReply, error) {
+	gen := ep.Generation
+	s.notify(gen, watch.Asked)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	rep, ok := s.of[gen]
 	if !ok {
 		return api.CountersReply{}, api.Errorf(api.NotFound,
 			"endpoint %s: no shim has reported its counters to this mknetd (a running one does within a few seconds)",
@@ -156,22 +183,22 @@ func (e *Engine) Counters(_ context.Context, gen endpoint.Generation) (api.Count
 }
 
 // Watch checks that the caller is the endpoint's shim. keep takes its connection.
-func (e *Engine) Watch(gen endpoint.Generation, peer endpoint.Process) (keep func(*net.UnixConn), err error) {
+func (s *ShimReports) Watch(gen endpoint.Generation, peer endpoint.Process) (keep func(*net.UnixConn), err error) {
 	check := func() error {
-		ep, err := e.store.Get(gen)
+		ep, err := s.store.Get(gen)
 		if err != nil {
 			return err
 		}
 		return checkAttached(ep, peer)
 	}
 	keep = func(conn *net.UnixConn) {
-		e.shimCounters.mu.Lock() // see ReportCounters
-		defer e.shimCounters.mu.Unlock()
+		s.mu.Lock()
+		defer s.mu.Unlock()
 		if check() != nil {
 			_ = conn.Close()
 			return
 		}
-		e.watching.Add(gen, conn)
+		s.watching.Add(gen, conn)
 	}
 	return keep, check()
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"net/netip"
 	"os"
 	"strings"
 
@@ -102,7 +103,7 @@ func (e *Engine) createIn(
 		return none, err
 	}
 	allocatingRecorded.Here()
-	e.event("allocating", ep, peer)
+	logEvent(e.log, "allocating", ep, peer)
 	ready, err := e.buildOrUndo(ctx, ep, ns, objects)
 	if err != nil {
 		return none, err
@@ -123,19 +124,19 @@ func (e *Engine) logCreated(ready endpoint.Endpoint, peer endpoint.Process) {
 	if ready.DualStack() {
 		attrs = append(attrs, slog.String("address6", ready.IPv6.Address.String()))
 	}
-	e.event("created", ready, peer, attrs...)
+	logEvent(e.log, "created", ready, peer, attrs...)
 }
 
 // finishDeletions completes earlier DELs of the attachment and in its namespace.
 func (e *Engine) finishDeletions(ctx context.Context, att endpoint.Attachment, ns endpoint.Namespace) error {
-	if err := e.tooManyDeferred(); err != nil {
+	if err := e.deferred.tooMany(); err != nil {
 		return err
 	}
 	if err := e.waitCleared(ctx); err != nil {
 		return err
 	}
 	ofAttachment := func(entry delqueue.Entry) bool { return entry.Attachment == att }
-	if err := e.doDeferred(ctx, ofAttachment); err != nil {
+	if err := e.deferred.run(ctx, ofAttachment, e.deferredDel); err != nil {
 		return api.Retryablef(api.Unavailable, "attachment %s: its deferred DEL comes first: %v", att, err)
 	}
 	for _, other := range e.store.ByNamespace(ns) { // it may still use the new interface's name
@@ -146,6 +147,38 @@ func (e *Engine) finishDeletions(ctx context.Context, att endpoint.Attachment, n
 		}
 	}
 	return nil
+}
+
+// finishDeletionOfAddresses completes the DELs of the endpoints that have the requested addresses.
+// mk-cni reports a slow DEL as done, so the runtime may already start the successor.
+func (e *Engine) finishDeletionOfAddresses(ctx context.Context, req api.CreateRequest) error {
+	if req.IPAM != nil {
+		req.Address = req.IPAM.Address.Addr()
+	}
+	if req.IPAM6 != nil {
+		req.Address6 = req.IPAM6.Address.Addr()
+	}
+	return errors.Join(e.finishDeletionOf(ctx, req.Address), e.finishDeletionOf(ctx, req.Address6))
+}
+
+func (e *Engine) finishDeletionOf(ctx context.Context, wanted netip.Addr) error {
+	holder, err := e.store.Get(e.addresses.Holder(wanted))
+	if err != nil {
+		return unlessNotFound(err)
+	}
+	ofAttachment := func(entry delqueue.Entry) bool { return entry.Attachment == holder.Attachment }
+	if err := e.deferred.run(ctx, ofAttachment, e.deferredDel); err != nil {
+		return stillDeleted(holder, err)
+	}
+	holder, unlock, err := e.lockEndpoint(ctx, holder.Generation) // waits for a running DEL
+	if err != nil {
+		return unlessNotFound(err)
+	}
+	defer unlock()
+	if holder.State == endpoint.Ready {
+		return nil // allocate refuses the address
+	}
+	return e.finishPreviousDelete(ctx, holder)
 }
 
 // waitCleared waits until the start has removed all orphans. Otherwise it would remove

@@ -37,7 +37,7 @@ func TestEachFieldOfARequestReachesTheRecord(t *testing.T) {
 		case !recorded.IsValid():
 			t.Errorf("%s: add this field of the request to Endpoint in spec/endpoint/endpoint.go", field.Name)
 		case !reflect.DeepEqual(recorded.Interface(), sent.Interface()):
-			t.Errorf("%s: copy it in copyRequest of mknetd/internal/engine/create.go, or list it in resolvedFields", field.Name)
+			t.Errorf("%s: copy it in copyRequest of mknetd/internal/engine/record.go, or list it in resolvedFields", field.Name)
 		}
 	}
 }

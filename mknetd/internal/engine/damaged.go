@@ -13,12 +13,12 @@ import (
 
 // damaged returns the endpoints with unreadable records. Their objects stay until their
 // DEL. Their links still have generation and name.
-func (e Janitor) damaged(ctx context.Context) (list []endpoint.Endpoint, err error) {
-	faults := e.store.Damaged()
+func (j *janitor) damaged(ctx context.Context) (list []endpoint.Endpoint, err error) {
+	faults := j.store.Damaged()
 	if len(faults) == 0 {
 		return nil, nil
 	}
-	objects, err := e.orphans(ctx, e.store.List())
+	objects, err := j.orphans(ctx, j.store.List())
 	for gen, why := range faults {
 		ep := endpoint.Endpoint{Generation: gen}
 		if later, ok := errors.AsType[*records.UnsupportedError](why); ok {
@@ -42,8 +42,8 @@ func hasAttachment(ep endpoint.Endpoint) bool { return ep.Attachment != endpoint
 
 // deleteDamaged deletes an endpoint with an unreadable record. If its attachment is
 // unknown, it finds a pod by the name of its host link, but a child only by its generation.
-func (e Janitor) deleteDamaged(ctx context.Context, sel api.Selector) (reply api.DeleteReply, err error) {
-	all, err := e.damaged(ctx)
+func (j *janitor) deleteDamaged(ctx context.Context, sel api.Selector) (reply api.DeleteReply, err error) {
+	all, err := j.damaged(ctx)
 	i := slices.IndexFunc(all, func(ep endpoint.Endpoint) bool {
 		switch {
 		case !sel.Generation.IsZero():
@@ -57,7 +57,7 @@ func (e Janitor) deleteDamaged(ctx context.Context, sel api.Selector) (reply api
 		return reply, err
 	}
 	gen := all[i].Generation
-	objects, err := e.orphans(ctx, e.store.List())
+	objects, err := j.orphans(ctx, j.store.List())
 	for _, o := range objects {
 		// If the link has gone with its namespace, only the address identifies the entry.
 		hasItsAddress := o.generation.IsZero() && o.name == all[i].Address.String()
@@ -68,22 +68,22 @@ func (e Janitor) deleteDamaged(ctx context.Context, sel api.Selector) (reply api
 	if err != nil {
 		return reply, err
 	}
-	forget := func() error { return e.store.Forget(gen) }
+	forget := func() error { return j.store.Forget(gen) }
 	if addr := all[i].Address; addr.Is4() {
-		return api.DeleteReply{Deleted: gen}, e.addresses.Release(addr, forget)
+		return api.DeleteReply{Deleted: gen}, j.addresses.Release(addr, forget)
 	}
 	return api.DeleteReply{Deleted: gen}, forget()
 }
 
 // forgetDamaged removes unreadable records without a host link, for example after a
 // reboot. It returns the others.
-func (e Janitor) forgetDamaged(ctx context.Context) (left []endpoint.Endpoint, err error) {
-	all, err := e.damaged(ctx)
+func (j *janitor) forgetDamaged(ctx context.Context) (left []endpoint.Endpoint, err error) {
+	all, err := j.damaged(ctx)
 	for _, ep := range all {
 		if ep.HostLink != "" || hasAttachment(ep) { // an unknown mode may need no host link
 			left = append(left, ep)
 		} else if err == nil {
-			err = e.store.Forget(ep.Generation)
+			err = j.store.Forget(ep.Generation)
 		}
 	}
 	return left, err

@@ -4,14 +4,15 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"net/netip"
+	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"mknet/internal/wakeup"
 	"mknet/spec/api"
 	"mknet/spec/delqueue"
-	"mknet/spec/endpoint"
 )
 
 const (
@@ -28,10 +29,33 @@ const (
 	maxDeferred = 256
 )
 
-// doDeferred runs the matching deferred DELs, and removes them from the queue when they
+// deferredDels reads the DELs that mk-cni has queued on disk, see spec/delqueue. It has no lock, so two calls of run
+// may pass on the same DEL.
+type deferredDels struct {
+	dir    string
+	socket string // of this mknetd
+	log    *slog.Logger
+
+	taken atomic.Int64 // DELs that run has read and not finished
+}
+
+// deleteFunc does a deferred DEL. After an error, the DEL stays in the queue.
+type deleteFunc func(context.Context, delqueue.Entry) error
+
+// poll runs all deferred DELs regularly, until ctx ends.
+func (d *deferredDels) poll(ctx context.Context, del deleteFunc) {
+	for wakeup.Tick(ctx, deferredEvery) {
+		err := d.run(ctx, func(delqueue.Entry) bool { return true }, del)
+		if err != nil && ctx.Err() == nil {
+			d.log.Error("deferred DELs", "err", err)
+		}
+	}
+}
+
+// run passes the matching deferred DELs to del, and removes them from the queue when they
 // are done or recorded.
-func (e *Engine) doDeferred(ctx context.Context, match func(delqueue.Entry) bool) error {
-	q, err := delqueue.Open(e.cfg.DeferredDir, false)
+func (d *deferredDels) run(ctx context.Context, match func(delqueue.Entry) bool, del deleteFunc) error {
+	q, err := delqueue.Open(d.dir, false)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -40,14 +64,14 @@ func (e *Engine) doDeferred(ctx context.Context, match func(delqueue.Entry) bool
 	}
 	defer q.Close()
 	_ = q.Sweep() // unfinished files of a killed mk-cni
-	items, err := q.Take(func(entry delqueue.Entry) bool { return e.meantForUs(entry) && match(entry) })
-	e.deferredDels.Add(int64(len(items)))
+	items, err := q.Take(func(entry delqueue.Entry) bool { return d.meantForUs(entry) && match(entry) })
+	d.taken.Add(int64(len(items)))
 	var g errgroup.Group
 	g.SetLimit(deferredParallel)
 	for _, it := range items {
 		g.Go(func() error {
-			defer e.deferredDels.Add(-1)
-			if err := e.deferredDel(ctx, it.Entry); err != nil {
+			defer d.taken.Add(-1)
+			if err := del(ctx, it.Entry); err != nil {
 				return err
 			}
 			return q.Done(it)
@@ -56,72 +80,35 @@ func (e *Engine) doDeferred(ctx context.Context, match func(delqueue.Entry) bool
 	return errors.Join(err, g.Wait())
 }
 
-// deferredDel returns nil if the DEL is done, or if the endpoint's record says that it
-// must be deleted.
-func (e *Engine) deferredDel(ctx context.Context, entry delqueue.Entry) error {
-	if entry.Obsolete(e.bootID) {
-		return nil
-	}
-	if err := context.Cause(ctx); err != nil {
-		return err
-	}
-	req := entry.DeleteRequest()
-	_, err := e.Delete(ctx, req, nil, endpoint.Process{Comm: deferredCaller})
-	switch api.CodeOf(err) {
-	case "", api.NotFound, api.StaleGeneration, api.StaleIdentity:
-		return nil
-	}
-	ep, findErr := e.find(req.Selector, nil)
-	if findErr == nil && (ep.State == endpoint.Deleting || ep.DeleteRequested != nil) {
-		return nil // reconcile finishes it
-	}
-	return err
-}
-
-// tooManyDeferred returns an error if too many DELs are waiting.
-func (e *Engine) tooManyDeferred() error {
-	if n := e.deferredDels.Load(); n > maxDeferred {
+// tooMany returns an error if too many DELs are waiting.
+func (d *deferredDels) tooMany() error {
+	if n := d.taken.Load(); n > maxDeferred {
 		return api.Errorf(api.Unavailable,
 			"%d deferred DELs wait, more than %d: they are done first (see mknet_deferred_dels; the queue is %s)",
-			n, maxDeferred, e.cfg.DeferredDir)
+			n, maxDeferred, d.dir)
 	}
 	return nil
 }
 
 // meantForUs returns true if the DEL is for this mknetd. For tests, a host may run
 // another one on a different socket.
-func (e *Engine) meantForUs(entry delqueue.Entry) bool {
-	return entry.MeantFor("unix://" + e.cfg.Socket)
+func (d *deferredDels) meantForUs(entry delqueue.Entry) bool {
+	return entry.MeantFor("unix://" + d.socket)
 }
 
-// finishDeletionOfAddresses completes the DELs of the endpoints that have the requested addresses.
-// mk-cni reports a slow DEL as done, so the runtime may already start the successor.
-func (e *Engine) finishDeletionOfAddresses(ctx context.Context, req api.CreateRequest) error {
-	if req.IPAM != nil {
-		req.Address = req.IPAM.Address.Addr()
-	}
-	if req.IPAM6 != nil {
-		req.Address6 = req.IPAM6.Address.Addr()
-	}
-	return errors.Join(e.finishDeletionOf(ctx, req.Address), e.finishDeletionOf(ctx, req.Address6))
-}
-
-func (e *Engine) finishDeletionOf(ctx context.Context, wanted netip.Addr) error {
-	holder, err := e.store.Get(e.addresses.Holder(wanted))
+// count returns the number of deferred DELs for this daemon, and the age of the oldest.
+func (d *deferredDels) count() (n int, oldest time.Duration) {
+	q, err := delqueue.Open(d.dir, false)
 	if err != nil {
-		return unlessNotFound(err)
+		return 0, 0 // poll logs the error
 	}
-	ofAttachment := func(entry delqueue.Entry) bool { return entry.Attachment == holder.Attachment }
-	if err := e.doDeferred(ctx, ofAttachment); err != nil {
-		return stillDeleted(holder, err)
+	defer q.Close()
+	items, _ := q.List()
+	for _, it := range items {
+		if it.Err == nil && d.meantForUs(it.Entry) {
+			n++
+			oldest = max(oldest, time.Since(it.Entry.QueuedAt))
+		}
 	}
-	holder, unlock, err := e.lockEndpoint(ctx, holder.Generation) // waits for a running DEL
-	if err != nil {
-		return unlessNotFound(err)
-	}
-	defer unlock()
-	if holder.State == endpoint.Ready {
-		return nil // allocate refuses the address
-	}
-	return e.finishPreviousDelete(ctx, holder)
+	return n, oldest
 }

@@ -1,16 +1,19 @@
 package engine
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"mknet/mknetd/internal/config"
 	"mknet/spec/api"
 	"mknet/spec/delqueue"
 	"mknet/spec/endpoint"
+	"mknet/tests/lab/netlab"
 )
 
 // deferredEntry returns a queued DEL for the daemon on this socket.
@@ -26,13 +29,13 @@ func deferredEntry(socket string) delqueue.Entry {
 
 // While hundreds of DELs are waiting, mknetd refuses ADDs.
 func TestDeferredDelsGoFirst(t *testing.T) {
-	e := &Engine{}
-	e.deferredDels.Store(maxDeferred)
-	if err := e.tooManyDeferred(); err != nil {
+	d := &deferredDels{}
+	d.taken.Store(maxDeferred)
+	if err := d.tooMany(); err != nil {
 		t.Error(err)
 	}
-	e.deferredDels.Add(1)
-	if err := e.tooManyDeferred(); api.CodeOf(err) != api.Unavailable {
+	d.taken.Add(1)
+	if err := d.tooMany(); api.CodeOf(err) != api.Unavailable {
 		t.Errorf("with %d waiting: %v", maxDeferred+1, err)
 	}
 }
@@ -47,13 +50,13 @@ func TestDeferredDelFindsItsSocket(t *testing.T) {
 	real := dir + "/run/mknet/mknetd.sock"
 	linked := dir + "/varrun/mknet/mknetd.sock"
 	for _, ours := range []string{real, linked} {
-		e := &Engine{cfg: Config{Config: config.Config{Socket: ours}}}
+		d := &deferredDels{socket: ours}
 		for _, theirs := range []string{real, linked} {
-			if !e.meantForUs(deferredEntry(theirs)) {
+			if !d.meantForUs(deferredEntry(theirs)) {
 				t.Errorf("mknetd at %s: a DEL for %s is not its own", ours, theirs)
 			}
 		}
-		if e.meantForUs(deferredEntry(dir + "/run/mknetd.sock")) {
+		if d.meantForUs(deferredEntry(dir + "/run/mknetd.sock")) {
 			t.Errorf("mknetd at %s takes another's DEL", ours)
 		}
 	}
@@ -76,8 +79,8 @@ func TestHalfWrittenDeferredDelsAreSwept(t *testing.T) {
 	if err := os.Chtimes(old, hourAgo, hourAgo); err != nil {
 		t.Fatal(err)
 	}
-	e := &Engine{cfg: Config{DeferredDir: dir}}
-	if err := e.doDeferred(t.Context(), func(delqueue.Entry) bool { return true }); err != nil {
+	d := &deferredDels{dir: dir}
+	if err := d.run(t.Context(), func(delqueue.Entry) bool { return true }, nil); err != nil {
 		t.Error(err)
 	}
 	if _, err := os.Stat(old); !errors.Is(err, os.ErrNotExist) {
@@ -86,4 +89,34 @@ func TestHalfWrittenDeferredDelsAreSwept(t *testing.T) {
 	if _, err := os.Stat(fresh); err != nil {
 		t.Errorf("the fresh one, which may still be written: %v", err)
 	}
+}
+
+func TestDeferredDelIsRepeatedUntilItSucceeds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		d := &deferredDels{dir: dir + "/queue", socket: dir + "/ours.sock", log: quiet}
+		q, err := delqueue.Open(d.dir, true)
+		netlab.Must(t, err)
+		defer q.Close()
+		netlab.Must(t, q.Enqueue(deferredEntry(d.socket)))
+		netlab.Must(t, q.Enqueue(deferredEntry(dir+"/other.sock")))
+		if n, oldest := d.count(); n != 1 || oldest != time.Hour {
+			t.Errorf("%d DELs wait for %s, want one for an hour", n, oldest)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 10*deferredEvery)
+		defer cancel()
+		var tries atomic.Int64
+		d.poll(ctx, func(context.Context, delqueue.Entry) error {
+			try := tries.Add(1)
+			if try < 3 {
+				return errFake
+			}
+			return nil
+		})
+		left, err := q.List()
+		netlab.Must(t, err)
+		if tries.Load() != 3 || len(left) != 1 || d.taken.Load() != 0 {
+			t.Errorf("%d tries, %d DELs left, %d taken; want 3, 1 and 0", tries.Load(), len(left), d.taken.Load())
+		}
+	})
 }

@@ -2,7 +2,6 @@ package engine
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -10,9 +9,11 @@ import (
 	"time"
 
 	"mknet/internal/traits"
+	"mknet/internal/uptime"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/api"
 	"mknet/spec/crash"
+	"mknet/spec/delqueue"
 	"mknet/spec/endpoint"
 )
 
@@ -50,7 +51,7 @@ func (e *Engine) deleteFor(
 	// The caller's namespace differs from the recorded one. Delete only if the recorded
 	// one is gone.
 	elsewhere := req.Generation.IsZero() && api.CodeOf(err) == api.StaleIdentity
-	if err != nil && (!elsewhere || !e.namespaceGone(ctx, ep)) {
+	if err != nil && (!elsewhere || !e.liveness.namespaceGone(ctx, ep)) {
 		return api.DeleteReply{}, err
 	}
 	if req.NotAfter != nil && ep.MadeAfter(*req.NotAfter, req.NotAfterBoot) {
@@ -63,10 +64,32 @@ func (e *Engine) deleteFor(
 		return api.DeleteReply{}, unlessNotFound(err)
 	}
 	defer unlock()
-	if shim := e.activeCarrier(ctx, ep); ep.State == endpoint.Ready && shim != nil {
+	if shim := e.liveness.activeCarrier(ctx, ep); ep.State == endpoint.Ready && shim != nil {
 		return api.DeleteReply{}, e.postponeLocked(ep, *shim, peer)
 	}
 	return e.deleteLocked(ctx, ep, peer, why)
+}
+
+// deferredDel returns nil if the DEL is done, or if the endpoint's record says that it
+// must be deleted.
+func (e *Engine) deferredDel(ctx context.Context, entry delqueue.Entry) error {
+	if entry.Obsolete(e.bootID) {
+		return nil
+	}
+	if err := context.Cause(ctx); err != nil {
+		return err
+	}
+	req := entry.DeleteRequest()
+	_, err := e.Delete(ctx, req, nil, endpoint.Process{Comm: deferredCaller})
+	switch api.CodeOf(err) {
+	case "", api.NotFound, api.StaleGeneration, api.StaleIdentity:
+		return nil
+	}
+	ep, findErr := e.find(req.Selector, nil)
+	if findErr == nil && (ep.State == endpoint.Deleting || ep.DeleteRequested != nil) {
+		return nil // reconcile finishes it
+	}
+	return err
 }
 
 // deleteLocked is removeLocked for a caller that waits for a reply. After an error, reconcile tries again.
@@ -92,13 +115,13 @@ func (e *Engine) postponeLocked(ep endpoint.Endpoint, shim, peer endpoint.Proces
 		now := time.Now()
 		updated, err := e.store.Update(ep.Generation, func(ep *endpoint.Endpoint) {
 			ep.DeleteRequested = &now
-			ep.ShimKillAt = e.now().SinceBoot + e.cfg.ShimGrace
+			ep.ShimKillAt = uptime.SinceBoot() + e.cfg.ShimGrace
 		})
 		if err != nil {
 			return err
 		}
 		deleteRequested.Here()
-		e.event("delete-requested", updated, peer)
+		logEvent(e.log, "delete-requested", updated, peer)
 	}
 	e.queue.Add(ep.Generation)
 	return api.Retryablef(api.FailedPrecondition,
@@ -153,7 +176,7 @@ func (e *Engine) beginDelete(ep endpoint.Endpoint, by endpoint.Process, why stri
 		return err
 	}
 	deletingRecorded.Here()
-	e.event("deleting", ep, by, slog.String("why", why))
+	logEvent(e.log, "deleting", ep, by, slog.String("why", why))
 	return nil
 }
 
@@ -187,11 +210,10 @@ func (e *Engine) removeRecord(ep endpoint.Endpoint) error {
 		return err
 	}
 	recordRemoved.Here()
-	e.shimCounters.drop(ep.Generation)
-	e.watching.Remove(ep.Generation)
+	e.reports.remove(ep.Generation)
 	e.wrongRules.Delete(ep.Generation)
 	ep.State = endpoint.Deleting // after a failed ADD, ep still has the old state
-	e.event("deleted", ep, endpoint.Process{})
+	logEvent(e.log, "deleted", ep, endpoint.Process{})
 	return nil
 }
 
@@ -201,7 +223,7 @@ func (e *Engine) removeRecord(ep endpoint.Endpoint) error {
 func (e *Engine) lockNamespace(
 	ctx context.Context, ep endpoint.Endpoint,
 ) (now endpoint.Endpoint, ns *netns.Namespace, unlockNS func(), err error) {
-	ns, err = e.reopen(ctx, ep)
+	ns, err = reopen(ctx, ep)
 	if err != nil || ns == nil {
 		return ep, nil, func() {}, err
 	}
@@ -219,13 +241,4 @@ func (e *Engine) lockNamespace(
 		unlockNS()
 	}
 	return now, ns, unlockNS, err
-}
-
-// reopen opens the endpoint's namespace; nil if it is gone.
-func (e *Engine) reopen(ctx context.Context, ep endpoint.Endpoint) (*netns.Namespace, error) {
-	ns, err := netns.Find(ctx, ep.Namespace)
-	if errors.Is(err, netns.ErrGone) {
-		return nil, nil
-	}
-	return ns, err
 }

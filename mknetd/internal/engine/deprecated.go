@@ -9,9 +9,9 @@ import (
 )
 
 // Objects lists the kernel objects that the records ask for.
-func (e Status) Objects(ctx context.Context) (items []api.InventoryItem, err error) {
+func (e *Engine) Objects(ctx context.Context) (items []api.InventoryItem, err error) {
 	for _, ep := range e.store.List() {
-		ns, err := e.reopen(ctx, ep)
+		ns, err := reopen(ctx, ep)
 		if err != nil {
 			return nil, err
 		}

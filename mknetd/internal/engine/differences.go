@@ -14,7 +14,7 @@ import (
 
 // Differences compares all kernel objects with their records, but repairs nothing. It
 // does not lock endpoints, so running ADDs and DELs show differences too.
-func (e Status) Differences(ctx context.Context) (api.Differences, error) {
+func (e *Engine) Differences(ctx context.Context) (api.Differences, error) {
 	out := api.Differences{Differences: []api.Difference{}}
 	all := e.store.List()
 	shared, err := e.firewall.CheckShared(ctx)
@@ -78,7 +78,7 @@ func (e Status) Differences(ctx context.Context) (api.Differences, error) {
 }
 
 // faultsUnlocked reads the record again, because the list of a full host is seconds old.
-func (e Status) faultsUnlocked(ctx context.Context, gen endpoint.Generation) ([]endpoint.Fault, error) {
+func (e *Engine) faultsUnlocked(ctx context.Context, gen endpoint.Generation) ([]endpoint.Fault, error) {
 	ep, err := e.store.Get(gen)
 	if err != nil {
 		return nil, unlessNotFound(err)

@@ -3,8 +3,8 @@ package engine
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"log/slog"
-	"os"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -12,6 +12,7 @@ import (
 	"mknet/internal/resolvconf"
 	"mknet/internal/wakeup"
 	"mknet/internal/watch"
+	"mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/system/hostdns"
 	"mknet/spec/endpoint"
 )
@@ -20,16 +21,33 @@ import (
 // inotify misses a file that is mounted over, and a link whose target's directory comes later.
 const dnsEvery = time.Second
 
-// dnsFollower gives running children the host's DNS servers.
-type dnsFollower struct{ *Engine }
+// dnsFollower gives running children the host's DNS servers. It locks an attachment for the change, but never waits
+// for that lock.
+type dnsFollower struct {
+	resolver    endpoint.DNS // from the configuration
+	root        fs.FS        // the host's files
+	log         *slog.Logger
+	attachments *keyedLocks[endpoint.Attachment]
+	hosts       *hostsFollower // runs in the same loop
+	reports     *ShimReports
+	queue       interface{ AddShared() }
+	dhcp        interface{ SetDNS(endpoint.Endpoint) }
+	store       interface {
+		recordReader
+		Update(endpoint.Generation, func(*endpoint.Endpoint)) (endpoint.Endpoint, error)
+	}
+	firewall interface {
+		SetResolvers(ctx context.Context, versions ...endpoint.Endpoint) error
+	}
+}
 
 // hostDNS has the settings for a child that asks for none.
 type hostDNS struct{ ipv4, dualStack endpoint.DNS }
 
-func (e dnsFollower) readHostDNS() hostDNS {
+func (d *dnsFollower) readHostDNS() hostDNS {
 	return hostDNS{
-		ipv4:      hostdns.ForChild(endpoint.DNS{}, e.cfg.Resolver, false, os.DirFS("/")),
-		dualStack: hostdns.ForChild(endpoint.DNS{}, e.cfg.Resolver, true, os.DirFS("/")),
+		ipv4:      hostdns.ForChild(endpoint.DNS{}, d.resolver, false, d.root),
+		dualStack: hostdns.ForChild(endpoint.DNS{}, d.resolver, true, d.root),
 	}
 }
 
@@ -54,30 +72,29 @@ func (h hostDNS) next(ep *endpoint.Endpoint) (endpoint.DNS, bool) {
 	return dns, !resolvconf.Equal(dns, ep.DNS)
 }
 
-// followDNS gives running children the host's DNS settings, and running lists its /etc/hosts, until Close.
+// run gives running children the host's DNS settings, and running lists its /etc/hosts, until ctx ends.
 // It acts only if two readings agree, so that no child gets a half-written file. It also runs with
 // auditInterval 0, because it repairs nothing that an operator has changed.
-func (e dnsFollower) followDNS() {
+func (d *dnsFollower) run(ctx context.Context) {
 	var last hostDNS
-	var hosts hostsProgress
 	pause := dnsEvery
-	for wakeup.Sleep(e.ctx, pause) {
+	for wakeup.Sleep(ctx, pause) {
 		pause = dnsEvery
-		if e.store.Count() == 0 {
+		if d.store.Count() == 0 {
 			continue
 		}
-		if err := e.followHosts(&hosts); err != nil && e.ctx.Err() == nil {
-			e.log.Warn("cannot give a list the host's /etc/hosts yet, trying again", "err", err)
+		if err := d.hosts.follow(ctx, policy.Hosts()); err != nil && ctx.Err() == nil {
+			d.log.Warn("cannot give a list the host's /etc/hosts yet, trying again", "err", err)
 			pause = maxRetry
 		}
-		now := e.readHostDNS()
+		now := d.readHostDNS()
 		stable := resolvconf.Equal(now.ipv4, last.ipv4) && resolvconf.Equal(now.dualStack, last.dualStack)
 		last = now
 		if !stable {
 			continue
 		}
-		if err := e.updateDNS(now); err != nil && e.ctx.Err() == nil {
-			e.log.Warn("cannot give a child the host's DNS servers yet, trying again", "err", err)
+		if err := d.updateDNS(ctx, now); err != nil && ctx.Err() == nil {
+			d.log.Warn("cannot give a child the host's DNS servers yet, trying again", "err", err)
 			pause = maxRetry
 		}
 	}
@@ -85,31 +102,31 @@ func (e dnsFollower) followDNS() {
 
 // updateDNS changes all records that differ from the host. It stops at the first error, because a
 // full disk or a broken iptables would fail for each child.
-func (e dnsFollower) updateDNS(settings hostDNS) error {
-	outdated := e.store.Select(func(ep *endpoint.Endpoint) bool {
+func (d *dnsFollower) updateDNS(ctx context.Context, settings hostDNS) error {
+	outdated := d.store.Select(func(ep *endpoint.Endpoint) bool {
 		_, differs := settings.next(ep)
 		return differs
 	})
-	updates, failed := errgroup.WithContext(e.ctx)
+	updates, failed := errgroup.WithContext(ctx)
 	updates.SetLimit(reconcileParallel)
 	for _, ep := range outdated {
 		if failed.Err() != nil {
 			break
 		}
-		updates.Go(func() error { return e.updateDNSOf(ep, settings) })
+		updates.Go(func() error { return d.updateDNSOf(ctx, ep, settings) })
 	}
 	return updates.Wait()
 }
 
 // updateDNSOf opens the new servers, changes the record, and closes the old servers. A crash in
 // between does no harm, because the next start opens exactly the servers of the records.
-func (e dnsFollower) updateDNSOf(ep endpoint.Endpoint, settings hostDNS) error {
-	unlock, held := e.attachments.tryLock(ep.Attachment)
+func (d *dnsFollower) updateDNSOf(ctx context.Context, ep endpoint.Endpoint, settings hostDNS) error {
+	unlock, held := d.attachments.tryLock(ep.Attachment)
 	if held != nil { // the next round finds it again
 		return nil
 	}
 	defer unlock()
-	old, err := e.store.Get(ep.Generation)
+	old, err := d.store.Get(ep.Generation)
 	if err != nil {
 		return unlessNotFound(err)
 	}
@@ -124,26 +141,26 @@ func (e dnsFollower) updateDNSOf(ep endpoint.Endpoint, settings hostDNS) error {
 	next := old
 	change(&next)
 
-	ctx, cancel := context.WithTimeout(e.ctx, deleteBudget)
+	ctx, cancel := context.WithTimeout(ctx, deleteBudget)
 	defer cancel()
-	if err := e.firewall.SetResolvers(ctx, old, next); err != nil {
-		return errors.Join(err, e.closeOtherDNSServers(ctx, old))
+	if err := d.firewall.SetResolvers(ctx, old, next); err != nil {
+		return errors.Join(err, d.closeOtherDNSServers(ctx, old))
 	}
-	next, err = e.store.Update(old.Generation, change)
+	next, err = d.store.Update(old.Generation, change)
 	if err != nil {
-		return errors.Join(err, e.closeOtherDNSServers(ctx, old))
+		return errors.Join(err, d.closeOtherDNSServers(ctx, old))
 	}
-	e.dhcp.SetDNS(next)
-	e.watching.Notify(next.Generation, watch.Changed)
-	e.event("dns-changed", next, endpoint.Process{}, slog.Any("nameservers", dns.Nameservers))
-	return e.closeOtherDNSServers(ctx, next)
+	d.dhcp.SetDNS(next)
+	d.reports.notify(next.Generation, watch.Changed)
+	logEvent(d.log, "dns-changed", next, endpoint.Process{}, slog.Any("nameservers", dns.Nameservers))
+	return d.closeOtherDNSServers(ctx, next)
 }
 
 // closeOtherDNSServers leaves the child only the servers of this record.
-func (e dnsFollower) closeOtherDNSServers(ctx context.Context, ep endpoint.Endpoint) error {
-	err := e.firewall.SetResolvers(ctx, ep)
+func (d *dnsFollower) closeOtherDNSServers(ctx context.Context, ep endpoint.Endpoint) error {
+	err := d.firewall.SetResolvers(ctx, ep)
 	if err != nil {
-		e.queue.AddShared() // it repeats until the shared rules are right
+		d.queue.AddShared() // it repeats until the shared rules are right
 	}
 	return err
 }

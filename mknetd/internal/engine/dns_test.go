@@ -1,8 +1,13 @@
 package engine
 
 import (
+	"context"
+	"os"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/fstest"
+	"testing/synctest"
 	"time"
 
 	"mknet/internal/resolvconf"
@@ -35,7 +40,7 @@ func TestFullNodeFollowsTheHostInOneRound(t *testing.T) {
 	for _, server := range []string{"192.0.2.53", "192.0.2.54"} {
 		want := endpoint.DNS{Nameservers: []string{server}}
 		began := time.Now()
-		netlab.Must(t, (dnsFollower{e}).updateDNS(hostDNS{ipv4: want}))
+		netlab.Must(t, e.newDNSFollower().updateDNS(t.Context(), hostDNS{ipv4: want}))
 		t.Logf("the change to %s took %s", server, time.Since(began))
 		left := e.store.Select(func(ep *endpoint.Endpoint) bool { return !resolvconf.Equal(ep.DNS, want) })
 		if len(left) > 0 {
@@ -55,11 +60,70 @@ func BenchmarkIdleDNSRound(b *testing.B) {
 		b.Fatal(err)
 	}
 	defer st.Close()
-	e := &Engine{store: st, ctx: b.Context()}
-	importChildren(b, st, (dnsFollower{e}).readHostDNS().ipv4)
+	d := &dnsFollower{store: st, root: os.DirFS("/")}
+	importChildren(b, st, d.readHostDNS().ipv4)
 	for b.Loop() {
-		if err := (dnsFollower{e}).updateDNS((dnsFollower{e}).readHostDNS()); err != nil {
+		if err := d.updateDNS(b.Context(), d.readHostDNS()); err != nil {
 			b.Fatal(err)
 		}
 	}
+}
+
+// dnsTargets stands for the firewall and the DHCP server.
+type dnsTargets struct {
+	callLog
+	fails atomic.Bool
+}
+
+func (d *dnsTargets) SetDNS(endpoint.Endpoint) { d.note("dhcp") }
+
+func (d *dnsTargets) SetResolvers(_ context.Context, versions ...endpoint.Endpoint) error {
+	var servers []string
+	for _, ep := range versions {
+		servers = append(servers, ep.DNS.Nameservers...)
+	}
+	d.note(strings.Join(servers, " "))
+	if d.fails.Load() {
+		return errFake
+	}
+	return nil
+}
+
+func TestDNSFollowerOpensTheNewServerBeforeItClosesTheOld(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const old, next = "192.0.2.1", "192.0.2.2"
+		st := emptyStore(t)
+		dns := endpoint.DNS{Nameservers: []string{old}}
+		ep := addRecord(t, st, endpoint.Endpoint{DNS: dns, BaseDNS: &endpoint.DNS{}})
+		addRecord(t, st, endpoint.Endpoint{DNS: dns}) // its ADD has chosen the server
+		targets := &dnsTargets{}
+		d := &dnsFollower{
+			root:        fstest.MapFS{"etc/resolv.conf": {Data: []byte("nameserver " + next + "\n")}},
+			log:         quiet,
+			attachments: new(keyedLocks[endpoint.Attachment]),
+			hosts:       &hostsFollower{store: st},
+			reports:     &ShimReports{},
+			queue:       targets,
+			dhcp:        targets,
+			store:       st,
+			firewall:    targets,
+		}
+		go d.run(t.Context())
+		after := func(pause time.Duration, when string, want ...string) {
+			t.Helper()
+			time.Sleep(pause)
+			synctest.Wait()
+			targets.want(t, when, want...)
+		}
+		after(dnsEvery, "the first reading")
+		unlock, _ := d.attachments.tryLock(ep.Attachment)
+		after(dnsEvery, "a locked endpoint")
+		unlock()
+		targets.fails.Store(true)
+		after(dnsEvery, "iptables fails", old+" "+next, old, "queue shared")
+		targets.fails.Store(false)
+		after(maxRetry-dnsEvery, "the pause after an error")
+		after(dnsEvery, "the retry", old+" "+next, "dhcp", next)
+		after(time.Minute, "no change")
+	})
 }

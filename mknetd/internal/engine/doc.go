@@ -1,27 +1,50 @@
-// Package engine runs the life of an endpoint. Type Engine has its steps:
+// Package engine runs the life of an endpoint.
+//
+// # Steps
+//
+// Type Engine has the steps. They decide the order of all work on an endpoint, and may touch everything.
 //
 //	create.go     ADD: record the endpoint, make all objects, record READY
 //	bind.go       BIND and UNBIND; attach.go gives a shim the TUN; provision.go does ADD and BIND at once
-//	check.go      CHECK and repair; reconcile.go calls it for the endpoints in queue.go
-//	delete.go     DEL; deferred.go and gc.go delete without a caller's DEL
+//	check.go      CHECK and repair; differences.go checks the whole host
+//	reconcile.go  the workers that empty the Queue; shared.go repairs the objects that all endpoints share
+//	delete.go     DEL; gc.go and purge.go delete without a caller's DEL
+//	runtime.go    the steps of the line protocol; drivers.go has those of Docker and podman
 //	objects.go    the kernel objects that all these steps work on
 //
-// Each other type has one job beside these steps, and uses the Engine's parts and locks:
+// Package policy offers an endpoint's rules as objects, and package host has the objects that all endpoints share.
+// Packages records and kernel/... do the single changes. Package daemon builds all of these, and hands them to New.
 //
-//	Allocator     record.go    decides the first record, with pods.go, dualstack.go, leases.go and borrow.go
-//	evictor       evict.go     ends an earlier shim
-//	watcher       watch.go     fills the queue, with resets.go
-//	sharedRepair  shared.go    repairs what all endpoints share
-//	dnsFollower   dns.go       changes a child's DNS servers with the host's
-//	Janitor       orphans.go   removes objects without a record, with damaged.go and purge.go
-//	Status        health.go    reads the host, with stats.go and differences.go; View does so for package trace
-//	Runtimes      runtime.go   serves the line protocol
-//	Drivers       drivers.go   serves package containers
+// # Parts
 //
-// Package policy offers an endpoint's rules as objects, and package host repairs the objects that
-// all endpoints share. Packages records and kernel/... do the single steps. Package daemon
-// builds all of these, and hands them to New.
+// A part has one job, and does not know the Engine. Its struct lists its state and its dependencies, and parts.go
+// fills them in. The steps call these parts:
 //
-// Each change of an endpoint locks its attachment. Work on kernel objects also locks
-// the namespace, because several endpoints may share it.
+//	part              file         job                                 may change
+//	Allocator         record.go    decides the first record; leases    addresses, a new record, the host's IPv6
+//	lender            borrow.go    lends a device to one endpoint      a new record, devices without an endpoint
+//	evictor           evict.go     ends an earlier mk-shim             that process
+//	liveness          liveness.go  finds lost namespaces and shims     DHCP sockets, the Queue
+//	janitor           orphans.go   removes objects without a record    those, damaged records and their addresses
+//	ShimReports       counters.go  has the shims' totals and sockets   only its own state
+//	Queue             queue.go     has the endpoints to reconcile      only its own state
+//
+// These own the loops that Start begins, beside the workers:
+//
+//	watcher           watch.go     follows the kernel; runs rounds     the Queue; wakes packages host and dhcp
+//	forwardingRepair  resets.go    undoes a reset of forwarding        sysctls, shared rules, the Queue
+//	dnsFollower       dns.go       follows the host's DNS servers      DNS in records, rules and DHCP; the Queue
+//	hostsFollower     hosts.go     follows /etc/hosts, in that loop    the policies of lists
+//	deferredDels      deferred.go  passes queued DELs to a step        the files of those DELs
+//
+// These answer questions, and may ask a shim for a new report:
+//
+//	Status            health.go    health, settings and metrics        nothing
+//	View              view.go      serves package trace                nothing, except through liveness
+//
+// # Locks
+//
+// Each change of an endpoint locks its attachment. Work on kernel objects then locks the namespace, because several
+// endpoints may share it. The mutex of a part comes last. Only steps wait for an attachment or a namespace: the two
+// followers skip a locked endpoint until their next turn.
 package engine

@@ -17,12 +17,11 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// Drivers has the calls for a runtime that makes several endpoints in one namespace, and tells some facts only after
-// their ADD.
-type Drivers struct{ *Engine }
+// This file has the steps for package containers. Docker and podman make several endpoints in one namespace, and tell
+// some facts only after their ADD.
 
 // Amend gives a pod a list, and the Pod and HostAccess of want.
-func (e Drivers) Amend(ctx context.Context, want endpoint.Endpoint, list lists.List) error {
+func (e *Engine) Amend(ctx context.Context, want endpoint.Endpoint, list lists.List) error {
 	old, unlock, err := e.lockEndpoint(ctx, want.Generation)
 	if err != nil {
 		return err
@@ -56,13 +55,13 @@ func (e Drivers) Amend(ctx context.Context, want endpoint.Endpoint, list lists.L
 	if err != nil || len(change.Results) == 0 {
 		return err
 	}
-	e.event("amended", ep, endpoint.Process{})
+	logEvent(e.log, "amended", ep, endpoint.Process{})
 	return nil
 }
 
 // CreateOutside is Create for a runtime that moves a pod's link into the namespace itself, as dockerd does.
 // The link waits on the host as links.WaitingName, and its policy holds already. Call FinishInside after the move.
-func (e Drivers) CreateOutside(ctx context.Context, req api.CreateRequest) (endpoint.Endpoint, error) {
+func (e *Engine) CreateOutside(ctx context.Context, req api.CreateRequest) (endpoint.Endpoint, error) {
 	ns, err := openNamespace(nil, req.NetnsPath)
 	if err != nil {
 		return endpoint.Endpoint{}, err
@@ -71,14 +70,14 @@ func (e Drivers) CreateOutside(ctx context.Context, req api.CreateRequest) (endp
 	return e.createIn(ctx, req, ns, endpoint.NewGeneration(), endpoint.Process{}, e.objectsOutside)
 }
 
-func (e Drivers) objectsOutside(ep endpoint.Endpoint, ns *netns.Namespace) []kernel.Object {
+func (e *Engine) objectsOutside(ep endpoint.Endpoint, ns *netns.Namespace) []kernel.Object {
 	veth := ofLinks([]*links.Object{e.links.WaitingVeth(ep, ns)})
 	others := slices.DeleteFunc(e.objects(ep, nil), func(o kernel.Object) bool { return o.Kind == links.KindVeth })
 	return append(veth, others...)
 }
 
 // FinishInside makes what CreateOutside has left out. You may repeat it after an error.
-func (e Drivers) FinishInside(ctx context.Context, gen endpoint.Generation) error {
+func (e *Engine) FinishInside(ctx context.Context, gen endpoint.Generation) error {
 	ep, unlock, err := e.lockEndpoint(ctx, gen)
 	if err != nil {
 		return err
@@ -101,7 +100,7 @@ func (e Drivers) FinishInside(ctx context.Context, gen endpoint.Generation) erro
 
 // Publish replaces the published ports of a pod. It does not lock the endpoint while iptables runs, so a busy
 // iptables delays no change of the pod's list.
-func (e Drivers) Publish(ctx context.Context, gen endpoint.Generation, ports []published.Port) error {
+func (e *Engine) Publish(ctx context.Context, gen endpoint.Generation, ports []published.Port) error {
 	old, err := e.store.Get(gen)
 	if err != nil {
 		return err
@@ -118,7 +117,7 @@ func (e Drivers) Publish(ctx context.Context, gen endpoint.Generation, ports []p
 	return err
 }
 
-func (e Drivers) recordPorts(ctx context.Context, gen endpoint.Generation, ports []string) (endpoint.Endpoint, error) {
+func (e *Engine) recordPorts(ctx context.Context, gen endpoint.Generation, ports []string) (endpoint.Endpoint, error) {
 	ep, unlock, err := e.lockEndpoint(ctx, gen)
 	if err != nil {
 		return ep, err
@@ -136,12 +135,12 @@ func (e Drivers) recordPorts(ctx context.Context, gen endpoint.Generation, ports
 }
 
 // RemovePortmap removes the rules by which an older release has published a pod's ports.
-func (e Drivers) RemovePortmap(ctx context.Context, of endpoint.Attachment) error {
+func (e *Engine) RemovePortmap(ctx context.Context, of endpoint.Attachment) error {
 	return e.firewall.RemovePortmap(ctx, of)
 }
 
 // Admits returns true if the endpoint's policies allow a flow that mknetd relays for it.
-func (e Drivers) Admits(gen endpoint.Generation, f enforcer.Flow) bool {
+func (e *Engine) Admits(gen endpoint.Generation, f enforcer.Flow) bool {
 	ep, err := e.store.Get(gen)
 	if err != nil {
 		return false
@@ -153,13 +152,13 @@ func (e Drivers) Admits(gen endpoint.Generation, f enforcer.Flow) bool {
 }
 
 // UsesResolver returns true if the endpoint's DNS queries are redirected to the resolver.
-func (e Drivers) UsesResolver(gen endpoint.Generation) bool {
+func (e *Engine) UsesResolver(gen endpoint.Generation) bool {
 	ep, err := e.store.Get(gen)
 	return err == nil && e.policy.Enforcer().UsesResolver(ep.Address)
 }
 
 // TakeDefaultRoute gives a pod's link the default route of a family, unless the namespace has one.
-func (e Drivers) TakeDefaultRoute(ctx context.Context, ep endpoint.Endpoint, f endpoint.Family) error {
+func (e *Engine) TakeDefaultRoute(ctx context.Context, ep endpoint.Endpoint, f endpoint.Family) error {
 	ep, ns, unlockNS, err := e.lockNamespace(ctx, ep)
 	if err != nil || ns == nil {
 		return err
@@ -170,7 +169,7 @@ func (e Drivers) TakeDefaultRoute(ctx context.Context, ep endpoint.Endpoint, f e
 
 // YieldDefaultRoute takes that route away from a pod's link. Its connections go on, because it first
 // gets a route table for its own addresses.
-func (e Drivers) YieldDefaultRoute(ctx context.Context, ep endpoint.Endpoint, f endpoint.Family) error {
+func (e *Engine) YieldDefaultRoute(ctx context.Context, ep endpoint.Endpoint, f endpoint.Family) error {
 	ep, ns, unlockNS, err := e.lockNamespace(ctx, ep)
 	if err != nil || ns == nil {
 		return err
@@ -191,7 +190,7 @@ func (e Drivers) YieldDefaultRoute(ctx context.Context, ep endpoint.Endpoint, f 
 
 // RouteBySource makes a pod's replies leave by the link that has their source address. An ADD does that for
 // each link but the first.
-func (e Drivers) RouteBySource(ctx context.Context, ep endpoint.Endpoint) error {
+func (e *Engine) RouteBySource(ctx context.Context, ep endpoint.Endpoint) error {
 	ep, ns, unlockNS, err := e.lockNamespace(ctx, ep)
 	if err != nil || ns == nil {
 		return err
@@ -200,7 +199,7 @@ func (e Drivers) RouteBySource(ctx context.Context, ep endpoint.Endpoint) error 
 	return e.routeBySource(ctx, ep, ns)
 }
 
-func (e Drivers) routeBySource(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace) error {
+func (e *Engine) routeBySource(ctx context.Context, ep endpoint.Endpoint, ns *netns.Namespace) error {
 	if ep.RouteTable == 0 {
 		free, err := e.links.Survey(ns, "")
 		if err != nil {

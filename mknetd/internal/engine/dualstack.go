@@ -12,14 +12,14 @@ import (
 
 // addIPv6 makes a new endpoint dual stack, if its pool or its IPAM plugin has IPv6. The endpoint
 // has its IPv4 address already.
-func (e Allocator) addIPv6(
+func (a *Allocator) addIPv6(
 	ctx context.Context, ep endpoint.Endpoint, req api.CreateRequest, free links.FreeNames,
 ) (endpoint.Endpoint, error) {
-	ip, err := e.chooseIPv6(ep, req)
+	ip, err := a.chooseIPv6(ep, req)
 	if err != nil || ip.IsZero() {
 		return ep, err
 	}
-	if req.MTUBytes == 0 && e.cfg.MTU == 0 { // an uplink of IPv4 may be smaller, and path MTU discovery covers that
+	if req.MTUBytes == 0 && a.cfg.MTU == 0 { // an uplink of IPv4 may be smaller, and path MTU discovery covers that
 		ep.MTUBytes = max(ep.MTUBytes, endpoint.MinMTU6)
 	}
 	if ep.MTUBytes < endpoint.MinMTU6 {
@@ -32,10 +32,10 @@ func (e Allocator) addIPv6(
 			"IPv6 is disabled on this host: set the sysctl net.ipv6.conf.all.disable_ipv6 to 0, or remove the IPv6 range %s",
 			ip.Subnet)
 	}
-	if err := e.host.Usable(ip.Subnet); err != nil {
+	if err := a.host.Usable(ip.Subnet); err != nil {
 		return ep, err
 	}
-	if err := e.host.EnsureIPv6(ctx, e.policy); err != nil {
+	if err := a.host.EnsureIPv6(ctx, a.policy); err != nil {
 		return ep, err
 	}
 	ep.SetIPv6(ip)
@@ -44,11 +44,11 @@ func (e Allocator) addIPv6(
 	if !free.MainDefault6 { // another interface would get its replies
 		ep.RouteTable = free.RouteTable
 	}
-	return ep, e.addresses.TakeIPv6(ep.Address, ip.Address)
+	return ep, a.addresses.TakeIPv6(ep.Address, ip.Address)
 }
 
 // chooseIPv6 returns the IPv6 side of a new endpoint, or zero.
-func (e Allocator) chooseIPv6(ep endpoint.Endpoint, req api.CreateRequest) (ip endpoint.IP, _ error) {
+func (a *Allocator) chooseIPv6(ep endpoint.Endpoint, req api.CreateRequest) (ip endpoint.IP, _ error) {
 	if r := req.IPAM6; r != nil {
 		ip = endpoint.IP{
 			Address:     r.Address.Addr(),
@@ -57,7 +57,7 @@ func (e Allocator) chooseIPv6(ep endpoint.Endpoint, req api.CreateRequest) (ip e
 			Routes:      r.Routes,
 			TunedRoutes: r.TunedRoutes,
 		}
-		return ip, e.checkDelegated(r, req.Address6)
+		return ip, a.checkDelegated(r, req.Address6)
 	}
 	lacks := "ipam " + ep.IPAM + " gave no IPv6 address"
 	hostAddr := netip.Addr{}
@@ -66,14 +66,14 @@ func (e Allocator) chooseIPv6(ep endpoint.Endpoint, req api.CreateRequest) (ip e
 		lacks = "a clone needs guest.address6 for IPv6"
 	case ep.Mode.IsChild():
 		lacks = "mknetd has no childPool6"
-		hostAddr = endpoint.FirstAddress(e.cfg.ChildPool6)
+		hostAddr = endpoint.FirstAddress(a.cfg.ChildPool6)
 		ip = endpoint.IP{
-			Address: children{e.cfg.Pools()}.Twin(ep.Address),
-			Subnet:  e.cfg.ChildPool6,
+			Address: children{a.cfg.Pools()}.Twin(ep.Address),
+			Subnet:  a.cfg.ChildPool6,
 			Gateway: endpoint.ChildGateway6,
 		}
 	case ep.Pool != "":
-		p, err := e.podPool(ep.Pool, ep.Pod)
+		p, err := a.podPool(ep.Pool, ep.Pod)
 		if err != nil {
 			return ip, err
 		}

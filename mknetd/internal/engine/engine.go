@@ -4,24 +4,18 @@ import (
 	"context"
 	"log/slog"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"mknet/internal/uptime"
-	"mknet/internal/wakeup"
-	"mknet/internal/watch"
 	"mknet/mknetd/internal/config"
 	"mknet/mknetd/internal/dhcp"
-	"mknet/mknetd/internal/flows"
 	"mknet/mknetd/internal/host"
 	"mknet/mknetd/internal/ipam"
-	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/metrics"
 	"mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/records"
-	"mknet/spec/delqueue"
 	"mknet/spec/endpoint"
 )
 
@@ -39,8 +33,8 @@ type Config struct {
 	DeferredDir string // deferred DELs, see spec/delqueue
 }
 
-// Parts do the single steps for the engine. Package daemon builds, starts and closes them.
-type Parts struct {
+// Deps are the dependencies of the engine and its parts. Package daemon builds, starts and closes them.
+type Deps struct {
 	Records   *records.Store
 	Links     *links.Host
 	Firewall  *firewall.Firewall
@@ -48,7 +42,6 @@ type Parts struct {
 	Repairs   *Queue
 	Addresses *ipam.Addresses
 	Policies  *policy.Manager
-	Flows     *flows.Recorder
 	Claims    Claims // nil outside a cluster
 }
 
@@ -58,7 +51,7 @@ type Engine struct {
 	log    *slog.Logger
 	bootID string
 
-	// See Parts.
+	// See Deps.
 	store     *records.Store
 	links     *links.Host
 	firewall  *firewall.Firewall
@@ -66,29 +59,24 @@ type Engine struct {
 	queue     *Queue
 	addresses *ipam.Addresses
 	policy    *policy.Manager
-	flows     *flows.Recorder
 	claims    Claims
 
-	dhcp *dhcp.Server
+	dhcp   *dhcp.Server
+	counts *metrics.Counts
 
 	// See doc.go.
-	allocator Allocator
-	evictor   evictor
-	watcher   watcher
-	shared    sharedRepair
-	janitor   Janitor
+	allocator *Allocator
+	lender    *lender
+	evictor   *evictor
+	liveness  *liveness
+	janitor   *janitor
+	reports   *ShimReports
+	deferred  *deferredDels
 
 	attachments keyedLocks[endpoint.Attachment] // held during each change of an endpoint
 	namespaces  keyedLocks[uint64]              // by cookie; lock the attachment first
-	borrowMu    sync.Mutex                      // see beginBorrower
-
-	shimCounters shimCounters
-	watching     watch.Shims
-	counts       *metrics.Counts
-	deferredDels atomic.Int64 // deferred DELs in progress
 
 	wrongRules sync.Map      // generations of endpoints that need their firewall rules repaired
-	unchecked  sync.Map      // generations that reconcile has not seen since the start
 	cleared    chan struct{} // closed when the start has removed all orphans
 
 	work   sync.WaitGroup // all background work
@@ -96,81 +84,56 @@ type Engine struct {
 	cancel context.CancelFunc
 }
 
-// New makes an engine. Close it before you close its parts.
-func New(cfg Config, log *slog.Logger, parts Parts) (*Engine, error) {
+// New makes an engine. Close it before you close its dependencies.
+func New(cfg Config, log *slog.Logger, deps Deps) (*Engine, error) {
 	bootID, err := uptime.BootID()
 	if err != nil {
 		return nil, err
 	}
-	if parts.Claims == nil {
-		parts.Claims = noClaims{}
+	if deps.Claims == nil {
+		deps.Claims = noClaims{}
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	e := &Engine{
 		cfg:       cfg,
 		log:       log,
 		bootID:    bootID,
-		store:     parts.Records,
-		links:     parts.Links,
-		firewall:  parts.Firewall,
-		host:      parts.Host,
-		queue:     parts.Repairs,
-		addresses: parts.Addresses,
-		policy:    parts.Policies,
-		flows:     parts.Flows,
-		claims:    parts.Claims,
+		store:     deps.Records,
+		links:     deps.Links,
+		firewall:  deps.Firewall,
+		host:      deps.Host,
+		queue:     deps.Repairs,
+		addresses: deps.Addresses,
+		policy:    deps.Policies,
+		claims:    deps.Claims,
 		dhcp:      dhcp.New(log),
 		counts:    metrics.NewCounts(),
 		cleared:   make(chan struct{}),
 		ctx:       ctx,
 		cancel:    cancel,
 	}
-	e.allocator = Allocator{e}
-	e.evictor = evictor{e}
-	e.watcher = watcher{e}
-	e.shared = sharedRepair{e}
-	e.janitor = Janitor{e}
+	e.buildParts()
 	return e, nil
 }
 
 // Start begins to watch the kernel and to reconcile all endpoints, until Close. The shared objects must exist.
 func (e *Engine) Start() {
-	broken := func(err error) { e.log.Warn("subscribe again", "err", err) }
-	watching := e.watcher.watchHost(broken)
-	e.work.Go(func() { e.watcher.watchInside(broken) })
-	e.work.Go(func() { e.links.WatchGuests(e.ctx, e.watcher.linkChanged, broken) })
+	watching := make(chan struct{})
+	e.work.Go(func() { e.newWatcher().run(e.ctx, watching) })
 	if e.cfg.AuditInterval > 0 {
-		e.work.Go(func() { datapath.FollowRules(e.ctx, e.log, e.queue.AddShared) })
-		e.work.Go(func() { datapath.FollowChains(e.ctx, e.log, e.queue.AddShared, firewall.LeadsToPorts) })
-		e.work.Go(e.watcher.reconcileInRounds)
-		e.watcher.followResets(endpoint.IPv4)
-		e.watcher.followResets(endpoint.IPv6)
-		e.every(max(e.cfg.AuditInterval, roundPause), e.queue.AddShared)
+		e.work.Go(func() { e.newForwardingRepair(endpoint.IPv4).run(e.ctx) })
+		e.work.Go(func() { e.newForwardingRepair(endpoint.IPv6).run(e.ctx) })
 	}
-	e.unchecked.Store(sharedObjects, true)
+	e.queue.markUnchecked(sharedObjects)
 	e.queue.AddShared()
 	for range reconcileParallel {
 		e.work.Go(func() {
-			<-watching
+			<-watching // so that no change falls between check and watch
 			e.reconcileQueue()
 		})
 	}
-	e.work.Go(dnsFollower{e}.followDNS)
-	e.every(deferredEvery, func() {
-		err := e.doDeferred(e.ctx, func(delqueue.Entry) bool { return true })
-		if err != nil && e.ctx.Err() == nil {
-			e.log.Error("deferred DELs", "err", err)
-		}
-	})
-}
-
-// every calls f regularly until Close.
-func (e *Engine) every(period time.Duration, f func()) {
-	e.work.Go(func() {
-		for wakeup.Tick(e.ctx, period) {
-			f()
-		}
-	})
+	e.work.Go(func() { e.newDNSFollower().run(e.ctx) })
+	e.work.Go(func() { e.deferred.poll(e.ctx, e.deferredDel) })
 }
 
 // Close stops all background work. The kernel objects and the records stay.
@@ -179,12 +142,10 @@ func (e *Engine) Close() {
 	e.queue.ShutDown() // wakes the workers
 	e.work.Wait()
 	e.dhcp.Close()
-	e.watching.Close()
+	e.reports.close()
 }
 
-// now returns the time since boot. Changes of the system clock do not affect it.
-func (e *Engine) now() endpoint.Moment { return nowIn(e.bootID) }
-
+// nowIn returns the time since boot. Changes of the system clock do not affect it.
 func nowIn(bootID string) endpoint.Moment {
 	return endpoint.Moment{BootID: bootID, SinceBoot: uptime.SinceBoot()}
 }

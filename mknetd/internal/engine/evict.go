@@ -1,8 +1,8 @@
 package engine
 
 import (
-	"context"
 	"errors"
+	"log/slog"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -33,12 +33,13 @@ const (
 	endWait = 3 * time.Second
 	// killWait is how long to wait for the end of a killed shim.
 	killWait = 2 * time.Second
-	// evictedEvery is how often a waiting UNBIND of a mk-shim reads the record.
-	evictedEvery = 20 * time.Millisecond
 )
 
-// evictor takes these steps.
-type evictor struct{ *Engine }
+// evictor ends a mk-shim that loses its endpoint: it takes steps 1 and 4. It has no lock.
+type evictor struct {
+	log   *slog.Logger
+	store recordReader
+}
 
 // eviction is a running mk-shim that must end.
 type eviction struct {
@@ -48,7 +49,7 @@ type eviction struct {
 
 // beginEviction returns nil if there is nothing to wait for: the process that attached last has ended,
 // is the caller, or is no mk-shim of this endpoint alone. Lock the attachment first.
-func (e evictor) beginEviction(ep endpoint.Endpoint, caller endpoint.Process) *eviction {
+func (e *evictor) beginEviction(ep endpoint.Endpoint, caller endpoint.Process) *eviction {
 	if ep.Binding == nil || ep.Binding.Shim == nil {
 		return nil
 	}
@@ -70,7 +71,7 @@ func (e evictor) beginEviction(ep endpoint.Endpoint, caller endpoint.Process) *e
 
 // finishEviction kills the shim unless it ends in time. Call it also if the change has failed.
 // evicted may be nil.
-func (e evictor) finishEviction(evicted *eviction, wait time.Duration) {
+func (e *evictor) finishEviction(evicted *eviction, wait time.Duration) {
 	if evicted == nil {
 		return
 	}
@@ -95,35 +96,14 @@ func (e evictor) finishEviction(evicted *eviction, wait time.Duration) {
 	}
 	process.HasEnded(pidfd, killWait)
 	shimKilled.Here()
-	e.event("shim-killed", evicted.ep, evicted.shim)
+	logEvent(e.log, "shim-killed", evicted.ep, evicted.shim)
 }
 
-// errEvicted means that the endpoint was taken from the caller while that waited for the lock.
-var errEvicted = errors.New("the caller is not the endpoint's shim any more")
-
-// lockUnlessEvicted is lockEndpoint for an UNBIND. A mk-shim that got SIGTERM may send that during its
-// eviction, and then the holder of the lock waits for the shim's end.
-func (e *Engine) lockUnlessEvicted(
-	ctx context.Context, gen endpoint.Generation, caller endpoint.Process,
-) (endpoint.Endpoint, func(), error) {
-	for {
-		attempt, cancel := context.WithTimeout(ctx, evictedEvery)
-		ep, unlock, err := e.lockEndpoint(attempt, gen)
-		timedOut := attempt.Err() != nil && ctx.Err() == nil
-		cancel()
-		if err == nil || !timedOut {
-			return ep, unlock, err
-		}
-		if !mayBeShimOf(ep, caller) && process.IsShim(caller) {
-			return ep, nil, errEvicted
-		}
-	}
-}
-
-// mayBeShimOf returns false if the endpoint is unbound, being deleted, or has another shim.
-func mayBeShimOf(ep endpoint.Endpoint, p endpoint.Process) bool {
-	if ep.State != endpoint.Ready || ep.Binding == nil {
-		return false
-	}
-	return ep.Binding.Shim == nil || sameProcess(*ep.Binding.Shim, p)
+// carriesAnother returns true if the process has attached to an endpoint other than gen.
+func (e *evictor) carriesAnother(p endpoint.Process, gen endpoint.Generation) bool {
+	others := e.store.Select(func(ep *endpoint.Endpoint) bool {
+		carrier := ep.Binding.Carrier()
+		return ep.Generation != gen && carrier != nil && sameProcess(*carrier, p)
+	})
+	return len(others) > 0
 }

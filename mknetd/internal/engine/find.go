@@ -104,10 +104,10 @@ func (e *Engine) Get(_ context.Context, gen endpoint.Generation) (endpoint.Endpo
 // List returns the matching endpoints, sorted by generation.
 func (e *Engine) List(ctx context.Context, filter api.Filter) ([]endpoint.Endpoint, error) {
 	if filter.ContainerID != "" && filter.IfName != "" { // mk-cni asks this before an ADD
-		err := e.doDeferred(ctx, func(entry delqueue.Entry) bool {
+		ofInterface := func(entry delqueue.Entry) bool {
 			return entry.ContainerID == filter.ContainerID && entry.IfName == filter.IfName
-		})
-		if err != nil {
+		}
+		if err := e.deferred.run(ctx, ofInterface, e.deferredDel); err != nil {
 			return nil, err
 		}
 	}
@@ -135,3 +135,16 @@ func busy(what string, err error) error {
 
 // Find returns the endpoint of a selector.
 func (e *Engine) Find(sel api.Selector) (endpoint.Endpoint, error) { return e.find(sel, nil) }
+
+// Counters returns the last report of the endpoint's shim. For a pod it returns the
+// counters of its eBPF programs.
+func (e *Engine) Counters(_ context.Context, gen endpoint.Generation) (api.CountersReply, error) {
+	ep, err := e.store.Get(gen)
+	if err != nil {
+		return api.CountersReply{}, err
+	}
+	if !ep.Mode.HasShim() {
+		return e.policy.PathCounters(ep)
+	}
+	return e.reports.last(ep)
+}

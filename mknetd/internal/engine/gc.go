@@ -3,7 +3,6 @@ package engine
 import (
 	"context"
 	"slices"
-	"time"
 
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
@@ -21,7 +20,7 @@ func (e *Engine) GC(ctx context.Context, req api.GCRequest, peer endpoint.Proces
 		if ep.Network != req.Network || valid || ep.State == endpoint.Allocating {
 			continue
 		}
-		if (req.Valid == nil && !e.namespaceGone(ctx, ep)) || e.activeCarrier(ctx, ep) != nil {
+		if (req.Valid == nil && !e.liveness.namespaceGone(ctx, ep)) || e.liveness.activeCarrier(ctx, ep) != nil {
 			continue
 		}
 		if err := context.Cause(ctx); err != nil {
@@ -38,29 +37,4 @@ func (e *Engine) GC(ctx context.Context, req api.GCRequest, peer endpoint.Proces
 		}
 	}
 	return reply, nil
-}
-
-// teardownWait is how long the kernel may take to delete a namespace that mknetd has released.
-const teardownWait = 3 * time.Second
-
-// namespaceGone returns true if the endpoint's namespace is certainly gone: no path or
-// process has it, and the kernel has deleted its veth. The veth still exists if a
-// process holds the namespace only by a descriptor.
-func (e *Engine) namespaceGone(ctx context.Context, ep endpoint.Endpoint) bool {
-	ns, err := e.reopen(ctx, ep)
-	if err != nil {
-		return false
-	}
-	if ns != nil {
-		ns.Close()
-		return false
-	}
-	released := e.releaseNamespace(ep.Namespace)
-	if released {
-		end := time.Now().Add(teardownWait)
-		for !e.links.LinkGone(ep) && ctx.Err() == nil && time.Now().Before(end) {
-			time.Sleep(10 * time.Millisecond)
-		}
-	}
-	return e.links.LinkGone(ep)
 }

@@ -2,7 +2,6 @@ package engine
 
 import (
 	"context"
-	"time"
 
 	"mknet/mknetd/internal/kernel"
 	"mknet/mknetd/internal/kernel/netns"
@@ -44,17 +43,4 @@ func (e *Engine) dhcpSocket(ep endpoint.Endpoint, ns *netns.Namespace) []kernel.
 			return nil
 		},
 	}}
-}
-
-// releaseNamespace closes the DHCP sockets in a namespace that mknetd cannot find any more, so
-// that the kernel can delete it. It reports whether there were any.
-func (e *Engine) releaseNamespace(ns endpoint.Namespace) (released bool) {
-	for _, ep := range e.store.ByNamespace(ns) {
-		hadSocket := e.dhcp.Remove(ep.Generation)
-		if hadSocket {
-			released = true
-			e.queue.AddAfter(ep.Generation, time.Second)
-		}
-	}
-	return released
 }

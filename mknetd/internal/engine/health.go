@@ -3,53 +3,81 @@ package engine
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"mknet/mknetd/internal/ipam"
 	"mknet/mknetd/internal/kernel/links"
+	"mknet/mknetd/internal/metrics"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/version"
 )
 
-// Status reads the state of the host and its endpoints. It changes nothing.
-type Status struct{ *Engine }
+// Status reports the health, settings and metrics of the host and its endpoints. It repairs nothing and locks no
+// endpoint, so it answers while an ADD or a repair hangs.
+type Status struct {
+	cfg       Config
+	counts    *metrics.Counts
+	reports   *ShimReports
+	deferred  *deferredDels
+	queue     interface{ countUnchecked() int }
+	pools     []string // the names that addresses knows
+	addresses interface{ Count(pool string) ipam.Count }
+	store     interface {
+		recordReader
+		Writable() error
+	}
+	firewall interface {
+		Flavour() string
+		Trouble() error
+	}
+	host interface {
+		Report(*api.Health)
+		Uplink() links.Uplink
+		Uplink6() links.Uplink
+		ForNewEndpoint() (links.Uplink, int, error)
+		ChildPoolsProblem() error
+		Usable(pools ...netip.Prefix) error
+	}
+	policy interface {
+		Report(*api.Health)
+		Traffic(netip.Addr) (*api.Traffic, error)
+	}
+	flows interface {
+		Report(*api.Health)
+		Counts() map[endpoint.Generation]*api.FlowCounts
+	}
+}
 
 // Health says if mknetd would accept an ADD now, and lists all problems. It does not
 // wait for kernel work.
-func (e Status) Health(context.Context) api.Health {
+func (s *Status) Health(context.Context) api.Health {
 	h := api.Health{
 		Version:   version.Version,
 		Causes:    []api.HealthCause{},
-		FreeSlots: e.addresses.Count(ipam.Children).Free(),
-		Pending:   e.countUnchecked(),
-		Endpoints: e.countByState(),
+		FreeSlots: s.addresses.Count(ipam.Children).Free(),
+		Pending:   s.queue.countUnchecked(),
+		Endpoints: s.countByState(),
 	}
-	e.reportChildren(&h)
-	e.reportPodPools(&h)
-	e.policy.Report(&h)
-	e.flows.Report(&h)
-	e.host.Report(&h)
-	e.reportRecords(&h)
+	s.reportChildren(&h)
+	s.reportPodPools(&h)
+	s.policy.Report(&h)
+	s.flows.Report(&h)
+	s.host.Report(&h)
+	s.reportRecords(&h)
 	h.Ready = !slices.ContainsFunc(h.Causes, func(c api.HealthCause) bool { return c.Blocks })
 	return h
 }
 
-func (e Status) countUnchecked() (count int) {
-	for range e.unchecked.Range {
-		count++
-	}
-	return count
-}
-
-func (e Status) countByState() map[string]int {
+func (s *Status) countByState() map[string]int {
 	counts := map[string]int{
 		string(endpoint.Allocating): 0,
 		string(endpoint.Ready):      0,
 		string(endpoint.Deleting):   0,
-		"degraded":                  len(e.store.Damaged()),
+		"degraded":                  len(s.store.Damaged()),
 	}
-	for _, ep := range e.store.List() {
+	for _, ep := range s.store.List() {
 		counts[string(ep.State)]++
 		if len(ep.Degraded) > 0 {
 			counts["degraded"]++
@@ -59,7 +87,7 @@ func (e Status) countByState() map[string]int {
 }
 
 // reportChildren adds the problems that block a new child.
-func (e Status) reportChildren(h *api.Health) {
+func (s *Status) reportChildren(h *api.Health) {
 	const child = endpoint.Multikernel
 	block := func(code, text string) {
 		h.Causes = append(h.Causes, api.HealthCause{
@@ -70,33 +98,33 @@ func (e Status) reportChildren(h *api.Health) {
 		})
 	}
 	someRun := h.Endpoints[string(endpoint.Ready)] > 0
-	if _, _, err := e.host.ForNewEndpoint(); err != nil {
+	if _, _, err := s.host.ForNewEndpoint(); err != nil {
 		block("egress-missing", message(err))
 		h.LimitsExisting = h.LimitsExisting || someRun
 	}
-	if err := e.host.ChildPoolsProblem(); err != nil {
+	if err := s.host.ChildPoolsProblem(); err != nil {
 		block("pool-overlap", message(err))
 		h.LimitsExisting = h.LimitsExisting || someRun
 	}
-	if err := e.firewall.Trouble(); err != nil {
+	if err := s.firewall.Trouble(); err != nil {
 		block("iptables-fails", "iptables fails, so no child can start: "+err.Error())
 	}
 	if h.FreeSlots == 0 {
-		total := e.addresses.Count(ipam.Children).Total
-		block("pool-exhausted", fmt.Sprintf("all %d addresses of %s are in use", total, e.cfg.ChildPool))
+		total := s.addresses.Count(ipam.Children).Total
+		block("pool-exhausted", fmt.Sprintf("all %d addresses of %s are in use", total, s.cfg.ChildPool))
 	}
 }
 
 // reportPodPools adds the problems of the pools for pods. None of them blocks.
-func (e Status) reportPodPools(h *api.Health) {
+func (s *Status) reportPodPools(h *api.Health) {
 	const pods = endpoint.Veth
 	warn := func(code, text string) {
 		h.Causes = append(h.Causes, api.HealthCause{Code: code, Message: text, Mode: pods})
 	}
 	usable := 0
-	for _, p := range e.cfg.PodPools {
-		err := e.host.Usable(p.Prefix, p.Prefix6)
-		c := e.addresses.Count(p.Name)
+	for _, p := range s.cfg.PodPools {
+		err := s.host.Usable(p.Prefix, p.Prefix6)
+		c := s.addresses.Count(p.Name)
 		switch {
 		case err != nil:
 			warn("pod-pool-overlap", message(err))
@@ -107,20 +135,20 @@ func (e Status) reportPodPools(h *api.Health) {
 			usable++
 		}
 	}
-	if len(e.cfg.PodPools) > 0 && usable == 0 {
+	if len(s.cfg.PodPools) > 0 && usable == 0 {
 		warn(api.CausePodPools, "no pool has an address for an ordinary pod")
 	}
 }
 
 // reportRecords adds the problems that concern all modes.
-func (e Status) reportRecords(h *api.Health) {
-	if err := e.store.Writable(); err != nil {
+func (s *Status) reportRecords(h *api.Health) {
+	if err := s.store.Writable(); err != nil {
 		h.Causes = append(h.Causes, api.HealthCause{Code: "store-unwritable", Message: message(err), Blocks: true})
 	}
-	if err := e.tooManyDeferred(); err != nil {
+	if err := s.deferred.tooMany(); err != nil {
 		h.Causes = append(h.Causes, api.HealthCause{Code: "deferred-dels", Message: message(err), Blocks: true})
 	}
-	for gen, why := range e.store.Damaged() {
+	for gen, why := range s.store.Damaged() {
 		text := "the record of an endpoint cannot be used: " + why.Error()
 		if link, address := links.Trail(gen); address.IsValid() {
 			text += fmt.Sprintf("; its workload has the address %s, behind the link %s", address, link)
@@ -144,34 +172,34 @@ func message(err error) string {
 }
 
 // Config returns the active settings.
-func (e Status) Config(context.Context) api.DaemonConfig {
+func (s *Status) Config(context.Context) api.DaemonConfig {
 	c := api.DaemonConfig{
 		Version:        version.Version,
-		ChildPool:      e.cfg.ChildPool,
-		ChildPool6:     e.cfg.ChildPool6,
-		TransitPool:    e.cfg.TransitPool,
-		MTUBytes:       e.cfg.MTU,
-		Firewall:       e.firewall.Flavour(),
-		Resolver:       e.cfg.Resolver,
-		StateDir:       e.cfg.StateDir,
-		DeferredDelDir: e.cfg.DeferredDir,
+		ChildPool:      s.cfg.ChildPool,
+		ChildPool6:     s.cfg.ChildPool6,
+		TransitPool:    s.cfg.TransitPool,
+		MTUBytes:       s.cfg.MTU,
+		Firewall:       s.firewall.Flavour(),
+		Resolver:       s.cfg.Resolver,
+		StateDir:       s.cfg.StateDir,
+		DeferredDelDir: s.cfg.DeferredDir,
 		Features:       endpoint.Features(),
 	}
 	c.Pools = []api.Pool{}
-	for _, p := range e.cfg.PodPools {
+	for _, p := range s.cfg.PodPools {
 		c.Pools = append(c.Pools, api.Pool{
 			Name:       p.Name,
 			Prefix:     p.Prefix,
 			Prefix6:    p.Prefix6,
 			Gateway:    p.Gateway,
 			Namespaces: p.Namespaces,
-			Free:       e.addresses.Count(p.Name).Free(),
+			Free:       s.addresses.Count(p.Name).Free(),
 		})
 	}
-	uplink := e.host.Uplink()
+	uplink := s.host.Uplink()
 	c.Egress = uplink.Name
 	c.EgressAddr = uplink.Addr
-	if _, mtu, err := e.host.ForNewEndpoint(); err == nil {
+	if _, mtu, err := s.host.ForNewEndpoint(); err == nil {
 		c.MTUBytes = mtu
 	}
 	return c

@@ -1,7 +1,9 @@
 package engine
 
 import (
+	"context"
 	"errors"
+	"log/slog"
 
 	"mknet/mknetd/internal/policy"
 	"mknet/mknetd/internal/policy/allowlist"
@@ -10,52 +12,62 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// hostsProgress says which version of /etc/hosts the running lists have.
-type hostsProgress struct{ seen, applied *allowlist.Hosts }
+// hostsFollower gives running lists the host's /etc/hosts. It locks an attachment for the change, but never waits for
+// that lock. Only one goroutine may use it.
+type hostsFollower struct {
+	log         *slog.Logger
+	store       recordReader
+	attachments *keyedLocks[endpoint.Attachment]
+	policy      interface {
+		SetList(endpoint.Endpoint, policy.ListUpdate) (endpoint.Endpoint, api.PolicyChange, error)
+	}
 
-// followHosts compiles all lists again after a start, and after each change of /etc/hosts. It acts only if two
+	seen    *allowlist.Hosts // the version of the last call
+	applied *allowlist.Hosts // the version that all running lists have
+}
+
+// follow compiles all lists again after a start, and after each change of /etc/hosts. It acts only if two
 // calls find the same version, so that a half-written file ends no connection.
-func (e *Engine) followHosts(p *hostsProgress) (failed error) {
-	now := policy.Hosts()
-	stable := now == p.seen
-	p.seen = now
-	if !stable || now == p.applied {
+func (h *hostsFollower) follow(ctx context.Context, now *allowlist.Hosts) (failed error) {
+	stable := now == h.seen
+	h.seen = now
+	if !stable || now == h.applied {
 		return nil
 	}
 	complete := true
-	for _, ep := range e.store.Select(func(ep *endpoint.Endpoint) bool { return ep.List != "" }) {
-		unlock, held := e.attachments.tryLock(ep.Attachment)
+	for _, ep := range h.store.Select(func(ep *endpoint.Endpoint) bool { return ep.List != "" }) {
+		unlock, held := h.attachments.tryLock(ep.Attachment)
 		if held != nil { // the next call finds it again
 			complete = false
 			continue
 		}
-		failed = errors.Join(failed, e.recompileLocked(ep.Generation))
+		failed = errors.Join(failed, h.recompileLocked(ctx, ep.Generation))
 		unlock()
 	}
 	if complete && failed == nil {
-		p.applied = now
+		h.applied = now
 	}
 	return failed
 }
 
 // recompileLocked derives an endpoint's policy from its list again. It returns only errors that may pass.
-func (e *Engine) recompileLocked(gen endpoint.Generation) error {
-	ep, err := e.store.Get(gen)
-	if err != nil || ep.State != endpoint.Ready || e.ctx.Err() != nil {
+func (h *hostsFollower) recompileLocked(ctx context.Context, gen endpoint.Generation) error {
+	ep, err := h.store.Get(gen)
+	if err != nil || ep.State != endpoint.Ready || ctx.Err() != nil {
 		return unlessNotFound(err)
 	}
 	l, err := lists.Of(ep)
 	if err != nil {
-		e.log.Warn("a list cannot follow /etc/hosts", "endpoint", ep.Attachment.String(), "err", err)
+		h.log.Warn("a list cannot follow /etc/hosts", "endpoint", ep.Attachment.String(), "err", err)
 		return nil
 	}
-	changed, _, err := e.policy.SetList(ep, policy.ListUpdate{List: l, NewBase: true, IfChanged: true})
+	changed, _, err := h.policy.SetList(ep, policy.ListUpdate{List: l, NewBase: true, IfChanged: true})
 	if api.CodeOf(err) == api.InvalidArgument {
-		e.log.Warn("a list cannot follow /etc/hosts", "endpoint", ep.Attachment.String(), "err", err)
+		h.log.Warn("a list cannot follow /etc/hosts", "endpoint", ep.Attachment.String(), "err", err)
 		return nil
 	}
 	if changed.Policy != ep.Policy {
-		e.event("policy-changed", changed, endpoint.Process{})
+		logEvent(h.log, "policy-changed", changed, endpoint.Process{})
 	}
 	return err
 }

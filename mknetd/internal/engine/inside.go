@@ -36,14 +36,14 @@ func (e *Engine) followPodLocked(
 	if err != nil {
 		return ep, true, err
 	}
-	e.event("mac-changed", now, endpoint.Process{}, slog.String("mac", mac.String()))
+	logEvent(e.log, "mac-changed", now, endpoint.Process{}, slog.String("mac", mac.String()))
 	_, err = e.repair(ctx, now, nil, false)
 	return now, true, err
 }
 
 // checkPodInside checks the inside of a pod for CHECK.
 func (e *Engine) checkPodInside(ctx context.Context, ep endpoint.Endpoint) ([]endpoint.Fault, error) {
-	ns, err := e.reopen(ctx, ep)
+	ns, err := reopen(ctx, ep)
 	if err != nil {
 		return nil, err
 	}

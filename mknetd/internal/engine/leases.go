@@ -57,7 +57,7 @@ func OpenAddresses(cfg config.Config, store *records.Store) (*ipam.Addresses, er
 
 // Allocate reserves an address of a pod pool for a later endpoint (POST
 // /v1/ipam/allocate).
-func (e Allocator) Allocate(_ context.Context, req api.LeaseRequest, peer endpoint.Process) (api.Lease, error) {
+func (a *Allocator) Allocate(_ context.Context, req api.LeaseRequest, peer endpoint.Process) (api.Lease, error) {
 	ttl := defaultLease
 	if req.TTLSeconds != 0 {
 		ttl = time.Duration(req.TTLSeconds) * time.Second
@@ -66,15 +66,15 @@ func (e Allocator) Allocate(_ context.Context, req api.LeaseRequest, peer endpoi
 		return api.Lease{}, api.Errorf(api.InvalidArgument, "ttlSeconds %d: must be 1 to %d",
 			req.TTLSeconds, int(maxLease/time.Second))
 	}
-	p, err := e.podPool(req.Pool, req.Pod)
+	p, err := a.podPool(req.Pool, req.Pod)
 	if err != nil {
 		return api.Lease{}, err
 	}
-	l, err := e.addresses.Lease(p.Name, req.Address, owner(req.Pod), ttl)
+	l, err := a.addresses.Lease(p.Name, req.Address, owner(req.Pod), ttl)
 	if err != nil {
 		return api.Lease{}, err
 	}
-	e.log.Info("lease",
+	a.log.Info("lease",
 		"event", "leased", "lease", l.Lease, "address", l.Address.String(), "owner", l.Owner, "peerPid", peer.PID)
 	return api.Lease{
 		ID:        l.Lease,
@@ -89,13 +89,13 @@ func (e Allocator) Allocate(_ context.Context, req api.LeaseRequest, peer endpoi
 }
 
 // podPool returns the pool for a pod.
-func (e Allocator) podPool(name string, pod endpoint.Pod) (endpoint.Pool, error) {
-	i, err := endpoint.PoolFor(e.cfg.PodPools, name, pod.Namespace)
+func (a *Allocator) podPool(name string, pod endpoint.Pod) (endpoint.Pool, error) {
+	i, err := endpoint.PoolFor(a.cfg.PodPools, name, pod.Namespace)
 	if err != nil {
 		return endpoint.Pool{}, api.Errorf(api.FailedPrecondition, "%v", err)
 	}
-	p := e.cfg.PodPools[i]
-	return p, e.host.Usable(p.Prefix, p.Prefix6)
+	p := a.cfg.PodPools[i]
+	return p, a.host.Usable(p.Prefix, p.Prefix6)
 }
 
 // owner returns "namespace/name", or an empty text without a pod.
@@ -107,6 +107,6 @@ func owner(p endpoint.Pod) string {
 }
 
 // ReleaseLease ends a lease early, if it exists.
-func (e Allocator) ReleaseLease(_ context.Context, id string, _ endpoint.Process) error {
-	return e.addresses.EndLease(id)
+func (a *Allocator) ReleaseLease(_ context.Context, id string, _ endpoint.Process) error {
+	return a.addresses.EndLease(id)
 }

@@ -106,9 +106,8 @@ func TestTimeSinceBoot(t *testing.T) {
 		}
 		return d
 	}
-	e := &Engine{bootID: "b"}
 	before := uptime()
-	now := e.now()
+	now := nowIn("b")
 	after := uptime()
 	const tick = 10 * time.Millisecond // precision of /proc/uptime
 	if now.SinceBoot < before-tick || now.SinceBoot > after+tick || now.BootID != "b" {

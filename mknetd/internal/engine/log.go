@@ -1,14 +1,15 @@
 package engine
 
 import (
+	"context"
 	"log/slog"
 
 	"mknet/mknetd/internal/kernel"
 	"mknet/spec/endpoint"
 )
 
-// event logs an event of an endpoint, and the process that caused it.
-func (e *Engine) event(name string, ep endpoint.Endpoint, by endpoint.Process, more ...slog.Attr) {
+// logEvent logs an event of an endpoint, and the process that caused it.
+func logEvent(log *slog.Logger, name string, ep endpoint.Endpoint, by endpoint.Process, more ...slog.Attr) {
 	attrs := append([]slog.Attr{
 		slog.String("event", name),
 		slog.String("endpoint", ep.Attachment.String()),
@@ -21,7 +22,7 @@ func (e *Engine) event(name string, ep endpoint.Endpoint, by endpoint.Process, m
 			slog.Int("peerUid", int(by.UID)),
 			slog.String("peerComm", by.Comm))
 	}
-	e.log.LogAttrs(e.ctx, slog.LevelInfo, "endpoint", attrs...)
+	log.LogAttrs(context.Background(), slog.LevelInfo, "endpoint", attrs...)
 }
 
 // objectEvent logs an event of a kernel object. Each ADD makes about thirty, so only

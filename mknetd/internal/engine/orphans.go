@@ -3,6 +3,8 @@ package engine
 import (
 	"context"
 	"fmt"
+	"log/slog"
+	"net/netip"
 	"slices"
 
 	"mknet/mknetd/internal/kernel/datapath"
@@ -13,24 +15,43 @@ import (
 
 var orphanRemoved = crash.New("engine.orphan-removed")
 
-// Janitor removes the kernel objects that have no usable record, or all at a purge.
-type Janitor struct{ *Engine }
+// janitor finds and removes the kernel objects that have no usable record. It takes no lock, so clearOrphans must not
+// run beside an ADD: it would take the new objects for orphans.
+type janitor struct {
+	log    *slog.Logger
+	policy interface{ Datapath() *datapath.Datapath }
+	store  interface {
+		recordReader
+		Forget(endpoint.Generation) error
+	}
+	links interface {
+		Owned() ([]links.Owned, error)
+		RemoveOwned(context.Context, links.Owned) error
+	}
+	firewall interface {
+		Owners(context.Context) ([]endpoint.Generation, error)
+		Remove(context.Context, endpoint.Generation) error
+	}
+	addresses interface {
+		Release(addr netip.Addr, forget func() error) error
+	}
+}
 
 // clearOrphans removes objects without a record. It runs before the first ADD, because
 // an old rule may block a new endpoint with the same address.
-func (e Janitor) clearOrphans(ctx context.Context, all []endpoint.Endpoint) error {
-	damaged, err := e.forgetDamaged(ctx)
+func (j *janitor) clearOrphans(ctx context.Context, all []endpoint.Endpoint) error {
+	damaged, err := j.forgetDamaged(ctx)
 	if err != nil {
 		return err
 	}
-	orphans, err := e.orphans(ctx, slices.Concat(all, damaged))
+	orphans, err := j.orphans(ctx, slices.Concat(all, damaged))
 	if err != nil {
 		return err
 	}
 	// The marks of borrowed devices are for giveBackStrays.
 	orphans = slices.DeleteFunc(orphans, func(o orphan) bool { return o.kind == links.KindAltName })
 	return removeOrphans(ctx, orphans, func(what string) {
-		e.log.Warn("node", "event", "orphan-removed", "object", what)
+		j.log.Warn("node", "event", "orphan-removed", "object", what)
 	})
 }
 
@@ -52,14 +73,14 @@ type orphan struct {
 	remove     func(context.Context) error
 }
 
-func (e Janitor) orphans(ctx context.Context, records []endpoint.Endpoint) (list []orphan, err error) {
+func (j *janitor) orphans(ctx context.Context, records []endpoint.Endpoint) (list []orphan, err error) {
 	recorded := map[endpoint.Generation]bool{}
 	hostLinks := map[string]bool{}
 	for _, ep := range records {
 		recorded[ep.Generation] = true
 		hostLinks[ep.HostLink] = true
 	}
-	owners, err := e.firewall.Owners(ctx)
+	owners, err := j.firewall.Owners(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("look for rules of unknown endpoints: %w", err)
 	}
@@ -69,11 +90,11 @@ func (e Janitor) orphans(ctx context.Context, records []endpoint.Endpoint) (list
 				kind:       kindRules,
 				name:       g.Chain(),
 				generation: g,
-				remove:     func(ctx context.Context) error { return e.firewall.Remove(ctx, g) },
+				remove:     func(ctx context.Context) error { return j.firewall.Remove(ctx, g) },
 			})
 		}
 	}
-	objects, err := e.links.Owned()
+	objects, err := j.links.Owned()
 	if err != nil {
 		return nil, fmt.Errorf("list our links: %w", err)
 	}
@@ -85,11 +106,11 @@ func (e Janitor) orphans(ctx context.Context, records []endpoint.Endpoint) (list
 				kind:       o.Kind,
 				name:       o.Name,
 				generation: o.Generation,
-				remove:     func(ctx context.Context) error { return e.links.RemoveOwned(ctx, o) },
+				remove:     func(ctx context.Context) error { return j.links.RemoveOwned(ctx, o) },
 			})
 		}
 	}
-	dp := e.policy.Datapath()
+	dp := j.policy.Datapath()
 	if dp == nil {
 		return list, nil
 	}

@@ -27,18 +27,17 @@ func (e *Engine) ChangeList(
 		return api.PolicyChange{}, edit.Failed(err)
 	}
 	// The link may lack the programs right after a start, or because of a fault.
-	_, starting := e.unchecked.Load(sharedObjects)
-	_, unchecked := e.unchecked.Load(gen)
+	unchecked := e.queue.isUnchecked(sharedObjects) || e.queue.isUnchecked(gen)
 	changed, change, err := e.policy.SetList(ep, policy.ListUpdate{
 		List:       l,
 		OnlyCloses: edit.OnlyCloses,
-		Unchecked:  starting || unchecked || len(ep.Degraded) > 0,
+		Unchecked:  unchecked || len(ep.Degraded) > 0,
 	})
 	if err != nil {
 		return change, edit.Failed(err)
 	}
 	if changed.Policy != ep.Policy || changed.Denied != ep.Denied {
-		e.event("policy-"+change.Results[0].Action, changed, by)
+		logEvent(e.log, "policy-"+change.Results[0].Action, changed, by)
 	}
 	return change, nil
 }

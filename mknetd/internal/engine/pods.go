@@ -13,7 +13,7 @@ import (
 )
 
 // newPodRecord sets the fields of a pod, except its address.
-func (e Allocator) newPodRecord(
+func (a *Allocator) newPodRecord(
 	ep endpoint.Endpoint, req api.CreateRequest, free links.FreeNames,
 ) (endpoint.Endpoint, error) {
 	ep.HostLink = endpoint.PodHostLink(ep.ContainerID, ep.IfName)
@@ -27,7 +27,7 @@ func (e Allocator) newPodRecord(
 		ep.TunedRoutes = r.TunedRoutes
 		ep.MainDefault = free.MainDefault && ep.TakesDefaultRoute()
 	}
-	err := e.links.LinkTaken(ep)
+	err := a.links.LinkTaken(ep)
 	if errors.Is(err, links.ErrForeign) {
 		return ep, api.Errorf(api.AlreadyExists, "host link %s of container %s and interface %s: %v",
 			ep.HostLink, ep.ContainerID, ep.IfName, err)
@@ -36,7 +36,7 @@ func (e Allocator) newPodRecord(
 }
 
 // podAddress sets the address: from an IPAM plugin, a lease or a pool.
-func (e Allocator) podAddress(
+func (a *Allocator) podAddress(
 	ep endpoint.Endpoint, req api.CreateRequest, prefer ipam.Preference,
 ) (_ endpoint.Endpoint, err error) {
 	if r := req.IPAM; r != nil {
@@ -44,35 +44,35 @@ func (e Allocator) podAddress(
 		ep.Subnet = r.Address.Masked()
 		ep.Address = r.Address.Addr()
 		ep.Gateway = r.Router()
-		if err := e.checkDelegated(r, req.Address); err != nil {
+		if err := a.checkDelegated(r, req.Address); err != nil {
 			return ep, err
 		}
-		return ep, e.addresses.TakeForeign(ep.Address, ep.Generation)
+		return ep, a.addresses.TakeForeign(ep.Address, ep.Generation)
 	}
-	hasNoPool := len(e.cfg.PodPools) == 0 && req.Pool == "" && req.Lease == ""
+	hasNoPool := len(a.cfg.PodPools) == 0 && req.Pool == "" && req.Lease == ""
 	if hasNoPool && lists.IsJob(ep) {
-		return e.jobAddress(ep, req, prefer)
+		return a.jobAddress(ep, req, prefer)
 	}
 	var p endpoint.Pool
 	if req.Lease != "" {
-		ep.Address, err = e.addresses.TakeLease(req.Lease, owner(ep.Pod), ep.Generation)
+		ep.Address, err = a.addresses.TakeLease(req.Lease, owner(ep.Pod), ep.Generation)
 		if err != nil {
 			return ep, err
 		}
-		i := slices.IndexFunc(e.cfg.PodPools, func(p endpoint.Pool) bool { return p.Prefix.Contains(ep.Address) })
-		if i < 0 || e.cfg.PodPools[i].Gateway == ep.Address {
-			e.addresses.Cancel(ep.Address)
+		i := slices.IndexFunc(a.cfg.PodPools, func(p endpoint.Pool) bool { return p.Prefix.Contains(ep.Address) })
+		if i < 0 || a.cfg.PodPools[i].Gateway == ep.Address {
+			a.addresses.Cancel(ep.Address)
 			return ep, api.Errorf(api.FailedPrecondition,
 				"lease %s: the pools have changed, and none has %s for a pod: allocate another address",
 				req.Lease, ep.Address)
 		}
-		p = e.cfg.PodPools[i]
+		p = a.cfg.PodPools[i]
 	} else {
-		p, err = e.podPool(req.Pool, ep.Pod)
+		p, err = a.podPool(req.Pool, ep.Pod)
 		if err != nil {
 			return ep, err
 		}
-		ep.Address, err = e.addresses.TakePreferred(p.Name, req.Address, ep.Generation, prefer)
+		ep.Address, err = a.addresses.TakePreferred(p.Name, req.Address, ep.Generation, prefer)
 		if err != nil {
 			return ep, err
 		}
@@ -85,13 +85,13 @@ func (e Allocator) podAddress(
 
 // jobAddress gives a job of `mknetd run` a /30 of the child pool. A default pool for pods would take a range from
 // the IPAM plugins and Docker networks of hosts that never run a job.
-func (e Allocator) jobAddress(
+func (a *Allocator) jobAddress(
 	ep endpoint.Endpoint, req api.CreateRequest, prefer ipam.Preference,
 ) (endpoint.Endpoint, error) {
-	if err := e.host.Usable(e.cfg.ChildPool); err != nil {
+	if err := a.host.Usable(a.cfg.ChildPool); err != nil {
 		return ep, err
 	}
-	child, err := e.childAddress(ep, req, prefer)
+	child, err := a.childAddress(ep, req, prefer)
 	ep.Subnet = child.Subnet
 	ep.Gateway = child.Gateway
 	ep.Address = child.Address
@@ -99,12 +99,12 @@ func (e Allocator) jobAddress(
 }
 
 // checkDelegated compares an address of an IPAM plugin with the requested one, and with our pools.
-func (e Allocator) checkDelegated(r *api.IPAMResult, requested netip.Addr) error {
+func (a *Allocator) checkDelegated(r *api.IPAMResult, requested netip.Addr) error {
 	if requested.IsValid() && requested != r.Address.Addr() {
 		return api.Errorf(api.FailedPrecondition, "requested address %s: ipam %s gave %s",
 			requested, r.Type, r.Address.Addr())
 	}
-	for _, our := range e.host.Ranges() {
+	for _, our := range a.host.Ranges() {
 		if our.Prefix.Overlaps(r.Address) || our.Prefix.Contains(r.Router()) {
 			return api.Errorf(api.FailedPrecondition, "subnet %s with gateway %s of ipam %s: overlaps %s %s of mknetd (give the plugin another subnet)",
 				r.Address.Masked(), r.Router(), r.Type, our.Name, our.Prefix)

@@ -13,7 +13,7 @@ import (
 
 // slowProvision runs meanwhile between the two steps of the line protocol's PROVISION.
 type slowProvision struct {
-	*Engine
+	lineapi.Creator
 	meanwhile func()
 }
 
@@ -21,7 +21,7 @@ func (s slowProvision) Provision(
 	ctx context.Context, req api.ProvisionRequest, peer endpoint.Process,
 ) (api.BindReply, error) {
 	defer s.meanwhile()
-	return s.Engine.Provision(ctx, req, peer)
+	return s.Creator.Provision(ctx, req, peer)
 }
 
 func TestAbandonedProvisionUndoesOnlyItsOwnWork(t *testing.T) {
@@ -32,7 +32,7 @@ func TestAbandonedProvisionUndoesOnlyItsOwnWork(t *testing.T) {
 			"container_id": "c", "if_name": "mktun0", "sandbox_id": "s", "sandbox_generation": "5d41402abc4b2a76b9719d911017c592"}}`)); err != nil {
 			return err
 		}
-		return c.Do(ctx, on, Runtimes{e}, endpoint.Process{})
+		return c.Do(ctx, on, e, endpoint.Process{})
 	}
 	for retries := range 2 {
 		ctx, hangUp := context.WithCancel(t.Context())

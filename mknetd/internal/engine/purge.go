@@ -23,9 +23,9 @@ const purgeEndWait = 2*time.Second + endWait
 // Purge removes mknet from the host: all endpoints, orphans and shared rules, in both
 // flavours of iptables. It calls say for each removed object. Do not start the engine
 // before. Endpoints keep their records if their removal fails.
-func (e Janitor) Purge(ctx context.Context, say func(what string)) error {
+func (e *Engine) Purge(ctx context.Context, say func(what string)) error {
 	errs := e.purgeEndpoints(ctx, say)
-	orphans, unread := e.orphans(ctx, e.store.List())
+	orphans, unread := e.janitor.orphans(ctx, e.store.List())
 	errs = append(errs, unread, removeOrphans(ctx, orphans, say))
 	if err := errors.Join(errs...); err != nil {
 		return err // remaining endpoints need the shared chains
@@ -59,7 +59,7 @@ func (e Janitor) Purge(ctx context.Context, say func(what string)) error {
 }
 
 // purgeEndpoints waits for all shims together, because each needs seconds to give up on mknetd.
-func (e Janitor) purgeEndpoints(ctx context.Context, say func(what string)) (errs []error) {
+func (e *Engine) purgeEndpoints(ctx context.Context, say func(what string)) (errs []error) {
 	var evictions []*eviction
 	for _, ep := range e.store.List() {
 		evictions = append(evictions, e.evictor.beginEviction(ep, endpoint.Process{})) // no other call runs
@@ -77,7 +77,7 @@ func (e Janitor) purgeEndpoints(ctx context.Context, say func(what string)) (err
 	return errs
 }
 
-func (e Janitor) purgeOne(ctx context.Context, ep endpoint.Endpoint) error {
+func (e *Engine) purgeOne(ctx context.Context, ep endpoint.Endpoint) error {
 	ctx, cancel := context.WithTimeout(ctx, deleteBudget)
 	defer cancel()
 	ep, unlock, err := e.lockEndpoint(ctx, ep.Generation)

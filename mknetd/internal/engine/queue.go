@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"sync"
 	"time"
 
 	"k8s.io/client-go/util/workqueue"
@@ -18,8 +19,9 @@ var sharedObjects endpoint.Generation
 type Queue struct {
 	workqueue.TypedRateLimitingInterface[endpoint.Generation]
 
-	store            *records.Store
-	repairsEndpoints bool // false with auditInterval 0
+	store            recordReader
+	repairsEndpoints bool     // false with auditInterval 0
+	unchecked        sync.Map // generations that reconcile has not seen since the start
 }
 
 // NewQueue returns an empty queue.
@@ -44,4 +46,27 @@ func (q *Queue) AddAll() {
 	for i, ep := range q.store.List() {
 		q.AddAfter(ep.Generation, time.Duration(i)*urgentPause)
 	}
+}
+
+// addIfReady queues a READY endpoint that has lost a kernel object, unless auditInterval is 0.
+func (q *Queue) addIfReady(gen endpoint.Generation) {
+	if ep, err := q.store.Get(gen); err == nil && ep.State == endpoint.Ready && q.repairsEndpoints {
+		q.Add(gen)
+	}
+}
+
+func (q *Queue) markUnchecked(gen endpoint.Generation) { q.unchecked.Store(gen, true) }
+
+func (q *Queue) markChecked(gen endpoint.Generation) { q.unchecked.Delete(gen) }
+
+func (q *Queue) isUnchecked(gen endpoint.Generation) bool {
+	_, found := q.unchecked.Load(gen)
+	return found
+}
+
+func (q *Queue) countUnchecked() (count int) {
+	for range q.unchecked.Range {
+		count++
+	}
+	return count
 }

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"time"
 
+	"mknet/internal/uptime"
 	"mknet/mknetd/internal/kernel/conntrack"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/spec/endpoint"
@@ -47,7 +48,7 @@ func (e *Engine) reconcileQueue() {
 			e.queue.AddRateLimited(gen)
 		}
 		if gen != sharedObjects { // reconcileShared adds the endpoints first
-			e.unchecked.Delete(gen)
+			e.queue.markChecked(gen)
 		}
 		e.queue.Done(gen)
 	}
@@ -57,7 +58,7 @@ func (e *Engine) reconcileQueue() {
 // safe to repeat.
 func (e *Engine) reconcile(ctx context.Context, gen endpoint.Generation) error {
 	if gen == sharedObjects {
-		return e.shared.reconcileShared(ctx)
+		return e.reconcileShared(ctx)
 	}
 	ep, err := e.store.Get(gen)
 	if err != nil {
@@ -95,8 +96,8 @@ func (e *Engine) reconcile(ctx context.Context, gen endpoint.Generation) error {
 // finishRequestedDelete runs a postponed DEL if the shim has stopped, or if its time is over.
 func (e *Engine) finishRequestedDelete(ctx context.Context, ep endpoint.Endpoint) error {
 	why := "deleteRequested"
-	if e.activeCarrier(ctx, ep) != nil {
-		if e.now().SinceBoot < ep.ShimKillAt {
+	if e.liveness.activeCarrier(ctx, ep) != nil {
+		if uptime.SinceBoot() < ep.ShimKillAt {
 			e.queue.AddAfter(ep.Generation, firstRetry)
 			return nil
 		}
@@ -122,7 +123,7 @@ func (e *Engine) repairLocked(ctx context.Context, ep endpoint.Endpoint) error {
 	}
 	defer unlockNS()
 	if ns == nil {
-		e.releaseNamespace(ep.Namespace)
+		e.liveness.releaseNamespace(ep.Namespace)
 		if !e.links.LinkGone(ep) {
 			return e.degrade(ep, []endpoint.Fault{namespaceMissing(ep)})
 		}
@@ -162,7 +163,8 @@ func (e *Engine) repairObjectsLocked(ctx context.Context, ep endpoint.Endpoint, 
 			ep.Egress = uplink.Name
 			ep.EgressAddr = uplink.Addr
 		})
-		e.event("egress-changed", ep, endpoint.Process{}, slog.String("link", uplink.Name), slog.String("was", was))
+		logEvent(e.log, "egress-changed", ep, endpoint.Process{},
+			slog.String("link", uplink.Name), slog.String("was", was))
 	}
 	return errors.Join(err, e.degrade(ep, left))
 }

@@ -5,10 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/netip"
 	"os"
 
+	"mknet/internal/uptime"
 	"mknet/mknetd/internal/config"
+	"mknet/mknetd/internal/host"
 	"mknet/mknetd/internal/ipam"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/kernel/netns"
@@ -18,21 +21,48 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// Allocator decides all that the first record of an endpoint has, such as its addresses.
-type Allocator struct{ *Engine }
+// Allocator decides all that the first record of an endpoint has, such as its addresses, and writes it. It also leases
+// addresses. It makes none of the endpoint's kernel objects, and has no lock: ADD locks attachment and namespace.
+type Allocator struct {
+	cfg       config.Config
+	log       *slog.Logger
+	addresses *ipam.Addresses
+	claims    Claims
+	lender    *lender
+	firewall  interface{ Flavour() string }
+	store     interface {
+		Begin(endpoint.Endpoint) (endpoint.Endpoint, error)
+	}
+	links interface {
+		Borrowable(name string) (endpoint.Device, endpoint.MAC, error)
+		Conflict(endpoint.Endpoint, []links.Range) error
+		LinkTaken(endpoint.Endpoint) error
+	}
+	host interface {
+		ConfirmedUplink() (links.Uplink, error)
+		ForNewEndpoint() (links.Uplink, int, error)
+		Ranges() []links.Range
+		Usable(pools ...netip.Prefix) error
+		EnsureIPv6(context.Context, host.Programs) error
+	}
+	policy interface {
+		host.Programs
+		WithFirstList(endpoint.Endpoint, api.CreateRequest) (endpoint.Endpoint, error)
+	}
+}
 
 // setDefaults sets missing settings of a request.
-func (e Allocator) setDefaults(req *api.CreateRequest) {
+func (a *Allocator) setDefaults(req *api.CreateRequest) {
 	req.Mode = cmp.Or(req.Mode, endpoint.Multikernel)
 	req.IPMasq = req.IPMasq && req.Mode.IsPod() // children always have NAT
-	hostAccess := e.cfg.HostAccess
+	hostAccess := a.cfg.HostAccess
 	if req.Mode.IsPod() { // the configured default is for children
 		hostAccess = endpoint.Allow
 	}
 	req.HostAccess = cmp.Or(req.HostAccess, hostAccess, endpoint.Deny)
-	req.PodAccess = cmp.Or(req.PodAccess, e.cfg.PodAccess, endpoint.Deny)
+	req.PodAccess = cmp.Or(req.PodAccess, a.cfg.PodAccess, endpoint.Deny)
 	if req.Mode.IsPod() && req.DNS.IsZero() { // newRecord chooses for a child
-		req.DNS = e.cfg.Resolver
+		req.DNS = a.cfg.Resolver
 	}
 }
 
@@ -59,19 +89,19 @@ func copyRequest(req api.CreateRequest) endpoint.Endpoint {
 }
 
 // newRecord decides everything about a new endpoint except its addresses.
-func (e Allocator) newRecord(
+func (a *Allocator) newRecord(
 	req api.CreateRequest, ns *netns.Namespace, gen endpoint.Generation, free links.FreeNames,
 ) (endpoint.Endpoint, error) {
-	uplink, err := e.host.ConfirmedUplink()
+	uplink, err := a.host.ConfirmedUplink()
 	if err != nil {
 		return endpoint.Endpoint{}, err
 	}
-	_, mtu, offline := e.host.ForNewEndpoint()
+	_, mtu, offline := a.host.ForNewEndpoint()
 	if req.Mode.HasShim() && offline != nil {
 		return endpoint.Endpoint{}, offline
 	}
 	if req.Mode.IsChild() {
-		if err := e.host.Usable(e.cfg.ChildPool, e.cfg.TransitPool); err != nil {
+		if err := a.host.Usable(a.cfg.ChildPool, a.cfg.TransitPool); err != nil {
 			return endpoint.Endpoint{}, err
 		}
 	}
@@ -81,7 +111,7 @@ func (e Allocator) newRecord(
 	ep.Namespace = ns.ID()
 	ep.HostLink = gen.HostLink()
 	ep.Chain = gen.Chain()
-	ep.Firewall = e.firewall.Flavour()
+	ep.Firewall = a.firewall.Flavour()
 	ep.PeerLink = free.PeerLink
 	ep.RouteTable = free.RouteTable
 	ep.MainDefault = free.MainDefault
@@ -89,36 +119,36 @@ func (e Allocator) newRecord(
 	ep.Egress = uplink.Name
 	ep.EgressAddr = uplink.Addr
 	if req.Mode.IsChild() {
-		ep.DNS, ep.BaseDNS = e.childDNS(req)
+		ep.DNS, ep.BaseDNS = a.childDNS(req)
 	}
 	if req.Policy == "" {
 		if err := config.CheckListsOf(req.Network); err != nil {
 			return ep, api.Errorf(api.InvalidArgument, "%v", err)
 		}
 	}
-	ep, err = e.policy.WithFirstList(ep, req)
+	ep, err = a.policy.WithFirstList(ep, req)
 	if err != nil {
 		return ep, err
 	}
 	if req.Mode.IsPod() {
-		return e.newPodRecord(ep, req, free)
+		return a.newPodRecord(ep, req, free)
 	}
 	if req.Mode.HasNIC() {
-		return e.newGuestRecord(ep, req)
+		return a.newGuestRecord(ep, req)
 	}
 	return ep, nil
 }
 
 // allocate takes an address and records the endpoint as ALLOCATING. It skips addresses
 // that the host already has a route for, because something else uses them.
-func (e Allocator) allocate(
+func (a *Allocator) allocate(
 	ctx context.Context, ep endpoint.Endpoint, req api.CreateRequest, free links.FreeNames,
 ) (endpoint.Endpoint, error) {
-	address := e.childAddress
+	address := a.childAddress
 	if ep.Mode.IsPod() {
-		address = e.podAddress
+		address = a.podAddress
 	}
-	prefer, err := e.claims.Preference(ctx, ep.Pod)
+	prefer, err := a.claims.Preference(ctx, ep.Pod)
 	if err != nil {
 		return ep, err
 	}
@@ -128,12 +158,12 @@ func (e Allocator) allocate(
 		if err != nil {
 			return ep, err
 		}
-		recorded, err := e.writeFirstRecord(ctx, ep, req, free)
+		recorded, err := a.writeFirstRecord(ctx, ep, req, free)
 		if err == nil {
-			e.addresses.Confirm(ep.Address)
+			a.addresses.Confirm(ep.Address)
 			return recorded, nil
 		}
-		e.addresses.Cancel(ep.Address)
+		a.addresses.Cancel(ep.Address)
 		switch {
 		case !errors.Is(err, links.ErrForeign):
 			return ep, err
@@ -146,56 +176,56 @@ func (e Allocator) allocate(
 }
 
 // childAddress sets the addresses of a child.
-func (e Allocator) childAddress(
+func (a *Allocator) childAddress(
 	ep endpoint.Endpoint, req api.CreateRequest, prefer ipam.Preference,
 ) (endpoint.Endpoint, error) {
-	addr, err := e.addresses.TakePreferred(ipam.Children, req.Address, ep.Generation, prefer)
+	addr, err := a.addresses.TakePreferred(ipam.Children, req.Address, ep.Generation, prefer)
 	if err != nil {
 		return ep, err
 	}
-	slot, err := e.cfg.Pools().SlotOf(addr)
-	a := e.cfg.Pools().At(slot)
+	slot, err := a.cfg.Pools().SlotOf(addr)
+	at := a.cfg.Pools().At(slot)
 	ep.Slot = slot
-	ep.Subnet = a.Subnet
-	ep.Gateway = a.Gateway
-	ep.Address = a.Child
-	ep.TransitHost = a.TransitHost
-	ep.TransitPeer = a.TransitPeer
+	ep.Subnet = at.Subnet
+	ep.Gateway = at.Gateway
+	ep.Address = at.Child
+	ep.TransitHost = at.TransitHost
+	ep.TransitPeer = at.TransitPeer
 	return ep, err
 }
 
 // writeFirstRecord completes the addresses, and records the endpoint as ALLOCATING if nothing else uses them.
-func (e Allocator) writeFirstRecord(
+func (a *Allocator) writeFirstRecord(
 	ctx context.Context, ep endpoint.Endpoint, req api.CreateRequest, free links.FreeNames,
 ) (endpoint.Endpoint, error) {
-	ep, err := e.addIPv6(ctx, ep, req, free)
+	ep, err := a.addIPv6(ctx, ep, req, free)
 	if err != nil {
 		return ep, err
 	}
-	if err := e.claims.Acquire(ctx, ep); err != nil {
+	if err := a.claims.Acquire(ctx, ep); err != nil {
 		return ep, err
 	}
-	if err := e.links.Conflict(ep, e.host.Ranges()); err != nil {
+	if err := a.links.Conflict(ep, a.host.Ranges()); err != nil {
 		return ep, err
 	}
 	if ep.Mode.IsChild() && req.List != "" && lists.IsJob(ep) {
-		ep, err = e.policy.WithFirstList(ep, req) // once more, because the rules for its ports have the gateway
+		ep, err = a.policy.WithFirstList(ep, req) // once more, because the rules for its ports have the gateway
 		if err != nil {
 			return ep, err
 		}
 	}
-	ep.CreatedSinceBoot = e.now().SinceBoot
+	ep.CreatedSinceBoot = uptime.SinceBoot()
 	if ep.Mode.Wiring() == endpoint.ByDevice {
-		return e.beginBorrower(ep)
+		return a.lender.beginBorrower(ep)
 	}
-	return e.store.Begin(ep)
+	return a.store.Begin(ep)
 }
 
 // newGuestRecord sets the fields of a child with a NIC.
-func (e Allocator) newGuestRecord(ep endpoint.Endpoint, req api.CreateRequest) (endpoint.Endpoint, error) {
+func (a *Allocator) newGuestRecord(ep endpoint.Endpoint, req api.CreateRequest) (endpoint.Endpoint, error) {
 	ep.PeerLink = ep.IfName
 	if ep.Mode.Wiring() == endpoint.ByDevice {
-		device, mac, err := e.links.Borrowable(req.Device)
+		device, mac, err := a.links.Borrowable(req.Device)
 		if err != nil {
 			return ep, api.Errorf(api.FailedPrecondition, "device %s: %v", req.Device, err)
 		}
@@ -216,9 +246,9 @@ func (e Allocator) newGuestRecord(ep endpoint.Endpoint, req api.CreateRequest) (
 }
 
 // childDNS returns DNS and BaseDNS for the record of a new child.
-func (e Allocator) childDNS(req api.CreateRequest) (dns endpoint.DNS, base *endpoint.DNS) {
-	dualStack := e.cfg.ChildPool6.IsValid() && (!req.Guest.IsClone() || req.Guest.Address6.IsValid())
-	dns = hostdns.ForChild(req.DNS, e.cfg.Resolver, dualStack, os.DirFS("/"))
+func (a *Allocator) childDNS(req api.CreateRequest) (dns endpoint.DNS, base *endpoint.DNS) {
+	dualStack := a.cfg.ChildPool6.IsValid() && (!req.Guest.IsClone() || req.Guest.Address6.IsValid())
+	dns = hostdns.ForChild(req.DNS, a.cfg.Resolver, dualStack, os.DirFS("/"))
 	if len(hostdns.Usable(req.DNS.Nameservers, dualStack)) > 0 {
 		return dns, nil
 	}

@@ -3,10 +3,12 @@ package engine
 import (
 	"cmp"
 	"context"
+	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"time"
 
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/kernel/links"
 	"mknet/mknetd/internal/metrics"
 	"mknet/spec/endpoint"
@@ -23,74 +25,97 @@ const (
 	smallHost = 32
 )
 
-// followResets turns forwarding on again for all endpoints at once. It does not use the queue,
-// where a full host's checks take many seconds.
-func (e watcher) followResets(f endpoint.Family) {
-	var sample []string
-	var turn int
-	var retryAt time.Time
-	off := func(link string) bool { return links.ForwardingOff(f, link) }
-	e.every(resetsEvery, func() {
-		familyIsOff := f == endpoint.IPv6 && !e.host.HasIPv6()
-		if familyIsOff || time.Now().Before(retryAt) {
-			return
+// forwardingRepair turns forwarding of one family on again, for all endpoints at once. It locks no endpoint, and does
+// not wait in the queue, where a full host's checks take many seconds. Only one goroutine may use it.
+type forwardingRepair struct {
+	family endpoint.Family
+	log    *slog.Logger
+	store  recordReader
+	counts *metrics.Counts
+	queue  interface{ AddShared() }
+	host   interface {
+		sharedRules
+		HasIPv6() bool
+		AllUplinks(endpoint.Family) []string
+	}
+	links interface {
+		ForwardAgain(endpoint.Family, endpoint.Endpoint) error
+	}
+
+	sample  []string // host links
+	turn    int
+	retryAt time.Time
+}
+
+// run looks for a reset regularly, until ctx ends.
+func (r *forwardingRepair) run(ctx context.Context) {
+	for wakeup.Tick(ctx, resetsEvery) {
+		r.check(ctx)
+	}
+}
+
+// check restores forwarding if it is off for an uplink, or for a link of the sample.
+func (r *forwardingRepair) check(ctx context.Context) {
+	familyIsOff := r.family == endpoint.IPv6 && !r.host.HasIPv6()
+	if familyIsOff || time.Now().Before(r.retryAt) {
+		return
+	}
+	r.turn++
+	if r.turn%sampleTurns == 0 || r.store.Count() <= smallHost {
+		ready := r.ready()
+		r.sample = r.sample[:0]
+		for _, i := range rand.Perm(len(ready))[:min(len(ready), sampleLinks)] {
+			r.sample = append(r.sample, ready[i].HostLink)
 		}
-		turn++
-		if turn%sampleTurns == 0 || e.store.Count() <= smallHost {
-			ready := e.readyIn(f)
-			sample = sample[:0]
-			for _, i := range rand.Perm(len(ready))[:min(len(ready), sampleLinks)] {
-				sample = append(sample, ready[i].HostLink)
-			}
-		}
-		if !slices.ContainsFunc(slices.Concat(sample, e.host.AllUplinks(f)), off) {
-			return
-		}
-		if err := e.restoreForwarding(f); err != nil && e.ctx.Err() == nil {
-			e.log.Warn("cannot turn forwarding on again", "family", f.String(), "err", err)
-			retryAt = time.Now().Add(maxRetry)
-		}
+	}
+	if !slices.ContainsFunc(slices.Concat(r.sample, r.host.AllUplinks(r.family)), r.isOff) {
+		return
+	}
+	if err := r.restore(ctx); err != nil && ctx.Err() == nil {
+		r.log.Warn("cannot turn forwarding on again", "family", r.family.String(), "err", err)
+		r.retryAt = time.Now().Add(maxRetry)
+	}
+}
+
+func (r *forwardingRepair) isOff(link string) bool { return links.ForwardingOff(r.family, link) }
+
+// ready returns the READY endpoints that have the family.
+func (r *forwardingRepair) ready() []endpoint.Endpoint {
+	return slices.DeleteFunc(r.store.List(), func(ep endpoint.Endpoint) bool {
+		return ep.State != endpoint.Ready || ep.IP(r.family).IsZero()
 	})
 }
 
-// readyIn returns the READY endpoints that have the family.
-func (e watcher) readyIn(f endpoint.Family) []endpoint.Endpoint {
-	return slices.DeleteFunc(e.store.List(), func(ep endpoint.Endpoint) bool {
-		return ep.State != endpoint.Ready || ep.IP(f).IsZero()
-	})
-}
-
-func (e watcher) restoreForwarding(f endpoint.Family) error {
-	ctx, cancel := context.WithTimeout(e.ctx, deleteBudget)
+func (r *forwardingRepair) restore(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, deleteBudget)
 	defer cancel()
 	var faults []endpoint.Fault
-	off := func(link string) bool { return links.ForwardingOff(f, link) }
 	noteFault := func(link string) {
 		faults = append(faults, endpoint.Fault{
 			Kind:    links.KindSysctl,
-			Object:  links.ForwardingSysctl(f, link),
+			Object:  links.ForwardingSysctl(r.family, link),
 			Where:   endpoint.InHost,
 			Problem: "is 0",
 		})
 	}
 	var err error
-	uplinks := e.host.AllUplinks(f)
-	if i := slices.IndexFunc(uplinks, off); i >= 0 {
+	uplinks := r.host.AllUplinks(r.family)
+	if i := slices.IndexFunc(uplinks, r.isOff); i >= 0 {
 		noteFault(uplinks[i])
-		err = e.shared.repairSharedRules(ctx, e.store.List()) // an uplink forwards only behind them
-		defer e.queue.AddShared()                             // it closes the gaps of those rules
+		err = repairSharedRules(ctx, r.host, r.store.List(), r.counts, r.log) // an uplink forwards only behind them
+		defer r.queue.AddShared()                                             // it closes the gaps of those rules
 	}
-	for _, ep := range e.readyIn(f) {
-		if off(ep.HostLink) {
+	for _, ep := range r.ready() {
+		if r.isOff(ep.HostLink) {
 			noteFault(ep.HostLink)
-			err = cmp.Or(err, e.links.ForwardAgain(f, ep))
+			err = cmp.Or(err, r.links.ForwardAgain(r.family, ep))
 		}
 	}
 	if len(faults) > 0 {
-		e.counts.Found(metrics.ByAudit, faults)
-		e.counts.Repaired(links.KindSysctl, err)
-		e.log.Warn("repaired",
-			"object", f.String()+" forwarding", "was", faults[0].String(), "faults", len(faults), "err", err)
+		r.counts.Found(metrics.ByAudit, faults)
+		r.counts.Repaired(links.KindSysctl, err)
+		r.log.Warn("repaired",
+			"object", r.family.String()+" forwarding", "was", faults[0].String(), "faults", len(faults), "err", err)
 	}
 	return err
 }

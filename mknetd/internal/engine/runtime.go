@@ -14,13 +14,12 @@ import (
 	"mknet/spec/endpoint"
 )
 
-// Runtimes serves those that carry a child's packets themselves. Their process is never
+// This file has the steps for a runtime that carries a child's packets itself. Its process is never
 // in Binding.Shim, so no mknetd kills it, not even an older release.
-type Runtimes struct{ *Engine }
 
 // BindRuntime binds an endpoint to a sandbox of such a runtime. The same sandbox can call
 // again. names are the runtime's names for the endpoint; zero: those of its ADD.
-func (e Runtimes) BindRuntime(
+func (e *Engine) BindRuntime(
 	ctx context.Context, gen endpoint.Generation, sandbox endpoint.Sandbox, names endpoint.Attachment,
 	peer endpoint.Process,
 ) (endpoint.Endpoint, error) {
@@ -41,7 +40,7 @@ func (e Runtimes) BindRuntime(
 		return ep, api.Errorf(api.AlreadyExists, "endpoint %s: is bound as %s", gen, b.Runtime.Attachment)
 	case b.Runtime != nil:
 		return ep, ensureShortPath(ep)
-	case e.activeCarrier(ctx, ep) != nil:
+	case e.liveness.activeCarrier(ctx, ep) != nil:
 		return ep, api.Errorf(api.FailedPrecondition, "endpoint %s: %s carries its packets: stop it first",
 			gen, processName(*b.Shim))
 	}
@@ -51,7 +50,7 @@ func (e Runtimes) BindRuntime(
 	if err := ensureShortPath(ep); err != nil {
 		return ep, err
 	}
-	e.shimCounters.drop(gen) // the runtime counts from zero
+	e.reports.drop(gen) // the runtime counts from zero
 	ep, err = e.store.Update(gen, func(ep *endpoint.Endpoint) {
 		ep.Binding = &endpoint.Binding{
 			Sandbox: sandbox,
@@ -63,7 +62,7 @@ func (e Runtimes) BindRuntime(
 	if err != nil {
 		return ep, err
 	}
-	e.event("bound-to-runtime", ep, peer, slog.String("sandbox", sandbox.String()))
+	logEvent(e.log, "bound-to-runtime", ep, peer, slog.String("sandbox", sandbox.String()))
 	return ep, nil
 }
 
@@ -77,7 +76,7 @@ func ensureShortPath(ep endpoint.Endpoint) error {
 
 // AttachRuntime opens the only queue of the TUN, for bare IP packets. It refuses while an
 // earlier queue is open, because the runtime does not survive a replaced TUN.
-func (e Runtimes) AttachRuntime(
+func (e *Engine) AttachRuntime(
 	ctx context.Context, gen endpoint.Generation, sandbox endpoint.Sandbox, peer endpoint.Process,
 ) (*os.File, error) {
 	ep, unlock, err := e.lockEndpoint(ctx, gen)
@@ -116,14 +115,14 @@ func (e Runtimes) AttachRuntime(
 	if err != nil {
 		return nil, errors.Join(err, queue.Close())
 	}
-	e.event("attached", ep, peer, slog.String("sandbox", sandbox.String()))
+	logEvent(e.log, "attached", ep, peer, slog.String("sandbox", sandbox.String()))
 	return queue, nil
 }
 
 // ReportRuntime stores the runtime's totals and state. It writes to disk only if the state
 // has changed. A total that went down is FAILED_PRECONDITION.
-func (e Runtimes) ReportRuntime(gen endpoint.Generation, report api.CountersReport, state string) error {
-	ep, err := e.storeRuntimeCounters(gen, report)
+func (e *Engine) ReportRuntime(gen endpoint.Generation, report api.CountersReport, state string) error {
+	ep, err := e.reports.reportRuntime(gen, report)
 	if err != nil || ep.Binding.Runtime.State == state {
 		return err
 	}
@@ -133,22 +132,6 @@ func (e Runtimes) ReportRuntime(gen endpoint.Generation, report api.CountersRepo
 		}
 	})
 	return err
-}
-
-func (e Runtimes) storeRuntimeCounters(gen endpoint.Generation, report api.CountersReport) (endpoint.Endpoint, error) {
-	e.shimCounters.mu.Lock() // see ReportCounters
-	defer e.shimCounters.mu.Unlock()
-	ep, err := e.store.Get(gen)
-	if err != nil {
-		return ep, err
-	}
-	if err := checkRuntime(ep, report.Sandbox); err != nil {
-		return ep, err
-	}
-	if ep.DualStack() {
-		report.NoIPv6 = "its runtime uses the line protocol, which has no IPv6 address"
-	}
-	return ep, e.shimCounters.setLocked(gen, report)
 }
 
 func checkRuntime(ep endpoint.Endpoint, sandbox endpoint.Sandbox) error {

@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net/netip"
 	"time"
 
@@ -14,12 +15,9 @@ import (
 
 var reconciled = crash.New("engine.node-reconciled")
 
-// sharedRepair repairs the objects that all endpoints share.
-type sharedRepair struct{ *Engine }
-
 // reconcileShared repairs the shared objects, and queues endpoints that need a repair. At
 // the start it queues all.
-func (e sharedRepair) reconcileShared(ctx context.Context) (err error) {
+func (e *Engine) reconcileShared(ctx context.Context) (err error) {
 	began := time.Now()
 	defer func() { e.counts.Audited(began, err) }()
 	if err := e.policy.Repair(); err != nil {
@@ -28,7 +26,7 @@ func (e sharedRepair) reconcileShared(ctx context.Context) (err error) {
 	if err := e.host.RoutePools(ctx); err != nil {
 		return err
 	}
-	_, round := e.watcher.roundPace(e.store.Count())
+	_, round := roundPace(e.cfg.AuditInterval, e.store.Count())
 	read, err := e.host.ReadIfOlder(round/2, e.policy.DescribeHost)
 	if err != nil {
 		return err
@@ -37,7 +35,7 @@ func (e sharedRepair) reconcileShared(ctx context.Context) (err error) {
 	uplink := e.host.Uplink()
 	dataPath := e.policy.Datapath() != nil
 	all := e.store.List()
-	rulesErr := e.repairSharedRules(ctx, all)
+	rulesErr := repairSharedRules(ctx, e.host, all, e.counts, e.log)
 	if err := e.host.Tolerate(rulesErr, dataPath); err != nil {
 		return err
 	}
@@ -49,7 +47,7 @@ func (e sharedRepair) reconcileShared(ctx context.Context) (err error) {
 		close(e.cleared)
 	}
 	if starting || read {
-		e.janitor.giveBackStrays(ctx)
+		e.lender.giveBackStrays(ctx)
 	}
 	if read && !starting {
 		e.queueUnrouted(all)
@@ -57,7 +55,7 @@ func (e sharedRepair) reconcileShared(ctx context.Context) (err error) {
 	unread := e.queueEndpoints(ctx, all, uplink, starting)
 	e.queueGuests(all)
 	gaps := e.host.CloseGaps(ctx, all, dataPath) // before health says that nothing is pending
-	e.unchecked.Delete(sharedObjects)
+	e.queue.markChecked(sharedObjects)
 	if unread != nil { // only now, because the next try queues no endpoint for the start
 		return fmt.Errorf("read the endpoints' rules: %w", unread)
 	}
@@ -72,7 +70,7 @@ func (e sharedRepair) reconcileShared(ctx context.Context) (err error) {
 }
 
 // isStarting returns true until the start has removed all orphans.
-func (e sharedRepair) isStarting() bool {
+func (e *Engine) isStarting() bool {
 	select {
 	case <-e.cleared:
 		return false
@@ -83,13 +81,13 @@ func (e sharedRepair) isStarting() bool {
 
 // queueEndpoints queues the endpoints with wrong firewall rules or an old uplink, or all at the start. It does that
 // also if it cannot read the rules, and then returns the error.
-func (e sharedRepair) queueEndpoints(
+func (e *Engine) queueEndpoints(
 	ctx context.Context, all []endpoint.Endpoint, uplink links.Uplink, starting bool,
 ) error {
 	wrong, err := e.firewall.Check(ctx, all...)
 	for _, ep := range all {
 		if starting {
-			e.unchecked.Store(ep.Generation, true)
+			e.queue.markUnchecked(ep.Generation)
 		}
 		rulesWrong := ep.State == endpoint.Ready && len(wrong[ep.Generation]) > 0
 		if rulesWrong {
@@ -103,12 +101,20 @@ func (e sharedRepair) queueEndpoints(
 	return err
 }
 
-func (e sharedRepair) repairSharedRules(ctx context.Context, all []endpoint.Endpoint) error {
-	faults, err := e.host.EnsureRules(ctx, all)
+// sharedRules makes the firewall rules that all endpoints share, and returns the faults that they had.
+type sharedRules interface {
+	EnsureRules(context.Context, []endpoint.Endpoint) ([]endpoint.Fault, error)
+}
+
+// repairSharedRules repairs those rules, and counts and logs their faults.
+func repairSharedRules(
+	ctx context.Context, rules sharedRules, all []endpoint.Endpoint, counts *metrics.Counts, log *slog.Logger,
+) error {
+	faults, err := rules.EnsureRules(ctx, all)
 	if len(faults) > 0 {
-		e.counts.Found(metrics.ByAudit, faults)
-		e.counts.Repaired(faults[0].Kind, err)
-		e.log.Warn("repaired",
+		counts.Found(metrics.ByAudit, faults)
+		counts.Repaired(faults[0].Kind, err)
+		log.Warn("repaired",
 			"object", "shared firewall rules", "was", faults[0].String(), "faults", len(faults), "err", err)
 	}
 	return err
@@ -127,7 +133,7 @@ func usesUplink(ep endpoint.Endpoint, uplink links.Uplink) bool {
 // queueGuests queues the guests that cannot wait for their turn in the round. The kernel
 // reports neither every XDP program of a borrowed device, nor the removal of a namespace that
 // has a DHCP socket.
-func (e sharedRepair) queueGuests(all []endpoint.Endpoint) {
+func (e *Engine) queueGuests(all []endpoint.Endpoint) {
 	if e.cfg.AuditInterval == 0 {
 		return
 	}
@@ -142,9 +148,9 @@ func (e sharedRepair) queueGuests(all []endpoint.Endpoint) {
 }
 
 // queueUnrouted repairs the endpoints that a change of the host has cut off, ahead of their turn.
-func (e sharedRepair) queueUnrouted(all []endpoint.Endpoint) {
+func (e *Engine) queueUnrouted(all []endpoint.Endpoint) {
 	lost, _ := e.links.Unrouted(all) // after an error the next round finds them
 	for _, ep := range lost {
-		e.watcher.linkChanged(ep.Generation)
+		e.queue.addIfReady(ep.Generation)
 	}
 }

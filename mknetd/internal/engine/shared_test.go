@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 
+	"mknet/mknetd/internal/flows"
 	"mknet/mknetd/internal/host"
 	"mknet/tests/lab/netlab"
 )
@@ -17,7 +18,7 @@ func TestPendingUntilTheNodeIsRight(t *testing.T) {
 	cfg := e.cfg.Config
 	cfg.Egress = "a+b" // iptables cannot match this name
 	e.host = host.New(host.Config{Config: cfg}, e.log, e.links, e.firewall, e.store)
-	e.unchecked.Store(sharedObjects, true)
+	e.queue.markUnchecked(sharedObjects)
 	e.queue.AddShared()
 	e.work.Go(e.reconcileQueue)
 	netlab.Eventually(t, patience, func() error {
@@ -26,12 +27,12 @@ func TestPendingUntilTheNodeIsRight(t *testing.T) {
 		}
 		return nil
 	})
-	if n := (Status{e}).Health(t.Context()).Pending; n != 1 {
+	if n := e.Status(&flows.Recorder{Config: cfg, Store: e.store}).Health(t.Context()).Pending; n != 1 {
 		t.Errorf("%d are pending, want 1", n)
 	}
 	e.Close()
 	e.policy.Close()
-	if err := (Janitor{e}).Purge(t.Context(), func(string) {}); err != nil {
+	if err := e.Purge(t.Context(), func(string) {}); err != nil {
 		t.Error(err)
 	}
 }

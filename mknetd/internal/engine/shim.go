@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"context"
 	"fmt"
 
 	"mknet/mknetd/internal/system/process"
@@ -23,39 +22,6 @@ func liveShim(ep endpoint.Endpoint) *endpoint.Process {
 		return nil
 	}
 	return carrier
-}
-
-// activeCarrier returns the process that may still carry the endpoint's packets, or nil. A
-// runtime of the line protocol counts until its RELEASE or its end, as that protocol promises.
-func (e *Engine) activeCarrier(ctx context.Context, ep endpoint.Endpoint) *endpoint.Process {
-	carrier := liveShim(ep)
-	if carrier == nil || ep.Binding.Shim == nil || process.IsShim(*carrier) || e.mayHaveOpenQueue(ctx, ep) {
-		return carrier
-	}
-	return nil
-}
-
-// mayHaveOpenQueue returns false if certainly no process has a queue of the endpoint's TUN.
-func (e *Engine) mayHaveOpenQueue(ctx context.Context, ep endpoint.Endpoint) bool {
-	ns, err := e.reopen(ctx, ep)
-	if err != nil {
-		return true
-	}
-	if ns == nil { // an open queue keeps a namespace alive that has no path any more
-		return !e.namespaceGone(ctx, ep)
-	}
-	defer ns.Close()
-	open, err := e.links.HasOpenQueue(ctx, ep, ns)
-	return open || err != nil
-}
-
-// carriesAnother returns true if the process has attached to an endpoint other than gen.
-func (e evictor) carriesAnother(p endpoint.Process, gen endpoint.Generation) bool {
-	others := e.store.Select(func(ep *endpoint.Endpoint) bool {
-		carrier := ep.Binding.Carrier()
-		return ep.Generation != gen && carrier != nil && sameProcess(*carrier, p)
-	})
-	return len(others) > 0
 }
 
 func processName(p endpoint.Process) string {

@@ -57,8 +57,8 @@ func TestOtherProgramIsNotKilled(t *testing.T) {
 	netlab.Run(t, "cp", "/bin/sleep", named)
 	cmd, who := sleeperAt(t, named)
 	ep := attached(who)
-	e := &Engine{log: slog.New(slog.DiscardHandler), ctx: t.Context()}
-	(evictor{e}).finishEviction((evictor{e}).beginEviction(ep, endpoint.Process{}), 0)
+	e := &evictor{log: slog.New(slog.DiscardHandler)}
+	e.finishEviction(e.beginEviction(ep, endpoint.Process{}), 0)
 	if liveShim(ep) == nil {
 		t.Fatal("the process was killed")
 	}
@@ -76,8 +76,8 @@ func TestProcessOfAnotherStartTimeIsGone(t *testing.T) {
 	if process.Lives(reused) {
 		t.Error("another process has the ID, and the first one counts as running")
 	}
-	e := &Engine{log: slog.New(slog.DiscardHandler), ctx: t.Context()}
-	(evictor{e}).finishEviction(&eviction{ep: attached(reused), shim: reused}, 0)
+	e := &evictor{log: slog.New(slog.DiscardHandler)}
+	e.finishEviction(&eviction{ep: attached(reused), shim: reused}, 0)
 	if !process.Lives(who) {
 		t.Error("the other process was killed")
 	}

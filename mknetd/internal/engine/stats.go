@@ -6,39 +6,38 @@ import (
 
 	"mknet/mknetd/internal/metrics"
 	"mknet/spec/api"
-	"mknet/spec/delqueue"
 	"mknet/spec/endpoint"
 )
 
 // Collect exports the engine's metrics. It does not wait for kernel work.
-func (e Status) Collect(to metrics.Scrape) {
-	e.counts.Collect(to)
-	to.Pump(e.shimCounters.total())
-	e.collectEndpoints(to)
-	if link := e.host.Uplink6().Name; link != "" {
+func (s *Status) Collect(to metrics.Scrape) {
+	s.counts.Collect(to)
+	to.Pump(s.reports.total())
+	s.collectEndpoints(to)
+	if link := s.host.Uplink6().Name; link != "" {
 		to.Send("mknet_ipv6_egress_info", 1, link)
 	}
-	for name := range e.addresses.Pools {
-		c := e.addresses.Count(name)
+	for _, name := range s.pools {
+		c := s.addresses.Count(name)
 		to.Send("mknet_pool_addresses", float64(c.Used), name, "used")
 		to.Send("mknet_pool_addresses", float64(c.Resting), name, "resting")
 		to.Send("mknet_pool_addresses", float64(c.Free()-c.Resting), name, "free")
 	}
-	waiting, oldest := e.queuedDels()
+	waiting, oldest := s.deferred.count()
 	to.Send("mknet_deferred_dels", float64(waiting))
 	to.Send("mknet_deferred_del_oldest_age_seconds", oldest.Seconds())
 }
 
-func (e Status) collectEndpoints(to metrics.Scrape) {
+func (s *Status) collectEndpoints(to metrics.Scrape) {
 	states := map[endpoint.Mode]map[endpoint.State]int{}
 	degraded := map[endpoint.Mode]int{}
 	bound := 0
 	for _, mode := range endpoint.Modes() {
 		states[mode] = map[endpoint.State]int{}
 	}
-	all := e.store.List()
+	all := s.store.List()
 	dual := 0
-	to.Send("mknet_audit_oldest_check_age_seconds", e.counts.OldestCheck(all).Seconds())
+	to.Send("mknet_audit_oldest_check_age_seconds", s.counts.OldestCheck(all).Seconds())
 	for _, ep := range all {
 		states[ep.Mode][ep.State]++
 		if ep.State == endpoint.Ready && len(ep.Degraded) > 0 {
@@ -61,28 +60,11 @@ func (e Status) collectEndpoints(to metrics.Scrape) {
 	to.Send("mknet_dual_stack_endpoints", float64(dual))
 }
 
-// queuedDels counts the deferred DELs for this daemon.
-func (e Status) queuedDels() (n int, oldest time.Duration) {
-	q, err := delqueue.Open(e.cfg.DeferredDir, false)
-	if err != nil {
-		return 0, 0 // doDeferred logs the error
-	}
-	defer q.Close()
-	items, _ := q.List()
-	for _, it := range items {
-		if it.Err == nil && e.meantForUs(it.Entry) {
-			n++
-			oldest = max(oldest, time.Since(it.Entry.QueuedAt))
-		}
-	}
-	return n, oldest
-}
-
 // Activity returns the totals of all endpoints.
-func (e Status) Activity(ctx context.Context) (api.ActivityList, error) {
+func (s *Status) Activity(context.Context) (api.ActivityList, error) {
 	list := api.ActivityList{Time: time.Now()}
-	flows := e.flows.Counts()
-	for _, ep := range e.store.List() {
+	flows := s.flows.Counts()
+	for _, ep := range s.store.List() {
 		a := api.Activity{
 			Generation: ep.Generation,
 			Attachment: ep.Attachment,
@@ -94,12 +76,12 @@ func (e Status) Activity(ctx context.Context) (api.ActivityList, error) {
 			Flows:      flows[ep.Generation],
 		}
 		var err error
-		a.Traffic, err = e.policy.Traffic(ep.Address)
+		a.Traffic, err = s.policy.Traffic(ep.Address)
 		if err != nil {
 			return api.ActivityList{}, err
 		}
 		if ep.Mode.HasShim() {
-			if report, err := e.Counters(ctx, ep.Generation); err == nil { // else no shim has reported
+			if report, err := s.reports.last(ep); err == nil { // else no shim has reported
 				a.Shim = &report
 			}
 		}

@@ -75,14 +75,14 @@ func kernelEngine(t *testing.T, told func(event, object string)) *Engine {
 		ChildPool:   endpoint.DefaultPools.Child,
 		TransitPool: endpoint.DefaultPools.Transit,
 	}
-	parts := Parts{Records: st, Links: links.New(), Firewall: fw, Repairs: NewQueue(pools, st)}
-	parts.Host = host.New(host.Config{Config: pools}, log, parts.Links, fw, st)
-	parts.Addresses, err = OpenAddresses(pools, st)
+	deps := Deps{Records: st, Links: links.New(), Firewall: fw, Repairs: NewQueue(pools, st)}
+	deps.Host = host.New(host.Config{Config: pools}, log, deps.Links, fw, st)
+	deps.Addresses, err = OpenAddresses(pools, st)
 	netlab.Must(t, err)
-	parts.Flows = &flows.Recorder{Config: pools, Store: st}
-	parts.Policies, err = policy.New(pools, log, parts.Links, st, parts.Host, parts.Repairs, parts.Flows)
+	recorder := &flows.Recorder{Config: pools, Store: st}
+	deps.Policies, err = policy.New(pools, log, deps.Links, st, deps.Host, deps.Repairs, recorder)
 	netlab.Must(t, err)
-	e, err := New(Config{Config: pools, DeferredDir: t.TempDir() + "/none"}, log, parts)
+	e, err := New(Config{Config: pools, DeferredDir: t.TempDir() + "/none"}, log, deps)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,26 +9,37 @@ import (
 	"mknet/internal/offline"
 	"mknet/internal/watch"
 	"mknet/mknetd/internal/kernel/datapath"
+	"mknet/mknetd/internal/kernel/netns"
+	"mknet/mknetd/internal/policy/enforcer"
 	"mknet/spec/api"
 	"mknet/spec/endpoint"
 	"mknet/spec/policy"
 )
 
-// View lets package trace read the host.
-type View struct{ e *Engine }
+// View shows package trace the endpoints, their rules, and the last hop to a child. It locks no endpoint.
+type View struct {
+	store    recordReader
+	reports  *ShimReports
+	liveness *liveness
+	links    interface {
+		HasCarrier(endpoint.Endpoint, *netns.Namespace) (bool, error)
+	}
+	policy interface {
+		Datapath() *datapath.Datapath
+		Enforcer() *enforcer.Enforcer
+	}
+}
 
-func (e *Engine) View() View { return View{e} }
+func (v View) Endpoints() []endpoint.Endpoint { return v.store.List() }
 
-func (v View) Endpoints() []endpoint.Endpoint { return v.e.store.List() }
-
-func (v View) Datapath() *datapath.Datapath { return v.e.policy.Datapath() }
+func (v View) Datapath() *datapath.Datapath { return v.policy.Datapath() }
 
 func (v View) Rule(a netip.Addr, d policy.Direction, tier policy.Tier, place int) (policy.Rule, bool) {
-	return v.e.policy.Enforcer().Rule(a, d, tier, place)
+	return v.policy.Enforcer().Rule(a, d, tier, place)
 }
 
 func (v View) Documents(a netip.Addr, tier policy.Tier) []policy.Key {
-	return v.e.policy.Enforcer().Documents(a, tier)
+	return v.policy.Enforcer().Documents(a, tier)
 }
 
 // LastHop says whether a shim or a guest takes the packets of an endpoint.
@@ -37,8 +48,8 @@ func (v View) LastHop(ctx context.Context, ep endpoint.Endpoint) (api.TraceStati
 		return v.nic(ctx, ep)
 	}
 	s := api.TraceStation{Outcome: api.Dropped, Object: "mk-shim", Inspect: "mknetd endpoints " + ep.Generation.Short()}
-	v.e.watching.Notify(ep.Generation, watch.Asked)
-	reported := v.e.shimCounters.offline(ep)
+	v.reports.notify(ep.Generation, watch.Asked)
+	reported := v.reports.offline(ep)
 	switch {
 	case ep.Binding == nil:
 		s.Why = "no child is bound to the endpoint"
@@ -48,7 +59,7 @@ func (v View) LastHop(ctx context.Context, ep endpoint.Endpoint) (api.TraceStati
 		s.Why = whyOffline(reported)
 	case liveShim(ep) == nil:
 		s.Why = processName(*ep.Binding.Carrier()) + " has ended: the runtime must start another one"
-	case v.e.activeCarrier(ctx, ep) == nil:
+	case v.liveness.activeCarrier(ctx, ep) == nil:
 		s.Why = "the shim in " + processName(*ep.Binding.Carrier()) + " has ended: the runtime must start another one"
 	case reported.Cause != "":
 		s.Why = whyOffline(reported)
@@ -86,13 +97,13 @@ func (v View) nic(ctx context.Context, ep endpoint.Endpoint) (api.TraceStation, 
 		Why:     "no carrier: no guest uses the device",
 		Inspect: "mknetd endpoints " + ep.Generation.Short(),
 	}
-	ns, err := v.e.reopen(ctx, ep)
+	ns, err := reopen(ctx, ep)
 	if err != nil || ns == nil {
 		s.Why = "its namespace " + ep.Namespace.Path + " is gone"
 		return s, err
 	}
 	defer ns.Close()
-	up, err := v.e.links.HasCarrier(ep, ns)
+	up, err := v.links.HasCarrier(ep, ns)
 	if up {
 		s.Outcome = api.Passes
 		s.Why = fmt.Sprintf("a guest uses the device; it must have the address %s", ep.GuestView().Address)

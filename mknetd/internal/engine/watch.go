@@ -1,121 +1,152 @@
 package engine
 
 import (
+	"context"
+	"log/slog"
 	"sync"
 	"time"
 
 	"mknet/internal/wakeup"
+	"mknet/mknetd/internal/kernel/datapath"
+	"mknet/mknetd/internal/kernel/firewall"
+	"mknet/mknetd/internal/metrics"
 	"mknet/spec/endpoint"
 )
 
-// watcher follows the kernel's reports, and queues the endpoints that may need a repair.
-type watcher struct{ *Engine }
+// watcher queues the endpoints that may need a repair: after a report of the kernel, and in regular rounds. It
+// repairs nothing, and takes no lock.
+type watcher struct {
+	auditInterval time.Duration
+	log           *slog.Logger
+	store         recordReader
+	queue         *Queue
+	counts        *metrics.Counts
+	dhcp          interface{ Wake(endpoint.Generation) }
+	host          interface {
+		Changed()
+		HasIPv6() bool
+	}
+	links interface {
+		Watch(ctx context.Context, ipv6 func() bool, changed func(), own func(endpoint.Generation), broken func(error))
+		WatchGuests(ctx context.Context, lost func(endpoint.Generation), broken func(error))
+		WatchInside(ctx context.Context, seen func(endpoint.Generation, endpoint.MAC), foreign func(), broken func(error))
+	}
+}
 
-// watchHost follows the host's changes. The channel is closed when the watch has begun or failed.
-// The first reconcile waits for the channel, so no change falls between check and watch.
-func (e watcher) watchHost(broken func(error)) <-chan struct{} {
-	watching := make(chan struct{})
+// run watches until ctx ends. It closes watching when the watch of the host has begun or failed.
+func (w *watcher) run(ctx context.Context, watching chan struct{}) {
+	var loops sync.WaitGroup
+	defer loops.Wait()
+	loops.Go(func() { w.watchHost(ctx, watching) })
+	loops.Go(func() { w.watchInside(ctx) })
+	loops.Go(func() { w.links.WatchGuests(ctx, w.queue.addIfReady, w.broken) })
+	if w.auditInterval > 0 {
+		loops.Go(func() { datapath.FollowRules(ctx, w.log, w.queue.AddShared) })
+		loops.Go(func() { datapath.FollowChains(ctx, w.log, w.queue.AddShared, firewall.LeadsToPorts) })
+		loops.Go(func() { w.reconcileInRounds(ctx) })
+		for wakeup.Tick(ctx, max(w.auditInterval, roundPause)) {
+			w.queue.AddShared()
+		}
+	}
+}
+
+func (w *watcher) broken(err error) { w.log.Warn("subscribe again", "err", err) }
+
+// watchHost follows the host's changes.
+func (w *watcher) watchHost(ctx context.Context, watching chan struct{}) {
 	begin := sync.OnceFunc(func() {
-		e.host.Changed()
+		w.host.Changed()
 		close(watching)
 	})
 	changed := func() {
 		select {
 		case <-watching:
-			e.hostChanged()
+			w.hostChanged()
 		default:
 			begin()
 		}
 	}
-	e.work.Go(func() {
-		defer begin()
-		e.links.Watch(e.ctx, e.host.HasIPv6, changed, e.linkChanged, func(err error) {
-			broken(err)
-			begin()
-		})
+	defer begin()
+	w.links.Watch(ctx, w.host.HasIPv6, changed, w.queue.addIfReady, func(err error) {
+		w.broken(err)
+		begin()
 	})
-	return watching
 }
 
 // hostChanged reconciles everything: with an address the kernel may delete our routes, and
 // not report that.
-func (e watcher) hostChanged() {
-	e.host.Changed()
-	e.queue.AddAll()
-}
-
-// linkChanged reconciles an endpoint after its host link or a guest's namespace has lost something.
-func (e watcher) linkChanged(gen endpoint.Generation) {
-	if ep, err := e.store.Get(gen); err == nil && ep.State == endpoint.Ready && e.cfg.AuditInterval > 0 {
-		e.queue.Add(gen)
-	}
+func (w *watcher) hostChanged() {
+	w.host.Changed()
+	w.queue.AddAll()
 }
 
 // macSeen reconciles a pod that reports a new MAC address. The delay lets a runtime finish
 // its wiring, and limits how often a pod can make mknetd write its record.
-func (e watcher) macSeen(gen endpoint.Generation, mac endpoint.MAC) {
-	e.dhcp.Wake(gen) // the report may be that of a TAP's carrier
+func (w *watcher) macSeen(gen endpoint.Generation, mac endpoint.MAC) {
+	w.dhcp.Wake(gen) // the report may be that of a TAP's carrier
 	if mac == gen.HostMAC() {
 		return
 	}
-	if ep, err := e.store.Get(gen); err == nil && ep.Mode.IsPod() && mac != ep.PodMAC() {
-		e.queue.AddAfter(gen, firstRetry)
+	if ep, err := w.store.Get(gen); err == nil && ep.Mode.IsPod() && mac != ep.PodMAC() {
+		w.queue.AddAfter(gen, firstRetry)
 	}
 }
 
 // watchInside follows the links in all namespaces. The report of a foreign link names no endpoint,
 // so all confined containers are checked. The pauses limit the work that a pod can cause.
-func (e watcher) watchInside(broken func(error)) {
+func (w *watcher) watchInside(ctx context.Context) {
+	var checks sync.WaitGroup
+	defer checks.Wait()
 	changed := wakeup.NewSignal()
 	defer close(changed)
-	e.work.Go(func() {
+	checks.Go(func() {
 		for range changed {
-			e.checkConfined()
+			w.checkConfined(ctx)
 		}
 	})
-	e.links.WatchInside(e.ctx, e.macSeen, changed.Send, broken)
+	w.links.WatchInside(ctx, w.macSeen, changed.Send, w.broken)
 }
 
-func (e watcher) checkConfined() {
+func (w *watcher) checkConfined(ctx context.Context) {
 	wait := firstRetry
-	for _, ep := range e.store.List() {
+	for _, ep := range w.store.List() {
 		if confinedContainer(ep) {
-			e.queue.AddAfter(ep.Generation, wait)
+			w.queue.AddAfter(ep.Generation, wait)
 			wait += urgentPause
 		}
 	}
-	wakeup.Sleep(e.ctx, wait+time.Second)
+	wakeup.Sleep(ctx, wait+time.Second)
 }
 
 // reconcileInRounds reconciles one endpoint after the other. The kernel reports most changes at once,
 // but not those in eBPF maps or in a child's namespace.
-func (e watcher) reconcileInRounds() {
+func (w *watcher) reconcileInRounds(ctx context.Context) {
 	for {
-		eps := e.store.List()
-		e.counts.OldestCheck(eps) // forgets deleted endpoints, also if no one reads the metrics
+		eps := w.store.List()
+		w.counts.OldestCheck(eps) // forgets deleted endpoints, also if no one reads the metrics
 
 		all := make([]endpoint.Generation, len(eps)) // a round is long, and records are large
 		for i := range eps {
 			all[i] = eps[i].Generation
 		}
-		pause, _ := e.roundPace(len(all))
+		pause, _ := roundPace(w.auditInterval, len(all))
 		together := min(1+len(all)/100, 10) // waking up costs about as much as a check
 		for i := range len(all) + 1 {
 			if i%together == 0 {
-				if !wakeup.Sleep(e.ctx, time.Duration(together)*pause) {
+				if !wakeup.Sleep(ctx, time.Duration(together)*pause) {
 					return
 				}
 			}
 			if i < len(all) {
-				e.queue.Add(all[i])
+				w.queue.Add(all[i])
 			}
 		}
 	}
 }
 
 // roundPace returns the pause after each routine check, and the length of a whole round.
-func (e watcher) roundPace(endpoints int) (pause, round time.Duration) {
+func roundPace(auditInterval time.Duration, endpoints int) (pause, round time.Duration) {
 	steps := time.Duration(endpoints + 1)
-	pause = max(e.cfg.AuditInterval/steps, roundPause+time.Duration(endpoints)*pausePerEndpoint)
+	pause = max(auditInterval/steps, roundPause+time.Duration(endpoints)*pausePerEndpoint)
 	return pause, pause * steps
 }

@@ -46,7 +46,7 @@ var protections = []protection{
 		{
 			name:   "a child may reach the host by default",
 			file:   daemon + "engine/record.go",
-			sound:  "hostAccess := e.cfg.HostAccess",
+			sound:  "hostAccess := a.cfg.HostAccess",
 			faulty: "hostAccess := endpoint.Allow",
 			pkg:    node + "access",
 			test:   "TestWhoMayConnect",

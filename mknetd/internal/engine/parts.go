@@ -1,0 +1,120 @@
+package engine
+
+import (
+	"maps"
+	"os"
+	"slices"
+
+	"mknet/mknetd/internal/flows"
+	"mknet/spec/endpoint"
+)
+
+// This file gives each part its dependencies. doc.go lists the parts.
+
+// recordReader is the store for a part that only reads records.
+type recordReader interface {
+	Get(endpoint.Generation) (endpoint.Endpoint, error)
+	ByNamespace(endpoint.Namespace) []endpoint.Endpoint
+	Select(wanted func(*endpoint.Endpoint) bool) []endpoint.Endpoint
+	List() []endpoint.Endpoint
+	Count() int
+	Damaged() map[endpoint.Generation]error
+}
+
+// buildParts builds the parts that the steps call.
+func (e *Engine) buildParts() {
+	e.reports = &ShimReports{store: e.store}
+	e.evictor = &evictor{log: e.log, store: e.store}
+	e.lender = &lender{log: e.log, store: e.store, links: e.links}
+	e.deferred = &deferredDels{dir: e.cfg.DeferredDir, socket: e.cfg.Socket, log: e.log}
+	e.liveness = &liveness{store: e.store, queue: e.queue, dhcp: e.dhcp, links: e.links}
+	e.janitor = &janitor{
+		log:       e.log,
+		policy:    e.policy,
+		store:     e.store,
+		links:     e.links,
+		firewall:  e.firewall,
+		addresses: e.addresses,
+	}
+	e.allocator = &Allocator{
+		cfg:       e.cfg.Config,
+		log:       e.log,
+		addresses: e.addresses,
+		claims:    e.claims,
+		lender:    e.lender,
+		firewall:  e.firewall,
+		store:     e.store,
+		links:     e.links,
+		host:      e.host,
+		policy:    e.policy,
+	}
+}
+
+// Allocator returns the part that leases addresses.
+func (e *Engine) Allocator() *Allocator { return e.allocator }
+
+// ShimReports returns the part that takes the counters and connections of shims.
+func (e *Engine) ShimReports() *ShimReports { return e.reports }
+
+// Status returns the part that reports health and metrics, including the state of the flow records.
+func (e *Engine) Status(recorder *flows.Recorder) *Status {
+	return &Status{
+		cfg:       e.cfg,
+		counts:    e.counts,
+		reports:   e.reports,
+		deferred:  e.deferred,
+		queue:     e.queue,
+		pools:     slices.Collect(maps.Keys(e.addresses.Pools)),
+		addresses: e.addresses,
+		store:     e.store,
+		firewall:  e.firewall,
+		host:      e.host,
+		policy:    e.policy,
+		flows:     recorder,
+	}
+}
+
+// View returns the part that package trace reads.
+func (e *Engine) View() View {
+	return View{store: e.store, reports: e.reports, liveness: e.liveness, links: e.links, policy: e.policy}
+}
+
+func (e *Engine) newWatcher() *watcher {
+	return &watcher{
+		auditInterval: e.cfg.AuditInterval,
+		log:           e.log,
+		store:         e.store,
+		queue:         e.queue,
+		counts:        e.counts,
+		dhcp:          e.dhcp,
+		host:          e.host,
+		links:         e.links,
+	}
+}
+
+func (e *Engine) newForwardingRepair(f endpoint.Family) *forwardingRepair {
+	return &forwardingRepair{
+		family: f,
+		log:    e.log,
+		store:  e.store,
+		counts: e.counts,
+		queue:  e.queue,
+		host:   e.host,
+		links:  e.links,
+	}
+}
+
+func (e *Engine) newDNSFollower() *dnsFollower {
+	return &dnsFollower{
+		resolver:    e.cfg.Resolver,
+		root:        os.DirFS("/"),
+		log:         e.log,
+		attachments: &e.attachments,
+		hosts:       &hostsFollower{log: e.log, store: e.store, attachments: &e.attachments, policy: e.policy},
+		reports:     e.reports,
+		queue:       e.queue,
+		dhcp:        e.dhcp,
+		store:       e.store,
+		firewall:    e.firewall,
+	}
+}
