@@ -54,7 +54,8 @@ func InitrdCommand(out subcmd.Output) *cobra.Command {
 		"let the agent take a job from any runtime; child run --exec needs this only with --append")
 	flags.StringVar(&options.Kernel, "kernel", "",
 		"`RELEASE` of the child's kernel, its file, or a directory with its modules (default: the running kernel)")
-	flags.StringSliceVar(&options.Modules, "module", nil, "also load the module `NAME`, such as virtio_blk or ext4")
+	flags.StringSliceVar(&options.Modules, "module", nil,
+		"also load the module `NAME`, such as ext4, or a module's file, such as ./daxfs.ko")
 	flags.BoolVar(&options.NoModules, "no-modules", false, "the child's kernel has TUN and vsock built in")
 	return cmd
 }

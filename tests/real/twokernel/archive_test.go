@@ -91,6 +91,8 @@ const machineProbe = `#!/bin/busybox sh
 echo "limits $(ulimit -Sn) $(ulimit -Hn) $(ulimit -l) $(cat /proc/sys/fs/file-max)"
 grep cgroup /proc/mounts
 echo "depth $(cat /sys/module/virtio_blk/parameters/queue_depth)"
+echo "from a file: $(cd /sys/class/net && echo dummy*)"
+cat /sys/module/ipvtap/initstate /sys/module/ipvlan/initstate | xargs echo ipvtap:
 stat -c 'data %u:%g %a %Y' /run/data
 bwrap --unshare-user --bind / / /usr/bin/busybox echo in a sandbox`
 
@@ -100,11 +102,16 @@ func TestMachineOfACommand(t *testing.T) {
 	h.serve("mknetd")
 	h.write("probe", machineProbe)
 	h.do("mkdir -m 700 data && chown 999:998 data && touch -d @1000000000 data")
-	h.pack("--module virtio_blk --add data=/run/data --add $(command -v bwrap) -- ./probe")
-	run := h.edit(h.page().run, "console=ttyS0", "console=hvc0 no_timer_check virtio-blk.queue_depth=17")
+	// Renamed copies play modules from outside the tree. ipvtap needs ipvlan and tap of the tree.
+	h.do("mkdir built && for file in $(find " + h.kernel + `/ -name 'dummy.ko*' -o -name 'ipvtap.ko*'); do
+cp $file built/my-${file##*/}; done`)
+	h.pack("--module virtio_blk --module built/my-ipvtap.* --add data=/run/data --add $(command -v bwrap) -- ./probe")
+	h.do("mknetd child initrd --no-modules --append --module built/my-dummy.* >> child.cpio")
+	run := h.edit(h.page().run, "console=ttyS0",
+		"console=hvc0 no_timer_check virtio-blk.queue_depth=17 dummy.numdummies=2")
 	h.start(h.edit(run, "-serial stdio", "-device virtio-serial-pci -chardev stdio,id=hvc -device virtconsole,chardev=hvc"))
 	h.wait(0, "limits 1024 524288 8192 1048576", "/sys/fs/cgroup cgroup2", "depth 17",
-		"data 999:998 700 1000000000", "in a sandbox")
+		"data 999:998 700 1000000000", "in a sandbox", "from a file: dummy0 dummy1", "ipvtap: live live")
 }
 
 const imageProbe = `#!/bin/busybox sh

@@ -33,7 +33,7 @@ type Options struct {
 	Append bool
 
 	Kernel    string   // a release or a directory of modules; empty for the running kernel
-	Modules   []string // in addition to TUN and vsock
+	Modules   []string // names or files, in addition to TUN and vsock
 	NoModules bool
 
 	// Output is the file that gets the archive, or nil. An added directory may contain it.

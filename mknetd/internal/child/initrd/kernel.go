@@ -24,6 +24,17 @@ type kernel struct {
 	dir     string
 	files   map[string]string // by the module's name
 	builtIn map[string]bool
+	given   map[string]*module // the files of --module
+}
+
+// newKernel returns a kernel without modules. dir is empty if it has no tree.
+func newKernel(dir string) *kernel {
+	return &kernel{
+		dir:     dir,
+		files:   map[string]string{},
+		builtIn: map[string]bool{},
+		given:   map[string]*module{},
+	}
 }
 
 // findKernel returns the directory for a release, a path, or "" for the running kernel.
@@ -65,11 +76,7 @@ func openKernel(name string) (*kernel, error) {
 	if err != nil {
 		return nil, err
 	}
-	k := &kernel{
-		dir:     dir,
-		files:   map[string]string{},
-		builtIn: map[string]bool{},
-	}
+	k := newKernel(dir)
 	indexed := k.table("modules.dep")
 	// "updates" sorts after "kernel", and so wins, as with depmod.
 	err = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
@@ -101,6 +108,9 @@ func openKernel(name string) (*kernel, error) {
 
 // table returns the words of each line of an index. Each index is optional.
 func (k *kernel) table(name string) [][]string {
+	if k.dir == "" {
+		return nil
+	}
 	text, _ := readRegular(filepath.Join(k.dir, name))
 	var rows [][]string
 	for line := range strings.Lines(string(text)) {
@@ -143,7 +153,9 @@ func moduleName(path string) (name string, ok bool) {
 type module struct {
 	name          string
 	image         []byte
+	machine       elf.Machine
 	release       string
+	modversions   bool
 	depends       []string
 	before, after []string // soft dependencies: names or aliases
 }
@@ -159,7 +171,7 @@ func (k *kernel) readAhead(names []string) map[string]*module {
 	)
 	startLocked = func(names []string) {
 		for _, name := range names {
-			if _, started := modules[name]; started || k.builtIn[name] {
+			if _, started := modules[name]; started || k.builtIn[name] || k.given[name] != nil {
 				continue
 			}
 			modules[name] = nil
@@ -199,11 +211,14 @@ func readModule(path string) (*module, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &module{image: image}
+	m := &module{image: image, machine: file.Machine}
 	for _, field := range strings.Split(string(info), "\x00") {
 		switch key, value, _ := strings.Cut(field, "="); key {
 		case "vermagic":
 			m.release, _, _ = strings.Cut(value, " ")
+			m.modversions = strings.Contains(value, " modversions")
+		case "name":
+			m.name = canonical(value)
 		case "depends":
 			m.depends = strings.Fields(strings.ReplaceAll(canonical(value), ",", " "))
 		case "softdep":

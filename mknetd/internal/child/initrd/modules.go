@@ -1,7 +1,7 @@
 package initrd
 
 import (
-	"errors"
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -20,17 +20,26 @@ var transports = []string{virtioTransport, multikernelTransport, "hv_sock", "vmw
 
 func (a *Archive) addModules() error {
 	if a.options.NoModules {
-		if a.options.Kernel != "" || len(a.options.Modules) > 0 {
-			return errors.New("--no-modules contradicts --kernel and --module\n  -> leave out one of them")
-		}
-		return nil
+		return a.addOnlyModuleFiles()
 	}
 	k, err := openKernel(a.options.Kernel)
 	if err != nil {
 		return err
 	}
-	names, err := chooseModules(k, a.options.Modules)
+	extra, err := k.takeFiles(a.options.Modules)
 	if err != nil {
+		return err
+	}
+	names, err := chooseModules(k, extra)
+	if err != nil {
+		return err
+	}
+	return a.putModules(k, names, 1)
+}
+
+// putModules adds modules and their dependencies, numbered in the order in which the agent must load them.
+func (a *Archive) putModules(k *kernel, names []string, firstNumber int) error {
+	if err := a.checkModuleFiles(k); err != nil {
 		return err
 	}
 	order := loadOrder{kernel: k, seen: map[string]bool{}, read: k.readAhead(names)}
@@ -40,7 +49,7 @@ func (a *Archive) addModules() error {
 		}
 	}
 	for i, m := range order.modules {
-		path := fmt.Sprintf("%s/%04d-%s.ko", childboot.Modules, i+1, m.name)
+		path := fmt.Sprintf("%s/%04d-%s.ko", childboot.Modules, firstNumber+i, m.name)
 		if err := a.tree.put(dataEntry(path, m.image)); err != nil {
 			return err
 		}
@@ -60,8 +69,14 @@ func chooseModules(k *kernel, extra []string) ([]string, error) {
 	var named []string
 	for _, name := range extra {
 		providers := k.providers(name)
+		if _, hasSuffix := moduleName(name); hasSuffix && len(providers) == 0 {
+			return nil, fmt.Errorf("--module %q: there is no such file\n"+
+				"  -> check the path; name a module of the kernel without .ko", name)
+		}
 		if len(providers) == 0 {
-			return nil, fmt.Errorf("%q has no module %q\n  -> check the name, or name the child's kernel with --kernel", k.dir, name)
+			return nil, fmt.Errorf("%q has no module %q\n"+
+				"  -> check the name, or name the child's kernel with --kernel;\n"+
+				"     for a module from outside that directory, give the path of its .ko file", k.dir, name)
 		}
 		named = append(named, providers...)
 	}
@@ -89,6 +104,7 @@ type loadOrder struct {
 	seen    map[string]bool
 	read    map[string]*module
 	modules []*module
+	first   *module // of the kernel's tree
 }
 
 func (o *loadOrder) add(name string) error {
@@ -97,7 +113,7 @@ func (o *loadOrder) add(name string) error {
 	}
 	o.seen[name] = true
 	path := o.kernel.files[name]
-	m := o.read[name]
+	m := cmp.Or(o.kernel.given[name], o.read[name])
 	if m == nil {
 		var err error
 		m, err = readModule(path)
@@ -111,16 +127,21 @@ func (o *loadOrder) add(name string) error {
 	}
 	for _, needed := range m.depends {
 		if !o.kernel.has(needed) {
-			return fmt.Errorf("%q has no module %q, which %s needs\n  -> install all modules of that kernel", o.kernel.dir, needed, name)
+			return fmt.Errorf("%q has no module %q, which %s needs\n"+
+				"  -> install all modules of that kernel, or give that module's file with --module",
+				o.kernel.dir, needed, name)
 		}
 		if err := o.add(needed); err != nil {
 			return err
 		}
 	}
-	if len(o.modules) > 0 && o.modules[0].release != m.release {
-		first := o.modules[0]
-		return fmt.Errorf("module %s is for Linux %q, but %s is for %q\n  -> give --kernel a directory with one kernel's modules",
-			name, m.release, first.name, first.release)
+	if o.kernel.given[name] == nil { // checkModuleFiles has checked the others
+		o.first = cmp.Or(o.first, m)
+		if o.first.release != m.release {
+			return fmt.Errorf("module %s is for Linux %q, but %s is for %q\n"+
+				"  -> give --kernel a directory with one kernel's modules",
+				name, m.release, o.first.name, o.first.release)
+		}
 	}
 	o.modules = append(o.modules, m)
 	return o.addSoft(m.after)
