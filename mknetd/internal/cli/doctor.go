@@ -23,6 +23,9 @@ does not run. It calls sudo if you are not root.
 The checks run-child and kvm run only if --check names them. They say whether this
 host can start a child, and whether it must emulate it.
 
+A check that --check names fails if it cannot run, as multikernel on an ordinary
+kernel. It passes if there is nothing to examine, as children without a child.
+
 Exit status: 0 nothing is wrong; 1 something is; 2 wrong arguments, or sudo
 failed.`
 
@@ -41,6 +44,7 @@ func (p *Program) doctorCommand() *cobra.Command {
 			n.Config, n.ConfigErr = files.Load(cmd)
 			if n.ConfigErr != nil {
 				n.Config, _ = config.Load("", false, nil) // the defaults are valid
+				n.ConfigIsDefault = true
 				if socket, err := files.Socket(cmd); err == nil {
 					n.Config.Socket = socket
 				}

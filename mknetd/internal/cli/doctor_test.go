@@ -20,6 +20,10 @@ func TestDoctor(t *testing.T) {
 		errs != "" {
 		t.Errorf("status %d\n%s%s", status, out, errs)
 	}
+	status, out, _ = execute(t, Program{}, append(flags, "--check", "loopback")...)
+	if status != subcmd.ExitDiffers || !strings.Contains(out, "* the configuration is wrong") {
+		t.Errorf("a check that needs the configuration: status %d, %s", status, out)
+	}
 	status, _, errs = execute(t, Program{}, append(flags, "--check", "tea-leaves")...)
 	if status != subcmd.ExitUsage || !strings.Contains(errs, "tea-leaves") {
 		t.Errorf("an unknown check: status %d, %s", status, errs)

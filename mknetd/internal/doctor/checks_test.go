@@ -27,9 +27,9 @@ func TestEachCheckIsListed(t *testing.T) {
 			t.Errorf("%s never runs: add it to checks in doctor.go", name)
 		}
 	}
-	for _, name := range slices.Concat(needDaemon, needCapabilities, onRequest) {
+	for _, name := range slices.Concat(needDaemon, needConfig, needCapabilities, onRequest) {
 		if !slices.Contains(Names(), name) {
-			t.Errorf("needDaemon, needCapabilities or onRequest has %q, but checks in doctor.go has not", name)
+			t.Errorf("needDaemon, needConfig, needCapabilities or onRequest has %q, but checks has not", name)
 		}
 	}
 }

@@ -2,15 +2,21 @@ package doctor
 
 import (
 	"context"
+	"strings"
 
 	"mknet/mknetd/internal/cluster"
+	"mknet/spec/api"
 )
 
 // checkCluster sends packets to the other nodes of a Kubernetes cluster.
 func checkCluster(ctx context.Context, n *Input) (found []Finding) {
 	if !n.Config.Kubernetes.Enabled() {
+		n.cannotRun("the configuration has no Kubernetes cluster", "in a cluster, run: kubectl mknet doctor")
 		return nil
 	}
+	// Probe sends nothing before the node has joined, and only mknetd knows that.
+	n.noteCauses(api.CauseNotJoined)
+	n.noteError(n.daemonErr, runAllChecks)
 	outages, err := cluster.Probe(ctx, n.Config.StateDir)
 	if err != nil {
 		return one("packets to other nodes cannot be tried: "+err.Error(), "restart mknetd")
@@ -23,8 +29,14 @@ func checkCluster(ctx context.Context, n *Input) (found []Finding) {
 
 // checkLoopback looks for a plugin that containerd calls although no CNI list names it.
 func checkLoopback(_ context.Context, n *Input) []Finding {
-	own, _ := n.installed("mk-cni")
-	if path, _ := n.installed("loopback"); path != "" || own == "" || !n.Config.Kubernetes.Enabled() {
+	if !n.Config.Kubernetes.Enabled() {
+		return nil
+	}
+	if path, _ := n.installed("loopback"); path != "" {
+		return nil
+	}
+	if own, _ := n.installed("mk-cni"); own == "" {
+		n.cannotRun("mk-cni is not in "+strings.Join(n.CNIBinDirs, ", "), "name its directory with --cni-bin-dir")
 		return nil
 	}
 	return one("the CNI plugin loopback is missing, and containerd starts no pod without it", "restart mknet's pod, which installs it, or copy it beside mk-cni")

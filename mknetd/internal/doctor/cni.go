@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -47,6 +48,13 @@ func (w network) ours() bool {
 // name (libcni, conf.go), and call each plugin with the list's newest version.
 func checkCNI(ctx context.Context, n *Input) (found []Finding) {
 	found = n.BadCNIKeys()
+	// A host without CNI has no default directory. The user's may be a pattern.
+	if dirs, _ := filepath.Glob(n.CNIConfDir); len(dirs) == 0 && n.CNIConfDir != New().CNIConfDir {
+		n.cannotRun(n.CNIConfDir+" does not exist", "correct --cni-conf-dir")
+	}
+	if _, err := os.ReadDir(n.CNIConfDir); !errors.Is(err, os.ErrNotExist) {
+		n.noteError(err, "correct --cni-conf-dir")
+	}
 	var first *network
 	for _, file := range cniFiles(n.CNIConfDir) {
 		w := network{file: file}
@@ -101,7 +109,11 @@ func (n *Input) plugins(ctx context.Context, w network) (found []Finding) {
 				found = append(found, Finding{What: fmt.Sprintf("plugin %s of %s is not in %s", name, w.file, strings.Join(n.CNIBinDirs, ", ")), Do: "install it there, for instance: apt install containernetworking-plugins"})
 				continue
 			}
-			if speaks := versions(ctx, path); speaks != nil && version != "" && !slices.Contains(speaks, version) {
+			speaks := versions(ctx, path)
+			if speaks == nil {
+				n.cannotRun("plugin "+path+" does not tell its CNI versions", "install it again")
+			}
+			if speaks != nil && version != "" && !slices.Contains(speaks, version) {
 				found = append(found, Finding{
 					What: fmt.Sprintf("plugin %s does not speak CNI %s, which %s lists", path, version, w.file),
 					Do:   fmt.Sprintf("take %s out of the file, or install a newer %s", version, name),
@@ -128,10 +140,16 @@ func (n *Input) settings(ctx context.Context, w network, p plugin) []Finding {
 		return nil
 	}
 	found := unwritable(cmp.Or(p.CacheDir, defaultCacheDir), "no container of network "+w.Name+" can start")
-	if p.Pool == "" || n.daemonErr != nil {
+	if p.Pool == "" {
 		return found
 	}
-	if conf, err := n.client.Config(ctx); err == nil && !slices.ContainsFunc(conf.Pools, func(have api.Pool) bool { return have.Name == p.Pool }) {
+	if n.daemonErr != nil {
+		n.noteError(n.daemonErr, "start mknetd, which knows the pools")
+		return found
+	}
+	conf, err := n.client.Config(ctx)
+	n.noteError(err, runAllChecks)
+	if err == nil && !slices.ContainsFunc(conf.Pools, func(have api.Pool) bool { return have.Name == p.Pool }) {
 		found = append(found, Finding{What: fmt.Sprintf("mknetd has no pool %q, which %s asks for", p.Pool, w.file), Do: "correct the name, or add the pool to " + n.ConfigAt + " and restart mknetd"})
 	}
 	return found

@@ -27,7 +27,11 @@ func checkConfig(_ context.Context, n *Input) []Finding {
 	if n.ConfigErr == nil && n.daemonErr != nil { // a running mknetd may have flags that doctor lacks
 		n.ConfigErr = restart.Check(n.Config)
 	}
-	if n.ConfigErr == nil || n.isOnlyAboutTheDisk(n.ConfigErr) {
+	if n.ConfigErr == nil {
+		return nil
+	}
+	if n.isOnlyAboutTheDisk(n.ConfigErr) {
+		n.noteCauses("store-unwritable")
 		return nil
 	}
 	return one("the configuration is wrong, so mknetd does not start again: "+n.ConfigErr.Error(), "correct "+n.ConfigAt+", then run: mknetd config check")
@@ -120,6 +124,7 @@ func checkDeferred(_ context.Context, n *Input) []Finding {
 // and so is a missing namespace with all its objects.
 func checkObjects(_ context.Context, n *Input) []Finding {
 	if n.daemonErr != nil || n.hasCause("iptables-fails") {
+		n.noteCauses("iptables-fails")
 		return nil
 	}
 	all, err := n.differences()

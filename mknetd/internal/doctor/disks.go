@@ -20,6 +20,7 @@ const defaultCacheDir = "/var/lib/cni/multikernel"
 func checkDisks(_ context.Context, n *Input) []Finding {
 	found := unwritable(delqueue.DefaultDir, "containers cannot be deleted while mknetd is away")
 	if n.daemonErr == nil {
+		n.noteCauses("store-unwritable")
 		return found
 	}
 	if fi, err := os.Lstat(n.Config.Socket); err == nil && fi.Mode().Type() != fs.ModeSocket {

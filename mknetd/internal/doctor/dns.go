@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -72,8 +73,12 @@ func (n *Input) serverAdvice(ep endpoint.Endpoint) string {
 // Other checks report a missing route or egress.
 func (n *Input) closedLink(server string) string {
 	egress, err := n.egress()
-	routes, _ := netlink.RouteGet(net.ParseIP(server))
-	if err != nil || len(routes) == 0 || routes[0].Type == unix.RTN_LOCAL {
+	routes, routeErr := netlink.RouteGet(net.ParseIP(server))
+	if len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL {
+		return ""
+	}
+	if err != nil || len(routes) == 0 {
+		n.cannotRun(fmt.Sprintf("find the route to the DNS server %s: %v", server, cmp.Or(routeErr, err)), runAllChecks)
 		return ""
 	}
 	link, err := netlink.LinkByIndex(routes[0].LinkIndex)

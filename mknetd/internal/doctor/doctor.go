@@ -33,6 +33,8 @@ type Input struct {
 	Config    config.Config // the defaults, if the file is wrong
 	ConfigErr error
 	ConfigAt  string // path of the file
+	// ConfigIsDefault is true if the file did not load, so that Config has the defaults.
+	ConfigIsDefault bool
 
 	// Folders, which tests replace.
 	CNIConfDir, Proc, Dev, Shims string
@@ -51,6 +53,10 @@ type Input struct {
 	resolverOrigin func() (resolver.Origin, error)
 	differences    func() (api.Differences, error)
 	ofHost         map[netip.Addr]bool // see asksHost
+
+	named    bool      // the user has chosen the checks
+	running  string    // the name of the current check
+	obstacle []Finding // of that check; see failIfNamed
 }
 
 // New returns an Input with the usual directories.
@@ -124,13 +130,13 @@ const checkLimit = time.Minute
 // needDaemon are the checks that see nothing without mknetd's reply.
 var needDaemon = []string{
 	"upgrade", "restart", "routes", "pods", "health", "connections", "fragments", "denials", "nftables", "flowtables",
-	"unfinished", "objects", "children", "vsock", "dns", "ipv6",
+	"unfinished", "objects", "children", "vsock", "dns", "ipv6", "neighbours",
 }
 
 // replyWait is how long doctor waits for mknetd or a shim. A busy host can delay them for seconds.
 const replyWait = 10 * time.Second
 
-// Run runs the named checks, or else all but those of onRequest.
+// Run runs the named checks, or else all but those of onRequest. A named check fails if it cannot run.
 func (n *Input) Run(ctx context.Context, only ...string) ([]Finding, error) {
 	for _, name := range only {
 		if !slices.Contains(Names(), name) {
@@ -153,9 +159,8 @@ func (n *Input) Run(ctx context.Context, only ...string) ([]Finding, error) {
 	n.resolverOrigin = sync.OnceValues(func() (resolver.Origin, error) { return resolver.OriginOf(resolver.ControlSocket(n.Config.Socket)) })
 	n.ask(ctx)
 	defer n.client.Close()
-	if n.daemonErr != nil && slices.ContainsFunc(only, func(name string) bool { return slices.Contains(needDaemon, name) }) {
-		only = append(slices.Clone(only), "daemon")
-	}
+	n.named = len(only) > 0
+	only = n.withPrerequisites(only)
 	n.ofHost = map[netip.Addr]bool{}
 	n.differences = sync.OnceValues(func() (api.Differences, error) {
 		ctx, cancel := context.WithTimeout(ctx, checkLimit)
@@ -175,15 +180,26 @@ func (n *Input) Run(ctx context.Context, only ...string) ([]Finding, error) {
 		if unprivileged && slices.Contains(needCapabilities, c.name) {
 			continue
 		}
-		checking, cancel := context.WithTimeout(ctx, checkLimit)
-		for _, f := range c.run(checking, n) {
+		for _, f := range n.runCheck(ctx, c.name, c.run) {
 			f.Check = c.name
 			f.Do = cure.InPod(f.Do)
 			found = append(found, f)
 		}
-		cancel()
 	}
 	return found, nil
+}
+
+// runCheck returns the findings of one check, or else its obstacle.
+func (n *Input) runCheck(ctx context.Context, name string, run func(context.Context, *Input) []Finding) []Finding {
+	ctx, cancel := context.WithTimeout(ctx, checkLimit)
+	defer cancel()
+	n.running = name
+	n.obstacle = nil
+	if found := run(ctx, n); len(found) > 0 {
+		return found
+	}
+	n.noteError(ctx.Err(), "run doctor again")
+	return n.obstacle
 }
 
 // ask gets data from mknetd that several checks need.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"os/exec"
 	"slices"
 
 	"mknet/mknetd/internal/kernel/firewall"
@@ -24,6 +25,9 @@ func checkDenials(ctx context.Context, n *Input) (found []Finding) {
 	if len(n.endpoints) == 0 {
 		return nil
 	}
+	if n.named {
+		n.noteUnreadableRules(ctx)
+	}
 	for _, d := range n.denials() {
 		found = append(found, Finding{
 			What: fmt.Sprintf("a rule of the host's firewall applies to %s, and has refused %s packets: -A %s %s", more(Name(d.Endpoints[0]), len(d.Endpoints)), d.Packets, d.Chain, d.Rule),
@@ -41,6 +45,16 @@ func checkDenials(ctx context.Context, n *Input) (found []Finding) {
 		})
 	}
 	return found
+}
+
+// noteUnreadableRules records a failure of iptables, because firewall.Denials takes that for an empty chain.
+func (n *Input) noteUnreadableRules(ctx context.Context) {
+	for _, f := range n.families() {
+		list := exec.CommandContext(ctx, firewall.Command(f), "-w", "-S", "FORWARD")
+		if err := list.Run(); err != nil {
+			n.cannotRun(fmt.Sprintf("%s: %v", list, err), runAllChecks)
+		}
+	}
 }
 
 // asksHost returns true if a DNS server of the endpoint is an address of the host in this family.

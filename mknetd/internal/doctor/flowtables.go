@@ -17,6 +17,7 @@ func checkFlowtables(_ context.Context, n *Input) (found []Finding) {
 	if err != nil && !lacksNFTables(err) {
 		return one("the flowtables cannot be checked: "+err.Error(), "run doctor again")
 	}
+	n.noteError(err, nfTables.fix)
 	for _, f := range all {
 		inside := slices.DeleteFunc(slices.Clone(n.endpoints), func(ep endpoint.Endpoint) bool { return !f.Has(ep.HostLink) })
 		if len(inside) == 0 {

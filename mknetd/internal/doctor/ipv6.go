@@ -33,6 +33,7 @@ func checkIPv6(ctx context.Context, n *Input) []Finding {
 	case !n.dualStack():
 		return nil
 	case !links.HasIPv6() && n.daemonErr == nil:
+		n.cannotRun("the kernel has no IPv6", runAllChecks)
 		return nil // checkHealth reports it
 	case !links.HasIPv6():
 		return one("the configuration has IPv6, but the kernel has none", "boot it without ipv6.disable=1 and with CONFIG_IPV6, or remove the IPv6 ranges from "+n.ConfigAt)
@@ -101,10 +102,14 @@ func (n *Input) oldAgents(ctx context.Context, dual []endpoint.Endpoint) []Findi
 // may be older than the endpoints' IPv6, so that no `apply` has warned.
 func (n *Input) openACLs(ctx context.Context, dual []endpoint.Endpoint) (found []Finding) {
 	documents, err := n.client.Policies(ctx, string(policy.KindNetworkACL), "")
+	if !n.hasCause("no-data-path") {
+		n.noteError(err, runAllChecks)
+	}
 	if err != nil || len(documents) == 0 { // a node without a data path has no policies
 		return nil
 	}
-	attached, _ := n.client.PoliciesByAddress(ctx)
+	attached, err := n.client.PoliciesByAddress(ctx)
+	n.noteError(err, runAllChecks)
 	for _, d := range documents {
 		objects, _ := policy.Parse([]byte(d.Manifest)) // mknetd has accepted it
 		for _, o := range objects {

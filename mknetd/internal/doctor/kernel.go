@@ -18,6 +18,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/kernel/datapath"
 	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/mknetd/internal/kernel/netns"
@@ -131,6 +132,10 @@ func checkKernel(ctx context.Context, n *Input) (found []Finding) {
 		found = one("child kernels get no network: "+err.Error(), tunFix)
 	} else {
 		tun.Close()
+	}
+	for _, f := range n.families() {
+		_, err := exec.LookPath(firewall.Command(f) + "-restore")
+		n.noteError(err, cure.GetIPTables())
 	}
 	dual := len(n.families()) > 1
 	err := netns.Scratch(func() error {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"os"
+	"os/exec"
+	"path/filepath"
 
 	"golang.org/x/sys/unix"
 )
@@ -12,16 +14,38 @@ import (
 // children by other transports.
 const multikernelDir = "/sys/fs/multikernel"
 
-func checkMultikernel(context.Context, *Input) []Finding {
+// checkMultikernel tries the transport. If the user names the check, it also looks for the parts of
+// `child run --kerf`, which a host with another runtime does not need.
+func checkMultikernel(_ context.Context, n *Input) (found []Finding) {
 	if _, err := os.Stat(multikernelDir); err != nil {
+		n.cannotRun("this kernel is not Multikernel Linux: "+err.Error(),
+			"boot a kernel with CONFIG_MULTIKERNEL; uname -r names the running one")
 		return nil
 	}
-	// Other errors prove nothing: a container may be forbidden to use vsock.
-	if err := probeMultikernel(); errors.Is(err, unix.EAFNOSUPPORT) || errors.Is(err, unix.ENOPROTOOPT) || errors.Is(err, unix.ENODEV) {
-		return one("mk-shim cannot reach child kernels, because the multikernel vsock transport is missing: "+err.Error(),
+	switch err := probeMultikernel(); {
+	case errors.Is(err, unix.EAFNOSUPPORT), errors.Is(err, unix.ENOPROTOOPT), errors.Is(err, unix.ENODEV):
+		found = one(
+			"mk-shim cannot reach child kernels, because the multikernel vsock transport is missing: "+err.Error(),
 			"modprobe mk_transport; if that fails, build the kernel with CONFIG_MULTIKERNEL_VSOCKETS")
+	case err != nil && !errors.Is(err, unix.EOPNOTSUPP):
+		n.cannotRun("try the vsock transport: "+err.Error(), "run doctor on the host: a container may forbid vsock")
 	}
-	return nil
+	if !n.named {
+		return found
+	}
+	if _, err := exec.LookPath("kerf"); err != nil {
+		found = append(found, Finding{
+			What: "child run --kerf cannot start a child: " + err.Error(),
+			Do:   "install kerf in root's PATH; docs/multikernel.md names its release for each kernel",
+		})
+	}
+	if _, err := os.Stat(filepath.Join(n.Dev, "mktty")); err != nil {
+		found = append(found, Finding{
+			What: "a child of kerf has no console, so a failed boot shows no reason: " + err.Error(),
+			Do:   "boot a kernel with CONFIG_MKTTY=y",
+		})
+	}
+	return found
 }
 
 // probeMultikernel asks the kernel to give a socket that transport. With SO_ZEROCOPY, connect

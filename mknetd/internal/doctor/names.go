@@ -21,7 +21,8 @@ import (
 
 // checkNames says nothing on a node whose policies have no domain names.
 func checkNames(ctx context.Context, n *Input) (found []Finding) {
-	users, _ := datapath.WithNames(n.Config.PinDir()) // other checks report a missing data path
+	users, err := datapath.WithNames(n.Config.PinDir())
+	n.noteMapError(err)
 	if len(users) == 0 {
 		return nil
 	}
@@ -64,7 +65,8 @@ func checkNames(ctx context.Context, n *Input) (found []Finding) {
 		}
 		found = append(found, f)
 	}
-	limited, _ := datapath.QueriesDropped(n.Config.PinDir(), resolver.RecentTime)
+	limited, err := datapath.QueriesDropped(n.Config.PinDir(), resolver.RecentTime)
+	n.noteMapError(err)
 	if limited = slices.DeleteFunc(limited, func(a netip.Addr) bool { return !slices.Contains(users, a) }); len(limited) > 0 {
 		found = append(found, Finding{
 			What: fmt.Sprintf("DNS queries beyond %d a second were dropped in the last minute: %s", n.Config.Names.Rate, n.nameAll(limited)),
@@ -78,6 +80,7 @@ func checkNames(ctx context.Context, n *Input) (found []Finding) {
 // The lookup alone proves nothing: a cidr may open the address.
 func closedNames(ctx context.Context, n *Input) []Finding {
 	if n.daemonErr != nil {
+		n.noteError(n.daemonErr, cure.For(n.daemonErr))
 		return nil
 	}
 	live := map[endpoint.Generation]bool{}
@@ -95,7 +98,8 @@ func closedNames(ctx context.Context, n *Input) []Finding {
 		return nil
 	})
 	maps.DeleteFunc(refused, func(a netip.Addr, f api.Flow) bool {
-		lacks, _ := datapath.LacksPrivate(n.Config.PinDir(), a, f.Name) // other checks report a missing data path
+		lacks, err := datapath.LacksPrivate(n.Config.PinDir(), a, f.Name)
+		n.noteMapError(err)
 		return !lacks
 	})
 	if len(refused) == 0 {

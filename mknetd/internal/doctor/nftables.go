@@ -28,7 +28,8 @@ type need struct {
 // checkNFTables names native chains that cut endpoints off. Our accept ends only the chain
 // that it is in.
 func checkNFTables(_ context.Context, n *Input) (found []Finding) {
-	named, _ := datapath.WithNames(n.Config.PinDir()) // other checks report a missing data path
+	named, err := datapath.WithNames(n.Config.PinDir())
+	n.noteMapError(err)
 	for _, need := range []need{
 		{
 			nft.Prerouting,
@@ -96,6 +97,7 @@ func (n *Input) refusals(need need, f endpoint.Family) (found []Finding) {
 	if err != nil && !lacksNFTables(err) {
 		return one("the nftables chains cannot be checked: "+err.Error(), "run doctor again")
 	}
+	n.noteError(err, nfTables.fix)
 	for _, r := range refusals {
 		first := senders[r.Packets[0]]
 		if r.Family == nft.FamilyName(f) && r.Table == "filter" && n.denied(first, f) {

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -29,6 +30,8 @@ func (n *Input) sysctl(name string) int {
 }
 
 func checkConntrack(_ context.Context, n *Input) []Finding {
+	_, err := os.ReadFile(filepath.Join(n.Proc, "sys/net/netfilter/nf_conntrack_max"))
+	n.noteError(err, module("nf_conntrack", "NF_CONNTRACK"))
 	count, limit := n.sysctl("netfilter/nf_conntrack_count"), n.sysctl("netfilter/nf_conntrack_max")
 	if limit == 0 || count*10 < limit*9 {
 		return nil
@@ -62,6 +65,9 @@ func checkFragments(_ context.Context, n *Input) []Finding {
 func (n *Input) fragmentFindings(f endpoint.Family, memory, filter string) (found []Finding) {
 	used, err := datapath.FragmentMemory(n.Config.PinDir(), f)
 	if errors.Is(err, fs.ErrNotExist) {
+		if slices.Contains(n.families(), f) {
+			n.noteMapError(err)
+		}
 		return nil // checkHealth reports a missing data path
 	}
 	if err != nil {
@@ -86,6 +92,7 @@ func checkNeighbours(_ context.Context, n *Input) (found []Finding) {
 		if err != nil && !errors.Is(err, fs.ErrNotExist) { // checkHealth reports a missing data path
 			return one(err.Error(), "run mknetd doctor as root")
 		}
+		n.noteMapError(err)
 		do := "let it send more slowly"
 		if sysctl, size := datapath.NeighbourTable(f); size > 0 && size < datapath.LargestNeighbourTable {
 			do += fmt.Sprintf(", or enlarge the table: sysctl -w %s=%d && systemctl restart mknetd", sysctl, 4*size)
@@ -129,7 +136,10 @@ func (n *Input) flavours(ctx context.Context, command string) (found []Finding) 
 			return found // no legacy tables
 		}
 	}
-	out, _ := exec.CommandContext(ctx, other+"-save").Output() // a host may have only one flavour
+	out, err := exec.CommandContext(ctx, other+"-save").Output() // a host may have only one flavour
+	if err != nil && nft {
+		n.cannotRun("the kernel has legacy tables: "+err.Error(), "install "+other+"-save, which reads them")
+	}
 	switch rules := strings.Count(string(out), "\n-A "); {
 	case strings.Contains(string(out), "\n-A MKNET-"):
 		found = append(found, Finding{
@@ -146,6 +156,7 @@ func (n *Input) flavours(ctx context.Context, command string) (found []Finding) 
 // reports them itself.
 func checkPools(_ context.Context, n *Input) (found []Finding) {
 	if n.daemonErr == nil {
+		n.noteCauses("pool-overlap", "pod-pool-overlap")
 		return nil
 	}
 	overlaps, err := links.New().Overlaps(n.Config.Ranges())

@@ -3,6 +3,7 @@ package doctor
 import (
 	"bytes"
 	"context"
+	"errors"
 	"net"
 	"os"
 	"slices"
@@ -23,7 +24,7 @@ func checkPods(ctx context.Context, n *Input) (found []Finding) {
 			continue
 		}
 		// A DEL takes the same things away, and holds the kernel's lock until the link is gone too.
-		if fault := insideFault(ep); fault != "" && fault == insideFault(ep) {
+		if fault := n.insideFault(ep); fault != "" && fault == n.insideFault(ep) {
 			if cut[fault] = append(cut[fault], ep); len(cut[fault]) == 1 {
 				faults = append(faults, fault)
 			}
@@ -39,13 +40,16 @@ func checkPods(ctx context.Context, n *Input) (found []Finding) {
 }
 
 // insideFault leaves a missing namespace or interface to checkObjects.
-func insideFault(ep endpoint.Endpoint) string {
+func (n *Input) insideFault(ep endpoint.Endpoint) string {
 	outside, err := netlink.LinkByName(ep.HostLink)
 	if err != nil {
 		return ""
 	}
 	ns, err := netns.Open(ep.Namespace.Path)
 	if err != nil {
+		if !errors.Is(err, os.ErrNotExist) && !errors.Is(err, netns.ErrNotNamespace) {
+			n.noteError(err, runAllChecks)
+		}
 		return ""
 	}
 	defer ns.Close()

@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
 	"mknet/mknetd/internal/kernel/datapath/table"
 	"mknet/mknetd/internal/kernel/nft"
 )
@@ -21,7 +23,11 @@ func checkRouted(_ context.Context, n *Input) []Finding {
 	}
 	var clients []netip.Addr
 	for _, f := range n.families() {
-		refused, _ := nft.Sources(f, table.Name) // checkObjects reports a missing table
+		refused, err := nft.Sources(f, table.Name)
+		// Without the set, no rule refuses a client. The library keeps only the text of the errno.
+		if err != nil && !strings.Contains(err.Error(), unix.ENOENT.Error()) {
+			n.noteError(err, runAllChecks)
+		}
 		clients = append(clients, refused...)
 	}
 	if len(clients) == 0 {

@@ -23,6 +23,7 @@ const neighbourWait = 4 * time.Second
 // checkRoutes finds out why endpoints are offline although the host has a default route. It sends
 // no packet.
 func checkRoutes(_ context.Context, n *Input) (found []Finding) {
+	hasRoute := false
 	for _, f := range n.families() {
 		far := anyHost4
 		if f == endpoint.IPv6 {
@@ -30,9 +31,13 @@ func checkRoutes(_ context.Context, n *Input) (found []Finding) {
 		}
 		users := slices.DeleteFunc(slices.Clone(n.endpoints), func(ep endpoint.Endpoint) bool { return ep.IP(f).IsZero() || ep.State != endpoint.Ready })
 		routes, _ := netlink.RouteGet(far) // checkIPv4 and checkIPv6 report a missing one
+		hasRoute = hasRoute || len(routes) > 0
 		if len(routes) > 0 && len(users) > 0 {
 			found = slices.Concat(found, deadUplink(routes[0], f), n.misrouted(users, f, far))
 		}
+	}
+	if !hasRoute && len(n.endpoints) > 0 {
+		n.cannotRun("the host has no default route", remedies["egress-missing"])
 	}
 	return found
 }

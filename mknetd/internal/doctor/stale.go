@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -26,12 +27,20 @@ var (
 func checkRestart(_ context.Context, n *Input) (found []Finding) {
 	const what = "%s has changed since %s has read it: %s"
 	source := restart.Source()
+	if source.Path == "" && n.daemonErr == nil {
+		n.cannotRun("the running mknetd has left no note of its configuration", cure.RestartDaemon)
+	}
+	if len(source.Text) > 0 {
+		_, err := os.ReadFile(source.Path)
+		n.noteError(err, "run doctor where it sees the configuration file of mknetd")
+	}
 	keys := slices.DeleteFunc(source.Changed(), func(key string) bool { return slices.Contains(resolverKeys, key) })
 	if len(keys) > 0 && n.daemonErr == nil {
 		found = one(fmt.Sprintf(what, source.Path, "mknetd", strings.Join(keys, ", ")),
 			"mknetd config check && "+cure.RestartDaemon)
 	}
-	origin, _ := n.resolverOrigin() // checkNames reports a missing resolver
+	origin, err := n.resolverOrigin() // checkNames reports a missing resolver
+	n.noteSilence(err)
 	keys = slices.DeleteFunc(origin.Source.Changed(), func(key string) bool {
 		return !slices.Contains(resolverKeys, key) && !slices.Contains(sharedKeys, key)
 	})
@@ -52,10 +61,13 @@ func checkReleases(ctx context.Context, n *Input) (found []Finding) {
 			found = append(found, Finding{What: fmt.Sprintf("%s has version %s, but this program has %s, so features of the newer one can fail", who, has, version.Version), Do: do})
 		}
 	}
+	n.noteSilence(n.daemonErr)
 	if n.health.Version != "" {
 		differs("the running mknetd", n.health.Version, "finish the upgrade: "+cure.RestartDaemon)
 	}
-	if origin, err := n.resolverOrigin(); err == nil {
+	origin, err := n.resolverOrigin()
+	n.noteSilence(err)
+	if err == nil {
 		differs("the running resolver", cmp.Or(origin.Version, "0.4 or earlier"), "reload the resolver: "+cure.ReloadResolver)
 	}
 	stale := func(path string, args ...string) bool {

@@ -2,7 +2,9 @@ package doctor
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"net/netip"
 	"slices"
 	"strings"
@@ -34,8 +36,11 @@ func checkUpgrade(ctx context.Context, n *Input) []Finding {
 	if slices.Contains(running.Features, records.FeatureAllowList) { // 0.5 or later has all changes below
 		return nil
 	}
-	named, _ := datapath.WithNames(n.Config.PinDir()) // 0.1 and 0.2 have no names
-	if slices.Contains(running.Features, "ipv6") {    // 0.4 or later
+	named, err := datapath.WithNames(n.Config.PinDir()) // 0.1 and 0.2 have no names
+	if errors.Is(err, fs.ErrPermission) {
+		n.noteMapError(err)
+	}
+	if slices.Contains(running.Features, "ipv6") { // 0.4 or later
 		return slices.Concat(n.ownNetworks6(named), n.unmaskedInCluster())
 	}
 	return slices.Concat(n.publicPods(named), n.changedPolicies(ctx), n.changedGuests(), n.unmaskedInCluster())

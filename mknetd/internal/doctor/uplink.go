@@ -24,6 +24,9 @@ func checkIPv4(_ context.Context, n *Input) []Finding {
 				"mknetd turns it on again. If it comes back, look for a program that sets net.ipv4.ip_forward=0")
 		}
 	}
+	if n.Config.Egress != "" { // the loop needs the endpoints
+		n.noteError(n.daemonErr, runAllChecks)
+	}
 	lacks, err := host.LacksIPv4()
 	if err != nil {
 		return one("the IPv4 routes cannot be read: "+err.Error(), "run mknetd doctor as root")
@@ -36,6 +39,7 @@ func checkIPv4(_ context.Context, n *Input) []Finding {
 	who := "endpoints"
 	switch {
 	case none != nil && none6 != nil:
+		n.cannotRun("the host has no uplink", remedies["egress-missing"])
 		return nil // checkHealth reports a host without any uplink
 	case len(single) > 0:
 		who = more(Name(single[0]), len(single))

@@ -14,13 +14,15 @@ import (
 // checkVsock names the host's vsock listeners while a child can dial them. No policy sees such connections.
 func checkVsock(ctx context.Context, n *Input) []Finding {
 	shares := make([]bool, len(n.endpoints))
+	errs := make([]error, len(n.endpoints))
 	var asking sync.WaitGroup
 	for i, ep := range n.endpoints { // all at once, so that hanging shims share one wait
-		asking.Go(func() { shares[i] = n.sharesVsock(ctx, ep) })
+		asking.Go(func() { shares[i], errs[i] = n.sharesVsock(ctx, ep) })
 	}
 	asking.Wait()
 	var children []endpoint.Endpoint
 	for i, ep := range n.endpoints {
+		n.noteError(errs[i], runAllChecks)
 		if shares[i] {
 			children = append(children, ep)
 		}
@@ -28,7 +30,10 @@ func checkVsock(ctx context.Context, n *Input) []Finding {
 	if len(children) == 0 {
 		return nil
 	}
-	listeners, _ := n.vsockListeners() // a kernel without vsock_diag is no fault, and child run warns there
+	listeners, err := n.vsockListeners() // a kernel without vsock_diag is no fault, and child run warns there
+	if err != nil {
+		n.cannotRun("vsock listeners: "+err.Error(), module("vsock_diag", "VSOCKETS_DIAG"))
+	}
 	if len(listeners) == 0 {
 		return nil
 	}
@@ -40,16 +45,21 @@ func checkVsock(ctx context.Context, n *Input) []Finding {
 }
 
 // sharesVsock reports whether the endpoint's shim dials its child on the host's vsock.
-func (n *Input) sharesVsock(ctx context.Context, ep endpoint.Endpoint) bool {
-	agent := n.askShim(ctx, ep, replyWait).agent
-	if !strings.HasPrefix(agent, "vsock:") {
-		return false
+func (n *Input) sharesVsock(ctx context.Context, ep endpoint.Endpoint) (bool, error) {
+	shim := n.askShim(ctx, ep, replyWait)
+	if shim.State == "hangs" || shim.State == "alive" {
+		return false, fmt.Errorf("the shim of %s does not tell its transport", Name(ep))
+	}
+	if !strings.HasPrefix(shim.agent, "vsock:") {
+		return false, nil
 	}
 	ns, err := netns.Open(fmt.Sprintf("%s/%d/ns/net", n.Proc, ep.Binding.Shim.PID))
-	if err != nil {
-		// After other errors, such as a lack of rights, the namespace may be private.
-		return errors.Is(err, netns.ErrHostNamespace)
+	if errors.Is(err, netns.ErrHostNamespace) {
+		return true, nil
+	}
+	if err != nil { // the namespace may be private
+		return false, err
 	}
 	defer ns.Close()
-	return !ns.HasPrivateVsock()
+	return !ns.HasPrivateVsock(), nil
 }

@@ -24,6 +24,9 @@ func TestDoctorInBothFamilies(t *testing.T) {
 	inside := netlab.New(t)
 	web, db := n.AddPod(t, "web", inside), n.AddPod(t, "db", netlab.New(t))
 	n.DoctorSilent(t)
+	// These checks also fail if they cannot read their input.
+	wantFinding(t, n,
+		"releases,restart,conntrack,fragments,neighbours,denials,nftables,flowtables,routed,routes,pods,names")
 	netlab.EachFamily(t, func(t *testing.T, f netlab.Family) {
 		iptables, ip := f.Pick("iptables", "ip6tables"), f.Pick("ip", "ip6")
 		with := func(make, undo string, check func()) {

@@ -16,29 +16,43 @@ import (
 
 func TestDoctorNamesMissingTransport(t *testing.T) {
 	suite.Root(t)
-	netlab.Must(t, unix.Mount("tmpfs", "/sys/fs", "tmpfs", 0, "")) // of the private host
-	t.Cleanup(func() { netlab.Must(t, unix.Unmount("/sys/fs", 0)) })
+	daemon := netlab.Program(t, "mknetd")
+	for _, dir := range []string{"/sys/fs", "/dev"} { // of the private host
+		netlab.Must(t, unix.Mount("tmpfs", dir, "tmpfs", 0, ""))
+		t.Cleanup(func() { netlab.Must(t, unix.Unmount(dir, unix.MNT_DETACH)) })
+	}
+	netlab.Must(t, unix.Mknod(os.DevNull, unix.S_IFCHR|0o666, int(unix.Mkdev(1, 3))))
+	path := t.TempDir()
+	const modprobe = "modprobe mk_transport"
 	for _, tt := range []struct {
-		name                       string
-		version                    model.Version
-		multikernel, module, named bool
+		name     string
+		version  model.Version
+		module   bool
+		create   string // stays for the next rows
+		findings int
+		want     string
 	}{
-		{"ordinary host", model.Mainline, false, false, false},
-		{"no socket option", model.Mainline, true, false, true},
-		{"no module", model.MK2, true, false, true},
-		{"healthy", model.MK2, true, true, false},
+		{"ordinary host", model.Mainline, false, "", 1, "is not Multikernel Linux"},
+		{"no kerf", model.MK2, true, "/sys/fs/multikernel", 2, "install kerf"},
+		{"no console", model.MK2, true, path + "/kerf", 1, "CONFIG_MKTTY"},
+		{"no socket option", model.Mainline, false, "/dev/mktty", 1, modprobe},
+		{"no module", model.MK2, false, "", 1, modprobe},
+		{"healthy", model.MK2, true, "", 0, "nothing is wrong"},
 	} {
-		if tt.multikernel {
-			netlab.Must(t, os.MkdirAll("/sys/fs/multikernel", 0o755))
+		if tt.create != "" {
+			netlab.Must(t, os.WriteFile(tt.create, nil, 0o755))
 		}
 		host := model.New(t, tt.version).Boot(0)
 		host.SetModule(tt.module)
 		var out strings.Builder
-		cmd := exec.Command(netlab.Program(t, "mknetd"), "doctor", "--check", "multikernel")
+		cmd := exec.Command(daemon, "doctor", "--check", "multikernel")
+		cmd.Env = append(os.Environ(), "PATH="+path)
 		cmd.Stdout = &out
 		p, err := host.Start("", cmd)
 		netlab.Must(t, err)
-		if err := p.Wait(); (err != nil) != tt.named || strings.Contains(out.String(), "modprobe mk_transport") != tt.named {
+		err = p.Wait()
+		findings := strings.Count(out.String(), "\n  -> ")
+		if (err != nil) != (tt.findings > 0) || findings != tt.findings || !strings.Contains(out.String(), tt.want) {
 			t.Errorf("%s: doctor says %q, %v", tt.name, out.String(), err)
 		}
 		if host.Counts().Dials > 0 {
