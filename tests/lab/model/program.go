@@ -6,13 +6,12 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"mknet/tests/lab/process"
 )
 
 // program translates the system calls of one process into calls of sockets.
 type program struct {
-	*process.Process
+	pid                  int
+	isInit               bool // the kernel stops with it
 	k                    *Kernel
 	notifications, pidfd int
 	now                  notification
@@ -149,6 +148,9 @@ func (p *program) close(fd uintptr) error {
 }
 
 func (p *program) exit() {
+	if p.isInit {
+		p.k.Stop()
+	}
 	defer p.k.lock()()
 	for fd := range p.sockets {
 		_ = p.close(fd)
@@ -161,7 +163,7 @@ func (p *program) copy(transfer func(int, []unix.Iovec, []unix.RemoteIovec, uint
 	if len(b) == 0 {
 		return nil
 	}
-	_, err := transfer(p.Cmd.Process.Pid, []unix.Iovec{{Base: &b[0], Len: uint64(len(b))}}, []unix.RemoteIovec{{Base: at, Len: len(b)}}, 0)
+	_, err := transfer(p.pid, []unix.Iovec{{Base: &b[0], Len: uint64(len(b))}}, []unix.RemoteIovec{{Base: at, Len: len(b)}}, 0)
 	return err
 }
 

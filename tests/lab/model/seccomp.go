@@ -2,16 +2,10 @@ package model
 
 import (
 	"errors"
-	"fmt"
-	"os/exec"
-	"runtime"
-	"syscall"
 	"unsafe"
 
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
-
-	"mknet/tests/lab/process"
 )
 
 // firstFD is the lowest descriptor of a modelled socket. The filter knows them by that, so
@@ -21,53 +15,23 @@ const firstFD = 512
 // Structures of seccomp_unotify(2).
 type (
 	notification struct {
-		id      uint64
-		_, _    uint32 // thread, flags
-		call, _ uint32 // architecture
-		_       uint64 // instruction pointer
-		args    [6]uintptr
+		id        uint64
+		thread, _ uint32 // flags
+		call, _   uint32 // architecture
+		_         uint64 // instruction pointer
+		args      [6]uintptr
 	}
 	response struct {
 		id    uint64
 		value int64
-		errno int32  // negative
-		_     uint32 // flags
+		errno int32 // negative
+		flags uint32
 	}
 	addFD struct {
 		id                           uint64
 		flags, ours, theirs, fdFlags uint32
 	}
 )
-
-// Start is like process.Start, for a program that runs in this kernel. Its sockets close when
-// it ends. It needs Linux 5.19. A seccomp filter of the program itself still applies.
-func (k *Kernel) Start(log string, cmd *exec.Cmd) (*process.Process, error) {
-	p := &program{k: k, sockets: map[uintptr]descriptor{}}
-	started := make(chan error)
-	go func() {
-		// The program inherits this thread's filter, so Go must not use the thread again.
-		// It must not end either: that kills every program that it has ever started.
-		runtime.LockOSThread()
-		started <- p.start(log, cmd)
-		select {}
-	}()
-	if err := <-started; err != nil {
-		return nil, err
-	}
-	go p.serve()
-	return p.Process, nil
-}
-
-func (p *program) start(log string, cmd *exec.Cmd) (err error) {
-	if p.notifications, err = installFilter(); err != nil {
-		return fmt.Errorf("install the model's seccomp filter: %w", err)
-	}
-	cmd.SysProcAttr = &syscall.SysProcAttr{PidFD: &p.pidfd}
-	if p.Process, err = process.Start(log, cmd); err != nil {
-		return errors.Join(err, unix.Close(p.notifications))
-	}
-	return nil
-}
 
 // installFilter passes the modelled calls of this thread to the descriptor that it returns.
 func installFilter() (int, error) {
@@ -117,13 +81,25 @@ func (p *program) serve() {
 		if fds[0].Revents&unix.POLLIN == 0 || ioctl(p.notifications, unix.SECCOMP_IOCTL_NOTIF_RECV, &p.now) != nil {
 			continue
 		}
-		value, err := p.answer()
-		reply := response{id: p.now.id, value: int64(value)}
-		if errno, ok := errors.AsType[unix.Errno](err); ok {
-			reply.value, reply.errno = 0, -int32(errno)
-		}
+		reply := p.reply()
 		_ = ioctl(p.notifications, unix.SECCOMP_IOCTL_NOTIF_SEND, &reply)
 	}
+}
+
+// reply answers the current call. The program's descendants inherit its filter, but get no vsock.
+func (p *program) reply() response {
+	isDescendant := unix.Tgkill(p.pid, int(p.now.thread), 0) != nil
+	switch {
+	case isDescendant && p.now.call == unix.SYS_SOCKET:
+		return response{id: p.now.id, errno: -int32(unix.EAFNOSUPPORT)}
+	case isDescendant:
+		return response{id: p.now.id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
+	}
+	value, err := p.answer()
+	if errno, ok := errors.AsType[unix.Errno](err); ok {
+		return response{id: p.now.id, errno: -int32(errno)}
+	}
+	return response{id: p.now.id, value: int64(value)}
 }
 
 // give makes our descriptor the program's descriptor theirs. It replaces an open one.

@@ -1,145 +1,126 @@
 package child
 
 import (
-	"os"
-	"os/exec"
 	"regexp"
-	"strings"
 	"syscall"
 	"testing"
 
+	"mknet/tests/lab/model"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 )
 
-// newInstance prepares a host on which `kerf create web` has made the instance 5.
-func newInstance(t *testing.T, n *node.Node, env ...string) *vm {
-	v := newVM(t, n, "web")
-	netlab.Shell(t, `cd "$0"
-		mkdir -p bin sysfs/multikernel/instances/web
-		echo 5 >sysfs/multikernel/instances/web/id
-		echo ready >sysfs/multikernel/instances/web/status
-		touch bin/mknetd
-		ln -s "$1" bin/kerf
-		ln -s "$2" bin/mk-shim`, v.dir, script(t, "kerf.sh"), script(t, "mk-shim.sh"))
-	v.env = append(v.env, "PATH="+v.dir+"/bin:"+os.Getenv("PATH"), "SHIM="+n.Shim, "START=start")
-	v.env = append(v.env, env...)
-	return v
-}
-
-const statusFile = "sysfs/multikernel/instances/web/status"
-
-// kerf starts `child run --kerf` with these options of kerf load.
-func (v *vm) kerf(load ...string) *vm {
-	return v.onMultikernel(`mknetd "$@"`, append(v.arguments("--kerf", "--"), load...)...)
-}
-
-// onMultikernel runs a line with the instance's /sys/fs, and a mknetd beside the stand-in for mk-shim.
-// It hides the machine's own vsock, so that child run does not ask for its listeners.
-func (v *vm) onMultikernel(line string, args ...string) *vm {
-	const enter = `mount -n --bind "$VM/sysfs" /sys/fs && mount -n -t tmpfs none /sys/class/misc &&
-		mount -n --bind "$0" "$VM/bin/mknetd" && exec `
-	args = append([]string{"--mount", "sh", "-c", enter + line, v.node.Daemon}, args...)
-	return v.startCommand(exec.Command("unshare", args...))
-}
-
-func (v *vm) wantKerf(calls ...string) {
-	v.t.Helper()
-	if got, want := strings.TrimSpace(v.read("kerf.log")), strings.Join(calls, "\n"); got != want {
-		v.t.Errorf("kerf has done:\n%s\nwant:\n%s", got, want)
-	}
-	if status := v.read(statusFile); status != "ready\n" {
-		v.t.Errorf("the instance is %s", status)
-	}
-	if left := v.node.List(v.t); len(left) > 0 {
-		v.t.Errorf("%d endpoints are left", len(left))
-	}
-}
-
 func TestKerf(t *testing.T) {
-	n := node.New(t)
-	kernel := "--kernel=" + netlab.WriteFile(t, "vmlinuz")
+	h := newKerfHost(t, node.New(t), model.MK5)
 
-	t.Run("the manual's commands", func(t *testing.T) {
-		page, err := os.ReadFile("../../../docs/multikernel.md")
-		netlab.Must(t, err)
-		lines := regexp.MustCompile(`(?m)^mknetd child run (.* --kerf .*)$`).FindAllStringSubmatch(string(page), -1)
-		loads := []string{"load --initrd=child.cpio", "load --initrd=child.cpio --image=nginx:latest"}
-		if len(lines) != len(loads) {
-			t.Fatalf("the page has %d commands, want %d", len(lines), len(loads))
+	t.Run("each job has a boot of its own", func(t *testing.T) {
+		const script = "busybox cat /proc/sys/kernel/random/boot_id; exit 4"
+		first := h.create(t).job(script)
+		first.ends(4)
+		second := first.next().job(script)
+		second.ends(4)
+		if id := first.read("stdout"); id == second.read("stdout") {
+			t.Errorf("both boots have the ID %q", id)
 		}
-		for i, line := range lines {
-			v := newInstance(t, n)
-			netlab.Shell(t, `touch "$0/vmlinuz-$(uname -r)"`, v.dir)
-			v.onMultikernel("mknetd child run --config " + n.Config + " " + strings.ReplaceAll(line[1], "/boot", v.dir))
-			v.awaitPing(v.awaitOnline())
-			netlab.Must(t, syscall.Kill(-v.Cmd.Process.Pid, syscall.SIGINT))
-			v.ends(130)
-			v.wantKerf(loads[i], "start", "kill", "unload")
-		}
+		second.left("ready", "load", "start", "unload", "load", "start", "unload")
 	})
-	t.Run("a command ends", func(t *testing.T) {
-		v := newInstance(t, n, "ENTRYPOINT=exit 4").kerf(kernel, "--initrd=child.cpio")
-		v.ends(4, "is online")
-		v.wantKerf("load --initrd=child.cpio", "start", "unload")
-	})
-	t.Run("an image, the user's command line and SIGKILL", func(t *testing.T) {
-		v := newInstance(t, n).kerf(kernel, "--initrd", "child.cpio", "--image=nginx:latest", "-c", "quiet -- one")
-		v.awaitPing(v.awaitOnline())
-		want := `^mknet.sandbox=web mknet.generation=\w+ mknet.token=[0-9a-f]{64} ` +
-			`mknet.listen=vsock://any:1022\?transport=multikernel quiet -- one\n$`
-		if cmdline := v.read("loaded"); !regexp.MustCompile(want).MatchString(cmdline) {
+	t.Run("the user's command line and SIGKILL", func(t *testing.T) {
+		r := h.create(t).idle("-c", "console=mktty0 quiet -- busybox sleep 600").online()
+		want := `^mknet.sandbox=web\d mknet.generation=\w+ mknet.token=[0-9a-f]{64} ` +
+			`mknet.listen=vsock://any:1022\?transport=multikernel console=mktty0 quiet -- busybox sleep 600$`
+		if cmdline := r.instance.Cmdline(); !regexp.MustCompile(want).MatchString(cmdline) {
 			t.Errorf("the command line is %q", cmdline)
 		}
-		parent := supervisor(t, v)
-		netlab.Must(t, syscall.Kill(-v.Cmd.Process.Pid, syscall.SIGKILL))
+		parent := supervisor(t, r.vm)
+		netlab.Must(t, syscall.Kill(-r.Cmd.Process.Pid, syscall.SIGKILL))
 		awaitEnd(t, "the supervisor", parent)
-		v.wantKerf("load --initrd=child.cpio --image=nginx:latest", "start", "kill", "unload")
+		r.left("ready", "load", "start", "kill", "unload")
 	})
-	t.Run("kerf 0.3, a child that does not halt, and Ctrl-C", func(t *testing.T) {
-		v := newInstance(t, n, "START=exec", "BROKEN=kill").kerf(kernel)
-		v.awaitOnline()
-		netlab.Must(t, syscall.Kill(-v.Cmd.Process.Pid, syscall.SIGINT))
-		v.ends(130)
-		v.wantKerf("load", "exec", "kill --force", "unload")
+	t.Run("a paused shim, a killed shim and a crash", func(t *testing.T) {
+		r := h.create(t).idle().online()
+		for _, signal := range []syscall.Signal{syscall.SIGCONT, syscall.SIGKILL} {
+			netlab.Must(t, syscall.Kill(r.instance.ShimPID(), syscall.SIGSTOP))
+			netlab.Must(t, syscall.Kill(r.instance.ShimPID(), signal))
+			r.online()
+		}
+		r.instance.Halt()
+		r.ends(122, "gets a new mk-shim", "the instance has halted")
+		r.left("ready", "load", "start", "unload")
 	})
-	t.Run("the child halts", func(t *testing.T) {
-		v := newInstance(t, n).kerf(kernel)
-		v.awaitOnline()
-		netlab.Must(t, syscall.Kill(v.pid("agent.pid"), syscall.SIGKILL))
-		v.ends(122, "the instance has halted")
-		v.wantKerf("load", "start", "unload")
+	t.Run("a reboot halts", func(t *testing.T) {
+		r := h.create(t).job("busybox reboot -nf")
+		r.ends(122, "the instance has halted")
+		r.left("ready", "load", "start", "unload")
+	})
+	t.Run("a failed instance is no success", func(t *testing.T) {
+		r := h.create(t).idle().online()
+		r.instance.SetStatus("failed")
+		r.instance.Halt()
+		r.ends(125, "the instance "+r.name+` is "failed"`)
+	})
+	t.Run("an instance that is starting has not halted", func(t *testing.T) {
+		r := h.create(t).idle().online()
+		r.instance.SetStatus("starting")
+		r.Signal(syscall.SIGTERM)
+		awaitEnd(t, "the shim", r.instance.ShimPID())
+		r.instance.SetStatus("active")
+		r.ends(143)
+		r.left("ready", "load", "start", "kill", "unload")
 	})
 	t.Run("start fails", func(t *testing.T) {
-		v := newInstance(t, n, "BROKEN=start").kerf(kernel)
-		v.ends(125, "kerf start has ended with status 2")
-		v.wantKerf("load", "unload")
+		r := h.create(t)
+		r.instance.Fail("start", syscall.EINVAL)
+		r.idle().ends(125, "[Errno 22]", "kerf start has ended with status 1")
+		r.left("ready", "load", "unload")
 	})
 	t.Run("load fails", func(t *testing.T) {
-		v := newInstance(t, n).kerf("--kernel=/no/such")
-		v.ends(125, "the kernel does not exist")
-		v.wantKerf()
-		if strings.Contains(v.read("stderr"), "mknet.token") {
-			t.Error("the message has the token")
+		r := h.create(t).idle("--kernel=/no/such")
+		r.ends(125, "'/no/such' does not exist")
+		r.left("ready")
+		r.lacks("mknet.token")
+	})
+}
+
+func TestKerfOfOlderReleases(t *testing.T) {
+	n := node.New(t)
+	for _, version := range []model.Version{model.MK2, model.MK3, model.MK4} {
+		t.Run(version.Name, func(t *testing.T) {
+			r := newKerfHost(t, n, version).create(t)
+			r.instance.Fail("kill", syscall.ETIMEDOUT)
+			r.idle().online().interrupt()
+			r.left("ready", "load", "start", "kill --force", "unload")
+		})
+	}
+}
+
+func TestKerfIsChecked(t *testing.T) {
+	h := newKerfHost(t, node.New(t), model.MK5)
+
+	t.Run("bad input", func(t *testing.T) {
+		r := h.create(t)
+		r.with("--").ends(125, "give the arguments of kerf load")
+		r.next().with("--", "kerf", "load").ends(125, "only the options of kerf load")
+		r.next().idle("-c", "quiet -- {cmdline}").ends(125, "stands behind --")
+		r.left("ready")
+		other := r.next()
+		other.name = "other"
+		other.idle().ends(125, "kerf create other")
+		for status, verb := range map[string]string{"active": "kill", "starting": "kill", "loaded": "unload"} {
+			r.instance.SetStatus(status)
+			r.next().idle().ends(125, "kerf "+verb+" "+r.name)
+			r.left(status)
 		}
 	})
-	t.Run("bad input", func(t *testing.T) {
-		newInstance(t, n).kerf().ends(125, "give the arguments of kerf load")
-		newInstance(t, n).kerf("kerf", "load", kernel).ends(125, "only the options of kerf load")
-		other := newInstance(t, n)
-		other.name = "other"
-		other.kerf(kernel).ends(125, "kerf create other")
-		for status, words := range map[string]string{
-			"active":   "kerf kill web",
-			"starting": "kerf kill web",
-			"loaded":   "kerf unload web",
-		} {
-			v := newInstance(t, n)
-			netlab.Must(t, os.WriteFile(v.dir+"/"+statusFile, []byte(status), 0o644))
-			v.kerf(kernel).ends(125, words)
-			if v.read("kerf.log") != "" {
-				t.Errorf("kerf has touched an instance that is %s", status)
-			}
-		}
+	t.Run("-v hides the token, and no NIC gives no warning", func(t *testing.T) {
+		r := h.create(t).job("exit 4", "-v")
+		r.ends(4, "Command line: ", "mknet.token=HIDDEN ")
+		r.lacks("second network")
+	})
+	t.Run("the link of a virtio NIC", func(t *testing.T) {
+		r := h.create(t)
+		link := "mk-" + r.name + "-0"
+		netlab.Run(t, "ip", "link", "add", link, "type", "veth", "peer", "name", "child-end")
+		defer netlab.Run(t, "ip", "link", "del", link)
+		r.job("exit 4").ends(4, link+" gives the child a second network")
 	})
 }

@@ -2,9 +2,7 @@ package child
 
 import (
 	"os"
-	"regexp"
 	"strings"
-	"syscall"
 	"testing"
 
 	"mknet/tests/lab/netlab"
@@ -63,38 +61,5 @@ func testLaunchersAreChecked(t *testing.T, n *node.Node) {
 	t.Run("hybrid vsock needs its path", func(t *testing.T) {
 		v := newVM(t, n, "web")
 		v.start("--", v.standIn("firecracker"), "--config-file", "{file:"+nic+"}").ends(125, "--agent hvsock:///")
-	})
-}
-
-func TestKerfIsChecked(t *testing.T) {
-	n := node.New(t)
-	kernel := "--kernel=" + netlab.WriteFile(t, "vmlinuz")
-
-	t.Run("a refused command line", func(t *testing.T) {
-		v := newInstance(t, n).kerf(kernel, "-c", "quiet -- {cmdline}")
-		v.ends(125, "stands behind --")
-		v.wantKerf()
-	})
-	t.Run("-v hides the token, and no NIC gives no warning", func(t *testing.T) {
-		v := newInstance(t, n, "ENTRYPOINT=exit 4").kerf("-v", kernel)
-		v.ends(4, "Command line: mknet.sandbox=web")
-		token := regexp.MustCompile(`[0-9a-f]{64}`).FindString(v.read("loaded"))
-		if said := v.read("stderr"); strings.Contains(said, token) || strings.Contains(said, "second network") {
-			t.Errorf("with the token %q, child run says:\n%s", token, said)
-		}
-	})
-	t.Run("the link of a virtio NIC", func(t *testing.T) {
-		netlab.Run(t, "ip", "link", "add", "mk-web-0", "type", "veth", "peer", "name", "child-end")
-		defer netlab.Run(t, "ip", "link", "del", "mk-web-0")
-		newInstance(t, n, "ENTRYPOINT=exit 4").kerf(kernel).ends(4, "mk-web-0 gives the child a second network")
-	})
-	t.Run("an instance that is starting has not halted", func(t *testing.T) {
-		v := newInstance(t, n, "STARTING=1").kerf(kernel)
-		v.awaitPing(v.awaitOnline())
-		v.Signal(syscall.SIGTERM)
-		awaitEnd(t, "the shim", v.pid("shim.pid"))
-		netlab.Must(t, os.WriteFile(v.dir+"/started", nil, 0o600))
-		v.ends(143)
-		v.wantKerf("load", "start", "kill", "unload")
 	})
 }

@@ -1,5 +1,5 @@
-// Package child tests `mknetd child run` with the real programs. Scripts in testdata play the
-// launcher and kerf, and a network namespace plays the kernel. tests/real/twokernel boots real ones.
+// Package child tests `mknetd child run` with the real programs. A script in testdata plays the launcher,
+// tests/lab/kerf plays kerf, and namespaces play the kernel. tests/real/twokernel boots real ones.
 package child
 
 import (
@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"mknet/spec/endpoint"
+	"mknet/tests/lab/kerf"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/process"
@@ -20,6 +21,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	kerf.Play()
 	if len(os.Args) > 1 && os.Args[1] == "--config-file" {
 		playFirecracker(os.Args[2])
 	}
@@ -77,7 +79,7 @@ func (v *vm) startCommand(cmd *exec.Cmd) *vm {
 	netlab.Must(v.t, err)
 	defer out.Close()
 	cmd.Stdout = out
-	cmd.Env = append(os.Environ(), v.env...)
+	cmd.Env = append(cmd.Environ(), v.env...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	p, err := process.Start(v.dir+"/stderr", cmd)
 	netlab.Must(v.t, err)

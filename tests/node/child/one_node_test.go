@@ -18,6 +18,5 @@ func TestOnOneNode(t *testing.T) {
 		testHangingChildIsReported,
 		testChildHasThePortsOfRun,
 		testJobsOfTheCallerRunOn,
-		testFailedInstanceIsNoSuccess,
 	)
 }

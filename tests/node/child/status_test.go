@@ -1,7 +1,6 @@
 package child
 
 import (
-	"os"
 	"os/exec"
 	"strconv"
 	"strings"
@@ -58,15 +57,4 @@ func testJobsOfTheCallerRunOn(t *testing.T, n *node.Node) {
 		}
 		n.WaitGone(t, ep)
 	})
-}
-
-func testFailedInstanceIsNoSuccess(t *testing.T, n *node.Node) {
-	v := newInstance(t, n).kerf("--kernel=" + netlab.WriteFile(t, "vmlinuz"))
-	v.awaitOnline()
-	instance, err := syscall.Getpgid(v.pid("agent.pid")) // kerf.sh gives it a group of its own
-	netlab.Must(t, err)
-	netlab.Must(t, os.WriteFile(v.dir+"/failed", []byte("failed\n"), 0o644))
-	netlab.Must(t, os.Rename(v.dir+"/failed", v.dir+"/"+statusFile))
-	netlab.Must(t, syscall.Kill(-instance, syscall.SIGKILL))
-	v.ends(125, `the instance web is "failed"`)
 }

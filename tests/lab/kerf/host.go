@@ -1,0 +1,164 @@
+// Package kerf turns netlab's private host into a host of Multikernel Linux, for mknet's unchanged programs.
+// It plays kerf (verbs.go), the kernel's instances (instance.go) and /dev/mktty (mktty.go). A child is the user's
+// initramfs in namespaces of its own (boot.go). Its agent and its shim run on package model.
+//
+//	func TestMain(m *testing.M) { kerf.Play(); netlab.Main(m) }
+//
+//	h := kerf.New(t, node.New(t), model.MK5)
+//	web := h.Create("web")
+//	h.Command("child", "run", "web", "--kerf", "--", "--kernel="+h.Kernel, "--initrd="+h.Initrd)
+//
+// mknetd itself is not on the model, so run no command of it that opens AF_VSOCK.
+// tests/slow/multikernel/README.md names the source of each trait.
+package kerf
+
+import (
+	"os"
+	"os/exec"
+	"sync"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/tests/lab/model"
+	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
+)
+
+// Dir is the working directory of all commands. Dir/images/NAME is the root of the image NAME.
+const Dir = "/run/kerf-lab"
+
+const binDir = Dir + "/bin"
+
+// Host is a host of Multikernel Linux. A private host can be only one at a time.
+type Host struct {
+	Kernel string        // a file for --kernel
+	Initrd string        // an initramfs with busybox and sh, and without a command
+	Model  *model.Kernel // the host's end of the transport
+
+	t       *testing.T
+	version model.Version
+	machine *model.Machine
+	console *mktty
+	kexec   sync.Mutex // the kernel's one lock for load, start and unload
+
+	mu        sync.Mutex // guards also the fields of all instances
+	instances []*Instance
+}
+
+// hostScript makes the host's files. mknetd prefers the mk-shim beside itself, and `child initrd` finds the modules
+// of a release also in the working directory. Without /sys/class/misc, mknetd does not look at the machine's vsock.
+const hostScript = `set -e
+cd "$0"
+release=$(uname -r)
+mkdir -p bin real root images "$release" dev/pts dev/shm fs/bpf fs/cgroup fs/multikernel/instances
+echo kernel >"vmlinuz-$release"
+ln -s "vmlinuz-$release" vmlinuz
+printf '%s.ko\n' tun mk_transport >"$release/modules.builtin"
+ln -s "$1" bin/kerf
+ln -s "$1" bin/mk-shim
+touch bin/mknetd dev/mktty
+mount -n --bind "$2" bin/mknetd
+ln -s "$3" real/
+ln -s "$4" "$5" bin/
+find /dev -maxdepth 1 -regextype egrep -regex '/dev/(null|zero|full|u?random|tty|ptmx|kmsg|fuse|fd|std.*|net)' \
+	-exec cp -a -t dev {} +
+for kept in /dev/pts /dev/shm /sys/fs/bpf /sys/fs/cgroup; do mount -n --rbind $kept ".${kept#/sys}"; done
+mount -n --rbind dev /dev
+mount -n --rbind fs /sys/fs
+mount -n -t tmpfs none /sys/class/misc
+busybox=$(command -v busybox)
+bin/mknetd child initrd --add "$busybox=/bin/busybox" --add "$busybox=/bin/sh" >any.cpio`
+
+// New makes a host with this kernel and its release of kerf, until the end of the test.
+func New(t *testing.T, n *node.Node, version model.Version) *Host {
+	t.Helper()
+	suite.Root(t)
+	suite.Needs(t, "busybox")
+	self, err := os.Executable()
+	netlab.Must(t, err)
+	h := &Host{
+		Kernel:  Dir + "/vmlinuz",
+		Initrd:  Dir + "/any.cpio",
+		t:       t,
+		version: version,
+		machine: model.New(t, version),
+	}
+	h.Model = h.machine.Boot(0)
+
+	netlab.Must(t, os.Mkdir(Dir, 0o755))
+	netlab.Must(t, unix.Mount("tmpfs", Dir, "tmpfs", 0, "mode=755"))
+	t.Cleanup(func() {
+		netlab.Must(t, unix.Unmount(Dir, unix.MNT_DETACH))
+		netlab.Must(t, os.Remove(Dir))
+	})
+	netlab.Shell(t, hostScript, Dir, self, n.Daemon, n.Shim, n.Agent, n.Programs.CNI)
+	t.Cleanup(func() {
+		for _, dir := range []string{"/dev", "/sys/fs", "/sys/class/misc"} {
+			netlab.Must(t, unix.Unmount(dir, unix.MNT_DETACH))
+		}
+	})
+	h.console = mountMktty(t, func(id int) bool { return h.byID(id) != nil })
+	t.Cleanup(func() {
+		for _, i := range h.all() {
+			i.Halt()
+		}
+	})
+	h.serve()
+	return h
+}
+
+// Command prepares mknetd with these arguments.
+func (h *Host) Command(args ...string) *exec.Cmd { return command(binDir+"/mknetd", args...) }
+
+// Shell prepares a script that finds kerf and mknet's programs in its PATH.
+func (h *Host) Shell(script string) *exec.Cmd { return command("sh", "-ec", script) }
+
+func command(path string, args ...string) *exec.Cmd {
+	cmd := exec.Command(path, args...)
+	cmd.Dir = Dir
+	cmd.Env = append(cmd.Environ(), "PATH="+binDir+":"+os.Getenv("PATH"))
+	return cmd
+}
+
+// RemoveMktty makes the kernel one without that driver.
+func (h *Host) RemoveMktty() {
+	netlab.Must(h.t, unix.Unmount(mkttyPath, unix.MNT_DETACH))
+	netlab.Must(h.t, os.Remove(mkttyPath))
+}
+
+func (h *Host) lock() (unlock func()) {
+	h.mu.Lock()
+	return h.mu.Unlock
+}
+
+func (h *Host) all() []*Instance {
+	defer h.lock()()
+	return h.instances
+}
+
+// Instance returns the instance with this name, or nil.
+func (h *Host) Instance(name string) *Instance {
+	for _, i := range h.all() {
+		if i.Name == name {
+			return i
+		}
+	}
+	return nil
+}
+
+func (h *Host) byID(id int) *Instance {
+	all := h.all()
+	if id < 1 || id > len(all) {
+		return nil
+	}
+	return all[id-1]
+}
+
+// check reports a failure of the stand-in itself, from any goroutine.
+func (h *Host) check(err error) {
+	if err != nil {
+		h.t.Errorf("the stand-in for kerf: %v", err)
+	}
+}

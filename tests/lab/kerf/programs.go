@@ -1,0 +1,113 @@
+package kerf
+
+import (
+	"fmt"
+	"net"
+	"net/rpc"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"sync"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/tests/lab/model"
+	"mknet/tests/lab/netlab"
+)
+
+// socket leads from the programs kerf and mk-shim to the test's process, which has all state.
+const socket = Dir + "/socket"
+
+// Request is a start of kerf or of mk-shim.
+type Request struct {
+	Args []string
+	Dir  string
+	Shim model.Filtered
+}
+
+// Reply is the result of kerf.
+type Reply struct {
+	Stdout, Stderr string
+	Status         int
+}
+
+// Play becomes kerf or mk-shim if the test binary was started by that name, and returns otherwise.
+// Call it first in TestMain.
+func Play() {
+	play := map[string]func(*rpc.Client) error{"kerf": playKerf, "mk-shim": playShim}[filepath.Base(os.Args[0])]
+	if play == nil {
+		return
+	}
+	host, err := rpc.Dial("unix", socket)
+	if err == nil {
+		err = play(host)
+	}
+	fmt.Fprintln(os.Stderr, "the stand-in for kerf:", err)
+	os.Exit(1)
+}
+
+func playKerf(host *rpc.Client) error {
+	dir, err := os.Getwd()
+	if err != nil {
+		return err
+	}
+	signal.Ignore(unix.SIGTERM, unix.SIGINT) // the real system call finishes first, too
+	var reply Reply
+	if err := host.Call("Host.Kerf", Request{Args: os.Args[1:], Dir: dir}, &reply); err != nil {
+		return err
+	}
+	fmt.Fprint(os.Stdout, reply.Stdout)
+	fmt.Fprint(os.Stderr, reply.Stderr)
+	os.Exit(reply.Status)
+	return nil
+}
+
+func playShim(host *rpc.Client) error {
+	args := append([]string{Dir + "/real/mk-shim"}, os.Args[1:]...)
+	return model.Exec(args, func(f model.Filtered) error {
+		return host.Call("Host.Shim", Request{Args: args, Shim: f}, &Reply{})
+	})
+}
+
+// service has the methods that the two programs call.
+type service struct{ host *Host }
+
+// Kerf runs a command of kerf.
+func (s service) Kerf(req Request, reply *Reply) error {
+	*reply = s.host.runKerf(req)
+	return nil
+}
+
+// Shim puts a shim on the model.
+func (s service) Shim(req Request, _ *Reply) error {
+	for _, arg := range req.Args {
+		var id int
+		_, _ = fmt.Sscanf(arg, "vsock://%d", &id) // no instance has the ID 0
+		if i := s.host.byID(id); i != nil {
+			i.shim.Store(int32(req.Shim.PID))
+		}
+	}
+	return s.host.Model.Adopt(req.Shim)
+}
+
+// serve answers the programs until the end of the test.
+func (h *Host) serve() {
+	server := rpc.NewServer()
+	netlab.Must(h.t, server.RegisterName("Host", service{h}))
+	listener, err := net.Listen("unix", socket)
+	netlab.Must(h.t, err)
+	var serving sync.WaitGroup
+	serving.Go(func() {
+		for {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			serving.Go(func() { server.ServeConn(conn) })
+		}
+	})
+	h.t.Cleanup(func() {
+		listener.Close()
+		serving.Wait()
+	})
+}

@@ -1,0 +1,125 @@
+package child
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"mknet/tests/lab/kerf"
+	"mknet/tests/lab/model"
+	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/node"
+	"mknet/tests/lab/process"
+)
+
+// kerfHost is a node on Multikernel Linux.
+type kerfHost struct {
+	*kerf.Host
+	node      *node.Node
+	instances int
+}
+
+func newKerfHost(t *testing.T, n *node.Node, version model.Version) *kerfHost {
+	return &kerfHost{Host: kerf.New(t, n, version), node: n}
+}
+
+// shell runs the user's own commands.
+func (h *kerfHost) shell(t *testing.T, script string) {
+	t.Helper()
+	if out, err := h.Shell(script).CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v\n%s", script, err, out)
+	}
+}
+
+// kerfRun is one `child run --kerf`.
+type kerfRun struct {
+	*vm
+	host     *kerfHost
+	instance *kerf.Instance
+}
+
+// create prepares a run on a new instance.
+func (h *kerfHost) create(t *testing.T) *kerfRun {
+	h.instances++
+	return h.runOn(t, h.Create(fmt.Sprint("web", h.instances)))
+}
+
+func (h *kerfHost) runOn(t *testing.T, i *kerf.Instance) *kerfRun {
+	return &kerfRun{vm: newVM(t, h.node, i.Name), host: h, instance: i}
+}
+
+// next prepares another run on the same instance.
+func (r *kerfRun) next() *kerfRun { return r.host.runOn(r.t, r.instance) }
+
+// with starts the run with just these arguments.
+func (r *kerfRun) with(args ...string) *kerfRun {
+	r.startCommand(r.host.Command(append(r.arguments("--kerf"), args...)...))
+	return r
+}
+
+func (r *kerfRun) load(flags, options []string) *kerfRun {
+	files := []string{"--", "--kernel=" + r.host.Kernel, "--initrd", r.host.Initrd}
+	return r.with(slices.Concat(flags, files, options)...)
+}
+
+// idle starts a child without a job, with more options of kerf load.
+func (r *kerfRun) idle(options ...string) *kerfRun { return r.load(nil, options) }
+
+// job starts a child with a script as its job.
+func (r *kerfRun) job(script string, options ...string) *kerfRun {
+	return r.load([]string{"--exec", "sh -c '" + script + "'"}, options)
+}
+
+// online waits until a child without a job reaches its gateway.
+func (r *kerfRun) online() *kerfRun {
+	r.t.Helper()
+	gateway := r.awaitOnline().Gateway.String()
+	netlab.Await(r.t, r.Process, node.Patience, func() error {
+		_, err := netlab.TryIn(fmt.Sprintf("/proc/%d/ns/net", r.instance.PID()), "ping", "-c1", "-W1", gateway)
+		return err
+	})
+	return r
+}
+
+// interrupt presses Ctrl-C.
+func (r *kerfRun) interrupt() {
+	r.t.Helper()
+	netlab.Must(r.t, syscall.Kill(-r.Cmd.Process.Pid, syscall.SIGINT))
+	r.ends(130)
+}
+
+// left checks the state of the instance, all calls of kerf for it, and that the endpoint is gone.
+func (r *kerfRun) left(status string, calls ...string) {
+	r.t.Helper()
+	if got := r.instance.Calls(); !slices.Equal(got, calls) {
+		r.t.Errorf("kerf has done %q, want %q", got, calls)
+	}
+	if got := r.instance.Status(); got != status {
+		r.t.Errorf("the instance is %s, want %s", got, status)
+	}
+	r.leftNothing()
+}
+
+// lacks checks that neither output has the words, nor a token.
+func (r *kerfRun) lacks(words ...string) {
+	r.t.Helper()
+	said := r.read("stdout") + r.read("stderr")
+	for _, word := range words {
+		if strings.Contains(said, word) {
+			r.t.Errorf("child run says %q", word)
+		}
+	}
+	if regexp.MustCompile(`[0-9a-f]{64}`).MatchString(said) {
+		r.t.Error("child run shows the token")
+	}
+}
+
+func until(t *testing.T, event string, happened func() bool) {
+	t.Helper()
+	if !process.Until(node.Patience, happened) {
+		t.Fatalf("not within %s: %s", node.Patience, event)
+	}
+}
