@@ -44,18 +44,24 @@ type console struct {
 }
 
 // newConsole passes the output to stdout. If that is nil, only lastWords shows it.
-func newConsole(stdout *os.File) (_ *console, err error) {
+func newConsole(stdout *os.File) (*console, error) {
+	if stdout == nil {
+		return newSpooledConsole(nil)
+	}
+	if info, err := stdout.Stat(); err != nil || info.Mode()&(fs.ModeNamedPipe|fs.ModeSocket) == 0 {
+		return &console{file: stdout}, nil
+	}
+	return newSpooledConsole(stdout)
+}
+
+// newSpooledConsole is like newConsole, but always puts a pipe and the spool before the reader.
+func newSpooledConsole(to io.Writer) (_ *console, err error) {
 	c := &console{
+		to:      to,
 		filled:  wakeup.NewSignal(),
 		drained: wakeup.NewSignal(),
 		read:    make(chan struct{}),
 		written: make(chan struct{}),
-	}
-	if stdout != nil {
-		if info, err := stdout.Stat(); err != nil || info.Mode()&(fs.ModeNamedPipe|fs.ModeSocket) == 0 {
-			return &console{file: stdout}, nil
-		}
-		c.to = stdout
 	}
 	c.pipe, c.file, err = os.Pipe()
 	if err != nil {

@@ -12,7 +12,8 @@
 //     a launcher's child shares a private vsock with its shim alone (vsock.go).
 //     The Job, and signals, go through each shim of the boot (job.go, signals.go).
 //  4. A boot ends in this order: shim, Machine, UNBIND (run.go). On Multikernel Linux, bytes of a
-//     shim that outlives its child can crash the next kernel.
+//     shim that outlives its child can crash the next kernel. If the Machine cannot clean up, the job
+//     keeps its status, and the next run removes a kernel that is left (kerf_claim.go).
 //  5. If the child has rebooted by itself, step 3 follows again. Otherwise package run deletes the
 //     endpoint.
 package child

@@ -4,82 +4,84 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"net"
 	"os"
 	"os/exec"
-	"path/filepath"
-	"slices"
+	"strconv"
 	"strings"
-	"time"
 
-	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/child/launchers"
 	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/system/exitstatus"
 )
 
-// instancesDir has a directory for each instance of Multikernel Linux.
-const instancesDir = "/sys/fs/multikernel/instances"
-
-// Words in an instance's file status (InstanceState in kerf's models.py).
-const (
-	instanceLoaded   = "loaded"
-	instanceStarting = "starting"
-	instanceFailed   = "failed"
-)
-
-// haltedStates are those in which no kernel runs. Any other word counts as running, also one of a newer
-// kernel, because a child that is left behind does more harm than a needless kill.
-var haltedStates = []string{"", "empty", "ready", instanceLoaded, instanceFailed}
-
-const (
-	// instancePoll is how often we read that file. Sysfs announces no change of it.
-	instancePoll = 200 * time.Millisecond
-	// kerfTimeout limits each command of kerf that stops an instance.
-	kerfTimeout = time.Minute
-)
-
-// Kerf is a Machine on Multikernel Linux: an instance that `kerf create` has made.
-type Kerf struct {
-	reaper    *Reaper
-	name      string
-	agent     Agent
-	loadArgs  []string // with {cmdline}
-	stopWatch func()   // ends the watch of this boot
+// KerfConfig has the user's settings for a Kerf.
+type KerfConfig struct {
+	Name    string    // of the instance
+	Args    []string  // the options of `kerf load`
+	Output  io.Writer // gets kerf's own output
+	Console io.Writer // gets the child's console; if it is nil, only a failure shows the console's end
 }
 
-// NewKerf checks the instance. loadArgs are the user's arguments for `kerf load`.
-func NewKerf(reaper *Reaper, name string, loadArgs []string) (*Kerf, error) {
-	if len(loadArgs) == 0 {
+// Kerf is a Machine on Multikernel Linux: an instance that `kerf create` has made.
+// It holds locks and descriptors only during a boot.
+type Kerf struct {
+	instance   instance
+	id         int
+	program    kerfProgram
+	agent      Agent
+	loadArgs   []string // with {cmdline}
+	consoleTo  io.Writer
+	ownConsole bool // the user has chosen the kernel's console
+
+	// These belong to one boot.
+	claim     *claim
+	note      loadNote // empty until we try to load
+	loaded    bool
+	console   *kerfConsole
+	stopWatch func()
+}
+
+// NewKerf checks the instance, and changes nothing.
+func NewKerf(reaper *Reaper, cfg KerfConfig) (*Kerf, error) {
+	if len(cfg.Args) == 0 {
 		return nil, errors.New("give the arguments of kerf load after --, for example: " +
 			"-- --kernel=/boot/vmlinuz --initrd=child.cpio")
 	}
-	if !strings.HasPrefix(loadArgs[0], "-") {
-		return nil, fmt.Errorf("%q: with --kerf, give only the options of kerf load after --", loadArgs[0])
+	if !strings.HasPrefix(cfg.Args[0], "-") {
+		return nil, fmt.Errorf("%q: with --kerf, give only the options of kerf load after --", cfg.Args[0])
 	}
 	if _, err := exec.LookPath("kerf"); err != nil {
 		return nil, fmt.Errorf("--kerf: %w", err)
 	}
 	k := &Kerf{
-		reaper:    reaper,
-		name:      name,
-		loadArgs:  launchers.WithKerfCmdline(loadArgs),
-		stopWatch: func() {},
+		instance:   instance(cfg.Name),
+		program:    kerfProgram{reaper: reaper, instance: instance(cfg.Name), output: cfg.Output},
+		loadArgs:   launchers.WithKerfCmdline(cfg.Args),
+		consoleTo:  cfg.Console,
+		ownConsole: launchers.HasKerfConsole(cfg.Args),
+		stopWatch:  func() {},
 	}
-	id, err := k.read("id")
+	if _, err := os.Stat(mkttyDevice); err == nil && !k.ownConsole {
+		k.loadArgs = launchers.WithKerfParameter(k.loadArgs, mkttyParameter)
+	}
+	id, err := k.instance.read("id")
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("there is no instance %s in %s\n"+
-			"  -> on Multikernel Linux, make it: kerf create %s --cpus=LIST --memory=SIZE", name, instancesDir, quote.Word(name))
+			"  -> on Multikernel Linux, make it: kerf create %s --cpus=LIST --memory=SIZE",
+			cfg.Name, instancesDir, quote.Word(cfg.Name))
 	}
 	if err != nil {
 		return nil, err
 	}
-	switch {
-	case k.runs():
-		return nil, fmt.Errorf("the instance %s runs already\n  -> stop it: kerf kill %[2]s; kerf unload %[2]s",
-			name, quote.Word(name))
-	case k.status() == instanceLoaded:
-		return nil, fmt.Errorf("the instance %s has a kernel already\n  -> remove that: kerf unload %s", name, quote.Word(name))
+	k.id, err = strconv.Atoi(id)
+	if err != nil {
+		return nil, fmt.Errorf("read the ID of the instance %s: %w", cfg.Name, err)
+	}
+	if _, err := k.hasLeftover(); err != nil {
+		return nil, err
 	}
 	k.agent, err = ParseAgent("vsock://" + id + "?transport=multikernel")
 	return k, err
@@ -96,7 +98,7 @@ func (k *Kerf) check(cmdline string) ([]string, error) {
 		return nil, fmt.Errorf("look for a NIC of the instance: %w", err)
 	}
 	for _, link := range links {
-		if launchers.IsKerfLink(link.Name, k.name) {
+		if launchers.IsKerfLink(link.Name, string(k.instance)) {
 			warnings = append(warnings, launchers.SecondNetwork("the virtio NIC behind the link "+link.Name))
 		}
 	}
@@ -107,130 +109,182 @@ func (k *Kerf) check(cmdline string) ([]string, error) {
 // Agent is part of Machine.
 func (k *Kerf) Agent() Agent { return k.agent }
 
-func (k *Kerf) read(file string) (string, error) {
-	text, err := os.ReadFile(filepath.Join(instancesDir, k.name, file))
-	return strings.TrimSpace(string(text)), err
+// hasLeftover reports whether the instance has a kernel that an earlier run has left. Any other kernel is an error.
+func (k *Kerf) hasLeftover() (bool, error) {
+	if !k.instance.hasKernel() {
+		return false, nil
+	}
+	note, found := readLoadNote(k.id)
+	if found && (note.KillFailed || !k.instance.runs()) {
+		if cmdline, _ := k.program.loadedCmdline(); note.matches(cmdline) {
+			return true, nil
+		}
+	}
+	name := quote.Word(string(k.instance))
+	if k.instance.runs() {
+		return false, fmt.Errorf("the instance %s runs already\n  -> stop it: kerf kill %[1]s; kerf unload %[1]s", name)
+	}
+	return false, fmt.Errorf("the instance %s has a kernel already\n  -> remove that: kerf unload %[1]s", name)
 }
 
-// status is empty if the instance is gone.
-func (k *Kerf) status() string {
-	status, _ := k.read("status")
-	return strings.ToLower(status)
+func (k *Kerf) start(ctx context.Context, cmdline string) (_ <-chan struct{}, err error) {
+	k.note = loadNote{}
+	k.loaded = false
+	k.console = nil
+	k.claim, err = claimInstance(claimsDir, k.id)
+	if err != nil {
+		return nil, fmt.Errorf("take the instance %s: %w", k.instance, err)
+	}
+	if err := k.removeLeftover(ctx); err != nil {
+		return nil, err
+	}
+	if err := k.load(ctx, cmdline); err != nil {
+		return nil, err
+	}
+	k.console, err = newKerfConsole(k.id, k.consoleTo)
+	if err != nil {
+		return nil, err
+	}
+	if k.console.missing != nil && k.consoleTo != nil {
+		fmt.Fprintln(k.program.output, "mknetd: warning: the child's console is not shown:", k.console.missing)
+	}
+	if err := k.program.start(ctx); err != nil {
+		return nil, err
+	}
+	return k.watch(), nil
 }
 
-func (k *Kerf) runs() bool { return !slices.Contains(haltedStates, k.status()) }
+func (k *Kerf) removeLeftover(ctx context.Context) error {
+	found, err := k.hasLeftover()
+	if !found {
+		return err
+	}
+	if err := k.removeKernel(ctx); err != nil {
+		return fmt.Errorf("remove the kernel that an earlier run has left: %w", err)
+	}
+	return nil
+}
 
-func (k *Kerf) isStarting() bool { return k.status() == instanceStarting }
-
-func (k *Kerf) start(ctx context.Context, cmdline string) (<-chan struct{}, error) {
-	load := []string{"load", k.name}
+func (k *Kerf) load(ctx context.Context, cmdline string) error {
+	endTurn, err := k.claim.awaitTurn(ctx, func() {
+		fmt.Fprintf(k.program.output, "mknetd: child %s waits for the kerf load of another child\n", k.instance)
+	})
+	if err != nil {
+		return err
+	}
+	defer endTurn()
+	// The user may have loaded a kernel during our wait. kerf would replace its root before it notices that.
+	if _, err := k.hasLeftover(); err != nil {
+		return err
+	}
+	k.note = newLoadNote(cmdline)
+	if err := k.claim.writeNote(k.note); err != nil {
+		return err
+	}
+	var options []string
 	for _, arg := range k.loadArgs {
-		load = append(load, strings.ReplaceAll(arg, launchers.CmdlineMark, cmdline))
+		options = append(options, strings.ReplaceAll(arg, launchers.CmdlineMark, cmdline))
 	}
-	if err := withoutToken(os.Stderr, func(pipe *os.File) error { return k.run(ctx, pipe, load...) }); err != nil {
-		return nil, err
-	}
-	// Up to kerf 0.3.0 the verb is exec. Later releases use that word to run a command in the child.
-	verb := "start"
-	if err := k.run(ctx, nil, "start", "--help"); err != nil {
-		verb = "exec"
-	}
-	if err := k.run(ctx, os.Stderr, verb, k.name); err != nil {
-		return nil, err
-	}
+	err = k.program.change(ctx, "load", options...)
+	k.loaded = err == nil
+	return err
+}
 
-	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+// watch returns a channel that is closed when the instance has halted.
+func (k *Kerf) watch() <-chan struct{} {
+	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		waitWhile(ctx, k.runs)
+		waitWhile(ctx, k.instance.runs)
 	}()
 	k.stopWatch = func() {
 		cancel()
 		<-ended
 	}
-	return ended, nil
+	return ended
 }
 
-// waitWhile waits until a state of the instance is over, or ctx has ended.
-func waitWhile(ctx context.Context, state func() bool) {
-	for state() {
-		if !wakeup.Sleep(ctx, instancePoll) {
-			return
-		}
+func (k *Kerf) output(ctx context.Context) (lastWords string, err error) {
+	if k.console == nil {
+		return "", nil
 	}
+	err = k.console.spool.finish(ctx)
+	lastWords = k.console.spool.lastWords()
+	switch {
+	case lastWords != "" || k.consoleTo != nil:
+	case k.console.missing != nil:
+		lastWords = fmt.Sprint("\nThe child's console is not shown: ", k.console.missing)
+	case k.ownConsole:
+		lastWords = "\nThe child's console is shown only with " + mkttyParameter + " on its command line."
+	}
+	return lastWords, err
 }
 
-// output has nothing to wait for, because only `kerf console` shows the console.
-func (k *Kerf) output(context.Context) (string, error) { return "", nil }
-
-func (k *Kerf) result() (int, string) { return 0, "the instance has halted" }
+func (k *Kerf) result() (int, string) {
+	if k.instance.status() == instanceFailed {
+		return exitstatus.Failed, "the instance has failed"
+	}
+	return 0, "the instance has halted"
+}
 
 func (k *Kerf) stop(poweringOff bool) error {
-	defer k.reaper.endAll() // an interrupted kerf load can leave its helpers
-	k.stopWatch()
-	if poweringOff {
-		waitAtMost(powerOffTime, k.runs)
+	if k.claim == nil {
+		return nil
 	}
-	waitAtMost(stopTimeout, k.isStarting) // kerf kills only an active instance
+	defer k.claim.release()
+	defer k.program.reaper.endAll() // an interrupted kerf load can leave its helpers
+	if k.console != nil {
+		defer k.console.stop()
+	}
+	k.stopWatch()
+	if k.note == (loadNote{}) {
+		return nil
+	}
+	if poweringOff {
+		waitAtMost(powerOffTime, k.instance.runs)
+	} else if !k.hasOurKernel() { // that check costs a start of kerf, and a child that has just reported needs none
+		return nil
+	}
+	if err := k.removeKernel(context.Background()); err != nil { // no signal may end the cleanup
+		k.note.KillFailed = k.instance.runs()
+		return errors.Join(err, k.claim.writeNote(k.note))
+	}
+	return k.claim.removeNote()
+}
+
+// hasOurKernel reports whether the instance has the kernel of this boot. The result of `kerf load` does not
+// prove that: an interrupted load may have succeeded, and the user may have replaced the kernel since.
+func (k *Kerf) hasOurKernel() bool {
+	cmdline, shown := k.program.loadedCmdline()
+	if !shown {
+		return k.loaded
+	}
+	return k.note.matches(cmdline)
+}
+
+// removeKernel halts and unloads the instance.
+func (k *Kerf) removeKernel(ctx context.Context) error {
+	waitAtMost(stopTimeout, k.instance.isStarting) // kerf kills only an active instance
 	var errs []error
-	for _, kill := range [][]string{{"kill", k.name}, {"kill", "--force", k.name}} {
-		if !k.runs() {
+	for _, options := range [][]string{nil, {"--force"}} {
+		if !k.instance.runs() {
 			break
 		}
-		err := k.runToStop(kill...)
+		err := k.program.changeInTime(ctx, "kill", options...)
 		if err == nil {
-			waitAtMost(stopTimeout, k.runs)
+			waitAtMost(stopTimeout, k.instance.runs)
 		}
 		errs = append(errs, err)
 	}
-	if k.runs() {
-		return errors.Join(append(errs, fmt.Errorf("the instance %s does not stop: see kerf show", k.name))...)
+	if k.instance.runs() {
+		return errors.Join(append(errs, fmt.Errorf("the instance %s does not stop: see kerf show", k.instance))...)
 	}
-	switch k.status() {
+	switch k.instance.status() {
 	case instanceLoaded:
-		return k.runToStop("unload", k.name)
+		return k.program.changeInTime(ctx, "unload")
 	case instanceFailed:
-		return fmt.Errorf("the instance %s is %q: see kerf show", k.name, instanceFailed)
-	}
-	return nil
-}
-
-func waitAtMost(limit time.Duration, state func() bool) {
-	ctx, cancel := context.WithTimeout(context.Background(), limit)
-	defer cancel()
-	waitWhile(ctx, state)
-}
-
-// runToStop runs a command of the cleanup, which no signal may end.
-func (k *Kerf) runToStop(args ...string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), kerfTimeout)
-	defer cancel()
-	return k.run(ctx, os.Stderr, args...)
-}
-
-// run runs kerf. output may be nil. An error names only the verb, because load has the token.
-func (k *Kerf) run(ctx context.Context, output *os.File, args ...string) error {
-	if err := context.Cause(ctx); err != nil {
-		return err
-	}
-	cmd := exec.Command("kerf", args...)
-	if output != nil {
-		cmd.Stdout = output
-		cmd.Stderr = output
-	}
-	p, err := k.reaper.start(cmd)
-	if err != nil {
-		return fmt.Errorf("kerf %s: %w", args[0], err)
-	}
-	select {
-	case <-p.ended:
-	case <-ctx.Done():
-		p.stop()
-		return fmt.Errorf("kerf %s: %w", args[0], context.Cause(ctx))
-	}
-	if p.status != 0 {
-		return fmt.Errorf("kerf %s has ended with status %d", args[0], p.status)
+		return fmt.Errorf("the instance %s is %q: see kerf show", k.instance, instanceFailed)
 	}
 	return nil
 }

@@ -1,44 +1,41 @@
 package child
 
 import (
-	"bufio"
 	"io"
-	"os"
-	"regexp"
-	"time"
+	"strings"
 
 	"mknet/internal/childboot"
-	"mknet/internal/lazyre"
 )
 
-// outputGrace is how long a helper of kerf may keep its output open after kerf has ended.
-const outputGrace = time.Second
+const tokenPrefix = childboot.KeyToken + "="
 
-var tokenWord = lazyre.New(regexp.QuoteMeta(childboot.KeyToken) + `=[0-9a-f]+`)
+// tokenFilter hides the token in a stream. The kernel and `kerf load -v` print the command line, and the output
+// often goes to a log. The filter holds no byte back, so a prompt without a line break appears at once.
+type tokenFilter struct {
+	to      io.Writer
+	matched int // bytes of tokenPrefix
+}
 
-// withoutToken calls run with a pipe, and copies that to out without the token. `kerf load -v` prints
-// the kernel command line, and the output often goes to a log.
-func withoutToken(out io.Writer, run func(pipe *os.File) error) error {
-	pipe, pipeEnd, err := os.Pipe()
-	if err != nil {
-		return err
-	}
-	defer pipe.Close()
-	copied := make(chan struct{})
-	go func() {
-		defer close(copied)
-		lines := bufio.NewReader(pipe)
-		for {
-			line, err := lines.ReadString('\n')
-			_, _ = io.WriteString(out, tokenWord().ReplaceAllString(line, childboot.KeyToken+"=HIDDEN")) // kerf must not block
-			if err != nil {
-				return
-			}
+func (f *tokenFilter) Write(text []byte) (int, error) {
+	shown := make([]byte, 0, len(text))
+	for _, c := range text {
+		inToken := f.matched == len(tokenPrefix)
+		if inToken && strings.IndexByte("0123456789abcdef", c) >= 0 {
+			continue
 		}
-	}()
-	err = run(pipeEnd)
-	pipeEnd.Close()
-	_ = pipe.SetReadDeadline(time.Now().Add(outputGrace)) // a pipe takes deadlines
-	<-copied
-	return err
+		if inToken || c != tokenPrefix[f.matched] {
+			f.matched = 0 // the prefix has its first byte only once
+		}
+		if c == tokenPrefix[f.matched] {
+			f.matched++
+		}
+		shown = append(shown, c)
+		if f.matched == len(tokenPrefix) {
+			shown = append(shown, "HIDDEN"...)
+		}
+	}
+	if _, err := f.to.Write(shown); err != nil {
+		return 0, err
+	}
+	return len(text), nil
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"mknet/internal/job"
@@ -45,6 +46,8 @@ type Config struct {
 
 	BootTimeout time.Duration // from the machine's start to the first session; 0 is no limit
 	Messages    io.Writer
+	// CleanupFailed is called beside the warning if the Machine has left something behind. It may be nil.
+	CleanupFailed func(error)
 }
 
 func (c Config) say(format string, args ...any) {
@@ -106,14 +109,27 @@ func runBoot(ctx context.Context, cfg Config) (int, error) {
 	return b.outcome(cut, err, lastWords)
 }
 
-// stopMachine stops the machine, and returns an error that overrides the job's status. That status comes in two
-// messages, and either can be missing. Without both, the run fails anyway, and outcome knows more about the cause.
+// stopMachine stops the machine, and warns if that fails. Only lost files give an error, which overrides the
+// job's status. That status comes in two messages, and either can be missing. Without both, the run fails anyway,
+// and outcome knows more about the cause.
 func (b *boot) stopMachine() error {
 	err := b.Machine.stop(b.exitStatus != nil)
-	if errors.Is(err, errSandboxFailed) && b.exitStatus == nil && b.result == nil {
-		return nil
+	switch {
+	case err == nil:
+	case !errors.Is(err, errSandboxFailed):
+		b.warnOfCleanup(err)
+	case b.exitStatus != nil || b.result != nil:
+		return err
 	}
-	return err
+	return nil
+}
+
+func (c Config) warnOfCleanup(err error) {
+	text := quote.Line(strings.ReplaceAll(err.Error(), "\n", "; "))
+	fmt.Fprintf(c.Messages, "mknetd: warning: the cleanup of child %s has failed: %s\n", c.Endpoint.ContainerID, text)
+	if c.CleanupFailed != nil {
+		c.CleanupFailed(err)
+	}
 }
 
 // outcome returns the status of a boot that is over. cut is nil unless the power was cut.

@@ -116,7 +116,11 @@ func (j *childJob) readArguments(cmd *cobra.Command) (err error) {
 // newMachine checks the launcher, and that no other child has its address.
 func (j *childJob) newMachine(ctx context.Context) (child.Machine, error) {
 	if j.options.kerf {
-		return child.NewKerf(j.reaper, j.options.name, j.options.launcher)
+		cfg := child.KerfConfig{Name: j.options.name, Args: j.options.launcher, Output: j.Stderr}
+		if j.command == nil {
+			cfg.Console = j.workloadOutput()
+		}
+		return child.NewKerf(j.reaper, cfg)
 	}
 	bootFiles, err := j.bootFiles()
 	if err != nil {

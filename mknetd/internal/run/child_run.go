@@ -45,7 +45,8 @@ stay in the foreground. In its arguments:
                which run starts. mknetd run --child --print-command shows their use
 
 With --kerf, NAME is an instance of kerf create, and the words after -- are options of
-kerf load. If the child reboots by itself, run starts it again with a new token.
+kerf load. Such a child halts if it reboots. If another child reboots by itself, run
+starts it again with a new token.
 
 --exec sends a job to the child, in place of the archive's command. It gets our input,
 output and terminal. Signals go to either; a second one cuts the power.

@@ -29,6 +29,9 @@ import (
 // Dir is the working directory of all commands. Dir/images/NAME is the root of the image NAME.
 const Dir = "/run/kerf-lab"
 
+// ClaimsDir has the locks of `child run --kerf`, which stay until a real host reboots.
+const ClaimsDir = "/run/mknet-kerf"
+
 const binDir = Dir + "/bin"
 
 // Host is a host of Multikernel Linux. A private host can be only one at a time.
@@ -92,6 +95,7 @@ func New(t *testing.T, n *node.Node, version model.Version) *Host {
 	t.Cleanup(func() {
 		netlab.Must(t, unix.Unmount(Dir, unix.MNT_DETACH))
 		netlab.Must(t, os.Remove(Dir))
+		netlab.Must(t, os.RemoveAll(ClaimsDir))
 	})
 	netlab.Shell(t, hostScript, Dir, self, n.Daemon, n.Shim, n.Agent, n.Programs.CNI)
 	t.Cleanup(func() {

@@ -46,12 +46,23 @@ func Play() {
 	os.Exit(1)
 }
 
+const signalledMark = Dir + "/signalled"
+
+// KerfWasSignalled reports whether any kerf has got SIGTERM or SIGINT.
+func (*Host) KerfWasSignalled() bool { return unix.Access(signalledMark, unix.F_OK) == nil }
+
 func playKerf(host *rpc.Client) error {
 	dir, err := os.Getwd()
 	if err != nil {
 		return err
 	}
-	signal.Ignore(unix.SIGTERM, unix.SIGINT) // the real system call finishes first, too
+	// A signal does not end the real system call either.
+	caught := make(chan os.Signal, 1)
+	signal.Notify(caught, unix.SIGTERM, unix.SIGINT)
+	go func() {
+		<-caught
+		_ = os.WriteFile(signalledMark, nil, 0o600) // the test fails without it
+	}()
 	var reply Reply
 	if err := host.Call("Host.Kerf", Request{Args: os.Args[1:], Dir: dir}, &reply); err != nil {
 		return err

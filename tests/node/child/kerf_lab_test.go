@@ -103,6 +103,16 @@ func (r *kerfRun) left(status string, calls ...string) {
 	r.leftNothing()
 }
 
+// leftAfterJobs is left for so many complete boots. On a busy host, a child powers off too late and gets a kill.
+func (r *kerfRun) leftAfterJobs(boots int) {
+	r.t.Helper()
+	calls := strings.Join(r.instance.Calls(), " ") + " "
+	if !regexp.MustCompile(fmt.Sprintf("^(load start (kill )?unload ){%d}$", boots)).MatchString(calls) {
+		r.t.Errorf("kerf has done %q, want %d complete boots", calls, boots)
+	}
+	r.leftNothing()
+}
+
 // lacks checks that neither output has the words, nor a token.
 func (r *kerfRun) lacks(words ...string) {
 	r.t.Helper()

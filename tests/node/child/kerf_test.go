@@ -25,9 +25,9 @@ func TestKerf(t *testing.T) {
 		second.left("ready", "load", "start", "unload", "load", "start", "unload")
 	})
 	t.Run("the user's command line and SIGKILL", func(t *testing.T) {
-		r := h.create(t).idle("-c", "console=mktty0 quiet -- busybox sleep 600").online()
-		want := `^mknet.sandbox=web\d mknet.generation=\w+ mknet.token=[0-9a-f]{64} ` +
-			`mknet.listen=vsock://any:1022\?transport=multikernel console=mktty0 quiet -- busybox sleep 600$`
+		r := h.create(t).idle("-c", "quiet -- busybox sleep 600").online()
+		want := `^console=mktty0 mknet.sandbox=web\d mknet.generation=\w+ mknet.token=[0-9a-f]{64} ` +
+			`mknet.listen=vsock://any:1022\?transport=multikernel quiet -- busybox sleep 600$`
 		if cmdline := r.instance.Cmdline(); !regexp.MustCompile(want).MatchString(cmdline) {
 			t.Errorf("the command line is %q", cmdline)
 		}

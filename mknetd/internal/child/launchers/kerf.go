@@ -36,13 +36,27 @@ func WithKerfCmdline(options []string) []string {
 	if slices.ContainsFunc(options, hasCmdlineMark) {
 		return options
 	}
+	return WithKerfParameter(options, CmdlineMark)
+}
+
+// WithKerfParameter puts a word first into the option --cmdline of `kerf load`.
+func WithKerfParameter(options []string, word string) []string {
 	at, start := kerfCmdline(options)
 	if at < 0 {
-		return slices.Concat([]string{"--cmdline=" + CmdlineMark}, options)
+		return slices.Concat([]string{"--cmdline=" + word}, options)
 	}
 	options = slices.Clone(options)
-	options[at] = options[at][:start] + CmdlineMark + " " + options[at][start:]
+	options[at] = options[at][:start] + word + " " + options[at][start:]
 	return options
+}
+
+// HasKerfConsole reports whether the options of `kerf load` choose the kernel's console.
+func HasKerfConsole(options []string) bool {
+	load := KerfLoad(options)
+	line, _ := load.cmdline()
+	parameters, _ := splitAtDashes(kernelWord().FindAllString(line, -1))
+	isConsole := func(word string) bool { return strings.HasPrefix(word, "console=") }
+	return len(load.options("console")) > 0 || slices.ContainsFunc(parameters, isConsole)
 }
 
 // isVirtioNIC reads a value of --virtio, such as "blk,net:eth0".

@@ -165,6 +165,24 @@ func TestWithKerfCmdline(t *testing.T) {
 	}
 }
 
+func TestHasKerfConsole(t *testing.T) {
+	for given, want := range map[string]bool{
+		"-k|vmlinuz":                  false,
+		"--console|ttynull":           true,
+		"--console=ttyS0":             true,
+		"-c|quiet console=ttyS0":      true,
+		"-cconsole=ttyS0":             true,
+		"-c|netconsole=@/,@10.0.0.2/": false,
+		"-c|quiet -- env console=1":   false,
+		`-c|note="a console=b"`:       false,
+		"-c|console=ttyS0|-c|quiet":   false,
+	} {
+		if got := HasKerfConsole(strings.Split(given, "|")); got != want {
+			t.Errorf("%s gives %t, want %t", given, got, want)
+		}
+	}
+}
+
 func TestIsKerfLink(t *testing.T) {
 	links := []string{"mk-web-0", "mk-web-12", "mk-web-2-0", "mk-web-", "mk-webserver-0", "eth0"}
 	for instance, want := range map[string][]string{
