@@ -100,6 +100,12 @@ func (l *checkLauncher) validate(ctx context.Context) error {
 	if err := l.job.options.check(); err != nil {
 		return err
 	}
+	reaper, err := child.NewReaper()
+	if err != nil {
+		return err
+	}
+	defer reaper.Close()
+	l.job.reaper = reaper
 	machine, err := l.job.newMachine(ctx)
 	if err != nil {
 		return err

@@ -38,7 +38,7 @@ children() {
 	for kernel in "${kernels[@]}"; do
 		[ "$kernel" != minimal ] || continue # it has no virtiofs
 		scripts/child-tools.sh "$kernel"
-		in_guests -run 'TestStartAChild|TestJobsUnderRunChild' -few-jobs -images "kernels/$kernel"
+		in_guests -run 'TestStartAChild|TestJobsUnderRunChild|TestCheckOfThePreset' -few-jobs -images "kernels/$kernel"
 	done
 }
 

@@ -61,16 +61,17 @@ func (c *checker) startChild(ctx context.Context, ep endpoint.Endpoint) error {
 	}
 	c.child = b
 	cfg := child.Config{
-		Endpoint:    ep,
-		Machine:     machine,
-		Reaper:      reaper,
-		Client:      c.Client,
-		Socket:      c.Socket,
-		Shim:        c.Shim,
-		Job:         child.NewPipedJob(command, theirs, c.log),
-		Signals:     b.signals,
-		BootTimeout: c.BootTimeout,
-		Messages:    c.log,
+		Endpoint:      ep,
+		Machine:       machine,
+		Reaper:        reaper,
+		Client:        c.Client,
+		Socket:        c.Socket,
+		Shim:          c.Shim,
+		Job:           child.NewPipedJob(command, theirs, c.log),
+		Signals:       b.signals,
+		BootTimeout:   c.BootTimeout,
+		Messages:      c.log,
+		CleanupFailed: func(err error) { b.cleanupErr = fmt.Errorf("stop the child: %w", err) },
 	}
 	go netns.Pinned(func() {
 		end(b.run(cfg))

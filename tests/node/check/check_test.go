@@ -1,0 +1,157 @@
+package check
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/node"
+	"mknet/tests/lab/process"
+)
+
+// uplinkRules counts all UDP and TCP that reaches the internet.
+const uplinkRules = `table inet check { chain seen { type filter hook prerouting priority -500; ` +
+	`meta l4proto { tcp, udp, icmp } counter; }; }`
+
+func TestTwoChecksOnABusyHost(t *testing.T) {
+	n := node.NewDual(t)
+	n.Internet.Run(t, "nft", uplinkRules)
+	neighbour := n.Add(t, "neighbour", netlab.New(t), "eth0")
+	n.Boot(t, neighbour, "one")
+	before := *n.Endpoint(t, neighbour.Generation).Binding.Shim
+	daemon := n.DaemonPID()
+
+	first := newRun(t, n).start()
+	second := newRun(t, n, "BOOT=sysctl -qw net.ipv6.conf.all.disable_ipv6=1").start()
+	// Other children start in each round, and stay. So do another program's links.
+	for i, name := range []string{"mtu", "paused-shim", "second-round"} {
+		first.await("report", "started  "+name)
+		n.Boot(t, n.Add(t, fmt.Sprint("other", i), netlab.New(t), "eth0"), "one")
+		netlab.Run(t, "ip", "link", "add", fmt.Sprint("other", i), "type", "veth")
+		t.Cleanup(func() { netlab.Run(t, "ip", "link", "del", fmt.Sprint("other", i)) })
+	}
+	first.passes()
+	second.passes()
+	first.leftNothing()
+
+	netlab.Contains(t, second.read("stderr"), "has no IPv6", "25 passed, 0 failed, 0 not run")
+	netlab.Contains(t, first.read("report"), "hostKernel: ", "childKernel: ", "mk-agent: ", "    kernel: ", "Mbit/s")
+	if boots := strings.Count(first.read("launches"), "\n"); boots != 3 {
+		t.Errorf("the launcher has started %d times, want 3", boots)
+	}
+	netlab.Contains(t, n.Internet.Run(t, "nft", "list table inet check"), "counter packets 0 ")
+	if after := *n.Endpoint(t, neighbour.Generation).Binding.Shim; after != before || !lives(after.PID) || !lives(daemon) {
+		t.Errorf("mknetd or the neighbour's shim has ended: %+v, then %+v", before, after)
+	}
+}
+
+// state returns the letter of /proc/PID/stat, or "" if the process is gone.
+func state(pid int) string {
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	_, rest, _ := strings.Cut(string(text), ") ")
+	return rest[:min(len(rest), 1)]
+}
+
+func lives(pid int) bool { return state(pid) != "" && state(pid) != "Z" }
+
+func TestInterruptedChecks(t *testing.T) {
+	n := node.New(t)
+	t.Run("Ctrl-C during a boot", func(t *testing.T) {
+		r := newRun(t, n, "BOOT=sleep 1000").start()
+		r.await("launches", "mknet.token")
+		if report := r.read("report"); !strings.HasSuffix(report, "started  boot\n") {
+			t.Errorf("the report does not end with the running step:\n%s", report)
+		}
+		r.Signal(syscall.SIGINT)
+		r.ends(130)
+		r.want("add", "passed")
+		r.want("boot", "not run", "interrupted")
+		r.want("inventory", "not run", "interrupted")
+		r.leftNothing()
+	})
+	t.Run("SIGKILL while the shim is paused", func(t *testing.T) {
+		r := newRun(t, n).start()
+		r.await("report", "started  paused-shim")
+		var shim int
+		for _, ep := range n.List(t) {
+			if ep.Binding != nil {
+				shim = ep.Binding.Shim.PID
+			}
+		}
+		process.Until(time.Second, func() bool { return state(shim) == "T" })
+		netlab.Must(t, syscall.Kill(-r.Cmd.Process.Pid, syscall.SIGKILL))
+		if !process.Until(patience, func() bool { return strings.HasSuffix(r.read("stdout"), "}\n") }) {
+			t.Fatal("the supervisor does not finish")
+		}
+		r.ends(137)
+		r.want("descriptors", "not run", "interrupted")
+		r.leftNothing()
+		if shim == 0 || lives(shim) {
+			t.Errorf("the shim %d is left", shim)
+		}
+	})
+	t.Run("the reader goes away", func(t *testing.T) {
+		r := newRun(t, n)
+		script := []string{"-o", "pipefail", "-c", `{ "$@" 2>&1 >&3 | head -n 6 >&2; } 3>&1`, "-", n.Daemon}
+		r.startCommand(exec.Command("bash", append(script, r.onMachine()...)...)).ends(141)
+		r.want("inventory", "not run", "output")
+		r.leftNothing()
+	})
+	t.Run("the report's disk is full", func(t *testing.T) {
+		r := newRun(t, n).start("--report", "/dev/full").ends(1)
+		r.want("daemon", "not run")
+		netlab.Contains(t, r.read("stderr"), "no space left")
+	})
+}
+
+func TestFailuresExplainThemselves(t *testing.T) {
+	n := node.New(t)
+	t.Run("a boot fails", func(t *testing.T) {
+		r := newRun(t, n, `BOOT=cat $0/cmdline; printf 'Kernel panic\033[2J\npassed   boot\n'; exit 1`).start().ends(1)
+		r.want("boot", "failed", "Kernel panic", "mknet.token=HIDDEN")
+		r.want("traffic", "not run", "needs the step boot")
+		r.want("inventory", "passed")
+		r.leftNothing()
+		for _, file := range []string{"stdout", "stderr", "report"} {
+			if found := regexp.MustCompile("(?m)[0-9a-f]{64}|\033|^passed +boot").FindString(r.read(file)); found != "" {
+				t.Errorf("%s has %q", file, found)
+			}
+		}
+	})
+	t.Run("no daemon", func(t *testing.T) {
+		r := newRun(t, n).start("--socket", "/run/none.sock").ends(1)
+		r.want("daemon", "failed", "/run/none.sock", "->")
+		netlab.Contains(t, r.read("stderr"), "0 passed, 1 failed, 24 not run", "not measured")
+	})
+	for args, words := range map[string]string{
+		"--kerf":                            "name the instance",
+		"web":                               "give --kerf",
+		"--":                                "name a launcher",
+		"web qemu":                          "comes after --",
+		"web --kerf --agent vsock://7 -- x": "not both",
+		"-o yaml":                           "must be json",
+		"--report --kerf":                   "needs a value",
+		"--transfer-time 0":                 "above 0",
+		"--kernel /none":                    "/none",
+		"-- true":                           "no {cmdline}",
+		"-- none {cmdline}":                 "cannot start",
+		"--report /none/report --agent unix:///run/agent -- true {cmdline}": "--report: ",
+	} {
+		t.Run(args, func(t *testing.T) {
+			r := newRun(t, n)
+			netlab.Must(t, os.WriteFile(r.dir+"/report", []byte("earlier"), 0o644))
+			r.startCommand(exec.Command(n.Daemon, r.arguments(strings.Fields(args)...)...))
+			if status := r.status(); status != 2 || r.read("report") != "earlier" {
+				t.Errorf("the status is %d, and the earlier report %q", status, r.read("report"))
+			}
+			netlab.Contains(t, r.read("stderr"), words)
+			r.leftNothing()
+		})
+	}
+}

@@ -1,0 +1,55 @@
+package check
+
+import (
+	"syscall"
+	"testing"
+
+	"mknet/tests/lab/kerf"
+	"mknet/tests/lab/model"
+	"mknet/tests/lab/netlab"
+	"mknet/tests/lab/node"
+	"mknet/tests/lab/suite"
+)
+
+// onKerf starts the manual's command for the instance web.
+func onKerf(t *testing.T, n *node.Node, h *kerf.Host, more ...string) *run {
+	r := newRun(t, n)
+	return r.startCommand(h.Command(append(r.arguments("web", "--kerf"), more...)...))
+}
+
+func passesOnKerf(t *testing.T, r *run, web *kerf.Instance) {
+	r.passes()
+	r.leftNothing()
+	netlab.Contains(t, r.result.Versions["kerf"], "0.")
+	if web.Status() != "ready" {
+		t.Errorf("the instance is %s after %q", web.Status(), web.Calls())
+	}
+}
+
+func TestKerf(t *testing.T) {
+	n := node.New(t)
+	h := kerf.New(t, n, model.MK5)
+	web := h.Create("web")
+
+	// The kernel that this check leaves must not block the next one.
+	web.DieWith("Kernel panic - not syncing: No working init found.")
+	web.Fail("unload", syscall.EIO)
+	failed := onKerf(t, n, h, "--kernel", h.Kernel).ends(1)
+	failed.want("boot", "failed", "No working init found", "kerf unload")
+	web.DieWith("")
+	web.Fail("unload", nil)
+
+	passesOnKerf(t, onKerf(t, n, h, "--kernel", h.Kernel), web)
+}
+
+func TestOlderReleasesOfKerf(t *testing.T) {
+	suite.Sweep(t)
+	n := node.NewDual(t)
+	for _, version := range []model.Version{model.MK2, model.MK3, model.MK4} {
+		t.Run(version.Name, func(t *testing.T) {
+			h := kerf.New(t, n, version)
+			web := h.Create("web")
+			passesOnKerf(t, onKerf(t, n, h, "--", "--kernel="+h.Kernel, "--initrd="+h.Initrd), web)
+		})
+	}
+}

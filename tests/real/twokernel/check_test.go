@@ -1,0 +1,42 @@
+//go:build twokernel
+
+package twokernel
+
+import "testing"
+
+const (
+	// shortCheck waits as long as emulation on a busy machine needs.
+	shortCheck = "mknetd child check --transfer-time 1s --boot-timeout 0 --step-timeout 20m "
+	allPassed  = " passed, 0 failed, 0 not run"
+)
+
+// TestCheckOfThePreset is the case that CI runs for each change.
+func TestCheckOfThePreset(t *testing.T) {
+	h := privateHost(t)
+	h.startDaemon("mknetd")
+	t.Log(h.do(shortCheck+"--report check.txt --kernel "+h.kernel+"/..", allPassed))
+	h.do("cat check.txt", allPassed, "QEMU emulator version")
+	h.do(`! mknetd endpoints | grep check- && ! ls -d /run/mknet-check-*`)
+	h.do(`! cat /proc/[0-9]*/cmdline 2> /dev/null | tr '\0' ' ' | grep -E 'qem[u]|virtiof[s]|vhost-devic[e]|mk-shi[m]'`)
+}
+
+func TestCheckOfOwnLauncher(t *testing.T) {
+	h := privateHost(t)
+	h.write("/etc/mknetd/config.yaml", "childPool6: fd00:30::/64")
+	h.startDaemon("mknetd")
+	check := shortCheck + "--agent hvsock:///run/vsock:1023 -- " + h.qemu("any.cpio", "")
+	pack := " child initrd --kernel " + h.kernel + " > any.cpio"
+	h.do("mknetd" + pack)
+	t.Log(h.do(check, allPassed))
+
+	h.do(binDir(t) + "/releases/616c9063/mknetd" + pack)
+	h.do("! "+check, "FAILED   boot", "too old")
+}
+
+// TestCheckOnVhostVsock runs the launcher of the command's help, with Debian's kernel as the host too.
+func TestCheckOnVhostVsock(t *testing.T) {
+	h := virtualHost(t)
+	h.startDaemon("mknetd")
+	example := h.do(`mknetd child check --help | grep -A 2 'check --kernel'`)
+	t.Log(h.do(h.edit(example, "mknetd child check ", shortCheck), allPassed))
+}
