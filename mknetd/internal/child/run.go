@@ -48,6 +48,8 @@ type Config struct {
 	Messages    io.Writer
 	// CleanupFailed is called beside the warning if the Machine has left something behind. It may be nil.
 	CleanupFailed func(error)
+	// UnseenConsole gets the end of a hidden console after a signal or CutPower, when no message shows it. It may be nil.
+	UnseenConsole io.Writer
 }
 
 func (c Config) say(format string, args ...any) {
@@ -147,6 +149,9 @@ func (b *boot) outcome(cut, err error, lastWords string) (int, error) {
 		b.say("%s, so its power was cut", why)
 	}
 	if stop := b.Signals.Stop(); stop != 0 {
+		if b.UnseenConsole != nil && lastWords != "" {
+			fmt.Fprintln(b.UnseenConsole, lastWords[1:])
+		}
 		return exitstatus.OfSignal(stop), nil
 	}
 	if errors.Is(err, job.ErrCutShort) { // the console cannot explain a fault of the host's streams

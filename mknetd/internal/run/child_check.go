@@ -168,7 +168,7 @@ func (o *checkOptions) supervise(ctx context.Context, cmd *cobra.Command, out su
 	if err := child.FollowFront(); err != nil {
 		return err
 	}
-	cfg.Client, err = j.dialDaemon(0)
+	cfg.Client, err = j.dialDaemon(startPatience)
 	if err != nil {
 		return err
 	}

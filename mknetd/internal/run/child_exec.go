@@ -190,9 +190,13 @@ func (j *childJob) planArchive(modules string) (*initrd.Archive, error) {
 		Kernel:    modules,
 		NoModules: modules == "",
 	}
+	drivers := "TUN and vsock"
+	if j.sandbox != nil {
+		drivers = "TUN, vsock and virtiofs"
+	}
 	if options.NoModules {
 		j.Warn("the kernel's modules are neither beside its file nor in /lib/modules, " +
-			"so it must have TUN, vsock and virtiofs built in")
+			"so it must have " + drivers + " built in")
 	} else if j.sandbox != nil {
 		options.Modules = []string{"virtiofs"}
 	}

@@ -15,7 +15,7 @@ import (
 	"mknet/tests/lab/process"
 )
 
-// uplinkRules counts all UDP and TCP that reaches the internet.
+// uplinkRules counts all UDP, TCP and ICMP that reaches the internet.
 const uplinkRules = `table inet check { chain seen { type filter hook prerouting priority -500; ` +
 	`meta l4proto { tcp, udp, icmp } counter; }; }`
 
@@ -41,6 +41,7 @@ func TestTwoChecksOnABusyHost(t *testing.T) {
 	first.leftNothing()
 
 	netlab.Contains(t, second.read("stderr"), "has no IPv6", "25 passed, 0 failed, 0 not run")
+	netlab.Contains(t, first.read("stdout"), "another program has added", "link other2")
 	netlab.Contains(t, first.read("report"), "hostKernel: ", "childKernel: ", "mk-agent: ", "    kernel: ", "Mbit/s")
 	if boots := strings.Count(first.read("launches"), "\n"); boots != 3 {
 		t.Errorf("the launcher has started %d times, want 3", boots)
@@ -63,13 +64,14 @@ func lives(pid int) bool { return state(pid) != "" && state(pid) != "Z" }
 func TestInterruptedChecks(t *testing.T) {
 	n := node.New(t)
 	t.Run("Ctrl-C during a boot", func(t *testing.T) {
-		r := newRun(t, n, "BOOT=sleep 1000").start()
-		r.await("launches", "mknet.token")
+		r := newRun(t, n, "BOOT=echo it hangs here | tee $VM/console; sleep 1000").start()
+		r.await("console", "hangs")
 		if report := r.read("report"); !strings.HasSuffix(report, "started  boot\n") {
 			t.Errorf("the report does not end with the running step:\n%s", report)
 		}
 		r.Signal(syscall.SIGINT)
 		r.ends(130)
+		netlab.Contains(t, r.read("report"), "| it hangs here")
 		r.want("add", "passed")
 		r.want("boot", "not run", "interrupted")
 		r.want("inventory", "not run", "interrupted")

@@ -1,6 +1,7 @@
 package check
 
 import (
+	"strings"
 	"syscall"
 	"testing"
 
@@ -20,7 +21,10 @@ func onKerf(t *testing.T, n *node.Node, h *kerf.Host, more ...string) *run {
 func passesOnKerf(t *testing.T, r *run, web *kerf.Instance) {
 	r.passes()
 	r.leftNothing()
-	netlab.Contains(t, r.result.Versions["kerf"], "0.")
+	netlab.Contains(t, r.result.Versions["kerf"], "stand-in")
+	if strings.Contains(r.read("stdout"), `"notes"`) {
+		t.Error("a check on a quiet host has notes")
+	}
 	if web.Status() != "ready" {
 		t.Errorf("the instance is %s after %q", web.Status(), web.Calls())
 	}

@@ -71,6 +71,7 @@ func (c *checker) startChild(ctx context.Context, ep endpoint.Endpoint) error {
 		Signals:       b.signals,
 		BootTimeout:   c.BootTimeout,
 		Messages:      c.log,
+		UnseenConsole: c.log,
 		CleanupFailed: func(err error) { b.cleanupErr = fmt.Errorf("stop the child: %w", err) },
 	}
 	go netns.Pinned(func() {

@@ -138,6 +138,12 @@ func (c *checker) obstacle(ctx context.Context, s step) string {
 	return ""
 }
 
+// note tells the user of a fact that limits a verdict.
+func (c *checker) note(text string) {
+	c.result.Notes = append(c.result.Notes, printable(text))
+	c.log.print("note     ", text)
+}
+
 // limit returns a context that ends after the time of a step, plus extra.
 func (c *checker) limit(ctx context.Context, extra time.Duration) (context.Context, context.CancelFunc) {
 	cause := fmt.Errorf("timed out after %s (--step-timeout)", c.StepTimeout+extra)

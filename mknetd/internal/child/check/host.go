@@ -58,12 +58,11 @@ func (c *checker) askDaemon(ctx context.Context) (err error) {
 		return err
 	}
 	c.noteVersion("daemon", health.Version)
+	for _, cause := range health.Causes {
+		fmt.Fprintln(c.log, "health:", cause.Message)
+	}
 	if !health.Ready {
-		var causes []string
-		for _, cause := range health.Causes {
-			causes = append(causes, cause.Message)
-		}
-		return fmt.Errorf("%s\n  -> run mknetd doctor", strings.Join(causes, "\n"))
+		return errors.New("mknetd would refuse an ADD\n  -> run mknetd doctor")
 	}
 	c.daemon, err = c.Client.Config(ctx)
 	if err != nil {

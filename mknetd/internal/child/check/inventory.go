@@ -5,28 +5,27 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
-	"os/exec"
 	"slices"
 	"strings"
 
-	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
-
-	"mknet/internal/nldump"
-	"mknet/mknetd/internal/kernel/firewall"
 	"mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
 )
 
-// inventory finds the objects that the check's endpoints have left. It asks the kernel, not mknetd. Other programs may
-// change the host meanwhile, so there an object counts only if it has a name or an address of those endpoints.
+const (
+	// sharedChains begins the names of the chains that mknetd keeps for all endpoints.
+	sharedChains = "MKNET"
+	maxNoted     = 10
+)
+
+// inventory finds the objects that the check has left. It asks the kernel, not mknetd. Other programs may change the
+// host meanwhile, so a new object there counts only if it has the name or the address of a deleted endpoint.
 type inventory struct {
 	client *client.Client
 	daemon api.DaemonConfig
 
-	host       []string                 // before the first ADD
+	host       []string                 // before the first ADD; sorted
 	namespaces map[*attachment][]string // before their ADD
 	slots      int
 	err        error // it fails only the step inventory
@@ -39,7 +38,8 @@ func newInventory(ctx context.Context, c *client.Client, daemon api.DaemonConfig
 		namespaces: map[*attachment][]string{},
 	}
 	var hostErr, slotsErr error
-	i.host, hostErr = i.listHost(ctx)
+	i.host, hostErr = listHost(ctx, i.daemon)
+	slices.Sort(i.host)
 	i.slots, _, slotsErr = i.countSlots(ctx)
 	i.err = errors.Join(hostErr, slotsErr)
 	return i
@@ -54,9 +54,9 @@ func (i *inventory) noteEmpty(a *attachment) {
 
 // expectObjects is the inventory's control: it must see each kind of object of an endpoint that exists.
 func (i *inventory) expectObjects(ctx context.Context, ep endpoint.Endpoint) {
-	objects, err := i.listHost(ctx)
+	objects, err := listHost(ctx, i.daemon)
 	for _, kind := range []string{"link ", "address ", "route ", "iptables "} {
-		isIt := func(object string) bool { return strings.HasPrefix(object, kind) && mentions(object, ep) }
+		isIt := func(object string) bool { return strings.HasPrefix(object, kind) && ownerOf(object) == ep.HostLink }
 		if err == nil && !slices.ContainsFunc(objects, isIt) {
 			err = fmt.Errorf("a running endpoint had no %sobject here, so nothing is proved", kind)
 		}
@@ -71,13 +71,31 @@ func (c *checker) checkInventory(ctx context.Context) error {
 	}
 	ctx, cancel := c.limit(ctx, 0)
 	defer cancel()
-	// A short-lived endpoint of another program may have had one of our addresses, so an object must be seen twice.
-	left, firstErr := i.leftovers(ctx)
-	again, secondErr := i.leftovers(ctx)
+	left, err := i.newInNamespaces()
+	if err != nil {
+		return err
+	}
+	// An endpoint of another program may come and go during one look, so an object must be seen twice.
+	added, firstErr := i.newOnHost(ctx)
+	again, secondErr := i.newOnHost(ctx)
 	if err := cmp.Or(firstErr, secondErr); err != nil {
 		return err
 	}
-	left = slices.DeleteFunc(left, func(object string) bool { return !slices.Contains(again, object) })
+	var foreign []string
+	for _, object := range added {
+		hasOurAddress := func(a *attachment) bool { return hasAddress(object, a.endpoint) }
+		switch {
+		case !slices.Contains(again, object):
+		case ownerOf(object) != "" || slices.ContainsFunc(c.attachments, hasOurAddress):
+			left = append(left, "on the host: "+object)
+		case !strings.Contains(object, sharedChains):
+			foreign = append(foreign, object)
+		}
+	}
+	if len(foreign) > 0 {
+		c.note(fmt.Sprintf("the launcher or another program has added objects to the host (%d in all):\n%s",
+			len(foreign), strings.Join(foreign[:min(len(foreign), maxNoted)], "\n")))
+	}
 	if len(left) > 0 {
 		return fmt.Errorf("these objects are left:\n%s", strings.Join(left, "\n"))
 	}
@@ -90,51 +108,40 @@ func (c *checker) checkInventory(ctx context.Context) error {
 	})
 }
 
-func (i *inventory) leftovers(ctx context.Context) (left []string, err error) {
-	// Another endpoint may get one of our addresses at any moment.
-	before, beforeErr := i.client.Endpoints(ctx, api.Filter{})
-	host, hostErr := i.listHost(ctx)
-	after, afterErr := i.client.Endpoints(ctx, api.Filter{})
-	if err := errors.Join(beforeErr, hostErr, afterErr); err != nil {
-		return nil, err
-	}
-	others := slices.Concat(before, after)
+// newInNamespaces returns the objects that the attachments' namespaces did not have before their ADD.
+func (i *inventory) newInNamespaces() (added []string, err error) {
 	for a, empty := range i.namespaces {
-		for _, object := range host {
-			ofOther := func(ep endpoint.Endpoint) bool { return ep.Generation != a.endpoint.Generation && hasName(object, ep) }
-			if mentions(object, a.endpoint) && !slices.Contains(i.host, object) && !slices.ContainsFunc(others, ofOther) {
-				left = append(left, "on the host: "+object)
-			}
-		}
 		objects, err := listObjects(a.ns.Netlink().Handle)
 		if err != nil {
 			return nil, err
 		}
 		for _, object := range objects {
 			if !slices.Contains(empty, object) {
-				left = append(left, "in a namespace: "+object)
+				added = append(added, "in a namespace: "+object)
 			}
 		}
 	}
-	slices.Sort(left)
-	return slices.Compact(left), nil
+	slices.Sort(added)
+	return slices.Compact(added), nil
 }
 
-// hasName reports whether an object has the digits of the endpoint's generation, as its link and its chain do.
-func hasName(object string, ep endpoint.Endpoint) bool {
-	return ep.HostLink != "" && strings.Contains(object, strings.TrimPrefix(ep.HostLink, endpoint.HostLinkPrefix))
-}
-
-// mentions reports whether an object has the name or an address of the endpoint.
-func mentions(object string, ep endpoint.Endpoint) bool {
-	ours := append(ep.Addresses(), ep.Gateway, ep.TransitHost, ep.TransitPeer)
-	for word := range strings.FieldsSeq(object) {
-		text, _, _ := strings.Cut(word, "/")
-		if address, err := netip.ParseAddr(text); err == nil && slices.Contains(ours, address) {
-			return true
-		}
+// newOnHost returns the objects that the host did not have before the check, without those of other endpoints.
+func (i *inventory) newOnHost(ctx context.Context) ([]string, error) {
+	before, beforeErr := i.client.Endpoints(ctx, api.Filter{})
+	objects, hostErr := listHost(ctx, i.daemon)
+	after, afterErr := i.client.Endpoints(ctx, api.Filter{})
+	others := map[string]bool{} // by host link
+	for _, ep := range slices.Concat(before, after) {
+		others[ep.Generation.HostLink()] = true
 	}
-	return hasName(object, ep)
+	for a := range i.namespaces {
+		delete(others, a.endpoint.HostLink)
+	}
+	objects = slices.DeleteFunc(objects, func(object string) bool {
+		_, old := slices.BinarySearch(i.host, object)
+		return old || others[ownerOf(object)]
+	})
+	return objects, errors.Join(beforeErr, hostErr, afterErr)
 }
 
 // countSlots returns the free slots of childPool plus those of endpoints. The result is a range, because endpoints may
@@ -156,55 +163,4 @@ func (i *inventory) countSlots(ctx context.Context) (least, most int, err error)
 	}
 	free := int(health.FreeSlots)
 	return free + steady, free + len(seen), errors.Join(beforeErr, healthErr, afterErr)
-}
-
-// listHost returns a line for each object of the host's network.
-func (i *inventory) listHost(ctx context.Context) ([]string, error) {
-	objects, err := listObjects(&netlink.Handle{})
-	if err != nil {
-		return nil, err
-	}
-	programs := []string{"iptables"}
-	if i.daemon.ChildPool6.IsValid() {
-		programs = append(programs, "ip6tables")
-	}
-	for _, program := range programs {
-		save, err := exec.LookPath(program + "-" + i.daemon.Firewall + "-save")
-		if err != nil {
-			save = program + "-save"
-		}
-		rules, err := firewall.Execute(ctx, "", save)
-		if err != nil {
-			return nil, err
-		}
-		for rule := range strings.Lines(rules) {
-			objects = append(objects, program+" "+strings.TrimSpace(rule))
-		}
-	}
-	return objects, nil
-}
-
-// listObjects returns a line for each link, address, route and routing rule of a namespace.
-func listObjects(h *netlink.Handle) (objects []string, err error) {
-	links, linksErr := nldump.Retry(h.LinkList)
-	names := map[int]string{}
-	for _, link := range links {
-		names[link.Attrs().Index] = link.Attrs().Name
-		objects = append(objects, "link "+link.Attrs().Name)
-	}
-	addresses, addressesErr := nldump.Retry(func() ([]netlink.Addr, error) { return h.AddrList(nil, unix.AF_UNSPEC) })
-	for _, a := range addresses {
-		objects = append(objects, fmt.Sprintf("address %s dev %s", a.IPNet, names[a.LinkIndex]))
-	}
-	routes, routesErr := nldump.Retry(func() ([]netlink.Route, error) {
-		return h.RouteListFiltered(unix.AF_UNSPEC, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
-	})
-	for _, r := range routes {
-		objects = append(objects, fmt.Sprintf("route %s table %d dev %s", r.Dst, r.Table, cmp.Or(names[r.LinkIndex], "none")))
-	}
-	rules, rulesErr := nldump.Retry(func() ([]netlink.Rule, error) { return h.RuleList(unix.AF_UNSPEC) })
-	for _, r := range rules {
-		objects = append(objects, strings.TrimSpace(fmt.Sprintln(r, r.IifName, r.OifName)))
-	}
-	return objects, errors.Join(linksErr, addressesErr, routesErr, rulesErr)
 }

@@ -4,6 +4,7 @@ package check
 type Result struct {
 	Passed   bool              `json:"passed"` // every step has run and passed
 	Steps    []Step            `json:"steps"`
+	Notes    []string          `json:"notes,omitempty"` // facts that limit a verdict
 	Versions map[string]string `json:"versions"`
 
 	// A figure is missing if its step has not passed.

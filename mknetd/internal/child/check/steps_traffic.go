@@ -47,7 +47,7 @@ func flowFor(d time.Duration) func(context.Context, *stream) error {
 // firstTraffic tries the first child's network, and measures its round trip.
 func (c *checker) firstTraffic(ctx context.Context) error {
 	if c.child.endpoint.DualStack() && !c.child.hello.HasIPv6 {
-		c.log.print("note     ", "the child's kernel has no IPv6, so the steps use only IPv4")
+		c.note("the child's kernel has no IPv6, so the steps use only IPv4")
 	}
 	if err := c.child.exchange(ctx); err != nil {
 		return err
