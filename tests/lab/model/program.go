@@ -163,7 +163,8 @@ func (p *program) copy(transfer func(int, []unix.Iovec, []unix.RemoteIovec, uint
 	if len(b) == 0 {
 		return nil
 	}
-	_, err := transfer(p.pid, []unix.Iovec{{Base: &b[0], Len: uint64(len(b))}}, []unix.RemoteIovec{{Base: at, Len: len(b)}}, 0)
+	ours := []unix.Iovec{{Base: &b[0], Len: uint64(len(b))}}
+	_, err := transfer(p.pid, ours, []unix.RemoteIovec{{Base: at, Len: len(b)}}, 0)
 	return err
 }
 
