@@ -36,6 +36,7 @@ busybox cpio -id <"$INITRD" 2>/dev/null || echo 'Initramfs unpacking failed'
 mkdir -p proc .dax/upper .dax/work
 if [ -n "$ROOT" ] && [ -e mknet/modules/*-daxfs.ko ]; then
 	cp -a "$ROOT" .dax/image
+	mkdir -p .dax/image/proc # or the agent mounts a new one, without the two files below
 	CMDLINE=$WITH_OVERLAY
 fi
 rm -rf mknet/modules dev/console
