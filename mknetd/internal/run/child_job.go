@@ -118,7 +118,7 @@ func (j *childJob) newMachine(ctx context.Context) (child.Machine, error) {
 	if j.options.kerf {
 		cfg := child.KerfConfig{Name: j.options.name, Args: j.options.launcher, Output: j.Stderr}
 		if j.command == nil {
-			cfg.Console = j.workloadOutput()
+			cfg.Console = j.kerfConsole()
 		}
 		return child.NewKerf(j.reaper, cfg)
 	}
@@ -139,6 +139,14 @@ func (j *childJob) newMachine(ctx context.Context) (child.Machine, error) {
 		return nil, err
 	}
 	return launcher, launcher.Agent().CheckFree(ctx)
+}
+
+// kerfConsole returns the stream for an instance's console. It leaves standard output to a report that a script reads.
+func (j *childJob) kerfConsole() *os.File {
+	if standardStream(j.report.path) == os.Stdout {
+		return os.Stderr
+	}
+	return j.workloadOutput()
 }
 
 // openForChild opens a file as `mknetd run` does. But it leaves inherited descriptors where they

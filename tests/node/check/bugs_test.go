@@ -9,6 +9,8 @@ type bug struct {
 	at   place
 	code string // Go statements, which may use the functions of testdata/planted.go.txt
 	boot string // or a shell command that runs in the child
+
+	onKerf bool // the code runs only on the transport of Multikernel Linux
 }
 
 // place is a text in the product's source. A bug's code goes before it.
@@ -60,7 +62,7 @@ var bugs = []bug{
 		at: inAdd, code: `for _, old := range e.store.List() { e.deleteLocked(ctx, old, peer, "") }`,
 	},
 	{name: "the kernel panics", step: "boot", words: "Kernel panic", boot: "echo Kernel panic; exit 1"},
-	{name: "a container", step: "own-kernel", words: "boot ID", boot: "umount /proc/sys/kernel/random/boot_id"},
+	{name: "a container", step: "own-kernel", words: "boot ID", boot: "umount -n /proc/sys/kernel/random/boot_id"},
 	{
 		name: "BIND takes a used endpoint", step: "bind", words: "another sandbox",
 		at: inRebind, code: "return nil",
@@ -78,7 +80,7 @@ var bugs = []bug{
 		at: inPump, code: "if len(r.packet) > 5000 && plantedInThirdStream(r.packet) { r.packet[4000]++ }",
 	},
 	{
-		name: "a full backlog ends the shim", step: "back-pressure", words: "replaced",
+		name: "a full backlog ends the shim", step: "back-pressure", words: "replaced", onKerf: true,
 		at: inBacklog, code: "if len(p.bytes) < 600 { plantedExit() }",
 	},
 	{

@@ -1,6 +1,8 @@
 package check
 
 import (
+	"os"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -12,10 +14,10 @@ import (
 	"mknet/tests/lab/suite"
 )
 
-// onKerf starts the manual's command for the instance web.
-func onKerf(t *testing.T, n *node.Node, h *kerf.Host, more ...string) *run {
+// onKerf starts a check on a host with Multikernel Linux.
+func onKerf(t *testing.T, n *node.Node, h *kerf.Host, args ...string) *run {
 	r := newRun(t, n)
-	return r.startCommand(h.Command(append(r.arguments("web", "--kerf"), more...)...))
+	return r.startCommand(h.Command(r.arguments(args...)...))
 }
 
 func passesOnKerf(t *testing.T, r *run, web *kerf.Instance) {
@@ -33,17 +35,23 @@ func passesOnKerf(t *testing.T, r *run, web *kerf.Instance) {
 func TestKerf(t *testing.T) {
 	n := node.New(t)
 	h := kerf.New(t, n, model.MK5)
-	web := h.Create("web")
+	netlab.Must(t, syscall.Mount(kerf.Dir, "/boot", "", syscall.MS_BIND, ""))
+	t.Cleanup(func() { netlab.Must(t, syscall.Unmount("/boot", syscall.MNT_DETACH)) })
+	page, err := os.ReadFile(repository + "docs/multikernel.md")
+	netlab.Must(t, err)
+	example := regexp.MustCompile(`(?s)(kerf init .*?)mknetd child check ([^\n]*)`).FindStringSubmatch(string(page))
+	netlab.Must(t, h.Shell(example[1]).Run())
+	args := strings.Fields(example[2])
+	web := h.Instance("web")
 
 	// The kernel that this check leaves must not block the next one.
 	web.DieWith("Kernel panic - not syncing: No working init found.")
 	web.Fail("unload", syscall.EIO)
-	failed := onKerf(t, n, h, "--kernel", h.Kernel).ends(1)
-	failed.want("boot", "failed", "No working init found", "kerf unload")
+	onKerf(t, n, h, args...).ends(1).want("boot", "failed", "No working init found", "kerf unload")
 	web.DieWith("")
 	web.Fail("unload", nil)
 
-	passesOnKerf(t, onKerf(t, n, h, "--kernel", h.Kernel), web)
+	passesOnKerf(t, onKerf(t, n, h, args...), web)
 }
 
 func TestOlderReleasesOfKerf(t *testing.T) {
@@ -53,7 +61,7 @@ func TestOlderReleasesOfKerf(t *testing.T) {
 		t.Run(version.Name, func(t *testing.T) {
 			h := kerf.New(t, n, version)
 			web := h.Create("web")
-			passesOnKerf(t, onKerf(t, n, h, "--", "--kernel="+h.Kernel, "--initrd="+h.Initrd), web)
+			passesOnKerf(t, onKerf(t, n, h, "web", "--kerf", "--", "--kernel="+h.Kernel, "--initrd="+h.Initrd), web)
 		})
 	}
 }

@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 
+	"mknet/tests/lab/kerf"
+	"mknet/tests/lab/model"
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
 	"mknet/tests/lab/suite"
@@ -79,7 +81,12 @@ func TestEachStepFindsItsBug(t *testing.T) {
 			n.Stop(t) // a mknetd without the bug then cleans up
 			netlab.Shell(t, "ip route add blackhole default table 77; ip route flush table 77")
 		})
-		return newRun(t, n, "PLANTED="+b.name, "BOOT="+b.boot).start("--step-timeout", "20s")
+		r := newRun(t, n, "PLANTED="+b.name, "BOOT="+b.boot)
+		if b.onKerf {
+			h := kerf.New(t, n, model.MK5)
+			return r.startCommand(h.Command(r.arguments(h.Create("web").Name, "--kerf", "--kernel", h.Kernel)...))
+		}
+		return r.start("--step-timeout", "20s")
 	}
 	t.Run("control", func(t *testing.T) { start(t, bug{}).passes() })
 	for _, b := range bugs {

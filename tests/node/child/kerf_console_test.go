@@ -1,6 +1,7 @@
 package child
 
 import (
+	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
@@ -33,6 +34,13 @@ func TestKerfConsole(t *testing.T) {
 		r.ends(0)
 		r.lacks("Kernel command line")
 		if got := r.read("stdout"); got != "hello\n" {
+			t.Errorf("the output is %q", got)
+		}
+	})
+	t.Run("a report on standard output stays JSON", func(t *testing.T) {
+		r := h.create(t).load([]string{"--report", "/dev/stdout"}, []string{"-c", `-- sh -c "echo answer $((6*7))"`})
+		r.ends(0, "answer 42")
+		if got := r.read("stdout"); !json.Valid([]byte(got)) {
 			t.Errorf("the output is %q", got)
 		}
 	})

@@ -28,6 +28,7 @@ func TestKerfExamplesServeAPage(t *testing.T) {
 	h := newKerfHost(t, node.New(t), model.MK5)
 	h.node.StartNames(t)
 	h.shell(t, manualFiles)
+	h.Create("web") // the first example does that, and tests/node/check runs it
 	manual, err := os.ReadFile("../../../docs/multikernel.md")
 	netlab.Must(t, err)
 	examples := regexp.MustCompile("```sh\n([^`]*child run [^`]*--kerf[^`]*)```").FindAllSubmatch(manual, -1)
@@ -36,7 +37,6 @@ func TestKerfExamplesServeAPage(t *testing.T) {
 		t.Fatalf("the manual has %d examples, want %d", len(examples), len(pages))
 	}
 	forTheLab := strings.NewReplacer(
-		"modprobe ", "true ",
 		"insmod ", "test -f ",
 		"/boot/", kerf.Dir+"/",
 		"mknetd child run", "exec mknetd child run --config "+h.node.Config,

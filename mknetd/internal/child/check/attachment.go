@@ -20,12 +20,13 @@ import (
 )
 
 const (
-	network   = "mknet-check"
-	ifName    = "eth0"
-	childMode = endpoint.Multikernel
+	network = "mknet-check"
+	ifName  = "eth0"
 	// cniTimeout is above mk-cni's own limits. A signal does not end a call, so that no half ADD is left.
 	cniTimeout = 2 * time.Minute
 )
+
+const childMode = endpoint.Multikernel
 
 type object = map[string]any
 
