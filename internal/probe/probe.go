@@ -5,8 +5,10 @@
 package probe
 
 import (
+	"cmp"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -52,17 +54,33 @@ type Reply struct {
 type Kernel struct {
 	Release string `json:"release"` // as `uname -rm` prints it
 	BootID  string `json:"bootID"`
+	// MountedID is set if a file covers the kernel's boot ID, as in some containers. The ID then proves nothing.
+	MountedID    bool   `json:"mountedID"`
+	PIDNamespace string `json:"pidNamespace"`
+}
+
+// MayPowerOff reports whether reboot(2) here leaves the host running. In a PID namespace below the host's, that call
+// ends only the namespace.
+func (k Kernel) MayPowerOff(host Kernel) bool {
+	const initialNamespace = "pid:[4026531836]" // PROC_PID_INIT_INO
+	if k.MountedID {
+		return !slices.Contains([]string{"", initialNamespace, host.PIDNamespace}, k.PIDNamespace)
+	}
+	return host.BootID != "" && k.BootID != host.BootID
 }
 
 // RunningKernel returns the kernel of this process.
 func RunningKernel() (Kernel, error) {
+	const idFile = "/proc/sys/kernel/random/boot_id"
 	var system unix.Utsname
-	if err := unix.Uname(&system); err != nil {
-		return Kernel{}, os.NewSyscallError("uname", err)
-	}
-	id, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	var files unix.Statfs_t
+	id, err := os.ReadFile(idFile)
+	err = cmp.Or(err, unix.Uname(&system), unix.Statfs(idFile, &files))
+	namespace, _ := os.Readlink("/proc/self/ns/pid") // a kernel may have no PID namespaces
 	return Kernel{
-		Release: unix.ByteSliceToString(system.Release[:]) + " " + unix.ByteSliceToString(system.Machine[:]),
-		BootID:  strings.TrimSpace(string(id)),
+		Release:      unix.ByteSliceToString(system.Release[:]) + " " + unix.ByteSliceToString(system.Machine[:]),
+		BootID:       strings.TrimSpace(string(id)),
+		MountedID:    files.Type != unix.PROC_SUPER_MAGIC,
+		PIDNamespace: namespace,
 	}, err
 }

@@ -106,8 +106,8 @@ func perform(req probe.Request, ours probe.Kernel) error {
 		return send(*req.Send)
 	case req.PowerOff == nil:
 		return errors.ErrUnsupported
-	case req.PowerOff.BootID == "" || req.PowerOff.BootID == ours.BootID:
-		return errors.New("the child runs on the host's kernel")
+	case !ours.MayPowerOff(*req.PowerOff):
+		return errors.New("a power-off could stop the host")
 	}
 	return os.NewSyscallError("reboot", unix.Reboot(unix.LINUX_REBOOT_CMD_POWER_OFF))
 }

@@ -65,7 +65,7 @@ func NewKerf(reaper *Reaper, cfg KerfConfig) (*Kerf, error) {
 		stopWatch:  func() {},
 	}
 	if _, err := os.Stat(mkttyDevice); err == nil && !k.ownConsole {
-		k.loadArgs = launchers.WithKerfParameter(k.loadArgs, mkttyParameter)
+		k.loadArgs = launchers.WithKerfParameter(k.loadArgs, mkttyParameter+" "+onlyErrors)
 	}
 	id, err := k.instance.read("id")
 	if errors.Is(err, fs.ErrNotExist) {
@@ -244,6 +244,9 @@ func (k *Kerf) stop(poweringOff bool) error {
 	if poweringOff {
 		waitAtMost(powerOffTime, k.instance.runs)
 	} else if !k.hasOurKernel() { // that check costs a start of kerf, and a child that has just reported needs none
+		if k.loaded {
+			return fmt.Errorf("the instance %s has another kernel now, which stays: see kerf show", k.instance)
+		}
 		return nil
 	}
 	if err := k.removeKernel(context.Background()); err != nil { // no signal may end the cleanup

@@ -14,6 +14,9 @@ const (
 	mkttyDevice    = "/dev/mktty"
 	mkttyParameter = "console=mktty0"
 	mkttyRingBytes = 16 << 10
+	// onlyErrors lowers the console's level once the kernel has booted. The kernel warns of each send to a full
+	// message ring (kernel/multikernel/ipi.c), and the console would send that warning to the same ring.
+	onlyErrors = "sysctl.kernel.printk=4"
 )
 
 // kerfConsole reads the console of an instance. The driver gives output only to the newest reader of an instance,

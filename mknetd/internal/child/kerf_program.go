@@ -29,8 +29,8 @@ const (
 	maxKerfOutputBytes = 1 << 20
 )
 
-// shownCmdline matches the row of `kerf show` with the command line of the loaded kernel.
-var shownCmdline = lazyre.New(`(?m)^ +Cmdline\b(.*)$`)
+// shownCmdline matches the row of `kerf show` with the command line of the loaded kernel, unless that is empty.
+var shownCmdline = lazyre.New(`(?m)^ +Cmdline\b:? +"?([^\s"].*)$`)
 
 // kerfProgram runs kerf for one instance.
 type kerfProgram struct {

@@ -62,7 +62,7 @@ var errRebooted = errors.New("the child has rebooted")
 
 // Run boots the child, and returns when it has ended. The status is that of the child's command if
 // the agent reports one, else that of a signal or of the Machine. It is 0 only if the agent has ended
-// in order. Call Run on the main thread.
+// in order. Call Run on a locked thread that outlives it, such as the main thread.
 func Run(cfg Config) (status int, err error) {
 	if err := FollowFront(); err != nil {
 		return 0, err
@@ -111,9 +111,8 @@ func runBoot(ctx context.Context, cfg Config) (int, error) {
 	return b.outcome(cut, err, lastWords)
 }
 
-// stopMachine stops the machine, and warns if that fails. Only lost files give an error, which overrides the
-// job's status. That status comes in two messages, and either can be missing. Without both, the run fails anyway,
-// and outcome knows more about the cause.
+// stopMachine stops the machine. A failed cleanup is only a warning. But a failed sandbox may have lost the job's
+// files, so that error replaces the job's status. If no status has arrived, outcome knows more about the cause.
 func (b *boot) stopMachine() error {
 	err := b.Machine.stop(b.exitStatus != nil)
 	switch {

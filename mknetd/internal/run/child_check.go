@@ -44,7 +44,7 @@ With --kerf, NAME is an idle instance of kerf create, and the words after -- are
 of kerf load. Without such words, check boots the host's kernel with a new initramfs.
 
 The file of --report also has versions and the kernel's log, but no tokens. It is
-synced before each step, so its last line names a step that has reset the host.
+synced before each step, so it names a step that has reset the host.
 
 Exit status: 0 all steps have passed; 1 a step has failed or has not run; 2 wrong
 arguments, or a program is missing; 128 plus a signal that has interrupted the check.`

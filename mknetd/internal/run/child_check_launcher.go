@@ -54,7 +54,11 @@ func (l *checkLauncher) complete(flags *pflag.FlagSet) (err error) {
 // packForKerf makes the options of `kerf load` for the kernel of --kernel, with an initramfs that has only the agent.
 func (l *checkLauncher) packForKerf() error {
 	o := l.job.options
-	kernel, err := preset.FindKernel(o.exec.kernel)
+	// No other installed kernel can stand in: a child must be built from the host's source (spawn.c of that kernel).
+	kernel, err := preset.RunningKernel()
+	if o.exec.kernel != "" {
+		kernel, err = preset.FindKernel(o.exec.kernel)
+	}
 	if err != nil {
 		return err
 	}

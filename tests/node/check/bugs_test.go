@@ -80,6 +80,10 @@ var bugs = []bug{
 		at: inPump, code: "if len(r.packet) > 5000 && plantedInThirdStream(r.packet) { r.packet[4000]++ }",
 	},
 	{
+		name: "the shim crashes under load", step: "transfer", words: "replaced",
+		at: inPump, code: "if len(r.packet) > 5000 && plantedInThirdStream(r.packet) { plantedExit() }",
+	},
+	{
 		name: "a full backlog ends the shim", step: "back-pressure", words: "replaced", onKerf: true,
 		at: inBacklog, code: "if len(p.bytes) < 600 { plantedExit() }",
 	},
@@ -169,7 +173,7 @@ var bugs = []bug{
 	},
 	{
 		name: "DEL leaves a route", step: "inventory", words: "on the host: route 172.",
-		at: inDel, code: `plantedRun("ip route add blackhole " + ep.Address.String() + " table 77")`,
+		at: inDel, code: `if plantedCalls() == 4 { plantedRun("ip route add table 77 dev lo " + ep.Address.String()) }`,
 	},
 	{
 		name: "DEL frees no address", step: "inventory", words: "childPool",

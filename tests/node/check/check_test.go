@@ -8,7 +8,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"mknet/tests/lab/netlab"
 	"mknet/tests/lab/node"
@@ -27,14 +26,16 @@ func TestTwoChecksOnABusyHost(t *testing.T) {
 	before := *n.Endpoint(t, neighbour.Generation).Binding.Shim
 	daemon := n.DaemonPID()
 
-	first := newRun(t, n).start()
+	// Each boot waits for its other child.
+	first := newRun(t, n, "BOOT=until rm $VM/go 2>/dev/null; do sleep 0.1; done").start()
 	second := newRun(t, n, "BOOT=sysctl -qw net.ipv6.conf.all.disable_ipv6=1").start()
 	// Other children start in each round, and stay. So do another program's links.
-	for i, name := range []string{"mtu", "paused-shim", "second-round"} {
+	for i, name := range []string{"boot", "second-boot", "second-round"} {
 		first.await("report", "started  "+name)
 		n.Boot(t, n.Add(t, fmt.Sprint("other", i), netlab.New(t), "eth0"), "one")
 		netlab.Run(t, "ip", "link", "add", fmt.Sprint("other", i), "type", "veth")
 		t.Cleanup(func() { netlab.Run(t, "ip", "link", "del", fmt.Sprint("other", i)) })
+		netlab.Must(t, os.WriteFile(first.dir+"/go", nil, 0o644))
 	}
 	first.passes()
 	second.passes()
@@ -61,6 +62,17 @@ func state(pid int) string {
 
 func lives(pid int) bool { return state(pid) != "" && state(pid) != "Z" }
 
+// boundShim returns the PID of the node's only shim.
+func boundShim(t *testing.T, n *node.Node) int {
+	for _, ep := range n.List(t) {
+		if ep.Binding != nil && ep.Binding.Shim != nil {
+			return ep.Binding.Shim.PID
+		}
+	}
+	t.Fatal("no shim is bound")
+	return 0
+}
+
 func TestInterruptedChecks(t *testing.T) {
 	n := node.New(t)
 	t.Run("Ctrl-C during a boot", func(t *testing.T) {
@@ -79,14 +91,11 @@ func TestInterruptedChecks(t *testing.T) {
 	})
 	t.Run("SIGKILL while the shim is paused", func(t *testing.T) {
 		r := newRun(t, n).start()
-		r.await("report", "started  paused-shim")
-		var shim int
-		for _, ep := range n.List(t) {
-			if ep.Binding != nil {
-				shim = ep.Binding.Shim.PID
-			}
+		r.await("report", "started  transfer")
+		shim := boundShim(t, n)
+		if !process.Until(patience, func() bool { return state(shim) == "T" }) {
+			t.Fatal("the shim is never paused")
 		}
-		process.Until(time.Second, func() bool { return state(shim) == "T" })
 		netlab.Must(t, syscall.Kill(-r.Cmd.Process.Pid, syscall.SIGKILL))
 		if !process.Until(patience, func() bool { return strings.HasSuffix(r.read("stdout"), "}\n") }) {
 			t.Fatal("the supervisor does not finish")
@@ -94,7 +103,7 @@ func TestInterruptedChecks(t *testing.T) {
 		r.ends(137)
 		r.want("descriptors", "not run", "interrupted")
 		r.leftNothing()
-		if shim == 0 || lives(shim) {
+		if lives(shim) {
 			t.Errorf("the shim %d is left", shim)
 		}
 	})
@@ -125,6 +134,15 @@ func TestFailuresExplainThemselves(t *testing.T) {
 				t.Errorf("%s has %q", file, found)
 			}
 		}
+	})
+	t.Run("the child crashes in a step", func(t *testing.T) {
+		const crash = `BOOT=mkdir $VM/once; trap 'echo Kernel panic; exit' USR1
+			{ until grep -q 'started  transfer' $VM/report; do sleep 0.1; done; kill -USR1 $$; } &`
+		r := newRun(t, n, crash).start("--transfer-time", "1h").ends(1)
+		r.want("transfer", "failed", "Kernel panic")
+		r.want("sibling", "not run", "has ended")
+		r.want("power-cut", "not run", "has ended")
+		r.leftNothing()
 	})
 	t.Run("no daemon", func(t *testing.T) {
 		r := newRun(t, n).start("--socket", "/run/none.sock").ends(1)

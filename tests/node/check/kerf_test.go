@@ -24,8 +24,8 @@ func passesOnKerf(t *testing.T, r *run, web *kerf.Instance) {
 	r.passes()
 	r.leftNothing()
 	netlab.Contains(t, r.result.Versions["kerf"], "stand-in")
-	if strings.Contains(r.read("stdout"), `"notes"`) {
-		t.Error("a check on a quiet host has notes")
+	if strings.Contains(r.read("stdout"), "has added objects") {
+		t.Error("a check on a quiet host finds foreign objects")
 	}
 	if web.Status() != "ready" {
 		t.Errorf("the instance is %s after %q", web.Status(), web.Calls())

@@ -26,7 +26,8 @@ func TestKerf(t *testing.T) {
 	})
 	t.Run("the user's command line and SIGKILL", func(t *testing.T) {
 		r := h.create(t).idle("-c", "quiet -- busybox sleep 600").online()
-		want := `^console=mktty0 mknet.sandbox=web\d mknet.generation=\w+ mknet.token=[0-9a-f]{64} ` +
+		want := `^console=mktty0 sysctl.kernel.printk=4 ` +
+			`mknet.sandbox=web\d mknet.generation=\w+ mknet.token=[0-9a-f]{64} ` +
 			`mknet.listen=vsock://any:1022\?transport=multikernel quiet -- busybox sleep 600$`
 		if cmdline := r.instance.Cmdline(); !regexp.MustCompile(want).MatchString(cmdline) {
 			t.Errorf("the command line is %q", cmdline)

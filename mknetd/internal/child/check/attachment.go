@@ -166,7 +166,7 @@ func (a *attachment) delete(ctx context.Context) error {
 	return nil
 }
 
-// close deletes the endpoint if it is left, and the namespace. Without that, mknetd removes the endpoint by itself.
+// close deletes the endpoint and the namespace. If DEL fails, mknetd removes the endpoint once the namespace is gone.
 func (a *attachment) close(ctx context.Context) (err error) {
 	if !a.deleted {
 		_, err = a.call(ctx, "DEL", a.ns.String())

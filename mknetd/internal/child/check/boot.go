@@ -19,11 +19,15 @@ import (
 // agentUsageStatus is the status of an mk-agent that does not know its arguments.
 const agentUsageStatus = 2
 
+// errNoReply ends the talk with a probe for good.
+var errNoReply = errors.New("the job in the child does not reply")
+
 // boot is one boot of a child that runs the probe.
 type boot struct {
 	endpoint endpoint.Endpoint
 	hello    probe.Hello
 	took     time.Duration // from the launcher's start to hello
+	lost     bool          // a step has failed with its end
 
 	stdio   net.Conn // of the probe
 	replies *bufio.Scanner
@@ -78,20 +82,15 @@ func (c *checker) startChild(ctx context.Context, ep endpoint.Endpoint) error {
 		end(b.run(cfg))
 		theirs.Close()
 	})
-	ctx, cancel := c.limitBoot(ctx)
-	defer cancel()
+	if c.BootTimeout > 0 { // package child limits only the time until the child is online
+		var cancel context.CancelFunc
+		ctx, cancel = c.limit(ctx, c.BootTimeout)
+		defer cancel()
+	}
 	if err := b.awaitHello(ctx); err != nil {
 		return errors.Join(err, b.stop())
 	}
 	return nil
-}
-
-// limitBoot returns a context for a wait that package child limits by the boot's timeout.
-func (c *checker) limitBoot(ctx context.Context) (context.Context, context.CancelFunc) {
-	if c.BootTimeout == 0 {
-		return context.WithCancel(ctx)
-	}
-	return c.limit(ctx, c.BootTimeout)
 }
 
 // run runs the child, and returns an error that describes its end.
@@ -124,7 +123,7 @@ func (b *boot) read(ctx context.Context, message any) error {
 		return json.Unmarshal(b.replies.Bytes(), message)
 	}
 	if err := b.replies.Err(); err != nil {
-		return fmt.Errorf("the job in the child does not reply: %w", causeOr(ctx, err))
+		return fmt.Errorf("%w: %w", errNoReply, causeOr(ctx, err))
 	}
 	return context.Cause(b.life)
 }
@@ -134,7 +133,7 @@ func (b *boot) ask(ctx context.Context, req probe.Request) error {
 	defer interruptWith(ctx, b.stdio)()
 	// If the child has ended, read says how.
 	if err := json.NewEncoder(b.stdio).Encode(req); err != nil && !errors.Is(err, io.ErrClosedPipe) {
-		return fmt.Errorf("the job in the child takes no request: %w", causeOr(ctx, err))
+		return fmt.Errorf("%w: %w", errNoReply, causeOr(ctx, err))
 	}
 	var reply probe.Reply
 	if err := b.read(ctx, &reply); err != nil {

@@ -80,6 +80,9 @@ func Run(ctx context.Context, cfg Config) (Result, error) {
 		c.result.Steps = append(c.result.Steps, verdict)
 		c.log.verdict(verdict)
 	}
+	if ctx.Err() != nil {
+		c.log.print("", "cleaning up; a child that hangs can take a minute to stop")
+	}
 	c.log.begin("cleanup")
 	err := c.cleanUp(context.WithoutCancel(ctx))
 	c.result.Passed = err == nil && c.result.count(Passed) == len(steps)
@@ -108,12 +111,16 @@ func (c *checker) play(ctx context.Context, s step) Step {
 		return result
 	}
 	began := time.Now()
+	stopFollowing := c.log.followKernel()
 	err := s.run(c, ctx)
+	stopFollowing()
 	c.sampleCounters(ctx)
 	result.Seconds = time.Since(began).Round(time.Millisecond).Seconds()
 	switch {
 	case ctx.Err() != nil:
 		result.Detail = interrupted
+	case errors.Is(err, errNoChild):
+		result.Detail = errNoChild.Error()
 	case err != nil:
 		result.Verdict = Failed
 		result.Detail = printable(strings.TrimSpace(err.Error() + "\n" + c.log.takeMessages()))
@@ -150,17 +157,28 @@ func (c *checker) limit(ctx context.Context, extra time.Duration) (context.Conte
 	return context.WithTimeoutCause(ctx, c.StepTimeout+extra, cause)
 }
 
+// errNoChild keeps a step from running, because an earlier step has failed with the child's end.
+var errNoChild = errors.New("the child has ended in an earlier step")
+
 // withChild calls f with a limited context that also ends with the running child.
 func (c *checker) withChild(ctx context.Context, extra time.Duration, f func(context.Context) error) error {
+	b := c.child
+	if b.lost {
+		return errNoChild
+	}
 	ctx, release := c.limit(ctx, extra)
 	defer release()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	life := c.child.life
-	defer context.AfterFunc(life, func() { cancel(context.Cause(life)) })()
+	defer context.AfterFunc(b.life, func() { cancel(context.Cause(b.life)) })()
 	err := f(ctx)
-	if err != nil && life.Err() != nil {
-		return context.Cause(life)
+	switch {
+	case err != nil && b.life.Err() != nil:
+		b.lost = true
+		return context.Cause(b.life)
+	case errors.Is(err, errNoReply):
+		b.lost = true
+		return errors.Join(err, b.stop())
 	}
 	return err
 }

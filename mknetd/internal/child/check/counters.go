@@ -8,6 +8,9 @@ import (
 	"mknet/spec/api"
 )
 
+// plannedSessions are those of the first boot, of the shim after the kill, and of the second boot.
+const plannedSessions = 3
+
 // counterHistory follows the first endpoint's counters through all its shims and boots.
 type counterHistory struct {
 	last api.Counters
@@ -35,7 +38,7 @@ func (c *checker) sampleCounters(ctx context.Context) {
 // checkCounters judges the history, and waits until a new stream is counted in both directions.
 func (c *checker) checkCounters(ctx context.Context) error {
 	before := c.counters.last
-	size, err := c.child.withStream(ctx, c.child.endpoint.Address, flowFor(0))
+	size, err := c.child.withStream(ctx, c.child.endpoint.Address, endAtOnce)
 	if err != nil {
 		return err
 	}
@@ -49,6 +52,10 @@ func (c *checker) checkCounters(ctx context.Context) error {
 		}
 		return nil
 	})
+	if sessions := c.counters.last.Sessions; sessions > plannedSessions {
+		c.note(fmt.Sprintf("the link has needed %d sessions instead of %d, so it has broken or lost messages",
+			sessions, plannedSessions))
+	}
 	c.log.record("    counters: ", fmt.Sprintf("%+v", c.counters.last))
 	return cmp.Or(c.counters.err, err)
 }

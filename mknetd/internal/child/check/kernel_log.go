@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// maxKernelLines limits the lines of one step in the report. Some kernels log each message of vsock.
+	// maxKernelLines limits the lines of one call of news. Some kernels log each message of vsock.
 	maxKernelLines = 200
 	// maxKernelReads ends the reading of a log that grows faster than we read.
 	maxKernelReads = 1 << 18

@@ -2,6 +2,7 @@ package check
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -13,6 +14,7 @@ import (
 
 	"mknet/internal/childboot"
 	"mknet/internal/lazyre"
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/child/shellwords"
 	"mknet/mknetd/internal/quote"
 )
@@ -20,21 +22,23 @@ import (
 // maxMessageBytes limits the messages of one step, because a child can write without end.
 const maxMessageBytes = 64 << 10
 
+const kernelPrefix = "    kernel: "
+
 // File is the report's file.
 type File interface {
 	io.Writer
 	Sync() error
 }
 
-// log writes to the screen and to the report. Only Write is safe for concurrent use.
+// log writes to the screen and to the report. Only Write and record are safe for concurrent use.
 type log struct {
 	screen io.Writer
 	report File       // may be nil
 	kernel *kernelLog // nil without a report
-	err    error      // of the first write that has failed
 
 	mu       sync.Mutex
 	messages []byte
+	err      error // of the first write that has failed
 }
 
 func newLog(screen io.Writer, report File) *log {
@@ -49,8 +53,8 @@ func newLog(screen io.Writer, report File) *log {
 func (l *log) Write(text []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	room := maxMessageBytes - len(l.messages)
-	l.messages = append(l.messages, text[:min(len(text), room)]...)
+	l.messages = append(l.messages, text...)
+	l.messages = l.messages[max(0, len(l.messages)-maxMessageBytes):]
 	return len(text), nil
 }
 
@@ -68,11 +72,29 @@ func (l *log) header(launcher []string) {
 	l.record("launcher: ", shellwords.Join(launcher))
 }
 
-// begin names a step in the report, and syncs that. So the last line names a step that resets the host.
+// begin names a step in the report, and syncs that. So the report names a step that resets the host.
 func (l *log) begin(name string) {
 	l.recordNews()
 	l.record("started  ", name)
 	l.sync()
+}
+
+// followKernel syncs the kernel's new lines to the report until stop. They may be the last ones before a reset.
+func (l *log) followKernel() (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var following sync.WaitGroup
+	following.Go(func() {
+		for l.kernel != nil && wakeup.Sleep(ctx, time.Second) {
+			if news := l.kernel.news(); news != "" {
+				l.record(kernelPrefix, news)
+				l.sync()
+			}
+		}
+	})
+	return func() {
+		cancel()
+		following.Wait()
+	}
 }
 
 func (l *log) verdict(s Step) {
@@ -121,20 +143,20 @@ func (l *log) close() error {
 func (l *log) recordNews() {
 	l.record("    ", l.takeMessages())
 	if l.kernel != nil {
-		l.record("    kernel: ", l.kernel.news())
+		l.record(kernelPrefix, l.kernel.news())
 	}
 }
 
 // print writes to the report and to the screen.
 func (l *log) print(prefix, text string) {
 	l.record(prefix, text)
-	l.err = cmp.Or(l.err, writeLines(l.screen, prefix, text))
+	l.fail(writeLines(l.screen, prefix, text))
 }
 
 // record writes only to the report.
 func (l *log) record(prefix, text string) {
 	if l.report != nil {
-		l.err = cmp.Or(l.err, writeLines(l.report, prefix, text))
+		l.fail(writeLines(l.report, prefix, text))
 	}
 }
 
@@ -143,8 +165,15 @@ func (l *log) sync() {
 		return
 	}
 	if err := l.report.Sync(); !errors.Is(err, unix.EINVAL) { // a pipe or a terminal has nothing to sync
-		l.err = cmp.Or(l.err, err)
+		l.fail(err)
 	}
+}
+
+// fail keeps the first error. err may be nil.
+func (l *log) fail(err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.err = cmp.Or(l.err, err)
 }
 
 // writeLines writes each line of text behind a prefix, so that no child's text can pass for a verdict.

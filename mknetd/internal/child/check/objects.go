@@ -77,7 +77,8 @@ func listObjects(h *netlink.Handle) (objects []string, err error) {
 }
 
 // generationName matches the digits of a generation in the name of a link, in that of a chain, and in a comment.
-var generationName = lazyre.New(`(?:` + endpoint.HostLinkPrefix + `|` + endpoint.ChainPrefix + `|"mknet )([0-9a-f]{11})`)
+var generationName = lazyre.New(
+	`(?:` + endpoint.HostLinkPrefix + `|` + endpoint.ChainPrefix + `|"mknet )([0-9a-f]{11})`)
 
 // ownerOf returns the host link of the endpoint that an object is named after, or "".
 func ownerOf(object string) string {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"mknet/internal/probe"
 	"mknet/mknetd/internal/system/exitstatus"
@@ -24,6 +25,9 @@ func (c *checker) bootFirst(ctx context.Context) error {
 func (c *checker) compareKernels(context.Context) error {
 	if c.child.hello.Kernel.BootID == c.host.BootID {
 		return errors.New("the job has the host's boot ID, so the launcher has started no kernel")
+	}
+	if c.child.hello.Kernel.MountedID {
+		c.note("the child's boot ID is a mounted file, so the child may be a container on the host's kernel")
 	}
 	return nil
 }
@@ -64,19 +68,29 @@ func (c *checker) checkBinding(ctx context.Context) error {
 
 // cutPower stops the child's kernel without a word to its agent.
 func (c *checker) cutPower(ctx context.Context) error {
+	if c.child.lost {
+		return errNoChild
+	}
 	if err := context.Cause(c.child.life); err != nil {
 		return fmt.Errorf("before the power cut: %w", err)
 	}
-	ctx, cancel := c.limitBoot(ctx) // some launchers outlast their kernel
+	ctx, cancel := c.limit(ctx, c.BootTimeout) // some launchers outlast their kernel
 	defer cancel()
+	began := time.Now()
 	err := c.child.ask(ctx, probe.Request{PowerOff: &c.host}) // only a failure gets a reply
 	if err != nil && c.child.life.Err() == nil && ctx.Err() == nil {
 		return err
+	}
+	if c.BootTimeout > 0 && time.Since(began) > c.BootTimeout {
+		c.note("the launcher does not end with its kernel, so only --boot-timeout ends a job after a power cut")
 	}
 	return c.awaitEnd(ctx, exitstatus.Crashed)
 }
 
 func (c *checker) endJob(ctx context.Context) error {
+	if c.child.lost {
+		return errNoChild
+	}
 	ctx, cancel := c.limit(ctx, 0)
 	defer cancel()
 	c.child.stdio.Close()

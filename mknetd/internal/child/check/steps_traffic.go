@@ -29,20 +29,15 @@ func (b *boot) exchange(ctx context.Context) error {
 		if err := b.echoPacket(ctx, family, smallBytes); err != nil {
 			return err
 		}
-		if _, err := b.withStream(ctx, b.endpoint.IP(family).Address, flowFor(0)); err != nil {
+		if _, err := b.withStream(ctx, b.endpoint.IP(family).Address, endAtOnce); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// flowFor returns a function for withStream that only waits.
-func flowFor(d time.Duration) func(context.Context, *stream) error {
-	return func(ctx context.Context, _ *stream) error {
-		wakeup.Sleep(ctx, d)
-		return context.Cause(ctx)
-	}
-}
+// endAtOnce makes withStream carry only its first blocks.
+func endAtOnce(context.Context, *stream) error { return nil }
 
 // firstTraffic tries the first child's network, and measures its round trip.
 func (c *checker) firstTraffic(ctx context.Context) error {
@@ -119,8 +114,15 @@ func forbidFragments(conn *net.UDPConn, family endpoint.Family) error {
 func (c *checker) transferLong(ctx context.Context) error {
 	return c.withChild(ctx, c.TransferTime, func(ctx context.Context) error {
 		began := time.Now()
-		size, err := c.child.withStream(ctx, c.child.endpoint.Address, flowFor(c.TransferTime))
-		c.result.MegabitsPerSecond = float64(size) * 8 / 1e6 / time.Since(began).Seconds()
+		var transfer *stream
+		err := c.withSameShim(ctx, func(ctx context.Context, s *stream, _ endpoint.Process) error {
+			transfer = s
+			wakeup.Sleep(ctx, c.TransferTime)
+			return context.Cause(ctx)
+		})
+		if err == nil {
+			c.result.MegabitsPerSecond = float64(transfer.received.Load()) * 8 / 1e6 / time.Since(began).Seconds()
+		}
 		return err
 	})
 }

@@ -41,8 +41,8 @@ func IsInstalled(path string) bool {
 	return installed
 }
 
-// hostKernel takes another installed kernel if the running one has no file, as after an upgrade or in a container.
-func hostKernel() (string, error) {
+// RunningKernel returns the file of the host's running kernel.
+func RunningKernel() (string, error) {
 	var system unix.Utsname
 	if err := unix.Uname(&system); err != nil {
 		return "", err
@@ -52,6 +52,14 @@ func hostKernel() (string, error) {
 		if exists(path) {
 			return path, nil
 		}
+	}
+	return "", fmt.Errorf("the running kernel has no file /boot/vmlinuz-%s\n  -> name its file with --kernel", release)
+}
+
+// hostKernel takes another installed kernel if the running one has no file, as after an upgrade or in a container.
+func hostKernel() (string, error) {
+	if path, err := RunningKernel(); err == nil {
+		return path, nil
 	}
 	if others := glob("/boot", "vmlinuz-*"); len(others) > 0 {
 		return newest(others), nil

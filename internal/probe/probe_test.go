@@ -1,0 +1,23 @@
+package probe
+
+import "testing"
+
+func TestPowerOffSparesTheHost(t *testing.T) {
+	const initial = "pid:[4026531836]"
+	host := Kernel{BootID: "a", PIDNamespace: "pid:[1]"}
+	for child, want := range map[Kernel]bool{
+		{BootID: "b", PIDNamespace: initial}:                    true,
+		{BootID: "a", PIDNamespace: initial}:                    false,
+		{BootID: "b", MountedID: true, PIDNamespace: "pid:[2]"}: true,
+		{BootID: "b", MountedID: true, PIDNamespace: "pid:[1]"}: false,
+		{BootID: "b", MountedID: true, PIDNamespace: initial}:   false,
+		{BootID: "b", MountedID: true}:                          false,
+	} {
+		if got := child.MayPowerOff(host); got != want {
+			t.Errorf("%+v: got %t", child, got)
+		}
+	}
+	if (Kernel{BootID: "b"}).MayPowerOff(Kernel{}) {
+		t.Error("a request that names no host may power off")
+	}
+}
