@@ -42,6 +42,9 @@
 //	Status            health.go    health, settings and metrics        nothing
 //	View              view.go      serves package trace                nothing, except through liveness
 //
+// Three parts have more files. Allocator is also in pods.go, dualstack.go and leases.go, janitor in damaged.go, and
+// Status in stats.go. In a cluster, Allocator also takes the claim on a new address (claims.go).
+//
 // # Locks
 //
 // Each change of an endpoint locks its attachment. Work on kernel objects then locks the namespace, because several

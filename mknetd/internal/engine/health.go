@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"time"
 
 	"mknet/mknetd/internal/ipam"
 	"mknet/mknetd/internal/kernel/links"
@@ -17,10 +18,16 @@ import (
 // Status reports the health, settings and metrics of the host and its endpoints. It repairs nothing and locks no
 // endpoint, so it answers while an ADD or a repair hangs.
 type Status struct {
-	cfg       Config
-	counts    *metrics.Counts
-	reports   *ShimReports
-	deferred  *deferredDels
+	cfg     Config
+	counts  *metrics.Counts
+	reports interface {
+		total() api.Counters
+		last(endpoint.Endpoint) (api.CountersReply, error)
+	}
+	deferred interface {
+		tooMany() error
+		count() (n int, oldest time.Duration)
+	}
 	queue     interface{ countUnchecked() int }
 	pools     []string // the names that addresses knows
 	addresses interface{ Count(pool string) ipam.Count }

@@ -17,8 +17,10 @@ const teardownWait = 3 * time.Second
 // doubt, they do. It closes the DHCP sockets of a lost namespace, because they would keep it alive. It takes no lock.
 type liveness struct {
 	store recordReader
-	queue *Queue
-	dhcp  interface {
+	queue interface {
+		AddAfter(endpoint.Generation, time.Duration)
+	}
+	dhcp interface {
 		Remove(endpoint.Generation) bool
 	}
 	links interface {

@@ -43,12 +43,12 @@ func TestLivenessOfALostNamespace(t *testing.T) {
 				t.Errorf("socket %t, held %t: gone is %t", c.socket, c.held, gone)
 			}
 			if c.socket {
-				wantQueued(t, l.queue, time.Second, ep.Generation)
+				wantQueued(t, l.queue.(*Queue), time.Second, ep.Generation)
 			}
 			if got := l.activeCarrier(t.Context(), ep); (got != nil) != c.held {
 				t.Errorf("socket %t, held %t: the carrier is %v", c.socket, c.held, got)
 			}
-			wantQueued(t, l.queue, time.Minute)
+			wantQueued(t, l.queue.(*Queue), time.Minute)
 		})
 	}
 }
