@@ -195,7 +195,7 @@ func (k *kernel) readAhead(names []string) map[string]*module {
 }
 
 func readModule(path string) (*module, error) {
-	image, err := uncompress(path)
+	image, err := uncompress(path, maxModuleBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -244,7 +244,7 @@ func (m *module) addSoftDependencies(text string) {
 }
 
 // uncompress reads a module's file. A kernel may lack the code to uncompress it.
-func uncompress(path string) ([]byte, error) {
+func uncompress(path string, maxBytes int64) ([]byte, error) {
 	data, err := readRegular(path)
 	if err != nil {
 		return nil, err
@@ -256,14 +256,18 @@ func uncompress(path string) ([]byte, error) {
 	case ".xz":
 		reader, err = xz.NewReader(bytes.NewReader(data))
 	case ".zst":
-		return zstd.DecodeTo(nil, data)
+		reader, err = zstd.NewReader(bytes.NewReader(data), zstd.WithDecoderConcurrency(1)) // starts no goroutine
 	default:
 		return data, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	return io.ReadAll(io.LimitReader(reader, maxModuleBytes))
+	image, err := io.ReadAll(io.LimitReader(reader, maxBytes+1))
+	if int64(len(image)) > maxBytes {
+		return nil, fmt.Errorf("it unpacks to more than %d bytes", maxBytes)
+	}
+	return image, err
 }
 
 // maxModuleBytes is more than the largest module with its symbols.

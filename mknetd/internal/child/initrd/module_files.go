@@ -23,9 +23,17 @@ func (k *kernel) takeFiles(values []string) ([]string, error) {
 	names := slices.Clone(values)
 	for i, value := range values {
 		if !k.isFile(value) {
+			if _, hasSuffix := moduleName(value); hasSuffix && len(k.providers(value)) == 0 {
+				return nil, fmt.Errorf("--module %q: there is no such file\n"+
+					"  -> check the path; name a module of the kernel without .ko", value)
+			}
 			continue
 		}
 		m, err := readModuleFile(value)
+		if unreadable, ok := errors.AsType[*os.PathError](err); ok {
+			return nil, fmt.Errorf("--module %q cannot be read: %w\n  -> check its path and permissions",
+				value, unreadable.Err)
+		}
 		if err != nil {
 			return nil, fmt.Errorf("--module %q is no kernel module: %w\n"+
 				"  -> give the .ko file that the module's build has made, or a .ko.gz, .ko.xz or .ko.zst", value, err)
@@ -149,7 +157,11 @@ func (a *Archive) addOnlyModuleFiles() error {
 			k.builtIn[needed] = true // the load order then skips it
 		}
 	}
+	if !a.options.Append {
+		return a.putModules(k, names, 1)
+	}
 	// The agent sorts the modules of joined archives together, and these may need the earlier ones.
+	// Among several appended archives, the agent finds the order by trying again.
 	const afterEarlierArchive = 5001
 	return a.putModules(k, names, afterEarlierArchive)
 }

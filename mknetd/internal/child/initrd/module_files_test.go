@@ -60,12 +60,16 @@ func TestAppendedModuleFile(t *testing.T) {
 	options.Append = true
 	mustWarnOfModule(t, options, `daxfs needs the module "vsock"`)
 
-	root := unpack(t, build(t, Options{Kernel: modularKernel(t)}))
-	unpackInto(t, root, []byte(run(t, "", build(t, options), "gzip", "-d")))
-	files, err := filepath.Glob(root + childboot.Modules + "/*")
-	check(t, err)
-	if !strings.HasSuffix(files[len(files)-1], "-daxfs.ko") {
-		t.Errorf("the appended module does not load last: %q", files)
+	needed := t.TempDir() + "/vsock.ko"
+	writeModule(t, needed)
+	for _, earlier := range []Options{{Kernel: modularKernel(t)}, {NoModules: true, Modules: []string{needed}}} {
+		root := unpack(t, build(t, earlier))
+		unpackInto(t, root, []byte(run(t, "", build(t, options), "gzip", "-d")))
+		files, err := filepath.Glob(root + childboot.Modules + "/*")
+		check(t, err)
+		if !strings.HasSuffix(files[len(files)-1], "-daxfs.ko") {
+			t.Errorf("the appended module does not load last: %q", files)
+		}
 	}
 }
 
@@ -92,6 +96,7 @@ func TestBadModuleFiles(t *testing.T) {
 	for values, want := range map[string]string{
 		"daxfs":            "the path of its .ko file",
 		"absent.ko":        "no such file",
+		"text.ko/a.ko":     "cannot be read: not a directory",
 		"text.ko":          `"text.ko" is no kernel module`,
 		"./":               "not a regular file",
 		"object.ko":        "no vermagic",
@@ -104,9 +109,25 @@ func TestBadModuleFiles(t *testing.T) {
 	} {
 		mustRefuse(t, Options{Kernel: dir, Modules: strings.Fields(values)}, want)
 	}
+	mustRefuse(t, Options{NoModules: true, Modules: []string{"./typo.ko"}}, "no such file")
 
 	versioned := t.TempDir()
 	writeFile(t, versioned+"/modules.builtin", "tun.ko\nmk_transport.ko\n")
 	writeModule(t, versioned+"/unused.ko", "vermagic=6.1.0 SMP modversions")
 	mustWarnOfModule(t, Options{Kernel: versioned, Modules: []string{"newer.ko"}}, `is for Linux "6.12.0"`)
+}
+
+func TestUnpackedModuleHasALimit(t *testing.T) {
+	for _, suffix := range []string{".gz", ".xz", ".zst"} {
+		path := t.TempDir() + "/a.ko" + suffix
+		writeModule(t, path)
+		image, err := uncompress(path, maxModuleBytes)
+		check(t, err)
+		size := int64(len(image))
+		_, err = uncompress(path, size)
+		check(t, err)
+		if _, err := uncompress(path, size-1); err == nil {
+			t.Errorf("%s: a module beyond the limit is accepted", suffix)
+		}
+	}
 }

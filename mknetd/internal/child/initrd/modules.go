@@ -69,10 +69,6 @@ func chooseModules(k *kernel, extra []string) ([]string, error) {
 	var named []string
 	for _, name := range extra {
 		providers := k.providers(name)
-		if _, hasSuffix := moduleName(name); hasSuffix && len(providers) == 0 {
-			return nil, fmt.Errorf("--module %q: there is no such file\n"+
-				"  -> check the path; name a module of the kernel without .ko", name)
-		}
 		if len(providers) == 0 {
 			return nil, fmt.Errorf("%q has no module %q\n"+
 				"  -> check the name, or name the child's kernel with --kernel;\n"+
