@@ -56,19 +56,51 @@ func LoadModules(dir string, log *slog.Logger) {
 	}
 	text, _ := os.ReadFile("/proc/cmdline") // the agent also works without /proc
 	line := cmdline.Parse(string(text))
+	var files []string
 	for _, entry := range entries {
-		parameters := moduleParameters(line, entry.Name())
-		err := loadModule(filepath.Join(dir, entry.Name()), parameters)
-		switch {
-		case err == nil, errors.Is(err, unix.EEXIST):
-		case errors.Is(err, unix.ENODEV):
-			log.Debug("module has no device", "module", entry.Name())
-		case parameters != "":
-			log.Warn("module not loaded: check its parameters, and that the archive is made for this kernel",
-				"module", entry.Name(), "parameters", parameters, "err", err)
-		default:
-			log.Warn("module not loaded: is the archive made for this kernel?", "module", entry.Name(), "err", err)
+		files = append(files, entry.Name())
+	}
+	results := loadAll(files, func(file string) error {
+		return loadModule(filepath.Join(dir, file), moduleParameters(line, file))
+	})
+	for _, file := range files {
+		logModule(log, file, moduleParameters(line, file), results[file])
+	}
+}
+
+// loadAll returns the last result of load for each file. It tries a module with an unknown symbol (ENOENT)
+// again after the others, because appended archives do not know each other's numbers.
+func loadAll(files []string, load func(file string) error) map[string]error {
+	results := map[string]error{}
+	for {
+		var unresolved []string
+		for _, file := range files {
+			results[file] = load(file)
+			if errors.Is(results[file], unix.ENOENT) {
+				unresolved = append(unresolved, file)
+			}
 		}
+		if len(unresolved) == len(files) {
+			return results
+		}
+		files = unresolved
+	}
+}
+
+// logModule names the likely cause if a module has not loaded.
+func logModule(log *slog.Logger, file, parameters string, err error) {
+	switch {
+	case err == nil, errors.Is(err, unix.EEXIST):
+	case errors.Is(err, unix.ENODEV):
+		log.Debug("module has no device", "module", file)
+	case errors.Is(err, unix.EPERM), errors.Is(err, unix.EKEYREJECTED): // kernel/module/signing.c
+		log.Warn("module not loaded: the kernel forbids it; under lockdown or sig_enforce, sign it with a trusted key",
+			"module", file, "err", err)
+	case parameters != "":
+		log.Warn("module not loaded: check its parameters, and that the archive is made for this kernel",
+			"module", file, "parameters", parameters, "err", err)
+	default:
+		log.Warn("module not loaded: is the archive made for this kernel?", "module", file, "err", err)
 	}
 }
 
