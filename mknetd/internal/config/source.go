@@ -1,6 +1,9 @@
 package config
 
 import (
+	"cmp"
+	"errors"
+	"io/fs"
 	"path/filepath"
 	"reflect"
 
@@ -21,17 +24,20 @@ func ReadSource(path string, flags map[string]string) Source {
 	return Source{path, text, flags}
 }
 
-// Changed returns the keys that a restart would change; none if the file is faulty. It parses
+// Changed returns the keys that a restart would change. It parses
 // both texts now, because defaults depend on the environment and on the release.
-func (s Source) Changed() (keys []string) {
+func (s Source) Changed() (keys []string, _ error) {
 	text, err := privdir.ReadTrusted(s.Path, maxFileBytes)
+	if errors.Is(err, fs.ErrNotExist) && len(s.Text) == 0 { // the program runs without a file
+		return nil, nil
+	}
 	if err != nil {
-		return nil // the file may be in the program's container
+		return nil, err
 	}
 	was, errWas := parse(s.Path, s.Text, s.Flags)
 	now, errNow := parse(s.Path, text, s.Flags)
-	if errWas != nil || errNow != nil {
-		return nil
+	if err := cmp.Or(errNow, errWas); err != nil {
+		return nil, err
 	}
 	before := map[string]reflect.Value{}
 	walk(reflect.ValueOf(&was).Elem(), "", func(key string, _ reflect.StructTag, v reflect.Value) { before[key] = v })
@@ -41,5 +47,5 @@ func (s Source) Changed() (keys []string) {
 			keys = append(keys, key)
 		}
 	})
-	return keys
+	return keys, nil
 }

@@ -15,7 +15,7 @@ func TestFlagHidesAChangedKey(t *testing.T) {
 	if err := os.WriteFile(path, []byte("{mtu: 1400, routedFrom: [], log: {level: debug}}"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got := source.Changed(); !slices.Equal(got, []string{"log.level"}) {
-		t.Errorf("the changed keys are %q, want only log.level", got)
+	if got, err := source.Changed(); err != nil || !slices.Equal(got, []string{"log.level"}) {
+		t.Errorf("the changed keys are %q, %v, want only log.level", got, err)
 	}
 }

@@ -62,7 +62,8 @@ func addPodmanFlags(ctx context.Context, all []*wanted.Member) {
 			byID[m.ContainerID] = append(byID[m.ContainerID], m)
 		}
 	}
-	for _, c := range podman.Inspect(ctx, slices.Collect(maps.Keys(byID))) {
+	inspected, _ := podman.Inspect(ctx, slices.Collect(maps.Keys(byID))) // FailedStarts reports a failing podman
+	for _, c := range inspected {
 		for _, m := range byID[c.ID] {
 			m.IgnorePodmanFlags(c.HostConfig.DNS, c.HostConfig.ExtraHosts)
 		}
@@ -81,10 +82,12 @@ func missedMknetd(c calls.Inspected) bool {
 }
 
 // FailedStarts names the containers that could not start because mknetd was down. The keys are "docker" and "podman".
-// Neither engine tries again, even with a restart policy. If an engine does not answer, it is left out.
-func FailedStarts(ctx context.Context) map[string][]string {
+// Neither engine tries again, even with a restart policy. An error of one engine does not hide the other.
+func FailedStarts(ctx context.Context) (map[string][]string, error) {
+	ofDocker, dockerErr := docker.Stopped(ctx)
+	ofPodman, podmanErr := podman.Stopped(ctx)
 	failed := map[string][]string{}
-	byEngine := map[string][]calls.Inspected{"docker": docker.Stopped(ctx), "podman": podman.Stopped(ctx)}
+	byEngine := map[string][]calls.Inspected{"docker": ofDocker, "podman": ofPodman}
 	for engine, stopped := range byEngine {
 		for _, c := range stopped {
 			if missedMknetd(c) {
@@ -93,5 +96,5 @@ func FailedStarts(ctx context.Context) map[string][]string {
 		}
 		slices.Sort(failed[engine])
 	}
-	return failed
+	return failed, cmp.Or(dockerErr, podmanErr)
 }

@@ -2,16 +2,22 @@ package doctor
 
 import (
 	"context"
+	"os"
+	"path/filepath"
 	"strings"
 
 	"mknet/mknetd/internal/cluster"
+	"mknet/mknetd/internal/restart"
 	"mknet/spec/api"
 )
 
 // checkCluster sends packets to the other nodes of a Kubernetes cluster.
 func checkCluster(ctx context.Context, n *Input) (found []Finding) {
 	if !n.Config.Kubernetes.Enabled() {
-		n.cannotRun("the configuration has no Kubernetes cluster", "in a cluster, run: kubectl mknet doctor")
+		if n.hasSignOfCluster() {
+			n.cannotRun("this host is a node, but doctor's configuration has no Kubernetes cluster",
+				"run: kubectl mknet doctor")
+		}
 		return nil
 	}
 	// Probe sends nothing before the node has joined, and only mknetd knows that.
@@ -25,6 +31,16 @@ func checkCluster(ctx context.Context, n *Input) (found []Finding) {
 		found = append(found, Finding{What: o.What, Do: o.Do})
 	}
 	return found
+}
+
+// hasSignOfCluster looks for a mknetd with a cluster, as in a pod. Its note comes first, because
+// the state directory may outlive the cluster.
+func (n *Input) hasSignOfCluster() bool {
+	if inCluster, noted := restart.InCluster(); noted {
+		return inCluster
+	}
+	_, err := os.Stat(filepath.Join(n.Config.StateDir, cluster.StateDir))
+	return err == nil
 }
 
 // checkLoopback looks for a plugin that containerd calls although no CNI list names it.

@@ -140,11 +140,7 @@ func (n *Input) settings(ctx context.Context, w network, p plugin) []Finding {
 		return nil
 	}
 	found := unwritable(cmp.Or(p.CacheDir, defaultCacheDir), "no container of network "+w.Name+" can start")
-	if p.Pool == "" {
-		return found
-	}
-	if n.daemonErr != nil {
-		n.noteError(n.daemonErr, "start mknetd, which knows the pools")
+	if p.Pool == "" || n.daemonErr != nil {
 		return found
 	}
 	conf, err := n.client.Config(ctx)

@@ -106,7 +106,7 @@ func checkDeferred(_ context.Context, n *Input) []Finding {
 		switch {
 		case it.Err != nil:
 			broken = append(broken, it.File)
-		case time.Since(it.Entry.QueuedAt) > time.Minute && n.daemonErr == nil:
+		case time.Since(it.Entry.QueuedAt) > time.Minute:
 			waiting = append(waiting, it.Entry.Attachment.String())
 		}
 	}
@@ -114,7 +114,9 @@ func checkDeferred(_ context.Context, n *Input) []Finding {
 	if len(broken) > 0 {
 		found = one("queued deletions cannot be read: "+more(broken[0], len(broken)), "remove them from "+delqueue.DefaultDir)
 	}
-	if len(waiting) > 0 {
+	if len(waiting) > 0 && n.daemonErr != nil { // a plain doctor leaves the cause to checkDaemon
+		n.failIfNamed("queued deletions wait for mknetd: "+more(waiting[0], len(waiting)), cure.For(n.daemonErr))
+	} else if len(waiting) > 0 {
 		found = append(found, Finding{What: "mknetd does not carry out queued deletions: " + more(waiting[0], len(waiting)), Do: "journalctl -u mknetd says why"})
 	}
 	return found

@@ -26,7 +26,7 @@ func checkDNS(_ context.Context, n *Input) []Finding {
 // them, such as a DNS container on Docker's bridge.
 func closedServers(n *Input) []Finding {
 	var cut []endpoint.Endpoint
-	closed := map[string]string{} // the link of each server; empty if it is open
+	routes := map[string]serverRoute{}
 	for _, ep := range n.endpoints {
 		servers := hostdns.Usable(ep.DNS.Nameservers, ep.DualStack())
 		// With podAccess, the server may be a pod or a Service.
@@ -34,10 +34,10 @@ func closedServers(n *Input) []Finding {
 			continue
 		}
 		if !slices.ContainsFunc(servers, func(server string) bool {
-			if _, known := closed[server]; !known {
-				closed[server] = n.closedLink(server)
+			if _, known := routes[server]; !known {
+				routes[server] = n.routeTo(server)
 			}
-			return closed[server] == ""
+			return routes[server] == serverRoute{}
 		}) {
 			cut = append(cut, ep)
 		}
@@ -46,12 +46,21 @@ func closedServers(n *Input) []Finding {
 		return nil
 	}
 	redirected, _ := datapath.WithNames(n.Config.PinDir()) // mknet's resolver answers these
-	if cut = slices.DeleteFunc(cut, func(ep endpoint.Endpoint) bool { return slices.Contains(redirected, ep.Address) }); len(cut) == 0 {
+	cut = slices.DeleteFunc(cut, func(ep endpoint.Endpoint) bool { return slices.Contains(redirected, ep.Address) })
+	cut = slices.DeleteFunc(cut, func(ep endpoint.Endpoint) bool {
+		var unknown error
+		for _, server := range hostdns.Usable(ep.DNS.Nameservers, ep.DualStack()) {
+			unknown = cmp.Or(unknown, routes[server].err)
+		}
+		n.noteError(unknown, runAllChecks)
+		return unknown != nil
+	})
+	if len(cut) == 0 {
 		return nil
 	}
 	server := hostdns.Usable(cut[0].DNS.Nameservers, cut[0].DualStack())[0]
-	return one(fmt.Sprintf("a child kernel cannot reach its DNS server: %s. %s is behind %s, which is no egress", more(Name(cut[0]), len(cut)), server, closed[server]),
-		n.serverAdvice(cut[0]))
+	return one(fmt.Sprintf("a child kernel cannot reach its DNS server: %s. %s is behind %s, which is no egress",
+		more(Name(cut[0]), len(cut)), server, routes[server].closedLink), n.serverAdvice(cut[0]))
 }
 
 // serverAdvice says how a child gets other DNS servers.
@@ -69,23 +78,27 @@ func (n *Input) serverAdvice(ep endpoint.Endpoint) string {
 	return setKey + ", and restart mknetd: the running child gets the new servers"
 }
 
-// closedLink returns the link that leads to a server, unless that is this host or an egress.
-// Other checks report a missing route or egress.
-func (n *Input) closedLink(server string) string {
+// serverRoute says what may keep a child from a DNS server. It is zero if the server is on this host
+// or behind an egress.
+type serverRoute struct {
+	closedLink string
+	err        error // other checks report a missing route or egress
+}
+
+func (n *Input) routeTo(server string) serverRoute {
 	egress, err := n.egress()
 	routes, routeErr := netlink.RouteGet(net.ParseIP(server))
 	if len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL {
-		return ""
+		return serverRoute{}
 	}
 	if err != nil || len(routes) == 0 {
-		n.cannotRun(fmt.Sprintf("find the route to the DNS server %s: %v", server, cmp.Or(routeErr, err)), runAllChecks)
-		return ""
+		return serverRoute{err: fmt.Errorf("find the route to the DNS server %s: %w", server, cmp.Or(routeErr, err))}
 	}
 	link, err := netlink.LinkByIndex(routes[0].LinkIndex)
 	if err != nil || slices.Contains(egress.Names(), link.Attrs().Name) {
-		return ""
+		return serverRoute{}
 	}
-	return link.Attrs().Name
+	return serverRoute{closedLink: link.Attrs().Name}
 }
 
 func missingServers(n *Input) []Finding {

@@ -4,24 +4,18 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/http"
-	"os"
-	"os/exec"
 	"slices"
 	"strings"
 
 	"mknet/mknetd/internal/containers"
-	"mknet/mknetd/internal/containers/calls"
 	"mknet/mknetd/internal/containers/docker"
-	"mknet/mknetd/internal/containers/podman"
 	"mknet/mknetd/internal/quote"
 )
 
 func checkDocker(ctx context.Context, n *Input) (found []Finding) {
-	if n.named {
-		n.noteSilentEngines(ctx)
-	}
-	failed := containers.FailedStarts(ctx)
+	const askEngine = "see why the engine does not answer: docker ps, or podman ps"
+	failed, err := containers.FailedStarts(ctx)
+	n.noteError(err, askEngine)
 	for _, engine := range slices.Sorted(maps.Keys(failed)) {
 		names := failed[engine]
 		found = append(found, Finding{
@@ -38,7 +32,9 @@ func checkDocker(ctx context.Context, n *Input) (found []Finding) {
 				"Otherwise: docker restart " + strings.Join(names, " "),
 		})
 	}
-	for _, name := range docker.IgnoredLists(ctx) {
+	ignored, err := docker.IgnoredLists(ctx)
+	n.noteError(err, askEngine)
+	for _, name := range ignored {
 		found = append(found, Finding{
 			What: fmt.Sprintf("Docker's network %q has a list, but not the driver mknet, so its containers are not confined", name),
 			Do:   "make the network again with `-d mknet`, or in Compose with `driver: mknet`",
@@ -52,32 +48,6 @@ func checkDocker(ctx context.Context, n *Input) (found []Finding) {
 		found = append(found, Finding{What: drift.What, Do: do})
 	}
 	return append(found, checkRunning(report)...)
-}
-
-// noteSilentEngines records an engine that does not answer, because the check takes that for an
-// engine without containers.
-func (n *Input) noteSilentEngines(ctx context.Context) {
-	if _, err := os.Stat("/run/docker.pid"); err == nil { // otherwise a call could make systemd start dockerd
-		n.noteError(pingDocker(), "see why dockerd does not answer: docker info")
-	}
-	if len(podman.Networks()) == 0 {
-		return
-	}
-	if err := exec.CommandContext(ctx, "podman", "ps", "--quiet").Run(); err != nil {
-		n.cannotRun("podman ps: "+err.Error(), "run that command as root, to see why it fails")
-	}
-}
-
-func pingDocker() error {
-	reply, err := calls.ClientOf("/run/docker.sock", replyWait).Get("http://docker/networks")
-	if err != nil {
-		return err
-	}
-	defer reply.Body.Close()
-	if reply.StatusCode != http.StatusOK {
-		return fmt.Errorf("dockerd: %s", reply.Status)
-	}
-	return nil
 }
 
 func checkRunning(report containers.Report) (found []Finding) {

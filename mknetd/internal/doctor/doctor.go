@@ -113,10 +113,11 @@ var checks = []struct {
 	{"cluster", checkCluster},
 	{"run-child", checkRunChild},
 	{"kvm", checkKVM},
+	{"kerf", checkKerf},
 }
 
 // onRequest are the checks that run only if they are named. A host that never starts a child is healthy without QEMU.
-var onRequest = []string{"run-child", "kvm"}
+var onRequest = []string{"run-child", "kvm", "kerf"}
 
 func Names() (names []string) {
 	for _, c := range checks {
@@ -130,7 +131,7 @@ const checkLimit = time.Minute
 // needDaemon are the checks that see nothing without mknetd's reply.
 var needDaemon = []string{
 	"upgrade", "restart", "routes", "pods", "health", "connections", "fragments", "denials", "nftables", "flowtables",
-	"unfinished", "objects", "children", "vsock", "dns", "ipv6", "neighbours",
+	"unfinished", "objects", "children", "vsock", "dns", "ipv6", "neighbours", "names",
 }
 
 // replyWait is how long doctor waits for mknetd or a shim. A busy host can delay them for seconds.

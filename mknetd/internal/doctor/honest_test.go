@@ -13,7 +13,7 @@ import (
 )
 
 func TestCheckThatSawNothingSaysSo(t *testing.T) {
-	for _, check := range []string{"objects", "health", "children", "denials", "neighbours"} {
+	for _, check := range []string{"objects", "health", "children", "denials", "neighbours", "names"} {
 		l := healthy(t)
 		l.Config.Socket = l.dir + "/none"
 		if found, err := l.Run(t.Context(), check); err != nil || len(found) != 1 || found[0].Check != "daemon" {

@@ -134,7 +134,7 @@ func checkKernel(ctx context.Context, n *Input) (found []Finding) {
 		tun.Close()
 	}
 	for _, f := range n.families() {
-		_, err := exec.LookPath(firewall.Command(f) + "-restore")
+		_, err := exec.LookPath(n.inFlavour(firewall.Command(f)) + "-restore")
 		n.noteError(err, cure.GetIPTables())
 	}
 	dual := len(n.families()) > 1
@@ -145,9 +145,10 @@ func checkKernel(ctx context.Context, n *Input) (found []Finding) {
 		} else {
 			found = append(found, lacking(nftFeatures...)...)
 		}
-		found = append(found, lackingExtensions(ctx, "iptables", extensions)...)
+		found = append(found, lackingExtensions(ctx, n.inFlavour("iptables"), extensions)...)
 		if dual {
-			found = slices.Concat(found, lacking(features6...), lackingExtensions(ctx, "ip6tables", extensions6))
+			found = append(found, lacking(features6...)...)
+			found = append(found, lackingExtensions(ctx, n.inFlavour("ip6tables"), extensions6)...)
 		}
 		return nil
 	})

@@ -14,9 +14,8 @@ import (
 // children by other transports.
 const multikernelDir = "/sys/fs/multikernel"
 
-// checkMultikernel tries the transport. If the user names the check, it also looks for the parts of
-// `child run --kerf`, which a host with another runtime does not need.
-func checkMultikernel(_ context.Context, n *Input) (found []Finding) {
+// checkMultikernel tries the transport.
+func checkMultikernel(_ context.Context, n *Input) []Finding {
 	if _, err := os.Stat(multikernelDir); err != nil {
 		n.cannotRun("this kernel is not Multikernel Linux: "+err.Error(),
 			"boot a kernel with CONFIG_MULTIKERNEL; uname -r names the running one")
@@ -24,15 +23,17 @@ func checkMultikernel(_ context.Context, n *Input) (found []Finding) {
 	}
 	switch err := probeMultikernel(); {
 	case errors.Is(err, unix.EAFNOSUPPORT), errors.Is(err, unix.ENOPROTOOPT), errors.Is(err, unix.ENODEV):
-		found = one(
+		return one(
 			"mk-shim cannot reach child kernels, because the multikernel vsock transport is missing: "+err.Error(),
 			"modprobe mk_transport; if that fails, build the kernel with CONFIG_MULTIKERNEL_VSOCKETS")
 	case err != nil && !errors.Is(err, unix.EOPNOTSUPP):
 		n.cannotRun("try the vsock transport: "+err.Error(), "run doctor on the host: a container may forbid vsock")
 	}
-	if !n.named {
-		return found
-	}
+	return nil
+}
+
+// checkKerf looks for the parts of `child run --kerf`, which a host with another runtime does not need.
+func checkKerf(_ context.Context, n *Input) (found []Finding) {
 	if _, err := exec.LookPath("kerf"); err != nil {
 		found = append(found, Finding{
 			What: "child run --kerf cannot start a child: " + err.Error(),

@@ -80,7 +80,6 @@ func checkNames(ctx context.Context, n *Input) (found []Finding) {
 // The lookup alone proves nothing: a cidr may open the address.
 func closedNames(ctx context.Context, n *Input) []Finding {
 	if n.daemonErr != nil {
-		n.noteError(n.daemonErr, cure.For(n.daemonErr))
 		return nil
 	}
 	live := map[endpoint.Generation]bool{}

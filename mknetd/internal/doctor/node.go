@@ -117,9 +117,14 @@ func checkIPTables(ctx context.Context, n *Input) (found []Finding) {
 	return found
 }
 
+// inFlavour returns the program that mknetd runs for iptables or ip6tables, by the key firewall.
+func (n *Input) inFlavour(command string) string {
+	return cmp.Or(strings.Replace(n.Config.IPTables(), "iptables", command, 1), command)
+}
+
 // flavours checks the programs of iptables or of ip6tables.
 func (n *Input) flavours(ctx context.Context, command string) (found []Finding) {
-	program := cmp.Or(strings.Replace(n.Config.IPTables(), "iptables", command, 1), command)
+	program := n.inFlavour(command)
 	version, err := exec.CommandContext(ctx, program, "-V").Output()
 	if err != nil {
 		return one(program+" does not run: "+err.Error(), cure.GetIPTables())
@@ -137,8 +142,8 @@ func (n *Input) flavours(ctx context.Context, command string) (found []Finding) 
 		}
 	}
 	out, err := exec.CommandContext(ctx, other+"-save").Output() // a host may have only one flavour
-	if err != nil && nft {
-		n.cannotRun("the kernel has legacy tables: "+err.Error(), "install "+other+"-save, which reads them")
+	if err != nil && nft && !errors.Is(err, exec.ErrNotFound) {
+		n.cannotRun("the kernel has legacy tables: "+err.Error(), "see why "+other+"-save fails")
 	}
 	switch rules := strings.Count(string(out), "\n-A "); {
 	case strings.Contains(string(out), "\n-A MKNET-"):

@@ -5,6 +5,7 @@ package doctor
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -30,18 +31,21 @@ func checkRestart(_ context.Context, n *Input) (found []Finding) {
 	if source.Path == "" && n.daemonErr == nil {
 		n.cannotRun("the running mknetd has left no note of its configuration", cure.RestartDaemon)
 	}
-	if len(source.Text) > 0 {
-		_, err := os.ReadFile(source.Path)
-		n.noteError(err, "run doctor where it sees the configuration file of mknetd")
-	}
-	keys := slices.DeleteFunc(source.Changed(), func(key string) bool { return slices.Contains(resolverKeys, key) })
+	const checkFile = "run mknetd config check, and run doctor where it sees that file"
+	keys, err := source.Changed()
+	n.noteError(err, checkFile)
+	keys = slices.DeleteFunc(keys, func(key string) bool { return slices.Contains(resolverKeys, key) })
 	if len(keys) > 0 && n.daemonErr == nil {
 		found = one(fmt.Sprintf(what, source.Path, "mknetd", strings.Join(keys, ", ")),
 			"mknetd config check && "+cure.RestartDaemon)
 	}
 	origin, err := n.resolverOrigin() // checkNames reports a missing resolver
 	n.noteSilence(err)
-	keys = slices.DeleteFunc(origin.Source.Changed(), func(key string) bool {
+	keys, err = origin.Source.Changed()
+	if !errors.Is(err, os.ErrNotExist) { // the file may be in the resolver's container
+		n.noteError(err, checkFile)
+	}
+	keys = slices.DeleteFunc(keys, func(key string) bool {
 		return !slices.Contains(resolverKeys, key) && !slices.Contains(sharedKeys, key)
 	})
 	if len(keys) > 0 {

@@ -24,9 +24,6 @@ func checkIPv4(_ context.Context, n *Input) []Finding {
 				"mknetd turns it on again. If it comes back, look for a program that sets net.ipv4.ip_forward=0")
 		}
 	}
-	if n.Config.Egress != "" { // the loop needs the endpoints
-		n.noteError(n.daemonErr, runAllChecks)
-	}
 	lacks, err := host.LacksIPv4()
 	if err != nil {
 		return one("the IPv4 routes cannot be read: "+err.Error(), "run mknetd doctor as root")

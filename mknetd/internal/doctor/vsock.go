@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,12 +23,12 @@ func checkVsock(ctx context.Context, n *Input) []Finding {
 	asking.Wait()
 	var children []endpoint.Endpoint
 	for i, ep := range n.endpoints {
-		n.noteError(errs[i], runAllChecks)
 		if shares[i] {
 			children = append(children, ep)
 		}
 	}
-	if len(children) == 0 {
+	unknown := cmp.Or(errs...)
+	if len(children) == 0 && unknown == nil {
 		return nil
 	}
 	listeners, err := n.vsockListeners() // a kernel without vsock_diag is no fault, and child run warns there
@@ -35,6 +36,10 @@ func checkVsock(ctx context.Context, n *Input) []Finding {
 		n.cannotRun("vsock listeners: "+err.Error(), module("vsock_diag", "VSOCKETS_DIAG"))
 	}
 	if len(listeners) == 0 {
+		return nil
+	}
+	if len(children) == 0 {
+		n.noteError(unknown, runAllChecks)
 		return nil
 	}
 	return one(

@@ -100,6 +100,12 @@ func Source() config.Source {
 	return was.Source
 }
 
+// InCluster reports whether the last start of mknetd was in a Kubernetes cluster, and whether it has left a note.
+func InCluster() (inCluster, noted bool) {
+	was, noted := readNote()
+	return was.Cluster, noted
+}
+
 // NewIPv6 returns the IPv6 ranges of the configuration that the last start of mknetd did not have.
 func NewIPv6(cfg config.Config) []netip.Prefix {
 	was, noted := readNote()

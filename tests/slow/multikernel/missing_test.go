@@ -26,18 +26,20 @@ func TestDoctorNamesMissingTransport(t *testing.T) {
 	const modprobe = "modprobe mk_transport"
 	for _, tt := range []struct {
 		name     string
+		check    string
 		version  model.Version
 		module   bool
 		create   string // stays for the next rows
 		findings int
 		want     string
 	}{
-		{"ordinary host", model.Mainline, false, "", 1, "is not Multikernel Linux"},
-		{"no kerf", model.MK2, true, "/sys/fs/multikernel", 2, "install kerf"},
-		{"no console", model.MK2, true, path + "/kerf", 1, "CONFIG_MKTTY"},
-		{"no socket option", model.Mainline, false, "/dev/mktty", 1, modprobe},
-		{"no module", model.MK2, false, "", 1, modprobe},
-		{"healthy", model.MK2, true, "", 0, "nothing is wrong"},
+		{"ordinary host", "multikernel", model.Mainline, false, "", 1, "is not Multikernel Linux"},
+		{"another runtime", "multikernel", model.MK2, true, "/sys/fs/multikernel", 0, "nothing is wrong"},
+		{"no kerf", "kerf", model.MK2, true, "", 2, "install kerf"},
+		{"no console", "kerf", model.MK2, true, path + "/kerf", 1, "CONFIG_MKTTY"},
+		{"no socket option", "multikernel", model.Mainline, false, "/dev/mktty", 1, modprobe},
+		{"no module", "multikernel", model.MK2, false, "", 1, modprobe},
+		{"healthy", "multikernel,kerf", model.MK2, true, "", 0, "nothing is wrong"},
 	} {
 		if tt.create != "" {
 			netlab.Must(t, os.WriteFile(tt.create, nil, 0o755))
@@ -45,7 +47,7 @@ func TestDoctorNamesMissingTransport(t *testing.T) {
 		host := model.New(t, tt.version).Boot(0)
 		host.SetModule(tt.module)
 		var out strings.Builder
-		cmd := exec.Command(daemon, "doctor", "--check", "multikernel")
+		cmd := exec.Command(daemon, "doctor", "--check", tt.check)
 		cmd.Env = append(os.Environ(), "PATH="+path)
 		cmd.Stdout = &out
 		p, err := host.Start("", cmd)

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"mknet/mknetd/internal/containers/calls"
 )
 
@@ -25,7 +27,10 @@ const dockerPIDFile = "/run/docker.pid"
 // because a starting dockerd waits for its containers before it answers.
 var dockerd = calls.ClientOf("/run/docker.sock", time.Second)
 
-var errUnknownToDocker = errors.New("dockerd has no such object")
+var (
+	errUnknownToDocker = errors.New("dockerd has no such object")
+	errNoDockerd       = errors.New("dockerd does not run")
+)
 
 type dockerdAwake struct{}
 
@@ -46,14 +51,31 @@ func dockerdRuns() bool {
 
 // askDocker returns the version of dockerd, and decodes the reply unless that is nil.
 func askDocker(ctx context.Context, path string, reply any) (version string, _ error) {
+	return askWith(ctx, dockerd, path, reply)
+}
+
+// askIfRunning decodes the reply of dockerd, or does nothing if none runs. It waits longer than askDocker,
+// because it delays no container.
+func askIfRunning(ctx context.Context, path string, reply any) error {
+	patient := *dockerd
+	patient.Timeout = 10 * time.Second
+	_, err := askWith(ctx, &patient, path, reply)
+	stalePIDFile := errors.Is(err, os.ErrNotExist) || errors.Is(err, unix.ECONNREFUSED)
+	if stalePIDFile || errors.Is(err, errNoDockerd) {
+		return nil
+	}
+	return err
+}
+
+func askWith(ctx context.Context, client *http.Client, path string, reply any) (version string, _ error) {
 	if ctx.Value(dockerdAwake{}) == nil && !dockerdRuns() {
-		return "", errors.New("dockerd does not run")
+		return "", errNoDockerd
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://docker"+path, nil)
 	if err != nil {
 		return "", err
 	}
-	r, err := dockerd.Do(req)
+	r, err := client.Do(req)
 	if err != nil {
 		return "", err
 	}

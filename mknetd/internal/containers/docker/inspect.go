@@ -3,6 +3,7 @@ package docker
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -13,13 +14,13 @@ import (
 
 // IgnoredLists names the networks of Docker that have a list but another driver. A bridge accepts any
 // option, so a forgotten `-d mknet` gives no error. podman refuses such a network itself.
-func IgnoredLists(ctx context.Context) (names []string) {
+func IgnoredLists(ctx context.Context) (names []string, _ error) {
 	var networks []struct {
 		Name, Driver string
 		ConfigOnly   bool
 		Options      map[string]string
 	}
-	_, _ = askDocker(ctx, "/networks", &networks) // dockerd's health is not mknet's concern
+	err := askIfRunning(ctx, "/networks", &networks)
 	for _, n := range networks {
 		keys := []string{"allow", "allow-private", "deny", "list", "learn", "audit"}
 		listed := slices.ContainsFunc(keys, func(key string) bool {
@@ -31,14 +32,15 @@ func IgnoredLists(ctx context.Context) (names []string) {
 		}
 	}
 	slices.Sort(names)
-	return names
+	return names, err
 }
 
-func Stopped(ctx context.Context) (stopped []calls.Inspected) {
+// Stopped returns the stopped containers of mknet's networks, as far as it can read them.
+func Stopped(ctx context.Context) (stopped []calls.Inspected, _ error) {
 	var networks []struct{ Name string }
-	_, err := askDocker(ctx, "/networks?filters="+url.QueryEscape(`{"driver": ["mknet"]}`), &networks)
+	err := askIfRunning(ctx, "/networks?filters="+url.QueryEscape(`{"driver": ["mknet"]}`), &networks)
 	if err != nil || len(networks) == 0 {
-		return nil
+		return nil, err
 	}
 	filters := map[string][]string{"status": {"created", "exited"}}
 	for _, n := range networks {
@@ -46,16 +48,20 @@ func Stopped(ctx context.Context) (stopped []calls.Inspected) {
 	}
 	text, _ := json.Marshal(filters) // strings cannot fail
 	var listed []struct{ ID string }
-	if _, err := askDocker(ctx, "/containers/json?all=1&filters="+url.QueryEscape(string(text)), &listed); err != nil {
-		return nil
+	err = askIfRunning(ctx, "/containers/json?all=1&filters="+url.QueryEscape(string(text)), &listed)
+	if err != nil {
+		return nil, err
 	}
 	for _, entry := range listed {
 		var c calls.Inspected
-		if _, err := askDocker(ctx, "/containers/"+url.PathEscape(entry.ID)+"/json", &c); err == nil {
+		readErr := askIfRunning(ctx, "/containers/"+url.PathEscape(entry.ID)+"/json", &c)
+		if readErr == nil {
 			stopped = append(stopped, c)
+		} else if !errors.Is(readErr, errUnknownToDocker) { // a user may have just removed it
+			err = readErr
 		}
 	}
-	return stopped
+	return stopped, err
 }
 
 func ContainerDir(ctx context.Context, id string) string {

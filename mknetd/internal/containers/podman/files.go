@@ -1,8 +1,10 @@
 package podman
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -76,27 +78,32 @@ func Storage() string {
 	return "/var/lib/containers/storage"
 }
 
-func Stopped(ctx context.Context) []calls.Inspected {
+func Stopped(ctx context.Context) ([]calls.Inspected, error) {
 	if os.Geteuid() != 0 || len(Networks()) == 0 { // podman's first command makes its storage
-		return nil
+		return nil, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	ids, err := exec.CommandContext(ctx, "podman", "ps", "--all", "--quiet").Output()
+	if errors.Is(err, exec.ErrNotFound) { // the files of networks outlive the package
+		return nil, nil
+	}
 	if err != nil {
-		return nil
+		return nil, fmt.Errorf("podman ps: %w", err)
 	}
 	return Inspect(ctx, strings.Fields(string(ids)))
 }
 
-func Inspect(ctx context.Context, ids []string) (all []calls.Inspected) {
+func Inspect(ctx context.Context, ids []string) (all []calls.Inspected, _ error) {
 	if len(ids) == 0 {
-		return nil
+		return nil, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "podman", append([]string{"container", "inspect", "--"}, ids...)...)
-	text, _ := cmd.Output()        // if one container has ended, podman fails, but prints the others
-	_ = json.Unmarshal(text, &all) // podman's health is not mknet's concern
-	return all
+	text, runErr := cmd.Output() // if one container has ended, podman fails, but prints the others
+	if err := json.Unmarshal(text, &all); err != nil {
+		return all, fmt.Errorf("podman container inspect: %w", cmp.Or(runErr, err))
+	}
+	return all, nil
 }
