@@ -52,6 +52,7 @@ func addCompletion(root *cobra.Command) {
 		"run":           slices.Repeat([]cobra.CompletionFunc{anyFile}, 100),
 		"child run":     slices.Repeat([]cobra.CompletionFunc{anyFile}, 100),
 		"child initrd":  slices.Repeat([]cobra.CompletionFunc{anyFile}, 100),
+		"child check":   slices.Repeat([]cobra.CompletionFunc{anyFile}, 100),
 		"config check":  {anyFile},
 		"bpf dump": {func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
 			return words(datapath.MapNames()...)(cmd, args, typed)
@@ -71,6 +72,9 @@ func addCompletion(root *cobra.Command) {
 		"flows proto":         words("tcp", "udp", "icmp", "dns", "tls"),
 		"trace proto":         words("tcp", "udp", "icmp"),
 		"top sort":            words(topOrders...),
+		"child check report":  anyFile,
+		"child check kernel":  anyFile,
+		"child check output":  words("json"),
 		"doctor check":        commaList(doctor.Names()),
 	}
 	var visit func(cmd *cobra.Command)

@@ -20,8 +20,9 @@ const doctorHelp = `Doctor finds what is wrong with this host and says what to d
 cause, however many endpoints it concerns. It changes nothing, and works if mknetd
 does not run. It calls sudo if you are not root.
 
-The checks run-child and kvm run only if --check names them. They say whether this
-host can start a child, and whether it must emulate it.
+The checks run-child, kvm and kerf run only if --check names them. They say whether
+this host can start a child, whether it must emulate it, and whether it has kerf
+and /dev/mktty.
 
 A check that --check names fails if it cannot run, as multikernel on an ordinary
 kernel. It passes if there is nothing to examine, as children without a child.

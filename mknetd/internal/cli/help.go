@@ -37,7 +37,7 @@ var overview = []struct {
 	title string
 	paths []string
 }{
-	{"Child kernel", []string{"child run", "child initrd"}},
+	{"Child kernel", []string{"child run", "child initrd", "child check"}},
 	{"Common", []string{"run", "endpoints", "flows", "policy"}},
 	{"Troubleshooting", []string{"doctor", "top", "trace", "addresses", "bpf", "verifier-check"}},
 	{"Service and setup", []string{"serve", "names", "ready", "config", "completion", "purge"}},

@@ -124,6 +124,8 @@ func (o *checkOptions) read(flags *pflag.FlagSet) (err error) {
 		return fmt.Errorf("-o %q: must be json", o.output)
 	case flags.Changed("report") && (o.report == "" || o.report == "-"):
 		return errors.New("--report needs a file")
+	case f.bootTimeout < 0:
+		return errors.New("--boot-timeout must not be negative")
 	case o.stepTimeout <= 0 || o.transferTime <= 0:
 		return errors.New("--step-timeout and --transfer-time must be above 0")
 	}
@@ -218,6 +220,9 @@ func openCheckReport(path string, out subcmd.Output) (*os.File, error) {
 		return stream, nil
 	}
 	file, err := openForChild(path, os.O_WRONLY|os.O_CREATE)
+	if errors.Is(err, os.ErrPermission) && bySudo() {
+		return nil, fmt.Errorf("%w\n  -> the user of sudo gets the report, so name a place such as /var/tmp/check.txt", err)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -26,6 +26,7 @@ var (
 	inUnbind   = place{engine + "bind.go", "ep, unlock, err := e.lockUnlessEvicted("}
 	inAttach   = place{engine + "attach.go", "if err := checkAttach(ep, req, peer)"}
 	inReport   = place{engine + "counters.go", "if err := s.setLocked(gen, req)"}
+	inWatch    = place{engine + "counters.go", "s.watching.Add(gen, conn)"}
 	inDel      = place{engine + "delete.go", "if req.NotAfter != nil && "}
 	inRepeat   = place{engine + "delete.go", "if e.store.Count() <= fewEndpoints"}
 	inRelease  = place{"mknetd/internal/ipam/ipam.go", "a.free(addr)\n\treturn nil"}
@@ -182,6 +183,10 @@ var bugs = []bug{
 	{
 		name: "ATTACH leaks a file", step: "descriptors", words: "/dev/zero",
 		at: inAttach, code: `plantedLeak("/dev/zero")`,
+	},
+	{
+		name: "mknetd keeps the connections of shims that have ended", step: "descriptors", words: "socket:[",
+		at: inWatch, code: "file, _ := conn.File(); plantedKept.Store(file, true)",
 	},
 	{
 		name: "one ADD leaks its namespace", step: "descriptors", words: "net:[",

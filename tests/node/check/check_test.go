@@ -29,10 +29,11 @@ func TestTwoChecksOnABusyHost(t *testing.T) {
 	// Each boot waits for its other child.
 	first := newRun(t, n, "BOOT=until rm $VM/go 2>/dev/null; do sleep 0.1; done").start()
 	second := newRun(t, n, "BOOT=sysctl -qw net.ipv6.conf.all.disable_ipv6=1").start()
-	// Other children start in each round, and stay. So do another program's links.
+	// Other children and guests start in each round, and stay. So do another program's links.
 	for i, name := range []string{"boot", "second-boot", "second-round"} {
 		first.await("report", "started  "+name)
 		n.Boot(t, n.Add(t, fmt.Sprint("other", i), netlab.New(t), "eth0"), "one")
+		n.AddWorkload(t, "tap", fmt.Sprint("guest", i), nil)
 		netlab.Run(t, "ip", "link", "add", fmt.Sprint("other", i), "type", "veth")
 		t.Cleanup(func() { netlab.Run(t, "ip", "link", "del", fmt.Sprint("other", i)) })
 		netlab.Must(t, os.WriteFile(first.dir+"/go", nil, 0o644))
@@ -143,6 +144,20 @@ func TestFailuresExplainThemselves(t *testing.T) {
 		r.want("sibling", "not run", "has ended")
 		r.want("power-cut", "not run", "has ended")
 		r.leftNothing()
+	})
+	t.Run("mknetd restarts", func(t *testing.T) {
+		r := newRun(t, n, "BOOT=until [ -e $VM/go ]; do sleep 0.1; done").start()
+		r.await("launches", "mknet.token")
+		n.Stop(t)
+		n.Start(t)
+		netlab.Must(t, os.WriteFile(r.dir+"/go", nil, 0o644))
+		r.ends(1).want("counters", "not run", "restarted")
+		r.leftNothing()
+	})
+	t.Run("the link loses packets", func(t *testing.T) {
+		const rule = "table ip x { chain c { type filter hook input priority 0; ip protocol udp numgen inc mod 99 9 drop; }; }"
+		r := newRun(t, n, "BOOT=nft '"+rule+"'").start()
+		r.await("stderr", "of 51 packets on the idle link were lost")
 	})
 	t.Run("no daemon", func(t *testing.T) {
 		r := newRun(t, n).start("--socket", "/run/none.sock").ends(1)

@@ -119,6 +119,9 @@ func (c *checker) play(ctx context.Context, s step) Step {
 	switch {
 	case ctx.Err() != nil:
 		result.Detail = interrupted
+	case err != nil && c.daemonHasEnded():
+		result.Verdict = Failed
+		result.Detail = daemonEnded + "\n" + printable(err.Error())
 	case errors.Is(err, errNoChild):
 		result.Detail = errNoChild.Error()
 	case err != nil:
@@ -130,12 +133,19 @@ func (c *checker) play(ctx context.Context, s step) Step {
 	return result
 }
 
-const interrupted = "the check was interrupted"
+// Reasons why no further step runs.
+const (
+	interrupted = "the check was interrupted"
+	daemonEnded = "mknetd has stopped or restarted"
+)
 
 // obstacle returns the reason why a step cannot run, or "".
 func (c *checker) obstacle(ctx context.Context, s step) string {
 	if ctx.Err() != nil {
 		return interrupted
+	}
+	if c.daemonHasEnded() {
+		return daemonEnded
 	}
 	for _, earlier := range c.result.Steps {
 		if earlier.Verdict != Passed && slices.Contains(strings.Fields(s.needs), earlier.Name) {

@@ -3,6 +3,7 @@ package check
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 
 	"mknet/spec/api"
@@ -56,6 +57,7 @@ func (c *checker) checkCounters(ctx context.Context) error {
 		c.note(fmt.Sprintf("the link has needed %d sessions instead of %d, so it has broken or lost messages",
 			sessions, plannedSessions))
 	}
-	c.log.record("    counters: ", fmt.Sprintf("%+v", c.counters.last))
+	text, _ := json.Marshal(c.counters.last) // it has only numbers and strings
+	c.log.record("    counters: ", string(text))
 	return cmp.Or(c.counters.err, err)
 }

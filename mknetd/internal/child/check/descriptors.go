@@ -5,17 +5,17 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
-	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
 	"mknet/internal/lazyre"
-	"mknet/spec/fdpass"
+	"mknet/spec/api"
+	"mknet/spec/endpoint"
 )
 
 // closeTime is how long mknetd may take to close a descriptor. A long wait would let Go's finalizers hide a leak.
@@ -39,12 +39,9 @@ type descriptors struct {
 	err                      error // it fails only the step descriptors
 }
 
-func newDescriptors(socket string) *descriptors {
-	d := &descriptors{}
-	d.pid, d.err = serverPID(socket)
-	if d.err == nil {
-		d.atStart, d.err = d.list()
-	}
+func newDescriptors(pid int) *descriptors {
+	d := &descriptors{pid: pid}
+	d.atStart, d.err = d.list()
 	return d
 }
 
@@ -75,6 +72,9 @@ func (c *checker) checkDescriptors(ctx context.Context) error {
 			return err
 		}
 		maps.DeleteFunc(kept, func(fd descriptor, _ bool) bool { return d.atStart[fd] || !now[fd] })
+		if err := c.forgetOthersSockets(ctx, kept); err != nil {
+			return err
+		}
 		if leaks := d.leaks(kept, names); len(leaks) > 0 {
 			return fmt.Errorf("mknetd (pid %d) keeps these descriptors:\n%s", d.pid, strings.Join(leaks, "\n"))
 		}
@@ -103,12 +103,12 @@ func (d *descriptors) leaks(added descriptorSet, names []string) (leaks []string
 	return leaks
 }
 
-// list returns mknetd's descriptors, without its connections to living clients.
+// list returns mknetd's descriptors.
 func (d *descriptors) list() (descriptorSet, error) {
 	dir := fmt.Sprint("/proc/", d.pid)
 	entries, err := os.ReadDir(dir + "/fd")
 	if err != nil {
-		return nil, fmt.Errorf("mknetd has restarted, or is in another PID namespace: %w", err)
+		return nil, fmt.Errorf("mknetd may be in another PID namespace: %w", err)
 	}
 	all := descriptorSet{}
 	for _, entry := range entries {
@@ -119,40 +119,49 @@ func (d *descriptors) list() (descriptorSet, error) {
 			return nil, err
 		}
 	}
-	living, err := livingConnections(dir)
-	maps.DeleteFunc(all, func(fd descriptor, _ bool) bool { return living[fd.target] })
-	return all, err
+	return all, nil
 }
 
-// livingConnections returns the Unix sockets with an open peer, in the namespace of the process at dir. Such a peer
-// holds a third reference, until unix_release_sock in net/unix/af_unix.c drops it.
-func livingConnections(dir string) (map[string]bool, error) {
-	files, err := procfs.NewFS(dir)
+// forgetOthersSockets removes the sockets by which mknetd serves other parties. It looks at a copy of each.
+func (c *checker) forgetOthersSockets(ctx context.Context, kept descriptorSet) error {
+	others, err := c.Client.Endpoints(ctx, api.Filter{})
 	if err != nil {
-		return nil, err
-	}
-	sockets, err := files.NetUNIX()
-	if err != nil {
-		return nil, err
-	}
-	living := map[string]bool{}
-	for _, s := range sockets.Rows {
-		living[fmt.Sprintf("socket:[%d]", s.Inode)] = s.RefCount > 2
-	}
-	return living, nil
-}
-
-// serverPID returns the process that listens on a Unix socket.
-func serverPID(socket string) (pid int, err error) {
-	conn, err := net.Dial("unix", socket)
-	if err != nil {
-		return 0, err
-	}
-	defer conn.Close()
-	err = fdpass.Control(conn.(*net.UnixConn), func(fd int) error {
-		peer, err := unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED)
-		pid = int(peer.Pid)
 		return err
+	}
+	pidfd, err := unix.PidfdOpen(c.descriptors.pid, 0)
+	if err != nil {
+		return os.NewSyscallError("pidfd_open", err)
+	}
+	defer unix.Close(pidfd)
+	for fd := range kept {
+		if fd.kind() != "socket:[]" {
+			continue
+		}
+		number, _ := strconv.Atoi(fd.number) // the directory has only numbers
+		socket, err := unix.PidfdGetfd(pidfd, number, 0)
+		if err != nil { // it is closed now, or ptrace is forbidden; then it stays a suspect
+			continue
+		}
+		if hasLivingClient(socket) || isInNamespaceOf(socket, others) {
+			delete(kept, fd)
+		}
+		_ = unix.Close(socket) // mknetd keeps its own
+	}
+	return nil
+}
+
+// hasLivingClient reports whether a socket is a stream with a peer that has not closed its end.
+func hasLivingClient(socket int) bool {
+	kind, kindErr := unix.GetsockoptInt(socket, unix.SOL_SOCKET, unix.SO_TYPE)
+	_, peerErr := unix.Getpeername(socket)
+	closed, pollErr := unix.Poll([]unix.PollFd{{Fd: int32(socket), Events: unix.POLLRDHUP}}, 0)
+	return errors.Join(kindErr, peerErr, pollErr) == nil && kind == unix.SOCK_STREAM && closed == 0
+}
+
+// isInNamespaceOf reports whether a socket is in the namespace of an endpoint, as that for a guest's DHCP is.
+func isInNamespaceOf(socket int, endpoints []endpoint.Endpoint) bool {
+	cookie, err := unix.GetsockoptUint64(socket, unix.SOL_SOCKET, unix.SO_NETNS_COOKIE)
+	return err == nil && slices.ContainsFunc(endpoints, func(ep endpoint.Endpoint) bool {
+		return ep.Namespace.Cookie == cookie
 	})
-	return pid, err
 }

@@ -4,14 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"mknet/internal/probe"
 	"mknet/mknetd/internal/cure"
 	"mknet/spec/client"
+	"mknet/spec/fdpass"
 	"mknet/spec/version"
 )
 
@@ -31,7 +35,8 @@ func (c *checker) findVersions(ctx context.Context) {
 		if err != nil {
 			output = []byte("unknown: " + err.Error())
 		}
-		c.noteVersion(filepath.Base(program), string(output))
+		text := strings.TrimPrefix(string(output), "CNI plugin mk-cni ")
+		c.noteVersion(filepath.Base(program), strings.TrimPrefix(text, "mk-shim version "))
 	}
 }
 
@@ -68,7 +73,35 @@ func (c *checker) askDaemon(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	pid, err := serverPID(c.Socket)
+	if err != nil {
+		return err
+	}
 	c.inventory = newInventory(ctx, c.Client, c.daemon)
-	c.descriptors = newDescriptors(c.Socket)
+	c.descriptors = newDescriptors(pid)
 	return nil
+}
+
+// daemonHasEnded reports whether the mknetd of the first step is gone. A new one has other counters and descriptors.
+func (c *checker) daemonHasEnded() bool {
+	if c.descriptors == nil {
+		return false
+	}
+	pid, err := serverPID(c.Socket)
+	return err != nil || pid != c.descriptors.pid
+}
+
+// serverPID returns the process that listens on a Unix socket.
+func serverPID(socket string) (pid int, err error) {
+	conn, err := net.Dial("unix", socket)
+	if err != nil {
+		return 0, err
+	}
+	defer conn.Close()
+	err = fdpass.Control(conn.(*net.UnixConn), func(fd int) error {
+		peer, err := unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED)
+		pid = int(peer.Pid)
+		return err
+	})
+	return pid, err
 }

@@ -93,7 +93,7 @@ func (c *checker) checkInventory(ctx context.Context) error {
 		}
 	}
 	if len(foreign) > 0 {
-		c.note(fmt.Sprintf("the launcher or another program has added objects to the host (%d in all):\n%s",
+		c.note(fmt.Sprintf("the launcher or another program has added objects to the host (%d in all), such as:\n%s",
 			len(foreign), strings.Join(foreign[:min(len(foreign), maxNoted)], "\n")))
 	}
 	if len(left) > 0 {
@@ -130,16 +130,20 @@ func (i *inventory) newOnHost(ctx context.Context) ([]string, error) {
 	before, beforeErr := i.client.Endpoints(ctx, api.Filter{})
 	objects, hostErr := listHost(ctx, i.daemon)
 	after, afterErr := i.client.Endpoints(ctx, api.Filter{})
-	others := map[string]bool{} // by host link
+	others := map[string]bool{} // by the name that ownerOf returns
+	links := map[string]bool{}  // a pod's link has another name
 	for _, ep := range slices.Concat(before, after) {
 		others[ep.Generation.HostLink()] = true
+		links[ep.HostLink] = true
 	}
 	for a := range i.namespaces {
 		delete(others, a.endpoint.HostLink)
+		delete(links, a.endpoint.HostLink)
 	}
 	objects = slices.DeleteFunc(objects, func(object string) bool {
 		_, old := slices.BinarySearch(i.host, object)
-		return old || others[ownerOf(object)]
+		lastWord := object[strings.LastIndexByte(object, ' ')+1:]
+		return old || others[ownerOf(object)] || links[lastWord]
 	})
 	return objects, errors.Join(beforeErr, hostErr, afterErr)
 }

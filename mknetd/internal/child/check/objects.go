@@ -89,12 +89,13 @@ func ownerOf(object string) string {
 	return endpoint.HostLinkPrefix + found[1]
 }
 
-// hasAddress reports whether an object has one of the endpoint's addresses.
+// hasAddress reports whether an object has one of the endpoint's addresses, or its subnet.
 func hasAddress(object string, ep endpoint.Endpoint) bool {
 	ours := append(ep.Addresses(), ep.Gateway, ep.TransitHost, ep.TransitPeer)
 	for word := range strings.FieldsSeq(object) {
 		text, _, _ := strings.Cut(word, "/")
-		if address, err := netip.ParseAddr(text); err == nil && slices.Contains(ours, address) {
+		address, err := netip.ParseAddr(text)
+		if err == nil && (slices.Contains(ours, address) || word == ep.Subnet.String()) {
 			return true
 		}
 	}

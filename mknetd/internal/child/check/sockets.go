@@ -51,6 +51,9 @@ func echo(ctx context.Context, conn net.Conn, size int) error {
 	_, _ = rand.Read(sent) // it never fails
 	for ctx.Err() == nil {
 		err := echoOnce(conn, sent, resendTime)
+		if errors.Is(err, unix.EPERM) {
+			return fmt.Errorf("%w\n  -> let the OUTPUT chain of the host's firewall accept packets to childPool", err)
+		}
 		if !errors.Is(err, os.ErrDeadlineExceeded) {
 			return err
 		}

@@ -20,7 +20,7 @@ var steps = []step{
 	{"own-kernel", "the child has a kernel of its own", "boot", (*checker).compareKernels},
 	{"bind", "BIND gives the endpoint to this boot alone", "boot", onChild((*checker).checkBinding)},
 	{"traffic", "UDP and TCP pass in both directions", "boot", onChild((*checker).firstTraffic)},
-	{"mtu", "packets below, at and above the MTU pass", "traffic", onChild((*checker).trySizes)},
+	{"mtu", "packets below, at and above the MTU pass", "boot", onChild((*checker).trySizes)},
 	{"transfer", "a long transfer keeps its checksum", "traffic", (*checker).transferLong},
 	{"back-pressure", "a stalled reader and a flood lose no TCP data", "traffic", onChild((*checker).applyPressure)},
 	{"forged-source", "a forged source does not arrive", "traffic two-attachments", onChild((*checker).forgeSources)},

@@ -61,6 +61,10 @@ func (c *checker) firstTraffic(ctx context.Context) error {
 		times = append(times, time.Since(began))
 	}
 	slices.Sort(times)
+	if prompt, _ := slices.BinarySearch(times, resendTime); prompt < roundTrips {
+		c.note(fmt.Sprintf("%d of %d packets on the idle link were lost, or took over %s",
+			roundTrips-prompt, roundTrips, resendTime))
+	}
 	c.result.RoundTripMilliseconds = float64(times[roundTrips/2].Microseconds()) / 1000
 	return nil
 }
