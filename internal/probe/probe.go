@@ -63,7 +63,7 @@ type Kernel struct {
 // ends only the namespace.
 func (k Kernel) MayPowerOff(host Kernel) bool {
 	const initialNamespace = "pid:[4026531836]" // PROC_PID_INIT_INO
-	if k.MountedID {
+	if k.MountedID || (host.MountedID && k.PIDNamespace == host.PIDNamespace) {
 		return !slices.Contains([]string{"", initialNamespace, host.PIDNamespace}, k.PIDNamespace)
 	}
 	return host.BootID != "" && k.BootID != host.BootID

@@ -17,6 +17,10 @@ func TestPowerOffSparesTheHost(t *testing.T) {
 			t.Errorf("%+v: got %t", child, got)
 		}
 	}
+	container := Kernel{BootID: "a", MountedID: true, PIDNamespace: "pid:[1]"}
+	if (Kernel{BootID: "b", PIDNamespace: "pid:[1]"}).MayPowerOff(container) {
+		t.Error("a job with a new /proc may power off the host's container")
+	}
 	if (Kernel{BootID: "b"}).MayPowerOff(Kernel{}) {
 		t.Error("a request that names no host may power off")
 	}

@@ -72,7 +72,7 @@ func (l *checkLauncher) packForKerf() error {
 		return err
 	}
 	o.exec.kernel = ""
-	o.launcher = []string{"--kernel=" + kernel, "--initrd=" + file.Name()}
+	o.launcher = []string{"--kernel=" + kernel, "--initrd=" + file.Name(), "--cmdline=panic=-1"}
 	return errors.Join(archive.Write(file), file.Close())
 }
 

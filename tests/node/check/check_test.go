@@ -79,7 +79,7 @@ func TestInterruptedChecks(t *testing.T) {
 	t.Run("Ctrl-C during a boot", func(t *testing.T) {
 		r := newRun(t, n, "BOOT=echo it hangs here | tee $VM/console; sleep 1000").start()
 		r.await("console", "hangs")
-		if report := r.read("report"); !strings.HasSuffix(report, "started  boot\n") {
+		if report := r.read("report"); !regexp.MustCompile(`started  boot\n(    .*\n)*$`).MatchString(report) {
 			t.Errorf("the report does not end with the running step:\n%s", report)
 		}
 		r.Signal(syscall.SIGINT)

@@ -109,6 +109,9 @@ func (b *boot) awaitHello(ctx context.Context) error {
 	began := time.Now()
 	err := b.read(ctx, &b.hello)
 	b.took = time.Since(began)
+	if err != nil && ctx.Err() != nil {
+		return fmt.Errorf("the job has not started after %s (--boot-timeout plus --step-timeout)", b.took.Round(time.Second))
+	}
 	if err != nil && b.life.Err() != nil && b.status == agentUsageStatus {
 		return errors.New("the child's mk-agent is too old for this check\n" +
 			"  -> make its initramfs again, with mknetd child initrd")

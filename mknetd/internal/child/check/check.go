@@ -83,7 +83,7 @@ func Run(ctx context.Context, cfg Config) (Result, error) {
 	if ctx.Err() != nil {
 		c.log.print("", "cleaning up; a child that hangs can take a minute to stop")
 	}
-	c.log.begin("cleanup")
+	_ = c.log.begin("cleanup") // close reports that error
 	err := c.cleanUp(context.WithoutCancel(ctx))
 	c.result.Passed = err == nil && c.result.count(Passed) == len(steps)
 	c.log.summary(c.result, err)
@@ -105,8 +105,7 @@ func (c *checker) play(ctx context.Context, s step) Step {
 	if result.Detail != "" {
 		return result
 	}
-	c.log.begin(s.name)
-	if c.log.err != nil {
+	if err := c.log.begin(s.name); err != nil {
 		result.Detail = "the output has failed"
 		return result
 	}
@@ -155,8 +154,11 @@ func (c *checker) obstacle(ctx context.Context, s step) string {
 	return ""
 }
 
-// note tells the user of a fact that limits a verdict.
+// note tells the user of a fact that limits a verdict, once.
 func (c *checker) note(text string) {
+	if slices.Contains(c.result.Notes, printable(text)) {
+		return
+	}
 	c.result.Notes = append(c.result.Notes, printable(text))
 	c.log.print("note     ", text)
 }

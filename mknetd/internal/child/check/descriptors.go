@@ -139,7 +139,10 @@ func (c *checker) forgetOthersSockets(ctx context.Context, kept descriptorSet) e
 		}
 		number, _ := strconv.Atoi(fd.number) // the directory has only numbers
 		socket, err := unix.PidfdGetfd(pidfd, number, 0)
-		if err != nil { // it is closed now, or ptrace is forbidden; then it stays a suspect
+		if err != nil { // it stays a suspect, unless it is closed now
+			if errors.Is(err, unix.EPERM) {
+				c.note("ptrace is forbidden, so mknetd's sockets for other clients can pass for a leak")
+			}
 			continue
 		}
 		if hasLivingClient(socket) || isInNamespaceOf(socket, others) {

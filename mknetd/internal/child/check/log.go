@@ -22,8 +22,6 @@ import (
 // maxMessageBytes limits the messages of one step, because a child can write without end.
 const maxMessageBytes = 64 << 10
 
-const kernelPrefix = "    kernel: "
-
 // File is the report's file.
 type File interface {
 	io.Writer
@@ -49,12 +47,18 @@ func newLog(screen io.Writer, report File) *log {
 	return l
 }
 
-// Write collects the messages of the child, its launcher and its shims.
+// Write takes the messages of the child, its launcher and its shims. It syncs them to the report at once, because
+// they show how far a step has come before a reset.
 func (l *log) Write(text []byte) (int, error) {
 	l.mu.Lock()
-	defer l.mu.Unlock()
+	hasRoom := len(l.messages) < maxMessageBytes
 	l.messages = append(l.messages, text...)
 	l.messages = l.messages[max(0, len(l.messages)-maxMessageBytes):]
+	l.mu.Unlock()
+	if hasRoom {
+		l.record("    ", string(text))
+		l.sync()
+	}
 	return len(text), nil
 }
 
@@ -73,10 +77,13 @@ func (l *log) header(launcher []string) {
 }
 
 // begin names a step in the report, and syncs that. So the report names a step that resets the host.
-func (l *log) begin(name string) {
-	l.recordNews()
+// It returns the first error of any output.
+func (l *log) begin(name string) error {
+	l.takeMessages()
+	l.recordKernel()
 	l.record("started  ", name)
 	l.sync()
+	return l.failure()
 }
 
 // followKernel syncs the kernel's new lines to the report until stop. They may be the last ones before a reset.
@@ -84,11 +91,8 @@ func (l *log) followKernel() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var following sync.WaitGroup
 	following.Go(func() {
-		for l.kernel != nil && wakeup.Sleep(ctx, time.Second) {
-			if news := l.kernel.news(); news != "" {
-				l.record(kernelPrefix, news)
-				l.sync()
-			}
+		for wakeup.Sleep(ctx, time.Second) {
+			l.recordKernel()
 		}
 	})
 	return func() {
@@ -111,7 +115,7 @@ func (l *log) verdict(s Step) {
 }
 
 func (l *log) summary(r Result, cleanupErr error) {
-	l.recordNews()
+	l.recordKernel()
 	l.print("", "\n")
 	l.figure("boot:        ", "%.1f s", r.BootSeconds)
 	l.figure("speed:       ", "%.1f Mbit/s, in each direction at once", r.MegabitsPerSecond)
@@ -136,14 +140,17 @@ func (l *log) close() error {
 	if l.kernel != nil {
 		l.kernel.close()
 	}
-	return l.err
+	return l.failure()
 }
 
-// recordNews adds the new messages, and the new lines of the kernel's log, to the report.
-func (l *log) recordNews() {
-	l.record("    ", l.takeMessages())
-	if l.kernel != nil {
-		l.record(kernelPrefix, l.kernel.news())
+// recordKernel syncs the new lines of the kernel's log to the report.
+func (l *log) recordKernel() {
+	if l.kernel == nil {
+		return
+	}
+	if news := l.kernel.news(); news != "" {
+		l.record("    kernel: ", news)
+		l.sync()
 	}
 }
 
@@ -174,6 +181,12 @@ func (l *log) fail(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.err = cmp.Or(l.err, err)
+}
+
+func (l *log) failure() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.err
 }
 
 // writeLines writes each line of text behind a prefix, so that no child's text can pass for a verdict.

@@ -26,8 +26,8 @@ func (c *checker) compareKernels(context.Context) error {
 	if c.child.hello.Kernel.BootID == c.host.BootID {
 		return errors.New("the job has the host's boot ID, so the launcher has started no kernel")
 	}
-	if c.child.hello.Kernel.MountedID {
-		c.note("the child's boot ID is a mounted file, so the child may be a container on the host's kernel")
+	if c.child.hello.Kernel.MountedID || c.host.MountedID {
+		c.note("a boot ID is a mounted file, so the child may be a container on the host's kernel")
 	}
 	return nil
 }

@@ -36,8 +36,8 @@ var banner = lazyre.New(`Linux version (\d[!-~]*) \(`)
 // readARMImage reads a vmlinux, or an Image that may be compressed. Unlike a bzImage, a compressed Image cannot unpack
 // itself without firmware, and each release of QEMU unpacks other formats.
 func readARMImage(file *io.SectionReader) (kernelImage, error) {
-	if checkVmlinux(file, elf.EM_AARCH64) == nil {
-		return kernelImage{}, nil
+	if image, err := readVmlinux(file, elf.EM_AARCH64); err == nil {
+		return image, nil
 	}
 	content, err := unwrapImage(file)
 	if err != nil {

@@ -23,7 +23,7 @@ const (
 func readX86Image(file *io.SectionReader) (kernelImage, error) {
 	head := readHead(file, sectorBytes+1<<16+unix.PathMax) // up to the end of the version
 	if !bytes.HasPrefix(head[magicAt:], []byte("HdrS")) {
-		return kernelImage{}, checkVmlinux(file, elf.EM_X86_64)
+		return readVmlinux(file, elf.EM_X86_64)
 	}
 	version := head[sectorBytes+int(binary.LittleEndian.Uint16(head[versionPointerAt:])):]
 	release, _, _ := bytes.Cut(version, []byte(" "))

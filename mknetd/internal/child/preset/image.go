@@ -81,12 +81,19 @@ func readHead(file io.ReaderAt, bytes int) []byte {
 	return head
 }
 
-func checkVmlinux(file io.ReaderAt, machine elf.Machine) error {
+// readVmlinux reads an ELF kernel, which has its release in the banner.
+func readVmlinux(file io.ReaderAt, machine elf.Machine) (image kernelImage, err error) {
 	vmlinux, err := elf.NewFile(file)
 	if err != nil || vmlinux.Type != elf.ET_EXEC || vmlinux.Machine != machine {
-		return errNoKernel
+		return image, errNoKernel
 	}
-	return nil
+	if section := vmlinux.Section(".rodata"); section != nil {
+		constants, _ := io.ReadAll(io.LimitReader(section.Open(), maxImageBytes)) // the file's name may have the release too
+		if match := banner().FindSubmatch(constants); match != nil {
+			image.release = string(match[1])
+		}
+	}
+	return image, nil
 }
 
 func checkSize(file *io.SectionReader, least int64) error {

@@ -1,6 +1,7 @@
 package preset
 
 import (
+	"debug/elf"
 	"encoding/binary"
 	"fmt"
 	"os"
@@ -75,5 +76,30 @@ func TestModulesAreFoundByTheImagesRelease(t *testing.T) {
 	images := map[string][]byte{"amd64": bzImage("6.1.0-own"), "arm64": armImage("6.1.0-own")}
 	if got := FindModules(path, openImage(t, path, images[runtime.GOARCH])); got != modules {
 		t.Errorf("got %q, want %q", got, modules)
+	}
+}
+
+func TestReleaseOfAVmlinux(t *testing.T) {
+	const content = "\x00.rodata\x00Linux version 7.0.0-mk2 (builder@example.org)"
+	var file struct {
+		elf.Header64
+		Sections [2]elf.Section64
+	}
+	copy(file.Ident[:], elf.ELFMAG+"\x02\x01\x01") // 64 bits, little-endian, version 1
+	file.Type = uint16(elf.ET_EXEC)
+	file.Machine = uint16(elf.EM_X86_64)
+	file.Version = 1
+	file.Shoff = 64
+	file.Shentsize = 64
+	file.Shnum = 2
+	file.Shstrndx = 1 // the one section has its own name too
+	file.Sections[1] = elf.Section64{Name: 1, Type: uint32(elf.SHT_STRTAB), Off: 3 * 64, Size: uint64(len(content))}
+	image, err := binary.Append(nil, binary.LittleEndian, file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	path := t.TempDir() + "/vmlinux"
+	if got := platforms["amd64"].releaseOf(path, openImage(t, path, append(image, content...))); got != "7.0.0-mk2" {
+		t.Errorf("the release is %q", got)
 	}
 }
