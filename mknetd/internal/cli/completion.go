@@ -74,7 +74,6 @@ func addCompletion(root *cobra.Command) {
 		"top sort":            words(topOrders...),
 		"child check report":  anyFile,
 		"child check kernel":  anyFile,
-		"child check output":  words("json"),
 		"doctor check":        commaList(doctor.Names()),
 	}
 	var visit func(cmd *cobra.Command)

@@ -38,6 +38,16 @@ func (o *output) register(cmd *cobra.Command) {
 // isData is true for the forms that programs parse.
 func (o *output) isData() bool { return *o == "json" || *o == "yaml" }
 
+// runForm gives the flag -o to a command of package run.
+type runForm struct {
+	p    *Program
+	form output
+}
+
+func (f *runForm) Register(cmd *cobra.Command) { f.form.register(cmd) }
+func (f *runForm) IsData() bool                { return f.form.isData() }
+func (f *runForm) Print(v any) error           { return f.p.print(f.form, v, nil) }
+
 // print writes v as JSON or YAML, or calls table. A value without a table is shown as YAML.
 func (p *Program) print(o output, v any, table func(w io.Writer)) error {
 	if o == "json" {

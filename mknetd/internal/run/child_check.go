@@ -2,10 +2,8 @@ package run
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"time"
@@ -43,24 +41,34 @@ It loses power without a shutdown, so give it no writable disk that you need.
 With --kerf, NAME is an idle instance of kerf create, and the words after -- are options
 of kerf load. Without such words, check boots the host's kernel with a new initramfs.
 
+With -o json or yaml, the verdicts go to standard error, and the result follows.
+
 The file of --report also has versions and the kernel's log, but no tokens. It is
 synced before each step, so it names a step that has reset the host.
 
 Exit status: 0 all steps have passed; 1 a step has failed or has not run; 2 wrong
 arguments, or a program is missing; 128 plus a signal that has interrupted the check.`
 
+// Form is the flag -o, which all commands share.
+type Form interface {
+	Register(*cobra.Command)
+	// IsData reports whether the user wants JSON or YAML, which Print writes to standard output.
+	IsData() bool
+	Print(any) error
+}
+
 // checkOptions are the arguments of `mknetd child check`.
 type checkOptions struct {
 	child        childOptions
-	output       string
+	form         Form
 	report       string
 	stepTimeout  time.Duration
 	transferTime time.Duration
 }
 
 // CheckCommand returns `mknetd child check`.
-func CheckCommand(out subcmd.Output) *cobra.Command {
-	var o checkOptions
+func CheckCommand(out subcmd.Output, form Form) *cobra.Command {
+	o := checkOptions{form: form}
 	cmd := &cobra.Command{
 		Use:   "check [NAME] [--agent URL | --kerf] [flags] [-- LAUNCHER [ARGUMENT]...]",
 		Short: "test this host and a launcher with real children",
@@ -72,7 +80,7 @@ func CheckCommand(out subcmd.Output) *cobra.Command {
 	o.child.registerMachine(flags)
 	flags.StringVar(&o.child.exec.kernel, "kernel", "", kernelHelp+" (default without a launcher: the host's)")
 	flags.BoolVar(&o.child.exec.strict.on, "strict", false, "run the launcher in the sandbox of mknetd run --strict")
-	flags.StringVarP(&o.output, "output", "o", "", "print the result as `json`, and the verdicts to standard error")
+	form.Register(cmd)
 	flags.StringVar(&o.report, "report", "", "write the verdicts, versions and the kernel's log to this `FILE`")
 	flags.DurationVar(&o.stepTimeout, "step-timeout", 2*time.Minute, "fail a step that takes longer, apart from its boot")
 	flags.DurationVar(&o.transferTime, "transfer-time", 10*time.Second, "length of the long transfer")
@@ -120,8 +128,6 @@ func (o *checkOptions) read(flags *pflag.FlagSet) (err error) {
 	case !f.kerf && len(f.launcher) == 0 && (f.name != "" || f.agent != "" || flags.ArgsLenAtDash() >= 0):
 		return errors.New("give --kerf, or name a launcher after --\n" +
 			"  -> to test the launcher of mknetd run --child, leave out NAME, --agent and --")
-	case o.output != "" && o.output != "json":
-		return fmt.Errorf("-o %q: must be json", o.output)
 	case flags.Changed("report") && (o.report == "" || o.report == "-"):
 		return errors.New("--report needs a file")
 	case f.bootTimeout < 0:
@@ -198,16 +204,13 @@ func (o *checkOptions) findPrograms(cmd *cobra.Command) (check.Config, error) {
 
 func (o *checkOptions) run(ctx context.Context, cfg check.Config, out subcmd.Output) error {
 	cfg.Screen = out.Stdout
-	document := io.Discard
-	if o.output == "json" {
+	if o.form.IsData() {
 		cfg.Screen = out.Stderr
-		document = out.Stdout
 	}
 	result, err := check.Run(ctx, cfg)
-	encoder := json.NewEncoder(document)
-	encoder.SetIndent("", "  ")
-	encoder.SetEscapeHTML(false)
-	err = errors.Join(err, encoder.Encode(result))
+	if o.form.IsData() {
+		err = errors.Join(err, o.form.Print(result))
+	}
 	if err != nil || !result.Passed {
 		return subcmd.Exit(subcmd.ExitDiffers, err)
 	}

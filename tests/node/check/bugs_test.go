@@ -110,7 +110,7 @@ var bugs = []bug{
 	},
 	{
 		name: "no new shim can attach", step: "killed-shim", words: "timed out",
-		at: inAttach, code: "if ep.Binding.Shim != nil " + refuse,
+		at: inAttach, code: "if plantedCalls() > 1 " + refuse,
 	},
 	{
 		name: "a crash counts as a success", step: "power-cut", words: "status 0",

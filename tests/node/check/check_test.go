@@ -170,7 +170,7 @@ func TestFailuresExplainThemselves(t *testing.T) {
 		"--":                                "name a launcher",
 		"web qemu":                          "comes after --",
 		"web --kerf --agent vsock://7 -- x": "not both",
-		"-o yaml":                           "must be json",
+		"-o xml":                            "json or yaml",
 		"--report --kerf":                   "needs a value",
 		"--transfer-time 0":                 "above 0",
 		"--kernel /none":                    "/none",

@@ -37,6 +37,7 @@ func TestCheckOfOwnLauncher(t *testing.T) {
 func TestCheckOnVhostVsock(t *testing.T) {
 	h := virtualHost(t)
 	h.startDaemon("mknetd")
+	h.do("modprobe vhost_vsock") // as in the README
 	example := h.do(`mknetd child check --help | grep -A 2 'check --kernel'`)
 	t.Log(h.do(h.edit(example, "mknetd child check ", shortCheck), allPassed))
 }

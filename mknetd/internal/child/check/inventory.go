@@ -88,6 +88,7 @@ func (c *checker) checkInventory(ctx context.Context) error {
 		case !slices.Contains(again, object):
 		case ownerOf(object) != "" || slices.ContainsFunc(c.attachments, hasOurAddress):
 			left = append(left, "on the host: "+object)
+		case strings.Contains(object, " fe80:"): // the kernel adds these by itself, a moment after a link comes up
 		case !strings.Contains(object, sharedChains):
 			foreign = append(foreign, object)
 		}
