@@ -38,6 +38,7 @@ type LauncherConfig struct {
 	Job       *job.Command        // may be nil
 	Sandbox   *sandbox.Command    // for the launcher, which then needs a Job; may be nil
 	BootFiles map[string]*os.File // private copies, by their marks
+	Kernel    preset.Kernel       // of BootFiles
 }
 
 // Launcher is a Machine that lives as long as a program, such as QEMU or Firecracker.
@@ -75,7 +76,7 @@ func NewLauncher(reaper *Reaper, cfg LauncherConfig) (*Launcher, error) {
 	if err != nil {
 		return nil, err
 	}
-	t, err = addServers(t, cfg.Sandbox)
+	t, err = addServers(t, cfg)
 	if err != nil {
 		return nil, err
 	}

@@ -18,7 +18,8 @@ import (
 const firstInherited = 3
 
 // addServers replaces the marks of the servers that the launcher needs, and adds these to its sandbox.
-func addServers(t template, c *sandbox.Command) (template, error) {
+func addServers(t template, cfg LauncherConfig) (template, error) {
+	c := cfg.Sandbox
 	if c != nil {
 		c.VMM = &sandbox.VMM{Devices: map[string]uint64{}}
 		var kvm unix.Stat_t
@@ -31,6 +32,11 @@ func addServers(t template, c *sandbox.Command) (template, error) {
 		find         func() (sandbox.Server, error)
 	}{
 		{preset.FilesMark, preset.FilesSocket, preset.FileServer},
+		{preset.WritableMark, preset.WritableSocket, func() (sandbox.Server, error) {
+			server, err := preset.FileServer()
+			server.Inherited = preset.WritableSocket
+			return server, err
+		}},
 		{preset.VsockMark, preset.VsockSocket, preset.VsockServer},
 	} {
 		if !t.has(s.mark) {

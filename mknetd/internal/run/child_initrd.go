@@ -100,5 +100,5 @@ func modulesOfFile(path string) string {
 		return ""
 	}
 	defer image.Close()
-	return preset.FindModules(path, image)
+	return preset.Describe(path, image).Modules
 }

@@ -39,6 +39,7 @@ type childJob struct {
 	account account          // of the sandbox and of the relay
 	dns     endpoint.DNS
 
+	kernel  preset.Kernel // zero without --kernel
 	machine child.Machine
 	shim    string // path of mk-shim
 }
@@ -134,6 +135,7 @@ func (j *childJob) newMachine(ctx context.Context) (child.Machine, error) {
 		Job:        j.command,
 		Sandbox:    j.sandbox,
 		BootFiles:  bootFiles,
+		Kernel:     j.kernel,
 	})
 	if err != nil {
 		return nil, err

@@ -43,7 +43,7 @@ func hostModules() (string, error) {
 	if err := CheckImage(path, image); err != nil {
 		return "", err
 	}
-	modules := FindModules(path, image)
+	modules := Describe(path, image).Modules
 	if modules == "" {
 		return "", fmt.Errorf("the modules of %q are missing\n"+
 			"  -> install them, unless that kernel has TUN, vsock and virtiofs built in", path)

@@ -74,7 +74,7 @@ func TestModulesAreFoundByTheImagesRelease(t *testing.T) {
 	}
 	path := root + "/boot/renamed"
 	images := map[string][]byte{"amd64": bzImage("6.1.0-own"), "arm64": armImage("6.1.0-own")}
-	if got := FindModules(path, openImage(t, path, images[runtime.GOARCH])); got != modules {
+	if got := Describe(path, openImage(t, path, images[runtime.GOARCH])).Modules; got != modules {
 		t.Errorf("got %q, want %q", got, modules)
 	}
 }

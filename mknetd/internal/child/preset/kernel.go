@@ -69,10 +69,21 @@ func hostKernel() (string, error) {
 		cmp.Or(platforms[runtime.GOARCH].kernelPackage, "linux-image-generic"))
 }
 
-// FindModules returns the directory with the modules of a kernel, or "" if there is none. It looks around the
-// kernel's file first, because a host can have another build of the same release.
-func FindModules(path string, image *os.File) string {
+// Kernel has the facts about a child's kernel. A field is empty if it is unknown.
+type Kernel struct {
+	Release string
+	Modules string // their directory
+}
+
+// Describe reads the release of a kernel, and finds its modules.
+func Describe(path string, image *os.File) Kernel {
 	release := platforms[runtime.GOARCH].releaseOf(path, image)
+	return Kernel{Release: release, Modules: findModules(path, image, release)}
+}
+
+// findModules returns the directory with the modules of a kernel, or "" if there is none. It looks around the
+// kernel's file first, because a host can have another build of the same release.
+func findModules(path string, image *os.File, release string) string {
 	if release == "" {
 		return ""
 	}

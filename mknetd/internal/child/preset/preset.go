@@ -58,6 +58,7 @@ func (p platform) command(program qemuProgram, hasKVM bool, vsock []string) []st
 		"-machine", p.machine + ",memory-backend=memory",
 		"-nodefaults", "-no-user-config", "-no-reboot", "-display", "none", "-serial", "stdio",
 		"-chardev", "socket,id=files,path=" + FilesMark, "-device", "vhost-user-fs-pci,chardev=files,tag=host",
+		"-chardev", "socket,id=writable,path=" + WritableMark, "-device", "vhost-user-fs-pci,chardev=writable,tag=writable",
 	}
 	if p.needsRAMSize {
 		machine = append(machine, "-m", size)

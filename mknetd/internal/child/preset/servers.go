@@ -12,14 +12,16 @@ import (
 
 // Marks for the sockets of the servers in a launcher's sandbox.
 const (
-	FilesMark = "{virtiofs}"
-	VsockMark = "{vhost-user-vsock}"
+	FilesMark    = "{virtiofs}"
+	WritableMark = "{virtiofs-writable}"
+	VsockMark    = "{vhost-user-vsock}"
 )
 
 // The sockets in that sandbox.
 const (
-	FilesSocket = sandbox.SocketDir + "/files"
-	VsockSocket = sandbox.SocketDir + "/vsock"
+	FilesSocket    = sandbox.SocketDir + "/files"
+	WritableSocket = sandbox.SocketDir + "/writable"
+	VsockSocket    = sandbox.SocketDir + "/vsock"
 	// AgentSocket leads to the child's ports, as the socket of Firecracker does.
 	AgentSocket = sandbox.SocketDir + "/child"
 )

@@ -1,0 +1,85 @@
+package run
+
+import (
+	"errors"
+	"io"
+	"os"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/child/initrd"
+	"mknet/mknetd/internal/child/preset"
+)
+
+// bootFiles returns the kernel of --kernel and an archive for it, by their marks. Both are in memory, where the
+// launcher's user can read them.
+func (j *childJob) bootFiles() (map[string]*os.File, error) {
+	if j.options.exec.kernel == "" {
+		return nil, nil
+	}
+	path, err := preset.FindKernel(j.options.exec.kernel)
+	if err != nil {
+		return nil, err
+	}
+	open := j.open
+	if preset.IsInstalled(path) { // some systems keep it from ordinary users
+		open = func(path string, _ int) (*os.File, error) { return os.Open(path) }
+	}
+	image, err := open(path, os.O_RDONLY|unix.O_NONBLOCK)
+	if err != nil {
+		return nil, err
+	}
+	defer image.Close()
+	err = preset.CheckImage(path, image)
+	if errors.Is(err, preset.ErrUnknownFormat) {
+		j.Warn(err.Error() + ". If the child does not boot, name the uncompressed Image")
+	} else if err != nil {
+		return nil, err
+	}
+	j.kernel = preset.Describe(path, image)
+	archive, err := j.planArchive(j.kernel.Modules)
+	if err != nil {
+		return nil, err
+	}
+	kernelFile, kernelErr := inMemory(func(w io.Writer) error {
+		_, err := io.Copy(w, image)
+		return err
+	})
+	archiveFile, archiveErr := inMemory(archive.Write)
+	files := map[string]*os.File{preset.KernelMark: kernelFile, preset.InitrdMark: archiveFile}
+	return files, errors.Join(kernelErr, archiveErr)
+}
+
+// planArchive takes the directory of the kernel's modules, or "" if it has none.
+func (j *childJob) planArchive(modules string) (*initrd.Archive, error) {
+	agent, err := preset.Program("mk-agent")
+	if err != nil {
+		return nil, err
+	}
+	options := initrd.Options{
+		Agent:     agent,
+		Kernel:    modules,
+		NoModules: modules == "",
+	}
+	drivers := "TUN and vsock"
+	if j.sandbox != nil {
+		drivers = "TUN, vsock and virtiofs"
+	}
+	if options.NoModules {
+		j.Warn("the kernel's modules are neither beside its file nor in /lib/modules, " +
+			"so it must have " + drivers + " built in")
+	} else if j.sandbox != nil {
+		options.Modules = []string{"virtiofs"}
+	}
+	return initrd.Plan(options)
+}
+
+// inMemory returns a file without a name, which lasts as long as this process.
+func inMemory(write func(io.Writer) error) (*os.File, error) {
+	fd, err := unix.MemfdCreate("mknet", unix.MFD_CLOEXEC)
+	if err != nil {
+		return nil, os.NewSyscallError("memfd_create", err)
+	}
+	file := os.NewFile(uintptr(fd), "boot file")
+	return file, write(file)
+}
