@@ -146,7 +146,9 @@ type runner struct {
 
 	started bool  // a command or job has run, or has failed to
 	isJob   bool  // it came from the host
-	cause   error // why it has not run; the host gets this
+	cause   error // why it has not run, or has lost data; the host gets this
+
+	inMemory []*mounts.Memory // directories of the job
 }
 
 // wait handles events until the agent must end. ended is true if the command has a status.
@@ -223,6 +225,11 @@ func (r *runner) cleanUp() {
 // report tells the host the command's status, and returns it. The host may stop the machine at once.
 func (r *runner) report(status int) int {
 	r.log.Info("command ended", "status", status)
+	if err := r.saveFiles(); err != nil {
+		r.log.Error("files are not complete", "err", err)
+		status = cmp.Or(status, statusFailed)
+		r.cause = cmp.Or(r.cause, err)
+	}
 	complete := machine.Flush()
 	if !complete && !r.isJob && machine.Role() == mounts.MachineInit { // the rest ends with the power
 		status = cmp.Or(status, statusFailed)

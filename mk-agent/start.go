@@ -58,7 +58,10 @@ func (r *runner) answer(call jobserver.Call) error {
 		r.started = true
 		r.isJob = true
 		warn(r.log, machine.SetHostname(call.Command.Hostname))
-		r.cause = r.network.jobs.Launch(call, r.network.agent.Gateway(), r.startProcess)
+		r.cause = r.mountFiles(call.Command)
+		if r.cause == nil {
+			r.cause = r.network.jobs.Launch(call, r.network.agent.Gateway(), r.startProcess)
+		}
 	}
 	return nil
 }

@@ -11,12 +11,20 @@ type Command struct {
 
 	// Hostname replaces that of the child, if the agent is its init.
 	Hostname string `json:"hostname,omitempty"`
+	// Files is set if the host serves the child's root by virtiofs.
+	Files *Files `json:"files,omitempty"`
 
 	Terminal *Terminal `json:"terminal,omitempty"`
 	// JoinOutputs sends standard error with standard output. Only then do they keep their order.
 	JoinOutputs bool `json:"joinOutputs,omitempty"`
 	// Denials gives the job $MKNET_DENIALS.
 	Denials bool `json:"denials,omitempty"`
+}
+
+// Files names the paths that the host changes too, so that the child must not cache them.
+type Files struct {
+	Tag      string `json:"tag,omitempty"` // of a second virtiofs device with the same root; empty if the first has no cache
+	Writable []Text `json:"writable,omitempty"`
 }
 
 // Terminal says which descriptors of a job are a terminal. Its output takes the stream of stdout or of stderr.

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -115,4 +116,25 @@ func (n node) ensure() error {
 func exists(path string) bool {
 	_, err := os.Lstat(path)
 	return err == nil
+}
+
+// ModuleNodes does the part of udev that modules need. It makes the devices that load their module when they are opened,
+// such as /dev/loop-control, and opens /dev/fuse to all users.
+func ModuleNodes() error {
+	var system unix.Utsname
+	_ = unix.Uname(&system) // it fails only for a wrong address
+	table, _ := os.ReadFile("/lib/modules/" + unix.ByteSliceToString(system.Release[:]) + "/modules.devname")
+	var errs []error
+	for line := range strings.Lines(string(table)) {
+		var module, name string
+		n := node{mode: 0o600}
+		if _, err := fmt.Sscanf(line, "%s %s c%d:%d", &module, &name, &n.major, &n.minor); err == nil {
+			n.path = filepath.Join("/dev", name)
+			errs = append(errs, n.ensure())
+		}
+	}
+	if exists("/dev/fuse") {
+		errs = append(errs, os.Chmod("/dev/fuse", 0o666))
+	}
+	return errors.Join(errs...)
 }

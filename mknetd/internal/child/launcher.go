@@ -39,6 +39,7 @@ type LauncherConfig struct {
 	Sandbox   *sandbox.Command    // for the launcher, which then needs a Job; may be nil
 	BootFiles map[string]*os.File // private copies, by their marks
 	Kernel    preset.Kernel       // of BootFiles
+	JobIsRoot bool                // in the child of a Sandbox
 }
 
 // Launcher is a Machine that lives as long as a program, such as QEMU or Firecracker.
@@ -52,6 +53,7 @@ type Launcher struct {
 	job         *job.Command
 	sandbox     *sandbox.Command
 	bootFiles   map[string]*os.File
+	warnings    []string
 
 	// These belong to one boot.
 	process   *process
@@ -76,7 +78,7 @@ func NewLauncher(reaper *Reaper, cfg LauncherConfig) (*Launcher, error) {
 	if err != nil {
 		return nil, err
 	}
-	t, err = addServers(t, cfg)
+	t, warnings, err := addServers(t, cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -97,6 +99,7 @@ func NewLauncher(reaper *Reaper, cfg LauncherConfig) (*Launcher, error) {
 		job:       cfg.Job,
 		sandbox:   cfg.Sandbox,
 		bootFiles: cfg.BootFiles,
+		warnings:  warnings,
 	}
 	if cfg.Job == nil {
 		l.stdout = cfg.Stdout
@@ -139,7 +142,7 @@ func (l *Launcher) check(cmdline string) ([]string, error) {
 	if err == nil && l.vsockCure != "" {
 		warnings = append(warnings, sharedVsockWarnings(l.vsockCure)...)
 	}
-	return warnings, err
+	return append(warnings, l.warnings...), err
 }
 
 // Agent is part of Machine.

@@ -17,44 +17,6 @@ import (
 // firstInherited is the first descriptor after the standard ones.
 const firstInherited = 3
 
-// addServers replaces the marks of the servers that the launcher needs, and adds these to its sandbox.
-func addServers(t template, cfg LauncherConfig) (template, error) {
-	c := cfg.Sandbox
-	if c != nil {
-		c.VMM = &sandbox.VMM{Devices: map[string]uint64{}}
-		var kvm unix.Stat_t
-		if unix.Stat(preset.KVM, &kvm) == nil {
-			c.VMM.Devices[preset.KVM] = kvm.Rdev
-		}
-	}
-	for _, s := range []struct {
-		mark, socket string
-		find         func() (sandbox.Server, error)
-	}{
-		{preset.FilesMark, preset.FilesSocket, preset.FileServer},
-		{preset.WritableMark, preset.WritableSocket, func() (sandbox.Server, error) {
-			server, err := preset.FileServer()
-			server.Inherited = preset.WritableSocket
-			return server, err
-		}},
-		{preset.VsockMark, preset.VsockSocket, preset.VsockServer},
-	} {
-		if !t.has(s.mark) {
-			continue
-		}
-		if c == nil {
-			return t, fmt.Errorf("%s needs --strict, whose sandbox has that server", s.mark)
-		}
-		server, err := s.find()
-		if err != nil {
-			return t, err
-		}
-		c.VMM.Servers = append(c.VMM.Servers, server)
-		t = t.with(s.mark, s.socket)
-	}
-	return t, nil
-}
-
 // sandboxedAgent is behind the socket of the sandbox's vsock server. That has no path on the host, so the shim
 // inherits a descriptor for it.
 func sandboxedAgent() (Agent, error) {
@@ -81,6 +43,9 @@ func (l *Launcher) startSandboxed(args []string, files []*os.File) (err error) {
 		return err
 	}
 	l.job.Env = job.Texts(l.sandboxed.Env)
+	if l.job.Files != nil {
+		l.job.Files.Writable = job.Texts(l.sandboxed.Shared)
+	}
 	if l.agent.sandboxed {
 		l.agent.listens = l.sandboxed.Knocked
 		l.agent.handle, err = os.OpenFile(l.sandboxed.Root+preset.AgentSocket, unix.O_PATH|unix.O_NOFOLLOW, 0)

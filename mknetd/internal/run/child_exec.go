@@ -1,6 +1,7 @@
 package run
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -102,11 +103,10 @@ func (j *childJob) readJob() error {
 // readStrictJob makes the job that `mknetd run --strict` would run on the host. The sandbox adds its variables.
 func (j *childJob) readStrictJob() error {
 	f := &j.options.exec
-	user, env, err := accountFor(j.who, f.user)
+	env, err := j.chooseAccounts()
 	if err != nil {
 		return err
 	}
-	j.account = user
 	j.sandbox = &sandbox.Command{Env: env, ReadOnly: regularFiles(j.open, j.lists.listFiles())}
 	if err := f.strict.apply(j.sandbox, j.who, nil, j.report.path, j.lists.learnInto); err != nil {
 		return err
@@ -133,7 +133,8 @@ func (j *childJob) completeSandbox() error {
 	j.sandbox.Surroundings = j.who.Surroundings
 	j.sandbox.User = j.account.Credential
 	j.sandbox.Files = nameFiles(j.dns, j.command.Hostname)
-	j.command.User = fmt.Sprint(j.account.Uid, ":", j.account.Gid)
-	j.command.Groups = append([]uint32{}, j.account.Groups...)
+	inChild := cmp.Or(j.root, &j.account)
+	j.command.User = fmt.Sprint(inChild.Uid, ":", inChild.Gid)
+	j.command.Groups = append([]uint32{}, inChild.Groups...)
 	return nil
 }

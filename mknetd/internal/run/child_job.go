@@ -37,6 +37,7 @@ type childJob struct {
 	command *jobs.Command    // nil without --exec
 	sandbox *sandbox.Command // nil without --strict
 	account account          // of the sandbox and of the relay
+	root    *account         // set if the job of a sandbox is root in its kernel
 	dns     endpoint.DNS
 
 	kernel  preset.Kernel // zero without --kernel
@@ -136,6 +137,7 @@ func (j *childJob) newMachine(ctx context.Context) (child.Machine, error) {
 		Sandbox:    j.sandbox,
 		BootFiles:  bootFiles,
 		Kernel:     j.kernel,
+		JobIsRoot:  j.root != nil,
 	})
 	if err != nil {
 		return nil, err

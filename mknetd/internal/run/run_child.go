@@ -163,7 +163,7 @@ func (f *runFlags) runInChild(
 	status, err := j.execute(cmd)
 	// In a terminal, Ctrl-C reaches only the job.
 	interrupted := signals.Seen() || status == exitstatus.OfSignal(syscall.SIGINT)
-	if text := accountNote(who, f.user); err == nil && status != 0 && text != "" && !interrupted {
+	if text := j.accountNote(); err == nil && status != 0 && text != "" && !interrupted {
 		out.Note(text)
 	}
 	return status, err

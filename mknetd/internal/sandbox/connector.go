@@ -44,17 +44,12 @@ func newConnector(user *syscall.Credential) (*connector, error) {
 	if capability.Check(capability.SysPtrace) != nil || strings.TrimSpace(string(scope)) == "3" {
 		return nil, errors.New("root may not trace processes here")
 	}
-	// With the second flag, a signal cannot abort a call that the connector has received. Before that it still can.
-	// The flag is as old as the Landlock that strict mode needs.
-	listener, err := loadFilter(connectorRules,
-		unix.SECCOMP_FILTER_FLAG_NEW_LISTENER|unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV)
-	if errors.Is(err, unix.EBUSY) {
-		return nil, errors.New("another program already supervises system calls here")
-	} else if err != nil {
-		return nil, os.NewSyscallError("seccomp", err)
+	listener, err := newCallListener(connectorRules)
+	if err != nil {
+		return nil, err
 	}
 	return &connector{
-		listener: callListener(listener),
+		listener: listener,
 		user:     user,
 		open:     map[fspath.Inode]int{},
 	}, nil

@@ -2,6 +2,7 @@ package sandbox
 
 import (
 	"fmt"
+	"math"
 	"runtime"
 	"unsafe"
 
@@ -27,6 +28,7 @@ type rule struct {
 	pointer  bool     // the kernel ignores the upper 32 bits of all other arguments here
 	only     []uint32 // if set, only these values fail
 	bits     uint32   // if set, only values with one of these bits fail
+	atLeast  uint32   // if set, only this signed value and higher ones fail
 	except   []uint32 // else all values but these fail
 }
 
@@ -80,7 +82,11 @@ func (r rule) verdict() ([]bpf.Instruction, error) {
 	if r.bits != 0 {
 		p.JmpIfTrue(bpf.JumpBitsSet, r.bits, deny)
 	}
-	if r.only != nil || r.bits != 0 {
+	if r.atLeast != 0 {
+		p.JmpIfTrue(bpf.JumpGreaterThan, math.MaxInt32, allow)
+		p.JmpIfTrue(bpf.JumpGreaterOrEqual, r.atLeast, deny)
+	}
+	if r.only != nil || r.bits != 0 || r.atLeast != 0 {
 		p.Ret(seccomp.ActionAllow)
 	}
 	p.SetLabel(deny)

@@ -2,6 +2,7 @@ package sandbox
 
 import (
 	"errors"
+	"os"
 	"runtime"
 	"unsafe"
 
@@ -31,6 +32,17 @@ type answer struct {
 
 // callListener is the descriptor of a filter with rules that ask.
 type callListener int
+
+// newCallListener applies rules that ask to this thread and its children. A thread can have one listener.
+func newCallListener(rules []rule) (callListener, error) {
+	// With the second flag, a signal cannot abort a call that the listener has received. Before that it still can.
+	// The flag is as old as the Landlock that strict mode needs.
+	listener, err := loadFilter(rules, unix.SECCOMP_FILTER_FLAG_NEW_LISTENER|unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV)
+	if errors.Is(err, unix.EBUSY) {
+		return 0, errors.New("another program already supervises system calls here")
+	}
+	return callListener(listener), os.NewSyscallError("seccomp", err)
+}
 
 // control makes a request, and repeats it after a signal. A lost answer would leave its caller waiting for ever.
 func (l callListener) control(request uintptr, argument unsafe.Pointer) error {

@@ -46,7 +46,13 @@ func (f *files) mountStrict() error {
 			return fmt.Errorf("hide the host's sockets: %w", err)
 		}
 	}
-	if err := errors.Join(f.mountSystem(), mountPrivate(c.User.Uid, nodes)); err != nil {
+	if err := f.mountSystem(); err != nil {
+		return err
+	}
+	if err := f.showModules(); err != nil {
+		warn(fmt.Sprint("the child cannot load modules: ", err))
+	}
+	if err := mountPrivate(c.User.Uid, nodes); err != nil {
 		return err
 	}
 	for _, r := range f.mounts {
@@ -61,6 +67,8 @@ func (f *files) mountStrict() error {
 		if err := errors.Join(c.VMM.addFiles(c.User.Uid), f.openWayToWorkingDir()); err != nil {
 			return err
 		}
+		c.VMM.shared = f.sharedPaths()
+		f.warnOfOtherChildren()
 	}
 	c.moveTemporaryDirs()
 	return nil
@@ -71,6 +79,8 @@ func (f *files) writable() []string {
 	paths := []string{"/dev", plan.OwnDir}
 	if f.command.VMM == nil { // through the file server, a child could write to /proc/PID/mem of its own launcher
 		paths = append(paths, "/proc")
+	} else if m := f.command.VMM.Modules; m.index != "" {
+		paths = append(paths, m.place())
 	}
 	for _, r := range f.mounts {
 		if r.Kind != plan.ReadOnly && fspath.Exists(r.Path) { // else a cover has it

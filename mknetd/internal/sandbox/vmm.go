@@ -27,6 +27,9 @@ type VMM struct {
 	// Door is a socket in SocketDir, or empty. The first connection to it closes Running.Knocked.
 	Door    string
 	Devices map[string]uint64 // the numbers of character devices that the user can open, by their paths in /dev
+	Modules Modules
+
+	shared []string // see sharedPaths
 }
 
 // Server is a program that serves the launcher, such as virtiofsd.
@@ -36,6 +39,8 @@ type Server struct {
 	Sockets   []string // those that it makes there; the launcher starts when they listen
 	// Capabilities are for a program that insists on confining itself.
 	Capabilities []uintptr
+	// ReservedFiles are the descriptors of its limit that it may refuse to use for the child.
+	ReservedFiles uint64
 
 	program *os.File
 }
@@ -54,10 +59,16 @@ func (v *VMM) openPrograms() (err error) {
 	return nil
 }
 
+// Started is the first reply of a VMM's sandbox.
+type Started struct {
+	Env    workload.Environment // of the Command, as strict mode has changed it
+	Shared []string             // the files and directories to which both the child and the host can write
+}
+
 // Running is the sandbox of a VMM. It ends with its launcher, or at Close.
 type Running struct {
-	Env     workload.Environment // of the Command, as strict mode has changed it
-	Root    string               // the path of its root directory
+	Started
+	Root    string // the path of its root directory
 	Knocked chan struct{}
 	control *os.File
 }
@@ -85,7 +96,7 @@ func StartVMM(c Command, output *os.File, files []*os.File, start func(*exec.Cmd
 	r := &Running{Root: fmt.Sprintf("/proc/%d/root", first.Process.Pid), control: control}
 	c.ParentPID = os.Getpid()
 	replies := gob.NewDecoder(control)
-	if gob.NewEncoder(control).Encode(c) != nil || replies.Decode(&r.Env) != nil {
+	if gob.NewEncoder(control).Encode(c) != nil || replies.Decode(&r.Started) != nil {
 		r.Close()
 		return nil, errors.New("the launcher's sandbox has not started")
 	}
@@ -129,6 +140,9 @@ func (c Command) confineVMM() error {
 	return filterCalls(slices.Concat(strictRules, []rule{
 		{call: "setgroups", errno: 0},
 		{call: "chroot", errno: 0}, // QEMU's virtiofsd names "/", which changes nothing
+		// virtiofsd takes the IDs of the child's process to make a file. So the files of the child's root become the user's.
+		{call: "setresuid", errno: 0},
+		{call: "setresgid", errno: 0},
 	}))
 }
 
@@ -155,6 +169,10 @@ func (c Command) runVMM(parent parent) (int, error) {
 	if err != nil {
 		return exitstatus.Failed, err
 	}
+	if err := c.indexModules(); err != nil {
+		return exitstatus.Failed, err
+	}
+	watch := watchServers(c.VMM.Servers, c.VMM.shared)
 	servers, err := c.startServers()
 	if err != nil {
 		return exitstatus.Failed, err
@@ -164,7 +182,7 @@ func (c Command) runVMM(parent parent) (int, error) {
 		return exitstatus.Failed, fmt.Errorf("%w (the launcher runs as user %d, see --user)", err, c.User.Uid)
 	}
 	replies := gob.NewEncoder(parent.control)
-	if err := replies.Encode(c.Env); err != nil {
+	if err := replies.Encode(Started{Env: c.Env, Shared: c.VMM.shared}); err != nil {
 		return exitstatus.Failed, nil // the parent has ended
 	}
 	if door != nil {
@@ -176,7 +194,11 @@ func (c Command) runVMM(parent parent) (int, error) {
 			}
 		}()
 	}
-	return awaitLauncher(launcher, servers)
+	status, err := awaitLauncher(launcher, servers)
+	if trouble := watch.result(); trouble != nil {
+		return exitstatus.Failed, errors.Join(err, trouble)
+	}
+	return status, err
 }
 
 // launcherFiles returns the launcher's descriptors, and keeps them from the servers.

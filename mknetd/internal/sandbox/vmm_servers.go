@@ -55,7 +55,6 @@ func (s *startedServer) failure(how syscall.WaitStatus) error {
 
 // startServers returns the servers by their PIDs.
 func (c Command) startServers() (map[int]*startedServer, error) {
-	raiseOpenFiles()
 	servers := map[int]*startedServer{}
 	for _, s := range c.VMM.Servers {
 		reader, output, err := os.Pipe()
@@ -102,18 +101,18 @@ func (c Command) startServer(s Server, output *os.File) (int, error) {
 	return pid, nil
 }
 
-// raiseOpenFiles serves virtiofsd, which keeps a descriptor for each file in the child's cache, and a connector, which
-// keeps one for each socket.
-func raiseOpenFiles() {
+// raiseOpenFiles raises the limit of open files, and returns it. virtiofsd keeps a descriptor for each file in the
+// child's cache, and a connector keeps one for each socket.
+func raiseOpenFiles() uint64 {
 	const wanted = 1 << 20 // the default of fs.nr_open
 	var limit unix.Rlimit
-	if unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) != nil {
-		return
+	_ = unix.Getrlimit(unix.RLIMIT_NOFILE, &limit)                     // it fails only for a wrong address
+	for _, most := range []uint64{max(limit.Max, wanted), limit.Max} { // root may not raise it in many containers
+		if err := unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: most, Max: most}); err == nil {
+			return most
+		}
 	}
-	most := max(limit.Max, wanted)
-	if unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: most, Max: most}) != nil { // root may not in many containers
-		_ = unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: limit.Max, Max: limit.Max})
-	}
+	return limit.Cur
 }
 
 // awaitListener does not connect, because such a server takes only one client.

@@ -2,10 +2,6 @@ package preset
 
 import (
 	"errors"
-	"os"
-	"os/exec"
-
-	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/sandbox"
 )
@@ -16,6 +12,9 @@ const (
 	WritableMark = "{virtiofs-writable}"
 	VsockMark    = "{vhost-user-vsock}"
 )
+
+// WritableTag names the virtiofs device behind WritableMark.
+const WritableTag = "writable"
 
 // The sockets in that sandbox.
 const (
@@ -34,42 +33,6 @@ const (
 )
 
 const vsockProgram = "vhost-device-vsock"
-
-// FileServer returns a virtiofsd that serves the root of its sandbox, and does no confining of its own.
-func FileServer() (sandbox.Server, error) {
-	server := sandbox.Server{Inherited: FilesSocket}
-	for _, name := range []string{"/usr/libexec/virtiofsd", "/usr/lib/virtiofsd", "virtiofsd"} {
-		if path, err := exec.LookPath(name); err == nil && !isOfQEMU(path) {
-			server.Args = []string{
-				path, "--fd=3", "--shared-dir", "/", "--sandbox", "none", "--announce-submounts", "--xattr",
-				"--rlimit-nofile", "0", "--inode-file-handles=never", "--log-level", "error",
-			}
-			return server, nil
-		}
-	}
-	if !exists(qemuFileServer) {
-		return server, errors.New("virtiofsd is missing, which gives the child this host's files\n" +
-			"  -> install it (Debian 13: apt-get install virtiofsd; Debian 12 has it in qemu-system-common; " +
-			"RHEL: dnf install virtiofsd)")
-	}
-	server.Args = []string{
-		qemuFileServer, "--fd=3", "--rlimit-nofile=0",
-		"-o", "source=/,sandbox=chroot,announce_submounts,xattr,log_level=err",
-		"-o", "modcaps=-chown:-dac_override:-fowner:-fsetid:-setgid:-setuid:-mknod:-setfcap",
-	}
-	server.Capabilities = []uintptr{unix.CAP_SETPCAP} // it ends if it cannot empty its bounding set
-	return server, nil
-}
-
-// qemuFileServer came with QEMU up to 7.2. It has other options than its successor, and always calls chroot(2).
-const qemuFileServer = "/usr/lib/qemu/virtiofsd"
-
-// isOfQEMU is false if the old path is only a link to the successor, as in Debian 13.
-func isOfQEMU(path string) bool {
-	old, oldErr := os.Lstat(qemuFileServer)
-	found, err := os.Stat(path)
-	return oldErr == nil && err == nil && os.SameFile(old, found)
-}
 
 // VsockServer returns a vsock device that needs no module of the host's kernel.
 func VsockServer() (sandbox.Server, error) {

@@ -1,0 +1,92 @@
+package preset
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"mknet/mknetd/internal/sandbox"
+)
+
+// qemuFileServer came with QEMU up to 7.2. It has other options than its successor, and always calls chroot(2).
+const qemuFileServer = "/usr/lib/qemu/virtiofsd"
+
+// reservedFiles are the descriptors that virtiofsd keeps from its guest since release 1.13.2.
+const reservedFiles = 610
+
+// FileServer returns a virtiofsd that serves the root of its sandbox, and does no confining of its own. The child caches
+// names and attributes for a second. The next longer choice is a day, which would hide the user's edits and upgrades.
+//
+// It passes no locks. QEMU's server could, but then fails each lock that would wait, also between the job's processes.
+func FileServer() (sandbox.Server, error) {
+	server := sandbox.Server{Inherited: FilesSocket}
+	for _, name := range []string{"/usr/libexec/virtiofsd", "/usr/lib/virtiofsd", "virtiofsd"} {
+		if path, err := exec.LookPath(name); err == nil && !isOfQEMU(path) {
+			server.Args = []string{
+				path, "--fd=3", "--shared-dir", "/", "--sandbox", "none", "--announce-submounts", "--xattr",
+				"--rlimit-nofile", "0", "--inode-file-handles=never", "--log-level", "error",
+			}
+			server.ReservedFiles = reservedFiles
+			return server, nil
+		}
+	}
+	if !exists(qemuFileServer) {
+		return server, errors.New("virtiofsd is missing, which gives the child this host's files\n" +
+			"  -> install it (Debian 13: apt-get install virtiofsd; Debian 12 has it in qemu-system-common; " +
+			"RHEL: dnf install virtiofsd)")
+	}
+	server.Args = []string{
+		qemuFileServer, "--fd=3", "--rlimit-nofile=0",
+		"-o", "source=/,sandbox=chroot,announce_submounts,xattr,log_level=err",
+		"-o", "modcaps=-chown:-dac_override:-fowner:-fsetid:-setgid:-setuid:-mknod:-setfcap",
+	}
+	server.Capabilities = []uintptr{unix.CAP_SETPCAP} // it ends if it cannot empty its bounding set
+	return server, nil
+}
+
+// isOfQEMU is false if the old path is only a link to the successor, as in Debian 13.
+func isOfQEMU(path string) bool {
+	old, oldErr := os.Lstat(qemuFileServer)
+	found, err := os.Stat(path)
+	return oldErr == nil && err == nil && os.SameFile(old, found)
+}
+
+// WithoutCache returns a FileServer that makes the child ask for each name and attribute. If that would break mmap(2)
+// in this kernel, it returns the server as it is, and a warning.
+func WithoutCache(server sandbox.Server, kernel Kernel) (_ sandbox.Server, warnings []string) {
+	var options []string
+	var cure string
+	switch {
+	case server.Args[0] == qemuFileServer:
+		options = []string{"-o", "timeout=0,no_readdirplus"}
+	case !hasOption(server.Args[0], "--allow-mmap"):
+		cure = "install a virtiofsd that has the option --allow-mmap"
+	case !kernel.mapsUncachedFiles():
+		cure = "name Linux 6.6 or newer with --kernel"
+	default:
+		options = []string{"--cache", "never", "--allow-mmap"}
+	}
+	if cure != "" {
+		return server, []string{"with this virtiofsd and kernel, the job can read stale files for a second. " +
+			"If you work in its directory meanwhile, changes such as git commits can get lost. To prevent that, " + cure}
+	}
+	server.Args = slices.Concat(server.Args, options)
+	return server, nil
+}
+
+func hasOption(program, option string) bool {
+	help, _ := exec.Command(program, "--help").Output() // a broken program fails again at its start, with its own words
+	return bytes.Contains(help, []byte(option))
+}
+
+// mapsUncachedFiles reports whether the kernel has FUSE_DIRECT_IO_ALLOW_MMAP.
+func (k Kernel) mapsUncachedFiles() bool {
+	var major, minor int
+	_, err := fmt.Sscanf(k.Release, "%d.%d", &major, &minor)
+	return err == nil && (major > 6 || major == 6 && minor >= 6)
+}
