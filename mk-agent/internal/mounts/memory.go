@@ -55,7 +55,7 @@ func (m *Memory) Save() error {
 // copyToHost leaves the work to cp, which keeps the holes of a disk image, and hard links.
 func (m *Memory) copyToHost() (err error) {
 	const namesPerCall = 256 // far below the limit of execve(2)
-	m.removeSpecialFiles()
+	_ = filepath.WalkDir(descriptorPath(m.own)+"/", makeOrdinary) // cp reports the errors
 	names, err := m.names()
 	names = slices.DeleteFunc(names, func(name string) bool { return slices.Contains(m.fixed, name) })
 	for some := range slices.Chunk(names, namesPerCall) {
@@ -70,13 +70,19 @@ func (m *Memory) copyToHost() (err error) {
 	return err
 }
 
-// removeSpecialFiles removes devices, sockets and pipes. They hold no data, and the host makes no device.
-func (m *Memory) removeSpecialFiles() {
-	top := descriptorPath(m.own) + "/"
-	_ = filepath.WalkDir(top, func(path string, entry fs.DirEntry, err error) error { // cp reports the errors
-		if err == nil && entry.Type()&(fs.ModeDevice|fs.ModeSocket|fs.ModeNamedPipe) != 0 {
-			_ = os.Remove(path)
-		}
+// makeOrdinary prepares a file for the file server, which is an ordinary user of the host. It makes no device, and
+// cannot fill a directory with the mode 0.
+func makeOrdinary(path string, _ fs.DirEntry, _ error) error {
+	info, err := os.Lstat(path)
+	switch {
+	case err != nil:
+		return err
+	case info.IsDir():
+		return os.Chmod(path, info.Mode().Perm()|0o700)
+	case info.Mode().IsRegular():
+		return os.Chmod(path, info.Mode().Perm()|0o600)
+	case info.Mode().Type() == fs.ModeSymlink:
 		return nil
-	})
+	}
+	return os.Remove(path) // it holds no data
 }

@@ -79,8 +79,8 @@ func withJob(t *testing.T, way string) *host {
 	return h
 }
 
-// emulationNote is the one line by which `run --child` differs from the other ways.
-var emulationNote = regexp.MustCompile(`(?m)^mknetd: note: the child is emulated.*\n`)
+// emulationNote matches the lines by which `run --child` differs from the other ways. They depend on the host.
+var emulationNote = regexp.MustCompile(`(?m)^mknetd: (note: the child is emulated|warning: with this virtiofsd).*\n`)
 
 // play runs a script of the table, and compares its output.
 func (h *host) play(t *testing.T, script, want string) {

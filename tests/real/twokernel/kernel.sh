@@ -37,6 +37,7 @@ download() {
 	rm -rf kernel
 	mkdir -p kernel/lib/modules
 	mv "$(find packages -type d -path "*/lib/modules/$release")" kernel/lib/modules/
+	PATH=$PATH:/usr/sbin:/sbin depmod -b kernel "$release" # as the package does when it is installed
 	mv "$(find packages kernel -type f -name 'vmlinuz*' -print -quit)" vmlinuz
 	rm -r packages
 }

@@ -1,0 +1,117 @@
+//go:build twokernel
+
+package twokernel
+
+import (
+	_ "embed"
+	"strings"
+	"testing"
+)
+
+//go:embed testdata/together.py
+var togetherScript string
+
+const (
+	together = `git init -q; mkdir -p ../named/deep; touch ../single; chown -R 65534:65534 . ../named ../single
+HOME=/nonexistent /usr/bin/python3 /run/together.py $mode job --allow-write ../named --allow-write ../single -- 2> err
+grep -oE 'Error.*|stale files|job (uses|cannot use) the database "[^"]*' err | sed 's|".*/||'`
+
+	freshFiles = `stale after a rename: 0 0
+stale after a write: 0
+an open file grows: b'more'
+mode: 0o100604
+names: (False, True, True)
+lost commits: [] True
+`
+	wholeDatabases = `the host reads the job's database: fails
+a second writer in the job: 0
+after its close: [1, 2]
+the job reads the host's database: fails
+the host's log stays: True
+after its close: [(1,), (2,)]
+status and rows: 0 [1, 2, 3]
+`
+	databaseWarnings = `job uses the database jobs.db
+job cannot use the database hosts.db
+job uses the database hosts.db`
+)
+
+// mustCache reports whether the child is Linux 6.1 behind the newer virtiofsd. That pair gets a warning instead.
+func (h *host) mustCache() bool {
+	servers := h.do("PATH=$PATH:/usr/libexec command -v virtiofsd || true")
+	return servers != "" && strings.HasPrefix(h.do("ls "+h.kernel+"/lib/modules"), "6.1.")
+}
+
+func (h *host) workTogether(t *testing.T) {
+	h.write("/run/together.py", togetherScript)
+	if h.mustCache() {
+		h.play(t, "mode=stale; "+together, wholeDatabases+"stale files\n"+databaseWarnings)
+		return
+	}
+	h.play(t, "mode=fresh; "+together, freshFiles+wholeDatabases+databaseWarnings)
+}
+
+func TestFilesOfJobAndUser(t *testing.T) { withJob(t, "run --child").workTogether(t) }
+
+// The command that release 0.7 has printed has one file server.
+func TestFilesOnOneDevice(t *testing.T) {
+	h := withJob(t, "run --child")
+	h.do("mv /run/bin/job /run/bin/preset")
+	h.write("/run/bin/job", `#!/bin/bash
+eval "words=($(preset --print-command "$@"))"
+for i in "${!words[@]}"; do [[ ${words[i]} != *=writable* ]] || unset "words[i-1]" "words[i]"; done
+exec "${words[@]}"`)
+	h.workTogether(t)
+}
+
+// fewDescriptors runs a command as in a container, where root cannot raise its limit.
+const fewDescriptors = `limited() { prlimit --nofile=1024:1024 setpriv --bounding-set -sys_resource "$@"; }
+umask 022; fill() { mkdir $1; (cd $1; seq $2 | xargs touch); }
+`
+
+func TestFilesInTrouble(t *testing.T) {
+	h := withJob(t, "run --child")
+	cases{
+		{
+			"a mapped file on a full disk",
+			`mkdir 'a disk'; mount -t tmpfs -o size=1m,mode=777 small 'a disk'
+job -- /usr/bin/python3 -Sc 'import mmap
+with open("a disk/file", "w+b") as file:
+	file.truncate(2 << 20)
+	mapped = mmap.mmap(file.fileno(), 0)
+mapped.write(b"x" * (2 << 20))' 2> err; echo $?; grep -o 'a disk" is lost.*' err; umount 'a disk'`,
+			"125\na disk\" is lost: no space left on device",
+		},
+		{
+			"a job that knows of the full disk keeps its status",
+			`mkdir disk; mount -t tmpfs -o size=1m,mode=777 small disk
+job -- sh -c 'head -c 2M /dev/zero > disk/file || echo full' 2> err; echo $?; umount disk`,
+			"full\n0",
+		},
+		{
+			"more files than descriptors",
+			fewDescriptors + `fill ../many 1500
+limited job -- sh -c 'for file in ../many/*; do [ -f $file ]; done; true' 2> err; echo $?; grep -o 'limit of 1024' err`,
+			"125\nlimit of 1024",
+		},
+		{
+			"a lack of descriptors that has passed",
+			fewDescriptors + `echo > file
+limited job -- bash -c '(ulimit -n 2000; while exec {fd}< file; do :; done); sleep 2' 2> err; echo $?; grep -o 'limit of 1024' err`,
+			"125\nlimit of 1024",
+		},
+		{
+			"nearly as many files as descriptors",
+			fewDescriptors + `count=850; PATH=$PATH:/usr/libexec command -v virtiofsd > /dev/null && count=250
+fill ../enough $count; limited job -- sh -ec 'for file in ../enough/*; do [ -f $file ]; done'; echo $?`,
+			"0",
+		},
+		{
+			"a second child",
+			`mkdir -m 777 one one/inner one2; cd one; ` + deaf + `(cd inner; job -- true) 2>&1 | grep -o 'another child can'
+(cd ../one2; job -- echo beside); kill -KILL $!; wait $! 2> /dev/null
+await '! mknetd endpoints | grep -q run- && ! busybox pidof mknetd-run > /dev/null'; job -- echo after`,
+			"another child can\nbeside\nafter",
+		},
+	}.play(t, h)
+}

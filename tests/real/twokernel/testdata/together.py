@@ -1,0 +1,99 @@
+"""Works in one directory with a job, which the arguments start. Prints one line for each fact."""
+
+import os
+import sqlite3
+import subprocess
+import sys
+from contextlib import closing
+from pathlib import Path
+
+JOB = """
+import fcntl, mmap, os, sqlite3, sys
+for line in sys.stdin:
+    try:
+        print(eval(line))
+    except (OSError, sqlite3.Error):
+        print("fails")
+"""
+# Both sides commit the empty tree, so that only the branch decides whether a commit stays.
+COMMIT = "git -c safe.directory='*' -c user.name=a -c user.email=a@b commit -q --allow-empty -m {} 2> /dev/null"
+WAL = "pragma journal_mode=wal; create table t(x); insert into t values(1)"
+
+
+def ask(code):
+    print(code, file=job.stdin, flush=True)
+    return job.stdout.readline().strip()
+
+
+def save(path, text):
+    Path(path + ".new").write_text(text)
+    os.rename(path + ".new", path)
+
+
+def stale_reads(path, write):
+    stale = 0
+    for number in range(1, 6):
+        write(path, "x" * number)
+        stale += ask(f"os.stat({path!r}).st_size, len(open({path!r}).read())") != str((number, number))
+    return stale
+
+
+def fresh_files():
+    print("stale after a rename:", stale_reads("ref", save), stale_reads("../named/deep/ref", save))
+    print("stale after a write:", stale_reads("../single", lambda path, text: Path(path).write_text(text)))
+    ask("(held := open('ref', 'rb', 0)).read()")
+    with open("ref", "a") as file:
+        file.write("more")
+    print("an open file grows:", ask("held.read()"))
+    os.chmod("ref", 0o604)
+    print("mode:", ask("oct(os.stat('ref').st_mode)"))
+    os.rename("ref", "moved")
+    print("names:", ask("os.path.exists('ref'), os.path.exists('moved'), 'moved' in os.listdir()"))
+
+    made = []
+    for number in range(6):
+        print(f"os.system({COMMIT.format(f'job{number}')!r})", file=job.stdin, flush=True)
+        made += [f"during{number}"] * (os.system(COMMIT.format(f"during{number}")) == 0)
+        made += [f"job{number}"] * (job.stdout.readline() == "0\n")
+        made += [f"after{number}"] * (os.system(COMMIT.format(f"after{number}")) == 0)
+    log = subprocess.check_output(["git", "log", "--format=%s"], text=True).split()
+    print("lost commits:", sorted(set(made) - set(log)), any(name.startswith("job") for name in made))
+
+
+def rows(path):
+    try:
+        with closing(sqlite3.connect(path, timeout=0)) as database:
+            return [x for (x,) in database.execute("select x from t")]
+    except sqlite3.Error:
+        return "fails"
+
+
+def databases():
+    ask(f"(first := sqlite3.connect('jobs.db')).executescript({WAL!r})")
+    print("the host reads the job's database:", rows("jobs.db"))
+    second = "import sqlite3; sqlite3.connect('jobs.db').executescript('insert into t values(2)')"
+    print("a second writer in the job:", ask(f"os.spawnl(os.P_WAIT, sys.executable, sys.executable, '-Sc', {second!r})"))
+    ask("first.close()")
+    print("after its close:", rows("jobs.db"))
+    ask("(again := sqlite3.connect('jobs.db')).executescript('insert into t values(3)')")
+
+    with closing(sqlite3.connect("hosts.db")) as hosts:
+        hosts.executescript(WAL)
+        print("the job reads the host's database:", ask("(c := sqlite3.connect('hosts.db')).execute('select x from t')"))
+        ask("c.close()")
+        hosts.executescript("insert into t values(2)")
+        print("the host's log stays:", os.path.exists("hosts.db-wal"))
+    print("after its close:", ask("sqlite3.connect('hosts.db').execute('select x from t').fetchall()"))
+
+
+job = subprocess.Popen(
+    sys.argv[2:] + ["/usr/bin/python3", "-Suc", JOB], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+)
+os.setgid(65534)
+os.setuid(65534)
+ask(f"sqlite3.connect('/tmp/private.db').executescript({WAL!r})")
+if sys.argv[1] == "fresh":
+    fresh_files()
+databases()
+ask("os._exit(0)")
+print("status and rows:", job.wait(), rows("jobs.db"))
