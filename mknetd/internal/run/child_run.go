@@ -40,7 +40,7 @@ stay in the foreground. In its arguments:
                Firecracker's jailer, the copy is in the jail
   {kernel}, {initrd}
                stand for the file of --kernel, and for an archive with mk-agent for it
-  {virtiofs}, {vhost-user-vsock}
+  {virtiofs}, {virtiofs-writable}, {vhost-user-vsock}
                with --strict, stand for the sockets of virtiofsd and vhost-device-vsock,
                which run starts. mknetd run --child --print-command shows their use
 

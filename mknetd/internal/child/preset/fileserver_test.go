@@ -1,0 +1,38 @@
+package preset
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"mknet/mknetd/internal/sandbox"
+)
+
+func TestServerHasNoCacheOrAWarning(t *testing.T) {
+	withHelp := func(text string) string {
+		path := t.TempDir() + "/virtiofsd"
+		if err := os.WriteFile(path, []byte("#!/bin/sh\necho "+text), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		return path
+	}
+	current := withHelp("--cache --allow-mmap")
+	const never = "--cache never --allow-mmap"
+	for _, c := range []struct{ program, release, options, cure string }{
+		{qemuFileServer, "6.1.0-50-amd64", "-o timeout=0,no_readdirplus", ""},
+		{current, "6.6", never, ""},
+		{current, "6.12.4+deb13-amd64", never, ""},
+		{current, "7.0.0", never, ""},
+		{current, "6.5.13", "", "--kernel"},
+		{current, "5.15.0", "", "--kernel"},
+		{current, "", "", "--kernel"},
+		{withHelp("--cache"), "6.12.4", "", "--allow-mmap"},
+	} {
+		server, warnings := WithoutCache(sandbox.Server{Args: []string{c.program}}, Kernel{Release: c.release})
+		warning := strings.Join(warnings, "")
+		isRight := (warning == "") == (c.cure == "") && strings.Contains(warning, c.cure)
+		if options := strings.Join(server.Args[1:], " "); options != c.options || !isRight {
+			t.Errorf("%+v: options %q, warning %q", c, options, warning)
+		}
+	}
+}
