@@ -70,7 +70,10 @@ func (h HostFiles) mountStage() error {
 	if err := unix.Mount(h.Tag, hostStage, "virtiofs", 0, ""); err != nil {
 		return fmt.Errorf("mount the writable files: %w (their virtiofs device needs the tag %q)", err, h.Tag)
 	}
-	return nil
+	// This descriptor stays open. If the device's top file system ended, the kernel would stop the write-back of all
+	// those below it (generic_shutdown_super, fs/super.c).
+	_, err := unix.Open(hostStage, unix.O_PATH|unix.O_CLOEXEC, 0)
+	return os.NewSyscallError("open", err)
 }
 
 func bindWritable(path string) error {

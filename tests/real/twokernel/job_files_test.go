@@ -23,7 +23,8 @@ mode: 0o100604
 names: (False, True, True)
 lost commits: [] True
 `
-	wholeDatabases = `the host reads the job's database: fails
+	wholeDatabases = `a mapped file arrives: True
+the host reads the job's database: fails
 a second writer in the job: 0
 after its close: [1, 2]
 the job reads the host's database: fails

@@ -8,7 +8,7 @@ from contextlib import closing
 from pathlib import Path
 
 JOB = """
-import fcntl, mmap, os, sqlite3, sys
+import mmap, os, sqlite3, sys
 for line in sys.stdin:
     try:
         print(eval(line))
@@ -60,6 +60,13 @@ def fresh_files():
     print("lost commits:", sorted(set(made) - set(log)), any(name.startswith("job") for name in made))
 
 
+def mapped_file():
+    size = 4 << 20  # more than a kernel keeps without write-back
+    Path("mapped").write_bytes(bytes(size))
+    ask(f"(m := mmap.mmap(os.open('mapped', os.O_RDWR), 0)).write(b'x' * {size}), m.flush()")
+    print("a mapped file arrives:", Path("mapped").read_bytes() == b"x" * size)
+
+
 def rows(path):
     try:
         with closing(sqlite3.connect(path, timeout=0)) as database:
@@ -94,6 +101,7 @@ os.setuid(65534)
 ask(f"sqlite3.connect('/tmp/private.db').executescript({WAL!r})")
 if sys.argv[1] == "fresh":
     fresh_files()
+mapped_file()
 databases()
 ask("os._exit(0)")
 print("status and rows:", job.wait(), rows("jobs.db"))
