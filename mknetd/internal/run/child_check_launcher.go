@@ -79,7 +79,7 @@ func (l *checkLauncher) packForKerf() error {
 // usePreset takes the launcher of `run --child`. Its sandbox gets an empty directory in place of the user's.
 func (l *checkLauncher) usePreset(flags *pflag.FlagSet) error {
 	o := l.job.options
-	qemu, qemuErr := preset.QEMU()
+	qemu, qemuErr := preset.QEMU(preset.Resources{})
 	kernel, kernelErr := preset.FindKernel(o.exec.kernel)
 	if err := errors.Join(qemuErr, kernelErr); err != nil {
 		return err

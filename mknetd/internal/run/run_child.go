@@ -30,6 +30,9 @@ type presetFlags struct {
 	kernel string
 	print  bool
 
+	memory, cpus string
+	resources    preset.Resources // check reads them from memory and cpus
+
 	// These only pass to `child run`.
 	bootTimeout, stopTimeout time.Duration
 }
@@ -41,11 +44,14 @@ const (
 )
 
 // presetOnly are the flags of `run` that do not pass to `child run` as they are.
-var presetOnly = []string{"child", "kernel", "print-command", "name", "strict", callerFlag}
+var presetOnly = []string{"child", "kernel", "memory", "cpus", "print-command", "name", "strict", callerFlag}
 
 func (f *presetFlags) register(flags *pflag.FlagSet) {
 	flags.BoolVar(&f.on, "child", false, "run the command in a kernel of its own, with the files of --strict")
 	flags.StringVar(&f.kernel, "kernel", "", "with --child, "+kernelHelp+" (default: the host's)")
+	flags.StringVar(&f.memory, "memory", "",
+		"with --child, the `SIZE` of its memory, such as 512M or 8G (default: half of the host's, at most 4G)")
+	flags.StringVar(&f.cpus, "cpus", "", "with --child, give it `N` CPUs (default: the host's, at most 8; without KVM 1)")
 	flags.BoolVar(&f.print, "print-command", false, "with --child, only print the mknetd child run that does the same")
 	flags.DurationVar(&f.bootTimeout, "boot-timeout", defaultBootTimeout,
 		"with --child, "+bootTimeoutHelp+"; without KVM the default is "+emulatedBootTimeoutText)
@@ -53,7 +59,7 @@ func (f *presetFlags) register(flags *pflag.FlagSet) {
 }
 
 func (f *presetFlags) check(flags *pflag.FlagSet) error {
-	for _, name := range []string{"kernel", "print-command", "boot-timeout", "stop-timeout"} {
+	for _, name := range []string{"kernel", "memory", "cpus", "print-command", "boot-timeout", "stop-timeout"} {
 		if flags.Changed(name) && !f.on {
 			return fmt.Errorf("--%s needs --child", name)
 		}
@@ -64,6 +70,22 @@ func (f *presetFlags) check(flags *pflag.FlagSet) error {
 			"  -> reach the service by TCP, with --allow localhost:PORT")
 	case f.on && flags.Changed("pool"):
 		return errors.New("--pool: a child has an address of childPool")
+	}
+	return f.readResources(flags)
+}
+
+func (f *presetFlags) readResources(flags *pflag.FlagSet) (err error) {
+	if flags.Changed("memory") {
+		f.resources.MemoryMiB, err = preset.ParseMemory(f.memory)
+		if err != nil {
+			return fmt.Errorf("--memory %q: %w", f.memory, err)
+		}
+	}
+	if flags.Changed("cpus") {
+		f.resources.CPUs, err = preset.ParseCPUs(f.cpus)
+		if err != nil {
+			return fmt.Errorf("--cpus %q: %w", f.cpus, err)
+		}
 	}
 	return nil
 }
@@ -81,7 +103,7 @@ func (f *runFlags) findPreset() (childPreset, error) {
 	if err := endpoint.ValidateIdentifier("--name", name); err != nil {
 		return childPreset{}, err
 	}
-	launcher, launcherErr := preset.QEMU()
+	launcher, launcherErr := preset.QEMU(f.child.resources)
 	kernel, kernelErr := preset.FindKernel(f.child.kernel)
 	return childPreset{name: name, kernel: kernel, launcher: launcher}, errors.Join(launcherErr, kernelErr)
 }

@@ -56,6 +56,7 @@ func TestPrintedCommandHasTheSameOptions(t *testing.T) {
 		{"--strict=false", "--boot-timeout=2m", "true"},
 		{"--boot-timeout=0", "-p", "80,81", "--allow", "a.test, b.test", "true"},
 		{"--", "sh", "-c", "echo \"it's\" $HOME\n", "", "--", "\xff"},
+		{"--memory=1G", "--cpus=2", "true"},
 		{"A=b", "*"},
 		{"exit", "--kerf"},
 	}
@@ -80,6 +81,25 @@ func TestPrintedCommandHasTheSameOptions(t *testing.T) {
 			if printed := parseChildRun(t, line); !reflect.DeepEqual(printed, used) {
 				t.Errorf("run --child %q uses\n%+v\nbut prints %s, which is\n%+v", args, used, line, printed)
 			}
+		}
+	}
+}
+
+func TestMemoryAndCPUs(t *testing.T) {
+	f, flags := parseRun(t, "--memory", "0.25g", "--cpus", "3", "true")
+	if err := f.child.check(flags); err != nil || f.child.resources != (preset.Resources{MemoryMiB: 256, CPUs: 3}) {
+		t.Errorf("got %+v and %v, want 256 MiB and 3 CPUs", f.child.resources, err)
+	}
+	for args, want := range map[string]string{
+		"--child=false --memory=1G": "--memory needs --child",
+		"--child=false --cpus=1":    "--cpus needs --child",
+		"--memory=":                 `--memory "": must be a size`,
+		"--memory=9999T":            `--memory "9999T": this host has only`,
+		"--cpus=0":                  `--cpus "0": must be a whole number`,
+	} {
+		f, flags := parseRun(t, strings.Fields(args)...)
+		if err := f.child.check(flags); err == nil || !strings.HasPrefix(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", args, err, want)
 		}
 	}
 }

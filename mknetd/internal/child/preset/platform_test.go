@@ -11,6 +11,7 @@ import (
 )
 
 func TestCommandOfEachPlatform(t *testing.T) {
+	ram, _ := hostMemoryMiB()
 	for _, c := range []struct {
 		arch   string
 		hasKVM bool
@@ -19,10 +20,10 @@ func TestCommandOfEachPlatform(t *testing.T) {
 		{"amd64", false, []string{"qemu-system-x86_64 -accel tcg -cpu Haswell-v2,", "-smp 1 ", "-machine q35,", "=ttyS0 "}},
 		{"amd64", true, []string{"-accel kvm -cpu max ", "-machine q35,"}},
 		{"arm64", false, []string{"qemu-system-aarch64 -accel tcg -cpu neoverse-n1 ", "-machine virt,", "=ttyAMA0 "}},
-		{"arm64", true, []string{"-accel kvm -cpu max ", "gic-version=max", fmt.Sprintf(" -m %dM ", memoryMiB())}},
+		{"arm64", true, []string{"-accel kvm -cpu max ", "gic-version=max", fmt.Sprintf(" -m %dM ", min(ram/2, 4096))}},
 	} {
 		p := platforms[c.arch]
-		got := strings.Join(p.command(p.programs[0], c.hasKVM, nil), " ")
+		got := strings.Join(p.command(p.programs[0], c.hasKVM, Resources{}.withDefaults(c.hasKVM), nil), " ")
 		for _, want := range c.want {
 			if !strings.Contains(got, want) {
 				t.Errorf("%s, KVM %t: %q lacks %q", c.arch, c.hasKVM, got, want)
@@ -35,7 +36,7 @@ func TestCommandOfEachPlatform(t *testing.T) {
 func TestEachProgramIsKnownAsQEMU(t *testing.T) {
 	for arch, p := range platforms {
 		for _, program := range p.programs {
-			args := p.command(program, true, []string{"-device", "vhost-vsock-pci"})
+			args := p.command(program, true, Resources{}, []string{"-device", "vhost-vsock-pci"})
 			if _, ok := launchers.Recognize(args, nil).WithVhostMark(); !ok {
 				t.Errorf("%s: %s gets no vsock device", arch, program.path)
 			}

@@ -4,10 +4,7 @@ package preset
 import (
 	"errors"
 	"fmt"
-	"runtime"
 	"slices"
-
-	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/child/launchers"
 	"mknet/mknetd/internal/kernel/hostvsock"
@@ -19,41 +16,38 @@ const (
 	InitrdMark = "{initrd}"
 )
 
-const (
-	// The child takes its memory only when it uses it, but never gives it back.
-	maxMemoryMiB = 4096
-	// Each further CPU makes the boot longer.
-	maxCPUs = 8
-)
-
 // Launcher is QEMU's command, with the marks of `child run --strict`.
 type Launcher struct {
 	Args  []string
 	NoKVM error // why the child is emulated; nil with KVM
+
+	Resources Resources // with the defaults filled in
 }
 
 // QEMU returns the command for this host's programs and devices, or an error for each missing one. Call it as root.
-func QEMU() (Launcher, error) {
+func QEMU(wanted Resources) (Launcher, error) {
 	p, err := hostPlatform()
 	if err != nil {
 		return Launcher{}, err
 	}
 	program, programErr := p.findQEMU()
 	vsock, vsockErr := vsockOptions()
-	if err := errors.Join(programErr, vsockErr); err != nil {
+	noKVM := CheckKVM()
+	r := wanted.withDefaults(noKVM == nil)
+	if err := errors.Join(programErr, vsockErr, r.check()); err != nil {
 		return Launcher{}, err
 	}
-	noKVM := CheckKVM()
-	return Launcher{Args: p.command(program, noKVM == nil, vsock), NoKVM: noKVM}, nil
+	return Launcher{Args: p.command(program, noKVM == nil, r, vsock), NoKVM: noKVM, Resources: r}, nil
 }
 
-func (p platform) command(program qemuProgram, hasKVM bool, vsock []string) []string {
-	cpus := []string{"-accel", "tcg", "-cpu", program.emulatedCPU, "-smp", "1"} // emulated CPUs wait for each other
+func (p platform) command(program qemuProgram, hasKVM bool, r Resources, vsock []string) []string {
+	cpus := []string{"-accel", "tcg", "-cpu", program.emulatedCPU}
 	if hasKVM {
-		cpus = []string{"-accel", "kvm", "-cpu", "max", "-smp", fmt.Sprint(min(runtime.NumCPU(), maxCPUs))}
+		cpus = []string{"-accel", "kvm", "-cpu", "max"}
 	}
-	size := fmt.Sprintf("%dM", memoryMiB())
+	size := fmt.Sprintf("%dM", r.MemoryMiB)
 	machine := []string{
+		"-smp", fmt.Sprint(r.CPUs),
 		"-object", "memory-backend-memfd,id=memory,share=on,size=" + size,
 		"-machine", p.machine + ",memory-backend=memory",
 		"-nodefaults", "-no-user-config", "-no-reboot", "-display", "none", "-serial", "stdio",
@@ -76,11 +70,4 @@ func vsockOptions() ([]string, error) {
 		return []string{"-device", "vhost-vsock-pci,guest-cid=" + launchers.CIDMark}, nil
 	}
 	return []string{"-chardev", "socket,id=vsock,path=" + VsockMark, "-device", "vhost-user-vsock-pci,chardev=vsock"}, err
-}
-
-// memoryMiB leaves at least half of the memory to the host.
-func memoryMiB() uint64 {
-	var info unix.Sysinfo_t
-	_ = unix.Sysinfo(&info) // it fails only for a wrong address
-	return min(info.Totalram*uint64(info.Unit)>>20/2, maxMemoryMiB)
 }
