@@ -52,19 +52,22 @@ pack_control() (
 	find . | busybox cpio -o -H newc
 )
 
+# serve_files SOCKET
 serve_files() {
-	[ ! -x /usr/libexec/virtiofsd ] || exec /usr/libexec/virtiofsd --socket-path /run/files --shared-dir / --sandbox none
-	exec /usr/lib/qemu/virtiofsd --socket-path=/run/files -o source=/,sandbox=chroot --rlimit-nofile=0
+	[ ! -x /usr/libexec/virtiofsd ] || exec /usr/libexec/virtiofsd --socket-path "$1" --shared-dir / --sandbox none
+	exec /usr/lib/qemu/virtiofsd --socket-path="$1" -o source=/,sandbox=chroot --rlimit-nofile=0
 }
 
 control() {
 	local qemu
 	qemu=$(run_child --print-command -- true | sed -e 's/.* -- //; s/ {cmdline}//; s/{cid}/7/' \
-		-e "s|{virtiofs}|/run/files|; s|{kernel}|$kernel/vmlinuz|; s|{initrd}|/run/control.cpio|")
+		-e "s|{virtiofs}|/run/files|; s|{virtiofs-writable}|/run/writable|" \
+		-e "s|{kernel}|$kernel/vmlinuz|; s|{initrd}|/run/control.cpio|")
 	grep -e '-accel kvm .*-smp 2 .*vhost-vsock-pci' <<<"$qemu" || return
 	pack_control >/run/control.cpio 2>/dev/null || return
-	serve_files &>/run/files.log &
-	timeout "$limit" sh -c 'until [ -S /run/files ]; do sleep 1; done' &&
+	serve_files /run/files &>/run/files.log &
+	serve_files /run/writable &>/run/writable.log &
+	timeout "$limit" sh -c 'until [ -S /run/files ] && [ -S /run/writable ]; do sleep 1; done' &&
 		eval "timeout -k 20 $limit $qemu" && [ "$(cat cpus)" = 2 ] && rm cpus
 }
 
