@@ -5,9 +5,11 @@ import (
 	"io"
 	"os"
 
+	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/child/initrd"
+	"mknet/mknetd/internal/child/launchers"
 	"mknet/mknetd/internal/child/preset"
 )
 
@@ -37,17 +39,28 @@ func (j *childJob) bootFiles() (map[string]*os.File, error) {
 		return nil, err
 	}
 	j.kernel = preset.Describe(path, image)
+	var kernelFile *os.File
+	var copying errgroup.Group
+	copying.Go(func() (err error) {
+		kernelFile, err = inMemory(func(w io.Writer) error {
+			_, err := io.Copy(w, image)
+			return err
+		})
+		return err
+	})
+	archiveFile, err := j.archiveInMemory()
+	if err := errors.Join(err, copying.Wait()); err != nil {
+		return nil, err
+	}
+	return map[string]*os.File{preset.KernelMark: kernelFile, preset.InitrdMark: archiveFile}, nil
+}
+
+func (j *childJob) archiveInMemory() (*os.File, error) {
 	archive, err := j.planArchive(j.kernel.Modules)
 	if err != nil {
 		return nil, err
 	}
-	kernelFile, kernelErr := inMemory(func(w io.Writer) error {
-		_, err := io.Copy(w, image)
-		return err
-	})
-	archiveFile, archiveErr := inMemory(archive.Write)
-	files := map[string]*os.File{preset.KernelMark: kernelFile, preset.InitrdMark: archiveFile}
-	return files, errors.Join(kernelErr, archiveErr)
+	return inMemory(archive.Write)
 }
 
 // planArchive takes the directory of the kernel's modules, or "" if it has none.
@@ -60,6 +73,8 @@ func (j *childJob) planArchive(modules string) (*initrd.Archive, error) {
 		Agent:     agent,
 		Kernel:    modules,
 		NoModules: modules == "",
+
+		OnlyVhostPCI: launchers.Recognize(j.options.launcher, nil).HasOnlyVhostPCI(),
 	}
 	drivers := "TUN and vsock"
 	if j.sandbox != nil {

@@ -11,6 +11,7 @@ import (
 const (
 	virtioTransport      = "vmw_vsock_virtio_transport"
 	multikernelTransport = "mk_transport"
+	virtioMMIO           = "virtio_mmio"
 	// virtioConsole drives hvc0, Cloud Hypervisor's console. Without it, a command's output is lost.
 	virtioConsole = "virtio_console"
 )
@@ -33,6 +34,9 @@ func (a *Archive) addModules() error {
 	names, err := chooseModules(k, extra)
 	if err != nil {
 		return err
+	}
+	if a.options.OnlyVhostPCI {
+		names = slices.DeleteFunc(names, func(name string) bool { return name == virtioMMIO || name == virtioConsole })
 	}
 	return a.putModules(k, names, 1)
 }
@@ -83,7 +87,7 @@ func chooseModules(k *kernel, extra []string) ([]string, error) {
 	}
 	names = append(names, named...)
 	if k.has(virtioConsole) || (slices.Contains(names, virtioTransport) && k.has(virtioTransport)) {
-		names = append([]string{"virtio_pci", "virtio_mmio", virtioConsole}, names...)
+		names = append([]string{"virtio_pci", virtioMMIO, virtioConsole}, names...)
 	}
 	names = slices.DeleteFunc(names, func(name string) bool { return !k.has(name) })
 	if !slices.ContainsFunc(names, isTransport) {

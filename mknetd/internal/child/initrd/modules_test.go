@@ -84,6 +84,18 @@ func TestModulesInOrder(t *testing.T) {
 	}
 }
 
+func TestOnlyVhostPCINeedsFewerDrivers(t *testing.T) {
+	t.Parallel()
+	dir := modularKernel(t)
+	writeFile(t, dir+"/modules.builtin", "")
+	writeModule(t, dir+"/kernel/virtio_console.ko", "depends=virtio")
+	writeModule(t, dir+"/kernel/virtio_mmio.ko", "depends=virtio")
+	const want = "virtio virtio_pci tun vsock vmw_vsock_virtio_transport"
+	if got := loaded(t, Options{Kernel: dir, OnlyVhostPCI: true}); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
 func TestConsoleHasItsDriver(t *testing.T) {
 	t.Parallel()
 	dir := modularKernel(t)

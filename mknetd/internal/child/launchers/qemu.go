@@ -15,10 +15,24 @@ var (
 	qemuNICSection = lazyre.New(`(?m)^\[(nic|net|netdev)( ".*")?\]`)
 	// vhostDevice matches a value of -device, also in JSON. It leaves out vhost-user-vsock.
 	vhostDevice = lazyre.New(`(^|(^|,)driver=|"driver"\s*:\s*")vhost-vsock-`)
+	// vhostPCIDevice matches a value of -device for files or vsock on PCI.
+	vhostPCIDevice = lazyre.New(`^vhost-(user-fs|user-vsock|vsock)-pci(,|$)`)
 )
 
 // inheritsFiles reports whether QEMU is named directly. A program before it, such as sudo, may close our files.
 func (c Command) inheritsFiles() bool { return c.program == qemu && c.at == 0 }
+
+// HasOnlyVhostPCI reports whether the launcher is QEMU, and adds no device but virtiofs and vsock on PCI. It is false
+// if a script, a configuration file or a monitor could add others.
+func (c Command) HasOnlyVhostPCI() bool {
+	indirect := c.options("readconfig", "drive", "virtfs", "nic", "net", "mon", "monitor", "qmp")
+	if c.program != qemu || c.at != 0 || len(indirect) > 0 {
+		return false
+	}
+	devices := c.options("device")
+	isOther := func(o option) bool { return !vhostPCIDevice.MatchString(o.value) }
+	return len(devices) > 0 && !slices.ContainsFunc(devices, isOther)
+}
 
 // WithoutDefaultNIC returns the arguments without the NIC that QEMU adds unasked. That NIC reaches
 // the internet and the host's localhost, past the child's list.

@@ -40,6 +40,9 @@ func TestEachProgramIsKnownAsQEMU(t *testing.T) {
 			if _, ok := launchers.Recognize(args, nil).WithVhostMark(); !ok {
 				t.Errorf("%s: %s gets no vsock device", arch, program.path)
 			}
+			if !launchers.Recognize(args, nil).HasOnlyVhostPCI() {
+				t.Errorf("%s: %s gets drivers for devices that it lacks", arch, program.path)
+			}
 		}
 	}
 }
