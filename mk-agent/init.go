@@ -94,6 +94,9 @@ func boot(kernelArgs []string) (args []string, err error) {
 	}
 	ownInit := len(command) == 0 && !jobs && !allowsJobs(line)
 	err = enterRoot(ctx, root, ownInit, log)
+	if line.Value(childboot.KeyCryptoTests) == "1" {
+		warn(log, machine.ResumeCryptoTests())
+	}
 	if err == nil && ownInit {
 		err = becomeInit(ctx, line, kernelArgs, log)
 	}

@@ -17,6 +17,8 @@ const (
 	KeyJobs = "mk-agent.jobs"
 	// KeyKnock is a vsock URL of the host, which the agent dials once when it listens.
 	KeyKnock = "mk-agent.knock"
+	// KeyCryptoTests=1 makes the agent undo cryptomgr.notests when it has reached the root file system.
+	KeyCryptoTests = "mk-agent.crypto-tests"
 )
 
 // Paths in the archive. They have a directory of their own, because /sbin and /lib are symbolic

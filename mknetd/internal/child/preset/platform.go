@@ -41,6 +41,10 @@ const (
 	// Intel's, Linux would guard against Meltdown, and so flush the emulator's TLB at each system call.
 	haswell = "Haswell-v2,pcid=off,invpcid=off,x2apic=off,tsc-deadline=off,erms=off," +
 		"vendor=AuthenticAMD,family=15,model=107"
+
+	// noBusSearch keeps Linux from probing 255 PCI buses for a host bridge that ACPI does not list
+	// (pcibios_fixup_peer_bridges). QEMU lists each one.
+	noBusSearch = "pci=lastbus=0"
 )
 
 // platforms has a row for each GOARCH on which `run --child` works.
@@ -49,7 +53,7 @@ var platforms = map[string]platform{
 		name:          "x86-64",
 		programs:      []qemuProgram{{"qemu-system-x86_64", haswell}, {rhelQEMU, haswell}},
 		machine:       "q35,smbus=off", // RHEL deprecates "pc"
-		cmdline:       "console=ttyS0 no_timer_check",
+		cmdline:       "console=ttyS0 no_timer_check " + noBusSearch,
 		qemuPackage:   "qemu-system-x86",
 		kernelPackage: "linux-image-cloud-amd64",
 		formats:       "a vmlinuz, a bzImage or a vmlinux",

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
+	"mknet/internal/childboot"
 	"mknet/mknetd/internal/child/launchers"
 	"mknet/mknetd/internal/kernel/hostvsock"
 )
@@ -14,6 +16,16 @@ import (
 const (
 	KernelMark = "{kernel}"
 	InitrdMark = "{initrd}"
+)
+
+// Kernel parameters that shorten the boot.
+const (
+	// lateCryptoTests skips the self-tests of the built-in algorithms, which take an emulator up to 3 s. The kernel
+	// still tests the modules that a job loads, and ignores the parameter with fips=1 (alg_test, crypto/testmgr.c).
+	lateCryptoTests = "cryptomgr.notests " + childboot.KeyCryptoTests + "=1"
+	// smallBounceBuffer has 8 MiB in place of 64, which the kernel clears and the host must then provide. Only an
+	// added device with 32-bit DMA uses it.
+	smallBounceBuffer = "swiotlb=4096"
 )
 
 // Launcher is QEMU's command, with the marks of `child run --strict`.
@@ -57,7 +69,10 @@ func (p platform) command(program qemuProgram, hasKVM bool, r Resources, vsock [
 	if p.needsRAMSize {
 		machine = append(machine, "-m", size)
 	}
-	cmdline := p.cmdline + " quiet panic=-1 root=host rootfstype=virtiofs rw " + launchers.CmdlineMark
+	cmdline := strings.Join([]string{
+		p.cmdline, lateCryptoTests, smallBounceBuffer,
+		"quiet panic=-1 root=host rootfstype=virtiofs rw", launchers.CmdlineMark,
+	}, " ")
 	boot := []string{"-kernel", KernelMark, "-initrd", InitrdMark, "-append", cmdline}
 	return slices.Concat([]string{program.path}, cpus, machine, vsock, boot)
 }

@@ -1,0 +1,20 @@
+//go:build twokernel
+
+package twokernel
+
+import "testing"
+
+// The least memory that --memory takes must boot. The shortcuts of the boot must be over when the job starts.
+func TestSmallestChild(t *testing.T) {
+	withJob(t, "run --child").play(t, `job --memory 192M --cpus 2 -- sh -c '
+		nproc
+		read name kib unit < /proc/meminfo; [ $kib -lt 196608 ] && echo small
+		read skips < /sys/module/cryptomgr/parameters/notests; echo $skips'`, "2\nsmall\nN")
+}
+
+// Users add devices to the printed command. This one is behind a second host bridge, and needs another module.
+func TestPrintedCommandTakesMoreDevices(t *testing.T) {
+	withJob(t, "run --child").play(t, `eval "$(job --print-command -- sh -c 'echo /dev/vport*')" \
+		-device pxb-pcie,id=bridge,bus_nr=64,bus=pcie.0 -device pcie-root-port,id=port,bus=bridge \
+		-device virtio-serial-pci,bus=port -device virtserialport | tr -d 0-9`, "/dev/vportp")
+}
