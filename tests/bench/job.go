@@ -4,9 +4,10 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
-	"math/rand/v2"
+	"maps"
 	"os"
 	"os/exec"
+	"slices"
 	"time"
 
 	"mknet/tests/bench/report"
@@ -16,54 +17,138 @@ import (
 //go:embed job.sh
 var jobFunctions string
 
+// jobParts is the default of -parts.
+const jobParts = "start,git,git-read-only,streams"
+
+// jobCommands has the shell command of each variant, by the part. For streams, the job's words follow it.
+var jobCommands = map[string]map[string]string{
+	"start": {
+		"qemu":      "bare_qemu",
+		"child":     "in_child true",
+		"older":     "in_older true",
+		"virtme-ng": "in_virtme -- true",
+		"namespace": "in_namespace true",
+	},
+	"git": {
+		"child":     "git_status /mnt/repository in_child",
+		"older":     "git_status /mnt/repository in_older",
+		"virtme-ng": "git_status /mnt/repository in_virtme --rw --",
+	},
+	"git-read-only": {
+		"child":     "git_status /mnt/project in_child",
+		"older":     "git_status /mnt/project in_older",
+		"virtme-ng": "git_status /mnt/project in_virtme --",
+	},
+	"streams": {
+		"child":     "in_child",
+		"older":     "in_older",
+		"namespace": "in_namespace",
+	},
+}
+
 // streamMB is the size of a stream in an emulated child. A namespace gets ten times as much.
 const streamMB = 100
 
-// benchJob measures the start of `mknetd run --child`, and the streams of a job.
+// benchJob measures whole commands in `mknetd run --child`, beside QEMU alone and virtme-ng.
 func benchJob(o options) (figures report.Figures, err error) {
+	if o.rounds < 1 {
+		return nil, errors.New("-rounds must be at least 1")
+	}
+	for _, part := range o.parts {
+		if len(o.jobVariants(part)) == 0 {
+			return nil, fmt.Errorf("nothing to measure in the part %q: check -only, and choose from %s", part, jobParts)
+		}
+	}
 	cmd := exec.Command("unshare", "--pid", "--fork", "--kill-child", "--mount-proc", "bash", "-o", "pipefail")
-	cmd.Env = append(os.Environ(), "PATH="+o.bin+":"+os.Getenv("PATH"), "KERNEL="+o.bin+"/kernels/"+o.kernel)
+	cmd.Env = append(os.Environ(), "BIN="+o.bin, "OLDER="+o.older, "KERNEL="+o.kernel, "LC_ALL=C")
 	shell, err := process.StartShell("/run/bench.log", cmd)
 	if err != nil {
 		return nil, err
 	}
 	defer shell.Kill()
-	// seconds keeps the first error.
-	seconds := func(line string) float64 {
-		begin := time.Now()
-		output, status, runErr := shell.Run(line, 10*time.Minute)
-		if err == nil && (runErr != nil || status != 0) {
-			err = errors.Join(runErr, fmt.Errorf("%.40s: status %d: %s", line, status, output))
-		}
-		return time.Since(begin).Seconds()
+	s := &jobShell{shell: shell}
+	s.seconds(jobFunctions)
+	s.seconds("prepare && prepare_qemu && prepare_git")
+	if o.wants("virtme-ng") {
+		s.seconds("prepare_virtme")
 	}
-	measure := func(job string, mb float64) report.Sample {
-		start := seconds(job + " true")
-		in := seconds(fmt.Sprintf("head -c %.0fMB /dev/zero | %s sh -c 'exec cat > /dev/null'", mb, job))
-		out := seconds(fmt.Sprintf("%s head -c %.0fMB /dev/zero | cat > /dev/null", job, mb))
-		return report.Sample{"start": start, "in": mb / (in - start), "out": mb / (out - start)}
+	if s.err != nil {
+		return nil, s.err
 	}
-	variants := []func(map[string]report.Sample){
-		func(r map[string]report.Sample) { r["qemu"] = report.Sample{"start": seconds("bare_qemu")} },
-		func(r map[string]report.Sample) { r["child"] = measure("in_child", streamMB) },
-		func(r map[string]report.Sample) { r["namespace"] = measure("in_namespace", 10*streamMB) },
-	}
-	seconds(jobFunctions + "\nprepare")
-	var rounds report.Rounds
-	for range o.rounds {
-		round := map[string]report.Sample{}
-		for _, i := range rand.Perm(len(variants)) {
-			variants[i](round)
-		}
+	for _, part := range o.parts {
+		variants := o.jobVariants(part)
+		rounds, err := o.measure(variants, func(variant string) (report.Sample, error) {
+			sample := s.sample(part, variant)
+			return sample, s.err
+		})
 		if err != nil {
-			return nil, err
+			return figures, err
 		}
-		rounds = append(rounds, round)
+		reportJob(&figures, rounds, part, variants)
 	}
-	figures.Compare(rounds, "A job in a child", "qemu", []string{"qemu", "child", "namespace"}, []report.Column{
-		{Measure: "start", Head: "true", Format: "%.2f", Unit: "s", Compare: true},
-		{Measure: "in", Head: "stdin", Format: "%.0f", Unit: "MB/s"},
-		{Measure: "out", Head: "stdout", Format: "%.0f", Unit: "MB/s"},
+	figures.Judge(map[string]report.Goal{
+		"child.start/qemu":      {AtMost: true, Bound: 1.1},
+		"child.start/virtme-ng": {AtMost: true, Bound: 1},
+		"child.git/virtme-ng":   {AtMost: true, Bound: 1},
 	})
 	return figures, nil
+}
+
+func (o options) jobVariants(part string) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(jobCommands[part])), func(variant string) bool {
+		return !o.wants(variant) || (variant == "older" && o.older == "")
+	})
+}
+
+// reportJob prints each variant of a part, and the ratio of the child to each other virtual machine.
+func reportJob(figures *report.Figures, rounds report.Rounds, part string, variants []string) {
+	measures := []string{part}
+	unit := "s"
+	if part == "streams" {
+		measures = []string{"in", "out"}
+		unit = "MB/s"
+	}
+	fmt.Printf("\n%s: median of %d rounds (lowest to highest)\n", part, len(rounds))
+	for _, measure := range measures {
+		for _, variant := range variants {
+			figures.PrintRange(rounds, variant+"."+measure, unit)
+		}
+		for _, other := range []string{"qemu", "virtme-ng", "older"} {
+			figures.PrintRange(rounds, "child."+measure+"/"+other, "x")
+		}
+	}
+}
+
+// jobShell times the functions of job.sh. It keeps the first error, and runs nothing after that.
+type jobShell struct {
+	shell *process.Shell
+	err   error
+}
+
+func (s *jobShell) seconds(line string) float64 {
+	if s.err != nil {
+		return 0
+	}
+	begin := time.Now()
+	output, status, err := s.shell.Run(line, 10*time.Minute)
+	if err != nil || status != 0 {
+		s.err = errors.Join(err, fmt.Errorf("%.60s: status %d: %s", line, status, output))
+	}
+	return time.Since(begin).Seconds()
+}
+
+func (s *jobShell) sample(part, variant string) report.Sample {
+	job := jobCommands[part][variant]
+	if part != "streams" {
+		s.seconds("refresh_index")
+		return report.Sample{part: s.seconds(job)}
+	}
+	mb := float64(streamMB)
+	if variant == "namespace" {
+		mb *= 10
+	}
+	start := s.seconds(job + " true")
+	in := s.seconds(fmt.Sprintf("head -c %.0fMB /dev/zero | %s sh -c 'exec cat > /dev/null'", mb, job))
+	out := s.seconds(fmt.Sprintf("%s head -c %.0fMB /dev/zero | cat > /dev/null", job, mb))
+	return report.Sample{"in": mb / (in - start), "out": mb / (out - start)}
 }

@@ -1,6 +1,20 @@
-# The variants of job.go. $KERNEL is a directory of tests/real/twokernel/kernel.sh.
+# The variants of job.go. $BIN has the programs, $OLDER may have another build, and $KERNEL is a name in $BIN/kernels.
 
-in_child() { mknetd run --child --kernel "$KERNEL" -- "$@"; }
+kernel=/mnt/bin/kernels/$KERNEL
+
+as_user() { setpriv --reuid bench --regid 65534 --clear-groups env HOME=/mnt/home USER=bench LOGNAME=bench "$@"; }
+
+# must_print TEXT passes its input on, and fails if that lacks TEXT.
+must_print() {
+	local output
+	output=$(cat)
+	echo "$output"
+	[[ $output == *"$1"* ]]
+}
+
+in_child() { mknetd run --child --kernel "$kernel" --user bench -- "$@"; }
+
+in_older() { PATH=/mnt/older:$PATH in_child "$@"; }
 
 # A namespace plays the child, over a Unix socket. That shows the cost of mknet without that of the emulation.
 in_namespace() {
@@ -8,36 +22,89 @@ in_namespace() {
 		'echo "$0" > /run/cmdline; exec mk-agent run --cmdline /run/cmdline --state-dir "$(mktemp -d -p /run)" --resolv-conf none' '{cmdline}'
 }
 
-# bare_qemu is the QEMU of in_child without vsock. busybox mounts the same files, runs true, and powers off.
-bare_qemu() {
-	rm -f /run/files
-	if [ -x /usr/libexec/virtiofsd ]; then
-		/usr/libexec/virtiofsd --socket-path /run/files --shared-dir /run/root --sandbox chroot &
-	else
-		/usr/lib/qemu/virtiofsd --socket-path=/run/files -o source=/run/root,sandbox=chroot --rlimit-nofile=0 &
-	fi
-	until [ -S /run/files ]; do sleep 0.002; done
-	eval "$qemu" | grep has-run
+# in_virtme FLAG... -- COMMAND. QEMU opens its streams again by their names in /proc, so the pipes must be the user's.
+in_virtme() {
+	local root=/mnt/bin/virtme-ng
+	local path=/usr/bin:/usr/sbin:$root/usr/bin
+	[ -x /usr/libexec/virtiofsd ] || path+=:$root/fallback
+	as_user PATH=$path PYTHONPATH=$root/usr/lib/python3/dist-packages PYTHONPYCACHEPREFIX=/mnt/home/python \
+		bash -o pipefail -c ': | vng "$@" 2>&1 | cat' - \
+		--run /mnt/kernel/vmlinuz --cpus 1 --user bench --busybox $root/usr/bin/busybox "$@"
 }
 
+# serve_files SOCKET
+serve_files() {
+	[ ! -x /usr/libexec/virtiofsd ] || exec /usr/libexec/virtiofsd --socket-path "$1" --shared-dir /run/root --sandbox chroot
+	exec /usr/lib/qemu/virtiofsd --socket-path="$1" -o source=/run/root,sandbox=chroot --rlimit-nofile=0
+}
+
+# bare_qemu is the QEMU of in_child without vsock. busybox mounts the same files, runs true, and powers off.
+bare_qemu() {
+	rm -f /run/files /run/writable
+	serve_files /run/files &
+	serve_files /run/writable &
+	until [ -S /run/files ] && [ -S /run/writable ]; do sleep 0.002; done
+	eval "$qemu" | must_print has-run
+}
+
+# git_status DIRECTORY VARIANT... starts the variant in that directory. It fails unless git finds the changed file.
+git_status() (
+	cd "$1" && "${@:2}" git -C /mnt/repository status | must_print 'modified:   99/99'
+)
+
+# refresh_index undoes a guest's changes to the index, so that each run finds it as the host's git leaves it.
+refresh_index() { as_user git -C /mnt/repository status; }
+
+# prepare puts all files below /mnt, because virtme-ng hides /run, and the user may not reach $BIN.
 prepare() {
-	mkdir -p /run/project /run/root/usr /run/bare/new && cd /run/project || return
+	mkdir -p /run/stage/{bin,older,kernel/lib} && mount --rbind "$BIN" /run/stage/bin &&
+		mount --rbind "${OLDER:-$BIN}" /run/stage/older && mount --rbind /run/stage /mnt || return
+	PATH=/mnt/bin:$PATH
+	echo bench:x:64123:65534::/mnt/home:/bin/sh | cat /etc/passwd - > /run/passwd &&
+		mount --bind /run/passwd /etc/passwd &&
+		install -d -o bench /mnt/{home,project,repository} && cd /mnt/project || return
 	mknetd serve &> /run/mknetd.log &
 	mknetd names &> /run/names.log &
+	in_child true
+}
+
+# prepare_virtme gives the kernel the layout of an installed one. The first run also compiles the Python modules.
+prepare_virtme() {
+	cp -r "$kernel/vmlinuz" "$kernel/kernel/lib" /mnt/kernel &&
+		depmod -b /mnt/kernel "$(ls /mnt/kernel/lib/modules)" &&
+		in_virtme -- uname -r | must_print "$(ls /mnt/kernel/lib/modules)"
+}
+
+# prepare_git dates the files back, because git reads each file that is as new as the index.
+prepare_git() {
+	as_user bash -ec 'cd /mnt/repository
+		mkdir {00..99}
+		for file in {00..99}/{00..99}; do echo $file > $file; done
+		touch -d yesterday */*
+		git init -q
+		git add .
+		git -c user.name=bench -c user.email=bench@example.org -c gc.auto=0 commit -qm files
+		git gc -q
+		echo changed >> 99/99'
+}
+
+prepare_qemu() {
+	mkdir -p /run/root/usr /run/bare/new || return
 	mount -o bind,ro /usr /run/root/usr && ln -s usr/{bin,lib,lib64} /run/root || return
 
-	qemu=$(mknetd run --child --kernel "$KERNEL" --print-command -- true | sed -e 's/.* -- //' -e 's/ {cmdline}//' \
+	qemu=$(mknetd run --child --kernel "$kernel" --print-command -- true | sed -e 's/.* -- //' -e 's/ {cmdline}//' \
 		-e "s/ -chardev '[^']*vsock[^']*'//; s/ -device '[^']*vsock[^']*'//" \
-		-e "s|{virtiofs}|/run/files|; s|{kernel}|$KERNEL/vmlinuz|; s|{initrd}|/run/bare.cpio|") || return
+		-e "s|{virtiofs}|/run/files|; s|{virtiofs-writable}|/run/writable|" \
+		-e "s|{kernel}|$kernel/vmlinuz|; s|{initrd}|/run/bare.cpio|") || return
 	(
 		cd /run/bare
-		mknetd child initrd --kernel "$KERNEL/kernel" --module virtiofs 2> /dev/null | busybox cpio -id 2> /dev/null
-		rm -f init mknet/mk-agent mknet/modules/*{tun,vsock,console}*
+		mknetd child initrd --kernel "$kernel/kernel" --module virtiofs 2> /dev/null | busybox cpio -id 2> /dev/null
+		rm -f init mknet/mk-agent mknet/modules/*{tun,vsock,console,mmio}*
 		cp "$(command -v busybox)" .
 		for library in $(ldd "$(command -v busybox)" 2>/dev/null | grep -o '/[^ ]*'); do install -D "$library" ".$library"; done
 		printf '%s\n' '#!/busybox sh' 'for m in /mknet/modules/*; do /busybox insmod $m; done 2> /dev/null' \
 			'/busybox mount -t virtiofs host /new && /busybox chroot /new /bin/true && echo has-run' '/busybox poweroff -f' > init
 		chmod +x init
 		find . | busybox cpio -o -H newc > /run/bare.cpio 2> /dev/null
-	) && bare_qemu && in_child true
+	)
 }

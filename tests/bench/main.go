@@ -13,7 +13,7 @@
 // many other pods. policy measures the same traffic with 16 to 1,024 rules for each
 // direction, beside iptables and nft. node measures ADD and DEL of pods and children,
 // beside ptp with ipMasq, TCP through a TAP, and full nodes; README.md has its parts.
-// job measures the start of `mknetd run --child` beside the same QEMU, and the streams of a job.
+// job measures `mknetd run --child` beside the same QEMU and virtme-ng, and the streams of a job.
 //
 // It needs root and the programs that `make bench` builds into bin. With BENCH_OUT=FOLDER
 // it also writes its figures there, for example as pump.json with the chart pump.svg.
@@ -51,7 +51,7 @@ type options struct {
 	children int
 	kernel   string // for job: a directory in bin/kernels
 
-	// Only for node; idle also for children.
+	// Only for node; idle also for children, and parts for job.
 	parts  []string
 	size   int
 	idle   time.Duration
@@ -71,7 +71,11 @@ func main() {
 	only := fs.String("only", "", "only these variants, comma-separated")
 	name := strings.Join(os.Args[1:min(2, len(os.Args))], "")
 	others := fs.String("others", map[bool]string{true: "1", false: "1,100,1000"}[name == "node"], "pods, node: how many other pods there are, comma-separated")
-	parts := fs.String("parts", usualParts, "node: only these parts, comma-separated; fill is the beginning of full")
+	allParts := usualParts
+	if name == "job" {
+		allParts = jobParts
+	}
+	parts := fs.String("parts", allParts, "node, job: only these parts, comma-separated; fill is the beginning of full")
 	fs.StringVar(&o.disk, "disk", "/var/tmp", "node: a folder on the disk for the part disk")
 	fs.DurationVar(&o.fillTime, "fill-time", 0, "node: stop filling a node after this time; 0: never")
 	fs.IntVar(&o.children, "children", 100, "children: how many")
@@ -79,7 +83,7 @@ func main() {
 	fs.IntVar(&o.size, "size", 4096, "node: endpoints of a full node")
 	fs.DurationVar(&o.idle, "idle", 30*time.Second, "node, children: how long to watch the idle programs; the work of mknetd repeats every 30 s")
 	bin := fs.String("bin", "bin", "folder with the programs and plugins")
-	fs.StringVar(&o.older, "older", "", "pods, node: folder with mk-cni and mknetd of another build, to measure beside this one")
+	fs.StringVar(&o.older, "older", "", "pods, node, job: folder with another build, to measure beside this one")
 	run := map[string]func(options) (report.Figures, error){
 		"pump":     benchPump,
 		"vsock":    benchVsock,

@@ -12,7 +12,9 @@ tables() { go test -run '^$' -bench "$1" -benchtime 1x "$2" | grep -v ' ns/op'; 
 case $1 in
 job)
 	scripts/child-tools.sh 6.1
-	go run ./tests/bench job
+	scripts/virtme-ng.sh
+	read -ra flags <<<"${BENCH_FLAGS:-}"
+	go run ./tests/bench job "${flags[@]}"
 	;;
 pump)
 	scripts/setup.sh tests/bench/packages.txt
