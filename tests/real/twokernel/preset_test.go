@@ -5,7 +5,7 @@ package twokernel
 import "testing"
 
 // The least memory that --memory takes must boot. The shortcuts of the boot must be over when the job starts.
-func TestSmallestChild(t *testing.T) {
+func TestJobsUnderTheLeastMemory(t *testing.T) {
 	withJob(t, "run --child").play(t, `job --memory 192M --cpus 2 -- sh -c '
 		nproc
 		read name kib unit < /proc/meminfo; [ $kib -lt 196608 ] && echo small
@@ -13,7 +13,7 @@ func TestSmallestChild(t *testing.T) {
 }
 
 // Users add devices to the printed command. This one is behind a second host bridge, and needs another module.
-func TestPrintedCommandTakesMoreDevices(t *testing.T) {
+func TestJobsUnderAnEditedCommand(t *testing.T) {
 	withJob(t, "run --child").play(t, `eval "$(job --print-command -- sh -c 'echo /dev/vport*')" \
 		-device pxb-pcie,id=bridge,bus_nr=64,bus=pcie.0 -device pcie-root-port,id=port,bus=bridge \
 		-device virtio-serial-pci,bus=port -device virtserialport | tr -d 0-9`, "/dev/vportp")

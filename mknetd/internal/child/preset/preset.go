@@ -53,7 +53,12 @@ func QEMU(wanted Resources) (Launcher, error) {
 }
 
 func (p platform) command(program qemuProgram, hasKVM bool, r Resources, vsock []string) []string {
-	cpus := []string{"-accel", "tcg", "-cpu", program.emulatedCPU}
+	emulator := "tcg"
+	if r.CPUs > 1 {
+		// With a thread for each CPU, QEMU 7.2 can run code that the kernel has just patched out ("Oops: int3").
+		emulator += ",thread=single"
+	}
+	cpus := []string{"-accel", emulator, "-cpu", program.emulatedCPU}
 	if hasKVM {
 		cpus = []string{"-accel", "kvm", "-cpu", "max"}
 	}

@@ -67,7 +67,7 @@ func parseMemory(text string, hostMiB uint64) (uint64, error) {
 	return uint64(mib), nil
 }
 
-// ParseCPUs reads a number of CPUs. It may exceed the host's, because each one is a thread of QEMU.
+// ParseCPUs reads a number of CPUs. It may exceed the host's, because the CPUs then take turns.
 func ParseCPUs(text string) (int, error) {
 	cpus, err := strconv.Atoi(text)
 	if err != nil || cpus < 1 || cpus > maxCPUs {

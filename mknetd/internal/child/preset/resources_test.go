@@ -61,6 +61,9 @@ func TestCommandHasTheResources(t *testing.T) {
 			if !strings.Contains(got, " -smp 12 ") || !strings.Contains(got, ",size=9000M ") {
 				t.Errorf("%s, KVM %t: got %q, want 12 CPUs and 9000M", arch, hasKVM, got)
 			}
+			if strings.Contains(got, ",thread=single ") == hasKVM {
+				t.Errorf("%s, KVM %t: got %q, want one thread only for emulated CPUs", arch, hasKVM, got)
+			}
 		}
 	}
 }
