@@ -15,6 +15,6 @@ func TestJobsUnderTheLeastMemory(t *testing.T) {
 // Users add devices to the printed command. This one is behind a second host bridge, and needs another module.
 func TestJobsUnderAnEditedCommand(t *testing.T) {
 	withJob(t, "run --child").play(t, `eval "$(job --print-command -- sh -c 'echo /dev/vport*')" \
-		-device pxb-pcie,id=bridge,bus_nr=64,bus=pcie.0 -device pcie-root-port,id=port,bus=bridge \
-		-device virtio-serial-pci,bus=port -device virtserialport | tr -d 0-9`, "/dev/vportp")
+		-device pxb-pcie,id=bridge,bus_nr=64,bus=pcie.0 -device pcie-root-port,id=slot1,bus=bridge \
+		-device virtio-serial-pci,bus=slot1 -device virtserialport | tr -d 0-9`, "/dev/vportp")
 }
