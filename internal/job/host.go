@@ -24,6 +24,8 @@ type Config struct {
 	Stdout, Stderr io.Writer
 	// Denials makes the text of $MKNET_DENIALS. Its calls do not overlap. It may be nil.
 	Denials func(ctx context.Context, refusedPorts []uint16) string
+	// Exited is called when the job has exited. Its output may still wait for the reader. It may be nil.
+	Exited func()
 }
 
 // Result is the end of a job, or of the agent's own command.
@@ -148,6 +150,9 @@ func (h *Host) serve(ctx context.Context, agent *Peer) error {
 		case req.Kind == Denials && h.cfg.Denials != nil:
 			stream.Reply(Reply{Text: h.cfg.Denials(ctx, req.Ports)}, nil)
 		case req.Kind == End:
+			if h.cfg.Exited != nil {
+				h.cfg.Exited()
+			}
 			result := Result{
 				Status:       int(req.Status),
 				Cause:        pump.Printable(req.Error),
