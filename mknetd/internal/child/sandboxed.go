@@ -35,7 +35,7 @@ func (l *Launcher) startSandboxed(args []string, files []*os.File) (err error) {
 	if l.agent.sandboxed {
 		c.VMM.Door = preset.KnockSocket
 	}
-	l.sandboxed, err = sandbox.StartVMM(c, l.console.file, files, func(cmd *exec.Cmd) (err error) {
+	l.sandboxed, err = sandbox.StartVMM(c, l.console.file, files, l.shutdown, func(cmd *exec.Cmd) (err error) {
 		l.process, err = l.reaper.start(cmd)
 		return err
 	})

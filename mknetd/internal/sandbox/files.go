@@ -85,7 +85,7 @@ func (f *files) openStore() (err error) {
 	}
 	return f.asUser(func() (err error) {
 		for _, root := range layers.Roots(c.Env.Get("HOME"), c.User.Uid) {
-			layers.Sweep(root, c.Strict.Writable, os.Stderr)
+			layers.Sweep(root, c.Strict.Writable, confirmedStderr{})
 		}
 		f.store, err = layers.New(f.onHost(""), c.Strict.StoreRoot)
 		return err
@@ -188,6 +188,6 @@ func (f *files) addMirror(path, workingDir string) error {
 
 func warn(warnings ...string) {
 	for _, text := range warnings {
-		fmt.Fprintln(os.Stderr, "mknetd: warning:", text)
+		fmt.Fprintln(stderr, "mknetd: warning:", text)
 	}
 }

@@ -123,7 +123,7 @@ func (f *files) release(unneeded []string) {
 		}
 	}
 	_ = f.asUser(func() error { // else the next command's sweep does it
-		f.store.Finish(unneeded, os.Stderr)
+		f.store.Finish(unneeded, confirmedStderr{})
 		return nil
 	})
 }

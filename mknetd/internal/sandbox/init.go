@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"runtime"
 	"strconv"
 	"syscall"
 
@@ -18,9 +19,8 @@ import (
 	"mknet/mknetd/internal/system/exitstatus"
 )
 
-// Init is the first process of a sandbox. It returns the exit status, and an error if the
-// command has not run, or if a file could not be copied back. Call it on a locked thread, because the command inherits
-// from the thread.
+// Init is the first process of a sandbox. It returns the exit status, and an error for wrong arguments. Call it on a
+// locked thread, because the command inherits from the thread.
 func Init(args []string) (int, error) {
 	if len(args) != 1 || os.Getpid() != 1 {
 		return exitstatus.Failed, errors.New("only `mknetd run` starts this process")
@@ -31,6 +31,16 @@ func Init(args []string) (int, error) {
 	}
 	unix.CloseOnExec(fd)
 	control := os.NewFile(uintptr(fd), "control")
+	defer runtime.KeepAlive(control) // the parent takes its end for the end of this process
+	finish := holdLifeline(fd + 1)
+	status, err := runInit(control)
+	finish(err)
+	return status, nil
+}
+
+// runInit serves the parent at a control socket. It returns the exit status, and an error if the command has not run,
+// or if a file could not be copied back.
+func runInit(control *os.File) (int, error) {
 	direct := Notify()
 	signal.Notify(make(chan os.Signal, 1), unix.SIGPIPE) // a closed standard error must not end the work on files
 	messages := gob.NewDecoder(control)
@@ -52,6 +62,7 @@ func Init(args []string) (int, error) {
 	}
 	status, err := run(parent{control, messages, direct})
 	reapAll()
+	stderr.RemoveLimit()
 	finished := make(chan error)
 	go func() { finished <- files.finish() }() // Landlock has confined this thread
 	finishErr := <-finished

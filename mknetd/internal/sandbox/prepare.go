@@ -2,7 +2,6 @@ package sandbox
 
 import (
 	"fmt"
-	"os"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -23,7 +22,7 @@ func (f *files) prepare() error {
 		failed, err := f.prepareRows()
 		if err == nil {
 			for _, text := range p.Notes {
-				fmt.Fprintln(os.Stderr, "mknetd: note:", text)
+				fmt.Fprintln(stderr, "mknetd: note:", text)
 			}
 			return nil
 		}

@@ -11,6 +11,7 @@ package sandbox
 
 import (
 	"encoding/gob"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -24,6 +25,7 @@ import (
 	"mknet/internal/workload"
 	"mknet/mknetd/internal/kernel/netns"
 	"mknet/mknetd/internal/system/exitstatus"
+	"mknet/mknetd/internal/system/shutdown"
 )
 
 // InitName is argv[0] of the first process, which must call Init.
@@ -56,11 +58,13 @@ type Sandbox struct {
 	init     *exec.Cmd
 	control  *os.File
 	messages *gob.Encoder // to control
+	lifeline *lifeline    // nil until the first process has started
+	awaited  bool         // Run waits for the first process
 }
 
 // New makes the namespaces for a command. The command gets the inherited files at their numbers,
 // unless they lead out of the sandbox.
-func New(stdout *os.File, inherited map[int]*os.File) (*Sandbox, error) {
+func New(stdout *os.File, inherited map[int]*os.File, request *shutdown.Request) (*Sandbox, error) {
 	stdin, err := input(os.Stdin)
 	if err != nil {
 		return nil, err
@@ -76,7 +80,7 @@ func New(stdout *os.File, inherited map[int]*os.File) (*Sandbox, error) {
 	e.init.Stdin = stdin
 	e.init.Stdout = output(stdout)
 	e.init.Stderr = output(os.Stderr)
-	if err := e.start(); err != nil {
+	if err := e.start(request); err != nil {
 		e.Close()
 		return nil, fmt.Errorf("make the command's namespaces: %w", err)
 	}
@@ -102,8 +106,9 @@ func initCommand(extra []*os.File, control *os.File) *exec.Cmd {
 	}
 }
 
-func (e *Sandbox) start() (err error) {
-	if err := e.init.Start(); err != nil {
+func (e *Sandbox) start(request *shutdown.Request) (err error) {
+	e.lifeline, err = startWithLifeline(e.init, (*exec.Cmd).Start, request)
+	if err != nil {
 		return err
 	}
 	path := fmt.Sprintf("/proc/%d/ns/net", e.init.Process.Pid)
@@ -147,9 +152,10 @@ func (e *Sandbox) Run(signals *Signals) (int, error) {
 	}
 	e.whenMounted(e.Mounted, e.messages)
 	ended := make(chan error, 1)
+	e.awaited = true
 	go func() {
 		e.followStops()
-		ended <- e.init.Wait()
+		ended <- e.wait(signals.shutdown)
 	}()
 	for {
 		select {
@@ -158,21 +164,45 @@ func (e *Sandbox) Run(signals *Signals) (int, error) {
 				Signal:     s.(syscall.Signal),
 				Foreground: inForeground(),
 			}
-			_ = e.messages.Encode(message) // fails only if the command has ended
+			// Both fail only if the command has ended. A paused first process would pass no signal.
+			_ = e.init.Process.Signal(unix.SIGCONT)
+			_ = e.messages.Encode(message)
 		case err := <-ended:
-			if e.init.ProcessState == nil {
-				return exitstatus.Failed, err
-			}
-			return exitstatus.Of(e.init.ProcessState.Sys().(syscall.WaitStatus)), nil
+			return e.status(err)
 		}
 	}
+}
+
+// wait reaps the first process, and waits for the copies of its output to a socket.
+func (e *Sandbox) wait(request *shutdown.Request) error {
+	// Its exit can take long, because an unmount writes to the disk. After an error, Wait still does the work.
+	_ = unix.Waitid(unix.P_PID, e.init.Process.Pid, new(unix.Siginfo), unix.WEXITED|unix.WNOWAIT, nil)
+	return request.Await(e.init.Wait)
+}
+
+// status converts the result of wait into that of Run.
+func (e *Sandbox) status(err error) (int, error) {
+	if abandoned, ok := errors.AsType[shutdown.AbandonedError](err); ok {
+		return exitstatus.OfSignal(abandoned.Signal), nil
+	}
+	if e.init.ProcessState == nil {
+		return exitstatus.Failed, err
+	}
+	how := e.init.ProcessState.Sys().(syscall.WaitStatus)
+	if how.Exited() && errors.Is(e.lifeline.result(), ErrUnfinished) {
+		return exitstatus.Failed, ErrUnfinished
+	}
+	return exitstatus.Of(how), nil
 }
 
 // Close ends the sandbox.
 func (e *Sandbox) Close() {
 	e.control.Close()
-	if e.init.Process != nil && e.init.ProcessState == nil {
-		_ = e.init.Wait() // it has run no command
+	if e.lifeline != nil {
+		if !e.awaited {
+			_ = e.init.Wait() // it has run no command
+		}
+		e.lifeline.close()
 	}
 	e.NetFile.Close()
 	if e.Net != nil {

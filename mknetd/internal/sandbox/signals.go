@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/mknetd/internal/system/exitstatus"
+	"mknet/mknetd/internal/system/shutdown"
 )
 
 // passedOn are the signals that reach the command through its parent.
@@ -38,7 +39,8 @@ func Notify() chan os.Signal {
 // Signals gives the signals of this process to the command while it runs. Before and after that,
 // a signal ends this process, whatever it waits for. mknetd then removes the endpoint by itself.
 type Signals struct {
-	caught chan os.Signal
+	caught   chan os.Signal
+	shutdown *shutdown.Request
 
 	mu      sync.Mutex
 	command func(syscall.Signal) // nil if none runs
@@ -46,9 +48,9 @@ type Signals struct {
 	direct  map[os.Signal]time.Time // when each was last caught
 }
 
-// CatchSignals catches signals until Close.
-func CatchSignals() *Signals {
-	s := &Signals{caught: Notify(), direct: map[os.Signal]time.Time{}}
+// CatchSignals catches signals until Close, and records them in request.
+func CatchSignals(request *shutdown.Request) *Signals {
+	s := &Signals{caught: Notify(), shutdown: request, direct: map[os.Signal]time.Time{}}
 	go func() {
 		for got := range s.caught {
 			s.mu.Lock()
@@ -74,6 +76,7 @@ func (s *Signals) Forward(got syscall.Signal) {
 
 func (s *Signals) deliverLocked(got syscall.Signal) {
 	s.last = got
+	s.shutdown.Record(got)
 	if s.command != nil {
 		s.command(got)
 		return
