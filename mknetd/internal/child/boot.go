@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -23,6 +22,8 @@ import (
 const (
 	// shimPause is the time between the end of a shim and the start of the next one.
 	shimPause = 500 * time.Millisecond
+	// shimGrace is the time for a shim's UNBIND. It is short, because a power cut waits for it, and we repeat that call.
+	shimGrace = 2 * time.Second
 	// slowBoot is the time after which we tell the user what the shim waits for.
 	slowBoot = 30 * time.Second
 	// outageTime is how long a child is offline before we tell the user. A new session usually takes less.
@@ -75,11 +76,6 @@ func (b *boot) run(ctx context.Context) (err error) {
 	defer b.stopShim()
 	if b.Job != nil {
 		defer b.Job.terminal.Close()
-		following, stop := context.WithCancel(ctx)
-		var follower sync.WaitGroup
-		defer follower.Wait()
-		defer stop()
-		follower.Go(func() { b.Job.terminal.FollowSize(following, b.host) })
 	}
 	err = b.supervise(ctx)
 	select {
@@ -118,6 +114,7 @@ func (b *boot) supervise(ctx context.Context) error {
 	}
 	done := b.host.Done()
 	var events <-chan shimStatus
+	var pauseChanged <-chan struct{}
 	for {
 		select {
 		case <-ctx.Done():
@@ -135,6 +132,9 @@ func (b *boot) supervise(ctx context.Context) error {
 			}
 			b.shim = started
 			events = started.events
+			pauseChanged = started.pauseChanged
+		case <-pauseChanged:
+			b.updateTerminal()
 		case status, open := <-events:
 			if open {
 				b.handleEvent(status)
@@ -183,9 +183,7 @@ func (b *boot) handleEvent(status shimStatus) {
 		b.shutDown = true
 	}
 	b.watchSilence(status)
-	if b.Job != nil {
-		b.Job.terminal.SetOnline(b.online)
-	}
+	b.updateTerminal()
 	switch {
 	case b.online:
 		b.markOnline()
@@ -194,6 +192,13 @@ func (b *boot) handleEvent(status shimStatus) {
 		b.sayOffline()
 	case b.saidOnline && b.outage == nil:
 		b.outage = time.After(outageTime)
+	}
+}
+
+// updateTerminal tells the terminal whether keys reach the job. A paused shim carries none, and cannot report that.
+func (b *boot) updateTerminal() {
+	if b.Job != nil {
+		b.Job.terminal.SetOnline(b.online && b.shim != nil && !b.shim.paused.Load())
 	}
 }
 
@@ -298,7 +303,7 @@ func (b *boot) stopShim() {
 	stopped := make(chan struct{})
 	go func() {
 		defer close(stopped)
-		b.shim.stop()
+		b.shim.stop(shimGrace)
 	}()
 	for status := range b.shim.events {
 		b.handleEvent(status)

@@ -15,6 +15,7 @@ import (
 
 	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/system/shutdown"
 )
 
 const (
@@ -23,8 +24,6 @@ const (
 	// The last words of a child show why it has failed.
 	lastWordsBytes = 16 << 10
 	lastWordsLines = 40
-	// lastReadTime lets a reader that does not pause take the rest after a power cut.
-	lastReadTime = time.Second
 )
 
 // console takes the output of one launcher. It never lets the launcher wait for a slow reader, because Firecracker
@@ -159,7 +158,7 @@ func (c *console) finish(ctx context.Context) error {
 	case <-ctx.Done():
 		select {
 		case <-c.written:
-		case <-time.After(lastReadTime):
+		case <-time.After(shutdown.ReaderPatience):
 			return errConsoleCut
 		}
 	}

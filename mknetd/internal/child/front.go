@@ -13,6 +13,7 @@ import (
 	"golang.org/x/term"
 
 	"mknet/mknetd/internal/system/exitstatus"
+	"mknet/mknetd/internal/system/shutdown"
 )
 
 // supervisorName is argv[0] of the supervisor.
@@ -43,8 +44,8 @@ func FollowFront() error {
 
 // Front runs this program again with the same arguments, as the supervisor. It returns the
 // supervisor's exit status. Call it on the main thread: the supervisor gets SIGTERM when the
-// calling thread ends. hasJob is true if the supervisor will serve a Job.
-func Front(hasJob bool) (int, error) {
+// calling thread ends. hasJob is true if the supervisor will serve a Job. Front records its signals in request.
+func Front(hasJob bool, request *shutdown.Request) (int, error) {
 	reaper, err := NewReaper()
 	if err != nil {
 		return 0, err
@@ -78,6 +79,7 @@ func Front(hasJob bool) (int, error) {
 		return 0, fmt.Errorf("start the supervisor: %w", err)
 	}
 	got := passSignals(signals, supervisor)
+	request.Record(got)
 	if supervisor.killed {
 		reaper.endAll()
 		if supervisor.status == exitstatus.OfSignal(unix.SIGKILL) {
@@ -91,11 +93,12 @@ func Front(hasJob bool) (int, error) {
 	return supervisor.status, nil
 }
 
-// passSignals passes signals on until the supervisor has ended. It returns the last of stopSignals, or nil.
+// passSignals passes signals on until the supervisor has ended. It returns the last of shutdown.Signals, or nil.
 func passSignals(signals chan os.Signal, supervisor *process) (last os.Signal) {
 	pass := func(got os.Signal) {
 		supervisor.signal(got)
-		if slices.Contains(stopSignals, got) {
+		if slices.Contains(shutdown.Signals, got) {
+			supervisor.signal(unix.SIGCONT) // it may be paused
 			last = got
 		}
 	}

@@ -18,6 +18,7 @@ import (
 type Job struct {
 	*job.Host
 	terminal *terminal.Terminal
+	resizing sync.WaitGroup
 }
 
 // NewJob prepares a job with our own standard streams. denials makes the text of $MKNET_DENIALS. Close the Job.
@@ -34,8 +35,11 @@ func NewJob(c *job.Command, stdout *os.File, denials func(context.Context, []uin
 		Stdout:  stdout,
 		Stderr:  os.Stderr,
 		Denials: denials,
+		Exited:  t.RestoreSignalKeys,
 	})
-	return &Job{Host: host, terminal: t}
+	j := &Job{Host: host, terminal: t}
+	j.resizing.Go(func() { t.FollowSize(host) })
+	return j
 }
 
 // NewPipedJob prepares a job that talks to this process, and leaves the user's terminal alone. Close the Job.
@@ -47,6 +51,12 @@ func NewPipedJob(c *job.Command, stdio io.ReadWriter, stderr io.Writer) *Job {
 		Stderr:  stderr,
 	})
 	return &Job{Host: host, terminal: &terminal.Terminal{}}
+}
+
+// Close ends the job's streams, and with them each call that waits for the child.
+func (j *Job) Close() {
+	j.Host.Close()
+	j.resizing.Wait()
 }
 
 // RefusedPorts returns the closed ports that the job has tried on its localhost. Call it after Close.

@@ -112,7 +112,7 @@ func (p kerfProgram) run(ctx context.Context, args ...string) (string, error) {
 			err = fmt.Errorf("kerf %s has ended with status %d", args[0], started.status)
 		}
 	case <-ctx.Done():
-		started.stop()
+		started.stop(stopTimeout)
 		err = fmt.Errorf("kerf %s: %w", args[0], context.Cause(ctx))
 	}
 	text, readErr := io.ReadAll(io.NewSectionReader(output, 0, maxKerfOutputBytes))

@@ -17,23 +17,23 @@ import (
 	"mknet/mknetd/internal/child/launchers"
 	"mknet/mknetd/internal/child/preset"
 	"mknet/mknetd/internal/sandbox"
-	"mknet/mknetd/internal/system/exitstatus"
+	"mknet/mknetd/internal/system/shutdown"
 )
 
 // powerOffTime is how long a child may take to power off after its command has ended. Firecracker
 // on x86 cannot power off, so it always takes this long.
 const powerOffTime = 2 * time.Second
 
-// errSandboxFailed says that the sandbox's first process has failed or was killed. The job's files may then be missing
-// on the host.
-var errSandboxFailed = errors.New("the job's sandbox has failed at its end")
+// errSandboxKilled tells a killed first process from one that has crashed.
+var errSandboxKilled = fmt.Errorf("%w: its first process was killed", sandbox.ErrUnfinished)
 
 // LauncherConfig has the user's settings for a Launcher.
 type LauncherConfig struct {
-	Args       []string // the command, with its marks
-	Agent      string   // URL of the agent; if it is empty, Args must have {cid}
-	ShareVsock bool     // the child stays on the host's vsock
-	Stdout     *os.File // gets the console, unless there is a Job
+	Args       []string          // the command, with its marks
+	Agent      string            // URL of the agent; if it is empty, Args must have {cid}
+	ShareVsock bool              // the child stays on the host's vsock
+	Stdout     *os.File          // gets the console, unless there is a Job
+	Shutdown   *shutdown.Request // needed with a Sandbox
 
 	Job       *job.Command        // may be nil
 	Sandbox   *sandbox.Command    // for the launcher, which then needs a Job; may be nil
@@ -54,6 +54,7 @@ type Launcher struct {
 	sandbox     *sandbox.Command
 	bootFiles   map[string]*os.File
 	warnings    []string
+	shutdown    *shutdown.Request
 
 	// These belong to one boot.
 	process   *process
@@ -100,6 +101,7 @@ func NewLauncher(reaper *Reaper, cfg LauncherConfig) (*Launcher, error) {
 		sandbox:   cfg.Sandbox,
 		bootFiles: cfg.BootFiles,
 		warnings:  warnings,
+		shutdown:  cfg.Shutdown,
 	}
 	if cfg.Job == nil {
 		l.stdout = cfg.Stdout
@@ -240,12 +242,7 @@ func (l *Launcher) stop(poweringOff bool) (err error) {
 		l.process.await(powerOffTime)
 	}
 	if l.sandboxed != nil {
-		l.sandboxed.Close()
-		l.agent.handle.Close()
-		<-l.process.ended // it still copies the job's files to the host
-		if l.process.status == exitstatus.Failed || l.process.killed {
-			err = errSandboxFailed
-		}
+		err = l.stopSandbox()
 	}
 	l.reaper.endAll()
 	if l.jail != nil {
@@ -254,6 +251,18 @@ func (l *Launcher) stop(poweringOff bool) (err error) {
 	}
 	if l.agent.socket != "" && !l.agent.sandboxed {
 		_ = l.agent.removeStaleSocket() // if it still answers, it is not the launcher's
+	}
+	return err
+}
+
+// stopSandbox waits for the first process without a limit, because that copies the job's files to the host.
+func (l *Launcher) stopSandbox() error {
+	l.sandboxed.Close()
+	l.agent.handle.Close()
+	l.process.awaitUnpaused()
+	err := l.sandboxed.Result()
+	if errors.Is(err, sandbox.ErrUnfinished) && l.process.killed {
+		return errSandboxKilled
 	}
 	return err
 }

@@ -8,12 +8,14 @@ import (
 	"os/signal"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
+	"mknet/internal/wakeup"
 	"mknet/mknetd/internal/system/exitstatus"
 )
 
@@ -39,6 +41,9 @@ type process struct {
 	ended  chan struct{}
 	status int  // as a shell shows it; valid when ended is closed
 	killed bool // by a signal; valid when ended is closed
+
+	paused       atomic.Bool // as by SIGSTOP
+	pauseChanged wakeup.Signal
 }
 
 // NewReaper makes this process a subreaper. Close the Reaper when done.
@@ -75,9 +80,10 @@ func (r *Reaper) start(cmd *exec.Cmd) (*process, error) {
 		return nil, err
 	}
 	p := &process{
-		pid:    cmd.Process.Pid,
-		handle: cmd.Process,
-		ended:  make(chan struct{}),
+		pid:          cmd.Process.Pid,
+		handle:       cmd.Process,
+		ended:        make(chan struct{}),
+		pauseChanged: wakeup.NewSignal(),
 	}
 	r.started[p.pid] = p
 	return p, nil
@@ -89,7 +95,7 @@ func (r *Reaper) reap() (remain bool) {
 	defer r.mu.Unlock()
 	for {
 		var how syscall.WaitStatus
-		pid, err := syscall.Wait4(-1, &how, unix.WNOHANG, nil)
+		pid, err := syscall.Wait4(-1, &how, unix.WNOHANG|unix.WUNTRACED|unix.WCONTINUED, nil)
 		if errors.Is(err, unix.EINTR) {
 			continue
 		}
@@ -98,6 +104,11 @@ func (r *Reaper) reap() (remain bool) {
 		}
 		p := r.started[pid]
 		if p == nil {
+			continue
+		}
+		if how.Stopped() || how.Continued() {
+			p.paused.Store(how.Stopped())
+			p.pauseChanged.Send()
 			continue
 		}
 		p.status = exitstatus.Of(how)
@@ -171,11 +182,23 @@ func (p *process) await(limit time.Duration) bool {
 	}
 }
 
-// stop ends the process, first by SIGTERM.
-func (p *process) stop() {
+// awaitUnpaused waits for the end of the process, and continues it whenever it is paused.
+func (p *process) awaitUnpaused() {
+	for {
+		select {
+		case <-p.ended:
+			return
+		case <-p.pauseChanged:
+			p.signal(unix.SIGCONT)
+		}
+	}
+}
+
+// stop ends the process by SIGTERM, and after the grace time by SIGKILL.
+func (p *process) stop(grace time.Duration) {
 	p.signal(unix.SIGTERM)
 	p.signal(unix.SIGCONT)
-	if !p.await(stopTimeout) {
+	if !p.await(grace) {
 		p.signal(unix.SIGKILL)
 		p.await(stopTimeout)
 	}

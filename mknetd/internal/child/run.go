@@ -11,7 +11,9 @@ import (
 
 	"mknet/internal/job"
 	"mknet/mknetd/internal/quote"
+	"mknet/mknetd/internal/sandbox"
 	"mknet/mknetd/internal/system/exitstatus"
+	"mknet/mknetd/internal/system/shutdown"
 	"mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
@@ -43,9 +45,10 @@ type Config struct {
 	Shim     string // path of mk-shim
 	Job      *Job   // may be nil
 	Signals  *Signals
+	Shutdown *shutdown.Request // limits the wait for mknetd; may be nil
 
 	BootTimeout time.Duration // from the machine's start to the first session; 0 is no limit
-	Messages    io.Writer
+	Messages    io.Writer     // must not wait for a reader; see shutdown.Queue
 	// CleanupFailed is called beside the warning if the Machine has left something behind. It may be nil.
 	CleanupFailed func(error)
 	// UnseenConsole gets the end of a hidden console after a signal or CutPower, when no message shows it. It may be nil.
@@ -94,10 +97,10 @@ func runBoot(ctx context.Context, cfg Config) (int, error) {
 	cfg.Signals.host.Store(b.host)
 
 	err = b.run(ctx)
+	cfg.Signals.host.Store(nil)
 	cut := context.Cause(ctx)
 	stopErr := b.stopMachine()
-	// A shim that was killed has left its binding. If this call fails, the next BIND or DEL says why.
-	_ = cfg.Client.Unbind(context.WithoutCancel(ctx), cfg.Endpoint.Generation, api.UnbindRequest{Sandbox: id.sandbox})
+	b.unbind(ctx)
 	lastWords, outputErr := cfg.Machine.output(ctx)
 	if errors.Is(outputErr, errConsoleCut) {
 		cut = context.Cause(ctx)
@@ -105,22 +108,37 @@ func runBoot(ctx context.Context, cfg Config) (int, error) {
 		b.result = nil
 		b.exitStatus = nil
 	}
+	if errors.Is(stopErr, sandbox.ErrReported) {
+		return exitstatus.Failed, outputErr
+	}
 	if err := errors.Join(stopErr, outputErr); err != nil {
 		return 0, err
 	}
 	return b.outcome(cut, err, lastWords)
 }
 
+// unbind removes the binding that a killed shim has left. If that fails, the next BIND or DEL says why.
+func (b *boot) unbind(ctx context.Context) {
+	ctx, done := cmp.Or(b.Shutdown, new(shutdown.Request)).LimitCall(context.WithoutCancel(ctx))
+	defer done()
+	_ = b.Client.Unbind(ctx, b.Endpoint.Generation, api.UnbindRequest{Sandbox: b.id.sandbox})
+}
+
 // stopMachine stops the machine. A failed cleanup is only a warning. But a failed sandbox may have lost the job's
-// files, so that error replaces the job's status. If no status has arrived, outcome knows more about the cause.
+// files, so that error replaces the job's status. If no status has arrived, outcome knows more about the cause,
+// unless the sandbox itself has crashed.
 func (b *boot) stopMachine() error {
 	err := b.Machine.stop(b.exitStatus != nil)
 	switch {
 	case err == nil:
-	case !errors.Is(err, errSandboxFailed):
-		b.warnOfCleanup(err)
-	case b.exitStatus != nil || b.result != nil:
+	case errors.Is(err, sandbox.ErrReported), errors.Is(err, errSandboxKilled):
+		if b.exitStatus != nil || b.result != nil {
+			return err
+		}
+	case errors.Is(err, sandbox.ErrUnfinished):
 		return err
+	default:
+		b.warnOfCleanup(err)
 	}
 	return nil
 }

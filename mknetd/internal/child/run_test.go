@@ -6,22 +6,26 @@ import (
 
 	"mknet/internal/job"
 	"mknet/mknetd/internal/sandbox"
-	"mknet/mknetd/internal/system/exitstatus"
 )
+
+// endedSandbox is a launcher in a sandbox with a given result. tests/node/child causes each result in a real one.
+type endedSandbox struct {
+	*Launcher
+	err error
+}
+
+func (s endedSandbox) stop(bool) error { return s.err }
 
 // The sandbox's first process copies the job's files back after the job has succeeded.
 func TestFailedSandboxFailsTheRun(t *testing.T) {
-	ended := make(chan struct{})
-	close(ended)
 	for _, first := range []struct {
-		name    string
-		process process
-		fails   bool
+		name string
+		err  error
 	}{
-		{"has copied all", process{}, false},
-		{"has killed the launcher", process{status: 137}, false},
-		{"has failed", process{status: exitstatus.Failed}, true},
-		{"was killed", process{status: 137, killed: true}, true},
+		{"has copied all", nil},
+		{"has failed", sandbox.ErrReported},
+		{"has crashed", sandbox.ErrUnfinished},
+		{"was killed", errSandboxKilled},
 	} {
 		for known, b := range map[string]*boot{
 			"result and status": {result: &job.Result{}, exitStatus: new(0)},
@@ -30,10 +34,9 @@ func TestFailedSandboxFailsTheRun(t *testing.T) {
 			"a shutdown":        {shutDown: true},
 			"nothing":           {},
 		} {
-			first.process.ended = ended
 			b.wasOnline = true
 			b.Config = Config{
-				Machine:  &Launcher{reaper: &Reaper{}, process: &first.process, sandboxed: &sandbox.Running{}},
+				Machine:  endedSandbox{&Launcher{process: &process{}}, first.err},
 				Job:      &Job{},
 				Signals:  &Signals{},
 				Messages: io.Discard,
@@ -41,7 +44,7 @@ func TestFailedSandboxFailsTheRun(t *testing.T) {
 			stopErr := b.stopMachine()
 			status, err := b.outcome(nil, nil, "")
 			failed := stopErr != nil || err != nil || status != 0
-			if want := first.fails || b.result == nil; failed != want {
+			if want := first.err != nil || b.result == nil; failed != want {
 				t.Errorf("the first process %s, and the host has %s: status %d, %v, %v; want a failure: %t",
 					first.name, known, status, stopErr, err, want)
 			}

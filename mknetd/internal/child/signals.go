@@ -14,17 +14,15 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mknet/internal/job"
+	"mknet/mknetd/internal/system/shutdown"
 )
-
-// stopSignals ask for the end of a child.
-var stopSignals = []os.Signal{unix.SIGTERM, unix.SIGHUP, unix.SIGINT, unix.SIGQUIT}
 
 // echoTime is the time in which one signal can come twice: timeout(1) sends it to us and to our process group.
 const echoTime = 200 * time.Millisecond
 
 // Notify catches the signals that are meant for the child's command. Ignored ones stay ignored, so that nohup works.
 func Notify() chan os.Signal {
-	wanted := append([]os.Signal{unix.SIGUSR1, unix.SIGUSR2, unix.SIGALRM}, stopSignals...)
+	wanted := append([]os.Signal{unix.SIGUSR1, unix.SIGUSR2, unix.SIGALRM}, shutdown.Signals...)
 	caught := make(chan os.Signal, 2*len(wanted))
 	signal.Notify(caught, unix.SIGTERM) // it also tells of the end of the user's process
 	signal.Notify(caught, slices.DeleteFunc(wanted, signal.Ignored)...)
@@ -48,7 +46,7 @@ func awaitSignalHandlers() {
 	}
 }
 
-// Signals passes signals to the child's command. After one of stopSignals it cuts the power in these cases:
+// Signals passes signals to the child's command. After one of shutdown.Signals it cuts the power in these cases:
 //
 //   - No command takes the signal: the child boots, has an init of its own, or has an older agent.
 //   - The command has not ended within the grace time.
@@ -58,8 +56,8 @@ type Signals struct {
 	power context.Context // ends with the cut
 	cut   context.CancelCauseFunc
 	grace time.Duration
-	host  atomic.Pointer[job.Host] // of this boot
-	first atomic.Int32             // of stopSignals; 0 if none has come
+	host  atomic.Pointer[job.Host] // of the running machine
+	first atomic.Int32             // of shutdown.Signals; 0 if none has come
 
 	brokenPipes chan os.Signal
 	watching    sync.WaitGroup
@@ -120,7 +118,7 @@ func (s *Signals) watch(caught <-chan os.Signal) {
 			s.cut(cutError{fmt.Sprintf("has not ended %s after %s (--stop-timeout)", s.grace, unix.SignalName(s.Stop()))})
 		case next := <-caught:
 			got := next.(syscall.Signal)
-			stops := slices.Contains(stopSignals, next)
+			stops := slices.Contains(shutdown.Signals, next)
 			if stops && s.Stop() != 0 {
 				s.stopAgain(got, time.Since(firstAt))
 				continue
@@ -129,6 +127,9 @@ func (s *Signals) watch(caught <-chan os.Signal) {
 				s.first.Store(int32(got))
 				firstAt = time.Now()
 				graceOver = time.After(s.grace)
+			}
+			if stops && frontHasEnded() { // an earlier signal may still wait for the child
+				s.cut(nil)
 			}
 			select {
 			case waiting <- got:

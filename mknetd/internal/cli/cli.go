@@ -17,6 +17,7 @@ import (
 	"mknet/mknetd/internal/run"
 	"mknet/mknetd/internal/run/caller"
 	"mknet/mknetd/internal/subcmd"
+	"mknet/mknetd/internal/system/shutdown"
 	"mknet/spec/usage"
 )
 
@@ -51,6 +52,7 @@ func (p *Program) childCommand() *cobra.Command {
 
 // Run runs a command and returns the exit status.
 func (p *Program) Run(ctx context.Context, args []string) int {
+	p.Shutdown = new(shutdown.Request)
 	root := p.commands()
 	root.SetArgs(args)
 	addSuggestions(root, args)
@@ -60,7 +62,11 @@ func (p *Program) Run(ctx context.Context, args []string) int {
 	}
 	var exit *subcmd.ExitError
 	if !errors.As(err, &exit) || exit.Err != nil {
-		fmt.Fprintln(withPriority(p.Stderr, slog.LevelError), "mknetd:", subcmd.Message(err))
+		message := subcmd.Message(err)
+		_ = p.Shutdown.Await(func() error { // the status tells of the failure anyway
+			_, err := fmt.Fprintln(withPriority(p.Stderr, slog.LevelError), "mknetd:", message)
+			return err
+		})
 	}
 	return subcmd.Status(err)
 }

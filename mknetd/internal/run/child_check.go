@@ -96,7 +96,7 @@ func (o *checkOptions) start(cmd *cobra.Command, out subcmd.Output) error {
 		return err
 	}
 	if !child.IsSupervisor() {
-		status, err := startSupervisor(true)
+		status, err := startSupervisor(true, out.Shutdown)
 		if err != nil {
 			status = subcmd.ExitDiffers
 		}

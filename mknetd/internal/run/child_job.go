@@ -19,6 +19,7 @@ import (
 	"mknet/mknetd/internal/run/jobports"
 	"mknet/mknetd/internal/run/report"
 	"mknet/mknetd/internal/sandbox"
+	"mknet/mknetd/internal/system/exitstatus"
 	specapi "mknet/spec/api"
 	"mknet/spec/client"
 	"mknet/spec/endpoint"
@@ -133,6 +134,7 @@ func (j *childJob) newMachine(ctx context.Context) (child.Machine, error) {
 		Agent:      j.options.agent,
 		ShareVsock: j.options.shareVsock,
 		Stdout:     j.workloadOutput(),
+		Shutdown:   j.Shutdown,
 		Job:        j.command,
 		Sandbox:    j.sandbox,
 		BootFiles:  bootFiles,
@@ -200,6 +202,9 @@ func (j *childJob) attachAndBoot(
 	defer signals.Close()
 	err := j.createEndpoint(ctx, c, req, ns.File)
 	defer j.deleteEndpoint(ctx, c)
+	if err != nil && signals.Stop() != 0 {
+		return exitstatus.OfSignal(signals.Stop()), nil
+	}
 	if specapi.CodeOf(err) == specapi.AlreadyExists {
 		return 0, errNameTaken(j.options.name)
 	}
@@ -214,7 +219,10 @@ func (j *childJob) attachAndBoot(
 		return 0, err
 	}
 	if signals.Stop() == 0 {
-		j.await("mknetd to start", j.socket, restartPatience)
+		_ = j.Shutdown.Await(func() error { // the next call tells if mknetd is still away
+			j.await("mknetd to start", j.socket, restartPatience)
+			return nil
+		})
 	}
 	return j.reportOutcome(ctx, c, outcome)
 }
@@ -264,9 +272,11 @@ func (j *childJob) boot(
 		Shim:        j.shim,
 		Job:         sent,
 		Signals:     signals,
+		Shutdown:    j.Shutdown,
 		BootTimeout: j.options.bootTimeout,
 		Messages:    j.Stderr,
 	})
+	j.keepLastMessages()
 	if sent != nil {
 		sent.Close() // the child has gone, so its ports must not wait for it
 		if outcome.Learns || signals.Stop() == 0 {

@@ -15,6 +15,7 @@ import (
 	"mknet/mknetd/internal/subcmd"
 	"mknet/mknetd/internal/system/capability"
 	"mknet/mknetd/internal/system/exitstatus"
+	"mknet/mknetd/internal/system/shutdown"
 	"mknet/spec/endpoint"
 )
 
@@ -124,9 +125,13 @@ func (f *childOptions) start(cmd *cobra.Command, out subcmd.Output) (int, error)
 		return 0, err
 	}
 	if !child.IsSupervisor() {
-		return startSupervisor(len(f.exec.args) > 0)
+		return startSupervisor(len(f.exec.args) > 0, out.Shutdown)
 	}
+	return withQueue(out, func(out subcmd.Output) (int, error) { return f.supervise(cmd, out) })
+}
 
+// supervise does the work of the supervisor.
+func (f *childOptions) supervise(cmd *cobra.Command, out subcmd.Output) (int, error) {
 	j := &childJob{
 		job: job{
 			Output:   out,
@@ -135,9 +140,26 @@ func (f *childOptions) start(cmd *cobra.Command, out subcmd.Output) (int, error)
 		},
 		options: f,
 		who:     caller.OfSupervisor(),
-		catch:   child.Notify,
+		catch:   func() chan os.Signal { return catchAndRecord(out.Shutdown) },
 	}
 	return j.execute(cmd)
+}
+
+// catchAndRecord returns the signals for the child. It records them until this process exits, because the wait for a
+// reader can outlast the child.
+func catchAndRecord(request *shutdown.Request) chan os.Signal {
+	caught := child.Notify()
+	forChild := make(chan os.Signal, cap(caught))
+	go func() {
+		for got := range caught {
+			select {
+			case forChild <- got:
+			default: // the kernel merges a flood of signals, too
+			}
+			request.Record(got)
+		}
+	}()
+	return forChild
 }
 
 // checkRoot returns an error if this process may not start a child.
@@ -149,9 +171,9 @@ func checkRoot() error {
 }
 
 // startSupervisor repeats the command in a supervisor, and returns its exit status.
-func startSupervisor(hasJob bool) (int, error) {
+func startSupervisor(hasJob bool, request *shutdown.Request) (int, error) {
 	caller.PassProgramOn()
-	status, err := child.Front(hasJob)
+	status, err := child.Front(hasJob, request)
 	exitstatus.RepeatInterrupt(status)
 	return status, err
 }

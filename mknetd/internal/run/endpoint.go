@@ -37,6 +37,8 @@ func (j *job) newRequest(network, name string, mode endpoint.Mode) specapi.Creat
 
 // createEndpoint sets j.endpoint. Call deleteEndpoint also after an error.
 func (j *job) createEndpoint(ctx context.Context, c *client.Client, req specapi.CreateRequest, ns *os.File) error {
+	ctx, done := j.Shutdown.LimitCall(ctx)
+	defer done()
 	ep, err := c.CreateEndpoint(ctx, req, ns)
 	j.endpoint = ep
 	if err != nil {
@@ -47,10 +49,14 @@ func (j *job) createEndpoint(ctx context.Context, c *client.Client, req specapi.
 	return err
 }
 
+// deleteEndpoint sends the DEL, unless it has done so before.
 func (j *job) deleteEndpoint(ctx context.Context, c *client.Client) {
-	if j.endpoint.Generation.IsZero() {
+	if j.endpoint.Generation.IsZero() || j.deleted {
 		return
 	}
+	j.deleted = true
+	ctx, done := j.Shutdown.LimitCall(ctx)
+	defer done()
 	if _, err := c.DeleteEndpoint(ctx, j.endpoint.Generation); err != nil {
 		j.Warn("mknetd will remove the endpoint later: " + subcmd.Message(err))
 	}

@@ -20,6 +20,7 @@ type job struct {
 	socket     string            // mknetd's
 	reportFile *os.File          // nil without --report
 	endpoint   endpoint.Endpoint // zero until mknetd has created it
+	deleted    bool
 }
 
 // readLists finds out what the workload may reach.

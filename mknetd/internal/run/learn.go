@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 
 	"mknet/mknetd/internal/flows/suggest"
@@ -14,20 +15,24 @@ import (
 )
 
 // printLearned prints the policy of --learn.
-func (j *job) printLearned(ctx context.Context, c *client.Client, outcome report.Job) error {
+func (j *job) printLearned(ctx context.Context, c *client.Client, outcome report.Job, to io.Writer) error {
+	ctx, done := j.Shutdown.LimitCall(ctx)
+	defer done()
 	for _, proxy := range outcome.Proxies {
-		fmt.Fprintln(j.Stdout, "# warning:", proxy.Warning())
+		fmt.Fprintln(to, "# warning:", proxy.Warning())
 	}
 	for _, port := range outcome.NeededPorts(j.allowed.filePorts...) {
-		fmt.Fprintf(j.Stdout, "# left out: a policy opens no port of the host, so keep --allow localhost:%d\n", port)
+		fmt.Fprintf(to, "# left out: a policy opens no port of the host, so keep --allow localhost:%d\n", port)
 	}
 	if denials := j.allowed.fileDenials.Entries(); len(denials) > 0 {
 		text, _ := json.Marshal(denials) // strings always fit
-		fmt.Fprintf(j.Stdout, "deny: %s\n", text)
+		fmt.Fprintf(to, "deny: %s\n", text)
 	}
 	options := suggest.OptionsFor(outcome.Workload, j.allowed.fileSpec)
 	options.Private = j.allowed.private
-	return j.PrintSuggestion(ctx, c, outcome.Flows, options)
+	out := j.Output
+	out.Stdout = to
+	return out.PrintSuggestion(ctx, c, outcome.Flows, options)
 }
 
 // addLearned adds to the file of --learn-into. It also prints the entries if that fails, so that

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
+	"sync"
 
 	"mknet/mknetd/internal/flows/advice"
 	"mknet/mknetd/internal/run/report"
@@ -27,7 +29,9 @@ func (j *job) newOutcome(name string, dns endpoint.DNS) report.Job {
 
 // reportOutcome tells what the workload has missed, and returns the job's exit status.
 func (j *job) reportOutcome(ctx context.Context, c *client.Client, outcome report.Job) (int, error) {
-	flows, err := subcmd.AllFlows(ctx, c, j.flowRequest())
+	asking, done := j.Shutdown.LimitCall(ctx)
+	flows, err := subcmd.AllFlows(asking, c, j.flowRequest())
+	done()
 	needsFlows := j.report.failOnDenial || j.reportFile != nil || outcome.Learns
 	if err != nil && needsFlows {
 		return 0, fmt.Errorf("cannot list what was denied: %w", err)
@@ -45,15 +49,28 @@ func (j *job) reportOutcome(ctx context.Context, c *client.Client, outcome repor
 	}
 	fmt.Fprint(j.Stderr, r.Text())
 
-	// If one of the two files fails, the user still gets the other.
-	err = j.writeReport(r)
-	if err != nil {
-		err = fmt.Errorf("--report: %w", err)
-	}
+	var policy strings.Builder
 	if j.allowed.learnInto != nil {
-		err = errors.Join(err, j.addLearned(outcome))
+		err = j.addLearned(outcome)
 	} else if outcome.Learns {
-		err = errors.Join(err, j.printLearned(ctx, c, outcome))
+		err = j.printLearned(ctx, c, outcome, &policy)
 	}
-	return status, err
+
+	// The endpoint does not wait for the readers of the results, and these do not wait for mknetd.
+	var deleting sync.WaitGroup
+	defer deleting.Wait()
+	deleting.Go(func() { j.deleteEndpoint(ctx, c) })
+	return status, errors.Join(j.writeResults(r, policy.String()), err)
+}
+
+// writeResults writes the report and the policy of --learn. If one fails, the user still gets the other.
+func (j *job) writeResults(r report.Report, policy string) error {
+	var errs []error
+	if err := j.writeReport(r); err != nil {
+		errs = append(errs, fmt.Errorf("--report: %w", err))
+	}
+	if err := j.writeResult(j.Stdout, policy); err != nil {
+		errs = append(errs, fmt.Errorf("--learn: %w", err))
+	}
+	return errors.Join(errs...)
 }

@@ -64,7 +64,10 @@ func (j *job) openReport() (err error) {
 	if path == "" || j.reportFile != nil {
 		return nil
 	}
-	j.reportFile, err = j.open(path, os.O_WRONLY|os.O_CREATE)
+	err = j.Shutdown.Await(func() (err error) { // a named pipe opens only when it has a reader
+		j.reportFile, err = j.open(path, os.O_WRONLY|os.O_CREATE)
+		return err
+	})
 	if err != nil {
 		return fmt.Errorf("--report: %w", err)
 	}
@@ -89,15 +92,14 @@ func (j *job) writeReport(r report.Report) error {
 	path := j.report.path
 	text := j.report.render(r)
 	if standardStream(path) != nil {
-		_, err := j.reportFile.WriteString(text)
-		return err
+		return j.writeResult(j.reportFile, text)
 	}
 	// A second open would follow the command's symbolic links.
 	if same, known := j.open.leadsTo(path, j.reportFile); known && !same {
 		return fmt.Errorf("the command has removed or replaced %q\n  -> name a file outside the directories that it cleans", path)
 	}
 	_ = truncate(j.reportFile) // fails for a pipe or a device
-	_, err := j.reportFile.WriteString(text)
+	err := j.writeResult(j.reportFile, text)
 	return errors.Join(err, j.reportFile.Close())
 }
 

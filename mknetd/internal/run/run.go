@@ -101,13 +101,13 @@ func (f *runFlags) start(cmd *cobra.Command, out subcmd.Output, args []string) (
 		}
 		return runBySudo(cmd.Flags(), args)
 	}
-	signals := sandbox.CatchSignals()
+	signals := sandbox.CatchSignals(out.Shutdown)
 	defer signals.Close()
 	who, err := findCaller(cmd.Flags(), f.caller, signals)
 	if err != nil {
 		return 0, err
 	}
-	status, err := f.execute(cmd, out, who, signals)
+	status, err := withQueue(out, func(out subcmd.Output) (int, error) { return f.execute(cmd, out, who, signals) })
 	if err != nil {
 		return status, err
 	}

@@ -127,7 +127,7 @@ func (j *runJob) prepareCommand(ctx context.Context, c *client.Client) error {
 
 // runSandboxed makes the sandbox and its endpoint, runs the command, reports on it, and removes both.
 func (j *runJob) runSandboxed(ctx context.Context, c *client.Client) (int, error) {
-	box, err := sandbox.New(j.workloadOutput(), j.who.Files)
+	box, err := sandbox.New(j.workloadOutput(), j.who.Files, j.Shutdown)
 	if err != nil {
 		return 0, err
 	}
@@ -148,6 +148,7 @@ func (j *runJob) runSandboxed(ctx context.Context, c *client.Client) (int, error
 		return 0, err
 	}
 	err = j.attachAndRun(ctx, c, box, relay, &outcome)
+	j.keepLastMessages()
 	outcome.Relayed = j.closeRelay(relay)
 	if err != nil {
 		j.deleteEndpoint(ctx, c)

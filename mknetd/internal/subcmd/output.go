@@ -9,10 +9,15 @@ import (
 
 	"mknet/mknetd/internal/cure"
 	"mknet/mknetd/internal/names/resolver"
+	"mknet/mknetd/internal/system/shutdown"
 )
 
 // Output has the streams of a command.
-type Output struct{ Stdout, Stderr io.Writer }
+type Output struct {
+	Stdout, Stderr io.Writer
+	// Shutdown limits the wait for their readers. A command that runs a job records its signals there.
+	Shutdown *shutdown.Request
+}
 
 // Warn prints each line as a warning.
 func (o Output) Warn(lines ...string) {

@@ -32,6 +32,7 @@ type Terminal struct {
 
 	mu     sync.Mutex
 	online bool
+	exited bool // the job takes no more keys
 	closed bool
 	cooked *term.State // set while we keep the terminal raw
 	ahead  []byte      // keys that were typed before raw mode
@@ -68,8 +69,8 @@ func (t *Terminal) size() job.Size {
 	return job.Size{Rows: uint16(rows), Columns: uint16(columns)}
 }
 
-// FollowSize passes each change of the size to the job, until ctx ends.
-func (t *Terminal) FollowSize(ctx context.Context, host *job.Host) {
+// FollowSize passes each change of the size to the job, until the host is done.
+func (t *Terminal) FollowSize(host *job.Host) {
 	if t.screen == nil {
 		return
 	}
@@ -82,10 +83,10 @@ func (t *Terminal) FollowSize(ctx context.Context, host *job.Host) {
 		case <-started:
 			started = nil
 		case <-changes:
-		case <-ctx.Done():
+		case <-host.Done():
 			return
 		}
-		_ = host.Resize(ctx, t.size()) // it fails before the start, and after the end
+		_ = host.Resize(context.Background(), t.size()) // it fails before the start, and after the end
 	}
 }
 
@@ -102,6 +103,15 @@ func (t *Terminal) SetOnline(online bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.online = online
+	t.updateLocked()
+}
+
+// RestoreSignalKeys makes Ctrl-C a signal to us again, after the job has exited. The terminal stays raw for the job's
+// last output, which may wait for a reader.
+func (t *Terminal) RestoreSignalKeys() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.exited = true
 	t.updateLocked()
 }
 
@@ -136,7 +146,18 @@ func (t *Terminal) updateLocked() bool {
 		_ = term.Restore(unix.Stdin, t.cooked)
 		t.cooked = nil
 	}
+	if t.exited && t.cooked != nil {
+		enableSignalKeys()
+	}
 	return active
+}
+
+func enableSignalKeys() {
+	modes, err := unix.IoctlGetTermios(unix.Stdin, unix.TCGETS)
+	if err == nil && modes.Lflag&unix.ISIG == 0 {
+		modes.Lflag |= unix.ISIG
+		_ = unix.IoctlSetTermios(unix.Stdin, unix.TCSETS, modes) // it fails only after a hangup
+	}
 }
 
 // readTypedLines returns the finished lines as the keys that made them. In raw mode the kernel would turn a waiting

@@ -1,6 +1,7 @@
 package caller
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/gob"
 	"errors"
@@ -20,6 +21,7 @@ import (
 	"mknet/internal/workload"
 	"mknet/mknetd/internal/sandbox"
 	"mknet/mknetd/internal/system/exitstatus"
+	"mknet/mknetd/internal/system/shutdown"
 )
 
 // forSudo are the variables with which sudo asks for a password. It gets no others, because
@@ -46,11 +48,12 @@ func (c *Caller) Sudo(args ...string) (int, error) {
 	defer listener.Close()
 	connected := make(chan *net.UnixConn, 1)
 	go acceptRoot(listener, connected)
+	ways := attempts() // it can wait for standard error, so a signal must still end this process
 	signals := sandbox.Notify()
 	defer signal.Stop(signals)
 
 	command := slices.Concat([]string{"--", program}, args, []string{name})
-	for _, a := range attempts() {
+	for _, a := range ways {
 		sudo, err := startSudo(a, command)
 		if err != nil {
 			return 0, fmt.Errorf("cannot start sudo: %w\n  -> install sudo, or let root start it", err)
@@ -142,20 +145,49 @@ func (c *Caller) serveRoot(sudo *sudoProcess, conn *net.UnixConn, h handover, si
 	if err := root.Encode(h); err != nil {
 		return 0, fmt.Errorf("cannot hand the command to root: %w", err)
 	}
+	var request shutdown.Request
+	reported := make(chan int, 1)
+	abandoned := make(chan struct{})
+	go func() {
+		readStatus(conn, reported)
+		// Root's process has ended. If sudo relays its output (use_pty), sudo can still wait for the reader.
+		if request.Await(sudo.wait) != nil {
+			close(abandoned)
+		}
+	}()
 	result := exitstatus.Failed
 	for {
 		select {
 		case s := <-signals:
 			_ = root.Encode(s) // fails only if it has ended
+			request.Record(s)
 			result = exitstatus.OfSignal(s)
+		case <-abandoned:
+			return cmp.Or(<-reported, result), nil
 		case <-sudo.ended:
 			if status, known := sudo.status(); known {
 				return exitstatus.Of(status), nil
 			}
-			_ = conn.CloseRead()                     // root's process can outlive a killed sudo
-			_ = gob.NewDecoder(conn).Decode(&result) // fails if a signal has ended it before Finish
+			_ = conn.CloseRead() // root's process can outlive a killed sudo
+			if status, known := <-reported; known {
+				return status, nil
+			}
 			return result, nil
 		}
+	}
+}
+
+func (s *sudoProcess) wait() error {
+	<-s.ended
+	return nil
+}
+
+// readStatus passes the status of Finish on, and closes the channel. Root's process can also end without Finish.
+func readStatus(conn *net.UnixConn, reported chan<- int) {
+	defer close(reported)
+	var status int
+	if gob.NewDecoder(conn).Decode(&status) == nil {
+		reported <- status
 	}
 }
 
