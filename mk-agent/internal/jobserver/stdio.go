@@ -19,6 +19,7 @@ type stdio struct {
 	streams map[job.Kind]*job.Stream
 	ends    map[job.Kind]*os.File // ours; a stream without one stays empty
 	master  *os.File              // of the terminal; may be nil
+	held    *os.File              // the terminal's slave, while the job can open it as /dev/tty
 }
 
 func newStdio(c *job.Command, streams map[job.Kind]*job.Stream, user *syscall.Credential) (*stdio, error) {
@@ -114,10 +115,27 @@ func (s *stdio) resize(size job.Size) error {
 	})
 }
 
+// holdTerminal keeps the job's controlling terminal open until releaseTerminal. Call it before begin. The master
+// reports EIO while no process has the slave, but the job can open /dev/tty again at any time.
+func (s *stdio) holdTerminal() {
+	if s.master != nil && s.ends[job.Stdin] == s.master {
+		s.held = s.files[unix.Stdin]
+	}
+}
+
+// releaseTerminal lets the terminal's output end.
+func (s *stdio) releaseTerminal() {
+	if s.held != nil {
+		s.held.Close()
+	}
+}
+
 // begin leaves the job's descriptors to the job, and copies until it has closed them. The host waits for the copies.
 func (s *stdio) begin() {
 	for _, file := range s.files {
-		file.Close()
+		if file != s.held {
+			file.Close()
+		}
 	}
 	for kind, stream := range s.streams {
 		switch end := s.ends[kind]; {
