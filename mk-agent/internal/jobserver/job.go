@@ -45,6 +45,7 @@ func (s *Server) Launch(call Call, gateway netip.Addr, start func(command.Proces
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.job = j
+	j.stdio.holdTerminal()
 	if c.Denials {
 		j.denials, err = startDenials(call.host, j.localhost)
 		if err != nil {
@@ -93,6 +94,7 @@ func (s *Server) Release() {
 	if j == nil {
 		return
 	}
+	j.stdio.releaseTerminal()
 	j.localhost.drain()
 	if j.denials != nil {
 		j.denials.close()

@@ -136,6 +136,13 @@ print(os.waitstatus_to_exitcode(os.wait()[1]))'; cat got`,
 		Want: "0\n   a  \\n   b",
 	},
 	{
+		Name: "a prompt after the job has redirected its streams",
+		Script: `echo 'exec < /dev/null > log 2>&1; sleep 0.5; echo name? > /dev/tty; head -n 1 /dev/tty' > ask; chmod 644 ask
+{ await 'grep -q name out'; echo me; await '[ -e ended ]'; } |
+	{ script -qec 'job -- sh ask' /dev/null > out; echo $?; touch ended; }; cat log`,
+		Want: "0\nme",
+	},
+	{
 		Name: "words, variables, user, directory and time",
 		Script: `job -- sh -c 'printf "%s|" "$@" "$ODD" $(id -u) "$PWD" > /dev/stdout; date +%s > time' - '' "it's" $'\xfe $x' |
 	cmp - <(printf "%s|" '' "it's" $'\xfe $x' "$ODD" 65534 "$PWD") && echo equal
