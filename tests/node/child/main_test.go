@@ -22,6 +22,7 @@ import (
 
 func TestMain(m *testing.M) {
 	kerf.Play()
+	playFileServer()
 	if len(os.Args) > 1 && os.Args[1] == "--config-file" {
 		playFirecracker(os.Args[2])
 	}
@@ -149,14 +150,18 @@ func (v *vm) ends(status int, words ...string) {
 	if !process.Until(node.Patience, v.Ended) {
 		v.t.Fatal("child run does not end")
 	}
-	got := v.ProcessState.ExitCode()
-	if how := v.ProcessState.Sys().(syscall.WaitStatus); how.Signaled() {
-		got = 128 + int(how.Signal())
-	}
-	if got != status {
+	if got := v.status(); got != status {
 		v.t.Errorf("child run has ended with status %d, want %d", got, status)
 	}
 	netlab.Contains(v.t, v.read("stderr"), words...)
+}
+
+// status returns the exit status as a shell shows it.
+func (v *vm) status() int {
+	if how := v.ProcessState.Sys().(syscall.WaitStatus); how.Signaled() {
+		return 128 + int(how.Signal())
+	}
+	return v.ProcessState.ExitCode()
 }
 
 // leftNothing checks what must hold as soon as `child run` has ended. netlab checks the kernel.

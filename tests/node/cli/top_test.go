@@ -28,14 +28,7 @@ type terminal struct {
 }
 
 func newTerminal(t *testing.T) *terminal {
-	keyboard, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
-	netlab.Must(t, err)
-	netlab.Must(t, unix.IoctlSetPointerInt(int(keyboard.Fd()), unix.TIOCSPTLCK, 0))
-	number, err := unix.IoctlGetInt(int(keyboard.Fd()), unix.TIOCGPTN)
-	netlab.Must(t, err)
-	device, err := os.OpenFile(fmt.Sprint("/dev/pts/", number), os.O_RDWR|unix.O_NOCTTY, 0)
-	netlab.Must(t, err)
-	t.Cleanup(func() { device.Close(); keyboard.Close() })
+	keyboard, device := netlab.Terminal(t)
 	term := &terminal{keyboard: keyboard, device: device}
 	go func() { _, _ = io.Copy(term, keyboard) }() // until the device is closed
 	term.resize(t, 100, 24)

@@ -67,6 +67,41 @@ grep -c 'second signal' err`,
 	}.play(t, withJob(t, "child run --exec"))
 }
 
+// stuck starts a job that fills one unread pipe with both outputs. pids finds the programs beside it by their names.
+const stuck = `mkfifo pipe; exec 3<> pipe
+pids() { ps -eo pid=,args= | awk -v name="$1" '$2 ~ name { print $1 }'; }
+job $flags -- sh -c 'trap "" TERM HUP; echo > /tmp/dropped; head -c 100000 /dev/zero; touch ready; yes' &> pipe 3>&- &
+await '[ -e ready ]'
+`
+
+// tests/node/child plays the whole cross of streams, faults and stops with a namespace.
+func TestStopsWithAFullPipe(t *testing.T) {
+	cases{
+		{
+			"paused file servers and the grace time",
+			"flags='--stop-timeout 2s'\n" + stuck + `kill -STOP $(pids virtiofsd); kill $!; wait $!; echo $?`,
+			"143",
+		},
+		{
+			"a paused vsock server and QEMU, and a second signal",
+			"flags='--stop-timeout 1h'\n" + stuck + `kill -STOP $(pids 'vhost-device|qemu-system')
+kill $!; sleep 1; kill $!; wait $!; echo $?`,
+			"143",
+		},
+		{
+			"a dead vsock server and a signal",
+			"flags='--stop-timeout 1h'\n" + stuck + `kill -KILL $(pids vhost-device); kill $!; wait $!; echo $?`,
+			"143",
+		},
+		{
+			"a paused first process and shim, and SIGKILL",
+			stuck + `kill -STOP $(pids 'mknetd-run|mk-shim'); { kill -KILL $!; wait $!; } 2> /dev/null; echo $?
+await '[ -z "$(pids "mknetd-run|mk-shim")" ] && ! mknetd endpoints | grep -q run-'`,
+			"137",
+		},
+	}.play(t, withJob(t, "run --child"))
+}
+
 // The child's root must get no more from its file server than the job's user has in strict mode.
 func TestSandboxOfAChild(t *testing.T) {
 	h := withJob(t, "run --child")
