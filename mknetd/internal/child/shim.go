@@ -73,7 +73,10 @@ func startShim(cfg Config, id identity, jobSocket *os.File) (*shim, error) {
 		cmd.Args = append(cmd.Args, "--require-job")
 	}
 	cmd.Env = append(os.Environ(), fmt.Sprint(job.SocketVariable, "=", shimJobFD))
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // the job needs it also after Ctrl-C
+	cmd.SysProcAttr = &syscall.SysProcAttr{
+		Setpgid:   true,            // the job needs it also after Ctrl-C
+		Pdeathsig: syscall.SIGCONT, // a paused shim would miss our death, and keep the endpoint
+	}
 	cmd.Stdout = eventsEnd
 	cmd.Stderr = logEnd
 	cmd.ExtraFiles = []*os.File{id.tokenDir, jobSocket, cfg.Machine.Agent().handle}
