@@ -11,6 +11,7 @@ import (
 	"os/signal"
 	"runtime"
 	"strconv"
+	"sync"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -149,17 +150,32 @@ func (c Command) confineThread(writable []string) error {
 	return errors.Join(err, c.Strict.restrict(writable, c.resolvedSockets()))
 }
 
-// killAll ends all other processes of the PID namespace.
-func killAll() { _ = unix.Kill(-1, unix.SIGKILL) } // fails if there is none
+// reaped says that the command has no process left. Later processes are ours, and copy its files back.
+var reaped struct {
+	sync.Mutex
+	all bool
+}
+
+// killAll ends all other processes of the PID namespace. It does nothing after reapAll.
+func killAll() {
+	reaped.Lock()
+	defer reaped.Unlock()
+	if !reaped.all {
+		_ = unix.Kill(-1, unix.SIGKILL) // fails if there is none
+	}
+}
 
 // reapAll returns when no process of the command can change a file any more.
 func reapAll() {
 	killAll()
 	for {
 		if _, err := unix.Wait4(-1, nil, unix.WALL, nil); errors.Is(err, unix.ECHILD) {
-			return
+			break
 		}
 	}
+	reaped.Lock()
+	defer reaped.Unlock()
+	reaped.all = true
 }
 
 // processAttributes are those of a program of the command's user.

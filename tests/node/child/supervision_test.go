@@ -20,6 +20,7 @@ func TestSupervision(t *testing.T) {
 		testSlowReaderLosesNothing,
 		testCrashedSandboxFailsTheJob,
 		testConflictIsToldOnce,
+		testKillDuringTheCopyBack,
 		testJobKeepsItsGroups,
 		testSecondCtrlC,
 		testCtrlCThatCannotReachTheJob,
@@ -102,6 +103,27 @@ func testConflictIsToldOnce(t *testing.T, n *node.Node) {
 	j.ends(125, "cannot keep the command's changes")
 	if strings.Contains(j.messages(), "has failed") {
 		t.Errorf("a conflict is no failure of the sandbox:\n%s", j.messages())
+	}
+}
+
+func testKillDuringTheCopyBack(t *testing.T, n *node.Node) {
+	const slowCopy = "#!/bin/sh\necho > " + stopRoot + "/$3/copies; sleep 1; exec " + stopRoot + `/cp "$@"`
+	netlab.Run(t, "cp", "/bin/cp", stopRoot)
+	netlab.Must(t, os.WriteFile(stopRoot+"/slow-cp", []byte(slowCopy), 0o755))
+	netlab.Must(t, unix.Mount(stopRoot+"/slow-cp", "/bin/cp", "", unix.MS_BIND, ""))
+	defer func() { netlab.Must(t, unix.Unmount("/bin/cp", unix.MNT_DETACH)) }()
+	for command, victim := range map[string]string{strictRun: "job", inSandbox: "launcher"} {
+		j := startStopJob(t, n, stopCase{command: command, blocked: "nothing", stop: killFront})
+		j.awaitReady()
+		j.signalVictim(victim, syscall.SIGKILL)
+		j.await("copies", "\n", 1)
+		j.Kill()
+		for pid, line := range j.processes {
+			awaitEnd(t, line, pid)
+		}
+		if err := j.checkEnd(); err != nil {
+			t.Errorf("%s: %v\n%s", command, err, j.messages())
+		}
 	}
 }
 
