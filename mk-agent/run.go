@@ -21,6 +21,7 @@ import (
 	"mknet/internal/wakeup"
 	"mknet/mk-agent/internal/cmdline"
 	"mknet/mk-agent/internal/command"
+	"mknet/mk-agent/internal/jobserver"
 	"mknet/mk-agent/internal/machine"
 	"mknet/mk-agent/internal/mounts"
 )
@@ -260,7 +261,7 @@ func (r *runner) awaitHost(status int) error {
 			}
 		}
 	})
-	return r.network.jobs.End(ctx, status, r.cause)
+	return r.network.jobs.End(ctx, jobserver.Ending{Status: status, Cause: r.cause})
 }
 
 // abandoned reports whether the runtime has ended the shim and told the agent to stop.

@@ -33,6 +33,8 @@ type Result struct {
 	Status       int
 	Cause        string   // why the command has not run, or not whole; printable
 	RefusedPorts []uint16 // of the child's localhost, the latest first
+	MemoryKills  uint64   // how many processes the child's kernel has killed for lack of memory
+	MemoryBytes  uint64   // the child's total memory; 0 if the agent does not tell it
 }
 
 // Host is the host's end, for one boot of a child. It is safe for concurrent use.
@@ -157,6 +159,8 @@ func (h *Host) serve(ctx context.Context, agent *Peer) error {
 				Status:       int(req.Status),
 				Cause:        pump.Printable(req.Error),
 				RefusedPorts: req.Ports,
+				MemoryKills:  req.MemoryKills,
+				MemoryBytes:  req.MemoryBytes,
 			}
 			h.end(result, outputs.wait(ctx))
 			stream.Reply(Reply{}, nil)

@@ -40,6 +40,9 @@ type Request struct {
 	Ports   []uint16  `json:"ports,omitempty"`
 	Status  uint8     `json:"status,omitempty"`
 	Error   string    `json:"error,omitempty"`
+
+	MemoryKills uint64 `json:"memoryKills,omitempty"` // of End, see Result
+	MemoryBytes uint64 `json:"memoryBytes,omitempty"`
 }
 
 // Reply is the first message in the other direction.

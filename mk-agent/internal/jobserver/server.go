@@ -130,9 +130,17 @@ func (s *Server) answer(ctx context.Context, req job.Request, stream *job.Stream
 	}
 }
 
-// End tells the host the status, and waits until it has written all output. cause may be nil. Call End after all
-// processes of the job have ended.
-func (s *Server) End(ctx context.Context, status int, cause error) error {
+// Ending describes the end of a command.
+type Ending struct {
+	Status      int
+	Cause       error  // why the command has not run, or not whole; may be nil
+	MemoryKills uint64 // how many processes the kernel has killed for lack of memory
+	MemoryBytes uint64 // the child's total memory
+}
+
+// End tells the host the status, and waits until it has written all output. Call End after all processes of the job
+// have ended.
+func (s *Server) End(ctx context.Context, ending Ending) error {
 	s.mu.Lock()
 	host := s.host
 	j := s.job
@@ -140,9 +148,11 @@ func (s *Server) End(ctx context.Context, status int, cause error) error {
 	if host == nil {
 		return nil
 	}
-	req := job.Request{Kind: job.End, Status: uint8(status)}
-	if cause != nil {
-		req.Error = cause.Error()
+	req := job.Request{Kind: job.End, Status: uint8(ending.Status)}
+	req.MemoryKills = ending.MemoryKills
+	req.MemoryBytes = ending.MemoryBytes
+	if ending.Cause != nil {
+		req.Error = ending.Cause.Error()
 	}
 	if j != nil {
 		req.Ports = j.localhost.refused()

@@ -134,7 +134,7 @@ var bugs = []bug{
 	},
 	{
 		name: "the agent reports each job as a success", step: "exit-status", words: "status 0",
-		at: inJobsEnd, code: "status = 0",
+		at: inJobsEnd, code: "ending.Status = 0",
 	},
 	{
 		name: "DEL does nothing", step: "del", words: "still READY",
